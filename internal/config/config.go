@@ -40,10 +40,20 @@ func Bad(format string, args ...any) error {
 	return &badInput{fmt.Errorf(format, args...)}
 }
 
-// Late returns an error for what the machine lacks and may get without the user: an
-// interface or an address, which come late at boot. The exit status is 1, so that the
-// program is started again. Its text is like Bad's.
-func Late(format string, args ...any) error { return fmt.Errorf(format, args...) }
+type late struct{ error }
+
+func (e *late) Unwrap() error { return e.error }
+
+// Late returns an error for something that the machine lacks and may still get, such as an
+// interface or an address at boot. A daemon waits for it; a command exits with status 1.
+// Its text is like Bad's.
+func Late(format string, args ...any) error { return &late{fmt.Errorf(format, args...)} }
+
+// IsLate reports whether an error of Late is in err's chain.
+func IsLate(err error) bool {
+	var l *late
+	return errors.As(err, &l)
+}
 
 // BadAddress returns the error for an address that a program could not listen
 // on because of cause. It is bad input unless the next start may succeed: any
