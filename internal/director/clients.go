@@ -51,6 +51,7 @@ type clients struct {
 	part     probe.Part  // that this director shall have
 
 	mu     sync.Mutex
+	from   []netip.Addr             // that directors probe from
 	found  map[string]ClientsStatus // by director
 	told   map[string]bool          // directors that people know to fail
 	counts map[string]uint64        // probes, by what came of them
@@ -387,4 +388,14 @@ func (st *Status) answered() string {
 		return "; clients are answered through each"
 	}
 	return ""
+}
+
+// probers returns the addresses that directors probe from. It may be called on nil.
+func (c *clients) probers() []netip.Addr {
+	if c == nil {
+		return nil
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Clone(c.from)
 }

@@ -29,7 +29,7 @@ func (d *daemon) ownership(ctx context.Context) (*ownership.Told, error) {
 		return nil, fmt.Errorf("the engine does not answer: %w", err)
 	}
 	told := ownership.NewTold(s.Plan(), serves)
-	told.ID = d.planID(s)
+	told.ID, told.Probers = d.planID(s), d.clients.probers()
 	return told, nil
 }
 

@@ -36,6 +36,8 @@ type Told struct {
 	Plan   partition.Plan `json:"plan"`
 	Serves string         `json:"serves"` // hex of a bitmap, bucket b is bit b%8 of byte b/8: whose established flows are served here, under a live lease
 	Others []Told         `json:"others,omitempty"`
+
+	Probers []netip.Addr `json:"probers,omitempty"` // the addresses that directors probe the share from
 }
 
 // NewTold returns what a director that serves set under p tells.
@@ -78,6 +80,7 @@ type share struct {
 	shape   string         // no two shares have one: their addresses do not overlap
 	divider *partition.Divider
 	serves  partition.Set
+	probers []netip.Addr
 	changed []time.Time // when each bucket came or went, as far as was seen
 }
 
@@ -152,6 +155,7 @@ func newShare(t *Told, last []*share) (*share, error) {
 	if err != nil {
 		return nil, fmt.Errorf("ownership: %w", err)
 	}
+	s.probers = t.Probers
 	raw, err := hex.DecodeString(t.Serves)
 	if err != nil {
 		return nil, fmt.Errorf("ownership: bitmap: %w", err)
@@ -236,6 +240,16 @@ func (f *Feed) Of(now time.Time, k *conntable.Key) (Whose, time.Time) {
 		return Here, since
 	}
 	return Elsewhere, since
+}
+
+// IsProbe reports whether k is a director's probe of another director. No client is behind
+// it, so it is not to be mirrored. Probes outlive saru in the kernel: what saru told last
+// counts here, however old it is.
+func (f *Feed) IsProbe(k *conntable.Key) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	s, _ := f.byVIP.Get(k.Virtual.Addr())
+	return s != nil && k.Protocol == partition.TCP && !k.Template && slices.Contains(s.probers, k.Client.Addr())
 }
 
 // of returns the share that has the virtual address, nil if none is known to.
