@@ -136,7 +136,7 @@ func (d *daemon) run(ctx context.Context) (err error) {
 		tasks = append(tasks, d.barriers)
 	}
 	if d.reshaper != nil {
-		tasks = append(tasks, task.Func{Name: "services", Do: d.reshaper.Run})
+		tasks = append(tasks, task.Func{Name: "services", Do: d.reshaper.Run}, task.Func{Name: "filling of IPVS", Do: d.watchFilling})
 	}
 	if d.filter != nil {
 		if judge, is := d.filter.(task.Task); is {
@@ -257,6 +257,7 @@ func (d *daemon) open(ctx context.Context, changes *lan.Changes) (err error) {
 			d.engine.post(ctx, func(now time.Duration) { d.engine.core.BarrierDone(now, token) })
 		})
 		d.engine.barriers = d.barriers
+		d.engine.filling = noServices // until IPVS was read
 	}
 	d.gate = newGate(d.engine, s.Syncd, s.Delay)
 	if d.pinger, err = openPinger(d.log, s, d.engine); err != nil {

@@ -1,6 +1,7 @@
 package director
 
 import (
+	"slices"
 	"time"
 
 	"saru/internal/probe"
@@ -15,10 +16,15 @@ type rating struct {
 	worse  bool       // that has lasted for long enough to move a share
 	part   probe.Part // what it shall have, as clients are answered through it
 	trial  uint16     // its weight for the part Trial
+
+	filling filling
 }
 
 // whyLess says why this director's share is small, or "".
 func (r *rating) whyLess() string {
+	if r.filling == noServices {
+		return r.filling.waitsFor()
+	}
 	if r.part == probe.None {
 		return "clients get nothing through it"
 	}
@@ -46,10 +52,29 @@ func (e *Engine) give(now time.Duration, part probe.Part) {
 
 // rate tells the protocol what the rating says.
 func (e *Engine) rate(now time.Duration) {
-	weight := e.weight
-	if e.part == probe.Trial {
+	weight, degraded := e.weight, e.worse || len(e.broken) > 0
+	switch {
+	case e.part == probe.Whole && e.filling != noServices:
+	case !e.anotherIsHealthy(now):
+		// The protocol has one rank for all that are degraded. A director that is
+		// only slow must not lose buckets to one that serves nobody.
+		weight, degraded = 1, true
+	case e.part == probe.None || e.filling == noServices:
+		degraded = true
+	default:
 		weight = max(1, e.trial)
 	}
 	e.core.SetWeight(now, weight)
-	e.core.SetDegraded(now, e.worse || len(e.broken) > 0 || e.part == probe.None)
+	e.core.SetDegraded(now, degraded)
+}
+
+func (e *Engine) anotherIsHealthy(now time.Duration) bool {
+	return slices.ContainsFunc(e.core.Snapshot(now).Members[1:], func(m membership.MemberInfo) bool {
+		return m.Role == "director" && m.State == membership.Ready.String()
+	})
+}
+
+// setGate is membership.Core.SetGate for a director that also needs its IPVS filled.
+func (e *Engine) setGate(now time.Duration, full, cold bool) {
+	e.core.SetGate(now, full && e.filling == filled, cold && e.filling != noServices)
 }

@@ -168,6 +168,10 @@ func (d *daemon) status(ctx context.Context) (*Status, error) {
 		}
 		d.engineStatus(st, &snap)
 		unfit = d.engine.whyLess()
+		if snap.State == membership.Joining {
+			snap.Why = orElse(d.engine.filling.waitsFor(), snap.Why)
+			snap.Members[0].Why = snap.Why
+		}
 		st.Foreigners = d.engine.foreigners.now(now)
 	})
 	if err != nil {
