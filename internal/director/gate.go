@@ -63,7 +63,7 @@ func (g *gate) Run(ctx context.Context) error {
 		}
 		g.engine.post(ctx, func(now time.Duration) {
 			g.told, g.degraded = told, degraded
-			g.engine.core.SetGate(now, full, cold)
+			g.engine.setGate(now, full, cold)
 		})
 		wait := askSyncdEvery
 		if full {
