@@ -38,7 +38,7 @@ func command() *cobra.Command {
 }
 
 func run(ctx context.Context, log *slog.Logger, f *cli.Flags, ready func()) error {
-	settings, err := director.Load(f.Config)
+	settings, err := director.Read(f.Config)
 	if err != nil {
 		return err
 	}

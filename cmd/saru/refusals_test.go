@@ -9,16 +9,13 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-
-	kernel "saru/test/lab"
 )
 
-// Bad input ends with status 2 and one line, and leaves the kernel alone. So does what is
-// not there yet, with status 1.
+// Bad input ends with status 2 and one line, and leaves the kernel alone.
 func TestRefusals(t *testing.T) {
 	l := newLab(t, 1, "")
 	d := l.nodes[0]
-	status := 1 // what is missing may still come, so the next start may succeed
+	status := 2
 	refused := func(what, says string) {
 		t.Helper()
 		out, err := d.saru("run", "--log_facility", "-")
@@ -32,21 +29,11 @@ func TestRefusals(t *testing.T) {
 	write := func(old, now string) {
 		l.must(os.WriteFile(d.conf, bytes.Replace(good, []byte(old), []byte(now), 1), 0o600))
 	}
-	write(`interface = "eth0"`, `interface = "eth7"`)
-	refused("an interface that is not there", `share.interface = "eth7"`)
-	status = 2
+	write(`interface = "eth0"`, `interface = "eth0:1"`)
+	refused("a name that no interface can have", `share.interface = "eth0:1"`)
 	write(`target = "local"`, `target = "local"`+"\ncolour = 1")
 	refused("an unknown key", `"share.colour"`)
 	write(`target = "local"`, `target = "local"`)
-	if kernel.HasIPVS() {
-		write(`target = "local"`, `target = "ipvs"`)
-		for _, name := range []string{"sloppy_tcp", "sloppy_sctp"} {
-			d.run("sysctl", "-qw", "net.ipv4.vs."+name+"=1")
-			refused("connections taken from the middle", "net.ipv4.vs."+name+" = 1")
-			d.run("sysctl", "-qw", "net.ipv4.vs."+name+"=0")
-		}
-		write(`target = "local"`, `target = "local"`)
-	}
 	l.must(os.Chmod(filepath.Join(l.dir, "key"), 0o640))
 	refused("an open key file", "chmod 600")
 	if out, err := d.saru("check"); err == nil || !strings.Contains(out, "chmod 600") {

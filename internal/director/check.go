@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -18,10 +19,13 @@ import (
 	"saru/partition/nft"
 )
 
-// Check prints what s asks for and what the kernel can do. Its error is that
-// of Possible.
+// Check prints what s asks for, and what the kernel and the LAN can do. It fails if saru
+// would refuse to start, would have to wait, or would get all clients by a stray address.
 func Check(w io.Writer, s *Settings) error {
 	fmt.Fprintf(w, "configuration  good: node %s of cluster %s, gossip %v, heartbeats UDP port %d\n", s.Node, s.Cluster, s.Bind, s.Bind.Port()+1)
+	if s.file.blank() {
+		fmt.Fprintf(w, "WARNING        saru will not start: %s\n", howToBegin)
+	}
 	if says := s.fragile(); says != "" {
 		fmt.Fprintf(w, "WARNING        %s\n", says)
 	}
@@ -43,12 +47,30 @@ func Check(w io.Writer, s *Settings) error {
 	for _, o := range s.Others {
 		fmt.Fprintf(w, "share %-8d %s on %s, MAC %v, %d buckets by %v\n", o.ID, vipList(o.VIPs), o.Interface, o.MAC, o.Buckets, o.Sense)
 	}
-	for _, share := range append([]*Settings{s}, s.Others...) {
-		if err := Possible(share); err != nil {
+	for _, share := range s.shares() {
+		if err := share.checkMachine(); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// checkMachine returns everything that must change on this machine for the share.
+func (s *Settings) checkMachine() error {
+	if err := s.inspect(); err != nil {
+		return err
+	}
+	errs := slices.Clone(s.missing)
+	for _, p := range s.placements() {
+		all, err := strays(p.vips)
+		errs = append(errs, err)
+		for _, a := range all {
+			if !a.sole && a.device == p.device {
+				errs = append(errs, fmt.Errorf("%v is on %s of this machine, which then gets all clients; %s", a.prefix.Addr(), a.device, a.cure()))
+			}
+		}
+	}
+	return errors.Join(errs...)
 }
 
 // answersWithin is how long 'saru check' waits for who has the virtual
@@ -140,7 +162,7 @@ func notSloppy(sysctls string) error {
 		// Where IPVS is not there yet, it starts with 0.
 		b, err := os.ReadFile(filepath.Join(sysctls, name))
 		if v := strings.TrimSpace(string(b)); err == nil && v != "0" {
-			return config.Bad("net.ipv4.vs.%s = %s: a director that takes a share over would move established connections to other real servers; set it to 0", name, v)
+			return config.Late("net.ipv4.vs.%s = %s: a director that takes a share over would move established connections to other real servers; set it to 0", name, v)
 		}
 	}
 	return nil

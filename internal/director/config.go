@@ -3,6 +3,7 @@ package director
 import (
 	"crypto/sha256"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -144,14 +145,30 @@ type Settings struct {
 	Syncd   string
 	Debug   bool // log more
 
+	missing []error // what the machine still lacks for this share, each of config.Late
+
 	Others []*Settings // of the other shares
 	ids    []int       // of all shares, this one too
 	rank   int         // of the share among all, by id
 }
 
-// Load reads and validates the configuration at path. Without a file at the
-// default place it returns a cluster of one.
+// Load is Read, but also fails if an interface or address of any share is missing.
 func Load(path string) (*Settings, error) {
+	s, err := Read(path)
+	if err != nil {
+		return nil, err
+	}
+	for _, share := range s.shares() {
+		if len(share.missing) > 0 {
+			return nil, errors.Join(share.missing...)
+		}
+	}
+	return s, nil
+}
+
+// Read reads and validates the configuration at path. Without a file at the default place
+// it returns the defaults. A missing interface or address is no error: Run waits for it.
+func Read(path string) (*Settings, error) {
 	f, err := readFile(path)
 	if err != nil {
 		return nil, err
@@ -167,6 +184,16 @@ func (f *File) Settings() (*Settings, error) {
 		s.Others, err = f.others(s)
 	}
 	return s, err
+}
+
+// howToBegin is the advice for a configuration that sets nothing.
+const howToBegin = "nothing is configured; make a key with 'saru keygen', set cluster.bind, cluster.join, cluster.key_file, " +
+	"share.addresses and share.interface, then run 'saru check'"
+
+// blank reports whether every key has its default.
+func (f *File) blank() bool {
+	defaults := DefaultFile()
+	return len(f.more) == 0 && len(changes(&defaults, f)) == 0
 }
 
 // first validates f without its other shares.
@@ -211,10 +238,10 @@ func (f *File) cluster(s *Settings) (err error) {
 	if s.Bind, err = endpoint("cluster.bind", bind); err != nil {
 		return err
 	}
-	if s.Bind.Addr().IsUnspecified() {
+	if a := s.Bind.Addr(); a.IsUnspecified() || a.IsMulticast() {
 		return config.Bad("cluster.bind = %q: give the one address that the others reach this node at", bind)
 	}
-	if err := localAddress("cluster.bind", s.Bind.Addr()); err != nil {
+	if err := s.postpone(localAddress("cluster.bind", s.Bind.Addr())); err != nil {
 		return err
 	}
 	for _, j := range f.Cluster.Join {
@@ -373,12 +400,9 @@ func (f *File) share(s *Settings) (err error) {
 	if s.Interface == "" {
 		return config.Bad("share.interface is not set: name the interface of the clients' LAN, such as \"eth0\"")
 	}
-	ifi, err := lanInterface("share.interface", s.Interface)
+	ifi, err := s.lanInterface("share.interface", s.Interface)
 	if err != nil {
 		return err
-	}
-	if len(ifi.HardwareAddr) != 6 {
-		return config.Bad("share.interface = %q: not an Ethernet interface; name the one of the clients' LAN", s.Interface)
 	}
 	if s.Forward {
 		s.MAC = ifi.HardwareAddr

@@ -59,7 +59,7 @@ func FuzzSettings(f *testing.F) {
 		s, err := load(t, text)
 		switch {
 		case err != nil:
-			if config.ExitStatus(err) != config.BadInputStatus && !isLate(err) || strings.Contains(err.Error(), "\n") {
+			if config.ExitStatus(err) != config.BadInputStatus && !config.IsLate(err) || strings.Contains(err.Error(), "\n") {
 				t.Errorf("%q: %q, exit status %d", text, err, config.ExitStatus(err))
 			}
 		case s.Node == "" || s.Lease <= 0 || s.Lease > membership.MaxLease || !partition.ValidBuckets(s.Buckets) || len(s.Others) >= maxShares:
@@ -96,19 +96,17 @@ func TestFullConfiguration(t *testing.T) {
 	}
 }
 
-// isLate reports whether err is of something that may come late at boot.
-func isLate(err error) bool {
-	return config.ExitStatus(err) == 1 && (strings.Contains(err.Error(), "no such interface") || strings.Contains(err.Error(), "no interface of this machine"))
-}
-
-// What comes late at boot is no fault of the configuration: saru is started again.
+// What comes late at boot is no fault of the configuration, and hides none.
 func TestLateAtBoot(t *testing.T) {
 	for old, text := range map[string]string{
 		`bind     = "127.0.0.2:7946"`:          `bind = "192.0.2.1"`,
 		"addresses = []\ninterface = \"eth0\"": "addresses = [\"10.9.0.100\"]\ninterface = \"nope0\"",
 	} {
-		if _, err := load(t, strings.Replace(full, old, text, 1)); err == nil || !isLate(err) {
+		if _, err := load(t, strings.Replace(full, old, text, 1)); !config.IsLate(err) || config.ExitStatus(err) != 1 {
 			t.Errorf("%s: %v, exit status %d, want 1", text, err, config.ExitStatus(err))
+		}
+		if _, err := load(t, strings.NewReplacer(old, text, `"5s"`, `"5h"`).Replace(full)); config.ExitStatus(err) != config.BadInputStatus {
+			t.Errorf("%s and a delay of 5 h: %v, want exit status 2", text, err)
 		}
 	}
 }

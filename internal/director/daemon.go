@@ -116,8 +116,8 @@ func (d *daemon) run(ctx context.Context) (err error) {
 		log.Warn(says)
 	}
 	d.engine.events.note(eventStart, "saru %s starts", d.Version)
-	if len(s.VIPs) == 0 {
-		log.Info("no addresses are configured in [share]: membership only")
+	if len(s.VIPs) == 0 && !s.Witness {
+		log.Warn("share.addresses is not set: this director is a member of the cluster, but serves no clients")
 	}
 	// The other tasks live on until the engine has given the share away.
 	inner, stop := context.WithCancel(context.WithoutCancel(ctx))
@@ -173,8 +173,8 @@ func (s stopping) Run(ctx context.Context) error {
 	return s.Task.Run(ctx)
 }
 
-// Possible says whether this kernel can do what s asks for, as bad input if it
-// cannot. It changes nothing.
+// Possible says whether this kernel can do what s asks for. The error is of config.Late if a
+// sysctl or the module ip_vs is all that is missing. It changes nothing.
 func Possible(s *Settings) error {
 	if len(s.VIPs) == 0 {
 		return nil
@@ -198,7 +198,7 @@ func Possible(s *Settings) error {
 	}
 	c, err := ipvs.Dial()
 	if errors.Is(err, ipvs.ErrNotSupported) {
-		return config.Bad("share.target = \"ipvs\": this kernel has no IPVS; load ip_vs, or use \"local\" if the directors answer themselves")
+		return config.Late("share.target = \"ipvs\": this kernel has no IPVS; load ip_vs, or use \"local\" if the directors answer themselves")
 	}
 	if err != nil {
 		return fmt.Errorf("ask the kernel for IPVS: %w", err)

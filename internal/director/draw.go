@@ -20,6 +20,10 @@ func (st *Status) Print(w io.Writer) error {
 	for _, t := range append(st.troubles(), st.losses()...) {
 		fmt.Fprintf(w, "  ! %s\n", t)
 	}
+	if st.State == stateWaiting {
+		st.printOthers(w)
+		return nil
+	}
 	fmt.Fprintln(w)
 	if err := st.printMembers(w); err != nil {
 		return err
@@ -36,6 +40,9 @@ func (st *Status) Print(w io.Writer) error {
 
 // verdict says in one line how the share is served.
 func (st *Status) verdict() string {
+	if st.State == stateWaiting {
+		return "waiting to start" + because(st.Why)
+	}
 	if len(st.Share.Addresses) == 0 && st.Role != "witness" {
 		return "no addresses are configured in [share], membership only"
 	}
@@ -85,6 +92,10 @@ func (st *Status) troubles() (all []string) {
 			all = append(all, fmt.Sprintf(format, args...))
 		}
 	}
+	add(st.ReloadRefused != "", "the last reload was refused, and the old configuration stays in force: %s", st.ReloadRefused)
+	if st.State == stateWaiting {
+		return all
+	}
 	add(st.State != "ready" && st.State != "left", "this node is %s%s", st.State, because(st.Why))
 	for i := range st.Members {
 		m := &st.Members[i]
@@ -107,7 +118,7 @@ func (st *Status) troubles() (all []string) {
 		add(true, "%s", says)
 	}
 	add(st.Syncd == syncdGone, "%s", syncdGone)
-	add(st.ReloadRefused != "", "the last reload was refused, and the old configuration stays in force: %s", st.ReloadRefused)
+	add(st.MetricsWhy != "", "metrics are not served yet: %s", st.MetricsWhy)
 	add(st.Frozen, "planned moves are stopped until 'saru unfreeze'; failures still move shares")
 	if len(st.Share.Addresses) > 0 {
 		add(st.Filter.Why != "", "the kernel's filter cannot be read: %s", st.Filter.Why)

@@ -94,6 +94,11 @@ func (d *daemon) allOwnership(ctx context.Context, known string) (*ownership.Tol
 	if err != nil {
 		return nil, err
 	}
+	return d.withSiblings(ctx, told, known), nil
+}
+
+// withSiblings adds the other shares to told, which is the first share's.
+func (d *daemon) withSiblings(ctx context.Context, told *ownership.Told, known string) *ownership.Told {
 	told.Omit(known)
 	ctx, cancel := context.WithTimeout(ctx, shareTellsWithin)
 	defer cancel()
@@ -108,7 +113,7 @@ func (d *daemon) allOwnership(ctx context.Context, known string) (*ownership.Tol
 			told.Others = append(told.Others, *t)
 		}
 	}
-	return told, nil
+	return told
 }
 
 // serveOwnership answers GET /ownership, for the syncd beside us.

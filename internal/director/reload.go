@@ -32,6 +32,7 @@ func changes(was, is *File) (all []change) {
 			case !a.Type().Field(i).IsExported():
 			case x.Kind() == reflect.Struct:
 				walk(prefix+key+".", x, y)
+			case x.Kind() == reflect.Slice && x.Len()+y.Len() == 0: // a key that is left out, or []
 			case !reflect.DeepEqual(x.Interface(), y.Interface()):
 				all = append(all, change{prefix + key, show(x), show(y)})
 			}
@@ -64,21 +65,28 @@ func (d *daemon) watchReload(ctx context.Context) error {
 	}
 }
 
-// reloaded says what came of a reload: in status until another one is not refused.
+// reloaded reports a refused reload as an event, too.
 func (d *daemon) reloaded(err error) {
+	d.recordReload(err)
+	if err != nil {
+		d.engine.events.note(eventSettings, "the configuration was not reloaded: %v", err)
+	}
+}
+
+// recordReload logs a refused reload. Status shows it until a reload succeeds.
+func (d *daemon) recordReload(err error) {
 	if err == nil {
 		d.unread.Store(nil)
 		return
 	}
 	says := err.Error()
 	d.unread.Store(&says)
-	d.log.Error("the configuration was not reloaded; all stays as it is", "err", err)
-	d.engine.events.note(eventSettings, "the configuration was not reloaded: %v", err)
+	d.log.Error("the configuration was not reloaded; the old one stays in force", "err", err)
 }
 
 // reload takes over what can change at run time, and names what cannot.
 func (d *daemon) reload(ctx context.Context) error {
-	next, err := Load(d.Path)
+	next, err := Read(d.Path)
 	if err != nil {
 		return err
 	}

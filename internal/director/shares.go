@@ -206,7 +206,7 @@ func insidesApart(a, b *Settings) error {
 
 // pick returns the settings of a share, or nil.
 func (s *Settings) pick(id int) *Settings {
-	for _, o := range append([]*Settings{s}, s.Others...) {
+	for _, o := range s.shares() {
 		if o.ID == id {
 			return o
 		}
@@ -229,16 +229,19 @@ func (s *Settings) tableName() string {
 // it away and leaves the kernel as it found it, unless told to keep it. All that
 // can be refused is refused before the kernel is touched.
 //
-// When the interface of a share was made again, that share starts again; the others serve
-// on.
+// A share waits while the machine lacks something that it needs, and restarts when its
+// interface was made again. The others serve meanwhile.
 func Run(ctx context.Context, s *Settings, o Options) error {
 	defer context.AfterFunc(ctx, func() { tellSystemd(o.Log, systemd.SdNotifyStopping) })()
 	hangup := make(chan os.Signal, 1)
 	signal.Notify(hangup, syscall.SIGHUP) // between two starts nobody else does, and it would end the process
 	defer signal.Stop(hangup)
-	all := append([]*Settings{s}, s.Others...)
+	if s.file.blank() {
+		return config.Bad("%s: %s", o.Path, howToBegin)
+	}
+	all := s.shares()
 	for _, share := range all {
-		if err := Possible(share); err != nil {
+		if err := share.inspect(); err != nil {
 			return err
 		}
 	}
@@ -271,6 +274,13 @@ func Run(ctx context.Context, s *Settings, o Options) error {
 		d.Ready = sync.OnceFunc(up.Done)
 		g.Go(func() error {
 			defer d.Ready() // so that nobody waits for one that failed
+			if len(d.settings.missing) > 0 {
+				opened, err := d.await(ctx, s.file, changes)
+				if opened == nil {
+					return err
+				}
+				shares[i].Store(opened)
+			}
 			return live(ctx, &shares[i], changes)
 		})
 	}
@@ -279,12 +289,13 @@ func Run(ctx context.Context, s *Settings, o Options) error {
 		if ctx.Err() == nil && o.Ready != nil {
 			o.Ready()
 		}
+		showHealth(ctx, o.Log, s.Socket)
 		return nil
 	})
 	return g.Wait()
 }
 
-// openAll opens all shares, closed to packets. The control sockets go first, since
+// openAll opens all shares that can start, closed to packets. The control sockets go first, since
 // whoever has them is the one saru here, and may touch the kernel.
 func openAll(ctx context.Context, log *slog.Logger, daemons []*daemon) (*lan.Changes, error) {
 	for _, d := range daemons {
@@ -301,10 +312,13 @@ func openAll(ctx context.Context, log *slog.Logger, daemons []*daemon) (*lan.Cha
 	}
 	var all []*Settings
 	for _, d := range daemons {
+		all = append(all, d.settings)
+		if len(d.settings.missing) > 0 {
+			continue
+		}
 		if err := d.open(ctx, changes); err != nil {
 			return nil, err
 		}
-		all = append(all, d.settings)
 	}
 	removeLeftovers(log, changes, all)
 	if err := changes.Unnoted(); err != nil {
@@ -447,6 +461,6 @@ func (st *Status) printOthers(w io.Writer) {
 			open += m.Buckets
 		}
 		fmt.Fprintf(w, "share %d %s: %s, %d of %d buckets here, %d in all; master %s\n",
-			o.Share.ID, strings.Join(o.Share.Addresses, ", "), o.State, o.Share.Buckets, o.Share.Total, open, orNone(o.Master))
+			o.Share.ID, strings.Join(o.Share.Addresses, ", "), o.State+because(o.Why), o.Share.Buckets, o.Share.Total, open, orNone(o.Master))
 	}
 }

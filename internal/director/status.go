@@ -36,6 +36,7 @@ type Status struct {
 	Changes        []Event        `json:"changes"` // the last few of 'saru events'
 	Version        string         `json:"version"`
 	ReloadRefused  string         `json:"reload_refused,omitempty"` // why, if the last one was
+	MetricsWhy     string         `json:"metrics_why,omitempty"`    // why the metrics are not served yet
 
 	Limited map[string]uint64 `json:"limited"` // how often strangers met each limit
 	Probes  map[string]uint64 `json:"probes"`  // sent to other directors as a client would, by what came of them
@@ -140,8 +141,8 @@ const changesShown = 8
 
 func ms(d time.Duration) float64 { return float64(d.Round(100*time.Microsecond)) / 1e6 }
 
-// status collects a Status.
-func (d *daemon) status(ctx context.Context) (*Status, error) {
+// configuredStatus returns the part of the status that needs no running share.
+func (d *daemon) configuredStatus() *Status {
 	s := d.settings
 	st := &Status{
 		Cluster: s.Cluster, Node: s.Node, Role: s.role(), Version: d.Version, Paths: []PathStatus{},
@@ -155,6 +156,15 @@ func (d *daemon) status(ctx context.Context) (*Status, error) {
 		st.Share.Mode = modeForward
 	}
 	st.Share.Addresses = vipTexts(s.VIPs)
+	if why := d.unread.Load(); why != nil {
+		st.ReloadRefused = *why
+	}
+	return st
+}
+
+// status collects a Status.
+func (d *daemon) status(ctx context.Context) (*Status, error) {
+	s, st := d.settings, d.configuredStatus()
 	st.Share.Services, st.Share.ServicesWhy = serviceStatus(d.current()), d.reshaper.why()
 	var snap membership.Snapshot
 	addrs := map[membership.NodeID]string{}
@@ -190,8 +200,8 @@ func (d *daemon) status(ctx context.Context) (*Status, error) {
 	}
 	st.Strangers, st.StrangerClaims = d.strangers.now(time.Now())
 	st.LAN = d.lanState.all()
-	if why := d.unread.Load(); why != nil {
-		st.ReloadRefused = *why
+	if d.metrics != nil {
+		st.MetricsWhy = d.metrics.Waiting()
 	}
 	maps.Copy(st.Limited, d.limited())
 	st.Changes, _ = d.engine.events.after(0, changesShown)

@@ -30,6 +30,7 @@ type Server struct {
 	at      string
 	handler http.Handler
 	web     atomic.Pointer[web.Server] // nil while another program holds the port
+	failure atomic.Pointer[string]     // of the last attempt to listen
 	up      chan struct{}
 }
 
@@ -60,10 +61,19 @@ func Listen(log *slog.Logger, at string, h http.Handler) (*Server, error) {
 func (s *Server) open() error {
 	ln, err := net.Listen("tcp", s.at)
 	if err != nil {
+		s.failure.Store(new(err.Error()))
 		return err
 	}
 	s.web.Store(web.NewServer("metrics", ln, s.handler, limits))
 	return nil
+}
+
+// Waiting returns why the server does not listen yet, or "" if it does.
+func (s *Server) Waiting() string {
+	if s.web.Load() != nil {
+		return ""
+	}
+	return *s.failure.Load()
 }
 
 // Run serves until ctx ends, and waits for the port first if need be.

@@ -1,0 +1,65 @@
+package director
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"os"
+	"strings"
+	"time"
+
+	systemd "github.com/coreos/go-systemd/v22/daemon"
+
+	"saru/internal/control"
+	"saru/internal/task"
+)
+
+// showHealthEvery is how often the line in 'systemctl status' is brought up to date.
+const showHealthEvery = 3 * time.Second
+
+// watchdog reports to systemd for as long as the engine answers. A daemon that hangs holds
+// no lease, and is better restarted.
+func (d *daemon) watchdog(ctx context.Context) error {
+	return feedWatchdog(ctx, d.log, func() error { return d.engine.ask(ctx, func(time.Duration) {}) })
+}
+
+// feedWatchdog notifies systemd's watchdog, if there is one, three times in each of its
+// periods (sd_watchdog_enabled(3)). alive blocks while the daemon hangs, and fails only when
+// ctx has ended.
+func feedWatchdog(ctx context.Context, log *slog.Logger, alive func() error) error {
+	within, err := systemd.SdWatchdogEnabled(false)
+	if err != nil {
+		return fmt.Errorf("systemd's watchdog: %w", err)
+	}
+	for within > 0 && alive() == nil {
+		tellSystemd(log, systemd.SdNotifyWatchdog)
+		if !task.Pause(ctx, within/3) {
+			break
+		}
+	}
+	return nil
+}
+
+// showHealth keeps the line of 'saru health' in 'systemctl status' until ctx ends. It asks
+// the control socket, which answers for all shares, whether they run or wait.
+func showHealth(ctx context.Context, log *slog.Logger, socket string) {
+	if os.Getenv("NOTIFY_SOCKET") == "" {
+		return
+	}
+	const most = 1000 // characters; systemd drops a notification of more than PIPE_BUF bytes
+	client := control.NewClient(socket)
+	for pause := time.Duration(0); task.Pause(ctx, pause); pause = showHealthEvery {
+		var st Status
+		if client.Get(ctx, "/status", &st) == nil {
+			h := st.Health()
+			tellSystemd(log, fmt.Sprintf("STATUS=%.*s", most, strings.ReplaceAll(h.Line(), "\n", "; ")))
+		}
+	}
+}
+
+// tellSystemd sends a notification (sd_notify(3)). Without systemd it does nothing.
+func tellSystemd(log *slog.Logger, state string) {
+	if _, err := systemd.SdNotify(false, state); err != nil {
+		log.Warn("cannot notify systemd", "err", err)
+	}
+}
