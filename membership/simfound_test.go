@@ -1,0 +1,24 @@
+package membership
+
+import "testing"
+
+// found lists the random worlds that once showed a hole in the protocol. A change of the
+// protocol changes what a seed leads to, so the holes also have mutants and worlds of
+// their own: see mistakes.
+var found = map[string][]uint64{
+	"cuts":    {9, 254, 289, 362, 393, 457, 557, 573, 605}, // a third director leaves
+	"sixteen": {78},                                        // judged in the middle of a move
+	"planned": {38},                                        // a taker without the connections
+	"chosen":  {38, 999},                                   // the same under majority
+	"pings":   {765, 862},                                  // two masters answer each other
+}
+
+func TestSeedsThatOnceFailed(t *testing.T) {
+	for profile, seeds := range found {
+		for _, seed := range seeds {
+			if w := simulate(seed, profiles[profile], 0); len(w.bad) > 0 {
+				t.Errorf("%s, seed %d: %v", profile, seed, w.bad)
+			}
+		}
+	}
+}
