@@ -29,6 +29,7 @@ const (
 	degraded
 	impaired
 	drained
+	emptied  // drained, and without a seat: an operator may be about to switch it off
 	voteless // under majority: it can open nothing
 	unfit
 )
@@ -72,6 +73,11 @@ func (c *Core) fit() []candidate {
 				Seat: c.seat(p.id, p.inc, p.hb.Weight), name: p.hb.Name, rank: r,
 				open: !p.hb.Open.Empty(), cut: p.has(FlagCut), able: c.majority() || !p.has(FlagCut),
 			})
+		}
+	}
+	for i := range cs {
+		if cs[i].rank == drained && cs[i].Since == unlisted && c.cfg.mutant&refillsDrained == 0 {
+			cs[i].rank = emptied
 		}
 	}
 	cs = c.addApart(cs)

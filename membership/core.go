@@ -149,6 +149,7 @@ type Core struct {
 	// for people
 	events, eventsSpare []Event
 	shown               shown
+	overlapping         overlapWatch
 	closeWhy            string // why buckets are being closed
 	fenceWhy            string // why this node was fenced last
 
@@ -243,6 +244,7 @@ func (c *Core) Tick(now time.Duration) {
 	c.heartbeat()
 	c.observe()
 	c.observeMaster()
+	c.observeOverlap()
 }
 
 // countSilence forgets the peers that have been silent for too long, by ticks

@@ -25,6 +25,7 @@ const (
 	Frozen                         // planned moves are stopped
 	Thawed                         // planned moves go on
 	BarrierLate                    // connections did not come from (or reach) Node in time
+	Overlapped                     // several directors have had Buckets open for longer than a lease; Why names them
 )
 
 func (k EventKind) String() string {
@@ -49,6 +50,8 @@ func (k EventKind) String() string {
 		return "thawed"
 	case BarrierLate:
 		return "barrier late"
+	case Overlapped:
+		return "overlap"
 	}
 	return fmt.Sprintf("EventKind(%d)", uint8(k))
 }
@@ -106,6 +109,8 @@ func (e Event) String() string {
 		return "planned moves go on"
 	case BarrierLate:
 		return "connections of " + e.Node + " and of this node did not come together in time"
+	case Overlapped:
+		return e.Why
 	}
 	return e.Kind.String()
 }
@@ -118,7 +123,7 @@ func (e Event) Trouble() bool {
 		return slices.Contains([]string{"unreachable", "foreign", Fenced.String(), Degraded.String()}, e.Is)
 	case Closed:
 		return !slices.Contains([]string{whyTaken, whyLeaving, whyAsked}, e.Why)
-	case Conflicted, BarrierLate:
+	case Conflicted, BarrierLate, Overlapped:
 		return true
 	}
 	return false

@@ -122,7 +122,12 @@ func (c *Core) caughtBack(p *peer) {
 // ready returns the buckets whose flows this node serves and whose connections it has. Of
 // others it serves only the flows that it had when it gave them up: their holder would let
 // go of connections that are not here.
-func (c *Core) ready() partition.Set { return c.rest.Intersect(c.open.Union(c.taking)) }
+func (c *Core) ready() partition.Set {
+	if c.cfg.mutant&lingeringIsReady != 0 {
+		return c.rest
+	}
+	return c.rest.Intersect(c.open.Union(c.taking))
+}
 
 // releases returns the open buckets that their next owner is ready for (S2).
 // With no taker, what is open stays.

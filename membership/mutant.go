@@ -36,4 +36,6 @@ const (
 	trustsApart                            // whom a majority hears keeps its share though it has nothing open
 	twinsTakeTurns                         // of two machines with one name, whichever proved itself last counts
 	ranksOutvoted                          // a director without a quorum may have a share if all others are as unfit
+	refillsDrained                         // the last director to drain shares its buckets with those that drained before
+	lingeringIsReady                       // a director announces that it is ready for buckets on which it only lingers
 )

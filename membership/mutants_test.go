@@ -47,6 +47,8 @@ var mistakes = []struct {
 	{"whom a majority hears has its share", trustsApart, []string{"only heard"}},
 	{"of two machines with one name the last counts", twinsTakeTurns, []string{"twins"}},
 	{"who has no quorum is only impaired", ranksOutvoted, []string{"last resort"}},
+	{"drained directors get buckets back", refillsDrained, []string{"all drain"}},
+	{"lingering counts as being ready", lingeringIsReady, []string{"planned", "chosen"}},
 }
 
 // fullLeaseAtWrite is a mistake of the kernel's part, not of the Core's.

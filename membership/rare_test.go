@@ -8,6 +8,7 @@ import (
 
 // rare are worlds for what random ones do too seldom.
 var rare = map[string]func(*testing.T, uint64, mutant) *world{
+	"all drain":    allDrain,
 	"both reach":   bothReach,
 	"granted late": grantedLate,
 	"haunted":      haunted,
@@ -111,6 +112,34 @@ func lastResort(t *testing.T, seed uint64, mut mutant) *world {
 	w.run(w.now + 3*time.Second)
 	if n := w.shares(); n[1] < w.buckets {
 		w.fail("a drained director and one without a quorum have shares of %v", n)
+	}
+	return w
+}
+
+// allDrain makes a world in which three directors drain, one after another. The last one
+// keeps the whole share. The others get it only when that one dies or leaves.
+func allDrain(t *testing.T, seed uint64, mut mutant) *world {
+	w := newWorld(seed, 3, faults{majority: seed%2 == 1}, mut)
+	w.after(0, w.watch)
+	w.settle(t, 6*time.Second)
+	var last *simNode
+	for _, i := range w.Perm(3) {
+		last = w.nodes[i]
+		last.does(func(c *Core, now time.Duration) { c.Drain(now, true) })
+		w.settle(t, 3*time.Second) // longer than a taker waits for connections
+	}
+	if n := w.shares(); n[last.i] != w.buckets {
+		w.fail("%s drained last, and the shares are %v", last.name, n)
+		return w
+	}
+	if seed%4 < 2 {
+		last.kill()
+	} else {
+		last.does(func(c *Core, now time.Duration) { c.Leave(now) })
+	}
+	w.settle(t, 3*time.Second)
+	if n := w.shares(); n[last.i] != 0 {
+		w.fail("%s is gone, and the shares are %v", last.name, n)
 	}
 	return w
 }

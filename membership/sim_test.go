@@ -34,6 +34,8 @@ var profiles = map[string]faults{
 	"lasting":  {lasting: true, cuts: true},
 	"pings":    {lasting: true, cuts: true, pings: true, strangers: true, skew: time.Millisecond},
 	"mlasting": {lasting: true, majority: true, witnesses: 2, moves: true, skew: time.Millisecond},
+	"drains":   {lasting: true, cuts: true, drain: true},
+	"mdrains":  {lasting: true, majority: true, witnesses: 1, drain: true},
 	"few":      {lasting: true, majority: true, witnesses: 1, voters: 3, pings: true, strangers: true},
 	"many":     {lasting: true, majority: true, witnesses: 4, nodes: 5, moves: true, pings: true, skew: time.Millisecond},
 	"apart":    {lasting: true, apart: true, nodes: 3, majority: true, witnesses: 2, skew: 9 * time.Millisecond},

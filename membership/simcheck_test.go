@@ -157,6 +157,7 @@ func (w *world) watch() {
 	for i, a := range w.nodes {
 		for _, b := range w.nodes[:i] {
 			both := a.kernel.accepts(w.now).Intersect(b.kernel.accepts(w.now))
+			w.checkShown(a, b, !both.Empty())
 			since := &w.overlap[i][b.i]
 			switch {
 			case both.Empty() || w.severed(i, b.i) || !(w.hears(i, b.i, 0) && w.hears(b.i, i, 0)):

@@ -30,6 +30,9 @@ func (w *world) hardships(end time.Duration) {
 	if w.f.strangers && w.chance(0.1) {
 		fault = 14
 	}
+	if w.f.drain && w.chance(0.4) {
+		fault = 15
+	}
 	n := w.nodes[w.IntN(nodes)]
 	o := w.nodes[(n.i+1+w.IntN(nodes-1))%nodes]
 	switch fault {
@@ -89,6 +92,11 @@ func (w *world) hardships(end time.Duration) {
 	case 11:
 		if n.up {
 			n.does(func(*Core, time.Duration) { w.move(n) })
+		}
+	case 15:
+		if n.up {
+			w.logf(n, "drain %v", !n.core.drain)
+			n.does(func(c *Core, now time.Duration) { c.Drain(now, !c.drain) })
 		}
 	case 14:
 		w.strange()

@@ -236,6 +236,10 @@ func (n *simNode) note() {
 			n.told = n.told.Union(e.Buckets)
 		case Closed:
 			n.told = n.told.Minus(e.Buckets)
+		case Overlapped:
+			if n.w.exempt == 0 && !n.w.f.recorded {
+				n.w.fail("%s raises a false alarm: %v", n.name, e)
+			}
 		}
 		n.w.logf(n, "says: %v", e)
 		if n.record != nil {

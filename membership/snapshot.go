@@ -23,6 +23,7 @@ type Snapshot struct {
 	LeaseLeft time.Duration // by this node's own clock
 	Members   []MemberInfo  // this node first
 	Stats     Stats
+	Overlap   Overlap // that has lasted for longer than a lease
 }
 
 // A MemberInfo is one node as this one sees it.
@@ -45,7 +46,7 @@ func (c *Core) Snapshot(now time.Duration) Snapshot {
 	c.now = now
 	s := Snapshot{
 		State: c.State(), Why: c.why(), Master: c.Master(), Open: c.open, Rest: c.rest, Assigned: c.mine,
-		Policy: "lan", Have: 1, Need: 1, Frozen: c.Frozen(), N: c.n, Stats: c.stats,
+		Policy: "lan", Have: 1, Need: 1, Frozen: c.Frozen(), N: c.n, Stats: c.stats, Overlap: c.overlap(),
 	}
 	s.Epoch, _ = c.epoch()
 	if c.confirmed > 0 && c.holds() {

@@ -83,6 +83,7 @@ type world struct {
 	bad      []string
 	exempt   int
 	overlap  [maxSim][maxSim]time.Duration // since when two accept although they hear each other
+	doubled  [maxSim][maxSim]time.Duration // since when two accept, for any reason
 	worst    time.Duration
 	service
 	message []byte // being written
