@@ -24,7 +24,7 @@ const (
 	whyClone    = "another machine uses this node's name"
 	whyLost     = "somebody else changed the kernel's table"
 	whyAsked    = "asked to"
-	whyLink     = "no carrier on the share's interface"
+	whyLink     = "no carrier on the share's interface, or its filter is not usable"
 	whyFrames   = "the frames that others hear do not come here"
 	whyLapsed   = "the lease lapsed"
 	whyUnheard  = "no lease for half its time: others do not answer"

@@ -9,7 +9,7 @@ import (
 
 var (
 	cited   = regexp.MustCompile(`\b[HVMS][1-9]\b`)
-	defined = regexp.MustCompile(`(?m)^- \*\*([HVMS][1-9])\*\* `)
+	defined = regexp.MustCompile(`(?m)^\| \*\*([HVMS][1-9])\*\* `)
 )
 
 // The code cites the protocol's rules by labels: each must be one of docs/protocol.md.
