@@ -69,7 +69,8 @@ func (q *questioner) says(master string) string {
 			return fmt.Sprintf("nobody answers solicitations of %v from here, but %s is the master and should: "+
 				"does a switch snoop MLD, with no querier on the LAN?", a, master)
 		default:
-			return fmt.Sprintf("nobody answers ARP requests for %v from here, but %s is the master and should", a, master)
+			return fmt.Sprintf("nobody answers ARP requests for %v from here, but %s is the master and should: "+
+				"does a switch drop them (ARP inspection)? Let it trust the directors' ports", a, master)
 		}
 	}
 	return ""

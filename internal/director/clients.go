@@ -2,17 +2,13 @@ package director
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"maps"
 	"net/netip"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/vishvananda/netlink"
 
 	"saru/internal/probe"
 	"saru/internal/prober"
@@ -24,6 +20,12 @@ import (
 const (
 	// lookEvery is how often the cluster is looked at, and the reports are judged.
 	lookEvery = 500 * time.Millisecond
+	// lookSoon takes its place while a verdict on this director is near.
+	lookSoon = 100 * time.Millisecond
+	// diagnoseEvery is how often causes are looked for while probes fail.
+	diagnoseEvery = 2 * time.Second
+	// maxProbers bounds the addresses that are remembered as directors'.
+	maxProbers = 64
 	// heldFor is for how many seconds a director must have had a bucket that probes are
 	// sent into, at least.
 	heldFor = 2
@@ -35,35 +37,29 @@ const (
 // clients tries the other directors as a client would, and says whether clients are
 // answered through each. It is a task.
 type clients struct {
-	log      *slog.Logger
-	d        *daemon
-	families []*family
-	held     map[string]*held
-	settings *Settings // that the buckets of held are divided by
-	start    time.Time
-	sampled  time.Duration // when held last was
-	frames   uint64        // other directors' heartbeats on the clients' LAN, ever
-	hearing  hearing
-	reach    probe.Reach
-	up       chan struct{}
-	tries    atomic.Bool // the others, as share.probe says; else it only shows what they find
-	acts     atomic.Bool // gives this director's share away when clients get nothing through it
-	part     probe.Part  // that this director shall have
+	log        *slog.Logger
+	d          *daemon
+	ways       []*clientWay
+	held       map[string]*held
+	settings   *Settings // that the buckets of held are divided by
+	start      time.Time
+	sampled    time.Duration // when held last was
+	neighbours neighbours
+	standing   probe.Standing // of this director
+	blamed     int            // the way on which it was last at fault
+	causes     string         // that it has found, while any probes fail
+	diagnosed  time.Duration  // when it last looked for them
+	bulletin   chan string    // the latest, until it is gossiped
+	up         chan struct{}
+	tries      atomic.Bool // the others, as share.probe says; else it only shows what they find
+	acts       atomic.Bool // gives this director's share away when clients get nothing through it
+	part       probe.Part  // that this director shall have
 
 	mu     sync.Mutex
-	from   []netip.Addr             // that directors probe from
-	found  map[string]ClientsStatus // by director
-	told   map[string]bool          // directors that people know to fail
-	counts map[string]uint64        // probes, by what came of them
-}
-
-// ClientsStatus says whether clients are answered through a director, as those that
-// try it find.
-type ClientsStatus struct {
-	View  string    `json:"view"`  // "answered", "reached", "not answered", "refused", ...
-	Since time.Time `json:"since"` // when that was found first
-	By    []string  `json:"by"`    // the directors that find so
-	Fails bool      `json:"fails"` // clients get nothing through it, and something through others
+	from   map[netip.Addr]time.Duration // when a director last named it as its probes' source
+	found  map[string]ClientsStatus     // by director
+	told   map[string]bool              // directors that people know to fail
+	counts map[string]uint64            // probes, by what came of them
 }
 
 // held is what a director has open.
@@ -88,12 +84,16 @@ func (h *held) since(seconds int) (s partition.Set) {
 func newClients(d *daemon) *clients {
 	c := &clients{
 		log: d.log, d: d, held: map[string]*held{}, start: time.Now(), up: make(chan struct{}),
+		neighbours: neighbours{device: d.settings.Interface, pings: d.settings.Ping}, bulletin: make(chan string, 1),
+		from:  map[netip.Addr]time.Duration{},
 		found: map[string]ClientsStatus{}, told: map[string]bool{}, counts: map[string]uint64{},
 	}
 	c.set(d.settings.Probe)
 	for _, is4 := range []bool{true, false} {
 		if slices.ContainsFunc(d.settings.VIPs, func(v netip.Prefix) bool { return v.Addr().Is4() == is4 }) {
-			c.families = append(c.families, newFamily(d.settings.Node, len(d.settings.ids), is4))
+			for _, routed := range []bool{false, true} {
+				c.ways = append(c.ways, newClientWay(d.settings.Node, len(d.settings.ids), is4, routed))
+			}
 		}
 	}
 	return c
@@ -114,26 +114,77 @@ func (c *clients) now() time.Duration { return time.Since(c.start) }
 
 // Run tries them until ctx ends.
 func (c *clients) Run(ctx context.Context) error {
+	var beside sync.WaitGroup
+	defer beside.Wait()
+	beside.Go(func() { c.neighbours.watch(ctx) })
+	beside.Go(func() { c.gossip(ctx) })
 	close(c.up)
 	for next := time.Duration(0); ctx.Err() == nil; {
-		if c.now() >= next {
-			if c.look(ctx) != nil {
+		if failed := c.try(ctx); failed || c.now() >= next {
+			again, err := c.look(ctx)
+			if err != nil {
 				return nil // only when ctx ended
 			}
-			next = c.now() + lookEvery
+			next = c.now() + again
+			continue
 		}
 		due := next
-		for _, f := range c.families {
-			c.try(ctx, f, f.watcher.Next(c.now(), f.field))
-			due = min(due, f.watcher.Due())
+		for _, w := range c.ways {
+			due = min(due, w.watcher.Due())
 		}
 		task.Pause(ctx, max(due-c.now(), 10*time.Millisecond))
 	}
 	return nil
 }
 
-// look notes who has what, and judges by what all report.
-func (c *clients) look(ctx context.Context) error {
+// gossip spreads bulletins until ctx ends. One may take a second, which probes cannot wait for.
+func (c *clients) gossip(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case text := <-c.bulletin:
+			c.d.gossip.spread(func(m *meta) { m.Probes = text })
+		}
+	}
+}
+
+// look judges all directors by all reports, and acts on the verdict on this one. It returns
+// when to look again.
+func (c *clients) look(ctx context.Context) (again time.Duration, err error) {
+	if err := c.sample(ctx); err != nil {
+		return 0, err
+	}
+	self, peers := c.settings.Node, c.d.gossip.members()
+	bulletins := map[string]bulletin{}
+	for name := range c.held {
+		bulletins[name] = parseBulletin(peers[name].Probes)
+	}
+	bulletins[self] = c.publish()
+	c.learnProbers(bulletins)
+	rulings, own := c.judge(bulletins)
+	switch failing := c.note(rulings, bulletins); {
+	case !failing:
+		c.causes = ""
+	case c.now()-c.diagnosed >= diagnoseEvery:
+		c.causes, c.diagnosed = c.d.diagnose(), c.now()
+	}
+	// A trial has to succeed on the way that failed.
+	if i := slices.IndexFunc(own, func(f probe.Finding) bool { return f.Fault }); i >= 0 {
+		c.blamed = i
+	}
+	if !c.acts.Load() {
+		c.standing, own[c.blamed] = probe.Standing{}, probe.Finding{}
+	}
+	again = lookEvery
+	if v := rulings[self]; c.acts.Load() && (v.Fault || v.View == probe.Doubtful) {
+		again = lookSoon
+	}
+	return again, c.give(ctx, c.standing.Update(c.now(), own[c.blamed]))
+}
+
+// sample notes who has which buckets, and where probes go.
+func (c *clients) sample(ctx context.Context) error {
 	if s := c.d.current(); s != c.settings {
 		c.settings = s // a bucket is other flows now
 		clear(c.held)
@@ -147,51 +198,71 @@ func (c *clients) look(ctx context.Context) error {
 			h.before = append(h.before, h.now)
 			h.before = h.before[max(0, len(h.before)-settledFor):]
 		}
-		c.listen()
 	}
-	names := slices.Sorted(maps.Keys(c.held))
-	peers := c.d.gossip.members()
-	found := map[string]probe.Finding{}
-	var own []string
-	part := probe.Whole
-	for i, f := range c.families {
-		was := f.why
-		f.follow(c.settings, c.d.ipvs, c.now(), c.tries.Load())
-		if f.why != was && f.why != "" {
-			c.log.Info("this director does not try others as clients do", "family", f, "why", f.why)
+	for _, w := range c.ways {
+		if w.router = c.neighbours.router(w.is4); w.routed && w.router == [6]byte{} {
+			continue
 		}
+		was := w.why
+		w.follow(c.settings, c.d.ipvs, c.now(), c.tries.Load())
+		if w.why != was && w.why != "" && !w.routed {
+			c.log.Info("this director does not try others as clients do", "family", w, "why", w.why)
+		}
+	}
+	return nil
+}
+
+// publish returns this director's bulletin, and has it gossiped.
+func (c *clients) publish() bulletin {
+	b := bulletin{reports: make([]string, len(c.ways)), causes: c.causes}
+	for i, w := range c.ways {
+		if !w.able() {
+			continue
+		}
+		r := w.watcher.Report(c.now())
+		r.Out = c.part != probe.Whole
+		if !w.routed {
+			r.Reach, b.from = c.neighbours.reach(), append(b.from, w.own)
+		}
+		b.reports[i] = r.Text()
+	}
+	select {
+	case <-c.bulletin: // outdated
+	default:
+	}
+	c.bulletin <- b.text()
+	return b
+}
+
+// judge returns the worst ruling on each director, and the finding about this one on each way.
+func (c *clients) judge(bulletins map[string]bulletin) (rulings map[string]ruling, own []probe.Finding) {
+	names, out := slices.Sorted(maps.Keys(bulletins)), map[string]bool{}
+	rulings, own = map[string]ruling{}, make([]probe.Finding, len(c.ways))
+	for i, w := range c.ways {
 		reports := map[string]probe.Report{}
-		for _, name := range names {
-			texts := strings.Split(peers[name].Probes, reportsApart)
-			if i < len(texts) {
-				if r, ok := probe.ParseReport(texts[i], names); ok {
-					reports[name] = r
-				}
+		for name, b := range bulletins {
+			if r, ok := probe.ParseReport(b.report(i), names); ok {
+				reports[name], out[name] = r, r.Out
 			}
 		}
-		r := f.watcher.Report(c.now())
-		r.Reach = c.reach
-		if f.able() {
-			reports[c.d.settings.Node] = r
+		counted := w.counts
+		if w.look(c.now(), c.held, reports); !w.counts {
+			continue
 		}
-		if !c.acts.Load() {
-			f.standing = probe.Standing{}
-		} else {
-			part = max(part, f.standing.Update(c.now(), probe.Judge(c.d.settings.Node, reports)))
+		if !counted {
+			c.log.Info("the router passes probes on, so its way to the directors is tested, too", "way", w)
 		}
-		text := ""
-		if r.Out = f.standing.Part() != probe.Whole; f.able() {
-			reports[c.d.settings.Node], text = r, r.Text()
-		}
-		own = append(own, text)
-		f.look(c.held, reports)
 		for _, name := range names {
-			found[name] = worse(found[name], probe.Judge(name, reports))
+			f := probe.Judge(name, reports)
+			v := worse(rulings[name], ruling{Finding: f, way: w})
+			v.out = out[name]
+			rulings[name] = v
+			if name == c.settings.Node {
+				own[i] = f
+			}
 		}
 	}
-	c.d.gossip.spread(func(m *meta) { m.Probes = strings.Join(own, reportsApart) })
-	c.note(names, found)
-	return c.give(ctx, part)
+	return rulings, own
 }
 
 // give changes the part of the share that this director shall have.
@@ -205,30 +276,13 @@ func (c *clients) give(ctx context.Context, part probe.Part) error {
 		probe.Trial: "takes a few buckets, to see whether clients are answered again",
 		probe.Whole: "takes its whole share again",
 	}[part]
-	c.log.Info("this director " + text)
+	level := slog.LevelInfo
+	if part == probe.None {
+		level = slog.LevelWarn
+	}
+	c.log.Log(ctx, level, "this director "+text)
 	c.d.engine.events.note(eventClients, "%s %s", c.d.settings.Node, text)
 	return c.d.engine.ask(ctx, func(now time.Duration) { c.d.engine.give(now, part) })
-}
-
-// listen notes whether others are heard on the clients' LAN.
-func (c *clients) listen() {
-	link, err := netlink.LinkByName(c.settings.Interface)
-	if err != nil || link.Attrs().Statistics == nil {
-		c.hearing, c.reach = hearing{}, probe.NotKnown // the interface is gone for now
-		return
-	}
-	c.reach = c.hearing.add(received{link.Attrs().Statistics.RxPackets, c.frames})
-}
-
-// reportsApart stands between a director's reports, IPv4 first.
-const reportsApart = "/"
-
-// worse returns which of two findings, of two families, people have to know.
-func worse(a, b probe.Finding) probe.Finding {
-	if a.Fault || !b.Fault && a.View >= b.View {
-		return a
-	}
-	return b
 }
 
 // holdings notes what each director that is heard has open.
@@ -237,12 +291,7 @@ func (c *clients) holdings(ctx context.Context) error {
 	macs := map[string][6]byte{c.d.settings.Node: {}} // of those that are heard, and this one
 	err := c.d.engine.ask(ctx, func(now time.Duration) {
 		all = c.d.engine.core.AppendHoldings(nil)
-		c.frames = 0
-		for _, p := range c.d.engine.paths {
-			if p.frame != nil {
-				c.frames += p.received
-			}
-		}
+		c.neighbours.alone.Store(c.tries.Load() && c.d.engine.hearsDatagramsOnly(now))
 		for _, m := range c.d.engine.core.Snapshot(now).Members {
 			if m.Heard {
 				macs[m.Name] = c.d.engine.ways[m.Node].mac
@@ -268,44 +317,6 @@ func (c *clients) holdings(ctx context.Context) error {
 	return nil
 }
 
-// note keeps what was found of each director, and tells people what is new.
-func (c *clients) note(names []string, found map[string]probe.Finding) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	gone := func(name string) bool { return !slices.Contains(names, name) }
-	maps.DeleteFunc(c.found, func(name string, _ ClientsStatus) bool { return gone(name) })
-	maps.DeleteFunc(c.told, func(name string, _ bool) bool { return gone(name) })
-	for _, name := range names {
-		f, was := found[name], c.found[name]
-		is := ClientsStatus{View: c.viewed(f.View), Since: was.Since, By: append([]string{}, f.By...), Fails: f.Fault}
-		if was.View != is.View {
-			is.Since = time.Now().Round(0)
-		}
-		c.found[name] = is
-		switch {
-		case f.Fault && !c.told[name]:
-			c.told[name] = true
-			c.log.Warn("clients get nothing through a director", "director", name, "connections", is.View, "from", is.By, "answered_through", f.Beside)
-			c.d.engine.events.add(Event{Kind: eventClients, Node: name, Why: is.View, Text: fmt.Sprintf(
-				"clients get nothing through %s: connections from %s are %s there, and answered through %s", name, strings.Join(is.By, " and "), is.View, f.Beside)})
-		case f.View == probe.Serves && c.told[name]:
-			delete(c.told, name)
-			c.log.Info("clients are answered through a director again", "director", name)
-			c.d.engine.events.add(Event{Kind: eventClients, Node: name, Text: fmt.Sprintf("clients are answered through %s again", name)})
-		}
-	}
-}
-
-// viewReached is what can be said where no service can be tried.
-const viewReached = "reached"
-
-func (c *clients) viewed(v probe.View) string {
-	if v == probe.Serves && !slices.ContainsFunc(c.families, func(f *family) bool { return f.field.Served }) {
-		return viewReached
-	}
-	return v.String()
-}
-
 // status returns what was found of each director, and how many probes had which
 // outcome. It may be called on nil.
 func (c *clients) status() (found map[string]ClientsStatus, probes map[string]uint64) {
@@ -317,77 +328,67 @@ func (c *clients) status() (found map[string]ClientsStatus, probes map[string]ui
 	return maps.Clone(c.found), maps.Clone(c.counts)
 }
 
-// try sends probes, and waits for what comes of them.
-func (c *clients) try(ctx context.Context, f *family, due []probe.Attempt) {
-	var asked []probe.Attempt
+// try sends the probes that are due on all ways, and waits for their outcomes. It reports
+// whether any failed.
+func (c *clients) try(ctx context.Context) (failed bool) {
+	type sent struct {
+		probe.Attempt
+		way    *clientWay
+		bucket int
+	}
+	var asked []sent
 	var questions []prober.Question
-	var buckets []int
-	for _, a := range due {
-		q, bucket, ok := f.question(a, c.held[a.To])
-		if !ok {
-			f.watcher.Done(c.now(), a, probe.Void)
-			continue
+	for _, w := range c.ways {
+		for _, a := range w.watcher.Next(c.now(), w.field) {
+			if q, bucket, ok := w.question(a, c.held[a.To]); ok {
+				asked, questions = append(asked, sent{a, w, bucket}), append(questions, q)
+			} else {
+				w.watcher.Done(c.now(), a, probe.Void)
+			}
 		}
-		asked, questions, buckets = append(asked, a), append(questions, q), append(buckets, bucket)
 	}
 	if len(asked) == 0 {
-		return
+		return false
 	}
 	answers, err := prober.Ask(c.settings.Interface, questions, probe.AnswerWithin)
 	if err != nil {
 		c.log.Debug("other directors are not tried", "err", err)
 		answers = make([]prober.Answer, len(asked)) // none was sent
-	} else if slices.ContainsFunc(answers, func(a prober.Answer) bool { return !a.Accepted }) && c.holdings(ctx) != nil {
-		return // only when ctx ended
+	}
+	for i, a := range answers {
+		failed = failed || a.Sent && (!a.Came || questions[i].Handshake && !a.Accepted && asked[i].way.field.Served)
+	}
+	if failed && c.holdings(ctx) != nil {
+		return false // only when ctx ended
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for i, a := range asked {
 		o := probe.Void
-		if h := c.held[a.To]; h != nil && h.now.Has(buckets[i]) { // else the bucket moved meanwhile
-			o = f.outcome(a, answers[i], h)
+		if h := c.held[a.To]; h != nil && h.now.Has(a.bucket) { // else the bucket moved meanwhile
+			o = a.way.outcome(a.Attempt, answers[i], h)
 		}
-		c.counts[o.String()]++
-		f.watcher.Done(c.now(), a, o)
-	}
-}
-
-// lasts says for how long that has been so.
-func (s *ClientsStatus) lasts() string {
-	return strings.TrimSuffix(ago(max(0, time.Since(s.Since))), " ago")
-}
-
-func (s *ClientsStatus) text() string {
-	if len(s.By) == 0 {
-		return "-" // nobody has tried
-	}
-	return s.View + " for " + s.lasts()
-}
-
-// answered says whether clients are answered through all that serve, as far as others
-// have tried.
-func (st *Status) answered() string {
-	var fail []string
-	tried, serving := 0, 0
-	for i := range st.Members {
-		m := &st.Members[i]
-		if m.Clients.Fails {
-			fail = append(fail, m.Name)
+		if a.way.counts {
+			c.counts[o.String()]++
 		}
-		if m.Buckets > 0 {
-			serving++
-			if m.Clients.View == probe.Serves.String() {
-				tried++
+		a.way.done(c.now(), a.Attempt, o)
+	}
+	return failed
+}
+
+// learnProbers remembers the addresses that directors probe from. A director's probes stay
+// in IPVS for a minute after it has gone.
+func (c *clients) learnProbers(bulletins map[string]bulletin) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, b := range bulletins {
+		for _, a := range b.from {
+			if _, known := c.from[a]; known || len(c.from) < maxProbers {
+				c.from[a] = c.now()
 			}
 		}
 	}
-	switch {
-	case len(fail) > 0:
-		return "; clients get NOTHING through " + strings.Join(fail, " and ")
-	case serving > 0 && tried == serving:
-		return "; clients are answered through each"
-	}
-	return ""
+	maps.DeleteFunc(c.from, func(_ netip.Addr, at time.Duration) bool { return c.now()-at > 2*time.Minute })
 }
 
 // probers returns the addresses that directors probe from. It may be called on nil.
@@ -397,5 +398,5 @@ func (c *clients) probers() []netip.Addr {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return slices.Clone(c.from)
+	return slices.SortedFunc(maps.Keys(c.from), netip.Addr.Compare)
 }

@@ -4,8 +4,10 @@ import (
 	"encoding/json"
 	"net/netip"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -43,7 +45,7 @@ func TestTargets(t *testing.T) {
 		{true, traced, []target{{at: netip.MustParseAddrPort("10.9.0.100:9")}, {at: netip.MustParseAddrPort("10.9.7.0:9")}}},
 		{false, nil, []target{{at: netip.MustParseAddrPort("[2001:db8::100]:9")}}},
 	} {
-		if got := (&family{is4: c.is4}).targetsOf(vips, c.all, nil); !reflect.DeepEqual(got, c.want) {
+		if got := (&clientWay{is4: c.is4}).targetsOf(vips, c.all, nil); !reflect.DeepEqual(got, c.want) {
 			t.Errorf("IPv4 %v: %v, want %v", c.is4, got, c.want)
 		}
 	}
@@ -63,10 +65,10 @@ func TestQuestions(t *testing.T) {
 		{"src-addr", 256, 1, false},
 	} {
 		for _, method := range []string{"hash", "block"} {
-			s := &Settings{VIPs: partition.Hosts(netip.MustParseAddr("10.9.0.100")), Buckets: c.buckets, MAC: []byte{2, 0, 0, 0, 0, 9}}
+			s := &Settings{VIPs: partition.Hosts(netip.MustParseAddr("10.9.0.100")), IPVS: true, Buckets: c.buckets, MAC: []byte{2, 0, 0, 0, 0, 9}}
 			s.Sense, _ = partition.ParseSense(c.sense)
 			s.Method, _ = partition.ParseMethod(method)
-			f := newFamily("d1", 1, true)
+			f := newClientWay("d1", 1, true, false)
 			f.own, f.divides, f.targets = netip.MustParseAddr("10.9.0.2"), s, f.targetsOf(s.VIPs, nil, nil)
 			var err error
 			if f.divider, err = partition.NewDivider(s.Plan()); err != nil {
@@ -94,6 +96,12 @@ func TestQuestions(t *testing.T) {
 			if _, _, ok := f.question(probe.Attempt{To: "d2", Kind: probe.Touch}, h); ok {
 				t.Errorf("%s by %s: touched in buckets where it may be silent", c.sense, method)
 			}
+			h.before = slices.Repeat(h.before, settledFor)
+			for range 20 {
+				if touch, _, _ := f.question(probe.Attempt{To: "d2", Kind: probe.Touch}, h); touch.From.Port()%2 == q.From.Port()%2 {
+					t.Fatalf("%s by %s: a touch from %v may complete a handshake such as %v", c.sense, method, touch.From, q.From)
+				}
+			}
 		}
 	}
 }
@@ -102,7 +110,7 @@ func TestQuestions(t *testing.T) {
 // a real server.
 func TestOutcomes(t *testing.T) {
 	h, other := &held{mac: [6]byte{2, 1}}, [6]byte{2, 2}
-	f := newFamily("d1", 1, true)
+	f := newClientWay("d1", 1, true, false)
 	f.targets = []target{{serves: true}, {}}
 	touch, hand, any := probe.Attempt{To: "d2"}, probe.Attempt{To: "d2", Kind: probe.Handshake}, probe.Attempt{To: "d2", Kind: probe.Handshake, Service: 1}
 	for _, c := range []struct {
@@ -158,4 +166,52 @@ func TestProbedPorts(t *testing.T) {
 			t.Errorf("%v: %v", c.ports, err)
 		}
 	}
+}
+
+// A router that passes no probe on is left alone, until another director finds that it does.
+func TestRouterIsScouted(t *testing.T) {
+	w := newClientWay("d1", 1, true, true)
+	w.own, w.router, w.divider, w.targets = netip.MustParseAddr("10.9.0.2"), [6]byte{2}, &partition.Divider{}, []target{{serves: true}}
+	h := &held{}
+	h.now.Add(1)
+	h.before = []partition.Set{h.now, h.now}
+	var now time.Duration
+	minute := func(reports map[string]probe.Report) (sent int) {
+		for end := now + time.Minute; now < end; now += time.Second {
+			w.look(now, map[string]*held{"d1": h, "d2": h}, reports)
+			for _, a := range w.watcher.Next(now, w.field) {
+				w.done(now, a, probe.Silence)
+				sent++
+			}
+		}
+		return sent
+	}
+	if sent := minute(nil); sent != scouts || w.counts {
+		t.Errorf("%d probes without an answer; the way counts: %v", sent, w.counts)
+	}
+	if sent := minute(map[string]probe.Report{"d2": {Views: map[string]probe.View{"d1": probe.Serves}}}); sent != 60 || !w.counts {
+		t.Errorf("%d probes after another's was answered; the way counts: %v", sent, w.counts)
+	}
+}
+
+// Storm control explains the failure of the director that found it, a stale VIP everybody's.
+func TestCausesOf(t *testing.T) {
+	all := map[string]bulletin{"d1": {causes: "sv"}, "d2": {causes: "?"}}
+	for name, storm := range map[string]bool{"d1": true, "d2": false} {
+		s := ClientsStatus{Causes: causesOf(name, all)}
+		if got := s.failure(); strings.Contains(got, "storm control") != storm || !strings.Contains(got, "stale VIP") {
+			t.Errorf("%s: %s", name, got)
+		}
+	}
+}
+
+func FuzzBulletin(f *testing.F) {
+	f.Add("0tw3fa9c1s/ f 10.9.0.2,2001:db8::2 later")
+	f.Add("")
+	f.Fuzz(func(t *testing.T, text string) {
+		b := parseBulletin(text)
+		if again := parseBulletin(b.text()); len(b.from) > 2 || !reflect.DeepEqual(b, again) {
+			t.Errorf("%q is %+v, and then %+v", text, b, again)
+		}
+	})
 }

@@ -83,7 +83,6 @@ type daemon struct {
 	running  sync.RWMutex             // held while a sibling asks
 	inner    context.Context          // ends when the engine does; nil: it does not run
 
-	obstacles obstacles
 	listening time.Time // since when this node hears the others
 	strangers strangers
 	lanState  lanState
@@ -148,7 +147,7 @@ func (d *daemon) run(ctx context.Context) (err error) {
 		for _, l := range d.lans() {
 			tasks = append(tasks, l)
 		}
-		tasks = append(tasks, d.applier, task.Func{Name: "interfaces", Do: d.watchInterfaces}, task.Func{Name: "policies", Do: d.watchPolicies}, task.Func{Name: "announcements", Do: d.announce}, task.Func{Name: "answers", Do: d.watchAnswers})
+		tasks = append(tasks, d.applier, task.Func{Name: "interfaces", Do: d.watchInterfaces}, task.Func{Name: "announcements", Do: d.announce}, task.Func{Name: "answers", Do: d.watchAnswers})
 		tasks = append(tasks, d.clients)
 		if !s.Forward {
 			tasks = append(tasks, task.Func{Name: "flooding", Do: d.watchFlooding})
@@ -338,7 +337,9 @@ func (d *daemon) warnOfObstacles() {
 	if err != nil {
 		d.log.Warn("other people's rules cannot be read", "err", err)
 	}
-	d.obstacles.tell(d.log, all)
+	for _, o := range all {
+		d.log.Warn("a rule of somebody else's is in the way", "where", o.Where, "what", o.What)
+	}
 	tooLarge, err := d.lan.Unannounced()
 	if err != nil {
 		d.log.Warn("the LAN's subnets cannot be read", "err", err)

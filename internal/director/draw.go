@@ -3,12 +3,9 @@ package director
 import (
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
-
-	"saru/internal/probe"
 )
 
 const barWidth = 24
@@ -97,17 +94,7 @@ func (st *Status) troubles() (all []string) {
 		return all
 	}
 	add(st.State != "ready" && st.State != "left", "this node is %s%s", st.State, because(st.Why))
-	for i := range st.Members {
-		m := &st.Members[i]
-		add(m.Clients.Fails, "clients get nothing through %s for %s: connections from %s are %s there, and answered through others",
-			m.Name, m.Clients.lasts(), strings.Join(m.Clients.By, " and "), m.Clients.View)
-	}
-	if slices.ContainsFunc(st.Members, func(m MemberStatus) bool { return m.Clients.View == viewReached }) {
-		for i := range st.Members {
-			m := &st.Members[i]
-			add(m.Clients.View == probe.Unclear.String(), "%s has answered nothing for %s, not even at a closed port, and others do: does a firewall there keep clients out?", m.Name, m.Clients.lasts())
-		}
-	}
+	all = append(all, st.failedProbes()...)
 	for _, s := range st.Strangers {
 		add(true, "%s says that %s is its own, and is no director of this cluster: take the address off it", s.MAC, s.Addr)
 	}

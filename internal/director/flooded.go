@@ -77,6 +77,13 @@ func (l *lanState) set(watcher, says string) (news bool) {
 	return news
 }
 
+// troubled reports whether a watcher has found something.
+func (l *lanState) troubled(watcher string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.says[watcher] != ""
+}
+
 // all returns the troubles, in the order of the watchers' names.
 func (l *lanState) all() []string {
 	l.mu.Lock()

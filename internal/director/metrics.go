@@ -19,6 +19,7 @@ func (d *daemon) scrape(s *metrics.Sink) error {
 	if err != nil {
 		return err
 	}
+	d.addOthers(ctx, st)
 	st.scrape(s)
 	return nil
 }
@@ -49,11 +50,7 @@ func (st *Status) scrape(s *metrics.Sink) {
 	s.Counter("filter_resets_total", "Times that the table was found changed by others.", st.Filter.Resets)
 	s.Gauge("worst_tick_seconds", "By how much a tick was ever late.", st.Engine.WorstTickMS/1000)
 	s.Counter("stand_in_turns_total", "Turns of the protocol done while the kernel held up the engine's own thread.", st.Engine.StandInTurns)
-	for i := range st.Members {
-		if m := &st.Members[i]; len(m.Clients.By) > 0 {
-			s.Flag("clients_fail", "1 if clients get nothing through a director, and something through others.", m.Clients.Fails, "director", m.Name)
-		}
-	}
+	st.scrapeClients(s)
 	for outcome, n := range st.Probes {
 		s.Counter("probes_total", "Connections tried through other directors, by what came of them.", n, "outcome", outcome)
 	}

@@ -21,6 +21,8 @@
 //     again, and not a service that has none. Only a director through which none is
 //     reached in thirty handshakes, while they are through others, is at fault;
 //   - neither does a lost packet: only several in a row, for two seconds;
+//   - neither does the end of a failure of all, which some watchers notice first;
+//   - silence at a closed port counts only if that port was answered before;
 //   - a director that reports nothing counts for nobody and against nobody;
 //   - a director takes its whole share back at most once a minute;
 //   - a director sends at most MaxRate probes a second, however many others there are.

@@ -30,6 +30,7 @@ type Finding struct {
 	View   View     // of those that speak against it; else the best that anybody has
 	By     []string // who has that view, in order
 	Beside string   // if Fault: another director, which serves or hears others
+	Alike  bool     // it fails, and so do all that have their whole share: the service is down
 }
 
 // Judge returns what the reports, by director, say of the one called name. Who has
@@ -38,6 +39,30 @@ type Finding struct {
 // A director through which anybody is answered is not at fault. At fault is only
 // who can be compared with such a one, so not all are at fault at once.
 func Judge(name string, reports map[string]Report) Finding {
+	f := accuse(name, reports)
+	f.Alike = !f.Fault && f.View.Fails() && reports[name].Reach != HearsNobody && othersFail(name, reports)
+	return f
+}
+
+// othersFail reports whether other directors with their whole share were probed, and all
+// in vain.
+func othersFail(name string, reports map[string]Report) (probed bool) {
+	for _, r := range reports {
+		for other, v := range r.Views {
+			switch {
+			case other == name || reports[other].Out:
+			case !v.Fails():
+				return false
+			default:
+				probed = true
+			}
+		}
+	}
+	return probed
+}
+
+// accuse is Judge without Finding.Alike.
+func accuse(name string, reports map[string]Report) Finding {
 	by := map[View][]string{}
 	witnesses, touched := 0, false
 	for _, who := range slices.Sorted(maps.Keys(reports)) {
@@ -64,7 +89,7 @@ func Judge(name string, reports map[string]Report) Finding {
 			f = Finding{View: v, By: by[v]}
 		}
 	}
-	if against < min(2, witnesses) || f.View == Silent && !touched {
+	if against == 0 || against < min(2, witnesses) || f.View == Silent && !touched {
 		return f
 	}
 	from := slices.Sorted(maps.Keys(reports))

@@ -33,7 +33,7 @@ func TestOneFails(t *testing.T) {
 						within = 25 * time.Second
 					}
 					w.run(within, func() { check(t, w, "the others", sound(w, bad)) })
-					check(t, w, "soon after", bad.standing.Part() == None)
+					check(t, w, "soon after", bad.standing.Part() != Whole)
 					w.run(15*time.Second+time.Duration(w.rand.Int64N(int64(15*time.Second))), func() {
 						check(t, w, "later", bad.standing.Part() != Whole && sound(w, bad))
 					})
@@ -115,17 +115,18 @@ func (w *world) answered(to int) bool {
 // belongs to no connection neither.
 func TestOthersFaults(t *testing.T) {
 	for name, f := range map[string]func(w *world){
-		"packets are lost":                              func(w *world) { w.loss = 0.2 },
-		"some real servers are dead":                    func(w *world) { w.dead = 0.7 },
-		"all real servers are dead":                     func(w *world) { w.dead = 1 },
-		"no services":                                   func(w *world) { w.services = 0 },
-		"a firewall on one, and no service to be tried": func(w *world) { w.services = 0; w.later(func() { w.nodes[0].ill = mute }) },
-		"a firewall on one":                             func(w *world) { w.nodes[0].noTouch = true },
-		"a firewall on all":                             func(w *world) { firewalls(w) },
-		"no director reaches one":                       func(w *world) { w.later(func() { each(w, func(n *simNode) { n.ill = stranded }) }) },
-		"nobody answers":                                func(w *world) { w.later(func() { each(w, func(n *simNode) { n.ill = mute }) }) },
-		"no services on any":                            func(w *world) { w.later(func() { each(w, func(n *simNode) { n.ill = empty }) }) },
-		"the whole LAN is gone":                         func(w *world) { w.later(func() { each(w, func(n *simNode) { n.ill = isolated }) }) },
+		"packets are lost":                       func(w *world) { w.loss = 0.2 },
+		"some real servers are dead":             func(w *world) { w.dead = 0.7 },
+		"all real servers are dead":              func(w *world) { w.dead = 1 },
+		"no services":                            func(w *world) { w.services = 0 },
+		"one has always hidden its closed ports": func(w *world) { w.services, w.nodes[0].ill = 0, mute },
+		"all others are of an old version":       func(w *world) { w.old = len(w.nodes) - 1 },
+		"a firewall on one":                      func(w *world) { w.nodes[0].noTouch = true },
+		"a firewall on all":                      func(w *world) { firewalls(w) },
+		"no director reaches one":                func(w *world) { w.later(func() { each(w, func(n *simNode) { n.ill = stranded }) }) },
+		"nobody answers":                         func(w *world) { w.later(func() { each(w, func(n *simNode) { n.ill = mute }) }) },
+		"no services on any":                     func(w *world) { w.later(func() { each(w, func(n *simNode) { n.ill = empty }) }) },
+		"the whole LAN is gone":                  func(w *world) { w.later(func() { each(w, func(n *simNode) { n.ill = isolated }) }) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			for _, n := range []int{2, 3, 4} {
@@ -150,6 +151,36 @@ func TestSourceHashing(t *testing.T) {
 			t.Errorf("the one with a dead real server finds %v", w.nodes[0].told.Views)
 		}
 	}
+}
+
+// What fails on all directors and is repaired on all takes no share away, whichever
+// watcher notices the repair first.
+func TestAllRecover(t *testing.T) {
+	for _, how := range []ill{mute, empty, stranded} {
+		for seed := range uint64(30) {
+			n := 2 + int(seed%2)
+			w := newWorld(seed, n)
+			w.loss = 0.02
+			kept := func() { check(t, w, "nobody loses a share", slices.Equal(w.parts(), all(Whole, n))) }
+			w.later(func() { each(w, func(n *simNode) { n.ill = how }) })
+			w.run(30*time.Second+time.Duration(seed)*step, kept)
+			each(w, func(n *simNode) { n.ill = well })
+			w.run(20*time.Second, kept)
+		}
+	}
+}
+
+// Without a TCP service, a director whose closed port falls silent loses its share. When the
+// same firewall has come to all, it is no worse than they, and gets its share back.
+func TestFirewallIsRolledOut(t *testing.T) {
+	w := newWorld(1, 3)
+	w.services = 0
+	w.later(func() { w.nodes[0].ill = mute })
+	w.run(5*time.Second, func() {})
+	check(t, w, "on the first", slices.Equal(w.parts(), []Part{None, Whole, Whole}))
+	each(w, func(n *simNode) { n.ill = mute })
+	w.run(time.Minute, func() {})
+	check(t, w, "on all", slices.Equal(w.parts(), all(Whole, 3)))
 }
 
 func firewalls(w *world) { each(w, func(n *simNode) { n.noTouch = true }) }

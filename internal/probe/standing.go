@@ -14,7 +14,7 @@ const (
 
 // Times of a Standing.
 const (
-	trialAfter = 7 * time.Second // at fault, or the last trial
+	trialAfter = 6 * time.Second // at fault, or the last trial
 	// Each trial moves buckets and costs their clients some seconds: so those of a
 	// director that is at fault for longer than often come at trialLater.
 	trialLater = time.Minute
@@ -22,7 +22,7 @@ const (
 	faultFor   = 500 * time.Millisecond // until all reports are there: others may fail, too
 	provenFor  = 2 * time.Second        // of being answered ends a trial
 	failedTry  = 5 * time.Second        // of not being answered end it, too
-	untriedFor = 20 * time.Second       // and so does that nobody tries
+	untriedFor = 20 * time.Second       // and so does that nobody tries, or all fail alike
 	backEvery  = time.Minute            // between two returns to the whole share, at least
 )
 
@@ -72,7 +72,7 @@ func (s *Standing) Update(now time.Duration, f Finding) Part {
 		if f.View != Serves {
 			s.good = now
 		}
-		if f.View == Serves || f.View == Unknown {
+		if !f.View.Fails() || f.Alike {
 			s.bad = now
 		}
 		switch ends := now-s.good >= provenFor || now-s.since >= untriedFor; {

@@ -34,7 +34,7 @@ type View uint8
 const (
 	Unknown  View = iota // not tried lately
 	Serves               // connections are accepted
-	Doubtful             // they were, and the last probes failed: not enough to say why
+	Doubtful             // some of the last probes failed, and some did not
 	Unclear              // the last connections were not accepted, and that need not be the director's fault
 	Unserved             // none of many was, so no real server is reached
 	Refuses              // the director has none of the services
@@ -59,6 +59,16 @@ func (v View) String() string {
 	return "not tried"
 }
 
+// Fails reports whether the last connections were not accepted, whoever is at fault.
+func (v View) Fails() bool { return v >= Unclear }
+
+// When something that all directors need comes back, the views of them recover one after
+// another. So a view that has just recovered is no proof against the others for some turns.
+const (
+	recovery         = 3
+	recoveryUnserved = 15 // the first of ten real servers may be back alone
+)
+
 // What it takes to change a view for the worse.
 const (
 	doubts    = 2               // probes in a row that failed: it may serve, but is no proof that clients are served
@@ -73,6 +83,7 @@ const (
 type record struct {
 	view  View
 	since time.Duration // of view
+	proof time.Duration // from when on the view Serves is reported
 
 	open    bool          // it has buckets to be tried in
 	due     time.Duration // the next probe
@@ -91,6 +102,8 @@ type record struct {
 	refused      int           // of these, in a row, those that the director refused
 	refusedSince time.Duration // when the first of them had been sent
 
+	reached bool // a closed port was answered once, so no firewall hid it then
+
 	touchedAt time.Duration // when a touch was last answered, or 0
 	untouched int           // touches in a row without an answer
 	deaf      bool          // to touches, though it serves: a firewall drops them
@@ -102,6 +115,11 @@ func (r *record) add(now time.Duration, a Attempt, o Outcome) {
 		return
 	}
 	r.tried, r.served = now, a.served
+	if r.view == Unserved {
+		r.proof = now + recoveryUnserved*a.turn
+	} else if r.view.Fails() {
+		r.proof = max(r.proof, now+recovery*a.turn)
+	}
 	if o == Silence {
 		r.silence(now, a)
 		return
@@ -116,7 +134,7 @@ func (r *record) add(now time.Duration, a Attempt, o Outcome) {
 	}
 	if o == Accepted {
 		r.deaf = r.deaf || r.untouched >= 2
-		r.unserved, r.refused = 0, 0
+		r.unserved, r.refused, r.reached = 0, 0, !a.served
 		r.change(now, Serves)
 		return
 	}
@@ -155,10 +173,11 @@ func (r *record) silence(now time.Duration, a Attempt) {
 		r.unserved++
 		r.refused = max(0, r.refused-1) // one may be lost, and a real server is silent each time
 	}
+	expected := a.served || r.reached
 	switch {
-	case r.quiet >= silences && r.untouched >= 2 && r.hands >= 2 && now-r.quietSince >= failedFor && !r.deaf && a.served:
+	case r.quiet >= silences && r.untouched >= 2 && r.hands >= 2 && now-r.quietSince >= failedFor && !r.deaf && expected:
 		r.change(now, Silent)
-	case r.unserved >= refusals && r.refused == 0 && (r.deaf || r.untouched == 0 || !a.served):
+	case r.unserved >= refusals && r.refused == 0 && (r.deaf || r.untouched == 0 || !expected):
 		r.change(now, r.vain())
 	}
 }
@@ -170,8 +189,8 @@ func (r *record) change(now time.Duration, v View) {
 }
 
 // says returns the view as others are told it.
-func (r *record) says() View {
-	if r.view == Serves && (r.quiet >= doubts || r.unserved >= doubts) {
+func (r *record) says(now time.Duration) View {
+	if r.view == Serves && (r.quiet >= doubts || r.unserved >= doubts || now < r.proof) {
 		return Doubtful
 	}
 	return r.view
@@ -194,5 +213,5 @@ func (r *record) suspicious() bool {
 	case Unclear:
 		return r.served && r.unserved > 0
 	}
-	return r.quiet > 0 || r.refused > 0
+	return r.quiet > 0 || r.refused > 0 || r.view == Serves && r.unserved == 1
 }

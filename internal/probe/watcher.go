@@ -16,6 +16,8 @@ const (
 	MaxRate = 9
 	minRate = 2
 
+	touchLasts = time.Minute // for Report.Touched
+
 	watchers = 3 // of one director
 	stale    = 5 // turns without an outcome, after which a view is none
 )
@@ -25,6 +27,7 @@ type Field struct {
 	Directors []Director // those that are heard, this one too; in any order
 	Services  int        // how many virtual services can be tried, at least 1
 	Served    bool       // real servers accept connections to them; else they are a guess
+	Local     bool       // the directors are the servers, so a handshake costs no more than a Touch
 }
 
 // A Director is one of those that share the clients.
@@ -44,6 +47,7 @@ type Attempt struct {
 	services int
 	served   bool
 	sent     time.Duration
+	turn     time.Duration // between two probes of one director
 }
 
 // A Watcher plans one director's probes and keeps what it finds. It is not safe
@@ -103,14 +107,17 @@ func (w *Watcher) Next(now time.Duration, f Field) (due []Attempt) {
 	for _, name := range watched {
 		r := w.records[name]
 		if now-r.tried >= stale*w.every {
-			*r = record{due: r.due, waits: r.waits, sent: r.sent, tried: now, deaf: r.deaf, since: now}
+			*r = record{due: r.due, waits: r.waits, sent: r.sent, tried: now, deaf: r.deaf, reached: r.reached, since: now}
 		}
 		d := f.Directors[slices.IndexFunc(f.Directors, func(d Director) bool { return d.Name == name })]
 		r.open = d.Open
 		if !d.Open || r.waits || now < r.due || len(w.sent) >= w.rate {
 			continue
 		}
-		a := Attempt{To: name, Kind: r.kind(d.Settled), Service: r.good, services: max(1, f.Services), served: f.Served, sent: now}
+		a := Attempt{To: name, Kind: r.kind(d.Settled), Service: r.good, services: max(1, f.Services), served: f.Served, sent: now, turn: w.every}
+		if f.Local && r.quiet == 0 && r.touchedAt != 0 && now-r.touchedAt < touchLasts/2 {
+			a.Kind = Handshake // which finds a dead server a turn sooner
+		}
 		if a.Kind == Handshake {
 			a.Service = r.service
 			r.service++
@@ -158,10 +165,10 @@ func (w *Watcher) Due() time.Duration {
 func (w *Watcher) Report(now time.Duration) Report {
 	r := Report{Views: map[string]View{}}
 	for name, of := range w.records {
-		if v := of.says(); v != Unknown {
+		if v := of.says(now); v != Unknown {
 			r.Views[name] = v
 		}
-		r.Touched = r.Touched || of.touchedAt != 0 && now-of.touchedAt < time.Minute
+		r.Touched = r.Touched || of.touchedAt != 0 && now-of.touchedAt < touchLasts
 	}
 	return r
 }
