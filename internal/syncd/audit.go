@@ -100,7 +100,7 @@ func (a *audit) run(ctx context.Context) error {
 	defer runtime.UnlockOSThread()
 	a.pacer.start()
 	for task.Pause(ctx, auditEvery) {
-		if a.e.Synced() && a.pacer.afford(ctx, a.cost) {
+		if a.e.synced.Load() && a.pacer.afford(ctx, a.cost) {
 			a.pass(ctx)
 		}
 	}

@@ -16,7 +16,11 @@ const smallTable = 1 << 12
 // keeps syncd from mirroring. It changes nothing, but the kernel loads its module
 // when it is asked for it.
 func Check(w io.Writer, s *Settings) error {
-	fmt.Fprintf(w, "configuration  good: node %s, source %s, at most %d connections\n", s.Node, s.Source, s.Limit)
+	place, err := s.locate()
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(w, "configuration  good: node %s, source %s, at most %d connections\n", s.name(place.Addr), s.Source, s.Limit)
 	module := checkModule()
 	fmt.Fprintf(w, "module         %s\n", orYes(module))
 	c, err := ipvs.Dial()

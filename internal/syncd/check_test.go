@@ -2,11 +2,13 @@ package syncd
 
 import (
 	"bytes"
+	"net"
 	"strings"
 	"testing"
 
 	"saru/internal/config"
 	"saru/ipvs"
+	"saru/syncproto/peer"
 )
 
 func TestTableVerdict(t *testing.T) {
@@ -21,7 +23,7 @@ func TestTableVerdict(t *testing.T) {
 // What is in the way is bad input, and named; where IPVS is there, its table is.
 func TestCheck(t *testing.T) {
 	var out bytes.Buffer
-	err := Check(&out, &Settings{Node: "d1", Source: SourceDaemon, Limit: 5})
+	err := Check(&out, &Settings{Node: "d1", Source: SourceDaemon, Limit: 5, UDP: peer.UDPConfig{Interface: &net.Interface{Name: "lo"}, Group: peer.DefaultGroup}})
 	if c, dialErr := ipvs.Dial(); dialErr == nil {
 		c.Close()
 		if err != nil || !strings.Contains(out.String(), "buckets") || !strings.Contains(out.String(), "sync threads") {

@@ -8,8 +8,11 @@ import (
 	"path/filepath"
 	"strings"
 
+	"golang.org/x/sync/errgroup"
+
 	"saru/internal/control"
 	"saru/internal/metrics"
+	"saru/internal/netif"
 	"saru/internal/task"
 	"saru/internal/web"
 	"saru/ipvs/firstpacket"
@@ -34,13 +37,30 @@ type Options struct {
 func Run(ctx context.Context, log *slog.Logger, s *Settings, o Options) (err error) {
 	d := &daemon{}
 	defer func() { err = errors.Join(err, d.close()) }()
-	if err := d.open(log, s, o.Keep); err != nil {
+	// The control socket comes first: its owner is the only syncd here.
+	if d.control, err = control.Listen("syncd", s.Socket, &d.reception); err != nil {
 		return err
 	}
-	log.Info("start", "node", s.Node, "group", s.UDP.Group, "peers", s.UDP.Peers)
+	g, ctx := errgroup.WithContext(ctx)
+	g.Go(func() error { return d.control.Run(ctx) })
+	g.Go(func() error { return d.run(ctx, log, s, o) })
+	return g.Wait()
+}
+
+// run waits for the network, and then mirrors until ctx ends.
+func (d *daemon) run(ctx context.Context, log *slog.Logger, s *Settings, o Options) error {
+	place, err := d.reception.awaitNetwork(ctx, log, s)
+	if err != nil {
+		return unlessEnded(ctx, err)
+	}
+	if err := d.open(log, s, place, o.Keep); err != nil {
+		return err
+	}
+	d.reception.engine.Store(new(d.engine.Handler()))
+	log.Info("start", "node", d.engine.node, "group", s.UDP.Group, "peers", s.UDP.Peers)
 	r := &reloader{Options: o, log: log, engine: d.engine, now: s}
 	r.setLevel(s.Level)
-	tasks := []task.Task{d.kernel, d.engine, d.control, r}
+	tasks := []task.Task{d.kernel, d.engine, r}
 	if d.engine.deferral != nil {
 		tasks = append(tasks, d.engine.deferral)
 	}
@@ -61,27 +81,23 @@ func Run(ctx context.Context, log *slog.Logger, s *Settings, o Options) (err err
 
 // A daemon is what Run opened.
 type daemon struct {
-	control *web.Server
-	udp     *peer.UDP
-	metrics *metrics.Server
-	kernel  *source
-	engine  *Engine
-	legacy  *legacy.Link
-	bridge  *Bridge
+	reception reception
+	control   *web.Server
+	udp       *peer.UDP
+	metrics   *metrics.Server
+	kernel    *source
+	engine    *Engine
+	legacy    *legacy.Link
+	bridge    *Bridge
 }
 
-// open opens everything, the kernel last. The control socket goes first, since
-// whoever has it is the one syncd here.
-func (d *daemon) open(log *slog.Logger, s *Settings, keep bool) (err error) {
-	handler := &web.Late{}
-	if d.control, err = control.Listen("syncd", s.Socket, handler); err != nil {
-		return err
-	}
+// open opens everything, the kernel last.
+func (d *daemon) open(log *slog.Logger, s *Settings, place netif.Place, keep bool) (err error) {
 	s.UDP.Log = log
 	if d.udp, err = peer.NewUDP(s.UDP); err != nil {
 		return err
 	}
-	d.engine = New(Config{Node: s.Node, Keys: s.Keys, Transport: d.udp, Log: log, Limit: s.Limit, Saru: s.Saru, Datagram: datagramFor(s.MTU, d.udp.Headers())})
+	d.engine = New(Config{Node: s.name(place.Addr), Keys: s.Keys, Transport: d.udp, Log: log, Limit: s.Limit, Saru: s.Saru, Datagram: datagramFor(place.MTU, d.udp.Headers())})
 	d.engine.SetFilter(s.Filter)
 	if err := d.openLegacy(log, s.Legacy); err != nil {
 		return err
@@ -91,7 +107,6 @@ func (d *daemon) open(log *slog.Logger, s *Settings, keep bool) (err error) {
 			return err
 		}
 	}
-	handler.Handler = d.engine.Handler()
 	// Beside the socket, so that it is one for each syncd on the machine.
 	state := filepath.Clean(strings.TrimSuffix(s.Socket, ".sock") + ".tap.json")
 	if d.kernel, err = openSource(log, s.Source, state, keep, d.engine); err != nil {

@@ -202,8 +202,8 @@ func (e *Engine) Ready() <-chan struct{} { return e.up }
 func (e *Engine) String() string { return "engine" }
 
 // Synced reports whether all that the reachable peers held when we joined is
-// in the table and in the kernel.
-func (e *Engine) Synced() bool { return e.synced.Load() }
+// in the table and in the kernel, and no other node has our name.
+func (e *Engine) Synced() bool { return e.synced.Load() && e.session.Namesake() == "" }
 
 // Resync pulls everything again from all peers, and waits until it is in the
 // kernel. It returns how many peers were asked.
@@ -227,6 +227,11 @@ func (e *Engine) join(ctx context.Context) error {
 	e.tellFound()
 	if !await(ctx, e.finding.all) {
 		return nil
+	}
+	for e.session.Namesake() != "" {
+		if !task.Pause(ctx, time.Second) {
+			return nil
+		}
 	}
 	if e.toKernel.flushed(ctx) != nil || !e.agree(ctx) || e.inKernel(ctx) != nil {
 		return nil

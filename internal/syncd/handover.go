@@ -42,7 +42,7 @@ func (e *Engine) CatchUp(ctx context.Context, peer string) error {
 	if !task.Pause(ctx, captureLag) {
 		return ctx.Err()
 	}
-	if err := e.session.CatchUp(ctx, peer); err != nil {
+	if err := e.withDirector(ctx, peer, e.session.CatchUp); err != nil {
 		return err
 	}
 	return e.inKernel(ctx)
@@ -57,7 +57,7 @@ func (e *Engine) CatchUpBack(ctx context.Context, peer string) error {
 	if err := e.toPeers.flushed(ctx); err != nil {
 		return err
 	}
-	return e.session.Delivered(ctx, peer)
+	return e.withDirector(ctx, peer, e.session.Delivered)
 }
 
 // capturedAll waits until what the kernel knew is in the mirror, as far as it

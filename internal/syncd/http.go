@@ -42,7 +42,7 @@ func (e *Engine) Handler() http.Handler {
 
 // A Barrier is what saru waits for before and after it moves a share.
 type Barrier struct {
-	Peer string `json:"peer"` // its name in syncd
+	Peer string `json:"peer"` // its name in saru (identity.Match)
 	Back bool   `json:"back"` // all that is known here is delivered at Peer; else all that Peer sent is in the kernel here
 }
 

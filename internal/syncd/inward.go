@@ -170,7 +170,7 @@ func (e *Engine) madeNow(r *conntable.Record) bool {
 	switch {
 	case !e.isOurs(r.Version):
 		return false
-	case e.Synced() || e.table.Lookup(r.Key, &have) && have.Version.Compare(r.Version) >= 0:
+	case e.synced.Load() || e.table.Lookup(r.Key, &have) && have.Version.Compare(r.Version) >= 0:
 		return true
 	}
 	for born := e.born.Load(); born <= r.Version.Clock && r.Version.Clock <= conntable.MaxClock; born = e.born.Load() {

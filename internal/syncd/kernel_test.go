@@ -73,7 +73,7 @@ func newRealLAN(t *testing.T) *realLAN {
 }
 
 // run runs a command in a node and returns its output.
-func (l *realLAN) run(i int, args ...string) string {
+func (l *daemons) run(i int, args ...string) string {
 	l.t.Helper()
 	var out []byte
 	err := testnet.Within(l.Nodes[i], func() (err error) {

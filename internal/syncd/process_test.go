@@ -17,8 +17,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vishvananda/netlink"
-
 	"saru/conntable"
 	"saru/internal/config"
 	"saru/internal/control"
@@ -52,13 +50,17 @@ func runProcess(ctx context.Context, path string) error {
 		return err
 	}
 	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
+	place, err := new(reception).awaitNetwork(ctx, log, s)
+	if err != nil {
+		return err
+	}
 	s.UDP.Log = log
 	udp, err := peer.NewUDP(s.UDP)
 	if err != nil {
 		return err
 	}
 	defer udp.Close()
-	e := New(Config{Node: s.Node, Keys: s.Keys, Transport: udp, Log: log})
+	e := New(Config{Node: s.name(place.Addr), Keys: s.Keys, Transport: udp, Log: log})
 	e.SetKernel(newFakeKernel())
 	ctl, err := control.Listen("syncd", s.Socket, e.Handler())
 	if err != nil {
@@ -87,13 +89,14 @@ type daemons struct {
 	*lan
 	dir   string
 	env   string // tells the program which child it is
+	sync  string // of [sync]: where the peers are
 	more  string // of the configuration, appended
 	log   io.Writer
 	procs []*exec.Cmd
 }
 
 func newDaemons(t *testing.T, nodes int, env string) *daemons {
-	l := &daemons{lan: newLAN(t, nodes), dir: t.TempDir(), env: env, log: os.Stderr, procs: make([]*exec.Cmd, nodes)}
+	l := &daemons{lan: newLAN(t, nodes), dir: t.TempDir(), env: env, sync: "interface = \"eth0\"\n", log: os.Stderr, procs: make([]*exec.Cmd, nodes)}
 	must(t, os.WriteFile(filepath.Join(l.dir, "key"), []byte("AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=\n"), 0o600))
 	return l
 }
@@ -109,8 +112,8 @@ func (l *daemons) start(i int) {
 func (l *daemons) startAs(i int, name string) {
 	l.t.Helper()
 	path := filepath.Join(l.dir, fmt.Sprintf("d%d.toml", i+1))
-	must(l.t, os.WriteFile(path, fmt.Appendf(nil, "[sync]\nnode = %q\ninterface = \"eth0\"\nkey_file = %q\n[control]\nsocket = %q\n%s",
-		name, filepath.Join(l.dir, "key"), l.socket(i), l.more), 0o600))
+	must(l.t, os.WriteFile(path, fmt.Appendf(nil, "[sync]\nnode = %q\n%skey_file = %q\n[control]\nsocket = %q\n%s",
+		name, l.sync, filepath.Join(l.dir, "key"), l.socket(i), l.more), 0o600))
 	cmd := exec.Command("/proc/self/exe")
 	cmd.Env = append(os.Environ(), l.env+"="+path)
 	cmd.Stderr = l.log
@@ -182,7 +185,7 @@ func TestInterfaceVanishesAndReturns(t *testing.T) {
 	l.warns(1, "")
 
 	must(t, nh.LinkDel(eth))
-	l.warns(1, `sync.interface "eth0" is gone`)
+	l.warns(1, `sync.interface "eth0" does not exist`)
 	testnet.Await(t, "d1 hears no d2 that has no interface", func() bool { return l.status(0).Peers[0].State == "silent" })
 	// Longer than it takes to notice.
 	testnet.Await(t, "d2 goes on by itself", func() bool {
@@ -195,7 +198,7 @@ func TestInterfaceVanishesAndReturns(t *testing.T) {
 	testnet.Up(t, nh, "eth0")
 	l.warns(1, `sync.interface "eth0" has no carrier`)
 	testnet.Up(t, nh, "other0")
-	l.warns(1, `sync.interface "eth0" is back, and cannot be used: `)
+	l.warns(1, `sync.interface "eth0" has no IPv4 address`)
 	eth, err = nh.LinkByName("eth0")
 	must(t, err)
 	must(t, nh.LinkDel(eth))
@@ -207,36 +210,6 @@ func TestInterfaceVanishesAndReturns(t *testing.T) {
 	l.same()
 }
 
-// An interface without an address may get one, as at boot: syncd ends with the
-// status after which the service tries again, not that of a wrong configuration.
-func TestAddressMayComeLate(t *testing.T) {
-	l := newDaemons(t, 1, envProcess)
-	nh := testnet.Handle(t, l.Nodes[0])
-	eth, err := nh.LinkByName("eth0")
-	must(t, err)
-	addrs, err := nh.AddrList(eth, netlink.FAMILY_V4)
-	must(t, err)
-	if len(addrs) == 0 {
-		t.Fatal("eth0 has no address to take away, so this test shows nothing")
-	}
-	for i := range addrs {
-		must(t, nh.AddrDel(eth, &addrs[i]))
-	}
-	var said bytes.Buffer
-	l.log = &said
-	l.start(0)
-	cmd := l.procs[0]
-	l.procs[0] = nil
-	err = cmd.Wait()
-	if got := cmd.ProcessState.ExitCode(); got != 1 || !strings.Contains(said.String(), `sync.interface = "eth0": has no IPv4 address`) {
-		t.Errorf("without an address: status %d, %v, said %q; want 1, and what is missing", got, err, &said)
-	}
-	must(t, nh.AddrAdd(eth, &addrs[0]))
-	l.log = os.Stderr
-	l.start(0)
-	l.synced(0)
-}
-
 // warns waits until node i warns of what, or if that is empty of nothing.
 func (l *daemons) warns(i int, what string) {
 	l.t.Helper()
@@ -244,32 +217,6 @@ func (l *daemons) warns(i int, what string) {
 		st := l.status(i)
 		said := strings.Join(st.Warnings, "\n")
 		return st.Synced && strings.Contains(said, what) && (what != "" || said == "")
-	})
-}
-
-// Two directors of one name keep serving their own connections, hear a third
-// one, and say what is wrong.
-func TestTwoOfOneName(t *testing.T) {
-	l := newDaemons(t, 3, envProcess)
-	l.start(0)
-	l.startAs(1, "d1")
-	l.start(2)
-	l.synced(0, 1, 2)
-	for i := range 2 {
-		testnet.Await(t, "the clash is told", func() bool { return l.status(i).Drops["name_clash"] > 0 })
-		var b strings.Builder
-		st := l.status(i)
-		must(t, st.Print(&b))
-		if !strings.Contains(b.String(), "name") {
-			t.Errorf("the status does not say what is wrong:\n%s", b.String())
-		}
-		l.goesOn("both hear the third", 2, i)
-	}
-	testnet.Await(t, "the third says so, too", func() bool {
-		var b strings.Builder
-		st := l.status(2)
-		must(t, st.Print(&b))
-		return st.Drops["name_clash"] > 0 || strings.Contains(b.String(), "name")
 	})
 }
 

@@ -37,7 +37,7 @@ func (r *reloader) String() string { return "reload" }
 // reload puts in force what can be of the configuration as it is now. One
 // that is not good changes nothing.
 func (r *reloader) reload() {
-	s, err := loadAgain(r.Config)
+	s, err := Load(r.Config)
 	if err != nil {
 		r.log.Error("reload: the configuration is not good; the old one stays in force", "err", err)
 		says := err.Error()
@@ -77,7 +77,7 @@ func needRestart(a, b *Settings) (keys []string) {
 		key string
 		of  func(*Settings) any
 	}{
-		{"sync.node", func(s *Settings) any { return s.Node }},
+		{"sync.node", func(s *Settings) any { return [...]any{s.Node, s.unnamed} }},
 		{"sync.interface", func(s *Settings) any { return interfaceOf(s) }},
 		{"sync.group", func(s *Settings) any { return s.UDP.Group }},
 		{"sync.peers", func(s *Settings) any { return s.UDP.Peers }},

@@ -140,9 +140,7 @@ func TestReloadWithoutInterfaces(t *testing.T) {
 			must(t, os.WriteFile(path, []byte("[sync]\ninterface = \"gone0\"\nkey_file = \""+key+"\"\n[legacy]\ninterface = \"gone1\"\n"+more), 0o600))
 		}
 		put("")
-		_, err := Load(path)
-		wantLate(t, err, `sync.interface = "gone0": no such interface`)
-		s, err := loadAgain(path) // as it was read when they were there
+		s, err := Load(path)
 		must(t, err)
 		var out bytes.Buffer
 		var level slog.LevelVar

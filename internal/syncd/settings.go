@@ -6,9 +6,13 @@ import (
 	"net/netip"
 	"os"
 	"slices"
+	"strings"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"saru/internal/config"
+	"saru/internal/identity"
 	"saru/internal/metrics"
 	"saru/internal/seal"
 	"saru/syncproto/legacy"
@@ -73,8 +77,8 @@ func DefaultFile() File {
 // Settings are a File that was found good.
 type Settings struct {
 	Node    string
+	unnamed bool // Node is only the host name; see name
 	UDP     peer.UDPConfig
-	MTU     int // of the interface, 0 if none is named
 	Keys    *seal.Keyring
 	Source  string        // SourceAuto and so on
 	Defer   time.Duration // 0: first packets are not held back
@@ -94,26 +98,27 @@ const maxDefer = 200 * time.Millisecond
 // maxLimit is what the table's references can name.
 const maxLimit = 1 << 30
 
-// Load reads and checks the configuration at path. It touches nothing.
-func Load(path string) (*Settings, error) { return load(path, (*Settings).findInterfaces) }
-
-// loadAgain is Load for a syncd that runs. Its interfaces may be down or gone
-// meanwhile, and are not looked at: UDP.Interface has only the name.
-func loadAgain(path string) (*Settings, error) {
-	return load(path, func(*Settings) error { return nil })
+// name returns the name of a node that peers reach at addr.
+func (s *Settings) name(addr netip.Addr) string {
+	if s.unnamed {
+		return identity.Default(s.Node, addr)
+	}
+	return s.Node
 }
 
-func load(path string, find func(*Settings) error) (*Settings, error) {
+// Load reads and checks the configuration at path. It does not look at the network,
+// which may come later: UDP.Interface has only the name.
+func Load(path string) (*Settings, error) {
 	f := DefaultFile()
 	if err := config.Load(path, &f); err != nil {
 		return nil, err
 	}
-	return f.check(find)
+	return f.check()
 }
 
-func (f *File) check(find func(*Settings) error) (*Settings, error) {
+func (f *File) check() (*Settings, error) {
 	s := &Settings{Node: f.Sync.Node, Limit: f.Kernel.Limit, Socket: f.Control.Socket, Saru: f.Control.Saru, Metrics: f.Control.Metrics}
-	for _, step := range []func(*Settings) error{f.checkNode, f.checkPeers, f.checkInterface, f.checkKernel, f.checkFilter, f.checkLegacy, f.checkControl, find, f.checkKeys} {
+	for _, step := range []func(*Settings) error{f.checkNode, f.checkPeers, f.checkInterface, f.checkKernel, f.checkFilter, f.checkLegacy, f.checkControl, f.checkKeys} {
 		if err := step(s); err != nil {
 			return nil, err
 		}
@@ -127,7 +132,7 @@ func (f *File) checkNode(s *Settings) error {
 		if err != nil {
 			return config.Bad("sync.node: no host name to use: %v; set it", err)
 		}
-		s.Node = name
+		s.Node, s.unnamed = name, true
 	}
 	return config.Name("sync.node", s.Node, peer.MaxName)
 }
@@ -180,25 +185,14 @@ func (f *File) checkInterface(s *Settings) error {
 		return nil
 	}
 	s.UDP.Interface = &net.Interface{Name: f.Sync.Interface}
-	return nil
+	return interfaceName("sync.interface", f.Sync.Interface)
 }
 
-// findInterfaces looks for those that are named.
-func (s *Settings) findInterfaces() error {
-	if s.UDP.Interface != nil {
-		ifi, err := config.Interface("sync.interface", s.UDP.Interface.Name)
-		if err != nil {
-			return err
-		}
-		if ifi.Flags&net.FlagUp == 0 {
-			return config.Late("sync.interface = %q: is down; bring it up first ('ip link set %s up')", ifi.Name, ifi.Name)
-		}
-		s.UDP.Interface, s.MTU = ifi, ifi.MTU
-	}
-	if s.Legacy != nil {
-		if _, err := config.Interface("legacy.interface", s.Legacy.Interface); err != nil {
-			return err
-		}
+// interfaceName refuses a name that no interface can ever have, so that syncd does not
+// wait for it (net/core/dev.c, dev_valid_name).
+func interfaceName(key, name string) error {
+	if len(name) >= unix.IFNAMSIZ || strings.ContainsAny(name, "/: \t\r\n\x00") {
+		return config.Bad("%s = %q: not an interface name; use one that 'ip link' lists, such as \"eth0\"", key, name)
 	}
 	return nil
 }
@@ -253,7 +247,7 @@ func (f *File) checkLegacy(s *Settings) error {
 		return config.Bad("legacy.group = %q: is sync.group too; use another group or port for one of them", l.Group)
 	}
 	s.Legacy = &LegacySettings{l.Interface, group, l.Ports, uint8(l.SyncID), l.Version, l.Resend.Std()}
-	return nil
+	return interfaceName("legacy.interface", l.Interface)
 }
 
 func (f *File) checkFilter(s *Settings) (err error) {

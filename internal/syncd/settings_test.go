@@ -47,6 +47,7 @@ func TestSettings(t *testing.T) {
 		{"unknown key", good + "[kernel]\nsuorce = \"auto\"", `syncd.toml:5: unknown key "kernel.suorce"`},
 		{"wrong type", good + "[control]\nsocket = 7", "syncd.toml:5:10"},
 		{"no interface", "[sync]\nkey_file = \"" + key + "\"", "sync.interface is not set"},
+		{"impossible interface", strings.Replace(good, `"lo"`, `"eth0:1"`, 1), "not an interface name"},
 		{"unicast group", good + "group = \"10.0.0.1:8849\"", `sync.group = "10.0.0.1:8849": must be a multicast address`},
 		{"group without port", good + "group = \"239.192.0.81\"", "sync.group"},
 		{"peer by name", good + "peers = [\"d2\"]", `sync.peers: "d2"`},
@@ -82,8 +83,9 @@ func TestSettings(t *testing.T) {
 	for key, text := range map[string]string{"sync": strings.Replace(good, "\"lo\"", "\"nope0\"", 1), "legacy": good + "[legacy]\ninterface = \"nope0\""} {
 		path := filepath.Join(dir, "syncd.toml")
 		must(t, os.WriteFile(path, []byte(text), 0o600))
-		_, err := Load(path)
-		wantLate(t, err, key+`.interface = "nope0": no such interface; there are`)
+		s, err := Load(path)
+		must(t, err)
+		wantLate(t, Check(t.Output(), s), key+`.interface "nope0" does not exist`)
 	}
 
 	path := filepath.Join(dir, "syncd.toml")
@@ -122,7 +124,7 @@ func FuzzSettings(f *testing.F) {
 			return
 		}
 		file.Sync.KeyFile = key
-		s, err := file.check(func(*Settings) error { return nil })
+		s, err := file.check()
 		switch {
 		case err != nil:
 			if config.ExitStatus(err) != config.BadInputStatus || strings.Contains(err.Error(), "\n") {

@@ -88,7 +88,8 @@ func openSource(log *slog.Logger, mode, stateFile string, keep bool, engine *Eng
 // unavailable says that source = "module" cannot be had.
 func unavailable(err error) error {
 	if errors.Is(err, usersync.ErrNotLoaded) || errors.Is(err, usersync.ErrVersion) {
-		return config.Bad("kernel.source = \"module\": %v; or use \"auto\"", err)
+		// DKMS may still be building it for a new kernel.
+		return config.Late("kernel.source = \"module\": %v; or use \"auto\"", err)
 	}
 	return err
 }

@@ -1,6 +1,7 @@
 package syncd
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"slices"
@@ -17,7 +18,8 @@ type Status struct {
 	Node        string            `json:"node"`
 	Synced      bool              `json:"synced"`
 	Source      string            `json:"source"`             // how the kernel is read: daemon or module
-	Degraded    string            `json:"degraded,omitempty"` // what is wrong with it
+	Degraded    string            `json:"degraded,omitempty"` // why mirroring does not work; saru acts on it
+	Waiting     string            `json:"waiting,omitempty"`  // what the network lacks for syncd to start
 	NotCovered  []string          `json:"not_covered"`        // what cannot be had this way
 	Warnings    []string          `json:"warnings,omitempty"` // of the peers and the ways to them
 	Filter      string            `json:"filter,omitempty"`   // services that are mirrored; empty: all
@@ -122,8 +124,9 @@ func (e *Engine) Status() Status {
 	k := e.kernel.Stats()
 	waiting, _ := e.toKernel.progress()
 	st := Status{
-		Node: e.node, Synced: e.Synced(), Source: k.Source, Degraded: k.Degraded, NotCovered: slices.Concat(k.NotCovered, noSourceCovers),
-		Filter: e.filter.Load().String(), Filtered: e.filtered.Load(),
+		Node: e.node, Synced: e.Synced(), Source: k.Source, NotCovered: slices.Concat(k.NotCovered, noSourceCovers),
+		Degraded: cmp.Or(e.session.Namesake(), e.session.Trouble(), k.Degraded),
+		Filter:   e.filter.Load().String(), Filtered: e.filtered.Load(),
 		UptimeS: time.Since(e.started).Round(time.Millisecond).Seconds(),
 		Connections: ConnectionCounts{
 			Mirror: e.table.Len(), Tombstones: e.table.Tombstones(), Limit: e.table.Limit(),
@@ -179,6 +182,10 @@ func (e *Engine) Status() Status {
 // Print writes st for people.
 func (st *Status) Print(w io.Writer) error {
 	ew := &errWriter{w: w}
+	if st.Waiting != "" {
+		fmt.Fprintf(ew, "%s: NOT SYNCED: %s\n", st.Node, st.Degraded)
+		return ew.err
+	}
 	fmt.Fprintf(ew, "%s: %s\n\n", st.Node, st.verdict())
 	fmt.Fprintf(ew, "  connections  %d in the mirror (limit %d), %d of them this director's own; %d at the kernel's real servers\n",
 		st.Connections.Mirror, st.Connections.Limit, st.Connections.Owned, st.Connections.Kernel)
@@ -233,6 +240,8 @@ func (st *Status) verdict() string {
 	}
 	var s string
 	switch {
+	case !st.Synced && st.Degraded != "":
+		s = "NOT SYNCED"
 	case !st.Synced:
 		s = "NOT SYNCED YET: still fetching what the peers hold"
 	case len(st.Peers) == 0:
@@ -246,7 +255,9 @@ func (st *Status) verdict() string {
 		s += "\n  DEGRADED: " + st.Degraded
 	}
 	for _, w := range st.Warnings {
-		s += "\n  WARNING: " + w
+		if w != st.Degraded {
+			s += "\n  WARNING: " + w
+		}
 	}
 	return s
 }

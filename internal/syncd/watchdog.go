@@ -1,6 +1,7 @@
 package syncd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -94,6 +95,9 @@ func (w *watchdog) look() (progress, string) {
 		state = "synced"
 	}
 	line := fmt.Sprintf("%s, %d of %d peers up, %d connections", state, up, len(peers), w.engine.table.Len())
+	if why := cmp.Or(w.engine.session.Namesake(), w.engine.session.Trouble()); why != "" {
+		line += "; " + why
+	}
 	waiting, done := w.engine.toPeers.progress()
 	return progress{time.Now(), waiting, done}, line
 }

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/net/ipv4"
 
 	"saru/conntable"
-	"saru/internal/task"
+	"saru/internal/netif"
 	"saru/syncproto/kernelsync"
 )
 
@@ -36,9 +36,6 @@ const (
 	receiveBatch = 16
 	sendBatch    = 16
 	maxMessage   = 1<<16 - 1
-
-	// lookEvery is how soon a vanished interface is noticed, and its return.
-	lookEvery = time.Second
 
 	// What marks a record as a syncd's, in version 1 and in version 0, whose
 	// flags have 16 bits.
@@ -77,8 +74,9 @@ type Stats struct {
 // A Link is one syncd's place among legacy directors. It is a task. Send may
 // be called from any goroutine.
 type Link struct {
-	cfg Config
-	up  chan struct{}
+	cfg   Config
+	bound *netif.Binding[*sockets]
+	up    chan struct{}
 
 	// Of what receives, one datagram at a time.
 	dec         kernelsync.Decoder
@@ -89,29 +87,29 @@ type Link struct {
 	flood       uint64
 	statsMu     sync.Mutex
 	stats       Stats // the counters of the lines above
-	down        atomic.Pointer[string]
 	told, sent  atomic.Uint64
 	untold, bad atomic.Uint64
 
 	mu     sync.Mutex
-	s      *sockets // nil while the interface is away
 	conns  []conntable.Connection
 	msgs   []ipv4.Message
 	filled int
 }
 
-// Open joins the group. An interface that cannot do that is bad input.
+// Open joins the group.
 func Open(cfg Config) (*Link, error) {
-	s, err := openSockets(cfg.Interface, cfg.Group, cfg.Ports)
+	bound, err := netif.Bind(netif.Want{Key: "legacy.interface", Name: cfg.Interface}, func(at netif.Place) (*sockets, error) {
+		return openSockets(at.Interface(), cfg.Group, cfg.Ports)
+	})
 	if err != nil {
 		return nil, err
 	}
-	return newLink(cfg, s), nil
+	return newLink(cfg, bound), nil
 }
 
-func newLink(cfg Config, s *sockets) *Link {
+func newLink(cfg Config, bound *netif.Binding[*sockets]) *Link {
 	l := &Link{
-		cfg: cfg, up: make(chan struct{}), s: s, dec: kernelsync.Decoder{SyncID: cfg.SyncID},
+		cfg: cfg, up: make(chan struct{}), bound: bound, dec: kernelsync.Decoder{SyncID: cfg.SyncID},
 		conns: make([]conntable.Connection, 0, kernelsync.MaxRecords), msgs: make([]ipv4.Message, sendBatch),
 	}
 	for i := range l.msgs {
@@ -121,89 +119,21 @@ func newLink(cfg Config, s *sockets) *Link {
 }
 
 // Close leaves the group. Run must have returned.
-func (l *Link) Close() error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.s == nil {
-		return nil
-	}
-	err := l.s.close()
-	l.s = nil
-	return err
-}
+func (l *Link) Close() error { return l.bound.Close() }
 
-// Run hears the group until ctx ends.
+// Run receives from the group until ctx ends, and joins it again after an outage.
 func (l *Link) Run(ctx context.Context) error {
 	close(l.up)
-	for ctx.Err() == nil {
-		l.mu.Lock()
-		s := l.s
-		l.mu.Unlock()
-		err := l.hear(ctx, s)
-		if ctx.Err() != nil {
-			return nil
-		}
-		l.setDown(err)
-		if !l.reopen(ctx) {
-			return nil
-		}
-		l.setDown(nil)
-	}
-	return nil
+	return l.bound.Run(ctx, l.cfg.Log, func(ctx context.Context, s *sockets) error {
+		defer context.AfterFunc(ctx, s.interrupt)()
+		return s.receive(func(msg []byte) { l.take(msg, time.Now().Unix()) })
+	})
 }
 
 // Ready is closed when the group is heard.
 func (l *Link) Ready() <-chan struct{} { return l.up }
 
 func (l *Link) String() string { return "legacy sync" }
-
-func (l *Link) setDown(err error) {
-	if err == nil {
-		l.down.Store(nil)
-		l.cfg.Log.Info("legacy sync is back", "interface", l.cfg.Interface)
-		return
-	}
-	why := err.Error()
-	l.down.Store(&why)
-	l.cfg.Log.Warn("legacy sync is cut", "interface", l.cfg.Interface, "err", err)
-}
-
-// reopen tries to join again until it succeeds or ctx ends.
-func (l *Link) reopen(ctx context.Context) bool {
-	l.mu.Lock()
-	l.s.close()
-	l.s = nil
-	l.mu.Unlock()
-	for task.Pause(ctx, lookEvery) {
-		if s, err := openSockets(l.cfg.Interface, l.cfg.Group, l.cfg.Ports); err == nil {
-			l.mu.Lock()
-			l.s = s
-			l.mu.Unlock()
-			return true
-		}
-	}
-	return false
-}
-
-// hear handles datagrams until ctx ends, or the interface is another.
-func (l *Link) hear(ctx context.Context, s *sockets) error {
-	var gone atomic.Pointer[error]
-	ctx, cancel := context.WithCancel(ctx)
-	var watch sync.WaitGroup
-	defer watch.Wait()
-	defer cancel()
-	watch.Go(func() {
-		if err := s.watch(ctx); err != nil {
-			gone.Store(&err)
-		}
-		s.interrupt()
-	})
-	err := s.receive(func(msg []byte) { l.take(msg, time.Now().Unix()) })
-	if why := gone.Load(); why != nil {
-		return *why
-	}
-	return err
-}
 
 // take decodes one datagram that came in the given second.
 func (l *Link) take(msg []byte, second int64) {
@@ -238,8 +168,8 @@ func (l *Link) Stats() Stats {
 	st := l.stats
 	l.statsMu.Unlock()
 	st.Told, st.Sent, st.Untold, st.Failed = l.told.Load(), l.sent.Load(), l.untold.Load(), l.bad.Load()
-	if why := l.down.Load(); why != nil {
-		st.Down = *why
+	if l.bound != nil {
+		st.Down = l.bound.Trouble()
 	}
 	return st
 }
@@ -253,16 +183,17 @@ var errDown = errors.New("legacy: the interface is away")
 func (l *Link) Send(conns []conntable.Connection) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.s == nil {
+	s, ok := l.bound.Sockets()
+	if !ok {
 		return 0, errDown
 	}
 	n := 0
 	for len(conns) > 0 {
-		took, told := l.encode(conns)
+		took, told := l.encode(s, conns)
 		n += told
 		conns = conns[took:]
 		if l.filled == len(l.msgs) || len(conns) == 0 {
-			if err := l.flush(); err != nil {
+			if err := l.flush(s); err != nil {
 				return n, err
 			}
 		}
@@ -273,7 +204,7 @@ func (l *Link) Send(conns []conntable.Connection) (int, error) {
 
 // encode makes one message of the first of conns. It returns how many it
 // used up, and how many are in the message.
-func (l *Link) encode(conns []conntable.Connection) (took, told int) {
+func (l *Link) encode(s *sockets, conns []conntable.Connection) (took, told int) {
 	encode, mark := kernelsync.AppendMessage, mark1
 	if l.cfg.Version == 0 {
 		encode, mark = kernelsync.AppendMessage0, mark0
@@ -284,20 +215,20 @@ func (l *Link) encode(conns []conntable.Connection) (took, told int) {
 	}
 	buf := &l.msgs[l.filled].Buffers[0]
 	var err error
-	if *buf, told, err = encode((*buf)[:0], l.cfg.SyncID, l.s.room, few); err != nil {
+	if *buf, told, err = encode((*buf)[:0], l.cfg.SyncID, s.room, few); err != nil {
 		l.untold.Add(1)
 		return 1, 0
 	}
-	l.msgs[l.filled].Addr = l.s.group
+	l.msgs[l.filled].Addr = s.group
 	l.filled++
 	return told, told
 }
 
-func (l *Link) flush() error {
+func (l *Link) flush(s *sockets) error {
 	msgs := l.msgs[:l.filled]
 	l.filled = 0
 	for len(msgs) > 0 {
-		n, err := l.s.out.WriteBatch(msgs, 0)
+		n, err := s.out.WriteBatch(msgs, 0)
 		if err != nil {
 			l.bad.Add(uint64(len(msgs)))
 			return fmt.Errorf("legacy: send to %v: %w", net.UDPAddrFromAddrPort(l.cfg.Group), err)

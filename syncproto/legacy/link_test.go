@@ -160,7 +160,7 @@ func newWire(t *testing.T, group netip.AddrPort) *wire {
 	w.here = testnet.Handle(t, own)
 	w.plug()
 	t.Cleanup(w.unplug)
-	t.Cleanup(func() { w.peer.close() })
+	t.Cleanup(func() { w.peer.Close() })
 	return w
 }
 
@@ -180,7 +180,13 @@ func (w *wire) plug() {
 		must(t, testnet.Within(w.there, func() error { there = running("eth0"); return nil }))
 		return there && running("lg0")
 	})
-	must(t, testnet.Within(w.there, func() (err error) { w.peer, err = openSockets("eth0", w.group, 1); return err }))
+	must(t, testnet.Within(w.there, func() error {
+		ifi, err := net.InterfaceByName("eth0")
+		if err == nil {
+			w.peer, err = openSockets(ifi, w.group, 1)
+		}
+		return err
+	}))
 }
 
 func (w *wire) unplug() {
@@ -335,7 +341,7 @@ func testVanishes(t *testing.T, group netip.AddrPort) {
 	if _, err := l.Send([]conntable.Connection{conn(1)}); !errors.Is(err, errDown) {
 		t.Errorf("sending into nothing: %v", err)
 	}
-	must(t, w.peer.close())
+	must(t, w.peer.Close())
 	w.plug()
 	hears("heard on the interface made anew")
 	if why := l.Stats().Down; why != "" {
@@ -350,7 +356,7 @@ func testVanishes(t *testing.T, group netip.AddrPort) {
 func TestLateInterface(t *testing.T) {
 	w := newWire(t, DefaultGroup)
 	w.down()
-	for name, want := range map[string]string{"nope0": "no such interface", "lg0": "is down"} {
+	for name, want := range map[string]string{"nope0": "does not exist", "lg0": "is down"} {
 		_, err := Open(Config{Interface: name, Group: DefaultGroup, Ports: 1})
 		if config.ExitStatus(err) != 1 || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want an error that may pass and says %q", name, err, want)

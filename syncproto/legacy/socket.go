@@ -1,7 +1,6 @@
 package legacy
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -15,9 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/config"
-	"saru/internal/limit"
 	"saru/internal/multicast"
-	"saru/internal/task"
 )
 
 const (
@@ -38,21 +35,14 @@ type sockets struct {
 }
 
 // openSockets hears group at as many ports from its own on, and sends to that.
-func openSockets(name string, group netip.AddrPort, ports int) (*sockets, error) {
-	ifi, err := config.Interface("legacy.interface", name)
-	if err != nil {
-		return nil, err
-	}
-	if ifi.Flags&net.FlagUp == 0 {
-		return nil, config.Late("legacy.interface = %q: is down; bring it up first ('ip link set %s up')", name, name)
-	}
+func openSockets(ifi *net.Interface, group netip.AddrPort, ports int) (*sockets, error) {
 	// No zone is needed: the sockets are bound to the interface.
 	s := &sockets{ifi: ifi, group: net.UDPAddrFromAddrPort(group), room: max(576, ifi.MTU) - ipUDPHeaders}
 	if group.Addr().Is6() {
 		s.room = max(1280, ifi.MTU) - ipv6UDPHeaders
 	}
 	if err := s.open(group, ports); err != nil {
-		return nil, errors.Join(err, s.close())
+		return nil, errors.Join(err, s.Close())
 	}
 	return s, nil
 }
@@ -76,7 +66,7 @@ func (s *sockets) open(group netip.AddrPort, ports int) (err error) {
 		failed = errors.Join(failed, multicast.NewConn(c, v6).JoinGroup(s.ifi, s.group))
 	}
 	if failed != nil {
-		return config.Bad("legacy.interface = %q: cannot do multicast to %v: %v; use the interface of the directors' sync daemons", s.ifi.Name, group, failed)
+		return fmt.Errorf("legacy.interface = %q: cannot do multicast to %v: %w; use the interface of the directors' sync daemons", s.ifi.Name, group, failed)
 	}
 	return nil
 }
@@ -94,7 +84,7 @@ func (s *sockets) listen(at netip.AddrPort) (*net.UDPConn, error) {
 	return c, nil
 }
 
-func (s *sockets) close() error {
+func (s *sockets) Close() error {
 	var errs []error
 	if s.outc != nil {
 		errs = append(errs, s.outc.Close())
@@ -110,24 +100,6 @@ func (s *sockets) interrupt() {
 	for _, c := range s.in {
 		c.SetReadDeadline(time.Unix(1, 0))
 	}
-}
-
-// watch returns nil when ctx ends, or why the sockets are no use any more:
-// they are bound to an interface of that name that was deleted.
-func (s *sockets) watch(ctx context.Context) error {
-	for task.Pause(ctx, lookEvery) {
-		now, err := net.InterfaceByName(s.ifi.Name)
-		if limit.Exhausted(err) {
-			continue // which says nothing of the interface
-		}
-		if err != nil {
-			return fmt.Errorf("interface %s: %w", s.ifi.Name, err)
-		}
-		if now.Index != s.ifi.Index {
-			return fmt.Errorf("interface %s was made anew", s.ifi.Name)
-		}
-	}
-	return nil
 }
 
 // receive hands on datagrams, one at a time, until reading fails or is

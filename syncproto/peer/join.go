@@ -268,13 +268,6 @@ func (s *Session) HearsSince(v conntable.Version) bool {
 	return p != nil && p.up(time.Now()) && p.incarnation <= v.Clock
 }
 
-// Clashes reports whether another node spoke under our name lately.
-func (s *Session) Clashes() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return time.Since(s.clashAt) < clashFor
-}
-
 // Compared is closed when digests were compared the next time.
 func (s *Session) Compared() <-chan struct{} {
 	s.mu.Lock()

@@ -84,7 +84,7 @@ func (s *Session) beat(now time.Time) time.Time {
 		ask: question, answers: answers, paths: paths,
 	}
 	s.connections.Store(hb.connections)
-	if s.synced.Load() {
+	if s.synced.Load() && s.Namesake() == "" {
 		hb.flags |= flagSynced
 	}
 	if s.tellsFound(now) {
@@ -149,7 +149,7 @@ func (s *Session) forgetSilent(now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for node, p := range s.peers {
-		if now.Sub(p.heardAt) > forgetAfter && !p.pulling {
+		if (now.Sub(p.heardAt) > forgetAfter || s.renamedLocked(p, now)) && !p.pulling {
 			s.restartedLocked(p)
 			delete(s.peers, node)
 		}

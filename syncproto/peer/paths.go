@@ -230,19 +230,24 @@ func (s *Session) sentOr(datagrams [][]byte, err error) {
 	}
 }
 
-// Warnings tells what is wrong with the peers or the ways to them, for people.
-func (s *Session) Warnings() (out []string) {
-	// A network in memory has no interface.
+// Trouble says why no peer can be reached from this machine, or is empty.
+func (s *Session) Trouble() string {
 	if way, ok := s.cfg.Transport.(interface{ Trouble() string }); ok {
-		if trouble := way.Trouble(); trouble != "" {
-			out = append(out, trouble)
-		}
+		return way.Trouble()
+	}
+	return "" // a network in memory has no interface
+}
+
+// Warnings describes what is wrong with the peers or the paths to them.
+func (s *Session) Warnings() (out []string) {
+	if trouble := s.Trouble(); trouble != "" {
+		out = append(out, trouble)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
 	if now.Sub(s.clashAt) < clashFor {
-		out = append(out, fmt.Sprintf("another node, at %v, has our name %q: neither hears the other; give each its own with sync.node", s.clashAddr, s.cfg.Node))
+		out = append(out, s.clashTextLocked())
 	}
 	for _, p := range s.peers {
 		if now.Sub(p.clashAt) < clashFor {

@@ -12,9 +12,6 @@ import (
 // for clocks that differ and datagrams on their way.
 const lateSlack = 10 * time.Second
 
-// clashFor is for how long two nodes of one name are spoken of.
-const clashFor = time.Minute
-
 // receive handles one datagram from the network. Only one goroutine calls it.
 func (s *Session) receive(datagram []byte, from netip.AddrPort, group bool) {
 	plain, boot, _, err := s.opener.OpenFrom(s.plain[:0], datagram, from.Addr())
@@ -35,7 +32,7 @@ func (s *Session) receive(datagram []byte, from netip.AddrPort, group bool) {
 	case err != nil:
 		s.drops.count(DropMalformed)
 	case h.node == s.self:
-		s.clash(from)
+		s.clash(&h, from, &c)
 	case h.typ == typeRecords:
 		s.noteArrival(h.node, len(datagram), group, time.Now())
 		s.onRecords(&h, boot, &c)
@@ -53,19 +50,6 @@ func (s *Session) receive(datagram []byte, from netip.AddrPort, group bool) {
 	default:
 		s.drops.count(DropType)
 	}
-}
-
-// clash counts a node that bears our name, which may also be a replay of our
-// own earlier life.
-func (s *Session) clash(from netip.AddrPort) {
-	s.drops.count(DropNameClash)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	now := time.Now()
-	if now.Sub(s.clashAt) > clashFor {
-		s.log.Warn("another node has our name; give each its own with sync.node", "node", s.cfg.Node, "addr", from)
-	}
-	s.clashAt, s.clashAddr = now, from
 }
 
 func (s *Session) onRecords(h *head, boot seal.Boot, c *cursor) {

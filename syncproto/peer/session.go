@@ -172,12 +172,14 @@ type Session struct {
 	resentAt  time.Time
 	digests   digests      // this node's own
 	ownSlices sliceHistory // what the newest of them are the sums of
-	clashAt   time.Time    // when another node spoke under our name
+
+	clashAt    time.Time      // of the last message with our name from another sender
+	clashAddr  netip.AddrPort // of that sender
+	namesakeAt time.Time      // of the last such message that was no replay
 
 	services      serviceList // this node's own
 	servicesAt    time.Time   // when it was last told
 	servicesGiven uint64      // hashItems of what SetServices was given last
-	clashAddr     netip.AddrPort
 
 	rateAt   time.Time // beat's own
 	rateSent uint64

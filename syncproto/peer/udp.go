@@ -8,13 +8,12 @@ import (
 	"net"
 	"net/netip"
 	"sync"
-	"syscall"
 
 	"golang.org/x/net/ipv4"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/config"
 	"saru/internal/multicast"
+	"saru/internal/netif"
 )
 
 // DefaultGroup is where nodes meet unless told otherwise, DefaultGroup6 an
@@ -38,20 +37,18 @@ const (
 // from it has that source, other addresses of the machine (VIPs) do not answer
 // on the port, and programs may have the port there.
 //
-// An interface that vanishes is waited for (reopen.go).
+// While Receive runs, the sockets follow the interface and its address.
 type UDP struct {
 	cfg   UDPConfig
-	own   *net.UDPConn // sends everything, hears unicast
-	group *net.UDPConn // hears the group; nil with a list of peers
-	ln    net.Listener
-	pc    multicast.Conn // of own
+	bound *netif.Binding[*sockets]
+	ln    *listener
 	to    []*net.UDPAddr
-	addr  netip.AddrPort
 
-	mu   sync.Mutex
-	ms   []ipv4.Message // for sending
-	away error          // why there are no sockets, if there are none
+	mu sync.Mutex
+	ms []ipv4.Message // for sending
 }
+
+var errAway = errors.New("the network to the peers is down")
 
 // UDPConfig says where a UDP sends and listens.
 type UDPConfig struct {
@@ -69,133 +66,57 @@ func (cfg *UDPConfig) IsIPv6() bool {
 	return cfg.Group.Addr().Is6()
 }
 
-// NewUDP opens the sockets. A port that is taken and an interface that cannot
-// do multicast are bad input.
+// Locate returns the interface and source address that a UDP would use now, or says
+// what is missing.
+func (cfg *UDPConfig) Locate() (netif.Place, error) { return netif.Locate(cfg.want()) }
+
+func (cfg *UDPConfig) want() netif.Want {
+	to := cfg.destinations()[0].Addr()
+	if cfg.Interface != nil {
+		return netif.Want{Key: "sync.interface", Name: cfg.Interface.Name, Peer: to}
+	}
+	return netif.Want{Key: "sync.peers", Name: to.Zone(), Peer: to}
+}
+
+func (cfg *UDPConfig) destinations() []netip.AddrPort {
+	if len(cfg.Peers) > 0 {
+		return cfg.Peers
+	}
+	return []netip.AddrPort{cfg.Group}
+}
+
+// NewUDP opens the sockets. It finds cfg.Interface by its name.
 func NewUDP(cfg UDPConfig) (*UDP, error) {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
-	u := &UDP{cfg: cfg, ms: make([]ipv4.Message, receiveBatch)}
-	if err := u.open(); err != nil {
-		return nil, errors.Join(err, u.Close())
+	bound, err := netif.Bind(cfg.want(), cfg.open)
+	if err != nil {
+		return nil, err
+	}
+	u := &UDP{cfg: cfg, bound: bound, ln: newListener(bound), ms: make([]ipv4.Message, receiveBatch)}
+	for _, to := range cfg.destinations() {
+		u.to = append(u.to, net.UDPAddrFromAddrPort(withoutZone(to)))
 	}
 	return u, nil
 }
 
-func (u *UDP) open() error {
-	from, err := u.cfg.source()
-	if err != nil {
-		return err
-	}
-	u.addr = netip.AddrPortFrom(from, u.cfg.Group.Port())
-	if u.ln, err = net.Listen("tcp", u.addr.String()); err != nil {
-		return taken("TCP", u.addr, err)
-	}
-	for _, p := range u.cfg.Peers {
-		u.to = append(u.to, net.UDPAddrFromAddrPort(p))
-	}
-	if len(u.to) == 0 {
-		// No zone is needed: the sockets are bound to the interface.
-		u.to = []*net.UDPAddr{net.UDPAddrFromAddrPort(u.cfg.Group)}
-	}
-	return u.openSockets()
+// Receive delivers datagrams, one at a time, until ctx ends.
+func (u *UDP) Receive(ctx context.Context, deliver Deliverer) error {
+	return u.bound.Run(ctx, u.cfg.Log, func(ctx context.Context, s *sockets) error { return s.receive(ctx, deliver) })
 }
 
-func (u *UDP) openSockets() (err error) {
-	if u.own, err = u.cfg.listen(u.addr); err != nil {
-		return err
-	}
-	u.pc = multicast.NewConn(u.own, u.cfg.IsIPv6())
-	if !u.Group() {
-		return nil
-	}
-	if u.group, err = u.cfg.listen(u.cfg.Group); err != nil {
-		return err
-	}
-	if err := u.join(u.cfg.Interface); err != nil {
-		return config.Bad("sync.interface = %q: cannot do multicast to %v: %v; use an interface that can, or list the other directors in sync.peers", u.cfg.Interface.Name, u.cfg.Group, err)
-	}
-	return nil
-}
-
-// source returns the address that this node is known by: the interface's
-// first, of IPv6 the first that is not of the link alone, if there is one; or
-// without an interface what the system uses towards the first peer.
-func (cfg *UDPConfig) source() (netip.Addr, error) {
-	if cfg.Interface == nil {
-		c, err := net.Dial("udp", cfg.Peers[0].String()) // sends nothing
-		if err != nil {
-			return netip.Addr{}, config.Bad("sync.peers: no way to %v: %v; mend the routes, or name sync.interface", cfg.Peers[0], err)
-		}
-		defer c.Close()
-		return c.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap(), nil
-	}
-	addrs, err := cfg.Interface.Addrs()
-	if err != nil {
-		return netip.Addr{}, fmt.Errorf("addresses of %s: %w", cfg.Interface.Name, err)
-	}
-	var found netip.Addr
-	for _, a := range addrs {
-		p, err := netip.ParsePrefix(a.String())
-		if err != nil || p.Addr().Is6() != cfg.IsIPv6() {
-			continue
-		}
-		if !p.Addr().IsLinkLocalUnicast() || !cfg.IsIPv6() {
-			return p.Addr(), nil
-		}
-		found = p.Addr().WithZone(cfg.Interface.Name)
-	}
-	if !found.IsValid() {
-		// It may get one still, as at boot: so whoever starts this tries again.
-		return found, fmt.Errorf("sync.interface = %q: has no %s address; give it one", cfg.Interface.Name, map[bool]string{false: "IPv4", true: "IPv6"}[cfg.IsIPv6()])
-	}
-	return found, nil
-}
-
-// listen binds to exactly at. What comes in on another interface than that of
-// the peers is not from a peer. No datagram is fragmented.
-func (cfg *UDPConfig) listen(at netip.AddrPort) (*net.UDPConn, error) {
-	how := multicast.Config{Buffer: receiveBuffer, DontFragment: true}
-	if cfg.Interface != nil {
-		how.Device = cfg.Interface.Name
-	}
-	c, err := multicast.Listen(at, how)
-	if errors.Is(err, syscall.EADDRINUSE) {
-		return nil, taken("UDP", at, err)
-	}
-	return c, err
-}
-
-func taken(what string, at netip.AddrPort, err error) error {
-	if errors.Is(err, syscall.EADDRINUSE) {
-		return config.BadAddress(err, "sync.group: %s port %d is taken on %v; stop the other syncd or program that has it, or name another port", what, at.Port(), at.Addr())
-	}
-	return fmt.Errorf("listen on %s %v: %w", what, at, err)
-}
-
-func (u *UDP) join(ifi *net.Interface) error {
-	group := multicast.NewConn(u.group, u.cfg.IsIPv6())
-	return errors.Join(group.JoinGroup(ifi, u.to[0]), multicast.OnLink(u.pc, ifi))
-}
+// Trouble says why no peer can be reached from this machine, or is empty.
+func (u *UDP) Trouble() string { return u.bound.Trouble() }
 
 // Group implements Transport.
 func (u *UDP) Group() bool { return len(u.cfg.Peers) == 0 }
 
 // Close gives the sockets back. The Session closes the Listener when it ends.
-func (u *UDP) Close() error {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	errs := []error{u.closeSocketsLocked()}
-	if u.ln != nil {
-		if err := u.ln.Close(); !errors.Is(err, net.ErrClosed) {
-			errs = append(errs, err)
-		}
-	}
-	return errors.Join(errs...)
-}
+func (u *UDP) Close() error { return errors.Join(u.ln.Close(), u.bound.Close()) }
 
 // Port is where this node hears datagrams and streams.
-func (u *UDP) Port() uint16 { return u.addr.Port() }
+func (u *UDP) Port() uint16 { return u.cfg.Group.Port() }
 
 // What IPv4 or IPv6 and UDP add to a datagram, in bytes.
 const (
@@ -216,8 +137,12 @@ func (u *UDP) Listener() net.Listener { return u.ln }
 
 // Dial connects to a peer.
 func (u *UDP) Dial(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
-	d := net.Dialer{LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(u.addr.Addr(), 0))}
-	return d.DialContext(ctx, "tcp", to.String())
+	s, ok := u.bound.Sockets()
+	if !ok {
+		return nil, errAway
+	}
+	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: s.Addr.AsSlice()}, Control: s.scope(to.Addr())}
+	return d.DialContext(ctx, "tcp", withoutZone(to).String())
 }
 
 // Broadcast sends to the group, or to each peer.
@@ -235,11 +160,12 @@ func (u *UDP) Broadcast(datagrams [][]byte) error {
 func (u *UDP) SendTo(datagrams [][]byte, to netip.AddrPort) error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return u.sendLocked(datagrams, net.UDPAddrFromAddrPort(to))
+	return u.sendLocked(datagrams, net.UDPAddrFromAddrPort(withoutZone(to)))
 }
 
 func (u *UDP) sendLocked(datagrams [][]byte, to *net.UDPAddr) (tooLarge error) {
-	if u.pc == nil {
+	s, ok := u.bound.Sockets()
+	if !ok {
 		return errAway
 	}
 	for len(datagrams) > 0 {
@@ -250,7 +176,7 @@ func (u *UDP) sendLocked(datagrams [][]byte, to *net.UDPAddr) (tooLarge error) {
 			}
 			u.ms[i].Buffers[0], u.ms[i].Addr = d, to
 		}
-		sent, err := u.pc.WriteBatch(u.ms[:n], 0)
+		sent, err := s.out.WriteBatch(u.ms[:n], 0)
 		switch {
 		case errors.Is(err, unix.EMSGSIZE): // the first of them is too large; the others may not be
 			tooLarge = fmt.Errorf("send %d bytes to %v: %w", len(datagrams[0]), to, err)

@@ -1,0 +1,29 @@
+package identity
+
+import (
+	"net/netip"
+	"strings"
+	"testing"
+)
+
+func TestLongHostNameKeepsTheAddress(t *testing.T) {
+	const addr = "fe80:1111:2222:3333:4444:5555:6666:7777"
+	if got := Default(strings.Repeat("h", 64), netip.MustParseAddr(addr+"%eth0")); len(got) != maxName || !strings.HasSuffix(got, "h@"+addr) {
+		t.Errorf("got %q", got)
+	}
+}
+
+func TestMatch(t *testing.T) {
+	for _, c := range []struct{ name, among, want string }{
+		{"a@10.0.0.2", "a@10.0.0.2 a@10.0.0.3", "a@10.0.0.2"},
+		{"a@10.0.0.2", "a b@10.0.0.3", "a"},
+		{"a", "a@10.0.0.2 b@10.0.0.3", "a@10.0.0.2"},
+		{"a@10.0.0.2", "a@fd00::2 a@fd00::3 b@fd00::4", "a@fd00::2 a@fd00::3"},
+		{"d2", "a@10.0.0.2 d3", "a@10.0.0.2"},
+		{"d2", "d1 d2@rack", ""},
+	} {
+		if got := strings.Join(Match(c.name, strings.Fields(c.among)), " "); got != c.want {
+			t.Errorf("%s among %s: %q, want %q", c.name, c.among, got, c.want)
+		}
+	}
+}

@@ -1,0 +1,169 @@
+package netif
+
+import (
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"net"
+	"sync"
+
+	"saru/internal/config"
+	"saru/internal/desired"
+	"saru/internal/task"
+)
+
+// A Binding keeps a set of sockets S at the Place of a Want. It is a desired.Thing,
+// and safe for concurrent use.
+type Binding[S io.Closer] struct {
+	want   Want
+	kernel *Kernel
+	open   func(Place) (S, error)
+
+	mu      sync.Mutex
+	sockets S
+	isOpen  bool
+	place   Place         // of the sockets
+	trouble error         // why they do not work
+	changed chan struct{} // closed when they are replaced
+}
+
+// Bind opens the sockets. open must leave nothing behind if it fails.
+func Bind[S io.Closer](w Want, open func(Place) (S, error)) (*Binding[S], error) {
+	k, err := Dial()
+	if err != nil {
+		return nil, err
+	}
+	b := &Binding[S]{want: w, kernel: k, open: open, changed: make(chan struct{})}
+	if err := b.Restore(); !b.isOpen {
+		return nil, errors.Join(err, k.Close())
+	}
+	return b, nil
+}
+
+// Sockets returns the newest sockets, and whether they are open. They may be closed at any time.
+func (b *Binding[S]) Sockets() (s S, ok bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.sockets, b.isOpen
+}
+
+// Trouble says why the sockets did not work at the last look, or is empty.
+func (b *Binding[S]) Trouble() string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.trouble == nil {
+		return ""
+	}
+	return b.trouble.Error()
+}
+
+// Use calls f with the present sockets, and again with their successors if f fails with
+// net.ErrClosed. It returns any other result of f, or ctx's error.
+func (b *Binding[S]) Use(ctx context.Context, f func(S) error) error {
+	for ctx.Err() == nil {
+		b.mu.Lock()
+		s, ok, changed := b.sockets, b.isOpen, b.changed
+		b.mu.Unlock()
+		if ok {
+			if err := f(s); !errors.Is(err, net.ErrClosed) {
+				return err
+			}
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+	}
+	return ctx.Err()
+}
+
+// Run keeps the sockets in place and logs outages until ctx ends. It calls read with each
+// set of sockets; read must return when they are closed or its context ends.
+func (b *Binding[S]) Run(ctx context.Context, log *slog.Logger, read func(context.Context, S) error) error {
+	return task.Run(ctx, nil, b.keeper(log), task.Func{Name: b.String(), Do: func(ctx context.Context) error {
+		if err := b.Use(ctx, func(s S) error { return read(ctx, s) }); ctx.Err() == nil {
+			return err
+		}
+		return nil
+	}})
+}
+
+func (b *Binding[S]) keeper(log *slog.Logger) *desired.Keeper {
+	return desired.NewKeeper(func(_ desired.Thing, f desired.Finding) {
+		if len(f.Broken) > 0 {
+			log.Warn("network lost; waiting for it", "why", b.Trouble())
+		} else {
+			log.Info("sockets reopened after a change of the network", "for", b.want.Key)
+		}
+	}, b)
+}
+
+func (b *Binding[S]) String() string { return b.want.Key }
+
+// Wanted implements desired.Thing.
+func (b *Binding[S]) Wanted() desired.State { return desired.State{b.want.Key: "bound"} }
+
+// Found implements desired.Thing.
+func (b *Binding[S]) Found() (desired.State, error) {
+	place, err := b.locate()
+	if err != nil && !config.IsLate(err) {
+		return nil, err
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if err != nil {
+		b.trouble = err
+	}
+	if b.trouble != nil || place != b.place {
+		return desired.State{b.want.Key: "stale"}, nil
+	}
+	return b.Wanted(), nil
+}
+
+// locate does not hold the lock while it asks: the kernel may take long, and senders
+// must not wait.
+func (b *Binding[S]) locate() (Place, error) {
+	b.mu.Lock()
+	inUse := b.place.Addr
+	b.mu.Unlock()
+	return b.kernel.Locate(b.want, inUse)
+}
+
+// Restore implements desired.Thing: it opens the sockets again if that is possible.
+func (b *Binding[S]) Restore() error {
+	place, err := b.locate()
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.trouble = err
+	if errors.Is(err, errNoCarrier) && b.isOpen {
+		return err
+	}
+	_ = b.closeLocked() // frees the ports, whatever it returns
+	if err != nil && !errors.Is(err, errNoCarrier) {
+		return err
+	}
+	s, err := b.open(place)
+	if err != nil {
+		b.trouble = err
+		return err
+	}
+	close(b.changed)
+	b.sockets, b.isOpen, b.place, b.changed = s, true, place, make(chan struct{})
+	return b.trouble
+}
+
+// Close closes the sockets. Run must have returned.
+func (b *Binding[S]) Close() error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return errors.Join(b.closeLocked(), b.kernel.Close())
+}
+
+func (b *Binding[S]) closeLocked() error {
+	if !b.isOpen {
+		return nil
+	}
+	b.isOpen = false
+	return b.sockets.Close()
+}

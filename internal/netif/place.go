@@ -1,0 +1,123 @@
+package netif
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+
+	"golang.org/x/sys/unix"
+
+	"saru/internal/config"
+	"saru/internal/limit"
+)
+
+// A Want says where sockets belong.
+type Want struct {
+	Key  string // of the configuration, for messages
+	Name string // of the interface; empty: the route to Peer decides
+	// Peer is a destination. If it is set, the sockets need a source address of its family.
+	Peer netip.Addr
+}
+
+// A Place is where the sockets of a Want belong at present.
+type Place struct {
+	Name       string // empty if no interface is named
+	Index, MTU int
+	Addr       netip.Addr // the source address, without a zone
+}
+
+// Interface returns p's interface as socket options take it.
+func (p Place) Interface() *net.Interface {
+	return &net.Interface{Index: p.Index, MTU: p.MTU, Name: p.Name}
+}
+
+// errNoCarrier comes with a valid Place: sockets can be opened without a carrier.
+var errNoCarrier = errors.New("has no carrier; check the cable and the switch")
+
+// Locate is Kernel.Locate for a single look.
+func Locate(w Want) (Place, error) {
+	k, err := Dial()
+	if err != nil {
+		return Place{}, err
+	}
+	defer k.Close()
+	return k.Locate(w, netip.Addr{})
+}
+
+// Locate returns the Place of w, or a config.Late error that says what is missing. It
+// keeps the source address inUse unless there is a better one.
+func (k *Kernel) Locate(w Want, inUse netip.Addr) (Place, error) {
+	if w.Name == "" {
+		from, err := k.source(w.Peer)
+		if !from.IsValid() && !limit.Exhausted(err) {
+			err = config.Late("%s: no route to %v; check the addresses and routes of this machine", w.Key, w.Peer)
+		}
+		return Place{Addr: from}, err
+	}
+	p, err := k.onInterface(w, inUse)
+	if errors.Is(err, unix.ENODEV) {
+		err = config.Late("does not exist; 'ip link' lists the interfaces")
+	}
+	if err != nil {
+		return p, fmt.Errorf("%s %q %w", w.Key, w.Name, err)
+	}
+	return p, nil
+}
+
+func (k *Kernel) onInterface(w Want, inUse netip.Addr) (Place, error) {
+	link, err := k.Link(w.Name)
+	var addrs []Address
+	if err == nil && w.Peer.IsValid() {
+		addrs, err = k.Addresses(link.Index, Family(w.Peer))
+	}
+	p := Place{w.Name, link.Index, link.MTU, choose(addrs, inUse)}
+	switch lacksAddress := w.Peer.IsValid() && !p.Addr.IsValid(); {
+	case err != nil:
+		return Place{}, fmt.Errorf("cannot be read: %w", err)
+	case !link.Up:
+		return Place{}, config.Late("is down; bring it up ('ip link set %s up')", w.Name)
+	case !link.Carrier && lacksAddress: // network managers wait for the carrier
+		return Place{}, config.Late("has no carrier and no address; check the cable and the switch")
+	case !link.Carrier:
+		return p, config.Late("%w", errNoCarrier)
+	case lacksAddress && w.Peer.Is4():
+		return Place{}, config.Late("has no IPv4 address; give it one")
+	case lacksAddress:
+		return Place{}, config.Late("has no IPv6 address, or only a tentative one; give it one")
+	}
+	return p, nil
+}
+
+// choose returns the best source address: among equals inUse, else the first. A
+// tentative address cannot be bound yet, so inUse stays until then, or there is none.
+func choose(addrs []Address, inUse netip.Addr) netip.Addr {
+	var best, current Address
+	for _, a := range addrs {
+		if a.Addr() == inUse && !a.tentative() {
+			current = a
+		}
+		if a.rank() > best.rank() {
+			best = a
+		}
+	}
+	if best.tentative() || current.rank() == best.rank() {
+		return current.Addr()
+	}
+	return best.Addr()
+}
+
+func (a Address) tentative() bool { return a.Flags&unix.IFA_F_TENTATIVE != 0 }
+
+// rank is higher for an address that reaches further or stays longer, and 0 for a useless one.
+func (a Address) rank() int {
+	switch {
+	case !a.IsValid() || a.Flags&unix.IFA_F_DADFAILED != 0:
+		return 0
+	case a.Addr().Is6() && a.Addr().IsLinkLocalUnicast():
+		return 1
+	case a.Flags&(unix.IFA_F_TEMPORARY|unix.IFA_F_DEPRECATED) != 0: // for IPv4: secondary
+		return 2
+	}
+	return 3
+}

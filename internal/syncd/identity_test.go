@@ -1,0 +1,71 @@
+package syncd
+
+import (
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"saru/internal/control"
+	"saru/internal/testnet"
+)
+
+// hears waits until node i is synced and lists exactly so many peers, all up.
+func (l *daemons) hears(i, peers int) {
+	l.t.Helper()
+	testnet.Await(l.t, fmt.Sprintf("d%d is synced with %d peers", i+1, peers), func() bool {
+		st := l.status(i)
+		return strings.HasPrefix(st.verdict(), "synced with "+number(peers, "peer"))
+	})
+}
+
+// Directors without sync.node work together, although they share host name and machine ID.
+func TestOneHostName(t *testing.T) {
+	host, err := os.Hostname()
+	must(t, err)
+	l := newDaemons(t, 3, envProcess)
+	for i := range 3 {
+		l.startAs(i, "")
+	}
+	for i := range 3 {
+		l.hears(i, 2)
+	}
+	name := l.status(1).Node
+	l.stop(1)
+	l.startAs(1, "")
+	l.hears(1, 2)
+	if now := l.status(1).Node; now != name || !strings.HasSuffix(name, "@10.97.0.2") {
+		t.Errorf("d2 was %q and is %q after a restart", name, now)
+	}
+	// d2's saru has the default name, is a voter, uses another network, or has a name set.
+	for _, inSaru := range []string{name, host, host + "@192.0.2.2", "d2"} {
+		for _, back := range []bool{false, true} {
+			must(t, control.NewClient(l.socket(0)).Post(t.Context(), "/barrier", Barrier{inSaru, back}, nil))
+		}
+	}
+}
+
+// Two directors of one name are not synced and say why, until one of them is renamed.
+func TestTwoOfOneName(t *testing.T) {
+	l := newDaemons(t, 2, envProcess)
+	l.start(0)
+	l.synced(0)
+	l.startAs(1, "d1")
+	for i := range 2 {
+		want := fmt.Sprintf("NOT SYNCED\n  DEGRADED: another node, at 10.97.0.%d:8849, has our name", 2-i)
+		testnet.Await(t, want, func() bool {
+			st := l.status(i)
+			if i == 1 && st.Synced {
+				t.Fatal("the second of one name is synced")
+			}
+			return st.UptimeS > 4 && strings.HasPrefix(st.verdict(), want) // past the start period
+		})
+	}
+	for _, name := range []string{"d2", "renamed"} { // the old name does not stay as a silent peer
+		l.stop(1)
+		l.startAs(1, name)
+		l.hears(1, 1)
+		l.hears(0, 1)
+	}
+	l.same()
+}

@@ -1,0 +1,111 @@
+package syncd
+
+import (
+	"fmt"
+	"net"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"saru/internal/control"
+	"saru/internal/testnet"
+	"saru/ipvs"
+)
+
+// sh runs a shell script in node i.
+func (l *daemons) sh(i int, script string) {
+	l.t.Helper()
+	l.run(i, "sh", "-ec", script)
+}
+
+// reaches waits until node i hears its only peer from addr and can pull from it.
+func (l *daemons) reaches(i int, addr string) {
+	l.t.Helper()
+	testnet.Await(l.t, fmt.Sprintf("d%d pulls from %s", i+1, addr), func() bool {
+		var pulled Resynced
+		st := l.status(i)
+		return st.Degraded == "" && len(st.Peers) == 1 && st.Peers[0].State == "up" && strings.Contains(st.Peers[0].Addr, addr) &&
+			control.NewClient(l.socket(i)).Post(l.t.Context(), "/resync", nil, &pulled) == nil && pulled.Peers == 1
+	})
+}
+
+// Datagrams and streams work in both directions after d2's network has changed. Status
+// names the outage in the field that saru reads.
+func TestSocketsFollowTheNetwork(t *testing.T) {
+	const (
+		four      = "interface = \"eth0\"\n"
+		six       = four + "group = \"[ff12::81]:8849\"\n"
+		routed    = "peers = [\"10.97.0.1\", \"10.97.0.2\"]\n"
+		flush     = "ip addr flush dev eth0"
+		linkLocal = "ip link add link eth0 mv0 %s address 02:00:00:00:00:0$n type macvlan; ip link set mv0 addrgenmode none; ip link set mv0 up; ip addr add fe80::$n/64 dev mv0 nodad"
+		temporary = "sysctl -qw net.ipv6.conf.eth0.use_tempaddr=2 net.ipv6.conf.eth0.accept_dad=0; ip addr add 2001:db8:97::9/64 dev eth0 nodad mngtmpaddr; ip addr show temporary | grep -q inet6"
+	)
+	mv := strings.Replace(six, "eth0", "mv0", 1)
+	for _, c := range []struct{ name, sync, setup, damage, says, repair, addr string }{
+		{"another IPv4 address", four, "", flush, "no IPv4 address", "ip addr add 10.97.0.9/24 dev eth0", "10.97.0.9"},
+		{"another IPv6 address beside a temporary one", six, "", flush, "no IPv6 address", temporary, "[2001:db8:97::9]"},
+		{"no interface named", routed, "", flush, "no route to 10.97.0.1", "ip addr add 10.97.0.2/24 dev eth0", "10.97.0.2"},
+		{"link-local, recreated", mv, fmt.Sprintf(linkLocal, ""), "ip link del mv0", "does not exist", fmt.Sprintf(linkLocal, ""), "fe80::2"},
+		{"recreated with its index", mv, fmt.Sprintf(linkLocal, "index 77"), "ip link del mv0", "does not exist", fmt.Sprintf(linkLocal, "index 77"), "fe80::2"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			l := newDaemons(t, 2, envProcess)
+			l.sync = c.sync
+			for i := range 2 {
+				l.sh(i, fmt.Sprintf("n=%d; %s", i+1, c.setup))
+				l.start(i)
+			}
+			l.reaches(0, "")
+			l.sh(1, c.damage)
+			testnet.Await(t, "d2 is degraded: "+c.says, func() bool { return strings.Contains(l.status(1).Degraded, c.says) })
+			l.sh(1, "n=2; "+c.repair)
+			l.reaches(0, c.addr)
+			l.reaches(1, "")
+			if l.sync != routed && !strings.Contains(strings.ReplaceAll(l.run(1, "ip", "maddr"), "239.192.0.81", "ff12::81"), "ff12::81") {
+				t.Error("d2 has not joined the group again")
+			}
+		})
+	}
+}
+
+// A starting syncd waits for each part of its network, and names it in status, in the
+// log and to systemd.
+func TestWaitsForTheNetwork(t *testing.T) {
+	l := newDaemons(t, 1, envDirector)
+	systemd, err := net.ListenPacket("unixgram", filepath.Join(l.dir, "notify"))
+	must(t, err)
+	defer systemd.Close()
+	t.Setenv("NOTIFY_SOCKET", systemd.LocalAddr().String())
+	logged := &diary{also: t.Output()}
+	l.log, l.more = logged, "[legacy]\ninterface = \"old0\"\n"
+	l.sh(0, "ip link del eth0; ip link set lo down")
+	l.start(0)
+	for _, step := range []struct{ says, then string }{
+		{`sync.interface "eth0" does not exist`, "ip link add eth0 type veth peer name port0"},
+		{`sync.interface "eth0" is down`, "ip link set eth0 up"},
+		{`sync.interface "eth0" has no carrier`, "ip link set port0 up"},
+		{`sync.interface "eth0" has no IPv4 address`, "ip addr add 10.97.0.1/24 dev eth0"},
+		{`legacy.interface "old0" does not exist`, "ip link add old0 up type veth peer name port1; ip link set port1 up"},
+		{`interface "lo" is down`, ""},
+	} {
+		must(t, systemd.SetDeadline(time.Now().Add(time.Minute)))
+		for b := make([]byte, 512); !strings.HasPrefix(string(b), "READY=1\nWATCHDOG=1\nSTATUS=waiting for the network: "+step.says); {
+			_, _, err := systemd.ReadFrom(b)
+			must(t, err)
+		}
+		if st := l.status(0); st.Synced || !strings.Contains(st.Degraded, step.says) {
+			t.Errorf("status %+v, want not synced and %s", st, step.says)
+		}
+		testnet.Await(t, "the log has "+step.says, func() bool { return logged.count(strings.ReplaceAll(step.says, `"`, `\"`)) == 1 })
+		l.sh(0, step.then)
+	}
+	systemd.Close() // its queue would fill
+	if c, err := ipvs.Dial(); err == nil {
+		c.Close()
+		l.sh(0, "ip link set lo up")
+		l.synced(0)
+	}
+	l.stop(0) // with status 0, also while it waits
+}

@@ -1,0 +1,83 @@
+package syncd
+
+import (
+	"context"
+	"log/slog"
+	"net/http"
+	"sync/atomic"
+	"time"
+
+	sd "github.com/coreos/go-systemd/v22/daemon"
+
+	"saru/internal/config"
+	"saru/internal/control"
+	"saru/internal/netif"
+	"saru/internal/task"
+	"saru/syncproto/peer"
+)
+
+// networkEvery is how often a starting syncd looks for its network.
+const networkEvery = 250 * time.Millisecond
+
+// A reception serves the control socket from the start: by itself while syncd waits for
+// its network, and then through the engine.
+type reception struct {
+	waiting atomic.Pointer[Status] // nil unless syncd waits
+	engine  atomic.Pointer[http.Handler]
+}
+
+func (r *reception) ServeHTTP(w http.ResponseWriter, req *http.Request) {
+	for {
+		switch engine, st := r.engine.Load(), r.waiting.Load(); {
+		case engine != nil:
+			(*engine).ServeHTTP(w, req)
+		case st != nil && req.Method == http.MethodGet && req.URL.Path == "/status":
+			control.JSON(w, st)
+		case st != nil:
+			http.Error(w, "syncd is "+st.Degraded, http.StatusServiceUnavailable)
+		case task.Pause(req.Context(), 10*time.Millisecond): // the engine is being opened
+			continue
+		default:
+			http.Error(w, "syncd is stopping", http.StatusServiceUnavailable)
+		}
+		return
+	}
+}
+
+// awaitNetwork waits for the interfaces, carrier and address that s needs, and names
+// what is missing in the log, in status and to systemd. A syncd that started without
+// them would hear no peer and call itself synced.
+func (r *reception) awaitNetwork(ctx context.Context, log *slog.Logger, s *Settings) (netif.Place, error) {
+	for start, last := time.Now(), ""; ; {
+		place, err := s.locate()
+		if !config.IsLate(err) {
+			return place, err
+		}
+		why := "waiting for the network: " + err.Error()
+		if why != last {
+			log.Warn("waiting for the network", "why", err)
+			last = why
+		}
+		r.waiting.Store(&Status{
+			Node: s.Node, Source: "none", Waiting: err.Error(), Degraded: why, UptimeS: time.Since(start).Seconds(),
+			NotCovered: []string{}, Peers: []peer.PeerStatus{}, Records: map[string]uint64{},
+		})
+		// Ready, or saru and the rest of the boot would wait too.
+		notify(log, sd.SdNotifyReady+"\n"+sd.SdNotifyWatchdog+"\nSTATUS="+why)
+		if !task.Pause(ctx, networkEvery) {
+			return place, ctx.Err()
+		}
+	}
+}
+
+// locate returns where the peers are reached, or says what the network still lacks.
+func (s *Settings) locate() (netif.Place, error) {
+	place, err := s.UDP.Locate()
+	if err == nil && s.Legacy != nil {
+		_, err = netif.Locate(netif.Want{Key: "legacy.interface", Name: s.Legacy.Interface})
+	}
+	if err == nil && s.Source != SourceModule {
+		_, err = netif.Locate(netif.Want{Key: "interface", Name: "lo"}) // the tap injects there
+	}
+	return place, err
+}

@@ -1,0 +1,158 @@
+package peer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"sync"
+	"syscall"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
+
+	"saru/internal/config"
+	"saru/internal/multicast"
+	"saru/internal/netif"
+)
+
+// longAgo is a deadline that interrupts a blocked call.
+var longAgo = time.Unix(1, 0)
+
+// sockets are all sockets of a UDP at one place.
+//
+// They are bound to the interface and their addresses have no zone. Package net caches
+// a zone's index, which is wrong after the interface was created again.
+type sockets struct {
+	netif.Place
+	own   *net.UDPConn   // sends everything, receives unicast
+	out   multicast.Conn // of own
+	group *net.UDPConn   // receives from the group; nil with a list of peers
+	ln    *net.TCPListener
+}
+
+func (cfg *UDPConfig) open(at netif.Place) (*sockets, error) {
+	s := &sockets{Place: at}
+	if err := s.open(cfg); err != nil {
+		return nil, errors.Join(err, s.Close())
+	}
+	return s, nil
+}
+
+func (s *sockets) open(cfg *UDPConfig) error {
+	at := netip.AddrPortFrom(s.Addr, cfg.Group.Port())
+	ln, err := (&net.ListenConfig{Control: s.scope(s.Addr)}).Listen(context.Background(), "tcp", at.String())
+	if err != nil {
+		return taken("TCP", at, err)
+	}
+	s.ln = ln.(*net.TCPListener)
+	if s.own, err = s.listen(at); err != nil {
+		return err
+	}
+	s.out = multicast.NewConn(s.own, s.Addr.Is6())
+	if len(cfg.Peers) > 0 {
+		return nil
+	}
+	if s.group, err = s.listen(cfg.Group); err != nil {
+		return err
+	}
+	err = multicast.NewConn(s.group, s.Addr.Is6()).JoinGroup(s.Interface(), net.UDPAddrFromAddrPort(cfg.Group))
+	if err = errors.Join(err, multicast.OnLink(s.out, s.Interface())); err != nil {
+		return fmt.Errorf("sync.interface = %q: cannot do multicast to %v: %w; use an interface that can, or list the other directors in sync.peers", s.Name, cfg.Group, err)
+	}
+	return nil
+}
+
+// scope binds a TCP socket to the interface if its own address or the other one is link-local.
+func (s *sockets) scope(other netip.Addr) func(_, _ string, c syscall.RawConn) error {
+	if !s.Addr.IsLinkLocalUnicast() && !other.IsLinkLocalUnicast() {
+		return nil
+	}
+	return func(_, _ string, c syscall.RawConn) (err error) {
+		failed := c.Control(func(fd uintptr) { err = unix.BindToDevice(int(fd), s.Name) })
+		return errors.Join(failed, err)
+	}
+}
+
+// listen binds to exactly at. A datagram from another interface is not from a peer. No
+// datagram is fragmented.
+func (s *sockets) listen(at netip.AddrPort) (*net.UDPConn, error) {
+	c, err := multicast.Listen(at, multicast.Config{Device: s.Name, Buffer: receiveBuffer, DontFragment: true})
+	if errors.Is(err, syscall.EADDRINUSE) {
+		return nil, taken("UDP", at, err)
+	}
+	return c, err
+}
+
+func taken(what string, at netip.AddrPort, err error) error {
+	if errors.Is(err, syscall.EADDRINUSE) {
+		return config.BadAddress(err, "sync.group: %s port %d is taken on %v; stop the other syncd or program that has it, or name another port", what, at.Port(), at.Addr())
+	}
+	return fmt.Errorf("listen on %s %v: %w", what, at, err)
+}
+
+func withoutZone(a netip.AddrPort) netip.AddrPort {
+	return netip.AddrPortFrom(a.Addr().WithZone(""), a.Port())
+}
+
+// receive delivers datagrams, one at a time, until ctx ends or the sockets are closed.
+// It always returns an error.
+func (s *sockets) receive(ctx context.Context, deliver Deliverer) error {
+	var one sync.Mutex
+	g, ctx := errgroup.WithContext(ctx)
+	for _, c := range []*net.UDPConn{s.own, s.group} {
+		if c == nil {
+			continue
+		}
+		g.Go(func() error {
+			defer context.AfterFunc(ctx, func() { c.SetReadDeadline(longAgo) })()
+			return receive(c, multicast.NewConn(c, s.Addr.Is6()), &one, c == s.group, deliver)
+		})
+	}
+	return g.Wait()
+}
+
+func (s *sockets) Close() (err error) {
+	if s.ln != nil {
+		err = s.ln.Close()
+	}
+	for _, c := range []*net.UDPConn{s.own, s.group} {
+		if c != nil {
+			err = errors.Join(err, c.Close())
+		}
+	}
+	return err
+}
+
+// A listener accepts streams on whichever sockets a UDP has at the time.
+type listener struct {
+	bound *netif.Binding[*sockets]
+	open  context.Context // ends at Close
+	close context.CancelFunc
+}
+
+func newListener(bound *netif.Binding[*sockets]) *listener {
+	open, cancel := context.WithCancel(context.Background())
+	return &listener{bound, open, cancel}
+}
+
+func (l *listener) Accept() (c net.Conn, err error) {
+	err = l.bound.Use(l.open, func(s *sockets) (err error) {
+		defer context.AfterFunc(l.open, func() { s.ln.SetDeadline(longAgo) })()
+		c, err = s.ln.Accept()
+		return err
+	})
+	if err != nil && l.open.Err() != nil {
+		return nil, net.ErrClosed
+	}
+	return c, err
+}
+
+func (l *listener) Close() error { l.close(); return nil }
+
+func (l *listener) Addr() net.Addr {
+	s, _ := l.bound.Sockets() // closed ones still know their address
+	return s.ln.Addr()
+}
