@@ -82,7 +82,10 @@ func (c *Core) fit() []candidate {
 	}
 	cs = c.addApart(cs)
 	slices.SortFunc(cs, func(a, b candidate) int {
-		return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.name, b.name))
+		if a.Since != b.Since {
+			return a.Since.Compare(b.Since)
+		}
+		return cmp.Compare(a.name, b.name)
 	})
 	c.cands, c.whole = cs[:0], candidate{}
 	if i := slices.IndexFunc(cs, func(s candidate) bool { return !s.cut }); i >= 0 {

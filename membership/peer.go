@@ -77,11 +77,12 @@ func (p *peer) has(flag uint16) bool { return p.hb.Flags&flag != 0 }
 func (p *peer) director() bool { return p.heard && !p.has(FlagWitness) }
 
 func (c *Core) peer(id NodeID) *peer {
-	i, ok := slices.BinarySearchFunc(c.peers, id, func(p *peer, id NodeID) int { return cmp.Compare(p.id, id) })
-	if !ok {
-		return nil
+	for _, p := range c.peers { // too few for a binary search to pay
+		if p.id == id {
+			return p
+		}
 	}
-	return c.peers[i]
+	return nil
 }
 
 // addPeer returns the peer with that id, which may take the place of one that
