@@ -36,6 +36,7 @@ var profiles = map[string]faults{
 	"mlasting": {lasting: true, majority: true, witnesses: 2, moves: true, skew: time.Millisecond},
 	"drains":   {lasting: true, cuts: true, drain: true},
 	"mdrains":  {lasting: true, majority: true, witnesses: 1, drain: true},
+	"gray":     {gray: true, steady: true, buckets: 64, skew: time.Millisecond},
 	"few":      {lasting: true, majority: true, witnesses: 1, voters: 3, pings: true, strangers: true},
 	"many":     {lasting: true, majority: true, witnesses: 4, nodes: 5, moves: true, pings: true, skew: time.Millisecond},
 	"apart":    {lasting: true, apart: true, nodes: 3, majority: true, witnesses: 2, skew: 9 * time.Millisecond},
@@ -79,9 +80,13 @@ func simulate(seed uint64, f faults, mut mutant) *world {
 		ends, life = ends/2, life-ends/2
 	}
 	w.judged = f.lasting || f.orderly()
-	if f.lasting {
+	switch {
+	case f.gray:
+		life = grayLife
+		w.gray()
+	case f.lasting:
 		w.after(15*w.lease, func() { w.hardships(life - 3*w.outage()) })
-	} else {
+	default:
 		calm := 1500 * time.Millisecond
 		if f.leases {
 			calm = 5 * w.lease // until all have heard of the longest, as the manual asks

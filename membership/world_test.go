@@ -55,6 +55,7 @@ type faults struct {
 	nodes                 int   // 0: 2 to 5, by the seed
 	recorded              bool  // recorded heartbeats are sent again to restarted nodes
 	steady                bool  // nothing fails: no established flow may notice a move
+	gray                  bool  // directors fail their clients, and probe each other
 	lasting               bool  // one fault after another, which do not heal by themselves
 	apart                 bool  // of lasting faults, only directors that do not hear each other, die and leave
 	pings                 bool  // directors ask ping nodes
