@@ -16,13 +16,16 @@ const (
 	// established flows of a bucket given away are still served here, and a
 	// little for giving it away.
 	DrainWithin = membership.DefaultLingerMax + 10*time.Second
-	// takerWithin is for how long nobody may be ready to take the share: who had
-	// to close for a moment soon is again.
-	takerWithin = 2 * time.Second
+	// blockedFor is how long a drain may be blocked before it fails. A director that had to
+	// close is soon ready again, and news of an unfreeze may be on its way.
+	blockedFor = 2 * time.Second
 )
 
-// errNoTaker is the answer to a drain that cannot go on.
-var errNoTaker = errors.New("no other director is ready to take the share, so it stays here and goes as soon as one is; 'saru undrain' ends this")
+// Reasons why a drain cannot go on. The director stays draining.
+var (
+	errNoTaker = errors.New("no other director is ready to take the share; it stays here until one is, or run 'saru undrain' to cancel the drain")
+	errFrozen  = errors.New("planned moves are stopped; run 'saru unfreeze' to let the share go, or 'saru undrain' to cancel the drain")
+)
 
 // tell has the protocol do something.
 func (d *daemon) tell(ctx context.Context, do func(c *membership.Core, now time.Duration)) error {
@@ -37,7 +40,7 @@ func (d *daemon) drain(ctx context.Context) error {
 	if err := d.tell(ctx, func(c *membership.Core, now time.Duration) { c.Drain(now, true) }); err != nil {
 		return err
 	}
-	hadTaker := time.Now()
+	unblocked := time.Now()
 	tick := time.NewTicker(drainLook)
 	defer tick.Stop()
 	for {
@@ -46,16 +49,17 @@ func (d *daemon) drain(ctx context.Context) error {
 		if err := d.tell(ctx, func(c *membership.Core, now time.Duration) { snap, draining = c.Snapshot(now), c.Draining() }); err != nil {
 			return context.Cause(ctx)
 		}
-		if hasTaker(&snap) {
-			hadTaker = time.Now()
+		blocked := drainBlocked(&snap)
+		if blocked == nil {
+			unblocked = time.Now()
 		}
 		switch {
 		case snap.Open.Empty() && snap.Rest.Empty():
 			return nil
 		case !draining: // the state may be another: one that had to close still drains
 			return fmt.Errorf("the drain was ended: this node is %v now", snap.State)
-		case time.Since(hadTaker) > takerWithin:
-			return errNoTaker
+		case blocked != nil && time.Since(unblocked) > blockedFor:
+			return blocked
 		}
 		select {
 		case <-tick.C:
@@ -63,6 +67,18 @@ func (d *daemon) drain(ctx context.Context) error {
 			return context.Cause(ctx)
 		}
 	}
+}
+
+// drainBlocked returns why the share cannot move now, or nil. A freeze does not stop a move
+// that has begun.
+func drainBlocked(s *membership.Snapshot) error {
+	switch {
+	case s.Frozen && !s.Assigned.Empty():
+		return errFrozen
+	case !hasTaker(s):
+		return errNoTaker
+	}
+	return nil
 }
 
 // hasTaker reports whether another director may take this node's share.
