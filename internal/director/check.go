@@ -37,6 +37,7 @@ func Check(w io.Writer, s *Settings) error {
 	if in := s.Inside; in != nil {
 		fmt.Fprintf(w, "inside         %v on %s, MAC %v, real servers in %s\n", in.Address, in.Interface, in.MAC, vipList(in.Networks))
 	}
+	printKeyLife(w, s)
 	fmt.Fprintf(w, "nftables       %s\n", verdict("yes", nft.Probe()))
 	fmt.Fprintf(w, "nfqueue        %s\n", verdict("yes", nft.ProbeQueues()))
 	fmt.Fprintf(w, "IPVS           %s\n", verdict(probeIPVS()))
@@ -73,6 +74,17 @@ func (s *Settings) checkMachine() error {
 	return errors.Join(errs...)
 }
 
+// printKeyLife says how often to change the key, for the nodes that the configuration names.
+func printKeyLife(w io.Writer, s *Settings) {
+	nodes := len(s.Join)
+	if !slices.Contains(s.Join, s.Bind) {
+		nodes++
+	}
+	if nodes = max(nodes, len(s.Voters)); nodes > 1 {
+		fmt.Fprintf(w, "key            change it within %d days of use by %d nodes; see \"Keys\" in operating.md\n", s.gossipKeyDays(nodes), nodes)
+	}
+}
+
 // answersWithin is how long 'saru check' waits for who has the virtual
 // addresses.
 const answersWithin = 900 * time.Millisecond
@@ -88,14 +100,14 @@ func printAnswers(w io.Writer, s *Settings) (served bool) {
 	}
 	own, err := lan.OnInterface(s.Interface, s.VIPs)
 	if err != nil {
-		fmt.Fprintf(w, "addresses      of this machine: not asked for: %v\n", err)
+		fmt.Fprintf(w, "addresses      of this machine: not checked: %v\n", err)
 	}
 	for _, a := range own {
 		fmt.Fprintf(w, "addresses      %v is on %s: %s\n", a, s.Interface, takeOff)
 	}
 	found, err := lan.Probe(context.Background(), s.Interface, ask, answersWithin)
 	if err != nil {
-		fmt.Fprintf(w, "addresses      not asked for: %v\n", err)
+		fmt.Fprintf(w, "addresses      not checked: %v\n", err)
 		return false
 	}
 	for _, a := range ask {
@@ -108,7 +120,7 @@ func printAnswers(w io.Writer, s *Settings) (served bool) {
 		case s.Forward:
 			fmt.Fprintf(w, "addresses      %v: answered by %v; is that the master?\n", a, mac)
 		default:
-			fmt.Fprintf(w, "addresses      %v: ANSWERED BY %v, which is not the shared MAC: take the address away there, or clients go on there\n", a, mac)
+			fmt.Fprintf(w, "addresses      %v: ANSWERED BY %v, which is not the shared MAC: remove the address from that machine, or it keeps getting the clients\n", a, mac)
 		}
 	}
 	return served
@@ -121,7 +133,7 @@ func printObstacles(w io.Writer, s *Settings) {
 	case err != nil:
 		fmt.Fprintf(w, "other rules    not read: %v\n", err)
 	case len(all) == 0:
-		fmt.Fprintln(w, "other rules    none of nftables that would drop the share's packets")
+		fmt.Fprintln(w, "other rules    no nftables rule drops the share's packets")
 	}
 	for _, o := range all {
 		fmt.Fprintf(w, "other rules    %v\n", o)

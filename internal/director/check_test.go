@@ -1,6 +1,8 @@
 package director
 
 import (
+	"fmt"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"strings"
@@ -56,6 +58,23 @@ func TestChecksFillTheirFrames(t *testing.T) {
 		g := greeting(name)
 		if n := etherSize + seal.Overhead + len(g); n < 60 || greeter(g) != `"`+name+`"` {
 			t.Errorf("%s: a frame of %d bytes, from %s", name, n, greeter(g))
+		}
+	}
+}
+
+// Sixteen nodes use up the gossip's key in five months, or in one with the profile "fast".
+func TestCheckSaysWhenToChangeTheKey(t *testing.T) {
+	for lease, want := range map[string]string{"300ms": "155 days", "60ms": "31 days"} {
+		s, err := load(t, fmt.Sprintf("timing.lease = %q", lease))
+		if err != nil {
+			t.Fatal(err)
+		}
+		for i := range byte(16) {
+			s.Join = append(s.Join, netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1 + i}), DefaultPort))
+		}
+		var out strings.Builder
+		if err := Check(&out, s); err != nil || !strings.Contains(out.String(), want) {
+			t.Errorf("lease %s: %v, want %s in\n%s", lease, err, want, &out)
 		}
 	}
 }

@@ -61,18 +61,33 @@ type gossip struct {
 	seeds  []netip.AddrPort
 	engine *Engine
 	up     chan struct{}
-	events chan memberlist.NodeEvent
+	wake   chan struct{} // events are queued
 
-	mu      sync.Mutex
-	own     meta
-	peers   map[string]Peer
-	ever    map[string]netip.AddrPort // members seen and not said farewell by
-	joining map[string]bool           // addresses
+	mu         sync.Mutex
+	own        meta
+	changed    bool // own, since it was last announced
+	announcing bool // a call of spread is handing own to memberlist
+	events     []memberlist.NodeEvent
+	peers      map[string]Peer
+	ever       map[string]netip.AddrPort // members seen and not said farewell by
+	joining    map[string]bool           // addresses
+}
+
+// gossipInterval is how often a node pings one other member.
+func (s *Settings) gossipInterval() time.Duration { return s.Lease / 3 }
+
+// gossipKeyDays estimates after how many days a cluster of that size has used up its key.
+// memberlist seals the gossip of all nodes and shares with one AES-GCM key and random nonces,
+// which is safe for 2^32 messages (crypto/cipher, NewGCMWithRandomNonce).
+func (s *Settings) gossipKeyDays(nodes int) int {
+	const pingAndAck = 2
+	perDay := float64(pingAndAck*nodes*len(s.shares())) * 24 / s.gossipInterval().Hours()
+	return int((1 << 32) / perDay)
 }
 
 func openGossip(log *slog.Logger, s *Settings, e *Engine, version string) (*gossip, error) {
 	g := &gossip{
-		name: s.Node, log: log, bind: s.Bind, engine: e, up: make(chan struct{}), events: make(chan memberlist.NodeEvent, 64),
+		name: s.Node, log: log, bind: s.Bind, engine: e, up: make(chan struct{}), wake: make(chan struct{}, 1),
 		own:   meta{Role: s.role(), Weight: s.Weight, Port: s.Bind.Port() + 1, State: membership.Joining.String(), Version: version},
 		peers: map[string]Peer{}, ever: map[string]netip.AddrPort{}, joining: map[string]bool{},
 	}
@@ -90,7 +105,7 @@ func openGossip(log *slog.Logger, s *Settings, e *Engine, version string) (*goss
 	c.AdvertiseAddr, c.AdvertisePort = c.BindAddr, c.BindPort
 	// Measured with the default lease: a crash is declared in about half a
 	// second. Where heartbeats are slower gossip may be, too.
-	c.ProbeInterval, c.ProbeTimeout, c.SuspicionMult = s.Lease/3, s.Lease/6, 3
+	c.ProbeInterval, c.ProbeTimeout, c.SuspicionMult = s.gossipInterval(), s.gossipInterval()/2, 3
 	c.TCPTimeout = 2 * time.Second
 	c.DeadNodeReclaimTime = time.Second
 	c.LogOutput = logLines{log}
@@ -132,8 +147,10 @@ func (g *gossip) Run(ctx context.Context) error {
 		}
 		select {
 		case <-ctx.Done():
-		case ev := <-g.events:
-			g.handle(ctx, ev)
+		case <-g.wake:
+			for _, ev := range g.dequeue() {
+				g.handle(ctx, ev)
+			}
 		case <-tick.C:
 		}
 	}
@@ -197,12 +214,12 @@ func (g *gossip) handle(ctx context.Context, ev memberlist.NodeEvent) {
 	addr, _ := netip.AddrFromSlice(n.Addr)
 	var m meta
 	if err := json.Unmarshal(n.Meta, &m); err != nil || m.Port == 0 || !addr.Unmap().Is4() {
-		g.log.Warn("a member tells nothing that can be read", "member", n.Name, "addr", addr, "err", err)
+		g.log.Warn("gossip: cannot read a member's metadata", "member", n.Name, "addr", addr, "err", err)
 		return
 	}
 	at := netip.AddrPortFrom(addr.Unmap(), m.Port)
 	if ev.Event == memberlist.NodeJoin {
-		g.log.Info("gossip: member here", "member", n.Name, "addr", at)
+		g.log.Info("gossip: member joined", "member", n.Name, "addr", at)
 	}
 	g.here(n.Name, netip.AddrPortFrom(addr.Unmap(), n.Port), Peer{n.Name, at, m.Role, m.Weight, m.State, m.Version, m.Wants, m.MAC, m.Flooded, m.Probes})
 	g.engine.post(ctx, func(time.Duration) { g.engine.learn(membership.ID(n.Name), at) })
@@ -273,17 +290,25 @@ func (g *gossip) wantOther(shape string) (names []string) {
 	return names
 }
 
-// spread changes what this node tells of itself.
+// spread changes this node's metadata and announces it. memberlist's UpdateNode reads the
+// metadata first and numbers it later, without a lock, so concurrent calls could let older
+// metadata win. Only one caller announces, until nothing has changed meanwhile.
 func (g *gossip) spread(change func(m *meta)) {
 	g.mu.Lock()
+	defer g.mu.Unlock()
 	was := g.own
-	change(&g.own)
-	changed := g.own != was
-	g.mu.Unlock()
-	if changed {
+	if change(&g.own); g.own == was {
+		return
+	}
+	g.changed = true
+	for g.changed && !g.announcing {
+		g.changed, g.announcing = false, true
+		g.mu.Unlock()
 		if err := g.list.UpdateNode(time.Second); err != nil {
-			g.log.Debug("gossip: tell state", "err", err)
+			g.log.Debug("gossip: announce metadata", "err", err)
 		}
+		g.mu.Lock()
+		g.announcing = false
 	}
 }
 
@@ -339,13 +364,32 @@ func (g *gossip) NotifyLeave(n *memberlist.Node) { g.queue(memberlist.NodeLeave,
 // NotifyUpdate queues a change of metadata.
 func (g *gossip) NotifyUpdate(n *memberlist.Node) { g.queue(memberlist.NodeUpdate, n) }
 
+// maxQueued leaves room for a join, an update and a leave of every member.
+const maxQueued = 3 * maxEver
+
+// queue hands an event to Run. It replaces a queued update of the same member by a newer one.
 func (g *gossip) queue(t memberlist.NodeEventType, n *memberlist.Node) {
 	copied := *n
 	copied.Meta = bytes.Clone(n.Meta)
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if t == memberlist.NodeUpdate {
+		g.events = slices.DeleteFunc(g.events, func(ev memberlist.NodeEvent) bool { return ev.Event == t && ev.Node.Name == n.Name })
+	}
+	if len(g.events) < maxQueued {
+		g.events = append(g.events, memberlist.NodeEvent{Event: t, Node: &copied})
+	}
 	select {
-	case g.events <- memberlist.NodeEvent{Event: t, Node: &copied}:
+	case g.wake <- struct{}{}:
 	default:
 	}
+}
+
+func (g *gossip) dequeue() (all []memberlist.NodeEvent) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	all, g.events = g.events, nil
+	return all
 }
 
 // logLines writes memberlist's log to ours, at level debug.

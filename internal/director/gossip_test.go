@@ -5,10 +5,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
 	"net/netip"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -202,5 +205,76 @@ func TestGossipInAMembersName(t *testing.T) {
 	}
 	if err := n.Shutdown(); err != nil {
 		t.Error(err)
+	}
+}
+
+// interrupted runs a function, once, right after memberlist has read the metadata.
+type interrupted struct {
+	*gossip
+	by atomic.Pointer[func()]
+}
+
+func (i *interrupted) NodeMeta(limit int) []byte {
+	b := i.gossip.NodeMeta(limit)
+	if f := i.by.Swap(nil); f != nil {
+		(*f)()
+	}
+	return b
+}
+
+// Of two changes at once, the older one must not get the higher incarnation.
+func TestNewestMetadataWins(t *testing.T) {
+	g := &interrupted{gossip: gossipAlone()}
+	c := memberlist.DefaultLANConfig()
+	c.Delegate, c.Transport, c.LogOutput = g, new(memberlist.MockNetwork).NewTransport("d1"), io.Discard
+	var err error
+	if g.list, err = memberlist.Create(c); err != nil {
+		t.Fatal(err)
+	}
+	defer g.list.Shutdown()
+	g.by.Store(new(func() { g.want("newer") }))
+	g.want("older")
+	if got := string(g.list.LocalNode().Meta); !strings.Contains(got, "newer") {
+		t.Errorf("announced: %s", got)
+	}
+}
+
+// memberlist reports each change once, so the last one of a burst must not be dropped.
+func TestBurstOfMetadata(t *testing.T) {
+	g := gossipAlone()
+	for weight := range 1000 {
+		n := told(t, memberlist.NodeUpdate, "d2", "10.9.0.2").Node
+		n.Meta = fmt.Appendf(nil, `{"port":7947,"weight":%d}`, weight)
+		g.NotifyUpdate(n)
+	}
+	for _, ev := range g.dequeue() {
+		g.handle(t.Context(), ev)
+	}
+	if got := g.members()["d2"].Weight; got != 999 {
+		t.Errorf("weight %d, want 999", got)
+	}
+}
+
+// memberlist would read 20 MiB from a connection before it tries a key.
+func TestGossipReadsLittleWithoutAKey(t *testing.T) {
+	n, err := openGossipNet(netip.MustParseAddrPort("127.0.0.1:0"), func(netip.Addr) bool { return false })
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Shutdown()
+	sender, err := net.Dial("tcp", n.tcp.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() {
+		defer sender.Close()
+		_, _ = sender.Write(make([]byte, 20<<20)) // fails when the reader has had enough
+	})
+	c := <-n.StreamCh()
+	defer c.Close()
+	if size, err := io.Copy(io.Discard, c); size != 256<<10 || err == nil {
+		t.Errorf("read %d bytes, %v; want 256 KiB and an error", size, err)
 	}
 }
