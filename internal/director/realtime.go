@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"strconv"
+	"strings"
 
 	"golang.org/x/sys/unix"
 )
@@ -20,6 +21,8 @@ func raisePriority() string {
 	// On fault: Go reserves far more address space than it uses.
 	if err := unix.Mlockall(unix.MCL_CURRENT | unix.MCL_FUTURE | unix.MCL_ONFAULT); err != nil {
 		refused = fmt.Sprintf("mlockall: %v", err)
+	} else if err := lockProgram(); err != nil {
+		refused = err.Error()
 	}
 	attr := unix.SchedAttr{Size: unix.SizeofSchedAttr, Policy: unix.SCHED_RR, Priority: realtimePriority}
 	raised := map[string]bool{}
@@ -41,4 +44,25 @@ func raisePriority() string {
 		}
 	}
 	return refused
+}
+
+// lockProgram reads the program's code and constants into locked memory. MCL_ONFAULT locks
+// only pages that were used, and the code for a peer's death may not have been.
+func lockProgram() error {
+	maps, err := os.ReadFile("/proc/self/maps")
+	if err != nil {
+		return fmt.Errorf("lock the program in memory: %w", err)
+	}
+	for line := range strings.Lines(string(maps)) {
+		var start, end uintptr
+		var mode string
+		_, err := fmt.Sscanf(line, "%x-%x %s", &start, &end, &mode)
+		if ofFile := strings.Contains(line, " /"); err != nil || !ofFile || !strings.HasPrefix(mode, "r") || !strings.HasSuffix(mode, "p") {
+			continue
+		}
+		if _, _, errno := unix.Syscall(unix.SYS_MLOCK, start, end-start, 0); errno != 0 {
+			return fmt.Errorf("lock the program in memory: mlock: %w", errno)
+		}
+	}
+	return nil
 }
