@@ -48,7 +48,7 @@ func (e Exit) Error() string { return fmt.Sprintf("exit status %d", int(e)) }
 // Main runs the command line until it is done or the process is told to end,
 // and returns the exit status.
 func Main(root *cobra.Command) int {
-	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
+	ctx, stop := untilSignal()
 	defer stop()
 	err := root.ExecuteContext(ctx)
 	var said Exit
@@ -59,6 +59,22 @@ func Main(root *cobra.Command) int {
 		fmt.Fprintf(os.Stderr, "%s%s: %s\n", logs.Prefix(os.Stderr, slog.LevelError), root.Name(), oneLine(err))
 	}
 	return config.ExitStatus(err)
+}
+
+// untilSignal returns a context that ends at SIGTERM or SIGINT. From then on Ctrl-C kills the
+// process. A second SIGTERM does not: a supervisor may signal both the process and its group.
+func untilSignal() (context.Context, context.CancelFunc) {
+	signaled, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
+	ctx, cancel := context.WithCancel(context.Background())
+	detach := context.AfterFunc(signaled, func() {
+		signal.Reset(syscall.SIGINT)
+		cancel()
+	})
+	return ctx, func() {
+		detach()
+		stop()
+		cancel()
+	}
 }
 
 // oneLine is what went wrong, of which several errors joined are lines.
@@ -79,9 +95,9 @@ func (p *Program) Command(f *Flags) *cobra.Command {
 		return pflag.NormalizedName(strings.ReplaceAll(name, "-", "_")) // people expect either
 	})
 	root.PersistentFlags().StringVar(&f.Config, "config", p.ConfigPath, "configuration file")
-	run := &cobra.Command{Use: "run", Short: "Be the daemon (the default)", Args: NoArgs, RunE: root.RunE}
+	run := &cobra.Command{Use: "run", Short: "Run the daemon (the default)", Args: NoArgs, RunE: root.RunE}
 	for _, c := range []*cobra.Command{root, run} {
-		c.Flags().BoolVar(&f.Debug, "debug", false, "log more")
+		c.Flags().BoolVar(&f.Debug, "debug", false, "log debug messages")
 		c.Flags().StringVar(&f.facility, "log_facility", defaultFacility(), "where to log: a syslog facility, or - for the terminal")
 		c.Flags().BoolVar(&f.Keep, "keep", false, p.KeepHelp)
 	}
