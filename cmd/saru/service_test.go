@@ -3,14 +3,12 @@ package main
 import (
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 )
 
 const packaging = "../../packaging"
@@ -58,48 +56,15 @@ func TestUnderSystemdsRules(t *testing.T) {
 	}
 	l := newLab(t, 1, "")
 	d := l.nodes[0]
-	path := filepath.Join(l.dir, "notify")
-	socket, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: path, Net: "unixgram"})
-	l.must(err)
-	told := make(chan string, 100)
-	l.goUntilEnd(func() { socket.Close() }, func() {
-		buf := make([]byte, 256)
-		for {
-			n, err := socket.Read(buf)
-			if err != nil {
-				return
-			}
-			select {
-			case told <- string(buf[:n]):
-			default:
-			}
-		}
-	})
 	var caps []string
 	for _, c := range strings.Fields(unitValue(t, "CapabilityBoundingSet")) {
 		caps = append(caps, "+"+strings.ToLower(strings.TrimPrefix(c, "CAP_")))
 	}
-	d.startWith([]string{"NOTIFY_SOCKET=" + path, "WATCHDOG_USEC=300000"},
-		append(mounted(t), "setpriv", "--no-new-privs", "--bounding-set", "-all,"+strings.Join(caps, ","))...)
-	expect := func(want string) {
-		t.Helper()
-		timeout := time.After(20 * time.Second)
-		for {
-			select {
-			case got := <-told:
-				if got == want {
-					return
-				}
-			case <-timeout:
-				t.Fatalf("systemd was not told %s", want)
-			}
-		}
-	}
+	expect := d.startNotifying(append(mounted(t), "setpriv", "--no-new-privs", "--bounding-set", "-all,"+strings.Join(caps, ","))...)
 	expect("READY=1")
 	l.until("serves", l.shared(1))
-	for range 3 {
-		expect("WATCHDOG=1")
-	}
+	expect(strings.Repeat("WATCHDOG=1\n", 3))
+	expect("STATUS=healthy")
 	if st, err := d.status(); err != nil || !st.Engine.Realtime {
 		t.Errorf("no real-time class under the unit's rules: %+v, %v", st, err)
 	}
@@ -185,10 +150,12 @@ func TestInitScript(t *testing.T) {
 	if out, code := script("status"); code == 0 {
 		t.Errorf("status before the start: %d %s", code, out)
 	}
+	l.run(d.ns, "ip addr flush dev eth0") // a late address must not hold up the boot
 	if out, code := script("start"); code != 0 {
 		t.Fatalf("start: %d %s", code, out)
 	}
 	t.Cleanup(func() { script("stop") })
+	l.run(d.ns, "ip addr add 10.9.0.2/24 dev eth0")
 	l.until("serves", func(map[string]int) bool {
 		st, err := d.status()
 		return err == nil && st.Share.Buckets == 256
