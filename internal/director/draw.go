@@ -49,6 +49,8 @@ func (st *Status) verdict() string {
 		return fmt.Sprintf("%d of %d directors serve %d buckets", serving, directors, open)
 	}
 	switch {
+	case st.Overlap != nil:
+		return fmt.Sprintf("%d of %d buckets have MORE THAN ONE ACCEPTOR; %d of %d directors serve", st.Overlap.Buckets, total, serving, directors)
 	case open == total:
 		return fmt.Sprintf("all %d buckets have an acceptor; %d of %d directors serve", total, serving, directors)
 	case open == 0:
@@ -95,6 +97,7 @@ func (st *Status) troubles() (all []string) {
 	}
 	add(st.State != "ready" && st.State != "left", "this node is %s%s", st.State, because(st.Why))
 	all = append(all, st.failedProbes()...)
+	all = append(all, st.overlaps()...)
 	for _, s := range st.Strangers {
 		add(true, "%s says that %s is its own, and is no director of this cluster: take the address off it", s.MAC, s.Addr)
 	}

@@ -336,10 +336,11 @@ type OneShare struct {
 	Share   ShareStatus    `json:"share"`
 	Filter  FilterStatus   `json:"filter"`
 	Members []MemberStatus `json:"members"`
+	Overlap *OverlapStatus `json:"overlap,omitempty"`
 }
 
 func (st *Status) one() OneShare {
-	return OneShare{st.State, st.Why, st.Master, st.Epoch, st.Share, st.Filter, st.Members}
+	return OneShare{st.State, st.Why, st.Master, st.Epoch, st.Share, st.Filter, st.Members, st.Overlap}
 }
 
 // addOthers adds the other shares to the first's status.

@@ -38,6 +38,8 @@ type Status struct {
 	ReloadRefused  string         `json:"reload_refused,omitempty"` // why, if the last one was
 	MetricsWhy     string         `json:"metrics_why,omitempty"`    // why the metrics are not served yet
 
+	Overlap *OverlapStatus `json:"overlap,omitempty"`
+
 	Limited map[string]uint64 `json:"limited"` // how often strangers met each limit
 	Probes  map[string]uint64 `json:"probes"`  // sent to other directors as a client would, by what came of them
 
@@ -188,7 +190,7 @@ func (d *daemon) status(ctx context.Context) (*Status, error) {
 		return nil, fmt.Errorf("the engine does not answer: %w", err)
 	}
 	st.State, st.Why, st.Master = snap.State.String(), snap.Why, snap.Master
-	st.Frozen = snap.Frozen
+	st.Frozen, st.Overlap = snap.Frozen, overlapStatus(snap.Overlap)
 	st.Epoch = uint64(snap.Epoch.Term)<<32 | uint64(snap.Epoch.Counter)
 	st.Share.Buckets, st.Share.Assigned = snap.Open.Len(), snap.Assigned.Len()
 	st.Share.Fraction = float64(st.Share.Buckets) / float64(s.Buckets)
