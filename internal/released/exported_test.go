@@ -32,12 +32,7 @@ func TestExportedIdentifiers(t *testing.T) {
 		}
 		return string(out)
 	}
-	if out, err := exec.Command("git", "cat-file", "-e", first).CombinedOutput(); err != nil {
-		t.Skipf("version %s is not in this copy's history: %v %s", first, err, out)
-	}
-	old, api := filepath.Join(dir, "old"), filepath.Join(dir, "api")
-	run("../..", "git", "archive", "--prefix=old/", "-o", old+".tar", first)
-	run(dir, "tar", "xf", old+".tar")
+	old, api := checkout(t), filepath.Join(dir, "api")
 	run("../..", "go", "install", apidiff)
 	run(old, filepath.Join(dir, "apidiff"), "-m", "-w", api, "saru")
 	for line := range strings.Lines(run("../..", filepath.Join(dir, "apidiff"), "-m", "-incompatible", api, "saru")) {

@@ -3,14 +3,10 @@ package e2e
 import (
 	"errors"
 	"fmt"
-	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"saru/internal/control"
 	"saru/internal/syncd"
@@ -30,7 +26,7 @@ func TestMigrationAndBack(t *testing.T) {
 		{Proto: "tcp", Port: talkPort + 1},
 	}}, setup{stopped: true})
 	s.serveEcho(talkPort)
-	m := &migration{site: s, talks: s.talks(), running: map[string]*lab.Process{}}
+	m := &migration{site: s, talks: s.talks()}
 	d1, d2 := s.lab.Directors[0], s.lab.Directors[1]
 	client, router := s.lab.Clients[0], s.lab.Clients[1]
 	run := func(n *lab.Node, args ...string) string {
@@ -70,8 +66,8 @@ func TestMigrationAndBack(t *testing.T) {
 	m.noSyncThread(d1)
 	m.legacy(d1)
 	step("syncd on both")
-	m.start(d2, "saru")
-	m.start(d1, "saru")
+	s.startDaemon(d2, "saru", "")
+	s.startDaemon(d1, "saru", "")
 	m.keepalived(d1, nowhere, false) // who has the address is the last to leave
 	m.keepalived(d2, nowhere, false)
 	s.whole()
@@ -85,17 +81,17 @@ func TestMigrationAndBack(t *testing.T) {
 	// And back, in the opposite order.
 	m.keepalived(d2, above, false)
 	m.holds(d2)
-	m.stop(d1, "saru")
-	m.stop(d2, "saru")
+	s.stopDaemon(d1, "saru")
+	s.stopDaemon(d2, "saru")
 	step("saru on none")
-	m.stop(d1, "syncd")
+	s.stopDaemon(d1, "syncd")
 	m.keepalived(d1, master, true)
 	m.syncThread(d1, "backup")
 	step("syncd tells the director that is the old one again")
 	m.keepalived(d2, standby, false)
 	m.holds(d1)
 	step("and hears it")
-	m.stop(d2, "syncd")
+	s.stopDaemon(d2, "syncd")
 	m.keepalived(d2, standby, true)
 	m.syncThread(d2, "backup")
 	step("keepalived on both again")
@@ -112,14 +108,12 @@ const (
 type migration struct {
 	*site
 	*talks
-	running map[string]*lab.Process // by director and daemon
 }
 
 // keepalived starts keepalived on a director, or has it read another
 // configuration. It always has the service.
 func (m *migration) keepalived(d *lab.Director, priority int, sync bool) {
-	t := m.t
-	t.Helper()
+	m.t.Helper()
 	var conf strings.Builder
 	fmt.Fprintf(&conf, "global_defs {\n router_id %s\n", d.Name)
 	if sync {
@@ -131,30 +125,7 @@ func (m *migration) keepalived(d *lab.Director, priority int, sync bool) {
 		fmt.Fprintf(&conf, "vrrp_instance VI_1 {\n state BACKUP\n interface %s\n virtual_router_id 51\n priority %d\n advert_int 1\n garp_master_refresh 5\n virtual_ipaddress {\n %v/32\n }\n}\n",
 			lab.Interface, priority, vip)
 	}
-	fmt.Fprintf(&conf, "virtual_server %v %d {\n lb_algo rr\n lb_kind DR\n protocol TCP\n", vip, talkPort)
-	for _, r := range m.lab.RealServers {
-		fmt.Fprintf(&conf, " real_server %v %d {\n weight 1\n }\n", r.Addr, talkPort)
-	}
-	conf.WriteString("}\n")
-	path := filepath.Join(d.Dir, "keepalived.conf")
-	if err := os.WriteFile(path, []byte(conf.String()), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if p := m.running[d.Name+" keepalived"]; p != nil {
-		if err := unix.Kill(p.Pid(), unix.SIGHUP); err != nil {
-			t.Fatal(err)
-		}
-		return
-	}
-	pid := func(what string) string { return filepath.Join(d.Dir, what+".pid") }
-	p, err := d.Start(t.Context(), "keepalived", []string{
-		"keepalived", "--dont-fork", "--log-console", "--use-file", path,
-		"--pid", pid("main"), "--vrrp_pid", pid("vrrp"), "--checkers_pid", pid("checkers"),
-	}, lab.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	m.running[d.Name+" keepalived"] = p
+	m.runKeepalived(d, conf.String())
 }
 
 // holds waits until a director has the virtual address by VRRP, and no other
@@ -205,7 +176,7 @@ func (m *migration) syncThread(d *lab.Director, role string) {
 // until it is at work.
 func (m *migration) legacy(d *lab.Director) {
 	m.t.Helper()
-	m.running[d.Name+" syncd"] = m.startDaemon(d, "syncd", "[legacy]\ninterface = \"eth0\"\nsyncid = 7\nresend = \"10s\"\n")
+	m.startDaemon(d, "syncd", "[legacy]\ninterface = \"eth0\"\nsyncid = 7\nresend = \"10s\"\n")
 	m.eventually("syncd of "+d.Name, func() error {
 		var st syncd.Status
 		err := control.NewClient(m.socket(d, "syncd")).Get(m.t.Context(), "/status", &st)
@@ -214,18 +185,4 @@ func (m *migration) legacy(d *lab.Director) {
 		}
 		return err
 	})
-}
-
-func (m *migration) start(d *lab.Director, daemon string) {
-	m.t.Helper()
-	m.running[d.Name+" "+daemon] = m.startDaemon(d, daemon, "")
-}
-
-func (m *migration) stop(d *lab.Director, daemon string) {
-	m.t.Helper()
-	p := m.running[d.Name+" "+daemon]
-	if err := p.Term(30 * time.Second); err != nil || p.ExitCode() != 0 {
-		m.t.Fatalf("%s of %s ended with %d: %v", daemon, d.Name, p.ExitCode(), err)
-	}
-	delete(m.running, d.Name+" "+daemon)
 }

@@ -55,16 +55,7 @@ func TestNewConnectionsThroughout(t *testing.T) {
 	if err := s.lab.Clients[0].Netem(0, delay); err != nil {
 		t.Fatal(err)
 	}
-	self, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
-	p, err := s.lab.Clients[0].Start(t.Context(), "opener",
-		[]string{self, "opener", fmt.Sprintf("%v:%d", s.lab.Topology.VIP, talkPort), fmt.Sprint(newcomersRate)}, lab.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	o := &opener{site: s, log: p.Log}
+	o := s.opener(s.lab.Clients[0], newcomersRate)
 	o.goOn("two directors")
 	began := time.Now()
 	s.start(d3)
@@ -95,9 +86,7 @@ func TestNewConnectionsThroughout(t *testing.T) {
 	s.powerCut(d2)
 	again := time.Now()
 	o.goOn("d2 without power")
-	if err := p.Term(2 * told); err != nil {
-		t.Fatal(err)
-	}
+	o.finish()
 	all := o.read()
 	late := 0
 	for _, f := range all.failures {
@@ -200,7 +189,31 @@ func exchangeOnce(to string) error {
 // An opener is the process, as its log tells.
 type opener struct {
 	*site
-	log string
+	process *lab.Process
+	rate    int // connections a second
+}
+
+// opener starts to open connections from a client.
+func (s *site) opener(from *lab.Node, rate int) *opener {
+	s.t.Helper()
+	self, err := os.Executable()
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	p, err := from.Start(s.t.Context(), "opener",
+		[]string{self, "opener", fmt.Sprintf("%v:%d", s.lab.Topology.VIP, talkPort), fmt.Sprint(rate)}, lab.Options{})
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	return &opener{s, p, rate}
+}
+
+// finish stops the opener and waits for the connections that are under way.
+func (o *opener) finish() {
+	o.t.Helper()
+	if err := o.process.Term(2 * told); err != nil {
+		o.t.Fatal(err)
+	}
 }
 
 type openerLog struct {
@@ -210,7 +223,7 @@ type openerLog struct {
 
 func (o *opener) read() (all openerLog) {
 	o.t.Helper()
-	b, err := os.ReadFile(o.log)
+	b, err := os.ReadFile(o.process.Log)
 	if err != nil {
 		o.t.Fatal(err)
 	}
@@ -220,7 +233,7 @@ func (o *opener) read() (all openerLog) {
 		if err := dec.Decode(&v); errors.Is(err, io.EOF) {
 			return all
 		} else if err != nil {
-			o.t.Fatalf("%s: %v", o.log, err)
+			o.t.Fatalf("%s: %v", o.process.Log, err)
 		}
 		if v.Failure != nil {
 			all.failures = append(all.failures, *v.Failure)
@@ -236,7 +249,7 @@ func (o *opener) goOn(when string) {
 	o.t.Helper()
 	start, began := o.read().last.Done, time.Now()
 	o.eventually("connections, "+when, func() error {
-		if got := o.read().last.Done - start; got < 8*newcomersRate {
+		if got := o.read().last.Done - start; got < 8*o.rate {
 			return fmt.Errorf("%d", got)
 		}
 		return nil

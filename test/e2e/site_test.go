@@ -47,6 +47,8 @@ type site struct {
 	bin demo.Binaries
 	dir string
 	off map[string]bool // directors that do not serve
+
+	running map[string]*lab.Process // by director and daemon: "d1 saru"
 }
 
 // newSite makes the lab and starts all daemons, or skips the test.
@@ -68,7 +70,7 @@ func newSite(t *testing.T, topology lab.Topology, how setup) *site {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { os.RemoveAll(dir) })
-	s := &site{setup: how, t: t, bin: binaries(t), dir: dir, off: map[string]bool{}}
+	s := &site{setup: how, t: t, bin: binaries(t), dir: dir, off: map[string]bool{}, running: map[string]*lab.Process{}}
 	if s.lab, err = lab.New(t.Context(), topology, filepath.Join(dir, "nodes")); err != nil {
 		t.Fatal(err)
 	}
@@ -243,7 +245,18 @@ func (s *site) startDaemon(d *lab.Director, daemon, more string) *lab.Process {
 	if err != nil {
 		s.t.Fatal(err)
 	}
+	s.running[d.Name+" "+daemon] = p
 	return p
+}
+
+// stopDaemon ends a daemon as its unit does: SIGTERM, and 30 s to exit with 0.
+func (s *site) stopDaemon(d *lab.Director, daemon string) {
+	s.t.Helper()
+	p := s.running[d.Name+" "+daemon]
+	if err := p.Term(30 * time.Second); err != nil || p.ExitCode() != 0 {
+		s.t.Fatalf("%s of %s ended with %d: %v", daemon, d.Name, p.ExitCode(), err)
+	}
+	delete(s.running, d.Name+" "+daemon)
 }
 
 // drain has a director give its share away, as before planned work.

@@ -29,9 +29,10 @@ type talks struct {
 	wg    sync.WaitGroup
 	lines atomic.Int64
 
-	mu   sync.Mutex
-	open int
-	lost []string
+	mu     sync.Mutex
+	open   int
+	echoed map[net.Conn]time.Time // when each flow sent the last line that came back
+	lost   []string
 }
 
 // serveEcho has each real server send back what comes to a port of the virtual
@@ -53,7 +54,7 @@ func (s *site) serveEcho(port uint16) {
 }
 
 func (s *site) talks() *talks {
-	k := &talks{site: s}
+	k := &talks{site: s, echoed: map[net.Conn]time.Time{}}
 	k.ctx, k.stop = context.WithCancel(s.t.Context())
 	s.t.Cleanup(func() {
 		k.stop()
@@ -75,6 +76,7 @@ func (k *talks) begin(from *lab.Node, n int) {
 		}
 		k.mu.Lock()
 		k.open++
+		k.echoed[c] = time.Time{}
 		k.mu.Unlock()
 		k.wg.Go(func() {
 			defer c.Close()
@@ -94,7 +96,7 @@ func (k *talks) talk(c net.Conn) error {
 	defer tick.Stop()
 	in := bufio.NewReader(c)
 	for n := 0; ; n++ {
-		line := fmt.Sprintf("line %d\n", n)
+		line, sent := fmt.Sprintf("line %d\n", n), time.Now()
 		if err := c.SetDeadline(time.Now().Add(silence)); err != nil {
 			return err
 		}
@@ -105,6 +107,9 @@ func (k *talks) talk(c net.Conn) error {
 			return fmt.Errorf("sent %q, got %q: %w", line, got, err)
 		}
 		k.lines.Add(1)
+		k.mu.Lock()
+		k.echoed[c] = sent
+		k.mu.Unlock()
 		select {
 		case <-k.ctx.Done():
 			return nil
@@ -128,6 +133,29 @@ func (k *talks) goOn(when string) {
 		}
 		return nil
 	})
+	k.noneLost(when)
+}
+
+// allAnswered waits until every single flow has got a new line back, and
+// asserts that none is lost.
+func (k *talks) allAnswered(when string) {
+	k.t.Helper()
+	now := time.Now()
+	k.eventually("a line on each flow, "+when, func() error {
+		k.mu.Lock()
+		defer k.mu.Unlock()
+		for c, sent := range k.echoed {
+			if sent.Before(now) && len(k.lost) == 0 {
+				return fmt.Errorf("%v is silent", c.LocalAddr())
+			}
+		}
+		return nil
+	})
+	k.noneLost(when)
+}
+
+func (k *talks) noneLost(when string) {
+	k.t.Helper()
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if len(k.lost) > 0 {
