@@ -23,6 +23,7 @@ import (
 	"go.uber.org/goleak"
 
 	"saru/conntable"
+	"saru/internal/wallclock"
 )
 
 // The kernel tests of this package need IPVS and root. Each runs in a
@@ -50,6 +51,7 @@ func TestMain(m *testing.M) {
 // it starts that process, passes its output on, and returns false.
 func inside(t *testing.T) bool {
 	t.Helper()
+	wallclock.Need(t, "timers of the kernel's IPVS")
 	if os.Getenv(envInside) == t.Name() {
 		if err := ipvsadm("--clear"); err != nil {
 			t.Fatal(err)

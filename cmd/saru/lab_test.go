@@ -18,6 +18,7 @@ import (
 	"saru/internal/control"
 	"saru/internal/director"
 	"saru/internal/seal"
+	"saru/internal/wallclock"
 	"saru/partition/nft"
 	"saru/test/datagrams"
 	"saru/test/lab/guest"
@@ -152,6 +153,7 @@ func (l *lab) bridge(name string) {
 
 func newLab(t *testing.T, directors int, extra string) *lab {
 	t.Helper()
+	wallclock.Need(t, "real daemons with leases")
 	if os.Getuid() != 0 {
 		t.Skip("needs root for network namespaces")
 	}

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"saru/internal/testnet"
+	"saru/internal/wallclock"
 	"saru/ipvs"
 )
 
@@ -26,6 +27,7 @@ type initd struct {
 // newInitd skips unless this kernel has IPVS, since the daemon itself is run.
 func newInitd(t *testing.T) *initd {
 	t.Helper()
+	wallclock.Need(t, "an init script waits for a real daemon")
 	c, err := ipvs.Dial()
 	if err != nil {
 		t.Skipf("cannot speak with IPVS: %v", err)

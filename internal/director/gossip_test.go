@@ -19,6 +19,7 @@ import (
 
 	"saru/internal/seal"
 	"saru/internal/testnet"
+	"saru/internal/wallclock"
 	"saru/membership"
 )
 
@@ -92,6 +93,7 @@ func TestGone(t *testing.T) {
 
 // Who says farewell is not looked for any more.
 func TestFarewell(t *testing.T) {
+	wallclock.Need(t, "gossip over real sockets has timeouts")
 	keys, err := seal.ParseKeyring([]byte("AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=\n"))
 	if err != nil {
 		t.Fatal(err)
@@ -168,6 +170,7 @@ func TestManyNames(t *testing.T) {
 // Anybody can write a member's address on a datagram. What comes from there is
 // bounded too, at more than any member sends.
 func TestGossipInAMembersName(t *testing.T) {
+	wallclock.Need(t, "gossip over real sockets has timeouts")
 	bind := netip.MustParseAddrPort("127.0.0.1:0")
 	n, err := openGossipNet(bind, func(netip.Addr) bool { return true })
 	if err != nil {

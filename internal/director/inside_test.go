@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"saru/internal/growth"
+	"saru/internal/wallclock"
 	"saru/ipvs"
 	"saru/partition"
 )
@@ -79,6 +80,7 @@ func TestRealServersKeepTheShape(t *testing.T) {
 // Each service shares a port of its real servers with the next one, and the last is
 // persistent, so all are divided as it is: in time that grows with their number.
 func TestManyServicesOfNAT(t *testing.T) {
+	wallclock.Need(t, "it compares running times")
 	divide := func(n int) func() {
 		all := make([]offered, n)
 		for i := range all {

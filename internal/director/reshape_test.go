@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"saru/internal/wallclock"
 	"saru/ipvs"
 	"saru/membership"
 	"saru/partition"
@@ -17,6 +18,7 @@ import (
 
 // running does an engine's turns until the test ends.
 func running(t *testing.T, e *Engine) {
+	wallclock.Need(t, "a real daemon's timers")
 	stop, done := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(done)

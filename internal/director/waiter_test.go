@@ -5,9 +5,12 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"saru/internal/wallclock"
 )
 
 func TestWaiter(t *testing.T) {
+	wallclock.Need(t, "timers of a real kernel")
 	var p, q [2]int
 	for _, pipe := range []*[2]int{&p, &q} {
 		if err := unix.Pipe2(pipe[:], unix.O_CLOEXEC|unix.O_NONBLOCK); err != nil {

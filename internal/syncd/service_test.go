@@ -15,12 +15,14 @@ import (
 	"testing/synctest"
 	"time"
 
+	"saru/internal/wallclock"
 	"saru/syncproto/peer/peertest"
 )
 
 // A systemd that listens to us, with a watchdog of the given period.
 func fakeSystemd(t *testing.T, limit time.Duration) *net.UnixConn {
 	t.Helper()
+	wallclock.Need(t, "the watchdog has a limit of milliseconds")
 	path := filepath.Join(t.TempDir(), "notify")
 	c, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: path, Net: "unixgram"})
 	must(t, err)

@@ -17,6 +17,7 @@ import (
 
 	"github.com/vishvananda/netns"
 
+	"saru/internal/wallclock"
 	"saru/ipvs"
 )
 
@@ -100,6 +101,7 @@ func insmod() error {
 // returns false.
 func inside(t *testing.T) bool {
 	t.Helper()
+	wallclock.Need(t, "timers of the kernel's IPVS")
 	if os.Getenv(envInside) == t.Name() {
 		must(t, insmod())
 		return true

@@ -13,6 +13,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
+
+	"saru/internal/wallclock"
 )
 
 // A pair is two hosts on a link: a client and a director with eth0 each.
@@ -23,6 +25,7 @@ type pair struct {
 
 func newPair(t *testing.T) *pair {
 	t.Helper()
+	wallclock.Need(t, "packets and timers of a real kernel")
 	if os.Getuid() != 0 {
 		t.Skip("needs root for network namespaces")
 	}

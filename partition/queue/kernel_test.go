@@ -16,6 +16,7 @@ import (
 	"go.uber.org/goleak"
 	"golang.org/x/sys/unix"
 
+	"saru/internal/wallclock"
 	"saru/partition"
 	"saru/partition/nft"
 )
@@ -31,6 +32,7 @@ var (
 // eth1 comes in on eth0.
 func inNamespace(t testing.TB, f func() error) {
 	t.Helper()
+	wallclock.Need(t, "leases in a real kernel")
 	if os.Getuid() != 0 {
 		t.Skip("needs root for network namespaces")
 	}

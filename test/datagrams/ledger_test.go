@@ -6,6 +6,8 @@ import (
 	"net/netip"
 	"testing"
 	"time"
+
+	"saru/internal/wallclock"
 )
 
 func at(ms int) time.Time { return time.Unix(1000, int64(ms)*1e6) }
@@ -65,6 +67,7 @@ func TestOutage(t *testing.T) {
 }
 
 func TestOverLoopback(t *testing.T) {
+	wallclock.Need(t, "a sender keeps a rate")
 	c, err := Listen(0)
 	if err != nil {
 		t.Fatal(err)

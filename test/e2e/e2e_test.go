@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"testing"
 
+	"saru/internal/wallclock"
 	"saru/test/demo"
 	"saru/test/lab"
 )
@@ -69,6 +70,7 @@ func TestFlowsOutliveARollingRestart(t *testing.T) {
 
 func keeps(t *testing.T, plan demo.Plan) {
 	t.Helper()
+	wallclock.Need(t, "real daemons with leases")
 	if err := lab.Root(); err != nil {
 		t.Skip(err)
 	}
