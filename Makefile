@@ -39,7 +39,7 @@ LAB_TESTS := ./ipvs ./ipvs/firstpacket ./partition/forward ./partition/lan ./par
 LONG_TESTS := Queues|Inside|Forward|PathMTU|ForeignReload|MixedConnectionsOutliveTenFailovers|LegacyDirectorIsReplaced|KeepalivedIsReplaced|PersistentClientKeepsItsServer|CallsKeepTheirServer|FTPOutlivesItsDirectors|MixedDatagramsKeepTheirServer|ForwardModeOutlivesItsDirectors|NewConnectionsThroughout|MigrationAndBack|PersistentGroupsKeepTheirServer|PacketsThroughIPVS|EveryForwardingMethod|Systemd|KeysRotateOnRealDirectors|KeysRotateAtSIGHUP|Standstill|TemplatesThatDisagreeInTwoKernels|ClockJumps|ThreeNodesOnALAN|DeadForADay|Convergence|SlowKernel|SlowPeer|FullLink|QueueAgainstLists|RefreshesAreHeldBack|LegacyDirectorsAreTold|SilentConnectionsDieEverywhereAtOnce|ServerAloneKeepsAlive|InterfaceVanishesAndReturns|PacketsOfTwoShares|Divide|DatagramFlowMovesInTheKernel
 
 # What a busy machine would spoil: in a guest whose clock counts instructions.
-COUNTED := NewConnectionsThroughout|MigrationAndBack
+COUNTED := RebootRefusesNoConnection|RollingUpgradeLosesNoFlow|NewConnectionsThroughout|MigrationAndBack
 
 # What has the kernel rewrite its own code, as a module does that comes and goes:
 # in a guest whose processors take turns, since an emulated one that runs
@@ -49,8 +49,16 @@ REWRITING := ModuleTakesAPeersNewsOfACall|ModuleTellsOfHalfOpenConnectionsAndOfT
 # What "make test-kernels" boots.
 KERNELS ?= 6.1 6.12
 
-# How long a guest may run, for the tests of one package.
-LAB_TIMEOUT ?= 15m
+# How long one test process or guest may run.
+LAB_TIMEOUT ?= 40m
+
+# How many guests run side by side.
+GUESTS ?= 2
+
+# Runs the steps that follow it: see "go doc ./test/cmd/suite". ONLY is a regular
+# expression for "place package TestName"; V=1 shows the output of all tests.
+SUITE = $(GO) run ./test/cmd/suite $(SHORT) $(if $(V),-v) -guests $(GUESTS) -timeout $(LAB_TIMEOUT) -out $(OUT) -only '$(value ONLY)'
+SHORT = -short
 
 # Of the daemon's tests, those that need IPVS.
 SARU_LAB := ^Test(NAT|PersistentServices)$$
@@ -81,50 +89,40 @@ lint: ## formatting (gofumpt), go vet, staticcheck
 	$(GO) run $(STATICCHECK) ./...
 
 .PHONY: test
-test: deps build kmod ## everything: unit, native namespaces, the module's build, and the lab on 6.1
-	@{ $(GO) test -json -short -count=1 -timeout 20m ./... ; \
-		$(MAKE) --no-print-directory lab-tests KERNEL=6.1 LAB_SKIP='^Test($(LONG_TESTS)|$(REWRITING))$$$$'; \
-		$(MAKE) --no-print-directory rewriting-tests KERNEL=6.1; } | $(GO) run ./test/cmd/testsum -again '$(MAKE) --no-print-directory test-again'
+test: deps build kmod fetch-6.1 ## everything: unit, native namespaces, the module's build, and the lab on 6.1 (ONLY=TestName)
+	@$(SUITE) 'native ./cmd/saru parts=2' 'native ./membership ./internal/syncd ./...' \
+		'6.1/single ./internal/syncd run=^Test($(REWRITING))$$' \
+		'6.1 ./test/e2e ./internal/syncd $(LAB_TESTS) skip=^Test($(LONG_TESTS)|$(COUNTED))$$'
 
-# The tests matching AGAIN of the packages AGAIN_IN, as "make test" runs them,
-# but one package after another.
-.PHONY: test-again
-test-again:
-	@$(GO) test -json -short -p 1 -count=1 -run "$$AGAIN" $(AGAIN_IN)
-	@$(if $(AGAIN_LAB),$(MAKE) --no-print-directory lab-tests KERNEL=6.1 LAB_SKIP='^Test($(LONG_TESTS))$$$$' LAB_RUN='$(subst $$,$$$$,$(value AGAIN))' LAB_TESTS='$(AGAIN_LAB)')
-
-AGAIN_LAB = $(filter $(LAB_TESTS),$(AGAIN_IN:saru/%=./%))
+# The step $(2) for each of KERNELS, in guests of the kind $(1).
+on-kernels = $(foreach k,$(KERNELS),'$(k)$(1) $(2)')
 
 .PHONY: test-kernels
-test-kernels: deps build kmod ## the lab's tests on 6.1 and on 6.12 (KERNELS="6.1 6.12")
-	@for k in $(KERNELS); do \
-		$(MAKE) --no-print-directory lab-tests KERNEL=$$k LAB_TIMEOUT=1h LAB_SKIP='^Test($(COUNTED)|$(REWRITING))$$$$'; \
-		$(MAKE) --no-print-directory rewriting-tests KERNEL=$$k; \
-		$(MAKE) --no-print-directory lab-tests KERNEL=$$k LAB_TESTS=./cmd/saru LAB_RUN='$(subst $$,$$$$,$(SARU_LAB))'; \
-		SARU_LAB_ACCEL=icount $(MAKE) --no-print-directory lab-tests KERNEL=$$k LAB_TIMEOUT=1h LAB_FLAGS='--smp 1' LAB_TESTS=./test/e2e LAB_RUN='^Test($(COUNTED))$$$$'; \
-	done | $(GO) run ./test/cmd/testsum
+test-kernels: deps build kmod released $(KERNELS:%=fetch-%) ## the lab's tests on 6.1 and on 6.12 (KERNELS="6.1 6.12", GUESTS, ONLY=TestName)
+	@$(SUITE) $(call on-kernels,/icount,./test/e2e run=^Test($(COUNTED))$$) \
+		$(call on-kernels,/single,./internal/syncd run=^Test($(REWRITING))$$) \
+		$(call on-kernels,,./test/e2e ./internal/syncd parts=2) \
+		$(call on-kernels,,./cmd/saru run=$(SARU_LAB)) \
+		$(call on-kernels,,$(LAB_TESTS))
 
-SHORT = -short
-
-# One guest at a time (-p 1): a guest takes both cores.
 .PHONY: lab-tests
-lab-tests:
-	@bin/lab fetch --kernel $(KERNEL) >&2
-	@$(GO) test -json $(SHORT) -p 1 -count=1 -timeout $(LAB_TIMEOUT) $(if $(LAB_SKIP),-skip '$(LAB_SKIP)') $(if $(LAB_RUN),-run '$(LAB_RUN)') -exec '$(CURDIR)/bin/lab run --kernel $(KERNEL) --timeout $(LAB_TIMEOUT) $(LAB_FLAGS) --out $(CURDIR)/$(OUT)/lab-$(KERNEL) --env SYNCD_TEST_BINARY=$(CURDIR)/bin/syncd --' $(LAB_TESTS)
+lab-tests: fetch-$(KERNEL) ## some tests in a guest, after "make build" (KERNEL=6.1|6.12, LAB_TESTS=./ipvs, LAB_RUN=TestName, V=1)
+	@$(SUITE) '$(KERNEL)$(SARU_LAB_ACCEL:%=/%) $(LAB_TESTS) run=$(LAB_RUN)'
 
-.PHONY: rewriting-tests
-rewriting-tests:
-	@SARU_LAB_ACCEL=single $(MAKE) --no-print-directory lab-tests LAB_TESTS=./internal/syncd LAB_RUN='^Test($(REWRITING))$$$$'
+fetch-%: deps
+	@$(GO) run -trimpath ./test/lab/cmd/lab fetch --kernel $*
+
+.PHONY: released
+released: ## saru and syncd of the first release, below .cache, for the upgrade's test
+	$(GO) test -count=1 -run '^TestBinaries$$' ./internal/released
 
 .PHONY: bound
-bound: deps build ## the lease's bound by packet captures, natively and on 6.1 and 6.12
-	@{ $(GO) test -json -count=1 -short -run '$(BOUND)' ./cmd/saru; \
-		for k in 6.1 6.12; do $(MAKE) --no-print-directory lab-tests KERNEL=$$k LAB_TESTS=./cmd/saru LAB_RUN='$(subst $$,$$$$,$(BOUND))'; done; \
-	} | $(GO) run ./test/cmd/testsum
+bound: deps build $(KERNELS:%=fetch-%) ## the lease's bound by packet captures, natively and on 6.1 and 6.12
+	@$(SUITE) 'native ./cmd/saru run=$(BOUND)' $(call on-kernels,,./cmd/saru run=$(BOUND))
 
 .PHONY: e2e
-e2e: deps build ## the demonstration's brief form as a test, in a guest (KERNEL=6.1|6.12)
-	@$(MAKE) --no-print-directory lab-tests LAB_TESTS=./test/e2e | $(GO) run ./test/cmd/testsum
+e2e: deps build released fetch-$(KERNEL) ## the end-to-end tests, in guests (KERNEL=6.1|6.12, ONLY=TestName)
+	@$(SUITE) '$(KERNEL)/icount ./test/e2e run=^Test($(COUNTED))$$' '$(KERNEL) ./test/e2e'
 
 .PHONY: kmod
 kmod: deps ## build the kernel module for Debian's 6.1 and 6.12, warnings are errors
@@ -145,8 +143,9 @@ kmod-deb: deps ## the module's Debian package for DKMS, built and installed in a
 	$(MAKE) -C kmod deb deb-test
 
 .PHONY: rolling
-rolling: deps build ## each director drained and restarted under load as a test, in a guest (KERNEL=6.1|6.12)
-	@$(MAKE) --no-print-directory lab-tests SHORT= LAB_TESTS=./test/e2e LAB_RUN='^TestFlowsOutliveARollingRestart$$$$' | $(GO) run ./test/cmd/testsum
+rolling: SHORT =
+rolling: deps build fetch-$(KERNEL) ## each director drained and restarted under load as a test, in a guest (KERNEL=6.1|6.12)
+	@$(SUITE) '$(KERNEL) ./test/e2e run=^TestFlowsOutliveARollingRestart$$'
 
 .PHONY: demo
 demo: deps build ## three directors, six power cuts, every flow must live (KERNEL=6.1|6.12, SYNC=syncd|kernel|kernel-tuned)

@@ -170,7 +170,7 @@ const (
 
 // trouble is how the kernel's reports of its own faults begin; lockdep's say
 // WARNING, those of debug objects ODEBUG.
-var trouble = regexp.MustCompile(`(?m)^.*(BUG: |Oops: |kernel BUG at |general protection fault|\[ cut here \]|Kernel panic|WARNING: |ODEBUG: |INFO: (task|rcu|trying to register))`)
+var trouble = regexp.MustCompile(`(?m)^.*(BUG: |Oops: |int3: 0000|kernel BUG at |general protection fault|\[ cut here \]|Kernel panic|WARNING: |ODEBUG: |INFO: (task|rcu|trying to register))`)
 
 // errFault is the error of a run whose kernel has complained.
 var errFault = errors.New("the kernel reported a fault")

@@ -1,0 +1,83 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+)
+
+// runJob runs a job's tests. If a test ends the process, the others get a new one.
+func (s *suite) runJob(ctx context.Context, j job) (all []*result) {
+	for len(j.tests) > 0 && ctx.Err() == nil {
+		began := time.Now()
+		p := process{job: j, ended: s.report.test}
+		cpu, err := s.execute(ctx, &p)
+		j.tests = p.exited(err)
+		s.report.process(&p, time.Since(began), cpu)
+		all = append(all, p.results...)
+	}
+	return all
+}
+
+// execute runs a process to its end, and returns the processor time that it used.
+func (s *suite) execute(ctx context.Context, p *process) (cpu time.Duration, err error) {
+	cmd, err := s.command(ctx, p.job)
+	if err != nil {
+		return 0, err
+	}
+	convert := exec.Command("go", "tool", "test2json")
+	text, inErr := convert.StdinPipe()
+	events, outErr := convert.StdoutPipe()
+	if err := errors.Join(inErr, outErr, convert.Start()); err != nil {
+		return 0, fmt.Errorf("test2json: %w", err)
+	}
+	// Not the pipe itself: a daemon that outlives its test would hold it open.
+	cmd.Stdout = struct{ io.Writer }{text}
+	cmd.Stderr = cmd.Stdout
+	exit := make(chan error)
+	go func() { exit <- errors.Join(cmd.Run(), text.Close()) }()
+	err = errors.Join(p.read(events), <-exit, convert.Wait())
+	if st := cmd.ProcessState; st != nil {
+		cpu = st.UserTime() + st.SystemTime()
+	}
+	return cpu, err
+}
+
+// command returns the command that runs a job in its place.
+func (s *suite) command(ctx context.Context, j job) (*exec.Cmd, error) {
+	argv := []string{
+		j.pkg.binary, "-test.v=test2json", "-test.paniconexit0", "-test.timeout=" + s.timeout.String(),
+		fmt.Sprint("-test.short=", s.short), "-test.run=^(" + strings.Join(j.tests, "|") + ")$",
+	}
+	kernel, accel := j.place.split()
+	if j.place.guest() {
+		bin, binErr := filepath.Abs(s.bin)
+		out, outErr := filepath.Abs(s.out)
+		if err := errors.Join(binErr, outErr); err != nil {
+			return nil, err
+		}
+		lab := []string{
+			filepath.Join(bin, "lab"), "run", "--kernel", kernel, "--timeout", s.timeout.String(),
+			"--out", filepath.Join(out, "lab-"+kernel), "--env", "SYNCD_TEST_BINARY=" + filepath.Join(bin, "syncd"),
+		}
+		if accel == "icount" {
+			lab = append(lab, "--smp", "1")
+		}
+		argv = slices.Concat(lab, []string{"--"}, argv)
+	}
+	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
+	cmd.Dir = j.pkg.Dir
+	if accel != "" {
+		cmd.Env = append(cmd.Environ(), "SARU_LAB_ACCEL="+accel)
+	}
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
+	cmd.WaitDelay = time.Minute
+	return cmd, nil
+}

@@ -1,0 +1,107 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"regexp"
+	"runtime"
+	"sync"
+	"syscall"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+)
+
+// A suite is one run of the command.
+type suite struct {
+	only           regexp.Regexp
+	native, guests int // jobs at a time
+	short          bool
+	timeout        time.Duration
+	bin, out       string
+
+	stalled func(from, until time.Time) (evidence string)
+	report  report
+}
+
+func main() {
+	var s suite
+	flag.TextVar(&s.only, "only", regexp.MustCompile(""), "run only tests whose \"place package TestName\" matches this `expression`")
+	flag.IntVar(&s.native, "native", runtime.NumCPU()+1, "native test processes at a time")
+	flag.IntVar(&s.guests, "guests", 2, "guests at a time")
+	flag.BoolVar(&s.short, "short", false, "as for go test")
+	flag.BoolVar(&s.report.verbose, "v", false, "print the output of tests that pass, too")
+	flag.DurationVar(&s.timeout, "timeout", time.Hour, "limit for each process or guest")
+	flag.StringVar(&s.bin, "bin", "bin", "`folder` with the programs lab and syncd")
+	flag.StringVar(&s.out, "out", "out", "`folder` for the files that guests leave")
+	flag.Parse()
+
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
+	var machine stalls
+	var watching sync.WaitGroup
+	watching.Go(func() { machine.watch(ctx) })
+	s.stalled = machine.between
+	err := s.run(ctx, os.Stdout, flag.Args())
+	stop()
+	watching.Wait()
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "suite:", err)
+		os.Exit(1)
+	}
+}
+
+// run builds, runs, retries and sums up the tests of some steps.
+func (s *suite) run(ctx context.Context, w io.Writer, args []string) error {
+	s.report.w, s.report.began = w, time.Now()
+	tmp, err := os.MkdirTemp("", "suite-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(tmp)
+	steps := make([]step, len(args))
+	for i, arg := range args {
+		if steps[i], err = parseStep(arg); err != nil {
+			return err
+		}
+	}
+	if err := build(ctx, steps, tmp); err != nil {
+		return err
+	}
+	jobs := plan(steps, &s.only)
+	s.report.progress("built; %d jobs to run\n", len(jobs))
+	results := s.runSideBySide(ctx, jobs)
+	s.retry(ctx, results)
+	return errors.Join(s.report.summary(results), context.Cause(ctx))
+}
+
+// runSideBySide runs native jobs and guests, each kind in order and up to its limit.
+func (s *suite) runSideBySide(ctx context.Context, jobs []job) (all []*result) {
+	var mu sync.Mutex
+	var kinds sync.WaitGroup
+	for guests, limit := range map[bool]int{false: s.native, true: s.guests} {
+		kinds.Go(func() {
+			var running errgroup.Group
+			running.SetLimit(max(limit, 1))
+			for _, j := range jobs {
+				if j.place.guest() != guests {
+					continue
+				}
+				running.Go(func() error {
+					results := s.runJob(ctx, j)
+					mu.Lock()
+					defer mu.Unlock()
+					all = append(all, results...)
+					return nil
+				})
+			}
+			_ = running.Wait() // failures are results
+		})
+	}
+	kinds.Wait()
+	return all
+}

@@ -1,0 +1,141 @@
+package main
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+func steps(t *testing.T, args ...string) (all []step) {
+	t.Helper()
+	for _, arg := range args {
+		s, err := parseStep(arg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		all = append(all, s)
+	}
+	return all
+}
+
+// A real test binary fails in each way, on a machine that stalls or does not.
+func TestVerdicts(t *testing.T) {
+	sample := steps(t, "native ./testdata/sample")
+	if err := build(t.Context(), sample, t.TempDir()); err != nil {
+		t.Fatal(err)
+	}
+	for _, tc := range []struct {
+		tests, stall string
+		ok           bool
+		retries      int
+		want         string
+	}{
+		{"Passes|Skips", "", true, 0, "TestSkips: no IPVS\n.*slowest tests.*1 passed, 0 failed, 1 skipped"},
+		{"Declared", "late", true, 1, "failed, then passed:.*a lease.*late.*the first run fails.*2 passed, 0 failed"},
+		{"Declared", "", false, 0, "did not stall"},
+		{"Undeclared", "late", false, 0, "does not declare"},
+		{"Virtual", "late", false, 0, "does not declare"},
+		{"Broken", "late", false, retries, "0 passed, 1 failed"},
+		{"SkipsLater", "late", false, retries, "0 passed, 1 failed"},
+		{"VirtualAndReal", "late", false, 0, "divide it"},
+		{"VirtualAndSkips", "late", false, 0, "divide it"},
+		{"Panics|Exits|Passes", "late", false, 0, "boom.*exit status 3.*1 passed, 2 failed"},
+		{"Leaks", "late", false, 0, "exit status 1"},
+		{"Skips", "", false, 0, "\n0 ran"},
+	} {
+		t.Run(tc.tests, func(t *testing.T) {
+			t.Setenv("SAMPLE_STATE", t.TempDir())
+			var out strings.Builder
+			s := suite{report: report{w: &out}, stalled: func(_, _ time.Time) string { return tc.stall }}
+			results := s.runSideBySide(t.Context(), plan(sample, regexp.MustCompile("Test("+tc.tests+")$")))
+			s.retry(t.Context(), results)
+			err := s.report.summary(results)
+			if (err == nil) != tc.ok || strings.Count(out.String(), " retry ") != tc.retries || !regexp.MustCompile("(?s)"+tc.want).MatchString(out.String()) {
+				t.Errorf("want %+v, got %v:\n%s", tc, err, &out)
+			}
+		})
+	}
+}
+
+func TestBadSteps(t *testing.T) {
+	for _, arg := range []string{"", "native", "native . parts=0", "native . run=(", "native . count=2", "native ./missing"} {
+		if err := new(suite).run(t.Context(), t.Output(), []string{arg}); err == nil {
+			t.Errorf("step %q is accepted", arg)
+		}
+	}
+}
+
+func TestPlan(t *testing.T) {
+	p := &testPackage{ImportPath: "p", tests: []string{"A", "B", "C", "D", "V"}, virtual: map[string]bool{"V": true}}
+	all := steps(t, "native p", "6.1/single p run=A parts=3", "6.1 p parts=2", "6.12 p skip=D")
+	for i := range all {
+		all[i].packages = []*testPackage{p}
+	}
+	for only, want := range map[string]string{
+		"":         "native[A B C D V] 6.1/single[A] 6.1[B D] 6.1[C] 6.12[A B C] ",
+		"A":        "native[A] 6.1/single[A] 6.12[A] ",
+		"^6.1 p A": "", // never in another kind of guest than its own
+	} {
+		got := ""
+		for _, j := range plan(all, regexp.MustCompile(only)) {
+			got += fmt.Sprint(j.place, j.tests, " ")
+		}
+		if got != want {
+			t.Errorf("only %q: %q, want %q", only, got, want)
+		}
+	}
+}
+
+// A failure is reported while its process still runs, and is retried in a guest
+// of the same kind.
+func TestFailureInAGuest(t *testing.T) {
+	var reported *result
+	p := process{job: job{"6.12/single", &testPackage{}, []string{"A", "B"}}, ended: func(r *result) { reported = r }}
+	p.add(event{Action: "run", Test: "A"})
+	p.add(event{Action: fail, Test: "A"})
+	if reported == nil {
+		t.Fatal("the failure is not reported")
+	}
+	cmd, err := new(suite).command(t.Context(), reported.job)
+	if err != nil || !slices.Contains(cmd.Env, "SARU_LAB_ACCEL=single") || !slices.Contains(cmd.Args, "6.12") || !slices.Contains(cmd.Args, "-test.run=^(A)$") {
+		t.Errorf("retried by %v: %v", cmd, err)
+	}
+}
+
+// No stall excuses a kernel's crash.
+func TestGuestCrashes(t *testing.T) {
+	s := suite{stalled: func(_, _ time.Time) string { return "late" }}
+	for console, want := range map[string]bool{"Oops: int3: 0000 [#1]": true, "BUG: kernel NULL pointer dereference": false} {
+		if why, ok := s.excuse(&result{realTime: "a lease", output: []string{"lab: guest failed: QEMU ended\n", console}}); ok != want {
+			t.Errorf("%s: retried: %v, because %s", console, ok, why)
+		}
+	}
+}
+
+// Only a stall during the test counts.
+func TestStalls(t *testing.T) {
+	at := func(second int) time.Time { return time.Unix(int64(second), 0) }
+	s := stalls{samples: []sample{
+		{at(0), at(1), lateLimit, 0, 0},
+		{at(1), at(2), lateLimit - 1, stolenLimit - 1, pressureLimit - 1},
+		{at(2), at(3), 0, stolenLimit, 0},
+		{at(3), at(4), 0, 0, pressureLimit},
+	}}
+	for i, want := range []string{"a timer was 30 ms late", "", "30 ms of steal time", "tasks waited 150 ms for a processor"} {
+		if got := s.between(at(i), at(i+1)); got != want {
+			t.Errorf("second %d: %q, want %q", i, got, want)
+		}
+	}
+}
+
+func TestCounters(t *testing.T) {
+	if got := stealTime.parse("cpu  26640 7542 6279 236650 416 0 117 442 0 0\n"); got != 4420*time.Millisecond {
+		t.Errorf("steal time %v", got)
+	}
+	if got := cpuPressure.parse("some avg10=82.74 avg60=36.89 avg300=24.19 total=129488492\nfull avg10=0.00 avg60=0.00 avg300=0.00 total=0\n"); got != 129488492*time.Microsecond {
+		t.Errorf("pressure %v", got)
+	}
+}

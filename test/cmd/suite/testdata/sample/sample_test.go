@@ -1,0 +1,41 @@
+// Package sample has tests that fail in all the ways that the suite tells apart.
+package sample
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+
+	"saru/internal/wallclock"
+)
+
+var leaked bool
+
+func TestMain(m *testing.M) {
+	if m.Run() != 0 || leaked {
+		os.Exit(1)
+	}
+}
+
+func failOnce(t *testing.T) {
+	if os.Mkdir(filepath.Join(os.Getenv("SAMPLE_STATE"), "failed"), 0o700) == nil {
+		t.Fatal("the first run fails")
+	}
+}
+
+func declare(t *testing.T) { wallclock.Need(t, "a lease") }
+func bubble(t *testing.T)  { synctest.Test(t, func(*testing.T) {}) }
+
+func TestUndeclared(t *testing.T)      { failOnce(t) }
+func TestDeclared(t *testing.T)        { t.Run("sub", declare); failOnce(t) }
+func TestBroken(t *testing.T)          { declare(t); t.Fail() }
+func TestSkipsLater(t *testing.T)      { declare(t); failOnce(t); t.Skip("too slow") }
+func TestVirtual(t *testing.T)         { synctest.Test(t, failOnce) }
+func TestVirtualAndReal(t *testing.T)  { bubble(t); declare(t) }
+func TestVirtualAndSkips(t *testing.T) { bubble(t); t.Run("kernel", TestSkips) }
+func TestPanics(t *testing.T)          { panic("boom") }
+func TestExits(t *testing.T)           { os.Exit(3) }
+func TestLeaks(t *testing.T)           { declare(t); leaked = true }
+func TestSkips(t *testing.T)           { t.Skip("no IPVS") }
+func TestPasses(t *testing.T)          {}
