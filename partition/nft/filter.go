@@ -1,8 +1,6 @@
 package nft
 
 import (
-	"cmp"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
@@ -32,8 +30,6 @@ var (
 	// ErrNotArmed: the heartbeat is not armed, because it never was, was too
 	// long ago, or is not newer than one armed before.
 	ErrNotArmed = errors.New("heartbeat not armed")
-
-	errRestless = errors.New("each time that it is read it is another")
 )
 
 // readings is how often something is read that is not as it should be: a list
@@ -59,15 +55,15 @@ type Filter struct {
 	applied Desired
 
 	// read serialises everything that only looks, which waits for nobody.
-	read     sync.Mutex
-	rconn    *nftables.Conn
-	left     snapshot          // the table as the last replacement left it
-	verified uint32            // the ruleset's generation in which it was found so
-	want     Desired           // the buckets that it must hold then
-	pending  Desired           // or these, while a transaction is under way
-	settling map[int]time.Time // until when, per bucket
-	earlier  counts            // of the tables before this one
-	last     counts            // as last read from this one
+	read      sync.Mutex
+	rconn     *nftables.Conn
+	inspector inspector         // knows the table as the last replacement left it
+	verified  uint32            // the ruleset's generation in which it was found so
+	want      Desired           // the buckets that it must hold then
+	pending   Desired           // or these, while a transaction is under way
+	settling  map[int]time.Time // until when, per bucket
+	earlier   counts            // of the tables before this one
+	last      counts            // as last read from this one
 
 	earlierBuckets []BucketStats // of elements that were replaced
 	earlierBytes   uint64        // likewise
@@ -102,6 +98,9 @@ func Open(cfg Config) (_ *Filter, err error) {
 			return nil, fmt.Errorf("nft: open a netlink socket: %w", err)
 		}
 	}
+	if err := f.inspector.open(); err != nil {
+		return nil, err
+	}
 	if err := f.Reset(); err != nil {
 		return nil, err
 	}
@@ -135,7 +134,7 @@ func (f *Filter) resetLocked() error {
 		return fmt.Errorf("nft: replace table %s: %w", f.cfg.Name, sent)
 	}
 	if err == nil {
-		f.left, err = f.steady()
+		err = f.inspector.record(f.table)
 	}
 	if err != nil {
 		f.unknown.Store(true)
@@ -249,6 +248,10 @@ func (f *Filter) Confirm(n uint64) error {
 	return nil
 }
 
+// Renewable returns why the datagrams of Arm and Confirm cannot be sent, or nil. They
+// need the loopback interface and its addresses.
+func (f *Filter) Renewable() error { return f.renewer.connect() }
+
 // Verify reports whether the table is as Reset and Apply left it. If not,
 // somebody else touched it: call Reset, which closes. It is cheap while nobody
 // changes anything in this network namespace.
@@ -263,14 +266,9 @@ func (f *Filter) verifyLocked() (bool, error) {
 	if err != nil {
 		return false, fmt.Errorf("nft: read the generation: %w", err)
 	}
-	if gen.ID == f.verified {
-		return true, nil
-	}
-	switch now, err := f.until(f.left); {
-	case errors.Is(err, unix.ENOENT), err == nil && !now.equal(f.left):
-		return false, nil
-	case err != nil:
-		return false, fmt.Errorf("nft: read table %s: %w", f.cfg.Name, err)
+	transaction := gen.ID != f.verified
+	if same, err := f.inspector.unchanged(f.table, transaction); !same || !transaction {
+		return same, err
 	}
 	switch got, err := f.readBackLocked(f.want); {
 	case errors.Is(err, unix.ENOENT), errors.Is(err, errStrange):
@@ -283,78 +281,6 @@ func (f *Filter) verifyLocked() (bool, error) {
 		return false, nil
 	}
 	return true, nil
-}
-
-// A snapshot identifies what is in a table, buckets apart. The kernel gives
-// each rule a handle, unique within the table and never changed, so the same
-// handles in the same order are the same rules.
-type snapshot []uint64
-
-func (s snapshot) equal(t snapshot) bool { return slices.Equal(s, t) }
-
-// until reads the table until it is as want says, a few times. The chains of all
-// tables are in one list, so somebody else's that comes or goes may hide one of
-// ours, or show it twice.
-func (f *Filter) until(want snapshot) (now snapshot, err error) {
-	for range readings {
-		if now, err = f.snapshot(); err == nil && now.equal(want) {
-			break
-		}
-	}
-	return now, err
-}
-
-// steady reads the table until two readings agree, a few times.
-func (f *Filter) steady() (now snapshot, err error) {
-	var last snapshot
-	for range readings {
-		last = now
-		if now, err = f.snapshot(); err == nil && now.equal(last) {
-			return now, nil
-		}
-	}
-	return now, cmp.Or(err, errRestless)
-}
-
-func (f *Filter) snapshot() (snapshot, error) {
-	var s snapshot
-	for _, half := range f.table.both() {
-		all, err := f.rconn.ListChainsOfTableFamily(half.Family)
-		if err != nil {
-			return nil, err
-		}
-		before := len(s)
-		for _, c := range all {
-			if c.Table == nil || c.Table.Name != half.Name {
-				continue
-			}
-			s = append(s, chainMark(c))
-			rules, err := f.rconn.GetRules(half, c)
-			if err != nil {
-				return nil, err
-			}
-			for _, r := range rules {
-				s = append(s, r.Handle)
-			}
-		}
-		if len(s) == before {
-			return nil, unix.ENOENT
-		}
-	}
-	return s, nil
-}
-
-// chainMark packs a chain's place: hook, priority and policy.
-func chainMark(c *nftables.Chain) uint64 {
-	var b [8]byte
-	if c.Hooknum != nil && c.Priority != nil {
-		b[0], b[1] = 1, byte(*c.Hooknum)
-		binary.BigEndian.PutUint32(b[4:], uint32(*c.Priority))
-	}
-	if c.Policy != nil {
-		b[2] = 1 + byte(*c.Policy)
-	}
-	return binary.BigEndian.Uint64(b[:])
 }
 
 // Close removes the table and gives the lock back. It may be called twice.
@@ -373,7 +299,7 @@ func (f *Filter) Close() error {
 	f.read.Lock()
 	defer f.read.Unlock()
 	if f.rconn != nil {
-		err = errors.Join(err, f.rconn.CloseLasting())
+		err = errors.Join(err, f.rconn.CloseLasting(), f.inspector.close())
 		f.rconn = nil
 	}
 	return errors.Join(err, f.renewer.close())

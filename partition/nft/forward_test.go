@@ -79,8 +79,30 @@ func (w *network) mustRoute(all []*forward.Forwarder, i int) {
 	}
 	d := w.directors[i]
 	if err := all[i].Set(forward.RoutesOf(d.owns, d.owns, others)); err != nil {
-		w.t.Fatal(err)
+		w.t.Error(err)
 	}
+}
+
+// keepRoutes renews all routes until stop is called, as the daemon does.
+func (w *network) keepRoutes(all []*forward.Forwarder) (stop func()) {
+	renew := func() {
+		for i := range all {
+			w.mustRoute(all, i)
+		}
+	}
+	renew()
+	quit := make(chan struct{})
+	go func() {
+		for {
+			select {
+			case <-quit:
+				return
+			case <-time.After(nft.RoutesLast / 8):
+				renew()
+			}
+		}
+	}()
+	return func() { quit <- struct{}{} }
 }
 
 // Packets of every kind come to one director at a time, as from a router that
@@ -120,6 +142,7 @@ func TestForward(t *testing.T) {
 				d.run("ip addr add 10.9.0.100/32 dev lo")
 				d.witness()
 			}
+			defer w.keepRoutes(all)()
 			sent := w.spread(c.plan, packets)
 			w.mustTakeOne(divider, sent)
 			for i, f := range all {

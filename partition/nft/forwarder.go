@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"slices"
 	"sync"
@@ -47,7 +48,9 @@ type Forwarder struct {
 	now   Routes
 	known bool // what is in the kernel is now
 
-	renewed time.Time // the element of live
+	inspector inspector
+	verified  uint32    // the ruleset's generation in which the table was last found intact
+	renewed   time.Time // the element of live
 }
 
 // MaxPeers is how many other directors a Forwarder can know.
@@ -69,18 +72,7 @@ type Routes struct {
 }
 
 func (r *Routes) equal(s *Routes) bool {
-	same := func(a, b map[int]MAC) bool {
-		if len(a) != len(b) {
-			return false
-		}
-		for k, v := range a {
-			if w, ok := b[k]; !ok || v != w {
-				return false
-			}
-		}
-		return true
-	}
-	return same(r.Open, s.Open) && same(r.Rest, s.Rest) && r.Held == s.Held && slices.Equal(r.All, s.All)
+	return maps.Equal(r.Open, s.Open) && maps.Equal(r.Rest, s.Rest) && r.Held == s.Held && slices.Equal(r.All, s.All)
 }
 
 const (
@@ -114,6 +106,9 @@ func OpenForwarder(cfg Config) (_ *Forwarder, err error) {
 		if *c, err = nftables.New(nftables.AsLasting()); err != nil {
 			return nil, errors.Join(fmt.Errorf("nft: open a netlink socket: %w", err), f.Close())
 		}
+	}
+	if err := f.inspector.open(); err != nil {
+		return nil, errors.Join(err, f.Close())
 	}
 	if err := f.Set(Routes{}); err != nil {
 		return nil, errors.Join(err, f.Close())
@@ -154,6 +149,11 @@ func (f *Forwarder) build(d *partition.Divider) {
 	f.foreign, f.directors = t.set("foreign", nftables.TypeMark), t.set("directors", nftables.TypeEtherAddr)
 	f.heirs, f.live = f.macs("heirs", nftables.TypeMark), t.set("live", nftables.TypeMark)
 	f.live.HasTimeout = true
+	for _, s := range f.routeSets() {
+		// A set without a size resizes itself, and cannot be read reliably meanwhile.
+		// There is room for the old and the new elements of one transaction.
+		s.Size = uint32(2 * max(d.Buckets, MaxPeers+1))
+	}
 	send := phrase{
 		write(macReg, 0), immediate(keyReg, cfg.MAC...), write(keyReg, 6),
 		immediate(unix.NFT_REG_1, host32(f.ifindex)...), &expr.Dup{RegDev: unix.NFT_REG_1, IsRegDevSet: true},
@@ -272,6 +272,38 @@ func (f *Forwarder) set(r Routes) error {
 	if f.known && r.equal(&f.now) {
 		return f.renew()
 	}
+	elements := f.elements(r)
+	elements[f.live] = alive()
+	sets := append(f.routeSets(), f.live)
+	if f.known {
+		for _, s := range sets {
+			f.conn.FlushSet(s)
+			if err := f.conn.SetAddElements(s, elements[s]); err != nil {
+				return fmt.Errorf("nft: %w", err)
+			}
+		}
+	} else if err := f.declare(sets, elements); err != nil {
+		return err
+	}
+	err := f.conn.Flush()
+	if err == nil && !f.known {
+		err = f.inspector.record(f.t)
+	}
+	if err != nil {
+		f.known = false
+		return fmt.Errorf("nft: table %s: %w", f.t.Name, err)
+	}
+	f.now, f.known, f.renewed = r, true, time.Now()
+	return nil
+}
+
+// routeSets returns the sets that hold the Routes.
+func (f *Forwarder) routeSets() []*nftables.Set {
+	return []*nftables.Set{f.open, f.rest, f.foreign, f.peers, f.directors, f.heirs}
+}
+
+// elements returns the content of the routeSets for r.
+func (f *Forwarder) elements(r Routes) map[*nftables.Set][]nftables.SetElement {
 	all := partition.FullSet(f.t.divider.Buckets)
 	elements := map[*nftables.Set][]nftables.SetElement{}
 	for b := range all.All() {
@@ -292,39 +324,43 @@ func (f *Forwarder) set(r Routes) error {
 		mac := r.All[i%len(r.All)]
 		elements[f.heirs] = append(elements[f.heirs], nftables.SetElement{Key: host32(uint32(i)), Val: bytes.Clone(mac[:])})
 	}
-	elements[f.live] = alive()
-	sets := []*nftables.Set{f.open, f.rest, f.foreign, f.peers, f.directors, f.heirs, f.live}
-	if f.known {
-		for _, s := range sets {
-			f.conn.FlushSet(s)
-			if err := f.conn.SetAddElements(s, elements[s]); err != nil {
-				return fmt.Errorf("nft: %w", err)
-			}
-		}
-	} else if err := f.declare(sets, elements); err != nil {
-		return err
-	}
-	err := f.conn.Flush()
-	if err != nil {
-		f.known = false
-		return fmt.Errorf("nft: table %s: %w", f.t.Name, err)
-	}
-	f.now, f.known, f.renewed = r, true, time.Now()
-	return nil
+	return elements
 }
 
 func (f *Forwarder) String() string { return "the table " + f.t.Name }
 
-// Intact reports whether frames still come to the rules: a table may be gone, or
-// flushed. It reads one chain, however large the table is.
+// Intact reports whether the table is as Set left it: its hook, rules and routes.
 func (f *Forwarder) Intact() (bool, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	rules, err := f.read.GetRules(f.t.Table, &nftables.Chain{Name: handChain, Table: f.t.Table})
-	if err != nil && !errors.Is(err, unix.ENOENT) {
-		return false, fmt.Errorf("nft: read table %s: %w", f.t.Name, err)
+	gen, err := f.read.GetGen()
+	if err != nil {
+		return false, fmt.Errorf("nft: read the generation: %w", err)
 	}
-	return len(rules) == len(f.t.chains[len(f.t.chains)-1].rules), nil // the last is that chain
+	transaction := gen.ID != f.verified
+	if same, err := f.inspector.unchanged(f.t, transaction); !same || !transaction {
+		return same, err
+	}
+	want := f.elements(f.now)
+	for _, s := range f.routeSets() {
+		found, err := f.read.GetSetElements(s)
+		if err != nil {
+			return false, fmt.Errorf("nft: read table %s, set %s: %w", f.t.Name, s.Name, err)
+		}
+		if !maps.Equal(byKey(found), byKey(want[s])) {
+			return false, nil
+		}
+	}
+	f.verified = gen.ID
+	return true, nil
+}
+
+func byKey(elements []nftables.SetElement) map[string]string {
+	values := make(map[string]string, len(elements))
+	for _, e := range elements {
+		values[string(e.Key)] = string(e.Val)
+	}
+	return values
 }
 
 // Restore replaces the table by one that hands frames on as the last Set said.
@@ -435,7 +471,7 @@ func (f *Forwarder) Close() error {
 		f.conn = nil
 	}
 	if f.read != nil {
-		err = errors.Join(err, f.read.CloseLasting())
+		err = errors.Join(err, f.read.CloseLasting(), f.inspector.close())
 		f.read = nil
 	}
 	return err

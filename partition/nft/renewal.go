@@ -33,10 +33,11 @@ const (
 
 // A renewer sends the datagrams. Its socket is connected to itself.
 type renewer struct {
-	mu  sync.Mutex
-	fd  int // -1 when closed
-	buf [renewalLen]byte
-	in  [renewalLen]byte // swallows what came back
+	addr netip.AddrPort
+	mu   sync.Mutex
+	fd   int // -1 when closed
+	buf  [renewalLen]byte
+	in   [renewalLen]byte // swallows what came back
 }
 
 func newRenewer(addr netip.AddrPort, secret [renewalSecret]byte) (*renewer, error) {
@@ -44,7 +45,7 @@ func newRenewer(addr netip.AddrPort, secret [renewalSecret]byte) (*renewer, erro
 	if err != nil {
 		return nil, fmt.Errorf("nft: open a socket: %w", err)
 	}
-	r := &renewer{fd: fd}
+	r := &renewer{addr: addr, fd: fd}
 	copy(r.buf[:], secret[:])
 	self := &unix.SockaddrInet4{Addr: addr.Addr().As4(), Port: int(addr.Port())}
 	switch err := unix.Bind(fd, self); {
@@ -55,11 +56,22 @@ func newRenewer(addr netip.AddrPort, secret [renewalSecret]byte) (*renewer, erro
 		unix.Close(fd)
 		return nil, fmt.Errorf("nft: bind %v: %w", addr, err)
 	}
-	if err := unix.Connect(fd, self); err != nil {
+	if err := r.connect(); err != nil {
 		unix.Close(fd)
-		return nil, fmt.Errorf("nft: connect to %v: %w; is the loopback interface up?", addr, err)
+		return nil, err
 	}
 	return r, nil
+}
+
+// connect connects the socket to itself. Each call makes the kernel look up the route,
+// and repairs a socket that "ss --kill" has disconnected.
+func (r *renewer) connect() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if err := unix.Connect(r.fd, &unix.SockaddrInet4{Addr: r.addr.Addr().As4(), Port: int(r.addr.Port())}); err != nil {
+		return fmt.Errorf("nft: connect to %v: %w; is the loopback interface up, with 127.0.0.1/8?", r.addr, err)
+	}
+	return nil
 }
 
 // send sends one datagram and reports whether a rule consumed it: the drop of

@@ -232,12 +232,9 @@ func lastOf(p netip.Prefix) netip.Addr {
 	return last
 }
 
-// both returns the two halves.
-func (t *table) both() [2]*nftables.Table { return [...]*nftables.Table{t.Table, t.gate} }
-
 // remove queues the removal of both halves, there or not.
 func (t *table) remove(c *nftables.Conn) {
-	for _, half := range t.both() {
+	for half := range t.halves {
 		c.AddTable(half)
 		c.DelTable(half)
 	}

@@ -152,6 +152,11 @@ func TestVerify(t *testing.T) {
 		"nft flush chain inet saru judge_ip",
 		"nft delete chain inet saru input",
 		"nft delete table netdev saru",
+		"nft add table inet saru { flags dormant ; }",
+		"nft add table netdev saru { flags dormant ; }",
+		"nft replace rule netdev saru gate handle 2 accept",
+		"nft add chain inet saru input { policy drop ; }",
+		"nft add chain inet saru more { type filter hook input priority 0 ; policy drop ; }",
 	} {
 		t.Run(edit, func(t *testing.T) {
 			w := newNetwork(t, 1, config(time.Second))

@@ -141,6 +141,9 @@ func (f *Filter) Settle(buckets *partition.Set, d time.Duration) error {
 	return nil
 }
 
+// Renewable is that of nft.Filter.
+func (f *Filter) Renewable() error { return f.table.Renewable() }
+
 // Verify is that of nft.Filter.
 func (f *Filter) Verify() (bool, error) { return f.table.Verify() }
 
