@@ -34,6 +34,7 @@ type Stats struct {
 	// Of a Filter with Queues only.
 	Waiting  uint64 // for a verdict, now
 	Overruns uint64 // dropped: more than user space could judge
+	Flushed  uint64 // dropped: ours, but the kernel emptied the queue while they waited
 
 	// Bytes is what all packets had that were judged, those of others too, from
 	// their IP headers on. Every director on the LAN gets the same, but for some
@@ -74,7 +75,7 @@ func (s *BucketStats) add(c bucketCount) {
 // Dropped returns how many packets the filter kept from this director, but for
 // those that are Silenced or Leaks.
 func (s *Stats) Dropped() uint64 {
-	return s.Foreign + s.Superseded + s.Lapsed + s.Flood + s.Pieces + s.Malformed + s.Broadcast + s.Overruns
+	return s.Foreign + s.Superseded + s.Lapsed + s.Flood + s.Pieces + s.Malformed + s.Broadcast + s.Overruns + s.Flushed
 }
 
 // A bucketCount is what a bucket's elements of the maps open and rest counted.

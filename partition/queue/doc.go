@@ -25,6 +25,9 @@
 //     be renewed with a verdict of an earlier one still on its way;
 //   - nobody reads, nothing is accepted: the rule has no bypass and the queues
 //     do not fail open. What exceeds a queue is dropped and counted (overruns);
+//   - the kernel empties all queues when any netfilter hook of the namespace is
+//     removed, as by a firewall's reload (nfqnl_nf_hook_drop in
+//     net/netfilter/nfnetlink_queue.c). Our packets among them are counted (flushed);
 //   - nothing is accepted unseen: every packet is accepted by its own number.
 //     Only drops name a range;
 //   - a packet costs no allocation.

@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"os/exec"
 	"runtime"
 	"testing"
 	"time"
@@ -317,6 +318,28 @@ func TestOverrun(t *testing.T) {
 		if s.Overruns == 0 || s.Accepted < waiting/2 {
 			t.Errorf("%+v", s)
 		}
+		return err
+	})
+}
+
+// Another program removes a hook while packets wait. Each is either delivered or counted
+// as flushed, and later ones are delivered.
+func TestForeignHookIsRemoved(t *testing.T) {
+	inWorld(t, testConfig(10*time.Minute), nil, func(w *world) error {
+		const sent = 10
+		err := errors.Join(w.serve(), exec.Command("nft", "add table inet other; add chain inet other in { type filter hook input priority 5; }").Run())
+		w.share.mu.Lock()
+		for range sent {
+			err = errors.Join(err, w.send())
+		}
+		err = errors.Join(err, exec.Command("nft", "delete table inet other").Run())
+		w.share.mu.Unlock()
+		var last nft.Stats
+		err = errors.Join(err, w.send(), w.until("all counted", func(s nft.Stats) bool {
+			last = s
+			return s.Accepted > 0 && s.Accepted+s.Flushed == sent+1
+		}))
+		t.Logf("%d accepted, %d flushed", last.Accepted, last.Flushed)
 		return err
 	})
 }

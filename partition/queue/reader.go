@@ -177,8 +177,8 @@ func (r *reader) answer() error {
 			switch {
 			case m.answer && m.sequence == listenSequence && m.err != nil:
 				return bindError(r.queue, m.err)
-			case m.answer && m.err != nil:
-				r.stats.late.Add(1) // the packet was gone: the table was replaced
+			case m.verdict && m.err != nil:
+				r.stats.flushed.Add(1) // only accepted packets get a verdict of their own
 			case m.answer:
 			case r.judge.accept(&m.queued):
 				drop()

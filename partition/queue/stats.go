@@ -15,7 +15,7 @@ import (
 type stats struct {
 	malformed, neighbour, superseding, superseded, silenced atomic.Uint64
 
-	late    atomic.Uint64 // verdicts on packets that were gone
+	flushed atomic.Uint64 // accepted, but the kernel had dropped them
 	buckets []bucketStats
 }
 
@@ -33,6 +33,7 @@ func (f *Filter) Stats() (nft.Stats, error) {
 	s.Superseding += own.superseding.Load()
 	s.Superseded += own.superseded.Load()
 	s.Silenced += own.silenced.Load()
+	s.Flushed = own.flushed.Load()
 	buckets, err := f.Buckets()
 	if err != nil {
 		return s, err

@@ -60,6 +60,7 @@ type message struct {
 	queued
 	answer   bool   // to the message of sequence
 	sequence uint32 // of it
+	verdict  bool   // it was a verdict on one packet
 	err      error  // nil: it was done
 }
 
@@ -85,6 +86,8 @@ func parse(b []byte) (m message, rest []byte, err error) {
 		if errno := -int32(binary.NativeEndian.Uint32(msg[16:])); errno != 0 {
 			m.err = unix.Errno(errno)
 		}
+		// struct nlmsgerr repeats the header of our message.
+		m.verdict = len(msg) >= headerLen+6 && binary.NativeEndian.Uint16(msg[headerLen+4:]) == msgVerdict
 		return m, rest, nil
 	}
 	return m, nil, errMessage
