@@ -98,3 +98,57 @@ func TestManyServicesOfNAT(t *testing.T) {
 		t.Errorf("twenty times as many services take %.0f times as long", ratio)
 	}
 }
+
+// Real servers on other ports than their service's fail and return. The share is divided
+// anew only for a port that it has not seen, or for a director that cannot know the old ones.
+func TestFailedRealServersCloseNoShare(t *testing.T) {
+	web := func(ports ...uint16) []offered {
+		return []offered{{Service: service(6, "10.9.0.100:80", 0, 0xffffffff), ports: ports}}
+	}
+	mark := func(ports ...uint16) []offered {
+		return []offered{{Service: ipvs.Service{Family: 2, FWMark: 3}, ports: ports}}
+	}
+	chained := func(ports ...uint16) []offered {
+		return append(web(8080), offered{Service: service(6, "10.9.0.101:81", ipvs.ServicePersistent, 0xffffffff), ports: ports})
+	}
+	for name, with := range map[string]func(...uint16) []offered{"service": web, "firewall mark": mark, "shared with a persistent service": chained} {
+		d := &daemon{}
+		d.shape.Store(natSettings().follow(nil))
+		var peer uint64 // the shape that the other director asks for
+		r := &reshaper{d: d, differ: func(shape string) []string {
+			if shape == shapeText(peer) {
+				return nil
+			}
+			return []string{"peer"}
+		}}
+		for _, step := range []struct {
+			what             string
+			services         []offered
+			restart, changes bool
+		}{
+			{"IPVS is filled", with(8080, 8081), false, true},
+			{"one port fails", with(8081), false, false},
+			{"all fail", with(), false, false},
+			{"the other port returns", with(8080), false, false},
+			{"all are back", with(8080, 8081), false, false},
+			{"a new port", with(8080, 9090), false, true},
+			{"all fail again", with(), false, false},
+			{"the peer restarts", with(), true, true},
+		} {
+			fresh := natSettings().follow(step.services).Shape()
+			want := d.current().Shape()
+			if peer = want; step.restart {
+				peer = fresh
+			}
+			if step.changes {
+				want = fresh
+			}
+			if r.follow(step.services); r.wanted() != want {
+				t.Errorf("%s, %s: the shape changes: %v, want %v", name, step.what, !step.changes, step.changes)
+			}
+			if step.changes {
+				d.shape.Store(r.asked.settings)
+			}
+		}
+	}
+}

@@ -42,7 +42,8 @@ type reshaper struct {
 	differ  func(shape string) []string // the directors that want another
 	stuck   *Settings                   // a change that closed the share and could not be made: it is made first
 	asked   asked                       // as last read
-	now     asked                       // what the share is divided by; its services are not kept
+	now     asked                       // what the share is divided by, with all real servers' ports that it provides for
+	covered bool                        // now serves what is asked, too
 	refused refusal                     // by the kernel
 	mu      sync.Mutex
 	differs []string // directors whose services ask for another shape
@@ -76,14 +77,61 @@ type asked struct {
 // follow works out what the services ask for, unless they are as they were:
 // there may be thousands, and they are read each second.
 func (r *reshaper) follow(services []offered) {
+	is := r.d.current()
+	if r.now.settings != is { // the share was divided as last asked
+		r.now, r.covered = asked{r.asked.services, is, is.Shape()}, true
+	}
 	same := func(a, b offered) bool { return a.Service == b.Service && slices.Equal(a.ports, b.ports) }
-	if r.asked.settings == nil || !slices.EqualFunc(services, r.asked.services, same) {
-		next := r.d.current().follow(services)
-		r.asked = asked{services, next, next.Shape()}
+	if r.asked.settings != nil && slices.EqualFunc(services, r.asked.services, same) {
+		return
 	}
-	if is := r.d.current(); r.now.settings != is {
-		r.now = asked{settings: is, shape: is.Shape()}
+	next := is.follow(services)
+	r.asked = asked{services, next, next.Shape()}
+	if r.asked.shape == r.now.shape {
+		r.now.services, r.covered = services, true
+		return
 	}
+	services = withPortsOf(services, r.now.services)
+	if r.covered = is.Inside != nil && is.follow(services).Shape() == r.now.shape; r.covered {
+		r.now.services = services
+	}
+}
+
+// wanted returns the shape that this director asks the others for.
+//
+// Under LVS-NAT the shape contains the real servers' ports. Health checkers remove real
+// servers and add them again, which must not close the share. So the shape stays while
+// only ports have gone. A director that starts meanwhile cannot know these ports and asks
+// for the shape without them. Then all give them up, or it could not join.
+func (r *reshaper) wanted() uint64 {
+	if !r.covered || r.asked.shape == r.now.shape {
+		return r.asked.shape
+	}
+	notAsked := r.differ(shapeText(r.asked.shape))
+	for _, name := range r.differ(shapeText(r.now.shape)) {
+		if !slices.Contains(notAsked, name) {
+			return r.asked.shape
+		}
+	}
+	return r.now.shape
+}
+
+// withPortsOf returns services, each with the real servers' ports that it had earlier, too.
+func withPortsOf(services, earlier []offered) []offered {
+	key := func(v offered) ipvs.Service {
+		return ipvs.Service{Family: v.Family, Protocol: v.Protocol, Addr: v.Addr, FWMark: v.FWMark}
+	}
+	had := map[ipvs.Service][]uint16{}
+	for _, v := range earlier {
+		had[key(v)] = v.ports
+	}
+	services = slices.Clone(services)
+	for i, v := range services {
+		ports := slices.Concat(v.ports, had[key(v)])
+		slices.Sort(ports)
+		services[i].ports = slices.Compact(ports)
+	}
+	return services
 }
 
 // readServices asks the kernel: for real servers' ports too if those matter.
@@ -134,6 +182,7 @@ func (d *daemon) watchServices() {
 	}
 	s := d.settings.follow(services)
 	d.shape.Store(s)
+	d.reshaper.now = asked{services, s, s.Shape()}
 	d.reshaper.tell(s.Services)
 }
 
@@ -179,20 +228,21 @@ func (r *reshaper) look(ctx context.Context) error {
 		return nil // the shape stays until they can be read
 	}
 	r.follow(services)
-	shape := shapeText(r.asked.shape)
+	wanted := r.wanted()
+	shape := shapeText(wanted)
 	r.want(shape)
 	differs := r.differ(shape)
 	frozen := false
-	if r.asked.shape != r.now.shape {
+	if wanted != r.now.shape {
 		// All directors would begin anew, and who is first would get the share
 		// of all others for as long as nothing may move.
 		if err := r.d.engine.ask(ctx, func(time.Duration) { frozen = r.d.engine.core.Frozen() }); err != nil {
 			return nil // only when ctx ended
 		}
 	}
-	refused := r.refused.of(r.asked.shape)
+	refused := r.refused.of(wanted)
 	r.note(differs, frozen, refused)
-	if r.asked.shape == r.now.shape || len(differs) > 0 || frozen || refused != nil {
+	if wanted == r.now.shape || len(differs) > 0 || frozen || refused != nil {
 		return nil
 	}
 	return r.change(ctx, r.asked.settings)
