@@ -36,6 +36,7 @@ func TestAddressIsTakenOff(t *testing.T) {
 		t.Errorf("%+v, %v", st, err)
 	}
 	l.run(d2.ns, off)
+	l.until("both are degraded, and share", l.shared(2))
 	answered("no director has IPv6", 1)
 	l.run(d1.ns, on)
 	l.run(d2.ns, on)
@@ -48,7 +49,7 @@ func TestAddressOnInterface(t *testing.T) {
 	l := newLab(t, 1, "")
 	d := l.nodes[0]
 	l.start()
-	const says = "10.9.0.100 is on eth0"
+	const says = "ip addr del 10.9.0.100/24 dev eth0"
 	named := func(want bool) func() string {
 		return func() string {
 			st, err := d.status()
@@ -60,7 +61,7 @@ func TestAddressOnInterface(t *testing.T) {
 	}
 	l.run(d.ns, "ip addr add 10.9.0.100/24 dev eth0")
 	l.eventually("it is named", named(true))
-	if out, err := d.saru("check"); err != nil || !strings.Contains(out, says) {
+	if out, err := d.saru("check"); err == nil || !strings.Contains(out, says) {
 		t.Errorf("check: %v\n%s", err, out)
 	}
 	l.run(d.ns, "ip addr del 10.9.0.100/24 dev eth0")

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"os"
 	"strings"
 	"syscall"
 	"testing"
@@ -12,6 +13,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
 
+	"saru/internal/director"
 	kernel "saru/test/lab"
 )
 
@@ -137,6 +139,9 @@ func translated(t *testing.T, s *natSite) {
 	}
 	ask("three directors", 30000)
 	outward("three directors")
+	if out := l.run(servers[0], "ip neigh show "+s.gateway); s.family == "-6" && !strings.Contains(out, "router") {
+		t.Errorf("the gateway does not say that it is a router: %s", out)
+	}
 	for _, n := range l.nodes {
 		if st, err := n.status(); err != nil || st.Filter.Accepted == 0 {
 			t.Errorf("%s took no part: %v", n.name, err)
@@ -168,6 +173,27 @@ func translated(t *testing.T, s *natSite) {
 	}
 	if seen := l.run(client, "nft list chain netdev seen in"); !strings.Contains(seen, "counter packets 0 ") {
 		t.Errorf("a real server's address left:\n%s", seen)
+	}
+}
+
+// A health checker removes the last real server of a service, whose port is not the
+// service's, and adds it again. No director closes its share for that.
+func TestLastRealServerFails(t *testing.T) {
+	s := newSite(t, natting)
+	s.start()
+	s.everywhere("probes are answered", "d1", answered)
+	for _, n := range s.nodes {
+		s.run(n.ns, "ipvsadm -d -t 10.9.0.100:80 -r 192.168.6.21:8080")
+	}
+	s.everywhere("the outage is seen", "d1", func(c director.ClientsStatus) bool { return !answered(c) })
+	for _, n := range s.nodes {
+		s.run(n.ns, "ipvsadm -a -t 10.9.0.100:80 -r 192.168.6.21:8080 -m")
+	}
+	s.served("the real server's return", 2)
+	for _, n := range s.nodes {
+		if log, err := os.ReadFile(n.conf + ".log"); err != nil || strings.Contains(string(log), "closing") {
+			t.Errorf("%s closed its share, %v", n.name, err)
+		}
 	}
 }
 

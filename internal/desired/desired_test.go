@@ -107,3 +107,26 @@ func TestKeep(t *testing.T) {
 		}
 	})
 }
+
+type alarmed struct {
+	thing
+	alarm chan struct{}
+}
+
+func (a *alarmed) Alarm() <-chan struct{} { return a.alarm }
+
+// An alarm has a Thing restored at once, also right after it was restored before.
+func TestAlarm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := &alarmed{thing{is: "wrong"}, make(chan struct{}, 1)}
+		go NewKeeper(func(Thing, Finding) {}, a).keep(t.Context(), a, nil)
+		for range 3 {
+			synctest.Wait()
+			if a.is != "right" {
+				t.Fatal("not restored")
+			}
+			a.is = "wrong"
+			a.alarm <- struct{}{}
+		}
+	})
+}

@@ -19,13 +19,22 @@ const (
 	every = time.Second
 	// apart is the least time between two looks at a Thing, however much changes.
 	apart = 50 * time.Millisecond
-	// rest is the same after something was restored: another program may undo that
-	// each time.
+	// rest is the same after a Restore that changed something or failed. Another
+	// program may undo the change each time, and a Restore may be expensive.
 	rest = time.Second
 )
 
-// groups are what the kernel reports: links, and addresses of both families.
-const groups = unix.RTMGRP_LINK | unix.RTMGRP_IPV4_IFADDR | unix.RTMGRP_IPV6_IFADDR
+// groups are what the kernel reports: links, traffic control, and addresses of both
+// families. Reports of routes and of nftables are not asked for: other programs load
+// hundreds of thousands of those at once.
+const groups = unix.RTMGRP_LINK | unix.RTMGRP_TC | unix.RTMGRP_IPV4_IFADDR | unix.RTMGRP_IPV6_IFADDR
+
+// An Alarmed Thing notices by itself that it differs. The Keeper then looks at it without
+// a pause, so the Thing must limit the rate of its alarms.
+type Alarmed interface {
+	Thing
+	Alarm() <-chan struct{}
+}
 
 // A Keeper looks after Things. It is a task. No Thing waits for another.
 type Keeper struct {
@@ -94,25 +103,41 @@ func (k *Keeper) listen(ctx context.Context, conn *netlink.Conn) error {
 // keep looks after one Thing until ctx ends.
 func (k *Keeper) keep(ctx context.Context, t Thing, wake <-chan struct{}) {
 	var broken []string
-	tick := time.NewTicker(every)
-	defer tick.Stop()
-	for pause := time.Duration(0); task.Pause(ctx, pause); {
-		f, err := Look(t)
-		pause = apart
-		if err == nil { // else what was found last still holds
+	var alarm <-chan struct{}
+	if a, is := t.(Alarmed); is {
+		alarm = a.Alarm()
+	}
+	for ctx.Err() == nil {
+		pause := apart
+		if f, err := Look(t); err == nil { // else what was found last still holds
 			if len(f.Restored) > 0 || !slices.Equal(f.Broken, broken) {
 				k.tell(t, f)
 			}
-			if len(f.Restored) > 0 {
+			if len(f.Restored) > 0 || f.Err != nil {
 				pause = rest
 			}
 			broken = f.Broken
 		}
+		await(ctx, pause, wake, alarm)
+	}
+}
+
+// await returns when the next look is due: at an alarm, after every, or at a change, but
+// then not before the pause is over.
+func await(ctx context.Context, pause time.Duration, change, alarm <-chan struct{}) {
+	earliest := time.Now().Add(pause)
+	due := time.NewTimer(every)
+	defer due.Stop()
+	for {
 		select {
+		case <-change:
+			due.Reset(time.Until(earliest))
+			change = nil
+			continue
+		case <-due.C:
+		case <-alarm:
 		case <-ctx.Done():
-			return
-		case <-wake:
-		case <-tick.C:
 		}
+		return
 	}
 }

@@ -42,6 +42,7 @@ type Thing interface {
 type Finding struct {
 	Restored []string // differed, and does no more
 	Broken   []string // differs, and cannot be restored
+	Err      error    // of Restore, if it failed; Broken ends with its text
 }
 
 // Look compares t with the kernel, restores it if it differs, and compares again.
@@ -58,7 +59,7 @@ func Look(t Thing) (f Finding, err error) {
 	case len(is) == 0:
 		f.Restored = was
 	default:
-		f.Broken = is
+		f.Broken, f.Err = is, failed
 		if failed != nil {
 			f.Broken = append(f.Broken, failed.Error())
 		}

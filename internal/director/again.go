@@ -47,13 +47,23 @@ func (d *daemon) openAgain(ctx context.Context, changes *lan.Changes) *daemon {
 	return nil
 }
 
-func (d *daemon) successor(ctx context.Context, changes *lan.Changes) (*daemon, error) {
-	s, err := Load(d.Path)
+// reread returns the share's settings from the file, or why the share cannot start with
+// them now. Other shares may still lack their interfaces.
+func (d *daemon) reread() (*Settings, error) {
+	s, err := Read(d.Path)
 	if err != nil {
 		return nil, err
 	}
 	if s = s.pick(d.settings.ID); s == nil {
 		return nil, fmt.Errorf("share %d is not in the configuration any more", d.settings.ID)
+	}
+	return s, errors.Join(s.missing...)
+}
+
+func (d *daemon) successor(ctx context.Context, changes *lan.Changes) (*daemon, error) {
+	s, err := d.reread()
+	if err != nil {
+		return nil, err
 	}
 	next := newDaemon(s, d.Options)
 	next.ipvs, next.siblings = d.ipvs, d.siblings

@@ -14,7 +14,6 @@ import (
 )
 
 const (
-	verifyEvery = time.Second
 	// settleFor is for how long connections of buckets just gained that the
 	// kernel does not know are met with silence: their state may still come.
 	settleFor = 5 * time.Second
@@ -25,16 +24,16 @@ const (
 	givenFor = membership.DefaultLingerMax + 5*time.Second
 )
 
-// An applier makes the kernel's bucket sets what the engine asks for, and sees
-// that they stay so. It may wait for other people's transactions; the engine
-// does not. It is a task.
+// An applier makes the kernel's bucket sets what the engine asks for. It may wait
+// for other programs' transactions; the engine does not. It is a task.
 type applier struct {
 	log      *slog.Logger
 	filter   Filter
 	backstop bool
 	engine   *Engine
 	requests chan applyRequest
-	verify   chan struct{}
+	calls    chan func()
+	verify   chan struct{}   // the alarm of keptTable
 	was      nft.Desired     // as last read back
 	given    partition.Set   // buckets given away, whose unknown connections are silenced
 	said     map[string]bool // what went wrong last time, too, and is in the log
@@ -49,7 +48,7 @@ func newApplier(log *slog.Logger, f Filter, backstop bool, e *Engine) *applier {
 	return &applier{
 		log: log, filter: f, backstop: backstop, engine: e,
 		requests: make(chan applyRequest, 1), verify: make(chan struct{}, 1), up: make(chan struct{}),
-		said: map[string]bool{},
+		calls: make(chan func()), said: map[string]bool{},
 	}
 }
 
@@ -65,6 +64,17 @@ func (a *applier) verifySoon() {
 	}
 }
 
+// between calls f between two changes, and returns its error.
+func (a *applier) between(ctx context.Context, f func() error) error {
+	done := make(chan error, 1)
+	select {
+	case a.calls <- func() { done <- f() }:
+		return <-done
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
 // Ready is closed when requests are served.
 func (a *applier) Ready() <-chan struct{} { return a.up }
 
@@ -72,8 +82,6 @@ func (a *applier) String() string { return "filter" }
 
 // Run serves until ctx ends.
 func (a *applier) Run(ctx context.Context) error {
-	tick := time.NewTicker(verifyEvery)
-	defer tick.Stop()
 	close(a.up)
 	for {
 		select {
@@ -88,10 +96,8 @@ func (a *applier) Run(ctx context.Context) error {
 			known := !errors.Is(err, nft.ErrUnknown)
 			a.engine.post(ctx, func(now time.Duration) { a.engine.core.Applied(now, is.Open, is.Rest, known) })
 			a.unsettle()
-		case <-a.verify:
-			a.look(ctx)
-		case <-tick.C:
-			a.look(ctx)
+		case f := <-a.calls:
+			f()
 		}
 	}
 }
@@ -182,27 +188,4 @@ func (a *applier) reset(why error) (is nft.Desired, err error) {
 	a.engine.events.note(eventFilter, "somebody else changed the kernel's table (%v); it is closed, and opens again when granted", why)
 	a.was = nft.Desired{}
 	return a.was, nil
-}
-
-var errForeignChange = errors.New("not as this daemon left it")
-
-// look replaces the table if somebody else changed it. That it could not be
-// read says nothing of it: there may be no memory, or too many other changes.
-func (a *applier) look(ctx context.Context) {
-	const unread = "whether somebody else changed the kernel's table cannot be seen; it is looked at again each second"
-	ok, err := a.filter.Verify()
-	if err != nil {
-		a.complain(a.log.Warn, unread, err)
-		return
-	}
-	delete(a.said, unread)
-	if ok {
-		return
-	}
-	if _, err := a.reset(errForeignChange); err == nil {
-		a.engine.post(ctx, func(now time.Duration) {
-			a.resets++
-			a.engine.core.Lost(now)
-		})
-	}
 }

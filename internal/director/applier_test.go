@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"saru/internal/desired"
 	"saru/partition"
 	"saru/partition/nft"
 )
@@ -89,6 +90,11 @@ func TestKernelRefuses(t *testing.T) {
 		synctest.Wait()
 		if beats := int(10 * time.Second / e.interval); r.applied < beats/2 || r.applied > beats {
 			t.Errorf("tried %d times in %d heartbeats", r.applied, beats)
+		}
+		for range 5 {
+			if _, err := desired.Look(&keptTable{t.Context(), e.applier, "saru"}); !errors.Is(err, errNoMemory) {
+				t.Errorf("a look at the table: %v", err)
+			}
 		}
 		if r.verified < 5 || r.reset > 0 {
 			t.Errorf("looked at the table %d times, and replaced it %d times", r.verified, r.reset)

@@ -42,6 +42,9 @@ func (f *File) means(s *Settings) error {
 
 // sharedMAC reads the MAC that the directors share on a LAN that floods.
 func (f *File) sharedMAC(s *Settings, ifi *net.Interface) (net.HardwareAddr, error) {
+	if err := usable("share.interface", ifi, !s.Forward); err != nil {
+		return nil, err
+	}
 	text := f.Share.MAC
 	if text == "" {
 		text = fmt.Sprintf("02:00:5e:00:01:%02x", s.ID)

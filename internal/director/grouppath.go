@@ -40,10 +40,19 @@ func (g *groupPath) Found() (desired.State, error) {
 	if err != nil {
 		return nil, err
 	}
-	if index != 0 && index == g.index {
+	if index != 0 && index == g.index && !g.dropped() {
 		return desired.State{g.String(): joined}, nil
 	}
 	return nil, nil
+}
+
+// dropped reports whether the interface has left the group. One that returns from another
+// network namespace has its old index and no memberships. The kernel marks the route to a
+// group as local while the interface is a member.
+func (g *groupPath) dropped() bool {
+	const local = 1 << 31 // RTCF_LOCAL of linux/in_route.h
+	routes, err := netlink.RouteGetWithOptions(g.to.Addr[:], &netlink.RouteGetOptions{OifIndex: g.index})
+	return err == nil && len(routes) > 0 && uint32(routes[0].Flags)&local == 0
 }
 
 // Restore implements desired.Thing.

@@ -42,7 +42,10 @@ func (f *File) inside(s *Settings) (err error) {
 	case s.Sense&(partition.DstAddr|partition.DstPort) != 0:
 		return config.Bad("share.sense = %q: a real server's reply does not show the virtual address and port; with share.inside use \"src-port\", \"src-addr\" or both", f.Share.Sense)
 	}
-	ifi, err := lanInterface("share.inside.interface", in.Interface)
+	ifi, err := s.lanInterface("share.inside.interface", in.Interface)
+	if err == nil {
+		err = usable("share.inside.interface", ifi, true)
+	}
 	if err != nil {
 		return err
 	}
@@ -278,7 +281,7 @@ func (s *Settings) forwards() error {
 		return fmt.Errorf("share.inside: %w", err)
 	}
 	if strings.TrimSpace(string(b)) == "0" {
-		return config.Bad("share.inside: %s = 0, so that real servers' replies go nowhere; set it to 1", strings.ReplaceAll(key, "/", "."))
+		return config.Late("share.inside: %s = 0, so that real servers' replies go nowhere; set it to 1", strings.ReplaceAll(key, "/", "."))
 	}
 	return nil
 }

@@ -8,49 +8,92 @@ import (
 	"time"
 
 	"saru/internal/desired"
-	"saru/partition/lan"
+	"saru/partition"
 )
 
-// keeper looks after what the share has put into the kernel.
-func (d *daemon) keeper(ctx context.Context) *desired.Keeper {
-	things := []desired.Thing{}
+// An effect is what happens to the share while something cannot be restored.
+type effect int
+
+const (
+	logged   effect = iota // nothing: saru has other ways
+	shown                  // nothing, but status names it
+	degrades               // some clients are still served: a healthy director takes the share, if there is one
+	closes                 // no client is served: the share closes at once
+	// closesIfRefused is closes if the kernel refused to restore it. A table that differs
+	// again right after it was replaced has only met a second reload of the firewall.
+	closesIfRefused
+)
+
+// A kept is something that the share needs in the kernel.
+type kept struct {
+	desired.Thing
+	effect effect
+}
+
+// inventory lists all that the share needs in the kernel. Sockets that are bound to an
+// interface end only with it, so its link stands for them. Queues of nfnetlink_queue
+// belong to their sockets, and no other program can unbind them.
+func (d *daemon) inventory(ctx context.Context) (all []kept) {
 	for _, l := range d.lans() {
-		things = append(things, &link{l.Device(), l, d.Path, d.again}, l)
+		all = append(all, kept{&link{l.Device(), l, d.reread, d.again}, closes}, kept{l, degrades})
 	}
 	if d.lan != nil {
-		things = append(things, &misplaced{d.lan, d.settings.VIPs}, d.settings.required())
+		all = append(all,
+			kept{&keptTable{ctx, d.applier, d.settings.tableName()}, closesIfRefused},
+			kept{&misplaced{d.lan, d.settings.VIPs}, shown},
+			kept{d.settings.required(), degrades})
+	}
+	if d.inside != nil {
+		all = append(all, kept{&misplaced{d.inside, partition.Hosts(d.settings.Inside.Address)}, shown})
+	}
+	if r, is := d.filter.(renewer); is {
+		all = append(all, kept{keptLease{r}, closes})
 	}
 	if d.forward != nil {
-		things = append(things, d.forward.rules)
+		all = append(all, kept{d.forward.rules, closesIfRefused})
 	}
 	for _, p := range d.paths {
 		if p.group {
-			things = append(things, newGroupPath(p, d.settings.Bind.Addr()))
+			all = append(all, kept{newGroupPath(p, d.settings.Bind.Addr()), logged})
 		}
 	}
-	return desired.NewKeeper(func(t desired.Thing, f desired.Finding) { d.found(ctx, t, f) }, things...)
+	return all
 }
 
-// found acts on what was found in the kernel, and tells people.
-func (d *daemon) found(ctx context.Context, t desired.Thing, f desired.Finding) {
-	for _, what := range f.Restored {
-		d.log.Warn("somebody changed in the kernel what saru needs; it is put back", "what", what)
-		d.engine.events.note(eventKernel, "somebody changed what saru needs, and it is put back: %s", what)
+// keeper returns the task that compares the inventory with the kernel and restores it.
+func (d *daemon) keeper(ctx context.Context) *desired.Keeper {
+	var things []desired.Thing
+	effects := map[string]effect{}
+	for _, k := range d.inventory(ctx) {
+		things, effects[k.String()] = append(things, k.Thing), k.effect
 	}
-	says := strings.Join(f.Broken, "; ")
+	return desired.NewKeeper(func(t desired.Thing, f desired.Finding) { d.found(ctx, kept{t, effects[t.String()]}, f) }, things...)
+}
+
+// found reports a Finding, and applies its effect to the share.
+func (d *daemon) found(ctx context.Context, k kept, f desired.Finding) {
+	if _, is := k.Thing.(*keptTable); !is { // applier.reset has reported it
+		for _, what := range f.Restored {
+			d.log.Warn("restored kernel state that another program changed", "what", what)
+			d.engine.events.note(eventKernel, "restored kernel state that another program changed: %s", what)
+		}
+	}
+	name, says := k.String(), strings.ReplaceAll(strings.Join(f.Broken, "; "), "\n", "; ")
+	if k.effect == closesIfRefused && f.Err == nil {
+		says = ""
+	}
 	if says != "" {
-		d.log.Warn("the kernel is not as saru needs it", "what", says)
-		d.engine.events.note(eventKernel, "the kernel is not as saru needs it: %s", says)
+		d.log.Warn("cannot restore kernel state", "what", says)
+		d.engine.events.note(eventKernel, "cannot restore kernel state: %s", says)
 	}
-	switch t.(type) {
-	case *link: // nothing comes: the share is closed
-		d.lanState.set(t.String(), says)
-		d.engine.post(ctx, func(now time.Duration) { d.engine.setLink(now, t.String(), says == "") })
-	case *groupPath: // heartbeats have other ways
-	case *misplaced: // clients are served, and not by all directors
-		d.lanState.set(t.String(), says)
-	default: // a healthy director gets the share, if there is one
-		d.engine.post(ctx, func(now time.Duration) { d.engine.setBroken(now, t.String(), says) })
+	switch k.effect {
+	case shown:
+		d.lanState.set(name, says)
+	case degrades:
+		d.engine.post(ctx, func(now time.Duration) { d.engine.setBroken(now, name, says) })
+	case closes, closesIfRefused:
+		d.lanState.set(name, says)
+		d.engine.post(ctx, func(now time.Duration) { d.engine.setLink(now, name, says == "") })
 	}
 }
 
@@ -78,5 +121,3 @@ func (d *daemon) watchInterfaces(ctx context.Context) error {
 		return nil
 	}
 }
-
-var _ desired.Thing = (*lan.LAN)(nil)

@@ -11,17 +11,18 @@ import (
 )
 
 // errMadeAgain ends a share's daemon, for live to start another one.
-var errMadeAgain = errors.New("the interface was deleted and made again")
+var errMadeAgain = errors.New("the interface was deleted and made again, or has a new MAC")
 
 // A link is that of an interface that the share needs, as a desired.Thing. saru cannot
 // restore a cable. But an interface may be deleted and made again, by a restart of the
 // machine's networking or with a driver: the new one has the old one's name, and nothing
 // else. Sockets, memberships and filters are gone with the old one. So the share starts again as
-// soon as the configuration fits the machine: the addresses may come later.
+// soon as the configuration fits the machine: the addresses may come later. It also starts
+// again when the MAC changes, since frames and rules contain it.
 type link struct {
 	device string
 	lan    *lan.LAN
-	path   string       // of the configuration
+	reread func() (*Settings, error)
 	again  chan<- error // has room for what ends the daemon
 }
 
@@ -38,10 +39,10 @@ func (l *link) Found() (desired.State, error) {
 
 // Restore implements desired.Thing.
 func (l *link) Restore() error {
-	if is, err := l.lan.Link(); err != nil || is != lan.LinkReplaced {
+	if is, err := l.lan.Link(); err != nil || is != lan.LinkReplaced && is != lan.LinkNewMAC {
 		return err
 	}
-	if _, err := Load(l.path); err != nil {
+	if _, err := l.reread(); err != nil {
 		return fmt.Errorf("saru cannot start again on it yet: %w", err)
 	}
 	select {
@@ -57,12 +58,17 @@ func lanInterface(key, name string) (*net.Interface, error) {
 	if err != nil {
 		return nil, err
 	}
-	bridge, err := lan.Bridge(ifi)
-	if err != nil {
-		return nil, err
+	return ifi, usable(key, ifi, false)
+}
+
+// usable refuses an interface that would not receive the share's frames.
+func usable(key string, ifi *net.Interface, sharedMAC bool) error {
+	if ifi.Index == 0 {
+		return nil // it is not there yet
 	}
-	if bridge != "" {
-		return nil, config.Bad("%s = %q: is a port of the bridge %s, which gets all that comes there; name %s", key, name, bridge, bridge)
+	why, err := lan.Unusable(ifi, sharedMAC)
+	if why != "" {
+		return config.Bad("%s = %q: %s", key, ifi.Name, why)
 	}
-	return ifi, nil
+	return err
 }

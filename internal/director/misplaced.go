@@ -3,6 +3,7 @@ package director
 import (
 	"errors"
 	"net/netip"
+	"slices"
 
 	"saru/internal/desired"
 	"saru/partition/lan"
@@ -16,7 +17,7 @@ type misplaced struct {
 	vips []netip.Prefix
 }
 
-func (m *misplaced) String() string { return "virtual addresses on " + m.lan.Device() }
+func (m *misplaced) String() string { return "virtual addresses of " + m.lan.String() }
 
 // Wanted implements desired.Thing.
 func (m *misplaced) Wanted() desired.State {
@@ -38,7 +39,16 @@ func (m *misplaced) Found() (desired.State, error) {
 }
 
 // Restore implements desired.Thing.
-func (m *misplaced) Restore() error { return errors.New(takeOff) }
+func (m *misplaced) Restore() error {
+	addrs, err := m.lan.Addrs()
+	says := takeOff
+	for _, a := range addrs {
+		if slices.Contains(m.vips, netip.PrefixFrom(a.Addr(), a.Addr().BitLen())) {
+			says += "; " + stray{prefix: a, device: m.lan.Device()}.cure()
+		}
+	}
+	return errors.Join(errors.New(says), err)
+}
 
-// takeOff says what a virtual address on the interface does, and the cure.
-const takeOff = "this director answers for it with its own MAC, and gets all clients; take it off with 'ip addr del'"
+// takeOff says what a virtual address on the interface does.
+const takeOff = "this director answers for it with its own MAC, and gets all clients"

@@ -4,11 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"net/netip"
-
-	"github.com/vishvananda/netlink"
-	"golang.org/x/sys/unix"
-
-	"saru/internal/listing"
+	"slices"
 )
 
 // maxAnnounced is how many addresses of virtual networks are announced. Every
@@ -22,11 +18,11 @@ const maxAnnounced = 1024
 // Addresses of a network are announced only with Own, where their MAC changes
 // with the master, and only if the network is on the LAN: others are routed here.
 func (l *LAN) Announce() error {
-	link, own, err := l.source()
+	own, err := l.source()
 	if err != nil {
 		return err
 	}
-	networks, _, first := l.onLink(link)
+	networks, _, first := l.onLink()
 	// A frame that is lost, as of a burst that a queue has no room for, is one
 	// address's.
 	announce := func(a netip.Addr) { first = cmp.Or(first, l.announce(a, own)) }
@@ -47,28 +43,24 @@ func (l *LAN) Announce() error {
 // announced. When another director becomes master, hosts on the LAN send what is
 // for such a network to the previous one until their ARP entries expire.
 func (l *LAN) Unannounced() ([]netip.Prefix, error) {
-	link, _, err := l.source()
-	if err != nil {
-		return nil, err
-	}
-	_, tooLarge, err := l.onLink(link)
+	_, tooLarge, err := l.onLink()
 	return tooLarge, err
 }
 
 // onLink returns the virtual IPv4 networks whose addresses hosts on the LAN ask
 // for by ARP, and get the interface's own MAC: those that are announced, and
 // those that are too large.
-func (l *LAN) onLink(link netlink.Link) (announced, tooLarge []netip.Prefix, err error) {
+func (l *LAN) onLink() (announced, tooLarge []netip.Prefix, err error) {
 	if !l.cfg.Own {
 		return nil, nil, nil
 	}
-	have, err := listing.Whole(func() ([]netlink.Addr, error) { return l.handle.AddrList(link, unix.AF_INET) })
+	have, err := l.Addrs()
 	if err != nil {
 		return nil, nil, fmt.Errorf("lan: list addresses of %s: %w", l.cfg.Interface, err)
 	}
 	left := maxAnnounced
 	for _, v := range l.cfg.VIPs {
-		if v.IsSingleIP() || !v.Addr().Is4() || !inSubnet(v, have) {
+		if v.IsSingleIP() || !v.Addr().Is4() || !slices.ContainsFunc(have, v.Overlaps) {
 			continue
 		}
 		if size := 1 << (32 - v.Bits()); size <= left {
@@ -80,25 +72,12 @@ func (l *LAN) onLink(link netlink.Link) (announced, tooLarge []netip.Prefix, err
 	return announced, tooLarge, nil
 }
 
-// inSubnet reports whether a network is part of a subnet of an interface's
-// addresses.
-func inSubnet(v netip.Prefix, addrs []netlink.Addr) bool {
-	for _, a := range addrs {
-		ip, ok := netip.AddrFromSlice(a.IP)
-		bits, _ := a.Mask.Size()
-		if ok && netip.PrefixFrom(ip.Unmap(), bits).Overlaps(v) {
-			return true
-		}
-	}
-	return false
-}
-
 func (l *LAN) announce(vip netip.Addr, own [6]byte) error {
 	var buf [ndLen]byte
 	if vip.Is4() {
 		p := arpPacket{op: opRequest, senderMAC: l.mac, sender: vip, target: vip}
 		return l.write(l.arp, p.appendFrame(buf[:0], broadcast, own))
 	}
-	p := ndPacket{kind: advertisement, flags: flagOverride, src: vip, dst: allNodes, target: vip, mac: l.mac}
+	p := ndPacket{kind: advertisement, flags: l.ndFlags(), src: vip, dst: allNodes, target: vip, mac: l.mac}
 	return l.write(l.nd, p.appendFrame(buf[:0], multicastMAC(allNodes), own))
 }

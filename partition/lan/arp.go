@@ -75,9 +75,7 @@ func openARP(ifi *net.Interface, mac [6]byte, about ...netip.Prefix) (*os.File, 
 		keepMany(fd),
 		packet.Only(fd, append(packet.OfLAN(ifi.Index), naming(about, true, 28, 38)...)...),
 		unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: packet.NetworkOrder(unix.ETH_P_ARP), Ifindex: ifi.Index}),
-		unix.SetsockoptPacketMreq(fd, unix.SOL_PACKET, unix.PACKET_ADD_MEMBERSHIP, &unix.PacketMreq{
-			Ifindex: int32(ifi.Index), Type: unix.PACKET_MR_UNICAST, Alen: 6, Address: [8]byte(append(mac[:], 0, 0)),
-		}))
+		unix.SetsockoptPacketMreq(fd, unix.SOL_PACKET, unix.PACKET_ADD_MEMBERSHIP, macRequest(ifi.Index, mac)))
 	if err != nil {
 		unix.Close(fd)
 		return nil, err

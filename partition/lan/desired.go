@@ -17,9 +17,8 @@ import (
 	"saru/internal/limit"
 )
 
-// What a LAN needs on this machine besides its sockets is a desired.Thing: the
-// addresses, by whether the kernel takes packets for them as this host's own, and
-// the sysctls.
+// A LAN is a desired.Thing: its addresses, sysctls and memberships. An address counts
+// as present if the kernel routes it to this host.
 
 // How an address, and a reverse path filter, must be.
 const (
@@ -36,7 +35,7 @@ const (
 
 // Wanted implements desired.Thing.
 func (l *LAN) Wanted() desired.State {
-	want := desired.State{}
+	want := l.wantedMemberships()
 	for _, s := range l.settings() {
 		want[dotted(s.key)] = s.value
 	}
@@ -52,8 +51,11 @@ func (l *LAN) Wanted() desired.State {
 // Found implements desired.Thing. Sysctls of an interface that is gone are as they
 // must be: it has to come back first.
 func (l *LAN) Found() (desired.State, error) {
-	found := desired.State{}
-	err := l.atHome(func() error {
+	var found desired.State
+	err := l.atHome(func() (err error) {
+		if found, err = l.foundMemberships(); err != nil {
+			return err
+		}
 		for _, s := range l.settings() {
 			is, err := readSysctl(s.key)
 			if errors.Is(err, fs.ErrNotExist) {
@@ -89,6 +91,15 @@ func (l *LAN) OnInterface() ([]netip.Addr, error) {
 	return onInterface(l.handle.RouteGetWithOptions, l.ifindex, l.cfg.VIPs)
 }
 
+// Addrs returns the addresses of the interface, each with the length of its subnet.
+func (l *LAN) Addrs() (all []netip.Prefix, err error) {
+	addrs, err := l.lists.Addrs(l.ifindex)
+	for _, a := range addrs {
+		all = append(all, a.Prefix)
+	}
+	return all, err
+}
+
 // OnInterface is the method's answer where no LAN is open.
 func OnInterface(device string, vips []netip.Prefix) ([]netip.Addr, error) {
 	ifi, err := net.InterfaceByName(device)
@@ -115,7 +126,7 @@ func onInterface(get func(net.IP, *netlink.RouteGetOptions) ([]netlink.Route, er
 // Restore implements desired.Thing.
 func (l *LAN) Restore() error {
 	l.restored.Add(1)
-	if err := l.atHome(func() error { return l.changes.makeAgain(l) }); err != nil {
+	if err := l.atHome(func() error { return errors.Join(l.changes.makeAgain(l), l.rejoin()) }); err != nil {
 		return err
 	}
 	for range settleLooks {

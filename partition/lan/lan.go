@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/limit"
+	"saru/internal/listing"
 )
 
 // A Config names the LAN and what is shared there.
@@ -37,6 +38,11 @@ type Config struct {
 	// NoRedirects says that packets are forwarded by way of the interface to
 	// others on the same LAN, which must not learn of a shorter way.
 	NoRedirects bool
+
+	// Router says that hosts use the addresses as their gateway. Advertisements then
+	// carry the router flag: without it a host removes the gateway from its default
+	// routers (RFC 4861 section 7.2.5).
+	Router bool
 
 	// Claimed is told of everybody else who says that a virtual address is its
 	// own, each time: with Own also of other directors. It is called from Run's
@@ -65,17 +71,20 @@ const maxFrame = 2048
 // A LAN is the director's place on it. It is a task: Run answers ARP and
 // neighbour solicitations.
 type LAN struct {
-	cfg     Config
-	mac     [6]byte
-	ifindex int
-	handle  *netlink.Handle
-	changes *Changes
-	home    string   // the network namespace that Open was called in
-	arp     *os.File // also holds the membership of the shared MAC
-	nd      *os.File // nil without an IPv6 address
-	groups  *os.File // likewise
-	ready   chan struct{}
-	once    sync.Once
+	cfg      Config
+	mac      [6]byte
+	ifindex  int
+	ownMAC   net.HardwareAddr // of the interface at Open
+	listsMAC bool             // the driver lists the shared MAC, so its loss can be seen
+	handle   *netlink.Handle
+	lists    *listing.Conn
+	changes  *Changes
+	home     string   // the network namespace that Open was called in
+	arp      *os.File // also holds the membership of the shared MAC
+	nd       *os.File // nil without an IPv6 address
+	groups   *os.File // likewise
+	ready    chan struct{}
+	once     sync.Once
 
 	arpCrowd, ndCrowd                                 *crowd
 	requests, answers, conflicts, malformed, restored atomic.Uint64
@@ -101,7 +110,7 @@ func Open(cfg Config) (_ *LAN, err error) {
 	if len(ifi.HardwareAddr) != 6 {
 		return nil, fmt.Errorf("lan: interface %q is not Ethernet", cfg.Interface)
 	}
-	l.ifindex = ifi.Index
+	l.ifindex, l.ownMAC = ifi.Index, ifi.HardwareAddr
 	if l.home, err = namespace(); err != nil {
 		return nil, fmt.Errorf("lan: %w", err)
 	}
@@ -115,6 +124,12 @@ func Open(cfg Config) (_ *LAN, err error) {
 	}
 	if l.arp, err = openARP(ifi, l.mac, cfg.VIPs...); err != nil {
 		return nil, fmt.Errorf("lan: join %v on %s: %w", cfg.MAC, cfg.Interface, err)
+	}
+	if l.lists, err = listing.Dial(); err == nil {
+		l.listsMAC, err = l.hasMAC()
+	}
+	if err != nil {
+		return nil, fmt.Errorf("lan: %w", err)
 	}
 	if err := l.openND(ifi); err != nil {
 		return nil, fmt.Errorf("lan: IPv6 on %s: %w", cfg.Interface, err)
@@ -144,21 +159,13 @@ func (l *LAN) has4() bool {
 }
 
 func (l *LAN) openND(ifi *net.Interface) (err error) {
-	var hosts []netip.Addr
-	has := false
-	for _, v := range l.cfg.VIPs {
-		has = has || v.Addr().Is6()
-		if v.Addr().Is6() && v.IsSingleIP() {
-			hosts = append(hosts, v.Addr())
-		}
-	}
-	if !has {
+	if !slices.ContainsFunc(l.cfg.VIPs, func(v netip.Prefix) bool { return v.Addr().Is6() }) {
 		return nil
 	}
 	if l.nd, err = openND(ifi, l.cfg.VIPs...); err != nil {
 		return err
 	}
-	l.groups, err = joinGroups(ifi, hosts)
+	l.groups, err = joinGroups(ifi, l.hosts6())
 	return err
 }
 
@@ -174,6 +181,10 @@ func (l *LAN) Close() error {
 			errs = append(errs, (*f).Close())
 			*f = nil
 		}
+	}
+	if l.lists != nil {
+		errs = append(errs, l.lists.Close())
+		l.lists = nil
 	}
 	if l.handle != nil {
 		l.handle.Close()
@@ -302,11 +313,11 @@ func (l *LAN) answerND(frame []byte) error {
 	if p.kind != solicitation || !l.isVIP(p.target) || p.src == p.target || !l.asked(p.src) {
 		return nil
 	}
-	reply := ndPacket{kind: advertisement, flags: flagSolicited | flagOverride, src: p.target, dst: p.src, target: p.target, mac: l.mac}
+	reply := ndPacket{kind: advertisement, flags: flagSolicited | l.ndFlags(), src: p.target, dst: p.src, target: p.target, mac: l.mac}
 	to := p.mac
 	switch {
 	case p.src == unspecified: // somebody wants the address (RFC 4862 section 5.4.3)
-		reply.flags, reply.dst, to = flagOverride, allNodes, multicastMAC(allNodes)
+		reply.flags, reply.dst, to = l.ndFlags(), allNodes, multicastMAC(allNodes)
 	case !unicast(to):
 		to = [6]byte(frame[6:])
 	}
@@ -321,22 +332,31 @@ func (l *LAN) answerND(frame []byte) error {
 	return nil
 }
 
-// source returns the interface, and the MAC that frames are sent from: its own,
+// ndFlags returns the flags that all advertisements carry.
+func (l *LAN) ndFlags() byte {
+	if l.cfg.Router {
+		return flagRouter | flagOverride
+	}
+	return flagOverride
+}
+
+// source returns the MAC that frames are sent from: the interface's own,
 // never the shared one.
-func (l *LAN) source() (link netlink.Link, own [6]byte, err error) {
-	if link, err = l.handle.LinkByIndex(l.ifindex); err != nil {
-		return nil, own, fmt.Errorf("lan: interface %s: %w", l.cfg.Interface, err)
+func (l *LAN) source() (own [6]byte, err error) {
+	link, err := l.handle.LinkByIndex(l.ifindex)
+	if err != nil {
+		return own, fmt.Errorf("lan: interface %s: %w", l.cfg.Interface, err)
 	}
 	mac := link.Attrs().HardwareAddr
 	if len(mac) != 6 || [6]byte(mac) == l.mac && !l.cfg.Own {
-		return nil, own, fmt.Errorf("lan: interface %s has the address %v: nothing may be sent from the shared MAC", l.cfg.Interface, mac)
+		return own, fmt.Errorf("lan: interface %s has the address %v: nothing may be sent from the shared MAC", l.cfg.Interface, mac)
 	}
-	return link, [6]byte(mac), nil
+	return [6]byte(mac), nil
 }
 
 // send sends a frame from the interface's own MAC.
 func (l *LAN) send(on *os.File, appendFrame func(b []byte, dst, src [6]byte) []byte, dst [6]byte) error {
-	_, own, err := l.source()
+	own, err := l.source()
 	if err != nil {
 		return err
 	}

@@ -1,9 +1,11 @@
 package lan
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -17,7 +19,11 @@ const LinkUp = "up"
 // be opened again.
 const LinkReplaced = "deleted and made again"
 
-// Link returns how the interface is: LinkUp, LinkReplaced, or what is wrong with it.
+// LinkNewMAC is the state of an interface whose MAC has changed since Open. Bonds and
+// bridges change theirs with their ports. The LAN has to be opened again.
+const LinkNewMAC = "using a new MAC"
+
+// Link returns the state of the interface: LinkUp, LinkReplaced, LinkNewMAC, or its fault.
 // An error says that the system could not answer, which says nothing of the link.
 // It needs no descriptor of its own.
 func (l *LAN) Link() (is string, err error) {
@@ -31,34 +37,64 @@ func (l *LAN) Link() (is string, err error) {
 	if err != nil || is != LinkUp {
 		return is, err
 	}
-	bridge, err := bridgeOf(l.handle, l.ifindex)
-	if bridge != "" {
-		is = "a port of the bridge " + bridge
+	link, err := l.handle.LinkByIndex(l.ifindex)
+	if err != nil {
+		return "gone", unlessGone(err)
 	}
-	return is, err
+	switch master, err := masterOf(l.handle, link); {
+	case err != nil:
+		return "", err
+	case master != nil:
+		return portOf(master), nil
+	case !bytes.Equal(link.Attrs().HardwareAddr, l.ownMAC):
+		return LinkNewMAC, nil
+	}
+	return LinkUp, nil
 }
 
-// Bridge returns the bridge that an interface is a port of, or "". The bridge gets all
-// that comes to the interface, and a LAN there nothing.
-func Bridge(ifi *net.Interface) (string, error) {
+// Unusable returns why a LAN on an interface would receive nothing, with the cure, or "".
+// shared says that frames come to a shared MAC.
+func Unusable(ifi *net.Interface, shared bool) (string, error) {
 	h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 	if err != nil {
 		return "", fmt.Errorf("lan: open a netlink socket: %w", err)
 	}
 	defer h.Close()
-	return bridgeOf(h, ifi.Index)
-}
-
-func bridgeOf(h *netlink.Handle, index int) (string, error) {
-	link, err := h.LinkByIndex(index)
-	if err != nil || link.Attrs().MasterIndex == 0 {
+	link, err := h.LinkByIndex(ifi.Index)
+	if err != nil {
 		return "", unlessGone(err)
 	}
-	master, err := h.LinkByIndex(link.Attrs().MasterIndex)
-	if err != nil || master.Type() != "bridge" && master.Type() != "openvswitch" {
-		return "", unlessGone(err) // a bond, or a VRF
+	master, err := masterOf(h, link)
+	switch {
+	case master != nil:
+		return fmt.Sprintf("is %s, which takes all its frames; name %s", portOf(master), master.Attrs().Name), nil
+	case shared && ownMACOnly(link):
+		return `is a macvlan, which receives no frames for a shared MAC; name its parent, or set share.mode = "forward"`, nil
 	}
-	return master.Attrs().Name, nil
+	return "", err
+}
+
+// ownMACOnly reports whether an interface ignores memberships of other unicast addresses
+// (macvlan_handle_frame in drivers/net/macvlan.c).
+func ownMACOnly(link netlink.Link) bool {
+	m, is := link.(*netlink.Macvlan)
+	return is && m.Mode != netlink.MACVLAN_MODE_PASSTHRU && m.Mode != netlink.MACVLAN_MODE_SOURCE
+}
+
+// masterOf returns the interface that takes all frames of link, or nil. A VRF takes none.
+func masterOf(h *netlink.Handle, link netlink.Link) (netlink.Link, error) {
+	if link.Attrs().MasterIndex == 0 {
+		return nil, nil
+	}
+	master, err := h.LinkByIndex(link.Attrs().MasterIndex)
+	if err != nil || !slices.Contains([]string{"bridge", "openvswitch", "bond", "team"}, master.Type()) {
+		return nil, unlessGone(err)
+	}
+	return master, nil
+}
+
+func portOf(master netlink.Link) string {
+	return "a port of the " + master.Type() + " " + master.Attrs().Name
 }
 
 // unlessGone returns err unless it says that there is no such interface any more.

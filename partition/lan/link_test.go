@@ -28,6 +28,7 @@ func TestLink(t *testing.T) {
 			{"ip link set eth0 up", LinkUp},
 			{"ip link set eth0 down; ip link set eth0 name eth1", "gone"},
 			{"ip link set eth1 name eth0; ip link set eth0 up", LinkUp},
+			{"ip link set eth0 address 02:00:00:00:00:77", LinkNewMAC},
 			{"ip link del eth0", "gone"},
 			{"ip link add eth0 type veth peer name wire; ip link set wire up; ip link set eth0 up", LinkReplaced},
 		} {

@@ -29,13 +29,13 @@ func (c *Changes) addLocal(l *LAN) error {
 	if err != nil {
 		return fmt.Errorf("lan: interface lo: %w", err)
 	}
-	have, err := listing.Whole(func() ([]netlink.Addr, error) { return l.handle.AddrList(lo, unix.AF_UNSPEC) })
+	have, err := l.lists.Addrs(lo.Attrs().Index)
 	if err != nil {
 		return fmt.Errorf("lan: list addresses of lo: %w", err)
 	}
 	var errs []error // of one: the others are added all the same
 	for _, vip := range l.cfg.VIPs {
-		i := slices.IndexFunc(have, func(a netlink.Addr) bool { return vip.IsSingleIP() && a.IP.Equal(vip.Addr().AsSlice()) })
+		i := slices.IndexFunc(have, func(a listing.Addr) bool { return vip.IsSingleIP() && a.Addr() == vip.Addr() })
 		if i >= 0 && have[i].Label != label && !slices.Contains(c.state.Local, vip) {
 			continue
 		}

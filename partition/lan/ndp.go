@@ -34,6 +34,7 @@ const (
 	optionSource = 1 // link-layer address of a solicitation's sender
 	optionTarget = 2 // of an advertisement's target
 
+	flagRouter    = 0x80
 	flagSolicited = 0x40
 	flagOverride  = 0x20
 )

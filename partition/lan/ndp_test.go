@@ -82,10 +82,15 @@ func FuzzParseND(f *testing.F) {
 // The advertisement names the shared MAC and comes from the interface's own;
 // the kernel says nothing of its own.
 func TestAnswersSolicitations(t *testing.T) {
+	t.Run("virtual address", func(t *testing.T) { answersSolicitations(t, false, 0x20) })
+	t.Run("gateway", func(t *testing.T) { answersSolicitations(t, true, 0xa0) })
+}
+
+func answersSolicitations(t *testing.T, router bool, flags byte) {
 	inNamespace(t, func(t *testing.T) {
 		stranger := netip.MustParseAddr("2001:db8:9::66")
 		cfg := config()
-		cfg.VIPs = hosts(vip, vip6)
+		cfg.VIPs, cfg.Router = hosts(vip, vip6), router
 		cfg.Answer = func(sender netip.Addr) bool { return sender != stranger }
 		l, err := Open(cfg)
 		must(t, err)
@@ -116,9 +121,9 @@ func TestAnswersSolicitations(t *testing.T) {
 			dst [6]byte
 			ndPacket
 		}{
-			{asker, ndPacket{advertisement, flagSolicited | flagOverride, vip6, asker6, vip6, [6]byte(shared)}},
-			{asker, ndPacket{advertisement, flagSolicited | flagOverride, vip6, asker6, vip6, [6]byte(shared)}},
-			{multicastMAC(allNodes), ndPacket{advertisement, flagOverride, vip6, allNodes, vip6, [6]byte(shared)}},
+			{asker, ndPacket{advertisement, flagSolicited | flags, vip6, asker6, vip6, [6]byte(shared)}},
+			{asker, ndPacket{advertisement, flagSolicited | flags, vip6, asker6, vip6, [6]byte(shared)}},
+			{multicastMAC(allNodes), ndPacket{advertisement, flags, vip6, allNodes, vip6, [6]byte(shared)}},
 		} {
 			frame := nextAdvertisement(t, w)
 			p, err := parseND(frame)
@@ -128,7 +133,7 @@ func TestAnswersSolicitations(t *testing.T) {
 			}
 		}
 		must(t, l.Announce())
-		if p, err := parseND(nextAdvertisement(t, w)); err != nil || p.target != vip6 || p.flags != flagOverride || p.mac != [6]byte(shared) {
+		if p, err := parseND(nextAdvertisement(t, w)); err != nil || p.target != vip6 || p.flags != flags || p.mac != [6]byte(shared) {
 			t.Errorf("announced %+v, %v", p, err)
 		}
 		cancel()

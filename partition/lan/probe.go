@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"saru/internal/listing"
 )
 
 // probes are how often an address is asked for: a frame may be lost.
@@ -20,7 +22,7 @@ const probes = 3
 // 5227 section 2.1, RFC 4862 section 5.4), and returns who answered within a
 // time: of several the last. Nothing is changed.
 func Probe(ctx context.Context, device string, addrs []netip.Addr, within time.Duration) (map[netip.Addr]net.HardwareAddr, error) {
-	ifi, err := net.InterfaceByName(device)
+	ifi, err := listing.Interface(device)
 	if err != nil {
 		return nil, fmt.Errorf("lan: interface %q: %w", device, err)
 	}
