@@ -27,6 +27,7 @@ func (n *node) explain(args ...string) (*director.Explanation, error) {
 // Every director names the same acceptor of a flow, and that one takes it.
 func TestExplainNamesTheAcceptor(t *testing.T) {
 	l := newLab(t, 2, "")
+	l.edit("[share]", "[share]\nprobe = \"off\"") // the packets of buckets are counted
 	l.start()
 	servers := l.greet("tcp4", "10.9.0.100:80")
 	defer servers.close()
@@ -41,7 +42,7 @@ func TestExplainNamesTheAcceptor(t *testing.T) {
 			if e.Here.Node != n.name || !e.Here.Lease || e.Here.Open != (e.Owner == n.name) {
 				t.Errorf("%s says of itself %+v, owner %s", n.name, e.Here, e.Owner)
 			}
-			e.Here = director.HereExplanation{}
+			e.Here, e.Rest = director.HereExplanation{}, nil // the hand-over may still linger
 			told = append(told, e)
 		}
 		if !reflect.DeepEqual(told[0], told[1]) {

@@ -6,7 +6,7 @@ import (
 )
 
 // A bulletin is what a director gossips about probes. It travels as three fields with a space
-// between them, as in "0tw3fa9c1s/ f 10.9.0.2". Further fields are for later versions.
+// between them, as in "0tw3fa9c1s/ f 10.9.0.2". Further fields are ignored.
 type bulletin struct {
 	reports []string     // probe.Report.Text for each clientWay, "" where it does not probe
 	causes  string       // the letter of each cause that it has found

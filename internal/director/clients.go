@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -138,13 +139,20 @@ func (c *clients) Run(ctx context.Context) error {
 }
 
 // gossip spreads bulletins until ctx ends. One may take a second, which probes cannot wait for.
+// Gossip may lose an update, and repairs that only after half a minute. So each bulletin is
+// repeated at the next looks, with a count that makes it news.
 func (c *clients) gossip(ctx context.Context) {
-	for {
+	const times = 4
+	for last, n := "", 0; ; {
 		select {
 		case <-ctx.Done():
 			return
 		case text := <-c.bulletin:
-			c.d.gossip.spread(func(m *meta) { m.Probes = text })
+			if text != last {
+				last, n = text, 0
+			}
+			n = min(n+1, times)
+			c.d.gossip.spread(func(m *meta) { m.Probes = text + " " + strconv.Itoa(n) })
 		}
 	}
 }

@@ -4,12 +4,12 @@ import (
 	"cmp"
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"net/netip"
 	"slices"
 	"time"
 
 	"saru/internal/config"
+	"saru/internal/listing"
 	"saru/internal/probe"
 	"saru/internal/prober"
 	"saru/ipvs"
@@ -146,21 +146,21 @@ func (w *clientWay) follow(s *Settings, services *ipvsReader, now time.Duration,
 
 // address returns the interface's own address that probes come from.
 func (w *clientWay) address(s *Settings) (own netip.Addr) {
-	ifi, err := net.InterfaceByName(s.Interface)
+	ifi, err := listing.Interface(s.Interface)
 	if err != nil {
 		return own
 	}
-	all, err := ifi.Addrs()
+	c, err := listing.Dial()
+	if err != nil {
+		return own
+	}
+	defer c.Close()
+	all, err := c.Addrs(ifi.Index)
 	if err != nil {
 		return own
 	}
 	for _, a := range all {
-		n, ok := a.(*net.IPNet)
-		if !ok {
-			continue
-		}
-		ip, _ := netip.AddrFromSlice(n.IP)
-		ip = ip.Unmap()
+		ip := a.Addr()
 		virtual := slices.ContainsFunc(s.VIPs, func(v netip.Prefix) bool { return v.Contains(ip) })
 		if ip.Is4() == w.is4 && ip.IsGlobalUnicast() && !virtual {
 			return ip

@@ -74,10 +74,11 @@ type Engine struct {
 	leave    context.Context
 	deadline time.Duration // of leaving, or 0
 
-	ways   map[membership.NodeID]way
-	seeds  []netip.AddrPort
-	master atomic.Bool // this node is it
-	onLead func()
+	ways    map[membership.NodeID]way
+	flooded time.Duration // when a frame for all directors came last
+	seeds   []netip.AddrPort
+	master  atomic.Bool // this node is it
+	onLead  func()
 
 	onHoldings             func(all []membership.Holding) // nil but in mode forward
 	holdings, lastHoldings []membership.Holding
@@ -343,6 +344,7 @@ func (e *Engine) receive(p *path, b []byte, from netip.AddrPort) {
 		e.learnFrames(membership.From(m), e.in[6:12])
 	}
 	if p.frame != nil && bytes.Equal(e.in[:6], p.frame[:6]) {
+		e.flooded = e.now()
 		e.core.Frame(e.now(), m)
 	}
 	e.core.Receive(e.now(), m)

@@ -58,6 +58,7 @@ func (n *neighbours) reach() probe.Reach {
 // watch asks until ctx ends.
 func (n *neighbours) watch(ctx context.Context) {
 	var looked time.Time
+	var learnt []netip.Addr
 	for task.Pause(ctx, neighboursWithin) {
 		alone := n.alone.Load()
 		if !alone && time.Since(looked) < routersEvery {
@@ -72,7 +73,10 @@ func (n *neighbours) watch(ctx context.Context) {
 		router4, router6 := gateway(index, faraway4), gateway(index, faraway6)
 		whom := slices.DeleteFunc([]netip.Addr{router4, router6}, func(a netip.Addr) bool { return !a.IsValid() })
 		if alone {
-			whom = slices.Concat(whom, n.pings, lastHeard(index))
+			if heard := lastHeard(index); len(heard) > 0 { // the kernel forgets those that do not answer
+				learnt = heard
+			}
+			whom = slices.Concat(whom, n.pings, learnt)
 		}
 		macs, answered := askNeighbours(ctx, index, whom)
 		n.mu.Lock()

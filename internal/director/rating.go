@@ -52,20 +52,23 @@ func (e *Engine) give(now time.Duration, part probe.Part) {
 
 // rate tells the protocol what the rating says.
 func (e *Engine) rate(now time.Duration) {
-	weight, degraded := e.weight, e.worse || len(e.broken) > 0
-	switch {
-	case e.part == probe.Whole && e.filling != noServices:
-	case !e.anotherIsHealthy(now):
-		// The protocol has one rank for all that are degraded. A director that is
-		// only slow must not lose buckets to one that serves nobody.
-		weight, degraded = 1, true
-	case e.part == probe.None || e.filling == noServices:
-		degraded = true
-	default:
-		weight = max(1, e.trial)
-	}
+	weight, out := e.asks(e.part == probe.Trial && e.anotherIsHealthy(now))
 	e.core.SetWeight(now, weight)
-	e.core.SetDegraded(now, degraded)
+	e.core.SetDegraded(now, out || e.worse || len(e.broken) > 0)
+}
+
+// asks returns the weight to announce, and whether the director shall have no share. A
+// director that serves nobody has the least weight as well: degraded directors give up their
+// seats one after another, and share by weight if all are degraded. Beside such directors
+// only, a trial at the rank of a healthy one would draw all buckets.
+func (r *rating) asks(besideHealthy bool) (weight uint16, out bool) {
+	switch {
+	case r.part == probe.None, r.filling == noServices, r.part == probe.Trial && !besideHealthy:
+		return 1, true
+	case r.part == probe.Trial:
+		return max(1, r.trial), false
+	}
+	return r.weight, false
 }
 
 func (e *Engine) anotherIsHealthy(now time.Duration) bool {

@@ -2,9 +2,11 @@ package director
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"saru/internal/task"
+	"saru/membership"
 )
 
 // unfloodedFor is for how long no frame may come to the shared MAC until people are told.
@@ -34,18 +36,10 @@ func (d *daemon) watchFlooding(ctx context.Context) error {
 	return nil
 }
 
-// hearsDatagramsOnly reports whether there are other directors, and no frame of any came
-// lately.
+// hearsDatagramsOnly reports whether there are other directors, and no frame for all came
+// lately. Frames to this director's own MAC do not count: they need no flooding.
 func (e *Engine) hearsDatagramsOnly(now time.Duration) bool {
-	others := false
-	for _, m := range e.core.Snapshot(now).Members[1:] {
-		if !m.Heard || m.Role == "witness" {
-			continue
-		}
-		if e.framed(e.ways[m.Node]) {
-			return false
-		}
-		others = true
-	}
-	return others
+	return now-e.flooded >= e.config.Lease && slices.ContainsFunc(e.core.Snapshot(now).Members[1:], func(m membership.MemberInfo) bool {
+		return m.Heard && m.Role != "witness"
+	})
 }
