@@ -320,6 +320,7 @@ func (d *daemon) openLAN(device string, addresses []netip.Prefix, mac net.Hardwa
 	}
 	return lan.Open(lan.Config{
 		Interface: device, VIPs: addresses, MAC: mac, Own: d.settings.Forward,
+		Router:      d.settings.Inside != nil && addresses[0].Contains(d.settings.Inside.Address),
 		NoRedirects: d.settings.Inside != nil && d.settings.Inside.Interface == d.settings.Interface,
 		Changes:     changes,
 		Answer:      func(netip.Addr) bool { return d.engine.master.Load() },
