@@ -43,6 +43,7 @@ func (st *Status) scrape(s *metrics.Sink) {
 	s.Counter("silenced_packets_total", "Unknown mid-stream packets met with silence.", st.Filter.Silenced)
 	s.Counter("forwarded_packets_total", "Packets handed to the director of their bucket.", st.Filter.Forwarded)
 	s.Counter("queue_overrun_packets_total", "Packets dropped because user space could not judge them in time.", st.Filter.Overruns)
+	s.Counter("queue_flushed_packets_total", "Queued packets that the kernel dropped because a netfilter hook was removed.", st.Filter.Flushed)
 	s.Counter("excess_fragment_packets_total", "Fragments dropped beyond share.fragments.", st.Filter.Excess)
 	s.Counter("flooded_bytes_total", "Bytes to the shared MAC that were judged; about the same on every director.", st.Filter.Bytes)
 	s.Gauge("lan_troubles", "What is wrong with the LAN, in number; status says what.", float64(len(st.LAN)))

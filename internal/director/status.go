@@ -112,6 +112,7 @@ type FilterStatus struct {
 	Forwarded uint64 `json:"forwarded_packets"`       // mode forward only: handed to the director of their bucket
 	Copied    uint64 `json:"forwarded_fragments"`     // copies of fragments
 	Overruns  uint64 `json:"queue_overrun_packets"`   // dropped: more than could be judged
+	Flushed   uint64 `json:"queue_flushed_packets"`   // dropped: the kernel emptied the queues
 	Excess    uint64 `json:"excess_fragment_packets"` // dropped: fragments beyond share.fragments
 	Intact    bool   `json:"intact"`
 	Resets    uint64 `json:"resets"`
@@ -285,7 +286,7 @@ func (d *daemon) filterStatus(st *Status) {
 			o.Forwarded, o.Copied = to.Forwarded, to.Copied
 		}
 	}
-	o.Waiting, o.Overruns, o.Bytes = f.Waiting, f.Overruns, f.Bytes
+	o.Waiting, o.Overruns, o.Flushed, o.Bytes = f.Waiting, f.Overruns, f.Flushed, f.Bytes
 	o.Leaks, o.Excess = f.Leaks, f.Flood
 	o.Settling, o.Intact = f.Settling.Len(), f.Intact
 	if f.OwnSender != nil {
