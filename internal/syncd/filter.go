@@ -3,6 +3,7 @@ package syncd
 import (
 	"encoding/binary"
 	"fmt"
+	"math"
 	"net/netip"
 	"strconv"
 	"strings"
@@ -200,4 +201,15 @@ func (e *Engine) wants(c *conntable.Connection) bool {
 	}
 	e.filtered.Add(1)
 	return false
+}
+
+// announces is wants for an entry of the own kernel.
+func (e *Engine) announces(c *conntable.Connection) bool { return !e.clientless(c) && e.wants(c) }
+
+// clientless reports whether no client will ever use an entry of the own kernel: a
+// probe of saru's, or a template that IPVS has invalidated by setting its ports to 65535
+// (ip_vs_conn.c, ip_vs_check_template). Such records from older peers are still
+// accepted, or the tables would differ.
+func (e *Engine) clientless(c *conntable.Connection) bool {
+	return c.Template && c.Virtual.Port() == math.MaxUint16 && c.Dest.Port() == math.MaxUint16 || e.owner.IsProbe(&c.Key)
 }

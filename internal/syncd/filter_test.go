@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"saru/conntable"
+	"saru/internal/ownership"
+	"saru/partition"
 	"saru/syncproto/peer/peertest"
 )
 
@@ -201,6 +203,28 @@ func TestOnlyFilteredServicesAreMirrored(t *testing.T) {
 		time.Sleep(20 * time.Millisecond)
 		if b.kernel.len() != 2 {
 			t.Error("without the filter the other service is not told")
+		}
+	})
+}
+
+// Neither capture nor audit mirrors saru's probes or invalidated templates.
+func TestEntriesWithoutAClient(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := pair(t, 1)
+		probe, template := tcp(1, tcpClose, time.Hour), tcp(2, 0, time.Hour)
+		probe.Client = netip.MustParseAddrPort("192.0.2.2:40000")
+		template.Template, template.Flags = true, template.Flags|conntable.FlagTemplate
+		template.Client = netip.AddrPortFrom(template.Client.Addr(), 0)
+		template.Virtual, template.Dest = netip.AddrPortFrom(vip.Addr(), 65535), netip.AddrPortFrom(template.Dest.Addr(), 65535)
+		told := ownership.NewTold(sharePlan, partition.FullSet(sharePlan.Buckets))
+		told.Probers = []netip.Addr{probe.Client.Addr()}
+		must(t, a.owner.Update(time.Now(), told))
+		for _, c := range []conntable.Connection{probe, template, tcp(3, established, time.Hour)} {
+			a.capture(c)
+		}
+		time.Sleep(time.Minute)
+		if st := a.Status(); b.table.Len() != 1 || st.Filtered+st.Audit.Told != 0 {
+			t.Errorf("the peer has %d entries, want the client's alone; %+v", b.table.Len(), st)
 		}
 	})
 }

@@ -54,7 +54,7 @@ func (e *Engine) Heard(k *usersync.Record) {
 	e.captured.Add(1)
 	keyCall(&k.Connection)
 	switch {
-	case !e.wants(&k.Connection):
+	case !e.announces(&k.Connection):
 	case k.Kind == usersync.KindExpired:
 		e.gone(k)
 	default:

@@ -48,7 +48,7 @@ func (e *Engine) CapturedAll(conns []conntable.Connection) {
 		c.recs = slices.Grow(c.recs[:0], n)
 		v := e.clock.Shared()
 		for i := range conns[:n] {
-			if e.wants(&conns[i]) {
+			if e.announces(&conns[i]) {
 				c.recs = c.recs[:len(c.recs)+1]
 				recordOf(&conns[i], v, &c.recs[len(c.recs)-1])
 			}
@@ -235,7 +235,7 @@ func recordOfEntry(k *Entry) conntable.Record {
 // take takes in an entry of the kernel's table that the mirror does not know,
 // with a version older than any news, and puts it on the queues q.
 func (e *Engine) take(k *Entry, q conntable.Queue) {
-	if !e.wants(&k.Connection) {
+	if !e.announces(&k.Connection) {
 		return
 	}
 	r := recordOfEntry(k)
