@@ -38,7 +38,7 @@ type Entry struct {
 // table (10,000 entries 0.4 s under emulation): for start-up and slow audits
 // only. So pace, unless it is nil, is called before each read of some 60
 // entries, and may wait, or end the reading with an error. The error is
-// ErrNotSupported if the kernel has no IPVS.
+// ErrNotSupported if the kernel has no IPVS, and an *UnreadableError if lines were skipped.
 func ReadConns(pace func() error, fn func(*Entry) error) error {
 	f, err := os.Open(procConns)
 	if err != nil {
@@ -87,6 +87,7 @@ func (p *pacedReader) parse(fn func(*Entry) error) error {
 // /proc/net/ip_vs_conn_sync or /proc/net/ip_vs_conn (whose entries are all
 // told as not synced).
 func ParseConns(r io.Reader, fn func(*Entry) error) error {
+	var skipped UnreadableError
 	sc := bufio.NewScanner(r)
 	for n := 1; sc.Scan(); n++ {
 		line := sc.Text()
@@ -95,13 +96,40 @@ func ParseConns(r io.Reader, fn func(*Entry) error) error {
 		}
 		var e Entry
 		if err := e.parse(line); err != nil {
-			return fmt.Errorf("line %d: %w", n, err)
+			skipped.add(&e, fmt.Errorf("line %d: %w", n, err))
+			continue
 		}
 		if err := fn(&e); err != nil {
 			return err
 		}
 	}
-	return sc.Err()
+	if err := sc.Err(); err != nil || skipped.Lines == 0 {
+		return err
+	}
+	return &skipped
+}
+
+// An UnreadableError says that a table was read to its end, and some lines were skipped.
+// A newer kernel may print a state by another name.
+type UnreadableError struct {
+	Lines int
+	First error
+	Keys  []conntable.Key // of the lines whose key was readable, at most 65,536
+}
+
+const maxUnreadable = 1 << 16
+
+func (u *UnreadableError) Error() string {
+	return fmt.Sprintf("unreadable lines skipped: %d, the first is %v", u.Lines, u.First)
+}
+
+func (u *UnreadableError) add(e *Entry, err error) {
+	if u.Lines++; u.First == nil {
+		u.First = err
+	}
+	if e.Virtual.IsValid() && len(u.Keys) < maxUnreadable {
+		u.Keys = append(u.Keys, e.Key)
+	}
 }
 
 // parse reads "Pro FromIP FPrt ToIP TPrt DestIP DPrt State [Origin] Expires
@@ -200,9 +228,8 @@ var (
 		"CLOSE", "CLOSE_WAIT", "LAST_ACK", "LISTEN", "SYNACK",
 	}
 	sctpStates = []string{
-		"NONE", "INIT1", "INIT", "COOKIE_SENT", "COOKIE_REPLIED", "COOKIE_WAIT",
-		"COOKIE", "COOKIE_ECHOED", "ESTABLISHED", "SHUTDOWN_SENT",
-		"SHUTDOWN_RECEIVED", "SHUTDOWN_ACK_SENT", "REJECTED", "CLOSED",
+		"NONE", "INIT1", "INIT", "C-SENT", "C-REPLIED", "C-WAIT", "COOKIE", "C-ECHOED",
+		"ESTABLISHED", "S-SENT", "S-RECEIVED", "S-ACK-SENT", "REJECTED", "CLOSED",
 	}
 	udpStates      = []string{"UDP"}
 	templateStates = []string{"NONE", "ASSURED"}

@@ -49,11 +49,8 @@ func findUDP(r io.Reader, local netip.AddrPort) (udpSocket, error) {
 		if len(f) < 13 || f[0] == "sl" {
 			continue
 		}
-		s, err := parseUDP(f)
-		if err != nil {
-			return udpSocket{}, err
-		}
-		if s.local == local && s.free {
+		// An unreadable line is most likely another program's socket.
+		if s, err := parseUDP(f); err == nil && s.local == local && s.free {
 			return s, nil
 		}
 	}
