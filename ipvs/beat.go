@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/conntable"
+	"saru/internal/netif"
 	"saru/syncproto/kernelsync"
 )
 
@@ -27,13 +28,19 @@ var (
 	beatNet = netip.MustParsePrefix("127.81.0.0/17")
 	// beatAddr is the virtual address and the real server of all of them.
 	beatAddr = netip.MustParseAddr("127.81.255.254")
+
+	// The same for IPv6, which has only one loopback address. No interface has an address
+	// of beatNet6, and nothing is sent to it.
+	beatNet6  = netip.MustParsePrefix("fd73:796e:6364::/113")
+	beatAddr6 = netip.IPv6Loopback()
 )
 
 // IsBeat says whether c is one of a Tap's heartbeat entries, which no audit
 // and no peer should see.
 func IsBeat(c *conntable.Connection) bool {
 	return c.Protocol == kernelsync.ProtoUDP && c.Virtual.Port() == beatPort &&
-		c.Virtual.Addr() == beatAddr && beatNet.Contains(c.Client.Addr())
+		(c.Virtual.Addr() == beatAddr && beatNet.Contains(c.Client.Addr()) ||
+			c.Virtual.Addr() == beatAddr6 && beatNet6.Contains(c.Client.Addr()))
 }
 
 // beatEntry returns the heartbeat's entry number i.
@@ -51,10 +58,21 @@ func beatEntry(i int) conntable.Connection {
 	return c
 }
 
+// beatEntry6 is beatEntry for IPv6.
+func beatEntry6(i int) conntable.Connection {
+	client := beatNet6.Addr().As16()
+	client[14], client[15] = byte(i>>8), byte(i)
+	c := beatEntry(i)
+	c.Client = netip.AddrPortFrom(netip.AddrFrom16(client), beatPort)
+	c.Virtual = netip.AddrPortFrom(beatAddr6, beatPort)
+	c.Dest = c.Virtual
+	return c
+}
+
 // beatIndex is the inverse of beatEntry, for c with IsBeat.
 func beatIndex(c *conntable.Connection) int {
-	a := c.Client.Addr().As4()
-	return int(a[2])<<8 | int(a[3])
+	a := c.Client.Addr().As16()
+	return int(a[14])<<8 | int(a[15])
 }
 
 // beatCount is how many entries it takes until the kernel tells of the first
@@ -70,37 +88,67 @@ func beatCount(rate int, refresh time.Duration) int {
 // virtual address, where the same socket takes them, since the entry forwards
 // to the machine itself.
 type pinger struct {
-	fd  int
-	buf [16]byte
+	sockets map[netip.Addr]int // by virtual address, opened at first use: IPv6 may be off
+	buf     [16]byte
 }
 
 func newPinger() (*pinger, error) {
-	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
+	p := &pinger{sockets: map[netip.Addr]int{}}
+	_, err := p.socket(beatAddr)
+	return p, err
+}
+
+func beatSockaddr(a netip.Addr) unix.Sockaddr {
+	if a.Is4() {
+		return &unix.SockaddrInet4{Addr: a.As4(), Port: beatPort}
+	}
+	return &unix.SockaddrInet6{Addr: a.As16(), Port: beatPort}
+}
+
+func (p *pinger) socket(at netip.Addr) (int, error) {
+	if fd, ok := p.sockets[at]; ok {
+		return fd, nil
+	}
+	fd, err := unix.Socket(int(netif.Family(at)), unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
-		return nil, fmt.Errorf("heartbeat socket: %w", err)
+		return -1, fmt.Errorf("heartbeat socket: %w", err)
 	}
-	if err := unix.Bind(fd, &unix.SockaddrInet4{Addr: beatAddr.As4(), Port: beatPort}); err != nil {
+	if err = unix.Bind(fd, beatSockaddr(at)); err == nil && at.Is6() {
+		err = unix.SetsockoptInt(fd, unix.IPPROTO_IPV6, unix.IPV6_FREEBIND, 1) // to send from beatNet6
+	}
+	if err != nil {
 		unix.Close(fd)
-		return nil, fmt.Errorf("heartbeat socket on %v port %d: %w", beatAddr, beatPort, err)
+		return -1, fmt.Errorf("heartbeat socket on %v port %d: %w", at, beatPort, err)
 	}
-	return &pinger{fd: fd}, nil
+	p.sockets[at] = fd
+	return fd, nil
 }
 
 // ping sends from entry's client, and discards what came of earlier pings.
 func (p *pinger) ping(entry *conntable.Connection) error {
-	for {
-		_, _, err := unix.Recvfrom(p.fd, p.buf[:], unix.MSG_DONTWAIT)
-		if errors.Is(err, unix.EINTR) || err == nil {
-			continue
-		}
-		break
+	from, to := entry.Client.Addr(), entry.Virtual.Addr()
+	fd, err := p.socket(to)
+	if err != nil {
+		return err
 	}
-	oob := unix.PktInfo4(&unix.Inet4Pktinfo{Spec_dst: entry.Client.Addr().As4()})
-	to := &unix.SockaddrInet4{Addr: beatAddr.As4(), Port: beatPort}
-	if err := unix.Sendmsg(p.fd, []byte("beat"), oob, to, 0); err != nil {
+	for err == nil || errors.Is(err, unix.EINTR) {
+		_, _, err = unix.Recvfrom(fd, p.buf[:], unix.MSG_DONTWAIT)
+	}
+	var source []byte
+	if from.Is4() {
+		source = unix.PktInfo4(&unix.Inet4Pktinfo{Spec_dst: from.As4()})
+	} else {
+		source = unix.PktInfo6(&unix.Inet6Pktinfo{Addr: from.As16()})
+	}
+	if err := unix.Sendmsg(fd, []byte("beat"), source, beatSockaddr(to), 0); err != nil {
 		return fmt.Errorf("heartbeat: %w", err)
 	}
 	return nil
 }
 
-func (p *pinger) close() error { return unix.Close(p.fd) }
+func (p *pinger) close() (err error) {
+	for _, fd := range p.sockets {
+		err = errors.Join(err, unix.Close(fd))
+	}
+	return err
+}

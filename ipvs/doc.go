@@ -65,16 +65,17 @@
 // emission, capture. IsBeat recognises these entries; they are never handed to
 // OnRecord.
 //
-// IPVS hooks into packets only once a virtual service was added; before that
-// there is nothing to capture and no heartbeat either, which is not a fault.
+// IPVS sees the packets of an address family only while it has a virtual service of
+// that family. So the heartbeat uses IPv6 where no IPv4 service exists. Without any
+// service there is nothing to capture and no heartbeat, which is not a fault.
 //
 // Local processes without privileges can send multicast on any interface, so
 // a small nftables table lets only root inject on lo and only the kernel send
 // through the TUN interface. Where nf_tables is missing the tap works without
 // it, and says so.
 //
-// All of it is looked at each second or few: threads, settings, interface and
-// guard that somebody stopped, changed or removed are put back (health.go).
+// Threads, sysctls, interface and guard are desired state (kept.go): they are restored
+// when another program changes them, and Healthy names what cannot be restored.
 //
 // How often the kernel tells again of a connection that talks follows the
 // smallest timeout in use (timeouts.go).

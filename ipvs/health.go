@@ -4,13 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
-	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"saru/conntable"
@@ -22,14 +21,15 @@ const (
 	silentAfter = 3 * time.Second
 	// ahead is how long before its ping an entry is injected.
 	ahead = time.Second
-	// judgeEvery is how often the tap judges its health, and looks for the guard.
+	// judgeEvery is how often the tap judges its health.
 	judgeEvery = time.Second
 )
 
 // beats remembers when each heartbeat went out and the last came back.
 type beats struct {
 	entries []conntable.Connection
-	ahead   int // entries
+	ahead   int         // entries
+	six     atomic.Bool // new entries are IPv6
 
 	mu    sync.Mutex
 	sent  []time.Time
@@ -46,6 +46,15 @@ func newBeats(rate int, refresh time.Duration) *beats {
 	}
 	b.ahead = min(max(1, int(float64(rate)*ahead.Seconds())), n-1)
 	return b
+}
+
+// renew returns entry i in the present address family. Only Tap.beat calls it.
+func (b *beats) renew(i int) conntable.Connection {
+	b.entries[i] = beatEntry(i)
+	if b.six.Load() {
+		b.entries[i] = beatEntry6(i)
+	}
+	return b.entries[i]
 }
 
 func (b *beats) out(i int, now time.Time) {
@@ -94,6 +103,9 @@ func (b *beats) last() (time.Time, time.Duration) {
 // for nothing else, since records wait for it.
 func (t *Tap) beat(ctx context.Context) {
 	b := t.beats
+	for i := range b.ahead {
+		b.renew(i)
+	}
 	_, _, err := t.inj.inject(b.entries[:b.ahead])
 	b.failed(err)
 	tick := time.NewTicker(time.Second / time.Duration(t.cfg.BeatRate))
@@ -108,14 +120,14 @@ func (t *Tap) beat(ctx context.Context) {
 		b.out(i, time.Now())
 		err := t.pinger.ping(&b.entries[i])
 		turn[0] = deletion(&b.entries[i])
-		turn[1] = b.entries[(i+b.ahead)%len(b.entries)]
+		turn[1] = b.renew((i + b.ahead) % len(b.entries))
 		_, _, ierr := t.inj.inject(turn)
 		b.failed(errors.Join(err, ierr))
 	}
 }
 
-// watch judges what comes of the heartbeat, and mends what others did to the
-// tap. It may wait for the kernel's locks as long as somebody has them.
+// watch judges the heartbeat and tunes the refresh period.
+// It may wait for the kernel's locks as long as somebody has them.
 func (t *Tap) watch(ctx context.Context) {
 	tick := time.NewTicker(judgeEvery)
 	defer tick.Stop()
@@ -129,7 +141,6 @@ func (t *Tap) watch(ctx context.Context) {
 		case now = <-tick.C:
 		}
 		t.judge(t.beats.failure())
-		t.keepGuard()
 		if t.cfg.RefreshPeriod == 0 && now.Sub(tuned) >= retuneEvery {
 			t.beats.failed(t.retune())
 			tuned = now
@@ -137,20 +148,11 @@ func (t *Tap) watch(ctx context.Context) {
 	}
 }
 
-// judge decides whether the capture works, and mends what it can. trouble is
-// what failed since it last did.
+// judge decides whether the capture works. trouble is what failed since its last call.
 func (t *Tap) judge(trouble error) {
-	reason := t.mendSettings()
-	if r := t.mendInterface(); r != "" {
-		reason = r
-	}
-	if r := t.mendThreads(); r != "" {
-		reason = r
-	}
-	last := t.LastBeat()
-	if (last.IsZero() || time.Since(last) >= silentAfter) && t.noServices() {
+	reason, last := t.broken(), t.LastBeat()
+	if time.Since(last) >= judgeEvery/2 && !t.chooseFamily() {
 		t.excused = time.Now()
-		t.ready()
 	}
 	if t.excused.After(last) {
 		last = t.excused
@@ -163,8 +165,12 @@ func (t *Tap) judge(trouble error) {
 	case stuck != nil:
 		reason = *stuck
 	case silent >= silentAfter:
+		from, to := beatNet, beatAddr
+		if t.beats.six.Load() {
+			from, to = beatNet6, beatAddr6
+		}
 		reason = fmt.Sprintf("for %d s no heartbeat from %v to %v came back; does a firewall drop them or the injected records on lo, or is %s down?",
-			int(silent.Seconds()), beatNet, beatAddr, t.cfg.Interface)
+			int(silent.Seconds()), from, to, t.cfg.Interface)
 	}
 	t.setProblem(reason)
 	if reason != "" {
@@ -172,107 +178,20 @@ func (t *Tap) judge(trouble error) {
 	}
 }
 
-// noServices says whether IPVS has no virtual service: then it may not look
-// at packets at all, and no heartbeat is due.
-func (t *Tap) noServices() bool {
+// chooseFamily moves the heartbeat to an address family that has a virtual service. IPVS
+// sees a family's packets only while it has one (ip_vs_ctl.c, ip_vs_add_service). It
+// reports whether heartbeats were due until now.
+func (t *Tap) chooseFamily() (due bool) {
 	services, err := t.client.Services()
-	return err == nil && len(services) == 0
-}
-
-// mendSettings puts the kernel's settings back that somebody changed, and says
-// what is wrong if it cannot. A wrong one may harm without a sign: with
-// sync_persist_mode nothing is told of a persistent client, with sync_version 0
-// nothing of IPv6.
-func (t *Tap) mendSettings() string {
-	for _, want := range t.cfg.sysctls() {
-		if r := t.refresh.Load(); want.Name == sysctlRefresh && r != 0 {
-			want.Was = seconds(time.Duration(r))
-		}
-		now, err := readSysctl(want.Name)
-		if errors.Is(err, fs.ErrNotExist) || err == nil && want.holds(now) {
-			continue
-		}
-		if err == nil {
-			err = want.apply()
-		}
-		if err != nil {
-			return fmt.Sprintf("sysctl net.ipv4.vs.%s should be %q: %v", want.Name, want.Was, err)
-		}
-		t.log.Warn("somebody changed a setting that syncd needs; put back", "sysctl", "net.ipv4.vs."+want.Name, "was", now, "is", want.Was)
-	}
-	return ""
-}
-
-// mendInterface sets the tap's interface up again if somebody changed it, and
-// says what is wrong if it cannot. If it is gone, so is its file, and capture
-// sees it.
-func (t *Tap) mendInterface() string {
-	err := checkTUN(t.cfg.Interface)
-	if err == nil || errors.As(err, &netlink.LinkNotFoundError{}) || errors.Is(err, netlink.ErrDumpInterrupted) {
-		return "" // where addresses changed during the look, the next one shows
-	}
-	if err := setupTUN(t.cfg.Interface); err != nil {
-		return err.Error()
-	}
-	t.log.Warn("somebody changed the tap's interface; put back", "err", err)
-	return ""
-}
-
-// reopen makes the tap's interface anew that somebody deleted. The master thread
-// has a socket of the old one; it is started again when its absence is seen.
-func (t *Tap) reopen() error {
-	t.log.Warn("somebody deleted the tap's interface; making it anew", "interface", t.cfg.Interface)
-	t.linking.Lock()
-	defer t.linking.Unlock()
-	if err := t.client.StopDaemon(Master); err != nil && !errors.Is(err, unix.ESRCH) {
-		return err
-	}
-	tun, err := openTUN(t.cfg.Interface)
 	if err != nil {
-		return err
+		return true
 	}
-	t.tun.Swap(tun).Close()
-	if err := setupTUN(t.cfg.Interface); err != nil {
-		t.log.Warn("set up the tap's interface anew; trying again", "err", err)
+	if len(services) == 0 {
+		t.ready()
+		return false
 	}
-	return nil
-}
-
-// mendThreads starts a sync thread of ours that somebody stopped, and says
-// what is wrong if it cannot.
-func (t *Tap) mendThreads() string {
-	daemons, err := t.client.Daemons()
-	if err != nil {
-		return err.Error()
-	}
-	for _, want := range t.cfg.daemons() {
-		i := slices.IndexFunc(daemons, func(d Daemon) bool { return d.Role == want.Role })
-		switch {
-		case i >= 0 && t.cfg.ours(daemons[i]):
-		case i >= 0:
-			return t.cfg.foreign(daemons[i])
-		default:
-			if err := t.restart(want); err != nil {
-				return err.Error()
-			}
-			t.log.Warn("somebody stopped a sync thread; started again", "thread", want.Role.String())
-		}
-	}
-	return ""
-}
-
-// restart starts a sync thread of ours again. The master thread sends from
-// whatever address it finds, so it must find ours.
-func (t *Tap) restart(d Daemon) error {
-	if d.Role == Backup {
-		return t.client.StartDaemon(d)
-	}
-	t.linking.Lock()
-	defer t.linking.Unlock()
-	if err := checkTUN(t.cfg.Interface); err != nil {
-		return err
-	}
-	return t.client.StartDaemon(d)
+	six := !slices.ContainsFunc(services, func(s Service) bool { return s.Family == unix.AF_INET })
+	return t.beats.six.Swap(six) == six
 }
 
 // firstLine is one of joined errors, which mostly are the same one again.
@@ -294,17 +213,6 @@ func (t *Tap) setProblem(reason string) {
 			t.log.Warn("capture degraded", "reason", reason)
 		}
 	}
-}
-
-// keepGuard puts the guard back if somebody flushed the ruleset.
-func (t *Tap) keepGuard() {
-	if ok, err := t.guard.present(); err != nil || ok {
-		return
-	}
-	if t.guarded.Load() {
-		t.log.Warn("somebody removed our nftables table; putting it back", "table", t.cfg.Interface)
-	}
-	t.installGuard()
 }
 
 // forgetBeats deletes the heartbeat's entries from the kernel's table.

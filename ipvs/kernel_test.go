@@ -48,7 +48,7 @@ func TestLoopbackDown(t *testing.T) {
 	}
 	before := everything(t)
 	_, err := OpenTap(testLog(t), testConfig(t))
-	if config.ExitStatus(err) != config.BadInputStatus || !strings.Contains(err.Error(), "ip link set lo up") {
+	if !config.IsLate(err) || !strings.Contains(err.Error(), "ip link set lo up") {
 		t.Errorf("%v", err)
 	}
 	if after := everything(t); after != before {

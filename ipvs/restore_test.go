@@ -146,6 +146,11 @@ func TestKilled(t *testing.T) {
 		t.Fatal(err)
 	}
 	before := everything(t)
+	sendErrors := func() int {
+		log, _ := exec.Command("dmesg").Output() // empty without the right to read it
+		return strings.Count(string(log), "ip_vs_send_async error")
+	}
+	ofOtherTests := sendErrors()
 	dir := t.TempDir()
 	d := startDirector(t, dir, 0)
 	d.ask("find", conntable.Connection{}) // answers once it runs
@@ -177,8 +182,8 @@ func TestKilled(t *testing.T) {
 	if after := everything(t); after != before {
 		t.Errorf("before:\n%s\nafter:\n%s", before, after)
 	}
-	if log, err := exec.Command("dmesg").Output(); err == nil && strings.Contains(string(log), "ip_vs_send_async error") {
-		t.Errorf("the kernel logged:\n%s", log)
+	if n := sendErrors() - ofOtherTests; n > 0 {
+		t.Errorf("the kernel logged %d errors of its master thread", n)
 	}
 }
 

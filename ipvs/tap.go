@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -22,6 +23,7 @@ import (
 
 	"saru/conntable"
 	"saru/internal/config"
+	"saru/internal/netif"
 	"saru/syncproto/kernelsync"
 )
 
@@ -32,27 +34,30 @@ var syncGroup = netip.AddrFrom4([4]byte{224, 0, 0, 81})
 // A Tap captures what the kernel's IPVS does with its connections, and
 // injects others. It is a task. Its methods are safe for concurrent use.
 type Tap struct {
-	log    *slog.Logger
-	cfg    Config
-	client *Client
-	tun    atomic.Pointer[os.File]
-	guard  guard
-	inj    *injector
-	pinger *pinger
-	saved  saved
-	beats  *beats
-	up     chan struct{}
-	upOnce sync.Once
+	log      *slog.Logger
+	cfg      Config
+	client   *Client
+	tun      atomic.Pointer[os.File]
+	reopened chan struct{} // tun was replaced
+	links    *netif.Kernel
+	guard    guard
+	inj      *injector
+	pinger   *pinger
+	saved    saved
+	beats    *beats
+	up       chan struct{}
+	upOnce   sync.Once
 
-	mu   sync.Mutex
-	capt Captured // under mu
+	mu                        sync.Mutex
+	capt                      Captured
+	brokenSysctls, brokenPath []string // what cannot be restored
 
 	injected, deleted, bad atomic.Uint64
 	refresh                atomic.Int64 // the kernel's refresh period, ns
 	guarded                atomic.Bool
 	guardTried             bool                   // of the one goroutine that installs it
 	excused                time.Time              // of watch's goroutine: no beat was due until then
-	linking                sync.Mutex             // while the interface is made, or the master thread takes to it
+	tuning                 sync.Mutex             // while refresh and its sysctl change
 	problem                atomic.Pointer[string] // why Healthy is false
 	closeOnce              sync.Once
 	closeErr               error
@@ -94,9 +99,10 @@ func OpenTap(log *slog.Logger, cfg Config) (*Tap, error) {
 	}
 	t := &Tap{
 		log: log, cfg: cfg, client: client,
-		guard: guard{cfg.Interface, cfg.InjectPort},
-		beats: newBeats(cfg.BeatRate, maxRefresh),
-		up:    make(chan struct{}),
+		guard:    guard{cfg.Interface, cfg.InjectPort},
+		beats:    newBeats(cfg.BeatRate, maxRefresh),
+		reopened: make(chan struct{}, 1),
+		up:       make(chan struct{}),
 	}
 	if err := t.open(); err != nil {
 		return nil, err
@@ -156,28 +162,23 @@ func (t *Tap) refuseForeign() error {
 	return nil
 }
 
-func (t *Tap) start() error {
+func (t *Tap) start() (err error) {
 	if err := t.adopt(); err != nil {
 		return err
 	}
 	if err := loopbackUp(); err != nil {
 		return err
 	}
-	for _, s := range t.cfg.sysctls() {
-		if err := s.apply(); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("set sysctl: %w", err)
-		}
-	}
-	if err := setupTUN(t.cfg.Interface); err != nil {
+	if t.links, err = netif.Dial(); err != nil {
 		return err
 	}
-	t.installGuard()
-	for _, d := range t.cfg.daemons() {
-		if err := t.client.StartDaemon(d); err != nil {
-			return err
-		}
+	if err := (keptSysctls{t}).Restore(); err != nil {
+		return fmt.Errorf("set sysctl: %w", err)
 	}
-	var err error
+	_ = t.installGuard() // the tap works without it
+	if err := (keptPath{t}).Restore(); err != nil {
+		return err
+	}
 	if t.inj, err = newInjector(t.cfg.InjectPort, t.cfg.InjectID); err != nil {
 		return err
 	}
@@ -197,7 +198,7 @@ func (t *Tap) adopt() error {
 	if err != nil {
 		t.log.Warn("record of the original kernel settings lost; present ones are taken for them", "err", err)
 	}
-	left, err := t.stopDaemons()
+	left, err := t.stopDaemons(Master, Backup)
 	if err != nil {
 		return err
 	}
@@ -213,7 +214,7 @@ func (t *Tap) adopt() error {
 	}
 	if !found || len(saved.Sysctls) > had {
 		if err := saved.store(t.cfg.StateFile); err != nil {
-			return config.Bad("%v; name a writable place", err)
+			return fmt.Errorf("%w; make room, or name a writable place", err)
 		}
 	}
 	t.saved = saved
@@ -221,14 +222,14 @@ func (t *Tap) adopt() error {
 }
 
 // stopDaemons stops our sync threads, and says whether there were any.
-func (t *Tap) stopDaemons() (bool, error) {
+func (t *Tap) stopDaemons(roles ...Role) (bool, error) {
 	daemons, err := t.client.Daemons()
 	if err != nil {
 		return false, err
 	}
 	stopped := false
 	for _, d := range daemons {
-		if !t.cfg.ours(d) {
+		if !t.cfg.ours(d) || !slices.Contains(roles, d.Role) {
 			continue
 		}
 		if err := t.client.StopDaemon(d.Role); err != nil && !errors.Is(err, unix.ESRCH) {
@@ -245,31 +246,28 @@ func loopbackUp() error {
 		return fmt.Errorf("interface lo: %w", err)
 	}
 	if lo.Attrs().Flags&unix.IFF_UP == 0 {
-		return config.Bad("interface lo is down; bring it up with \"ip link set lo up\"")
+		return config.Late("interface lo is down; bring it up with \"ip link set lo up\"")
 	}
 	return nil
 }
 
-func (t *Tap) installGuard() {
+func (t *Tap) installGuard() error {
 	err := t.guard.install()
 	if err != nil && (t.guarded.Load() || !t.guardTried) {
 		t.log.Warn("other local processes can reach the tap, nftables cannot guard it", "err", err)
 	}
 	t.guarded.Store(err == nil)
 	t.guardTried = true
+	return err
 }
 
 // Run captures until ctx ends.
 func (t *Tap) Run(ctx context.Context) error {
-	if err := t.tun.Load().SetReadDeadline(time.Time{}); err != nil {
-		return fmt.Errorf("read the tap: %w", err)
-	}
-	stop := context.AfterFunc(ctx, func() { t.tun.Load().SetReadDeadline(time.Unix(1, 0)) })
-	defer stop()
-	g, gctx := errgroup.WithContext(ctx)
+	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return t.capture(ctx) })
-	g.Go(func() error { t.beat(gctx); return nil })
-	g.Go(func() error { t.watch(gctx); return nil })
+	g.Go(func() error { return t.keeper().Run(ctx) })
+	g.Go(func() error { t.beat(ctx); return nil })
+	g.Go(func() error { t.watch(ctx); return nil })
 	return g.Wait()
 }
 
@@ -281,11 +279,32 @@ func (t *Tap) ready() { t.upOnce.Do(func() { close(t.up) }) }
 
 func (t *Tap) String() string { return "kernel tap" }
 
+// capture reads the interface, and each successor of it, until ctx ends.
 func (t *Tap) capture(ctx context.Context) error {
+	for {
+		tun := t.tun.Load()
+		err := t.read(ctx, tun)
+		if ctx.Err() == nil && nameOfTUN(tun) != "" {
+			return fmt.Errorf("read the tap: %w", err)
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-t.reopened:
+		}
+	}
+}
+
+// read hands on the records from tun until it fails or ctx ends.
+func (t *Tap) read(ctx context.Context, tun *os.File) error {
+	if err := tun.SetReadDeadline(time.Time{}); err != nil {
+		return err
+	}
+	defer context.AfterFunc(ctx, func() { tun.SetReadDeadline(time.Unix(1, 0)) })()
 	buf := make([]byte, tunMTU)
 	from := netip.AddrPortFrom(syncGroup, t.cfg.CapturePort)
-	dec := kernelsync.Decoder{SyncID: t.cfg.CaptureID}
-	var c Captured
+	c := t.capt // only this goroutine writes it
+	dec := kernelsync.Decoder{SyncID: t.cfg.CaptureID, Counts: c.Decoded}
 	onRecord := func(conn *conntable.Connection) {
 		if IsBeat(conn) {
 			c.Beats++
@@ -299,20 +318,9 @@ func (t *Tap) capture(ctx context.Context) error {
 		}
 	}
 	for {
-		n, err := t.tun.Load().Read(buf)
-		switch {
-		case errors.Is(err, os.ErrDeadlineExceeded):
-			return nil
-		case errors.Is(err, unix.EBADFD): // the interface is gone
-			if err := t.reopen(); err != nil {
-				return err
-			}
-			if ctx.Err() != nil {
-				return nil
-			}
-			continue
-		case err != nil:
-			return fmt.Errorf("read the tap: %w", err)
+		n, err := tun.Read(buf)
+		if err != nil {
+			return err
 		}
 		if msg, ok := payload(buf[:n], tunAddr, from); ok {
 			// What is malformed is counted by its reason.
@@ -414,6 +422,9 @@ func (t *Tap) close() error {
 		}
 		add(t.inj.close())
 	}
+	if t.links != nil {
+		add(t.links.Close())
+	}
 	if t.pinger != nil {
 		add(t.pinger.close())
 	}
@@ -422,7 +433,7 @@ func (t *Tap) close() error {
 		add(t.client.Close())
 		return errors.Join(errs...)
 	}
-	_, err := t.stopDaemons()
+	_, err := t.stopDaemons(Master, Backup)
 	add(err)
 	if t.guarded.Load() {
 		add(t.guard.remove())

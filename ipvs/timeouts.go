@@ -87,6 +87,8 @@ func (t *Tap) retune() error {
 	if want == time.Duration(t.refresh.Load()) {
 		return nil
 	}
+	t.tuning.Lock()
+	defer t.tuning.Unlock()
 	if err := writeSysctl(sysctlRefresh, seconds(want)); err != nil {
 		return fmt.Errorf("set sysctl: %w", err)
 	}

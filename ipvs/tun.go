@@ -7,7 +7,6 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
-	"slices"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -33,7 +32,7 @@ var tunAddr = netip.MustParseAddr("169.254.81.48")
 func openTUN(name string) (_ *os.File, err error) {
 	fd, err := unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return nil, config.Bad("interface %q: /dev/net/tun: %v; load the tun module, and run as root", name, err)
+		return nil, config.Late("interface %q: /dev/net/tun: %v; load the tun module, and run as root", name, err)
 	}
 	defer func() {
 		if err != nil {
@@ -70,29 +69,27 @@ func removeTUN(f *os.File) error {
 		cerr := raw.Control(func(fd uintptr) { err = unix.IoctlSetInt(int(fd), unix.TUNSETPERSIST, 0) })
 		err = errors.Join(err, cerr)
 	}
+	if errors.Is(err, unix.EBADFD) { // already deleted
+		err = nil
+	}
 	if err = errors.Join(err, f.Close()); err != nil {
 		return fmt.Errorf("remove the TUN interface: %w", err)
 	}
 	return nil
 }
 
-// checkTUN says in what the interface is not as setupTUN made it.
-func checkTUN(name string) error {
-	link, err := netlink.LinkByName(name)
-	if err != nil {
-		return fmt.Errorf("interface %q: %w", name, err)
+// nameOfTUN returns the name of the interface that f is attached to, or "" if that was
+// deleted.
+func nameOfTUN(f *os.File) (name string) {
+	if raw, err := f.SyscallConn(); err == nil {
+		_ = raw.Control(func(fd uintptr) { // a closed file has no interface
+			var req unix.Ifreq
+			if unix.IoctlIfreq(int(fd), unix.TUNGETIFF, &req) == nil {
+				name = req.Name()
+			}
+		})
 	}
-	if a := link.Attrs(); a.Flags&net.FlagUp == 0 || a.MTU != tunMTU || a.TxQLen != tunQueue {
-		return fmt.Errorf("interface %q: %v, MTU %d, queue %d; must be up, %d, %d", name, a.Flags, a.MTU, a.TxQLen, tunMTU, tunQueue)
-	}
-	addrs, err := netlink.AddrList(link, netlink.FAMILY_V4)
-	switch {
-	case slices.ContainsFunc(addrs, func(a netlink.Addr) bool { return a.IP.Equal(tunAddr.AsSlice()) }):
-		return nil // even if others' addresses changed during the look
-	case err != nil:
-		return fmt.Errorf("interface %q: list addresses: %w", name, err)
-	}
-	return fmt.Errorf("interface %q: has no address %v", name, tunAddr)
+	return name
 }
 
 // setupTUN gives the interface its address and brings it up; repeating it

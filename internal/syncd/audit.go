@@ -114,7 +114,7 @@ func (a *audit) pass(ctx context.Context) {
 	a.seen = newSeen(e.table.Len() + e.table.Tombstones())
 	a.missing.turn()
 	a.strange.turn()
-	err := e.kernel.Entries(func() error {
+	skipped, err := e.readTable(func() error {
 		if !a.pacer.afford(ctx, 0) {
 			return ctx.Err()
 		}
@@ -122,7 +122,7 @@ func (a *audit) pass(ctx context.Context) {
 		a.at, a.calm = e.clock.Next(), e.toKernel.idle()
 		return nil
 	}, a.entry)
-	if err == nil && ctx.Err() == nil {
+	if err == nil && ctx.Err() == nil && a.excuse(skipped) {
 		a.lookForMissing(ctx)
 	}
 	a.pacer.account()
@@ -210,7 +210,7 @@ func (a *audit) unknown(k *Entry) {
 		if a.strange.again(&k.Key) >= 2 {
 			a.delete(k)
 		}
-	case injected || !tellable(k):
+	case injected || !tellable(k) || a.e.clientless(&k.Connection):
 	case a.strange.again(&k.Key) >= 2:
 		a.e.take(k, a.e.newsFor())
 		a.add(&a.counts.Told)

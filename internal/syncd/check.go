@@ -34,7 +34,7 @@ func Check(w io.Writer, s *Settings) error {
 		return err
 	}
 	fmt.Fprintf(w, "IPVS           yes, version %d.%d.%d\n", info.Major, info.Minor, info.Patch)
-	fmt.Fprintf(w, "table          %s\n", tableVerdict(info.TableSize))
+	fmt.Fprintf(w, "table          %s\n", tableVerdict(info.TableSize, ipvs.TableGrows()))
 	daemons, err := c.Daemons()
 	if err != nil {
 		return err
@@ -67,7 +67,10 @@ func checkModule() error {
 }
 
 // tableVerdict says whether the kernel's table is large enough to be of use.
-func tableVerdict(buckets uint32) string {
+func tableVerdict(buckets uint32, grows bool) string {
+	if grows {
+		return "the kernel resizes it as needed"
+	}
 	if buckets > smallTable {
 		return fmt.Sprintf("%d buckets", buckets)
 	}

@@ -12,10 +12,15 @@ import (
 )
 
 func TestTableVerdict(t *testing.T) {
-	if s := tableVerdict(1 << 12); !strings.Contains(s, "conn_tab_bits=20") {
+	if s := tableVerdict(1<<12, false); !strings.Contains(s, "conn_tab_bits=20") {
 		t.Errorf("the kernel's default: %s", s)
 	}
-	if s := tableVerdict(1 << 20); strings.Contains(s, "conn_tab_bits") {
+	for _, buckets := range []uint32{0, 256} { // Linux 7.1, before and after the first service
+		if s := tableVerdict(buckets, true); strings.Contains(s, "buckets") {
+			t.Errorf("a table that grows: %s", s)
+		}
+	}
+	if s := tableVerdict(1<<20, false); strings.Contains(s, "conn_tab_bits") {
 		t.Errorf("a large table: %s", s)
 	}
 }

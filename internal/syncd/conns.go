@@ -1,6 +1,7 @@
 package syncd
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -125,9 +126,16 @@ type Picker struct {
 	owned, foreign        bool
 }
 
+// stateAliases are the names that the first release had for states of SCTP.
+var stateAliases = map[string]string{
+	"COOKIE_SENT": "C-SENT", "COOKIE_REPLIED": "C-REPLIED", "COOKIE_WAIT": "C-WAIT", "COOKIE_ECHOED": "C-ECHOED",
+	"SHUTDOWN_SENT": "S-SENT", "SHUTDOWN_RECEIVED": "S-RECEIVED", "SHUTDOWN_ACK_SENT": "S-ACK-SENT",
+}
+
 // ParseFilter checks a query of GET /conns.
 func ParseFilter(v url.Values) (*Picker, error) {
 	p := &Picker{state: v.Get("state")}
+	p.state = cmp.Or(stateAliases[strings.ToUpper(p.state)], p.state)
 	var errs [6]error
 	p.proto, errs[0] = parseProtocol(v.Get("proto"))
 	p.client, errs[1] = parseEnd("client", v.Get("client"))

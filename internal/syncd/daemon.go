@@ -62,7 +62,7 @@ func (d *daemon) run(ctx context.Context, log *slog.Logger, s *Settings, o Optio
 	r.setLevel(s.Level)
 	tasks := []task.Task{d.kernel, d.engine, r}
 	if d.engine.deferral != nil {
-		tasks = append(tasks, d.engine.deferral)
+		tasks = append(tasks, d.engine.deferral, d.engine.deferral.keeper)
 	}
 	if d.bridge != nil {
 		tasks = append(tasks, d.bridge)

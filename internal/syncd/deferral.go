@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,6 +17,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"saru/conntable"
+	"saru/internal/desired"
 	"saru/internal/metrics"
 	"saru/ipvs/firstpacket"
 )
@@ -29,7 +31,7 @@ type gate interface {
 	Run(ctx context.Context) error
 	Accept(id uint32) error
 	SetTargets(targets map[netip.AddrPort]struct{}) error
-	Restore() (bool, error)
+	Dropped() uint64
 	Close() error
 }
 
@@ -48,6 +50,9 @@ type deferral struct {
 	log  *slog.Logger
 	max  time.Duration
 	gate gate
+
+	keeper *desired.Keeper // of the gate's table; a task of its own
+	broken atomic.Pointer[string]
 
 	// usable reports whether a peer could know before max has passed; known,
 	// whether the mirror had the connection before.
@@ -86,6 +91,7 @@ type DeferCounts struct {
 	Acked    uint64 `json:"acknowledged"` // of them let go since a peer has the connection
 	Late     uint64 `json:"late"`         // and since the time was over
 	Passed   uint64 `json:"passed"`       // never held: known before, no peer, no module, or too many
+	Dropped  uint64 `json:"dropped"`      // by the kernel while held; counted as let go, too
 	MaxMS    int64  `json:"max_ms"`
 	Waiting  int    `json:"waiting"`
 	InEffect bool   `json:"in_effect"` // there are a peer and the module
@@ -94,12 +100,32 @@ type DeferCounts struct {
 // openDeferral makes the gate. Run must follow.
 func openDeferral(log *slog.Logger, limit time.Duration, usable func() bool, known func(opening) bool) (*deferral, error) {
 	d := newDeferral(log, limit, usable, known)
-	var err error
-	d.gate, err = firstpacket.Open(d.arrived)
+	gate, err := firstpacket.Open(d.arrived)
 	if err != nil {
 		return nil, err
 	}
+	d.gate, d.keeper = gate, desired.NewKeeper(d.found, gate.Table())
 	return d, nil
+}
+
+// found takes the keeper's findings about the gate's table.
+func (d *deferral) found(table desired.Thing, f desired.Finding) {
+	why := strings.Join(f.Broken, "; ")
+	d.broken.Store(&why)
+	switch {
+	case why != "":
+		d.log.Warn("first packets are not deferred", "why", why)
+	case len(f.Restored) > 0:
+		d.log.Warn("restored what another program changed", "what", table.String())
+	}
+}
+
+// trouble says what cannot be restored, or is empty.
+func (d *deferral) trouble() string {
+	if d == nil || d.broken.Load() == nil {
+		return ""
+	}
+	return *d.broken.Load()
 }
 
 func newDeferral(log *slog.Logger, limit time.Duration, usable func() bool, known func(opening) bool) *deferral {
@@ -288,16 +314,8 @@ func (d *deferral) watchDeadlines(ctx context.Context) {
 	}
 }
 
-// setTargets says what is held: what goes to these services, or real servers. It
-// is called every two seconds, and mends then what others did to the gate.
+// setTargets says what is held: what goes to these services, or real servers.
 func (d *deferral) setTargets(s *Services) error {
-	again, err := d.gate.Restore()
-	if err != nil {
-		return err
-	}
-	if again {
-		d.log.Warn("somebody changed the rules that hold first packets back; they are made again")
-	}
 	targets := map[netip.AddrPort]struct{}{}
 	for t := range s.Targets {
 		if t.Protocol == protoTCP || t.FWMark != 0 {
@@ -319,7 +337,7 @@ func (d *deferral) counts() *DeferCounts {
 	d.mu.Unlock()
 	return &DeferCounts{
 		Held: d.deferred.Load(), Acked: d.acked.Load(), Late: d.late.Load(), Passed: d.passed.Load(),
-		MaxMS: d.max.Milliseconds(), Waiting: waiting, InEffect: d.usable(),
+		MaxMS: d.max.Milliseconds(), Waiting: waiting, InEffect: d.usable(), Dropped: d.gate.Dropped(),
 	}
 }
 
@@ -333,6 +351,7 @@ func (c *DeferCounts) scrape(s *metrics.Sink) {
 	s.Counter("defer_held_total", "First packets that were held back.", c.Held)
 	s.Counter("defer_acknowledged_total", "First packets let go since a peer has the connection.", c.Acked)
 	s.Counter("defer_late_total", "First packets let go since the time was over.", c.Late)
+	s.Counter("defer_dropped_total", "Deferred packets that the kernel dropped, as it does when a firewall is reloaded.", c.Dropped)
 	s.Counter("defer_passed_total", "First packets that were not held back: known before, no peer, no module, or too many.", c.Passed)
 }
 
@@ -342,6 +361,9 @@ func (c *DeferCounts) print(w io.Writer) {
 	}
 	fmt.Fprintf(w, "  defer        %s held back, %d of them until a peer had the connection, %d for all of %d ms; %d passed, %d waiting\n",
 		number(int(c.Held), "first packet"), c.Acked, c.Late, c.MaxMS, c.Passed, c.Waiting)
+	if c.Dropped > 0 {
+		fmt.Fprintf(w, "               %d dropped by the kernel, as at a firewall reload; clients send them again\n", c.Dropped)
+	}
 	if !c.InEffect {
 		fmt.Fprintf(w, "  DEFER IS NOT IN EFFECT: no peer is heard, or the kernel module is not loaded\n")
 	}
@@ -367,6 +389,9 @@ func (e *Engine) deferFirst(limit time.Duration) (err error) {
 func (e *Engine) knows(k opening, limit time.Duration) bool {
 	var r conntable.Record
 	key := conntable.Key{Client: k.client, Virtual: k.target, Protocol: protoTCP}
+	if e.owner.IsProbe(&key) {
+		return true // it is never announced, so no receipt would come
+	}
 	return e.table.Lookup(key, &r) && !r.Deleted && slices.Contains([]uint16{tcpEstablished, tcpSynSent, tcpSynRecv}, r.State) &&
 		time.Duration(e.clock.Now()-min(r.Version.Clock, e.clock.Now()))*time.Microsecond > limit
 }

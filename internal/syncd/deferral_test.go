@@ -34,7 +34,7 @@ func (g *fakeGate) Accept(id uint32) error {
 	return nil
 }
 
-func (g *fakeGate) Restore() (bool, error) { return false, nil }
+func (g *fakeGate) Dropped() uint64 { return 0 }
 
 func (g *fakeGate) SetTargets(t map[netip.AddrPort]struct{}) error {
 	g.mu.Lock()

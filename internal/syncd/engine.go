@@ -14,6 +14,7 @@ import (
 	"saru/internal/seal"
 	"saru/internal/suspend"
 	"saru/internal/task"
+	"saru/ipvs"
 	"saru/syncproto/peer"
 )
 
@@ -89,6 +90,8 @@ type Engine struct {
 	sleep    suspend.Clock
 	woke     atomic.Pointer[time.Time] // after the last suspension; nil: there was none
 	unread   atomic.Pointer[string]    // why the last reload was refused; nil: it was not
+
+	skipped atomic.Pointer[ipvs.UnreadableError] // by the last reading of the kernel's table
 
 	capture    capture
 	deliveries sync.Pool                 // of *delivery: several goroutines deliver

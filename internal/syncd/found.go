@@ -65,7 +65,7 @@ func await(ctx context.Context, ch <-chan struct{}) bool {
 func (e *Engine) takeFound(ctx context.Context) error {
 	f := e.finding
 	start := time.Now()
-	err := e.kernel.Entries(func() error {
+	_, err := e.readTable(func() error {
 		if !f.passed && time.Since(start) >= foundAtOnce {
 			f.passed = true
 			e.log.Info("the kernel's table is long: reading it goes on while its connections are mirrored", "entries", f.entries.Load())
@@ -109,7 +109,7 @@ func (e *Engine) foundOne(k *Entry) {
 		case e.isOurs(told.Version):
 		case !other && told.State == k.State && (told.Remaining-k.Remaining).Abs() <= refreshSlack:
 		case earlier && e.continues(&found, &told), e.usedAfter(&found, &told):
-			if e.wants(&k.Connection) {
+			if e.announces(&k.Connection) {
 				e.announceInstead(told.Version, &found)
 			}
 			return

@@ -120,7 +120,7 @@ func (e *Engine) readHandshakes(ctx context.Context) (told int, err error) {
 	defer cancel()
 	var at conntable.Version
 	read := 0
-	err = e.kernel.Entries(func() error {
+	_, err = e.readTable(func() error {
 		switch {
 		case read > handshakesAmong:
 			return errLongTable
@@ -132,7 +132,7 @@ func (e *Engine) readHandshakes(ctx context.Context) (told int, err error) {
 		return ctx.Err()
 	}, func(k *Entry) {
 		read++
-		if k.Protocol == kernelsync.ProtoTCP && k.State == tcpSynRecv && !k.Synced && e.wants(&k.Connection) && e.tellHandshake(k, at) {
+		if k.Protocol == kernelsync.ProtoTCP && k.State == tcpSynRecv && !k.Synced && e.announces(&k.Connection) && e.tellHandshake(k, at) {
 			told++
 		}
 	})

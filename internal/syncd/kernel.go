@@ -27,7 +27,8 @@ type Kernel interface {
 	// Entries calls fn with what the kernel's table holds now, which is no
 	// snapshot: what comes and goes meanwhile may be missed, or told twice.
 	// Before each slice that it reads it calls pace, on the same goroutine,
-	// and ends with its error. fn does not keep the Entry.
+	// and ends with its error. fn does not keep the Entry. After an
+	// *ipvs.UnreadableError fn has had all other entries.
 	Entries(pace func() error, fn func(*Entry)) error
 	// Services tells the real servers that there are, and how many
 	// connections the kernel counts at them.
@@ -56,8 +57,9 @@ type Target struct {
 // Services is what IPVS is configured for.
 type Services struct {
 	Targets     map[Target]struct{}
-	Connections int // active and inactive, at all real servers
-	Buckets     int // of the kernel's connection table; 0: not known
+	Connections int  // active and inactive, at all real servers
+	Buckets     int  // of the kernel's connection table; 0: not known
+	Grows       bool // the kernel resizes that table by itself
 	Items       []peer.ServiceItem
 }
 

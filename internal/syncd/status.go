@@ -125,7 +125,7 @@ func (e *Engine) Status() Status {
 	waiting, _ := e.toKernel.progress()
 	st := Status{
 		Node: e.node, Synced: e.Synced(), Source: k.Source, NotCovered: slices.Concat(k.NotCovered, noSourceCovers),
-		Degraded: cmp.Or(e.session.Namesake(), e.session.Trouble(), k.Degraded),
+		Degraded: cmp.Or(e.session.Namesake(), e.session.Trouble(), k.Degraded, e.deferral.trouble()),
 		Filter:   e.filter.Load().String(), Filtered: e.filtered.Load(),
 		UptimeS: time.Since(e.started).Round(time.Millisecond).Seconds(),
 		Connections: ConnectionCounts{
@@ -147,12 +147,15 @@ func (e *Engine) Status() Status {
 	if w := st.Connections.full(); w != "" {
 		st.Warnings = append(st.Warnings, w)
 	}
+	if skipped := e.skipped.Load(); skipped != nil {
+		st.Warnings = append(st.Warnings, "the kernel's connection table: "+skipped.Error())
+	}
 	if why := e.unread.Load(); why != nil {
 		st.Warnings = append(st.Warnings, "the last reload was refused, and the old configuration stays in force: "+*why)
 	}
 	if s := e.services.Load(); s != nil {
 		st.Connections.Kernel, st.Connections.Buckets = s.Connections, s.Buckets
-		if w := st.Connections.crowded(); w != "" {
+		if w := st.Connections.crowded(); w != "" && !s.Grows {
 			st.Warnings = append(st.Warnings, w)
 		}
 	}

@@ -99,7 +99,7 @@ func (k lister) Services() (Services, error) {
 		return out, err
 	}
 	info, err := k.client.Info()
-	out.Buckets = int(info.TableSize)
+	out.Buckets, out.Grows = int(info.TableSize), ipvs.TableGrows()
 	return out, err
 }
 

@@ -12,7 +12,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/config"
 	"saru/internal/testnet"
 )
 
@@ -91,7 +90,7 @@ func TestFullDisk(t *testing.T) {
 	cmd.Env = append(os.Environ(), envDirector+"="+path)
 	var said bytes.Buffer
 	cmd.Stderr = &said
-	if err := testnet.Within(l.Nodes[0], cmd.Run); err == nil || cmd.ProcessState.ExitCode() != config.BadInputStatus || !strings.Contains(said.String(), "no space left on device") {
+	if err := testnet.Within(l.Nodes[0], cmd.Run); err == nil || cmd.ProcessState.ExitCode() != 1 || !strings.Contains(said.String(), "no space left on device") {
 		t.Errorf("%v, and said %s", err, said.String())
 	}
 	l.asBefore(0)

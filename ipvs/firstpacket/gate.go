@@ -4,8 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"os"
+	"slices"
+	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -35,7 +39,10 @@ type Gate struct {
 	arrived func(Packet)
 	file    *os.File
 	raw     syscall.RawConn
-	targets map[netip.AddrPort]struct{} // of the one goroutine that sets them
+	dropped atomic.Uint64
+
+	mu      sync.Mutex
+	targets map[netip.AddrPort]struct{}
 }
 
 // Open makes the table and the queue. From Run on arrived is called with each
@@ -97,13 +104,15 @@ func (g *Gate) Run(ctx context.Context) error {
 			return fmt.Errorf("defer: read the queue: %w", err)
 		}
 		for rest := b[:n]; len(rest) > 0; {
-			p, ok, answer, _, more, err := next(rest)
+			p, ok, answer, errno, more, err := next(rest)
 			if err != nil {
 				return err
 			}
 			rest = more
 			switch {
-			case answer: // a packet that is gone: nothing to be done
+			case answer && errno == unix.ENOENT: // to the verdict for a packet that is gone
+				g.dropped.Add(1)
+			case answer:
 			case ok:
 				g.arrived(p)
 			default:
@@ -121,9 +130,15 @@ func (g *Gate) Accept(id uint32) error {
 	return nil
 }
 
+// Dropped counts packets that the kernel dropped while they were held. It empties all
+// queues of a network namespace when any netfilter hook is removed, as by a firewall's
+// reload (net/netfilter/nfnetlink_queue.c, nfqnl_nf_hook_drop).
+func (g *Gate) Dropped() uint64 { return g.dropped.Load() }
+
 // SetTargets says which packets are held: those to these addresses and ports.
-// One goroutine calls it.
 func (g *Gate) SetTargets(targets map[netip.AddrPort]struct{}) error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
 	var add, gone []netip.AddrPort
 	for t := range targets {
 		if _, had := g.targets[t]; !had {
@@ -146,9 +161,10 @@ func (g *Gate) SetTargets(targets map[netip.AddrPort]struct{}) error {
 }
 
 // Restore makes the table again if somebody took it away or changed it, and
-// reports whether it did: until then no packet was held. One goroutine calls it,
-// the one that calls SetTargets.
+// reports whether it did: until then no packet was held.
 func (g *Gate) Restore() (bool, error) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
 	n, err := holds()
 	if err != nil || n == len(g.targets) {
 		return false, err
@@ -156,9 +172,7 @@ func (g *Gate) Restore() (bool, error) {
 	if err := install(queue); err != nil {
 		return false, err
 	}
-	targets := g.targets
-	g.targets = map[netip.AddrPort]struct{}{}
-	return true, g.SetTargets(targets)
+	return true, change(slices.Collect(maps.Keys(g.targets)), nil)
 }
 
 // Clean removes the table that a gate left that was not closed.

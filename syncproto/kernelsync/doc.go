@@ -8,6 +8,9 @@
 // hold memory; encoding a decoded record and decoding it again gives the same
 // connection.
 //
+// Linux 6.1.194 and 6.12.121 are stricter than that: they also drop a template with a
+// client port, and a connection whose client port contradicts its NO_CPORT flag.
+//
 // The exception: a message's number of records is one byte, which wraps in large
 // messages. The kernel reads as many records as the byte says; this package reads
 // them until the size of the message is reached.

@@ -1,0 +1,67 @@
+package ipvs
+
+import (
+	"os/exec"
+	"strings"
+	"testing"
+
+	"saru/internal/testnet"
+)
+
+func sh(t *testing.T, script string) {
+	t.Helper()
+	if out, err := exec.Command("sh", "-ec", script).CombinedOutput(); err != nil {
+		t.Fatalf("%s: %v: %s", script, err, out)
+	}
+}
+
+// awaitBeats waits until the tap is healthy and heartbeats that were sent after the call
+// have come back.
+func awaitBeats(t *testing.T, tap *Tap, when string) {
+	t.Helper()
+	before := tap.Stats().Beats
+	testnet.Await(t, "heartbeats "+when, func() bool {
+		ok, _ := tap.Healthy()
+		return ok && tap.Stats().Beats > before+uint64(tap.cfg.BeatRate)
+	})
+}
+
+// The heartbeat works with services of either address family alone.
+func TestHeartbeatFollowsTheFamily(t *testing.T) {
+	if !inside(t) {
+		return
+	}
+	sh(t, "ip link set lo up; ipvsadm -A -t [fd97::100]:80 -s rr")
+	tap, err := OpenTap(testLog(t), testConfig(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	running(t, tap)
+	awaitBeats(t, tap, "with IPv6 alone")
+	sh(t, "ipvsadm -A -t "+vip+":80 -s rr; ipvsadm -D -t [fd97::100]:80")
+	awaitBeats(t, tap, "with IPv4 alone")
+	sh(t, "ipvsadm -A -f 7 -6 -s rr; ipvsadm -D -t "+vip+":80")
+	awaitBeats(t, tap, "with an IPv6 fwmark alone")
+	if n := tap.Stats().Records; n != 0 {
+		t.Errorf("%d heartbeats were taken for connections", n)
+	}
+}
+
+// The tap names what it cannot restore, goes on running, and recovers by itself.
+func TestInterfaceIsTakenAway(t *testing.T) {
+	if !inside(t) {
+		return
+	}
+	tap := servingTap(t)
+	// This process stands still meanwhile, so that the tap cannot be quicker.
+	sh(t, `trap 'kill -CONT $PPID' EXIT; kill -STOP $PPID; ip link del syncd0; ip link add syncd0 type veth`)
+	testnet.Await(t, "the tap names the obstacle", func() bool {
+		_, why := tap.Healthy()
+		return strings.Contains(why, "is not a TUN interface")
+	})
+	sh(t, "ip link del syncd0")
+	awaitBeats(t, tap, "after the obstacle has gone")
+	sh(t, `trap 'kill -CONT $PPID' EXIT; kill -STOP $PPID; ip link set syncd0 down; ip link set syncd0 name other0`)
+	awaitBeats(t, tap, "after a rename")
+	sh(t, "! ip link show other0")
+}
