@@ -15,6 +15,9 @@ import (
 )
 
 func client(f *cli.Flags) (*control.Client, error) {
+	if f.Socket != "" {
+		return control.NewClient(f.Socket), nil
+	}
 	socket, err := director.Socket(f.Config)
 	if err != nil {
 		return nil, err
@@ -23,7 +26,7 @@ func client(f *cli.Flags) (*control.Client, error) {
 }
 
 func statusCommand(f *cli.Flags) *cobra.Command {
-	return cli.StatusCommand("The whole cluster: members, states, shares, epoch, lease",
+	return cli.StatusCommand("Show the cluster's members, their states and shares, and any faults",
 		func() (*control.Client, error) { return client(f) },
 		func() cli.Answer { return new(director.Status) })
 }
@@ -47,7 +50,7 @@ func tellCommand(f *cli.Flags, use, short string, within time.Duration) *cobra.C
 
 func weightCommand(f *cli.Flags) *cobra.Command {
 	return &cobra.Command{
-		Use: "weight N", Short: "Change this director's weight until the daemon starts again, or reloads another one",
+		Use: "weight N", Short: "Set this director's weight, until a restart or a reload that changes cluster.weight",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) != 1 {
 				return config.Bad("'%s' takes the new weight, 1 to %d", cmd.CommandPath(), partition.MaxWeight)
@@ -72,7 +75,7 @@ func weightCommand(f *cli.Flags) *cobra.Command {
 
 func checkCommand(f *cli.Flags) *cobra.Command {
 	return &cobra.Command{
-		Use: "check", Short: "Validate the configuration, and what the kernel can do", Args: cli.NoArgs,
+		Use: "check", Short: "Check the configuration, the kernel and the LAN", Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			s, err := director.Load(f.Config)
 			if err != nil {

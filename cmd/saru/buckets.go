@@ -14,7 +14,7 @@ import (
 func bucketsCommand(f *cli.Flags) *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
-		Use: "buckets", Short: "Say who has each bucket, and how many packets of it were admitted and refused here", Args: cli.NoArgs,
+		Use: "buckets", Short: "List each bucket's owner, and its packets accepted and dropped here", Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, err := client(f)
 			if err != nil {

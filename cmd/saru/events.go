@@ -16,7 +16,7 @@ import (
 func eventsCommand(f *cli.Flags) *cobra.Command {
 	var asJSON, follow bool
 	cmd := &cobra.Command{
-		Use: "events", Short: "What happened, and why: states, masters, moves of shares; the last 1,000",
+		Use: "events", Short: "List the last 1,000 changes of states, masters and shares, with their causes",
 		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, err := client(f)
@@ -47,7 +47,7 @@ func eventsCommand(f *cli.Flags) *cobra.Command {
 		},
 	}
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print one JSON object a line")
-	cmd.Flags().BoolVar(&follow, "follow", false, "go on with what happens from now on")
+	cmd.Flags().BoolVar(&follow, "follow", false, "keep printing new events")
 	return cmd
 }
 

@@ -16,8 +16,8 @@ func explainCommand(f *cli.Flags) *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "explain PROTOCOL CLIENT VIP",
-		Short: "Say which director takes a flow, and why",
-		Long: `Say which director takes a flow, and why.
+		Short: "Show which director accepts a flow, and why",
+		Long: `Show which director accepts a flow, and why.
 
 PROTOCOL is tcp, udp, sctp, icmp or a number. CLIENT and VIP have a port where
 the protocol has ports, and none where it has not.`,

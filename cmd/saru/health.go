@@ -18,8 +18,8 @@ func healthCommand(f *cli.Flags) *cobra.Command {
 	var icinga bool
 	cmd := &cobra.Command{
 		Use:   "health",
-		Short: "Say in one line whether clients are served; ends with status 0, 1 or 2",
-		Long: `Say in one line whether clients are served, and what is wrong.
+		Short: "Report in one line whether clients are served; exit with status 0, 1 or 2",
+		Long: `Report in one line whether clients are served, and what is wrong.
 
 The exit status is 0 if all is well, 1 if all clients are served but something
 needs attention, and 2 if clients are not served or the daemon does not answer.`,
@@ -41,7 +41,7 @@ needs attention, and 2 if clients are not served or the daemon does not answer.`
 			return cli.Exit(h.Level)
 		},
 	}
-	cmd.Flags().BoolVar(&icinga, "icinga", false, "print it as a plugin of Icinga or Nagios, with performance data; status 3 if only root may ask")
+	cmd.Flags().BoolVar(&icinga, "icinga", false, "print it as a plugin of Icinga or Nagios, with performance data; status 3 if permission is denied")
 	return cmd
 }
 

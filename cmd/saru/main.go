@@ -25,15 +25,21 @@ func command() *cobra.Command {
 	p := &cli.Program{
 		Name: "saru", Short: "Divide the clients of a virtual address between all directors of a cluster",
 		Version: version, ConfigPath: director.DefaultConfigPath,
-		KeepHelp: "leave the closed tables, addresses and settings in place at the end",
+		KeepHelp: "leave the closed tables, addresses and settings in the kernel on exit",
 		Run:      run,
 	}
 	root := p.Command(&f)
-	root.AddCommand(statusCommand(&f), healthCommand(&f), eventsCommand(&f), weightCommand(&f), explainCommand(&f), bucketsCommand(&f), keygenCommand(), checkCommand(&f),
-		tellCommand(&f, "drain", "Give the share away, keep the membership; returns when it is gone", director.DrainWithin+cli.AnswerWithin),
-		tellCommand(&f, "undrain", "Take a share again", cli.AnswerWithin),
+	root.AddCommand(keygenCommand(), checkCommand(&f))
+	for _, c := range []*cobra.Command{
+		statusCommand(&f), healthCommand(&f), eventsCommand(&f), weightCommand(&f), explainCommand(&f), bucketsCommand(&f),
+		tellCommand(&f, "drain", "Move this director's share to the others, and wait until it has moved", director.DrainWithin+cli.AnswerWithin),
+		tellCommand(&f, "undrain", "End a drain and take a share again", cli.AnswerWithin),
 		tellCommand(&f, "freeze", "Stop all planned moves of shares, on all directors", cli.AnswerWithin),
-		tellCommand(&f, "unfreeze", "Let shares move again", cli.AnswerWithin))
+		tellCommand(&f, "unfreeze", "Allow planned moves again", cli.AnswerWithin),
+	} {
+		c.Flags().StringVar(&f.Socket, "socket", "", "the daemon's control socket (default: control.socket of the configuration)")
+		root.AddCommand(c)
+	}
 	return root
 }
 

@@ -33,6 +33,7 @@ type Program struct {
 // Flags are what every command line has.
 type Flags struct {
 	Config string
+	Socket string // of the daemon to ask; "": the configuration names it
 	Keep   bool
 	Debug  bool
 	Level  slog.LevelVar // of the log; Debug's when the daemon starts

@@ -161,6 +161,15 @@ func explain(path, text string, v any, err error) error {
 		}
 		return Bad("%s:%d:%d: %s%s", path, row, col, key, plain(strings.TrimPrefix(dec.Error(), "toml: ")))
 	}
+	if value, is := errors.AsType[notDuration](err); is { // without quotes, the decoder gives no position
+		lines := strings.Split(text, "\n")
+		for n, line := range lines {
+			if errors.Is(toml.Unmarshal([]byte(strings.Join(lines[:n+1], "\n")), v), value) {
+				key, _, _ := strings.Cut(line, "=")
+				return Bad("%s:%d: key %q: %v", path, n+1, strings.TrimSpace(key), value)
+			}
+		}
+	}
 	return Bad("%s: %s", path, strings.TrimPrefix(err.Error(), "toml: "))
 }
 
@@ -200,11 +209,18 @@ type Duration time.Duration
 // shortest is the shortest Duration but 0 that there is a use for.
 const shortest = time.Millisecond
 
+// A notDuration is text that stands where a Duration belongs.
+type notDuration string
+
+func (n notDuration) Error() string {
+	return fmt.Sprintf("%q is not a duration such as \"300ms\"", string(n))
+}
+
 // UnmarshalText parses what time.ParseDuration does.
 func (d *Duration) UnmarshalText(b []byte) error {
 	v, err := time.ParseDuration(string(b))
 	if err != nil {
-		return fmt.Errorf("%q is not a duration such as \"300ms\"", b)
+		return notDuration(b)
 	}
 	if v != 0 && v.Abs() < shortest {
 		return fmt.Errorf("%q is too short; no key takes less than %v", b, shortest)

@@ -91,3 +91,16 @@ func TestNumbersForDurations(t *testing.T) {
 		}
 	}
 }
+
+// The decoder gives no position for a number or boolean in place of a duration.
+func TestWrongDurationsNameTheirLine(t *testing.T) {
+	for _, value := range []string{"0.3", "true", `"300"`} {
+		var v struct {
+			Lease Duration `toml:"lease"`
+		}
+		err := Parse("f", "# lease = "+value+"\nlease = "+value, &v)
+		if err == nil || !strings.HasPrefix(err.Error(), "f:2:") || !strings.Contains(err.Error(), "lease") {
+			t.Errorf("lease = %s: %v", value, err)
+		}
+	}
+}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -26,8 +27,10 @@ func Check(w io.Writer, s *Settings) error {
 	if s.file.blank() {
 		fmt.Fprintf(w, "WARNING        saru will not start: %s\n", howToBegin)
 	}
-	if says := s.fragile(); says != "" {
-		fmt.Fprintf(w, "WARNING        %s\n", says)
+	for _, share := range s.shares() {
+		for _, says := range share.warnings() {
+			fmt.Fprintf(w, "WARNING        %s\n", says)
+		}
 	}
 	if len(s.VIPs) == 0 {
 		fmt.Fprintln(w, "share          none: no addresses are configured, membership only")
@@ -54,6 +57,26 @@ func Check(w io.Writer, s *Settings) error {
 		}
 	}
 	return nil
+}
+
+// warnings returns what is allowed in a share's settings, but risky.
+func (s *Settings) warnings() (all []string) {
+	if says := s.fragile(); says != "" && s.rank == 0 {
+		all = append(all, says)
+	}
+	ofVRRP := func(key string, mac net.HardwareAddr) {
+		// 00:00:5e:00:01:ID for IPv4, 00:00:5e:00:02:ID for IPv6 (RFC 5798, section 7.3).
+		if bytes.HasPrefix(mac, []byte{0, 0, 0x5e, 0}) && (mac[4] == 1 || mac[4] == 2) {
+			all = append(all, fmt.Sprintf("%s = %q is the MAC of VRRP router %d; if one runs on the LAN it gets all clients; begin the MAC with 02", key, mac, mac[5]))
+		}
+	}
+	if !s.Forward {
+		ofVRRP("share.mac", s.MAC)
+	}
+	if s.Inside != nil {
+		ofVRRP("share.inside.mac", s.Inside.MAC)
+	}
+	return all
 }
 
 // checkMachine returns everything that must change on this machine for the share.

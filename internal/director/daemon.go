@@ -111,7 +111,7 @@ func (d *daemon) run(ctx context.Context) (err error) {
 	d.listening = time.Now()
 	log.Info("start", "node", s.Node, "cluster", s.Cluster, "version", d.Version, "share", vipList(s.VIPs), "lease", s.Lease)
 	d.warnOfObstacles()
-	if says := s.fragile(); says != "" && s.rank == 0 {
+	for _, says := range s.warnings() {
 		log.Warn(says)
 	}
 	d.engine.events.note(eventStart, "saru %s starts", d.Version)

@@ -9,6 +9,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"unicode"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -36,8 +37,10 @@ func (s *Settings) shares() []*Settings { return append([]*Settings{s}, s.Others
 // lanInterface returns the LAN interface that key names. For a missing interface it returns
 // a placeholder without a MAC address.
 func (s *Settings) lanInterface(key, name string) (*net.Interface, error) {
-	// The rules of dev_valid_name in net/core/dev.c: such an interface never comes.
-	if name == "" || len(name) >= unix.IFNAMSIZ || strings.ContainsAny(name, "/: \t") {
+	// The kernel refuses such names (dev_valid_name in net/core/dev.c), and invisible
+	// characters come from pasted text.
+	wrong := func(c rune) bool { return !unicode.IsPrint(c) || strings.ContainsRune("/: ", c) }
+	if name == "" || len(name) >= unix.IFNAMSIZ || strings.ContainsFunc(name, wrong) {
 		return nil, config.Bad("%s = %q: not the name of an interface; use one that 'ip link' lists, such as \"eth0\"", key, name)
 	}
 	ifi, err := lanInterface(key, name)
