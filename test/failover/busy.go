@@ -5,58 +5,119 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
+	"os"
 	"os/exec"
 	"runtime"
+	"strings"
 	"time"
 )
 
-// Busy has a system's directors serve for a while, with every processor loaded
-// by as many busy loops again as there are processors, and reports how often a
-// living director was taken for dead: it should be never.
-func Busy(ctx context.Context, w io.Writer, dir, binary string, s System, d time.Duration) (fences uint64, err error) {
-	p, err := open(ctx, s, "busy", dir)
+// A Load is a run on busy processors.
+type Load struct {
+	Duration time.Duration
+	Spinners int // busy loops; 0 where other work loads the machine
+}
+
+// Busy has two directors of saru serve under a load, and prints their counts every minute. It
+// fails if a living director was taken for dead, if probes found one at fault, or if too few
+// probes were answered for that to mean anything. Two directors are the hard case: a verdict
+// rests on a single watcher.
+func Busy(ctx context.Context, w io.Writer, dir, binary string, load Load) (err error) {
+	p, err := open(ctx, saruWith(binary, "default", fmt.Sprintf("probe_ports = [%d]", service)), "busy", dir)
 	if err != nil {
-		return 0, err
+		return err
 	}
 	defer func() { err = errors.Join(err, p.close()) }()
+	for _, d := range p.lab.Directors {
+		var server net.Listener
+		if err := d.Do(func() (err error) { server, err = net.Listen("tcp4", fmt.Sprintf(":%d", service)); return err }); err != nil {
+			return err
+		}
+		defer server.Close()
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	for range 2 * runtime.NumCPU() {
+	for range load.Spinners {
 		loop := exec.CommandContext(ctx, "sh", "-c", "while :; do :; done")
 		if err := loop.Start(); err != nil {
-			return 0, err
+			return err
 		}
 		defer loop.Wait()
 		defer cancel()
 	}
-	before, _, err := p.fences(ctx, binary)
+	before, err := p.tally(ctx, binary)
 	if err != nil {
-		return 0, err
+		return err
 	}
+	var t tally
 	mark := time.Now()
-	if err := sleep(ctx, d); err != nil {
-		return 0, err
+	for left := load.Duration; left > 0; left = load.Duration - time.Since(mark) {
+		if err := sleep(ctx, min(left, time.Minute)); err != nil {
+			return err
+		}
+		if t, err = p.tally(ctx, binary); err != nil {
+			return err
+		}
+		t = t.since(before)
+		fmt.Fprintf(w, "%v: %v\n", time.Since(mark).Round(time.Second), t)
 	}
 	sum := p.ledger.Between(mark, time.Now().Add(-50*time.Millisecond))
-	after, worst, err := p.fences(ctx, binary)
-	if err != nil {
-		return 0, err
-	}
-	fmt.Fprintf(w, "%s, %v with %d busy loops on %d processors: %d false fencings, %d of %d datagrams lost, longest gap %v, %d twice, worst tick %.1f ms late\n",
-		s.Name, d, 2*runtime.NumCPU(), runtime.NumCPU(), after-before, sum.Lost, sum.Sent, sum.Gap.Round(time.Millisecond), len(p.ledger.Twice()), worst)
-	return after - before, nil
+	fmt.Fprintf(w, "%s, %v with %d busy loops on %d processors: %d of %d datagrams lost, longest gap %v, %d twice\n",
+		p.Name, load.Duration, load.Spinners, runtime.NumCPU(), sum.Lost, sum.Sent, sum.Gap.Round(time.Millisecond), len(p.ledger.Twice()))
+	return t.check(load.Duration)
 }
 
-// fences returns how often the directors have closed for want of a lease or a
-// peer's answer, and by how many milliseconds a tick was late at most.
-func (p *pair) fences(ctx context.Context, binary string) (n uint64, worst float64, err error) {
+// A tally is what both directors and the machine have counted.
+type tally struct {
+	fences           uint64 // closings for want of a lease or a peer's answer
+	verdicts         uint64 // of directors on themselves, by the other's probes
+	answered, silent uint64 // probes
+	ticks, idle      uint64 // of all processors
+	worstTickMS      float64
+}
+
+func (p *pair) tally(ctx context.Context, binary string) (t tally, err error) {
 	for _, d := range p.lab.Directors {
 		st, err := saruStatus(ctx, binary, d)
 		if err != nil {
-			return 0, 0, err
+			return t, err
 		}
-		n += st.Protocol.Fences + st.Protocol.Mutes + st.Protocol.LostGrants
-		worst = max(worst, st.Engine.WorstTickMS)
+		t.fences += st.Protocol.Fences + st.Protocol.Mutes + st.Protocol.LostGrants
+		t.verdicts += st.Members[0].Clients.Faults
+		t.answered += st.Probes["accepted"]
+		t.silent += st.Probes["silence"]
+		t.worstTickMS = max(t.worstTickMS, st.Engine.WorstTickMS)
 	}
-	return n, worst, nil
+	stat, err := os.ReadFile("/proc/stat")
+	if err != nil {
+		return t, err
+	}
+	var user, nice, system, idle, iowait, irq, softirq, steal uint64 // proc_stat(5)
+	_, err = fmt.Sscan(strings.TrimPrefix(string(stat), "cpu"), &user, &nice, &system, &idle, &iowait, &irq, &softirq, &steal)
+	t.idle = idle + iowait
+	t.ticks = t.idle + user + nice + system + irq + softirq + steal
+	return t, err
+}
+
+func (t tally) since(o tally) tally {
+	return tally{t.fences - o.fences, t.verdicts - o.verdicts, t.answered - o.answered, t.silent - o.silent, t.ticks - o.ticks, t.idle - o.idle, t.worstTickMS}
+}
+
+func (t tally) String() string {
+	return fmt.Sprintf("processors %d %% busy; %d probes answered, %d not; %d false verdicts, %d false fencings; worst tick %.1f ms late",
+		100-100*t.idle/max(1, t.ticks), t.answered, t.silent, t.verdicts, t.fences, t.worstTickMS)
+}
+
+// check says what is wrong with the tally of a run.
+func (t tally) check(d time.Duration) error {
+	switch least := uint64(1.5 * d.Seconds()); { // each of two directors sends one a second
+	case t.verdicts > 0:
+		return errors.New("probes found a healthy director at fault")
+	case t.answered < least:
+		return fmt.Errorf("%d probes were answered; at least %d are needed", t.answered, least)
+	case t.fences > 0:
+		return errors.New("a living director was taken for dead")
+	}
+	return nil
 }

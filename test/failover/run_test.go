@@ -25,3 +25,14 @@ func TestQuantiles(t *testing.T) {
 		t.Errorf("printed %s", b.String())
 	}
 }
+
+func TestBusyRunCannotPassIdly(t *testing.T) {
+	for run, passes := range map[tally]bool{
+		{answered: 115}: true, {}: false, {answered: 60}: false,
+		{answered: 115, verdicts: 1}: false, {answered: 115, fences: 1}: false,
+	} {
+		if err := run.check(time.Minute); (err == nil) != passes {
+			t.Errorf("%v: %v", run, err)
+		}
+	}
+}

@@ -53,7 +53,10 @@ func Keepalived(advert string, settle time.Duration) System {
 }
 
 // Saru is the saru binary with a timing profile.
-func Saru(binary, profile string) System {
+func Saru(binary, profile string) System { return saruWith(binary, profile, "") }
+
+// saruWith is Saru with more keys in [share].
+func saruWith(binary, profile, share string) System {
 	start := func(ctx context.Context, p *pair, d *lab.Director) error {
 		key := filepath.Join(p.dir, "key")
 		if _, err := os.Stat(key); err != nil {
@@ -72,12 +75,13 @@ key_file = %q
 addresses = [%q]
 interface = "eth0"
 target = "local"
+%s
 [timing]
 profile = %q
 delay = "0s"
 [control]
 metrics = ""
-`, d.Name, d.Addr, key, vip, profile)
+`, d.Name, d.Addr, key, vip, share, profile)
 		if err := os.WriteFile(conf, []byte(text), 0o644); err != nil {
 			return err
 		}

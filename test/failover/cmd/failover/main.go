@@ -4,12 +4,12 @@ package main
 
 import (
 	"context"
-	"errors"
 	"flag"
 	"fmt"
 	"os"
 	"os/signal"
 	"path/filepath"
+	"runtime"
 	"time"
 
 	"saru/test/failover"
@@ -25,7 +25,8 @@ func main() {
 
 func run() error {
 	kills := flag.Int("kills", 30, "power cuts of each system")
-	busy := flag.Duration("busy", 0, "instead: serve for so long on busy processors, and count false fencings")
+	busy := flag.Duration("busy", 0, "instead: serve for so long on busy processors, and count false fencings and verdicts")
+	spinners := flag.Int("spinners", 2*runtime.NumCPU(), "busy loops of -busy")
 	binary := flag.String("saru", "bin/saru", "the saru to measure")
 	out := flag.String("out", "out/failover", "folder for logs")
 	flag.Parse()
@@ -46,11 +47,7 @@ func run() error {
 		return err
 	}
 	if *busy > 0 {
-		fences, err := failover.Busy(ctx, os.Stdout, dir, saru, failover.Saru(saru, "default"), *busy)
-		if err == nil && fences > 0 {
-			err = errors.New("a living director was taken for dead")
-		}
-		return err
+		return failover.Busy(ctx, os.Stdout, dir, saru, failover.Load{Duration: *busy, Spinners: *spinners})
 	}
 	results, err := failover.Run(ctx, os.Stdout, dir, *kills,
 		failover.Keepalived("1", 2*time.Second), failover.Keepalived("0.1", time.Second), failover.Keepalived("0.01", time.Second),
