@@ -11,6 +11,8 @@ SEEDS       ?= 1000
 FUZZTIME    ?= 10s
 MILLIONS    ?= 10
 BULK        ?= 300000
+DURATION    ?= 1h
+SPINNERS    ?=
 DESTDIR     ?=
 PREFIX      ?= /usr/local
 SYSCONFDIR  ?= /etc
@@ -61,7 +63,7 @@ SUITE = $(GO) run ./test/cmd/suite $(SHORT) $(if $(V),-v) -guests $(GUESTS) -tim
 SHORT = -short
 
 # Of the daemon's tests, those that need IPVS.
-SARU_LAB := ^Test(NAT|PersistentServices)$$
+SARU_LAB := ^Test(NAT|PersistentServices|GrayFailuresOfIPVS|EmptyIPVSAtBoot)$$
 
 # The lease's bound as packet captures see it, and what the kernel is refused for.
 BOUND := ^Test(Bound|BoundOfTheLast|BoundBesideReloads|FirewallIsNotDeath|PoisonedSwitch|Standstills|Refusals)$$
@@ -166,7 +168,7 @@ sim: ## the protocol attacked in virtual time: SEEDS worlds of each profile, and
 # All that docs/performance.md gives figures of, on a machine that does nothing
 # else: one after another, so not with -j.
 .PHONY: bench
-bench: bench-go bench-wire bench-convergence bench-memory bench-failover bench-peers bench-threads bench-bulk compare ## all that follows but bench-busy, one after another, which takes hours (KERNEL=6.1|6.12)
+bench: bench-go bench-wire bench-convergence bench-memory bench-failover bench-gray bench-peers bench-threads bench-bulk compare ## all that follows but bench-busy, one after another, which takes hours (KERNEL=6.1|6.12)
 
 .PHONY: bench-go
 bench-go: ## benchmarks, with allocations
@@ -204,8 +206,14 @@ bench-failover: deps build ## 30 power cuts each of saru and of keepalived, as r
 	$(GO) run ./test/failover/cmd/failover
 
 .PHONY: bench-busy
-bench-busy: deps build ## ten minutes on busy processors: no living director may be taken for dead
-	$(GO) run ./test/failover/cmd/failover -busy 10m
+bench-busy: deps build ## on loaded processors no director is taken for dead or found at fault (DURATION=1h, SPINNERS=two a processor)
+	$(GO) run ./test/failover/cmd/failover -busy $(DURATION) $(if $(SPINNERS),-spinners $(SPINNERS))
+
+.PHONY: bench-gray
+bench-gray: deps build ## seconds until a director at fault has no share, and until it is back; with IPVS in a guest (KERNEL=6.1|6.12)
+	$(GO) test -count=1 -v -run '^TestGrayFailures$$' ./cmd/saru
+	bin/lab fetch --kernel $(KERNEL)
+	$(MEASURE) --env SARU_MEASURE=1 --' -run '^TestGrayFailuresOfIPVS$$' ./cmd/saru
 
 .PHONY: bench-peers
 bench-peers: deps ## syncd beside conntrackd, 20,000 flows a second and as many as there can be, as root

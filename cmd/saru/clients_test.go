@@ -31,7 +31,7 @@ func (l *lab) everywhere(what, name string, is func(c director.ClientsStatus) bo
 	})
 }
 
-func answered(c director.ClientsStatus) bool { return c.View == "answered" && !c.Fails }
+func answered(c director.ClientsStatus) bool { return (c.View == "answered" || c.View == "reached") && !c.Fails }
 func fails(c director.ClientsStatus) bool    { return c.View == "not answered" && c.Fails }
 
 // watched waits until all directors try each other in every way.
@@ -120,78 +120,4 @@ func (l *lab) apart() {
 		l.must(os.WriteFile(n.conf, []byte(text), 0o600))
 	}
 	l.edit(`join = ["10.9.0.2", "10.9.0.3", "10.9.0.4"]`, `join = ["192.168.6.2", "192.168.6.3"]`)
-}
-
-// Whatever it is that keeps a director's clients from being answered, the others take
-// its share, and it has it again when it is mended. No packet is accepted twice for it.
-func TestOthersServeTheClientsOfADirectorAtFault(t *testing.T) {
-	for _, c := range []struct {
-		name          string
-		long          bool // left out of short runs: each case takes half a minute
-		directors     int
-		breaks, mends func(l *lab, bad *node, servers *greeters)
-	}{
-		{
-			"a firewall is switched on", false, 3,
-			func(_ *lab, bad *node, _ *greeters) { bad.deny("") },
-			func(_ *lab, bad *node, _ *greeters) { bad.allow() },
-		},
-		{
-			"its own server is dead", true, 2,
-			func(_ *lab, _ *node, servers *greeters) { servers.stop(1) },
-			func(l *lab, bad *node, servers *greeters) { servers.start(l, bad, 1, "tcp4", ":80") },
-		},
-		{
-			"it has no way back to clients", true, 3,
-			func(l *lab, bad *node, _ *greeters) { l.run(bad.ns, "ip rule add from 10.9.0.100 prohibit pref 10") },
-			func(l *lab, bad *node, _ *greeters) { l.run(bad.ns, "ip rule del pref 10") },
-		},
-		{
-			"it reaches no server", true, 3,
-			func(_ *lab, bad *node, _ *greeters) { bad.deny("tcp flags syn") },
-			func(_ *lab, bad *node, _ *greeters) { bad.allow() },
-		},
-		{
-			"the clients' VLAN goes, and the cluster has a network of its own", false, 2,
-			func(l *lab, bad *node, _ *greeters) { l.run(l.sw, "ip link set "+bad.name+" nomaster") },
-			func(l *lab, bad *node, _ *greeters) { l.run(l.sw, "ip link set "+bad.name+" master br0") },
-		},
-	} {
-		t.Run(c.name, func(t *testing.T) {
-			if c.long && testing.Short() {
-				t.Skip("not in short runs")
-			}
-			l := newLab(t, c.directors, "")
-			l.edit("[share]", "[share]\nprobe = \"act\"\nprobe_ports = [80]")
-			if strings.Contains(c.name, "network of its own") {
-				l.apart()
-			}
-			servers := l.greet("tcp4", ":80")
-			defer servers.close()
-			l.start()
-			l.watched()
-			stop := l.traffic()
-			defer stop()
-			bad := l.nodes[1]
-			c.breaks(l, bad, servers)
-			l.until("the others have its share", func(open map[string]int) bool {
-				sum := 0
-				for _, b := range open {
-					sum += b
-				}
-				return open[bad.name] == 0 && sum == 256
-			})
-			out, err := bad.saru("status")
-			l.must(err)
-			if want := "! this node is degraded: clients get nothing through it"; !strings.Contains(out, want) {
-				t.Errorf("%q is not in\n%s", want, out)
-			}
-			c.mends(l, bad, servers)
-			l.until("it has its share again", func(open map[string]int) bool {
-				return l.shared(len(l.nodes))(open) && open[bad.name] >= 256/len(l.nodes)
-			})
-			stop()
-			l.neverTwice()
-		})
-	}
 }

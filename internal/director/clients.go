@@ -46,6 +46,7 @@ type clients struct {
 	start      time.Time
 	sampled    time.Duration // when held last was
 	neighbours neighbours
+	toOwnMAC   uint64         // packets, as cameToOwnMAC last read
 	standing   probe.Standing // of this director
 	blamed     int            // the way on which it was last at fault
 	causes     string         // that it has found, while any probes fail
@@ -363,7 +364,12 @@ func (c *clients) try(ctx context.Context) (failed bool) {
 		c.log.Debug("other directors are not tried", "err", err)
 		answers = make([]prober.Answer, len(asked)) // none was sent
 	}
-	for i, a := range answers {
+	returned := sync.OnceValue(c.cameToOwnMAC)
+	for i := range answers {
+		a := &answers[i]
+		if asked[i].way.routed && !a.Came && returned() {
+			a.Sent = false
+		}
 		failed = failed || a.Sent && (!a.Came || questions[i].Handshake && !a.Accepted && asked[i].way.field.Served)
 	}
 	if failed && c.holdings(ctx) != nil {
@@ -382,6 +388,19 @@ func (c *clients) try(ctx context.Context) (failed bool) {
 		a.way.done(c.now(), a.Attempt, o)
 	}
 	return failed
+}
+
+// cameToOwnMAC reports whether packets for a virtual address came to this director's own MAC
+// since it last asked. A router with such an ARP entry hands probes back to their sender, which
+// says nothing of the director that they were for.
+func (c *clients) cameToOwnMAC() bool {
+	if c.settings.Forward {
+		return false // there all packets do, and are handed on
+	}
+	st, err := c.d.filter.Stats()
+	was := c.toOwnMAC
+	c.toOwnMAC = st.Own
+	return err == nil && st.Own > was
 }
 
 // learnProbers remembers the addresses that directors probe from. A director's probes stay

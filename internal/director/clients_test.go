@@ -43,6 +43,8 @@ func TestTargets(t *testing.T) {
 		{true, append(good, traced...), []target{{netip.MustParseAddrPort("10.9.0.100:80"), true}, {netip.MustParseAddrPort("10.9.7.3:80"), true}}},
 		{false, append(good, traced...), []target{{netip.MustParseAddrPort("[2001:db8::100]:80"), true}}},
 		{true, traced, []target{{at: netip.MustParseAddrPort("10.9.0.100:9")}, {at: netip.MustParseAddrPort("10.9.7.0:9")}}},
+		{true, []ipvs.Service{{Family: unix.AF_INET, FWMark: 5, Flags: ipvs.ServicePersistent}}, nil},
+		{true, []ipvs.Service{at(partition.TCP, "10.9.0.100:0", func(s *ipvs.Service) { s.Flags = ipvs.ServicePersistent })}, []target{{at: netip.MustParseAddrPort("10.9.7.0:9")}}},
 		{false, nil, []target{{at: netip.MustParseAddrPort("[2001:db8::100]:9")}}},
 	} {
 		if got := (&clientWay{is4: c.is4}).targetsOf(vips, c.all, nil); !reflect.DeepEqual(got, c.want) {

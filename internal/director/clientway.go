@@ -8,6 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"saru/internal/config"
 	"saru/internal/listing"
 	"saru/internal/probe"
@@ -19,7 +21,7 @@ import (
 
 const (
 	// readTargetsEvery is how often the services and own addresses are read.
-	readTargetsEvery = 5 * time.Second
+	readTargetsEvery = 2 * time.Second
 	// maxTargets is how many services are tried, of thousands the first.
 	maxTargets = 64
 	// A router that has passed no probe on gets so many, and then none for so long: it may log them.
@@ -141,7 +143,9 @@ func (w *clientWay) follow(s *Settings, services *ipvsReader, now time.Duration,
 			all = append(all, o.Service)
 		}
 	}
-	w.targets = w.targetsOf(s.VIPs, all, s.Ports)
+	if w.targets = w.targetsOf(s.VIPs, all, s.Ports); len(w.targets) == 0 {
+		w.why = "every port of the virtual addresses may be persistent in IPVS"
+	}
 }
 
 // address returns the interface's own address that probes come from.
@@ -195,11 +199,17 @@ func (w *clientWay) targetsOf(vips []netip.Prefix, all []ipvs.Service, ports []u
 		return targets[:min(len(targets), maxTargets)]
 	}
 	for _, v := range vips {
-		if v.Addr().Is4() == w.is4 {
+		if v.Addr().Is4() == w.is4 && !slices.ContainsFunc(all, func(s ipvs.Service) bool { return persistsAnyPort(s, v.Addr()) }) {
 			targets = append(targets, target{at: netip.AddrPortFrom(v.Addr(), discardPort)})
 		}
 	}
 	return targets
+}
+
+// persistsAnyPort reports whether a service may make a template for any port of an address.
+func persistsAnyPort(s ipvs.Service, a netip.Addr) bool {
+	return s.Flags&ipvs.ServicePersistent != 0 &&
+		(s.FWMark != 0 && a.Is4() == (s.Family == unix.AF_INET) || s.Protocol == partition.TCP && s.Addr == netip.AddrPortFrom(a, 0))
 }
 
 // look takes over who can be tried.

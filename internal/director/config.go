@@ -100,7 +100,7 @@ func DefaultFile() File {
 	f.Cluster.Name, f.Cluster.Role, f.Cluster.Quorum, f.Cluster.Weight = "saru", "director", "lan", 100
 	f.Share = ShareSection{
 		ID: 1, Sense: "src-port", Method: "hash", Buckets: 256, Mode: modeFlood, Backend: backendRules, Target: "ipvs",
-		Fragments: nft.DefaultFragments, Probe: probeShow,
+		Fragments: nft.DefaultFragments, Probe: probeAct,
 	}
 	f.Timing.Profile, f.Timing.Lease, f.Timing.Delay = "default", config.Duration(defaultLease), config.Duration(30*time.Second)
 	f.Control.Socket, f.Control.Metrics, f.Control.Syncd = "/run/saru/saru.sock", "127.0.0.1:9646", "/run/saru/syncd.sock"

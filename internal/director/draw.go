@@ -99,7 +99,7 @@ func (st *Status) troubles() (all []string) {
 	all = append(all, st.failedProbes()...)
 	all = append(all, st.overlaps()...)
 	for _, s := range st.Strangers {
-		add(true, "%s says that %s is its own, and is no director of this cluster: take the address off it", s.MAC, s.Addr)
+		add(true, "%s (last seen %s)", s.text(), ago(max(0, time.Since(s.Last))))
 	}
 	for i := range st.Foreigners {
 		add(true, "%s", st.Foreigners[i].text())

@@ -45,7 +45,7 @@ func TestReloadTellsOfNewShares(t *testing.T) {
 	for _, step := range []struct{ text, says string }{
 		{"[share]\nid = 1\n", "the configuration was reloaded; nothing has changed"},
 		{"[[share]]\nid = 1\n[[share]]\nid = 2\n", "share 2 is new; restart saru for it"},
-		{"[share]\nid = 1\nprobe = \"off\"\n", "share.probe is off, was show"},
+		{"[share]\nid = 1\nprobe = \"off\"\n", "share.probe is off, was act"},
 	} {
 		write(step.text)
 		if err := d.reload(t.Context()); err != nil {

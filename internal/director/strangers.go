@@ -1,6 +1,7 @@
 package director
 
 import (
+	"fmt"
 	"net"
 	"net/netip"
 	"slices"
@@ -21,6 +22,16 @@ type Stranger struct {
 	Addr string    `json:"addr"`
 	MAC  string    `json:"mac"`
 	Last time.Time `json:"last"`
+
+	Director string `json:"director,omitempty"` // that has this MAC, if it is one of this cluster after all
+}
+
+// text says what is wrong, and the cure.
+func (s Stranger) text() string {
+	if s.Director != "" {
+		return fmt.Sprintf("%s answers for %s with its own MAC %s: take the address off its interface", s.Director, s.Addr, s.MAC)
+	}
+	return fmt.Sprintf("%s says that %s is its own, and is no director of this cluster: take the address off it", s.MAC, s.Addr)
 }
 
 // strangers remembers them. It is safe for concurrent use.
@@ -47,7 +58,7 @@ func (s *strangers) saw(addr netip.Addr, mac net.HardwareAddr, now time.Time) bo
 		s.unnamed++
 		return false
 	}
-	s.all = append(s.all, Stranger{addr.String(), mac.String(), now})
+	s.all = append(s.all, Stranger{Addr: addr.String(), MAC: mac.String(), Last: now})
 	return true
 }
 
@@ -64,6 +75,17 @@ func (s *strangers) now(now time.Time) ([]Stranger, uint64) {
 	return out, s.claims
 }
 
+// identify notes that a MAC is a director's.
+func (s *strangers) identify(mac, director string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for i := range s.all {
+		if s.all[i].MAC == mac {
+			s.all[i].Director = director
+		}
+	}
+}
+
 // refused returns how many claims were not named since there was no room.
 func (s *strangers) refused() uint64 {
 	s.mu.Lock()
@@ -75,8 +97,24 @@ func (s *strangers) refused() uint64 {
 // people once.
 func (d *daemon) stranger(addr netip.Addr, mac net.HardwareAddr) {
 	d.engine.postNow(d.engine.stranger)
-	if d.strangers.saw(addr, mac, time.Now()) {
-		d.log.Warn("somebody else answers for a virtual address", "address", addr, "mac", mac)
-		d.engine.events.note(eventStranger, "%v says that %v is its own, and is no director of this cluster: take the address off it", mac, addr)
+	if !d.strangers.saw(addr, mac, time.Now()) {
+		return
 	}
+	d.log.Warn("somebody else answers for a virtual address", "address", addr, "mac", mac)
+	s := Stranger{Addr: addr.String(), MAC: mac.String()}
+	d.engine.postNow(func(time.Duration) {
+		s.Director = d.engine.directorAt(s.MAC)
+		d.strangers.identify(s.MAC, s.Director)
+		d.engine.events.note(eventStranger, "%s", s.text())
+	})
+}
+
+// directorAt returns the director whose frames come from a MAC, or "".
+func (e *Engine) directorAt(mac string) string {
+	for id, w := range e.ways {
+		if e.framed(w) && net.HardwareAddr(w.mac[:]).String() == mac {
+			return e.core.Name(id)
+		}
+	}
+	return ""
 }
