@@ -241,6 +241,7 @@ func (f *File) cluster(s *Settings) (err error) {
 	if a := s.Bind.Addr(); a.IsUnspecified() || a.IsMulticast() {
 		return config.Bad("cluster.bind = %q: give the one address that the others reach this node at", bind)
 	}
+	s.Node = f.nodeName(s)
 	if err := s.postpone(localAddress("cluster.bind", s.Bind.Addr())); err != nil {
 		return err
 	}
