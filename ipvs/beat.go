@@ -9,7 +9,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/conntable"
-	"saru/internal/netif"
 	"saru/syncproto/kernelsync"
 )
 
@@ -109,7 +108,11 @@ func (p *pinger) socket(at netip.Addr) (int, error) {
 	if fd, ok := p.sockets[at]; ok {
 		return fd, nil
 	}
-	fd, err := unix.Socket(int(netif.Family(at)), unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
+	family := unix.AF_INET6
+	if at.Is4() {
+		family = unix.AF_INET
+	}
+	fd, err := unix.Socket(family, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
 		return -1, fmt.Errorf("heartbeat socket: %w", err)
 	}

@@ -6,11 +6,14 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"sync/atomic"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
+
+	"saru/internal/listing"
 )
 
 // A guard is a table of nftables that keeps other local processes off the
@@ -27,21 +30,19 @@ import (
 // The kernel's own sockets have no user: "meta skuid" then matches nothing,
 // so the master thread passes the first rule.
 type guard struct {
-	iface string
-	port  uint16
+	iface     string
+	port      uint16
+	installed atomic.Pointer[listing.Chain]
 }
 
-const (
-	guardChain = "guard"
-	guardRules = 2
-)
+const guardChain = "guard"
 
-func (g guard) table() *nftables.Table {
+func (g *guard) table() *nftables.Table {
 	return &nftables.Table{Name: g.iface, Family: nftables.TableFamilyIPv4}
 }
 
 // install replaces the table, in one transaction.
-func (g guard) install() error {
+func (g *guard) install() error {
 	c, err := nftables.New()
 	if err != nil {
 		return fmt.Errorf("guard: %w", err)
@@ -79,25 +80,20 @@ func (g guard) install() error {
 	if err := c.Flush(); err != nil {
 		return fmt.Errorf("guard: %w", err)
 	}
-	return nil
+	installed, err := listing.ReadChain(g.table(), guardChain)
+	g.installed.Store(&installed)
+	return err
 }
 
-// present says whether the table is still there, with its rules.
-func (g guard) present() (bool, error) {
-	c, err := nftables.New()
-	if err != nil {
-		return false, fmt.Errorf("guard: %w", err)
-	}
-	t := g.table()
-	rules, err := c.GetRules(t, &nftables.Chain{Name: guardChain, Table: t})
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return false, fmt.Errorf("guard: %w", err)
-	}
-	return len(rules) == guardRules, nil
+// present reports whether the table is still as it was installed.
+func (g *guard) present() (bool, error) {
+	now, err := listing.ReadChain(g.table(), guardChain)
+	installed := g.installed.Load()
+	return installed != nil && now.Intact(*installed), err
 }
 
 // remove deletes the table if it is there.
-func (g guard) remove() error {
+func (g *guard) remove() error {
 	c, err := nftables.New()
 	if err != nil {
 		return fmt.Errorf("guard: %w", err)

@@ -9,8 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"saru/internal/desired"
 )
 
@@ -127,7 +125,7 @@ func (k keptPath) Found() (desired.State, error) {
 		return nil, err
 	}
 	found[k.cfg.Interface] = linkState(link.Up, link.MTU, link.Queue)
-	addrs, err := k.links.Addresses(link.Index, unix.AF_INET)
+	addrs, err := k.links.Addrs(link.Index)
 	for _, a := range addrs {
 		if a.Addr() == tunAddr {
 			found[k.addressName()] = isSet

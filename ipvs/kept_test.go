@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"saru/internal/desired"
 	"saru/internal/testnet"
 )
 
@@ -64,4 +65,31 @@ func TestInterfaceIsTakenAway(t *testing.T) {
 	sh(t, `trap 'kill -CONT $PPID' EXIT; kill -STOP $PPID; ip link set syncd0 down; ip link set syncd0 name other0`)
 	awaitBeats(t, tap, "after a rename")
 	sh(t, "! ip link show other0")
+}
+
+// The guard is restored after any change, also one that leaves as many rules.
+func TestGuardIsRestored(t *testing.T) {
+	guard := keptGuard{&Tap{log: testLog(t), guard: guard{iface: "syncd0", port: 8848}}}
+	ns := testnet.NewNamespace(t)
+	if err := testnet.Within(ns, guard.Restore); err != nil {
+		t.Skip(err)
+	}
+	for change, want := range map[string]int{
+		"add table ip other":                           0,
+		"flush ruleset":                                1,
+		"add table ip syncd0 { flags dormant; }":       1,
+		"add chain ip syncd0 guard { policy drop; }":   1,
+		"replace rule ip syncd0 guard handle 2 accept": 1,
+	} {
+		var f desired.Finding
+		err := testnet.Within(ns, func() (err error) {
+			if err = exec.Command("nft", change).Run(); err == nil {
+				f, err = desired.Look(guard)
+			}
+			return err
+		})
+		if err != nil || len(f.Restored) != want || len(f.Broken) > 0 {
+			t.Errorf("%s: %+v, %v", change, f, err)
+		}
+	}
 }

@@ -23,7 +23,7 @@ import (
 
 	"saru/conntable"
 	"saru/internal/config"
-	"saru/internal/netif"
+	"saru/internal/listing"
 	"saru/syncproto/kernelsync"
 )
 
@@ -39,7 +39,7 @@ type Tap struct {
 	client   *Client
 	tun      atomic.Pointer[os.File]
 	reopened chan struct{} // tun was replaced
-	links    *netif.Kernel
+	links    *listing.Conn
 	guard    guard
 	inj      *injector
 	pinger   *pinger
@@ -99,7 +99,7 @@ func OpenTap(log *slog.Logger, cfg Config) (*Tap, error) {
 	}
 	t := &Tap{
 		log: log, cfg: cfg, client: client,
-		guard:    guard{cfg.Interface, cfg.InjectPort},
+		guard:    guard{iface: cfg.Interface, port: cfg.InjectPort},
 		beats:    newBeats(cfg.BeatRate, maxRefresh),
 		reopened: make(chan struct{}, 1),
 		up:       make(chan struct{}),
@@ -169,7 +169,7 @@ func (t *Tap) start() (err error) {
 	if err := loopbackUp(); err != nil {
 		return err
 	}
-	if t.links, err = netif.Dial(); err != nil {
+	if t.links, err = listing.Dial(); err != nil {
 		return err
 	}
 	if err := (keptSysctls{t}).Restore(); err != nil {

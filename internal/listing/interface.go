@@ -47,6 +47,7 @@ func (c *Conn) Close() error { return c.conn.Close() }
 type Addr struct {
 	netip.Prefix
 	Label string // IPv4 only
+	Flags uint8  // unix.IFA_F_...
 }
 
 // Addrs returns the addresses of an interface, of both families.
@@ -57,7 +58,7 @@ func (c *Conn) Addrs(index int) (all []Addr, err error) {
 			own = attrs[unix.IFA_ADDRESS]
 		}
 		if a, ok := netip.AddrFromSlice(own); ok {
-			all = append(all, Addr{netip.PrefixFrom(a, int(header[1])), unix.ByteSliceToString(attrs[unix.IFA_LABEL])})
+			all = append(all, Addr{netip.PrefixFrom(a, int(header[1])), unix.ByteSliceToString(attrs[unix.IFA_LABEL]), header[2]})
 		}
 	})
 	return all, err
@@ -90,12 +91,27 @@ func (c *Conn) list(kind netlink.HeaderType, size int, family byte, index int, e
 	request := make([]byte, size)
 	request[0] = family
 	binary.NativeEndian.PutUint32(request[4:], uint32(index))
-	entries, err := c.conn.Execute(netlink.Message{Header: netlink.Header{Type: kind, Flags: netlink.Request | netlink.Dump}, Data: request})
+	return c.ask(kind, netlink.Dump, request, func(header []byte, attrs map[uint16][]byte) {
+		if number(header[4:]) == index {
+			each(header, attrs)
+		}
+	})
+}
+
+// ask sends a request and calls each for every answer. Answers have the same kind of
+// header as the request.
+func (c *Conn) ask(kind netlink.HeaderType, flags netlink.HeaderFlags, header []byte, each func(header []byte, attrs map[uint16][]byte), with ...netlink.Attribute) error {
+	size := len(header)
+	tail, err := netlink.MarshalAttributes(with)
+	if err != nil {
+		return err
+	}
+	entries, err := c.conn.Execute(netlink.Message{Header: netlink.Header{Type: kind, Flags: netlink.Request | flags}, Data: append(header, tail...)})
 	if err != nil {
 		return err
 	}
 	for _, m := range entries {
-		if len(m.Data) < size || binary.NativeEndian.Uint32(m.Data[4:]) != uint32(index) {
+		if len(m.Data) < size {
 			continue
 		}
 		list, err := netlink.UnmarshalAttributes(m.Data[size:])

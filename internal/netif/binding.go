@@ -10,6 +10,7 @@ import (
 
 	"saru/internal/config"
 	"saru/internal/desired"
+	"saru/internal/listing"
 	"saru/internal/task"
 )
 
@@ -17,7 +18,7 @@ import (
 // and safe for concurrent use.
 type Binding[S io.Closer] struct {
 	want   Want
-	kernel *Kernel
+	kernel *listing.Conn
 	open   func(Place) (S, error)
 
 	mu      sync.Mutex
@@ -30,7 +31,7 @@ type Binding[S io.Closer] struct {
 
 // Bind opens the sockets. open must leave nothing behind if it fails.
 func Bind[S io.Closer](w Want, open func(Place) (S, error)) (*Binding[S], error) {
-	k, err := Dial()
+	k, err := listing.Dial()
 	if err != nil {
 		return nil, err
 	}
@@ -127,7 +128,7 @@ func (b *Binding[S]) locate() (Place, error) {
 	b.mu.Lock()
 	inUse := b.place.Addr
 	b.mu.Unlock()
-	return b.kernel.Locate(b.want, inUse)
+	return locate(b.kernel, b.want, inUse)
 }
 
 // Restore implements desired.Thing: it opens the sockets again if that is possible.

@@ -1,7 +1,7 @@
 // Package netif keeps sockets on a network interface that may come late, lose its
 // address, or be deleted and created again.
 //
-//	Want --Kernel.Locate--> Place --open--> sockets, kept by a Binding
+//	Want --Locate--> Place --open--> sockets, kept by a Binding
 //
 // What must hold:
 //

@@ -5,11 +5,13 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 
 	"golang.org/x/sys/unix"
 
 	"saru/internal/config"
 	"saru/internal/limit"
+	"saru/internal/listing"
 )
 
 // A Want says where sockets belong.
@@ -35,27 +37,26 @@ func (p Place) Interface() *net.Interface {
 // errNoCarrier comes with a valid Place: sockets can be opened without a carrier.
 var errNoCarrier = errors.New("has no carrier; check the cable and the switch")
 
-// Locate is Kernel.Locate for a single look.
+// Locate returns the Place of w, or a config.Late error that says what is missing.
 func Locate(w Want) (Place, error) {
-	k, err := Dial()
+	k, err := listing.Dial()
 	if err != nil {
 		return Place{}, err
 	}
 	defer k.Close()
-	return k.Locate(w, netip.Addr{})
+	return locate(k, w, netip.Addr{})
 }
 
-// Locate returns the Place of w, or a config.Late error that says what is missing. It
-// keeps the source address inUse unless there is a better one.
-func (k *Kernel) Locate(w Want, inUse netip.Addr) (Place, error) {
+// locate keeps the source address inUse unless there is a better one.
+func locate(k *listing.Conn, w Want, inUse netip.Addr) (Place, error) {
 	if w.Name == "" {
-		from, err := k.source(w.Peer)
+		from, err := k.Source(w.Peer)
 		if !from.IsValid() && !limit.Exhausted(err) {
 			err = config.Late("%s: no route to %v; check the addresses and routes of this machine", w.Key, w.Peer)
 		}
 		return Place{Addr: from}, err
 	}
-	p, err := k.onInterface(w, inUse)
+	p, err := onInterface(k, w, inUse)
 	if errors.Is(err, unix.ENODEV) {
 		err = config.Late("does not exist; 'ip link' lists the interfaces")
 	}
@@ -65,11 +66,12 @@ func (k *Kernel) Locate(w Want, inUse netip.Addr) (Place, error) {
 	return p, nil
 }
 
-func (k *Kernel) onInterface(w Want, inUse netip.Addr) (Place, error) {
+func onInterface(k *listing.Conn, w Want, inUse netip.Addr) (Place, error) {
 	link, err := k.Link(w.Name)
-	var addrs []Address
+	var addrs []listing.Addr
 	if err == nil && w.Peer.IsValid() {
-		addrs, err = k.Addresses(link.Index, Family(w.Peer))
+		addrs, err = k.Addrs(link.Index)
+		addrs = slices.DeleteFunc(addrs, func(a listing.Addr) bool { return a.Addr().Is4() != w.Peer.Is4() })
 	}
 	p := Place{w.Name, link.Index, link.MTU, choose(addrs, inUse)}
 	switch lacksAddress := w.Peer.IsValid() && !p.Addr.IsValid(); {
@@ -91,26 +93,26 @@ func (k *Kernel) onInterface(w Want, inUse netip.Addr) (Place, error) {
 
 // choose returns the best source address: among equals inUse, else the first. A
 // tentative address cannot be bound yet, so inUse stays until then, or there is none.
-func choose(addrs []Address, inUse netip.Addr) netip.Addr {
-	var best, current Address
+func choose(addrs []listing.Addr, inUse netip.Addr) netip.Addr {
+	var best, current listing.Addr
 	for _, a := range addrs {
-		if a.Addr() == inUse && !a.tentative() {
+		if a.Addr() == inUse && !tentative(a) {
 			current = a
 		}
-		if a.rank() > best.rank() {
+		if rank(a) > rank(best) {
 			best = a
 		}
 	}
-	if best.tentative() || current.rank() == best.rank() {
+	if tentative(best) || rank(current) == rank(best) {
 		return current.Addr()
 	}
 	return best.Addr()
 }
 
-func (a Address) tentative() bool { return a.Flags&unix.IFA_F_TENTATIVE != 0 }
+func tentative(a listing.Addr) bool { return a.Flags&unix.IFA_F_TENTATIVE != 0 }
 
 // rank is higher for an address that reaches further or stays longer, and 0 for a useless one.
-func (a Address) rank() int {
+func rank(a listing.Addr) int {
 	switch {
 	case !a.IsValid() || a.Flags&unix.IFA_F_DADFAILED != 0:
 		return 0

@@ -7,27 +7,30 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"saru/internal/listing"
 	"saru/internal/testnet"
 )
 
 func TestChoose(t *testing.T) {
-	addr := func(s string, flags uint8) Address { return Address{netip.MustParsePrefix(s + "/64"), flags} }
-	var none Address
+	addr := func(s string, flags uint8) listing.Addr {
+		return listing.Addr{Prefix: netip.MustParsePrefix(s + "/64"), Flags: flags}
+	}
+	var none listing.Addr
 	local, first, second := addr("fe80::1", 0), addr("fd00::1", 0), addr("fd00::2", 0)
 	temporary, deprecated := addr("fd00::3", unix.IFA_F_TEMPORARY), addr("fd00::4", unix.IFA_F_DEPRECATED)
 	tentative, duplicate := addr("fd00::5", unix.IFA_F_TENTATIVE), addr("fd00::6", unix.IFA_F_TENTATIVE|unix.IFA_F_DADFAILED)
 	for _, c := range []struct {
-		all         []Address
-		inUse, want Address
+		all         []listing.Addr
+		inUse, want listing.Addr
 	}{
 		{nil, first, none},
-		{[]Address{temporary, deprecated, duplicate, local, first, second}, none, first},
-		{[]Address{first, second}, second, second},
-		{[]Address{first, local}, local, first},
-		{[]Address{deprecated, second}, deprecated, second},
-		{[]Address{tentative, local}, none, none},
-		{[]Address{tentative, local}, local, local},
-		{[]Address{duplicate, local}, none, local},
+		{[]listing.Addr{temporary, deprecated, duplicate, local, first, second}, none, first},
+		{[]listing.Addr{first, second}, second, second},
+		{[]listing.Addr{first, local}, local, first},
+		{[]listing.Addr{deprecated, second}, deprecated, second},
+		{[]listing.Addr{tentative, local}, none, none},
+		{[]listing.Addr{tentative, local}, local, local},
+		{[]listing.Addr{duplicate, local}, none, local},
 	} {
 		if got := choose(c.all, c.inUse.Addr()); got != c.want.Addr() {
 			t.Errorf("%v with %v in use: %v, want %v", c.all, c.inUse, got, c.want)
@@ -38,13 +41,13 @@ func TestChoose(t *testing.T) {
 // Each message from the kernel is allocated, so allocations show how much a look reads.
 func TestLookDoesNotGrowWithOtherInterfaces(t *testing.T) {
 	ns := testnet.NewLAN(t, 1).Nodes[0]
-	var k *Kernel
-	if err := testnet.Within(ns, func() (err error) { k, err = Dial(); return err }); err != nil {
+	var k *listing.Conn
+	if err := testnet.Within(ns, func() (err error) { k, err = listing.Dial(); return err }); err != nil {
 		t.Fatal(err)
 	}
 	defer k.Close()
 	look := func() {
-		p, err := k.Locate(Want{Name: "eth0", Peer: netip.MustParseAddr("10.97.0.2")}, netip.Addr{})
+		p, err := locate(k, Want{Name: "eth0", Peer: netip.MustParseAddr("10.97.0.2")}, netip.Addr{})
 		if err != nil || p.Addr.String() != "10.97.0.1" {
 			t.Fatal(p, err)
 		}

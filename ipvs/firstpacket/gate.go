@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"saru/internal/listing"
 )
 
 const (
@@ -41,8 +43,9 @@ type Gate struct {
 	raw     syscall.RawConn
 	dropped atomic.Uint64
 
-	mu      sync.Mutex
-	targets map[netip.AddrPort]struct{}
+	mu        sync.Mutex
+	installed listing.Chain
+	targets   map[netip.AddrPort]struct{}
 }
 
 // Open makes the table and the queue. From Run on arrived is called with each
@@ -87,7 +90,14 @@ func (g *Gate) open(fd int) error {
 	case answer && errno != 0:
 		return fmt.Errorf("defer: queue %d: %w (does the kernel have nfnetlink_queue, and is the number free?)", queue, errno)
 	}
-	return install(queue)
+	return g.install()
+}
+
+func (g *Gate) install() (err error) {
+	if err = install(queue); err == nil {
+		g.installed, err = listing.ReadChain(table(), chainName)
+	}
+	return err
 }
 
 // Run hands on packets until ctx ends.
@@ -165,11 +175,11 @@ func (g *Gate) SetTargets(targets map[netip.AddrPort]struct{}) error {
 func (g *Gate) Restore() (bool, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	n, err := holds()
+	n, err := holds(g.installed)
 	if err != nil || n == len(g.targets) {
 		return false, err
 	}
-	if err := install(queue); err != nil {
+	if err := g.install(); err != nil {
 		return false, err
 	}
 	return true, change(slices.Collect(maps.Keys(g.targets)), nil)

@@ -40,11 +40,11 @@ func TestFirewallReload(t *testing.T) {
 			return err
 		})
 	})
-	for n := range uint64(2) {
+	for n, reload := range []string{"flush ruleset", "add table inet syncd_defer { flags dormant; }"} {
 		testnet.Await(t, "a SYN is held", func() bool { return len(held) > 0 })
-		in(router, exec.Command("nft", "flush", "ruleset").Run)
+		in(router, exec.Command("nft", reload).Run)
 		in(router, func() error { return g.Accept((<-held).ID) })
-		testnet.Await(t, "its loss is counted", func() bool { return g.Dropped() == n+1 })
+		testnet.Await(t, "its loss is counted", func() bool { return g.Dropped() == uint64(n+1) })
 		in(router, func() error {
 			f, err := desired.Look(g.Table())
 			if len(f.Restored) != 1 {

@@ -19,7 +19,7 @@ func (k keptTable) Wanted() desired.State { return desired.State{k.String(): "co
 func (k keptTable) Found() (desired.State, error) {
 	k.gate.mu.Lock()
 	defer k.gate.mu.Unlock()
-	switch n, err := holds(); {
+	switch n, err := holds(k.gate.installed); {
 	case err != nil || n < 0:
 		return nil, err
 	case n != len(k.gate.targets):

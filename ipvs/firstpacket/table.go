@@ -10,6 +10,8 @@ import (
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
+
+	"saru/internal/listing"
 )
 
 // tableName is the table's; there is one syncd in a network namespace.
@@ -134,13 +136,13 @@ func change(add, remove []netip.AddrPort) error {
 
 // holds returns how many targets the table has, -1 where its rules are not as they
 // were made: somebody flushed the ruleset, or deleted a part of it.
-func holds() (targets int, err error) {
+func holds(installed listing.Chain) (targets int, err error) {
 	c, err := nftables.New()
 	if err != nil {
 		return 0, fmt.Errorf("defer: %w", err)
 	}
-	rules, err := c.GetRules(table(), &nftables.Chain{Name: chainName, Table: table()})
-	if err == nil && len(rules) != 2 {
+	now, err := listing.ReadChain(table(), chainName)
+	if err == nil && !now.Intact(installed) {
 		return -1, nil
 	}
 	for _, six := range []bool{false, true} {

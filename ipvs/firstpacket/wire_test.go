@@ -99,7 +99,7 @@ func TestGateIsMadeAndRemoved(t *testing.T) {
 			if again, err := g.Restore(); !again || err != nil {
 				t.Errorf("%s flushed: made again %v, %v", name, again, err)
 			}
-			if n, err := holds(); n != 1 || err != nil {
+			if n, err := holds(g.installed); n != 1 || err != nil {
 				t.Errorf("%s flushed: %d targets, %v; want 1", name, n, err)
 			}
 		}
