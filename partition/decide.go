@@ -24,8 +24,8 @@ const (
 	// decided by its ports when it is whole.
 	Later
 
-	// Neighbour discovery is for the LAN, not for a flow: it stays as it came,
-	// where packet sockets see it, and nobody's IP layer does.
+	// Neighbour discovery belongs to no flow. The filters leave it untouched, so
+	// packet sockets see it and the IP layer does not.
 	Neighbour
 
 	// Malformed packets end before the fields that decide them. Nobody takes
@@ -46,8 +46,8 @@ func (c Class) String() string {
 // decides.
 const ByAddress = -1
 
-// A Decision says who takes a packet: the director that has Bucket in its
-// set for Class.
+// A Decision names a packet's owner: the director that has Bucket in its set for
+// Class.
 type Decision struct {
 	Class    Class
 	Bucket   int  // of Open and Rest; else -1
@@ -55,10 +55,9 @@ type Decision struct {
 	Quoted   bool // decided by what an ICMP error quotes
 }
 
-// Decide judges a packet that was sent to the shared MAC, or, under LVS-NAT, to
-// the one that the real servers send to. It is the one
-// description of what the filters must do with it: they are tested against
-// it, packet by packet. It does not allocate.
+// Decide judges a packet to the shared MAC, or to the inside MAC of LVS-NAT. It is the
+// specification of the filters, which are tested against it packet by packet. It does
+// not allocate.
 func (d *Divider) Decide(p *Packet) Decision {
 	outside := d.IsVIP(p.Dst)
 	switch {

@@ -1,13 +1,55 @@
-// Package partition says who owns what: the flow space is cut into buckets,
-// and every bucket has at most one owner.
+// Package partition decides which director accepts a packet. The flow space is cut
+// into buckets, and every bucket has at most one owner.
 //
-// It is pure: sets of buckets, the assignment of buckets to directors, and
-// what a packet is to a filter. What enforces a share is in the packages
-// below: nft admits its packets, lan makes every director receive them.
+// The package is pure: sets of buckets, their assignment to directors, and the
+// bucket of a packet. The packages below it enforce a share in the kernel.
+//
+// # A packet's fate
+//
+// The functions of nft do not see packets. Each builds the rules for its step.
+//
+//	the router asks for the VIP's MAC        lan/lan.go        answerARP, answerND
+//	  │ the master answers with the shared MAC
+//	the switch floods the frame to all       lan/arp.go        openARP joins the MAC
+//	  │ the kernel marks it "for another host"
+//	for a VIP?              no: untouched    nft/admit.go      ingress
+//	  │
+//	which service, so which Division?        nft/judge.go      judge, services
+//	  │
+//	does it open a flow?    cut off: drop    nft/judge.go      flowChains
+//	  │
+//	which bucket?                            nft/family.go     bucketOf
+//	  │
+//	whose bucket?           another's: drop  nft/judge.go      fate
+//	  │                                      nft/share.go      verdict
+//	is the bucket moving?   new flow: drop   nft/judge.go      moves
+//	  │
+//	is the lease live?      no: drop         nft/admit.go      ours, leased
+//	  │
+//	mark it "for this host"                  nft/admit.go      gate
+//	  │
+//	IPVS, or a local socket                  nft/admit.go      input
+//	  │
+//	unknown connection of a bucket           nft/judge.go      backstop, mute
+//	that has just moved: no reset
+//
+// The variants change one part each:
+//
+//	mode forward     one director gets the frame     forward/program.go  assemble
+//	                 and forwards it to the owner    nft/forwarder.go    hand
+//	backend nfqueue  user space finds the bucket     queue/reader.go     answer
+//	                                                 queue/share.go      accept
+//	LVS-NAT          replies are judged, mirrored    nft/inside.go       judgeInside
+//	fragments        judged after reassembly         nft/admit.go        input
+//
+// [Divider.Decide] is the same decision in Go, and the place to start reading:
 //
 //	bytes ──ParsePacket──► Packet ──Divider.Decide──► Decision: class, bucket
 //	                                     │
 //	              Plan: VIPs, services ──┘ each with its Division: sense, method, netmask
+//
+// [Assign] chooses the owners, and nft.Filter.Apply writes a director's buckets to
+// its kernel.
 //
 // What must hold:
 //

@@ -14,11 +14,11 @@ import (
 )
 
 const (
-	// settleFor is for how long connections of buckets just gained that the
-	// kernel does not know are met with silence: their state may still come.
+	// settleFor is how long unknown connections of a gained bucket get no reset. Their
+	// state may still arrive.
 	settleFor = 5 * time.Second
-	// movedFor is the same where another director gives the bucket: as long as
-	// that one may go on with what it alone knows, and its last news may need.
+	// movedFor replaces settleFor if a living director gives the bucket. It covers the
+	// giver's lingering and the delivery of its last updates.
 	movedFor = membership.DefaultLinger + membership.DefaultBarrierWait + time.Second
 	// givenFor is longer than a bucket that was given away lingers here.
 	givenFor = membership.DefaultLingerMax + 5*time.Second
@@ -102,7 +102,7 @@ func (a *applier) Run(ctx context.Context) error {
 	}
 }
 
-// complain logs what goes wrong, but not again while it does at each try.
+// complain logs an error once, not at each retry.
 func (a *applier) complain(log func(string, ...any), what string, err error) {
 	if !a.said[what] {
 		a.said[what] = true
@@ -126,22 +126,20 @@ func (a *applier) change(r applyRequest) (is nft.Desired, err error) {
 	case errors.Is(err, nft.ErrGone):
 		return a.reset(err)
 	case errors.Is(err, nft.ErrUnknown):
-		a.complain(a.log.Error, "the share's state in the kernel is not known; nothing is confirmed until it is", err)
+		a.complain(a.log.Error, "cannot read the share back from the kernel; the lease is not renewed meanwhile", err)
 		return nft.Desired{}, err
 	}
-	a.complain(a.log.Error, "the share was not changed; it is tried again", err)
+	a.complain(a.log.Error, "the kernel refused a change of the share; retrying", err)
 	return a.was, err
 }
 
-// settle silences unknown connections, before the change, so that no packet of
-// theirs meets a reset. There are two kinds.
+// settle suppresses resets of unknown connections, before the change takes effect.
 //
-// Of buckets that are new here the state may still come, by syncd. Rest counts as much as
-// open: a handshake that began at the giver goes on here too.
+// In gained buckets, syncd may still deliver a connection. That includes buckets
+// gained only in rest: a handshake that began at the giver continues here.
 //
-// Of buckets that are given away the new connections are the taker's. The
-// kernel remembers which those are, but not of any number, and not those whose
-// first packet was lost on the way here.
+// In buckets given away, new connections belong to the taker. The kernel remembers a
+// limited number of them, and misses those whose first packet did not arrive here.
 func (a *applier) settle(r applyRequest) {
 	var moved, lapsed partition.Set
 	if a.backstop {
@@ -158,14 +156,13 @@ func (a *applier) settle(r applyRequest) {
 			continue
 		}
 		if err := a.filter.Settle(&f.buckets, f.d); err != nil {
-			a.complain(a.log.Warn, "unknown connections of buckets that move may be reset", err)
+			a.complain(a.log.Warn, "cannot suppress resets while buckets move", err)
 		}
 	}
 }
 
-// unsettle ends the silence in buckets that were given away, when nothing of
-// them is taken here any more. What still comes for them is for this host
-// itself: it may be one of the real servers.
+// unsettle allows resets again in buckets that have left completely. Packets that
+// still arrive for them are for this host itself, which may be a real server.
 func (a *applier) unsettle() {
 	gone := a.given.Minus(a.was.Rest)
 	if gone.Empty() {
@@ -173,7 +170,7 @@ func (a *applier) unsettle() {
 	}
 	a.given = a.given.Minus(gone)
 	if err := a.filter.Settle(&gone, 0); err != nil {
-		a.log.Warn("unknown connections of buckets that were given away are silenced for longer than needed", "err", err)
+		a.log.Warn("cannot allow resets again after a move; the suppression will expire", "err", err)
 	}
 }
 
@@ -181,10 +178,10 @@ func (a *applier) unsettle() {
 // error is nft.ErrUnknown.
 func (a *applier) reset(why error) (is nft.Desired, err error) {
 	if err := a.filter.Reset(); err != nil {
-		a.complain(a.log.Error, "the table was changed by somebody else and cannot be replaced", err)
+		a.complain(a.log.Error, "cannot replace the nftables table that another program changed", err)
 		return nft.Desired{}, fmt.Errorf("%w: %w", nft.ErrUnknown, err)
 	}
-	a.log.Warn("the table was changed by somebody else; it is closed and opens again when granted", "why", why)
+	a.log.Warn("replaced the nftables table that another program changed; the share reopens with the next lease", "why", why)
 	a.engine.events.note(eventFilter, "somebody else changed the kernel's table (%v); it is closed, and opens again when granted", why)
 	a.was = nft.Desired{}
 	return a.was, nil

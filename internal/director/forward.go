@@ -79,7 +79,7 @@ func (f *forwarding) Run(ctx context.Context) error {
 		case <-renew.C:
 		case <-tick.C:
 		}
-		f.complain(f.log.Error, "packets of others' buckets are not handed on as they should be", f.rules.Set(f.routes()))
+		f.complain(f.log.Error, "cannot update the rules that forward packets to other directors", f.rules.Set(f.routes()))
 	}
 }
 

@@ -13,12 +13,11 @@ import (
 // errMadeAgain ends a share's daemon, for live to start another one.
 var errMadeAgain = errors.New("the interface was deleted and made again, or has a new MAC")
 
-// A link is that of an interface that the share needs, as a desired.Thing. saru cannot
-// restore a cable. But an interface may be deleted and made again, by a restart of the
-// machine's networking or with a driver: the new one has the old one's name, and nothing
-// else. Sockets, memberships and filters are gone with the old one. So the share starts again as
-// soon as the configuration fits the machine: the addresses may come later. It also starts
-// again when the MAC changes, since frames and rules contain it.
+// A link is an interface of the share, as a desired.Thing. saru cannot repair a cable.
+// It can follow an interface that was recreated, by a restart of the network or a
+// driver's reload. Sockets, memberships and hooks are lost then, so the share restarts
+// as soon as the addresses are back. It also restarts when the MAC changes, since
+// frames and rules contain it.
 type link struct {
 	device string
 	lan    *lan.LAN

@@ -29,10 +29,10 @@ const (
 	divideAgainMost = 5 * time.Minute
 )
 
-// A reshaper divides the share anew when the services in IPVS ask for it. A
-// bucket is other packets then, so two directors of different shapes must not
-// serve at once: a director changes only when all others want the same, closes,
-// replaces its table and begins like one that has just started.
+// A reshaper changes the share's division when the services in IPVS require it. A
+// bucket then stands for other packets, so directors with different shapes must not
+// serve at once. A director waits until all want the same shape. Then it closes,
+// replaces its table, and joins like a new director.
 type reshaper struct {
 	d       *daemon
 	log     *slog.Logger
@@ -190,10 +190,10 @@ func (d *daemon) watchServices() {
 func (r *reshaper) tell(services []partition.Service) {
 	for i, s := range services {
 		if i == servicesTold {
-			r.log.Info("more are divided in ways of their own; 'saru status' lists them", "services", len(services)-i)
+			r.log.Info("more services have their own division; 'saru status' lists them", "services", len(services)-i)
 			break
 		}
-		r.log.Info("divided in a way of its own", "service", s.String(), "by", s.Division.String(), "why", s.Why)
+		r.log.Info("service has its own division", "service", s.String(), "by", s.Division.String(), "why", s.Why)
 	}
 }
 
@@ -262,7 +262,7 @@ func (r *reshaper) note(differs []string, frozen bool, err error) {
 		r.log.Warn("other directors' virtual services ask for another division of the share, which stays as it is until all are alike", "directors", differs)
 	}
 	if err != nil && r.broken == nil {
-		r.log.Warn("the share stays divided as it is", "err", err)
+		r.log.Warn("cannot change the share's division", "err", err)
 	}
 	r.differs, r.frozen, r.broken = differs, frozen, err
 }
@@ -303,7 +303,7 @@ func (r *reshaper) change(ctx context.Context, next *Settings) error {
 		// is known.
 		r.stuck = next
 		if known {
-			r.log.Error("whether the share is divided anew is not known; it stays closed until it is", "err", err)
+			r.log.Error("cannot read the new division back from the kernel; the share stays closed meanwhile", "err", err)
 		}
 		return nil
 	} else if err != nil {
@@ -314,7 +314,7 @@ func (r *reshaper) change(ctx context.Context, next *Settings) error {
 	r.tell(next.Services)
 	shape := next.Shape()
 	err := e.ask(ctx, func(now time.Duration) { e.rebirth(now, shape) })
-	r.log.Info("the share is divided anew, as the virtual services ask", "took", time.Since(start), "services", len(next.Services))
+	r.log.Info("changed the share's division to fit the virtual services", "took", time.Since(start), "services", len(next.Services))
 	if ctx.Err() != nil {
 		return nil
 	}
@@ -333,9 +333,9 @@ func (r *reshaper) refuse(ctx context.Context, next *Settings, err error) error 
 	return r.d.engine.ask(ctx, func(now time.Duration) { r.d.engine.release(now) })
 }
 
-// setLink tells the core of an interface's link, unless the share is held
-// closed. Under LVS-NAT both LANs count: without the inside one replies would
-// be lost.
+// setLink records whether something works that the share cannot serve without: an
+// interface or a table. The share is closed while one of them fails, or while it is
+// held.
 func (e *Engine) setLink(now time.Duration, name string, up bool) {
 	if up {
 		delete(e.noLink, name)

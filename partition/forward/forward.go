@@ -63,7 +63,7 @@ func (f *Forwarder) String() string { return "forwarding on " + f.fence.device }
 // How the fence and the rules must be.
 const (
 	inPlace = "in place"
-	changed = "gone, or changed"
+	changed = "gone or changed"
 )
 
 // Wanted implements desired.Thing.

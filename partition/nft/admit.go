@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The way of a packet through the hooks. What decides it is in judge.go.
+// This file builds the chains at the hooks. judge.go builds those that find the owner.
 
 // Priorities. The lease chain is before connection tracking (-200) and its
 // defragmentation (-400), and before any usual operator's chain. Input is
@@ -80,24 +80,23 @@ func (t *table) ingress(cfg *Config, s secrets) []chain {
 	return append(chains, base)
 }
 
-// otherMACs returns the chains for what is not to the shared MAC, and for
-// fragments.
+// otherMACs returns the chains for frames to other addresses than the shared MAC, and
+// for fragments.
 func (t *table) otherMACs(cfg *Config, s secrets) []chain {
 	return []chain{
-		// Not the shared MAC. A broadcast reached every director, and UDP would
-		// take it on each, so nobody does. The interface's own MAC is that of
-		// a router with an old ARP entry, or one that divides by itself: nobody
-		// else got the packet, so it is served; the sender is remembered. The
-		// update is last: it ends the rule when the set is full.
+		// A broadcast is dropped: it reaches every director, and UDP would accept it
+		// on each. A frame to the interface's own MAC is served, since no other
+		// director gets it. Its sender is a router with a stale ARP entry or with
+		// ECMP, and is remembered. The update comes last because a full set ends the
+		// rule.
 		{name: "own", rules: []phrase{
 			rule(toAll(), count(cntBroadcast), drop()),
 			rule(meta(expr.MetaKeyPKTTYPE, unix.PACKET_HOST), count(cntOwn),
 				phrase{load(linkHeader, keyReg, 6, 6), update(t.senders, keyReg, senderLife)}),
 			accept(),
 		}},
-		// The MAC is looked at last: of what a packet can be asked it costs most,
-		// and what is refused need not be asked. A frame to somebody else's
-		// stays as it came.
+		// The MAC is the most expensive test, so it is made only here. A frame to
+		// another host's MAC stays untouched.
 		{name: "fragment", rules: []phrase{
 			rule(cfg.foreignMAC(), accept()),
 			t.unleased(),
@@ -107,8 +106,8 @@ func (t *table) otherMACs(cfg *Config, s secrets) []chain {
 	}
 }
 
-// ours is where a packet goes whose bucket is ours, from either hook: only at
-// ingress it is still another host's.
+// ours returns the chain for packets of our buckets. Both hooks use it. The packet
+// type tells them apart: it is PACKET_OTHERHOST only at ingress.
 func (t *table) ours() chain {
 	return chain{name: ours, rules: []phrase{
 		rule(meta(expr.MetaKeyPKTTYPE, unix.PACKET_OTHERHOST), goTo("admit")),
@@ -117,8 +116,8 @@ func (t *table) ours() chain {
 	}}
 }
 
-// notShared sends on what is not to the shared MAC. Where that is the
-// interface's own, only what is for all is not.
+// notShared sends frames that are not for the shared MAC to the chain own. With
+// Config.Own these are only broadcasts and multicasts.
 func notShared(cfg *Config) phrase {
 	if cfg.Own {
 		return rule(toAll(), goTo("own"))
@@ -140,9 +139,9 @@ func (t *table) unleased() phrase {
 	return rule(phrase{load(linkHeader, keyReg, 0, 6), notIn(t.lease, keyReg)}, count(cntLapsed), drop())
 }
 
-// gate returns the one chain of the netdev half for an interface: what carries a
-// pass becomes this host's. A fragment's is taken from it, so that the datagram,
-// which may keep it, has none at input.
+// gate returns the netdev chain of an interface. It marks packets with a pass as this
+// host's. It clears a fragment's value, because the reassembled datagram could inherit
+// it and must be judged at input.
 func gate(name, device string, s secrets) chain {
 	return chain{name: name, hook: nftables.ChainHookIngress, priority: ingressPriority + 1, device: device, rules: []phrase{
 		rule(meta(expr.MetaKeyPRIORITY, s.pass[:]...), asHost(unix.NFT_REG_1)),
@@ -150,10 +149,9 @@ func gate(name, device string, s secrets) chain {
 	}}
 }
 
-// input returns the chains of the input hook. They take the pass from what was
-// judged, and judge what was not: datagrams whole by now, and what something
-// else admitted. They hang on no interface, so they stand when the LAN
-// interface, and with it the ingress chain, is deleted.
+// input returns the chains of the input hook. They clear the pass of judged packets.
+// They judge all others: reassembled datagrams, and packets that another program
+// admitted. They are bound to no interface, so they survive its deletion.
 func (t *table) input(cfg *Config, s secrets) []chain {
 	base := chain{name: "input", hook: nftables.ChainHookInput, priority: inputPriority, rules: []phrase{
 		rule(meta(expr.MetaKeyPRIORITY, s.pass[:]...), setPriorityBy(unix.NFT_REG_1, [4]byte{}), accept()),
@@ -177,10 +175,9 @@ func fromLoopback() phrase { return meta(expr.MetaKeyIIFTYPE, host16(unix.ARPHRD
 
 func toLoopback() phrase { return meta(expr.MetaKeyOIFTYPE, host16(unix.ARPHRD_LOOPBACK)...) }
 
-// defrag returns a chain that nothing comes to. That it could hand packets to a
-// transparent proxy makes the kernel reassemble IPv6 datagrams before the input
-// hook, not behind it (nft_tproxy_init in net/netfilter/nft_tproxy.c), as it
-// always does with IPv4.
+// defrag returns a chain that no packet reaches. Its tproxy rule makes the kernel
+// reassemble IPv6 before the input hook, as it always does with IPv4 (nft_tproxy_init
+// in net/netfilter/nft_tproxy.c).
 func defrag() chain { return chain{name: "defrag", rules: []phrase{defragRule()}} }
 
 func defragRule() phrase {

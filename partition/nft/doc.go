@@ -22,10 +22,9 @@
 //
 // # The fate of a packet
 //
-// One table of family inet judges; a second of family netdev and the same name
-// admits. Chains from vip to other exist once per family: vip_ip and vip_ip6.
-// A chain ends with a verdict or sends the packet on; only judge returns, with
-// what is in motion.
+// A table of family inet judges. A second one, of family netdev and with the same
+// name, admits. Most chains exist once for each address family: vip_ip and vip_ip6.
+// Package partition lists the functions that build them, in order.
 //
 //	ingress, on the LAN interface                 input, priority -10
 //	  to a VIP? ─► vip                              with a pass: take it, accept
@@ -51,13 +50,22 @@
 //	backstop, input, priority 110: rest of a bucket in settling? drop
 //	mute, output, in its place where there is no IPVS: a reset that answers such? drop
 //
-// So what becomes of a packet is one element of the map of its class, and that
-// element counts it. A bucket is in motion when rest is ours and open is not,
-// at both ends of a hand-over. What then opens a flow is the other director's,
-// and so is the rest of that flow from then on: for a minute, as long as the
-// set superseded remembers it. The set has a limit. A flow that it has no room
-// for is unknown here, and its packets would be answered with a reset, which is
-// why a bucket that is given away is in settling for as long as its rest is here.
+// Each chain asks one question:
+//
+//	chain    question                        answers
+//	vip      a whole packet, to shared MAC?  yes: judge; no: own or fragment
+//	judge    which service and protocol?     goto tcp_0, udp_0, icmp, other, …
+//	tcp_0    who holds the bucket?           continue: we do; return: it moves; drop
+//	judged   did judge return?               then the bucket moves: goto moving
+//	moving   a flow from before the move?    yes: ours; no: drop
+//	ours     is the lease live?              yes: accept, at ingress with a pass; no: drop
+//
+// One map element thus decides a packet, and counts it. During a hand-over a bucket is
+// in motion: it is in rest, but not in open. New flows then belong to the other
+// director. The set superseded remembers them for a minute, so that their later
+// packets are dropped here, too. That set can fill up, and the host would reset the
+// flows that it misses. So a bucket that is given away also stays in the set settling
+// until it leaves rest.
 //
 // # The pass
 //
@@ -68,14 +76,12 @@
 // at each Open, in skb->priority, which is 0 on arrival. If either table is
 // missing nothing is admitted. Input takes the pass back.
 //
-// What arrives at input without a pass is judged there: what something else
-// admitted, and datagrams that came in fragments. A later fragment has no
-// ports, so every director with a lease lets every fragment in, up to a limit,
-// with another value that the gate takes, and the datagram is judged when it is
-// whole. IPv4 is reassembled before the input hook. IPv6 is only if something
-// asks for it: IPVS does, and so does the chain defrag, which matches nothing;
-// where the kernel can do neither, fragments are dropped at input and counted
-// (pieces).
+// Input judges packets without a pass: reassembled datagrams, and packets that another
+// program admitted. Only the first fragment has ports. So every director with a lease
+// admits all fragments, up to a limit, with a second secret value: the piece. The
+// kernel always reassembles IPv4 before the input hook. It reassembles IPv6 there only
+// on request, of IPVS or of the chain defrag. Without either, input drops the
+// fragments and counts them (pieces).
 //
 // # The lease
 //
@@ -113,6 +119,7 @@
 //	config.go   what a Filter needs to know, and what it refuses
 //	probe.go    whether this kernel has what the rules need
 //	obstacles.go  other people's rules that would drop what is admitted
+//	fingerprint.go  whether another program has changed a table
 //	expr.go     the expressions that rules are made of
 //	filter.go   Open, Reset, Arm, Confirm, Verify, Close; stats.go what was counted
 package nft

@@ -18,9 +18,9 @@ var (
 	// ErrNotSupported: the kernel lacks something; the error names it.
 	ErrNotSupported = errors.New("not supported by this kernel")
 
-	// ErrUnknown: a change was sent and what the kernel made of it could not
-	// be read back. What is open may be the old share, the new one or none.
-	// Until an Apply succeeds, Confirm refuses, so the lease runs out.
+	// ErrUnknown: the result of a change could not be read back. The kernel may hold
+	// the old share, the new one, or none. Confirm fails until an Apply succeeds, so
+	// the lease runs out.
 	ErrUnknown = errors.New("the state of the filter is unknown")
 
 	// ErrGone: the table is not there, so nothing is admitted. Somebody
@@ -32,9 +32,8 @@ var (
 	ErrNotArmed = errors.New("heartbeat not armed")
 )
 
-// readings is how often something is read that is not as it should be: a list
-// that the kernel gives in parts may be wrong when others change something
-// between two of them.
+// readings is how often an unexpected listing is read again. The kernel sends a list
+// in parts, and another program's transaction between two parts can falsify it.
 const readings = 10
 
 // A Filter is our table in the kernel, and the lease. Its methods may be

@@ -11,12 +11,12 @@ import (
 	"saru/partition"
 )
 
-// What decides a packet: partition.Divider.Decide, as rules.
+// This file expresses partition.Divider.Decide as rules.
 //
-// A chain that judges ends in a drop. Before that the maps open and rest say
-// what the bucket of the packet is: ours, and it goes to the chain ours;
-// foreign, and it is dropped; or in motion, and it returns to the chain judged,
-// which sends it to the chain moving.
+// The maps open and rest hold a verdict for each bucket. A packet of an owned bucket
+// continues to the chain ours. One of a foreign bucket is dropped. One of a bucket in
+// motion returns to the chain judged, which sends it to the chain moving. A packet
+// that matches no rule is dropped.
 
 // judge returns the chains that judge the packets of a family.
 func (t *table) judge(f *served) []chain {
@@ -47,8 +47,8 @@ func (t *table) judge(f *served) []chain {
 // flowChain names the chain for flows of division k.
 func flowChain(what string, k int, f *family) string { return fmt.Sprintf("%s_%d_%s", what, k, f.name) }
 
-// fate does what a map says of the bucket in its register. It is the end of a
-// rule: a verdict that continues comes to ours.
+// fate ends a rule. It looks up the bucket in m and applies the verdict. The verdict
+// "continue" leads to the chain ours.
 func (t *table) fate(m *nftables.Set) phrase {
 	return rule(phrase{fateIn(m, bucketReg)}, goTo(ours))
 }
@@ -58,9 +58,9 @@ func (t *table) flows(f *served, k int, d partition.Division) []chain {
 	return t.flowChains(f, fmt.Sprint(k), t.bucketOf(f.family, &f.packet, d), bothPorts(d))
 }
 
-// flowChains returns the chains that judge the packets whose bucket a phrase
-// computes, one per protocol; whole matches what does not end before the ports,
-// if the phrase does not read them anyway.
+// flowChains returns a chain for each protocol with ports. bucket computes the
+// packet's bucket. whole matches packets that contain both ports; it is nil if bucket
+// reads them anyway.
 func (t *table) flowChains(f *served, which string, bucket, whole phrase) []chain {
 	malformed := rule(count(cntMalformed), drop())
 	return []chain{
@@ -81,8 +81,8 @@ func (t *table) flowChains(f *served, which string, bucket, whole phrase) []chai
 	}
 }
 
-// bothPorts matches what does not end before the ports, if the division does
-// not read the second of them anyway.
+// bothPorts matches packets that contain both ports. It is nil if the division reads
+// the destination port anyway.
 func bothPorts(d partition.Division) phrase {
 	if d.Sense&partition.DstPort != 0 {
 		return nil
@@ -90,10 +90,10 @@ func bothPorts(d partition.Division) phrase {
 	return phrase{load(transportHeader, unix.NFT_REG_1, 2, 2)}
 }
 
-// icmp returns the chains that judge ICMP: errors by the flow that they quote, or
-// by its client if it has no ports, all else by its source. by returns the rules
-// that decide by the bucket of what is quoted; neighbour is what becomes of
-// neighbour discovery.
+// icmp returns the chains that judge ICMP. An error belongs to the flow that it
+// quotes, or to the quoted client if there are no ports. Other messages are judged by
+// their source. by returns the rules for a quoted bucket, and neighbour is the action
+// for neighbour discovery.
 func (t *table) icmp(f *served, neighbour phrase, by func(bucket phrase) []phrase) []chain {
 	byClient := chain{name: "quoted_" + f.name, rules: by(t.addrBucketOf(&f.quotes[0]))}
 	chains := []chain{byClient}
@@ -221,10 +221,9 @@ const (
 	moving = "moving"
 )
 
-// moves returns the chain for packets of buckets whose rest is ours and whose
-// open is another's. A packet that opens a flow is another director's to take,
-// and from then on so is the rest of that flow, even if it had been ours: what
-// looks like a retransmission was scheduled anew there.
+// moves returns the chain for buckets in motion. The other director accepts a packet
+// that opens a flow, and then owns that flow. This holds even for a retransmitted SYN
+// of one of our flows, since the other director has scheduled it again.
 func (t *table) moves() chain {
 	c := chain{name: moving}
 	for _, f := range t.families {
@@ -263,8 +262,8 @@ func (t *table) backstop() []chain {
 	return append(chains, base)
 }
 
-// mute returns the chains that do the same where there is no IPVS. What the
-// local stack does not know is seen there by its answer alone.
+// mute replaces backstop on a director without IPVS. There only the outgoing reset
+// shows that a connection is unknown, so mute drops the reset.
 func (t *table) mute() []chain {
 	base := chain{name: "mute", hook: nftables.ChainHookOutput, priority: backstopPriority, rules: []phrase{
 		rule(toLoopback(), accept()),

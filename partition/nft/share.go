@@ -51,10 +51,9 @@ func (t *table) fateMaps() []*nftables.Set {
 	return []*nftables.Set{t.open, t.rest}
 }
 
-// verdict is what both maps hold of a bucket. It names no chain: an element
-// that did would make the kernel walk through all chains and all elements of
-// all maps at each change (nft_chain_validate in net/netfilter/nf_tables_api.c),
-// and a change would take a thousand times as long.
+// verdict returns a bucket's element in both maps. It never names a chain. If it did,
+// the kernel would walk all chains and map elements at each change, which takes a
+// thousand times as long (nft_chain_validate in net/netfilter/nf_tables_api.c).
 func (h holding) verdict() expr.VerdictKind {
 	switch h {
 	case owned:
@@ -76,8 +75,8 @@ func elements(buckets partition.Set, d Desired) []nftables.SetElement {
 	return es
 }
 
-// errStrange: what is there is not ours.
-var errStrange = errors.New("somebody else's element")
+// errStrange reports an element that the Filter did not write.
+var errStrange = errors.New("element changed by another program")
 
 // verdictIn reads a verdict as GetSetElements leaves it: the attributes of
 // enum nft_verdict_attributes in linux/netfilter/nf_tables.h.
@@ -116,7 +115,7 @@ func holdingOf(data []byte) (holding, error) {
 // what it was.
 func (f *Filter) Apply(d Desired) error {
 	if !d.Rest.Contains(d.Open) {
-		return errors.New("nft: rest must hold all that is open")
+		return errors.New("nft: every bucket of Open must be in Rest, too")
 	}
 	if !f.all.Contains(d.Rest) {
 		return fmt.Errorf("nft: bucket beyond the last, %d", f.all.Len()-1)
@@ -272,14 +271,14 @@ func (f *Filter) bucketKey(key []byte) (int, error) {
 	return b, nil
 }
 
-// Settle has unknown connections of the buckets met with silence for d from now,
-// or no longer if d is 0; see Config.Backstop. Other buckets keep the time they have. It
-// is a transaction and may wait like Apply. Errors: ErrGone, or the kernel's.
+// Settle drops packets of unknown connections of the buckets for the next d, instead
+// of resetting them; see Config.Backstop. A d of 0 ends that. Other buckets keep their
+// time. It may wait like Apply. Errors: ErrGone, or the kernel's.
 func (f *Filter) Settle(buckets *partition.Set, d time.Duration) error {
 	f.write.Lock()
 	defer f.write.Unlock()
-	// What settles is remembered here. To read it from the kernel would lose some:
-	// the set resizes itself for a while after each change, and is incomplete then.
+	// f.settling is the source, not the kernel's set: that resizes itself after each
+	// change, and its listing is incomplete meanwhile.
 	now := time.Now()
 	next := maps.Clone(f.settling)
 	maps.DeleteFunc(next, func(b int, until time.Time) bool { return buckets.Has(b) || until.Sub(now) < time.Millisecond })

@@ -118,7 +118,7 @@ func (f *Filter) Confirm(n uint64) error { return f.table.Confirm(n) }
 // nft.ErrUnknown if the table could not be read. Nothing is held then.
 func (f *Filter) Apply(d nft.Desired) error {
 	if !d.Rest.Contains(d.Open) {
-		return errors.New("queue: rest must hold all that is open")
+		return errors.New("queue: every bucket of Open must be in Rest, too")
 	}
 	if !f.all.Contains(d.Rest) {
 		return fmt.Errorf("queue: bucket beyond the last, %d", f.all.Len()-1)
