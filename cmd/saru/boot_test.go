@@ -206,6 +206,9 @@ func TestCommandsWhileWaiting(t *testing.T) {
 	l.edit(`"eth0"`, `"eht0"`)
 	d.start()
 	d.exits("events", 0, "waiting to start")
+	if out, err := d.saru("status", "--json"); err != nil || strings.Contains(out, "null") {
+		t.Errorf("status --json: %v, %s", err, out)
+	}
 	l.clean(d)
 	d.signal(syscall.SIGTERM)
 	if status := d.wait(); status != 0 {

@@ -16,6 +16,7 @@ import (
 	"path/filepath"
 	"reflect"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -57,11 +58,13 @@ func IsLate(err error) bool {
 
 // BadAddress returns the error for an address that a program could not listen
 // on because of cause. It is bad input unless the next start may succeed: any
-// user can hold a port above 1023 for a while, and descriptors and memory can be
-// used up for a while.
+// user can hold a port above 1023 for a while, an address or interface can go away
+// for a while, and so can descriptors and memory.
 func BadAddress(cause error, format string, args ...any) error {
 	err := fmt.Errorf(format, args...)
-	if errors.Is(cause, syscall.EADDRINUSE) || limit.Exhausted(cause) {
+	errno, _ := errors.AsType[syscall.Errno](cause)
+	passing := []syscall.Errno{syscall.EADDRINUSE, syscall.EADDRNOTAVAIL, syscall.ENODEV, syscall.ENETDOWN}
+	if slices.Contains(passing, errno) || limit.Exhausted(cause) {
 		return err
 	}
 	return Bad("%v", err)

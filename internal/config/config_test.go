@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 )
@@ -162,5 +163,14 @@ func TestSocket(t *testing.T) {
 	}
 	if _, err := Socket("/nonexistent/saru.toml", otherwise); ExitStatus(err) != BadInputStatus || !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("no file: %v", err)
+	}
+}
+
+// An address or interface can go away between validation and use. The daemon must be restarted then.
+func TestAddressGoesAwayAtTheStart(t *testing.T) {
+	for cause, want := range map[syscall.Errno]int{syscall.EADDRNOTAVAIL: 1, syscall.ENODEV: 1, syscall.ENETDOWN: 1, syscall.EADDRINUSE: 1, syscall.EACCES: 2} {
+		if got := ExitStatus(BadAddress(cause, "listen: %w", cause)); got != want {
+			t.Errorf("%v: exit status %d, want %d", cause, got, want)
+		}
 	}
 }

@@ -81,6 +81,9 @@ func (s *Settings) warnings() (all []string) {
 
 // checkMachine returns everything that must change on this machine for the share.
 func (s *Settings) checkMachine() error {
+	if err := Possible(s); err != nil {
+		return err
+	}
 	if err := s.inspect(); err != nil {
 		return err
 	}
@@ -180,7 +183,7 @@ func probeIPVS() (is string, err error) {
 	}
 	defer func() { err = errors.Join(err, c.Close()) }()
 	info, err := c.Info()
-	if err == nil && info.TableSize <= smallTable {
+	if err == nil && info.TableSize <= smallTable && !ipvs.TableGrows() {
 		return fmt.Sprintf("yes, with a table of only %d buckets: set conn_tab_bits of ip_vs to 20", info.TableSize), nil
 	}
 	return "yes", err

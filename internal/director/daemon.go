@@ -172,8 +172,8 @@ func (s stopping) Run(ctx context.Context) error {
 	return s.Task.Run(ctx)
 }
 
-// Possible says whether this kernel can do what s asks for. The error is of config.Late if a
-// sysctl or the module ip_vs is all that is missing. It changes nothing.
+// Possible reports, as bad input, a feature that s needs and this kernel lacks. It changes
+// nothing, but must not be polled: each nftables hook that it tries empties all nfqueues.
 func Possible(s *Settings) error {
 	if len(s.VIPs) == 0 {
 		return nil
@@ -186,6 +186,16 @@ func Possible(s *Settings) error {
 			return config.BadAddress(err, "share.mode = %q: %w", modeForward, err)
 		}
 	}
+	if s.Inside != nil {
+		if err := nft.ProbeInside(); err != nil {
+			return config.Bad("share.inside: %v", err)
+		}
+	}
+	return nil
+}
+
+// hasIPVS requires IPVS and the right sysctls, if the share needs them.
+func (s *Settings) hasIPVS() error {
 	if !s.IPVS {
 		return nil
 	}

@@ -112,5 +112,5 @@ func (g *gate) judge(ctx context.Context, up time.Duration) (full, cold bool, to
 	case st.Synced:
 		return true, true, "synced", "", nil
 	}
-	return false, up >= coldWait, "syncd is not synced yet", st.Degraded, nil
+	return false, up >= coldWait, "syncd is not synced yet" + because(st.Degraded), st.Degraded, nil
 }

@@ -73,10 +73,10 @@ func (s *Settings) placements() (all []placement) {
 // inspect adds to s.missing everything else that keeps the share from starting now. It
 // returns an error only if waiting cannot help. It changes nothing in the kernel.
 func (s *Settings) inspect() error {
-	found := []error{Possible(s)}
-	if len(s.VIPs) > 0 {
-		found = append(found, isUp("lo"))
+	if len(s.VIPs) == 0 {
+		return nil
 	}
+	found := []error{s.hasIPVS(), isUp("lo")}
 	for _, p := range s.placements() {
 		found = append(found, isUp(p.device), p.hasIPv6(), p.notOwn())
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 // A required is the sysctls that saru needs and leaves to the operator, as a desired.Thing:
-// it does not start without them (Possible), and others change them later.
+// it does not start without them (inspect), and others change them later.
 type required struct{ desired.State }
 
 // required returns the values that the settings need.

@@ -241,6 +241,9 @@ func Run(ctx context.Context, s *Settings, o Options) error {
 	}
 	all := s.shares()
 	for _, share := range all {
+		if err := Possible(share); err != nil {
+			return err
+		}
 		if err := share.inspect(); err != nil {
 			return err
 		}

@@ -165,6 +165,10 @@ func (w *waitingShare) status() *Status {
 	s, st := w.d.settings, w.d.configuredStatus()
 	st.State, st.Why = stateWaiting, *w.why.Load()
 	st.Members = []MemberStatus{{Name: s.Node, Addr: s.Bind.Addr().String(), Role: st.Role, State: st.State, Weight: s.Weight, Version: st.Version}}
+	// Programs that read the JSON expect lists and objects here, not null.
+	st.Strangers, st.Foreigners, st.LAN, st.Share.Services = []Stranger{}, []Foreigner{}, []string{}, []ServiceStatus{}
+	st.Limited, st.Probes, st.Engine.Drops = map[string]uint64{}, map[string]uint64{}, map[string]uint64{}
+	st.Members[0].Clients.By = []string{}
 	st.Changes, _ = w.events.after(0, changesShown)
 	return st
 }
