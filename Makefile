@@ -63,7 +63,7 @@ SUITE = $(GO) run ./test/cmd/suite $(SHORT) $(if $(V),-v) -guests $(GUESTS) -tim
 SHORT = -short
 
 # Of the daemon's tests, those that need IPVS.
-SARU_LAB := ^Test(NAT|PersistentServices|GrayFailuresOfIPVS|EmptyIPVSAtBoot)$$
+SARU_LAB := ^Test(NAT|WaitsAtBootWithIPVS|PersistentServices|GrayFailuresOfIPVS|EmptyIPVSAtBoot)$$
 
 # The lease's bound as packet captures see it, and what the kernel is refused for.
 BOUND := ^Test(Bound|BoundOfTheLast|BoundBesideReloads|FirewallIsNotDeath|PoisonedSwitch|Standstills|Refusals)$$
