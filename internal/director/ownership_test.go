@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"saru/internal/wallclock"
 	"saru/partition"
 )
 
@@ -14,6 +15,7 @@ import (
 // without their sockets, which take some 2 % of a processor with 16 shares, and
 // only while they run.
 func TestSharesAreAskedWithoutSockets(t *testing.T) {
+	wallclock.Need(t, "a running engine's timers")
 	p := newPair(t)
 	var daemons []*daemon
 	for i, e := range p.engines {

@@ -18,7 +18,6 @@ import (
 
 // running does an engine's turns until the test ends.
 func running(t *testing.T, e *Engine) {
-	wallclock.Need(t, "a real daemon's timers")
 	stop, done := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(done)
@@ -38,6 +37,7 @@ func running(t *testing.T, e *Engine) {
 // another shape; while the others want another it stays; and where the kernel's
 // answer is lost it stays closed, and tries again.
 func TestReshape(t *testing.T) {
+	wallclock.Need(t, "a running engine's timers")
 	p := newPair(t)
 	e := p.engines[0]
 	running(t, e)
