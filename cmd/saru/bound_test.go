@@ -278,8 +278,12 @@ func TestBoundBesideReloads(t *testing.T) {
 // A firewall that stops all of IP on a director, but for the service, leaves
 // its heartbeats their way as frames: it is not taken for dead.
 func TestFirewallIsNotDeath(t *testing.T) {
-	l, v, stop := labWithVictim(t)
+	l := newLab(t, 3, "")
+	l.edit("[share]", "[share]\nprobe = \"show\"") // this firewall lets no answer to a client out
+	l.start()
+	stop := l.traffic()
 	defer stop()
+	v := l.nodes[1].victim()
 	v.begin()
 	v.run("nft", fmt.Sprintf("add table inet fw; add chain inet fw in { type filter hook input priority 0; policy drop; };"+
 		"add rule inet fw in udp dport %d accept; add chain inet fw out { type filter hook output priority 0; policy drop; }", service))

@@ -28,6 +28,13 @@ var (
 		mends: func(_ *graySite, bad *node) { bad.allow() },
 		says:  "possible cause: its firewall drops packets by default",
 	}
+	// It keeps gossip out, too: only frames come through.
+	statelessFirewall = grayFault{
+		breaks: func(s *graySite, bad *node) {
+			s.run(bad.ns, "nft add table inet operator { chain in { type filter hook input priority 0 ; policy drop ; iif lo accept ; } ; }")
+		},
+		mends: firewall.mends, says: firewall.says,
+	}
 	deadServer = grayFault{
 		breaks: func(s *graySite, bad *node) { s.servers.stop(slices.Index(s.nodes, bad)) },
 		mends: func(s *graySite, bad *node) {
@@ -103,6 +110,8 @@ func TestGrayFailures(t *testing.T) {
 		{"firewall", firewall, grayPlan{directors: 3}, true},
 		{"firewall, no TCP service known", firewall, grayPlan{noPorts: true}, false},
 		{"firewall, forward, IPv6, router", firewall, grayPlan{share: forwardMode, ipv6: true, routed: true}, false},
+		{"stateless firewall", statelessFirewall, grayPlan{}, true},
+		{"stateless firewall, three directors", statelessFirewall, grayPlan{directors: 3}, false},
 		{"dead server", deadServer, grayPlan{}, true},
 		{"dead server, nfqueue", deadServer, grayPlan{share: byQueues}, false},
 		{"no way back", noWayBack, grayPlan{share: forwardMode, routed: true}, false},

@@ -2,6 +2,8 @@ package director
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"log/slog"
 	"maps"
 	"net/netip"
@@ -46,6 +48,7 @@ type clients struct {
 	start      time.Time
 	sampled    time.Duration // when held last was
 	neighbours neighbours
+	courier    *courier
 	toOwnMAC   uint64         // packets, as cameToOwnMAC last read
 	standing   probe.Standing // of this director
 	blamed     int            // the way on which it was last at fault
@@ -115,7 +118,11 @@ func (c *clients) String() string { return "clients' view" }
 func (c *clients) now() time.Duration { return time.Since(c.start) }
 
 // Run tries them until ctx ends.
-func (c *clients) Run(ctx context.Context) error {
+func (c *clients) Run(ctx context.Context) (err error) {
+	if c.courier, err = openCourier(c.d.settings); err != nil { // the interface was there a moment ago
+		return fmt.Errorf("%w: %w", errMadeAgain, err)
+	}
+	defer func() { err = errors.Join(err, c.courier.path.close()) }()
 	var beside sync.WaitGroup
 	defer beside.Wait()
 	beside.Go(func() { c.neighbours.watch(ctx) })
@@ -164,12 +171,7 @@ func (c *clients) look(ctx context.Context) (again time.Duration, err error) {
 	if err := c.sample(ctx); err != nil {
 		return 0, err
 	}
-	self, peers := c.settings.Node, c.d.gossip.members()
-	bulletins := map[string]bulletin{}
-	for name := range c.held {
-		bulletins[name] = parseBulletin(peers[name].Probes)
-	}
-	bulletins[self] = c.publish()
+	bulletins := c.exchange(ctx)
 	c.learnProbers(bulletins)
 	rulings, own := c.judge(bulletins)
 	switch failing := c.note(rulings, bulletins); {
@@ -186,10 +188,28 @@ func (c *clients) look(ctx context.Context) (again time.Duration, err error) {
 		c.standing, own[c.blamed] = probe.Standing{}, probe.Finding{}
 	}
 	again = lookEvery
-	if v := rulings[self]; c.acts.Load() && (v.Fault || v.View == probe.Doubtful) {
+	if v := rulings[c.settings.Node]; c.acts.Load() && (v.Fault || v.View == probe.Doubtful) {
 		again = lookSoon
 	}
 	return again, c.give(ctx, c.standing.Update(c.now(), own[c.blamed]))
+}
+
+// exchange publishes this director's bulletin, and returns those of all.
+func (c *clients) exchange(ctx context.Context) map[string]bulletin {
+	own, peers := c.publish(), c.d.gossip.members()
+	if n := c.courier.exchange(c.now(), c.held, peers, own.text()); n > 0 {
+		c.d.engine.post(ctx, func(time.Duration) { c.d.engine.drops[errLetter] += n })
+	}
+	all := map[string]bulletin{}
+	for name := range c.held {
+		text, ok := c.courier.bulletin(name)
+		if !ok {
+			text = peers[name].Probes
+		}
+		all[name] = parseBulletin(text)
+	}
+	all[c.settings.Node] = own
+	return all
 }
 
 // sample notes who has which buckets, and where probes go.
