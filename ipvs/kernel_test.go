@@ -63,7 +63,7 @@ func TestNoIPVS(t *testing.T) {
 		t.Skip("this kernel has IPVS")
 	}
 	_, err := OpenTap(testLog(t), testConfig(t))
-	if config.ExitStatus(err) != config.BadInputStatus || !errors.Is(err, ErrNotSupported) {
+	if !config.IsLate(err) || !errors.Is(err, ErrNotSupported) {
 		t.Errorf("%v", err)
 	}
 	if err := ReadConns(nil, func(*Entry) error { return nil }); !errors.Is(err, ErrNotSupported) {

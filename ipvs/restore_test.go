@@ -202,7 +202,7 @@ func TestForeignThread(t *testing.T) {
 		}
 		before := everything(t)
 		_, err := OpenTap(testLog(t), testConfig(t))
-		if config.ExitStatus(err) != config.BadInputStatus {
+		if !config.IsLate(err) {
 			t.Fatalf("beside a foreign %s thread: %v", role, err)
 		}
 		t.Log(err)

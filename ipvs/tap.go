@@ -84,9 +84,9 @@ type Stats struct {
 	Refresh      time.Duration // how often the kernel tells again of a connection that talks
 }
 
-// OpenTap prepares the kernel and starts its sync threads. Errors that the
-// operator must mend (no IPVS, sync threads of somebody else, another Tap)
-// are bad input, and leave the kernel as it was. Run must be called for
+// OpenTap prepares the kernel and starts its sync threads. Its errors
+// (no IPVS, sync threads of another program, another Tap)
+// name the cure, and leave the kernel as it was. Run must be called for
 // anything to happen, and Close, after Run returned, to put everything back.
 func OpenTap(log *slog.Logger, cfg Config) (*Tap, error) {
 	cfg.defaults()
@@ -125,7 +125,7 @@ func dialOrLoad() (*Client, error) {
 		if merr != nil {
 			why = fmt.Sprintf("modprobe ip_vs: %v %s", merr, strings.TrimSpace(string(out)))
 		}
-		return nil, fmt.Errorf("%w (%w)", config.Bad("this kernel has no IPVS: %s; use a kernel built with CONFIG_IP_VS", why), ErrNotSupported)
+		return nil, fmt.Errorf("%w (%w)", config.Late("this kernel has no IPVS: %s; use a kernel built with CONFIG_IP_VS", why), ErrNotSupported)
 	}
 	return client, err
 }
@@ -148,7 +148,7 @@ func (t *Tap) open() (err error) {
 	return nil
 }
 
-// refuseForeign returns bad input if somebody else has a sync thread.
+// refuseForeign fails if somebody else has a sync thread.
 func (t *Tap) refuseForeign() error {
 	daemons, err := t.client.Daemons()
 	if err != nil {
@@ -156,7 +156,7 @@ func (t *Tap) refuseForeign() error {
 	}
 	for _, d := range daemons {
 		if !t.cfg.ours(d) {
-			return config.Bad("%s", t.cfg.foreign(d))
+			return config.Late("%s", t.cfg.foreign(d))
 		}
 	}
 	return nil

@@ -79,8 +79,8 @@ socket  = "`+dir+`/syncd.sock"
 metrics = ""
 `)
 	_, err := runCommand(t, "run", "--config", path, "--log_facility", "-")
-	if config.ExitStatus(err) != config.BadInputStatus || strings.Contains(err.Error(), "\n") || !strings.Contains(err.Error(), "no IPVS") {
-		t.Errorf("got %v, want one line of bad input that says that there is no IPVS", err)
+	if config.ExitStatus(err) != 1 || strings.Contains(err.Error(), "\n") || !strings.Contains(err.Error(), "no IPVS") {
+		t.Errorf("got %v, want status 1 and one line that says that there is no IPVS", err)
 	}
 	if _, err := os.Stat(filepath.Join(dir, "syncd.sock")); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the control socket is left: %v", err)

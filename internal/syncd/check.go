@@ -26,7 +26,7 @@ func Check(w io.Writer, s *Settings) error {
 	c, err := ipvs.Dial()
 	if err != nil {
 		fmt.Fprintf(w, "IPVS           no: %v\n", err)
-		return config.Bad("this kernel has no IPVS to mirror: %v; load the module ip_vs", err)
+		return config.Late("this kernel has no IPVS to mirror: %v; load the module ip_vs", err)
 	}
 	defer c.Close()
 	info, err := c.Info()
@@ -46,7 +46,7 @@ func Check(w io.Writer, s *Settings) error {
 		fmt.Fprintf(w, "sync threads   %v on %s, sync ID %d: syncd's own if it runs, else in its way\n", d.Role, d.Interface, d.SyncID)
 	}
 	if s.Source == SourceModule && module != nil {
-		return config.Bad("kernel.source = %q: %v; load ip_vs_user_sync, or use %q", s.Source, module, SourceAuto)
+		return config.Late("kernel.source = %q: %v; load ip_vs_user_sync, or use %q", s.Source, module, SourceAuto)
 	}
 	return nil
 }

@@ -25,7 +25,7 @@ func TestTableVerdict(t *testing.T) {
 	}
 }
 
-// What is in the way is bad input, and named; where IPVS is there, its table is.
+// What is in the way is named; where IPVS is there, its table is.
 func TestCheck(t *testing.T) {
 	var out bytes.Buffer
 	err := Check(&out, &Settings{Node: "d1", Source: SourceDaemon, Limit: 5, UDP: peer.UDPConfig{Interface: &net.Interface{Name: "lo"}, Group: peer.DefaultGroup}})
@@ -36,7 +36,7 @@ func TestCheck(t *testing.T) {
 		}
 		return
 	}
-	if config.ExitStatus(err) != config.BadInputStatus || !strings.Contains(err.Error(), "IPVS") || !strings.Contains(out.String(), "node d1") {
+	if !config.IsLate(err) || !strings.Contains(err.Error(), "IPVS") || !strings.Contains(out.String(), "node d1") {
 		t.Errorf("%v: %s", err, out.String())
 	}
 }
