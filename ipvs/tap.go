@@ -196,7 +196,7 @@ func (t *Tap) adopt() error {
 	}
 	saved, found, err := loadSaved(t.cfg.StateFile, now)
 	if err != nil {
-		t.log.Warn("record of the original kernel settings lost; present ones are taken for them", "err", err)
+		t.log.Warn("record of the original kernel settings lost; the present values will be restored at exit", "err", err)
 	}
 	left, err := t.stopDaemons(Master, Backup)
 	if err != nil {
@@ -206,7 +206,7 @@ func (t *Tap) adopt() error {
 	case found:
 		t.log.Info("taking over from a syncd that did not stop cleanly", "state", t.cfg.StateFile)
 	case left:
-		t.log.Warn("a syncd left its sync threads without a record of the original kernel settings; present ones are taken for them", "state", t.cfg.StateFile)
+		t.log.Warn("a syncd left its sync threads without a record of the original kernel settings; the present values will be restored at exit", "state", t.cfg.StateFile)
 	}
 	had := len(saved.Sysctls)
 	if err := saved.read(t.cfg.sysctls()); err != nil {

@@ -93,6 +93,6 @@ func (t *Tap) retune() error {
 		return fmt.Errorf("set sysctl: %w", err)
 	}
 	t.refresh.Store(int64(want))
-	t.log.Debug("the kernel tells again of connections that talk", "every", want)
+	t.log.Debug("set the kernel's refresh period", "every", want)
 	return nil
 }

@@ -17,14 +17,14 @@ import (
 )
 
 func statusCommand(f *cli.Flags) *cobra.Command {
-	return cli.StatusCommand("Peers, losses, repairs, the kernel's table against the mirror",
+	return cli.StatusCommand("Show whether syncd is synced, its peers and its counters",
 		func() (*control.Client, error) { return client(f) },
 		func() cli.Answer { return new(syncd.Status) })
 }
 
 func checkCommand(f *cli.Flags) *cobra.Command {
 	return &cobra.Command{
-		Use: "check", Short: "Validate the configuration, and what the kernel can do", Args: cli.NoArgs,
+		Use: "check", Short: "Check the configuration, the network and the kernel", Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			s, err := syncd.Load(f.Config)
 			if err != nil {
@@ -40,7 +40,7 @@ func connsCommand(f *cli.Flags) *cobra.Command {
 	var limit uint32
 	var filter syncd.Filter
 	cmd := &cobra.Command{
-		Use: "conns", Short: "The mirror, as ipvsadm -Lnc would print it", Args: cli.NoArgs,
+		Use: "conns", Short: "List the mirrored connections, like ipvsadm -Lnc", Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if _, err := syncd.ParseFilter(filter.Values()); err != nil {
 				return err
@@ -66,7 +66,7 @@ func connsCommand(f *cli.Flags) *cobra.Command {
 		},
 	}
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print a JSON array")
-	cmd.Flags().Uint32Var(&limit, "limit", 0, "no more than so many; 0 for all")
+	cmd.Flags().Uint32Var(&limit, "limit", 0, "print at most this many connections; 0 for all")
 	filterFlags(cmd, &filter)
 	return cmd
 }
@@ -81,7 +81,7 @@ func filterFlags(cmd *cobra.Command, filter *syncd.Filter) {
 		{&filter.Virtual, "virtual", "only this virtual address, likewise"},
 		{&filter.Dest, "dest", "only this real server, likewise"},
 		{&filter.State, "state", "only this state, as ipvsadm names it: ESTABLISHED, FIN_WAIT, UDP, ..."},
-		{&filter.Owner, "owner", "owned: only what this director told last; foreign: only what others did"},
+		{&filter.Owner, "owner", "owned: only connections that this director announced last; foreign: only the others"},
 	} {
 		cmd.Flags().StringVar(x.to, x.name, "", x.help)
 	}
@@ -127,7 +127,7 @@ func printConnsJSON(w io.Writer, lines io.Reader) error {
 
 func resyncCommand(f *cli.Flags) *cobra.Command {
 	return &cobra.Command{
-		Use: "resync", Short: "Pull everything again from all peers", Args: cli.NoArgs,
+		Use: "resync", Short: "Fetch all connections again from all peers", Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, err := client(f)
 			if err != nil {

@@ -51,7 +51,7 @@ func run(ctx context.Context, log *slog.Logger, f *cli.Flags, ready func()) erro
 		Ready: func() {
 			// Modules are loaded and files are open; what is left needs no more.
 			if err := privilege.Keep(unix.CAP_NET_ADMIN, unix.CAP_NET_RAW); err != nil {
-				log.Warn("capabilities that are not needed stay", "err", err)
+				log.Warn("cannot drop unneeded capabilities", "err", err)
 			}
 			ready()
 		},

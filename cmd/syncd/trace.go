@@ -44,9 +44,9 @@ func traceCommand(f *cli.Flags) *cobra.Command {
 			return err
 		},
 	}
-	cmd.Flags().BoolVar(&asJSON, "json", false, "print a JSON object a line")
-	cmd.Flags().StringVar(&paths, "path", "", "only these, with commas between: captured, sent, received, injected, legacy_heard, legacy_told")
-	cmd.Flags().Uint64Var(&count, "count", 0, "end after so many; 0 for never")
+	cmd.Flags().BoolVar(&asJSON, "json", false, "print one JSON object per line")
+	cmd.Flags().StringVar(&paths, "path", "", "only these paths, comma-separated: captured, sent, received, injected, legacy_heard, legacy_told")
+	cmd.Flags().Uint64Var(&count, "count", 0, "exit after this many updates; 0 for never")
 	filterFlags(cmd, &filter)
 	return cmd
 }

@@ -66,7 +66,7 @@ func (e *Engine) delete(c conntable.Connection) error {
 	if err != nil {
 		now := time.Now()
 		e.leftAlone.Store(&now)
-		e.log.Warn("delete from the kernel", "err", err)
+		e.log.Warn("cannot delete a connection from the kernel", "err", err)
 	}
 	return err
 }

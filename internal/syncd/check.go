@@ -74,5 +74,5 @@ func tableVerdict(buckets uint32, grows bool) string {
 	if buckets > smallTable {
 		return fmt.Sprintf("%d buckets", buckets)
 	}
-	return fmt.Sprintf("only %d buckets, and each packet walks one: set 'options ip_vs conn_tab_bits=20' in /etc/modprobe.d/ip_vs.conf, drain, and load the module anew", buckets)
+	return fmt.Sprintf("only %d buckets, and each packet walks one: set 'options ip_vs conn_tab_bits=20' in /etc/modprobe.d/ip_vs.conf, drain, and reload the module", buckets)
 }

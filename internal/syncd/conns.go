@@ -151,7 +151,7 @@ func ParseFilter(v url.Values) (*Picker, error) {
 	case "foreign":
 		p.foreign = true
 	default:
-		errs[4] = config.Bad("--owner %q: use owned, for what this node told last, or foreign", owner)
+		errs[4] = config.Bad("--owner %q: use owned, for connections that this node announced last, or foreign", owner)
 	}
 	return p, errors.Join(errs[:]...)
 }

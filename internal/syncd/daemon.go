@@ -117,7 +117,7 @@ func (d *daemon) open(log *slog.Logger, s *Settings, place netif.Place, keep boo
 		return d.engine.deferFirst(s.Defer)
 	}
 	if err := firstpacket.Clean(); err != nil {
-		log.Debug("look for what an earlier syncd left", "err", err)
+		log.Debug("cannot remove the defer table of an earlier run", "err", err)
 	}
 	return nil
 }

@@ -289,7 +289,7 @@ func (d *deferral) letGoLocked(some []*held, count *atomic.Uint64) (ids []uint32
 func (d *deferral) accept(ids []uint32) {
 	for _, id := range ids {
 		if err := d.gate.Accept(id); err != nil {
-			d.log.Warn("let a first packet go", "err", err)
+			d.log.Warn("cannot release a deferred packet", "err", err)
 		}
 	}
 }
@@ -349,8 +349,8 @@ func (c *DeferCounts) scrape(s *metrics.Sink) {
 	s.Gauge("defer_max_seconds", "How long a first packet may be held back.", float64(c.MaxMS)/1000)
 	s.Gauge("defer_waiting", "First packets that are held back now.", float64(c.Waiting))
 	s.Counter("defer_held_total", "First packets that were held back.", c.Held)
-	s.Counter("defer_acknowledged_total", "First packets let go since a peer has the connection.", c.Acked)
-	s.Counter("defer_late_total", "First packets let go since the time was over.", c.Late)
+	s.Counter("defer_acknowledged_total", "First packets released because a peer has the connection.", c.Acked)
+	s.Counter("defer_late_total", "First packets released at the timeout.", c.Late)
 	s.Counter("defer_dropped_total", "Deferred packets that the kernel dropped, as it does when a firewall is reloaded.", c.Dropped)
 	s.Counter("defer_passed_total", "First packets that were not held back: known before, no peer, no module, or too many.", c.Passed)
 }

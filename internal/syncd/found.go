@@ -68,7 +68,7 @@ func (e *Engine) takeFound(ctx context.Context) error {
 	_, err := e.readTable(func() error {
 		if !f.passed && time.Since(start) >= foundAtOnce {
 			f.passed = true
-			e.log.Info("the kernel's table is long: reading it goes on while its connections are mirrored", "entries", f.entries.Load())
+			e.log.Info("the kernel's table is large; mirroring starts while it is read", "entries", f.entries.Load())
 			close(f.first)
 		}
 		return ctx.Err()

@@ -32,7 +32,7 @@ const (
 
 var (
 	errLongTable      = fmt.Errorf("the kernel's table has more than %d connections: too many to look for handshakes among them", handshakesAmong)
-	errManyHandshakes = fmt.Errorf("more than %d handshakes are under way: the others are not told", handshakesAtOnce)
+	errManyHandshakes = fmt.Errorf("more than %d handshakes are under way: the others are not announced", handshakesAtOnce)
 )
 
 // CatchUp waits until all that the named peer's kernel knew when CatchUp was

@@ -256,7 +256,7 @@ func (e *Engine) tell(ctx context.Context, conns []conntable.Connection) {
 			return
 		}
 		e.refused.Add(uint64(len(conns)))
-		e.log.Warn("inject", "records", len(conns), "err", err)
+		e.log.Warn("cannot inject connections into the kernel", "records", len(conns), "err", err)
 		if !task.Pause(ctx, injectAgain) {
 			return
 		}
@@ -282,7 +282,7 @@ func (e *Engine) inKernel(ctx context.Context) error {
 		case err == nil:
 			continue // it is told again
 		}
-		e.log.Warn("wait for the kernel to take what it was told", "err", err)
+		e.log.Warn("the kernel has not taken the injected connections", "err", err)
 		if !task.Pause(ctx, injectAgain) {
 			return err
 		}
@@ -336,7 +336,7 @@ func (e *Engine) watchServices() {
 	e.tellServices(&now)
 	if e.deferral != nil {
 		if err := e.deferral.setTargets(&now); err != nil {
-			e.log.Warn("choose the first packets to hold back", "err", err)
+			e.log.Warn("cannot update the services whose first packets are deferred", "err", err)
 		}
 	}
 	before := e.services.Swap(&now)
@@ -368,6 +368,6 @@ func (e *Engine) reinject(to servers) {
 	})
 	if n > 0 {
 		e.reinjected.Add(n)
-		e.log.Info("real servers appeared, telling the kernel again", "real_servers", len(to), "connections", n)
+		e.log.Info("real servers appeared; injecting their connections again", "real_servers", len(to), "connections", n)
 	}
 }

@@ -65,7 +65,7 @@ type Services struct {
 
 // noSourceCovers is what IPVS does not keep, so that no source can tell of it.
 var noSourceCovers = []string{
-	"FTP through LVS-NAT: what moves a control connection's sequence numbers is conntrack's, so it outlives its director only " +
+	"FTP through LVS-NAT: conntrack holds a control connection's sequence offsets, so it outlives its director only " +
 		"if the virtual address has as many digits as the real server's",
 }
 

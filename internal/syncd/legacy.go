@@ -92,7 +92,7 @@ func (b *Bridge) Run(ctx context.Context) error {
 	}
 	late := !f.read.Load()
 	if late {
-		b.log.Info("legacy directors are heard, and told, when the kernel's table is read")
+		b.log.Info("legacy sync starts after the kernel's table has been read")
 		close(b.up)
 	}
 	if !await(ctx, f.all) {
@@ -285,7 +285,7 @@ func (b *Bridge) tell(ctx context.Context) error {
 			continue
 		}
 		if _, err := b.link.Send(conns); err != nil {
-			b.log.Debug("tell legacy directors", "err", err) // counted; told again later
+			b.log.Debug("cannot send to legacy directors", "err", err) // counted; told again later
 		}
 	}
 }

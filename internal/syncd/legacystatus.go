@@ -68,7 +68,7 @@ func (l *LegacyStatus) print(w io.Writer) {
 	if l == nil {
 		return
 	}
-	fmt.Fprintf(w, "  legacy       on %s, syncid %d: %d records heard, %d of them news; %d told, %d of them again\n",
+	fmt.Fprintf(w, "  legacy       on %s, syncid %d: %d records received, %d of them new; %d sent, %d of them repeated\n",
 		l.Interface, l.SyncID, l.Heard, l.Taken, l.Told, l.Again)
 	if l.Down != "" {
 		fmt.Fprintf(w, "  LEGACY SYNC IS CUT: %s\n", l.Down)
@@ -83,13 +83,13 @@ func (b *Bridge) scrape(s *metrics.Sink) {
 		return
 	}
 	st := b.Status()
-	s.Flag("legacy_up", "1 if legacy directors can be heard and told.", st.Down == "")
-	s.Counter("legacy_heard_total", "Records heard of legacy directors.", st.Heard)
-	s.Counter("legacy_taken_total", "Records of legacy directors that were news.", st.Taken)
-	s.Counter("legacy_told_total", "Records told to legacy directors.", st.Told)
-	s.Counter("legacy_again_total", "Of those told, repetitions.", st.Again)
-	s.Counter("legacy_passes_total", "Times that everything was told to legacy directors.", st.Passes)
+	s.Flag("legacy_up", "1 if the interface to legacy directors works.", st.Down == "")
+	s.Counter("legacy_heard_total", "Records received from legacy directors.", st.Heard)
+	s.Counter("legacy_taken_total", "Records from legacy directors that changed the mirror.", st.Taken)
+	s.Counter("legacy_told_total", "Records sent to legacy directors.", st.Told)
+	s.Counter("legacy_again_total", "Records sent to legacy directors as repetitions.", st.Again)
+	s.Counter("legacy_passes_total", "Times that all connections were sent to legacy directors.", st.Passes)
 	b.legacyDrops(func(why string, n uint64) {
-		s.Counter("legacy_drops_total", "What of legacy directors' words was not taken, by reason.", n, "reason", why)
+		s.Counter("legacy_drops_total", "Legacy records and datagrams dropped, by reason.", n, "reason", why)
 	})
 }

@@ -65,7 +65,7 @@ func (e *Engine) tellLost() {
 		}
 	}
 	e.reinjected.Add(n)
-	e.log.Warn("the kernel lost datagrams that it was told connections by; telling it again", "datagrams", lost-before, "connections", n)
+	e.log.Warn("kernel dropped sync datagrams; injecting their connections again", "datagrams", lost-before, "connections", n)
 }
 
 // tellRefused tells the kernel again what it did not take off its table.

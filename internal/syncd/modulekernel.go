@@ -128,14 +128,14 @@ func (k *moduleKernel) reconcile(ctx context.Context, table dumper, mark bool, w
 		took := time.Since(start)
 		if err == nil {
 			k.log.Info("compared the kernel's table with the mirror", "why", why, "entries", done.Entries, "news", done.News,
-				"gone", done.Gone, "told", done.Told, "took", took.Round(time.Millisecond))
+				"gone", done.Gone, "announced", done.Told, "took", took.Round(time.Millisecond))
 			return took
 		}
 		k.repaired.Store(false)
 		if errors.Is(err, usersync.ErrNotLoaded) {
 			return took
 		}
-		k.log.Warn("compare the kernel's table with the mirror", "err", err)
+		k.log.Warn("cannot compare the kernel's table with the mirror", "err", err)
 		if !task.Pause(ctx, reconcileAgain) {
 			return took
 		}

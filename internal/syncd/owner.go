@@ -123,7 +123,7 @@ func (e *Engine) followOwner(ctx context.Context) error {
 			err = e.owner.Update(time.Now(), &told)
 		}
 		if (err == nil) != (last == nil) && !errors.Is(err, control.ErrNotRunning) {
-			e.log.Debug("what saru serves", "known", err == nil, "err", err)
+			e.log.Debug("cannot read saru's shares", "known", err == nil, "err", err)
 		}
 		last = err
 		if !task.Pause(ctx, ownerEvery) {

@@ -39,7 +39,7 @@ func (r *reloader) String() string { return "reload" }
 func (r *reloader) reload() {
 	s, err := Load(r.Config)
 	if err != nil {
-		r.log.Error("reload: the configuration is not good; the old one stays in force", "err", err)
+		r.log.Error("reload: the configuration is invalid; the old one stays in force", "err", err)
 		says := err.Error()
 		r.engine.unread.Store(&says)
 		return
@@ -60,7 +60,7 @@ func (r *reloader) reload() {
 	}
 	r.now.Filter, r.now.Level, r.now.Keys = s.Filter, s.Level, s.Keys
 	if left := needRestart(r.now, s); len(left) > 0 {
-		r.log.Warn("reload: these changed, and come into force when syncd is restarted", "keys", left)
+		r.log.Warn("reload: these changes need a restart of syncd", "keys", left)
 	}
 	r.log.Info("reload: the configuration was read again", "changed", done)
 }

@@ -232,7 +232,7 @@ func (f *File) checkLegacy(s *Settings) error {
 	group, err := netip.ParseAddrPort(l.Group)
 	switch {
 	case err != nil || !isGroup(group):
-		return config.Bad("legacy.group = %q: must be a multicast address with a port, as the other directors' sync daemons have it: %q unless they were told otherwise, or such as %q", l.Group, legacy.DefaultGroup, legacy.ExampleGroup6)
+		return config.Bad("legacy.group = %q: must be a multicast address with a port, as the other directors' sync daemons have it: %q by default, or an IPv6 group such as %q", l.Group, legacy.DefaultGroup, legacy.ExampleGroup6)
 	case l.Ports < 1 || l.Ports > legacy.MaxPorts || int(group.Port())+l.Ports > 1<<16:
 		return config.Bad("legacy.ports = %d: must be 1 to %d, net.ipv4.vs.sync_ports of the other directors", l.Ports, legacy.MaxPorts)
 	case l.SyncID < 0 || l.SyncID > 255:

@@ -287,7 +287,7 @@ func (s *source) fillGap(ctx context.Context, t *tapKernel) {
 		s.engine.Captured(&k.Connection)
 	})
 	if err != nil && ctx.Err() == nil {
-		s.log.Warn("read the kernel's table after the module was unloaded", "err", err)
+		s.log.Warn("cannot read all of the kernel's table after the module was unloaded", "err", err)
 		return
 	}
 	s.log.Info("read the kernel's table after the module was unloaded", "news", found)

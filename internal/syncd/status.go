@@ -64,7 +64,7 @@ func (c *ConnectionCounts) crowded() string {
 		return ""
 	}
 	return fmt.Sprintf("the kernel's table has %d buckets for %d connections, and each packet walks one: "+
-		"set 'options ip_vs conn_tab_bits=20' in /etc/modprobe.d/ip_vs.conf, drain, and load the module anew", c.Buckets, n)
+		"set 'options ip_vs conn_tab_bits=20' in /etc/modprobe.d/ip_vs.conf, drain, and reload the module", c.Buckets, n)
 }
 
 // fullAt is at how many hundredths of its limit the mirror is nearly full.
@@ -76,7 +76,7 @@ func (c *ConnectionCounts) full() string {
 	if n == 0 || int64(n)*100 < int64(c.Limit)*fullAt {
 		return ""
 	}
-	return fmt.Sprintf("the mirror has %d entries, deleted ones included, and room for %d: a full one does not tell the peers of some "+
+	return fmt.Sprintf("the mirror has %d entries, deleted ones included, and room for %d: a full mirror does not announce all "+
 		"connections. Set kernel.limit higher, at 60 bytes an entry, and restart syncd", n, c.Limit)
 }
 
@@ -204,13 +204,13 @@ func (st *Status) Print(w io.Writer) error {
 		fmt.Fprintf(ew, "  shed         %d connections, and %d records of peers not taken, while the mirror was full\n", st.Kernel.Shed, full)
 	}
 	st.Defer.print(ew)
-	fmt.Fprintf(ew, "  audit        pass %d took %.1f s for %d entries; %d told, %d gone, %d injected again, %d deleted, %d held; %.1f %% of one core\n",
+	fmt.Fprintf(ew, "  audit        pass %d took %.1f s for %d entries; %d announced, %d gone, %d injected again, %d deleted, %d held; %.1f %% of one core\n",
 		st.Audit.Passes, st.Audit.PassS, st.Audit.Entries, st.Audit.Told, st.Audit.Gone, st.Audit.Reinjected, st.Audit.Deleted, st.Audit.Held, 100*st.Audit.CPUShare)
 	if st.Ownership.Known {
-		fmt.Fprintf(ew, "  ownership    told by saru, of %s; %d records of peers refused, of connections that are served here\n",
+		fmt.Fprintf(ew, "  ownership    reported by saru for %s; %d peer records refused for connections served here\n",
 			number(st.Ownership.Shares, "share"), st.Ownership.Contested)
 	} else {
-		fmt.Fprintf(ew, "  ownership    guessed by versions: no saru tells what this director serves\n")
+		fmt.Fprintf(ew, "  ownership    unknown, saru is not running; the last sender counts as owner\n")
 	}
 	if st.Templates.Conflicts > 0 {
 		fmt.Fprintf(ew, "  templates    %d that directors disagreed on, %d of them left alone\n", st.Templates.Conflicts, st.Templates.Left)
@@ -222,7 +222,7 @@ func (st *Status) Print(w io.Writer) error {
 	if st.Sent.Handshakes > 0 {
 		more += fmt.Sprintf(", %d handshakes as buckets moved", st.Sent.Handshakes)
 	}
-	fmt.Fprintf(ew, "  sent         %d records in %d datagrams, %d refreshes held back%s; up for %v\n",
+	fmt.Fprintf(ew, "  sent         %d records in %d datagrams, %d refreshes suppressed%s; up for %v\n",
 		st.Sent.Records, st.Sent.Datagrams, st.Sent.Suppressed, more, time.Duration(st.UptimeS*float64(time.Second)).Round(time.Second))
 	st.Legacy.print(ew)
 	fmt.Fprintln(ew)
@@ -246,7 +246,7 @@ func (st *Status) verdict() string {
 	case !st.Synced && st.Degraded != "":
 		s = "NOT SYNCED"
 	case !st.Synced:
-		s = "NOT SYNCED YET: still fetching what the peers hold"
+		s = "NOT SYNCED YET: still fetching the peers' connections"
 	case len(st.Peers) == 0:
 		s = "synced, and alone: no peer was heard"
 	case up < len(st.Peers):

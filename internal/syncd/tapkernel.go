@@ -78,11 +78,11 @@ func malformed(c *kernelsync.Counts) map[string]uint64 {
 
 // notCovered is what the sync threads and /proc cannot give.
 var notCovered = []string{
-	"handshakes that are not complete, but those of TCP when saru gives buckets away, and UDP of one-packet services: the kernel never tells of them",
-	"what overflows the kernel's own queue to its sync threads (net.ipv4.vs.sync_qlen_max): it has no counter, and is seen by the audit only",
-	"a server's reset, and what the server alone keeps alive: seen by the audit only (see its last pass for how often)",
+	"half-open connections (except TCP while saru moves buckets) and one-packet UDP: the kernel does not report them",
+	"overflows of the kernel's sync queue (net.ipv4.vs.sync_qlen_max): they have no counter, and only the audit finds them",
+	"a server's resets, and connections on which only the server sends: only the audit finds them",
 	"services with real servers of both address families: the kernel allows none beside its sync threads",
-	"what /proc does not show: sequence numbers (FTP) and SIP call ids of connections that are older than syncd; " +
+	"data missing from /proc: sequence numbers (FTP) and SIP call ids of connections that are older than syncd; " +
 		"a SIP call that was lost on the way from the kernel",
 }
 

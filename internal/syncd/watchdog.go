@@ -37,7 +37,7 @@ func newWatchdog(log *slog.Logger, e *Engine) *watchdog {
 	w := &watchdog{log: log, engine: e, every: statusEvery}
 	limit, err := sd.SdWatchdogEnabled(false)
 	if err != nil {
-		log.Warn("systemd's watchdog", "err", err)
+		log.Warn("cannot read systemd's watchdog settings", "err", err)
 	}
 	if limit > 0 {
 		w.limit, w.every = limit, min(limit/3, statusEvery)
@@ -51,7 +51,7 @@ func (w *watchdog) Run(ctx context.Context) error {
 	return every(ctx, w.every, func() {
 		now, line := w.look() // waits for what is stuck
 		if now.stuckSince(&before, w.limit) {
-			w.log.Error("news does not go out; systemd's watchdog is left to act", "waiting", now.waiting)
+			w.log.Error("sending to peers is stuck; systemd's watchdog will restart syncd", "waiting", now.waiting)
 			return
 		}
 		if now.done != before.done || before.waiting == 0 || now.waiting == 0 {
@@ -104,6 +104,6 @@ func (w *watchdog) look() (progress, string) {
 
 func notify(log *slog.Logger, state string) {
 	if _, err := sd.SdNotify(false, state); err != nil {
-		log.Debug("tell systemd", "err", err)
+		log.Debug("cannot notify systemd", "err", err)
 	}
 }

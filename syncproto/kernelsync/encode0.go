@@ -9,7 +9,7 @@ import (
 )
 
 // ErrVersion0 says that version 0 has no way to tell a connection.
-var ErrVersion0 = errors.New("kernelsync: version 0 cannot tell it")
+var ErrVersion0 = errors.New("kernelsync: version 0 cannot encode this connection")
 
 // AppendMessage0 is AppendMessage for version 0, as kernels before 2.6.39 and
 // those with sync_version=0 speak it: IPv4 only, without timeout, fwmark and

@@ -84,7 +84,7 @@ func (s *Session) startPulls(ctx context.Context, now time.Time) (next time.Time
 // runPull does one pull, or goes on with one, and notes how it went.
 func (s *Session) runPull(ctx context.Context, t pullTarget, st pullState) {
 	if st.mark != nil {
-		s.log.Info("going on with a pull that broke", "peer", t.name, "records", st.marked)
+		s.log.Info("resuming an interrupted pull", "peer", t.name, "records", st.marked)
 	}
 	st.records = st.marked
 	before := st.records
@@ -116,7 +116,7 @@ func (s *Session) runPull(ctx context.Context, t pullTarget, st pullState) {
 		p.pullWanted = true
 		p.pullAt = now.Add(min(pullAgain<<min(p.failures-1, 8), pullAgainMax))
 		if ctx.Err() == nil {
-			s.log.Warn("pull", "peer", t.name, "addr", t.addr, "failures", p.failures, "err", err)
+			s.log.Warn("pull from a peer failed", "peer", t.name, "addr", t.addr, "failures", p.failures, "err", err)
 		}
 		return
 	}
@@ -188,7 +188,7 @@ func (s *Session) checkJoined(now time.Time) bool {
 	}
 	if len(doubted) > 0 {
 		s.doubted.Add(uint64(len(doubted)))
-		s.log.Warn("joined without peers that answer no question: they do not hear this node, or somebody plays recordings of them", "peers", doubted)
+		s.log.Warn("joined without peers that do not answer: they do not hear this node, or their datagrams are replayed", "peers", doubted)
 	}
 	close(s.joined)
 	return true

@@ -101,9 +101,9 @@ func (s *Session) notePathLocked(p *peerState, hb *heartbeat, now time.Time) {
 	}
 	if is := p.way.told && p.way.alone; is != was {
 		if is {
-			s.log.Warn("the group's datagrams do not reach a peer, sending to it alone; is there an IGMP or MLD querier on the LAN?", "peer", p.name, "addr", p.addr)
+			s.log.Warn("multicast does not reach a peer, using unicast; is there an IGMP or MLD querier on the LAN?", "peer", p.name, "addr", p.addr)
 		} else {
-			s.log.Info("the group's datagrams reach a peer again", "peer", p.name)
+			s.log.Info("multicast reaches a peer again", "peer", p.name)
 		}
 	}
 	s.chooseSizeLocked(now)
@@ -254,10 +254,10 @@ func (s *Session) Warnings() (out []string) {
 			out = append(out, fmt.Sprintf("two nodes are called %q, at %v and %v: only one is heard; give each its own name with sync.node", p.name, p.addr, p.clashAddr))
 		}
 		if p.up(now) && s.needsAlone(p, now) {
-			out = append(out, fmt.Sprintf("multicast of %s does not come: it sends to us alone; is there an IGMP or MLD querier on the LAN?", p.name))
+			out = append(out, fmt.Sprintf("multicast of %s does not come: it uses unicast; is there an IGMP or MLD querier on the LAN?", p.name))
 		}
 		if p.up(now) && p.way.told && p.way.alone {
-			out = append(out, fmt.Sprintf("our multicast does not reach %s: it is sent to alone", p.name))
+			out = append(out, fmt.Sprintf("our multicast does not reach %s: using unicast", p.name))
 		}
 	}
 	slices.Sort(out)

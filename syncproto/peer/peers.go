@@ -246,9 +246,9 @@ func (s *Session) chooseVersionLocked(now time.Time) {
 		s.ringMu.Lock()
 		s.ring.forget()
 		s.ringMu.Unlock()
-		s.log.Info("speaking an older version of the protocol, for a peer that understands no more", "version", v)
+		s.log.Info("using an older protocol version for an older peer", "version", v)
 	} else if was < v {
-		s.log.Info("speaking a newer version of the protocol", "version", v)
+		s.log.Info("using a newer protocol version", "version", v)
 	}
 }
 

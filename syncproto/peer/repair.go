@@ -184,7 +184,7 @@ func (s *Session) runRepair(ctx context.Context, t pullTarget, horizon uint64, d
 	s.caughtUpLocked(p)
 	s.receiptLocked(p)
 	if err != nil && ctx.Err() == nil {
-		s.log.Warn("repair", "peer", t.name, "addr", t.addr, "err", err)
+		s.log.Warn("table repair failed", "peer", t.name, "addr", t.addr, "err", err)
 		return
 	}
 	p.fetched = true

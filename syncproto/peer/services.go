@@ -295,7 +295,7 @@ func (s *Session) runFetch(ctx context.Context, t pullTarget) {
 	}
 	if err != nil {
 		if ctx.Err() == nil {
-			s.log.Debug("fetch services", "peer", t.name, "addr", t.addr, "err", err)
+			s.log.Debug("cannot fetch a peer's services", "peer", t.name, "addr", t.addr, "err", err)
 		}
 		return
 	}
