@@ -45,7 +45,7 @@ func TestBadInputIsOneLineAndStatus2(t *testing.T) {
 		{[]string{"--log_facility", "local9", "--config", unknown}, "local9"},
 		{[]string{"conns", "--proto", "ipx"}, `--proto "ipx" is no protocol; use tcp`},
 		{[]string{"conns", "--client", "web"}, `--client "web" is no address; use 10.0.0.1`},
-		{[]string{"conns", "--state", "OPEN"}, `--state "OPEN" is no state; use one of ASSURED, CLOSE`},
+		{[]string{"conns", "--state", "OPEN"}, `--state "OPEN" is no state; use one of ASSURED, C-ECHOED`},
 		{[]string{"conns", "--owner", "me"}, `--owner "me": use owned`},
 		{[]string{"conns", "--limit", "-1"}, `"-1" for "--limit" flag: use a whole number from 0 on; see 'syncd conns --help'`},
 		{[]string{"conns", "--limit", "4294967296"}, "use a smaller number"},
