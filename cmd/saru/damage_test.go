@@ -36,6 +36,9 @@ func newSite(t *testing.T, setup string) *site {
 	if setup == natting && !kernel.HasIPVS() {
 		t.Skip(kernel.ErrNoIPVS)
 	}
+	if !emulated { // a guest has no processor time for two sites
+		t.Parallel()
+	}
 	l := newLab(t, 2, "")
 	s := &site{l, l.nodes[0], l.newNS(), []string{"10.9.0.100"}}
 	l.apart()
@@ -200,7 +203,6 @@ func TestDamageIsRepaired(t *testing.T) {
 		},
 	} {
 		t.Run(setup, func(t *testing.T) {
-			t.Parallel()
 			s := newSite(t, setup)
 			if setup == flooding {
 				s.edit(`["10.9.0.100"]`, `["10.9.0.100", "10.9.0.128/30", "2001:db8:9::100"]`)
@@ -253,7 +255,6 @@ func TestDamageBeyondRepair(t *testing.T) {
 		{"loopback", flooding, "127.0.0.1/8", script("ip addr flush dev lo", "ip addr add 127.0.0.1/8 dev lo")},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			t.Parallel()
 			s := newSite(t, c.setup)
 			s.start()
 			var undo func()

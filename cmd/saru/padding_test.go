@@ -60,7 +60,6 @@ func (n *node) padCable() *atomic.Int64 {
 func TestPaddedFrames(t *testing.T) {
 	for _, setup := range []string{flooding, forwarding, queueing} {
 		t.Run(setup, func(t *testing.T) {
-			t.Parallel()
 			s := newSite(t, setup)
 			// Without this option a bare ACK is short, too.
 			s.run(s.visitor, "sysctl -qw net.ipv4.tcp_timestamps=0")

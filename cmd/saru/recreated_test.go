@@ -36,7 +36,6 @@ func TestRecreatedInterface(t *testing.T) {
 		{"inside", natting, "eth1", "", group + "; bridge fdb show dev eth1 | grep -q 02:00:5e:00:02"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			t.Parallel()
 			s := newSite(t, c.setup)
 			d := s.victim
 			address := map[string]string{"eth0": d.addr, "eth1": "192.168.6.2"}[c.device]

@@ -391,6 +391,7 @@ func (f *Forwarder) renew() error {
 		return fmt.Errorf("nft: table %s: %w", f.t.Name, err)
 	}
 	f.renewed = time.Now()
+	f.verified++ // this transaction is no reason to read the table again
 	return nil
 }
 
