@@ -94,18 +94,18 @@ lint: ## formatting (gofumpt), go vet, staticcheck
 test: deps build kmod fetch-6.1 ## everything: unit, native namespaces, the module's build, and the lab on 6.1 (ONLY=TestName)
 	@$(SUITE) 'native ./cmd/saru parts=2' 'native ./membership ./internal/syncd ./...' \
 		'6.1/single ./internal/syncd run=^Test($(REWRITING))$$' \
-		'6.1 ./test/e2e ./internal/syncd $(LAB_TESTS) skip=^Test($(LONG_TESTS)|$(COUNTED))$$'
+		'6.1 ./internal/syncd $(LAB_TESTS) skip=^Test($(LONG_TESTS)|$(COUNTED))$$'
 
 # The step $(2) for each of KERNELS, in guests of the kind $(1).
 on-kernels = $(foreach k,$(KERNELS),'$(k)$(1) $(2)')
 
+# The guest of test/e2e is the busiest. It starts early, beside guests that mostly wait.
 .PHONY: test-kernels
 test-kernels: deps build kmod released $(KERNELS:%=fetch-%) ## the lab's tests on 6.1 and on 6.12 (KERNELS="6.1 6.12", GUESTS, ONLY=TestName)
-	@$(SUITE) $(call on-kernels,/icount,./test/e2e run=^Test($(COUNTED))$$) \
-		$(call on-kernels,/single,./internal/syncd run=^Test($(REWRITING))$$) \
-		$(call on-kernels,,./test/e2e ./internal/syncd parts=2) \
+	@$(SUITE) $(call on-kernels,/single,./internal/syncd run=^Test($(REWRITING))$$) \
+		$(call on-kernels,,./test/e2e $(LAB_TESTS) skip=^Test($(COUNTED))$$) \
 		$(call on-kernels,,./cmd/saru run=$(SARU_LAB)) \
-		$(call on-kernels,,$(LAB_TESTS))
+		$(call on-kernels,/icount,$(LAB_TESTS) run=^Test($(COUNTED))$$)
 
 .PHONY: lab-tests
 lab-tests: fetch-$(KERNEL) ## some tests in a guest, after "make build" (KERNEL=6.1|6.12, LAB_TESTS=./ipvs, LAB_RUN=TestName, V=1)
