@@ -269,9 +269,6 @@ func (s *Settings) forwards() error {
 	if s.Inside == nil {
 		return nil
 	}
-	if err := nft.ProbeInside(); err != nil {
-		return config.Bad("share.inside: %v", err)
-	}
 	key := "net/ipv4/ip_forward"
 	if s.Inside.Address.Is6() {
 		key = "net/ipv6/conf/all/forwarding"
