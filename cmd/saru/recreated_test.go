@@ -19,8 +19,8 @@ func (n *node) needsLink(kind string) {
 
 // A director's interface is deleted and created again, as by a restart of the network.
 // Linux 6.1 then drops the ingress chain, 6.12.113 keeps it without its hook, and 6.18
-// hooks it again. On each the director regains its share and its memberships, and in the
-// end serves alone, which takes its answers to ARP.
+// hooks it again. On each the director regains its memberships, answers ARP and serves. It
+// runs alone, so no other director can hide a fault; TestInterfaceIsMadeAgain has two.
 func TestRecreatedInterface(t *testing.T) {
 	const group = "ip maddr show dev eth1 | grep -q 'inet  239.255'"
 	for _, c := range []struct {
@@ -57,17 +57,16 @@ func TestRecreatedInterface(t *testing.T) {
 				s.must(d.sh(create))
 				recreate = "ip link del eth0; " + create
 			}
-			s.start()
+			d.start()
+			s.until("it serves", s.shared(1))
 			logged := "starts again"
 			if c.name == "cluster" {
 				logged = "multicast group"
 			}
 			s.reports(logged, func() { s.must(d.sh(recreate)) })
+			s.until("it serves again", s.shared(1))
 			s.holds(c.restored)
-			s.served("the interface's return", 2)
-			s.nodes[1].setLink(false)
-			s.until("it has all", func(open map[string]int) bool { return open["d1"] == 256 })
-			s.answered("the other's failure")
+			s.answered("the interface's return")
 		})
 	}
 }

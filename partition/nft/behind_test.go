@@ -148,7 +148,8 @@ func TestPacketsThroughIPVS(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		w, _ := openForwarding(t, 3, plan)
+		w, all := openForwarding(t, 3, plan)
+		defer w.keepRoutes(all)()
 		for _, d := range w.directors {
 			d.run("ip addr add 10.9.0.100/32 dev lo")
 		}

@@ -177,12 +177,12 @@ func TestForwardOfTheDead(t *testing.T) {
 	}
 	w.directors[dead].owns = partition.Set{}
 	living := &network{t: t, sw: w.sw, client: w.client, directors: w.directors[1:]}
-	for i, d := range living.directors {
+	for _, d := range living.directors {
 		if err := d.filter.Apply(nft.Desired{Open: d.owns, Rest: d.owns}); err != nil {
 			t.Fatal(err)
 		}
-		living.mustRoute(all[1:], i)
 	}
+	defer living.keepRoutes(all[1:])()
 	w.beat(1)
 	for _, d := range w.directors {
 		d.route(append(plan.VIPs, partition.Hosts(vip)...), w.client.mac("eth0"))
