@@ -62,8 +62,8 @@ GUESTS ?= 2
 SUITE = $(GO) run ./test/cmd/suite $(SHORT) $(if $(V),-v) -guests $(GUESTS) -timeout $(LAB_TIMEOUT) -out $(OUT) -only '$(value ONLY)'
 SHORT = -short
 
-# Of the daemon's tests, those that need IPVS.
-SARU_LAB := ^Test(NAT|WaitsAtBootWithIPVS|PersistentServices|GrayFailuresOfIPVS|EmptyIPVSAtBoot)$$
+# Of the daemon's tests, those that need IPVS, VLANs or bonds, or depend on the kernel's version.
+SARU_LAB := ^Test(RecreatedInterface|UnusableInterface|DamageIsRepaired|LastRealServerFails|NAT|WaitsAtBootWithIPVS|PersistentServices|GrayFailuresOfIPVS|EmptyIPVSAtBoot)$$
 
 # The lease's bound as packet captures see it, and what the kernel is refused for.
 BOUND := ^Test(Bound|BoundOfTheLast|BoundBesideReloads|FirewallIsNotDeath|PoisonedSwitch|Standstills|Refusals)$$
