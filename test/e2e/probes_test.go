@@ -14,17 +14,18 @@ import (
 	"saru/test/lab"
 )
 
-// Directors try each other through IPVS, by direct routing and through tunnels, and leave
-// nothing but half-open entries. The others serve the clients of one that has lost its
+// Directors try each other through IPVS, by every forwarding method, and leave nothing
+// in the mirror. The others serve the clients of one that has lost its
 // services, until it has them again.
 func TestDirectorsTryEachOtherThroughIPVS(t *testing.T) {
-	topology := lab.Topology{Name: "probes", Directors: 2, RealServers: 2, Services: []lab.Service{
-		{Proto: "tcp", Port: 80}, {Proto: "tcp", Port: 81, Forward: lab.IPIP},
+	topology := lab.Topology{Name: "probes", Directors: 2, RealServers: 2, Gateway: inside, Services: []lab.Service{
+		{Proto: "tcp", Port: 80}, {Proto: "tcp", Port: 81, Forward: lab.IPIP}, {Proto: "tcp", Port: 82, Forward: lab.Masq},
 	}}
-	s := newSite(t, topology, setup{share: `probe = "act"`})
-	accepted := s.listen(80, 81)
+	s := newSite(t, topology, setup{share: insideShare})
+	accepted := s.listen(80, 81, 82)
 	s.whole()
 	s.answered("answered", s.lab.Directors...)
+	s.eventually("each service is probed twice in a row without a failure", s.probedWell(6))
 	s.traceless(accepted)
 	bad, saved := s.lab.Directors[1], filepath.Join(s.dir, "services")
 	ipvs := func(command string) {
@@ -40,6 +41,22 @@ func TestDirectorsTryEachOtherThroughIPVS(t *testing.T) {
 	delete(s.off, bad.Name)
 	s.whole()
 	s.answered("answered", s.lab.Directors...)
+	s.traceless(accepted) // clients' half-open connections would have moved with the buckets
+}
+
+// probedWell is for eventually: so many handshakes of the first director in a row are accepted.
+func (s *site) probedWell(handshakes uint64) func() error {
+	var since map[string]uint64
+	return func() error {
+		now := s.status(s.lab.Directors[0]).Probes
+		if now["silence"]+now["declined"] != since["silence"]+since["declined"] {
+			since = now
+		}
+		if now["accepted"] < since["accepted"]+handshakes {
+			return fmt.Errorf("probes: %v", now)
+		}
+		return nil
+	}
 }
 
 // listen has each real server accept connections to some ports, and counts them.
@@ -90,7 +107,8 @@ func (s *site) answered(view string, through ...*lab.Director) {
 }
 
 // traceless checks that directors' attempts are no connections: neither at real
-// servers, nor in IPVS, where they stay half open.
+// servers, nor in IPVS, where they stay half open or closed. A director has its own probes
+// only if they were mirrored.
 func (s *site) traceless(accepted *atomic.Int64) {
 	s.t.Helper()
 	if n := accepted.Load(); n > 0 {
@@ -106,7 +124,7 @@ func (s *site) traceless(accepted *atomic.Int64) {
 			if c.Proto != "TCP" {
 				continue // syncd's own
 			}
-			if entries++; c.State != "SYN_RECV" || c.Expires > time.Minute {
+			if entries++; c.State != "SYN_RECV" && c.State != "CLOSE" || c.Client.Addr() == d.Addr || c.Expires > time.Minute {
 				s.t.Errorf("%s has %+v", d.Name, c)
 			}
 		}
