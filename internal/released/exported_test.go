@@ -38,7 +38,7 @@ func TestExportedIdentifiers(t *testing.T) {
 	for line := range strings.Lines(run("../..", filepath.Join(dir, "apidiff"), "-m", "-incompatible", api, "saru")) {
 		what := strings.TrimPrefix(strings.TrimSpace(line), "- ")
 		may := func(known string) bool { return strings.HasPrefix(what, known) }
-		if !may("./test/") && !may("./cmd/") && !slices.ContainsFunc(meant, may) {
+		if !may("./test/") && !may("package saru/test/") && !may("./cmd/") && !slices.ContainsFunc(meant, may) {
 			t.Errorf("since %s: %s", first, what)
 		}
 	}
