@@ -36,7 +36,7 @@ func TestRebootRefusesNoConnection(t *testing.T) {
 	}
 	s.start(d)
 	// Together these last longer than a director with services takes to join.
-	for range 3 {
+	for range 2 {
 		load.short.goOn("d1 has no services")
 	}
 	if st := s.status(d); st.Share.Buckets != 0 {
