@@ -52,7 +52,8 @@ REWRITING := ModuleTakesAPeersNewsOfACall|ModuleTellsOfHalfOpenConnectionsAndOfT
 KERNELS ?= 6.1 6.12
 
 # How long one test process or guest may run.
-LAB_TIMEOUT ?= 40m
+LAB_TIMEOUT ?= 30m
+test-kernels e2e: LAB_TIMEOUT = 1h
 
 # How many guests run side by side.
 GUESTS ?= 2
