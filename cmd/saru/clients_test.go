@@ -31,8 +31,10 @@ func (l *lab) everywhere(what, name string, is func(c director.ClientsStatus) bo
 	})
 }
 
-func answered(c director.ClientsStatus) bool { return (c.View == "answered" || c.View == "reached") && !c.Fails }
-func fails(c director.ClientsStatus) bool    { return c.View == "not answered" && c.Fails }
+func answered(c director.ClientsStatus) bool {
+	return (c.View == "answered" || c.View == "reached") && !c.Fails
+}
+func fails(c director.ClientsStatus) bool { return c.View == "not answered" && c.Fails }
 
 // watched waits until all directors try each other in every way.
 func (l *lab) watched() {
