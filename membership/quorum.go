@@ -156,10 +156,10 @@ func (c *Core) deafTo(p *peer, s *sentHB) bool {
 }
 
 // needless reports whether the vote of somebody whom a peer hears is not
-// needed under lan: it has left, or it is a witness.
+// needed under lan: it has left, is a witness, or hears nobody.
 func (c *Core) needless(e Echo) bool {
 	p := c.peer(e.Node)
-	return p != nil && p.known && p.inc == e.Inc && (p.left || p.has(FlagWitness))
+	return p != nil && p.known && p.inc == e.Inc && (p.left || p.has(FlagWitness) || p.heard && c.hearsNobody(p))
 }
 
 func (s *sentHB) answered(id NodeID) bool {
