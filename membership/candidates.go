@@ -29,7 +29,7 @@ const (
 	degraded
 	impaired
 	drained
-	emptied  // drained, and without a seat: an operator may be about to switch it off
+	emptied  // drained, and without buckets: an operator may be about to switch it off
 	voteless // under majority: it can open nothing
 	unfit
 )
@@ -76,7 +76,7 @@ func (c *Core) fit() []candidate {
 		}
 	}
 	for i := range cs {
-		if cs[i].rank == drained && cs[i].Since == unlisted && c.cfg.mutant&refillsDrained == 0 {
+		if cs[i].rank == drained && !c.owns(&cs[i].Seat) && c.cfg.mutant&refillsDrained == 0 {
 			cs[i].rank = emptied
 		}
 	}
@@ -171,4 +171,13 @@ func (c *Core) seat(id NodeID, inc uint64, weight uint16) Seat {
 		}
 	}
 	return s
+}
+
+// owns reports whether the assignment gives s a bucket.
+func (c *Core) owns(s *Seat) bool {
+	if s.Since == unlisted {
+		return false
+	}
+	owned := c.assign.Owned(s.Node, s.Inc)
+	return !owned.Empty()
 }
