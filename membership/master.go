@@ -132,10 +132,13 @@ func (c *Core) lead() {
 		return // it could not have a bucket opened
 	}
 	cs := c.candidates()
-	if m := c.master(cs); m == nil || m.Node != c.id {
+	mine := c.assign != nil && c.assign.Epoch.Issuer == c.cfg.Incarnation && c.assign.Epoch == own
+	// A master beside a cut goes on until another has made an assignment: a director of a
+	// version without FlagCut never will.
+	stays := mine && c.majority() && len(cs) > 0 && cs[0].Node == c.id
+	if m := c.master(cs); !stays && (m == nil || m.Node != c.id) {
 		return
 	}
-	mine := c.assign != nil && c.assign.Epoch.Issuer == c.cfg.Incarnation && c.assign.Epoch == own
 	if next := c.adopted + 2*c.cfg.Interval; c.assign != nil && !mine && c.now < next {
 		c.later(next) // two that both take themselves for the master must not answer each other at once
 		return
