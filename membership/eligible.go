@@ -37,11 +37,15 @@ func (c *Core) judgeSelf() {
 	// Who has no quorum can open nothing, and must not keep a share from others.
 	c.outvoted.update(c.now, c.state != Joining && !c.hasQuorum() && c.cfg.mutant&keepsWithoutQuorum == 0, c.cfg.Lease/2, c.maxLw)
 	// A death looks like a cut until all have noticed it. Who is alone has nobody to agree with.
-	heals := c.maxLw
+	noticed := Watch(c.cfg.Lease)
+	for _, p := range c.peers {
+		noticed = max(noticed, Watch(p.lease))
+	}
+	heals := noticed
 	if c.countHeard() == 0 {
 		heals = 0
 	}
-	c.cut.update(c.now, c.spoke != 0 && !c.hearsAll() && c.cfg.mutant&anyTaker == 0, c.maxLw, heals)
+	c.cut.update(c.now, c.spoke != 0 && !c.hearsAll() && c.cfg.mutant&anyTaker == 0, noticed, heals)
 	if c.noFrames = c.framesLost(); c.noFrames {
 		if c.state == Ready || c.state == Draining {
 			c.stats.FramesLost++
