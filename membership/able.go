@@ -16,7 +16,7 @@ import (
 // other.
 func (c *Core) hearsAll() bool {
 	for _, p := range c.peers {
-		if !p.director() || c.ghost(p) || c.hearsNobody(p) {
+		if !c.present(p) {
 			continue
 		}
 		if c.lostUs(p) {
@@ -24,7 +24,7 @@ func (c *Core) hearsAll() bool {
 		}
 		for _, e := range p.hb.Heard {
 			q := c.peer(e.Node)
-			if e.Node == c.id || c.needless(e) || q != nil && c.hearsNobody(q) {
+			if e.Node == c.id || c.needless(e) {
 				continue
 			}
 			if q == nil || !q.heard || c.lostUs(q) {
@@ -71,7 +71,7 @@ func (c *Core) stranded(cs []candidate) partition.Set {
 	}
 	idle := partition.FullSet(c.cfg.Buckets).Minus(c.open)
 	for _, p := range c.peers {
-		if p.director() {
+		if c.present(p) {
 			idle = idle.Minus(p.hb.Open)
 		}
 	}

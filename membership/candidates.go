@@ -161,6 +161,19 @@ func (c *Core) remaining() []candidate {
 	return out
 }
 
+// lastResortEnds reports whether a drained director has taken buckets as the last resort,
+// and the candidates cs can do without it now. To empty it again is the end of a failure,
+// so a freeze does not stop that.
+func (c *Core) lastResortEnds(cs []candidate) bool {
+	for _, p := range c.peers {
+		if p.emptied && c.meets(p) && c.assign.find(p.id, p.inc) != nil && !p.hb.Open.Empty() &&
+			!slices.ContainsFunc(cs, func(s candidate) bool { return s.Node == p.id }) {
+			return c.cfg.mutant&freezesLastResort == 0
+		}
+	}
+	return false
+}
+
 func (c *Core) seat(id NodeID, inc uint64, weight uint16) Seat {
 	s := Seat{id, inc, unlisted, weight}
 	if c.assign != nil {

@@ -41,6 +41,9 @@ func (c *Core) judgeSelf() {
 	for _, p := range c.peers {
 		noticed = max(noticed, Watch(p.lease))
 	}
+	if c.cfg.mutant&remembersOldLeases != 0 {
+		noticed = c.maxLw
+	}
 	heals := noticed
 	if c.countHeard() == 0 {
 		heals = 0

@@ -43,7 +43,7 @@ func (c *Core) prepare() {
 		return
 	}
 	for _, p := range c.peers { // a bucket may have come to another meanwhile
-		if p.director() && !c.taking.Empty() {
+		if !c.taking.Empty() && c.present(p) {
 			c.taking = c.taking.Minus(p.hb.Open.Minus(p.gave))
 		}
 	}
@@ -61,7 +61,7 @@ func (c *Core) prepare() {
 		}
 		if p.in.token == 0 && !missing.Empty() {
 			need := missing.Intersect(p.hb.Open)
-			if need.Empty() || !c.hasQuorum() || !c.majority() && !c.hearsAll() {
+			if need.Empty() || !c.present(p) || !c.hasQuorum() || !c.majority() && !c.hearsAll() {
 				continue
 			}
 			if c.cfg.mutant&noBarrier != 0 {

@@ -258,7 +258,7 @@ func (c *Core) wants() partition.Set {
 		return partition.Set{} // who cannot have it must not keep it from others
 	}
 	for _, p := range c.peers {
-		if p.heard && !c.hearsNobody(p) && !c.ghost(p) && (p.hb.State == Ready || c.cfg.mutant&ineligibleIsFree == 0) {
+		if c.present(p) && (p.hb.State == Ready || c.cfg.mutant&ineligibleIsFree == 0) {
 			want = want.Minus(p.hb.Open)
 			// Nor what another is about to take with its connections.
 			if soon := p.hb.Want.Intersect(p.hb.Rest); !soon.Empty() {
@@ -462,6 +462,9 @@ func (c *Core) ackFrom(a *Ack) bool {
 	c.stats.Acks++
 	if p := c.peer(a.From); p != nil {
 		c.proves(p, a.Inc)
+		if p.lease > c.cfg.Lease {
+			p.ackEar = max(p.ackEar, s.ear)
+		}
 	}
 	s.acks = append(s.acks, vote{a.From, a.Granted, a.Refused})
 	s.refused = s.refused || !a.Refused.Empty()

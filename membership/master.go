@@ -143,7 +143,7 @@ func (c *Core) lead() {
 		c.later(next) // two that both take themselves for the master must not answer each other at once
 		return
 	}
-	if c.Frozen() && c.assign != nil {
+	if c.Frozen() && c.assign != nil && !c.lastResortEnds(cs) {
 		if left := c.remaining(); len(left) > 0 {
 			if len(left) == len(c.assign.Seats) && !c.stuck(left) {
 				return
@@ -200,7 +200,7 @@ func (c *Core) owners(mine bool) []string {
 		return prev
 	}
 	for _, p := range c.peers {
-		if p.director() {
+		if c.present(p) {
 			name := p.id.String()
 			for b := range p.hb.Open.All() {
 				prev[min(b, len(prev)-1)] = name

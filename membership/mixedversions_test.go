@@ -62,6 +62,7 @@ func (m releasedMessage) header() *Header { return &m.Header }
 // Half of the nodes are of the released version. They share evenly under one master,
 // each can drain without a gap and come back, and the others take over when one dies.
 func TestMixedVersions(t *testing.T) {
+	t.Run("a death beside a cut", deathBesideACut)
 	for _, f := range []faults{{}, {majority: true, witnesses: 1}} {
 		for seed := range uint64(2) {
 			directors := 2 + int(seed)
@@ -107,6 +108,29 @@ func (w *world) even(t *testing.T, when string) {
 	for i, n := range w.shares()[:directors] {
 		if n < w.buckets/directors {
 			t.Fatalf("%s d%d has %d of %d buckets\n%s", when, i, n, w.buckets, w.dump())
+		}
+	}
+}
+
+// Under majority d0 and d1 do not hear each other, and d3 dies. Somebody leads, whichever of
+// them are of the released version (o) and of this one (n).
+func deathBesideACut(t *testing.T) {
+	for _, versions := range []string{"nnon", "onnn", "nooo"} {
+		w := newWorld(7, 4, faults{majority: true, witnesses: 1}, 0)
+		for i, v := range versions {
+			w.nodes[i].older = v == 'o'
+		}
+		w.settle(t, 4*time.Second)
+		for _, n := range w.nodes[1:4] { // the lower the number, the more senior
+			n.kill()
+			n.start()
+			w.settle(t, 3*time.Second)
+		}
+		w.cutOff(0, 1)
+		w.settle(t, 3*time.Second)
+		w.nodes[3].kill()
+		if d := w.dark(5 * time.Second); d > w.outage() || len(w.bad) > 0 {
+			t.Errorf("%s: buckets are unserved for %v %v", versions, d, w.bad)
 		}
 	}
 }

@@ -38,4 +38,7 @@ const (
 	ranksOutvoted                          // a director without a quorum may have a share if all others are as unfit
 	refillsDrained                         // the last director to drain shares its buckets with those that drained before
 	lingeringIsReady                       // a director announces that it is ready for buckets on which it only lingers
+	waitsForTheDeaf                        // a director that hears nobody must grant, since others list it
+	freezesLastResort                      // under freeze a drained director keeps what it took while it was alone
+	remembersOldLeases                     // cuts are judged by the longest lease that there ever was
 )

@@ -49,6 +49,9 @@ var mistakes = []struct {
 	{"who has no quorum is only impaired", ranksOutvoted, []string{"last resort"}},
 	{"drained directors get buckets back", refillsDrained, []string{"all drain"}},
 	{"lingering counts as being ready", lingeringIsReady, []string{"planned", "chosen"}},
+	{"a deaf director's grant is awaited", waitsForTheDeaf, []string{"lasting"}},
+	{"a freeze keeps the share at the last resort", freezesLastResort, []string{"frozen split"}},
+	{"a lease that was shortened still counts", remembersOldLeases, []string{"shortened"}},
 }
 
 // fullLeaseAtWrite is a mistake of the kernel's part, not of the Core's.

@@ -22,7 +22,8 @@ func (o Overlap) String() string {
 }
 
 // holders yields the newest heartbeat of this node and of each director that it still
-// hears. The last heartbeat of a director that has fallen silent shows nothing.
+// hears. The last heartbeat of a director that has fallen silent shows nothing. One that
+// may be a recording counts: that doubt is one of the ways in which an overlap begins.
 func (c *Core) holders(yield func(*Heartbeat) bool) {
 	for _, p := range c.peers {
 		if p.director() && c.now-p.lastRx <= p.hb.Lease/2 && !yield(&p.hb) {
@@ -61,7 +62,11 @@ func (c *Core) observeOverlap() {
 		*w = overlapWatch{buckets: twice}
 		return
 	}
-	if w.lasted += c.cfg.Interval; w.lasted > c.maxLw+c.cfg.Interval {
+	var lease time.Duration
+	for hb := range c.holders {
+		lease = max(lease, hb.Lease)
+	}
+	if w.lasted += c.cfg.Interval; w.lasted > Watch(lease)+c.cfg.Interval {
 		w.reported = true
 		c.note(Event{Kind: Overlapped, Buckets: twice, Why: c.overlap().String()})
 	}

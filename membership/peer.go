@@ -36,6 +36,7 @@ type peer struct {
 	lease    time.Duration // as it said when it had proved that it lives
 	heard    bool
 	left     bool
+	emptied  bool // it drains, and has had no bucket at some time since it began to
 	foreign  bool
 	holds    bool          // foreign, and perhaps with buckets open
 	since    time.Duration // start of the present streak of being heard
@@ -43,6 +44,8 @@ type peer struct {
 	earRx    time.Duration // the same by the listening clock
 	echoAt   time.Duration // when the newest of our heartbeats that it echoed was sent
 	echoEar  time.Duration // the same, or when it was first heard, by the listening clock
+	ackEar   time.Duration // the same of the newest that it answered, if its lease is longer and its echoes are rare
+	listEar  time.Duration // when it last listed anybody as heard, or was first heard (listening clock)
 	cloneAt  time.Duration // when another machine was last heard under its name
 	missed   int           // ticks since its last heartbeat
 	fetched  time.Duration // when an assignment was last asked of it
@@ -68,6 +71,7 @@ type barrier struct {
 func (p *peer) keep(hb *Heartbeat) {
 	p.hb, p.known = *hb, true
 	p.hb.Heard = append(p.heardBuf[:0], hb.Heard...)
+	p.emptied = hb.State == Draining && (p.emptied || hb.Open.Empty())
 	p.hb.Voters = append(p.votersBuf[:0], hb.Voters...)
 }
 
@@ -154,7 +158,7 @@ func (c *Core) confirmedSender(p *peer) bool {
 	}
 	for _, q := range c.peers {
 		other := q != p || q.alive != q.hb.Inc // than whose heartbeats these are
-		if p != nil && c.cfg.mutant&oldVouchers == 0 && c.proven(p) && q != p && (q.left || c.ear()-q.echoEar > c.deafAfter()) {
+		if p != nil && c.cfg.mutant&oldVouchers == 0 && c.proven(p) && q != p && (q.left || c.ear()-max(q.echoEar, q.ackEar) > c.deafAfter()) {
 			continue // it heard this node no later than p did: perhaps nobody hears it now
 		}
 		if q != p && c.mutual(q) || other && c.now-q.proofAt < c.cfg.Lease {
@@ -174,13 +178,20 @@ func (c *Core) pinged(p *peer) bool {
 // hearsNobody reports whether p is deaf altogether: whatever it concludes, the
 // clients' frames take the way of the heartbeats that it does not hear.
 func (c *Core) hearsNobody(p *peer) bool {
-	return c.deaf(p) && c.confirmedSender(p) && c.ear()-p.sureEar > c.deafAfter() && len(p.hb.Heard) == 0 && !c.parted(p)
+	return p.heard && len(p.hb.Heard) == 0 && c.deaf(p) && c.confirmedSender(p) && c.ear()-p.sureEar > c.deafAfter() && !c.parted(p)
 }
+
+// present reports whether p is a director whose open buckets serve clients: it is heard,
+// hears somebody, and is no recording.
+func (c *Core) present(p *peer) bool { return p.director() && !c.ghost(p) && !c.hearsNobody(p) }
 
 // parted reports whether somebody besides p has left so lately that p may have
 // heard it until then: p's list is empty at once when the last whom it heard
 // leaves, and this shows nothing of p's hearing before silence would have.
 func (c *Core) parted(p *peer) bool {
+	if c.ear()-p.listEar > c.maxLw+c.silence(p) {
+		return false // the list was empty before
+	}
 	for _, q := range c.peers {
 		if q != p && q.left && c.silentFor(q) <= c.silence(q) {
 			return true
@@ -313,6 +324,9 @@ func (c *Core) heartbeatFrom(hb *Heartbeat) bool {
 	}
 	c.stats.Heartbeats++
 	c.noteReleases(p, hb)
+	if !p.heard || p.inc != hb.Inc || len(hb.Heard) > 0 {
+		p.listEar = c.ear()
+	}
 	if !p.heard || p.inc != hb.Inc {
 		p.since, p.echoAt, p.echoEar = c.now, -time.Hour, c.ear()
 		p.in, p.back = barrier{}, barrier{}

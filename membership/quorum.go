@@ -159,7 +159,7 @@ func (c *Core) deafTo(p *peer, s *sentHB) bool {
 // needed under lan: it has left, is a witness, or hears nobody.
 func (c *Core) needless(e Echo) bool {
 	p := c.peer(e.Node)
-	return p != nil && p.known && p.inc == e.Inc && (p.left || p.has(FlagWitness) || p.heard && c.hearsNobody(p))
+	return p != nil && p.known && p.inc == e.Inc && (p.left || p.has(FlagWitness) || c.hearsNobody(p) && c.cfg.mutant&waitsForTheDeaf == 0)
 }
 
 func (s *sentHB) answered(id NodeID) bool {

@@ -219,8 +219,9 @@ func (w *world) dump() string {
 		fmt.Fprintf(&b, "%s up %v %v (%s) master %s epoch %v kernel open %s rest %s lease %v; core open %s sure %s rest %s mine %s want %s taking %s lingering %s closeReq %s closeAll %v unsure %v applying %v confirmed %d of %d frozen %v\n",
 			n.name, n.up, c.state, c.why(), c.Master(), e, n.kernel.open, n.kernel.rest, n.kernel.lease > w.now,
 			c.open, c.sure, c.rest, c.mine, c.wants(), c.taking, c.lingering, c.closeReq, c.closeAll, c.unsure, c.applying, c.confirmed, c.n, c.Frozen())
+		fmt.Fprintf(&b, "   able %v deaf %v cut to %v pings %d\n", n.able(), n.deaf, w.cut[0][n.i][:len(w.nodes)], n.pinged())
 		for _, p := range c.peers {
-			fmt.Fprintf(&b, "   %s inc %x heard %v missed %d deaf %v epoch %v state %v open %s rest %s lists %d\n", p.hb.Name, p.inc, p.heard, p.missed, c.deaf(p), p.hb.Epoch, p.hb.State, p.hb.Open, p.hb.Rest, len(p.hb.Heard))
+			fmt.Fprintf(&b, "   %s inc %x heard %v missed %d deaf %v epoch %v state %v open %s rest %s lists %d proven %v ghost %v\n", p.hb.Name, p.inc, p.heard, p.missed, c.deaf(p), p.hb.Epoch, p.hb.State, p.hb.Open, p.hb.Rest, len(p.hb.Heard), c.proven(p), p.ghost)
 		}
 		fmt.Fprintf(&b, "   %+v\n", c.stats)
 	}

@@ -8,6 +8,8 @@ import "testing"
 var found = map[string][]uint64{
 	"cuts":    {9, 254, 289, 362, 393, 457, 557, 573, 605}, // a third director leaves
 	"sixteen": {78},                                        // judged in the middle of a move
+	"lasting": {94, 275, 299},                              // a deaf director beside a second fault
+	"lleases": {235, 917},                                  // the same with leases that differ
 	"planned": {38},                                        // a taker without the connections
 	"chosen":  {38, 999},                                   // the same under majority
 	"pings":   {765, 862},                                  // two masters answer each other

@@ -44,10 +44,7 @@ func (w *world) hardships(end time.Duration) {
 		n.start()
 	case 3:
 		w.logf(n, "hears nobody")
-		n.deaf = true
-		for _, from := range w.nodes {
-			w.way(from, n, false)
-		}
+		w.deafen(n.i)
 	case 4:
 		w.logf(n, "is heard by nobody")
 		n.mute = true

@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"slices"
 	"time"
 
 	"saru/partition"
@@ -117,7 +118,9 @@ func (w *world) watchService() {
 	s := &w.service
 	var open, rest partition.Set
 	for _, n := range w.nodes {
-		open, rest = open.Union(n.kernel.accepts(w.now)), rest.Union(n.kernel.serves(w.now))
+		if !n.hearsNothing() {
+			open, rest = open.Union(n.kernel.accepts(w.now)), rest.Union(n.kernel.serves(w.now))
+		}
 	}
 	if !s.covered {
 		s.covered = open == w.all
@@ -172,9 +175,9 @@ func (w *world) servable() bool {
 func (n *simNode) able() bool {
 	w := n.w
 	switch {
-	case !n.awake() || n.leaving || n.witness || n.unlinked || !n.getsFrames():
+	case !n.awake() || n.leaving || n.witness || n.unlinked || n.hearsNothing() || !n.getsFrames():
 		return false
-	case w.now-max(n.born, n.kernel.thawed-w.lease) < startBound*w.lease/simLease || w.now < n.barred && n.core.state == Joining:
+	case n.starting() || w.now < n.barred && n.core.state == Joining:
 		return false
 	case len(n.core.cfg.Voters) > 0:
 		return n.hasMajority()
@@ -198,19 +201,38 @@ func (n *simNode) hasMajority() bool {
 // hear, hear each other, so that all of them can grant n something (H6).
 func (n *simNode) hearsEverybody() bool {
 	for _, o := range n.w.nodes {
-		if !o.reaches(n) || !o.spoke {
+		if !o.reaches(n) || !o.spoke || n.knowsDeaf(o) {
 			continue
 		}
 		if !n.linked(o) || o.owes() {
 			return false
 		}
 		for _, p := range n.w.nodes {
-			if p != n && p.spoke && p.reaches(o) && (!n.linked(p) || p.owes()) {
+			if p != n && p.spoke && p.reaches(o) && !n.knowsDeaf(p) && (!n.linked(p) || p.owes()) {
 				return false
 			}
 		}
 	}
 	return true
+}
+
+// hearsNothing reports whether nothing comes to n. What its kernel accepts serves no client.
+func (n *simNode) hearsNothing() bool {
+	return n.deaf && !slices.ContainsFunc(n.w.nodes, func(o *simNode) bool { return o.reaches(n) })
+}
+
+// knowsDeaf reports whether n can tell that o hears nothing: it hears o say so, and a third
+// director or a ping node shows that n itself is heard.
+func (n *simNode) knowsDeaf(o *simNode) bool {
+	if !o.hearsNothing() || !o.reaches(n) {
+		return false
+	}
+	return n.w.f.pings && n.pinged() > 0 || slices.ContainsFunc(n.w.nodes, func(p *simNode) bool { return p.spoke && !p.starting() && n.linked(p) })
+}
+
+// starting reports whether n was started, or suspended, so lately that it has to listen first.
+func (n *simNode) starting() bool {
+	return n.w.now-max(n.born, n.kernel.thawed-n.w.lease) < startBound*n.w.lease/simLease
 }
 
 // owes reports whether n may have promised something before it was started.

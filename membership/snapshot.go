@@ -127,7 +127,7 @@ func (c *Core) why() string {
 	case c.leaving:
 		return "leaving"
 	case c.linkDown:
-		return "no carrier on the share's interface"
+		return whyLink
 	case c.noFrames:
 		return "hears no frames to the shared MAC while others do: has a switch learned it at another port?"
 	case c.state == Fenced:
