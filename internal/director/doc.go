@@ -14,6 +14,7 @@
 //	gossip    finds members and tells their addresses; heals partitions
 //	gate      asks syncd whether this node holds the cluster's connections
 //	lan       the virtual addresses, the shared MAC, ARP and neighbour discovery
+//	clients   probes the other directors, and gives the share away when this one is at fault
 //	reshaper  reads the virtual services, and divides the share as they need it
 //
 // Of several shares each has all of these.
