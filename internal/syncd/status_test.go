@@ -125,8 +125,8 @@ func TestStatusForPeople(t *testing.T) {
 		"shed         0 connections, and 4 records of peers not taken": func(st *Status) { st.Records = map[string]uint64{"full": 4} },
 		"held back    5 records":                           func(st *Status) { st.Kernel.HeldBack = 5 },
 		"templates    2 that directors disagreed on":       func(st *Status) { st.Templates.Conflicts = 2 },
-		"refreshes suppressed, others up to 42 s late; up":  func(st *Status) { st.Sent.RoundS = 42 },
-		"refreshes suppressed, 7 handshakes as buckets":     func(st *Status) { st.Sent.RoundS, st.Sent.Handshakes = 15, 7 },
+		"refreshes suppressed, others up to 42 s late; up": func(st *Status) { st.Sent.RoundS = 42 },
+		"refreshes suppressed, 7 handshakes as buckets":    func(st *Status) { st.Sent.RoundS, st.Sent.Handshakes = 15, 7 },
 		"1 first packet held back, 0 of them until a peer": func(st *Status) { st.Defer = &DeferCounts{Held: 1, InEffect: true} },
 		"9 first packets held back, 6 of them until a peer had the connection, 2 for all of 20 ms; 4 passed, 1 waiting": func(st *Status) {
 			st.Defer = &DeferCounts{Held: 9, Acked: 6, Late: 2, MaxMS: 20, Passed: 4, Waiting: 1, InEffect: true}
