@@ -38,10 +38,10 @@ LAB_TESTS := ./ipvs ./ipvs/firstpacket ./partition/forward ./partition/lan ./par
 
 # What takes too long in a guest for every change, or is tried natively as well:
 # "make test" leaves it out there, "make test-kernels" does not.
-LONG_TESTS := OneHostName|DirectorsOfOneHostName|SocketsFollowTheNetwork|TwoOfOneName|Queues|Inside|Forward|PathMTU|ForeignReload|MixedConnectionsOutliveTenFailovers|LegacyDirectorIsReplaced|KeepalivedIsReplaced|PersistentClientKeepsItsServer|CallsKeepTheirServer|FTPOutlivesItsDirectors|MixedDatagramsKeepTheirServer|ForwardModeOutlivesItsDirectors|NewConnectionsThroughout|MigrationAndBack|PersistentGroupsKeepTheirServer|PacketsThroughIPVS|EveryForwardingMethod|Systemd|KeysRotateOnRealDirectors|KeysRotateAtSIGHUP|Standstill|TemplatesThatDisagreeInTwoKernels|ClockJumps|ThreeNodesOnALAN|DeadForADay|Convergence|SlowKernel|SlowPeer|FullLink|QueueAgainstLists|RefreshesAreHeldBack|LegacyDirectorsAreTold|SilentConnectionsDieEverywhereAtOnce|ServerAloneKeepsAlive|InterfaceVanishesAndReturns|PacketsOfTwoShares|Divide|DatagramFlowMovesInTheKernel
+LONG_TESTS := OneHostName|SocketsFollowTheNetwork|TwoOfOneName|Queues|Inside|Forward|PathMTU|ForeignReload|MixedConnectionsOutliveTenFailovers|LegacyDirectorIsReplaced|KeepalivedIsReplaced|PersistentClientKeepsItsServer|CallsKeepTheirServer|FTPOutlivesItsDirectors|MixedDatagramsKeepTheirServer|ForwardModeOutlivesItsDirectors|NewConnectionsThroughout|MigrationAndBack|PersistentGroupsKeepTheirServer|PacketsThroughIPVS|EveryForwardingMethod|Systemd|KeysRotateOnRealDirectors|KeysRotateAtSIGHUP|Standstill|TemplatesThatDisagreeInTwoKernels|ClockJumps|ThreeNodesOnALAN|DeadForADay|Convergence|SlowKernel|SlowPeer|FullLink|QueueAgainstLists|RefreshesAreHeldBack|LegacyDirectorsAreTold|SilentConnectionsDieEverywhereAtOnce|ServerAloneKeepsAlive|InterfaceVanishesAndReturns|PacketsOfTwoShares|Divide|DatagramFlowMovesInTheKernel
 
 # What a busy machine would spoil: in a guest whose clock counts instructions.
-COUNTED := RebootRefusesNoConnection|RollingUpgradeLosesNoFlow|NewConnectionsThroughout|MigrationAndBack
+COUNTED := DirectorsOfOneHostName|RebootRefusesNoConnection|RollingUpgradeLosesNoFlow|NewConnectionsThroughout|MigrationAndBack
 
 # What has the kernel rewrite its own code, as a module does that comes and goes:
 # in a guest whose processors take turns, since an emulated one that runs
