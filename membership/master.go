@@ -1,6 +1,8 @@
 package membership
 
 import (
+	"cmp"
+
 	"saru/partition"
 )
 
@@ -128,6 +130,9 @@ func (c *Core) lead() {
 		}
 		own = p.hb.Epoch // it cannot be asked; go above it
 	}
+	if c.follows() {
+		return
+	}
 	if !c.hasQuorum() {
 		return // it could not have a bucket opened
 	}
@@ -169,6 +174,21 @@ func (c *Core) lead() {
 		next = own
 	}
 	c.issue(next, cs, owners)
+}
+
+// follows reports whether a healthy senior that hears all is there, so that this node is
+// not the master (M1). That is the usual case, and saves ranking all directors at every
+// message. If it returns false, only the ranking can tell.
+func (c *Core) follows() bool {
+	if c.assign == nil || len(c.assign.Seats) == 0 {
+		return false
+	}
+	first := &c.assign.Seats[0]
+	p := c.peer(first.Node)
+	if p == nil || p.inc != first.Inc || !c.meets(p) || p.has(FlagCut) || c.rankOf(p.hb.State, p.hb.Flags) != healthy {
+		return false
+	}
+	return cmp.Or(first.Since.Compare(c.since), cmp.Compare(p.hb.Name, c.cfg.Node)) < 0
 }
 
 func (c *Core) sameSeats(cs []candidate) bool {
