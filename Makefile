@@ -164,7 +164,7 @@ fuzz: ## every fuzz target for FUZZTIME=10s, one after another; ends with what f
 
 .PHONY: sim
 sim: ## the protocol attacked in virtual time: SEEDS worlds of each profile, and in the end a table of all that failed
-	GOGC=400 $(GO) test -tags sim -v ./membership -run '^(TestSimulation|TestSlowMachines)$$' -sim.seeds $(SEEDS) -timeout 0
+	GOGC=2000 $(GO) test -tags sim -v ./membership -run '^(TestSimulation|TestSlowMachines)$$' -sim.seeds $(SEEDS) -timeout 0
 
 # All that docs/performance.md gives figures of, on a machine that does nothing
 # else: one after another, so not with -j.
