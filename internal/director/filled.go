@@ -35,26 +35,55 @@ func (f filling) waitsFor() string {
 // fillingEvery is the time between two questions to IPVS, which reports no changes.
 const fillingEvery = 200 * time.Millisecond
 
+// A serviceLister is an ipvs.Client.
+type serviceLister interface {
+	Services() ([]ipvs.Service, error)
+	Dests(ipvs.Service) ([]ipvs.Dest, error)
+	Close() error
+}
+
 // A fillingReader reads a share's filling. While all is well it asks for one service only:
 // there may be thousands.
 type fillingReader struct {
-	vips     []netip.Prefix
-	services func() ([]ipvs.Service, error)
-	dests    func(ipvs.Service) ([]ipvs.Dest, error)
+	vips []netip.Prefix
+	dial func() (serviceLister, error)
+	ipvs serviceLister // nil until the next read
 
 	is    filling
 	proof ipvs.Service // has a real server, if is == filled
 	count int          // of the share's services when they were last listed
 }
 
-// read updates r.is. An error leaves it as it was.
+// read updates r.is. An error leaves it as it was, and the next read connects again: a
+// reloaded ip_vs has a new netlink family (genl_register_family in net/netlink/genetlink.c).
 func (r *fillingReader) read() error {
+	if r.ipvs == nil {
+		c, err := r.dial()
+		if err != nil {
+			return err
+		}
+		r.ipvs = c
+	}
+	if err := r.update(); err != nil {
+		return errors.Join(err, r.close())
+	}
+	return nil
+}
+
+func (r *fillingReader) close() (err error) {
+	if r.ipvs != nil {
+		err, r.ipvs = r.ipvs.Close(), nil
+	}
+	return err
+}
+
+func (r *fillingReader) update() error {
 	if r.is == filled {
 		if ok, err := r.hasServer(r.proof); ok || err != nil {
 			return err
 		}
 	}
-	all, err := r.services()
+	all, err := r.ipvs.Services()
 	if err != nil {
 		return err
 	}
@@ -88,18 +117,14 @@ func (r *fillingReader) foreign(s ipvs.Service) bool {
 }
 
 func (r *fillingReader) hasServer(s ipvs.Service) (bool, error) {
-	all, err := r.dests(s)
+	all, err := r.ipvs.Dests(s)
 	return slices.ContainsFunc(all, func(d ipvs.Dest) bool { return d.Weight > 0 }), err
 }
 
 // watchFilling reports the filling to the engine until ctx ends.
 func (d *daemon) watchFilling(ctx context.Context) (err error) {
-	c, err := ipvs.Dial()
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, c.Close()) }()
-	r := fillingReader{vips: d.settings.VIPs, services: c.Services, dests: c.Dests, is: noServices}
+	r := fillingReader{vips: d.settings.VIPs, dial: func() (serviceLister, error) { return ipvs.Dial() }, is: noServices}
+	defer func() { err = errors.Join(err, r.close()) }()
 	for first := true; ; first = false {
 		was := r.is
 		if err := r.read(); err != nil {

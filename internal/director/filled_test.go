@@ -11,6 +11,43 @@ import (
 	"saru/partition"
 )
 
+// A listedIPVS has one real server for each service.
+type listedIPVS struct {
+	services []ipvs.Service
+	weight   uint32
+	err      error
+}
+
+func (l *listedIPVS) Services() ([]ipvs.Service, error) { return slices.Clone(l.services), l.err }
+
+func (l *listedIPVS) Dests(s ipvs.Service) ([]ipvs.Dest, error) {
+	if !slices.Contains(l.services, s) {
+		return nil, l.err
+	}
+	return []ipvs.Dest{{Weight: l.weight}}, l.err
+}
+
+func (l *listedIPVS) Close() error { return nil }
+
+// An operator empties IPVS, reloads the module for a larger table, and fills it again.
+func TestFillingAfterModuleReload(t *testing.T) {
+	web := ipvs.Service{Addr: netip.MustParseAddrPort("10.9.0.100:80")}
+	module := &listedIPVS{}
+	r := fillingReader{vips: partition.Hosts(web.Addr.Addr()), dial: func() (serviceLister, error) { return module, nil }, is: noServices}
+	err := r.read()
+	if err != nil {
+		t.Fatal(err)
+	}
+	module.err = unix.ENOENT
+	module = &listedIPVS{services: []ipvs.Service{web}, weight: 1}
+	for range 3 {
+		err = r.read()
+	}
+	if err != nil || r.is != filled {
+		t.Errorf("%s: %v", r.is.waitsFor(), err)
+	}
+}
+
 func TestFilling(t *testing.T) {
 	at := func(s string) ipvs.Service { return ipvs.Service{Addr: netip.MustParseAddrPort(s)} }
 	web, mail, foreign := at("10.9.0.100:80"), at("10.9.0.100:25"), at("10.9.0.99:80")
@@ -31,13 +68,7 @@ func TestFilling(t *testing.T) {
 		{"a mark takes its place", []ipvs.Service{mark4}, 1, filled},
 		{"other shares' services remain", []ipvs.Service{foreign, mark6}, 1, noServices},
 	} {
-		r.services = func() ([]ipvs.Service, error) { return slices.Clone(step.services), nil }
-		r.dests = func(s ipvs.Service) ([]ipvs.Dest, error) {
-			if !slices.Contains(step.services, s) {
-				return nil, nil
-			}
-			return []ipvs.Dest{{Weight: step.weight}}, nil
-		}
+		r.ipvs = &listedIPVS{services: step.services, weight: step.weight}
 		if err := r.read(); err != nil || r.is != step.want {
 			t.Errorf("%s: %d, %v; want %d", step.name, r.is, err, step.want)
 		}
