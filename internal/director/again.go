@@ -60,10 +60,15 @@ func (d *daemon) reread() (*Settings, error) {
 	return s, errors.Join(s.missing...)
 }
 
+// successor opens the daemon that follows d, whose engine has stopped. 'saru weight' and
+// 'saru drain' stay in force.
 func (d *daemon) successor(ctx context.Context, changes *lan.Changes) (*daemon, error) {
 	s, err := d.reread()
 	if err != nil {
 		return nil, err
+	}
+	if weight := int(d.engine.weight); weight != d.file.Cluster.Weight {
+		s.Weight = weight
 	}
 	next := newDaemon(s, d.Options)
 	next.ipvs, next.siblings = d.ipvs, d.siblings
@@ -72,6 +77,9 @@ func (d *daemon) successor(ctx context.Context, changes *lan.Changes) (*daemon, 
 	}
 	if err != nil {
 		return nil, errors.Join(err, next.close(d.Keep))
+	}
+	if d.engine.core.Draining() {
+		next.engine.postNow(func(now time.Duration) { next.engine.core.Drain(now, true) })
 	}
 	return next, nil
 }
