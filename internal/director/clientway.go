@@ -142,6 +142,11 @@ func (w *clientWay) follow(s *Settings, services *ipvsReader, now time.Duration,
 		for _, o := range offered {
 			all = append(all, o.Service)
 		}
+		// Its probes would go to a closed port, and overrule those that try the services.
+		if !slices.ContainsFunc(all, func(v ipvs.Service) bool { return isServiceOf(s.VIPs, v) }) {
+			w.targets, w.why = nil, "its IPVS has no virtual service for the share"
+			return
+		}
 	}
 	if w.targets = w.targetsOf(s.VIPs, all, s.Ports); len(w.targets) == 0 {
 		w.why = "every port of the virtual addresses may be persistent in IPVS"

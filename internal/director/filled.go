@@ -87,7 +87,7 @@ func (r *fillingReader) update() error {
 	if err != nil {
 		return err
 	}
-	all = slices.DeleteFunc(all, r.foreign)
+	all = slices.DeleteFunc(all, func(s ipvs.Service) bool { return !isServiceOf(r.vips, s) })
 	grows := len(all) > r.count
 	r.count = len(all)
 	if len(all) == 0 || grows && r.is == noServices { // more may follow
@@ -108,10 +108,10 @@ func (r *fillingReader) update() error {
 	return nil
 }
 
-// foreign reports whether a service is not the share's. A firewall mark may stand for
+// isServiceOf reports whether a service is a share's. A firewall mark may stand for
 // any address of its family.
-func (r *fillingReader) foreign(s ipvs.Service) bool {
-	return !slices.ContainsFunc(r.vips, func(v netip.Prefix) bool {
+func isServiceOf(vips []netip.Prefix, s ipvs.Service) bool {
+	return slices.ContainsFunc(vips, func(v netip.Prefix) bool {
 		return v.Contains(s.Addr.Addr()) || s.FWMark != 0 && v.Addr().Is4() == (s.Family == unix.AF_INET)
 	})
 }
