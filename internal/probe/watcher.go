@@ -106,10 +106,14 @@ func (w *Watcher) Next(now time.Duration, f Field) (due []Attempt) {
 	slices.SortStableFunc(watched, func(a, b string) int { return cmp.Compare(w.records[a].due, w.records[b].due) })
 	for _, name := range watched {
 		r := w.records[name]
-		if now-r.tried >= stale*w.every {
+		d := f.Directors[slices.IndexFunc(f.Directors, func(d Director) bool { return d.Name == name })]
+		lasts := stale * w.every
+		if !d.Open { // its trial must not meet the old view, however long a turn is
+			lasts = trialAfter - time.Second
+		}
+		if now-r.tried >= lasts {
 			*r = record{due: r.due, waits: r.waits, sent: r.sent, tried: now, deaf: r.deaf, reached: r.reached, since: now}
 		}
-		d := f.Directors[slices.IndexFunc(f.Directors, func(d Director) bool { return d.Name == name })]
 		r.open = d.Open
 		if !d.Open || r.waits || now < r.due || len(w.sent) >= w.rate {
 			continue
