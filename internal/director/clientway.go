@@ -224,6 +224,7 @@ func (w *clientWay) look(now time.Duration, all map[string]*held, reports map[st
 			w.counts = w.counts || v == probe.Serves
 		}
 	}
+	w.watcher.Hear(reports)
 	sends := w.able() && (w.counts || now >= w.rests)
 	w.field = probe.Field{Services: len(w.targets), Served: len(w.targets) > 0 && w.targets[0].serves, Local: w.local()}
 	for name, h := range all {

@@ -40,3 +40,13 @@ func TestReturnWithManyShares(t *testing.T) {
 		check(t, w, "it is back", slices.Equal(w.parts(), all(Whole, len(w.nodes))))
 	})
 }
+
+// A view from before a failure of all is no proof against the director that is probed first.
+func TestAllFailWithManyShares(t *testing.T) {
+	withShares(t, func(t *testing.T, w *world) {
+		each(w, func(n *simNode) { n.ill = mute })
+		w.run(20*time.Second, func() {
+			check(t, w, "nobody loses a share", slices.Equal(w.parts(), all(Whole, len(w.nodes))))
+		})
+	})
+}

@@ -137,6 +137,22 @@ func (w *Watcher) Next(now time.Duration, f Field) (due []Attempt) {
 	return due
 }
 
+// Hear shortens long turns while any report has doubts. If all directors fail at once, a view
+// from before would else be proof against the director that was probed first.
+func (w *Watcher) Hear(reports map[string]Report) {
+	doubts := false
+	for _, r := range reports {
+		for _, v := range r.Views {
+			doubts = doubts || v == Doubtful
+		}
+	}
+	for _, r := range w.records {
+		if doubts && w.every > time.Second && r.view == Serves {
+			r.due = min(r.due, r.tried+time.Second)
+		}
+	}
+}
+
 // Done tells what came of a probe.
 func (w *Watcher) Done(now time.Duration, a Attempt, o Outcome) {
 	r := w.records[a.To]

@@ -164,6 +164,7 @@ func (w *world) judge() {
 		if !w.reports(i) {
 			continue
 		}
+		n.watcher.Hear(all)
 		was := n.standing.Part()
 		if is := n.standing.Update(w.now, Judge(n.name, all)); is != was {
 			n.last[is] = w.now
