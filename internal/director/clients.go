@@ -311,7 +311,15 @@ func (c *clients) give(ctx context.Context, part probe.Part) error {
 	}
 	c.log.Log(ctx, level, "this director "+text)
 	c.d.engine.events.note(eventClients, "%s %s", c.d.settings.Node, text)
-	return c.d.engine.ask(ctx, func(now time.Duration) { c.d.engine.give(now, part) })
+	costly := false
+	err := c.d.engine.ask(ctx, func(now time.Duration) {
+		c.d.engine.give(now, part)
+		costly = c.d.engine.costlyTrial()
+	})
+	if err == nil {
+		c.standing.Costly = costly
+	}
+	return err
 }
 
 // holdings notes what each director that is heard has open.

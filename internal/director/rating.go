@@ -50,6 +50,10 @@ func (e *Engine) give(now time.Duration, part probe.Part) {
 	e.rate(now)
 }
 
+// costlyTrial reports whether a trial takes more than a quarter of this director's weight.
+// Small weights cannot be divided any further.
+func (r *rating) costlyTrial() bool { return 4*r.trial > r.weight }
+
 // rate tells the protocol what the rating says.
 func (e *Engine) rate(now time.Duration) {
 	weight, out := e.asks(e.part == probe.Trial && e.anotherIsHealthy(now))

@@ -34,6 +34,10 @@ const (
 //
 // The zero value is Whole.
 type Standing struct {
+	// Costly says that a trial takes much of the director's share. A failed one is then
+	// repeated only after a minute.
+	Costly bool
+
 	part     Part
 	since    time.Duration // of part
 	fault    time.Duration // when it was last Whole
@@ -61,7 +65,7 @@ func (s *Standing) Update(now time.Duration, f Finding) Part {
 		}
 	case None:
 		after := trialAfter
-		if now-s.fault > often {
+		if now-s.fault > often || s.Costly && s.since > s.fault {
 			after = trialLater
 		}
 		if now-s.since >= after {
