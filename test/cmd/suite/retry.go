@@ -55,7 +55,7 @@ func (s *suite) retry(ctx context.Context, results []*result) {
 // retryOne turns r into a pass if a retry passes. r keeps its output, for the summary.
 func (s *suite) retryOne(ctx context.Context, r *result) {
 	last := r
-	for try := range retries {
+	for try := 0; try < retries && ctx.Err() == nil; try++ {
 		why, ok := s.excuse(last)
 		if !ok {
 			if try == 0 {
