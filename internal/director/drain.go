@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"saru/membership"
@@ -27,6 +28,10 @@ var (
 	errFrozen  = errors.New("planned moves are stopped; run 'saru unfreeze' to let the share go, or 'saru undrain' to cancel the drain")
 )
 
+// errTakersFail refuses a drain before it begins. The protocol ranks a degraded director above
+// a drained one, and would hand it all clients.
+var errTakersFail = errors.New("not drained: no other director serves clients now; 'saru status' says why. Repair one first, or stop saru to give the share up anyway")
+
 // tell has the protocol do something.
 func (d *daemon) tell(ctx context.Context, do func(c *membership.Core, now time.Duration)) error {
 	return d.engine.ask(ctx, func(now time.Duration) { do(d.engine.core, now) })
@@ -37,7 +42,7 @@ func (d *daemon) tell(ctx context.Context, do func(c *membership.Core, now time.
 func (d *daemon) drain(ctx context.Context) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, DrainWithin, fmt.Errorf("the share is not gone after %v; 'saru status' shows what is left", DrainWithin))
 	defer cancel()
-	if err := d.tell(ctx, func(c *membership.Core, now time.Duration) { c.Drain(now, true) }); err != nil {
+	if err := d.beginDrain(ctx); err != nil {
 		return err
 	}
 	unblocked := time.Now()
@@ -75,18 +80,47 @@ func drainBlocked(s *membership.Snapshot) error {
 	switch {
 	case s.Frozen && !s.Assigned.Empty():
 		return errFrozen
-	case !hasTaker(s):
+	case !slices.ContainsFunc(s.Members[1:], isTaker):
 		return errNoTaker
 	}
 	return nil
 }
 
-// hasTaker reports whether another director may take this node's share.
-func hasTaker(s *membership.Snapshot) bool {
-	for _, m := range s.Members[1:] {
-		if m.Heard && m.Role == "director" && (m.State == membership.Ready.String() || m.State == membership.Degraded.String()) {
-			return true
+func (d *daemon) beginDrain(ctx context.Context) error {
+	probed, _ := d.clients.status()
+	var refused error
+	err := d.tell(ctx, func(c *membership.Core, now time.Duration) {
+		if snap := c.Snapshot(now); !c.Draining() && lastToServe(snap.Members, probed) {
+			refused = errTakersFail
+			return
 		}
+		c.Drain(now, true)
+	})
+	if err != nil {
+		return err
 	}
-	return false
+	return refused
+}
+
+// lastToServe reports whether the first of members serves clients, and its share would go to
+// directors that do not.
+func lastToServe(members []membership.MemberInfo, probed map[string]ClientsStatus) bool {
+	self, takers := members[0], 0
+	for _, m := range members[1:] {
+		if !isTaker(m) {
+			continue
+		}
+		// A director without services is not probed, but asks for the least: see rating.asks.
+		out := m.State == membership.Degraded.String() && m.Weight == 1 && self.Weight > 1
+		if !out && !probed[m.Name].Fails {
+			return false
+		}
+		takers++
+	}
+	return takers > 0 && self.Open > 0 && !probed[self.Name].Fails
+}
+
+// isTaker reports whether m may take this node's share.
+func isTaker(m membership.MemberInfo) bool {
+	return m.Heard && m.Role == "director" && (m.State == membership.Ready.String() || m.State == membership.Degraded.String())
 }
