@@ -36,7 +36,9 @@ func Bind[S io.Closer](w Want, open func(Place) (S, error)) (*Binding[S], error)
 		return nil, err
 	}
 	b := &Binding[S]{want: w, kernel: k, open: open, changed: make(chan struct{})}
-	if err := b.Restore(); !b.isOpen {
+	err = b.Restore()
+	later := w.Optional && config.IsLate(err) && !errors.Is(err, ErrNoInterface)
+	if !b.isOpen && !later {
 		return nil, errors.Join(err, k.Close())
 	}
 	return b, nil

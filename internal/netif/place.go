@@ -20,6 +20,8 @@ type Want struct {
 	Name string // of the interface; empty: the route to Peer decides
 	// Peer is a destination. If it is set, the sockets need a source address of its family.
 	Peer netip.Addr
+	// Optional lets Bind succeed while the interface is down. Run opens the sockets later.
+	Optional bool
 }
 
 // A Place is where the sockets of a Want belong at present.
@@ -33,6 +35,9 @@ type Place struct {
 func (p Place) Interface() *net.Interface {
 	return &net.Interface{Index: p.Index, MTU: p.MTU, Name: p.Name}
 }
+
+// ErrNoInterface says that no interface has the wanted name.
+var ErrNoInterface = errors.New("does not exist; 'ip link' lists the interfaces")
 
 // errNoCarrier comes with a valid Place: sockets can be opened without a carrier.
 var errNoCarrier = errors.New("has no carrier; check the cable and the switch")
@@ -58,7 +63,7 @@ func locate(k *listing.Conn, w Want, inUse netip.Addr) (Place, error) {
 	}
 	p, err := onInterface(k, w, inUse)
 	if errors.Is(err, unix.ENODEV) {
-		err = config.Late("does not exist; 'ip link' lists the interfaces")
+		err = config.Late("%w", ErrNoInterface)
 	}
 	if err != nil {
 		return p, fmt.Errorf("%s %q %w", w.Key, w.Name, err)

@@ -11,6 +11,8 @@ import (
 	"saru/internal/control"
 	"saru/internal/testnet"
 	"saru/ipvs"
+	"saru/syncproto/legacy"
+	"saru/syncproto/peer"
 )
 
 // sh runs a shell script in node i.
@@ -108,4 +110,31 @@ func TestWaitsForTheNetwork(t *testing.T) {
 		l.synced(0)
 	}
 	l.stop(0) // with status 0, also while it waits
+}
+
+// The last legacy director is switched off, or its cable is pulled. syncd still starts,
+// and reports the link.
+func TestStartsWithoutTheLegacyLink(t *testing.T) {
+	for says, setup := range map[string]string{"is down": "", "has no carrier": "ip link set old0 up"} {
+		t.Run(says, func(t *testing.T) {
+			l := newDaemons(t, 1, envProcess)
+			l.sh(0, "ip link set lo up; ip link add old0 type veth peer name port0; "+setup)
+			s := &Settings{Legacy: &LegacySettings{Interface: "old0"}}
+			s.UDP.Interface, s.UDP.Group = &net.Interface{Name: "eth0"}, peer.DefaultGroup
+			testnet.Await(t, "eth0 has its carrier", func() bool { return strings.Contains(l.run(0, "ip", "link", "show", "eth0"), "state UP") })
+			must(t, testnet.Within(l.Nodes[0], func() error {
+				if _, err := s.locate(); err != nil {
+					return fmt.Errorf("syncd would wait: %w", err)
+				}
+				link, err := legacy.Open(legacy.Config{Interface: "old0", Group: legacy.DefaultGroup, Ports: 1})
+				if err != nil {
+					return err
+				}
+				if down := link.Stats().Down; !strings.Contains(down, says) {
+					t.Errorf("the link reports %q", down)
+				}
+				return link.Close()
+			}))
+		})
+	}
 }

@@ -2,6 +2,7 @@ package syncd
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"net/http"
 	"sync/atomic"
@@ -74,7 +75,10 @@ func (r *reception) awaitNetwork(ctx context.Context, log *slog.Logger, s *Setti
 func (s *Settings) locate() (netif.Place, error) {
 	place, err := s.UDP.Locate()
 	if err == nil && s.Legacy != nil {
-		_, err = netif.Locate(netif.Want{Key: "legacy.interface", Name: s.Legacy.Interface})
+		// It only has to exist: the legacy director at the other end may be off for good.
+		if _, err := netif.Locate(netif.Want{Key: "legacy.interface", Name: s.Legacy.Interface}); errors.Is(err, netif.ErrNoInterface) {
+			return place, err
+		}
 	}
 	if err == nil && s.Source != SourceModule {
 		_, err = netif.Locate(netif.Want{Key: "interface", Name: "lo"}) // the tap injects there
