@@ -20,6 +20,8 @@ type Want struct {
 	Name string // of the interface; empty: the route to Peer decides
 	// Peer is a destination. If it is set, the sockets need a source address of its family.
 	Peer netip.Addr
+	// Others are further destinations. Their routes count if Peer's is withdrawn.
+	Others []netip.Addr
 	// Optional lets Bind succeed while the interface is down. Run opens the sockets later.
 	Optional bool
 }
@@ -55,11 +57,7 @@ func Locate(w Want) (Place, error) {
 // locate keeps the source address inUse unless there is a better one.
 func locate(k *listing.Conn, w Want, inUse netip.Addr) (Place, error) {
 	if w.Name == "" {
-		from, err := k.Source(w.Peer)
-		if !from.IsValid() && !limit.Exhausted(err) {
-			err = config.Late("%s: no route to %v; check the addresses and routes of this machine", w.Key, w.Peer)
-		}
-		return Place{Addr: from}, err
+		return byRoute(k, w, inUse)
 	}
 	p, err := onInterface(k, w, inUse)
 	if errors.Is(err, unix.ENODEV) {
@@ -69,6 +67,26 @@ func locate(k *listing.Conn, w Want, inUse netip.Addr) (Place, error) {
 		return p, fmt.Errorf("%s %q %w", w.Key, w.Name, err)
 	}
 	return p, nil
+}
+
+// byRoute keeps inUse while the route to any destination has it as its source. Otherwise
+// it takes the source of the first route.
+func byRoute(k *listing.Conn, w Want, inUse netip.Addr) (p Place, err error) {
+	for i, to := range append([]netip.Addr{w.Peer}, w.Others...) {
+		switch from, err := k.Source(to); {
+		case limit.Exhausted(err):
+			return Place{}, err
+		case !from.IsValid(), i > 0 && from == to: // a list may name this machine, too
+		case from == inUse:
+			return Place{Addr: from}, nil
+		case !p.Addr.IsValid():
+			p.Addr = from
+		}
+	}
+	if !p.Addr.IsValid() {
+		err = config.Late("%s: no route to %v; check the addresses and routes of this machine", w.Key, w.Peer)
+	}
+	return p, err
 }
 
 func onInterface(k *listing.Conn, w Want, inUse netip.Addr) (Place, error) {

@@ -75,7 +75,11 @@ func (cfg *UDPConfig) want() netif.Want {
 	if cfg.Interface != nil {
 		return netif.Want{Key: "sync.interface", Name: cfg.Interface.Name, Peer: to}
 	}
-	return netif.Want{Key: "sync.peers", Name: to.Zone(), Peer: to}
+	w := netif.Want{Key: "sync.peers", Name: to.Zone(), Peer: to}
+	for _, other := range cfg.destinations()[1:] {
+		w.Others = append(w.Others, other.Addr())
+	}
+	return w
 }
 
 func (cfg *UDPConfig) destinations() []netip.AddrPort {
