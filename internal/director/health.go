@@ -65,15 +65,15 @@ func (st *Status) Health() Health {
 			why = append(why, says)
 		}
 		h.Level = max(h.Level, level)
+		if slices.ContainsFunc(s.Members, func(m MemberStatus) bool { return m.Clients.Fails && m.Buckets > 0 }) {
+			h.Level = Unserved // troubles names the director
+		}
 	}
 	why = append(why, st.troubles()...)
 	for i := range st.Members {
 		m := &st.Members[i]
 		if i > 0 && m.State != "ready" && m.State != "left" {
 			why = append(why, m.Name+" is "+m.State+because(m.Why))
-		}
-		if m.Clients.Fails && m.Buckets > 0 {
-			h.Level = Unserved
 		}
 	}
 	if len(why) == 0 {

@@ -43,6 +43,11 @@ func TestHealth(t *testing.T) {
 		"another share": {func(st *Status) {
 			st.Shares = []OneShare{st.one(), {State: "ready", Share: ShareStatus{ID: 2, Addresses: []string{"10.9.0.101"}, Total: 256}}}
 		}, Unserved, "share 2: NOBODY serves"},
+		"a director fails another share's clients": {func(st *Status) {
+			other := healthy()
+			other.Share.ID, other.Members[1].Clients.View, other.Members[1].Clients.Fails = 2, "not answered", true
+			st.Shares = []OneShare{st.one(), other.one()}
+		}, Unserved, "share 2: clients get nothing through d2"},
 		"another share does not answer": {func(st *Status) {
 			st.Shares = []OneShare{st.one(), {State: "unknown", Why: "timeout", Share: ShareStatus{ID: 2}}}
 		}, Unserved, "share 2: no answer: timeout"},
