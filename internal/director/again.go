@@ -35,6 +35,7 @@ func (d *daemon) openAgain(ctx context.Context, changes *lan.Changes) *daemon {
 	for told := false; ctx.Err() == nil; told = true {
 		next, err := d.successor(ctx, changes)
 		if err == nil {
+			next.unread.Store(d.unread.Load())
 			return next
 		}
 		if !told {
@@ -47,10 +48,11 @@ func (d *daemon) openAgain(ctx context.Context, changes *lan.Changes) *daemon {
 	return nil
 }
 
-// reread returns the share's settings from the file, or why the share cannot start with
-// them now. Other shares may still lack their interfaces.
+// reread returns the share's settings for the machine as it is now, or why the share cannot
+// start. Other shares may still lack their interfaces. It uses the accepted configuration:
+// the file on disk may be broken or half edited.
 func (d *daemon) reread() (*Settings, error) {
-	s, err := Read(d.Path)
+	s, err := d.accepted.Load().Settings()
 	if err != nil {
 		return nil, err
 	}

@@ -147,6 +147,7 @@ type Settings struct {
 
 	missing []error // what the machine still lacks for this share, each of config.Late
 
+	whole  *File       // with all shares
 	Others []*Settings // of the other shares
 	ids    []int       // of all shares, this one too
 	rank   int         // of the share among all, by id
@@ -182,6 +183,11 @@ func (f *File) Settings() (*Settings, error) {
 	s, err := f.first()
 	if err == nil && len(f.more) > 0 {
 		s.Others, err = f.others(s)
+	}
+	if err == nil {
+		for _, share := range s.shares() {
+			share.whole = f
+		}
 	}
 	return s, err
 }

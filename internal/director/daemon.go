@@ -78,6 +78,7 @@ type daemon struct {
 	again    chan error // why saru has to start again
 	hangup   chan os.Signal
 	unread   atomic.Pointer[string] // why the last reload was refused; nil: it was not
+	accepted atomic.Pointer[File]   // at the start, or by the last reload
 
 	siblings []atomic.Pointer[daemon] // of the other shares; the first's only
 	running  sync.RWMutex             // held while a sibling asks
@@ -99,6 +100,7 @@ func newDaemon(s *Settings, o Options) *daemon {
 		settings: s, file: s.file, Options: o, log: o.Log, requests: &web.Late{},
 		lead: make(chan struct{}, 1), again: make(chan error, 1), hangup: make(chan os.Signal, 1),
 	}
+	d.accepted.Store(s.whole)
 	signal.Notify(d.hangup, syscall.SIGHUP) // one that comes while all is opened waits
 	d.Level.Set(d.level(s.Debug))
 	return d

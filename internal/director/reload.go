@@ -95,6 +95,7 @@ func (d *daemon) reload(ctx context.Context) error {
 	}
 	all := changes(&d.file, &next.file)
 	d.file = next.file
+	d.accepted.Store(next.whole)
 	for _, c := range all {
 		switch c.key {
 		case "cluster.weight":
