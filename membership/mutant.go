@@ -41,4 +41,5 @@ const (
 	waitsForTheDeaf                        // a director that hears nobody must grant, since others list it
 	freezesLastResort                      // under freeze a drained director keeps what it took while it was alone
 	remembersOldLeases                     // cuts are judged by the longest lease that there ever was
+	aloneIsDeaf                            // newcomers take a lone director that stalls for a deaf one
 )

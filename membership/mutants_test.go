@@ -52,6 +52,7 @@ var mistakes = []struct {
 	{"a deaf director's grant is awaited", waitsForTheDeaf, []string{"lasting"}},
 	{"a freeze keeps the share at the last resort", freezesLastResort, []string{"frozen split"}},
 	{"a lease that was shortened still counts", remembersOldLeases, []string{"shortened"}},
+	{"a lone director that stalls is taken for deaf", aloneIsDeaf, []string{"sleepy"}},
 }
 
 // fullLeaseAtWrite is a mistake of the kernel's part, not of the Core's.

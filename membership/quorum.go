@@ -108,7 +108,7 @@ func (c *Core) grantedByAll(s *sentHB) verdict {
 			if !c.deafTo(p, s) && !c.suspected(p) && c.proven(p) {
 				v.heard = false
 			}
-			if gaining && !c.hearsNobody(p) && !ghost {
+			if gaining && !c.staysDeaf(p) && !ghost {
 				gaining = false
 			}
 		}
@@ -130,6 +130,13 @@ func (c *Core) grantedByAll(s *sentHB) verdict {
 	}
 	v.keep = v.keep.Minus(v.refused)
 	return v
+}
+
+// staysDeaf reports whether p hears nobody, and still said so when it could have heard this
+// node for L_w (H6). A director that served alone lists nobody either, and may have stalled
+// with a live lease before it could answer a newcomer.
+func (c *Core) staysDeaf(p *peer) bool {
+	return c.hearsNobody(p) && (p.lastRx-max(c.spoke, p.since) > c.silence(p) || c.cfg.mutant&aloneIsDeaf != 0)
 }
 
 // parting reports whether p is a director that has left or steps aside, but so

@@ -10,6 +10,7 @@ var found = map[string][]uint64{
 	"sixteen": {78},                                        // judged in the middle of a move
 	"lasting": {94, 275, 299},                              // a deaf director beside a second fault
 	"lleases": {235, 917},                                  // the same with leases that differ
+	"sleepy":  {26},                                        // a lone director stalls while two join
 	"planned": {38},                                        // a taker without the connections
 	"chosen":  {38, 999},                                   // the same under majority
 	"pings":   {765, 862},                                  // two masters answer each other
