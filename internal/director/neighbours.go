@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netlink/nl"
+	"golang.org/x/sys/unix"
 
 	"saru/internal/probe"
 	"saru/internal/task"
@@ -110,10 +112,20 @@ func addrOfIP(ip net.IP) netip.Addr {
 	return a.Unmap()
 }
 
-// neighbourTable returns the kernel's entries of an interface that have a MAC.
-func neighbourTable(index int) []netlink.Neigh {
-	all, _ := netlink.NeighList(index, netlink.FAMILY_ALL) // of an interrupted dump the part will do
-	return slices.DeleteFunc(all, func(e netlink.Neigh) bool { return len(e.HardwareAddr) != 6 })
+// neighbourTable returns the kernel's entries of an interface that have a MAC. NDA_IFINDEX
+// has the kernel leave out those of other interfaces (net/core/neighbour.c,
+// neigh_ifindex_filtered); netlink.NeighList would fetch them all.
+func neighbourTable(index int) (entries []netlink.Neigh) {
+	req := nl.NewNetlinkRequest(unix.RTM_GETNEIGH, unix.NLM_F_DUMP)
+	req.AddData(&netlink.Ndmsg{})
+	req.AddData(nl.NewRtAttr(unix.NDA_IFINDEX, nl.Uint32Attr(uint32(index))))
+	msgs, _ := req.Execute(unix.NETLINK_ROUTE, unix.RTM_NEWNEIGH) // of an interrupted dump the part will do
+	for _, m := range msgs {
+		if e, err := netlink.NeighDeserialize(m); err == nil && len(e.HardwareAddr) == 6 {
+			entries = append(entries, *e)
+		}
+	}
+	return entries
 }
 
 // static reports whether an operator or a routing daemon made an entry. saru leaves it alone.
