@@ -18,9 +18,9 @@ func vectorRecord(v *vectors.Vectors, name string, node NodeID) *Record {
 	return &r
 }
 
-// What docs/protocol.md says of nodes, of connections' terms and of digests.
+// What docs/vectors.md says of nodes, of connections' terms and of digests.
 func TestVectors(t *testing.T) {
-	v := vectors.Load(t, "../docs/protocol.md", vectors.Digests)
+	v := vectors.Load(t, "../docs/vectors.md", vectors.Digests)
 	node := NodeIDOf(v.Text("name"))
 	if want := v.Hex("node"); uint64(node) != want {
 		t.Errorf("node is %08x, the document says %08x", node, want)

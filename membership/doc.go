@@ -76,8 +76,8 @@
 //
 // # The wire
 //
-// docs/protocol.md defines the rules (H1, V3, ...) that comments here cite, and
-// draws each message, in section 2. A Heartbeat, Ack, Assignment, Fetch, Probe
-// and Proof append themselves (wire.go), a [Decoder] reads them (decode.go), and
-// both share the sets of buckets (sets.go).
+// docs/protocol.md defines the rules (H1, V3, ...) that comments here cite.
+// docs/formats.md, section 2, draws each message. A Heartbeat, Ack, Assignment,
+// Fetch, Probe and Proof append themselves (wire.go), a [Decoder] reads them
+// (decode.go), and both share the sets of buckets (sets.go).
 package membership

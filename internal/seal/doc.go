@@ -5,7 +5,7 @@
 // cluster's keyring, nothing opens twice, and a sealed message of one purpose
 // (heartbeats, sync datagrams, ...) never opens as another.
 //
-// docs/protocol.md, section 1, draws the sealed datagrams and streams, and says
+// docs/formats.md, section 1, draws the sealed datagrams and streams, and says
 // what is derived from a key and what a receiver refuses. No two Sealers ever
 // share an AES key, since each has a random boot; so the sequence can be the
 // nonce.

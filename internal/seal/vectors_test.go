@@ -26,9 +26,9 @@ func equal(t *testing.T, what string, got, want []byte) {
 	}
 }
 
-// What docs/protocol.md says of keys, of a datagram and of a stream.
+// What docs/vectors.md says of keys, of a datagram and of a stream.
 func TestVectors(t *testing.T) {
-	v := vectors.Load(t, "../../docs/protocol.md", vectors.Sealed)
+	v := vectors.Load(t, "../../docs/vectors.md", vectors.Sealed)
 	kr := vectorKeys(t, v)
 	k := &kr.keys[0]
 	equal(t, "the key id", binary.BigEndian.AppendUint32(nil, k.id), v.Bytes("key id"))

@@ -1,4 +1,4 @@
-// Package vectors reads the test vectors of docs/protocol.md, for the tests of
+// Package vectors reads the test vectors of docs/vectors.md, for the tests of
 // the packages that they are of: what the document says is what the code does.
 //
 // What must hold: no vector is left out. A test fails that does not read all of
@@ -16,7 +16,7 @@ import (
 	"testing"
 )
 
-// The sections of the test vectors, each made anew by the tests of one package.
+// The sections of the test vectors, each recomputed by the tests of one package.
 const (
 	Sealed   = "Sealed"                  // internal/seal
 	Digests  = "Connections and digests" // conntable
@@ -26,10 +26,7 @@ const (
 	Pull     = "A pull"
 )
 
-const (
-	chapter = "\n## 5. Test vectors\n"
-	fence   = "```"
-)
+const fence = "```"
 
 // begin is how a vector begins: its name, and the first line of its value.
 var begin = regexp.MustCompile(`^(\S(?:.*?\S)?) {2,}(\S.*)$`)
@@ -50,12 +47,8 @@ func Load(tb testing.TB, path, section string) *Vectors {
 	if err != nil {
 		tb.Fatal(err)
 	}
-	_, rest, found := strings.Cut(string(text), chapter)
-	if !found || strings.Contains(rest, "\n## ") {
-		tb.Fatalf("%s does not end with the chapter %q", path, strings.TrimSpace(chapter))
-	}
 	v := &Vectors{tb: tb, values: map[string]string{}, read: map[string]bool{}}
-	own := v.parse(rest, section)
+	own := v.parse(string(text), section)
 	if len(own) == 0 {
 		tb.Fatalf("%s has no vectors in %q", path, section)
 	}
@@ -69,14 +62,14 @@ func Load(tb testing.TB, path, section string) *Vectors {
 	return v
 }
 
-// parse reads the chapter, and returns the names of the vectors of one section.
+// parse reads the document, and returns the names of the vectors of one section.
 func (v *Vectors) parse(text, section string) (own []string) {
 	v.tb.Helper()
 	known := []string{Sealed, Digests, Messages, Groups, Others, Pull}
 	var in, name string
 	code := false
 	for line := range strings.SplitSeq(text, "\n") {
-		title, heading := strings.CutPrefix(line, "### ")
+		title, heading := strings.CutPrefix(line, "## ")
 		switch {
 		case line == fence:
 			code, name = !code, ""

@@ -15,6 +15,6 @@
 // messages. The kernel reads as many records as the byte says; this package reads
 // them until the size of the message is reached.
 //
-// docs/protocol.md, section 4, draws the messages of both versions.
+// docs/formats.md, section 4, draws the messages of both versions.
 // [AppendMessage0] makes those of version 0.
 package kernelsync

@@ -14,7 +14,7 @@
 //
 // # The wire
 //
-// docs/protocol.md, section 3, draws each message and says what it is for. The
+// docs/protocol.md has the rules, docs/formats.md, section 3, the messages. The
 // files, by subject:
 //
 //	message.go, cursor.go       what all messages begin with; heartbeats, NACKs

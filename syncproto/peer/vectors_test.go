@@ -10,9 +10,9 @@ import (
 	"saru/internal/vectors"
 )
 
-// What docs/protocol.md says of messages.
+// What docs/vectors.md says of messages.
 func TestVectors(t *testing.T) {
-	v := vectors.Load(t, "../../docs/protocol.md", vectors.Messages)
+	v := vectors.Load(t, "../../docs/vectors.md", vectors.Messages)
 	if v.Text("datagram purpose") != purposeDatagram || v.Text("stream purpose") != purposeBulk {
 		t.Error("the document has other purposes")
 	}

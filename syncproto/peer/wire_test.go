@@ -81,7 +81,7 @@ func TestGoldenGroups(t *testing.T) {
 	six.Virtual, six.Dest = netip.MustParseAddrPort("[2001:db8::100]:80"), netip.MustParseAddrPort("[2001:db8::a]:80")
 	six.Timeout, six.Remaining, six.Deleted = 120*time.Second, 120*time.Second, true
 
-	groups := vectors.Load(t, "../../docs/protocol.md", vectors.Groups)
+	groups := vectors.Load(t, "../../docs/vectors.md", vectors.Groups)
 	for name, got := range map[string][]byte{
 		"four records":       body(t, 2, append(three, closing)...),
 		"all that there is":  body(t, 2, full),
@@ -106,7 +106,7 @@ func TestGoldenGroups(t *testing.T) {
 }
 
 func TestGoldenMessages(t *testing.T) {
-	v := vectors.Load(t, "../../docs/protocol.md", vectors.Others)
+	v := vectors.Load(t, "../../docs/vectors.md", vectors.Others)
 	boot := seal.Boot{1, 2, 3, 4, 5, 6, 7, 8}
 	items := []ServiceItem{ // in another order than the digest's
 		{v.Text("services' second name"), v.Text("services' second value")},
@@ -133,7 +133,7 @@ func TestGoldenMessages(t *testing.T) {
 
 // The document's answer to a pull is read to its end.
 func TestGoldenPull(t *testing.T) {
-	v := vectors.Load(t, "../../docs/protocol.md", vectors.Pull)
+	v := vectors.Load(t, "../../docs/vectors.md", vectors.Pull)
 	frames := [][]byte{v.Bytes("begin"), append(v.Bytes("bulk head"), v.Bytes("four records")...), v.Bytes("mark"), v.Bytes("end")}
 	if got := appendBegin(nil, self, 300, 1_000_000, 4); !bytes.Equal(got, frames[0]) {
 		t.Errorf("begin is %x, the document says %x", got, frames[0])
