@@ -25,7 +25,7 @@ const (
 	Frozen                         // planned moves are stopped
 	Thawed                         // planned moves go on
 	BarrierLate                    // connections did not come from (or reach) Node in time
-	Overlapped                     // several directors have had Buckets open for longer than a lease; Why names them
+	Overlapped                     // several directors have had Buckets open for longer than two leases; Why names them
 )
 
 func (k EventKind) String() string {

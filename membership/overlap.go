@@ -50,7 +50,7 @@ type overlapWatch struct {
 	reported bool
 }
 
-// observeOverlap reports an overlap once it has lasted for longer than L_w. A shorter
+// observeOverlap reports an overlap once it has lasted for longer than 2 L_w. A shorter
 // one may be only an old heartbeat: of a giver whose next one was lost, or of a dead
 // director.
 func (c *Core) observeOverlap() {
@@ -66,7 +66,7 @@ func (c *Core) observeOverlap() {
 	for hb := range c.holders {
 		lease = max(lease, hb.Lease)
 	}
-	if w.lasted += c.cfg.Interval; w.lasted > Watch(lease)+c.cfg.Interval {
+	if w.lasted += c.cfg.Interval; w.lasted > 2*Watch(lease) {
 		w.reported = true
 		c.note(Event{Kind: Overlapped, Buckets: twice, Why: c.overlap().String()})
 	}

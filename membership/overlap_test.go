@@ -13,12 +13,12 @@ func (w *world) checkShown(a, b *simNode, both bool) {
 	if !both {
 		*since = w.now
 	}
-	if !w.judged || w.now-max(*since, w.disturbed) <= 2*w.outage() {
+	if !w.judged || w.now-max(*since, w.disturbed) <= 5*w.outage()/2 {
 		return
 	}
 	for _, n := range w.nodes {
 		sees := func(o *simNode) bool { return o == n || o.reaches(n) }
-		if sees(a) && sees(b) && n.other == nil && w.now-n.born > 2*w.outage() && !n.core.overlapping.reported {
+		if sees(a) && sees(b) && n.other == nil && w.now-n.born > 5*w.outage()/2 && !n.core.overlapping.reported {
 			w.fail("%s does not report that %s and %s accept the same buckets", n.name, a.name, b.name)
 		}
 	}

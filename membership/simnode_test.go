@@ -240,7 +240,7 @@ func (n *simNode) note() {
 		case Closed:
 			n.told = n.told.Minus(e.Buckets)
 		case Overlapped:
-			if n.w.exempt == 0 && !n.w.f.recorded {
+			if n.w.exempt == 0 && !n.w.f.recorded && n.w.f.slow == 0 { // else heartbeats may be old
 				n.w.fail("%s raises a false alarm: %v", n.name, e)
 			}
 		}

@@ -23,7 +23,7 @@ type Snapshot struct {
 	LeaseLeft time.Duration // by this node's own clock
 	Members   []MemberInfo  // this node first
 	Stats     Stats
-	Overlap   Overlap // that has lasted for longer than a lease
+	Overlap   Overlap // that has lasted for longer than two leases
 }
 
 // A MemberInfo is one node as this one sees it.

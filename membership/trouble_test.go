@@ -9,6 +9,7 @@ func (w *world) quiet() {
 	w.f.drop, w.f.dup, w.f.slow = 0, 0, 0
 	w.f.stalls, w.f.slowNft = false, false
 	w.cut = [2][maxSim][maxSim]bool{}
+	w.disturb()
 	for _, n := range w.nodes {
 		if !n.up {
 			continue

@@ -7,8 +7,8 @@ import (
 	"saru/membership"
 )
 
-// OverlapStatus names directors that have had the same buckets open for longer than a
-// lease. Quorum lan cannot rule that out while they do not hear each other.
+// OverlapStatus names directors that have had the same buckets open for longer than two
+// leases. Quorum lan cannot rule that out while they do not hear each other.
 type OverlapStatus struct {
 	Buckets   int      `json:"buckets"`
 	Directors []string `json:"directors"`
