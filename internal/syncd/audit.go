@@ -13,78 +13,74 @@ import (
 )
 
 const (
-	// auditShare is how much of one core the audit takes, and auditBurst what
-	// it may take at once: its share of a minute.
+	// auditShare is the audit's CPU budget, as a fraction of one core. auditBurst is
+	// the most that it may use at once: one minute's budget.
 	auditShare = 0.02
 	auditBurst = time.Minute / 50
-	// auditEvery is the pause between two passes, if the share allows it. It
-	// is shorter than the kernel's timeout of a TCP connection that was reset
-	// (10 s), so that in a table that is read fast a server's reset is seen as
-	// such.
+	// auditEvery is the pause between two passes, if the budget allows. It is shorter
+	// than the kernel's timeout after a TCP reset (10 s), so a fast pass sees a
+	// server's reset before the entry expires.
 	auditEvery = 5 * time.Second
-	// missedOften is in how many passes in a row an entry that is active here
-	// must be missing to be believed gone. A pass that passes over one in
-	// twenty entries, as one of a small table does on a machine that stands
-	// still for tenths of a second, names a living one once in 10^10 times.
+	// missedOften is how many consecutive passes must miss a locally active entry
+	// before it counts as gone. A pass over a small table skips one entry in twenty
+	// if the machine stalls for tenths of a second. Even then a live entry is
+	// declared gone only once in 10^10 times.
 	missedOften = 8
 
-	// settle is for how long the mirror and the kernel may differ for no other
-	// reason than that news is under way between them.
+	// settle is how long an update may be in flight between mirror and kernel.
 	settle = 2 * time.Second
-	// exact is by how much they may differ on when an entry dies: the kernel
-	// tells whole seconds, and forKernel rounds up.
+	// exact is the tolerance between the mirror's and the kernel's deadlines. The
+	// kernel reports whole seconds, and forKernel rounds up.
 	exact = 3 * time.Second
-	// dying is what remains of an entry that is not worth a word any more.
+	// dying is the remaining time up to which an entry is not worth repairing.
 	dying = 3 * time.Second
 
-	// maxSuspects bounds the entries that are remembered from one pass to the
-	// next; those beyond it have to wait for a later pass.
+	// maxSuspects bounds the entries remembered from one pass to the next. Further
+	// ones wait for a later pass.
 	maxSuspects = 1 << 16
 )
 
-// An audit compares the kernel's table with the mirror, again and again, at
-// the cost of auditShare of one core. Of an entry that is active here the
-// kernel is right, and what it did not tell is news: that a server reset the
-// connection or kept it alive, that it expired, or was there all along. Of all
-// others the mirror is right, and the kernel is told again what it lost.
+// An audit repeatedly compares the kernel's table with the mirror, using auditShare
+// of one core. The kernel is right about entries that are active here, so the audit
+// announces unreported changes: a server's reset or traffic, an expiry, an unknown
+// entry. The mirror is right about all other entries, so the audit injects them
+// again where needed.
 //
-// The kernel's table is read in slices. When entries go meanwhile, as the
-// heartbeat's do all the time, others are passed over. So one that was not
-// seen twice is told to the kernel again if it is a peer's, which does no harm
-// if it was there; but one of ours is believed to be gone only when it was
-// missing in missedOften passes.
+// The table is read in slices. When entries vanish meanwhile, as the tap's
+// heartbeats constantly do, the read skips others. A peer's entry is injected again
+// after two misses, which is harmless if it was there. A local entry counts as gone
+// only after missedOften misses.
 type audit struct {
 	e     *Engine
 	pacer *pacer
 
-	began   uint64            // by the clock: this pass
-	at      conntable.Version // what the present slice tells is of this version
+	began   uint64            // clock at the start of this pass
+	at      conntable.Version // version at the start of the current slice
 	calm    bool              // nothing waits to be injected
 	seen    *seen
 	entries int
 	held    int
 	cost    time.Duration // CPU time of the last pass
 
-	// Entries to be seen the same again, and how often they were: those that
-	// the kernel lacked, or has with another real server, and those of its that
-	// the mirror lacks.
+	// These count differences that a later pass must confirm. missing: the kernel
+	// lacks the entry, or has another real server. strange: the mirror lacks it.
 	missing, strange *suspects
 
 	mu     sync.Mutex
 	counts AuditCounts
 }
 
-// AuditCounts says what comparing the kernel's table with the mirror found.
+// AuditCounts holds the audit's results.
 type AuditCounts struct {
 	Passes     uint64  `json:"passes"`
 	PassS      float64 `json:"pass_s"`     // how long the last pass took
 	CPUShare   float64 `json:"cpu_share"`  // of one core since the start; at most 0.02 in the long run
 	Entries    int     `json:"entries"`    // of the kernel's table in the last pass
-	Held       int     `json:"held"`       // of the mirror, since the kernel does not know their real server
-	Told       uint64  `json:"told"`       // states that the kernel had not told, now told to the peers
-	Gone       uint64  `json:"gone"`       // connections that ended in the kernel without a word
-	Reinjected uint64  `json:"reinjected"` // that the kernel lacked or had older
-	Deleted    uint64  `json:"deleted"`    // that the kernel had kept
+	Held       int     `json:"held"`       // not injected, because the kernel lacks their real server
+	Told       uint64  `json:"told"`       // unreported states that were announced
+	Gone       uint64  `json:"gone"`       // connections that ended without a report
+	Reinjected uint64  `json:"reinjected"` // entries that were missing or outdated in the kernel
+	Deleted    uint64  `json:"deleted"`    // leftover entries deleted from the kernel
 	CutShort   uint64  `json:"cut_short"`  // passes that ended with an error
 	LastError  string  `json:"last_error,omitempty"`
 }
@@ -93,10 +89,10 @@ func newAudit(e *Engine, cpu func() time.Duration) *audit {
 	return &audit{e: e, pacer: newPacer(auditShare, auditBurst, cpu), missing: newSuspects(), strange: newSuspects()}
 }
 
-// run audits until ctx ends, from when we are synced: before that the mirror
-// is not complete.
+// run audits until ctx ends. It waits until the node is synced, because the mirror
+// is incomplete before.
 func (a *audit) run(ctx context.Context) error {
-	runtime.LockOSThread() // whose CPU time is counted
+	runtime.LockOSThread() // the pacer counts this thread's CPU time
 	defer runtime.UnlockOSThread()
 	a.pacer.start()
 	for task.Pause(ctx, auditEvery) {
@@ -118,7 +114,7 @@ func (a *audit) pass(ctx context.Context) {
 		if !a.pacer.afford(ctx, 0) {
 			return ctx.Err()
 		}
-		// What is captured from here on is newer than what is read.
+		// Reports captured from now on are newer than this slice.
 		a.at, a.calm = e.clock.Next(), e.toKernel.idle()
 		return nil
 	}, a.entry)
@@ -149,14 +145,14 @@ func (a *audit) add(n *uint64) {
 	a.mu.Unlock()
 }
 
-// Counts returns what was found so far.
+// Counts returns the results so far.
 func (a *audit) Counts() AuditCounts {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.counts
 }
 
-// entry compares an entry of the kernel's with the mirror.
+// entry compares one kernel entry with the mirror.
 func (a *audit) entry(k *Entry) {
 	a.entries++
 	keyCall(&k.Connection)
@@ -186,21 +182,21 @@ func (a *audit) entry(k *Entry) {
 	case !sure:
 	case !here:
 		a.mirrorIsRight(k, &r)
-	case slept: // nothing that the kernel did is new
+	case slept: // the entry is unchanged since before the suspension
 	case a.calm || r.Version.Node == a.e.self:
 		a.kernelIsRight(k, &r)
 	}
 }
 
-// settled reports whether r was old enough at clock to be in the kernel, or to
-// have come from it.
+// settled reports whether r was too old at clock to be in flight to or from the
+// kernel.
 func (a *audit) settled(r *conntable.Record, clock uint64) bool {
 	return r.Version.Clock+uint64(settle/time.Microsecond) < clock
 }
 
-// unknown takes in an entry that the kernel should have told of, but has not
-// within a pass. A template that came by sync is a peer's that died there, and
-// was told to live too long (forKernel).
+// unknown adds a kernel entry that no event reported within one audit pass. An
+// injected template is deleted instead: it has expired at its owner, and lives
+// longer here because it got its full timeout (forKernel).
 func (a *audit) unknown(k *Entry) {
 	whose, _ := a.e.owner.Of(time.Now(), &k.Key)
 	injected := k.Synced && whose != ownership.Here // and not taken over since
@@ -217,32 +213,32 @@ func (a *audit) unknown(k *Entry) {
 	}
 }
 
-// kernelIsRight makes news of what the kernel did with an entry of ours.
+// kernelIsRight announces the kernel's changes to an entry that is active here.
 func (a *audit) kernelIsRight(k *Entry, r *conntable.Record) {
 	switch longer := k.Remaining - r.Remaining; {
 	case !tellable(k):
-	case r.Deleted && r.Version.Node != a.e.self && !a.usedSince(k, r): // before it came here
+	case r.Deleted && r.Version.Node != a.e.self && !a.usedSince(k, r): // deleted before it moved here
 		a.delete(k)
 	case r.Deleted || k.Dest != r.Dest || k.State != r.State:
 		a.tell(k, r)
 	case longer > exact && (!a.e.vouched(r) || r.Timeout < heldFrom(a.e.entries())):
-		a.tell(k, r) // a round could come too late
+		a.tell(k, r) // tellInTime could be too late
 	case longer > exact:
-		// The server alone kept it alive. The peers are told in time.
+		// Only the server's packets kept it alive. tellInTime announces that.
 		a.e.table.Extend(k.Key, k.Remaining)
 	case longer < -exact:
-		a.tell(k, r) // the peers let it live too long by the difference
+		a.tell(k, r) // the peers would keep it too long
 	}
 }
 
-// usedSince reports whether packets came to an entry of the kernel's after r was
-// told: it is not that one, or lives on.
+// usedSince reports whether the kernel's entry saw a packet after r was announced.
+// Then the connection is still alive, or is a new one.
 func (a *audit) usedSince(k *Entry, r *conntable.Record) bool {
 	return !k.Template && !a.e.sleptThrough(k) && usedSince(a.at.Clock, &k.Connection, k.Remaining, r.Version.Clock)
 }
 
-// tell makes news of an entry, as of its last packet (lastpacket.go). What /proc
-// does not show stays as it was.
+// tell announces k as of its last packet (lastpacket.go). Fields that /proc does
+// not show are taken from r.
 func (a *audit) tell(k *Entry, r *conntable.Record) {
 	n := *r
 	n.Version = a.e.lateVersion(r.Version, a.at.Clock, k.Timeout, k.Remaining)
@@ -250,11 +246,11 @@ func (a *audit) tell(k *Entry, r *conntable.Record) {
 	n.Cookie = 0 // it may be another entry with that key
 	n.Timeout = wholeSeconds(k.Remaining + time.Duration(a.at.Clock-min(n.Version.Clock, a.at.Clock))*time.Microsecond)
 	if k.Template {
-		n.Timeout = max(k.Timeout, k.Remaining) // what the peers' kernels go on with
+		n.Timeout = max(k.Timeout, k.Remaining) // the peers' kernels keep this timeout
 	}
 	if k.Template && !r.Deleted && k.Dest == r.Dest && a.e.vouched(r) && a.e.told(r) > 0 {
-		// The same choice as before: one that another director made later
-		// outranks it. The kernel marks templates as assured without a word
+		// The real server is unchanged, so another director's later choice must outrank
+		// this record. The kernel marks templates as assured without a report
 		// (include/net/ip_vs.h, ip_vs_control_assure_ct).
 		n.Timeout = max(r.Timeout, k.Remaining)
 		n.Version = conntable.Version{Clock: r.Version.Clock + 1, Node: r.Version.Node}
@@ -265,9 +261,9 @@ func (a *audit) tell(k *Entry, r *conntable.Record) {
 		n.Connection.Flags = k.Flags
 	}
 	if k.Protocol != protoTCP && k.Dest != r.Dest {
-		// A peer's kernel puts the new real server in the other's place, which
-		// it does not for an inactive entry (net/netfilter/ipvs/ip_vs_sync.c,
-		// ip_vs_proc_conn); UDP's always are.
+		// Announce it as active. A peer's kernel does not change the real server for an
+		// inactive record, and UDP entries are always inactive
+		// (net/netfilter/ipvs/ip_vs_sync.c, ip_vs_proc_conn).
 		n.Flags &^= counted
 	}
 	a.e.queued(a.e.table.Apply(&n, a.e.newsFor()))
@@ -280,8 +276,8 @@ func (a *audit) elsewhere(k *Entry) bool {
 	return whose == ownership.Elsewhere
 }
 
-// mirrorIsRight tells the kernel again what it has not, of an entry of a
-// peer's. An entry that lives longer than it should in the kernel does no harm.
+// mirrorIsRight corrects the kernel's copy of a peer's entry. A deadline that is
+// too late in the kernel does no harm, and stays.
 func (a *audit) mirrorIsRight(k *Entry, r *conntable.Record) {
 	switch {
 	case r.Deleted && tellable(k) && a.usedSince(k, r) && !a.elsewhere(k):
@@ -290,11 +286,11 @@ func (a *audit) mirrorIsRight(k *Entry, r *conntable.Record) {
 		a.delete(k)
 	case a.e.held(r):
 	case !tellable(k) && ended(&r.Connection):
-		// A client that uses its port again has begun a handshake here, of which
-		// nobody tells.
+		// A client has reused its port and begun a handshake here, which the sync
+		// threads do not report.
 	case k.Template && k.Dest != r.Dest:
 		a.e.replaceTemplate(k.Connection)
-	case k.Dest != r.Dest && a.missing.again(&k.Key) >= 2: // that is no news under way
+	case k.Dest != r.Dest && a.missing.again(&k.Key) >= 2: // seen twice, so not an update in flight
 		a.e.table.NoteMove(k.Key)
 		a.reinject(&r.Key)
 	case k.Dest != r.Dest || k.State != r.State || k.Remaining < r.Remaining-exact:
@@ -315,7 +311,8 @@ func (a *audit) reinject(k *conntable.Key) {
 	}
 }
 
-// lookForMissing looks for entries of the mirror that the kernel has not.
+// lookForMissing finds the mirror's entries that this pass did not see in the
+// kernel.
 func (a *audit) lookForMissing(ctx context.Context) {
 	var c conntable.Cursor
 	recs := make([]conntable.Record, auditChunk)
@@ -334,7 +331,7 @@ func (a *audit) lookForMissing(ctx context.Context) {
 
 const auditChunk = 256
 
-// lacks deals with an entry that the kernel was not seen to have.
+// lacks handles an entry that this pass did not see in the kernel.
 func (a *audit) lacks(r *conntable.Record) {
 	e := a.e
 	here, sure := e.activeHere(r)
@@ -352,11 +349,11 @@ func (a *audit) lacks(r *conntable.Record) {
 		return
 	}
 	if r.Version.Clock < conntable.LiveClock {
-		return // nobody vouches for it; it dies by itself
+		return // only a found entry: let it expire
 	}
 	if !e.passedHere(r) {
-		// Served here since a moment ago, and the kernel never had it: nothing
-		// that is newer can be overwritten.
+		// The connection has just moved here, and the kernel never had it. So the
+		// injection cannot overwrite newer state.
 		if e.held(r) {
 			a.held++
 		} else {
@@ -368,8 +365,8 @@ func (a *audit) lacks(r *conntable.Record) {
 	a.add(&a.counts.Gone)
 }
 
-// tellable reports whether the kernel's sync threads would tell of an entry in
-// this state (net/netfilter/ipvs/ip_vs_sync.c, ip_vs_sync_conn_needed).
+// tellable reports whether the kernel's sync threads report entries in k's state
+// (net/netfilter/ipvs/ip_vs_sync.c, ip_vs_sync_conn_needed).
 func tellable(k *Entry) bool {
 	if k.Template {
 		return true
@@ -383,7 +380,7 @@ func tellable(k *Entry) bool {
 	return true
 }
 
-// suspects counts in how many passes in a row a key was named.
+// suspects counts the consecutive passes in which a key was suspect.
 type suspects struct {
 	before, now map[conntable.Key]int
 }
@@ -393,7 +390,7 @@ func newSuspects() *suspects { return &suspects{now: map[conntable.Key]int{}} }
 // turn begins a pass.
 func (s *suspects) turn() { s.before, s.now = s.now, map[conntable.Key]int{} }
 
-// again names k, and returns how often it was by now.
+// again records k for this pass, and returns its count.
 func (s *suspects) again(k *conntable.Key) int {
 	n := s.before[*k] + 1
 	if len(s.now) < maxSuspects {

@@ -2,8 +2,7 @@ package syncd
 
 import "saru/internal/metrics"
 
-// scrapeAudit tells how kernel and mirror were made equal, and what the peers
-// were spared.
+// scrapeAudit exports the metrics of the audit and of refreshes.
 func (st *Status) scrapeAudit(s *metrics.Sink) {
 	a := &st.Audit
 	s.Counter("audit_passes_total", "Times that the kernel's table was compared with the mirror.", a.Passes)

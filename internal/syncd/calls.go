@@ -10,12 +10,11 @@ import (
 	"saru/conntable"
 )
 
-// A persistence engine makes many templates for one client and service: SIP
-// one for each call id. The kernel tells them apart by the engine's data
-// (net/netfilter/ipvs/ip_vs_pe_sip.c, ip_vs_sip_ct_match). In the mirror they
-// differ by the client's port, which a template has no other use for: it is a
-// hash of the data. Of two calls of one client with one hash, in 65,535, the
-// mirror has the later one.
+// A persistence engine creates many templates for one client and service; SIP
+// creates one per call id. The kernel distinguishes them by the engine's data
+// (net/netfilter/ipvs/ip_vs_pe_sip.c, ip_vs_sip_ct_match). The mirror stores a hash
+// of that data in the client's port, which templates do not use. Two calls of one
+// client collide once in 65,535 times; the mirror then keeps the later one.
 
 // keyCall gives a template of a persistence engine the key that it has in the
 // mirror.
@@ -28,7 +27,7 @@ func keyCall(c *conntable.Connection) {
 	c.Client = netip.AddrPortFrom(c.Client.Addr(), uint16(1+h.Sum32()%math.MaxUint16))
 }
 
-// keyOf returns the key in the mirror of what the kernel is told.
+// keyOf returns the mirror's key for a connection in the kernel's form.
 func keyOf(c *conntable.Connection) conntable.Key {
 	k := *c
 	keyCall(&k)
@@ -49,11 +48,11 @@ func clientOf(k *conntable.Key) netip.AddrPort {
 // errLeftAlone says that the kernel refused a deletion a moment ago.
 var errLeftAlone = errors.New("the kernel does not take deletions")
 
-// delete makes an entry go from the kernel. A template of a persistence
-// engine dies by itself unless its data is still known.
+// delete removes an entry from the kernel. A persistence engine's template whose
+// data is unknown is left to expire.
 //
-// A kernel that takes nothing lets each attempt wait. So after one that failed all
-// others fail at once, until soon before tellRefused's next turn.
+// A stuck kernel blocks every attempt. So after one failure all deletions fail at
+// once, until shortly before tellRefused runs again.
 func (e *Engine) delete(c conntable.Connection) error {
 	if isCall(&c.Key) && len(c.PEData) == 0 {
 		return nil

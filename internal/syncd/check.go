@@ -12,9 +12,9 @@ import (
 // smallTable is the kernel's default, 12 bits: long chains for any real load.
 const smallTable = 1 << 12
 
-// Check prints what s asks for and what the kernel can do. Its error says what
-// keeps syncd from mirroring. It changes nothing, but the kernel loads its module
-// when it is asked for it.
+// Check prints the settings and the kernel's capabilities. Its error says why syncd
+// could not mirror. It changes nothing, but its query may make the kernel load a
+// module.
 func Check(w io.Writer, s *Settings) error {
 	place, err := s.locate()
 	if err != nil {

@@ -17,8 +17,7 @@ import (
 	"saru/ipvs"
 )
 
-// A Conn is a connection of the mirror as GET /conns tells it, one JSON object
-// a line.
+// A Conn is a connection in the output of GET /conns, one JSON object per line.
 type Conn struct {
 	Protocol string  `json:"proto"`
 	State    string  `json:"state"`
@@ -30,7 +29,7 @@ type Conn struct {
 	Forward  string  `json:"forward"` // masq, gate, ipip, local, bypass
 	Template bool    `json:"template,omitempty"`
 	Deleted  bool    `json:"deleted,omitempty"`
-	Owned    bool    `json:"owned"`             // this node told it last
+	Owned    bool    `json:"owned"`             // this node announced it last
 	Clock    uint64  `json:"clock"`             // of its version, microseconds since 1970
 	PEName   string  `json:"pe_name,omitempty"` // its persistence engine
 	PEData   string  `json:"pe_data,omitempty"` // of that engine, for sip a call id; see printable
@@ -59,8 +58,8 @@ func (e *Engine) conn(r *conntable.Record) Conn {
 	}
 }
 
-// printable returns s with \xNN for each byte that is no printable ASCII, and for
-// the backslash: who has it can tell what s was.
+// printable escapes backslashes and all bytes outside printable ASCII as \xNN. The
+// escaping is reversible.
 func printable[T string | []byte](s T) string {
 	var b strings.Builder
 	for _, c := range []byte(s) {
@@ -75,7 +74,7 @@ func printable[T string | []byte](s T) string {
 
 const connFormat = "%-3s %-6s %-11s %-18s %-18s %s\n"
 
-// PrintConnsHead writes what ipvsadm -Lnc writes before connections.
+// PrintConnsHead writes the header of ipvsadm -Lnc.
 func PrintConnsHead(w io.Writer) error {
 	if _, err := fmt.Fprintln(w, "IPVS connection entries"); err != nil {
 		return err
@@ -102,7 +101,7 @@ type Filter struct {
 	Protocol              string // tcp, udp, sctp, or a number
 	Client, Virtual, Dest string // an address, address:port, or prefix
 	State                 string // as ipvsadm names it
-	Owner                 string // owned: told last by this node; foreign: by another
+	Owner                 string // owned: last announced by this node; foreign: by another
 }
 
 // Values returns f as the query of GET /conns.
@@ -118,7 +117,7 @@ func (f Filter) Values() url.Values {
 	return v
 }
 
-// A Picker is a Filter that was found good.
+// A Picker is a validated Filter.
 type Picker struct {
 	proto                 int // -1: any
 	client, virtual, dest func(netip.AddrPort) bool
@@ -163,9 +162,8 @@ func (p *Picker) Matches(r *conntable.Record, self conntable.NodeID) bool {
 		(!p.owned || owns(r, self)) && (!p.foreign || !owns(r, self))
 }
 
-// owns reports whether the node self told r last, or found it in its kernel
-// where a packet had made it. The sum of what all directors own counts each
-// connection once.
+// owns reports whether the node self announced r last, or found it in its kernel as
+// an entry that a packet created. Each connection has one owner in the cluster.
 func owns(r *conntable.Record, self conntable.NodeID) bool {
 	return r.Version.Node == self && r.Flags&conntable.FlagSync == 0
 }

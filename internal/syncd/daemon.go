@@ -20,20 +20,19 @@ import (
 	"saru/syncproto/peer"
 )
 
-// Options say how Run is run. The zero value will do.
+// Options configure Run. The zero value is valid.
 type Options struct {
 	Keep  bool   // leave the kernel's sync threads and settings in place at the end
 	Ready func() // called once everything works
 
-	Hangup <-chan os.Signal // asks to read the configuration again,
-	Config string           // which is there
+	Hangup <-chan os.Signal // requests a reload
+	Config string           // path of the configuration, for reloads
 	Level  *slog.LevelVar   // of the log
-	Debug  bool             // the level stays
+	Debug  bool             // the configuration does not change Level
 }
 
-// Run is the daemon: it mirrors until ctx ends, and leaves the kernel as it
-// found it unless that is to be kept. All that can be refused is refused
-// before the kernel is touched.
+// Run is the daemon. It mirrors until ctx ends, and then restores the kernel unless
+// o.Keep is set. It refuses bad input before it touches the kernel.
 func Run(ctx context.Context, log *slog.Logger, s *Settings, o Options) (err error) {
 	d := &daemon{}
 	defer func() { err = errors.Join(err, d.close()) }()
@@ -79,7 +78,7 @@ func (d *daemon) run(ctx context.Context, log *slog.Logger, s *Settings, o Optio
 	return err
 }
 
-// A daemon is what Run opened.
+// A daemon holds the resources that Run opened.
 type daemon struct {
 	reception reception
 	control   *web.Server
@@ -107,7 +106,7 @@ func (d *daemon) open(log *slog.Logger, s *Settings, place netif.Place, keep boo
 			return err
 		}
 	}
-	// Beside the socket, so that it is one for each syncd on the machine.
+	// The state file is named after the socket, so each syncd has its own.
 	state := filepath.Clean(strings.TrimSuffix(s.Socket, ".sock") + ".tap.json")
 	if d.kernel, err = openSource(log, s.Source, state, keep, d.engine); err != nil {
 		return err
@@ -158,9 +157,9 @@ func (d *daemon) close() error {
 	return errors.Join(errs...)
 }
 
-// datagramFor returns the largest datagram that is not fragmented at an MTU
-// of mtu bytes, 0 (the session's default) if that is 0 since no interface is
-// named. The session makes none that peers do not get.
+// datagramFor returns the largest UDP payload that fits mtu. For an mtu of 0 it
+// returns 0, which selects the session's default. The session sends smaller
+// datagrams if peers need them.
 func datagramFor(mtu, headers int) int {
 	if mtu == 0 {
 		return 0

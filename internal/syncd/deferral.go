@@ -22,8 +22,8 @@ import (
 	"saru/ipvs/firstpacket"
 )
 
-// maxRecent bounds the connections that were told a moment ago and whose first
-// packet did not come to us yet.
+// maxRecent bounds the connections that were announced before their first packet
+// reached the gate.
 const maxRecent = 2 * firstpacket.Waiting
 
 // A gate holds packets back (firstpacket.Gate).
@@ -35,17 +35,17 @@ type gate interface {
 	Close() error
 }
 
-// A deferral holds the first packet of a new connection back until a peer has
-// its entry in the kernel, or for max: then the connection outlives this
-// director from the moment on at which its real server first hears of it
-// (pfsync's defer). It is a task.
+// A deferral holds back the first packet of a new connection until a peer has
+// injected its entry, or until max has passed (pfsync's defer). The connection then
+// survives this director from the moment that the real server first sees it. It is
+// a task.
 //
-//	IPVS makes the entry ── event ──► told to the peers, up to sequence n ── ask
-//	the packet goes on to the gate ── held ──► receipt for n, or max ── accepted
+//	IPVS creates the entry ── event ──► announced up to sequence n ── ask
+//	the packet reaches the gate ── held ──► receipt for n, or max ── accepted
 //
-// What must hold: nothing is held longer than max, nor more than
-// firstpacket.Waiting packets, nor anything while no peer is heard or the
-// kernel's first word of a connection comes too late anyway (without the module).
+// What must hold: no packet waits longer than max, and at most firstpacket.Waiting
+// packets wait. None waits while no peer is heard. None waits without the module,
+// because the sync threads report a connection too late.
 type deferral struct {
 	log  *slog.Logger
 	max  time.Duration
@@ -54,44 +54,43 @@ type deferral struct {
 	keeper *desired.Keeper // of the gate's table; a task of its own
 	broken atomic.Pointer[string]
 
-	// usable reports whether a peer could know before max has passed; known,
-	// whether the mirror had the connection before.
+	// usable reports whether a peer could confirm within max. known reports whether
+	// the mirror already had the connection.
 	usable func() bool
 	known  func(opening) bool
 
 	mu      sync.Mutex
 	waiting map[opening]*held
-	order   []*held            // by arrival, thus by deadline; those that went are marked
-	awaited []*held            // of them those that wait for a receipt, by its sequence
-	recent  map[opening]uint64 // told, but no packet came: up to which sequence
+	order   []*held            // by arrival, thus by deadline; released ones are marked gone
+	awaited []*held            // those that wait for a receipt, by sequence
+	recent  map[opening]uint64 // sequences of announced connections whose packet has not arrived
 	aged    []opening          // recent by age
-	given   uint64             // receipts came up to here
+	given   uint64             // highest sequence with a receipt
 	wake    chan struct{}
 	up      chan struct{} // closed
 
 	deferred, acked, late, passed atomic.Uint64
 }
 
-// An opening is a connection as its first packet shows it: the client, and where
-// the packet goes.
+// An opening identifies a connection by its first packet's source and destination.
 type opening struct{ client, target netip.AddrPort }
 
 // held is a packet at the gate.
 type held struct {
 	opening
-	ids      []uint32 // the client may send it again meanwhile
-	sequence uint64   // a receipt for it lets the packet go; 0: not told yet
+	ids      []uint32 // the packet and its retransmissions
+	sequence uint64   // its receipt releases the packet; 0: not announced yet
 	deadline time.Time
 	gone     bool
 }
 
-// DeferCounts says what became of first packets.
+// DeferCounts counts first packets by outcome.
 type DeferCounts struct {
 	Held     uint64 `json:"held"`         // held back
-	Acked    uint64 `json:"acknowledged"` // of them let go since a peer has the connection
-	Late     uint64 `json:"late"`         // and since the time was over
+	Acked    uint64 `json:"acknowledged"` // released because a peer has the connection
+	Late     uint64 `json:"late"`         // released at the timeout
 	Passed   uint64 `json:"passed"`       // never held: known before, no peer, no module, or too many
-	Dropped  uint64 `json:"dropped"`      // by the kernel while held; counted as let go, too
+	Dropped  uint64 `json:"dropped"`      // by the kernel while held; also counted as released
 	MaxMS    int64  `json:"max_ms"`
 	Waiting  int    `json:"waiting"`
 	InEffect bool   `json:"in_effect"` // there are a peer and the module
@@ -120,7 +119,7 @@ func (d *deferral) found(table desired.Thing, f desired.Finding) {
 	}
 }
 
-// trouble says what cannot be restored, or is empty.
+// trouble describes the state that cannot be restored, or returns "".
 func (d *deferral) trouble() string {
 	if d == nil || d.broken.Load() == nil {
 		return ""
@@ -137,7 +136,7 @@ func newDeferral(log *slog.Logger, limit time.Duration, usable func() bool, know
 	}
 }
 
-// Run holds packets until ctx ends, and lets all go that wait then.
+// Run holds packets until ctx ends, and then releases them all.
 func (d *deferral) Run(ctx context.Context) error {
 	defer d.expired(time.Now().Add(2 * d.max)) // all of them
 	g, ctx := errgroup.WithContext(ctx)
@@ -146,7 +145,7 @@ func (d *deferral) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
-// Ready is closed at once: it is from the start as it stays.
+// Ready is always closed.
 func (d *deferral) Ready() <-chan struct{} { return d.up }
 
 func (d *deferral) String() string { return "defer" }
@@ -160,7 +159,7 @@ func (d *deferral) arrived(p firstpacket.Packet) {
 	}
 }
 
-// hold reports whether packet id of k is to wait.
+// hold registers packet id of k if it must wait, and reports whether it must.
 func (d *deferral) hold(k opening, id uint32) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -186,8 +185,8 @@ func (d *deferral) hold(k opening, id uint32) bool {
 	return true
 }
 
-// awaitLocked has the receipt for h.sequence let h go. Mostly that is the highest
-// sequence so far.
+// awaitLocked arranges for the receipt for h.sequence to release h. That is usually
+// the highest sequence so far.
 func (d *deferral) awaitLocked(h *held) {
 	i, _ := slices.BinarySearchFunc(d.awaited, h.sequence+1, func(o *held, sequence uint64) int { return cmp.Compare(o.sequence, sequence) })
 	d.awaited = slices.Insert(d.awaited, i, h)
@@ -200,8 +199,8 @@ func (d *deferral) kick() {
 	}
 }
 
-// told notes that recs went to the peers, whose receipts for them reach
-// sequence.
+// told records that recs were announced, and that a receipt for sequence covers
+// them.
 func (d *deferral) told(recs []conntable.Record, sequence uint64) {
 	d.mu.Lock()
 	for i := range recs {
@@ -242,8 +241,7 @@ func (d *deferral) rememberLocked(k opening, sequence uint64) {
 	d.recent[k] = sequence
 }
 
-// received takes a receipt: a peer's kernel has all that was sent up to
-// sequence.
+// received handles a receipt: a peer has injected all records up to sequence.
 func (d *deferral) received(sequence uint64) {
 	d.mu.Lock()
 	d.given = max(d.given, sequence)
@@ -257,7 +255,7 @@ func (d *deferral) received(sequence uint64) {
 	d.accept(ids)
 }
 
-// expired lets the packets go whose deadline is not after now.
+// expired releases the packets whose deadline is not after now.
 func (d *deferral) expired(now time.Time) {
 	d.mu.Lock()
 	n := 0
@@ -266,14 +264,14 @@ func (d *deferral) expired(now time.Time) {
 	}
 	ids := d.letGoLocked(d.order[:n], &d.late)
 	d.order = d.order[n:]
-	if len(d.awaited) > 2*len(d.waiting) { // no receipt comes for what went
+	if len(d.awaited) > 2*len(d.waiting) { // receipts for released packets may never arrive
 		d.awaited = slices.DeleteFunc(d.awaited, func(h *held) bool { return h.gone })
 	}
 	d.mu.Unlock()
 	d.accept(ids)
 }
 
-// letGoLocked notes that some packets go, and returns their numbers at the gate.
+// letGoLocked marks packets as released, and returns their ids at the gate.
 func (d *deferral) letGoLocked(some []*held, count *atomic.Uint64) (ids []uint32) {
 	for _, h := range some {
 		if !h.gone {
@@ -294,7 +292,7 @@ func (d *deferral) accept(ids []uint32) {
 	}
 }
 
-// watchDeadlines lets packets go whose time is over, until ctx ends.
+// watchDeadlines releases packets at their deadlines until ctx ends.
 func (d *deferral) watchDeadlines(ctx context.Context) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -314,7 +312,8 @@ func (d *deferral) watchDeadlines(ctx context.Context) {
 	}
 }
 
-// setTargets says what is held: what goes to these services, or real servers.
+// setTargets makes the gate hold first packets to the services and real servers of
+// s.
 func (d *deferral) setTargets(s *Services) error {
 	targets := map[netip.AddrPort]struct{}{}
 	for t := range s.Targets {
@@ -382,10 +381,10 @@ func (e *Engine) deferFirst(limit time.Duration) (err error) {
 	return err
 }
 
-// knows reports whether the mirror has had the connection for longer than limit. A
-// SYN in another state than these begins a new one, and the kernel tells of it
-// (net/netfilter/ipvs/ip_vs_proto_tcp.c, tcp_states). Under direct routing the target
-// is the virtual address.
+// knows reports whether the mirror has had the connection for longer than limit. In
+// any state but these three a SYN starts a new connection, which the kernel reports
+// (net/netfilter/ipvs/ip_vs_proto_tcp.c, tcp_states). Under direct routing the
+// target is the virtual address.
 func (e *Engine) knows(k opening, limit time.Duration) bool {
 	var r conntable.Record
 	key := conntable.Key{Client: k.client, Virtual: k.target, Protocol: protoTCP}
@@ -396,8 +395,8 @@ func (e *Engine) knows(k opening, limit time.Duration) bool {
 		time.Duration(e.clock.Now()-min(r.Version.Clock, e.clock.Now()))*time.Microsecond > limit
 }
 
-// tellAndAsk sends recs to the peers, and asks for a receipt if somebody may
-// wait for one.
+// tellAndAsk announces recs to the peers. If first packets are deferred, it also
+// asks for a receipt.
 func (e *Engine) tellAndAsk(recs []conntable.Record) {
 	e.session.Send(recs)
 	if e.deferral != nil {
@@ -405,9 +404,9 @@ func (e *Engine) tellAndAsk(recs []conntable.Record) {
 	}
 }
 
-// giveReceipts tells peers when the kernel was told what they sent, until ctx
-// ends. It does not wait for Kernel.Settle: they ask with each flush, and that
-// would hold up what comes behind.
+// giveReceipts confirms to peers that their records were injected, until ctx ends.
+// It does not call Kernel.Settle: peers ask at every flush, and Settle would delay
+// later injections.
 func (e *Engine) giveReceipts(ctx context.Context) error {
 	for {
 		select {

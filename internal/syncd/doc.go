@@ -1,29 +1,82 @@
-// Package syncd is the mirror's engine: it joins the kernel, the table and the
-// peers, and answers for them on the control socket.
+// Package syncd mirrors IPVS connections between directors. It connects the kernel,
+// the mirror (a conntable.Table) and the peers, and serves the control socket.
 //
-//	kernel --captured--> table --newest state, coalesced--> peers
-//	peers --records--> table --newest state, coalesced--> kernel
+// The kernel reports a connection, syncd announces it to the peers, and each peer
+// injects it into its own kernel. A local update is a change that happened on this
+// director. A run lasts from one start of syncd to its exit. A found entry was read
+// from the kernel's table instead of being reported.
 //
-// What must hold:
+// # A connection from kernel to kernel
 //
-//   - What the kernel tells is news of ours: it gets a version here and now
-//     and goes to the peers, at once on a quiet system, within flushWindow on
-//     a busy one.
-//   - The kernel checks nothing that it is told, so it is told only what is
-//     newer than all that happened here: never over our own news, never our
-//     own news again.
-//   - Both directions queue a connection once, however often it changes, so
-//     the queues are bounded by the table and always carry the newest state.
-//   - Of a connection that is active here the kernel is right, of any other the
-//     mirror. Which is which saru tells (owner.go); without it, who told of the
-//     connection last. Where they differ longer than news is under way, the
-//     audit makes them equal (audit.go): what the kernel did silently is told
-//     to the peers, what it lost silently is told to it again.
-//   - The peers know an entry to live for at least half its timeout, or as long
-//     as it does here (refresh.go). More refreshes than that are not told.
-//   - A connection whose real server the kernel does not know waits in the
-//     mirror (held.go), and a template that directors disagree on is brought to
-//     one (templates.go).
-//   - Synced means: all that the reachable peers held when we joined is in the
-//     table and was given to the kernel.
+// At a * the reader of a queue takes over. The packages peer and
+// kernelsync are in syncproto, and usersync is in ipvs.
+//
+//	a client's packet changes an IPVS entry
+//	  │
+//	the master sync thread reports it       ipvs/tap.go            read
+//	  │                                     kernelsync/decode.go   Decode
+//	  │                                     source.go              captured
+//	filter it, give it a version            outward.go             Captured, CapturedAll, hearAll
+//	  │
+//	merge it         early refresh: stop    conntable/batch.go     HearAll
+//	  │                                     conntable/table.go     apply
+//	queue it for the peers                  queue.go               offerAll
+//	  │
+//	* take its newest state                 outward.go             flush, sendNews
+//	  │                                     deferral.go            tellAndAsk
+//	encode, keep for retransmission, seal   peer/session.go        Send, sendOne
+//	  │                                     peer/paths.go          broadcast
+//	  │                                     peer/udp.go            Broadcast
+//	══╪══ UDP, to every peer
+//	  │                                     peer/udp.go            receive
+//	open, note gaps      duplicate: stop    peer/receive.go        receive, onRecords
+//	  │                                     peer/decode.go         records
+//	filter it                               inward.go              deliver, mergeAll
+//	  │
+//	merge it             not newer: stop    conntable/batch.go     ApplyAll
+//	  │                                     conntable/table.go     apply
+//	queue it for the kernel                 queue.go               offerAll
+//	  │
+//	* take its newest state                 inward.go              inject, injectSome
+//	  │        unknown real server: wait    held.go                held
+//	  │                                     moved.go               appendForKernel
+//	inject it, retry on error               inward.go              tell
+//	  │                                     source.go              Inject
+//	  │                                     tapkernel.go           Inject
+//	send it to the backup sync thread       ipvs/tap.go            Inject
+//	  │                                     ipvs/inject.go         inject, one
+//	the peer's IPVS has the entry
+//
+// The variants change one part each:
+//
+//	the kernel module reports               usersync/listener.go   Run
+//	                                        modulekernel.go        event
+//	                                        heard.go               Heard, heardAt
+//	the kernel module injects               modulekernel.go        Inject
+//	                                        usersync/client.go     Create
+//	a template, or a possible conflict      inward.go              deliverOne
+//	the network lost a datagram             peer/receive.go        noteRecords, onMissing
+//	the kernel lost a datagram              lost.go                tellLost
+//	the kernel did not report a change      audit.go               pass
+//	the entry is older than this run        found.go               takeFound, tellFound
+//
+// # What must hold
+//
+//   - Every kernel report is a local update, and gets its version here. It is
+//     announced at once on a quiet system, and within flushWindow on a busy one.
+//   - The kernel does not check injected state. So syncd injects only state that is
+//     newer than every local update, and never a local update itself.
+//   - Each direction queues a connection once, however often it changes. So the
+//     table bounds the queues, and they always yield the newest state.
+//   - The kernel is right about connections that are active here, and the mirror
+//     about all others. saru knows the owner (owner.go); without saru, the last
+//     announcer counts as owner.
+//   - The audit repairs differences that outlast an update in flight (audit.go). It
+//     announces unreported changes, and injects lost entries again.
+//   - Peers keep an entry for at least half its timeout, or for as long as it lives
+//     here. syncd announces no more refreshes than that needs (refresh.go).
+//   - A connection waits in the mirror until the kernel knows its real server
+//     (held.go). Conflicting templates converge on one real server (templates.go).
+//   - Synced means: every connection that the reachable peers held when this node
+//     joined is in the mirror and was given to the kernel.
 package syncd

@@ -12,10 +12,9 @@ import (
 	"saru/syncproto/peer"
 )
 
-// appendItems appends what a service and its real servers are called and how
-// they are configured, in ipvsadm's words. Two directors that are to send a
-// client to the same real server, and take over each other's connections,
-// have the same.
+// appendItems appends the names and settings of a service and its real servers, in
+// ipvsadm's terms. Directors need equal items to send a client to the same real
+// server, and to take over each other's connections.
 func appendItems(items []peer.ServiceItem, s *ipvs.Service, dests []ipvs.Dest) []peer.ServiceItem {
 	name := fmt.Sprintf("fwmark %d", s.FWMark)
 	if s.FWMark == 0 {
@@ -54,8 +53,8 @@ func serviceValue(s *ipvs.Service) string {
 	return value
 }
 
-// maskBits returns the length of the persistence prefix, and what it would be
-// for each client alone. IPv4's is a mask.
+// maskBits returns the length of the persistence prefix, and of a whole address.
+// The kernel stores a mask for IPv4, and a length for IPv6.
 func maskBits(s *ipvs.Service) (n, all int) {
 	if s.Family == unix.AF_INET6 {
 		return int(s.Netmask), 128
@@ -63,8 +62,8 @@ func maskBits(s *ipvs.Service) (n, all int) {
 	return bits.OnesCount32(s.Netmask), 32
 }
 
-// tellServices tells the peers what is configured here, so that differences
-// are found.
+// tellServices publishes the local services and filter, so that peers can detect
+// differences.
 func (e *Engine) tellServices(s *Services) {
 	items := s.Items
 	if f := e.filter.Load().String(); f != "" {

@@ -18,32 +18,31 @@ import (
 	"saru/syncproto/peer"
 )
 
-// DefaultLimit is how many connections the mirror takes unless told otherwise.
+// DefaultLimit is the mirror's default capacity, in connections.
 const DefaultLimit = 4 << 20
 
 const (
-	// flushWindow is for how long news is gathered after news was sent. On a
-	// quiet system nothing waits.
+	// flushWindow is how long updates are batched after a flush. On a quiet system
+	// nothing waits.
 	flushWindow = 2 * time.Millisecond
-	// flushChunk is how many records are handed to the session at once, and
-	// how many that wait end a flush window early.
+	// flushChunk is how many records the session gets at once. If that many are
+	// waiting, flush skips the window.
 	flushChunk = 2048
-	// injectChunk is how many entries are handed to the kernel at once: one
-	// message to its backup thread.
+	// injectChunk is how many entries are taken off the kernel's queue at once.
 	injectChunk = 255
-	// injectAgain is how long to leave a kernel alone that does not take them.
+	// injectAgain is the pause after a failed injection.
 	injectAgain = time.Second
 
 	expireEvery   = time.Second
 	servicesEvery = 2 * time.Second
 
-	// Digests are made of what is older than digestAge, at multiples of
-	// digestEvery by the cluster's clock.
+	// Digests cover the versions older than digestAge. They are made at multiples of
+	// digestEvery on the cluster's clock.
 	digestEvery = conntable.HorizonTick * time.Microsecond
 	digestAge   = 2 * time.Second
 
-	// agreePatience is for how long a joiner that has pulled everything waits
-	// for a comparison that finds its table to be its peers'.
+	// agreePatience is how long a joining node waits, after its pulls, for its
+	// digests to match the peers'.
 	agreePatience = 30 * time.Second
 
 	// lateSlack is by how much directors' wall clocks may differ
@@ -51,15 +50,14 @@ const (
 	lateSlack = 12 * time.Hour
 )
 
-// Config says what an Engine needs. All fields but Limit, Saru, StartPeriod and
-// Datagram are mandatory.
+// Config configures an Engine. Limit, Saru, StartPeriod and Datagram are optional.
 type Config struct {
 	Node        string
 	Keys        *seal.Keyring
 	Transport   peer.Transport
 	Log         *slog.Logger
 	Limit       int           // of connections mirrored; 0: DefaultLimit
-	Saru        string        // socket of the saru that knows what this director serves; "": none
+	Saru        string        // saru's control socket, for ownership; "": none
 	StartPeriod time.Duration // see peer.Config
 	Datagram    int           // see peer.Config
 }
@@ -71,8 +69,8 @@ type Engine struct {
 	node    string
 	self    conntable.NodeID
 	clock   *conntable.Clock
-	born    atomic.Uint64 // by clock: our own versions below it are of an earlier life
-	sure    atomic.Uint64 // by clock: those above it are of no other; 0: not known yet
+	born    atomic.Uint64 // our versions below this clock are from an earlier run
+	sure    atomic.Uint64 // our versions from this clock on are surely from this run; 0: not known yet
 	mono    monotonic
 	table   *conntable.Table
 	session *peer.Session
@@ -86,7 +84,7 @@ type Engine struct {
 	synced   atomic.Bool
 	horizon  atomic.Uint64 // of the newest digests
 	started  time.Time
-	missed   time.Time // when a peer was missing last; expire's own
+	missed   time.Time // when a peer was last missing; used only by expire
 	sleep    suspend.Clock
 	woke     atomic.Pointer[time.Time] // after the last suspension; nil: there was none
 	unread   atomic.Pointer[string]    // why the last reload was refused; nil: it was not
@@ -95,9 +93,9 @@ type Engine struct {
 
 	capture    capture
 	deliveries sync.Pool                 // of *delivery: several goroutines deliver
-	taken      []conntable.Record        // injectSome's own
-	undeleted  []conntable.Key           // likewise
-	leftAlone  atomic.Pointer[time.Time] // since a deletion failed; nil: none did
+	taken      []conntable.Record        // used only by injectSome
+	undeleted  []conntable.Key           // failed deletions; used only by inject's goroutine
+	leftAlone  atomic.Pointer[time.Time] // when a deletion last failed; nil: never
 	lately     lately
 
 	captured   atomic.Uint64
@@ -105,13 +103,13 @@ type Engine struct {
 	outcomes   [conntable.Outcomes]atomic.Uint64 // of the peers' records
 	shed       atomic.Uint64                     // our own records that found the table full
 	injected   atomic.Uint64
-	outrun     atomic.Uint64 // newer state was here
-	refused    atomic.Uint64 // the kernel did not take them
+	outrun     atomic.Uint64 // not injected: a local update was newer
+	refused    atomic.Uint64 // failed injections and deletions
 	reinjected atomic.Uint64
 	expired    atomic.Uint64
-	suppressed atomic.Uint64 // refreshes that the peers need not hear of
-	retold     atomic.Uint64 // told since the peers would have let them die
-	handshakes atomic.Uint64 // told since saru gave buckets away
+	suppressed atomic.Uint64 // refreshes that were not announced
+	retold     atomic.Uint64 // refreshed before peers would expire them
+	handshakes atomic.Uint64 // announced because saru gave buckets away
 	heldBack   atomic.Uint64 // records whose real server is unknown here
 	services   atomic.Pointer[Services]
 	servers    atomic.Pointer[servers] // of services
@@ -129,8 +127,8 @@ type Engine struct {
 	deferral   *deferral // nil if first packets are not held back
 }
 
-// New returns an Engine. The kernel is given to it by SetKernel before Run, so
-// that a kernel that captures from the first moment has whom to tell.
+// New returns an Engine. Call SetKernel before Run. The two steps are separate
+// because a Kernel needs the Engine to report to as soon as it is opened.
 func New(cfg Config) *Engine {
 	if cfg.Limit == 0 {
 		cfg.Limit = DefaultLimit
@@ -159,14 +157,14 @@ func New(cfg Config) *Engine {
 	return e
 }
 
-// SetKeys speaks with the peers by other keys from now on.
+// SetKeys replaces the keys used with the peers.
 func (e *Engine) SetKeys(kr *seal.Keyring) { e.session.SetKeys(kr) }
 
-// SetKernel says which kernel is mirrored.
+// SetKernel sets the kernel to mirror.
 func (e *Engine) SetKernel(k Kernel) { e.kernel = k }
 
-// Run mirrors until ctx ends. First it takes in what the kernel holds already,
-// so that peers that pull from us find it (found.go).
+// Run mirrors until ctx ends. It first reads the kernel's existing entries, so that
+// peers can pull them (found.go).
 func (e *Engine) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return e.takeFound(ctx) })
@@ -204,8 +202,9 @@ func (e *Engine) Ready() <-chan struct{} { return e.up }
 
 func (e *Engine) String() string { return "engine" }
 
-// Synced reports whether all that the reachable peers held when we joined is
-// in the table and in the kernel, and no other node has our name.
+// Synced reports whether this node has finished joining, and no other node has its
+// name. The mirror and the kernel then have the connections that the reachable
+// peers held when it joined.
 func (e *Engine) Synced() bool { return e.synced.Load() && e.session.Namesake() == "" }
 
 // Resync pulls everything again from all peers, and waits until it is in the
@@ -218,9 +217,8 @@ func (e *Engine) Resync(ctx context.Context) (int, error) {
 	return n, e.inKernel(ctx)
 }
 
-// join says that we are synced when we are: all that the peers held when we
-// joined is in the table and in the kernel, and a comparison of digests has found
-// nothing missing.
+// join marks this node as synced once the peers' connections are in the mirror and
+// the kernel, and the digests match (see agree).
 func (e *Engine) join(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
@@ -246,14 +244,15 @@ func (e *Engine) join(ctx context.Context) error {
 	return nil
 }
 
-// agree waits until the tables of the peers that are synced are ours too. It
-// reports whether ctx is still alive.
+// agree waits until our digests match those of the synced peers. It gives up after
+// agreePatience, unless a peer's table could not be pulled. It returns false if ctx
+// ended.
 func (e *Engine) agree(ctx context.Context) bool {
 	patience := time.NewTimer(agreePatience)
 	defer patience.Stop()
 	for {
 		compared := e.session.Compared()
-		e.digest(e.horizon.Load()) // once more: what was pulled belongs to the past
+		e.digest(e.horizon.Load()) // again: pulled records change past digests
 		differ := e.session.Differ()
 		if len(differ) == 0 {
 			return true
@@ -276,8 +275,8 @@ func (e *Engine) agree(ctx context.Context) bool {
 	}
 }
 
-// expire drops what died. It also sees to it that no news shares a version that
-// is older than a second, although nothing can be told.
+// expire drops expired entries. It also renews the shared version, which then is
+// never older than a second, even while flush is blocked.
 func (e *Engine) expire() {
 	e.clock.Turn()
 	e.becomeSure()
@@ -285,7 +284,7 @@ func (e *Engine) expire() {
 	e.expired.Add(uint64(e.table.Expire()))
 }
 
-// makeDigests tells the peers a digest of the table from time to time.
+// makeDigests publishes the table's digests every digestEvery.
 func (e *Engine) makeDigests(ctx context.Context) error {
 	for {
 		horizon, in := nextDigest(e.clock.Now())
@@ -297,15 +296,15 @@ func (e *Engine) makeDigests(ctx context.Context) error {
 	}
 }
 
-// nextDigest returns the horizon of the next digests after now, and in how long
-// all nodes make them.
+// nextDigest returns the next horizon, and the time until all nodes make its
+// digests.
 func nextDigest(now uint64) (horizon uint64, in time.Duration) {
 	const step, age = uint64(digestEvery / time.Microsecond), uint64(digestAge / time.Microsecond)
 	horizon = (now-age)/step*step + step
 	return horizon, time.Duration(horizon+age-now) * time.Microsecond
 }
 
-// digest tells the peers what the table was at horizon, 0 for none yet.
+// digest publishes the table's digests at horizon. A horizon of 0 means none yet.
 func (e *Engine) digest(horizon uint64) {
 	var d conntable.Digests
 	if horizon != 0 && e.table.Digests(horizon, &d) {

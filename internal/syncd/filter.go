@@ -13,19 +13,19 @@ import (
 	"saru/internal/prefix"
 )
 
-// A ServiceFilter says which services are mirrored. The nil ServiceFilter
-// takes all. It is the same on all directors of a cluster, or their tables
-// never are.
+// A ServiceFilter selects the services to mirror. The nil ServiceFilter selects
+// all. All directors of a cluster need the same filter, or their tables never
+// match.
 type ServiceFilter struct {
 	only, except serviceMatches
 }
 
-// A serviceMatch is an address or prefix, with what narrows it, or a mark.
+// A serviceMatch is a mark, or a prefix with an optional port and protocol.
 type serviceMatch struct {
 	prefix   netip.Prefix
 	port     uint16 // 0: any
 	protocol int    // -1: any
-	mark     uint32 // if not 0, alone
+	mark     uint32 // if not 0, the other fields are unused
 }
 
 // ParseServiceFilter parses the lists filter.services and filter.except. Each
@@ -85,15 +85,14 @@ func parseService(s string) (m serviceMatch, ok bool) {
 
 func isNumber(s string) bool { _, err := strconv.Atoi(s); return s == "" || err == nil }
 
-// Takes reports whether c is of a service that is mirrored. A template of a
-// service without a port has none itself, so it is taken for any of its
-// address.
+// Takes reports whether c's service is mirrored. A template without a port matches
+// every port of its address.
 func (f *ServiceFilter) Takes(c *conntable.Connection) bool {
 	return f == nil || (len(f.only.all) == 0 || f.only.have(c)) && !f.except.have(c)
 }
 
-// serviceMatches are services as they are configured. Each record asks for its own,
-// and there may be thousands.
+// serviceMatches indexes the configured matches. There may be thousands, and every
+// record needs a lookup.
 type serviceMatches struct {
 	all      []serviceMatch
 	marks    map[uint32]bool
@@ -101,11 +100,11 @@ type serviceMatches struct {
 	at       prefix.Map[map[endpoint]bool] // networks, by an address in them
 }
 
-// An endpoint is what a serviceMatch names in its network.
+// An endpoint is the port and protocol of a serviceMatch.
 type endpoint struct {
 	port     uint16 // 0: any
 	protocol int    // -1: any
-	portless bool   // a template without a port, which is taken for any
+	portless bool   // matches templates without a port
 }
 
 func (s *serviceMatches) add(m serviceMatch) {
@@ -141,8 +140,8 @@ func (s *serviceMatches) have(c *conntable.Connection) bool {
 	})
 }
 
-// markOf returns the mark of c's service, if it may be one's. Of a fwmark
-// template the virtual address is the mark (net/netfilter/ipvs/ip_vs_core.c,
+// markOf returns the mark of the fwmark service that c may belong to. A fwmark
+// template has the mark as its virtual address (net/netfilter/ipvs/ip_vs_core.c,
 // ip_vs_sched_persist).
 func markOf(c *conntable.Connection) uint32 {
 	if c.Template && c.Protocol == 0 && c.Virtual.Addr().Is4() {
@@ -183,9 +182,9 @@ func (m *serviceMatch) String() string {
 	return s
 }
 
-// SetFilter says which services are mirrored from now on. What is in the
-// mirror of others stays until its deadline, and the kernel hears no more of it.
-// What peers told of those that are mirrored now is pulled from them.
+// SetFilter replaces the filter. Entries of excluded services stay in the mirror
+// until their deadline, but are no longer injected. Entries of newly included
+// services are pulled from the peers.
 func (e *Engine) SetFilter(f *ServiceFilter) {
 	e.filter.Store(f)
 	e.session.PullAll()
@@ -194,7 +193,7 @@ func (e *Engine) SetFilter(f *ServiceFilter) {
 // takes reports whether c is mirrored.
 func (e *Engine) takes(c *conntable.Connection) bool { return e.filter.Load().Takes(c) }
 
-// wants is takes for what somebody told, and counts what is not mirrored.
+// wants is like takes, and counts the records that it rejects.
 func (e *Engine) wants(c *conntable.Connection) bool {
 	if e.takes(c) {
 		return true
@@ -203,7 +202,8 @@ func (e *Engine) wants(c *conntable.Connection) bool {
 	return false
 }
 
-// announces is wants for an entry of the own kernel.
+// announces is wants for an entry of the local kernel. It also rejects clientless
+// entries.
 func (e *Engine) announces(c *conntable.Connection) bool { return !e.clientless(c) && e.wants(c) }
 
 // clientless reports whether no client will ever use an entry of the own kernel: a

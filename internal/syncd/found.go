@@ -11,31 +11,30 @@ import (
 	"saru/conntable"
 )
 
-// foundAtOnce is for how long everything else waits at start until the kernel's
-// table is read.
+// foundAtOnce is how long the start waits for the scan of the kernel's table.
 const foundAtOnce = 2 * time.Second
 
-// finding is the reading of what the kernel's table holds from before we
-// started. A table of some ten thousand entries is read before the peers are
-// heard. The time that /proc takes grows with the square of the table, to
-// minutes for a million entries; of such a one the rest is read while we mirror
-// already. We are not synced before its end.
+// finding is the state of the startup scan, which reads the kernel's existing
+// entries. Some ten thousand entries are read before the peer session starts.
+// Reading /proc takes quadratic time, minutes for a million entries, so the rest of
+// a large table is read while mirroring runs. The node is not synced until the scan
+// ends.
 //
-// What was told before we started, by an earlier life of ours or by a peer, the
-// kernel may know better. So until all is read none of it is injected; then that
-// which was not found, or is newer than what was found.
+// The kernel may have newer state than a record that a peer or an earlier run
+// announced before this start. Such records wait until the scan ends. They are then
+// injected if the kernel lacks the entry or has an older one.
 type finding struct {
 	entries atomic.Int64
 	first   chan struct{} // closed after foundAtOnce, or at the end
-	all     chan struct{} // closed when the kernel's queue has what was not found, too
+	all     chan struct{} // closed when the scan has ended and the waiting records are queued
 	seed    maphash.Seed
-	passed  bool        // foundAtOnce
-	telling atomic.Bool // the peers are told of what is found from now on
+	passed  bool        // foundAtOnce has passed
+	telling atomic.Bool // found entries are announced from now on
 
-	mu   sync.Mutex          // for late, old, and the change of read
-	read atomic.Bool         // to the end
-	late map[uint64]struct{} // hashes of the keys found, for if that takes longer
-	old  []conntable.Key     // found, and the mirror has newer
+	mu   sync.Mutex          // guards late, old, and the change of read
+	read atomic.Bool         // the scan has ended
+	late map[uint64]struct{} // hashes of the found keys, for a scan that outlasts foundAtOnce
+	old  []conntable.Key     // found, but the mirror has newer state
 }
 
 func newFinding() *finding {
@@ -50,7 +49,7 @@ func (f *finding) warnings() []string {
 	return []string{fmt.Sprintf("the kernel's table is still being read, as long as it is: %d entries so far; not synced before that is done", f.entries.Load())}
 }
 
-// await waits for ch, and reports whether ctx is still alive.
+// await waits for ch. It returns false if ctx ends first.
 func await(ctx context.Context, ch <-chan struct{}) bool {
 	select {
 	case <-ch:
@@ -60,8 +59,8 @@ func await(ctx context.Context, ch <-chan struct{}) bool {
 	}
 }
 
-// takeFound takes in what the kernel's table holds from before we started,
-// with versions older than any news.
+// takeFound runs the startup scan. Found entries get versions older than any
+// reported update.
 func (e *Engine) takeFound(ctx context.Context) error {
 	f := e.finding
 	start := time.Now()
@@ -93,7 +92,7 @@ func (e *Engine) takeFound(ctx context.Context) error {
 	return nil
 }
 
-// foundOne takes in an entry of the kernel's.
+// foundOne merges one entry of the startup scan.
 func (e *Engine) foundOne(k *Entry) {
 	f := e.finding
 	f.entries.Add(1)
@@ -143,8 +142,8 @@ func (f *finding) addOld(k *conntable.Key) {
 	f.old = append(f.old, *k)
 }
 
-// waits reports whether r, which waits for the kernel, is to wait until all is read,
-// since the kernel may know it better.
+// waits reports whether r's injection must wait for the end of the startup scan,
+// because the kernel may have newer state.
 func (e *Engine) waits(r *conntable.Record) bool {
 	f := e.finding
 	if f.read.Load() || r.Version.Node != e.self && !e.toldBefore(r) {
@@ -156,14 +155,14 @@ func (e *Engine) waits(r *conntable.Record) bool {
 		return false
 	}
 	if _, found := f.late[maphash.Comparable(f.seed, r.Key)]; found {
-		f.old = append(f.old, r.Key) // r came after it was found
+		f.old = append(f.old, r.Key) // r arrived after the scan passed its entry
 	}
 	return true
 }
 
-// tellFound tells the peers what was found in the kernel and none of them has.
-// It is called when all that they hold is in the table: what was found has a
-// version older than theirs, so it is still there only if they do not have it.
+// tellFound announces the found entries that no peer has. It runs after the peers'
+// tables were pulled. Their versions are newer, so an entry that still has its
+// found version is unknown to them.
 func (e *Engine) tellFound() {
 	e.finding.telling.Store(true)
 	e.table.Each(func(r *conntable.Record) bool {
@@ -178,17 +177,17 @@ func (e *Engine) tellFound() {
 	e.session.FoundSent()
 }
 
-// foundHere copies to found what the mirror has of k, if only this kernel's table
-// at start told of that.
+// foundHere copies the mirror's entry of k to found. It reports whether that entry
+// is known only from a scan of the local kernel.
 func (e *Engine) foundHere(k *conntable.Key, found *conntable.Record) bool {
 	return e.table.Lookup(*k, found) && found.Version.Node == e.self && found.Version.Clock < conntable.LiveClock
 }
 
-// keepFound deals with what an earlier life of ours told the peers, about an
-// entry that was found in the kernel at start: the kernel went on meanwhile
-// and knows it better, also if that is another connection of the same ports. But
-// one that came from peers, and that no packet came to since, does not count. It
-// reports false if there is no such entry, as after a power cut.
+// keepFound handles an earlier run's record r of an entry that was found at start.
+// The kernel kept working meanwhile, so its entry wins, even if the ports were
+// reused. An injected entry that no packet has touched since does not win against a
+// deletion or another real server. keepFound reports false in that case, and if
+// nothing was found, as after a power cut.
 func (e *Engine) keepFound(r *conntable.Record) bool {
 	var found conntable.Record
 	if !e.foundHere(&r.Key, &found) {
@@ -198,12 +197,12 @@ func (e *Engine) keepFound(r *conntable.Record) bool {
 	if other && !continues {
 		return false
 	}
-	// What an earlier run only found is not announced again in time.
+	// tellInTime does not refresh entries that an earlier run only found.
 	longer := continues && r.Version.Clock < conntable.LiveClock && found.Remaining > r.Remaining+refreshSlack
 	if !other && found.State == r.State && !longer {
 		e.outcomes[e.table.Apply(r, 0).Outcome].Add(1)
 		if continues {
-			e.table.Extend(r.Key, found.Remaining) // the peers are told in time
+			e.table.Extend(r.Key, found.Remaining) // tellInTime announces it
 		}
 		return true
 	}
@@ -211,18 +210,17 @@ func (e *Engine) keepFound(r *conntable.Record) bool {
 	return true
 }
 
-// kernelWentOn reports whether a peer's record r would replace what the kernel was
-// found to have at start, but is older: while syncd was away, packets came to the entry
-// here, and it changed or lives longer. It copies that to found.
+// kernelWentOn reports whether a peer's record r outranks a found entry by version,
+// but is really older. That happens if local packets changed or extended the entry
+// while syncd was down. It copies the entry to found.
 func (e *Engine) kernelWentOn(r, found *conntable.Record) bool {
 	return r.Version.Node != e.self && e.foundHere(&r.Key, found) && r.Version.Compare(found.Version) > 0 &&
 		(r.Deleted || r.Dest != found.Dest || r.State != found.State || found.Remaining > r.Remaining+refreshSlack) &&
 		e.usedAfter(found, r)
 }
 
-// usedAfter reports whether packets came to an entry found in the kernel after what r
-// tells. A template that came by sync does not show that: it was injected with its whole
-// timeout (forKernel).
+// usedAfter reports whether a found entry saw a packet later than r did. An
+// injected template cannot show that, because it got its full timeout (forKernel).
 func (e *Engine) usedAfter(found, r *conntable.Record) bool {
 	now := e.clock.Now()
 	return (!found.Template || found.Flags&conntable.FlagSync == 0) && usedSince(now, &found.Connection, found.Remaining, usedAt(now, r))
@@ -234,16 +232,15 @@ func (e *Engine) continues(found, r *conntable.Record) bool {
 	return found.Flags&conntable.FlagSync == 0 || e.usedAfter(found, r)
 }
 
-// announceFound announces an entry that was found in the kernel at start, in the
-// place of what the peers have with version old.
+// announceFound announces a found entry, superseding the peers' version old.
 func (e *Engine) announceFound(old conntable.Version, found *conntable.Record) {
 	seen := found.Version
 	found.Version = e.lateVersion(old, e.clock.Now(), found.Timeout, found.Remaining)
 	e.retell(seen, found)
 }
 
-// knowBetter makes news of what the kernel did since an earlier life of ours
-// told the peers of k, if it did anything: keepFound the other way round.
+// knowBetter merges the kernel's changes to k since an earlier run announced it. It
+// is keepFound for a record that arrived before the scan reached the entry.
 func (e *Engine) knowBetter(k *Entry, found, told *conntable.Record) {
 	if told.State == k.State && e.continues(found, told) {
 		e.table.Extend(k.Key, k.Remaining)
@@ -255,8 +252,8 @@ func (e *Engine) knowBetter(k *Entry, found, told *conntable.Record) {
 	e.announceInstead(told.Version, told)
 }
 
-// announceInstead announces r, as of its last packet, in the place of what the
-// mirror has with version old.
+// announceInstead announces r as of its last packet, superseding the mirror's
+// version old.
 func (e *Engine) announceInstead(old conntable.Version, r *conntable.Record) {
 	r.Version = e.lateVersion(old, e.clock.Now(), r.Timeout, r.Remaining)
 	res := e.table.Apply(r, e.newsFor())
@@ -264,20 +261,19 @@ func (e *Engine) announceInstead(old conntable.Version, r *conntable.Record) {
 	e.queued(res)
 }
 
-// ofEarlierLife reports whether r was told by this node before it started, and
-// came back from the peers.
+// ofEarlierLife reports whether an earlier run of this node announced r.
 func (e *Engine) ofEarlierLife(r *conntable.Record) bool {
 	return r.Version.Node == e.self && r.Version.Clock >= conntable.LiveClock && !e.isOurs(r.Version)
 }
 
-// toldBefore reports whether r was told before this node started, and not by its
-// kernel.
+// toldBefore reports whether r was announced before this run started. Entries found
+// in the local kernel do not count.
 func (e *Engine) toldBefore(r *conntable.Record) bool {
 	return r.Version.Clock < e.born.Load() && (r.Version.Node != e.self || r.Version.Clock >= conntable.LiveClock)
 }
 
-// injectHeld has the kernel told of what was told before we started, if it was not
-// found to have that or newer.
+// injectHeld queues the records that waited for the startup scan, unless the kernel
+// has the same or newer state.
 func (e *Engine) injectHeld() {
 	e.table.Each(func(r *conntable.Record) bool {
 		_, found := e.finding.late[maphash.Comparable(e.finding.seed, r.Key)]

@@ -12,19 +12,19 @@ import (
 	"saru/syncproto/kernelsync"
 )
 
-// What saru asks when it moves a share.
+// This file serves saru's requests during a bucket move.
 
 const (
-	// captureLag is for how long what the kernel knows may be on its way to
-	// the mirror: two of the heartbeats that push records out of its sync
-	// threads, and a flush window.
+	// captureLag is how long a report may take from the kernel to the mirror: two of
+	// the heartbeats that push records out of the sync threads, and a flush window.
 	captureLag = 110 * time.Millisecond
-	// captureBeats is how many heartbeats' return shows the same on a machine
-	// that is busy: one may have been under way, one pushes.
+	// captureBeats is how many heartbeats must return to prove, on a busy machine,
+	// that earlier reports have arrived. One may have been in flight; the next
+	// pushes.
 	captureBeats = 2
-	// handshakesAmong bounds the table that is read for handshakes: the time that
-	// takes grows with the square of its size. handshakesAtOnce bounds how many
-	// are told, so that a flood of SYNs here is none for the peers.
+	// handshakesAmong bounds the entries scanned for handshakes, because the scan
+	// takes quadratic time. handshakesAtOnce bounds the announcements, so that a SYN
+	// flood does not spread to the peers.
 	handshakesAmong  = 1 << 15
 	handshakesAtOnce = 1 << 12
 	handshakesWithin = 5 * time.Second
@@ -35,9 +35,9 @@ var (
 	errManyHandshakes = fmt.Errorf("more than %d handshakes are under way: the others are not announced", handshakesAtOnce)
 )
 
-// CatchUp waits until all that the named peer's kernel knew when CatchUp was
-// called is in this one's, as far as its sync threads tell it. How far
-// these are behind only the peer can see, so a time must do.
+// CatchUp waits until the local kernel has the connections that the named peer's
+// kernel had at the call, as far as its sync threads report them. Only the peer can
+// see their lag, so CatchUp allows a fixed time for it.
 func (e *Engine) CatchUp(ctx context.Context, peer string) error {
 	if !task.Pause(ctx, captureLag) {
 		return ctx.Err()
@@ -48,8 +48,8 @@ func (e *Engine) CatchUp(ctx context.Context, peer string) error {
 	return e.inKernel(ctx)
 }
 
-// CatchUpBack waits until all that the own kernel knew when CatchUpBack was
-// called was sent to the peers, and is delivered at the named one.
+// CatchUpBack waits until the connections that the local kernel had at the call are
+// announced, and delivered to the named peer.
 func (e *Engine) CatchUpBack(ctx context.Context, peer string) error {
 	if err := e.capturedAll(ctx); err != nil {
 		return err
@@ -60,8 +60,7 @@ func (e *Engine) CatchUpBack(ctx context.Context, peer string) error {
 	return e.withDirector(ctx, peer, e.session.Delivered)
 }
 
-// capturedAll waits until what the kernel knew is in the mirror, as far as it
-// tells.
+// capturedAll waits until the kernel's pending reports are in the mirror.
 func (e *Engine) capturedAll(ctx context.Context) error {
 	before := e.kernel.Stats()
 	for {
@@ -69,29 +68,28 @@ func (e *Engine) capturedAll(ctx context.Context) error {
 			return ctx.Err()
 		}
 		now := e.kernel.Stats()
-		// A kernel that is not heard at all tells nothing later, either.
+		// If capture is broken, waiting longer does not help.
 		if now.Source != SourceDaemon || now.Degraded != "" || now.Beats-before.Beats >= captureBeats {
 			return nil
 		}
 	}
 }
 
-// A handshakes lets many who ask at once, as all shares of a director do that is
-// drained, have the kernel's table read once.
+// A handshakes lets concurrent callers share one scan of the kernel's table. All
+// shares of a draining director call at once.
 type handshakes struct {
 	turn  chan struct{} // holds a token while the table is read
-	begun atomic.Uint64 // readings
-	told  int           // by the last one that was not given up
+	begun atomic.Uint64 // scans started
+	told  int           // announced by the last scan that was not cancelled
 	err   error
-	last  uint64 // its number
+	last  uint64 // number of that scan
 }
 
-// TellHandshakes tells the peers of the TCP connections that the kernel has half
-// open (SYN_RECV), which its sync threads never do, and returns how many were
-// told. Whoever gets the buckets they are in then answers a SYN that is repeated
-// with the same real server, and a handshake that lasts long does not depend on
-// how long the giver lingers. The module tells of them by itself. The error says
-// that not all were told, and why.
+// TellHandshakes announces the kernel's half-open TCP connections (SYN_RECV), and
+// returns how many. The sync threads never report them; the module does so itself.
+// A bucket's next owner then sends a retransmitted SYN to the same real server, and
+// a slow handshake does not depend on how long the giver lingers. An error says why
+// some were not announced.
 func (e *Engine) TellHandshakes(ctx context.Context) (told int, err error) {
 	if e.kernel.Stats().Source == SourceModule {
 		return 0, nil
@@ -104,7 +102,7 @@ func (e *Engine) TellHandshakes(ctx context.Context) (told int, err error) {
 	case <-ctx.Done():
 		return 0, ctx.Err()
 	}
-	if h.last > before { // it began after this question
+	if h.last > before { // that scan started after this call
 		return h.told, h.err
 	}
 	number := h.begun.Add(1)
@@ -128,7 +126,7 @@ func (e *Engine) readHandshakes(ctx context.Context) (told int, err error) {
 			return errManyHandshakes
 		}
 		e.clock.Turn()
-		at = e.clock.Next() // what is captured from here on is newer
+		at = e.clock.Next() // reports captured from now on are newer
 		return ctx.Err()
 	}, func(k *Entry) {
 		read++
@@ -140,9 +138,9 @@ func (e *Engine) readHandshakes(ctx context.Context) (told int, err error) {
 	return told, err
 }
 
-// tellHandshake tells the peers of one, unless that is no news, or another
-// director's affair: a SYN that was repeated after the bucket had moved was
-// scheduled anew there.
+// tellHandshake announces one handshake, unless the mirror has it or another
+// director owns it. The new owner has itself scheduled any SYN that was
+// retransmitted after the move.
 func (e *Engine) tellHandshake(k *Entry, at conntable.Version) bool {
 	if whose, _ := e.owner.Of(time.Now(), &k.Key); whose == ownership.Elsewhere {
 		return false
@@ -155,11 +153,11 @@ func (e *Engine) tellHandshake(k *Entry, at conntable.Version) bool {
 	}
 	r := conntable.Record{Connection: k.Connection, Version: at, Remaining: k.Remaining}
 	r.Timeout = max(r.Timeout, k.Remaining)
-	// A kernel that has the key with another real server leaves that alone if
-	// the record is inactive, and puts the new connection in its place if not
-	// (net/netfilter/ipvs/ip_vs_sync.c, ip_vs_proc_conn). What the taker may have
-	// scheduled itself stays. But where the client has used its port again, the
-	// old connection goes: its real server's reset would end the new one.
+	// If a kernel has the key with another real server, an inactive record leaves its
+	// entry alone and an active one replaces it (net/netfilter/ipvs/ip_vs_sync.c,
+	// ip_vs_proc_conn). Announce it as inactive, so that the taker's own choice
+	// stays. But if the client has reused its port, the old connection must go: its
+	// real server's reset would end the new one.
 	r.Flags |= conntable.FlagInactive
 	if again {
 		r.Flags &^= conntable.FlagInactive
@@ -168,7 +166,7 @@ func (e *Engine) tellHandshake(k *Entry, at conntable.Version) bool {
 	return true
 }
 
-// ended reports whether no packet but a SYN can make c live again.
+// ended reports whether only a SYN can revive c.
 func ended(c *conntable.Connection) bool {
 	return c.Protocol == kernelsync.ProtoTCP && (c.State == tcpTimeWait || c.State == tcpClose || c.State == tcpLastAck)
 }

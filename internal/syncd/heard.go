@@ -11,11 +11,11 @@ import (
 	"saru/ipvs/usersync"
 )
 
-// expiringAnyway is what may remain of a connection whose expiry is not worth
-// telling: the peers' entries end as soon by themselves.
+// expiringAnyway is the remaining time up to which an expiry is not announced: the
+// peers' entries are about to expire too.
 const expiringAnyway = 2 * time.Second
 
-// A monotonic is CLOCK_MONOTONIC, which the module stamps with.
+// A monotonic reads CLOCK_MONOTONIC, the clock of the module's timestamps.
 type monotonic struct {
 	at time.Time
 	ns uint64
@@ -31,10 +31,9 @@ func newMonotonic() monotonic {
 // now returns the clock's reading.
 func (m *monotonic) now() uint64 { return m.ns + uint64(time.Since(m.at)) }
 
-// versionAt returns the version of what the module stamped: what the cluster's
-// clock was then. So it does not matter in which order two CPUs' tellings come,
-// and what was held up here for seconds is not taken for newer than what a
-// peer told meanwhile.
+// versionAt converts a module timestamp to a version: the cluster's clock at that
+// time. So events from two CPUs may arrive in any order, and a delayed event does
+// not outrank a peer's later update.
 func (e *Engine) versionAt(stamp uint64) conntable.Version {
 	now := e.clock.Now()
 	age := uint64(0)
@@ -44,9 +43,8 @@ func (e *Engine) versionAt(stamp uint64) conntable.Version {
 	return conntable.Version{Clock: max(e.born.Load(), now-min(age, now)), Node: e.self}
 }
 
-// Heard takes what the module tells of an entry; nothing of k is kept. The
-// module tells of packets that passed here and of expiries, never of what was
-// injected, so like what is Captured it is ours.
+// Heard merges an event from the module. It does not retain k. The module reports
+// local packets and expiries, never injections, so every event is a local update.
 func (e *Engine) Heard(k *usersync.Record) {
 	if ipvs.IsBeat(&k.Connection) {
 		return // of a tap that is being closed
@@ -62,7 +60,7 @@ func (e *Engine) Heard(k *usersync.Record) {
 	}
 }
 
-// heardAt merges the state that k tells as news of version v.
+// heardAt merges k as a local update with version v.
 func (e *Engine) heardAt(k *usersync.Record, v conntable.Version) {
 	r := conntable.Record{Connection: k.Connection, Version: v, Remaining: k.Remaining, Cookie: cookieOf(k)}
 	r.Flags &= conntable.FlagBackupMask
@@ -74,7 +72,7 @@ func (e *Engine) heardAt(k *usersync.Record, v conntable.Version) {
 	if k.Kind == usersync.KindUpdate {
 		least = heldFrom(e.entries())
 	}
-	// Two tellings within a microsecond: the one that came last counts.
+	// Of two events in the same microsecond, the later arrival wins.
 	for range 4 {
 		res := e.table.Hear(&r, e.newsFor(), least)
 		e.merged(&r, &res)
@@ -86,7 +84,8 @@ func (e *Engine) heardAt(k *usersync.Record, v conntable.Version) {
 	}
 }
 
-// cookieOf returns what the mirror keeps of the entry's cookie.
+// cookieOf shortens the entry's cookie to the 16 bits that the mirror keeps. It
+// never returns 0.
 func cookieOf(k *usersync.Record) uint16 { return max(uint16(k.Cookie), 1) }
 
 // gone announces that an entry left the kernel's table before its time, if the
@@ -104,18 +103,18 @@ func (e *Engine) gone(k *usersync.Record) {
 	e.announceEnd(&r)
 }
 
-// activeSince is when the last packet came to an entry that packets have
-// touched: it started the timer anew.
+// activeSince returns when the last packet restarted k's timer. Packets must have
+// touched k.
 func activeSince(k *usersync.Record) uint64 {
 	return k.Stamp - min(k.Stamp, uint64(max(0, k.Timeout-k.Remaining)))
 }
 
-// tick is how coarse the kernel's timers are (HZ = 100 at the least).
+// tick is the coarsest resolution of kernel timers (HZ = 100).
 const tick = 10 * time.Millisecond
 
-// yields reports whether the kernel's entry k, which packets have touched, is
-// to give way to what the mirror has: a peer told of the connection after the
-// last packet here. If it does not, what k tells is news.
+// yields reports whether the mirror's state may overwrite the kernel's entry k,
+// which packets have touched. It may if a peer announced the connection after the
+// last local packet. If that packet is newer, yields merges k as a local update.
 func (e *Engine) yields(k *usersync.Record) bool {
 	var r conntable.Record
 	if !e.table.Lookup(k.Key, &r) || r.Version.Node == e.self {

@@ -6,16 +6,16 @@ import (
 	"saru/conntable"
 )
 
-// A served is a real server's address, and what it serves: a virtual address, or
-// what a firewall mark gathers.
+// A served pairs a real server's address with its service: a virtual address or a
+// firewall mark.
 type served struct {
 	dest, virtual netip.Addr
 	protocol      uint8
 	mark          uint32
 }
 
-// servers are the real servers that there are. Each record that is injected asks
-// for its own, however many services share one.
+// servers is the set of configured real servers. The lookup for each injected
+// record takes constant time, however many services share a server.
 type servers map[served]struct{}
 
 func serversOf(targets map[Target]struct{}) servers {
@@ -30,11 +30,10 @@ func serversOf(targets map[Target]struct{}) servers {
 	return s
 }
 
-// has reports whether the kernel would find r's real server
-// (net/netfilter/ipvs/ip_vs_ctl.c, ip_vs_find_dest): one of the service of r's
-// mark, else of its virtual address. Templates, FTP's data connections and
-// services on all ports do not name the service's port, nor do real servers
-// that are not masqueraded, so ports are not compared.
+// has reports whether the kernel would find r's real server, by r's mark or its
+// virtual address (net/netfilter/ipvs/ip_vs_ctl.c, ip_vs_find_dest). Ports are not
+// compared. They need not match for templates, FTP data connections, services on
+// all ports, and real servers that are not masqueraded.
 func (s servers) has(r *conntable.Record) bool {
 	_, has := s[served{dest: r.Dest.Addr(), virtual: r.Virtual.Addr(), protocol: r.Protocol}]
 	if !has && r.FWMark != 0 {
@@ -43,10 +42,10 @@ func (s servers) has(r *conntable.Record) bool {
 	return has
 }
 
-// held reports whether the kernel does not know r's real server. It would make
-// an entry that belongs to no real server, is in nobody's counts, drops what
-// it should tunnel, and is not bound when the server appears. So such a
-// connection is held in the mirror, and injected when its server is there.
+// held reports whether the kernel lacks r's real server. Such a connection waits in
+// the mirror until the server appears. Injected now, it would be unbound: it would
+// count at no server, drop packets that it should tunnel, and stay unbound after
+// the server appears.
 func (e *Engine) held(r *conntable.Record) bool {
 	s := e.servers.Load()
 	return s != nil && !s.has(r)

@@ -21,7 +21,7 @@ import (
 //	GET  /trace    TraceEvent after TraceEvent, one a line, as they happen; the same filters, ?path=
 //	POST /resync   pulls everything again; Resynced when that is done
 //	POST /barrier  Barrier; answers when it is reached
-//	POST /handshakes  tells the peers of what is half open; Handshakes
+//	POST /handshakes  announces half-open connections; Handshakes
 func (e *Engine) Handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) { control.JSON(w, e.Status()) })
@@ -40,10 +40,10 @@ func (e *Engine) Handler() http.Handler {
 	return mux
 }
 
-// A Barrier is what saru waits for before and after it moves a share.
+// A Barrier is saru's request to wait for a peer, before and after a bucket move.
 type Barrier struct {
 	Peer string `json:"peer"` // its name in saru (identity.Match)
-	Back bool   `json:"back"` // all that is known here is delivered at Peer; else all that Peer sent is in the kernel here
+	Back bool   `json:"back"` // true: Engine.CatchUpBack; false: Engine.CatchUp
 }
 
 func (e *Engine) serveBarrier(w http.ResponseWriter, r *http.Request) {
@@ -72,8 +72,7 @@ type Handshakes struct {
 }
 
 func (e *Engine) serveHandshakes(w http.ResponseWriter, r *http.Request) {
-	// Only who has read the body is told when the client goes. What is in it does
-	// not matter.
+	// Discard the body: net/http notices a client's disconnect only after it is read.
 	_, _ = io.Copy(io.Discard, http.MaxBytesReader(w, r.Body, 4<<10))
 	told, err := e.TellHandshakes(r.Context())
 	if err != nil {
@@ -110,7 +109,7 @@ func (e *Engine) serveConns(w http.ResponseWriter, r *http.Request) {
 	bw.Flush()
 }
 
-// parseLimit returns how many at most; 0 is all.
+// parseLimit parses the greatest number of results; 0 means all.
 func parseLimit(s string) (int, error) {
 	if s == "" {
 		return 0, nil

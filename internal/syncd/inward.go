@@ -8,15 +8,15 @@ import (
 	"saru/internal/task"
 )
 
-// refreshSlack is by how much a peer must know an entry to live longer than
-// our kernel does, to be worth telling the kernel.
+// refreshSlack is how much later than the kernel's a peer's deadline must be to
+// justify an injection.
 const refreshSlack = 15 * time.Second
 
-// A delivery is the room for peers' records that are being merged.
+// A delivery holds the buffers for merging peers' records.
 type delivery struct{ batch conntable.Batch }
 
-// deliver merges a peer's records, and arranges for the kernel to be told.
-// Those that need more than merging are dealt with one by one.
+// deliver merges a peer's records and queues them for the kernel. Most are merged
+// as a batch; special cases go to deliverOne.
 func (e *Engine) deliver(recs []conntable.Record) {
 	served := e.owner.Shares(time.Now()) > 0
 	found := e.found.Load() > 0 && e.sure.Load() == 0
@@ -65,21 +65,21 @@ func (e *Engine) mergeAll(d *delivery, recs []conntable.Record) {
 	e.toKernel.offerAll(results, conntable.ToKernel)
 }
 
-// nothingNew reports whether the kernel need not be told of r, which was merged
-// and is on its queue. Then it is on it no more.
+// nothingNew reports whether the kernel already has the state of r, which was just
+// merged and queued. If so, it takes r off the kernel's queue.
 func (e *Engine) nothingNew(r *conntable.Record, res *conntable.Result) bool {
 	if res.Queued&conntable.ToKernel == 0 || res.Outcome != conntable.Updated || !e.kernelKnows(r, &res.Prev) {
 		return false
 	}
 	var taken conntable.Record
 	if e.table.Take(res.Ref, conntable.ToKernel, &taken) && taken.Version != r.Version {
-		e.tellKernel(&taken.Key) // another had newer of it meanwhile
+		e.tellKernel(&taken.Key) // a newer record was merged meanwhile
 	}
 	return true
 }
 
-// tellKernel puts the entry of k on the kernel's queue, and reports whether it
-// was not there.
+// tellKernel queues the entry of k for injection. It reports false if the entry is
+// already queued or does not exist.
 func (e *Engine) tellKernel(k *conntable.Key) bool {
 	ref, queued := e.table.Queue(*k, conntable.ToKernel)
 	if queued == 0 {
@@ -89,8 +89,8 @@ func (e *Engine) tellKernel(k *conntable.Key) bool {
 	return true
 }
 
-// deliverOne is deliver for a record that may be about what is served here, or
-// that has more to it.
+// deliverOne merges a record that needs extra checks: a template, a record of our
+// own that came back, or one that may conflict with the local kernel.
 func (e *Engine) deliverOne(r *conntable.Record) {
 	if r.Version.Node == e.self && (!e.madeNow(r) && e.keepFound(r) || e.diedHere(r)) {
 		return
@@ -126,9 +126,9 @@ func (e *Engine) deliverOne(r *conntable.Record) {
 	}
 }
 
-// diedHere deals with what we told in this life and know no more: it was told as
-// closing since, and died everywhere but at a peer that did not hear of that. It
-// is told that now. If a full table gave it up, nobody knows.
+// diedHere handles a peer's copy of a connection that this run announced and has
+// since removed. The peer missed the close, so diedHere announces a deletion. It
+// does nothing once a full table has evicted entries: this one may be among them.
 func (e *Engine) diedHere(r *conntable.Record) bool {
 	if r.Deleted || r.Remaining <= dying || !e.surelyOurs(r.Version) || e.table.Lookup(r.Key, new(conntable.Record)) || e.table.Shed() > 0 {
 		return false
@@ -136,7 +136,7 @@ func (e *Engine) diedHere(r *conntable.Record) bool {
 	res := e.table.Apply(r, 0)
 	e.outcomes[res.Outcome].Add(1)
 	switch res.Outcome {
-	case conntable.Added: // and neither kernel nor peers told anything meanwhile
+	case conntable.Added: // no other update arrived meanwhile
 		e.queued(e.table.DeleteIf(r, e.clock.Next(), e.newsFor()))
 	case conntable.Ended:
 		e.tellEnd(r, res.Prev.Version)
@@ -144,27 +144,29 @@ func (e *Engine) diedHere(r *conntable.Record) bool {
 	return true
 }
 
-// surelyOurs reports whether v was made by this life of ours, and neither by an
-// earlier one, of which wall clocks that are wrong may say that it came later,
-// nor by another director that bears our name.
+// surelyOurs reports whether this run certainly made v. Unlike isOurs it rules out
+// another director with our name, and an earlier run that looks later because of
+// wrong wall clocks.
 func (e *Engine) surelyOurs(v conntable.Version) bool {
 	since := e.sure.Load()
 	return v.Node == e.self && since != 0 && v.Clock >= since && !e.session.Clashes()
 }
 
-// becomeSure notes from when on all versions of our name are of this life: what
-// the earlier ones told is known, since our table was found to be the peers'.
+// becomeSure records the clock from which on all versions with our name are from
+// this run. Once our table matches the peers', we have seen the versions of all
+// earlier runs.
 func (e *Engine) becomeSure() {
 	if e.sure.Load() == 0 && e.Synced() && e.session.Agrees() {
 		e.sure.Store(e.clock.Now())
 	}
 }
 
-// madeNow reports whether r, of which a peer says that we made it, is of this
-// life. Where others' wall clocks are ahead of ours an earlier life followed
-// them, and told versions that are higher than the time of our start: those that
-// we do not know are its own, and so is all before them. When we are synced we
-// follow the others, too.
+// madeNow reports whether this run made r, a record with our name that a peer sent.
+//
+// The start time alone cannot decide: an earlier run may have followed a peer's
+// clock that is ahead of ours. So a version that we do not know is from an earlier
+// run, as are all below it, and born moves past it. Once we are synced, our clock
+// follows the peers' too.
 func (e *Engine) madeNow(r *conntable.Record) bool {
 	var have conntable.Record
 	switch {
@@ -179,14 +181,14 @@ func (e *Engine) madeNow(r *conntable.Record) bool {
 	return false
 }
 
-// kernelKnows reports whether r tells nothing new of an entry that was found
-// in the kernel at start.
+// kernelKnows reports whether r adds nothing to an entry that was found in the
+// kernel at start.
 func (e *Engine) kernelKnows(r *conntable.Record, prev *conntable.Prev) bool {
 	return prev.Version.Clock < conntable.LiveClock && prev.Version.Node == e.self && prev.SameTo && !r.Deleted &&
 		prev.State == r.State && r.Remaining <= prev.Remaining+refreshSlack
 }
 
-// inject tells the kernel what the peers told us.
+// inject moves queued records into the kernel until ctx ends.
 func (e *Engine) inject(ctx context.Context) error {
 	var refs []conntable.Ref
 	conns := make([]conntable.Connection, 0, injectChunk)
@@ -243,8 +245,8 @@ func (e *Engine) injectSome(ctx context.Context, refs []conntable.Ref, conns []c
 	return conns
 }
 
-// tell gives conns to the kernel, again and again until it takes them: the
-// queue behind them is bounded, and we are not synced without them.
+// tell injects conns, and retries until the kernel takes them. It may block: the
+// queue behind it is bounded, and we are not synced without them.
 func (e *Engine) tell(ctx context.Context, conns []conntable.Connection) {
 	for k, moved := range toldOf(conns) {
 		e.lately.add(k, moved) // before the kernel can lose it
@@ -264,8 +266,8 @@ func (e *Engine) tell(ctx context.Context, conns []conntable.Connection) {
 	}
 }
 
-// inKernel waits until all that waits for the kernel now is in its table, as
-// far as it takes it, and is told it again if it loses it.
+// inKernel waits until the kernel has processed everything that is queued for it
+// now. That includes injecting lost records again.
 func (e *Engine) inKernel(ctx context.Context) error {
 	for {
 		mended := e.lately.mended()
@@ -280,7 +282,7 @@ func (e *Engine) inKernel(ctx context.Context) error {
 		case err == nil && e.lately.mended() == mended:
 			return nil
 		case err == nil:
-			continue // it is told again
+			continue // lost records were queued again
 		}
 		e.log.Warn("the kernel has not taken the injected connections", "err", err)
 		if !task.Pause(ctx, injectAgain) {
@@ -289,7 +291,8 @@ func (e *Engine) inKernel(ctx context.Context) error {
 	}
 }
 
-// renew brings conns up to date, without those that are ours or gone by now.
+// renew updates conns from the mirror for a retry. It drops connections that are
+// gone or were updated locally.
 func (e *Engine) renew(conns []conntable.Connection) []conntable.Connection {
 	keep := conns[:0]
 	var r conntable.Record
@@ -301,30 +304,28 @@ func (e *Engine) renew(conns []conntable.Connection) []conntable.Connection {
 	return keep
 }
 
-// isOurs reports whether v was made here since we started, from what the
-// kernel told.
+// isOurs reports whether v is the version of a local update of this run.
 func (e *Engine) isOurs(v conntable.Version) bool {
 	return v.Node == e.self && v.Clock >= e.born.Load()
 }
 
-// forKernel returns r as the kernel is told it. A TCP or UDP entry gets what
-// remains of its life, and the kernel puts the whole timeout in its place at
-// the next packet; a template keeps for ever what it is told, so it is told
-// the whole.
+// forKernel converts r for injection. A connection gets its remaining time; the
+// kernel restores the full timeout at the next packet. A template gets the full
+// timeout, because it keeps the injected value for ever.
 func forKernel(r *conntable.Record) conntable.Connection {
 	c := r.Connection
 	c.Client = clientOf(&c.Key)
 	c.Flags &= conntable.FlagBackupMask
 	if !c.Template {
-		// Up to whole seconds: 0 would stand for the kernel's own choice.
+		// Round up to whole seconds: 0 would select the kernel's default.
 		c.Timeout = min(r.Remaining+time.Second-1, max(c.Timeout, time.Second)).Truncate(time.Second)
 	}
 	return c
 }
 
-// watchServices tells the kernel again of connections whose real server
-// appeared: an entry that it could not bind stays unbound until it is told
-// again (net/netfilter/ipvs/ip_vs_sync.c, ip_vs_proc_conn).
+// watchServices reads the services, and injects the connections of new real servers
+// again. An entry that the kernel could not bind stays unbound until then
+// (net/netfilter/ipvs/ip_vs_sync.c, ip_vs_proc_conn).
 func (e *Engine) watchServices() {
 	now, err := e.kernel.Services()
 	if err != nil {

@@ -9,41 +9,40 @@ import (
 	"saru/syncproto/peer"
 )
 
-// A Kernel is the IPVS side as the engine sees it. What it captures it tells
-// Engine.Captured.
+// A Kernel is the engine's view of IPVS. It reports connections to Engine.Captured
+// (the tap) or Engine.Heard (the module).
 type Kernel interface {
-	// Inject makes or changes entries, no faster than the kernel takes them. The
-	// last ones may still be on their way when it returns.
+	// Inject creates or updates entries, no faster than the kernel takes them. The
+	// last ones may still be in flight when it returns.
 	Inject(conns []conntable.Connection) error
-	// Delete makes an entry go. Traffic may keep it, so the caller looks.
+	// Delete removes an entry. Traffic may keep the entry alive, so the caller must
+	// check later.
 	Delete(c conntable.Connection) error
-	// Settle waits until all that Inject and Delete were given before is in the
-	// kernel's table, as far as that takes it, or ctx ends. It may hold up
-	// Inject meanwhile, so it is not for each record.
+	// Settle waits until the kernel has processed all earlier calls of Inject and
+	// Delete, or ctx ends. It may block Inject, so do not call it for each record.
 	Settle(ctx context.Context) error
-	// Lost is how many of the datagrams that Inject and Delete sent were lost
-	// before the kernel read them, since the start and as far as was looked.
+	// Lost returns how many datagrams of Inject and Delete were lost before the
+	// kernel read them, from the start to the last check.
 	Lost() uint64
-	// Entries calls fn with what the kernel's table holds now, which is no
-	// snapshot: what comes and goes meanwhile may be missed, or told twice.
-	// Before each slice that it reads it calls pace, on the same goroutine,
-	// and ends with its error. fn does not keep the Entry. After an
-	// *ipvs.UnreadableError fn has had all other entries.
+	// Entries calls fn for each entry of the kernel's table; fn must not retain it.
+	// This is no snapshot: while the table changes, entries may be missed or
+	// repeated. Entries calls pace before each slice, on the same goroutine, and
+	// stops at its error. After an *ipvs.UnreadableError, fn has seen all other
+	// entries.
 	Entries(pace func() error, fn func(*Entry)) error
-	// Services tells the real servers that there are, and how many
-	// connections the kernel counts at them.
+	// Services returns the real servers and their total connection count.
 	Services() (Services, error)
 	Stats() KernelStats
 }
 
-// An Entry is what the kernel's table says of a connection. Key, Dest and
-// State are always known. What the source does not tell is guessed: Flags and
-// Timeout from the services, the rest is left out.
+// An Entry is a connection in the kernel's table. Key, Dest and State are always
+// known. If the source lacks Flags and Timeout, they are guessed from the services.
+// Other missing fields stay zero.
 type Entry struct {
 	conntable.Connection
 	Remaining time.Duration // until it expires, whole seconds
 	Synced    bool          // made by a sync message, else by a packet here
-	Torn      bool          // some of it may be older than pace's last return
+	Torn      bool          // partly read before the last call of pace
 }
 
 // A Target is a real server of a virtual service.
@@ -54,7 +53,7 @@ type Target struct {
 	Dest     netip.AddrPort
 }
 
-// Services is what IPVS is configured for.
+// Services is the IPVS configuration.
 type Services struct {
 	Targets     map[Target]struct{}
 	Connections int  // active and inactive, at all real servers
@@ -63,21 +62,22 @@ type Services struct {
 	Items       []peer.ServiceItem
 }
 
-// noSourceCovers is what IPVS does not keep, so that no source can tell of it.
+// noSourceCovers lists state that is kept outside IPVS, so that no source can
+// report it.
 var noSourceCovers = []string{
 	"FTP through LVS-NAT: conntrack holds a control connection's sequence offsets, so it outlives its director only " +
 		"if the virtual address has as many digits as the real server's",
 }
 
-// KernelStats is what became of what passed between us and the kernel.
+// KernelStats holds a Kernel's health and counters.
 type KernelStats struct {
-	Source     string            // "daemon": the kernel's sync threads
+	Source     string            // "daemon" (the kernel's sync threads), "module" or "none"
 	Degraded   string            // what is wrong with capture or injection, if anything
-	NotCovered []string          // what this source cannot do, for people
-	Warnings   []string          // what could harm it
-	Malformed  map[string]uint64 // what was captured and could not be read, by reason
+	NotCovered []string          // limits of this source, for the operator
+	Warnings   []string          // risks to this source
+	Malformed  map[string]uint64 // undecodable input, by reason
 	Captured   uint64            // records from the kernel
 	Injected   uint64            // records to the kernel
-	Drops      uint64            // records that it lost or that could not be told
+	Drops      uint64            // losses and refusals, in both directions
 	Beats      uint64            // round trips of the probe through the kernel
 }

@@ -15,51 +15,51 @@ import (
 	"saru/syncproto/legacy"
 )
 
-// legacyNode is whose versions legacy directors' words get.
+// legacyNode is the node in the versions of legacy directors' records.
 var legacyNode = conntable.LegacyNode
 
 const (
-	// legacyLag is how old a legacy director's word may be when it comes.
+	// legacyLag is how old a legacy record may be on arrival.
 	legacyLag = conntable.LegacyLag
 
-	// A legacy director tells of a busy connection many times a second. What
-	// is not news is worth telling the peers only if it lengthens the
-	// connection's life by this, or by half of it.
+	// A legacy director reports a busy connection many times a second. A refresh is
+	// passed on only if it extends the deadline by legacyRefresh, or by half the
+	// timeout.
 	legacyRefresh = 30 * time.Second
 
-	// Legacy directors can say any timeout. What is longer is cut.
+	// Legacy directors can send any timeout. Longer ones are cut to these.
 	legacyLongest         = 24 * time.Hour
 	legacyLongestTemplate = 31 * 24 * time.Hour
 
-	// No more than legacyChunk records go out in a legacyTick, and while
-	// everything is told again, legacyAgain of them: the kernel's thread has
-	// room for 90 datagrams of 40 by default, and nothing tells whether it
-	// keeps up.
+	// Each legacyTick sends at most legacyChunk updates and legacyAgain repetitions.
+	// By default the receiving kernel buffers 90 datagrams of 40 records, and it
+	// gives no feedback.
 	legacyTick  = 10 * time.Millisecond
 	legacyChunk = 320
 	legacyAgain = 50
 )
 
-// legacyTemplateTimeout is what the kernel gives a template of which no
-// timeout was told (ip_vs_sync.c, ip_vs_proc_conn: 3 * 60 * HZ).
+// legacyTemplateTimeout is the kernel's default for a template that arrives without
+// a timeout (ip_vs_sync.c, ip_vs_proc_conn: 3 * 60 * HZ).
 const legacyTemplateTimeout = 3 * time.Minute
 
-// A LegacyLink is where legacy directors are (legacy.Link).
+// A LegacyLink is the transport to legacy directors (legacy.Link).
 type LegacyLink interface {
 	task.Task
 	Send(conns []conntable.Connection) (int, error)
 	Stats() legacy.Stats
 }
 
-// A Bridge joins the mirror with directors that speak the kernel's own sync
+// A Bridge connects the mirror to legacy directors, which use the kernel's own sync
 // protocol. It is a task.
 //
-// What they say is given a version of legacyNode, legacyLag ago, so that it
-// never takes the place of what this director or a peer knew to be newer, and
-// goes to our kernel and the peers like a peer's news. What this director's
-// kernel tells goes to them at once, and from time to time again, since nothing
-// there repairs what was lost. Each director tells its own; what legacy
-// directors said is never told to them.
+// Their records go to our kernel and to the peers. They get a version of
+// legacyNode, backdated by legacyLag, so they never overwrite newer state of this
+// director or a peer.
+//
+// Local updates go to them at once, and are repeated periodically because their
+// protocol does not repair losses. Each director sends only its own connections.
+// Legacy records are never sent back.
 type Bridge struct {
 	LegacySettings
 	e     *Engine
@@ -81,10 +81,10 @@ func NewBridge(e *Engine, s LegacySettings) *Bridge {
 	return b
 }
 
-// SetLink says where the legacy directors are, before Run.
+// SetLink sets the transport. Call it before Run.
 func (b *Bridge) SetLink(l LegacyLink) { b.link = l }
 
-// Run hears and tells until ctx ends.
+// Run receives and sends until ctx ends.
 func (b *Bridge) Run(ctx context.Context) error {
 	f := b.e.finding
 	if !await(ctx, f.first) {
@@ -112,13 +112,13 @@ func (b *Bridge) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
-// Ready is closed when legacy directors are heard; or, where the kernel's table
-// takes minutes to read, before that: who starts us does not wait for so long.
+// Ready is closed when the link receives. If the startup scan is slow it is closed
+// earlier, because a service manager does not wait for minutes.
 func (b *Bridge) Ready() <-chan struct{} { return b.up }
 
 func (b *Bridge) String() string { return "legacy bridge" }
 
-// Heard takes what a legacy director told; nothing of c is kept.
+// Heard checks and merges a legacy director's record. It does not retain c.
 func (b *Bridge) Heard(c *conntable.Connection) {
 	r := conntable.Record{Connection: *c}
 	if !legacySound(&r) {
@@ -139,13 +139,13 @@ func (b *Bridge) Heard(c *conntable.Connection) {
 		b.same.Add(1)
 		return
 	case !found && b.e.entries() >= b.e.table.Limit()/10*9:
-		b.full.Add(1) // the last tenth is for what came with a key
+		b.full.Add(1) // the last tenth is reserved for authenticated records
 		return
 	}
 	b.merge(&r, &have)
 }
 
-// merge takes r in; have is what was known of its key, if anything.
+// merge applies r. have is the mirror's previous record of its key, if any.
 func (b *Bridge) merge(r, have *conntable.Record) {
 	if r.Seq != nil {
 		r.Seq = &conntable.SeqPair{In: r.Seq.In, Out: r.Seq.Out}
@@ -178,12 +178,12 @@ func (b *Bridge) merge(r, have *conntable.Record) {
 	b.e.queued(res)
 }
 
-// legacySound makes a legacy director's word a record of ours, and reports
-// whether it can be one.
+// legacySound normalises a legacy record's flags and timeout, and reports whether
+// the record is valid.
 func legacySound(r *conntable.Record) bool {
 	r.Flags &= conntable.FlagBackupMask
 	if r.Flags&conntable.FlagFwdMask > conntable.FlagFwdBypass {
-		return false // the kernel has no way to forward so
+		return false // unknown forwarding method
 	}
 	longest := legacyLongest
 	if r.Template {
@@ -197,7 +197,7 @@ func legacySound(r *conntable.Record) bool {
 	return true
 }
 
-// legacyTimeout is what the kernel gives an entry of which it was told none.
+// legacyTimeout returns the kernel's default for a record without a timeout.
 func legacyTimeout(r *conntable.Record) time.Duration {
 	if r.Template {
 		return legacyTemplateTimeout
@@ -208,16 +208,16 @@ func legacyTimeout(r *conntable.Record) time.Duration {
 	return silentTimeout
 }
 
-// sameTelling reports whether r tells nothing of worth beside have.
+// sameTelling reports whether r only repeats have (see legacyRefresh).
 func sameTelling(have, r *conntable.Record) bool {
 	return !have.Deleted && have.Version.Node == legacyNode && have.Dest == r.Dest && have.State == r.State &&
 		have.Flags&conntable.FlagBackupMask == r.Flags && have.Seq == nil && r.Seq == nil &&
 		have.Remaining > r.Remaining-min(legacyRefresh, r.Remaining/2)
 }
 
-// legacyServices knows which addresses and marks are of services here, as of
-// the last list of them. Without a key, nobody may make this director forward
-// anything to where its own configuration does not.
+// legacyServices caches the addresses and marks of the local services. Legacy
+// records are not authenticated, so they must not make this director forward to
+// destinations outside its configuration.
 type legacyServices struct {
 	of     *Services
 	vips   map[netip.Addr]struct{}
@@ -225,9 +225,9 @@ type legacyServices struct {
 	fwmark map[uint32]struct{}
 }
 
-// has reports whether c is of a service here, to one of the real servers here.
-// Ports are not compared: those of an FTP data connection, or of a template,
-// are not the service's.
+// has reports whether c's service and real server are configured here. Ports are
+// not compared, because FTP data connections and templates do not have the
+// service's port.
 func (k *legacyServices) has(now *Services, c *conntable.Connection) bool {
 	if now == nil {
 		return false
@@ -258,8 +258,8 @@ func (k *legacyServices) read(now *Services) {
 	}
 }
 
-// tell sends legacy directors what happens here, and everything of ours again
-// and again, first when Run starts: news at once, no faster than they take it.
+// tell sends local updates to legacy directors, at a limited rate. It also sends
+// all our connections at start, and again periodically.
 func (b *Bridge) tell(ctx context.Context) error {
 	tick := time.NewTicker(legacyTick)
 	defer tick.Stop()
@@ -285,16 +285,16 @@ func (b *Bridge) tell(ctx context.Context) error {
 			continue
 		}
 		if _, err := b.link.Send(conns); err != nil {
-			b.log.Debug("cannot send to legacy directors", "err", err) // counted; told again later
+			b.log.Debug("cannot send to legacy directors", "err", err) // counted, and repeated later
 		}
 	}
 }
 
-// news appends to conns what is behind refs.
+// news appends the connections of refs to conns.
 func (b *Bridge) news(refs []conntable.Ref, conns []conntable.Connection) []conntable.Connection {
 	var r conntable.Record
 	for _, ref := range refs {
-		// What a peer, or a legacy director, told since is theirs to tell.
+		// Skip entries that a peer or a legacy director has updated since.
 		if b.e.table.Take(ref, conntable.ToLegacy, &r) && r.Version.Node == b.e.self {
 			if b.e.trace.on() {
 				b.e.trace.told(PathLegacyTold, &r)
@@ -305,8 +305,8 @@ func (b *Bridge) news(refs []conntable.Ref, conns []conntable.Connection) []conn
 	return conns
 }
 
-// forLegacy returns r as a legacy director is told it. A deleted connection is
-// told as a closed one that has a second to live.
+// forLegacy converts r for a legacy director. A deletion becomes a closed
+// connection with a timeout of one second.
 func forLegacy(r *conntable.Record) conntable.Connection {
 	c := forKernel(r)
 	if r.Deleted {
@@ -318,8 +318,7 @@ func forLegacy(r *conntable.Record) conntable.Connection {
 	return c
 }
 
-// A legacyWalk goes through the table, at its own pace, and begins anew when
-// the time has come.
+// A legacyWalk scans the table in small steps, and starts again every Resend.
 type legacyWalk struct {
 	b      *Bridge
 	next   time.Time // when the next pass begins, while none is under way
@@ -352,11 +351,10 @@ func (w *legacyWalk) step(conns []conntable.Connection) []conntable.Connection {
 	return conns
 }
 
-// worthRepeating reports whether r is this director's to tell again. What was
-// found in the kernel at start is, if it was made by a packet here. But nothing
-// is in the second half of its life: the legacy director may serve it by now, and
-// its kernel takes for its life what it is told, and a template's is the whole
-// timeout.
+// worthRepeating reports whether this director should send r again. r must be ours;
+// a found entry counts only if a local packet created it. An entry in the second
+// half of its timeout is not repeated. The legacy director may serve it by now, and
+// its kernel adopts the timeout that we send, which for a template is the full one.
 func (b *Bridge) worthRepeating(r *conntable.Record) bool {
 	if r.Deleted || r.Version.Node != b.e.self || r.Version.Clock < conntable.LiveClock && r.Flags&conntable.FlagSync != 0 {
 		return false

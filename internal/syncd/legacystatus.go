@@ -7,23 +7,22 @@ import (
 	"saru/internal/metrics"
 )
 
-// LegacyStatus says what passes between us and directors that speak the
-// kernel's own sync protocol, in records.
+// LegacyStatus counts the records exchanged with legacy directors.
 type LegacyStatus struct {
 	Interface string `json:"interface"`
 	SyncID    uint8  `json:"syncid"`
-	Down      string `json:"down,omitempty"` // why nothing passes, if so
+	Down      string `json:"down,omitempty"` // why the link is down, if it is
 	Heard     uint64 `json:"heard"`          // from legacy directors
-	Taken     uint64 `json:"taken"`          // of those, news
-	Told      uint64 `json:"told"`           // to them
-	Again     uint64 `json:"again"`          // of those, repeated since nobody there repairs losses
-	Passes    uint64 `json:"passes"`         // that everything was told in
-	// What was not taken, by reason.
+	Taken     uint64 `json:"taken"`          // of those, the ones that changed the mirror
+	Told      uint64 `json:"told"`           // sent to legacy directors
+	Again     uint64 `json:"again"`          // of those, repetitions in case of loss
+	Passes    uint64 `json:"passes"`         // complete repetitions of the table
+	// Drops counts discards by reason.
 	Drops map[string]uint64 `json:"drops,omitempty"`
 }
 
-// legacyDrops calls yield with each reason and how many records, or datagrams
-// where the reason begins so, were dropped for it.
+// legacyDrops calls yield with each drop reason and its count. Reasons that begin
+// with "datagram" count datagrams, the others records.
 func (b *Bridge) legacyDrops(yield func(why string, n uint64)) {
 	st := b.link.Stats()
 	d := &st.Decoded

@@ -2,9 +2,9 @@ package syncd
 
 import "saru/internal/metrics"
 
-// scrape tells Prometheus what status tells, and how often strangers met a limit.
-// docs/reference.md ("Limits for strangers") has a line for each, and TestLimits
-// compares the two. What is discarded has counters already: drops_total.
+// scrape exports the status as metrics, and how often strangers hit a limit.
+// docs/reference.md ("Limits for strangers") lists each limit, and TestLimits
+// compares the two. Discards are already counted in drops_total.
 func (d *daemon) scrape(s *metrics.Sink) error {
 	connections, requests := d.metrics.Limited()
 	for limit, n := range map[string]uint64{

@@ -9,20 +9,19 @@ import (
 )
 
 const (
-	// lostEvery is how often it is looked, at least, whether the kernel lost what
-	// it was told.
+	// lostEvery is the longest time between two checks for lost injections.
 	lostEvery = time.Second
-	// tellAgain is how many of those told last are told again then: what the
-	// kernel may not have read, and a chunk before each look of ours.
+	// tellAgain is how many recent injections are repeated after a loss: those that
+	// the kernel may not have read, plus the chunks sent between checks.
 	tellAgain = ipvs.Unread + 2*injectChunk
 )
 
-// lately is what the kernel was told last.
+// lately is a ring of the most recent injections.
 type lately struct {
 	mu   sync.Mutex
 	told [tellAgain]told
-	n    int    // in all
-	lost uint64 // datagrams that the kernel lost, as far as is mended
+	n    int    // total added
+	lost uint64 // lost datagrams already handled
 }
 
 type told struct {
@@ -37,22 +36,22 @@ func (l *lately) add(k conntable.Key, moved bool) {
 	l.n++
 }
 
-// mended is how many losses have been mended, or are about to be.
+// mended returns how many lost datagrams tellLost has handled.
 func (l *lately) mended() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.lost
 }
 
-// tellLost tells the kernel again what it may have lost, if it lost anything:
-// the audit would find it too, but for SIP's calls, and later.
+// tellLost queues the recent injections again if the kernel lost a datagram. The
+// audit would repair the loss too, but later, and not for SIP calls.
 func (e *Engine) tellLost() {
 	last := &e.lately
 	last.mu.Lock()
 	defer last.mu.Unlock()
 	lost, before := e.kernel.Lost(), last.lost
 	last.lost = lost
-	if lost <= before { // less: another source
+	if lost <= before { // less: the source has changed
 		return
 	}
 	n := uint64(0)
@@ -68,7 +67,7 @@ func (e *Engine) tellLost() {
 	e.log.Warn("kernel dropped sync datagrams; injecting their connections again", "datagrams", lost-before, "connections", n)
 }
 
-// tellRefused tells the kernel again what it did not take off its table.
+// tellRefused queues failed deletions again.
 func (e *Engine) tellRefused() {
 	for i := range e.undeleted {
 		e.tellKernel(&e.undeleted[i])

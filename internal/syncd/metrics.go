@@ -5,7 +5,7 @@ import (
 	"saru/syncproto/peer"
 )
 
-// Scrape tells Prometheus what Status tells.
+// Scrape exports Status as Prometheus metrics.
 func (e *Engine) Scrape(s *metrics.Sink) error {
 	st := e.Status()
 	st.scrape(s)

@@ -21,9 +21,9 @@ import (
 
 // A moduleKernel is the Kernel behind the module ip_vs_user_sync.
 //
-// It injects under the module's guard: an entry that a packet has touched has
-// another packet count than the 0 that injection gives it, and is refused. Then
-// the engine decides by the time of that packet whether the entry is newer.
+// Its injections are conditional. An injected entry has a packet count of 0, and
+// the module refuses to change an entry with any other count. The engine then
+// decides by the time of the last packet which state is newer.
 type moduleKernel struct {
 	log      *slog.Logger
 	engine   *Engine
@@ -31,15 +31,15 @@ type moduleKernel struct {
 	listener *usersync.Listener
 	lister
 
-	lost     chan error // has one while the mirror may lack events
+	lost     chan error // signals lost events to repair
 	repaired atomic.Bool
 
 	captured, injected, yielded, contested, refused, losses atomic.Uint64
 }
 
-// openModule connects to the module. From its return on events are queued for
-// Run. The error is usersync.ErrNotLoaded or ErrVersion if it is not there or
-// not ours.
+// openModule connects to the module. Events are queued for Run from then on. The
+// error is usersync.ErrNotLoaded if the module is missing, and usersync.ErrVersion
+// if it is incompatible.
 func openModule(log *slog.Logger, engine *Engine) (*moduleKernel, error) {
 	k := &moduleKernel{log: log, engine: engine, lost: make(chan error, 1)}
 	k.repaired.Store(true)
@@ -77,9 +77,8 @@ func (k *moduleKernel) lose(why error) {
 	}
 }
 
-// Run hears events until ctx ends, or the module is unloaded, which is
-// usersync.ErrNotLoaded. With mark it begins by making mirror and kernel right
-// (Engine.reconcile).
+// Run receives events until ctx ends. It returns usersync.ErrNotLoaded if the
+// module is unloaded. With mark it starts with Engine.reconcile.
 func (k *moduleKernel) Run(ctx context.Context, mark bool) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return k.listener.Run(ctx) })
@@ -93,9 +92,9 @@ func (k *moduleKernel) Run(ctx context.Context, mark bool) error {
 const (
 	// reconcileAgain is how long to wait after a dump that failed.
 	reconcileAgain = time.Second
-	// restAfter is how many times as long as a comparison the rest after it is,
-	// up to restMax: events are lost when the processors are busy, and comparing a
-	// large table all the time would keep them so.
+	// After a comparison, repair pauses for restAfter times its duration, at most
+	// restMax. Events are lost when the CPUs are busy, and constant comparisons of a
+	// large table would keep them busy.
 	restAfter = 9
 	restMax   = time.Minute
 )
@@ -118,11 +117,11 @@ func (k *moduleKernel) repair(ctx context.Context, table dumper, mark bool) {
 	}
 }
 
-// reconcile tries until it did it, or the module is gone. It returns how long
-// the comparison took.
+// reconcile retries Engine.reconcile until it succeeds, the module is gone or ctx
+// ends. It returns how long the last attempt took.
 func (k *moduleKernel) reconcile(ctx context.Context, table dumper, mark bool, why error) time.Duration {
 	for {
-		k.repaired.Store(true) // what is lost from now on needs another one
+		k.repaired.Store(true) // a loss from now on needs another comparison
 		start := time.Now()
 		done, err := k.engine.reconcile(table, mark)
 		took := time.Since(start)
@@ -142,8 +141,8 @@ func (k *moduleKernel) reconcile(ctx context.Context, table dumper, mark bool, w
 	}
 }
 
-// Inject makes or changes entries. What the kernel cannot have is counted, and
-// is no error: it would be refused again.
+// Inject creates or updates entries. A permanent refusal is counted but not
+// returned, because a retry would fail too.
 func (k *moduleKernel) Inject(conns []conntable.Connection) error {
 	changes, untouched := make([]usersync.Change, len(conns)), new(uint32)
 	for i := range conns {
@@ -152,16 +151,15 @@ func (k *moduleKernel) Inject(conns []conntable.Connection) error {
 	return k.apply("inject", changes, k.client.Create)
 }
 
-// Delete makes an entry go, at once.
+// Delete removes an entry at once.
 func (k *moduleKernel) Delete(c conntable.Connection) error {
 	return k.apply("delete", []usersync.Change{{Connection: &c, Expect: new(uint32)}}, k.client.Delete)
 }
 
-// Settle has nothing to wait for: the module has done what it was told when it
-// answers.
+// Settle returns at once: the module executes each command before it answers.
 func (k *moduleKernel) Settle(context.Context) error { return nil }
 
-// Lost is nothing: the module answers each command.
+// Lost returns 0: the module answers each command.
 func (k *moduleKernel) Lost() uint64 { return 0 }
 
 type command func([]usersync.Result, []usersync.Change) ([]usersync.Result, error)
@@ -176,9 +174,9 @@ func (k *moduleKernel) apply(what string, changes []usersync.Change, do command)
 	return err
 }
 
-// judge deals with the answer to one change. Its error is one that passes, so that
-// the change is to be made again: ErrNotLoaded if the module was unloaded meanwhile,
-// ENOMEM when many entries come faster than the kernel frees memory for them.
+// judge handles the result of one change. It returns only temporary errors, which
+// call for a retry: ErrNotLoaded if the module was unloaded, and ENOMEM if entries
+// arrive faster than the kernel frees memory.
 func (k *moduleKernel) judge(what string, ch *usersync.Change, err error, do command) error {
 	switch {
 	case errors.Is(err, unix.EBUSY):
@@ -206,10 +204,10 @@ func (k *moduleKernel) judge(what string, ch *usersync.Change, err error, do com
 // errYield says that the kernel's entry is newer.
 var errYield = errors.New("the kernel's entry is newer")
 
-// contestTries bounds how often packets may come between look and change.
+// contestTries bounds the attempts when packets arrive between lookup and change.
 const contestTries = 3
 
-// contest changes an entry that packets have touched, if the engine knows
+// contest changes an entry that packets have touched, if the mirror's state is
 // newer.
 func (k *moduleKernel) contest(ch *usersync.Change, do command) error {
 	k.contested.Add(1)
@@ -237,11 +235,11 @@ func (k *moduleKernel) contest(ch *usersync.Change, do command) error {
 	return errYield // it is in use
 }
 
-// replace makes a closing connection in the place of an untouched entry with
-// another real server, which the kernel takes for older news than that entry.
+// replace deletes an untouched entry with another real server, and creates the
+// closing connection ch instead. The kernel would otherwise reject ch as stale.
 func (k *moduleKernel) replace(ch *usersync.Change) error {
 	other := *ch.Connection
-	other.Dest = netip.AddrPort{} // whichever it is
+	other.Dest = netip.AddrPort{} // any real server
 	res, err := k.client.Delete(nil, []usersync.Change{{Connection: &other, Expect: new(uint32)}})
 	if err != nil {
 		return err

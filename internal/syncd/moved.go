@@ -6,29 +6,29 @@ import (
 	"saru/conntable"
 )
 
-// A connection may have another real server than the kernel was told before. If
-// it counts as inactive, as all of UDP do, the kernel takes the record for the
-// last word of a connection that was replaced, and ignores it
-// (net/netfilter/ipvs/ip_vs_sync.c, ip_vs_proc_conn). So it is first told of an
-// active one, which replaces what it has, then of what there is. The mirror's entry
-// remembers that it moved (conntable.Table.NoteMove), so any number may.
+// A connection's real server may change after it was injected. The kernel ignores
+// such a record if it is inactive, as all UDP records are: it takes it for the last
+// update of a replaced connection (net/netfilter/ipvs/ip_vs_sync.c,
+// ip_vs_proc_conn). So syncd first injects an active copy, which replaces the
+// entry, and then the true state. The mark is kept in the mirror's entry
+// (conntable.Table.NoteMove), so any number of connections may move.
 
-// noteMove notes a peer's record if its real server is new here.
+// noteMove marks the entry if a peer's record changed its real server.
 func (e *Engine) noteMove(r *conntable.Record, res *conntable.Result) {
 	if res.Outcome == conntable.Updated && !res.Prev.SameTo && !res.Prev.Deleted && !r.Deleted && moves(&r.Key) {
 		e.table.NoteMove(r.Key)
 	}
 }
 
-// moves reports whether an inactive record of k replaces an entry that has another real
-// server. One of TCP or SCTP may indeed be the last word of what was replaced, told
-// late: that is for the audit to judge.
+// moves reports whether an inactive record of k should replace an entry with
+// another real server. For TCP and SCTP it may really be a late update of the
+// replaced connection, so the audit decides.
 func moves(k *conntable.Key) bool {
 	return !k.Template && k.Protocol != protoTCP && k.Protocol != protoSCTP
 }
 
-// toldOf yields of which connections conns tell the kernel, as the mirror knows
-// them, and whether they moved: those are there twice.
+// toldOf yields the mirror's key of each connection in conns, and whether it moved.
+// A moved connection is in conns twice.
 func toldOf(conns []conntable.Connection) iter.Seq2[conntable.Key, bool] {
 	return func(yield func(conntable.Key, bool) bool) {
 		for i := 0; i < len(conns); i++ {
@@ -44,7 +44,7 @@ func toldOf(conns []conntable.Connection) iter.Seq2[conntable.Key, bool] {
 	}
 }
 
-// appendForKernel appends what the kernel is to be told of r.
+// appendForKernel appends the one or two records that inject r.
 func appendForKernel(conns []conntable.Connection, r *conntable.Record, moved bool) []conntable.Connection {
 	c := forKernel(r)
 	if moved && c.Flags&conntable.FlagInactive != 0 {

@@ -10,34 +10,33 @@ import (
 	"saru/syncproto/kernelsync"
 )
 
-// silentTimeout is for entries whose timeout the kernel did not tell (sync
+// silentTimeout is used for entries that the kernel reports without a timeout (sync
 // version 0).
 const silentTimeout = time.Minute
 
-// captureChunk is how many captured records are merged at once: as many as a
-// datagram of the kernel's holds.
+// captureChunk is how many captured records are merged at once: one full kernel
+// sync datagram.
 const captureChunk = kernelsync.MaxRecords
 
-// A capture is the room for captured records that are being merged.
+// A capture holds the buffers for merging captured records.
 type capture struct {
 	mu    sync.Mutex
 	recs  []conntable.Record
 	batch conntable.Batch
 }
 
-// Captured takes a connection that the kernel told of; nothing of c is kept.
+// Captured merges a connection that the kernel reported. It does not retain c.
 func (e *Engine) Captured(c *conntable.Connection) {
 	one := [1]conntable.Connection{*c}
 	e.CapturedAll(one[:])
 }
 
-// CapturedAll takes connections that the kernel told of, those of a datagram
-// for instance; nothing of conns is kept.
+// CapturedAll merges connections that the kernel reported, such as those of one
+// datagram. It does not retain conns.
 //
-// The kernel tells of a connection when a client's packet passed through it
-// here, and never because of what was injected. So all that it tells is ours,
-// also with the flag that says that the entry once came by sync: then this
-// director took the connection over.
+// The kernel reports a connection when a client's packet passes through it here,
+// never because of an injection. So every report is a local update. If the entry
+// has the sync flag, this director has taken the connection over.
 func (e *Engine) CapturedAll(conns []conntable.Connection) {
 	e.captured.Add(uint64(len(conns)))
 	c := &e.capture
@@ -58,7 +57,7 @@ func (e *Engine) CapturedAll(conns []conntable.Connection) {
 	}
 }
 
-// recordOf makes r what the kernel told by c.
+// recordOf fills r with a deep copy of the kernel's report c, at version v.
 func recordOf(c *conntable.Connection, v conntable.Version, r *conntable.Record) {
 	r.Connection, r.Version, r.Remaining, r.Deleted = *c, v, c.Timeout, false
 	r.Flags &= conntable.FlagBackupMask
@@ -72,7 +71,7 @@ func recordOf(c *conntable.Connection, v conntable.Version, r *conntable.Record)
 	}
 }
 
-// hearAll merges c's records as news of ours.
+// hearAll merges c's records as local updates, and queues them for the peers.
 func (e *Engine) hearAll(c *capture) {
 	results := e.table.HearAll(&c.batch, c.recs, e.newsFor(), heldFrom(e.entries()))
 	for i := range results {
@@ -91,7 +90,7 @@ func (e *Engine) hearAll(c *capture) {
 	}
 }
 
-// merged counts and shows what became of r, news of ours.
+// merged counts and traces the outcome of the local update r.
 func (e *Engine) merged(r *conntable.Record, res *conntable.Result) {
 	if res.Outcome == conntable.Extended {
 		e.suppressed.Add(1)
@@ -102,8 +101,8 @@ func (e *Engine) merged(r *conntable.Record, res *conntable.Result) {
 	}
 }
 
-// retell tells anew what an entry held that was looked at, unless there has been
-// news of it since: then it reports false.
+// retell announces r again. It reports false, and does nothing, if the entry has
+// changed since it was read at version seen.
 func (e *Engine) retell(seen conntable.Version, r *conntable.Record) bool {
 	res := e.table.Retell(seen, r, e.newsFor())
 	if res.Outcome == conntable.Stale {
@@ -114,12 +113,11 @@ func (e *Engine) retell(seen conntable.Version, r *conntable.Record) bool {
 	return true
 }
 
-// news merges a record of ours and queues it for the peers.
+// news merges a local update and queues it for the peers.
 func (e *Engine) news(r *conntable.Record) {
 	res := e.table.Apply(r, e.newsFor())
 	if res.Outcome == conntable.Same || res.Outcome == conntable.Stale {
-		// The version that it shares with other news is older than what the
-		// connection has.
+		// The shared version is not newer than the entry's, so take a fresh one.
 		r.Version = e.clock.Next()
 		res = e.table.Apply(r, e.newsFor())
 	}
@@ -127,7 +125,7 @@ func (e *Engine) news(r *conntable.Record) {
 	e.queued(res)
 }
 
-// newsFor returns who is told what happens here.
+// newsFor returns the queues that local updates go to.
 func (e *Engine) newsFor() conntable.Queue {
 	if e.toLegacy != nil {
 		return conntable.ToPeers | conntable.ToLegacy
@@ -135,7 +133,7 @@ func (e *Engine) newsFor() conntable.Queue {
 	return conntable.ToPeers
 }
 
-// queued puts what the table took on the queues that it says.
+// queued pushes a merged entry onto the queues that res names.
 func (e *Engine) queued(res conntable.Result) {
 	if res.Outcome == conntable.Full {
 		e.shed.Add(1)
@@ -149,12 +147,12 @@ func (e *Engine) queued(res conntable.Result) {
 	}
 }
 
-// fewRefreshes are sent with what goes before them: a datagram has room for as
-// many.
+// fewRefreshes is about one datagram of refreshes. Fewer than that are sent
+// together with the urgent updates.
 const fewRefreshes = 128
 
-// flush sends our news to the peers: at once after a pause, else gathered for
-// flushWindow.
+// flush announces queued updates to the peers. After an idle period it sends at
+// once; otherwise it batches for flushWindow.
 func (e *Engine) flush(ctx context.Context) error {
 	var refs []conntable.Ref
 	recs := make([]conntable.Record, 0, flushChunk)
@@ -178,7 +176,7 @@ func (e *Engine) flush(ctx context.Context) error {
 		refs = e.toPeers.swap(refs)
 		e.clock.Turn()
 		last = time.Now()
-		// What cannot wait goes alone, unless the rest is too little to matter.
+		// Send urgent updates separately, unless only a few refreshes follow.
 		n := e.toPeers.firsts()
 		if len(refs)-n < fewRefreshes {
 			n = len(refs)
@@ -201,8 +199,8 @@ func (e *Engine) sendNews(refs []conntable.Ref, recs []conntable.Record) []connt
 	return recs
 }
 
-// ours leaves those of recs that are ours to tell: a peer's newer version is
-// told by that peer.
+// ours keeps the records that this node must announce: its own and those of legacy
+// directors. A peer announces its newer version itself.
 func (e *Engine) ours(recs []conntable.Record) []conntable.Record {
 	n := 0
 	for i := range recs {
@@ -221,7 +219,7 @@ func (e *Engine) ours(recs []conntable.Record) []conntable.Record {
 	return recs[:n]
 }
 
-// recordOfEntry returns what k tells, without a version.
+// recordOfEntry converts k to a record without a version.
 func recordOfEntry(k *Entry) conntable.Record {
 	r := conntable.Record{Connection: k.Connection, Remaining: k.Remaining}
 	r.Timeout = max(r.Timeout, k.Remaining)
@@ -232,8 +230,8 @@ func recordOfEntry(k *Entry) conntable.Record {
 	return r
 }
 
-// take takes in an entry of the kernel's table that the mirror does not know,
-// with a version older than any news, and puts it on the queues q.
+// take adds a kernel entry that the mirror lacks, and puts it on the queues q. Its
+// version is older than that of any reported update.
 func (e *Engine) take(k *Entry, q conntable.Queue) {
 	if !e.announces(&k.Connection) {
 		return

@@ -17,20 +17,19 @@ import (
 const ownerEvery = 250 * time.Millisecond
 
 const (
-	// insistEvery is how often a connection's record is insisted on at most. Two
-	// directors that both serve it, as in a split of the clients' network, would
-	// else answer each other without end.
+	// insistEvery is the period in which insist announces a connection at most once.
+	// Otherwise two directors that both serve it, as in a split of the clients'
+	// network, would answer each other for ever.
 	insistEvery = 10 * time.Second
-	// insistMost is on how many connections' records in that time. Digests find
-	// the others.
+	// insistMost bounds the connections announced in that period. Digests find the
+	// others.
 	insistMost = 1 << 16
 )
 
-// activeHere reports whether the packets of r's connection come to this
-// director, so that the own kernel knows it best. Where saru tells, that is
-// known; else it is guessed by who told of the connection last. known is false
-// when nobody can say: saru tells that the connection is another's, which has
-// not told of it yet.
+// activeHere reports whether this director gets the packets of r's connection, so
+// that the local kernel knows it best. saru's answer decides; without one, the last
+// announcer counts as owner. known is false if saru names another owner that has
+// not announced the connection yet.
 func (e *Engine) activeHere(r *conntable.Record) (here, known bool) {
 	own := e.passedHere(r)
 	switch whose, _ := e.owner.Of(time.Now(), &r.Key); whose {
@@ -42,24 +41,24 @@ func (e *Engine) activeHere(r *conntable.Record) (here, known bool) {
 	return own, true
 }
 
-// passedHere reports whether packets of r's connection passed this director, as
-// far as the mirror tells: this node announced it last, and knows it from its own
-// kernel. Only then does the connection end when the kernel has it no more. What
-// the peers gave back after a restart may never have reached the kernel.
+// passedHere reports whether the mirror shows that packets of r's connection passed
+// this director: this node announced it last, and learnt it from its own kernel.
+// Only then does a missing kernel entry mean that the connection ended. A record
+// that peers restored after a restart may never have reached the kernel.
 func (e *Engine) passedHere(r *conntable.Record) bool {
 	return r.Version.Node == e.self && r.Flags&conntable.FlagRestored == 0
 }
 
-// servedHere reports whether saru tells that the packets of r's connection come
-// to this director.
+// servedHere reports whether saru names this director as the owner of r's
+// connection.
 func (e *Engine) servedHere(r *conntable.Record) bool {
 	whose, _ := e.owner.Of(time.Now(), &r.Key)
 	return whose == ownership.Here
 }
 
-// contested reports whether r, a peer's, is of a time when its connection was
-// served here, and deletes it or says otherwise than we do: then r is wrong,
-// whatever its version, and old holds.
+// contested reports whether a peer's record r would delete a connection or
+// overwrite a local update, although this director owned the connection when r was
+// made. Then our record, copied to old, wins whatever the versions.
 func (e *Engine) contested(r, old *conntable.Record) bool {
 	whose, since := e.owner.Of(time.Now(), &r.Key)
 	if whose != ownership.Here || !e.table.Lookup(r.Key, old) || old.Deleted || r.Version.Compare(old.Version) <= 0 {
@@ -68,20 +67,20 @@ func (e *Engine) contested(r, old *conntable.Record) bool {
 	if !e.isOurs(old.Version) && !r.Deleted {
 		return false
 	}
-	// While the bucket moved here, both directors' words counted.
+	// While the bucket was moving here, both directors' updates were valid.
 	alone := time.Since(since) - ownership.Settle
 	return e.clock.Now()-min(r.Version.Clock, e.clock.Now()) < uint64(alone/time.Microsecond)
 }
 
-// insisted are the connections whose records were insisted on since a moment that
-// is less than insistEvery ago.
+// insisted holds the connections that insist announced in the current period of
+// insistEvery.
 type insisted struct {
 	mu    sync.Mutex
 	since time.Time
 	keys  map[conntable.Key]struct{}
 }
 
-// first notes k, and reports whether it may be insisted on now.
+// first records k, and reports whether insist may announce it now.
 func (i *insisted) first(k *conntable.Key) bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -95,7 +94,7 @@ func (i *insisted) first(k *conntable.Key) bool {
 	return true
 }
 
-// insist refuses r, which contests old, and tells old anew.
+// insist rejects r, which contests old, and announces old with a newer version.
 func (e *Engine) insist(r, old *conntable.Record) {
 	e.contests.Add(1)
 	if !e.insisted.first(&r.Key) {
@@ -105,12 +104,12 @@ func (e *Engine) insist(r, old *conntable.Record) {
 	seen := old.Version
 	old.Version = e.clock.Next()
 	if !e.retell(seen, old) {
-		e.deliverOne(r) // more has come of it meanwhile
+		e.deliverOne(r) // the entry changed meanwhile: decide again
 	}
 }
 
-// followOwner asks saru again and again what this director serves, until ctx
-// ends. Without an answer nothing is known, and versions decide.
+// followOwner polls saru for this director's buckets until ctx ends. Without an
+// answer ownership is unknown, and versions decide.
 func (e *Engine) followOwner(ctx context.Context) error {
 	client := control.NewClient(e.saru)
 	var last error

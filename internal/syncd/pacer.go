@@ -8,9 +8,9 @@ import (
 	"saru/internal/task"
 )
 
-// A pacer keeps work on one goroutine to a share of one core: CPU time is
-// granted at the rate share, and may be saved up to burst. So within any span
-// of time t the work takes at most share*t + burst, and one slice.
+// A pacer is a token bucket for one goroutine's CPU time. It fills at the rate
+// share, up to burst. In any period t the work uses at most share*t + burst, plus
+// one slice.
 type pacer struct {
 	share   float64
 	burst   time.Duration
@@ -25,10 +25,10 @@ func newPacer(share float64, burst time.Duration, cpu func() time.Duration) *pac
 	return &pacer{share: share, burst: burst, cpu: cpu, granted: burst}
 }
 
-// start begins to count, from now on the calling thread.
+// start begins to measure the calling thread.
 func (p *pacer) start() { p.at, p.cpuAt = time.Now(), p.cpu() }
 
-// account grants what time brought and charges what was used.
+// account credits the elapsed time and charges the CPU time used.
 func (p *pacer) account() {
 	now, cpu := time.Now(), p.cpu()
 	used := cpu - p.cpuAt
@@ -37,8 +37,8 @@ func (p *pacer) account() {
 	p.at, p.cpuAt = now, cpu
 }
 
-// afford waits until d, or all that can be saved, is granted. It reports
-// whether ctx is still alive.
+// afford waits until the budget reaches d, or burst if that is less. It returns
+// false if ctx ended.
 func (p *pacer) afford(ctx context.Context, d time.Duration) bool {
 	p.account()
 	d = min(d, p.burst)

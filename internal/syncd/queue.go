@@ -7,32 +7,30 @@ import (
 	"saru/conntable"
 )
 
-// laterChunk is how much of what can wait is taken at once, so that what
-// cannot does not wait behind it.
+// laterChunk bounds the refreshes taken at once, so that they do not delay urgent
+// updates.
 const laterChunk = flushChunk
 
-// manyWait is how many may wait before a queue looks whether they still do.
+// manyWait is the length above which a queue is pruned.
 const manyWait = 1 << 20
 
-// A queue holds entries that wait for one reader. The table sees to it that
-// none waits twice. But one that dies meanwhile leaves its place here, and if the
-// reader stands still, so do all that follow it. Where many wait, those are
-// dropped whenever there are twice as many as the last time: so there are never
-// more than manyWait, or twice what the table holds.
+// A queue holds references to entries for one reader. The table ensures that no
+// entry is queued twice. An entry that expires leaves a stale reference, and these
+// pile up while the reader is blocked. So a long queue is pruned whenever it has
+// doubled. It never exceeds manyWait or twice the table's size, whichever is more.
 //
-// It has two lanes. What is new and what closes goes first; refreshes, which
-// only say that a connection lives on, wait as long as there is anything else.
-// An entry in the second lane that changes is put into the first, too; the
-// reader finds it done when its other turn comes.
+// A queue has two lanes. New connections and state changes are urgent and go first.
+// Refreshes only extend a deadline, and go after them. If an entry in the second
+// lane changes, it is added to the first too; the reader skips it the second time.
 type queue struct {
 	table *conntable.Table
 	kind  conntable.Queue
 
 	mu        sync.Mutex
-	many      int // that wait, before it is looked whether they do
+	many      int // length above which to prune
 	first     lane
 	later     lane
-	overtaken int // of those that wait in later; never more
+	overtaken int // entries also pushed to first; at most the length of later
 	waiters   []waiter
 	full      chan struct{} // has a token while there may be something to read
 }
@@ -59,15 +57,15 @@ func (l *lane) push(ref conntable.Ref) {
 	l.pushed++
 }
 
-// take appends up to n of those that wait to buf.
+// take moves up to n references to the end of buf.
 func (l *lane) take(buf []conntable.Ref, n int) []conntable.Ref {
 	n = min(n, len(l.refs))
 	buf = append(buf, l.refs[:n]...)
 	l.taken += uint64(n)
 	rest := l.refs[n:]
 	if len(rest) <= n {
-		// Few move to the front, to use that room again. To move many at each turn
-		// would take the square of their number.
+		// Move a short rest to the front, to reuse the buffer. Moving a long one every
+		// time would take quadratic time.
 		rest = l.refs[:copy(l.refs, rest)]
 	}
 	l.refs = rest
@@ -89,7 +87,7 @@ func (q *queue) push(ref conntable.Ref) {
 	q.signal()
 }
 
-// pushLater pushes what can wait.
+// pushLater pushes an entry that is not urgent.
 func (q *queue) pushLater(ref conntable.Ref) {
 	q.mu.Lock()
 	q.later.push(ref)
@@ -98,8 +96,8 @@ func (q *queue) pushLater(ref conntable.Ref) {
 	q.signal()
 }
 
-// overtake puts an entry that waits, and may wait as one that can, before
-// those.
+// overtake adds a queued entry to the urgent lane, in case it waits among the
+// refreshes.
 func (q *queue) overtake(ref conntable.Ref) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -120,7 +118,7 @@ func (q *queue) signal() {
 	}
 }
 
-// idle reports whether nothing waits or is being dealt with.
+// idle reports whether no entry is waiting or in progress.
 func (q *queue) idle() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -138,8 +136,8 @@ func (q *queue) size() int {
 	return len(q.first.refs) + len(q.later.refs)
 }
 
-// swap takes all that cannot wait, in order, then some of the rest, into the
-// room of buf. The next swap may come when all of it is finished.
+// swap returns all urgent entries in order, then up to laterChunk others. The queue
+// keeps buf for reuse. The caller must finish all entries before the next swap.
 func (q *queue) swap(buf []conntable.Ref) []conntable.Ref {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -154,15 +152,15 @@ func (q *queue) swap(buf []conntable.Ref) []conntable.Ref {
 	return refs
 }
 
-// firsts is how many of those taken and not finished could not wait. They are
-// the first of them.
+// firsts returns how many of the unfinished entries from swap are urgent. They come
+// first in its result.
 func (q *queue) firsts() int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return int(q.first.taken - q.first.done)
 }
 
-// finish says that the next n of those taken are dealt with.
+// finish marks the next n entries from swap as done.
 func (q *queue) finish(n int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -170,8 +168,7 @@ func (q *queue) finish(n int) {
 	q.wake()
 }
 
-// wake lets those go on that wait for nothing any more. q.mu is held, here and
-// for prune.
+// wake releases the waiters whose entries are all done. q.mu must be held.
 func (q *queue) wake() {
 	keep := q.waiters[:0]
 	for _, w := range q.waiters {
@@ -184,7 +181,8 @@ func (q *queue) wake() {
 	q.waiters = keep
 }
 
-// prune drops those that wait for nothing, if many wait.
+// prune drops stale and duplicate references if the queue is long. q.mu must be
+// held.
 func (q *queue) prune() {
 	if len(q.first.refs)+len(q.later.refs) <= q.many {
 		return
@@ -201,13 +199,13 @@ func (q *queue) prune() {
 			q.table.Unmark(ref, q.kind)
 		}
 	}
-	q.overtaken = 0 // those were dropped from later
+	q.overtaken = 0 // the duplicates were dropped from later
 	q.many = max(manyWait, 2*(len(q.first.refs)+len(q.later.refs)))
 	q.wake()
 }
 
-// prune keeps those that wait. The numbers in upTo, in order, say what was
-// pushed before something, and go on to.
+// prune drops entries that no longer wait. upTo holds positions in the lane,
+// ascending, and is adjusted to match.
 func (l *lane) prune(waits func(conntable.Ref) bool, upTo []*uint64) {
 	refs := l.refs
 	l.refs = refs[:0]
@@ -226,7 +224,7 @@ func (l *lane) prune(waits func(conntable.Ref) bool, upTo []*uint64) {
 	}
 }
 
-// flushed waits until all that was pushed before is dealt with.
+// flushed waits until all entries pushed so far are done.
 func (q *queue) flushed(ctx context.Context) error {
 	q.mu.Lock()
 	if q.idleLocked() {
@@ -244,7 +242,7 @@ func (q *queue) flushed(ctx context.Context) error {
 	}
 }
 
-// progress returns how many entries wait, and how many were dealt with.
+// progress returns how many entries are pending, and how many are done.
 func (q *queue) progress() (waiting int, done uint64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -252,8 +250,8 @@ func (q *queue) progress() (waiting int, done uint64) {
 	return int(q.first.pushed + q.later.pushed - done), done
 }
 
-// offer puts an entry on q as res says: it was put on it now (queued), or may
-// stand on it already.
+// offer pushes a merged entry onto the lane that fits res. queued means that the
+// table has just marked it for this queue; otherwise it may be waiting already.
 func (q *queue) offer(res *conntable.Result, queued bool) {
 	switch {
 	case queued && res.Refresh:
@@ -265,8 +263,7 @@ func (q *queue) offer(res *conntable.Result, queued bool) {
 	}
 }
 
-// offerAll offers many: those that were put on queue now, or may stand on it
-// already.
+// offerAll is offer for many results, under one lock.
 func (q *queue) offerAll(results []conntable.Result, queue conntable.Queue) {
 	q.mu.Lock()
 	before := len(q.first.refs) + len(q.later.refs)
@@ -288,7 +285,7 @@ func (q *queue) offerAll(results []conntable.Result, queue conntable.Queue) {
 	}
 }
 
-// pushAll pushes those of results that were put on queue now.
+// pushAll pushes the results that the table has just marked for queue.
 func (q *queue) pushAll(results []conntable.Result, queue conntable.Queue) {
 	for i := range results {
 		if results[i].Queued&queue != 0 {

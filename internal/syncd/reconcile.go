@@ -14,22 +14,21 @@ type dumper interface {
 	Find(c *conntable.Connection) (usersync.Record, bool, error)
 }
 
-// Reconciled says what Reconcile found.
+// Reconciled holds the results of Engine.reconcile.
 type Reconciled struct {
 	Entries int // in the kernel
-	News    int // missed: told to the peers now
+	News    int // missed updates, now announced
 	Gone    int // missed expiries
-	Told    int // peers' connections that the kernel is told again
+	Told    int // peers' connections injected again
 }
 
-// reconcile makes mirror and kernel right after events may have been missed.
-// The module's listener must be hearing events already, so that what happens
-// meanwhile is not missed either.
+// reconcile repairs mirror and kernel after events may have been lost. The module's
+// listener must already run, so that concurrent changes are not lost too.
 //
-// What packets touched is told if it is newer than the mirror's; what was only
-// injected gives way to it. With mark all peers' connections are injected
-// again, for entries that the kernel's sync threads made do not tell of their
-// first packet here.
+// An entry that packets touched is announced if it is newer than the mirror's. An
+// entry that was only injected yields to the mirror. With mark, the peers'
+// untouched connections are all injected again: entries that the sync threads
+// created do not report their first local packet.
 func (e *Engine) reconcile(k dumper, mark bool) (Reconciled, error) {
 	var out Reconciled
 	before := e.versionAt(e.mono.now())
@@ -60,7 +59,8 @@ func (e *Engine) reconcile(k dumper, mark bool) (Reconciled, error) {
 	return out, e.bury(k, missing, &out)
 }
 
-// bury tells that connections of ours are gone, if they are.
+// bury looks up each missing local connection, and announces its end if the kernel
+// really lacks it.
 func (e *Engine) bury(k dumper, missing []conntable.Key, out *Reconciled) error {
 	var mirrored conntable.Record
 	for _, key := range missing {
@@ -84,7 +84,7 @@ func (e *Engine) bury(k dumper, missing []conntable.Key, out *Reconciled) error 
 	return nil
 }
 
-// compare looks at one entry of the kernel's.
+// compare reconciles one kernel entry with the mirror.
 func (e *Engine) compare(k *usersync.Record, mark bool, out *Reconciled) {
 	var m conntable.Record
 	known := e.table.Lookup(k.Key, &m)
@@ -105,7 +105,7 @@ func (e *Engine) compare(k *usersync.Record, mark bool, out *Reconciled) {
 	}
 }
 
-// missed reports whether our mirror does not know what k tells.
+// missed reports whether k has a change that the mirror's record m lacks.
 func missed(k *usersync.Record, m *conntable.Record) bool {
 	return m.Deleted || m.State != k.State || m.Dest != k.Dest || k.Remaining > m.Remaining+refreshSlack
 }

@@ -8,61 +8,58 @@ import (
 	"saru/internal/task"
 )
 
-// A connection that talks starts its timeout again with every packet, and the
-// kernel tells of it up to six times a minute. Told on as it is, a million of
-// them would cost the cluster a hundred thousand records a second to say that
-// all is as before. So:
+// Every packet restarts a connection's timeout, and the kernel reports an active
+// connection up to six times a minute. For a million connections that would be
+// 100,000 records a second without any change of state. So:
 //
-//   - A refresh, a record that differs from what the peers know in nothing but
-//     when the entry dies, is told to them only if what they were told last
-//     falls below half of the timeout. Else only the mirror lives longer
-//     (conntable.Table.Hear).
-//   - What the mirror knows to live longer than the peers were told is told
-//     when that falls below half, though no packet comes any more.
+//   - A refresh, which changes only the deadline, is announced only if the peers'
+//     copy has less than half of the timeout left. Otherwise it only extends the
+//     mirror's entry (conntable.Table.Hear).
+//   - An extended entry is announced when the peers' copy falls below half, even if
+//     no further packet arrives.
 //
-// So on the peers an entry that talks dies up to half its timeout early, if
-// its director is gone at that moment, and one that was silent for half its
-// timeout, when the owner has it die, to within exact.
+// If the owner fails, peers may therefore expire an active connection up to half
+// its timeout early. A connection that was idle for half its timeout expires on the
+// peers when it does on the owner, to within the constant exact.
 //
-// When the peers were told that an entry dies is not kept: it is version plus
-// timeout.
+// The peers' deadline is not stored: it is version plus timeout.
 
 const (
-	// refreshRound is how long it takes to look for what the peers must be
-	// told; or longer, at refreshRate entries a second.
+	// refreshRound is the shortest duration of one scan for due refreshes. A scan
+	// covers at most refreshRate entries a second.
 	refreshRound = 15 * time.Second
 	refreshRate  = 100_000
 	refreshStep  = 100 * time.Millisecond
-	// refreshLeast is the timeout from which on refreshes may be held back.
+	// refreshLeast is the shortest timeout whose refreshes may be suppressed.
 	refreshLeast = 4 * refreshRound
 )
 
-// roundTime is how long a round takes in a mirror of so many entries,
-// tombstones included.
+// roundTime returns the duration of a scan over entries, tombstones included.
 func roundTime(entries int) time.Duration {
 	return max(refreshRound, time.Duration(entries)*time.Second/refreshRate)
 }
 
-// heldFrom is the timeout from which on refreshes are held back in a mirror of
-// so many entries: half of it must leave time for a round.
+// heldFrom returns the shortest timeout whose refreshes are suppressed in a mirror
+// of this size. A scan must fit into half of it.
 func heldFrom(entries int) time.Duration { return max(refreshLeast, 2*roundTime(entries)) }
 
-// entries is how many the mirror has, tombstones included.
+// entries returns the mirror's size, tombstones included.
 func (e *Engine) entries() int { return e.table.Len() + e.table.Tombstones() }
 
-// vouched reports whether r is of a version that the peers were told by us.
+// vouched reports whether r has a version of this node, other than that of a found
+// entry.
 func (e *Engine) vouched(r *conntable.Record) bool {
 	return r.Version.Node == e.self && r.Version.Clock >= conntable.LiveClock
 }
 
-// told returns for how long the peers were told that an entry of ours lives.
+// told returns the time left on the peers' copy of our entry r.
 func (e *Engine) told(r *conntable.Record) time.Duration {
 	age := int64(e.clock.Now() - r.Version.Clock)
 	return r.Timeout - time.Duration(age)*time.Microsecond
 }
 
-// tellInTime walks the mirror, round after round, and tells the peers what
-// they must hear of lest an entry dies there before it does here.
+// tellInTime scans the mirror until ctx ends, and refreshes entries before peers
+// would expire them.
 func (e *Engine) tellInTime(ctx context.Context) error {
 	recs := make([]conntable.Record, 512)
 	var c conntable.Cursor
@@ -89,21 +86,22 @@ func (e *Engine) tellInTime(ctx context.Context) error {
 	return nil
 }
 
-// digestsNear reports whether all nodes make digests at about this moment. What is
-// told in time has a version of some time ago, so it belongs to digests of the
-// past at once, and must not be under way to a peer then.
+// digestsNear reports whether all nodes make digests at about this moment. A
+// delayed refresh has a past version and so changes past digests at once. It must
+// not be in flight while they are made.
 func digestsNear(now uint64) bool {
 	_, in := nextDigest(now)
 	return in < refreshStep/2 || in > digestEvery-refreshStep/2
 }
 
-// refreshShare is how many entries to look at in a step.
+// refreshShare returns how many entries to scan in one step.
 func (e *Engine) refreshShare() int {
 	const perSecond = int(time.Second / refreshStep)
 	return min(e.entries()/int(refreshRound/refreshStep)+1, refreshRate/perSecond)
 }
 
-// tellOnce tells of r if it is time, as of its last packet (lastpacket.go).
+// tellOnce announces r if its refresh is due. The version is the time of its last
+// packet (lastpacket.go).
 func (e *Engine) tellOnce(r *conntable.Record) {
 	if r.Deleted || !e.vouched(r) || r.Timeout < refreshLeast {
 		return

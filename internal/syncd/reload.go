@@ -8,8 +8,8 @@ import (
 	"saru/internal/task"
 )
 
-// A reloader reads the configuration again when it is asked to, puts in force
-// what can be, and says what cannot. It is a task.
+// A reloader rereads the configuration on request. It applies the changes that it
+// can, and logs those that need a restart. It is a task.
 type reloader struct {
 	Options
 	log    *slog.Logger
@@ -34,8 +34,7 @@ func (r *reloader) Ready() <-chan struct{} { return task.Func{}.Ready() }
 
 func (r *reloader) String() string { return "reload" }
 
-// reload puts in force what can be of the configuration as it is now. One
-// that is not good changes nothing.
+// reload reads and applies the configuration. An invalid one changes nothing.
 func (r *reloader) reload() {
 	s, err := Load(r.Config)
 	if err != nil {
@@ -71,7 +70,7 @@ func (r *reloader) setLevel(l slog.Level) {
 	}
 }
 
-// needRestart names what differs and cannot be changed in a running daemon.
+// needRestart returns the changed keys that a running daemon cannot apply.
 func needRestart(a, b *Settings) (keys []string) {
 	for _, x := range []struct {
 		key string
@@ -96,7 +95,8 @@ func needRestart(a, b *Settings) (keys []string) {
 	return keys
 }
 
-// interfaceOf is its name: the rest of it changes by itself.
+// interfaceOf returns the sync interface's name. Its other attributes are not
+// configuration.
 func interfaceOf(s *Settings) string {
 	if s.UDP.Interface == nil {
 		return ""

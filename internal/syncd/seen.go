@@ -6,10 +6,10 @@ import (
 	"saru/conntable"
 )
 
-// A seen is a set of keys that may also claim to have a key that was never
-// added (B. Bloom, "Space/time trade-offs in hash coding with allowable
-// errors", 1970). With 16 bits for each key it does so for 5 in 1,000, and
-// for others the next time, since each seen hashes in its own way.
+// A seen is a Bloom filter of keys (B. Bloom, "Space/time trade-offs in hash coding
+// with allowable errors", 1970). With 16 bits per key, at most 5 lookups in 1,000
+// are false positives. Each filter has its own seed, so they hit other keys the
+// next time.
 type seen struct {
 	seed maphash.Seed
 	bits []uint64
@@ -47,7 +47,7 @@ func (s *seen) has(k *conntable.Key) bool {
 	return true
 }
 
-// next makes another hash of one (the finaliser of SplitMix64).
+// next derives another hash from h (the finaliser of SplitMix64).
 func next(h uint64) uint64 {
 	h += 0x9e3779b97f4a7c15
 	h = (h ^ h>>30) * 0xbf58476d1ce4e5b9

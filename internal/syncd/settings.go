@@ -19,7 +19,7 @@ import (
 	"saru/syncproto/peer"
 )
 
-// DefaultConfigPath is where the configuration is unless told otherwise.
+// DefaultConfigPath is the default location of the configuration.
 const DefaultConfigPath = "/etc/saru/syncd.toml"
 
 // A File is syncd.toml as it is written. The reference file of the package
@@ -57,7 +57,7 @@ type File struct {
 	} `toml:"control"`
 }
 
-// DefaultFile is what holds for keys that the file does not have.
+// DefaultFile returns the defaults for keys that the file omits.
 func DefaultFile() File {
 	var f File
 	f.Sync.Group = peer.DefaultGroup.String()
@@ -74,7 +74,7 @@ func DefaultFile() File {
 	return f
 }
 
-// Settings are a File that was found good.
+// Settings are a validated File.
 type Settings struct {
 	Node    string
 	unnamed bool // Node is only the host name; see name
@@ -91,11 +91,11 @@ type Settings struct {
 	Level   slog.Level // info or debug
 }
 
-// maxDefer is what a client's first packet may be late: far below the second
-// after which it is sent again.
+// maxDefer bounds the delay of a client's first packet. It is far below the second
+// after which the client retransmits.
 const maxDefer = 200 * time.Millisecond
 
-// maxLimit is what the table's references can name.
+// maxLimit is the most entries that the table can address.
 const maxLimit = 1 << 30
 
 // name returns the name of a node that peers reach at addr.

@@ -13,9 +13,9 @@ func (e *Engine) noteSleep() {
 	}
 }
 
-// sleptThrough reports whether no packet may have come to the kernel's entry k since
-// this machine was suspended. The kernel lets it live too long by that time, so it
-// is no news that it does.
+// sleptThrough reports whether the kernel's entry k may have been idle since before
+// this machine was suspended. Its deadline is then too late by the length of the
+// suspension, and must not be announced.
 func (e *Engine) sleptThrough(k *Entry) bool {
 	woke := e.woke.Load()
 	return woke != nil && k.Timeout-k.Remaining >= time.Since(*woke)

@@ -23,21 +23,20 @@ const (
 )
 
 const (
-	// switchLimit is how long Inject waits for another kernel when one is
-	// going away.
+	// switchLimit is how long Inject waits for the next Kernel during a switch.
 	switchLimit = 5 * time.Second
-	// tapAgain is how long to wait after a tap that could not be opened.
+	// tapAgain is the pause after a failure to open the tap.
 	tapAgain = 5 * time.Second
 )
 
-// A source is the Kernel of an Engine: the module or the tap, changing between
-// them as the module is loaded and unloaded. It is a task.
+// A source is the Kernel of an Engine. It switches between the module and the tap
+// as the module is loaded and unloaded. It is a task.
 //
-// No connection is lost in a change, for of two kernels that hear one begins
-// before the other is heard out, and then mirror and kernel are compared:
+// A switch loses no connection: the new Kernel starts to capture first, and then
+// the kernel's table is compared with the mirror.
 //
-//	tap -> module   listen to events, take no more records of the tap, dump
-//	module -> tap   start the tap, read /proc for what came between
+//	tap -> module   listen to events, ignore the tap's records, dump the table
+//	module -> tap   start the tap, read /proc for connections made in the gap
 type source struct {
 	log     *slog.Logger
 	mode    string
@@ -54,8 +53,8 @@ type active struct {
 	Kernel
 	module *moduleKernel
 	tap    *tapKernel
-	before KernelStats   // of those before it
-	over   chan struct{} // closed when another one took its place
+	before KernelStats   // totals of its predecessors
+	over   chan struct{} // closed when it is replaced
 }
 
 // openSource opens the kernel that mode names; stateFile and keep are for the
@@ -85,7 +84,7 @@ func openSource(log *slog.Logger, mode, stateFile string, keep bool, engine *Eng
 	return s, nil
 }
 
-// unavailable says that source = "module" cannot be had.
+// unavailable explains why source = "module" cannot be used.
 func unavailable(err error) error {
 	if errors.Is(err, usersync.ErrNotLoaded) || errors.Is(err, usersync.ErrVersion) {
 		// DKMS may still be building it for a new kernel.
@@ -94,7 +93,7 @@ func unavailable(err error) error {
 	return err
 }
 
-// change puts k in the place of the kernel in use. One goroutine calls it.
+// change replaces the kernel in use with k. Only one goroutine calls it.
 func (s *source) change(k *active) {
 	k.over = make(chan struct{})
 	old := s.now.Load()
@@ -141,14 +140,14 @@ func (s *source) useTap() error {
 
 func (s *source) useNothing(why string) { s.change(&active{Kernel: absent{why}}) }
 
-// captured hands on what the tap tells, unless the module tells it.
+// captured passes the tap's reports to the engine, unless the module is in use.
 func (s *source) captured(c *conntable.Connection) {
 	if a := s.now.Load(); a == nil || a.module == nil {
 		s.engine.Captured(c)
 	}
 }
 
-// Run hears the kernel until ctx ends.
+// Run captures until ctx ends.
 func (s *source) Run(ctx context.Context) error {
 	for first := true; ctx.Err() == nil; first = false {
 		var err error
@@ -180,8 +179,8 @@ func (s *source) ready() {
 	}
 }
 
-// runModule hears the module until ctx ends or it is unloaded. Then the next
-// kernel is in use.
+// runModule captures from the module until ctx ends or the module is unloaded.
+// After an unload it switches to the next Kernel.
 func (s *source) runModule(ctx context.Context, m *moduleKernel, mark bool) error {
 	s.log.Info("the kernel module is the source")
 	s.ready()
@@ -208,8 +207,8 @@ func (s *source) withoutModule() error {
 	return nil
 }
 
-// runTap hears the tap until ctx ends, it fails, or the module was loaded.
-// Then the module is in use.
+// runTap captures from the tap until ctx ends, the tap fails, or the module is
+// loaded and takes over.
 func (s *source) runTap(ctx context.Context, t *tapKernel, gap bool) error {
 	g, tctx := errgroup.WithContext(ctx)
 	tctx, stop := context.WithCancel(tctx)
@@ -274,8 +273,8 @@ func (s *source) wait(ctx context.Context) error {
 	return nil
 }
 
-// fillGap tells the peers of connections that were made while neither module
-// nor tap heard.
+// fillGap announces connections that were made while neither the module nor the tap
+// captured.
 func (s *source) fillGap(ctx context.Context, t *tapKernel) {
 	found := 0
 	err := t.Entries(func() error { return ctx.Err() }, func(k *Entry) {
@@ -293,7 +292,7 @@ func (s *source) fillGap(ctx context.Context, t *tapKernel) {
 	s.log.Info("read the kernel's table after the module was unloaded", "news", found)
 }
 
-// close closes what is in use. Run must have returned.
+// close closes the kernel in use and the watcher. Run must have returned.
 func (s *source) close() error {
 	var errs []error
 	if a := s.now.Load(); a != nil && a.module != nil {
@@ -307,8 +306,8 @@ func (s *source) close() error {
 	return errors.Join(errs...)
 }
 
-// Inject gives conns to the kernel in use; if that goes away meanwhile, to the
-// next one.
+// Inject gives conns to the kernel in use. If that is replaced meanwhile, Inject
+// retries with its successor.
 func (s *source) Inject(conns []conntable.Connection) error {
 	return s.do(func(k Kernel) error { return k.Inject(conns) })
 }
@@ -318,8 +317,8 @@ func (s *source) Delete(c conntable.Connection) error {
 	return s.do(func(k Kernel) error { return k.Delete(c) })
 }
 
-// Settle waits for the kernel in use. One that goes away does all that it was
-// given before (ipvs.Tap.Close).
+// Settle waits for the kernel in use. A replaced one finishes its pending
+// injections when it closes (ipvs.Tap.Close).
 func (s *source) Settle(ctx context.Context) error { return s.now.Load().Settle(ctx) }
 
 func (s *source) Lost() uint64 { return s.now.Load().Lost() }
@@ -349,7 +348,7 @@ func (s *source) Entries(pace func() error, fn func(*Entry)) error {
 	return s.now.Load().Entries(pace, fn)
 }
 
-// Services tells what IPVS is configured for.
+// Services returns the IPVS configuration.
 func (s *source) Services() (Services, error) { return s.now.Load().Services() }
 
 // Stats returns the state of the kernel in use, and the counters of all so far.

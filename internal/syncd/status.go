@@ -20,8 +20,8 @@ type Status struct {
 	Source      string            `json:"source"`             // how the kernel is read: daemon or module
 	Degraded    string            `json:"degraded,omitempty"` // why mirroring does not work; saru acts on it
 	Waiting     string            `json:"waiting,omitempty"`  // what the network lacks for syncd to start
-	NotCovered  []string          `json:"not_covered"`        // what cannot be had this way
-	Warnings    []string          `json:"warnings,omitempty"` // of the peers and the ways to them
+	NotCovered  []string          `json:"not_covered"`        // limits of this source
+	Warnings    []string          `json:"warnings,omitempty"` // for the operator
 	Filter      string            `json:"filter,omitempty"`   // services that are mirrored; empty: all
 	Filtered    uint64            `json:"filtered"`           // records of other services
 	UptimeS     float64           `json:"uptime_s"`
@@ -34,19 +34,19 @@ type Status struct {
 	Sent        SentCounts        `json:"sent"`
 	Defer       *DeferCounts      `json:"defer,omitempty"`  // null: off
 	Legacy      *LegacyStatus     `json:"legacy,omitempty"` // null: off
-	Records     map[string]uint64 `json:"records"`          // the peers' records, by what became of them
-	Drops       map[string]uint64 `json:"drops,omitempty"`  // what was discarded, by reason
+	Records     map[string]uint64 `json:"records"`          // the peers' records, by outcome
+	Drops       map[string]uint64 `json:"drops,omitempty"`  // discards, by reason
 }
 
 // ConnectionCounts says how many connections are where.
 type ConnectionCounts struct {
 	Mirror     int `json:"mirror"`
-	Kernel     int `json:"kernel"` // counted at real servers; what is not bound to one is not in it
+	Kernel     int `json:"kernel"` // counted at real servers, so without unbound entries
 	Tombstones int `json:"tombstones"`
 	Limit      int `json:"limit"`   // of the mirror
 	Buckets    int `json:"buckets"` // of the kernel's table
-	// Told last by this node: over all directors each connection counts once.
-	Owned     int `json:"owned"`           // those of Active, Inactive and Templates
+	// Connections that this node announced last. Each counts once in the cluster.
+	Owned     int `json:"owned"`           // sum of Active, Inactive and Templates
 	Active    int `json:"owned_active"`    // as real servers count them
 	Inactive  int `json:"owned_inactive"`  // likewise
 	Templates int `json:"owned_templates"` // of persistence
@@ -56,8 +56,8 @@ type ConnectionCounts struct {
 // average.
 const crowdedAt = 2
 
-// crowded says if the kernel's table has too few buckets for what it holds or
-// is about to.
+// crowded returns a warning if the kernel's table has too few buckets for its own
+// or the mirror's connections.
 func (c *ConnectionCounts) crowded() string {
 	n := max(c.Mirror, c.Kernel)
 	if c.Buckets == 0 || n <= crowdedAt*c.Buckets {
@@ -67,10 +67,10 @@ func (c *ConnectionCounts) crowded() string {
 		"set 'options ip_vs conn_tab_bits=20' in /etc/modprobe.d/ip_vs.conf, drain, and reload the module", c.Buckets, n)
 }
 
-// fullAt is at how many hundredths of its limit the mirror is nearly full.
+// fullAt is the percentage of its limit at which the mirror is nearly full.
 const fullAt = 95
 
-// full says if the mirror has no room for new connections, or soon will not.
+// full returns a warning if the mirror is full or nearly full.
 func (c *ConnectionCounts) full() string {
 	n := c.Mirror + c.Tombstones
 	if n == 0 || int64(n)*100 < int64(c.Limit)*fullAt {
@@ -80,42 +80,42 @@ func (c *ConnectionCounts) full() string {
 		"connections. Set kernel.limit higher, at 60 bytes an entry, and restart syncd", n, c.Limit)
 }
 
-// KernelCounts says what passed between us and the kernel, in records.
+// KernelCounts counts the records exchanged with the kernel.
 type KernelCounts struct {
 	Captured   uint64 `json:"captured"`
-	Found      uint64 `json:"found"` // held by the kernel when we started
+	Found      uint64 `json:"found"` // unreported entries, found at start or by the audit
 	Injected   uint64 `json:"injected"`
 	Drops      uint64 `json:"drops"` // the kernel lost them or did not take them
 	Reinjected uint64 `json:"reinjected"`
 	HeldBack   uint64 `json:"held_back"` // records not injected since their real server was unknown here
-	Shed       uint64 `json:"shed"`      // connections of ours that a full mirror did not take, and any that it gave up for others
+	Shed       uint64 `json:"shed"`      // local connections that a full mirror refused, plus all evictions
 	Waiting    int    `json:"waiting"`
 }
 
-// OwnershipStatus says how it is known which connections are active here.
+// OwnershipStatus says how syncd knows which connections are active here.
 type OwnershipStatus struct {
-	Known     bool   `json:"known"`     // saru tells; else versions decide
-	Shares    int    `json:"shares"`    // of how many shares
+	Known     bool   `json:"known"`     // saru reports it; else versions decide
+	Shares    int    `json:"shares"`    // shares that saru reports
 	Contested uint64 `json:"contested"` // peers' records refused, of connections that are served here
 }
 
-// TemplateCounts says how often two directors had chosen different real
-// servers for one client, and how often that was left alone since too many
-// were being mended.
+// TemplateCounts says how often two directors chose different real servers for one
+// client, and how many of these conflicts were skipped because too many were
+// pending.
 type TemplateCounts struct {
 	Conflicts uint64 `json:"conflicts"`
 	Left      uint64 `json:"left"`
 }
 
-// SentCounts says what the peers were told.
+// SentCounts counts announcements to the peers.
 type SentCounts struct {
 	Datagrams  uint64 `json:"datagrams"`
 	Records    uint64 `json:"records"`
-	Suppressed uint64 `json:"suppressed"` // refreshes that the peers need not hear of
-	Retold     uint64 `json:"retold"`     // connections told again lest the peers let them die
-	Handshakes uint64 `json:"handshakes"` // half-open connections told since saru gave buckets away
-	// How long it takes to look through the mirror for what the peers must be
-	// told: a refresh may come so much late.
+	Suppressed uint64 `json:"suppressed"` // refreshes that were not announced
+	Retold     uint64 `json:"retold"`     // connections refreshed before peers would expire them
+	Handshakes uint64 `json:"handshakes"` // half-open connections announced because saru gave buckets away
+	// RoundS is the duration of one scan for due refreshes. A refresh may be late by
+	// as much.
 	RoundS float64 `json:"refresh_round_s"`
 }
 
@@ -265,7 +265,7 @@ func (st *Status) verdict() string {
 	return s
 }
 
-// number is n of what, in words.
+// number formats a count with its noun, in the plural if needed.
 func number(n int, what string) string {
 	if n == 1 {
 		return "1 " + what
@@ -304,7 +304,7 @@ func (st *Status) printPeers(w io.Writer) {
 	}
 }
 
-// peerState is how p is, and how far a pull from it has come.
+// peerState formats p's state, with the progress of a running pull.
 func peerState(p *peer.PeerStatus) string {
 	if p.State != "pulling" || p.PullTotal == 0 {
 		return p.State

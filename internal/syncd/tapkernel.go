@@ -22,13 +22,13 @@ type tapKernel struct {
 	lister
 }
 
-// A lister reads what IPVS is configured for.
+// A lister reads the IPVS configuration.
 type lister struct {
 	client *ipvs.Client
 }
 
-// openTap starts the sync threads, which tell captured. stateFile keeps what
-// must be put back.
+// openTap starts the sync threads, which report to captured. stateFile keeps the
+// kernel settings to restore.
 func openTap(log *slog.Logger, stateFile string, keep bool, captured func(*conntable.Connection)) (*tapKernel, error) {
 	tap, err := ipvs.OpenTap(log, ipvs.Config{OnRecord: captured, StateFile: stateFile, Keep: keep})
 	if err != nil {
@@ -66,7 +66,7 @@ func (k *tapKernel) Stats() KernelStats {
 	return st
 }
 
-// malformed names what a decoder dropped, and how often.
+// malformed returns a decoder's drop counts by reason.
 func malformed(c *kernelsync.Counts) map[string]uint64 {
 	return map[string]uint64{
 		"kernel_short": c.Short, "kernel_size": c.Size, "kernel_sync_id": c.SyncID, "kernel_record": c.Record,
@@ -76,7 +76,7 @@ func malformed(c *kernelsync.Counts) map[string]uint64 {
 	}
 }
 
-// notCovered is what the sync threads and /proc cannot give.
+// notCovered lists the limits of the sync threads and /proc.
 var notCovered = []string{
 	"half-open connections (except TCP while saru moves buckets) and one-packet UDP: the kernel does not report them",
 	"overflows of the kernel's sync queue (net.ipv4.vs.sync_qlen_max): they have no counter, and only the audit finds them",
@@ -122,8 +122,8 @@ func target(s *ipvs.Service, d *ipvs.Dest) Target {
 	return Target{Virtual: s.Addr, FWMark: s.FWMark, Protocol: s.Protocol, Dest: d.Addr}
 }
 
-// Entries reads the kernel's table, and adds what that does not tell as well
-// as the services know it: the forwarding method, and the timeout.
+// Entries reads the kernel's table from /proc. It derives the forwarding method,
+// timeout and mark from the services, because /proc omits them.
 func (k *tapKernel) Entries(pace func() error, fn func(*Entry)) error {
 	known, err := k.knownServices()
 	if err != nil {
@@ -140,7 +140,7 @@ func (k *tapKernel) Entries(pace func() error, fn func(*Entry)) error {
 	})
 }
 
-// known is what the services tell of entries that /proc shows.
+// known holds the service settings that complete the entries from /proc.
 type known struct {
 	forward map[Target]uint32
 	marks   map[netip.AddrPort]uint32       // of fwmark services, by real server; its port may be 0
@@ -174,15 +174,15 @@ func (k lister) knownServices() (*known, error) {
 	return out, err
 }
 
-// learn takes in what a service tells of its templates.
+// learn records a service's persistence settings.
 func (k *known) learn(s *ipvs.Service) {
 	if s.PEName != "" {
 		k.engines[templateOf(s)] = true
 	}
 	if s.Flags&ipvs.ServicePersistent != 0 {
-		// FTP and port 0 of one address have their templates in common, whose
-		// timeout is that of the service that a client came to first. Nobody
-		// loses his real server by the longer one.
+		// FTP and port 0 of one address share their templates. A template has the
+		// timeout of the service that the client used first. Take the longer one, so
+		// that no client loses its real server.
 		key := templateOf(s)
 		k.persist[key] = max(k.persist[key], time.Duration(s.Timeout)*time.Second)
 	}
@@ -191,10 +191,10 @@ func (k *known) learn(s *ipvs.Service) {
 // portFTP is FTPPORT of include/net/ip_vs.h.
 const portFTP = 21
 
-// templateOf returns what the templates of a service have in common: protocol,
-// address and port; no port for FTP and for services of all ports; and for a
-// mark the mark in the first four bytes of an address of its family, without
-// protocol (net/netfilter/ipvs/ip_vs_core.c, ip_vs_sched_persist).
+// templateOf returns the part of the key that a service's templates share:
+// protocol, address and port. The port is 0 for FTP and for services on all ports.
+// A fwmark service has no protocol, and its mark in the first four bytes of the
+// address (net/netfilter/ipvs/ip_vs_core.c, ip_vs_sched_persist).
 func templateOf(s *ipvs.Service) conntable.Key {
 	if s.FWMark == 0 {
 		virtual := s.Addr
@@ -211,8 +211,8 @@ func templateOf(s *ipvs.Service) conntable.Key {
 	return conntable.Key{Virtual: netip.AddrPortFrom(netip.AddrFrom4([4]byte(mark[:])), 0), Template: true}
 }
 
-// isCall reports whether c is a persistence engine's template. /proc tells its
-// data, or where it comes from, but not both.
+// isCall reports whether c is a persistence engine's template. /proc shows either
+// its data or its origin, never both.
 func (k *known) isCall(c *conntable.Connection) bool {
 	return k.engines[withoutClient(&c.Key)]
 }
@@ -238,7 +238,7 @@ func (k *known) complete(c *conntable.Connection) {
 		}
 	}
 	if !ok {
-		fwd = conntable.FlagFwdGate // harmless: it forwards to whom it says, unchanged
+		fwd = conntable.FlagFwdGate // harmless: packets go to Dest unchanged
 	}
 	c.Flags |= fwd
 	switch {
@@ -253,9 +253,9 @@ func (k *known) complete(c *conntable.Connection) {
 	}
 }
 
-// markOf returns the mark of the fwmark service that has c's real server, or 0
-// if none has, or c may be of a service of all ports. A real server's port 0
-// stands for whatever the client called.
+// markOf returns the mark of the fwmark service that has c's real server. It
+// returns 0 if there is none, or if c may belong to a service on all ports. A real
+// server's port 0 stands for the port that the client used.
 func (k *known) markOf(c *conntable.Connection) uint32 {
 	if mark := k.marks[c.Dest]; mark != 0 {
 		return mark
@@ -314,7 +314,7 @@ var tcpTimeouts = [...]time.Duration{2, 15 * 60, 2 * 60, 60, 2 * 60, 2 * 60, 10,
 // (net/netfilter/ipvs/ip_vs_proto_sctp.c, sctp_timeouts).
 var sctpTimeouts = [...]time.Duration{2, 60, 60, 60, 60, 60, 60, 60, 15 * 60, 60, 60, 60, 10, 10}
 
-// timeout is the kernel's for a state, 0 if that is not known.
+// timeout returns the kernel's timeout for a state, or 0 if it is unknown.
 func (k *known) timeout(protocol uint8, state uint16) time.Duration {
 	switch {
 	case protocol == protoTCP && state == tcpEstablished:
@@ -327,7 +327,7 @@ func (k *known) timeout(protocol uint8, state uint16) time.Duration {
 	return defaultTimeout(protocol, state)
 }
 
-// defaultTimeout is the kernel's unless it was told otherwise.
+// defaultTimeout returns the kernel's default timeout for a state.
 func defaultTimeout(protocol uint8, state uint16) time.Duration {
 	switch {
 	case protocol == protoTCP && int(state) < len(tcpTimeouts):

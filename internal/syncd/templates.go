@@ -8,46 +8,42 @@ import (
 )
 
 const (
-	// templatesEvery is how often the templates being replaced are looked at.
+	// templatesEvery is how often replacements advance.
 	templatesEvery = time.Second
-	// templateGone is for how long to wait until a deleted template is gone;
-	// twice that when it was not in time, but no longer, for meanwhile the
-	// client has no template.
+	// templateGone is how long to wait for a deleted template to vanish. Retries wait
+	// twice as long but no longer, because the client has no template meanwhile.
 	templateGone = 3 * time.Second
-	// templateTries is how often to try, with pauses that double from
-	// templateGone on.
+	// templateTries bounds the attempts. The pause between them starts at
+	// templateGone and doubles.
 	templateTries = 5
 	// templateDone is how long a replacement is remembered. The kernel keeps a
-	// template with a connection for 60 s whatever it is told, and tells of it
-	// anew when it should have died (ip_vs_conn.c, ip_vs_conn_expire).
+	// template that has a connection for 60 s despite a deletion, and reports it
+	// again when it should have expired (ip_vs_conn.c, ip_vs_conn_expire).
 	templateDone = time.Minute
-	// maxTemplates bounds the templates being replaced. All clients of a director
-	// may have another real server when it was cut off for a while. What is left
-	// waits for an audit.
+	// maxTemplates bounds the concurrent replacements. After a director was cut off,
+	// all its clients may have another real server. The excess waits for an audit.
 	maxTemplates = 1 << 16
 )
 
-// templates are those that the kernel holds with another real server than the
-// mirror, since two directors chose for one client. The kernel ignores the
-// real server of a record for a template that it has, so the old one has to go
-// first: delete, wait, inject. Whether that worked is for the audit to see,
-// which begins anew.
+// templates tracks templates whose real server differs between kernel and mirror,
+// because two directors scheduled the same client. The kernel never changes an
+// existing template's real server. So a replacement has three steps: delete, wait,
+// inject. The audit checks the result, and starts again if needed.
 type templates struct {
 	mu        sync.Mutex
 	replaced  map[conntable.Key]*replacement
 	conflicts uint64
-	left      uint64 // conflicts left alone since too many were being mended
+	left      uint64 // conflicts skipped because of maxTemplates
 }
 
 type replacement struct {
 	old     conntable.Connection
 	deleted time.Time // zero: not yet
 	told    time.Time // when the new one was injected; zero: not yet
-	tries   int       // that came to nothing
+	tries   int       // failed attempts
 }
 
-// replaceTemplate begins to replace old, a template of the kernel, by what the
-// mirror has.
+// replaceTemplate starts to replace the kernel's template old with the mirror's.
 func (e *Engine) replaceTemplate(old conntable.Connection) {
 	t := &e.templates
 	t.mu.Lock()
@@ -67,17 +63,17 @@ func (e *Engine) replaceTemplate(old conntable.Connection) {
 	t.replaced[old.Key] = &replacement{old: old}
 }
 
-// again begins anew if the kernel still has the old one long after it was told
-// of the new one: a record was lost, or a slow kernel took the new one before
-// the old one had died.
+// again restarts the replacement if the kernel still has the old template long
+// after the injection. Either a record was lost, or a slow kernel got the new
+// template before the old one expired.
 func (r *replacement) again(old conntable.Connection, now time.Time) {
 	if !r.told.IsZero() && r.tries+1 < templateTries && now.Sub(r.told) >= templateGone<<r.tries {
 		*r = replacement{old: old, tries: r.tries + 1}
 	}
 }
 
-// replacingTemplate reports whether k is a template that is to go before it is
-// injected.
+// replacingTemplate reports whether k's injection must wait until the old template
+// is gone.
 func (e *Engine) replacingTemplate(k *conntable.Key) bool {
 	if !k.Template {
 		return false
@@ -89,7 +85,7 @@ func (e *Engine) replacingTemplate(k *conntable.Key) bool {
 	return r != nil && r.told.IsZero()
 }
 
-// replaceTemplates goes on with what replaceTemplate began.
+// replaceTemplates advances all pending replacements.
 func (e *Engine) replaceTemplates() {
 	doomed, due := e.templates.turn(time.Now())
 	for i := range doomed {
@@ -109,15 +105,15 @@ func (e *Engine) replaceTemplates() {
 	}
 }
 
-// outdated reports whether the mirror still has another real server for the
-// template c of the kernel's, told by a peer: a packet may have come meanwhile,
-// or the template is served here now.
+// outdated reports whether a peer's record in the mirror still contradicts the
+// kernel's template c. Meanwhile a packet may have arrived, or this director may
+// have become the owner.
 func (e *Engine) outdated(c *conntable.Connection) bool {
 	var r conntable.Record
 	return e.table.Lookup(c.Key, &r) && !r.Deleted && !e.isOurs(r.Version) && !e.servedHere(&r) && r.Dest != c.Dest
 }
 
-// postpone has a template deleted at the next turn.
+// postpone retries a template's deletion at the next turn.
 func (t *templates) postpone(k conntable.Key) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -153,8 +149,7 @@ func (t *templates) turn(now time.Time) (doomed []conntable.Connection, due []co
 	return doomed, due
 }
 
-// counts returns how many templates disagreed, and how many of these were left
-// alone.
+// counts returns how many templates conflicted, and how many of these were skipped.
 func (t *templates) counts() (conflicts, left uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

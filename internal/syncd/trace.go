@@ -18,7 +18,7 @@ import (
 	"saru/internal/config"
 )
 
-// A Path is which way an update passes.
+// A Path is the direction in which an update passes.
 type Path string
 
 // Paths.
@@ -34,28 +34,28 @@ const (
 var paths = []Path{PathCaptured, PathSent, PathReceived, PathInjected, PathLegacyHeard, PathLegacyTold}
 
 const (
-	// maxTracers is how many may look at a time.
+	// maxTracers bounds the concurrent trace clients.
 	maxTracers = 8
-	// traceBuffer is how many events wait for one who looks; what is more is
-	// dropped and counted.
+	// traceBuffer is each client's queue length. Further events are dropped and
+	// counted.
 	traceBuffer = 4096
-	// namesFor is how long the names of nodes are good for.
+	// namesFor is how long node names are cached.
 	namesFor = time.Second
 )
 
-// A TraceEvent is an update as it passes, or how many were dropped since the
-// event before, because whoever looks is too slow.
+// A TraceEvent is one update, or the number of updates dropped since the previous
+// event because the client is too slow.
 type TraceEvent struct {
 	At      time.Time `json:"at"`
 	Path    Path      `json:"path,omitempty"`
 	What    string    `json:"what,omitempty"` // new, change, refresh, close; or why it changed nothing: same, stale, late, full, absurd
-	Node    string    `json:"node,omitempty"` // whose version it is
+	Node    string    `json:"node,omitempty"` // the node that made its version
 	Dropped uint64    `json:"dropped,omitempty"`
 	*Conn
 }
 
-// A tracer hands on updates to those who look. It costs one atomic read while
-// nobody does.
+// A tracer copies updates to trace clients. Without clients it costs one atomic
+// read.
 type tracer struct {
 	lookers atomic.Int32
 	mu      sync.Mutex
@@ -76,10 +76,10 @@ type traced struct {
 	r    conntable.Record
 }
 
-// on reports whether anybody looks.
+// on reports whether there is a client.
 func (t *tracer) on() bool { return t.lookers.Load() > 0 }
 
-// passed tells those who look that r passes.
+// passed sends r to the clients whose filters match.
 func (t *tracer) passed(path Path, what string, r *conntable.Record) {
 	now := time.Now()
 	t.mu.Lock()
@@ -96,7 +96,7 @@ func (t *tracer) passed(path Path, what string, r *conntable.Record) {
 	}
 }
 
-// merged tells of a record that was given to the table.
+// merged traces a record with the outcome of its merge.
 func (t *tracer) merged(path Path, r *conntable.Record, res *conntable.Result) {
 	what := res.Outcome.String()
 	switch {
@@ -115,7 +115,7 @@ func (t *tracer) merged(path Path, r *conntable.Record, res *conntable.Result) {
 	t.passed(path, what, r)
 }
 
-// told tells of a record that goes out, whose history is no matter there.
+// told traces an outgoing record, whose previous state is not needed.
 func (t *tracer) told(path Path, r *conntable.Record) {
 	if r.Deleted {
 		t.passed(path, "close", r)
@@ -159,7 +159,7 @@ func ParsePaths(v url.Values) (out []Path, err error) {
 	return out, nil
 }
 
-// serveTrace writes events, one a line, until the asker goes away.
+// serveTrace writes one event per line until the client disconnects.
 func (e *Engine) serveTrace(w http.ResponseWriter, r *http.Request) {
 	pick, err := ParseFilter(r.URL.Query())
 	if err != nil {
@@ -179,7 +179,7 @@ func (e *Engine) serveTrace(w http.ResponseWriter, r *http.Request) {
 	defer e.trace.remove(l)
 	w.Header().Set("Content-Type", "application/jsonl")
 	flush := http.NewResponseController(w)
-	flush.Flush() // so that the asker knows that it is there
+	flush.Flush() // so that the client knows that the trace has started
 	bw := bufio.NewWriterSize(w, 64<<10)
 	out := traceWriter{enc: json.NewEncoder(bw), names: nodeNames{e: e}}
 	for {
@@ -213,7 +213,7 @@ func (w *traceWriter) write(ev *traced, dropped uint64) error {
 	return w.enc.Encode(TraceEvent{At: ev.at, Path: ev.path, What: ev.what, Node: w.names.of(ev.r.Version.Node, ev.at), Conn: &c})
 }
 
-// nodeNames knows whose versions are whose.
+// nodeNames caches the names of NodeIDs.
 type nodeNames struct {
 	e     *Engine
 	at    time.Time

@@ -6,8 +6,8 @@ import (
 	"saru/ipvs"
 )
 
-// readTable is Kernel.Entries for which unreadable lines are no failure. It returns them,
-// and status warns of them until a reading has none.
+// readTable is like Kernel.Entries, but unreadable lines are not an error. It
+// returns them, and status warns until a scan has none.
 func (e *Engine) readTable(pace func() error, fn func(*Entry)) (skipped *ipvs.UnreadableError, err error) {
 	if err := e.kernel.Entries(pace, fn); err != nil && !errors.As(err, &skipped) {
 		return nil, err

@@ -15,18 +15,18 @@ import (
 
 const (
 	stateStopping = sd.SdNotifyStopping
-	// statusEvery is how often systemd is told how we are.
+	// statusEvery is how often systemd gets the status line.
 	statusEvery = 10 * time.Second
 )
 
-// A watchdog tells systemd how we are, and that we live: the engine's locks
-// can be taken and its news goes out. Where that is not so it falls silent, and
-// systemd starts us anew. It is a task.
+// A watchdog sends systemd the status and keep-alives, as long as the engine's
+// locks can be taken and its updates go out. Otherwise it falls silent, and systemd
+// restarts syncd. It is a task.
 type watchdog struct {
 	log    *slog.Logger
 	engine *Engine
 	every  time.Duration
-	limit  time.Duration // 0: nobody waits for us
+	limit  time.Duration // 0: systemd's watchdog is off
 }
 
 // newWatchdog returns nil where systemd does not listen.
@@ -49,7 +49,7 @@ func newWatchdog(log *slog.Logger, e *Engine) *watchdog {
 func (w *watchdog) Run(ctx context.Context) error {
 	var before progress
 	return every(ctx, w.every, func() {
-		now, line := w.look() // waits for what is stuck
+		now, line := w.look() // blocks if a lock is stuck
 		if now.stuckSince(&before, w.limit) {
 			w.log.Error("sending to peers is stuck; systemd's watchdog will restart syncd", "waiting", now.waiting)
 			return
@@ -70,14 +70,15 @@ func (w *watchdog) Ready() <-chan struct{} { return task.Func{}.Ready() }
 
 func (w *watchdog) String() string { return "watchdog" }
 
-// progress is of the queue of news for the peers.
+// progress is a sample of the queue to the peers.
 type progress struct {
 	at      time.Time
 	waiting int
 	done    uint64
 }
 
-// stuckSince reports whether nothing that waits went out for half of limit.
+// stuckSince reports whether updates have waited for half of limit without any
+// being sent.
 func (p *progress) stuckSince(before *progress, limit time.Duration) bool {
 	return limit > 0 && p.waiting > 0 && p.done == before.done && before.waiting > 0 && p.at.Sub(before.at) > limit/2
 }
