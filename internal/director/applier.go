@@ -24,8 +24,8 @@ const (
 	givenFor = membership.DefaultLingerMax + 5*time.Second
 )
 
-// An applier makes the kernel's bucket sets what the engine asks for. It may wait
-// for other programs' transactions; the engine does not. It is a task.
+// An applier writes the bucket sets to the kernel for the engine. It may block on
+// other programs' transactions, which the engine must not. It is a task.
 type applier struct {
 	log      *slog.Logger
 	filter   Filter
@@ -36,7 +36,7 @@ type applier struct {
 	verify   chan struct{}   // the alarm of keptTable
 	was      nft.Desired     // as last read back
 	given    partition.Set   // buckets given away, whose unknown connections are silenced
-	said     map[string]bool // what went wrong last time, too, and is in the log
+	said     map[string]bool // errors logged since the last successful change
 	up       chan struct{}
 
 	resets uint64 // owned by the engine
@@ -52,11 +52,11 @@ func newApplier(log *slog.Logger, f Filter, backstop bool, e *Engine) *applier {
 	}
 }
 
-// apply asks for one change. The core asks for one at a time, so this never
-// waits.
+// apply requests one change. It never blocks, because the core requests one at a
+// time.
 func (a *applier) apply(r applyRequest) { a.requests <- r }
 
-// verifySoon has the table looked at now.
+// verifySoon asks the keeper to check the table now.
 func (a *applier) verifySoon() {
 	select {
 	case a.verify <- struct{}{}:
@@ -90,7 +90,7 @@ func (a *applier) Run(ctx context.Context) error {
 		case r := <-a.requests:
 			is, err := a.change(r)
 			if err != nil {
-				// The core asks again as soon as it has the answer.
+				// Pause, because the core retries as soon as it has the answer.
 				task.Pause(ctx, a.engine.interval)
 			}
 			known := !errors.Is(err, nft.ErrUnknown)
@@ -110,8 +110,9 @@ func (a *applier) complain(log func(string, ...any), what string, err error) {
 	}
 }
 
-// change applies one request, and returns what is admitted afterwards. Errors:
-// nft.ErrUnknown if that is not known; any other if nothing has changed.
+// change applies one request, and returns the buckets that the kernel admits
+// afterwards. After nft.ErrUnknown they are unknown. After any other error nothing
+// has changed.
 func (a *applier) change(r applyRequest) (is nft.Desired, err error) {
 	a.settle(r)
 	start := time.Now()
@@ -174,8 +175,8 @@ func (a *applier) unsettle() {
 	}
 }
 
-// reset puts a closed table in place of one that somebody else changed. Its
-// error is nft.ErrUnknown.
+// reset replaces a table that another program changed with a closed one. Its error
+// wraps nft.ErrUnknown.
 func (a *applier) reset(why error) (is nft.Desired, err error) {
 	if err := a.filter.Reset(); err != nil {
 		a.complain(a.log.Error, "cannot replace the nftables table that another program changed", err)

@@ -39,24 +39,24 @@ type Filter interface {
 	Close() error
 }
 
-// leaveWithin bounds how long a stop may take to give the share away: what the
-// core allows itself, and a little to close.
+// leaveWithin bounds how long a stop may take to give the share away: the core's
+// own limit, plus time to close.
 const leaveWithin = membership.DefaultLeaveWithin + 2*time.Second
 
-// An Engine drives the protocol, one turn after another: its own goroutine
-// does them, and a stand-in where that one is held up. It is a task.
+// An Engine drives the protocol, one turn at a time. Its own goroutine takes the
+// turns; a standIn takes over while that goroutine is blocked. It is a task.
 type Engine struct {
 	log      *slog.Logger
-	turns    sync.Mutex    // one turn at a time; it guards all below
-	done     atomic.Uint64 // turns of the own goroutine
-	due      atomic.Int64  // the next tick, as nextTick
-	standIns uint64        // turns that a stand-in did
+	turns    sync.Mutex    // held for each turn; guards the fields below
+	done     atomic.Uint64 // turns taken by Run
+	due      atomic.Int64  // copy of nextTick for the stand-ins
+	standIns uint64        // turns taken by stand-ins
 	core     *membership.Core
 	config   membership.Config // of core
-	lives    uint64            // heartbeats of the lives before core's: the filter's numbers only grow
-	noLink   map[string]bool   // interfaces without carrier
-	broken   map[string]string // what else the share needs in the kernel, and how it is
-	held     bool              // closed, whatever the link, for another shape
+	lives    uint64            // heartbeats of earlier cores: the filter's numbers must only grow
+	noLink   map[string]bool   // faults that close the share, such as a lost carrier
+	broken   map[string]string // faults that degrade the share: name to description
+	held     bool              // the share is kept closed while its division changes
 	filter   Filter            // nil without a share
 	applier  *applier
 	barriers *barriers // nil where there are no connections to wait for
@@ -67,20 +67,20 @@ type Engine struct {
 	start    time.Time
 	nextTick time.Duration
 	calls    chan func(now time.Duration)
-	later    []func(now time.Duration) // answers to the core, once its actions are done
+	later    []func(now time.Duration) // replies to the core, run after its current actions
 	wakeFD   int
 	waiter   *waiter
 	up       chan struct{}
 	leave    context.Context
-	deadline time.Duration // of leaving, or 0
+	deadline time.Duration // for leaving; 0: not leaving
 
 	ways    map[membership.NodeID]way
-	flooded time.Duration // when a frame for all directors came last
+	flooded time.Duration // when the last frame for all directors arrived
 	seeds   []netip.AddrPort
-	master  atomic.Bool // this node is it
+	master  atomic.Bool // this node is the master
 	onLead  func()
 
-	onHoldings             func(all []membership.Holding) // nil but in mode forward
+	onHoldings             func(all []membership.Holding) // nil except in mode forward
 	holdings, lastHoldings []membership.Holding
 	events                 events
 	foreigners             foreigners
@@ -89,7 +89,7 @@ type Engine struct {
 	id                     membership.NodeID
 	host                   uint64
 	share                  uint16
-	shares                 []uint16 // of all that this process serves
+	shares                 []uint16 // ids of all shares of this process
 	rating
 
 	plain, out, in []byte
@@ -103,8 +103,8 @@ type Engine struct {
 	realtime                         string
 }
 
-// newEngine returns an Engine for s. leave ends when the share is to be given
-// away and the engine to end.
+// newEngine returns an Engine for s. When leave ends, the engine gives the share
+// away and stops.
 func newEngine(log *slog.Logger, s *Settings, leave context.Context, filter Filter, paths []*path) (*Engine, error) {
 	fd, err := unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK)
 	if err != nil {
@@ -130,34 +130,35 @@ func newEngine(log *slog.Logger, s *Settings, leave context.Context, filter Filt
 		e.shares = append(e.shares, uint16(id))
 	}
 	for _, j := range s.Join {
-		if j != s.Bind { // one list may do for all nodes
+		if j != s.Bind { // all nodes may use the same list
 			e.seeds = append(e.seeds, netip.AddrPortFrom(j.Addr(), j.Port()+1))
 		}
 	}
 	shape := s.Shape()
 	if s.Witness {
-		shape = 0 // it knows of no share, and votes for any
+		shape = 0 // a witness has no share, and votes for any shape
 	}
 	e.config = membership.Config{
 		Node: s.Node, Incarnation: newIncarnation(), Cluster: s.Cluster, Share: uint16(s.ID),
 		Shape: shape, Buckets: s.Buckets, Lease: s.Lease, Interval: s.Interval(), Arm: s.KernelLease() / 3,
 		Settle: 10 * time.Millisecond, Weight: uint16(s.Weight), Witness: s.Witness, Voters: s.Voters, Host: hostID(), Frames: len(s.VIPs) > 0,
-		Hysteresis: s.Interval(), // what is degraded is judged here: see fitness and probe.Standing
+		Hysteresis: s.Interval(), // minimal: fitness and probe.Standing decide what is degraded
 	}
 	e.weight = e.config.Weight
 	e.core = membership.New(e.config, e.now())
 	return e, nil
 }
 
-// newIncarnation returns a number that no life of a node had before.
+// newIncarnation returns a random, non-zero number that identifies one run of a
+// node.
 func newIncarnation() uint64 {
 	var inc [8]byte
 	rand.Read(inc[:])
 	return binary.BigEndian.Uint64(inc[:]) | 1
 }
 
-// hostID tells this network namespace of this boot from all others: who starts
-// here again has replaced the table of the one before.
+// hostID identifies this boot and network namespace. A daemon that starts with the
+// same id has replaced its predecessor's table.
 func hostID() uint64 {
 	boot, _ := os.ReadFile("/proc/sys/kernel/random/boot_id") // without it, only the namespace counts
 	ns, _ := os.Readlink("/proc/self/ns/net")
@@ -167,12 +168,12 @@ func hostID() uint64 {
 
 func (e *Engine) now() time.Duration { return time.Since(e.start) }
 
-// Ready is closed when heartbeats are sent.
+// Ready is closed when the engine starts to take turns.
 func (e *Engine) Ready() <-chan struct{} { return e.up }
 
 func (e *Engine) String() string { return "engine" }
 
-// post makes the engine call f soon. It waits while many calls wait.
+// post queues f for the engine's next turn. It blocks while the queue is full.
 func (e *Engine) post(ctx context.Context, f func(now time.Duration)) {
 	select {
 	case e.calls <- f:
@@ -181,7 +182,7 @@ func (e *Engine) post(ctx context.Context, f func(now time.Duration)) {
 	}
 }
 
-// postNow makes the engine call f soon, unless many calls wait.
+// postNow is like post, but drops f if the queue is full.
 func (e *Engine) postNow(f func(now time.Duration)) {
 	select {
 	case e.calls <- f:
@@ -193,11 +194,11 @@ func (e *Engine) postNow(f func(now time.Duration)) {
 func (e *Engine) wake() {
 	var one [8]byte
 	binary.NativeEndian.PutUint64(one[:], 1)
-	// It fails only when so many wake-ups wait that the engine runs anyway.
+	// The write fails only if wake-ups are pending, so the engine runs anyway.
 	_, _ = unix.Write(e.wakeFD, one[:])
 }
 
-// ask makes the engine call f and waits until it has.
+// ask posts f and waits until the engine has called it.
 func (e *Engine) ask(ctx context.Context, f func(now time.Duration)) error {
 	done := make(chan struct{})
 	e.post(ctx, func(now time.Duration) { f(now); close(done) })
@@ -247,8 +248,8 @@ func (e *Engine) locked(f func()) {
 	f()
 }
 
-// leaving gives the share away once that is asked for, and reports whether it
-// is gone.
+// leaving starts to give the share away once e.leave has ended. It reports whether
+// the share is gone or the time for leaving is up.
 func (e *Engine) leaving() (gone bool) {
 	if e.leave.Err() != nil && e.deadline == 0 {
 		e.deadline = e.now() + leaveWithin
@@ -265,7 +266,8 @@ func (e *Engine) leaving() (gone bool) {
 	return true
 }
 
-// turn drains everything, then does what is due (H2).
+// turn drains the posted calls and the sockets, then runs the timers that are due
+// (H2).
 func (e *Engine) turn() {
 	var count [8]byte
 	_, _ = unix.Read(e.wakeFD, count[:]) // EAGAIN when nobody woke us
@@ -350,8 +352,8 @@ func (e *Engine) receive(p *path, b []byte, from netip.AddrPort) {
 	e.core.Receive(e.now(), m)
 }
 
-// sender returns the address by which unknown senders are limited: of a frame the
-// MAC that it came from, in a shape that no host has.
+// sender returns the address by which unknown senders are rate-limited. For a frame
+// it is the source MAC, padded to an IPv6 address that no host has.
 func (e *Engine) sender(p *path, from netip.AddrPort) netip.Addr {
 	if p.frame == nil {
 		return from.Addr()
@@ -361,7 +363,7 @@ func (e *Engine) sender(p *path, from netip.AddrPort) netip.Addr {
 	return netip.AddrFrom16(a)
 }
 
-// perform does what the core asks for, in order.
+// perform executes the core's pending actions, in order.
 func (e *Engine) perform() {
 	for _, a := range e.core.Actions() {
 		switch a.Kind {
@@ -402,7 +404,8 @@ func (e *Engine) perform() {
 	}
 }
 
-// barrier has syncd asked whether the connections are where they must be.
+// barrier asks syncd to catch up with a peer for a bucket move. The core gets the
+// answer later, through BarrierDone.
 func (e *Engine) barrier(a membership.Action) {
 	if e.barriers == nil {
 		e.later = append(e.later, func(now time.Duration) { e.core.BarrierDone(now, a.N) })
@@ -419,7 +422,8 @@ func (e *Engine) apply(a membership.Action) {
 	e.applier.apply(applyRequest{a.Open, a.Rest, a.Gained})
 }
 
-// follow tells people, and the rest of the daemon, what has changed.
+// follow logs the core's events, and passes changes of master and holdings to the
+// rest of the daemon.
 func (e *Engine) follow() {
 	lead := e.core.Leads()
 	if e.master.Swap(lead) != lead && lead {
