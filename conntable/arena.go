@@ -5,12 +5,11 @@ const (
 	segmentLen  = 1 << segmentBits
 )
 
-// An arena holds values of T in segments of fixed size. It grows by one
-// segment at a time and never moves a value, so growing neither copies nor
-// holds twice what is there, and ids stay good. A T without pointers costs the
-// garbage collector nothing.
+// An arena holds values of T in segments of fixed size. It grows one segment at a
+// time and never moves a value. So growth copies no values, and ids stay valid. A T
+// without pointers costs the garbage collector nothing.
 //
-// Ids count from 1; 0 stands for none, so that zeroed links are empty ones.
+// Ids count from 1. 0 means none, so zeroed links are empty.
 type arena[T any] struct {
 	segments []*[segmentLen]T
 	used     uint32 // ids ever handed out

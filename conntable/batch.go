@@ -2,30 +2,29 @@ package conntable
 
 import "time"
 
-// A Batch merges records many at a time, for callers with a datagram's worth of
-// them. One record waits for memory several times: for its bucket, for its
-// entry, for those that a growing index moves; a table of millions is in no
-// cache. A Batch goes to a shard once, looks at the places of all its records
-// there, which are independent of each other so that the processor waits for
-// many at the same time, and merges them then.
+// A Batch merges many records at once, such as those of a datagram. In a table of
+// millions each record causes several cache misses: its bucket, its entry, and the
+// entries that a growing index moves. A Batch locks each shard once and prefetches
+// these for all its records before merging. The reads are independent, so the
+// processor overlaps them.
 //
 // The zero Batch is ready for use. It is not safe for concurrent use.
 type Batch struct {
 	hashes  []uint64
-	order   []int32  // indices of the records, by shard and then as they came
-	probes  []probe  // as of order
-	places  []uint32 // as of order: buckets, then the first entries in them
+	order   []int32  // indices of the records, stably sorted by shard
+	probes  []probe  // of the current shard's records
+	places  []uint32 // likewise: their buckets, then the buckets' first entries
 	results []Result
-	touched uint64 // keeps what is read ahead from being optimised away
+	touched uint64 // keeps the prefetches from being optimised away
 }
 
-// ApplyAll is Apply for each of recs. Those of one key are merged as they come.
-// The results are in the order of recs, and good until b is used again.
+// ApplyAll is Apply for each of recs. Records of one key are merged in order. The
+// results match recs by index, and are valid until b is used again.
 func (t *Table) ApplyAll(b *Batch, recs []Record, q Queue) []Result {
 	return t.applyAll(b, recs, q, 0)
 }
 
-// HearAll is Hear for each of recs, as ApplyAll is Apply.
+// HearAll is like ApplyAll, but uses Hear.
 func (t *Table) HearAll(b *Batch, recs []Record, q Queue, least time.Duration) []Result {
 	return t.applyAll(b, recs, q, least)
 }
@@ -41,8 +40,8 @@ func (t *Table) applyAll(b *Batch, recs []Record, q Queue, least time.Duration) 
 	return b.results
 }
 
-// sort hashes recs and puts them in order. Those of shard n are from the nth
-// to the next of the indices that it returns.
+// sort hashes recs and groups them by shard. Shard n has
+// b.order[from[n]:from[n+1]].
 func (b *Batch) sort(recs []Record) (from [shardCount + 1]int32) {
 	if cap(b.hashes) < len(recs) {
 		b.hashes, b.order = make([]uint64, len(recs)), make([]int32, len(recs))
@@ -70,7 +69,7 @@ func (b *Batch) sort(recs []Record) (from [shardCount + 1]int32) {
 	return from
 }
 
-// applyIn merges those of recs that own names, all of shard at.
+// applyIn merges the records with the indices own, which all belong to shard at.
 func (b *Batch) applyIn(t *Table, at int32, recs []Record, own []int32, q Queue, least time.Duration, now *moment) {
 	s := &t.shards[at]
 	s.mu.Lock()
@@ -90,8 +89,8 @@ func (b *Batch) applyIn(t *Table, at int32, recs []Record, own []int32, q Queue,
 	}
 }
 
-// touch reads ahead what merging n probed records will read, and changes
-// nothing. Its loops are short, so that the processor gets far ahead in them.
+// touch prefetches the memory that merging n probed records will read. It does not
+// change the table. Its loops are short, so the processor can run far ahead.
 func (b *Batch) touch(s *shard, n int) {
 	x := &s.index
 	places := b.places[:n]
@@ -109,7 +108,7 @@ func (b *Batch) touch(s *shard, n int) {
 			misses++
 		}
 	}
-	// What is new makes the index grow.
+	// New entries make the index split these buckets.
 	for at := x.buckets; at < min(x.buckets+spread*misses, 2*x.round); at++ {
 		if id := *x.bucket(at - x.round); id != 0 {
 			b.touched += s.entries.at(id).read()
@@ -117,11 +116,11 @@ func (b *Batch) touch(s *shard, n int) {
 	}
 }
 
-// read reads both ends of e, which may be in two lines of the cache.
+// read reads both ends of e, which may span two cache lines.
 func (e *entry) read() uint64 { return e.clock + uint64(e.bits) }
 
-// TakeAll is Take for each of refs. It appends the states of those with which
-// there is something to do to recs.
+// TakeAll is Take for each of refs. It appends the records that Take yields to
+// recs.
 func (t *Table) TakeAll(refs []Ref, q Queue, recs []Record) []Record {
 	now := t.now()
 	for len(refs) > 0 {

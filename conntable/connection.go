@@ -31,9 +31,8 @@ const (
 // and no peer gets it. A packet that passes here clears it (Hear, Extend).
 const FlagRestored uint32 = 1 << 31
 
-// A Key is what makes a connection one connection: the kernel looks entries
-// up by it (net/netfilter/ipvs/ip_vs_conn.c, __ip_vs_conn_in_get and
-// ip_vs_ct_in_get).
+// A Key identifies a connection. The kernel looks entries up by the same fields
+// (net/netfilter/ipvs/ip_vs_conn.c, __ip_vs_conn_in_get and ip_vs_ct_in_get).
 type Key struct {
 	Client   netip.AddrPort // port 0 for a template
 	Virtual  netip.AddrPort // for a fwmark template the address is the mark
@@ -41,8 +40,8 @@ type Key struct {
 	Template bool
 }
 
-// A Connection is one IPVS connection entry as the kernel's sync protocol
-// tells it (net/netfilter/ipvs/ip_vs_sync.c, struct ip_vs_sync_v4).
+// A Connection is one IPVS connection entry, with the fields of the kernel's sync
+// protocol (net/netfilter/ipvs/ip_vs_sync.c, struct ip_vs_sync_v4).
 type Connection struct {
 	Key
 	Dest    netip.AddrPort // the real server
@@ -55,7 +54,7 @@ type Connection struct {
 	PEData  []byte         // its data (a SIP call id), at most 255 bytes
 }
 
-// Seq is how one direction's TCP sequence numbers are moved
+// Seq is the adjustment of one direction's TCP sequence numbers
 // (include/net/ip_vs.h, struct ip_vs_seq).
 type Seq struct {
 	Init, Delta, Prev uint32

@@ -7,15 +7,15 @@ import (
 )
 
 const (
-	// SliceCount is into how many slices the key space is divided.
+	// SliceCount is the number of slices of the key space.
 	SliceCount = 1024
 
-	// HorizonTick is the step of horizons, in the microseconds of
-	// Version.Clock: a horizon stands for the last tick that ended by it.
+	// HorizonTick is the resolution of horizons, in the microseconds of
+	// Version.Clock. A horizon is rounded down to the last complete tick.
 	HorizonTick = 1 << horizonBits
 	horizonBits = 20
 
-	// HorizonReach is how far back of the newest version a horizon may lie.
+	// HorizonReach is how far a horizon may lie behind the newest version.
 	HorizonReach = reachTicks * HorizonTick
 	reachTicks   = 32
 
@@ -26,11 +26,11 @@ const (
 // SliceOf returns the slice of k, the same on all nodes.
 func SliceOf(k *Key) int { return int(keyHash(k) >> (64 - sliceBits)) }
 
-// Digests are the digests of all slices at one horizon. Those of tables that
-// hold the same are the same.
+// Digests are the digests of all slices at one horizon. Equal tables have equal
+// Digests.
 type Digests [SliceCount]uint64
 
-// Sum returns one number for all of them.
+// Sum combines all digests into one.
 func (d *Digests) Sum() uint64 {
 	var h uint64
 	for _, s := range d {
@@ -69,8 +69,8 @@ func (s *Slices) Len() int {
 }
 
 // Digests fills d with the digests at horizon, a reading of Version.Clock. It
-// reports false if it is too late for that: a higher horizon was asked for
-// before, or versions more than HorizonReach above it are here.
+// reports false if the horizon is too old: a later one was already requested, or
+// the table has versions more than HorizonReach after it.
 func (t *Table) Digests(horizon uint64, d *Digests) bool {
 	tick := int64(min(horizon, MaxClock)>>horizonBits) - 1
 	for i := range t.shards {
@@ -94,13 +94,12 @@ func (s *shard) digests(n int, tick int64, d *Digests) bool {
 	return true
 }
 
-// A term is the part of one telling in its slice's digest: the sum has it
-// from tick enter on and loses it with tick leave.
+// A term is one record's contribution to its slice's digest, from tick enter until
+// tick leave.
 //
-// leave is the quantised deadline. It follows from the version and the timeout
-// alone, never from what a node's own clock says remains, so that all nodes
-// drop the term between the same two horizons, though they expire the entry at
-// slightly different moments; it comes a little before any of these.
+// leave is the quantised deadline. It depends only on version and timeout, never on
+// a node's own clock. So all nodes drop the term between the same two horizons,
+// shortly before any of them expires the entry.
 type term struct {
 	sum          uint64
 	enter, leave int64 // ticks of Version.Clock
@@ -111,31 +110,30 @@ const (
 	calendarLevels = 7
 	calendarSlots  = 64
 
-	// forever is the leave of what lives longer than the calendar reaches, 101
-	// days.
+	// forever is the leave tick for timeouts beyond the calendar's reach of 101 days.
 	forever = 1<<63 - 1
 
-	// Two ticks and 1/1024 of the timeout: a telling's way to the peers, and
-	// the difference of the rates of their clocks.
+	// A term leaves early by two ticks, for the record's transit to the peers, and by
+	// 1/1024 of the timeout, for clock drift.
 	leaveTicks = 2
 	leaveShare = 1024
 )
 
-// LegacyNode is whose versions the words of directors get that speak the
-// kernel's own protocol. No node is called so: names have no spaces.
+// LegacyNode is the node in the versions of records from legacy directors, which
+// use the kernel's protocol. No real node has this name: names have no spaces.
 var LegacyNode = NodeIDOf("legacy directors")
 
-// LegacyLag is how old such a word may be when it comes, and its version says
-// that it is: a kernel sends a buffer that is not full after 2 s, and looks once
-// a second (include/net/ip_vs.h, IPVS_SYNC_FLUSH_TIME, IPVS_SYNC_CHECK_PERIOD).
+// LegacyLag is how old a legacy record may be on arrival. Its version is backdated
+// by as much. A kernel flushes a partial buffer after 2 s, and checks once a second
+// (include/net/ip_vs.h, IPVS_SYNC_FLUSH_TIME, IPVS_SYNC_CHECK_PERIOD).
 const LegacyLag = 3 * time.Second
 
 // legacyTicks is LegacyLag, rounded up.
 const legacyTicks = (int64(LegacyLag/time.Microsecond) + HorizonTick - 1) >> horizonBits
 
-// enterOf returns the tick with which a telling of version v comes. It is that
-// of the version; but a legacy director's word is told so much later, and would
-// miss the horizon of its version everywhere but where it was heard.
+// enterOf returns the tick at which a record with version v enters the digests.
+// That is the version's tick, plus LegacyLag for a legacy record. Otherwise a
+// legacy record would miss its horizon on all nodes but the one that received it.
 func enterOf(v Version) int64 {
 	tick := int64(v.Clock >> horizonBits)
 	if v.Node == LegacyNode {
@@ -144,8 +142,8 @@ func enterOf(v Version) int64 {
 	return tick
 }
 
-// termOf returns the term of a telling of the key of this hash. That of a
-// found entry is empty: its version says nothing of when it was told.
+// termOf returns the term of a record whose key has this hash. A found entry has an
+// empty term, because its version is not a time.
 func termOf(hash uint64, v Version, timeout time.Duration) term {
 	if v.Clock < LiveClock {
 		return term{}
@@ -166,26 +164,24 @@ func termOf(hash uint64, v Version, timeout time.Duration) term {
 	return tm
 }
 
-// A calendar holds the digests of a shard's slices at tick folded, and what
-// will change them in the ticks after it.
+// A calendar holds the digests of a shard's slices at tick folded, and their
+// scheduled changes.
 //
-// Sums are exclusive ors: a term goes out as it came in, and what a tick does
-// to a slice is one number however many terms come and go with it. So a change
-// of the table costs a few exclusive ors, nothing is kept per change, and
-// nothing is looked for when a horizon is asked for.
+// Sums are XORs, so adding and removing a term are the same operation. All changes
+// to a slice in one tick combine into one number. A table change thus costs a few
+// XORs and no memory, and a horizon needs no search.
 //
-// Level l has 64 slots of 8^l ticks. Ticks to come within HorizonReach are
-// told apart; a deadline further away is kept with the precision of its level,
-// between 1/4 and 1/32 of the timeout.
+// Level l has 64 slots of 8^l ticks. Ticks within HorizonReach are exact. A later
+// deadline has the precision of its level, between 1/4 and 1/32 of the timeout.
 type calendar struct {
 	folded int64
 	sums   [shardSlices]uint64
 	levels [calendarLevels]*[calendarSlots][shardSlices]uint64
 }
 
-// flip adds sum to the slice with tick, which must be a multiple of 8^level
-// and within the level's reach, or at once if that is over. Another flip takes
-// it back.
+// flip XORs sum into the slice at tick, or at once if tick has passed. tick must be
+// a multiple of 8^level, and within the level's reach. A second flip undoes the
+// first.
 func (c *calendar) flip(slice int, sum uint64, tick int64, level uint8) {
 	switch {
 	case tick == forever:
@@ -199,12 +195,13 @@ func (c *calendar) flip(slice int, sum uint64, tick int64, level uint8) {
 	}
 }
 
-// replace puts a telling's term in the place of the one before it. The sum at
-// each horizon has what was the newest telling at that horizon: the old term
-// leaves with the tick in which enter, the new telling's tick, comes, and not
-// when the news came. So it does not matter when, how often and with how many
-// of the tellings between. (But for a node's own telling just after a legacy
-// director's, which is not to come yet: until then two tables may differ.)
+// replace swaps the term old for now. The old term leaves at enter, the new
+// record's tick, and not at its time of arrival. So each horizon's sum has the
+// record that was newest at that horizon, despite delays, duplicates and skipped
+// records.
+//
+// One exception: if a node's own record closely follows a legacy record, two tables
+// may differ until the legacy record's enter tick.
 func (c *calendar) replace(slice int, old, now *term, enter int64) {
 	c.fold(enter - reachTicks)
 	enter = max(enter, old.enter)
@@ -218,7 +215,7 @@ func (c *calendar) replace(slice int, old, now *term, enter int64) {
 	}
 }
 
-// drop takes a term away as if it had never been.
+// drop removes a term from all horizons.
 func (c *calendar) drop(slice int, tm *term) {
 	if tm.sum != 0 {
 		c.flip(slice, tm.sum, tm.enter, 0)
@@ -226,8 +223,8 @@ func (c *calendar) drop(slice int, tm *term) {
 	}
 }
 
-// fold brings the sums to tick. It costs at most a turn of all levels, however
-// far that is.
+// fold advances the sums to tick. It costs at most one turn of each level, whatever
+// the distance.
 func (c *calendar) fold(tick int64) {
 	if tick <= c.folded {
 		return

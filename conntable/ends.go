@@ -2,18 +2,17 @@ package conntable
 
 import "time"
 
-// A connection that closes dies within seconds or minutes. A node that did not hear
-// of its end has it for as long as it was told before, and may bring it back. So,
-// while KeepEnds says that such a node may come, the entry of a closed connection
-// stays as an end until that time has passed. An end counts as a tombstone, but no
-// reader sees it and no digest has it: all that it does is to refuse older records.
-// Where a full table needs room, ends go first.
+// A closed connection expires within seconds or minutes. A node that missed the
+// close keeps it until the earlier, longer deadline, and may bring it back. So
+// while KeepEnds is on, the expired entry stays as an end until that deadline. An
+// end only refuses older records. It counts as a tombstone, but readers and digests
+// do not see it. A full table evicts ends first.
 
 const (
 	// endUnit is the precision of mode.outlived.
 	endUnit = time.Minute
-	// endSlack is by how much later than the end the last packet must have come to
-	// a connection that is another one: kernels tell whole seconds.
+	// endSlack is how long after the end a packet must arrive to prove a new
+	// connection. Kernels report whole seconds.
 	endSlack = 3 * time.Second
 )
 
@@ -21,8 +20,8 @@ const (
 // half of the table is used.
 func (t *Table) KeepEnds(keep bool) { t.keepEnds.Store(keep) }
 
-// outlived returns for how long, in endUnits, other nodes may have what e says now,
-// after an entry that lives until has taken its place and died.
+// outlived returns how long other nodes may keep e's present state after its
+// replacement r has expired at until. The unit is endUnit.
 func (s *shard) outlived(e *entry, r *Record, until, now time.Duration) uint16 {
 	m := s.modes.at(e.mode)
 	if r.Deleted || r.Template || m.deleted {
@@ -35,7 +34,8 @@ func (s *shard) outlived(e *entry, r *Record, until, now time.Duration) uint16 {
 	return uint16(min((longer+endUnit-1)/endUnit, 1<<16-1))
 }
 
-// keepEnd makes an end of entry id, which has died, and reports whether it did.
+// keepEnd turns the expired entry id into an end if one is needed, and reports
+// whether it did.
 func (s *shard) keepEnd(t *Table, id uint32, now time.Duration, tick int64) bool {
 	e := s.entries.at(id)
 	m := s.modes.at(e.mode)
@@ -64,8 +64,8 @@ func (s *shard) wheelOf(e *entry) *wheel {
 	return &s.wheel
 }
 
-// refuses reports whether r tells of the connection whose end e is: of before the
-// end, and no packet came after it.
+// refuses reports whether e is an end and r belongs to the ended connection: r is
+// no newer than the end, and shows no later packet.
 func (e *entry) refuses(r *Record, now *moment) bool {
 	if e.bits&bitEnd == 0 || e.until(now.since) <= now.since || r.Version.Clock > e.clock {
 		return false

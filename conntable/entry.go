@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// An entry is one connection, or what remains of it, in 48 bytes. The rest of
-// it is in the tables of its shard that client, service, dest and mode name.
+// An entry is one connection or tombstone, in 48 bytes. client, service, dest and
+// mode refer to the rest of its data, in the shard's tables.
 type entry struct {
 	clock    uint64 // of its version
 	client   uint32 // IPv4 address; id in shard.clients for IPv6
@@ -39,11 +39,11 @@ const (
 const (
 	deadlineTick = time.Second / 128
 
-	// maxRemaining is what a deadline can be away, 194 days.
+	// maxRemaining is the longest remaining time, 194 days.
 	maxRemaining = (1<<31 - 1) * deadlineTick
 )
 
-// toTick rounds down, so that what remains is never more than what was told.
+// toTick rounds down, so the stored time never exceeds the record's.
 func toTick(d time.Duration) uint32 { return uint32(uint64(d / deadlineTick)) }
 
 // until returns the deadline as a time since Table.start.
@@ -107,8 +107,8 @@ func (e endpoint) hash(seed uint64) uint64 {
 
 func (e *endpoint) netip() netip.AddrPort { return netip.AddrPortFrom(e.address.netip(), e.port) }
 
-// A service is what connections to one virtual service have in common in their
-// keys.
+// A service is the part of the key that all connections to one virtual service
+// share.
 type service struct {
 	virtual  endpoint
 	protocol uint8
@@ -117,7 +117,7 @@ type service struct {
 
 func (s service) hash(seed uint64) uint64 { return s.virtual.hash(seed + uint64(s.protocol)) }
 
-// A mode is all of a telling that few values stand for.
+// A mode holds the record fields that have few distinct values.
 type mode struct {
 	timeout time.Duration
 	flags   uint32
@@ -137,7 +137,7 @@ func modeOf(r *Record, v Version) mode {
 	return mode{timeout: r.Timeout, flags: r.Flags, fwmark: r.FWMark, node: v.Node, state: r.State, deleted: r.Deleted}
 }
 
-// A probe is a key as the index knows it.
+// A probe is a key in the index's form.
 type probe struct {
 	addr    [16]byte
 	client  uint32 // the last 4 bytes of addr, for IPv4
@@ -164,7 +164,7 @@ func serviceOf(k *Key) service {
 	return service{endpointOf(k.Virtual), k.Protocol, k.Template}
 }
 
-// hash is seeded, so that nobody outside can choose keys of one chain.
+// hash is seeded, so that an attacker cannot choose colliding keys.
 func (p *probe) hash(seed uint64) uint64 {
 	h := seed
 	if p.bits&bit6 != 0 {
@@ -176,7 +176,7 @@ func (p *probe) hash(seed uint64) uint64 {
 	return mix(h, uint64(p.service)<<24|uint64(p.port)<<8|uint64(p.bits))
 }
 
-// hash is that of the probe that finds e.
+// hash returns the hash of the probe that finds e.
 func (s *shard) hash(e *entry) uint64 {
 	p := probe{client: e.client, service: e.service, port: e.cport, bits: e.bits & (bit4 | bit6)}
 	if p.bits == bit6 {
@@ -208,8 +208,8 @@ func (s *shard) isClient(e *entry, p *probe) bool {
 	return e.client == p.client
 }
 
-// create makes an entry of the key k, which p did not find, in the index. Its
-// telling and its place on the wheel are still to come.
+// create allocates and indexes an entry for k, which p did not find. The caller
+// sets its state and puts it on the wheel.
 func (s *shard) create(k *Key, p *probe) (uint32, *entry) {
 	id := s.free
 	if id == 0 {
@@ -218,7 +218,7 @@ func (s *shard) create(k *Key, p *probe) (uint32, *entry) {
 		s.free = s.entries.at(id).chain
 	}
 	if sv := &s.services.values[p.service]; sv.holds > 0 {
-		sv.holds++ // so it was not dropped to make room, either
+		sv.holds++ // still held, so an eviction has not freed this id
 	} else {
 		sv := serviceOf(k)
 		p.service = s.services.hold(&sv)

@@ -4,17 +4,15 @@ const (
 	headsBits = 10
 	headsLen  = 1 << headsBits
 
-	// spread is how many buckets there are for each entry. More cost 4 bytes
-	// each; fewer make chains longer, and each step along a chain waits for
-	// memory.
+	// spread is the number of buckets per entry. Each costs 4 bytes. Fewer make
+	// chains longer, and each step along a chain is a cache miss.
 	spread = 2
 )
 
-// An index finds entries by their key's hash: chains of entries, linked
-// through entry.chain, and their heads. It grows by linear hashing (W. Litwin,
-// "Linear Hashing", 1980): an insertion that leaves fewer than spread buckets
-// for each entry adds as many and splits as many chains, so there never is a
-// moment at which all is rehashed or at which two tables live.
+// An index is a hash table of entries, chained through entry.chain. It grows by
+// linear hashing (W. Litwin, "Linear Hashing", 1980): an insertion splits chains
+// until there are spread buckets per entry. So it never rehashes everything at
+// once, and never needs two tables.
 type index struct {
 	heads   []*[headsLen]uint32
 	buckets uint32 // at least 1
@@ -65,8 +63,8 @@ func (s *shard) remove(id uint32, hash uint64) {
 	s.index.size--
 }
 
-// split adds a bucket, and moves to it what belongs there of the one chain
-// that shared its place until now.
+// split adds a bucket, and divides one existing chain between the old bucket and
+// the new.
 func (s *shard) split() {
 	x := &s.index
 	if int(x.buckets>>headsBits) == len(x.heads) {

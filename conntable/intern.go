@@ -1,18 +1,18 @@
 package conntable
 
-// An interned table gives each different value a small id, and forgets values
-// that nobody holds. It is for what few values stand for in many connections:
-// services, real servers, states. It is a hash table with chains through
-// held.next, as many heads as there may be values in values' room.
+// An interned table gives each distinct value a small id, and counts references to
+// it. It stores the values that many connections share: services, real servers and
+// states. It is a hash table chained through held.next, with at least as many heads
+// as values.
 //
-// An id cannot wrap: there are never more ids than entries that hold one, and
-// the table's limit keeps these below 1<<30.
+// An id cannot wrap. There are never more ids than entries, and the table's limit
+// keeps these below 1<<30.
 type interned[T internable] struct {
 	values []held[T] // by id; 0 is none
 	heads  []uint32  // a power of two
-	seed   uint64    // so that nobody outside can choose values of one chain
+	seed   uint64    // so that an attacker cannot choose colliding values
 	free   uint32    // head of the free ids, linked by held.next
-	turns  uint32    // how often a value came or went
+	turns  uint32    // counts additions and removals
 }
 
 type internable interface {
@@ -47,7 +47,7 @@ func (in *interned[T]) find(v *T) uint32 {
 	return id
 }
 
-// hold returns the id of v, which the caller now holds once more.
+// hold adds a reference to v, and returns its id.
 func (in *interned[T]) hold(v *T) uint32 {
 	id := in.find(v)
 	if id == 0 {
@@ -73,8 +73,8 @@ func (in *interned[T]) add(v *T) uint32 {
 	return id
 }
 
-// grow makes more heads if there may be more values than those. The id that
-// was added last has no value yet.
+// grow doubles the heads when the values outnumber them. The newest id has no value
+// yet.
 func (in *interned[T]) grow() {
 	if len(in.values) <= len(in.heads) {
 		return
@@ -88,7 +88,7 @@ func (in *interned[T]) grow() {
 	}
 }
 
-// release gives one hold of id back.
+// release drops a reference to id, and frees the value with the last one.
 func (in *interned[T]) release(id uint32) {
 	h := &in.values[id]
 	h.holds--
@@ -105,7 +105,7 @@ func (in *interned[T]) release(id uint32) {
 	in.free = id
 }
 
-// swap makes *id, which the caller holds, the id of v.
+// swap moves the caller's reference *id to the value v.
 func (in *interned[T]) swap(id *uint32, v *T) {
 	if in.values[*id].value == *v {
 		return

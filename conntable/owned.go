@@ -1,15 +1,14 @@
 package conntable
 
-// Owned says how many connections a node told last, by what they count as at
-// their real servers.
+// Owned counts the connections that a node announced last, in the classes that real
+// servers count.
 type Owned struct {
 	Active, Inactive, Templates int
 }
 
-// Owned returns how many connections in the table have a version of node;
-// tombstones are not counted, nor what a sync message made in the kernel
-// before anybody here saw it (FlagSync). It looks at no entries: it adds up
-// how many hold each mode, a few hundred numbers at most.
+// Owned counts the connections with a version of node. It excludes tombstones, and
+// found entries that a sync message created (FlagSync). It reads no entries, only
+// the reference counts of a few hundred modes at most.
 func (t *Table) Owned(node NodeID) Owned {
 	var o Owned
 	for i := range t.shards {

@@ -2,8 +2,8 @@ package conntable
 
 import "time"
 
-// room reports whether there is room for one more entry in s, which it counts.
-// A full table makes room if s has an end, or an entry that dies before until.
+// room reserves space for one more entry in s, and reports whether it could. A full
+// table evicts an end of s, or else an entry that expires before until.
 func (t *Table) room(s *shard, until, now time.Duration) bool {
 	if t.used.Add(1) <= t.limit {
 		return true
@@ -30,9 +30,9 @@ func (t *Table) room(s *shard, until, now time.Duration) bool {
 	return true
 }
 
-// leastUseful returns an entry of the first second in which any dies, if that
-// is before until, else 0. It looks at shedTries entries at most, and gives up
-// when these live longer than the wheel knew; their places are right then.
+// leastUseful returns one of the entries that expire first, if that is before
+// until; otherwise 0. Refreshed entries sit too early on the wheel. It moves these
+// to their right slots, and gives up after shedTries of them.
 func (s *shard) leastUseful(until, now time.Duration) uint32 {
 	for range shedTries {
 		id := s.wheel.next()
@@ -109,10 +109,9 @@ func (s *shard) expire(t *Table, now time.Duration, tick int64) (n int, more boo
 	return n, true
 }
 
-// forget takes an entry that died at tick out of the digests, if need be. As a
-// rule it need not: the term leaves by its own quantised deadline, at the same
-// horizon everywhere. But one that was told with less remaining than its
-// timeout would linger.
+// forget removes the term of an entry that expired at tick, if it would linger.
+// Normally a term leaves by itself, at the same horizon on all nodes. It lingers if
+// the record was announced with less remaining than its timeout.
 func (s *shard) forget(e *entry, tick int64) {
 	m := s.modes.at(e.mode)
 	v := Version{e.clock, m.node}

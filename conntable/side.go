@@ -5,12 +5,11 @@ import (
 	"slices"
 )
 
-// Most connections need none of what is here: IPv6 clients, sequence numbers,
-// persistence engines' data. It lies beside the entries, so that they are
-// small.
+// Most connections have no IPv6 client, sequence numbers or persistence data. These
+// are stored outside the entries, to keep the entries small.
 
-// An addresses table holds the IPv6 clients' addresses. A free one links the
-// next in its first bytes.
+// An addresses table holds IPv6 client addresses. A free slot stores the next free
+// id in its first bytes.
 type addresses struct {
 	arena arena[[16]byte]
 	free  uint32
@@ -32,7 +31,7 @@ func (a *addresses) remove(id uint32) {
 	a.free = id
 }
 
-// extra is what few connections have.
+// extra holds the fields that few connections have.
 type extra struct {
 	seq    *SeqPair
 	peName string
@@ -45,7 +44,7 @@ func (x *extra) equal(r *Record) bool {
 		(x.seq == nil) == (r.Seq == nil) && (x.seq == nil || *x.seq == *r.Seq)
 }
 
-// setExtra keeps r's extras for entry id, or forgets what it had.
+// setExtra stores r's extras for entry id, or removes the old ones if r has none.
 func (s *shard) setExtra(id uint32, e *entry, r *Record) {
 	if r.Seq != nil || r.PEName != "" || r.PEData != nil {
 		if s.extras == nil {

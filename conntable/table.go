@@ -11,40 +11,39 @@ const (
 	shardBits  = 4
 	shardCount = 1 << shardBits
 
-	// expireChunk is how many entries Expire deals with while it holds a lock.
+	// expireChunk bounds the entries that Expire handles under one lock.
 	expireChunk = 256
 
-	// shedTries is at how many entries a full table looks for a less useful
-	// one.
+	// shedTries bounds the candidates that a full table examines for one eviction.
 	shedTries = 16
 
 	maxLimit = 1 << 30
 )
 
-// A Record is one telling of a connection.
+// A Record is the state of a connection at one version.
 type Record struct {
 	Connection
 	Version   Version
-	Remaining time.Duration // until the entry dies by itself, from now
+	Remaining time.Duration // from now until the entry expires
 	Deleted   bool          // the connection is gone
 	Cookie    uint16        // tells this kernel's entries of one key apart; 0: unknown. Peers do not get it
 	Moved     bool          // see Table.NoteMove; set by Take and TakeAll only
 }
 
-// An Outcome is what Apply did with a record.
+// An Outcome is the effect of Apply on a record.
 type Outcome uint8
 
 // Outcomes.
 const (
 	Added    Outcome = iota // the key was not known
-	Updated                 // it was, with an older version
-	Same                    // this very version was there
-	Stale                   // a newer version was there
+	Updated                 // the key had an older version
+	Same                    // the key has this version
+	Stale                   // the key has a newer version
 	Late                    // the record is past its own deadline
-	Full                    // the key is not known, and the table full of more useful ones
+	Full                    // the key is new, and no entry could be evicted
 	Absurd                  // the version is higher than MaxClock
-	Extended                // the entry lives on, and nobody need be told (Hear)
-	Ended                   // the connection ended after the record was told (KeepEnds)
+	Extended                // only the deadline moved; nothing to announce (Hear)
+	Ended                   // the connection ended after the record was made (KeepEnds)
 	Outcomes
 )
 
@@ -52,32 +51,31 @@ var outcomeNames = [Outcomes]string{"added", "updated", "same", "stale", "late",
 
 func (o Outcome) String() string { return outcomeNames[o] }
 
-// A Queue is a set of bits, one for each reader that wants to see every
-// entry's newest state once after it changed. The table remembers for each
-// entry on which queues it stands, so that an entry that changes again before
-// its turn is not queued twice.
+// A Queue is a set of bits, one for each reader of changed entries. The table
+// records which queues an entry is on, so an entry that changes again before its
+// turn is not queued twice.
 type Queue uint8
 
 // Queues.
 const (
-	ToPeers  Queue = 1 << iota // our own news, for the peers
-	ToKernel                   // the peers' news, for our kernel
-	ToLegacy                   // our own news, for directors that speak the kernel's protocol
+	ToPeers  Queue = 1 << iota // local updates, to announce
+	ToKernel                   // peers' updates, to inject
+	ToLegacy                   // local updates, for directors that use the kernel's protocol
 )
 
 // A Ref names an entry for Take. It may outlive the entry.
 type Ref struct{ shard, slot int32 }
 
-// A Result says what Apply did and what was there before.
+// A Result holds the outcome of Apply and the previous state.
 type Result struct {
 	Outcome Outcome
 	Queued  Queue // the queues that the caller must now put Ref on
 	Ref     Ref
 	Prev    Prev // for Updated, Same, Stale and Ended
-	Refresh bool // Updated, and told nothing but that the connection lives on
+	Refresh bool // Updated, with the same state and real server
 }
 
-// Prev is what a key held before Apply.
+// Prev is an entry's state before Apply.
 type Prev struct {
 	Version   Version
 	Remaining time.Duration
@@ -88,7 +86,7 @@ type Prev struct {
 
 // A Table is the mirror. It is safe for concurrent use.
 type Table struct {
-	start time.Time // deadlines count from here, on the monotonic clock and slept
+	start time.Time // origin of deadlines, which count monotonic time plus slept
 	limit int64
 	used  atomic.Int64 // entries and tombstones
 	tombs atomic.Int64
@@ -98,11 +96,11 @@ type Table struct {
 	slept    atomic.Int64 // a time.Duration, see Slept
 
 	clock  *Clock
-	slack  time.Duration // for RefuseLate; 0: do not
+	slack  time.Duration // for RefuseLate; 0: off
 	shards [shardCount]shard
 }
 
-// A shard has all of some slices, so that a slice is one lock's.
+// A shard holds whole slices, so each slice is under one lock.
 type shard struct {
 	mu       sync.Mutex
 	seed     uint64
@@ -115,9 +113,9 @@ type shard struct {
 	clients  addresses
 	extras   map[uint32]extra
 	wheel    wheel
-	ends     wheel // of those entries
+	ends     wheel // for ended connections (ends.go)
 	calendar calendar
-	_        [64]byte // keeps neighbours' locks apart
+	_        [64]byte // keeps the shards' locks in separate cache lines
 }
 
 // New returns an empty Table for at most limit entries, tombstones included;
@@ -136,11 +134,10 @@ func New(limit int) *Table {
 	return t
 }
 
-// RefuseLate makes Apply refuse records of which, by clock, the version plus
-// the timeout passed longer than slack ago: they come from a node that was
-// frozen, and what it says remains is wrong. slack must exceed by how much the
-// directors' wall clocks may be wrong, because clock follows the highest of
-// them. RefuseLate must be called before the table is used.
+// RefuseLate makes Apply refuse a record whose version plus timeout is more than
+// slack behind clock. Its sender was frozen, so its remaining time is wrong. slack
+// must exceed the error of the directors' wall clocks, because clock follows the
+// highest of them. Call RefuseLate before the table is used.
 func (t *Table) RefuseLate(clock *Clock, slack time.Duration) { t.clock, t.slack = clock, slack }
 
 // Len returns the number of connections, tombstones not counted.
@@ -152,7 +149,7 @@ func (t *Table) Tombstones() int { return int(t.tombs.Load()) }
 // Limit returns the most entries that the table takes.
 func (t *Table) Limit() int { return int(t.limit) }
 
-// Shed returns how many entries had to make room for others since New.
+// Shed returns how many entries were evicted since New.
 func (t *Table) Shed() uint64 { return t.shed.Load() }
 
 func (t *Table) now() time.Duration { return t.since(time.Now()) }
@@ -165,21 +162,20 @@ func (t *Table) since(at time.Time) time.Duration {
 // meanwhile, so all entries have that much less remaining.
 func (t *Table) Slept(d time.Duration) { t.slept.Add(int64(d)) }
 
-// Apply merges r, and puts the entry on the queues q if that changed it. The
-// table keeps r's Seq and PEData, which must not change later. Zones of
-// addresses are not kept, and what remains is kept in 1/128 s, at most 194
-// days.
+// Apply merges r. If that changes the entry, Apply puts it on the queues q. The
+// table retains r's Seq and PEData, which must not change later. It drops the zones
+// of addresses. It stores the remaining time in units of 1/128 s, up to 194 days.
 //
-// News of ours (q has ToPeers) on an entry that still waits to be told to the
-// peers may go out under the version that waits (see keepVersion), or may have
-// that very version (Clock.Shared).
+// A local update (q has ToPeers) may find its entry still waiting to be announced.
+// It may then inherit the waiting version (see keepVersion), and is accepted even
+// if it has the same version (Clock.Shared).
 //
-// A full table takes a new key in the place of the entry that would die first,
-// of those of its shard, if the new one would live longer.
+// In a full table a new key evicts the entry of its shard that expires first, if
+// the new one lives longer.
 func (t *Table) Apply(r *Record, q Queue) Result { return t.hear(r, q, 0) }
 
-// Retell is Apply for what tells anew what an entry held that was looked at, and
-// had version seen. If there has been news of it since, the Outcome is Stale.
+// Retell is a conditional Apply, for announcing an entry again. The Outcome is
+// Stale if the entry has changed since it was read at version seen.
 func (t *Table) Retell(seen Version, r *Record, q Queue) Result {
 	hash := keyHash(&r.Key)
 	s, at := t.shard(hash)
@@ -191,20 +187,19 @@ func (t *Table) Retell(seen Version, r *Record, q Queue) Result {
 	if id == 0 {
 		return Result{Outcome: Stale}
 	}
-	// Several news may share a version.
+	// Several updates may share a version, so compare the state too.
 	if has := s.prev(id, r, now.since); has.Version != seen || has.State != r.State || !has.SameTo || has.Deleted != r.Deleted {
 		return Result{Outcome: Stale}
 	}
 	return s.apply(t, at, hash, &p, r, q, 0, &now)
 }
 
-// Hear is Apply for news of ours of which the peers need not be told when it
-// tells nothing but that a connection lives on, which they were told will live
-// for at least half its timeout from now anyway (by the version and the timeout
-// that they know): then the Outcome is Extended. The entry lives until r's
-// deadline, under the version it has, and the digests, which are of what was
-// told, do not change. That is so for timeouts of at least least; 0 stands for
-// no such.
+// Hear is Apply for local updates, and suppresses needless refreshes. A refresh is
+// needless if only the deadline changed, and the peers' copy (version plus timeout)
+// has at least half its timeout left. Hear then moves the deadline, queues nothing
+// and returns Extended. The version and the digests do not change.
+//
+// Timeouts below least are never suppressed. A least of 0 turns suppression off.
 func (t *Table) Hear(r *Record, q Queue, least time.Duration) Result { return t.hear(r, q, least) }
 
 func (t *Table) hear(r *Record, q Queue, least time.Duration) Result {
@@ -218,7 +213,7 @@ func (t *Table) hear(r *Record, q Queue, least time.Duration) Result {
 	return s.apply(t, at, hash, &p, r, q, least, &now)
 }
 
-// A moment is now, by all clocks that matter.
+// A moment is one reading of all the table's clocks.
 type moment struct {
 	at    time.Time
 	since time.Duration // Table.start
@@ -254,7 +249,7 @@ func (s *shard) apply(t *Table, at int32, hash uint64, p *probe, r *Record, q Qu
 		res.Prev = s.prev(id, r, now.since)
 		switch c := r.Version.Compare(res.Prev.Version); {
 		case c == 0 && q&ToPeers != 0 && s.untold(s.entries.at(id)):
-			// More news under the version that it shares.
+			// A further update under the shared version, which is not announced yet.
 		case c == 0:
 			res.Outcome = Same
 			return res
@@ -272,7 +267,7 @@ func (s *shard) apply(t *Table, at int32, hash uint64, p *probe, r *Record, q Qu
 		return res
 	}
 	t.clock.observe(r.Version.Clock, now.at)
-	// As the entry will have it, so that the wheel finds it when it is dead.
+	// Round like the entry's deadline, so that the wheel agrees with it.
 	until := (now.since + min(r.Remaining, maxRemaining)).Truncate(deadlineTick)
 	if id != 0 {
 		s.update(t, id, hash, r, q, until, now.since)
@@ -290,16 +285,16 @@ func (s *shard) apply(t *Table, at int32, hash uint64, p *probe, r *Record, q Qu
 	return res
 }
 
-// prolong lets entry id live as long as r says, if the peers need not be told
-// of r (see Hear), and reports whether that is so.
+// prolong extends entry id to r's deadline if r need not be announced (see Hear).
+// It reports whether it did.
 func (s *shard) prolong(id uint32, r *Record, least time.Duration, now *moment) bool {
 	e := s.entries.at(id)
 	if r.Timeout < least || e.clock < LiveClock || e.until(now.since) <= now.since || !s.alike(id, e, r) {
 		return false
 	}
 	age := time.Duration(int64(now.clock-e.clock)) * time.Microsecond
-	// A record may have told a shorter life than its timeout: then the peers
-	// know no more than this table did.
+	// The last record may have announced less than its full timeout. The peers'
+	// deadline is then no later than this table's.
 	if min(s.modes.at(e.mode).timeout-age, e.until(now.since)-now.since) < r.Timeout/2 {
 		return false
 	}
@@ -308,9 +303,9 @@ func (s *shard) prolong(id uint32, r *Record, least time.Duration, now *moment) 
 	return true
 }
 
-// alike reports whether r differs from the living entry id, of the same node,
-// in nothing but when it ends. What the peers know may be a shorter timeout,
-// but of a template, which goes on with it.
+// alike reports whether r and the live entry id are from the same node and differ
+// only in their deadline. r may also have a longer timeout, unless it is a
+// template: the peers' kernels keep a template's timeout.
 func (s *shard) alike(id uint32, e *entry, r *Record) bool {
 	m := s.modes.at(e.mode)
 	if m.node != r.Version.Node || m.deleted || r.Deleted || m.state != r.State || m.flags&^FlagRestored != r.Flags || m.fwmark != r.FWMark ||
@@ -327,12 +322,12 @@ func (s *shard) alike(id uint32, e *entry, r *Record) bool {
 	return x.equal(r)
 }
 
-// Delete makes a tombstone, told by version v, of the entry of k, as Apply
-// does. If there is no living entry the Outcome is Late.
+// Delete turns the entry of k into a tombstone with version v, by the rules of
+// Apply. The Outcome is Late if there is no live entry.
 func (t *Table) Delete(k Key, v Version, q Queue) Result { return t.remove(&k, nil, v, q) }
 
-// DeleteIf is Delete of an entry that was looked at, unless there has been news
-// of it since: then the Outcome is Late, too.
+// DeleteIf is a conditional Delete. The Outcome is also Late if the entry no longer
+// has the version of seen.
 func (t *Table) DeleteIf(seen *Record, v Version, q Queue) Result {
 	return t.remove(&seen.Key, &seen.Version, v, q)
 }
@@ -350,8 +345,8 @@ func (t *Table) remove(k *Key, seen *Version, v Version, q Queue) Result {
 	}
 	r.Version, r.Deleted = v, true
 	r.Seq, r.PEName, r.PEData = nil, "", nil
-	// So that version plus timeout is the entry's own end; in whole seconds, as it
-	// travels.
+	// Version plus timeout must equal the entry's deadline. Timeouts are whole
+	// seconds on the wire.
 	r.Timeout = r.Remaining + time.Second - 1
 	if v.Clock >= LiveClock {
 		r.Timeout += time.Duration(now.clock-min(v.Clock, now.clock)) * time.Microsecond
@@ -360,9 +355,9 @@ func (t *Table) remove(k *Key, seen *Version, v Version, q Queue) Result {
 	return s.apply(t, at, hash, &p, &r, q, 0, &now)
 }
 
-// Extend lets the connection of k live until remaining from now, if that is
-// later than its deadline, under the version it has: for what the peers need
-// not be told, as of Hear. It reports whether there is a living connection.
+// Extend moves the deadline of k to remaining from now, if that is later. Like a
+// suppressed refresh in Hear, it keeps the version and queues nothing. It reports
+// whether k is a live connection.
 func (t *Table) Extend(k Key, remaining time.Duration) bool {
 	s, _ := t.shard(keyHash(&k))
 	s.mu.Lock()
@@ -382,7 +377,7 @@ func (t *Table) Extend(k Key, remaining time.Duration) bool {
 }
 
 // extend moves e's deadline to remaining from now, if that is later. The wheel
-// finds out when e would have died before. A packet was seen: see FlagRestored.
+// notices at the old deadline. A packet was seen, so extend clears FlagRestored.
 func (s *shard) extend(e *entry, remaining, now time.Duration) {
 	e.deadline = toTick(max(e.until(now), now+min(remaining, maxRemaining)))
 	if m := *s.modes.at(e.mode); m.flags&FlagRestored != 0 {
@@ -391,7 +386,7 @@ func (s *shard) extend(e *entry, remaining, now time.Duration) {
 	}
 }
 
-// enqueue puts e on the queues q, and returns on which of them it was not.
+// enqueue puts e on the queues q, and returns those that it was not yet on.
 func (e *entry) enqueue(q Queue) Queue {
 	added := q &^ e.queues
 	e.queues |= q
@@ -413,7 +408,7 @@ func (s *shard) prev(id uint32, r *Record, now time.Duration) Prev {
 	return Prev{Version{e.clock, m.node}, e.until(now) - now, m.state, e.deleted(), *s.dests.at(e.dest) == dest}
 }
 
-// update puts a newer telling in the place of entry id's.
+// update overwrites entry id with the newer record r.
 func (s *shard) update(t *Table, id uint32, hash uint64, r *Record, q Queue, until, now time.Duration) {
 	e := s.entries.at(id)
 	m := s.modes.at(e.mode)
@@ -432,25 +427,25 @@ func (s *shard) update(t *Table, id uint32, hash uint64, r *Record, q Queue, unt
 	s.count(hash, &old, v, r.Timeout)
 }
 
-// keepVersion reports whether news of version v is to take over the version of
-// e, which waits to be told to the peers: v is of a later tick of the horizon.
+// keepVersion reports whether an update with version v should inherit the version
+// of the unannounced entry e. It should if v falls into the next horizon tick.
 //
-// The peers will never hear of the state that waits, so at a horizon between
-// the two they would have none of them, and we the one that waits. Under the
-// older version, which stands for nothing else as long as nobody was told,
-// both have the new one. The two are no more than a tick apart, and a third
-// version between them would be of a node that had not heard of either.
+// The peers never see the waiting state. At a horizon between the two versions our
+// digest would have it and theirs would not. If the new state takes the older
+// version, which nobody has seen, both digests have the new state. This is safe:
+// the versions are less than a tick apart, and a third version between them would
+// come from a node that knew neither.
 func (s *shard) keepVersion(e *entry, v Version) bool {
 	return s.untold(e) && s.modes.at(e.mode).node == v.Node &&
 		v.Clock>>horizonBits != e.clock>>horizonBits && v.Clock-e.clock < HorizonTick
 }
 
-// untold reports whether e is news of ours that nobody was told yet.
+// untold reports whether e is a local update that no peer can have seen yet.
 func (s *shard) untold(e *entry) bool {
 	return e.queues&ToPeers != 0 && e.bits&bitShown == 0 && e.clock >= LiveClock
 }
 
-// put makes an entry of r, which p did not find.
+// put creates an entry for r. The probe p must have found none.
 func (s *shard) put(t *Table, p *probe, hash uint64, r *Record, until time.Duration) uint32 {
 	id, e := s.create(&r.Key, p)
 	dest, mode := endpointOf(r.Dest), modeOf(r, r.Version)
@@ -462,7 +457,7 @@ func (s *shard) put(t *Table, p *probe, hash uint64, r *Record, until time.Durat
 	return id
 }
 
-// tell keeps what of r is neither in the entry's numbers nor interned.
+// tell stores r's extras, cookie and deleted flag in e.
 func (s *shard) tell(t *Table, id uint32, e *entry, r *Record) {
 	s.setExtra(id, e, r)
 	e.cookie = r.Cookie
@@ -477,10 +472,10 @@ func (s *shard) tell(t *Table, id uint32, e *entry, r *Record) {
 	}
 }
 
-// count puts the telling v in the digests in the place of old.
+// count replaces the term old in the digests with that of version v.
 func (s *shard) count(hash uint64, old *term, v Version, timeout time.Duration) {
 	if v.Clock < LiveClock {
-		return // nor was what it is newer than in them
+		return // found versions are in no digest, and old is older still
 	}
 	now := termOf(hash, v, timeout)
 	s.calendar.replace(sliceIn(hash), old, &now, enterOf(v))
@@ -525,8 +520,8 @@ func (s *shard) take(id uint32, q Queue, r *Record, now time.Duration) bool {
 	return alive
 }
 
-// NoteMove notes that the kernel has another real server for the connection of k
-// than the table. Who takes the entry off the queue ToKernel is told that, once.
+// NoteMove marks that the kernel and the table have different real servers for k.
+// The next Take from ToKernel sets Record.Moved and clears the mark.
 func (t *Table) NoteMove(k Key) {
 	s, _ := t.shard(keyHash(&k))
 	s.mu.Lock()
@@ -537,13 +532,12 @@ func (t *Table) NoteMove(k Key) {
 	}
 }
 
-// markShift is where the marks of queues are in an entry's bits of them.
+// markShift is the position of the marks within entry.queues.
 const markShift = 4
 
-// Mark marks the entry at ref for queue q, and reports whether that stands on q
-// and was not marked. So who keeps the Refs of q can tell those of entries that
-// are gone, and those that he has twice since another entry took the place of
-// one.
+// Mark marks the entry at ref for queue q. It reports whether the entry is on q and
+// was unmarked. A queue uses it to find Refs that are stale, or duplicated because
+// another entry reused the slot.
 func (t *Table) Mark(ref Ref, q Queue) bool {
 	s := &t.shards[ref.shard]
 	s.mu.Lock()
@@ -556,7 +550,7 @@ func (t *Table) Mark(ref Ref, q Queue) bool {
 	return true
 }
 
-// Unmark takes Mark's mark away.
+// Unmark undoes Mark.
 func (t *Table) Unmark(ref Ref, q Queue) {
 	s := &t.shards[ref.shard]
 	s.mu.Lock()
@@ -564,7 +558,8 @@ func (t *Table) Unmark(ref Ref, q Queue) {
 	s.entries.at(uint32(ref.slot)).queues &^= q << markShift
 }
 
-// Lookup copies the entry of k to r, if there is one that lives.
+// Lookup copies the unexpired entry or tombstone of k to r, and reports whether
+// there is one.
 func (t *Table) Lookup(k Key, r *Record) bool {
 	s, _ := t.shard(keyHash(&k))
 	s.mu.Lock()
@@ -584,5 +579,5 @@ func (t *Table) shard(hash uint64) (*shard, int32) {
 
 func shardOf(hash uint64) int32 { return int32(hash>>(64-sliceBits)) % shardCount }
 
-// sliceIn returns the slice of a key of this hash, as its shard numbers them.
+// sliceIn returns the index of a key's slice within its shard.
 func sliceIn(hash uint64) int { return int(hash>>(64-sliceBits)) / shardCount }

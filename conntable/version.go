@@ -22,7 +22,7 @@ func NodeIDOf(name string) NodeID {
 // than any other.
 type Version struct {
 	Clock uint64 // hybrid logical clock, microseconds since 1970
-	Node  NodeID // who made it
+	Node  NodeID // the node that made it
 }
 
 // Compare returns -1, 0 or 1 as v is older than, the same as or newer than w.
@@ -34,45 +34,44 @@ func (v Version) Compare(w Version) int {
 }
 
 const (
-	// MaxClock is the highest Version.Clock that is believed; it leaves the
-	// clock room to count on after the worst peer.
+	// MaxClock is the highest Version.Clock that is accepted. It leaves the clock
+	// room to count on, whatever a peer sends.
 	MaxClock = 1 << 60
 
-	// LiveClock is lower than the clock of any version that a Clock makes.
-	// Below it are versions of entries whose history is not known: what a
-	// daemon finds in its kernel at start (see FoundVersion).
+	// LiveClock is a lower bound for all versions that a Clock makes. Versions below
+	// it mark found entries: a daemon read them from its kernel's table, and their
+	// history is unknown (see IdleVersion).
 	LiveClock = 1 << 42 // 1970-02-20
 )
 
-// FoundVersion returns the version of an entry that node found in its kernel
-// with so much time remaining: older than whatever a living syncd said, and
-// among findings the fresher one wins.
+// FoundVersion returns a version for an entry that node found in its kernel. It is
+// older than any reported update. Among found entries, the one with more time
+// remaining wins.
 //
-// Entries in different states have different timeouts, so what remains does not
-// tell which one is fresher. IdleVersion does.
+// Timeouts differ by state, so the remaining time does not show which entry is
+// fresher. IdleVersion does.
 func FoundVersion(node NodeID, remaining time.Duration) Version {
 	return Version{uint64(min(max(remaining/time.Microsecond, 1), LiveClock-1)), node}
 }
 
-// IdleVersion returns the version of an entry that node found in its kernel, and
-// whose last packet came so long ago: older than whatever a living syncd
-// announced. Among such entries the one that was used last wins.
+// IdleVersion returns a version for an entry that node found in its kernel, given
+// the time since its last packet. It is older than any reported update. Among found
+// entries, the most recently used one wins.
 func IdleVersion(node NodeID, idle time.Duration) Version {
 	return Version{LiveClock - uint64(min(max(idle/time.Microsecond, 1), LiveClock-1)), node}
 }
 
-// A Clock makes one node's versions. It is a hybrid logical clock (Kulkarni et
-// al., "Logical Physical Clocks", 2014) in one number: microseconds that never
-// go back, never repeat, and are above all that was observed. It is safe for
-// concurrent use.
+// A Clock makes one node's versions. It is a hybrid logical clock (Kulkarni et al.,
+// "Logical Physical Clocks", 2014) in one number. Its microseconds never go back,
+// never repeat, and exceed every observed reading. It is safe for concurrent use.
 //
-// It goes on at the pace of time from the highest reading there was, of any
-// node: where one director's wall clock is an hour ahead, or is set back, all
-// directors' clocks still tell seconds apart, as horizons need it.
+// It advances in real time from the highest reading of any node. So it still
+// measures seconds, as horizons require, when a director's wall clock is an hour
+// ahead or is set back.
 type Clock struct {
 	node  NodeID
 	start time.Time
-	ahead atomic.Uint64 // what the clock read at start, as far as is known now
+	ahead atomic.Uint64 // highest reading so far, projected back to start
 	last  atomic.Uint64
 	share atomic.Uint64 // the version that Shared gave last
 }
@@ -80,7 +79,7 @@ type Clock struct {
 // NewClock returns the Clock of node.
 func NewClock(node NodeID) *Clock { return &Clock{node: node, start: time.Now()} }
 
-// Node returns whose clock it is.
+// Node returns the clock's node.
 func (c *Clock) Node() NodeID { return c.node }
 
 // Next returns a version higher than all before.
@@ -94,12 +93,13 @@ func (c *Clock) Next() Version {
 	}
 }
 
-// Shared returns one version for all news until Turn is called: news of many
-// connections that is told together says what all have in common once. Who
-// shares must call Turn whenever something was told, and soon after the first
-// news. Versions order the tellings of one connection only, so who tells of the
-// same one again must use Next if it has the shared version, or a higher one,
-// and was told.
+// Shared returns the same version until Turn is called. Updates that are announced
+// together then encode it only once. The caller must call Turn at every
+// announcement, and soon after the first update.
+//
+// Sharing is safe because versions only order the records of one connection. Use
+// Next for a connection that was already announced with the shared version or a
+// higher one.
 func (c *Clock) Shared() Version {
 	v := c.share.Load()
 	if v == 0 {
@@ -117,8 +117,8 @@ func (c *Clock) Now() uint64 { return c.at(time.Now()) }
 
 func (c *Clock) at(now time.Time) uint64 { return max(c.paced(now), c.last.Load()) }
 
-// Observe makes all versions to come higher than clock. A reading over
-// MaxClock is not believed.
+// Observe makes all future versions higher than clock. It ignores readings above
+// MaxClock.
 func (c *Clock) Observe(clock uint64) { c.observe(clock, time.Now()) }
 
 func (c *Clock) observe(clock uint64, now time.Time) {
@@ -131,14 +131,14 @@ func (c *Clock) observe(clock uint64, now time.Time) {
 	}
 }
 
-// paced is the clock but for what was observed just now: the wall clock, or
-// the time since start on the highest reading.
+// paced returns the physical part of the clock: the wall clock, or the highest
+// reading advanced to now, whichever is later.
 func (c *Clock) paced(now time.Time) uint64 {
 	w, ahead := wall(now), c.ahead.Load()
 	if paced := ahead + c.since(now); w <= paced {
 		return paced
 	}
-	// The wall clock may be set back one day.
+	// Remember this reading, in case the wall clock is set back.
 	raise(&c.ahead, w-min(w, c.since(now)))
 	return w
 }

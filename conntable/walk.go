@@ -6,39 +6,38 @@ import (
 )
 
 const (
-	// walkStep is how many places a walk looks at while it holds a lock.
+	// walkStep bounds the slots that a walk visits under one lock.
 	walkStep = 256
 
 	eachChunk = 128
 )
 
-// A Cursor is how far a walk has come. The zero Cursor is the start of a walk
-// in no order.
+// A Cursor is the position of a walk. The zero Cursor starts an unordered walk.
 type Cursor struct {
 	shard int
-	id    uint32 // the last that was looked at
+	id    uint32 // the last slot visited
 
 	ranked bool
 	rank   uint8
-	since  uint64 // by the clock of versions
+	since  uint64 // entries from this Version.Clock on are lively
 }
 
-// What a ranked walk tells first.
+// Ranks, in the order of a ranked walk.
 const (
-	rankLively  = iota // lasting, and told of lately: their clients are there
+	rankLively  = iota // lasting and recently announced: the client is active
 	rankLasting        // lasting: long timeouts, as of established connections
 	rankPassing        // closing connections, short UDP, tombstones
 	ranks
 )
 
 const (
-	livelyFor = time.Minute // since when a lively one was told of
-	lastingAt = time.Minute // from which timeout on an entry is lasting
+	livelyFor = time.Minute // greatest age of a lively entry's version
+	lastingAt = time.Minute // shortest timeout of a lasting entry
 )
 
-// Ranked returns the start of a walk that tells first what a director misses
-// most: what lasts and was told of lately, then what lasts, then the rest. It
-// looks at all entries three times.
+// Ranked starts a walk that returns the most important entries first: recently
+// announced ones with long timeouts, then others with long timeouts, then the rest.
+// It makes three passes over the table.
 func (t *Table) Ranked() Cursor {
 	now := t.clock.Now()
 	return Cursor{ranked: true, since: now - min(now, uint64(livelyFor/time.Microsecond))}
@@ -54,8 +53,8 @@ func (c *Cursor) AppendTo(b []byte) []byte {
 	return binary.BigEndian.AppendUint32(append(b, c.rank, uint8(c.shard)), c.id)
 }
 
-// ParseCursor reads what AppendTo wrote, for the same table. It reports false
-// for what no cursor is; any other is good.
+// ParseCursor reads the output of AppendTo, for the same table. It reports false
+// for malformed input. Every cursor that it accepts is safe to use.
 func ParseCursor(b []byte) (Cursor, bool) {
 	if len(b) < CursorSize || b[8] >= ranks || b[9] > shardCount {
 		return Cursor{}, false
@@ -65,14 +64,14 @@ func ParseCursor(b []byte) (Cursor, bool) {
 	}, true
 }
 
-// Walk fills recs with entries, tombstones too, from where c is, and moves c
-// on. It returns how many; none are the end. Only entries of the slices in are
-// told, or all if in is nil.
+// Walk fills recs with the entries and tombstones after c, and advances c. It
+// returns their number, which is 0 at the end. If in is not nil, it visits only
+// those slices.
 //
-// What is there all the time is told once. What changes meanwhile may be told
-// old or new; what comes or goes meanwhile may be told or not, and so, by a
-// ranked walk, what is told of anew meanwhile. A walk keeps nothing in the
-// table, so it can be broken off or go on after any time.
+// An entry that exists throughout the walk is returned once, in its old or new
+// state. An entry that is added or removed meanwhile may be missed. A ranked walk
+// may also miss an updated entry. A walk holds nothing in the table, so it can be
+// abandoned or resumed at any time.
 func (t *Table) Walk(c *Cursor, in *Slices, recs []Record) int {
 	n := 0
 	for n < len(recs) && !c.done() {
@@ -98,8 +97,8 @@ func (c *Cursor) nextShard() {
 	}
 }
 
-// wants reports whether e is to be told in this round of the walk. It depends
-// on the telling alone, so that one that stays is told once.
+// wants reports whether e belongs to this pass of the walk. The rank depends only
+// on the record, so an unchanged entry is returned once.
 func (c *Cursor) wants(s *shard, e *entry) bool {
 	if !c.ranked {
 		return true
@@ -158,8 +157,8 @@ func shardHas(in *Slices, n int) bool {
 	return false
 }
 
-// Each calls yield with every entry as Walk tells them, until it returns
-// false. yield may use the table; r is its own until it returns.
+// Each calls yield for every entry that Walk returns, until yield returns false.
+// yield may use the table, but must not retain r.
 func (t *Table) Each(yield func(r *Record) bool) {
 	recs := make([]Record, eachChunk)
 	var c Cursor

@@ -10,19 +10,19 @@ const (
 	wheelTick  = time.Second
 )
 
-// A wheel finds the entries whose deadline has passed (G. Varghese and T.
-// Lauck, "Hashed and Hierarchical Timing Wheels"). Slot n holds, linked through
-// entry.later and entry.sooner, the entries to be looked at in the next second
-// s with s % wheelSlots == n; entry.wake is the slot.
+// A wheel finds expired entries (G. Varghese and T. Lauck, "Hashed and Hierarchical
+// Timing Wheels"). Slot n lists the entries to check in the next second s with s %
+// wheelSlots == n. entry.later and entry.sooner are the links, and entry.wake is
+// the slot.
 //
-// An entry that lives longer stays where it is, and moves when its slot comes:
-// so a refresh, by far the most frequent change, touches no neighbour. Only one
-// that is to die sooner moves at once. A deadline of more than a turn from now
-// waits in the last slot of the turn, and moves on from there.
+// An extended entry stays in its slot until that is due. So a refresh, by far the
+// most frequent change, touches no neighbour. Only an earlier deadline moves an
+// entry at once. A deadline more than one turn away waits in the turn's last slot,
+// and moves on from there.
 type wheel struct {
 	heads    [wheelSlots]uint32
 	occupied [wheelSlots / 64]uint64 // bit n: slot n is not empty
-	done     int64                   // the last second that is dealt with
+	done     int64                   // the last second that was processed
 }
 
 // second returns the first second by which deadline has passed.
@@ -30,8 +30,8 @@ func second(deadline time.Duration) int64 {
 	return int64((deadline + wheelTick - 1) / wheelTick)
 }
 
-// set sees to it that entry id, which is on the wheel, is looked at when
-// deadline has passed, or before.
+// set ensures that entry id, which is on the wheel, is checked no later than the
+// second of deadline.
 func (w *wheel) set(entries *arena[entry], id uint32, deadline time.Duration) {
 	wake := w.done + 1 + (int64(entries.at(id).wake)-(w.done+1))&(wheelSlots-1)
 	if second(deadline) < wake {
@@ -68,8 +68,7 @@ func (w *wheel) remove(entries *arena[entry], id uint32) {
 	}
 }
 
-// due returns an entry to be looked at by now, still on the wheel, or 0 if
-// there is none.
+// due returns an entry whose slot is due, or 0. The entry stays on the wheel.
 func (w *wheel) due(now time.Duration) uint32 {
 	last := int64(now / wheelTick)
 	w.done = max(w.done, last-wheelSlots) // a turn visits every slot
