@@ -7,8 +7,8 @@ import (
 	"saru/conntable"
 )
 
-// A batch puts records into messages, those of a group together, so that what
-// they have in common is said once.
+// A batch encodes records into messages. It sorts them into groups, so that their
+// common fields are encoded once.
 type batch struct {
 	enc     encoder
 	version uint8
@@ -18,20 +18,20 @@ type batch struct {
 	recs   []conntable.Record
 	groups []group
 	slots  []int32 // hash table of groups, by index + 1
-	of     []int32 // each record's group, -1 if it cannot be said
-	runs   []run   // in the order in which they are said
+	of     []int32 // each record's group; -1: it cannot be encoded
+	runs   []run   // in encoding order
 	order  []int32 // records by run
-	run    int     // next to say
-	said   int     // of that run
+	run    int     // next run to encode
+	said   int     // records of that run already encoded
 }
 
 // A run is where the records of one group are in batch.order.
 type run struct{ group, from, to int32 }
 
-// load takes records of self to say in a version of the protocol, dropping
-// those that cannot be said. It returns the clock that the messages must have:
-// the one that most of the records share in their versions, as those of one
-// flush do.
+// load prepares recs for sending by self in a protocol version, and drops those
+// that cannot be encoded. It returns the clock for the message headers. That is the
+// version that most records share, as those of one flush do; in protocol version 1
+// it is the highest.
 func (b *batch) load(recs []conntable.Record, version uint8, self conntable.NodeID, d *drops) uint64 {
 	b.version, b.self, b.recs = version, self, recs
 	b.clock = commonClock(recs)
@@ -62,7 +62,7 @@ func (b *batch) collect(d *drops) {
 			continue
 		}
 		if b.version == 1 {
-			g.what &^= whatOld // all tell it
+			g.what &^= whatOld // version 1 always encodes it
 		}
 		id := b.intern(&g)
 		b.runs[id].to++ // how many, for now
@@ -103,7 +103,7 @@ func (g *group) hash() uint64 {
 func (b *batch) arrange() {
 	slices.SortFunc(b.runs, func(x, y run) int { return b.groups[x.group].compare(&b.groups[y.group]) })
 	b.order = slices.Grow(b.order[:0], len(b.recs))[:len(b.recs)]
-	place := b.slots[:len(b.groups)] // done with as a hash table
+	place := b.slots[:len(b.groups)] // the hash table is no longer needed
 	at := int32(0)
 	for i := range b.runs {
 		r := &b.runs[i]
@@ -120,8 +120,8 @@ func (b *batch) arrange() {
 	b.run, b.said = 0, 0
 }
 
-// next appends as many records as fit into limit bytes to buf. It returns the
-// message and how many records it says; at 0 there are none left.
+// next appends records to buf, up to a total of limit bytes. It returns the message
+// and its number of records, which is 0 when none are left.
 func (b *batch) next(buf []byte, limit int) ([]byte, int) {
 	b.enc.reset(buf, limit, b.version, b.clock, b.self)
 	n := 0

@@ -15,17 +15,17 @@ var errRestarted = errors.New("it restarted meanwhile")
 // A catchUp waits for one peer's records.
 type catchUp struct {
 	peer    *peerState
-	ask     uint64 // a heartbeat that answers this, or a later question, tells how far to wait
-	after   uint64 // so does one made later than this, of a peer that answers no questions
-	back    bool   // it is the peer that catches up
+	ask     uint64 // a heartbeat that answers this or a later question sets highest
+	after   uint64 // for a version 1 peer, any heartbeat after this clock does
+	back    bool   // the peer catches up with us
 	told    bool
 	highest uint64
 	done    chan error
 }
 
-// CatchUp waits until all that the named peer had sent when CatchUp was called
-// is delivered, whatever was lost on the way. It asks the peer how much that
-// is, with its heartbeats until one is answered.
+// CatchUp waits until every record that the named peer sent before the call is
+// delivered here, lost ones included. Our heartbeats ask for the peer's highest
+// sequence number until it answers.
 func (s *Session) CatchUp(ctx context.Context, name string) error {
 	if err := s.askAndWait(ctx, name, false); err != nil {
 		return fmt.Errorf("catch up with %q: %w", name, err)
@@ -33,10 +33,9 @@ func (s *Session) CatchUp(ctx context.Context, name string) error {
 	return nil
 }
 
-// Delivered waits until all that was sent when Delivered was called is
-// delivered at the named peer: it answers a question no sooner. One that speaks
-// version 1 answers none; of it, a heartbeat made afterwards is all that is
-// waited for.
+// Delivered waits until every record sent before the call is delivered at the named
+// peer. It asks a question, which the peer answers only then. A version 1 peer
+// answers no questions, so Delivered just waits for a later heartbeat from it.
 func (s *Session) Delivered(ctx context.Context, name string) error {
 	if err := s.askAndWait(ctx, name, true); err != nil {
 		return fmt.Errorf("have %q catch up: %w", name, err)
@@ -73,7 +72,7 @@ func (s *Session) askAndWait(ctx context.Context, name string, back bool) error 
 	return err
 }
 
-// toldLocked notes how much a peer has sent, for those who wait for it.
+// toldLocked passes the answers in p's heartbeat to the waiting catch-ups.
 func (s *Session) toldLocked(p *peerState, hb *heartbeat) {
 	var answered uint64
 	for _, a := range hb.answers {
@@ -89,7 +88,7 @@ func (s *Session) toldLocked(p *peerState, hb *heartbeat) {
 	s.caughtUpLocked(p)
 }
 
-// questionLocked returns what to ask with the next heartbeat, 0 for nothing.
+// questionLocked returns the question for the next heartbeat, or 0.
 func (s *Session) questionLocked(now time.Time) uint64 {
 	for c := range s.catchUps {
 		if !c.told {
@@ -104,9 +103,9 @@ func (s *Session) questionLocked(now time.Time) uint64 {
 	return 0
 }
 
-// answersLocked returns what is to be answered with the next heartbeat: the
-// questions of those whose records, as of the question, are delivered here. Who
-// is not answered asks again.
+// answersLocked returns the answers for the next heartbeat. A question is answered
+// once the records sent before it are delivered here. Until then the peer repeats
+// it.
 func (s *Session) answersLocked() (out []answer) {
 	for _, p := range s.peers {
 		if p.asks != 0 && len(out) < maxAnswers && !p.pulling && !p.pullWanted && p.gaps.complete(p.asksOf) {
@@ -117,8 +116,8 @@ func (s *Session) answersLocked() (out []answer) {
 	return out
 }
 
-// caughtUpLocked lets go who waits for nothing any more. It is called when all
-// that is marked as come from p is delivered.
+// caughtUpLocked ends the completed catch-ups with p. All datagrams marked as
+// received from p must have been delivered.
 func (s *Session) caughtUpLocked(p *peerState) {
 	for c := range s.catchUps {
 		if c.peer == p && c.told && c.back {
@@ -131,7 +130,7 @@ func (s *Session) caughtUpLocked(p *peerState) {
 	}
 }
 
-// restartedLocked ends the waiting for records of a life that is over.
+// restartedLocked fails the catch-ups with p, whose run has ended.
 func (s *Session) restartedLocked(p *peerState) {
 	for c := range s.catchUps {
 		if c.peer == p {

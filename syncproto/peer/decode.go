@@ -9,20 +9,19 @@ import (
 	"saru/conntable"
 )
 
-// An origin is what the records of one message have from it.
+// An origin holds the header fields that apply to all records of a message.
 type origin struct {
 	version uint8
 	clock   uint64
-	sender  conntable.NodeID // made the versions that name no node
-	age     time.Duration    // for how long it was under way
+	sender  conntable.NodeID // default node of the versions
+	age     time.Duration    // since the message was first sent
 }
 
-// A decoder reads records. It has the room for one, so that none is
-// allocated for each message.
+// A decoder reads records. It reuses one Record, to avoid allocations.
 type decoder struct{ r conntable.Record }
 
-// records calls deliver with each record of the groups in b. The record is
-// deliver's until it returns; its Seq and PEData may be kept.
+// records calls deliver for each record in b. deliver may retain only the record's
+// Seq and PEData.
 func (d *decoder) records(b []byte, m *origin, deliver func(*conntable.Record)) error {
 	if m.version == 1 {
 		return d.records1(b, m, deliver)
@@ -54,7 +53,8 @@ func (d *decoder) records(b []byte, m *origin, deliver func(*conntable.Record)) 
 	return nil
 }
 
-// decodeHead reads what a group changes in r, which has the group before.
+// decodeHead applies a group's header to r, which holds the previous group's
+// fields.
 func decodeHead(c *cursor, changes uint8, what *uint8, r *conntable.Record) {
 	if changes&changeKind != 0 {
 		was := *what
@@ -96,7 +96,7 @@ func setFlags(r *conntable.Record, flags uint16) {
 	r.Template = r.Flags&conntable.FlagTemplate != 0
 }
 
-// tail reads an address, of which shared says how much it has of before.
+// tail reads an address. shared says how much of its prefix is taken from before.
 func (c *cursor) tail(before netip.Addr, shared uint8) netip.Addr {
 	if shared == sharedAll {
 		return before
@@ -138,7 +138,7 @@ func (m *origin) decodeOne(c *cursor, what uint8, r *conntable.Record) {
 		r.Version.Node = conntable.NodeID(c.u32())
 	}
 	if what&whatRemaining != 0 {
-		// More than the timeout cannot remain.
+		// The remaining time cannot exceed the timeout.
 		told := time.Duration(c.uvarint(maxRemaining)) * time.Millisecond
 		r.Remaining = max(0, min(told, r.Timeout)-m.age)
 	}

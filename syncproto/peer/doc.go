@@ -1,31 +1,31 @@
-// Package peer is the protocol that mirrors connections between directors:
-// every node sends its own news to all, everybody repairs what it missed.
+// Package peer is the protocol that mirrors connections between directors. Every
+// node announces its own updates to all others, and repairs its own losses.
 //
 // What must hold:
 //
-//   - Nothing is acted on that did not open with a key of the cluster.
-//   - A datagram of records that was lost is noticed, by the next one or by a
-//     heartbeat at most 250 ms later, and asked for again; what the sender no
-//     longer keeps is pulled over TCP. Nobody has to ask for that.
-//   - A joiner knows when it holds what all reachable peers held at the moment
-//     of joining.
-//   - Every queue, ring and map here has a limit, and each way a datagram can
-//     be discarded has a counter with a name (Drop).
+//   - A message has no effect unless it opens with a key of the cluster.
+//   - A lost datagram of records is noticed at the next one, or at a heartbeat at
+//     most 250 ms later. The receiver requests it again. If the sender no longer
+//     keeps it, the receiver pulls the table over TCP. Both are automatic.
+//   - A joining node knows when it has every connection that the reachable peers
+//     held when it joined.
+//   - Every queue, ring and map has a limit. Each reason to discard a datagram has
+//     a named counter (Drop).
 //
 // # The wire
 //
 // docs/protocol.md has the rules, docs/formats.md, section 3, the messages. The
 // files, by subject:
 //
-//	message.go, cursor.go       what all messages begin with; heartbeats, NACKs
+//	message.go, cursor.go       the common header; heartbeats, NACKs
 //	records.go, batch.go        writing records, in groups (version 1: records1.go)
 //	decode.go                   reading records
 //	receive.go, gaps.go         each datagram that arrives; noticing lost ones
 //	ring.go                     the datagrams kept to be resent
-//	pace.go                     what is due by time: heartbeats, NACKs, pulls
+//	pace.go                     timers: heartbeats, NACKs, pulls
 //	peers.go, catchup.go        a peer's state; waiting for all that it has sent
 //	paths.go                    the size of datagrams, and who gets them by unicast
 //	join.go, pull.go, serve.go  joining; fetching a peer's table over TCP
-//	repair.go                   comparing digests, and fetching what differs
+//	repair.go                   comparing digests, and fetching the differences
 //	services.go, receipt.go     comparing the services; receipts
 package peer

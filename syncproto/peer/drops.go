@@ -18,20 +18,20 @@ const (
 	DropKey                   // sealed with a key that is not ours
 	DropForged                // does not open
 	DropReplay                // opened before, or too old to tell
-	DropUnknown               // of an unknown sender, where too many such come from
+	DropUnknown               // rate limit for unknown senders
 	DropOwn                   // sent by ourselves
 	DropNameClash             // another node has our name, or two share one
-	DropOldBoot               // from an earlier life of its sender
+	DropOldBoot               // from or for an earlier run
 	DropVersion               // another version of the protocol
 	DropType                  // unknown type of message
 	DropMalformed             // a message's fields are wrong
 	DropGroups                // records that cannot be read
 	DropDuplicate             // records that came before
-	DropLate                  // a record whose version is older than its timeout
-	DropPeers                 // a node more than we keep
+	DropLate                  // a record past its version plus timeout
+	DropPeers                 // more than maxPeers nodes
 	DropGone                  // asked for records that are no longer kept
 	DropFlood                 // asked for more at once than we resend
-	DropUnsayable             // a connection that the protocol cannot say
+	DropUnsayable             // a connection that the protocol cannot encode
 	DropSend                  // the system refused to send
 	DropStream                // a stream that was refused or broke
 	dropCount

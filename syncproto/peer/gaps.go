@@ -2,25 +2,25 @@ package peer
 
 import "slices"
 
-// maxSpans bounds what one peer's gaps are remembered as; more is a case for
-// a pull.
+// maxSpans bounds the gaps remembered for one peer. With more, its table is pulled
+// instead.
 const maxSpans = 256
 
-// A span is the sequence numbers from..to, both in.
+// A span is the sequence numbers from..to, inclusive.
 type span struct{ from, to uint64 }
 
 // gaps knows which datagrams of one sender are missing. The zero value begins
 // with sequence number 0 heard.
 type gaps struct {
-	next  uint64 // the lowest sequence number above all heard of
+	next  uint64 // one above the highest known sequence number
 	spans []span // missing below next, ascending, not touching
 }
 
-// begin makes upto the last one that needs not come.
+// begin resets g, so that it expects upto+1 next.
 func (g *gaps) begin(upto uint64) { *g = gaps{next: upto + 1, spans: g.spans[:0]} }
 
-// heard notes that seq came. It reports whether it was wanted (not had
-// before), and how many before it are newly known to be missing.
+// heard records the arrival of seq. It reports whether seq is new, and how many
+// earlier datagrams it reveals as missing.
 func (g *gaps) heard(seq uint64) (wanted bool, lost uint64) {
 	if seq >= g.next {
 		lost = g.told(seq - 1)
@@ -67,8 +67,8 @@ func (g *gaps) told(highest uint64) uint64 {
 	return lost
 }
 
-// forget takes what is missing up to seq as come by other means, and returns
-// how many that were.
+// forget closes the gaps up to upto, which a pull covers. It returns how many
+// datagrams they held.
 func (g *gaps) forget(upto uint64) uint64 {
 	var n uint64
 	keep := g.spans[:0]

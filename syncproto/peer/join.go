@@ -9,8 +9,8 @@ import (
 	"saru/conntable"
 )
 
-// sourceWait is for how long a joiner listens before it chooses whom to pull
-// from: all answer its first heartbeat at once.
+// sourceWait is how long a joiner listens before it chooses a source. All peers
+// answer its first heartbeat at once.
 const sourceWait = 100 * time.Millisecond
 
 // hasJoined reports whether joined is closed.
@@ -23,9 +23,8 @@ func (s *Session) hasJoined() bool {
 	}
 }
 
-// chooseSourceLocked keeps to, or chooses, the peer that a joiner pulls from:
-// of those that say that they hold the cluster's state the one that does the
-// least. There may be none: then everybody is pulled from.
+// chooseSourceLocked keeps or chooses the peer that a joiner pulls from: the least
+// loaded synced peer. If there is none, the joiner pulls from all peers.
 func (s *Session) chooseSourceLocked(now time.Time) {
 	if p := s.source; p != nil && s.believes(p, now) && p.up(now) && p.synced && p.failures < pullPatience && (p.pulled || p.pullWanted || p.pulling) {
 		return
@@ -41,8 +40,8 @@ func (s *Session) chooseSourceLocked(now time.Time) {
 	}
 }
 
-// compareLoad says who is the better source: who has proved that it is there, then
-// who does less, by streams served first, then by news told.
+// compareLoad orders peers as sources, best first: proven peers, then fewer streams
+// served, then fewer records announced.
 func (p *peerState) compareLoad(q *peerState) int {
 	return cmp.Or(cmp.Compare(boolByte(q.proven), boolByte(p.proven)), cmp.Compare(p.streams, q.streams), cmp.Compare(p.rate, q.rate), cmp.Compare(p.name, q.name))
 }
@@ -58,7 +57,7 @@ func (s *Session) startPulls(ctx context.Context, now time.Time) (next time.Time
 		}
 		s.chooseSourceLocked(now)
 		if s.source != nil && s.source.pulled {
-			s.coverLocked(s.source) // who was heard only after that pull
+			s.coverLocked(s.source) // for peers first heard after that pull
 		}
 	}
 	for _, p := range s.peers {
@@ -73,7 +72,7 @@ func (s *Session) startPulls(ctx context.Context, now time.Time) (next time.Time
 			continue
 		}
 		p.pullWanted, p.pulling = false, true
-		p.lacking = p.lacking && p.pull.mark != nil // from the beginning it is all
+		p.lacking = p.lacking && p.pull.mark != nil // a pull from the beginning covers everything
 		s.pulls++
 		t, st := p.target(), p.pull
 		s.group.Go(func() error { s.runPull(ctx, t, st); return nil })
@@ -81,7 +80,7 @@ func (s *Session) startPulls(ctx context.Context, now time.Time) (next time.Time
 	return next
 }
 
-// runPull does one pull, or goes on with one, and notes how it went.
+// runPull runs or resumes one pull, and records the result.
 func (s *Session) runPull(ctx context.Context, t pullTarget, st pullState) {
 	if st.mark != nil {
 		s.log.Info("resuming an interrupted pull", "peer", t.name, "records", st.marked)
@@ -111,7 +110,7 @@ func (s *Session) runPull(ctx context.Context, t pullTarget, st pullState) {
 		}
 		p.failures++
 		if st.marked > before {
-			p.failures = 1 // it gets on
+			p.failures = 1 // it made progress
 		}
 		p.pullWanted = true
 		p.pullAt = now.Add(min(pullAgain<<min(p.failures-1, 8), pullAgainMax))
@@ -141,8 +140,8 @@ func (s *Session) runPull(ctx context.Context, t pullTarget, st pullState) {
 	s.log.Info("pulled", "peer", t.name, "records", st.records)
 }
 
-// restPull keeps a node that cannot follow a peer, and so has gaps all the time,
-// from pulling all the time.
+// restPull backs off between pulls. Otherwise a node that cannot keep up with a
+// peer would pull all the time.
 func (p *peerState) restPull(now time.Time) {
 	wait := time.Duration(0)
 	if now.Sub(p.pulledAt) < pullRestFor {
@@ -152,8 +151,8 @@ func (p *peerState) restPull(now time.Time) {
 	p.pullAt = now.Add(wait)
 }
 
-// coverLocked spares a joiner the same again from the peers that hold the same
-// as its source. That they do is for the comparison of digests to say.
+// coverLocked cancels a joiner's pulls from other synced peers, which should have
+// the same table as its source. The digests verify that later.
 func (s *Session) coverLocked(source *peerState) {
 	if s.source != source || s.hasJoined() {
 		return
@@ -198,9 +197,9 @@ func (s *Session) checkJoined(now time.Time) bool {
 // question.
 func (s *Session) Doubted() uint64 { return s.doubted.Load() }
 
-// Differ returns the names of the peers that hold the cluster's state, by their
-// own words, and may have what we have not: their digest of the newest horizon
-// is not ours, or was not compared yet, and what differs was not fetched.
+// Differ returns the names of synced peers that may have records that we lack.
+// Their newest digest differs from ours or is not compared yet, and no repair has
+// fetched the difference.
 func (s *Session) Differ() (names []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -213,9 +212,8 @@ func (s *Session) Differ() (names []string) {
 	return names
 }
 
-// Unread returns the names of the peers that hold the cluster's state, by their
-// own words, and of which nothing is known: what they hold was pulled neither
-// from them nor from another that holds it too.
+// Unread returns the names of synced peers whose table is unknown here. It was
+// pulled neither from them nor from a peer with the same table.
 func (s *Session) Unread() (names []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -229,8 +227,8 @@ func (s *Session) Unread() (names []string) {
 	return names
 }
 
-// Agrees reports whether the tables of all peers that are heard and hold the
-// cluster's state, of one at least, were equal to ours at the last comparison.
+// Agrees reports whether at least one live peer is synced, and the tables of all
+// such peers equalled ours at the last comparison.
 func (s *Session) Agrees() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -246,8 +244,7 @@ func (s *Session) Agrees() bool {
 	return n > 0
 }
 
-// Misses reports whether a peer that was heard lately is silent now, or does not hold
-// the cluster's state yet.
+// Misses reports whether a known peer is silent or not synced.
 func (s *Session) Misses() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -260,7 +257,8 @@ func (s *Session) Misses() bool {
 	return false
 }
 
-// HearsSince reports whether the node of v is a peer that is heard, and runs since v.
+// HearsSince reports whether v's node is a live peer that has not restarted since
+// v.
 func (s *Session) HearsSince(v conntable.Version) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -268,7 +266,7 @@ func (s *Session) HearsSince(v conntable.Version) bool {
 	return p != nil && p.up(time.Now()) && p.incarnation <= v.Clock
 }
 
-// Compared is closed when digests were compared the next time.
+// Compared returns a channel that is closed at the next comparison of digests.
 func (s *Session) Compared() <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -10,12 +10,11 @@ import (
 )
 
 const (
-	// protocolVersion is the newest version of the protocol, which is spoken
-	// to those that understand it. The one before is understood too, and
-	// spoken as long as somebody is heard that understands no more.
+	// protocolVersion is the newest protocol version. The previous one is understood
+	// too, and is used while any live peer needs it.
 	//
-	// A message bears the lowest version that can read it: only records and
-	// the requests for a stream have another form than in version 1.
+	// A message carries the lowest version that can read it. Only records and stream
+	// requests differ from version 1.
 	protocolVersion = 2
 	oldestVersion   = protocolVersion - 1
 
@@ -41,7 +40,7 @@ const (
 
 	// MaxName is the longest name of a node, in bytes.
 	MaxName = 64
-	// maxRanges is the most ranges of one message "missing".
+	// maxRanges bounds the ranges in one NACK.
 	maxRanges = 64
 )
 
@@ -56,7 +55,7 @@ var (
 	errMalformed = errors.New("malformed message")
 )
 
-// A head is what every message begins with.
+// A head is the common header of all messages.
 type head struct {
 	version uint8
 	typ     uint8
@@ -88,7 +87,7 @@ func (h *head) parse(b []byte) (c cursor, err error) {
 	return c, nil
 }
 
-// recordsHead is what a message of records has before its groups.
+// recordsHead is the header of a message of records.
 type recordsHead struct {
 	version  uint8
 	sequence uint64
@@ -124,8 +123,8 @@ func (h *recordsHead) parse(m *head, c *cursor) error {
 	return nil
 }
 
-// setAge writes the age, rounded up, into a message of records that was made
-// before. Nobody asks for one so old that the field is too small.
+// setAge writes the age, rounded up, into an encoded message of records. The field
+// saturates, but peers never request a message that old.
 func setAge(message []byte, age time.Duration) {
 	if message[0] == 1 {
 		binary.BigEndian.PutUint32(message[ageOffset1:], uint32(min((age+ageUnit1-1)/ageUnit1, math.MaxUint32)))
@@ -146,20 +145,20 @@ type heartbeat struct {
 	port        uint16
 	name        string
 
-	// What version 1 did not tell.
+	// Fields added in version 2.
 	version uint8  // the highest that the sender understands
-	streams uint8  // that it serves now
-	rate    uint32 // records that it told in the last second
+	streams uint8  // streams that it is serving
+	rate    uint32 // records that it announced in the last second
 	ask     uint64 // a question for all, 0 if there is none
 	answers []answer
 	paths   []path
 }
 
-// A path is what the sender of a heartbeat says of the way from a peer to it.
+// A path is a node's report on the datagrams that it receives from one peer.
 type path struct {
 	node  conntable.NodeID
 	size  uint16 // of the largest datagram that came lately
-	alone bool   // the group's datagrams do not come: send to me, too
+	alone bool   // multicast does not arrive: send unicast too
 }
 
 const pathAlone = 1 << 0
@@ -170,7 +169,7 @@ type answer struct {
 	ask  uint64
 }
 
-// maxAnswers bounds what one heartbeat answers; the next one goes on.
+// maxAnswers bounds the answers in one heartbeat. The rest go into the next.
 const maxAnswers = 32
 
 func (h *heartbeat) append(b []byte, node conntable.NodeID) []byte {
@@ -202,8 +201,8 @@ func boolByte(v bool) byte {
 	return 0
 }
 
-// parse reads a heartbeat; answers and paths reuse h's. name is a view of the
-// message, to be copied by who keeps it.
+// parse reads a heartbeat, reusing h's slices. name points into the message; copy
+// it to keep it.
 func (h *heartbeat) parse(c *cursor) (name []byte, err error) {
 	*h = heartbeat{
 		answers: h.answers[:0], paths: h.paths[:0],
@@ -225,7 +224,7 @@ func (h *heartbeat) parse(c *cursor) (name []byte, err error) {
 	return name, nil
 }
 
-// parseNew reads what version 1 did not tell.
+// parseNew reads the fields added in version 2.
 func (h *heartbeat) parseNew(c *cursor) {
 	h.version, h.streams = max(c.u8(), oldestVersion), c.u8()
 	answers, paths := int(c.u8()), int(c.u8())
@@ -262,7 +261,7 @@ func parseName(c *cursor) []byte {
 	return name
 }
 
-// A missing asks for ranges of datagrams of records.
+// A missing is a NACK: it requests ranges of datagrams again.
 type missing struct {
 	boot   [8]byte
 	ranges []span

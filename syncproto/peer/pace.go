@@ -10,8 +10,7 @@ import (
 	"saru/internal/seal"
 )
 
-// pace does what is due by time: heartbeats, asking for what is missing,
-// pulls, and the end of joining.
+// pace runs the session's timers: heartbeats, NACKs, pulls, and the end of joining.
 func (s *Session) pace(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -72,7 +71,8 @@ func (s *Session) beat(now time.Time) time.Time {
 	horizon, digest := s.digests[0].horizon, s.digests[0].sum
 	s.mu.Unlock()
 
-	// After the questions: the answer is all that was sent before it.
+	// Read highest after the questions, so that it covers all records sent before
+	// them.
 	s.ringMu.Lock()
 	highest, lowest, sent := s.ring.highest, s.ring.lowest(), s.sent
 	s.ringMu.Unlock()
@@ -98,7 +98,7 @@ func (s *Session) beat(now time.Time) time.Time {
 	return now.Add(heartbeatEvery)
 }
 
-// rate returns how many records were sent in the last second, or a little
+// rate returns the records sent per second, measured over a second or a little
 // more. Only beat calls it.
 func (s *Session) rate(now time.Time, sent uint64) uint32 {
 	if d := now.Sub(s.rateAt); d >= time.Second {
@@ -108,7 +108,7 @@ func (s *Session) rate(now time.Time, sent uint64) uint32 {
 	return s.lastRate
 }
 
-// askMissing asks those peers that we miss datagrams of.
+// askMissing sends the NACKs that are due.
 func (s *Session) askMissing(now time.Time) (next time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -137,14 +137,14 @@ func (s *Session) askMissing(now time.Time) (next time.Time) {
 	return next
 }
 
-// pullEndedLocked tells who waits for the end of pulls.
+// pullEndedLocked wakes the goroutines that wait for a pull to end.
 func (s *Session) pullEndedLocked() {
 	close(s.changed)
 	s.changed = make(chan struct{})
 }
 
-// forgetSilent drops peers that are silent for long, and no longer minds what
-// those understand that are silent.
+// forgetSilent drops peers that are long silent or were renamed. It then chooses
+// protocol version and datagram size for the live peers.
 func (s *Session) forgetSilent(now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -161,7 +161,8 @@ func (s *Session) forgetSilent(now time.Time) {
 // PullAll begins to pull everything again from all peers that are up.
 func (s *Session) PullAll() { s.pullAll() }
 
-// pullAll returns of which lives of which peers everything is pulled again.
+// pullAll requests a full pull from every live peer, and returns these peers with
+// their boots.
 func (s *Session) pullAll() map[*peerState]seal.Boot {
 	defer s.wake()
 	s.mu.Lock()
@@ -205,7 +206,7 @@ func (s *Session) Resync(ctx context.Context) (int, error) {
 	}
 }
 
-// Peers returns what is known of all peers, by name.
+// Peers returns the status of all peers, sorted by name.
 func (s *Session) Peers() []PeerStatus {
 	s.mu.Lock()
 	defer s.mu.Unlock()

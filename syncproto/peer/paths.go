@@ -12,48 +12,47 @@ import (
 	"saru/internal/seal"
 )
 
-// The ways between nodes differ, and change. Each node tells the others in its
-// heartbeats what comes to it from them: whether the group's datagrams do
-// (switches that snoop IGMP or MLD without a querier stop passing them on after
-// some minutes), and how large they may be. Who is not reached through the
-// group is sent to alone as well; records are made as large as all take.
+// The paths between nodes differ and change. So each node's heartbeats report, for
+// each peer, whether its multicast arrives and how large its datagrams may be.
+// Switches that snoop IGMP or MLD without a querier stop forwarding multicast after
+// some minutes. A peer that multicast misses gets unicast copies. Datagrams of
+// records have the largest size that reaches all peers.
 const (
-	// groupSilent is how long the group's datagrams of a peer must be missing
-	// for us to ask it to send to us alone.
+	// groupSilent is how long a peer's multicast must be missing before we ask it for
+	// unicast.
 	groupSilent = silentAfter
-	// probeEvery is how often a heartbeat is as large as a datagram might be.
+	// probeEvery is how often a heartbeat is padded to probe the path MTU.
 	probeEvery = time.Second
-	// settleFor is for how long a new peer's word on sizes is not taken: all are
-	// probed for by then.
+	// settleFor is how long a new peer's size reports are ignored. All sizes have
+	// been probed by then.
 	settleFor = 6 * time.Second
-	// sizeFor is for how long, twice at most, the size of a datagram that came
-	// is believed to be that of one that can come.
+	// sizeFor is how long a received size counts as proof that it gets through. It
+	// may count for up to twice as long.
 	sizeFor = 10 * time.Second
-	// roomFor is for how long datagrams of a size that the system refused to
-	// send are not tried for records: until the peers' word is of the time
-	// after that. Probes of that size go on, and if they are refused that counts anew.
+	// roomFor is how long records avoid a size that the system refused to send. By
+	// then the peers' reports are newer than the refusal. Probes of that size
+	// continue, and each refusal restarts the period.
 	roomFor = 3 * sizeFor
 
 	// MaxDatagram is the largest UDP payload that is read.
 	MaxDatagram = 9000
-	// MinDatagram is what every path takes (RFC 791: 576 bytes of IPv4).
+	// MinDatagram is the payload that fits every path (RFC 791: 576 bytes of IPv4).
 	MinDatagram = 576 - 28
-	// minIPv6Datagram is what every link with IPv6 takes (RFC 8200).
+	// minIPv6Datagram is the payload that fits every IPv6 link (RFC 8200).
 	minIPv6Datagram = 1280 - 48
 )
 
-// sizes are those that are probed for, besides the largest that our own link
-// takes.
+// sizes returns the sizes to probe, besides the local link's maximum.
 func (s *Session) sizes() [3]int { return [...]int{MinDatagram, minIPv6Datagram, s.usual} }
 
-// peerPath is the way from a peer to us, and what the peer says of the way
-// back.
+// peerPath holds our observations of the path from a peer, and its report on the
+// reverse path.
 type peerPath struct {
-	groupAt time.Time // when a datagram of the group's came last
-	size    [2]uint16 // the largest that came since sizeAt, and in the time before
+	groupAt time.Time // when its last multicast arrived
+	size    [2]uint16 // largest datagram since sizeAt, and in the period before
 	sizeAt  time.Time
 
-	told bool // it says, below
+	told bool // the peer has reported path
 	path      // from us to it
 }
 
@@ -68,7 +67,7 @@ func (p *peerPath) note(size int, group bool, now time.Time) {
 	p.size[0] = max(p.size[0], uint16(min(size, MaxDatagram)))
 }
 
-// needsAlone reports whether the group's datagrams of p do not come.
+// needsAlone reports whether p's multicast fails to arrive.
 func (s *Session) needsAlone(p *peerState, now time.Time) bool {
 	return s.cfg.Transport.Group() && now.Sub(p.way.groupAt) > groupSilent
 }
@@ -82,7 +81,7 @@ func (s *Session) noteArrival(node conntable.NodeID, size int, group bool, now t
 	}
 }
 
-// pathsLocked returns what to tell the peers of the ways to us.
+// pathsLocked returns the path reports for our next heartbeat.
 func (s *Session) pathsLocked(now time.Time) (out []path) {
 	for _, p := range s.peers {
 		out = append(out, path{node: p.node, size: max(p.way.size[0], p.way.size[1]), alone: s.needsAlone(p, now)})
@@ -90,7 +89,7 @@ func (s *Session) pathsLocked(now time.Time) (out []path) {
 	return out
 }
 
-// notePathLocked notes what p says of the way from us to it.
+// notePathLocked stores p's report on the path from us.
 func (s *Session) notePathLocked(p *peerState, hb *heartbeat, now time.Time) {
 	was := p.way.alone && p.way.told
 	p.way.told = false
@@ -109,9 +108,9 @@ func (s *Session) notePathLocked(p *peerState, hb *heartbeat, now time.Time) {
 	s.chooseSizeLocked(now)
 }
 
-// chooseSizeLocked makes datagrams of records as large as all peers that are
-// heard can get them. What was sent in larger ones cannot be sent again: that
-// is left to a pull.
+// chooseSizeLocked selects the largest datagram size that reaches all live peers.
+// When the size shrinks, earlier datagrams cannot be retransmitted; a pull repairs
+// their loss.
 func (s *Session) chooseSizeLocked(now time.Time) {
 	size := s.cfg.Datagram
 	for _, p := range s.peers {
@@ -145,9 +144,8 @@ func (s *Session) resizeLocked(size int) {
 	}
 }
 
-// noteRefused makes datagrams of records smaller than one that the system did
-// not take: the link's MTU has become smaller, or a router has told of one that
-// is on the way to a peer.
+// noteRefused lowers the datagram size below one that the system refused. The
+// link's MTU has shrunk, or a router has reported a smaller path MTU.
 func (s *Session) noteRefused(bytes int, now time.Time) {
 	s.ringMu.Lock()
 	defer s.ringMu.Unlock()
@@ -161,7 +159,7 @@ func (s *Session) noteRefused(bytes int, now time.Time) {
 	}
 }
 
-// fitting is the largest size that is probed for and is not above heard.
+// fitting returns the largest probed size that is not above heard.
 func (s *Session) fitting(heard int) int {
 	own := s.cfg.Datagram
 	if heard >= own {
@@ -176,8 +174,8 @@ func (s *Session) fitting(heard int) int {
 	return fit
 }
 
-// pad makes a heartbeat as large as a datagram might be, if a probe is due: the
-// largest, or if not all get that one size after the other. Only beat calls it.
+// pad pads a heartbeat if a size probe is due. It probes the largest size, or each
+// size in turn while the largest does not reach all peers. Only beat calls it.
 func (s *Session) pad(message []byte, now time.Time) []byte {
 	if now.Sub(s.probeAt) < probeEvery {
 		return message
@@ -194,9 +192,9 @@ func (s *Session) pad(message []byte, now time.Time) []byte {
 	return message
 }
 
-// broadcast sends to the group, and to those whom the group's datagrams do not
-// reach. Whom we do not hear at all may not be able to say so: it gets the
-// heartbeats.
+// broadcast sends to the group, and by unicast to peers that multicast misses.
+// Silent peers get heartbeats by unicast too, because they may be unable to ask for
+// it.
 func (s *Session) broadcast(datagrams [][]byte, heartbeat bool) {
 	s.sentOr(datagrams, s.cfg.Transport.Broadcast(datagrams))
 	s.mu.Lock()
@@ -214,7 +212,7 @@ func (s *Session) broadcast(datagrams [][]byte, heartbeat bool) {
 	}
 }
 
-// sentOr notes an error of sending datagrams. ringMu is not held.
+// sentOr handles the error, if any, of sending datagrams. ringMu must not be held.
 func (s *Session) sentOr(datagrams [][]byte, err error) {
 	if err == nil {
 		return

@@ -8,11 +8,10 @@ import (
 	"saru/internal/seal"
 )
 
-// A peerState is what we know of one other node, in its present life. It is
-// guarded by Session.mu.
+// A peerState is our view of a peer's current run. It is guarded by Session.mu.
 //
 //	unknown --heartbeat--> pull wanted --pull done--> following
-//	following --gap--> missing told (NACK) --resent--> following
+//	following --gap--> NACK sent --resent--> following
 //	following --gap older than the peer keeps, or too many--> pull wanted
 //	any --new boot--> pull wanted
 type peerState struct {
@@ -23,42 +22,42 @@ type peerState struct {
 	addr        netip.AddrPort // where its datagrams come from
 	port        uint16         // its TCP port
 	heardAt     time.Time
-	since       time.Time // when this life of it was heard first
+	since       time.Time // when this run was first heard
 	way         peerPath
-	clashAt     time.Time // when another node spoke under its name
+	clashAt     time.Time // when another node used its name
 	clashAddr   netip.AddrPort
 	synced      bool
-	holds       bool // it has called itself synced, in this life or before
+	holds       bool // it was synced, in this run or an earlier one
 	connections uint32
-	version     uint8 // the highest of the protocol that it understands
-	streams     uint8 // that it serves
+	version     uint8 // its highest protocol version
+	streams     uint8 // streams that it is serving
 	rate        uint32
-	proven      bool    // it has shown in this life that it is there now
-	asks        uint64  // to be answered
-	asksOf      uint64  // what it had sent then: it is answered when that is delivered
-	receipt     Receipt // that it waits for
+	proven      bool    // this run has proved that it is no replay
+	asks        uint64  // its unanswered question
+	asksOf      uint64  // its highest sequence then; answer once that is delivered
+	receipt     Receipt // the receipt that it waits for
 
 	gaps      gaps
-	lowest    uint64 // what it can still resend from
+	lowest    uint64 // lowest sequence that it can resend
 	gapAt     time.Time
 	missingAt time.Time // when to ask next
 	wait      time.Duration
 
 	pullWanted bool
 	pulling    bool
-	pulled     bool // once, in this life
-	fresh      bool // its life begins with the heartbeat that is being read
-	spared     bool // not to be pulled: it tells what it found
+	pulled     bool // at least once in this run
+	fresh      bool // the current heartbeat is the first of this run
+	spared     bool // no pull needed: it announces its found entries
 	pullAt     time.Time
 	failures   int
 	pulledAt   time.Time
 	pullRest   time.Duration
 	pullErr    error
-	pull       pullState // to go on with
-	anew       bool      // the one under way will not do
-	lacking    bool      // nor will that alone: what was given up since it began may be missing
-	had        bool      // all that it held was pulled once, from it or from who held the same
-	pullTotal  uint32    // for people
+	pull       pullState // where to resume
+	anew       bool      // the running pull does not count: start again
+	lacking    bool      // gaps were abandoned during the pull: another must follow
+	had        bool      // its table was pulled once, from it or from an equal peer
+	pullTotal  uint32    // for status
 	pullDone   uint64
 
 	received, lost, repaired, restarts uint64
@@ -68,7 +67,7 @@ type peerState struct {
 	equal   *bool
 	equalH  uint64
 	unequal int // comparisons in a row that found a difference
-	yielded int // of them those at which it was to fetch from us first
+	yielded int // of these, the ones at which we let it repair first
 
 	services peerServices
 
@@ -76,7 +75,7 @@ type peerState struct {
 	repairWait time.Duration
 	repairs    uint64
 	mended     uint64 // records that came by repairs
-	fetched    bool   // in this life all that differed was, once
+	fetched    bool   // a repair has completed in this run
 }
 
 func (p *peerState) up(now time.Time) bool { return now.Sub(p.heardAt) < silentAfter }
@@ -93,7 +92,7 @@ func (p *peerState) stateName(now time.Time) string {
 	return "up"
 }
 
-// begin starts a new life of the peer.
+// begin resets p for a new run of the peer.
 func (p *peerState) begin(boot seal.Boot, hb *heartbeat, now time.Time) {
 	p.boot, p.incarnation = boot, hb.incarnation
 	p.since, p.way.groupAt, p.fresh, p.proven = now, now, true, false
@@ -106,15 +105,14 @@ func (p *peerState) begin(boot seal.Boot, hb *heartbeat, now time.Time) {
 	p.services = peerServices{fetching: p.services.fetching, list: p.services.list}
 }
 
-// pullAnew arranges for a pull of all, whatever is under way.
+// pullAnew requests a full pull, even if one is running.
 func (p *peerState) pullAnew() {
 	p.pullWanted, p.pull, p.anew, p.lacking = true, pullState{}, p.pulling, false
 }
 
-// spareLocked spares a pull of all from a peer that has just started. Who is
-// synced holds all that the peer had told before, and gets what the peer found
-// in its kernel and nobody had as news. Datagrams that the peer sent before it was
-// heard are asked for.
+// spareLocked skips the full pull from a peer that has just started. A synced node
+// already has the peer's earlier records, and the peer will announce its found
+// entries. Datagrams sent before we first heard it are requested by NACK.
 func (s *Session) spareLocked(p *peerState, hb *heartbeat) {
 	tells := hb.flags&flagTells != 0
 	switch {
@@ -131,21 +129,21 @@ func (s *Session) spareLocked(p *peerState, hb *heartbeat) {
 	}
 }
 
-// believes reports whether p may be there. A joiner has no windows yet that refuse
-// recordings, so it asks peers, and soon believes only those that have answered a
-// question of this run, or have sent a frame of a stream.
+// believes reports whether p counts as real. A joiner has no replay windows yet, so
+// it challenges its peers. After believeFor it trusts only those that have answered
+// a question of this run, or have sent a stream frame.
 func (s *Session) believes(p *peerState, now time.Time) bool {
 	return p.proven || now.Sub(s.started) < believeFor
 }
 
-// matters reports whether a joiner must have what p holds by its own words.
+// matters reports whether a joiner needs the table that p claims to have.
 func (s *Session) matters(p *peerState, now time.Time) bool {
 	return s.believes(p, now) && p.up(now) && p.synced || s.awaits(p, now)
 }
 
-// awaits reports whether a joiner must have what p holds, though it is silent
-// now, or has a new life that does not hold all of it yet. Who is silent, and
-// sends all the same what was asked for, is not dead.
+// awaits reports whether a joiner must wait for p's table, even if p is silent, or
+// has restarted and is not synced yet. A silent peer that still serves our pull is
+// not dead.
 func (s *Session) awaits(p *peerState, now time.Time) bool {
 	if !s.believes(p, now) || !p.holds || p.had || p.pulled && p.synced {
 		return false
@@ -153,7 +151,8 @@ func (s *Session) awaits(p *peerState, now time.Time) bool {
 	return p.pulling || now.Sub(p.heardAt) < awaitFor && (p.synced || now.Sub(s.started) < awaitMost)
 }
 
-// noteGap arranges for what is missing to be asked for.
+// noteGap schedules a NACK for newly lost datagrams, or a pull if there are too
+// many gaps.
 func (p *peerState) noteGap(lost uint64, now time.Time) {
 	if lost == 0 {
 		return
@@ -163,7 +162,7 @@ func (p *peerState) noteGap(lost uint64, now time.Time) {
 		p.gapAt = now
 	}
 	p.wait = missingAgain
-	// Not later than what is missing already was to be asked for.
+	// Do not postpone a NACK that is already scheduled.
 	p.missingAt = earlier(p.missingAt, now.Add(missingWait))
 	if p.gaps.tooMany() {
 		p.gaps.forget(p.gaps.next - 1)
@@ -179,7 +178,7 @@ func (p *peerState) noteFilled() {
 	}
 }
 
-// PeerStatus is what a node knows of a peer.
+// PeerStatus is a node's view of a peer.
 type PeerStatus struct {
 	Name        string  `json:"name"`
 	Addr        string  `json:"addr"`
@@ -191,20 +190,20 @@ type PeerStatus struct {
 	Missing     uint64  `json:"missing"`      // of those, still missing
 	DigestEqual *bool   `json:"digest_equal"` // null while not compared yet
 	HeardMS     float64 `json:"heard_ms"`     // since its last heartbeat
-	Synced      bool    `json:"synced"`       // it says so itself
-	Connections uint32  `json:"connections"`  // it says it has
+	Synced      bool    `json:"synced"`       // as it reports
+	Connections uint32  `json:"connections"`  // as it reports
 	Version     uint8   `json:"version"`      // of the protocol, the highest that it understands
-	Path        string  `json:"path"`         // group, alone (what we send it)
+	Path        string  `json:"path"`         // how we send to it: group, or alone (unicast)
 	Datagram    uint16  `json:"datagram"`     // the largest from us that it got lately, bytes
 	Pulled      uint64  `json:"pulled"`       // records that came in bulk
-	PullDone    uint64  `json:"pull_done"`    // of the pull that goes on, or of the last one
+	PullDone    uint64  `json:"pull_done"`    // records of the current or last pull
 	PullTotal   uint32  `json:"pull_total"`   // connections that the peer had when that began
 	Restarts    uint64  `json:"restarts"`     // seen by us
 	Repairs     uint64  `json:"repairs"`      // of tables that differed
 	Mended      uint64  `json:"mended"`       // records that came by them
 	Error       string  `json:"error,omitempty"`
-	// How its services differ from ours, for people; empty if they do not,
-	// or have not for long.
+	// Drift describes how its services differ from ours. It is empty unless the
+	// difference has lasted for some seconds.
 	Drift []string `json:"drift,omitempty"`
 }
 
@@ -232,9 +231,9 @@ func (p *peerState) status(now time.Time) PeerStatus {
 	return st
 }
 
-// chooseVersionLocked speaks the newest version that all who are heard
-// understand. What was told in a newer one cannot be told again to who does
-// not: that is left to a pull.
+// chooseVersionLocked selects the newest protocol version that all live peers
+// understand. After a downgrade, earlier datagrams cannot be retransmitted; a pull
+// repairs their loss.
 func (s *Session) chooseVersionLocked(now time.Time) {
 	v := uint8(protocolVersion)
 	for _, p := range s.peers {
@@ -254,8 +253,8 @@ func (s *Session) chooseVersionLocked(now time.Time) {
 
 func ms(d time.Duration) float64 { return float64(d/time.Microsecond) / 1000 }
 
-// digestsKept bounds how far apart two nodes' clocks may be for digests to
-// meet, in rounds of the digest.
+// digestsKept is how many horizons are remembered. It bounds the clock skew at
+// which two nodes can still compare digests.
 const digestsKept = 6
 
 // digests are the newest digests of one table, by horizon.

@@ -21,7 +21,7 @@ type pullTarget struct {
 	addr netip.AddrPort
 	port uint16
 
-	version uint8 // in which to ask, and be answered
+	version uint8 // protocol version of request and reply
 }
 
 func (p *peerState) target() pullTarget {
@@ -33,8 +33,8 @@ const bulkFrame = 32 << 10
 
 var errEnd = errors.New("the peer ended the stream too early")
 
-// A timedConn gives every read and write frameTimeout, and none longer than until
-// end, reading with a buffer.
+// A timedConn buffers reads. It limits each read and write to frameTimeout, and all
+// of them to end.
 type timedConn struct {
 	net.Conn
 	r   *bufio.Reader
@@ -63,19 +63,18 @@ func (c *timedConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// A pullState is how far a pull of all that a peer holds has come. A stream
-// that broke is gone on with where it was marked last, as long as the peer is
-// the same.
+// A pullState is the progress of a full pull. A broken stream resumes at its last
+// mark, unless the peer has restarted.
 type pullState struct {
-	highest uint64 // sequence number of datagrams that need no longer come
+	highest uint64 // the pull covers the datagrams up to this sequence number
 	total   uint32 // connections that the peer had at the beginning
-	records uint64 // that came
-	mark    []byte // where to go on, nil at the beginning
-	marked  uint64 // records by then
+	records uint64 // received so far
+	mark    []byte // where to resume; nil: at the beginning
+	marked  uint64 // records received up to mark
 }
 
-// pull delivers what request asks the peer for, and notes in st how far that
-// has come.
+// pull sends request to the peer, delivers the records of the reply, and tracks its
+// progress in st.
 func (s *Session) pull(ctx context.Context, t pullTarget, request []byte, st *pullState) error {
 	conn, stream, err := s.dial(ctx, t)
 	if err != nil {
@@ -109,8 +108,8 @@ func (s *Session) dial(ctx context.Context, t pullTarget) (net.Conn, *seal.Strea
 	return conn, stream, nil
 }
 
-// appendPull makes the first frame of a stream that asks for all, or for what
-// comes behind mark.
+// appendPull appends a stream's first frame, which requests the whole table or the
+// part after mark.
 func appendPull(b []byte, version uint8, self conntable.NodeID, name string, mark []byte) []byte {
 	b = (&head{version: version, typ: typePull, node: self}).append(b)
 	b = append(append(b, byte(len(name))), name...)
@@ -177,8 +176,8 @@ func (r *bulkReader) frame(h *head, c *cursor) error {
 	return nil
 }
 
-// begin reads how much there is. Where a stream is gone on with, the beginning
-// told what it covers.
+// begin reads the reply's first frame. A resumed pull keeps the sequence number and
+// total of its first attempt.
 func (r *bulkReader) begin(c *cursor) {
 	highest, clock, total := c.u64(), c.u64(), c.u32()
 	r.s.cfg.Clock.Observe(clock)
@@ -202,7 +201,7 @@ func (r *bulkReader) records(h *head, c *cursor) error {
 	})
 }
 
-// notePull shows how far a pull has come.
+// notePull publishes a pull's progress, and marks the peer as proven.
 func (s *Session) notePull(t pullTarget, st *pullState) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -9,17 +9,17 @@ import (
 	"saru/internal/seal"
 )
 
-// A sender may ask for a receipt: that all datagrams of records up to a
-// sequence number are not only delivered but done with, in the peer's kernel.
+// A sender may ask for a receipt. It confirms that the peer has given all records
+// up to a sequence number to its kernel.
 //
-//	ask      head (type 5) | boot 8 of the sender | sequence u64
-//	receipt  head (type 6) | boot 8 of who asked  | sequence u64
+//	ask      head (type 5) | boot 8 of the asker | sequence u64
+//	receipt  head (type 6) | boot 8 of the asker | sequence u64
 //
-// The ask goes to all, after the datagrams; a receipt to who asked, each peer
-// its own. Neither is repeated when it is lost: who asks waits for a bounded
-// time anyway. A receipt for a sequence number is one for all before it.
+// The ask follows the records to all peers, and each peer replies by unicast.
+// Neither message is retransmitted, because the asker waits only for a bounded
+// time. Receipts are cumulative.
 
-// A Receipt is what a peer asked for, and what it gets.
+// A Receipt is a peer's pending request for confirmation. Give answers it.
 type Receipt struct {
 	to       netip.AddrPort
 	boot     seal.Boot
@@ -40,8 +40,8 @@ func parseReceipt(c *cursor) (boot seal.Boot, sequence uint64, err error) {
 	return boot, sequence, nil
 }
 
-// Ask asks all peers for receipts of what was sent until now, and returns the
-// sequence number that their receipts will reach; 0 if nothing was sent yet.
+// Ask requests receipts from all peers for the records sent so far. It returns the
+// sequence number to wait for, or 0 if nothing was sent yet.
 func (s *Session) Ask() uint64 {
 	s.ringMu.Lock()
 	highest := s.ring.highest
@@ -54,8 +54,8 @@ func (s *Session) Ask() uint64 {
 	return highest
 }
 
-// Asked has the receipts that peers wait for: their records are delivered, and
-// Give is due when they are done with.
+// Asked yields the requested receipts whose records have been delivered. Call Give
+// once the records are injected.
 func (s *Session) Asked() <-chan Receipt { return s.asks }
 
 // Give sends a receipt.
@@ -74,7 +74,7 @@ func (s *Session) onAsk(node conntable.NodeID, from netip.AddrPort, c *cursor) {
 	defer s.mu.Unlock()
 	p := s.peers[node]
 	if p == nil || p.boot != boot {
-		return // not introduced yet: what it sent before is not known
+		return // no heartbeat yet, so its gaps are unknown
 	}
 	p.receipt = Receipt{from, boot, max(sequence, p.receiptSequence())}
 	s.receiptLocked(p)
@@ -87,16 +87,16 @@ func (p *peerState) receiptSequence() uint64 {
 	return 0
 }
 
-// receiptLocked passes on that p waits for a receipt of what is delivered. What
-// a pull is to bring is not delivered before that has ended, though nobody asks
-// for the datagrams any more.
+// receiptLocked passes p's request to Asked once its records are delivered. It
+// waits for a pending pull, because the gaps that a pull covers are no longer
+// tracked.
 func (s *Session) receiptLocked(p *peerState) {
 	if p.receipt.sequence == 0 || p.receipt.boot != p.boot || p.pulling || p.pullWanted || !p.gaps.complete(p.receipt.sequence) {
 		return
 	}
 	select {
 	case s.asks <- p.receipt:
-	default: // its sender goes on without
+	default: // the asker will time out
 	}
 	p.receipt = Receipt{}
 }

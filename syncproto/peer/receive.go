@@ -8,8 +8,8 @@ import (
 	"saru/internal/seal"
 )
 
-// lateSlack is by how much a record's version may be older than its timeout,
-// for clocks that differ and datagrams on their way.
+// lateSlack is how far a record may be past its version plus timeout. It allows for
+// clock skew and transit time.
 const lateSlack = 10 * time.Second
 
 // receive handles one datagram from the network. Only one goroutine calls it.
@@ -73,7 +73,8 @@ func (s *Session) onRecords(h *head, boot seal.Boot, c *cursor) {
 	s.countReceived(h.node, s.came)
 }
 
-// deliverOne takes one record of a datagram. It is s.deliverLive, made once.
+// deliverOne collects one decoded record, unless it is late. s.deliverLive holds it
+// as a method value, which is allocated once.
 func (s *Session) deliverOne(r *conntable.Record) {
 	if r.Version.Clock >= conntable.LiveClock && s.now > r.Version.Clock+uint64((r.Timeout+lateSlack)/time.Microsecond) {
 		s.drops.count(DropLate)
@@ -86,8 +87,8 @@ func (s *Session) deliverOne(r *conntable.Record) {
 // deliverAtOnce is how many records are delivered at once, at most.
 const deliverAtOnce = 256
 
-// deliveries gathers the records of a datagram, since many at a time are merged
-// faster than one by one.
+// deliveries collects the records of a datagram, because a batch merges faster than
+// single records.
 type deliveries struct {
 	deliver func([]conntable.Record)
 	recs    []conntable.Record
@@ -109,8 +110,8 @@ func (d *deliveries) flush() {
 	}
 }
 
-// noteRecords marks a datagram of records as come, and reports whether it is
-// wanted.
+// noteRecords marks a datagram's sequence number as received. It reports false for
+// a duplicate.
 func (s *Session) noteRecords(node conntable.NodeID, boot seal.Boot, head *recordsHead) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -194,8 +195,8 @@ func (s *Session) onHeartbeat(node conntable.NodeID, boot seal.Boot, from netip.
 	}
 }
 
-// introduceLocked returns the state of the peer that sent hb, new or in a new
-// life if need be, or nil if it is not to be heard.
+// introduceLocked returns the state of hb's sender. It creates the state for a new
+// peer, and resets it after a restart. It returns nil if hb must be ignored.
 func (s *Session) introduceLocked(node conntable.NodeID, boot seal.Boot, from netip.AddrPort, hb *heartbeat, name []byte, now time.Time) *peerState {
 	p := s.peers[node]
 	switch {
@@ -213,7 +214,7 @@ func (s *Session) introduceLocked(node conntable.NodeID, boot seal.Boot, from ne
 	case p.boot != boot:
 		if hb.incarnation <= p.incarnation && now.Sub(p.heardAt) < oldBootFor {
 			s.drops.count(DropOldBoot)
-			if from != p.addr { // and not a datagram that was under way
+			if from != p.addr { // another address, so not just a delayed datagram
 				p.clashAt, p.clashAddr = now, from
 			}
 			return nil
@@ -226,7 +227,7 @@ func (s *Session) introduceLocked(node conntable.NodeID, boot seal.Boot, from ne
 	return p
 }
 
-// onMissing sends again what a peer asks for.
+// onMissing retransmits the datagrams that a NACK requests.
 func (s *Session) onMissing(asker netip.AddrPort, c *cursor) {
 	if err := s.missing.parse(c); err != nil {
 		s.drops.count(DropMalformed)
@@ -287,7 +288,7 @@ func (s *Session) resend(out [][]byte, to netip.AddrPort) {
 	}
 }
 
-// mayResend bounds what peers can make us send.
+// mayResend rate-limits retransmissions.
 func (s *Session) mayResend(now time.Time) bool {
 	if now.Sub(s.resentAt) >= resendTick {
 		s.resentAt, s.resent = now, 0
@@ -295,8 +296,8 @@ func (s *Session) mayResend(now time.Time) bool {
 	return s.resent < resendsPerTick
 }
 
-// sealAgain returns a datagram that a peer asks for, and who is to get it: nobody,
-// too, if it is not kept any more.
+// sealAgain seals a requested datagram, and returns its recipients. It returns
+// toNobody if the datagram is no longer kept or was just resent to all.
 func (s *Session) sealAgain(seq uint64, now time.Time) ([]byte, whom) {
 	s.ringMu.Lock()
 	defer s.ringMu.Unlock()

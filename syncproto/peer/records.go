@@ -11,20 +11,20 @@ import (
 	"saru/conntable"
 )
 
-// What a group says of its records.
+// Flags that describe a group's records.
 const (
 	what6         = 1 << iota // addresses are IPv6
 	whatMark                  // there is a fwmark
 	whatGone                  // tombstones
-	whatExtras                // records have sequence numbers or engine data
+	whatExtras                // records have extras (extraSeq, extraPE, extraDest)
 	whatNode                  // records name their version's node
-	whatRemaining             // records tell what remains
-	whatOld                   // records tell how their versions differ from the clock
+	whatRemaining             // records have a remaining time
+	whatOld                   // records have their version as an offset from the clock
 	whatKnown     = 1<<iota - 1
-	what1Known    = whatOld - 1 // in version 1, where all records tell versions
+	what1Known    = whatOld - 1 // in version 1 every record has its version
 )
 
-// What a group tells that differs from the group before it.
+// Flags for the fields that differ from the previous group.
 const (
 	changeVirtual     = 0x03 // how much of the virtual address follows: sharedAll ... sharedNone
 	changeVirtualPort = 0x04
@@ -59,7 +59,7 @@ const (
 
 var errGroups = errors.New("malformed group of records")
 
-// A group is what the records of one group have in common.
+// A group holds the fields that its records share.
 type group struct {
 	virtual, dest netip.AddrPort
 	timeout       uint32
@@ -70,14 +70,14 @@ type group struct {
 	what          uint8
 }
 
-// isMixed reports whether r's real server is of the other address family than
-// its client: IPVS tunnels to such (net/netfilter/ipvs/ip_vs_ctl.c). Version 1
-// cannot say it.
+// isMixed reports whether r's real server and client have different address
+// families, as IPVS allows with tunnels (net/netfilter/ipvs/ip_vs_ctl.c). Version 1
+// cannot encode that.
 func isMixed(r *conntable.Record) bool { return r.Dest.Addr().Is4() != r.Client.Addr().Is4() }
 
-// groupOf returns r's group, in a message that has clock and is of self. It
-// reports false for what this protocol cannot say: a client and a virtual address
-// of two families, a state over 255.
+// groupOf sets g to r's group, for a message from self with this clock. It reports
+// false if r cannot be encoded, for example with a state over 255, or with client
+// and virtual address of different families.
 func groupOf(r *conntable.Record, clock uint64, self conntable.NodeID, g *group) bool {
 	v6 := !r.Client.Addr().Is4()
 	*g = group{
@@ -110,7 +110,7 @@ func groupOf(r *conntable.Record, clock uint64, self conntable.NodeID, g *group)
 	if r.Version.Clock != clock {
 		g.what |= whatOld
 	}
-	// Live news has its whole timeout before it.
+	// A fresh update has its full timeout left, and omits the remaining time.
 	if rest := r.Timeout - r.Remaining; rest < 0 || rest > 100*time.Millisecond {
 		g.what |= whatRemaining
 	}
@@ -120,7 +120,7 @@ func groupOf(r *conntable.Record, clock uint64, self conntable.NodeID, g *group)
 		len(r.PEName) <= maxPEName && len(r.PEData) <= math.MaxUint8
 }
 
-// compare puts what shares most beside each other.
+// compare orders groups so that similar ones are adjacent.
 func (g *group) compare(h *group) int {
 	return cmp.Or(
 		cmp.Compare(g.what, h.what), cmp.Compare(g.kind(), h.kind()),
@@ -154,8 +154,8 @@ func (e *encoder) reset(b []byte, limit int, version uint8, clock uint64, self c
 	*e = encoder{b: b, limit: limit, version: version, clock: clock, self: self, count: -1}
 }
 
-// addRun appends records of one group, those of recs that order names, and
-// returns for how many there was room.
+// addRun appends the records with the indices order, which all belong to g. It
+// returns how many fitted.
 func (e *encoder) addRun(recs []conntable.Record, order []int32, g *group) int {
 	if e.version == 1 {
 		for n, i := range order {
@@ -177,8 +177,8 @@ func (e *encoder) addRun(recs []conntable.Record, order []int32, g *group) int {
 	return done
 }
 
-// addGroup appends one group of up to maxGroup records, and returns for how
-// many there was room.
+// addGroup appends one group of up to maxGroup records, and returns how many
+// fitted.
 func (e *encoder) addGroup(recs []conntable.Record, order []int32, g *group) int {
 	start := len(e.b)
 	count := e.head(g, len(order) > 1)
@@ -208,8 +208,8 @@ func (e *encoder) addGroup(recs []conntable.Record, order []int32, g *group) int
 	return n
 }
 
-// head begins a group: what differs from the group before. It returns where
-// the count is, 0 for one record.
+// head appends a group's header: the fields that differ from the previous group. It
+// returns the offset of the count, or 0 for a single record.
 func (e *encoder) head(g *group, many bool) (count int) {
 	at := len(e.b)
 	e.b = append(e.b, 0)
@@ -240,7 +240,7 @@ func (e *encoder) head(g *group, many bool) (count int) {
 	return count
 }
 
-// noAddr stands for the address before the first of a family.
+// noAddr returns the previous address to assume for a family's first group.
 func noAddr(what uint8) netip.AddrPort {
 	if what&what6 != 0 {
 		return netip.AddrPortFrom(netip.IPv6Unspecified(), 0)
@@ -248,8 +248,9 @@ func noAddr(what uint8) netip.AddrPort {
 	return netip.AddrPortFrom(netip.IPv4Unspecified(), 0)
 }
 
-// destPort is a real server's port unless another is told: as before, or as
-// that of its service if it was so before.
+// destPort returns the real server's port for a group that omits it. If the
+// previous group's two ports were equal, it is the new virtual port. Otherwise it
+// is unchanged.
 func destPort(virtualBefore, destBefore, virtual uint16) uint16 {
 	if virtualBefore == destBefore {
 		return virtual
@@ -266,8 +267,8 @@ func (e *encoder) kind(g *group) {
 	}
 }
 
-// addr appends as much of a as it does not share with before, and returns how
-// much that is.
+// addr appends the suffix in which a differs from before, and returns its code
+// (sharedAll to sharedNone).
 func (e *encoder) addr(before, a netip.Addr) byte {
 	if a == before {
 		return sharedAll
@@ -294,7 +295,7 @@ func (e *encoder) tail(before, a []byte) byte {
 	return sharedNone
 }
 
-// rest appends what few records have behind their version's clock.
+// rest appends the optional fields that follow the version's clock.
 func (e *encoder) rest(r *conntable.Record, what uint8) {
 	if what&whatNode != 0 {
 		e.b = binary.BigEndian.AppendUint32(e.b, uint32(r.Version.Node))

@@ -9,9 +9,8 @@ import (
 	"saru/conntable"
 )
 
-// Records as version 1 of the protocol said them: each group with a whole
-// head of its own. They are told to peers that understand no more, and read
-// from them, so that a cluster can be upgraded one node after another.
+// In protocol version 1 each group has a complete header. This format is used with
+// older peers, so that a cluster can be upgraded node by node.
 
 // add1 appends r, and reports whether there was room.
 func (e *encoder) add1(r *conntable.Record, g *group) bool {

@@ -9,17 +9,17 @@ import (
 	"saru/conntable"
 )
 
-// Two tables that differ at three horizons in a row differ by more than what is
-// on its way. Then each node tells the other the digests of its slices at a
-// horizon, and gets all that the other holds in those that differ; versions
-// decide, as ever. One that did not help is tried again later and later.
+// If two tables differ at three consecutive horizons, updates in flight cannot
+// explain it. A node then sends the other its slice digests at one horizon, and
+// receives all records of the slices that differ. Versions decide as usual. A
+// repair that does not help is retried with exponential backoff.
 //
-// Mostly one node lacks something that all others have. It fetches that from one
-// of them. The others wait for that, and fetch from it only if their tables still
+// Usually one node lacks records that all others have, and fetches them from one
+// peer. The others wait for that. They fetch from it only if the tables still
 // differ later.
 const (
 	unequalEnough = 3
-	unequalMost   = 12 // then nobody goes first any more
+	unequalMost   = 12 // from here on a node no longer lets the peer go first
 	repairAgain   = 10 * time.Second
 	repairMax     = 5 * time.Minute
 )
@@ -27,7 +27,7 @@ const (
 // errHorizon says that the asked node has no digests of that moment.
 var errHorizon = errors.New("it has no digests of that horizon")
 
-// A sliceHistory has the digests that the newest sums were made of.
+// A sliceHistory holds the slice digests of the newest horizons.
 type sliceHistory [4]struct {
 	horizon uint64
 	digests conntable.Digests
@@ -51,8 +51,8 @@ func (s *sliceHistory) at(horizon uint64) *conntable.Digests {
 	return nil
 }
 
-// SetDigests tells the peers what this node holds as of horizon
-// (conntable.Table.Digests).
+// SetDigests publishes this node's digests at horizon (conntable.Table.Digests),
+// and compares them with the peers'.
 func (s *Session) SetDigests(horizon uint64, d *conntable.Digests) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -63,7 +63,7 @@ func (s *Session) SetDigests(horizon uint64, d *conntable.Digests) {
 	}
 }
 
-// comparedLocked tells who waits for comparisons.
+// comparedLocked wakes the goroutines that wait for a comparison.
 func (s *Session) comparedLocked() {
 	close(s.compared)
 	s.compared = make(chan struct{})
@@ -93,8 +93,8 @@ func (s *Session) compareLocked(p *peerState) {
 	}
 }
 
-// recount has later comparisons alone decide whether to fetch from p, since much of what
-// differed is now in both tables.
+// recount restarts the count of differences with p, because a fetch from an equal
+// peer may resolve them.
 func (p *peerState) recount() { p.unequal, p.yielded = 0, 0 }
 
 // startRepairs starts those repairs that are wanted and due.
@@ -121,7 +121,7 @@ func (s *Session) startRepairs(ctx context.Context, now time.Time) (next time.Ti
 		}
 		d := s.ownSlices.at(p.equalH)
 		if d == nil {
-			continue // the next comparison is of a newer one
+			continue // the next comparison has a newer horizon
 		}
 		p.repairWait = min(max(2*p.repairWait, repairAgain), repairMax)
 		p.repairAt = now.Add(p.repairWait)
@@ -133,8 +133,8 @@ func (s *Session) startRepairs(ctx context.Context, now time.Time) (next time.Ti
 	return next
 }
 
-// fetchingLocked reports whether what p holds is coming from another peer that
-// holds the same.
+// fetchingLocked reports whether we are fetching from another peer with the same
+// table as p.
 func (s *Session) fetchingLocked(p *peerState) bool {
 	for _, q := range s.peers {
 		if q != p && q.pulling && q.digests.same(&p.digests) {
@@ -144,9 +144,9 @@ func (s *Session) fetchingLocked(p *peerState) bool {
 	return false
 }
 
-// yieldsLocked reports whether p is to fetch from us first: more nodes hold what
-// we hold than what p holds, or as many, and we hold more. A node that is not
-// synced waits for nobody.
+// yieldsLocked reports whether p should repair from us first. It should if more
+// nodes match our table than p's, or in a tie if ours is larger. A node that is not
+// synced never yields.
 func (s *Session) yieldsLocked(p *peerState, now time.Time) bool {
 	if !s.synced.Load() {
 		return false
@@ -191,7 +191,7 @@ func (s *Session) runRepair(ctx context.Context, t pullTarget, horizon uint64, d
 	s.comparedLocked()
 	for _, q := range s.peers {
 		if q != p && q.digests.same(&p.digests) {
-			q.recount() // what it held has come, too
+			q.recount() // the repair covered its table too
 		}
 	}
 	s.log.Info("tables differed, slices exchanged", "peer", t.name, "records", st.records)
@@ -209,7 +209,7 @@ func appendRepair(b []byte, version uint8, self conntable.NodeID, name string, h
 	return b
 }
 
-// parseRepair reads the rest of that frame, and returns the slices in which
+// parseRepair reads the rest of a repair request, and returns the slices in which
 // this node differs.
 func (s *Session) parseRepair(c *cursor) (*conntable.Slices, error) {
 	horizon := c.u64()

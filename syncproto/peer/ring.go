@@ -2,15 +2,15 @@ package peer
 
 import "time"
 
-// ringSize is how many datagrams of records a sender can send again, and the one
-// that it is making: at 1,432 bytes at most 5.9 MB, and more than a second of 100
-// records each at 300,000 records a second. A power of two.
+// ringSize is the number of datagrams kept for retransmission, including the one
+// being built. It is a power of two. At 1,432 bytes each they take 5.9 MB. With 100
+// records each they cover more than a second at 300,000 records a second.
 const ringSize = 4096
 
-// A ring keeps the last datagrams of records as they were sealed from.
+// A ring keeps the plaintext of the most recent datagrams of records.
 type ring struct {
 	highest uint64
-	gone    uint64 // up to here they are not to be sent again
+	gone    uint64 // sequence numbers up to this one must not be resent
 	slots   [ringSize]kept
 }
 
@@ -30,8 +30,8 @@ func (r *ring) store(message []byte, now time.Time) {
 	r.slots[r.highest%ringSize] = kept{message: message, sent: now}
 }
 
-// lowest is the lowest sequence number still kept. One slot is for the message
-// that is being made, even if nothing comes of it.
+// lowest returns the lowest sequence number still kept. One slot is reserved for
+// the message being built, even if that is never sent.
 func (r *ring) lowest() uint64 {
 	const keeps = ringSize - 1
 	if r.highest < keeps {
@@ -40,7 +40,7 @@ func (r *ring) lowest() uint64 {
 	return max(r.gone, r.highest-keeps) + 1
 }
 
-// forget gives up all that was kept.
+// forget discards all kept datagrams.
 func (r *ring) forget() { r.gone = r.highest }
 
 func (r *ring) get(seq uint64) (kept, bool) {
@@ -50,19 +50,19 @@ func (r *ring) get(seq uint64) (kept, bool) {
 	return r.slots[seq%ringSize], true
 }
 
-// Whom a datagram is sent to again.
+// A whom names the recipients of a retransmission.
 type whom uint8
 
 const (
-	toNobody whom = iota // all are getting it
+	toNobody whom = iota // just resent to all, or no longer kept
 	toAsker
 	toAll
 )
 
-// whom says who is to get a datagram that a peer asks for. What the sender lost, or
-// the switch, all peers ask for at once: the first gets it alone, then all do, if one
-// datagram reaches them all. One whom that does not reach asks again, and gets it
-// alone.
+// whom chooses the recipients of a requested datagram. If the sender or the switch
+// lost it, all peers ask at once. The first request is answered by unicast, and the
+// second by multicast if there is a group. A peer that misses the multicast asks
+// again, and gets unicast.
 func (r *ring) whom(seq uint64, now time.Time, group bool) whom {
 	k := &r.slots[seq%ringSize]
 	switch {

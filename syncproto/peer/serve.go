@@ -16,20 +16,19 @@ import (
 	"saru/internal/task"
 )
 
-// acceptPause is how long to leave a system that cannot accept alone.
+// acceptPause is the pause after a failed accept.
 const acceptPause = 100 * time.Millisecond
 
-// Whoever connects has no key until it has shown that it has. Such guests are
-// bounded by number, and by how long each may take in all. Strangers take nothing
-// away from the peers: who comes from the address of a peer that is up is bounded
-// for that address alone.
+// A guest is a connection that has not yet proved that it has a key. Guests are
+// limited in number and in time. A guest from a live peer's address counts only
+// against that address, so strangers cannot lock peers out.
 const (
 	maxGuests     = 64 // strangers
 	maxGuestsFrom = 8  // one address
 	greetWithin   = 5 * time.Second
 )
 
-// guest returns who is at a connection's other end.
+// guest classifies a connection by its remote address.
 func (s *Session) guest(conn net.Conn) limit.Guest {
 	at, _ := netip.ParseAddrPort(conn.RemoteAddr().String())
 	c := limit.Guest{From: at.Addr().Unmap(), Stranger: true}
@@ -97,7 +96,7 @@ type server struct {
 
 var errBusy = errors.New("as many streams as there may be are served already")
 
-// serve serves a guest that turns out to be a peer, if there is room.
+// serve authenticates a guest, and serves it if a slot is free.
 func (v *server) serve(conn net.Conn, from limit.Guest) error {
 	st, first, err := v.s.greet(conn)
 	v.guests.Leave(from)
@@ -107,7 +106,7 @@ func (v *server) serve(conn net.Conn, from limit.Guest) error {
 	select {
 	case v.slots <- struct{}{}:
 	default:
-		return errBusy // the puller comes again
+		return errBusy // the puller retries
 	}
 	v.s.streams.Add(1)
 	defer func() { v.s.streams.Add(-1); <-v.slots }()
@@ -126,8 +125,8 @@ func (s *Session) greet(conn net.Conn) (st *seal.Stream, first []byte, err error
 	return st, first, err
 }
 
-// sendBulk sends what this node holds, from a place of the walk on, or only
-// what is in the slices, in a version of the protocol.
+// sendBulk streams this node's table, starting at the cursor from. If in is not
+// nil, it sends only those slices.
 func (s *Session) sendBulk(st *seal.Stream, version uint8, from conntable.Cursor, in *conntable.Slices) error {
 	highest, _ := s.Sent()
 	b := appendBegin(nil, s.self, highest, s.cfg.Clock.Now(), uint32(s.cfg.Len()))

@@ -18,23 +18,23 @@ import (
 	"saru/internal/seal"
 )
 
-// Directors that balance the same services differently send the same client to
-// different real servers, and refuse each other's connections. So each tells
-// all a digest of its services, and gets the list of whom it differs from.
+// Directors with different service configurations send a client to different real
+// servers, and refuse each other's connections. So each node announces a digest of
+// its services, and fetches the list of any peer that differs.
 const (
 	typeServices    = 4  // a datagram: the digest
-	typeGetServices = 22 // a stream's first frame: a wish for the list
+	typeGetServices = 22 // a stream's first frame: requests the list
 	typeServiceList = 23 // its frames
 
 	servicesEvery = 5 * time.Second
-	// servicesPatience is for how long two nodes may differ before they
-	// compare: health checks on one are some seconds ahead of the other's.
+	// servicesPatience is how long two digests may differ before the lists are
+	// compared. One node's health checks may be some seconds ahead of the other's.
 	servicesPatience = 8 * time.Second
 	servicesAgain    = 30 * time.Second // when a list could not be fetched
 
 	maxServiceItems = 16384
-	maxServiceText  = 255   // bytes of a name, and of what it is set to
-	serviceFrame    = 16384 // bytes in which a frame of the list is ended
+	maxServiceText  = 255   // bytes of a name, and of a value
+	serviceFrame    = 16384 // bytes after which a frame of the list is sent
 	maxDifferences  = 100
 )
 
@@ -43,15 +43,15 @@ const (
 // have the same.
 type ServiceItem struct{ Name, Value string }
 
-// serviceList is what a node is configured for.
+// serviceList is a node's service configuration.
 type serviceList struct {
 	digest uint64
 	items  map[string]string
 }
 
-// SetServices says what this node is configured for. Of more items than the
-// protocol carries the first by name count. It may be called often: the same items
-// in the same order cost little.
+// SetServices sets this node's service configuration. If there are more items than
+// the protocol carries, the first ones by name count. A repeated call with the same
+// items in the same order is cheap.
 func (s *Session) SetServices(items []ServiceItem) {
 	given := hashItems(items)
 	s.mu.Lock()
@@ -66,7 +66,7 @@ func (s *Session) SetServices(items []ServiceItem) {
 	s.servicesGiven = given
 	if l.digest != s.services.digest {
 		s.services = l
-		s.servicesAt = time.Time{} // tell it now
+		s.servicesAt = time.Time{} // announce it now
 		for _, p := range s.peers {
 			s.compareServicesLocked(p, time.Now())
 		}
@@ -107,7 +107,7 @@ func newServiceList(items []ServiceItem) serviceList {
 		b = appendItem(b[:0], name, l.items[name])
 		h.Write(b)
 	}
-	// 0 stands for a node that did not tell.
+	// 0 is reserved for "not announced".
 	l.digest = max(1, binary.BigEndian.Uint64(h.Sum(nil)))
 	return l
 }
@@ -117,8 +117,7 @@ func appendItem(b []byte, name, value string) []byte {
 	return append(append(b, byte(len(value))), value...)
 }
 
-// printable returns s as it may go to a terminal, and no longer than it can
-// travel.
+// printable makes s safe for a terminal, and cuts it to maxServiceText.
 func printable(s string) string {
 	b := []byte(s[:min(len(s), maxServiceText)])
 	for i, c := range b {
@@ -129,10 +128,9 @@ func printable(s string) string {
 	return string(b)
 }
 
-// A peerServices is what we know of a peer's services. It is guarded by
-// Session.mu.
+// A peerServices is our view of a peer's services. It is guarded by Session.mu.
 type peerServices struct {
-	digest   uint64 // 0: not told
+	digest   uint64 // 0: not announced
 	list     serviceList
 	since    time.Time // since when we differ; zero: we do not
 	fetchAt  time.Time // not before
@@ -178,7 +176,7 @@ func (s *Session) onServices(node conntable.NodeID, boot seal.Boot, c *cursor) {
 	}
 }
 
-// compareServicesLocked brings what is told of p's services up to date.
+// compareServicesLocked updates the differences between our services and p's.
 func (s *Session) compareServicesLocked(p *peerState, now time.Time) {
 	v := &p.services
 	switch {
@@ -234,9 +232,9 @@ func differences(ours, theirs map[string]string, peer string) (out []string) {
 	return out
 }
 
-// fetchServices gets the lists of those peers that differ for long enough, and
-// returns when it is to be looked at again. Mostly one node differs from all
-// others, which are alike: it gets their list from one of them.
+// fetchServices fetches the lists of peers that have differed for servicesPatience,
+// and returns when it is due again. Usually one node differs from all others; it
+// fetches their common list only once.
 func (s *Session) fetchServices(ctx context.Context, now time.Time) (next time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -269,8 +267,8 @@ func (s *Session) fetchServices(ctx context.Context, now time.Time) (next time.T
 	return next
 }
 
-// listLocked returns the list of services with a digest if it came from a peer, or
-// reports whether it is coming from one.
+// listLocked returns the list with this digest if any peer has sent it. Otherwise
+// it reports whether the list is being fetched.
 func (s *Session) listLocked(digest uint64) (list *serviceList, coming bool) {
 	for _, q := range s.peers {
 		if q.services.list.digest == digest {
@@ -302,7 +300,7 @@ func (s *Session) runFetch(ctx context.Context, t pullTarget) {
 	s.listedLocked(t.peer, list)
 }
 
-// listedLocked takes in p's list.
+// listedLocked stores p's list and compares it with ours.
 func (s *Session) listedLocked(p *peerState, list serviceList) {
 	v := &p.services
 	v.list = list
@@ -364,7 +362,7 @@ func parseItems(c *cursor, items []ServiceItem) ([]ServiceItem, error) {
 	return items, nil
 }
 
-// sendServices answers who asked for the list.
+// sendServices answers a request for the list.
 func (s *Session) sendServices(st *seal.Stream) error {
 	s.mu.Lock()
 	items := s.services.items // never changed, only replaced

@@ -26,14 +26,14 @@ const (
 	silentAfter    = 1500 * time.Millisecond
 	forgetAfter    = 10 * time.Minute
 	awaitFor       = 30 * time.Second // a joiner waits for a silent peer that holds the cluster's state
-	awaitMost      = 5 * time.Minute  // and so long in all for one that is started anew
-	believeFor     = 30 * time.Second // after its start a joiner believes peers that prove nothing
-	oldBootFor     = 3 * time.Second  // an older life is not believed while a newer one spoke so lately
+	awaitMost      = 5 * time.Minute  // total wait for such a peer that has restarted
+	believeFor     = 30 * time.Second // after its start, a joiner trusts unproven peers
+	oldBootFor     = 3 * time.Second  // an older run is ignored for this long after a newer one was heard
 	pullAgain      = 200 * time.Millisecond
 	pullAgainMax   = 5 * time.Second
-	pullRest       = time.Second // after one pull that followed another, and twice that after the next
+	pullRest       = time.Second // pause between repeated pulls; it doubles
 	pullRestMax    = 30 * time.Second
-	pullRestFor    = 2 * time.Minute // without a pull, and all is forgotten
+	pullRestFor    = 2 * time.Minute // this long without a pull resets the pause
 	frameTimeout   = 10 * time.Second
 )
 
@@ -44,27 +44,26 @@ const (
 	pullPatience   = 5    // failures after which a joiner goes on without a peer
 	resendsPerTick = 1024 // datagrams sent again in resendTick
 	resendTick     = 50 * time.Millisecond
-	resendTogether = missingAgain / 2 // peers that ask within it ask for the same reason
+	resendTogether = missingAgain / 2 // NACKs this close together are taken for the same loss
 	sendBatch      = 32
 	bulkChunk      = 2048 // records between two marks of a stream
 
-	// usualMTU is what datagrams are made for until all peers say that they get
-	// larger ones.
+	// usualMTU is the assumed MTU until all peers confirm larger datagrams.
 	usualMTU = 1500
-	// DefaultDatagram is what it leaves over IPv4 for a datagram's UDP payload,
-	// in bytes; over IPv6 that is 20 less.
+	// DefaultDatagram is the UDP payload that fits an MTU of 1,500 over IPv4, in
+	// bytes. Over IPv6 it is 20 less.
 	DefaultDatagram = usualMTU - ipUDPHeaders
 
-	// foundWithin is for how long after its start a node lets its peers wait for
-	// what it found there.
+	// foundWithin is how long after its start a node may keep peers waiting for its
+	// found entries.
 	foundWithin = time.Minute
 
 	purposeDatagram = "syncd datagram"
 	purposeBulk     = "syncd bulk"
 )
 
-// DefaultStartPeriod is how long a node listens for peers before it takes
-// itself for alone.
+// DefaultStartPeriod is how long a node listens for peers before it assumes that it
+// is alone.
 const DefaultStartPeriod = 2 * time.Second
 
 // A Transport carries datagrams between nodes and connects their streams. Its
@@ -72,8 +71,8 @@ const DefaultStartPeriod = 2 * time.Second
 type Transport interface {
 	// Broadcast sends to the group, or to each peer that is known.
 	Broadcast(datagrams [][]byte) error
-	// Group reports whether that is a group, whose datagrams may not reach
-	// peers that others reach.
+	// Group reports whether Broadcast uses multicast, which may miss peers that
+	// unicast reaches.
 	Group() bool
 	SendTo(datagrams [][]byte, to netip.AddrPort) error
 	// Receive calls deliver with each datagram until ctx ends, then returns
@@ -83,12 +82,12 @@ type Transport interface {
 	// Listener accepts peers' streams on Port.
 	Listener() net.Listener
 	Port() uint16
-	// Headers is what IP and UDP add to a datagram, in bytes.
+	// Headers returns the size of the IP and UDP headers, in bytes.
 	Headers() int
 }
 
-// Config says what a Session needs. All fields but StartPeriod, Datagram,
-// TellsFound and Received are mandatory.
+// Config configures a Session. StartPeriod, Datagram, TellsFound and Received are
+// optional.
 type Config struct {
 	Node      string // 1 to MaxName printable ASCII bytes
 	Keys      *seal.Keyring
@@ -97,24 +96,23 @@ type Config struct {
 	Log       *slog.Logger
 
 	StartPeriod time.Duration // 0: DefaultStartPeriod
-	Datagram    int           // largest UDP payload that the own link takes, in bytes; 0: what an MTU of 1,500 leaves
+	Datagram    int           // largest UDP payload of the local link, in bytes; 0: assume an MTU of 1,500
 
-	// TellsFound promises that this node, when it has joined, sends as news what
-	// it held at its start and no peer had, and calls FoundSent then. Peers that
-	// are synced do not pull its table when it restarts.
+	// TellsFound promises that, after joining, this node announces the entries that
+	// it found at start and no peer has, and then calls FoundSent. Synced peers then
+	// do not pull its table when it restarts.
 	TellsFound bool
 
-	// Deliver is called with records of a peer, in the order in which they came,
-	// by several goroutines. recs is its own until it returns; their Seq and
-	// PEData may be kept.
+	// Deliver receives a peer's records in order of arrival. Several goroutines call
+	// it. It may modify recs, but may retain only their Seq and PEData.
 	Deliver func(recs []conntable.Record)
-	// Received, unless nil, is called with each receipt that a peer gives: it is
-	// done with all datagrams up to sequence (see Ask).
+	// Received, unless nil, is called for each receipt: a peer has processed all
+	// datagrams up to sequence (see Ask).
 	Received func(sequence uint64)
-	// Ranked and Walk tell all that this node holds (conntable.Table).
+	// Ranked and Walk iterate over this node's table (conntable.Table).
 	Ranked func() conntable.Cursor
 	Walk   func(c *conntable.Cursor, in *conntable.Slices, recs []conntable.Record) int
-	// Len is how many connections that are.
+	// Len returns the number of connections in the table.
 	Len func() int
 }
 
@@ -131,11 +129,11 @@ type Session struct {
 	synced      atomic.Bool
 	foundSent   atomic.Bool
 	doubted     atomic.Uint64 // peers that this node joined without
-	connections atomic.Uint32 // as last told
-	version     atomic.Uint32 // that is spoken
-	streams     atomic.Int32  // that are served
-	size        atomic.Int64  // of datagrams of records, at most
-	usual       int           // that until the peers tell
+	connections atomic.Uint32 // as in our last heartbeat
+	version     atomic.Uint32 // protocol version in use
+	streams     atomic.Int32  // streams being served
+	size        atomic.Int64  // largest size of a datagram of records
+	usual       int           // that size until the peers report theirs
 
 	kick   chan struct{} // wakes pace
 	asks   chan Receipt
@@ -143,7 +141,7 @@ type Session struct {
 	up     chan struct{}
 	group  *errgroup.Group
 
-	sendMu sync.Mutex // Send's own
+	sendMu sync.Mutex // serialises Send; guards the next three
 	batch  batch
 	out    [][]byte
 	outN   int
@@ -151,13 +149,13 @@ type Session struct {
 	ringMu    sync.Mutex // after mu, where both are held
 	ring      ring
 	recordsAt time.Time // when records were last sent
-	room      int       // bytes of a datagram that the system takes, of late
+	room      int       // size limit after the system refused a datagram
 	roomAt    time.Time
 	sent      uint64 // records
 
 	mu        sync.Mutex
 	peers     map[conntable.NodeID]*peerState
-	answer    bool // somebody asked for a heartbeat
+	answer    bool // a peer asked for a heartbeat
 	ask       bool // we want the peers' heartbeats now
 	catchUps  map[*catchUp]struct{}
 	asked     uint64 // the newest question
@@ -165,32 +163,32 @@ type Session struct {
 	beatAt    time.Time
 	started   time.Time
 	pulls     int
-	source    *peerState    // that a joiner pulls from
-	compared  chan struct{} // closed and made anew when digests were compared
-	changed   chan struct{} // closed and made anew when a pull ends
+	source    *peerState    // the peer that a joiner pulls from
+	compared  chan struct{} // closed and replaced when digests are compared
+	changed   chan struct{} // closed and replaced when a pull ends
 	resent    int
 	resentAt  time.Time
 	digests   digests      // this node's own
-	ownSlices sliceHistory // what the newest of them are the sums of
+	ownSlices sliceHistory // per-slice digests behind the newest sums
 
 	clashAt    time.Time      // of the last message with our name from another sender
 	clashAddr  netip.AddrPort // of that sender
 	namesakeAt time.Time      // of the last such message that was no replay
 
 	services      serviceList // this node's own
-	servicesAt    time.Time   // when it was last told
-	servicesGiven uint64      // hashItems of what SetServices was given last
+	servicesAt    time.Time   // when its digest was last sent
+	servicesGiven uint64      // hashItems of the last SetServices
 
-	rateAt   time.Time // beat's own
+	rateAt   time.Time // this group is used only by beat
 	rateSent uint64
 	lastRate uint32
 	probeAt  time.Time
 	probes   int
 
-	plain       []byte // receive's own
+	plain       []byte // this group is used only by receive
 	decoder     decoder
 	deliverLive func(*conntable.Record)
-	live        deliveries // for it
+	live        deliveries // filled by deliverLive
 	now, came   uint64
 	missing     missing
 	heartbeat   heartbeat
@@ -212,7 +210,7 @@ func NewSession(cfg Config) *Session {
 		peers: map[conntable.NodeID]*peerState{}, catchUps: map[*catchUp]struct{}{}, plain: make([]byte, 0, 64<<10),
 		out: make([][]byte, sendBatch),
 	}
-	s.askedOf = rand.Uint64() >> 1 // so that no recording answers them
+	s.askedOf = rand.Uint64() >> 1 // random, so that a replay cannot answer our questions
 	s.asked = s.askedOf + 1
 	s.deliverLive = s.deliverOne
 	s.live.deliver = cfg.Deliver
@@ -226,7 +224,7 @@ func NewSession(cfg Config) *Session {
 	return s
 }
 
-// Run takes part until ctx ends.
+// Run runs the protocol until ctx ends.
 func (s *Session) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	s.group = g
@@ -238,30 +236,30 @@ func (s *Session) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
-// Ready is closed when the session hears and answers.
+// Ready is closed when the session receives and answers.
 func (s *Session) Ready() <-chan struct{} { return s.up }
 
 func (s *Session) String() string { return "peer session" }
 
-// Joined is closed when all that the reachable peers held at the moment of
-// joining was delivered, or the start period passed without a peer.
+// Joined is closed when the reachable peers' tables, as of joining, have been
+// delivered, or when the start period has passed without a peer.
 func (s *Session) Joined() <-chan struct{} { return s.joined }
 
-// SetSynced tells the peers whether this node holds the cluster's state.
+// SetSynced sets whether heartbeats announce this node as synced.
 func (s *Session) SetSynced(v bool) { s.synced.Store(v); s.wake() }
 
-// FoundSent says that what this node held at its start and no peer had was sent,
-// or is about to be (Config.TellsFound).
+// FoundSent records that the found entries are announced or queued
+// (Config.TellsFound).
 func (s *Session) FoundSent() { s.foundSent.Store(true) }
 
-// tellsFound reports whether peers may rely on that. One that does not get to it
-// in time lets them pull.
+// tellsFound reports whether peers may rely on Config.TellsFound. If FoundSent is
+// not called in time, they pull instead.
 func (s *Session) tellsFound(now time.Time) bool {
 	return s.cfg.TellsFound && (s.foundSent.Load() || now.Sub(s.started) < foundWithin)
 }
 
-// SetKeys seals and opens with other keys from now on. Peers that have the first
-// of them notice nothing.
+// SetKeys replaces the keys for sealing and opening. Peers that have the first of
+// the new keys are not disturbed.
 func (s *Session) SetKeys(kr *seal.Keyring) {
 	s.keys.Store(kr)
 	s.opener.SetKeys(kr)
@@ -290,8 +288,8 @@ func (s *Session) wake() {
 	}
 }
 
-// Send tells all peers of recs, whose versions are this node's own. It does
-// not fail: what the system refuses to send is repaired like any loss.
+// Send announces recs to all peers. It does not fail: a datagram that the system
+// refuses is repaired like any other loss.
 func (s *Session) Send(recs []conntable.Record) {
 	s.sendMu.Lock()
 	defer s.sendMu.Unlock()
@@ -303,11 +301,11 @@ func (s *Session) Send(recs []conntable.Record) {
 	s.wake()
 }
 
-// sendOne makes one datagram of what the batch has, and reports whether there
-// was anything left.
+// sendOne encodes and seals the batch's next datagram. It reports false if no
+// records were left.
 func (s *Session) sendOne(version uint8, clock uint64) bool {
 	if s.outN == len(s.out) {
-		s.flushOut() // not with ringMu held: that comes after mu
+		s.flushOut() // takes mu, which must be locked before ringMu
 	}
 	now := time.Now()
 	s.ringMu.Lock()

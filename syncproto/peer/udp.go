@@ -16,8 +16,8 @@ import (
 	"saru/internal/netif"
 )
 
-// DefaultGroup is where nodes meet unless told otherwise, DefaultGroup6 an
-// example for IPv6. The kernel's own sync threads use 224.0.0.81:8848.
+// DefaultGroup is the default multicast group, and DefaultGroup6 an example for
+// IPv6. The kernel's own sync threads use 224.0.0.81:8848.
 var (
 	DefaultGroup  = netip.MustParseAddrPort("239.192.0.81:8849")
 	DefaultGroup6 = netip.MustParseAddrPort("[ff12::81]:8849")
@@ -30,12 +30,12 @@ const (
 	receiveBuffer = 16 << 20 // bytes asked of the kernel, which doubles it
 )
 
-// A UDP is the Transport of real networks: multicast on one interface, IPv4 or
-// IPv6, or unicast to a list of peers, and TCP on the same port.
+// A UDP is the Transport of real networks. It uses IPv4 or IPv6 multicast on one
+// interface, or unicast to a list of peers, and TCP on the same port.
 //
-// It binds to the one address that peers know it by, never to all: what comes
-// from it has that source, other addresses of the machine (VIPs) do not answer
-// on the port, and programs may have the port there.
+// It binds only to the address that peers know it by. So its packets have that
+// source, and the port stays closed, and free for other programs, on other
+// addresses such as the VIPs.
 //
 // While Receive runs, the sockets follow the interface and its address.
 type UDP struct {
@@ -58,7 +58,7 @@ type UDPConfig struct {
 	Log       *slog.Logger     // nil: none
 }
 
-// IsIPv6 reports whether all is IPv6.
+// IsIPv6 reports whether the transport uses IPv6.
 func (cfg *UDPConfig) IsIPv6() bool {
 	if len(cfg.Peers) > 0 {
 		return cfg.Peers[0].Addr().Is6()
@@ -116,13 +116,13 @@ func (u *UDP) Trouble() string { return u.bound.Trouble() }
 // Group implements Transport.
 func (u *UDP) Group() bool { return len(u.cfg.Peers) == 0 }
 
-// Close gives the sockets back. The Session closes the Listener when it ends.
+// Close closes the sockets. The Session closes the Listener when it ends.
 func (u *UDP) Close() error { return errors.Join(u.ln.Close(), u.bound.Close()) }
 
-// Port is where this node hears datagrams and streams.
+// Port returns the local UDP and TCP port.
 func (u *UDP) Port() uint16 { return u.cfg.Group.Port() }
 
-// What IPv4 or IPv6 and UDP add to a datagram, in bytes.
+// Sizes of the IP and UDP headers, in bytes.
 const (
 	ipUDPHeaders   = 20 + 8
 	ipv6UDPHeaders = 40 + 8
@@ -196,7 +196,7 @@ func (u *UDP) sendLocked(datagrams [][]byte, to *net.UDPAddr) (tooLarge error) {
 // A Deliverer takes a datagram, and whether it came through the group.
 type Deliverer = func(datagram []byte, from netip.AddrPort, group bool)
 
-// receive hands on what comes to c, one at a time, until it fails.
+// receive delivers c's datagrams, one at a time, until a read fails.
 func receive(c *net.UDPConn, pc multicast.Conn, one *sync.Mutex, group bool, deliver Deliverer) error {
 	ms := make([]ipv4.Message, receiveBatch)
 	for i := range ms {
