@@ -15,8 +15,8 @@ import (
 const (
 	// beatPort is both ends' UDP port of every heartbeat entry.
 	beatPort = 8849
-	// beatTimeout is what an entry is injected with. The kernel puts its own
-	// UDP timeout in its place at each ping.
+	// beatTimeout is the injected timeout of an entry. A ping replaces it with the
+	// kernel's UDP timeout.
 	beatTimeout = 60 * time.Second
 	// maxBeats bounds the entries: one per address of 127.81.0.0/17.
 	maxBeats = 1 << 15
@@ -74,18 +74,16 @@ func beatIndex(c *conntable.Connection) int {
 	return int(a[14])<<8 | int(a[15])
 }
 
-// beatCount is how many entries it takes until the kernel tells of the first
-// one again. It tells of an entry at a packet if its last record is at least
-// the refresh period old (ip_vs_sync.c, ip_vs_sync_conn_needed); a quarter is
-// added for ticks that come early.
+// beatCount returns how many entries the heartbeat must cycle through. The kernel
+// reports an entry at a packet only if the last report is a refresh period old
+// (ip_vs_sync.c, ip_vs_sync_conn_needed). A quarter is added for early ticks.
 func beatCount(rate int, refresh time.Duration) int {
 	n := int(float64(rate)*refresh.Seconds()*1.25) + 1
 	return min(max(n, 2), maxBeats)
 }
 
-// A pinger sends the heartbeat's packets: from the entry's client to its
-// virtual address, where the same socket takes them, since the entry forwards
-// to the machine itself.
+// A pinger sends the heartbeat's packets from an entry's client to its virtual
+// address. The entry forwards to this machine, so the same socket receives them.
 type pinger struct {
 	sockets map[netip.Addr]int // by virtual address, opened at first use: IPv6 may be off
 	buf     [16]byte
@@ -127,7 +125,7 @@ func (p *pinger) socket(at netip.Addr) (int, error) {
 	return fd, nil
 }
 
-// ping sends from entry's client, and discards what came of earlier pings.
+// ping discards earlier pings from the socket, and sends one from entry's client.
 func (p *pinger) ping(entry *conntable.Connection) error {
 	from, to := entry.Client.Addr(), entry.Virtual.Addr()
 	fd, err := p.socket(to)

@@ -14,8 +14,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A Client speaks with the kernel's IPVS over generic netlink, in the network
-// namespace in which it was dialled. It is safe for concurrent use.
+// A Client talks to the kernel's IPVS over generic netlink, in the network
+// namespace in which it was dialled. It is safe for concurrent use, except for
+// StopDaemon.
 type Client struct {
 	conn   *genetlink.Conn
 	family uint16
@@ -52,7 +53,7 @@ func NewClient(conn *genetlink.Conn) (*Client, error) {
 // Close closes the connection.
 func (c *Client) Close() error { return c.conn.Close() }
 
-// Info is what the kernel says of its IPVS.
+// Info holds the kernel's IPVS version and table size.
 type Info struct {
 	Major, Minor, Patch uint8
 	TableSize           uint32 // buckets of the connection hash table
@@ -345,10 +346,10 @@ func (c *Client) StopDaemon(r Role) error {
 	if err != nil {
 		return named(fmt.Sprintf("stop the %s sync thread", r), err, nil)
 	}
-	// From now on: the request itself takes as long as the thread goes on, and its
-	// answer is there when it is over. One that was left unread would be taken for
-	// that of the next request; nobody else makes one meanwhile (Tap).
-	c.conn.SetReadDeadline(time.Now().Add(stopAnswer)) // fails only on what is no socket
+	// Start the deadline only now: the request blocks until the thread has stopped,
+	// and its answer is ready by then. An unread answer would be mistaken for that of
+	// the next request. No other request may be made meanwhile.
+	c.conn.SetReadDeadline(time.Now().Add(stopAnswer)) // fails only for non-sockets
 	_, answer, err := c.conn.Receive()
 	c.conn.SetReadDeadline(time.Time{})
 	if err == nil {

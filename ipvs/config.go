@@ -35,9 +35,9 @@ type Config struct {
 	// how many records wait for each other. Default: one record. At most
 	// 9188, where the kernel's count of records wraps.
 	MaxLen uint16
-	// RefreshPeriod is how often the kernel tells again of a connection
-	// that talks, whole seconds, at most a minute. Default: a third of the
-	// smallest timeout in use, 10 s to a minute.
+	// RefreshPeriod is how often the kernel reports an active connection again: whole
+	// seconds, at most a minute. Default: a third of the smallest timeout in use,
+	// between 10 s and a minute.
 	RefreshPeriod time.Duration
 	// BeatRate is heartbeats per second. Default 50.
 	BeatRate int
@@ -80,27 +80,25 @@ func (c *Config) check() error {
 	return nil
 }
 
-// sysctlQueue bounds the messages that wait for the master thread. What comes
-// beyond it is lost and counted nowhere (net/netfilter/ipvs/ip_vs_sync.c,
-// sb_queue_tail). The kernel's own bound is 8,192 for each GiB of memory, made
-// for messages of some forty records.
+// sysctlQueue bounds the master thread's queue. Excess messages are dropped without
+// a counter (net/netfilter/ipvs/ip_vs_sync.c, sb_queue_tail). The kernel's default,
+// 8,192 per GiB of memory, assumes some forty records per message.
 const sysctlQueue = "sync_qlen_max"
 
-// queueRoom is how many messages of one record may wait at least: more than a
-// second of 100,000 records. They take no memory before they wait. A message
-// then takes 128 bytes (IPv4: struct ip_vs_sync_buff and 44 bytes, each rounded
-// up by kmalloc) or 160 (IPv6), 576 with persistence data; all of them 16 MiB,
-// 20 MiB, or 72 MiB.
+// queueRoom is the least value of sysctlQueue. It covers more than a second at
+// 100,000 records a second. Only queued messages use memory: 128 bytes each for
+// IPv4 (struct ip_vs_sync_buff and 44 bytes, each rounded up by kmalloc), 160 for
+// IPv6, 576 with persistence data. A full queue takes 16, 20 or 72 MiB.
 const queueRoom = 1 << 17
 
-// sysctls returns what IPVS must be set to, in this order.
+// sysctls returns the required IPVS settings, in the order to write them.
 func (c *Config) sysctls() []setting {
 	return []setting{
 		{"sync_version", "1"},
 		{"sync_ports", "1"}, // each thread would have its own buffer to wait in
 		{"sync_sock_size", strconv.Itoa(8 << 20)},
 		{sysctlQueue, strconv.Itoa(queueRoom)}, // or more
-		{"sync_retries", "1"},                  // else timeouts below the refresh period are never told
+		{"sync_retries", "1"},                  // else timeouts below the refresh period are never reported
 		{sysctlRefresh, seconds(max(c.RefreshPeriod, minRefresh))},
 		{"sync_threshold", "0 0"}, // from the first established packet on
 		{"sync_persist_mode", "0"},
@@ -115,7 +113,7 @@ func (c *Config) daemons() [2]Daemon {
 	}
 }
 
-// ours says whether d is what a Tap with this Config starts.
+// ours reports whether d is one of the sync threads of this Config.
 func (c *Config) ours(d Daemon) bool {
 	for _, own := range c.daemons() {
 		if d.Role == own.Role && d.Interface == own.Interface && d.SyncID == own.SyncID && d.Port == own.Port {

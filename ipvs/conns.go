@@ -21,24 +21,27 @@ import (
 // calling thread's network namespace.
 const procConns = "/proc/thread-self/net/ip_vs_conn_sync"
 
-// An Entry is a line of the kernel's connection table. Of the Connection it
-// has the Key, Dest and State; flags, fwmark, sequence data and the state's
-// full timeout are not shown by the kernel, persistence data not by this
-// table.
+// An Entry is a line of the kernel's connection table. Its Connection has Key, Dest
+// and State. /proc does not show flags, fwmark, sequence data or the full timeout,
+// and this file omits persistence data too.
 type Entry struct {
 	conntable.Connection
 	Expires time.Duration // until the entry expires; 0 also if overdue
 	Synced  bool          // made by a sync message, else by a packet here
-	Torn    bool          // some of it may be older than the last read of ReadConns
+	Torn    bool          // the line began in an earlier read, so it may be outdated
 }
 
-// ReadConns calls fn with each entry of the kernel's connection table; fn must
-// not keep the Entry. It is no snapshot: entries that come and go while it
-// reads may be missed or told twice. Its cost grows with the square of the
-// table (10,000 entries 0.4 s under emulation): for start-up and slow audits
-// only. So pace, unless it is nil, is called before each read of some 60
-// entries, and may wait, or end the reading with an error. The error is
-// ErrNotSupported if the kernel has no IPVS, and an *UnreadableError if lines were skipped.
+// ReadConns calls fn for each entry of the kernel's connection table; fn must not
+// retain the Entry. This is no snapshot: while the table changes, entries may be
+// missed or repeated.
+//
+// The cost is quadratic in the table's size (0.4 s for 10,000 entries under
+// emulation), so use it only at start and for slow audits. pace, unless nil, is
+// called before each read of some 60 entries. It may wait, or return an error to
+// stop.
+//
+// The error is ErrNotSupported if the kernel has no IPVS, and an *UnreadableError
+// if lines were skipped.
 func ReadConns(pace func() error, fn func(*Entry) error) error {
 	f, err := os.Open(procConns)
 	if err != nil {
@@ -51,9 +54,9 @@ func ReadConns(pace func() error, fn func(*Entry) error) error {
 	return nil
 }
 
-// A pacedReader asks before each read. The kernel goes on after as many entries
-// as it told before, so where some of them went meanwhile, as many are passed
-// over. Reads of random sizes see to it that these are others each time.
+// A pacedReader calls pace before each read. The kernel resumes by position, so it
+// skips one entry for each earlier entry that has vanished. Random read sizes make
+// it skip different entries each time.
 type pacedReader struct {
 	r      io.Reader
 	pace   func() error
@@ -83,9 +86,8 @@ func (p *pacedReader) parse(fn func(*Entry) error) error {
 	})
 }
 
-// ParseConns is ReadConns for a text in the format of
-// /proc/net/ip_vs_conn_sync or /proc/net/ip_vs_conn (whose entries are all
-// told as not synced).
+// ParseConns is ReadConns for text in the format of /proc/net/ip_vs_conn_sync or
+// /proc/net/ip_vs_conn. With the latter, Synced is always false.
 func ParseConns(r io.Reader, fn func(*Entry) error) error {
 	var skipped UnreadableError
 	sc := bufio.NewScanner(r)

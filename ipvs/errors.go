@@ -8,12 +8,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ErrNotSupported is in the chain of errors that mean that the kernel lacks
-// IPVS, or a part of it.
+// ErrNotSupported is wrapped by errors that mean that the kernel lacks IPVS, or a
+// part of it.
 var ErrNotSupported = errors.New("not supported by this kernel")
 
-// named adds what was tried and, where the bare errno would mislead, what it
-// means here (net/netfilter/ipvs/ip_vs_ctl.c).
+// named wraps err with the operation. Where the bare errno would mislead, it adds
+// its meaning in IPVS (net/netfilter/ipvs/ip_vs_ctl.c).
 func named(what string, err error, means map[unix.Errno]string) error {
 	if err == nil {
 		return nil

@@ -35,7 +35,7 @@ type beats struct {
 	sent  []time.Time
 	at    time.Time
 	delay time.Duration
-	err   error // what failed first, since it was asked
+	err   error // first error since the last call of failure
 }
 
 func newBeats(rate int, refresh time.Duration) *beats {
@@ -72,7 +72,7 @@ func (b *beats) back(i int, now time.Time) {
 	}
 }
 
-// failed notes what failed, if anything did.
+// failed records err, unless an earlier error is pending.
 func (b *beats) failed(err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -81,7 +81,7 @@ func (b *beats) failed(err error) {
 	}
 }
 
-// failure returns what failed first since it was last asked.
+// failure returns and clears the pending error.
 func (b *beats) failure() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -96,11 +96,11 @@ func (b *beats) last() (time.Time, time.Duration) {
 	return b.at, b.delay
 }
 
-// beat sends the heartbeat: at each tick it pings the entry that was injected
-// a second ago, deletes it, and injects another. The record is on its way when
-// the ping returns, since the kernel makes it while the packet leaves. So each
-// beat needs an injection that worked, and few entries live at a time. It waits
-// for nothing else, since records wait for it.
+// beat sends the heartbeat. At each tick it pings the entry injected a second ago,
+// deletes it, and injects another. The kernel makes the record while it sends the
+// ping, so the deletion cannot overtake it. Each beat thus proves an injection, and
+// few entries exist at a time. beat must not block on anything else, because
+// captured records wait for it.
 func (t *Tap) beat(ctx context.Context) {
 	b := t.beats
 	for i := range b.ahead {
@@ -126,8 +126,8 @@ func (t *Tap) beat(ctx context.Context) {
 	}
 }
 
-// watch judges the heartbeat and tunes the refresh period.
-// It may wait for the kernel's locks as long as somebody has them.
+// watch judges the heartbeat and tunes the refresh period. Unlike beat, it may
+// block on the kernel's locks.
 func (t *Tap) watch(ctx context.Context) {
 	tick := time.NewTicker(judgeEvery)
 	defer tick.Stop()
@@ -148,7 +148,8 @@ func (t *Tap) watch(ctx context.Context) {
 	}
 }
 
-// judge decides whether the capture works. trouble is what failed since its last call.
+// judge decides whether capture works. trouble is the first error since its last
+// call.
 func (t *Tap) judge(trouble error) {
 	reason, last := t.broken(), t.LastBeat()
 	if time.Since(last) >= judgeEvery/2 && !t.chooseFamily() {
@@ -194,13 +195,13 @@ func (t *Tap) chooseFamily() (due bool) {
 	return t.beats.six.Swap(six) == six
 }
 
-// firstLine is one of joined errors, which mostly are the same one again.
+// firstLine returns the first of joined errors. The others usually repeat it.
 func firstLine(err error) string {
 	line, _, _ := strings.Cut(err.Error(), "\n")
 	return line
 }
 
-// setProblem says why the capture is degraded; nothing if it works.
+// setProblem records why capture is degraded. An empty reason means that it works.
 func (t *Tap) setProblem(reason string) {
 	old := t.problem.Load()
 	switch {

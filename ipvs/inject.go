@@ -18,43 +18,45 @@ import (
 )
 
 const (
-	// injectMax is the largest datagram injected, in bytes: as many IPv4
-	// records as fit in 8 KiB with what the kernel puts around them. One more
-	// and the kernel takes 16 KiB for it.
+	// injectMax is the largest injected datagram, in bytes. It holds as many IPv4
+	// records as fit into 8 KiB with the kernel's overhead. With one more the kernel
+	// would allocate 16 KiB.
 	injectMax     = kernelsync.HeaderSize + injectRecords*kernelsync.RecordSize4
 	injectRecords = 216
-	// windowBytes is how much of the kernel's memory may be sent between two
-	// looks at the backup thread's queue. Even the default receive buffer
-	// (212,992 bytes) holds it beside queueHigh and the quarter of the buffer
-	// that the kernel gives back late (udp_rmem_release).
+	// windowBytes bounds the kernel memory sent between two checks of the backup
+	// thread's queue. Even the default receive buffer (212,992 bytes) has room for
+	// it, for queueHigh, and for the quarter that the kernel releases late
+	// (udp_rmem_release).
 	windowBytes = 64 << 10
 	// queueHigh is the queue, in bytes, above which the injector waits.
 	queueHigh = 64 << 10
-	// Unread is how many records may have been sent that the backup thread has
-	// not read: since the last look, and those that waited then.
+	// Unread bounds the records that the backup thread may not have read: those
+	// queued at the last check, and those sent since.
 	Unread = ((windowBytes+queueHigh)/(8192+256) + 1) * injectRecords
 	// stuckAfter is how long the queue may stay high before the backup
 	// thread counts as stuck.
 	stuckAfter = 5 * time.Second
-	// stillAfter is the same once it did, so that the end of that is soon seen.
+	// stillAfter replaces stuckAfter while the thread is stuck, so that its recovery
+	// is noticed soon.
 	stillAfter = 200 * time.Millisecond
 	lookEvery  = 2 * time.Millisecond
 )
 
-// truesize is what a datagram of n bytes takes of the receiver's buffer
-// (net/core/skbuff.c): its bytes, headers and struct skb_shared_info, rounded
-// up by kmalloc, and its struct sk_buff.
+// truesize returns the receive buffer space that a datagram of n bytes uses
+// (net/core/skbuff.c). That is its payload, headers and struct skb_shared_info,
+// rounded up by kmalloc, plus its struct sk_buff.
 func truesize(n int) int {
 	const around, skb = 384, 256
 	return 1<<bits.Len(uint(n+around-1)) + skb
 }
 
-// An injector sends sync messages to the backup thread, no faster than the
-// thread takes them: it looks at the thread's socket instead of guessing a
-// rate, since the thread silently loses what does not fit there. What it has
-// sent need not be in that socket yet: while the kernel's softirqs wait for
-// ksoftirqd, lo holds up to a thousand datagrams, and the queue looks empty. So
-// it looks at the queue only when all that it sent has reached the sockets.
+// An injector sends sync messages to the backup thread, no faster than the thread
+// reads them. The thread's socket overflows silently, so the injector watches its
+// queue instead of guessing a rate.
+//
+// The queue can look empty too early: while softirqs wait for ksoftirqd, lo holds
+// up to a thousand datagrams. So the injector trusts the queue's length only when
+// all its datagrams have arrived (witness.go).
 type injector struct {
 	local  netip.AddrPort // the backup thread's socket
 	syncID uint8
@@ -62,15 +64,15 @@ type injector struct {
 	mu       sync.Mutex
 	fd       int
 	buf      []byte
-	unlooked int // bytes of the kernel's memory sent since the last look
+	unlooked int // bytes of kernel memory sent since the last check
 	away     int // datagrams sent that have not reached the sockets
 
 	receipts receipts
 	look     func(netip.AddrPort) (udpSocket, error)
-	inode    uint64                 // of the backup thread's socket, another one whenever that starts
-	drops    uint64                 // of that
+	inode    uint64                 // of the backup thread's socket; changes when the thread restarts
+	drops    uint64                 // that socket's drop count
 	lost     atomic.Uint64          // datagrams that it dropped, or that did not reach it
-	trouble  atomic.Pointer[string] // what did not go on, until something does again
+	trouble  atomic.Pointer[string] // why injection is stuck; nil: it is not
 }
 
 func newInjector(port uint16, syncID uint8) (*injector, error) {
@@ -115,9 +117,9 @@ func (in *injector) inject(conns []conntable.Connection) (sent, bad int, err err
 	return sent, bad, nil
 }
 
-// one sends one message of the first of conns, and returns how many it held;
-// none if the first cannot be told. The lock is held for one message only, so
-// that a heartbeat need not wait for a bulk.
+// one sends one message from the front of conns, and returns its number of records.
+// It returns 0 if the first connection cannot be encoded. It locks for one message
+// only, so a heartbeat need not wait for a bulk transfer.
 func (in *injector) one(conns []conntable.Connection) (int, error) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -137,7 +139,7 @@ func (in *injector) one(conns []conntable.Connection) (int, error) {
 		return 0, err
 	}
 	if in.trouble.Load() != nil {
-		// Only what arrives has been told.
+		// While stuck, report success only after the message has arrived.
 		if err := in.drain(context.Background(), queueHigh); err != nil {
 			return 0, err
 		}
@@ -157,9 +159,9 @@ func (in *injector) pace(n int) error {
 	return nil
 }
 
-// settle waits until the backup thread has done all that it was sent. It takes
-// one message after the other, so it has when it has read one more, which tells
-// nothing. Nothing is injected meanwhile, for at most stuckAfter.
+// settle waits until the backup thread has processed all messages. The thread works
+// in order, so settle sends an empty message and waits until that is read. It
+// blocks injection meanwhile, for at most stuckAfter.
 func (in *injector) settle(ctx context.Context) error {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -176,7 +178,7 @@ func (in *injector) settle(ctx context.Context) error {
 	return in.drain(ctx, 0)
 }
 
-// write sends what is in buf.
+// write sends buf.
 func (in *injector) write() error {
 	if _, err := unix.Write(in.fd, in.buf); err != nil {
 		return fmt.Errorf("inject: %w", err)
@@ -207,7 +209,7 @@ func (in *injector) drain(ctx context.Context, limit int64) error {
 		}
 		if time.Since(start) > patience {
 			if in.trouble.Load() == nil {
-				in.lost.Add(uint64(in.away)) // who sent them was told that he did
+				in.lost.Add(uint64(in.away)) // their callers have already seen success
 			}
 			err := in.stuck(s.queue, patience)
 			why := err.Error()
@@ -220,9 +222,9 @@ func (in *injector) drain(ctx context.Context, limit int64) error {
 	}
 }
 
-// count counts what the backup thread's socket has dropped by now. Where it is
-// another one, since somebody stopped the thread, nobody knows what had not been
-// read from the one before: that counts as a datagram.
+// count adds the socket's new drops to lost. A different socket means that the
+// thread was restarted. The old socket's unread data is unknown, and counts as one
+// datagram.
 func (in *injector) count(s udpSocket) {
 	if s.inode != in.inode {
 		if in.inode != 0 {
@@ -230,11 +232,12 @@ func (in *injector) count(s udpSocket) {
 		}
 		in.inode, in.drops = s.inode, 0
 	}
-	in.lost.Add(uint64(uint32(s.drops - in.drops))) // as the kernel counts them
+	in.lost.Add(uint64(uint32(s.drops - in.drops))) // the kernel's counter wraps at 32 bits
 	in.drops = s.drops
 }
 
-// stuck says what does not go on, and gives up what did not arrive.
+// stuck describes why injection is stuck, and stops waiting for the missing
+// datagrams.
 func (in *injector) stuck(queue int64, after time.Duration) error {
 	if in.away == 0 {
 		return fmt.Errorf("inject: the backup thread leaves %d bytes unread for %v", queue, after)
@@ -255,8 +258,9 @@ func (in *injector) close() error {
 	return errors.Join(in.receipts.close(), unix.Close(fd))
 }
 
-// deletion returns what makes the kernel drop c: the same entry with a second
-// to live, as a closed connection so that its real server's counts fall.
+// deletion returns the record that makes the kernel drop c: the same entry with a
+// timeout of one second. A TCP connection is also closed, so that its real server's
+// active count falls.
 func deletion(c *conntable.Connection) conntable.Connection {
 	d := *c
 	d.Timeout = time.Second

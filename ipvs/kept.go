@@ -12,7 +12,8 @@ import (
 	"saru/internal/desired"
 )
 
-// keeper returns the task that restores what other programs change of the tap.
+// keeper returns the task that restores the tap's state after other programs change
+// it.
 func (t *Tap) keeper() *desired.Keeper {
 	things := []desired.Thing{keptSysctls{t}, keptPath{t}, keptGuard{t}}
 	return desired.NewKeeper(func(thing desired.Thing, f desired.Finding) {
@@ -30,7 +31,7 @@ func (t *Tap) keeper() *desired.Keeper {
 	}, things...)
 }
 
-// broken says what the keeper cannot restore, or is empty.
+// broken describes the state that the keeper cannot restore, or returns "".
 func (t *Tap) broken() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()

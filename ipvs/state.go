@@ -15,14 +15,15 @@ import (
 // sysctlDir is where IPVS's sysctls of this network namespace are.
 const sysctlDir = "/proc/sys/net/ipv4/vs"
 
-// A setting is one sysctl and its value before we changed it.
+// A setting is a sysctl and a value: the original one in saved, the wanted one in
+// Config.sysctls.
 type setting struct {
 	Name string `json:"name"`
 	Was  string `json:"was"`
 }
 
-// A saved is what a Tap must put back, kept in a file so that the next one
-// can after a crash.
+// A saved holds the settings that a Tap must restore. It is kept in a file, so that
+// the next Tap can restore them after a crash.
 type saved struct {
 	// Where it is valid: this boot, this network namespace.
 	Boot    string `json:"boot"`
@@ -62,7 +63,8 @@ func loadSaved(path string, now saved) (saved, bool, error) {
 	return s, true, nil
 }
 
-// parseSaved refuses what names no file in sysctlDir: the values are written there.
+// parseSaved decodes the file. It rejects names outside sysctlDir, because restore
+// writes to them.
 func parseSaved(b []byte) (s saved, err error) {
 	if err := json.Unmarshal(b, &s); err != nil {
 		return s, err
@@ -102,7 +104,7 @@ func writeSysctl(name, value string) error {
 	return os.WriteFile(filepath.Join(sysctlDir, name), []byte(value+"\n"), 0o644)
 }
 
-// apply sets a sysctl to what Was says, unless it holds.
+// apply writes Was to the sysctl, unless the setting already holds.
 func (s setting) apply() error {
 	now, err := readSysctl(s.Name)
 	if err != nil || s.holds(now) {
@@ -111,8 +113,8 @@ func (s setting) apply() error {
 	return writeSysctl(s.Name, s.Was)
 }
 
-// holds says whether a sysctl that is now so is what Was says; one that is a
-// lower bound if it is not below.
+// holds reports whether the value now satisfies s. For sysctlQueue, Was is a lower
+// bound.
 func (s setting) holds(now string) bool {
 	if s.Name == sysctlQueue {
 		return !below(now, s.Was)
@@ -120,16 +122,16 @@ func (s setting) holds(now string) bool {
 	return slices.Equal(strings.Fields(now), strings.Fields(s.Was))
 }
 
-// below compares numbers; what is none is below.
+// below reports whether now is less than bound, or either is not a number.
 func below(now, bound string) bool {
 	n, nerr := strconv.ParseUint(now, 10, 64)
 	b, berr := strconv.ParseUint(bound, 10, 64)
 	return nerr != nil || berr != nil || n < b
 }
 
-// read fills in what the sysctls named in want are now, in order. Those that
-// the kernel does not have are left out, and those that are there stay: a Tap
-// of an earlier version left the others alone.
+// read saves the current values of the sysctls in want, in order. It skips those
+// that the kernel lacks and those already saved. An older version's Tap saved
+// fewer, but did not change the others.
 func (s *saved) read(want []setting) error {
 	for _, w := range want {
 		if slices.ContainsFunc(s.Sysctls, func(had setting) bool { return had.Name == w.Name }) {

@@ -27,12 +27,12 @@ import (
 	"saru/syncproto/kernelsync"
 )
 
-// syncGroup is the multicast group of the tap, the kernel's own default; of
-// 224.0.0.0/24, so that no route decides where it goes.
+// syncGroup is the tap's multicast group, the kernel's default. It is in
+// 224.0.0.0/24, so routes do not affect it.
 var syncGroup = netip.AddrFrom4([4]byte{224, 0, 0, 81})
 
-// A Tap captures what the kernel's IPVS does with its connections, and
-// injects others. It is a task. Its methods are safe for concurrent use.
+// A Tap captures the kernel's reports of IPVS connections, and injects connections.
+// It is a task. Its methods are safe for concurrent use.
 type Tap struct {
 	log      *slog.Logger
 	cfg      Config
@@ -50,20 +50,20 @@ type Tap struct {
 
 	mu                        sync.Mutex
 	capt                      Captured
-	brokenSysctls, brokenPath []string // what cannot be restored
+	brokenSysctls, brokenPath []string // state that cannot be restored
 
 	injected, deleted, bad atomic.Uint64
 	refresh                atomic.Int64 // the kernel's refresh period, ns
 	guarded                atomic.Bool
-	guardTried             bool                   // of the one goroutine that installs it
-	excused                time.Time              // of watch's goroutine: no beat was due until then
+	guardTried             bool                   // used only by the goroutine that installs the guard
+	excused                time.Time              // no beat was due until then; used only by watch
 	tuning                 sync.Mutex             // while refresh and its sysctl change
 	problem                atomic.Pointer[string] // why Healthy is false
 	closeOnce              sync.Once
 	closeErr               error
 }
 
-// Captured counts what came through the tap.
+// Captured counts the tap's input.
 type Captured struct {
 	Records uint64            // given to OnRecord
 	Beats   uint64            // heartbeats that came back
@@ -81,13 +81,13 @@ type Stats struct {
 	InjectDrops  uint64        // datagrams lost on the way to the backup thread
 	BeatDelay    time.Duration // from the last heartbeat's packet to its record
 	Guarded      bool          // other processes are kept off the tap
-	Refresh      time.Duration // how often the kernel tells again of a connection that talks
+	Refresh      time.Duration // how often the kernel reports an active connection again
 }
 
-// OpenTap prepares the kernel and starts its sync threads. Its errors
-// (no IPVS, sync threads of another program, another Tap)
-// name the cure, and leave the kernel as it was. Run must be called for
-// anything to happen, and Close, after Run returned, to put everything back.
+// OpenTap prepares the kernel and starts its sync threads. It fails without IPVS,
+// or beside another Tap or another program's sync threads. The error names the
+// cure, and the kernel is left unchanged. Call Run to capture, and Close after Run
+// has returned to restore the kernel.
 func OpenTap(log *slog.Logger, cfg Config) (*Tap, error) {
 	cfg.defaults()
 	if err := cfg.check(); err != nil {
@@ -135,7 +135,7 @@ func (t *Tap) open() (err error) {
 	if err := t.refuseForeign(); err != nil {
 		return errors.Join(err, t.client.Close())
 	}
-	// From here on this Tap owns the interface, thus what another left.
+	// Owning the interface makes this Tap the owner of an earlier Tap's leftovers.
 	tun, err := openTUN(t.cfg.Interface)
 	if err != nil {
 		return errors.Join(err, t.client.Close())
@@ -148,7 +148,7 @@ func (t *Tap) open() (err error) {
 	return nil
 }
 
-// refuseForeign fails if somebody else has a sync thread.
+// refuseForeign fails if another program has a sync thread.
 func (t *Tap) refuseForeign() error {
 	daemons, err := t.client.Daemons()
 	if err != nil {
@@ -186,9 +186,9 @@ func (t *Tap) start() (err error) {
 	return err
 }
 
-// adopt takes over what a Tap before us left: its threads are stopped, its
-// record of the original settings stays valid. Without one the settings are
-// recorded now.
+// adopt takes over from an earlier Tap. It stops that Tap's threads, and keeps its
+// record of the original settings. If there is no record, it saves the current
+// settings.
 func (t *Tap) adopt() error {
 	now, err := here()
 	if err != nil {
@@ -295,7 +295,7 @@ func (t *Tap) capture(ctx context.Context) error {
 	}
 }
 
-// read hands on the records from tun until it fails or ctx ends.
+// read passes the records from tun to OnRecord until a read fails or ctx ends.
 func (t *Tap) read(ctx context.Context, tun *os.File) error {
 	if err := tun.SetReadDeadline(time.Time{}); err != nil {
 		return err
@@ -323,7 +323,7 @@ func (t *Tap) read(ctx context.Context, tun *os.File) error {
 			return err
 		}
 		if msg, ok := payload(buf[:n], tunAddr, from); ok {
-			// What is malformed is counted by its reason.
+			// The decoder counts malformed input by reason.
 			_ = dec.Decode(msg, onRecord)
 		} else {
 			c.Other++
@@ -338,19 +338,19 @@ func (t *Tap) read(ctx context.Context, tun *os.File) error {
 	}
 }
 
-// Settle waits until all that Inject and Delete were given before is in the
-// kernel's table, or ctx ends. It fails if that takes longer than 5 s. Nothing
-// is injected meanwhile, and each call reads a table of all UDP sockets: it is
-// for the end of something that was long, not for each record.
+// Settle waits until the kernel has processed all earlier calls of Inject and
+// Delete, or ctx ends. It fails after 5 s. It blocks injection, and reads the table
+// of all UDP sockets. So call it after a bulk transfer, not for each record.
 func (t *Tap) Settle(ctx context.Context) error { return t.inj.settle(ctx) }
 
-// Inject tells the kernel of conns, which creates the entries or overwrites
-// what it has for their keys: it checks nothing, so the caller never gives
-// what is older than the kernel's own. It blocks while the backup thread is
-// behind, and fails, having injected some of conns or none, while that thread
-// does not run; Healthy tells, and the caller tries again. When it returns, up to
-// 128 KiB may still wait for that thread (Settle). An entry of which the
-// kernel does not know the service and real server stays unbound until it is
+// Inject creates or overwrites the kernel's entries for conns. The kernel checks
+// nothing, so the caller must never pass state that is older than the kernel's.
+//
+// Inject blocks while the backup thread is behind. If that thread is not running,
+// Inject fails, possibly after a part of conns; Healthy gives the reason, and the
+// caller should retry. On return up to 128 KiB may still be queued (see Settle).
+//
+// An entry whose service and real server the kernel lacks stays unbound until it is
 // injected again.
 func (t *Tap) Inject(conns []conntable.Connection) error {
 	sent, bad, err := t.inj.inject(conns)
@@ -359,9 +359,9 @@ func (t *Tap) Inject(conns []conntable.Connection) error {
 	return err
 }
 
-// Delete makes the kernel drop c within some two seconds, if its Dest is the
-// entry's. Traffic on the entry meanwhile keeps it alive (shortened), so the
-// caller looks whether it is gone.
+// Delete makes the kernel drop c within about two seconds, if Dest matches the
+// entry's. Traffic meanwhile keeps the entry alive, with a shorter timeout, so the
+// caller must check that it is gone.
 func (t *Tap) Delete(c conntable.Connection) error {
 	sent, bad, err := t.inj.inject([]conntable.Connection{deletion(&c)})
 	t.injected.Add(uint64(sent))
@@ -386,10 +386,10 @@ func (t *Tap) Stats() Stats {
 	return s
 }
 
-// Lost is how many datagrams the backup thread was too slow for or did not come
-// to it though Inject had no error, and one for each time that somebody stopped
-// it, since OpenTap and as far as was looked: as long as the tap is healthy,
-// every two seconds. Of what they told nothing need be in the kernel.
+// Lost returns how many datagrams were lost since OpenTap although Inject
+// succeeded. They overflowed the backup thread's socket or never reached it, so the
+// kernel may lack their records. Each restart of the thread counts as one. A
+// healthy tap updates the count about every two seconds.
 func (t *Tap) Lost() uint64 { return t.inj.lost.Load() }
 
 // LastBeat is when the last heartbeat came back; zero if none did.

@@ -8,8 +8,8 @@ import (
 	"github.com/mdlayher/netlink"
 )
 
-// Timeouts are those that "ipvsadm --set" sets, in whole seconds: of TCP
-// connections that are established, that are in FIN_WAIT, and of UDP.
+// Timeouts are the values of "ipvsadm --set", in whole seconds: for established
+// TCP, for TCP in FIN_WAIT, and for UDP.
 type Timeouts struct {
 	TCP, TCPFin, UDP time.Duration
 }
@@ -41,8 +41,8 @@ func (c *Client) Timeouts() (Timeouts, error) {
 	return t, ad.Err()
 }
 
-// sysctlRefresh is how often the kernel tells again of a connection that
-// talks, in seconds.
+// sysctlRefresh sets how often the kernel reports an active connection again, in
+// seconds.
 const sysctlRefresh = "sync_refresh_period"
 
 func seconds(d time.Duration) string { return strconv.Itoa(int(d / time.Second)) }
@@ -50,16 +50,14 @@ func seconds(d time.Duration) string { return strconv.Itoa(int(d / time.Second))
 const (
 	minRefresh = 10 * time.Second
 	maxRefresh = 60 * time.Second
-	// retuneEvery is how often the refresh period is chosen anew.
+	// retuneEvery is how often the refresh period is recomputed.
 	retuneEvery = 10 * time.Second
 )
 
-// refreshFor returns the refresh period for the timeouts in use: a third of
-// the smallest of those that a talking connection starts again, within
-// minRefresh and maxRefresh. So an entry whose client talks never comes close
-// to its deadline on the peers, and one that talks for hours costs a record a
-// minute. (The kernel itself tells of an entry at half its timeout, if that is
-// sooner and at least 10 s.)
+// refreshFor returns a third of the smallest timeout that traffic restarts, clamped
+// to minRefresh and maxRefresh. So an active entry never nears its deadline on the
+// peers, and with long timeouts costs one record a minute. The kernel also reports
+// an entry at half its timeout, if that is sooner and at least 10 s.
 func refreshFor(t Timeouts, services []Service) time.Duration {
 	least := t.TCP
 	if t.UDP > 0 {

@@ -15,11 +15,11 @@ import (
 )
 
 const (
-	// tunMTU carries the largest message whose records the master counts
-	// right (MaxRecords of them).
+	// tunMTU fits a message of MaxRecords records, the most that the master counts
+	// correctly.
 	tunMTU = 9300
-	// tunQueue is how many datagrams wait for us in the kernel; what comes
-	// when it is full is dropped, and counted as tx_dropped.
+	// tunQueue is the interface's queue length, in datagrams. Overflows are counted
+	// as tx_dropped.
 	tunQueue = 10000
 )
 
@@ -27,8 +27,8 @@ const (
 // so no router forwards it, and global in scope, as the thread demands.
 var tunAddr = netip.MustParseAddr("169.254.81.48")
 
-// openTUN attaches to the TUN interface name, which it makes unless a crash
-// left it. It is bad input if somebody else is attached.
+// openTUN attaches to the TUN interface name, and creates it unless a crash left
+// it. It reports bad input if another process is attached.
 func openTUN(name string) (_ *os.File, err error) {
 	fd, err := unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -62,7 +62,8 @@ func openTUN(name string) (_ *os.File, err error) {
 	return os.NewFile(uintptr(fd), "/dev/net/tun"), nil
 }
 
-// removeTUN lets the interface go when f is closed, and closes it.
+// removeTUN clears the interface's persistence and closes f, which removes the
+// interface.
 func removeTUN(f *os.File) error {
 	raw, err := f.SyscallConn()
 	if err == nil {

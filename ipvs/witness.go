@@ -8,17 +8,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// receipts tell how many injected datagrams have reached the sockets of their
-// group.
+// receipts counts the injected datagrams that have reached their group's sockets.
 type receipts interface {
 	take() int // those since the last call; does not wait
 	close() error
 }
 
-// A witness is a socket beside the backup thread's, of the same group and port
-// on lo, and connected to the injector's: the kernel gives both each datagram of
-// the injector, in one go (net/ipv4/udp.c, __udp4_lib_mcast_deliver). It holds
-// as much as the backup thread's may.
+// A witness is a second socket on the backup thread's group and port on lo,
+// connected to the injector. The kernel delivers each datagram to both sockets in
+// one step (net/ipv4/udp.c, __udp4_lib_mcast_deliver). Its buffer holds as much as
+// may wait for the backup thread.
 type witness int
 
 func newWitness(local netip.AddrPort, injector int) (witness, error) {
@@ -40,8 +39,8 @@ func newWitness(local netip.AddrPort, injector int) (witness, error) {
 		unix.Close(fd)
 		return -1, fmt.Errorf("witness: %w", err)
 	}
-	// What it has no room for would count as lost on the way. Where this is not
-	// allowed the system's default has to do, which mostly is as much.
+	// An overflow here would count as a lost datagram. If the option is refused, the
+	// system's default is usually large enough.
 	_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, 2*windowBytes)
 	return witness(fd), nil
 }
