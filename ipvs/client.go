@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"net/netip"
 	"os"
+	"sync"
 	"time"
 
 	"github.com/mdlayher/genetlink"
@@ -15,9 +16,9 @@ import (
 )
 
 // A Client talks to the kernel's IPVS over generic netlink, in the network
-// namespace in which it was dialled. It is safe for concurrent use, except for
-// StopDaemon.
+// namespace in which it was dialled. It is safe for concurrent use.
 type Client struct {
+	mu     sync.Mutex // held from a request to its answer
 	conn   *genetlink.Conn
 	family uint16
 }
@@ -47,7 +48,7 @@ func NewClient(conn *genetlink.Conn) (*Client, error) {
 	if err != nil {
 		return nil, fmt.Errorf("generic netlink family %q: %w", familyName, err)
 	}
-	return &Client{conn, f.ID}, nil
+	return &Client{conn: conn, family: f.ID}, nil
 }
 
 // Close closes the connection.
@@ -342,23 +343,31 @@ func (c *Client) StopDaemon(r Role) error {
 	if err != nil {
 		return err
 	}
-	request, err := c.conn.Send(message(cmdDelDaemon, data), c.family, netlink.Request|netlink.Acknowledge)
-	if err != nil {
-		return named(fmt.Sprintf("stop the %s sync thread", r), err, nil)
-	}
-	// Start the deadline only now: the request blocks until the thread has stopped,
-	// and its answer is ready by then. An unread answer would be mistaken for that of
-	// the next request. No other request may be made meanwhile.
-	c.conn.SetReadDeadline(time.Now().Add(stopAnswer)) // fails only for non-sockets
-	_, answer, err := c.conn.Receive()
-	c.conn.SetReadDeadline(time.Time{})
-	if err == nil {
-		err = netlink.Validate(request, answer)
-	}
+	err = c.requestStop(data)
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		return c.stopped(r, err)
 	}
 	return named(fmt.Sprintf("stop the %s sync thread", r), err, map[unix.Errno]string{unix.ESRCH: "none runs"})
+}
+
+// requestStop is execute for the one request that may get no answer.
+func (c *Client) requestStop(data []byte) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	request, err := c.conn.Send(message(cmdDelDaemon, data), c.family, netlink.Request|netlink.Acknowledge)
+	if err != nil {
+		return err
+	}
+	// Start the deadline only now: the request blocks until the thread has stopped,
+	// and its answer is ready by then. An unread answer would be mistaken for that of
+	// the next request.
+	c.conn.SetReadDeadline(time.Now().Add(stopAnswer)) // fails only for non-sockets
+	defer c.conn.SetReadDeadline(time.Time{})
+	_, answer, err := c.conn.Receive()
+	if err != nil {
+		return err
+	}
+	return netlink.Validate(request, answer)
 }
 
 // stopped returns err if there is still a sync thread of that role.
@@ -384,6 +393,8 @@ func (c *Client) encode(cmd uint8, flags netlink.HeaderFlags, ae *netlink.Attrib
 }
 
 func (c *Client) execute(cmd uint8, flags netlink.HeaderFlags, data []byte) ([]genetlink.Message, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	return c.conn.Execute(message(cmd, data), c.family, netlink.Request|flags)
 }
 
