@@ -355,13 +355,20 @@ func testVanishes(t *testing.T, group netip.AddrPort) {
 	w.heard()
 }
 
+// A missing interface may still come. One that is down keeps nothing from starting, and
+// is joined when it comes up.
 func TestLateInterface(t *testing.T) {
 	w := newWire(t, DefaultGroup)
-	w.down()
-	for name, want := range map[string]string{"nope0": "does not exist", "lg0": "is down"} {
-		_, err := Open(Config{Interface: name, Group: DefaultGroup, Ports: 1})
-		if config.ExitStatus(err) != 1 || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v, want an error that may pass and says %q", name, err, want)
-		}
+	_, err := Open(Config{Interface: "nope0", Group: DefaultGroup, Ports: 1})
+	if config.ExitStatus(err) != 1 || !strings.Contains(err.Error(), "does not exist") {
+		t.Errorf("%v, want an error that may pass and names the cause", err)
 	}
+	w.down()
+	l := w.run(1, func(*conntable.Connection) {})
+	testnet.Await(t, "the cause is named", func() bool { return strings.Contains(l.Stats().Down, "is down") })
+	testnet.Up(t, w.here, "lg0")
+	testnet.Await(t, "the group is joined", func() bool {
+		_ = w.say(conn(1)) // fails until the link has a carrier
+		return l.Stats().Heard > 0
+	})
 }
