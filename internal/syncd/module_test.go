@@ -148,6 +148,8 @@ func TestModuleComesAndGoesUnderTraffic(t *testing.T) {
 	var conns []net.Conn
 	stop := make(chan struct{})
 	var dialling sync.WaitGroup
+	stopDialling := sync.OnceFunc(func() { close(stop); dialling.Wait() })
+	defer stopDialling()
 	dialling.Go(func() {
 		for {
 			select {
@@ -177,8 +179,7 @@ func TestModuleComesAndGoesUnderTraffic(t *testing.T) {
 		loadModule(t)
 		l.awaitSource("module")
 	}
-	close(stop)
-	dialling.Wait()
+	stopDialling()
 	t.Cleanup(func() {
 		for _, c := range conns {
 			c.Close()
