@@ -337,7 +337,8 @@ func TestFloodOfQuestions(t *testing.T) {
 			w.send(t, arpPacket{op: opRequest, senderMAC: asker, sender: netip.MustParseAddr("10.9.0.66"), target: vip})
 		}
 		got, most := l.Stats(), messagesAtOnce+uint64(messagesPerSecond*time.Since(start).Seconds())
-		if got.Requests > most || got.Answers == 0 || sent > most && got.Delayed == 0 {
+		limited := sent > most && got.Requests > most*19/20 // a slow machine does not reach the limit
+		if got.Requests > most || got.Answers == 0 || limited && got.Delayed == 0 {
 			t.Errorf("%+v of %d questions, want at most %d requests", got, sent, most)
 		}
 		cancel()

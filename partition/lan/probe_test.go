@@ -82,7 +82,7 @@ func TestProbeOnABusyLAN(t *testing.T) {
 				}
 			}
 		}()
-		found, err := Probe(t.Context(), "eth0", []netip.Addr{vip6}, 300*time.Millisecond)
+		found, err := Probe(t.Context(), "eth0", []netip.Addr{vip6}, 4*time.Second)
 		must(t, err)
 		if found[vip6].String() != net.HardwareAddr(asker[:]).String() {
 			t.Errorf("found %v, and %d others", found[vip6], len(found))

@@ -130,6 +130,11 @@ func burstDuringAHandOver(t *testing.T, ipvs bool) {
 	if s, err := giver.filter.Stats(); err != nil || s.Superseding < 1<<15 {
 		t.Fatalf("%d connections were noted, %v", s.Superseding, err)
 	}
+	// In a slow guest the burst takes most of a minute.
+	if err := giver.filter.Settle(&all, time.Minute); err != nil {
+		t.Fatal(err)
+	}
+	w.beat(2)
 	for port := uint16(20000); port < 20010; port++ {
 		if who, err := w.greeting(port, 5*time.Second); who != taker.name {
 			t.Errorf("%q, %v", who, err)
