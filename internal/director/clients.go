@@ -387,7 +387,7 @@ func (c *clients) try(ctx context.Context) (failed bool) {
 	if len(asked) == 0 {
 		return false
 	}
-	answers, err := prober.Ask(c.settings.Interface, questions, probe.AnswerWithin)
+	answers, err := prober.Ask(c.settings.Interface, questions, probe.Patience(c.settings.Lease))
 	if err != nil {
 		c.log.Debug("other directors are not tried", "err", err)
 		answers = make([]prober.Answer, len(asked)) // none was sent

@@ -17,7 +17,7 @@ type Outcome uint8
 // The outcomes.
 const (
 	Void     Outcome = iota // it says nothing: the bucket moved, or the probe was not sent
-	Silence                 // no answer within AnswerWithin
+	Silence                 // no answer within Patience
 	Refused                 // the director itself reset it
 	Declined                // a real server reset it, or it cannot be known who did
 	Accepted                // a SYN-ACK; any answer where nothing is known to accept connections

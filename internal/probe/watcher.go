@@ -9,7 +9,7 @@ import (
 
 // Times and limits of the schedule.
 const (
-	// AnswerWithin is for how long an answer is waited for.
+	// AnswerWithin is for how long an answer is waited for at least: see Patience.
 	AnswerWithin = 400 * time.Millisecond
 	// MaxRate is how many probes a director sends a second, at most. With several
 	// shares it is divided among them, but each has minRate.
@@ -21,6 +21,12 @@ const (
 	watchers = 3 // of one director
 	stale    = 5 // turns without an outcome, after which a view is none
 )
+
+// Patience returns for how long an answer is waited for. A long lease says that the machines
+// may stall, and their answers are as late. The limit leaves a trial time for a verdict.
+func Patience(lease time.Duration) time.Duration {
+	return min(max(AnswerWithin, lease/2), untriedFor/(2*silences))
+}
 
 // A Field is what a Watcher needs to know of the cluster.
 type Field struct {
@@ -88,7 +94,7 @@ func Watched(self string, all []Director) (names []string) {
 }
 
 // Next returns the probes that are due. Each must be answered with Done, within
-// AnswerWithin and a little. Call it every 100 ms or so.
+// Patience and a little. Call it every 100 ms or so.
 func (w *Watcher) Next(now time.Duration, f Field) (due []Attempt) {
 	watched := Watched(w.self, f.Directors)
 	for name := range w.records {
