@@ -8,13 +8,15 @@ import (
 	"time"
 
 	"saru/internal/listing"
+	"saru/internal/probe"
 	"saru/internal/seal"
 )
 
 const (
 	courierPurpose = "probes"
-	// letterLasts is for how long a request or a bulletin counts.
-	letterLasts = 4 * lookEvery
+	// letterLasts is for how long a request or a bulletin counts, besides the time for
+	// which its sender may wait for a probe's answer.
+	letterLasts = 3 * lookEvery
 )
 
 var errLetter = errors.New("frame is no report on probes")
@@ -23,9 +25,10 @@ var errLetter = errors.New("frame is no report on probes")
 // heartbeats and no gossip. A firewall that keeps clients out may keep gossip out as well,
 // and the director behind it must still learn of its fault. While gossip works it sends nothing.
 type courier struct {
-	path   *path
-	opener *seal.Opener
-	buf    []byte
+	path     *path
+	opener   *seal.Opener
+	buf      []byte
+	patience time.Duration // of the probes
 	mailbox
 }
 
@@ -84,13 +87,13 @@ func openCourier(s *Settings) (*courier, error) {
 		return nil, err
 	}
 	box := mailbox{s.ID, s.Node, rand.Text(), map[string]letter{}}
-	return &courier{p, seal.NewOpener(s.Keys, courierPurpose), make([]byte, maxDgram), box}, nil
+	return &courier{p, seal.NewOpener(s.Keys, courierPurpose), make([]byte, maxDgram), probe.Patience(s.Lease), box}, nil
 }
 
 // exchange reads the letters that have come, and sends those that are due. It returns how
 // many frames did not open.
 func (c *courier) exchange(now time.Duration, heard map[string]*held, peers map[string]Peer, own string) (refused uint64) {
-	maps.DeleteFunc(c.last, func(_ string, l letter) bool { return now-l.came > letterLasts })
+	maps.DeleteFunc(c.last, func(_ string, l letter) bool { return now-l.came > letterLasts+c.patience })
 	for range drainLimit {
 		b, _ := c.path.receive(c.buf)
 		if b == nil {
