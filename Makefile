@@ -95,16 +95,18 @@ lint: ## formatting (gofumpt), go vet, staticcheck
 test: deps build kmod fetch-6.1 ## everything: unit, native namespaces, the module's build, and the lab on 6.1 (ONLY=TestName)
 	@$(SUITE) 'native ./cmd/saru parts=2' 'native ./membership ./internal/syncd ./...' \
 		'6.1/single ./internal/syncd run=^Test($(REWRITING))$$' \
+		'6.1 ./test/e2e alone=true skip=^Test($(LONG_TESTS)|$(COUNTED))$$' \
 		'6.1 ./internal/syncd $(LAB_TESTS) skip=^Test($(LONG_TESTS)|$(COUNTED))$$'
 
 # The step $(2) for each of KERNELS, in guests of the kind $(1).
 on-kernels = $(foreach k,$(KERNELS),'$(k)$(1) $(2)')
 
-# The guest of test/e2e is the busiest. It starts early, beside guests that mostly wait.
+# The guest of test/e2e needs two cores. With less its leases lapse.
 .PHONY: test-kernels
 test-kernels: deps build kmod released $(KERNELS:%=fetch-%) ## the lab's tests on 6.1 and on 6.12 (KERNELS="6.1 6.12", GUESTS, ONLY=TestName)
 	@$(SUITE) $(call on-kernels,/single,./internal/syncd run=^Test($(REWRITING))$$) \
-		$(call on-kernels,,./test/e2e $(LAB_TESTS) skip=^Test($(COUNTED))$$) \
+		$(call on-kernels,,./test/e2e alone=true skip=^Test($(COUNTED))$$) \
+		$(call on-kernels,,$(LAB_TESTS) skip=^Test($(COUNTED))$$) \
 		$(call on-kernels,,./cmd/saru run=$(SARU_LAB)) \
 		$(call on-kernels,/icount,$(LAB_TESTS) run=^Test($(COUNTED))$$)
 
@@ -125,7 +127,7 @@ bound: deps build $(KERNELS:%=fetch-%) ## the lease's bound by packet captures, 
 
 .PHONY: e2e
 e2e: deps build released fetch-$(KERNEL) ## the end-to-end tests, in guests (KERNEL=6.1|6.12, ONLY=TestName)
-	@$(SUITE) '$(KERNEL)/icount ./test/e2e run=^Test($(COUNTED))$$' '$(KERNEL) ./test/e2e'
+	@$(SUITE) '$(KERNEL)/icount ./test/e2e run=^Test($(COUNTED))$$' '$(KERNEL) ./test/e2e alone=true'
 
 .PHONY: kmod
 kmod: deps ## build the kernel module for Debian's 6.1 and 6.12, warnings are errors

@@ -7,7 +7,8 @@
 // a guest's kernel, or a kernel and a value of SARU_LAB_ACCEL. The options run=
 // and skip= are regular expressions for the names of top-level tests; parts=
 // divides each package among that many processes or guests. Steps start in their
-// order, so the longest belong first.
+// order, so the longest belong first. Steps with alone=true run last, one job at
+// a time.
 //
 // What must hold:
 //

@@ -80,6 +80,7 @@ func (s *suite) run(ctx context.Context, w io.Writer, args []string) error {
 }
 
 // runSideBySide runs native jobs and guests, each kind in order and up to its limit.
+// Jobs that need all processors follow, one at a time.
 func (s *suite) runSideBySide(ctx context.Context, jobs []job) (all []*result) {
 	var mu sync.Mutex
 	var kinds sync.WaitGroup
@@ -88,7 +89,7 @@ func (s *suite) runSideBySide(ctx context.Context, jobs []job) (all []*result) {
 			var running errgroup.Group
 			running.SetLimit(max(limit, 1))
 			for _, j := range jobs {
-				if j.place.guest() != guests {
+				if j.alone || j.place.guest() != guests {
 					continue
 				}
 				running.Go(func() error {
@@ -103,5 +104,10 @@ func (s *suite) runSideBySide(ctx context.Context, jobs []job) (all []*result) {
 		})
 	}
 	kinds.Wait()
+	for _, j := range jobs {
+		if j.alone {
+			all = append(all, s.runJob(ctx, j)...)
+		}
+	}
 	return all
 }

@@ -24,6 +24,7 @@ type step struct {
 	patterns  []string
 	run, skip *regexp.Regexp // nil if not given
 	parts     int
+	alone     bool
 
 	packages []*testPackage // that the patterns match; set by build
 }
@@ -45,8 +46,10 @@ func parseStep(text string) (step, error) {
 			if s.parts, err = strconv.Atoi(value); err != nil || s.parts < 1 {
 				err = errors.New("give a number from 1")
 			}
+		case key == "alone":
+			s.alone, err = strconv.ParseBool(value)
 		default:
-			err = errors.New("unknown option, give run, skip or parts")
+			err = errors.New("unknown option, give run, skip, parts or alone")
 		}
 		if err != nil {
 			return s, fmt.Errorf("step %q: %s: %w", text, word, err)
@@ -70,6 +73,7 @@ type job struct {
 	place place
 	pkg   *testPackage
 	tests []string
+	alone bool // it needs all processors
 }
 
 func (j job) String() string { return string(j.place) + " " + j.pkg.ImportPath }
@@ -81,7 +85,7 @@ func plan(steps []step, only *regexp.Regexp) (jobs []job) {
 	for _, s := range steps {
 		kernel, _ := s.place.split()
 		for _, p := range s.packages {
-			whole := job{place: s.place, pkg: p}
+			whole := job{place: s.place, pkg: p, alone: s.alone}
 			for _, test := range p.tests {
 				if r := (run{kernel, p.ImportPath, test}); !taken[r] && s.selects(p, test) {
 					taken[r] = true
@@ -101,7 +105,7 @@ func plan(steps []step, only *regexp.Regexp) (jobs []job) {
 func (j job) divide(n int) []job {
 	parts := make([]job, min(n, len(j.tests)))
 	for i, test := range j.tests {
-		parts[i%n] = job{j.place, j.pkg, append(parts[i%n].tests, test)}
+		parts[i%n] = job{j.place, j.pkg, append(parts[i%n].tests, test), j.alone}
 	}
 	return parts
 }

@@ -92,7 +92,7 @@ func (p *process) find(test string) *result {
 }
 
 func (p *process) begin(test string, repeat []string) *result {
-	r := &result{job: job{p.job.place, p.job.pkg, repeat}, test: test, began: time.Now(), counts: map[string]int{}}
+	r := &result{job: job{place: p.job.place, pkg: p.job.pkg, tests: repeat}, test: test, began: time.Now(), counts: map[string]int{}}
 	p.results = append(p.results, r)
 	return r
 }

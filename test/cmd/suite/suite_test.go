@@ -70,7 +70,7 @@ func TestBadSteps(t *testing.T) {
 
 func TestPlan(t *testing.T) {
 	p := &testPackage{ImportPath: "p", tests: []string{"A", "B", "C", "D", "V"}, virtual: map[string]bool{"V": true}}
-	all := steps(t, "native p", "6.1/single p run=A parts=3", "6.1 p parts=2", "6.12 p skip=D")
+	all := steps(t, "native p", "6.1/single p run=A parts=3", "6.1 p parts=2", "6.12 p skip=D alone=true")
 	for i := range all {
 		all[i].packages = []*testPackage{p}
 	}
@@ -82,6 +82,9 @@ func TestPlan(t *testing.T) {
 		got := ""
 		for _, j := range plan(all, regexp.MustCompile(only)) {
 			got += fmt.Sprint(j.place, j.tests, " ")
+			if j.alone != (j.place == "6.12") {
+				t.Errorf("%v: alone is %v", j, j.alone)
+			}
 		}
 		if got != want {
 			t.Errorf("only %q: %q, want %q", only, got, want)
@@ -93,7 +96,7 @@ func TestPlan(t *testing.T) {
 // of the same kind.
 func TestFailureInAGuest(t *testing.T) {
 	var reported *result
-	p := process{job: job{"6.12/single", &testPackage{}, []string{"A", "B"}}, ended: func(r *result) { reported = r }}
+	p := process{job: job{place: "6.12/single", pkg: &testPackage{}, tests: []string{"A", "B"}}, ended: func(r *result) { reported = r }}
 	p.add(event{Action: "run", Test: "A"})
 	p.add(event{Action: fail, Test: "A"})
 	if reported == nil {
