@@ -30,6 +30,9 @@ test test-kernels bench compare kmod kmod-test kmod-debug kmod-deb: PACKAGES += 
 kmod-deb: PACKAGES += dkms dpkg-dev
 bench bench-peers: PACKAGES += conntrackd conntrack
 
+# What the BPF programs are compiled with.
+BPF_PACKAGES := clang-14 llvm-14 libbpf-dev linux-libc-dev
+
 # Packages whose tests need a kernel with IPVS; elsewhere they skip with a
 # reason, in the lab's guests they must run.
 LAB_TESTS := ./ipvs ./ipvs/firstpacket ./partition/forward ./partition/lan ./partition/nft ./partition/queue ./internal/syncd ./cmd/syncd ./test/lab ./test/e2e
@@ -85,8 +88,18 @@ build: ## static binaries bin/saru and bin/syncd, and the lab's bin/lab and bin/
 deps: ## install the Debian packages that tests and demo need (as root)
 	@test/install.sh $(PACKAGES)
 
+.PHONY: bpf
+bpf: ## compile the BPF programs; their objects are committed
+	@test/install.sh $(BPF_PACKAGES)
+	test/bpf.sh
+
+.PHONY: bpf-check
+bpf-check: ## fail if a committed BPF object is not what its source compiles to
+	@test/install.sh $(BPF_PACKAGES)
+	test/bpf.sh -check
+
 .PHONY: lint
-lint: ## formatting (gofumpt), go vet, staticcheck
+lint: bpf-check ## formatting (gofumpt), go vet, staticcheck, bpf-check
 	@bad=$$($(GO) run $(GOFUMPT) -l .); test -z "$$bad" || { echo "gofumpt would change:"; echo "$$bad"; exit 1; }
 	$(GO) vet ./...
 	$(GO) run $(STATICCHECK) ./...
