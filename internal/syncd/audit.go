@@ -29,15 +29,6 @@ const (
 
 	// settle is how long an update may be in flight between mirror and kernel.
 	settle = 2 * time.Second
-	// exact is the tolerance between the mirror's and the kernel's deadlines. The
-	// kernel reports whole seconds, and forKernel rounds up.
-	exact = 3 * time.Second
-	// dying is the remaining time up to which an entry is not worth repairing.
-	dying = 3 * time.Second
-
-	// maxSuspects bounds the entries remembered from one pass to the next. Further
-	// ones wait for a later pass.
-	maxSuspects = 1 << 16
 )
 
 // An audit repeatedly compares the kernel's table with the mirror, using auditShare
@@ -398,3 +389,15 @@ func (s *suspects) again(k *conntable.Key) int {
 	}
 	return n
 }
+
+const (
+	// exact is the tolerance between the mirror's and the kernel's deadlines. The
+	// kernel reports whole seconds, and forKernel rounds up.
+	exact = 3 * time.Second
+	// dying is the remaining time up to which an entry is not worth repairing.
+	dying = 3 * time.Second
+)
+
+// maxSuspects bounds the entries remembered from one pass to the next. Further
+// ones wait for a later pass.
+const maxSuspects = 1 << 16

@@ -40,3 +40,8 @@ func TestCheck(t *testing.T) {
 		t.Errorf("%v: %s", err, out.String())
 	}
 }
+
+func TestCheckNamesAMissingInterface(t *testing.T) {
+	s := &Settings{UDP: peer.UDPConfig{Interface: &net.Interface{Name: "nope0"}, Group: peer.DefaultGroup}}
+	wantLate(t, Check(t.Output(), s), `sync.interface "nope0" does not exist`)
+}

@@ -37,6 +37,17 @@ type Conn struct {
 
 var protocolNames = map[uint8]string{0: "IP", 6: "TCP", 17: "UDP", 50: "ESP", 51: "AH", 132: "SCTP"}
 
+// protocolNamed returns the number of the protocol with that name, in either case.
+func protocolNamed(s string) (uint8, bool) {
+	for n, name := range protocolNames {
+		if strings.EqualFold(name, s) {
+			return n, true
+		}
+	}
+	return 0, false
+}
+
+// protocolName returns ipvsadm's name of a protocol, or else its number.
 func protocolName(p uint8) string {
 	if n, ok := protocolNames[p]; ok {
 		return n
@@ -49,12 +60,16 @@ var forwardNames = map[uint32]string{
 	conntable.FlagFwdGate: "gate", conntable.FlagFwdBypass: "bypass",
 }
 
-func (e *Engine) conn(r *conntable.Record) Conn {
+// forwardName names the forwarding method in a connection's or real server's flags.
+func forwardName(flags uint32) string { return forwardNames[flags&conntable.FlagFwdMask] }
+
+// connOf returns r as the node self shows it.
+func connOf(r *conntable.Record, self conntable.NodeID) Conn {
 	return Conn{
 		Protocol: protocolName(r.Protocol), State: ipvs.StateName(r.Protocol, r.Template, r.State), ExpireS: r.Remaining.Seconds(),
 		Client: clientOf(&r.Key).String(), Virtual: r.Virtual.String(), Dest: r.Dest.String(), FWMark: r.FWMark,
-		Forward: forwardNames[r.Flags&conntable.FlagFwdMask], Template: r.Template, Deleted: r.Deleted,
-		Owned: owns(r, e.self), Clock: r.Version.Clock, PEName: printable(r.PEName), PEData: printable(r.PEData),
+		Forward: forwardName(r.Flags), Template: r.Template, Deleted: r.Deleted,
+		Owned: owns(r, self), Clock: r.Version.Clock, PEName: printable(r.PEName), PEData: printable(r.PEData),
 	}
 }
 
@@ -172,10 +187,8 @@ func parseProtocol(s string) (int, error) {
 	if s == "" {
 		return -1, nil
 	}
-	for n, name := range protocolNames {
-		if strings.EqualFold(name, s) {
-			return int(n), nil
-		}
+	if n, ok := protocolNamed(s); ok {
+		return int(n), nil
 	}
 	if n, err := strconv.ParseUint(s, 10, 8); err == nil {
 		return int(n), nil
@@ -202,5 +215,7 @@ func parseEnd(flag, s string) (func(netip.AddrPort) bool, error) {
 // Conns calls yield with each living connection that pick picks, until it
 // returns false.
 func (e *Engine) Conns(pick *Picker, yield func(Conn) bool) {
-	e.table.Each(func(r *conntable.Record) bool { return r.Deleted || !pick.Matches(r, e.self) || yield(e.conn(r)) })
+	e.table.Each(func(r *conntable.Record) bool {
+		return r.Deleted || !pick.Matches(r, e.self) || yield(connOf(r, e.self))
+	})
 }

@@ -50,18 +50,21 @@ func Run(ctx context.Context, log *slog.Logger, s *Settings, o Options) (err err
 func (d *daemon) run(ctx context.Context, log *slog.Logger, s *Settings, o Options) error {
 	place, err := d.reception.awaitNetwork(ctx, log, s)
 	if err != nil {
-		return unlessEnded(ctx, err)
+		if errors.Is(err, ctx.Err()) {
+			return nil
+		}
+		return err
 	}
 	if err := d.open(log, s, place, o.Keep); err != nil {
 		return err
 	}
 	d.reception.engine.Store(new(d.engine.Handler()))
-	log.Info("start", "node", d.engine.node, "group", s.UDP.Group, "peers", s.UDP.Peers)
+	log.Info("start", "node", s.name(place.Addr), "group", s.UDP.Group, "peers", s.UDP.Peers)
 	r := &reloader{Options: o, log: log, engine: d.engine, now: s}
 	r.setLevel(s.Level)
 	tasks := []task.Task{d.kernel, d.engine, r}
-	if d.engine.deferral != nil {
-		tasks = append(tasks, d.engine.deferral, d.engine.deferral.keeper)
+	if d.deferral != nil {
+		tasks = append(tasks, d.deferral.Tasks()...)
 	}
 	if d.bridge != nil {
 		tasks = append(tasks, d.bridge)
@@ -88,6 +91,7 @@ type daemon struct {
 	engine    *Engine
 	legacy    *legacy.Link
 	bridge    *Bridge
+	deferral  *deferral
 }
 
 // open opens everything, the kernel last.
@@ -113,7 +117,8 @@ func (d *daemon) open(log *slog.Logger, s *Settings, place netif.Place, keep boo
 	}
 	d.engine.SetKernel(d.kernel)
 	if s.Defer > 0 {
-		return d.engine.deferFirst(s.Defer)
+		d.deferral, err = d.engine.deferFirst(s.Defer, d.kernel.UsesModule)
+		return err
 	}
 	if err := firstpacket.Clean(); err != nil {
 		log.Debug("cannot remove the defer table of an earlier run", "err", err)
@@ -136,8 +141,8 @@ func (d *daemon) openLegacy(log *slog.Logger, s *LegacySettings) (err error) {
 
 func (d *daemon) close() error {
 	var errs []error
-	if d.engine != nil && d.engine.deferral != nil {
-		errs = append(errs, d.engine.deferral.close())
+	if d.deferral != nil {
+		errs = append(errs, d.deferral.close())
 	}
 	if d.kernel != nil {
 		errs = append(errs, d.kernel.close())

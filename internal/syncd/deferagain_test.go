@@ -14,7 +14,6 @@ func TestFirstPacketOfAPortThatIsUsedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, _ := twoNodes(t, 210)
 		g := a.deferring(t)
-		a.deferral.known = func(k opening) bool { return a.knows(k, deferTest) }
 		for id, eventFirst := range []bool{false, false, true, false, true, true} {
 			conn, id := tcp(1, synRecv, time.Minute), uint32(id)
 			if eventFirst {

@@ -3,7 +3,6 @@ package syncd
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -19,6 +18,7 @@ import (
 	"saru/conntable"
 	"saru/internal/desired"
 	"saru/internal/metrics"
+	"saru/internal/task"
 	"saru/ipvs/firstpacket"
 )
 
@@ -54,8 +54,6 @@ type deferral struct {
 	keeper *desired.Keeper // of the gate's table; a task of its own
 	broken atomic.Pointer[string]
 
-	// usable reports whether a peer could confirm within max. known reports whether
-	// the mirror already had the connection.
 	usable func() bool
 	known  func(opening) bool
 
@@ -96,9 +94,9 @@ type DeferCounts struct {
 	InEffect bool   `json:"in_effect"` // there are a peer and the module
 }
 
-// openDeferral makes the gate. Run must follow.
+// openDeferral is like New, but with the kernel's gate. The caller must run Tasks.
 func openDeferral(log *slog.Logger, limit time.Duration, usable func() bool, known func(opening) bool) (*deferral, error) {
-	d := newDeferral(log, limit, usable, known)
+	d := newDeferral(log, nil, limit, usable, known)
 	gate, err := firstpacket.Open(d.arrived)
 	if err != nil {
 		return nil, err
@@ -127,11 +125,16 @@ func (d *deferral) trouble() string {
 	return *d.broken.Load()
 }
 
-func newDeferral(log *slog.Logger, limit time.Duration, usable func() bool, known func(opening) bool) *deferral {
+// Tasks returns the tasks of a deferral from Open: itself, and the keeper of its table.
+func (d *deferral) Tasks() []task.Task { return []task.Task{d, d.keeper} }
+
+// newDeferral holds g's packets for at most limit. usable reports whether a peer could
+// confirm in time, and known whether the mirror already had the connection.
+func newDeferral(log *slog.Logger, g gate, limit time.Duration, usable func() bool, known func(opening) bool) *deferral {
 	up := make(chan struct{})
 	close(up)
 	return &deferral{
-		log: log, up: up, max: limit, usable: usable, known: known,
+		log: log, gate: g, up: up, max: limit, usable: usable, known: known,
 		waiting: map[opening]*held{}, recent: map[opening]uint64{}, wake: make(chan struct{}, 1),
 	}
 }
@@ -327,6 +330,7 @@ func (d *deferral) setTargets(s *Services) error {
 	return d.gate.SetTargets(targets)
 }
 
+// counts returns the results so far, or nil if d is nil.
 func (d *deferral) counts() *DeferCounts {
 	if d == nil {
 		return nil
@@ -368,17 +372,17 @@ func (c *DeferCounts) print(w io.Writer) {
 	}
 }
 
+// close closes the gate. Run must have returned.
 func (d *deferral) close() error { return d.gate.Close() }
 
-// deferFirst makes the Engine hold first packets back, for at most limit.
-func (e *Engine) deferFirst(limit time.Duration) (err error) {
-	usable := func() bool {
-		s, ok := e.kernel.(*source)
-		return (!ok || s.now.Load().module != nil) && e.session.Hearing()
-	}
+// deferFirst holds first packets back, for at most limit, while early says that the
+// source reports a connection at its first packet. Call it before Run. The caller
+// runs the result's tasks, and closes it.
+func (e *Engine) deferFirst(limit time.Duration, early func() bool) (_ *deferral, err error) {
+	usable := func() bool { return early() && e.session.Hearing() }
 	known := func(k opening) bool { return e.knows(k, limit) }
 	e.deferral, err = openDeferral(e.log, limit, usable, known)
-	return err
+	return e.deferral, err
 }
 
 // knows reports whether the mirror has had the connection for longer than limit. In
@@ -413,17 +417,10 @@ func (e *Engine) giveReceipts(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case r := <-e.session.Asked():
-			if err := e.toKernel.flushed(ctx); err != nil {
-				return unlessEnded(ctx, err)
+			if e.toKernel.flushed(ctx) != nil {
+				return nil // ctx ended
 			}
 			e.session.Give(r)
 		}
 	}
-}
-
-func unlessEnded(ctx context.Context, err error) error {
-	if errors.Is(err, ctx.Err()) {
-		return nil
-	}
-	return err
 }

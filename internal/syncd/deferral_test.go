@@ -12,21 +12,28 @@ import (
 	"time"
 
 	"saru/conntable"
+	"saru/internal/task"
 	"saru/ipvs/firstpacket"
 	"saru/ipvs/usersync"
 )
 
-// A fakeGate remembers what it let go, and when.
+// A fakeGate stands in for the kernel's packet queue, and records each release.
 type fakeGate struct {
 	mu       sync.Mutex
 	accepted map[uint32]time.Time
 	targets  map[netip.AddrPort]struct{}
 }
 
+// newFakeGate returns a gate that has released nothing.
+func newFakeGate() *fakeGate { return &fakeGate{accepted: map[uint32]time.Time{}} }
+
+// Run waits until ctx ends.
 func (g *fakeGate) Run(ctx context.Context) error { <-ctx.Done(); return nil }
 
+// Close does nothing.
 func (g *fakeGate) Close() error { return nil }
 
+// Accept records the time.
 func (g *fakeGate) Accept(id uint32) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -34,8 +41,10 @@ func (g *fakeGate) Accept(id uint32) error {
 	return nil
 }
 
+// Dropped returns 0.
 func (g *fakeGate) Dropped() uint64 { return 0 }
 
+// SetTargets records t.
 func (g *fakeGate) SetTargets(t map[netip.AddrPort]struct{}) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -58,23 +67,15 @@ const deferTest = 20 * time.Millisecond
 // deferring makes n hold first packets back.
 func (n *node) deferring(t *testing.T) *fakeGate {
 	t.Helper()
-	g := &fakeGate{accepted: map[uint32]time.Time{}}
-	d := newDeferral(slog.New(slog.DiscardHandler), deferTest, n.session.Hearing, func(opening) bool { return false })
-	d.gate = g
+	g := newFakeGate()
+	d := newDeferral(slog.New(slog.DiscardHandler), g, deferTest, n.session.Hearing, func(k opening) bool { return n.knows(k, deferTest) })
 	synctest.Wait() // the engine runs already, and looks at it when it does something
 	n.deferral = d
-	ctx, cancel := context.WithCancel(t.Context())
-	done := make(chan error, 1)
-	go func() { done <- d.Run(ctx) }()
-	t.Cleanup(func() {
-		cancel()
-		if err := <-done; err != nil {
-			t.Error(err)
-		}
-	})
+	background(t, d)
 	return g
 }
 
+// firstPacket returns c's SYN as the gate holds it.
 func firstPacket(id uint32, c *conntable.Connection) firstpacket.Packet {
 	return firstpacket.Packet{ID: id, Client: c.Client, Target: c.Virtual}
 }
@@ -158,35 +159,9 @@ func TestReceiptIsTheKernels(t *testing.T) {
 	})
 }
 
-func TestHeldPacketsAreBounded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		a, _, _ := twoNodes(t, 204)
-		g := a.deferring(t)
-		start := time.Now()
-		for i := range firstpacket.Waiting + 10 {
-			c := tcp(i, synRecv, time.Minute)
-			a.deferral.arrived(firstPacket(uint32(i), &c))
-		}
-		if c := a.deferral.counts(); c.Waiting != firstpacket.Waiting || c.Passed != 10 {
-			t.Errorf("%+v", c)
-		}
-		time.Sleep(time.Second)
-		if d := g.after(start, 0); d != deferTest || len(g.accepted) != firstpacket.Waiting+10 || len(a.deferral.order) != 0 {
-			t.Errorf("the first after %v, %d let go, %d remembered", d, len(g.accepted), len(a.deferral.order))
-		}
-		for i := range 3 * maxRecent {
-			a.deferral.told([]conntable.Record{{Connection: tcp(i, synRecv, time.Minute)}}, 1)
-		}
-		if len(a.deferral.recent) > maxRecent || len(a.deferral.aged) > maxRecent {
-			t.Errorf("%d and %d remembered", len(a.deferral.recent), len(a.deferral.aged))
-		}
-	})
-}
-
 func TestDeferTargets(t *testing.T) {
 	g := &fakeGate{}
-	d := newDeferral(slog.New(slog.DiscardHandler), deferTest, nil, nil)
-	d.gate = g
+	d := newDeferral(slog.New(slog.DiscardHandler), g, deferTest, nil, nil)
 	must(t, d.setTargets(&Services{Targets: map[Target]struct{}{
 		{Virtual: vip, Protocol: 6, Dest: realA}: {},
 		{FWMark: 5, Dest: realB}:                 {},
@@ -205,9 +180,8 @@ func TestDeferTargets(t *testing.T) {
 // deferralBehind is a deferral in which one packet waits of which no peer is
 // told, and so many came and went since.
 func deferralBehind(went int) (d *deferral, g *fakeGate, one func()) {
-	d = newDeferral(slog.New(slog.DiscardHandler), time.Hour, func() bool { return true }, func(opening) bool { return false })
-	g = &fakeGate{accepted: map[uint32]time.Time{}}
-	d.gate = g
+	g = newFakeGate()
+	d = newDeferral(slog.New(slog.DiscardHandler), g, time.Hour, func() bool { return true }, func(opening) bool { return false })
 	stuck := tcp(0xffff, synRecv, time.Minute)
 	d.arrived(firstPacket(0, &stuck))
 	i := 0
@@ -244,32 +218,11 @@ func TestOnePacketThatWaitsDoesNotSlowTheOthers(t *testing.T) {
 	}
 }
 
-// Deadlines that pass one after another do not look at all that wait, and
-// receipts that never come leave nothing behind.
-func TestPacketsWithoutReceipts(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		a, b, network := twoNodes(t, 205)
-		g := a.deferring(t)
-		network.SetCut(a.net, b.net, true)
-		for i := range 500 {
-			c := tcp(i, synRecv, time.Minute)
-			a.deferral.arrived(firstPacket(uint32(i), &c))
-			a.deferral.told([]conntable.Record{{Connection: c}}, uint64(i+1))
-			time.Sleep(100 * time.Microsecond)
-		}
-		time.Sleep(deferTest)
-		if d := a.deferral; len(g.accepted) != 500 || len(d.order) != 0 || len(d.awaited) != 0 || len(d.waiting) != 0 {
-			t.Errorf("%d let go; %d, %d and %d remembered", len(g.accepted), len(d.order), len(d.awaited), len(d.waiting))
-		}
-	})
-}
-
 // A packet may be told of before it comes, and so wait for an earlier receipt
 // than those that came first.
 func TestReceiptsInAnotherOrderThanPackets(t *testing.T) {
-	d := newDeferral(slog.New(slog.DiscardHandler), time.Hour, func() bool { return true }, func(opening) bool { return false })
-	g := &fakeGate{accepted: map[uint32]time.Time{}}
-	d.gate = g
+	g := newFakeGate()
+	d := newDeferral(slog.New(slog.DiscardHandler), g, time.Hour, func() bool { return true }, func(opening) bool { return false })
 	early, late := tcp(1, synRecv, time.Minute), tcp(3, synRecv, time.Minute)
 	d.told([]conntable.Record{{Connection: early}}, 5)
 	d.arrived(firstPacket(1, &late))
@@ -297,4 +250,69 @@ func BenchmarkDefer(b *testing.B) {
 			}
 		})
 	}
+}
+
+func TestHeldPacketsAreBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d, g := running(t)
+		start := time.Now()
+		for i := range firstpacket.Waiting + 10 {
+			c := tcp(i, synRecv, time.Minute)
+			d.arrived(firstPacket(uint32(i), &c))
+		}
+		if c := d.counts(); c.Waiting != firstpacket.Waiting || c.Passed != 10 {
+			t.Errorf("%+v", c)
+		}
+		time.Sleep(time.Second)
+		if first := g.after(start, 0); first != deferTest || len(g.accepted) != firstpacket.Waiting+10 || len(d.order) != 0 {
+			t.Errorf("the first after %v, %d let go, %d remembered", first, len(g.accepted), len(d.order))
+		}
+		for i := range 3 * maxRecent {
+			d.told([]conntable.Record{{Connection: tcp(i, synRecv, time.Minute)}}, 1)
+		}
+		if len(d.recent) > maxRecent || len(d.aged) > maxRecent {
+			t.Errorf("%d and %d remembered", len(d.recent), len(d.aged))
+		}
+	})
+}
+
+// Deadlines that pass one after another do not look at all that wait, and
+// receipts that never come leave nothing behind.
+func TestPacketsWithoutReceipts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d, g := running(t)
+		for i := range 500 {
+			c := tcp(i, synRecv, time.Minute)
+			d.arrived(firstPacket(uint32(i), &c))
+			d.told([]conntable.Record{{Connection: c}}, uint64(i+1))
+			time.Sleep(100 * time.Microsecond)
+		}
+		time.Sleep(deferTest)
+		if len(g.accepted) != 500 || len(d.order) != 0 || len(d.awaited) != 0 || len(d.waiting) != 0 {
+			t.Errorf("%d let go; %d, %d and %d remembered", len(g.accepted), len(d.order), len(d.awaited), len(d.waiting))
+		}
+	})
+}
+
+// running starts a deferral whose peer is up but sends no receipts.
+func running(t *testing.T) (*deferral, *fakeGate) {
+	g := newFakeGate()
+	d := newDeferral(slog.New(slog.DiscardHandler), g, deferTest, func() bool { return true }, func(opening) bool { return false })
+	background(t, d)
+	return d, g
+}
+
+// background runs a task until the test ends or stop is called. An error fails the test.
+func background(t *testing.T, run task.Task) (stop func()) {
+	ctx, cancel := context.WithCancel(t.Context())
+	done := make(chan error, 1)
+	go func() { done <- run.Run(ctx) }()
+	stop = sync.OnceFunc(func() {
+		cancel()
+		if err := <-done; err != nil {
+			t.Errorf("%v: %v", run, err)
+		}
+	})
+	t.Cleanup(stop)
+	return stop
 }

@@ -7,7 +7,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/conntable"
 	"saru/ipvs"
 	"saru/syncproto/peer"
 )
@@ -23,7 +22,7 @@ func appendItems(items []peer.ServiceItem, s *ipvs.Service, dests []ipvs.Dest) [
 	items = append(items, peer.ServiceItem{Name: name, Value: serviceValue(s)})
 	for i := range dests {
 		d := &dests[i]
-		value := fmt.Sprintf("weight %d, %s", d.Weight, forwardNames[d.Forward&conntable.FlagFwdMask])
+		value := fmt.Sprintf("weight %d, %s", d.Weight, forwardName(d.Forward))
 		if d.Upper != 0 || d.Lower != 0 {
 			value += fmt.Sprintf(", thresholds %d and %d", d.Upper, d.Lower)
 		}

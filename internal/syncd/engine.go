@@ -28,27 +28,34 @@ const (
 	// flushChunk is how many records the session gets at once. If that many are
 	// waiting, flush skips the window.
 	flushChunk = 2048
+)
+
+const (
 	// injectChunk is how many entries are taken off the kernel's queue at once.
 	injectChunk = 255
 	// injectAgain is the pause after a failed injection.
 	injectAgain = time.Second
+)
 
-	expireEvery   = time.Second
-	servicesEvery = 2 * time.Second
+const expireEvery = time.Second
+
+const servicesEvery = 2 * time.Second
+
+const (
 
 	// Digests cover the versions older than digestAge. They are made at multiples of
 	// digestEvery on the cluster's clock.
 	digestEvery = conntable.HorizonTick * time.Microsecond
 	digestAge   = 2 * time.Second
-
-	// agreePatience is how long a joining node waits, after its pulls, for its
-	// digests to match the peers'.
-	agreePatience = 30 * time.Second
-
-	// lateSlack is by how much directors' wall clocks may differ
-	// (conntable.Table.RefuseLate).
-	lateSlack = 12 * time.Hour
 )
+
+// agreePatience is how long a joining node waits, after its pulls, for its
+// digests to match the peers'.
+const agreePatience = 30 * time.Second
+
+// lateSlack is by how much directors' wall clocks may differ
+// (conntable.Table.RefuseLate).
+const lateSlack = 12 * time.Hour
 
 // Config configures an Engine. Limit, Saru, StartPeriod and Datagram are optional.
 type Config struct {
@@ -68,36 +75,63 @@ type Engine struct {
 	log     *slog.Logger
 	node    string
 	self    conntable.NodeID
+	table   *conntable.Table // the mirror
+	session *peer.Session
+	kernel  Kernel
+	filter  atomic.Pointer[ServiceFilter]
+
+	// Time and versions.
 	clock   *conntable.Clock
 	born    atomic.Uint64 // our versions below this clock are from an earlier run
 	sure    atomic.Uint64 // our versions from this clock on are surely from this run; 0: not known yet
 	mono    monotonic
-	table   *conntable.Table
-	session *peer.Session
-	kernel  Kernel
+	horizon atomic.Uint64 // of the newest digests
+	sleep   suspend.Clock
+	woke    atomic.Pointer[time.Time] // after the last suspension; nil: there was none
 
+	// The start.
+	started time.Time
+	finding *finding
+	up      chan struct{}
+	synced  atomic.Bool
+
+	// From the kernel to the peers.
+	capture  capture
 	toPeers  *queue
-	toKernel *queue
-	toLegacy *queue // nil without legacy directors
-	finding  *finding
-	up       chan struct{}
-	synced   atomic.Bool
-	horizon  atomic.Uint64 // of the newest digests
-	started  time.Time
 	missed   time.Time // when a peer was last missing; used only by expire
-	sleep    suspend.Clock
-	woke     atomic.Pointer[time.Time] // after the last suspension; nil: there was none
-	unread   atomic.Pointer[string]    // why the last reload was refused; nil: it was not
+	halfOpen handshakes
+	deferral *deferral // nil if first packets are not held back
 
-	skipped atomic.Pointer[ipvs.UnreadableError] // by the last reading of the kernel's table
-
-	capture    capture
-	deliveries sync.Pool                 // of *delivery: several goroutines deliver
+	// From the peers to the kernel.
+	deliveries sync.Pool // of *delivery: several goroutines deliver
+	toKernel   *queue
 	taken      []conntable.Record        // used only by injectSome
 	undeleted  []conntable.Key           // failed deletions; used only by inject's goroutine
 	leftAlone  atomic.Pointer[time.Time] // when a deletion last failed; nil: never
 	lately     lately
+	services   atomic.Pointer[Services]
+	servers    atomic.Pointer[servers] // of services
+	templates  templates
 
+	// Ownership and repair.
+	saru     string // its socket, "" if it is not asked
+	owner    ownership.Feed
+	insisted insisted
+	audit    *audit
+
+	// Both are nil without legacy directors.
+	bridge   *Bridge
+	toLegacy *queue
+
+	// For the operator.
+	counters
+	trace   tracer
+	unread  atomic.Pointer[string]               // see SetWarning
+	skipped atomic.Pointer[ipvs.UnreadableError] // by the last reading of the kernel's table
+}
+
+// counters count records since the start. Status and Scrape report them.
+type counters struct {
 	captured   atomic.Uint64
 	found      atomic.Uint64
 	outcomes   [conntable.Outcomes]atomic.Uint64 // of the peers' records
@@ -111,20 +145,8 @@ type Engine struct {
 	retold     atomic.Uint64 // refreshed before peers would expire them
 	handshakes atomic.Uint64 // announced because saru gave buckets away
 	heldBack   atomic.Uint64 // records whose real server is unknown here
-	services   atomic.Pointer[Services]
-	servers    atomic.Pointer[servers] // of services
-	templates  templates
-	saru       string // its socket, "" if it is not asked
-	owner      ownership.Feed
 	contests   atomic.Uint64 // peers' records against connections that are served here
-	insisted   insisted
-	halfOpen   handshakes
-	audit      *audit
-	bridge     *Bridge // nil without legacy directors
-	filter     atomic.Pointer[ServiceFilter]
-	filtered   atomic.Uint64
-	trace      tracer
-	deferral   *deferral // nil if first packets are not held back
+	filtered   atomic.Uint64 // of services that are not mirrored
 }
 
 // New returns an Engine. Call SetKernel before Run. The two steps are separate

@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"net/netip"
 	"os"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -30,12 +29,14 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
+// The service of the tests, and its real servers.
 var (
 	vip   = netip.MustParseAddrPort("10.9.0.100:80")
 	realA = netip.MustParseAddrPort("192.168.6.10:80")
 	realB = netip.MustParseAddrPort("192.168.6.11:80")
 )
 
+// tcp returns connection number i. Even ones go to realA, odd ones to realB.
 func tcp(i int, state uint16, timeout time.Duration) conntable.Connection {
 	c := conntable.Connection{
 		Key: conntable.Key{
@@ -64,6 +65,7 @@ type node struct {
 	stop   func()
 }
 
+// testKeys is the keyring of all nodes.
 var testKeys = func() *seal.Keyring {
 	kr, err := seal.ParseKeyring([]byte("AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="))
 	if err != nil {
@@ -99,16 +101,7 @@ func startOn(t *testing.T, tr peer.Transport, i int, k Kernel, keys *seal.Keyrin
 	n.Engine = New(Config{Node: fmt.Sprintf("d%d", i), Keys: keys, Transport: tr, Log: slog.New(slog.DiscardHandler)})
 	n.SetKernel(k)
 	n.audit = newAudit(n.Engine, func() time.Duration { return 0 }) // no real time in virtual time
-	ctx, cancel := context.WithCancel(t.Context())
-	done := make(chan error, 1)
-	go func() { done <- n.Run(ctx) }()
-	n.stop = sync.OnceFunc(func() {
-		cancel()
-		if err := <-done; err != nil {
-			t.Errorf("%s: %v", n.node, err)
-		}
-	})
-	t.Cleanup(n.stop)
+	n.stop = background(t, n)
 	return n
 }
 

@@ -14,11 +14,11 @@ import (
 	"saru/internal/task"
 )
 
-// A fakeKernel takes all it is told, like the real one without a check, and
-// forgets it in time.
+// A fakeKernel accepts every injection unchecked, like IPVS, and expires its entries.
+// Set its fields before the engine runs, or with the lock held.
 type fakeKernel struct {
 	mu       sync.Mutex
-	conns    map[conntable.Key]conntable.Connection // as it was told last
+	conns    map[conntable.Key]conntable.Connection // as last injected
 	table    map[conntable.Key]*fakeEntry
 	deleted  int
 	injected int
@@ -28,18 +28,19 @@ type fakeKernel struct {
 	fail     error
 	stall    time.Duration // before a deletion fails
 	onInject func(*conntable.Connection)
-	lose     int           // so many injections to come vanish without a word
-	lostSome atomic.Uint64 // datagrams, as it tells
-	keep     int           // so many deletions to come do
+	lose     int           // this many of the next injections are silently lost
+	lostSome atomic.Uint64 // the result of Lost
+	keep     int           // this many of the next deletions are silently lost
 	slow     time.Duration // of a read of the table
 	lag      time.Duration // of Settle
 	stuck    int           // so many calls of Settle to come fail
 	finds    uint64        // lost datagrams that the next Settle notices
-	during   func()        // is called after a slice was read, before it is told
-	torn     bool          // all entries of a read are
+	during   func()        // is called after a slice was read, before it is reported
+	torn     bool          // marks all entries as torn
 	stats    func() KernelStats
 }
 
+// A fakeEntry is a connection in the table.
 type fakeEntry struct {
 	conntable.Connection
 	until  time.Time
@@ -55,19 +56,20 @@ func newFakeKernel() *fakeKernel {
 	return k
 }
 
-// troubles are how a kernel may be that is told something.
+// troubles are the ways in which an injection fails.
 var troubles = map[string]struct{ begin, end func(k *fakeKernel) }{
 	"lost":      {func(k *fakeKernel) { k.lose = 1000 }, func(k *fakeKernel) { k.lose = 0; k.lostSome.Add(1) }},
 	"not taken": {func(k *fakeKernel) { k.fail = errors.New("stuck") }, func(k *fakeKernel) { k.fail = nil }},
 }
 
-// with changes how k is.
+// with calls change with the lock held.
 func (k *fakeKernel) with(change func(k *fakeKernel)) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	change(k)
 }
 
+// Inject creates or updates entries.
 func (k *fakeKernel) Inject(conns []conntable.Connection) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -101,6 +103,7 @@ func (k *fakeKernel) Inject(conns []conntable.Connection) error {
 	return nil
 }
 
+// Delete removes an entry.
 func (k *fakeKernel) Delete(c conntable.Connection) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -142,15 +145,17 @@ func (k *fakeKernel) Settle(ctx context.Context) error {
 	return nil
 }
 
+// Lost returns the number of lost datagrams.
 func (k *fakeKernel) Lost() uint64 { return k.lostSome.Load() }
 
+// lagBy makes Settle take d.
 func (k *fakeKernel) lagBy(d time.Duration) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.lag = d
 }
 
-// serve is a packet of a client's, or of a server's, on c.
+// serve simulates a client's or server's packet on c.
 func (k *fakeKernel) serve(c conntable.Connection) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -158,13 +163,14 @@ func (k *fakeKernel) serve(c conntable.Connection) {
 	k.table[c.Key] = &fakeEntry{c, time.Now().Add(c.Timeout), synced}
 }
 
-// lost makes an entry go without a word.
+// lost removes an entry without a report.
 func (k *fakeKernel) lost(key conntable.Key) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	delete(k.table, key)
 }
 
+// entry returns the table's entry, unless it has expired.
 func (k *fakeKernel) entry(key conntable.Key) (fakeEntry, bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -212,7 +218,7 @@ func (k *fakeKernel) read(keys []conntable.Key) (some []Entry, slow time.Duratio
 			delete(k.table, key)
 			continue
 		}
-		some = append(some, Entry{e.Connection, left, e.synced, k.torn})
+		some = append(some, Entry{Connection: e.Connection, Remaining: left, Synced: e.synced, Torn: k.torn})
 	}
 	during, slow := k.during, k.slow
 	k.mu.Unlock()
@@ -222,8 +228,10 @@ func (k *fakeKernel) read(keys []conntable.Key) (some []Entry, slow time.Duratio
 	return some, slow
 }
 
-const slice = 60 // entries that the kernel tells in one read
+// slice is the number of entries in one read.
+const slice = 60
 
+// Services returns the real servers.
 func (k *fakeKernel) Services() (Services, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -234,7 +242,7 @@ func (k *fakeKernel) Services() (Services, error) {
 	return Services{Targets: t, Connections: len(k.conns)}, nil
 }
 
-// Real servers are added to the kernel's services, and taken from them.
+// learn adds real servers to the services.
 func (k *fakeKernel) learn(targets ...Target) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -243,6 +251,7 @@ func (k *fakeKernel) learn(targets ...Target) {
 	}
 }
 
+// forget removes real servers.
 func (k *fakeKernel) forget(targets ...Target) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -251,6 +260,7 @@ func (k *fakeKernel) forget(targets ...Target) {
 	}
 }
 
+// Stats returns the result of the hook, if there is one.
 func (k *fakeKernel) Stats() KernelStats {
 	if k.stats != nil {
 		return k.stats()
@@ -258,6 +268,7 @@ func (k *fakeKernel) Stats() KernelStats {
 	return KernelStats{Source: "fake"}
 }
 
+// get returns a connection as it was last injected.
 func (k *fakeKernel) get(key conntable.Key) (conntable.Connection, bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -265,12 +276,14 @@ func (k *fakeKernel) get(key conntable.Key) (conntable.Connection, bool) {
 	return c, ok
 }
 
+// len returns how many connections were injected and not deleted.
 func (k *fakeKernel) len() int {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return len(k.conns)
 }
 
+// injections returns how many records were injected.
 func (k *fakeKernel) injections() int {
 	k.mu.Lock()
 	defer k.mu.Unlock()

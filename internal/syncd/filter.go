@@ -66,8 +66,8 @@ func parseService(s string) (m serviceMatch, ok bool) {
 		return m, err == nil && n != 0
 	}
 	if at := strings.LastIndexByte(s, '/'); at >= 0 {
-		if p, err := parseProtocol(s[at+1:]); err == nil && !isNumber(s[at+1:]) {
-			m.protocol, s = p, s[:at]
+		if p, named := protocolNamed(s[at+1:]); named {
+			m.protocol, s = int(p), s[:at]
 		}
 	}
 	if ap, err := netip.ParseAddrPort(s); err == nil {
@@ -82,8 +82,6 @@ func parseService(s string) (m serviceMatch, ok bool) {
 	m.prefix = p.Masked()
 	return m, err == nil
 }
-
-func isNumber(s string) bool { _, err := strconv.Atoi(s); return s == "" || err == nil }
 
 // Takes reports whether c's service is mirrored. A template without a port matches
 // every port of its address.

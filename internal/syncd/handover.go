@@ -22,6 +22,9 @@ const (
 	// that earlier reports have arrived. One may have been in flight; the next
 	// pushes.
 	captureBeats = 2
+)
+
+const (
 	// handshakesAmong bounds the entries scanned for handshakes, because the scan
 	// takes quadratic time. handshakesAtOnce bounds the announcements, so that a SYN
 	// flood does not spread to the peers.

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"strconv"
 
+	"saru/conntable"
 	"saru/internal/config"
 	"saru/internal/control"
 	"saru/syncproto/peer"
@@ -33,7 +34,7 @@ func (e *Engine) Handler() http.Handler {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 			return
 		}
-		control.JSON(w, Resynced{n, e.table.Len()})
+		control.JSON(w, Resynced{Peers: n, Connections: e.table.Len()})
 	})
 	mux.HandleFunc("POST /barrier", e.serveBarrier)
 	mux.HandleFunc("POST /handshakes", e.serveHandshakes)
@@ -79,7 +80,7 @@ func (e *Engine) serveHandshakes(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
-	control.JSON(w, Handshakes{told})
+	control.JSON(w, Handshakes{Told: told})
 }
 
 // Resynced is the answer of POST /resync.
@@ -119,4 +120,14 @@ func parseLimit(s string) (int, error) {
 		return 0, config.Bad("--limit %q: must be a number up to 4294967295, 0 for all", s)
 	}
 	return int(n), nil
+}
+
+func (e *Engine) serveTrace(w http.ResponseWriter, r *http.Request) {
+	e.trace.Serve(w, r, e.self, func() map[conntable.NodeID]string {
+		names := map[conntable.NodeID]string{e.self: e.node, conntable.LegacyNode: "legacy"}
+		for _, p := range e.session.Peers() {
+			names[conntable.NodeIDOf(p.Name)] = p.Name
+		}
+		return names
+	})
 }

@@ -62,7 +62,7 @@ func (e *Engine) mergeAll(d *delivery, recs []conntable.Record) {
 			e.outcomes[o].Add(n)
 		}
 	}
-	e.toKernel.offerAll(results, conntable.ToKernel)
+	e.toKernel.offerAll(results)
 }
 
 // nothingNew reports whether the kernel already has the state of r, which was just
@@ -201,7 +201,7 @@ func (e *Engine) inject(ctx context.Context) error {
 		case <-look.C:
 			e.tellLost()
 			e.tellRefused()
-		case <-e.toKernel.full:
+		case <-e.toKernel.Readable():
 		}
 		refs = e.toKernel.swap(refs)
 		for rest := refs; len(rest) > 0 && ctx.Err() == nil; {

@@ -6,11 +6,11 @@ import (
 	"time"
 
 	"saru/conntable"
+	"saru/ipvs/usersync"
 	"saru/syncproto/peer"
 )
 
-// A Kernel is the engine's view of IPVS. It reports connections to Engine.Captured
-// (the tap) or Engine.Heard (the module).
+// A Kernel is the engine's view of IPVS. It reports connections to a Mirror.
 type Kernel interface {
 	// Inject creates or updates entries, no faster than the kernel takes them. The
 	// last ones may still be in flight when it returns.
@@ -80,4 +80,20 @@ type KernelStats struct {
 	Injected   uint64            // records to the kernel
 	Drops      uint64            // losses and refusals, in both directions
 	Beats      uint64            // round trips of the probe through the kernel
+}
+
+// A Mirror receives a source's reports. The engine is one. Its methods may be called
+// concurrently, and do not retain their arguments.
+type Mirror interface {
+	// Captured takes a report without a timestamp, as the sync threads make them.
+	Captured(c *conntable.Connection)
+	// Heard takes a timestamped report of a packet or an expiry, as the module makes them.
+	Heard(r *usersync.Record)
+	// Has reports whether the mirror knows the connection, alive or deleted.
+	Has(k conntable.Key) bool
+	// yields reports whether an injection may overwrite r, which packets have touched.
+	yields(r *usersync.Record) bool
+	// reconcile compares table with the mirror after events may have been lost. With
+	// mark it also injects the peers' untouched connections again.
+	reconcile(table dumper, mark bool) (Reconciled, error)
 }

@@ -44,11 +44,11 @@ func measureEvents(t *testing.T, n int, every time.Duration, others int) {
 	for i := range n {
 		<-tick.C
 		for range others {
-			a.hear(usersync.KindNew, tcp(next, synRecv, time.Minute))
+			a.opened(t, tcp(next, synRecv, time.Minute))
 			next++
 		}
 		sent[i] = time.Now()
-		a.hear(usersync.KindNew, tcp(i, synRecv, time.Minute))
+		a.opened(t, tcp(i, synRecv, time.Minute))
 	}
 	testnet.Await(t, "all told", func() bool { return p.kernel.injections() >= next })
 	used = processorTime(t) - used
@@ -70,4 +70,11 @@ func processorTime(t *testing.T) time.Duration {
 	var u unix.Rusage
 	must(t, unix.Getrusage(unix.RUSAGE_SELF, &u))
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
+}
+
+// opened simulates the module's event for a new connection.
+func (d *director) opened(t *testing.T, c conntable.Connection) {
+	var now unix.Timespec
+	must(t, unix.ClockGettime(unix.CLOCK_MONOTONIC, &now))
+	d.Heard(&usersync.Record{Connection: c, Kind: usersync.KindNew, Stamp: uint64(now.Nano()), Remaining: c.Timeout, Cookie: 1, Packets: 1, Bound: true})
 }

@@ -15,9 +15,6 @@ import (
 	"saru/syncproto/legacy"
 )
 
-// legacyNode is the node in the versions of legacy directors' records.
-var legacyNode = conntable.LegacyNode
-
 const (
 	// legacyLag is how old a legacy record may be on arrival.
 	legacyLag = conntable.LegacyLag
@@ -30,7 +27,9 @@ const (
 	// Legacy directors can send any timeout. Longer ones are cut to these.
 	legacyLongest         = 24 * time.Hour
 	legacyLongestTemplate = 31 * 24 * time.Hour
+)
 
+const (
 	// Each legacyTick sends at most legacyChunk updates and legacyAgain repetitions.
 	// By default the receiving kernel buffers 90 datagrams of 40 records, and it
 	// gives no feedback.
@@ -54,7 +53,7 @@ type LegacyLink interface {
 // protocol. It is a task.
 //
 // Their records go to our kernel and to the peers. They get a version of
-// legacyNode, backdated by legacyLag, so they never overwrite newer state of this
+// conntable.LegacyNode, backdated by legacyLag, so they never overwrite newer state of this
 // director or a peer.
 //
 // Local updates go to them at once, and are repeated periodically because their
@@ -151,7 +150,7 @@ func (b *Bridge) merge(r, have *conntable.Record) {
 		r.Seq = &conntable.SeqPair{In: r.Seq.In, Out: r.Seq.Out}
 	}
 	r.PEData = slices.Clone(r.PEData)
-	r.Version = conntable.Version{Clock: b.e.clock.Next().Clock - uint64(legacyLag/time.Microsecond), Node: legacyNode}
+	r.Version = conntable.Version{Clock: b.e.clock.Next().Clock - uint64(legacyLag/time.Microsecond), Node: conntable.LegacyNode}
 	var old conntable.Record
 	if b.e.contested(r, &old) {
 		b.served.Add(1)
@@ -210,7 +209,7 @@ func legacyTimeout(r *conntable.Record) time.Duration {
 
 // sameTelling reports whether r only repeats have (see legacyRefresh).
 func sameTelling(have, r *conntable.Record) bool {
-	return !have.Deleted && have.Version.Node == legacyNode && have.Dest == r.Dest && have.State == r.State &&
+	return !have.Deleted && have.Version.Node == conntable.LegacyNode && have.Dest == r.Dest && have.State == r.State &&
 		have.Flags&conntable.FlagBackupMask == r.Flags && have.Seq == nil && r.Seq == nil &&
 		have.Remaining > r.Remaining-min(legacyRefresh, r.Remaining/2)
 }

@@ -81,14 +81,18 @@ func (b *Bridge) scrape(s *metrics.Sink) {
 	if b == nil {
 		return
 	}
-	st := b.Status()
-	s.Flag("legacy_up", "1 if the interface to legacy directors works.", st.Down == "")
-	s.Counter("legacy_heard_total", "Records received from legacy directors.", st.Heard)
-	s.Counter("legacy_taken_total", "Records from legacy directors that changed the mirror.", st.Taken)
-	s.Counter("legacy_told_total", "Records sent to legacy directors.", st.Told)
-	s.Counter("legacy_again_total", "Records sent to legacy directors as repetitions.", st.Again)
-	s.Counter("legacy_passes_total", "Times that all connections were sent to legacy directors.", st.Passes)
+	b.Status().scrape(s)
 	b.legacyDrops(func(why string, n uint64) {
 		s.Counter("legacy_drops_total", "Legacy records and datagrams dropped, by reason.", n, "reason", why)
 	})
+}
+
+// scrape exports l as Prometheus metrics, except for Drops.
+func (l *LegacyStatus) scrape(s *metrics.Sink) {
+	s.Flag("legacy_up", "1 if the interface to legacy directors works.", l.Down == "")
+	s.Counter("legacy_heard_total", "Records received from legacy directors.", l.Heard)
+	s.Counter("legacy_taken_total", "Records from legacy directors that changed the mirror.", l.Taken)
+	s.Counter("legacy_told_total", "Records sent to legacy directors.", l.Told)
+	s.Counter("legacy_again_total", "Records sent to legacy directors as repetitions.", l.Again)
+	s.Counter("legacy_passes_total", "Times that all connections were sent to legacy directors.", l.Passes)
 }

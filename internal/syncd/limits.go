@@ -10,7 +10,7 @@ func (d *daemon) scrape(s *metrics.Sink) error {
 	for limit, n := range map[string]uint64{
 		"metrics_connections": connections,
 		"metrics_requests":    requests,
-		"start_delay":         d.engine.session.Doubted(),
+		"start_delay":         d.engine.DelayedStarts(),
 	} {
 		s.Counter("limited_total", "Times that strangers met a limit.", n, "limit", limit)
 	}

@@ -21,6 +21,7 @@ func (e *Engine) Scrape(s *metrics.Sink) error {
 	return nil
 }
 
+// scrape exports st as Prometheus metrics, except for Legacy and Drops.
 func (st *Status) scrape(s *metrics.Sink) {
 	s.Flag("synced", "1 if this node holds the cluster's connections.", st.Synced)
 	s.Flag("degraded", "1 if capture, injection or the network to the peers fails, or another node has this name.", st.Degraded != "")

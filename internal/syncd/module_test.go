@@ -18,24 +18,26 @@ import (
 
 	"saru/conntable"
 	"saru/internal/testnet"
+	"saru/ipvs"
 	"saru/ipvs/usersync"
-	"saru/syncproto/peer/peertest"
 )
-
-// The tests of this file need the module built for the running kernel, which
-// kmod/check.sh leaves below .cache.
 
 const moduleName = "ip_vs_user_sync"
 
+// moduleFile returns where kmod/check.sh leaves the module for the lab's kernel.
 func moduleFile() string {
-	return filepath.Join("..", "..", ".cache", "kmod", os.Getenv("SARU_LAB_KERNEL"), moduleName+".ko")
+	root, _ := os.Getwd()
+	root = root[:max(0, strings.LastIndex(root, "/internal/syncd"))]
+	return filepath.Join(root, ".cache", "kmod", os.Getenv("SARU_LAB_KERNEL"), moduleName+".ko")
 }
 
+// moduleBuilt reports whether this is a lab guest with a module for its kernel.
 func moduleBuilt() bool {
 	_, err := os.Stat(moduleFile())
 	return err == nil && os.Getenv("SARU_LAB_KERNEL") != ""
 }
 
+// loadModule loads the real module, or skips the test if it is not built.
 func loadModule(t *testing.T) {
 	t.Helper()
 	if !moduleBuilt() {
@@ -48,6 +50,7 @@ func loadModule(t *testing.T) {
 	}
 }
 
+// unloadModule unloads the module as soon as nothing uses it.
 func unloadModule(t *testing.T) {
 	t.Helper()
 	testnet.Await(t, "module unloaded", func() bool {
@@ -259,22 +262,34 @@ func TestFirstPacketIsHeldBack(t *testing.T) {
 	}
 }
 
-// module is what d1's daemon would speak with the module by.
-func (l *realLAN) module() (e *Engine, k *moduleKernel) {
-	l.t.Helper()
-	e = New(Config{Node: "d1", Keys: testKeys, Transport: peertest.New(1).Node(1)})
-	must(l.t, testnet.Within(l.Nodes[0], func() (err error) { k, err = openModule(slog.New(slog.DiscardHandler), e); return err }))
-	l.t.Cleanup(func() { k.close() })
-	return e, k
+// realModule loads the module, and opens it in a new namespace.
+func realModule(t *testing.T, m Mirror) (k *moduleKernel) {
+	t.Helper()
+	c, err := ipvs.Dial() // loads ip_vs, which the module needs
+	if err != nil {
+		t.Skipf("needs IPVS: %v", err)
+	}
+	c.Close()
+	ns := testnet.NewLAN(t, 1).Nodes[0]
+	loadModule(t)
+	t.Cleanup(func() { unloadModule(t) })
+	must(t, testnet.Within(ns, func() (err error) { k, err = openModule(slog.New(slog.DiscardHandler), m); return err }))
+	t.Cleanup(func() { k.close() })
+	return k
 }
+
+// A newerMirror has newer state than the kernel for one key.
+type newerMirror struct {
+	Mirror
+	key conntable.Key
+}
+
+func (m newerMirror) yields(r *usersync.Record) bool { return r.Key == m.key }
 
 // A change on which the module was still to be asked when it went is for the
 // next kernel.
 func TestModuleGoesInTheMiddleOfAChange(t *testing.T) {
-	l := newRealLAN(t)
-	loadModule(t)
-	t.Cleanup(func() { unloadModule(t) })
-	_, k := l.module()
+	k := realModule(t, nil)
 	for _, refusal := range []unix.Errno{unix.EBUSY, unix.ESTALE} {
 		conn := tcp(1, established, 900*time.Second)
 		refuse := func([]usersync.Result, []usersync.Change) ([]usersync.Result, error) {
@@ -290,27 +305,18 @@ func TestModuleGoesInTheMiddleOfAChange(t *testing.T) {
 // A call's template that packets have touched gives way to a peer's newer news,
 // which is about another real server if the call moved.
 func TestModuleTakesAPeersNewsOfACall(t *testing.T) {
-	l := newRealLAN(t)
-	loadModule(t)
-	t.Cleanup(func() { unloadModule(t) })
+	call := template("10.97.1.9", realA)
+	call.PEName, call.PEData, call.State = "sip", []byte("call 1"), 0
+	k := realModule(t, newerMirror{key: keyOf(&call)})
 	if err := exec.Command("modprobe", "ip_vs_pe_sip").Run(); err != nil {
 		t.Skipf("no SIP engine: %v", err)
 	}
-	e, k := l.module()
-	call := template("10.97.1.9", realA)
-	call.PEName, call.PEData, call.State = "sip", []byte("call 1"), 0
+
 	res, err := k.client.Create(nil, []usersync.Change{{Connection: &call, Packets: new(uint32(1))}})
 	must(t, errors.Join(err, res[0].Err()))
-	time.Sleep(100 * time.Millisecond) // more than the kernel's tick
-
-	news := conntable.Record{
-		Connection: call, Remaining: call.Timeout,
-		Version: conntable.Version{Clock: e.versionAt(e.mono.now()).Clock, Node: conntable.NodeIDOf("d2")},
-	}
-	news.Dest = realB
-	keyCall(&news.Connection)
-	e.table.Apply(&news, 0)
-	must(t, k.Inject([]conntable.Connection{forKernel(&news)}))
+	moved := call
+	moved.Dest = realB
+	must(t, k.Inject([]conntable.Connection{moved}))
 	got, there, err := k.client.Find(&call)
 	if err != nil || !there || got.Dest != realB || k.injected.Load() != 1 {
 		t.Errorf("the kernel has %+v, %v, %v; yielded %d", got, there, err, k.yielded.Load())

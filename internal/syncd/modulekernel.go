@@ -26,7 +26,7 @@ import (
 // decides by the time of the last packet which state is newer.
 type moduleKernel struct {
 	log      *slog.Logger
-	engine   *Engine
+	mirror   Mirror
 	client   *usersync.Client
 	listener *usersync.Listener
 	lister
@@ -40,8 +40,8 @@ type moduleKernel struct {
 // openModule connects to the module. Events are queued for Run from then on. The
 // error is usersync.ErrNotLoaded if the module is missing, and usersync.ErrVersion
 // if it is incompatible.
-func openModule(log *slog.Logger, engine *Engine) (*moduleKernel, error) {
-	k := &moduleKernel{log: log, engine: engine, lost: make(chan error, 1)}
+func openModule(log *slog.Logger, mirror Mirror) (*moduleKernel, error) {
+	k := &moduleKernel{log: log, mirror: mirror, lost: make(chan error, 1)}
 	k.repaired.Store(true)
 	var err error
 	if k.client, err = usersync.Dial(); err != nil {
@@ -64,7 +64,7 @@ func (k *moduleKernel) close() error {
 
 func (k *moduleKernel) event(r *usersync.Record) {
 	k.captured.Add(1)
-	k.engine.Heard(r)
+	k.mirror.Heard(r)
 }
 
 // lose notes that events were lost.
@@ -78,7 +78,7 @@ func (k *moduleKernel) lose(why error) {
 }
 
 // Run receives events until ctx ends. It returns usersync.ErrNotLoaded if the
-// module is unloaded. With mark it starts with Engine.reconcile.
+// module is unloaded. With mark it starts with Mirror.Reconcile.
 func (k *moduleKernel) Run(ctx context.Context, mark bool) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return k.listener.Run(ctx) })
@@ -117,13 +117,13 @@ func (k *moduleKernel) repair(ctx context.Context, table dumper, mark bool) {
 	}
 }
 
-// reconcile retries Engine.reconcile until it succeeds, the module is gone or ctx
+// reconcile retries Mirror.Reconcile until it succeeds, the module is gone or ctx
 // ends. It returns how long the last attempt took.
 func (k *moduleKernel) reconcile(ctx context.Context, table dumper, mark bool, why error) time.Duration {
 	for {
 		k.repaired.Store(true) // a loss from now on needs another comparison
 		start := time.Now()
-		done, err := k.engine.reconcile(table, mark)
+		done, err := k.mirror.reconcile(table, mark)
 		took := time.Since(start)
 		if err == nil {
 			k.log.Info("compared the kernel's table with the mirror", "why", why, "entries", done.Entries, "news", done.News,
@@ -217,7 +217,7 @@ func (k *moduleKernel) contest(ch *usersync.Change, do command) error {
 		switch {
 		case err != nil:
 			return err
-		case there && !k.engine.yields(&rec):
+		case there && !k.mirror.yields(&rec):
 			return errYield
 		}
 		again := *ch

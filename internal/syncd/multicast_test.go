@@ -8,12 +8,12 @@ import (
 	"net"
 	"net/netip"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	"saru/conntable"
 	"saru/internal/config"
 	"saru/internal/testnet"
 	"saru/syncproto/peer"
@@ -30,6 +30,7 @@ func newLAN(t *testing.T, nodes int) *lan {
 	return &lan{testnet.NewLAN(t, nodes), t}
 }
 
+// must ends the test if err is not nil.
 func must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
@@ -49,11 +50,11 @@ func (n nsTransport) Dial(ctx context.Context, to netip.AddrPort) (c net.Conn, e
 	return c, err
 }
 
-func (l *lan) start(i int, peers ...netip.AddrPort) *node {
+func (l *lan) start(i int, peers ...netip.AddrPort) *director {
 	return l.startIn(peer.DefaultGroup, i, peers...)
 }
 
-func (l *lan) startIn(group netip.AddrPort, i int, peers ...netip.AddrPort) *node {
+func (l *lan) startIn(group netip.AddrPort, i int, peers ...netip.AddrPort) *director {
 	t := l.t
 	t.Helper()
 	var udp *peer.UDP
@@ -65,21 +66,29 @@ func (l *lan) startIn(group netip.AddrPort, i int, peers ...netip.AddrPort) *nod
 		udp, err = peer.NewUDP(peer.UDPConfig{Interface: ifi, Group: group, Peers: peers})
 		return err
 	}))
-	n := &node{kernel: newFakeKernel()}
-	n.Engine = New(Config{Node: fmt.Sprintf("d%d", i+1), Keys: testKeys, Transport: nsTransport{udp, l.Nodes[i]}, Log: slog.New(slog.DiscardHandler)})
-	n.SetKernel(n.kernel)
-	ctx, cancel := context.WithCancel(t.Context())
-	done := make(chan error, 1)
-	go func() { done <- n.Run(ctx) }()
-	n.stop = sync.OnceFunc(func() {
-		cancel()
-		if err := <-done; err != nil {
-			t.Errorf("%s: %v", n.node, err)
-		}
-		udp.Close()
-	})
-	t.Cleanup(n.stop)
-	return n
+	t.Cleanup(func() { udp.Close() })
+	return startDirector(t, fmt.Sprintf("d%d", i+1), nsTransport{udp, l.Nodes[i]})
+}
+
+// A director is an engine on a fake kernel, in the test's own process.
+type director struct {
+	*Engine
+	node   string
+	kernel *fakeKernel
+}
+
+func startDirector(t *testing.T, name string, tr peer.Transport) *director {
+	d := &director{node: name, kernel: newFakeKernel()}
+	d.Engine = New(Config{Node: name, Keys: testKeys, Transport: tr, Log: slog.New(slog.DiscardHandler)})
+	d.SetKernel(d.kernel)
+	background(t, d)
+	return d
+}
+
+// capture simulates a client's packet that the sync threads report.
+func (d *director) capture(c conntable.Connection) {
+	d.kernel.serve(c)
+	d.Captured(&c)
 }
 
 func TestThreeNodesOnALAN(t *testing.T) {
@@ -104,7 +113,7 @@ func TestThreeNodesOnALAN(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			const each = 3000
 			l := newLAN(t, 3)
-			nodes := []*node{l.startIn(c.group, 0, c.peers(0, 3)...), l.startIn(c.group, 1, c.peers(1, 3)...)}
+			nodes := []*director{l.startIn(c.group, 0, c.peers(0, 3)...), l.startIn(c.group, 1, c.peers(1, 3)...)}
 			for _, n := range nodes {
 				testnet.Await(t, n.node+" synced", n.Synced)
 			}

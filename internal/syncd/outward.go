@@ -84,9 +84,9 @@ func (e *Engine) hearAll(c *capture) {
 		}
 		e.merged(&c.recs[i], &results[i])
 	}
-	e.toPeers.offerAll(results, conntable.ToPeers)
+	e.toPeers.offerAll(results)
 	if e.toLegacy != nil {
-		e.toLegacy.pushAll(results, conntable.ToLegacy)
+		e.toLegacy.pushAll(results)
 	}
 }
 
@@ -163,7 +163,7 @@ func (e *Engine) flush(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-e.toPeers.full:
+		case <-e.toPeers.Readable():
 		}
 		if rest := flushWindow - time.Since(last); rest > 0 && e.toPeers.size() < flushChunk {
 			timer.Reset(rest)
@@ -205,7 +205,7 @@ func (e *Engine) ours(recs []conntable.Record) []conntable.Record {
 	n := 0
 	for i := range recs {
 		r := &recs[i]
-		if r.Version.Node != e.self && r.Version.Node != legacyNode {
+		if r.Version.Node != e.self && r.Version.Node != conntable.LegacyNode {
 			continue
 		}
 		if e.trace.on() {
@@ -244,3 +244,6 @@ func (e *Engine) take(k *Entry, q conntable.Queue) {
 	}
 	e.queued(res)
 }
+
+// Has reports whether the mirror knows the connection, alive or deleted.
+func (e *Engine) Has(k conntable.Key) bool { return e.table.Lookup(k, new(conntable.Record)) }

@@ -9,7 +9,7 @@ import (
 
 // laterChunk bounds the refreshes taken at once, so that they do not delay urgent
 // updates.
-const laterChunk = flushChunk
+const laterChunk = 2048
 
 // manyWait is the length above which a queue is pruned.
 const manyWait = 1 << 20
@@ -48,6 +48,7 @@ type waiter struct {
 	done         chan struct{}
 }
 
+// newQueue returns an empty queue for the entries that table marks with kind.
 func newQueue(table *conntable.Table, kind conntable.Queue) *queue {
 	return &queue{table: table, kind: kind, many: manyWait, full: make(chan struct{}, 1)}
 }
@@ -79,6 +80,10 @@ func (l *lane) finish(n uint64) uint64 {
 	return n
 }
 
+// Readable delivers a token when there may be entries to read.
+func (q *queue) Readable() <-chan struct{} { return q.full }
+
+// push adds an urgent entry.
 func (q *queue) push(ref conntable.Ref) {
 	q.mu.Lock()
 	q.first.push(ref)
@@ -264,14 +269,14 @@ func (q *queue) offer(res *conntable.Result, queued bool) {
 }
 
 // offerAll is offer for many results, under one lock.
-func (q *queue) offerAll(results []conntable.Result, queue conntable.Queue) {
+func (q *queue) offerAll(results []conntable.Result) {
 	q.mu.Lock()
 	before := len(q.first.refs) + len(q.later.refs)
 	for i := range results {
 		switch res := &results[i]; {
-		case res.Queued&queue != 0 && res.Refresh:
+		case res.Queued&q.kind != 0 && res.Refresh:
 			q.later.push(res.Ref)
-		case res.Queued&queue != 0:
+		case res.Queued&q.kind != 0:
 			q.first.push(res.Ref)
 		case !res.Refresh && res.Outcome == conntable.Updated:
 			q.overtakeLocked(res.Ref)
@@ -285,10 +290,10 @@ func (q *queue) offerAll(results []conntable.Result, queue conntable.Queue) {
 	}
 }
 
-// pushAll pushes the results that the table has just marked for queue.
-func (q *queue) pushAll(results []conntable.Result, queue conntable.Queue) {
+// pushAll pushes the results that the table has just marked for this queue.
+func (q *queue) pushAll(results []conntable.Result) {
 	for i := range results {
-		if results[i].Queued&queue != 0 {
+		if results[i].Queued&q.kind != 0 {
 			q.push(results[i].Ref)
 		}
 	}

@@ -14,7 +14,7 @@ type dumper interface {
 	Find(c *conntable.Connection) (usersync.Record, bool, error)
 }
 
-// Reconciled holds the results of Engine.reconcile.
+// Reconciled holds the results of Mirror.Reconcile.
 type Reconciled struct {
 	Entries int // in the kernel
 	News    int // missed updates, now announced
@@ -99,9 +99,7 @@ func (e *Engine) compare(k *usersync.Record, mark bool, out *Reconciled) {
 		out.News++
 	case mark && !touched || m.Deleted || m.State != k.State || m.Dest != k.Dest:
 		out.Told++
-		if ref, queued := e.table.Queue(k.Key, conntable.ToKernel); queued != 0 {
-			e.toKernel.push(ref)
-		}
+		e.tellKernel(&k.Key)
 	}
 }
 

@@ -42,25 +42,24 @@ func TestWhatADumpMissedIsNotGone(t *testing.T) {
 	})
 }
 
-// A slowTable takes its time.
-type slowTable struct {
-	fakeTable
+// A slowMirror takes a second for each comparison.
+type slowMirror struct {
+	Mirror
 	dumps int
 }
 
-func (s *slowTable) Dump(f usersync.Filter, fn func(*usersync.Record) error) error {
-	s.dumps++
+func (m *slowMirror) reconcile(dumper, bool) (Reconciled, error) {
+	m.dumps++
 	time.Sleep(time.Second)
-	return s.fakeTable.Dump(f, fn)
+	return Reconciled{}, nil
 }
 
 // A machine that is too busy to hear all events is not kept busy by comparing
 // its table all the time.
 func TestComparisonsRest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, _, _ := twoNodes(t, 109)
-		k := &moduleKernel{log: slog.New(slog.DiscardHandler), engine: a.Engine, lost: make(chan error, 1)}
-		table := &slowTable{}
+		m := &slowMirror{}
+		k := &moduleKernel{log: slog.New(slog.DiscardHandler), mirror: m, lost: make(chan error, 1)}
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 		defer cancel()
 		go func() {
@@ -68,9 +67,9 @@ func TestComparisonsRest(t *testing.T) {
 				k.lose(errors.New("busy"))
 			}
 		}()
-		k.repair(ctx, table, false)
-		if table.dumps < 20 || table.dumps > 31 {
-			t.Errorf("%d comparisons of a second within 5 minutes of losses, want one in 10 s", table.dumps)
+		k.repair(ctx, nil, false)
+		if m.dumps < 20 || m.dumps > 31 {
+			t.Errorf("%d comparisons of a second within 5 minutes of losses, want one in 10 s", m.dumps)
 		}
 	})
 }

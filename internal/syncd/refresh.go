@@ -27,7 +27,7 @@ import (
 const (
 	// refreshRound is the shortest duration of one scan for due refreshes. A scan
 	// covers at most refreshRate entries a second.
-	refreshRound = 15 * time.Second
+	refreshRound = ShortestRound
 	refreshRate  = 100_000
 	refreshStep  = 100 * time.Millisecond
 	// refreshLeast is the shortest timeout whose refreshes may be suppressed.

@@ -39,11 +39,10 @@ func (r *reloader) reload() {
 	s, err := Load(r.Config)
 	if err != nil {
 		r.log.Error("reload: the configuration is invalid; the old one stays in force", "err", err)
-		says := err.Error()
-		r.engine.unread.Store(&says)
+		r.engine.SetWarning("the last reload was refused, and the old configuration stays in force: " + err.Error())
 		return
 	}
-	r.engine.unread.Store(nil)
+	r.engine.SetWarning("")
 	done := []string{}
 	if s.Filter.String() != r.now.Filter.String() {
 		r.engine.SetFilter(s.Filter)

@@ -87,7 +87,7 @@ func configured(t *testing.T) (path, key string) {
 
 func TestReload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a := start(t, peertest.New(1), 1, newFakeKernel())
+		a := startDirector(t, "d1", peertest.New(1).Node(1))
 		path, key := configured(t)
 		put := func(sync, more string) {
 			must(t, os.WriteFile(path, []byte("[sync]\ninterface = \"lo\"\nkey_file = \""+key+"\"\n"+sync+more), 0o600))
@@ -136,7 +136,7 @@ func TestReload(t *testing.T) {
 // A reload does what it can while the interfaces are gone.
 func TestReloadWithoutInterfaces(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a := start(t, peertest.New(1), 1, newFakeKernel())
+		a := startDirector(t, "d1", peertest.New(1).Node(1))
 		path, key := configured(t)
 		put := func(more string) {
 			must(t, os.WriteFile(path, []byte("[sync]\ninterface = \"gone0\"\nkey_file = \""+key+"\"\n[legacy]\ninterface = \"gone1\"\n"+more), 0o600))

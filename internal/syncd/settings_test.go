@@ -85,7 +85,8 @@ func TestSettings(t *testing.T) {
 		must(t, os.WriteFile(path, []byte(text), 0o600))
 		s, err := Load(path)
 		must(t, err)
-		wantLate(t, Check(t.Output(), s), key+`.interface "nope0" does not exist`)
+		_, err = s.locate()
+		wantLate(t, err, key+`.interface "nope0" does not exist`)
 	}
 
 	path := filepath.Join(dir, "syncd.toml")
@@ -110,7 +111,6 @@ func TestSettings(t *testing.T) {
 	wantBad(t, err, "--config")
 }
 
-// The reference file has every key, each with its default.
 func FuzzSettings(f *testing.F) {
 	reference, err := os.ReadFile("../../packaging/syncd.toml")
 	must(f, err)
@@ -136,6 +136,7 @@ func FuzzSettings(f *testing.F) {
 	})
 }
 
+// The reference file has every key, each with its default.
 func TestReferenceFile(t *testing.T) {
 	const name = "../../packaging/syncd.toml"
 	var f File

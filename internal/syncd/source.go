@@ -29,7 +29,7 @@ const (
 	tapAgain = 5 * time.Second
 )
 
-// A source is the Kernel of an Engine. It switches between the module and the tap
+// A source is the Kernel that the daemon uses. It switches between the module and the tap
 // as the module is loaded and unloaded. It is a task.
 //
 // A switch loses no connection: the new Kernel starts to capture first, and then
@@ -40,7 +40,7 @@ const (
 type source struct {
 	log     *slog.Logger
 	mode    string
-	engine  *Engine
+	mirror  Mirror
 	openTap func() (*tapKernel, error)
 	watcher *usersync.Watcher // nil if the module is not wanted
 
@@ -59,8 +59,8 @@ type active struct {
 
 // openSource opens the kernel that mode names; stateFile and keep are for the
 // tap.
-func openSource(log *slog.Logger, mode, stateFile string, keep bool, engine *Engine) (*source, error) {
-	s := &source{log: log, mode: mode, engine: engine, up: make(chan struct{})}
+func openSource(log *slog.Logger, mode, stateFile string, keep bool, mirror Mirror) (*source, error) {
+	s := &source{log: log, mode: mode, mirror: mirror, up: make(chan struct{})}
 	s.openTap = func() (*tapKernel, error) { return openTap(log, stateFile, keep, s.captured) }
 	if mode == SourceDaemon {
 		return s, s.useTap()
@@ -123,7 +123,7 @@ func (a *active) sum() KernelStats {
 }
 
 func (s *source) useModule() error {
-	m, err := openModule(s.log, s.engine)
+	m, err := openModule(s.log, s.mirror)
 	if err == nil {
 		s.change(&active{Kernel: m, module: m})
 	}
@@ -143,9 +143,12 @@ func (s *source) useNothing(why string) { s.change(&active{Kernel: absent{why}})
 // captured passes the tap's reports to the engine, unless the module is in use.
 func (s *source) captured(c *conntable.Connection) {
 	if a := s.now.Load(); a == nil || a.module == nil {
-		s.engine.Captured(c)
+		s.mirror.Captured(c)
 	}
 }
+
+// UsesModule reports whether the kernel module is the source now.
+func (s *source) UsesModule() bool { return s.now.Load().module != nil }
 
 // Run captures until ctx ends.
 func (s *source) Run(ctx context.Context) error {
@@ -278,12 +281,11 @@ func (s *source) wait(ctx context.Context) error {
 func (s *source) fillGap(ctx context.Context, t *tapKernel) {
 	found := 0
 	err := t.Entries(func() error { return ctx.Err() }, func(k *Entry) {
-		var r conntable.Record
-		if k.Synced || s.engine.table.Lookup(k.Key, &r) {
+		if k.Synced || s.mirror.Has(k.Key) {
 			return
 		}
 		found++
-		s.engine.Captured(&k.Connection)
+		s.mirror.Captured(&k.Connection)
 	})
 	if err != nil && ctx.Err() == nil {
 		s.log.Warn("cannot read all of the kernel's table after the module was unloaded", "err", err)
@@ -321,6 +323,7 @@ func (s *source) Delete(c conntable.Connection) error {
 // injections when it closes (ipvs.Tap.Close).
 func (s *source) Settle(ctx context.Context) error { return s.now.Load().Settle(ctx) }
 
+// Lost returns the losses of the kernel in use.
 func (s *source) Lost() uint64 { return s.now.Load().Lost() }
 
 func (s *source) do(what func(Kernel) error) error {

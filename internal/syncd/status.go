@@ -150,8 +150,8 @@ func (e *Engine) Status() Status {
 	if skipped := e.skipped.Load(); skipped != nil {
 		st.Warnings = append(st.Warnings, "the kernel's connection table: "+skipped.Error())
 	}
-	if why := e.unread.Load(); why != nil {
-		st.Warnings = append(st.Warnings, "the last reload was refused, and the old configuration stays in force: "+*why)
+	if w := e.unread.Load(); w != nil && *w != "" {
+		st.Warnings = append(st.Warnings, *w)
 	}
 	if s := e.services.Load(); s != nil {
 		st.Connections.Kernel, st.Connections.Buckets = s.Connections, s.Buckets
@@ -160,7 +160,7 @@ func (e *Engine) Status() Status {
 		}
 	}
 	shares := e.owner.Shares(time.Now())
-	st.Ownership = OwnershipStatus{shares > 0, shares, e.contests.Load()}
+	st.Ownership = OwnershipStatus{Known: shares > 0, Shares: shares, Contested: e.contests.Load()}
 	st.Kernel.HeldBack, st.Audit = e.heldBack.Load(), e.audit.Counts()
 	st.Templates.Conflicts, st.Templates.Left = e.templates.counts()
 	st.Sent.Datagrams, st.Sent.Records = e.session.Sent()
@@ -216,7 +216,7 @@ func (st *Status) Print(w io.Writer) error {
 		fmt.Fprintf(ew, "  templates    %d that directors disagreed on, %d of them left alone\n", st.Templates.Conflicts, st.Templates.Left)
 	}
 	more := ""
-	if st.Sent.RoundS > refreshRound.Seconds() {
+	if st.Sent.RoundS > ShortestRound.Seconds() {
 		more = fmt.Sprintf(", others up to %.0f s late", st.Sent.RoundS)
 	}
 	if st.Sent.Handshakes > 0 {
@@ -342,3 +342,35 @@ func (e *errWriter) Write(p []byte) (int, error) {
 	e.err = err
 	return n, err
 }
+
+// Summary returns the status in one line.
+func (e *Engine) Summary() string {
+	peers := e.session.Peers()
+	up := 0
+	for i := range peers {
+		if peers[i].State != "silent" {
+			up++
+		}
+	}
+	state := "joining"
+	if e.Synced() {
+		state = "synced"
+	}
+	line := fmt.Sprintf("%s, %d of %d peers up, %d connections", state, up, len(peers), e.table.Len())
+	if why := cmp.Or(e.session.Namesake(), e.session.Trouble()); why != "" {
+		line += "; " + why
+	}
+	return line
+}
+
+// Backlog returns how many updates wait for the peers, and how many have gone out.
+func (e *Engine) Backlog() (waiting int, done uint64) { return e.toPeers.progress() }
+
+// DelayedStarts returns how many peers this node joined without, as they never answered.
+func (e *Engine) DelayedStarts() uint64 { return e.session.Doubted() }
+
+// SetWarning makes Status show the caller's warning w. An empty w removes it.
+func (e *Engine) SetWarning(w string) { e.unread.Store(&w) }
+
+// ShortestRound is SentCounts.RoundS of all but very large mirrors.
+const ShortestRound = 15 * time.Second

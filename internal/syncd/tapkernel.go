@@ -267,6 +267,7 @@ func (k *known) markOf(c *conntable.Connection) uint32 {
 	return k.marks[anyPort]
 }
 
+// IP protocol numbers.
 const (
 	protoTCP  = 6
 	protoUDP  = 17

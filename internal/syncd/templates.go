@@ -99,9 +99,7 @@ func (e *Engine) replaceTemplates() {
 		}
 	}
 	for i := range due {
-		if ref, queued := e.table.Queue(due[i], conntable.ToKernel); queued != 0 {
-			e.toKernel.push(ref)
-		}
+		e.tellKernel(&due[i])
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"saru/partition"
 )
 
+// template returns a client's persistence template.
 func template(client string, dest netip.AddrPort) conntable.Connection {
 	c := tcp(0, 1, 300*time.Second)
 	c.Client = netip.AddrPortFrom(netip.MustParseAddr(client), 0)

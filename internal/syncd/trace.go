@@ -39,9 +39,10 @@ const (
 	// traceBuffer is each client's queue length. Further events are dropped and
 	// counted.
 	traceBuffer = 4096
-	// namesFor is how long node names are cached.
-	namesFor = time.Second
 )
+
+// namesFor is how long node names are cached.
+const namesFor = time.Second
 
 // A TraceEvent is one update, or the number of updates dropped since the previous
 // event because the client is too slow.
@@ -159,8 +160,9 @@ func ParsePaths(v url.Values) (out []Path, err error) {
 	return out, nil
 }
 
-// serveTrace writes one event per line until the client disconnects.
-func (e *Engine) serveTrace(w http.ResponseWriter, r *http.Request) {
+// Serve answers GET /trace on the node self. It writes one event per line until the
+// client disconnects. names returns the names of the known nodes.
+func (t *tracer) Serve(w http.ResponseWriter, r *http.Request, self conntable.NodeID, names func() map[conntable.NodeID]string) {
 	pick, err := ParseFilter(r.URL.Query())
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
@@ -171,17 +173,17 @@ func (e *Engine) serveTrace(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	l := &looker{pick: func(r *conntable.Record) bool { return pick.Matches(r, e.self) }, paths: only, events: make(chan traced, traceBuffer)}
-	if !e.trace.add(l) {
+	l := &looker{pick: func(r *conntable.Record) bool { return pick.Matches(r, self) }, paths: only, events: make(chan traced, traceBuffer)}
+	if !t.add(l) {
 		http.Error(w, fmt.Sprintf("%d others trace already; end one of them", maxTracers), http.StatusTooManyRequests)
 		return
 	}
-	defer e.trace.remove(l)
+	defer t.remove(l)
 	w.Header().Set("Content-Type", "application/jsonl")
 	flush := http.NewResponseController(w)
 	flush.Flush() // so that the client knows that the trace has started
 	bw := bufio.NewWriterSize(w, 64<<10)
-	out := traceWriter{enc: json.NewEncoder(bw), names: nodeNames{e: e}}
+	out := traceWriter{enc: json.NewEncoder(bw), self: self, names: nodeNames{list: names}}
 	for {
 		select {
 		case <-r.Context().Done():
@@ -200,6 +202,7 @@ func (e *Engine) serveTrace(w http.ResponseWriter, r *http.Request) {
 
 type traceWriter struct {
 	enc   *json.Encoder
+	self  conntable.NodeID
 	names nodeNames
 }
 
@@ -209,13 +212,13 @@ func (w *traceWriter) write(ev *traced, dropped uint64) error {
 			return err
 		}
 	}
-	c := w.names.e.conn(&ev.r)
+	c := connOf(&ev.r, w.self)
 	return w.enc.Encode(TraceEvent{At: ev.at, Path: ev.path, What: ev.what, Node: w.names.of(ev.r.Version.Node, ev.at), Conn: &c})
 }
 
 // nodeNames caches the names of NodeIDs.
 type nodeNames struct {
-	e     *Engine
+	list  func() map[conntable.NodeID]string
 	at    time.Time
 	names map[conntable.NodeID]string
 }
@@ -223,11 +226,7 @@ type nodeNames struct {
 // of returns the name of a node, or its number if it was not heard.
 func (n *nodeNames) of(id conntable.NodeID, now time.Time) string {
 	if n.names == nil || now.Sub(n.at) > namesFor {
-		n.at = now
-		n.names = map[conntable.NodeID]string{n.e.self: n.e.node, legacyNode: "legacy"}
-		for _, p := range n.e.session.Peers() {
-			n.names[conntable.NodeIDOf(p.Name)] = p.Name
-		}
+		n.at, n.names = now, n.list()
 	}
 	if name, ok := n.names[id]; ok {
 		return name

@@ -1,9 +1,7 @@
 package syncd
 
 import (
-	"cmp"
 	"context"
-	"fmt"
 	"log/slog"
 	"os"
 	"time"
@@ -49,7 +47,9 @@ func newWatchdog(log *slog.Logger, e *Engine) *watchdog {
 func (w *watchdog) Run(ctx context.Context) error {
 	var before progress
 	return every(ctx, w.every, func() {
-		now, line := w.look() // blocks if a lock is stuck
+		line := w.engine.Summary() // blocks if a lock is stuck
+		waiting, done := w.engine.Backlog()
+		now := progress{time.Now(), waiting, done}
 		if now.stuckSince(&before, w.limit) {
 			w.log.Error("sending to peers is stuck; systemd's watchdog will restart syncd", "waiting", now.waiting)
 			return
@@ -81,26 +81,6 @@ type progress struct {
 // being sent.
 func (p *progress) stuckSince(before *progress, limit time.Duration) bool {
 	return limit > 0 && p.waiting > 0 && p.done == before.done && before.waiting > 0 && p.at.Sub(before.at) > limit/2
-}
-
-func (w *watchdog) look() (progress, string) {
-	peers := w.engine.session.Peers()
-	up := 0
-	for i := range peers {
-		if peers[i].State != "silent" {
-			up++
-		}
-	}
-	state := "joining"
-	if w.engine.Synced() {
-		state = "synced"
-	}
-	line := fmt.Sprintf("%s, %d of %d peers up, %d connections", state, up, len(peers), w.engine.table.Len())
-	if why := cmp.Or(w.engine.session.Namesake(), w.engine.session.Trouble()); why != "" {
-		line += "; " + why
-	}
-	waiting, done := w.engine.toPeers.progress()
-	return progress{time.Now(), waiting, done}, line
 }
 
 func notify(log *slog.Logger, state string) {
