@@ -35,13 +35,13 @@ BPF_PACKAGES := clang-14 llvm-14 libbpf-dev linux-libc-dev
 
 # Packages whose tests need a kernel with IPVS; elsewhere they skip with a
 # reason, in the lab's guests they must run.
-LAB_TESTS := ./ipvs ./ipvs/firstpacket ./partition/forward ./partition/lan ./partition/nft ./partition/queue ./internal/syncd ./cmd/syncd ./test/lab ./test/e2e
+LAB_TESTS := ./ipvs ./ipvs/firstpacket ./partition/forward ./partition/lan ./partition/nft ./partition/queue ./internal/syncd ./internal/syncd/kernel ./cmd/syncd ./test/lab ./test/e2e
 
 # The tests that follow are named without "Test", for regular expressions.
 
 # What takes too long in a guest for every change, or is tried natively as well:
 # "make test" leaves it out there, "make test-kernels" does not.
-LONG_TESTS := OneHostName|SocketsFollowTheNetwork|TwoOfOneName|Queues|Inside|Forward|PathMTU|ForeignReload|MixedConnectionsOutliveTenFailovers|LegacyDirectorIsReplaced|KeepalivedIsReplaced|PersistentClientKeepsItsServer|CallsKeepTheirServer|FTPOutlivesItsDirectors|MixedDatagramsKeepTheirServer|ForwardModeOutlivesItsDirectors|NewConnectionsThroughout|MigrationAndBack|PersistentGroupsKeepTheirServer|PacketsThroughIPVS|EveryForwardingMethod|Systemd|KeysRotateOnRealDirectors|KeysRotateAtSIGHUP|Standstill|TemplatesThatDisagreeInTwoKernels|ClockJumps|ThreeNodesOnALAN|DeadForADay|Convergence|SlowKernel|SlowPeer|FullLink|QueueAgainstLists|RefreshesAreHeldBack|LegacyDirectorsAreTold|SilentConnectionsDieEverywhereAtOnce|ServerAloneKeepsAlive|InterfaceVanishesAndReturns|PacketsOfTwoShares|Divide|DatagramFlowMovesInTheKernel
+LONG_TESTS := OneHostName|SocketsFollowTheNetwork|TwoOfOneName|Queues|Inside|Forward|PathMTU|ForeignReload|MixedConnectionsOutliveTenFailovers|LegacyDirectorIsReplaced|KeepalivedIsReplaced|PersistentClientKeepsItsServer|CallsKeepTheirServer|FTPOutlivesItsDirectors|MixedDatagramsKeepTheirServer|ForwardModeOutlivesItsDirectors|NewConnectionsThroughout|MigrationAndBack|PersistentGroupsKeepTheirServer|PacketsThroughIPVS|EveryForwardingMethod|Systemd|KeysRotateOnRealDirectors|KeysRotateAtSIGHUP|Standstill|TemplatesThatDisagreeInTwoKernels|ClockJumps|ThreeNodesOnALAN|InterfaceVanishesAndReturns|PacketsOfTwoShares|Divide|DatagramFlowMovesInTheKernel
 
 # What a busy machine would spoil: in a guest whose clock counts instructions.
 COUNTED := DirectorsOfOneHostName|RebootRefusesNoConnection|RollingUpgradeLosesNoFlow|NewConnectionsThroughout|MigrationAndBack
@@ -49,7 +49,8 @@ COUNTED := DirectorsOfOneHostName|RebootRefusesNoConnection|RollingUpgradeLosesN
 # What has the kernel rewrite its own code, as a module does that comes and goes:
 # in a guest whose processors take turns, since an emulated one that runs
 # through the code just then may meet the breakpoint when the rewriting is over.
-REWRITING := ModuleTakesAPeersNewsOfACall|ModuleTellsOfHalfOpenConnectionsAndOfTheirEnd|ModuleComesAndGoesUnderTraffic|FirstPacketIsHeldBack|ModuleMirrorsBothFamiliesInOneService
+# All of internal/syncd/kernel runs there too.
+REWRITING := ModuleTellsOfHalfOpenConnectionsAndOfTheirEnd|ModuleComesAndGoesUnderTraffic|FirstPacketIsHeldBack|ModuleMirrorsBothFamiliesInOneService
 
 # What "make test-kernels" boots.
 KERNELS ?= 6.1 6.12
@@ -106,8 +107,8 @@ lint: bpf-check ## formatting (gofumpt), go vet, staticcheck, bpf-check
 
 .PHONY: test
 test: deps build kmod fetch-6.1 ## everything: unit, native namespaces, the module's build, and the lab on 6.1 (ONLY=TestName)
-	@$(SUITE) 'native ./cmd/saru parts=2' 'native ./membership ./internal/syncd ./...' \
-		'6.1/single ./internal/syncd run=^Test($(REWRITING))$$' \
+	@$(SUITE) 'native ./cmd/saru parts=2' 'native ./membership ./internal/syncd/engine ./internal/syncd ./...' \
+		'6.1/single ./internal/syncd run=^Test($(REWRITING))$$' '6.1/single ./internal/syncd/kernel' \
 		'6.1 ./test/e2e alone=true skip=^Test($(LONG_TESTS)|$(COUNTED))$$' \
 		'6.1 ./internal/syncd $(LAB_TESTS) skip=^Test($(LONG_TESTS)|$(COUNTED))$$'
 
@@ -118,6 +119,7 @@ on-kernels = $(foreach k,$(KERNELS),'$(k)$(1) $(2)')
 .PHONY: test-kernels
 test-kernels: deps build kmod released $(KERNELS:%=fetch-%) ## the lab's tests on 6.1 and on 6.12 (KERNELS="6.1 6.12", GUESTS, ONLY=TestName)
 	@$(SUITE) $(call on-kernels,/single,./internal/syncd run=^Test($(REWRITING))$$) \
+		$(call on-kernels,/single,./internal/syncd/kernel) \
 		$(call on-kernels,,./test/e2e alone=true skip=^Test($(COUNTED))$$) \
 		$(call on-kernels,,$(LAB_TESTS) skip=^Test($(COUNTED))$$) \
 		$(call on-kernels,,./cmd/saru run=$(SARU_LAB)) \
@@ -196,7 +198,7 @@ bench-wire: ## bytes that a connection takes on the wire
 
 .PHONY: bench-convergence
 bench-convergence: ## seconds until tables are equal, after 5 % loss and a blackout, in virtual time
-	$(GO) test -count=1 -run '^TestConvergence$$' -v ./internal/syncd
+	$(GO) test -count=1 -run '^TestConvergence$$' -v ./internal/syncd/engine
 
 .PHONY: bench-memory
 bench-memory: ## resident memory of the mirror, of one million connections and of MILLIONS=10

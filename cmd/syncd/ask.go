@@ -14,19 +14,21 @@ import (
 	"saru/internal/cli"
 	"saru/internal/control"
 	"saru/internal/syncd"
+	"saru/internal/syncd/settings"
+	"saru/internal/syncd/view"
 )
 
 func statusCommand(f *cli.Flags) *cobra.Command {
 	return cli.StatusCommand("Show whether syncd is synced, its peers and its counters",
 		func() (*control.Client, error) { return client(f) },
-		func() cli.Answer { return new(syncd.Status) })
+		func() cli.Answer { return new(view.Status) })
 }
 
 func checkCommand(f *cli.Flags) *cobra.Command {
 	return &cobra.Command{
 		Use: "check", Short: "Check the configuration, the network and the kernel", Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			s, err := syncd.Load(f.Config)
+			s, err := settings.Load(f.Config)
 			if err != nil {
 				return err
 			}
@@ -38,11 +40,11 @@ func checkCommand(f *cli.Flags) *cobra.Command {
 func connsCommand(f *cli.Flags) *cobra.Command {
 	var asJSON bool
 	var limit uint32
-	var filter syncd.Filter
+	var filter view.Query
 	cmd := &cobra.Command{
 		Use: "conns", Short: "List the mirrored connections, like ipvsadm -Lnc", Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if _, err := syncd.ParseFilter(filter.Values()); err != nil {
+			if _, err := view.ParseQuery(filter.Values()); err != nil {
 				return err
 			}
 			c, err := client(f)
@@ -71,7 +73,7 @@ func connsCommand(f *cli.Flags) *cobra.Command {
 	return cmd
 }
 
-func filterFlags(cmd *cobra.Command, filter *syncd.Filter) {
+func filterFlags(cmd *cobra.Command, filter *view.Query) {
 	for _, x := range []struct {
 		to         *string
 		name, help string
@@ -90,12 +92,12 @@ func filterFlags(cmd *cobra.Command, filter *syncd.Filter) {
 }
 
 func printConns(w io.Writer, lines io.Reader) error {
-	if err := syncd.PrintConnsHead(w); err != nil {
+	if err := view.PrintConnsHead(w); err != nil {
 		return err
 	}
 	dec := json.NewDecoder(lines)
 	for {
-		var c syncd.Conn
+		var c view.Conn
 		if err := dec.Decode(&c); errors.Is(err, io.EOF) {
 			return nil
 		} else if err != nil {
@@ -133,7 +135,7 @@ func resyncCommand(f *cli.Flags) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			var done syncd.Resynced
+			var done view.Resynced
 			if err := c.Post(cmd.Context(), "/resync", struct{}{}, &done); err != nil {
 				return err
 			}

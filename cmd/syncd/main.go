@@ -18,6 +18,7 @@ import (
 	"saru/internal/control"
 	"saru/internal/privilege"
 	"saru/internal/syncd"
+	"saru/internal/syncd/settings"
 )
 
 // version is set by the linker.
@@ -29,7 +30,7 @@ func command() *cobra.Command {
 	var f cli.Flags
 	p := &cli.Program{
 		Name: "syncd", Short: "Mirror IPVS connections between all directors of a cluster",
-		Version: version, ConfigPath: syncd.DefaultConfigPath,
+		Version: version, ConfigPath: settings.DefaultConfigPath,
 		KeepHelp: "leave the kernel's sync threads and settings in place at the end",
 		Run:      run,
 	}
@@ -39,14 +40,14 @@ func command() *cobra.Command {
 }
 
 func run(ctx context.Context, log *slog.Logger, f *cli.Flags, ready func()) error {
-	settings, err := syncd.Load(f.Config)
+	s, err := settings.Load(f.Config)
 	if err != nil {
 		return err
 	}
 	hangup := make(chan os.Signal, 1)
 	signal.Notify(hangup, syscall.SIGHUP)
 	defer signal.Stop(hangup)
-	return syncd.Run(ctx, log, settings, syncd.Options{
+	return syncd.Run(ctx, log, s, syncd.Options{
 		Keep: f.Keep, Level: &f.Level, Debug: f.Debug, Hangup: hangup, Config: f.Config,
 		Ready: func() {
 			// Modules are loaded and files are open; what is left needs no more.
@@ -61,8 +62,8 @@ func run(ctx context.Context, log *slog.Logger, f *cli.Flags, ready func()) erro
 // client asks at the control socket that the configuration names; without a
 // configuration at the default place, at the default one.
 func client(f *cli.Flags) (*control.Client, error) {
-	socket := syncd.DefaultFile().Control.Socket
-	if _, err := os.Stat(f.Config); f.Config != syncd.DefaultConfigPath || !errors.Is(err, os.ErrNotExist) {
+	socket := settings.DefaultFile().Control.Socket
+	if _, err := os.Stat(f.Config); f.Config != settings.DefaultConfigPath || !errors.Is(err, os.ErrNotExist) {
 		if socket, err = config.Socket(f.Config, socket); err != nil {
 			return nil, err
 		}

@@ -5,6 +5,8 @@ import (
 	"io"
 
 	"saru/internal/config"
+	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/settings"
 	"saru/ipvs"
 	"saru/ipvs/usersync"
 )
@@ -15,12 +17,12 @@ const smallTable = 1 << 12
 // Check prints the settings and the kernel's capabilities. Its error says why syncd
 // could not mirror. It changes nothing, but its query may make the kernel load a
 // module.
-func Check(w io.Writer, s *Settings) error {
-	place, err := s.locate()
+func Check(w io.Writer, s *settings.Settings) error {
+	place, err := s.Locate()
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(w, "configuration  good: node %s, source %s, at most %d connections\n", s.name(place.Addr), s.Source, s.Limit)
+	fmt.Fprintf(w, "configuration  good: node %s, source %s, at most %d connections\n", s.Name(place.Addr), s.Source, s.Limit)
 	module := checkModule()
 	fmt.Fprintf(w, "module         %s\n", orYes(module))
 	c, err := ipvs.Dial()
@@ -45,8 +47,8 @@ func Check(w io.Writer, s *Settings) error {
 	for _, d := range daemons {
 		fmt.Fprintf(w, "sync threads   %v on %s, sync ID %d: syncd's own if it runs, else in its way\n", d.Role, d.Interface, d.SyncID)
 	}
-	if s.Source == SourceModule && module != nil {
-		return config.Late("kernel.source = %q: %v; load ip_vs_user_sync, or use %q", s.Source, module, SourceAuto)
+	if s.Source == kernel.SourceModule && module != nil {
+		return config.Late("kernel.source = %q: %v; load ip_vs_user_sync, or use %q", s.Source, module, kernel.SourceAuto)
 	}
 	return nil
 }

@@ -7,6 +7,9 @@ import (
 	"testing"
 
 	"saru/internal/config"
+	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/settings"
+	"saru/internal/syncd/syncdtest"
 	"saru/ipvs"
 	"saru/syncproto/peer"
 )
@@ -28,7 +31,7 @@ func TestTableVerdict(t *testing.T) {
 // What is in the way is named; where IPVS is there, its table is.
 func TestCheck(t *testing.T) {
 	var out bytes.Buffer
-	err := Check(&out, &Settings{Node: "d1", Source: SourceDaemon, Limit: 5, UDP: peer.UDPConfig{Interface: &net.Interface{Name: "lo"}, Group: peer.DefaultGroup}})
+	err := Check(&out, &settings.Settings{Node: "d1", Source: kernel.SourceDaemon, Limit: 5, UDP: peer.UDPConfig{Interface: &net.Interface{Name: "lo"}, Group: peer.DefaultGroup}})
 	if c, dialErr := ipvs.Dial(); dialErr == nil {
 		c.Close()
 		if err != nil || !strings.Contains(out.String(), "buckets") || !strings.Contains(out.String(), "sync threads") {
@@ -42,6 +45,6 @@ func TestCheck(t *testing.T) {
 }
 
 func TestCheckNamesAMissingInterface(t *testing.T) {
-	s := &Settings{UDP: peer.UDPConfig{Interface: &net.Interface{Name: "nope0"}, Group: peer.DefaultGroup}}
-	wantLate(t, Check(t.Output(), s), `sync.interface "nope0" does not exist`)
+	s := &settings.Settings{UDP: peer.UDPConfig{Interface: &net.Interface{Name: "nope0"}, Group: peer.DefaultGroup}}
+	syncdtest.WantLate(t, Check(t.Output(), s), `sync.interface "nope0" does not exist`)
 }

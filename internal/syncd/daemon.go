@@ -13,6 +13,10 @@ import (
 	"saru/internal/control"
 	"saru/internal/metrics"
 	"saru/internal/netif"
+	"saru/internal/syncd/deferral"
+	"saru/internal/syncd/engine"
+	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/settings"
 	"saru/internal/task"
 	"saru/internal/web"
 	"saru/ipvs/firstpacket"
@@ -33,7 +37,7 @@ type Options struct {
 
 // Run is the daemon. It mirrors until ctx ends, and then restores the kernel unless
 // o.Keep is set. It refuses bad input before it touches the kernel.
-func Run(ctx context.Context, log *slog.Logger, s *Settings, o Options) (err error) {
+func Run(ctx context.Context, log *slog.Logger, s *settings.Settings, o Options) (err error) {
 	d := &daemon{}
 	defer func() { err = errors.Join(err, d.close()) }()
 	// The control socket comes first: its owner is the only syncd here.
@@ -47,7 +51,7 @@ func Run(ctx context.Context, log *slog.Logger, s *Settings, o Options) (err err
 }
 
 // run waits for the network, and then mirrors until ctx ends.
-func (d *daemon) run(ctx context.Context, log *slog.Logger, s *Settings, o Options) error {
+func (d *daemon) run(ctx context.Context, log *slog.Logger, s *settings.Settings, o Options) error {
 	place, err := d.reception.awaitNetwork(ctx, log, s)
 	if err != nil {
 		if errors.Is(err, ctx.Err()) {
@@ -59,7 +63,7 @@ func (d *daemon) run(ctx context.Context, log *slog.Logger, s *Settings, o Optio
 		return err
 	}
 	d.reception.engine.Store(new(d.engine.Handler()))
-	log.Info("start", "node", s.name(place.Addr), "group", s.UDP.Group, "peers", s.UDP.Peers)
+	log.Info("start", "node", s.Name(place.Addr), "group", s.UDP.Group, "peers", s.UDP.Peers)
 	r := &reloader{Options: o, log: log, engine: d.engine, now: s}
 	r.setLevel(s.Level)
 	tasks := []task.Task{d.kernel, d.engine, r}
@@ -87,20 +91,20 @@ type daemon struct {
 	control   *web.Server
 	udp       *peer.UDP
 	metrics   *metrics.Server
-	kernel    *source
-	engine    *Engine
+	kernel    *kernel.Switch
+	engine    *engine.Engine
 	legacy    *legacy.Link
-	bridge    *Bridge
-	deferral  *deferral
+	bridge    *engine.Bridge
+	deferral  *deferral.Deferral
 }
 
 // open opens everything, the kernel last.
-func (d *daemon) open(log *slog.Logger, s *Settings, place netif.Place, keep bool) (err error) {
+func (d *daemon) open(log *slog.Logger, s *settings.Settings, place netif.Place, keep bool) (err error) {
 	s.UDP.Log = log
 	if d.udp, err = peer.NewUDP(s.UDP); err != nil {
 		return err
 	}
-	d.engine = New(Config{Node: s.name(place.Addr), Keys: s.Keys, Transport: d.udp, Log: log, Limit: s.Limit, Saru: s.Saru, Datagram: datagramFor(place.MTU, d.udp.Headers())})
+	d.engine = engine.New(engine.Config{Node: s.Name(place.Addr), Keys: s.Keys, Transport: d.udp, Log: log, Limit: s.Limit, Saru: s.Saru, Datagram: datagramFor(place.MTU, d.udp.Headers())})
 	d.engine.SetFilter(s.Filter)
 	if err := d.openLegacy(log, s.Legacy); err != nil {
 		return err
@@ -112,12 +116,12 @@ func (d *daemon) open(log *slog.Logger, s *Settings, place netif.Place, keep boo
 	}
 	// The state file is named after the socket, so each syncd has its own.
 	state := filepath.Clean(strings.TrimSuffix(s.Socket, ".sock") + ".tap.json")
-	if d.kernel, err = openSource(log, s.Source, state, keep, d.engine); err != nil {
+	if d.kernel, err = kernel.Open(log, s.Source, state, keep, d.engine); err != nil {
 		return err
 	}
 	d.engine.SetKernel(d.kernel)
 	if s.Defer > 0 {
-		d.deferral, err = d.engine.deferFirst(s.Defer, d.kernel.UsesModule)
+		d.deferral, err = d.engine.DeferFirst(s.Defer, d.kernel.UsesModule)
 		return err
 	}
 	if err := firstpacket.Clean(); err != nil {
@@ -127,13 +131,13 @@ func (d *daemon) open(log *slog.Logger, s *Settings, place netif.Place, keep boo
 }
 
 // openLegacy joins directors that speak the kernel's own sync protocol.
-func (d *daemon) openLegacy(log *slog.Logger, s *LegacySettings) (err error) {
+func (d *daemon) openLegacy(log *slog.Logger, s *settings.Legacy) (err error) {
 	if s == nil {
 		return nil
 	}
-	d.bridge = NewBridge(d.engine, *s)
+	d.bridge = engine.NewBridge(d.engine, *s)
 	d.legacy, err = legacy.Open(legacy.Config{
-		Interface: s.Interface, Group: s.Group, Ports: s.Ports, SyncID: s.SyncID, Version: s.Version, Log: log, Deliver: d.bridge.Heard,
+		Interface: s.Interface, Group: s.Group, Ports: s.Ports, SyncID: s.SyncID, Version: s.Version, Log: log, Deliver: d.bridge.Receive,
 	})
 	d.bridge.SetLink(d.legacy)
 	return err
@@ -142,10 +146,10 @@ func (d *daemon) openLegacy(log *slog.Logger, s *LegacySettings) (err error) {
 func (d *daemon) close() error {
 	var errs []error
 	if d.deferral != nil {
-		errs = append(errs, d.deferral.close())
+		errs = append(errs, d.deferral.Close())
 	}
 	if d.kernel != nil {
-		errs = append(errs, d.kernel.close())
+		errs = append(errs, d.kernel.Close())
 	}
 	if d.legacy != nil {
 		errs = append(errs, d.legacy.Close())
@@ -170,4 +174,19 @@ func datagramFor(mtu, headers int) int {
 		return 0
 	}
 	return max(peer.MinDatagram, min(mtu-headers, peer.MaxDatagram))
+}
+
+// scrape exports the status as metrics, and how often strangers hit a limit.
+// docs/reference.md ("Limits for strangers") lists each limit, and TestLimits
+// compares the two. Discards are already counted in drops_total.
+func (d *daemon) scrape(s *metrics.Sink) error {
+	connections, requests := d.metrics.Limited()
+	for limit, n := range map[string]uint64{
+		"metrics_connections": connections,
+		"metrics_requests":    requests,
+		"start_delay":         d.engine.DelayedStarts(),
+	} {
+		s.Counter("limited_total", "Times that strangers met a limit.", n, "limit", limit)
+	}
+	return d.engine.Scrape(s)
 }

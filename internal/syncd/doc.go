@@ -1,82 +1,35 @@
-// Package syncd mirrors IPVS connections between directors. It connects the kernel,
-// the mirror (a conntable.Table) and the peers, and serves the control socket.
+// Package syncd is the daemon that mirrors IPVS connections between directors. It
+// opens the parts below, runs them as tasks, reloads the configuration, and reports to
+// systemd. Package engine follows a connection from kernel to kernel.
 //
-// The kernel reports a connection, syncd announces it to the peers, and each peer
-// injects it into its own kernel. A local update is a change that happened on this
-// director. A run lasts from one start of syncd to its exit. A found entry was read
-// from the kernel's table instead of being reported.
+// # Parts
 //
-// # A connection from kernel to kernel
+// A package imports only those in lower rows.
 //
-// At a * the reader of a queue takes over. The packages peer and
-// kernelsync are in syncproto, and usersync is in ipvs.
+//	syncd                      start, reload, stop; "syncd check"
+//	engine                     decides what to announce and what to inject
+//	settings  deferral  trace  syncd.toml; holding first packets back; "syncd trace"
+//	filter    view             the services to mirror; status, conns and metrics
+//	kernel    queue            the sources of IPVS; entries that wait for a reader
 //
-//	a client's packet changes an IPVS entry
-//	  │
-//	the master sync thread reports it       ipvs/tap.go            read
-//	  │                                     kernelsync/decode.go   Decode
-//	  │                                     source.go              captured
-//	filter it, give it a version            outward.go             Captured, CapturedAll, hearAll
-//	  │
-//	merge it         early refresh: stop    conntable/batch.go     HearAll
-//	  │                                     conntable/table.go     apply
-//	queue it for the peers                  queue.go               offerAll
-//	  │
-//	* take its newest state                 outward.go             flush, sendNews
-//	  │                                     deferral.go            tellAndAsk
-//	encode, keep for retransmission, seal   peer/session.go        Send, sendOne
-//	  │                                     peer/paths.go          broadcast
-//	  │                                     peer/udp.go            Broadcast
-//	══╪══ UDP, to every peer
-//	  │                                     peer/udp.go            receive
-//	open, note gaps      duplicate: stop    peer/receive.go        receive, onRecords
-//	  │                                     peer/decode.go         records
-//	filter it                               inward.go              deliver, mergeAll
-//	  │
-//	merge it             not newer: stop    conntable/batch.go     ApplyAll
-//	  │                                     conntable/table.go     apply
-//	queue it for the kernel                 queue.go               offerAll
-//	  │
-//	* take its newest state                 inward.go              inject, injectSome
-//	  │        unknown real server: wait    held.go                held
-//	  │                                     moved.go               appendForKernel
-//	inject it, retry on error               inward.go              tell
-//	  │                                     source.go              Inject
-//	  │                                     tapkernel.go           Inject
-//	send it to the backup sync thread       ipvs/tap.go            Inject
-//	  │                                     ipvs/inject.go         inject, one
-//	the peer's IPVS has the entry
+// Only the tests of syncd and kernel need IPVS. The packages syncdtest and
+// kernel/kerneltest hold fixtures.
 //
-// The variants change one part each:
+// # Where to add
 //
-//	the kernel module reports               usersync/listener.go   Run
-//	                                        modulekernel.go        event
-//	                                        heard.go               Heard, heardAt
-//	the kernel module injects               modulekernel.go        Inject
-//	                                        usersync/client.go     Create
-//	a template, or a possible conflict      inward.go              deliverOne
-//	the network lost a datagram             peer/receive.go        noteRecords, onMissing
-//	the kernel lost a datagram              lost.go                tellLost
-//	the kernel did not report a change      audit.go               pass
-//	the entry is older than this run        found.go               takeFound, tellFound
+//	a column of "syncd conns"         view/conns.go
+//	a drop reason of the tap          kernel/tap.go, malformed
+//	a drop reason of legacy records   engine/legacy.go; count it in legacy_in.go
+//	a figure in status and metrics    view; fill it in engine/status.go
+//	a configuration key               settings; use it in daemon.go
+//	a source                          see package kernel
+//
+// The drop reasons of syncproto/peer appear in status and metrics by themselves.
 //
 // # What must hold
 //
-//   - Every kernel report is a local update, and gets its version here. It is
-//     announced at once on a quiet system, and within flushWindow on a busy one.
-//   - The kernel does not check injected state. So syncd injects only state that is
-//     newer than every local update, and never a local update itself.
-//   - Each direction queues a connection once, however often it changes. So the
-//     table bounds the queues, and they always yield the newest state.
-//   - The kernel is right about connections that are active here, and the mirror
-//     about all others. saru knows the owner (owner.go); without saru, the last
-//     announcer counts as owner.
-//   - The audit repairs differences that outlast an update in flight (audit.go). It
-//     announces unreported changes, and injects lost entries again.
-//   - Peers keep an entry for at least half its timeout, or for as long as it lives
-//     here. syncd announces no more refreshes than that needs (refresh.go).
-//   - A connection waits in the mirror until the kernel knows its real server
-//     (held.go). Conflicting templates converge on one real server (templates.go).
-//   - Synced means: every connection that the reachable peers held when this node
-//     joined is in the mirror and was given to the kernel.
+//   - The control socket is opened first: its owner is the only syncd here.
+//   - The kernel is opened last, so bad input never changes it.
+//   - Mirroring starts only when the network is there (waiting.go).
+//   - An invalid configuration changes nothing at a reload.
 package syncd

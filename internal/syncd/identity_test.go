@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"saru/internal/control"
+	"saru/internal/syncd/view"
 	"saru/internal/testnet"
 )
 
@@ -15,7 +16,7 @@ func (l *daemons) hears(i, peers int) {
 	l.t.Helper()
 	testnet.Await(l.t, fmt.Sprintf("d%d is synced with %d peers", i+1, peers), func() bool {
 		st := l.status(i)
-		return strings.HasPrefix(st.verdict(), "synced with "+number(peers, "peer"))
+		return strings.HasPrefix(st.Verdict(), fmt.Sprintf("synced with %d peer", peers))
 	})
 }
 
@@ -40,7 +41,7 @@ func TestOneHostName(t *testing.T) {
 	// d2's saru has the default name, is a voter, uses another network, or has a name set.
 	for _, inSaru := range []string{name, host, host + "@192.0.2.2", "d2"} {
 		for _, back := range []bool{false, true} {
-			must(t, control.NewClient(l.socket(0)).Post(t.Context(), "/barrier", Barrier{inSaru, back}, nil))
+			must(t, control.NewClient(l.socket(0)).Post(t.Context(), "/barrier", view.Barrier{Peer: inSaru, Back: back}, nil))
 		}
 	}
 }
@@ -58,7 +59,7 @@ func TestTwoOfOneName(t *testing.T) {
 			if i == 1 && st.Synced {
 				t.Fatal("the second of one name is synced")
 			}
-			return st.UptimeS > 4 && strings.HasPrefix(st.verdict(), want) // past the start period
+			return st.UptimeS > 4 && strings.HasPrefix(st.Verdict(), want) // past the start period
 		})
 	}
 	for _, name := range []string{"d2", "renamed"} { // the old name does not stay as a silent peer

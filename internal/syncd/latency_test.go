@@ -34,9 +34,9 @@ func measureEvents(t *testing.T, n int, every time.Duration, others int) {
 	a, p := l.start(0), l.start(1)
 	testnet.Await(t, "synced", func() bool { return a.Synced() && p.Synced() })
 	at := map[conntable.Key]time.Time{}
-	p.kernel.mu.Lock()
-	p.kernel.onInject = func(c *conntable.Connection) { at[c.Key] = time.Now() }
-	p.kernel.mu.Unlock()
+	p.kernel.Lock()
+	p.kernel.OnInject = func(c *conntable.Connection) { at[c.Key] = time.Now() }
+	p.kernel.Unlock()
 
 	sent, next, used := make([]time.Time, n), n, processorTime(t)
 	tick := time.NewTicker(every)
@@ -50,11 +50,11 @@ func measureEvents(t *testing.T, n int, every time.Duration, others int) {
 		sent[i] = time.Now()
 		a.opened(t, tcp(i, synRecv, time.Minute))
 	}
-	testnet.Await(t, "all told", func() bool { return p.kernel.injections() >= next })
+	testnet.Await(t, "all told", func() bool { return p.kernel.Injections() >= next })
 	used = processorTime(t) - used
 
-	p.kernel.mu.Lock()
-	defer p.kernel.mu.Unlock()
+	p.kernel.Lock()
+	defer p.kernel.Unlock()
 	took := make([]time.Duration, n)
 	for i := range took {
 		c := tcp(i, 0, 0)
@@ -76,5 +76,5 @@ func processorTime(t *testing.T) time.Duration {
 func (d *director) opened(t *testing.T, c conntable.Connection) {
 	var now unix.Timespec
 	must(t, unix.ClockGettime(unix.CLOCK_MONOTONIC, &now))
-	d.Heard(&usersync.Record{Connection: c, Kind: usersync.KindNew, Stamp: uint64(now.Nano()), Remaining: c.Timeout, Cookie: 1, Packets: 1, Bound: true})
+	d.Event(&usersync.Record{Connection: c, Kind: usersync.KindNew, Stamp: uint64(now.Nano()), Remaining: c.Timeout, Cookie: 1, Packets: 1, Bound: true})
 }

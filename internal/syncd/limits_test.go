@@ -74,7 +74,7 @@ func TestLimits(t *testing.T) {
 	for range 2 {
 		must(t, <-ended)
 	}
-	testnet.Await(t, "d2 has all connections", func() bool { return d2.kernel.len() == conns })
+	testnet.Await(t, "d2 has all connections", func() bool { return d2.kernel.Len() == conns })
 	if p := d2.Status().Peers; len(p) != 1 || p[0].Restarts > 0 || p[0].Pulled > 0 {
 		t.Errorf("d1 was lost meanwhile: %+v", p)
 	}

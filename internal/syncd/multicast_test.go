@@ -15,6 +15,9 @@ import (
 
 	"saru/conntable"
 	"saru/internal/config"
+	"saru/internal/syncd/engine"
+	"saru/internal/syncd/kernel/kerneltest"
+	"saru/internal/syncd/syncdtest"
 	"saru/internal/testnet"
 	"saru/syncproto/peer"
 )
@@ -28,14 +31,6 @@ type lan struct {
 func newLAN(t *testing.T, nodes int) *lan {
 	t.Helper()
 	return &lan{testnet.NewLAN(t, nodes), t}
-}
-
-// must ends the test if err is not nil.
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 // An nsTransport dials from its namespace; the sockets that a UDP has are
@@ -72,22 +67,22 @@ func (l *lan) startIn(group netip.AddrPort, i int, peers ...netip.AddrPort) *dir
 
 // A director is an engine on a fake kernel, in the test's own process.
 type director struct {
-	*Engine
+	*engine.Engine
 	node   string
-	kernel *fakeKernel
+	kernel *kerneltest.Kernel
 }
 
 func startDirector(t *testing.T, name string, tr peer.Transport) *director {
-	d := &director{node: name, kernel: newFakeKernel()}
-	d.Engine = New(Config{Node: name, Keys: testKeys, Transport: tr, Log: slog.New(slog.DiscardHandler)})
+	d := &director{node: name, kernel: kerneltest.New()}
+	d.Engine = engine.New(engine.Config{Node: name, Keys: testKeys, Transport: tr, Log: slog.New(slog.DiscardHandler)})
 	d.SetKernel(d.kernel)
-	background(t, d)
+	syncdtest.Background(t, d)
 	return d
 }
 
 // capture simulates a client's packet that the sync threads report.
 func (d *director) capture(c conntable.Connection) {
-	d.kernel.serve(c)
+	d.kernel.Serve(c)
 	d.Captured(&c)
 }
 
@@ -123,17 +118,17 @@ func TestThreeNodesOnALAN(t *testing.T) {
 				}
 			}
 			testnet.Await(t, "both told both", func() bool {
-				return nodes[0].kernel.len() == each && nodes[1].kernel.len() == each
+				return nodes[0].kernel.Len() == each && nodes[1].kernel.Len() == each
 			})
 			joiner := l.startIn(c.group, 2, c.peers(2, 3)...)
 			testnet.Await(t, "the joiner synced", joiner.Synced)
-			if joiner.kernel.len() != 2*each {
-				t.Errorf("synced with %d of %d connections in the kernel", joiner.kernel.len(), 2*each)
+			if joiner.kernel.Len() != 2*each {
+				t.Errorf("synced with %d of %d connections in the kernel", joiner.kernel.Len(), 2*each)
 			}
 			last := tcp(2*each, established, 900*time.Second)
 			joiner.capture(last)
 			for _, n := range nodes {
-				testnet.Await(t, n.node+" told the joiner's news", func() bool { _, ok := n.kernel.get(last.Key); return ok })
+				testnet.Await(t, n.node+" told the joiner's news", func() bool { _, ok := n.kernel.Get(last.Key); return ok })
 			}
 			for _, n := range append(nodes, joiner) {
 				st := n.Status()

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"saru/internal/control"
+	"saru/internal/syncd/settings"
+	"saru/internal/syncd/view"
 	"saru/internal/testnet"
 	"saru/ipvs"
 	"saru/syncproto/legacy"
@@ -25,7 +27,7 @@ func (l *daemons) sh(i int, script string) {
 func (l *daemons) reaches(i int, addr string) {
 	l.t.Helper()
 	testnet.Await(l.t, fmt.Sprintf("d%d pulls from %s", i+1, addr), func() bool {
-		var pulled Resynced
+		var pulled view.Resynced
 		st := l.status(i)
 		return st.Degraded == "" && len(st.Peers) == 1 && st.Peers[0].State == "up" && strings.Contains(st.Peers[0].Addr, addr) &&
 			control.NewClient(l.socket(i)).Post(l.t.Context(), "/resync", nil, &pulled) == nil && pulled.Peers == 1
@@ -119,11 +121,11 @@ func TestStartsWithoutTheLegacyLink(t *testing.T) {
 		t.Run(says, func(t *testing.T) {
 			l := newDaemons(t, 1, envProcess)
 			l.sh(0, "ip link set lo up; ip link add old0 type veth peer name port0; "+setup)
-			s := &Settings{Legacy: &LegacySettings{Interface: "old0"}}
+			s := &settings.Settings{Legacy: &settings.Legacy{Interface: "old0"}}
 			s.UDP.Interface, s.UDP.Group = &net.Interface{Name: "eth0"}, peer.DefaultGroup
 			testnet.Await(t, "eth0 has its carrier", func() bool { return strings.Contains(l.run(0, "ip", "link", "show", "eth0"), "state UP") })
 			must(t, testnet.Within(l.Nodes[0], func() error {
-				if _, err := s.locate(); err != nil {
+				if _, err := s.Locate(); err != nil {
 					return fmt.Errorf("syncd would wait: %w", err)
 				}
 				link, err := legacy.Open(legacy.Config{Interface: "old0", Group: legacy.DefaultGroup, Ports: 1})
@@ -137,4 +139,19 @@ func TestStartsWithoutTheLegacyLink(t *testing.T) {
 			}))
 		})
 	}
+}
+
+// In a routed network the route to a dead director is withdrawn. The others go on
+// mirroring, also if it is the first of sync.peers.
+func TestRouteToTheFirstPeerIsLost(t *testing.T) {
+	l := newDaemons(t, 2, envProcess)
+	l.sync = "peers = [\"10.97.0.9\", \"10.97.0.1\", \"10.97.0.2\"]\n"
+	l.sh(1, "ip route add unreachable 10.97.0.9")
+	l.start(0)
+	l.start(1)
+	l.reaches(0, "10.97.0.2")
+	l.reaches(1, "10.97.0.1")
+
+	l.sh(1, "ip route add unreachable 10.97.0.1") // only its own address is left
+	testnet.Await(t, "d2 is degraded", func() bool { return strings.Contains(l.status(1).Degraded, "no route") })
 }

@@ -20,6 +20,11 @@ import (
 	"saru/conntable"
 	"saru/internal/config"
 	"saru/internal/control"
+	"saru/internal/syncd/engine"
+	"saru/internal/syncd/kernel/kerneltest"
+	"saru/internal/syncd/settings"
+	"saru/internal/syncd/syncdtest"
+	"saru/internal/syncd/view"
 	"saru/internal/task"
 	"saru/internal/testnet"
 	"saru/syncproto/peer"
@@ -45,7 +50,7 @@ func child(path string, run func(ctx context.Context, path string) error) int {
 
 // runProcess is syncd on a fake kernel.
 func runProcess(ctx context.Context, path string) error {
-	s, err := Load(path)
+	s, err := settings.Load(path)
 	if err != nil {
 		return err
 	}
@@ -60,8 +65,8 @@ func runProcess(ctx context.Context, path string) error {
 		return err
 	}
 	defer udp.Close()
-	e := New(Config{Node: s.name(place.Addr), Keys: s.Keys, Transport: udp, Log: log})
-	e.SetKernel(newFakeKernel())
+	e := engine.New(engine.Config{Node: s.Name(place.Addr), Keys: s.Keys, Transport: udp, Log: log})
+	e.SetKernel(kerneltest.New())
 	ctl, err := control.Listen("syncd", s.Socket, e.Handler())
 	if err != nil {
 		return err
@@ -74,7 +79,7 @@ func runProcess(ctx context.Context, path string) error {
 	n := uint32(0)
 	addr := conntable.NodeIDOf(filepath.Base(path))
 	traffic := task.Func{Name: "traffic", Do: func(ctx context.Context) error {
-		return every(ctx, 100*time.Millisecond, func() {
+		return task.Every(ctx, 100*time.Millisecond, func() {
 			n++
 			c := tcp(0, established, 900*time.Second)
 			c.Client = netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, byte(addr), byte(n >> 8), byte(n)}), 1024)
@@ -133,7 +138,7 @@ func (l *daemons) stop(i int) {
 	}
 }
 
-func (l *daemons) status(i int) (st Status) {
+func (l *daemons) status(i int) (st view.Status) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	control.NewClient(l.socket(i)).Get(ctx, "/status", &st) // not there yet: not synced
@@ -261,8 +266,8 @@ func TestKeysRotateAtSIGHUP(t *testing.T) {
 	l.start(1)
 	l.synced(0, 1)
 	l.same()
-	before := [2]Status{l.status(0), l.status(1)}
-	for round, text := range rotation[1:] {
+	before := [2]view.Status{l.status(0), l.status(1)}
+	for round, text := range syncdtest.Rotation[1:] {
 		for i := range 2 {
 			must(t, os.WriteFile(filepath.Join(l.dir, "key"), []byte(text+"\n"), 0o600))
 			must(t, l.procs[i].Process.Signal(syscall.SIGHUP))

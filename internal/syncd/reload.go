@@ -5,6 +5,8 @@ import (
 	"log/slog"
 	"reflect"
 
+	"saru/internal/syncd/engine"
+	"saru/internal/syncd/settings"
 	"saru/internal/task"
 )
 
@@ -13,8 +15,8 @@ import (
 type reloader struct {
 	Options
 	log    *slog.Logger
-	engine *Engine
-	now    *Settings // in force
+	engine *engine.Engine
+	now    *settings.Settings // in force
 }
 
 // Run reloads until ctx ends.
@@ -36,7 +38,7 @@ func (r *reloader) String() string { return "reload" }
 
 // reload reads and applies the configuration. An invalid one changes nothing.
 func (r *reloader) reload() {
-	s, err := Load(r.Config)
+	s, err := settings.Load(r.Config)
 	if err != nil {
 		r.log.Error("reload: the configuration is invalid; the old one stays in force", "err", err)
 		r.engine.SetWarning("the last reload was refused, and the old configuration stays in force: " + err.Error())
@@ -57,7 +59,7 @@ func (r *reloader) reload() {
 		done = append(done, "sync.key_file")
 	}
 	r.now.Filter, r.now.Level, r.now.Keys = s.Filter, s.Level, s.Keys
-	if left := needRestart(r.now, s); len(left) > 0 {
+	if left := settings.NeedRestart(r.now, s); len(left) > 0 {
 		r.log.Warn("reload: these changes need a restart of syncd", "keys", left)
 	}
 	r.log.Info("reload: the configuration was read again", "changed", done)
@@ -67,38 +69,4 @@ func (r *reloader) setLevel(l slog.Level) {
 	if r.Level != nil && !r.Debug {
 		r.Level.Set(l)
 	}
-}
-
-// needRestart returns the changed keys that a running daemon cannot apply.
-func needRestart(a, b *Settings) (keys []string) {
-	for _, x := range []struct {
-		key string
-		of  func(*Settings) any
-	}{
-		{"sync.node", func(s *Settings) any { return [...]any{s.Node, s.unnamed} }},
-		{"sync.interface", func(s *Settings) any { return interfaceOf(s) }},
-		{"sync.group", func(s *Settings) any { return s.UDP.Group }},
-		{"sync.peers", func(s *Settings) any { return s.UDP.Peers }},
-		{"kernel.source", func(s *Settings) any { return s.Source }},
-		{"kernel.defer", func(s *Settings) any { return s.Defer }},
-		{"kernel.limit", func(s *Settings) any { return s.Limit }},
-		{"legacy", func(s *Settings) any { return s.Legacy }},
-		{"control.socket", func(s *Settings) any { return s.Socket }},
-		{"control.saru", func(s *Settings) any { return s.Saru }},
-		{"control.metrics", func(s *Settings) any { return s.Metrics }},
-	} {
-		if !reflect.DeepEqual(x.of(a), x.of(b)) {
-			keys = append(keys, x.key)
-		}
-	}
-	return keys
-}
-
-// interfaceOf returns the sync interface's name. Its other attributes are not
-// configuration.
-func interfaceOf(s *Settings) string {
-	if s.UDP.Interface == nil {
-		return ""
-	}
-	return s.UDP.Interface.Name
 }

@@ -2,7 +2,6 @@ package syncd
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"net/http"
 	"sync/atomic"
@@ -13,6 +12,8 @@ import (
 	"saru/internal/config"
 	"saru/internal/control"
 	"saru/internal/netif"
+	"saru/internal/syncd/settings"
+	"saru/internal/syncd/view"
 	"saru/internal/task"
 	"saru/syncproto/peer"
 )
@@ -23,7 +24,7 @@ const networkEvery = 250 * time.Millisecond
 // A reception serves the control socket from the start: by itself while syncd waits for
 // its network, and then through the engine.
 type reception struct {
-	waiting atomic.Pointer[Status] // nil unless syncd waits
+	waiting atomic.Pointer[view.Status] // nil unless syncd waits
 	engine  atomic.Pointer[http.Handler]
 }
 
@@ -48,9 +49,9 @@ func (r *reception) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 // awaitNetwork waits for the interfaces, carrier and address that s needs, and names
 // what is missing in the log, in status and to systemd. A syncd that started without
 // them would hear no peer and call itself synced.
-func (r *reception) awaitNetwork(ctx context.Context, log *slog.Logger, s *Settings) (netif.Place, error) {
+func (r *reception) awaitNetwork(ctx context.Context, log *slog.Logger, s *settings.Settings) (netif.Place, error) {
 	for start, last := time.Now(), ""; ; {
-		place, err := s.locate()
+		place, err := s.Locate()
 		if !config.IsLate(err) {
 			return place, err
 		}
@@ -59,7 +60,7 @@ func (r *reception) awaitNetwork(ctx context.Context, log *slog.Logger, s *Setti
 			log.Warn("waiting for the network", "why", err)
 			last = why
 		}
-		r.waiting.Store(&Status{
+		r.waiting.Store(&view.Status{
 			Node: s.Node, Source: "none", Waiting: err.Error(), Degraded: why, UptimeS: time.Since(start).Seconds(),
 			NotCovered: []string{}, Peers: []peer.PeerStatus{}, Records: map[string]uint64{},
 		})
@@ -69,19 +70,4 @@ func (r *reception) awaitNetwork(ctx context.Context, log *slog.Logger, s *Setti
 			return place, ctx.Err()
 		}
 	}
-}
-
-// locate returns where the peers are reached, or says what the network still lacks.
-func (s *Settings) locate() (netif.Place, error) {
-	place, err := s.UDP.Locate()
-	if err == nil && s.Legacy != nil {
-		// It only has to exist: the legacy director at the other end may be off for good.
-		if _, err := netif.Locate(netif.Want{Key: "legacy.interface", Name: s.Legacy.Interface}); errors.Is(err, netif.ErrNoInterface) {
-			return place, err
-		}
-	}
-	if err == nil && s.Source != SourceModule {
-		_, err = netif.Locate(netif.Want{Key: "interface", Name: "lo"}) // the tap injects there
-	}
-	return place, err
 }

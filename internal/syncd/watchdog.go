@@ -8,6 +8,7 @@ import (
 
 	sd "github.com/coreos/go-systemd/v22/daemon"
 
+	"saru/internal/syncd/engine"
 	"saru/internal/task"
 )
 
@@ -22,13 +23,13 @@ const (
 // restarts syncd. It is a task.
 type watchdog struct {
 	log    *slog.Logger
-	engine *Engine
+	engine *engine.Engine
 	every  time.Duration
 	limit  time.Duration // 0: systemd's watchdog is off
 }
 
 // newWatchdog returns nil where systemd does not listen.
-func newWatchdog(log *slog.Logger, e *Engine) *watchdog {
+func newWatchdog(log *slog.Logger, e *engine.Engine) *watchdog {
 	if os.Getenv("NOTIFY_SOCKET") == "" {
 		return nil
 	}
@@ -46,7 +47,7 @@ func newWatchdog(log *slog.Logger, e *Engine) *watchdog {
 // Run notifies until ctx ends.
 func (w *watchdog) Run(ctx context.Context) error {
 	var before progress
-	return every(ctx, w.every, func() {
+	return task.Every(ctx, w.every, func() {
 		line := w.engine.Summary() // blocks if a lock is stuck
 		waiting, done := w.engine.Backlog()
 		now := progress{time.Now(), waiting, done}

@@ -9,7 +9,7 @@ import (
 
 	"saru/internal/control"
 	"saru/internal/released"
-	"saru/internal/syncd"
+	"saru/internal/syncd/view"
 	"saru/test/lab"
 )
 
@@ -96,7 +96,7 @@ func (s *site) startAs(d *lab.Director, daemon, name string) {
 }
 
 // mirror returns the status of a director's syncd, as soon as it answers.
-func (s *site) mirror(d *lab.Director) (st syncd.Status) {
+func (s *site) mirror(d *lab.Director) (st view.Status) {
 	s.t.Helper()
 	s.eventually(d.Name+"'s syncd answers", func() error {
 		return control.NewClient(s.socket(d, "syncd")).Get(s.t.Context(), "/status", &st)

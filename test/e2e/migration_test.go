@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"saru/internal/control"
-	"saru/internal/syncd"
+	"saru/internal/syncd/view"
 	"saru/test/lab"
 )
 
@@ -178,7 +178,7 @@ func (m *migration) legacy(d *lab.Director) {
 	m.t.Helper()
 	m.startDaemon(d, "syncd", "[legacy]\ninterface = \"eth0\"\nsyncid = 7\nresend = \"10s\"\n")
 	m.eventually("syncd of "+d.Name, func() error {
-		var st syncd.Status
+		var st view.Status
 		err := control.NewClient(m.socket(d, "syncd")).Get(m.t.Context(), "/status", &st)
 		if err == nil && !st.Synced {
 			err = errors.New("not synced")

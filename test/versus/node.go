@@ -17,7 +17,8 @@ import (
 	"saru/conntable"
 	"saru/internal/control"
 	"saru/internal/seal"
-	"saru/internal/syncd"
+	"saru/internal/syncd/engine"
+	"saru/internal/syncd/kernel"
 	"saru/syncproto/kernelsync"
 	"saru/syncproto/peer"
 )
@@ -55,7 +56,7 @@ func (k *paperKernel) Lost() uint64 { return 0 }
 
 // Entries has none at start, and afterwards cannot be read, so that nothing is
 // audited.
-func (k *paperKernel) Entries(func() error, func(*syncd.Entry)) error {
+func (k *paperKernel) Entries(func() error, func(*kernel.Entry)) error {
 	if k.looked.Swap(true) {
 		return errors.New("a kernel of paper has no table to read")
 	}
@@ -63,17 +64,17 @@ func (k *paperKernel) Entries(func() error, func(*syncd.Entry)) error {
 }
 
 // Services are those of flow.
-func (k *paperKernel) Services() (syncd.Services, error) {
-	s := syncd.Services{Targets: map[syncd.Target]struct{}{}}
+func (k *paperKernel) Services() (kernel.Services, error) {
+	s := kernel.Services{Targets: map[kernel.Target]struct{}{}}
 	for i := range services * servers {
 		c := flow(i)
-		s.Targets[syncd.Target{Virtual: c.Virtual, Protocol: c.Protocol, Dest: c.Dest}] = struct{}{}
+		s.Targets[kernel.Target{Virtual: c.Virtual, Protocol: c.Protocol, Dest: c.Dest}] = struct{}{}
 	}
 	return s, nil
 }
 
-func (k *paperKernel) Stats() syncd.KernelStats {
-	return syncd.KernelStats{Source: "paper", Injected: k.injected.Load()}
+func (k *paperKernel) Stats() kernel.Stats {
+	return kernel.Stats{Source: "paper", Injected: k.injected.Load()}
 }
 
 const (
@@ -117,7 +118,7 @@ func Node(name, socket string, flows, rate int) error {
 		return err
 	}
 	defer udp.Close()
-	e := syncd.New(syncd.Config{Node: name, Keys: keys, Transport: udp, Log: slog.New(slog.NewTextHandler(os.Stderr, nil)), Limit: 4 * flows})
+	e := engine.New(engine.Config{Node: name, Keys: keys, Transport: udp, Log: slog.New(slog.NewTextHandler(os.Stderr, nil)), Limit: 4 * flows})
 	e.SetKernel(&paperKernel{})
 	srv, err := control.Listen("syncd", socket, e.Handler())
 	if err != nil {
@@ -155,7 +156,7 @@ func kernelMessages(n int) (out [][]byte) {
 	return out
 }
 
-func tell(ctx context.Context, e *syncd.Engine, messages [][]byte, flows, rate int) error {
+func tell(ctx context.Context, e *engine.Engine, messages [][]byte, flows, rate int) error {
 	var dec kernelsync.Decoder
 	var conns []conntable.Connection
 	start, told := time.Now(), 0

@@ -1,0 +1,325 @@
+package deferral
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"saru/conntable"
+	"saru/internal/desired"
+	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/view"
+	"saru/internal/task"
+	"saru/ipvs/firstpacket"
+)
+
+// maxRecent bounds the connections that were announced before their first packet
+// reached the gate.
+const maxRecent = 2 * firstpacket.Waiting
+
+// A Gate holds packets back (firstpacket.Gate).
+type Gate interface {
+	Run(ctx context.Context) error
+	Accept(id uint32) error
+	SetTargets(targets map[netip.AddrPort]struct{}) error
+	Dropped() uint64
+	Close() error
+}
+
+// A Deferral decides when its Gate releases each first packet. It is a task.
+type Deferral struct {
+	log  *slog.Logger
+	max  time.Duration
+	gate Gate
+
+	keeper *desired.Keeper // of the gate's table; a task of its own
+	broken atomic.Pointer[string]
+
+	usable func() bool
+	known  func(Opening) bool
+
+	mu      sync.Mutex
+	waiting map[Opening]*packet
+	order   []*packet          // by arrival, thus by deadline; released ones are marked gone
+	awaited []*packet          // those that wait for a receipt, by sequence
+	recent  map[Opening]uint64 // sequences of announced connections whose packet has not arrived
+	aged    []Opening          // recent by age
+	given   uint64             // highest sequence with a receipt
+	wake    chan struct{}
+	up      chan struct{} // closed
+
+	deferred, acked, late, passed atomic.Uint64
+}
+
+// An Opening identifies a connection by its first packet's source and destination.
+type Opening struct{ Client, Target netip.AddrPort }
+
+// packet is a packet at the gate.
+type packet struct {
+	Opening
+	ids      []uint32 // the packet and its retransmissions
+	sequence uint64   // its receipt releases the packet; 0: not announced yet
+	deadline time.Time
+	gone     bool
+}
+
+// Open is like New, but with the kernel's gate. The caller must run Tasks.
+func Open(log *slog.Logger, limit time.Duration, usable func() bool, known func(Opening) bool) (*Deferral, error) {
+	d := New(log, nil, limit, usable, known)
+	gate, err := firstpacket.Open(d.Arrived)
+	if err != nil {
+		return nil, err
+	}
+	d.gate, d.keeper = gate, desired.NewKeeper(d.found, gate.Table())
+	return d, nil
+}
+
+// found takes the keeper's findings about the gate's table.
+func (d *Deferral) found(table desired.Thing, f desired.Finding) {
+	why := strings.Join(f.Broken, "; ")
+	d.broken.Store(&why)
+	switch {
+	case why != "":
+		d.log.Warn("first packets are not deferred", "why", why)
+	case len(f.Restored) > 0:
+		d.log.Warn("restored what another program changed", "what", table.String())
+	}
+}
+
+// Trouble describes the state that cannot be restored, or returns "".
+func (d *Deferral) Trouble() string {
+	if d == nil || d.broken.Load() == nil {
+		return ""
+	}
+	return *d.broken.Load()
+}
+
+// Tasks returns the tasks of a deferral from Open: itself, and the keeper of its table.
+func (d *Deferral) Tasks() []task.Task { return []task.Task{d, d.keeper} }
+
+// New holds g's packets for at most limit. usable reports whether a peer could
+// confirm in time, and known whether the mirror already had the connection.
+func New(log *slog.Logger, g Gate, limit time.Duration, usable func() bool, known func(Opening) bool) *Deferral {
+	up := make(chan struct{})
+	close(up)
+	return &Deferral{
+		log: log, gate: g, up: up, max: limit, usable: usable, known: known,
+		waiting: map[Opening]*packet{}, recent: map[Opening]uint64{}, wake: make(chan struct{}, 1),
+	}
+}
+
+// Run holds packets until ctx ends, and then releases them all.
+func (d *Deferral) Run(ctx context.Context) error {
+	defer d.expired(time.Now().Add(2 * d.max)) // all of them
+	g, ctx := errgroup.WithContext(ctx)
+	g.Go(func() error { return d.gate.Run(ctx) })
+	g.Go(func() error { d.watchDeadlines(ctx); return nil })
+	return g.Wait()
+}
+
+// Ready is always closed.
+func (d *Deferral) Ready() <-chan struct{} { return d.up }
+
+func (d *Deferral) String() string { return "defer" }
+
+// Arrived takes a packet that the gate holds.
+func (d *Deferral) Arrived(p firstpacket.Packet) {
+	k := Opening{p.Client, p.Target}
+	if !d.usable() || !d.hold(k, p.ID) {
+		d.passed.Add(1)
+		d.accept([]uint32{p.ID})
+	}
+}
+
+// hold registers packet id of k if it must wait, and reports whether it must.
+func (d *Deferral) hold(k Opening, id uint32) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if h := d.waiting[k]; h != nil {
+		h.ids = append(h.ids, id)
+		return true
+	}
+	sequence, told := d.recent[k]
+	delete(d.recent, k) // the client may use its port again
+	if told && sequence <= d.given || !told && d.known(k) || len(d.waiting) >= firstpacket.Waiting {
+		return false
+	}
+	h := &packet{Opening: k, ids: []uint32{id}, sequence: sequence, deadline: time.Now().Add(d.max)}
+	d.waiting[k] = h
+	d.order = append(d.order, h)
+	if told {
+		d.awaitLocked(h)
+	}
+	d.deferred.Add(1)
+	if len(d.waiting) == 1 {
+		d.kick()
+	}
+	return true
+}
+
+// awaitLocked arranges for the receipt for h.sequence to release h. That is usually
+// the highest sequence so far.
+func (d *Deferral) awaitLocked(h *packet) {
+	i, _ := slices.BinarySearchFunc(d.awaited, h.sequence+1, func(o *packet, sequence uint64) int { return cmp.Compare(o.sequence, sequence) })
+	d.awaited = slices.Insert(d.awaited, i, h)
+}
+
+func (d *Deferral) kick() {
+	select {
+	case d.wake <- struct{}{}:
+	default:
+	}
+}
+
+// Announced records that recs were announced, and that a receipt for sequence covers
+// them.
+func (d *Deferral) Announced(recs []conntable.Record, sequence uint64) {
+	d.mu.Lock()
+	for i := range recs {
+		r := &recs[i]
+		if r.Deleted || r.Template || r.Protocol != kernel.TCP {
+			continue
+		}
+		waits := false
+		for _, target := range [...]netip.AddrPort{r.Virtual, r.Dest} {
+			if h := d.waiting[Opening{r.Client, target}]; h != nil {
+				waits = true
+				if h.sequence == 0 {
+					h.sequence = sequence
+					d.awaitLocked(h)
+				}
+			}
+		}
+		if !waits && r.State == kernel.TCPSynRecv {
+			d.rememberLocked(Opening{r.Client, r.Virtual}, sequence)
+			d.rememberLocked(Opening{r.Client, r.Dest}, sequence)
+		}
+	}
+	given := d.given
+	d.mu.Unlock()
+	if given >= sequence {
+		d.Received(given)
+	}
+}
+
+func (d *Deferral) rememberLocked(k Opening, sequence uint64) {
+	if _, had := d.recent[k]; !had {
+		if len(d.aged) >= maxRecent {
+			delete(d.recent, d.aged[0])
+			d.aged = d.aged[1:]
+		}
+		d.aged = append(d.aged, k)
+	}
+	d.recent[k] = sequence
+}
+
+// Received handles a receipt: a peer has injected all records up to sequence.
+func (d *Deferral) Received(sequence uint64) {
+	d.mu.Lock()
+	d.given = max(d.given, sequence)
+	n := 0
+	for n < len(d.awaited) && d.awaited[n].sequence <= d.given {
+		n++
+	}
+	ids := d.releaseLocked(d.awaited[:n], &d.acked)
+	d.awaited = d.awaited[n:]
+	d.mu.Unlock()
+	d.accept(ids)
+}
+
+// expired releases the packets whose deadline is not after now.
+func (d *Deferral) expired(now time.Time) {
+	d.mu.Lock()
+	n := 0
+	for n < len(d.order) && (d.order[n].gone || !d.order[n].deadline.After(now)) {
+		n++
+	}
+	ids := d.releaseLocked(d.order[:n], &d.late)
+	d.order = d.order[n:]
+	if len(d.awaited) > 2*len(d.waiting) { // receipts for released packets may never arrive
+		d.awaited = slices.DeleteFunc(d.awaited, func(h *packet) bool { return h.gone })
+	}
+	d.mu.Unlock()
+	d.accept(ids)
+}
+
+// releaseLocked marks packets as released, and returns their ids at the gate.
+func (d *Deferral) releaseLocked(some []*packet, count *atomic.Uint64) (ids []uint32) {
+	for _, h := range some {
+		if !h.gone {
+			h.gone = true
+			delete(d.waiting, h.Opening)
+			ids = append(ids, h.ids...)
+			count.Add(1)
+		}
+	}
+	return ids
+}
+
+func (d *Deferral) accept(ids []uint32) {
+	for _, id := range ids {
+		if err := d.gate.Accept(id); err != nil {
+			d.log.Warn("cannot release a deferred packet", "err", err)
+		}
+	}
+}
+
+// watchDeadlines releases packets at their deadlines until ctx ends.
+func (d *Deferral) watchDeadlines(ctx context.Context) {
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-d.wake:
+		case <-timer.C:
+		}
+		d.expired(time.Now())
+		d.mu.Lock()
+		if len(d.order) > 0 {
+			timer.Reset(time.Until(d.order[0].deadline))
+		}
+		d.mu.Unlock()
+	}
+}
+
+// SetTargets makes the gate hold first packets to the services and real servers of
+// s.
+func (d *Deferral) SetTargets(s *kernel.Services) error {
+	targets := map[netip.AddrPort]struct{}{}
+	for t := range s.Targets {
+		if t.Protocol == kernel.TCP || t.FWMark != 0 {
+			targets[t.Dest] = struct{}{}
+		}
+		if t.Protocol == kernel.TCP && t.FWMark == 0 {
+			targets[t.Virtual] = struct{}{}
+		}
+	}
+	return d.gate.SetTargets(targets)
+}
+
+// Counts returns the results so far, or nil if d is nil.
+func (d *Deferral) Counts() *view.DeferCounts {
+	if d == nil {
+		return nil
+	}
+	d.mu.Lock()
+	waiting := len(d.waiting)
+	d.mu.Unlock()
+	return &view.DeferCounts{
+		Held: d.deferred.Load(), Acked: d.acked.Load(), Late: d.late.Load(), Passed: d.passed.Load(),
+		MaxMS: d.max.Milliseconds(), Waiting: waiting, InEffect: d.usable(), Dropped: d.gate.Dropped(),
+	}
+}
+
+// Close closes the gate. Run must have returned.
+func (d *Deferral) Close() error { return d.gate.Close() }

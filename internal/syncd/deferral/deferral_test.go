@@ -1,0 +1,161 @@
+package deferral
+
+import (
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"saru/conntable"
+	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/syncdtest"
+	"saru/ipvs/firstpacket"
+)
+
+const deferTest = 20 * time.Millisecond
+
+// running starts a deferral whose peer is up but sends no receipts.
+func running(t *testing.T) (*Deferral, *syncdtest.Gate) {
+	g := syncdtest.NewGate()
+	d := New(slog.New(slog.DiscardHandler), g, deferTest, func() bool { return true }, func(Opening) bool { return false })
+	syncdtest.Background(t, d)
+	return d, g
+}
+
+func TestDeferTargets(t *testing.T) {
+	g := &syncdtest.Gate{}
+	d := New(slog.New(slog.DiscardHandler), g, deferTest, nil, nil)
+	must(t, d.SetTargets(&kernel.Services{Targets: map[kernel.Target]struct{}{
+		{Virtual: vip, Protocol: 6, Dest: realA}: {},
+		{FWMark: 5, Dest: realB}:                 {},
+		{Virtual: netip.MustParseAddrPort("10.9.0.100:53"), Protocol: 17, Dest: netip.MustParseAddrPort("192.168.6.10:53")}: {},
+	}}))
+	var got []string
+	for t := range g.Targets {
+		got = append(got, t.String())
+	}
+	slices.Sort(got)
+	if want := []string{vip.String(), realA.String(), realB.String()}; !slices.Equal(got, want) {
+		t.Errorf("targets %v, want %v", got, want)
+	}
+}
+
+// deferralBehind is a deferral in which one packet waits of which no peer is
+// told, and so many came and went since.
+func deferralBehind(went int) (d *Deferral, g *syncdtest.Gate, one func()) {
+	g = syncdtest.NewGate()
+	d = New(slog.New(slog.DiscardHandler), g, time.Hour, func() bool { return true }, func(Opening) bool { return false })
+	stuck := tcp(0xffff, synRecv, time.Minute)
+	d.Arrived(firstPacket(0, &stuck))
+	i := 0
+	one = func() {
+		c := tcp(i%0xffff, synRecv, time.Minute)
+		i++
+		d.Arrived(firstPacket(1, &c))
+		d.Announced([]conntable.Record{{Connection: c}}, uint64(i))
+		d.Received(uint64(i))
+	}
+	for range went {
+		one()
+	}
+	return d, g, one
+}
+
+// A receipt looks only at the packets that it lets go, whatever waits or went
+// before.
+func TestOnePacketThatWaitsDoesNotSlowTheOthers(t *testing.T) {
+	const went = 1000
+	d, g, one := deferralBehind(went)
+	if len(d.order) != went+1 || len(d.awaited) != 0 {
+		t.Fatalf("%d packets are in order, %d wait for a receipt", len(d.order), len(d.awaited))
+	}
+	// Whoever looked at them would let them go again.
+	for i, h := range d.order {
+		h.gone, h.sequence, h.ids = false, 1, []uint32{uint32(100 + i)}
+	}
+	clear(g.Accepted)
+	one()
+	d.Received(d.given) // another peer's receipt
+	if len(g.Accepted) != 1 || d.acked.Load() != went+1 {
+		t.Errorf("a receipt for one packet looked at %d", len(g.Accepted))
+	}
+}
+
+// A packet may be told of before it comes, and so wait for an earlier receipt
+// than those that came first.
+func TestReceiptsInAnotherOrderThanPackets(t *testing.T) {
+	g := syncdtest.NewGate()
+	d := New(slog.New(slog.DiscardHandler), g, time.Hour, func() bool { return true }, func(Opening) bool { return false })
+	early, late := tcp(1, synRecv, time.Minute), tcp(3, synRecv, time.Minute)
+	d.Announced([]conntable.Record{{Connection: early}}, 5)
+	d.Arrived(firstPacket(1, &late))
+	d.Announced([]conntable.Record{{Connection: late}}, 6)
+	d.Arrived(firstPacket(2, &early))
+	for _, c := range []struct {
+		receipt  uint64
+		one, two bool
+	}{{4, false, false}, {5, false, true}, {6, true, true}} {
+		d.Received(c.receipt)
+		_, one := g.Accepted[1]
+		if _, two := g.Accepted[2]; one != c.one || two != c.two {
+			t.Errorf("after a receipt for %d: %v and %v were let go, want %v and %v", c.receipt, one, two, c.one, c.two)
+		}
+	}
+}
+
+func BenchmarkDefer(b *testing.B) {
+	for _, went := range []int{0, 10_000} {
+		b.Run(fmt.Sprintf("behind=%d", went), func(b *testing.B) {
+			_, _, one := deferralBehind(went)
+			b.ReportAllocs()
+			for b.Loop() {
+				one()
+			}
+		})
+	}
+}
+
+func TestHeldPacketsAreBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d, g := running(t)
+		start := time.Now()
+		for i := range firstpacket.Waiting + 10 {
+			c := tcp(i, synRecv, time.Minute)
+			d.Arrived(firstPacket(uint32(i), &c))
+		}
+		if c := d.Counts(); c.Waiting != firstpacket.Waiting || c.Passed != 10 {
+			t.Errorf("%+v", c)
+		}
+		time.Sleep(time.Second)
+		if first := g.After(start, 0); first != deferTest || len(g.Accepted) != firstpacket.Waiting+10 || len(d.order) != 0 {
+			t.Errorf("the first after %v, %d let go, %d remembered", first, len(g.Accepted), len(d.order))
+		}
+		for i := range 3 * maxRecent {
+			d.Announced([]conntable.Record{{Connection: tcp(i, synRecv, time.Minute)}}, 1)
+		}
+		if len(d.recent) > maxRecent || len(d.aged) > maxRecent {
+			t.Errorf("%d and %d remembered", len(d.recent), len(d.aged))
+		}
+	})
+}
+
+// Deadlines that pass one after another do not look at all that wait, and
+// receipts that never come leave nothing behind.
+func TestPacketsWithoutReceipts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d, g := running(t)
+		for i := range 500 {
+			c := tcp(i, synRecv, time.Minute)
+			d.Arrived(firstPacket(uint32(i), &c))
+			d.Announced([]conntable.Record{{Connection: c}}, uint64(i+1))
+			time.Sleep(100 * time.Microsecond)
+		}
+		time.Sleep(deferTest)
+		if len(g.Accepted) != 500 || len(d.order) != 0 || len(d.awaited) != 0 || len(d.waiting) != 0 {
+			t.Errorf("%d let go; %d, %d and %d remembered", len(g.Accepted), len(d.order), len(d.awaited), len(d.waiting))
+		}
+	})
+}

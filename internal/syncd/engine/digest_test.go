@@ -1,0 +1,74 @@
+package engine
+
+import (
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"saru/conntable"
+	"saru/syncproto/peer/peertest"
+)
+
+// toldBy puts n connections into the tables of those nodes that heard of them from
+// a director that died since.
+func toldBy(nodes []*node, first, n int) {
+	dead := conntable.NodeIDOf("dead")
+	for i := range n {
+		r := conntable.Record{
+			Connection: tcp(first+i, established, time.Hour), Remaining: time.Hour,
+			Version: conntable.Version{Clock: nodes[0].clock.Now(), Node: dead},
+		}
+		for _, nd := range nodes {
+			nd.table.Apply(&r, 0)
+		}
+	}
+}
+
+// Who lacks part of the table fetches it once, however many have it, and they
+// fetch nothing.
+func TestOnePeerIsEnoughForARepair(t *testing.T) {
+	for _, n := range []int{2, 4, 8, 16} {
+		t.Run(fmt.Sprintf("%d directors", n), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				network := peertest.New(26)
+				const conns, lacking = 1000, 500
+				nodes := synced(t, network, n, conns)
+				toldBy(nodes[1:], conns, lacking)
+				time.Sleep(40 * time.Second)
+				var mended, inVain uint64
+				for i, nd := range nodes {
+					if nd.table.Len() != conns+lacking || !nd.session.Agrees() {
+						t.Errorf("%s: %d connections, want %d; equal to all: %v", nd.node, nd.table.Len(), conns+lacking, nd.session.Agrees())
+					}
+					for _, p := range nd.Status().Peers {
+						if i == 0 {
+							mended += p.Mended
+						} else {
+							inVain += p.Mended
+						}
+					}
+				}
+				if mended < lacking || mended > conns+lacking || inVain > 0 {
+					t.Errorf("%d records were fetched by who lacked %d, and %d by the others, who lacked none", mended, lacking, inVain)
+				}
+			})
+		})
+	}
+}
+
+// What only one has reaches all others, though they are more.
+func TestWhatOnlyOneHasReachesAll(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := peertest.New(27)
+		const conns, alone = 1000, 5
+		nodes := synced(t, network, 4, conns)
+		toldBy(nodes[:1], conns, alone)
+		time.Sleep(30 * time.Second)
+		for _, nd := range nodes {
+			if nd.table.Len() != conns+alone {
+				t.Errorf("%s: %d connections, want %d", nd.node, nd.table.Len(), conns+alone)
+			}
+		}
+	})
+}

@@ -1,0 +1,97 @@
+// Package engine mirrors IPVS connections between directors. It connects the kernel,
+// the mirror (a conntable.Table) and the peers, and answers the control socket's
+// requests. The caller supplies kernel and transport, so the tests run whole clusters
+// in virtual time.
+//
+// The kernel reports a connection, syncd announces it to the peers, and each peer
+// injects it into its own kernel. A local update is a change that happened on this
+// director. A run lasts from one start of syncd to its exit. A found entry was read
+// from the kernel's table instead of being reported.
+//
+// # Files
+//
+// engine.go holds the state, and run.go starts every goroutine.
+//
+//	out_*                 from the kernel to the peers
+//	in_*                  from the peers to the kernel
+//	start_*               the scan of the kernel's table, and joining the peers
+//	audit*, reconcile     compare kernel and mirror: constantly, and after lost events
+//	handover_*            saru's requests while buckets move
+//	legacy*               directors that use the kernel's own sync protocol
+//	http, status          the control socket's answers
+//	version*, owner, ...  rules that all of these share
+//
+// # A connection from kernel to kernel
+//
+// At a * the reader of a queue takes over. The packages peer and
+// kernelsync are in syncproto, and usersync is in ipvs.
+//
+//	a client's packet changes an IPVS entry
+//	  │
+//	the master sync thread reports it       ipvs/tap.go              read
+//	  │                                     kernelsync/decode.go     Decode
+//	  │                                     kernel/switch.go         captured
+//	filter it, give it a version            out_capture.go           Captured, CapturedAll, mergeCaptured
+//	  │
+//	merge it         early refresh: stop    conntable/batch.go       HearAll
+//	  │                                     conntable/table.go       apply
+//	queue it for the peers                  queue/queue.go           OfferAll
+//	  │
+//	* take its newest state                 out_send.go              flush, sendQueued, send
+//	  │
+//	encode, keep for retransmission, seal   peer/session.go          Send, sendOne
+//	  │                                     peer/paths.go            broadcast
+//	  │                                     peer/udp.go              Broadcast
+//	══╪══ UDP, to every peer
+//	  │                                     peer/udp.go              receive
+//	open, note gaps      duplicate: stop    peer/receive.go          receive, onRecords
+//	  │                                     peer/decode.go           records
+//	filter it                               in_merge.go              deliver, mergeAll
+//	  │
+//	merge it             not newer: stop    conntable/batch.go       ApplyAll
+//	  │                                     conntable/table.go       apply
+//	queue it for the kernel                 queue/queue.go           OfferAll
+//	  │
+//	* take its newest state                 in_inject.go             inject, injectSome
+//	  │        unknown real server: wait    services.go              lacksServer
+//	  │                                     in_newserver.go          appendForKernel
+//	inject it, retry on error               in_inject.go             injectOrRetry
+//	  │                                     kernel/switch.go         Inject
+//	  │                                     kernel/tap.go            Inject
+//	send it to the backup sync thread       ipvs/tap.go              Inject
+//	  │                                     ipvs/inject.go           inject, one
+//	the peer's IPVS has the entry
+//
+// The variants change one part each:
+//
+//	the kernel module reports               usersync/listener.go     Run
+//	                                        kernel/module.go         event
+//	                                        out_events.go            Event, mergeEvent
+//	the kernel module injects               kernel/module_inject.go  Inject
+//	                                        usersync/client.go       Create
+//	a template, or a possible conflict      in_merge.go              deliverOne
+//	the network lost a datagram             peer/receive.go          noteRecords, onMissing
+//	the kernel lost a datagram              in_resend.go             requeueLost
+//	the kernel did not report a change      audit.go                 pass
+//	the entry is older than this run        start_scan.go            scanKernel, announceScanned
+//
+// # What must hold
+//
+//   - Every kernel report is a local update, and gets its version here. It is
+//     announced at once on a quiet system, and within flushWindow on a busy one.
+//   - The kernel does not check injected state. So syncd injects only state that is
+//     newer than every local update, and never a local update itself.
+//   - Each direction queues a connection once, however often it changes. So the
+//     table bounds the queues, and they always yield the newest state.
+//   - The kernel is right about connections that are active here, and the mirror
+//     about all others. saru knows the owner (owner.go); without saru, the last
+//     announcer counts as owner.
+//   - The audit repairs differences that outlast an update in flight (audit.go). It
+//     announces unreported changes, and injects lost entries again.
+//   - Peers keep an entry for at least half its timeout, or for as long as it lives
+//     here. syncd announces no more refreshes than that needs (out_refresh.go).
+//   - A connection waits in the mirror until the kernel knows its real server
+//     (services.go). Conflicting templates converge on one real server (in_templates.go).
+//   - Synced means: every connection that the reachable peers held when this node
+//     joined is in the mirror and was given to the kernel.
+package engine

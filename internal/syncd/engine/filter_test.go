@@ -1,0 +1,125 @@
+package engine
+
+import (
+	"net/netip"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"saru/conntable"
+	"saru/internal/ownership"
+	"saru/internal/syncd/filter"
+	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/kernel/kerneltest"
+	"saru/partition"
+	"saru/syncproto/peer/peertest"
+)
+
+// A service that is mirrored no more is left alone, in all kernels.
+func TestFilterThatIsNarrowedDeletesNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := pair(t, 3)
+		mine, theirs := tcp(1, established, 900*time.Second), tcp(2, established, 900*time.Second)
+		a.capture(mine)
+		b.capture(theirs)
+		time.Sleep(time.Second)
+		f, err := filter.Parse(nil, []string{vip.String()})
+		must(t, err)
+		a.SetFilter(f)
+		before := a.kernel.Injections()
+		moved := theirs
+		moved.State = closeWait
+		a.kernel.Serve(moved) // here now, without a word
+		time.Sleep(5 * time.Minute)
+		if e, there := b.kernel.Entry(mine.Key); !there {
+			t.Errorf("the peer's kernel lost a living connection: %+v", e)
+		}
+		if e, _ := a.kernel.Entry(theirs.Key); e.State != closeWait {
+			t.Errorf("the kernel has %+v; want what its packets made of it", e)
+		}
+		if n := a.kernel.Injections() - before; n != 0 {
+			t.Errorf("the kernel was told %d times of a service that is not mirrored", n)
+		}
+		if st := a.Status(); st.Filtered != 2 || st.Audit.Gone != 0 {
+			t.Errorf("%d filtered, %d gone; want the two that were pulled again, and none", st.Filtered, st.Audit.Gone)
+		}
+	})
+}
+
+// What peers told of a service that is mirrored from now on is fetched.
+func TestFilterThatIsWidenedFetches(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := pair(t, 4)
+		none, err := filter.Parse(nil, []string{vip.String()})
+		must(t, err)
+		all, err := filter.Parse(nil, nil)
+		must(t, err)
+		b.SetFilter(none)
+		time.Sleep(time.Second)
+		c := tcp(1, established, 900*time.Second)
+		a.capture(c)
+		time.Sleep(time.Second)
+		if _, there := b.kernel.Entry(c.Key); there {
+			t.Fatal("the kernel was told of a service that is not mirrored")
+		}
+		b.SetFilter(all)
+		time.Sleep(3 * time.Second)
+		if _, there := b.kernel.Entry(c.Key); !there {
+			t.Error("the kernel was not told of what its peer has of a service that is mirrored now")
+		}
+	})
+}
+
+// What is not of a mirrored service is neither told nor taken.
+func TestOnlyFilteredServicesAreMirrored(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := peertest.New(1)
+		f, err := filter.Parse([]string{vip.String()}, nil)
+		must(t, err)
+		a, b := start(t, network, 1, kerneltest.New()), start(t, network, 2, kerneltest.New())
+		a.SetFilter(f)
+		time.Sleep(3 * time.Second)
+		in, out := tcp(1, established, 900*time.Second), tcp(2, established, 900*time.Second)
+		out.Virtual = netip.AddrPortFrom(vip.Addr(), 22)
+		for _, c := range []conntable.Connection{in, out} {
+			a.capture(c)
+			c.Client = netip.AddrPortFrom(c.Client.Addr(), 999)
+			b.capture(c)
+		}
+		time.Sleep(20 * time.Millisecond)
+		if a.kernel.Len() != 1 || b.kernel.Len() != 1 || a.table.Len() != 2 {
+			t.Errorf("a's kernel was told %d, b's %d, a mirrors %d; want 1, 1, 2", a.kernel.Len(), b.kernel.Len(), a.table.Len())
+		}
+		if st := a.Status(); st.Filter != vip.String() || st.Filtered != 2 {
+			t.Errorf("filter %q kept out %d", st.Filter, st.Filtered)
+		}
+		a.SetFilter(nil)
+		a.capture(out)
+		time.Sleep(20 * time.Millisecond)
+		if b.kernel.Len() != 2 {
+			t.Error("without the filter the other service is not told")
+		}
+	})
+}
+
+// Neither capture nor audit mirrors saru's probes or invalidated templates.
+func TestEntriesWithoutAClient(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := pair(t, 1)
+		probe, template := tcp(1, kernel.TCPClose, time.Hour), tcp(2, 0, time.Hour)
+		probe.Client = netip.MustParseAddrPort("192.0.2.2:40000")
+		template.Template, template.Flags = true, template.Flags|conntable.FlagTemplate
+		template.Client = netip.AddrPortFrom(template.Client.Addr(), 0)
+		template.Virtual, template.Dest = netip.AddrPortFrom(vip.Addr(), 65535), netip.AddrPortFrom(template.Dest.Addr(), 65535)
+		told := ownership.NewTold(sharePlan, partition.FullSet(sharePlan.Buckets))
+		told.Probers = []netip.Addr{probe.Client.Addr()}
+		must(t, a.owner.Update(time.Now(), told))
+		for _, c := range []conntable.Connection{probe, template, tcp(3, established, time.Hour)} {
+			a.capture(c)
+		}
+		time.Sleep(time.Minute)
+		if st := a.Status(); b.table.Len() != 1 || st.Filtered+st.Audit.Told != 0 {
+			t.Errorf("the peer has %d entries, want the client's alone; %+v", b.table.Len(), st)
+		}
+	})
+}

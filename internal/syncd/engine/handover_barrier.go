@@ -1,0 +1,87 @@
+package engine
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"saru/internal/identity"
+	"saru/internal/syncd/kernel"
+	"saru/internal/task"
+	"saru/syncproto/peer"
+)
+
+const (
+	// captureLag is how long a report may take from the kernel to the mirror: two of
+	// the heartbeats that push records out of the sync threads, and a flush window.
+	captureLag = 110 * time.Millisecond
+	// captureBeats is how many heartbeats must return to prove, on a busy machine,
+	// that earlier reports have arrived. One may have been in flight; the next
+	// pushes.
+	captureBeats = 2
+)
+
+// CatchUp waits until the local kernel has the connections that the named peer's
+// kernel had at the call, as far as its sync threads report them. Only the peer can
+// see their lag, so CatchUp allows a fixed time for it.
+func (e *Engine) CatchUp(ctx context.Context, peer string) error {
+	if !task.Pause(ctx, captureLag) {
+		return ctx.Err()
+	}
+	if err := e.withDirector(ctx, peer, e.session.CatchUp); err != nil {
+		return err
+	}
+	return e.inKernel(ctx)
+}
+
+// CatchUpBack waits until the connections that the local kernel had at the call are
+// announced, and delivered to the named peer.
+func (e *Engine) CatchUpBack(ctx context.Context, peer string) error {
+	if err := e.capturedAll(ctx); err != nil {
+		return err
+	}
+	if err := e.toPeers.Flushed(ctx); err != nil {
+		return err
+	}
+	return e.withDirector(ctx, peer, e.session.Delivered)
+}
+
+// capturedAll waits until the kernel's pending reports are in the mirror.
+func (e *Engine) capturedAll(ctx context.Context) error {
+	before := e.kernel.Stats()
+	for {
+		if !task.Pause(ctx, captureLag) {
+			return ctx.Err()
+		}
+		now := e.kernel.Stats()
+		// If capture is broken, waiting longer does not help.
+		if now.Source != kernel.SourceDaemon || now.Degraded != "" || now.Beats-before.Beats >= captureBeats {
+			return nil
+		}
+	}
+}
+
+// withDirector calls do for the syncd of the director that saru calls name. If several
+// peers may be that one, it does so for all that are up: a barrier too many does no harm.
+func (e *Engine) withDirector(ctx context.Context, name string, do func(context.Context, string) error) error {
+	var all []string
+	silent := map[string]bool{}
+	for _, p := range e.session.Peers() {
+		all, silent[p.Name] = append(all, p.Name), p.State == "silent"
+	}
+	names := identity.Match(name, all)
+	if len(names) > 1 {
+		names = slices.DeleteFunc(names, func(n string) bool { return silent[n] })
+	}
+	if len(names) == 0 {
+		return fmt.Errorf("barrier with %q: %w", name, peer.ErrUnknownPeer)
+	}
+	g, ctx := errgroup.WithContext(ctx)
+	for _, n := range names {
+		g.Go(func() error { return do(ctx, n) })
+	}
+	return g.Wait()
+}

@@ -1,0 +1,118 @@
+package engine
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"saru/conntable"
+	"saru/internal/ownership"
+	"saru/internal/syncd/kernel"
+	"saru/syncproto/kernelsync"
+)
+
+const (
+	// handshakesAmong bounds the entries scanned for handshakes, because the scan
+	// takes quadratic time. handshakesAtOnce bounds the announcements, so that a SYN
+	// flood does not spread to the peers.
+	handshakesAmong  = 1 << 15
+	handshakesAtOnce = 1 << 12
+	handshakesWithin = 5 * time.Second
+)
+
+var (
+	errLongTable      = fmt.Errorf("the kernel's table has more than %d connections: too many to look for handshakes among them", handshakesAmong)
+	errManyHandshakes = fmt.Errorf("more than %d handshakes are under way: the others are not announced", handshakesAtOnce)
+)
+
+// A handshakes lets concurrent callers share one scan of the kernel's table. All
+// shares of a draining director call at once.
+type handshakes struct {
+	turn      chan struct{} // holds a token while the table is read
+	begun     atomic.Uint64 // scans started
+	announced int           // announced by the last scan that was not cancelled
+	err       error
+	last      uint64 // number of that scan
+}
+
+// AnnounceHandshakes announces the kernel's half-open TCP connections (SYN_RECV), and
+// returns how many. The sync threads never report them; the module does so itself.
+// A bucket's next owner then sends a retransmitted SYN to the same real server, and
+// a slow handshake does not depend on how long the giver lingers. An error says why
+// some were not announced.
+func (e *Engine) AnnounceHandshakes(ctx context.Context) (told int, err error) {
+	if e.kernel.Stats().Source == kernel.SourceModule {
+		return 0, nil
+	}
+	h := &e.halfOpen
+	before := h.begun.Load()
+	select {
+	case h.turn <- struct{}{}:
+		defer func() { <-h.turn }()
+	case <-ctx.Done():
+		return 0, ctx.Err()
+	}
+	if h.last > before { // that scan started after this call
+		return h.announced, h.err
+	}
+	number := h.begun.Add(1)
+	told, err = e.readHandshakes(ctx)
+	if ctx.Err() == nil {
+		h.announced, h.err, h.last = told, err, number
+	}
+	return told, err
+}
+
+func (e *Engine) readHandshakes(ctx context.Context) (told int, err error) {
+	ctx, cancel := context.WithTimeout(ctx, handshakesWithin)
+	defer cancel()
+	var at conntable.Version
+	read := 0
+	_, err = e.readTable(func() error {
+		switch {
+		case read > handshakesAmong:
+			return errLongTable
+		case told >= handshakesAtOnce:
+			return errManyHandshakes
+		}
+		e.clock.Turn()
+		at = e.clock.Next() // reports captured from now on are newer
+		return ctx.Err()
+	}, func(k *kernel.Entry) {
+		read++
+		if k.Protocol == kernelsync.ProtoTCP && k.State == kernel.TCPSynRecv && !k.Synced && e.announces(&k.Connection) && e.announceHandshake(k, at) {
+			told++
+		}
+	})
+	e.handshakes.Add(uint64(told))
+	return told, err
+}
+
+// announceHandshake announces one handshake, unless the mirror has it or another
+// director owns it. The new owner has itself scheduled any SYN that was
+// retransmitted after the move.
+func (e *Engine) announceHandshake(k *kernel.Entry, at conntable.Version) bool {
+	if whose, _ := e.owner.Of(time.Now(), &k.Key); whose == ownership.Elsewhere {
+		return false
+	}
+	var known conntable.Record
+	there := e.table.Lookup(k.Key, &known)
+	again := there && (known.Dest != k.Dest || !known.Deleted && ended(&known.Connection))
+	if there && !known.Deleted && !again {
+		return false
+	}
+	r := conntable.Record{Connection: k.Connection, Version: at, Remaining: k.Remaining}
+	r.Timeout = max(r.Timeout, k.Remaining)
+	// If a kernel has the key with another real server, an inactive record leaves its
+	// entry alone and an active one replaces it (net/netfilter/ipvs/ip_vs_sync.c,
+	// ip_vs_proc_conn). Announce it as inactive, so that the taker's own choice
+	// stays. But if the client has reused its port, the old connection must go: its
+	// real server's reset would end the new one.
+	r.Flags |= conntable.FlagInactive
+	if again {
+		r.Flags &^= conntable.FlagInactive
+	}
+	e.enqueue(e.table.Apply(&r, e.outQueues()))
+	return true
+}

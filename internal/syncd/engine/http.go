@@ -1,0 +1,111 @@
+package engine
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"net/http"
+
+	"saru/conntable"
+	"saru/internal/control"
+	"saru/internal/syncd/view"
+	"saru/syncproto/peer"
+)
+
+// Handler serves the control socket:
+//
+//	GET  /status   Status
+//	GET  /conns    Conn after Conn, one a line; ?proto= ?client= ?virtual= ?dest= ?state= ?owner= ?limit=
+//	GET  /trace    Event after Event, one a line, as they happen; the same filters, ?path=
+//	POST /resync   pulls everything again; Resynced when that is done
+//	POST /barrier  Barrier; answers when it is reached
+//	POST /handshakes  announces half-open connections; Handshakes
+func (e *Engine) Handler() http.Handler {
+	mux := http.NewServeMux()
+	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) { control.JSON(w, e.Status()) })
+	mux.HandleFunc("GET /conns", e.serveConns)
+	mux.HandleFunc("GET /trace", e.serveTrace)
+	mux.HandleFunc("POST /resync", func(w http.ResponseWriter, r *http.Request) {
+		n, err := e.Resync(r.Context())
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusInternalServerError)
+			return
+		}
+		control.JSON(w, view.Resynced{Peers: n, Connections: e.table.Len()})
+	})
+	mux.HandleFunc("POST /barrier", e.serveBarrier)
+	mux.HandleFunc("POST /handshakes", e.serveHandshakes)
+	return mux
+}
+
+func (e *Engine) serveBarrier(w http.ResponseWriter, r *http.Request) {
+	var b view.Barrier
+	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, 4<<10)).Decode(&b); err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	reach := func(ctx context.Context) error { return e.CatchUp(ctx, b.Peer) }
+	if b.Back {
+		reach = func(ctx context.Context) error { return e.CatchUpBack(ctx, b.Peer) }
+	}
+	switch err := reach(r.Context()); {
+	case errors.Is(err, peer.ErrUnknownPeer):
+		http.Error(w, err.Error(), http.StatusNotFound)
+	case err != nil:
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+	default:
+		control.JSON(w, struct{}{})
+	}
+}
+
+func (e *Engine) serveHandshakes(w http.ResponseWriter, r *http.Request) {
+	// Discard the body: net/http notices a client's disconnect only after it is read.
+	_, _ = io.Copy(io.Discard, http.MaxBytesReader(w, r.Body, 4<<10))
+	told, err := e.AnnounceHandshakes(r.Context())
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		return
+	}
+	control.JSON(w, view.Handshakes{Told: told})
+}
+
+func (e *Engine) serveConns(w http.ResponseWriter, r *http.Request) {
+	pick, err := view.ParseQuery(r.URL.Query())
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	limit, err := view.ParseLimit(r.URL.Query().Get("limit"))
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	w.Header().Set("Content-Type", "application/jsonl")
+	bw := bufio.NewWriterSize(w, 64<<10)
+	enc := json.NewEncoder(bw)
+	e.Conns(pick, func(c view.Conn) bool {
+		limit--
+		return enc.Encode(c) == nil && limit != 0
+	})
+	bw.Flush()
+}
+
+func (e *Engine) serveTrace(w http.ResponseWriter, r *http.Request) {
+	e.trace.Serve(w, r, e.self, func() map[conntable.NodeID]string {
+		names := map[conntable.NodeID]string{e.self: e.node, conntable.LegacyNode: "legacy"}
+		for _, p := range e.session.Peers() {
+			names[conntable.NodeIDOf(p.Name)] = p.Name
+		}
+		return names
+	})
+}
+
+// Conns calls yield with each living connection that pick picks, until it
+// returns false.
+func (e *Engine) Conns(pick *view.Picker, yield func(view.Conn) bool) {
+	e.table.Each(func(r *conntable.Record) bool {
+		return r.Deleted || !pick.Matches(r, e.self) || yield(view.ConnOf(r, e.self))
+	})
+}

@@ -1,0 +1,57 @@
+package engine
+
+import (
+	"iter"
+
+	"saru/conntable"
+	"saru/internal/syncd/kernel"
+)
+
+// A connection's real server may change after it was injected. The kernel ignores
+// such a record if it is inactive, as all UDP records are: it takes it for the last
+// update of a replaced connection (net/netfilter/ipvs/ip_vs_sync.c,
+// ip_vs_proc_conn). So syncd first injects an active copy, which replaces the
+// entry, and then the true state. The mark is kept in the mirror's entry
+// (conntable.Table.NoteMove), so any number of connections may move.
+
+// noteMove marks the entry if a peer's record changed its real server.
+func (e *Engine) noteMove(r *conntable.Record, res *conntable.Result) {
+	if res.Outcome == conntable.Updated && !res.Prev.SameTo && !res.Prev.Deleted && !r.Deleted && moves(&r.Key) {
+		e.table.NoteMove(r.Key)
+	}
+}
+
+// moves reports whether an inactive record of k should replace an entry with
+// another real server. For TCP and SCTP it may really be a late update of the
+// replaced connection, so the audit decides.
+func moves(k *conntable.Key) bool {
+	return !k.Template && k.Protocol != kernel.TCP && k.Protocol != kernel.SCTP
+}
+
+// injectionsOf yields the mirror's key of each connection in conns, and whether it moved.
+// A moved connection is in conns twice.
+func injectionsOf(conns []conntable.Connection) iter.Seq2[conntable.Key, bool] {
+	return func(yield func(conntable.Key, bool) bool) {
+		for i := 0; i < len(conns); i++ {
+			k := kernel.KeyOf(&conns[i])
+			moved := i+1 < len(conns) && kernel.KeyOf(&conns[i+1]) == k
+			if moved {
+				i++
+			}
+			if !yield(k, moved) {
+				return
+			}
+		}
+	}
+}
+
+// appendForKernel appends the one or two records that inject r.
+func appendForKernel(conns []conntable.Connection, r *conntable.Record, moved bool) []conntable.Connection {
+	c := forKernel(r)
+	if moved && c.Flags&conntable.FlagInactive != 0 {
+		first := c
+		first.Flags &^= conntable.FlagInactive
+		conns = append(conns, first)
+	}
+	return append(conns, c)
+}

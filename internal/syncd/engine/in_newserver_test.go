@@ -1,0 +1,168 @@
+package engine
+
+import (
+	"log/slog"
+	"net/netip"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"saru/conntable"
+	"saru/internal/syncd/kernel"
+	"saru/syncproto/peer/peertest"
+)
+
+// datagramPair is pair, of directors that serve datagrams with both real
+// servers; and a flow of them to the first.
+func datagramPair(t *testing.T, seed uint64) (a, b *node, flow conntable.Connection) {
+	t.Helper()
+	a, b = pair(t, seed)
+	for _, n := range []*node{a, b} {
+		n.kernel.Learn(datagramTarget(realA), datagramTarget(realB))
+	}
+	time.Sleep(servicesEvery + time.Second)
+	flow = tcp(1, 0, 300*time.Second)
+	flow.Protocol, flow.Dest, flow.Flags = kernel.UDP, realA, flow.Flags|conntable.FlagInactive
+	return a, b, flow
+}
+
+func datagramTarget(dest netip.AddrPort) kernel.Target {
+	return kernel.Target{Virtual: vip, Protocol: kernel.UDP, Dest: dest}
+}
+
+// A kernel keeps the real server that it has against what it is told of an
+// inactive entry, and each of UDP is inactive.
+func TestAuditTellsOfADatagramFlowsNewServer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b, c := datagramPair(t, 26)
+		a.capture(c)
+		time.Sleep(5 * time.Second)
+		if e, ok := b.kernel.Entry(c.Key); !ok || e.Dest != realA {
+			t.Fatalf("the peer's kernel has %+v, %v", e, ok)
+		}
+		c.Dest = realB
+		a.kernel.Serve(c) // without a word
+		time.Sleep(10 * time.Second)
+		if e, ok := b.kernel.Entry(c.Key); !ok || e.Dest != realB {
+			t.Errorf("the peer's kernel has %+v, %v; want it to send to %v", e, ok, realB)
+		}
+	})
+}
+
+// What came meanwhile is not taken off the kernel's queue with what tells
+// nothing new.
+func TestNewerNewsStaysQueued(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := New(Config{Node: "d1", Keys: testKeys, Transport: peertest.New(1).Node(1), Log: slog.New(slog.DiscardHandler)})
+		c := tcp(1, established, 900*time.Second)
+		e.addFound(&kernel.Entry{Connection: c, Remaining: 900 * time.Second}, 0)
+		clock := conntable.NewClock(7)
+		same := conntable.Record{Connection: c, Version: clock.Next(), Remaining: 900 * time.Second}
+		res := e.table.Apply(&same, conntable.ToKernel)
+		newer := same
+		newer.Version, newer.State = clock.Next(), finWait
+		e.table.Apply(&newer, conntable.ToKernel)
+		if !e.nothingNew(&same, &res) || e.toKernel.Len() != 1 {
+			t.Errorf("%d wait for the kernel, want the newer one", e.toKernel.Len())
+		}
+	})
+}
+
+// So the peers' kernels are told of an active entry first, when the owner's
+// tells of another real server.
+func TestDatagramFlowMoves(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b, c := datagramPair(t, 27)
+		for i, dest := range []netip.AddrPort{realA, realB, realA} {
+			c.Dest = dest
+			a.capture(c)
+			time.Sleep(time.Second)
+			if e, ok := b.kernel.Entry(c.Key); !ok || e.Dest != dest || e.Flags&conntable.FlagInactive == 0 {
+				t.Errorf("the peer's kernel has %+v, %v; want an inactive one to %v", e, ok, dest)
+			}
+			if want := max(1, 2*i+1); b.kernel.Injections() != want {
+				t.Errorf("%d injections, want %d", b.kernel.Injections(), want)
+			}
+		}
+	})
+}
+
+// Also if the kernel does not take it at once, or loses it.
+func TestDatagramFlowMovesWhenTheKernelTakesIt(t *testing.T) {
+	for what, x := range troubles {
+		t.Run(what, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				a, b, c := datagramPair(t, 30)
+				c.Dest = realA
+				a.capture(c)
+				time.Sleep(time.Second)
+				b.kernel.With(x.begin)
+				c.Dest = realB
+				a.capture(c)
+				time.Sleep(500 * time.Millisecond)
+				b.kernel.With(x.end)
+				time.Sleep(lostEvery + injectAgain)
+				if e, ok := b.kernel.Entry(c.Key); !ok || e.Dest != realB || e.Flags&conntable.FlagInactive == 0 {
+					t.Errorf("the peer's kernel has %+v, %v; want an inactive one to %v", e, ok, realB)
+				}
+			})
+		})
+	}
+}
+
+// Also if the peer learns of the new real server later.
+func TestDatagramFlowMovesOnceItsServerIsKnown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b, c := datagramPair(t, 29)
+		b.kernel.Forget(datagramTarget(realB))
+		time.Sleep(servicesEvery + time.Second)
+		for _, c.Dest = range []netip.AddrPort{realA, realB} {
+			a.capture(c)
+			time.Sleep(time.Second)
+		}
+		if e, ok := b.kernel.Entry(c.Key); !ok || e.Dest != realA {
+			t.Errorf("the peer's kernel has %+v, %v; want what it had", e, ok)
+		}
+		b.kernel.Learn(datagramTarget(realB))
+		time.Sleep(servicesEvery + 500*time.Millisecond) // before two passes of the audit
+		if e, ok := b.kernel.Entry(c.Key); !ok || e.Dest != realB || e.Flags&conntable.FlagInactive == 0 {
+			t.Errorf("the peer's kernel has %+v, %v; want an inactive one to %v", e, ok, realB)
+		}
+	})
+}
+
+// However many flows move at once, as after a cut, all of them do.
+func TestManyDatagramFlowsMove(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b, network := twoNodes(t, 56)
+		for _, n := range []*node{a, b} {
+			n.kernel.Learn(datagramTarget(realA), datagramTarget(realB))
+		}
+		time.Sleep(servicesEvery + time.Second)
+		const flows = 20_000
+		flow := func(i int) conntable.Connection {
+			c := tcp(i, 0, 300*time.Second)
+			c.Protocol, c.Flags = kernel.UDP, c.Flags|conntable.FlagInactive
+			return c
+		}
+		for _, dest := range []netip.AddrPort{realA, realB} {
+			for i := range flows {
+				c := flow(i)
+				c.Dest = dest
+				a.capture(c)
+			}
+			time.Sleep(2 * time.Second)
+			network.SetCut(a.net, b.net, dest == realA) // so that b hears of the second server in bulk
+			time.Sleep(2 * time.Second)
+		}
+		old := 0
+		for i := range flows {
+			if e, _ := b.kernel.Entry(flow(i).Key); e.Dest != realB {
+				old++
+			}
+		}
+		if old > 0 {
+			t.Errorf("%d of %d flows would go to the former server", old, flows)
+		}
+	})
+}

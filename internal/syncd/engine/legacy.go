@@ -1,0 +1,144 @@
+package engine
+
+import (
+	"context"
+	"log/slog"
+	"sync/atomic"
+
+	"golang.org/x/sync/errgroup"
+
+	"saru/conntable"
+	"saru/internal/metrics"
+	"saru/internal/syncd/queue"
+	"saru/internal/syncd/settings"
+	"saru/internal/syncd/view"
+	"saru/internal/task"
+	"saru/syncproto/legacy"
+)
+
+// A LegacyLink is the transport to legacy directors (legacy.Link).
+type LegacyLink interface {
+	task.Task
+	Send(conns []conntable.Connection) (int, error)
+	Stats() legacy.Stats
+}
+
+// A Bridge connects the mirror to legacy directors, which use the kernel's own sync
+// protocol. It is a task.
+//
+// Their records go to our kernel and to the peers. They get a version of
+// conntable.LegacyNode, backdated by legacyLag, so they never overwrite newer state of this
+// director or a peer.
+//
+// Local updates go to them at once, and are repeated periodically because their
+// protocol does not repair losses. Each director sends only its own connections.
+// Legacy records are never sent back.
+type Bridge struct {
+	settings.Legacy
+	e     *Engine
+	log   *slog.Logger
+	link  LegacyLink
+	known legacyServices
+	up    chan struct{}
+
+	taken, old, same, stranger, strange, full, served atomic.Uint64
+	refreshed, passes                                 atomic.Uint64
+}
+
+// NewBridge makes e speak with legacy directors. It must be called before e
+// runs. The link delivers to Heard.
+func NewBridge(e *Engine, s settings.Legacy) *Bridge {
+	e.toLegacy = queue.New(e.table, conntable.ToLegacy)
+	b := &Bridge{Legacy: s, e: e, log: e.log, up: make(chan struct{})}
+	e.bridge = b
+	return b
+}
+
+// SetLink sets the transport. Call it before Run.
+func (b *Bridge) SetLink(l LegacyLink) { b.link = l }
+
+// Run receives and sends until ctx ends.
+func (b *Bridge) Run(ctx context.Context) error {
+	f := b.e.scan
+	if !await(ctx, f.first) {
+		return nil
+	}
+	late := !f.read.Load()
+	if late {
+		b.log.Info("legacy sync starts after the kernel's table has been read")
+		close(b.up)
+	}
+	if !await(ctx, f.all) {
+		return nil
+	}
+	g, ctx := errgroup.WithContext(ctx)
+	g.Go(func() error { return b.link.Run(ctx) })
+	g.Go(func() error { return b.send(ctx) })
+	if !late {
+		g.Go(func() error {
+			if await(ctx, b.link.Ready()) {
+				close(b.up)
+			}
+			return nil
+		})
+	}
+	return g.Wait()
+}
+
+// Ready is closed when the link receives. If the startup scan is slow it is closed
+// earlier, because a service manager does not wait for minutes.
+func (b *Bridge) Ready() <-chan struct{} { return b.up }
+
+func (b *Bridge) String() string { return "legacy bridge" }
+
+// legacyDrops calls yield with each drop reason and its count. Reasons that begin
+// with "datagram" count datagrams, the others records.
+func (b *Bridge) legacyDrops(yield func(why string, n uint64)) {
+	st := b.link.Stats()
+	d := &st.Decoded
+	for _, x := range [...]struct {
+		why string
+		n   uint64
+	}{
+		{"syncd", st.Syncd},
+		{"known", b.same.Load()},
+		{"older", b.old.Load()},
+		{"unknown_service", b.stranger.Load()},
+		{"served_here", b.served.Load()},
+		{"unsound", b.strange.Load()},
+		{"full", b.full.Load()},
+		{"flood", st.Flood},
+		{"unsayable", st.Untold},
+		{"record", d.UnknownOption + d.Protocol + d.State + d.OnePacket + d.Template + d.PE},
+		{"datagram_syncid", d.SyncID},
+		{"datagram_malformed", d.Short + d.Size + d.Record + d.Version + d.Type + d.Option},
+		{"datagram_send", st.Failed},
+	} {
+		yield(x.why, x.n)
+	}
+}
+
+// Status returns the present status.
+func (b *Bridge) Status() *view.LegacyStatus {
+	st := b.link.Stats()
+	out := &view.LegacyStatus{
+		Interface: b.Interface, SyncID: b.SyncID, Down: st.Down, Heard: st.Heard, Taken: b.taken.Load(), Told: st.Told,
+		Again: b.refreshed.Load(), Passes: b.passes.Load(), Drops: map[string]uint64{},
+	}
+	b.legacyDrops(func(why string, n uint64) {
+		if n > 0 {
+			out.Drops[why] = n
+		}
+	})
+	return out
+}
+
+func (b *Bridge) scrape(s *metrics.Sink) {
+	if b == nil {
+		return
+	}
+	b.Status().Scrape(s)
+	b.legacyDrops(func(why string, n uint64) {
+		s.Counter("legacy_drops_total", "Legacy records and datagrams dropped, by reason.", n, "reason", why)
+	})
+}

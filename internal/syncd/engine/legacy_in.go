@@ -1,0 +1,169 @@
+package engine
+
+import (
+	"net/netip"
+	"slices"
+	"time"
+
+	"saru/conntable"
+	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/trace"
+)
+
+const (
+	// legacyLag is how old a legacy record may be on arrival.
+	legacyLag = conntable.LegacyLag
+
+	// A legacy director reports a busy connection many times a second. A refresh is
+	// passed on only if it extends the deadline by legacyRefresh, or by half the
+	// timeout.
+	legacyRefresh = 30 * time.Second
+
+	// Legacy directors can send any timeout. Longer ones are cut to these.
+	legacyLongest         = 24 * time.Hour
+	legacyLongestTemplate = 31 * 24 * time.Hour
+)
+
+// legacyTemplateTimeout is the kernel's default for a template that arrives without
+// a timeout (ip_vs_sync.c, ip_vs_proc_conn: 3 * 60 * HZ).
+const legacyTemplateTimeout = 3 * time.Minute
+
+// Receive checks and merges a legacy director's record. It does not retain c.
+func (b *Bridge) Receive(c *conntable.Connection) {
+	r := conntable.Record{Connection: *c}
+	if !legacySound(&r) {
+		b.strange.Add(1)
+		return
+	}
+	kernel.KeyCall(&r.Connection)
+	if !b.e.wants(c) {
+		return
+	}
+	if !b.known.has(b.e.services.Load(), c) {
+		b.stranger.Add(1)
+		return
+	}
+	var have conntable.Record
+	switch found := b.e.table.Lookup(r.Key, &have); {
+	case found && repeats(&have, &r):
+		b.same.Add(1)
+		return
+	case !found && b.e.entries() >= b.e.table.Limit()/10*9:
+		b.full.Add(1) // the last tenth is reserved for authenticated records
+		return
+	}
+	b.merge(&r, &have)
+}
+
+// merge applies r. have is the mirror's previous record of its key, if any.
+func (b *Bridge) merge(r, have *conntable.Record) {
+	if r.Seq != nil {
+		r.Seq = &conntable.SeqPair{In: r.Seq.In, Out: r.Seq.Out}
+	}
+	r.PEData = slices.Clone(r.PEData)
+	r.Version = conntable.Version{Clock: b.e.clock.Next().Clock - uint64(legacyLag/time.Microsecond), Node: conntable.LegacyNode}
+	var old conntable.Record
+	if b.e.contested(r, &old) {
+		b.served.Add(1)
+		return
+	}
+	res := b.e.table.Apply(r, conntable.ToKernel|conntable.ToPeers)
+	if b.e.trace.On() {
+		b.e.trace.Merged(trace.FromLegacy, r, &res)
+	}
+	switch res.Outcome {
+	case conntable.Added, conntable.Updated:
+		b.taken.Add(1)
+	case conntable.Stale, conntable.Same:
+		b.old.Add(1)
+	case conntable.Full:
+		b.full.Add(1)
+	}
+	if r.Template && res.Outcome == conntable.Updated && !have.Deleted && have.Dest != r.Dest && !b.e.servedHere(r) {
+		b.e.replaceTemplate(have.Connection)
+	}
+	if b.e.nothingNew(r, &res) {
+		res.Queued &^= conntable.ToKernel
+	}
+	b.e.enqueue(res)
+}
+
+// legacySound normalises a legacy record's flags and timeout, and reports whether
+// the record is valid.
+func legacySound(r *conntable.Record) bool {
+	r.Flags &= conntable.FlagBackupMask
+	if r.Flags&conntable.FlagFwdMask > conntable.FlagFwdBypass {
+		return false // unknown forwarding method
+	}
+	longest := legacyLongest
+	if r.Template {
+		longest = legacyLongestTemplate
+	}
+	if r.Timeout == 0 {
+		r.Timeout = legacyTimeout(r)
+	}
+	r.Timeout = min(r.Timeout, longest)
+	r.Remaining = r.Timeout
+	return true
+}
+
+// legacyTimeout returns the kernel's default for a record without a timeout.
+func legacyTimeout(r *conntable.Record) time.Duration {
+	if r.Template {
+		return legacyTemplateTimeout
+	}
+	if t := kernel.DefaultTimeout(r.Protocol, r.State); t > 0 {
+		return t
+	}
+	return silentTimeout
+}
+
+// repeats reports whether r only repeats have (see legacyRefresh).
+func repeats(have, r *conntable.Record) bool {
+	return !have.Deleted && have.Version.Node == conntable.LegacyNode && have.Dest == r.Dest && have.State == r.State &&
+		have.Flags&conntable.FlagBackupMask == r.Flags && have.Seq == nil && r.Seq == nil &&
+		have.Remaining > r.Remaining-min(legacyRefresh, r.Remaining/2)
+}
+
+// legacyServices caches the addresses and marks of the local services. Legacy
+// records are not authenticated, so they must not make this director forward to
+// destinations outside its configuration.
+type legacyServices struct {
+	of     *kernel.Services
+	vips   map[netip.Addr]struct{}
+	dests  map[netip.Addr]struct{}
+	fwmark map[uint32]struct{}
+}
+
+// has reports whether c's service and real server are configured here. Ports are
+// not compared, because FTP data connections and templates do not have the
+// service's port.
+func (k *legacyServices) has(now *kernel.Services, c *conntable.Connection) bool {
+	if now == nil {
+		return false
+	}
+	if now != k.of {
+		k.read(now)
+	}
+	if _, ok := k.dests[c.Dest.Addr()]; !ok {
+		return false
+	}
+	if _, ok := k.vips[c.Virtual.Addr()]; ok {
+		return true
+	}
+	mark := kernel.MarkOf(c)
+	_, ok := k.fwmark[mark]
+	return ok && mark != 0
+}
+
+func (k *legacyServices) read(now *kernel.Services) {
+	*k = legacyServices{now, map[netip.Addr]struct{}{}, map[netip.Addr]struct{}{}, map[uint32]struct{}{}}
+	for t := range now.Targets {
+		k.dests[t.Dest.Addr()] = struct{}{}
+		if t.FWMark != 0 {
+			k.fwmark[t.FWMark] = struct{}{}
+		} else {
+			k.vips[t.Virtual.Addr()] = struct{}{}
+		}
+	}
+}

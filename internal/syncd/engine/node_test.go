@@ -1,0 +1,106 @@
+package engine
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"testing"
+	"time"
+
+	"saru/conntable"
+	"saru/internal/seal"
+	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/kernel/kerneltest"
+	"saru/internal/syncd/syncdtest"
+	"saru/ipvs/usersync"
+	"saru/syncproto/peer"
+	"saru/syncproto/peer/peertest"
+)
+
+const (
+	established = 1
+	finWait     = 4
+	closeWait   = 7
+)
+
+const synRecv = 3
+
+// A node is one engine of a test.
+type node struct {
+	*Engine
+	kernel *kerneltest.Kernel
+	net    *peertest.Node
+	stop   func()
+}
+
+func start(t *testing.T, network *peertest.Network, i int, k *kerneltest.Kernel) *node {
+	t.Helper()
+	return startWith(t, network, i, k, testKeys)
+}
+
+func startWith(t *testing.T, network *peertest.Network, i int, k *kerneltest.Kernel, keys *seal.Keyring) *node {
+	t.Helper()
+	nd := network.Node(i)
+	n := startOn(t, nd, i, k, keys)
+	n.net = nd
+	return n
+}
+
+// startOn starts an engine over any transport, with any kernel that has a
+// Kernel in it.
+func startOn(t *testing.T, tr peer.Transport, i int, k kernel.Kernel, keys *seal.Keyring) *node {
+	t.Helper()
+	n := &node{}
+	switch k := k.(type) {
+	case *kerneltest.Kernel:
+		n.kernel = k
+	case *orderKernel:
+		n.kernel = k.Kernel
+	}
+	n.Engine = New(Config{Node: fmt.Sprintf("d%d", i), Keys: keys, Transport: tr, Log: slog.New(slog.DiscardHandler)})
+	n.SetKernel(k)
+	n.audit = newAudit(n.Engine, func() time.Duration { return 0 }) // no real time in virtual time
+	n.stop = syncdtest.Background(t, n)
+	return n
+}
+
+// capture is a client's packet, of which the kernel tells.
+func (n *node) capture(c conntable.Connection) {
+	n.kernel.Serve(c)
+	n.Captured(&c)
+}
+
+// event is what the module tells of c now.
+func (n *node) event(kind usersync.Kind, c conntable.Connection) *usersync.Record {
+	return &usersync.Record{
+		Connection: c, Kind: kind, Stamp: n.mono.now(), Cookie: 1, Packets: 1, Remaining: c.Timeout, Bound: true,
+	}
+}
+
+func (n *node) report(kind usersync.Kind, c conntable.Connection) { n.Event(n.event(kind, c)) }
+
+func twoNodes(t *testing.T, seed uint64) (a, b *node, network *peertest.Network) {
+	t.Helper()
+	network = peertest.New(seed)
+	a, b = start(t, network, 1, kerneltest.New()), start(t, network, 2, kerneltest.New())
+	time.Sleep(3 * time.Second)
+	return a, b, network
+}
+
+// peerOf is what n knows of the peer called name.
+func (n *node) peerOf(t *testing.T, name string) (p peer.PeerStatus) {
+	t.Helper()
+	for _, p := range n.Status().Peers {
+		if p.Name == name {
+			return p
+		}
+	}
+	t.Fatalf("%s does not know %s", n.node, name)
+	return p
+}
+
+// troubles are the ways in which an injection fails.
+var troubles = map[string]struct{ begin, end func(k *kerneltest.Kernel) }{
+	"lost":      {func(k *kerneltest.Kernel) { k.Lose = 1000 }, func(k *kerneltest.Kernel) { k.Lose = 0; k.LostDatagrams.Add(1) }},
+	"not taken": {func(k *kerneltest.Kernel) { k.Fail = errors.New("stuck") }, func(k *kerneltest.Kernel) { k.Fail = nil }},
+}

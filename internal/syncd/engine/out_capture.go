@@ -1,0 +1,106 @@
+package engine
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"saru/conntable"
+	"saru/internal/syncd/kernel"
+	"saru/syncproto/kernelsync"
+)
+
+// silentTimeout is used for entries that the kernel reports without a timeout (sync
+// version 0).
+const silentTimeout = time.Minute
+
+// captureChunk is how many captured records are merged at once: one full kernel
+// sync datagram.
+const captureChunk = kernelsync.MaxRecords
+
+// A capture holds the buffers for merging captured records.
+type capture struct {
+	mu    sync.Mutex
+	recs  []conntable.Record
+	batch conntable.Batch
+}
+
+// Captured merges a connection that the kernel reported. It does not retain c.
+func (e *Engine) Captured(c *conntable.Connection) {
+	one := [1]conntable.Connection{*c}
+	e.CapturedAll(one[:])
+}
+
+// CapturedAll merges connections that the kernel reported, such as those of one
+// datagram. It does not retain conns.
+//
+// The kernel reports a connection when a client's packet passes through it here,
+// never because of an injection. So every report is a local update. If the entry
+// has the sync flag, this director has taken the connection over.
+func (e *Engine) CapturedAll(conns []conntable.Connection) {
+	e.captured.Add(uint64(len(conns)))
+	c := &e.capture
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for len(conns) > 0 {
+		n := min(len(conns), captureChunk)
+		c.recs = slices.Grow(c.recs[:0], n)
+		v := e.clock.Shared()
+		for i := range conns[:n] {
+			if e.announces(&conns[i]) {
+				c.recs = c.recs[:len(c.recs)+1]
+				recordOf(&conns[i], v, &c.recs[len(c.recs)-1])
+			}
+		}
+		e.mergeCaptured(c)
+		conns = conns[n:]
+	}
+}
+
+// recordOf fills r with a deep copy of the kernel's report c, at version v.
+func recordOf(c *conntable.Connection, v conntable.Version, r *conntable.Record) {
+	r.Connection, r.Version, r.Remaining, r.Deleted = *c, v, c.Timeout, false
+	r.Flags &= conntable.FlagBackupMask
+	if r.Seq != nil {
+		r.Seq = &conntable.SeqPair{In: c.Seq.In, Out: c.Seq.Out}
+	}
+	r.PEData = slices.Clone(c.PEData)
+	kernel.KeyCall(&r.Connection)
+	if r.Timeout <= 0 {
+		r.Timeout, r.Remaining = silentTimeout, silentTimeout
+	}
+}
+
+// mergeCaptured merges c's records as local updates, and queues them for the peers.
+func (e *Engine) mergeCaptured(c *capture) {
+	results := e.table.HearAll(&c.batch, c.recs, e.outQueues(), suppressFrom(e.entries()))
+	for i := range results {
+		switch res := &results[i]; res.Outcome {
+		case conntable.Same, conntable.Stale:
+			e.mergeLocal(&c.recs[i])
+			continue
+		case conntable.Full:
+			e.shed.Add(1)
+		}
+		e.merged(&c.recs[i], &results[i])
+	}
+	e.toPeers.OfferAll(results)
+	if e.toLegacy != nil {
+		e.toLegacy.PushAll(results)
+	}
+}
+
+// mergeLocal merges a local update and queues it for the peers.
+func (e *Engine) mergeLocal(r *conntable.Record) {
+	res := e.table.Apply(r, e.outQueues())
+	if res.Outcome == conntable.Same || res.Outcome == conntable.Stale {
+		// The shared version is not newer than the entry's, so take a fresh one.
+		r.Version = e.clock.Next()
+		res = e.table.Apply(r, e.outQueues())
+	}
+	e.merged(r, &res)
+	e.enqueue(res)
+}
+
+// Has reports whether the mirror knows the connection, alive or deleted.
+func (e *Engine) Has(k conntable.Key) bool { return e.table.Lookup(k, new(conntable.Record)) }

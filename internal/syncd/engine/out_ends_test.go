@@ -1,0 +1,237 @@
+package engine
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"saru/conntable"
+	"saru/internal/syncd/kernel/kerneltest"
+	"saru/syncproto/peer/peertest"
+)
+
+// A director that did not hear that a connection ended does not bring it back, and
+// forgets it, too.
+func TestWhatEndedStaysSo(t *testing.T) {
+	for name, tc := range map[string]struct {
+		directors int
+		restart   bool // of its syncd; else it was cut off
+		away      time.Duration
+		witness   string // who saw the end: "is away" when it returns, or "restarted" before or after the end
+	}{
+		"its syncd was away for a while":                        {2, true, 200 * time.Second, ""},
+		"its syncd was away for long":                           {2, true, 12 * time.Minute, ""},
+		"it was cut off":                                        {2, false, 200 * time.Second, ""},
+		"it was cut off for long":                               {2, false, 12 * time.Minute, ""},
+		"it was cut off, of four":                               {4, false, 200 * time.Second, ""},
+		"its syncd was away, one of four":                       {4, true, 200 * time.Second, ""},
+		"it was cut off, and who saw the end is away":           {4, false, 200 * time.Second, "is away"},
+		"it was cut off, and who saw the end restarted":         {4, false, 200 * time.Second, "restarted after"},
+		"its syncd was away, and who saw the end restarted":     {4, true, 200 * time.Second, "restarted after"},
+		"it was cut off, and who saw the end had restarted":     {2, false, 200 * time.Second, "restarted before"},
+		"its syncd was away, and who saw the end had restarted": {2, true, 200 * time.Second, "restarted before"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				network := peertest.New(63)
+				nodes := synced(t, network, tc.directors, 0)
+				b, others := nodes[0], nodes[1:]
+				c := tcp(2, established, 900*time.Second)
+				b.capture(c)
+				time.Sleep(time.Second)
+				for _, n := range others {
+					network.SetCut(n.net, b.net, true)
+				}
+				if tc.restart {
+					b.stop()
+				}
+				restart := func(when string) {
+					if tc.witness == when {
+						others[0].stop()
+						others[0] = start(t, network, 2, others[0].kernel)
+						time.Sleep(10 * time.Second)
+					}
+				}
+				restart("restarted before")
+				ended := c
+				closes(&ended)
+				others[0].capture(ended)
+				time.Sleep(tc.away)
+				restart("restarted after")
+				if tc.restart {
+					b = start(t, network, 1, b.kernel)
+				}
+				if tc.witness == "is away" {
+					others[0].stop()
+					others = others[1:]
+					time.Sleep(2 * time.Second)
+				}
+				for _, n := range others {
+					if n.table.Len() != 0 {
+						t.Fatalf("%s has %d connections, want none", n.node, n.table.Len())
+					}
+					network.SetCut(n.net, b.net, false)
+				}
+				time.Sleep(20 * time.Second)
+				for _, n := range append(others, b) {
+					if e, ok := n.kernel.Entry(c.Key); ok {
+						t.Errorf("%s: the kernel has it in state %d for %v", n.node, e.State, time.Until(e.Until))
+					}
+				}
+			})
+		})
+	}
+}
+
+// However many directors know that connections ended, who brings them back is told
+// once.
+func TestEndsAreToldOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const directors, conns = 6, 500
+		network := peertest.New(67)
+		nodes := synced(t, network, directors, conns)
+		b, others := nodes[0], nodes[1:]
+		b.stop()
+		for i := range conns {
+			c := tcp(i, established, 900*time.Second)
+			b.kernel.Serve(c)
+			closes(&c)
+			others[i%len(others)].capture(c)
+		}
+		time.Sleep(200 * time.Second)
+		var before, after uint64
+		sent := func() (n uint64) {
+			for _, nd := range others {
+				_, records := nd.session.Sent()
+				n += records
+			}
+			return n
+		}
+		before = sent()
+		b = start(t, network, 1, b.kernel)
+		time.Sleep(20 * time.Second)
+		if after = sent(); after-before > conns*3/2 {
+			t.Errorf("%d records were sent of %d ends", after-before, conns)
+		}
+		for _, n := range nodes[1:] {
+			if n.table.Len() != 0 {
+				t.Errorf("%s: %d connections are back", n.node, n.table.Len())
+			}
+		}
+		if b.table.Len() != 0 {
+			t.Errorf("%d are left where they came from", b.table.Len())
+		}
+	})
+}
+
+// A connection that another director serves on, or that uses the port again, is no
+// old one.
+func TestEndSparesWhatLives(t *testing.T) {
+	for name, restart := range map[string]bool{"its syncd was away": true, "it was cut off": false} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				a, b, network := twoNodes(t, 65)
+				c := tcp(2, established, 900*time.Second)
+				b.capture(c)
+				time.Sleep(time.Second)
+				network.SetCut(a.net, b.net, true)
+				if restart {
+					b.stop()
+				}
+				ended := c
+				closes(&ended)
+				a.capture(ended)
+				time.Sleep(150 * time.Second)
+				c.Dest = realB
+				if restart {
+					b.kernel.Serve(c)
+				} else {
+					b.capture(c)
+				}
+				time.Sleep(50 * time.Second)
+				if restart {
+					b = start(t, network, 2, b.kernel)
+				}
+				network.SetCut(a.net, b.net, false)
+				time.Sleep(20 * time.Second)
+				for _, n := range []*node{a, b} {
+					if e, ok := n.kernel.Entry(c.Key); !ok || e.Dest != realB {
+						t.Errorf("%s: the kernel has %+v, %v; want the connection to %v", n.node, e, ok, realB)
+					}
+				}
+				var r conntable.Record
+				if !a.table.Lookup(c.Key, &r) || r.Deleted {
+					t.Errorf("the peer's mirror has %+v", r)
+				}
+			})
+		})
+	}
+}
+
+// On a machine that was suspended, for however long, kernel and mirror have all
+// connections as they were. It brings none back that ended meanwhile.
+func TestSuspendedBringsNothingBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b, network := twoNodes(t, 66)
+		c := tcp(2, established, 900*time.Second)
+		b.capture(c)
+		time.Sleep(time.Second)
+		var had conntable.Record
+		b.table.Lookup(c.Key, &had)
+		network.SetCut(a.net, b.net, true)
+		ended := c
+		closes(&ended)
+		a.capture(ended)
+		time.Sleep(time.Hour)
+		b.table.Apply(&had, 0)
+		b.kernel.Serve(c)
+		synctest.Wait()
+		b.sleep.Read = func(clock int32) time.Duration {
+			if clock == unix.CLOCK_BOOTTIME {
+				return 10000 * time.Hour // much more than this machine slept
+			}
+			return 0
+		}
+		time.Sleep(refreshStep)
+		network.SetCut(a.net, b.net, false)
+		time.Sleep(10 * auditEvery)
+		if e, ok := a.kernel.Entry(c.Key); ok {
+			t.Errorf("the peer's kernel has it again, in state %d for %v", e.State, time.Until(e.Until))
+		}
+		if b.table.Len() != 0 {
+			t.Error("its mirror still has it")
+		}
+	})
+}
+
+// After the machine was suspended the audit still mends what its kernel lost of peers'
+// connections.
+func TestAuditMendsAfterASuspension(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := pair(t, 73)
+		c := tcp(2, established, 900*time.Second)
+		a.capture(c)
+		time.Sleep(30 * time.Second)
+		b.sleep.Read = func(clock int32) time.Duration {
+			var now unix.Timespec
+			must(t, unix.ClockGettime(clock, &now))
+			if clock == unix.CLOCK_BOOTTIME {
+				return time.Duration(now.Nano()) + 10*time.Second
+			}
+			return time.Duration(now.Nano())
+		}
+		time.Sleep(time.Second)
+		if b.woke.Load() == nil {
+			t.Fatal("it was not suspended, so this test shows nothing")
+		}
+		b.kernel.With(func(k *kerneltest.Kernel) { k.Lose = 1 })
+		closes(&c)
+		a.capture(c)
+		time.Sleep(3 * auditEvery)
+		if e, ok := b.kernel.Entry(c.Key); !ok || e.State != finWait {
+			t.Errorf("the kernel has %+v, %v; want the closed connection", e, ok)
+		}
+	})
+}

@@ -1,0 +1,100 @@
+package engine
+
+import (
+	"slices"
+	"time"
+
+	"saru/conntable"
+	"saru/internal/syncd/kernel"
+	"saru/ipvs"
+	"saru/ipvs/usersync"
+)
+
+// expiringAnyway is the remaining time up to which an expiry is not announced: the
+// peers' entries are about to expire too.
+const expiringAnyway = 2 * time.Second
+
+// Event merges an event from the module. It does not retain k. The module reports
+// local packets and expiries, never injections, so every event is a local update.
+func (e *Engine) Event(k *usersync.Record) {
+	if ipvs.IsBeat(&k.Connection) {
+		return // of a tap that is being closed
+	}
+	e.captured.Add(1)
+	kernel.KeyCall(&k.Connection)
+	switch {
+	case !e.announces(&k.Connection):
+	case k.Kind == usersync.KindExpired:
+		e.mergeExpiry(k)
+	default:
+		e.mergeEvent(k, e.versionAt(k.Stamp))
+	}
+}
+
+// mergeEvent merges k as a local update with version v.
+func (e *Engine) mergeEvent(k *usersync.Record, v conntable.Version) {
+	r := conntable.Record{Connection: k.Connection, Version: v, Remaining: k.Remaining, Cookie: cookieOf(k)}
+	r.Flags &= conntable.FlagBackupMask
+	if k.Seq != nil {
+		r.Seq = &conntable.SeqPair{In: k.Seq.In, Out: k.Seq.Out}
+	}
+	r.PEData = slices.Clone(k.PEData)
+	least := time.Duration(0)
+	if k.Kind == usersync.KindUpdate {
+		least = suppressFrom(e.entries())
+	}
+	// Of two events in the same microsecond, the later arrival wins.
+	for range 4 {
+		res := e.table.Hear(&r, e.outQueues(), least)
+		e.merged(&r, &res)
+		e.enqueue(res)
+		if res.Outcome != conntable.Same {
+			return
+		}
+		r.Version.Clock++
+	}
+}
+
+// cookieOf shortens the entry's cookie to the 16 bits that the mirror keeps. It
+// never returns 0.
+func cookieOf(k *usersync.Record) uint16 { return max(uint16(k.Cookie), 1) }
+
+// mergeExpiry announces that an entry left the kernel's table before its time, if the
+// mirror has this very entry. A peer may have taken the connection over. Or a
+// client used its port again: then the kernel ends the old entry after it made
+// the new one, which has the same key and often the same real server.
+func (e *Engine) mergeExpiry(k *usersync.Record) {
+	var r conntable.Record
+	if !e.table.Lookup(k.Key, &r) || r.Deleted || !e.passedHere(&r) || r.Dest != k.Dest || r.Remaining <= expiringAnyway {
+		return
+	}
+	if r.Cookie != 0 && r.Cookie != cookieOf(k) || e.versionAt(k.Stamp).Compare(r.Version) < 0 {
+		return
+	}
+	e.announceEnd(&r)
+}
+
+// activeSince returns when the last packet restarted k's timer. Packets must have
+// touched k.
+func activeSince(k *usersync.Record) uint64 {
+	return k.Stamp - min(k.Stamp, uint64(max(0, k.Timeout-k.Remaining)))
+}
+
+// tick is the coarsest resolution of kernel timers (HZ = 100).
+const tick = 10 * time.Millisecond
+
+// Yields reports whether the mirror's state may overwrite the kernel's entry k,
+// which packets have touched. It may if a peer announced the connection after the
+// last local packet. If that packet is newer, yields merges k as a local update.
+func (e *Engine) Yields(k *usersync.Record) bool {
+	var r conntable.Record
+	if !e.table.Lookup(k.Key, &r) || r.Version.Node == e.self {
+		return false
+	}
+	active := e.versionAt(activeSince(k))
+	if active.Clock <= r.Version.Clock+uint64(tick/time.Microsecond) {
+		return true
+	}
+	e.mergeEvent(k, active)
+	return false
+}

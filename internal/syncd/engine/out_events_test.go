@@ -1,0 +1,217 @@
+package engine
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"saru/conntable"
+	"saru/ipvs/usersync"
+	"saru/syncproto/peer/peertest"
+)
+
+func TestModulesEventsReachThePeer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b, _ := twoNodes(t, 101)
+		conn := tcp(1, synRecv, time.Minute)
+		a.report(usersync.KindNew, conn)
+		time.Sleep(time.Millisecond)
+		if got, ok := b.kernel.Get(conn.Key); !ok || got.State != synRecv {
+			t.Fatalf("half-open: %+v, %v", got, ok)
+		}
+		conn.State, conn.Timeout = established, 900*time.Second
+		a.report(usersync.KindState, conn)
+		time.Sleep(10 * time.Millisecond)
+		if got, _ := b.kernel.Get(conn.Key); got.State != established {
+			t.Errorf("established: %+v", got)
+		}
+		a.report(usersync.KindExpired, conn)
+		time.Sleep(10 * time.Millisecond)
+		if _, ok := b.kernel.Get(conn.Key); ok {
+			t.Error("expired before its time here, but the peer's kernel still has it")
+		}
+		if a.kernel.Len() != 0 || a.kernel.Deleted != 0 {
+			t.Error("the own kernel was told its own news")
+		}
+	})
+}
+
+// Two CPUs tell of one connection in two streams.
+func TestStampsOrderTheModulesEvents(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b, _ := twoNodes(t, 102)
+		conn := tcp(1, synRecv, time.Minute)
+		first := a.event(usersync.KindNew, conn)
+		time.Sleep(time.Millisecond)
+		conn.State, conn.Timeout = established, 900*time.Second
+		a.report(usersync.KindState, conn)
+		a.Event(first)
+		time.Sleep(100 * time.Millisecond)
+		if got, _ := b.kernel.Get(conn.Key); got.State != established {
+			t.Errorf("the peer has state %d, want the one with the later stamp", got.State)
+		}
+		// The end of one entry, told after the beginning of the next.
+		end := a.event(usersync.KindExpired, conn)
+		time.Sleep(time.Millisecond)
+		a.report(usersync.KindNew, conn)
+		a.Event(end)
+		time.Sleep(100 * time.Millisecond)
+		if _, ok := b.kernel.Get(conn.Key); !ok {
+			t.Error("the end of the entry before took the next one with it")
+		}
+		// Within a microsecond the order of coming decides.
+		one, two := a.event(usersync.KindState, conn), a.event(usersync.KindState, conn)
+		two.State = finWait
+		a.Event(one)
+		a.Event(two)
+		time.Sleep(100 * time.Millisecond)
+		if got, _ := b.kernel.Get(conn.Key); got.State != finWait {
+			t.Errorf("state %d of two tellings in one microsecond, want the last", got.State)
+		}
+	})
+}
+
+// A client uses its port again: IPVS makes the new entry at once, and ends the
+// old one of the same key at its next tick, after the new one.
+func TestEndOfAnOldEntrySparesTheNewOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b, _ := twoNodes(t, 107)
+		reports := func(cookie uint64, kind usersync.Kind, c conntable.Connection) {
+			r := a.event(kind, c)
+			r.Cookie = cookie
+			a.Event(r)
+		}
+		const old, living = 0x1d72_0003, 0xf282_0004
+		ended := tcp(1, finWait, 120*time.Second)
+		reports(old, usersync.KindState, ended)
+		time.Sleep(time.Second)
+		conn := tcp(1, synRecv, time.Minute)
+		reports(living, usersync.KindNew, conn)
+		time.Sleep(300 * time.Microsecond)
+		conn.State, conn.Timeout = established, 900*time.Second
+		reports(living, usersync.KindState, conn)
+		// So that the states alone do not tell the two apart.
+		ended.State = established
+		time.Sleep(2 * time.Millisecond)
+		reports(old, usersync.KindExpired, ended)
+		time.Sleep(100 * time.Millisecond)
+		if _, ok := b.kernel.Get(conn.Key); !ok {
+			t.Error("the end of the old entry deleted the living connection in the peer's kernel")
+		}
+		// A refresh that the peers need not hear of is of this entry, too.
+		reports(living+1, usersync.KindUpdate, conn)
+		reports(living, usersync.KindExpired, conn)
+		time.Sleep(100 * time.Millisecond)
+		if _, ok := b.kernel.Get(conn.Key); !ok {
+			t.Error("an entry that only a refresh told of was ended by another one's end")
+		}
+		reports(living+1, usersync.KindExpired, conn)
+		time.Sleep(100 * time.Millisecond)
+		if _, ok := b.kernel.Get(conn.Key); ok {
+			t.Error("the peer's kernel still has the connection after its own end")
+		}
+	})
+}
+
+// What was held up here is not newer for it than what a peer told meanwhile.
+func TestDelayedEventsDoNotOutrankThePeer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b, _ := twoNodes(t, 103)
+		conn := tcp(1, established, 900*time.Second)
+		late := a.event(usersync.KindState, conn)
+		time.Sleep(time.Second) // a's daemon is stopped
+		moved := conn
+		moved.State, moved.Timeout = finWait, 120*time.Second
+		b.report(usersync.KindAdopted, moved)
+		time.Sleep(100 * time.Millisecond)
+		a.Event(late)
+		time.Sleep(100 * time.Millisecond)
+		var r conntable.Record
+		if !a.table.Lookup(conn.Key, &r) || r.State != finWait || r.Version.Node != b.self {
+			t.Errorf("a has %+v, want b's", r)
+		}
+		if b.kernel.Len() != 0 {
+			t.Error("b's kernel was told a's older state")
+		}
+	})
+}
+
+func TestExpiryOfAPeersConnectionIsNoNews(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b, _ := twoNodes(t, 104)
+		conn, other := tcp(1, established, 900*time.Second), tcp(2, established, 900*time.Second)
+		a.report(usersync.KindNew, conn)
+		a.report(usersync.KindNew, other)
+		time.Sleep(100 * time.Millisecond)
+		b.report(usersync.KindExpired, conn) // b's copy was evicted
+		// Another real server has the key by now.
+		before := other
+		before.Dest = realB
+		a.report(usersync.KindExpired, before)
+		// In its last second a connection ends everywhere by itself.
+		closing := tcp(3, finWait, 2*time.Second)
+		a.report(usersync.KindState, closing)
+		time.Sleep(1500 * time.Millisecond)
+		a.report(usersync.KindExpired, closing)
+		time.Sleep(100 * time.Millisecond)
+		for _, c := range []conntable.Connection{conn, other} {
+			var r conntable.Record
+			if !a.table.Lookup(c.Key, &r) || r.Deleted {
+				t.Errorf("%v is deleted", c.Client)
+			}
+		}
+		if n := a.table.Tombstones() + b.table.Tombstones(); n != 0 {
+			t.Errorf("%d tombstones", n)
+		}
+	})
+}
+
+// yields is what decides between an entry that packets have touched and a
+// peer's telling.
+func TestNewerPacketKeepsTheKernelsEntry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b, _ := twoNodes(t, 106)
+		conn := tcp(1, established, 900*time.Second)
+		quiet := a.event(usersync.KindNone, conn)
+		time.Sleep(time.Second)
+		b.report(usersync.KindState, conn)
+		time.Sleep(time.Second)
+		// Its last packet came 2 s ago, before what b told.
+		quiet.Stamp, quiet.Remaining = a.mono.now(), conn.Timeout-2*time.Second
+		if !a.Yields(quiet) {
+			t.Error("an entry without a packet since must yield to the peer")
+		}
+		active := a.event(usersync.KindNone, conn)
+		active.State = finWait
+		active.Remaining -= 500 * time.Millisecond
+		if a.Yields(active) {
+			t.Error("an entry with a packet since must not yield")
+		}
+		time.Sleep(100 * time.Millisecond)
+		if got, _ := b.kernel.Get(conn.Key); got.State != finWait {
+			t.Errorf("b's kernel has state %d: the newer one must have been told", got.State)
+		}
+	})
+}
+
+func BenchmarkHeard(b *testing.B) {
+	e := New(Config{Node: "d1", Keys: testKeys, Transport: peertest.New(1).Node(1)})
+	recs := make([]usersync.Record, 4096)
+	for i := range recs {
+		recs[i] = usersync.Record{Connection: tcp(i, established, 900*time.Second), Kind: usersync.KindNew, Remaining: 900 * time.Second}
+	}
+	refs := e.toPeers.Swap(nil)
+	var r conntable.Record
+	b.ReportAllocs()
+	for i := range b.N {
+		rec := &recs[i%len(recs)]
+		rec.Stamp = e.mono.now()
+		e.Event(rec)
+		if i%len(recs) == 0 {
+			refs = e.toPeers.Swap(refs)
+			for _, ref := range refs {
+				e.table.Take(ref, conntable.ToPeers, &r)
+			}
+		}
+	}
+}

@@ -1,0 +1,215 @@
+package engine
+
+import (
+	"context"
+	"log/slog"
+	"net/http"
+	"net/netip"
+	"path/filepath"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"saru/conntable"
+	"saru/internal/control"
+	"saru/internal/ownership"
+	"saru/internal/syncd/kernel"
+	"saru/internal/task"
+	"saru/internal/testnet"
+	"saru/partition"
+	"saru/syncproto/peer/peertest"
+)
+
+var sharePlan = partition.Plan{VIPs: partition.Hosts(vip.Addr()), Buckets: 256, Default: partition.Division{Sense: partition.SrcPort}}
+
+// serves makes saru tell n, until stop, that it serves all buckets or none.
+func (n *node) serves(t *testing.T, all bool) (stop func()) {
+	t.Helper()
+	return n.servesOf(t, sharePlan, all)
+}
+
+func (n *node) servesOf(t *testing.T, plan partition.Plan, all bool) (stop func()) {
+	t.Helper()
+	var set partition.Set
+	if all {
+		set = partition.FullSet(plan.Buckets)
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		for ctx.Err() == nil {
+			if err := n.owner.Update(time.Now(), ownership.NewTold(plan, set)); err != nil {
+				t.Error(err)
+			}
+			task.Pause(ctx, ownerEvery)
+		}
+	}()
+	return func() { cancel(); <-done }
+}
+
+// Whoever serves a connection knows it best, whatever versions say.
+func TestTheOwnerIsRight(t *testing.T) {
+	c := tcp(1, established, 900*time.Second)
+	for name, run := range map[string]func(t *testing.T, a, b *node){
+		// b deletes, with a newer version, what a serves.
+		"a peer deletes": func(t *testing.T, a, b *node) {
+			res := b.table.Delete(c.Key, b.clock.Next(), conntable.ToPeers)
+			b.toPeers.Push(res.Ref)
+			time.Sleep(2 * time.Second)
+			if e, ok := a.kernel.Entry(c.Key); !ok || e.Synced {
+				t.Errorf("the owner's kernel has %+v, %v", e, ok)
+			}
+			if got := a.Status().Ownership; !got.Known || got.Contested != 1 {
+				t.Errorf("%+v", got)
+			}
+			var r conntable.Record
+			if !b.table.Lookup(c.Key, &r) || r.Deleted || r.Version.Node != a.self {
+				t.Errorf("the peer has %+v", r)
+			}
+		},
+		// b tells another state, with a newer version, of what a serves.
+		"a peer tells otherwise": func(t *testing.T, a, b *node) {
+			closed := c
+			closed.State, closed.Timeout = kernel.TCPClose, closedLife
+			before := a.kernel.Injections()
+			b.Captured(&closed)
+			time.Sleep(2 * time.Second)
+			if a.kernel.Injections() != before {
+				t.Error("the owner's kernel was told a state of a connection that it serves")
+			}
+			if e, ok := b.kernel.Entry(c.Key); !ok || e.State != established {
+				t.Errorf("the peer's kernel has %+v, %v", e, ok)
+			}
+		},
+		// b told of it last, but a serves it and its kernel went on silently.
+		"the owner's kernel went on": func(t *testing.T, a, b *node) {
+			b.capture(c)
+			time.Sleep(maxInFlight + time.Second)
+			closed := c
+			closed.State, closed.Timeout = kernel.TCPClose, closedLife
+			a.kernel.Serve(closed)
+			time.Sleep(auditEvery + time.Second)
+			if e, ok := b.kernel.Entry(c.Key); !ok || e.State != kernel.TCPClose {
+				t.Errorf("the peer's kernel has %+v, %v; want it closed", e, ok)
+			}
+		},
+		// a's own connection is b's by now: that a's kernel lost it is no news.
+		"the other's kernel lost it": func(t *testing.T, a, b *node) {
+			b.capture(c)
+			time.Sleep(time.Second)
+			b.kernel.Vanish(c.Key)
+			time.Sleep(5 * auditEvery)
+			var r conntable.Record
+			if !a.table.Lookup(c.Key, &r) || r.Deleted {
+				t.Errorf("the owner's mirror lost it: %+v", r)
+			}
+			if got := b.Status().Audit; got.Gone != 0 {
+				t.Errorf("%+v", got)
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				a, b := pair(t, 41)
+				defer a.serves(t, true)()
+				defer b.serves(t, false)()
+				time.Sleep(ownership.Settle + time.Second)
+				a.capture(c)
+				time.Sleep(2*ownership.Settle + maxInFlight)
+				run(t, a, b)
+			})
+		})
+	}
+}
+
+// Where the clients' network is split and the directors' is not, both serve a
+// connection and each contests what the other tells. They do not answer each other
+// without end, and each kernel keeps what it has.
+func TestTwoOwnersDoNotInsistWithoutEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := pair(t, 52)
+		defer a.serves(t, true)()
+		defer b.serves(t, true)()
+		time.Sleep(2 * ownership.Settle)
+		const n = 50
+		for i := range n {
+			a.capture(tcp(2*i, established, 900*time.Second)) // to realA
+		}
+		time.Sleep(time.Second)
+		for i := range n {
+			c := tcp(2*i, established, 900*time.Second)
+			c.Dest = realB
+			b.capture(c)
+		}
+		_, before := a.session.Sent()
+		time.Sleep(time.Minute)
+		if _, after := a.session.Sent(); after-before > 2*n*uint64(time.Minute/insistEvery) {
+			t.Errorf("%d records in a minute of %d connections", after-before, n)
+		}
+		for node, want := range map[*node]netip.AddrPort{a: realA, b: realB} {
+			if e, ok := node.kernel.Entry(tcp(0, 0, 0).Key); !ok || e.Dest != want {
+				t.Errorf("%s: the kernel has %+v, %v; want its own connection", node.node, e, ok)
+			}
+		}
+	})
+}
+
+// However many connections are contested, a bounded number is insisted on.
+func TestInsistingIsBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var i insisted
+		count := func() (n int) {
+			for j := range 2 * insistMost {
+				if c := tcp(j, established, 0); i.first(&c.Key) {
+					n++
+				}
+			}
+			return n
+		}
+		if got := []int{count(), count()}; got[0] != insistMost || got[1] != 0 {
+			t.Errorf("%d at once; want %d, and no more", got, insistMost)
+		}
+		time.Sleep(insistEvery)
+		if got := count(); got != insistMost {
+			t.Errorf("%d after %v, want %d again", got, insistEvery, insistMost)
+		}
+	})
+}
+
+// syncd asks the saru beside it.
+func TestAskingSaru(t *testing.T) {
+	socket := filepath.Join(t.TempDir(), "saru.sock")
+	var omitted atomic.Int32
+	srv, err := control.Listen("saru", socket, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/ownership" {
+			told, second := ownership.NewTold(sharePlan, partition.FullSet(256)), sharePlan
+			second.VIPs = partition.Hosts(netip.MustParseAddr("10.9.0.101"))
+			told.Others = []ownership.Told{*ownership.NewTold(second, partition.Set{})}
+			told.ID, told.Others[0].ID = "1", "2"
+			told.Omit(r.URL.Query().Get("known"))
+			told.Others[0].Omit(r.URL.Query().Get("known"))
+			if told.Plan.Buckets+told.Others[0].Plan.Buckets == 0 {
+				omitted.Add(1)
+			}
+			control.JSON(w, told)
+		}
+	}))
+	must(t, err)
+	ctx, cancel := context.WithCancel(t.Context())
+	done := make(chan error, 2)
+	go func() { done <- srv.Run(ctx) }()
+	e := New(Config{Node: "d1", Keys: testKeys, Transport: peertest.New(1).Node(1), Log: slog.New(slog.DiscardHandler), Saru: socket})
+	go func() { done <- e.followOwner(ctx) }()
+	testnet.Await(t, "saru was heard", func() bool { return e.owner.Shares(time.Now()) == 2 })
+	// The plans are told once. What is served is believed on all the same.
+	testnet.Await(t, "the plans were not told again", func() bool { return omitted.Load() > 2 })
+	if n := e.owner.Shares(time.Now()); n != 2 {
+		t.Errorf("%d shares are known of 2", n)
+	}
+	cancel()
+	for range 2 {
+		must(t, <-done)
+	}
+}

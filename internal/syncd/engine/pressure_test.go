@@ -1,0 +1,251 @@
+package engine
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"saru/conntable"
+	"saru/internal/syncd/kernel/kerneltest"
+	"saru/internal/syncd/queue"
+	"saru/syncproto/peer/peertest"
+)
+
+// A turnstile lets one through at a time, and nobody while it is shut.
+type turnstile chan struct{}
+
+func newTurnstile() turnstile { g := make(turnstile, 1); g.open(); return g }
+
+func (g turnstile) open() { g <- struct{}{} }
+
+func (g turnstile) shut() { <-g }
+
+// An orderKernel notes in which order it is told, and waits at each batch while
+// it is shut.
+type orderKernel struct {
+	*kerneltest.Kernel
+	gate  turnstile
+	order []conntable.Key
+}
+
+func (k *orderKernel) Inject(conns []conntable.Connection) error {
+	k.gate.shut()
+	defer k.gate.open()
+	for i := range conns {
+		k.order = append(k.order, conns[i].Key)
+	}
+	return k.Kernel.Inject(conns)
+}
+
+// takenBefore returns how many were told before key, since told.
+func (k *orderKernel) takenBefore(key conntable.Key, told int) int {
+	k.gate.shut()
+	defer k.gate.open()
+	for i, at := range k.order[told:] {
+		if at == key {
+			return i
+		}
+	}
+	return -1
+}
+
+func (k *orderKernel) told() int {
+	k.gate.shut()
+	defer k.gate.open()
+	return len(k.order)
+}
+
+const (
+	pressed = 6000
+	long    = 60 * time.Second
+)
+
+// refreshAll tells of all connections, as they are.
+func (n *node) refreshAll() {
+	for i := range pressed {
+		n.capture(tcp(i, established, long))
+	}
+}
+
+// freshAndClosing tells of a connection that is new and of one that closes.
+func (n *node) freshAndClosing() (fresh, closing conntable.Key) {
+	f, c := tcp(pressed, established, long), tcp(pressed-1, finWait, 120*time.Second)
+	n.capture(f)
+	n.capture(c)
+	return f.Key, c.Key
+}
+
+// checkOrder looks at who came first after refreshes of all connections had
+// waited: what is new, and what closes though it waited as a refresh.
+func checkOrder(t *testing.T, k *orderKernel, told int, fresh, closing conntable.Key) {
+	t.Helper()
+	for what, key := range map[string]conntable.Key{"the new connection": fresh, "the closing one": closing} {
+		if n := k.takenBefore(key, told); n < 0 || n > queue.LaterChunk+2*injectChunk {
+			t.Errorf("%s came after %d others of %d", what, n, pressed)
+		}
+	}
+	if n := k.told() - told; n < pressed {
+		t.Errorf("%d were told in the end, want all %d", n, pressed)
+	}
+}
+
+// While a kernel takes nothing, no more waits than there are connections,
+// however often they are told.
+func TestSlowKernel(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		k := &orderKernel{Kernel: kerneltest.New(), gate: newTurnstile()}
+		network := peertest.New(31)
+		a, b := start(t, network, 1, kerneltest.New()), startOn(t, network.Node(2), 2, k, testKeys)
+		time.Sleep(3 * time.Second)
+		a.refreshAll()
+		time.Sleep(time.Second)
+		told := k.told()
+		k.gate.shut()
+		for range 3 {
+			time.Sleep(long/2 + time.Second) // else they are not worth telling
+			a.refreshAll()
+		}
+		fresh, closing := a.freshAndClosing()
+		time.Sleep(time.Second)
+		if n := b.toKernel.Len(); n > 2*pressed {
+			t.Errorf("%d wait for the kernel, of %d connections", n, pressed)
+		}
+		k.gate.open()
+		time.Sleep(time.Second)
+		checkOrder(t, k, told, fresh, closing)
+	})
+}
+
+// A fullLink sends nothing while it is shut.
+type fullLink struct {
+	*peertest.Node
+	gate turnstile
+}
+
+func (l *fullLink) Broadcast(d [][]byte) error {
+	l.gate.shut()
+	defer l.gate.open()
+	return l.Node.Broadcast(d)
+}
+
+func TestFullLink(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		k := &orderKernel{Kernel: kerneltest.New(), gate: newTurnstile()}
+		network := peertest.New(32)
+		link := &fullLink{Node: network.Node(1), gate: newTurnstile()}
+		a := startOn(t, link, 1, kerneltest.New(), testKeys)
+		startOn(t, network.Node(2), 2, k, testKeys)
+		time.Sleep(3 * time.Second)
+		a.refreshAll()
+		time.Sleep(long/2 + time.Second)
+		told := k.told()
+		link.gate.shut()
+		for range 3 {
+			a.refreshAll()
+			time.Sleep(long/2 + time.Second)
+		}
+		fresh, closing := a.freshAndClosing()
+		time.Sleep(time.Second)
+		if n := a.toPeers.Len(); n > 2*pressed {
+			t.Errorf("%d wait for the link, of %d connections", n, pressed)
+		}
+		link.gate.open()
+		time.Sleep(time.Second)
+		checkOrder(t, k, told, fresh, closing)
+	})
+}
+
+// A peer that hears only a part of what it is told holds all in the end, and
+// does not ask for more than it can take for ever.
+func TestSlowPeer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := peertest.New(33)
+		nodes := synced(t, network, 2, 0)
+		network.SetLoss(0.9)
+		for round := range 20 {
+			for i := range pressed {
+				nodes[0].capture(tcp(i, uint16(1+3*(round%2)), long))
+			}
+			time.Sleep(100 * time.Millisecond)
+		}
+		network.SetLoss(0)
+		time.Sleep(30 * time.Second)
+		if n := nodes[1].table.Len(); n != pressed {
+			t.Errorf("%d of %d connections", n, pressed)
+		}
+		// Seconds of it, and a pull takes no time here.
+		if p := nodes[1].Status().Peers[0]; p.Pulled > 6*pressed {
+			t.Errorf("%d records were pulled of a table of %d", p.Pulled, pressed)
+		}
+		for _, n := range nodes {
+			p := n.Status().Peers[0]
+			if p.DigestEqual == nil || !*p.DigestEqual || p.Missing > 0 {
+				t.Errorf("%s: %+v", n.node, p)
+			}
+		}
+	})
+}
+
+// A kernel that takes nothing for a while is not asked for each deletion, however many
+// wait. So the end does not wait for them, and all are done when it takes them again.
+func TestStuckKernelIsLeftAlone(t *testing.T) {
+	const n = 1000
+	for name, tc := range map[string]struct {
+		conn    func(i int) conntable.Connection
+		outdate func(a *node, c conntable.Connection)
+	}{
+		"connections": {
+			func(i int) conntable.Connection { return tcp(2*i, established, 900*time.Second) },
+			func(a *node, c conntable.Connection) {
+				a.kernel.Vanish(c.Key)
+				a.enqueue(a.table.Delete(c.Key, a.clock.Next(), a.outQueues()))
+			},
+		},
+		"templates": {
+			func(i int) conntable.Connection {
+				return template(netip.AddrFrom4([4]byte{10, 2, byte(i >> 8), byte(i)}).String(), realA)
+			},
+			func(a *node, c conntable.Connection) { c.Dest = realB; a.capture(c) },
+		},
+	} {
+		for _, end := range []bool{true, false} {
+			t.Run(fmt.Sprintf("%s, end %v", name, end), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					a, b := pair(t, 74)
+					for i := range n {
+						b.capture(tc.conn(i))
+						a.kernel.Serve(tc.conn(i))
+					}
+					time.Sleep(time.Second)
+					b.kernel.With(func(k *kerneltest.Kernel) { k.Fail, k.Stall = errors.New("stuck"), 200*time.Millisecond })
+					for i := range n {
+						tc.outdate(a, tc.conn(i))
+					}
+					time.Sleep(5 * time.Second)
+					if end {
+						began := time.Now()
+						b.stop()
+						if took := time.Since(began); took > 2*time.Second {
+							t.Errorf("it ended after %v", took)
+						}
+						return
+					}
+					b.kernel.With(func(k *kerneltest.Kernel) { k.Fail = nil })
+					time.Sleep(8 * time.Second)
+					old := 0
+					for i := range n {
+						if e, ok := b.kernel.Entry(tc.conn(i).Key); ok && e.Dest == realA {
+							old++
+						}
+					}
+					if old > 0 {
+						t.Errorf("the kernel has %d of %d that it was to delete", old, n)
+					}
+				})
+			})
+		}
+	}
+}

@@ -1,0 +1,96 @@
+package engine
+
+import (
+	"hash/maphash"
+
+	"saru/conntable"
+	"saru/internal/syncd/kernel"
+	"saru/ipvs"
+	"saru/ipvs/usersync"
+)
+
+// Reconcile repairs mirror and kernel after events may have been lost. The module's
+// listener must already run, so that concurrent changes are not lost too.
+//
+// An entry that packets touched is announced if it is newer than the mirror's. An
+// entry that was only injected yields to the mirror. With mark, the peers'
+// untouched connections are all injected again: entries that the sync threads
+// created do not report their first local packet.
+func (e *Engine) Reconcile(k kernel.Dumper, mark bool) (kernel.Reconciled, error) {
+	var out kernel.Reconciled
+	before := e.versionAt(e.mono.now())
+	seed := maphash.MakeSeed()
+	// Of two keys with one hash the second may be missed, once in 2^64.
+	seen := map[uint64]struct{}{}
+	err := k.Dump(usersync.Filter{}, func(r *usersync.Record) error {
+		if ipvs.IsBeat(&r.Connection) || e.clientless(&r.Connection) || !e.takes(&r.Connection) {
+			return nil
+		}
+		kernel.KeyCall(&r.Connection)
+		seen[maphash.Comparable(seed, r.Key)] = struct{}{}
+		out.Entries++
+		e.compare(r, mark, &out)
+		return nil
+	})
+	if err != nil {
+		return out, err
+	}
+	var missing []conntable.Key
+	e.table.Each(func(r *conntable.Record) bool {
+		_, there := seen[maphash.Comparable(seed, r.Key)]
+		if !there && !r.Deleted && e.takes(&r.Connection) && e.passedHere(r) && r.Version.Compare(before) < 0 {
+			missing = append(missing, r.Key)
+		}
+		return true
+	})
+	return out, e.confirmGone(k, missing, &out)
+}
+
+// confirmGone looks up each missing local connection, and announces its end if the kernel
+// really lacks it.
+func (e *Engine) confirmGone(k kernel.Dumper, missing []conntable.Key, out *kernel.Reconciled) error {
+	var mirrored conntable.Record
+	for _, key := range missing {
+		if !e.table.Lookup(key, &mirrored) {
+			continue
+		}
+		asked := mirrored.Connection
+		asked.Client = kernel.ClientOf(&key)
+		r, there, err := k.Find(&asked)
+		switch {
+		case err != nil:
+			return err
+		case there:
+			kernel.KeyCall(&r.Connection)
+			e.compare(&r, false, out)
+			continue
+		}
+		out.Gone++
+		e.announceEnd(&mirrored)
+	}
+	return nil
+}
+
+// compare reconciles one kernel entry with the mirror.
+func (e *Engine) compare(k *usersync.Record, mark bool, out *kernel.Reconciled) {
+	var m conntable.Record
+	known := e.table.Lookup(k.Key, &m)
+	touched := k.Packets > 0
+	own := known && m.Version.Node == e.self && (touched || e.passedHere(&m))
+	switch {
+	case !known && (touched || k.Flags&conntable.FlagSync == 0), own && missed(k, &m):
+		out.Updates++
+		e.mergeEvent(k, e.lateVersion(m.Version, e.versionAt(k.Stamp).Clock, k.Timeout, k.Remaining))
+	case !known || own:
+	case touched && !e.Yields(k):
+		out.Updates++
+	case mark && !touched || m.Deleted || m.State != k.State || m.Dest != k.Dest:
+		out.Reinjected++
+		e.queueForKernel(&k.Key)
+	}
+}
+
+// missed reports whether k has a change that the mirror's record m lacks.
+func missed(k *usersync.Record, m *conntable.Record) bool {
+	return m.Deleted || m.State != k.State || m.Dest != k.Dest || k.Remaining > m.Remaining+refreshSlack
+}

@@ -1,0 +1,120 @@
+package engine
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"saru/conntable"
+	"saru/internal/syncd/kernel"
+	"saru/ipvs/usersync"
+)
+
+// A fakeTable is a kernel's table to be dumped.
+type fakeTable map[conntable.Key]usersync.Record
+
+func (f fakeTable) Dump(_ usersync.Filter, fn func(*usersync.Record) error) error {
+	for _, r := range f {
+		if err := fn(&r); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (f fakeTable) Find(c *conntable.Connection) (usersync.Record, bool, error) {
+	r, ok := f[c.Key]
+	return r, ok && string(r.PEData) == string(c.PEData), nil
+}
+
+func (f fakeTable) put(r *usersync.Record) { f[r.Key] = *r }
+
+func TestReconcile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b, _ := twoNodes(t, 105)
+		est := func(i int) conntable.Connection { return tcp(i, established, 900*time.Second) }
+		ours, changed, ended, theirs, adopted, stale, missed := est(0), est(2), est(4), est(6), est(8), est(10), est(12)
+		for _, c := range []conntable.Connection{ours, changed, ended} {
+			a.report(usersync.KindNew, c)
+		}
+		for _, c := range []conntable.Connection{theirs, adopted, stale} {
+			b.report(usersync.KindNew, c)
+		}
+		time.Sleep(100 * time.Millisecond)
+		told := b.kernel.Injections()
+
+		// Then a hears nothing for a while.
+		k := fakeTable{}
+		injected := func(c conntable.Connection) {
+			r := a.event(usersync.KindNone, c)
+			r.Packets, r.Flags = 0, r.Flags|conntable.FlagSync
+			k.put(r)
+		}
+		k.put(a.event(usersync.KindNone, ours))
+		injected(theirs)
+		old := stale
+		old.State = synRecv
+		injected(old)
+		time.Sleep(time.Second)
+		changed.State, changed.Timeout = finWait, 120*time.Second
+		adopted.State, adopted.Timeout = finWait, 120*time.Second
+		for _, c := range []conntable.Connection{changed, adopted, missed} {
+			k.put(a.event(usersync.KindNone, c))
+		}
+		time.Sleep(100 * time.Millisecond)
+
+		out, err := a.Reconcile(k, false)
+		must(t, err)
+		if want := (kernel.Reconciled{Entries: 6, Updates: 3, Gone: 1, Reinjected: 1}); out != want {
+			t.Errorf("found %+v, want %+v", out, want)
+		}
+		time.Sleep(100 * time.Millisecond)
+		for _, c := range []conntable.Connection{changed, adopted, missed} {
+			if got, _ := b.kernel.Get(c.Key); got.State != c.State {
+				t.Errorf("b's kernel has %+v, want %+v", got, c)
+			}
+		}
+		if _, there := b.kernel.Get(ended.Key); there {
+			t.Error("b's kernel still has the connection that ended")
+		}
+		if n := b.kernel.Injections() - told; n != 3 {
+			t.Errorf("b's kernel was told %d times, want 3", n)
+		}
+		if got, ok := a.kernel.Get(stale.Key); !ok || got.State != established {
+			t.Errorf("a's kernel was told %+v, %v, want what b told", got, ok)
+		}
+		// All peers' entries once more, to hear of their first packet.
+		if out, err = a.Reconcile(k, true); err != nil || out.Reinjected != 2 || out.Updates != 0 {
+			t.Errorf("marking: %+v, %v", out, err)
+		}
+	})
+}
+
+// A lateTable has entries that came after the dump had passed their place.
+type lateTable struct{ fakeTable }
+
+func (lateTable) Dump(usersync.Filter, func(*usersync.Record) error) error { return nil }
+
+// What a dump missed is looked at again before the peers hear that it is gone,
+// calls too, which the kernel finds by their persistence engine's data only.
+func TestWhatADumpMissedIsNotGone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, _, _ := twoNodes(t, 108)
+		call := template("10.1.0.9", realA)
+		call.PEName, call.PEData = "sip", []byte("call 1")
+		k := lateTable{fakeTable{}}
+		for _, c := range []conntable.Connection{call, tcp(1, established, 900*time.Second)} {
+			r := a.event(usersync.KindNew, c)
+			a.Event(r)
+			k.put(a.event(usersync.KindNone, c))
+		}
+		time.Sleep(time.Second)
+		if out, err := a.Reconcile(k, false); err != nil || out.Gone != 0 || out.Updates != 0 {
+			t.Errorf("%+v, %v", out, err)
+		}
+		clear(k.fakeTable)
+		if out, err := a.Reconcile(k, false); err != nil || out.Gone != 2 {
+			t.Errorf("both are gone now: %+v, %v", out, err)
+		}
+	})
+}

@@ -1,0 +1,112 @@
+package engine
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"saru/conntable"
+	"saru/internal/seal"
+	"saru/internal/syncd/queue"
+	"saru/internal/syncd/settings"
+	"saru/internal/task"
+	"saru/syncproto/peer"
+)
+
+const expireEvery = time.Second
+
+// maxClockSkew is by how much directors' wall clocks may differ
+// (conntable.Table.RefuseLate).
+const maxClockSkew = 12 * time.Hour
+
+// Config configures an Engine. Limit, Saru, StartPeriod and Datagram are optional.
+type Config struct {
+	Node        string
+	Keys        *seal.Keyring
+	Transport   peer.Transport
+	Log         *slog.Logger
+	Limit       int           // of connections mirrored; 0: DefaultLimit
+	Saru        string        // saru's control socket, for ownership; "": none
+	StartPeriod time.Duration // see peer.Config
+	Datagram    int           // see peer.Config
+}
+
+// New returns an Engine. Call SetKernel before Run. The two steps are separate
+// because a Kernel needs the Engine to report to as soon as it is opened.
+func New(cfg Config) *Engine {
+	if cfg.Limit == 0 {
+		cfg.Limit = settings.DefaultLimit
+	}
+	self := conntable.NodeIDOf(cfg.Node)
+	table := conntable.New(cfg.Limit)
+	e := &Engine{
+		log: cfg.Log, node: cfg.Node, saru: cfg.Saru, self: self, clock: conntable.NewClock(self), mono: newMonotonic(),
+		table: table, toPeers: queue.New(table, conntable.ToPeers), toKernel: queue.New(table, conntable.ToKernel),
+		scan: newStartupScan(), up: make(chan struct{}), started: time.Now(), halfOpen: handshakes{turn: make(chan struct{}, 1)},
+	}
+	e.deliveries.New = func() any { return new(delivery) }
+	e.table.RefuseLate(e.clock, maxClockSkew)
+	e.runStart.Store(e.clock.Now())
+	e.audit = newAudit(e, threadCPU)
+	e.session = peer.NewSession(peer.Config{
+		Node: cfg.Node, Keys: cfg.Keys, Clock: e.clock, Transport: cfg.Transport, Log: cfg.Log,
+		StartPeriod: cfg.StartPeriod, Datagram: cfg.Datagram, TellsFound: true,
+		Received: func(sequence uint64) {
+			if e.deferral != nil {
+				e.deferral.Received(sequence)
+			}
+		},
+		Deliver: e.deliver, Ranked: e.table.Ranked, Walk: e.table.Walk, Len: e.table.Len,
+	})
+	return e
+}
+
+// Run mirrors until ctx ends. It first reads the kernel's existing entries, so that
+// peers can pull them (start_scan.go).
+func (e *Engine) Run(ctx context.Context) error {
+	g, ctx := errgroup.WithContext(ctx)
+	g.Go(func() error { return e.scanKernel(ctx) })
+	if !await(ctx, e.scan.first) {
+		return g.Wait()
+	}
+	e.watchServices()
+	g.Go(func() error { return e.session.Run(ctx) })
+	g.Go(func() error { return e.flush(ctx) })
+	g.Go(func() error { return e.inject(ctx) })
+	g.Go(func() error { return e.giveReceipts(ctx) })
+	g.Go(func() error { return e.join(ctx) })
+	g.Go(func() error { return task.Every(ctx, expireEvery, e.expire) })
+	g.Go(func() error { return task.Every(ctx, servicesEvery, e.watchServices) })
+	g.Go(func() error { return task.Every(ctx, templatesEvery, e.replaceTemplates) })
+	g.Go(func() error { return e.audit.run(ctx) })
+	g.Go(func() error { return e.refresh(ctx) })
+	if e.saru != "" {
+		g.Go(func() error { return e.followOwner(ctx) })
+	}
+	g.Go(func() error { return e.makeDigests(ctx) })
+	g.Go(func() error {
+		select {
+		case <-e.session.Ready():
+			close(e.up)
+		case <-ctx.Done():
+		}
+		return nil
+	})
+	return g.Wait()
+}
+
+// Ready is closed when the engine mirrors; it may not be synced yet.
+func (e *Engine) Ready() <-chan struct{} { return e.up }
+
+func (e *Engine) String() string { return "engine" }
+
+// expire drops expired entries. It also renews the shared version, which then is
+// never older than a second, even while flush is blocked.
+func (e *Engine) expire() {
+	e.clock.Turn()
+	e.becomeSure()
+	e.keepEnds()
+	e.expired.Add(uint64(e.table.Expire()))
+}

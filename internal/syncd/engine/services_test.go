@@ -1,0 +1,167 @@
+package engine
+
+import (
+	"fmt"
+	"net/netip"
+	"reflect"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"saru/conntable"
+	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/kernel/kerneltest"
+	"saru/syncproto/peer/peertest"
+)
+
+// Connections that this director told of before a power cut, and whose real
+// server it does not know yet, are not gone.
+func TestHeldOfAnEarlierLifeIsNotGone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := peertest.New(30)
+		a, b := start(t, network, 1, kerneltest.New()), start(t, network, 2, kerneltest.New())
+		time.Sleep(3 * time.Second)
+		c := tcp(3, established, 900*time.Second)
+		b.capture(c)
+		time.Sleep(time.Second)
+		b.stop()
+		target := kernel.Target{Virtual: vip, Protocol: 6, Dest: c.Dest}
+		k := kerneltest.New()
+		k.Forget(target)
+		b = start(t, network, 2, k)
+		time.Sleep((missedOften + 3) * auditEvery)
+		if st := b.Status(); !b.Synced() || st.Connections.Mirror != 1 || st.Audit.Held != 1 {
+			t.Fatalf("%+v %+v, so this test shows nothing", st.Connections, st.Audit)
+		}
+		if found, err := b.Reconcile(fakeTable{}, false); err != nil || found.Gone != 0 {
+			t.Errorf("compared with the module's table: %+v, %v", found, err)
+		}
+		time.Sleep(time.Second)
+		if _, ok := a.kernel.Entry(c.Key); !ok || b.Status().Audit.Gone != 0 {
+			t.Errorf("deleted at the peer: %v, %+v", !ok, b.Status().Audit)
+		}
+		k.Learn(target)
+		time.Sleep(servicesEvery + time.Second)
+		if _, ok := k.Entry(c.Key); !ok {
+			t.Error("not injected when the real server appeared")
+		}
+	})
+}
+
+// A connection whose real server is unknown waits for it.
+func TestHeldUntilTheRealServerAppears(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := pair(t, 26)
+		target := kernel.Target{Virtual: vip, Protocol: 6, Dest: realB}
+		b.kernel.Forget(target)
+		time.Sleep(servicesEvery + time.Second)
+		toA, toB := tcp(2, established, 900*time.Second), tcp(3, established, 900*time.Second)
+		a.capture(toA)
+		a.capture(toB)
+		time.Sleep(12 * time.Second)
+		if _, ok := b.kernel.Entry(toA.Key); !ok {
+			t.Error("the connection to the known real server was not injected")
+		}
+		if _, ok := b.kernel.Entry(toB.Key); ok {
+			t.Error("a connection to an unknown real server was injected")
+		}
+		if st := b.Status(); st.Kernel.HeldBack != 1 || st.Audit.Held != 1 || st.Connections.Mirror != 2 {
+			t.Errorf("%+v %+v", st.Kernel, st.Audit)
+		}
+		before := b.kernel.Injections()
+		b.kernel.Learn(target)
+		time.Sleep(servicesEvery + 100*time.Millisecond)
+		if _, ok := b.kernel.Entry(toB.Key); !ok {
+			t.Error("not injected when the real server appeared")
+		}
+		if got := b.kernel.Injections() - before; got != 1 || b.Status().Kernel.Reinjected != 1 {
+			t.Errorf("told again %d times, counted %d; want 1", got, b.Status().Kernel.Reinjected)
+		}
+	})
+}
+
+// So is what a peer found in its kernel, and never told.
+func TestHeldOfAPeersFoundUntilTheRealServerAppears(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := peertest.New(34)
+		c := tcp(3, established, 900*time.Second)
+		c.Dest = realB
+		ka, kb := kerneltest.New(), kerneltest.New()
+		ka.Found = []conntable.Connection{c}
+		target := kernel.Target{Virtual: vip, Protocol: 6, Dest: realB}
+		kb.Forget(target)
+		start(t, network, 1, ka)
+		start(t, network, 2, kb)
+		time.Sleep(4 * time.Second)
+		if _, ok := kb.Entry(c.Key); ok {
+			t.Fatal("a connection to an unknown real server was injected")
+		}
+		kb.Learn(target)
+		time.Sleep(servicesEvery + 100*time.Millisecond)
+		if _, ok := kb.Entry(c.Key); !ok {
+			t.Error("not injected when the real server appeared")
+		}
+	})
+}
+
+// sharedServers are 20 real servers that each of so many services has, and a
+// connection to each service.
+func sharedServers(services int) (servers, []conntable.Record) {
+	targets := map[kernel.Target]struct{}{}
+	var recs []conntable.Record
+	for i := range services {
+		virtual := netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 9, byte(i >> 8), byte(i)}), 80)
+		for j := range 20 {
+			targets[kernel.Target{Virtual: virtual, Protocol: 6, Dest: netip.AddrPortFrom(netip.AddrFrom4([4]byte{192, 168, 6, byte(j)}), 80)}] = struct{}{}
+		}
+		r := conntable.Record{Connection: tcp(i, established, time.Minute)}
+		r.Virtual, r.Dest = virtual, netip.AddrPortFrom(netip.AddrFrom4([4]byte{192, 168, 6, byte(i % 20)}), 80)
+		recs = append(recs, r)
+	}
+	return serversOf(targets), recs
+}
+
+func TestServersThatManyServicesShare(t *testing.T) {
+	s, recs := sharedServers(2000)
+	for i := range recs {
+		stranger := recs[i]
+		stranger.Virtual = realA
+		if !s.has(&recs[i]) || s.has(&stranger) {
+			t.Fatalf("%v: the wrong answer", recs[i])
+		}
+	}
+	// A real server has no list of its services that a look-up would walk through.
+	if size := reflect.TypeFor[servers]().Elem().Size(); size != 0 {
+		t.Errorf("a look-up finds %d bytes more than the answer", size)
+	}
+}
+
+func TestServersOfAMark(t *testing.T) {
+	s := serversOf(map[kernel.Target]struct{}{
+		{FWMark: 5, Dest: realA}:                 {},
+		{Virtual: vip, Protocol: 6, Dest: realB}: {},
+	})
+	for _, c := range []struct {
+		dest netip.AddrPort
+		mark uint32
+		want bool
+	}{{realA, 5, true}, {realA, 6, false}, {realA, 0, false}, {realB, 0, true}, {realB, 5, true}} {
+		r := conntable.Record{Connection: tcp(1, established, time.Minute)}
+		r.Dest, r.FWMark = c.dest, c.mark
+		if got := s.has(&r); got != c.want {
+			t.Errorf("%v under mark %d: %v, want %v", c.dest, c.mark, got, c.want)
+		}
+	}
+}
+
+func BenchmarkServers(b *testing.B) {
+	for _, n := range []int{1, 50, 500, 2000} {
+		b.Run(fmt.Sprintf("services=%d", n), func(b *testing.B) {
+			s, recs := sharedServers(n)
+			b.ReportAllocs()
+			for i := 0; b.Loop(); i++ {
+				s.has(&recs[i*7%len(recs)])
+			}
+		})
+	}
+}

@@ -1,0 +1,116 @@
+package engine
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"saru/conntable"
+	"saru/internal/ownership"
+	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/kernel/kerneltest"
+)
+
+// A director that lost power gets its connections back from its peers. Its
+// kernel may lack one of them because it was never injected: that does not end
+// the connection.
+func TestReturnedDirectorDeletesNoLivingConnection(t *testing.T) {
+	for name, tc := range map[string]struct {
+		begin, trouble func(*node) // before it returns, and after
+		served         bool        // saru says that it serves the connection
+	}{
+		"the kernel lost it": {
+			begin: func(b *node) { b.kernel.Lose = 1 }, trouble: func(*node) { time.Sleep((missedOften + 3) * auditEvery) },
+		},
+		"the kernel lost it, and the director serves it": {
+			begin: func(b *node) { b.kernel.Lose = 1 }, trouble: func(*node) { time.Sleep((missedOften + 3) * auditEvery) },
+			served: true,
+		},
+		"the module is loaded before it is injected": {
+			begin: func(b *node) { b.kernel.Fail = errors.New("busy") },
+			trouble: func(b *node) {
+				if _, err := b.Reconcile(fakeTable{}, true); err != nil {
+					t.Error(err)
+				}
+				b.kernel.With(func(k *kerneltest.Kernel) { k.Fail = nil })
+			},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				a, b, network := twoNodes(t, 60)
+				c := tcp(2, established, 900*time.Second)
+				b.capture(c)
+				time.Sleep(time.Second)
+				b.stop()
+				b.kernel = kerneltest.New()
+				tc.begin(b)
+				b = start(t, network, 2, b.kernel)
+				if tc.served {
+					defer b.serves(t, true)()
+				}
+				time.Sleep(time.Second)
+				tc.trouble(b)
+				time.Sleep(10 * time.Second)
+				for _, n := range []*node{a, b} {
+					if _, ok := n.kernel.Entry(c.Key); !ok {
+						t.Errorf("%s: the kernel lacks a living connection", n.node)
+					}
+				}
+			})
+		})
+	}
+}
+
+// What ends in the kernel without a report is announced as before, also if the
+// connection is older than the last start of syncd.
+func TestReturnedDirectorAnnouncesWhatEnded(t *testing.T) {
+	for name, powerCut := range map[string]bool{"after a restart of syncd": false, "after a power cut, once a packet came": true} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				a, b, network := twoNodes(t, 61)
+				c := tcp(2, established, 900*time.Second)
+				b.capture(c)
+				time.Sleep(time.Second)
+				b.stop()
+				if powerCut {
+					b.kernel = kerneltest.New()
+				}
+				b = start(t, network, 2, b.kernel)
+				time.Sleep(5 * time.Second)
+				if powerCut {
+					b.capture(c)
+				}
+				time.Sleep(5 * time.Second)
+				b.kernel.Vanish(c.Key)
+				time.Sleep((missedOften + 2) * auditEvery)
+				if e, ok := a.kernel.Entry(c.Key); ok {
+					t.Errorf("the peer's kernel still has %+v", e)
+				}
+			})
+		})
+	}
+}
+
+// A server's reset is seen in the kernel's table alone. It counts although the
+// peers gave the connection back.
+func TestReturnedDirectorSeesAServersReset(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b, network := twoNodes(t, 62)
+		c := tcp(2, established, 900*time.Second)
+		b.capture(c)
+		time.Sleep(time.Second)
+		b.stop()
+		b = start(t, network, 2, kerneltest.New())
+		time.Sleep(2 * ownership.Settle)
+		c.State, c.Timeout, c.Flags = kernel.TCPClose, closedLife, c.Flags|conntable.FlagInactive
+		b.kernel.Serve(c)
+		time.Sleep(auditEvery + time.Second)
+		for _, n := range []*node{a, b} {
+			if e, ok := n.kernel.Entry(c.Key); ok && e.State != kernel.TCPClose {
+				t.Errorf("%s: the kernel has state %d of a closed connection", n.node, e.State)
+			}
+		}
+	})
+}

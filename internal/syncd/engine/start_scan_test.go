@@ -1,0 +1,448 @@
+package engine
+
+import (
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"saru/conntable"
+	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/kernel/kerneltest"
+	"saru/syncproto/peer/peertest"
+)
+
+// A director whose kernel's table takes long to read mirrors meanwhile. It is
+// synced when it has read it all; until then the kernel is told nothing that an
+// earlier life said, which it may know better.
+func TestLongTableIsReadMeanwhile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := peertest.New(6)
+		a, b := start(t, network, 1, kerneltest.New()), start(t, network, 2, kerneltest.New())
+		time.Sleep(3 * time.Second)
+		const n, reads = 60 * 20, 19
+		var kept [n]conntable.Connection
+		for i := range kept {
+			kept[i] = tcp(i, established, 900*time.Second)
+			a.capture(kept[i])
+		}
+		lost := tcp(2*n, established, 900*time.Second)
+		a.capture(lost)
+		time.Sleep(time.Second)
+		a.stop()
+
+		// While a's syncd is away, every other one of its connections closes.
+		k := kerneltest.New()
+		k.Slow = 2 * time.Second
+		for i, c := range kept {
+			if i%2 == 0 {
+				c.State, c.Timeout = finWait, 300*time.Second
+			}
+			k.Found = append(k.Found, c)
+		}
+		only := tcp(2*n+2, established, 900*time.Second)
+		k.Found = append(k.Found, only)
+		a2 := start(t, network, 1, k)
+		time.Sleep(6 * time.Second)
+		mine, theirs := tcp(3*n, established, 900*time.Second), tcp(3*n+2, established, 900*time.Second)
+		a2.capture(mine)
+		b.capture(theirs)
+		time.Sleep(100 * time.Millisecond)
+		if _, told := b.kernel.Get(mine.Key); !told {
+			t.Error("the peer is not told what happens while the table is read")
+		}
+		if _, told := k.Get(theirs.Key); !told {
+			t.Error("the kernel is not told of a peer's connection while the table is read")
+		}
+		if st := a2.Status(); st.Synced || len(st.Warnings) == 0 || !strings.Contains(st.Warnings[0], "still being read") {
+			t.Errorf("synced %v before the table was read; warnings %q", st.Synced, st.Warnings)
+		}
+		time.Sleep((reads + 3) * k.Slow)
+		if !a2.Synced() || len(a2.Status().Warnings) != 0 {
+			t.Fatalf("synced %v after the table was read; warnings %q", a2.Synced(), a2.Status().Warnings)
+		}
+		time.Sleep(5 * time.Second)
+		for i := range kept {
+			want := uint16(established)
+			if i%2 == 0 {
+				want = finWait
+			}
+			if e, there := k.Entry(kept[i].Key); !there || e.State != want {
+				t.Fatalf("the kernel has %+v, %v of connection %d; it had state %d, and knew it best", e.Connection, there, i, want)
+			}
+			if got, _ := b.kernel.Get(kept[i].Key); got.State != want {
+				t.Fatalf("the peer's kernel has state %d of connection %d, want %d", got.State, i, want)
+			}
+		}
+		if _, told := k.Get(lost.Key); !told {
+			t.Error("the kernel is not told of what it lost")
+		}
+		if _, told := b.kernel.Get(only.Key); !told {
+			t.Error("the peer is not told of what only this kernel had")
+		}
+	})
+}
+
+// A long table does not hold up the end.
+func TestEndWhileALongTableIsRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		k := kerneltest.New()
+		k.Slow = time.Second
+		for i := range 60 * 1000 {
+			k.Found = append(k.Found, tcp(i, established, 900*time.Second))
+		}
+		n := start(t, peertest.New(6), 1, k)
+		for _, wait := range []time.Duration{time.Second, 9 * time.Second} {
+			time.Sleep(wait)
+		}
+		end := time.Now()
+		n.stop()
+		if took := time.Since(end); took > 2*time.Second {
+			t.Errorf("it ended after %v", took)
+		}
+	})
+}
+
+// While a director's syncd is away, connections go on, through its own kernel or
+// another director. At its return the newest state wins in both kernels, however
+// long the table takes to read.
+func TestConnectionsGoOnWhileSyncdIsAway(t *testing.T) {
+	for name, tc := range map[string]struct {
+		change func(*conntable.Connection)
+		peer   bool          // another director sees the change
+		told   bool          // this one took the connections over, and told of them, before
+		slow   time.Duration // for a slice of the kernel's table
+		saru   bool
+	}{
+		"ports are used again":                          {change: reused},
+		"ports are used again, with saru":               {change: reused, saru: true},
+		"ports are used again, long table":              {change: reused, slow: 2 * time.Second},
+		"ports are used again after a move":             {change: reused, told: true},
+		"ports are used again after a move, long table": {change: reused, told: true, slow: 2 * time.Second},
+		"connections close":                             {change: closes},
+		"connections close, long table":                 {change: closes, slow: 2 * time.Second},
+		"connections close at the peer":                 {change: closes, peer: true},
+		"connections close at the peer, long table":     {change: closes, peer: true, slow: 2 * time.Second},
+		"ports are used again at the peer, long table":  {change: reused, peer: true, slow: 2 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				a, b, network := twoNodes(t, 64)
+				conns := make([]conntable.Connection, 4*kerneltest.Slice)
+				for i := range conns {
+					conns[i] = tcp(2*i, established, 900*time.Second) // to realA
+					a.capture(conns[i])
+				}
+				time.Sleep(time.Minute)
+				for i := range conns {
+					if tc.told {
+						b.capture(conns[i])
+					}
+				}
+				time.Sleep(10 * time.Second)
+				b.stop()
+				b.kernel.Slow = tc.slow
+				for i := range conns {
+					tc.change(&conns[i])
+					if tc.peer {
+						a.capture(conns[i])
+					} else {
+						b.kernel.Serve(conns[i])
+					}
+				}
+				time.Sleep(time.Second)
+				b = start(t, network, 2, b.kernel)
+				if tc.saru {
+					defer a.serves(t, false)()
+					defer b.serves(t, true)()
+				}
+				time.Sleep(20 * time.Second)
+				for _, n := range []*node{a, b} {
+					for _, c := range conns {
+						if e, ok := n.kernel.Entry(c.Key); !ok || e.Dest != c.Dest || e.State != c.State {
+							t.Fatalf("%s: the kernel has %+v, %v; want %+v", n.node, e, ok, c)
+						}
+					}
+				}
+			})
+		})
+	}
+}
+
+func reused(c *conntable.Connection) { c.Dest = realB }
+
+func closes(c *conntable.Connection) {
+	c.State, c.Timeout, c.Flags = finWait, 120*time.Second, c.Flags|conntable.FlagInactive
+}
+
+// All syncds restart at once, as in an upgrade, and none knows any history. The
+// kernel that saw the last packet of a connection is right, though another one
+// would let it live longer.
+func TestAllSyncdsRestartAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := peertest.New(57)
+		c := tcp(2, established, 900*time.Second)
+		ended := c
+		closes(&ended)
+		ka, kb := kerneltest.New(), kerneltest.New()
+		ka.Table[c.Key] = &kerneltest.Entry{Connection: ended, Until: time.Now().Add(100 * time.Second), Synced: false}
+		kb.Table[c.Key] = &kerneltest.Entry{Connection: c, Until: time.Now().Add(850 * time.Second), Synced: true}
+		a, b := start(t, network, 1, ka), start(t, network, 2, kb)
+		time.Sleep(30 * time.Second)
+		for _, n := range []*node{a, b} {
+			if e, _ := n.kernel.Entry(c.Key); e.State != finWait {
+				t.Errorf("%s: the kernel has state %d for %v, want the closed connection", n.node, e.State, time.Until(e.Until))
+			}
+		}
+	})
+}
+
+// Two syncds start one after the other, and none knows any history. What the second
+// one finds was used since the first one looked, though not just now.
+func TestFoundLaterIsNewer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := peertest.New(58)
+		c := tcp(2, established, 900*time.Second)
+		ended := c
+		closes(&ended)
+		ka, kb := kerneltest.New(), kerneltest.New()
+		ka.Serve(ended)
+		a := start(t, network, 1, ka)
+		time.Sleep(50 * time.Second)
+		kb.Serve(c)
+		time.Sleep(10 * time.Second)
+		b := start(t, network, 2, kb)
+		time.Sleep(10 * time.Second)
+		for _, n := range []*node{a, b} {
+			if e, _ := n.kernel.Entry(c.Key); e.State != established {
+				t.Errorf("%s: the kernel has state %d, want the living connection", n.node, e.State)
+			}
+		}
+	})
+}
+
+// While syncd is away, a client comes here with another connection from its port, and
+// goes back. Its director held back all refreshes since, but has the newer one.
+func TestFoundIsOlderThanHeldBackRefreshes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b, network := twoNodes(t, 68)
+		c := tcp(2, established, 900*time.Second) // to realA
+		a.capture(c)
+		time.Sleep(10 * time.Second)
+		b.stop()
+		other := c
+		other.Dest = realB
+		b.kernel.Serve(other)
+		for range 10 {
+			time.Sleep(10 * time.Second)
+			a.capture(c)
+		}
+		b = start(t, network, 2, b.kernel)
+		time.Sleep(10 * time.Second)
+		for _, n := range []*node{a, b} {
+			if e, ok := n.kernel.Entry(c.Key); !ok || e.Dest != realA {
+				t.Errorf("%s: the kernel has %+v, %v; want the connection to %v", n.node, e, ok, realA)
+			}
+		}
+	})
+}
+
+// While syncd was away, packets kept a connection alive. The peers let it live as long
+// as the kernel does.
+func TestFoundLivesLongerThanWasTold(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, b, network := twoNodes(t, 69)
+		c := tcp(2, established, 900*time.Second)
+		b.capture(c)
+		time.Sleep(time.Second)
+		b.stop()
+		time.Sleep(6 * time.Minute)
+		b.kernel.Serve(c)
+		b = start(t, network, 2, b.kernel)
+		time.Sleep(auditEvery - time.Second) // an audit would find it, too, but of a long table late
+		var r conntable.Record
+		if !b.table.Lookup(c.Key, &r) || r.Remaining < 890*time.Second {
+			t.Errorf("%v remain, want about %v", r.Remaining, c.Timeout)
+		}
+	})
+}
+
+// While syncd was away, a client got another real server from the kernel here, since
+// its former one had failed. That is the later choice.
+func TestTemplateIsReplacedWhileSyncdIsAway(t *testing.T) {
+	for name, tc := range map[string]struct {
+		told bool // by this director, before
+		slow time.Duration
+	}{
+		"a peer's":             {},
+		"a peer's, long table": {slow: 2 * time.Second},
+		"ours":                 {told: true},
+		"ours, long table":     {told: true, slow: 2 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				a, b, network := twoNodes(t, 70)
+				c := template("10.2.0.1", realA)
+				teller := a
+				if tc.told {
+					teller = b
+				}
+				teller.capture(c)
+				for i := range 4 * kerneltest.Slice {
+					b.capture(tcp(i, established, 900*time.Second))
+				}
+				time.Sleep(time.Minute)
+				b.stop()
+				c.Dest = realB
+				b.kernel.Vanish(c.Key)
+				b.kernel.Serve(c)
+				b.kernel.Slow = tc.slow
+				time.Sleep(time.Second)
+				b = start(t, network, 2, b.kernel)
+				time.Sleep(30 * time.Second)
+				for _, n := range []*node{a, b} {
+					if e, ok := n.kernel.Entry(c.Key); !ok || e.Dest != realB {
+						t.Errorf("%s: the kernel has %+v, %v; want a template for %v", n.node, e, ok, realB)
+					}
+				}
+			})
+		})
+	}
+}
+
+// The kernel is told what peers announced while syncd was away as soon as its table is
+// read, and not only when an audit finds it.
+func TestKernelIsToldWhatSyncdMissed(t *testing.T) {
+	for name, tc := range map[string]struct {
+		protocol uint8
+		change   func(*conntable.Connection)
+		slow     time.Duration
+	}{
+		"datagram flows move":             {kernel.UDP, reused, 0},
+		"datagram flows move, long table": {kernel.UDP, reused, 2 * time.Second},
+		"connections close, long table":   {kernel.TCP, closes, 2 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				a, b, network := twoNodes(t, 71)
+				for _, n := range []*node{a, b} {
+					n.kernel.Learn(datagramTarget(realA), datagramTarget(realB))
+				}
+				time.Sleep(servicesEvery + time.Second)
+				conns := make([]conntable.Connection, 4*kerneltest.Slice)
+				for i := range conns {
+					conns[i] = tcp(2*i, established, 300*time.Second) // to realA
+					conns[i].Protocol = tc.protocol
+					if tc.protocol == kernel.UDP {
+						conns[i].State, conns[i].Flags = 0, conns[i].Flags|conntable.FlagInactive
+					}
+					a.capture(conns[i])
+				}
+				time.Sleep(time.Second)
+				b.stop()
+				b.kernel.Slow = tc.slow
+				for i := range conns {
+					tc.change(&conns[i])
+					a.capture(conns[i])
+				}
+				time.Sleep(time.Second)
+				b = start(t, network, 2, b.kernel)
+				time.Sleep(4*tc.slow + time.Second)
+				for _, c := range conns {
+					if e, ok := b.kernel.Entry(c.Key); !ok || e.Dest != c.Dest || e.State != c.State {
+						t.Fatalf("the kernel has %+v, %v; want %+v", e, ok, c)
+					}
+				}
+			})
+		})
+	}
+}
+
+// A client closed its connection at another director, and opened one here from the same
+// port at once, while syncd was away. What the peer announced of the old one does not
+// replace the new one.
+func TestEndOfAnOldConnectionSparesTheFoundOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b, network := twoNodes(t, 72)
+		c := tcp(2, established, 900*time.Second) // to realA
+		a.capture(c)
+		for i := range 4 * kerneltest.Slice {
+			a.capture(tcp(2*i+4, established, 900*time.Second))
+		}
+		time.Sleep(time.Second)
+		b.stop()
+		ended := c
+		closes(&ended)
+		a.capture(ended)
+		time.Sleep(time.Second)
+		c.Dest = realB
+		b.kernel.Serve(c)
+		b.kernel.Slow = 2 * time.Second
+		b = start(t, network, 2, b.kernel)
+		time.Sleep(4*b.kernel.Slow + time.Second)
+		if e, ok := b.kernel.Entry(c.Key); !b.scan.read.Load() || !ok || e.Dest != realB {
+			t.Errorf("the kernel has %+v, %v; want the connection to %v", e, ok, realB)
+		}
+	})
+}
+
+// While syncd was away, a connection went on at another director. The kernel here lets it
+// live as long, also if its table takes long to read.
+func TestKernelIsToldOfALongerLife(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b, network := twoNodes(t, 75)
+		capture := func() {
+			for i := range 4 * kerneltest.Slice {
+				a.capture(tcp(i, established, 120*time.Second))
+			}
+		}
+		capture()
+		time.Sleep(time.Second)
+		b.stop()
+		time.Sleep(80 * time.Second)
+		capture()
+		time.Sleep(time.Second)
+		b.kernel.Slow = 2 * time.Second
+		b = start(t, network, 2, b.kernel)
+		time.Sleep(4*b.kernel.Slow + time.Second)
+		for i := range 4 * kerneltest.Slice {
+			if e, ok := b.kernel.Entry(tcp(i, 0, 0).Key); !ok || time.Until(e.Until) < 100*time.Second {
+				t.Fatalf("the kernel has connection %d: %v, for %v; want 110 s", i, ok, time.Until(e.Until))
+			}
+		}
+	})
+}
+
+// What one run of syncd found in the kernel lives on while the next one starts. The peers
+// let it live as long.
+func TestFoundAgainLivesLonger(t *testing.T) {
+	for name, slow := range map[string]time.Duration{"short table": 0, "long table": 2 * time.Second} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				a, b, network := twoNodes(t, 76)
+				serve := func() {
+					for i := range 4 * kerneltest.Slice {
+						b.kernel.Serve(tcp(i, established, 120*time.Second))
+					}
+				}
+				b.stop()
+				serve()
+				time.Sleep(time.Second)
+				b = start(t, network, 2, b.kernel)
+				time.Sleep(10 * time.Second)
+				b.stop()
+				time.Sleep(70 * time.Second)
+				serve()
+				time.Sleep(5 * time.Second)
+				b.kernel.Slow = slow
+				b = start(t, network, 2, b.kernel)
+				time.Sleep(60 * time.Second)
+				for i := range 4 * kerneltest.Slice {
+					if _, ok := a.kernel.Entry(tcp(i, 0, 0).Key); !ok {
+						t.Fatalf("the peer's kernel let connection %d die", i)
+					}
+				}
+			})
+		})
+	}
+}

@@ -1,0 +1,69 @@
+package engine
+
+import (
+	"log/slog"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
+
+	"saru/internal/metrics"
+	"saru/internal/syncd/kernel/kerneltest"
+	"saru/syncproto/peer/peertest"
+)
+
+// What a full mirror sheds is counted, and people are warned.
+func TestSheddingIsTold(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := New(Config{Node: "d1", Keys: testKeys, Transport: peertest.New(1).Node(1), Log: slog.New(slog.DiscardHandler), Limit: 20})
+		e.SetKernel(kerneltest.New())
+		for i := range 30 {
+			c := tcp(i, established, 900*time.Second)
+			e.Captured(&c)
+		}
+		st := e.Status()
+		if st.Kernel.Shed != 10 || st.Connections.Mirror != 20 {
+			t.Fatalf("%+v %+v", st.Kernel, st.Connections)
+		}
+		var b strings.Builder
+		must(t, st.Print(&b))
+		says := b.String()
+		for _, want := range []string{"  WARNING: the mirror has 20 entries, deleted ones included, and room for 20", "  shed         10 connections, and 0 records of peers"} {
+			if !strings.Contains(says, want) {
+				t.Errorf("status lacks %q:\n%s", want, says)
+			}
+		}
+	})
+}
+
+// FTP through LVS-NAT is conntrack's, with whatever source.
+func TestWhatNoSourceCoversIsTold(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		st := start(t, peertest.New(1), 1, kerneltest.New()).Status()
+		if !slices.ContainsFunc(st.NotCovered, func(s string) bool { return strings.HasPrefix(s, "FTP through LVS-NAT") }) {
+			t.Errorf("%q", st.NotCovered)
+		}
+	})
+}
+
+// The metrics are as Prometheus would have them, legacy directors and a peer
+// included (promtool check metrics).
+func TestMetricsLint(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := peertest.New(1)
+		a, _, _ := startBridged(t, network, 1, kerneltest.New())
+		start(t, network, 2, kerneltest.New())
+		time.Sleep(20 * time.Second)
+		w := httptest.NewRecorder()
+		metrics.Handler("syncd", a.Scrape).ServeHTTP(w, httptest.NewRequest("GET", "/metrics", nil))
+		problems, err := promlint.New(w.Body).Lint()
+		must(t, err)
+		for _, p := range problems {
+			t.Errorf("%s: %s", p.Metric, p.Text)
+		}
+	})
+}

@@ -1,0 +1,22 @@
+// Package kernel gives syncd one view of IPVS, whatever the source. A source is a
+// [Kernel] that takes injections, and it reports connections to a [Mirror].
+//
+//	switch.go     picks the source, and changes it as the module comes and goes
+//	tap*.go       the kernel's own sync threads, and /proc
+//	module*.go    the module ip_vs_user_sync
+//	services.go   the IPVS configuration, for all sources
+//	templates.go  templates' keys in the kernel and in the mirror
+//	protocols.go  the kernel's states, timeouts and names
+//
+// A new source needs a file that implements Kernel, a name beside [SourceAuto] that
+// package settings accepts, and its cases in switch.go.
+//
+// # What must hold
+//
+//   - A source reports local packets and expiries, never its own injections.
+//   - A switch loses no connection: the new source captures first, and then the
+//     kernel's table is compared with the mirror.
+//   - An error of Inject or Delete asks for a retry. Permanent refusals are counted.
+//   - A source names what it cannot report in Stats.NotCovered.
+//   - The Mirror decides which state is newer. No source knows versions or peers.
+package kernel

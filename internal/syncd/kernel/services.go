@@ -1,0 +1,121 @@
+package kernel
+
+import (
+	"fmt"
+	"math/bits"
+	"net/netip"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"saru/ipvs"
+	"saru/syncproto/peer"
+)
+
+// A Target is a real server of a virtual service.
+type Target struct {
+	Virtual  netip.AddrPort // invalid with FWMark
+	FWMark   uint32
+	Protocol uint8
+	Dest     netip.AddrPort
+}
+
+// Services is the IPVS configuration.
+type Services struct {
+	Targets     map[Target]struct{}
+	Connections int  // active and inactive, at all real servers
+	Buckets     int  // of the kernel's connection table; 0: not known
+	Grows       bool // the kernel resizes that table by itself
+	Items       []peer.ServiceItem
+}
+
+// A lister reads the IPVS configuration.
+type lister struct {
+	client *ipvs.Client
+}
+
+func (k lister) Services() (Services, error) {
+	out := Services{Targets: map[Target]struct{}{}}
+	err := k.each(func(s *ipvs.Service, dests []ipvs.Dest) {
+		out.Items = appendItems(out.Items, s, dests)
+		for i := range dests {
+			out.Targets[target(s, &dests[i])] = struct{}{}
+			out.Connections += int(dests[i].Active + dests[i].Inactive)
+		}
+	})
+	if err != nil {
+		return out, err
+	}
+	info, err := k.client.Info()
+	out.Buckets, out.Grows = int(info.TableSize), ipvs.TableGrows()
+	return out, err
+}
+
+func (k lister) each(fn func(*ipvs.Service, []ipvs.Dest)) error {
+	services, err := k.client.Services()
+	if err != nil {
+		return err
+	}
+	for i := range services {
+		dests, err := k.client.Dests(services[i])
+		if err != nil {
+			return fmt.Errorf("service %v: %w", services[i].Addr, err)
+		}
+		fn(&services[i], dests)
+	}
+	return nil
+}
+
+func target(s *ipvs.Service, d *ipvs.Dest) Target {
+	return Target{Virtual: s.Addr, FWMark: s.FWMark, Protocol: s.Protocol, Dest: d.Addr}
+}
+
+// appendItems appends the names and settings of a service and its real servers, in
+// ipvsadm's terms. Directors need equal items to send a client to the same real
+// server, and to take over each other's connections.
+func appendItems(items []peer.ServiceItem, s *ipvs.Service, dests []ipvs.Dest) []peer.ServiceItem {
+	name := fmt.Sprintf("fwmark %d", s.FWMark)
+	if s.FWMark == 0 {
+		name = s.Addr.String() + "/" + strings.ToLower(ProtocolName(s.Protocol))
+	}
+	items = append(items, peer.ServiceItem{Name: name, Value: serviceValue(s)})
+	for i := range dests {
+		d := &dests[i]
+		value := fmt.Sprintf("weight %d, %s", d.Weight, ForwardName(d.Forward))
+		if d.Upper != 0 || d.Lower != 0 {
+			value += fmt.Sprintf(", thresholds %d and %d", d.Upper, d.Lower)
+		}
+		items = append(items, peer.ServiceItem{Name: name + " to " + d.Addr.String(), Value: value})
+	}
+	return items
+}
+
+func serviceValue(s *ipvs.Service) string {
+	value := s.Scheduler
+	if s.Flags&ipvs.ServicePersistent != 0 {
+		value += fmt.Sprintf(", persistent %d s", s.Timeout)
+		if n, all := maskBits(s); n != all && n != 0 {
+			value += fmt.Sprintf(" by /%d", n)
+		}
+		if s.PEName != "" {
+			value += " by " + s.PEName
+		}
+	}
+	if s.Flags&ipvs.ServiceOnePacket != 0 {
+		value += ", one packet"
+	}
+	// Flags 1 to 3 of the scheduler (IP_VS_SVC_F_SCHED1 to 3).
+	if f := s.Flags >> 3 & 7; f != 0 {
+		value += fmt.Sprintf(", scheduler flags %d", f)
+	}
+	return value
+}
+
+// maskBits returns the length of the persistence prefix, and of a whole address.
+// The kernel stores a mask for IPv4, and a length for IPv6.
+func maskBits(s *ipvs.Service) (n, all int) {
+	if s.Family == unix.AF_INET6 {
+		return int(s.Netmask), 128
+	}
+	return bits.OnesCount32(s.Netmask), 32
+}

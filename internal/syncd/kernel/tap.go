@@ -1,0 +1,80 @@
+package kernel
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+
+	"saru/conntable"
+	"saru/ipvs"
+	"saru/syncproto/kernelsync"
+)
+
+// A tapKernel is the Kernel behind the kernel's own sync threads.
+type tapKernel struct {
+	tap *ipvs.Tap
+	lister
+}
+
+// openTap starts the sync threads, which report to captured. stateFile keeps the
+// kernel settings to restore.
+func openTap(log *slog.Logger, stateFile string, keep bool, captured func(*conntable.Connection)) (*tapKernel, error) {
+	tap, err := ipvs.OpenTap(log, ipvs.Config{OnRecord: captured, StateFile: stateFile, Keep: keep})
+	if err != nil {
+		return nil, err
+	}
+	client, err := ipvs.Dial()
+	if err != nil {
+		return nil, errors.Join(err, tap.Close())
+	}
+	return &tapKernel{tap, lister{client}}, nil
+}
+
+func (k *tapKernel) close() error { return errors.Join(k.client.Close(), k.tap.Close()) }
+
+func (k *tapKernel) Inject(conns []conntable.Connection) error { return k.tap.Inject(conns) }
+
+func (k *tapKernel) Delete(c conntable.Connection) error { return k.tap.Delete(c) }
+
+func (k *tapKernel) Settle(ctx context.Context) error { return k.tap.Settle(ctx) }
+
+func (k *tapKernel) Lost() uint64 { return k.tap.Lost() }
+
+func (k *tapKernel) Stats() Stats {
+	s := k.tap.Stats()
+	st := Stats{
+		Source: "daemon", NotCovered: notCovered, Captured: s.Captured.Records, Injected: s.Injected, Beats: s.Captured.Beats,
+		Drops: s.CaptureDrops + s.InjectDrops + s.Unencodable, Malformed: malformed(&s.Decoded),
+	}
+	if !s.Guarded {
+		st.Warnings = append(st.Warnings, "other local processes can reach the tap: nftables cannot guard it here (see the log)")
+	}
+	if ok, why := k.tap.Healthy(); !ok {
+		st.Degraded = "capture: " + why
+	}
+	return st
+}
+
+// malformed returns a decoder's drop counts by reason.
+func malformed(c *kernelsync.Counts) map[string]uint64 {
+	return map[string]uint64{
+		"kernel_short": c.Short, "kernel_size": c.Size, "kernel_sync_id": c.SyncID, "kernel_record": c.Record,
+		"kernel_version": c.Version, "kernel_type": c.Type, "kernel_option": c.Option, "kernel_unknown_option": c.UnknownOption,
+		"kernel_protocol": c.Protocol, "kernel_state": c.State, "kernel_one_packet": c.OnePacket,
+		"kernel_template": c.Template, "kernel_pe": c.PE,
+	}
+}
+
+// notCovered lists the limits of the sync threads and /proc.
+var notCovered = []string{
+	"half-open connections (except TCP while saru moves buckets) and one-packet UDP: the kernel does not report them",
+	"overflows of the kernel's sync queue (net.ipv4.vs.sync_qlen_max): they have no counter, and only the audit finds them",
+	"a server's resets, and connections on which only the server sends: only the audit finds them",
+	"services with real servers of both address families: the kernel allows none beside its sync threads",
+	"data missing from /proc: sequence numbers (FTP) and SIP call ids of connections that are older than syncd; " +
+		"a SIP call that was lost on the way from the kernel",
+}
+
+func (k *tapKernel) Entries(pace func() error, fn func(*Entry)) error {
+	return ReadProc(k.client, pace, fn)
+}

@@ -1,0 +1,31 @@
+package syncd
+
+import (
+	"os"
+	"testing"
+
+	"go.uber.org/goleak"
+
+	"saru/internal/syncd/syncdtest"
+)
+
+var (
+	tcp      = syncdtest.TCP
+	must     = syncdtest.Must
+	testKeys = syncdtest.Keys
+)
+
+const (
+	established = 1
+	synRecv     = 3
+)
+
+func TestMain(m *testing.M) {
+	if path := os.Getenv(envDirector); path != "" {
+		os.Exit(child(path, runDirector))
+	}
+	if path := os.Getenv(envProcess); path != "" {
+		os.Exit(child(path, runProcess))
+	}
+	goleak.VerifyTestMain(m)
+}

@@ -1,0 +1,15 @@
+package queue
+
+import (
+	"testing"
+
+	"go.uber.org/goleak"
+
+	"saru/internal/syncd/syncdtest"
+)
+
+var tcp = syncdtest.TCP
+
+const established = 1
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

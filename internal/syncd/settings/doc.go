@@ -1,0 +1,9 @@
+// Package settings reads syncd.toml into a [File], and validates it into [Settings].
+//
+// # What must hold
+//
+//   - Load does not look at the network, which may come later. Locate does.
+//   - An error is one line that names the key and the cure.
+//   - packaging/syncd.toml lists every key with its default.
+//   - A reload applies a changed key, or [NeedRestart] names it.
+package settings

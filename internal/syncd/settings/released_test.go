@@ -1,0 +1,31 @@
+package settings
+
+import (
+	"reflect"
+	"testing"
+
+	"saru/internal/config"
+	"saru/internal/released"
+)
+
+// A released key is there, and one that is left out means what it did.
+func TestReleasedKeys(t *testing.T) {
+	released.Keep(t, "keys", released.Defaults(t, DefaultFile()))
+}
+
+// Each line of the list sets keys to values that packaging/syncd.toml of commit 78f6e5f
+// names. They are still good, and have an effect.
+func TestReleasedValues(t *testing.T) {
+	for _, line := range released.Lines(t, "values") {
+		f, s := DefaultFile(), new(Settings)
+		f.Sync.Interface = "lo"
+		if err := config.Parse("syncd.toml", line, &f); err != nil || reflect.DeepEqual(f, DefaultFile()) {
+			t.Errorf("%s: %v, and is read as %+v", line, err, f)
+		}
+		for _, check := range []func(*Settings) error{f.checkNode, f.checkPeers, f.checkInterface, f.checkKernel, f.checkFilter, f.checkLegacy, f.checkControl} {
+			if err := check(s); err != nil {
+				t.Errorf("%s: %v", line, err)
+			}
+		}
+	}
+}
