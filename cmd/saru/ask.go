@@ -10,7 +10,9 @@ import (
 	"saru/internal/cli"
 	"saru/internal/config"
 	"saru/internal/control"
-	"saru/internal/director"
+	"saru/internal/director/preflight"
+	"saru/internal/director/settings"
+	"saru/internal/director/view"
 	"saru/partition"
 )
 
@@ -18,7 +20,7 @@ func client(f *cli.Flags) (*control.Client, error) {
 	if f.Socket != "" {
 		return control.NewClient(f.Socket), nil
 	}
-	socket, err := director.Socket(f.Config)
+	socket, err := settings.Socket(f.Config)
 	if err != nil {
 		return nil, err
 	}
@@ -28,7 +30,7 @@ func client(f *cli.Flags) (*control.Client, error) {
 func statusCommand(f *cli.Flags) *cobra.Command {
 	return cli.StatusCommand("Show the cluster's members, their states and shares, and any faults",
 		func() (*control.Client, error) { return client(f) },
-		func() cli.Answer { return new(director.Status) })
+		func() cli.Answer { return new(view.Status) })
 }
 
 // tellCommand returns a command that tells the daemon to do something, and
@@ -68,7 +70,7 @@ func weightCommand(f *cli.Flags) *cobra.Command {
 			}
 			ctx, cancel := context.WithTimeout(cmd.Context(), cli.AnswerWithin)
 			defer cancel()
-			return c.Post(ctx, "/weight", director.Weight{Weight: n}, nil)
+			return c.Post(ctx, "/weight", view.Weight{Weight: n}, nil)
 		},
 	}
 }
@@ -77,11 +79,11 @@ func checkCommand(f *cli.Flags) *cobra.Command {
 	return &cobra.Command{
 		Use: "check", Short: "Check the configuration, the kernel and the LAN", Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			s, err := director.Load(f.Config)
+			s, err := settings.Load(f.Config)
 			if err != nil {
 				return err
 			}
-			return director.Check(cmd.OutOrStdout(), s)
+			return preflight.Check(cmd.OutOrStdout(), s)
 		},
 	}
 }

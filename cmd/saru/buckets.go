@@ -6,7 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"saru/internal/cli"
-	"saru/internal/director"
+	"saru/internal/director/view"
 )
 
 // bucketsCommand returns the command that says who has each bucket, and what
@@ -22,7 +22,7 @@ func bucketsCommand(f *cli.Flags) *cobra.Command {
 			}
 			ctx, cancel := context.WithTimeout(cmd.Context(), cli.AnswerWithin)
 			defer cancel()
-			var b director.Buckets
+			var b view.Buckets
 			if err := c.Get(ctx, "/buckets", &b); err != nil {
 				return err
 			}

@@ -7,16 +7,16 @@ import (
 	"strings"
 	"testing"
 
-	"saru/internal/director"
+	"saru/internal/director/view"
 )
 
 // clientsOf returns what a director's status says of clients at another.
-func (n *node) clientsOf(name string) (c director.ClientsStatus) {
+func (n *node) clientsOf(name string) (c view.ClientsStatus) {
 	st, err := n.status()
 	if err != nil {
 		return c
 	}
-	i := slices.IndexFunc(st.Members, func(m director.MemberStatus) bool { return m.Name == name })
+	i := slices.IndexFunc(st.Members, func(m view.MemberStatus) bool { return m.Name == name })
 	if i < 0 {
 		return c
 	}
@@ -24,17 +24,17 @@ func (n *node) clientsOf(name string) (c director.ClientsStatus) {
 }
 
 // everywhere waits until all directors say so of clients at one.
-func (l *lab) everywhere(what, name string, is func(c director.ClientsStatus) bool) {
+func (l *lab) everywhere(what, name string, is func(c view.ClientsStatus) bool) {
 	l.Helper()
 	l.until(what, func(map[string]int) bool {
 		return !slices.ContainsFunc(l.nodes, func(n *node) bool { return !is(n.clientsOf(name)) })
 	})
 }
 
-func answered(c director.ClientsStatus) bool {
+func answered(c view.ClientsStatus) bool {
 	return (c.View == "answered" || c.View == "reached") && !c.Fails
 }
-func fails(c director.ClientsStatus) bool { return c.View == "not answered" && c.Fails }
+func fails(c view.ClientsStatus) bool { return c.View == "not answered" && c.Fails }
 
 // watched waits until all directors try each other in every way.
 func (l *lab) watched() {

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"saru/internal/cli"
-	"saru/internal/director"
+	"saru/internal/director/journal"
 )
 
 func eventsCommand(f *cli.Flags) *cobra.Command {
@@ -57,7 +57,7 @@ func printEvents(w io.Writer, body io.Reader, asJSON bool) error {
 		return err
 	}
 	for dec := json.NewDecoder(body); ; {
-		var e director.Event
+		var e journal.Event
 		switch err := dec.Decode(&e); {
 		case errors.Is(err, io.EOF):
 			return nil

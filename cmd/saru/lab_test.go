@@ -14,18 +14,18 @@ import (
 	"testing"
 	"time"
 
+	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netns"
+	"golang.org/x/sys/unix"
+
 	"saru/internal/cli"
 	"saru/internal/control"
-	"saru/internal/director"
+	"saru/internal/director/view"
 	"saru/internal/seal"
 	"saru/internal/wallclock"
 	"saru/partition/nft"
 	"saru/test/datagrams"
 	"saru/test/lab/guest"
-
-	"github.com/vishvananda/netlink"
-	"github.com/vishvananda/netns"
-	"golang.org/x/sys/unix"
 )
 
 // emulated says that this is a guest: times there are worth little.
@@ -258,10 +258,10 @@ func (n *node) saru(args ...string) (string, error) {
 
 // status asks the daemon's socket, as 'saru status --json' does: a process for
 // each question would take the processor from the daemons.
-func (n *node) status() (*director.Status, error) {
+func (n *node) status() (*view.Status, error) {
 	ctx, cancel := context.WithTimeout(n.Context(), cli.AnswerWithin)
 	defer cancel()
-	var st director.Status
+	var st view.Status
 	return &st, control.NewClient(n.dir+"/"+n.name+".sock").Get(ctx, "/status", &st)
 }
 

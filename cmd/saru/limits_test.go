@@ -11,7 +11,7 @@ import (
 )
 
 // limits are what strangers can take of saru. Each has a line in
-// internal/director/limits.go, where it is counted, and one in the table of
+// internal/director/limits.go, where it is named, and one in the table of
 // docs/reference.md. try asks d1 for so much, ten times the limit, and returns
 // what ends it.
 var limits = []struct {

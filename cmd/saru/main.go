@@ -12,6 +12,8 @@ import (
 
 	"saru/internal/cli"
 	"saru/internal/director"
+	"saru/internal/director/engine"
+	"saru/internal/director/settings"
 	"saru/internal/seal"
 )
 
@@ -24,7 +26,7 @@ func command() *cobra.Command {
 	var f cli.Flags
 	p := &cli.Program{
 		Name: "saru", Short: "Divide the clients of a virtual address between all directors of a cluster",
-		Version: version, ConfigPath: director.DefaultConfigPath,
+		Version: version, ConfigPath: settings.DefaultPath,
 		KeepHelp: "leave the closed tables, addresses and settings in the kernel on exit",
 		Run:      run,
 	}
@@ -32,7 +34,7 @@ func command() *cobra.Command {
 	root.AddCommand(keygenCommand(), checkCommand(&f))
 	for _, c := range []*cobra.Command{
 		statusCommand(&f), healthCommand(&f), eventsCommand(&f), weightCommand(&f), explainCommand(&f), bucketsCommand(&f),
-		tellCommand(&f, "drain", "Move this director's share to the others, and wait until it has moved", director.DrainWithin+cli.AnswerWithin),
+		tellCommand(&f, "drain", "Move this director's share to the others, and wait until it has moved", engine.DrainWithin+cli.AnswerWithin),
 		tellCommand(&f, "undrain", "End a drain and take a share again", cli.AnswerWithin),
 		tellCommand(&f, "freeze", "Stop all planned moves of shares, on all directors", cli.AnswerWithin),
 		tellCommand(&f, "unfreeze", "Allow planned moves again", cli.AnswerWithin),
@@ -44,11 +46,11 @@ func command() *cobra.Command {
 }
 
 func run(ctx context.Context, log *slog.Logger, f *cli.Flags, ready func()) error {
-	settings, err := director.Read(f.Config)
+	s, err := settings.Read(f.Config)
 	if err != nil {
 		return err
 	}
-	return director.Run(ctx, settings, director.Options{
+	return director.Run(ctx, s, director.Options{
 		Log: log, Level: &f.Level, Debug: f.Debug, Path: f.Config, Version: version, Keep: f.Keep, Ready: ready,
 	})
 }

@@ -7,12 +7,13 @@ import (
 	"log/slog"
 	"maps"
 	"net"
-	"net/netip"
 	"slices"
 	"sync"
 	"time"
 
 	"saru/internal/config"
+	"saru/internal/director/gossip"
+	"saru/internal/director/settings"
 	"saru/membership"
 	"saru/partition"
 	"saru/partition/forward"
@@ -28,7 +29,7 @@ type forwarding struct {
 	log    *slog.Logger
 	lease  time.Duration
 	rules  *forward.Forwarder
-	gossip func() map[string]Peer
+	gossip func() map[string]gossip.Peer
 	up     chan struct{}
 	change chan struct{}
 	macs   map[string]nft.MAC // as last told: gossip may lose whom heartbeats do not
@@ -38,10 +39,10 @@ type forwarding struct {
 	now []membership.Holding // this node first
 }
 
-func openForwarding(log *slog.Logger, s *Settings, gossip func() map[string]Peer) (*forwarding, error) {
-	rules, err := forward.Open(s.filterConfig())
+func openForwarding(log *slog.Logger, s *settings.Share, gossip func() map[string]gossip.Peer) (*forwarding, error) {
+	rules, err := forward.Open(s.FilterConfig())
 	if err != nil {
-		return nil, config.BadAddress(err, "share.mode = %q: %w", modeForward, err)
+		return nil, config.BadAddress(err, "share.mode = %q: %w", settings.ModeForward, err)
 	}
 	return &forwarding{
 		log: log, lease: s.Lease, rules: rules, gossip: gossip, up: make(chan struct{}), change: make(chan struct{}, 1),
@@ -123,19 +124,6 @@ func (f *forwarding) to(open, rest partition.Set, others []membership.Holding) n
 		}
 	}
 	return forward.RoutesOf(open, rest, directors)
-}
-
-// claimed notes that somebody says that a virtual address is at mac. In mode
-// forward that may be another director, the master now or before.
-func (d *daemon) claimed(addr netip.Addr, mac net.HardwareAddr) {
-	if time.Since(d.listening) < d.settings.Lease {
-		return // who the directors are is not known yet
-	}
-	d.engine.postNow(func(time.Duration) {
-		if !d.engine.framesFrom(mac) && !slices.ContainsFunc(values(d.gossip.members()), func(p Peer) bool { return p.MAC == mac.String() }) {
-			d.stranger(addr, mac)
-		}
-	})
 }
 
 // replanBoth divides flows in another way in a filter, and then in what stands

@@ -2,12 +2,12 @@ package director
 
 import (
 	"context"
-	"maps"
-	"slices"
 	"strings"
-	"time"
 
 	"saru/internal/desired"
+	"saru/internal/director/engine"
+	"saru/internal/director/journal"
+	"saru/internal/director/transport"
 	"saru/partition"
 )
 
@@ -39,9 +39,9 @@ func (d *daemon) inventory(ctx context.Context) (all []kept) {
 	}
 	if d.lan != nil {
 		all = append(all,
-			kept{&keptTable{ctx, d.applier, d.settings.tableName()}, closesIfRefused},
+			kept{d.engine.Table(ctx, d.settings.TableName()), closesIfRefused},
 			kept{&misplaced{d.lan, d.settings.VIPs}, shown},
-			kept{d.settings.required(), degrades})
+			kept{requiredBy(d.settings), degrades})
 	}
 	if d.inside != nil {
 		all = append(all, kept{&misplaced{d.inside, partition.Hosts(d.settings.Inside.Address)}, shown})
@@ -53,8 +53,8 @@ func (d *daemon) inventory(ctx context.Context) (all []kept) {
 		all = append(all, kept{d.forward.rules, closesIfRefused})
 	}
 	for _, p := range d.paths {
-		if p.group {
-			all = append(all, kept{newGroupPath(p, d.settings.Bind.Addr()), logged})
+		if p.Group {
+			all = append(all, kept{transport.KeepGroup(p, d.settings.Bind.Addr()), logged})
 		}
 	}
 	return all
@@ -72,10 +72,10 @@ func (d *daemon) keeper(ctx context.Context) *desired.Keeper {
 
 // found reports a Finding, and applies its effect to the share.
 func (d *daemon) found(ctx context.Context, k kept, f desired.Finding) {
-	if _, is := k.Thing.(*keptTable); !is { // applier.reset has reported it
+	if _, is := k.Thing.(*engine.Table); !is { // applier.reset has reported it
 		for _, what := range f.Restored {
 			d.log.Warn("restored kernel state that another program changed", "what", what)
-			d.engine.events.note(eventKernel, "restored kernel state that another program changed: %s", what)
+			d.events.Note(journal.Kernel, "restored kernel state that another program changed: %s", what)
 		}
 	}
 	name, says := k.String(), strings.ReplaceAll(strings.Join(f.Broken, "; "), "\n", "; ")
@@ -84,35 +84,20 @@ func (d *daemon) found(ctx context.Context, k kept, f desired.Finding) {
 	}
 	if says != "" {
 		d.log.Warn("cannot restore kernel state", "what", says)
-		d.engine.events.note(eventKernel, "cannot restore kernel state: %s", says)
+		d.events.Note(journal.Kernel, "cannot restore kernel state: %s", says)
 	}
 	switch k.effect {
 	case shown:
-		d.lanState.set(name, says)
+		d.watcher.Faults.Set(name, says)
 	case degrades:
-		d.engine.post(ctx, func(now time.Duration) { d.engine.setBroken(now, name, says) })
+		d.engine.SetBroken(ctx, name, says)
 	case closes, closesIfRefused:
-		d.lanState.set(name, says)
-		d.engine.post(ctx, func(now time.Duration) { d.engine.setLink(now, name, says == "") })
+		d.watcher.Faults.Set(name, says)
+		d.engine.SetLink(ctx, name, says == "")
 	}
 }
 
-// setBroken notes what is wrong with something that the share needs, or "" for nothing.
-func (e *Engine) setBroken(now time.Duration, what, says string) {
-	if says == "" {
-		delete(e.broken, what) // fitness tells the core
-		return
-	}
-	e.broken[what], e.unfit = says, says
-	e.rate(now)
-}
-
-// isBroken says all that is broken, or "".
-func (e *Engine) isBroken() string {
-	return strings.Join(slices.Sorted(maps.Values(e.broken)), "; ")
-}
-
-// watchInterfaces returns errMadeAgain when saru has to start again.
+// watchInterfaces returns ErrRecreated when saru has to start again.
 func (d *daemon) watchInterfaces(ctx context.Context) error {
 	select {
 	case err := <-d.again:

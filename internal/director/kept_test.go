@@ -13,6 +13,9 @@ import (
 	"time"
 
 	"saru/internal/desired"
+	"saru/internal/director/directortest"
+	"saru/internal/director/settings"
+	"saru/internal/director/transport"
 	"saru/internal/testnet"
 	"saru/partition"
 	"saru/partition/lan"
@@ -47,7 +50,7 @@ func TestCostIgnoresOtherInterfaces(t *testing.T) {
 	for i := range others / 2 {
 		fmt.Fprintf(&crowd, "link add v%d type veth peer name w%[1]d\naddr add 10.1.%[1]d.1/24 dev v%[1]d\naddr add fd00:%[1]d::1/64 dev w%[1]d\n", i)
 	}
-	for _, mode := range []string{modeFlood, modeForward} {
+	for _, mode := range []string{settings.ModeFlood, settings.ModeForward} {
 		err := testnet.Within(testnet.NewNamespace(t), func() error {
 			if err := ip("link set lo up\nlink add eth0 address 02:00:00:00:00:02 type veth peer name wire\n" +
 				"link set wire up\nlink set eth0 up\naddr add 10.9.0.2/24 dev eth0\n"); err != nil {
@@ -89,9 +92,10 @@ func TestCostIgnoresOtherInterfaces(t *testing.T) {
 
 // openKept opens the kernel's side of a share on eth0.
 func openKept(t *testing.T, mode string) (*daemon, error) {
-	keys := newKeys(t)
-	s := &Settings{
-		ID: 1, Interface: "eth0", MAC: net.HardwareAddr{2, 0, 0x5e, 0, 1, 1}, Forward: mode == modeForward, Keys: keys,
+	keys := directortest.Keys(t)
+	s := &settings.Share{
+		Cluster: "test", Node: "a", Weight: 100,
+		ID: 1, Interface: "eth0", MAC: net.HardwareAddr{2, 0, 0x5e, 0, 1, 1}, Forward: mode == settings.ModeForward, Keys: keys,
 		VIPs: partition.Hosts(netip.MustParseAddr("10.9.0.100"), netip.MustParseAddr("2001:db8:9::100")),
 		Bind: netip.MustParseAddrPort("10.9.0.2:7946"), Buckets: 256, Sense: partition.SrcPort,
 	}
@@ -101,10 +105,16 @@ func openKept(t *testing.T, mode string) (*daemon, error) {
 	}
 	d := &daemon{settings: s, log: slog.New(slog.DiscardHandler)}
 	d.shape.Store(s)
-	group, err := openGroup(s.Bind, groupOf(1), keys)
+	group, err := transport.OpenGroup(s.Bind, transport.GroupOf(1), keys)
 	d.paths = append(d.paths, group)
 	err = errors.Join(err, d.openShare(nil))
-	d.applier = newApplier(d.log, d.filter, false, nil)
-	go d.applier.Run(t.Context())
-	return d, err
+	if err = errors.Join(err, d.openEngine(t.Context())); err != nil {
+		return d, err
+	}
+	for _, h := range d.engine.Helpers() {
+		if h.String() == "filter" {
+			go h.Run(t.Context())
+		}
+	}
+	return d, nil
 }

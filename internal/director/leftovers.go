@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"saru/internal/director/settings"
 	"saru/partition/forward"
 	"saru/partition/lan"
 	"saru/partition/nft"
@@ -22,7 +23,7 @@ import (
 // removeLeftovers removes what an earlier run left and no share needs. It comes
 // when all shares are open, still closed to packets: what they need is fenced by
 // their own tables then, so no packet gets in because an old table is gone.
-func removeLeftovers(log *slog.Logger, changes *lan.Changes, all []*Settings) {
+func removeLeftovers(log *slog.Logger, changes *lan.Changes, all []*settings.Share) {
 	var filters, forwarders []string
 	fences := map[string]bool{}
 	place := func(device string, share int) string { return fmt.Sprint(device, " ", share) }
@@ -32,14 +33,14 @@ func removeLeftovers(log *slog.Logger, changes *lan.Changes, all []*Settings) {
 			continue
 		}
 		serves = true
-		filters = append(filters, s.tableName())
+		filters = append(filters, s.TableName())
 		if s.Forward {
-			forwarders, fences[place(s.Interface, s.ID)] = append(forwarders, s.tableName()), true
+			forwarders, fences[place(s.Interface, s.ID)] = append(forwarders, s.TableName()), true
 		}
 	}
 	addresses, aerr := changes.Tidy()
 	programs, perr := forward.Tidy(func(device string, share int) bool { return fences[place(device, share)] })
-	tables, terr := nft.Tidy(ownTables, filters, forwarders)
+	tables, terr := nft.Tidy(settings.OwnTables, filters, forwarders)
 	if removed := append(append(addresses, programs...), tables...); len(removed) > 0 {
 		log.Info("removed from the kernel what an earlier run had left", "what", removed)
 	}

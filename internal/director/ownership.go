@@ -8,7 +8,9 @@ import (
 	"time"
 
 	"saru/internal/control"
+	"saru/internal/director/settings"
 	"saru/internal/ownership"
+	"saru/membership"
 	"saru/partition"
 )
 
@@ -20,8 +22,8 @@ func (d *daemon) ownership(ctx context.Context) (*ownership.Told, error) {
 		return nil, errNoShare
 	}
 	var serves partition.Set
-	err := d.engine.ask(ctx, func(now time.Duration) {
-		if snap := d.engine.core.Snapshot(now); snap.LeaseLeft > 0 {
+	err := d.engine.Do(ctx, func(c *membership.Core, now time.Duration) {
+		if snap := c.Snapshot(now); snap.LeaseLeft > 0 {
 			serves = snap.Rest
 		}
 	})
@@ -29,34 +31,27 @@ func (d *daemon) ownership(ctx context.Context) (*ownership.Told, error) {
 		return nil, fmt.Errorf("the engine does not answer: %w", err)
 	}
 	told := ownership.NewTold(s.Plan(), serves)
-	told.ID, told.Probers = d.planID(s), d.clients.probers()
+	told.ID, told.Probers = d.planID(s), d.clients.Probers()
 	return told, nil
 }
 
-// A planID is what the plan of some settings is called. To make one takes long where
-// there are thousands of services.
-type planID struct {
-	of *Settings
-	id string
-}
-
-func (d *daemon) planID(s *Settings) string {
-	p := d.toldPlan.Load()
+func (d *daemon) planID(s *settings.Share) string {
+	p := d.lastPlan.Load()
 	if p == nil || p.of != s {
-		p = &planID{s, shapeText(s.Shape())}
-		d.toldPlan.Store(p)
+		p = &planID{s, settings.ShapeText(s.Shape())}
+		d.lastPlan.Store(p)
 	}
 	return p.id
 }
 
-// shareTellsWithin bounds how long another share's telling is waited for: what
+// siblingWithin bounds how long another share's telling is waited for: what
 // is late is not believed any more, and must not hold up the first's.
-const shareTellsWithin = ownership.Stale / 8
+const siblingWithin = ownership.Stale / 8
 
-// tellSibling is ownership for another share of this process, without the plan if
+// siblingOwnership is ownership for another share of this process, without the plan if
 // it is known; nil while this one does not run. It is asked four times a second, so
 // not by its socket.
-func (d *daemon) tellSibling(ctx context.Context, known string) *ownership.Told {
+func (d *daemon) siblingOwnership(ctx context.Context, known string) *ownership.Told {
 	d.running.RLock()
 	defer d.running.RUnlock()
 	if d.inner == nil || d.inner.Err() != nil {
@@ -100,12 +95,12 @@ func (d *daemon) allOwnership(ctx context.Context, known string) (*ownership.Tol
 // withSiblings adds the other shares to told, which is the first share's.
 func (d *daemon) withSiblings(ctx context.Context, told *ownership.Told, known string) *ownership.Told {
 	told.Omit(known)
-	ctx, cancel := context.WithTimeout(ctx, shareTellsWithin)
+	ctx, cancel := context.WithTimeout(ctx, siblingWithin)
 	defer cancel()
 	others := make([]*ownership.Told, len(d.siblings))
 	var wg sync.WaitGroup
 	for i := range d.siblings {
-		wg.Go(func() { others[i] = d.siblings[i].Load().tellSibling(ctx, known) })
+		wg.Go(func() { others[i] = d.siblings[i].Load().siblingOwnership(ctx, known) })
 	}
 	wg.Wait()
 	for _, t := range others {

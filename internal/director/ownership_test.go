@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"saru/internal/director/engine/enginetest"
+	"saru/internal/director/settings"
 	"saru/internal/wallclock"
 	"saru/partition"
 )
@@ -16,11 +18,9 @@ import (
 // only while they run.
 func TestSharesAreAskedWithoutSockets(t *testing.T) {
 	wallclock.Need(t, "a running engine's timers")
-	p := newPair(t)
 	var daemons []*daemon
-	for i, e := range p.engines {
-		running(t, e)
-		d := &daemon{engine: e, log: slog.New(slog.DiscardHandler), settings: &Settings{
+	for i := range 2 {
+		d := &daemon{engine: enginetest.Start(t), log: slog.New(slog.DiscardHandler), settings: &settings.Share{
 			ID: i + 1, VIPs: partition.Hosts(netip.AddrFrom4([4]byte{10, 9, 0, byte(i)})), Buckets: 256, Sense: partition.SrcPort,
 		}}
 		d.shape.Store(d.settings)
@@ -29,7 +29,7 @@ func TestSharesAreAskedWithoutSockets(t *testing.T) {
 	first, second := daemons[0], daemons[1]
 	first.siblings = make([]atomic.Pointer[daemon], 1)
 	first.siblings[0].Store(second)
-	first.settings.Others = []*Settings{second.settings} // without a socket
+	first.settings.Others = []*settings.Share{second.settings} // without a socket
 	others := func(known string) int {
 		t.Helper()
 		told, err := first.allOwnership(t.Context(), known)

@@ -1,16 +1,15 @@
 package director
 
 import (
-	"net/netip"
 	"os"
 	"path/filepath"
-	"reflect"
 	"strings"
 	"testing"
 
-	"github.com/hashicorp/memberlist"
-
-	"saru/internal/config"
+	"saru/internal/director/journal"
+	"saru/internal/director/settings"
+	"saru/internal/director/transport"
+	"saru/internal/director/view"
 	"saru/internal/metrics"
 	"saru/internal/ownership"
 	"saru/internal/released"
@@ -18,29 +17,10 @@ import (
 	"saru/membership"
 )
 
-// A released key is there, and one that is left out means what it did.
-func TestReleasedKeys(t *testing.T) {
-	released.Keep(t, "keys", released.Defaults(t, DefaultFile()))
-}
-
-// Each line of the list sets keys to values that packaging/saru.toml of commit 78f6e5f
-// names. They are still good, and have an effect.
-func TestReleasedValues(t *testing.T) {
-	for _, line := range released.Lines(t, "values") {
-		if strings.Contains(line, "addresses =") {
-			line += "\ncluster.key_file = 'KEY'" // a share has always needed one
-		}
-		s, err := load(t, line)
-		if err == nil && reflect.DeepEqual(s.file, DefaultFile()) || err != nil && !config.IsLate(err) {
-			t.Errorf("%s: %v", line, err)
-		}
-	}
-}
-
 func TestReleasedFields(t *testing.T) {
 	var all []string
 	for name, v := range map[string]any{
-		"status": Status{}, "event": Event{}, "explain": Explanation{}, "buckets": Buckets{}, "weight": Weight{}, "ownership": ownership.Told{},
+		"status": view.Status{}, "event": journal.Event{}, "explain": view.Explanation{}, "buckets": view.Buckets{}, "weight": view.Weight{}, "ownership": ownership.Told{},
 	} {
 		all = append(all, released.Fields(t, name, v)...)
 	}
@@ -48,22 +28,22 @@ func TestReleasedFields(t *testing.T) {
 }
 
 func TestReleasedMetrics(t *testing.T) {
-	var st Status
+	var st view.Status
 	released.Fill(&st)
 	released.Keep(t, "metrics", released.Metrics(t, metrics.Handler("saru", func(s *metrics.Sink) error {
-		st.scrape(s)
+		st.Scrape(s)
 		return nil
 	})))
 }
 
 // The list has the patterns in internal/director/http.go of commit 78f6e5f.
 func TestReleasedRoutes(t *testing.T) {
-	f := DefaultFile()
+	f := settings.DefaultFile()
 	s, err := f.Settings()
 	if err != nil {
 		t.Fatal(err)
 	}
-	released.Routes(t, "routes", (&daemon{settings: s, engine: &Engine{}}).handler())
+	released.Routes(t, "routes", (&daemon{settings: s}).handler())
 }
 
 // What a saru of commit 78f6e5f with two shares had changed on the machine when it
@@ -100,7 +80,7 @@ func TestReleasedHeartbeat(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, d := range released.Datagrams(t, "heartbeats") {
-		plain, _, _, err := seal.NewOpener(keys, purpose).Open(nil, d)
+		plain, _, _, err := seal.NewOpener(keys, transport.Purpose).Open(nil, d)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -108,19 +88,5 @@ func TestReleasedHeartbeat(t *testing.T) {
 		if h, is := m.(*membership.Heartbeat); err != nil || !is || h.Name != "d1" || h.State != membership.Ready || !h.Open.Has(7) {
 			t.Errorf("%x is taken for %+v, %v", plain, m, err)
 		}
-	}
-}
-
-// What a member of commit 78f6e5f tells of itself by gossip.
-func TestReleasedMember(t *testing.T) {
-	g := gossipAlone()
-	for _, line := range released.Lines(t, "member") {
-		g.handle(t.Context(), memberlist.NodeEvent{Event: memberlist.NodeJoin, Node: &memberlist.Node{Name: "d2", Addr: []byte{10, 9, 0, 3}, Port: 7946, Meta: []byte(line)}})
-	}
-	want := Peer{
-		Name: "d2", Addr: netip.MustParseAddrPort("10.9.0.3:7947"), Role: "director", Weight: 50, State: "ready", Version: "1", Wants: "a1", MAC: "02:00:00:00:00:01",
-	}
-	if got := g.members()["d2"]; got != want {
-		t.Errorf("it is taken for %+v, want %+v", got, want)
 	}
 }

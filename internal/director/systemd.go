@@ -11,7 +11,9 @@ import (
 	systemd "github.com/coreos/go-systemd/v22/daemon"
 
 	"saru/internal/control"
+	"saru/internal/director/view"
 	"saru/internal/task"
+	"saru/membership"
 )
 
 // showHealthEvery is how often the line in 'systemctl status' is brought up to date.
@@ -20,7 +22,7 @@ const showHealthEvery = 3 * time.Second
 // watchdog reports to systemd for as long as the engine answers. A daemon that hangs holds
 // no lease, and is better restarted.
 func (d *daemon) watchdog(ctx context.Context) error {
-	return feedWatchdog(ctx, d.log, func() error { return d.engine.ask(ctx, func(time.Duration) {}) })
+	return feedWatchdog(ctx, d.log, func() error { return d.engine.Do(ctx, func(*membership.Core, time.Duration) {}) })
 }
 
 // feedWatchdog notifies systemd's watchdog, if there is one, three times in each of its
@@ -32,7 +34,7 @@ func feedWatchdog(ctx context.Context, log *slog.Logger, alive func() error) err
 		return fmt.Errorf("systemd's watchdog: %w", err)
 	}
 	for within > 0 && alive() == nil {
-		tellSystemd(log, systemd.SdNotifyWatchdog)
+		notifySystemd(log, systemd.SdNotifyWatchdog)
 		if !task.Pause(ctx, within/3) {
 			break
 		}
@@ -49,16 +51,16 @@ func showHealth(ctx context.Context, log *slog.Logger, socket string) {
 	const most = 1000 // characters; systemd drops a notification of more than PIPE_BUF bytes
 	client := control.NewClient(socket)
 	for pause := time.Duration(0); task.Pause(ctx, pause); pause = showHealthEvery {
-		var st Status
+		var st view.Status
 		if client.Get(ctx, "/status", &st) == nil {
 			h := st.Health()
-			tellSystemd(log, fmt.Sprintf("STATUS=%.*s", most, strings.ReplaceAll(h.Line(), "\n", "; ")))
+			notifySystemd(log, fmt.Sprintf("STATUS=%.*s", most, strings.ReplaceAll(h.Line(), "\n", "; ")))
 		}
 	}
 }
 
-// tellSystemd sends a notification (sd_notify(3)). Without systemd it does nothing.
-func tellSystemd(log *slog.Logger, state string) {
+// notifySystemd sends a notification (sd_notify(3)). Without systemd it does nothing.
+func notifySystemd(log *slog.Logger, state string) {
 	if _, err := systemd.SdNotify(false, state); err != nil {
 		log.Warn("cannot notify systemd", "err", err)
 	}

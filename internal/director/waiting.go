@@ -11,14 +11,15 @@ import (
 
 	"saru/internal/config"
 	"saru/internal/control"
+	"saru/internal/director/journal"
+	"saru/internal/director/preflight"
+	"saru/internal/director/settings"
+	"saru/internal/director/view"
 	"saru/internal/ownership"
 	"saru/internal/task"
 	"saru/partition"
 	"saru/partition/lan"
 )
-
-// stateWaiting is the state of a share that cannot start yet.
-const stateWaiting = "waiting"
 
 // inspectEvery is how often a waiting share looks at the machine.
 const inspectEvery = time.Second
@@ -27,16 +28,16 @@ const inspectEvery = time.Second
 // power cut that can take minutes. It touches nothing in the kernel, answers on the control
 // socket, and counts as started for systemd, so the boot and the other shares go on.
 type waitingShare struct {
-	d       *daemon // has only its control socket open
-	file    File    // with all shares
+	d       *daemon       // has only its control socket open
+	file    settings.File // with all shares
 	why     atomic.Pointer[string]
 	drained atomic.Bool
-	events  events
+	events  journal.Log
 }
 
 // await waits until d's share can start, closes d, and returns an open daemon in its place.
 // It returns nil if ctx ends first.
-func (d *daemon) await(ctx context.Context, file File, changes *lan.Changes) (*daemon, error) {
+func (d *daemon) await(ctx context.Context, file settings.File, changes *lan.Changes) (*daemon, error) {
 	w := &waitingShare{d: d, file: file}
 	s, err := w.run(ctx)
 	if err = errors.Join(err, d.close(d.Keep)); err != nil || s == nil {
@@ -44,7 +45,7 @@ func (d *daemon) await(ctx context.Context, file File, changes *lan.Changes) (*d
 	}
 	next := newDaemon(s, d.Options)
 	next.ipvs, next.siblings = d.ipvs, d.siblings
-	next.unread.Store(d.unread.Load())
+	next.reloadError.Store(d.reloadError.Load())
 	if err = next.listen(); err == nil {
 		err = next.open(ctx, changes)
 	}
@@ -52,17 +53,17 @@ func (d *daemon) await(ctx context.Context, file File, changes *lan.Changes) (*d
 		return nil, errors.Join(err, next.close(d.Keep))
 	}
 	if w.drained.Load() {
-		next.engine.postNow(func(now time.Duration) { next.engine.core.Drain(now, true) })
+		next.engine.StartDrained()
 	}
 	return next, nil
 }
 
 // run returns the share's settings as soon as nothing is missing, or nil when ctx ends.
-func (w *waitingShare) run(ctx context.Context) (s *Settings, err error) {
+func (w *waitingShare) run(ctx context.Context) (s *settings.Share, err error) {
 	d := w.d
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	w.report(errors.Join(d.settings.missing...))
+	w.report(errors.Join(d.settings.Missing...))
 	d.requests.Handler = w.handler()
 	err = task.Run(ctx, d.Ready, d.control,
 		task.Func{Name: "watchdog", Do: w.watchdog},
@@ -78,7 +79,7 @@ func (w *waitingShare) watchdog(ctx context.Context) error {
 	return feedWatchdog(ctx, w.d.log, func() error { return nil })
 }
 
-func (w *waitingShare) watch(ctx context.Context) *Settings {
+func (w *waitingShare) watch(ctx context.Context) *settings.Share {
 	tick := time.NewTicker(inspectEvery)
 	defer tick.Stop()
 	for {
@@ -98,30 +99,30 @@ func (w *waitingShare) watch(ctx context.Context) *Settings {
 }
 
 // inspect returns the share's settings, or the reasons why it cannot start.
-func (w *waitingShare) inspect() (*Settings, error) {
+func (w *waitingShare) inspect() (*settings.Share, error) {
 	all, err := w.file.Settings()
 	if err != nil {
 		return nil, err
 	}
-	s := all.pick(w.d.settings.ID)
-	if err := s.inspect(); err != nil {
+	s := all.Pick(w.d.settings.ID)
+	if err := preflight.Inspect(s); err != nil {
 		return nil, err
 	}
-	return s, errors.Join(s.missing...)
+	return s, errors.Join(s.Missing...)
 }
 
 // reload takes over the whole file, so a mistyped interface or address needs no restart. The
 // exceptions are settings that the process has already built on.
 func (w *waitingShare) reload() error {
-	all, err := Read(w.d.Path)
+	all, err := settings.Read(w.d.Path)
 	if err != nil {
 		return err
 	}
 	was := w.d.settings
-	if s := all.pick(was.ID); s == nil || !slices.Equal(s.ids, was.ids) || s.Socket != was.Socket || (s.Inside == nil) != (was.Inside == nil) {
+	if s := all.Pick(was.ID); s == nil || !slices.Equal(s.IDs, was.IDs) || s.Socket != was.Socket || (s.Inside == nil) != (was.Inside == nil) {
 		return config.Bad("a share or [share.inside] was added or removed, or control.socket has changed; restart saru for it")
 	}
-	w.file = all.file
+	w.file = all.File
 	return nil
 }
 
@@ -130,7 +131,7 @@ func (w *waitingShare) report(missing error) {
 	why := strings.ReplaceAll(missing.Error(), "\n", "; ")
 	if was := w.why.Swap(&why); was == nil || *was != why {
 		w.d.log.Warn("waiting to start", "why", why)
-		w.events.note(eventStart, "waiting to start: %s", why)
+		w.events.Note(journal.Start, "waiting to start: %s", why)
 	}
 }
 
@@ -141,7 +142,7 @@ func (w *waitingShare) handler() http.Handler {
 		w.d.addOthers(r.Context(), st)
 		control.JSON(rw, st)
 	})
-	mux.HandleFunc("GET /events", w.events.serve)
+	mux.HandleFunc("GET /events", w.events.Serve)
 	if s := w.d.settings; len(s.VIPs) > 0 {
 		mux.HandleFunc("GET /ownership", func(rw http.ResponseWriter, r *http.Request) {
 			nothing := ownership.NewTold(s.Plan(), partition.Set{})
@@ -161,14 +162,14 @@ func (w *waitingShare) handler() http.Handler {
 	return w.d.withOthers(mux)
 }
 
-func (w *waitingShare) status() *Status {
+func (w *waitingShare) status() *view.Status {
 	s, st := w.d.settings, w.d.configuredStatus()
-	st.State, st.Why = stateWaiting, *w.why.Load()
-	st.Members = []MemberStatus{{Name: s.Node, Addr: s.Bind.Addr().String(), Role: st.Role, State: st.State, Weight: s.Weight, Version: st.Version}}
+	st.State, st.Why = view.StateWaiting, *w.why.Load()
+	st.Members = []view.MemberStatus{{Name: s.Node, Addr: s.Bind.Addr().String(), Role: st.Role, State: st.State, Weight: s.Weight, Version: st.Version}}
 	// Programs that read the JSON expect lists and objects here, not null.
-	st.Strangers, st.Foreigners, st.LAN, st.Share.Services = []Stranger{}, []Foreigner{}, []string{}, []ServiceStatus{}
+	st.Strangers, st.Foreigners, st.LAN, st.Share.Services = []view.Stranger{}, []view.Foreigner{}, []string{}, []view.ServiceStatus{}
 	st.Limited, st.Probes, st.Engine.Drops = map[string]uint64{}, map[string]uint64{}, map[string]uint64{}
 	st.Members[0].Clients.By = []string{}
-	st.Changes, _ = w.events.after(0, changesShown)
+	st.Changes, _ = w.events.After(0, changesShown)
 	return st
 }

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/director"
+	"saru/internal/director/view"
 	"saru/test/lab"
 )
 
@@ -83,8 +83,8 @@ type persistent struct {
 
 // divided asks a director for at least so many services with a division of
 // their own.
-func divided(services int) func(director.Status) error {
-	return func(st director.Status) error {
+func divided(services int) func(view.Status) error {
+	return func(st view.Status) error {
 		if len(st.Share.Services) < services {
 			return fmt.Errorf("divided by %v", st.Share.Services)
 		}

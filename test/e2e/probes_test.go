@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"saru/internal/control"
-	"saru/internal/director"
+	"saru/internal/director/view"
 	"saru/test/lab"
 )
 
@@ -85,25 +85,25 @@ func (s *site) listen(ports ...uint16) (accepted *atomic.Int64) {
 }
 
 // answered waits until all serving directors say so of clients through some.
-func (s *site) answered(view string, through ...*lab.Director) {
+func (s *site) answered(seen string, through ...*lab.Director) {
 	s.t.Helper()
 	began := time.Now()
-	s.eventually("clients are "+view, func() error {
+	s.eventually("clients are "+seen, func() error {
 		for _, d := range s.serving() {
-			var st director.Status
+			var st view.Status
 			if err := control.NewClient(s.socket(d, "saru")).Get(s.t.Context(), "/status", &st); err != nil {
 				return err
 			}
 			for _, m := range st.Members {
 				asked := slices.ContainsFunc(through, func(o *lab.Director) bool { return o.Name == m.Name })
-				if asked && (m.Clients.View != view || m.Clients.Fails != (view != "answered")) {
+				if asked && (m.Clients.View != seen || m.Clients.Fails != (seen != "answered")) {
 					return fmt.Errorf("%s says of %s: %+v", d.Name, m.Name, m.Clients)
 				}
 			}
 		}
 		return nil
 	})
-	s.t.Logf("clients are %s after %v", view, time.Since(began).Round(time.Second))
+	s.t.Logf("clients are %s after %v", seen, time.Since(began).Round(time.Second))
 }
 
 // traceless checks that directors' attempts are no connections: neither at real

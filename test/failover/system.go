@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"saru/internal/director"
+	"saru/internal/director/view"
 	"saru/internal/seal"
 	"saru/test/lab"
 )
@@ -94,11 +94,11 @@ metrics = ""
 func saruConf(d *lab.Director) string { return filepath.Join(d.Dir, "saru.toml") }
 
 // saruStatus asks the saru of d.
-func saruStatus(ctx context.Context, binary string, d *lab.Director) (*director.Status, error) {
+func saruStatus(ctx context.Context, binary string, d *lab.Director) (*view.Status, error) {
 	out, err := d.Run(ctx, binary, "status", "--json", "--config", saruConf(d))
 	if err != nil {
 		return nil, err
 	}
-	var st director.Status
+	var st view.Status
 	return &st, json.Unmarshal([]byte(out), &st)
 }

@@ -1,0 +1,68 @@
+// Package engine runs the protocol of package membership over real sockets, and
+// writes its decisions to the kernel's filter.
+//
+// What must hold:
+//
+//   - One goroutine at a time drives the protocol. It never waits for netlink,
+//     gossip or another process.
+//   - The share is closed and read back before it is announced as closed.
+//   - A heartbeat allocates no memory.
+//
+// # A heartbeat and its lease
+//
+// The kernel accepts clients' packets only under a lease, and only a granted
+// heartbeat renews the lease. membership.Core does no I/O: it queues actions, and
+// Engine.perform executes them. docs/protocol.md defines the rules in parentheses.
+//
+//	a tick is due                           poller.go              wait
+//	  │
+//	drain the sockets, then tick (H2)       turn.go                turn
+//	  │                                     membership/core.go     Tick
+//	claim buckets in heartbeat n            membership/holder.go   heartbeat, compose
+//	  │
+//	vote for these claims                   membership/voter.go    promise
+//	  │
+//	arm n: its lease counts from now        turn.go                perform
+//	  │                                     nft/filter.go          Arm
+//	seal it, send it on every path          send.go                send
+//	  │                                     transport/path.go      Send
+//	══╪══ to every peer
+//	  │
+//	open and decode it                      receive.go             receive
+//	  │                                     membership/core.go     Receive
+//	seen before?               yes: stop    membership/peer.go     heartbeatFrom
+//	  │
+//	grant or refuse each claim (V1)         membership/voter.go    vote, promise
+//	  │
+//	send the ack                            turn.go                perform
+//	  │                                     send.go                send, sendOne
+//	══╪══ back to the sender
+//	  │                                     receive.go             receive
+//	  │                                     membership/core.go     Receive
+//	record the vote                         membership/holder.go   ackFrom
+//	  │
+//	all open buckets granted? (H3)          membership/holder.go   confirm
+//	  │
+//	renew the lease, if n is still armed    turn.go                perform
+//	  │                                     nft/filter.go          Confirm
+//	clients' packets pass                   nft/admit.go           leased
+//
+// Without a renewal the lease expires in the kernel, even if the daemon hangs or
+// is dead. Opening or closing a bucket needs an nftables transaction, which may
+// block. So it takes another goroutine: Engine.apply, applier.change,
+// nft.Filter.Apply, and back to membership.Core.Applied.
+//
+// # Calls from other goroutines
+//
+// A turn is one pass over queued calls, sockets and timers. Exported methods queue
+// a call for the next turn (calls.go). Those that take a context fail only when it
+// ends, except Hold and Drain, which also have time limits.
+//
+//	inputs.go      findings of gossip, ping and the LAN
+//	conditions.go  faults and limits of this director; rating.go and fitness.go weigh them
+//	drain.go       'saru drain'
+//	restart.go     closes the share and rejoins with another division
+//	queries.go     the state, for other parts; status.go has it for the operator
+//
+// Backup threads (backup.go) take the turns while the kernel blocks the engine's own.
+package engine

@@ -1,0 +1,100 @@
+package engine
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"log/slog"
+	"net/netip"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"saru/internal/director/journal"
+	"saru/internal/director/syncdlink"
+	"saru/internal/director/transport"
+	"saru/internal/seal"
+	"saru/internal/suspend"
+	"saru/membership"
+)
+
+// An Engine drives the protocol, one turn at a time. Its own goroutine takes the
+// turns; a backup takes over while that goroutine is blocked. It is a task.
+type Engine struct {
+	log          *slog.Logger
+	turns        sync.Mutex    // held for each turn; guards the fields below
+	done         atomic.Uint64 // turns taken by Run
+	due          atomic.Int64  // copy of nextTick for the stand-ins
+	backupTurns  uint64        // turns taken by stand-ins
+	core         *membership.Core
+	config       membership.Config // of core
+	earlierBeats uint64            // heartbeats of earlier cores: the filter's numbers must only grow
+	noLink       map[string]bool   // faults that close the share, such as a lost carrier
+	broken       map[string]string // faults that degrade the share: name to description
+	held         bool              // the share is kept closed while its division changes
+	filter       Filter            // nil without a share
+	queued       bool              // the filter is of backend nfqueue
+	syncd        syncdlink.State
+	applier      *applier
+	barriers     *syncdlink.Barriers // nil where there are no connections to wait for
+	paths        []*transport.Path
+	opener       *seal.Opener
+
+	interval time.Duration
+	start    time.Time
+	nextTick time.Duration
+	calls    chan func(now time.Duration)
+	later    []func(now time.Duration) // replies to the core, run after its current actions
+	wakeFD   int
+	poller   *poller
+	up       chan struct{}
+	leave    context.Context
+	deadline time.Duration // for leaving; 0: not leaving
+
+	peers   map[membership.NodeID]peerAddr
+	flooded time.Duration // when the last frame for all directors arrived
+	seeds   []netip.AddrPort
+	master  atomic.Bool // this node is the master
+	onLead  func()
+
+	onHoldings             func(all []membership.Holding) // nil except in mode forward
+	holdings, lastHoldings []membership.Holding
+	events                 *journal.Log
+	rejected               rejections
+	lateConflicts          uint64 // signs of strangers that came too late to delay the start
+	cluster                uint32
+	id                     membership.NodeID
+	host                   uint64
+	share                  uint16
+	shares                 []uint16 // ids of all shares of this process
+	rating
+
+	plain, out, in []byte
+	to             []netip.AddrPort
+	decoder        membership.Decoder
+
+	opened, armErrors, confirmErrors uint64
+	drops                            map[error]uint64
+	worstTick                        time.Duration
+	sleep                            suspend.Clock
+	wantsRealtime                    bool
+	realtime                         string // why real-time priority was refused, or ""
+}
+
+// newIncarnation returns a random, non-zero number that identifies one run of a
+// node.
+func newIncarnation() uint64 {
+	var inc [8]byte
+	rand.Read(inc[:])
+	return binary.BigEndian.Uint64(inc[:]) | 1
+}
+
+func (e *Engine) now() time.Duration { return time.Since(e.start) }
+
+// A peerAddr is where a node can be reached, as its authentic messages show.
+type peerAddr struct {
+	addr netip.AddrPort // that its datagrams come from
+	mac  [6]byte        // that its frames come from
+	// frames is when the last one came, 0 while none has.
+	frames time.Duration
+}

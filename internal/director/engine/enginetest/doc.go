@@ -1,0 +1,2 @@
+// Package enginetest runs a real engine for the tests of other packages.
+package enginetest

@@ -1,0 +1,83 @@
+package engine
+
+import (
+	"bytes"
+	"context"
+	"net"
+	"slices"
+	"time"
+
+	"saru/membership"
+)
+
+// IsMaster reports whether this node is the master. It never blocks.
+func (e *Engine) IsMaster() bool {
+	return e.master.Load()
+}
+
+// Leaving reports whether the engine was asked to stop. It never blocks.
+func (e *Engine) Leaving() bool {
+	return e.leave.Err() != nil
+}
+
+// Overrides returns the results of 'saru weight' and 'saru drain'. The engine must have stopped.
+func (e *Engine) Overrides() (weight int, drained bool) {
+	return int(e.weight), e.core.Draining()
+}
+
+// Snapshot returns the protocol's state.
+func (e *Engine) Snapshot(ctx context.Context) (membership.Snapshot, error) {
+	return query(ctx, e, func(now time.Duration) membership.Snapshot { return e.core.Snapshot(now) })
+}
+
+// Frozen reports whether planned moves are stopped.
+func (e *Engine) Frozen(ctx context.Context) (bool, error) {
+	return query(ctx, e, func(time.Duration) bool { return e.core.Frozen() })
+}
+
+// Unflooded reports whether other directors are heard, but none of their flooded frames.
+func (e *Engine) Unflooded(ctx context.Context) (bool, error) {
+	return query(ctx, e, e.hearsDatagramsOnly)
+}
+
+// hearsDatagramsOnly reports whether there are other directors, and no frame for all came
+// lately. Frames to this director's own MAC do not count: they need no flooding.
+func (e *Engine) hearsDatagramsOnly(now time.Duration) bool {
+	return now-e.flooded >= e.config.Lease && slices.ContainsFunc(e.core.Snapshot(now).Members[1:], func(m membership.MemberInfo) bool {
+		return m.Heard && m.Role != "witness"
+	})
+}
+
+// Holdings returns each director's open buckets, the MACs of this node (zero) and of the
+// nodes that are heard, and the result of Unflooded, all from one turn.
+func (e *Engine) Holdings(ctx context.Context) ([]membership.Holding, map[string][6]byte, bool, error) {
+	var all []membership.Holding
+	macs := map[string][6]byte{}
+	unflooded, err := query(ctx, e, func(now time.Duration) bool {
+		all, macs[e.config.Node] = e.core.AppendHoldings(nil), [6]byte{}
+		for _, m := range e.core.Snapshot(now).Members {
+			if m.Heard {
+				macs[m.Name] = e.peers[m.Node].mac
+			}
+		}
+		return e.hearsDatagramsOnly(now)
+	})
+	if err != nil {
+		return nil, nil, false, err
+	}
+	return all, macs, unflooded, nil
+}
+
+// DirectorAt looks up the director whose frames come from mac, and calls f in the engine's
+// turn. It never blocks: if the engine's queue is full, f is not called.
+func (e *Engine) DirectorAt(mac net.HardwareAddr, f func(name string, found bool)) {
+	e.postNow(func(time.Duration) {
+		for id, w := range e.peers {
+			if e.framed(w) && bytes.Equal(w.mac[:], mac) {
+				f(e.core.Name(id), true)
+				return
+			}
+		}
+		f("", false)
+	})
+}

@@ -1,0 +1,135 @@
+package engine
+
+import (
+	"bytes"
+	"errors"
+	"net"
+	"net/netip"
+	"slices"
+	"time"
+
+	"saru/internal/director/journal"
+	"saru/internal/director/transport"
+	"saru/internal/seal"
+	"saru/membership"
+)
+
+// receive opens one datagram, and gives it to the core.
+func (e *Engine) receive(p *transport.Path, b []byte, from netip.AddrPort) {
+	plain, boot, _, err := e.opener.OpenFrom(e.plain[:0], b, e.sender(p, from))
+	if err != nil {
+		p.Refused++
+		e.drops[err]++
+		if isForeignKey(err) {
+			e.reject(p, from, "", whyKey)
+		}
+		return
+	}
+	e.plain = plain
+	e.opened++
+	m, err := e.decoder.Decode(plain)
+	switch {
+	case errors.Is(err, membership.ErrVersion):
+		e.drops[err]++
+		e.core.Foreign(e.now(), m)
+		return
+	case err != nil:
+		e.drops[err]++
+		return
+	}
+	if p.Header != nil && e.ofSibling(m) {
+		p.Ignore(boot)
+		return
+	}
+	if ours, name := e.ofOurs(m); !ours {
+		e.reject(p, from, name, whyCluster)
+	} else if e.cloned(m) {
+		e.reject(p, from, "", whyClone)
+	} else if from.IsValid() {
+		e.learn(membership.From(m), from)
+	} else if p.Header != nil {
+		e.learnFrames(membership.From(m), e.in[6:12])
+	}
+	if p.Header != nil && bytes.Equal(e.in[:6], p.Header[:6]) {
+		e.flooded = e.now()
+		e.core.Frame(e.now(), m)
+	}
+	e.core.Receive(e.now(), m)
+}
+
+// sender returns the address by which unknown senders are rate-limited. For a frame
+// it is the source MAC, padded to an IPv6 address that no host has.
+func (e *Engine) sender(p *transport.Path, from netip.AddrPort) netip.Addr {
+	if p.Header == nil {
+		return from.Addr()
+	}
+	var a [16]byte
+	copy(a[:], e.in[6:12])
+	return netip.AddrFrom16(a)
+}
+
+// ofOurs reports whether m is of our cluster and share; if not, its sender's
+// name where it tells one.
+func (e *Engine) ofOurs(m membership.Message) (ours bool, name string) {
+	hb, is := m.(*membership.Heartbeat)
+	if !is || hb.Cluster == e.cluster && hb.Share == e.share {
+		return true, ""
+	}
+	return false, hb.Name
+}
+
+// ofSibling reports whether m is of another share of ours.
+func (e *Engine) ofSibling(m membership.Message) bool {
+	cluster, share := membership.ShareOf(m)
+	return cluster == e.cluster && share != e.share && slices.Contains(e.shares, share)
+}
+
+// cloned reports whether m is of another machine that has this node's name.
+func (e *Engine) cloned(m membership.Message) bool {
+	hb, is := m.(*membership.Heartbeat)
+	return is && hb.From == e.id && hb.Host != e.host
+}
+
+func isForeignKey(err error) bool { return err == seal.ErrKey }
+
+// reject acts on a message that is not for us: its sender is named, and where
+// it came as a frame to the shared MAC it serves the same addresses, which is
+// what keeps newcomers out. Which of two with one name goes on is the protocol's.
+func (e *Engine) reject(p *transport.Path, from netip.AddrPort, name, why string) {
+	now := e.now()
+	where := from.Addr().String()
+	frame := p != nil && p.Header != nil
+	if frame {
+		if !bytes.Equal(e.in[:6], p.Header[:6]) {
+			return // to the MAC of another share on this LAN
+		}
+		if why != whyClone {
+			e.conflict(now)
+		}
+		where = net.HardwareAddr(e.in[6:12]).String()
+	}
+	f := e.rejected.add(now, frame, where, name, why)
+	if f == nil {
+		return
+	}
+	if !e.rejected.lines.Allow() {
+		e.rejected.unnamed++
+		return
+	}
+	e.log.Warn("heartbeats of a foreigner", "from", where, "name", name, "why", why)
+	e.events.Note(journal.Stranger, "%s", f.Text())
+}
+
+// conflict tells the protocol that somebody seems to serve the share who shows no
+// key of ours. A newcomer that believes it stays out. Any host on the LAN can
+// send such signs, so they delay a start and cannot forbid it.
+func (e *Engine) conflict(now time.Duration) {
+	if now < conflictDelay {
+		e.core.Stranger(now)
+		return
+	}
+	e.lateConflicts++
+	if e.lateConflicts == 1 && e.core.State() == membership.Joining {
+		e.log.Warn("somebody without our key seems to serve the share; this director no longer waits for that", "waited", conflictDelay)
+	}
+}

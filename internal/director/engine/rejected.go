@@ -1,0 +1,82 @@
+package engine
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"saru/internal/director/view"
+	"saru/internal/limit"
+)
+
+const (
+	// maxRejections bounds the foreigners that are remembered.
+	maxRejections = 16
+	// rejectionLasts is for how long one is named after its last message.
+	rejectionLasts = 10 * time.Second
+	// rejectionLines are for the log and 'saru events': so many at once, and one more
+	// after each rejectionEvery. Noise on the LAN must not push out what else happened.
+	rejectionLines = maxRejections
+	rejectionEvery = time.Minute
+	// conflictDelay is for how long after its start a director believes whoever
+	// seems to serve the share without our key. The protocol then waits for some
+	// seconds more.
+	conflictDelay = 10 * time.Second
+)
+
+const (
+	whyKey     = "seals its heartbeats with another key; give all directors the same cluster.key_file"
+	whyClone   = "uses this node's name; change cluster.node on one of the two"
+	whyCluster = "belongs to another cluster, or another share of it; compare cluster.name and share.id, and give each share its own MAC"
+)
+
+type rejection struct {
+	view.Foreigner
+	frame bool
+	at    time.Duration
+}
+
+// rejections remembers them. It is the engine's.
+type rejections struct {
+	all     []rejection
+	unnamed uint64 // messages of those for whom there was no room
+	lines   limit.Pace
+}
+
+func newRejections() rejections {
+	return rejections{lines: limit.Pace{Every: rejectionEvery, Burst: rejectionLines}}
+}
+
+// add notes a foreigner, and returns it if it is news.
+func (f *rejections) add(now time.Duration, frame bool, from, name, why string) *view.Foreigner {
+	f.all = slices.DeleteFunc(f.all, func(o rejection) bool { return now-o.at > rejectionLasts })
+	for i := range f.all {
+		if o := &f.all[i]; o.From == from && o.Why == why {
+			o.at, o.Name = now, cmp.Or(name, o.Name)
+			return nil
+		}
+	}
+	if len(f.all) == maxRejections {
+		f.unnamed++
+		return nil
+	}
+	if frame && len(f.all) > 0 {
+		return nil // the same one's frames say no more than its datagrams do
+	}
+	if !frame {
+		f.all = slices.DeleteFunc(f.all, func(o rejection) bool { return o.frame && o.Why == why })
+	}
+	f.all = append(f.all, rejection{Foreigner: view.Foreigner{From: from, Name: name, Why: why}, frame: frame, at: now})
+	return &f.all[len(f.all)-1].Foreigner
+}
+
+// recent returns those of late.
+func (f *rejections) recent(now time.Duration) []view.Foreigner {
+	out := []view.Foreigner{}
+	for _, o := range f.all {
+		if o.AgoS = (now - o.at).Seconds(); now-o.at <= rejectionLasts {
+			out = append(out, o.Foreigner)
+		}
+	}
+	return out
+}

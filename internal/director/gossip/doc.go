@@ -1,0 +1,10 @@
+// Package gossip finds the cluster's members and carries their metadata, with
+// hashicorp/memberlist.
+//
+// What must hold:
+//
+//   - Gossip grants no lease. Only heartbeats do.
+//   - A member that vanishes without leaving is contacted again, so partitions heal.
+//   - The newest metadata wins.
+//   - Hosts without the key get bounded time and memory (network.go).
+package gossip

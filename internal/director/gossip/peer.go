@@ -1,0 +1,37 @@
+package gossip
+
+import "net/netip"
+
+// A Peer is a member as gossip tells it.
+type Peer struct {
+	Name    string
+	Addr    netip.AddrPort // of its heartbeats
+	Role    string
+	Weight  int
+	State   string
+	Version string
+	Wants   string
+	MAC     string // where it takes frames, in mode forward
+	Flooded Flooded
+	Probes  string // what it finds of the others: see package probe
+}
+
+// meta is what a node tells of itself by gossip.
+type meta struct {
+	Role    string `json:"role"`
+	Weight  int    `json:"weight"`
+	Port    uint16 `json:"port"` // of the heartbeats
+	State   string `json:"state"`
+	Version string `json:"version"`
+	Wants   string `json:"wants,omitempty"` // the shape that its services ask for
+	MAC     string `json:"mac,omitempty"`   // where it takes frames, in mode forward
+
+	Flooded Flooded `json:"flooded,omitzero"`
+	Probes  string  `json:"probes,omitempty"`
+}
+
+// Flooded is how many bytes came to the shared MAC in a window of time.
+type Flooded struct {
+	Window int64  `json:"w"` // numbered since 1970; 0 is none
+	Bytes  uint64 `json:"b"`
+}

@@ -1,0 +1,114 @@
+package director
+
+import (
+	"context"
+	"net"
+	"net/netip"
+	"time"
+
+	"saru/internal/director/clients"
+	"saru/internal/director/lanwatch"
+	"saru/internal/director/settings"
+	"saru/partition/lan"
+	"saru/partition/nft"
+)
+
+// announceEvery is how often the master tells the LAN the shared MAC, so that
+// entries with a director's own MAC do not live for hours.
+const announceEvery = 30 * time.Second
+
+// How often a new master announces itself again, and after how long each.
+const (
+	announceAgain      = 3
+	announceAgainAfter = 100 * time.Millisecond
+)
+
+// openLAN takes this director's place on a LAN.
+func (d *daemon) openLAN(device string, addresses []netip.Prefix, mac net.HardwareAddr, changes *lan.Changes) (*lan.LAN, error) {
+	return lan.Open(lan.Config{
+		Interface: device, VIPs: addresses, MAC: mac, Own: d.settings.Forward,
+		Router:      d.settings.Inside != nil && addresses[0].Contains(d.settings.Inside.Address),
+		NoRedirects: d.settings.Inside != nil && d.settings.Inside.Interface == d.settings.Interface,
+		Changes:     changes,
+		Answer:      func(netip.Addr) bool { return d.engine.IsMaster() },
+		Claimed:     d.claimed,
+		Kept:        true, // by keeper
+	})
+}
+
+// claimed handles another host's claim that a virtual address is at mac.
+func (d *daemon) claimed(addr netip.Addr, mac net.HardwareAddr) {
+	switch {
+	case !d.settings.Forward:
+		d.watcher.Claimed(addr, mac)
+	case time.Since(d.listening) >= d.settings.Lease: // until then the directors' MACs are unknown
+		d.watcher.ClaimedUnlessDirector(addr, mac)
+	}
+}
+
+// announce tells the LAN the MAC of the virtual addresses while this node is
+// the master. A frame may be lost, and whoever missed it would send to the
+// master before for long: so a new master says it some times.
+func (d *daemon) announce(ctx context.Context) error {
+	next := time.NewTimer(announceEvery)
+	defer next.Stop()
+	again := 0
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-d.lead:
+			again = announceAgain
+		case <-next.C:
+		}
+		if d.engine.IsMaster() {
+			for _, l := range d.lans() {
+				if err := l.Announce(); err != nil {
+					d.log.Warn("announce the virtual addresses", "on", l.String(), "err", err)
+				}
+			}
+		}
+		if again--; again >= 0 {
+			next.Reset(announceAgainAfter)
+		} else {
+			next.Reset(announceEvery)
+		}
+	}
+}
+
+// warnOfObstacles logs what in other people's rules drops the share's packets.
+func (d *daemon) warnOfObstacles() {
+	if d.filter == nil {
+		return
+	}
+	all, err := nft.Obstacles(settings.OwnTables, d.settings.Inside != nil)
+	if err != nil {
+		d.log.Warn("other people's rules cannot be read", "err", err)
+	}
+	for _, o := range all {
+		d.log.Warn("a rule of somebody else's is in the way", "where", o.Where, "what", o.What)
+	}
+	tooLarge, err := d.lan.Unannounced()
+	if err != nil {
+		d.log.Warn("the LAN's subnets cannot be read", "err", err)
+	}
+	for _, v := range tooLarge {
+		d.log.Warn("a virtual network on the LAN is too large to be announced when the master changes; "+
+			"use a smaller one, or one outside of the LAN's subnet with a route by way of a single virtual address", "network", v)
+	}
+}
+
+// diagnose looks for known causes of failed probes.
+func (d *daemon) diagnose() clients.Diagnosis {
+	drops, err := nft.Policies(settings.OwnTables, d.settings.Inside != nil)
+	claims, _ := d.watcher.Claims.Recent(time.Now())
+	own, _ := d.lan.OnInterface() // the keeper reports the error
+	faults := &d.watcher.Faults
+	return clients.Diagnosis{
+		Firewall:     err == nil && len(drops) > 0,
+		NoFlooding:   faults.Has(lanwatch.NoFlooding),
+		StormControl: faults.Has(lanwatch.StormControl),
+		NoAnswers:    faults.Has(lanwatch.NoAnswers),
+		StaleVIP:     len(claims)+len(own) > 0,
+	}
+}

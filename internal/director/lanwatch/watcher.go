@@ -1,0 +1,70 @@
+package lanwatch
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"net/netip"
+	"time"
+
+	"saru/internal/director/gossip"
+	"saru/internal/director/journal"
+	"saru/internal/director/view"
+	"saru/membership"
+)
+
+// A Protocol is a Watcher's view of the cluster. *engine.Engine is one.
+type Protocol interface {
+	Snapshot(ctx context.Context) (membership.Snapshot, error)
+	Unflooded(ctx context.Context) (bool, error)
+	AddressConflict()
+	DirectorAt(mac net.HardwareAddr, f func(name string, found bool))
+}
+
+// A Watcher runs the detectors for one share.
+type Watcher struct {
+	Log      *slog.Logger
+	Events   *journal.Log
+	Protocol Protocol
+	Gossip   *gossip.Node
+
+	Faults Faults
+	Claims Claims
+}
+
+// report notes what a watcher of the LAN has found, and tells people once.
+func (w *Watcher) report(watcher, says string) {
+	if w.Faults.Set(watcher, says) {
+		w.Log.Warn("the LAN does not do what it must", "what", says)
+		w.Events.Note(journal.LAN, "%s", says)
+	}
+}
+
+// Claimed tells the protocol that somebody else claims a virtual address, and
+// people once.
+func (w *Watcher) Claimed(addr netip.Addr, mac net.HardwareAddr) {
+	w.Protocol.AddressConflict()
+	if !w.Claims.add(addr, mac, time.Now()) {
+		return
+	}
+	w.Log.Warn("somebody else answers for a virtual address", "address", addr, "mac", mac)
+	s := view.Stranger{Addr: addr.String(), MAC: mac.String()}
+	w.Protocol.DirectorAt(mac, func(name string, _ bool) {
+		s.Director = name
+		w.Claims.identify(s.MAC, s.Director)
+		w.Events.Note(journal.Stranger, "%s", s.Text())
+	})
+}
+
+// ClaimedUnlessDirector is Claimed for mode forward. There the master, or an earlier master,
+// rightly answers with its own MAC.
+func (w *Watcher) ClaimedUnlessDirector(addr netip.Addr, mac net.HardwareAddr) {
+	w.Protocol.DirectorAt(mac, func(_ string, found bool) {
+		for _, p := range w.Gossip.Members() {
+			found = found || p.MAC == mac.String()
+		}
+		if !found {
+			w.Claimed(addr, mac)
+		}
+	})
+}

@@ -1,5 +1,0 @@
-//go:build !race
-
-package director
-
-const raceDetector = false

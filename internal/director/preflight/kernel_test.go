@@ -1,0 +1,26 @@
+package preflight
+
+import (
+	"testing"
+
+	"saru/internal/config"
+	"saru/internal/director/directortest"
+	"saru/internal/director/settings"
+	"saru/internal/limit"
+	"saru/partition/forward"
+)
+
+// A system that lacks descriptors for a moment says nothing of what its kernel can
+// do. Saru must end with a status after which it is started again.
+func TestNoDescriptorsAreNoOldKernel(t *testing.T) {
+	directortest.WithoutDescriptors(t, func() {
+		for _, backend := range []string{settings.BackendRules, settings.BackendQueues} {
+			if err := probeFilter(backend); !limit.Exhausted(err) || config.ExitStatus(err) != 1 {
+				t.Errorf("%s: %v, exit status %d, want 1", backend, err, config.ExitStatus(err))
+			}
+		}
+		if err := forward.Probe(); !limit.Exhausted(err) {
+			t.Errorf("mode forward: %v", err)
+		}
+	})
+}

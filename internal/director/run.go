@@ -1,0 +1,126 @@
+package director
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"os"
+	"os/signal"
+	"sync"
+	"sync/atomic"
+	"syscall"
+
+	systemd "github.com/coreos/go-systemd/v22/daemon"
+	"golang.org/x/sync/errgroup"
+
+	"saru/internal/config"
+	"saru/internal/director/preflight"
+	"saru/internal/director/services"
+	"saru/internal/director/settings"
+	"saru/partition/lan"
+)
+
+// Run is the daemon: it takes its part of each share until ctx ends, then gives
+// it away and leaves the kernel as it found it, unless told to keep it. All that
+// can be refused is refused before the kernel is touched.
+//
+// A share waits while the machine lacks something that it needs, and restarts when its
+// interface was made again. The others serve meanwhile.
+func Run(ctx context.Context, s *settings.Share, o Options) error {
+	defer context.AfterFunc(ctx, func() { notifySystemd(o.Log, systemd.SdNotifyStopping) })()
+	hangup := make(chan os.Signal, 1)
+	signal.Notify(hangup, syscall.SIGHUP) // between two starts nobody else does, and it would end the process
+	defer signal.Stop(hangup)
+	if s.File.Blank() {
+		return config.Bad("%s: %s", o.Path, settings.HowToBegin)
+	}
+	all := s.All()
+	for _, share := range all {
+		if err := preflight.Possible(share); err != nil {
+			return err
+		}
+		if err := preflight.Inspect(share); err != nil {
+			return err
+		}
+	}
+	reader := services.NewReader(all)
+	daemons := make([]*daemon, len(all))
+	for i, share := range all {
+		one := o
+		if len(all) > 1 {
+			one.Log = o.Log.With("share", share.ID)
+		}
+		daemons[i] = newDaemon(share, one)
+		daemons[i].ipvs = reader
+	}
+	shares := make([]atomic.Pointer[daemon], len(all))
+	for i, d := range daemons {
+		shares[i].Store(d)
+	}
+	daemons[0].siblings = shares[1:]
+	g, ctx := errgroup.WithContext(ctx) // also ends when a share fails: the others are given away then
+	changes, err := openAll(ctx, o.Log, daemons)
+	if err != nil {
+		for _, d := range daemons {
+			err = errors.Join(err, d.close(o.Keep))
+		}
+		return err
+	}
+	var up sync.WaitGroup
+	up.Add(len(daemons))
+	for i, d := range daemons {
+		d.Ready = sync.OnceFunc(up.Done)
+		g.Go(func() error {
+			defer d.Ready() // so that nobody waits for one that failed
+			if len(d.settings.Missing) > 0 {
+				opened, err := d.await(ctx, s.File, changes)
+				if opened == nil {
+					return err
+				}
+				shares[i].Store(opened)
+			}
+			return supervise(ctx, &shares[i], changes)
+		})
+	}
+	g.Go(func() error {
+		up.Wait()
+		if ctx.Err() == nil && o.Ready != nil {
+			o.Ready()
+		}
+		showHealth(ctx, o.Log, s.Socket)
+		return nil
+	})
+	return g.Wait()
+}
+
+// openAll opens all shares that can start, closed to packets. The control sockets go first, since
+// whoever has them is the one saru here, and may touch the kernel.
+func openAll(ctx context.Context, log *slog.Logger, daemons []*daemon) (*lan.Changes, error) {
+	for _, d := range daemons {
+		if err := d.listen(); err != nil {
+			return nil, err
+		}
+	}
+	changes, err := openChanges(daemons[0].settings.Socket)
+	if err != nil {
+		return nil, err
+	}
+	for _, err := range changes.Damaged {
+		log.Warn("a state file cannot be read: sysctls that an earlier run changed stay as they are", "err", err)
+	}
+	var all []*settings.Share
+	for _, d := range daemons {
+		all = append(all, d.settings)
+		if len(d.settings.Missing) > 0 {
+			continue
+		}
+		if err := d.open(ctx, changes); err != nil {
+			return nil, err
+		}
+	}
+	removeLeftovers(log, changes, all)
+	if err := changes.Unnoted(); err != nil {
+		log.Warn("the state file cannot be written: what saru changes on this machine would stay after a crash", "err", err)
+	}
+	return changes, nil
+}

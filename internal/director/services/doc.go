@@ -1,0 +1,10 @@
+// Package services reads the virtual services in IPVS. It derives how they require a
+// share to be divided (Divide), and whether they can serve clients yet (Filling).
+//
+// What must hold:
+//
+//   - Divide does no I/O. Its result does not depend on the order of the services,
+//     so directors with the same services get the same shape.
+//   - All flows of a client to a persistent, FTP or SIP service fall into one bucket.
+//   - Under LVS-NAT both directions of a flow fall into one bucket.
+package services

@@ -1,0 +1,138 @@
+package services
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net/netip"
+	"slices"
+	"time"
+
+	"saru/internal/task"
+	"saru/ipvs"
+)
+
+// A Filling says how far keepalived, ldirectord or ipvsadm has filled IPVS for a share.
+// A director whose IPVS is not filled would refuse its clients.
+type Filling uint8
+
+const (
+	Filled     Filling = iota // also of a share that needs no IPVS
+	NoServers                 // the director joins only if nobody else serves
+	NoServices                // it does not join, and gives away the share that it has
+)
+
+// WaitsFor names what is missing, or returns "".
+func (f Filling) WaitsFor() string {
+	return [...]string{
+		NoServers: "waiting for a real server in IPVS: no virtual service of the share has one with a weight above 0",
+		NoServices: "waiting for virtual services in IPVS: it has none for share.addresses; " +
+			`start keepalived or ldirectord, or use share.target = "local" if this machine answers clients itself`,
+	}[f]
+}
+
+// fillingEvery is the time between two questions to IPVS, which reports no changes.
+const fillingEvery = 200 * time.Millisecond
+
+// A serviceLister is an ipvs.Client.
+type serviceLister interface {
+	Services() ([]ipvs.Service, error)
+	Dests(ipvs.Service) ([]ipvs.Dest, error)
+	Close() error
+}
+
+// A fillingReader reads a share's filling. While all is well it asks for one service only:
+// there may be thousands.
+type fillingReader struct {
+	vips []netip.Prefix
+	dial func() (serviceLister, error)
+	ipvs serviceLister // nil until the next read
+
+	is    Filling
+	proof ipvs.Service // has a real server, if is == filled
+	count int          // of the share's services when they were last listed
+}
+
+// read updates r.is. An error leaves it as it was, and the next read connects again: a
+// reloaded ip_vs has a new netlink family (genl_register_family in net/netlink/genetlink.c).
+func (r *fillingReader) read() error {
+	if r.ipvs == nil {
+		c, err := r.dial()
+		if err != nil {
+			return err
+		}
+		r.ipvs = c
+	}
+	if err := r.update(); err != nil {
+		return errors.Join(err, r.close())
+	}
+	return nil
+}
+
+func (r *fillingReader) close() (err error) {
+	if r.ipvs != nil {
+		err, r.ipvs = r.ipvs.Close(), nil
+	}
+	return err
+}
+
+func (r *fillingReader) update() error {
+	if r.is == Filled {
+		if ok, err := r.hasServer(r.proof); ok || err != nil {
+			return err
+		}
+	}
+	all, err := r.ipvs.Services()
+	if err != nil {
+		return err
+	}
+	all = slices.DeleteFunc(all, func(s ipvs.Service) bool { return !IsServiceOf(r.vips, s) })
+	grows := len(all) > r.count
+	r.count = len(all)
+	if len(all) == 0 || grows && r.is == NoServices { // more may follow
+		r.is = NoServices
+		return nil
+	}
+	for _, s := range all {
+		ok, err := r.hasServer(s)
+		if err != nil {
+			return err
+		}
+		if ok {
+			r.is, r.proof = Filled, s
+			return nil
+		}
+	}
+	r.is = NoServers
+	return nil
+}
+
+func (r *fillingReader) hasServer(s ipvs.Service) (bool, error) {
+	all, err := r.ipvs.Dests(s)
+	return slices.ContainsFunc(all, func(d ipvs.Dest) bool { return d.Weight > 0 }), err
+}
+
+// WatchFilling reports the filling of a share at each change, until ctx ends.
+func WatchFilling(ctx context.Context, log *slog.Logger, vips []netip.Prefix, report func(context.Context, Filling)) (err error) {
+	r := fillingReader{vips: vips, dial: func() (serviceLister, error) { return ipvs.Dial() }, is: NoServices}
+	defer func() { err = errors.Join(err, r.close()) }()
+	for first := true; ; first = false {
+		was := r.is
+		if err := r.read(); err != nil {
+			log.Debug("IPVS cannot be read", "err", err) // the reshaper warns
+		}
+		if is := r.is; is != was || first && r.count == 0 {
+			if is != Filled {
+				log.Warn(is.WaitsFor())
+			}
+			report(ctx, is)
+		}
+		wait := fillingEvery
+		if r.is != Filled {
+			wait = ReadEvery / 2
+		}
+		if !task.Pause(ctx, wait) {
+			return nil
+		}
+	}
+}

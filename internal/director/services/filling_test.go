@@ -1,0 +1,76 @@
+package services
+
+import (
+	"net/netip"
+	"slices"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"saru/ipvs"
+	"saru/partition"
+)
+
+// A listedIPVS has one real server for each service.
+type listedIPVS struct {
+	services []ipvs.Service
+	weight   uint32
+	err      error
+}
+
+func (l *listedIPVS) Services() ([]ipvs.Service, error) { return slices.Clone(l.services), l.err }
+
+func (l *listedIPVS) Dests(s ipvs.Service) ([]ipvs.Dest, error) {
+	if !slices.Contains(l.services, s) {
+		return nil, l.err
+	}
+	return []ipvs.Dest{{Weight: l.weight}}, l.err
+}
+
+func (l *listedIPVS) Close() error { return nil }
+
+// An operator empties IPVS, reloads the module for a larger table, and fills it again.
+func TestFillingAfterModuleReload(t *testing.T) {
+	web := ipvs.Service{Addr: netip.MustParseAddrPort("10.9.0.100:80")}
+	module := &listedIPVS{}
+	r := fillingReader{vips: partition.Hosts(web.Addr.Addr()), dial: func() (serviceLister, error) { return module, nil }, is: NoServices}
+	err := r.read()
+	if err != nil {
+		t.Fatal(err)
+	}
+	module.err = unix.ENOENT
+	module = &listedIPVS{services: []ipvs.Service{web}, weight: 1}
+	for range 3 {
+		err = r.read()
+	}
+	if err != nil || r.is != Filled {
+		t.Errorf("%s: %v", r.is.WaitsFor(), err)
+	}
+}
+
+func TestFilling(t *testing.T) {
+	at := func(s string) ipvs.Service { return ipvs.Service{Addr: netip.MustParseAddrPort(s)} }
+	web, mail, foreign := at("10.9.0.100:80"), at("10.9.0.100:25"), at("10.9.0.99:80")
+	mark4, mark6 := ipvs.Service{Family: unix.AF_INET, FWMark: 1}, ipvs.Service{Family: unix.AF_INET6, FWMark: 1}
+	r := fillingReader{vips: partition.Hosts(web.Addr.Addr()), is: NoServices}
+	for _, step := range []struct {
+		name     string
+		services []ipvs.Service
+		weight   uint32
+		want     Filling
+	}{
+		{"empty", nil, 1, NoServices},
+		{"the first service comes", []ipvs.Service{web}, 1, NoServices},
+		{"another comes", []ipvs.Service{web, mail}, 1, NoServices},
+		{"no more come, the real servers are quiesced", []ipvs.Service{web, mail}, 0, NoServers},
+		{"they are up", []ipvs.Service{web, mail}, 1, Filled},
+		{"one service goes", []ipvs.Service{mail}, 1, Filled},
+		{"a mark takes its place", []ipvs.Service{mark4}, 1, Filled},
+		{"other shares' services remain", []ipvs.Service{foreign, mark6}, 1, NoServices},
+	} {
+		r.ipvs = &listedIPVS{services: step.services, weight: step.weight}
+		if err := r.read(); err != nil || r.is != step.want {
+			t.Errorf("%s: %d, %v; want %d", step.name, r.is, err, step.want)
+		}
+	}
+}

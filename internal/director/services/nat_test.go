@@ -1,0 +1,102 @@
+package services
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"testing"
+
+	"saru/internal/director/directortest"
+	"saru/internal/director/settings"
+	"saru/internal/growth"
+	"saru/internal/wallclock"
+	"saru/ipvs"
+	"saru/partition"
+)
+
+func natSettings() *settings.Share {
+	return &settings.Share{
+		VIPs: partition.Hosts(netip.MustParseAddr("10.9.0.100"), netip.MustParseAddr("10.9.0.101")), Buckets: 256, Sense: partition.SrcPort, IPVS: true,
+		Inside: &settings.Inside{Address: netip.MustParseAddr("192.168.6.1"), Networks: []netip.Prefix{netip.MustParsePrefix("192.168.6.0/24")}},
+	}
+}
+
+// Whatever the services are, a reply falls into the bucket of its flow, and so
+// does the answer to what a real server opened by itself.
+func TestBothDirectionsOfNAT(t *testing.T) {
+	const keep, mask24, all = ipvs.ServicePersistent, 0x00ffffff, 0xffffffff
+	client := netip.MustParseAddr("198.51.100.7")
+	for what, services := range map[string][]Virtual{
+		"none":             nil,
+		"one":              {{directortest.Service(6, "10.9.0.100:80", 0, all), []uint16{8080}}},
+		"without servers":  {{directortest.Service(6, "10.9.0.100:80", 0, all), nil}},
+		"persistent":       {{directortest.Service(6, "10.9.0.100:80", keep, mask24), []uint16{8080}}},
+		"two, one port":    {{directortest.Service(6, "10.9.0.100:80", keep, mask24), []uint16{8080}}, {directortest.Service(6, "10.9.0.101:80", 0, all), []uint16{8080}}},
+		"a chain of ports": {{directortest.Service(6, "10.9.0.100:80", 0, all), []uint16{1}}, {directortest.Service(6, "10.9.0.101:81", 0, all), []uint16{1, 2}}, {directortest.Service(6, "10.9.0.100:82", keep, all), []uint16{2}}},
+		"FTP":              {{directortest.Service(6, "10.9.0.100:21", 0, all), []uint16{21}}, {directortest.Service(6, "10.9.0.100:80", 0, all), []uint16{80}}},
+		"mark":             {{ipvs.Service{Family: 2, FWMark: 3}, []uint16{8080}}},
+	} {
+		s := Divide(natSettings(), services)
+		d, err := partition.NewDivider(s.Plan())
+		if err != nil {
+			t.Fatalf("%s: %v", what, err)
+		}
+		server := netip.MustParseAddr("192.168.6.21")
+		same := func(of string, there, back partition.Packet) {
+			t.Helper()
+			if a, b := d.Decide(&there), d.Decide(&back); a.Bucket != b.Bucket || a.Bucket < 0 {
+				t.Errorf("%s, %s: %+v there, %+v back", what, of, a, b)
+			}
+		}
+		for _, v := range services {
+			vip := v.Addr
+			if v.FWMark != 0 {
+				vip = netip.MustParseAddrPort("10.9.0.101:443")
+			}
+			for _, port := range v.Ports {
+				same(v.Addr.String(),
+					partition.Packet{Src: client, Dst: vip.Addr(), Proto: partition.TCP, SrcPort: 40001, DstPort: vip.Port()},
+					partition.Packet{Src: server, Dst: client, Proto: partition.TCP, SrcPort: port, DstPort: 40001})
+			}
+		}
+		same("outward",
+			partition.Packet{Src: server, Dst: client, Proto: partition.UDP, SrcPort: 50001, DstPort: 123},
+			partition.Packet{Src: client, Dst: s.Outward(), Proto: partition.UDP, SrcPort: 123, DstPort: 50001})
+		shape := s.Shape()
+		slices.Reverse(services)
+		if Divide(natSettings(), services).Shape() != shape {
+			t.Errorf("%s: the order of the services changes the shape", what)
+		}
+	}
+}
+
+// Real servers that come and go do not change the shape.
+func TestRealServersKeepTheShape(t *testing.T) {
+	with := Divide(natSettings(), []Virtual{{directortest.Service(6, "10.9.0.100:80", 0, 0xffffffff), []uint16{80}}})
+	without := Divide(natSettings(), []Virtual{{directortest.Service(6, "10.9.0.100:80", 0, 0xffffffff), nil}})
+	if with.Shape() != without.Shape() {
+		t.Error("the last real server's leaving changes the shape")
+	}
+}
+
+// Each service shares a port of its real servers with the next one, and the last is
+// persistent, so all are divided as it is: in time that grows with their number.
+func TestManyServicesOfNAT(t *testing.T) {
+	wallclock.Need(t, "it compares running times")
+	divide := func(n int) func() {
+		all := make([]Virtual, n)
+		for i := range all {
+			all[i] = Virtual{directortest.Service(partition.TCP, fmt.Sprintf("10.9.0.100:%d", 1000+i), 0, 0xffffffff), []uint16{uint16(20000 + i), uint16(20001 + i)}}
+		}
+		all[n-1].Flags = ipvs.ServicePersistent
+		return func() {
+			s := Divide(natSettings(), all)
+			if i := slices.IndexFunc(s.Services, func(v partition.Service) bool { return v.Division.Sense != partition.SrcAddr }); i >= 0 {
+				t.Fatalf("%+v is not divided as the service that it shares real servers' ports with", s.Services[i])
+			}
+		}
+	}
+	if ratio := growth.Ratio(divide(20), divide(400)); ratio > 60 {
+		t.Errorf("twenty times as many services take %.0f times as long", ratio)
+	}
+}

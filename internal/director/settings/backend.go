@@ -1,0 +1,37 @@
+package settings
+
+import (
+	"fmt"
+	"net"
+
+	"saru/internal/config"
+)
+
+// modeAndBackend reads by what means packets are got and judged.
+func (f *File) modeAndBackend(s *Share) error {
+	if s.Backend = f.Share.Backend; s.Backend != BackendRules && s.Backend != BackendQueues {
+		return config.Bad("share.backend = %q: no such value; use %q or %q", s.Backend, BackendRules, BackendQueues)
+	}
+	if s.Forward = f.Share.Mode == ModeForward; !s.Forward && f.Share.Mode != ModeFlood {
+		return config.Bad("share.mode = %q: no such value; use %q or %q", f.Share.Mode, ModeFlood, ModeForward)
+	}
+	if s.Forward && f.Share.MAC != "" {
+		return config.Bad("share.mac = %q: mode %q uses the interfaces' own addresses; remove the key", f.Share.MAC, ModeForward)
+	}
+	if f.Share.Inside != nil && (s.Forward || s.Backend == BackendQueues) {
+		return config.Bad("share.inside: only with mode %q and backend %q", ModeFlood, BackendRules)
+	}
+	return nil
+}
+
+// sharedMAC reads the MAC that the directors share on a LAN that floods.
+func (f *File) sharedMAC(s *Share, ifi *net.Interface) (net.HardwareAddr, error) {
+	if err := usable("share.interface", ifi, !s.Forward); err != nil {
+		return nil, err
+	}
+	text := f.Share.MAC
+	if text == "" {
+		text = fmt.Sprintf("02:00:5e:00:01:%02x", s.ID)
+	}
+	return sharedMAC("share.mac", text, ifi)
+}

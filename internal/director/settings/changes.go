@@ -1,0 +1,68 @@
+package settings
+
+import (
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+)
+
+// A Change is a key of the configuration whose value has changed.
+type Change struct {
+	Key     string
+	Was, Is any
+}
+
+// Changes returns the keys in which two configurations differ, in their order
+// in the file.
+func Changes(was, is *File) (all []Change) {
+	var walk func(prefix string, a, b reflect.Value)
+	walk = func(prefix string, a, b reflect.Value) {
+		for i := range a.NumField() {
+			key, _, _ := strings.Cut(a.Type().Field(i).Tag.Get("toml"), ",")
+			x, y := a.Field(i), b.Field(i)
+			switch {
+			case !a.Type().Field(i).IsExported():
+			case x.Kind() == reflect.Struct:
+				walk(prefix+key+".", x, y)
+			case x.Kind() == reflect.Slice && x.Len()+y.Len() == 0: // a key that is left out, or []
+			case !reflect.DeepEqual(x.Interface(), y.Interface()):
+				all = append(all, Change{prefix + key, show(x), show(y)})
+			}
+		}
+	}
+	walk("", reflect.ValueOf(*was), reflect.ValueOf(*is))
+	return all
+}
+
+// show returns a value as people write it: a section that is not there is none.
+func show(v reflect.Value) any {
+	if v.Kind() != reflect.Pointer {
+		return v.Interface()
+	}
+	if v.IsNil() {
+		return "none"
+	}
+	return fmt.Sprintf("%+v", v.Elem().Interface())
+}
+
+// Unserved returns the shares of another configuration that this one has not. Of
+// several shares the first tells of them.
+func (s *Share) Unserved(next *Share) (ids []int) {
+	for _, id := range next.IDs {
+		if s.rank == 0 && id != s.ID && !slices.Contains(s.IDs, id) {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
+// HowToBegin is the advice for a configuration that sets nothing.
+const HowToBegin = "nothing is configured; make a key with 'saru keygen', set cluster.bind, cluster.join, cluster.key_file, " +
+	"share.addresses and share.interface, then run 'saru check'"
+
+// Blank reports whether every key has its default.
+func (f *File) Blank() bool {
+	defaults := DefaultFile()
+	return len(f.more) == 0 && len(Changes(&defaults, f)) == 0
+}

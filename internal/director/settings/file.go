@@ -1,0 +1,181 @@
+package settings
+
+import (
+	"cmp"
+	"errors"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/pelletier/go-toml/v2"
+
+	"saru/internal/config"
+	"saru/partition/nft"
+)
+
+const (
+	// DefaultPath is where the configuration is, unless --config says
+	// otherwise.
+	DefaultPath = "/etc/saru/saru.toml"
+
+	// DefaultPort is the gossip's port, TCP and UDP; heartbeats take the next.
+	DefaultPort = 7946
+
+	// maxFragments is more than a link of 100 Gbit/s brings.
+	maxFragments = 100_000_000
+
+	defaultLease = 300 * time.Millisecond
+)
+
+// A File is the configuration file.
+type File struct {
+	Cluster ClusterSection `toml:"cluster"`
+	Share   ShareSection   `toml:"share"`
+	Timing  TimingSection  `toml:"timing"`
+	Control ControlSection `toml:"control"`
+
+	more []ShareSection // the other shares, by id; Share has the lowest
+}
+
+// A ClusterSection is [cluster].
+type ClusterSection struct {
+	Name    string   `toml:"name"`
+	Node    string   `toml:"node"`
+	Bind    string   `toml:"bind"`
+	Join    []string `toml:"join"`
+	KeyFile string   `toml:"key_file"`
+	Role    string   `toml:"role"`
+	Quorum  string   `toml:"quorum"`
+	Voters  []string `toml:"voters"`
+	Weight  int      `toml:"weight"`
+	Ping    []string `toml:"ping"`
+}
+
+// A ShareSection is [share], or one of several [[share]].
+type ShareSection struct {
+	ID        int      `toml:"id"`
+	Addresses []string `toml:"addresses"`
+	Interface string   `toml:"interface"`
+	Sense     string   `toml:"sense"`
+	Method    string   `toml:"method"`
+	Buckets   int      `toml:"buckets"`
+	MAC       string   `toml:"mac"`
+	Mode      string   `toml:"mode"`
+	Backend   string   `toml:"backend"`
+	Target    string   `toml:"target"`
+	Fragments int      `toml:"fragments"`
+	Probe     string   `toml:"probe"`
+	Ports     []int    `toml:"probe_ports"`
+	Inside    *struct {
+		Interface string   `toml:"interface"`
+		Address   string   `toml:"address"`
+		MAC       string   `toml:"mac"`
+		Networks  []string `toml:"networks"`
+	} `toml:"inside"`
+}
+
+// A TimingSection is [timing].
+type TimingSection struct {
+	Profile string          `toml:"profile"`
+	Lease   config.Duration `toml:"lease"`
+	Delay   config.Duration `toml:"delay"`
+}
+
+// A ControlSection is [control].
+type ControlSection struct {
+	Socket  string `toml:"socket"`
+	Metrics string `toml:"metrics"`
+	Syncd   string `toml:"syncd"`
+	Debug   bool   `toml:"debug"`
+}
+
+// The values of share.backend: what judges packets.
+const (
+	BackendRules  = "nftables"
+	BackendQueues = "nfqueue"
+)
+
+// The values of share.mode: how directors get what is theirs.
+const (
+	ModeFlood   = "flood"
+	ModeForward = "forward"
+)
+
+// The values of share.probe.
+const (
+	ProbeAct  = "act"  // try the others, and give the share away when clients get nothing here
+	ProbeShow = "show" // only say what is found
+	ProbeOff  = "off"  // try nobody, and only say what others find
+)
+
+// DefaultFile returns a configuration of defaults: a cluster of one.
+func DefaultFile() File {
+	var f File
+	f.Cluster.Name, f.Cluster.Role, f.Cluster.Quorum, f.Cluster.Weight = "saru", "director", "lan", 100
+	f.Share = ShareSection{
+		ID: 1, Sense: "src-port", Method: "hash", Buckets: 256, Mode: ModeFlood, Backend: BackendRules, Target: "ipvs",
+		Fragments: nft.DefaultFragments, Probe: ProbeAct,
+	}
+	f.Timing.Profile, f.Timing.Lease, f.Timing.Delay = "default", config.Duration(defaultLease), config.Duration(30*time.Second)
+	f.Control.Socket, f.Control.Metrics, f.Control.Syncd = "/run/saru/saru.sock", "127.0.0.1:9646", "/run/saru/syncd.sock"
+	return f
+}
+
+// manyFile is a File with [[share]] in place of [share].
+type manyFile struct {
+	Cluster ClusterSection `toml:"cluster"`
+	Share   []ShareSection `toml:"share"`
+	Timing  TimingSection  `toml:"timing"`
+	Control ControlSection `toml:"control"`
+}
+
+// readFile reads the configuration at path: the defaults, if there is none at
+// the default place.
+func readFile(path string) (File, error) {
+	f := DefaultFile()
+	text, err := os.ReadFile(path)
+	if path == DefaultPath && errors.Is(err, os.ErrNotExist) {
+		return f, nil
+	}
+	var kind struct{ Share any }
+	if err != nil || toml.Unmarshal(config.Text(text), &kind) != nil {
+		return f, config.Load(path, &f) // which says what is wrong
+	}
+	if _, many := kind.Share.([]any); !many {
+		return f, config.Load(path, &f)
+	}
+	m := manyFile{Cluster: f.Cluster, Timing: f.Timing, Control: f.Control}
+	if err := config.Load(path, &m); err != nil {
+		return f, err
+	}
+	if len(m.Share) == 0 {
+		return f, config.Bad("%s: share = [] names no share; remove the key for none, or write [[share]] sections", path)
+	}
+	for i := range m.Share {
+		m.Share[i].fill(&f.Share)
+	}
+	slices.SortStableFunc(m.Share, func(a, b ShareSection) int { return cmp.Compare(a.ID, b.ID) })
+	return File{Cluster: m.Cluster, Share: m.Share[0], Timing: m.Timing, Control: m.Control, more: m.Share[1:]}, nil
+}
+
+// fill gives what is not set its default.
+func (s *ShareSection) fill(d *ShareSection) {
+	s.ID, s.Buckets, s.Fragments = cmp.Or(s.ID, d.ID), cmp.Or(s.Buckets, d.Buckets), cmp.Or(s.Fragments, d.Fragments)
+	s.Sense, s.Method, s.Mode = cmp.Or(s.Sense, d.Sense), cmp.Or(s.Method, d.Method), cmp.Or(s.Mode, d.Mode)
+	s.Backend, s.Target, s.Probe = cmp.Or(s.Backend, d.Backend), cmp.Or(s.Target, d.Target), cmp.Or(s.Probe, d.Probe)
+}
+
+// Socket returns the control socket that the configuration at path names, which may
+// be broken otherwise.
+func Socket(path string) (string, error) {
+	socket := DefaultFile().Control.Socket
+	if path == DefaultPath && !exists(path) {
+		return socket, nil
+	}
+	return config.Socket(path, socket)
+}
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
+}

@@ -1,0 +1,76 @@
+package settings
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"saru/internal/config"
+	"saru/partition"
+)
+
+// maxInside is how many networks of real servers a share can have.
+const maxInside = 16
+
+// inside reads [share.inside].
+func (f *File) inside(s *Share) (err error) {
+	in := f.Share.Inside
+	if in == nil {
+		return nil
+	}
+	out := &Inside{Interface: in.Interface}
+	switch {
+	case len(s.VIPs) == 0:
+		return config.Bad("share.inside: there is no share; name share.addresses, or remove the section")
+	case !s.IPVS:
+		return config.Bad("share.inside: LVS-NAT needs share.target = \"ipvs\"; remove the section, or change the target")
+	case s.Sense&(partition.DstAddr|partition.DstPort) != 0:
+		return config.Bad("share.sense = %q: a real server's reply does not show the virtual address and port; with share.inside use \"src-port\", \"src-addr\" or both", f.Share.Sense)
+	}
+	ifi, err := s.lanInterface("share.inside.interface", in.Interface)
+	if err == nil {
+		err = usable("share.inside.interface", ifi, true)
+	}
+	if err != nil {
+		return err
+	}
+	if out.MAC, err = sharedMAC("share.inside.mac", cmp.Or(in.MAC, fmt.Sprintf("02:00:5e:00:02:%02x", s.ID)), ifi); err != nil {
+		return err
+	}
+	if bytes.Equal(out.MAC, s.MAC) {
+		return config.Bad("share.inside.mac = %q is share.mac, too; use another", out.MAC)
+	}
+	gateway, err := virtualOne("share.inside.address", in.Address)
+	if err != nil || !gateway.IsSingleIP() {
+		return config.Bad("share.inside.address = %q: not the real servers' gateway, such as \"192.168.6.1\"", in.Address)
+	}
+	out.Address = gateway.Addr()
+	if len(in.Networks) == 0 || len(in.Networks) > maxInside {
+		return config.Bad("share.inside.networks names %d networks; name the real servers', 1 to %d, such as \"192.168.6.0/24\"", len(in.Networks), maxInside)
+	}
+	for _, t := range in.Networks {
+		n, err := virtualOne("share.inside.networks", t)
+		if err != nil {
+			return err
+		}
+		for _, v := range s.VIPs {
+			if n.Overlaps(v) {
+				return config.Bad("share.inside.networks = %q: the virtual address %s is in it; real servers and virtual addresses must not share a network", t, VIPText(v))
+			}
+		}
+		out.Networks = append(out.Networks, n)
+	}
+	if slices.ContainsFunc(s.VIPs, func(v netip.Prefix) bool { return v.Contains(out.Address) }) {
+		return config.Bad("share.inside.address = %q is a virtual address of the share, too; use another", in.Address)
+	}
+	if !slices.ContainsFunc(s.VIPs, func(v netip.Prefix) bool { return v.IsSingleIP() && v.Addr().Is4() == out.Address.Is4() }) {
+		return config.Bad("share.inside.address = %q: share.addresses has no single address of its family", in.Address)
+	}
+	s.Inside = out
+	if _, err := partition.NewDivider(s.Plan()); err != nil {
+		return config.Bad("share.inside: %v", err)
+	}
+	return nil
+}

@@ -1,0 +1,80 @@
+package settings
+
+import (
+	"errors"
+	"fmt"
+
+	"saru/internal/config"
+)
+
+// Load is Read, but also fails if an interface or address of any share is missing.
+func Load(path string) (*Share, error) {
+	s, err := Read(path)
+	if err != nil {
+		return nil, err
+	}
+	for _, share := range s.All() {
+		if len(share.Missing) > 0 {
+			return nil, errors.Join(share.Missing...)
+		}
+	}
+	return s, nil
+}
+
+// Read reads and validates the configuration at path. Without a file at the default place
+// it returns the defaults. A missing interface or address is no error: Run waits for it.
+func Read(path string) (*Share, error) {
+	f, err := readFile(path)
+	if err != nil {
+		return nil, err
+	}
+	return f.Settings()
+}
+
+// Settings validates f. It looks at the machine's interfaces and reads the key
+// file, and touches nothing.
+func (f *File) Settings() (*Share, error) {
+	s, err := f.first()
+	if err == nil && len(f.more) > 0 {
+		s.Others, err = f.others(s)
+	}
+	if err == nil {
+		for _, share := range s.All() {
+			share.Whole = f
+		}
+	}
+	return s, err
+}
+
+// others validates the shares but the first, and what they must not have in
+// common.
+func (f *File) others(first *Share) (all []*Share, err error) {
+	if len(f.more) >= MaxShares {
+		return nil, config.Bad("%d shares: use at most %d", len(f.more)+1, MaxShares)
+	}
+	seen := []*Share{first}
+	for i, section := range f.more {
+		g := *f
+		g.Share, g.more = section, nil
+		s, err := g.first()
+		if err != nil {
+			return nil, fmt.Errorf("share %d: %w", section.ID, err)
+		}
+		s.rank, s.Keys, s.Seed = i+1, first.Keys, first.Seed
+		if err := s.shift(); err != nil {
+			return nil, err
+		}
+		for _, o := range seen {
+			if err := apart(o, s); err != nil {
+				return nil, err
+			}
+		}
+		seen, all = append(seen, s), append(all, s)
+	}
+	for _, s := range seen {
+		for _, o := range seen {
+			s.IDs = append(s.IDs, o.ID)
+		}
+	}
+	return all, nil
+}

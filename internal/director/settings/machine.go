@@ -1,0 +1,104 @@
+package settings
+
+import (
+	"bytes"
+	"fmt"
+	"net"
+	"net/netip"
+	"strings"
+	"unicode"
+
+	"golang.org/x/sys/unix"
+
+	"saru/internal/config"
+	"saru/partition/lan"
+)
+
+// A correct configuration can name things that the machine does not have yet. Validation
+// collects them in Settings.missing and goes on, so that a mistake further down in the file
+// is still reported at once.
+
+// Postpone records err as missing if it is of config.Late. It returns any other error.
+func (s *Share) Postpone(err error) error {
+	if !config.IsLate(err) {
+		return err
+	}
+	s.Missing = append(s.Missing, err)
+	return nil
+}
+
+func localAddress(key string, a netip.Addr) error {
+	all, err := net.InterfaceAddrs()
+	if err != nil {
+		return fmt.Errorf("list addresses: %w", err)
+	}
+	var have []string
+	for _, ia := range all {
+		n, ok := ia.(*net.IPNet)
+		if !ok {
+			continue
+		}
+		if b, ok := netip.AddrFromSlice(n.IP); ok && b.Unmap() == a {
+			return nil
+		}
+		if n.IP.To4() != nil {
+			have = append(have, n.IP.String())
+		}
+	}
+	if a.IsLoopback() {
+		return nil // all of 127.0.0.0/8 is local
+	}
+	return config.Late("%s = %q: no interface of this machine has this address; it has %s", key, a, strings.Join(have, ", "))
+}
+
+// lanInterface returns the LAN interface that key names. For a missing interface it returns
+// a placeholder without a MAC address.
+func (s *Share) lanInterface(key, name string) (*net.Interface, error) {
+	// The kernel refuses such names (dev_valid_name in net/core/dev.c), and invisible
+	// characters come from pasted text.
+	wrong := func(c rune) bool { return !unicode.IsPrint(c) || strings.ContainsRune("/: ", c) }
+	if name == "" || len(name) >= unix.IFNAMSIZ || strings.ContainsFunc(name, wrong) {
+		return nil, config.Bad("%s = %q: not the name of an interface; use one that 'ip link' lists, such as \"eth0\"", key, name)
+	}
+	ifi, err := lanInterface(key, name)
+	if err != nil {
+		return &net.Interface{Name: name}, s.Postpone(err)
+	}
+	if len(ifi.HardwareAddr) != 6 {
+		return nil, config.Bad("%s = %q: not an Ethernet interface; name the interface of that LAN", key, name)
+	}
+	return ifi, nil
+}
+
+// lanInterface returns the interface of a LAN that key names.
+func lanInterface(key, name string) (*net.Interface, error) {
+	ifi, err := config.Interface(key, name)
+	if err != nil {
+		return nil, err
+	}
+	return ifi, usable(key, ifi, false)
+}
+
+// usable refuses an interface that would not receive the share's frames.
+func usable(key string, ifi *net.Interface, sharedMAC bool) error {
+	if ifi.Index == 0 {
+		return nil // it is not there yet
+	}
+	why, err := lan.Unusable(ifi, sharedMAC)
+	if why != "" {
+		return config.Bad("%s = %q: %s", key, ifi.Name, why)
+	}
+	return err
+}
+
+// sharedMAC reads a MAC that all directors have.
+func sharedMAC(key, text string, ifi *net.Interface) (net.HardwareAddr, error) {
+	mac, err := net.ParseMAC(text)
+	if err != nil || len(mac) != 6 || mac[0]&1 != 0 || bytes.Equal(mac, make([]byte, 6)) {
+		return nil, config.Bad("%s = %q: not a unicast Ethernet address such as \"02:00:5e:00:01:c9\"", key, text)
+	}
+	if bytes.Equal(mac, ifi.HardwareAddr) {
+		return nil, config.Bad("%s = %q is the own address of %s; the shared MAC must belong to no interface", key, text, ifi.Name)
+	}
+	return mac, nil
+}

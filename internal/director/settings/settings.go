@@ -1,0 +1,103 @@
+package settings
+
+import (
+	"net"
+	"net/netip"
+	"time"
+
+	"saru/internal/seal"
+	"saru/membership"
+	"saru/partition"
+)
+
+// Share is a configuration that was found good.
+type Share struct {
+	File    File // as it was read
+	Cluster string
+	Node    string
+	Bind    netip.AddrPort
+	Join    []netip.AddrPort
+	Keys    *seal.Keyring
+	Weight  int
+	Ping    []netip.Addr
+	Witness bool                // votes, has no share
+	Voters  []membership.NodeID // none: quorum lan
+
+	ID        int
+	VIPs      []netip.Prefix // none: no share, membership only
+	Interface string
+	Sense     partition.Sense
+	Method    partition.Method
+	Buckets   int
+	MAC       net.HardwareAddr
+	IPVS      bool // the target is IPVS, else local sockets
+	Backend   string
+	Forward   bool                // mode forward: the MAC is the interface's own
+	Fragments int                 // let in at most, a second
+	Probe     string              // ProbeAct, ProbeShow or ProbeOff
+	Ports     []uint16            // TCP ports that the directors serve themselves, to be tried
+	Services  []partition.Service // divided in a way of their own, as IPVS asks
+	Inside    *Inside             // LVS-NAT only
+	Replies   []partition.Reply   // and what it answers from, as IPVS says
+	Seed      uint32
+
+	Lease   time.Duration
+	Delay   time.Duration
+	Socket  string
+	Metrics string
+	Syncd   string
+	Debug   bool // log more
+
+	Missing []error // what the machine still lacks for this share, each of config.Late
+
+	Whole  *File    // with all shares
+	Others []*Share // of the other shares
+	IDs    []int    // of all shares, this one too
+	rank   int      // of the share among all, by id
+}
+
+// An Inside is the real servers' side of a share, under LVS-NAT.
+type Inside struct {
+	Interface string
+	Address   netip.Addr // the real servers' gateway, which all directors are
+	MAC       net.HardwareAddr
+	Networks  []netip.Prefix
+}
+
+// All returns the settings of all shares, ordered by id. s is the first share's.
+func (s *Share) All() []*Share { return append([]*Share{s}, s.Others...) }
+
+// Pick returns the settings of a share, or nil.
+func (s *Share) Pick(id int) *Share {
+	for _, o := range s.All() {
+		if o.ID == id {
+			return o
+		}
+	}
+	return nil
+}
+
+// OtherWith returns the share but the first that has the address of an end of a
+// flow, or nil.
+func (s *Share) OtherWith(end string) *Share {
+	a, err := netip.ParseAddr(end)
+	if at, aerr := netip.ParseAddrPort(end); aerr == nil {
+		a, err = at.Addr(), nil
+	}
+	if err != nil {
+		return nil
+	}
+	for _, o := range s.Others {
+		if (&partition.Plan{VIPs: o.VIPs}).IsVIP(a) {
+			return o
+		}
+	}
+	return nil
+}
+
+func (s *Share) Role() string {
+	if s.Witness {
+		return "witness"
+	}
+	return "director"
+}

@@ -1,0 +1,232 @@
+package settings
+
+import (
+	"encoding/binary"
+	"fmt"
+	"net/netip"
+	"os"
+	"slices"
+
+	"saru/internal/config"
+	"saru/internal/metrics"
+	"saru/internal/seal"
+	"saru/membership"
+	"saru/partition"
+)
+
+// first validates f without its other shares.
+func (f *File) first() (*Share, error) {
+	s := &Share{
+		File:    *f,
+		Debug:   f.Control.Debug,
+		Cluster: f.Cluster.Name, Weight: f.Cluster.Weight, ID: f.Share.ID, Buckets: f.Share.Buckets,
+		Lease: f.Timing.Lease.Std(), Delay: f.Timing.Delay.Std(),
+		Socket: f.Control.Socket, Metrics: f.Control.Metrics, Syncd: f.Control.Syncd,
+	}
+	for _, check := range []func(*Share) error{f.modeAndBackend, f.cluster, f.quorum, f.share, f.inside, f.timing, f.control, f.keys} {
+		if err := check(s); err != nil {
+			return nil, err
+		}
+	}
+	return s, nil
+}
+
+func (f *File) cluster(s *Share) (err error) {
+	if err = config.Name("cluster.name", s.Cluster, membership.MaxName); err != nil {
+		return err
+	}
+	if s.Node = f.Cluster.Node; s.Node == "" {
+		if s.Node, err = os.Hostname(); err != nil {
+			return fmt.Errorf("host name: %w", err)
+		}
+	}
+	if err = config.Name("cluster.node", s.Node, membership.MaxName); err != nil {
+		return err
+	}
+	if s.Weight < 1 || s.Weight > partition.MaxWeight {
+		return config.Bad("cluster.weight = %d: use 1 to %d", s.Weight, partition.MaxWeight)
+	}
+	bind := f.Cluster.Bind
+	if bind == "" {
+		if len(f.Cluster.Join) > 0 {
+			return config.Bad("cluster.bind is not set: give the address that the others reach this node at, as in \"10.9.0.2:%d\"", DefaultPort)
+		}
+		bind = "127.0.0.1"
+	}
+	if s.Bind, err = endpoint("cluster.bind", bind); err != nil {
+		return err
+	}
+	if a := s.Bind.Addr(); a.IsUnspecified() || a.IsMulticast() {
+		return config.Bad("cluster.bind = %q: give the one address that the others reach this node at", bind)
+	}
+	s.Node = f.nodeName(s)
+	if err := s.Postpone(localAddress("cluster.bind", s.Bind.Addr())); err != nil {
+		return err
+	}
+	for _, j := range f.Cluster.Join {
+		at, err := endpoint("cluster.join", j)
+		if err != nil {
+			return err
+		}
+		s.Join = append(s.Join, at)
+	}
+	if len(s.Join) > membership.MaxNodes {
+		return config.Bad("cluster.join names %d nodes; a cluster has at most %d", len(s.Join), membership.MaxNodes)
+	}
+	for _, p := range f.Cluster.Ping {
+		a, err := netip.ParseAddr(p)
+		if err != nil || !a.Is4() {
+			return config.Bad("cluster.ping = %q: not an IPv4 address such as \"10.9.0.254\"", p)
+		}
+		s.Ping = append(s.Ping, a)
+	}
+	return nil
+}
+
+// quorum reads the policy, who votes, and this node's own role.
+func (f *File) quorum(s *Share) error {
+	switch f.Cluster.Role {
+	case "director":
+	case "witness":
+		s.Witness = true
+	default:
+		return config.Bad("cluster.role = %q: no such value; use \"director\" or \"witness\"", f.Cluster.Role)
+	}
+	switch f.Cluster.Quorum {
+	case "lan":
+		switch {
+		case len(f.Cluster.Voters) > 0:
+			return config.Bad("cluster.voters = %q: quorum \"lan\" has no voters; use \"majority\" or remove the key", f.Cluster.Voters)
+		case s.Witness:
+			return config.Bad("cluster.role = \"witness\": quorum \"lan\" has no voters, so a witness changes nothing; use \"majority\" on all nodes")
+		}
+		return nil
+	case "majority":
+	default:
+		return config.Bad("cluster.quorum = %q: no such value; use \"lan\" or \"majority\"", f.Cluster.Quorum)
+	}
+	switch n := len(f.Cluster.Voters); {
+	case n == 0:
+		return config.Bad("cluster.voters is not set: with quorum \"majority\" name all directors and witnesses that vote, on every node the same, best an odd number")
+	case n > membership.MaxNodes:
+		return config.Bad("cluster.voters names %d nodes; at most %d vote", n, membership.MaxNodes)
+	}
+	for i, v := range f.Cluster.Voters {
+		if err := config.Name("cluster.voters", v, membership.MaxName); err != nil {
+			return err
+		}
+		if slices.Contains(f.Cluster.Voters[:i], v) {
+			return config.Bad("cluster.voters names %q twice; remove one", v)
+		}
+		s.Voters = append(s.Voters, membership.ID(v))
+	}
+	if s.Witness && !slices.Contains(f.Cluster.Voters, s.Node) {
+		return config.Bad("cluster.voters = %q: this witness, %q, is not among them; a witness that does not vote is of no use", f.Cluster.Voters, s.Node)
+	}
+	return nil
+}
+
+// endpoint parses an IPv4 address with or without a port.
+func endpoint(key, text string) (netip.AddrPort, error) {
+	at, err := netip.ParseAddrPort(text)
+	if err != nil {
+		a, aerr := netip.ParseAddr(text)
+		if aerr != nil {
+			return at, config.Bad("%s = %q: not an address such as \"10.9.0.2\" or \"10.9.0.2:%d\"", key, text, DefaultPort)
+		}
+		at = netip.AddrPortFrom(a, DefaultPort)
+	}
+	if !at.Addr().Is4() || at.Port() == 0 || at.Port() == 65535 {
+		return at, config.Bad("%s = %q: use an IPv4 address and a port from 1 to 65534", key, text)
+	}
+	return at, nil
+}
+
+func (f *File) share(s *Share) (err error) {
+	if s.ID < 1 || s.ID > 255 {
+		return config.Bad("share.id = %d: use 1 to 255", s.ID)
+	}
+	if s.Sense, err = partition.ParseSense(f.Share.Sense); err != nil {
+		return config.Bad("share.sense = %q: %v", f.Share.Sense, err)
+	}
+	if s.Method, err = partition.ParseMethod(f.Share.Method); err != nil {
+		return config.Bad("share.method = %q: %v", f.Share.Method, err)
+	}
+	if !partition.ValidBuckets(s.Buckets) || s.Buckets < 2 || s.Buckets > membership.MaxBuckets {
+		return config.Bad("share.buckets = %d: use a power of two from 2 to %d", s.Buckets, membership.MaxBuckets)
+	}
+	if s.Witness {
+		if len(f.Share.Addresses) > 0 {
+			return config.Bad("share.addresses = %q: a witness has no share; remove the key", f.Share.Addresses)
+		}
+		return nil
+	}
+	switch f.Share.Target {
+	case "ipvs", "local":
+		s.IPVS = f.Share.Target == "ipvs"
+	default:
+		return config.Bad("share.target = %q: no such value; use \"ipvs\" or \"local\"", f.Share.Target)
+	}
+	if s.Fragments = f.Share.Fragments; s.Fragments < 1 || s.Fragments > maxFragments {
+		return config.Bad("share.fragments = %d: use 1 to %d a second", s.Fragments, maxFragments)
+	}
+	if err := f.probe(s); err != nil {
+		return err
+	}
+	if s.VIPs, err = virtual("share.addresses", f.Share.Addresses); err != nil {
+		return err
+	}
+	if err := s.notDirectors(); err != nil {
+		return err
+	}
+	if len(s.VIPs) == 0 {
+		return nil
+	}
+	s.Interface = f.Share.Interface
+	if s.Interface == "" {
+		return config.Bad("share.interface is not set: name the interface of the clients' LAN, such as \"eth0\"")
+	}
+	ifi, err := s.lanInterface("share.interface", s.Interface)
+	if err != nil {
+		return err
+	}
+	if s.Forward {
+		s.MAC = ifi.HardwareAddr
+	} else if s.MAC, err = f.sharedMAC(s, ifi); err != nil {
+		return err
+	}
+	_, err = partition.NewDivider(s.Plan())
+	if err != nil {
+		return config.Bad("share: %v", err)
+	}
+	return nil
+}
+
+func (f *File) control(s *Share) error {
+	for _, at := range []struct{ key, path string }{{"control.socket", s.Socket}, {"control.syncd", s.Syncd}} {
+		if err := config.SocketPath(at.key, at.path); err != nil {
+			return err
+		}
+	}
+	if at, err := netip.ParseAddrPort(s.Metrics); err == nil && (&partition.Plan{VIPs: s.VIPs}).IsVIP(at.Addr()) {
+		return config.Bad("control.metrics = %q: is a virtual address, which clients reach on any director; use this node's own", s.Metrics)
+	}
+	return metrics.CheckAddress(s.Metrics, DefaultFile().Control.Metrics)
+}
+
+func (f *File) keys(s *Share) (err error) {
+	if f.Cluster.KeyFile != "" {
+		s.Keys, err = seal.LoadKeyring(f.Cluster.KeyFile)
+	} else if len(s.Join) > 0 || len(s.VIPs) > 0 {
+		return config.Bad("cluster.key_file is not set: make one with 'saru keygen' and name it here, on every node the same")
+	} else {
+		s.Keys, err = seal.ParseKeyring([]byte(seal.NewKey()))
+	}
+	if err != nil {
+		return err
+	}
+	// Secret, so that clients cannot pick their director. It changes with the
+	// sealing key, so a rotation that moves keys needs all directors restarted.
+	s.Seed = binary.BigEndian.Uint32(s.Keys.DeriveSeed("hash seed", 4))
+	return nil
+}

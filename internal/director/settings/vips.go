@@ -1,0 +1,106 @@
+package settings
+
+import (
+	"net/netip"
+	"slices"
+	"strings"
+
+	"saru/internal/config"
+	"saru/partition/lan"
+)
+
+// maxVIPs is how many virtual addresses and networks a share can have.
+const maxVIPs = 64
+
+// virtual reads virtual addresses and networks.
+func virtual(key string, texts []string) ([]netip.Prefix, error) {
+	if len(texts) > maxVIPs {
+		return nil, config.Bad("%s has %d addresses; use at most %d", key, len(texts), maxVIPs)
+	}
+	var vips []netip.Prefix
+	for _, t := range texts {
+		v, err := virtualOne(key, t)
+		if err != nil {
+			return nil, err
+		}
+		for _, w := range vips {
+			switch {
+			case w == v:
+				return nil, config.Bad("%s names %v twice; remove one", key, VIPText(v))
+			case w.Overlaps(v):
+				return nil, config.Bad("%s: %v and %v overlap; name each address once", key, VIPText(w), VIPText(v))
+			}
+		}
+		vips = append(vips, v)
+	}
+	return vips, notOwn(key, vips)
+}
+
+func virtualOne(key, text string) (netip.Prefix, error) {
+	v, err := netip.ParsePrefix(text)
+	if a, aerr := netip.ParseAddr(text); aerr == nil {
+		v, err = netip.PrefixFrom(a, a.BitLen()), nil
+	}
+	switch a := v.Addr(); {
+	case err != nil || a.Zone() != "" || a.Is4In6() || a.IsMulticast() || a.IsUnspecified() || a.IsLoopback() || a.IsLinkLocalUnicast():
+		return v, config.Bad("%s = %q: not an address that clients can use, such as \"10.9.0.100\" or \"2001:db8::100\", or a network", key, text)
+	case v != v.Masked():
+		return v, config.Bad("%s = %q: use the network %v, or the address %v", key, text, v.Masked(), a)
+	case v.Bits() < 8:
+		return v, config.Bad("%s = %q: too large; use a network of at least 8 bits", key, text)
+	}
+	return v, nil
+}
+
+// notOwn refuses virtual networks with an address of an interface in them: the
+// network would be this host's alone, its neighbours out of reach.
+func notOwn(key string, vips []netip.Prefix) error {
+	if !slices.ContainsFunc(vips, func(v netip.Prefix) bool { return !v.IsSingleIP() }) {
+		return nil
+	}
+	all, err := lan.HostAddrs()
+	if err != nil {
+		return err
+	}
+	for _, a := range all {
+		for _, v := range vips {
+			if !v.IsSingleIP() && v.Contains(a) {
+				return config.Bad("%s = %q: this machine's own address %v is in the network; use one that holds virtual addresses only", key, v, a)
+			}
+		}
+	}
+	return nil
+}
+
+// notDirectors refuses virtual addresses that are a director's own: it would announce
+// them at the shared MAC, and nobody would reach that machine any more.
+func (s *Share) notDirectors() error {
+	own := map[string][]netip.AddrPort{"cluster.bind": {s.Bind}, "cluster.join": s.Join}
+	for _, key := range []string{"cluster.bind", "cluster.join"} {
+		for _, at := range own[key] {
+			if i := slices.IndexFunc(s.VIPs, func(v netip.Prefix) bool { return v.Contains(at.Addr()) }); i >= 0 {
+				return config.Bad("share.addresses: %s has %v, which is a director's own address by %s; give clients another one, and each director its own", VIPText(s.VIPs[i]), at.Addr(), key)
+			}
+		}
+	}
+	return nil
+}
+
+// VIPText names a virtual address, or a network.
+func VIPText(v netip.Prefix) string {
+	if v.IsSingleIP() {
+		return v.Addr().String()
+	}
+	return v.String()
+}
+
+// VIPTexts names all of them.
+func VIPTexts(vips []netip.Prefix) []string {
+	texts := make([]string, 0, len(vips))
+	for _, v := range vips {
+		texts = append(texts, VIPText(v))
+	}
+	return texts
+}
+
+func VIPList(vips []netip.Prefix) string { return strings.Join(VIPTexts(vips), ", ") }

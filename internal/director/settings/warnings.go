@@ -1,0 +1,36 @@
+package settings
+
+import (
+	"bytes"
+	"fmt"
+	"net"
+)
+
+// Warnings returns what is allowed in a share's settings, but risky.
+func (s *Share) Warnings() (all []string) {
+	if says := s.fragile(); says != "" && s.rank == 0 {
+		all = append(all, says)
+	}
+	ofVRRP := func(key string, mac net.HardwareAddr) {
+		// 00:00:5e:00:01:ID for IPv4, 00:00:5e:00:02:ID for IPv6 (RFC 5798, section 7.3).
+		if bytes.HasPrefix(mac, []byte{0, 0, 0x5e, 0}) && (mac[4] == 1 || mac[4] == 2) {
+			all = append(all, fmt.Sprintf("%s = %q is the MAC of VRRP router %d; if one runs on the LAN it gets all clients; begin the MAC with 02", key, mac, mac[5]))
+		}
+	}
+	if !s.Forward {
+		ofVRRP("share.mac", s.MAC)
+	}
+	if s.Inside != nil {
+		ofVRRP("share.inside.mac", s.Inside.MAC)
+	}
+	return all
+}
+
+// fragile warns of voters who have no majority any more when one of them fails, or returns "".
+func (s *Share) fragile() string {
+	if n := len(s.Voters); n == 0 || n > 2 {
+		return ""
+	}
+	return fmt.Sprintf("quorum \"majority\" with %d in cluster.voters survives no failure: nobody serves when a voter is gone; "+
+		"have three, the third can be a witness", len(s.Voters))
+}

@@ -1,0 +1,112 @@
+package director
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"saru/internal/director/journal"
+	"saru/internal/director/services"
+	"saru/internal/director/settings"
+	"saru/internal/task"
+	"saru/membership"
+)
+
+// run serves an open share until ctx ends, and closes it.
+func (d *daemon) run(ctx context.Context) (err error) {
+	s, log := d.settings, d.log
+	defer func() { d.ended(); err = errors.Join(err, d.close(d.Keep)) }()
+	d.listening = time.Now()
+	log.Info("start", "node", s.Node, "cluster", s.Cluster, "version", d.Version, "share", settings.VIPList(s.VIPs), "lease", s.Lease)
+	d.warnOfObstacles()
+	for _, says := range s.Warnings() {
+		log.Warn(says)
+	}
+	d.events.Note(journal.Start, "saru %s starts", d.Version)
+	if len(s.VIPs) == 0 && !s.Witness {
+		log.Warn("share.addresses is not set: this director is a member of the cluster, but serves no clients")
+	}
+	// The other tasks live on until the engine has given the share away.
+	inner, stop := context.WithCancel(context.WithoutCancel(ctx))
+	defer stop()
+	d.runs(inner)
+	err = task.Run(inner, d.Ready, append(d.memberTasks(inner, stop), d.shareTasks()...)...)
+	log.Info("stop", "err", err)
+	return err
+}
+
+// memberTasks returns the tasks of every member. stop is called when the engine has ended.
+func (d *daemon) memberTasks(ctx context.Context, stop context.CancelFunc) []task.Task {
+	all := []task.Task{
+		stopping{d.engine, stop},
+		d.gossip, d.gate, d.pinger, d.control, d.keeper(ctx),
+		task.Func{Name: "state to gossip", Do: d.announceState},
+		task.Func{Name: "reload", Do: d.watchReload},
+		task.Func{Name: "watchdog", Do: d.watchdog},
+	}
+	if d.metrics != nil {
+		all = append(all, d.metrics)
+	}
+	return append(all, d.engine.Helpers()...)
+}
+
+// shareTasks returns the further tasks of a member that has a share.
+func (d *daemon) shareTasks() []task.Task {
+	if d.filter == nil {
+		return nil
+	}
+	s, replan, all := d.settings, d.filter.Replan, []task.Task{d.clients}
+	add := func(name string, do func(context.Context) error) { all = append(all, task.Func{Name: name, Do: do}) }
+	if queues, is := d.filter.(task.Task); is {
+		all = append(all, queues)
+	}
+	if d.forward != nil {
+		all, replan = append(all, d.forward), replanBoth(replan, d.forward.rules.Replan)
+	}
+	for _, l := range d.lans() {
+		all = append(all, l)
+	}
+	if d.division != nil {
+		add("services", func(ctx context.Context) error { return d.division.Run(ctx, d.engine, d.gossip, replan) })
+		add("IPVS readiness", func(ctx context.Context) error { return services.WatchFilling(ctx, d.log, s.VIPs, d.engine.SetFilling) })
+	}
+	add("interfaces", d.watchInterfaces)
+	add("announcements", d.announce)
+	add("ARP check", func(ctx context.Context) error { return d.watcher.WatchARP(ctx, s.Interface, s.VIPs) })
+	if !s.Forward {
+		add("flooding check", d.watcher.WatchFlooding)
+	}
+	if !s.Forward && s.Backend == settings.BackendRules {
+		add("storm control check", func(ctx context.Context) error { return d.watcher.WatchStormControl(ctx, d.filter.Stats) })
+	}
+	return all
+}
+
+// stopping is a task that ends all others when it ends.
+type stopping struct {
+	task.Task
+	stop context.CancelFunc
+}
+
+func (s stopping) Run(ctx context.Context) error {
+	defer s.stop()
+	return s.Task.Run(ctx)
+}
+
+// announceState spreads this node's state by gossip, for status elsewhere.
+func (d *daemon) announceState(ctx context.Context) error {
+	tick := time.NewTicker(time.Second)
+	defer tick.Stop()
+	for {
+		state := ""
+		if err := d.engine.Do(ctx, func(c *membership.Core, _ time.Duration) { state = c.State().String() }); err != nil {
+			return nil // only when ctx ended
+		}
+		d.gossip.SetState(state)
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-tick.C:
+		}
+	}
+}

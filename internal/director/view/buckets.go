@@ -1,0 +1,63 @@
+package view
+
+import (
+	"fmt"
+	"io"
+	"text/tabwriter"
+
+	"saru/partition"
+)
+
+// Buckets is what 'saru buckets' prints: who has each bucket of the share, and
+// what came for it here since the start.
+type Buckets struct {
+	Node    string         `json:"node"`
+	Buckets []BucketStatus `json:"buckets"`
+}
+
+// BucketStatus is one bucket. Packets count where they were judged; a lapsed
+// lease may have stopped them after that.
+type BucketStatus struct {
+	Bucket int           `json:"bucket"`
+	Owner  string        `json:"owner"` // by the assignment, or ""
+	Open   bool          `json:"open"`  // packets that open a flow are taken here
+	Rest   bool          `json:"rest"`  // and others of TCP and SCTP
+	Count  BucketPackets `json:"packets"`
+}
+
+// BucketPackets is what came for a bucket.
+type BucketPackets struct {
+	OpenAdmitted uint64 `json:"open_admitted"`
+	OpenRefused  uint64 `json:"open_refused"`
+	RestAdmitted uint64 `json:"rest_admitted"`
+	RestRefused  uint64 `json:"rest_refused"`
+}
+
+// Print writes the buckets for people: those that packets came for.
+func (b *Buckets) Print(w io.Writer) error {
+	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(tw, "BUCKET\tOWNER\tHERE\tNEW ADMITTED\tNEW REFUSED\tOTHER ADMITTED\tOTHER REFUSED")
+	var quiet partition.Set
+	for _, s := range b.Buckets {
+		if s.Count == (BucketPackets{}) {
+			quiet.Add(s.Bucket)
+			continue
+		}
+		here := "-"
+		switch {
+		case s.Open:
+			here = "open"
+		case s.Rest:
+			here = "rest"
+		}
+		fmt.Fprintf(tw, "%d\t%s\t%s\t%d\t%d\t%d\t%d\n", s.Bucket, orNone(s.Owner), here,
+			s.Count.OpenAdmitted, s.Count.OpenRefused, s.Count.RestAdmitted, s.Count.RestRefused)
+	}
+	if err := tw.Flush(); err != nil {
+		return err
+	}
+	if !quiet.Empty() {
+		fmt.Fprintf(w, "nothing came to %s for %v\n", b.Node, quiet)
+	}
+	return nil
+}

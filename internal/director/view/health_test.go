@@ -1,0 +1,79 @@
+package view
+
+import (
+	"strings"
+	"testing"
+)
+
+// All clients served and all well is 0, all served and something wrong 1, clients that are
+// not served 2; each with the reason in the line.
+func TestHealth(t *testing.T) {
+	gone := func(st *Status) {
+		st.Members[1].State, st.Members[1].Buckets, st.Members[1].Why = "unreachable", 0, "no heartbeat for longer than its lease"
+	}
+	for name, c := range map[string]struct {
+		change func(*Status)
+		want   Level
+		says   string
+	}{
+		"all is well":            {func(*Status) {}, Healthy, "all 256 buckets have an acceptor; 2 of 2 directors serve; clients are answered through each"},
+		"a director has left":    {func(st *Status) { st.Members[0].Buckets, st.Members[1].Buckets, st.Members[1].State = 256, 0, "left" }, Healthy, "1 of 1 directors serve"},
+		"packets lost long ago":  {func(st *Status) { st.Filter.Own, st.Filter.Excess, st.Filter.Overruns = 3, 4, 5 }, Healthy, "all 256"},
+		"a dead director":        {func(st *Status) { gone(st); st.Members[0].Buckets = 256 }, Degraded, "d2 is unreachable: no heartbeat"},
+		"its share is not taken": {gone, Unserved, "128 of 256 buckets have NO ACCEPTOR"},
+		"this node is degraded":  {func(st *Status) { st.State, st.Why = "degraded", "syncd is late" }, Degraded, "this node is degraded: syncd is late"},
+		"nobody serves": {func(st *Status) {
+			gone(st)
+			st.State, st.Why, st.Members[0].Buckets = "fenced", "no carrier", 0
+		}, Unserved, "NOBODY serves any of the 256 buckets; this node is fenced: no carrier; d2 is unreachable"},
+		"a director fails clients": {func(st *Status) {
+			st.Members[1].Clients.View, st.Members[1].Clients.Fails = "not answered", true
+		}, Unserved, "clients get nothing through d2"},
+		"it gave its share away": {func(st *Status) {
+			st.Members[0].Buckets, st.Members[1].Buckets = 256, 0
+			st.Members[1].Clients.View, st.Members[1].Clients.Fails = "not answered", true
+		}, Degraded, "clients get nothing through d2"},
+		"real servers are dead": {func(st *Status) {
+			st.Members[0].Clients.View, st.Members[1].Clients.View = "answered by no real server", "answered by no real server"
+		}, Unserved, "look at the real servers"},
+		"no addresses":     {func(st *Status) { st.Share.Addresses = nil }, Unserved, "no addresses are configured"},
+		"syncd has died":   {func(st *Status) { st.Syncd = SyncdGone }, Degraded, "no syncd answers any more"},
+		"no syncd":         {func(st *Status) { st.Syncd = "no syncd answers" }, Healthy, "all 256"},
+		"a refused reload": {func(st *Status) { st.ReloadRefused = "saru.toml:7: unknown key" }, Degraded, "saru.toml:7"},
+		"another share": {func(st *Status) {
+			st.Shares = []OneShare{st.One(), {State: "ready", Share: ShareStatus{ID: 2, Addresses: []string{"10.9.0.101"}, Total: 256}}}
+		}, Unserved, "share 2: NOBODY serves"},
+		"a director fails another share's clients": {func(st *Status) {
+			other := healthy()
+			other.Share.ID, other.Members[1].Clients.View, other.Members[1].Clients.Fails = 2, "not answered", true
+			st.Shares = []OneShare{st.One(), other.One()}
+		}, Unserved, "share 2: clients get nothing through d2"},
+		"another share does not answer": {func(st *Status) {
+			st.Shares = []OneShare{st.One(), {State: "unknown", Why: "timeout", Share: ShareStatus{ID: 2}}}
+		}, Unserved, "share 2: no answer: timeout"},
+		"a witness of all": {func(st *Status) { st.Role, st.Share = "witness", ShareStatus{Total: 512} }, Healthy, "2 of 2 directors serve 256 buckets"},
+		"a witness of nothing": {func(st *Status) {
+			st.Role, st.Share, st.Members[0].Buckets, st.Members[1].Buckets = "witness", ShareStatus{Total: 512}, 0, 0
+		}, Unserved, "0 of 2 directors serve"},
+	} {
+		st := healthy()
+		c.change(st)
+		h := st.Health()
+		if h.Level != c.want || !strings.Contains(h.Line(), c.says) || strings.Contains(h.Line(), "\n") {
+			t.Errorf("%s: %d, %q; want %d with %q", name, h.Level, h.Line(), c.want, c.says)
+		}
+	}
+}
+
+func TestHealthAsAPlugin(t *testing.T) {
+	st := healthy()
+	h := st.Health()
+	const want = "SARU OK - all 256 buckets have an acceptor; 2 of 2 directors serve; clients are answered through each | buckets=256;;256:;0;256 directors=2;;;0;2"
+	if got := h.Plugin(); got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+	h = Health{Level: Unserved, Why: "a|b"}
+	if got := h.Plugin(); got != "SARU CRITICAL - a/b" {
+		t.Errorf("got %q", got)
+	}
+}

@@ -1,0 +1,27 @@
+package view
+
+import (
+	"fmt"
+	"strings"
+
+	"saru/membership"
+)
+
+// OverlapOf returns nil if there is no overlap.
+func OverlapOf(o membership.Overlap) *OverlapStatus {
+	if o.Buckets.Empty() {
+		return nil
+	}
+	return &OverlapStatus{o.Buckets.Len(), o.Directors}
+}
+
+// overlaps returns a line for each share that has an overlap.
+func (st *Status) overlaps() (lines []string) {
+	for _, s := range st.Shares {
+		if o := s.Overlap; o != nil {
+			lines = append(lines, fmt.Sprintf("%d buckets of share %d are open on more than one of %s: these directors do not all hear each other; repair the network between them, or stop saru on one side",
+				o.Buckets, s.Share.ID, strings.Join(o.Directors, ", ")))
+		}
+	}
+	return lines
+}

@@ -1,0 +1,246 @@
+package view
+
+import (
+	"fmt"
+	"time"
+
+	"saru/internal/director/journal"
+	"saru/membership"
+)
+
+// A Status is what 'saru status --json' prints.
+type Status struct {
+	Cluster        string          `json:"cluster"`
+	Node           string          `json:"node"`
+	Role           string          `json:"role"`
+	State          string          `json:"state"`
+	Why            string          `json:"why,omitempty"`
+	Master         string          `json:"master"`
+	Epoch          uint64          `json:"epoch"` // term << 32 | counter: only grows
+	Frozen         bool            `json:"frozen"`
+	Quorum         QuorumStatus    `json:"quorum"`
+	Members        []MemberStatus  `json:"members"`
+	Share          ShareStatus     `json:"share"`
+	Shares         []OneShare      `json:"shares"` // all of them, this one first
+	Filter         FilterStatus    `json:"filter"`
+	Syncd          string          `json:"syncd"`
+	Paths          []PathStatus    `json:"paths"`
+	Engine         EngineStatus    `json:"engine"`
+	Strangers      []Stranger      `json:"strangers"`  // who else claims a virtual address
+	Foreigners     []Foreigner     `json:"foreigners"` // whose heartbeats come and are not acted on
+	StrangerClaims uint64          `json:"stranger_claims"`
+	LAN            []string        `json:"lan"`     // what is wrong with it, as far as this director can see
+	Changes        []journal.Event `json:"changes"` // the last few of 'saru events'
+	Version        string          `json:"version"`
+	ReloadRefused  string          `json:"reload_refused,omitempty"` // why, if the last one was
+	MetricsWhy     string          `json:"metrics_why,omitempty"`    // why the metrics are not served yet
+
+	Overlap *OverlapStatus `json:"overlap,omitempty"`
+
+	Limited map[string]uint64 `json:"limited"` // how often strangers met each limit
+	Probes  map[string]uint64 `json:"probes"`  // sent to other directors as a client would, by what came of them
+
+	Protocol membership.Stats `json:"protocol"`
+}
+
+// StateWaiting is the state of a share that cannot start yet.
+const StateWaiting = "waiting"
+
+// SyncdGone is what status has of a syncd that answered before.
+const SyncdGone = "no syncd answers any more: connections are not mirrored"
+
+// QuorumStatus says how many voters are heard, this one included.
+type QuorumStatus struct {
+	Policy string `json:"policy"`
+	Have   int    `json:"have"`
+	Need   int    `json:"need"`
+}
+
+// MemberStatus is one director as this one sees it.
+type MemberStatus struct {
+	Name     string  `json:"name"`
+	Addr     string  `json:"addr"`
+	Role     string  `json:"role"`
+	State    string  `json:"state"`
+	Why      string  `json:"why,omitempty"`
+	Weight   int     `json:"weight"`
+	Buckets  int     `json:"buckets"`
+	SilentMS float64 `json:"silent_ms"`
+	Version  string  `json:"version,omitempty"`
+
+	Clients ClientsStatus `json:"clients"` // whether they are answered through it
+}
+
+// ShareStatus is this director's share.
+type ShareStatus struct {
+	ID        int      `json:"id"`
+	Addresses []string `json:"addresses"`
+	Interface string   `json:"interface,omitempty"`
+	MAC       string   `json:"mac,omitempty"`
+	Mode      string   `json:"mode"`
+	Target    string   `json:"target"`
+	Sense     string   `json:"sense"`
+
+	Services    []ServiceStatus `json:"services"`               // divided in a way of their own
+	ServicesWhy string          `json:"services_why,omitempty"` // what keeps the share from following IPVS
+
+	Total       int     `json:"buckets_total"`
+	Buckets     int     `json:"buckets"`
+	Assigned    int     `json:"assigned"`
+	Fraction    float64 `json:"fraction"`
+	LeaseMS     float64 `json:"lease_ms"`
+	LeaseLeftMS float64 `json:"lease_left_ms"`
+}
+
+// ServiceStatus is a service that is not divided as the share is.
+type ServiceStatus struct {
+	Service string `json:"service"`
+	Sense   string `json:"sense"`
+	Why     string `json:"why"`
+}
+
+// FilterStatus is what the kernel did, in packets.
+type FilterStatus struct {
+	Backend   string `json:"backend"`
+	Accepted  uint64 `json:"accepted_packets"`
+	Dropped   uint64 `json:"dropped_packets"` // other directors', without a lease, or not fit to be judged
+	Lapsed    uint64 `json:"lapsed_packets"`
+	Own       uint64 `json:"own_mac_packets"`
+	OwnSender string `json:"own_mac_sender,omitempty"`
+	Silenced  uint64 `json:"silenced_packets"`
+	Leaks     uint64 `json:"leaked_packets"` // LVS-NAT: real servers' replies to nothing that is known; dropped
+	Settling  int    `json:"settling_buckets"`
+	Waiting   uint64 `json:"queue_waiting_packets"`   // backend nfqueue only
+	Bytes     uint64 `json:"flooded_bytes"`           // all that came to the shared MAC and was judged
+	Forwarded uint64 `json:"forwarded_packets"`       // mode forward only: handed to the director of their bucket
+	Copied    uint64 `json:"forwarded_fragments"`     // copies of fragments
+	Overruns  uint64 `json:"queue_overrun_packets"`   // dropped: more than could be judged
+	Flushed   uint64 `json:"queue_flushed_packets"`   // dropped: the kernel emptied the queues
+	Excess    uint64 `json:"excess_fragment_packets"` // dropped: fragments beyond share.fragments
+	Intact    bool   `json:"intact"`
+	Resets    uint64 `json:"resets"`
+	Why       string `json:"why,omitempty"`
+}
+
+// PathStatus counts one way that heartbeats take.
+type PathStatus struct {
+	Name     string `json:"name"`
+	Sent     uint64 `json:"sent"`
+	Unsent   uint64 `json:"unsent"`
+	Received uint64 `json:"received"`
+	Refused  uint64 `json:"refused"`
+}
+
+// EngineStatus says how well the engine keeps its time.
+type EngineStatus struct {
+	Heartbeat     uint64            `json:"heartbeat"`
+	WorstTickMS   float64           `json:"worst_tick_ms"`
+	StandInTurns  uint64            `json:"stand_in_turns"` // done while the engine's own thread was held up
+	Realtime      bool              `json:"realtime"`
+	ArmErrors     uint64            `json:"arm_errors"`
+	ConfirmErrors uint64            `json:"confirm_errors"`
+	Drops         map[string]uint64 `json:"drops"`
+}
+
+// OneShare is what status says of one of several shares.
+type OneShare struct {
+	State   string         `json:"state"`
+	Why     string         `json:"why,omitempty"`
+	Master  string         `json:"master"`
+	Epoch   uint64         `json:"epoch"`
+	Share   ShareStatus    `json:"share"`
+	Filter  FilterStatus   `json:"filter"`
+	Members []MemberStatus `json:"members"`
+	Overlap *OverlapStatus `json:"overlap,omitempty"`
+}
+
+func (st *Status) One() OneShare {
+	return OneShare{st.State, st.Why, st.Master, st.Epoch, st.Share, st.Filter, st.Members, st.Overlap}
+}
+
+// allShares returns all shares, also of a status that lists none.
+func (st *Status) allShares() []OneShare {
+	return append([]OneShare{st.One()}, st.Shares[min(1, len(st.Shares)):]...)
+}
+
+// open returns how many buckets have an acceptor.
+func (st *Status) open() (n int) {
+	for i := range st.Members {
+		n += st.Members[i].Buckets
+	}
+	return n
+}
+
+// directors returns how many directors serve, of how many.
+func (st *Status) directors() (serving, all int) {
+	for i := range st.Members {
+		m := &st.Members[i]
+		if m.Buckets > 0 {
+			serving++
+		}
+		if m.Role != "witness" && m.State != "left" {
+			all++
+		}
+	}
+	return serving, all
+}
+
+// A Stranger is somebody who says that a virtual address is its own, and is no
+// director of this cluster: an old keepalived, a wrong address on a server.
+type Stranger struct {
+	Addr string    `json:"addr"`
+	MAC  string    `json:"mac"`
+	Last time.Time `json:"last"`
+
+	Director string `json:"director,omitempty"` // that has this MAC, if it is one of this cluster after all
+}
+
+// Text says what is wrong, and the cure.
+func (s Stranger) Text() string {
+	if s.Director != "" {
+		return fmt.Sprintf("%s answers for %s with its own MAC %s: take the address off its interface", s.Director, s.Addr, s.MAC)
+	}
+	return fmt.Sprintf("%s says that %s is its own, and is no director of this cluster: take the address off it", s.MAC, s.Addr)
+}
+
+// A Foreigner is somebody whose heartbeats come here and are not acted on.
+type Foreigner struct {
+	From string  `json:"from"` // an address, or a MAC where only frames come
+	Name string  `json:"name,omitempty"`
+	Why  string  `json:"why"`
+	AgoS float64 `json:"ago_s"`
+}
+
+func (f *Foreigner) Text() string {
+	who := f.From
+	if f.Name != "" {
+		who = f.Name + " at " + f.From
+	}
+	return who + " " + f.Why
+}
+
+// A Weight is what POST /weight takes.
+type Weight struct {
+	Weight int `json:"weight"`
+}
+
+func Milliseconds(d time.Duration) float64 { return float64(d.Round(100*time.Microsecond)) / 1e6 }
+
+// ClientsStatus says whether clients are answered through a director, as its peers' probes
+// find.
+type ClientsStatus struct {
+	View   string    `json:"view"`             // "answered", "reached", "not answered", "refused", ...
+	Since  time.Time `json:"since"`            // when that was found first
+	By     []string  `json:"by"`               // the directors that find so
+	Fails  bool      `json:"fails"`            // clients get nothing through it, and something through others
+	Faults uint64    `json:"faults"`           // how often Fails became true while it was heard
+	Way    string    `json:"way,omitempty"`    // of the probes that fail: "IPv6 through the router"
+	Causes []string  `json:"causes,omitempty"` // that may explain it
+}
+
+// OverlapStatus names directors that have had the same buckets open for longer than two
+// leases. Quorum lan cannot rule that out while they do not hear each other.
+type OverlapStatus struct {
+	Buckets   int      `json:"buckets"`
+	Directors []string `json:"directors"`
+}

@@ -1,0 +1,56 @@
+package view
+
+import (
+	"fmt"
+	"strings"
+	"time"
+)
+
+func Because(why string) string {
+	if why == "" {
+		return ""
+	}
+	return ": " + why
+}
+
+// bars draws a part of a whole; a part that is not nothing shows.
+func bars(part, whole int) string {
+	full := 0
+	if whole > 0 {
+		full = (part*barWidth + whole/2) / whole
+	}
+	if part > 0 {
+		full = max(full, 1)
+	}
+	full = min(full, barWidth)
+	return strings.Repeat("#", full) + strings.Repeat(".", barWidth-full)
+}
+
+// ago tells a time since in one or two figures.
+func ago(d time.Duration) string {
+	switch {
+	case d < time.Second:
+		return fmt.Sprintf("%d ms ago", d.Milliseconds())
+	case d < 2*time.Minute:
+		return fmt.Sprintf("%d s ago", int(d.Seconds()))
+	case d < 2*time.Hour:
+		return fmt.Sprintf("%d min ago", int(d.Minutes()))
+	}
+	return fmt.Sprintf("%d h ago", int(d.Hours()))
+}
+
+func orNone(s string) string {
+	if s == "" {
+		return "-"
+	}
+	return s
+}
+
+func orNobody(names []string) string {
+	if len(names) == 0 {
+		return "nobody now"
+	}
+	return strings.Join(names, " and ")
+}
+
+const barWidth = 24
