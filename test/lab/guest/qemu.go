@@ -29,11 +29,23 @@ const kernelParameters = "console=ttyS0 quiet panic=-1 oops=panic mitigations=of
 // find, and let its stalls pass that an emulator on a busy machine makes.
 const debugParameters = " loglevel=5 panic_on_warn=1 rcupdate.rcu_cpu_stall_timeout=180"
 
+// A guest of the kind Cluster saves wake-ups, which cost an emulator hundreds of
+// microseconds each. Its timers fire together at the kernel's tick, and its Go programs
+// wake no second thread to look for work. Otherwise six idle daemons fill both
+// processors, and the receive queue that all namespaces share drops packets.
+const (
+	clusterParameters = " highres=off"
+	clusterEnv        = "GOMAXPROCS=1"
+)
+
 // arguments is QEMU's command line.
 func (m *machine) arguments() []string {
 	parameters := kernelParameters
 	if m.debug() {
 		parameters += debugParameters
+	}
+	if os.Getenv(EnvAccel) == Cluster {
+		parameters += clusterParameters
 	}
 	args := []string{
 		"-nodefaults", "-no-user-config", "-no-reboot", "-display", "none",
@@ -48,7 +60,7 @@ func (m *machine) arguments() []string {
 		"-virtfs", "local,path=/,mount_tag=" + rootTag +
 			",security_model=none,readonly=on,multidevs=remap",
 	}
-	args = append(args, accelerator(os.Getenv(accelVar))...)
+	args = append(args, accelerator(os.Getenv(EnvAccel))...)
 	if m.Out != "" {
 		args = append(args, "-virtfs", "local,path="+m.Out+",mount_tag="+outTag+
 			",security_model=none,multidevs=remap")
@@ -56,12 +68,16 @@ func (m *machine) arguments() []string {
 	return args
 }
 
-// accelVar says how the guest's processors are run.
-const accelVar = "SARU_LAB_ACCEL"
+// EnvAccel is the environment variable that says how the guest's processors are run.
+const EnvAccel = "SARU_LAB_ACCEL"
+
+// Cluster is the value of EnvAccel for a guest that holds several directors.
+const Cluster = "cluster"
 
 // accelerator returns QEMU's arguments for a way to run the processors:
 //
 //   - "": emulated, a thread for each.
+//   - "cluster": the same, with timers exact to 4 ms only (see clusterParameters).
 //   - "single": one thread, in which they take turns: slower, but none of them
 //     runs code that another one is rewriting (see pinHooks).
 //   - "icount": the same, and the guest's clocks count instructions, one a
@@ -257,6 +273,9 @@ func (s *session) sendJob(conn net.Conn) error {
 		"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
 		"HOME=/root",
 		EnvGuest + "=" + s.Kernel,
+	}
+	if os.Getenv(EnvAccel) == Cluster {
+		env = append(env, clusterEnv)
 	}
 	if s.Out != "" {
 		env = append(env, "SARU_LAB_OUT="+OutDir)

@@ -78,6 +78,9 @@ func (o options) boot(ctx context.Context) error {
 	}
 	fmt.Printf("booting Linux %s in an emulated machine; its clock is real, its processors are slow\n", o.kernel)
 	cmd := exec.CommandContext(ctx, filepath.Join(filepath.Dir(self), "lab"), args...)
+	if os.Getenv(guest.EnvAccel) == "" {
+		cmd.Env = append(cmd.Environ(), guest.EnvAccel+"="+guest.Cluster)
+	}
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	if err := cmd.Run(); err != nil {
