@@ -312,7 +312,7 @@ func (r *run) failover(ctx context.Context, d *lab.Director) error {
 		return err
 	}
 	r.happen("%s returns", name)
-	took, err := r.watch.until(ctx, boot, watchEvery, joinLimit, "return of "+name, r.everybody)
+	took, err := r.watch.until(ctx, boot, sampleEvery, joinLimit, "return of "+name, r.everybody)
 	if err != nil {
 		return err
 	}
@@ -366,8 +366,7 @@ func (r *run) sample(ctx context.Context) {
 			continue
 		}
 		if t.Lost > lost {
-			lost = t.Lost
-			r.tellLost(ctx)
+			lost = r.explainLosses(ctx, lost)
 		}
 		s := Sample{
 			At: time.Now(), Bytes: t.Bytes, Lines: t.Lines, Short: t.Short.Done, Failed: t.Short.Failed,
@@ -383,19 +382,6 @@ func (r *run) sample(ctx context.Context) {
 		if n%8 == 0 {
 			r.progress(last, s)
 			last = s
-		}
-	}
-}
-
-// tellLost says which flows are lost by now, and why.
-func (r *run) tellLost(ctx context.Context) {
-	var flows []traffic.Flow
-	if r.client.Get(ctx, "/flows", &flows) != nil {
-		return
-	}
-	for i := range flows {
-		if f := &flows[i]; f.Lost != "" {
-			r.say("  lost: a %s from %s: %s", f.Kind, f.Local, f.Lost)
 		}
 	}
 }
