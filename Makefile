@@ -109,7 +109,7 @@ lint: bpf-check ## formatting (gofumpt), go vet, staticcheck, bpf-check
 test: deps build kmod fetch-6.1 ## everything: unit, native namespaces, the module's build, and the lab on 6.1 (ONLY=TestName)
 	@$(SUITE) 'native ./cmd/saru parts=2' 'native ./membership ./internal/syncd/engine ./internal/syncd ./...' \
 		'6.1/single ./internal/syncd run=^Test($(REWRITING))$$' '6.1/single ./internal/syncd/kernel' \
-		'6.1 ./test/e2e alone=true skip=^Test($(LONG_TESTS)|$(COUNTED))$$' \
+		'6.1/cluster ./test/e2e alone=true skip=^Test($(LONG_TESTS)|$(COUNTED))$$' \
 		'6.1 ./internal/syncd $(LAB_TESTS) skip=^Test($(LONG_TESTS)|$(COUNTED))$$'
 
 # The step $(2) for each of KERNELS, in guests of the kind $(1).
@@ -120,9 +120,9 @@ on-kernels = $(foreach k,$(KERNELS),'$(k)$(1) $(2)')
 test-kernels: deps build kmod released $(KERNELS:%=fetch-%) ## the lab's tests on 6.1 and on 6.12 (KERNELS="6.1 6.12", GUESTS, ONLY=TestName)
 	@$(SUITE) $(call on-kernels,/single,./internal/syncd run=^Test($(REWRITING))$$) \
 		$(call on-kernels,/single,./internal/syncd/kernel) \
-		$(call on-kernels,,./test/e2e alone=true skip=^Test($(COUNTED))$$) \
+		$(call on-kernels,/cluster,./test/e2e alone=true skip=^Test($(COUNTED))$$) \
 		$(call on-kernels,,$(LAB_TESTS) skip=^Test($(COUNTED))$$) \
-		$(call on-kernels,,./cmd/saru run=$(SARU_LAB)) \
+		$(call on-kernels,/cluster,./cmd/saru run=$(SARU_LAB)) \
 		$(call on-kernels,/icount,$(LAB_TESTS) run=^Test($(COUNTED))$$)
 
 .PHONY: lab-tests
@@ -142,7 +142,7 @@ bound: deps build $(KERNELS:%=fetch-%) ## the lease's bound by packet captures, 
 
 .PHONY: e2e
 e2e: deps build released fetch-$(KERNEL) ## the end-to-end tests, in guests (KERNEL=6.1|6.12, ONLY=TestName)
-	@$(SUITE) '$(KERNEL)/icount ./test/e2e run=^Test($(COUNTED))$$' '$(KERNEL) ./test/e2e alone=true'
+	@$(SUITE) '$(KERNEL)/icount ./test/e2e run=^Test($(COUNTED))$$' '$(KERNEL)/cluster ./test/e2e alone=true'
 
 .PHONY: kmod
 kmod: deps ## build the kernel module for Debian's 6.1 and 6.12, warnings are errors
@@ -165,7 +165,7 @@ kmod-deb: deps ## the module's Debian package for DKMS, built and installed in a
 .PHONY: rolling
 rolling: SHORT =
 rolling: deps build fetch-$(KERNEL) ## each director drained and restarted under load as a test, in a guest (KERNEL=6.1|6.12)
-	@$(SUITE) '$(KERNEL) ./test/e2e run=^TestFlowsOutliveARollingRestart$$'
+	@$(SUITE) '$(KERNEL)/cluster ./test/e2e run=^TestFlowsOutliveARollingRestart$$'
 
 .PHONY: demo
 demo: deps build ## three directors, six power cuts, every flow must live (KERNEL=6.1|6.12, SYNC=syncd|kernel|kernel-tuned)
