@@ -13,7 +13,7 @@ func TestOrdersOutlastTheInterface(t *testing.T) {
 	l.must(d.tell("drain"))
 	l.run(d.ns, "ip link del eth0")
 	l.plug(d.ns, "br0", d.name, d.addr)
-	d.logged("the share starts again")
+	d.logged("restarting the share")
 	l.eventually("it has joined", func() string {
 		st, err := d.status()
 		if err != nil || st.State != "ready" && st.State != "draining" {

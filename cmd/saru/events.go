@@ -41,7 +41,7 @@ func eventsCommand(f *cli.Flags) *cobra.Command {
 				return nil // somebody has seen enough
 			}
 			if follow && err == nil {
-				return errors.New("the daemon has ended")
+				return errors.New("the daemon has stopped")
 			}
 			return err
 		},

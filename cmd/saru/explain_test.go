@@ -88,7 +88,7 @@ func TestExplainNamesTheAcceptor(t *testing.T) {
 		switch {
 		case strings.Contains(out, "10.9.0.100: served with the shared MAC already"):
 			served++
-		case !strings.Contains(out, "10.9.0.100: nobody else on eth0 answers for it"):
+		case !strings.Contains(out, "10.9.0.100: no other host on eth0 answers for it"):
 			t.Errorf("check of %s:\n%s", n.name, out)
 		}
 	}

@@ -91,7 +91,7 @@ func TestWeightAndReload(t *testing.T) {
 	out, err = d2.saru("events")
 	l.must(err)
 	for _, want := range []string{
-		"the weight of this node is 900", "cluster.ping is [10.9.0.2], was []", "share.buckets has changed from 256 to 128; restart saru for it",
+		"the weight of this node is 900", "cluster.ping is [10.9.0.2], was []", "share.buckets has changed from 256 to 128; restart saru to apply the change",
 		"the configuration was not reloaded: ", d2.conf + ":", "from d1 to d2: the weight of d2 is 900, was 100",
 	} {
 		if !strings.Contains(out, want) {

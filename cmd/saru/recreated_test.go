@@ -59,7 +59,7 @@ func TestRecreatedInterface(t *testing.T) {
 			}
 			d.start()
 			s.until("it serves", s.shared(1))
-			logged := "starts again"
+			logged := "restarting the share"
 			if c.name == "cluster" {
 				logged = "multicast group"
 			}

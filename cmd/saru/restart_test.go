@@ -18,7 +18,7 @@ func TestShareRestartsBesideABrokenFile(t *testing.T) {
 
 	l.run(d.ns, "ip link del eth0")
 	l.plug(d.ns, "br0", d.name, d.addr)
-	d.warns("the share starts again")
+	d.warns("restarting the share")
 	l.until("it serves again", l.shared(1))
 	d.exits("health", 1, "reload was refused")
 }

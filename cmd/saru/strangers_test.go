@@ -57,7 +57,7 @@ func testStrangerIsNamed(t *testing.T, mode string) {
 	})
 	out, err := d1.saru("events")
 	l.must(err)
-	if n := strings.Count(out, "02:00:00:00:00:77 says that 10.9.0.100 is its own"); n != 1 {
+	if n := strings.Count(out, "02:00:00:00:00:77 claims 10.9.0.100"); n != 1 {
 		t.Errorf("%d events of the stranger, want 1:\n%s", n, out)
 	}
 	l.until("the newcomer stays out", func(open map[string]int) bool {

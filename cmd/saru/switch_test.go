@@ -21,7 +21,7 @@ func TestCheckTriesFlooding(t *testing.T) {
 			t.Errorf("check on %s does not say %q:\n%s", n.name, want, out)
 		}
 	}
-	says(d1, "flooding       not known: nobody sends frames to 02:00:5e:00:01:01")
+	says(d1, "flooding       unknown: no host sends frames to 02:00:5e:00:01:01")
 	var both errgroup.Group
 	outs := make([]string, 2)
 	for i, n := range l.nodes {
@@ -36,9 +36,9 @@ func TestCheckTriesFlooding(t *testing.T) {
 	}
 	d1.start()
 	l.until("one serves", l.shared(1))
-	says(d2, "flooding       yes: frames to 02:00:5e:00:01:01, which no switch knows, come to eth0, from d1")
+	says(d2, "flooding       yes: frames to 02:00:5e:00:01:01, an unknown unicast address, arrive on eth0, from d1")
 	l.must(in(d1.ns, func() error { return sendFrom(sharedMAC) }))
-	says(d2, "flooding       NO: somebody serves with the shared MAC")
+	says(d2, "flooding       NO: a director serves with the shared MAC")
 	if st, err := d1.status(); err != nil || len(st.Foreigners) > 0 || len(st.Strangers) > 0 {
 		t.Errorf("a check looks like a stranger: %+v, %v", st, err)
 	}
@@ -72,7 +72,7 @@ func TestPrunedGroupIsNamed(t *testing.T) {
 	l.run(master.ns, "nft add chain ip6 mute out { type filter hook output priority 0 ; }")
 	l.run(master.ns, "nft add rule ip6 mute out icmpv6 type mld2-listener-report drop")
 	l.eventually("the pruned group is named", func() string {
-		if got := says(); !strings.Contains(got, "nobody answers solicitations of "+vip) || !strings.Contains(got, "snoop MLD") {
+		if got := says(); !strings.Contains(got, "no reply to neighbour solicitations for "+vip) || !strings.Contains(got, "snoop MLD") {
 			return "status says " + got
 		}
 		return ""
@@ -97,7 +97,7 @@ func TestStormControlIsNamed(t *testing.T) {
 	l.eventually("the policed port is named", func() string {
 		st, err := l.nodes[1].status()
 		l.must(err)
-		if got := strings.Join(st.LAN, "; "); !strings.Contains(got, "of the bytes to the shared MAC that d1 gets") {
+		if got := strings.Join(st.LAN, "; "); !strings.Contains(got, "of the flooded traffic that d1 receives") {
 			return "status says " + got
 		}
 		return ""

@@ -74,7 +74,7 @@ func (d *daemon) keeper(ctx context.Context) *desired.Keeper {
 func (d *daemon) found(ctx context.Context, k kept, f desired.Finding) {
 	if _, is := k.Thing.(*engine.Table); !is { // applier.reset has reported it
 		for _, what := range f.Restored {
-			d.log.Warn("restored kernel state that another program changed", "what", what)
+			d.log.Warn("restored kernel state that another program changed", "state", what)
 			d.events.Note(journal.Kernel, "restored kernel state that another program changed: %s", what)
 		}
 	}
@@ -83,7 +83,7 @@ func (d *daemon) found(ctx context.Context, k kept, f desired.Finding) {
 		says = ""
 	}
 	if says != "" {
-		d.log.Warn("cannot restore kernel state", "what", says)
+		d.log.Warn("cannot restore kernel state", "fault", says)
 		d.events.Note(journal.Kernel, "cannot restore kernel state: %s", says)
 	}
 	switch k.effect {

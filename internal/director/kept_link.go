@@ -38,7 +38,7 @@ func (l *link) Restore() error {
 		return err
 	}
 	if _, err := l.reread(); err != nil {
-		return fmt.Errorf("saru cannot start again on it yet: %w", err)
+		return fmt.Errorf("cannot restart the share on it yet: %w", err)
 	}
 	select {
 	case l.again <- transport.ErrRecreated:

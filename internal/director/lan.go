@@ -64,7 +64,7 @@ func (d *daemon) announce(ctx context.Context) error {
 		if d.engine.IsMaster() {
 			for _, l := range d.lans() {
 				if err := l.Announce(); err != nil {
-					d.log.Warn("announce the virtual addresses", "on", l.String(), "err", err)
+					d.log.Warn("cannot announce the virtual addresses", "on", l.String(), "err", err)
 				}
 			}
 		}
@@ -83,18 +83,18 @@ func (d *daemon) warnOfObstacles() {
 	}
 	all, err := nft.Obstacles(settings.OwnTables, d.settings.Inside != nil)
 	if err != nil {
-		d.log.Warn("other people's rules cannot be read", "err", err)
+		d.log.Warn("cannot read the firewall rules", "err", err)
 	}
 	for _, o := range all {
-		d.log.Warn("a rule of somebody else's is in the way", "where", o.Where, "what", o.What)
+		d.log.Warn("a firewall rule may drop the share's packets", "where", o.Where, "effect", o.What)
 	}
 	tooLarge, err := d.lan.Unannounced()
 	if err != nil {
-		d.log.Warn("the LAN's subnets cannot be read", "err", err)
+		d.log.Warn("cannot read the LAN's subnets", "err", err)
 	}
 	for _, v := range tooLarge {
 		d.log.Warn("a virtual network on the LAN is too large to be announced when the master changes; "+
-			"use a smaller one, or one outside of the LAN's subnet with a route by way of a single virtual address", "network", v)
+			"use a smaller one, or one outside of the LAN's subnet with a route via a single virtual address", "network", v)
 	}
 }
 

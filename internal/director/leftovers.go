@@ -42,11 +42,11 @@ func removeLeftovers(log *slog.Logger, changes *lan.Changes, all []*settings.Sha
 	programs, perr := forward.Tidy(func(device string, share int) bool { return fences[place(device, share)] })
 	tables, terr := nft.Tidy(settings.OwnTables, filters, forwarders)
 	if removed := append(append(addresses, programs...), tables...); len(removed) > 0 {
-		log.Info("removed from the kernel what an earlier run had left", "what", removed)
+		log.Info("removed kernel state left by an earlier run", "removed", removed)
 	}
 	// A node that serves nothing may lack the rights to look, or nftables.
 	if err := errors.Join(aerr, perr, terr); err != nil && serves {
-		log.Warn("what an earlier run left in the kernel cannot be removed", "err", err)
+		log.Warn("cannot remove kernel state left by an earlier run", "err", err)
 	}
 }
 

@@ -52,7 +52,7 @@ func (d *daemon) open(ctx context.Context, changes *lan.Changes) (err error) {
 	if group, err := transport.OpenGroup(s.Bind, transport.GroupOf(membership.ClusterID(s.Cluster)), s.Keys); err == nil {
 		d.paths = append(d.paths, group)
 	} else {
-		d.log.Warn("heartbeats go without multicast", "err", err)
+		d.log.Warn("cannot join the multicast group; heartbeats use the other paths", "err", err)
 	}
 	if len(s.VIPs) > 0 {
 		if err := d.openShare(changes); err != nil {

@@ -48,7 +48,7 @@ func (d *daemon) reload(ctx context.Context) error {
 		return err
 	}
 	if next = next.Pick(d.settings.ID); next == nil {
-		return config.Bad("share %d is not in the configuration any more; restart saru for it", d.settings.ID)
+		return config.Bad("share %d is not in the configuration any more; restart saru to apply the change", d.settings.ID)
 	}
 	all := settings.Changes(&d.file, &next.File)
 	d.file = next.File
@@ -71,12 +71,12 @@ func (d *daemon) reload(ctx context.Context) error {
 			d.Level.Set(d.level(next.Debug))
 			d.logSetting("%s is %v, was %v", c.Key, c.Is, c.Was)
 		default:
-			d.logSetting("%s has changed from %v to %v; restart saru for it", c.Key, c.Was, c.Is)
+			d.logSetting("%s has changed from %v to %v; restart saru to apply the change", c.Key, c.Was, c.Is)
 		}
 	}
 	added := d.settings.Unserved(next)
 	for _, id := range added {
-		d.logSetting("share %d is new; restart saru for it", id)
+		d.logSetting("share %d is new; restart saru to apply the change", id)
 	}
 	if len(all)+len(added) == 0 {
 		d.logSetting("the configuration was reloaded; nothing has changed")

@@ -29,7 +29,7 @@ func TestReloadTellsOfNewShares(t *testing.T) {
 	d.Path = path
 	for _, step := range []struct{ text, says string }{
 		{"[share]\nid = 1\n", "the configuration was reloaded; nothing has changed"},
-		{"[[share]]\nid = 1\n[[share]]\nid = 2\n", "share 2 is new; restart saru for it"},
+		{"[[share]]\nid = 1\n[[share]]\nid = 2\n", "share 2 is new; restart saru to apply the change"},
 		{"[share]\nid = 1\nprobe = \"off\"\n", "share.probe is off, was act"},
 	} {
 		write(step.text)

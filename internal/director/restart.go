@@ -20,7 +20,7 @@ func supervise(ctx context.Context, share *atomic.Pointer[daemon], changes *lan.
 		if !errors.Is(err, transport.ErrRecreated) {
 			return err
 		}
-		d.log.Warn("the share starts again", "why", err)
+		d.log.Warn("restarting the share", "why", err)
 		if d = d.openAgain(ctx, changes); d == nil {
 			return nil
 		}
@@ -39,7 +39,7 @@ func (d *daemon) openAgain(ctx context.Context, changes *lan.Changes) *daemon {
 			return next
 		}
 		if !told {
-			d.log.Warn("the share cannot start again yet", "why", err)
+			d.log.Warn("cannot restart the share yet", "why", err)
 		}
 		if !task.Pause(ctx, time.Second) {
 			break

@@ -106,7 +106,7 @@ func openAll(ctx context.Context, log *slog.Logger, daemons []*daemon) (*lan.Cha
 		return nil, err
 	}
 	for _, err := range changes.Damaged {
-		log.Warn("a state file cannot be read: sysctls that an earlier run changed stay as they are", "err", err)
+		log.Warn("cannot read a state file; sysctls changed by an earlier run will not be restored", "err", err)
 	}
 	var all []*settings.Share
 	for _, d := range daemons {
@@ -120,7 +120,7 @@ func openAll(ctx context.Context, log *slog.Logger, daemons []*daemon) (*lan.Cha
 	}
 	removeLeftovers(log, changes, all)
 	if err := changes.Unnoted(); err != nil {
-		log.Warn("the state file cannot be written: what saru changes on this machine would stay after a crash", "err", err)
+		log.Warn("cannot write the state file; saru's changes to this machine would remain after a crash", "err", err)
 	}
 	return changes, nil
 }

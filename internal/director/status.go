@@ -93,7 +93,7 @@ func (d *daemon) memberStatus(st *view.Status, snap *engine.Report) {
 	for _, g := range gossiped {
 		st.Members = append(st.Members, view.MemberStatus{
 			Name: g.Name, Addr: g.Addr.Addr().String(), Role: g.Role, State: "unheard", Weight: g.Weight, Version: g.Version,
-			Why: "gossips but no heartbeat of it is heard; are its UDP port and its frames blocked, or is its share.id another?",
+			Why: "seen in gossip, but no heartbeats arrive; are its UDP port and its frames blocked, or does its share.id differ?",
 		})
 	}
 	slices.SortFunc(st.Members[1:], func(a, b view.MemberStatus) int { return cmp.Compare(a.Name, b.Name) })

@@ -120,7 +120,7 @@ func (w *waitingShare) reload() error {
 	}
 	was := w.d.settings
 	if s := all.Pick(was.ID); s == nil || !slices.Equal(s.IDs, was.IDs) || s.Socket != was.Socket || (s.Inside == nil) != (was.Inside == nil) {
-		return config.Bad("a share or [share.inside] was added or removed, or control.socket has changed; restart saru for it")
+		return config.Bad("a share or [share.inside] was added or removed, or control.socket has changed; restart saru to apply the change")
 	}
 	w.file = all.File
 	return nil

@@ -38,7 +38,7 @@ func Ask(device string, questions []Question, within time.Duration) (answers []A
 	a := asking{questions: questions, answers: make([]Answer, len(questions)), sent: make([]segment, len(questions))}
 	defer func() { err = errors.Join(err, a.close()) }()
 	if err := a.open(device); err != nil {
-		return nil, fmt.Errorf("probe clients' way on %s: %w", device, err)
+		return nil, fmt.Errorf("send probes on %s: %w", device, err)
 	}
 	for i := range questions {
 		a.send(i)

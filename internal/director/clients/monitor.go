@@ -85,7 +85,7 @@ func (c *Monitor) Probing() bool { return c.tries.Load() }
 // Ready is closed when others are tried.
 func (c *Monitor) Ready() <-chan struct{} { return c.up }
 
-func (c *Monitor) String() string { return "clients' view" }
+func (c *Monitor) String() string { return "probes" }
 
 func (c *Monitor) now() time.Duration { return time.Since(c.start) }
 
@@ -207,7 +207,7 @@ func (c *Monitor) sample(ctx context.Context) error {
 		was := w.why
 		w.follow(c.settings, c.cfg.Services, c.now(), c.tries.Load())
 		if w.why != was && w.why != "" && !w.routed {
-			c.log.Info("this director does not try others as clients do", "family", w, "why", w.why)
+			c.log.Info("this director sends no probes", "family", w, "why", w.why)
 		}
 	}
 	return nil
@@ -251,7 +251,7 @@ func (c *Monitor) judge(bulletins map[string]bulletin) (rulings map[string]rulin
 			continue
 		}
 		if !counted {
-			c.log.Info("the router passes probes on, so its way to the directors is tested, too", "way", w)
+			c.log.Info("the router passes probes on; also probing through it", "way", w)
 		}
 		for _, name := range names {
 			f := probe.Judge(name, reports)
@@ -348,7 +348,7 @@ func (c *Monitor) try(ctx context.Context) (failed bool) {
 	}
 	answers, err := prober.Ask(c.settings.Interface, questions, probe.Patience(c.settings.Lease))
 	if err != nil {
-		c.log.Debug("other directors are not tried", "err", err)
+		c.log.Debug("cannot send probes", "err", err)
 		answers = make([]prober.Answer, len(asked)) // none was sent
 	}
 	returned := sync.OnceValue(c.cameToOwnMAC)

@@ -132,7 +132,7 @@ func (w *clientWay) follow(s *settings.Share, read func() ([]services.Virtual, e
 		w.why = "no address of its own on " + s.Interface
 	}
 	if w.is4 && lan.LogsMartians(s.Interface) {
-		w.own, w.why = netip.Addr{}, "net.ipv4.conf."+s.Interface+".log_martians or that of all is 1, and each answer would be in the kernel's log; set both to 0"
+		w.own, w.why = netip.Addr{}, "net.ipv4.conf."+s.Interface+".log_martians or net.ipv4.conf.all.log_martians is 1, so the kernel would log every reply; set both to 0"
 	}
 	var all []ipvs.Service
 	if s.IPVS {

@@ -189,7 +189,7 @@ func (a *applier) reset(why error) (is nft.Desired, err error) {
 		return nft.Desired{}, fmt.Errorf("%w: %w", nft.ErrUnknown, err)
 	}
 	a.log.Warn("replaced the nftables table that another program changed; the share reopens with the next lease", "why", why)
-	a.events.Note(journal.Filter, "somebody else changed the kernel's table (%v); it is closed, and opens again when granted", why)
+	a.events.Note(journal.Filter, "another program changed the nftables table (%v); the share is closed until the next lease", why)
 	a.was = nft.Desired{}
 	return a.was, nil
 }

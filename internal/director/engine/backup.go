@@ -57,7 +57,7 @@ func preemptible() bool {
 // Ready is closed when ticks are watched.
 func (s *backup) Ready() <-chan struct{} { return s.up }
 
-func (s *backup) String() string { return fmt.Sprintf("stand-in on processor %d", s.cpu) }
+func (s *backup) String() string { return fmt.Sprintf("backup thread on processor %d", s.cpu) }
 
 // Run watches the ticks until ctx ends.
 func (s *backup) Run(ctx context.Context) error {
@@ -65,7 +65,7 @@ func (s *backup) Run(ctx context.Context) error {
 	var own unix.CPUSet
 	own.Set(s.cpu)
 	if err := unix.SchedSetaffinity(0, &own); err != nil {
-		s.engine.log.Warn("no stand-in for the engine", "processor", s.cpu, "err", err)
+		s.engine.log.Warn("cannot start a backup thread for the engine", "processor", s.cpu, "err", err)
 		close(s.up)
 		<-ctx.Done()
 		return nil

@@ -36,7 +36,7 @@ var errTakersFail = errors.New("not drained: no other director serves clients no
 // Drain gives the share away, and returns when no packet is admitted here any
 // more, established flows included.
 func (e *Engine) Drain(ctx context.Context, probed map[string]view.ClientsStatus) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, DrainWithin, fmt.Errorf("the share is not gone after %v; 'saru status' shows what is left", DrainWithin))
+	ctx, cancel := context.WithTimeoutCause(ctx, DrainWithin, fmt.Errorf("the drain has not finished after %v; 'saru status' shows the remaining buckets", DrainWithin))
 	defer cancel()
 	if err := e.beginDrain(ctx, probed); err != nil {
 		return err
@@ -58,7 +58,7 @@ func (e *Engine) Drain(ctx context.Context, probed map[string]view.ClientsStatus
 		case snap.Open.Empty() && snap.Rest.Empty():
 			return nil
 		case !draining: // the state may be another: one that had to close still drains
-			return fmt.Errorf("the drain was ended: this node is %v now", snap.State)
+			return fmt.Errorf("the drain was cancelled: this node is %v now", snap.State)
 		case blocked != nil && time.Since(unblocked) > blockedFor:
 			return blocked
 		}

@@ -84,9 +84,9 @@ func (f *fitness) judge(now time.Duration, c condition) string {
 	case c.syncd != "":
 		return "syncd: " + c.syncd
 	case reset:
-		return fmt.Sprintf("somebody keeps changing the kernel's table, %d times so far", c.resets)
+		return fmt.Sprintf("another program keeps changing the nftables table, %d times so far", c.resets)
 	case overrun:
-		return "packets come faster than they are judged"
+		return "packets arrive faster than the nfqueue backend can filter them"
 	case float64(late) >= lateShare*ticks:
 		return fmt.Sprintf("too little processor time: %d of %d ticks were late", late, int(ticks))
 	}

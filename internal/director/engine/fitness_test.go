@@ -21,11 +21,11 @@ func TestFitness(t *testing.T) {
 	at(5, condition{late: 25}, "too little processor time")
 	at(6, condition{late: 25}, "too little processor time")
 	at(7, condition{late: 25}, "") // it was once
-	at(8, condition{late: 25, resets: 1}, "somebody keeps changing")
+	at(8, condition{late: 25, resets: 1}, "another program keeps changing")
 	at(9, condition{late: 25, resets: 1, syncd: "capture"}, "syncd: capture")
-	at(12, condition{late: 25, resets: 1}, "somebody keeps changing")
+	at(12, condition{late: 25, resets: 1}, "another program keeps changing")
 	at(13, condition{late: 25, resets: 1}, "")
-	at(20, condition{late: 25, resets: 1, overruns: 9}, "packets come faster")
+	at(20, condition{late: 25, resets: 1, overruns: 9}, "packets arrive faster")
 	at(25, condition{late: 25, resets: 1, overruns: 9}, "")
 	at(26, condition{late: 2, resets: 1, overruns: 9}, "") // counted anew
 	at(27, condition{late: 24, resets: 1, overruns: 9}, "")

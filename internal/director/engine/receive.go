@@ -116,7 +116,7 @@ func (e *Engine) reject(p *transport.Path, from netip.AddrPort, name, why string
 		e.rejected.unnamed++
 		return
 	}
-	e.log.Warn("heartbeats of a foreigner", "from", where, "name", name, "why", why)
+	e.log.Warn("rejecting heartbeats", "from", where, "name", name, "why", why)
 	e.events.Note(journal.Stranger, "%s", f.Text())
 }
 
@@ -130,6 +130,6 @@ func (e *Engine) conflict(now time.Duration) {
 	}
 	e.lateConflicts++
 	if e.lateConflicts == 1 && e.core.State() == membership.Joining {
-		e.log.Warn("somebody without our key seems to serve the share; this director no longer waits for that", "waited", conflictDelay)
+		e.log.Warn("a host without the cluster key seems to serve the share; joining anyway", "waited", conflictDelay)
 	}
 }

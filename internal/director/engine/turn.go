@@ -32,7 +32,7 @@ func (e *Engine) Run(ctx context.Context) error {
 		e.realtime = raisePriority()
 	}
 	if e.realtime != "" {
-		e.log.Warn("load can look like death: the engine has no real-time priority", "why", e.realtime)
+		e.log.Warn("the engine has no real-time priority, so high load can cause a false failover", "why", e.realtime)
 	}
 	stop := context.AfterFunc(ctx, e.wake)
 	defer stop()
@@ -79,7 +79,7 @@ func (e *Engine) leaving() (gone bool) {
 	if e.now() <= e.deadline {
 		return false
 	}
-	e.log.Warn("left without having seen the share closed", "waited", leaveWithin)
+	e.log.Warn("stopping before the share was confirmed closed", "waited", leaveWithin)
 	return true
 }
 

@@ -66,10 +66,10 @@ func (q *arpCheck) fault(master string) string {
 		switch {
 		case q.missed[a] < unansweredN:
 		case a.Is6():
-			return fmt.Sprintf("nobody answers solicitations of %v from here, but %s is the master and should: "+
+			return fmt.Sprintf("no reply to neighbour solicitations for %v from the master %s: "+
 				"does a switch snoop MLD, with no querier on the LAN?", a, master)
 		default:
-			return fmt.Sprintf("nobody answers ARP requests for %v from here, but %s is the master and should: "+
+			return fmt.Sprintf("no reply to ARP requests for %v from the master %s: "+
 				"does a switch drop them (ARP inspection)? Let it trust the directors' ports", a, master)
 		}
 	}

@@ -10,8 +10,8 @@ import (
 // unfloodedFor is for how long no frame may come to the shared MAC until people are told.
 const unfloodedFor = 5 * time.Second
 
-const unflooded = "other directors are heard by datagrams, and none of their frames to the shared MAC comes here: " +
-	"the switch does not flood them, nor clients' packets. Let it flood frames to unknown addresses, or use share.mode = \"forward\""
+const unflooded = "other directors' UDP heartbeats arrive, but their frames to the shared MAC do not: " +
+	"the switch does not flood them or clients' packets. Enable unknown unicast flooding, or use share.mode = \"forward\""
 
 // WatchFlooding tells of a switch that floods to no director. One that hears no frames
 // while another does gives its share away; where none does, nobody would say anything.

@@ -45,7 +45,7 @@ func (j *stormCheck) judge(own gossip.Flooded, peers map[string]gossip.Peer) str
 		return ""
 	}
 	if j.short++; j.short >= floodShort {
-		j.says = fmt.Sprintf("only %d %% of the bytes to the shared MAC that %s gets come here: does the switch limit floods on this port (storm control)?", own.Bytes*100/most, by)
+		j.says = fmt.Sprintf("this director receives only %d %% of the flooded traffic that %s receives: does the switch limit floods on this port (storm control)?", own.Bytes*100/most, by)
 	}
 	return j.says
 }

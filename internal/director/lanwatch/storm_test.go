@@ -27,7 +27,7 @@ func TestFloodsAreCompared(t *testing.T) {
 		says    string
 	}{
 		"nobody else":          {[]seen{{much, gossip.Flooded{}}, {much, gossip.Flooded{}}, {much, gossip.Flooded{}}}, ""},
-		"storm control":        {short(3), "only 70 % of the bytes to the shared MAC that d2 gets"},
+		"storm control":        {short(3), "only 70 % of the flooded traffic that d2 receives"},
 		"not yet":              {short(2), ""},
 		"over":                 {append(short(3), seen{much, gossip.Flooded{Window: 4, Bytes: much}}), ""},
 		"merged segments":      {[]seen{{much * 96 / 100, gossip.Flooded{Window: 1, Bytes: much}}, {much * 96 / 100, gossip.Flooded{Window: 2, Bytes: much}}, {much * 96 / 100, gossip.Flooded{Window: 3, Bytes: much}}}, ""},

@@ -35,7 +35,7 @@ type Watcher struct {
 // report notes what a watcher of the LAN has found, and tells people once.
 func (w *Watcher) report(watcher, says string) {
 	if w.Faults.Set(watcher, says) {
-		w.Log.Warn("the LAN does not do what it must", "what", says)
+		w.Log.Warn("detected a LAN fault", "fault", says)
 		w.Events.Note(journal.LAN, "%s", says)
 	}
 }

@@ -167,7 +167,7 @@ func (p *Pinger) Run(ctx context.Context) error {
 // some rounds, lest a change of the list move a share.
 func (p *Pinger) retake(ctx context.Context, nodes []netip.Addr) {
 	if err := p.take(nodes); err != nil {
-		p.log.Error("the ping nodes were not changed", "err", err)
+		p.log.Error("cannot change the ping nodes", "err", err)
 		return
 	}
 	if len(nodes) == 0 {

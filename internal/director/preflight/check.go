@@ -115,7 +115,7 @@ func printAnswers(w io.Writer, s *settings.Share) (served bool) {
 	for _, a := range ask {
 		switch mac := found[a]; {
 		case mac == nil:
-			fmt.Fprintf(w, "addresses      %v: nobody else on %s answers for it\n", a, s.Interface)
+			fmt.Fprintf(w, "addresses      %v: no other host on %s answers for it\n", a, s.Interface)
 		case !s.Forward && bytes.Equal(mac, s.MAC):
 			served = true
 			fmt.Fprintf(w, "addresses      %v: served with the shared MAC already\n", a)

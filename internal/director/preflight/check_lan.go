@@ -108,14 +108,14 @@ func listenLAN(s *settings.Share) (h heard, err error) {
 func printFlooding(w io.Writer, s *settings.Share, served bool) {
 	h, err := listenLAN(s)
 	if err != nil {
-		fmt.Fprintf(w, "flooding       not tried: %v\n", err)
+		fmt.Fprintf(w, "flooding       not checked: %v\n", err)
 		return
 	}
 	fmt.Fprintf(w, "flooding       %s\n", h.text(s, served))
 }
 
 func (h *heard) text(s *settings.Share, served bool) string {
-	what := fmt.Sprintf("frames to %v, which no switch knows,", s.MAC)
+	what := fmt.Sprintf("frames to %v, an unknown unicast address,", s.MAC)
 	if s.Forward {
 		what = "broadcast frames"
 	}
@@ -125,11 +125,11 @@ func (h *heard) text(s *settings.Share, served bool) string {
 	}
 	switch {
 	case len(names) > 0:
-		return fmt.Sprintf("yes: %s come to %s, from %s", what, s.Interface, strings.Join(names, ", "))
+		return fmt.Sprintf("yes: %s arrive on %s, from %s", what, s.Interface, strings.Join(names, ", "))
 	case h.sealed > 0:
-		return fmt.Sprintf("yes: %s come to %s, but sealed with another key, or for another cluster; compare cluster.key_file", what, s.Interface)
+		return fmt.Sprintf("yes: %s arrive on %s, but sealed with another key, or for another cluster; compare cluster.key_file", what, s.Interface)
 	case served && !s.Forward:
-		return fmt.Sprintf("NO: somebody serves with the shared MAC, but none of the %s come to %s: does the switch flood, or has it learned that address somewhere? Use share.mode = %q where it does not", what, s.Interface, settings.ModeForward)
+		return fmt.Sprintf("NO: a director serves with the shared MAC, but no %s arrive on %s: does the switch flood, or has it learned that address somewhere? Use share.mode = %q where it does not", what, s.Interface, settings.ModeForward)
 	}
-	return fmt.Sprintf("not known: nobody sends %s now; run 'saru check' on two directors at once", what)
+	return fmt.Sprintf("unknown: no host sends %s now; run 'saru check' on two directors at once", what)
 }

@@ -107,7 +107,7 @@ func forwards(s *settings.Share) error {
 		return fmt.Errorf("share.inside: %w", err)
 	}
 	if strings.TrimSpace(string(b)) == "0" {
-		return config.Late("share.inside: %s = 0, so that real servers' replies go nowhere; set it to 1", strings.ReplaceAll(key, "/", "."))
+		return config.Late("share.inside: %s = 0, so the kernel drops real servers' replies; set it to 1", strings.ReplaceAll(key, "/", "."))
 	}
 	return nil
 }

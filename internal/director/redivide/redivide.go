@@ -222,7 +222,7 @@ func (r *Follower) look(ctx context.Context) error {
 	return r.change(ctx, r.asked.settings)
 }
 
-func unread(err error) error { return fmt.Errorf("the virtual services cannot be read: %w", err) }
+func unread(err error) error { return fmt.Errorf("cannot read the virtual services: %w", err) }
 
 // note keeps for people what stands against another division, and logs what is
 // new of it.
@@ -230,10 +230,10 @@ func (r *Follower) note(differs []string, frozen bool, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if frozen && !r.frozen {
-		r.log.Warn("the virtual services ask for another division of the share, which stays as it is until 'saru unfreeze'")
+		r.log.Warn("the virtual services require another division of the share; waiting for 'saru unfreeze'")
 	}
 	if !slices.Equal(r.differs, differs) && len(differs) > 0 {
-		r.log.Warn("other directors' virtual services ask for another division of the share, which stays as it is until all are alike", "directors", differs)
+		r.log.Warn("other directors have different virtual services; keeping the share's division until they match", "directors", differs)
 	}
 	if err != nil && r.broken == nil {
 		r.log.Warn("cannot change the share's division", "err", err)
@@ -252,9 +252,9 @@ func (r *Follower) Why() string {
 	case r.broken != nil:
 		return r.broken.Error()
 	case len(r.differs) > 0:
-		return "the virtual services of " + strings.Join(r.differs, ", ") + " ask for another division; make them alike"
+		return "the virtual services of " + strings.Join(r.differs, ", ") + " require another division; configure the same services on all directors"
 	case r.frozen:
-		return "the virtual services ask for another division, and planned moves are stopped; 'saru unfreeze' lets it follow"
+		return "the virtual services require another division, but planned moves are stopped; run 'saru unfreeze'"
 	}
 	return ""
 }
@@ -262,12 +262,12 @@ func (r *Follower) Why() string {
 // change closes, replaces the table and begins anew.
 func (r *Follower) change(ctx context.Context, next *settings.Share) error {
 	start := time.Now()
-	r.log.Info("closing, to divide the share as the virtual services ask")
+	r.log.Info("closing the share to change its division")
 	if err := r.protocol.Hold(ctx); err != nil {
 		if ctx.Err() != nil {
 			return nil
 		}
-		return r.refuse(ctx, next, fmt.Errorf("it did not close: %w", err))
+		return r.refuse(ctx, next, fmt.Errorf("the share did not close: %w", err))
 	}
 	known := r.stuck == nil
 	r.stuck = nil
@@ -299,7 +299,7 @@ func (r *Follower) refuse(ctx context.Context, next *settings.Share, err error) 
 	if r.refused.shape == shape {
 		wait = min(2*r.refused.wait, divideAgainMost)
 	}
-	err = fmt.Errorf("the virtual services ask for another division, which failed: %w; it is tried again after %v", err, wait)
+	err = fmt.Errorf("cannot apply the division that the virtual services require: %w; retrying in %v", err, wait)
 	r.refused = refusal{shape, time.Now().Add(wait), wait, err}
 	r.note(nil, false, err)
 	return r.protocol.Release(ctx)

@@ -89,7 +89,7 @@ func (d *deriver) add(v ipvs.Service) {
 	case v.FWMark != 0 && persistent:
 		for _, vip := range d.settings.VIPs {
 			if vip.Addr().Is4() == (v.Family == unix.AF_INET) {
-				d.put(partition.Service{VIP: vip}, v, "firewall mark %d is persistent in IPVS%s, and its packets are marked after they are judged", v.FWMark, maskText(v))
+				d.put(partition.Service{VIP: vip}, v, "firewall mark %d is persistent in IPVS%s, and its packets are marked after saru's filter", v.FWMark, maskText(v))
 			}
 		}
 	case v.FWMark != 0 || !d.ours(v.Addr.Addr()):
@@ -158,7 +158,7 @@ func (d *deriver) keepOthers(all []ipvs.Service) {
 			own := partition.Division{Sense: d.settings.Sense, Method: d.settings.Method}
 			d.append(partition.Service{
 				Proto: v.Protocol, VIP: one(v), Port: v.Addr.Port(), Division: own,
-				Why: nameOf(v) + " is no FTP, so the share's sense is kept",
+				Why: nameOf(v) + " is not FTP, so share.sense is kept",
 			})
 		}
 	}

@@ -119,7 +119,7 @@ func WatchFilling(ctx context.Context, log *slog.Logger, vips []netip.Prefix, re
 	for first := true; ; first = false {
 		was := r.is
 		if err := r.read(); err != nil {
-			log.Debug("IPVS cannot be read", "err", err) // the reshaper warns
+			log.Debug("cannot read IPVS", "err", err) // the reshaper warns
 		}
 		if is := r.is; is != was || first && r.count == 0 {
 			if is != Filled {

@@ -84,7 +84,7 @@ func alignNAT(s *settings.Share, all []Virtual) {
 		}
 	}
 	for _, a := range wide {
-		at := partition.Service{VIP: partition.Hosts(a)[0], Division: partition.Outward, Why: "real servers' own flows leave with this address"}
+		at := partition.Service{VIP: partition.Hosts(a)[0], Division: partition.Outward, Why: "real servers' outgoing connections use this address"}
 		if !slices.ContainsFunc(s.Services, func(o partition.Service) bool { return o.Proto == 0 && o.Port == 0 && o.VIP == at.VIP }) {
 			s.Services = append(s.Services, at)
 		}

@@ -98,7 +98,7 @@ func sharedMAC(key, text string, ifi *net.Interface) (net.HardwareAddr, error) {
 		return nil, config.Bad("%s = %q: not a unicast Ethernet address such as \"02:00:5e:00:01:c9\"", key, text)
 	}
 	if bytes.Equal(mac, ifi.HardwareAddr) {
-		return nil, config.Bad("%s = %q is the own address of %s; the shared MAC must belong to no interface", key, text, ifi.Name)
+		return nil, config.Bad("%s = %q is the MAC of %s; the shared MAC must belong to no interface", key, text, ifi.Name)
 	}
 	return mac, nil
 }

@@ -17,11 +17,11 @@ func (f *File) probe(s *Share) error {
 	case len(all) > maxPorts:
 		return config.Bad("share.probe_ports names %d ports; use at most %d", len(all), maxPorts)
 	case len(all) > 0 && s.IPVS:
-		return config.Bad("share.probe_ports = %v: with share.target = \"ipvs\" the services in IPVS are tried; remove the key", all)
+		return config.Bad("share.probe_ports = %v: with share.target = \"ipvs\" saru probes the services in IPVS; remove the key", all)
 	}
 	for _, port := range f.Share.Ports {
 		if port < 1 || port > 65535 {
-			return config.Bad("share.probe_ports = %v: %d is no TCP port; use 1 to 65535", f.Share.Ports, port)
+			return config.Bad("share.probe_ports = %v: %d is not a TCP port; use 1 to 65535", f.Share.Ports, port)
 		}
 		s.Ports = append(s.Ports, uint16(port))
 	}

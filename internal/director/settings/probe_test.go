@@ -15,9 +15,9 @@ func TestProbedPorts(t *testing.T) {
 	}{
 		{nil, true, ""},
 		{[]int{80, 65535}, false, ""},
-		{[]int{80}, true, "the services in IPVS are tried"},
-		{[]int{80, 0}, false, "0 is no TCP port"},
-		{[]int{65536}, false, "65536 is no TCP port"},
+		{[]int{80}, true, "probes the services in IPVS"},
+		{[]int{80, 0}, false, "0 is not a TCP port"},
+		{[]int{65536}, false, "65536 is not a TCP port"},
 		{make([]int, 17), false, "at most 16"},
 	} {
 		f, s := &File{Share: ShareSection{Probe: ProbeAct, Ports: c.ports}}, &Share{IPVS: c.ipvs}

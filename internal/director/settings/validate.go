@@ -107,7 +107,7 @@ func (f *File) quorum(s *Share) error {
 	}
 	switch n := len(f.Cluster.Voters); {
 	case n == 0:
-		return config.Bad("cluster.voters is not set: with quorum \"majority\" name all directors and witnesses that vote, on every node the same, best an odd number")
+		return config.Bad("cluster.voters is not set: with quorum \"majority\" list all voting directors and witnesses; use the same list on every node, with an odd number of names if possible")
 	case n > membership.MaxNodes:
 		return config.Bad("cluster.voters names %d nodes; at most %d vote", n, membership.MaxNodes)
 	}
@@ -218,7 +218,7 @@ func (f *File) keys(s *Share) (err error) {
 	if f.Cluster.KeyFile != "" {
 		s.Keys, err = seal.LoadKeyring(f.Cluster.KeyFile)
 	} else if len(s.Join) > 0 || len(s.VIPs) > 0 {
-		return config.Bad("cluster.key_file is not set: make one with 'saru keygen' and name it here, on every node the same")
+		return config.Bad("cluster.key_file is not set: make one with 'saru keygen' and name it here; use the same key on every node")
 	} else {
 		s.Keys, err = seal.ParseKeyring([]byte(seal.NewKey()))
 	}

@@ -31,6 +31,6 @@ func (s *Share) fragile() string {
 	if n := len(s.Voters); n == 0 || n > 2 {
 		return ""
 	}
-	return fmt.Sprintf("quorum \"majority\" with %d in cluster.voters survives no failure: nobody serves when a voter is gone; "+
-		"have three, the third can be a witness", len(s.Voters))
+	return fmt.Sprintf("quorum \"majority\" with %d in cluster.voters survives no failure: all directors stop serving when one voter fails; "+
+		"use three voters; one may be a witness", len(s.Voters))
 }

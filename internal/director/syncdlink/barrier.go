@@ -92,10 +92,10 @@ func (b *Barriers) sendHandshakes(ctx context.Context) {
 		case err != nil && err.Error() == why: // twice a second while buckets move
 		case err != nil:
 			why = err.Error()
-			b.log.Info("handshakes under way were not told to the other directors: those that last longer than the client waits for the first answer may fail", "err", err)
+			b.log.Info("cannot announce half-open connections before moving buckets; slow handshakes may fail", "err", err)
 		default:
 			why = ""
-			b.log.Debug("handshakes told", "connections", told.Told)
+			b.log.Debug("announced half-open connections", "connections", told.Told)
 		}
 	}
 }
@@ -131,7 +131,7 @@ func (b *Barriers) wait(ctx context.Context, r Barrier) {
 			task.Pause(limited, refusedAgain)
 			continue
 		default:
-			b.log.Info("no barrier: connections may come late", "peer", r.Peer, "back", r.Back, "err", err)
+			b.log.Info("moving buckets without syncd's barrier; connections may arrive late", "peer", r.Peer, "back", r.Back, "err", err)
 		}
 		b.reached(ctx, r.Token)
 		return

@@ -216,7 +216,7 @@ func (p *Path) join(at netip.Addr) error {
 }
 
 // ErrRecreated ends a share's daemon, for live to start another one.
-var ErrRecreated = errors.New("the interface was deleted and made again, or has a new MAC")
+var ErrRecreated = errors.New("the interface was recreated, or has a new MAC")
 
 // Ignore has the kernel drop the frames of a sender of another share. All shares
 // get what is sent to this director's own MAC, and in mode forward to all; only who

@@ -57,7 +57,7 @@ func (b *Buckets) Print(w io.Writer) error {
 		return err
 	}
 	if !quiet.Empty() {
-		fmt.Fprintf(w, "nothing came to %s for %v\n", b.Node, quiet)
+		fmt.Fprintf(w, "%s has received no packets for buckets %v\n", b.Node, quiet)
 	}
 	return nil
 }

@@ -38,14 +38,14 @@ func ExplainQuery(proto, client, vip string) string {
 
 // Print writes the explanation for people.
 func (e *Explanation) Print(w io.Writer) error {
-	here := "takes nothing of it"
+	here := "drops it"
 	switch {
 	case !e.Here.Lease:
-		here = "takes nothing: its lease has lapsed"
+		here = "drops it: the lease has expired"
 	case e.Here.Open:
-		here = "takes it"
+		here = "accepts it"
 	case e.Here.Rest:
-		here = "takes what is established of it, and nothing new"
+		here = "accepts it only if it is established"
 	}
 	_, err := fmt.Fprintf(w, `flow      %s
 service   %s

@@ -87,12 +87,12 @@ func (st *Status) troubles() (all []string) {
 	add(st.MetricsWhy != "", "metrics are not served yet: %s", st.MetricsWhy)
 	add(st.Frozen, "planned moves are stopped until 'saru unfreeze'; failures still move shares")
 	if len(st.Share.Addresses) > 0 {
-		add(st.Filter.Why != "", "the kernel's filter cannot be read: %s", st.Filter.Why)
-		add(st.Filter.Why == "" && !st.Filter.Intact, "somebody else changed the kernel's table; it is closed, and opens again when granted")
-		add(st.Share.ServicesWhy != "", "services are divided as before: %s", st.Share.ServicesWhy)
+		add(st.Filter.Why != "", "cannot read the kernel's filter: %s", st.Filter.Why)
+		add(st.Filter.Why == "" && !st.Filter.Intact, "another program changed the nftables table; the share is closed until the next lease")
+		add(st.Share.ServicesWhy != "", "the share keeps its old division: %s", st.Share.ServicesWhy)
 		add(st.Share.Buckets > 0 && st.Share.LeaseLeftMS == 0, "%d buckets are open here without a lease, so nothing is accepted", st.Share.Buckets)
 	}
-	add(!st.Engine.Realtime, "the engine has no real-time priority, so load can look like death; the log says why")
+	add(!st.Engine.Realtime, "the engine has no real-time priority, so high load can cause a false failover; the log says why")
 	return all
 }
 
@@ -107,9 +107,9 @@ func (st *Status) losses() (all []string) {
 			all = append(all, fmt.Sprintf(format, args...))
 		}
 	}
-	add(st.Filter.Own > 0, "%d packets came to this node's own MAC, last from %s: its ARP entry is old", st.Filter.Own, st.Filter.OwnSender)
+	add(st.Filter.Own > 0, "%d packets came to this node's own MAC, last from %s: that host has a stale ARP entry", st.Filter.Own, st.Filter.OwnSender)
 	add(st.Filter.Overruns > 0, "%d packets were dropped because the queues were full", st.Filter.Overruns)
-	add(st.Filter.Excess > 0, "%d fragments were dropped because more came in a second than share.fragments lets in: raise it if clients send so many", st.Filter.Excess)
+	add(st.Filter.Excess > 0, "%d fragments were dropped by the rate limit share.fragments; raise it if they come from clients", st.Filter.Excess)
 	return all
 }
 

@@ -79,14 +79,14 @@ func TestStatusSaysWhatIsWrong(t *testing.T) {
 			[]string{"! the last reload was refused, and the old configuration stays in force: saru.toml:7: unknown key"},
 		},
 		"frozen":      {func(st *Status) { st.Frozen = true }, []string{"! planned moves are stopped until 'saru unfreeze'"}},
-		"a flush":     {func(st *Status) { st.Filter.Intact = false }, []string{"! somebody else changed the kernel's table"}},
+		"a flush":     {func(st *Status) { st.Filter.Intact = false }, []string{"! another program changed the nftables table"}},
 		"no lease":    {func(st *Status) { st.Share.LeaseLeftMS = 0 }, []string{"! 128 buckets are open here without a lease"}},
 		"no priority": {func(st *Status) { st.Engine.Realtime = false }, []string{"! the engine has no real-time priority"}},
 		"old ARP": {
 			func(st *Status) { st.Filter.Own, st.Filter.OwnSender = 3, "02:00:00:00:00:07" },
 			[]string{"! 3 packets came to this node's own MAC, last from 02:00:00:00:00:07"},
 		},
-		"fragments": {func(st *Status) { st.Filter.Excess = 392 }, []string{"! 392 fragments were dropped because more came in a second than share.fragments"}},
+		"fragments": {func(st *Status) { st.Filter.Excess = 392 }, []string{"! 392 fragments were dropped by the rate limit share.fragments"}},
 		"storm control": {
 			func(st *Status) { st.LAN = []string{"only 70 % of the bytes come here"} },
 			[]string{"! only 70 % of the bytes come here"},

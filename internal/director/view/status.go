@@ -198,9 +198,9 @@ type Stranger struct {
 // Text says what is wrong, and the cure.
 func (s Stranger) Text() string {
 	if s.Director != "" {
-		return fmt.Sprintf("%s answers for %s with its own MAC %s: take the address off its interface", s.Director, s.Addr, s.MAC)
+		return fmt.Sprintf("%s answers for %s with its own MAC %s: remove the address from its interface", s.Director, s.Addr, s.MAC)
 	}
-	return fmt.Sprintf("%s says that %s is its own, and is no director of this cluster: take the address off it", s.MAC, s.Addr)
+	return fmt.Sprintf("%s claims %s but is not a director of this cluster: remove the address from that host", s.MAC, s.Addr)
 }
 
 // A Foreigner is somebody whose heartbeats come here and are not acted on.

@@ -48,7 +48,7 @@ func orNone(s string) string {
 
 func orNobody(names []string) string {
 	if len(names) == 0 {
-		return "nobody now"
+		return "no director now"
 	}
 	return strings.Join(names, " and ")
 }
