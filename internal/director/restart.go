@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"saru/internal/director/transport"
-	"saru/internal/task"
 	"saru/partition/lan"
 )
 
@@ -32,18 +31,16 @@ func supervise(ctx context.Context, share *atomic.Pointer[daemon], changes *lan.
 // configuration fits the machine: the new interface may be gone, too, by now. It returns
 // nil when ctx ends.
 func (d *daemon) openAgain(ctx context.Context, changes *lan.Changes) *daemon {
-	for told := false; ctx.Err() == nil; told = true {
+	for logged := false; ctx.Err() == nil; logged = true {
 		next, err := d.successor(ctx, changes)
 		if err == nil {
 			next.reloadError.Store(d.reloadError.Load())
 			return next
 		}
-		if !told {
+		if !logged {
 			d.log.Warn("cannot restart the share yet", "why", err)
 		}
-		if !task.Pause(ctx, time.Second) {
-			break
-		}
+		pauseAlive(ctx, d.log, time.Second)
 	}
 	return nil
 }

@@ -42,6 +42,15 @@ func feedWatchdog(ctx context.Context, log *slog.Logger, alive func() error) err
 	return nil
 }
 
+// pauseAlive waits for d, and feeds the watchdog meanwhile. It is for the time between two
+// engines. Work between two pauses feeds nothing, so systemd still notices if that hangs.
+func pauseAlive(ctx context.Context, log *slog.Logger, d time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, d)
+	defer cancel()
+	_ = feedWatchdog(ctx, log, ctx.Err) // a malformed WATCHDOG_USEC has already failed the first start
+	<-ctx.Done()
+}
+
 // showHealth keeps the line of 'saru health' in 'systemctl status' until ctx ends. It asks
 // the control socket, which answers for all shares, whether they run or wait.
 func showHealth(ctx context.Context, log *slog.Logger, socket string) {
