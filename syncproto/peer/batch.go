@@ -10,10 +10,9 @@ import (
 // A batch encodes records into messages. It sorts them into groups, so that their
 // common fields are encoded once.
 type batch struct {
-	enc     encoder
-	version uint8
-	clock   uint64
-	self    conntable.NodeID
+	enc   encoder
+	clock uint64
+	self  conntable.NodeID
 
 	recs   []conntable.Record
 	groups []group
@@ -28,16 +27,12 @@ type batch struct {
 // A run is where the records of one group are in batch.order.
 type run struct{ group, from, to int32 }
 
-// load prepares recs for sending by self in a protocol version, and drops those
-// that cannot be encoded. It returns the clock for the message headers. That is the
-// version that most records share, as those of one flush do; in protocol version 1
-// it is the highest.
-func (b *batch) load(recs []conntable.Record, version uint8, self conntable.NodeID, d *drops) uint64 {
-	b.version, b.self, b.recs = version, self, recs
+// load prepares recs for sending by self, and drops those that cannot be encoded.
+// It returns the clock for the message headers. That is the version that most
+// records share, as those of one flush do.
+func (b *batch) load(recs []conntable.Record, self conntable.NodeID, d *drops) uint64 {
+	b.self, b.recs = self, recs
 	b.clock = commonClock(recs)
-	if version == 1 {
-		b.clock = highestClock(recs)
-	}
 	b.collect(d)
 	b.arrange()
 	return b.clock
@@ -56,13 +51,10 @@ func (b *batch) collect(d *drops) {
 	b.groups, b.of, b.runs = b.groups[:0], b.of[:0], b.runs[:0]
 	var g group
 	for i := range b.recs {
-		if !groupOf(&b.recs[i], b.clock, b.self, &g) || b.version == 1 && isMixed(&b.recs[i]) {
+		if !groupOf(&b.recs[i], b.clock, b.self, &g) {
 			d.count(DropUnsayable)
 			b.of = append(b.of, -1)
 			continue
-		}
-		if b.version == 1 {
-			g.what &^= whatOld // version 1 always encodes it
 		}
 		id := b.intern(&g)
 		b.runs[id].to++ // how many, for now
@@ -123,7 +115,7 @@ func (b *batch) arrange() {
 // next appends records to buf, up to a total of limit bytes. It returns the message
 // and its number of records, which is 0 when none are left.
 func (b *batch) next(buf []byte, limit int) ([]byte, int) {
-	b.enc.reset(buf, limit, b.version, b.clock, b.self)
+	b.enc.reset(buf, limit, b.clock, b.self)
 	n := 0
 	for b.run < len(b.runs) {
 		r := &b.runs[b.run]
@@ -152,14 +144,6 @@ func commonClock(recs []conntable.Record) uint64 {
 		default:
 			votes--
 		}
-	}
-	return min(clock, conntable.MaxClock)
-}
-
-func highestClock(recs []conntable.Record) uint64 {
-	var clock uint64
-	for i := range recs {
-		clock = max(clock, recs[i].Version.Clock)
 	}
 	return min(clock, conntable.MaxClock)
 }

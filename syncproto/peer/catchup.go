@@ -16,7 +16,6 @@ var errRestarted = errors.New("it restarted meanwhile")
 type catchUp struct {
 	peer    *peerState
 	ask     uint64 // a heartbeat that answers this or a later question sets highest
-	after   uint64 // for a version 1 peer, any heartbeat after this clock does
 	back    bool   // the peer catches up with us
 	told    bool
 	highest uint64
@@ -34,8 +33,7 @@ func (s *Session) CatchUp(ctx context.Context, name string) error {
 }
 
 // Delivered waits until every record sent before the call is delivered at the named
-// peer. It asks a question, which the peer answers only then. A version 1 peer
-// answers no questions, so Delivered just waits for a later heartbeat from it.
+// peer. It asks a question, which the peer answers only then.
 func (s *Session) Delivered(ctx context.Context, name string) error {
 	if err := s.askAndWait(ctx, name, true); err != nil {
 		return fmt.Errorf("have %q catch up: %w", name, err)
@@ -49,7 +47,7 @@ func (s *Session) askAndWait(ctx context.Context, name string, back bool) error 
 	for _, p := range s.peers {
 		if p.name == name {
 			s.asked++
-			c = &catchUp{peer: p, back: back, ask: s.asked, after: s.cfg.Clock.Now(), done: make(chan error, 1)}
+			c = &catchUp{peer: p, back: back, ask: s.asked, done: make(chan error, 1)}
 		}
 	}
 	if c == nil {
@@ -81,7 +79,7 @@ func (s *Session) toldLocked(p *peerState, hb *heartbeat) {
 		}
 	}
 	for c := range s.catchUps {
-		if c.peer == p && !c.told && (c.ask <= answered || hb.version == 1 && hb.clock > c.after) {
+		if c.peer == p && !c.told && c.ask <= answered {
 			c.told, c.highest = true, hb.highest
 		}
 	}

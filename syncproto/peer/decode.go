@@ -11,10 +11,9 @@ import (
 
 // An origin holds the header fields that apply to all records of a message.
 type origin struct {
-	version uint8
-	clock   uint64
-	sender  conntable.NodeID // default node of the versions
-	age     time.Duration    // since the message was first sent
+	clock  uint64
+	sender conntable.NodeID // default node of the versions
+	age    time.Duration    // since the message was first sent
 }
 
 // A decoder reads records. It reuses one Record, to avoid allocations.
@@ -23,9 +22,6 @@ type decoder struct{ r conntable.Record }
 // records calls deliver for each record in b. deliver may retain only the record's
 // Seq and PEData.
 func (d *decoder) records(b []byte, m *origin, deliver func(*conntable.Record)) error {
-	if m.version == 1 {
-		return d.records1(b, m, deliver)
-	}
 	c := cursor{b: b}
 	r := &d.r
 	*r = conntable.Record{}
@@ -127,11 +123,7 @@ func (m *origin) decodeOne(c *cursor, what uint8, r *conntable.Record) {
 	a := c.addr(what&what6 != 0)
 	r.Client = netip.AddrPortFrom(a, c.u16())
 	r.Version = conntable.Version{Clock: m.clock, Node: m.sender}
-	switch {
-	case what&whatOld == 0:
-	case m.version == 1:
-		r.Version.Clock -= c.uvarint(m.clock)
-	default:
+	if what&whatOld != 0 {
 		r.Version.Clock = c.near(m.clock)
 	}
 	if what&whatNode != 0 {
@@ -139,17 +131,17 @@ func (m *origin) decodeOne(c *cursor, what uint8, r *conntable.Record) {
 	}
 	if what&whatRemaining != 0 {
 		// The remaining time cannot exceed the timeout.
-		told := time.Duration(c.uvarint(maxRemaining)) * time.Millisecond
-		r.Remaining = max(0, min(told, r.Timeout)-m.age)
+		left := time.Duration(c.uvarint(maxRemaining)) * time.Millisecond
+		r.Remaining = max(0, min(left, r.Timeout)-m.age)
 	}
 	if what&whatExtras != 0 {
-		decodeExtras(c, r, m.version)
+		decodeExtras(c, r)
 	}
 }
 
-func decodeExtras(c *cursor, r *conntable.Record, version uint8) {
+func decodeExtras(c *cursor, r *conntable.Record) {
 	which := c.u8()
-	if which&^uint8(extraKnown) != 0 || version == 1 && which&extraDest != 0 {
+	if which&^uint8(extraKnown) != 0 {
 		c.bad = true
 		return
 	}

@@ -18,7 +18,7 @@
 // files, by subject:
 //
 //	message.go, cursor.go       the common header; heartbeats, NACKs
-//	records.go, batch.go        writing records, in groups (version 1: records1.go)
+//	records.go, batch.go        writing records, in groups
 //	decode.go                   reading records
 //	receive.go, gaps.go         each datagram that arrives; noticing lost ones
 //	ring.go                     the datagrams kept to be resent

@@ -87,7 +87,7 @@ func (s *Session) runPull(ctx context.Context, t pullTarget, st pullState) {
 	}
 	st.records = st.marked
 	before := st.records
-	err := s.pull(ctx, t, appendPull(nil, t.version, s.self, s.cfg.Node, st.mark), &st)
+	err := s.pull(ctx, t, appendPull(nil, s.self, s.cfg.Node, st.mark), &st)
 	now := time.Now()
 	s.mu.Lock()
 	defer s.mu.Unlock()

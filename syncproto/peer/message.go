@@ -10,13 +10,9 @@ import (
 )
 
 const (
-	// protocolVersion is the newest protocol version. The previous one is understood
-	// too, and is used while any live peer needs it.
-	//
-	// A message carries the lowest version that can read it. Only records and stream
-	// requests differ from version 1.
+	// protocolVersion is the newest version that this node understands. Heartbeats
+	// announce it, so that a later release can fall back to it.
 	protocolVersion = 2
-	oldestVersion   = protocolVersion - 1
 
 	typeRecords   = 1
 	typeHeartbeat = 2
@@ -33,10 +29,8 @@ const (
 	headSize = 8
 
 	// Where a message of records has its age, and in what unit.
-	ageOffset1 = headSize + 16
-	ageUnit1   = time.Millisecond
-	ageOffset2 = 2
-	ageUnit2   = 16 * time.Millisecond
+	ageOffset = 2
+	ageUnit   = 16 * time.Millisecond
 
 	// MaxName is the longest name of a node, in bytes.
 	MaxName = 64
@@ -59,19 +53,23 @@ var (
 type head struct {
 	version uint8
 	typ     uint8
-	age     uint16 // only in records of version 2
+	age     uint16 // only in records
 	node    conntable.NodeID
 }
 
-func (h *head) append(b []byte) []byte {
-	b = append(b, h.version, h.typ)
-	b = binary.BigEndian.AppendUint16(b, h.age)
-	return binary.BigEndian.AppendUint32(b, uint32(h.node))
+// versionOf returns the version in which a type of message got its present layout.
+// A message carries that version, the lowest that can read it.
+func versionOf(typ uint8) uint8 {
+	switch typ {
+	case typeRecords, typePull, typeBulk, typeRepair:
+		return 2
+	}
+	return 1
 }
 
-// appendHead begins a message that every version reads.
+// appendHead begins a message, with an age of zero.
 func appendHead(b []byte, typ uint8, node conntable.NodeID) []byte {
-	return (&head{version: oldestVersion, typ: typ, node: node}).append(b)
+	return binary.BigEndian.AppendUint32(append(b, versionOf(typ), typ, 0, 0), uint32(node))
 }
 
 // parse reads a message's head, and returns a cursor behind it.
@@ -81,7 +79,7 @@ func (h *head) parse(b []byte) (c cursor, err error) {
 	switch {
 	case c.bad || h.node == 0:
 		return c, errMalformed
-	case h.version < oldestVersion || h.version > protocolVersion:
+	case h.version < versionOf(h.typ) || h.version > protocolVersion:
 		return c, errVersion
 	}
 	return c, nil
@@ -89,7 +87,6 @@ func (h *head) parse(b []byte) (c cursor, err error) {
 
 // recordsHead is the header of a message of records.
 type recordsHead struct {
-	version  uint8
 	sequence uint64
 	clock    uint64
 	age      time.Duration // since it was first sent
@@ -97,27 +94,15 @@ type recordsHead struct {
 
 func (h *recordsHead) append(b []byte, node conntable.NodeID) []byte {
 	start := len(b)
-	b = (&head{version: h.version, typ: typeRecords, node: node}).append(b)
-	if h.version == 1 {
-		b = binary.BigEndian.AppendUint64(b, h.sequence)
-		b = binary.BigEndian.AppendUint64(b, h.clock)
-		b = binary.BigEndian.AppendUint32(b, 0)
-	} else {
-		b = binary.BigEndian.AppendUint64(b, h.clock)
-		b = binary.AppendUvarint(b, h.sequence)
-	}
+	b = binary.BigEndian.AppendUint64(appendHead(b, typeRecords, node), h.clock)
+	b = binary.AppendUvarint(b, h.sequence)
 	setAge(b[start:], h.age)
 	return b
 }
 
 func (h *recordsHead) parse(m *head, c *cursor) error {
-	h.version = m.version
-	if m.version == 1 {
-		h.sequence, h.clock, h.age = c.u64(), c.u64(), time.Duration(c.u32())*ageUnit1
-	} else {
-		h.clock, h.sequence, h.age = c.u64(), c.uvarint(conntable.MaxClock), time.Duration(m.age)*ageUnit2
-	}
-	if c.bad || h.sequence == 0 || h.sequence > conntable.MaxClock || h.clock > conntable.MaxClock {
+	h.clock, h.sequence, h.age = c.u64(), c.uvarint(conntable.MaxClock), time.Duration(m.age)*ageUnit
+	if c.bad || h.sequence == 0 || h.clock > conntable.MaxClock {
 		return errMalformed
 	}
 	return nil
@@ -126,11 +111,7 @@ func (h *recordsHead) parse(m *head, c *cursor) error {
 // setAge writes the age, rounded up, into an encoded message of records. The field
 // saturates, but peers never request a message that old.
 func setAge(message []byte, age time.Duration) {
-	if message[0] == 1 {
-		binary.BigEndian.PutUint32(message[ageOffset1:], uint32(min((age+ageUnit1-1)/ageUnit1, math.MaxUint32)))
-		return
-	}
-	binary.BigEndian.PutUint16(message[ageOffset2:], uint16(min((age+ageUnit2-1)/ageUnit2, math.MaxUint16)))
+	binary.BigEndian.PutUint16(message[ageOffset:], uint16(min((age+ageUnit-1)/ageUnit, math.MaxUint16)))
 }
 
 type heartbeat struct {
@@ -145,7 +126,6 @@ type heartbeat struct {
 	port        uint16
 	name        string
 
-	// Fields added in version 2.
 	version uint8  // the highest that the sender understands
 	streams uint8  // streams that it is serving
 	rate    uint32 // records that it announced in the last second
@@ -214,19 +194,15 @@ func (h *heartbeat) parse(c *cursor) (name []byte, err error) {
 		h.highest > conntable.MaxClock || h.lowest > h.highest+1 {
 		return nil, errMalformed
 	}
-	h.version = oldestVersion
-	if len(c.b) > 0 {
-		h.parseNew(c)
-	}
-	if c.bad {
+	if h.parseTail(c); c.bad {
 		return nil, errMalformed
 	}
 	return name, nil
 }
 
-// parseNew reads the fields added in version 2.
-func (h *heartbeat) parseNew(c *cursor) {
-	h.version, h.streams = max(c.u8(), oldestVersion), c.u8()
+// parseTail reads the fields after the name.
+func (h *heartbeat) parseTail(c *cursor) {
+	h.version, h.streams = c.u8(), c.u8()
 	answers, paths := int(c.u8()), int(c.u8())
 	h.rate, h.ask = c.u32(), c.u64()
 	if answers > maxAnswers || paths > maxPeers {

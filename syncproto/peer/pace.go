@@ -144,7 +144,7 @@ func (s *Session) pullEndedLocked() {
 }
 
 // forgetSilent drops peers that are long silent or were renamed. It then chooses
-// protocol version and datagram size for the live peers.
+// the datagram size for the live peers.
 func (s *Session) forgetSilent(now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -154,7 +154,6 @@ func (s *Session) forgetSilent(now time.Time) {
 			delete(s.peers, node)
 		}
 	}
-	s.chooseVersionLocked(now)
 	s.chooseSizeLocked(now)
 }
 

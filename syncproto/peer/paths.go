@@ -116,7 +116,7 @@ func (s *Session) chooseSizeLocked(now time.Time) {
 	for _, p := range s.peers {
 		switch {
 		case !p.up(now):
-		case p.version < 2 || !p.way.told || p.way.path.size == 0 || now.Sub(p.since) < settleFor:
+		case !p.way.told || p.way.path.size == 0 || now.Sub(p.since) < settleFor:
 			size = min(size, s.usual)
 		default:
 			size = min(size, s.fitting(int(p.way.path.size)))

@@ -269,7 +269,7 @@ func TestSendWhileSizesChange(t *testing.T) {
 			return
 		default:
 		}
-		hb := heartbeat{incarnation: 9, lowest: 1, clock: 1, port: 8849, name: "d2", version: 1 + uint8(i%2)}
+		hb := heartbeat{incarnation: 9, lowest: 1, clock: 1, port: 8849, name: "d2", version: protocolVersion}
 		hb.paths = []path{{node: s.self, size: uint16(1000 * (i % 9))}}
 		d, _ := sealer.Seal(nil, hb.append(nil, conntable.NodeIDOf("d2")))
 		s.receive(d, from, true)

@@ -231,26 +231,6 @@ func (p *peerState) status(now time.Time) PeerStatus {
 	return st
 }
 
-// chooseVersionLocked selects the newest protocol version that all live peers
-// understand. After a downgrade, earlier datagrams cannot be retransmitted; a pull
-// repairs their loss.
-func (s *Session) chooseVersionLocked(now time.Time) {
-	v := uint8(protocolVersion)
-	for _, p := range s.peers {
-		if p.up(now) {
-			v = min(v, p.version)
-		}
-	}
-	if was := uint8(s.version.Swap(uint32(v))); was > v {
-		s.ringMu.Lock()
-		s.ring.forget()
-		s.ringMu.Unlock()
-		s.log.Info("using an older protocol version for an older peer", "version", v)
-	} else if was < v {
-		s.log.Info("using a newer protocol version", "version", v)
-	}
-}
-
 func ms(d time.Duration) float64 { return float64(d/time.Microsecond) / 1000 }
 
 // digestsKept is how many horizons are remembered. It bounds the clock skew at

@@ -20,12 +20,10 @@ type pullTarget struct {
 	name string
 	addr netip.AddrPort
 	port uint16
-
-	version uint8 // protocol version of request and reply
 }
 
 func (p *peerState) target() pullTarget {
-	return pullTarget{p, p.boot, p.name, p.addr, p.port, min(p.version, protocolVersion)}
+	return pullTarget{p, p.boot, p.name, p.addr, p.port}
 }
 
 // bulkFrame is how large a frame of bulk records is filled, in bytes.
@@ -110,8 +108,8 @@ func (s *Session) dial(ctx context.Context, t pullTarget) (net.Conn, *seal.Strea
 
 // appendPull appends a stream's first frame, which requests the whole table or the
 // part after mark.
-func appendPull(b []byte, version uint8, self conntable.NodeID, name string, mark []byte) []byte {
-	b = (&head{version: version, typ: typePull, node: self}).append(b)
+func appendPull(b []byte, self conntable.NodeID, name string, mark []byte) []byte {
+	b = appendHead(b, typePull, self)
 	b = append(append(b, byte(len(name))), name...)
 	return append(b, mark...)
 }
@@ -192,7 +190,7 @@ func (r *bulkReader) records(h *head, c *cursor) error {
 		return errMalformed
 	}
 	r.s.cfg.Clock.Observe(clock)
-	m := origin{version: h.version, clock: clock, sender: h.node}
+	m := origin{clock: clock, sender: h.node}
 	defer r.merge.flush()
 	return r.decoder.records(c.b, &m, func(rec *conntable.Record) {
 		r.came++

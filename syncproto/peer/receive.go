@@ -65,7 +65,7 @@ func (s *Session) onRecords(h *head, boot seal.Boot, c *cursor) {
 	s.cfg.Clock.Observe(head.clock)
 	s.now = s.cfg.Clock.Now()
 	s.came = 0
-	m := origin{version: head.version, clock: head.clock, sender: h.node, age: head.age}
+	m := origin{clock: head.clock, sender: h.node, age: head.age}
 	if err := s.decoder.records(c.b, &m, s.deliverLive); err != nil {
 		s.drops.count(DropGroups)
 	}
@@ -169,7 +169,6 @@ func (s *Session) onHeartbeat(node conntable.NodeID, boot seal.Boot, from netip.
 	p.synced, p.connections, p.lowest = hb.flags&flagSynced != 0, hb.connections, hb.lowest
 	p.holds = p.holds || p.synced
 	p.version, p.streams, p.rate = hb.version, hb.streams, hb.rate
-	s.chooseVersionLocked(now)
 	s.spareLocked(p, hb)
 	s.notePathLocked(p, hb, now)
 	p.noteGap(p.gaps.told(hb.highest), now)

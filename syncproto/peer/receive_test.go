@@ -19,8 +19,8 @@ func FuzzReceive(f *testing.F) {
 	hb.highest, hb.ask, hb.horizon, hb.digest, hb.flags = 1<<40, 3, 7, 8, flagSynced|flagTells|flagAnswer
 	hb.answers, hb.paths = []answer{{self, 6}}, []path{{node: conntable.NodeIDOf("d1"), size: 1400, alone: true}}
 	f.Add(hb.append(nil, other))
-	records, clock := encode(f, protocolVersion, conn("10.1.0.1:40000", 1))
-	f.Add(append((&recordsHead{version: protocolVersion, sequence: 9, clock: clock}).append(nil, other), records...))
+	records, clock := encode(f, conn("10.1.0.1:40000", 1))
+	f.Add(append((&recordsHead{sequence: 9, clock: clock}).append(nil, other), records...))
 	f.Add((&missing{ranges: []span{{1, 1 << 31}, {2, 2}}}).append(nil, other))
 	f.Add(appendReceipt(nil, typeAsk, other, seal.Boot{}, 7))
 	f.Add(appendReceipt(nil, typeReceipt, other, seal.Boot{}, 7))

@@ -21,7 +21,6 @@ const (
 	whatRemaining             // records have a remaining time
 	whatOld                   // records have their version as an offset from the clock
 	whatKnown     = 1<<iota - 1
-	what1Known    = whatOld - 1 // in version 1 every record has its version
 )
 
 // Flags for the fields that differ from the previous group.
@@ -71,8 +70,7 @@ type group struct {
 }
 
 // isMixed reports whether r's real server and client have different address
-// families, as IPVS allows with tunnels (net/netfilter/ipvs/ip_vs_ctl.c). Version 1
-// cannot encode that.
+// families, as IPVS allows with tunnels (net/netfilter/ipvs/ip_vs_ctl.c).
 func isMixed(r *conntable.Record) bool { return r.Dest.Addr().Is4() != r.Client.Addr().Is4() }
 
 // groupOf sets g to r's group, for a message from self with this clock. It reports
@@ -140,31 +138,21 @@ func (g *group) sameKind(h *group) bool {
 
 // An encoder puts records into the body of one message.
 type encoder struct {
-	b       []byte
-	limit   int // of len(b)
-	version uint8
-	clock   uint64
-	self    conntable.NodeID
-	open    group
-	count   int // where the open group's count is in b, -1 if none is open
+	b     []byte
+	limit int // of len(b)
+	clock uint64
+	self  conntable.NodeID
+	open  group
 }
 
 // reset starts a body behind b's present contents.
-func (e *encoder) reset(b []byte, limit int, version uint8, clock uint64, self conntable.NodeID) {
-	*e = encoder{b: b, limit: limit, version: version, clock: clock, self: self, count: -1}
+func (e *encoder) reset(b []byte, limit int, clock uint64, self conntable.NodeID) {
+	*e = encoder{b: b, limit: limit, clock: clock, self: self}
 }
 
 // addRun appends the records with the indices order, which all belong to g. It
 // returns how many fitted.
 func (e *encoder) addRun(recs []conntable.Record, order []int32, g *group) int {
-	if e.version == 1 {
-		for n, i := range order {
-			if !e.add1(&recs[i], g) {
-				return n
-			}
-		}
-		return len(order)
-	}
 	done := 0
 	for done < len(order) {
 		want := min(len(order)-done, maxGroup)

@@ -167,7 +167,7 @@ func (s *Session) yieldsLocked(p *peerState, now time.Time) bool {
 // runRepair does one repair and notes how it went.
 func (s *Session) runRepair(ctx context.Context, t pullTarget, horizon uint64, d *conntable.Digests) {
 	var st pullState
-	err := s.pull(ctx, t, appendRepair(nil, t.version, s.self, s.cfg.Node, horizon, d), &st)
+	err := s.pull(ctx, t, appendRepair(nil, s.self, s.cfg.Node, horizon, d), &st)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	defer s.wake()
@@ -199,8 +199,8 @@ func (s *Session) runRepair(ctx context.Context, t pullTarget, horizon uint64, d
 
 // appendRepair makes the first frame of a stream that asks for the records of
 // the slices that differ from d.
-func appendRepair(b []byte, version uint8, self conntable.NodeID, name string, horizon uint64, d *conntable.Digests) []byte {
-	b = (&head{version: version, typ: typeRepair, node: self}).append(b)
+func appendRepair(b []byte, self conntable.NodeID, name string, horizon uint64, d *conntable.Digests) []byte {
+	b = appendHead(b, typeRepair, self)
 	b = append(append(b, byte(len(name))), name...)
 	b = binary.BigEndian.AppendUint64(b, horizon)
 	for _, v := range d {

@@ -127,13 +127,13 @@ func (s *Session) greet(conn net.Conn) (st *seal.Stream, first []byte, err error
 
 // sendBulk streams this node's table, starting at the cursor from. If in is not
 // nil, it sends only those slices.
-func (s *Session) sendBulk(st *seal.Stream, version uint8, from conntable.Cursor, in *conntable.Slices) error {
+func (s *Session) sendBulk(st *seal.Stream, from conntable.Cursor, in *conntable.Slices) error {
 	highest, _ := s.Sent()
 	b := appendBegin(nil, s.self, highest, s.cfg.Clock.Now(), uint32(s.cfg.Len()))
 	if err := st.Write(b); err != nil {
 		return err
 	}
-	w := bulkWriter{s: s, st: st, version: version}
+	w := bulkWriter{s: s, st: st}
 	recs := make([]conntable.Record, bulkChunk)
 	for {
 		n := s.cfg.Walk(&from, in, recs)
@@ -143,7 +143,7 @@ func (s *Session) sendBulk(st *seal.Stream, version uint8, from conntable.Cursor
 		if err := w.write(recs[:n]); err != nil {
 			return err
 		}
-		if in == nil && version > 1 {
+		if in == nil {
 			if err := st.Write(from.AppendTo(appendHead(b[:0], typeMark, s.self))); err != nil {
 				return err
 			}
@@ -165,16 +165,15 @@ func appendEnd(b []byte, self conntable.NodeID, records uint64) []byte {
 type bulkWriter struct {
 	s       *Session
 	st      *seal.Stream
-	version uint8
 	batch   batch
 	buf     []byte
 	records uint64
 }
 
 func (w *bulkWriter) write(recs []conntable.Record) error {
-	clock := w.batch.load(recs, w.version, w.s.self, &w.s.drops)
+	clock := w.batch.load(recs, w.s.self, &w.s.drops)
 	for {
-		b := (&head{version: w.version, typ: typeBulk, node: w.s.self}).append(w.buf[:0])
+		b := appendHead(w.buf[:0], typeBulk, w.s.self)
 		b = binary.BigEndian.AppendUint64(b, clock)
 		var n int
 		w.buf, n = w.batch.next(b, bulkFrame)
@@ -208,14 +207,14 @@ func (s *Session) serveStream(st *seal.Stream, first []byte) error {
 			at = s.cfg.Ranked()
 		}
 		s.log.Debug("pulled from", "peer", string(name), "goes_on", ok)
-		return s.sendBulk(st, h.version, at, nil)
+		return s.sendBulk(st, at, nil)
 	}
 	diff, err := s.parseRepair(&c)
 	if err != nil {
 		return fmt.Errorf("repair for %s: %w", name, err)
 	}
 	s.log.Debug("repairing", "peer", string(name), "slices", diff.Len())
-	if err := s.sendBulk(st, h.version, conntable.Cursor{}, diff); err != nil {
+	if err := s.sendBulk(st, conntable.Cursor{}, diff); err != nil {
 		return err
 	}
 	s.mu.Lock()

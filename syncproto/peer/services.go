@@ -261,7 +261,7 @@ func (s *Session) fetchServices(ctx context.Context, now time.Time) (next time.T
 		}
 		v.fetching, v.fetchAt = true, now.Add(servicesAgain)
 		s.pulls++
-		t := pullTarget{peer: p, boot: p.boot, name: p.name, addr: p.addr, port: p.port}
+		t := p.target()
 		s.group.Go(func() error { s.runFetch(ctx, t); return nil })
 	}
 	return next

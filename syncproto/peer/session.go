@@ -130,7 +130,6 @@ type Session struct {
 	foundSent   atomic.Bool
 	doubted     atomic.Uint64 // peers that this node joined without
 	connections atomic.Uint32 // as in our last heartbeat
-	version     atomic.Uint32 // protocol version in use
 	streams     atomic.Int32  // streams being served
 	size        atomic.Int64  // largest size of a datagram of records
 	usual       int           // that size until the peers report theirs
@@ -215,7 +214,6 @@ func NewSession(cfg Config) *Session {
 	s.deliverLive = s.deliverOne
 	s.live.deliver = cfg.Deliver
 	s.keys.Store(cfg.Keys)
-	s.version.Store(protocolVersion)
 	s.usual = min(cfg.Datagram, usual)
 	s.size.Store(int64(s.usual))
 	for i := range s.out {
@@ -293,9 +291,8 @@ func (s *Session) wake() {
 func (s *Session) Send(recs []conntable.Record) {
 	s.sendMu.Lock()
 	defer s.sendMu.Unlock()
-	version := uint8(s.version.Load())
-	clock := s.batch.load(recs, version, s.self, &s.drops)
-	for s.sendOne(version, clock) {
+	clock := s.batch.load(recs, s.self, &s.drops)
+	for s.sendOne(clock) {
 	}
 	s.flushOut()
 	s.wake()
@@ -303,14 +300,14 @@ func (s *Session) Send(recs []conntable.Record) {
 
 // sendOne encodes and seals the batch's next datagram. It reports false if no
 // records were left.
-func (s *Session) sendOne(version uint8, clock uint64) bool {
+func (s *Session) sendOne(clock uint64) bool {
 	if s.outN == len(s.out) {
 		s.flushOut() // takes mu, which must be locked before ringMu
 	}
 	now := time.Now()
 	s.ringMu.Lock()
 	defer s.ringMu.Unlock()
-	head := recordsHead{version: version, sequence: s.ring.highest + 1, clock: clock}
+	head := recordsHead{sequence: s.ring.highest + 1, clock: clock}
 	message, n := s.batch.next(head.append(s.ring.slot(), s.self), int(s.size.Load())-seal.Overhead)
 	if n == 0 {
 		return false

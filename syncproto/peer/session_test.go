@@ -69,13 +69,13 @@ func TestWhatIsDropped(t *testing.T) {
 		hb := heartbeat{incarnation: 9, highest: 4, lowest: 1, clock: 1, port: 8849, name: "d2"}
 		clock := s.cfg.Clock.Now()
 		at := func(clock, seq uint64, b []byte) []byte {
-			return sealed(append((&recordsHead{version: 2, sequence: seq, clock: clock}).append(nil, other), b...))
+			return sealed(append((&recordsHead{sequence: seq, clock: clock}).append(nil, other), b...))
 		}
 		body := func(seq uint64, b []byte) []byte { return at(clock, seq, b) }
 		good := sealed(hb.append(nil, other))
 		oldRecord := conn("10.1.0.2:40000", 1) // of 1970, live
 		oldRecord.Version = conntable.Version{Clock: conntable.LiveClock + 1, Node: self}
-		ago, long := encode(t, 2, oldRecord)
+		ago, long := encode(t, oldRecord)
 		wrongVersion := hb.append(nil, other)
 		wrongVersion[0] = protocolVersion + 1
 		forged := sealed(hb.append(nil, other))
@@ -113,8 +113,7 @@ func TestWhatIsDropped(t *testing.T) {
 			{"a bulk message", sealed(appendHead(nil, typeBegin, other)), DropType},
 			{"half a heartbeat", sealed(hb.append(nil, other)[:40]), DropMalformed},
 			{"records without a sequence", body(0, nil), DropMalformed},
-			{"a sequence out of range", sealed((&recordsHead{version: 2, sequence: conntable.MaxClock + 1, clock: clock}).append(nil, other)), DropMalformed},
-			{"version 1, a sequence out of range", sealed((&recordsHead{version: 1, sequence: conntable.MaxClock + 1, clock: clock}).append(nil, other)), DropMalformed},
+			{"a sequence out of range", sealed((&recordsHead{sequence: conntable.MaxClock + 1, clock: clock}).append(nil, other)), DropMalformed},
 			{"bad groups", body(5, []byte{1, 0x80}), DropGroups},
 			{"the same records again", body(5, nil), DropDuplicate},
 			{"a record of long ago", at(long, 6, ago), DropLate},

@@ -76,9 +76,9 @@ func perRecord(t testing.TB, flush int, next func() conntable.Record, turn func(
 			recs[i] = next()
 		}
 		turn()
-		clock := b.load(recs, protocolVersion, self, &d)
+		clock := b.load(recs, self, &d)
 		for {
-			head := recordsHead{version: protocolVersion, sequence: 10_000_000, clock: clock}
+			head := recordsHead{sequence: 10_000_000, clock: clock}
 			message, n := b.next(head.append(nil, self), DefaultDatagram-seal.Overhead)
 			if n == 0 {
 				break

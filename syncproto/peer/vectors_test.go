@@ -28,8 +28,8 @@ func TestVectors(t *testing.T) {
 	recs := []conntable.Record{vectorRecord(v, "IPv4", node), vectorRecord(v, "IPv6", node)}
 	var b batch
 	var d drops
-	clock := b.load(recs, protocolVersion, node, &d)
-	message, n := b.next((&recordsHead{version: protocolVersion, sequence: 1, clock: clock}).append(nil, node), DefaultDatagram)
+	clock := b.load(recs, node, &d)
+	message, n := b.next((&recordsHead{sequence: 1, clock: clock}).append(nil, node), DefaultDatagram)
 	if n != len(recs) {
 		t.Errorf("%d of %d records were said", n, len(recs))
 	}
@@ -49,7 +49,7 @@ func TestVectors(t *testing.T) {
 		incarnation: started, lowest: 1, clock: started,
 		connections: 2, flags: flagAnswer | flagTells, port: 8849, name: name, version: protocolVersion,
 	}).append(nil, node))
-	is("pull", appendPull(nil, protocolVersion, node, name, nil))
+	is("pull", appendPull(nil, node, name, nil))
 }
 
 func vectorRecord(v *vectors.Vectors, name string, node conntable.NodeID) (r conntable.Record) {
@@ -73,7 +73,7 @@ func vectorDecode(t *testing.T, message []byte) (out []conntable.Record) {
 	if err := rh.parse(&h, &c); err != nil {
 		t.Fatal(err)
 	}
-	m := origin{version: rh.version, clock: rh.clock, sender: h.node, age: rh.age}
+	m := origin{clock: rh.clock, sender: h.node, age: rh.age}
 	if err := new(decoder).records(c.b, &m, func(r *conntable.Record) { out = append(out, *r) }); err != nil {
 		t.Fatal(err)
 	}

@@ -33,11 +33,11 @@ func conn(client string, state uint16) conntable.Record {
 }
 
 // encode returns the body of a message of recs, and its clock.
-func encode(t testing.TB, version uint8, recs ...conntable.Record) ([]byte, uint64) {
+func encode(t testing.TB, recs ...conntable.Record) ([]byte, uint64) {
 	t.Helper()
 	var b batch
 	var d drops
-	clock := b.load(recs, version, self, &d)
+	clock := b.load(recs, self, &d)
 	out, n := b.next(nil, 1<<16)
 	if n != len(recs) {
 		t.Fatalf("encoded %d of %d records", n, len(recs))
@@ -45,9 +45,9 @@ func encode(t testing.TB, version uint8, recs ...conntable.Record) ([]byte, uint
 	return out, clock
 }
 
-func body(t testing.TB, version uint8, recs ...conntable.Record) []byte {
+func body(t testing.TB, recs ...conntable.Record) []byte {
 	t.Helper()
-	b, _ := encode(t, version, recs...)
+	b, _ := encode(t, recs...)
 	return b
 }
 
@@ -64,8 +64,6 @@ func decode(t testing.TB, b []byte, m origin) []conntable.Record {
 func TestGoldenGroups(t *testing.T) {
 	three := []conntable.Record{conn("10.1.0.1:40000", 1), conn("10.1.0.2:40001", 1), conn("10.1.0.3:40002", 1)}
 	three[2].Dest = netip.MustParseAddrPort("192.168.6.11:8081")
-	two := []conntable.Record{conn("10.1.0.1:40000", 1), conn("10.1.0.2:40001", 1)}
-	two[1].Version.Clock += 100
 	closing := conn("10.1.0.4:40003", 4)
 	closing.Timeout, closing.Remaining, closing.Virtual = 120*time.Second, 120*time.Second, netip.MustParseAddrPort("10.9.1.100:443")
 	closing.Dest = netip.MustParseAddrPort("192.168.7.10:443")
@@ -83,25 +81,21 @@ func TestGoldenGroups(t *testing.T) {
 
 	groups := vectors.Load(t, "../../docs/vectors.md", vectors.Groups)
 	for name, got := range map[string][]byte{
-		"four records":       body(t, 2, append(three, closing)...),
-		"all that there is":  body(t, 2, full),
-		"other family":       body(t, 2, mixed),
-		"version 1 records":  body(t, 1, two...),
-		"version 1 template": body(t, 1, full),
-		"version 1 gone":     body(t, 1, six),
+		"four records":      body(t, append(three, closing)...),
+		"all that there is": body(t, full),
+		"other family":      body(t, mixed),
+		"gone":              body(t, six),
 	} {
 		if want := groups.Bytes(name); !bytes.Equal(got, want) {
 			t.Errorf("%s:\n got %x\nwant %x", name, got, want)
 		}
 	}
-	if got := decode(t, body(t, 2, mixed, three[0]), origin{version: 2, clock: 1_000_000}); !reflect.DeepEqual(got, []conntable.Record{three[0], mixed}) {
+	if got := decode(t, body(t, mixed, three[0]), origin{clock: 1_000_000}); !reflect.DeepEqual(got, []conntable.Record{three[0], mixed}) {
 		t.Errorf("decoded %+v", got)
 	}
-	for version := uint8(oldestVersion); version <= protocolVersion; version++ {
-		b, clock := encode(t, version, full)
-		if got := decode(t, b, origin{version: version, clock: clock}); !reflect.DeepEqual(got, []conntable.Record{full}) {
-			t.Errorf("version %d: decoded %+v\nwant %+v", version, got, full)
-		}
+	b, clock := encode(t, full)
+	if got := decode(t, b, origin{clock: clock}); !reflect.DeepEqual(got, []conntable.Record{full}) {
+		t.Errorf("decoded %+v\nwant %+v", got, full)
 	}
 }
 
@@ -113,8 +107,7 @@ func TestGoldenMessages(t *testing.T) {
 		{v.Text("services' first name"), v.Text("services' first value")},
 	}
 	for name, got := range map[string][]byte{
-		"records head":           (&recordsHead{version: 2, sequence: 300, clock: 1_000_100, age: 33 * time.Millisecond}).append(nil, self),
-		"version 1 records head": (&recordsHead{version: 1, sequence: 7, clock: 1_000_100, age: 33 * time.Millisecond}).append(nil, self),
+		"records head": (&recordsHead{sequence: 300, clock: 1_000_100, age: 33 * time.Millisecond}).append(nil, self),
 		"answering heartbeat": (&heartbeat{
 			incarnation: 1, highest: 9, lowest: 2, clock: 3, horizon: 4, digest: 5,
 			connections: 6, flags: flagSynced, port: 8849, name: "d1", version: 2, streams: 3, rate: 100_000,
@@ -203,15 +196,9 @@ func TestRecordsComeBackInAnyBatch(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		recs := rapid.SliceOfN(rapid.Custom(drawRecord), 1, 40).Draw(t, "records")
 		limit := rapid.IntRange(500, 2000).Draw(t, "limit")
-		version := rapid.Uint8Range(oldestVersion, protocolVersion).Draw(t, "version")
-		for i := range recs {
-			if r := &recs[i]; version == 1 && isMixed(r) {
-				r.Dest = r.Virtual
-			}
-		}
 		var b batch
 		var d drops
-		m := origin{version: version, sender: self, clock: b.load(recs, version, self, &d)}
+		m := origin{sender: self, clock: b.load(recs, self, &d)}
 		want, got := map[int]bool{}, 0
 		for {
 			body, n := b.next(nil, limit)
@@ -246,22 +233,18 @@ func TestWhatCannotBeSaid(t *testing.T) {
 	mixed.Dest = netip.MustParseAddrPort("[2001:db8::1]:80")
 	two.Virtual = netip.MustParseAddrPort("[2001:db8::1]:80")
 	recs := []conntable.Record{two, mixed, conn("10.1.0.1:40000", 256), {}, conn("10.1.0.1:1", 1)}
-	for version := uint8(oldestVersion); version <= protocolVersion; version++ {
-		var b batch
-		var d drops
-		b.load(slices.Clone(recs), version, self, &d)
-		if _, n := b.next(nil, 1400); n != int(version) || d[DropUnsayable].Load() != uint64(5-n) {
-			t.Errorf("version %d: said %d, counted %d; want %d and %d", version, n, d[DropUnsayable].Load(), version, 5-version)
-		}
+	var b batch
+	var d drops
+	b.load(slices.Clone(recs), self, &d)
+	if _, n := b.next(nil, 1400); n != 2 || d[DropUnsayable].Load() != uint64(5-n) {
+		t.Errorf("encoded %d, counted %d; want 2 and 3", n, d[DropUnsayable].Load())
 	}
 }
 
 func TestAgeShortensWhatRemains(t *testing.T) {
-	for version := uint8(oldestVersion); version <= protocolVersion; version++ {
-		b, clock := encode(t, version, conn("10.1.0.1:40000", 1))
-		if got := decode(t, b, origin{version: version, clock: clock, age: 3 * time.Second})[0].Remaining; got != 897*time.Second {
-			t.Errorf("version %d: remaining %v, want 897 s", version, got)
-		}
+	b, clock := encode(t, conn("10.1.0.1:40000", 1))
+	if got := decode(t, b, origin{clock: clock, age: 3 * time.Second})[0].Remaining; got != 897*time.Second {
+		t.Errorf("remaining %v, want 897 s", got)
 	}
 }
 
@@ -339,14 +322,16 @@ func TestRingKeepsTheLast(t *testing.T) {
 }
 
 func FuzzRecords(f *testing.F) {
-	for version := uint8(oldestVersion); version <= protocolVersion; version++ {
-		b, clock := encode(f, version, conn("10.1.0.1:40000", 1), conn("10.1.0.2:40001", 4))
-		f.Add(b, clock, version)
+	for _, r := range releasedRecords() {
+		b, clock := encode(f, r, r, conn("10.1.0.2:40001", 4))
+		f.Add(b, clock)
+		f.Add(b[:len(b)-1], clock)
 	}
-	f.Add([]byte{1, 0xff}, uint64(0), uint8(1))
-	f.Add([]byte{0xff, 0xff, 0xff}, uint64(0), uint8(2))
-	f.Fuzz(func(t *testing.T, b []byte, clock uint64, version uint8) {
-		m := origin{version: oldestVersion + version%2, clock: clock % conntable.MaxClock, sender: self}
+	f.Add([]byte{changeKind, 0x80}, uint64(0))                         // an unknown bit
+	f.Add([]byte{changeKind, 0, 6, 1, 0, 3, 0x84, 0x80, 0}, uint64(0)) // a padded uvarint
+	f.Add([]byte{0xff, 0xff, 0xff}, uint64(0))
+	f.Fuzz(func(t *testing.T, b []byte, clock uint64) {
+		m := origin{clock: clock % conntable.MaxClock, sender: self}
 		var recs []conntable.Record
 		new(decoder).records(b, &m, func(r *conntable.Record) {
 			if r.Remaining > r.Timeout || r.Remaining < 0 || r.Version.Clock > conntable.MaxClock {
@@ -360,7 +345,7 @@ func FuzzRecords(f *testing.F) {
 		}
 		var enc batch
 		var d drops
-		m = origin{version: protocolVersion, clock: enc.load(recs, protocolVersion, self, &d), sender: self}
+		m = origin{clock: enc.load(recs, self, &d), sender: self}
 		body, n := enc.next(nil, 1<<24)
 		again := 0
 		if err := new(decoder).records(body, &m, func(*conntable.Record) { again++ }); err != nil || again != n || n != len(recs) {
@@ -378,9 +363,8 @@ func FuzzMessages(f *testing.F) {
 	f.Add((&missing{ranges: []span{{1, 2}}}).append(nil, self))
 	f.Add(appendReceipt(nil, typeAsk, self, seal.Boot{1}, 7))
 	f.Add(appendReceipt(nil, typeReceipt, self, seal.Boot{1}, 7))
-	f.Add((&recordsHead{version: 1, sequence: 7}).append(nil, self))
-	f.Add((&recordsHead{version: 2, sequence: 7}).append(nil, self))
-	f.Add(appendPull(nil, 2, self, "d1", nil))
+	f.Add((&recordsHead{sequence: 7}).append(nil, self))
+	f.Add(appendPull(nil, self, "d1", nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var m head
 		rest, err := m.parse(b)
@@ -413,7 +397,7 @@ func FuzzMessages(f *testing.F) {
 			}
 		case typePull:
 			if name := parseName(&rest); !rest.bad {
-				again = appendPull(nil, m.version, node, string(name), nil)
+				again = appendPull(nil, node, string(name), nil)
 			}
 		}
 		if again != nil {
@@ -426,7 +410,7 @@ func FuzzMessages(f *testing.F) {
 }
 
 // heartbeatSurvives encodes a heartbeat that was read, and reads it again. Bytes
-// are not compared: version 1 ends earlier, and some bits are reserved.
+// are not compared: some bits are reserved.
 func heartbeatSurvives(t *testing.T, h *heartbeat) {
 	t.Helper()
 	var m head
@@ -444,11 +428,9 @@ func heartbeatSurvives(t *testing.T, h *heartbeat) {
 // The frames of an answer to a pull, one at a time.
 func FuzzBulk(f *testing.F) {
 	s, got := session(f, keys(f, keyA), "d1", peertest.New(1).Node(1))
-	for version := uint8(oldestVersion); version <= protocolVersion; version++ {
-		records, clock := encode(f, version, conn("10.1.0.1:40000", 1))
-		bulk := (&head{version: version, typ: typeBulk, node: self}).append(nil)
-		f.Add(append(binary.BigEndian.AppendUint64(bulk, clock), records...), true)
-	}
+	records, clock := encode(f, conn("10.1.0.1:40000", 1))
+	bulk := appendHead(nil, typeBulk, self)
+	f.Add(append(binary.BigEndian.AppendUint64(bulk, clock), records...), true)
 	f.Add(appendBegin(nil, self, 9, 1<<40, 3), false)
 	f.Add(new(conntable.Cursor).AppendTo(appendHead(nil, typeMark, self)), true)
 	f.Fuzz(func(t *testing.T, b []byte, begun bool) {
@@ -484,7 +466,7 @@ func BenchmarkEncode(b *testing.B) {
 	bytesOut := 0
 	b.ReportAllocs()
 	for b.Loop() {
-		enc.load(recs, protocolVersion, self, &d)
+		enc.load(recs, self, &d)
 		for {
 			body, n := enc.next(buf[:0], 1400)
 			if n == 0 {
@@ -503,9 +485,9 @@ func BenchmarkDecode(b *testing.B) {
 		recs = append(recs, conn("10.1.0.1:40000", 1))
 		recs[i].Client = netip.AddrPortFrom(recs[i].Client.Addr(), uint16(i))
 	}
-	body, _ := encode(b, protocolVersion, recs...)
+	body, _ := encode(b, recs...)
 	tab := conntable.New(1000)
-	m := origin{version: protocolVersion, clock: 2_000_000, sender: self}
+	m := origin{clock: 2_000_000, sender: self}
 	var d decoder
 	b.ReportAllocs()
 	for b.Loop() {
@@ -523,7 +505,7 @@ func FuzzRepair(f *testing.F) {
 	own[7] = 1
 	s.ownSlices.set(1<<40, &own)
 	request := func(horizon uint64, d *conntable.Digests) []byte {
-		return appendRepair(nil, protocolVersion, self, "d2", horizon, d)[headSize+3:]
+		return appendRepair(nil, self, "d2", horizon, d)[headSize+3:]
 	}
 	f.Add(request(1<<40, &own))
 	f.Add(request(1<<40, &conntable.Digests{}))
