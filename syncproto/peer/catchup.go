@@ -14,12 +14,12 @@ var errRestarted = errors.New("it restarted meanwhile")
 
 // A catchUp waits for one peer's records.
 type catchUp struct {
-	peer    *peerState
-	ask     uint64 // a heartbeat that answers this or a later question sets highest
-	back    bool   // the peer catches up with us
-	told    bool
-	highest uint64
-	done    chan error
+	peer     *peerState
+	ask      uint64 // a heartbeat that answers this or a later question sets highest
+	back     bool   // the peer catches up with us
+	answered bool
+	highest  uint64
+	done     chan error
 }
 
 // CatchUp waits until every record that the named peer sent before the call is
@@ -70,8 +70,8 @@ func (s *Session) askAndWait(ctx context.Context, name string, back bool) error 
 	return err
 }
 
-// toldLocked passes the answers in p's heartbeat to the waiting catch-ups.
-func (s *Session) toldLocked(p *peerState, hb *heartbeat) {
+// answeredLocked passes the answers in p's heartbeat to the waiting catch-ups.
+func (s *Session) answeredLocked(p *peerState, hb *heartbeat) {
 	var answered uint64
 	for _, a := range hb.answers {
 		if a.node == s.self && a.ask > s.askedOf && a.ask <= s.asked {
@@ -79,8 +79,8 @@ func (s *Session) toldLocked(p *peerState, hb *heartbeat) {
 		}
 	}
 	for c := range s.catchUps {
-		if c.peer == p && !c.told && c.ask <= answered {
-			c.told, c.highest = true, hb.highest
+		if c.peer == p && !c.answered && c.ask <= answered {
+			c.answered, c.highest = true, hb.highest
 		}
 	}
 	s.caughtUpLocked(p)
@@ -89,7 +89,7 @@ func (s *Session) toldLocked(p *peerState, hb *heartbeat) {
 // questionLocked returns the question for the next heartbeat, or 0.
 func (s *Session) questionLocked(now time.Time) uint64 {
 	for c := range s.catchUps {
-		if !c.told {
+		if !c.answered {
 			return s.asked
 		}
 	}
@@ -106,7 +106,7 @@ func (s *Session) questionLocked(now time.Time) uint64 {
 // it.
 func (s *Session) answersLocked() (out []answer) {
 	for _, p := range s.peers {
-		if p.asks != 0 && len(out) < maxAnswers && !p.pulling && !p.pullWanted && p.gaps.complete(p.asksOf) {
+		if p.asks != 0 && len(out) < maxAnswers && p.pull.idle() && p.gaps.complete(p.asksOf) {
 			out = append(out, answer{p.node, p.asks})
 			p.asks = 0
 		}
@@ -118,11 +118,11 @@ func (s *Session) answersLocked() (out []answer) {
 // received from p must have been delivered.
 func (s *Session) caughtUpLocked(p *peerState) {
 	for c := range s.catchUps {
-		if c.peer == p && c.told && c.back {
+		if c.peer == p && c.answered && c.back {
 			c.end(nil)
 			continue
 		}
-		if c.peer == p && c.told && !p.pulling && !p.pullWanted && p.gaps.complete(c.highest) {
+		if c.peer == p && c.answered && p.pull.idle() && p.gaps.complete(c.highest) {
 			c.end(nil)
 		}
 	}

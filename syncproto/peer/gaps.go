@@ -23,7 +23,7 @@ func (g *gaps) begin(upto uint64) { *g = gaps{next: upto + 1, spans: g.spans[:0]
 // earlier datagrams it reveals as missing.
 func (g *gaps) heard(seq uint64) (wanted bool, lost uint64) {
 	if seq >= g.next {
-		lost = g.told(seq - 1)
+		lost = g.announced(seq - 1)
 		g.next = seq + 1
 		return true, lost
 	}
@@ -55,9 +55,9 @@ func (g *gaps) heard(seq uint64) (wanted bool, lost uint64) {
 	return true, 0
 }
 
-// told notes that all up to highest were sent, and returns how many of them
+// announced notes that all up to highest were sent, and returns how many of them
 // are newly known to be missing.
-func (g *gaps) told(highest uint64) uint64 {
+func (g *gaps) announced(highest uint64) uint64 {
 	if highest < g.next {
 		return 0
 	}

@@ -26,12 +26,12 @@ func (s *Session) hasJoined() bool {
 // chooseSourceLocked keeps or chooses the peer that a joiner pulls from: the least
 // loaded synced peer. If there is none, the joiner pulls from all peers.
 func (s *Session) chooseSourceLocked(now time.Time) {
-	if p := s.source; p != nil && s.believes(p, now) && p.up(now) && p.synced && p.failures < pullPatience && (p.pulled || p.pullWanted || p.pulling) {
+	if p := s.source; p != nil && s.believes(p, now) && p.up(now) && p.synced && p.pull.failures < pullPatience && (p.pull.done || !p.pull.idle()) {
 		return
 	}
 	s.source = nil
 	for _, p := range s.peers {
-		if s.believes(p, now) && p.up(now) && p.synced && p.failures < pullPatience && (s.source == nil || p.compareLoad(s.source) < 0) {
+		if s.believes(p, now) && p.up(now) && p.synced && p.pull.failures < pullPatience && (s.source == nil || p.compareLoad(s.source) < 0) {
 			s.source = p
 		}
 	}
@@ -56,32 +56,32 @@ func (s *Session) startPulls(ctx context.Context, now time.Time) (next time.Time
 			return wait
 		}
 		s.chooseSourceLocked(now)
-		if s.source != nil && s.source.pulled {
+		if s.source != nil && s.source.pull.done {
 			s.coverLocked(s.source) // for peers first heard after that pull
 		}
 	}
 	for _, p := range s.peers {
-		if !p.pullWanted || p.pulling || !p.up(now) || s.pulls >= maxPulls {
+		if p.pull.state != pullDue || !p.up(now) || s.pulls >= maxPulls {
 			continue
 		}
 		if joining && s.source != nil && p != s.source && p.synced {
 			continue // covered by the source
 		}
-		if p.pullAt.After(now) {
-			next = earlier(next, p.pullAt)
+		if p.pull.notBefore.After(now) {
+			next = earlier(next, p.pull.notBefore)
 			continue
 		}
-		p.pullWanted, p.pulling = false, true
-		p.lacking = p.lacking && p.pull.mark != nil // a pull from the beginning covers everything
+		p.pull.on(startStream)
+		p.pull.partial = p.pull.partial && p.pull.resumes() // a pull from the beginning covers everything
 		s.pulls++
-		t, st := p.target(), p.pull
+		t, st := p.target(), p.pull.progress
 		s.group.Go(func() error { s.runPull(ctx, t, st); return nil })
 	}
 	return next
 }
 
 // runPull runs or resumes one pull, and records the result.
-func (s *Session) runPull(ctx context.Context, t pullTarget, st pullState) {
+func (s *Session) runPull(ctx context.Context, t pullTarget, st pullProgress) {
 	if st.mark != nil {
 		s.log.Info("resuming an interrupted pull", "peer", t.name, "records", st.marked)
 	}
@@ -94,61 +94,52 @@ func (s *Session) runPull(ctx context.Context, t pullTarget, st pullState) {
 	defer s.wake()
 	p := t.peer
 	s.pulls--
-	p.pulling = false
+	obsolete := p.pull.obsolete()
+	p.pull.on(endStream)
 	p.bulk += st.records - before
 	p.received += st.records - before
 	s.pullEndedLocked()
-	anew := p.anew
-	p.anew = false
 	if p.boot != t.boot {
 		return // begin has arranged for another
 	}
-	p.pullErr = err
+	p.pull.err = err
 	if err != nil {
-		if !anew {
-			p.pull = st
+		if !obsolete {
+			p.pull.progress = st
 		}
-		p.failures++
+		p.pull.failures++
 		if st.marked > before {
-			p.failures = 1 // it made progress
+			p.pull.failures = 1 // it made progress
 		}
-		p.pullWanted = true
-		p.pullAt = now.Add(min(pullAgain<<min(p.failures-1, 8), pullAgainMax))
+		p.pull.on(wantPull)
+		p.pull.notBefore = now.Add(min(pullAgain<<min(p.pull.failures-1, 8), pullAgainMax))
 		if ctx.Err() == nil {
-			s.log.Warn("pull from a peer failed", "peer", t.name, "addr", t.addr, "failures", p.failures, "err", err)
+			s.log.Warn("pull from a peer failed", "peer", t.name, "addr", t.addr, "failures", p.pull.failures, "err", err)
 		}
 		return
 	}
-	p.failures, p.pull = 0, pullState{}
-	p.restPull(now)
-	if anew {
+	p.pull.failures, p.pull.progress = 0, pullProgress{}
+	p.pull.rest(now)
+	if obsolete {
 		return // the next one is due
 	}
-	if p.lacking {
-		p.lacking, p.pullWanted = false, true
+	if p.pull.partial {
+		p.pull.partial = false
+		p.pull.on(wantPull)
 		if !s.hasJoined() && now.Sub(s.started) < awaitMost {
 			return
 		}
 	}
-	p.pulled = true
-	p.had = p.had || p.synced
+	p.pull.done = true
+	if p.synced {
+		p.table = tableCopied
+	}
 	p.gaps.forget(st.highest)
 	p.noteFilled()
 	s.coverLocked(p)
 	s.caughtUpLocked(p)
 	s.receiptLocked(p)
 	s.log.Info("pulled", "peer", t.name, "records", st.records)
-}
-
-// restPull backs off between pulls. Otherwise a node that cannot keep up with a
-// peer would pull all the time.
-func (p *peerState) restPull(now time.Time) {
-	wait := time.Duration(0)
-	if now.Sub(p.pulledAt) < pullRestFor {
-		wait = min(max(2*p.pullRest, pullRest), pullRestMax)
-	}
-	p.pulledAt, p.pullRest = now, wait
-	p.pullAt = now.Add(wait)
 }
 
 // coverLocked cancels a joiner's pulls from other synced peers, which should have
@@ -158,8 +149,9 @@ func (s *Session) coverLocked(source *peerState) {
 		return
 	}
 	for _, p := range s.peers {
-		if p != source && p.synced && !p.pulled && !p.pulling {
-			p.pulled, p.pullWanted = true, false
+		if p != source && p.synced && !p.pull.done && !p.pull.running() {
+			p.pull.done = true
+			p.pull.on(cancelPull)
 			s.caughtUpLocked(p)
 			s.receiptLocked(p)
 		}
@@ -178,7 +170,7 @@ func (s *Session) checkJoined(now time.Time) bool {
 	defer s.mu.Unlock()
 	var doubted []string
 	for _, p := range s.peers {
-		if (s.believes(p, now) && p.up(now) && !p.pulled || s.awaits(p, now)) && p.failures < pullPatience {
+		if (s.believes(p, now) && p.up(now) && !p.pull.done || s.awaits(p, now)) && p.pull.failures < pullPatience {
 			return false
 		}
 		if !s.believes(p, now) && p.up(now) {
@@ -205,7 +197,7 @@ func (s *Session) Differ() (names []string) {
 	defer s.mu.Unlock()
 	now := time.Now()
 	for _, p := range s.peers {
-		if s.matters(p, now) && !p.fetched && (p.equal == nil || !*p.equal) {
+		if s.matters(p, now) && !p.repair.done && (p.equal == nil || !*p.equal) {
 			names = append(names, p.name)
 		}
 	}
@@ -219,7 +211,7 @@ func (s *Session) Unread() (names []string) {
 	defer s.mu.Unlock()
 	now := time.Now()
 	for _, p := range s.peers {
-		if s.matters(p, now) && !p.pulled && !p.fetched && (p.equal == nil || !*p.equal) {
+		if s.matters(p, now) && !p.pull.done && !p.repair.done && (p.equal == nil || !*p.equal) {
 			names = append(names, p.name)
 		}
 	}

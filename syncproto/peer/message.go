@@ -41,7 +41,7 @@ const (
 const (
 	flagSynced = 1 << iota
 	flagAnswer
-	flagTells // see Config.TellsFound
+	flagAnnounces // see Config.TellsFound
 )
 
 var (

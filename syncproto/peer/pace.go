@@ -32,7 +32,7 @@ func (s *Session) work(ctx context.Context, now time.Time) time.Time {
 	next = earlier(next, s.askMissing(now))
 	next = earlier(next, s.startPulls(ctx, now))
 	next = earlier(next, s.startRepairs(ctx, now))
-	next = earlier(next, s.tellServices(now))
+	next = earlier(next, s.announceServices(now))
 	next = earlier(next, s.fetchServices(ctx, now))
 	s.forgetSilent(now)
 	if !s.checkJoined(now) {
@@ -87,8 +87,8 @@ func (s *Session) beat(now time.Time) time.Time {
 	if s.synced.Load() && s.Namesake() == "" {
 		hb.flags |= flagSynced
 	}
-	if s.tellsFound(now) {
-		hb.flags |= flagTells
+	if s.announcesFound(now) {
+		hb.flags |= flagAnnounces
 	}
 	if ask || question != 0 || now.Sub(s.started) < s.cfg.StartPeriod {
 		hb.flags |= flagAnswer
@@ -149,7 +149,7 @@ func (s *Session) forgetSilent(now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for node, p := range s.peers {
-		if (now.Sub(p.heardAt) > forgetAfter || s.renamedLocked(p, now)) && !p.pulling {
+		if (now.Sub(p.heardAt) > forgetAfter || s.renamedLocked(p, now)) && !p.pull.running() {
 			s.restartedLocked(p)
 			delete(s.peers, node)
 		}
@@ -171,8 +171,10 @@ func (s *Session) pullAll() map[*peerState]seal.Boot {
 	for _, p := range s.peers {
 		if p.up(now) {
 			asked[p] = p.boot
-			p.pulled, p.had, p.failures, p.pullAt = false, false, 0, now
-			p.pullAnew()
+			p.pull.restart(now)
+			if p.table == tableCopied {
+				p.table = tableNeeded
+			}
 		}
 	}
 	return asked
@@ -187,9 +189,9 @@ func (s *Session) Resync(ctx context.Context) (int, error) {
 		changed, busy := s.changed, false
 		var failed error
 		for p, boot := range asked {
-			if p.boot == boot && !p.pulled && p.up(time.Now()) {
+			if p.boot == boot && !p.pull.done && p.up(time.Now()) {
 				busy = true
-				failed = cmp.Or(failed, p.pullErr)
+				failed = cmp.Or(failed, p.pull.err)
 			}
 		}
 		s.mu.Unlock()

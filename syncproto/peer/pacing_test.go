@@ -35,20 +35,20 @@ func TestPullLacksWhatWasGivenUp(t *testing.T) {
 		want bool
 	}{
 		"no pull":                     {peerState{}, false},
-		"a pull under way":            {peerState{pulling: true}, true},
-		"a pull that broke":           {peerState{pull: pullState{mark: []byte{1}}}, true},
-		"a pull that is to begin yet": {peerState{pullWanted: true}, false},
+		"a pull under way":            {peerState{pull: peerPull{state: pullRunning}}, true},
+		"a pull that broke":           {peerState{pull: peerPull{progress: pullProgress{mark: []byte{1}}}}, true},
+		"a pull that is to begin yet": {peerState{pull: peerPull{state: pullDue}}, false},
 	} {
 		p := c.p
 		for i := range uint64(maxSpans + 1) {
-			if p.lacking {
+			if p.pull.partial {
 				t.Fatalf("%s: lacks something after %d gaps", name, i)
 			}
 			p.gaps.heard(2*i + 1)
 			p.noteGap(1, time.Now())
 		}
-		if !p.pullWanted || p.lacking != c.want || len(p.gaps.spans) != 0 {
-			t.Errorf("%s: pull wanted %v, lacking %v, %d gaps; want a pull, %v and none", name, p.pullWanted, p.lacking, len(p.gaps.spans), c.want)
+		if !p.pull.due() || p.pull.partial != c.want || len(p.gaps.spans) != 0 {
+			t.Errorf("%s: pull wanted %v, lacking %v, %d gaps; want a pull, %v and none", name, p.pull.due(), p.pull.partial, len(p.gaps.spans), c.want)
 		}
 	}
 }
@@ -73,18 +73,18 @@ func TestPullThatLacksIsDoneAgain(t *testing.T) {
 			}
 			return p
 		}
-		for !of().pulling {
+		for of().pull.state != pullRunning {
 		}
 		b.mu.Lock()
-		b.peers[a.self].lacking = true
+		b.peers[a.self].pull.partial = true
 		b.mu.Unlock()
-		for of().pulledAt.IsZero() {
+		for of().pull.endedAt.IsZero() {
 		}
-		if p := of(); p.pulled || !p.pulling {
-			t.Errorf("after a pull that lacks something: pulled %v, another under way %v", p.pulled, p.pulling)
+		if p := of(); p.pull.done || !p.pull.running() {
+			t.Errorf("after a pull that lacks something: pulled %v, another under way %v", p.pull.done, p.pull.running())
 		}
 		for range 10_000 {
-			if of().pulled {
+			if of().pull.done {
 				return
 			}
 		}
@@ -97,7 +97,7 @@ func TestPullThatLacksIsDoneAgain(t *testing.T) {
 func TestRepairsOfANewDifferenceAreSoon(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := session(t, keys(t, keyA), "d1", peertest.New(1).Node(1))
-		p := &peerState{repairWait: repairMax, repairAt: time.Now().Add(repairMax), unequal: unequalEnough}
+		p := &peerState{repair: peerRepair{backoff: repairMax, notBefore: time.Now().Add(repairMax)}, unequal: unequalEnough}
 		s.peers[conntable.NodeIDOf("d2")] = p
 		p.digests.set(1, 7)
 		s.mu.Lock()
@@ -107,8 +107,8 @@ func TestRepairsOfANewDifferenceAreSoon(t *testing.T) {
 		if p.equal == nil || !*p.equal || p.unequal != 0 {
 			t.Fatalf("tables of one digest differ: %+v", p)
 		}
-		if wait := time.Until(p.repairAt); wait > repairAgain || p.repairWait != 0 {
-			t.Errorf("the next repair waits for %v, and the one after it %v; want at most %v, as the first one", wait, p.repairWait, repairAgain)
+		if wait := time.Until(p.repair.notBefore); wait > repairAgain || p.repair.backoff != 0 {
+			t.Errorf("the next repair waits for %v, and the one after it %v; want at most %v, as the first one", wait, p.repair.backoff, repairAgain)
 		}
 	})
 }

@@ -52,8 +52,8 @@ type peerPath struct {
 	size    [2]uint16 // largest datagram since sizeAt, and in the period before
 	sizeAt  time.Time
 
-	told bool // the peer has reported path
-	path      // from us to it
+	reported bool // the peer has reported path
+	path          // from us to it
 }
 
 func (p *peerPath) note(size int, group bool, now time.Time) {
@@ -91,14 +91,14 @@ func (s *Session) pathsLocked(now time.Time) (out []path) {
 
 // notePathLocked stores p's report on the path from us.
 func (s *Session) notePathLocked(p *peerState, hb *heartbeat, now time.Time) {
-	was := p.way.alone && p.way.told
-	p.way.told = false
+	was := p.way.alone && p.way.reported
+	p.way.reported = false
 	for _, w := range hb.paths {
 		if w.node == s.self {
-			p.way.told, p.way.path = true, w
+			p.way.reported, p.way.path = true, w
 		}
 	}
-	if is := p.way.told && p.way.alone; is != was {
+	if is := p.way.reported && p.way.alone; is != was {
 		if is {
 			s.log.Warn("multicast does not reach a peer, using unicast; is there an IGMP or MLD querier on the LAN?", "peer", p.name, "addr", p.addr)
 		} else {
@@ -116,7 +116,7 @@ func (s *Session) chooseSizeLocked(now time.Time) {
 	for _, p := range s.peers {
 		switch {
 		case !p.up(now):
-		case !p.way.told || p.way.path.size == 0 || now.Sub(p.since) < settleFor:
+		case !p.way.reported || p.way.path.size == 0 || now.Sub(p.since) < settleFor:
 			size = min(size, s.usual)
 		default:
 			size = min(size, s.fitting(int(p.way.path.size)))
@@ -202,7 +202,7 @@ func (s *Session) broadcast(datagrams [][]byte, heartbeat bool) {
 	to := room[:0]
 	now := time.Now()
 	for _, p := range s.peers {
-		if s.cfg.Transport.Group() && (p.up(now) && p.way.told && p.way.alone || heartbeat && !p.up(now)) {
+		if s.cfg.Transport.Group() && (p.up(now) && p.way.reported && p.way.alone || heartbeat && !p.up(now)) {
 			to = append(to, p.addr)
 		}
 	}
@@ -254,7 +254,7 @@ func (s *Session) Warnings() (out []string) {
 		if p.up(now) && s.needsAlone(p, now) {
 			out = append(out, fmt.Sprintf("multicast of %s does not come: it uses unicast; is there an IGMP or MLD querier on the LAN?", p.name))
 		}
-		if p.up(now) && p.way.told && p.way.alone {
+		if p.up(now) && p.way.reported && p.way.alone {
 			out = append(out, fmt.Sprintf("our multicast does not reach %s: using unicast", p.name))
 		}
 	}

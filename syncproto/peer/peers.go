@@ -9,11 +9,7 @@ import (
 )
 
 // A peerState is our view of a peer's current run. It is guarded by Session.mu.
-//
-//	unknown --heartbeat--> pull wanted --pull done--> following
-//	following --gap--> NACK sent --resent--> following
-//	following --gap older than the peer keeps, or too many--> pull wanted
-//	any --new boot--> pull wanted
+// pullstate.go draws its states.
 type peerState struct {
 	node        conntable.NodeID
 	name        string
@@ -27,7 +23,6 @@ type peerState struct {
 	clashAt     time.Time // when another node used its name
 	clashAddr   netip.AddrPort
 	synced      bool
-	holds       bool // it was synced, in this run or an earlier one
 	connections uint32
 	version     uint8 // its highest protocol version
 	streams     uint8 // streams that it is serving
@@ -43,22 +38,9 @@ type peerState struct {
 	missingAt time.Time // when to ask next
 	wait      time.Duration
 
-	pullWanted bool
-	pulling    bool
-	pulled     bool // at least once in this run
-	fresh      bool // the current heartbeat is the first of this run
-	spared     bool // no pull needed: it announces its found entries
-	pullAt     time.Time
-	failures   int
-	pulledAt   time.Time
-	pullRest   time.Duration
-	pullErr    error
-	pull       pullState // where to resume
-	anew       bool      // the running pull does not count: start again
-	lacking    bool      // gaps were abandoned during the pull: another must follow
-	had        bool      // its table was pulled once, from it or from an equal peer
-	pullTotal  uint32    // for status
-	pullDone   uint64
+	pull    peerPull
+	table   tableState
+	promise promiseState
 
 	received, lost, repaired, restarts uint64
 	bulk                               uint64 // records pulled
@@ -71,11 +53,7 @@ type peerState struct {
 
 	services peerServices
 
-	repairAt   time.Time // not before
-	repairWait time.Duration
-	repairs    uint64
-	mended     uint64 // records that came by repairs
-	fetched    bool   // a repair has completed in this run
+	repair peerRepair
 }
 
 func (p *peerState) up(now time.Time) bool { return now.Sub(p.heardAt) < silentAfter }
@@ -84,7 +62,7 @@ func (p *peerState) stateName(now time.Time) string {
 	switch {
 	case !p.up(now):
 		return "silent"
-	case p.pulling, p.pullWanted:
+	case !p.pull.idle():
 		return "pulling"
 	case !p.synced:
 		return "joining"
@@ -95,37 +73,34 @@ func (p *peerState) stateName(now time.Time) string {
 // begin resets p for a new run of the peer.
 func (p *peerState) begin(boot seal.Boot, hb *heartbeat, now time.Time) {
 	p.boot, p.incarnation = boot, hb.incarnation
-	p.since, p.way.groupAt, p.fresh, p.proven = now, now, true, false
+	p.since, p.way.groupAt, p.promise, p.proven = now, now, promiseUnknown, false
 	p.gaps.begin(hb.highest)
 	p.gapAt = time.Time{}
-	p.pulled, p.pullAt, p.failures = false, now, 0
-	p.pullAnew()
+	p.pull.restart(now)
 	p.digests, p.equal, p.equalH, p.unequal, p.yielded = digests{}, nil, 0, 0, 0
-	p.repairAt, p.repairWait, p.fetched = time.Time{}, 0, false
+	p.repair.notBefore, p.repair.backoff, p.repair.done = time.Time{}, 0, false
 	p.services = peerServices{fetching: p.services.fetching, list: p.services.list}
-}
-
-// pullAnew requests a full pull, even if one is running.
-func (p *peerState) pullAnew() {
-	p.pullWanted, p.pull, p.anew, p.lacking = true, pullState{}, p.pulling, false
 }
 
 // spareLocked skips the full pull from a peer that has just started. A synced node
 // already has the peer's earlier records, and the peer will announce its found
 // entries. Datagrams sent before we first heard it are requested by NACK.
 func (s *Session) spareLocked(p *peerState, hb *heartbeat) {
-	tells := hb.flags&flagTells != 0
+	promises := hb.flags&flagAnnounces != 0
 	switch {
-	case p.fresh:
-		p.fresh = false
-		if p.spared = tells && !p.synced && s.synced.Load(); p.spared {
-			p.pullWanted = false
+	case p.promise == promiseNone:
+	case p.promise == promiseUnknown:
+		p.promise = promiseNone
+		if promises && !p.synced && s.synced.Load() {
+			p.promise = promisePending
+			p.pull.on(cancelPull)
 			p.gaps.begin(0)
 		}
-	case p.spared && !tells:
-		p.spared, p.pullWanted = false, true
-	case p.spared && p.synced:
-		p.spared, p.pulled = false, true
+	case !promises: // withdrawn
+		p.promise = promiseNone
+		p.pull.on(wantPull)
+	case p.synced: // kept
+		p.promise, p.pull.done = promiseNone, true
 	}
 }
 
@@ -145,10 +120,10 @@ func (s *Session) matters(p *peerState, now time.Time) bool {
 // has restarted and is not synced yet. A silent peer that still serves our pull is
 // not dead.
 func (s *Session) awaits(p *peerState, now time.Time) bool {
-	if !s.believes(p, now) || !p.holds || p.had || p.pulled && p.synced {
+	if !s.believes(p, now) || p.table != tableNeeded || p.pull.done && p.synced {
 		return false
 	}
-	return p.pulling || now.Sub(p.heardAt) < awaitFor && (p.synced || now.Sub(s.started) < awaitMost)
+	return p.pull.running() || now.Sub(p.heardAt) < awaitFor && (p.synced || now.Sub(s.started) < awaitMost)
 }
 
 // noteGap schedules a NACK for newly lost datagrams, or a pull if there are too
@@ -167,7 +142,8 @@ func (p *peerState) noteGap(lost uint64, now time.Time) {
 	if p.gaps.tooMany() {
 		p.gaps.forget(p.gaps.next - 1)
 		p.noteFilled()
-		p.pullWanted, p.lacking = true, p.pulling || p.pull.mark != nil
+		p.pull.on(wantPull)
+		p.pull.partial = p.pull.running() || p.pull.resumes()
 	}
 }
 
@@ -212,8 +188,8 @@ func (p *peerState) status(now time.Time) PeerStatus {
 		Name: p.name, Addr: p.addr.String(), State: p.stateName(now),
 		Received: p.received, Lost: p.lost, Repaired: p.repaired,
 		HeardMS: ms(now.Sub(p.heardAt)), Synced: p.synced, Connections: p.connections, Version: p.version, Path: "group", Datagram: p.way.path.size,
-		Pulled: p.bulk, PullDone: p.pullDone, PullTotal: p.pullTotal, Restarts: p.restarts, DigestEqual: p.equal,
-		Repairs: p.repairs, Mended: p.mended,
+		Pulled: p.bulk, PullDone: p.pull.records, PullTotal: p.pull.total, Restarts: p.restarts, DigestEqual: p.equal,
+		Repairs: p.repair.count, Mended: p.repair.records,
 	}
 	for _, g := range p.gaps.spans {
 		st.Missing += g.to - g.from + 1
@@ -221,12 +197,12 @@ func (p *peerState) status(now time.Time) PeerStatus {
 	if !p.gapAt.IsZero() {
 		st.LagMS = ms(now.Sub(p.gapAt))
 	}
-	if p.way.told && p.way.alone {
+	if p.way.reported && p.way.alone {
 		st.Path = "alone"
 	}
 	st.Drift = p.services.drift
-	if p.pullErr != nil {
-		st.Error = p.pullErr.Error()
+	if p.pull.err != nil {
+		st.Error = p.pull.err.Error()
 	}
 	return st
 }

@@ -20,14 +20,14 @@ func TestWhoIsPulledFrom(t *testing.T) {
 		want    bool
 		missing uint64
 	}{
-		{"it promises", true, []uint16{flagTells}, 0, false, 0},
-		{"and keeps it", true, []uint16{flagTells, flagTells | flagSynced, flagSynced}, 0, false, 0},
-		{"and has sent some", true, []uint16{flagTells}, 3, false, 3},
-		{"it sent more than it can send again", true, []uint16{flagTells}, 9000, true, 9000},
-		{"it does not keep it", true, []uint16{flagTells, 0}, 0, true, 0},
+		{"it promises", true, []uint16{flagAnnounces}, 0, false, 0},
+		{"and keeps it", true, []uint16{flagAnnounces, flagAnnounces | flagSynced, flagSynced}, 0, false, 0},
+		{"and has sent some", true, []uint16{flagAnnounces}, 3, false, 3},
+		{"it sent more than it can send again", true, []uint16{flagAnnounces}, 9000, true, 9000},
+		{"it does not keep it", true, []uint16{flagAnnounces, 0}, 0, true, 0},
 		{"it does not promise", true, []uint16{0}, 3, true, 0},
-		{"it was synced before it was heard", true, []uint16{flagTells | flagSynced}, 3, true, 0},
-		{"this node is not synced", false, []uint16{flagTells}, 3, true, 0},
+		{"it was synced before it was heard", true, []uint16{flagAnnounces | flagSynced}, 3, true, 0},
+		{"this node is not synced", false, []uint16{flagAnnounces}, 3, true, 0},
 	} {
 		s, _ := session(t, keys(t, keyA), "d1", peertest.New(1).Node(1))
 		s.SetSynced(c.synced)
@@ -43,8 +43,8 @@ func TestWhoIsPulledFrom(t *testing.T) {
 				s.onHeartbeat(node, boot, from, &cursor{b: b[headSize:]})
 			}
 			p := s.peers[node]
-			if got := p.status(time.Now()); p.pullWanted != c.want || got.Missing != c.missing {
-				t.Errorf("%s, life %d: to be pulled from: %v, want %v; %d datagrams are missing, want %d", c.name, life+1, p.pullWanted, c.want, got.Missing, c.missing)
+			if got := p.status(time.Now()); p.pull.due() != c.want || got.Missing != c.missing {
+				t.Errorf("%s, life %d: to be pulled from: %v, want %v; %d datagrams are missing, want %d", c.name, life+1, p.pull.due(), c.want, got.Missing, c.missing)
 			}
 		}
 	}

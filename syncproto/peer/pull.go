@@ -61,9 +61,9 @@ func (c *timedConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// A pullState is the progress of a full pull. A broken stream resumes at its last
+// A pullProgress is the progress of a full pull. A broken stream resumes at its last
 // mark, unless the peer has restarted.
-type pullState struct {
+type pullProgress struct {
 	highest uint64 // the pull covers the datagrams up to this sequence number
 	total   uint32 // connections that the peer had at the beginning
 	records uint64 // received so far
@@ -73,7 +73,7 @@ type pullState struct {
 
 // pull sends request to the peer, delivers the records of the reply, and tracks its
 // progress in st.
-func (s *Session) pull(ctx context.Context, t pullTarget, request []byte, st *pullState) error {
+func (s *Session) pull(ctx context.Context, t pullTarget, request []byte, st *pullProgress) error {
 	conn, stream, err := s.dial(ctx, t)
 	if err != nil {
 		return err
@@ -118,7 +118,7 @@ func appendPull(b []byte, self conntable.NodeID, name string, mark []byte) []byt
 type bulkReader struct {
 	s       *Session
 	t       pullTarget
-	st      *pullState
+	st      *pullProgress
 	begun   bool
 	came    uint64
 	decoder decoder
@@ -140,8 +140,8 @@ func (r *bulkReader) read(stream *seal.Stream) error {
 			return err
 		}
 		if h.typ == typeEnd && r.begun {
-			if told := c.u64(); c.bad || told != r.came {
-				return fmt.Errorf("the peer says it sent %d records, %d came", told, r.came)
+			if sent := c.u64(); c.bad || sent != r.came {
+				return fmt.Errorf("the peer says it sent %d records, %d came", sent, r.came)
 			}
 			return nil
 		}
@@ -200,10 +200,10 @@ func (r *bulkReader) records(h *head, c *cursor) error {
 }
 
 // notePull publishes a pull's progress, and marks the peer as proven.
-func (s *Session) notePull(t pullTarget, st *pullState) {
+func (s *Session) notePull(t pullTarget, st *pullProgress) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p := t.peer
 	p.proven = p.proven || p.boot == t.boot
-	p.pullTotal, p.pullDone = st.total, st.records
+	p.pull.total, p.pull.records = st.total, st.records
 }

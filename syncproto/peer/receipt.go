@@ -91,7 +91,7 @@ func (p *peerState) receiptSequence() uint64 {
 // waits for a pending pull, because the gaps that a pull covers are no longer
 // tracked.
 func (s *Session) receiptLocked(p *peerState) {
-	if p.receipt.sequence == 0 || p.receipt.boot != p.boot || p.pulling || p.pullWanted || !p.gaps.complete(p.receipt.sequence) {
+	if p.receipt.sequence == 0 || p.receipt.boot != p.boot || !p.pull.idle() || !p.gaps.complete(p.receipt.sequence) {
 		return
 	}
 	select {

@@ -69,14 +69,14 @@ func TestNoReceiptForWhatIsLeftToAPull(t *testing.T) {
 		_, lost := p.gaps.heard(seq)
 		p.noteGap(lost, time.Now())
 	}
-	if !p.pullWanted {
+	if !p.pull.due() {
 		t.Fatal("no pull is wanted, so this test shows nothing")
 	}
 	s.receiptLocked(p)
 	if len(s.asks) > 0 {
 		t.Error("a receipt is given for datagrams that never came")
 	}
-	p.pullWanted = false
+	p.pull.on(cancelPull)
 	s.receiptLocked(p)
 	if len(s.asks) != 1 {
 		t.Error("and none when they were pulled")

@@ -167,18 +167,20 @@ func (s *Session) onHeartbeat(node conntable.NodeID, boot seal.Boot, from netip.
 	}
 	p.addr, p.port, p.heardAt = from, hb.port, now
 	p.synced, p.connections, p.lowest = hb.flags&flagSynced != 0, hb.connections, hb.lowest
-	p.holds = p.holds || p.synced
+	if p.synced && p.table == tableUnsynced {
+		p.table = tableNeeded
+	}
 	p.version, p.streams, p.rate = hb.version, hb.streams, hb.rate
 	s.spareLocked(p, hb)
 	s.notePathLocked(p, hb, now)
-	p.noteGap(p.gaps.told(hb.highest), now)
-	if len(p.gaps.spans) > 0 && p.gaps.spans[0].from < p.lowest && !p.pulling {
-		p.pullWanted = true
-		if p.pull.mark != nil && p.gaps.spans[0].from > p.pull.highest {
-			p.lacking = true
+	p.noteGap(p.gaps.announced(hb.highest), now)
+	if len(p.gaps.spans) > 0 && p.gaps.spans[0].from < p.lowest && !p.pull.running() {
+		p.pull.on(wantPull)
+		if p.pull.resumes() && p.gaps.spans[0].from > p.pull.progress.highest {
+			p.pull.partial = true
 		}
 	}
-	s.toldLocked(p, hb)
+	s.answeredLocked(p, hb)
 	if hb.horizon != 0 {
 		p.digests.set(hb.horizon, hb.digest)
 		s.compareLocked(p)
@@ -189,7 +191,7 @@ func (s *Session) onHeartbeat(node conntable.NodeID, boot seal.Boot, from netip.
 			p.asks, p.asksOf = hb.ask, hb.highest
 		}
 	}
-	if s.answer || p.pullWanted || !p.missingAt.IsZero() {
+	if s.answer || p.pull.due() || !p.missingAt.IsZero() {
 		s.wake()
 	}
 }

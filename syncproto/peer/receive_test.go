@@ -16,7 +16,7 @@ func FuzzReceive(f *testing.F) {
 	hb := heartbeat{incarnation: 9, highest: 4, lowest: 1, clock: 1, port: 8849, name: "d2", version: protocolVersion}
 	first := hb.append(nil, other)
 	f.Add(first)
-	hb.highest, hb.ask, hb.horizon, hb.digest, hb.flags = 1<<40, 3, 7, 8, flagSynced|flagTells|flagAnswer
+	hb.highest, hb.ask, hb.horizon, hb.digest, hb.flags = 1<<40, 3, 7, 8, flagSynced|flagAnnounces|flagAnswer
 	hb.answers, hb.paths = []answer{{self, 6}}, []path{{node: conntable.NodeIDOf("d1"), size: 1400, alone: true}}
 	f.Add(hb.append(nil, other))
 	records, clock := encode(f, conn("10.1.0.1:40000", 1))

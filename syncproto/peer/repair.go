@@ -24,6 +24,15 @@ const (
 	repairMax     = 5 * time.Minute
 )
 
+// A peerRepair tracks the repairs from one peer.
+type peerRepair struct {
+	notBefore time.Time
+	backoff   time.Duration
+	done      bool // a repair from this run of the peer has completed
+	count     uint64
+	records   uint64 // received by repairs
+}
+
 // errHorizon says that the asked node has no digests of that moment.
 var errHorizon = errors.New("it has no digests of that horizon")
 
@@ -78,10 +87,12 @@ func (s *Session) compareLocked(p *peerState) {
 	p.equal, p.equalH = &equal, h
 	s.comparedLocked()
 	if equal {
-		p.had = p.had || p.pulled && p.synced
-		p.unequal, p.yielded, p.repairWait = 0, 0, 0
-		if !p.repairAt.IsZero() {
-			p.repairAt = earlier(p.repairAt, time.Now().Add(repairAgain))
+		if p.pull.done && p.synced {
+			p.table = tableCopied
+		}
+		p.unequal, p.yielded, p.repair.backoff = 0, 0, 0
+		if !p.repair.notBefore.IsZero() {
+			p.repair.notBefore = earlier(p.repair.notBefore, time.Now().Add(repairAgain))
 		}
 		return
 	}
@@ -102,7 +113,7 @@ func (s *Session) startRepairs(ctx context.Context, now time.Time) (next time.Ti
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, p := range s.peers {
-		if p.unequal < unequalEnough || p.pulling || p.pullWanted || !p.up(now) || !p.synced || !s.hasJoined() || s.pulls >= maxPulls {
+		if p.unequal < unequalEnough || !p.pull.idle() || !p.up(now) || !p.synced || !s.hasJoined() || s.pulls >= maxPulls {
 			continue
 		}
 		if s.fetchingLocked(p) {
@@ -115,17 +126,17 @@ func (s *Session) startRepairs(ctx context.Context, now time.Time) (next time.Ti
 		if p.unequal-p.yielded < unequalEnough && p.unequal < unequalMost {
 			continue
 		}
-		if p.repairAt.After(now) {
-			next = earlier(next, p.repairAt)
+		if p.repair.notBefore.After(now) {
+			next = earlier(next, p.repair.notBefore)
 			continue
 		}
 		d := s.ownSlices.at(p.equalH)
 		if d == nil {
 			continue // the next comparison has a newer horizon
 		}
-		p.repairWait = min(max(2*p.repairWait, repairAgain), repairMax)
-		p.repairAt = now.Add(p.repairWait)
-		p.pulling = true
+		p.repair.backoff = min(max(2*p.repair.backoff, repairAgain), repairMax)
+		p.repair.notBefore = now.Add(p.repair.backoff)
+		p.pull.on(startStream)
 		s.pulls++
 		t, h := p.target(), p.equalH
 		s.group.Go(func() error { s.runRepair(ctx, t, h, d); return nil })
@@ -137,7 +148,7 @@ func (s *Session) startRepairs(ctx context.Context, now time.Time) (next time.Ti
 // table as p.
 func (s *Session) fetchingLocked(p *peerState) bool {
 	for _, q := range s.peers {
-		if q != p && q.pulling && q.digests.same(&p.digests) {
+		if q != p && q.pull.running() && q.digests.same(&p.digests) {
 			return true
 		}
 	}
@@ -166,28 +177,28 @@ func (s *Session) yieldsLocked(p *peerState, now time.Time) bool {
 
 // runRepair does one repair and notes how it went.
 func (s *Session) runRepair(ctx context.Context, t pullTarget, horizon uint64, d *conntable.Digests) {
-	var st pullState
+	var st pullProgress
 	err := s.pull(ctx, t, appendRepair(nil, s.self, s.cfg.Node, horizon, d), &st)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	defer s.wake()
 	p := t.peer
 	s.pulls--
-	p.pulling, p.anew = false, false
+	p.pull.on(endStream)
 	p.received += st.records
 	s.pullEndedLocked()
 	if p.boot != t.boot {
 		return
 	}
-	p.repairs++
-	p.mended += st.records
+	p.repair.count++
+	p.repair.records += st.records
 	s.caughtUpLocked(p)
 	s.receiptLocked(p)
 	if err != nil && ctx.Err() == nil {
 		s.log.Warn("table repair failed", "peer", t.name, "addr", t.addr, "err", err)
 		return
 	}
-	p.fetched = true
+	p.repair.done = true
 	s.comparedLocked()
 	for _, q := range s.peers {
 		if q != p && q.digests.same(&p.digests) {

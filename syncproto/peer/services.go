@@ -139,8 +139,8 @@ type peerServices struct {
 	driftOf  [2]uint64 // digests of our list and theirs that drift was made of
 }
 
-// tellServices sends the digest if it is due, and returns when it is next.
-func (s *Session) tellServices(now time.Time) time.Time {
+// announceServices sends the digest if it is due, and returns when it is next.
+func (s *Session) announceServices(now time.Time) time.Time {
 	s.mu.Lock()
 	due, digest := s.servicesAt.Add(servicesEvery), s.services.digest
 	if digest == 0 {

@@ -250,9 +250,9 @@ func (s *Session) SetSynced(v bool) { s.synced.Store(v); s.wake() }
 // (Config.TellsFound).
 func (s *Session) FoundSent() { s.foundSent.Store(true) }
 
-// tellsFound reports whether peers may rely on Config.TellsFound. If FoundSent is
+// announcesFound reports whether peers may rely on Config.TellsFound. If FoundSent is
 // not called in time, they pull instead.
-func (s *Session) tellsFound(now time.Time) bool {
+func (s *Session) announcesFound(now time.Time) bool {
 	return s.cfg.TellsFound && (s.foundSent.Load() || now.Sub(s.started) < foundWithin)
 }
 

@@ -47,7 +47,7 @@ func TestVectors(t *testing.T) {
 	started := horizon + uint64(2*time.Second/time.Microsecond)
 	is("first heartbeat", (&heartbeat{
 		incarnation: started, lowest: 1, clock: started,
-		connections: 2, flags: flagAnswer | flagTells, port: 8849, name: name, version: protocolVersion,
+		connections: 2, flags: flagAnswer | flagAnnounces, port: 8849, name: name, version: protocolVersion,
 	}).append(nil, node))
 	is("pull", appendPull(nil, node, name, nil))
 }

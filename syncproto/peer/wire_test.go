@@ -150,7 +150,7 @@ func TestGoldenPull(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var state pullState
+	var state pullProgress
 	r := bulkReader{s: s, t: pullTarget{peer: &peerState{}}, st: &state, merge: deliveries{deliver: s.cfg.Deliver}}
 	if err := r.read(st); err != nil {
 		t.Fatal(err)
@@ -269,7 +269,7 @@ func TestGapsAgainstASet(t *testing.T) {
 			},
 			"told": func(t *rapid.T) {
 				seq := rapid.Uint64Range(begin, begin+60).Draw(t, "seq")
-				if lost, want := g.told(seq), max(seq, top)-top; lost != want {
+				if lost, want := g.announced(seq), max(seq, top)-top; lost != want {
 					t.Fatalf("told %d after %d: lost %d, want %d", seq, top, lost, want)
 				}
 				top = max(top, seq)
@@ -440,7 +440,7 @@ func FuzzBulk(f *testing.F) {
 			return
 		}
 		*got = (*got)[:0]
-		r := bulkReader{s: s, t: pullTarget{peer: &peerState{}}, st: &pullState{}, begun: begun, merge: deliveries{deliver: s.cfg.Deliver}}
+		r := bulkReader{s: s, t: pullTarget{peer: &peerState{}}, st: &pullProgress{}, begun: begun, merge: deliveries{deliver: s.cfg.Deliver}}
 		err = r.frame(&h, &c)
 		switch {
 		case err == nil && begun == (h.typ == typeBegin):

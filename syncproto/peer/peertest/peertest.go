@@ -1,5 +1,5 @@
-// Package peertest is a network in memory for tests of the peer protocol: it
-// loses, delays and cuts as it is told, and works in the virtual time of
+// Package peertest is an in-memory network for tests of the peer protocol. It has
+// configurable loss, delay and cuts, and works in the virtual time of
 // testing/synctest.
 package peertest
 
@@ -36,7 +36,7 @@ type Network struct {
 
 	pruned map[netip.Addr]bool
 	mtu    int // of UDP payloads, 0: none
-	refuse int // larger payloads are refused to who sends them, 0: none
+	refuse int // sending a larger payload fails; 0: no limit
 
 	streamDelay time.Duration
 	streamBreak int
@@ -63,19 +63,17 @@ func (n *Network) SetCut(a, b *Node, cut bool) {
 // SetStreamDelay makes each piece of a stream that is written take so long.
 func (n *Network) SetStreamDelay(d time.Duration) { n.mu.Lock(); n.streamDelay = d; n.mu.Unlock() }
 
-// SetNoStreams refuses all that Dial, as a firewall does that lets only
-// datagrams through.
+// SetNoStreams makes every Dial fail, like a firewall that passes only datagrams.
 func (n *Network) SetNoStreams(refuse bool) { n.mu.Lock(); n.noStreams = refuse; n.mu.Unlock() }
 
-// BreakStream breaks the next stream that has carried so many bytes to who
-// dialled.
+// BreakStream breaks the next stream that has carried so many bytes to its client.
 func (n *Network) BreakStream(after int) { n.mu.Lock(); n.streamBreak = after; n.mu.Unlock() }
 
-// Broken reports whether the stream that BreakStream was told of has broken.
+// Broken reports whether BreakStream has taken effect.
 func (n *Network) Broken() bool { n.mu.Lock(); defer n.mu.Unlock(); return n.streamBreak == 0 }
 
-// SetPruned makes the group's datagrams reach a node no more, as a switch does
-// that snoops IGMP without a querier, or again.
+// SetPruned stops or resumes multicast to a node, like a snooping switch without a
+// querier.
 func (n *Network) SetPruned(a *Node, pruned bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -143,7 +141,7 @@ func (nd *Node) send(datagrams [][]byte, group bool, pick func(netip.Addr) bool)
 			refused = syscall.EMSGSIZE
 			continue
 		}
-		for _, addr := range n.addrs { // in their order: what is lost is the seed's choice
+		for _, addr := range n.addrs { // in order, so that the seed decides the losses
 			to := n.nodes[addr]
 			if to == nd || !pick(addr) {
 				continue
@@ -159,8 +157,8 @@ func (nd *Node) send(datagrams [][]byte, group bool, pick func(netip.Addr) bool)
 	return refused
 }
 
-// arrive lets the oldest datagram under way come in. Timers of one instant go
-// off in any order; a wire keeps what it carries in order.
+// arrive delivers the oldest datagram under way. Simultaneous timers fire in any
+// order, but a wire does not reorder.
 func (nd *Node) arrive() {
 	nd.net.mu.Lock()
 	defer nd.net.mu.Unlock()
@@ -185,7 +183,7 @@ func (nd *Node) SendTo(datagrams [][]byte, to netip.AddrPort) error {
 	return nd.send(datagrams, false, func(a netip.Addr) bool { return a == to.Addr() })
 }
 
-// Receive delivers what is sent to this node.
+// Receive delivers this node's datagrams.
 func (nd *Node) Receive(ctx context.Context, deliver func([]byte, netip.AddrPort, bool)) error {
 	for {
 		select {
@@ -219,7 +217,7 @@ func (nd *Node) Dial(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
 	}
 }
 
-// A stream is the accepted end of one.
+// A stream is the server's end of a connection.
 type stream struct {
 	net.Conn
 	net  *Network
@@ -251,10 +249,10 @@ func (s *stream) Write(b []byte) (int, error) {
 	return s.Conn.Write(b)
 }
 
-// Listener accepts what is dialled to this node.
+// Listener implements peer.Transport.
 func (nd *Node) Listener() net.Listener { return nd }
 
-// Port is Port.
+// Port implements peer.Transport.
 func (nd *Node) Port() uint16 { return Port }
 
 // Headers are those of IPv4 and UDP.
