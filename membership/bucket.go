@@ -1,29 +1,33 @@
 package membership
 
-import "time"
+import (
+	"time"
 
-// A BucketInfo is what a Core knows of one bucket.
+	"saru/partition"
+)
+
+// A BucketInfo is a Core's view of one bucket.
 type BucketInfo struct {
 	Epoch Epoch    // of the assignment
-	Owner string   // whom the assignment gives the bucket, or ""
-	Open  []string // who says that it takes what opens flows: one, none while the bucket moves
-	Rest  []string // who serves all established flows: two while the bucket moves
+	Owner string   // by the assignment, or ""
+	Open  []string // directors that accept new flows: one, or none while the bucket moves
+	Rest  []string // directors that serve all established flows: two while the bucket moves
 }
 
-// Bucket returns what the Core knows at time now of bucket b, from 0 on.
+// Bucket returns the Core's view of bucket b at time now. Buckets count from 0.
 func (c *Core) Bucket(now time.Duration, b int) BucketInfo {
 	c.now = now
 	var info BucketInfo
 	info.Epoch, _ = c.epoch()
-	if c.assign != nil && b < len(c.assign.Owner) {
-		if i := int(c.assign.Owner[b]); i < len(c.assign.Seats) {
-			info.Owner = c.nameOf(c.assign.Seats[i].Node)
+	if c.plan.current != nil && b < len(c.plan.current.Owner) {
+		if i := int(c.plan.current.Owner[b]); i < len(c.plan.current.Seats) {
+			info.Owner = c.nameOf(c.plan.current.Seats[i].Node)
 		}
 	}
-	if c.open.Has(b) {
+	if c.kernel.open.Has(b) {
 		info.Open = append(info.Open, c.cfg.Node)
 	}
-	if c.rest.Has(b) {
+	if c.kernel.rest.Has(b) {
 		info.Rest = append(info.Rest, c.cfg.Node)
 	}
 	for _, p := range c.peers {
@@ -38,4 +42,22 @@ func (c *Core) Bucket(now time.Duration, b int) BucketInfo {
 		}
 	}
 	return info
+}
+
+// A Holding lists the buckets that a director serves, by its own account.
+type Holding struct {
+	Name string
+	Open partition.Set // buckets in which it may accept new flows
+	Rest partition.Set // buckets in which it serves established flows
+}
+
+// AppendHoldings appends this node's Holding, and then that of each heard director.
+func (c *Core) AppendHoldings(all []Holding) []Holding {
+	all = append(all, Holding{c.cfg.Node, c.kernel.open, c.kernel.rest})
+	for _, p := range c.peers {
+		if p.director() && p.known {
+			all = append(all, Holding{p.hb.Name, p.hb.Open, p.hb.Rest})
+		}
+	}
+	return all
 }

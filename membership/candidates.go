@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// Who shall have a part in the share.
+// The choice of the directors that get buckets (M4).
 
 // A candidate is a director that may get a share.
 type candidate struct {
@@ -16,12 +16,12 @@ type candidate struct {
 	cut  bool // it does not hear all
 	able bool // it can gain a bucket that the master gives to it (M5)
 
-	spare bool // it has a part only because nobody fitter can gain anything
+	spare bool // it gets buckets only because no fitter director can gain any
 	apart bool // this node and it do not hear each other
 }
 
-// A rank says how fit a director is. The best that there are get the share, so
-// that none is ever the last and yet without.
+// A rank says how fit a director is. The best rank present gets the share, so the last
+// director always serves.
 type rank uint8
 
 const (
@@ -37,7 +37,7 @@ const (
 func (c *Core) rankOf(s State, flags uint16) rank {
 	const outvoted = FlagIneligible | FlagCut
 	switch {
-	case flags&(FlagWitness|FlagGoing|FlagLeave) != 0, s != Ready && s != Draining:
+	case flags&(FlagWitness|FlagGoing|FlagLeave) != 0, !s.active():
 		return unfit
 	case c.majority() && flags&outvoted == outvoted && c.cfg.mutant&ranksOutvoted == 0:
 		return voteless
@@ -51,17 +51,17 @@ func (c *Core) rankOf(s State, flags uint16) rank {
 	return healthy
 }
 
-// unlisted is since when somebody is in no assignment: last in seniority.
+// unlisted is the seniority of a director without a seat: the lowest.
 var unlisted = Epoch{Term: 1<<32 - 1, Counter: 1<<32 - 1}
 
 // fit returns all directors that could have a share, most senior first. The
 // slice is valid until the next call.
 func (c *Core) fit() []candidate {
-	cs := c.cands[:0]
+	cs := c.leader.cands[:0]
 	if r := c.rankOf(c.state, c.flags()); r != unfit {
 		cs = append(cs, candidate{
 			Seat: c.seat(c.id, c.cfg.Incarnation, c.cfg.Weight), name: c.cfg.Node, rank: r,
-			open: !c.open.Empty(), cut: c.cut.on || c.outvoted.on, able: c.majority() || !c.cut.on,
+			open: !c.kernel.open.Empty(), cut: c.health.cut.on || c.health.outvoted.on, able: c.majority() || !c.health.cut.on,
 		})
 	}
 	for _, p := range c.peers {
@@ -87,18 +87,17 @@ func (c *Core) fit() []candidate {
 		}
 		return cmp.Compare(a.name, b.name)
 	})
-	c.cands, c.whole = cs[:0], candidate{}
+	c.leader.cands, c.leader.senior = cs[:0], candidate{}
 	if i := slices.IndexFunc(cs, func(s candidate) bool { return !s.cut }); i >= 0 {
-		c.whole = cs[i]
+		c.leader.senior = cs[i]
 	}
 	return cs
 }
 
-// candidates returns the directors that shall have a share, most senior first
-// (M1): the fittest that there are, and of the degraded those whose turn to
-// give theirs away has not come (M4). If none of the fittest can gain anything, those
-// that can are spares: they have a part when a bucket needs them, until somebody fitter
-// can take it.
+// candidates returns the directors that get a share, most senior first (M1). These are
+// the fittest, and the degraded that still wait for their turn to hand over (M4). If
+// none of the fittest can gain buckets, directors that can are added as spares. A
+// spare serves stranded buckets until a fitter director can take them.
 func (c *Core) candidates() []candidate {
 	cs := c.fit()
 	best, able := unfit, false // of those that can gain, if there are any
@@ -131,9 +130,9 @@ func (c *Core) candidates() []candidate {
 	return out
 }
 
-// remaining returns the members of the assignment that are still there, with
-// the weights that it gave them: whom planned moves do not touch. If a bucket needs
-// it, the fittest of those that can gain are there too, as spares.
+// remaining returns the candidates under a freeze: the surviving members of the
+// assignment, with their old weights. If buckets are stranded, it adds the fittest
+// directors that can gain them, as spares.
 func (c *Core) remaining() []candidate {
 	cs := c.fit()
 	best, seated, able := unfit, false, false
@@ -151,8 +150,8 @@ func (c *Core) remaining() []candidate {
 		if s.Since == unlisted && !s.spare || s.rank == voteless && !s.open {
 			continue
 		}
-		for i := range c.assign.Seats {
-			if q := &c.assign.Seats[i]; q.Node == s.Node && q.Inc == s.Inc {
+		for i := range c.plan.current.Seats {
+			if q := &c.plan.current.Seats[i]; q.Node == s.Node && q.Inc == s.Inc {
 				s.Weight = q.Weight
 			}
 		}
@@ -166,7 +165,7 @@ func (c *Core) remaining() []candidate {
 // so a freeze does not stop that.
 func (c *Core) lastResortEnds(cs []candidate) bool {
 	for _, p := range c.peers {
-		if p.emptied && c.meets(p) && c.assign.find(p.id, p.inc) != nil && !p.hb.Open.Empty() &&
+		if p.emptied && c.meets(p) && c.plan.current.find(p.id, p.inc) != nil && !p.hb.Open.Empty() &&
 			!slices.ContainsFunc(cs, func(s candidate) bool { return s.Node == p.id }) {
 			return c.cfg.mutant&freezesLastResort == 0
 		}
@@ -176,9 +175,9 @@ func (c *Core) lastResortEnds(cs []candidate) bool {
 
 func (c *Core) seat(id NodeID, inc uint64, weight uint16) Seat {
 	s := Seat{id, inc, unlisted, weight}
-	if c.assign != nil {
-		for i := range c.assign.Seats {
-			if q := &c.assign.Seats[i]; q.Node == id && q.Inc == inc {
+	if c.plan.current != nil {
+		for i := range c.plan.current.Seats {
+			if q := &c.plan.current.Seats[i]; q.Node == id && q.Inc == inc {
 				s.Since = q.Since
 			}
 		}
@@ -191,6 +190,6 @@ func (c *Core) owns(s *Seat) bool {
 	if s.Since == unlisted {
 		return false
 	}
-	owned := c.assign.Owned(s.Node, s.Inc)
+	owned := c.plan.current.Owned(s.Node, s.Inc)
 	return !owned.Empty()
 }

@@ -7,30 +7,30 @@ import (
 	"saru/partition"
 )
 
-// Times of the implementation; a Config may have others.
+// Defaults for the times in a Config.
 const (
 	DefaultLinger    = 3 * time.Second
 	DefaultLingerMax = 60 * time.Second
-	// DefaultBarrierWait is long: a planned move has time, and one whose
-	// connections come late may cost those that are not there.
+	// DefaultBarrierWait is long: a planned move is not urgent, and a timeout may lose
+	// connections.
 	DefaultBarrierWait = 8 * time.Second
 	// DefaultLeaveWithin has room for a barrier, lingering and a barrier back.
 	DefaultLeaveWithin = 20 * time.Second
 	DefaultHysteresis  = 10 * time.Second
 )
 
-// Watch returns L_w: for how long a watcher must wait until a lease that it
-// saw claimed has surely ended, by any clocks that differ by 1 % each.
+// Watch returns L_w: how long others must wait until a claimed lease has surely ended.
+// Each clock may be off by 1 %.
 func Watch(lease time.Duration) time.Duration { return (lease + lateness) * 103 / 100 }
 
-// A Config is what a Core needs to know of its node and its share.
+// A Config describes a Core's node and share.
 type Config struct {
 	Node        string // at most MaxName bytes
 	Incarnation uint64 // random, new at every start
-	Host        uint64 // the same for all that the start of one closes the kernel of; else different
+	Host        uint64 // identifies the kernel table that a start closes: machine boot and network namespace
 	Cluster     string
 	Share       uint16
-	Shape       uint64        // hash of all that decides a packet, voters apart; 0 for a witness that knows none
+	Shape       uint64        // hash of the settings that decide a packet, without the voters; may be 0 for a witness
 	Buckets     int           // a power of two, 2 to MaxBuckets
 	Lease       time.Duration // L
 	Interval    time.Duration // I, between ticks
@@ -41,11 +41,11 @@ type Config struct {
 	Voters      []NodeID // at most MaxNodes; none: quorum lan, else a majority of them
 	Frames      bool     // heartbeats come as frames to the shared MAC too
 
-	Linger      time.Duration // rest of a released bucket is kept at least so long
-	LingerMax   time.Duration // and at most so long
-	BarrierWait time.Duration // bound of waiting for a Barrier
+	Linger      time.Duration // shortest time that a released bucket stays in rest
+	LingerMax   time.Duration // longest such time
+	BarrierWait time.Duration // timeout of a Barrier
 	Hysteresis  time.Duration // for how long a degradation must last, and be gone, to count
-	LeaveWithin time.Duration // bound of giving the share away before leaving
+	LeaveWithin time.Duration // timeout of the hand-over before leaving
 
 	mutant mutant // deliberate errors, for tests
 }
@@ -79,23 +79,23 @@ const (
 	Confirm             // renew the lease if N is still armed
 	Apply               // make Open and Rest the kernel's sets; answer with Applied
 	Barrier             // wait for connections; answer with BarrierDone(N)
-	Give                // tell others of handshakes: buckets will go to them, or just went
+	Give                // announce half-open connections: buckets are about to move, or just did
 )
 
-// An Action is something to be done outside, in order. What it points to is
-// valid until the next event.
+// An Action is a step for the caller to perform. Its Message is valid until the next
+// event.
 type Action struct {
 	Kind    Kind
 	N       uint64
 	To      NodeID
 	Message Message
 	Open    partition.Set
-	Rest    partition.Set // holds Open
+	Rest    partition.Set // includes Open
 	Gained  partition.Set // of Open: the buckets that were not open before
 	Back    bool          // of a Barrier: To has caught up with this node, rather than this node with To
 }
 
-// Stats counts what a Core saw. Every way a message can be refused has one.
+// Stats has a Core's counters, among them one for each reason to refuse a message.
 type Stats struct {
 	Heartbeats      uint64 // acted on
 	Acks            uint64
@@ -113,7 +113,7 @@ type Stats struct {
 	Refused         uint64 // buckets refused to others
 	LostGrants      uint64 // buckets open here and refused by others
 	Conflicts       uint64 // buckets that two directors had open after a split healed
-	ConflictMicros  uint64 // for how long, in all
+	ConflictMicros  uint64 // total duration of the conflicts
 	Fences          uint64 // H7
 	Mutes           uint64 // H6: closed because a peer does not hear us
 	FramesLost      uint64 // closed because others hear frames and we do not
@@ -123,5 +123,5 @@ type Stats struct {
 	AssignmentsMade uint64
 	Handovers       uint64 // buckets released to a taker that was ready
 	BarrierTimeouts uint64
-	EventsLost      uint64 // more happened at once than Events keeps
+	EventsLost      uint64 // events dropped from a full queue
 }

@@ -40,8 +40,8 @@ func (r *reader) words() (int, bool) {
 	return w, r.bad || w >= 1 && w <= MaxBuckets/64
 }
 
-// A Decoder parses messages. What it returns is valid until its next call,
-// but for assignments, which are kept. The zero value is ready.
+// A Decoder parses messages. A message is valid until the next call, except for an
+// assignment, which stays valid. The zero value is ready.
 type Decoder struct {
 	hb     Heartbeat
 	ack    Ack
@@ -53,7 +53,7 @@ type Decoder struct {
 	names  map[NodeID]string
 }
 
-// Decode parses one message, which is kept by nobody else.
+// Decode parses one message into new memory.
 func Decode(b []byte) (Message, error) { return new(Decoder).Decode(b) }
 
 // Decode parses one message. For a message of a version too far from ours it
@@ -76,7 +76,7 @@ func (d *Decoder) Decode(b []byte) (Message, error) {
 		}
 		return &d.proof, nil
 	}
-	if b[1] < oldestVersion || b[1] > newestVersion {
+	if b[1] < wireVersion || b[1] > newestVersion {
 		d.fetch = Fetch{Header: h}
 		return &d.fetch, ErrVersion
 	}
@@ -144,7 +144,7 @@ func (d *Decoder) heartbeat(h Header, r *reader) (ok bool) {
 	return true
 }
 
-// name returns name as a string, which must be that of id.
+// name returns name as a string, and reports whether it hashes to id.
 func (d *Decoder) name(id NodeID, name []byte) (string, bool) {
 	if s, ok := d.names[id]; ok {
 		return s, s == string(name)

@@ -2,11 +2,25 @@ package membership
 
 import "time"
 
-// How long a condition must last before it changes what a node says of itself.
+// How long a node must be impaired, or sound again, before it announces that.
 const (
 	impairedRises = time.Second
 	impairedFalls = 10 * time.Second
 )
+
+// healthState says how fit this node is for a share.
+type healthState struct {
+	linkDown bool
+	pingAt   time.Duration // when a ping node last answered
+	reach    uint8         // ping nodes that answer
+	frameAt  time.Duration // when a frame to the shared MAC last came
+	noFrames bool          // others hear such frames, and this node does not
+	degrade  bool          // see SetDegraded
+	degraded latch         // follows degrade
+	impaired latch         // reaches fewer ping nodes than another director
+	outvoted latch         // has no quorum
+	cut      latch         // lacks two-way contact with some director
+}
 
 // A latch follows a condition that has lasted for some time.
 type latch struct {
@@ -32,11 +46,12 @@ func (c *Core) judgeSelf() {
 	if c.cfg.Witness {
 		return
 	}
-	c.degraded.update(c.now, c.degrade, c.cfg.Hysteresis, c.cfg.Hysteresis)
-	c.impaired.update(c.now, c.outreached(), c.impairedRises(), impairedFalls)
-	// Who has no quorum can open nothing, and must not keep a share from others.
-	c.outvoted.update(c.now, c.state != Joining && !c.hasQuorum() && c.cfg.mutant&keepsWithoutQuorum == 0, c.cfg.Lease/2, c.maxLw)
-	// A death looks like a cut until all have noticed it. Who is alone has nobody to agree with.
+	c.health.degraded.update(c.now, c.health.degrade, c.cfg.Hysteresis, c.cfg.Hysteresis)
+	c.health.impaired.update(c.now, c.outreached(), c.impairedRises(), impairedFalls)
+	// A director without a quorum can open nothing, and must not block others.
+	c.health.outvoted.update(c.now, c.state != Joining && !c.hasQuorum() && c.cfg.mutant&keepsWithoutQuorum == 0, c.cfg.Lease/2, c.maxLw)
+	// A death looks like a cut until all have noticed it. A lone director need not wait
+	// for anybody.
 	noticed := Watch(c.cfg.Lease)
 	for _, p := range c.peers {
 		noticed = max(noticed, Watch(p.lease))
@@ -48,18 +63,19 @@ func (c *Core) judgeSelf() {
 	if c.countHeard() == 0 {
 		heals = 0
 	}
-	c.cut.update(c.now, c.spoke != 0 && !c.hearsAll() && c.cfg.mutant&anyTaker == 0, noticed, heals)
-	if c.noFrames = c.framesLost(); c.noFrames {
-		if c.state == Ready || c.state == Draining {
+	c.health.cut.update(c.now, c.join.spokeAt != 0 && !c.hearsAll() && c.cfg.mutant&anyTaker == 0, noticed, heals)
+	if c.health.noFrames = c.framesLost(); c.health.noFrames {
+		if c.state.active() {
 			c.stats.FramesLost++
 			c.fence(whyFrames)
 		}
-		c.joinEar = c.ear()
+		c.join.began = c.listened()
 	}
 }
 
-// impairedRises returns for how long others must reach more ping nodes to count: each
-// asks them every third of a lease, so one director notices first.
+// impairedRises returns how long another director must reach more ping nodes before
+// that counts. Each pings every third of a lease, so they notice a failure at
+// different times.
 func (c *Core) impairedRises() time.Duration {
 	if c.cfg.mutant&judgesReachAtOnce != 0 {
 		return impairedRises
@@ -70,7 +86,7 @@ func (c *Core) impairedRises() time.Duration {
 // outreached reports whether another director reaches more ping nodes.
 func (c *Core) outreached() bool {
 	for _, p := range c.peers {
-		if p.director() && p.hb.State == Ready && c.mutual(p) && p.hb.Reach > c.reach {
+		if p.director() && p.hb.State == Ready && c.mutual(p) && p.hb.Reach > c.health.reach {
 			return true
 		}
 	}
@@ -80,7 +96,7 @@ func (c *Core) outreached() bool {
 // framesLost reports whether this node hears no frames to the shared MAC while
 // another hears them: then the clients' packets do not come here either.
 func (c *Core) framesLost() bool {
-	if !c.cfg.Frames || c.now-max(c.frameAt, c.streak) <= c.maxLw {
+	if !c.cfg.Frames || c.now-max(c.health.frameAt, c.clock.onTimeSince) <= c.maxLw {
 		return false
 	}
 	for _, p := range c.peers {
@@ -89,24 +105,4 @@ func (c *Core) framesLost() bool {
 		}
 	}
 	return false
-}
-
-// settleState passes the gate when it may be passed (H7, state gate).
-func (c *Core) settleState() {
-	if c.state != Joining || c.leaving || c.linkDown || c.closeAll || c.unsure || c.applying || c.holds() {
-		return
-	}
-	if c.ear()-c.joinEar <= c.maxLw || c.spoke == 0 || c.now-c.spoke <= 3*c.cfg.Interval || c.framesLost() {
-		return
-	}
-	if !c.cfg.Witness && (c.strange() || !c.gateFull && (!c.gateCold || c.served())) {
-		return
-	}
-	if c.heldOut() || !c.cfg.Witness && !c.hasQuorum() {
-		return
-	}
-	c.state, c.readyAt = Ready, c.now
-	if c.drain {
-		c.state = Draining
-	}
 }

@@ -10,20 +10,20 @@ import (
 // maxEvents bounds the events that wait for the caller.
 const maxEvents = 256
 
-// An EventKind says what an Event tells.
+// An EventKind classifies an Event.
 type EventKind uint8
 
 // The kinds of events, and which fields each has besides Kind and Epoch.
 const (
 	StateChanged  EventKind = iota // Node is Is, and was Was ("" at first), because Why
 	MasterChanged                  // Node leads; From did
-	Assigned                       // Node issued the assignment that is followed now
+	Assigned                       // Node issued the current assignment
 	Moved                          // that assignment gives Buckets of From ("": of nobody) to To, because Why
 	Opened                         // this node took Buckets
-	Closed                         // this node let go of Buckets, because Why
+	Closed                         // this node released Buckets, because Why
 	Conflicted                     // Node has Buckets open, and so has this node
 	Frozen                         // planned moves are stopped
-	Thawed                         // planned moves go on
+	Thawed                         // planned moves resume
 	BarrierLate                    // connections did not come from (or reach) Node in time
 	Overlapped                     // several directors have had Buckets open for longer than two leases; Why names them
 )
@@ -56,11 +56,11 @@ func (k EventKind) String() string {
 	return fmt.Sprintf("EventKind(%d)", uint8(k))
 }
 
-// An Event is something that happened, for people. Nodes go by their names, or
-// by their ids in hexadecimal as long as no name was heard.
+// An Event is a change worth logging. It names a node by its id in hexadecimal until
+// the name is known.
 type Event struct {
 	Kind    EventKind
-	Epoch   Epoch // that this node followed then
+	Epoch   Epoch // of this node's assignment at the time
 	Node    string
 	From    string
 	To      string
@@ -69,7 +69,7 @@ type Event struct {
 	Buckets partition.Set
 }
 
-// String tells the event in one line.
+// String describes the event in one line.
 func (e Event) String() string {
 	why := ""
 	if e.Why != "" {
@@ -129,8 +129,17 @@ func (e Event) Trouble() bool {
 	return false
 }
 
-// shown is what the events have told of this node, so that only changes make
-// one.
+// reportState is for events and status. The protocol does not depend on it.
+type reportState struct {
+	events   []Event
+	spare    []Event // swapped with events, to avoid allocations
+	shown    shown
+	overlap  overlapWatch
+	closeWhy string // why buckets are being closed
+	fenceWhy string // why this node was last fenced
+}
+
+// shown is this node's state as of the last events. Only a change makes a new event.
 type shown struct {
 	state  State
 	any    bool
@@ -138,32 +147,31 @@ type shown struct {
 	freeze uint32
 }
 
-// Events returns what happened since the last call, oldest first. At most 256
-// wait; what is more is dropped and counted. The slice is valid until the next
-// event.
+// Events returns the events since the last call, oldest first. The queue holds 256;
+// further events are dropped and counted. The slice is valid until the next input.
 func (c *Core) Events() []Event {
-	out := c.events
-	c.events, c.eventsSpare = c.eventsSpare[:0], out
+	out := c.report.events
+	c.report.events, c.report.spare = c.report.spare[:0], out
 	return out
 }
 
 func (c *Core) note(e Event) {
-	if len(c.events) >= maxEvents {
+	if len(c.report.events) >= maxEvents {
 		c.stats.EventsLost++
 		return
 	}
 	e.Epoch, _ = c.epoch()
-	c.events = append(c.events, e)
+	c.report.events = append(c.report.events, e)
 }
 
-// observe notes what has changed of this node and its peers.
+// observe makes events for the changed states of this node and its peers.
 func (c *Core) observe() {
-	if s := c.State(); s != c.shown.state || !c.shown.any {
+	if s := c.State(); s != c.report.shown.state || !c.report.shown.any {
 		was := ""
-		if c.shown.any {
-			was = c.shown.state.String()
+		if c.report.shown.any {
+			was = c.report.shown.state.String()
 		}
-		c.shown.state, c.shown.any = s, true
+		c.report.shown.state, c.report.shown.any = s, true
 		c.note(Event{Kind: StateChanged, Node: c.cfg.Node, Was: was, Is: s.String(), Why: c.why()})
 	}
 	for _, p := range c.peers {
@@ -177,9 +185,9 @@ func (c *Core) observe() {
 		c.note(Event{Kind: StateChanged, Node: c.nameOf(p.id), Was: p.shown, Is: is, Why: why})
 		p.shown, p.shownInc = is, p.inc
 	}
-	if c.freeze != c.shown.freeze {
-		was := c.shown.freeze%2 == 1
-		c.shown.freeze = c.freeze
+	if c.operator.freeze != c.report.shown.freeze {
+		was := c.report.shown.freeze%2 == 1
+		c.report.shown.freeze = c.operator.freeze
 		switch {
 		case c.Frozen() && !was:
 			c.note(Event{Kind: Frozen})
@@ -191,30 +199,29 @@ func (c *Core) observe() {
 
 // observeMaster notes a change of the master.
 func (c *Core) observeMaster() {
-	if m := c.Master(); m != c.shown.master {
-		c.note(Event{Kind: MasterChanged, Node: m, From: c.shown.master})
-		c.shown.master = m
+	if m := c.Master(); m != c.report.shown.master {
+		c.note(Event{Kind: MasterChanged, Node: m, From: c.report.shown.master})
+		c.report.shown.master = m
 	}
 }
 
-// observeShare notes what the kernel has open now, and had before.
+// observeShare makes events for the buckets that the kernel has opened or closed.
 func (c *Core) observeShare(was, is partition.Set) {
 	if gone := was.Minus(is); !gone.Empty() {
-		c.note(Event{Kind: Closed, Buckets: gone, Why: c.closeWhy})
+		c.note(Event{Kind: Closed, Buckets: gone, Why: c.report.closeWhy})
 	}
 	if taken := is.Minus(was); !taken.Empty() {
 		c.note(Event{Kind: Opened, Buckets: taken})
 	}
-	c.closeWhy = ""
+	c.report.closeWhy = ""
 }
 
-// observeMoves notes what the assignment that is followed now gives to others
-// than the one before it did.
+// observeMoves makes events for the buckets that have another owner than in before.
 func (c *Core) observeMoves(before *Assignment) {
-	now := c.assign
+	now := c.plan.current
 	c.note(Event{Kind: Assigned, Node: c.issuer(now)})
 	if before == nil && now.Epoch.Issuer != c.cfg.Incarnation {
-		return // a newcomer cannot know what was before
+		return // a newcomer does not know the previous owners
 	}
 	moves := map[[2]int]*partition.Set{}
 	var order [][2]int
@@ -257,13 +264,13 @@ func (c *Core) issuer(a *Assignment) string {
 	return "an earlier master"
 }
 
-// moveWhy says why the assignment that is followed now moves buckets that before
-// had given to from.
+// moveWhy returns the reason why the current assignment moves buckets between two
+// seats.
 func (c *Core) moveWhy(before *Assignment, from, to *Seat, moved partition.Set) string {
-	kept := c.assign.find(from.Node, from.Inc)
+	kept := c.plan.current.find(from.Node, from.Inc)
 	switch {
 	case kept == nil:
-		why := c.assign.why(from.Node)
+		why := c.plan.current.why(from.Node)
 		if why == Unknown {
 			why = c.cause(from)
 		}
@@ -276,7 +283,7 @@ func (c *Core) moveWhy(before *Assignment, from, to *Seat, moved partition.Set) 
 	if had := before.find(to.Node, to.Inc); had.Weight != to.Weight {
 		return fmt.Sprintf("the weight of %s is %d, was %d", c.nameOf(to.Node), to.Weight, had.Weight)
 	}
-	open := c.open
+	open := c.kernel.open
 	if p := c.peer(from.Node); p != nil {
 		open = p.hb.Open
 	}
@@ -350,7 +357,7 @@ func (c *Core) cause(s *Seat) Cause {
 	return Unknown
 }
 
-// gone returns who had a seat in before and has none among seats, and why.
+// gone returns the members of before that are missing from seats, with the causes.
 func (c *Core) gone(before *Assignment, seats []Seat) (gone []Gone) {
 	if before == nil {
 		return nil
@@ -364,7 +371,7 @@ func (c *Core) gone(before *Assignment, seats []Seat) (gone []Gone) {
 	return gone
 }
 
-// why returns why the assignment has no seat for a node any more, if it says.
+// why returns the cause that the assignment gives for a node's lost seat.
 func (a *Assignment) why(id NodeID) Cause {
 	for _, g := range a.Gone {
 		if g.Node == id {

@@ -95,7 +95,7 @@ func TestEventsAreBounded(t *testing.T) {
 		p.interval()
 	}
 	c := p.cores[0]
-	if n := len(c.events); n > maxEvents || c.stats.EventsLost == 0 {
+	if n := len(c.report.events); n > maxEvents || c.stats.EventsLost == 0 {
 		t.Errorf("%d events wait, %d lost", n, c.stats.EventsLost)
 	}
 }

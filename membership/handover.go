@@ -17,44 +17,53 @@ import (
 //	open += b                     ──────►  endLinger: after a while, when the taker
 //	                                       serves and has caught up: rest -= b
 
-// prepare asks for the connections of buckets that are this node's next and
-// another's still (S1).
+// handoverState tracks this node's planned moves.
+type handoverState struct {
+	taking    partition.Set             // in rest before the giver releases them
+	lingering partition.Set             // in rest after this node released them
+	lingerAt  [MaxBuckets]time.Duration // when it did
+	gaveAt    time.Duration             // of the last Give before a release
+	token     uint64                    // of the newest Barrier
+}
+
+// prepare requests the connections of buckets that are assigned to this node and still
+// open at a peer (S1).
 func (c *Core) prepare() {
-	c.taking = c.taking.Minus(c.open)
-	if c.now-c.adopted > c.cfg.Lease {
-		// Until then a move under way is finished, whatever a newer assignment
-		// says: the giver may have let go already, and nobody else is ready.
-		c.taking = c.taking.Intersect(c.mine)
-	} else if old := c.taking.Minus(c.mine); !old.Empty() {
-		for _, p := range c.peers { // unless its next owner is
+	c.handover.taking = c.handover.taking.Minus(c.kernel.open)
+	if c.now-c.plan.adopted > c.cfg.Lease {
+		// For one lease a move continues despite a newer assignment (S3). The giver may
+		// have released the bucket, and no other node is ready.
+		c.handover.taking = c.handover.taking.Intersect(c.plan.mine)
+	} else if old := c.handover.taking.Minus(c.plan.mine); !old.Empty() {
+		for _, p := range c.peers { // stop if the next owner is ready
 			if p.director() && !c.lostUs(p) {
-				c.taking = c.taking.Minus(old.Intersect(p.hb.Rest).Intersect(c.assign.Owned(p.id, p.inc)))
+				c.handover.taking = c.handover.taking.Minus(old.Intersect(p.hb.Rest).Intersect(c.plan.current.Owned(p.id, p.inc)))
 			}
 		}
 	}
-	stops := c.state != Ready && c.state != Draining || c.closeAll || c.unsure
+	stops := !c.state.active() || c.kernel.closeAll || c.kernel.unknown
 	if stops {
-		c.taking = partition.Set{}
+		c.handover.taking = partition.Set{}
 	}
-	if stops || c.leaving { // who leaves begins no move
+	if stops || c.operator.leaving { // a leaving node begins no move
 		for _, p := range c.peers {
 			p.in = barrier{}
 		}
 		return
 	}
-	for _, p := range c.peers { // a bucket may have come to another meanwhile
-		if !c.taking.Empty() && c.present(p) {
-			c.taking = c.taking.Minus(p.hb.Open.Minus(p.gave))
+	for _, p := range c.peers { // a bucket may have a new holder by now
+		if !c.handover.taking.Empty() && c.present(p) {
+			c.handover.taking = c.handover.taking.Minus(p.hb.Open.Minus(p.gave))
 		}
 	}
-	missing := c.mine.Minus(c.open).Minus(c.taking)
+	missing := c.plan.mine.Minus(c.kernel.open).Minus(c.handover.taking)
 	for _, p := range c.peers {
 		if p.in.token != 0 && (!p.heard || c.now-p.in.at >= c.cfg.BarrierWait) {
 			if p.heard {
 				c.lateBarrier(p)
 			}
 			c.caughtUp(p)
-			missing = c.mine.Minus(c.open).Minus(c.taking)
+			missing = c.plan.mine.Minus(c.kernel.open).Minus(c.handover.taking)
 		}
 		if !p.heard {
 			continue
@@ -65,7 +74,7 @@ func (c *Core) prepare() {
 				continue
 			}
 			if c.cfg.mutant&noBarrier != 0 {
-				c.taking, missing = c.taking.Union(need), missing.Minus(need)
+				c.handover.taking, missing = c.handover.taking.Union(need), missing.Minus(need)
 				continue
 			}
 			c.wait(p, &p.in, need, false)
@@ -79,23 +88,23 @@ func (c *Core) prepare() {
 // giveEvery is shorter than the second after which a client repeats a SYN.
 const giveEvery = 500 * time.Millisecond
 
-// give has handshakes told in buckets that will be another's, as long as that one
-// may be waiting for connections.
+// give has half-open connections announced while the taker of a bucket may be waiting
+// for them.
 func (c *Core) give() {
-	if c.open.Empty() || c.mine.Contains(c.open) || c.now-c.adopted >= c.cfg.BarrierWait {
+	if c.kernel.open.Empty() || c.plan.mine.Contains(c.kernel.open) || c.now-c.plan.adopted >= c.cfg.BarrierWait {
 		return
 	}
-	if c.gave < c.adopted || c.now-c.gave >= giveEvery {
-		c.gave = c.now
+	if c.handover.gaveAt < c.plan.adopted || c.now-c.handover.gaveAt >= giveEvery {
+		c.handover.gaveAt = c.now
 		c.do(Action{Kind: Give})
 	}
 }
 
 // wait starts waiting for a barrier with p on behalf of set.
 func (c *Core) wait(p *peer, b *barrier, set partition.Set, back bool) {
-	c.token++
-	*b = barrier{c.token, c.now, set}
-	c.do(Action{Kind: Barrier, N: c.token, To: p.id, Back: back})
+	c.handover.token++
+	*b = barrier{c.handover.token, c.now, set}
+	c.do(Action{Kind: Barrier, N: c.handover.token, To: p.id, Back: back})
 }
 
 func (c *Core) lateBarrier(p *peer) {
@@ -103,74 +112,73 @@ func (c *Core) lateBarrier(p *peer) {
 	c.note(Event{Kind: BarrierLate, Node: p.hb.Name})
 }
 
-// caughtUp takes into rest what was waited for. What the barrier did not
-// bring in time comes late: the backstop meets it with silence meanwhile.
+// caughtUp ends the barrier with p, and adds its buckets to rest. After a timeout some
+// connections are still missing; the backstop drops their packets without a reset.
 func (c *Core) caughtUp(p *peer) {
-	c.taking = c.taking.Union(p.in.set.Intersect(c.mine).Minus(c.open))
+	c.handover.taking = c.handover.taking.Union(p.in.set.Intersect(c.plan.mine).Minus(c.kernel.open))
 	p.gave = p.gave.Union(p.in.set.Intersect(p.hb.Open))
 	p.in = barrier{}
 }
 
-// caughtBack ends the lingering of what p has taken over.
+// caughtBack ends the lingering on the buckets that p has taken over.
 func (c *Core) caughtBack(p *peer) {
 	if p.heard {
-		c.lingering = c.lingering.Minus(p.back.set.Intersect(p.hb.Open))
+		c.handover.lingering = c.handover.lingering.Minus(p.back.set.Intersect(p.hb.Open))
 	}
 	p.back = barrier{}
 }
 
-// ready returns the buckets whose flows this node serves and whose connections it has. Of
-// others it serves only the flows that it had when it gave them up: their holder would let
-// go of connections that are not here.
+// ready returns the buckets in rest for which this node has all connections. It omits
+// lingering buckets, whose newer connections are unknown here (S2).
 func (c *Core) ready() partition.Set {
 	if c.cfg.mutant&lingeringIsReady != 0 {
-		return c.rest
+		return c.kernel.rest
 	}
-	return c.rest.Intersect(c.open.Union(c.taking))
+	return c.kernel.rest.Intersect(c.kernel.open.Union(c.handover.taking))
 }
 
-// releases returns the open buckets that their next owner is ready for (S2).
-// With no taker, what is open stays.
+// releases returns the open buckets that their next owner is ready for (S2). A bucket
+// without a taker stays open.
 func (c *Core) releases() (s partition.Set) {
-	if c.assign == nil || c.mine.Contains(c.open) {
+	if c.plan.current == nil || c.plan.mine.Contains(c.kernel.open) {
 		return s
 	}
-	surplus := c.open.Minus(c.mine)
+	surplus := c.kernel.open.Minus(c.plan.mine)
 	if c.cfg.mutant&noTaker != 0 {
 		return surplus
 	}
 	for _, p := range c.peers {
-		if !p.director() || c.deaf(p) || p.hb.State != Ready && p.hb.State != Draining {
+		if !p.director() || c.deaf(p) || !p.hb.State.active() {
 			continue
 		}
 		ready := surplus.Intersect(p.hb.Rest)
 		if ready.Empty() {
 			continue
 		}
-		// What was opened since p was ready has connections that p does not know of.
+		// A bucket opened after p became ready has connections that p lacks.
 		if heard := c.echo(&p.hb); heard != nil {
-			s = s.Union(ready.Intersect(heard.open).Intersect(c.assign.Owned(p.id, p.inc)))
+			s = s.Union(ready.Intersect(heard.open).Intersect(c.plan.current.Owned(p.id, p.inc)))
 		}
 	}
 	return s
 }
 
-// endLinger lets go of rest (S5): some time after the release, when the
-// bucket's taker serves it and has caught up; at last in any case.
+// endLinger removes released buckets from rest (S5). That happens after Config.Linger
+// if the taker serves and has caught up, and after LingerMax in any case.
 func (c *Core) endLinger() {
-	open := c.open
-	if c.applying {
-		open = c.asked // what is being released counts as open until then
+	open := c.kernel.open
+	if c.kernel.applying {
+		open = c.kernel.asked // kernel.open has a released bucket until the read-back
 	}
-	c.lingering = c.lingering.Minus(open)
-	if c.lingering.Empty() {
+	c.handover.lingering = c.handover.lingering.Minus(open)
+	if c.handover.lingering.Empty() {
 		return
 	}
 	var due partition.Set
-	for b := range c.lingering.All() {
-		switch age := c.now - c.lingerAt[b]; {
+	for b := range c.handover.lingering.All() {
+		switch age := c.now - c.handover.lingerAt[b]; {
 		case age >= c.cfg.LingerMax:
-			c.lingering.Remove(b)
+			c.handover.lingering.Remove(b)
 		case age >= c.cfg.Linger:
 			due.Add(b)
 		}
@@ -185,29 +193,29 @@ func (c *Core) endLinger() {
 		if !p.director() || p.back.token != 0 {
 			continue
 		}
-		if served := due.Intersect(p.hb.Open).Intersect(c.lingering); !served.Empty() {
+		if served := due.Intersect(p.hb.Open).Intersect(c.handover.lingering); !served.Empty() {
 			c.wait(p, &p.back, served, true)
 		}
 	}
 }
 
-// depart ends a leave: once nothing is left, nobody can take it, or it lasts
-// too long, everything is closed.
+// depart ends a leave by closing everything. It does so once all buckets are handed
+// over, no taker exists, or Config.LeaveWithin has passed.
 func (c *Core) depart() {
-	if !c.leaving || c.closeAll {
+	if !c.operator.leaving || c.kernel.closeAll {
 		return
 	}
-	idle := c.open.Empty() && c.lingering.Empty() && c.taking.Empty() && !c.applying
-	if idle || !c.hasTaker() || c.now-c.leaveAt > c.cfg.LeaveWithin {
-		c.taking, c.lingering = partition.Set{}, partition.Set{}
-		c.closeAll, c.closeWhy = true, whyLeaving
+	idle := c.kernel.open.Empty() && c.handover.lingering.Empty() && c.handover.taking.Empty() && !c.kernel.applying
+	if idle || !c.hasTaker() || c.now-c.operator.leaveAt > c.cfg.LeaveWithin {
+		c.handover.taking, c.handover.lingering = partition.Set{}, partition.Set{}
+		c.kernel.closeAll, c.report.closeWhy = true, whyLeaving
 	}
 }
 
-// hasTaker reports whether a director is there that could take the share.
+// hasTaker reports whether some director could take the share.
 func (c *Core) hasTaker() bool {
 	for _, p := range c.peers {
-		if p.director() && !c.lostUs(p) && !p.has(FlagGoing) && (p.hb.State == Ready || p.hb.State == Draining) {
+		if p.director() && !c.lostUs(p) && !p.has(FlagGoing) && p.hb.State.active() {
 			return true
 		}
 	}

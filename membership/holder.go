@@ -6,16 +6,53 @@ import (
 	"saru/partition"
 )
 
-// setHeld sets what the kernel may have open, and what it has in rest.
-func (c *Core) setHeld(open, rest partition.Set) {
-	if c.open.Empty() && c.rest.Empty() {
-		c.heldSince = c.now
-	}
-	c.open, c.rest = open, rest
+// kernelState is the holder's view of the kernel's table, and its pending changes.
+type kernelState struct {
+	open      partition.Set // buckets that may be open
+	readBack  partition.Set // buckets that were open at the last read-back
+	rest      partition.Set // the set rest at the last read-back
+	unknown   bool          // the last read-back failed
+	applying  bool          // an Apply is under way
+	asked     partition.Set // its Open
+	askedRest partition.Set // its Rest
+	toClose   partition.Set // to be closed, whatever the assignment says
+	closeAll  bool
 }
 
-// holds reports whether a lease is of use.
-func (c *Core) holds() bool { return !c.open.Empty() || !c.rest.Empty() }
+// leaseState has the sent heartbeats, and the one that the lease rests on.
+type leaseState struct {
+	n          uint64 // the newest heartbeat
+	sent       [ringSize]sentHB
+	minConfirm uint64        // older heartbeats cannot renew the lease (H4)
+	confirmed  uint64        // the heartbeat that last renewed it
+	confirmAt  time.Duration // when that heartbeat was sent
+	heldSince  time.Duration // when this node last held nothing
+}
+
+// claimState decides when a bucket may be claimed and opened.
+type claimState struct {
+	omitted    [MaxBuckets]uint64        // the newest heartbeat that did not claim it (H3)
+	releasedAt [MaxBuckets]time.Duration // when a peer may last have released it (S4)
+	settled    [MaxBuckets]uint64        // the value of omitted when a grant set releasedAt
+	yielding   partition.Set             // not claimed until the next tick (H5)
+	yielded    partition.Set             // claimed again since; a refusal causes no retry
+	retryAt    time.Duration             // when refused claims are repeated early, or 0
+}
+
+// setHeld records the buckets that the kernel may have open, and those in rest.
+func (c *Core) setHeld(open, rest partition.Set) {
+	if c.kernel.open.Empty() && c.kernel.rest.Empty() {
+		c.lease.heldSince = c.now
+	}
+	c.kernel.open, c.kernel.rest = open, rest
+}
+
+// holds reports whether this node has buckets, and so needs a lease.
+func (c *Core) holds() bool { return !c.kernel.open.Empty() || !c.kernel.rest.Empty() }
+
+// knownClosed reports whether the kernel's table was read back empty, and no Apply is
+// under way.
+func (c *Core) knownClosed() bool { return !c.holds() && !c.kernel.applying && !c.kernel.unknown }
 
 // Why buckets were closed.
 const (
@@ -36,75 +73,59 @@ const (
 	whyLeaving  = "leaving"
 )
 
-// fence closes everything and joins again (H7).
-func (c *Core) fence(why string) {
-	c.stats.Fences++
-	c.fenced()
-	c.fenceWhy, c.closeWhy = why, why
-	c.joinEar = c.ear()
-	c.minConfirm = c.n + 1
-	c.taking, c.lingering = partition.Set{}, partition.Set{}
-	if !c.holds() && !c.applying && !c.unsure {
-		c.state = Joining
-		c.stepAside()
-		return
-	}
-	c.state = Fenced
-	c.closeAll = true
-}
-
-// guard closes what must not stay open (H4, H6, H7).
+// guard closes the buckets whose lease was not renewed in time (H4, H6, H7).
 func (c *Core) guard() {
 	if !c.holds() {
 		return
 	}
-	held := c.now - max(c.confirmAt, c.heldSince)
+	held := c.now - max(c.lease.confirmAt, c.lease.heldSince)
 	lease := c.cfg.Lease
-	if c.confirmed != 0 && held > lease-lease/100-lateness && c.state != Fenced {
+	if c.lease.confirmed != 0 && held > lease-lease/100-lateness && c.state != Fenced {
 		c.fence(whyLapsed)
 		return
 	}
 	if held <= c.holdFor() {
 		if c.state != Fenced {
-			c.later(max(c.confirmAt, c.heldSince) + c.holdFor() + time.Microsecond)
+			c.later(max(c.lease.confirmAt, c.lease.heldSince) + c.holdFor() + time.Microsecond)
 		}
 		return
 	}
-	c.taking, c.lingering = partition.Set{}, partition.Set{}
-	if c.giveUp(c.open, whyUnheard) && !c.majority() {
+	c.handover.taking, c.handover.lingering = partition.Set{}, partition.Set{}
+	if c.giveUp(c.kernel.open, whyUnheard) && !c.majority() {
 		for _, p := range c.peers {
-			if p.director() && c.deaf(p) && !c.confirmedSender(p) {
+			if p.director() && c.deaf(p) && !c.othersHearUs(p) {
 				c.stats.Mutes++
-				c.closeWhy = whyMute
+				c.report.closeWhy = whyMute
 				break
 			}
 		}
 	}
 }
 
-// giveUp closes s, and lets nothing be confirmed that was armed before (H4).
+// giveUp requests that s be closed. Heartbeats armed before that can no longer renew
+// the lease (H4). It reports whether the request is new.
 func (c *Core) giveUp(s partition.Set, why string) bool {
-	c.lingering = c.lingering.Minus(s)
-	c.taking = c.taking.Minus(s)
-	if c.closeReq.Contains(s) {
+	c.handover.lingering = c.handover.lingering.Minus(s)
+	c.handover.taking = c.handover.taking.Minus(s)
+	if c.kernel.toClose.Contains(s) {
 		return false
 	}
-	c.closeReq = c.closeReq.Union(s)
-	c.closeWhy = why
-	c.minConfirm = c.n + 1
+	c.kernel.toClose = c.kernel.toClose.Union(s)
+	c.report.closeWhy = why
+	c.lease.minConfirm = c.lease.n + 1
 	return true
 }
 
-// lapsed reports whether nothing that may be open can still be accepted: the
-// lease has surely ended, and cannot be renewed before all is known closed.
+// lapsed reports whether the kernel surely accepts nothing. The lease has ended, and
+// cannot be renewed until the table is known to be closed.
 func (c *Core) lapsed() bool {
-	return c.closeAll && c.now-max(c.confirmAt, c.heldSince) > Watch(c.cfg.Lease)
+	return c.kernel.closeAll && c.now-max(c.lease.confirmAt, c.lease.heldSince) > Watch(c.cfg.Lease)
 }
 
 // recent yields the sent heartbeats that can still be confirmed, newest first.
 func (c *Core) recent(yield func(*sentHB) bool) {
-	for n := c.n; n > 0 && n+ringSize > c.n; n-- {
-		s := &c.sent[n%ringSize]
+	for n := c.lease.n; n > 0 && n+ringSize > c.lease.n; n-- {
+		s := &c.lease.sent[n%ringSize]
 		if s.n != n || c.now-s.at >= c.cfg.Arm {
 			return
 		}
@@ -114,20 +135,20 @@ func (c *Core) recent(yield func(*sentHB) bool) {
 	}
 }
 
-// ripe reports whether the answers to s may be judged now. An answer came after
-// s was sent; that nobody need answer must be known as of then, too: not from
-// what was heard before a stall that came between deciding on s and sending it.
-func (c *Core) ripe(s *sentHB) bool {
-	if c.drained || len(s.acks) > 0 {
+// decidable reports whether the answers to s may be judged now. Without any answer the
+// sockets must have been drained since s was sent. This node may have stalled just
+// before sending, and missed a peer whose answer it needs.
+func (c *Core) decidable(s *sentHB) bool {
+	if c.clock.drained || len(s.acks) > 0 {
 		return true
 	}
 	c.later(c.now)
 	return false
 }
 
-// evaluate closes what a voter refused (H4).
-func (c *Core) evaluate() {
-	if c.open.Empty() {
+// closeRefused closes the buckets that a voter refused (H4).
+func (c *Core) closeRefused() {
+	if c.kernel.open.Empty() {
 		return
 	}
 	for s := range c.recent {
@@ -135,10 +156,10 @@ func (c *Core) evaluate() {
 			continue
 		}
 		v := c.granted(s)
-		lost := v.refused.Intersect(s.open).Intersect(c.open).Minus(c.closeReq)
+		lost := v.refused.Intersect(s.open).Intersect(c.kernel.open).Minus(c.kernel.toClose)
 		for b := range lost.All() {
-			if c.cleared[b] > s.n {
-				lost.Remove(b) // given up for it, and granted again since
+			if c.claims.omitted[b] > s.n {
+				lost.Remove(b) // already given up, and granted again since
 			}
 		}
 		if !lost.Empty() {
@@ -148,32 +169,31 @@ func (c *Core) evaluate() {
 	}
 }
 
-// gains returns the buckets that may be opened now: granted by all for a
-// heartbeat no older than the one that the lease hangs on, and never given up
-// in a heartbeat since (VOID).
+// gains returns the buckets that may be opened now. The quorum has granted them for
+// the lease's heartbeat or a newer one, and no later heartbeat left them out (H3).
 func (c *Core) gains() partition.Set {
 	var all partition.Set
-	if c.closeAll || c.unsure {
+	if c.kernel.closeAll || c.kernel.unknown {
 		return all
 	}
 	for s := range c.recent {
-		if s.n < c.confirmed || s.n < c.minConfirm {
+		if s.n < c.lease.confirmed || s.n < c.lease.minConfirm {
 			break
 		}
-		if s.want.Empty() || !c.ripe(s) {
+		if s.want.Empty() || !c.decidable(s) {
 			continue
 		}
 		v := c.granted(s)
 		for b := range v.gain.Minus(all).All() {
-			void := c.cleared[b] > s.n && c.cfg.mutant&noVoid == 0
-			if void || c.open.Has(b) || !c.mine.Has(b) && !c.taking.Has(b) {
+			void := c.claims.omitted[b] > s.n && c.cfg.mutant&noVoid == 0
+			if void || c.kernel.open.Has(b) || !c.plan.mine.Has(b) && !c.handover.taking.Has(b) {
 				continue
 			}
-			if c.majority() && c.settled[b] != c.cleared[b] && c.cfg.mutant&settlesOnlyHeard == 0 {
-				// Somebody whom this node does not hear may have released it just now (S4).
-				c.settled[b], c.releasedAt[b] = c.cleared[b], c.now
+			if c.majority() && c.claims.settled[b] != c.claims.omitted[b] && c.cfg.mutant&settlesOnlyHeard == 0 {
+				// A director that this node does not hear may have just released it (S4).
+				c.claims.settled[b], c.claims.releasedAt[b] = c.claims.omitted[b], c.now
 			}
-			if at := c.releasedAt[b] + c.cfg.Settle; c.now < at && c.cfg.mutant&noSettle == 0 {
+			if at := c.claims.releasedAt[b] + c.cfg.Settle; c.now < at && c.cfg.mutant&noSettle == 0 {
 				c.later(at)
 				continue
 			}
@@ -183,84 +203,84 @@ func (c *Core) gains() partition.Set {
 	return all
 }
 
-// steer asks for the sets that assignment, grants, guards and hand-over lead
-// to. One request is under way at a time; until it is read back, all that was
-// or will be open counts as open (H4).
+// steer requests the kernel's sets that follow from assignment, grants, guards and
+// hand-over. One request runs at a time. Until its read-back, the old and the new
+// buckets all count as open (H4).
 func (c *Core) steer() {
-	if c.applying {
+	if c.kernel.applying {
 		return
 	}
 	var release partition.Set
-	if !c.closeAll { // else nothing lingers
-		release = c.releases().Intersect(c.open).Minus(c.closeReq)
+	if !c.kernel.closeAll { // else nothing lingers
+		release = c.releases().Intersect(c.kernel.open).Minus(c.kernel.toClose)
 	}
 	gained := c.gains()
-	open := c.open.Minus(release).Minus(c.closeReq).Union(gained)
+	open := c.kernel.open.Minus(release).Minus(c.kernel.toClose).Union(gained)
 	for b := range release.All() {
-		c.lingerAt[b] = c.now
+		c.handover.lingerAt[b] = c.now
 		c.stats.Handovers++
-		c.closeWhy = whyTaken
+		c.report.closeWhy = whyTaken
 	}
 	if c.cfg.mutant&noLinger == 0 {
-		c.lingering = c.lingering.Union(release)
+		c.handover.lingering = c.handover.lingering.Union(release)
 	}
-	rest := open.Union(c.lingering).Union(c.taking)
-	if c.closeAll {
+	rest := open.Union(c.handover.lingering).Union(c.handover.taking)
+	if c.kernel.closeAll {
 		open, rest = partition.Set{}, partition.Set{}
 	}
-	if open == c.sure && rest == c.rest && !c.unsure {
-		c.closeReq = c.closeReq.Intersect(c.open)
+	if open == c.kernel.readBack && rest == c.kernel.rest && !c.kernel.unknown {
+		c.kernel.toClose = c.kernel.toClose.Intersect(c.kernel.open)
 		c.closed()
 		return
 	}
-	c.applying, c.asked, c.askedRest = true, open, rest
+	c.kernel.applying, c.kernel.asked, c.kernel.askedRest = true, open, rest
 	c.do(Action{Kind: Apply, Open: open, Rest: rest, Gained: gained})
 	if c.cfg.mutant&releaseBeforeCommit != 0 {
-		c.setHeld(open, c.rest)
+		c.setHeld(open, c.kernel.rest)
 		return
 	}
-	c.setHeld(c.open.Union(open), c.rest)
+	c.setHeld(c.kernel.open.Union(open), c.kernel.rest)
 }
 
-// confirm renews the lease for the newest heartbeat that covers all that may
-// be open (H3).
+// confirm renews the lease for the newest heartbeat whose grants cover all buckets
+// that may be open (H3).
 func (c *Core) confirm() {
-	if !c.holds() || c.unsure || c.closeAll {
+	if !c.holds() || c.kernel.unknown || c.kernel.closeAll {
 		return
 	}
 	for s := range c.recent {
-		if s.n <= c.confirmed || s.n < c.minConfirm {
+		if s.n <= c.lease.confirmed || s.n < c.lease.minConfirm {
 			return
 		}
-		if !c.ripe(s) {
+		if !c.decidable(s) {
 			continue
 		}
 		v := c.granted(s)
-		if !v.heard || !v.keep.Union(v.gain).Contains(c.open) {
+		if !v.heard || !v.keep.Union(v.gain).Contains(c.kernel.open) {
 			continue
 		}
-		c.confirmed, c.confirmAt = s.n, s.at
+		c.lease.confirmed, c.lease.confirmAt = s.n, s.at
 		c.stats.Confirms++
 		c.do(Action{Kind: Confirm, N: s.n})
 		return
 	}
 }
 
-// wants returns the buckets to claim besides the open ones. Those that a heard
-// peer has open, or that are promised to somebody, are asked for when they are
-// free: a claim that comes first could otherwise take them from their holder.
+// wants returns the buckets to claim besides the open ones. It omits buckets that a
+// peer has open or was promised: an early claim could take them from their holder.
 func (c *Core) wants() partition.Set {
-	if c.state != Ready && c.state != Draining || c.closeAll || c.unsure {
+	if !c.state.active() || c.kernel.closeAll || c.kernel.unknown {
 		return partition.Set{}
 	}
-	want := c.mine.Union(c.taking).Union(c.doubted).Minus(c.open).Minus(c.closeReq).Minus(c.yielding)
-	if want.Empty() || !c.hasQuorum() || c.cut.on && !c.majority() {
-		return partition.Set{} // who cannot have it must not keep it from others
+	want := c.plan.mine.Union(c.handover.taking).Union(c.leader.doubted)
+	want = want.Minus(c.kernel.open).Minus(c.kernel.toClose).Minus(c.claims.yielding)
+	if want.Empty() || !c.hasQuorum() || c.health.cut.on && !c.majority() {
+		return partition.Set{} // a hopeless claim would only block others
 	}
 	for _, p := range c.peers {
 		if c.present(p) && (p.hb.State == Ready || c.cfg.mutant&ineligibleIsFree == 0) {
 			want = want.Minus(p.hb.Open)
-			// Nor what another is about to take with its connections.
+			// Leave the peer the buckets whose connections it has fetched.
 			if soon := p.hb.Want.Intersect(p.hb.Rest); !soon.Empty() {
 				if p.id > c.id {
 					soon = soon.Minus(c.ready())
@@ -277,12 +297,12 @@ func (c *Core) wants() partition.Set {
 	return want
 }
 
-// yield takes claims back until the next tick, by chance, that some voters grant and
-// others refuse: else two of whom each has some votes wait for each other for ever.
+// yield withdraws claims with split votes until the next tick, at random (H5).
+// Otherwise two directors with some votes each would block each other for ever.
 func (c *Core) yield() {
-	c.yielding = partition.Set{}
-	s := &c.sent[c.n%ringSize]
-	if !c.majority() || !s.refused || c.cfg.mutant&neverYields != 0 || c.cfg.Incarnation>>(c.n%64)&1 == 0 {
+	c.claims.yielding = partition.Set{}
+	s := &c.lease.sent[c.lease.n%ringSize]
+	if !c.majority() || !s.refused || c.cfg.mutant&neverYields != 0 || c.cfg.Incarnation>>(c.lease.n%64)&1 == 0 {
 		return
 	}
 	var granted, refused partition.Set
@@ -290,20 +310,21 @@ func (c *Core) yield() {
 		granted, refused = granted.Union(s.acks[i].granted), refused.Union(s.acks[i].refused)
 	}
 	for b := range s.want.Intersect(granted).Intersect(refused).All() {
-		if s.n-c.cleared[b] > maxExtra {
-			c.yielding.Add(b)
+		if s.n-c.claims.omitted[b] > maxExtra {
+			c.claims.yielding.Add(b)
 		}
 	}
-	c.yielded = c.yielded.Union(c.yielding)
+	c.claims.yielded = c.claims.yielded.Union(c.claims.yielding)
 }
 
-// compose writes what the next heartbeat says into hb.
+// compose fills hb with the next heartbeat.
 func (c *Core) compose(hb *Heartbeat) {
 	heard := hb.Heard[:0]
 	*hb = Heartbeat{
-		Header: c.head(), N: c.n + 1, Lease: c.cfg.Lease, Shape: c.cfg.Shape, Host: c.cfg.Host, State: c.state, Flags: c.flags(),
-		Since: Epoch{Term: c.since.Term, Counter: c.since.Counter}, Weight: c.cfg.Weight, Reach: c.reach, Freeze: c.freeze,
-		Words: c.words, Open: c.open, Want: c.wants(), Rest: c.ready(), Name: c.cfg.Node, Voters: c.cfg.Voters,
+		Header: c.head(), N: c.lease.n + 1, Lease: c.cfg.Lease, Shape: c.cfg.Shape, Host: c.cfg.Host, State: c.state, Flags: c.flags(),
+		Since:  Epoch{Term: c.plan.since.Term, Counter: c.plan.since.Counter},
+		Weight: c.cfg.Weight, Reach: c.health.reach, Freeze: c.operator.freeze,
+		Words: c.words, Open: c.kernel.open, Want: c.wants(), Rest: c.ready(), Name: c.cfg.Node, Voters: c.cfg.Voters,
 	}
 	hb.Epoch, hb.Hash = c.epoch()
 	for _, p := range c.peers {
@@ -311,23 +332,24 @@ func (c *Core) compose(hb *Heartbeat) {
 			hb.Longer = max(hb.Longer, uint8(min(255, (p.lease+leaseUnit-1)/leaseUnit)))
 		}
 	}
-	if c.assign != nil {
-		hb.Seats = uint8(len(c.assign.Seats))
+	if c.plan.current != nil {
+		hb.Seats = uint8(len(c.plan.current.Seats))
 	}
 	if c.lapsed() {
 		hb.Open = partition.Set{}
 	}
 	switch {
-	case c.unsure:
-		hb.Rest = partition.Set{} // a promise to serve, so only what is sure
-	case c.applying:
-		hb.Rest = hb.Rest.Intersect(c.askedRest)
+	case c.kernel.unknown:
+		hb.Rest = partition.Set{} // rest is a promise to serve, and needs a read-back
+	case c.kernel.applying:
+		hb.Rest = hb.Rest.Intersect(c.kernel.askedRest)
 	}
 	if hb.Flags&FlagLeave != 0 {
 		hb.State = Left
 	}
 	for _, p := range c.peers {
-		// Who has left is listed for as long as others must wait for whom it heard (H6).
+		// A peer that left stays listed while others must wait for the nodes on its list
+		// (H6).
 		if (p.heard || !c.majority() && c.parting(p)) && c.proven(p) && len(heard) < MaxNodes-1 {
 			heard = append(heard, Echo{p.id, p.inc, p.hb.N})
 		}
@@ -343,20 +365,20 @@ func (c *Core) flags() uint16 {
 			f |= flag
 		}
 	}
-	set(c.leaving, FlagGoing)
-	set(c.leaving && c.closeAll && !c.holds() && !c.applying && !c.unsure, FlagLeave)
+	set(c.operator.leaving, FlagGoing)
+	set(c.operator.leaving && c.kernel.closeAll && c.knownClosed(), FlagLeave)
 	set(c.cfg.Witness, FlagWitness)
-	set(c.aside > 0, FlagAside)
-	set(c.degraded.on, FlagDegraded)
-	set(c.impaired.on || c.outvoted.on, FlagIneligible)
-	set(c.cut.on || c.outvoted.on, FlagCut)
-	set(c.cfg.Frames && c.now-c.frameAt <= 3*c.cfg.Interval && c.frameAt > c.started, FlagFrames)
+	set(c.probation.aside > 0, FlagAside)
+	set(c.health.degraded.on, FlagDegraded)
+	set(c.health.impaired.on || c.health.outvoted.on, FlagIneligible)
+	set(c.health.cut.on || c.health.outvoted.on, FlagCut)
+	set(c.cfg.Frames && c.now-c.health.frameAt <= 3*c.cfg.Interval && c.health.frameAt > c.started, FlagFrames)
 	return f
 }
 
 // changed reports whether the next heartbeat would say something new.
 func (c *Core) changed() bool {
-	a, b := &c.draft, &c.last
+	a, b := &c.out.draft, &c.out.last
 	if b.N == 0 {
 		return true
 	}
@@ -376,13 +398,13 @@ func (c *Core) changed() bool {
 
 // heartbeat arms and sends the next heartbeat (H2), and votes for its claims.
 func (c *Core) heartbeat() {
-	hb := &c.hbs[(c.n+1)%scratch]
+	hb := &c.out.heartbeats[(c.lease.n+1)%scratch]
 	c.compose(hb)
-	c.n, c.retryAt = hb.N, 0
+	c.lease.n, c.claims.retryAt = hb.N, 0
 	own := hb.Open
-	if c.closeAll {
-		// What is being closed may be others' by now: no new promise to this
-		// node, so that their claims are not refused for it.
+	if c.kernel.closeAll {
+		// Others may own the closing buckets by now. A new promise to this node would
+		// block their claims.
 		c.free(c.id, c.cfg.Incarnation, c.cfg.Host, hb.Claims())
 	} else if !c.cfg.Witness {
 		own = c.promise(hb, hb.Claims())
@@ -392,27 +414,30 @@ func (c *Core) heartbeat() {
 		c.giveUp(lost, whyPromised)
 	}
 	hb.Want = hb.Want.Intersect(own)
-	c.yielded = c.yielded.Intersect(hb.Want.Union(c.yielding))
+	c.claims.yielded = c.claims.yielded.Intersect(hb.Want.Union(c.claims.yielding))
 	if c.silent() && !c.majority() {
 		hb.Want = partition.Set{}
 	}
 	for b := range c.cfg.Buckets {
 		if !hb.Open.Has(b) && !hb.Want.Has(b) {
-			c.cleared[b] = hb.N
+			c.claims.omitted[b] = hb.N
 		}
 	}
-	s := &c.sent[hb.N%ringSize]
-	*s = sentHB{n: hb.N, at: c.now, ear: c.ear(), own: !c.silent() && !c.closeAll, open: hb.Open, want: hb.Want, acks: s.acks[:0]}
-	heard := append(c.last.Heard[:0], hb.Heard...)
-	c.last = *hb
-	c.last.Heard = heard
+	s := &c.lease.sent[hb.N%ringSize]
+	*s = sentHB{
+		n: hb.N, at: c.now, listened: c.listened(), own: !c.silent() && !c.kernel.closeAll,
+		open: hb.Open, want: hb.Want, acks: s.acks[:0],
+	}
+	heard := append(c.out.last.Heard[:0], hb.Heard...)
+	c.out.last = *hb
+	c.out.last.Heard = heard
 	if hb.Flags&FlagLeave != 0 {
-		c.farewells++
+		c.operator.farewells++
 	}
 	if !c.speaks() {
 		return
 	}
-	c.hush()
+	c.countAside()
 	c.do(Action{Kind: Arm, N: hb.N})
 	c.send(0, hb)
 	if v := c.granted(s); v.heard && (c.holds() || !s.want.Empty()) {
@@ -420,41 +445,41 @@ func (c *Core) heartbeat() {
 	}
 }
 
-// speaks reports whether heartbeats are sent. A newcomer says nothing while it
-// has no vote yet, or has not proved that it can answer in time, and somebody
-// serves: a node that hears it would have to wait for its vote, and a move under
-// way would leave a gap. Nor does it say anything in the name of another.
+// speaks reports whether heartbeats are sent. While others serve, a newcomer is silent
+// until it may vote (V3) and has passed probation (H7). Peers would otherwise wait for
+// its vote, and a move would leave a gap. A node is silent, too, while another machine
+// has its name.
 func (c *Core) speaks() bool {
 	if c.displaced() {
 		return false
 	}
-	if c.spoke == 0 {
-		if c.now-c.started <= 2*c.cfg.Interval || c.silent() && c.served() || c.heldOut() && !c.majority() && !c.cfg.Witness {
+	if c.join.spokeAt == 0 {
+		if c.now-c.started <= 2*c.cfg.Interval || c.silent() && c.served() || c.onProbation() && !c.majority() && !c.cfg.Witness {
 			return false
 		}
-		c.spoke = c.now
+		c.join.spokeAt = c.now
 	}
 	return true
 }
 
-// retries reports whether refused claims are due again. Those that a majority has
-// granted meanwhile are not.
+// retries reports whether refused claims are due again. They are not if a majority has
+// granted them meanwhile.
 func (c *Core) retries() bool {
-	if c.retryAt == 0 || c.now < c.retryAt {
+	if c.claims.retryAt == 0 || c.now < c.claims.retryAt {
 		return false
 	}
-	if s := &c.sent[c.n%ringSize]; c.majority() && c.granted(s).gain == s.want {
-		c.retryAt = 0
+	if s := &c.lease.sent[c.lease.n%ringSize]; c.majority() && c.granted(s).gain == s.want {
+		c.claims.retryAt = 0
 	}
-	return c.retryAt != 0
+	return c.claims.retryAt != 0
 }
 
-// ackFrom acts on a voter's answer (H3), and reports whether it was news.
+// ackFrom acts on a voter's answer (H3), and reports whether it was new.
 func (c *Core) ackFrom(a *Ack) bool {
 	if a.To != c.id || a.ToInc != c.cfg.Incarnation {
 		return false
 	}
-	s := &c.sent[a.N%ringSize]
+	s := &c.lease.sent[a.N%ringSize]
 	if s.n != a.N || a.N == 0 || s.answered(a.From) || len(s.acks) >= maxPeers {
 		c.stats.StaleAcks++
 		return false
@@ -463,17 +488,17 @@ func (c *Core) ackFrom(a *Ack) bool {
 	if p := c.peer(a.From); p != nil {
 		c.proves(p, a.Inc)
 		if p.lease > c.cfg.Lease {
-			p.ackEar = max(p.ackEar, s.ear)
+			p.listened.ack = max(p.listened.ack, s.listened)
 		}
 	}
 	s.acks = append(s.acks, vote{a.From, a.Granted, a.Refused})
 	s.refused = s.refused || !a.Refused.Empty()
-	if c.retryAt == 0 {
-		for b := range a.Refused.Intersect(c.last.Want).Minus(c.yielded).All() {
-			// The claim has overtaken the release on the way to this voter. One that
-			// is refused again and again has not.
-			if a.N-c.cleared[b] <= maxExtra || c.cfg.mutant&repeatsRefused != 0 {
-				c.retryAt = c.now + c.cfg.Settle/2
+	if c.claims.retryAt == 0 {
+		for b := range a.Refused.Intersect(c.out.last.Want).Minus(c.claims.yielded).All() {
+			// The claim may have overtaken the release on the way to this voter (S3).
+			// That does not explain repeated refusals.
+			if a.N-c.claims.omitted[b] <= maxExtra || c.cfg.mutant&repeatsRefused != 0 {
+				c.claims.retryAt = c.now + c.cfg.Settle/2
 				break
 			}
 		}

@@ -91,9 +91,9 @@ func TestRefusedClaimsAreFew(t *testing.T) {
 			w := calm(t, 3-f.witnesses, f)
 			w.cutOff(0, 1)
 			w.settle(t, time.Second)
-			before := w.nodes[0].core.n
+			before := w.nodes[0].core.lease.n
 			w.settle(t, 10*time.Second)
-			if perSecond := (w.nodes[0].core.n - before) / 10; perSecond > 25 {
+			if perSecond := (w.nodes[0].core.lease.n - before) / 10; perSecond > 25 {
 				t.Errorf("%d heartbeats a second, with 20 ticks", perSecond)
 			}
 		})

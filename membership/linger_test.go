@@ -16,10 +16,10 @@ func TestEndOfLingeringIsNoReadiness(t *testing.T) {
 	n.does(func(c *Core, now time.Duration) { c.Drain(now, true) })
 	w.settle(t, DefaultLinger/2)
 	c := n.core
-	if !c.open.Empty() || c.rest.Empty() {
-		t.Fatalf("%s has %s open and serves the flows of %s", n.name, c.open, c.rest)
+	if !c.kernel.open.Empty() || c.kernel.rest.Empty() {
+		t.Fatalf("%s has %s open and serves the flows of %s", n.name, c.kernel.open, c.kernel.rest)
 	}
-	c.applying, c.askedRest, c.lingering = true, c.rest, partition.Set{}
+	c.kernel.applying, c.kernel.askedRest, c.handover.lingering = true, c.kernel.rest, partition.Set{}
 	var hb Heartbeat
 	if c.compose(&hb); !hb.Rest.Empty() {
 		t.Errorf("%s says that it is ready for %s", n.name, hb.Rest)

@@ -2,15 +2,35 @@ package membership
 
 import (
 	"cmp"
+	"time"
 
 	"saru/partition"
 )
 
+// planState has the assignment that this node follows.
+type planState struct {
+	current  *Assignment   // nil before the first
+	adopted  time.Duration // when it became current
+	mine     partition.Set // its buckets for this node
+	since    Epoch         // this node's seniority
+	parts    *Assignment   // a higher one, still incomplete
+	gathered partition.Set // the buckets that parts has so far
+}
+
+// leaderState is for choosing the master, and for the master's work.
+type leaderState struct {
+	cands    []candidate   // buffer of fit
+	senior   candidate     // the most senior director that hears all, if any
+	doubted  partition.Set // claimed only to see whether their owners serve (M6)
+	skewed   bool          // our assignment is uneven because of a cut (M5)
+	skewedAt time.Duration // when that was last necessary
+}
+
 func (c *Core) epoch() (Epoch, uint64) {
-	if c.assign == nil {
+	if c.plan.current == nil {
 		return Epoch{}, 0
 	}
-	return c.assign.Epoch, c.assign.Hash
+	return c.plan.current.Epoch, c.plan.current.Hash
 }
 
 // wantEpoch asks p for the assignment of an epoch above ours (M3).
@@ -25,52 +45,51 @@ func (c *Core) wantEpoch(p *peer, e Epoch) {
 
 func (c *Core) fetchFrom(f *Fetch) {
 	p := c.peer(f.From)
-	if p == nil || c.assign == nil || c.now-p.answered < c.cfg.Interval/4 {
+	if p == nil || c.plan.current == nil || c.now-p.answered < c.cfg.Interval/4 {
 		return
 	}
 	p.answered = c.now
-	c.tell(p.id)
+	c.sendAssignment(p.id)
 }
 
-// tell sends the assignment that is followed, in as many parts as it needs.
-func (c *Core) tell(to NodeID) {
-	for first := 0; first < c.assign.Buckets; first += partOwners {
-		part := *c.assign
+// sendAssignment sends the current assignment, in as many parts as it needs.
+func (c *Core) sendAssignment(to NodeID) {
+	for first := 0; first < c.plan.current.Buckets; first += partOwners {
+		part := *c.plan.current
 		part.Header, part.First = c.head(), first
-		part.Owner = c.assign.Owner[first:min(first+partOwners, part.Buckets)]
+		part.Owner = c.plan.current.Owner[first:min(first+partOwners, part.Buckets)]
 		c.send(to, &part)
 	}
 }
 
-// gather returns the assignment that a is, or completes as its last part; else
-// nil. Of one assignment at a time, the highest, parts are kept.
+// gather collects the parts of the highest assignment. It returns the whole assignment
+// once a completes it, and nil before.
 func (c *Core) gather(a *Assignment) *Assignment {
 	if a.whole() || a.Shape != c.cfg.Shape || a.Buckets != c.cfg.Buckets {
 		return a
 	}
 	own, _ := c.epoch()
-	g := c.parts
+	g := c.plan.parts
 	switch {
 	case a.Epoch.Compare(own) <= 0, g != nil && a.Epoch.Compare(g.Epoch) < 0:
 		return nil
 	case g == nil || g.Epoch != a.Epoch || g.Hash != a.Hash:
 		whole := *a
 		whole.First, whole.Owner = 0, make([]uint8, a.Buckets)
-		g, c.parts, c.gathered = &whole, &whole, partition.Set{}
+		g, c.plan.parts, c.plan.gathered = &whole, &whole, partition.Set{}
 	}
 	copy(g.Owner[a.First:], a.Owner)
 	for i := range a.Owner {
-		c.gathered.Add(a.First + i)
+		c.plan.gathered.Add(a.First + i)
 	}
-	if c.gathered.Len() < g.Buckets {
+	if c.plan.gathered.Len() < g.Buckets {
 		return nil
 	}
-	c.parts = nil
+	c.plan.parts = nil
 	return g
 }
 
-// adopt takes over a higher assignment. Giving up comes before gaining: what
-// is not ours any more is closed, and said, before what is new is claimed.
+// adopt makes a higher assignment the current one (M3).
 func (c *Core) adopt(a *Assignment) {
 	if a = c.gather(a); a == nil {
 		return
@@ -86,10 +105,10 @@ func (c *Core) adopt(a *Assignment) {
 	case d <= 0:
 		return
 	}
-	before := c.assign
-	c.assign, c.adopted, c.doubted = a, c.now, partition.Set{}
-	c.mine = a.Owned(c.id, c.cfg.Incarnation)
-	c.since = c.seat(c.id, c.cfg.Incarnation, c.cfg.Weight).Since
+	before := c.plan.current
+	c.plan.current, c.plan.adopted, c.leader.doubted = a, c.now, partition.Set{}
+	c.plan.mine = a.Owned(c.id, c.cfg.Incarnation)
+	c.plan.since = c.seat(c.id, c.cfg.Incarnation, c.cfg.Weight).Since
 	c.observeMoves(before)
 	c.give()
 }
@@ -113,11 +132,11 @@ func (c *Core) Master() string {
 	return ""
 }
 
-// lead does the master's work, if this node is it: it makes a new assignment
-// when the eligible members or their weights changed, after it has seen the
-// highest that those it hears have (M2).
+// lead does the master's work, if this node is the master. It issues an assignment
+// when the eligible members or their weights have changed. It first waits for its
+// peers' highest assignment (M2).
 func (c *Core) lead() {
-	if c.state != Ready && c.state != Draining || c.leaving {
+	if !c.state.active() || c.operator.leaving {
 		return
 	}
 	own, _ := c.epoch()
@@ -125,7 +144,7 @@ func (c *Core) lead() {
 		if !p.director() || p.hb.Epoch.Compare(own) <= 0 {
 			continue
 		}
-		if !c.lostUs(p) && !c.ghost(p) {
+		if !c.lostUs(p) && !c.replayed(p) {
 			return
 		}
 		own = p.hb.Epoch // it cannot be asked; go above it
@@ -137,20 +156,20 @@ func (c *Core) lead() {
 		return // it could not have a bucket opened
 	}
 	cs := c.candidates()
-	mine := c.assign != nil && c.assign.Epoch.Issuer == c.cfg.Incarnation && c.assign.Epoch == own
+	mine := c.plan.current != nil && c.plan.current.Epoch.Issuer == c.cfg.Incarnation && c.plan.current.Epoch == own
 	// A master beside a cut goes on until another has made an assignment: a director of a
 	// version without FlagCut never will.
 	stays := mine && c.majority() && len(cs) > 0 && cs[0].Node == c.id
 	if m := c.master(cs); !stays && (m == nil || m.Node != c.id) {
 		return
 	}
-	if next := c.adopted + 2*c.cfg.Interval; c.assign != nil && !mine && c.now < next {
-		c.later(next) // two that both take themselves for the master must not answer each other at once
+	if next := c.plan.adopted + 2*c.cfg.Interval; c.plan.current != nil && !mine && c.now < next {
+		c.later(next) // two rival masters must not answer each other at once
 		return
 	}
-	if c.Frozen() && c.assign != nil && !c.lastResortEnds(cs) {
+	if c.Frozen() && c.plan.current != nil && !c.lastResortEnds(cs) {
 		if left := c.remaining(); len(left) > 0 {
-			if len(left) == len(c.assign.Seats) && !c.stuck(left) {
+			if len(left) == len(c.plan.current.Seats) && !c.stuck(left) {
 				return
 			}
 			cs = left
@@ -162,8 +181,8 @@ func (c *Core) lead() {
 	if uneven := c.uneven(cs); same && !uneven && !c.stuck(cs) {
 		return
 	}
-	if !c.hearsAll() && (!c.majority() || !c.cut.on) {
-		return // who divides does not know what others have, or they do not yet know who leads
+	if !c.hearsAll() && (!c.majority() || !c.health.cut.on) {
+		return // this node lacks the others' holdings, or they do not know the master yet
 	}
 	owners := c.divide(cs, mine)
 	next := Epoch{own.Term, own.Counter + 1, c.cfg.Incarnation}
@@ -176,43 +195,43 @@ func (c *Core) lead() {
 	c.issue(next, cs, owners)
 }
 
-// follows reports whether a healthy senior that hears all is there, so that this node is
-// not the master (M1). That is the usual case, and saves ranking all directors at every
-// message. If it returns false, only the ranking can tell.
+// follows reports whether a healthy, more senior director hears all, so that this node
+// is not the master (M1). That is the usual case, and saves ranking all directors at
+// every message. If it returns false, the ranking decides.
 func (c *Core) follows() bool {
-	if c.assign == nil || len(c.assign.Seats) == 0 {
+	if c.plan.current == nil || len(c.plan.current.Seats) == 0 {
 		return false
 	}
-	first := &c.assign.Seats[0]
+	first := &c.plan.current.Seats[0]
 	p := c.peer(first.Node)
 	if p == nil || p.inc != first.Inc || !c.meets(p) || p.has(FlagCut) || c.rankOf(p.hb.State, p.hb.Flags) != healthy {
 		return false
 	}
-	return cmp.Or(first.Since.Compare(c.since), cmp.Compare(p.hb.Name, c.cfg.Node)) < 0
+	return cmp.Or(first.Since.Compare(c.plan.since), cmp.Compare(p.hb.Name, c.cfg.Node)) < 0
 }
 
 func (c *Core) sameSeats(cs []candidate) bool {
-	if len(cs) != len(c.assign.Seats) {
+	if len(cs) != len(c.plan.current.Seats) {
 		return false
 	}
 	for i := range cs {
-		if cs[i].Seat != c.assign.Seats[i] {
+		if cs[i].Seat != c.plan.current.Seats[i] {
 			return false
 		}
 	}
 	return true
 }
 
-// owners returns by whom each bucket is held: who the assignment says, or if
-// it is another master's, who has it open, so that little moves after a split.
+// owners returns each bucket's owner by the assignment. If another master issued it,
+// the actual holders take precedence, so that few buckets move after a split.
 func (c *Core) owners(mine bool) []string {
 	var prev []string
-	if c.assign != nil {
-		names := make([]string, len(c.assign.Seats))
+	if c.plan.current != nil {
+		names := make([]string, len(c.plan.current.Seats))
 		for i := range names {
-			names[i] = c.assign.Seats[i].Node.String()
+			names[i] = c.plan.current.Seats[i].Node.String()
 		}
-		for _, i := range c.assign.Owner {
+		for _, i := range c.plan.current.Owner {
 			prev = append(prev, names[i])
 		}
 	}
@@ -228,13 +247,13 @@ func (c *Core) owners(mine bool) []string {
 		}
 	}
 	name := c.id.String()
-	for b := range c.open.All() {
+	for b := range c.kernel.open.All() {
 		prev[b] = name
 	}
 	return prev
 }
 
-// divide returns who shall own each bucket: as few as possible move.
+// divide returns each bucket's next owner. It moves as few buckets as possible.
 func (c *Core) divide(cs []candidate, mine bool) []string {
 	var members []partition.Member
 	for _, s := range cs {
@@ -259,12 +278,12 @@ func (c *Core) issue(e Epoch, cs []candidate, owners []string) {
 	for b, owner := range owners {
 		a.Owner[b] = index[owner]
 	}
-	a.Gone = c.gone(c.assign, a.Seats)
+	a.Gone = c.gone(c.plan.current, a.Seats)
 	a.Hash = a.contentHash()
 	c.stats.AssignmentsMade++
-	if c.cfg.mutant&sameEpoch != 0 && c.assign != nil && c.assign.Epoch == e {
-		c.assign = nil
+	if c.cfg.mutant&sameEpoch != 0 && c.plan.current != nil && c.plan.current.Epoch == e {
+		c.plan.current = nil
 	}
 	c.adopt(a)
-	c.tell(0)
+	c.sendAssignment(0)
 }

@@ -73,7 +73,7 @@ func TestDegradedIsARank(t *testing.T) {
 		look = func() {
 			moving := 0
 			for _, n := range w.nodes[:2] {
-				if n.core.degraded.on && n.core.since == unlisted && !n.core.open.Empty() {
+				if n.core.health.degraded.on && n.core.plan.since == unlisted && !n.core.kernel.open.Empty() {
 					moving++
 				}
 			}

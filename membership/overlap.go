@@ -22,15 +22,15 @@ func (o Overlap) String() string {
 }
 
 // holders yields the newest heartbeat of this node and of each director that it still
-// hears. The last heartbeat of a director that has fallen silent shows nothing. One that
-// may be a recording counts: that doubt is one of the ways in which an overlap begins.
+// hears. A possible replay counts too: mistaking a director for a replay is one cause
+// of overlaps.
 func (c *Core) holders(yield func(*Heartbeat) bool) {
 	for _, p := range c.peers {
 		if p.director() && c.now-p.lastRx <= p.hb.Lease/2 && !yield(&p.hb) {
 			return
 		}
 	}
-	yield(&c.last)
+	yield(&c.out.last)
 }
 
 // openTwice returns the buckets that more than one of the holders has open.
@@ -54,7 +54,7 @@ type overlapWatch struct {
 // one may be only an old heartbeat: of a giver whose next one was lost, or of a dead
 // director.
 func (c *Core) observeOverlap() {
-	w, twice := &c.overlapping, c.openTwice()
+	w, twice := &c.report.overlap, c.openTwice()
 	if w.reported && !twice.Empty() {
 		return
 	}
@@ -74,7 +74,7 @@ func (c *Core) observeOverlap() {
 
 // overlap returns the overlap that observeOverlap has reported, if it still lasts.
 func (c *Core) overlap() Overlap {
-	if !c.overlapping.reported {
+	if !c.report.overlap.reported {
 		return Overlap{}
 	}
 	o := Overlap{Buckets: c.openTwice()}

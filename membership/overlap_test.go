@@ -18,7 +18,7 @@ func (w *world) checkShown(a, b *simNode, both bool) {
 	}
 	for _, n := range w.nodes {
 		sees := func(o *simNode) bool { return o == n || o.reaches(n) }
-		if sees(a) && sees(b) && n.other == nil && w.now-n.born > 5*w.outage()/2 && !n.core.overlapping.reported {
+		if sees(a) && sees(b) && n.other == nil && w.now-n.born > 5*w.outage()/2 && !n.core.report.overlap.reported {
 			w.fail("%s does not report that %s and %s accept the same buckets", n.name, a.name, b.name)
 		}
 	}

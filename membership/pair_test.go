@@ -42,7 +42,7 @@ func (p *pair) act(i int) {
 			p.act(i)
 			return
 		case Give:
-			p.gives[i] = append(p.gives[i], p.cores[i].sure.Len())
+			p.gives[i] = append(p.gives[i], p.cores[i].kernel.readBack.Len())
 		case Barrier:
 			p.cores[i].BarrierDone(p.now, a.N)
 			p.act(i)
@@ -84,7 +84,7 @@ func heartbeatsDoNotAllocate(t *testing.T, buckets int) {
 		p.interval()
 	}
 	for _, c := range p.cores {
-		if c.open.Len() != buckets/2 || c.confirmed+1 < c.n {
+		if c.kernel.open.Len() != buckets/2 || c.lease.confirmed+1 < c.lease.n {
 			t.Fatalf("not in steady state: %+v", c.Snapshot(p.now))
 		}
 	}
@@ -117,8 +117,8 @@ func TestApplyAsksForRestWithOpen(t *testing.T) {
 		p.interval()
 	}
 	for _, c := range p.cores {
-		if c.lingering.Empty() && c.open != c.rest {
-			t.Errorf("open %v, rest %v", c.open, c.rest)
+		if c.handover.lingering.Empty() && c.kernel.open != c.kernel.rest {
+			t.Errorf("open %v, rest %v", c.kernel.open, c.kernel.rest)
 		}
 	}
 	var none partition.Set
@@ -147,15 +147,15 @@ func TestGiversTellHandshakes(t *testing.T) {
 	}
 	run(400)
 	giver, taker := 0, 1
-	if p.cores[0].open.Len() != 128 || p.cores[1].open.Len() != 128 {
-		t.Fatalf("%d and %d of 256 buckets are open after the start", p.cores[0].open.Len(), p.cores[1].open.Len())
+	if p.cores[0].kernel.open.Len() != 128 || p.cores[1].kernel.open.Len() != 128 {
+		t.Fatalf("%d and %d of 256 buckets are open after the start", p.cores[0].kernel.open.Len(), p.cores[1].kernel.open.Len())
 	}
 	gives = [2][]int{}
 	p.cores[giver].Drain(p.now, true)
 	p.act(giver)
 	run(400)
-	if p.cores[taker].open.Len() != 256 {
-		t.Fatalf("the taker has %d of 256 buckets", p.cores[taker].open.Len())
+	if p.cores[taker].kernel.open.Len() != 256 {
+		t.Fatalf("the taker has %d of 256 buckets", p.cores[taker].kernel.open.Len())
 	}
 	if g := gives[giver]; len(g) < 2 || g[0] != 128 || g[len(g)-1] != 0 {
 		t.Errorf("the giver had %v buckets open when it had handshakes told; want 128 first and 0 at last", g)

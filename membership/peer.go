@@ -9,15 +9,15 @@ import (
 )
 
 const (
-	// suspectAfter is after how many ticks without a heartbeat a peer's ack is
-	// no longer waited for to keep what is open. With a third tick, what is
-	// left of the kernel's lease would not do for a stall of our own.
+	// suspectAfter is the number of ticks without a heartbeat after which renewals no
+	// longer wait for a peer. After a third tick the rest of the kernel's lease would
+	// be too short for a stall of our own.
 	suspectAfter = 2
 	// foreignFor is for how long a foreign heartbeat blocks newcomers.
 	foreignFor = 5 * time.Second
 )
 
-// leaseUnit is that of Longer.
+// leaseUnit is the unit of Heartbeat.Longer.
 const leaseUnit = 40 * time.Millisecond
 
 // A peer is another node, as its heartbeats show it.
@@ -26,41 +26,59 @@ type peer struct {
 	inc      uint64
 	hb       Heartbeat // the newest, if known
 	known    bool
-	ancient  bool          // foreign, and of a version that may not know of proofs
-	alive    uint64        // the incarnation that has proved that it lives
-	proofAt  time.Duration // when it last did
-	doubtEar time.Duration // since when it has been heard without (listening clock), or -1
-	sureEar  time.Duration // since when others show, whenever it is heard, that what this node sends arrives (listening clock)
-	ghost    bool          // only recordings of it are heard
-	probed   time.Duration // when it was last asked to
-	lease    time.Duration // as it said when it had proved that it lives
 	heard    bool
-	left     bool
-	emptied  bool // it drains, and has had no bucket at some time since it began to
-	foreign  bool
-	holds    bool          // foreign, and perhaps with buckets open
-	since    time.Duration // start of the present streak of being heard
+	left     bool // or has stepped aside
+	emptied  bool // it drains, and has been without buckets since it began to
+	mismatch mismatch
+	holds    bool          // it is foreign, and may have buckets open
+	lease    time.Duration // from its last proven heartbeat
+	proof    proofState
+
+	since    time.Duration // it has been heard without a break since then
 	lastRx   time.Duration
-	earRx    time.Duration // the same by the listening clock
-	echoAt   time.Duration // when the newest of our heartbeats that it echoed was sent
-	echoEar  time.Duration // the same, or when it was first heard, by the listening clock
-	ackEar   time.Duration // the same of the newest that it answered, if its lease is longer and its echoes are rare
-	listEar  time.Duration // when it last listed anybody as heard, or was first heard (listening clock)
+	echoAt   time.Duration // when we sent the newest heartbeat that it echoed
 	cloneAt  time.Duration // when another machine was last heard under its name
 	missed   int           // ticks since its last heartbeat
-	fetched  time.Duration // when an assignment was last asked of it
-	answered time.Duration // when one was last sent to it
-	shown    string        // its state, as the last event about it told
+	listened peerTimes
+
+	fetched  time.Duration // when we last requested its assignment
+	answered time.Duration // when we last sent it ours
+
+	in   barrier       // we catch up with it
+	back barrier       // it catches up with us
+	gave partition.Set // its open buckets whose connections we have
+
+	shown    string // its state in the last event
 	shownInc uint64
-	in       barrier       // we catch up with it
-	gave     partition.Set // what it has open, and this node has the connections of
-	back     barrier       // it catches up with us
 
 	heardBuf  [MaxNodes]Echo
 	votersBuf [MaxNodes]NodeID
 }
 
-// A barrier is waited for on behalf of some buckets. Token 0: none is.
+// peerTimes are a peer's times by the listening clock.
+type peerTimes struct {
+	rx     time.Duration // its last heartbeat
+	echo   time.Duration // our newest heartbeat that it echoed, or when it was first heard
+	ack    time.Duration // our newest that it acked; only if its longer lease makes echoes rare
+	list   time.Duration // when it last listed any node, or was first heard
+	unsure time.Duration // when it was last heard while nothing showed that we can send
+	doubt  time.Duration // when it was first heard without proof, or -1
+}
+
+// A mismatch is the reason why a peer is foreign.
+type mismatch uint8
+
+const (
+	noMismatch      mismatch = iota
+	shapeMismatch            // another share configuration, or other voters
+	versionMismatch          // its messages are unreadable
+)
+
+// foreign reports whether this node cannot divide the share with p.
+func (p *peer) foreign() bool { return p.mismatch != noMismatch }
+
+// A barrier is a wait for the connections of some buckets. Its token is 0 if nothing
+// is awaited.
 type barrier struct {
 	token uint64
 	at    time.Duration
@@ -89,8 +107,8 @@ func (c *Core) peer(id NodeID) *peer {
 	return nil
 }
 
-// addPeer returns the peer with that id, which may take the place of one that
-// has not been heard for long. It returns nil if there are too many.
+// addPeer returns the peer with that id, and creates it if necessary. A full table
+// evicts the peer that has been silent longest. If all are heard, addPeer returns nil.
 func (c *Core) addPeer(id NodeID) *peer {
 	if p := c.peer(id); p != nil {
 		return p
@@ -107,7 +125,11 @@ func (c *Core) addPeer(id NodeID) *peer {
 		}
 		c.peers = slices.Delete(c.peers, oldest, oldest+1)
 	}
-	p := &peer{id: id, sureEar: c.ear(), echoAt: -time.Hour, fetched: -time.Hour, answered: -time.Hour, cloneAt: -time.Hour, probed: -time.Hour, proofAt: -time.Hour, doubtEar: -1}
+	p := &peer{
+		id: id, echoAt: longAgo, fetched: longAgo, answered: longAgo, cloneAt: longAgo,
+		proof:    proofState{at: longAgo, probedAt: longAgo},
+		listened: peerTimes{unsure: c.listened(), doubt: -1},
+	}
 	i, _ := slices.BinarySearchFunc(c.peers, id, func(p *peer, id NodeID) int { return cmp.Compare(p.id, id) })
 	c.peers = slices.Insert(c.peers, i, p)
 	return p
@@ -123,24 +145,24 @@ func (c *Core) countHeard() int {
 	return n
 }
 
-// deaf reports whether p, who is heard, has not heard us for some time.
+// deaf reports whether p has echoed none of our recent heartbeats.
 func (c *Core) deaf(p *peer) bool {
 	return c.now-max(p.echoAt, p.since) > c.deafAfter()
 }
 
-// lostUs reports whether p has been deaf for so long that it is no taker. Time
-// in which we slept, and sent nothing to echo, is none of it.
-func (c *Core) lostUs(p *peer) bool { return c.ear()-p.echoEar > c.cfg.Lease }
+// lostUs reports whether p has been deaf for too long to be a taker. Our own stalls do
+// not count, as we sent nothing to echo.
+func (c *Core) lostUs(p *peer) bool { return c.listened()-p.listened.echo > c.cfg.Lease }
 
 // mutual reports whether p and we hear each other now.
 func (c *Core) mutual(p *peer) bool {
 	return p.heard && c.now-p.echoAt <= c.deafAfter()
 }
 
-// watchDeaf asks to be woken when a peer becomes deaf: what it does not ack
-// may then be kept, which the next tick would be too late for.
+// watchDeaf asks for a Wake when a peer becomes deaf. The lease can then be renewed
+// without its ack; the next tick would be too late.
 func (c *Core) watchDeaf() {
-	if c.open.Empty() || c.majority() {
+	if c.kernel.open.Empty() || c.majority() {
 		return
 	}
 	for _, p := range c.peers {
@@ -150,46 +172,47 @@ func (c *Core) watchDeaf() {
 	}
 }
 
-// confirmedSender reports whether somebody other than p hears us, so that p's
-// not hearing us is p's failure and not ours.
-func (c *Core) confirmedSender(p *peer) bool {
+// othersHearUs reports whether a node other than p hears us. If p does not, the fault
+// is then p's.
+func (c *Core) othersHearUs(p *peer) bool {
 	if c.pinged(p) {
 		return true
 	}
 	for _, q := range c.peers {
-		other := q != p || q.alive != q.hb.Inc // than whose heartbeats these are
-		if p != nil && c.cfg.mutant&oldVouchers == 0 && c.proven(p) && q != p && (q.left || c.ear()-max(q.echoEar, q.ackEar) > c.deafAfter()) {
+		other := q != p || q.proof.inc != q.hb.Inc // or another run of p than the one in its heartbeats
+		if p != nil && c.cfg.mutant&oldVouchers == 0 && c.proven(p) && q != p &&
+			(q.left || c.listened()-max(q.listened.echo, q.listened.ack) > c.deafAfter()) {
 			continue // it heard this node no later than p did: perhaps nobody hears it now
 		}
-		if q != p && c.mutual(q) || other && c.now-q.proofAt < c.cfg.Lease {
+		if q != p && c.mutual(q) || other && c.now-q.proof.at < c.cfg.Lease {
 			return true
 		}
 	}
 	return false
 }
 
-// pinged reports whether a ping node's answer shows that p is deaf: p itself gets
-// none. If it does, both can send and receive, and only the way between the two
-// is broken.
+// pinged reports whether the ping nodes show that p is deaf: they answer us, but not
+// p. If they answer both, only the path between the two is broken.
 func (c *Core) pinged(p *peer) bool {
-	return c.pingAt > 0 && c.now-c.pingAt <= c.deafAfter() && (p == nil || !c.proven(p) || p.hb.Reach == 0 || c.cfg.mutant&pingProvesDeafness != 0)
+	return c.health.pingAt > 0 && c.now-c.health.pingAt <= c.deafAfter() &&
+		(p == nil || !c.proven(p) || p.hb.Reach == 0 || c.cfg.mutant&pingProvesDeafness != 0)
 }
 
-// hearsNobody reports whether p is deaf altogether: whatever it concludes, the
-// clients' frames take the way of the heartbeats that it does not hear.
+// hearsNobody reports whether p receives nothing at all. Then it serves no clients
+// either, as their frames take the same path as heartbeats.
 func (c *Core) hearsNobody(p *peer) bool {
-	return p.heard && len(p.hb.Heard) == 0 && c.deaf(p) && c.confirmedSender(p) && c.ear()-p.sureEar > c.deafAfter() && !c.parted(p)
+	return p.heard && len(p.hb.Heard) == 0 && c.deaf(p) && c.othersHearUs(p) &&
+		c.listened()-p.listened.unsure > c.deafAfter() && !c.parted(p)
 }
 
-// present reports whether p is a director whose open buckets serve clients: it is heard,
-// hears somebody, and is no recording.
-func (c *Core) present(p *peer) bool { return p.director() && !c.ghost(p) && !c.hearsNobody(p) }
+// present reports whether p is a director whose open buckets serve clients. It is
+// heard, hears some node, and is no replay.
+func (c *Core) present(p *peer) bool { return p.director() && !c.replayed(p) && !c.hearsNobody(p) }
 
-// parted reports whether somebody besides p has left so lately that p may have
-// heard it until then: p's list is empty at once when the last whom it heard
-// leaves, and this shows nothing of p's hearing before silence would have.
+// parted reports whether another node's recent leave may explain p's empty list of
+// heard peers. An empty list then shows deafness only after the silence timeout (H6).
 func (c *Core) parted(p *peer) bool {
-	if c.ear()-p.listEar > c.maxLw+c.silence(p) {
+	if c.listened()-p.listened.list > c.maxLw+c.silence(p) {
 		return false // the list was empty before
 	}
 	for _, q := range c.peers {
@@ -200,45 +223,45 @@ func (c *Core) parted(p *peer) bool {
 	return false
 }
 
-// suspected reports whether p is taken for dead as far as keeping goes. Who
-// did not hear us when it was last heard is not dead but perhaps taking over.
+// suspected reports whether renewals treat p as dead. A peer that was deaf when last
+// heard is never suspected: it may be taking over.
 func (c *Core) suspected(p *peer) bool {
 	return p.missed >= suspectAfter && c.now-p.lastRx > c.cfg.Interval*5/4 && p.lastRx-p.echoAt <= c.deafAfter()
 }
 
-// served reports whether anybody who is heard holds a bucket.
+// served reports whether any heard peer holds a bucket.
 func (c *Core) served() bool {
 	for _, p := range c.peers {
-		if p.heard && !p.hb.Open.Empty() && !c.ghost(p) {
+		if p.heard && !p.hb.Open.Empty() && !c.replayed(p) {
 			return true
 		}
 	}
 	return false
 }
 
-// strange reports whether somebody is there whom this node cannot agree with:
-// a newcomer then stays out.
+// strange reports whether a foreign node, a namesake or a stranger is present. A
+// newcomer then stays out.
 func (c *Core) strange() bool {
 	for _, p := range c.peers {
-		if p.foreign && c.now-p.lastRx < foreignFor && !c.ghost(p) {
+		if p.foreign() && c.now-p.lastRx < foreignFor && !c.replayed(p) {
 			return true
 		}
 	}
-	return c.cloned() || c.now-c.strangeAt < foreignFor
+	return c.cloned() || c.now-c.join.strangerAt < foreignFor
 }
 
 // cloned reports whether another machine uses this node's name.
-func (c *Core) cloned() bool { return c.now-c.cloneAt < foreignFor }
+func (c *Core) cloned() bool { return c.now-c.join.cloneAt < foreignFor }
 
-// displaced reports whether another machine serves under this node's name, or may soon:
-// this one then says nothing, and has no vote.
+// displaced reports whether another machine serves under this node's name, or soon
+// may. This node then sends no heartbeats and does not vote.
 func (c *Core) displaced() bool { return c.cloned() && c.state == Joining }
 
-// blocked reports whether somebody with whom this node cannot agree may have
-// buckets open: it then takes nothing more.
+// blocked reports whether a foreign node may have buckets open. This node then gains
+// none.
 func (c *Core) blocked() bool {
 	for _, p := range c.peers {
-		if p.foreign && p.holds && c.now-p.lastRx < foreignFor && !c.ghost(p) {
+		if p.foreign() && p.holds && c.now-p.lastRx < foreignFor && !c.replayed(p) {
 			return true
 		}
 	}
@@ -269,7 +292,7 @@ func (c *Core) compatible(hb *Heartbeat) bool {
 	return missing+extra <= 1
 }
 
-// heartbeatFrom acts on a peer's heartbeat, and reports whether it was news.
+// heartbeatFrom acts on a peer's heartbeat, and reports whether it was new.
 func (c *Core) heartbeatFrom(hb *Heartbeat) bool {
 	p := c.addPeer(hb.From)
 	if p == nil {
@@ -282,8 +305,8 @@ func (c *Core) heartbeatFrom(hb *Heartbeat) bool {
 			return true
 		}
 		p.keep(hb)
-		p.foreign, p.lastRx, p.heard = true, c.now, false
-		p.ancient, p.holds = false, hb.State != Joining || !hb.Open.Empty()
+		p.mismatch, p.lastRx, p.heard = shapeMismatch, c.now, false
+		p.holds = hb.State != Joining || !hb.Open.Empty()
 		c.doubt(p)
 		return true
 	}
@@ -293,10 +316,10 @@ func (c *Core) heartbeatFrom(hb *Heartbeat) bool {
 		c.proves(p, hb.Inc)
 	}
 	switch {
-	case !p.known || p.foreign:
+	case !p.known || p.foreign():
 	case p.inc != hb.Inc && p.heard && !c.proven(p):
-		// Two lives of one node, of which the one that answers is no recording.
-		if hb.Inc != p.alive {
+		// Of two runs of one node, the one that answers is no replay.
+		if hb.Inc != p.proof.inc {
 			c.stats.UnknownInc++
 			c.doubt(p)
 			return true
@@ -308,13 +331,14 @@ func (c *Core) heartbeatFrom(hb *Heartbeat) bool {
 		c.stats.OldHeartbeats++
 		return false
 	case p.inc != hb.Inc && p.heard && p.hb.Host != hb.Host:
-		// Who restarts has closed its kernel first; another machine has not.
+		// A restart closes the old run's table (H1); a start on another machine does
+		// not.
 		c.stats.Clones++
 		p.cloneAt = c.now
 		return true
 	case p.inc != hb.Inc && p.heard && !fresh:
-		// A delayed heartbeat of a life before must not undo this one's:
-		// only who answers us now is newer.
+		// This may be a delayed heartbeat of an earlier run. Only a fresh echo shows a
+		// newer run.
 		c.stats.UnknownInc++
 		return true
 	}
@@ -325,36 +349,36 @@ func (c *Core) heartbeatFrom(hb *Heartbeat) bool {
 	c.stats.Heartbeats++
 	c.noteReleases(p, hb)
 	if !p.heard || p.inc != hb.Inc || len(hb.Heard) > 0 {
-		p.listEar = c.ear()
+		p.listened.list = c.listened()
 	}
 	if !p.heard || p.inc != hb.Inc {
-		p.since, p.echoAt, p.echoEar = c.now, -time.Hour, c.ear()
+		p.since, p.echoAt, p.listened.echo = c.now, longAgo, c.listened()
 		p.in, p.back = barrier{}, barrier{}
 	}
 	if echoed != nil {
-		p.echoAt, p.echoEar = max(p.echoAt, echoed.at), max(p.echoEar, echoed.ear)
+		p.echoAt, p.listened.echo = max(p.echoAt, echoed.at), max(p.listened.echo, echoed.listened)
 	}
 	p.keep(hb)
-	p.inc, p.foreign = hb.Inc, false
-	p.lastRx, p.earRx, p.missed = c.now, c.ear(), 0
+	p.inc, p.mismatch = hb.Inc, noMismatch
+	p.lastRx, p.listened.rx, p.missed = c.now, c.listened(), 0
 	p.left = p.has(FlagLeave) || p.has(FlagAside)
 	p.heard = !p.left
 	if fresh {
-		c.proves(p, hb.Inc) // now that this life of it is the one that counts
+		c.proves(p, hb.Inc) // again, as p.hb is of this run now
 	}
 	if !c.proven(p) && c.dated(hb) {
-		p.alive = hb.Inc
+		p.proof.inc = hb.Inc
 	}
-	if !c.confirmedSender(p) {
-		p.sureEar = c.ear()
+	if !c.othersHearUs(p) {
+		p.listened.unsure = c.listened()
 	}
 	if c.doubt(p); c.proven(p) {
 		p.lease = hb.Lease
 		c.maxLw = max(c.maxLw, Watch(hb.Lease), Watch(time.Duration(hb.Longer)*leaseUnit))
 	}
-	if fresh { // an old recording must not freeze anybody, nor vouch
-		c.freeze = max(c.freeze, hb.Freeze)
-		c.vouch(hb)
+	if fresh { // a replay must neither freeze moves nor vouch for others
+		c.operator.freeze = max(c.operator.freeze, hb.Freeze)
+		c.confirmListed(hb)
 	}
 	if p.left {
 		c.promise(hb, partition.Set{})
@@ -368,12 +392,11 @@ func (c *Core) heartbeatFrom(hb *Heartbeat) bool {
 	return true
 }
 
-// echo returns the heartbeat of ours that hb says that its sender heard, or
-// nil.
+// echo returns our heartbeat that hb lists as heard, or nil.
 func (c *Core) echo(hb *Heartbeat) *sentHB {
 	for _, e := range hb.Heard {
 		if e.Node == c.id && e.Inc == c.cfg.Incarnation {
-			if s := &c.sent[e.N%ringSize]; s.n == e.N && e.N != 0 {
+			if s := &c.lease.sent[e.N%ringSize]; s.n == e.N && e.N != 0 {
 				return s
 			}
 			return nil
@@ -382,13 +405,13 @@ func (c *Core) echo(hb *Heartbeat) *sentHB {
 	return nil
 }
 
-// noteReleases notes when a peer let go of buckets, for settle (S4).
+// noteReleases notes when a peer released buckets, for Config.Settle (S4).
 func (c *Core) noteReleases(p *peer, hb *Heartbeat) {
 	if !p.known {
 		return
 	}
 	gone := p.hb.Open
-	if !p.heard && c.cfg.mutant&settlesOnlyHeard == 0 { // what it had meanwhile is not known
+	if !p.heard && c.cfg.mutant&settlesOnlyHeard == 0 { // it may have had any bucket meanwhile
 		gone = partition.FullSet(c.cfg.Buckets).Minus(hb.Open)
 	}
 	if p.inc == hb.Inc {
@@ -396,7 +419,7 @@ func (c *Core) noteReleases(p *peer, hb *Heartbeat) {
 	}
 	for b := range gone.All() {
 		if b < MaxBuckets {
-			c.releasedAt[b] = c.now
+			c.claims.releasedAt[b] = c.now
 		}
 	}
 }

@@ -2,51 +2,53 @@ package membership
 
 import "time"
 
-// Recordings. A node that was started again has forgotten which messages it has
-// seen, so what was recorded before can be sent to it again: sealed with the
-// right key, and of nodes that may be long gone. So a heartbeat counts only
-// once its sender has proved, to this incarnation, that it lives: by any
-// message that names this incarnation, which nobody could know before. A Probe
-// asks for one.
+// Replays. A restarted node has lost its replay windows, so recorded messages pass as
+// authentic. A peer therefore counts only once it has proved that it is alive. Any
+// message that names our random incarnation is a proof, and a Probe asks for one.
 //
-// Until then a peer is only a presence. It does not keep a holder from
-// renewing what it has. It does keep a newcomer out, since it may be a node
-// that this one cannot reach; until it has not answered for L_w while others, or
-// a ping node, show that what this node sends arrives (the same judgement as of
-// the deaf, H6). Then it is a ghost, and ignored.
+// An unproven peer does not stop a holder from renewing. It does keep a newcomer out,
+// as it may be a director behind a one-way link. It is ignored as a replay once it has
+// not answered for L_w, while another node or a ping node shows that this node can
+// send.
 
-// proven reports whether p has shown that it lives.
-func (c *Core) proven(p *peer) bool {
-	return p.alive != 0 && p.alive == p.hb.Inc || c.cfg.mutant&believesRecordings != 0
+// proofState says whether a peer has proved that it is alive.
+type proofState struct {
+	inc      uint64        // the incarnation that has
+	at       time.Duration // of the last proof
+	probedAt time.Duration // of our last Probe
+	replayed bool          // only replays of it are heard
 }
 
-// proves notes that inc of p named this incarnation.
+// proven reports whether p has shown that it is alive.
+func (c *Core) proven(p *peer) bool {
+	return p.proof.inc != 0 && p.proof.inc == p.hb.Inc || c.cfg.mutant&believesRecordings != 0
+}
+
+// proves notes that p's incarnation inc has named ours.
 func (c *Core) proves(p *peer, inc uint64) {
-	if p.proofAt = c.now; c.now-p.cloneAt < foreignFor && c.proven(p) && c.cfg.mutant&twinsTakeTurns == 0 {
+	if p.proof.at = c.now; c.now-p.cloneAt < foreignFor && c.proven(p) && c.cfg.mutant&twinsTakeTurns == 0 {
 		return // two machines of that name answer: the one that was heard first counts
 	}
-	p.alive = inc
+	p.proof.inc = inc
 	if inc == p.hb.Inc {
-		p.doubtEar, p.ghost = -1, false
+		p.listened.doubt, p.proof.replayed = -1, false
 	}
 }
 
-// vouch takes the word of hb, which answers what this node sent lately, for
-// those whom it lists: somebody who does not hear this node cannot answer it, and
-// is no ghost. Only a heartbeat that is as new as the one that was listed counts:
-// older ones of the same life may be recordings.
-func (c *Core) vouch(hb *Heartbeat) {
+// confirmListed marks the peers that the fresh heartbeat hb lists as proven. Such a
+// peer may be alive and yet unable to hear us. Its heartbeat must be at least as new
+// as the listed one: older ones of the same run may be replays.
+func (c *Core) confirmListed(hb *Heartbeat) {
 	for _, e := range hb.Heard {
 		p := c.peer(e.Node)
 		if p != nil && p.heard && !c.proven(p) && p.hb.Inc == e.Inc && p.hb.N >= e.N {
-			p.alive, p.doubtEar, p.ghost = e.Inc, -1, false
+			p.proof.inc, p.listened.doubt, p.proof.replayed = e.Inc, -1, false
 		}
 	}
 }
 
-// dated reports whether hb shows when it was made: it names a heartbeat of a third
-// node, who has proved that it lives, that is about as new as the newest heard here.
-// So somebody who hears others, and not this node, is no ghost.
+// dated reports whether hb is provably recent: it echoes one of the newest heartbeats
+// of a proven third node. So a peer that hears others, but not us, is no replay.
 func (c *Core) dated(hb *Heartbeat) bool {
 	for _, e := range hb.Heard {
 		if q := c.peer(e.Node); q != nil && q.hb.Inc == e.Inc && e.N+2 >= q.hb.N && c.proven(q) {
@@ -56,9 +58,8 @@ func (c *Core) dated(hb *Heartbeat) bool {
 	return false
 }
 
-// livesOn reports whether p is heard and has proved itself, in another life than
-// inc, which has not: what inc says may be a recording, and must not make p one
-// with whom this node cannot agree. It is asked to prove itself.
+// livesOn reports whether p is heard and proven in another run than inc. A message of
+// inc may then be a replay, and must not make p foreign. livesOn probes p to find out.
 func (c *Core) livesOn(p *peer, inc uint64) bool {
 	if !p.heard || !c.proven(p) || inc == p.hb.Inc {
 		return false
@@ -67,54 +68,55 @@ func (c *Core) livesOn(p *peer, inc uint64) bool {
 	return true
 }
 
-// doubt notes when p, who is not proven, was heard first, and asks it.
+// doubt notes when an unproven peer was first heard, and probes it.
 func (c *Core) doubt(p *peer) {
 	if c.proven(p) {
-		p.doubtEar, p.ghost = -1, false
+		p.listened.doubt, p.proof.replayed = -1, false
 		return
 	}
-	if p.doubtEar < 0 {
-		p.doubtEar = c.ear()
+	if p.listened.doubt < 0 {
+		p.listened.doubt = c.listened()
 	}
 	c.probe(p)
 }
 
 func (c *Core) probe(p *peer) {
-	if c.now-p.probed >= c.cfg.Interval/2 {
-		p.probed = c.now
+	if c.now-p.proof.probedAt >= c.cfg.Interval/2 {
+		p.proof.probedAt = c.now
 		c.send(p.id, &Probe{c.head(), p.id})
 	}
 }
 
-// ghost reports whether nothing but recordings is heard of p. It is known once
-// and for all, until p proves itself.
-func (c *Core) ghost(p *peer) bool {
-	p.ghost = p.ghost || c.unanswering(p) && c.confirmedSender(p) && c.ear()-p.sureEar > c.maxLw
-	return p.ghost
+// replayed reports whether only replays of p are heard. The verdict stands until p
+// proves itself.
+func (c *Core) replayed(p *peer) bool {
+	p.proof.replayed = p.proof.replayed || c.unanswering(p) && c.othersHearUs(p) && c.listened()-p.listened.unsure > c.maxLw
+	return p.proof.replayed
 }
 
-// unanswering reports whether p has had the time to prove itself, and did not.
+// unanswering reports whether p has had the time to prove itself, and did not. That
+// cannot be judged while its heartbeats are unreadable.
 func (c *Core) unanswering(p *peer) bool {
-	return !c.proven(p) && !p.ancient && p.doubtEar >= 0 && c.ear()-p.doubtEar > c.maxLw
+	return !c.proven(p) && p.mismatch != versionMismatch && p.listened.doubt >= 0 && c.listened()-p.listened.doubt > c.maxLw
 }
 
-// haunted reports whether somebody is heard who may be a ghost or out of reach.
-func (c *Core) haunted() bool {
+// maybeReplayed reports whether some peer is either a replay or out of our reach.
+func (c *Core) maybeReplayed() bool {
 	for _, p := range c.peers {
-		if p.heard && c.unanswering(p) && !c.ghost(p) {
+		if p.heard && c.unanswering(p) && !c.replayed(p) {
 			return true
 		}
 	}
 	return false
 }
 
-// probeAll asks at each tick who has not proved itself. A node that says
-// nothing yet asks all: nobody else could confirm its sending.
+// probeAll probes the unproven peers at each tick. A node that sends no heartbeats yet
+// probes all peers, to learn whether it can send.
 func (c *Core) probeAll() {
-	c.proofs = 0
+	c.out.proofs = 0
 	for _, p := range c.peers {
-		recent := p.heard || p.foreign && c.now-p.lastRx < foreignFor
-		if recent && (c.spoke == 0 || !c.proven(p)) {
+		recent := p.heard || p.foreign() && c.now-p.lastRx < foreignFor
+		if recent && (c.join.spokeAt == 0 || !c.proven(p)) {
 			c.probe(p)
 		}
 	}
@@ -122,8 +124,8 @@ func (c *Core) probeAll() {
 
 // prove answers a Probe.
 func (c *Core) prove(m *Probe) {
-	if m.To == c.id && m.Inc != c.cfg.Incarnation && c.proofs < maxPeers {
-		c.proofs++
+	if m.To == c.id && m.Inc != c.cfg.Incarnation && c.out.proofs < maxPeers {
+		c.out.proofs++
 		c.send(m.From, &Proof{c.head(), m.From, m.Inc})
 	}
 }
@@ -138,20 +140,20 @@ func (c *Core) proofFrom(m *Proof) {
 // A namesake is another machine that uses this node's name.
 type namesake struct {
 	inc    uint64 // of its newest heartbeat
-	alive  uint64 // that has proved itself
+	alive  uint64 // the incarnation that has proved itself
 	first  time.Duration
 	probed time.Duration
 }
 
-// namesakeLives reports whether inc, which uses this node's name, has proved
-// itself; if it has not, it is asked to.
+// namesakeLives reports whether the namesake's incarnation inc has proved itself. If
+// not, it sends a Probe.
 func (c *Core) namesakeLives(inc uint64) bool {
 	k := &c.namesake
 	if k.alive == inc || c.cfg.mutant&believesRecordings != 0 {
 		return true
 	}
 	if k.inc == 0 {
-		k.first = c.ear()
+		k.first = c.listened()
 	}
 	k.inc = inc
 	if c.now-k.probed >= c.cfg.Interval/2 {
@@ -161,8 +163,7 @@ func (c *Core) namesakeLives(inc uint64) bool {
 	return false
 }
 
-// namesakeIsGhost reports whether only recordings of another machine with this
-// node's name are heard.
-func (c *Core) namesakeIsGhost() bool {
-	return c.namesake.inc != 0 && c.ear()-c.namesake.first > c.maxLw && c.confirmedSender(nil)
+// namesakeReplayed reports whether only replays of the namesake are heard.
+func (c *Core) namesakeReplayed() bool {
+	return c.namesake.inc != 0 && c.listened()-c.namesake.first > c.maxLw && c.othersHearUs(nil)
 }

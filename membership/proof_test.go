@@ -168,7 +168,7 @@ func TestRecordingsMakeNobodyForeign(t *testing.T) {
 	}
 	c, other := p.cores[0], p.cores[1]
 	b := c.peer(other.id)
-	if !b.heard || !c.proven(b) || other.open.Len() != 8 {
+	if !b.heard || !c.proven(b) || other.kernel.open.Len() != 8 {
 		t.Fatalf("not in steady state: %+v", c.Snapshot(p.now))
 	}
 	old := Heartbeat{
@@ -181,7 +181,7 @@ func TestRecordingsMakeNobodyForeign(t *testing.T) {
 		"of another version":             func() { c.Foreign(p.now, &Fetch{Header: old.Header}) },
 	} {
 		recorded()
-		if !b.heard || b.foreign {
+		if !b.heard || b.foreign() {
 			t.Errorf("a recording %s makes a living director a foreigner", what)
 		}
 		farewell := old
@@ -190,7 +190,7 @@ func TestRecordingsMakeNobodyForeign(t *testing.T) {
 		if !b.heard || b.inc != other.cfg.Incarnation {
 			t.Errorf("a recording of its farewell, after one %s, is believed", what)
 		}
-		for bucket := range other.open.All() {
+		for bucket := range other.kernel.open.All() {
 			if c.freeFor(bucket, c.id, c.cfg.Incarnation) {
 				t.Fatalf("and sets its bucket %d free", bucket)
 			}
@@ -199,7 +199,7 @@ func TestRecordingsMakeNobodyForeign(t *testing.T) {
 	// One that lives, and proves it, is heard.
 	c.Receive(p.now, &Proof{Header: old.Header, To: c.id, ToInc: c.cfg.Incarnation})
 	c.Receive(p.now, &shape)
-	if !b.foreign || b.heard {
+	if !b.foreign() || b.heard {
 		t.Error("a director that was started again with another share configuration is not taken for a foreigner")
 	}
 }
@@ -222,7 +222,7 @@ func TestBarriersOfAnEarlierLife(t *testing.T) {
 // voters that are young would be silent again, and nobody could serve.
 func TestRecordedLeaseIsNotPassedOn(t *testing.T) {
 	w := calm(t, 3, faults{majority: true})
-	long := w.nodes[2].core.last
+	long := w.nodes[2].core.out.last
 	long.Header.From, long.Header.Inc, long.Name = ID("gone"), 5, "gone"
 	long.Lease, long.Heard = MaxLease, nil
 	w.nodes[0].does(func(c *Core, now time.Duration) { c.Receive(now, &long) })

@@ -1,13 +1,17 @@
 package membership
 
-import "saru/partition"
+import (
+	"time"
 
-// A verdict is what the answers to one sent heartbeat allow.
+	"saru/partition"
+)
+
+// A verdict is the result of the answers to one sent heartbeat.
 type verdict struct {
-	heard   bool          // by all who must hear it
-	keep    partition.Set // of what was open: may stay so
-	gain    partition.Set // of what was wanted: may be opened
-	refused partition.Set // can not be had
+	heard   bool          // the quorum has answered
+	keep    partition.Set // open buckets that may stay open
+	gain    partition.Set // wanted buckets that may be opened
+	refused partition.Set // buckets that the quorum refused
 }
 
 // granted judges the answers to one sent heartbeat.
@@ -61,10 +65,10 @@ func (c *Core) grantedByMajority(s *sentHB) verdict {
 // A tally counts, for each bucket, the sets that have it.
 type tally struct {
 	n    int
-	sets [MaxNodes/2 + 1]partition.Set // with the buckets in more than so many
+	sets [MaxNodes/2 + 1]partition.Set // sets[i] has the buckets counted more than i times
 }
 
-// add counts one set more; nobody will ask for more than most.
+// add counts one more set. Counts saturate at most.
 func (t *tally) add(s partition.Set, most int) {
 	t.n++
 	for i := min(t.n, most) - 1; i > 0; i-- {
@@ -75,15 +79,16 @@ func (t *tally) add(s partition.Set, most int) {
 
 func (t *tally) atLeast(n int) partition.Set { return t.sets[n-1] }
 
-// grantedByAll judges by H6: to keep, every peer that is heard and not
-// suspected has answered; to gain, every peer and everyone they list.
+// grantedByAll judges by H6. Keeping needs the answer of every peer that is heard and
+// not suspected. Gaining needs the grant of every peer, and of every node that they
+// list.
 func (c *Core) grantedByAll(s *sentHB) verdict {
 	v := verdict{heard: true, keep: s.open, gain: s.want}
 	gaining := !s.want.Empty()
 	for i := range s.acks {
 		a := &s.acks[i]
 		if !gaining && !s.refused {
-			break // as nearly always: the sets are big
+			break // the usual case; operations on sets are expensive
 		}
 		if p := c.peer(a.from); p != nil && (p.left || p.has(FlagWitness) || c.cfg.mutant&ineligibleIsFree != 0 && p.heard && p.hb.State != Ready) {
 			continue
@@ -103,12 +108,12 @@ func (c *Core) grantedByAll(s *sentHB) verdict {
 		if !v.heard && !gaining {
 			break
 		}
-		ghost := c.ghost(p)
+		replayed := c.replayed(p)
 		if !parting && !s.answered(p.id) {
 			if !c.deafTo(p, s) && !c.suspected(p) && c.proven(p) {
 				v.heard = false
 			}
-			if gaining && !c.staysDeaf(p) && !ghost {
+			if gaining && !c.staysDeaf(p) && !replayed {
 				gaining = false
 			}
 		}
@@ -116,7 +121,7 @@ func (c *Core) grantedByAll(s *sentHB) verdict {
 			if !gaining {
 				break
 			}
-			if e.Node != c.id && !ghost && !s.answered(e.Node) && !c.needless(e) && !(parting && c.heardToo(e)) {
+			if e.Node != c.id && !replayed && !s.answered(e.Node) && !c.needless(e) && !(parting && c.heardToo(e)) {
 				gaining = false
 			}
 		}
@@ -124,7 +129,7 @@ func (c *Core) grantedByAll(s *sentHB) verdict {
 	if !gaining {
 		v.gain = partition.Set{}
 	}
-	v.refused = v.refused.Minus(c.won)
+	v.refused = v.refused.Minus(c.conflict.won)
 	if !v.heard {
 		v.keep = partition.Set{}
 	}
@@ -136,34 +141,34 @@ func (c *Core) grantedByAll(s *sentHB) verdict {
 // node for L_w (H6). A director that served alone lists nobody either, and may have stalled
 // with a live lease before it could answer a newcomer.
 func (c *Core) staysDeaf(p *peer) bool {
-	return c.hearsNobody(p) && (p.lastRx-max(c.spoke, p.since) > c.silence(p) || c.cfg.mutant&aloneIsDeaf != 0)
+	return c.hearsNobody(p) && (p.lastRx-max(c.join.spokeAt, p.since) > c.silence(p) || c.cfg.mutant&aloneIsDeaf != 0)
 }
 
-// parting reports whether p is a director that has left or steps aside, but so
-// lately that those it listed as heard may still have a lease (H6).
+// parting reports whether p is a director that left or stepped aside within L_w. The
+// nodes on its list may still have a lease (H6).
 func (c *Core) parting(p *peer) bool {
 	return p.left && c.cfg.mutant&forgetsTheParted == 0 && !p.has(FlagWitness) && c.silentFor(p) <= c.silence(p)
 }
 
-// heardToo reports whether this node has itself heard the heartbeat that e names,
-// or a newer one: then its own count of that node's silence is as good.
+// heardToo reports whether this node has heard the heartbeat that e names, or a newer
+// one. It can then rely on its own count of that node's silence.
 func (c *Core) heardToo(e Echo) bool {
 	p := c.peer(e.Node)
 	return p != nil && p.known && p.inc == e.Inc && p.hb.N >= e.N
 }
 
-// deafTo reports whether p, which did not answer s, is deaf: somebody else hears
-// this node. Once p has been deaf for a lease it may be taking over, and only an
-// answer to s itself shows that somebody still stands between (H6).
+// deafTo reports whether deafness excuses p's missing answer to s. Some other node
+// must hear us. After a lease of deafness p may be taking over, so that node must have
+// answered s itself (H6).
 func (c *Core) deafTo(p *peer, s *sentHB) bool {
-	if !c.deaf(p) || !c.confirmedSender(p) {
+	if !c.deaf(p) || !c.othersHearUs(p) {
 		return false
 	}
 	return !c.lostUs(p) || c.cfg.mutant&oldVouchers != 0 || c.pinged(p) || len(s.acks) > 0
 }
 
-// needless reports whether the vote of somebody whom a peer hears is not
-// needed under lan: it has left, is a witness, or hears nobody.
+// needless reports whether quorum lan can do without the vote of a node that a peer
+// lists. That node has left, is a witness, or hears nobody.
 func (c *Core) needless(e Echo) bool {
 	p := c.peer(e.Node)
 	return p != nil && p.known && p.inc == e.Inc && (p.left || p.has(FlagWitness) || c.hearsNobody(p) && c.cfg.mutant&waitsForTheDeaf == 0)
@@ -178,16 +183,21 @@ func (s *sentHB) answered(id NodeID) bool {
 	return false
 }
 
-// settleConflicts decides about buckets that this node and another have open
-// at once, as after a split of the LAN has healed: between two that hear each
-// other more members, then seniority, then the name keeps, and the loser
-// closes. What is kept is refused for a while by those who promised it to the
-// loser; that is no loss.
+// conflictState tracks the buckets that were open twice after a split.
+type conflictState struct {
+	since    time.Duration // 0: there is no conflict
+	won      partition.Set // kept by this node; their refusals are ignored
+	wonUntil time.Duration
+}
+
+// settleConflicts decides the buckets that both this node and a peer have open, as
+// after a healed split. The loser closes them. Voters that promised them to the loser
+// refuse them for a while; the winner ignores that.
 func (c *Core) settleConflicts() {
-	if c.now > c.wonUntil {
-		c.won = partition.Set{}
+	if c.now > c.conflict.wonUntil {
+		c.conflict.won = partition.Set{}
 	}
-	if c.majority() || c.open.Empty() || c.closeAll {
+	if c.majority() || c.kernel.open.Empty() || c.kernel.closeAll {
 		return
 	}
 	var won, lost partition.Set
@@ -195,46 +205,46 @@ func (c *Core) settleConflicts() {
 		if !p.director() || !c.mutual(p) {
 			continue
 		}
-		both := c.open.Intersect(p.hb.Open)
+		both := c.kernel.open.Intersect(p.hb.Open)
 		if both.Empty() {
 			continue
 		}
 		w := c.winning(p, both)
 		won, lost = won.Union(w), lost.Union(both.Minus(w))
-		if c.conflictAt == 0 {
+		if c.conflict.since == 0 {
 			c.note(Event{Kind: Conflicted, Node: p.hb.Name, Buckets: both})
 		}
 	}
 	c.countConflict(won.Union(lost))
 	won = won.Minus(lost)
-	if !won.Empty() && c.now-c.confirmAt <= c.cfg.Lease/2 {
-		c.won = c.won.Union(won)
-		c.wonUntil = c.now + 2*c.cfg.Interval
+	if !won.Empty() && c.now-c.lease.confirmAt <= c.cfg.Lease/2 {
+		c.conflict.won = c.conflict.won.Union(won)
+		c.conflict.wonUntil = c.now + 2*c.cfg.Interval
 	}
-	c.won = c.won.Minus(lost)
+	c.conflict.won = c.conflict.won.Minus(lost)
 	c.giveUp(lost, whySplit)
 }
 
 func (c *Core) countConflict(both partition.Set) {
 	switch {
-	case both.Empty() && c.conflictAt != 0:
-		c.stats.ConflictMicros += uint64((c.now - c.conflictAt).Microseconds())
-		c.conflictAt = 0
-	case !both.Empty() && c.conflictAt == 0:
+	case both.Empty() && c.conflict.since != 0:
+		c.stats.ConflictMicros += uint64((c.now - c.conflict.since).Microseconds())
+		c.conflict.since = 0
+	case !both.Empty() && c.conflict.since == 0:
 		c.stats.Conflicts += uint64(both.Len())
-		c.conflictAt = c.now
+		c.conflict.since = c.now
 	}
 }
 
-// winning returns which of the buckets that p and we have open we keep. Both
-// sides judge by the same facts: what each says in its newest heartbeat.
+// winning returns the buckets of both that this node keeps. Both sides decide by the
+// same facts: their newest heartbeats.
 func (c *Core) winning(p *peer, both partition.Set) partition.Set {
 	if p.hb.State == Fenced || c.cfg.mutant&bothKeep != 0 {
 		return both
 	}
 	var win, lose partition.Set
-	if own, hash := c.epoch(); own == p.hb.Epoch && hash == p.hb.Hash && c.assign != nil {
-		win, lose = both.Intersect(c.mine), both.Intersect(c.assign.Owned(p.id, p.inc))
+	if own, hash := c.epoch(); own == p.hb.Epoch && hash == p.hb.Hash && c.plan.current != nil {
+		win, lose = both.Intersect(c.plan.mine), both.Intersect(c.plan.current.Owned(p.id, p.inc))
 	}
 	if c.outranks(p) {
 		return both.Minus(lose)
@@ -244,13 +254,13 @@ func (c *Core) winning(p *peer, both partition.Set) partition.Set {
 
 func (c *Core) outranks(p *peer) bool {
 	seats := 0
-	if c.assign != nil {
-		seats = len(c.assign.Seats)
+	if c.plan.current != nil {
+		seats = len(c.plan.current.Seats)
 	}
 	if s := int(p.hb.Seats); seats != s {
 		return seats > s
 	}
-	if d := c.since.Compare(p.hb.Since); d != 0 {
+	if d := c.plan.since.Compare(p.hb.Since); d != 0 {
 		return d < 0
 	}
 	return c.cfg.Node < p.hb.Name

@@ -124,7 +124,7 @@ func TestHealsWithinFiveSeconds(t *testing.T) {
 				sum := 0
 				for i, n := range w.shares() {
 					sum += n
-					if e, _ := w.nodes[i].core.epoch(); e != w.nodes[0].core.assign.Epoch {
+					if e, _ := w.nodes[i].core.epoch(); e != w.nodes[0].core.plan.current.Epoch {
 						t.Errorf("%d nodes split %b for %v: d%d follows %v", nodes, side, long, i, e)
 					}
 				}
@@ -142,11 +142,11 @@ func TestClosesAtHalfTheLease(t *testing.T) {
 	w := calm(t, 2, faults{majority: true}) // no majority of two without both
 	n := w.nodes[0]
 	w.nodes[1].kill()
-	since := n.core.confirmAt
-	for !n.core.sure.Empty() && n.local() < since+simLease {
+	since := n.core.lease.confirmAt
+	for !n.core.kernel.readBack.Empty() && n.local() < since+simLease {
 		w.run(w.now + time.Millisecond)
-		if n.core.confirmAt != since {
-			since = n.core.confirmAt
+		if n.core.lease.confirmAt != since {
+			since = n.core.lease.confirmAt
 		}
 	}
 	if held := n.local() - since; held < simLease/2 || held > simLease/2+10*time.Millisecond {

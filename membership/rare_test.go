@@ -70,7 +70,7 @@ func twoClaim(t *testing.T, seed uint64, mut mutant) *world {
 	w.settle(t, 3*time.Second)
 	var first time.Duration
 	w.lose = func(from, to *simNode, b []byte) bool {
-		if Type(b[0]) != TypeHeartbeat || from.core.last.Want.Empty() {
+		if Type(b[0]) != TypeHeartbeat || from.core.out.last.Want.Empty() {
 			return false
 		}
 		first = cmp.Or(first, w.now)

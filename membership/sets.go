@@ -6,27 +6,18 @@ import (
 	"saru/partition"
 )
 
-// Sets of buckets as they go over the wire. A director's share of many buckets
-// is scattered after some changes, so runs do not help; the gaps between its
-// buckets are about geometrically distributed, which Rice codes (Golomb 1966,
-// with a power of two) write within some percent of the entropy. The first byte
-// says how:
-//
-//	0..12      a count (2 bytes), then the gap before each bucket as a Rice code
-//	           with this parameter k: the gap shifted right by k as so many ones
-//	           and a zero, then its low k bits; high bits first, the last byte
-//	           filled up with zeros
-//	bitmap     a bit per bucket: bucket b is bit b%8 of byte b/8
-//	| relative what follows is not the set but how it differs from the message's
-//	           first set
+// The encodings of a set of buckets (docs/formats.md, "Header, epochs and sets").
+// After some moves a director's buckets are scattered, so run lengths do not help.
+// The gaps between them are about geometrically distributed. Rice codes (Golomb 1966,
+// with a power of two) encode those within a few percent of the entropy.
 const (
-	maxRice  = 12
-	bitmap   = 0x0f
-	relative = 0x80
+	maxRice  = 12   // 0 to 12: Rice codes with this parameter
+	bitmap   = 0x0f // a bit for each bucket
+	relative = 0x80 // flag: the difference to the message's first set follows
 )
 
-// rice returns with which parameter the gaps of s are short, and how many bits
-// they take then.
+// rice returns a good Rice parameter for the gaps of s, their number, and their
+// encoded size in bits.
 func rice(s *partition.Set) (k, count, size int) {
 	last := -1
 	for b := range s.All() {
@@ -51,7 +42,7 @@ func setSize(s *partition.Set, words int) int {
 	return 1 + min(2+(size+7)/8, words*8)
 }
 
-// appendSet appends s in the shorter of its ways.
+// appendSet appends s in the shorter of the two encodings.
 func appendSet(dst []byte, s *partition.Set, words int, flag byte) []byte {
 	k, count, size := rice(s)
 	if 2+(size+7)/8 >= words*8 {

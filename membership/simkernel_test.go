@@ -139,7 +139,7 @@ func (w *world) flush(n *simNode) {
 	clear(k.armed)
 	life := n.life
 	w.after(w.between(0, time.Second), func() {
-		if life == n.life && !n.core.applying {
+		if life == n.life && !n.core.kernel.applying {
 			k.account(w.now)
 			k.open, k.rest = partition.Set{}, partition.Set{}
 			n.input(life, func() { n.core.Lost(n.local()) })

@@ -92,8 +92,8 @@ func (w *world) hardships(end time.Duration) {
 		}
 	case 15:
 		if n.up {
-			w.logf(n, "drain %v", !n.core.drain)
-			n.does(func(c *Core, now time.Duration) { c.Drain(now, !c.drain) })
+			w.logf(n, "drain %v", !n.core.operator.drain)
+			n.does(func(c *Core, now time.Duration) { c.Drain(now, !c.operator.drain) })
 		}
 	case 14:
 		w.strange()

@@ -249,8 +249,8 @@ func (n *simNode) note() {
 			*n.record = append(*n.record, e)
 		}
 	}
-	if n.told != n.core.sure {
-		n.w.fail("%s has %s open, and its events tell %s", n.name, n.core.sure, n.told)
+	if n.told != n.core.kernel.readBack {
+		n.w.fail("%s has %s open, and its events tell %s", n.name, n.core.kernel.readBack, n.told)
 	}
 	if n.core.stats.EventsLost > 0 {
 		n.w.fail("%s lost events", n.name)

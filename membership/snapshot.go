@@ -6,14 +6,14 @@ import (
 	"saru/partition"
 )
 
-// A Snapshot is what a Core knows, for people.
+// A Snapshot is a Core's state, for status output.
 type Snapshot struct {
-	State     State  // Degraded for Ready when so
+	State     State  // as Core.State returns it
 	Why       string // why it is not ready, or ""
 	Master    string
 	Epoch     Epoch
 	Open      partition.Set
-	Rest      partition.Set // in which established flows are served; holds Open
+	Rest      partition.Set // buckets whose established flows are served; includes Open
 	Assigned  partition.Set
 	Policy    string        // lan or majority
 	Have      int           // voters heard, this node included
@@ -41,20 +41,20 @@ type MemberInfo struct {
 	Silent time.Duration // since its last heartbeat
 }
 
-// Snapshot returns what the Core knows at time now.
+// Snapshot returns the Core's state at time now.
 func (c *Core) Snapshot(now time.Duration) Snapshot {
 	c.now = now
 	s := Snapshot{
-		State: c.State(), Why: c.why(), Master: c.Master(), Open: c.open, Rest: c.rest, Assigned: c.mine,
-		Policy: "lan", Have: 1, Need: 1, Frozen: c.Frozen(), N: c.n, Stats: c.stats, Overlap: c.overlap(),
+		State: c.State(), Why: c.why(), Master: c.Master(), Open: c.kernel.open, Rest: c.kernel.rest, Assigned: c.plan.mine,
+		Policy: "lan", Have: 1, Need: 1, Frozen: c.Frozen(), N: c.lease.n, Stats: c.stats, Overlap: c.overlap(),
 	}
 	s.Epoch, _ = c.epoch()
-	if c.confirmed > 0 && c.holds() {
-		s.LeaseLeft = max(0, c.confirmAt+c.cfg.Lease-now)
+	if c.lease.confirmed > 0 && c.holds() {
+		s.LeaseLeft = max(0, c.lease.confirmAt+c.cfg.Lease-now)
 	}
 	s.Members = append(s.Members, MemberInfo{
 		Node: c.id, Name: c.cfg.Node, Role: role(c.cfg.Witness), State: s.State.String(), Why: s.Why,
-		Weight: int(c.cfg.Weight), Open: c.open.Len(), Rest: c.rest.Len(), Heard: true, Voter: c.votes(c.id),
+		Weight: int(c.cfg.Weight), Open: c.kernel.open.Len(), Rest: c.kernel.rest.Len(), Heard: true, Voter: c.votes(c.id),
 	})
 	for _, p := range c.peers {
 		s.Members = append(s.Members, c.info(p))
@@ -82,7 +82,7 @@ func (c *Core) info(p *peer) MemberInfo {
 		m.Open, m.Rest = p.hb.Open.Len(), p.hb.Rest.Len()
 	}
 	m.State, m.Why = c.standing(p)
-	if !p.heard && !p.foreign {
+	if !p.heard && !p.foreign() {
 		m.Open, m.Rest = 0, 0
 	}
 	return m
@@ -91,9 +91,9 @@ func (c *Core) info(p *peer) MemberInfo {
 // standing returns p's state as this node sees it, and why, or "".
 func (c *Core) standing(p *peer) (state, why string) {
 	switch {
-	case p.foreign && p.ancient:
+	case p.mismatch == versionMismatch:
 		return "foreign", "speaks another version of the protocol; one of the two must be upgraded"
-	case p.foreign:
+	case p.foreign():
 		return "foreign", "has another share configuration, or other voters; compare [share], quorum and voters"
 	case p.left && p.has(FlagAside):
 		return p.hb.State.String(), "was too slow, and proves that it is fast enough"
@@ -101,7 +101,7 @@ func (c *Core) standing(p *peer) (state, why string) {
 		return Left.String(), ""
 	case !p.heard:
 		return "unreachable", "no heartbeat for longer than its lease"
-	case c.ghost(p):
+	case c.replayed(p):
 		return "unreachable", "only recordings of it are heard, or it cannot hear this node"
 	case p.hb.State == Ready && p.has(FlagIneligible):
 		state, why = Degraded.String(), ReachesLess.String()
@@ -121,42 +121,42 @@ func (c *Core) standing(p *peer) (state, why string) {
 	return state, why
 }
 
-// why says what keeps this node from being ready, or from a full share.
+// why returns the reason why this node is not ready or lacks a full share.
 func (c *Core) why() string {
 	switch {
-	case c.leaving:
+	case c.operator.leaving:
 		return "leaving"
-	case c.linkDown:
+	case c.health.linkDown:
 		return whyLink
-	case c.noFrames:
+	case c.health.noFrames:
 		return "hears no frames to the shared MAC while others do: has a switch learned it at another port?"
 	case c.state == Fenced:
-		return "closing what is open: " + c.fenceWhy
-	case c.state == Ready && c.outvoted.on:
+		return "closing what is open: " + c.report.fenceWhy
+	case c.state == Ready && c.health.outvoted.on:
 		return "hears no majority of the voters, or is not heard by one"
-	case c.state == Ready && c.cut.on && !c.majority():
+	case c.state == Ready && c.health.cut.on && !c.majority():
 		return "does not hear all directors whom others hear, or is not heard by all: it keeps its share and can take nothing more"
-	case c.state == Ready && c.impaired.on:
+	case c.state == Ready && c.health.impaired.on:
 		return "reaches fewer ping nodes than others"
-	case c.state == Ready && c.degraded.on:
+	case c.state == Ready && c.health.degraded.on:
 		return "degraded"
-	case !c.cfg.Witness && c.open.Empty() && c.haunted():
+	case !c.cfg.Witness && c.kernel.open.Empty() && c.maybeReplayed():
 		return "a director is heard that does not answer: the way from here to it is broken, or its heartbeats are recordings; with ping nodes this node could tell"
 	case c.state != Joining || c.cfg.Witness:
 		return ""
 	case c.cloned():
 		return "another machine uses this node's name; change cluster.node on one of them"
-	case c.now-c.strangeAt < foreignFor:
+	case c.now-c.join.strangerAt < foreignFor:
 		return "somebody who sends no heartbeats serves the share's addresses"
 	case c.strange():
 		return "a node with another version or share configuration is heard; make the configurations equal"
-	case c.unsure || c.closeAll || c.holds():
+	case c.kernel.unknown || c.kernel.closeAll || c.holds():
 		return "the kernel's table is not known to be closed"
-	case c.ear()-c.joinEar <= c.maxLw:
+	case c.listened()-c.join.began <= c.maxLw:
 		return "listening for others"
-	case c.heldOut():
+	case c.onProbation():
 		return "was too slow, and proves that it is fast enough while others serve"
-	case !c.gateFull:
+	case !c.join.gateFull:
 		return "waiting for the cluster's connections (syncd, or timing.delay without one)"
 	}
 	return ""
@@ -164,13 +164,13 @@ func (c *Core) why() string {
 
 // State returns this node's state.
 func (c *Core) State() State {
-	if c.state == Ready && (c.degraded.on || c.impaired.on || c.outvoted.on) {
+	if c.state == Ready && (c.health.degraded.on || c.health.impaired.on || c.health.outvoted.on) {
 		return Degraded
 	}
 	return c.state
 }
 
-// Why says what keeps this node from being ready, or "".
+// Why returns the reason why this node is not ready, or "".
 func (c *Core) Why() string { return c.why() }
 
 // Leads reports whether this node is the master.
@@ -186,3 +186,12 @@ func (c *Core) Name(id NodeID) string {
 	}
 	return ""
 }
+
+// Closed reports whether the kernel's table was read back as closed, and no change is
+// under way.
+func (c *Core) Closed() bool {
+	return c.knownClosed() && !c.kernel.closeAll
+}
+
+// Draining reports whether this node gives its share away, as Drain asked.
+func (c *Core) Draining() bool { return c.operator.drain }

@@ -2,15 +2,16 @@ package membership
 
 import "time"
 
-// Successor returns a Core for another life of the same node, with an
-// incarnation of its own. It has heard nobody and holds nothing, like New's;
-// but what c was told of its surroundings still holds, and so does what people
-// asked for.
+// Successor returns a Core for the next run of the same node, with a new incarnation.
+// Like a new Core it knows no peers and holds nothing. It inherits the gate, the
+// machine's health, and the operator's drain and freeze.
 func (c *Core) Successor(cfg Config, now time.Duration) *Core {
 	next := New(cfg, now)
-	next.gateFull, next.gateCold = c.gateFull, c.gateCold
-	next.reach, next.pingAt, next.impaired = c.reach, c.pingAt, c.impaired
-	next.degrade, next.degraded = c.degrade, c.degraded
-	next.drain, next.freeze, next.shown.freeze = c.drain, c.freeze, c.shown.freeze
+	next.join.gateFull, next.join.gateCold = c.join.gateFull, c.join.gateCold
+	h, was := &next.health, &c.health
+	h.reach, h.pingAt, h.impaired = was.reach, was.pingAt, was.impaired
+	h.degrade, h.degraded = was.degrade, was.degraded
+	next.operator = operatorState{drain: c.operator.drain, freeze: c.operator.freeze}
+	next.report.shown.freeze = c.report.shown.freeze
 	return next
 }

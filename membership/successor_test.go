@@ -32,7 +32,7 @@ func TestSuccessorKnowsItsSurroundings(t *testing.T) {
 	for end := now + Watch(cfg.Lease) + 2*cfg.Interval; now < end; {
 		tick()
 	}
-	if s := c.Snapshot(now); s.State != Draining || s.State != was.State || !s.Frozen || !c.degraded.on || c.last.Reach != 3 {
-		t.Errorf("%+v, degraded %v, reaches %d; before it was %+v", s, c.degraded.on, c.last.Reach, was)
+	if s := c.Snapshot(now); s.State != Draining || s.State != was.State || !s.Frozen || !c.health.degraded.on || c.out.last.Reach != 3 {
+		t.Errorf("%+v, degraded %v, reaches %d; before it was %+v", s, c.health.degraded.on, c.out.last.Reach, was)
 	}
 }

@@ -120,7 +120,7 @@ func (w *world) move(n *simNode) {
 // spares reports whether all others are there, so that n may go in peace.
 func (w *world) spares(n *simNode) bool {
 	for _, o := range w.nodes {
-		if s := o.core.state; o != n && (!o.up || o.leaving || s != Ready && s != Draining) {
+		if s := o.core.state; o != n && (!o.up || o.leaving || !s.active()) {
 			return false
 		}
 	}

@@ -6,12 +6,18 @@ import (
 	"saru/partition"
 )
 
-// A promise is a voter's word that nobody else gets a bucket before until.
+// A promise reserves a bucket for one holder, until a deadline.
 type promise struct {
 	holder NodeID
 	inc    uint64
 	host   uint64
 	until  time.Duration
+}
+
+// voterState has this node's promises.
+type voterState struct {
+	ledger [MaxBuckets]promise
+	shape  uint64 // of the promises, for a witness
 }
 
 func (c *Core) watch(lease time.Duration) time.Duration {
@@ -21,8 +27,8 @@ func (c *Core) watch(lease time.Duration) time.Duration {
 	return Watch(lease)
 }
 
-// ledgerSize is how many buckets may be promised: a witness knows their
-// number from nobody.
+// ledgerSize is how many buckets may be promised. A witness does not know the share's
+// number of buckets.
 func (c *Core) ledgerSize() int {
 	if c.cfg.Witness {
 		return MaxBuckets
@@ -32,13 +38,12 @@ func (c *Core) ledgerSize() int {
 
 // freeFor reports whether b may be promised to the incarnation inc of id.
 func (c *Core) freeFor(b int, id NodeID, inc uint64) bool {
-	p := &c.ledger[b]
+	p := &c.voter.ledger[b]
 	return p.holder == 0 || c.now > p.until || p.holder == id && p.inc == inc
 }
 
-// promise records the claims of one incarnation's newest heartbeat (V1): what
-// it no longer claims is free, what it claims and nobody else was promised is
-// promised to it.
+// promise records the claims of one incarnation's newest heartbeat (V1). It frees the
+// buckets that are no longer claimed, and grants the claimed ones that are free.
 func (c *Core) promise(hb *Heartbeat, claims partition.Set) (granted partition.Set) {
 	c.free(hb.From, hb.Inc, hb.Host, claims)
 	until := c.now + c.watch(hb.Lease)
@@ -47,18 +52,18 @@ func (c *Core) promise(hb *Heartbeat, claims partition.Set) (granted partition.S
 	}
 	for b := range claims.All() {
 		if b < c.ledgerSize() && c.freeFor(b, hb.From, hb.Inc) {
-			c.ledger[b] = promise{hb.From, hb.Inc, hb.Host, until}
+			c.voter.ledger[b] = promise{hb.From, hb.Inc, hb.Host, until}
 			granted.Add(b)
 		}
 	}
 	return granted
 }
 
-// free ends the promises to id that its incarnation inc does not claim. One of
-// another life ends only if that one's kernel was closed by this one's start.
+// free ends the promises to id that its incarnation inc does not claim. Promises to
+// another run end only if it had the same host, whose table the new run has closed.
 func (c *Core) free(id NodeID, inc, host uint64, claims partition.Set) {
 	for b := range c.ledgerSize() {
-		p := &c.ledger[b]
+		p := &c.voter.ledger[b]
 		if p.holder == id && (p.inc == inc && !claims.Has(b) || p.inc != inc && p.host == host) {
 			*p = promise{}
 		}
@@ -71,18 +76,18 @@ func (c *Core) silent() bool {
 	return c.now-c.started <= c.maxLw && c.cfg.mutant&noSilence == 0
 }
 
-// otherShape reports whether this node is a witness that still owes promises
-// to another shape than hb's: their buckets are other packets.
+// otherShape reports whether this node is a witness with live promises for another
+// shape than hb's. The same bucket means other packets there.
 func (c *Core) otherShape(hb *Heartbeat) bool {
-	if !c.cfg.Witness || hb.Shape == c.shape {
+	if !c.cfg.Witness || hb.Shape == c.voter.shape {
 		return false
 	}
-	for b := range c.ledger {
-		if p := &c.ledger[b]; p.holder != 0 && c.now <= p.until {
+	for b := range c.voter.ledger {
+		if p := &c.voter.ledger[b]; p.holder != 0 && c.now <= p.until {
 			return true
 		}
 	}
-	c.shape = hb.Shape
+	c.voter.shape = hb.Shape
 	return false
 }
 
@@ -91,8 +96,8 @@ func (c *Core) vote(hb *Heartbeat) {
 	if c.displaced() {
 		return
 	}
-	c.ackN++
-	ack := &c.acks[c.ackN%scratch]
+	c.out.ackN++
+	ack := &c.out.acks[c.out.ackN%scratch]
 	*ack = Ack{Header: c.head(), To: hb.From, ToInc: hb.Inc, N: hb.N, Words: hb.Words}
 	ack.Epoch, ack.Hash = c.epoch()
 	switch {

@@ -79,7 +79,7 @@ func (w *world) until(t *testing.T, what string, f func() bool) {
 // takeAll gives n an assignment by which all is its own, and which nobody else knows.
 func (n *simNode) takeAll() {
 	n.does(func(c *Core, now time.Duration) {
-		a := *c.assign
+		a := *c.plan.current
 		a.Header.From, a.Epoch = 1, Epoch{a.Epoch.Term + 1, 1, c.cfg.Incarnation}
 		i := slices.IndexFunc(a.Seats, func(s Seat) bool { return s.Node == c.id })
 		a.Owner = slices.Repeat([]uint8{uint8(i)}, len(a.Owner))
@@ -102,8 +102,8 @@ func grantedLate(t *testing.T, seed uint64, mut mutant) *world {
 	w.settle(t, time.Second)
 	taker.takeAll()
 	sends := func(n *simNode) func() bool {
-		last := n.core.n
-		return func() bool { return n.core.n > last }
+		last := n.core.lease.n
+		return func() bool { return n.core.lease.n > last }
 	}
 	w.until(t, "heard by the holder", sends(voter))
 	w.run(w.now + time.Millisecond)
@@ -115,8 +115,8 @@ func grantedLate(t *testing.T, seed uint64, mut mutant) *world {
 	holder.stalled = w.now + simArm*88/100
 	w.run(w.now + 3*time.Millisecond) // the answer waits in its socket
 	w.isolate(holder, voter, true)
-	confirmed := holder.core.confirmed
-	for end := w.now + simArm; holder.core.confirmed == confirmed && w.now < end; { // with some clocks it never is
+	confirmed := holder.core.lease.confirmed
+	for end := w.now + simArm; holder.core.lease.confirmed == confirmed && w.now < end; { // with some clocks it never is
 		w.run(w.now + time.Millisecond)
 	}
 	holder.stalled = w.now + time.Second // it does not close by itself

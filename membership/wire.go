@@ -12,15 +12,12 @@ import (
 )
 
 const (
-	// wireVersion is the version that is spoken. Layouts only ever grow at
-	// their end, so that of the next version is understood too, and builds one
-	// version apart run together. Versions 1 and 2 had other layouts.
+	// wireVersion is the version that this node sends, and the first released one.
+	// Layouts only grow at their end, so the next version is understood too.
 	wireVersion   = 3
-	oldestVersion = 3
 	newestVersion = wireVersion + 1
 	headerSize    = 24
-	// heartbeatFixed is the size of what follows a heartbeat's header, up to
-	// the sets.
+	// heartbeatFixed is the size of a heartbeat's fields between header and sets.
 	heartbeatFixed = 73
 
 	// MaxBuckets is the most buckets that a share can have.
@@ -39,7 +36,7 @@ const (
 	MaxNodes = 16
 )
 
-// Type tells messages apart.
+// Type is a message's type on the wire.
 type Type uint8
 
 // The messages.
@@ -99,7 +96,7 @@ type Header struct {
 	Inc     uint64
 }
 
-// State is a director's state as its heartbeats tell it.
+// State is a director's state, as its heartbeats announce it.
 type State uint8
 
 // The states of a director.
@@ -110,8 +107,8 @@ const (
 	Fenced                // its lease lapsed: closes everything, then joins again
 	Left                  // has closed everything and gone
 
-	// Degraded is for people only: Ready, but the last to get a share. On the
-	// wire it is a flag.
+	// Degraded is Ready, but last to get a share. It appears only in status and events;
+	// on the wire it is a flag.
 	Degraded
 )
 
@@ -149,10 +146,10 @@ const (
 	FlagIneligible             // reaches fewer ping nodes or voters than others
 	FlagFrames                 // hears frames to the shared MAC
 	FlagAside                  // has closed everything and is not to be waited for
-	FlagCut                    // does not hear all whom others hear, or not both ways: can gain nothing
+	FlagCut                    // lacks two-way contact with some director: can gain nothing
 )
 
-// An Echo tells a peer that it is heard, and up to which heartbeat.
+// An Echo names the newest heartbeat heard from a peer.
 type Echo struct {
 	Node NodeID
 	Inc  uint64
@@ -165,7 +162,7 @@ type Heartbeat struct {
 	N      uint64
 	Lease  time.Duration // whole microseconds on the wire
 	Shape  uint64        // 0: a witness, which knows none
-	Host   uint64        // tells two machines with one name apart
+	Host   uint64        // distinguishes two machines with one name
 	Epoch  Epoch
 	Hash   uint64
 	Since  Epoch // when this incarnation was first listed; Issuer is zero
@@ -215,27 +212,27 @@ type Seat struct {
 	Weight uint16
 }
 
-// A Gone is a director that an assignment has no seat for any more.
+// A Gone is a director that has lost its seat.
 type Gone struct {
 	Node NodeID
 	Why  Cause
 }
 
-// An Assignment says who shall claim which bucket. It is immutable. One of many
-// buckets travels in parts.
+// An Assignment gives each bucket an owner, which then claims it. It is immutable. A
+// large one is sent in parts.
 type Assignment struct {
 	Header
 	Epoch   Epoch
 	Hash    uint64
 	Shape   uint64
-	Buckets int // all that the share has
+	Buckets int // of the whole share
 	Seats   []Seat
-	Gone    []Gone  // who lost its seat by it, for people
-	First   int     // the first bucket of Owner: 0 but in a part
+	Gone    []Gone  // directors that lost their seat, for events
+	First   int     // the first bucket of Owner; 0 except in a part
 	Owner   []uint8 // index into Seats, per bucket
 }
 
-// whole reports whether a is no part.
+// whole reports whether a has the owners of all buckets.
 func (a *Assignment) whole() bool { return len(a.Owner) == a.Buckets }
 
 // A Probe asks To for a Proof. Both are the same in all versions.
@@ -244,8 +241,8 @@ type Probe struct {
 	To NodeID
 }
 
-// A Proof shows that its sender lives now: ToInc is the incarnation of whoever
-// asked, which no recording can name.
+// A Proof shows that its sender is alive. ToInc is the incarnation that sent the
+// Probe, which no replay can name.
 type Proof struct {
 	Header
 	To    NodeID
@@ -318,13 +315,13 @@ func (h *Heartbeat) size() int {
 	return h.besides() + setSize(&h.Open, h.Words) + setSize(&h.Want, h.Words) + min(setSize(&diff, h.Words), setSize(&h.Rest, h.Words))
 }
 
-// besides returns how many bytes it has besides the sets.
+// besides returns the heartbeat's size without the sets.
 func (h *Heartbeat) besides() int {
 	return headerSize + heartbeatFixed + 3 + len(h.Name) + 8*len(h.Voters) + 24*len(h.Heard)
 }
 
-// fit makes the heartbeat say less where it would not fit: what is open is
-// always told, what is wanted or served beside others also later.
+// fit shrinks the heartbeat to MaxMessage. It always keeps Open whole; later
+// heartbeats carry the remainder of Want and Rest.
 func (h *Heartbeat) fit() {
 	if h.besides()+3*(1+h.Words*8) <= MaxMessage {
 		return
@@ -410,7 +407,7 @@ func (a *Assignment) contentHash() uint64 {
 	return binary.BigEndian.Uint64(sum[:])
 }
 
-// From returns who sent m.
+// From returns the sender of m.
 func From(m Message) NodeID { return m.header().From }
 
 // ShareOf returns which share of which cluster m is about.

@@ -9,14 +9,13 @@ import (
 // Under majority a director keeps its seat while a majority of the voters hears it, also
 // where the master does not (M6).
 
-// addApart adds to cs who has a seat and a quorum, though this node and it do not hear
-// each other: the two would else divide the share without each other, in turns and for
-// ever.
+// addApart adds the directors that have a seat and a quorum, but no contact with this
+// node. Otherwise the two would take turns to divide the share without each other.
 func (c *Core) addApart(cs []candidate) []candidate {
-	if !c.majority() || c.assign == nil {
+	if !c.majority() || c.plan.current == nil {
 		return cs
 	}
-	for _, s := range c.assign.Seats {
+	for _, s := range c.plan.current.Seats {
 		p := c.peer(s.Node)
 		if s.Node == c.id || p != nil && (c.meets(p) || p.left && p.inc == s.Inc) {
 			continue
@@ -32,8 +31,8 @@ func (c *Core) addApart(cs []candidate) []candidate {
 	return cs
 }
 
-// othersHear reports whether s and a majority of the voters hear each other, as far as
-// these say. Who fell silent to them and to this node at once is not waited for.
+// othersHear reports whether a majority of the voters lists s as heard. A voter does
+// not count if s fell silent to it and to this node at the same time.
 func (c *Core) othersHear(s *Seat) bool {
 	n := 0
 	if c.votes(s.Node) {
@@ -51,33 +50,34 @@ func (c *Core) othersHear(s *Seat) bool {
 	return n >= c.quorum()
 }
 
-// doubtApart notes which buckets to ask the voters for, though they belong to directors
-// that this node does not meet: only the voters know whether these have them. Who would
-// lead without those directors asks, once they have had the time to open the buckets.
+// doubtApart chooses buckets to claim as a test. They belong to directors without
+// contact with this node, and only the voters know whether they are served. The node
+// that would lead without these directors claims them, once the owners have had time
+// to open them.
 func (c *Core) doubtApart() {
-	c.doubted = partition.Set{}
-	if !c.majority() || c.assign == nil || c.now-c.adopted <= c.maxLw || c.cfg.mutant&trustsApart != 0 {
+	c.leader.doubted = partition.Set{}
+	if !c.majority() || c.plan.current == nil || c.now-c.plan.adopted <= c.maxLw || c.cfg.mutant&trustsApart != 0 {
 		return
 	}
 	var owned partition.Set
 	cs := slices.DeleteFunc(c.candidates(), func(s candidate) bool {
 		if p := c.peer(s.Node); s.apart && (p == nil || c.now-p.echoAt > c.maxLw) {
-			owned = owned.Union(c.assign.Owned(s.Node, s.Inc))
+			owned = owned.Union(c.plan.current.Owned(s.Node, s.Inc))
 		}
 		return s.apart
 	})
 	if m := c.master(cs); m != nil && m.Node == c.id {
-		c.doubted = owned
+		c.leader.doubted = owned
 	}
 }
 
-// vacant reports whether a majority of the voters has granted this node some of what s
-// has by the assignment: so s does not serve.
+// vacant reports whether a majority has granted this node some bucket that is assigned
+// to s. That shows that s does not serve.
 func (c *Core) vacant(s *Seat) bool {
-	if c.doubted.Empty() {
+	if c.leader.doubted.Empty() {
 		return false
 	}
-	owned := c.assign.Owned(s.Node, s.Inc).Intersect(c.doubted)
+	owned := c.plan.current.Owned(s.Node, s.Inc).Intersect(c.leader.doubted)
 	for h := range c.recent {
 		if h.want.Minus(owned) == h.want {
 			continue // it asked for none of these
