@@ -1,5 +1,5 @@
-// Package syncproto is the wire: what connections look like on the way between
-// kernels and directors.
+// Package syncproto groups the protocols that carry connections between kernels and
+// directors.
 //
 // Two protocols, each a package of its own, pure codecs apart from their I/O:
 //

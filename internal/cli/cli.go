@@ -23,14 +23,14 @@ import (
 type Program struct {
 	Name, Short, Version string
 	ConfigPath           string // where the configuration is unless --config says otherwise
-	KeepHelp             string // what --keep leaves in place
+	KeepHelp             string // help text of --keep
 
 	// Run is the daemon: it reads f's configuration, works until ctx ends and
 	// calls ready once everything works.
 	Run func(ctx context.Context, log *slog.Logger, f *Flags, ready func()) error
 }
 
-// Flags are what every command line has.
+// Flags are the flags that all daemons have.
 type Flags struct {
 	Config string
 	Socket string // of the daemon to ask; "": the configuration names it
@@ -41,13 +41,13 @@ type Flags struct {
 	facility string
 }
 
-// An Exit is the exit status of a command that has itself said why.
+// An Exit is the exit status of a command that has already printed its error.
 type Exit int
 
 func (e Exit) Error() string { return fmt.Sprintf("exit status %d", int(e)) }
 
-// Main runs the command line until it is done or the process is told to end,
-// and returns the exit status.
+// Main runs the command line until it is done or a signal ends it, and returns the
+// exit status.
 func Main(root *cobra.Command) int {
 	ctx, stop := untilSignal()
 	defer stop()
@@ -78,7 +78,7 @@ func untilSignal() (context.Context, context.CancelFunc) {
 	}
 }
 
-// oneLine is what went wrong, of which several errors joined are lines.
+// oneLine formats an error on one line, even a joined one.
 func oneLine(err error) string { return strings.ReplaceAll(err.Error(), "\n", "; ") }
 
 // Command returns the command line of p: the daemon, "run" and "version". f is
@@ -106,7 +106,7 @@ func (p *Program) Command(f *Flags) *cobra.Command {
 	return root
 }
 
-// flagError is what is wrong with a flag, without the words of package strconv.
+// flagError explains a bad flag value without the jargon of package strconv.
 func flagError(err error) string {
 	var num *strconv.NumError
 	if !errors.As(err, &num) {
@@ -133,11 +133,11 @@ func (p *Program) run(ctx context.Context, f *Flags) error {
 	defer end()
 	// Libraries log there, net/http for one, and must not wait for a reader either.
 	slog.SetDefault(log)
-	// Who reads the log may go away. Go would end a program that writes to it then.
+	// The log's reader may go away, and Go would then exit on SIGPIPE.
 	signal.Ignore(syscall.SIGPIPE)
 	return p.Run(ctx, log, f, func() {
 		log.Info("ready")
-		// Without systemd there is nobody to tell; that is no error.
+		// Without systemd the notification does nothing.
 		if _, err := daemon.SdNotify(false, daemon.SdNotifyReady); err != nil {
 			log.Warn("tell systemd", "err", err)
 		}

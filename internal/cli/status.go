@@ -18,13 +18,12 @@ import (
 // AnswerWithin is how long a daemon may take for a short answer.
 const AnswerWithin = 5 * time.Second
 
-// An Answer is a daemon's answer, to GET /status for one: JSON, and text for
-// people.
+// An Answer is a daemon's JSON answer that can also be printed as text.
 type Answer interface {
 	Print(w io.Writer) error
 }
 
-// Show writes an answer as JSON, or for people.
+// Show writes an answer as JSON or as text.
 func Show(w io.Writer, a Answer, asJSON bool) error {
 	if !asJSON {
 		return a.Print(w)
@@ -103,8 +102,8 @@ func (q *question) watch(ctx context.Context, w io.Writer) error {
 	}
 }
 
-// inPlace returns text so that a terminal shows it over what it showed before,
-// without a moment of nothing in between (ECMA-48: CUP, EL, ED).
+// inPlace returns text with the escapes that overwrite a terminal's screen without
+// flicker (ECMA-48: CUP, EL, ED).
 func inPlace(text []byte) []byte {
 	const home, restOfLine, restOfScreen = "\x1b[H", "\x1b[K", "\x1b[J"
 	out := append([]byte(home), bytes.ReplaceAll(text, []byte("\n"), []byte(restOfLine+"\n"))...)

@@ -1,5 +1,5 @@
-// Package config reads configuration files strictly, as any editor saves them, and
-// says what is wrong with them in one line.
+// Package config reads configuration files strictly, in any editor's encoding, and
+// explains each error in one line.
 //
 // What must hold: an unknown key, a value of the wrong type and a value out of
 // range are all errors that name the file, the place, the value and the cure;
@@ -97,9 +97,9 @@ func Load(path string, v any) error {
 // name is "socket", and a socket's path is absolute.
 var brokenSocket = regexp.MustCompile(`(?m)^[^#\n]*\bsocket\b[^#/\n]*=[^#/\n]*(/[\w./@:+-]+)`)
 
-// Socket returns control.socket of the configuration at path, and otherwise what holds
-// for a file without it. Whatever else is wrong with the file does not matter: those who ask
-// a daemon that runs need it most while somebody mends its configuration.
+// Socket returns control.socket of the configuration at path, or the default. It
+// ignores other errors in the file: the operator must reach a running daemon while the
+// configuration is broken.
 func Socket(path, otherwise string) (string, error) {
 	text, err := os.ReadFile(path)
 	if err != nil {
@@ -176,11 +176,10 @@ func explain(path, text string, v any, err error) error {
 	return Bad("%s: %s", path, strings.TrimPrefix(err.Error(), "toml: "))
 }
 
-// misplaced are the decoder's words for a value of the wrong type, which name
-// types of Go.
+// misplaced matches the decoder's type errors, which name Go types.
 var misplaced = regexp.MustCompile(`^cannot (?:decode TOML (.+?) into .* type|store an? (.+) in an?) (.+)$`)
 
-// plain is a decoder's message in the words of the file.
+// plain rewrites a decoder's message in the file's terms.
 func plain(msg string) string {
 	m := misplaced.FindStringSubmatch(msg)
 	if m == nil {
@@ -205,11 +204,11 @@ func wanted(goType string) string {
 	return "a section of its own, as in the reference configuration"
 }
 
-// A Duration is a time.Duration written as in "300ms". A mere number is so many
-// nanoseconds; small ones are errors, since people mean something else.
+// A Duration is a time.Duration written like "300ms". A bare number means nanoseconds.
+// Small numbers are errors, since the unit was probably forgotten.
 type Duration time.Duration
 
-// shortest is the shortest Duration but 0 that there is a use for.
+// shortest is the smallest valid Duration above 0.
 const shortest = time.Millisecond
 
 // A notDuration is text that stands where a Duration belongs.
@@ -219,7 +218,7 @@ func (n notDuration) Error() string {
 	return fmt.Sprintf("%q is not a duration such as \"300ms\"", string(n))
 }
 
-// UnmarshalText parses what time.ParseDuration does.
+// UnmarshalText accepts the syntax of time.ParseDuration.
 func (d *Duration) UnmarshalText(b []byte) error {
 	v, err := time.ParseDuration(string(b))
 	if err != nil {
@@ -253,7 +252,7 @@ func Name(key, name string, most int) error {
 // number may follow.
 const maxPath = 100
 
-// SocketPath checks where a socket is.
+// SocketPath validates a socket's path.
 func SocketPath(key, path string) error {
 	if !filepath.IsAbs(path) || len(path) > maxPath {
 		return Bad("%s = %q: use an absolute path of at most %d characters", key, path, maxPath)
@@ -261,8 +260,8 @@ func SocketPath(key, path string) error {
 	return nil
 }
 
-// Interface returns the network interface that key names. If there is none it may come
-// late: the error has the names that there are.
+// Interface returns the network interface that key names. If there is none, it returns
+// a Late error that lists the interfaces.
 func Interface(key, name string) (*net.Interface, error) {
 	ifi, err := net.InterfaceByName(name)
 	if err == nil {

@@ -13,18 +13,18 @@ import (
 	"github.com/pelletier/go-toml/v2"
 )
 
-// assignment is a key, what separates it from its value, and the value.
+// assignment matches a key, a separator and a value.
 var assignment = regexp.MustCompile(`^([\w.-]+) *([=: ]) *(.*?)[ ,;]*$`)
 
 // bare is text without quotes.
 var bare = regexp.MustCompile(`^[\w.:/-]+$`)
 
-// quotes are what people and their programs write for a quote.
+// quotes are the characters that people and editors use as quotes.
 const quotes = "\"'`´“”„‟‘’‚‛«»‹›″′＂"
 
-// cure returns what is wrong with a line that cannot be parsed and how to write it, or
-// "" if that is not known. In most such lines quotes are missing, or look like quotes
-// only. inList says that the line is of a list that began above.
+// cure explains a line that cannot be parsed and how to write it, or returns "". Most
+// such lines have missing or typographic quotes. inList says that the line continues a
+// list.
 func cure(line string, inList bool) string {
 	if toml.Unmarshal([]byte(line), new(map[string]any)) == nil {
 		return "" // the mistake is in a line above
@@ -61,7 +61,7 @@ func cure(line string, inList bool) string {
 	return ""
 }
 
-// truth has what people write for true and false.
+// truth has common spellings of true and false.
 var truth = map[string]string{"true": "true", "yes": "true", "on": "true", "false": "false", "no": "false", "off": "false"}
 
 // foreign names the first character of a line that is easily taken for another one.
@@ -80,7 +80,7 @@ func foreign(line string) string {
 	return ""
 }
 
-// plainSpace makes all spaces the usual one, and removes what cannot be seen.
+// plainSpace turns all spaces into ASCII ones, and removes invisible characters.
 func plainSpace(c rune) rune {
 	if unicode.IsSpace(c) {
 		return ' '
@@ -142,7 +142,7 @@ func keys(t reflect.Type) (all []string) {
 	return all
 }
 
-// unknown says what a key that v does not have was meant to be.
+// unknown suggests a correction for a key that v does not have.
 func unknown(key string, v any) string {
 	all := keys(reflect.TypeOf(v))
 	section, name := "", key
@@ -184,8 +184,8 @@ func unknown(key string, v any) string {
 	return fmt.Sprintf("[%s] has %s", section, strings.Join(there, ", "))
 }
 
-// near reports whether somebody who wrote a may have meant b: a slip or two, more at
-// the end, or an abbreviation.
+// near reports whether a may mean b: it has a typo or two, has a suffix, or is an
+// abbreviation.
 func near(a, b string) bool {
 	short := strings.ToLower(a)
 	if distance(a, b) <= min(2, len(b)/3) || strings.HasPrefix(short, b) {
@@ -219,8 +219,8 @@ func distance(a, b string) int {
 	return row[len(b)]
 }
 
-// twice returns a key that stands in the file in two spellings, of which only one would
-// count: capitals make no difference.
+// twice returns two keys of the file that differ only in case. The decoder would
+// ignore one of them.
 func twice(v any) (a, b string) {
 	switch v := v.(type) {
 	case []any:
@@ -244,9 +244,8 @@ func twice(v any) (a, b string) {
 	return "", ""
 }
 
-// withoutUnit returns the first key of v whose value is a mere number where a duration
-// belongs, and the number. Such a number counts nanoseconds, of which every key takes
-// 0, or a million and more.
+// withoutUnit returns the first duration key of v that has a small bare number, and
+// the number. That would count nanoseconds, and no key takes 1 to 999,999 of them.
 func withoutUnit(v reflect.Value, at string) (key string, n int64) {
 	switch v.Kind() {
 	case reflect.Pointer:

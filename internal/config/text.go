@@ -6,8 +6,8 @@ import (
 	"unicode/utf16"
 )
 
-// Text returns what a file says, as UTF-8 whose lines end with a line feed, however an
-// editor has saved it: with a byte order mark, as UTF-16, or with carriage returns.
+// Text converts a file to UTF-8 with line feeds. It accepts a byte order mark, UTF-16
+// and carriage returns.
 func Text(b []byte) []byte {
 	if order := utf16Order(b); order != nil {
 		units := make([]uint16, len(b)/2)
@@ -22,7 +22,7 @@ func Text(b []byte) []byte {
 }
 
 // utf16Order returns the byte order of UTF-16, or nil for another encoding. Without a
-// byte order mark the first character tells it, which is of ASCII in our files.
+// byte order mark it assumes that the first character is ASCII.
 func utf16Order(b []byte) binary.ByteOrder {
 	switch {
 	case len(b) < 2:

@@ -1,5 +1,5 @@
-// Package control is how a daemon is asked and told things on its own
-// machine: HTTP with JSON over a Unix socket.
+// Package control is a daemon's local control interface: HTTP with JSON over a Unix
+// socket.
 //
 // What must hold: only root and the daemon's own user reach the socket (mode
 // 0600); a second daemon never takes the socket of a living one; the socket
@@ -28,15 +28,14 @@ import (
 )
 
 const (
-	// maxAnswer bounds what a client reads of one answer, in bytes.
+	// maxAnswer bounds the size of an answer, in bytes.
 	maxAnswer = 1 << 30
 	// maxClients bounds the connections to a daemon's socket.
 	maxClients = 256
 )
 
-// Listen takes the socket at path for the daemon called name. A socket file
-// that nobody answers on is replaced; one with a living daemon behind it, and
-// anything else that is there, is bad input.
+// Listen creates the socket at path for the daemon called name. It replaces a stale
+// socket. A running daemon's socket, or any other file, is bad input.
 func Listen(name, path string, h http.Handler) (*web.Server, error) {
 	bad := func(err error) error {
 		return config.Bad("control socket %q: %v; name another with control.socket", path, err)
@@ -69,10 +68,9 @@ func Listen(name, path string, h http.Handler) (*web.Server, error) {
 	return web.NewServer("control socket", locked{ln, lock}, h, web.Limits{Connections: maxClients}), nil
 }
 
-// lockFile locks the file at path until it is closed. Between the question
-// whether a daemon answers and the new socket, another daemon that starts could
-// make its own; the lock keeps it out. The file stays: a lock on a removed file
-// would be no lock for the next daemon.
+// lockFile locks the file at path until it is closed. The lock keeps two starting
+// daemons from both replacing a stale socket. The file is never removed: the next
+// daemon would lock a different one.
 func lockFile(path string) (*os.File, error) {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR|unix.O_NOFOLLOW, 0o600)
 	if err != nil {
@@ -84,7 +82,7 @@ func lockFile(path string) (*os.File, error) {
 	return f, nil
 }
 
-// A locked listener unlocks its place when it has gone from there.
+// A locked listener releases its lock after its socket is removed.
 type locked struct {
 	net.Listener
 	lock *os.File
@@ -95,8 +93,7 @@ func (l locked) Close() error {
 	return l.Listener.Close()
 }
 
-// removeStale removes the socket that a daemon left which was killed, and nothing
-// else.
+// removeStale removes a killed daemon's socket, but no other kind of file.
 func removeStale(path string) error {
 	st, err := os.Lstat(path)
 	switch {
@@ -110,9 +107,8 @@ func removeStale(path string) error {
 	return os.Remove(path)
 }
 
-// listenPrivate makes the socket with its mode: Linux makes its file with that of
-// the descriptor (net/unix/af_unix.c, unix_bind_bsd), so it is at no time open
-// to others.
+// listenPrivate creates a socket that is never open to other users. Linux gives the
+// file the descriptor's mode (unix_bind_bsd in net/unix/af_unix.c).
 func listenPrivate(path string) (net.Listener, error) {
 	private := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) (err error) {
 		cerr := c.Control(func(fd uintptr) { err = unix.Fchmod(int(fd), 0o600) })

@@ -1,11 +1,10 @@
-// Package desired keeps what a daemon has put into the kernel as it must be.
+// Package desired maintains the state that a daemon has put into the kernel.
 //
-// Other programs change the same kernel: a restart of the network deletes
-// interfaces, a script takes an address away, a reload sets sysctls. A daemon that
-// does not notice goes on as if it served. So everything that it needs there is a
-// Thing, and a Keeper compares each Thing with the kernel when a link or an address
-// changes, and once a second. What differs it restores. What still differs then is
-// broken, and the daemon is told.
+// Other programs change the same kernel: a network restart deletes interfaces, a
+// script removes an address, a reload sets sysctls. So each piece of a daemon's kernel
+// state is a Thing. A Keeper compares each Thing with the kernel once a second, and
+// whenever a link or an address changes. It restores differences, and reports those
+// that remain as broken.
 //
-// A look costs what the Thing itself has, however many interfaces there are.
+// The cost of a comparison does not depend on the machine's number of interfaces.
 package desired

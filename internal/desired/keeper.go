@@ -24,9 +24,9 @@ const (
 	rest = time.Second
 )
 
-// groups are what the kernel reports: links, traffic control, and addresses of both
-// families. Reports of routes and of nftables are not asked for: other programs load
-// hundreds of thousands of those at once.
+// groups are the netlink groups for links, traffic control, and addresses of both
+// families. Routes and nftables are left out: other programs load hundreds of
+// thousands of those at once.
 const groups = unix.RTMGRP_LINK | unix.RTMGRP_TC | unix.RTMGRP_IPV4_IFADDR | unix.RTMGRP_IPV6_IFADDR
 
 // An Alarmed Thing notices by itself that it differs. The Keeper then looks at it without
@@ -36,26 +36,25 @@ type Alarmed interface {
 	Alarm() <-chan struct{}
 }
 
-// A Keeper looks after Things. It is a task. No Thing waits for another.
+// A Keeper maintains Things. It is a task. No Thing waits for another.
 type Keeper struct {
 	things []Thing
-	tell   func(Thing, Finding)
+	report func(Thing, Finding)
 	wake   []chan struct{}
 	up     chan struct{}
 }
 
-// NewKeeper returns a Keeper that calls tell when it has restored something, when
-// something else is broken than before, and when nothing is any more.
-// Calls for different Things may come at once.
-func NewKeeper(tell func(Thing, Finding), things ...Thing) *Keeper {
-	k := &Keeper{things: things, tell: tell, up: make(chan struct{})}
+// NewKeeper returns a Keeper. It calls report after a repair, and when the list of
+// broken items changes. Calls for different Things may be concurrent.
+func NewKeeper(report func(Thing, Finding), things ...Thing) *Keeper {
+	k := &Keeper{things: things, report: report, up: make(chan struct{})}
 	for range things {
 		k.wake = append(k.wake, make(chan struct{}, 1))
 	}
 	return k
 }
 
-// Ready is closed when changes are heard of.
+// Ready is closed once the Keeper has subscribed to changes.
 func (k *Keeper) Ready() <-chan struct{} { return k.up }
 
 func (k *Keeper) String() string { return "desired state" }
@@ -80,8 +79,8 @@ func (k *Keeper) Run(ctx context.Context) error {
 	return task.Run(ctx, nil, append(tasks, listen)...)
 }
 
-// listen has the Things looked at whenever the kernel reports a change. Which one it
-// is does not matter. Reports may be lost when there are many, which is one, too.
+// listen triggers a comparison of all Things whenever the kernel reports any change.
+// An overrun counts as a change.
 func (k *Keeper) listen(ctx context.Context, conn *netlink.Conn) error {
 	for {
 		_, err := conn.Receive()
@@ -109,9 +108,9 @@ func (k *Keeper) keep(ctx context.Context, t Thing, wake <-chan struct{}) {
 	}
 	for ctx.Err() == nil {
 		pause := apart
-		if f, err := Look(t); err == nil { // else what was found last still holds
+		if f, err := Look(t); err == nil { // else the last finding stands
 			if len(f.Restored) > 0 || !slices.Equal(f.Broken, broken) {
-				k.tell(t, f)
+				k.report(t, f)
 			}
 			if len(f.Restored) > 0 || f.Err != nil {
 				pause = rest

@@ -7,14 +7,14 @@ import (
 	"slices"
 )
 
-// A State says how things are in the kernel, or must be, by their names.
+// A State maps the names of kernel objects to their wanted or actual condition.
 type State map[string]string
 
-// Absent is how something is that a State does not name.
+// Absent is the condition of an object that a State does not name.
 const Absent = "not there"
 
-// Differences says what of wanted is not so in found, in the order of the names.
-// What else is found does not matter.
+// Differences describes the entries of wanted that differ in found, sorted by name. It
+// ignores other entries of found.
 func Differences(wanted, found State) (all []string) {
 	for _, name := range slices.Sorted(maps.Keys(wanted)) {
 		if found[name] != wanted[name] {
@@ -26,21 +26,19 @@ func Differences(wanted, found State) (all []string) {
 
 // A Thing is something that a daemon needs in the kernel.
 type Thing interface {
-	// Wanted is how it must be.
+	// Wanted returns the desired state.
 	Wanted() State
-	// Found is how it is. An error says that the kernel could not be asked, and
-	// nothing of the Thing.
+	// Found returns the actual state. After an error the state is unknown.
 	Found() (State, error)
-	// Restore makes it as it must be. It may be called when it is so already.
+	// Restore establishes the desired state. It is idempotent.
 	Restore() error
 	// String names it in the log.
 	String() string
 }
 
-// A Finding is what came of one look at a Thing. The zero Finding: all was as it
-// must be.
+// A Finding is the result of Look. The zero Finding means that nothing differed.
 type Finding struct {
-	Restored []string // differed, and does no more
+	Restored []string // differed, and was repaired
 	Broken   []string // differs, and cannot be restored
 	Err      error    // of Restore, if it failed; Broken ends with its text
 }

@@ -1,5 +1,5 @@
-// Package growth shows in tests that something takes no longer when there is
-// more of what it must not depend on.
+// Package growth lets tests show that an operation's time does not grow with the size
+// of its input.
 package growth
 
 import "time"

@@ -8,9 +8,8 @@ import (
 
 var exhaustion = []syscall.Errno{syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.ENOBUFS}
 
-// Exhausted reports whether err says that the system had no descriptor or memory
-// for a question. It says nothing about what was asked for: a link, a peer or
-// another daemon.
+// Exhausted reports whether err means a lack of descriptors or memory. Such an error
+// says nothing about the link, peer or daemon that was queried.
 func Exhausted(err error) bool {
 	return slices.ContainsFunc(exhaustion, func(e syscall.Errno) bool { return errors.Is(err, e) })
 }

@@ -15,12 +15,12 @@ type Pace struct {
 	Burst int
 
 	mu      sync.Mutex
-	next    time.Time // when a caller may go on who finds the burst used up
+	next    time.Time // the next turn once the burst is used up
 	delayed uint64
 }
 
-// Wait returns when it is the caller's turn, or false when ctx ends. A caller that
-// goes away gives its turn back: those who come later do not wait for it.
+// Wait blocks until the caller's turn, or returns false when ctx ends. A cancelled
+// caller gives its turn back.
 func (p *Pace) Wait(ctx context.Context) bool {
 	wait := p.turn(time.Now())
 	if wait <= 0 {

@@ -9,11 +9,10 @@ import (
 
 const sendersBuckets = 128
 
-// Senders lets through Burst messages of each address at once, and one more after
-// each Every. Addresses share buckets, in a way that nobody outside knows, so what
-// all addresses can do together is bounded too: to 256 times as much. Each has two,
-// and is let through while one has room: so one that fills its own keeps next to no
-// other out. Both fields must be set. It is safe for concurrent use.
+// Senders allows each address Burst messages at once, and one more after each Every. A
+// secret hash maps addresses to 256 token buckets, which bounds the total too. Each
+// address has two buckets and needs room in one, so a flood from one address rarely
+// blocks another. Both fields must be set. It is safe for concurrent use.
 type Senders struct {
 	Every time.Duration
 	Burst int
@@ -46,12 +45,12 @@ func (l *Senders) Allow(from netip.Addr, now time.Time) bool {
 	return first || second
 }
 
-// take takes room of a bucket, if it has any.
+// take takes a token from a bucket, if it has one.
 func (l *Senders) take(b *bucket, now time.Time) bool {
 	if back := int(now.Sub(b.at) / l.Every); back >= b.used {
 		b.used, b.at = 0, now
 	} else if back > 0 {
-		// What is left of a step counts for the next one.
+		// The remainder of a step counts for the next one.
 		b.used, b.at = b.used-back, b.at.Add(time.Duration(back)*l.Every)
 	}
 	if b.used >= l.Burst {

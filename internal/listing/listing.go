@@ -1,10 +1,9 @@
 // Package listing reads the kernel's lists of links, addresses and routes while
 // others change them.
 //
-// The kernel gives a long list in parts. If something changes between two of them
-// it says that the list was interrupted, and an entry may be missing or come
-// twice. Where containers come and go that happens all the time, and is no reason
-// to fail.
+// The kernel sends a long list in parts. After a change between two parts it marks the
+// list as interrupted: an entry may be missing or repeated. That is common on hosts of
+// containers, and no reason to fail.
 package listing
 
 import (
@@ -16,8 +15,8 @@ import (
 // readings is how often an interrupted list is read.
 const readings = 10
 
-// Whole reads a list until it is not interrupted. After some times it returns the
-// list as it was read last: what has stayed meanwhile is nearly always in it.
+// Whole reads a list until it is not interrupted. After a few attempts it returns the
+// last reading, which nearly always has the unchanged entries.
 func Whole[T any](list func() ([]T, error)) (all []T, err error) {
 	for range readings {
 		if all, err = list(); !errors.Is(err, netlink.ErrDumpInterrupted) {

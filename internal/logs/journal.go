@@ -16,8 +16,8 @@ func isJournal(f *os.File) bool {
 	return unix.Fstat(int(f.Fd()), &st) == nil && os.Getenv("JOURNAL_STREAM") == fmt.Sprintf("%d:%d", st.Dev, st.Ino)
 }
 
-// Prefix returns what a line for f begins with, so that the journal files it under its level
-// (sd-daemon(3)); nothing if another reads f.
+// Prefix returns the line prefix that gives the journal a level (sd-daemon(3)), or ""
+// if the journal does not read f.
 func Prefix(f *os.File, l slog.Level) string {
 	if !isJournal(f) {
 		return ""

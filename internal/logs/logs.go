@@ -22,12 +22,11 @@ var facilities = map[string]syslog.Priority{
 	"local4": syslog.LOG_LOCAL4, "local5": syslog.LOG_LOCAL5, "local6": syslog.LOG_LOCAL6, "local7": syslog.LOG_LOCAL7,
 }
 
-// New returns the log of the program called tag, and what ends it: that waits
-// for a moment until all is written. facility is "-" for standard error, or the
-// name of a syslog facility; on a machine without a syslog socket (a container,
-// an init that keeps standard error) it is standard error too.
+// New returns the log of the program called tag, and a function that flushes it with a
+// short timeout. facility is a syslog facility, or "-" for standard error. Without a
+// syslog socket, as in a container, the log goes to standard error too.
 //
-// Logging never waits for whoever reads the log.
+// Logging never blocks on the log's reader.
 func New(tag, facility string, level slog.Leveler) (*slog.Logger, func(), error) {
 	if facility == "-" {
 		if isJournal(os.Stderr) {
@@ -67,7 +66,7 @@ func names() string {
 // A syslogHandler writes records as text to syslog or the journal, at syslog's own levels.
 type syslogHandler struct {
 	q     *queue
-	at    func(slog.Level) func(string) error // returns what writes at a level
+	at    func(slog.Level) func(string) error // returns the writer for a level
 	level slog.Leveler
 	wrap  []func(slog.Handler) slog.Handler
 }
@@ -119,7 +118,7 @@ func dropTimeAndLevel(groups []string, a slog.Attr) slog.Attr {
 	return readable(groups, a)
 }
 
-// readable writes MAC addresses as people do: slog takes them for text, byte by byte.
+// readable formats MAC addresses, which slog would print as raw bytes.
 func readable(_ []string, a slog.Attr) slog.Attr {
 	if a.Value.Kind() != slog.KindAny {
 		return a

@@ -7,30 +7,29 @@ import (
 )
 
 const (
-	// maxWaiting is how many bytes of log may wait for whoever takes them.
+	// maxWaiting is how many bytes of log may be queued.
 	maxWaiting = 1 << 20
-	// closeWithin is how long the end of a program waits for them.
+	// closeWithin is how long an exiting program waits for the queue.
 	closeWithin = time.Second
 )
 
-// A queue takes lines without ever waiting and hands them on by a goroutine of
-// its own. Whoever reads a log may stand still: a terminal that is scrolled, a
-// pipe, a syslog daemon on a full disk. A director's lease must not.
+// A queue accepts lines without blocking, and writes them on its own goroutine. A
+// log's reader may stall: a scrolled terminal, a pipe, syslog on a full disk. That
+// must not cost a director its lease.
 //
-// What finds the queue full is dropped, and counted in a line of its own.
+// A full queue drops lines, and logs their number later.
 type queue struct {
 	mu      sync.Mutex
 	more    *sync.Cond
 	lines   []line
 	bytes   int
 	dropped int
-	last    func(string) error // where a dropped one was to go
+	last    func(string) error // the writer of the last dropped line
 	closed  bool
-	empty   chan struct{} // closed when all was handed on after close
+	empty   chan struct{} // closed when all is written after close
 }
 
-// A line goes to where it is to be written. Errors are for nobody: there is no
-// log to tell them to.
+// A line is a text and its writer. Write errors are ignored: they cannot be logged.
 type line struct {
 	to   func(string) error
 	text string
@@ -59,8 +58,8 @@ func (q *queue) put(l line) {
 	q.more.Signal()
 }
 
-// run hands lines on until the queue is closed and empty. What is being written
-// still counts as waiting.
+// run writes lines until the queue is closed and empty. Lines count as waiting until
+// they are written.
 func (q *queue) run() {
 	defer close(q.empty)
 	var batch []line
@@ -82,8 +81,9 @@ func (q *queue) run() {
 	}
 }
 
-// take waits for what is to be handed on, and returns it, how many lines were
-// dropped, and where to say so; nothing at the end. It keeps the room of old.
+// take waits for lines. It returns them, the number of dropped lines, and the writer
+// for that number. It returns nothing once the queue is closed and empty. It reuses
+// the memory of old.
 func (q *queue) take(old []line) (batch []line, dropped int, to func(string) error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -101,7 +101,7 @@ func (q *queue) wrote(bytes int) {
 	q.mu.Unlock()
 }
 
-// close waits until all was handed on, or for closeWithin.
+// close waits until all lines are written, at most for closeWithin.
 func (q *queue) close() {
 	q.mu.Lock()
 	q.closed = true
@@ -115,7 +115,7 @@ func (q *queue) close() {
 	}
 }
 
-// A queueWriter is a way into the queue for what writes a line at a time.
+// A queueWriter queues each Write as one line.
 type queueWriter struct {
 	q  *queue
 	to func(string) error

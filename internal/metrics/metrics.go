@@ -21,7 +21,7 @@ type Sink struct {
 	out    chan<- prometheus.Metric
 }
 
-// Context ends when nobody waits for the numbers any more.
+// Context ends when the scrape is cancelled.
 func (s *Sink) Context() context.Context { return s.ctx }
 
 // Gauge takes a number that goes up and down. label is empty or pairs of a
@@ -75,8 +75,8 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	}
 }
 
-// Handler serves GET /metrics with what write tells, each name behind prefix
-// and an underscore.
+// Handler serves GET /metrics with the samples of write. Each name gets prefix and an
+// underscore.
 func Handler(prefix string, write func(*Sink) error) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /metrics", func(w http.ResponseWriter, r *http.Request) {

@@ -12,16 +12,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Config says how a socket is. The zero value will do.
+// Config has a socket's options. The zero value is valid.
 type Config struct {
-	Device       string // nothing comes or goes by another interface; "": by any
+	Device       string // the interface to bind to; "": any
 	Buffer       int    // for receiving, in bytes, 0: the system's; the kernel doubles it
 	DontFragment bool   // datagrams larger than the path takes are refused
 }
 
-// Listen binds to exactly at, which may be a group: net.ListenPacket would take
-// that for all addresses. What net.core.rmem_max does not allow of the buffer
-// needs CAP_NET_ADMIN. The error of a port that is taken is unix.EADDRINUSE.
+// Listen binds to exactly at, even if that is a group; net.ListenPacket would bind to
+// all addresses. A buffer above net.core.rmem_max needs CAP_NET_ADMIN. A port in use
+// gives unix.EADDRINUSE.
 func Listen(at netip.AddrPort, cfg Config) (*net.UDPConn, error) {
 	v6 := at.Addr().Is6()
 	family := unix.AF_INET
@@ -68,9 +68,8 @@ type option struct {
 	level, opt, with int
 }
 
-// options see to it that the socket hears the groups that it joined itself
-// only, else it hears every group that anybody on this machine joined (ip(7),
-// IP_MULTICAST_ALL).
+// options restricts the socket to the groups that it joined itself. By default it
+// receives every group joined on this machine (IP_MULTICAST_ALL in ip(7)).
 func (cfg *Config) options(v6 bool) []option {
 	out := []option{{"IP_MULTICAST_ALL", unix.IPPROTO_IP, unix.IP_MULTICAST_ALL, 0}}
 	whole := option{"IP_MTU_DISCOVER", unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_DO}
@@ -120,8 +119,7 @@ func NewConn(c *net.UDPConn, v6 bool) Conn {
 	return ipv4.NewPacketConn(c)
 }
 
-// OnLink makes what c sends to groups leave by ifi, reach that link alone, and
-// not come back to this machine.
+// OnLink sends c's multicast through ifi, with a hop limit of 1 and without loopback.
 func OnLink(c Conn, ifi *net.Interface) error {
 	var hops error
 	switch c := c.(type) {

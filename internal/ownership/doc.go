@@ -1,10 +1,9 @@
-// Package ownership is what saru tells the syncd beside it: which part of the
-// share it serves. With that a mirror knows whose kernel knows a connection
-// best, and need not guess by who told of it last.
+// Package ownership carries saru's report to the local syncd: the buckets that this
+// director serves. syncd then knows each connection's owner, and need not assume that
+// it is the last sender.
 //
-// What must hold: what is not known is said to be not known. That is so
-// before saru told anything and when it has not for Stale, of addresses that are not
-// of the share, of a connection whose bucket its entry does not tell, and of
-// a bucket that came or went less than Settle ago, since two directors serve
-// the established flows of a bucket that moves.
+// What must hold: an uncertain owner is reported as unknown. That applies before
+// saru's first report, after Stale without one, to addresses outside the share, and to
+// entries whose bucket cannot be computed. It also applies for Settle after a bucket
+// moved, since two directors serve its established flows then.
 package ownership

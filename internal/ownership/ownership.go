@@ -16,17 +16,16 @@ import (
 )
 
 const (
-	// Settle is for how long after it came or went a bucket is nobody's for
-	// certain. It is longer than two directors serve one.
+	// Settle is how long a bucket's owner is unknown after it moved. It is longer than
+	// two directors serve the bucket.
 	Settle = 5 * time.Second
-	// Stale is after how long what saru told is not believed any more: it may
-	// have lost its lease since.
+	// Stale is when saru's report expires: saru may have lost its lease since.
 	Stale = 2 * time.Second
 )
 
-// A Told is the answer of saru's control socket to GET /ownership: what a
-// director serves of a share. Under the first of several shares are the others,
-// unless they do not answer.
+// A Told is saru's report, the answer to GET /ownership: the buckets that a director
+// serves of a share. The first share's report includes those of the other shares that
+// answer.
 //
 // syncd asks several times a second, and a plan may have thousands of services.
 // So the question GET /ownership?known=1f2e,3d4c names the plans that syncd has, and
@@ -34,13 +33,13 @@ const (
 type Told struct {
 	ID     string         `json:"id,omitempty"` // plans of one ID decide alike
 	Plan   partition.Plan `json:"plan"`
-	Serves string         `json:"serves"` // hex of a bitmap, bucket b is bit b%8 of byte b/8: whose established flows are served here, under a live lease
+	Serves string         `json:"serves"` // buckets whose established flows are served under a valid lease; hex, bucket b is bit b%8 of byte b/8
 	Others []Told         `json:"others,omitempty"`
 
 	Probers []netip.Addr `json:"probers,omitempty"` // the addresses that directors probe the share from
 }
 
-// NewTold returns what a director that serves set under p tells.
+// NewTold returns the report of a director that serves set under p.
 func NewTold(p partition.Plan, set partition.Set) *Told {
 	return &Told{Plan: p, Serves: hex.EncodeToString(set.AppendBits(nil, p.Buckets))}
 }
@@ -62,7 +61,7 @@ const (
 	Elsewhere
 )
 
-// A Feed remembers what saru told. The zero Feed knows nothing. It is safe for
+// A Feed keeps saru's last report. The zero Feed knows nothing. It is safe for
 // concurrent use.
 type Feed struct {
 	update sync.Mutex // held by Update, and before mu
@@ -70,13 +69,13 @@ type Feed struct {
 	mu     sync.Mutex
 	shares []*share
 	byVIP  prefix.Map[*share] // of shares, by their virtual addresses
-	at     time.Time          // of the last telling
+	at     time.Time          // of the last report
 }
 
-// A share is what saru told of one.
+// A share is one share of the last report.
 type share struct {
-	id      string         // of plan, "" if none was told
-	plan    partition.Plan // as told
+	id      string         // of plan, or ""
+	plan    partition.Plan // as reported
 	shape   string         // no two shares have one: their addresses do not overlap
 	divider *partition.Divider
 	serves  partition.Set
@@ -84,13 +83,12 @@ type share struct {
 	changed []time.Time // when each bucket came or went, as far as was seen
 }
 
-// maxShares bounds what is believed of saru; it has at most 16.
+// maxShares bounds the shares in a report; saru has at most 16.
 const maxShares = 64
 
-// Update takes in what saru told at now, and keeps t's plans: the caller does
-// not change them any more. A share that was not told of the last
-// time, or had another shape, begins anew. What cannot be understood changes
-// nothing.
+// Update stores saru's report of time now. It retains t's plans, so the caller must
+// not change them. A share that is new, or has a new shape, starts without history. An
+// invalid report changes nothing.
 func (f *Feed) Update(now time.Time, t *Told) error {
 	if len(t.Others) >= maxShares {
 		return fmt.Errorf("ownership: %d shares are more than %d", len(t.Others)+1, maxShares)
@@ -136,7 +134,7 @@ func (f *Feed) Update(now time.Time, t *Told) error {
 	return nil
 }
 
-// Known returns the IDs of the plans that saru told last, for the next question.
+// Known returns the IDs of the last report's plans, for the next request.
 func (f *Feed) Known() string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -149,7 +147,7 @@ func (f *Feed) Known() string {
 	return strings.Join(ids, ",")
 }
 
-// newShare makes a share of what was told.
+// newShare makes a share from its report.
 func newShare(t *Told, last []*share) (*share, error) {
 	s, err := planned(t, last)
 	if err != nil {
@@ -166,9 +164,8 @@ func newShare(t *Told, last []*share) (*share, error) {
 	return s, nil
 }
 
-// planned makes a share with the plan that was told. The divider of a plan that is
-// among those of last is used again: to make one takes long where there are
-// thousands of services.
+// planned makes a share with the reported plan. It reuses a divider from last if it
+// can: building one for thousands of services is slow.
 func planned(t *Told, last []*share) (*share, error) {
 	for _, s := range last {
 		if t.ID != "" && t.ID == s.id || samePlan(s.plan, t.Plan) {
@@ -190,8 +187,8 @@ func samePlan(a, b partition.Plan) bool {
 	return reflect.DeepEqual(a, b)
 }
 
-// before returns what the last telling said of the share, nil if it said
-// nothing, or is too old to count.
+// before returns the share as last reported, or nil if it is new or that report is
+// stale.
 func (f *Feed) before(now time.Time, shape string) *share {
 	for _, s := range f.shares {
 		if s.shape == shape && now.Sub(f.at) <= Stale {
@@ -218,7 +215,8 @@ func (s *share) follow(before *share, now time.Time) {
 	}
 }
 
-// Of says whose the connection of k is at now, and since when it is, at least.
+// Of returns the owner of the connection k at time now, and a time since which it has
+// surely been the owner.
 func (f *Feed) Of(now time.Time, k *conntable.Key) (Whose, time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -242,9 +240,8 @@ func (f *Feed) Of(now time.Time, k *conntable.Key) (Whose, time.Time) {
 	return Elsewhere, since
 }
 
-// IsProbe reports whether k is a director's probe of another director. No client is behind
-// it, so it is not to be mirrored. Probes outlive saru in the kernel: what saru told last
-// counts here, however old it is.
+// IsProbe reports whether k is one director's probe of another, which is not mirrored.
+// Probes stay in the kernel after saru stops, so even a stale report counts.
 func (f *Feed) IsProbe(k *conntable.Key) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -261,7 +258,7 @@ func (f *Feed) of(now time.Time, virtual netip.Addr) *share {
 	return s
 }
 
-// Shares returns of how many shares saru tells at now.
+// Shares returns how many shares saru reports at time now.
 func (f *Feed) Shares(now time.Time) int {
 	f.mu.Lock()
 	defer f.mu.Unlock()

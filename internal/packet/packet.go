@@ -1,5 +1,4 @@
-// Package packet has what sockets of family AF_PACKET need (packet(7)), and what
-// the standard library keeps to itself.
+// Package packet has helpers for AF_PACKET sockets (packet(7)).
 package packet
 
 import (
@@ -11,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Only lets a socket receive nothing but the packets of which the program does
-// not return 0, and of those as many bytes as it returns.
+// Only attaches a filter program to a socket. The program returns how many bytes of a
+// packet to receive; 0 drops it.
 func Only(fd int, program ...bpf.Instruction) error {
 	raw, err := bpf.Assemble(program)
 	if err != nil {

@@ -5,14 +5,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// OfLAN is the start of a program for Only: it refuses frames that came with the
-// tag of a VLAN, and goes on for the others. A socket of an interface gets these
-// frames too, without the tag, though they are of another LAN.
+// OfLAN is the start of a program for Only. It drops frames that came with a VLAN tag.
+// They belong to another LAN, but the parent interface's sockets get them too,
+// untagged.
 //
-// Where the machine has an interface for the VLAN, the frame is that one's. Else
-// the kernel marks it as for another host (__netif_receive_skb_core in
-// net/core/dev.c), which no broadcast is. A unicast frame may have that mark
-// because its address is one that directors share, so it is not refused for it.
+// If the VLAN has an interface here, the frame carries its index. Otherwise the kernel
+// marks the frame as PACKET_OTHERHOST (__netif_receive_skb_core in net/core/dev.c).
+// That mark identifies only broadcast and multicast frames: unicast to the shared MAC
+// has it too.
 func OfLAN(ifindex int) []bpf.Instruction {
 	const group = 0x01 // of the first byte of an Ethernet address
 	return []bpf.Instruction{

@@ -1,4 +1,4 @@
-// Package privilege gives up what a daemon no longer needs.
+// Package privilege drops the capabilities that a daemon no longer needs.
 //
 // What must hold: after Keep no thread of the process, and no program that it
 // executes, has or can get a capability that was not kept.
@@ -36,13 +36,13 @@ func Keep(caps ...int) error {
 		if keep[c/32]&(1<<(c%32)) != 0 {
 			continue
 		}
-		// EINVAL: the kernel knows no such capability. EPERM: only who has
-		// CAP_SETPCAP may; then no_new_privs keeps it from coming back.
+		// EINVAL: the kernel has no such capability. EPERM: we lack CAP_SETPCAP, but
+		// no_new_privs keeps the capability from returning.
 		if err := prctl(unix.PR_CAPBSET_DROP, uintptr(c), 0); err != nil && !errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.EPERM) {
 			return fmt.Errorf("drop capability %d: %w", c, err)
 		}
 	}
-	// Fails where there are none to be had.
+	// This fails on kernels without ambient capabilities.
 	if err := prctl(unix.PR_CAP_AMBIENT, unix.PR_CAP_AMBIENT_CLEAR_ALL, 0); err != nil && !errors.Is(err, unix.EINVAL) {
 		return fmt.Errorf("clear ambient capabilities: %w", err)
 	}

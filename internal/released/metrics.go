@@ -28,8 +28,8 @@ func Metrics(t *testing.T, h http.Handler) (all []string) {
 	return all
 }
 
-// Fill gives every field below v a value, and lists and maps one element, so that all
-// that can be said of it is said.
+// Fill sets every field below v, and gives lists and maps one element, so that no
+// output is omitted.
 func Fill(v any) { fill(reflect.ValueOf(v).Elem()) }
 
 func fill(v reflect.Value) {
@@ -66,8 +66,8 @@ func fill(v reflect.Value) {
 	}
 }
 
-// Routes fails t for each route of a list that h does not serve. Nothing is asked of
-// h: it names a path's methods to who comes with another one.
+// Routes fails t for each listed route that h does not serve. It runs no handler: it
+// uses a wrong method, and reads the allowed ones from the answer.
 func Routes(t *testing.T, list string, h http.Handler) {
 	t.Helper()
 	for _, route := range Lines(t, list) {

@@ -1,10 +1,9 @@
-// Package released holds a program to what its released versions offered, for the
-// tests of the packages that offer it.
+// Package released lets tests check that the interfaces of released versions still
+// exist.
 //
-// What must hold: the lists in testdata/released only grow. A test that runs with
-// RELEASE=1 in its environment adds what is new, as for a release, and removes nothing.
-// The first lists were made so by the code of commit 78f6e5f, the first version that
-// counts as released: these tests ran in its tree.
+// What must hold: the lists in testdata/released only grow. With RELEASE=1 in its
+// environment a test adds new entries, and removes none. The first lists came from
+// running these tests in the tree of commit 78f6e5f, the first release.
 package released
 
 import (
@@ -38,7 +37,7 @@ func Keep(t *testing.T, list string, offered []string) {
 		add(t, list, offered)
 	}
 	for _, line := range Lines(t, list) {
-		// What may be missing may as well always be there.
+		// An optional field may become a mandatory one.
 		if !slices.Contains(offered, line) && !slices.Contains(offered, strings.TrimSuffix(line, maybe)) {
 			t.Errorf("%s/%s: a released version has %q; keep it, as another name of the new one if need be", dir, list, line)
 		}

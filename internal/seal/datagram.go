@@ -16,9 +16,9 @@ import (
 const (
 	// HeaderSize is the size of a sealed datagram's clear header in bytes.
 	HeaderSize = 24
-	// BootOffset is where in it the sender's boot begins.
+	// BootOffset is the offset of the sender's boot in the header.
 	BootOffset = 8
-	// Overhead is what sealing adds to a message, in bytes.
+	// Overhead is the number of bytes that sealing adds.
 	Overhead = HeaderSize + tagSize
 
 	version   = 1
@@ -29,8 +29,8 @@ const (
 	// has at most 128 nodes; the rest is room for their earlier boots.
 	maxSenders = 512
 
-	// unknownBurst datagrams of one address whose sender is not known are looked at
-	// at once, and one more each unknownEvery.
+	// Each address may send unknownBurst datagrams of unknown senders at once, and one
+	// more each unknownEvery.
 	unknownBurst = 64
 	unknownEvery = time.Second / 32
 )
@@ -45,7 +45,7 @@ var (
 	ErrUnknown = errors.New("of a sender that is not known, and too many such came from there")
 )
 
-// Boot names one life of one sender: random, new with each Sealer.
+// Boot identifies one run of a sender. Each Sealer draws a random one.
 type Boot [8]byte
 
 // A Sealer seals one sender's datagrams for one purpose. It is safe for
@@ -71,8 +71,8 @@ func NewSealer(kr *Keyring, purpose string) *Sealer {
 	return s
 }
 
-// SetKeys goes on with the first key of kr, as the same boot: receivers that
-// have the key notice nothing.
+// SetKeys switches to the first key of kr, and keeps the boot. Receivers that have the
+// key are not disturbed.
 func (s *Sealer) SetKeys(kr *Keyring) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -125,8 +125,7 @@ func NewOpener(kr *Keyring, purpose string) *Opener {
 	return &Opener{kr: kr, purpose: purpose, senders: map[senderKey]*sender{}, unknown: limit.Senders{Every: unknownEvery, Burst: unknownBurst}}
 }
 
-// SetKeys opens with the keys of kr from now on, and no longer knows senders by
-// keys that are not among them.
+// SetKeys switches to the keys of kr, and forgets the senders of other keys.
 func (o *Opener) SetKeys(kr *Keyring) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -146,11 +145,9 @@ func (o *Opener) Open(dst, datagram []byte) ([]byte, Boot, uint64, error) {
 	return o.OpenFrom(dst, datagram, netip.Addr{})
 }
 
-// OpenFrom is Open for datagrams that came from an address. To find out whether
-// a sender that is not known is genuine takes a new key, so those of one
-// address (or of few that look alike to us) are limited: whoever floods us from
-// there, with the id of a key that is read off the wire, delays new senders
-// there, and nobody that is known.
+// OpenFrom is Open for a datagram with a source address. An unknown sender costs a key
+// derivation, so those are rate-limited by address. A flood delays only new senders at
+// that address, or at the few with the same hash.
 func (o *Opener) OpenFrom(dst, datagram []byte, from netip.Addr) ([]byte, Boot, uint64, error) {
 	if len(datagram) < Overhead {
 		return dst, Boot{}, 0, ErrShort

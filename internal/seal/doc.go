@@ -10,12 +10,11 @@
 // share an AES key, since each has a random boot; so the sequence can be the
 // nonce.
 //
-// A keyring opens with every key and seals with the first, so keys can rotate
-// without a gap. A Sealer can change its key and stay the same boot, so a daemon
-// may read its file anew while it works.
+// A keyring opens with every key and seals with the first, so keys can rotate without
+// a gap. A Sealer keeps its boot when its key changes, so a running daemon can reload
+// the file.
 //
-// Limits: whoever holds the key file is the cluster; there is no forward
-// secrecy. A receiver that restarts has forgotten the replay windows, so a
-// protocol on top must bind what it acts on to something fresh of its own
-// (saru's heartbeats echo numbers, syncd's records carry versions).
+// Limits: anyone with the key file is a member, and there is no forward secrecy. A
+// restart loses the replay windows, so each protocol must check freshness itself.
+// saru's heartbeats echo numbers, and syncd's records carry versions.
 package seal

@@ -28,9 +28,9 @@ type key struct {
 	id     uint32
 }
 
-// A Keyring is the cluster's keys: the first seals, every one opens. What must
-// stay the same while keys rotate comes from the seed, which is the first key
-// unless the file has a line for it.
+// A Keyring has the cluster's keys: the first seals, and all open. Values that must
+// survive a rotation derive from the seed. That is the first key, unless the file has
+// a seed line.
 type Keyring struct {
 	keys []key
 	seed *key

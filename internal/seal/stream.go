@@ -15,12 +15,8 @@ const helloSize = 4 + 4 + 32
 
 // A Stream is a sealed connection of frames over a byte stream such as TCP.
 //
-// The client sends a hello (version 1 and three zero bytes, the key id, 32
-// random bytes), the server 32 random bytes; each direction has a key derived
-// from both, so neither side can be fed an earlier stream. Then frames:
-// be32 size of ciphertext and tag, ciphertext, tag; the nonce counts frames.
-// The server's first frame is empty and proves that it holds the key.
-// One goroutine may read while another writes.
+// docs/formats.md, "Sealed streams", draws the handshake and the frames. One goroutine
+// may read while another writes.
 type Stream struct {
 	rw       io.ReadWriter
 	in, out  half

@@ -1,4 +1,4 @@
-// Package suspend tells how long this machine was suspended.
+// Package suspend measures how long this machine was suspended.
 package suspend
 
 import (
@@ -7,12 +7,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// short is what counts as no sleep: the two clocks are not read at once.
+// short is the largest difference to ignore: the two clocks are not read at once.
 const short = 20 * time.Millisecond
 
-// A Clock tells how long this machine was suspended. All other clocks here stand
-// still meanwhile, the kernel's timers too, while those of other machines go on. The
-// zero value is ready.
+// A Clock measures how long this machine was suspended. Monotonic clocks and kernel
+// timers stop during a suspension, while those of other machines run. The zero value
+// is ready.
 type Clock struct {
 	Read func(clock int32) time.Duration // nil: the kernel's
 
@@ -26,7 +26,7 @@ func (c *Clock) More() time.Duration {
 	if read == nil {
 		read = readClock
 	}
-	// In this order time between the two counts as none.
+	// In this order a delay between the two readings does not look like a suspension.
 	boot := read(unix.CLOCK_BOOTTIME)
 	slept := boot - read(unix.CLOCK_MONOTONIC)
 	more := slept - c.slept
@@ -39,7 +39,7 @@ func (c *Clock) More() time.Duration {
 
 func readClock(clock int32) time.Duration {
 	var t unix.Timespec
-	// It fails only for clocks that there are not.
+	// It fails only for an unknown clock.
 	_ = unix.ClockGettime(clock, &t)
 	return time.Duration(t.Nano())
 }

@@ -68,7 +68,7 @@ func (f Func) Ready() <-chan struct{} { return always }
 
 func (f Func) String() string { return f.Name }
 
-// Pause waits for d, and reports whether ctx goes on.
+// Pause waits for d. It returns false if ctx ends first.
 func Pause(ctx context.Context, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()

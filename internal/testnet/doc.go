@@ -1,4 +1,3 @@
-// Package testnet makes networks of namespaces for tests. What it makes is gone
-// when the test ends; where the system has no namespaces for us, the test is
-// skipped with the reason.
+// Package testnet builds networks of namespaces, and removes them when the test ends.
+// It skips the test if namespaces are unavailable.
 package testnet

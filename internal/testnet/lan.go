@@ -45,8 +45,8 @@ func (l *LAN) Plug(i int) {
 	Up(t, h, port)
 	n := Handle(t, l.Nodes[i])
 	Up(t, n, "eth0", fmt.Sprintf("10.97.0.%d/24", i+1), fmt.Sprintf("2001:db8:97::%d/64", i+1))
-	// The bridge forwards what comes by a port once the kernel's link watch has
-	// seen the carrier, which takes up to a second (net/core/link_watch.c).
+	// A bridge port forwards only after the kernel's link watch has seen the carrier.
+	// That takes up to a second (net/core/link_watch.c).
 	Await(t, "carrier of "+port, func() bool { return carries(t, h, port) && carries(t, h, "br0") && carries(t, n, "eth0") })
 }
 

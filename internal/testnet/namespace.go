@@ -53,7 +53,7 @@ func Within(ns Namespace, do func() error) error {
 	return do()
 }
 
-// Handle speaks of the namespace's links, from anywhere.
+// Handle returns a netlink handle for the namespace, usable from any thread.
 func Handle(t *testing.T, ns Namespace) *netlink.Handle {
 	t.Helper()
 	h, err := netlink.NewHandleAt(ns, unix.NETLINK_ROUTE) // others a kernel may lack

@@ -1,5 +1,5 @@
-// Package vectors reads the test vectors of docs/vectors.md, for the tests of
-// the packages that they are of: what the document says is what the code does.
+// Package vectors reads the test vectors of docs/vectors.md, so that tests can compare
+// the code with the document.
 //
 // What must hold: no vector is left out. A test fails that does not read all of
 // its section, and a section that no test names fails every test.

@@ -18,10 +18,10 @@ const (
 	maxHeader    = 16 << 10 // bytes
 )
 
-// Limits bound what clients can take of a Server. A limit of 0 is none.
+// Limits bound the resources that clients can use. 0 means no limit.
 type Limits struct {
-	// Connections is how many there are at once. One more ends the one that has
-	// waited longest for a request; if all wait for answers it is refused.
+	// Connections limits open connections. A further one evicts the longest idle one,
+	// or is refused if none is idle.
 	Connections int
 	// Accepts is how many connections are accepted in a second. More wait in the
 	// kernel, and take no descriptors there.
@@ -32,12 +32,12 @@ type Limits struct {
 	Within time.Duration
 }
 
-// acceptPause is how long to leave a system that cannot accept alone.
+// acceptPause is the pause after a failed accept.
 const acceptPause = 100 * time.Millisecond
 
-// A patientListener accepts no more connections in a second than it may. An error
-// of accept(2) concerns one connection, or a shortage that passes: only the end of
-// the listener ends the server, and with it the daemon.
+// A patientListener rate-limits accepts, and retries after errors. An error of
+// accept(2) concerns one connection or a temporary shortage, and must not end the
+// daemon.
 type patientListener struct {
 	net.Listener
 	pace limit.Pace
@@ -85,7 +85,7 @@ type visit struct {
 	busy bool // a request is being answered
 }
 
-// changed is told of every new state of a connection.
+// changed is called with every new state of a connection.
 func (d *door) changed(c net.Conn, to http.ConnState) {
 	if d.most == 0 {
 		return

@@ -1,8 +1,7 @@
 // Package web serves HTTP as a task of a daemon.
 //
-// What must hold: the end of the task ends every request that is under way, and
-// none is being answered any more when Run returns; what the handlers look at may
-// be closed then. Clients cannot use up the daemon's descriptors.
+// What must hold: the end of the task cancels all requests, and no handler runs after
+// Run has returned. Clients cannot use up the daemon's descriptors.
 package web
 
 import (
@@ -29,8 +28,8 @@ type Server struct {
 	up      chan struct{}
 }
 
-// NewServer returns a Server, called name, of ln, which is its own from now on.
-// A handler must return soon after its request's context ended.
+// NewServer returns a Server called name, which takes ownership of ln. A handler must
+// return soon after its request's context ends.
 func NewServer(name string, ln net.Listener, h http.Handler, l Limits) *Server {
 	s := &Server{name: name, ln: ln, handler: h, limits: l, door: door{most: l.Connections}, up: make(chan struct{})}
 	if l.Requests > 0 {
@@ -81,6 +80,6 @@ func (s *Server) Ready() <-chan struct{} { return s.up }
 
 func (s *Server) String() string { return s.name }
 
-// A Late is a handler that is given its Handler before anything is served: the
-// listener is taken first, since whoever has it is the one daemon here.
+// A Late is a handler whose Handler is set later, but before the first request. A
+// daemon takes its listener first, as that excludes a second daemon.
 type Late struct{ http.Handler }

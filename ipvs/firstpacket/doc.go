@@ -1,6 +1,6 @@
-// Package firstpacket holds the first packet of each TCP connection that IPVS
-// forwards back, until it is told to let it go: so that a director's peers can
-// know of a connection before its real server does.
+// Package firstpacket holds back the first packet of each TCP connection that IPVS
+// forwards, until the caller accepts it. A director's peers can so learn of a
+// connection before its real server does.
 //
 //	table inet syncd_defer {
 //	  chain held {
@@ -10,11 +10,11 @@
 //	  }
 //	}
 //
-// IPVS has made its entry when a packet comes there. A target is where the
-// packet goes: the virtual service for direct routing, the real server for NAT.
-// Tunnelled packets are not seen; the director's own (a health check's) are not held.
+// IPVS has created its entry by the time a packet reaches this chain. A target is the
+// packet's destination: the virtual service for direct routing, the real server for
+// NAT. Tunnelled packets and the director's own, such as health checks, are not held.
 //
-// What must hold: it never costs a connection. Without a reader the rule lets
-// packets pass (bypass), and so does a full queue (fail-open). What is queued
-// when the reader ends is lost: a SYN, which the client sends again.
+// What must hold: holding back never loses a connection. Packets pass if there is no
+// reader (bypass), or the queue is full (fail-open). SYNs that are queued when the
+// reader ends are lost, and the clients retransmit them.
 package firstpacket

@@ -19,17 +19,17 @@ import (
 )
 
 const (
-	// queue is the number of ours in nfnetlink_queue; saru's are below 22272.
+	// queue is our nfnetlink_queue number. saru's are below 22272.
 	queue = 23081
-	// Waiting is how many packets may be held; what exceeds it passes.
+	// Waiting is how many packets may be held. Further packets pass.
 	Waiting = 4096
-	// copied is how much of each packet is looked at: the headers.
+	// copied is how many bytes of each packet are read: enough for the headers.
 	copied = 128
 
 	socketBuffer = 8 << 20
 )
 
-// A Packet is one that is held.
+// A Packet is a held packet.
 type Packet struct {
 	ID     uint32 // for Accept
 	Client netip.AddrPort
@@ -48,8 +48,8 @@ type Gate struct {
 	targets   map[netip.AddrPort]struct{}
 }
 
-// Open makes the table and the queue. From Run on arrived is called with each
-// packet, on one goroutine; each must be accepted in the end.
+// Open creates the table and binds the queue. Run calls arrived with each packet, on
+// one goroutine. The caller must accept every packet in the end.
 func Open(arrived func(Packet)) (*Gate, error) {
 	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.NETLINK_NETFILTER)
 	if err != nil {
@@ -100,7 +100,7 @@ func (g *Gate) install() (err error) {
 	return err
 }
 
-// Run hands on packets until ctx ends.
+// Run delivers packets until ctx ends.
 func (g *Gate) Run(ctx context.Context) error {
 	stop := context.AfterFunc(ctx, func() { _ = g.file.SetReadDeadline(time.Unix(1, 0)) })
 	defer stop()
@@ -145,7 +145,7 @@ func (g *Gate) Accept(id uint32) error {
 // reload (net/netfilter/nfnetlink_queue.c, nfqnl_nf_hook_drop).
 func (g *Gate) Dropped() uint64 { return g.dropped.Load() }
 
-// SetTargets says which packets are held: those to these addresses and ports.
+// SetTargets sets the destinations whose packets are held.
 func (g *Gate) SetTargets(targets map[netip.AddrPort]struct{}) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -170,8 +170,8 @@ func (g *Gate) SetTargets(targets map[netip.AddrPort]struct{}) error {
 	return nil
 }
 
-// Restore makes the table again if somebody took it away or changed it, and
-// reports whether it did: until then no packet was held.
+// Restore recreates the table if another program removed or changed it, and reports
+// whether it did. No packets were held meanwhile.
 func (g *Gate) Restore() (bool, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -185,9 +185,8 @@ func (g *Gate) Restore() (bool, error) {
 	return true, change(slices.Collect(maps.Keys(g.targets)), nil)
 }
 
-// Clean removes the table that a gate left that was not closed.
+// Clean removes the table of a Gate that was not closed.
 func Clean() error { return remove() }
 
-// Close removes the table and gives the queue back: no packet is held any
-// more. Run must have returned.
+// Close removes the table and releases the queue. Run must have returned.
 func (g *Gate) Close() error { return errors.Join(remove(), g.file.Close()) }

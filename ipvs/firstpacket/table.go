@@ -14,13 +14,13 @@ import (
 	"saru/internal/listing"
 )
 
-// tableName is the table's; there is one syncd in a network namespace.
+// tableName is fixed, as a network namespace has one syncd.
 const (
 	tableName = "syncd_defer"
 	chainName = "held"
 )
 
-// priority is behind all filters: what they drop is not held before.
+// priority is after all filters, so that packets which they drop are not held.
 const priority = 200
 
 // Registers of nf_tables: 16 bytes each, or 4 from 8 on.
@@ -95,7 +95,7 @@ func rule(s *nftables.Set, six bool, queue uint16) []expr.Any {
 	}
 }
 
-// element is a target as the sets have it.
+// element encodes a target as a set element.
 func element(target netip.AddrPort) nftables.SetElement {
 	key := target.Addr().AsSlice()
 	key = binary.BigEndian.AppendUint16(key, target.Port())
@@ -134,8 +134,8 @@ func change(add, remove []netip.AddrPort) error {
 	return nil
 }
 
-// holds returns how many targets the table has, -1 where its rules are not as they
-// were made: somebody flushed the ruleset, or deleted a part of it.
+// holds returns the number of targets in the table, or -1 if its rules were flushed or
+// changed.
 func holds(installed listing.Chain) (targets int, err error) {
 	c, err := nftables.New()
 	if err != nil {

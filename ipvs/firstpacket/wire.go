@@ -79,9 +79,9 @@ func verdictMessage(queue uint16, id uint32) []byte {
 	return end(attribute(message(msgVerdict, queue, 0), attrVerdict, append(u32(verdictAccept), u32(id)...)...))
 }
 
-// next cuts the first message off b. answer says that it is one to a message
-// of ours, with its errno. Of a packet ok is false if it is not a TCP segment
-// that a rule of ours could have queued; its ID is right all the same.
+// next cuts the first message off b. answer is true for a reply to our request, which
+// has an errno. ok is false for a packet that is not a TCP segment; its ID is still
+// valid.
 func next(b []byte) (p Packet, ok, answer bool, errno unix.Errno, rest []byte, err error) {
 	if len(b) < headerLen {
 		return p, false, false, 0, nil, errMessage

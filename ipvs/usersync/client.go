@@ -14,14 +14,13 @@ import (
 	"saru/conntable"
 )
 
-// ErrNotLoaded is in the chain of errors that mean that the module is not
-// there, or no more.
+// ErrNotLoaded is wrapped by errors that mean that the module is not loaded.
 var ErrNotLoaded = errors.New("kernel module ip_vs_user_sync is not loaded")
 
-// ErrVersion is in the chain of the error for a module of another version.
+// ErrVersion is wrapped by the error for a module of another version.
 var ErrVersion = errors.New("kernel module ip_vs_user_sync has another version of its protocol")
 
-// family is what the controller says of ours.
+// family describes the module's generic netlink family.
 type family struct {
 	id            uint16
 	events        uint32 // multicast group
@@ -77,8 +76,8 @@ func (f family) present() error {
 	return named("look up", err)
 }
 
-// controllersGroup returns the multicast group in which the controller tells
-// of families that come and go.
+// controllersGroup returns the multicast group in which the controller reports new and
+// removed families.
 func controllersGroup(conn *genetlink.Conn) (uint32, error) {
 	ctrl, err := conn.GetFamily("nlctrl")
 	if err != nil {
@@ -92,23 +91,23 @@ func controllersGroup(conn *genetlink.Conn) (uint32, error) {
 	return 0, errors.New("generic netlink family nlctrl: no group \"notify\"")
 }
 
-// A Client sends commands, in the network namespace in which it was dialled.
-// It is safe for concurrent use. When the module is unloaded its errors are
-// ErrNotLoaded, and it stays so: dial again for the next one.
+// A Client sends commands, in the network namespace in which it was dialled. It is
+// safe for concurrent use. Once the module is unloaded every call fails with
+// ErrNotLoaded; dial again after a reload.
 type Client struct {
 	family family
 
 	mu   sync.Mutex
 	sock *socket // under mu
 
-	// Commands go on during a dump, and so does another dump: one that goes at
-	// its caller's pace may take minutes.
+	// A dump runs at its caller's pace, and may take minutes. It must block neither
+	// commands nor a second dump.
 	dumps [2]*socket
 	idle  chan *socket // of dumps
 }
 
-// Dial connects to the module. The error is ErrNotLoaded or ErrVersion if it
-// is not there or not ours.
+// Dial connects to the module. It fails with ErrNotLoaded if there is none, and with
+// ErrVersion for another version.
 func Dial() (*Client, error) {
 	f, err := resolve()
 	if err != nil {
@@ -139,14 +138,13 @@ func (c *Client) Close() error {
 	return err
 }
 
-// named adds what was tried, and says what an errno means here.
+// named adds the operation to an error, and explains its errno.
 func named(what string, err error) error {
 	switch {
 	case err == nil:
 		return nil
 	case errors.Is(err, unix.ENOENT), errors.Is(err, unix.EPROTONOSUPPORT):
-		// The family's number is nobody's any more, or the module is just
-		// going away (__netlink_dump_start).
+		// The family is gone, or the module is being unloaded (__netlink_dump_start).
 		err = fmt.Errorf("%w: %w", ErrNotLoaded, err)
 	case errors.Is(err, unix.EPERM):
 		err = fmt.Errorf("needs CAP_NET_ADMIN: %w", err)
@@ -164,15 +162,14 @@ func (c *Client) request(what string, cmd uint8, attrs []byte, fn func(attrs []b
 	return named(what, err)
 }
 
-// Get returns the entry of the key, false if there is none. It does not find the
-// templates of persistence engines, whose key is not complete without the
-// engine's data: Find does.
+// Get returns the entry with that key, or false. Use Find for the templates of
+// persistence engines, whose key includes the engine's data.
 func (c *Client) Get(key conntable.Key) (Record, bool, error) {
 	return c.Find(&conntable.Connection{Key: key})
 }
 
-// Find returns the entry of a connection, false if there is none. Of conn the Key
-// counts, and PEName and PEData of a template.
+// Find returns a connection's entry, or false. It uses conn's Key, and a template's
+// PEName and PEData.
 func (c *Client) Find(conn *conntable.Connection) (Record, bool, error) {
 	if err := check(conn); err != nil {
 		return Record{}, false, fmt.Errorf("IPVS_SYNC get: %w", err)
@@ -225,11 +222,10 @@ func (f Filter) attrs() []byte {
 	})
 }
 
-// Dump calls fn with each entry of the kernel's table; the record and what it
-// points to are valid during the call only. It is no snapshot, but an entry
-// that is in the table all the time is told at least once. After an error of fn,
-// which it returns, it reads the rest without calling fn again. A third dump
-// waits until one of two has ended.
+// Dump calls fn with each entry of the kernel's table. The record is valid only during
+// the call. A dump is no snapshot, but it reports every entry that exists throughout
+// at least once. If fn fails, Dump discards the remaining entries and returns that
+// error. Two dumps run at a time; a third waits.
 func (c *Client) Dump(filter Filter, fn func(*Record) error) error {
 	s := <-c.idle
 	defer func() { c.idle <- s }()
@@ -247,8 +243,8 @@ func (c *Client) Dump(filter Filter, fn func(*Record) error) error {
 	return named("dump", err)
 }
 
-// A Change is an entry to be made or updated. Of the Connection all but
-// FlagSync counts; its Timeout is at least a millisecond.
+// A Change is an entry to create or update. FlagSync is ignored. The Timeout is at
+// least a millisecond.
 type Change struct {
 	*conntable.Connection
 	Remaining time.Duration // until it expires if nothing comes; 0: Timeout
@@ -256,14 +252,13 @@ type Change struct {
 	Expect    *uint32       // refuse with EBUSY if the entry has another packet count; nil: do not look
 }
 
-// A Result says what became of one connection of Create or Delete.
+// A Result is the outcome of Create or Delete for one connection.
 type Result int32
 
-// Err is nil, or the errno with which the kernel refused: EBUSY if Expect was
-// not met or the entry is in use, ENOENT if it does not exist, ESTALE if the
-// news of an inactive connection are about another real server, ERANGE for a
-// state or timeout that cannot be, EPROTONOSUPPORT, EAFNOSUPPORT, ENOPROTOOPT
-// without the persistence engine, EINVAL, ENOMEM.
+// Err is nil, or the kernel's errno. EBUSY: Expect was not met, or the entry is in
+// use. ENOENT: it does not exist. ESTALE: an inactive update names another real
+// server. ERANGE: invalid state or timeout. ENOPROTOOPT: no such persistence engine.
+// Also EPROTONOSUPPORT, EAFNOSUPPORT, EINVAL and ENOMEM.
 func (r Result) Err() error {
 	if r >= 0 {
 		return nil
@@ -274,13 +269,13 @@ func (r Result) Err() error {
 // Created says that there was no such entry before.
 func (r Result) Created() bool { return r >= 0 && r&resultCreated != 0 }
 
-// Bound says that the entry belongs to one of a real server, and is counted
-// there. Without, it forwards all the same, but not by tunnel.
+// Bound reports whether the entry is bound to a real server, and counted there. An
+// unbound entry still forwards, except by tunnel.
 func (r Result) Bound() bool { return r >= 0 && r&resultBound != 0 }
 
-// Create makes or updates entries, and appends the result of each to dst. Each
-// is bound to its real server if the service is there. After an error the
-// results tell how far it came.
+// Create creates or updates entries, and appends each result to dst. An entry is bound
+// to its real server if the service exists. After an error the results show how many
+// changes were processed.
 func (c *Client) Create(dst []Result, changes []Change) ([]Result, error) {
 	return each(c, "create", cmdCreate, dst, changes, func(b []byte, ch *Change) []byte {
 		b = appendState(appendDest(appendKey(b, ch.Connection), ch.Dest), ch)
@@ -288,11 +283,10 @@ func (c *Client) Create(dst []Result, changes []Change) ([]Result, error) {
 	})
 }
 
-// Delete deletes entries, and appends the result of each to dst. Of a Change
-// the Key counts, the PEData of a template, Expect, and Dest if it is valid:
-// then only an entry with this real server is deleted. The entry is gone when
-// Delete returns; one that controls others, or whose packet is just being
-// handled, is refused with EBUSY.
+// Delete deletes entries synchronously, and appends each result to dst. It uses a
+// Change's Key, Expect, and a template's PEData. A valid Dest restricts it to an entry
+// with that real server. An entry that controls others, or is handling a packet, is
+// refused with EBUSY.
 func (c *Client) Delete(dst []Result, changes []Change) ([]Result, error) {
 	return each(c, "delete", cmdDelete, dst, changes, func(b []byte, ch *Change) []byte {
 		b = appendKey(b, ch.Connection)
@@ -310,7 +304,7 @@ func appendExpect(b []byte, ch *Change) []byte {
 	return appendU32(b, connExpectPkts, *ch.Expect)
 }
 
-// each sends changes, some at a time, and collects the results.
+// each sends changes in batches, and collects the results.
 func each(c *Client, what string, cmd uint8, dst []Result, changes []Change, put func([]byte, *Change) []byte) ([]Result, error) {
 	var attrs []byte
 	for len(changes) > 0 {
@@ -338,7 +332,7 @@ func each(c *Client, what string, cmd uint8, dst []Result, changes []Change, put
 	return dst, nil
 }
 
-// check refuses what no message can carry.
+// check refuses changes that cannot be encoded.
 func check(c *conntable.Connection) error {
 	switch {
 	case !c.Client.Addr().IsValid() || !c.Virtual.Addr().IsValid():
@@ -373,12 +367,12 @@ func appendResults(dst []Result, attrs []byte) ([]Result, int, error) {
 
 // Stats are the module's counters for this network namespace.
 type Stats struct {
-	New, State, Update, Adopted, Expired uint64 // events told
+	New, State, Update, Adopted, Expired uint64 // events reported
 
-	Coalesced uint64 // events told with the one before
+	Coalesced uint64 // events merged with the previous one
 	Batches   uint64 // messages sent
 	Overruns  uint64 // messages for which some listener's queue was full
-	Dropped   uint64 // events lost for want of memory
+	Dropped   uint64 // events lost for lack of memory
 
 	Created, Updated, Deleted, Refused uint64 // connections of commands
 

@@ -1,35 +1,32 @@
-// Package usersync speaks with the kernel module ip_vs_user_sync (kmod/): it
-// hears of each IPVS connection as it comes, changes and goes, reads the whole
-// table, and makes and deletes entries with an answer to each.
+// Package usersync is the client of the kernel module ip_vs_user_sync (kmod/). It
+// receives an event when an IPVS connection begins, changes or ends. It also dumps the
+// table, and creates and deletes entries with a result for each.
 //
 // What must hold:
 //
-//   - A message of the kernel is checked before it is believed: each length,
-//     each address, the key's parts. One that is wrong is an error and is
-//     counted as a loss, never half applied. Attributes of a newer module are
+//   - Every length, address and key in a kernel message is validated. An invalid
+//     message counts as a loss, and is never half applied. Unknown attributes are
 //     skipped.
-//   - A Listener never misses events silently. Events may be lost (the
-//     module had no memory, the socket's queue was full); each way comes to
-//     Handler.Lost, after which the listener's picture is only right again once
-//     Dump was read. After a full queue Lost comes when the queue was read to its
-//     end, because until then the kernel drops further events.
+//   - A Listener never misses events silently. If the module lacked memory, or the
+//     socket's queue was full, it calls Handler.Lost, and the caller must Dump. After
+//     an overrun Lost comes once the queue is empty: until then the kernel drops
+//     further events.
 //   - Reading events allocates nothing for each event.
 //
 // # Putting events and a dump in order
 //
-// Subscribe first, then Dump. Each Record, of an event or of a dump, has the
-// Stamp of the moment before it was read from the entry: of two of one key the
-// later one holds. A KindExpired removes the entry with its Cookie and no
-// other. Its Stamp is from before the entry left the table. While a dump is under
-// way, keep what expired with its Stamp, for the dump may still bring the entry
-// with an earlier one.
+// Subscribe first, then Dump. Each Record has a Stamp, taken just before the entry was
+// read. Of two records with one key the later wins. A KindExpired removes only the
+// entry with its Cookie; its Stamp is from before the entry left the table. During a
+// dump, remember expired entries with their Stamp: the dump may still deliver an older
+// record.
 //
-// When a client uses its port again, the kernel makes the new entry before it
-// ends the old one of the same key. Then the old one is told no more: its end is
-// the KindNew of the other one.
+// When a client reuses its port, the kernel creates the new entry before it ends the
+// old one. The old entry gets no further events. The new entry's KindNew implies its
+// end.
 //
-// Two CPUs tell in two streams, which a Listener hands on as they come;
-// between streams the Stamp is the order.
+// Each CPU has its own stream of events. A Listener delivers them as they arrive, so
+// only the Stamp orders events of different CPUs.
 //
 // # The wire
 //

@@ -9,19 +9,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A Handler takes what a Listener hears, on the goroutine of its Run.
+// A Handler receives a Listener's events, on the goroutine of its Run.
 type Handler struct {
-	// Event takes each event. The record and what it points to are valid
-	// during the call only.
+	// Event receives each event. The record, with its slices, is valid only during the
+	// call.
 	Event func(*Record)
-	// Lost is called when events were lost: the table must be dumped. why
-	// is for people.
+	// Lost is called when events were lost, and the table must be dumped. why is for
+	// the log.
 	Lost func(why error)
 }
 
-// A Listener hears the events of the network namespace in which it was
-// opened. It is a task; no method of it is safe for concurrent use but Close
-// after Run.
+// A Listener receives the events of the network namespace in which it was opened. It
+// is a task, and not safe for concurrent use. Call Close after Run has returned.
 type Listener struct {
 	family  family
 	sock    *socket
@@ -30,7 +29,7 @@ type Listener struct {
 	streams map[uint32]stream // by CPU
 }
 
-// stream is what is known of one CPU's messages.
+// stream tracks one CPU's messages.
 type stream struct {
 	seq     uint64 // of the last one; 0: unknown
 	dropped uint64
@@ -40,8 +39,8 @@ type stream struct {
 // several tens of thousands of events.
 const ReceiveBuffer = 32 << 20
 
-// Listen subscribes to the events: from its return on they are queued for Run.
-// The error is ErrNotLoaded or ErrVersion as Dial's.
+// Listen subscribes to the events, which are queued for Run from then on. It fails
+// like Dial.
 func Listen(h Handler) (*Listener, error) {
 	f, err := resolve()
 	if err != nil {
@@ -50,9 +49,8 @@ func Listen(h Handler) (*Listener, error) {
 	return listen(f, h)
 }
 
-// Listen subscribes as the function Listen does, but only to the module that c
-// speaks with: if that was unloaded, and even if it was loaded again, the error
-// is ErrNotLoaded.
+// Listen subscribes to the events of the module that c was dialled to. It fails with
+// ErrNotLoaded if that module was unloaded, even after a reload.
 func (c *Client) Listen(h Handler) (*Listener, error) { return listen(c.family, h) }
 
 func listen(f family, h Handler) (*Listener, error) {
@@ -61,12 +59,12 @@ func listen(f family, h Handler) (*Listener, error) {
 		return nil, err
 	}
 	err = s.control(func(fd int) error {
-		// The kernel doubles what it is given. Beyond net.core.rmem_max, which root
-		// may; it is less otherwise.
+		// The kernel doubles the size. Only root may exceed net.core.rmem_max; others
+		// get less.
 		if unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, ReceiveBuffer/2) != nil {
 			_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUF, ReceiveBuffer/2)
 		}
-		// First the news of the family's end, so that it is not missed.
+		// Subscribe to the controller first, so that an unload is not missed.
 		for _, group := range []uint32{f.notifications, f.events} {
 			if err := unix.SetsockoptInt(fd, unix.SOL_NETLINK, unix.NETLINK_ADD_MEMBERSHIP, int(group)); err != nil {
 				return named("subscribe", err)
@@ -75,8 +73,7 @@ func listen(f family, h Handler) (*Listener, error) {
 		return nil
 	})
 	if err == nil {
-		// If the module was unloaded before the subscription no news of that
-		// will come.
+		// An unload before the subscription is not reported.
 		err = f.present()
 	}
 	if err != nil {
@@ -88,8 +85,8 @@ func listen(f family, h Handler) (*Listener, error) {
 // Close ends the subscription.
 func (l *Listener) Close() error { return l.sock.close() }
 
-// Run hands on events until ctx ends, which is no error. It returns
-// ErrNotLoaded when the module is unloaded.
+// Run delivers events until ctx ends, and then returns nil. It returns ErrNotLoaded
+// when the module is unloaded.
 func (l *Listener) Run(ctx context.Context) error {
 	stop, err := l.sock.readUntil(ctx)
 	if err != nil {
@@ -98,13 +95,12 @@ func (l *Listener) Run(ctx context.Context) error {
 	defer stop()
 	var overrun error
 	for {
-		// After an overrun the kernel drops all further messages, and says
-		// nothing more, until the queue was read to its end. So events are
-		// only complete again from there on.
+		// After an overrun the kernel silently drops all messages until the queue is
+		// empty. Events are complete again only from then on.
 		b, more, err := l.sock.next(overrun == nil)
 		switch {
 		case errors.Is(err, unix.ENOBUFS):
-			// It was read to its end before it was full again.
+			// The queue was emptied between the two overruns.
 			if overrun != nil {
 				l.overran(overrun)
 			}
@@ -114,7 +110,7 @@ func (l *Listener) Run(ctx context.Context) error {
 		case err != nil:
 			return fmt.Errorf("read events: %w", err)
 		case !more:
-			// The news that the module was unloaded may be among what is lost.
+			// The report of an unload may be among the lost messages.
 			if err := l.family.present(); errors.Is(err, ErrNotLoaded) {
 				return fmt.Errorf("listen for events: %w", err)
 			}
@@ -128,9 +124,9 @@ func (l *Listener) Run(ctx context.Context) error {
 	}
 }
 
-// overran reports what a full queue has lost.
+// overran reports the loss of events to a full queue.
 func (l *Listener) overran(err error) {
-	// The numbers that are missing need no comparison of their own.
+	// The gap in the sequence numbers needs no second report.
 	for cpu, last := range l.streams {
 		l.streams[cpu] = stream{dropped: last.dropped}
 	}
@@ -174,7 +170,7 @@ func (l *Listener) batch(attrs []byte) {
 	last, known := l.streams[b.CPU]
 	switch {
 	case !known && b.Dropped != 0:
-		// Perhaps before our time: better one dump too many.
+		// The drops may predate this Listener, but an extra dump is harmless.
 		l.handler.Lost(fmt.Errorf("CPU %d: the module has dropped %d events", b.CPU, b.Dropped))
 	case last.seq != 0 && b.Seq != last.seq+1:
 		l.handler.Lost(fmt.Errorf("CPU %d: message %d came after %d", b.CPU, b.Seq, last.seq))

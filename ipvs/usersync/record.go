@@ -10,7 +10,7 @@ import (
 	"saru/conntable"
 )
 
-// A Kind is what happened to an entry.
+// A Kind classifies an event.
 type Kind uint8
 
 // Kinds of events. A dump's records have KindNone.
@@ -18,7 +18,7 @@ const (
 	KindNone    Kind = iota
 	KindNew          // a packet made it
 	KindState        // its state changed
-	KindUpdate       // it lives on: a refresh, or its expiry put off
+	KindUpdate       // it was refreshed, or its expiry postponed
 	KindAdopted      // the first packet of an entry that Create made or changed
 	KindExpired      // it is gone from the table
 )
@@ -38,7 +38,7 @@ type Record struct {
 	conntable.Connection
 	Kind      Kind
 	Stamp     uint64        // ns of CLOCK_MONOTONIC
-	Cookie    uint64        // tells entries of one key apart
+	Cookie    uint64        // distinguishes entries with the same key
 	Packets   uint32        // of the client, counted by the kernel
 	Remaining time.Duration // until it expires if nothing comes, ms
 	Bound     bool          // to an entry of a real server
@@ -52,8 +52,7 @@ type Batch struct {
 	Dropped uint64 // events lost on this CPU so far
 }
 
-// ErrMalformed is in the chain of errors for messages that the module would
-// not send.
+// ErrMalformed is wrapped by the errors for invalid messages.
 var ErrMalformed = errors.New("malformed message")
 
 func malformed(what string, n int) error {
@@ -105,9 +104,8 @@ type decoder struct {
 	seq conntable.SeqPair
 }
 
-// events calls fn with each record of an event message's attributes; the
-// record and what it points to are valid during the call only. The head comes
-// first in the message, and is returned even with an error if it was read.
+// events calls fn with each record of an event message. The record is valid only
+// during the call. If the message's head was read, it is returned even with an error.
 func (d *decoder) events(b []byte, fn func(*Record)) (Batch, error) {
 	var batch Batch
 	seen := 0
@@ -151,7 +149,7 @@ func (d *decoder) events(b []byte, fn func(*Record)) (Batch, error) {
 	return batch, nil
 }
 
-// conn decodes the record of a message's attributes that tell of one entry.
+// conn decodes a message that describes one entry.
 func (d *decoder) conn(b []byte) (*Record, error) {
 	for len(b) > 0 {
 		kind, v, rest, err := nextAttr(b)
@@ -340,7 +338,7 @@ func nested(b []byte, kind int, fn func([]byte) []byte) []byte {
 	return b
 }
 
-// appendKey appends what identifies c.
+// appendKey appends the attributes that identify c.
 func appendKey(b []byte, c *conntable.Connection) []byte {
 	b = appendAttr(b, connProtocol, c.Protocol)
 	b = appendAttr(b, connCAddr, c.Client.Addr().AsSlice()...)
@@ -364,7 +362,7 @@ func appendDest(b []byte, dest netip.AddrPort) []byte {
 	return appendPort(b, connDPort, dest.Port())
 }
 
-// appendState appends the rest of what a Change says.
+// appendState appends a Change's other attributes.
 func appendState(b []byte, ch *Change) []byte {
 	b = appendU16(b, connState, ch.State)
 	b = appendU32(b, connTimeout, inMilliseconds(ch.Timeout))
@@ -387,7 +385,7 @@ func appendState(b []byte, ch *Change) []byte {
 	return b
 }
 
-// inMilliseconds cuts what has no room in 32 bits: 49 days.
+// inMilliseconds converts a duration, and caps it at 32 bits: 49 days.
 func inMilliseconds(d time.Duration) uint32 {
 	return uint32(min(max(d.Milliseconds(), 0), 1<<32-1))
 }

@@ -66,9 +66,8 @@ func (s *socket) control(fn func(fd int) error) error {
 	return errors.Join(s.raw.Control(func(fd uintptr) { err = fn(int(fd)) }), err)
 }
 
-// receive waits for messages; they are valid until the next call. The error is
-// unix.ENOBUFS if the kernel had some for which the queue had no room, and
-// os.ErrDeadlineExceeded at the deadline.
+// receive waits for messages, which are valid until the next call. It returns
+// unix.ENOBUFS after an overrun, and os.ErrDeadlineExceeded at the deadline.
 func (s *socket) receive() ([]byte, error) {
 	if err := s.raw.Read(s.read); err != nil {
 		return nil, err
@@ -79,20 +78,20 @@ func (s *socket) receive() ([]byte, error) {
 	return s.buf[:s.n], nil
 }
 
-// readUntil lets reads wait until ctx ends, and then end by
-// os.ErrDeadlineExceeded. stop is to be called when nothing is read any more.
+// readUntil makes reads fail with os.ErrDeadlineExceeded once ctx ends. Call stop
+// after the last read.
 func (s *socket) readUntil(ctx context.Context) (stop func() bool, err error) {
 	if err := s.file.SetReadDeadline(time.Time{}); err != nil {
 		return nil, err
 	}
 	return context.AfterFunc(ctx, func() {
-		// In the past: it ends a read that waits.
+		// A deadline in the past interrupts a blocked read.
 		_ = s.file.SetReadDeadline(time.Unix(1, 0))
 	}), nil
 }
 
-// next is receive, but unless wait it does not wait for messages: more is false
-// then if there are none.
+// next is like receive, but blocks only if wait is set. more is false if no message
+// was queued.
 func (s *socket) next(wait bool) (b []byte, more bool, err error) {
 	if wait {
 		b, err = s.receive()
@@ -151,9 +150,8 @@ func (s *socket) send(family uint16, flags uint16, cmd uint8, attrs []byte) erro
 // a dump, as they are read.
 const timeout = 10 * time.Second
 
-// answers calls fn with the attributes of each answer to the last request. It
-// reads all of them even if fn returns an error, which is the first one that
-// it returns, so that the socket can be used again.
+// answers calls fn with the attributes of each answer to the last request, and returns
+// the first error. It always reads all answers, so that the socket stays usable.
 func (s *socket) answers(fn func(attrs []byte) error) error {
 	var failed error
 	for {
@@ -190,7 +188,7 @@ func (s *socket) answers(fn func(attrs []byte) error) error {
 	}
 }
 
-// A KernelError is the kernel's refusal: the errno and what it says of it.
+// A KernelError is the kernel's errno with its extended message.
 type KernelError struct {
 	Errno unix.Errno
 	Text  string // may be empty

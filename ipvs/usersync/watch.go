@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A Watcher hears of the module being loaded and unloaded. Open it before
-// Dial: what happens between a Dial that failed and Wait ends Wait at once.
+// A Watcher notices when the module is loaded or unloaded. Open it before Dial, so
+// that Wait sees a load that follows a failed Dial.
 type Watcher struct{ sock *socket }
 
 // OpenWatcher returns a Watcher of this network namespace. It works without
@@ -39,9 +39,9 @@ func OpenWatcher() (*Watcher, error) {
 	return &Watcher{s}, nil
 }
 
-// Wait returns nil when the last news is that the module was loaded, and has
-// not been returned for; and ctx's error when ctx ends. It asks nothing of the
-// kernel, which would load the module again that somebody has just unloaded.
+// Wait returns nil once the module has been loaded since the last call, or ctx's
+// error. It only listens: a request would reload a module that the operator has just
+// unloaded.
 func (w *Watcher) Wait(ctx context.Context) error {
 	stop, err := w.sock.readUntil(ctx)
 	if err != nil {
@@ -53,7 +53,7 @@ func (w *Watcher) Wait(ctx context.Context) error {
 		b, more, err := w.sock.next(!there && !overrun)
 		switch {
 		case errors.Is(err, unix.ENOBUFS):
-			overrun = true // what was lost came after all that is still queued
+			overrun = true // the lost messages are newer than the queued ones
 		case errors.Is(err, os.ErrDeadlineExceeded):
 			return ctx.Err()
 		case err != nil:
@@ -70,8 +70,8 @@ func (w *Watcher) Wait(ctx context.Context) error {
 // Close ends the subscription. No Wait may be under way.
 func (w *Watcher) Close() error { return w.sock.close() }
 
-// present returns whether our family is there after the controller's messages
-// b, if it was before or not.
+// present returns whether our family exists after the controller's messages b, given
+// whether it existed before.
 func present(b []byte, was bool) bool {
 	for len(b) > 0 {
 		h, body, rest, err := nextMessage(b)

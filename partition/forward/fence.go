@@ -14,7 +14,7 @@ import (
 	"saru/internal/listing"
 )
 
-// A Fence makes frames for a share's virtual addresses another host's, on one
+// A Fence marks frames for a share's virtual addresses as PACKET_OTHERHOST, on one
 // interface.
 type Fence struct {
 	handle *netlink.Handle
@@ -25,18 +25,18 @@ type Fence struct {
 	ours   bool // the clsact hook was put there for a Fence
 }
 
-// The names of Fences' filters tell them from those of others, and whether the
-// hook is there for them only.
+// A filter's name identifies it as a Fence, and records whether the hook was added for
+// Fences.
 const (
 	filterName     = "saru-fence"
 	filterHookName = "saru-fence-hook"
 )
 
-// firstPriority is the place of share 0's Fence among the filters of the hook:
-// late, so that others have been before it, and what they let pass goes on.
+// firstPriority is the priority of share 0's Fence. It is late, so that other
+// programs' filters run first.
 const firstPriority = 0x5a00
 
-// OpenFence puts the program in place. That of a crash is replaced.
+// OpenFence attaches the program. It replaces one that a crash left.
 func OpenFence(device string, share int, vips []netip.Prefix) (_ *Fence, err error) {
 	f := &Fence{device: device, share: share, vips: vips}
 	if f.handle, err = netlink.NewHandle(unix.NETLINK_ROUTE); err != nil {
@@ -60,7 +60,7 @@ func OpenFence(device string, share int, vips []netip.Prefix) (_ *Fence, err err
 
 func (f *Fence) String() string { return "the fence on " + f.device }
 
-// Restore puts the program in place, whether it is there or not.
+// Restore attaches the program, or replaces it.
 func (f *Fence) Restore() error {
 	switch err := f.handle.QdiscAdd(f.hook()); {
 	case err == nil:
@@ -101,8 +101,8 @@ func (f *Fence) filter(fd int) *netlink.BpfFilter {
 
 func (f *Fence) priority() uint16 { return firstPriority + uint16(f.share) }
 
-// find reports whether the Fence's filter is there, and whether the hook is
-// there for Fences: of this share after a crash, or of others.
+// find reports whether the Fence's filter exists, and whether the hook was added for
+// any Fence.
 func (f *Fence) find() (there, ours bool, err error) {
 	all, err := f.filters(netlink.HANDLE_MIN_INGRESS)
 	for _, other := range all {
@@ -163,8 +163,7 @@ func (f *Fence) remove() error {
 	return nil
 }
 
-// nothing reports whether the kernel says that there is no filter: without the hook
-// there is none, and none without the interface.
+// nothing reports whether err means that there is no filter, no hook or no interface.
 func nothing(err error) bool {
 	return errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENODEV)
 }
@@ -208,7 +207,7 @@ func loadWith(code, log []byte) (fd int, errno unix.Errno) {
 	return int(r), errno
 }
 
-// because is the end of what the kernel said of a program that it refused.
+// because returns the end of the verifier's log.
 func because(log []byte) string {
 	log, _, _ = bytes.Cut(log, []byte{0})
 	if len(log) == 0 {

@@ -11,14 +11,14 @@ import (
 	"saru/partition/nft"
 )
 
-// A Forwarder is a Fence, and the rules that hand frames on.
+// A Forwarder is a Fence, and the rules that forward frames.
 type Forwarder struct {
 	fence *Fence
 	rules *nft.Forwarder
 }
 
-// Open puts both in place; nothing is handed on yet. cfg is that of the Filter
-// which judges behind them.
+// Open installs the Fence and the rules, without routes. cfg must equal that of the
+// share's Filter.
 func Open(cfg nft.Config) (_ *Forwarder, err error) {
 	f := &Forwarder{}
 	if f.rules, err = nft.OpenForwarder(cfg); err != nil {
@@ -30,10 +30,10 @@ func Open(cfg nft.Config) (_ *Forwarder, err error) {
 	return f, nil
 }
 
-// Set changes where frames are handed.
+// Set replaces the routes.
 func (f *Forwarder) Set(r nft.Routes) error { return f.rules.Set(r) }
 
-// Replan divides flows in another way.
+// Replan changes how flows are divided.
 func (f *Forwarder) Replan(p partition.Plan) error { return f.rules.Replan(p) }
 
 // Probe says whether the kernel can run a Fence. It changes nothing.
@@ -45,11 +45,11 @@ func Probe() error {
 	return unix.Close(fd)
 }
 
-// Stats counts what was handed on.
+// Stats returns the counters of forwarded frames.
 func (f *Forwarder) Stats() (nft.ForwarderStats, error) { return f.rules.Stats() }
 
-// Keep reports whether the Fence stood, and puts it back if somebody had removed
-// it: meanwhile the rules of nftables alone kept out what is not this director's.
+// Keep reports whether the Fence was in place, and restores it otherwise. Without it
+// only the nftables rules keep out other directors' packets.
 func (f *Forwarder) Keep() (stood bool, err error) {
 	if stood, err = f.fence.Intact(); stood || err != nil {
 		return stood, err
@@ -57,10 +57,10 @@ func (f *Forwarder) Keep() (stood bool, err error) {
 	return false, f.fence.Restore()
 }
 
-// String names the Forwarder among the things that are looked after.
+// String implements desired.Thing.
 func (f *Forwarder) String() string { return "forwarding on " + f.fence.device }
 
-// How the fence and the rules must be.
+// The states of the Fence and the rules.
 const (
 	inPlace = "in place"
 	changed = "gone or changed"
@@ -85,5 +85,5 @@ func (f *Forwarder) Found() (desired.State, error) {
 // Restore implements desired.Thing.
 func (f *Forwarder) Restore() error { return errors.Join(f.fence.Restore(), f.rules.Restore()) }
 
-// Close removes both. It may be called twice.
+// Close removes the Fence and the rules. It may be called twice.
 func (f *Forwarder) Close() error { return errors.Join(f.rules.Close(), f.fence.Close()) }

@@ -7,9 +7,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The program of the Fence, in the instructions of linux/bpf.h. It reads a
-// packet by the legacy loads, which need no proof of bounds: one beyond its end
-// ends the program with 0, "accept", of a packet that the IP layer drops.
+// The Fence's program, in the instructions of linux/bpf.h. It uses the legacy packet
+// loads, which need no bounds checks. A load beyond the packet ends the program with
+// 0, "accept"; the IP layer drops such a packet.
 //
 //	r6 = context
 //	IPv4: r7 = destination        of each VIP: r8 = r7 & mask; equal? mark
@@ -59,12 +59,12 @@ func (p *program) emit(op, dst, src byte, off int16, imm int32) {
 	p.code = binary.NativeEndian.AppendUint32(p.code, uint32(imm))
 }
 
-// aim makes the jump at one instruction go to another.
+// aim sets the target of a jump.
 func (p *program) aim(from, to int) {
 	binary.NativeEndian.PutUint16(p.code[from*insnSize+2:], uint16(int16(to-from-1)))
 }
 
-// assemble returns the program that makes what is for vips another host's.
+// assemble returns the program that marks packets for vips as PACKET_OTHERHOST.
 func assemble(vips []netip.Prefix) []byte {
 	p := &program{}
 	p.emit(movX, r6, r1, 0, 0)

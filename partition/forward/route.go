@@ -8,20 +8,20 @@ import (
 	"saru/partition/nft"
 )
 
-// A Director is one as this one knows it.
+// A Director is a director's MAC and buckets.
 type Director struct {
 	MAC  nft.MAC
-	Open partition.Set // buckets of which it takes what opens flows
-	Rest partition.Set // and of which it takes the rest; holds Open
+	Open partition.Set // buckets in which it accepts new flows
+	Rest partition.Set // buckets in which it serves established flows; includes Open
 }
 
-// RoutesOf says where a director hands frames, given what it serves itself and
-// what the others say that they serve. Where two say the same of a bucket the
-// lower MAC counts, which no lease of theirs allows for long.
+// RoutesOf computes a director's routes from its own buckets and those of its peers.
+// If two peers claim a bucket, the lower MAC wins; their leases soon end that
+// conflict.
 //
-// The rest of a bucket goes to whoever opens its flows. While nobody does, it
-// goes to one who serves the rest. A bucket whose rest is served here and that
-// another opens is in motion: both get the rest.
+// A bucket's established flows go to the director that has it open, or else to one
+// that has it in Rest. If it is in Rest here and open elsewhere, it is moving, and
+// both directors get these flows.
 func RoutesOf(open, rest partition.Set, others []Director) nft.Routes {
 	others = slices.Clone(others)
 	slices.SortFunc(others, func(a, b Director) int { return bytes.Compare(a.MAC[:], b.MAC[:]) })

@@ -11,9 +11,9 @@ import (
 	"saru/internal/listing"
 )
 
-// Tidy removes the Fences that a crash left and nobody needs, from all
-// interfaces, and returns where they were. needed reports whether a share needs
-// its Fence on an interface. Call it when all Fences are open.
+// Tidy removes the unneeded Fences that a crash left on any interface, and describes
+// them. needed reports whether a share needs its Fence on an interface. Call Tidy when
+// all Fences are open.
 func Tidy(needed func(device string, share int) bool) (removed []string, err error) {
 	h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 	if err != nil {

@@ -23,8 +23,7 @@ func (l *LAN) Announce() error {
 		return err
 	}
 	networks, _, first := l.onLink()
-	// A frame that is lost, as of a burst that a queue has no room for, is one
-	// address's.
+	// A lost frame affects only one address, so continue with the others.
 	announce := func(a netip.Addr) { first = cmp.Or(first, l.announce(a, own)) }
 	for _, v := range l.cfg.VIPs {
 		if v.IsSingleIP() {
@@ -40,16 +39,15 @@ func (l *LAN) Announce() error {
 }
 
 // Unannounced returns the virtual networks on the LAN that are too large to be
-// announced. When another director becomes master, hosts on the LAN send what is
-// for such a network to the previous one until their ARP entries expire.
+// announced. After a change of the master, hosts send these networks' packets to the
+// old one until their ARP entries expire.
 func (l *LAN) Unannounced() ([]netip.Prefix, error) {
 	_, tooLarge, err := l.onLink()
 	return tooLarge, err
 }
 
-// onLink returns the virtual IPv4 networks whose addresses hosts on the LAN ask
-// for by ARP, and get the interface's own MAC: those that are announced, and
-// those that are too large.
+// onLink returns the virtual IPv4 networks that hosts resolve by ARP to the
+// interface's own MAC. It separates those that are too large to be announced.
 func (l *LAN) onLink() (announced, tooLarge []netip.Prefix, err error) {
 	if !l.cfg.Own {
 		return nil, nil, nil

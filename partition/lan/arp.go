@@ -35,7 +35,7 @@ type arpPacket struct {
 
 var errARP = errors.New("not an ARP packet for IPv4 on Ethernet")
 
-// parseARP reads a frame. What follows the packet is padding.
+// parseARP reads a frame, and ignores its padding.
 func parseARP(b []byte) (p arpPacket, err error) {
 	if len(b) < arpLen || string(b[12:20]) != "\x08\x06\x00\x01\x08\x00\x06\x04" {
 		return p, errARP
@@ -62,15 +62,15 @@ var broadcast = [6]byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}
 
 func unicast(mac [6]byte) bool { return mac[0]&1 == 0 && mac != [6]byte{} }
 
-// openARP opens a socket that sends and receives ARP frames on one interface,
-// and holds the membership of the shared MAC. If addresses are given, it receives
-// only what names one of them.
+// openARP opens a socket for ARP frames on one interface, which also holds the
+// membership of the shared MAC. If addresses are given, it receives only packets that
+// name one of them.
 func openARP(ifi *net.Interface, mac [6]byte, about ...netip.Prefix) (*os.File, error) {
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
 		return nil, err
 	}
-	// The filter first: until the socket is bound it gets nothing.
+	// Attach the filter before bind, so that no frame bypasses it.
 	err = errors.Join(
 		keepMany(fd),
 		packet.Only(fd, append(packet.OfLAN(ifi.Index), naming(about, true, 28, 38)...)...),
@@ -87,9 +87,9 @@ func openARP(ifi *net.Interface, mac [6]byte, about ...netip.Prefix) (*os.File, 
 // of IPv6 (net.core.optmem_max).
 const maxNamed = 16
 
-// naming takes the packets that have one of some addresses of a family at one of the
-// offsets; all, if no addresses are given. A LAN with many hosts has many others, and
-// each share would read them all.
+// naming returns a filter for packets that have one of the addresses at one of the
+// offsets. Without addresses it accepts all. Unfiltered, each share would read all
+// requests of a large LAN.
 func naming(some []netip.Prefix, is4 bool, offsets ...uint32) (program []bpf.Instruction) {
 	const all = 1 << 16
 	if len(some) == 0 {
@@ -111,8 +111,8 @@ func naming(some []netip.Prefix, is4 bool, offsets ...uint32) (program []bpf.Ins
 	return append(program, bpf.RetConstant{Val: 0})
 }
 
-// cover returns at most maxNamed networks that contain all of some, and as few other
-// addresses as networks of one size can. It changes some.
+// cover returns at most maxNamed networks that contain all of some, with the longest
+// prefixes that allow that. It modifies some.
 func cover(some []netip.Prefix) []netip.Prefix {
 	slices.SortFunc(some, netip.Prefix.Compare)
 	for bits := 128; len(some) > maxNamed; bits-- {

@@ -11,19 +11,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Changes are what the LANs of a process have changed on this machine: the
-// addresses and routes of lo, and sysctls. A change that several LANs need stays
-// until the last of them is closed.
+// Changes records the addresses and routes of lo, and the sysctls, that a process's
+// LANs have set. A change that several LANs need stays until the last of them is
+// closed.
 //
-// Every change is in a file before it is in the kernel, where the file can be written.
-// So a process that starts after a crash knows it, and Tidy can undo it.
+// Each change is written to a file, if possible, before it is made. So Tidy can undo
+// it after a crash.
 type Changes struct {
 	mu    sync.Mutex
 	state state
 	lans  []*LAN // that are open
 
-	// Damaged says which files made no sense. What they had cannot be undone,
-	// except for addresses and routes, which are marked.
+	// Damaged describes the files that could not be parsed. Of their changes only
+	// addresses and routes can be undone, by their marks.
 	Damaged []error
 }
 
@@ -69,8 +69,8 @@ func OpenChanges(file string, others ...string) (*Changes, error) {
 	return &Changes{state: s, Damaged: damaged}, nil
 }
 
-// Unnoted returns why the file lacks changes that were made, or nil: after a crash
-// nobody would know of them.
+// Unnoted returns why the file lacks some changes, or nil. These could not be undone
+// after a crash.
 func (c *Changes) Unnoted() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -85,7 +85,7 @@ func (c *Changes) add(l *LAN) error {
 	return c.makeLocked(l)
 }
 
-// makeAgain makes those changes again that somebody has undone.
+// makeAgain repeats the changes that another program has undone.
 func (c *Changes) makeAgain(l *LAN) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -120,7 +120,7 @@ func (c *Changes) drop(l *LAN) error {
 	return err
 }
 
-// undo undoes what a crash left and l, the only LAN, does not need.
+// undo undoes the changes that a crash left and that l, the only LAN, does not need.
 func (c *Changes) undo(l *LAN) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -128,9 +128,9 @@ func (c *Changes) undo(l *LAN) error {
 	return err
 }
 
-// Tidy undoes the changes that no open LAN needs, and returns what it undid.
-// Call it when all LANs of the configuration are open. It also finds addresses
-// and routes of lo by their marks, where the file is lost.
+// Tidy undoes the changes that no open LAN needs, and describes them. Call it when all
+// configured LANs are open. If the file is lost, it finds addresses and routes of lo
+// by their marks.
 func (c *Changes) Tidy() (undone []string, err error) {
 	h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 	if err != nil {
@@ -151,7 +151,7 @@ func (c *Changes) Tidy() (undone []string, err error) {
 	return c.undoLocked(h)
 }
 
-// undoLocked undoes what no open LAN needs. What cannot be undone stays in the
+// undoLocked undoes the changes that no open LAN needs. Those that fail stay in the
 // file.
 func (c *Changes) undoLocked(h *netlink.Handle) (undone []string, err error) {
 	removed, err := c.removeLocal(h)

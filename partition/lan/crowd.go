@@ -10,11 +10,10 @@ import (
 	"saru/internal/limit"
 )
 
-// Any host can send a LAN what it answers, and an answer costs some 40 µs in the
-// real-time class. So it answers so many messages a second of ARP, and as many of
-// neighbour discovery: a few of each host, so that one that asks without an end
-// keeps no other from an answer. What is refused is read all the same, to find the
-// others' messages between it; the kernel drops what then finds no room in the
+// Any host can send requests, and an answer costs some 40 µs in the real-time class.
+// So ARP and neighbour discovery are each rate-limited, in total and per host: one
+// host's flood must not starve the others. Refused messages are still read, to find
+// the other hosts' messages among them. The kernel drops messages that overflow the
 // socket.
 const (
 	messagesPerSecond = 2500
@@ -23,13 +22,13 @@ const (
 	refusedPerSecond  = 50000 // at some 2 µs
 )
 
-// keepMany lets a socket keep what may come at once, of which the kernel counts 1 to 2 KiB
-// each. By default it keeps some 250.
+// keepMany enlarges a socket's buffer for a burst. The kernel counts 1 to 2 KiB a
+// message, so the default holds some 250.
 func keepMany(fd int) error {
 	return unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, messagesAtOnce<<10) // it doubles that
 }
 
-// A crowd is all hosts that send a LAN messages of one kind.
+// A crowd rate-limits the senders of one kind of message.
 type crowd struct {
 	each         limit.Senders
 	all, refused limit.Pace
@@ -43,7 +42,7 @@ func newCrowd() *crowd {
 	}
 }
 
-// admits reports whether a frame is to be answered, when its turn has come.
+// admits waits for a frame's turn, and reports whether to answer it.
 func (c *crowd) admits(ctx context.Context, frame []byte) bool {
 	if c.each.Allow(hostOf(frame), time.Now()) {
 		return c.all.Wait(ctx)
@@ -55,7 +54,7 @@ func (c *crowd) admits(ctx context.Context, frame []byte) bool {
 // delayed returns how many messages had to wait or were refused.
 func (c *crowd) delayed() uint64 { return c.all.Delayed() + c.each.Refused() }
 
-// hostOf returns the MAC that a frame came from, in the shape of an address.
+// hostOf returns a frame's source MAC, encoded as an IP address.
 func hostOf(frame []byte) netip.Addr {
 	var a [16]byte
 	if len(frame) >= 12 {

@@ -20,14 +20,14 @@ import (
 // A LAN is a desired.Thing: its addresses, sysctls and memberships. An address counts
 // as present if the kernel routes it to this host.
 
-// How an address, and a reverse path filter, must be.
+// The wanted states of an address and of a reverse path filter.
 const (
 	isLocal   = "on lo"
 	notStrict = "loose, or off"
 )
 
-// A new IPv6 address counts when a worker of the kernel has been through, some
-// milliseconds later (addrconf_dad_work in net/ipv6/addrconf.c).
+// A new IPv6 address becomes usable some milliseconds later, after a kernel worker has
+// run (addrconf_dad_work in net/ipv6/addrconf.c).
 const (
 	settleEvery = 5 * time.Millisecond
 	settleLooks = 20
@@ -48,8 +48,7 @@ func (l *LAN) Wanted() desired.State {
 	return want
 }
 
-// Found implements desired.Thing. Sysctls of an interface that is gone are as they
-// must be: it has to come back first.
+// Found implements desired.Thing. The sysctls of a missing interface count as correct.
 func (l *LAN) Found() (desired.State, error) {
 	var found desired.State
 	err := l.atHome(func() (err error) {
@@ -100,7 +99,7 @@ func (l *LAN) Addrs() (all []netip.Prefix, err error) {
 	return all, err
 }
 
-// OnInterface is the method's answer where no LAN is open.
+// OnInterface is like [LAN.OnInterface], but needs no open LAN.
 func OnInterface(device string, vips []netip.Prefix) ([]netip.Addr, error) {
 	ifi, err := net.InterfaceByName(device)
 	if err != nil {
@@ -111,7 +110,7 @@ func OnInterface(device string, vips []netip.Prefix) ([]netip.Addr, error) {
 
 func onInterface(get func(net.IP, *netlink.RouteGetOptions) ([]netlink.Route, error), index int, vips []netip.Prefix) (all []netip.Addr, err error) {
 	for _, v := range vips {
-		// The way by this interface is asked for: addresses of lo have no part in that.
+		// Ask for the route through this interface, which ignores the addresses of lo.
 		routes, err := get(v.Addr().AsSlice(), &netlink.RouteGetOptions{FIBMatch: true, OifIndex: index})
 		if limit.Exhausted(err) {
 			return nil, fmt.Errorf("lan: ask for %v: %w", v, err)
@@ -138,9 +137,8 @@ func (l *LAN) Restore() error {
 	return nil
 }
 
-// atHome calls f on a thread of the network namespace that Open was called in:
-// sysctls are those of the thread's. A process whose threads are in several may have
-// none at hand, which is an error.
+// atHome calls f on a thread in the network namespace of Open, because sysctls belong
+// to the thread's namespace. It fails if it gets no such thread.
 func (l *LAN) atHome(f func() error) error {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
@@ -154,7 +152,7 @@ func (l *LAN) atHome(f func() error) error {
 	return f()
 }
 
-// keeper looks after the LAN where nobody else does.
+// keeper maintains the LAN unless Config.Kept is set.
 func (l *LAN) keeper() *desired.Keeper {
 	return desired.NewKeeper(func(_ desired.Thing, f desired.Finding) {
 		for _, what := range append(f.Restored, f.Broken...) {

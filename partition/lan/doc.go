@@ -1,5 +1,5 @@
-// Package lan makes a director receive what is sent to the virtual addresses,
-// on a LAN where all directors share one MAC that belongs to no interface.
+// Package lan makes a director receive the packets for the virtual addresses. All
+// directors on the LAN share one MAC, which belongs to no interface.
 //
 // What must hold:
 //
@@ -12,31 +12,27 @@
 //   - Close leaves addresses and sysctls as Open found them. An address that
 //     the operator had put on the loopback interface stays.
 //
-// With Config.Own there is no shared MAC: the LAN answers with the interface's
-// own, and what then comes is for package forward.
+// With Config.Own there is no shared MAC. The LAN answers with the interface's own
+// MAC, and package forward handles the frames.
 //
 // # IPv4
 //
-// The virtual addresses are /32 on lo, labelled so that a later Open knows
-// them for ours even after a crash. arp_ignore=1 and arp_announce=2
-// (Documentation/networking/ip-sysctl.rst) keep the kernel from answering for
-// them and from naming them as the sender of its own requests; Run puts them
-// back when a reload of sysctl.conf changes them.
+// The virtual addresses are /32 on lo, with a label that identifies them after a
+// crash. arp_ignore=1 and arp_announce=2 (Documentation/networking/ip-sysctl.rst) keep
+// the kernel from answering for them, and from using them in its own requests. Run
+// restores these sysctls if they change.
 //
 // # IPv6
 //
 // The addresses are /128 on lo, without duplicate address detection, since all
-// directors have them. Of an address of another interface the kernel says
-// nothing on the LAN (ndisc_recv_ns in net/ipv6/ndisc.c looks only at the
-// incoming one), so solicitations are the LAN's to answer. They are sent to a
-// multicast group, which a snooping switch passes to its members only: a socket
-// joins it, and the kernel reports the membership from the interface's own
-// link-local address as long as the process lives.
+// directors have them. The kernel answers solicitations only for addresses of the
+// incoming interface (ndisc_recv_ns in net/ipv6/ndisc.c), so the LAN answers them.
+// They go to a multicast group, which a snooping switch delivers only to members. A
+// socket joins that group for as long as the process runs.
 //
 // # Networks
 //
-// A virtual network is a local route. Its addresses are answered for like
-// others, but a solicitation reaches nobody who is not in the group of its low
-// 24 bits; so let the router have a route to the network, by way of a single
-// virtual address.
+// A virtual network is a local route. The LAN answers for its addresses too, but a
+// solicitation reaches only the group of its low 24 bits. So give the router a route
+// to the network through a single virtual address.
 package lan

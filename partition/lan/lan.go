@@ -20,23 +20,23 @@ import (
 	"saru/internal/listing"
 )
 
-// A Config names the LAN and what is shared there.
+// A Config names the interface, and the addresses shared on it.
 type Config struct {
 	Interface string
 	VIPs      []netip.Prefix   // masked
 	MAC       net.HardwareAddr // the shared MAC, or with Own the interface's
 
-	// Answer says whether this director is the one that answers who asks for a
-	// virtual address: sender may be 0.0.0.0 or :: (a probe, RFC 5227 and RFC
-	// 4862). It is called from Run's goroutines. Nil answers none.
+	// Answer reports whether this director answers a request for a virtual address.
+	// sender is 0.0.0.0 or :: in a probe (RFC 5227, RFC 4862). Run's goroutines call
+	// it. Nil answers none.
 	Answer func(sender netip.Addr) bool
 
-	// Own says that the virtual addresses are behind the interface's own MAC, on
-	// each director another: who answers gets the frames (package forward).
+	// Own puts the virtual addresses behind the interface's own MAC. The director that
+	// answers gets the frames (package forward).
 	Own bool
 
-	// NoRedirects says that packets are forwarded by way of the interface to
-	// others on the same LAN, which must not learn of a shorter way.
+	// NoRedirects turns off ICMP redirects, for an interface that forwards packets to
+	// hosts on the same LAN.
 	NoRedirects bool
 
 	// Router says that hosts use the addresses as their gateway. Advertisements then
@@ -44,22 +44,21 @@ type Config struct {
 	// routers (RFC 4861 section 7.2.5).
 	Router bool
 
-	// Claimed is told of everybody else who says that a virtual address is its
-	// own, each time: with Own also of other directors. It is called from Run's
-	// goroutines, and must not wait. Nil: nobody is told.
+	// Claimed, unless nil, is called whenever another host claims a virtual address.
+	// With Own that includes other directors. Run's goroutines call it, and it must not
+	// block.
 	Claimed func(addr netip.Addr, mac net.HardwareAddr)
 
-	// Changed is told what somebody else has changed and Run has put right, or
-	// cannot. It is called from one of Run's goroutines. Nil: nobody is told.
+	// Changed, unless nil, is called when Run has undone another program's change, or
+	// has failed to. One of Run's goroutines calls it.
 	Changed func(what string)
 
-	// Kept says that somebody else looks after the LAN, which is a desired.Thing:
-	// Run does not.
+	// Kept means that the caller maintains the LAN as a desired.Thing, so Run does not.
 	Kept bool
 
-	// Changes has what Close takes back. LANs that are open at the same time
-	// must have the same. Nil: the LAN is the only one, and State is the file that
-	// has its changes; empty: a crash leaves some of them.
+	// Changes records the changes that Close undoes. LANs that are open at the same
+	// time must share it. If it is nil, this LAN is the only one, and records its
+	// changes in the file State. Without that file some changes outlast a crash.
 	Changes *Changes
 	State   string
 }
@@ -68,8 +67,8 @@ type Config struct {
 // signature alone takes more than 256 bytes (RFC 3971 section 5.2).
 const maxFrame = 2048
 
-// A LAN is the director's place on it. It is a task: Run answers ARP and
-// neighbour solicitations.
+// A LAN attaches a director to the shared network. It is a task: Run answers ARP
+// requests and neighbour solicitations.
 type LAN struct {
 	cfg      Config
 	mac      [6]byte
@@ -169,8 +168,8 @@ func (l *LAN) openND(ifi *net.Interface) (err error) {
 	return err
 }
 
-// Close takes back all that Open did, except what other LANs of the same Changes
-// need. It may be called twice; not beside Run.
+// Close undoes Open, except for changes that other LANs still need. It may be called
+// twice, but not during Run.
 func (l *LAN) Close() error {
 	var errs []error
 	if l.changes != nil {
@@ -201,8 +200,8 @@ func (l *LAN) String() string { return fmt.Sprintf("lan %s %v", l.cfg.Interface,
 // Device returns the name of the interface.
 func (l *LAN) Device() string { return l.cfg.Interface }
 
-// Run answers requests for the virtual addresses, and keeps the addresses and
-// sysctls as they must be, until ctx ends.
+// Run answers requests for the virtual addresses, and maintains the addresses and
+// sysctls, until ctx ends.
 func (l *LAN) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return l.serve(ctx, l.arp, l.arpCrowd, l.answerARP) })
@@ -216,7 +215,7 @@ func (l *LAN) Run(ctx context.Context) error {
 	return group.Wait()
 }
 
-// serve answers what comes from one socket until ctx ends.
+// serve answers the requests on one socket until ctx ends.
 func (l *LAN) serve(ctx context.Context, from *os.File, hosts *crowd, answer func(frame []byte) error) error {
 	stop := context.AfterFunc(ctx, func() { from.SetReadDeadline(time.Unix(1, 0)) })
 	defer stop()
@@ -227,7 +226,7 @@ func (l *LAN) serve(ctx context.Context, from *os.File, hosts *crowd, answer fun
 		case ctx.Err() != nil:
 			return nil
 		case errors.Is(err, unix.ENETDOWN):
-			continue // told once when the link goes down; the socket lives on
+			continue // reported once when the link goes down; the socket stays usable
 		case err != nil:
 			return fmt.Errorf("lan: read from %s: %w", l.cfg.Interface, err)
 		}
@@ -241,8 +240,8 @@ func (l *LAN) serve(ctx context.Context, from *os.File, hosts *crowd, answer fun
 	return nil
 }
 
-// lost reports whether a frame could not be sent for a reason that passes. An
-// interface that is gone is one: whoever watches the link sees to it.
+// lost reports whether a send error is temporary. A missing interface counts as such:
+// the link's watcher handles it.
 func lost(err error) bool {
 	var gone netlink.LinkNotFoundError
 	return limit.Exhausted(err) || errors.As(err, &gone) || slices.ContainsFunc([]error{unix.ENETDOWN, unix.EAGAIN, unix.ENXIO, unix.ENODEV},
@@ -316,7 +315,7 @@ func (l *LAN) answerND(frame []byte) error {
 	reply := ndPacket{kind: advertisement, flags: flagSolicited | l.ndFlags(), src: p.target, dst: p.src, target: p.target, mac: l.mac}
 	to := p.mac
 	switch {
-	case p.src == unspecified: // somebody wants the address (RFC 4862 section 5.4.3)
+	case p.src == unspecified: // duplicate address detection (RFC 4862 section 5.4.3)
 		reply.flags, reply.dst, to = l.ndFlags(), allNodes, multicastMAC(allNodes)
 	case !unicast(to):
 		to = [6]byte(frame[6:])
@@ -375,10 +374,10 @@ func (l *LAN) write(on *os.File, frame []byte) error {
 type Stats struct {
 	Requests  uint64 // for a virtual address
 	Answers   uint64 // of which this director answered
-	Conflicts uint64 // somebody else says that a virtual address is its own; see Config.Claimed
+	Conflicts uint64 // other hosts' claims to a virtual address; see Config.Claimed
 	Malformed uint64
-	Restored  uint64 // how often somebody had changed addresses or sysctls
-	Delayed   uint64 // messages that had to wait or were not answered, since too many came
+	Restored  uint64 // repairs of addresses or sysctls
+	Delayed   uint64 // messages delayed or refused by the rate limit
 }
 
 // Stats returns the counts since Open.

@@ -11,21 +11,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// LinkUp is how the interface of a LAN must be.
+// LinkUp is the state of a working interface.
 const LinkUp = "up"
 
-// LinkReplaced is how it is when the one that Open was called for is gone, and there is
-// another one of its name: what is bound to the old one stays useless, and the LAN has to
-// be opened again.
+// LinkReplaced is the state of an interface that was deleted and recreated since Open.
+// The old sockets are useless, so the LAN has to be opened again.
 const LinkReplaced = "deleted and made again"
 
 // LinkNewMAC is the state of an interface whose MAC has changed since Open. Bonds and
 // bridges change theirs with their ports. The LAN has to be opened again.
 const LinkNewMAC = "using a new MAC"
 
-// Link returns the state of the interface: LinkUp, LinkReplaced, LinkNewMAC, or its fault.
-// An error says that the system could not answer, which says nothing of the link.
-// It needs no descriptor of its own.
+// Link returns the interface's state: LinkUp, LinkReplaced, LinkNewMAC, or its fault.
+// After an error the state is unknown. Link opens no descriptor.
 func (l *LAN) Link() (is string, err error) {
 	raw, err := l.arp.SyscallConn()
 	if err != nil {

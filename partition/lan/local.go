@@ -18,12 +18,12 @@ import (
 // the state file knows them.
 const label = "lo:saru"
 
-// routeProto marks the routes that are ours (proto of ip-route(8)): a number
-// that /etc/iproute2/rt_protos gives to nobody.
+// routeProto marks our routes (proto in ip-route(8)). The number is unassigned in
+// /etc/iproute2/rt_protos.
 const routeProto = 201
 
-// addLocal makes the virtual addresses this host's: single ones as addresses
-// of lo, networks as local routes. What the operator has put there stays his.
+// addLocal adds single virtual addresses to lo, and networks as local routes. Those
+// that the operator added remain the operator's.
 func (c *Changes) addLocal(l *LAN) error {
 	lo, err := l.handle.LinkByName("lo")
 	if err != nil {
@@ -33,7 +33,7 @@ func (c *Changes) addLocal(l *LAN) error {
 	if err != nil {
 		return fmt.Errorf("lan: list addresses of lo: %w", err)
 	}
-	var errs []error // of one: the others are added all the same
+	var errs []error // one failure does not stop the others
 	for _, vip := range l.cfg.VIPs {
 		i := slices.IndexFunc(have, func(a listing.Addr) bool { return vip.IsSingleIP() && a.Addr() == vip.Addr() })
 		if i >= 0 && have[i].Label != label && !slices.Contains(c.state.Local, vip) {
@@ -58,7 +58,7 @@ func (c *Changes) addLocal(l *LAN) error {
 	return errors.Join(errs...)
 }
 
-// hintFor is the likely cure of a virtual address that lo does not take.
+// hintFor returns the likely cure if lo refuses a virtual address.
 func hintFor(vip netip.Prefix) string {
 	if vip.Addr().Is4() {
 		return ""
@@ -66,7 +66,7 @@ func hintFor(vip netip.Prefix) string {
 	return "; is IPv6 switched off there?"
 }
 
-// adopt finds out whose a local route is that was there before.
+// adopt records an existing local route as ours if it has our mark.
 func (c *Changes) adopt(h *netlink.Handle, lo netlink.Link, vip netip.Prefix) error {
 	have, err := listing.Whole(func() ([]netlink.Route, error) {
 		return h.RouteListFiltered(familyOf(vip), localRoute(lo, vip), netlink.RT_FILTER_TABLE|netlink.RT_FILTER_DST)

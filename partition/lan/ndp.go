@@ -45,7 +45,7 @@ type ndPacket struct {
 	flags    byte // of an advertisement
 	src, dst netip.Addr
 	target   netip.Addr
-	mac      [6]byte // from the option that says whose address this is; zero without
+	mac      [6]byte // from the link-layer address option, or zero
 }
 
 var (
@@ -56,8 +56,8 @@ var (
 	unspecified = netip.IPv6Unspecified()
 )
 
-// parseND reads a frame, as RFC 4861 sections 7.1.1 and 7.1.2 want it checked.
-// What follows the packet is padding.
+// parseND reads a frame, and validates it by RFC 4861 sections 7.1.1 and 7.1.2. It
+// ignores padding.
 func parseND(b []byte) (p ndPacket, err error) {
 	if len(b) < ndOptions || string(b[12:14]) != "\x86\xdd" || b[14]>>4 != 6 || b[20] != unix.IPPROTO_ICMPV6 || b[21] != 255 {
 		return p, errND
@@ -113,8 +113,8 @@ func (p *ndPacket) appendFrame(b []byte, dst, src [6]byte) []byte {
 	return b
 }
 
-// icmpSum returns the checksum of a frame's ICMPv6 message over what is there:
-// 0 if the one that it carries is right (RFC 4443 section 2.3).
+// icmpSum returns the checksum of a frame's ICMPv6 message, including its checksum
+// field. It is 0 for a valid message (RFC 4443 section 2.3).
 func icmpSum(frame []byte) uint16 {
 	sum := uint32(len(frame)-ndHeader) + unix.IPPROTO_ICMPV6
 	for i := 22; i < len(frame); i += 2 {
@@ -145,14 +145,14 @@ func multicastMAC(group netip.Addr) [6]byte {
 	return [6]byte{0x33, 0x33, g[12], g[13], g[14], g[15]}
 }
 
-// openND opens a socket that sends and receives neighbour messages on one
-// interface. If addresses are given, it receives only what names one of them.
+// openND opens a socket for neighbour messages on one interface. If addresses are
+// given, it receives only messages that name one of them.
 func openND(ifi *net.Interface, about ...netip.Prefix) (*os.File, error) {
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
 		return nil, err
 	}
-	// The filter first: until the socket is bound it gets nothing.
+	// Attach the filter before bind, so that no frame bypasses it.
 	err = errors.Join(keepMany(fd), onlyND(fd, ifi.Index, about), unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: packet.NetworkOrder(unix.ETH_P_IPV6), Ifindex: ifi.Index}))
 	if err != nil {
 		unix.Close(fd)
@@ -161,8 +161,7 @@ func openND(ifi *net.Interface, about ...netip.Prefix) (*os.File, error) {
 	return os.NewFile(uintptr(fd), "neighbours "+ifi.Name), nil
 }
 
-// onlyND lets a packet socket receive nothing but neighbour messages: all other
-// IPv6 of the LAN passes it by.
+// onlyND restricts a packet socket to neighbour messages.
 func onlyND(fd, ifindex int, about []netip.Prefix) error {
 	program := append(packet.OfLAN(ifindex),
 		bpf.LoadAbsolute{Off: 20, Size: 1},
@@ -175,9 +174,9 @@ func onlyND(fd, ifindex int, about []netip.Prefix) error {
 	return packet.Only(fd, append(program, naming(about, false, 22, ndTarget)...)...)
 }
 
-// joinGroups returns a socket that keeps the interface in the groups that
-// solicitations of the addresses are sent to: the kernel reports them (MLD,
-// RFC 3810) and answers queriers, so that snooping switches pass them on.
+// joinGroups returns a socket that keeps the interface in the addresses'
+// solicited-node groups. The kernel reports them by MLD (RFC 3810), so that snooping
+// switches deliver solicitations.
 func joinGroups(ifi *net.Interface, vips []netip.Addr) (*os.File, error) {
 	fd, err := unix.Socket(unix.AF_INET6, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {

@@ -15,12 +15,12 @@ import (
 	"saru/internal/listing"
 )
 
-// probes are how often an address is asked for: a frame may be lost.
+// probes is the number of requests for each address, as frames may be lost.
 const probes = 3
 
-// Probe asks the LAN who has the addresses, as one does before taking one (RFC
-// 5227 section 2.1, RFC 4862 section 5.4), and returns who answered within a
-// time: of several the last. Nothing is changed.
+// Probe checks whether other hosts use the addresses (RFC 5227 section 2.1, RFC 4862
+// section 5.4). It returns the last MAC that answered for each in time. It changes
+// nothing.
 func Probe(ctx context.Context, device string, addrs []netip.Addr, within time.Duration) (map[netip.Addr]net.HardwareAddr, error) {
 	ifi, err := listing.Interface(device)
 	if err != nil {
@@ -30,7 +30,7 @@ func Probe(ctx context.Context, device string, addrs []netip.Addr, within time.D
 		return nil, fmt.Errorf("lan: interface %q is not Ethernet", device)
 	}
 	p := prober{own: [6]byte(ifi.HardwareAddr), found: map[netip.Addr]net.HardwareAddr{}}
-	// What others on the LAN say would fill the sockets, which are read in turn.
+	// Unrelated traffic would fill the sockets, which are read in turn.
 	var about []netip.Prefix
 	for _, a := range addrs {
 		about = append(about, netip.PrefixFrom(a, a.BitLen()))
@@ -56,7 +56,7 @@ func Probe(ctx context.Context, device string, addrs []netip.Addr, within time.D
 			if err := p.hear(ctx, from, end); err != nil {
 				return nil, fmt.Errorf("lan: hear on %s: %w", device, err)
 			}
-			end = time.Now().Add(10 * time.Millisecond) // what came meanwhile waits in the socket
+			end = time.Now().Add(10 * time.Millisecond) // earlier answers wait in the socket
 		}
 	}
 	return p.found, ctx.Err()
@@ -75,7 +75,7 @@ func (p *prober) ask(a netip.Addr, arp, nd *os.File) error {
 	}
 	group := solicitedNode(a)
 	q := ndPacket{kind: solicitation, src: unspecified, dst: group, target: a}
-	// One that looks for duplicates has no option with its address.
+	// Duplicate address detection sends no link-layer address option.
 	frame := q.appendFrame(nil, multicastMAC(group), p.own)[:ndOptions]
 	frame[19] -= ndLen - ndOptions
 	frame[56], frame[57] = 0, 0

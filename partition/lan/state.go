@@ -12,8 +12,8 @@ import (
 	"strings"
 )
 
-// A state is what Close takes back. It is in a file before it is in the
-// kernel, so that a start after a crash can take it back too.
+// A state lists the changes that Close undoes. Each is written to a file first, so
+// that a start after a crash can undo it too.
 type state struct {
 	file    string // "" for memory only
 	unnoted error  // why the file does not have all of it
@@ -24,10 +24,9 @@ type state struct {
 
 type change struct{ Old, New string }
 
-// openState returns what a crash left in file: the values from before it are
-// the ones to restore. A file that makes no sense, such as one cut off by a power
-// failure, keeps nobody from starting: it gets the ending unreadable, and damaged
-// says what was wrong with it.
+// openState reads the state that a crash left in file, with the original values. A
+// corrupt file does not prevent the start. It is renamed with the suffix unreadable,
+// and damaged has the reason.
 func openState(file string) (s state, damaged, err error) {
 	s = state{file: file, Sysctls: make(map[string]change)}
 	if file == "" {
@@ -51,7 +50,7 @@ func openState(file string) (s state, damaged, err error) {
 	return had, nil, nil
 }
 
-// unreadable is what is appended to the name of a file that makes no sense.
+// unreadable is the suffix for a corrupt file.
 const unreadable = ".unreadable"
 
 // parseState ignores fields that it does not know, which a later version wrote.
@@ -87,8 +86,7 @@ func (s *state) disown(vip netip.Prefix) {
 	s.Local = slices.DeleteFunc(s.Local, func(p netip.Prefix) bool { return p == vip })
 }
 
-// note writes the file. That it cannot be written, for instance on a full disk, keeps
-// nobody from serving.
+// note writes the file. A failure, as on a full disk, does not stop the service.
 func (s *state) note() { s.unnoted = s.store() }
 
 func (s *state) store() error {

@@ -12,11 +12,10 @@ import (
 // A setting is a sysctl and the value that it must have.
 type setting struct{ key, value string }
 
-// settings are those of an interface with virtual IPv4 addresses: the kernel
-// must neither answer ARP for them nor name them in its own requests
-// (Documentation/networking/ip-sysctl.rst; the larger of all and the
-// interface's counts). With noRedirects it must not tell who sends by way of it
-// that there is a shorter way, either.
+// settings returns the sysctls for an interface with virtual IPv4 addresses. The
+// kernel must neither answer ARP for them nor use them in its own requests
+// (Documentation/networking/ip-sysctl.rst; the larger of "all" and the interface's
+// value counts). noRedirects also turns off ICMP redirects.
 func settings(device string, noRedirects bool) (all []setting) {
 	for _, where := range []string{"all", device} {
 		all = append(all, setting{conf(where, "arp_ignore"), "1"}, setting{conf(where, "arp_announce"), "2"})
@@ -31,8 +30,8 @@ func conf(where, name string) string { return "net/ipv4/conf/" + where + "/" + n
 
 // The values of rp_filter (RFC 3704).
 const (
-	strictReverse = 1 // drops what comes by another interface than answers would leave by
-	looseReverse  = 2 // drops what no answer could reach
+	strictReverse = 1 // the route to the source must use the incoming interface
+	looseReverse  = 2 // there must be some route to the source
 )
 
 // strict reports whether an interface has a strict reverse path filter.
@@ -52,9 +51,8 @@ func strict(device string) (bool, error) {
 	return effective == strictReverse, nil
 }
 
-// loosen makes a strict reverse path filter of an interface loose: a director's
-// way back to the clients need not be the way that they came. An interface that
-// filters by nothing stays so.
+// loosen makes an interface's strict reverse path filter loose, since a director's
+// routes may be asymmetric. A disabled filter stays disabled.
 func (s *state) loosen(device string) error {
 	if is, err := strict(device); err != nil || !is {
 		return err
@@ -81,8 +79,8 @@ func readSysctl(key string) (string, error) {
 	return strings.TrimSpace(string(b)), err
 }
 
-// set writes value to a sysctl, after the old one is safe in the file. A value
-// that is there already is the operator's and stays for good.
+// set records a sysctl's old value in the file, and then writes value. A sysctl that
+// already has the value is the operator's, and is never restored.
 func (s *state) set(key, value string) error {
 	old, err := readSysctl(key)
 	if err != nil {
@@ -101,9 +99,8 @@ func (s *state) set(key, value string) error {
 	return nil
 }
 
-// restoreSysctls writes the old values back of what is not needed any more,
-// except where somebody else has changed ours since, or the interface is gone.
-// It returns which.
+// restoreSysctls restores the sysctls that are no longer needed, and returns them. It
+// skips those that another program has changed since, or whose interface is gone.
 func (s *state) restoreSysctls(needed func(key string) bool) (restored []string, err error) {
 	var errs []error
 	for key, c := range s.Sysctls {
@@ -124,6 +121,5 @@ func (s *state) restoreSysctls(needed func(key string) bool) (restored []string,
 	return restored, errors.Join(errs...)
 }
 
-// namespace names the calling thread's network namespace, which is whose
-// sysctls it sees.
+// namespace identifies the calling thread's network namespace.
 func namespace() (string, error) { return os.Readlink("/proc/thread-self/ns/net") }

@@ -33,11 +33,11 @@ type Filter struct {
 	all     partition.Set
 	readers []*reader
 	queues  nft.Queues
-	kernel  *os.File // what the kernel counts of the queues
+	kernel  *os.File // the kernel's queue statistics
 	ready   chan struct{}
 }
 
-// Open puts the table in place, closed, and takes the queues, one for each CPU.
+// Open installs the closed table, and binds one queue for each CPU.
 func Open(cfg nft.Config) (_ *Filter, err error) {
 	divider, err := partition.NewDivider(cfg.Plan)
 	if err != nil {
@@ -64,8 +64,8 @@ func Open(cfg nft.Config) (_ *Filter, err error) {
 	if err = f.take(f.queues.First+f.queues.N, &backstop{view{share: f.share}}); err != nil {
 		return nil, err
 	}
-	// It is there once a queue was asked for, which loads the module, and shows
-	// the namespace in which it was opened.
+	// The file exists once binding a queue has loaded the module. It shows the
+	// namespace in which it was opened.
 	if f.kernel, err = os.Open("/proc/thread-self/net/netfilter/nfnetlink_queue"); err != nil {
 		return nil, fmt.Errorf("queue: this kernel has no nfnetlink_queue: %w", err)
 	}
@@ -80,7 +80,7 @@ func (f *Filter) take(queue uint16, j judge) error {
 	return err
 }
 
-// Run judges what comes until ctx ends.
+// Run judges packets until ctx ends.
 func (f *Filter) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	listening := make(chan struct{}, len(f.readers))
@@ -106,16 +106,16 @@ func (f *Filter) Ready() <-chan struct{} { return f.ready }
 
 func (f *Filter) String() string { return "queues" }
 
-// Arm and Confirm are those of nft.Filter: the lease is the kernel's.
+// Arm is [nft.Filter.Arm]: the kernel holds the lease.
 func (f *Filter) Arm(n uint64) error { return f.table.Arm(n) }
 
-// Confirm is described with Arm.
+// Confirm is [nft.Filter.Confirm].
 func (f *Filter) Confirm(n uint64) error { return f.table.Confirm(n) }
 
-// Apply makes d what is accepted while the lease lives. When it returns no
-// packet is accepted by what was held before. It waits for the verdicts that
-// are being given, not for other people's transactions. Errors: nft.ErrGone;
-// nft.ErrUnknown if the table could not be read. Nothing is held then.
+// Apply sets the buckets to accept while the lease is valid. After it returns, no
+// packet is accepted by the old ones. It waits for pending verdicts, but not for other
+// programs' transactions. It fails with nft.ErrGone, or nft.ErrUnknown if the table is
+// unreadable; all buckets are closed then.
 func (f *Filter) Apply(d nft.Desired) error {
 	if !d.Rest.Contains(d.Open) {
 		return errors.New("queue: every bucket of Open must be in Rest, too")
@@ -124,8 +124,8 @@ func (f *Filter) Apply(d nft.Desired) error {
 		return fmt.Errorf("queue: bucket beyond the last, %d", f.all.Len()-1)
 	}
 	f.share.apply(d)
-	// Reading the table waits for nobody. One reading may fail for want of
-	// memory, or because others change something.
+	// Reading the table never blocks. It may fail for lack of memory, or during another
+	// program's change.
 	var err error
 	for range readings {
 		if _, err = f.table.Stats(); err == nil || errors.Is(err, nft.ErrGone) {
@@ -135,27 +135,27 @@ func (f *Filter) Apply(d nft.Desired) error {
 	return f.share.judged(err)
 }
 
-// Settle is that of nft.Filter.
+// Settle is like [nft.Filter.Settle].
 func (f *Filter) Settle(buckets *partition.Set, d time.Duration) error {
 	f.share.settle(buckets, time.Now().Add(d))
 	return nil
 }
 
-// Renewable is that of nft.Filter.
+// Renewable is [nft.Filter.Renewable].
 func (f *Filter) Renewable() error { return f.table.Renewable() }
 
-// Verify is that of nft.Filter.
+// Verify is [nft.Filter.Verify].
 func (f *Filter) Verify() (bool, error) { return f.table.Verify() }
 
-// Reset holds nothing any more, and replaces the table by a closed one; the
-// kernel drops what is queued.
+// Reset closes all buckets, and replaces the table. The kernel drops the queued
+// packets.
 func (f *Filter) Reset() error {
 	f.share.apply(nft.Desired{})
 	return f.table.Reset()
 }
 
-// Replan holds nothing any more, and divides flows in another way. If it fails
-// the old way stays.
+// Replan closes all buckets, and changes how flows are divided. If it fails, the old
+// plan stays.
 func (f *Filter) Replan(p partition.Plan) error {
 	divider, err := partition.NewDivider(p)
 	if err != nil {
@@ -168,8 +168,8 @@ func (f *Filter) Replan(p partition.Plan) error {
 	return err
 }
 
-// Close removes the table, and gives the queues back. It may be called twice,
-// and not beside Run.
+// Close removes the table, and releases the queues. It may be called twice, but not
+// during Run.
 func (f *Filter) Close() error {
 	f.share.apply(nft.Desired{})
 	var errs []error

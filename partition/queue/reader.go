@@ -16,15 +16,15 @@ const (
 	// atOnce is how many packets are read, decided and answered together.
 	atOnce = 64
 
-	// copied is how much of a packet user space sees. Whatever an Ethernet
-	// frame carries is whole; of a reassembled datagram it is the headers.
+	// copied is how many bytes of a packet user space sees: a whole Ethernet payload,
+	// or the headers of a reassembled datagram.
 	copied = 2048
 
 	// waiting is how many packets of a queue may wait for a verdict. More are
 	// dropped: at 5 us each the last has waited 10 ms.
 	waiting = 2048
 
-	// socketBuffer holds them all, as the kernel counts them.
+	// socketBuffer has room for all waiting packets, with the kernel's overhead.
 	socketBuffer = 16 << 20
 
 	bindSequence, listenSequence = 1, 2
@@ -63,7 +63,7 @@ type mmsghdr struct {
 	_      [4]byte
 }
 
-// newReader takes a queue. Nothing comes until run.
+// newReader binds a queue. Packets arrive only during run.
 func newReader(queue uint16, j judge, s *stats) (_ *reader, err error) {
 	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.NETLINK_NETFILTER)
 	if err != nil {
@@ -87,8 +87,7 @@ func newReader(queue uint16, j judge, s *stats) (_ *reader, err error) {
 	r.receive, r.write = r.receiveSome, r.writeOut
 	err = errors.Join(
 		unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, socketBuffer),
-		// What does not fit is dropped and counted by the queue; to be told by a
-		// failing read would only cost the packets behind it.
+		// The queue counts overruns. A failing read would only delay the next packets.
 		unix.SetsockoptInt(fd, unix.SOL_NETLINK, unix.NETLINK_NO_ENOBUFS, 1),
 		unix.Bind(fd, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}),
 	)
@@ -113,7 +112,7 @@ func newReader(queue uint16, j judge, s *stats) (_ *reader, err error) {
 	return r, nil
 }
 
-// run judges what comes until ctx ends.
+// run judges packets until ctx ends.
 func (r *reader) run(ctx context.Context, listening func()) error {
 	stop := context.AfterFunc(ctx, func() { r.file.SetReadDeadline(time.Unix(1, 0)) })
 	defer stop()
@@ -153,9 +152,8 @@ func (r *reader) receiveSome(fd uintptr) bool {
 	return true
 }
 
-// answer judges what was received and gives the verdicts, in one system call.
-// When that returns they have taken effect: the kernel sends an accepted packet
-// on within it.
+// answer judges the received packets, and sends the verdicts in one system call. The
+// kernel applies them before that call returns.
 func (r *reader) answer() error {
 	r.judge.hold(time.Now())
 	defer r.judge.release()
@@ -201,7 +199,7 @@ func (r *reader) answer() error {
 	return nil
 }
 
-// writeOut never waits: the kernel takes a message in the sender's time.
+// writeOut never blocks: the kernel handles the message within the call.
 func (r *reader) writeOut(fd uintptr) bool {
 	r.errno = 0
 	for {

@@ -12,8 +12,8 @@ import (
 	"saru/partition/nft"
 )
 
-// A share decides packets by what this director holds. It is the judge of the
-// queues; backstop is that of the one behind them.
+// A share decides packets by this director's buckets. It is the judge of all queues
+// except the backstop's.
 type share struct {
 	stats stats
 	start time.Time
@@ -33,17 +33,16 @@ func newShare(d *partition.Divider) *share {
 	}
 }
 
-// apply makes d what is held. No decision by what was held before can still
-// take effect when it returns.
+// apply sets the buckets to d. It waits until all earlier decisions have taken effect.
 func (s *share) apply(d nft.Desired) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.held = d
 }
 
-// judged ends an apply by what reading the table said: with an error nothing is
-// held. Any but nft.ErrGone and nft.ErrUnknown would say that what was held
-// before still is.
+// judged finishes an apply with the result of reading the table. An error closes all
+// buckets, and is returned as nft.ErrGone or nft.ErrUnknown. Any other error would
+// mean that the old buckets are still open.
 func (s *share) judged(err error) error {
 	if err == nil {
 		return nil
@@ -55,8 +54,7 @@ func (s *share) judged(err error) error {
 	return fmt.Errorf("queue: %w: %w", nft.ErrUnknown, err)
 }
 
-// replan changes what decides, with nothing held, and returns what decided
-// before.
+// replan closes all buckets, replaces the divider, and returns the old one.
 func (s *share) replan(d *partition.Divider) (was *partition.Divider) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -122,14 +120,14 @@ func (v *view) judge(p *partition.Packet, d partition.Decision) bool {
 	return true
 }
 
-// A backstop silences what is not known here, in buckets that settle: what IPVS
-// leaves over, or without IPVS the resets that this host answers with.
+// A backstop keeps unknown connections in settling buckets from being reset. It drops
+// the packets that IPVS did not take or, without IPVS, this host's resets.
 type backstop struct{ view }
 
 func (b *backstop) accept(q *queued) bool {
 	p, err := partition.ParseHead(q.head, q.whole)
 	if err != nil {
-		return true // what judges the packet is before this
+		return true // the share has already judged the packet
 	}
 	if !b.divider.IsVIP(p.Dst) { // an answer
 		p.Src, p.Dst, p.SrcPort, p.DstPort = p.Dst, p.Src, p.DstPort, p.SrcPort
@@ -163,13 +161,13 @@ func (s *share) settlingAt(now time.Time) (set partition.Set) {
 	return set
 }
 
-// As the set superseded of partition/nft.
+// The same limits as for the set superseded of partition/nft.
 const (
 	maxSuperseded  = 65535
 	supersededLife = 60 * time.Second
 )
 
-// A flow is what names one.
+// A flow is the key of a connection.
 type flow struct {
 	client, vip netip.AddrPort
 	proto       uint8
@@ -179,8 +177,7 @@ func flowOf(p *partition.Packet) flow {
 	return flow{netip.AddrPortFrom(p.Src, p.SrcPort), netip.AddrPortFrom(p.Dst, p.DstPort), p.Proto}
 }
 
-// superseded holds the flows of buckets in motion that another director has
-// opened anew.
+// superseded holds the flows in moving buckets that another director has reopened.
 type superseded struct {
 	mu    sync.Mutex
 	flows map[flow]time.Time // until when

@@ -11,7 +11,7 @@ import (
 	"saru/partition/nft"
 )
 
-// stats is what user space counts, in packets.
+// stats has the packet counters of user space.
 type stats struct {
 	malformed, neighbour, superseding, superseded, silenced atomic.Uint64
 
@@ -21,7 +21,7 @@ type stats struct {
 
 type bucketStats struct{ openOurs, openForeign, restOurs, restForeign atomic.Uint64 }
 
-// Stats reads what the kernel and user space counted.
+// Stats returns the counters of the kernel and of user space.
 func (f *Filter) Stats() (nft.Stats, error) {
 	s, err := f.table.Stats()
 	if err != nil {
@@ -49,7 +49,7 @@ func (f *Filter) Stats() (nft.Stats, error) {
 	return s, err
 }
 
-// Buckets returns what came for each bucket.
+// Buckets returns the counters of each bucket.
 func (f *Filter) Buckets() ([]nft.BucketStats, error) {
 	all := make([]nft.BucketStats, len(f.share.stats.buckets))
 	for i := range all {

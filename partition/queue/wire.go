@@ -8,9 +8,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The messages of nfnetlink_queue, as in linux/netfilter/nfnetlink.h and
-// linux/netfilter/nfnetlink_queue.h. Offsets in bytes; the netlink header is in
-// the host's order, what follows in the network's:
+// The messages of nfnetlink_queue (linux/netfilter/nfnetlink.h and nfnetlink_queue.h).
+// Offsets are in bytes. The netlink header is in host order, the rest in network
+// order:
 //
 //	 0 length 4    4 type 2: subsystem 3, message    6 flags 2
 //	 8 sequence 4 12 port 4
@@ -41,7 +41,7 @@ const (
 	commandBind  = 1
 	copyPacket   = 2
 	flagFailOpen = 1
-	flagGSO      = 4 // what was received as one is judged as one
+	flagGSO      = 4 // do not segment GSO packets
 
 	verdictDrop   = 0
 	verdictAccept = 1
@@ -54,14 +54,13 @@ type queued struct {
 	whole int    // its length
 }
 
-// A message is one of a datagram: a packet, or what the kernel says of a
-// message of ours.
+// A message is a queued packet, or the kernel's answer to a request.
 type message struct {
 	queued
-	answer   bool   // to the message of sequence
-	sequence uint32 // of it
-	verdict  bool   // it was a verdict on one packet
-	err      error  // nil: it was done
+	answer   bool   // it answers a request
+	sequence uint32 // of that request
+	verdict  bool   // that request was a verdict on one packet
+	err      error  // its result
 }
 
 var errMessage = errors.New("queue: not a message of nfnetlink_queue")
@@ -158,8 +157,8 @@ func appendVerdict(b []byte, msg, queue uint16, verdict, id uint32) []byte {
 	return end(binary.BigEndian.AppendUint32(b, id), start)
 }
 
-// appendBind appends what takes a queue: without a mode of copying yet, the
-// kernel drops what comes.
+// appendBind appends the request that binds a queue. The kernel drops packets until a
+// copy mode is set.
 func appendBind(b []byte, sequence uint32, queue uint16, maxLen uint32) []byte {
 	start := len(b)
 	b = begin(b, msgConfig, unix.NLM_F_ACK, sequence, queue)
@@ -169,16 +168,16 @@ func appendBind(b []byte, sequence uint32, queue uint16, maxLen uint32) []byte {
 	return end(appendAttr(b, attrFlags, binary.BigEndian.AppendUint32(nil, flagGSO)...), start)
 }
 
-// appendListen appends what makes packets come, with so much of each.
+// appendListen appends the request that sets the copy mode, and so starts delivery.
 func appendListen(b []byte, sequence uint32, queue uint16, copied uint32) []byte {
 	start := len(b)
 	b = begin(b, msgConfig, unix.NLM_F_ACK, sequence, queue)
 	return end(appendAttr(b, attrParams, append(binary.BigEndian.AppendUint32(nil, copied), copyPacket)...), start)
 }
 
-// bindError explains why a queue was not given. The kernel says EPERM of one
-// that another socket has (nfqnl_recv_config in
-// net/netfilter/nfnetlink_queue.c), as it does without CAP_NET_ADMIN.
+// bindError explains why a queue could not be bound. The kernel returns EPERM both for
+// a queue in use and without CAP_NET_ADMIN (nfqnl_recv_config in
+// net/netfilter/nfnetlink_queue.c).
 func bindError(queue uint16, err error) error {
 	if errors.Is(err, unix.EBUSY) || errors.Is(err, unix.EPERM) {
 		return fmt.Errorf("queue: number %d is taken by another program of this network namespace, "+

@@ -9,8 +9,7 @@ import (
 	"saru/conntable"
 )
 
-// Errors of a whole message: none of its records, or none from some record on,
-// was handed on.
+// Errors that drop a whole message, or its remaining records.
 var (
 	ErrShort   = errors.New("kernelsync: message shorter than its header")
 	ErrSize    = errors.New("kernelsync: size field is not the message's size")
@@ -21,7 +20,7 @@ var (
 	ErrOption  = errors.New("kernelsync: malformed option; the rest of the message is dropped")
 )
 
-// Counts says what became of the messages decoded so far.
+// Counts has a Decoder's counters.
 type Counts struct {
 	Messages uint64 // given to Decode
 	Records  uint64 // handed on
@@ -34,7 +33,7 @@ type Counts struct {
 	OnePacket     uint64 // one-packet scheduling is never mirrored
 	Template      uint64 // a template without a known client port
 	PE            uint64 // persistence data without an engine's name
-	// Messages whose count of records was not what they held; taken anyway.
+	// Messages with a wrong count of records; they are accepted.
 	Miscounted uint64
 }
 
@@ -68,10 +67,10 @@ type Decoder struct {
 	conn conntable.Connection
 }
 
-// Decode calls fn with each connection that msg, the payload of one UDP
-// datagram, tells of. The connection is valid during the call only; its Seq may
-// be kept, its PEData as long as msg. Decode returns one of the Err values if it
-// dropped the message or the rest of it; records dropped alone are only counted.
+// Decode calls fn with each connection in msg, the payload of one UDP datagram. The
+// connection is valid only during the call; its Seq may be kept, and its PEData as
+// long as msg. Decode returns one of the Err values if it dropped the message or the
+// rest of it. Single dropped records are only counted.
 func (d *Decoder) Decode(msg []byte, fn func(*conntable.Connection)) error {
 	d.Counts.Messages++
 	if len(msg) < headerSizeV0 {

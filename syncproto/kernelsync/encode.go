@@ -10,11 +10,10 @@ import (
 	"saru/conntable"
 )
 
-// AppendMessage appends one version 1 message to dst: as many of conns, from
-// the first on, as fit into max bytes (HeaderSize to MaxSize) and MaxRecords
-// records. It returns the extended slice and how many of conns the message
-// holds. It returns an error, and dst as it was, only if conns[0] itself
-// cannot be told: then the caller skips it.
+// AppendMessage appends one version 1 message to dst. It encodes the first of conns,
+// up to max bytes (HeaderSize to MaxSize) and MaxRecords records. It returns the
+// extended slice and the number of records. If conns[0] cannot be encoded, it returns
+// dst unchanged and an error; the caller skips that connection.
 //
 // Flags go out as they are: the receiver masks them. Timeout is rounded up to
 // whole seconds; 0 lets the receiver use its own table.

@@ -8,7 +8,7 @@ import (
 	"saru/conntable"
 )
 
-// ErrVersion0 says that version 0 has no way to tell a connection.
+// ErrVersion0 says that version 0 cannot encode a connection.
 var ErrVersion0 = errors.New("kernelsync: version 0 cannot encode this connection")
 
 // AppendMessage0 is AppendMessage for version 0, as kernels before 2.6.39 and

@@ -18,8 +18,8 @@ import (
 	"saru/syncproto/kernelsync"
 )
 
-// DefaultGroup is where the kernel's sync threads meet unless told otherwise
-// (include/net/ip_vs.h, IP_VS_SYNC_GROUP and IP_VS_SYNC_PORT).
+// DefaultGroup is the default group of the kernel's sync threads (include/net/ip_vs.h,
+// IP_VS_SYNC_GROUP and IP_VS_SYNC_PORT).
 var DefaultGroup = netip.MustParseAddrPort("224.0.0.81:8848")
 
 // ExampleGroup6 is an IPv6 group; the kernel has no default of that family.
@@ -30,20 +30,20 @@ var ExampleGroup6 = netip.MustParseAddrPort("[ff02::81]:8848")
 const MaxPorts = 64
 
 const (
-	// MaxHeard is how many records a second are handed on at most.
+	// MaxHeard limits the records delivered in a second.
 	MaxHeard = 50_000
 
 	receiveBatch = 16
 	sendBatch    = 16
 	maxMessage   = 1<<16 - 1
 
-	// What marks a record as a syncd's, in version 1 and in version 0, whose
-	// flags have 16 bits.
+	// The flags that mark a syncd's records, in version 1 and in the 16 bits of version
+	// 0.
 	mark1 uint32 = 1 << 31
 	mark0 uint32 = 1 << 15
 )
 
-// Config says with whom a Link speaks.
+// Config configures a Link.
 type Config struct {
 	Interface string         // of the group
 	Group     netip.AddrPort // multicast, IPv4 or IPv6
@@ -52,33 +52,33 @@ type Config struct {
 	Version   int            // of the protocol that is sent, 0 or 1; both are heard
 	Log       *slog.Logger
 
-	// Deliver takes the records of legacy directors, one at a time, while Run
-	// runs. The Connection and what it points to are valid during the call
-	// only. Timeout is 0 if it was not told.
+	// Deliver receives the legacy directors' records, one at a time. The Connection,
+	// with its slices, is valid only during the call. Timeout is 0 if the record had
+	// none.
 	Deliver func(*conntable.Connection)
 }
 
 // Stats are a Link's counters.
 type Stats struct {
-	Decoded kernelsync.Counts // what came
-	Heard   uint64            // records handed on
+	Decoded kernelsync.Counts // of received messages
+	Heard   uint64            // records delivered
 	Syncd   uint64            // records of other syncds
 	Flood   uint64            // records above MaxHeard
 	Told    uint64            // records sent
 	Sent    uint64            // datagrams
-	Untold  uint64            // records that the protocol cannot say
+	Untold  uint64            // records that the protocol cannot encode
 	Failed  uint64            // datagrams that the system refused to send
 	Down    string            // why nothing passes, if so
 }
 
-// A Link is one syncd's place among legacy directors. It is a task. Send may
-// be called from any goroutine.
+// A Link connects a syncd to legacy directors. It is a task. Send may be called from
+// any goroutine.
 type Link struct {
 	cfg   Config
 	bound *netif.Binding[*sockets]
 	up    chan struct{}
 
-	// Of what receives, one datagram at a time.
+	// The receiver's state, used for one datagram at a time.
 	dec         kernelsync.Decoder
 	second      int64 // of the clock, in which n records were heard
 	n           int
@@ -144,7 +144,7 @@ func (l *Link) take(msg []byte, second int64) {
 	if len(msg) > 0 && msg[0] != 0 {
 		mark = mark0
 	}
-	// What is malformed is counted by its reason.
+	// The decoder counts malformed messages by reason.
 	_ = l.dec.Decode(msg, func(c *conntable.Connection) {
 		switch {
 		case c.Flags&mark != 0:
@@ -177,9 +177,9 @@ func (l *Link) Stats() Stats {
 // errDown says that the interface is away.
 var errDown = errors.New("legacy: the interface is away")
 
-// Send tells the group of conns, whose Timeout is what remains of a
-// connection's life and a template's whole timeout. It returns how many went
-// out; what cannot be said is counted and left out. conns is changed.
+// Send announces conns to the group, and returns how many were sent. Timeout is a
+// connection's remaining time, or a template's whole timeout. Connections that cannot
+// be encoded are counted and skipped. Send modifies conns.
 func (l *Link) Send(conns []conntable.Connection) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

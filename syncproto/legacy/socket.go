@@ -19,7 +19,7 @@ import (
 
 const (
 	receiveBuffer = 8 << 20 // bytes asked of the kernel, which doubles it
-	// What IPv4 or IPv6 and UDP add to a datagram, in bytes.
+	// The size of the IP and UDP headers, in bytes.
 	ipUDPHeaders   = 20 + 8
 	ipv6UDPHeaders = 40 + 8
 )
@@ -34,7 +34,7 @@ type sockets struct {
 	room  int // for a message that is not fragmented, in bytes
 }
 
-// openSockets hears group at as many ports from its own on, and sends to that.
+// openSockets listens on consecutive ports of the group, and sends to the first.
 func openSockets(ifi *net.Interface, group netip.AddrPort, ports int) (*sockets, error) {
 	// No zone is needed: the sockets are bound to the interface.
 	s := &sockets{ifi: ifi, group: net.UDPAddrFromAddrPort(group), room: max(576, ifi.MTU) - ipUDPHeaders}

@@ -1,4 +1,4 @@
-// Package clitest holds what both daemons' tests ask of their command lines.
+// Package clitest has the tests that the daemons' command lines share.
 package clitest
 
 import (
@@ -16,8 +16,7 @@ func ours(c *cobra.Command) bool {
 	return !c.Hidden && !slices.Contains([]string{"completion", "help"}, c.Name())
 }
 
-// Manual compares a manual page with the command line: it names each command
-// and each flag, and no flag that there is not.
+// Manual checks that a manual page names every command and flag, and no unknown flag.
 func Manual(t *testing.T, page string, root *cobra.Command) {
 	t.Helper()
 	b, err := os.ReadFile(page)
