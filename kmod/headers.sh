@@ -51,7 +51,7 @@ if [ "$meta" ]; then
 		former=$headers
 		headers=$(listed | tail -n 1)
 		[ -z "$headers" ] ||
-			echo "headers.sh: apt has no ${former:-$meta}, taking $headers; an older kernel in the lab does not load the module: remove .cache/lab/linux-$series, and it is fetched anew" >&2
+			echo "headers.sh: apt has no ${former:-$meta}, taking $headers; an older kernel in the lab does not load the module: remove .cache/lab/linux-$series, and it is fetched again" >&2
 	fi
 else
 	headers=$(listed | head -n 1)

@@ -57,7 +57,7 @@
 static unsigned int refresh = 10;
 module_param(refresh, uint, 0444);
 MODULE_PARM_DESC(refresh,
-		 "Seconds between two tellings of a connection that talks, rounded down to a power of two of ticks; 0: none (default 10)");
+		 "Seconds between two reports of an active connection, rounded down to a power of two of ticks; 0: none (default 10)");
 
 /* log2 of the period in jiffies */
 static unsigned int refresh_shift __read_mostly;
@@ -306,7 +306,7 @@ static void unhook_expire(void)
 	int err = unregister_ftrace_function(&expire_hook);
 
 	if (err)
-		pr_crit("ftrace did not let go of ip_vs_conn_expire: error %d\n", err);
+		pr_crit("ftrace did not unhook ip_vs_conn_expire: error %d\n", err);
 	/* To take the address out instead would need memory, and could fail. */
 	ftrace_free_filter(&expire_hook);
 }

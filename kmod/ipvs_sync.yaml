@@ -32,7 +32,7 @@ definitions:
         doc: Its state changed.
       -
         name: update
-        doc: It lives on, by a refresh, or since its expiry was put off.
+        doc: It was refreshed, or its expiry was postponed.
       -
         name: adopted
         doc: The first packet came to an entry that create made or changed.
@@ -83,7 +83,7 @@ attribute-sets:
     name: conn
     name-prefix: ipvs-sync-conn-
     doc: |
-      An entry of the connection table. The length of caddr, 4 or 16, tells
+      An entry of the connection table. The length of caddr, 4 or 16, gives
       the family of caddr and vaddr, that of daddr its own.
     attributes:
       -
@@ -178,27 +178,27 @@ attribute-sets:
       -
         name: bound
         type: flag
-        doc: Bound to the entry of a real server. Told only.
+        doc: Bound to the entry of a real server. Output only.
       -
         name: kind
         type: u8
         enum: kind
-        doc: Of events. Told only.
+        doc: Of events. Output only.
       -
         name: stamp
         type: u64
         doc: |
           CLOCK_MONOTONIC, ns, from just before the entry was read; of an
-          expiry, from before the entry left the table. Of two tellings of one
-          key the later holds. Told only.
+          expiry, from before the entry left the table. Of two reports of one
+          key the later holds. Output only.
       -
         name: cookie
         type: u64
-        doc: Tells this entry from another one of the same key. Told only.
+        doc: Distinguishes this entry from another one of the same key. Output only.
       -
         name: commanded
         type: flag
-        doc: Expired by delete. Told only.
+        doc: Expired by delete. Output only.
       -
         name: expect-pkts
         type: u32
@@ -215,7 +215,7 @@ attribute-sets:
       -
         name: new
         type: u64
-        doc: Events told, by their kind.
+        doc: Events reported, by their kind.
       -
         name: state
         type: u64
@@ -231,7 +231,7 @@ attribute-sets:
       -
         name: coalesced
         type: u64
-        doc: Events that were told with the one before them.
+        doc: Events that were reported with the one before them.
       -
         name: batches
         type: u64
@@ -272,9 +272,9 @@ operations:
     -
       name: get
       doc: |
-        Get one entry by its key, ESRCH if there is none. A dump tells all entries, or those of the
+        Get one entry by its key, ESRCH if there is none. A dump reports all entries, or those of the
         protocol, vaddr, vport, daddr and dport that a conn in the request
-        has. It is no snapshot, but tells each entry that is in the table all
+        has. It is no snapshot, but reports each entry that is in the table all
         the time at least once.
       attribute-set: ipvs-sync
       do: &get

@@ -85,8 +85,8 @@ func TestFailoverTime(t *testing.T) {
 	}
 }
 
-// Whom the frames to the shared MAC do not reach lets go at once: the clients'
-// packets do not reach it either.
+// A director that gets no frames to the shared MAC closes at once: it gets no clients'
+// packets either.
 func TestFramesLost(t *testing.T) {
 	w := calm(t, 2, faults{})
 	for a := range w.nodes {

@@ -100,15 +100,15 @@ func (e Event) String() string {
 	case Opened:
 		return fmt.Sprintf("took %v", e.Buckets)
 	case Closed:
-		return fmt.Sprintf("let go of %v%s", e.Buckets, why)
+		return fmt.Sprintf("released %v%s", e.Buckets, why)
 	case Conflicted:
 		return fmt.Sprintf("%s has %v open, and so has this node", e.Node, e.Buckets)
 	case Frozen:
 		return "planned moves are stopped"
 	case Thawed:
-		return "planned moves go on"
+		return "planned moves resume"
 	case BarrierLate:
-		return "connections of " + e.Node + " and of this node did not come together in time"
+		return "timed out synchronising connections with " + e.Node
 	case Overlapped:
 		return e.Why
 	}

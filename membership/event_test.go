@@ -8,15 +8,15 @@ import (
 	"saru/partition"
 )
 
-// tape keeps what a node's events tell, from now on.
+// tape records a node's events from now on.
 func (n *simNode) tape() *[]Event {
 	var all []Event
 	n.record = &all
 	return &all
 }
 
-// told returns the events of a kind.
-func told(all []Event, k EventKind) (es []Event) {
+// ofKind returns the events of a kind.
+func ofKind(all []Event, k EventKind) (es []Event) {
 	for _, e := range all {
 		if e.Kind == k {
 			es = append(es, e)
@@ -25,8 +25,7 @@ func told(all []Event, k EventKind) (es []Event) {
 	return es
 }
 
-// Whoever asks why buckets moved finds it in the events of any director: which,
-// from whom to whom, why, and under which epoch.
+// Every director's events explain a move: its buckets, giver, taker, reason and epoch.
 func TestEventsSayWhyBucketsMove(t *testing.T) {
 	for _, c := range []struct {
 		name string
@@ -48,14 +47,14 @@ func TestEventsSayWhyBucketsMove(t *testing.T) {
 		w.settle(t, 15*time.Second)
 		for _, tape := range tapes {
 			var moved partition.Set
-			for _, e := range told(*tape, Moved) {
+			for _, e := range ofKind(*tape, Moved) {
 				if e.From != c.from || e.Why != c.why || e.To == c.from || e.To == "" || e.Epoch == (Epoch{}) {
 					t.Errorf("%s: %v", c.name, e)
 				}
 				moved = moved.Union(e.Buckets)
 			}
 			if keeps := w.nodes[1].kernel.accepts(w.now); moved != lost.Minus(keeps) {
-				t.Errorf("%s: %v moved from d1, the events tell %v", c.name, lost.Minus(keeps), moved)
+				t.Errorf("%s: %v moved from d1, the events report %v", c.name, lost.Minus(keeps), moved)
 			}
 		}
 	}
@@ -78,8 +77,8 @@ func TestEventsOfAJoinAndAFence(t *testing.T) {
 	}
 	text := strings.Join(lines, "\n")
 	for _, want := range []string{
-		"d0 is fenced, was ready: " + whyLink, "let go of 8-15: " + whyLink, "d0 is joining, was fenced: " + whyLink,
-		"d0 is ready, was joining", "took ", "planned moves are stopped", "planned moves go on", "d0 takes part",
+		"d0 is fenced, was ready: " + whyLink, "released 8-15: " + whyLink, "d0 is joining, was fenced: " + whyLink,
+		"d0 is ready, was joining", "took ", "planned moves are stopped", "planned moves resume", "d0 takes part",
 	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("no %q in\n%s", want, text)
@@ -87,7 +86,7 @@ func TestEventsOfAJoinAndAFence(t *testing.T) {
 	}
 }
 
-// Who never asks for the events loses them, and nothing else.
+// A caller that never reads the events loses them, and nothing else.
 func TestEventsAreBounded(t *testing.T) {
 	p := newPair(256)
 	for i := range 2000 {

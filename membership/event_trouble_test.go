@@ -2,7 +2,7 @@ package membership
 
 import "testing"
 
-// Who is on call is told of failures, and not of what was planned.
+// Failures count as trouble, and planned changes do not.
 func TestTrouble(t *testing.T) {
 	for _, c := range []struct {
 		e    Event

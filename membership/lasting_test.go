@@ -51,8 +51,8 @@ func TestNoShareWithoutAQuorum(t *testing.T) {
 	}
 }
 
-// d0 and d1 do not hear each other, the witnesses hear both. Each gets some
-// votes for what d2 had, and one must give way.
+// d0 and d1 do not hear each other; the witnesses hear both. They split the votes for
+// d2's buckets, and one must yield.
 func TestSplitVotesEnd(t *testing.T) {
 	for seed := range uint64(20) {
 		w := newWorld(seed, 3, faults{majority: true, witnesses: 2}, 0)
@@ -68,8 +68,8 @@ func TestSplitVotesEnd(t *testing.T) {
 	}
 }
 
-// Under lan d0 and d1, which do not hear each other, can gain nothing. What d3
-// had goes to d2, which hears both.
+// Under lan d0 and d1, which do not hear each other, can gain nothing. d3's buckets go
+// to d2, which hears both.
 func TestDeathBesideACut(t *testing.T) {
 	for _, nodes := range []int{4, 5, 8} {
 		w := calm(t, nodes, faults{cuts: true})
@@ -100,8 +100,8 @@ func TestRefusedClaimsAreFew(t *testing.T) {
 	}
 }
 
-// Everything from d0 to d1 is lost, and d2, which hears both, goes. d1 waits
-// until d0's lease has ended; d0 renews nothing on what d2 confirmed before.
+// All messages from d0 to d1 are lost, and d2, which hears both, leaves. d1 waits
+// until d0's lease has ended. d0 does not renew on d2's earlier answers.
 func TestThirdDirectorGoes(t *testing.T) {
 	for how, goes := range map[string]func(*simNode){
 		"leaves":      func(n *simNode) { n.does(func(c *Core, now time.Duration) { c.Leave(now) }) },
@@ -124,9 +124,9 @@ func TestThirdDirectorGoes(t *testing.T) {
 	}
 }
 
-// Some directors do not hear each other, and one dies. As long as somebody hears
-// all who live, its buckets have an owner soon, and once the network is whole
-// again all have their part.
+// Some directors do not hear each other, and one dies. Its buckets soon have an owner
+// if some director hears all survivors. The shares are even again once the network
+// heals.
 func TestWhoeverCanTakesOver(t *testing.T) {
 	for seed := range uint64(12) {
 		w := newWorld(seed, 4+int(seed%4), faults{cuts: true}, 0)
@@ -181,8 +181,8 @@ func TestFarewellThatOnlyOneHears(t *testing.T) {
 	}
 }
 
-// Two directors do not hear each other, and the voters hear both. They agree at once on
-// who leads.
+// Two directors do not hear each other, and the voters hear both. They agree on the
+// master at once.
 func TestMastersDoNotAlternate(t *testing.T) {
 	for _, witnesses := range []int{1, 2} {
 		w := calm(t, 3, faults{majority: true, witnesses: witnesses})

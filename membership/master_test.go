@@ -39,7 +39,7 @@ func TestDrainWeightFreezeAndLeave(t *testing.T) {
 	}
 }
 
-// A crash under freeze still moves what the dead one had, and nothing else.
+// A crash under freeze still moves the dead director's buckets, and no others.
 func TestFreezeDoesNotStopFailover(t *testing.T) {
 	w := calm(t, 3, faults{})
 	before := w.nodes[1].kernel.open

@@ -7,9 +7,8 @@ import (
 	"testing"
 )
 
-// mistakes are what the protocol, or its kernel part, must not do. Each is done on
-// purpose, and must make worlds fail: random ones of some profiles, those of slow
-// machines, or one made for it.
+// mistakes are deliberate errors in the protocol or its kernel part. Each must make
+// some worlds fail: random ones, those of slow machines, or a scenario of its own.
 var mistakes = []struct {
 	name string
 	mut  mutant
@@ -33,7 +32,7 @@ var mistakes = []struct {
 	{"a short stall closes the share", closeEarly, []string{"late ticks"}},
 	{"who is too slow takes part again at once", noProof, []string{"one slow"}},
 	{"a late tick begins all counts anew", lateResets, []string{"crawl"}},
-	{"recordings count", believesRecordings, []string{"haunted"}},
+	{"recordings count", believesRecordings, []string{"under replay"}},
 	{"who left takes its word along", forgetsTheParted, []string{"third goes"}},
 	{"an old word keeps a share", oldVouchers, []string{"lasting"}},
 	{"a ping proves deafness", pingProvesDeafness, []string{"both reach"}},
@@ -58,8 +57,8 @@ var mistakes = []struct {
 // fullLeaseAtWrite is a mistake of the kernel's part, not of the Core's.
 const fullLeaseAtWrite mutant = 1 << 62
 
-// wrongIn makes the world of that name and seed, or all worlds of slow machines, and
-// returns what is wrong with it, or "".
+// wrongIn runs the world of that name and seed, or all worlds of slow machines. It
+// returns the failure, or "".
 func wrongIn(t *testing.T, name string, seed uint64, mut mutant) string {
 	var w *world
 	if s, ok := slowWorlds[name]; ok {
@@ -107,7 +106,7 @@ func TestMutantsAreCaught(t *testing.T) {
 	}
 }
 
-// Whoever adds a mutant says which worlds show it.
+// Every mutant must name the worlds that catch it.
 func TestAllMutantsAreTried(t *testing.T) {
 	file, err := parser.ParseFile(token.NewFileSet(), "mutant.go", nil, 0)
 	if err != nil {

@@ -24,8 +24,8 @@ func (w *world) checkShown(a, b *simNode, both bool) {
 	}
 }
 
-// d1 restarts while nothing from d0 reaches it, and takes everything. d0 reaches a ping
-// node and cannot tell d1 from a recording. It reports the overlap until the cut heals.
+// d1 restarts while nothing from d0 reaches it, and takes everything. d0 reaches a
+// ping node, and takes d1 for a replay. It reports the overlap until the cut heals.
 func TestLastingOverlapIsReported(t *testing.T) {
 	w := calm(t, 2, faults{cuts: true, pings: true})
 	holder, newcomer := w.nodes[0], w.nodes[1]

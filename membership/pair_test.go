@@ -110,7 +110,7 @@ func benchmarkInterval(b *testing.B, buckets int) {
 	}
 }
 
-// What is held in rest is never less than what is open, and goes with it.
+// The set rest always includes open, and is closed with it.
 func TestApplyAsksForRestWithOpen(t *testing.T) {
 	p := newPair(256)
 	for range 40 {
@@ -131,8 +131,8 @@ func TestApplyAsksForRestWithOpen(t *testing.T) {
 	}
 }
 
-// A giver has the handshakes under way told twice: when an assignment takes
-// buckets from it, and when it has released them. Nobody else does.
+// Only a giver announces half-open connections. It does so at the assignment, and
+// again after the release.
 func TestGiversTellHandshakes(t *testing.T) {
 	p := newPair(256)
 	var gives [2][]int // open buckets of a core at each Give

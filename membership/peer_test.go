@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// A newcomer with another share configuration stays out, and stops nobody who
-// serves from taking over.
+// A newcomer with another share configuration stays out, and does not block a
+// takeover.
 func TestOtherShape(t *testing.T) {
 	w := calm(t, 3, faults{})
 	w.nodes[0].kill()

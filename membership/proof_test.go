@@ -8,28 +8,28 @@ import (
 	"saru/partition"
 )
 
-// recordOf keeps what n says, for haunt.
+// recordOf starts recording n's heartbeats.
 func (w *world) recordOf(n *simNode, a simAction) {
 	if w.f.recorded && a.to == 0 {
 		n.sent = append(n.sent, a.wire)
 	}
 }
 
-// A recording is what a node said until some time, sent again from then on to
-// those who were started later: all others remember what they have seen.
+// A recording has a node's past heartbeats. It is replayed only to nodes that started
+// later, as the others' replay windows would refuse it.
 type recording struct {
 	sent  [][]byte
 	until time.Duration
 	stop  bool
 }
 
-// record returns what n has said up to now.
+// record returns n's heartbeats so far.
 func (w *world) record(n *simNode) *recording {
 	return &recording{sent: n.sent[max(0, len(n.sent)-400):], until: w.now}
 }
 
-// haunt plays r, at the pace of a living node and over and over.
-func (w *world) haunt(r *recording) {
+// replay plays r, at the pace of a living node and over and over.
+func (w *world) replay(r *recording) {
 	i := 0
 	var next func()
 	next = func() {
@@ -47,9 +47,8 @@ func (w *world) haunt(r *recording) {
 	w.after(0, next)
 }
 
-// Recordings of a director that is gone change nothing for those who were
-// started since: not while they join, not while they serve, and not for the
-// last that is left.
+// Replays of a dead director do not affect nodes that started later, whether these
+// join, serve, or are the last one left.
 func TestRecordingsChangeNothing(t *testing.T) {
 	w := calm(t, 3, faults{recorded: true})
 	r := w.record(w.nodes[0])
@@ -57,7 +56,7 @@ func TestRecordingsChangeNothing(t *testing.T) {
 	w.settle(t, time.Second)
 	w.nodes[1].kill()
 	w.settle(t, time.Second)
-	w.haunt(r)
+	w.replay(r)
 	w.nodes[1].start()
 	w.settle(t, 4*time.Second)
 	w.want(t, "a newcomer hears recordings", 0, 8, 8)
@@ -77,17 +76,17 @@ func TestRecordingsChangeNothing(t *testing.T) {
 	w.want(t, "the recorded one is back", 8, 0, 8)
 }
 
-// haunted makes a world in which a newcomer hears recordings of a director that is
+// underReplay makes a world in which a newcomer hears recordings of a director that is
 // gone. If they counted they would keep it from its share. Random worlds show that too
 // seldom.
-func haunted(t *testing.T, _ uint64, mut mutant) *world {
+func underReplay(t *testing.T, _ uint64, mut mutant) *world {
 	w := calm(t, 3, faults{recorded: true})
 	r := w.record(w.nodes[0])
 	w.nodes[0].kill()
 	w.nodes[1].kill()
 	w.settle(t, time.Second)
 	w.mut = mut
-	w.haunt(r)
+	w.replay(r)
 	w.nodes[1].start()
 	w.run(w.now + 4*time.Second)
 	if n := w.shares(); n[1] != 8 || n[2] != 8 {
@@ -96,15 +95,15 @@ func haunted(t *testing.T, _ uint64, mut mutant) *world {
 	return w
 }
 
-// A newcomer that hears only recordings cannot tell them from a director that
-// it cannot reach. A ping node tells.
+// A newcomer that hears only replays needs a ping node to distinguish them from a
+// director that it cannot reach.
 func TestRecordingsAndNobodyElse(t *testing.T) {
 	w := calm(t, 2, faults{recorded: true})
 	r := w.record(w.nodes[0])
 	w.nodes[0].kill()
 	w.nodes[1].kill()
 	w.run(w.now + time.Second)
-	w.haunt(r)
+	w.replay(r)
 	n := w.nodes[1]
 	n.start()
 	w.run(w.now + 3*time.Second)
@@ -134,7 +133,7 @@ func TestRecordingOfANamesake(t *testing.T) {
 	now.name = old.name
 	other.kill()
 	w.run(w.now + time.Second)
-	w.haunt(r)
+	w.replay(r)
 	now.start()
 	other.start()
 	w.settle(t, 5*time.Second)
@@ -145,22 +144,22 @@ func TestRecordingOfANamesake(t *testing.T) {
 }
 
 // The same, with everything else that can go wrong.
-func (w *world) hauntAll(until time.Duration) {
+func (w *world) replayAll(until time.Duration) {
 	for _, n := range w.nodes {
 		if len(n.sent) > 0 {
 			r := w.record(n)
-			w.haunt(r)
+			w.replay(r)
 			w.after(w.between(0, 4*time.Second), func() { r.stop = true })
 		}
 	}
 	if w.now < until {
-		w.after(w.between(0, 2*time.Second), func() { w.hauntAll(until) })
+		w.after(w.between(0, 2*time.Second), func() { w.replayAll(until) })
 	}
 }
 
-// Who had another share configuration in an earlier life, and serves by the
-// present one, is not made a foreigner by recordings: it would be waited for by
-// nobody, and another recording, of its farewell, would set its buckets free.
+// Replays of an earlier run with another share configuration do not make a director
+// foreign. Otherwise no node would wait for it, and a replay of its leave would free
+// its buckets.
 func TestRecordingsMakeNobodyForeign(t *testing.T) {
 	p := newPair(16)
 	for range 40 {
@@ -196,7 +195,7 @@ func TestRecordingsMakeNobodyForeign(t *testing.T) {
 			}
 		}
 	}
-	// One that lives, and proves it, is heard.
+	// A run that proves itself counts.
 	c.Receive(p.now, &Proof{Header: old.Header, To: c.id, ToInc: c.cfg.Incarnation})
 	c.Receive(p.now, &shape)
 	if !b.foreign() || b.heard {
@@ -204,8 +203,7 @@ func TestRecordingsMakeNobodyForeign(t *testing.T) {
 	}
 }
 
-// An answer to a Barrier of an earlier life of this node cannot be taken for one
-// to a Barrier of this.
+// The answer to an earlier run's Barrier matches no Barrier of this run.
 func TestBarriersOfAnEarlierLife(t *testing.T) {
 	first := func(inc uint64) uint64 {
 		c := New(Config{Node: "a", Incarnation: inc, Host: 1, Cluster: "c", Share: 1, Buckets: 16, Lease: simLease, Interval: simInterval, Arm: simArm}, 0)

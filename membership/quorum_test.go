@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// Two directors and a witness: each alone has no majority, and either has one
-// with the witness, which was told nothing but the cluster and the share.
+// Of two directors each has a majority only with the witness. The witness knows only
+// the cluster and the share.
 func TestMajorityWithWitness(t *testing.T) {
 	w := calm(t, 2, faults{majority: true, witnesses: 1})
 	w.want(t, "cold start", 8, 8, 0)

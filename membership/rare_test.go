@@ -6,13 +6,13 @@ import (
 	"time"
 )
 
-// rare are worlds for what random ones do too seldom.
+// rare has the scenarios that random worlds produce too seldom.
 var rare = map[string]func(*testing.T, uint64, mutant) *world{
 	"all drain":    allDrain,
 	"both reach":   bothReach,
 	"frozen split": frozenSplit,
 	"granted late": grantedLate,
-	"haunted":      haunted,
+	"under replay": underReplay,
 	"last resort":  lastResort,
 	"long lease":   longLease,
 	"only heard":   onlyHeard,

@@ -95,7 +95,7 @@ func simulate(seed uint64, f faults, mut mutant) *world {
 	}
 	w.after(0, w.watch)
 	if f.recorded {
-		w.after(3*time.Second, func() { w.hauntAll(calmed + healed) })
+		w.after(3*time.Second, func() { w.replayAll(calmed + healed) })
 	}
 	if f.adversary {
 		w.after(1500*time.Millisecond, func() { w.adversary(troubleEnds, Epoch{}) })

@@ -8,8 +8,8 @@ import (
 	"saru/partition"
 )
 
-// checkBarrier sees that n takes up buckets, for established flows or all, only
-// with the connections of whoever accepted new ones last and still serves them.
+// checkBarrier checks that n takes a bucket only with the connections of its last
+// holder, if that one still serves them.
 func (w *world) checkBarrier(n *simNode, taken partition.Set) {
 	if !w.f.steady {
 		return
@@ -94,10 +94,8 @@ func (w *world) deafBeside(a, b *simNode) bool {
 	return w.f.pings && b.answers > 0 && w.now-a.pingless < w.lease
 }
 
-// lasts reports whether a and b may still both accept a bucket, having begun
-// when they were excused. Only two that hear each other settle a conflict: that
-// a way through others has come back, one way each, tells neither that the
-// other accepts.
+// lasts reports whether an excused overlap of a and b may continue. Only direct
+// contact settles a conflict; a path through other nodes does not.
 func (w *world) lasts(a, b *simNode) bool {
 	return w.thawed(a, b) || w.twoVotes() || w.split() && !(w.hears(b.i, a.i, w.lease) && w.hears(a.i, b.i, w.lease))
 }

@@ -19,7 +19,7 @@ const (
 	trialShare = 2                      // buckets
 )
 
-// A grayFault is what clients meet at a director.
+// A grayFault is a director's fault as clients see it.
 type grayFault uint8
 
 const (
@@ -155,7 +155,7 @@ func (g *grayWorld) judge(n *grayNode) {
 	})
 }
 
-// checkShare judges by what the kernel of n accepts.
+// checkShare judges by the buckets that n's kernel accepts.
 func (g *grayWorld) checkShare(n *grayNode) {
 	open := n.kernel.accepts(g.now)
 	if n.share = open.Len(); n.share == 0 {

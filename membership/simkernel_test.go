@@ -13,7 +13,7 @@ type simKernel struct {
 	armed      map[uint64]time.Duration // n -> armed until, true time
 	rate       float64                  // of its clock
 	frozen     bool
-	thawed     time.Duration             // what a frozen machine still accepted ends here
+	thawed     time.Duration             // when a frozen machine's overdue lease ends
 	accounted  time.Duration             // until here last is true
 	last       [MaxBuckets]time.Duration // when a bucket was last accepted
 }

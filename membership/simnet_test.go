@@ -79,10 +79,9 @@ func (w *world) severed(a, b int) bool {
 	return w.cut[0][a][b] && w.cut[1][a][b] || w.cut[0][b][a] && w.cut[1][b][a]
 }
 
-// connected reports whether heartbeats led from a to b, through any others,
-// all along the time in which silence would count. Those of somebody who has never
-// answered their receiver lead nowhere: they may be recordings ("Known limits" in
-// docs/protocol.md).
+// connected reports whether heartbeats led from a to b, through any nodes, throughout
+// the silence timeout. An unproven sender's heartbeats do not count: they may be
+// replays ("Known limits" in docs/protocol.md).
 func (w *world) connected(a, b int, long time.Duration) bool {
 	seen := 1 << a
 	for todo := []int{a}; len(todo) > 0; todo = todo[1:] {

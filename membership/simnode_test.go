@@ -8,37 +8,37 @@ import (
 )
 
 type simNode struct {
-	w       *world
-	i       int
-	name    string
-	idName  string // of which idOf is the id
-	idOf    NodeID
-	witness bool
-	newer   bool // speaks the next version
-	upgrade bool // it does so from its next start on
-	ungated bool // its syncd is never synced
-	core    *Core
-	other   engine // runs instead of core: another version
-	older   bool   // the node runs the released version, from its next start on
-	decoder Decoder
-	life    int // counts restarts; events of earlier lives are void
-	up      bool
-	rate    float64
-	offset  time.Duration // by which its clock stood still
-	stalled time.Duration // until
-	inbox   []func()
-	todo    []simAction
-	todoBuf []simAction   // what todo begins in
-	wakeAt  time.Duration // for when a Wake was asked last, by its clock
-	nextDue time.Duration
-	kernel  simKernel
-	leaving bool
-	caught  [maxSim]time.Duration // when it last caught up with others
-	born    time.Duration
-	spoke   bool // it has sent a heartbeat since
-	record  *[]Event
-	sent    [][]byte      // its heartbeats, in worlds with recordings
-	told    partition.Set // what its events say that it has open
+	w        *world
+	i        int
+	name     string
+	idName   string // of which idOf is the id
+	idOf     NodeID
+	witness  bool
+	newer    bool // speaks the next version
+	upgrade  bool // it does so from its next start on
+	ungated  bool // its syncd is never synced
+	core     *Core
+	other    engine // runs instead of core: another version
+	older    bool   // the node runs the released version, from its next start on
+	decoder  Decoder
+	life     int // counts restarts; events of earlier runs are void
+	up       bool
+	rate     float64
+	offset   time.Duration // by which its clock stood still
+	stalled  time.Duration // until
+	inbox    []func()
+	todo     []simAction
+	todoBuf  []simAction   // the buffer of todo
+	wakeAt   time.Duration // for when a Wake was asked last, by its clock
+	nextDue  time.Duration
+	kernel   simKernel
+	leaving  bool
+	caught   [maxSim]time.Duration // when it last caught up with others
+	born     time.Duration
+	spoke    bool // it has sent a heartbeat since
+	record   *[]Event
+	sent     [][]byte      // its heartbeats, in worlds with recordings
+	reported partition.Set // its open buckets, by its events
 
 	calmAt               time.Duration // when it last sent few heartbeats in a second
 	lease, interval, arm time.Duration
@@ -83,7 +83,7 @@ func (n *simNode) start() {
 	n.born, n.spoke, n.barred, n.made = n.w.now, false, 0, 0
 	n.setLease()
 	n.newer = n.upgrade || n.w.f.mixed && (n.i == 1 || n.life > 1 && n.w.chance(0.7))
-	n.up, n.stalled, n.inbox, n.todo, n.leaving, n.told = true, 0, nil, nil, false, partition.Set{}
+	n.up, n.stalled, n.inbox, n.todo, n.leaving, n.reported = true, 0, nil, nil, false, partition.Set{}
 	n.wakeAt = never
 	k := &n.kernel
 	k.account(n.w.now)
@@ -92,7 +92,7 @@ func (n *simNode) start() {
 	cfg := Config{
 		Node: n.name, Incarnation: n.w.Uint64() | 1, Host: uint64(n.i) + 1, Cluster: "c", Share: 1, Shape: 7, Buckets: n.w.buckets,
 		Lease: n.lease, Interval: n.interval, Arm: n.arm, Settle: 10 * time.Millisecond, Weight: 100, Frames: true,
-		BarrierWait: 2 * time.Second, LeaveWithin: 10 * time.Second, // so that both are met in a world's life
+		BarrierWait: 2 * time.Second, LeaveWithin: 10 * time.Second, // so that both expire within a simulation
 		Voters: n.w.voters(), mutant: n.w.mut,
 	}
 	if n.w.f.moves {
@@ -228,7 +228,7 @@ func (n *simNode) maybeStall(p float64) {
 	}
 }
 
-// note follows the events, which must tell all that opens and closes.
+// note follows the events, which must report every bucket that opens or closes.
 func (n *simNode) note() {
 	if n.other != nil {
 		return
@@ -236,9 +236,9 @@ func (n *simNode) note() {
 	for _, e := range n.core.Events() {
 		switch e.Kind {
 		case Opened:
-			n.told = n.told.Union(e.Buckets)
+			n.reported = n.reported.Union(e.Buckets)
 		case Closed:
-			n.told = n.told.Minus(e.Buckets)
+			n.reported = n.reported.Minus(e.Buckets)
 		case Overlapped:
 			if n.w.exempt == 0 && !n.w.f.recorded && n.w.f.slow == 0 { // else heartbeats may be old
 				n.w.fail("%s raises a false alarm: %v", n.name, e)
@@ -249,8 +249,8 @@ func (n *simNode) note() {
 			*n.record = append(*n.record, e)
 		}
 	}
-	if n.told != n.core.kernel.readBack {
-		n.w.fail("%s has %s open, and its events tell %s", n.name, n.core.kernel.readBack, n.told)
+	if n.reported != n.core.kernel.readBack {
+		n.w.fail("%s has %s open, and its events report %s", n.name, n.core.kernel.readBack, n.reported)
 	}
 	if n.core.stats.EventsLost > 0 {
 		n.w.fail("%s lost events", n.name)

@@ -7,7 +7,7 @@ import (
 	"saru/partition"
 )
 
-// A service is what clients notice of a world, and what it costs.
+// A service measures a world's outages and costs.
 type service struct {
 	judged    bool                      // no gap may be long
 	covered   bool                      // all has been served at one time
@@ -15,7 +15,7 @@ type service struct {
 	unserved  [MaxBuckets]time.Duration // since when nobody accepts a bucket, or 0
 	worstGap  time.Duration
 
-	owner   [MaxBuckets]int8 // who accepted a bucket last, from 1; 0: nobody yet
+	owner   [MaxBuckets]int8 // each bucket's last acceptor, from 1; 0: none yet
 	had     [maxSim]int      // how many each owned when they were last counted
 	counted bool             // had is of all buckets
 	moved   int              // buckets that changed hands
@@ -167,7 +167,7 @@ func (w *world) servable() bool {
 
 // able reports whether n can have any bucket. Each reason why it cannot is one that
 // no protocol could do anything about, or a rule that keeps two from accepting:
-//   - it does not run, has been told to leave, or only votes;
+//   - it does not run, has been asked to leave, or only votes;
 //   - clients do not reach it: it has no carrier, or gets no frames;
 //   - it was started, or suspended, so lately that it has to listen first, or since then somebody
 //     who shows no key of the cluster's seemed to serve the share;
@@ -197,8 +197,8 @@ func (n *simNode) hasMajority() bool {
 	return count >= n.core.quorum()
 }
 
-// hearsEverybody reports whether n, all directors that it hears, and all whom these
-// hear, hear each other, so that all of them can grant n something (H6).
+// hearsEverybody reports whether n has two-way contact with every director that it or
+// its peers hear, so that it can gain buckets (H6).
 func (n *simNode) hearsEverybody() bool {
 	for _, o := range n.w.nodes {
 		if !o.reaches(n) || !o.spoke || n.knowsDeaf(o) {
@@ -216,13 +216,14 @@ func (n *simNode) hearsEverybody() bool {
 	return true
 }
 
-// hearsNothing reports whether nothing comes to n. What its kernel accepts serves no client.
+// hearsNothing reports whether n receives nothing. Its open buckets then serve no
+// client.
 func (n *simNode) hearsNothing() bool {
 	return n.deaf && !slices.ContainsFunc(n.w.nodes, func(o *simNode) bool { return o.reaches(n) })
 }
 
-// knowsDeaf reports whether n can tell that o hears nothing: it hears o say so, and a third
-// director or a ping node shows that n itself is heard.
+// knowsDeaf reports whether n can know that o hears nothing. o's heartbeats say so,
+// and a third director or a ping node shows that n is heard.
 func (n *simNode) knowsDeaf(o *simNode) bool {
 	if !o.hearsNothing() || !o.reaches(n) {
 		return false

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// A summary is what the worlds of one profile were like.
+// A summary has the results of one profile's worlds.
 type summary struct {
 	worlds        int
 	failed        []uint64 // seeds
@@ -25,7 +25,7 @@ type summary struct {
 	rushed        int
 }
 
-// searched is what all searches of this process found, by profile.
+// searched has the results of this process's searches, by profile.
 var searched struct {
 	sync.Mutex
 	sums map[string]*summary

@@ -6,8 +6,7 @@ import (
 	"saru/partition"
 )
 
-// An engine is what a node of the simulation runs: a Core of this version or of
-// another.
+// An engine is a simulated node's Core, of this version or of another.
 type engine interface {
 	Tick(now time.Duration)
 	Wake(now time.Duration)

@@ -33,7 +33,7 @@ type slowWorld struct {
 	closed usual // times that a director (of one slow, another) had to close something
 }
 
-// usual is what many worlds were like: the mean, and the standard deviation of one.
+// usual is a measure's mean and standard deviation over many worlds.
 type usual struct{ mean, spread float64 }
 
 // worst returns how far from the mean the average of n worlds may be: half a spread, which
@@ -54,7 +54,7 @@ var slowWorlds = map[string]slowWorld{
 // slowSeeds is how many worlds of each are made if nobody asks for a number.
 const slowSeeds = 8
 
-// tallies are what a slow world is judged by.
+// tallies are the measures of a slow world.
 type tallies struct {
 	worlds, looks, open, closed, epochs int
 }
@@ -69,7 +69,7 @@ func (t *tallies) add(w *world) {
 	}
 }
 
-// look counts what is open now.
+// look counts the open buckets.
 func (w *world) look() {
 	if w.now < slowFrom {
 		return
@@ -140,7 +140,7 @@ func (s slowWorld) run(seed uint64, mut mutant) *world {
 	}
 	w.run(slowFrom + slowFor)
 	for i, tape := range tapes {
-		for _, e := range told(*tape, Closed) {
+		for _, e := range ofKind(*tape, Closed) {
 			if e.Why != whyTaken && (!s.last || !w.nodes[i].burdened()) {
 				w.tally.closed++
 			}
@@ -149,7 +149,7 @@ func (s slowWorld) run(seed uint64, mut mutant) *world {
 	return w
 }
 
-// judge says what the worlds counted in t were like, and whether that is wrong.
+// judge describes the worlds counted in t, and reports whether they fail.
 func (s slowWorld) judge(t tallies) (is string, wrong error) {
 	n := float64(max(t.worlds, 1))
 	open, epochs, closed := 100*float64(t.open)/float64(max(t.looks, 1)), float64(t.epochs)/n, float64(t.closed)/n
@@ -161,9 +161,8 @@ func (s slowWorld) judge(t tallies) (is string, wrong error) {
 	return is, wrong
 }
 
-// Slow machines cost what they must, and no more: a director that is slow, or
-// joins slowly, costs the others nothing, and all that are slow serve most of
-// the time.
+// One slow director costs the others nothing. If all are slow, they still serve most
+// of the time.
 func TestSlowMachines(t *testing.T) {
 	names := chosen(slowWorlds)
 	first, n := seeds(t, slowSeeds)

@@ -96,13 +96,13 @@ func (c *Core) standing(p *peer) (state, why string) {
 	case p.foreign():
 		return "foreign", "has another share configuration, or other voters; compare [share], quorum and voters"
 	case p.left && p.has(FlagAside):
-		return p.hb.State.String(), "was too slow, and proves that it is fast enough"
+		return p.hb.State.String(), "was too slow, and is on probation"
 	case p.left:
 		return Left.String(), ""
 	case !p.heard:
 		return "unreachable", "no heartbeat for longer than its lease"
 	case c.replayed(p):
-		return "unreachable", "only recordings of it are heard, or it cannot hear this node"
+		return "unreachable", "its heartbeats are replayed, or it cannot hear this node"
 	case p.hb.State == Ready && p.has(FlagIneligible):
 		state, why = Degraded.String(), ReachesLess.String()
 	case p.hb.State == Ready && p.has(FlagDegraded):
@@ -131,17 +131,17 @@ func (c *Core) why() string {
 	case c.health.noFrames:
 		return "hears no frames to the shared MAC while others do: has a switch learned it at another port?"
 	case c.state == Fenced:
-		return "closing what is open: " + c.report.fenceWhy
+		return "closing its buckets: " + c.report.fenceWhy
 	case c.state == Ready && c.health.outvoted.on:
 		return "hears no majority of the voters, or is not heard by one"
 	case c.state == Ready && c.health.cut.on && !c.majority():
-		return "does not hear all directors whom others hear, or is not heard by all: it keeps its share and can take nothing more"
+		return "does not hear all directors, or is not heard by all: it keeps its share and can take nothing more"
 	case c.state == Ready && c.health.impaired.on:
 		return "reaches fewer ping nodes than others"
 	case c.state == Ready && c.health.degraded.on:
 		return "degraded"
 	case !c.cfg.Witness && c.kernel.open.Empty() && c.maybeReplayed():
-		return "a director is heard that does not answer: the way from here to it is broken, or its heartbeats are recordings; with ping nodes this node could tell"
+		return "a director is heard but does not answer: the path to it is broken, or its heartbeats are replayed; set cluster.ping to detect replays"
 	case c.state != Joining || c.cfg.Witness:
 		return ""
 	case c.cloned():
@@ -155,7 +155,7 @@ func (c *Core) why() string {
 	case c.listened()-c.join.began <= c.maxLw:
 		return "listening for others"
 	case c.onProbation():
-		return "was too slow, and proves that it is fast enough while others serve"
+		return "was too slow, and is on probation while others serve"
 	case !c.join.gateFull:
 		return "waiting for the cluster's connections (syncd, or timing.delay without one)"
 	}

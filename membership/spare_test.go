@@ -5,11 +5,11 @@ import (
 	"time"
 )
 
-// A director that drains or is degraded serves beside a cut only what nobody fitter can
-// take.
+// Beside a cut, a drained or degraded director serves only the buckets that no fitter
+// one can take.
 
-// d0 and d1 do not hear each other, and keep what they have. d2, which hears both, gets
-// nothing back.
+// d0 and d1 do not hear each other, and keep their buckets. d2, which hears both, gets
+// none back.
 func TestCutMovesNothingToTheUnfit(t *testing.T) {
 	for what, do := range map[string]func(c *Core, now time.Duration){
 		"drains":      func(c *Core, now time.Duration) { c.Drain(now, true) },
@@ -25,8 +25,8 @@ func TestCutMovesNothingToTheUnfit(t *testing.T) {
 	}
 }
 
-// d3 dies, and d0 and d1 can gain nothing. d2 serves what d3 had, though it drains, or
-// though planned moves are frozen and it had no part; and nothing else.
+// d3 dies, and d0 and d1 can gain nothing. d2 takes exactly d3's buckets, even if it
+// drains, or has no seat under a freeze.
 func TestUnfitHelpsBesideACut(t *testing.T) {
 	for _, frozen := range []bool{false, true} {
 		w := calm(t, 4, faults{cuts: true})

@@ -7,8 +7,8 @@ import (
 	"saru/partition"
 )
 
-// startBound is for how long a cluster of which nothing is left may serve
-// nobody: the silence of those who start, a join, the master's assignment.
+// startBound is how long a cold start may take: the initial silence, a join, and the
+// first assignment.
 const startBound = 3 * simLease
 
 // served returns how long it takes until all is served.
@@ -28,8 +28,8 @@ func (w *world) served(t *testing.T, within time.Duration) time.Duration {
 	}
 }
 
-// All start at the same moment, as after a power failure of the whole site:
-// nobody waits for anybody who serves.
+// All nodes start at once, as after a power failure. None waits for a serving
+// director.
 func TestColdStartOfEverything(t *testing.T) {
 	for name, f := range map[string]faults{"lan": {}, "majority": {majority: true, witnesses: 1}} {
 		for _, directors := range []int{1, 2, 5} {
@@ -53,8 +53,8 @@ func TestColdStartOfEverything(t *testing.T) {
 	}
 }
 
-// The daemon of a sole director is restarted: it serves at once, whether its
-// syncd is synced or not. Beside somebody who serves it waits for that.
+// A sole director serves at once after a restart, even if its syncd is not synced.
+// Beside a serving director it waits for syncd.
 func TestGateOnlyBesideWhoServes(t *testing.T) {
 	w := calm(t, 1, faults{})
 	n := w.nodes[0]

@@ -5,8 +5,7 @@ import (
 	"time"
 )
 
-// A new life of a node knows at once what the last one was told of syncd, of
-// the LAN and of this machine, and what people asked for.
+// A successor inherits the gate, the machine's health, and the operator's requests.
 func TestSuccessorKnowsItsSurroundings(t *testing.T) {
 	cfg := Config{Node: "a", Incarnation: 1, Cluster: "test", Buckets: 256, Lease: time.Second, Interval: 100 * time.Millisecond, Weight: 100}
 	c, now := New(cfg, 0), time.Duration(0)

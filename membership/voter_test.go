@@ -88,10 +88,9 @@ func (n *simNode) takeAll() {
 	})
 }
 
-// grantedLate makes a world in which a holder's last heartbeat answers what the
-// voter said some time before, and its grant is confirmed as late as it can be,
-// while somebody else claims the same buckets from the voter. Random worlds do
-// that too seldom.
+// grantedLate makes a world in which a holder's last heartbeat has an old echo of the
+// voter. Its grant is confirmed as late as possible, while another director claims the
+// same buckets. Random worlds do that too seldom.
 func grantedLate(t *testing.T, seed uint64, mut mutant) *world {
 	t.Helper()
 	w := newWorld(seed, 2, faults{majority: true, witnesses: 1}, mut)

@@ -96,30 +96,20 @@ func TestOtherVersions(t *testing.T) {
 	}
 }
 
-// versionTwo is what builds of version 2 sent, of the same samples.
-var versionTwo = map[string]string{
-	"ack":       "02020001f4edeaf78b53639f152c8fc61122334455667788e788103ee15318fc0000000000000006000000000000000a0000000200000003000000000000000400000000000000080104000000000000000800000000000000",
-	"assign":    "03020001f4edeaf78b53639f152c8fc6112233445566778800000002000000030000000000000004ab2a11ba7cb305e500000000000000070004028b53639f152c8fc6000000000000000500000001000000010064e788103ee15318fc0000000000000006000000020000000300320110",
-	"fetch":     "04020001f4edeaf78b53639f152c8fc6112233445566778800000002000000030000000000000004",
-	"heartbeat": "01020001f4edeaf78b53639f152c8fc611223344556677880000000000000009000493e00000000000000007000000000000000b000000020000000300000000000000040000000000000008000000010000000201030021006402000000000101010100000000000002000000000000000000000000000080026431028b53639f152c8fc660c5590f72eef29201e788103ee15318fc0000000000000006000000000000000a",
-}
-
-// Version 2 had another layout: its messages say that their sender is there,
-// who may serve, and are never taken for something else.
-func TestVersionTwoIsForeign(t *testing.T) {
+// A message of an unknown version shows only that its sender exists, and may serve.
+func TestUnknownVersionIsForeign(t *testing.T) {
 	c := New(Config{Node: "d2", Incarnation: 6, Cluster: "web", Share: 1, Shape: 7, Buckets: 64, Lease: simLease, Interval: simInterval, Arm: simArm}, 0)
 	c.SetGate(0, true, true)
 	var now time.Duration
 	for range 100 {
 		now += simInterval
-		for name, text := range versionTwo {
-			b, err := hex.DecodeString(text)
-			if err != nil {
-				t.Fatal(err)
-			}
+		for _, version := range []byte{wireVersion - 1, newestVersion + 1} {
+			h := Header{Share: 1, Cluster: ClusterID("web"), From: ID("d1"), Inc: 0x1122334455667788}
+			b := append(h.append(nil, TypeHeartbeat), "another layout"...)
+			b[1] = version
 			m, err := Decode(b)
 			if !errors.Is(err, ErrVersion) || m.header().From != ID("d1") || m.header().Inc != 0x1122334455667788 {
-				t.Fatalf("%s: %+v, %v", name, m, err)
+				t.Fatalf("version %d: %+v, %v", version, m, err)
 			}
 			c.Foreign(now, m)
 		}
@@ -128,7 +118,7 @@ func TestVersionTwoIsForeign(t *testing.T) {
 	}
 	s := c.Snapshot(now)
 	if s.State != Joining || !strings.Contains(s.Why, "another version") || s.Members[1].State != "foreign" || !strings.Contains(s.Members[1].Why, "another version") || s.Stats.ForeignVersion == 0 {
-		t.Errorf("beside version 2 a newcomer is %v because %q, and sees %+v", s.State, s.Why, s.Members[1])
+		t.Errorf("beside an unknown version a newcomer is %v because %q, and sees %+v", s.State, s.Why, s.Members[1])
 	}
 }
 
@@ -140,9 +130,8 @@ func scattered(r *rand.Rand, n, buckets int) (s partition.Set) {
 	return s
 }
 
-// The largest messages that a Core makes must pass in one frame, whatever the
-// sets are. What is open is told whole, and all of the rest but in the worst
-// case: with the most nodes, or many small ones.
+// A Core's largest messages must fit one frame, with any sets. Open is always
+// complete. The other sets are cut only in the worst cases.
 func TestLargestMessagesFit(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	heartbeat := func(nodes int, open, want, rest partition.Set) *Heartbeat {
@@ -241,7 +230,7 @@ func FuzzDecode(f *testing.F) {
 		if err != nil {
 			return
 		}
-		// Sets can be written in several ways, so compare what is read.
+		// Sets have several encodings, so compare the decoded messages.
 		again, err := Decode(m.Append(nil))
 		if err != nil || !reflect.DeepEqual(again, m) {
 			t.Errorf("%x decodes to %+v, and that to %+v, %v", b, m, again, err)

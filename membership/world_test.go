@@ -76,7 +76,7 @@ type world struct {
 	seq      int
 	nodes    []*simNode
 	f        faults
-	voting   []NodeID // what the nodes that start are told of voters, if not all
+	voting   []NodeID // the voters configured for nodes that start, if not all
 	mut      mutant
 	cut      [2][maxSim][maxSim]bool                // per path
 	lose     func(from, to *simNode, b []byte) bool // nil: nothing more is lost

@@ -139,7 +139,7 @@ func (p *Program) run(ctx context.Context, f *Flags) error {
 		log.Info("ready")
 		// Without systemd the notification does nothing.
 		if _, err := daemon.SdNotify(false, daemon.SdNotifyReady); err != nil {
-			log.Warn("tell systemd", "err", err)
+			log.Warn("could not notify systemd", "err", err)
 		}
 	})
 }

@@ -36,7 +36,7 @@ func cure(line string, inList bool) string {
 		return `a comment begins with "#"`
 	}
 	if strings.HasPrefix(line, "```") {
-		return "this line is of Markdown; remove it"
+		return "this line is Markdown; remove it"
 	}
 	m := assignment.FindStringSubmatch(line)
 	if m == nil {
@@ -72,7 +72,7 @@ func foreign(line string) string {
 		case unicode.IsSpace(c):
 			return fmt.Sprintf("the space %U is not a plain one", c)
 		case unicode.Is(unicode.Cf, c):
-			return fmt.Sprintf("the invisible character %U is there", c)
+			return fmt.Sprintf("the line has the invisible character %U", c)
 		case strings.ContainsRune(quotes, c):
 			return fmt.Sprintf("%c (%U) is not a plain quote", c, c)
 		}
@@ -98,7 +98,7 @@ func reason(separator, value string) string {
 	case value == "":
 		return "the value is missing"
 	case strings.Trim(value, "0123456789") == "":
-		return "a number begins with another digit than 0"
+		return "a number must not begin with 0"
 	case truth[strings.ToLower(value)] != "":
 		return "only true and false are known"
 	case !strings.ContainsAny(value, quotes):
@@ -106,7 +106,7 @@ func reason(separator, value string) string {
 	case strings.Count(value, `"`)%2 != 0 || strings.Count(value, "'")%2 != 0:
 		return "a quote is missing"
 	}
-	return "more than a value is there"
+	return "extra text follows the value"
 }
 
 // quoted returns a value, or a list of them, in quotes.

@@ -102,7 +102,7 @@ func removeStale(path string) error {
 	case err != nil:
 		return err
 	case st.Mode().Type() != os.ModeSocket:
-		return errors.New("there is something else, which is no socket")
+		return errors.New("the file exists and is no socket")
 	}
 	return os.Remove(path)
 }

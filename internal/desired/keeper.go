@@ -63,7 +63,7 @@ func (k *Keeper) String() string { return "desired state" }
 func (k *Keeper) Run(ctx context.Context) error {
 	conn, err := netlink.Dial(unix.NETLINK_ROUTE, &netlink.Config{Groups: groups})
 	if err != nil {
-		return fmt.Errorf("hear of changes of links and addresses: %w", err)
+		return fmt.Errorf("watch links and addresses: %w", err)
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.SetReadDeadline(time.Unix(1, 0)) })()
@@ -88,7 +88,7 @@ func (k *Keeper) listen(ctx context.Context, conn *netlink.Conn) error {
 		case ctx.Err() != nil || errors.Is(err, os.ErrDeadlineExceeded):
 			return nil
 		case err != nil && !errors.Is(err, unix.ENOBUFS):
-			return fmt.Errorf("hear of changes of links and addresses: %w", err)
+			return fmt.Errorf("watch links and addresses: %w", err)
 		}
 		for _, w := range k.wake {
 			select {

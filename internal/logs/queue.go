@@ -76,7 +76,7 @@ func (q *queue) run() {
 		}
 		clear(batch)
 		if dropped > 0 {
-			_ = to(fmt.Sprintf("level=WARN msg=\"the log was not taken in time\" lines_dropped=%d\n", dropped))
+			_ = to(fmt.Sprintf("level=WARN msg=\"log reader too slow; lines dropped\" lines_dropped=%d\n", dropped))
 		}
 	}
 }

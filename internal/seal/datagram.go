@@ -42,7 +42,7 @@ var (
 	ErrKey     = errors.New("sealed with a key that is not in the keyring")
 	ErrForged  = errors.New("does not open: forged or damaged")
 	ErrReplay  = errors.New("replayed or too old")
-	ErrUnknown = errors.New("of a sender that is not known, and too many such came from there")
+	ErrUnknown = errors.New("too many unknown senders at this address")
 )
 
 // Boot identifies one run of a sender. Each Sealer draws a random one.

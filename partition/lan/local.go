@@ -66,7 +66,7 @@ func hintFor(vip netip.Prefix) string {
 	return "; is IPv6 switched off there?"
 }
 
-// adopt records an existing local route as ours if it has our mark.
+// adopt leaves an existing local route to the operator unless it has our mark.
 func (c *Changes) adopt(h *netlink.Handle, lo netlink.Link, vip netip.Prefix) error {
 	have, err := listing.Whole(func() ([]netlink.Route, error) {
 		return h.RouteListFiltered(familyOf(vip), localRoute(lo, vip), netlink.RT_FILTER_TABLE|netlink.RT_FILTER_DST)

@@ -175,7 +175,7 @@ func (l *Link) Stats() Stats {
 }
 
 // errDown says that the interface is away.
-var errDown = errors.New("legacy: the interface is away")
+var errDown = errors.New("legacy: the interface is unavailable")
 
 // Send announces conns to the group, and returns how many were sent. Timeout is a
 // connection's remaining time, or a template's whole timeout. Connections that cannot

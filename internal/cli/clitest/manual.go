@@ -49,7 +49,7 @@ func Manual(t *testing.T, page string, root *cobra.Command) {
 	for _, m := range regexp.MustCompile(`\\-\\-([a-z_]+)`).FindAllStringSubmatch(text, -1) {
 		named[m[1]] = true
 		if !flags[m[1]] {
-			t.Errorf("%s names --%s, which there is not", page, m[1])
+			t.Errorf("%s names --%s, which does not exist", page, m[1])
 		}
 	}
 	for f := range flags {
