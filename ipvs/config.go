@@ -44,6 +44,9 @@ type Config struct {
 	// Keep makes Close leave the kernel as the Tap set it up, for the next
 	// one to take over.
 	Keep bool
+	// InjectOnly leaves the master thread and the heartbeat out, for a caller
+	// that captures by other means. The interface remains as the tap's lock.
+	InjectOnly bool
 }
 
 func (c *Config) defaults() {

@@ -105,7 +105,9 @@ func linkState(up bool, mtu, queue int) string {
 func (k keptPath) Wanted() desired.State {
 	want := desired.State{k.cfg.Interface: linkState(true, tunMTU, tunQueue), k.addressName(): isSet}
 	for _, d := range k.cfg.daemons() {
-		want[threadName(d)] = isRunning
+		if d.Role == Backup || !k.cfg.InjectOnly {
+			want[threadName(d)] = isRunning
+		}
 	}
 	return want
 }
@@ -139,7 +141,7 @@ func (k keptPath) Restore() error {
 	threads := k.cfg.daemons()
 	backup, master := threads[0], threads[1]
 	err := k.restoreTUN()
-	if err == nil {
+	if err == nil && !k.cfg.InjectOnly {
 		err = k.restoreThread(master)
 	}
 	return cmp.Or(k.restoreThread(backup), err)

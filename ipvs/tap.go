@@ -264,8 +264,12 @@ func (t *Tap) installGuard() error {
 // Run captures until ctx ends.
 func (t *Tap) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return t.capture(ctx) })
 	g.Go(func() error { return t.keeper().Run(ctx) })
+	if t.cfg.InjectOnly {
+		t.watchInjection(ctx)
+		return g.Wait()
+	}
+	g.Go(func() error { return t.capture(ctx) })
 	g.Go(func() error { t.beat(ctx); return nil })
 	g.Go(func() error { t.watch(ctx); return nil })
 	return g.Wait()
@@ -417,7 +421,11 @@ func (t *Tap) close() error {
 	var errs []error
 	add := func(err error) { errs = append(errs, err) }
 	if t.inj != nil {
-		if !t.cfg.Keep {
+		switch {
+		case t.cfg.Keep:
+		case t.cfg.InjectOnly:
+			t.finishInjection()
+		default:
 			t.forgetBeats()
 		}
 		add(t.inj.close())
