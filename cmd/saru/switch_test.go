@@ -31,7 +31,7 @@ func TestCheckTriesFlooding(t *testing.T) {
 		})
 	}
 	l.must(both.Wait())
-	if !strings.Contains(outs[0], `come to eth0, from a check on "d2"`) && !strings.Contains(outs[1], `come to eth0, from a check on "d1"`) {
+	if !strings.Contains(outs[0], `arrive on eth0, from a check on "d2"`) && !strings.Contains(outs[1], `arrive on eth0, from a check on "d1"`) {
 		t.Errorf("two checks at once said\n%s\nand\n%s", outs[0], outs[1])
 	}
 	d1.start()
