@@ -33,8 +33,8 @@ func statusCommand(f *cli.Flags) *cobra.Command {
 		func() cli.Answer { return new(view.Status) })
 }
 
-// tellCommand returns a command that tells the daemon to do something, and
-// waits until it is done.
+// tellCommand returns a command that posts a request to the daemon, and waits until it
+// is done.
 func tellCommand(f *cli.Flags, use, short string, within time.Duration) *cobra.Command {
 	return &cobra.Command{
 		Use: use, Short: short, Args: cli.NoArgs,

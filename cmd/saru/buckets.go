@@ -9,8 +9,7 @@ import (
 	"saru/internal/director/view"
 )
 
-// bucketsCommand returns the command that says who has each bucket, and what
-// came for it.
+// bucketsCommand returns 'saru buckets'.
 func bucketsCommand(f *cli.Flags) *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{

@@ -38,7 +38,7 @@ func eventsCommand(f *cli.Flags) *cobra.Command {
 			defer body.Close()
 			err = printEvents(cmd.OutOrStdout(), body, asJSON)
 			if cmd.Context().Err() != nil {
-				return nil // somebody has seen enough
+				return nil // the user has interrupted it
 			}
 			if follow && err == nil {
 				return errors.New("the daemon has stopped")

@@ -11,7 +11,7 @@ import (
 	"saru/partition"
 )
 
-// explainCommand returns the command that says who takes a flow, and why.
+// explainCommand returns 'saru explain'.
 func explainCommand(f *cli.Flags) *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{

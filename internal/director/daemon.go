@@ -28,7 +28,7 @@ import (
 	"saru/partition/lan"
 )
 
-// Options is what Run needs besides the configuration.
+// Options holds Run's parameters besides the configuration.
 type Options struct {
 	Log     *slog.Logger
 	Level   *slog.LevelVar // of Log
@@ -39,7 +39,7 @@ type Options struct {
 	Ready   func() // is called once everything works
 }
 
-// A daemon is what Run opened.
+// A daemon holds the open parts of one share.
 type daemon struct {
 	Options
 	settings *settings.Share
@@ -128,8 +128,8 @@ func (d *daemon) reread() (*settings.Share, error) {
 	return s, errors.Join(s.Missing...)
 }
 
-// A planID is what the plan of some settings is called. To make one takes long where
-// there are thousands of services.
+// A planID caches the identifier of a plan. Computing it is slow with thousands of
+// services.
 type planID struct {
 	of *settings.Share
 	id string

@@ -14,7 +14,7 @@ import (
 	"saru/partition/nft"
 )
 
-// explain says who takes a flow, and why.
+// explain returns which director accepts a flow, and why.
 func (d *daemon) explain(ctx context.Context, f partition.Flow) (*view.Explanation, error) {
 	s := d.current()
 	if len(s.VIPs) == 0 {

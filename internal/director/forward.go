@@ -32,8 +32,8 @@ type forwarding struct {
 	gossip func() map[string]gossip.Peer
 	up     chan struct{}
 	change chan struct{}
-	macs   map[string]nft.MAC // as last told: gossip may lose whom heartbeats do not
-	said   map[string]string  // what went wrong last time, too, and is in the log
+	macs   map[string]nft.MAC // last known: gossip may lose a member that still sends heartbeats
+	said   map[string]string  // the last error logged for each message
 
 	mu  sync.Mutex
 	now []membership.Holding // this node first
@@ -50,7 +50,7 @@ func openForwarding(log *slog.Logger, s *settings.Share, gossip func() map[strin
 	}, nil
 }
 
-// holdings takes note of who serves what. It never waits.
+// holdings records each director's buckets. It never blocks.
 func (f *forwarding) holdings(all []membership.Holding) {
 	f.mu.Lock()
 	f.now = append(f.now[:0], all...)
@@ -84,7 +84,7 @@ func (f *forwarding) Run(ctx context.Context) error {
 	}
 }
 
-// complain logs what goes wrong, but not again while it does at each try.
+// complain logs an error once, not at each retry.
 func (f *forwarding) complain(log func(string, ...any), what string, err error) {
 	text := ""
 	if err != nil {
@@ -126,10 +126,9 @@ func (f *forwarding) to(open, rest partition.Set, others []membership.Holding) n
 	return forward.RoutesOf(open, rest, directors)
 }
 
-// replanBoth divides flows in another way in a filter, and then in what stands
-// before it. If only the filter could be changed, the share has to stay closed as
-// when that is not known: the others still take this director for one that
-// divides as before.
+// replanBoth applies a plan to the filter, then to the forwarding rules. If only the
+// filter changes, it returns nft.ErrUnknown so that the share stays closed. The other
+// directors still assume the old division.
 func replanBoth(filter, forward func(partition.Plan) error) func(partition.Plan) error {
 	return func(p partition.Plan) error {
 		if err := filter(p); err != nil {

@@ -18,7 +18,7 @@ type link struct {
 	device string
 	lan    *lan.LAN
 	reread func() (*settings.Share, error)
-	again  chan<- error // has room for what ends the daemon
+	again  chan<- error // buffered; an error here ends the daemon
 }
 
 func (l *link) String() string { return "interface " + l.device }
@@ -42,7 +42,7 @@ func (l *link) Restore() error {
 	}
 	select {
 	case l.again <- transport.ErrRecreated:
-	default: // it has been told
+	default: // a restart is pending
 	}
 	return nil
 }

@@ -12,7 +12,7 @@ import (
 )
 
 // A required is the sysctls that saru needs and leaves to the operator, as a desired.Thing:
-// it does not start without them (inspect), and others change them later.
+// it does not start without them (preflight.Inspect), and others change them later.
 type required struct{ desired.State }
 
 // requiredBy returns the values that the settings need.

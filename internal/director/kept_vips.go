@@ -11,9 +11,9 @@ import (
 	"saru/partition/lan"
 )
 
-// A misplaced is the virtual addresses that the interface must not have itself, as a
-// desired.Thing: a keepalived that was killed leaves them there, or an old configuration
-// of the network. Somebody put them there, so saru does not take them away.
+// A misplaced checks that no virtual address is on the LAN interface. It is a
+// desired.Thing. A killed keepalived or an old network configuration leaves them there.
+// saru did not add them, so it does not remove them.
 type misplaced struct {
 	lan  *lan.LAN
 	vips []netip.Prefix

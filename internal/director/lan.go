@@ -13,8 +13,8 @@ import (
 	"saru/partition/nft"
 )
 
-// announceEvery is how often the master tells the LAN the shared MAC, so that
-// entries with a director's own MAC do not live for hours.
+// announceEvery is how often the master announces the shared MAC. Stale ARP entries
+// could otherwise live for hours.
 const announceEvery = 30 * time.Second
 
 // How often a new master announces itself again, and after how long each.
@@ -46,9 +46,9 @@ func (d *daemon) claimed(addr netip.Addr, mac net.HardwareAddr) {
 	}
 }
 
-// announce tells the LAN the MAC of the virtual addresses while this node is
-// the master. A frame may be lost, and whoever missed it would send to the
-// master before for long: so a new master says it some times.
+// announce announces the virtual addresses on the LAN while this node is the master. A
+// new master repeats it, because a host that misses the frame keeps sending to the old
+// one.
 func (d *daemon) announce(ctx context.Context) error {
 	next := time.NewTimer(announceEvery)
 	defer next.Stop()
@@ -76,7 +76,8 @@ func (d *daemon) announce(ctx context.Context) error {
 	}
 }
 
-// warnOfObstacles logs what in other people's rules drops the share's packets.
+// warnOfObstacles logs firewall rules that drop the share's packets, and networks too
+// large to announce.
 func (d *daemon) warnOfObstacles() {
 	if d.filter == nil {
 		return

@@ -20,9 +20,9 @@ import (
 // addresses or interfaces, or another mode. It replaces what it needs itself, and
 // removeLeftovers removes the rest.
 
-// removeLeftovers removes what an earlier run left and no share needs. It comes
-// when all shares are open, still closed to packets: what they need is fenced by
-// their own tables then, so no packet gets in because an old table is gone.
+// removeLeftovers removes an earlier run's kernel state that no share needs. Call it
+// after all shares have their closed tables. Then removing an old table admits no
+// packet.
 func removeLeftovers(log *slog.Logger, changes *lan.Changes, all []*settings.Share) {
 	var filters, forwarders []string
 	fences := map[string]bool{}
@@ -57,8 +57,8 @@ const (
 	insideStateSuffix = ".inside.json"
 )
 
-// openChanges reads what the LANs of an earlier run changed on this machine. The
-// files are beside the control socket, and named after it.
+// openChanges reads the record of an earlier run's changes to this machine. The files
+// are beside the control socket, and named after it.
 func openChanges(socket string) (*lan.Changes, error) {
 	name := strings.TrimSuffix(socket, ".sock")
 	others := []string{filepath.Clean(name + insideStateSuffix)}

@@ -44,8 +44,8 @@ func (d *daemon) planID(s *settings.Share) string {
 	return p.id
 }
 
-// siblingWithin bounds how long another share's telling is waited for: what
-// is late is not believed any more, and must not hold up the first's.
+// siblingWithin bounds the wait for another share's ownership. syncd ignores a stale
+// answer, so one share must not delay the others.
 const siblingWithin = ownership.Stale / 8
 
 // siblingOwnership is ownership for another share of this process, without the plan if

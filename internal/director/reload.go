@@ -41,7 +41,8 @@ func (d *daemon) recordReload(err error) {
 	d.log.Error("the configuration was not reloaded; the old one stays in force", "err", err)
 }
 
-// reload takes over what can change at run time, and names what cannot.
+// reload applies the keys that can change at run time, and logs those that need a
+// restart.
 func (d *daemon) reload(ctx context.Context) error {
 	next, err := settings.Read(d.Path)
 	if err != nil {

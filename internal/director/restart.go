@@ -10,8 +10,8 @@ import (
 	"saru/partition/lan"
 )
 
-// supervise runs the daemon of a share until ctx ends, and another one each time that an
-// interface of the share was made again.
+// supervise runs a share's daemon until ctx ends. It starts a new daemon whenever an
+// interface of the share is recreated.
 func supervise(ctx context.Context, share *atomic.Pointer[daemon], changes *lan.Changes) error {
 	for {
 		d := share.Load()

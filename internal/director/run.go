@@ -20,12 +20,11 @@ import (
 	"saru/partition/lan"
 )
 
-// Run is the daemon: it takes its part of each share until ctx ends, then gives
-// it away and leaves the kernel as it found it, unless told to keep it. All that
-// can be refused is refused before the kernel is touched.
+// Run serves all shares until ctx ends. Then it gives them away and restores the kernel,
+// unless o.Keep is set. It refuses bad input before it touches the kernel.
 //
 // A share waits while the machine lacks something that it needs, and restarts when its
-// interface was made again. The others serve meanwhile.
+// interface is recreated. The other shares serve meanwhile.
 func Run(ctx context.Context, s *settings.Share, o Options) error {
 	defer context.AfterFunc(ctx, func() { notifySystemd(o.Log, systemd.SdNotifyStopping) })()
 	hangup := make(chan os.Signal, 1)
@@ -93,8 +92,8 @@ func Run(ctx context.Context, s *settings.Share, o Options) error {
 	return g.Wait()
 }
 
-// openAll opens all shares that can start, closed to packets. The control sockets go first, since
-// whoever has them is the one saru here, and may touch the kernel.
+// openAll opens all shares that can start, closed to packets. It takes the control
+// sockets first: they are the lock against a second saru.
 func openAll(ctx context.Context, log *slog.Logger, daemons []*daemon) (*lan.Changes, error) {
 	for _, d := range daemons {
 		if err := d.listen(); err != nil {

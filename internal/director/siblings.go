@@ -32,8 +32,8 @@ func (d *daemon) addOthers(ctx context.Context, st *view.Status) {
 	}
 }
 
-// withOthers passes on to the other shares what is for them: what is to be
-// done, to all; a question about a flow, to the one that has its address.
+// withOthers routes requests between shares. A command goes to all. A question about a
+// flow goes to the share that has its address.
 func (d *daemon) withOthers(own http.Handler) http.Handler {
 	if len(d.settings.Others) == 0 {
 		return own
@@ -78,7 +78,7 @@ func (d *daemon) postToAll(own http.Handler, w http.ResponseWriter, r *http.Requ
 		return
 	}
 	w.WriteHeader(first.status)
-	_, _ = w.Write(first.body.Bytes()) // nobody is left to tell
+	_, _ = w.Write(first.body.Bytes()) // fails only if the client has gone
 }
 
 // A heldAnswer keeps an answer until the others are known.

@@ -151,7 +151,7 @@ func serviceStatus(s *settings.Share) []view.ServiceStatus {
 // scrapeWithin bounds how long a scrape waits for the engine.
 const scrapeWithin = 3 * time.Second
 
-// scrape tells Prometheus what status tells.
+// scrape serves the status as metrics.
 func (d *daemon) scrape(s *metrics.Sink) error {
 	ctx, cancel := context.WithTimeout(s.Context(), scrapeWithin)
 	defer cancel()

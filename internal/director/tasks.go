@@ -93,7 +93,7 @@ func (s stopping) Run(ctx context.Context) error {
 	return s.Task.Run(ctx)
 }
 
-// announceState spreads this node's state by gossip, for status elsewhere.
+// announceState gossips this node's state, for the other members' status.
 func (d *daemon) announceState(ctx context.Context) error {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()

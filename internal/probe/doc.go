@@ -1,5 +1,5 @@
-// Package probe decides how directors try each other as clients do, and what
-// follows from the answers. It has no sockets and no clock.
+// Package probe schedules the probes that directors send through each other, and
+// judges their results. It has no sockets and no clock.
 //
 // A director sends TCP segments to the virtual addresses with source ports whose
 // buckets are another director's. So they take the clients' whole path through
@@ -32,10 +32,10 @@
 //	answers ──Watcher.Done──► View of each director ──Report, to all──► Judge ──► Standing
 //	        here                                                  everywhere, of itself
 //
-// Each director is watched by up to three others. A [Watcher] says what is to be
-// sent, and keeps a [View] of each director that it watches. Its [Report] goes to
-// all. By the reports each director judges itself ([Judge]), and [Standing] says
-// whether it shall have its share, none, or a small one to be tried with.
+// Each director is watched by up to three others. A [Watcher] schedules the probes,
+// and keeps a [View] of each director that it watches. Its [Report] goes to all
+// directors. Each judges itself by the reports ([Judge]). [Standing] then gives it
+// its whole share, none, or a few buckets for a trial.
 //
 // If two directors get no answer through each other, one of them may have lost the
 // clients' LAN. That one hears nobody else there either, and the other does

@@ -16,28 +16,28 @@ const (
 	HearsOthers
 )
 
-// A Report is what one director finds of the others.
+// A Report holds one director's views of the others.
 type Report struct {
 	Views   map[string]View // by name; those that are Unknown are left out
-	Touched bool            // a Touch was answered of late, through any director
+	Touched bool            // a Touch was answered recently, through any director
 	Reach   Reach
 	Out     bool // by its Standing it has not its whole share itself
 }
 
-// A Finding is what the reports say of one director.
+// A Finding is the verdict of all reports on one director.
 type Finding struct {
 	Fault  bool
 	View   View     // of those that speak against it; else the best that anybody has
-	By     []string // who has that view, in order
+	By     []string // the directors with that view, sorted
 	Beside string   // if Fault: another director, which serves or hears others
 	Alike  bool     // it fails, and so do all that have their whole share: the service is down
 }
 
-// Judge returns what the reports, by director, say of the one called name. Who has
-// the same reports finds the same.
+// Judge returns the verdict on the director called name. The same reports give the same
+// verdict everywhere.
 //
-// A director through which anybody is answered is not at fault. At fault is only
-// who can be compared with such a one, so not all are at fault at once.
+// A director that answers any peer's probes is not at fault. A fault needs such a
+// director for comparison, so all directors are never at fault at once.
 func Judge(name string, reports map[string]Report) Finding {
 	f := accuse(name, reports)
 	f.Alike = !f.Fault && f.View.Fails() && reports[name].Reach != HearsNobody && othersFail(name, reports)
@@ -106,8 +106,8 @@ func accuse(name string, reports map[string]Report) Finding {
 	return f
 }
 
-// served returns a director with its whole share, but the one called name, through
-// which some are answered, or "".
+// served returns a director other than name that has its whole share and answers probes,
+// or "".
 func served(name string, from []string, reports map[string]Report) string {
 	for _, who := range from {
 		views := reports[who].Views

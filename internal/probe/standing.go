@@ -7,8 +7,8 @@ type Part uint8
 
 // The parts.
 const (
-	Whole Part = iota // what its weight gives it
-	Trial             // a few buckets, to be tried with
+	Whole Part = iota // its share by weight
+	Trial             // a few buckets, for probes
 	None
 )
 
@@ -43,7 +43,7 @@ type Standing struct {
 	fault    time.Duration // when it was last Whole
 	well     time.Duration // when it was last not at fault
 	good     time.Duration // when it was last not answered in this trial
-	bad      time.Duration // when it was last answered in it, or not tried
+	bad      time.Duration // when it was last answered or unprobed in this trial
 	returned bool          // once, at back
 	back     time.Duration
 }

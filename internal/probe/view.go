@@ -2,7 +2,7 @@ package probe
 
 import "time"
 
-// A Kind says what a probe asks for.
+// A Kind is a type of probe.
 type Kind uint8
 
 // The kinds of probes.
@@ -11,7 +11,7 @@ const (
 	Handshake             // a SYN to a virtual service
 )
 
-// An Outcome is what came of a probe.
+// An Outcome is the result of a probe.
 type Outcome uint8
 
 // The outcomes.
@@ -19,7 +19,7 @@ const (
 	Void     Outcome = iota // it says nothing: the bucket moved, or the probe was not sent
 	Silence                 // no answer within Patience
 	Refused                 // the director itself reset it
-	Declined                // a real server reset it, or it cannot be known who did
+	Declined                // a real server or an unknown sender reset it
 	Accepted                // a SYN-ACK; any answer where nothing is known to accept connections
 )
 
@@ -27,12 +27,12 @@ func (o Outcome) String() string {
 	return [...]string{"void", "silence", "reset", "declined", "accepted"}[o]
 }
 
-// A View is what one director finds of clients' connections through another.
+// A View is one director's result of probing another.
 type View uint8
 
 // The views.
 const (
-	Unknown  View = iota // not tried lately
+	Unknown  View = iota // not probed recently
 	Serves               // connections are accepted
 	Doubtful             // some of the last probes failed, and some did not
 	Unclear              // the last connections were not accepted, and that need not be the director's fault
@@ -69,7 +69,7 @@ const (
 	recoveryUnserved = 15 // the first of ten real servers may be back alone
 )
 
-// What it takes to change a view for the worse.
+// The thresholds for a worse view.
 const (
 	doubts    = 2               // probes in a row that failed: it may serve, but is no proof that clients are served
 	silences  = 5               // probes in a row without an answer
@@ -79,13 +79,13 @@ const (
 	failedFor = 2 * time.Second // since the first of them was sent
 )
 
-// A record is what a Watcher knows of one director.
+// A record is a Watcher's state for one director.
 type record struct {
 	view  View
 	since time.Duration // of view
 	proof time.Duration // from when on the view Serves is reported
 
-	open    bool          // it has buckets to be tried in
+	open    bool          // it has buckets to probe
 	due     time.Duration // the next probe
 	waits   bool          // for an answer
 	sent    int           // probes, to choose the next one's kind
@@ -188,7 +188,7 @@ func (r *record) change(now time.Duration, v View) {
 	}
 }
 
-// says returns the view as others are told it.
+// says returns the view to report.
 func (r *record) says(now time.Duration) View {
 	if r.view == Serves && (r.quiet >= doubts || r.unserved >= doubts || now < r.proof) {
 		return Doubtful
@@ -196,7 +196,7 @@ func (r *record) says(now time.Duration) View {
 	return r.view
 }
 
-// kind returns what the next probe asks for.
+// kind returns the kind of the next probe.
 func (r *record) kind(settled bool) Kind {
 	if r.refused > 0 || !settled || r.sent%2 == 1 || r.unserved >= refusals && r.untouched == 0 && r.sent%4 != 0 {
 		return Handshake

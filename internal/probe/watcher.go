@@ -9,7 +9,7 @@ import (
 
 // Times and limits of the schedule.
 const (
-	// AnswerWithin is for how long an answer is waited for at least: see Patience.
+	// AnswerWithin is a probe's shortest timeout: see Patience.
 	AnswerWithin = 400 * time.Millisecond
 	// MaxRate is how many probes a director sends a second, at most. With several
 	// shares it is divided among them, but each has minRate.
@@ -22,16 +22,16 @@ const (
 	stale    = 5 // turns without an outcome, after which a view is none
 )
 
-// Patience returns for how long an answer is waited for. A long lease says that the machines
-// may stall, and their answers are as late. The limit leaves a trial time for a verdict.
+// Patience returns a probe's timeout. A long lease means that the machines may stall, so
+// answers may be late. The upper limit leaves a trial time for a verdict.
 func Patience(lease time.Duration) time.Duration {
 	return min(max(AnswerWithin, lease/2), untriedFor/(2*silences))
 }
 
-// A Field is what a Watcher needs to know of the cluster.
+// A Field describes the cluster to a Watcher.
 type Field struct {
 	Directors []Director // those that are heard, this one too; in any order
-	Services  int        // how many virtual services can be tried, at least 1
+	Services  int        // number of virtual services to probe, at least 1
 	Served    bool       // real servers accept connections to them; else they are a guess
 	Local     bool       // the directors are the servers, so a handshake costs no more than a Touch
 }
@@ -39,9 +39,9 @@ type Field struct {
 // A Director is one of those that share the clients.
 type Director struct {
 	Name    string
-	Reports bool // it watches others and says what it finds
+	Reports bool // it probes others and reports the results
 	Open    bool // it has buckets that a probe can be sent into, and has had them for a moment
-	Settled bool // it resets what belongs to no connection there: not for some time after a move
+	Settled bool // it resets unknown connections there; false for some time after a move
 }
 
 // An Attempt is one probe that is to be sent.
@@ -56,8 +56,8 @@ type Attempt struct {
 	turn     time.Duration // between two probes of one director
 }
 
-// A Watcher plans one director's probes and keeps what it finds. It is not safe
-// for concurrent use.
+// A Watcher schedules one director's probes and keeps their results. It is not safe for
+// concurrent use.
 type Watcher struct {
 	self    string
 	every   time.Duration // between two probes of one director
@@ -73,9 +73,8 @@ func NewWatcher(self string, shares int) *Watcher {
 	return &Watcher{self: self, every: every, rate: max(minRate, MaxRate/shares), records: map[string]*record{}}
 }
 
-// Watched returns whom the director called self watches. Each director is watched
-// by those three that report and come before it, in the order of their names as on
-// a ring.
+// Watched returns the directors that self probes. The directors form a ring, sorted by
+// name. Each is probed by the three reporting directors before it.
 func Watched(self string, all []Director) (names []string) {
 	ring := slices.SortedFunc(slices.Values(all), func(a, b Director) int { return cmp.Compare(a.Name, b.Name) })
 	at := slices.IndexFunc(ring, func(d Director) bool { return d.Name == self })
@@ -108,7 +107,7 @@ func (w *Watcher) Next(now time.Duration, f Field) (due []Attempt) {
 			w.records[name] = &record{due: now, tried: now, since: now}
 		}
 	}
-	// Who has waited longest is first, if there is no room for all.
+	// If the rate does not allow all probes, the most overdue go first.
 	slices.SortStableFunc(watched, func(a, b string) int { return cmp.Compare(w.records[a].due, w.records[b].due) })
 	for _, name := range watched {
 		r := w.records[name]
@@ -159,7 +158,7 @@ func (w *Watcher) Hear(reports map[string]Report) {
 	}
 }
 
-// Done tells what came of a probe.
+// Done records the outcome of a probe.
 func (w *Watcher) Done(now time.Duration, a Attempt, o Outcome) {
 	r := w.records[a.To]
 	if r == nil {
@@ -187,7 +186,7 @@ func (w *Watcher) Due() time.Duration {
 	return next
 }
 
-// Report returns what this director tells the others. Reach is the caller's.
+// Report returns this director's report. The caller sets Reach.
 func (w *Watcher) Report(now time.Duration) Report {
 	r := Report{Views: map[string]View{}}
 	for name, of := range w.records {

@@ -49,8 +49,8 @@ func (r Report) Text() string {
 	return string(b)
 }
 
-// ParseReport reads what Text wrote. It knows the directors with the names that are
-// given; the others are left out. ok is false for what is no report.
+// ParseReport decodes the result of Text. It skips directors that are not in names. ok
+// is false for malformed text.
 func ParseReport(text string, names []string) (r Report, ok bool) {
 	if len(text) < headSize {
 		return r, false

@@ -22,18 +22,18 @@ type Question struct {
 	Handshake bool           // a SYN; else an ACK of no connection
 }
 
-// An Answer is what came back.
+// An Answer is the reply to a Question.
 type Answer struct {
 	Sent     bool // else nothing can have come
 	Came     bool
 	Accepted bool    // a SYN-ACK; else a reset
 	MAC      [6]byte // that it came from
-	Hops     uint8   // that it has left: of what was forwarded fewer
+	Hops     uint8   // TTL or hop limit; lower if it was forwarded
 }
 
-// Ask sends the questions from an interface, in the network namespace of the calling
-// thread, and returns what came back within a time, in the same order. It returns as
-// soon as all are answered. All questions of one family must be from one address.
+// Ask sends probes from an interface in the calling thread's network namespace. It
+// returns the answers in the same order, as soon as all have arrived or the time is up.
+// All probes of one family must have the same source address.
 func Ask(device string, questions []Question, within time.Duration) (answers []Answer, err error) {
 	a := asking{questions: questions, answers: make([]Answer, len(questions)), sent: make([]segment, len(questions))}
 	defer func() { err = errors.Join(err, a.close()) }()
@@ -63,7 +63,7 @@ type asking struct {
 	buf       [snapSize]byte
 }
 
-// snapSize is what is read of an answer: its headers.
+// snapSize covers an answer's headers.
 const snapSize = 160
 
 func (a *asking) open(device string) error {
@@ -81,7 +81,7 @@ func (a *asking) open(device string) error {
 	return nil
 }
 
-// listen opens a socket for what comes to one address.
+// listen opens a socket for segments to one address.
 func (a *asking) listen(device string, to netip.Addr) error {
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
@@ -152,16 +152,16 @@ func (a *asking) write(s *segment) error {
 	return unix.Sendto(int(a.fds[0].Fd), frame, 0, &a.link)
 }
 
-// reset ends what a SYN has begun. If the answer was lost the real server has it
-// half open, too.
+// reset aborts the connection that a SYN opened. Even without an answer it may be
+// half-open at the real server.
 func (a *asking) reset(i int) {
 	s := a.sent[i]
 	s.flags, s.seq = flagRST, s.seq+1
 	_ = a.write(&s) // else the real server forgets it after a minute
 }
 
-// hear notes answers until all are there, or the time has come. What waits in the
-// sockets then counts, however late this process is.
+// hear reads answers until all have arrived or the time is up. Answers queued in the
+// sockets still count, however late this process is.
 func (a *asking) hear(until time.Time) error {
 	for {
 		a.drain()
@@ -180,7 +180,7 @@ func (a *asking) drain() {
 		for range 1024 { // of a flood the rest waits
 			n, _, err := unix.Recvfrom(int(fd.Fd), a.buf[:], unix.MSG_DONTWAIT)
 			if errors.Is(err, unix.ENETDOWN) {
-				continue // told once
+				continue // reported once
 			}
 			if err != nil {
 				break
@@ -192,9 +192,9 @@ func (a *asking) drain() {
 	}
 }
 
-// note finds the question that a segment answers. Only who saw the question knows
-// its numbers. Under LVS-NAT a real server on the same LAN answers by itself, from an
-// address and port of its own.
+// note matches a segment to its probe by the sequence numbers, which an off-path host
+// does not know. The source may differ: under LVS-NAT a real server on the same LAN
+// answers from its own address and port.
 func (a *asking) note(s *segment) {
 	for i := range a.sent {
 		q := &a.sent[i]

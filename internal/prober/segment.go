@@ -17,7 +17,7 @@ const (
 	etherIP4 = 0x0800
 	etherIP6 = 0x86dd
 
-	hops = 64 // of what is sent
+	hops = 64 // TTL or hop limit of probes
 )
 
 // TCP's flags.

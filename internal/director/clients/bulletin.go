@@ -5,8 +5,9 @@ import (
 	"strings"
 )
 
-// A bulletin is what a director gossips about probes. It travels as three fields with a space
-// between them, as in "0tw3fa9c1s/ f 10.9.0.2". Further fields are ignored.
+// A bulletin holds a director's probe results for gossip. It is encoded as three fields
+// separated by spaces. Further fields are ignored. An example is "0tw3fa9c1s/ f
+// 10.9.0.2".
 type bulletin struct {
 	reports []string     // probe.Report.Text for each clientWay, "" where it does not probe
 	causes  string       // the letter of each cause that it has found
@@ -21,7 +22,7 @@ func (b bulletin) text() string {
 	return strings.Join(b.reports, "/") + " " + b.causes + " " + strings.Join(from, ",")
 }
 
-// parseBulletin leaves out what it cannot read.
+// parseBulletin skips malformed parts.
 func parseBulletin(text string) bulletin {
 	fields := append(strings.Split(text, " "), "", "")
 	b := bulletin{reports: strings.Split(fields[0], "/"), causes: fields[1]}

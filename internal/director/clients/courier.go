@@ -17,8 +17,8 @@ import (
 
 const (
 	courierPurpose = "probes"
-	// letterLasts is for how long a request or a bulletin counts, besides the time for
-	// which its sender may wait for a probe's answer.
+	// letterLasts is the lifetime of a request or a bulletin. The probes' timeout is
+	// added, because the sender may be waiting for one.
 	letterLasts = 3 * lookEvery
 )
 

@@ -2,14 +2,14 @@ package clients
 
 import "saru/partition"
 
-// held is what a director has open.
+// held records a director's open buckets over the last seconds.
 type held struct {
 	now    partition.Set
 	before []partition.Set // one a second, the latest last, settledFor at most
 	mac    [6]byte         // that its frames come from
 }
 
-// since returns what has been open for so many seconds.
+// since returns the buckets that have been open for so many seconds.
 func (h *held) since(seconds int) (s partition.Set) {
 	if len(h.before) < seconds {
 		return s

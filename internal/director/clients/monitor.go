@@ -23,8 +23,8 @@ import (
 	"saru/internal/task"
 )
 
-// Monitor tries the other directors as a client would, and says whether clients are
-// answered through each. It is a task.
+// A Monitor probes the other directors, and judges whether clients are answered through
+// each. It is a task.
 type Monitor struct {
 	log        *slog.Logger
 	cfg        Config
@@ -43,17 +43,18 @@ type Monitor struct {
 	diagnosed  time.Duration  // when it last looked for them
 	bulletin   chan string    // the latest, until it is gossiped
 	up         chan struct{}
-	tries      atomic.Bool // the others, as share.probe says; else it only shows what they find
+	tries      atomic.Bool // sends probes; else it only shows the others' results
 	acts       atomic.Bool // gives this director's share away when clients get nothing through it
 	part       probe.Part  // that this director shall have
 
 	mu     sync.Mutex
 	from   map[netip.Addr]time.Duration  // when a director last named it as its probes' source
 	found  map[string]view.ClientsStatus // by director
-	logged map[string]bool               // directors that people know to fail
-	counts map[string]uint64             // probes, by what came of them
+	logged map[string]bool               // directors whose failure is in the log
+	counts map[string]uint64             // probes, by outcome
 }
 
+// New returns the Monitor of one share.
 func New(cfg Config) *Monitor {
 	s := cfg.Settings()
 	c := &Monitor{
@@ -82,14 +83,14 @@ func (c *Monitor) SetMode(mode string) {
 // Probing reports whether this director sends probes.
 func (c *Monitor) Probing() bool { return c.tries.Load() }
 
-// Ready is closed when others are tried.
+// Ready is closed when probing starts.
 func (c *Monitor) Ready() <-chan struct{} { return c.up }
 
 func (c *Monitor) String() string { return "probes" }
 
 func (c *Monitor) now() time.Duration { return time.Since(c.start) }
 
-// Run tries them until ctx ends.
+// Run probes until ctx ends.
 func (c *Monitor) Run(ctx context.Context) (err error) {
 	if c.courier, err = openCourier(c.cfg.Settings()); err != nil { // the interface was there a moment ago
 		return fmt.Errorf("%w: %w", transport.ErrRecreated, err)
@@ -118,9 +119,9 @@ func (c *Monitor) Run(ctx context.Context) (err error) {
 	return nil
 }
 
-// gossip spreads bulletins until ctx ends. One may take a second, which probes cannot wait for.
-// Gossip may lose an update, and repairs that only after half a minute. So each bulletin is
-// repeated at the next looks, with a count that makes it news.
+// gossip announces bulletins until ctx ends. An announcement may take a second, so it
+// has its own goroutine. Gossip repairs a lost update only after half a minute. So each
+// bulletin is repeated, with a counter that makes it differ.
 func (c *Monitor) gossip(ctx context.Context) {
 	const times = 4
 	for last, n := "", 0; ; {
@@ -184,7 +185,7 @@ func (c *Monitor) exchange(ctx context.Context) map[string]bulletin {
 	return all
 }
 
-// sample notes who has which buckets, and where probes go.
+// sample records each director's buckets, and updates the probes' targets.
 func (c *Monitor) sample(ctx context.Context) error {
 	if s := c.cfg.Settings(); s != c.settings {
 		c.settings = s // a bucket is other flows now
@@ -290,7 +291,7 @@ func (c *Monitor) give(ctx context.Context, part probe.Part) error {
 	return err
 }
 
-// holdings notes what each director that is heard has open.
+// holdings records the open buckets of each director that is heard.
 func (c *Monitor) holdings(ctx context.Context) error {
 	all, macs, unflooded, err := c.cfg.Protocol.Holdings(ctx)
 	if err != nil {
@@ -313,8 +314,8 @@ func (c *Monitor) holdings(ctx context.Context) error {
 	return nil
 }
 
-// Status returns what was found of each director, and how many probes had which
-// outcome. It may be called on nil.
+// Status returns the result for each director, and the number of probes by outcome. It
+// may be called on nil.
 func (c *Monitor) Status() (found map[string]view.ClientsStatus, probes map[string]uint64) {
 	if c == nil {
 		return nil, nil
@@ -415,7 +416,7 @@ func (c *Monitor) Probers() []netip.Addr {
 	return slices.SortedFunc(maps.Keys(c.from), netip.Addr.Compare)
 }
 
-// note keeps the status of each director, and logs what is new. It reports whether any
+// note updates the status of each director, and logs changes. It reports whether any
 // probes fail.
 func (c *Monitor) note(rulings map[string]ruling, bulletins map[string]bulletin) (failing bool) {
 	c.mu.Lock()

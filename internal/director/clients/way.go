@@ -23,7 +23,7 @@ import (
 const (
 	// readTargetsEvery is how often the services and own addresses are read.
 	readTargetsEvery = 2 * time.Second
-	// maxTargets is how many services are tried, of thousands the first.
+	// maxTargets limits probing to the first services.
 	maxTargets = 64
 	// A router that has passed no probe on gets so many, and then none for so long: it may log them.
 	scouts, scoutEvery = 12, 5 * time.Minute
@@ -54,8 +54,8 @@ type clientWay struct {
 
 	watcher *probe.Watcher
 	field   probe.Field
-	own     netip.Addr // that probes come from; invalid if nobody is tried
-	why     string     // that nobody is tried
+	own     netip.Addr // source of probes; invalid if none are sent
+	why     string     // why no probes are sent
 	targets []target
 	read    time.Duration    // when these two were, or 0
 	hops    map[string]uint8 // that a reset of each director's own had left
@@ -113,8 +113,8 @@ func (w *clientWay) touchable(h *held) partition.Set {
 // local reports whether the directors answer clients themselves.
 func (w *clientWay) local() bool { return w.divides != nil && !w.divides.IPVS }
 
-// follow reads what probes go by. Unless asked to try others it only notes who has
-// what.
+// follow updates the divider. If try is set, it also reads the source address and the
+// targets.
 func (w *clientWay) follow(s *settings.Share, read func() ([]services.Virtual, error), now time.Duration, try bool) {
 	if w.divides != s {
 		w.divides = s
@@ -179,10 +179,10 @@ func (w *clientWay) address(s *settings.Share) (own netip.Addr) {
 	return own
 }
 
-// targetsOf returns the services of TCP that can be tried without a trace: a
-// persistent one would keep a template. Without any it is a port that nobody serves,
-// which the director itself resets, if no firewall drops what comes to it. ports are
-// those that the directors serve themselves.
+// targetsOf returns the TCP services that a probe leaves no trace in. A persistent
+// service would keep a template. Without such services it returns a closed port, which
+// the director resets unless a firewall hides it. ports are served by the directors
+// themselves.
 func (w *clientWay) targetsOf(vips []netip.Prefix, all []ipvs.Service, ports []uint16) (targets []target) {
 	ours := func(a netip.Addr) bool {
 		return a.Is4() == w.is4 && slices.ContainsFunc(vips, func(v netip.Prefix) bool { return v.Contains(a) })
@@ -218,7 +218,7 @@ func persistsAnyPort(s ipvs.Service, a netip.Addr) bool {
 		(s.FWMark != 0 && a.Is4() == (s.Family == unix.AF_INET) || s.Protocol == partition.TCP && s.Addr == netip.AddrPortFrom(a, 0))
 }
 
-// look takes over who can be tried.
+// look updates the list of directors that can be probed.
 func (w *clientWay) look(now time.Duration, all map[string]*held, reports map[string]probe.Report) {
 	for _, r := range reports {
 		for _, v := range r.Views {
@@ -280,7 +280,7 @@ func (w *clientWay) port(to netip.AddrPort, within partition.Set, kind probe.Kin
 // block.
 const stride = 10007
 
-// outcome says what an answer means.
+// outcome classifies an answer.
 func (w *clientWay) outcome(a probe.Attempt, r prober.Answer, h *held) probe.Outcome {
 	switch {
 	case !r.Sent:
@@ -293,7 +293,7 @@ func (w *clientWay) outcome(a probe.Attempt, r prober.Answer, h *held) probe.Out
 	case r.Accepted || !w.targets[a.Service%len(w.targets)].serves:
 		return probe.Accepted
 	case w.local() || r.MAC == h.mac && r.Hops == w.hops[a.To]:
-		return probe.Refused // what a real server sends has another MAC, or was forwarded
+		return probe.Refused // a real server's reset has another MAC or TTL
 	}
 	return probe.Declined
 }

@@ -7,7 +7,8 @@ import (
 	"saru/partition/nft"
 )
 
-// NoKernel is a Filter that does what it is told.
+// NoKernel is an engine.Filter that touches no kernel. It checks and counts the lease's
+// renewals, and its other methods do nothing.
 type NoKernel struct {
 	Armed, Confirmed int
 	newest           uint64

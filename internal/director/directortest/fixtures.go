@@ -31,6 +31,7 @@ func ConfigFile(t *testing.T, text string) string {
 	return path
 }
 
+// Keys returns a keyring with one new key.
 func Keys(t testing.TB) *seal.Keyring {
 	t.Helper()
 	keys, err := seal.ParseKeyring([]byte(seal.NewKey()))
@@ -40,6 +41,7 @@ func Keys(t testing.TB) *seal.Keyring {
 	return keys
 }
 
+// Service returns a virtual service at addr, which has a port.
 func Service(proto uint8, addr string, flags uint32, netmask uint32) ipvs.Service {
 	at := netip.MustParseAddrPort(addr)
 	s := ipvs.Service{Family: unix.AF_INET, Protocol: proto, Addr: at, Flags: flags, Netmask: netmask}

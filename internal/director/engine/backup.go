@@ -12,22 +12,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A backup does the engine's turns while the engine's own thread is held up.
+// A backup takes the engine's turns while the engine's thread is blocked. It is a task.
 //
-// A thread of the real-time class goes before all others, but it is woken on
-// the processor where it fell asleep, and there waits for whatever the kernel
-// does on somebody's behalf: a foreign nftables transaction of 200,000 elements
-// takes half a second, which on kernels without preemption nothing interrupts.
-// That is longer than a lease. So a thread on each of two processors sees to it
-// that the ticks are kept. It is a task.
+// A real-time thread wakes on the processor where it slept. A kernel without preemption
+// first finishes its work there. Another program's nftables transaction of 200,000
+// elements takes half a second, which is longer than a lease. So two backup threads,
+// pinned to different processors, watch the ticks.
 type backup struct {
 	engine *Engine
 	cpu    int
 	up     chan struct{}
 }
 
-// backups returns one for each of two processors, none where there is one, or
-// where they are not needed: each costs a percent or two of a processor.
+// backups returns backup threads for two processors. It returns none with one processor
+// or a preemptible kernel, because each costs a percent or two of a processor.
 func backups(e *Engine) (all []*backup) {
 	var allowed unix.CPUSet
 	if unix.SchedGetaffinity(0, &allowed) != nil || allowed.Count() < 2 || preemptible() {
@@ -91,7 +89,7 @@ func (s *backup) serve(ctx context.Context) error {
 	e := s.engine
 	var events [1]unix.EpollEvent
 	for since := e.done.Load(); e.done.Load() == since && ctx.Err() == nil; {
-		// Another stand-in, or whoever asks the engine something, is soon done.
+		// If another thread has the lock, it is taking the turn.
 		if e.turns.TryLock() {
 			e.turn()
 			e.backupTurns++

@@ -77,11 +77,12 @@ func (e *Engine) SetLink(ctx context.Context, name string, up bool) {
 	})
 }
 
-// SetBroken notes what is wrong with something that the share needs, or "" for nothing.
+// SetBroken records a fault that degrades the share, under the name what. An empty says
+// clears it.
 func (e *Engine) SetBroken(ctx context.Context, what, says string) {
 	e.post(ctx, func(now time.Duration) {
 		if says == "" {
-			delete(e.broken, what) // fitness tells the core
+			delete(e.broken, what) // watchFitness updates the core
 			return
 		}
 		e.broken[what], e.unfit = says, says
@@ -89,12 +90,12 @@ func (e *Engine) SetBroken(ctx context.Context, what, says string) {
 	})
 }
 
-// isBroken says all that is broken, or "".
+// isBroken lists the faults of SetBroken, or returns "".
 func (e *Engine) isBroken() string {
 	return strings.Join(slices.Sorted(maps.Values(e.broken)), "; ")
 }
 
-// rate tells the protocol what the rating says.
+// rate passes the rating to the core.
 func (e *Engine) rate(now time.Duration) {
 	weight, out := e.asks(e.part == probe.Trial && e.anotherIsHealthy(now))
 	e.core.SetWeight(now, weight)

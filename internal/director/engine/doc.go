@@ -56,7 +56,7 @@
 //
 // A turn is one pass over queued calls, sockets and timers. Exported methods queue
 // a call for the next turn (calls.go). Those that take a context fail only when it
-// ends, except Hold and Drain, which also have time limits.
+// ends, except Hold and Drain.
 //
 //	inputs.go      findings of gossip, ping and the LAN
 //	conditions.go  faults and limits of this director; rating.go and fitness.go weigh them

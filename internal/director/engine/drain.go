@@ -33,8 +33,9 @@ var (
 // a drained one, and would hand it all clients.
 var errTakersFail = errors.New("not drained: no other director serves clients now; 'saru status' says why. Repair one first, or stop saru to give the share up anyway")
 
-// Drain gives the share away, and returns when no packet is admitted here any
-// more, established flows included.
+// Drain gives the share away, and returns when no packet is admitted here, not even of
+// established flows. probed has the probes' results by director: Drain refuses if all
+// takers fail.
 func (e *Engine) Drain(ctx context.Context, probed map[string]view.ClientsStatus) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, DrainWithin, fmt.Errorf("the drain has not finished after %v; 'saru status' shows the remaining buckets", DrainWithin))
 	defer cancel()

@@ -24,8 +24,8 @@ type Engine struct {
 	log          *slog.Logger
 	turns        sync.Mutex    // held for each turn; guards the fields below
 	done         atomic.Uint64 // turns taken by Run
-	due          atomic.Int64  // copy of nextTick for the stand-ins
-	backupTurns  uint64        // turns taken by stand-ins
+	due          atomic.Int64  // copy of nextTick for the backups
+	backupTurns  uint64        // turns taken by backups
 	core         *membership.Core
 	config       membership.Config // of core
 	earlierBeats uint64            // heartbeats of earlier cores: the filter's numbers must only grow
@@ -91,7 +91,7 @@ func newIncarnation() uint64 {
 
 func (e *Engine) now() time.Duration { return time.Since(e.start) }
 
-// A peerAddr is where a node can be reached, as its authentic messages show.
+// A peerAddr holds a node's addresses, learnt from its authenticated messages.
 type peerAddr struct {
 	addr netip.AddrPort // that its datagrams come from
 	mac  [6]byte        // that its frames come from

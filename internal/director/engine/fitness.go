@@ -8,10 +8,10 @@ import (
 
 const (
 	fitnessEvery = time.Second
-	// troubleLasts is for how long something that happened counts as trouble;
-	// only what keeps happening for longer than hysteresis moves a share.
+	// troubleLasts is how long one incident counts as a fault. It is shorter than
+	// hysteresis, so only repeated incidents move a share.
 	troubleLasts = 5 * time.Second
-	// hysteresis is for how long there must be trouble, or none, to move a share.
+	// hysteresis is how long a fault must last, or be gone, to move a share.
 	hysteresis = 10 * time.Second
 	// lateWindow is of how many seconds late ticks are counted, and lateShare
 	// the part of all ticks that is too much.
@@ -19,8 +19,8 @@ const (
 	lateShare  = 0.25
 )
 
-// A fitness judges whether this director serves worse than a healthy one would:
-// it then gives its share away, as long as a healthy one is there.
+// A fitness detects local faults, such as late ticks. A director with a lasting fault
+// gives its share to a healthy one, if there is one.
 type fitness struct {
 	interval           time.Duration      // between two ticks
 	recent             [lateWindow]uint64 // late ticks in each of the last seconds
@@ -33,14 +33,14 @@ type fitness struct {
 	since time.Duration // since when it does
 }
 
-// lasts follows what judge says, and returns whether it has been trouble for long
-// enough to move a share, or is certain.
+// lasts applies the hysteresis, and reports whether the director is degraded. A certain
+// fault counts at once.
 func (f *fitness) lasts(now time.Duration, trouble, certain bool) bool {
 	f.worse = f.worse || certain
 	switch {
 	case trouble == f.worse:
 		f.other = false
-	case !f.other: // what came before is not known: this machine may have stood still
+	case !f.other: // count from now: this machine may have stalled before
 		f.other, f.since = true, now
 	case now-f.since >= hysteresis:
 		f.worse, f.other = trouble, false
@@ -48,17 +48,16 @@ func (f *fitness) lasts(now time.Duration, trouble, certain bool) bool {
 	return f.worse
 }
 
-// A condition is what fitness judges.
+// A condition is the input of fitness.judge.
 type condition struct {
-	late     uint64 // ticks that were late in this life of the protocol
+	late     uint64 // late ticks of the current core
 	resets   uint64 // of the kernel's table, ever
 	overruns uint64 // packets that the queues had no room for, ever
-	syncd    string // what is wrong with the own syncd, or ""
-	broken   string // what in the kernel is not as it must be, or ""
+	syncd    string // the local syncd's fault, or ""
+	broken   string // kernel state that cannot be restored, or ""
 }
 
-// judge is called each second, and returns what makes this director worse than
-// a healthy one, or "".
+// judge returns this director's most important fault, or "". Call it once a second.
 func (f *fitness) judge(now time.Duration, c condition) string {
 	since := func(at *time.Duration, was *uint64, is uint64) bool {
 		if is > *was {
@@ -70,7 +69,7 @@ func (f *fitness) judge(now time.Duration, c condition) string {
 	reset, overrun := since(&f.resetAt, &f.resets, c.resets), since(&f.overrunAt, &f.overruns, c.overruns)
 	copy(f.recent[1:], f.recent[:])
 	if c.late < f.late {
-		f.late = 0 // a new life began, for another division of the share
+		f.late = 0 // the core restarted with another division
 	}
 	f.recent[0], f.late = c.late-f.late, c.late
 	var late uint64

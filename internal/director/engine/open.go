@@ -23,7 +23,7 @@ import (
 	"saru/membership"
 )
 
-// A Config is what an Engine is made of. The caller closes Filter and Paths.
+// A Config holds an Engine's parts. The caller closes Filter and Paths.
 type Config struct {
 	Log      *slog.Logger
 	Events   *journal.Log
@@ -133,4 +133,5 @@ func hostID() uint64 {
 	return binary.BigEndian.Uint64(sum[:])
 }
 
+// Close frees the engine's descriptors. Call it after Run and the helpers have returned.
 func (e *Engine) Close() error { return errors.Join(e.poller.close(), unix.Close(e.wakeFD)) }

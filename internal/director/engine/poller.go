@@ -10,10 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A poller waits until one of several descriptors can be read, through Go's own
-// poller: an epoll descriptor can be waited for like any other. A thread that
-// sleeps in a system call of its own keeps the runtime's monitor awake, some
-// 20 µs apart; that cost more than all the protocol's work.
+// A poller waits until one of several descriptors is readable. It hands an epoll
+// descriptor to Go's own poller. A thread that sleeps in a system call would wake the
+// runtime's monitor about every 20 µs, which costs more than the whole protocol.
 type poller struct {
 	fd    int // of file
 	file  *os.File

@@ -5,13 +5,12 @@ import (
 	"saru/internal/probe"
 )
 
-// A rating is what makes this director's share smaller than people asked for. It
-// belongs to the engine.
+// A rating holds the reasons to reduce this director's share. The engine owns it.
 type rating struct {
-	weight uint16     // as people asked for
+	weight uint16     // as set by the operator
 	unfit  string     // why it serves worse than a healthy one, or ""
 	worse  bool       // that has lasted for long enough to move a share
-	part   probe.Part // what it shall have, as clients are answered through it
+	part   probe.Part // as the probes allow
 	trial  uint16     // its weight for the part Trial
 
 	filling services.Filling

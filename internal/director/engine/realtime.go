@@ -12,10 +12,9 @@ import (
 // realtimePriority is the lowest: whatever else is of that class goes first.
 const realtimePriority = 1
 
-// raisePriority locks the process's memory and puts all its threads into
-// SCHED_RR, so that load does not look like death (sched(7), mlockall(2)): a
-// heartbeat may be sent from any of them. Threads made later inherit the class.
-// It returns what was refused, or "".
+// raisePriority locks the process's memory and puts its threads into SCHED_RR, so that
+// high load causes no failover (sched(7), mlockall(2)). Any thread may send a heartbeat,
+// and later threads inherit the class. It returns the reason for a failure, or "".
 func raisePriority() string {
 	var refused string
 	// On fault: Go reserves far more address space than it uses.

@@ -68,8 +68,8 @@ func (e *Engine) sender(p *transport.Path, from netip.AddrPort) netip.Addr {
 	return netip.AddrFrom16(a)
 }
 
-// ofOurs reports whether m is of our cluster and share; if not, its sender's
-// name where it tells one.
+// ofOurs reports whether m belongs to our cluster and share. If not, it also returns the
+// sender's name.
 func (e *Engine) ofOurs(m membership.Message) (ours bool, name string) {
 	hb, is := m.(*membership.Heartbeat)
 	if !is || hb.Cluster == e.cluster && hb.Share == e.share {
@@ -78,13 +78,13 @@ func (e *Engine) ofOurs(m membership.Message) (ours bool, name string) {
 	return false, hb.Name
 }
 
-// ofSibling reports whether m is of another share of ours.
+// ofSibling reports whether m belongs to another share of this process.
 func (e *Engine) ofSibling(m membership.Message) bool {
 	cluster, share := membership.ShareOf(m)
 	return cluster == e.cluster && share != e.share && slices.Contains(e.shares, share)
 }
 
-// cloned reports whether m is of another machine that has this node's name.
+// cloned reports whether m comes from another machine with this node's name.
 func (e *Engine) cloned(m membership.Message) bool {
 	hb, is := m.(*membership.Heartbeat)
 	return is && hb.From == e.id && hb.Host != e.host
@@ -92,9 +92,9 @@ func (e *Engine) cloned(m membership.Message) bool {
 
 func isForeignKey(err error) bool { return err == seal.ErrKey }
 
-// reject acts on a message that is not for us: its sender is named, and where
-// it came as a frame to the shared MAC it serves the same addresses, which is
-// what keeps newcomers out. Which of two with one name goes on is the protocol's.
+// reject records and logs the sender of a message that is not for us. A frame to the
+// shared MAC means that the sender serves our addresses, so it also counts as a
+// conflict. The core resolves duplicate names by itself.
 func (e *Engine) reject(p *transport.Path, from netip.AddrPort, name, why string) {
 	now := e.now()
 	where := from.Addr().String()
@@ -120,9 +120,9 @@ func (e *Engine) reject(p *transport.Path, from netip.AddrPort, name, why string
 	e.events.Note(journal.Stranger, "%s", f.Text())
 }
 
-// conflict tells the protocol that somebody seems to serve the share who shows no
-// key of ours. A newcomer that believes it stays out. Any host on the LAN can
-// send such signs, so they delay a start and cannot forbid it.
+// conflict reports to the core that a host without our key seems to serve the share. A
+// joining director then waits. Any host on the LAN can fake that, so it only delays a
+// start.
 func (e *Engine) conflict(now time.Duration) {
 	if now < conflictDelay {
 		e.core.Stranger(now)

@@ -10,17 +10,16 @@ import (
 )
 
 const (
-	// maxRejections bounds the foreigners that are remembered.
+	// maxRejections bounds the list of rejected senders.
 	maxRejections = 16
-	// rejectionLasts is for how long one is named after its last message.
+	// rejectionLasts is how long a sender stays listed after its last message.
 	rejectionLasts = 10 * time.Second
-	// rejectionLines are for the log and 'saru events': so many at once, and one more
-	// after each rejectionEvery. Noise on the LAN must not push out what else happened.
+	// rejectionLines is the burst of log lines and events. One more is allowed after
+	// each rejectionEvery. Noise on the LAN must not displace other events.
 	rejectionLines = maxRejections
 	rejectionEvery = time.Minute
-	// conflictDelay is for how long after its start a director believes whoever
-	// seems to serve the share without our key. The protocol then waits for some
-	// seconds more.
+	// conflictDelay is how long after its start a director heeds conflicts. The protocol
+	// then waits some seconds more.
 	conflictDelay = 10 * time.Second
 )
 
@@ -36,10 +35,10 @@ type rejection struct {
 	at    time.Duration
 }
 
-// rejections remembers them. It is the engine's.
+// rejections lists the senders of recently rejected heartbeats. The engine owns it.
 type rejections struct {
 	all     []rejection
-	unnamed uint64 // messages of those for whom there was no room
+	unnamed uint64 // messages whose sender was not listed or logged
 	lines   limit.Pace
 }
 
@@ -47,7 +46,7 @@ func newRejections() rejections {
 	return rejections{lines: limit.Pace{Every: rejectionEvery, Burst: rejectionLines}}
 }
 
-// add notes a foreigner, and returns it if it is news.
+// add records a sender, and returns it if it is new.
 func (f *rejections) add(now time.Duration, frame bool, from, name, why string) *view.Foreigner {
 	f.all = slices.DeleteFunc(f.all, func(o rejection) bool { return now-o.at > rejectionLasts })
 	for i := range f.all {
@@ -70,7 +69,7 @@ func (f *rejections) add(now time.Duration, frame bool, from, name, why string) 
 	return &f.all[len(f.all)-1].Foreigner
 }
 
-// recent returns those of late.
+// recent returns the senders of the last rejectionLasts.
 func (f *rejections) recent(now time.Duration) []view.Foreigner {
 	out := []view.Foreigner{}
 	for _, o := range f.all {

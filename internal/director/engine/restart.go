@@ -11,7 +11,8 @@ const closedWithin = 30 * time.Second
 
 var errNotClosed = fmt.Errorf("buckets are still open after %v", closedWithin)
 
-// Hold closes the share, and returns when the kernel has.
+// Hold closes the share, and returns when the kernel confirms that. The share stays
+// closed until Release or Restart.
 func (e *Engine) Hold(ctx context.Context) error {
 	limit := time.Now().Add(closedWithin)
 	tick := time.NewTicker(10 * time.Millisecond)
@@ -48,7 +49,8 @@ func (e *Engine) release(now time.Duration) {
 	e.core.SetLink(now, len(e.noLink) == 0)
 }
 
-// restart begins a new life with another shape, of which nothing is open.
+// restart replaces the core with one of another shape and incarnation. No bucket is
+// open.
 func (e *Engine) restart(now time.Duration, shape uint64) {
 	own := e.core.Snapshot(now)
 	e.earlierBeats += own.N

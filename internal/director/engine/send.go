@@ -10,7 +10,7 @@ import (
 // maxPeers bounds the nodes that heartbeats are sent to.
 const maxPeers = 64
 
-// learn notes where a node takes datagrams.
+// learn records a node's UDP address.
 func (e *Engine) learn(id membership.NodeID, at netip.AddrPort) {
 	if w, room := e.peer(id); room {
 		w.addr = at
@@ -18,7 +18,7 @@ func (e *Engine) learn(id membership.NodeID, at netip.AddrPort) {
 	}
 }
 
-// learnFrames notes the MAC that a node's frames come from.
+// learnFrames records a node's MAC.
 func (e *Engine) learnFrames(id membership.NodeID, mac []byte) {
 	if w, room := e.peer(id); room {
 		w.frames = e.now()
@@ -27,9 +27,8 @@ func (e *Engine) learnFrames(id membership.NodeID, mac []byte) {
 	}
 }
 
-// peer returns what is known of a node, and whether there is room for it. Where
-// there are too many, those that are not heard make room: hosts that are replaced
-// take new names.
+// peer returns a node's addresses, and whether the table has room for them. A full table
+// evicts the nodes that are not heard, because replaced hosts have new names.
 func (e *Engine) peer(id membership.NodeID) (w peerAddr, room bool) {
 	w, known := e.peers[id]
 	if !known && len(e.peers) >= maxPeers {
@@ -42,6 +41,7 @@ func (e *Engine) peer(id membership.NodeID) (w peerAddr, room bool) {
 	return w, known || len(e.peers) < maxPeers
 }
 
+// send sends m to one node, or to all nodes on all paths if to is 0.
 func (e *Engine) send(to membership.NodeID, m membership.Message) {
 	e.out = m.Append(e.out[:0])
 	if to != 0 {
@@ -61,10 +61,9 @@ func (e *Engine) send(to membership.NodeID, m membership.Message) {
 	}
 }
 
-// sendOne sends what concerns one node alone: to its address, and in a frame to
-// its own MAC. To the shared MAC and to the group it goes only while no frames
-// come from that node: there it is opened by everybody, and each node answers
-// each other one at every heartbeat.
+// sendOne sends a message to one node: to its address, and in a frame to its MAC. It
+// uses the shared MAC and the group only while no frames arrive from that node. Every
+// node would have to decrypt every ack there.
 func (e *Engine) sendOne(to membership.NodeID, plain []byte) {
 	w := e.peers[to]
 	at := e.to[:0]
@@ -84,7 +83,7 @@ func (e *Engine) sendOne(to membership.NodeID, plain []byte) {
 	}
 }
 
-// framed reports whether frames come from a node.
+// framed reports whether a frame of the node has arrived within a lease.
 func (e *Engine) framed(w peerAddr) bool { return w.frames != 0 && e.now()-w.frames < e.config.Lease }
 
 func dedupe(all []netip.AddrPort) []netip.AddrPort {

@@ -200,12 +200,12 @@ func (e *Engine) follow() {
 	}
 	happened := e.core.Events()
 	for i := range happened {
-		told := journal.FromCore(&happened[i], e.whyLess())
+		event := journal.FromCore(&happened[i], e.whyLess())
 		level := slog.LevelInfo
 		if happened[i].Trouble() {
 			level = slog.LevelWarn
 		}
-		e.log.Log(context.Background(), level, told.Text, "kind", told.Kind)
-		e.events.Add(told)
+		e.log.Log(context.Background(), level, event.Text, "kind", event.Kind)
+		e.events.Add(event)
 	}
 }

@@ -24,7 +24,7 @@ import (
 // not heal a partition by itself.
 const rejoinEvery = time.Second
 
-// A Listener learns what gossip finds. *engine.Engine is one.
+// A Listener receives gossip's findings. *engine.Engine is one.
 type Listener interface {
 	// Discovered reports the address of a member's heartbeat socket.
 	Discovered(ctx context.Context, name string, at netip.AddrPort)
@@ -32,7 +32,7 @@ type Listener interface {
 	NameConflict(at netip.AddrPort)
 }
 
-// Node finds the members of the cluster. It is a task.
+// A Node is this member of the gossip. It is a task.
 type Node struct {
 	name     string // of this node
 	log      *slog.Logger
@@ -47,13 +47,14 @@ type Node struct {
 	mu         sync.Mutex
 	own        meta
 	changed    bool // own, since it was last announced
-	announcing bool // a call of spread is handing own to memberlist
+	announcing bool // a call of announce is handing own to memberlist
 	events     []memberlist.NodeEvent
 	peers      map[string]Peer
 	ever       map[string]netip.AddrPort // members seen and not said farewell by
 	joining    map[string]bool           // addresses
 }
 
+// Open binds the gossip port. version is announced to the other members.
 func Open(log *slog.Logger, s *settings.Share, l Listener, version string) (*Node, error) {
 	g := &Node{
 		name: s.Node, log: log, bind: s.Bind, listener: l, up: make(chan struct{}), wake: make(chan struct{}, 1),
@@ -100,8 +101,8 @@ func (g *Node) Ready() <-chan struct{} { return g.up }
 
 func (g *Node) String() string { return "gossip" }
 
-// Run keeps joining who is missing until ctx ends, and tells the engine where
-// members are.
+// Run contacts missing members until ctx ends, and passes members' addresses to the
+// listener.
 func (g *Node) Run(ctx context.Context) error {
 	tick := time.NewTicker(rejoinEvery)
 	defer tick.Stop()
@@ -194,8 +195,8 @@ func (g *Node) handle(ctx context.Context, ev memberlist.NodeEvent) {
 	g.listener.Discovered(ctx, n.Name, at)
 }
 
-// gone notes that a member is not there any more. One that did not say farewell
-// is looked for. (memberlist tells its listeners of the ones as of the others.)
+// gone removes a member. Unless it announced that it left, Run keeps contacting it.
+// memberlist reports a leave and a failure alike.
 func (g *Node) gone(name string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -210,8 +211,8 @@ func (g *Node) gone(name string) {
 // maxEver bounds the former members that are looked for.
 const maxEver = 4 * membership.MaxNodes
 
-// here notes what a member tells, and where it gossips. Those that are there
-// take the places of those that are gone.
+// here records a member's metadata and gossip address. A full table evicts former
+// members.
 func (g *Node) here(name string, at netip.AddrPort, p Peer) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -225,14 +226,14 @@ func (g *Node) here(name string, at netip.AddrPort, p Peer) {
 	}
 }
 
-// Members returns the others as gossip tells them, by name.
+// Members returns the other members, by name.
 func (g *Node) Members() map[string]Peer {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return maps.Clone(g.peers)
 }
 
-// SetState spreads this node's state.
+// SetState announces this node's state.
 func (g *Node) SetState(state string) { g.announce(func(m *meta) { m.State = state }) }
 
 // NotifyConflict hears of two machines with one name. If it is this node's, the
@@ -243,6 +244,7 @@ func (g *Node) NotifyConflict(existing, other *memberlist.Node) {
 	}
 }
 
+// SetWeight announces this node's weight.
 func (g *Node) SetWeight(weight int) { g.announce(func(m *meta) { m.Weight = weight }) }
 
 // SetFlooded announces how much flooded traffic this node has received.
@@ -256,10 +258,10 @@ func (g *Node) Limited() (connections, datagrams uint64) {
 	return g.net.guests.Refused(), g.net.unread()
 }
 
-// Want spreads the shape that this node's services ask for.
+// Want announces the shape that this node's services require.
 func (g *Node) Want(shape string) { g.announce(func(m *meta) { m.Wants = shape }) }
 
-// WantOther returns the directors that do not say that they want this shape.
+// WantOther returns the directors that have not announced this shape.
 func (g *Node) WantOther(shape string) (names []string) {
 	for _, p := range g.Members() {
 		if p.Role == "director" && p.Wants != shape {
@@ -330,7 +332,7 @@ func (g *Node) GetBroadcasts(int, int) [][]byte { return nil }
 // LocalState is empty.
 func (g *Node) LocalState(bool) []byte { return nil }
 
-// MergeRemoteState ignores what is not ours.
+// MergeRemoteState does nothing.
 func (g *Node) MergeRemoteState([]byte, bool) {}
 
 // NotifyJoin, NotifyLeave and NotifyUpdate implement memberlist.EventDelegate.

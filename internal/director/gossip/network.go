@@ -23,7 +23,7 @@ const (
 	gossipStrangers = 64        // connections; memberlist ends each after TCPTimeout
 	gossipFrom      = 8         // connections from one address
 	gossipAccepts   = 1000      // connections accepted in a second
-	gossipState     = 256 << 10 // bytes read from one connection; 64 members tell 40 KiB
+	gossipState     = 256 << 10 // bytes read from one connection; 64 members need 40 KiB
 	gossipDatagrams = 100       // datagrams of strangers in a second
 	gossipMember    = 1000      // from the address of a member, which others can write too; it sends some 100
 	gossipBuffer    = 1 << 20   // bytes asked of the kernel for datagrams
@@ -62,7 +62,7 @@ func openGossipNet(bind netip.AddrPort, known func(netip.Addr) bool) (*gossipNet
 	if n.udp, err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(bind)); err != nil {
 		return nil, errors.Join(err, n.tcp.Close())
 	}
-	// The kernel grants what it allows; less does too.
+	// A smaller buffer works too.
 	_ = n.udp.SetReadBuffer(gossipBuffer)
 	n.ended, n.end = context.WithCancel(context.Background())
 	n.tasks.Go(n.accept)
@@ -125,8 +125,7 @@ func (n *gossipNet) allows(from netip.Addr) bool {
 // unread returns how many datagrams were dropped beyond the limits.
 func (n *gossipNet) unread() uint64 { return n.datagrams.Delayed() + n.members.Refused() }
 
-// A gossipConn gives its place back when it is closed, and ends when its other
-// end sends more than any member has to tell.
+// A gossipConn is a connection with a limit on the bytes read. Close frees its slot.
 type gossipConn struct {
 	net.Conn
 	left  int
@@ -163,7 +162,7 @@ func (n *gossipNet) WriteTo(b []byte, to string) (time.Time, error) {
 	return time.Now(), err
 }
 
-// PacketCh has the datagrams that came.
+// PacketCh delivers received datagrams.
 func (n *gossipNet) PacketCh() <-chan *memberlist.Packet { return n.packets }
 
 // DialTimeout connects to a member.
@@ -171,7 +170,7 @@ func (n *gossipNet) DialTimeout(to string, within time.Duration) (net.Conn, erro
 	return net.DialTimeout("tcp", to, within)
 }
 
-// StreamCh has the connections that came.
+// StreamCh delivers accepted connections.
 func (n *gossipNet) StreamCh() <-chan net.Conn { return n.streams }
 
 // Shutdown closes the port.

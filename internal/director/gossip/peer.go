@@ -2,7 +2,7 @@ package gossip
 
 import "net/netip"
 
-// A Peer is a member as gossip tells it.
+// A Peer is another member, with its metadata.
 type Peer struct {
 	Name    string
 	Addr    netip.AddrPort // of its heartbeats
@@ -13,10 +13,10 @@ type Peer struct {
 	Wants   string
 	MAC     string // where it takes frames, in mode forward
 	Flooded Flooded
-	Probes  string // what it finds of the others: see package probe
+	Probes  string // its probe results: see package probe
 }
 
-// meta is what a node tells of itself by gossip.
+// meta is a node's metadata on the wire.
 type meta struct {
 	Role    string `json:"role"`
 	Weight  int    `json:"weight"`

@@ -14,7 +14,7 @@ import (
 	"saru/membership"
 )
 
-// Capacity is how many events are kept: the oldest goes first.
+// Capacity is the number of events that a Log keeps.
 const Capacity = 1000
 
 // An Event is something that happened, as 'saru events --json' prints it.
@@ -31,10 +31,10 @@ type Event struct {
 	Why     string    `json:"why,omitempty"`
 	Buckets string    `json:"buckets,omitempty"` // as in "0-84,86"
 	Count   int       `json:"count,omitempty"`   // of Buckets
-	Text    string    `json:"text"`              // all of it for people
+	Text    string    `json:"text"`              // the whole event as a sentence
 }
 
-// Kinds of events that the daemon tells of, besides those of membership.
+// The daemon's own kinds of events. Package membership defines more.
 const (
 	Start    = "start"
 	Filter   = "filter"
@@ -52,14 +52,15 @@ func (e *Event) Print(w io.Writer) error {
 	return err
 }
 
-// Log keeps the last of what happened. It is safe for concurrent use.
+// A Log keeps the latest events. Its zero value is ready, and safe for concurrent use.
 type Log struct {
 	mu   sync.Mutex
 	ring [Capacity]Event
 	n    uint64        // added ever
-	more chan struct{} // closed by the next one, if somebody waits
+	more chan struct{} // closed by the next event; nil without a reader
 }
 
+// Add numbers an event and appends it. A zero Time becomes the present.
 func (r *Log) Add(e Event) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -80,8 +81,8 @@ func (r *Log) Note(kind, format string, args ...any) {
 	r.Add(Event{Kind: kind, Text: fmt.Sprintf(format, args...)})
 }
 
-// After returns those after number seq that are still kept, the last few of
-// them if there are more than limit, and a channel that the next one closes.
+// After returns the latest events after number seq, at most limit of them. The next
+// event closes the channel.
 func (r *Log) After(seq uint64, limit int) ([]Event, <-chan struct{}) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -96,8 +97,8 @@ func (r *Log) After(seq uint64, limit int) ([]Event, <-chan struct{}) {
 	return out, r.more
 }
 
-// FromCore is a membership event as we tell it. The protocol knows that this
-// node is degraded, and unfit why.
+// FromCore converts a membership event. unfit is the reason why this node is degraded,
+// which the protocol does not know.
 func FromCore(e *membership.Event, unfit string) Event {
 	if e.Kind == membership.StateChanged && e.Why == DegradedItself {
 		e.Why = cmp.Or(unfit, e.Why)
@@ -114,7 +115,7 @@ func FromCore(e *membership.Event, unfit string) Event {
 	return out
 }
 
-// DegradedItself is what the protocol says of a node that said so itself.
+// DegradedItself is the protocol's reason for a node that declared itself degraded.
 const DegradedItself = "degraded"
 
 // Serve answers GET /events: one JSON object a line, those after ?after=; with

@@ -12,16 +12,16 @@ import (
 	"saru/partition/lan"
 )
 
-// Directors that are not the master ask for the virtual addresses, as clients
-// do. What the master does not answer has not reached it: a switch that snoops
-// MLD and hears of no members passes no solicitations on.
+// Directors other than the master resolve the virtual addresses, as clients do. No reply
+// means that the request did not reach the master. For example, a switch that snoops MLD
+// without a querier drops solicitations.
 const (
 	askEvery    = 5 * time.Second
 	askWithin   = 600 * time.Millisecond
 	unansweredN = 2 // questions in a row that make trouble
 )
 
-// An arpCheck asks for one address after the other.
+// An arpCheck counts the missing replies for each virtual address.
 type arpCheck struct {
 	addrs  []netip.Addr
 	next   int
@@ -38,8 +38,7 @@ func newARPCheck(vips []netip.Prefix) *arpCheck {
 	return q
 }
 
-// turn returns whom to ask for now: an address of each family, the next ones at
-// the next turn.
+// turn returns the next address of each family, round robin.
 func (q *arpCheck) turn() (ask []netip.Addr) {
 	for i := range q.addrs {
 		a := q.addrs[(q.next+i)%len(q.addrs)]
@@ -51,7 +50,7 @@ func (q *arpCheck) turn() (ask []netip.Addr) {
 	return ask
 }
 
-// answered notes whether one was.
+// answered records the result of one request.
 func (q *arpCheck) answered(a netip.Addr, was bool) {
 	if was {
 		delete(q.missed, a)
@@ -60,7 +59,7 @@ func (q *arpCheck) answered(a netip.Addr, was bool) {
 	}
 }
 
-// fault is what is wrong, or "".
+// fault describes the first unanswered address, or returns "".
 func (q *arpCheck) fault(master string) string {
 	for _, a := range q.addrs {
 		switch {
@@ -76,7 +75,7 @@ func (q *arpCheck) fault(master string) string {
 	return ""
 }
 
-// WatchARP asks until ctx ends.
+// WatchARP resolves the virtual addresses on device until ctx ends.
 func (w *Watcher) WatchARP(ctx context.Context, device string, vips []netip.Prefix) error {
 	q := newARPCheck(vips)
 	if len(q.addrs) == 0 {

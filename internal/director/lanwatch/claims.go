@@ -13,16 +13,16 @@ import (
 const (
 	// maxClaimants bounds the strangers that are remembered.
 	maxClaimants = 16
-	// claimLasts is for how long one that claimed an address is named.
+	// claimLasts is how long a host stays listed after its last claim.
 	claimLasts = 10 * time.Minute
 )
 
-// Claims remembers them. It is safe for concurrent use.
+// Claims lists the hosts that claim a virtual address. It is safe for concurrent use.
 type Claims struct {
 	mu      sync.Mutex
 	all     []view.Stranger
 	claims  uint64
-	unnamed uint64 // claims of those for whom there was no room
+	unnamed uint64 // claims that found the list full
 }
 
 // add notes a claim, and reports whether it is news.
@@ -45,7 +45,7 @@ func (s *Claims) add(addr netip.Addr, mac net.HardwareAddr, now time.Time) bool 
 	return true
 }
 
-// Recent returns those of late, and how many claims there were ever.
+// Recent returns the recent claimants, and the number of claims since the start.
 func (s *Claims) Recent(now time.Time) ([]view.Stranger, uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

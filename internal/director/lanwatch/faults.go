@@ -13,15 +13,14 @@ const (
 	NoFlooding   = "flooding"
 )
 
-// A Faults is what is wrong with the LAN, as found by watching it. It is safe
-// for concurrent use.
+// Faults holds the LAN's current faults. It is safe for concurrent use.
 type Faults struct {
 	mu   sync.Mutex
-	says map[string]string // by what found it
+	says map[string]string // by detector
 }
 
-// Set notes what one watcher has found, or "" for nothing, and reports whether
-// there is trouble now and was none before.
+// Set records a detector's fault, or clears it with "". It reports whether the fault is
+// new.
 func (l *Faults) Set(watcher, says string) (news bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

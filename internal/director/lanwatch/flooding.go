@@ -7,14 +7,14 @@ import (
 	"saru/internal/task"
 )
 
-// unfloodedFor is for how long no frame may come to the shared MAC until people are told.
+// unfloodedFor is how long flooded frames may be missing before it counts as a fault.
 const unfloodedFor = 5 * time.Second
 
 const unflooded = "other directors' UDP heartbeats arrive, but their frames to the shared MAC do not: " +
 	"the switch does not flood them or clients' packets. Enable unknown unicast flooding, or use share.mode = \"forward\""
 
-// WatchFlooding tells of a switch that floods to no director. One that hears no frames
-// while another does gives its share away; where none does, nobody would say anything.
+// WatchFlooding detects a switch that floods to no director, until ctx ends. The
+// protocol notices missing frames only if another director receives them.
 func (w *Watcher) WatchFlooding(ctx context.Context) error {
 	since := time.Now()
 	for task.Pause(ctx, time.Second) {

@@ -10,29 +10,29 @@ import (
 	"saru/partition/nft"
 )
 
-// A switch that polices floods (storm control) polices what all directors live
-// on, and at the peak first. None of them can see it alone: each counts the
-// bytes to the shared MAC in the same windows of time and tells the others.
+// Storm control drops flooded traffic, which is all the clients' traffic. One director
+// cannot detect that alone. So all count the bytes to the shared MAC in the same time
+// windows, and compare them by gossip.
 const (
 	floodWindow = 10 * time.Second
 
-	// floodFair is what part of another's bytes a director gets at least:
-	// receivers that merge segments count the headers of one of them.
+	// floodFair is the least normal ratio of two directors' counts. A receiver that
+	// merges segments counts fewer headers.
 	floodFair = 0.95
 
-	// floodLeast is how many bytes of a window are worth a comparison, and
-	// floodShort in how many windows in a row somebody must get fewer.
+	// floodLeast is the least number of bytes worth comparing. floodShort is how many
+	// windows in a row must fall short.
 	floodLeast = 256 << 10
 	floodShort = 3
 )
 
-// A stormCheck compares.
+// A stormCheck compares byte counts over several windows.
 type stormCheck struct {
 	short int // windows in a row
 	says  string
 }
 
-// judge compares a window with that of the others, and returns what is wrong.
+// judge compares this director's count with the others', and returns the fault or "".
 func (j *stormCheck) judge(own gossip.Flooded, peers map[string]gossip.Peer) string {
 	most, by := own.Bytes, ""
 	for name, p := range peers {
@@ -50,8 +50,8 @@ func (j *stormCheck) judge(own gossip.Flooded, peers map[string]gossip.Peer) str
 	return j.says
 }
 
-// WatchStormControl counts, tells and compares until ctx ends. Windows are those of the
-// clock on the wall, so that all directors have the same ones.
+// WatchStormControl counts, announces and compares until ctx ends. Windows follow the
+// wall clock, so all directors use the same ones.
 func (w *Watcher) WatchStormControl(ctx context.Context, stats func() (nft.Stats, error)) error {
 	var judge stormCheck
 	was, known := uint64(0), false
@@ -73,7 +73,7 @@ func (w *Watcher) WatchStormControl(ctx context.Context, stats func() (nft.Stats
 			continue
 		}
 		w.Gossip.SetFlooded(own)
-		// By then the others have told theirs.
+		// Wait for the others' counts.
 		if !task.Pause(ctx, floodWindow/2) {
 			return nil
 		}

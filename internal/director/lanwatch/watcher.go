@@ -32,7 +32,7 @@ type Watcher struct {
 	Claims Claims
 }
 
-// report notes what a watcher of the LAN has found, and tells people once.
+// report records a detector's result, and logs a new fault.
 func (w *Watcher) report(watcher, says string) {
 	if w.Faults.Set(watcher, says) {
 		w.Log.Warn("detected a LAN fault", "fault", says)
@@ -40,8 +40,8 @@ func (w *Watcher) report(watcher, says string) {
 	}
 }
 
-// Claimed tells the protocol that somebody else claims a virtual address, and
-// people once.
+// Claimed reports to the protocol that another host claims a virtual address, and logs
+// it once.
 func (w *Watcher) Claimed(addr netip.Addr, mac net.HardwareAddr) {
 	w.Protocol.AddressConflict()
 	if !w.Claims.add(addr, mac, time.Now()) {

@@ -27,9 +27,9 @@ type Listener interface {
 	SetReach(ctx context.Context, nodes int) // so many nodes answer
 }
 
-// A Pinger asks the ping nodes, so that a director whose only peer has gone
-// deaf knows that its own sending works, and one that reaches fewer of them
-// than others gives its share to these. It is a task.
+// A Pinger pings the ping nodes. A director whose only peer is deaf learns from a reply
+// that its own sending works. A director that reaches fewer nodes than its peers gives
+// them its share. It is a task.
 type Pinger struct {
 	log      *slog.Logger
 	nodes    []netip.Addr
@@ -42,9 +42,9 @@ type Pinger struct {
 	asked    [2]question // the last two
 }
 
-// A question is what one round asks. Answers are not authentic, and that one
-// came decides whom a director waits for: so only who saw the question, on its
-// way to the node, can answer it.
+// A question identifies one round of echo requests. Replies are not authenticated, yet
+// they influence the quorum. The random token limits forgery to hosts that saw the
+// request.
 type question struct {
 	seq   uint16
 	token [8]byte
@@ -69,16 +69,17 @@ func (p *Pinger) answers(m []byte, id int) bool {
 	})
 }
 
+// Open returns a Pinger for the nodes of s, which may be none.
 func Open(log *slog.Logger, s *settings.Share, l Listener) (*Pinger, error) {
 	p := &Pinger{log: log, every: s.Lease / 3, listener: l, next: make(chan []netip.Addr, 1), up: make(chan struct{})}
 	return p, p.take(s.Ping)
 }
 
-// pingID tells our questions from those of other programs.
+// pingID distinguishes our requests from other programs'.
 func pingID() int { return os.Getpid() & 0xffff }
 
-// onlyReplies lets a socket receive nothing but echo replies to questions with an
-// id. What the filter sees begins with the IPv4 header.
+// onlyReplies filters a socket for echo replies with an id. The filter's input begins
+// with the IPv4 header.
 func onlyReplies(c *icmp.PacketConn, id int) error {
 	program, err := bpf.Assemble([]bpf.Instruction{
 		bpf.LoadMemShift{Off: 0},
@@ -95,7 +96,7 @@ func onlyReplies(c *icmp.PacketConn, id int) error {
 	return c.IPv4PacketConn().SetBPF(program)
 }
 
-// take has other nodes asked from now on.
+// take sets the nodes, and opens the socket if needed.
 func (p *Pinger) take(nodes []netip.Addr) (err error) {
 	if len(nodes) > 0 && p.conn == nil {
 		if p.conn, err = icmp.ListenPacket("ip4:icmp", "0.0.0.0"); err != nil {
@@ -110,7 +111,7 @@ func (p *Pinger) take(nodes []netip.Addr) (err error) {
 	return nil
 }
 
-// Change has other nodes asked soon. The last change counts.
+// Change replaces the nodes at the next round. The last call wins.
 func (p *Pinger) Change(nodes []netip.Addr) {
 	select {
 	case <-p.next:
@@ -163,8 +164,8 @@ func (p *Pinger) Run(ctx context.Context) error {
 	return nil
 }
 
-// retake takes other nodes. Those that were just named count as reached for
-// some rounds, lest a change of the list move a share.
+// retake replaces the nodes. They count as reached for some rounds, so that the change
+// moves no share.
 func (p *Pinger) retake(ctx context.Context, nodes []netip.Addr) {
 	if err := p.take(nodes); err != nil {
 		p.log.Error("cannot change the ping nodes", "err", err)
@@ -219,6 +220,7 @@ func (p *Pinger) listen(ctx context.Context, buf []byte, id int) error {
 	return nil
 }
 
+// Close closes the socket. Call it after Run has returned.
 func (p *Pinger) Close() error {
 	if p.conn == nil {
 		return nil

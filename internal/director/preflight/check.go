@@ -16,8 +16,9 @@ import (
 	"saru/partition/nft"
 )
 
-// Check prints what s asks for, and what the kernel and the LAN can do. It fails if saru
-// would refuse to start, would have to wait, or would get all clients by a stray address.
+// Check prints the configuration, and the abilities of the kernel and the LAN. It fails
+// if saru would refuse to start, would have to wait, or would get all clients by a stray
+// address.
 func Check(w io.Writer, s *settings.Share) error {
 	fmt.Fprintf(w, "configuration  good: node %s of cluster %s, gossip %v, heartbeats UDP port %d\n", s.Node, s.Cluster, s.Bind, s.Bind.Port()+1)
 	if s.File.Blank() {
@@ -87,12 +88,12 @@ func printKeyLife(w io.Writer, s *settings.Share) {
 	}
 }
 
-// answersWithin is how long 'saru check' waits for who has the virtual
-// addresses.
+// answersWithin is how long 'saru check' waits for ARP replies and neighbour
+// advertisements.
 const answersWithin = 900 * time.Millisecond
 
-// printAnswers says who on the LAN answers for the virtual addresses: nobody,
-// or the directors that serve already, of which it reports whether there are any.
+// printAnswers prints which hosts answer for the virtual addresses. It reports whether a
+// director already serves with the shared MAC.
 func printAnswers(w io.Writer, s *settings.Share) (served bool) {
 	var ask []netip.Addr
 	for _, v := range s.VIPs {
@@ -128,7 +129,7 @@ func printAnswers(w io.Writer, s *settings.Share) (served bool) {
 	return served
 }
 
-// printObstacles names what in other people's rules drops the share's packets.
+// printObstacles lists firewall rules that drop the share's packets.
 func printObstacles(w io.Writer, s *settings.Share) {
 	all, err := nft.Obstacles(settings.OwnTables, s.Inside != nil)
 	switch {

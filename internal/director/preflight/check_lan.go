@@ -19,9 +19,8 @@ import (
 	"saru/membership"
 )
 
-// What 'saru check' finds out about the LAN before the start: whether frames to
-// the shared MAC come to this port at all. Directors that serve send such frames
-// with each heartbeat, and another 'saru check' does while it runs.
+// 'saru check' tests whether frames to the shared MAC reach this port. Running directors
+// send such frames with each heartbeat. Another 'saru check' sends them too.
 
 const (
 	checkPurpose = "check"
@@ -33,8 +32,7 @@ const (
 	leastFrame = 60
 )
 
-// greeting is what a check on node says: its name, with spaces that make the frame long
-// enough.
+// greeting returns the payload of a check's frame: the node's name, padded with spaces.
 func greeting(node string) []byte {
 	return fmt.Appendf(nil, "%-*s", leastFrame-transport.HeaderSize-seal.Overhead, node)
 }
@@ -44,7 +42,7 @@ func greeter(greeting []byte) string {
 	return fmt.Sprintf("%.*q", membership.MaxName, bytes.TrimRight(greeting, " "))
 }
 
-// A heard is who was heard on the LAN.
+// A heard lists the senders of received frames.
 type heard struct {
 	serving  map[string]bool // directors
 	checking map[string]bool // by another check
@@ -103,8 +101,8 @@ func listenLAN(s *settings.Share) (h heard, err error) {
 	return h, nil
 }
 
-// printFlooding says whether frames to the shared MAC come here. served says
-// that somebody answers for the addresses already.
+// printFlooding prints whether frames to the shared MAC arrive. served is the result of
+// printAnswers.
 func printFlooding(w io.Writer, s *settings.Share, served bool) {
 	h, err := listenLAN(s)
 	if err != nil {

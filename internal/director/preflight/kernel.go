@@ -36,8 +36,8 @@ func Possible(s *settings.Share) error {
 	return nil
 }
 
-// probeFilter says whether this kernel can do what a backend needs, as bad
-// input if it cannot. Any other error says nothing of the kernel.
+// probeFilter returns a config.Bad if the kernel or the process's privileges cannot
+// support a backend. After any other error that is unknown.
 func probeFilter(backend string) error {
 	probe, needs := nft.Probe, "CONFIG_NF_TABLES, its inet and netdev families and CONFIG_NFT_HASH, or share.backend = \"nfqueue\""
 	if backend == settings.BackendQueues {
@@ -93,7 +93,7 @@ func notSloppy(sysctls string) error {
 	return nil
 }
 
-// forwards refuses a kernel that would not forward what real servers send.
+// forwards requires IP forwarding under LVS-NAT.
 func forwards(s *settings.Share) error {
 	if s.Inside == nil {
 		return nil

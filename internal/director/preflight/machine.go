@@ -35,7 +35,7 @@ func placements(s *settings.Share) (all []placement) {
 	return all
 }
 
-// Inspect adds to s.missing everything else that keeps the share from starting now. It
+// Inspect adds to s.Missing everything else that keeps the share from starting now. It
 // returns an error only if waiting cannot help. It changes nothing in the kernel.
 func Inspect(s *settings.Share) error {
 	if len(s.VIPs) == 0 {
@@ -136,5 +136,5 @@ func strays(vips []netip.Prefix) (all []stray, err error) {
 	return all, nil
 }
 
-// StrayEffect says what a virtual address on the interface does.
+// StrayEffect describes the harm of a virtual address on the LAN interface.
 const StrayEffect = "this director answers for it with its own MAC, and gets all clients"

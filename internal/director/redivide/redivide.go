@@ -47,12 +47,12 @@ type Follower struct {
 	log      *slog.Logger
 	read     func() ([]services.Virtual, error)
 	replan   func(partition.Plan) error
-	want     func(shape string)          // tells the others
+	want     func(shape string)          // announces it by gossip
 	differ   func(shape string) []string // the directors that want another
 	stuck    *settings.Share             // a change that closed the share and could not be made: it is made first
 	asked    asked                       // as last read
-	now      asked                       // what the share is divided by, with all real servers' ports that it provides for
-	covered  bool                        // now serves what is asked, too
+	now      asked                       // the current division, with all real servers' ports that it covers
+	covered  bool                        // now also covers asked
 	refused  refusal                     // by the kernel
 	mu       sync.Mutex
 	differs  []string // directors whose services ask for another shape
@@ -60,7 +60,7 @@ type Follower struct {
 	broken   error    // why the services could not be read, or the share not be divided
 }
 
-// A refusal is of what cannot be done now: to divide the share as asked.
+// A refusal records a failed change of the division.
 type refusal struct {
 	shape uint64
 	until time.Time // when to try again
@@ -68,7 +68,7 @@ type refusal struct {
 	err   error
 }
 
-// of returns what stands against a shape.
+// of returns the last error for a shape, until a retry is due.
 func (f *refusal) of(shape uint64) error {
 	if f.shape == shape && time.Now().Before(f.until) {
 		return f.err
@@ -76,15 +76,15 @@ func (f *refusal) of(shape uint64) error {
 	return nil
 }
 
-// An asked is what some services ask for.
+// An asked is a list of services with the division that it requires.
 type asked struct {
 	services []services.Virtual
 	settings *settings.Share
 	shape    uint64
 }
 
-// follow works out what the services ask for, unless they are as they were:
-// there may be thousands, and they are read each second.
+// follow derives the division from the services. It skips unchanged services: there may
+// be thousands, and they are read each second.
 func (r *Follower) follow(all []services.Virtual) {
 	is := r.current.Load()
 	if r.now.settings != is { // the share was divided as last asked
@@ -187,8 +187,8 @@ func (r *Follower) Run(ctx context.Context, p Protocol, peers *gossip.Node, repl
 	}
 }
 
-// look reads the services, tells what shape they ask for, and changes to it
-// when all others ask for it too.
+// look reads the services and announces the shape that they require. It changes to that
+// shape when all directors want it.
 func (r *Follower) look(ctx context.Context) error {
 	if r.protocol.Leaving() {
 		return nil // the share is being given away
@@ -208,8 +208,8 @@ func (r *Follower) look(ctx context.Context) error {
 	differs := r.differ(shape)
 	frozen := false
 	if wanted != r.now.shape {
-		// All directors would begin anew, and who is first would get the share
-		// of all others for as long as nothing may move.
+		// All directors would rejoin. The first would get every bucket, and keep it
+		// until the freeze ends.
 		if frozen, err = r.protocol.Frozen(ctx); err != nil {
 			return nil // only when ctx ended
 		}
@@ -224,8 +224,7 @@ func (r *Follower) look(ctx context.Context) error {
 
 func unread(err error) error { return fmt.Errorf("cannot read the virtual services: %w", err) }
 
-// note keeps for people what stands against another division, and logs what is
-// new of it.
+// note records the obstacles to a new division, and logs new ones.
 func (r *Follower) note(differs []string, frozen bool, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -241,7 +240,7 @@ func (r *Follower) note(differs []string, frozen bool, err error) {
 	r.differs, r.frozen, r.broken = differs, frozen, err
 }
 
-// Why says what keeps the shape from following the services, or "".
+// Why returns the obstacle to a new division, or "". It may be called on nil.
 func (r *Follower) Why() string {
 	if r == nil {
 		return ""
@@ -259,7 +258,7 @@ func (r *Follower) Why() string {
 	return ""
 }
 
-// change closes, replaces the table and begins anew.
+// change closes the share, replaces the table and rejoins.
 func (r *Follower) change(ctx context.Context, next *settings.Share) error {
 	start := time.Now()
 	r.log.Info("closing the share to change its division")

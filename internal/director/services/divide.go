@@ -28,8 +28,8 @@ const ftpPort = 21
 //     keep their own division.
 //   - SIP: by address too. Calls that come through several proxies are
 //     not kept together: no field of a packet says that they are one call.
-//   - A persistent firewall mark: who is marked the mangle table says, later
-//     than the share is judged. So all of the family's addresses.
+//   - A persistent firewall mark: the mangle table marks packets after saru's filter
+//     has seen them. So all addresses of the family, by the client's address.
 func divisions(s *settings.Share, all []ipvs.Service) []partition.Service {
 	d := deriver{settings: s, at: map[place]int{}}
 	for _, v := range all {
@@ -47,8 +47,8 @@ type deriver struct {
 	at       map[place]int // of out, where each place is
 }
 
-// A place is what a service is divided for: a protocol (0: all), an address or
-// a network, and a port (0: all).
+// A place is the scope of a division: a protocol (0: all), an address or a network, and
+// a port (0: all).
 type place struct {
 	proto uint8
 	vip   netip.Prefix
@@ -66,9 +66,8 @@ func (d *deriver) has(p place) bool {
 	return is
 }
 
-// gathered returns what is divided for all protocols and ports of an address,
-// because of SIP or of a persistent mark. Those are for the address itself, or
-// for one of the share's networks.
+// gathered returns the indexes of the divisions that cover all protocols and ports of an
+// address. SIP and persistent marks create them.
 func (d *deriver) gathered(a netip.Addr) (in []int) {
 	if i, is := d.at[place{vip: netip.PrefixFrom(a, a.BitLen())}]; is {
 		in = append(in, i)
@@ -82,7 +81,7 @@ func (d *deriver) gathered(a netip.Addr) (in []int) {
 	return in
 }
 
-// add adds what one service asks for.
+// add adds the divisions that one service requires.
 func (d *deriver) add(v ipvs.Service) {
 	persistent := v.Flags&ipvs.ServicePersistent != 0
 	switch {
@@ -106,6 +105,7 @@ func (d *deriver) add(v ipvs.Service) {
 	}
 }
 
+// IsFTP reports whether a service is on FTP's control port.
 func IsFTP(v ipvs.Service) bool {
 	return v.FWMark == 0 && v.Protocol == partition.TCP && v.Addr.Port() == ftpPort
 }
@@ -126,7 +126,7 @@ func (d *deriver) put(at partition.Service, v ipvs.Service, why string, args ...
 		at.Bits4, at.Bits6 = prefixBits(v)
 	}
 	if d.settings.Inside != nil {
-		at.Method = partition.ByHash // as what real servers open by themselves
+		at.Method = partition.ByHash // like real servers' outgoing connections
 	}
 	at.Why = fmt.Sprintf(why, args...)
 	i, known := d.at[place{at.Proto, at.VIP, at.Port}]
@@ -177,8 +177,8 @@ func (d *deriver) sorted() []partition.Service {
 	return d.out
 }
 
-// underMarks makes what a persistent mark may gather at least as coarse as the
-// mark's own division.
+// underMarks makes each division within a persistent mark's scope at least as coarse as
+// the mark's.
 func (d *deriver) underMarks() {
 	for i := range d.out {
 		o := &d.out[i]

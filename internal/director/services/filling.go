@@ -16,6 +16,7 @@ import (
 // A director whose IPVS is not filled would refuse its clients.
 type Filling uint8
 
+// The fillings, from best to worst.
 const (
 	Filled     Filling = iota // also of a share that needs no IPVS
 	NoServers                 // the director joins only if nobody else serves
@@ -119,7 +120,7 @@ func WatchFilling(ctx context.Context, log *slog.Logger, vips []netip.Prefix, re
 	for first := true; ; first = false {
 		was := r.is
 		if err := r.read(); err != nil {
-			log.Debug("cannot read IPVS", "err", err) // the reshaper warns
+			log.Debug("cannot read IPVS", "err", err) // package redivide warns
 		}
 		if is := r.is; is != was || first && r.count == 0 {
 			if is != Filled {

@@ -24,12 +24,11 @@ func Divide(s *settings.Share, all []Virtual) *settings.Share {
 	return &next
 }
 
-// alignNAT makes both directions of LVS-NAT agree. A reply shows the port that it
-// comes from, and not whose service it is: so services that translate to one
-// port are divided alike. The ports of a service itself count too, so that a
-// service whose last real server has gone does not change the shape. And what
-// is no service's at the address that real servers' own flows leave with is
-// divided by the remote address.
+// alignNAT makes both directions of LVS-NAT agree. A reply shows its source port, but
+// not its service. So services that translate to the same port get the same division. A
+// service's own port counts too, so that losing the last real server keeps the shape.
+// Other traffic to the address of real servers' outgoing connections is divided by the
+// remote address.
 func alignNAT(s *settings.Share, all []Virtual) {
 	base, err := partition.NewDivider(s.Plan())
 	if err != nil {
@@ -97,7 +96,7 @@ func alignNAT(s *settings.Share, all []Virtual) {
 	})
 }
 
-// stronger returns a division that keeps together what either of two does.
+// stronger returns a division that keeps flows together if a or b does.
 func stronger(a, b partition.Division) partition.Division {
 	switch {
 	case a.Sense == b.Sense:
@@ -116,7 +115,7 @@ func fewer(a, b int) int {
 	return a
 }
 
-// replyPorts returns what the service's replies come from.
+// replyPorts returns the source ports of the service's replies.
 func (v *Virtual) replyPorts(s *settings.Share) (ports []partition.ReplyPort) {
 	if v.FWMark == 0 && !slices.ContainsFunc(s.VIPs, func(n netip.Prefix) bool { return n.Contains(v.Addr.Addr()) }) {
 		return nil

@@ -46,8 +46,8 @@ func (r *Reader) Services() ([]Virtual, error) {
 	return r.all, r.err
 }
 
-// A Virtual is a service in IPVS, and the ports at its real servers that it
-// translates to.
+// A Virtual is a virtual service in IPVS. Under LVS-NAT it includes its real servers'
+// ports.
 type Virtual struct {
 	ipvs.Service
 	Ports []uint16

@@ -7,7 +7,7 @@ import (
 	"saru/internal/config"
 )
 
-// modeAndBackend reads by what means packets are got and judged.
+// modeAndBackend validates share.mode and share.backend.
 func (f *File) modeAndBackend(s *Share) error {
 	if s.Backend = f.Share.Backend; s.Backend != BackendRules && s.Backend != BackendQueues {
 		return config.Bad("share.backend = %q: no such value; use %q or %q", s.Backend, BackendRules, BackendQueues)

@@ -35,7 +35,7 @@ func Changes(was, is *File) (all []Change) {
 	return all
 }
 
-// show returns a value as people write it: a section that is not there is none.
+// show formats a value for the log. An absent section is "none".
 func show(v reflect.Value) any {
 	if v.Kind() != reflect.Pointer {
 		return v.Interface()
@@ -46,8 +46,8 @@ func show(v reflect.Value) any {
 	return fmt.Sprintf("%+v", v.Elem().Interface())
 }
 
-// Unserved returns the shares of another configuration that this one has not. Of
-// several shares the first tells of them.
+// Unserved returns the shares that next adds. Only the first share returns them, so they
+// are logged once.
 func (s *Share) Unserved(next *Share) (ids []int) {
 	for _, id := range next.IDs {
 		if s.rank == 0 && id != s.ID && !slices.Contains(s.IDs, id) {

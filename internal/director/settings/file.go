@@ -89,13 +89,13 @@ type ControlSection struct {
 	Debug   bool   `toml:"debug"`
 }
 
-// The values of share.backend: what judges packets.
+// The values of share.backend, which selects the packet filter.
 const (
 	BackendRules  = "nftables"
 	BackendQueues = "nfqueue"
 )
 
-// The values of share.mode: how directors get what is theirs.
+// The values of share.mode, which selects how packets reach their director.
 const (
 	ModeFlood   = "flood"
 	ModeForward = "forward"
@@ -104,8 +104,8 @@ const (
 // The values of share.probe.
 const (
 	ProbeAct  = "act"  // try the others, and give the share away when clients get nothing here
-	ProbeShow = "show" // only say what is found
-	ProbeOff  = "off"  // try nobody, and only say what others find
+	ProbeShow = "show" // probe, but only report the results
+	ProbeOff  = "off"  // send no probes; report the others' results
 )
 
 // DefaultFile returns a configuration of defaults: a cluster of one.
@@ -139,7 +139,7 @@ func readFile(path string) (File, error) {
 	}
 	var kind struct{ Share any }
 	if err != nil || toml.Unmarshal(config.Text(text), &kind) != nil {
-		return f, config.Load(path, &f) // which says what is wrong
+		return f, config.Load(path, &f) // for its error message
 	}
 	if _, many := kind.Share.([]any); !many {
 		return f, config.Load(path, &f)
@@ -158,7 +158,7 @@ func readFile(path string) (File, error) {
 	return File{Cluster: m.Cluster, Share: m.Share[0], Timing: m.Timing, Control: m.Control, more: m.Share[1:]}, nil
 }
 
-// fill gives what is not set its default.
+// fill sets unset keys to their defaults.
 func (s *ShareSection) fill(d *ShareSection) {
 	s.ID, s.Buckets, s.Fragments = cmp.Or(s.ID, d.ID), cmp.Or(s.Buckets, d.Buckets), cmp.Or(s.Fragments, d.Fragments)
 	s.Sense, s.Method, s.Mode = cmp.Or(s.Sense, d.Sense), cmp.Or(s.Method, d.Method), cmp.Or(s.Mode, d.Mode)

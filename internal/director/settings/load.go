@@ -46,8 +46,7 @@ func (f *File) Settings() (*Share, error) {
 	return s, err
 }
 
-// others validates the shares but the first, and what they must not have in
-// common.
+// others validates the shares after the first, and checks all shares for conflicts.
 func (f *File) others(first *Share) (all []*Share, err error) {
 	if len(f.more) >= MaxShares {
 		return nil, config.Bad("%d shares: use at most %d", len(f.more)+1, MaxShares)

@@ -15,7 +15,7 @@ import (
 )
 
 // A correct configuration can name things that the machine does not have yet. Validation
-// collects them in Settings.missing and goes on, so that a mistake further down in the file
+// collects them in Share.Missing and goes on, so that a mistake further down in the file
 // is still reported at once.
 
 // Postpone records err as missing if it is of config.Late. It returns any other error.

@@ -46,7 +46,7 @@ func (s *Share) Outward() netip.Addr {
 func (s *Share) Shape() uint64 {
 	quorum := "lan"
 	if len(s.Voters) > 0 {
-		quorum = "majority" // of whom is agreed on apart, so that one voter at a time can change
+		quorum = "majority" // without the voters, so that one at a time can change
 	}
 	plan := ""
 	if d, err := partition.NewDivider(s.Plan()); err == nil { // else there is no share, or it was refused
@@ -64,9 +64,10 @@ func (s *Share) Shape() uint64 {
 	return binary.BigEndian.Uint64(h.Sum(nil))
 }
 
+// ShapeText formats a shape for gossip and for syncd.
 func ShapeText(shape uint64) string { return fmt.Sprintf("%016x", shape) }
 
-// OwnTables is what the names of our tables in nftables start with.
+// OwnTables is the prefix of saru's table names in nftables.
 const OwnTables = "saru"
 
 // TableName is the share's table in nftables.
@@ -77,7 +78,7 @@ func (s *Share) TableName() string {
 	return fmt.Sprintf("%s-%d", OwnTables, s.ID)
 }
 
-// FilterConfig is what filters are made of.
+// FilterConfig returns the configuration of the share's filter.
 func (s *Share) FilterConfig() nft.Config {
 	return nft.Config{
 		Name: s.TableName(), Interface: s.Interface, MAC: s.MAC, Lease: s.KernelLease(), ShareID: s.ID, Backstop: s.IPVS,

@@ -10,7 +10,8 @@ import (
 	"saru/partition"
 )
 
-// Share is a configuration that was found good.
+// A Share is the validated configuration of one share. The first share lists the rest in
+// Others.
 type Share struct {
 	File    File // as it was read
 	Cluster string
@@ -35,10 +36,10 @@ type Share struct {
 	Forward   bool                // mode forward: the MAC is the interface's own
 	Fragments int                 // let in at most, a second
 	Probe     string              // ProbeAct, ProbeShow or ProbeOff
-	Ports     []uint16            // TCP ports that the directors serve themselves, to be tried
+	Ports     []uint16            // TCP ports to probe, served by the directors themselves
 	Services  []partition.Service // divided in a way of their own, as IPVS asks
 	Inside    *Inside             // LVS-NAT only
-	Replies   []partition.Reply   // and what it answers from, as IPVS says
+	Replies   []partition.Reply   // LVS-NAT: the source ports of replies, from IPVS
 	Seed      uint32
 
 	Lease   time.Duration
@@ -48,7 +49,7 @@ type Share struct {
 	Syncd   string
 	Debug   bool // log more
 
-	Missing []error // what the machine still lacks for this share, each of config.Late
+	Missing []error // reasons why the share must wait, each a config.Late
 
 	Whole  *File    // with all shares
 	Others []*Share // of the other shares
@@ -77,8 +78,8 @@ func (s *Share) Pick(id int) *Share {
 	return nil
 }
 
-// OtherWith returns the share but the first that has the address of an end of a
-// flow, or nil.
+// OtherWith returns the share of s.Others that has an address, or nil. end may include a
+// port.
 func (s *Share) OtherWith(end string) *Share {
 	a, err := netip.ParseAddr(end)
 	if at, aerr := netip.ParseAddrPort(end); aerr == nil {
@@ -95,6 +96,7 @@ func (s *Share) OtherWith(end string) *Share {
 	return nil
 }
 
+// Role returns "director" or "witness".
 func (s *Share) Role() string {
 	if s.Witness {
 		return "witness"

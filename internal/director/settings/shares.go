@@ -8,11 +8,10 @@ import (
 	"saru/internal/config"
 )
 
-// Several shares of one cluster are served by one process and have nothing else
-// in common: each has its own members' heartbeats and gossip, at ports of its
-// own, its own master, table, lease and control socket. So a fault of one's
-// division never opens another's bucket. The first, that of the lowest id, has
-// the ports and the socket that the configuration names, and speaks for all.
+// Several shares have only their process in common. Each has its own heartbeats, gossip,
+// ports, master, table, lease and control socket. So a fault in one never opens
+// another's bucket. The share with the lowest id uses the configured ports and socket,
+// and answers for all.
 
 const (
 	// MaxShares is how many shares a cluster can have.
@@ -49,7 +48,7 @@ func (s *Share) shift() error {
 	return nil
 }
 
-// apart refuses two shares that are not.
+// apart refuses two shares with the same id or MAC, or with overlapping addresses.
 func apart(a, b *Share) error {
 	if a.ID == b.ID {
 		return config.Bad("share.id = %d names two shares; give each its own", a.ID)
@@ -68,8 +67,8 @@ func apart(a, b *Share) error {
 	return insidesApart(a, b)
 }
 
-// insidesApart refuses real servers of two shares that are not apart: a reply
-// must show by its source, and by the gateway that it is sent to, whose it is.
+// insidesApart refuses overlapping insides. A reply's source and gateway must identify
+// its share.
 func insidesApart(a, b *Share) error {
 	for _, pair := range [][2]*Share{{a, b}, {b, a}} {
 		in, other := pair[0].Inside, pair[1]

@@ -51,8 +51,8 @@ func (f *File) timing(s *Share) error {
 // Interval is the time between two ticks: six in a lease.
 func (s *Share) Interval() time.Duration { return s.Lease / 6 }
 
-// KernelLease is the lease that this kernel holds: shorter than what the others
-// wait for by as much as its timers may be later than they think.
+// KernelLease is the lease that this kernel enforces. It is shorter than Lease if the
+// kernel's timers are coarser than the peers assume.
 func (s *Share) KernelLease() time.Duration { return s.kernelLease(kernelHZ()) }
 
 func (s *Share) kernelLease(hz int) time.Duration {

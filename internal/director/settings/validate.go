@@ -83,7 +83,7 @@ func (f *File) cluster(s *Share) (err error) {
 	return nil
 }
 
-// quorum reads the policy, who votes, and this node's own role.
+// quorum validates the policy, the voters and this node's role.
 func (f *File) quorum(s *Share) error {
 	switch f.Cluster.Role {
 	case "director":

@@ -94,7 +94,7 @@ func VIPText(v netip.Prefix) string {
 	return v.String()
 }
 
-// VIPTexts names all of them.
+// VIPTexts applies VIPText to each address.
 func VIPTexts(vips []netip.Prefix) []string {
 	texts := make([]string, 0, len(vips))
 	for _, v := range vips {
@@ -103,4 +103,5 @@ func VIPTexts(vips []netip.Prefix) []string {
 	return texts
 }
 
+// VIPList formats addresses as one comma-separated list.
 func VIPList(vips []netip.Prefix) string { return strings.Join(VIPTexts(vips), ", ") }

@@ -6,7 +6,7 @@ import (
 	"net"
 )
 
-// Warnings returns what is allowed in a share's settings, but risky.
+// Warnings describes settings that are valid but risky.
 func (s *Share) Warnings() (all []string) {
 	if says := s.fragile(); says != "" && s.rank == 0 {
 		all = append(all, says)
@@ -26,7 +26,7 @@ func (s *Share) Warnings() (all []string) {
 	return all
 }
 
-// fragile warns of voters who have no majority any more when one of them fails, or returns "".
+// fragile returns a warning if one voter's failure would end the majority, or "".
 func (s *Share) fragile() string {
 	if n := len(s.Voters); n == 0 || n > 2 {
 		return ""

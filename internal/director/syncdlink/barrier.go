@@ -19,32 +19,33 @@ const (
 	barriersWaiting = 64
 	// barriersAtOnce bounds the questions that syncd has at a time.
 	barriersAtOnce = 8
-	// refusedFor is for how long a syncd that says it cannot reach a barrier is
-	// asked again: the other's may have just started, or has no syncd at all.
+	// refusedFor is how long a refused barrier is retried. The peer's syncd may have
+	// just started, or may not exist.
 	refusedFor   = 2 * time.Second
 	refusedAgain = 200 * time.Millisecond
 )
 
-// A Barrier is what the protocol wants to know before a bucket moves: that
-// the connections are where the packets will come.
+// A Barrier is a request to wait until the taker of a bucket has the giver's
+// connections.
 type Barrier struct {
 	Token uint64
 	Peer  string // its name
 	Back  bool   // of membership.Action.Back
 }
 
-// Barriers asks the own syncd, and tells when a barrier is reached. Without a
-// syncd there is nothing to wait for. It also has syncd tell of handshakes, for
-// which nobody waits. It is a task.
+// Barriers passes barriers to the local syncd, and reports when they are reached.
+// Without a syncd they are reached at once. It is a task.
 type Barriers struct {
 	log      *slog.Logger
 	reached  func(ctx context.Context, token uint64)
 	client   *control.Client
 	requests chan Barrier
-	half     chan struct{} // handshakes are to be told
+	half     chan struct{} // a call of Handshakes is pending
 	up       chan struct{}
 }
 
+// NewBarriers returns Barriers for syncd's control socket. It calls reached with the
+// token of each barrier that has passed.
 func NewBarriers(log *slog.Logger, socket string, reached func(ctx context.Context, token uint64)) *Barriers {
 	return &Barriers{
 		log: log, reached: reached, client: control.NewClient(socket), requests: make(chan Barrier, barriersWaiting),
@@ -57,7 +58,7 @@ func (b *Barriers) Ready() <-chan struct{} { return b.up }
 
 func (b *Barriers) String() string { return "barriers" }
 
-// Request asks for one. It never waits.
+// Request queues a barrier. It never blocks.
 func (b *Barriers) Request(r Barrier) {
 	select {
 	case b.requests <- r:
@@ -65,8 +66,8 @@ func (b *Barriers) Request(r Barrier) {
 	}
 }
 
-// Handshakes has the other directors told of the handshakes that are under way, of
-// which some are in buckets that this one gives away. It never waits.
+// Handshakes asks syncd to announce half-open connections, because buckets are about to
+// move. It never blocks.
 func (b *Barriers) Handshakes() {
 	select {
 	case b.half <- struct{}{}:
@@ -74,9 +75,9 @@ func (b *Barriers) Handshakes() {
 	}
 }
 
-// sendHandshakes asks the own syncd for that, one question after another.
+// sendHandshakes sends the requests of Handshakes, one at a time.
 func (b *Barriers) sendHandshakes(ctx context.Context) {
-	why := "" // not all were told, the last time
+	why := "" // the last error logged
 	for {
 		select {
 		case <-ctx.Done():

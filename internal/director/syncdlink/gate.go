@@ -32,8 +32,8 @@ type State struct {
 	Degraded string // syncd's fault, or ""
 }
 
-// A Gate asks the own syncd whether this node holds the cluster's connections,
-// and tells the engine. It is a task.
+// A Gate polls the local syncd, and reports whether this node has the cluster's
+// connections. It is a task.
 type Gate struct {
 	log    *slog.Logger
 	events *journal.Log
@@ -46,6 +46,8 @@ type Gate struct {
 	gone  bool      // Run's own, too
 }
 
+// NewGate returns a Gate that calls report after each poll. If no syncd answers, the
+// director may serve after delay.
 func NewGate(log *slog.Logger, j *journal.Log, socket string, delay time.Duration, report func(context.Context, State)) *Gate {
 	return &Gate{log: log, events: j, report: report, client: control.NewClient(socket), delay: delay, up: make(chan struct{})}
 }
@@ -59,17 +61,17 @@ func (g *Gate) String() string { return "state gate" }
 func (g *Gate) Run(ctx context.Context) error {
 	close(g.up)
 	for start := time.Now(); ; {
-		full, cold, told, degraded, err := g.judge(ctx, time.Since(start))
-		if limit.Exhausted(err) { // what syncd answered last still holds
+		full, cold, text, degraded, err := g.judge(ctx, time.Since(start))
+		if limit.Exhausted(err) { // syncd's last answer still holds
 			if !task.Pause(ctx, askSyncdEvery) {
 				return nil
 			}
 			continue
 		}
 		if g.lost(time.Now(), err) {
-			told = view.SyncdGone
+			text = view.SyncdGone
 		}
-		g.report(ctx, State{full, cold, told, degraded})
+		g.report(ctx, State{full, cold, text, degraded})
 		wait := askSyncdEvery
 		if full {
 			wait = askSyncedEvery
@@ -80,8 +82,8 @@ func (g *Gate) Run(ctx context.Context) error {
 	}
 }
 
-// lost reports whether a syncd that answered before, and so is wanted here, is gone, given what
-// came of the last question, and logs when that changes.
+// lost reports whether a syncd that answered before has stopped answering, and logs
+// changes. err is the result of the last request.
 func (g *Gate) lost(now time.Time, err error) bool {
 	if err == nil {
 		g.heard = now
@@ -99,10 +101,9 @@ func (g *Gate) lost(now time.Time, err error) bool {
 	return gone
 }
 
-// judge returns whether this node may have a share (full), whether it may if
-// nobody else serves (cold), what it found, what is wrong with syncd, and why
-// syncd did not answer.
-func (g *Gate) judge(ctx context.Context, up time.Duration) (full, cold bool, told, degraded string, err error) {
+// judge asks syncd, and returns the fields of a State. They are valid even with an
+// error.
+func (g *Gate) judge(ctx context.Context, up time.Duration) (full, cold bool, text, degraded string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	var st struct {

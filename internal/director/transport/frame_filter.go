@@ -16,13 +16,13 @@ import (
 // include/uapi/linux/if_packet.h.
 const packetHost = 0
 
-// maxSiblings bounds the senders that the kernel ignores: what the largest cluster
-// has for the other shares, and some that restarted since.
+// maxSiblings bounds the senders that the kernel ignores. It covers the other shares of
+// the largest cluster, and some restarts.
 const maxSiblings = membership.MaxNodes * settings.MaxShares
 
-// onlyTo lets a packet socket receive nothing but frames to one address, and to
-// the interface's own: a socket of an interface gets those to the other shares'
-// MACs, too. Of these it receives none that siblings sealed.
+// onlyTo filters a packet socket for frames to mac or to the interface's own MAC. The
+// socket would otherwise get other shares' frames too. It also drops frames sealed by
+// siblings.
 func onlyTo(fd, ifindex int, mac net.HardwareAddr, siblings []seal.Boot) error {
 	program := append(packet.OfLAN(ifindex),
 		bpf.LoadExtension{Num: bpf.ExtType},

@@ -13,16 +13,18 @@ import (
 	"saru/internal/limit"
 )
 
-// A KeptGroup is the path of multicast, as a desired.Thing: the membership is one of the
-// interface that has the address of cluster.bind, and ends with that interface.
+// A KeptGroup is a path's multicast membership, as a desired.Thing. The membership ends
+// with the interface that has the address of cluster.bind.
 type KeptGroup struct {
 	*Path
 	bind  netip.Addr
 	index int // of the interface that is a member
 }
 
+// KeepGroup returns the membership of a path from OpenGroup. bind is the address of its
+// interface.
 func KeepGroup(p *Path, bind netip.Addr) *KeptGroup {
-	index, _ := interfaceOf(bind) // 0: it joins anew
+	index, _ := interfaceOf(bind) // 0: Restore joins again
 	return &KeptGroup{p, bind, index}
 }
 

@@ -19,13 +19,13 @@ import (
 const (
 	// etherType of heartbeats: IEEE Std 802, local experimental 1.
 	etherType   = 0x88b5
-	HeaderSize  = 14
-	MaxDatagram = 2048
-	Purpose     = "heartbeat"
-	DrainLimit  = 1024 // datagrams per path and turn: a flood must not stop the ticks
+	HeaderSize  = 14          // of an Ethernet frame
+	MaxDatagram = 2048        // size of a buffer for Receive
+	Purpose     = "heartbeat" // selects the key: see package seal
+	DrainLimit  = 1024        // datagrams per path and turn: a flood must not stop the ticks
 )
 
-// A Path is one way that heartbeats take. Its methods never block.
+// A Path is one socket for heartbeats. Its methods never block.
 type Path struct {
 	Name   string
 	FD     int
@@ -37,7 +37,7 @@ type Path struct {
 	buf    []byte
 	one    unix.SockaddrLinklayer // of a frame to one MAC, as link is
 
-	siblings []seal.Boot // whose frames do not come (see ignore)
+	siblings []seal.Boot // whose frames do not come (see Ignore)
 
 	Sent, Unsent, Received, Refused uint64
 }
@@ -169,7 +169,7 @@ func (p *Path) Receive(buf []byte) ([]byte, netip.AddrPort) {
 		case err == unix.EAGAIN:
 			return nil, netip.AddrPort{}
 		case err != 0:
-			continue // an ICMP error, or the link went down: told once
+			continue // an ICMP error, or the link went down: reported once
 		case p.Header == nil:
 			return buf[:n], from
 		case n <= HeaderSize:
@@ -197,6 +197,7 @@ func recvFrom(fd int, buf []byte) (n int, from netip.AddrPort, errno unix.Errno)
 	return int(r), from, 0
 }
 
+// Close closes the socket. It may be called on nil.
 func (p *Path) Close() error {
 	if p == nil {
 		return nil
@@ -215,12 +216,13 @@ func (p *Path) join(at netip.Addr) error {
 		unix.SetsockoptIPMreq(p.FD, unix.IPPROTO_IP, unix.IP_ADD_MEMBERSHIP, &unix.IPMreq{Multiaddr: p.to.Addr, Interface: at.As4()}))
 }
 
-// ErrRecreated ends a share's daemon, for live to start another one.
+// ErrRecreated means that the sockets on an interface are useless. The share must
+// restart.
 var ErrRecreated = errors.New("the interface was recreated, or has a new MAC")
 
-// Ignore has the kernel drop the frames of a sender of another share. All shares
-// get what is sent to this director's own MAC, and in mode forward to all; only who
-// opened a frame knows whose it is.
+// Ignore makes the kernel drop the frames of a sender that belongs to another share.
+// Every share receives frames to this director's own MAC, and broadcasts in mode
+// forward. Only the decrypted frame shows its share.
 func (p *Path) Ignore(sibling seal.Boot) {
 	if slices.Contains(p.siblings, sibling) {
 		return // it was under way, or the kernel has no room for more

@@ -8,8 +8,8 @@ import (
 	"saru/partition"
 )
 
-// Buckets is what 'saru buckets' prints: who has each bucket of the share, and
-// what came for it here since the start.
+// Buckets is the output of 'saru buckets': each bucket's owner, and its packets here
+// since the start.
 type Buckets struct {
 	Node    string         `json:"node"`
 	Buckets []BucketStatus `json:"buckets"`
@@ -25,7 +25,7 @@ type BucketStatus struct {
 	Count  BucketPackets `json:"packets"`
 }
 
-// BucketPackets is what came for a bucket.
+// BucketPackets counts a bucket's packets.
 type BucketPackets struct {
 	OpenAdmitted uint64 `json:"open_admitted"`
 	OpenRefused  uint64 `json:"open_refused"`
@@ -33,7 +33,7 @@ type BucketPackets struct {
 	RestRefused  uint64 `json:"rest_refused"`
 }
 
-// Print writes the buckets for people: those that packets came for.
+// Print writes a table of the buckets that have received packets.
 func (b *Buckets) Print(w io.Writer) error {
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(tw, "BUCKET\tOWNER\tHERE\tNEW ADMITTED\tNEW REFUSED\tOTHER ADMITTED\tOTHER REFUSED")

@@ -9,7 +9,7 @@ import (
 	"saru/internal/probe"
 )
 
-// Reached is what can be said where no service can be tried.
+// Reached is the best view where only a closed port can be probed.
 const Reached = "reached"
 
 // Dead reports whether clients get nothing through the director, whoever is at fault.
@@ -52,8 +52,7 @@ func (st *Status) failedProbes() (lines []string) {
 	return lines
 }
 
-// answered says whether clients are answered through all that serve, as far as others
-// have tried.
+// answered summarises the probes' results for the first line of the status.
 func (st *Status) answered() string {
 	var fail []string
 	each := st.open() > 0
@@ -74,14 +73,14 @@ func (st *Status) answered() string {
 	return ""
 }
 
-// lasts says for how long that has been so.
+// lasts returns the age of the current view.
 func (s *ClientsStatus) lasts() string {
 	return strings.TrimSuffix(ago(max(0, time.Since(s.Since))), " ago")
 }
 
 func (s *ClientsStatus) text() string {
 	if len(s.By) == 0 {
-		return "-" // nobody has tried
+		return "-" // not probed
 	}
 	return s.View + " for " + s.lasts()
 }

@@ -8,19 +8,19 @@ import (
 	"saru/partition"
 )
 
-// An Explanation is what 'saru explain' prints: who takes a flow, and why. All
-// but Here is the same on every director that has the same assignment.
+// An Explanation is the output of 'saru explain': which director accepts a flow, and
+// why. Only Here differs between directors with the same assignment.
 type Explanation struct {
 	partition.Explanation
-	Owner   string          `json:"owner"`   // whom the assignment gives the bucket, or ""
+	Owner   string          `json:"owner"`   // by the assignment, or ""
 	Epoch   uint64          `json:"epoch"`   // of the assignment, as in Status
-	Open    []string        `json:"open_by"` // who takes what opens a flow
-	Rest    []string        `json:"rest_by"` // who serves established flows
+	Open    []string        `json:"open_by"` // directors that accept new flows
+	Rest    []string        `json:"rest_by"` // directors that accept established flows
 	Tcpdump string          `json:"tcpdump"` // the command that shows the flow on a director
 	Here    HereExplanation `json:"here"`
 }
 
-// HereExplanation is what the director that was asked does with the flow.
+// HereExplanation describes how the local director treats the flow.
 type HereExplanation struct {
 	Node  string `json:"node"`
 	Open  bool   `json:"open"`  // it takes packets that open the flow
@@ -36,7 +36,7 @@ func ExplainQuery(proto, client, vip string) string {
 	return "/explain?" + url.Values{"proto": {proto}, "client": {client}, "vip": {vip}}.Encode()
 }
 
-// Print writes the explanation for people.
+// Print writes the explanation as text.
 func (e *Explanation) Print(w io.Writer) error {
 	here := "drops it"
 	switch {

@@ -17,7 +17,7 @@ const (
 	Healthy  Level = iota // all clients are served, and nothing needs attention
 	Degraded              // all clients are served
 	Unserved              // some clients or all are not served, or the daemon does not answer
-	Unknown               // for plugins only: whoever asks may not
+	Unknown               // for plugins only: permission denied
 )
 
 func (l Level) String() string {
@@ -85,7 +85,7 @@ func (st *Status) Health() Health {
 	return h
 }
 
-// answeredByNone reports whether all who serve have been tried, and none answered.
+// answeredByNone reports whether probes fail through every serving director.
 func (st *Status) answeredByNone() bool {
 	fails := []string{probe.Unserved.String(), probe.Refuses.String(), probe.Silent.String()}
 	return st.open() > 0 && !slices.ContainsFunc(st.Members, func(m MemberStatus) bool {
@@ -93,7 +93,7 @@ func (st *Status) answeredByNone() bool {
 	})
 }
 
-// Line returns the health for people.
+// Line returns the health as one line.
 func (h *Health) Line() string { return h.Level.String() + ": " + h.Why }
 
 // Plugin returns the health as Icinga and Nagios read it, with performance data if there is any

@@ -8,6 +8,7 @@ import (
 	"saru/internal/metrics"
 )
 
+// Scrape writes the status as metrics.
 func (st *Status) Scrape(s *metrics.Sink) {
 	for _, state := range []string{"joining", "ready", "degraded", "draining", "fenced", "left"} {
 		s.Flag("state", "1 for the state that this director is in.", st.State == state, "state", state)

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// Print draws the status for people: first whether all is well, then what is
-// not and why, then who has what, and what changed last.
+// Print writes the status as text: a summary, the faults, the members, and the latest
+// events.
 func (st *Status) Print(w io.Writer) error {
 	fmt.Fprintf(w, "cluster %s, seen by %s: %s%s\n", st.Cluster, st.Node, st.verdict(), st.answered())
 	for _, t := range append(st.troubles(), st.losses()...) {
@@ -59,8 +59,8 @@ func (st *Status) verdict() string {
 	return fmt.Sprintf("the share is moving; %d of %d directors serve", serving, directors)
 }
 
-// troubles says what needs attention here now, and what to do about it. What is
-// wrong with a member stands beside it.
+// troubles lists this director's current faults, with their cures. A member's faults are
+// in its row of the table.
 func (st *Status) troubles() (all []string) {
 	add := func(when bool, format string, args ...any) {
 		if when {
@@ -96,8 +96,8 @@ func (st *Status) troubles() (all []string) {
 	return all
 }
 
-// losses says what packets were lost, or took another way, since the start. It is no reason
-// for an alarm for ever after: metrics tell when it grows.
+// losses lists packets that were dropped or misdirected since the start. They do not
+// affect the health, because the counts never fall.
 func (st *Status) losses() (all []string) {
 	if len(st.Share.Addresses) == 0 {
 		return nil
@@ -172,7 +172,7 @@ func (q *QuorumStatus) text() string {
 	return fmt.Sprintf("%s, %d heard", q.Policy, q.Have)
 }
 
-// printOthers draws the shares but the first.
+// printOthers prints the shares after the first.
 func (st *Status) printOthers(w io.Writer) {
 	for _, o := range st.Shares[min(1, len(st.Shares)):] {
 		open := 0

@@ -26,10 +26,10 @@ type Status struct {
 	Syncd          string          `json:"syncd"`
 	Paths          []PathStatus    `json:"paths"`
 	Engine         EngineStatus    `json:"engine"`
-	Strangers      []Stranger      `json:"strangers"`  // who else claims a virtual address
+	Strangers      []Stranger      `json:"strangers"`  // other hosts that claim a virtual address
 	Foreigners     []Foreigner     `json:"foreigners"` // whose heartbeats come and are not acted on
 	StrangerClaims uint64          `json:"stranger_claims"`
-	LAN            []string        `json:"lan"`     // what is wrong with it, as far as this director can see
+	LAN            []string        `json:"lan"`     // the LAN's faults, as seen from here
 	Changes        []journal.Event `json:"changes"` // the last few of 'saru events'
 	Version        string          `json:"version"`
 	ReloadRefused  string          `json:"reload_refused,omitempty"` // why, if the last one was
@@ -38,7 +38,7 @@ type Status struct {
 	Overlap *OverlapStatus `json:"overlap,omitempty"`
 
 	Limited map[string]uint64 `json:"limited"` // how often strangers met each limit
-	Probes  map[string]uint64 `json:"probes"`  // sent to other directors as a client would, by what came of them
+	Probes  map[string]uint64 `json:"probes"`  // probes sent, by outcome
 
 	Protocol membership.Stats `json:"protocol"`
 }
@@ -46,7 +46,7 @@ type Status struct {
 // StateWaiting is the state of a share that cannot start yet.
 const StateWaiting = "waiting"
 
-// SyncdGone is what status has of a syncd that answered before.
+// SyncdGone is Status.Syncd after syncd has stopped answering.
 const SyncdGone = "no syncd answers any more: connections are not mirrored"
 
 // QuorumStatus says how many voters are heard, this one included.
@@ -82,7 +82,7 @@ type ShareStatus struct {
 	Sense     string   `json:"sense"`
 
 	Services    []ServiceStatus `json:"services"`               // divided in a way of their own
-	ServicesWhy string          `json:"services_why,omitempty"` // what keeps the share from following IPVS
+	ServicesWhy string          `json:"services_why,omitempty"` // why the division does not follow IPVS
 
 	Total       int     `json:"buckets_total"`
 	Buckets     int     `json:"buckets"`
@@ -99,7 +99,7 @@ type ServiceStatus struct {
 	Why     string `json:"why"`
 }
 
-// FilterStatus is what the kernel did, in packets.
+// FilterStatus holds the filter's packet counters.
 type FilterStatus struct {
 	Backend   string `json:"backend"`
 	Accepted  uint64 `json:"accepted_packets"`
@@ -142,7 +142,7 @@ type EngineStatus struct {
 	Drops         map[string]uint64 `json:"drops"`
 }
 
-// OneShare is what status says of one of several shares.
+// OneShare is the status of one of several shares.
 type OneShare struct {
 	State   string         `json:"state"`
 	Why     string         `json:"why,omitempty"`
@@ -154,6 +154,7 @@ type OneShare struct {
 	Overlap *OverlapStatus `json:"overlap,omitempty"`
 }
 
+// One returns the part of st that belongs to its own share.
 func (st *Status) One() OneShare {
 	return OneShare{st.State, st.Why, st.Master, st.Epoch, st.Share, st.Filter, st.Members, st.Overlap}
 }
@@ -185,8 +186,8 @@ func (st *Status) directors() (serving, all int) {
 	return serving, all
 }
 
-// A Stranger is somebody who says that a virtual address is its own, and is no
-// director of this cluster: an old keepalived, a wrong address on a server.
+// A Stranger is a host that claims a virtual address, such as an old keepalived or a
+// misconfigured server.
 type Stranger struct {
 	Addr string    `json:"addr"`
 	MAC  string    `json:"mac"`
@@ -195,7 +196,7 @@ type Stranger struct {
 	Director string `json:"director,omitempty"` // that has this MAC, if it is one of this cluster after all
 }
 
-// Text says what is wrong, and the cure.
+// Text describes the fault and its cure.
 func (s Stranger) Text() string {
 	if s.Director != "" {
 		return fmt.Sprintf("%s answers for %s with its own MAC %s: remove the address from its interface", s.Director, s.Addr, s.MAC)
@@ -203,7 +204,7 @@ func (s Stranger) Text() string {
 	return fmt.Sprintf("%s claims %s but is not a director of this cluster: remove the address from that host", s.MAC, s.Addr)
 }
 
-// A Foreigner is somebody whose heartbeats come here and are not acted on.
+// A Foreigner is a sender whose heartbeats are rejected.
 type Foreigner struct {
 	From string  `json:"from"` // an address, or a MAC where only frames come
 	Name string  `json:"name,omitempty"`
@@ -211,6 +212,7 @@ type Foreigner struct {
 	AgoS float64 `json:"ago_s"`
 }
 
+// Text names the sender, the fault and its cure.
 func (f *Foreigner) Text() string {
 	who := f.From
 	if f.Name != "" {
@@ -219,11 +221,12 @@ func (f *Foreigner) Text() string {
 	return who + " " + f.Why
 }
 
-// A Weight is what POST /weight takes.
+// A Weight is the body of POST /weight.
 type Weight struct {
 	Weight int `json:"weight"`
 }
 
+// Milliseconds converts d for a JSON field, to one decimal.
 func Milliseconds(d time.Duration) float64 { return float64(d.Round(100*time.Microsecond)) / 1e6 }
 
 // ClientsStatus says whether clients are answered through a director, as its peers' probes

@@ -6,6 +6,7 @@ import (
 	"time"
 )
 
+// Because returns a reason to append to a sentence, or "" if there is none.
 func Because(why string) string {
 	if why == "" {
 		return ""
@@ -26,7 +27,7 @@ func bars(part, whole int) string {
 	return strings.Repeat("#", full) + strings.Repeat(".", barWidth-full)
 }
 
-// ago tells a time since in one or two figures.
+// ago formats an age in one unit.
 func ago(d time.Duration) string {
 	switch {
 	case d < time.Second:
