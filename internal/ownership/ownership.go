@@ -96,7 +96,7 @@ func (f *Feed) Update(now time.Time, t *Told) error {
 	f.update.Lock()
 	defer f.update.Unlock()
 	last := f.shares // which only Update changes
-	told := make([]*share, 0, 1+len(t.Others))
+	reported := make([]*share, 0, 1+len(t.Others))
 	for i := range 1 + len(t.Others) {
 		one := t
 		if i > 0 {
@@ -106,13 +106,13 @@ func (f *Feed) Update(now time.Time, t *Told) error {
 		if err != nil {
 			return err
 		}
-		told = append(told, s)
+		reported = append(reported, s)
 	}
 	// Mostly only the buckets differ from the last time, four times a second.
-	same := slices.EqualFunc(told, last, func(a, b *share) bool { return a.divider == b.divider })
+	same := slices.EqualFunc(reported, last, func(a, b *share) bool { return a.divider == b.divider })
 	var byVIP prefix.Map[*share]
 	if !same {
-		for _, s := range slices.Backward(told) {
+		for _, s := range slices.Backward(reported) {
 			for _, v := range s.divider.VIPs {
 				byVIP.Set(v, s)
 			}
@@ -120,15 +120,15 @@ func (f *Feed) Update(now time.Time, t *Told) error {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for _, s := range told {
+	for _, s := range reported {
 		s.follow(f.before(now, s.shape), now)
 	}
 	if same {
-		for i, s := range told {
+		for i, s := range reported {
 			*last[i] = *s
 		}
 	} else {
-		f.shares, f.byVIP = told, byVIP
+		f.shares, f.byVIP = reported, byVIP
 	}
 	f.at = now
 	return nil

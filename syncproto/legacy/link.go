@@ -79,16 +79,16 @@ type Link struct {
 	up    chan struct{}
 
 	// The receiver's state, used for one datagram at a time.
-	dec         kernelsync.Decoder
-	second      int64 // of the clock, in which n records were heard
-	n           int
-	heard       uint64
-	syncd       uint64
-	flood       uint64
-	statsMu     sync.Mutex
-	stats       Stats // the counters of the lines above
-	told, sent  atomic.Uint64
-	untold, bad atomic.Uint64
+	dec           kernelsync.Decoder
+	second        int64 // of the clock, in which n records were heard
+	n             int
+	heard         uint64
+	syncd         uint64
+	flood         uint64
+	statsMu       sync.Mutex
+	stats         Stats // the counters of the lines above
+	records, sent atomic.Uint64
+	untold, bad   atomic.Uint64
 
 	mu     sync.Mutex
 	conns  []conntable.Connection
@@ -167,7 +167,7 @@ func (l *Link) Stats() Stats {
 	l.statsMu.Lock()
 	st := l.stats
 	l.statsMu.Unlock()
-	st.Told, st.Sent, st.Untold, st.Failed = l.told.Load(), l.sent.Load(), l.untold.Load(), l.bad.Load()
+	st.Told, st.Sent, st.Untold, st.Failed = l.records.Load(), l.sent.Load(), l.untold.Load(), l.bad.Load()
 	if l.bound != nil {
 		st.Down = l.bound.Trouble()
 	}
@@ -189,8 +189,8 @@ func (l *Link) Send(conns []conntable.Connection) (int, error) {
 	}
 	n := 0
 	for len(conns) > 0 {
-		took, told := l.encode(s, conns)
-		n += told
+		took, encoded := l.encode(s, conns)
+		n += encoded
 		conns = conns[took:]
 		if l.filled == len(l.msgs) || len(conns) == 0 {
 			if err := l.flush(s); err != nil {
@@ -198,13 +198,13 @@ func (l *Link) Send(conns []conntable.Connection) (int, error) {
 			}
 		}
 	}
-	l.told.Add(uint64(n))
+	l.records.Add(uint64(n))
 	return n, nil
 }
 
 // encode makes one message of the first of conns. It returns how many it
 // used up, and how many are in the message.
-func (l *Link) encode(s *sockets, conns []conntable.Connection) (took, told int) {
+func (l *Link) encode(s *sockets, conns []conntable.Connection) (took, encoded int) {
 	encode, mark := kernelsync.AppendMessage, mark1
 	if l.cfg.Version == 0 {
 		encode, mark = kernelsync.AppendMessage0, mark0
@@ -215,13 +215,13 @@ func (l *Link) encode(s *sockets, conns []conntable.Connection) (took, told int)
 	}
 	buf := &l.msgs[l.filled].Buffers[0]
 	var err error
-	if *buf, told, err = encode((*buf)[:0], l.cfg.SyncID, s.room, few); err != nil {
+	if *buf, encoded, err = encode((*buf)[:0], l.cfg.SyncID, s.room, few); err != nil {
 		l.untold.Add(1)
 		return 1, 0
 	}
 	l.msgs[l.filled].Addr = s.group
 	l.filled++
-	return told, told
+	return encoded, encoded
 }
 
 func (l *Link) flush(s *sockets) error {
