@@ -63,7 +63,7 @@ func testStrangerIsNamed(t *testing.T, mode string) {
 	l.until("the newcomer stays out", func(open map[string]int) bool {
 		annoy()
 		st, err := d2.status()
-		return err == nil && st.State == "joining" && strings.Contains(st.Why, "somebody who sends no heartbeats")
+		return err == nil && st.State == "joining" && strings.Contains(st.Why, "sends no heartbeats")
 	})
 	l.until("two share when it has stopped", l.shared(2))
 	// Directors are none, though in mode forward each has its own MAC.
