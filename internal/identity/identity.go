@@ -26,17 +26,44 @@ func Default(host string, addr netip.Addr) string {
 // Match returns those names of syncds that may belong to the director that saru calls
 // name. The two daemons of a director have different names if they use different
 // networks, or if only one of them has a default name.
-func Match(name string, names []string) []string {
-	for _, fits := range []func(string) bool{
-		func(n string) bool { return n == name },
-		func(n string) bool { return host(n) == host(name) },
-		func(n string) bool { return host(n) != n }, // any default name
-	} {
-		if found := slices.DeleteFunc(slices.Clone(names), func(n string) bool { return !fits(n) }); len(found) > 0 {
-			return found
+//
+// others are saru's names of the remaining directors. A syncd that fits one of them better
+// is never returned, even if the wanted syncd is missing.
+func Match(name string, names []string, others ...string) (found []string) {
+	best := anyDefault
+	for _, n := range names {
+		f := fitOf(name, n)
+		if f < best || slices.ContainsFunc(others, func(o string) bool { return fitOf(o, n) > f }) {
+			continue
 		}
+		if f > best {
+			best, found = f, nil
+		}
+		found = append(found, n)
 	}
-	return nil
+	return found
+}
+
+// A fit ranks the evidence that a saru and a syncd run on one director.
+type fit int
+
+const (
+	none       fit = iota
+	anyDefault     // the syncd has a default name, so its saru may have any name
+	sameHost
+	sameName
+)
+
+func fitOf(saru, syncd string) fit {
+	switch {
+	case saru == syncd:
+		return sameName
+	case host(saru) == host(syncd):
+		return sameHost
+	case host(syncd) != syncd:
+		return anyDefault
+	}
+	return none
 }
 
 // host returns the host name of a default name, and any other name unchanged.

@@ -27,3 +27,19 @@ func TestMatch(t *testing.T) {
 		}
 	}
 }
+
+// The wanted director's syncd may be unknown yet. A third director's must not stand in.
+func TestMatchSkipsOtherDirectors(t *testing.T) {
+	for _, c := range []struct{ name, third, among, want string }{
+		{"b@10.0.0.3", "c@10.0.0.4", "c@10.0.0.4", ""},
+		{"b@10.0.0.3", "c@10.0.0.4", "c@fd00::4", ""},
+		{"b", "c", "c@10.0.0.4", ""},
+		{"lb@10.0.0.3", "lb@10.0.0.4", "lb@10.0.0.4", ""},
+		{"lb@10.0.0.3", "lb@10.0.0.4", "lb@10.0.0.4 renamed@10.0.0.3", "renamed@10.0.0.3"},
+		{"lb@10.0.0.3", "lb@10.0.0.4", "lb@fd00::3 lb@fd00::4", "lb@fd00::3 lb@fd00::4"},
+	} {
+		if got := strings.Join(Match(c.name, strings.Fields(c.among), c.third), " "); got != c.want {
+			t.Errorf("%s beside %s among %s: %q, want %q", c.name, c.third, c.among, got, c.want)
+		}
+	}
+}

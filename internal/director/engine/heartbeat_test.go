@@ -4,12 +4,14 @@ import (
 	"context"
 	"log/slog"
 	"net/netip"
+	"slices"
 	"testing"
 	"time"
 
 	"saru/internal/director/directortest"
 	"saru/internal/director/settings"
 	"saru/internal/director/transport"
+	"saru/membership"
 )
 
 // A pair is two engines that hear each other over the loopback interface. The
@@ -116,4 +118,14 @@ func running(t *testing.T, e *Engine) {
 		}
 	}()
 	t.Cleanup(func() { close(stop); <-done })
+}
+
+func TestBarriersNameTheRemainingDirectors(t *testing.T) {
+	p := newPair(t)
+	p.serving(t)
+	for peer, want := range map[string][]string{"b": nil, "c": {"b"}} {
+		if got := p.engines[0].directorsBut(membership.ID(peer)); !slices.Equal(got, want) {
+			t.Errorf("beside %s: %q, want %q", peer, got, want)
+		}
+	}
 }

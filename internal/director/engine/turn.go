@@ -174,7 +174,18 @@ func (e *Engine) barrier(a membership.Action) {
 		e.later = append(e.later, func(now time.Duration) { e.core.BarrierDone(now, a.N) })
 		return
 	}
-	e.barriers.Request(syncdlink.Barrier{Token: a.N, Peer: e.core.Name(a.To), Back: a.Back})
+	e.barriers.Request(syncdlink.Barrier{Token: a.N, Peer: e.core.Name(a.To), Back: a.Back, Others: e.directorsBut(a.To)})
+}
+
+// directorsBut names the other running directors, except one. It omits former members,
+// because a director that was renamed may still have its old name in syncd.
+func (e *Engine) directorsBut(id membership.NodeID) (names []string) {
+	for _, m := range e.core.Snapshot(e.now()).Members[1:] {
+		if m.Node != id && m.Heard && m.Role == "director" && m.State != membership.Left.String() {
+			names = append(names, m.Name)
+		}
+	}
+	return names
 }
 
 func (e *Engine) apply(a membership.Action) {

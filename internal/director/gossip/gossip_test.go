@@ -154,7 +154,6 @@ func TestManyNames(t *testing.T) {
 	if _, known := g.ever["d2"]; !known || len(g.ever) > maxEver {
 		t.Errorf("d2 is known: %v, of %d", known, len(g.ever))
 	}
-
 }
 
 // Anybody can write a member's address on a datagram. What comes from there is

@@ -31,6 +31,9 @@ type Barrier struct {
 	Token uint64
 	Peer  string // its name
 	Back  bool   // of membership.Action.Back
+
+	// Others names the remaining directors, so that syncd does not mistake one for Peer.
+	Others []string
 }
 
 // Barriers passes barriers to the local syncd, and reports when they are reached.
@@ -122,7 +125,7 @@ func (b *Barriers) wait(ctx context.Context, r Barrier) {
 	defer cancel()
 	start := time.Now()
 	for {
-		err := b.client.Post(limited, "/barrier", map[string]any{"peer": r.Peer, "back": r.Back}, nil)
+		err := b.client.Post(limited, "/barrier", map[string]any{"peer": r.Peer, "back": r.Back, "others": r.Others}, nil)
 		switch {
 		case limited.Err() != nil:
 			return // the protocol has stopped waiting by itself, and counts it

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net/http"
 	"path/filepath"
+	"reflect"
 	"testing"
 	"time"
 
@@ -80,13 +81,14 @@ func TestBarriers(t *testing.T) {
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /barrier", func(w http.ResponseWriter, r *http.Request) {
 		var q struct {
-			Peer string
-			Back bool
+			Peer   string
+			Back   bool
+			Others []string
 		}
 		if err := json.NewDecoder(r.Body).Decode(&q); err != nil {
 			t.Error(err)
 		}
-		asked <- Barrier{Peer: q.Peer, Back: q.Back}
+		asked <- Barrier{Peer: q.Peer, Back: q.Back, Others: q.Others}
 		w.WriteHeader(answers[min(len(asked), len(answers))-1])
 	})
 	server, err := control.Listen("syncd", socket, mux)
@@ -96,7 +98,7 @@ func TestBarriers(t *testing.T) {
 	g.Go(func() error { return server.Run(ctx) })
 	<-server.Ready()
 	start := time.Now()
-	b.Request(Barrier{Token: 2, Peer: "d3", Back: true})
+	b.Request(Barrier{Token: 2, Peer: "d3", Back: true, Others: []string{"d2"}})
 	if got := <-reached; got != 2 {
 		t.Errorf("barrier %d is reached", got)
 	}
@@ -104,7 +106,7 @@ func TestBarriers(t *testing.T) {
 		t.Errorf("asked %d times in %v, want three", len(asked), time.Since(start))
 	}
 	for range len(asked) {
-		if q := <-asked; q != (Barrier{Peer: "d3", Back: true}) {
+		if q := <-asked; !reflect.DeepEqual(q, Barrier{Peer: "d3", Back: true, Others: []string{"d2"}}) {
 			t.Errorf("asked for %+v", q)
 		}
 	}
