@@ -1,0 +1,24 @@
+// Package observer reports every IPVS connection of a stock kernel, with BPF programs on
+// the functions of ip_vs (observer.bpf.c). It yields the same records as package usersync, and
+// needs no kernel module. It cannot create or delete entries: ipvs.Tap does that.
+//
+//	a packet ── *_state_transition ──► new, state, adopted, update ─┐
+//	a timer ─── ip_vs_conn_expire ───► update (expiry postponed) ───┼─► ring ─► Listener
+//	the end ─── ip_vs_conn_rcu_free ─► expired ─────────────────────┘
+//	the table, a slice at a time ─────────────────────────────────────► ring ─► Dump
+//
+// What must hold:
+//
+//   - No event is lost silently. A full ring, or a program that the kernel skipped, comes
+//     to Handler.Lost. The caller then reads the table with Dump.
+//   - An injection is never reported. The first packet after it is, provided that
+//     net.ipv4.vs.sync_threshold starts with 0.
+//   - An active connection is reported every 10 s, or four times per timeout if that is
+//     more often. Its other packets cost no event.
+//   - Only Open needs capabilities. Nothing stays in the kernel when the process ends.
+//   - Reading an event allocates nothing.
+//
+// Of two records with one key, the later Stamp holds. When a client uses its port again,
+// the end of the old entry arrives after the start of the new one. It has another Cookie
+// and an earlier Stamp.
+package observer

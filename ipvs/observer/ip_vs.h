@@ -1,0 +1,62 @@
+/* SPDX-License-Identifier: GPL-2.0-only */
+/*
+ * The parts of the kernel's types that observer.bpf.c reads (include/net/ip_vs.h).
+ * Only names matter here. The loader takes the offsets from the running
+ * kernel's BTF.
+ */
+#pragma once
+
+#include <linux/ip_vs.h>
+#include <linux/types.h>
+
+#define IP_VS_DIR_INPUT		0
+#define IP_VS_DIR_OUTPUT	1
+#define IP_VS_TCP_S_ESTABLISHED	1
+
+#define rcu_head callback_head /* as in include/linux/types.h */
+
+/* These two are copied whole. */
+union nf_inet_addr { __u32 all[4]; };
+struct ip_vs_seq { __u32 init_seq, delta, previous_delta; };
+
+#pragma clang attribute push(__attribute__((preserve_access_index)), apply_to = record)
+
+typedef struct { int counter; } atomic_t;
+struct rcu_head { struct rcu_head *next; };
+struct hlist_node { struct hlist_node *next, **pprev; };
+struct timer_list { struct hlist_node entry; unsigned long expires; };
+struct net { __u64 net_cookie; };
+struct netns_ipvs { struct net *net; };
+struct ip_vs_pe { char *name; };
+
+struct ip_vs_conn {
+	struct hlist_node	c_list;
+	struct netns_ipvs	*ipvs;
+
+	__u16			protocol, af, daf;
+	union nf_inet_addr	caddr, vaddr, daddr;
+	__be16			cport, vport, dport;
+	struct ip_vs_dest	*dest;
+
+	__u32			flags, fwmark;
+	__u16			state;
+	atomic_t		in_pkts;
+	struct timer_list	timer;
+	unsigned long		timeout;
+
+	struct ip_vs_conn	*control;
+	atomic_t		n_control;
+
+	struct ip_vs_seq	in_seq, out_seq;
+	struct ip_vs_pe		*pe;
+	char			*pe_data;
+	__u8			pe_data_len;
+
+	struct rcu_head		rcu_head;
+};
+
+#pragma clang attribute pop
+
+/* The connection that contains the member at ptr. */
+#define conn_of(ptr, member) \
+	((struct ip_vs_conn *)((void *)(ptr) - bpf_core_field_offset(struct ip_vs_conn, member)))

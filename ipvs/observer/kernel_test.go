@@ -1,0 +1,108 @@
+package observer
+
+import (
+	"errors"
+	"os"
+	"os/exec"
+	"runtime"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"saru/internal/testnet"
+	"saru/ipvs/usersync"
+)
+
+// refused checks that err is one line with the reason.
+func refused(t *testing.T, err error, reason string) {
+	t.Helper()
+	if !errors.Is(err, ErrUnavailable) || !strings.Contains(err.Error(), reason) || strings.Contains(err.Error(), "\n") {
+		t.Errorf("got %v, want ErrUnavailable with %q", err, reason)
+	}
+}
+
+// openAfter calls Open on a thread of its own, which prepare may spoil.
+func openAfter(prepare func() error) error {
+	done := make(chan error)
+	go func() {
+		runtime.LockOSThread()
+		err := prepare()
+		if err == nil {
+			_, err = Open()
+		}
+		done <- err
+	}()
+	return <-done
+}
+
+// The first thread cannot end, so openAfter must not get it.
+func init() { runtime.LockOSThread() }
+
+func without(capability int) func() error {
+	return func() error {
+		head, sets := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, [2]unix.CapUserData{}
+		if err := unix.Capget(&head, &sets[0]); err != nil {
+			return err
+		}
+		sets[capability/32].Effective &^= 1 << (capability % 32)
+		return unix.Capset(&head, &sets[0])
+	}
+}
+
+func withoutBTF() error {
+	if err := unix.Unshare(unix.CLONE_NEWNS); err != nil {
+		return err
+	}
+	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
+		return err
+	}
+	return unix.Mount("none", "/sys/kernel/btf", "tmpfs", 0, "")
+}
+
+func TestObserverSaysWhatIsMissing(t *testing.T) {
+	needGuest(t)
+	refused(t, openAfter(withoutBTF), "CONFIG_DEBUG_INFO_BTF_MODULES")
+	refused(t, openAfter(without(unix.CAP_SYS_ADMIN)), "CAP_SYS_ADMIN")
+	refused(t, openAfter(without(unix.CAP_SYSLOG)), "CAP_SYSLOG")
+
+	renamed := programs(t)
+	renamed.Programs["freed"].AttachTo = "ip_vs_conn_release"
+	_, err := open(renamed)
+	refused(t, err, "no function ip_vs_conn_release")
+}
+
+// This test needs a guest of its own: it unloads ip_vs, and a lockdown is final.
+func TestObserverInAChangingKernel(t *testing.T) {
+	needGuest(t)
+	unload := func() bool { return unix.DeleteModule("ip_vs", unix.O_NONBLOCK) == nil }
+	if !unload() {
+		t.Skip("other tests have used ip_vs in this guest")
+	}
+	_, err := Open()
+	refused(t, err, "modprobe ip_vs")
+
+	must(t, exec.Command("modprobe", "ip_vs").Run())
+	o, err := Open()
+	must(t, err)
+	if unload() {
+		t.Fatal("ip_vs was unloaded while the programs know its table")
+	}
+	must(t, o.Close())
+	testnet.Await(t, "ip_vs can be unloaded", unload)
+
+	security := t.TempDir()
+	must(t, unix.Mount("none", security, "securityfs", 0, ""))
+	defer unix.Unmount(security, 0)
+	must(t, os.WriteFile(security+"/lockdown", []byte("integrity"), 0)) // as under Secure Boot
+	s := newSite(t, programs(t), "\n-A -u $VIP:53 -s rr\n-a -u $VIP:53 -r $SERVER -m")
+	s.listen(t, s.record)
+	s.raw(t, client, unix.IPPROTO_UDP, vip)(datagram(1000, 53))
+	if r, all := s.await(t, 53, kind(usersync.KindNew)), s.table(t, 53); len(all) != 1 || all[0].Key != r.Key {
+		t.Errorf("reported %+v, listed %+v", r, all)
+	}
+
+	must(t, os.WriteFile(security+"/lockdown", []byte("confidentiality"), 0))
+	_, err = Open()
+	refused(t, err, "lockdown=confidentiality")
+}

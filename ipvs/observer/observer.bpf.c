@@ -1,0 +1,322 @@
+//go:build ignore
+
+// SPDX-License-Identifier: GPL-2.0-only
+/*
+ * Reports IPVS connections as they come, change and go, and lists the table.
+ *
+ * IPVS calls every function that is traced here through a pointer, so no
+ * compiler can inline it away. The programs only read.
+ */
+#include <stdbool.h>
+#include <linux/bpf.h>
+#include <linux/in.h>
+#include <bpf/bpf_helpers.h>
+#include <bpf/bpf_core_read.h>
+#include <bpf/bpf_tracing.h>
+
+#include "record.h"
+
+char _license[] SEC("license") = "GPL";
+
+/* ---- Events ---- */
+
+struct {
+	__uint(type, BPF_MAP_TYPE_RINGBUF);
+	__uint(max_entries, 16 << 20); /* 123,000 records */
+} events SEC(".maps");
+
+__u64 lost; /* events that found the ring full */
+
+static __always_inline void report(const struct ip_vs_conn *cp, enum kind kind, __u64 restart)
+{
+	if (!write_record(&events, cp, kind, restart))
+		__sync_fetch_and_add(&lost, 1);
+}
+
+/* ---- Refreshes ---- */
+
+#define REFRESH (10 * hz)
+
+/* An active entry is reported once a period, well before peers would expire it. */
+static __always_inline __u64 period_of(const struct ip_vs_conn *cp)
+{
+	__u64 quarter = cp->timeout / 4 + 1;
+
+	return quarter < REFRESH ? quarter : REFRESH;
+}
+
+/*
+ * Is this the entry's first packet in the present period? The timer still
+ * dates from the packet before, so no state is needed. The client's port shifts
+ * the periods, which spreads the reports.
+ */
+static __always_inline bool refresh_due(const struct ip_vs_conn *cp)
+{
+	__u64 now = bpf_jiffies64();
+	__u64 idle = now - (cp->timer.expires - cp->timeout);
+
+	return idle > (now + cp->cport) % period_of(cp);
+}
+
+/* The last reports of the few entries whose timers cannot tell. */
+struct {
+	__uint(type, BPF_MAP_TYPE_LRU_HASH);
+	__uint(max_entries, 1 << 14);
+	__type(key, __u32);	/* cookie */
+	__type(value, __u64);	/* jiffies */
+} reported SEC(".maps");
+
+static __always_inline bool once_in(__u64 period, const struct ip_vs_conn *cp)
+{
+	__u32 cookie = cookie_of(cp);
+	__u64 now = bpf_jiffies64(), *last = bpf_map_lookup_elem(&reported, &cookie);
+
+	if (last && now - *last < period)
+		return false;
+	bpf_map_update_elem(&reported, &cookie, &now, BPF_ANY);
+	return true;
+}
+
+/* ---- Controlling entries: templates, and FTP's control connections ---- */
+
+/* The longest chain is data connection -> control connection -> template. */
+#define MAX_CONTROL 2
+
+/* A closed control connection may have lost its key to a new one, and must not speak for that. */
+static __always_inline bool holds_its_key(const struct ip_vs_conn *ct)
+{
+	return BPF_CORE_READ(ct, flags) & IP_VS_CONN_F_TEMPLATE ||
+	       BPF_CORE_READ(ct, protocol) != IPPROTO_TCP ||
+	       BPF_CORE_READ(ct, state) == IP_VS_TCP_S_ESTABLISHED;
+}
+
+/* These entries see no packets, but live as long as cp does. */
+static __always_inline void report_controlling(const struct ip_vs_conn *cp, enum kind kind)
+{
+	const struct ip_vs_conn *ct = cp->control;
+
+	for (int depth = 0; ct && depth < MAX_CONTROL; depth++, ct = ct->control) {
+		if (ct->flags & IP_VS_CONN_F_TEMPLATE)
+			report(ct, kind == NEW && ct->n_control.counter > 1 ? UPDATE : kind, 0);
+		else if (holds_its_key(ct))
+			report(ct, UPDATE, ct->timeout);
+	}
+}
+
+/* Each datagram of a one-packet service restarts the template's timer, and is counted there. */
+static __always_inline void report_one_packet_template(const struct ip_vs_conn *ct, bool changed)
+{
+	bool due = once_in(period_of(ct), ct);
+
+	if (!ct->in_pkts.counter)
+		report(ct, NEW, 0);
+	else if (changed || due)
+		report(ct, changed ? STATE : UPDATE, 0);
+}
+
+/* ---- Packets ---- */
+
+/*
+ * Is this the first packet since the entry was injected? The backup thread sets
+ * in_pkts to sync_threshold, which must be 0 (ip_vs_sync.c, ip_vs_proc_conn).
+ * Only the client's packets raise it again.
+ */
+static __always_inline bool adopted(const struct ip_vs_conn *cp, int direction)
+{
+	return !cp->in_pkts.counter && (direction == IP_VS_DIR_INPUT || once_in(hz, cp));
+}
+
+/*
+ * Reports what a packet did to its entry. IPVS has yet to forward the packet,
+ * count it and restart the timer (ip_vs_core.c, ip_vs_in_hook).
+ */
+static __always_inline int packet(const struct ip_vs_conn *cp, int direction, bool changed, bool control_changed)
+{
+	enum kind kind;
+
+	if (cp->flags & IP_VS_CONN_F_ONE_PACKET) {
+		if (cp->control)
+			report_one_packet_template(cp->control, control_changed);
+		return 0;
+	}
+
+	if (!timer_pending(cp))
+		kind = NEW;
+	else if (adopted(cp, direction))
+		kind = ADOPTED;
+	else if (changed)
+		kind = STATE;
+	else if (control_changed || refresh_due(cp))
+		kind = UPDATE;
+	else
+		return 0;
+
+	report(cp, kind, cp->timeout);
+	if (kind != STATE || control_changed)
+		report_controlling(cp, kind);
+	return 0;
+}
+
+/* The states before the transition that this CPU is in. */
+struct before {
+	const void *cp;
+	__u16 state, control_state;
+};
+
+struct {
+	__uint(type, BPF_MAP_TYPE_PERCPU_ARRAY);
+	__uint(max_entries, 1);
+	__type(key, __u32);
+	__type(value, struct before);
+} transitions SEC(".maps");
+
+static __always_inline struct before *this_cpu(void)
+{
+	return bpf_map_lookup_elem(&transitions, &(__u32){ 0 });
+}
+
+static __always_inline __u16 control_state(const struct ip_vs_conn *cp)
+{
+	return cp->control ? cp->control->state : 0;
+}
+
+static __always_inline int enter(const struct ip_vs_conn *cp)
+{
+	struct before *b = this_cpu();
+
+	if (b)
+		*b = (struct before){ cp, cp->state, control_state(cp) };
+	return 0;
+}
+
+static __always_inline int leave(const struct ip_vs_conn *cp, int direction)
+{
+	struct before *b = this_cpu();
+	bool unknown;
+
+	if (!b)
+		return 0;
+	/* Another packet may interrupt a local client's. Then assume a change. */
+	unknown = b->cp != cp;
+	barrier_var(cp); /* or clang reads through b->cp, whose type the verifier does not know */
+	b->cp = NULL;
+	return packet(cp, direction, unknown || b->state != cp->state,
+		      unknown || b->control_state != control_state(cp));
+}
+
+/* IPVS calls state_transition for every packet of these protocols, in both directions. */
+#define TRACE_TRANSITIONS(proto)						\
+	SEC("fentry/" #proto "_state_transition")				\
+	int BPF_PROG(proto##_enter, struct ip_vs_conn *cp)			\
+	{									\
+		return enter(cp);						\
+	}									\
+	SEC("fexit/" #proto "_state_transition")				\
+	int BPF_PROG(proto##_leave, struct ip_vs_conn *cp, int direction)	\
+	{									\
+		return leave(cp, direction);					\
+	}
+
+TRACE_TRANSITIONS(tcp)
+TRACE_TRANSITIONS(udp)
+TRACE_TRANSITIONS(sctp)
+
+/* AH and ESP have no states. They keep the entry of ISAKMP alive (ip_vs_proto_ah_esp.c). */
+SEC("fexit/ah_esp_conn_in_get")
+int BPF_PROG(ipsec_in, void *ipvs, int af, void *skb, void *iph, struct ip_vs_conn *found)
+{
+	return found ? packet(found, IP_VS_DIR_INPUT, false, false) : 0;
+}
+
+SEC("fexit/ah_esp_conn_out_get")
+int BPF_PROG(ipsec_out, void *ipvs, int af, void *skb, void *iph, struct ip_vs_conn *found)
+{
+	return found ? packet(found, IP_VS_DIR_OUTPUT, false, false) : 0;
+}
+
+/* ---- Expiry ---- */
+
+/* An entry that controls others gets another minute (ip_vs_conn.c, expire_later). */
+SEC("fentry/ip_vs_conn_expire")
+int BPF_PROG(postponed, struct timer_list *timer)
+{
+	const struct ip_vs_conn *cp = conn_of(timer, timer);
+
+	if (BPF_CORE_READ(cp, n_control.counter) && holds_its_key(cp))
+		report(cp, UPDATE, 60 * hz);
+	return 0;
+}
+
+/* Every entry comes here exactly once, an RCU grace period after it left the table. */
+SEC("fentry/ip_vs_conn_rcu_free")
+int BPF_PROG(freed, struct rcu_head *head)
+{
+	report(conn_of(head, rcu_head), EXPIRED, 0);
+	return 0;
+}
+
+/* ---- The table. User space runs these programs itself. ---- */
+
+static struct hlist_node **table;
+__u32 buckets; /* 0 until the table is located */
+
+#define READ_SYMBOL(dst, name) ({						\
+	char symbol[] = name;							\
+	__u64 address = 0;							\
+	bpf_kallsyms_lookup_name(symbol, sizeof(symbol), 0, &address) ?:	\
+		bpf_probe_read_kernel(dst, sizeof(*(dst)), (void *)address);	\
+})
+
+/* Finds the table, which stays in place while ip_vs is loaded. Returns an errno. */
+SEC("syscall")
+int locate(void *ctx)
+{
+	return -(READ_SYMBOL(&table, "ip_vs_conn_tab") ?: READ_SYMBOL(&buckets, "ip_vs_conn_tab_size"));
+}
+
+struct {
+	__uint(type, BPF_MAP_TYPE_RINGBUF);
+	__uint(max_entries, 4 << 20);
+} listed SEC(".maps");
+
+/* A step visits a bucket or an entry. A slice ends with the chain in which it passes SLICE steps. */
+#define SLICE		2048
+#define MAX_STEPS	(1 << 16)
+
+struct walk {
+	struct hlist_node *node;	/* next in this chain */
+	__u32 bucket;			/* next to begin */
+};
+
+enum { CONTINUE, STOP };
+
+static long step(__u32 steps, struct walk *w)
+{
+	struct hlist_node *node = w->node;
+
+	if (node) {
+		if (!write_record(&listed, conn_of(node, c_list), LISTED, 0))
+			return STOP;
+		bpf_core_read(&w->node, sizeof(w->node), &node->next);
+		return CONTINUE;
+	}
+	if (steps >= SLICE || w->bucket >= buckets)
+		return STOP;
+	bpf_probe_read_kernel(&w->node, sizeof(w->node), &table[w->bucket++]);
+	return CONTINUE;
+}
+
+/*
+ * Lists a slice of the table. Returns the next bucket, or 0 if a chain is too
+ * long. The kernel holds the RCU read lock meanwhile (net/bpf/test_run.c).
+ */
+SEC("raw_tp")
+int BPF_PROG(list, __u32 first)
+{
+	struct walk w;
+
+	bpf_probe_read_kernel(&w.node, sizeof(w.node), &table[first]);
+	w.bucket = first + 1;
+	bpf_loop(MAX_STEPS, step, &w, 0);
+	return w.node ? 0 : w.bucket;
+}

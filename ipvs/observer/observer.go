@@ -1,0 +1,89 @@
+package observer
+
+import (
+	"bytes"
+	"crypto/rand"
+	_ "embed"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"sync"
+
+	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/btf"
+	"github.com/cilium/ebpf/ringbuf"
+)
+
+//go:embed observer.bpf.o
+var object []byte
+
+// An Observer holds the programs for one network namespace. They keep ip_vs loaded, and
+// cost packets nothing until Listen. Its methods are safe for concurrent use.
+type Observer struct {
+	bpf     *ebpf.Collection
+	hz      uint64
+	buckets uint32
+
+	mu     sync.Mutex // held while a slice of the table is listed
+	listed *ringbuf.Reader
+}
+
+// Open loads the programs for the caller's network namespace. It needs ip_vs loaded,
+// CAP_SYS_ADMIN to open that module's BTF, and CAP_SYSLOG to find its table. If this kernel
+// or process cannot run the programs, the error is ErrUnavailable with the reason.
+func Open() (*Observer, error) {
+	spec, err := ebpf.LoadCollectionSpecFromReader(bytes.NewReader(object))
+	if err != nil {
+		return nil, err
+	}
+	return open(spec)
+}
+
+func open(spec *ebpf.CollectionSpec) (*Observer, error) {
+	types := btf.NewCache()
+	if err := checkKernel(types, spec); err != nil {
+		return nil, err
+	}
+	o := new(Observer)
+	err := o.configure(spec)
+	if err != nil {
+		return nil, err
+	}
+	if o.bpf, err = ebpf.NewCollectionWithOptions(spec, ebpf.CollectionOptions{Cache: types}); err != nil {
+		return nil, explainRefusal(err)
+	}
+	if err = o.locateTable(); err == nil {
+		o.listed, err = ringbuf.NewReader(o.bpf.Maps["listed"])
+	}
+	if err != nil {
+		o.bpf.Close()
+		return nil, err
+	}
+	return o, nil
+}
+
+// configure sets the constants of record.h.
+func (o *Observer) configure(spec *ebpf.CollectionSpec) error {
+	netns, err := namespaceCookie()
+	if err != nil {
+		return unavailable("cannot identify the network namespace: %w; use Linux 6.1 or newer", err)
+	}
+	if o.hz, err = tickRate(); err != nil {
+		return fmt.Errorf("the kernel's tick rate: %w", err)
+	}
+	var key [8]byte
+	rand.Read(key[:])
+	return errors.Join(
+		spec.Variables["netns"].Set(netns),
+		spec.Variables["hz"].Set(o.hz),
+		spec.Variables["cookie_key"].Set(binary.NativeEndian.Uint64(key[:])|1),
+	)
+}
+
+// Close unloads the programs. Close the Listener first.
+func (o *Observer) Close() error {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	defer o.bpf.Close()
+	return o.listed.Close()
+}

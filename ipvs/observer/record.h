@@ -1,0 +1,147 @@
+/* SPDX-License-Identifier: GPL-2.0-only */
+/* Records: a connection as user space reads it (record.go). */
+#pragma once
+
+#include "ip_vs.h"
+
+/* As usersync.Kind. */
+enum kind { LISTED, NEW, STATE, UPDATE, ADOPTED, EXPIRED };
+
+struct record {
+	__u64			stamp;			/* ns of CLOCK_MONOTONIC */
+	__u64			timeout, remaining;	/* jiffies */
+	union nf_inet_addr	caddr, vaddr, daddr;
+	struct ip_vs_seq	in_seq, out_seq;
+	__u32			cookie, flags, fwmark, packets;
+	__be16			cport, vport, dport;
+	__u16			state;
+	__u8			kind, protocol, af, daf, bound, pe_len;
+};
+
+/* Follows the record if pe_len is not 0. */
+struct engine {
+	char	name[IP_VS_PENAME_MAXLEN + 1];
+	__u8	data[IP_VS_PEDATA_MAXLEN];
+};
+
+const struct record *record_type; /* keeps the layout in the BTF, where a test reads it */
+
+/* Set by the loader. */
+volatile const __u64 netns;		/* cookie of the observed network namespace */
+volatile const __u64 hz;		/* jiffies a second */
+volatile const __u64 cookie_key;	/* random and odd */
+
+#define NSEC_PER_SEC 1000000000
+
+/* Room for a struct ip_vs_conn, as maxConnSize. It has 288 bytes in Linux 6.12. */
+#define MAX_CONN_SIZE 352
+
+/* Distinguishes entries with one key, without giving their addresses away. */
+static __always_inline __u32 cookie_of(const struct ip_vs_conn *cp)
+{
+	__u64 address;
+
+	/* The verifier allows no arithmetic on the pointer itself. */
+	bpf_probe_read_kernel(&address, sizeof(address), &cp);
+	return address * cookie_key >> 32;
+}
+
+static __always_inline bool timer_pending(const struct ip_vs_conn *cp)
+{
+	return cp->timer.entry.pprev;
+}
+
+static __always_inline void fill_fields(struct record *r, const struct ip_vs_conn *cp)
+{
+	r->protocol	= cp->protocol;
+	r->af		= cp->af;
+	r->daf		= cp->daf;
+	r->caddr	= cp->caddr;
+	r->vaddr	= cp->vaddr;
+	r->daddr	= cp->daddr;
+	r->cport	= cp->cport;
+	r->vport	= cp->vport;
+	r->dport	= cp->dport;
+	r->bound	= cp->dest != NULL;
+	r->flags	= cp->flags & ~IP_VS_CONN_F_HASHED;
+	r->fwmark	= cp->fwmark;
+	r->state	= cp->state;
+	r->packets	= cp->in_pkts.counter;
+	r->in_seq	= cp->in_seq;
+	r->out_seq	= cp->out_seq;
+	r->pe_len	= cp->pe_data_len;
+}
+
+static __always_inline void fill_times(struct record *r, const struct ip_vs_conn *cp, __u64 restart)
+{
+	long left = cp->timer.expires - bpf_jiffies64();
+
+	r->timeout = restart ?: cp->timeout;
+	if (r->kind == EXPIRED) {
+		r->remaining = 0;
+		/* Date the end by its timer, so that it precedes a successor with the same key. */
+		if (left <= 0)
+			r->stamp -= (1 - left) * (NSEC_PER_SEC / hz);
+	} else if (restart || !timer_pending(cp)) {
+		r->remaining = r->timeout;
+	} else {
+		r->remaining = left > 0 ? left : 0;
+	}
+}
+
+static __always_inline void fill_engine(struct engine *e, const struct ip_vs_conn *cp)
+{
+	const struct ip_vs_pe *pe = cp->pe;
+
+	bpf_probe_read_kernel_str(e->name, sizeof(e->name), BPF_CORE_READ(pe, name));
+	bpf_probe_read_kernel(e->data, cp->pe_data_len, cp->pe_data);
+}
+
+/*
+ * One-packet entries are not worth mirroring. An entry that waits for the
+ * client's port (FTP data) has no key yet.
+ */
+static __always_inline bool wanted(const struct ip_vs_conn *cp)
+{
+	const struct netns_ipvs *ipvs = cp->ipvs;
+
+	return !(cp->flags & (IP_VS_CONN_F_ONE_PACKET | IP_VS_CONN_F_NO_CPORT)) &&
+	       BPF_CORE_READ(ipvs, net, net_cookie) == netns;
+}
+
+/*
+ * Writes the record of a wanted entry to a ring. restart is the timeout that
+ * the kernel is about to start, or 0. Returns false if the record is lost.
+ */
+static __noinline bool write_record(void *ring, const struct ip_vs_conn *entry, enum kind kind, __u64 restart)
+{
+	/* Stamp first: then the later of two records holds all that the earlier one does. */
+	__u64 stamp = bpf_ktime_get_ns();
+	__u64 copy[MAX_CONN_SIZE / sizeof(__u64)];
+	const struct ip_vs_conn *cp = (void *)copy;
+	struct record *r;
+
+	/* One checked read costs less than one for each field. */
+	if (bpf_probe_read_kernel(copy, bpf_core_type_size(struct ip_vs_conn), entry))
+		return false;
+	if (!wanted(cp))
+		return true;
+
+	if (cp->pe_data_len) {
+		r = bpf_ringbuf_reserve(ring, sizeof(*r) + sizeof(struct engine), 0);
+		if (r)
+			fill_engine((void *)(r + 1), cp);
+	} else {
+		r = bpf_ringbuf_reserve(ring, sizeof(*r), 0);
+	}
+	if (!r)
+		return false;
+
+	r->kind = kind;
+	r->stamp = stamp;
+	r->cookie = cookie_of(entry);
+	fill_fields(r, cp);
+	fill_times(r, cp, restart);
+	bpf_ringbuf_submit(r, 0);
+	return true;
+}
