@@ -21,63 +21,72 @@ import (
 // An Engine drives the protocol, one turn at a time. Its own goroutine takes the
 // turns; a backup takes over while that goroutine is blocked. It is a task.
 type Engine struct {
-	log          *slog.Logger
-	turns        sync.Mutex    // held for each turn; guards the fields below
-	done         atomic.Uint64 // turns taken by Run
-	due          atomic.Int64  // copy of nextTick for the backups
-	backupTurns  uint64        // turns taken by backups
-	core         *membership.Core
-	config       membership.Config // of core
-	earlierBeats uint64            // heartbeats of earlier cores: the filter's numbers must only grow
-	noLink       map[string]bool   // faults that close the share, such as a lost carrier
-	broken       map[string]string // faults that degrade the share: name to description
-	held         bool              // the share is kept closed while its division changes
-	filter       Filter            // nil without a share
-	queued       bool              // the filter is of backend nfqueue
-	syncd        syncdlink.State
-	applier      *applier
-	barriers     *syncdlink.Barriers // nil where there are no connections to wait for
-	paths        []*transport.Path
-	opener       *seal.Opener
+	// Fixed by New.
+	log           *slog.Logger
+	events        *journal.Log
+	cluster       uint32
+	id            membership.NodeID
+	host          uint64
+	share         uint16
+	shares        []uint16 // ids of all shares of this process
+	seeds         []netip.AddrPort
+	interval      time.Duration
+	start         time.Time
+	leave         context.Context
+	wantsRealtime bool
+	onLead        func()
+	onHoldings    func(all []membership.Holding) // nil except in mode forward
 
-	interval time.Duration
-	start    time.Time
-	nextTick time.Duration
-	calls    chan func(now time.Duration)
-	later    []func(now time.Duration) // replies to the core, run after its current actions
-	wakeFD   int
-	poller   *poller
-	up       chan struct{}
-	leave    context.Context
-	deadline time.Duration // for leaving; 0: not leaving
+	// The kernel and syncd, also fixed.
+	filter   Filter // nil without a share
+	queued   bool   // the filter is of backend nfqueue
+	applier  *applier
+	barriers *syncdlink.Barriers // nil where there are no connections to wait for
 
-	peers   map[membership.NodeID]peerAddr
-	flooded time.Duration // when the last frame for all directors arrived
-	seeds   []netip.AddrPort
-	master  atomic.Bool // this node is the master
-	onLead  func()
+	// Shared between goroutines without a lock.
+	calls  chan func(now time.Duration)
+	wakeFD int
+	poller *poller
+	up     chan struct{}
+	master atomic.Bool   // this node is the master
+	done   atomic.Uint64 // turns taken by Run
+	due    atomic.Int64  // copy of nextTick for the backups
 
-	onHoldings             func(all []membership.Holding) // nil except in mode forward
+	turns sync.Mutex // held for each turn; guards the fields below
+
+	// The protocol.
+	core                   *membership.Core
+	config                 membership.Config         // of core
+	earlierBeats           uint64                    // heartbeats of earlier cores: the filter's numbers must only grow
+	later                  []func(now time.Duration) // replies to the core, run after its current actions
+	nextTick               time.Duration
+	deadline               time.Duration // for leaving; 0: not leaving
+	sleep                  suspend.Clock
 	holdings, lastHoldings []membership.Holding
-	events                 *journal.Log
-	rejected               rejections
-	lateConflicts          uint64 // signs of strangers that came too late to delay the start
-	cluster                uint32
-	id                     membership.NodeID
-	host                   uint64
-	share                  uint16
-	shares                 []uint16 // ids of all shares of this process
-	rating
 
+	// This director's condition.
+	rating
+	syncd  syncdlink.State
+	noLink map[string]bool   // faults that close the share, such as a lost carrier
+	broken map[string]string // faults that degrade the share: name to description
+	held   bool              // the share is kept closed while its division changes
+
+	// The network, and buffers for it.
+	paths          []*transport.Path
+	opener         *seal.Opener
+	peers          map[membership.NodeID]peerAddr
+	flooded        time.Duration // when the last frame for all directors arrived
+	rejected       rejections
+	decoder        membership.Decoder
 	plain, out, in []byte
 	to             []netip.AddrPort
-	decoder        membership.Decoder
 
+	// For the status.
 	opened, armErrors, confirmErrors uint64
 	drops                            map[error]uint64
+	lateConflicts                    uint64 // conflicts that came too late to delay the start
+	backupTurns                      uint64 // turns taken by backups
 	worstTick                        time.Duration
-	sleep                            suspend.Clock
-	wantsRealtime                    bool
 	realtime                         string // why real-time priority was refused, or ""
 }
 
