@@ -11,122 +11,58 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/listing"
+	"saru/internal/clsact"
 )
 
 // A Fence marks frames for a share's virtual addresses as PACKET_OTHERHOST, on one
 // interface.
 type Fence struct {
-	handle *netlink.Handle
+	handle *netlink.Handle // nil when closed
+	filter *clsact.Filter
 	device string
-	share  int
 	vips   []netip.Prefix
-	index  int
-	ours   bool // the clsact hook was put there for a Fence
 }
 
-// A filter's name identifies it as a Fence, and records whether the hook was added for
-// Fences.
-const (
-	filterName     = "saru-fence"
-	filterHookName = "saru-fence-hook"
-)
-
-// firstPriority is the priority of share 0's Fence. It is late, so that other
-// programs' filters run first.
-const firstPriority = 0x5a00
+// fences have a late priority, so that other programs' filters run first.
+var fences = clsact.Kind{Name: "fence", Priority: 0x5a00}
 
 // OpenFence attaches the program. It replaces one that a crash left.
-func OpenFence(device string, share int, vips []netip.Prefix) (_ *Fence, err error) {
-	f := &Fence{device: device, share: share, vips: vips}
-	if f.handle, err = netlink.NewHandle(unix.NETLINK_ROUTE); err != nil {
+func OpenFence(device string, share int, vips []netip.Prefix) (*Fence, error) {
+	h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
+	if err != nil {
 		return nil, fmt.Errorf("forward: open a netlink socket: %w", err)
 	}
-	defer func() {
-		if err != nil {
-			err = errors.Join(err, f.Close())
-		}
-	}()
-	link, err := f.handle.LinkByName(device)
+	link, err := h.LinkByName(device)
 	if err != nil {
+		h.Close()
 		return nil, fmt.Errorf("forward: interface %q: %w", device, err)
 	}
-	f.index = link.Attrs().Index
-	if _, f.ours, err = f.find(); err != nil {
-		return nil, err
+	f := &Fence{handle: h, filter: fences.On(h, link, share), device: device, vips: vips}
+	if err := f.Restore(); err != nil {
+		return nil, errors.Join(err, f.Close())
 	}
-	return f, f.Restore()
+	return f, nil
 }
 
 func (f *Fence) String() string { return "the fence on " + f.device }
 
 // Restore attaches the program, or replaces it.
 func (f *Fence) Restore() error {
-	switch err := f.handle.QdiscAdd(f.hook()); {
-	case err == nil:
-		f.ours = true
-	case !errors.Is(err, unix.EEXIST):
-		return fmt.Errorf("forward: traffic control on %s: %w; the kernel needs CONFIG_NET_SCH_INGRESS", f.device, err)
-	}
 	fd, err := load(assemble(f.vips))
 	if err != nil {
 		return err
 	}
 	defer unix.Close(fd)
-	if err := f.handle.FilterReplace(f.filter(fd)); err != nil {
-		return fmt.Errorf("forward: filter on %s: %w; the kernel needs CONFIG_NET_CLS_BPF", f.device, err)
+	if err := f.filter.Attach(fd); err != nil {
+		return fmt.Errorf("forward: %w", err)
 	}
 	return nil
 }
 
-func (f *Fence) hook() netlink.Qdisc {
-	return &netlink.GenericQdisc{
-		QdiscAttrs: netlink.QdiscAttrs{LinkIndex: f.index, Handle: netlink.MakeHandle(0xffff, 0), Parent: netlink.HANDLE_CLSACT},
-		QdiscType:  "clsact",
-	}
-}
-
-func (f *Fence) filter(fd int) *netlink.BpfFilter {
-	name := filterName
-	if f.ours {
-		name = filterHookName
-	}
-	return &netlink.BpfFilter{
-		FilterAttrs: netlink.FilterAttrs{
-			LinkIndex: f.index, Parent: netlink.HANDLE_MIN_INGRESS, Handle: 1, Protocol: unix.ETH_P_ALL, Priority: f.priority(),
-		},
-		Fd: fd, Name: name, DirectAction: true,
-	}
-}
-
-func (f *Fence) priority() uint16 { return firstPriority + uint16(f.share) }
-
-// find reports whether the Fence's filter exists, and whether the hook was added for
-// any Fence.
-func (f *Fence) find() (there, ours bool, err error) {
-	all, err := f.filters(netlink.HANDLE_MIN_INGRESS)
-	for _, other := range all {
-		if bpf, is := other.(*netlink.BpfFilter); is && (bpf.Name == filterName || bpf.Name == filterHookName) {
-			there = there || bpf.Priority == f.priority()
-			ours = ours || bpf.Name == filterHookName
-		}
-	}
-	return there, ours, err
-}
-
-func (f *Fence) filters(parent uint32) ([]netlink.Filter, error) {
-	link := &netlink.GenericLink{LinkAttrs: netlink.LinkAttrs{Name: f.device, Index: f.index}}
-	all, err := listing.Whole(func() ([]netlink.Filter, error) { return f.handle.FilterList(link, parent) })
-	if err != nil && !nothing(err) {
-		return nil, fmt.Errorf("forward: list the filters of %s: %w", f.device, err)
-	}
-	return all, nil
-}
-
 // Intact reports whether the program is in place.
 func (f *Fence) Intact() (bool, error) {
-	there, _, err := f.find()
-	return there, err
+	id, err := f.filter.Program()
+	return id != 0, err
 }
 
 // Close removes the program, and the hook if nobody else uses it. It may be
@@ -136,36 +72,14 @@ func (f *Fence) Close() error {
 		return nil
 	}
 	defer func() { f.handle.Close(); f.handle = nil }()
-	return f.remove()
+	return f.filter.Detach()
 }
 
-func (f *Fence) remove() error {
-	there, _, err := f.find()
-	if err != nil || f.index == 0 {
-		return err
-	}
-	if there {
-		if err := f.handle.FilterDel(f.filter(0)); err != nil && !nothing(err) {
-			return fmt.Errorf("forward: remove the filter from %s: %w", f.device, err)
-		}
-	}
-	if !f.ours {
-		return nil
-	}
-	for _, parent := range []uint32{netlink.HANDLE_MIN_INGRESS, netlink.HANDLE_MIN_EGRESS} {
-		if others, err := f.filters(parent); err != nil || len(others) > 0 {
-			return err
-		}
-	}
-	if err := f.handle.QdiscDel(f.hook()); err != nil && !nothing(err) {
-		return fmt.Errorf("forward: remove traffic control from %s: %w", f.device, err)
-	}
-	return nil
-}
-
-// nothing reports whether err means that there is no filter, no hook or no interface.
-func nothing(err error) bool {
-	return errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENODEV)
+// Tidy removes the unneeded Fences that a crash left on any interface, and describes
+// them. needed reports whether a share needs its Fence on an interface. Call Tidy when
+// all Fences are open.
+func Tidy(needed func(device string, share int) bool) (removed []string, err error) {
+	return fences.Tidy(needed)
 }
 
 // load gives a program to the kernel (bpf(2), BPF_PROG_LOAD).

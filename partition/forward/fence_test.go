@@ -177,7 +177,7 @@ func TestFenceBesideOthers(t *testing.T) {
 		t.Error("not fenced")
 	}
 	must(t, p.in(p.director, f.Close))
-	if out := p.run(p.director, "tc filter show dev eth0 ingress"); !strings.Contains(out, "u32") || strings.Contains(out, filterName) {
+	if out := p.run(p.director, "tc filter show dev eth0 ingress"); !strings.Contains(out, "u32") || strings.Contains(out, "saru-fence") {
 		t.Errorf("filters: %s", out)
 	}
 }
