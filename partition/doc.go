@@ -39,6 +39,8 @@
 //	                 and forwards it to the owner    nft/forwarder.go    hand
 //	backend nfqueue  user space finds the bucket     queue/reader.go     answer
 //	                                                 queue/share.go      accept
+//	backend bpf      one program does all steps      bpf/filter.bpf.c    saru_admit
+//	                 up to "for this host"
 //	LVS-NAT          replies are judged, mirrored    nft/inside.go       judgeInside
 //	fragments        judged after reassembly         nft/admit.go        input
 //

@@ -29,29 +29,21 @@ const inetIngress nftables.ChainHook = 5
 // build makes the chains. With defragment, the kernel is told to reassemble
 // IPv6 before the input hook.
 func (t *table) build(cfg *Config, s secrets, defragment bool) {
-	defragment = defragment && slices.ContainsFunc(t.families, func(f served) bool { return !f.is4 })
-	t.admits = []chain{gate("gate", cfg.Interface, s)}
-	if cfg.Inside != nil && cfg.Inside.Interface != cfg.Interface {
-		t.admits = append(t.admits, gate("gate_inside", cfg.Inside.Interface, s))
-	}
-	if cfg.Queues != nil {
+	switch {
+	case cfg.companion:
+		t.accompany(cfg)
+	case cfg.Queues != nil:
+		t.admits = gates(cfg, s)
 		t.queued(cfg, s, canQueue())
-		if defragment {
-			t.chains = append(t.chains, defrag())
+	default:
+		t.admits = gates(cfg, s)
+		t.chains = append(t.ingress(cfg, s), t.input(cfg, s)...)
+		for i := range t.families {
+			t.chains = append(t.chains, t.judge(&t.families[i])...)
 		}
-		return
+		t.chains = slices.Concat(t.chains, []chain{t.moves(), t.ours()}, t.renewal(cfg, s), t.noResets(cfg))
 	}
-	t.chains = append(t.ingress(cfg, s), t.input(cfg, s)...)
-	for i := range t.families {
-		t.chains = append(t.chains, t.judge(&t.families[i])...)
-	}
-	t.chains = append(append(t.chains, t.moves(), t.ours()), t.renewal(cfg, s)...)
-	if cfg.Backstop {
-		t.chains = append(t.chains, t.backstop()...)
-	} else {
-		t.chains = append(t.chains, t.mute()...)
-	}
-	if defragment {
+	if defragment && slices.ContainsFunc(t.families, func(f served) bool { return !f.is4 }) {
 		t.chains = append(t.chains, defrag())
 	}
 }
@@ -137,6 +129,15 @@ func (t *table) leased() phrase { return phrase{load(linkHeader, keyReg, 0, 6), 
 // unleased drops frames to a shared MAC without a live lease.
 func (t *table) unleased() phrase {
 	return rule(phrase{load(linkHeader, keyReg, 0, 6), notIn(t.lease, keyReg)}, count(cntLapsed), drop())
+}
+
+// gates returns a gate for each interface.
+func gates(cfg *Config, s secrets) []chain {
+	all := []chain{gate("gate", cfg.Interface, s)}
+	if cfg.Inside != nil && cfg.Inside.Interface != cfg.Interface {
+		all = append(all, gate("gate_inside", cfg.Inside.Interface, s))
+	}
+	return all
 }
 
 // gate returns the netdev chain of an interface. It marks packets with a pass as this

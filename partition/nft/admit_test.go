@@ -39,7 +39,7 @@ func TestBroadcastFrame(t *testing.T) {
 	}
 	check("whole")
 	for _, d := range w.directors {
-		d.run("nft delete chain inet saru ingress")
+		d.deleteIngress()
 	}
 	check("without the ingress chain")
 }

@@ -142,6 +142,9 @@ func TestPacketsThroughIPVS(t *testing.T) {
 			mustSchedule(t, w)
 		})
 	}
+	if strings.HasPrefix(t.Name(), "TestBPF/") { // package bpf refuses mode forward
+		return
+	}
 	t.Run("forward", func(t *testing.T) {
 		plan := servedPlan()
 		divider, err := partition.NewDivider(plan)

@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net"
 	"net/netip"
 	"runtime"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 	"unsafe"
@@ -50,10 +52,10 @@ func BenchmarkAdmission(b *testing.B) {
 	}{
 		{"UDP-64", plain(), 64},
 		{"UDP-1400", plain(), 1400},
-		{"UDP-64-services", persistent(), 64},
+		{"UDP-64-services", persistent(200), 64},
 	} {
 		b.Run(c.name, func(b *testing.B) {
-			ways := newWays(b, c.plan, c.size)
+			ways := newWays(b, wayNames, c.plan, c.size, false)
 			cost := make(map[string][]float64)
 			for b.Loop() {
 				for _, w := range ways {
@@ -79,13 +81,57 @@ func BenchmarkAdmission(b *testing.B) {
 	}
 }
 
+// BenchmarkBackends compares the backends as BenchmarkAdmission does, for datagrams of
+// 64 bytes that arrive as from a network card. Each turn tries all ways in a new order,
+// and each figure is the median of the turns' figures.
+//
+//	none                     taken by a socket without a filter
+//	admitted, refused        by nftables
+//	tc, tc-refused           by package bpf
+//	xdp, xdp-refused         by package bpf with XDP
+//	cluster, unclustered     by iptables -m cluster, if the kernel has it
+//
+//	ns-WAY, Mpps-WAY   the director's part: less a frame that never leaves the relay
+//	WAY/refused        the ratio of those parts
+//	WAY/none           the ratio of the whole paths, the sender included
+func BenchmarkBackends(b *testing.B) {
+	names := []string{"sender", "none", "admitted", "tc", "xdp", "cluster", "refused", "tc-refused", "xdp-refused", "unclustered"}
+	for _, services := range []uint16{0, 10, 200} {
+		b.Run(fmt.Sprint("services=", services), func(b *testing.B) {
+			ways := newWays(b, names, persistent(services), 64, true)
+			figures := map[string][]float64{}
+			note := func(unit string, v float64) { figures[unit] = append(figures[unit], v) }
+			for b.Loop() {
+				ns := map[string]float64{}
+				for _, i := range rand.Perm(len(ways)) {
+					ns[ways[i].name] = ways[i].run(b, 1024)
+				}
+				for _, w := range ways[1:] {
+					part := ns[w.name] - ns["sender"]
+					note("ns-"+w.name, part)
+					note("Mpps-"+w.name, 1000/part)
+					if w.in != nil {
+						note(w.name+"/none", ns[w.name]/ns["none"])
+					} else {
+						note(w.name+"/refused", part/(ns["refused"]-ns["sender"]))
+					}
+				}
+			}
+			b.ReportMetric(0, "ns/op")
+			for unit, all := range figures {
+				b.ReportMetric(median(all), unit)
+			}
+		})
+	}
+}
+
 func plain() partition.Plan { return config(time.Minute).Plan }
 
 // persistent is a plan in which the packets belong to one of many services
 // that are divided by source address.
-func persistent() partition.Plan {
+func persistent(services uint16) partition.Plan {
 	p := plain()
-	for i := range uint16(200) {
+	for i := range services {
 		p.Services = append(p.Services, partition.Service{
 			VIP: partition.Hosts(vip)[0], Port: port + i, Division: partition.Division{Sense: partition.SrcAddr, Bits4: 24},
 		})
@@ -108,19 +154,29 @@ type way struct {
 	clock int32  // whose CPU time counts
 }
 
+var programs = map[string]backend{"tc": openTC, "xdp": openXDP}
+
 var wayNames = []string{
 	"nothing", "none", "admitted", "cluster", "queue", "own", "refused", "dropped", "unclustered", "first", "handed",
 }
 
-// newWays returns all of them. The sources of the packets of a batch differ.
-func newWays(b *testing.B, plan partition.Plan, size int) []*way {
+// newWays returns the named ways. The sources of the packets of a batch differ.
+// See joinByDriver for byDriver.
+func newWays(b *testing.B, names []string, plan partition.Plan, size int, byDriver bool) []*way {
 	client := newHost(b, "client")
 	var ways []*way
-	for i, name := range wayNames {
+	for i, name := range names {
 		d := newHost(b, name)
 		w := &way{name: name, clock: unix.CLOCK_THREAD_CPUTIME_ID}
 		device := fmt.Sprint("eth", i)
-		client.join(d, device)
+		if byDriver {
+			client.joinByDriver(d, device, name == "sender")
+		} else {
+			client.join(d, device)
+		}
+		if byDriver && !strings.HasPrefix(name, "xdp") {
+			d.runXDP(passAll)
+		}
 		d.run("ip addr add 10.9.0.100/32 dev lo")
 		d.run("ip route add default dev eth0")
 		to := d.mac("eth0")
@@ -131,6 +187,12 @@ func newWays(b *testing.B, plan partition.Plan, size int) []*way {
 		case "refused":
 			to = sharedMAC.String()
 			d.filter(b, plan, partition.Set{})
+		case "tc", "xdp":
+			to = sharedMAC.String()
+			d.filterBy(b, programs[name], plan, partition.FullSet(plan.Buckets))
+		case "tc-refused", "xdp-refused":
+			to = sharedMAC.String()
+			d.filterBy(b, programs[strings.TrimSuffix(name, "-refused")], plan, partition.Set{})
 		case "dropped":
 			d.filter(b, plan, partition.Set{})
 			d.run("nft delete chain inet saru ingress")
@@ -144,7 +206,10 @@ func newWays(b *testing.B, plan partition.Plan, size int) []*way {
 		case "own", "handed":
 			d.forward(b, plan, name == "own")
 		case "cluster", "unclustered":
-			d.cluster(b, name == "cluster")
+			if err := d.cluster(name == "cluster"); err != nil {
+				b.Log("no match \"cluster\" of iptables: ", err)
+				continue
+			}
 		case "first":
 			d.run("nft add table inet other")
 			d.run("nft add chain inet other input { type filter hook input priority 0 ; }")
@@ -165,7 +230,7 @@ func newWays(b *testing.B, plan partition.Plan, size int) []*way {
 				unix.SetsockoptInt(w.out.fd, unix.SOL_PACKET, unix.PACKET_QDISC_BYPASS, 1),
 				unix.Bind(w.out.fd, &unix.SockaddrLinklayer{Ifindex: ifi.Index}))
 		})
-		if slices.Contains([]string{"none", "admitted", "cluster", "queue", "own"}, name) {
+		if slices.Contains([]string{"none", "admitted", "cluster", "queue", "own", "tc", "xdp"}, name) {
 			w.taken = len(w.out.headers)
 			w.in = newBatch(buffers(w.taken, size))
 			d.do(func() (err error) {
@@ -184,16 +249,16 @@ func newWays(b *testing.B, plan partition.Plan, size int) []*way {
 
 // filter opens a filter with a lease and some buckets.
 func (h *host) filter(b *testing.B, plan partition.Plan, share partition.Set) {
-	h.filterBy(b, func(cfg nft.Config) (filter, error) { return nft.Open(cfg) }, plan, share)
+	h.filterBy(b, openRules, plan, share)
 }
 
-func (h *host) filterBy(b *testing.B, open func(nft.Config) (filter, error), plan partition.Plan, share partition.Set) {
+func (h *host) filterBy(b *testing.B, open backend, plan partition.Plan, share partition.Set) {
 	cfg := config(time.Hour)
 	cfg.Plan = plan
 	h.filterOf(b, open, cfg, share)
 }
 
-func (h *host) filterOf(b *testing.B, open func(nft.Config) (filter, error), cfg nft.Config, share partition.Set) {
+func (h *host) filterOf(b testing.TB, open backend, cfg nft.Config, share partition.Set) filter {
 	var f filter
 	h.do(func() (err error) {
 		f, err = open(cfg)
@@ -203,6 +268,7 @@ func (h *host) filterOf(b *testing.B, open func(nft.Config) (filter, error), cfg
 	if err := errors.Join(f.Apply(nft.Desired{Open: share, Rest: share}), f.Arm(1), f.Confirm(1)); err != nil {
 		b.Fatal(err)
 	}
+	return f
 }
 
 // forward opens a filter for frames to the own MAC, and what hands frames on:
@@ -215,7 +281,7 @@ func (h *host) forward(b *testing.B, plan partition.Plan, all bool) {
 	if !all {
 		share, other = other, share
 	}
-	h.filterOf(b, func(cfg nft.Config) (filter, error) { return nft.Open(cfg) }, cfg, share)
+	h.filterOf(b, openRules, cfg, share)
 	h.do(func() error {
 		f, err := forward.Open(cfg)
 		if err == nil {
@@ -229,7 +295,7 @@ func (h *host) forward(b *testing.B, plan partition.Plan, all bool) {
 // cluster has iptables' match "cluster" drop what is not this node's, before
 // anything else judges: of two nodes it is both, or none
 // (linux/netfilter/xt_cluster.h).
-func (h *host) cluster(b *testing.B, ours bool) {
+func (h *host) cluster(ours bool) error {
 	info := make([]byte, 16) // nodes, mask, seed, flags
 	binary.NativeEndian.PutUint32(info, 2)
 	if ours {
@@ -237,7 +303,7 @@ func (h *host) cluster(b *testing.B, ours bool) {
 	}
 	binary.NativeEndian.PutUint32(info[8:], 0x5a17)
 	binary.NativeEndian.PutUint32(info[12:], 1) // what does not match
-	h.do(func() error {
+	return h.try(func() error {
 		c, err := nftables.New()
 		if err != nil {
 			return err
@@ -250,10 +316,7 @@ func (h *host) cluster(b *testing.B, ours bool) {
 		c.AddRule(&nftables.Rule{Table: t, Chain: ch, Exprs: []expr.Any{
 			&expr.Match{Name: "cluster", Info: (*xt.Unknown)(&info)}, &expr.Verdict{Kind: expr.VerdictDrop},
 		}})
-		if err := c.Flush(); err != nil {
-			b.Skip("no match \"cluster\" of iptables: ", err)
-		}
-		return nil
+		return c.Flush()
 	})
 }
 
@@ -359,7 +422,7 @@ func (s *batch) do(b *testing.B, call uintptr, want int) {
 			if ready == 0 || err != nil && err != unix.EINTR {
 				b.Fatalf("%d of %d came: %v", done, want, err)
 			}
-		case errno != 0 && errno != unix.EINTR:
+		case errno != 0 && errno != unix.EINTR && errno != unix.ENOBUFS: // a relay's ring may be full
 			b.Fatalf("%d of %d: %v", done, want, errno)
 		case errno == 0:
 			done += int(n)

@@ -44,6 +44,8 @@ type Config struct {
 	// that would drop everything, so only the resets are dropped by which this
 	// host answers connections that it does not know.
 	Backstop bool
+
+	companion bool // set by OpenCompanion
 }
 
 // MinLease is the shortest lease: the kernel's timers run in jiffies of up to

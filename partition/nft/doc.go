@@ -114,6 +114,7 @@
 //	table.go    the sets, and the table as a whole
 //	share.go    Apply: the maps open and rest; Settle
 //	queued.go   the table where queues judge instead of maps (package queue)
+//	companion.go  the table where a BPF program judges and admits (package bpf)
 //	forwarder.go  a table before this one that hands others' frames on, where
 //	            there is no shared MAC (package forward)
 //	config.go   what a Filter needs to know, and what it refuses

@@ -103,6 +103,9 @@ func Open(cfg Config) (_ *Filter, err error) {
 	if err := f.Reset(); err != nil {
 		return nil, err
 	}
+	if cfg.companion { // it holds no lease
+		return f, nil
+	}
 	if err := f.tryRenewal(); err != nil {
 		return nil, err
 	}

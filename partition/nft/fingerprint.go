@@ -156,7 +156,7 @@ func (in *inspector) hash(h hash.Hash, get netlink.HeaderType, t *nftables.Table
 
 // halves yields the kernel's tables that t consists of, each with its chains.
 func (t *table) halves(yield func(*nftables.Table, []chain) bool) {
-	if yield(t.Table, t.chains) && t.gate != nil {
+	if yield(t.Table, t.chains) && len(t.admits) > 0 {
 		yield(t.gate, t.admits)
 	}
 }

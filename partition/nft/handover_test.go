@@ -138,7 +138,7 @@ func TestSuperseded(t *testing.T) {
 	if n := uint64(len(flows)); err != nil || s.Superseding != n || s.Superseded != n || s.Foreign != 2*n {
 		t.Errorf("%+v, %v", s, err)
 	}
-	if text := giver.run("nft list set inet saru superseded_ip"); !byQueues(giver) && !strings.Contains(text, "timeout 1m expires") {
+	if text := giver.run("nft list set inet saru superseded_ip"); byRules(giver) && !strings.Contains(text, "timeout 1m expires") {
 		t.Errorf("not for a minute: %s", text)
 	}
 	if got := taker.run("nft list set inet saru superseded_ip"); strings.Contains(got, "elements") {

@@ -102,8 +102,6 @@ func (t *table) inside(cfg *Config, s secrets, base *chain) []chain {
 	forward := chain{name: "forward", hook: nftables.ChainHookForward, priority: forwardPriority, rules: []phrase{
 		rule(meta(expr.MetaKeyPRIORITY, s.pass[:]...), setPriorityBy(unix.NFT_REG_1, [4]byte{}), accept()),
 	}}
-	leaks := chain{name: "leaks", hook: nftables.ChainHookForward, priority: leaksPriority}
-	nat := chain{name: "masquerade", kind: nftables.ChainTypeNAT, hook: nftables.ChainHookPostrouting, priority: natPriority}
 	var chains []chain
 	for i := range t.families {
 		f := &t.families[i]
@@ -117,17 +115,30 @@ func (t *table) inside(cfg *Config, s secrets, base *chain) []chain {
 		forward.rules = append(forward.rules,
 			rule(f.fromInside(), toMAC(cfg.Inside.MAC, expr.CmpOpEq), goTo("forward_"+f.name)),
 			rule(f.fromInside(), toAll(), count(cntBroadcast), drop()))
-		leaks.rules = append(leaks.rules, t.leaks(f)...)
-		if f.has(cfg.Inside.From) {
-			nat.rules = append(nat.rules, rule(f.fromInside(), t.elsewhere(f), snat(f, cfg.Inside.From)))
-		}
 		chains = append(chains, t.judgeInside(f)...)
 	}
-	chains = append(chains, forward, leaks, nat)
+	chains = append(append(chains, forward), t.outward(cfg)...)
 	if !same {
 		chains = append(chains, ingress)
 	}
 	return chains
+}
+
+// outward returns the chains for real servers' packets that IPVS did not translate.
+func (t *table) outward(cfg *Config) []chain {
+	leaks := chain{name: "leaks", hook: nftables.ChainHookForward, priority: leaksPriority}
+	nat := chain{name: "masquerade", kind: nftables.ChainTypeNAT, hook: nftables.ChainHookPostrouting, priority: natPriority}
+	for i := range t.families {
+		f := &t.families[i]
+		if f.inside == nil {
+			continue
+		}
+		leaks.rules = append(leaks.rules, t.leaks(f)...)
+		if f.has(cfg.Inside.From) {
+			nat.rules = append(nat.rules, rule(f.fromInside(), t.elsewhere(f), snat(f, cfg.Inside.From)))
+		}
+	}
+	return []chain{leaks, nat}
 }
 
 // elsewhere matches what does not go to a real server.

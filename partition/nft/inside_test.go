@@ -191,7 +191,7 @@ func TestInside(t *testing.T) {
 			d.await(d.frames)
 		}
 	}
-	wrong := 0
+	wrong, pieces := 0, map[*director]uint64{}
 	kinds := map[string]int{}
 	taken := make([]map[int]int, len(w.directors))
 	for i, d := range w.directors {
@@ -206,7 +206,9 @@ func TestInside(t *testing.T) {
 		kinds[p.kind]++
 		for i, d := range w.directors {
 			want := 0
-			if decision.Class == partition.Open && d.owns.Has(decision.Bucket) || decision.Class == partition.Rest && d.rest.Has(decision.Bucket) {
+			if byProgram(d) && p.splitsQuote() {
+				pieces[d]++
+			} else if decision.Class == partition.Open && d.owns.Has(decision.Bucket) || decision.Class == partition.Rest && d.rest.Has(decision.Bucket) {
 				want = 1
 			}
 			if got := taken[i][number+1]; got != want {
@@ -221,7 +223,7 @@ func TestInside(t *testing.T) {
 	}
 	t.Log(kinds)
 	for _, d := range w.directors {
-		if s, err := d.filter.Stats(); err != nil || s.Pieces != 0 || s.Lapsed != 0 || !s.Intact {
+		if s, err := d.filter.Stats(); err != nil || s.Pieces != pieces[d] || s.Lapsed != 0 || !s.Intact {
 			t.Errorf("%s: %+v, %v", d.name, s, err)
 		}
 		d.run("nft delete table inet witness")

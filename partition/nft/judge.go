@@ -244,6 +244,14 @@ func (t *table) moves() chain {
 	return c
 }
 
+// noResets returns the chains that carry out Settle.
+func (t *table) noResets(cfg *Config) []chain {
+	if cfg.Backstop {
+		return t.backstop()
+	}
+	return t.mute()
+}
+
 // backstop returns the chains that keep the local stack from answering an
 // unknown connection with a reset while its state may still come.
 func (t *table) backstop() []chain {

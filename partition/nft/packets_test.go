@@ -164,6 +164,7 @@ func (w *network) mustTake(divider *partition.Divider, sent []generated) {
 		taken[i] = map[bool]map[int]int{true: d.taken(true), false: d.taken(false)}
 	}
 	wrong, accepted, silenced := 0, make([]uint64, len(w.directors)), make([]uint64, len(w.directors))
+	pieces := make([]uint64, len(w.directors))
 	for number, p := range sent {
 		packet, err := partition.ParsePacket(p.whole)
 		if err != nil {
@@ -175,7 +176,9 @@ func (w *network) mustTake(divider *partition.Divider, sent []generated) {
 		decided[decision.Class.String()]++
 		for i, d := range w.directors {
 			want := 0
-			if decision.Class == partition.Open && d.owns.Has(decision.Bucket) ||
+			if byProgram(d) && p.splitsQuote() {
+				pieces[i]++
+			} else if decision.Class == partition.Open && d.owns.Has(decision.Bucket) ||
 				decision.Class == partition.Rest && d.rest.Has(decision.Bucket) {
 				want = 1
 				accepted[i]++
@@ -197,7 +200,7 @@ func (w *network) mustTake(divider *partition.Divider, sent []generated) {
 	w.t.Log(kinds, decided)
 	for i, d := range w.directors {
 		s, err := d.filter.Stats()
-		if err != nil || s.Accepted != accepted[i] || s.Silenced != silenced[i] || s.Lapsed != 0 || s.Pieces != 0 || !s.Intact {
+		if err != nil || s.Accepted != accepted[i] || s.Silenced != silenced[i] || s.Lapsed != 0 || s.Pieces != pieces[i] || !s.Intact {
 			w.t.Errorf("%s should have accepted %d and silenced %d: %+v, %v", d.name, accepted[i], silenced[i], s, err)
 		}
 	}
@@ -395,7 +398,7 @@ func (d *director) came() int {
 	if err != nil {
 		d.t.Fatal(err)
 	}
-	return int(obj.(*nftables.NamedObj).Obj.(*expr.Counter).Packets)
+	return int(obj.(*nftables.NamedObj).Obj.(*expr.Counter).Packets) + d.droppedEarly()
 }
 
 // taken returns how often each packet passed input, by its number. The kernel

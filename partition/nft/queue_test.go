@@ -6,27 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"saru/partition"
 	"saru/partition/nft"
 	"saru/partition/queue"
 )
-
-// A filter is what the tests ask of both backends.
-type filter interface {
-	Arm(n uint64) error
-	Confirm(n uint64) error
-	Apply(d nft.Desired) error
-	Settle(b *partition.Set, d time.Duration) error
-	Verify() (bool, error)
-	Reset() error
-	Replan(partition.Plan) error
-	Stats() (nft.Stats, error)
-	Buckets() ([]nft.BucketStats, error)
-	Close() error
-}
-
-// openFilter opens the backend that is tested.
-var openFilter = func(cfg nft.Config) (filter, error) { return nft.Open(cfg) }
 
 // A judged filter is one whose queues are read.
 type judged struct {
@@ -84,37 +66,6 @@ func TestQueues(t *testing.T) {
 	if err := nft.ProbeQueues(); errors.Is(err, nft.ErrNotSupported) {
 		t.Skip(err)
 	}
-	was := openFilter
-	openFilter = openQueues
-	defer func() { openFilter = was }()
-	for _, test := range []struct {
-		name string
-		run  func(*testing.T)
-	}{
-		{"Packets", TestPackets},
-		{"PacketsThroughIPVS", TestPacketsThroughIPVS},
-		{"PacketsOfTwoShares", TestPacketsOfTwoShares},
-		{"Forward", TestForward},
-		{"Divide", TestDivide},
-		{"Fragments", TestFragments},
-		{"FragmentFlood", TestFragmentFlood},
-		{"Ping", TestPing},
-		{"OwnMAC", TestOwnMAC},
-		{"BroadcastFrame", TestBroadcastFrame},
-		{"ForeignMAC", TestForeignMAC},
-		{"Backstop", TestBackstop},
-		{"ResetsAreKeptBack", TestResetsAreKeptBack},
-		{"DatagramSizes", TestDatagramSizes},
-		{"PathMTU", TestPathMTU},
-		{"Classes", TestClasses},
-		{"Superseded", TestSuperseded},
-		{"Buckets", TestBuckets},
-		{"LeaseLapses", TestLeaseLapses},
-		{"ConfirmLate", TestConfirmLate},
-		{"HalfTable", TestHalfTable},
-		{"DefaultDeny", TestDefaultDeny},
-		{"FlushRuleset", TestFlushRuleset},
-	} {
-		t.Run(test.name, test.run)
-	}
+	backend(openQueues).passes(t, commonTests...)
+	backend(openQueues).passes(t, TestForward, TestHalfTable, TestFlushRuleset)
 }

@@ -43,7 +43,7 @@ func (d *Desired) holding(b int) holding {
 }
 
 // The maps open and rest, in this order, give each bucket the verdict of its
-// packets. There are none where queues judge.
+// packets. There are none where queues or a BPF program judge.
 func (t *table) fateMaps() []*nftables.Set {
 	if t.open == nil {
 		return nil
@@ -214,7 +214,7 @@ func (f *Filter) readWhole() (d Desired, err error) {
 
 // readBuckets reads both maps, and counts what they counted.
 func (f *Filter) readBuckets() (d Desired, err error) {
-	if f.cfg.Queues != nil {
+	if f.table.open == nil {
 		return d, nil
 	}
 	n := f.cfg.Plan.Buckets

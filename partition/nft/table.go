@@ -234,17 +234,20 @@ func lastOf(p netip.Prefix) netip.Addr {
 
 // remove queues the removal of both halves, there or not.
 func (t *table) remove(c *nftables.Conn) {
-	for half := range t.halves {
-		c.AddTable(half)
-		c.DelTable(half)
+	for _, half := range []*nftables.Table{t.Table, t.gate} {
+		if half != nil {
+			c.AddTable(half)
+			c.DelTable(half)
+		}
 	}
 }
 
 // declare queues the whole table on c, closed: every bucket is foreign, and
 // there is no lease.
 func (t *table) declare(c *nftables.Conn) error {
-	c.AddTable(t.Table)
-	c.AddTable(t.gate)
+	for half := range t.halves {
+		c.AddTable(half)
+	}
 	for _, name := range counterNames {
 		c.AddObj(&nftables.NamedObj{Table: t.Table, Name: name, Type: nftables.ObjTypeCounter, Obj: &expr.Counter{}})
 	}

@@ -44,7 +44,7 @@ func TestDefaultDeny(t *testing.T) {
 	w.resolve()
 	w.beat(1)
 	for _, d := range w.directors {
-		d.run("nft delete chain inet saru ingress")
+		d.deleteIngress()
 		d.run("nft add table netdev other")
 		d.run(`nft add chain netdev other host { type filter hook ingress device "eth0" priority 100 ; }`)
 		d.run("nft add rule netdev other host meta pkttype set host")

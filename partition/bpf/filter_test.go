@@ -1,0 +1,210 @@
+package bpf
+
+import (
+	"errors"
+	"fmt"
+	"os/exec"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/link"
+	"golang.org/x/sys/unix"
+
+	"saru/internal/testnet"
+	"saru/partition/nft"
+)
+
+// A host is a network namespace with a director's interface, lan0, and its peer, lan1.
+type host struct {
+	*testing.T
+	ns testnet.Namespace
+}
+
+const addLAN = "ip link add lan0 type veth peer name lan1; ip link set lan0 up; ip link set lan1 up"
+
+func newHost(t *testing.T) host {
+	needBPF(t)
+	h := host{t, testnet.NewNamespace(t)}
+	h.sh("ip link set lo up; " + addLAN)
+	return h
+}
+
+func (h host) do(f func() error) {
+	h.Helper()
+	must(h.T, testnet.Within(h.ns, f))
+}
+
+func (h host) sh(script string) string {
+	h.Helper()
+	var out []byte
+	h.do(func() (err error) {
+		if out, err = exec.Command("sh", "-ec", script).CombinedOutput(); err != nil {
+			return fmt.Errorf("%s: %w: %s", script, err, out)
+		}
+		return nil
+	})
+	return string(out)
+}
+
+func (h host) open(device string, share int, o Options) (f *Filter, err error) {
+	cfg := nft.Config{Name: fmt.Sprint("saru-", share), Interface: device, MAC: sharedMAC, Plan: oneBucket, Lease: time.Minute, ShareID: share}
+	if err = testnet.Within(h.ns, func() (err error) { f, err = Open(cfg, o); return err }); err == nil {
+		h.Cleanup(func() { f.Close() })
+	}
+	return f, err
+}
+
+// installed lists the tables, and the programs on an interface.
+func (h host) installed(device string) string {
+	all := h.sh("nft list tables; { tc qdisc show dev " + device + "; ip link show " + device + "; } | grep -Eo 'clsact|prog/xdp' || :")
+	found, err := testnet.Handle(h.T, h.ns).LinkByName(device)
+	must(h.T, err)
+	h.do(func() error {
+		if tcx, err := link.QueryPrograms(link.QueryOptions{Target: found.Attrs().Index, Attach: ebpf.AttachTCXIngress}); err == nil {
+			all += strings.Repeat("tcx\n", len(tcx.Programs))
+		}
+		return nil
+	})
+	return all
+}
+
+// Verify notices each damage, and Reset restores everything, closed. Close leaves nothing.
+func TestDamage(t *testing.T) {
+	h := newHost(t)
+	f, err := h.open("lan0", 1, Options{XDP: true})
+	must(t, err)
+	whole, beat := h.installed("lan0"), uint64(0)
+	for name, damage := range map[string]func(*port){
+		"tc program removed": func(p *port) {
+			if p.tcx.link == nil {
+				h.sh("tc qdisc del dev lan0 clsact")
+			} else {
+				must(t, p.tcx.link.Detach())
+			}
+		},
+		"tc program replaced": func(p *port) {
+			if other := newRig(t, oneBucket).programs[admit]; p.tcx.link == nil {
+				must(t, p.clsact.Attach(other.FD()))
+			} else {
+				must(t, p.tcx.link.Update(other))
+			}
+		},
+		"XDP program removed": func(p *port) { must(t, p.xdp.link.Detach()) },
+		"bucket changed":      func(*port) { f.state.share.holdings[0].Store(inMotion) },
+		"ruleset flushed":     func(*port) { h.sh("nft flush ruleset") },
+		"interface recreated": func(*port) { h.sh("ip link del lan0; " + addLAN) },
+	} {
+		beat++
+		must(t, errors.Join(f.Apply(ownAll), f.Arm(beat), f.Confirm(beat)))
+		damage(f.ports["lan0"])
+		if ok, err := f.Verify(); ok || err != nil {
+			t.Errorf("%s: Verify: %v, %v", name, ok, err)
+		}
+		h.do(f.Reset)
+		if s, err := f.Stats(); err != nil || !s.Intact || !s.Rest.Empty() || s.LeaseLeft != 0 {
+			t.Errorf("%s: after Reset: %+v, %v", name, s, err)
+		}
+		if got := h.installed("lan0"); got != whole {
+			t.Errorf("%s: after Reset:\n%swant:\n%s", name, got, whole)
+		}
+	}
+	must(t, errors.Join(f.Close(), f.Close()))
+	if left := h.installed("lan0"); left != "" {
+		t.Errorf("Close left:\n%s", left)
+	}
+	if f.Confirm(beat) == nil || f.Arm(beat+1) == nil || f.Apply(ownAll) == nil {
+		t.Error("a closed filter still works")
+	}
+}
+
+// After a failed Reset no bucket opens until one succeeds.
+func TestResetInAnotherNamespace(t *testing.T) {
+	h, other := newHost(t), newHost(t)
+	f, err := h.open("lan0", 1, Options{})
+	must(t, err)
+	if err := testnet.Within(other.ns, f.Reset); err == nil || other.installed("lan0") != "" {
+		t.Errorf("Reset: %v; installed there: %s", err, other.installed("lan0"))
+	}
+	if err := f.Apply(ownAll); !errors.Is(err, nft.ErrGone) {
+		t.Errorf("Apply: %v", err)
+	}
+	h.do(f.Reset)
+	must(t, f.Apply(ownAll))
+}
+
+// A refused Open says why in one line, and changes nothing.
+func TestRefusals(t *testing.T) {
+	h := newHost(t)
+	h.sh("ip link add br0 type bridge")
+	first, err := h.open("lan0", 1, Options{XDP: true})
+	must(t, err)
+	for _, c := range []struct {
+		device string
+		share  int
+		says   string
+	}{
+		{"lan0", 1, "another saru serves this share"},
+		{"lan0", 2, "it has one already"},
+		{"br0", 2, "its driver does not support XDP"},
+	} {
+		before := h.installed(c.device)
+		_, err := h.open(c.device, c.share, Options{XDP: true})
+		if text := fmt.Sprint(err); !strings.Contains(text, c.says) || strings.Contains(text, "\n") {
+			t.Errorf("%+v: %v", c, err)
+		}
+		if after := h.installed(c.device); after != before {
+			t.Errorf("%+v: installed:\n%swant:\n%s", c, after, before)
+		}
+	}
+	if ok, err := first.Verify(); !ok {
+		t.Errorf("the first filter was damaged: %v", err)
+	}
+}
+
+// The capabilities that the documentation names suffice, and a missing one is named.
+func TestCapabilities(t *testing.T) {
+	needBPF(t)
+	const base = 1 << unix.CAP_NET_ADMIN
+	for set, want := range map[uint64]string{
+		base | 1<<unix.CAP_BPF | 1<<unix.CAP_PERFMON: "<nil>",
+		base | 1<<unix.CAP_BPF:                       "without CAP_PERFMON",
+		base:                                         "without CAP_BPF and CAP_PERFMON",
+	} {
+		result := make(chan error)
+		go func() {
+			runtime.LockOSThread() // for good, so the thread ends with the goroutine
+			low, high := uint32(set), uint32(set>>32)
+			sets := [2]unix.CapUserData{{Effective: low, Permitted: low}, {Effective: high, Permitted: high}}
+			result <- errors.Join(unix.Capset(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &sets[0]), Probe(Options{XDP: true}))
+		}()
+		if err := <-result; !strings.HasSuffix(fmt.Sprint(err), want) {
+			t.Errorf("capabilities %#x: %v, want %s", set, err, want)
+		}
+	}
+}
+
+// A crash leaves the program on kernels without tcx.
+func TestTidy(t *testing.T) {
+	h := newHost(t)
+	routing := testnet.Handle(t, h.ns)
+	device, err := routing.LinkByName("lan0")
+	must(t, err)
+	fd := newRig(t, oneBucket).programs[admit].FD()
+	must(t, errors.Join(legacy.On(routing, device, 1).Attach(fd), legacy.On(routing, device, 7).Attach(fd)))
+	for _, c := range []struct {
+		needed        int
+		removed, left string
+	}{{7, "[the filter of share 1 on lan0]", "clsact\n"}, {0, "[the filter of share 7 on lan0]", ""}} {
+		var removed []string
+		h.do(func() (err error) {
+			removed, err = Tidy(func(_ string, share int) bool { return share == c.needed })
+			return err
+		})
+		if left := h.installed("lan0"); fmt.Sprint(removed) != c.removed || left != c.left {
+			t.Errorf("removed %v and left %q, want %+v", removed, left, c)
+		}
+	}
+}

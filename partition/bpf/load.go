@@ -1,0 +1,114 @@
+package bpf
+
+import (
+	"bytes"
+	_ "embed"
+	"errors"
+	"fmt"
+	"net/netip"
+	"strings"
+	"sync"
+
+	"github.com/cilium/ebpf"
+	"golang.org/x/sys/cpu"
+	"golang.org/x/sys/unix"
+
+	"saru/internal/limit"
+	"saru/partition"
+	"saru/partition/nft"
+)
+
+//go:embed filter.bpf.o
+var object []byte
+
+// The programs in the object.
+const (
+	admit  = "saru_admit"
+	refuse = "saru_refuse"
+)
+
+// compiled returns the parsed object. Copy it before changing it.
+var compiled = sync.OnceValues(func() (*ebpf.CollectionSpec, error) {
+	if cpu.IsBigEndian {
+		return nil, errors.New("bpf: the program is compiled for little-endian machines")
+	}
+	return ebpf.LoadCollectionSpecFromReader(bytes.NewReader(object))
+})
+
+// load gives the kernel the programs for a plan. They work on s.
+func load(s *state, p partition.Plan, l lan, xdp bool) (*ebpf.Collection, error) {
+	d, err := partition.NewDivider(p)
+	if err != nil {
+		return nil, fmt.Errorf("bpf: %w", err)
+	}
+	spec := s.spec.Copy()
+	if !xdp {
+		delete(spec.Programs, refuse)
+	}
+	if err := errors.Join(spec.Variables["plan"].Set(planOf(d)), spec.Variables["lan"].Set(l)); err != nil {
+		return nil, fmt.Errorf("bpf: set the constants: %w", err)
+	}
+	for name, content := range mapsOf(d) {
+		m := spec.Maps[name]
+		m.MaxEntries = uint32(max(len(content), 1))
+		for key, value := range content {
+			m.Contents = append(m.Contents, ebpf.MapKV{Key: key, Value: value})
+		}
+	}
+	programs, err := ebpf.NewCollectionWithOptions(spec, ebpf.CollectionOptions{MapReplacements: s.maps})
+	if err != nil {
+		return nil, fmt.Errorf("bpf: %w", err)
+	}
+	return programs, nil
+}
+
+// Probe says whether the kernel runs the program for this process. It attaches nothing.
+// The error is unix.EPERM and names the missing capabilities, or is nft.ErrNotSupported.
+// Any other says nothing of the kernel. A Filter also needs what nft.Probe tries.
+func Probe(o Options) error {
+	if err := checkCapabilities(); err != nil {
+		return err
+	}
+	err := tryLoading(o)
+	if err != nil && !limit.Exhausted(err) {
+		return fmt.Errorf("%w: %w", err, nft.ErrNotSupported)
+	}
+	return err
+}
+
+func tryLoading(o Options) error {
+	s, err := newState(1)
+	if err != nil {
+		return err
+	}
+	defer s.close()
+	programs, err := load(s, partition.Plan{
+		VIPs: partition.Hosts(netip.MustParseAddr("192.0.2.1")), Buckets: 1, Default: partition.Outward,
+	}, lan{}, o.XDP)
+	if err != nil {
+		return err
+	}
+	programs.Close()
+	return nil
+}
+
+// checkCapabilities names the capabilities that this thread lacks. Without CAP_PERFMON
+// the verifier refuses variable offsets into a packet, and does not name the cure.
+func checkCapabilities() error {
+	var sets [2]unix.CapUserData
+	if err := unix.Capget(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &sets[0]); err != nil {
+		return fmt.Errorf("bpf: read the capabilities: %w", err)
+	}
+	has := func(c int) bool { return sets[c/32].Effective&(1<<(c%32)) != 0 }
+	var missing []string
+	if !has(unix.CAP_BPF) {
+		missing = append(missing, "CAP_BPF")
+	}
+	if !has(unix.CAP_PERFMON) {
+		missing = append(missing, "CAP_PERFMON")
+	}
+	if len(missing) == 0 || has(unix.CAP_SYS_ADMIN) {
+		return nil
+	}
+	return fmt.Errorf("bpf: %w without %s", unix.EPERM, strings.Join(missing, " and "))
+}

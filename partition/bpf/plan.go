@@ -1,0 +1,148 @@
+package bpf
+
+import (
+	"cmp"
+	"encoding/binary"
+	"net"
+	"net/netip"
+	"time"
+
+	"saru/partition"
+	"saru/partition/nft"
+)
+
+// These types have the layout of their namesakes in plan.h and filter.bpf.c.
+type (
+	address [16]byte
+
+	division struct {
+		Sense, Method uint16
+		Rank          uint32
+		Mask4         [4]byte
+		Mask6         address
+	}
+
+	network struct {
+		Address, Mask address
+		Version       uint32
+	}
+
+	endpoint struct {
+		Bits           uint32
+		Version, Proto uint8
+		Port           [2]byte
+		Address        address
+	}
+
+	plan struct {
+		Buckets, Seed       uint32
+		Standard, ByAddress division
+		VIPs                [fewVIPs]network
+
+		HasMoreVIPs, HasExact, HasAnyPort, HasNetworks bool
+	}
+
+	lan struct {
+		SharedMAC, InsideMAC [8]byte
+		InsideIfindex        uint64
+		FragmentInterval     time.Duration
+	}
+)
+
+const (
+	fewVIPs = 4
+
+	headBits = 32 // of an endpoint's version, protocol and port
+	allBits  = headBits + 128
+)
+
+func lanOf(cfg *nft.Config, insideIfindex int) lan {
+	l := lan{FragmentInterval: time.Second / time.Duration(cmp.Or(cfg.Fragments, nft.DefaultFragments))}
+	copy(l.SharedMAC[:], cfg.MAC)
+	l.InsideMAC = l.SharedMAC
+	if cfg.Inside != nil {
+		copy(l.InsideMAC[:], cfg.Inside.MAC)
+		l.InsideIfindex = uint64(insideIfindex)
+	}
+	return l
+}
+
+func planOf(d *partition.Divider) plan {
+	p := plan{
+		Buckets: uint32(d.Buckets), Seed: d.Seed,
+		Standard: divisionOf(d.Default), ByAddress: divisionOf(partition.Outward),
+		HasMoreVIPs: len(d.VIPs) > fewVIPs,
+		HasExact:    len(d.Exact) > 0, HasAnyPort: len(d.AnyPort) > 0, HasNetworks: len(d.Networks) > 0,
+	}
+	for i, v := range d.VIPs[:min(len(d.VIPs), fewVIPs)] {
+		e := trieKey(0, v, 0)
+		p.VIPs[i] = network{e.Address, address(net.CIDRMask(v.Bits(), 128)), uint32(e.Version)}
+	}
+	return p
+}
+
+// entries is the content of a map of plan.h.
+type entries map[endpoint]any
+
+// mapsOf returns the content of those maps, by name.
+func mapsOf(d *partition.Divider) map[string]entries {
+	services, networks, replies := entries{}, entries{}, entries{}
+	for _, level := range []map[partition.Endpoint]int{d.Exact, d.AnyPort} {
+		for e, i := range level {
+			services[hashKey(e.Proto, e.Addr, e.Port)] = divisionOf(d.Divisions[i])
+		}
+	}
+	for rank, n := range d.Networks { // the most specific comes first
+		ranked := divisionOf(n.Division)
+		ranked.Rank = uint32(rank)
+		for _, proto := range partition.Ported {
+			if key := trieKey(proto, n.VIP, n.Port); (n.Proto == 0 || n.Proto == proto) && networks[key] == nil {
+				networks[key] = ranked
+			}
+		}
+	}
+	for r, i := range d.Replies {
+		replies[hashKey(r.Proto, netip.Addr{}, r.Port)] = divisionOf(d.Divisions[i])
+	}
+	all := map[string]entries{
+		"more_vips": setOf(d.VIPs[min(len(d.VIPs), fewVIPs):]), "services": services, "networks": networks, "replies": replies,
+	}
+	if d.Inside != nil {
+		all["real_servers"] = setOf(d.Inside.Networks)
+	}
+	return all
+}
+
+func setOf(networks []netip.Prefix) entries {
+	set := entries{}
+	for _, n := range networks {
+		set[trieKey(0, n, 0)] = true
+	}
+	return set
+}
+
+func divisionOf(d partition.Division) division {
+	return division{
+		Sense: uint16(d.Sense), Method: uint16(d.Method),
+		Mask4: [4]byte(net.CIDRMask(d.Bits(true), 32)), Mask6: address(net.CIDRMask(d.Bits(false), 128)),
+	}
+}
+
+func hashKey(proto uint8, a netip.Addr, port uint16) endpoint {
+	e := endpoint{Bits: allBits, Proto: proto}
+	switch {
+	case a.Is4():
+		e.Version = 4
+	case a.Is6():
+		e.Version = 6
+	}
+	binary.BigEndian.PutUint16(e.Port[:], port)
+	copy(e.Address[:], a.AsSlice())
+	return e
+}
+
+func trieKey(proto uint8, n netip.Prefix, port uint16) endpoint {
+	e := hashKey(proto, n.Addr(), port)
+	e.Bits = headBits + uint32(n.Bits())
+	return e
+}

@@ -1,0 +1,226 @@
+package bpf
+
+import (
+	"bytes"
+	"errors"
+	"math"
+	"math/rand/v2"
+	"net"
+	"net/netip"
+	"slices"
+	"testing"
+
+	"github.com/cilium/ebpf"
+	"golang.org/x/sys/unix"
+
+	"saru/partition"
+	"saru/partition/nft"
+)
+
+var (
+	sharedMAC     = net.HardwareAddr{2, 0, 0x5e, 0, 1, 1}
+	vip4, client4 = netip.MustParseAddr("10.9.0.100"), netip.MustParseAddr("192.0.2.7")
+	vip6, client6 = netip.MustParseAddr("2001:db8:9::100"), netip.MustParseAddr("2001:db8::7")
+
+	oneBucket = partition.Plan{VIPs: partition.Hosts(vip4, vip6), Buckets: 1, Default: partition.Division{Sense: partition.SrcPort}}
+	ownAll    = nft.Desired{Open: partition.SetOf(0), Rest: partition.SetOf(0)}
+	udp       = []byte{0x9c, 0x40, 0, 53, 0, 8, 0, 0}
+)
+
+// A rig runs the programs in the kernel without attaching them (BPF_PROG_TEST_RUN).
+type rig struct {
+	*testing.T
+	*state
+	programs map[string]*ebpf.Program
+}
+
+func needBPF(t *testing.T) {
+	if err := checkCapabilities(); err != nil {
+		t.Skip(err)
+	}
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if refused, ok := errors.AsType[*ebpf.VerifierError](err); ok {
+		t.Fatalf("%-30v", refused)
+	} else if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// newRig returns a rig with an endless lease and no buckets.
+func newRig(t *testing.T, p partition.Plan) *rig {
+	needBPF(t)
+	s, err := newState(p.Buckets)
+	must(t, err)
+	t.Cleanup(func() { s.close() })
+	const loopback = 1 // test runs claim to arrive there
+	loaded, err := load(s, p, lanOf(&nft.Config{MAC: sharedMAC, Inside: &nft.Inside{MAC: sharedMAC}}, loopback), true)
+	must(t, err)
+	t.Cleanup(loaded.Close)
+	s.share.leaseEnd.Store(math.MaxInt64)
+	return &rig{t, s, loaded.Programs}
+}
+
+// run returns the name of the counter that a packet raises, or "untouched".
+func (r *rig) run(program string, packet []byte) string {
+	r.Helper()
+	ethertype := []byte{0x08, 0x00}
+	if packet[0]>>4 == 6 && len(packet) >= 40 {
+		ethertype = []byte{0x86, 0xdd}
+	}
+	var a, b nft.Stats
+	must(r.T, r.addCounts(&a))
+	verdict, err := r.programs[program].Run(&ebpf.RunOptions{Data: slices.Concat(sharedMAC, make([]byte, 6), ethertype, packet)})
+	must(r.T, errors.Join(err, r.addCounts(&b)))
+	drop := map[string]uint32{admit: 2, refuse: 1} // TC_ACT_SHOT, XDP_DROP
+	if dropped := b.Dropped() - a.Dropped(); (verdict == drop[program]) != (dropped == 1) {
+		r.Fatalf("%s returns %d and counts %d drops: % x", program, int32(verdict), dropped, packet)
+	}
+	for name, raised := range map[string]bool{
+		"accepted": b.Accepted > a.Accepted, "fragment": b.Fragments > a.Fragments && b.Accepted == a.Accepted,
+		"foreign": b.Foreign > a.Foreign, "lapsed": b.Lapsed > a.Lapsed, "piece": b.Pieces > a.Pieces,
+		"malformed": b.Malformed > a.Malformed, "neighbour discovery": b.Neighbour > a.Neighbour,
+	} {
+		if raised {
+			return name
+		}
+	}
+	return "untouched"
+}
+
+func (r *rig) expect(program string, packet []byte, want ...string) {
+	r.Helper()
+	if got := r.run(program, packet); !slices.Contains(want, got) {
+		r.Fatalf("%s: %s, want %q: % x", program, got, want, packet)
+	}
+}
+
+// For random plans and packets, both programs find the class and the bucket that
+// partition.Divider.Decide finds. A seed determines the plan and its packets.
+func FuzzDecide(f *testing.F) {
+	seeds := uint64(40)
+	if testing.Short() {
+		seeds = 6
+	}
+	for seed := range seeds {
+		f.Add(seed)
+	}
+	f.Fuzz(func(t *testing.T, seed uint64) {
+		g := generator{rand.New(rand.NewPCG(seed, 0))}
+		d, err := partition.NewDivider(g.plan())
+		must(t, err)
+		r := newRig(t, d.Plan)
+		counts := make([]nft.BucketStats, d.Buckets)
+		for range 2000 {
+			r.compare(d, g.packet(), counts)
+		}
+		if got, err := r.buckets(); err != nil || !slices.Equal(got, counts) {
+			t.Errorf("the buckets' counters differ from the decisions; error: %v", err)
+		}
+	})
+}
+
+// compare runs one packet, and adds to counts what the programs must have counted.
+func (r *rig) compare(d *partition.Divider, packet []byte, counts []nft.BucketStats) {
+	p, err := partition.ParsePacket(packet)
+	if err != nil {
+		r.expect(admit, packet, "untouched", "malformed", "piece")
+		return
+	}
+	switch decision := d.Decide(&p); decision.Class {
+	case partition.Later: // Decide needs the whole datagram: see TestFragments
+	case partition.NotOurs:
+		r.expect(refuse, packet, "untouched")
+		r.expect(admit, packet, "untouched")
+	case partition.Neighbour, partition.Malformed:
+		r.expect(refuse, packet, "untouched")
+		r.expect(admit, packet, decision.Class.String())
+	default:
+		b := decision.Bucket
+		ours, foreign := &counts[b].OpenOurs, &counts[b].OpenForeign
+		if decision.Class == partition.Rest {
+			ours, foreign = &counts[b].RestOurs, &counts[b].RestForeign
+		}
+		r.share.holdings[b].Store(owned)
+		r.expect(refuse, packet, "untouched")
+		r.expect(admit, packet, "accepted")
+		*ours++
+		r.share.holdings[b].Store(notHeld)
+		r.expect(admit, packet, "foreign")
+		*foreign++
+		if usual := slices.Contains(partition.Ported, p.Proto) && (p.Src.Is4() || packet[6] == p.Proto); usual {
+			r.expect(refuse, packet, "foreign")
+			*foreign++
+		}
+	}
+}
+
+// fragment returns a fragment that is not the last. offset is in units of 8 bytes.
+func fragment(is4 bool, id, offset, proto byte, body []byte) []byte {
+	if !is4 {
+		return ip(client6, vip6, unix.IPPROTO_FRAGMENT, 0, append([]byte{proto, 0, 0, offset<<3 | 1, 0, 0, 0, id}, body...))
+	}
+	b := ip(client4, vip4, proto, 0, body)
+	b[5], b[6], b[7] = id, 0x20, offset
+	return b
+}
+
+// Later fragments share the fate of the first, and need a lease if they overtake it.
+func TestFragments(t *testing.T) {
+	r := newRig(t, oneBucket)
+	for _, is4 := range []bool{true, false} {
+		first, later := fragment(is4, 1, 0, partition.UDP, udp), fragment(is4, 1, 1, partition.UDP, udp)
+		r.share.set(nft.Desired{})
+		r.share.leaseEnd.Store(0)
+		r.expect(admit, later, "lapsed")
+		r.share.leaseEnd.Store(math.MaxInt64)
+		r.expect(admit, later, "fragment")
+
+		r.expect(refuse, first, "untouched")
+		for try := 0; r.run(admit, first) != "foreign" || r.run(admit, later) != "foreign"; try++ {
+			if try == 3 { // a refusal expires, so a stalled machine gets more tries
+				t.Fatal("a fragment of a foreign datagram was admitted")
+			}
+		}
+		r.expect(admit, fragment(is4, 2, 1, partition.UDP, udp), "fragment")
+
+		r.share.set(ownAll) // and the sender reuses the identification
+		r.expect(admit, first, "accepted")
+		r.expect(admit, later, "fragment")
+	}
+}
+
+// The program drops what it might decide differently from nftables.
+func TestUndecidable(t *testing.T) {
+	r := newRig(t, oneBucket)
+	r.share.set(ownAll)
+	extended := func(headers int) []byte {
+		chain := bytes.Repeat([]byte{unix.IPPROTO_DSTOPTS, 0, 0, 0, 0, 0, 0, 0}, headers)
+		chain[len(chain)-8] = partition.UDP
+		return ip(client6, vip6, unix.IPPROTO_DSTOPTS, 0, append(chain, udp...))
+	}
+	r.expect(admit, extended(8), "accepted")
+	r.expect(admit, extended(9), "malformed")
+
+	unreachable := append([]byte{3, 0, 0, 0, 0, 0, 0, 0}, ip(vip4, client4, partition.UDP, 0, udp)...)
+	r.expect(admit, fragment(true, 1, 0, unix.IPPROTO_ICMP, unreachable[:32]), "accepted")
+	r.expect(admit, fragment(true, 1, 0, unix.IPPROTO_ICMP, unreachable[:24]), "piece")
+	r.expect(admit, fragment(true, 1, 0, partition.TCP, udp), "piece")
+	r.expect(admit, fragment(true, 1, 0, partition.SCTP, make([]byte, 15)), "piece")
+	r.expect(admit, fragment(false, 1, 0, unix.IPPROTO_FRAGMENT, fragment(false, 2, 0, partition.UDP, udp)[40:]), "piece")
+}
+
+// The share is closed while a new plan is verified, so that must be quick on every kernel.
+func TestVerifierHasLittleToDo(t *testing.T) {
+	for name, program := range newRig(t, generator{rand.New(rand.NewPCG(1, 0))}.plan()).programs {
+		info, err := program.Info()
+		must(t, err)
+		n, _ := info.VerifiedInstructions()
+		t.Logf("%s: %d instructions verified", name, n)
+		if n > 50_000 {
+			t.Errorf("%s has too many paths: make a function global", name)
+		}
+	}
+}

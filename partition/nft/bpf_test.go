@@ -1,0 +1,141 @@
+package nft_test
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/asm"
+	"github.com/cilium/ebpf/link"
+	"github.com/vishvananda/netlink"
+
+	"saru/partition"
+	"saru/partition/bpf"
+	"saru/partition/nft"
+)
+
+func openTC(cfg nft.Config) (filter, error)  { return bpf.Open(cfg, bpf.Options{}) }
+func openXDP(cfg nft.Config) (filter, error) { return bpf.Open(cfg, bpf.Options{XDP: true}) }
+
+func byProgram(d *director) bool {
+	_, is := d.filter.(*bpf.Filter)
+	return is
+}
+
+// What holds where rules judge holds where a BPF program does.
+func TestBPF(t *testing.T) {
+	backend(openTC).passes(t, commonTests...)
+	backend(openTC).passes(t, TestInside, TestReplan, TestNoAllocations, TestHeadersInPages)
+}
+
+func TestXDP(t *testing.T) {
+	backend(openXDP).passes(t, TestPackets, TestInside, TestSuperseded, TestBuckets, TestReplan)
+}
+
+// Directors with different backends share.
+func TestMixedBackends(t *testing.T) {
+	n := 0
+	backend(func(cfg nft.Config) (filter, error) {
+		n++
+		return []backend{openRules, openTC, openXDP}[n%3](cfg)
+	}).passes(t, TestDatagramSizes)
+}
+
+// Some drivers leave all but the Ethernet header outside the linear part of an sk_buff.
+// A packet socket does the same with a frame that is larger than a page.
+func TestHeadersInPages(t *testing.T) {
+	client, d := newHost(t, "client"), newHost(t, "d1")
+	client.join(d, "eth1")
+	client.run("ip link set eth1 mtu 9000")
+	d.run("ip link set eth0 mtu 9000")
+	cfg, sent := config(time.Minute), flow{proto: partition.TCP, port: 40001}
+	cfg.Plan.VIPs = partition.Hosts(vip, vip6)
+	bucket := cfg.Plan.Bucket(cfg.Plan.Default, netip.AddrPortFrom(vip, sent.port), netip.AddrPortFrom(vip, port))
+	f := d.filterOf(t, openFilter, cfg, partition.SetOf(bucket))
+	out := client.wire("eth1")
+	(&network{t: t}).eventually(func() string { // the link comes up in its own time
+		for _, sent.v6 = range []bool{false, true} {
+			out.send(!sent.v6, append(sent.packet(1, sent.v6), make([]byte, 8000)...))
+		}
+		all, err := f.Buckets()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if n := all[bucket]; n.OpenOurs == 0 || n.RestOurs == 0 {
+			return fmt.Sprintf("%+v, want a SYN over IPv6 and an ACK over IPv4", n)
+		}
+		return ""
+	})
+}
+
+// droppedEarly returns how many frames were dropped before any chain could count them.
+func (d *director) droppedEarly() int {
+	if !byProgram(d) {
+		return 0
+	}
+	s, err := d.filter.Stats()
+	if err != nil {
+		d.t.Fatal(err)
+	}
+	return int(s.Dropped())
+}
+
+// splitsQuote reports whether p is an ICMP error whose first fragment may end before the
+// quoted ports. The BPF program drops those.
+func (p *generated) splitsQuote() bool {
+	if len(p.pieces) == 1 || !strings.HasPrefix(p.kind, "ICMP error") {
+		return false
+	}
+	first, all := 0, 0
+	for _, piece := range p.pieces {
+		first, all = max(first, len(piece)), all+len(piece)
+	}
+	if p.is4() {
+		return first-4*int(p.whole[0]&15) < 8+20+4
+	}
+	const fragmentHeader = 8
+	headers := (all - len(p.whole) - fragmentHeader) / (len(p.pieces) - 1) // each piece repeats them
+	return first-headers < 8+40+fragmentHeader+4
+}
+
+// joinByDriver is join for frames that arrive as from a network card, without an
+// sk_buff: a relay in between redirects them by XDP. The receiver needs an XDP program.
+// With lose, the relay drops them instead.
+func (h *host) joinByDriver(to *host, device string, lose bool) {
+	relay := newHost(h.t, "relay")
+	h.join(relay, device)
+	relay.join(to, "out")
+	if lose {
+		relay.runXDP(dropAll)
+		return
+	}
+	relay.runXDP(asm.Mov.Imm(asm.R1, int32(relay.index("out"))), asm.Mov.Imm(asm.R2, 0), asm.FnRedirect.Call())
+}
+
+var dropAll, passAll = asm.Mov.Imm(asm.R0, 1), asm.Mov.Imm(asm.R0, 2) // XDP_DROP, XDP_PASS
+
+// runXDP attaches a program to eth0.
+func (h *host) runXDP(code ...asm.Instruction) {
+	index := h.index("eth0")
+	h.do(func() error {
+		p, err := ebpf.NewProgram(&ebpf.ProgramSpec{Type: ebpf.XDP, AttachType: ebpf.AttachXDP, Instructions: append(code, asm.Return())})
+		if err != nil {
+			return err
+		}
+		l, err := link.AttachXDP(link.XDPOptions{Program: p, Interface: index, Flags: link.XDPDriverMode})
+		if err == nil {
+			h.t.Cleanup(func() { l.Close() })
+		}
+		return errors.Join(err, p.Close())
+	})
+}
+
+func (h *host) index(device string) int {
+	var l netlink.Link
+	h.do(func() (err error) { l, err = netlink.LinkByName(device); return err })
+	return l.Attrs().Index
+}
