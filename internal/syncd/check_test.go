@@ -28,7 +28,7 @@ func TestTableVerdict(t *testing.T) {
 	}
 }
 
-// What is in the way is named; where IPVS is there, its table is.
+// Check names the obstacle, or else describes IPVS's table.
 func TestCheck(t *testing.T) {
 	var out bytes.Buffer
 	err := Check(&out, &settings.Settings{Node: "d1", Source: kernel.SourceDaemon, Limit: 5, UDP: peer.UDPConfig{Interface: &net.Interface{Name: "lo"}, Group: peer.DefaultGroup}})

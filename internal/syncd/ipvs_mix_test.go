@@ -411,7 +411,7 @@ func (l *mixLAN) inside(i int) map[string]row {
 }
 
 // differ says how the peer's table differs from the owner's. What talked a
-// moment ago may expire up to half of its time earlier there (out_refresh.go).
+// moment ago may expire up to half of its time earlier there (engine/out_refresh.go).
 func differ(owner, peer map[string]row, within func(owner, peer int) bool) (out []string) {
 	for key, o := range owner {
 		p, ok := peer[key]

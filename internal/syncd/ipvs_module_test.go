@@ -166,8 +166,8 @@ func TestModuleComesAndGoesUnderTraffic(t *testing.T) {
 	}
 }
 
-// TestFirstPacketIsHeldBack: when a client hears of its connection the peer's
-// kernel has it, so that it survives a power cut right then.
+// The peer's kernel has a connection before the client gets its answer, so it survives
+// an immediate power cut.
 func TestFirstPacketIsHeldBack(t *testing.T) {
 	l := newRealLAN(t)
 	syncdtest.LoadModule(t)

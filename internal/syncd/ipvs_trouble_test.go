@@ -33,8 +33,8 @@ func jump(t *testing.T, d time.Duration) {
 	must(t, unix.ClockSettime(unix.CLOCK_REALTIME, &ts))
 }
 
-// A clock that jumps, forwards and back, is no matter: news goes on, nothing
-// ends before its time, and what is told after a jump back is not older.
+// Mirroring survives clock jumps in both directions. No entry expires early, and an
+// update after a jump back still wins.
 func TestClockJumps(t *testing.T) {
 	inGuest(t)
 	l := newRealLAN(t)

@@ -89,7 +89,7 @@ func (d *daemon) counts(t *testing.T, counter string) bool {
 	return has && !strings.HasPrefix(after, "0\n")
 }
 
-// The reference has the same limits.
+// docs/reference.md lists the limits that TestLimits tries.
 func TestLimitsAreListed(t *testing.T) {
 	text, err := os.ReadFile("../../docs/reference.md")
 	must(t, err)

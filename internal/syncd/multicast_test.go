@@ -140,8 +140,8 @@ func TestThreeNodesOnALAN(t *testing.T) {
 	}
 }
 
-// What the headers leave of the MTU is taken by the system, and one byte more
-// is not: over IPv6, too, and without an interface that tells its MTU.
+// A datagram may fill the MTU, but not exceed it by a byte: in both families, with and
+// without an interface.
 func TestLargestDatagram(t *testing.T) {
 	for _, c := range []struct{ group, peer string }{
 		{"239.192.0.81:8849", ""},

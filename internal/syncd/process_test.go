@@ -168,8 +168,8 @@ func (l *daemons) goesOn(what string, from, to int) {
 	})
 }
 
-// An interface that is deleted and made again, or only down for a while, is
-// joined anew: nothing needs to be restarted, and nothing is lost for good.
+// syncd rejoins an interface that was down or recreated, without a restart or a
+// lasting loss.
 func TestInterfaceVanishesAndReturns(t *testing.T) {
 	l := newDaemons(t, 2, envProcess)
 	l.start(0)
@@ -225,7 +225,8 @@ func (l *daemons) warns(i int, what string) {
 	})
 }
 
-// A syncd that stood still is heard when it goes on, and is told what it missed.
+// A stopped syncd is heard again when it continues, and gets the updates that it
+// missed.
 func TestStandstill(t *testing.T) {
 	l := newDaemons(t, 2, envProcess)
 	l.start(0)
@@ -256,8 +257,8 @@ func (l *daemons) same() {
 	})
 }
 
-// Keys rotate at SIGHUP, one director after the other, while both tell news all
-// the time: no datagram of either is refused, for a moment.
+// Keys rotate by SIGHUP under load, one director after the other. No datagram is
+// refused.
 func TestKeysRotateAtSIGHUP(t *testing.T) {
 	l := newDaemons(t, 2, envProcess)
 	said := &diary{also: os.Stderr}

@@ -78,7 +78,7 @@ func TestWatchdog(t *testing.T) {
 	must(t, <-done)
 }
 
-// What systemd would say of the unit. It does not run here, but reads units.
+// systemd-analyze accepts the unit, and rates its exposure as low.
 func TestUnit(t *testing.T) {
 	if _, err := exec.LookPath("systemd-analyze"); err != nil {
 		t.Skip("needs systemd-analyze")

@@ -147,15 +147,15 @@ func (d *Deferral) hold(k Opening, id uint32) bool {
 		h.ids = append(h.ids, id)
 		return true
 	}
-	sequence, told := d.recent[k]
+	sequence, announced := d.recent[k]
 	delete(d.recent, k) // the client may use its port again
-	if told && sequence <= d.given || !told && d.known(k) || len(d.waiting) >= firstpacket.Waiting {
+	if announced && sequence <= d.given || !announced && d.known(k) || len(d.waiting) >= firstpacket.Waiting {
 		return false
 	}
 	h := &packet{Opening: k, ids: []uint32{id}, sequence: sequence, deadline: time.Now().Add(d.max)}
 	d.waiting[k] = h
 	d.order = append(d.order, h)
-	if told {
+	if announced {
 		d.awaitLocked(h)
 	}
 	d.deferred.Add(1)

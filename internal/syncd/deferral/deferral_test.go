@@ -84,8 +84,8 @@ func TestOnePacketThatWaitsDoesNotSlowTheOthers(t *testing.T) {
 	}
 }
 
-// A packet may be told of before it comes, and so wait for an earlier receipt
-// than those that came first.
+// A connection may be announced before its packet arrives. The packet then waits for
+// an earlier receipt than its predecessors.
 func TestReceiptsInAnotherOrderThanPackets(t *testing.T) {
 	g := syncdtest.NewGate()
 	d := New(slog.New(slog.DiscardHandler), g, time.Hour, func() bool { return true }, func(Opening) bool { return false })

@@ -215,7 +215,7 @@ func (a *audit) usedSince(k *kernel.Entry, r *conntable.Record) bool {
 	return !k.Template && !a.e.sleptThrough(k) && usedSince(a.at.Clock, &k.Connection, k.Remaining, r.Version.Clock)
 }
 
-// announce announces k as of its last packet (version_late.go). Fields that /proc does
+// announce sends k as of its last packet (version_late.go). Fields that /proc does
 // not show are taken from r.
 func (a *audit) announce(k *kernel.Entry, r *conntable.Record) {
 	n := *r

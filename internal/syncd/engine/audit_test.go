@@ -28,7 +28,7 @@ func pair(t *testing.T, seed uint64) (a, b *node) {
 	return a, b
 }
 
-// What the kernel did without a word becomes known to the peers' kernels.
+// Unreported changes reach the peers' kernels.
 func TestAuditTellsWhatTheKernelDidNot(t *testing.T) {
 	for name, tc := range map[string]struct {
 		do    func(a *node, c conntable.Connection) // silently, 5 s after c was told
@@ -90,7 +90,7 @@ func TestAuditTellsWhatTheKernelDidNot(t *testing.T) {
 	}
 }
 
-// A connection that no record told of is found, but a handshake is left alone.
+// The audit announces an unreported connection, but not a handshake.
 func TestAuditFindsWhatWasNeverTold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := pair(t, 22)
@@ -107,7 +107,7 @@ func TestAuditFindsWhatWasNeverTold(t *testing.T) {
 	})
 }
 
-// What may be older than the news that came meanwhile is nobody's news.
+// A torn entry may be older than the latest report, so it is not announced.
 func TestAuditPassesOverTornEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, _ := pair(t, 30)
@@ -130,9 +130,9 @@ func TestAuditPassesOverTornEntries(t *testing.T) {
 	})
 }
 
-// A connection that was over before the peers heard of it, of a client who used
-// his port for another real server before, replaces the old one; but not at once,
-// since it could be the last word of one that was replaced, told late.
+// A client reuses its port for another real server, and closes before the
+// announcement. That record replaces the old entry, but not at once: it could be a
+// late update of a replaced connection.
 func TestAuditReplacesWhatIsOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := pair(t, 28)
@@ -153,7 +153,7 @@ func TestAuditReplacesWhatIsOver(t *testing.T) {
 	})
 }
 
-// What the kernel's backup thread lost is told again, and counted.
+// Entries that the backup thread lost are injected again, and counted.
 func TestAuditMendsTheKernel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := pair(t, 23)
@@ -194,7 +194,7 @@ func TestAuditMendsTheKernel(t *testing.T) {
 	})
 }
 
-// News that come while the table is read are newer than what is read.
+// A report that arrives during a scan is newer than the scanned entry.
 func TestAuditNeverReplacesNewerState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := pair(t, 24)
@@ -223,7 +223,7 @@ func TestAuditNeverReplacesNewerState(t *testing.T) {
 	})
 }
 
-// An entry that a pass or two passed over is not told to be gone.
+// An entry that one or two passes missed does not count as gone.
 func TestAuditDoesNotBelieveWhatItMissed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := pair(t, 28)
@@ -246,7 +246,7 @@ func TestAuditDoesNotBelieveWhatItMissed(t *testing.T) {
 	})
 }
 
-// An entry of which the kernel kept what was deleted is deleted again.
+// An entry that survived its deletion is deleted again.
 func TestAuditDeletesAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := pair(t, 25)
@@ -267,8 +267,7 @@ func TestAuditDeletesAgain(t *testing.T) {
 	})
 }
 
-// A connection that began here under the key of one that a peer had deleted,
-// and that the kernel did not tell of, is not taken for what was deleted.
+// An unreported local connection survives a peer's earlier deletion of the same key.
 func TestAuditDoesNotDeleteWhatIsUsed(t *testing.T) {
 	for name, saru := range map[string]bool{"saru tells whose it is": true, "nobody tells": false} {
 		t.Run(name, func(t *testing.T) {

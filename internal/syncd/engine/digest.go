@@ -43,11 +43,3 @@ func (e *Engine) digest(horizon uint64) {
 		e.session.SetDigests(horizon, &d)
 	}
 }
-
-// digestsNear reports whether all nodes make digests at about this moment. A
-// delayed refresh has a past version and so changes past digests at once. It must
-// not be in flight while they are made.
-func digestsNear(now uint64) bool {
-	_, in := nextDigest(now)
-	return in < refreshStep/2 || in > digestEvery-refreshStep/2
-}

@@ -25,8 +25,8 @@ func toldBy(nodes []*node, first, n int) {
 	}
 }
 
-// Who lacks part of the table fetches it once, however many have it, and they
-// fetch nothing.
+// A node fetches missing entries once, however many peers have them. The peers fetch
+// nothing.
 func TestOnePeerIsEnoughForARepair(t *testing.T) {
 	for _, n := range []int{2, 4, 8, 16} {
 		t.Run(fmt.Sprintf("%d directors", n), func(t *testing.T) {
@@ -57,7 +57,7 @@ func TestOnePeerIsEnoughForARepair(t *testing.T) {
 	}
 }
 
-// What only one has reaches all others, though they are more.
+// Entries that only one node has reach the majority.
 func TestWhatOnlyOneHasReachesAll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(27)

@@ -120,7 +120,7 @@ func TestNewestStateWins(t *testing.T) {
 	})
 }
 
-// What waits for the kernel is looked at again when its turn comes.
+// A queued record is not injected if a local update has superseded it.
 func TestLocalNewsOutrunWhatWaitsForTheKernel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(13)
@@ -209,7 +209,7 @@ func TestSyncedOnlyWhenTheKernelTookIt(t *testing.T) {
 	})
 }
 
-// Nor while the kernel was told, and lost it on the way.
+// A joiner is not synced until lost injections are repeated.
 func TestSyncedOnlyWhenTheKernelLostNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(5)
@@ -231,7 +231,7 @@ func TestSyncedOnlyWhenTheKernelLostNothing(t *testing.T) {
 	})
 }
 
-// What the injection itself finds lost is waited for as well.
+// Catching up also waits for losses that the injection itself notices.
 func TestCaughtUpWhenTheKernelLostNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(5)
@@ -451,8 +451,8 @@ func TestResyncWhileAPeerFallsSilent(t *testing.T) {
 	})
 }
 
-// What one node never told the other, or lost, is found by digests and mended
-// on both, though nobody asks for it; and only what differs is sent.
+// Digests find unannounced and lost entries. Both nodes repair them, and send only the
+// difference.
 func TestTablesThatDifferAreMended(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(1)

@@ -46,7 +46,7 @@ func TestFilterThatIsNarrowedDeletesNothing(t *testing.T) {
 	})
 }
 
-// What peers told of a service that is mirrored from now on is fetched.
+// The connections of a newly mirrored service are pulled from the peers.
 func TestFilterThatIsWidenedFetches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := pair(t, 4)
@@ -70,7 +70,7 @@ func TestFilterThatIsWidenedFetches(t *testing.T) {
 	})
 }
 
-// What is not of a mirrored service is neither told nor taken.
+// Connections of other services are neither announced nor accepted.
 func TestOnlyFilteredServicesAreMirrored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(1)

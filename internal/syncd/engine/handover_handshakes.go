@@ -41,7 +41,7 @@ type handshakes struct {
 // A bucket's next owner then sends a retransmitted SYN to the same real server, and
 // a slow handshake does not depend on how long the giver lingers. An error says why
 // some were not announced.
-func (e *Engine) AnnounceHandshakes(ctx context.Context) (told int, err error) {
+func (e *Engine) AnnounceHandshakes(ctx context.Context) (announced int, err error) {
 	if e.kernel.Stats().Source == kernel.SourceModule {
 		return 0, nil
 	}
@@ -57,14 +57,14 @@ func (e *Engine) AnnounceHandshakes(ctx context.Context) (told int, err error) {
 		return h.announced, h.err
 	}
 	number := h.begun.Add(1)
-	told, err = e.readHandshakes(ctx)
+	announced, err = e.readHandshakes(ctx)
 	if ctx.Err() == nil {
-		h.announced, h.err, h.last = told, err, number
+		h.announced, h.err, h.last = announced, err, number
 	}
-	return told, err
+	return announced, err
 }
 
-func (e *Engine) readHandshakes(ctx context.Context) (told int, err error) {
+func (e *Engine) readHandshakes(ctx context.Context) (announced int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, handshakesWithin)
 	defer cancel()
 	var at conntable.Version
@@ -73,7 +73,7 @@ func (e *Engine) readHandshakes(ctx context.Context) (told int, err error) {
 		switch {
 		case read > handshakesAmong:
 			return errLongTable
-		case told >= handshakesAtOnce:
+		case announced >= handshakesAtOnce:
 			return errManyHandshakes
 		}
 		e.clock.Turn()
@@ -82,11 +82,11 @@ func (e *Engine) readHandshakes(ctx context.Context) (told int, err error) {
 	}, func(k *kernel.Entry) {
 		read++
 		if k.Protocol == kernelsync.ProtoTCP && k.State == kernel.TCPSynRecv && !k.Synced && e.announces(&k.Connection) && e.announceHandshake(k, at) {
-			told++
+			announced++
 		}
 	})
-	e.handshakes.Add(uint64(told))
-	return told, err
+	e.handshakes.Add(uint64(announced))
+	return announced, err
 }
 
 // announceHandshake announces one handshake, unless the mirror has it or another

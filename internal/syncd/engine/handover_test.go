@@ -14,8 +14,8 @@ import (
 	"saru/syncproto/peer/peertest"
 )
 
-// Handshakes under way, which the kernel never tells, are told when a share
-// moves: once, and not where more is known already.
+// Half-open connections are announced once when buckets move, unless the mirror has
+// newer state.
 func TestHandshakesAreTold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := pair(t, 51)
@@ -102,8 +102,8 @@ func TestManySharesAskForHandshakes(t *testing.T) {
 	})
 }
 
-// A table that is too long is not read to its end, and of a flood of SYNs some are
-// told.
+// The scan for handshakes stops early in a long table, and announces only part of a
+// SYN flood.
 func TestHandshakesOfALongTable(t *testing.T) {
 	for name, tc := range map[string]struct {
 		state   uint16
@@ -171,8 +171,8 @@ func TestBarrierWaitsForHeartbeats(t *testing.T) {
 	}
 }
 
-// Who is told that all is in the kernel is told so when the kernel has done it,
-// not when it was handed over, for as long as he waits.
+// Waiting for the kernel ends when it has processed the injections, not when they were
+// sent.
 func TestInTheKernelMeansDone(t *testing.T) {
 	const lag = 700 * time.Millisecond
 	synctest.Test(t, func(t *testing.T) {

@@ -63,12 +63,12 @@ func (e *Engine) serveBarrier(w http.ResponseWriter, r *http.Request) {
 func (e *Engine) serveHandshakes(w http.ResponseWriter, r *http.Request) {
 	// Discard the body: net/http notices a client's disconnect only after it is read.
 	_, _ = io.Copy(io.Discard, http.MaxBytesReader(w, r.Body, 4<<10))
-	told, err := e.AnnounceHandshakes(r.Context())
+	n, err := e.AnnounceHandshakes(r.Context())
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
-	control.JSON(w, view.Handshakes{Told: told})
+	control.JSON(w, view.Handshakes{Told: n})
 }
 
 func (e *Engine) serveConns(w http.ResponseWriter, r *http.Request) {

@@ -30,8 +30,8 @@ func datagramTarget(dest netip.AddrPort) kernel.Target {
 	return kernel.Target{Virtual: vip, Protocol: kernel.UDP, Dest: dest}
 }
 
-// A kernel keeps the real server that it has against what it is told of an
-// inactive entry, and each of UDP is inactive.
+// The audit moves a UDP flow on the peers, although kernels ignore the real server of
+// an inactive record.
 func TestAuditTellsOfADatagramFlowsNewServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, c := datagramPair(t, 26)
@@ -49,8 +49,7 @@ func TestAuditTellsOfADatagramFlowsNewServer(t *testing.T) {
 	})
 }
 
-// What came meanwhile is not taken off the kernel's queue with what tells
-// nothing new.
+// Taking a redundant record off the kernel's queue does not drop a newer one.
 func TestNewerNewsStaysQueued(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := New(Config{Node: "d1", Keys: testKeys, Transport: peertest.New(1).Node(1), Log: slog.New(slog.DiscardHandler)})
@@ -68,8 +67,8 @@ func TestNewerNewsStaysQueued(t *testing.T) {
 	})
 }
 
-// So the peers' kernels are told of an active entry first, when the owner's
-// tells of another real server.
+// When a UDP flow changes its real server, peers first inject an active copy, which
+// replaces the entry.
 func TestDatagramFlowMoves(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, c := datagramPair(t, 27)
@@ -87,7 +86,7 @@ func TestDatagramFlowMoves(t *testing.T) {
 	})
 }
 
-// Also if the kernel does not take it at once, or loses it.
+// A UDP flow moves even if the kernel refuses or loses the first injection.
 func TestDatagramFlowMovesWhenTheKernelTakesIt(t *testing.T) {
 	for what, x := range troubles {
 		t.Run(what, func(t *testing.T) {
@@ -110,7 +109,7 @@ func TestDatagramFlowMovesWhenTheKernelTakesIt(t *testing.T) {
 	}
 }
 
-// Also if the peer learns of the new real server later.
+// A UDP flow moves even if the peer gets the new real server later.
 func TestDatagramFlowMovesOnceItsServerIsKnown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, c := datagramPair(t, 29)

@@ -10,7 +10,7 @@ import (
 	"saru/syncproto/peer/peertest"
 )
 
-// What the kernel lost is told again as soon as it says that it lost something.
+// Recent injections are repeated as soon as the kernel reports a loss.
 func TestLostByTheKernel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := pair(t, 31)
@@ -41,7 +41,7 @@ func TestLostByTheKernel(t *testing.T) {
 	})
 }
 
-// What is told again in time does not come over what came a moment ago.
+// A delayed refresh does not overwrite a newer update.
 func TestToldInTimeIsNotStale(t *testing.T) {
 	for _, closes := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -66,7 +66,7 @@ func TestToldInTimeIsNotStale(t *testing.T) {
 	}
 }
 
-// So are deletions told again.
+// Lost and refused deletions are repeated.
 func TestDeletionsAreToldAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := pair(t, 32)

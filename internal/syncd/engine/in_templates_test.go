@@ -67,7 +67,7 @@ func TestManyTemplatesAreBroughtToOne(t *testing.T) {
 	})
 }
 
-// What the audit sees of a template does not make its choice a later one.
+// The audit's update of a template does not count as a later choice of real server.
 func TestTemplatesStateIsNoLaterChoice(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := pair(t, 27)
@@ -97,8 +97,7 @@ func TestTemplatesStateIsNoLaterChoice(t *testing.T) {
 	})
 }
 
-// A template that a packet chose anew while the old one was about to be deleted
-// stays.
+// A pending replacement spares a template that a packet has just renewed.
 func TestTemplateThatIsUsedIsNotDeleted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := pair(t, 27)

@@ -20,8 +20,7 @@ func ring(t *testing.T, text string) *seal.Keyring {
 	return kr
 }
 
-// While keys rotate, node after node, everybody hears everybody all the time,
-// whether the nodes read their files anew or are restarted.
+// All nodes hear each other throughout a key rotation, by reload or by restart.
 func TestKeysRotateWithoutAGap(t *testing.T) {
 	for _, c := range []struct {
 		name string

@@ -88,8 +88,7 @@ func startBridgedOf(t *testing.T, network *peertest.Network, i int, k *kerneltes
 	return n, b, link
 }
 
-// Who starts syncd waits for legacy directors to be heard, but not while a long
-// table is read, before which they are not.
+// The bridge is ready when its link is, but does not wait for a long startup scan.
 func TestLegacyIsReady(t *testing.T) {
 	for name, slices := range map[string]int{"a short table": 1, "a long table": 20} {
 		t.Run(name, func(t *testing.T) {
@@ -122,7 +121,7 @@ func closed(ch <-chan struct{}) bool {
 	}
 }
 
-// What has no key leaves a tenth of the mirror free, tombstones included.
+// Legacy records leave a tenth of the mirror free, tombstones included.
 func TestLegacyLeavesRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, bridge, _ := startBridgedOf(t, peertest.New(1), 1, kerneltest.New(), 10_000)
@@ -187,8 +186,7 @@ func TestLegacyWordReachesAllKernels(t *testing.T) {
 	})
 }
 
-// What a legacy director's kernel held back for seconds is not newer than what
-// happened here meanwhile.
+// A legacy record may be seconds old, so it does not overwrite a recent local update.
 func TestLegacyWordIsNotTakenOverNewerState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, bridge, _ := startBridged(t, peertest.New(2), 1, kerneltest.New())
@@ -224,7 +222,7 @@ func TestLegacyWordIsNotTakenOverNewerState(t *testing.T) {
 	})
 }
 
-// While legacy directors talk, tables that hold the same are found to.
+// Equal tables have equal digests while legacy records arrive.
 func TestDigestsBesideLegacyDirectors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(4)
@@ -250,8 +248,7 @@ func TestDigestsBesideLegacyDirectors(t *testing.T) {
 	})
 }
 
-// Without a key nobody may make a director forward to where its own services
-// do not.
+// Legacy records for unknown services or real servers are refused.
 func TestLegacyStrangersAreRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := kerneltest.New()
@@ -299,7 +296,7 @@ func TestLegacyStrangersAreRefused(t *testing.T) {
 	})
 }
 
-// What saru says is served here, no legacy director knows better.
+// A legacy record does not overwrite a connection that this director owns.
 func TestLegacyWordOnWhatIsServedHere(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, bridge, _ := startBridged(t, peertest.New(6), 1, kerneltest.New())

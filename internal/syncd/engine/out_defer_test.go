@@ -84,7 +84,7 @@ func TestFirstPacketWaitsNoLongerThanTold(t *testing.T) {
 	})
 }
 
-// A receipt is for what is in the kernel, not for what has come.
+// A peer sends its receipt after the injection, not on arrival.
 func TestReceiptIsTheKernels(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, _ := twoNodes(t, 203)

@@ -85,8 +85,7 @@ func TestWhatEndedStaysSo(t *testing.T) {
 	}
 }
 
-// However many directors know that connections ended, who brings them back is told
-// once.
+// Only one director answers a peer that brings ended connections back.
 func TestEndsAreToldOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const directors, conns = 6, 500

@@ -36,7 +36,7 @@ func TestModulesEventsReachThePeer(t *testing.T) {
 	})
 }
 
-// Two CPUs tell of one connection in two streams.
+// Two CPUs report one connection in two streams. The timestamps decide the order.
 func TestStampsOrderTheModulesEvents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, _ := twoNodes(t, 102)
@@ -113,7 +113,7 @@ func TestEndOfAnOldEntrySparesTheNewOne(t *testing.T) {
 	})
 }
 
-// What was held up here is not newer for it than what a peer told meanwhile.
+// A delayed event does not outrank a peer's later update.
 func TestDelayedEventsDoNotOutrankThePeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, _ := twoNodes(t, 103)
@@ -166,8 +166,7 @@ func TestExpiryOfAPeersConnectionIsNoNews(t *testing.T) {
 	})
 }
 
-// yields is what decides between an entry that packets have touched and a
-// peer's telling.
+// An entry that packets have touched yields only to a peer's later record.
 func TestNewerPacketKeepsTheKernelsEntry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, _ := twoNodes(t, 106)

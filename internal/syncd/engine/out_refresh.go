@@ -90,8 +90,8 @@ func (e *Engine) refreshIfDue(r *conntable.Record) {
 	if r.Deleted || !e.announcedHere(r) || r.Timeout < refreshLeast {
 		return
 	}
-	told := e.leftOnPeers(r)
-	if told >= r.Timeout/2 || r.Remaining <= max(told, 0)+exact {
+	left := e.leftOnPeers(r)
+	if left >= r.Timeout/2 || r.Remaining <= max(left, 0)+exact {
 		return
 	}
 	seen := r.Version
@@ -100,4 +100,12 @@ func (e *Engine) refreshIfDue(r *conntable.Record) {
 	if e.announceAgain(seen, r) {
 		e.refreshed.Add(1)
 	}
+}
+
+// digestsNear reports whether all nodes make digests at about this moment. A
+// delayed refresh has a past version and so changes past digests at once. It must
+// not be in flight while they are made.
+func digestsNear(now uint64) bool {
+	_, in := nextDigest(now)
+	return in < refreshStep/2 || in > digestEvery-refreshStep/2
 }

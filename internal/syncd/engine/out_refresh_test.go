@@ -43,8 +43,8 @@ func TestRefreshesAreHeldBack(t *testing.T) {
 	})
 }
 
-// One that fell silent after refreshes that the peers were not told dies on
-// both at the same second.
+// A connection that falls idle after suppressed refreshes expires on both nodes in the
+// same second.
 func TestSilentConnectionsDieEverywhereAtOnce(t *testing.T) {
 	for name, c := range map[string]conntable.Connection{
 		"TCP": tcp(1, established, 900*time.Second), "template": template("10.1.0.9", realA),
@@ -80,7 +80,7 @@ func TestSilentConnectionsDieEverywhereAtOnce(t *testing.T) {
 	}
 }
 
-// What only the server keeps alive is seen in the kernel's table.
+// The audit notices a connection that only the server keeps alive.
 func TestServerAloneKeepsAlive(t *testing.T) {
 	for _, tc := range []struct {
 		timeout          time.Duration
@@ -137,7 +137,7 @@ func TestSilentTemplatesLeaveAllDigestsAtOnce(t *testing.T) {
 	})
 }
 
-// What is told in time is not under way while digests are made.
+// No delayed refresh is in flight while digests are made.
 func TestNothingIsToldInTimeBesideDigests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, _ := pair(t, 35)
@@ -164,8 +164,7 @@ func TestNothingIsToldInTimeBesideDigests(t *testing.T) {
 	})
 }
 
-// What is more than a refresh is told at once, and so are refreshes of short
-// timeouts.
+// State changes are announced at once, and so are refreshes of short timeouts.
 func TestOnlyRefreshesAreHeldBack(t *testing.T) {
 	for name, change := range map[string]func(*conntable.Connection){
 		"state":    func(c *conntable.Connection) { c.State = finWait },

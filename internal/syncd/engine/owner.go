@@ -100,12 +100,12 @@ func (e *Engine) followOwner(ctx context.Context) error {
 	client := control.NewClient(e.saru)
 	var last error
 	for {
-		var told ownership.Told
+		var shares ownership.Told
 		limited, cancel := context.WithTimeout(ctx, ownership.Stale/2)
-		err := client.Get(limited, "/ownership?"+url.Values{"known": {e.owner.Known()}}.Encode(), &told)
+		err := client.Get(limited, "/ownership?"+url.Values{"known": {e.owner.Known()}}.Encode(), &shares)
 		cancel()
 		if err == nil {
-			err = e.owner.Update(time.Now(), &told)
+			err = e.owner.Update(time.Now(), &shares)
 		}
 		if (err == nil) != (last == nil) && !errors.Is(err, control.ErrNotRunning) {
 			e.log.Debug("cannot read saru's shares", "known", err == nil, "err", err)

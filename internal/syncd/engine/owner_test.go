@@ -49,7 +49,7 @@ func (n *node) servesOf(t *testing.T, plan partition.Plan, all bool) (stop func(
 	return func() { cancel(); <-done }
 }
 
-// Whoever serves a connection knows it best, whatever versions say.
+// The owner's state of a connection wins, whatever the versions.
 func TestTheOwnerIsRight(t *testing.T) {
 	c := tcp(1, established, 900*time.Second)
 	for name, run := range map[string]func(t *testing.T, a, b *node){
@@ -124,9 +124,8 @@ func TestTheOwnerIsRight(t *testing.T) {
 	}
 }
 
-// Where the clients' network is split and the directors' is not, both serve a
-// connection and each contests what the other tells. They do not answer each other
-// without end, and each kernel keeps what it has.
+// If only the clients' network is split, two directors own a connection. They do not
+// answer each other for ever, and each kernel keeps its entry.
 func TestTwoOwnersDoNotInsistWithoutEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := pair(t, 52)

@@ -92,8 +92,8 @@ func checkOrder(t *testing.T, k *orderKernel, told int, fresh, closing conntable
 	}
 }
 
-// While a kernel takes nothing, no more waits than there are connections,
-// however often they are told.
+// While the kernel is blocked, the queue grows with the connections, not with their
+// updates.
 func TestSlowKernel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := &orderKernel{Kernel: kerneltest.New(), gate: newTurnstile()}
@@ -158,8 +158,8 @@ func TestFullLink(t *testing.T) {
 	})
 }
 
-// A peer that hears only a part of what it is told holds all in the end, and
-// does not ask for more than it can take for ever.
+// A peer that receives only some datagrams gets the whole table in the end, and stops
+// asking.
 func TestSlowPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(33)

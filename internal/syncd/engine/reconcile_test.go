@@ -95,8 +95,8 @@ type lateTable struct{ fakeTable }
 
 func (lateTable) Dump(usersync.Filter, func(*usersync.Record) error) error { return nil }
 
-// What a dump missed is looked at again before the peers hear that it is gone,
-// calls too, which the kernel finds by their persistence engine's data only.
+// An entry that a dump missed is looked up before its end is announced. The lookup of
+// a SIP call needs its call id.
 func TestWhatADumpMissedIsNotGone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, _, _ := twoNodes(t, 108)

@@ -14,8 +14,8 @@ import (
 	"saru/syncproto/peer/peertest"
 )
 
-// Connections that this director told of before a power cut, and whose real
-// server it does not know yet, are not gone.
+// After a power cut, this director's own connections wait for their real server. They
+// do not count as gone.
 func TestHeldOfAnEarlierLifeIsNotGone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(30)
@@ -80,7 +80,8 @@ func TestHeldUntilTheRealServerAppears(t *testing.T) {
 	})
 }
 
-// So is what a peer found in its kernel, and never told.
+// An entry that a peer found in its kernel waits for its real server, like a reported
+// one.
 func TestHeldOfAPeersFoundUntilTheRealServerAppears(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(34)

@@ -50,7 +50,7 @@ func TestCallsOfOneClientAreApart(t *testing.T) {
 	})
 }
 
-// What the kernel lost, or did not take, it is told again, of calls too.
+// Lost and refused injections of SIP calls are repeated.
 func TestCallsAreToldAgain(t *testing.T) {
 	const calls = 20
 	for what, x := range troubles {
@@ -81,7 +81,7 @@ func TestCallsAreToldAgain(t *testing.T) {
 	}
 }
 
-// What a call is told apart by is shown, and does nothing to who reads it.
+// A call id is shown, with its control characters escaped.
 func TestCallsAreShown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := start(t, peertest.New(1), 1, kerneltest.New())

@@ -84,15 +84,15 @@ func (e *Engine) announceFound(old conntable.Version, found *conntable.Record) {
 
 // updateFromScan merges the kernel's changes to k since an earlier run announced it. It
 // is keepFound for a record that arrived before the scan reached the entry.
-func (e *Engine) updateFromScan(k *kernel.Entry, found, told *conntable.Record) {
-	if told.State == k.State && e.continues(found, told) {
+func (e *Engine) updateFromScan(k *kernel.Entry, found, mirrored *conntable.Record) {
+	if mirrored.State == k.State && e.continues(found, mirrored) {
 		e.table.Extend(k.Key, k.Remaining)
 	}
-	if told.State == k.State || !e.takes(&k.Connection) {
+	if mirrored.State == k.State || !e.takes(&k.Connection) {
 		return
 	}
-	told.State, told.Remaining, told.Timeout = k.State, k.Remaining, max(k.Timeout, k.Remaining)
-	e.announceInstead(told.Version, told)
+	mirrored.State, mirrored.Remaining, mirrored.Timeout = k.State, k.Remaining, max(k.Timeout, k.Remaining)
+	e.announceInstead(mirrored.Version, mirrored)
 }
 
 // announceInstead announces r as of its last packet, superseding the mirror's

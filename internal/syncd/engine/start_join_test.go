@@ -34,7 +34,7 @@ func synced(t *testing.T, network *peertest.Network, n, conns int) []*node {
 	return nodes
 }
 
-// A joiner pulls the table once, however many hold it, from who does least.
+// A joiner pulls the table once, from the least loaded peer.
 func TestJoinerPullsFromTheLeastLoaded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(11)
@@ -94,7 +94,7 @@ func TestJoinerHearsAPeerLate(t *testing.T) {
 	})
 }
 
-// A stream that breaks is gone on with, and not begun anew.
+// A broken pull resumes where it stopped.
 func TestPullGoesOnAfterABreak(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(12)
@@ -124,7 +124,7 @@ func TestPullGoesOnAfterABreak(t *testing.T) {
 	})
 }
 
-// But not if everything was asked for meanwhile.
+// A broken pull starts over if a full pull was requested meanwhile.
 func TestPullBeginsAnewWhenAllIsAskedFor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(12)
@@ -151,7 +151,7 @@ func TestPullBeginsAnewWhenAllIsAskedFor(t *testing.T) {
 	})
 }
 
-// Nor is it enough if more news was lost during it than can be told again.
+// A pull is not enough if more updates were lost during it than can be retransmitted.
 func TestNotSyncedWithoutNewsLostDuringThePull(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const many = 4500 // datagrams: more than the ring keeps
@@ -186,8 +186,7 @@ func TestNotSyncedWithoutNewsLostDuringThePull(t *testing.T) {
 	})
 }
 
-// A source of which no datagram comes any more, but all that was asked for, is
-// waited for.
+// A joiner waits for a running pull, even if its source's datagrams have stopped.
 func TestNotSyncedBeforeTheStreamEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network, source, joiner := slowPull(t)
@@ -222,8 +221,8 @@ func slowPull(t *testing.T) (network *peertest.Network, source, joiner *node) {
 	return network, source, joiner
 }
 
-// A source that is restarted, and takes the joiner's stream before it says that
-// it has another life, is pulled from in that.
+// A restarted source may accept the stream before the joiner knows of the restart. The
+// joiner pulls from the new run.
 func TestPullOfARestartedSource(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(24)
@@ -247,8 +246,7 @@ func TestPullOfARestartedSource(t *testing.T) {
 	})
 }
 
-// While a slow pull goes on, news travels as ever, from the source to the
-// joiner and to others, and the joiner says how far it is.
+// A slow pull does not delay live updates, and the joiner shows its progress.
 func TestLiveNewsDuringAPull(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(13)
@@ -285,7 +283,7 @@ func TestLiveNewsDuringAPull(t *testing.T) {
 	})
 }
 
-// Who takes nothing of what it asked for costs its source nothing.
+// A puller that stops reading does not block its source.
 func TestStalledPullerBlocksNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(14)
@@ -338,7 +336,7 @@ func TestSyncedOnlyWhenTablesAgree(t *testing.T) {
 	})
 }
 
-// Nor while nothing could be pulled, though datagrams come through.
+// A joiner is not synced while datagrams arrive but every pull fails.
 func TestNotSyncedWithoutWhatPeersHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(16)
@@ -368,8 +366,8 @@ func TestNotSyncedWithoutWhatPeersHold(t *testing.T) {
 	})
 }
 
-// Nor with a part of what its source holds, when that falls silent; but it does
-// not wait for ever.
+// A joiner is not synced when its source falls silent in mid-pull, but it does not
+// wait for ever.
 func TestNotSyncedByAPart(t *testing.T) {
 	const conns = 40_000
 	join := func(t *testing.T, network *peertest.Network, source *node) *node {
@@ -501,9 +499,8 @@ func TestClosedDuringACutStaysClosed(t *testing.T) {
 	})
 }
 
-// But what a peer knows of an earlier life is not over for that, though its
-// versions seem to be of this one, since the wall clock fell behind them, and
-// though this life was synced before it heard of them.
+// An earlier run's connections stay open, even if the wall clock fell behind their
+// versions and this run was synced before it saw them.
 func TestEarlierLifeAheadIsNotClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(18)
@@ -528,7 +525,7 @@ func TestEarlierLifeAheadIsNotClosed(t *testing.T) {
 	})
 }
 
-// Nor what another director told that bears the same name.
+// A director does not close the connections of another one with the same name.
 func TestNamesakesCloseNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(19)
@@ -605,8 +602,8 @@ func TestDeadForADay(t *testing.T) {
 	})
 }
 
-// Loss of 5 % of all datagrams, and a blackout of one second in the middle of
-// it: from its end on it takes how long until all hold the same.
+// The test measures how soon tables are equal after a blackout of one second, at 5 %
+// loss.
 func TestConvergence(t *testing.T) {
 	worst := time.Duration(0)
 	for seed := uint64(1); seed <= 5; seed++ {

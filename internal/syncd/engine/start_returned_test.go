@@ -63,8 +63,7 @@ func TestReturnedDirectorDeletesNoLivingConnection(t *testing.T) {
 	}
 }
 
-// What ends in the kernel without a report is announced as before, also if the
-// connection is older than the last start of syncd.
+// An unreported end is announced, even if the connection is older than this run.
 func TestReturnedDirectorAnnouncesWhatEnded(t *testing.T) {
 	for name, powerCut := range map[string]bool{"after a restart of syncd": false, "after a power cut, once a packet came": true} {
 		t.Run(name, func(t *testing.T) {

@@ -89,18 +89,18 @@ func (e *Engine) foundOne(k *kernel.Entry) {
 	f.entries.Add(1)
 	kernel.KeyCall(&k.Connection)
 	f.add(&k.Key)
-	var told conntable.Record
-	if e.table.Lookup(k.Key, &told) {
-		earlier, other, found := e.ofEarlierRun(&told), told.Dest != k.Dest || told.Deleted, recordOfEntry(k)
+	var mirrored conntable.Record
+	if e.table.Lookup(k.Key, &mirrored) {
+		earlier, other, found := e.ofEarlierRun(&mirrored), mirrored.Dest != k.Dest || mirrored.Deleted, recordOfEntry(k)
 		switch {
 		case earlier && !other:
-			e.updateFromScan(k, &found, &told)
+			e.updateFromScan(k, &found, &mirrored)
 			return
-		case e.isOurs(told.Version):
-		case !other && told.State == k.State && (told.Remaining-k.Remaining).Abs() <= refreshSlack:
-		case earlier && e.continues(&found, &told), e.usedAfter(&found, &told):
+		case e.isOurs(mirrored.Version):
+		case !other && mirrored.State == k.State && (mirrored.Remaining-k.Remaining).Abs() <= refreshSlack:
+		case earlier && e.continues(&found, &mirrored), e.usedAfter(&found, &mirrored):
 			if e.announces(&k.Connection) {
-				e.announceInstead(told.Version, &found)
+				e.announceInstead(mirrored.Version, &found)
 			}
 			return
 		default:

@@ -12,9 +12,8 @@ import (
 	"saru/syncproto/peer/peertest"
 )
 
-// A director whose kernel's table takes long to read mirrors meanwhile. It is
-// synced when it has read it all; until then the kernel is told nothing that an
-// earlier life said, which it may know better.
+// A director mirrors during a long startup scan, and is synced after it. Until then it
+// injects no record of an earlier run, because the kernel may have newer state.
 func TestLongTableIsReadMeanwhile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(6)
@@ -83,7 +82,7 @@ func TestLongTableIsReadMeanwhile(t *testing.T) {
 	})
 }
 
-// A long table does not hold up the end.
+// A long startup scan does not delay the exit.
 func TestEndWhileALongTableIsRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := kerneltest.New()
@@ -310,8 +309,8 @@ func TestTemplateIsReplacedWhileSyncdIsAway(t *testing.T) {
 	}
 }
 
-// The kernel is told what peers announced while syncd was away as soon as its table is
-// read, and not only when an audit finds it.
+// Updates that syncd missed while it was down are injected right after the startup
+// scan, without an audit.
 func TestKernelIsToldWhatSyncdMissed(t *testing.T) {
 	for name, tc := range map[string]struct {
 		protocol uint8
@@ -413,8 +412,7 @@ func TestKernelIsToldOfALongerLife(t *testing.T) {
 	})
 }
 
-// What one run of syncd found in the kernel lives on while the next one starts. The peers
-// let it live as long.
+// A found connection stays in use across another restart. The peers extend it too.
 func TestFoundAgainLivesLonger(t *testing.T) {
 	for name, slow := range map[string]time.Duration{"short table": 0, "long table": 2 * time.Second} {
 		t.Run(name, func(t *testing.T) {

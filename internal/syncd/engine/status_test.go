@@ -16,7 +16,7 @@ import (
 	"saru/syncproto/peer/peertest"
 )
 
-// What a full mirror sheds is counted, and people are warned.
+// Status counts the connections that a full mirror sheds, and warns.
 func TestSheddingIsTold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := New(Config{Node: "d1", Keys: testKeys, Transport: peertest.New(1).Node(1), Log: slog.New(slog.DiscardHandler), Limit: 20})

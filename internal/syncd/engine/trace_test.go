@@ -128,7 +128,7 @@ func TestTrace(t *testing.T) {
 	})
 }
 
-// Who is too slow loses events, and is told how many; nobody waits for him.
+// A slow client loses events and learns how many. The engine does not wait for it.
 func TestSlowTracerIsTold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := start(t, peertest.New(2), 1, kerneltest.New())

@@ -29,11 +29,11 @@ func usedAt(now uint64, r *conntable.Record) uint64 {
 	return at
 }
 
-// usedSince reports whether the kernel's entry c saw a packet after the time told.
+// usedSince reports whether the kernel's entry c saw a packet after the time since.
 // An injection does not count as use: the entry starts with its remaining time, as
 // if it had been idle for the rest of its timeout.
-func usedSince(now uint64, c *conntable.Connection, remaining time.Duration, told uint64) bool {
-	return remaining <= c.Timeout && lastPacket(now, c.Timeout, remaining) > told+uint64(exact/time.Microsecond)
+func usedSince(now uint64, c *conntable.Connection, remaining time.Duration, since uint64) bool {
+	return remaining <= c.Timeout && lastPacket(now, c.Timeout, remaining) > since+uint64(exact/time.Microsecond)
 }
 
 // lateVersion returns the version for a late announcement. It is newer than seen,
@@ -45,4 +45,16 @@ func (e *Engine) lateVersion(seen conntable.Version, now uint64, timeout, remain
 // wholeSeconds rounds d up to seconds, the unit of timeouts on the wire.
 func wholeSeconds(d time.Duration) time.Duration {
 	return (d + time.Second - 1).Truncate(time.Second)
+}
+
+// versionAt converts a module timestamp to a version: the cluster's clock at that
+// time. So events from two CPUs may arrive in any order, and a delayed event does
+// not outrank a peer's later update.
+func (e *Engine) versionAt(stamp uint64) conntable.Version {
+	now := e.clock.Now()
+	age := uint64(0)
+	if mono := e.mono.now(); mono > stamp {
+		age = (mono - stamp) / uint64(time.Microsecond)
+	}
+	return conntable.Version{Clock: max(e.runStart.Load(), now-min(age, now)), Node: e.self}
 }

@@ -10,15 +10,16 @@ import (
 	"saru/ipvs/usersync"
 )
 
-// Two directors do not hear each other, and the clients of one come to the other
-// now. What the first one then announces late, of before, must not replace what
-// the second one has seen since.
+// Clients move between two directors that do not hear each other. The old owner's late
+// announcements must not replace the new owner's state.
 func TestLateAnnouncementIsNoNews(t *testing.T) {
 	const remaining = 100 * time.Second
 	// closed has it close before it went to the other director.
 	closed := func(a *node, c conntable.Connection) conntable.Connection {
 		closes(&c)
-		a.kernel.With(func(k *kerneltest.Kernel) { k.Table[c.Key] = &kerneltest.Entry{Connection: c, Until: time.Now().Add(remaining), Synced: false} })
+		a.kernel.With(func(k *kerneltest.Kernel) {
+			k.Table[c.Key] = &kerneltest.Entry{Connection: c, Until: time.Now().Add(remaining), Synced: false}
+		})
 		return c
 	}
 	for name, tc := range map[string]struct {

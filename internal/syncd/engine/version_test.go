@@ -10,9 +10,8 @@ import (
 	"saru/syncproto/peer/peertest"
 )
 
-// A director's wall clock jumps hours ahead while all tell news: nothing dies
-// before its time, nothing is lost, the tables stay the same, and who was told
-// last wins as ever.
+// A director's wall clock jumps hours ahead under load. No entry expires early or is
+// lost, the tables stay equal, and the last update still wins.
 func TestClockJumpsHours(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(41)

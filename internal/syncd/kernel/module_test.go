@@ -19,8 +19,7 @@ import (
 	"saru/ipvs/usersync"
 )
 
-// What the kernel had no memory for just now is given to it again, unlike what it
-// refuses for good.
+// An injection is retried after ENOMEM, but not after a permanent refusal.
 func TestModuleWithoutMemory(t *testing.T) {
 	k := &moduleKernel{log: slog.New(slog.DiscardHandler)}
 	answer := func(errno unix.Errno) error {
@@ -96,8 +95,7 @@ type newerMirror struct {
 
 func (m newerMirror) Yields(r *usersync.Record) bool { return r.Key == m.key }
 
-// A change on which the module was still to be asked when it went is for the
-// next kernel.
+// If the module is unloaded during a change, the error lets the next source retry it.
 func TestModuleGoesInTheMiddleOfAChange(t *testing.T) {
 	k := realModule(t, nil)
 	for _, refusal := range []unix.Errno{unix.EBUSY, unix.ESTALE} {
@@ -112,8 +110,8 @@ func TestModuleGoesInTheMiddleOfAChange(t *testing.T) {
 	}
 }
 
-// A call's template that packets have touched gives way to a peer's newer news,
-// which is about another real server if the call moved.
+// A SIP template that packets have touched yields to newer state with another real
+// server. The mirror is asked by the call's key.
 func TestModuleTakesAPeersNewsOfACall(t *testing.T) {
 	call := template("10.97.1.9", realA)
 	call.PEName, call.PEData, call.State = "sip", []byte("call 1"), 0

@@ -60,8 +60,8 @@ func TestMarksOfFoundEntries(t *testing.T) {
 	}
 }
 
-// The kernel counts every entry as inactive but some of TCP and SCTP, and so
-// must the peers' kernels, who take the flag from what they are told.
+// Found entries are active only in some states of TCP and SCTP, as in the kernel. The
+// peers' kernels copy that flag.
 func TestActivityOfFoundEntries(t *testing.T) {
 	for _, tt := range []struct {
 		protocol uint8
@@ -144,7 +144,7 @@ func TestTimeoutsOfFoundTemplates(t *testing.T) {
 	}
 }
 
-// /proc shows calls without what tells them apart, so they are left out.
+// /proc shows SIP calls without their ids, so they are left out.
 func TestCallsInTheKernelsTable(t *testing.T) {
 	k := serviceIndex{engines: map[conntable.Key]bool{}}
 	for _, s := range []ipvs.Service{

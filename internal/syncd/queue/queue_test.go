@@ -12,8 +12,8 @@ import (
 	"saru/conntable"
 )
 
-// What cannot wait comes first, each lane in order, all of it once, and who
-// waits for what was pushed before is let go when that is done, and not before.
+// The queue hands out as many entries as two plain lists do, and is idle when all are
+// finished.
 func TestQueueAgainstLists(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		q := New(nil, 0)
@@ -71,8 +71,8 @@ func TestTakingFromALongLane(t *testing.T) {
 	}
 }
 
-// Of those that wait none is dropped that waits for something, and who waits for
-// others is let go when the rest of them is done, and not before.
+// Pruning drops no live entry, and releases a waiter exactly when its remaining
+// entries are done.
 func TestPrunedQueueAgainstLists(t *testing.T) {
 	type item struct {
 		ref  conntable.Ref
