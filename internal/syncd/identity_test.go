@@ -22,6 +22,7 @@ func (l *daemons) hears(i, peers int) {
 
 // Directors without sync.node work together, although they share host name and machine ID.
 func TestOneHostName(t *testing.T) {
+	t.Parallel()
 	host, err := os.Hostname()
 	must(t, err)
 	l := newDaemons(t, 3, envProcess)
@@ -48,6 +49,7 @@ func TestOneHostName(t *testing.T) {
 
 // Two directors of one name are not synced and say why, until one of them is renamed.
 func TestTwoOfOneName(t *testing.T) {
+	t.Parallel()
 	l := newDaemons(t, 2, envProcess)
 	l.start(0)
 	l.synced(0)

@@ -87,6 +87,7 @@ func (d *director) capture(c conntable.Connection) {
 }
 
 func TestThreeNodesOnALAN(t *testing.T) {
+	t.Parallel()
 	unicast := func(i, nodes int) (out []netip.AddrPort) {
 		for j := range nodes {
 			if j != i {

@@ -171,6 +171,7 @@ func (l *daemons) goesOn(what string, from, to int) {
 // syncd rejoins an interface that was down or recreated, without a restart or a
 // lasting loss.
 func TestInterfaceVanishesAndReturns(t *testing.T) {
+	t.Parallel()
 	l := newDaemons(t, 2, envProcess)
 	l.start(0)
 	l.start(1)
@@ -228,6 +229,7 @@ func (l *daemons) warns(i int, what string) {
 // A stopped syncd is heard again when it continues, and gets the updates that it
 // missed.
 func TestStandstill(t *testing.T) {
+	t.Parallel()
 	l := newDaemons(t, 2, envProcess)
 	l.start(0)
 	l.start(1)
@@ -260,6 +262,7 @@ func (l *daemons) same() {
 // Keys rotate by SIGHUP under load, one director after the other. No datagram is
 // refused.
 func TestKeysRotateAtSIGHUP(t *testing.T) {
+	t.Parallel()
 	l := newDaemons(t, 2, envProcess)
 	said := &diary{also: os.Stderr}
 	l.log = said
