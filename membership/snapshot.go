@@ -147,7 +147,7 @@ func (c *Core) why() string {
 	case c.cloned():
 		return "another machine uses this node's name; change cluster.node on one of them"
 	case c.now-c.join.strangerAt < foreignFor:
-		return "somebody who sends no heartbeats serves the share's addresses"
+		return "a host that sends no heartbeats serves the share's addresses"
 	case c.strange():
 		return "a node with another version or share configuration is heard; make the configurations equal"
 	case c.kernel.unknown || c.kernel.closeAll || c.holds():

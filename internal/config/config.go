@@ -185,7 +185,7 @@ func plain(msg string) string {
 	if m == nil {
 		return msg
 	}
-	return fmt.Sprintf("a value of the type %s is there; write %s", m[1]+m[2], wanted(m[3]))
+	return fmt.Sprintf("the value has the type %s; write %s", m[1]+m[2], wanted(m[3]))
 }
 
 func wanted(goType string) string {

@@ -32,7 +32,7 @@ func TestLoad(t *testing.T) {
 		{"good", "[timing]\nlease = \"150ms\"\n", nil},
 		{"unknown key", "[timing]\nlease = \"1s\"\nleese = \"1s\"\n", []string{":3:", `"timing.leese"`, "unknown key"}},
 		{"unknown table", "[tming]\nlease = \"1s\"\n", []string{":1:", `"tming"`}},
-		{"wrong type", "[share]\nbuckets = \"many\"\n", []string{":2:", `"share.buckets"`, "type string is there; write a whole number"}},
+		{"wrong type", "[share]\nbuckets = \"many\"\n", []string{":2:", `"share.buckets"`, "type string; write a whole number"}},
 		{"no list", "[share]\naddresses = \"10.9.0.100\"\n", []string{":2:", "string", "write a list, in brackets"}},
 		{"no string", "[share]\nmac = 5\n", []string{"integer", "write a string, in quotes"}},
 		{"no switch", "[share]\ndebug = \"yes\"\n", []string{"string", "write true or false"}},
