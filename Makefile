@@ -35,7 +35,7 @@ BPF_PACKAGES := clang-14 llvm-14 libbpf-dev linux-libc-dev
 
 # Packages whose tests need a kernel with IPVS; elsewhere they skip with a
 # reason, in the lab's guests they must run.
-LAB_TESTS := ./ipvs ./ipvs/firstpacket ./partition/forward ./partition/lan ./partition/nft ./partition/queue ./internal/syncd ./internal/syncd/kernel ./cmd/syncd ./test/lab ./test/e2e
+LAB_TESTS := ./ipvs ./ipvs/firstpacket ./partition/forward ./partition/lan ./partition/nft ./partition/queue ./internal/syncd ./internal/syncd/kernel ./internal/netif ./cmd/syncd ./test/lab ./test/e2e
 
 # The tests that follow are named without "Test", for regular expressions.
 

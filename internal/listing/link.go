@@ -3,6 +3,7 @@ package listing
 import (
 	"encoding/binary"
 	"net/netip"
+	"slices"
 
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
@@ -39,6 +40,25 @@ func (c *Conn) Source(to netip.Addr) (from netip.Addr, err error) {
 		from, _ = netip.AddrFromSlice(attrs[unix.RTA_PREFSRC])
 	}, netlink.Attribute{Type: unix.RTA_DST, Data: to.AsSlice()})
 	return from, err
+}
+
+// Member reports whether an interface that is up has joined a multicast group. Older
+// kernels list no IPv4 groups, but mark the route to a joined one as local
+// (__mkroute_output in net/ipv4/route.c).
+func (c *Conn) Member(index int, group netip.Addr) (member bool, err error) {
+	if group.Is6() {
+		all, err := c.Groups6(index)
+		return slices.Contains(all, group.WithZone("")), err
+	}
+	const local = 1 << 31 // RTCF_LOCAL of linux/in_route.h
+	request := make([]byte, unix.SizeofRtMsg)
+	request[0], request[1] = unix.AF_INET, byte(group.BitLen())
+	to := netlink.Attribute{Type: unix.RTA_DST, Data: group.AsSlice()}
+	by := netlink.Attribute{Type: unix.RTA_OIF, Data: binary.NativeEndian.AppendUint32(nil, uint32(index))}
+	err = c.ask(unix.RTM_GETROUTE, 0, request, func(header []byte, _ map[uint16][]byte) {
+		member = binary.NativeEndian.Uint32(header[8:])&local != 0
+	}, to, by)
+	return member, err
 }
 
 // number reads 32 bits; a missing attribute is 0.

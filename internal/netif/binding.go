@@ -113,15 +113,26 @@ func (b *Binding[S]) Found() (desired.State, error) {
 	if err != nil && !config.IsLate(err) {
 		return nil, err
 	}
+	left := err == nil && b.leftGroup(place)
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if err != nil {
 		b.trouble = err
 	}
-	if b.trouble != nil || place != b.place {
+	if b.trouble != nil || place != b.place || left {
 		return desired.State{b.want.Key: "stale"}, nil
 	}
 	return b.Wanted(), nil
+}
+
+// leftGroup reports whether the interface is known not to be in the sockets' group. That
+// is the only trace of an interface that was recreated with its index between two looks.
+func (b *Binding[S]) leftGroup(at Place) bool {
+	if !b.want.Group.IsMulticast() {
+		return false
+	}
+	member, err := b.kernel.Member(at.Index, b.want.Group)
+	return err == nil && !member
 }
 
 // locate does not hold the lock while it asks: the kernel may take long, and senders

@@ -22,6 +22,8 @@ type Want struct {
 	Peer netip.Addr
 	// Others are further destinations. Their routes count if Peer's is withdrawn.
 	Others []netip.Addr
+	// Group is the multicast group that the sockets join, if any.
+	Group netip.Addr
 	// Optional lets Bind succeed while the interface is down. Run opens the sockets later.
 	Optional bool
 }

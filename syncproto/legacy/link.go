@@ -98,7 +98,7 @@ type Link struct {
 
 // Open joins the group. If the interface is down, Run joins it later.
 func Open(cfg Config) (*Link, error) {
-	bound, err := netif.Bind(netif.Want{Key: "legacy.interface", Name: cfg.Interface, Optional: true}, func(at netif.Place) (*sockets, error) {
+	bound, err := netif.Bind(netif.Want{Key: "legacy.interface", Name: cfg.Interface, Group: cfg.Group.Addr(), Optional: true}, func(at netif.Place) (*sockets, error) {
 		return openSockets(at.Interface(), cfg.Group, cfg.Ports)
 	})
 	if err != nil {

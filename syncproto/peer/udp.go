@@ -73,7 +73,11 @@ func (cfg *UDPConfig) Locate() (netif.Place, error) { return netif.Locate(cfg.wa
 func (cfg *UDPConfig) want() netif.Want {
 	to := cfg.destinations()[0].Addr()
 	if cfg.Interface != nil {
-		return netif.Want{Key: "sync.interface", Name: cfg.Interface.Name, Peer: to}
+		w := netif.Want{Key: "sync.interface", Name: cfg.Interface.Name, Peer: to}
+		if to.IsMulticast() {
+			w.Group = to
+		}
+		return w
 	}
 	w := netif.Want{Key: "sync.peers", Name: to.Zone(), Peer: to}
 	for _, other := range cfg.destinations()[1:] {
