@@ -45,6 +45,13 @@ func TestOneHostName(t *testing.T) {
 			must(t, control.NewClient(l.socket(0)).Post(t.Context(), "/barrier", view.Barrier{Peer: inSaru, Back: back}, nil))
 		}
 	}
+	// A fourth director's syncd is not running. No other one may answer for it.
+	for _, back := range []bool{false, true} {
+		b := view.Barrier{Peer: host + "@10.97.0.9", Back: back, Others: []string{name, l.status(2).Node}}
+		if err := control.NewClient(l.socket(0)).Post(t.Context(), "/barrier", b, nil); err == nil {
+			t.Errorf("%+v was reached", b)
+		}
+	}
 }
 
 // Two directors of one name are not synced and say why, until one of them is renamed.

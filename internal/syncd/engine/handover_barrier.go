@@ -27,11 +27,11 @@ const (
 // CatchUp waits until the local kernel has the connections that the named peer's
 // kernel had at the call, as far as its sync threads report them. Only the peer can
 // see their lag, so CatchUp allows a fixed time for it.
-func (e *Engine) CatchUp(ctx context.Context, peer string) error {
+func (e *Engine) CatchUp(ctx context.Context, peer string, others ...string) error {
 	if !task.Pause(ctx, captureLag) {
 		return ctx.Err()
 	}
-	if err := e.withDirector(ctx, peer, e.session.CatchUp); err != nil {
+	if err := e.withDirector(ctx, peer, others, e.session.CatchUp); err != nil {
 		return err
 	}
 	return e.inKernel(ctx)
@@ -39,14 +39,14 @@ func (e *Engine) CatchUp(ctx context.Context, peer string) error {
 
 // CatchUpBack waits until the connections that the local kernel had at the call are
 // announced, and delivered to the named peer.
-func (e *Engine) CatchUpBack(ctx context.Context, peer string) error {
+func (e *Engine) CatchUpBack(ctx context.Context, peer string, others ...string) error {
 	if err := e.capturedAll(ctx); err != nil {
 		return err
 	}
 	if err := e.toPeers.Flushed(ctx); err != nil {
 		return err
 	}
-	return e.withDirector(ctx, peer, e.session.Delivered)
+	return e.withDirector(ctx, peer, others, e.session.Delivered)
 }
 
 // capturedAll waits until the kernel's pending reports are in the mirror.
@@ -66,13 +66,14 @@ func (e *Engine) capturedAll(ctx context.Context) error {
 
 // withDirector calls do for the syncd of the director that saru calls name. If several
 // peers may be that one, it does so for all that are up: a barrier too many does no harm.
-func (e *Engine) withDirector(ctx context.Context, name string, do func(context.Context, string) error) error {
+// others are saru's names of the remaining directors.
+func (e *Engine) withDirector(ctx context.Context, name string, others []string, do func(context.Context, string) error) error {
 	var all []string
 	silent := map[string]bool{}
 	for _, p := range e.session.Peers() {
 		all, silent[p.Name] = append(all, p.Name), p.State == "silent"
 	}
-	names := identity.Match(name, all)
+	names := identity.Match(name, all, others...)
 	if len(names) > 1 {
 		names = slices.DeleteFunc(names, func(n string) bool { return silent[n] })
 	}

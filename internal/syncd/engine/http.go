@@ -46,9 +46,9 @@ func (e *Engine) serveBarrier(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	reach := func(ctx context.Context) error { return e.CatchUp(ctx, b.Peer) }
+	reach := func(ctx context.Context) error { return e.CatchUp(ctx, b.Peer, b.Others...) }
 	if b.Back {
-		reach = func(ctx context.Context) error { return e.CatchUpBack(ctx, b.Peer) }
+		reach = func(ctx context.Context) error { return e.CatchUpBack(ctx, b.Peer, b.Others...) }
 	}
 	switch err := reach(r.Context()); {
 	case errors.Is(err, peer.ErrUnknownPeer):

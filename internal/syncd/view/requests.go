@@ -4,6 +4,9 @@ package view
 type Barrier struct {
 	Peer string `json:"peer"` // its name in saru (identity.Match)
 	Back bool   `json:"back"` // true: Engine.CatchUpBack; false: Engine.CatchUp
+
+	// Others names the remaining directors, so that none of their syncds is taken for Peer's.
+	Others []string `json:"others,omitempty"`
 }
 
 // Handshakes is the answer of POST /handshakes.
