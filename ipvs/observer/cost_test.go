@@ -10,7 +10,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/testnet"
 	"saru/ipvs/usersync"
 )
 
@@ -22,9 +21,10 @@ func TestMeasureObserver(t *testing.T) {
 		t.Skip("a measurement; set SARU_MEASURE=1")
 	}
 	const blocks, packets = 5, 3000
-	s := newSite(t, programs(t), "\n-A -u $VIP:53 -s rr\n-a -u $VIP:53 -r $SERVER -g")
+	s := newSite(t, programs(t), "\n--set 0 0 3600\n-A -u $VIP:53 -s rr\n-a -u $VIP:53 -r $SERVER -g")
 	defer debug.SetGCPercent(debug.SetGCPercent(-1))
 	send, port := s.raw(t, client, unix.IPPROTO_UDP, vip), uint16(1000)
+	read := func() {} // waits for the reader
 	median := func(step uint16) time.Duration {
 		var each []time.Duration
 		for range blocks {
@@ -33,6 +33,7 @@ func TestMeasureObserver(t *testing.T) {
 				port += step
 				send(datagram(port, 53))
 			}
+			read()
 			each = append(each, time.Since(start)/packets)
 		}
 		slices.Sort(each)
@@ -44,9 +45,21 @@ func TestMeasureObserver(t *testing.T) {
 		must(t, s.Dump(nil, func(*usersync.Record) error { n++; return nil }))
 		t.Logf("a dump of %d entries in %d buckets: %v", n, s.buckets, time.Since(start))
 	}
+	median(1) // fills the caches
 	measure("not observed")
-	var events atomic.Int64
-	s.listen(t, func(*usersync.Record) { events.Add(1) })
+	var last atomic.Uint32
+	last.Store(uint32(port))
+	s.listen(t, func(r *usersync.Record) {
+		if r.Kind == usersync.KindNew {
+			last.Add(1)
+		}
+	})
+	read = func() {
+		for limit := time.Now().Add(time.Minute); last.Load() < uint32(port); time.Sleep(50 * time.Microsecond) {
+			if time.Now().After(limit) {
+				t.Fatal("events are missing")
+			}
+		}
+	}
 	measure("observed")
-	testnet.Await(t, "every entry is reported", func() bool { return events.Load() >= blocks*packets })
 }

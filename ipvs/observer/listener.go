@@ -35,9 +35,6 @@ type Listener struct {
 // Listen attaches the programs. Events are queued for Run from then on. Run calls h.Event
 // on one goroutine, and h.Lost on any.
 func (o *Observer) Listen(h usersync.Handler) (_ *Listener, err error) {
-	if err := checkTracing(); err != nil {
-		return nil, err
-	}
 	l := &Listener{observer: o, handler: h}
 	if l.lost, err = o.lost(); err != nil {
 		return nil, err
@@ -46,12 +43,12 @@ func (o *Observer) Listen(h usersync.Handler) (_ *Listener, err error) {
 		return nil, err
 	}
 	for name, p := range o.bpf.Programs {
-		if p.Type() != ebpf.Tracing {
+		if p.Type() != ebpf.Tracing || name == "anchor" {
 			continue
 		}
-		attached, err := link.AttachTracing(link.TracingOptions{Program: p})
+		attached, err := o.attach(name)
 		if err != nil {
-			return nil, errors.Join(unavailable("attach program %s: %w", name, err), l.Close())
+			return nil, errors.Join(err, l.Close())
 		}
 		l.links = append(l.links, attached)
 	}

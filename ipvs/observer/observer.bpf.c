@@ -255,7 +255,14 @@ int BPF_PROG(freed, struct rcu_head *head)
 	return 0;
 }
 
-/* ---- The table. User space runs these programs itself. ---- */
+/* ---- The table. User space runs locate and list itself. ---- */
+
+/* Keeps ip_vs loaded. On Linux 6.1 only an attached program does; any cold function serves. */
+SEC("fentry/ip_vs_genl_set_daemon")
+int anchor(void *ctx)
+{
+	return 0;
+}
 
 static struct hlist_node **table;
 __u32 buckets; /* 0 until the table is located */

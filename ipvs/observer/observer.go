@@ -11,6 +11,7 @@ import (
 
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/btf"
+	"github.com/cilium/ebpf/link"
 	"github.com/cilium/ebpf/ringbuf"
 )
 
@@ -21,6 +22,7 @@ var object []byte
 // cost packets nothing until Listen. Its methods are safe for concurrent use.
 type Observer struct {
 	bpf     *ebpf.Collection
+	anchor  link.Link
 	hz      uint64
 	buckets uint32
 
@@ -52,14 +54,29 @@ func open(spec *ebpf.CollectionSpec) (*Observer, error) {
 	if o.bpf, err = ebpf.NewCollectionWithOptions(spec, ebpf.CollectionOptions{Cache: types}); err != nil {
 		return nil, explainRefusal(err)
 	}
+	if o.anchor, err = o.attach("anchor"); err != nil {
+		o.bpf.Close()
+		return nil, err
+	}
 	if err = o.locateTable(); err == nil {
 		o.listed, err = ringbuf.NewReader(o.bpf.Maps["listed"])
 	}
 	if err != nil {
 		o.bpf.Close()
-		return nil, err
+		return nil, errors.Join(err, o.anchor.Close())
 	}
 	return o, nil
+}
+
+func (o *Observer) attach(program string) (link.Link, error) {
+	if err := checkTracing(); err != nil {
+		return nil, err
+	}
+	l, err := link.AttachTracing(link.TracingOptions{Program: o.bpf.Programs[program]})
+	if err != nil {
+		return nil, unavailable("attach program %s: %w", program, err)
+	}
+	return l, nil
 }
 
 // configure sets the constants of record.h.
@@ -85,5 +102,5 @@ func (o *Observer) Close() error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	defer o.bpf.Close()
-	return o.listed.Close()
+	return errors.Join(o.listed.Close(), o.anchor.Close())
 }
