@@ -73,7 +73,7 @@ var layers = map[string][]string{
 	"internal/web":     {"internal/limit"},
 	"conntable":        {"internal/"},
 	"syncproto":        {"internal/", "conntable", "syncproto/"},
-	"ipvs":             {"internal/", "conntable", "syncproto/"},
+	"ipvs":             {"internal/", "conntable", "syncproto/", "ipvs/usersync"},
 	"membership":       {"internal/", "membership/", "partition"}, // bucket sets are what is claimed
 	"partition":        {"internal/", "partition/", "partition"},
 }
