@@ -8,6 +8,7 @@ import (
 	"saru/internal/syncd/kernel"
 	"saru/internal/syncd/settings"
 	"saru/ipvs"
+	"saru/ipvs/observer"
 	"saru/ipvs/usersync"
 )
 
@@ -46,6 +47,13 @@ func Check(w io.Writer, s *settings.Settings) error {
 	}
 	for _, d := range daemons {
 		fmt.Fprintf(w, "sync threads   %v on %s, sync ID %d: syncd's own if it runs, else in its way\n", d.Role, d.Interface, d.SyncID)
+	}
+	if s.Source == kernel.SourceBPF || s.Source == kernel.SourceAuto && kernel.AutoPrefersBPF {
+		err := observer.Check()
+		fmt.Fprintf(w, "BPF            %s\n", orYes(err))
+		if s.Source == kernel.SourceBPF {
+			return kernel.WithoutBPF(err)
+		}
 	}
 	if s.Source == kernel.SourceModule && module != nil {
 		return config.Late("kernel.source = %q: %v; load ip_vs_user_sync, or use %q", s.Source, module, kernel.SourceAuto)

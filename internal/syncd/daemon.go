@@ -121,7 +121,7 @@ func (d *daemon) open(log *slog.Logger, s *settings.Settings, place netif.Place,
 	}
 	d.engine.SetKernel(d.kernel)
 	if s.Defer > 0 {
-		d.deferral, err = d.engine.DeferFirst(s.Defer, d.kernel.UsesModule)
+		d.deferral, err = d.engine.DeferFirst(s.Defer, d.kernel.Early)
 		return err
 	}
 	if err := firstpacket.Clean(); err != nil {

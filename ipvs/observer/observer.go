@@ -13,6 +13,8 @@ import (
 	"github.com/cilium/ebpf/btf"
 	"github.com/cilium/ebpf/link"
 	"github.com/cilium/ebpf/ringbuf"
+
+	"saru/ipvs/usersync"
 )
 
 //go:embed observer.bpf.o
@@ -39,6 +41,19 @@ func Open() (*Observer, error) {
 		return nil, err
 	}
 	return open(spec)
+}
+
+// Check says why Open or Listen would fail. It attaches the programs for a moment.
+func Check() error {
+	o, err := Open()
+	if err != nil {
+		return err
+	}
+	l, err := o.Listen(usersync.Handler{})
+	if err == nil {
+		err = l.Close()
+	}
+	return errors.Join(err, o.Close())
 }
 
 func open(spec *ebpf.CollectionSpec) (*Observer, error) {

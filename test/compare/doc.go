@@ -1,6 +1,6 @@
 // Package compare measures the ways to keep directors' connection tables
 // together side by side, under the same load, in the lab: the kernel's own sync
-// threads, syncd on them, syncd with the kernel module.
+// threads, syncd on them, syncd with the kernel module, syncd with BPF programs.
 //
 // What is measured:
 //

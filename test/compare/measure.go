@@ -94,7 +94,7 @@ const goalMS = 50
 // Goals says what of syncd's goals was missed, by a clock that shows nothing
 // but instructions.
 func (r *Result) Goals() error {
-	if r.Clock != Virtual || r.Way != Tap && r.Way != Module {
+	if r.Clock != Virtual || r.Way != Tap && r.Way != Module && r.Way != BPF {
 		return nil
 	}
 	var errs []error

@@ -6,14 +6,15 @@ import (
 	"text/tabwriter"
 )
 
-// fixedMS is what the module waits before it tells, whatever the processor.
+// fixedMS is what the module waits before it tells, whatever the processor. The
+// reader of the BPF programs pauses as long.
 const fixedMS = 1.0
 
 // Native returns what a latency measured in a guest would be on the machine
 // itself, given its ping-pong there in microseconds.
 func (r *Result) Native(ms, pong float64) float64 {
 	fixed := 0.0
-	if r.Way == Module {
+	if r.Way == Module || r.Way == BPF {
 		fixed = min(ms, fixedMS)
 	}
 	return fixed + (ms-fixed)*pong/r.Pong

@@ -25,11 +25,12 @@ const (
 	KernelTuned   = "kernel-tuned" // set up to tell as soon as they can
 	Tap           = "syncd-tap"    // syncd on the sync threads
 	Module        = "syncd-module" // syncd with the module
+	BPF           = "syncd-bpf"    // syncd with BPF programs
 	None          = "none"         // nothing: what the load itself costs
 )
 
 // Ways lists all of them.
-var Ways = []string{KernelDefault, KernelTuned, Tap, Module}
+var Ways = []string{KernelDefault, KernelTuned, Tap, Module, BPF}
 
 const (
 	openPort   = 80 // is answered
@@ -194,7 +195,7 @@ func startKernel(ctx context.Context, d *lab.Director, tuned bool) error {
 }
 
 func (s *site) startSyncd(ctx context.Context, d *lab.Director, syncd, key string) error {
-	source := map[string]string{Tap: "daemon", Module: "module"}[s.way]
+	source := map[string]string{Tap: "daemon", Module: "module", BPF: "bpf"}[s.way]
 	conf := fmt.Sprintf("[sync]\nnode = %q\ninterface = %q\nkey_file = %q\n[kernel]\nsource = %q\n[control]\nsocket = %q\nmetrics = \"\"\n",
 		d.Name, lab.Interface, key, source, filepath.Join(d.Dir, "s.sock"))
 	path := filepath.Join(d.Dir, "syncd.toml")

@@ -6,6 +6,6 @@
 //	the packet reaches the gate ── held ──► receipt for n, or the limit ── accepted
 //
 // What must hold: no packet waits longer than the limit, and at most firstpacket.Waiting
-// packets wait. None waits while no peer is heard. None waits without the module,
+// packets wait. None waits while no peer is heard. None waits without BPF or the module,
 // because the sync threads report a connection too late.
 package deferral

@@ -37,12 +37,12 @@ type handshakes struct {
 }
 
 // AnnounceHandshakes announces the kernel's half-open TCP connections (SYN_RECV), and
-// returns how many. The sync threads never report them; the module does so itself.
+// returns how many. The sync threads never report them; the other sources do.
 // A bucket's next owner then sends a retransmitted SYN to the same real server, and
 // a slow handshake does not depend on how long the giver lingers. An error says why
 // some were not announced.
 func (e *Engine) AnnounceHandshakes(ctx context.Context) (announced int, err error) {
-	if e.kernel.Stats().Source == kernel.SourceModule {
+	if kernel.ReportsFirstPackets(e.kernel.Stats().Source) {
 		return 0, nil
 	}
 	h := &e.halfOpen

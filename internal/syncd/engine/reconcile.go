@@ -9,7 +9,7 @@ import (
 	"saru/ipvs/usersync"
 )
 
-// Reconcile repairs mirror and kernel after events may have been lost. The module's
+// Reconcile repairs mirror and kernel after events may have been lost. The source's
 // listener must already run, so that concurrent changes are not lost too.
 //
 // An entry that packets touched is announced if it is newer than the mirror's. An
@@ -22,7 +22,7 @@ func (e *Engine) Reconcile(k kernel.Dumper, mark bool) (kernel.Reconciled, error
 	seed := maphash.MakeSeed()
 	// Of two keys with one hash the second may be missed, once in 2^64.
 	seen := map[uint64]struct{}{}
-	err := k.Dump(usersync.Filter{}, func(r *usersync.Record) error {
+	err := k.Dump(func(r *usersync.Record) error {
 		if ipvs.IsBeat(&r.Connection) || e.clientless(&r.Connection) || !e.takes(&r.Connection) {
 			return nil
 		}
@@ -43,12 +43,44 @@ func (e *Engine) Reconcile(k kernel.Dumper, mark bool) (kernel.Reconciled, error
 		}
 		return true
 	})
-	return out, e.confirmGone(k, missing, &out)
+	if finder, ok := k.(kernel.Finder); ok {
+		err = e.confirmGone(finder, missing, &out)
+	} else if len(missing) > 0 {
+		err = e.confirmByDump(k, missing, before, &out)
+	}
+	return out, err
+}
+
+// confirmByDump is confirmGone for a source without lookups. A connection has ended if a
+// second dump lacks it too, and no update of it arrived after the version before.
+func (e *Engine) confirmByDump(k kernel.Dumper, missing []conntable.Key, before conntable.Version, out *kernel.Reconciled) error {
+	gone := make(map[conntable.Key]bool, len(missing))
+	for _, key := range missing {
+		gone[key] = true
+	}
+	err := k.Dump(func(r *usersync.Record) error {
+		if kernel.KeyCall(&r.Connection); gone[r.Key] {
+			delete(gone, r.Key)
+			e.compare(r, false, out)
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	var mirrored conntable.Record
+	for key := range gone {
+		if e.table.Lookup(key, &mirrored) && !mirrored.Deleted && e.passedHere(&mirrored) && mirrored.Version.Compare(before) < 0 {
+			out.Gone++
+			e.announceEnd(&mirrored)
+		}
+	}
+	return nil
 }
 
 // confirmGone looks up each missing local connection, and announces its end if the kernel
 // really lacks it.
-func (e *Engine) confirmGone(k kernel.Dumper, missing []conntable.Key, out *kernel.Reconciled) error {
+func (e *Engine) confirmGone(k kernel.Finder, missing []conntable.Key, out *kernel.Reconciled) error {
 	var mirrored conntable.Record
 	for _, key := range missing {
 		if !e.table.Lookup(key, &mirrored) {

@@ -13,7 +13,7 @@ import (
 // A fakeTable is a kernel's table to be dumped.
 type fakeTable map[conntable.Key]usersync.Record
 
-func (f fakeTable) Dump(_ usersync.Filter, fn func(*usersync.Record) error) error {
+func (f fakeTable) Dump(fn func(*usersync.Record) error) error {
 	for _, r := range f {
 		if err := fn(&r); err != nil {
 			return err
@@ -93,7 +93,7 @@ func TestReconcile(t *testing.T) {
 // A lateTable has entries that came after the dump had passed their place.
 type lateTable struct{ fakeTable }
 
-func (lateTable) Dump(usersync.Filter, func(*usersync.Record) error) error { return nil }
+func (lateTable) Dump(func(*usersync.Record) error) error { return nil }
 
 // An entry that a dump missed is looked up before its end is announced. The lookup of
 // a SIP call needs its call id.
@@ -115,6 +115,38 @@ func TestWhatADumpMissedIsNotGone(t *testing.T) {
 		clear(k.fakeTable)
 		if out, err := a.Reconcile(k, false); err != nil || out.Gone != 2 {
 			t.Errorf("both are gone now: %+v, %v", out, err)
+		}
+	})
+}
+
+// A dumpFunc is a table without lookups.
+type dumpFunc func(fn func(*usersync.Record) error) error
+
+func (d dumpFunc) Dump(fn func(*usersync.Record) error) error { return d(fn) }
+
+func TestSecondDumpConfirmsAnEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b, _ := twoNodes(t, 109)
+		ended, overlooked, reopened := tcp(1, established, time.Hour), tcp(2, established, time.Hour), tcp(3, established, time.Hour)
+		for _, c := range []conntable.Connection{ended, overlooked, reopened} {
+			a.report(usersync.KindNew, c)
+		}
+		time.Sleep(time.Second)
+		dumps := 0
+		_, err := a.Reconcile(dumpFunc(func(fn func(*usersync.Record) error) error {
+			if dumps++; dumps == 1 {
+				return nil
+			}
+			reopened.State = synRecv
+			a.report(usersync.KindNew, reopened)
+			return fn(a.event(usersync.KindNone, overlooked))
+		}), false)
+		must(t, err)
+		time.Sleep(time.Second)
+		for key, want := range map[conntable.Key]bool{ended.Key: false, overlooked.Key: true, reopened.Key: true} {
+			if _, there := b.kernel.Get(key); there != want {
+				t.Errorf("the peer has %v: %v, want %v", key, there, want)
+			}
 		}
 	})
 }

@@ -11,9 +11,16 @@ import (
 // Values of kernel.source.
 const (
 	SourceAuto   = "auto"   // the module while it is loaded, else the sync threads
+	SourceBPF    = "bpf"    // BPF programs report, and the backup sync thread injects
 	SourceModule = "module" // the module alone
 	SourceDaemon = "daemon" // the kernel's sync threads alone
 )
+
+// AutoPrefersBPF makes SourceAuto try SourceBPF before the others.
+var AutoPrefersBPF = false
+
+// ReportsFirstPackets says whether a source reports a connection before its handshake ends.
+func ReportsFirstPackets(source string) bool { return source == SourceBPF || source == SourceModule }
 
 // A Kernel is the engine's view of IPVS. It reports connections to a Mirror.
 type Kernel interface {
@@ -59,7 +66,7 @@ var NoSourceCovers = []string{
 
 // Stats holds a Kernel's health and counters.
 type Stats struct {
-	Source     string            // "daemon" (the kernel's sync threads), "module" or "none"
+	Source     string            // "daemon" (the kernel's sync threads), "bpf", "module" or "none"
 	Degraded   string            // what is wrong with capture or injection, if anything
 	NotCovered []string          // limits of this source, for the operator
 	Warnings   []string          // risks to this source
@@ -75,7 +82,7 @@ type Stats struct {
 type Mirror interface {
 	// Captured takes a report without a timestamp, as the sync threads make them.
 	Captured(c *conntable.Connection)
-	// Event takes a timestamped report of a packet or an expiry, as the module makes them.
+	// Event takes a timestamped report of a packet or an expiry.
 	Event(r *usersync.Record)
 	// Has reports whether the mirror knows the connection, alive or deleted.
 	Has(k conntable.Key) bool
@@ -86,9 +93,14 @@ type Mirror interface {
 	Reconcile(table Dumper, mark bool) (Reconciled, error)
 }
 
-// A Dumper reads the kernel's table (usersync.Client).
+// A Dumper reads the kernel's table.
 type Dumper interface {
-	Dump(filter usersync.Filter, fn func(*usersync.Record) error) error
+	Dump(fn func(*usersync.Record) error) error
+}
+
+// A Finder is a Dumper that can also look up one entry.
+type Finder interface {
+	Dumper
 	Find(c *conntable.Connection) (usersync.Record, bool, error)
 }
 

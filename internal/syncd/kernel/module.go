@@ -4,14 +4,10 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"slices"
 	"sync/atomic"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 
-	"saru/conntable"
-	"saru/internal/task"
 	"saru/ipvs"
 	"saru/ipvs/usersync"
 )
@@ -22,24 +18,19 @@ import (
 // the module refuses to change an entry with any other count. The engine then
 // decides by the time of the last packet which state is newer.
 type moduleKernel struct {
-	log      *slog.Logger
-	mirror   Mirror
+	*feed
 	client   *usersync.Client
 	listener *usersync.Listener
 	lister
 
-	lost     chan error // signals lost events to repair
-	repaired atomic.Bool
-
-	captured, injected, yielded, contested, refused, losses atomic.Uint64
+	injected, yielded, contested, refused atomic.Uint64
 }
 
 // openModule connects to the module. Events are queued for Run from then on. The
 // error is usersync.ErrNotLoaded if the module is missing, and usersync.ErrVersion
 // if it is incompatible.
 func openModule(log *slog.Logger, mirror Mirror) (*moduleKernel, error) {
-	k := &moduleKernel{log: log, mirror: mirror, lost: make(chan error, 1)}
-	k.repaired.Store(true)
+	k := &moduleKernel{feed: newFeed(log, mirror)}
 	var err error
 	if k.client, err = usersync.Dial(); err != nil {
 		return nil, err
@@ -59,83 +50,27 @@ func (k *moduleKernel) close() error {
 	return errors.Join(k.listener.Close(), k.lister.client.Close(), k.client.Close())
 }
 
-func (k *moduleKernel) event(r *usersync.Record) {
-	k.captured.Add(1)
-	k.mirror.Event(r)
-}
-
-// lose notes that events were lost.
-func (k *moduleKernel) lose(why error) {
-	k.losses.Add(1)
-	k.repaired.Store(false)
-	select {
-	case k.lost <- why:
-	default:
-	}
-}
-
 // Run receives events until ctx ends. It returns usersync.ErrNotLoaded if the
 // module is unloaded. With mark it starts with Mirror.Reconcile.
 func (k *moduleKernel) Run(ctx context.Context, mark bool) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return k.listener.Run(ctx) })
 	g.Go(func() error {
-		k.repair(ctx, k.client, mark)
+		table := moduleTable{k.client}
+		if mark {
+			k.reconcile(ctx, table, true, errors.New("the module was loaded"))
+		}
+		k.repair(ctx, table)
 		return nil
 	})
 	return g.Wait()
 }
 
-const (
-	// reconcileAgain is how long to wait after a dump that failed.
-	reconcileAgain = time.Second
-	// After a comparison, repair pauses for restAfter times its duration, at most
-	// restMax. Events are lost when the CPUs are busy, and constant comparisons of a
-	// large table would keep them busy.
-	restAfter = 9
-	restMax   = time.Minute
-)
+// moduleTable is the module's Dumper and Finder.
+type moduleTable struct{ *usersync.Client }
 
-// repair compares mirror and kernel after each loss of events until ctx ends.
-func (k *moduleKernel) repair(ctx context.Context, table Dumper, mark bool) {
-	if mark {
-		k.reconcile(ctx, table, true, errors.New("the module was loaded"))
-	}
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case why := <-k.lost:
-			took := k.reconcile(ctx, table, false, why)
-			if !task.Pause(ctx, min(restAfter*took, restMax)) {
-				return
-			}
-		}
-	}
-}
-
-// reconcile retries Mirror.Reconcile until it succeeds, the module is gone or ctx
-// ends. It returns how long the last attempt took.
-func (k *moduleKernel) reconcile(ctx context.Context, table Dumper, mark bool, why error) time.Duration {
-	for {
-		k.repaired.Store(true) // a loss from now on needs another comparison
-		start := time.Now()
-		done, err := k.mirror.Reconcile(table, mark)
-		took := time.Since(start)
-		if err == nil {
-			k.log.Info("compared the kernel's table with the mirror", "why", why, "entries", done.Entries, "news", done.Updates,
-				"gone", done.Gone, "announced", done.Reinjected, "took", took.Round(time.Millisecond))
-			return took
-		}
-		k.repaired.Store(false)
-		if errors.Is(err, usersync.ErrNotLoaded) {
-			return took
-		}
-		k.log.Warn("cannot compare the kernel's table with the mirror", "err", err)
-		if !task.Pause(ctx, reconcileAgain) {
-			return took
-		}
-	}
+func (t moduleTable) Dump(fn func(*usersync.Record) error) error {
+	return t.Client.Dump(usersync.Filter{}, fn)
 }
 
 // Entries dumps the kernel's table. The dump costs little, so pace is asked
@@ -151,16 +86,9 @@ func (k *moduleKernel) Entries(pace func() error, fn func(*Entry)) error {
 			}
 		}
 		n++
-		if r.Remaining <= 0 || ipvs.IsBeat(&r.Connection) {
-			return nil
+		if out.set(r) {
+			fn(&out)
 		}
-		out = Entry{r.Connection, (r.Remaining + time.Second - 1).Truncate(time.Second), r.Flags&conntable.FlagSync != 0, false}
-		out.Flags &= conntable.FlagBackupMask
-		if r.Seq != nil {
-			out.Seq = &conntable.SeqPair{In: r.Seq.In, Out: r.Seq.Out}
-		}
-		out.PEData = slices.Clone(r.PEData)
-		fn(&out)
 		return nil
 	})
 }

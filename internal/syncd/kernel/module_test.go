@@ -21,7 +21,7 @@ import (
 
 // An injection is retried after ENOMEM, but not after a permanent refusal.
 func TestModuleWithoutMemory(t *testing.T) {
-	k := &moduleKernel{log: slog.New(slog.DiscardHandler)}
+	k := &moduleKernel{feed: newFeed(slog.New(slog.DiscardHandler), nil)}
 	answer := func(errno unix.Errno) error {
 		conns := []usersync.Change{{Connection: new(tcp(1, established, time.Minute))}, {Connection: new(tcp(2, established, time.Minute))}}
 		return k.apply("inject", conns, func(dst []usersync.Result, _ []usersync.Change) ([]usersync.Result, error) {
@@ -56,7 +56,7 @@ func (m *slowMirror) Reconcile(Dumper, bool) (Reconciled, error) {
 func TestComparisonsRest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &slowMirror{}
-		k := &moduleKernel{log: slog.New(slog.DiscardHandler), mirror: m, lost: make(chan error, 1)}
+		k := newFeed(slog.New(slog.DiscardHandler), m)
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 		defer cancel()
 		go func() {
@@ -64,7 +64,7 @@ func TestComparisonsRest(t *testing.T) {
 				k.lose(errors.New("busy"))
 			}
 		}()
-		k.repair(ctx, nil, false)
+		k.repair(ctx, nil)
 		if m.dumps < 20 || m.dumps > 31 {
 			t.Errorf("%d comparisons of a second within 5 minutes of losses, want one in 10 s", m.dumps)
 		}

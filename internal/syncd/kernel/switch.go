@@ -12,6 +12,7 @@ import (
 
 	"saru/conntable"
 	"saru/internal/config"
+	"saru/ipvs"
 	"saru/ipvs/usersync"
 )
 
@@ -30,20 +31,23 @@ const (
 //
 //	tap -> module   listen to events, ignore the tap's records, dump the table
 //	module -> tap   start the tap, read /proc for connections made in the gap
+//	bpf -> either   likewise, if the kernel stops the programs (switch_bpf.go)
 type Switch struct {
-	log     *slog.Logger
-	mode    string
-	mirror  Mirror
-	openTap func() (*tapKernel, error)
-	watcher *usersync.Watcher // nil if the module is not wanted
+	log       *slog.Logger
+	mode      string
+	mirror    Mirror
+	tapConfig ipvs.Config
+	watcher   *usersync.Watcher // nil if the module is not wanted
 
-	now atomic.Pointer[active]
-	up  chan struct{}
+	now   atomic.Pointer[active]
+	noBPF atomic.Pointer[string] // why "auto" gave BPF up
+	up    chan struct{}
 }
 
-// active is the kernel in use: module, tap, or neither (absent).
+// active is the kernel in use: bpf, module, tap, or none (absent).
 type active struct {
 	Kernel
+	bpf    *bpfKernel
 	module *moduleKernel
 	tap    *tapKernel
 	before Stats         // totals of its predecessors
@@ -54,13 +58,22 @@ type active struct {
 // tap.
 func Open(log *slog.Logger, mode, stateFile string, keep bool, mirror Mirror) (*Switch, error) {
 	s := &Switch{log: log, mode: mode, mirror: mirror, up: make(chan struct{})}
-	s.openTap = func() (*tapKernel, error) { return openTap(log, stateFile, keep, s.captured) }
-	if mode == SourceDaemon {
+	s.tapConfig = ipvs.Config{OnRecord: s.captured, StateFile: stateFile, Keep: keep}
+	switch mode {
+	case SourceDaemon:
 		return s, s.useTap()
+	case SourceBPF:
+		return s, WithoutBPF(s.useBPF())
 	}
 	var err error
 	if s.watcher, err = usersync.OpenWatcher(); err != nil {
 		return nil, err
+	}
+	if mode == SourceAuto && AutoPrefersBPF {
+		if err = s.useBPF(); err == nil {
+			return s, nil
+		}
+		s.giveUpBPF(err)
 	}
 	err = s.useModule()
 	switch {
@@ -124,7 +137,7 @@ func (s *Switch) useModule() error {
 }
 
 func (s *Switch) useTap() error {
-	t, err := s.openTap()
+	t, err := openTap(s.log, s.tapConfig)
 	if err == nil {
 		s.change(&active{Kernel: t, tap: t})
 	}
@@ -140,14 +153,19 @@ func (s *Switch) captured(c *conntable.Connection) {
 	}
 }
 
-// UsesModule reports whether the kernel module is the source now.
-func (s *Switch) UsesModule() bool { return s.now.Load().module != nil }
+// Early reports whether connections are now captured at their first packet.
+func (s *Switch) Early() bool {
+	a := s.now.Load()
+	return a.module != nil || a.bpf != nil && a.bpf.detached.Load() == nil
+}
 
 // Run captures until ctx ends.
 func (s *Switch) Run(ctx context.Context) error {
 	for first := true; ctx.Err() == nil; first = false {
 		var err error
 		switch a := s.now.Load(); {
+		case a.bpf != nil:
+			err = s.runBPF(ctx, a.bpf)
 		case a.module != nil:
 			err = s.runModule(ctx, a.module, !first)
 		case a.tap != nil:
@@ -269,8 +287,7 @@ func (s *Switch) wait(ctx context.Context) error {
 	return nil
 }
 
-// fillGap announces connections that were made while neither the module nor the tap
-// captured.
+// fillGap announces connections that were made while no source captured.
 func (s *Switch) fillGap(ctx context.Context, t *tapKernel) {
 	found := 0
 	err := t.Entries(func() error { return ctx.Err() }, func(k *Entry) {
@@ -281,18 +298,22 @@ func (s *Switch) fillGap(ctx context.Context, t *tapKernel) {
 		s.mirror.Captured(&k.Connection)
 	})
 	if err != nil && ctx.Err() == nil {
-		s.log.Warn("cannot read all of the kernel's table after the module was unloaded", "err", err)
+		s.log.Warn("cannot read all of the kernel's table after a change of source", "err", err)
 		return
 	}
-	s.log.Info("read the kernel's table after the module was unloaded", "news", found)
+	s.log.Info("read the kernel's table after a change of source", "updates", found)
 }
 
 // Close closes the kernel in use and the watcher. Run must have returned.
 func (s *Switch) Close() error {
 	var errs []error
-	if a := s.now.Load(); a != nil && a.module != nil {
+	switch a := s.now.Load(); {
+	case a == nil:
+	case a.bpf != nil:
+		errs = append(errs, a.bpf.close())
+	case a.module != nil:
 		errs = append(errs, a.module.close())
-	} else if a != nil && a.tap != nil {
+	case a.tap != nil:
 		errs = append(errs, a.tap.close())
 	}
 	if s.watcher != nil {
@@ -348,7 +369,13 @@ func (s *Switch) Entries(pace func() error, fn func(*Entry)) error {
 func (s *Switch) Services() (Services, error) { return s.now.Load().Services() }
 
 // Stats returns the state of the kernel in use, and the counters of all so far.
-func (s *Switch) Stats() Stats { return s.now.Load().sum() }
+func (s *Switch) Stats() Stats {
+	st := s.now.Load().sum()
+	if why := s.noBPF.Load(); why != nil {
+		st.Warnings = append(st.Warnings, *why)
+	}
+	return st
+}
 
 // absent is the Kernel while there is none.
 type absent struct{ why string }

@@ -16,10 +16,9 @@ type tapKernel struct {
 	lister
 }
 
-// openTap starts the sync threads, which report to captured. stateFile keeps the
-// kernel settings to restore.
-func openTap(log *slog.Logger, stateFile string, keep bool, captured func(*conntable.Connection)) (*tapKernel, error) {
-	tap, err := ipvs.OpenTap(log, ipvs.Config{OnRecord: captured, StateFile: stateFile, Keep: keep})
+// openTap starts the sync threads.
+func openTap(log *slog.Logger, cfg ipvs.Config) (*tapKernel, error) {
+	tap, err := ipvs.OpenTap(log, cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -65,12 +64,14 @@ func malformed(c *kernelsync.Counts) map[string]uint64 {
 	}
 }
 
+const mixedFamilies = "services with real servers of both address families: the kernel allows none beside its sync threads"
+
 // notCovered lists the limits of the sync threads and /proc.
 var notCovered = []string{
 	"half-open connections (except TCP while saru moves buckets) and one-packet UDP: the kernel does not report them",
 	"overflows of the kernel's sync queue (net.ipv4.vs.sync_qlen_max): they have no counter, and only the audit finds them",
 	"a server's resets, and connections on which only the server sends: only the audit finds them",
-	"services with real servers of both address families: the kernel allows none beside its sync threads",
+	mixedFamilies,
 	"data missing from /proc: sequence numbers (FTP) and SIP call ids of connections that are older than syncd; " +
 		"a SIP call that was lost on the way from the kernel",
 }

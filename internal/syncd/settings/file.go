@@ -178,13 +178,13 @@ func interfaceName(key, name string) error {
 
 func (f *File) checkKernel(s *Settings) error {
 	switch f.Kernel.Source {
-	case kernel.SourceAuto, kernel.SourceModule, kernel.SourceDaemon:
+	case kernel.SourceAuto, kernel.SourceBPF, kernel.SourceModule, kernel.SourceDaemon:
 		s.Source = f.Kernel.Source
 	default:
-		return config.Bad("kernel.source = %q: must be \"auto\", \"module\" or \"daemon\"", f.Kernel.Source)
+		return config.Bad("kernel.source = %q: must be \"auto\", \"bpf\", \"module\" or \"daemon\"", f.Kernel.Source)
 	}
 	if d := f.Kernel.Defer.Std(); d != 0 && (d < time.Millisecond || d > maxDefer || f.Kernel.Source == kernel.SourceDaemon) {
-		return config.Bad("kernel.defer = %q: must be 1ms to %v, or \"0s\" for off, and needs kernel.source \"auto\" or \"module\"", d, maxDefer)
+		return config.Bad("kernel.defer = %q: must be 1ms to %v, or \"0s\" for off, and needs kernel.source \"auto\", \"bpf\" or \"module\"", d, maxDefer)
 	}
 	s.Defer = f.Kernel.Defer.Std()
 	if f.Kernel.Limit < 1 || f.Kernel.Limit > maxLimit {

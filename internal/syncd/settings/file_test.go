@@ -42,7 +42,7 @@ func TestSettings(t *testing.T) {
 		{"relative socket of saru", good + "[control]\nsaru = \"saru.sock\"", `control.saru = "saru.sock": use an absolute path`},
 		{"a number for a duration", good + "[kernel]\ndefer = 20", `kernel.defer = 20 has no unit; write "20ms" or "20s"`},
 		{"node with a space", good + "node = \"d 1\"", `sync.node = "d 1"`},
-		{"another source", good + "[kernel]\nsource = \"ebpf\"", `kernel.source = "ebpf": must be "auto", "module" or "daemon"`},
+		{"another source", good + "[kernel]\nsource = \"ebpf\"", `kernel.source = "ebpf": must be "auto", "bpf", "module" or "daemon"`},
 		{"limit", good + "[kernel]\nlimit = 0", "kernel.limit = 0"},
 		{"filter", good + "[filter]\nservices = [\"web\"]", `filter.services: "web": must be such as`},
 		{"filter's exceptions", good + "[filter]\nexcept = [\"fwmark 0\"]", `filter.except: "fwmark 0": must be such as`},

@@ -110,14 +110,14 @@ func (c *DeferCounts) scrape(s *metrics.Sink) {
 	if c == nil {
 		return
 	}
-	s.Flag("defer_in_effect", "1 if first packets are held back: there are a peer and the module.", c.InEffect)
+	s.Flag("defer_in_effect", "1 if first packets are held back: a peer is heard, and BPF or the module captures.", c.InEffect)
 	s.Gauge("defer_max_seconds", "How long a first packet may be held back.", float64(c.MaxMS)/1000)
 	s.Gauge("defer_waiting", "First packets that are held back now.", float64(c.Waiting))
 	s.Counter("defer_held_total", "First packets that were held back.", c.Held)
 	s.Counter("defer_acknowledged_total", "First packets released because a peer has the connection.", c.Acked)
 	s.Counter("defer_late_total", "First packets released at the timeout.", c.Late)
 	s.Counter("defer_dropped_total", "Deferred packets that the kernel dropped, as it does when a firewall is reloaded.", c.Dropped)
-	s.Counter("defer_passed_total", "First packets that were not held back: known before, no peer, no module, or too many.", c.Passed)
+	s.Counter("defer_passed_total", "First packets that were not held back: known before, no peer, neither BPF nor the module, or too many.", c.Passed)
 }
 
 // Scrape exports l as Prometheus metrics, except for Drops.

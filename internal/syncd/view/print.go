@@ -193,7 +193,7 @@ func (c *DeferCounts) print(w io.Writer) {
 		fmt.Fprintf(w, "               %d dropped by the kernel, as at a firewall reload; clients send them again\n", c.Dropped)
 	}
 	if !c.InEffect {
-		fmt.Fprintf(w, "  DEFER IS NOT IN EFFECT: no peer is heard, or the kernel module is not loaded\n")
+		fmt.Fprintf(w, "  DEFER IS NOT IN EFFECT: no peer is heard, or neither BPF nor the kernel module captures\n")
 	}
 }
 

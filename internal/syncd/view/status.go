@@ -11,7 +11,7 @@ import (
 type Status struct {
 	Node        string            `json:"node"`
 	Synced      bool              `json:"synced"`
-	Source      string            `json:"source"`             // how the kernel is read: daemon or module
+	Source      string            `json:"source"`             // how the kernel is read: daemon, bpf or module
 	Degraded    string            `json:"degraded,omitempty"` // why mirroring does not work; saru acts on it
 	Waiting     string            `json:"waiting,omitempty"`  // what the network lacks for syncd to start
 	NotCovered  []string          `json:"not_covered"`        // limits of this source
@@ -136,11 +136,11 @@ type DeferCounts struct {
 	Held     uint64 `json:"held"`         // held back
 	Acked    uint64 `json:"acknowledged"` // released because a peer has the connection
 	Late     uint64 `json:"late"`         // released at the timeout
-	Passed   uint64 `json:"passed"`       // never held: known before, no peer, no module, or too many
+	Passed   uint64 `json:"passed"`       // never held: known before, no peer, source daemon, or too many
 	Dropped  uint64 `json:"dropped"`      // by the kernel while held; also counted as released
 	MaxMS    int64  `json:"max_ms"`
 	Waiting  int    `json:"waiting"`
-	InEffect bool   `json:"in_effect"` // there are a peer and the module
+	InEffect bool   `json:"in_effect"` // a peer is heard, and BPF or the module captures
 }
 
 // LegacyStatus counts the records exchanged with legacy directors.

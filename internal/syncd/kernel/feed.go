@@ -1,0 +1,115 @@
+package kernel
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"saru/conntable"
+	"saru/internal/task"
+	"saru/ipvs"
+	"saru/ipvs/usersync"
+)
+
+// A feed passes the events of the module or the BPF programs to the mirror, and repairs the
+// mirror when some were lost.
+type feed struct {
+	log    *slog.Logger
+	mirror Mirror
+
+	lost     chan error // signals lost events to repair
+	repaired atomic.Bool
+
+	captured, losses atomic.Uint64
+}
+
+func newFeed(log *slog.Logger, mirror Mirror) *feed {
+	f := &feed{log: log, mirror: mirror, lost: make(chan error, 1)}
+	f.repaired.Store(true)
+	return f
+}
+
+func (f *feed) event(r *usersync.Record) {
+	f.captured.Add(1)
+	f.mirror.Event(r)
+}
+
+// lose notes that events were lost.
+func (f *feed) lose(why error) {
+	f.losses.Add(1)
+	f.repaired.Store(false)
+	select {
+	case f.lost <- why:
+	default:
+	}
+}
+
+const (
+	// reconcileAgain is how long to wait after a dump that failed.
+	reconcileAgain = time.Second
+	// After a comparison, repair pauses for restAfter times its duration, at most
+	// restMax. Events are lost when the CPUs are busy, and constant comparisons of a
+	// large table would keep them busy.
+	restAfter = 9
+	restMax   = time.Minute
+)
+
+// repair compares mirror and kernel after each loss of events until ctx ends.
+func (f *feed) repair(ctx context.Context, table Dumper) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case why := <-f.lost:
+			took := f.reconcile(ctx, table, false, why)
+			if !task.Pause(ctx, min(restAfter*took, restMax)) {
+				return
+			}
+		}
+	}
+}
+
+// reconcile retries Mirror.Reconcile until it succeeds, the module is gone or ctx
+// ends. It returns how long the last attempt took.
+func (f *feed) reconcile(ctx context.Context, table Dumper, mark bool, why error) time.Duration {
+	for {
+		f.repaired.Store(true) // a loss from now on needs another comparison
+		start := time.Now()
+		done, err := f.mirror.Reconcile(table, mark)
+		took := time.Since(start)
+		if err == nil {
+			f.log.Info("compared the kernel's table with the mirror", "why", why, "entries", done.Entries, "updates", done.Updates,
+				"gone", done.Gone, "reinjected", done.Reinjected, "took", took.Round(time.Millisecond))
+			return took
+		}
+		f.repaired.Store(false)
+		if errors.Is(err, usersync.ErrNotLoaded) {
+			return took
+		}
+		f.log.Warn("cannot compare the kernel's table with the mirror", "err", err)
+		if !task.Pause(ctx, reconcileAgain) {
+			return took
+		}
+	}
+}
+
+// set makes e a copy of a dumped record. It reports false for one that Entries leaves out.
+func (e *Entry) set(r *usersync.Record) bool {
+	if r.Remaining <= 0 || ipvs.IsBeat(&r.Connection) {
+		return false
+	}
+	*e = Entry{
+		Connection: r.Connection,
+		Remaining:  (r.Remaining + time.Second - 1).Truncate(time.Second),
+		Synced:     r.Flags&conntable.FlagSync != 0,
+	}
+	e.Flags &= conntable.FlagBackupMask
+	if r.Seq != nil {
+		e.Seq = new(*r.Seq)
+	}
+	e.PEData = slices.Clone(r.PEData)
+	return true
+}
