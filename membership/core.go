@@ -315,6 +315,7 @@ func (c *Core) Foreign(now time.Duration, m Message) {
 	c.stats.ForeignVersion++
 	if p := c.addPeer(h.From); p != nil && !c.livesOn(p, h.Inc) {
 		p.mismatch, p.holds, p.lastRx, p.heard = versionMismatch, true, now, false
+		p.proof.unreadableAt = now
 	}
 }
 

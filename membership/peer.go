@@ -127,7 +127,7 @@ func (c *Core) addPeer(id NodeID) *peer {
 	}
 	p := &peer{
 		id: id, echoAt: longAgo, fetched: longAgo, answered: longAgo, cloneAt: longAgo,
-		proof:    proofState{at: longAgo, probedAt: longAgo},
+		proof:    proofState{at: longAgo, probedAt: longAgo, unreadableAt: longAgo},
 		listened: peerTimes{unsure: c.listened(), doubt: -1},
 	}
 	i, _ := slices.BinarySearchFunc(c.peers, id, func(p *peer, id NodeID) int { return cmp.Compare(p.id, id) })

@@ -17,6 +17,8 @@ type proofState struct {
 	at       time.Duration // of the last proof
 	probedAt time.Duration // of our last Probe
 	replayed bool          // only replays of it are heard
+
+	unreadableAt time.Duration // of its last message of an unknown version
 }
 
 // proven reports whether p has shown that it is alive.
@@ -95,9 +97,11 @@ func (c *Core) replayed(p *peer) bool {
 }
 
 // unanswering reports whether p has had the time to prove itself, and did not. That
-// cannot be judged while its heartbeats are unreadable.
+// cannot be judged while its heartbeats are unreadable. p.mismatch does not show that:
+// a replay from before an upgrade clears it.
 func (c *Core) unanswering(p *peer) bool {
-	return !c.proven(p) && p.mismatch != versionMismatch && p.listened.doubt >= 0 && c.listened()-p.listened.doubt > c.maxLw
+	return !c.proven(p) && c.now-p.proof.unreadableAt >= foreignFor &&
+		p.listened.doubt >= 0 && c.listened()-p.listened.doubt > c.maxLw
 }
 
 // maybeReplayed reports whether some peer is either a replay or out of our reach.

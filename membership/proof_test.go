@@ -121,6 +121,39 @@ func TestRecordingsAndNobodyElse(t *testing.T) {
 	w.want(t, "a ping node answers", 0, 16)
 }
 
+// A director of an unknown version may serve, and cannot prove itself. Replays of its
+// readable heartbeats must not let a newcomer in beside it, nor keep one out after it.
+func TestRecordingsBesideAnUnknownVersion(t *testing.T) {
+	w := calm(t, 2, faults{recorded: true})
+	upgraded, n := w.nodes[0], w.nodes[1]
+	r := w.record(upgraded)
+	r.sent = r.sent[len(r.sent)-5:] // it had a share then
+	unreadable := &Fetch{Header: upgraded.core.head()}
+	unreadable.Inc++
+	upgraded.kill()
+	n.kill()
+	w.run(w.now + time.Second)
+	n.start()
+	w.replay(r)
+	serves := true
+	var beat func()
+	beat = func() {
+		n.does(func(c *Core, now time.Duration) {
+			c.PingOK(now)
+			if serves {
+				c.Foreign(now, unreadable)
+			}
+		})
+		w.after(w.interval, beat)
+	}
+	w.after(w.interval/2, beat)
+	w.run(w.now + 2*foreignFor)
+	w.want(t, "the other version serves", 0, 0)
+	serves = false
+	w.run(w.now + 2*foreignFor)
+	w.want(t, "only replays are left", 0, 16)
+}
+
 // A recording of another machine with a node's name fences nobody and keeps
 // nobody out.
 func TestRecordingOfANamesake(t *testing.T) {
