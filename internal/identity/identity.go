@@ -27,19 +27,47 @@ func Default(host string, addr netip.Addr) string {
 // name. The two daemons of a director have different names if they use different
 // networks, or if only one of them has a default name.
 //
-// others are saru's names of the remaining directors. A syncd that fits one of them better
-// is never returned, even if the wanted syncd is missing.
-func Match(name string, names []string, others ...string) (found []string) {
+// others are saru's names of the remaining directors. A syncd that must be theirs is never
+// returned, even if the wanted syncd is missing.
+func Match(name string, names []string, others ...string) []string {
+	var theirs [][]string
+	for _, o := range others {
+		theirs = append(theirs, bestFits(o, names))
+	}
+	free := slices.Clone(names)
+	for i, group := range theirs {
+		if allTaken(group, theirs) {
+			free = slices.DeleteFunc(free, func(n string) bool {
+				return slices.Contains(group, n) && fitOf(others[i], n) > fitOf(name, n)
+			})
+		}
+	}
+	return bestFits(name, free)
+}
+
+// allTaken reports whether the other directors need every syncd of group. theirs lists the
+// candidates of each. A director has one syncd, however many share its host name.
+func allTaken(group []string, theirs [][]string) bool {
+	outside := func(n string) bool { return !slices.Contains(group, n) }
+	directors := 0
+	for _, candidates := range theirs {
+		if len(candidates) > 0 && !slices.ContainsFunc(candidates, outside) {
+			directors++
+		}
+	}
+	return directors >= len(group)
+}
+
+// bestFits returns the syncds that fit a saru best.
+func bestFits(saru string, syncds []string) (found []string) {
 	best := anyDefault
-	for _, n := range names {
-		f := fitOf(name, n)
-		if f < best || slices.ContainsFunc(others, func(o string) bool { return fitOf(o, n) > f }) {
-			continue
+	for _, n := range syncds {
+		switch f := fitOf(saru, n); {
+		case f > best:
+			best, found = f, []string{n}
+		case f == best:
+			found = append(found, n)
 		}
-		if f > best {
-			best, found = f, nil
-		}
-		found = append(found, n)
 	}
 	return found
 }

@@ -2,6 +2,7 @@ package identity
 
 import (
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -28,6 +29,31 @@ func TestMatch(t *testing.T) {
 	}
 }
 
+// Naming the other directors never rules out the right syncd, however the names are mixed.
+func TestMatchKeepsTheRightSyncd(t *testing.T) {
+	type director struct{ saru, syncd string }
+	namings := func(n string) (all []director) {
+		for _, host := range []string{"lb", "lb" + n} {
+			for _, saru := range []string{"d" + n, host + "@10.0.0." + n} {
+				for _, syncd := range []string{"d" + n, host + "@10.0.0." + n, host + "@fd00::" + n} {
+					all = append(all, director{saru, syncd})
+				}
+			}
+		}
+		// No rule pairs a saru's default name with a syncd's configured one.
+		return slices.DeleteFunc(all, func(d director) bool { return fitOf(d.saru, d.syncd) == none })
+	}
+	for _, b := range namings("2") {
+		for _, c := range namings("3") {
+			for _, d := range namings("4") {
+				if got := Match(b.saru, []string{b.syncd, c.syncd, d.syncd}, c.saru, d.saru); !slices.Contains(got, b.syncd) {
+					t.Fatalf("%v beside %v and %v: got %q", b, c, d, got)
+				}
+			}
+		}
+	}
+}
+
 // The wanted director's syncd may be unknown yet. A third director's must not stand in.
 func TestMatchSkipsOtherDirectors(t *testing.T) {
 	for _, c := range []struct{ name, third, among, want string }{
@@ -37,8 +63,9 @@ func TestMatchSkipsOtherDirectors(t *testing.T) {
 		{"lb@10.0.0.3", "lb@10.0.0.4", "lb@10.0.0.4", ""},
 		{"lb@10.0.0.3", "lb@10.0.0.4", "lb@10.0.0.4 renamed@10.0.0.3", "renamed@10.0.0.3"},
 		{"lb@10.0.0.3", "lb@10.0.0.4", "lb@fd00::3 lb@fd00::4", "lb@fd00::3 lb@fd00::4"},
+		{"b", "lb@10.0.0.4 lb@10.0.0.5", "lb@fd00::4 lb@fd00::5", ""},
 	} {
-		if got := strings.Join(Match(c.name, strings.Fields(c.among), c.third), " "); got != c.want {
+		if got := strings.Join(Match(c.name, strings.Fields(c.among), strings.Fields(c.third)...), " "); got != c.want {
 			t.Errorf("%s beside %s among %s: %q, want %q", c.name, c.third, c.among, got, c.want)
 		}
 	}
