@@ -273,67 +273,6 @@ func TestCaughtUpWhenTheKernelLostNothing(t *testing.T) {
 	})
 }
 
-func TestRestartKeepsWhatTheKernelHas(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		network := peertest.New(6)
-		a, b := start(t, network, 1, kerneltest.New()), start(t, network, 2, kerneltest.New())
-		time.Sleep(3 * time.Second)
-		kept, moved, alone := tcp(1, established, 900*time.Second), tcp(2, established, 900*time.Second), tcp(4, established, 900*time.Second)
-		a.capture(kept)
-		a.capture(moved)
-		same := tcp(6, established, 900*time.Second)
-		b.capture(same)
-		reused := tcp(8, established, 900*time.Second)
-		reused.Dest = realA
-		a.capture(reused)
-		reused.Dest = realB // while a's syncd is away
-		again := tcp(9, established, 900*time.Second)
-		a.capture(again) // as is this one, after it was deleted
-		a.enqueue(a.table.Delete(again.Key, a.clock.Next(), a.outQueues()))
-		time.Sleep(time.Second)
-		a.stop()
-		// While a's syncd is away, its kernel goes on with kept, and b takes
-		// moved over.
-		moved.State, moved.Timeout = finWait, 120*time.Second
-		b.capture(moved)
-		k := kerneltest.New()
-		now := kept
-		now.State, now.Timeout = finWait, 120*time.Second
-		k.Found = []conntable.Connection{now, moved, alone, same}
-		k.Found[1].State, k.Found[1].Timeout = established, 800*time.Second
-		k.Found = append(k.Found, reused, again)
-		a2 := start(t, network, 1, k)
-		time.Sleep(5 * time.Second)
-		if !a2.Synced() {
-			t.Fatal("not synced")
-		}
-		if _, told := k.Get(reused.Key); told {
-			t.Error("the kernel was told of a connection whose ports another one has now")
-		}
-		if _, there := b.kernel.Entry(again.Key); !there {
-			t.Error("b's kernel lacks a connection that was made again after it was told deleted")
-		}
-		if got, _ := b.kernel.Entry(reused.Key); got.Dest != realB {
-			t.Errorf("b's kernel has %+v for ports that another connection has now, to %v", got, realB)
-		}
-		if _, told := k.Get(kept.Key); told {
-			t.Error("the kernel was told an older state of a connection that it knows better")
-		}
-		if got, _ := b.kernel.Get(kept.Key); got.State != finWait {
-			t.Errorf("b has state %d of a connection that a's kernel closed meanwhile, want %d", got.State, finWait)
-		}
-		if _, told := k.Get(same.Key); told {
-			t.Error("the kernel was told what it has")
-		}
-		if got, told := k.Get(moved.Key); !told || got.State != finWait {
-			t.Errorf("the kernel was told %+v, %v of a connection that a peer took over", got, told)
-		}
-		if _, told := b.kernel.Get(alone.Key); !told {
-			t.Error("b was not told what only a's kernel had")
-		}
-	})
-}
-
 func TestPowerCutComesBackEmptyAndIsTold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(7)

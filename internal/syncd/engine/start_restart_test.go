@@ -1,0 +1,125 @@
+package engine
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"saru/conntable"
+	"saru/internal/syncd/kernel/kerneltest"
+	"saru/syncproto/peer/peertest"
+)
+
+// A restartScene has two directors. The syncd of a restarts, and its kernel keeps serving.
+type restartScene struct {
+	t       *testing.T
+	a, b    *node
+	network *peertest.Network
+}
+
+// withRestart runs story in virtual time. No director knows c yet.
+func withRestart(t *testing.T, story func(t *testing.T, s *restartScene, c conntable.Connection)) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &restartScene{t: t}
+		s.a, s.b, s.network = twoNodes(t, 6)
+		story(t, s, tcp(1, established, 900*time.Second))
+	})
+}
+
+// stop ends a's syncd after the last updates have arrived.
+func (s *restartScene) stop() {
+	time.Sleep(time.Second)
+	s.a.stop()
+}
+
+// startWith starts a's syncd on a kernel that has one entry, and lets it sync.
+func (s *restartScene) startWith(found conntable.Connection) {
+	s.t.Helper()
+	k := kerneltest.New()
+	k.Found = []conntable.Connection{found}
+	s.a = start(s.t, s.network, 1, k)
+	time.Sleep(5 * time.Second)
+	if !s.a.Synced() {
+		s.t.Fatal("not synced")
+	}
+}
+
+func (s *restartScene) wantNoInjection(k conntable.Key) {
+	s.t.Helper()
+	if got, injected := s.a.kernel.Get(k); injected {
+		s.t.Errorf("the kernel's entry was overwritten with %+v", got)
+	}
+}
+
+func TestRestartKeepsTheKernelsNewerState(t *testing.T) {
+	withRestart(t, func(t *testing.T, s *restartScene, c conntable.Connection) {
+		s.a.capture(c)
+		s.stop()
+		c.State, c.Timeout = finWait, 120*time.Second
+		s.startWith(c)
+		s.wantNoInjection(c.Key)
+		if got, _ := s.b.kernel.Get(c.Key); got.State != finWait {
+			t.Errorf("the peer has state %d, want %d", got.State, finWait)
+		}
+	})
+}
+
+func TestRestartYieldsToAPeerThatTookOver(t *testing.T) {
+	withRestart(t, func(t *testing.T, s *restartScene, c conntable.Connection) {
+		s.a.capture(c)
+		s.stop()
+		closing := c
+		closing.State, closing.Timeout = finWait, 120*time.Second
+		s.b.capture(closing)
+		c.Timeout = 800 * time.Second
+		s.startWith(c)
+		if got, _ := s.a.kernel.Get(c.Key); got.State != finWait {
+			t.Errorf("injected %+v, want the peer's state %d", got, finWait)
+		}
+	})
+}
+
+func TestRestartAnnouncesAnEntryThatNoPeerHas(t *testing.T) {
+	withRestart(t, func(t *testing.T, s *restartScene, c conntable.Connection) {
+		s.stop()
+		s.startWith(c)
+		if _, injected := s.b.kernel.Get(c.Key); !injected {
+			t.Error("the peer lacks the connection")
+		}
+	})
+}
+
+func TestRestartDoesNotInjectAnEqualEntry(t *testing.T) {
+	withRestart(t, func(_ *testing.T, s *restartScene, c conntable.Connection) {
+		s.b.capture(c)
+		s.stop()
+		s.startWith(c)
+		s.wantNoInjection(c.Key)
+	})
+}
+
+func TestRestartKeepsTheNewServerOfReusedPorts(t *testing.T) {
+	withRestart(t, func(t *testing.T, s *restartScene, c conntable.Connection) {
+		c.Dest = realA
+		s.a.capture(c)
+		s.stop()
+		c.Dest = realB
+		s.startWith(c)
+		s.wantNoInjection(c.Key)
+		if got, _ := s.b.kernel.Entry(c.Key); got.Dest != realB {
+			t.Errorf("the peer has real server %v, want %v", got.Dest, realB)
+		}
+	})
+}
+
+func TestRestartAnnouncesPortsReusedAfterADeletion(t *testing.T) {
+	withRestart(t, func(t *testing.T, s *restartScene, c conntable.Connection) {
+		s.a.capture(c)
+		s.a.enqueue(s.a.table.Delete(c.Key, s.a.clock.Next(), s.a.outQueues()))
+		s.stop()
+		s.startWith(c)
+		if _, there := s.b.kernel.Entry(c.Key); !there {
+			t.Error("the peer lacks the new connection")
+		}
+	})
+}
