@@ -35,7 +35,8 @@ const (
 	unknownEvery = time.Second / 32
 )
 
-// Why a datagram did not open. Each is one counter of the receiver.
+// Why a datagram did not open. Each is one counter of the receiver. Do not reword them:
+// they are keys in saru's JSON status.
 var (
 	ErrShort   = errors.New("shorter than a sealed datagram")
 	ErrVersion = errors.New("unknown seal version")
