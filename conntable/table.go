@@ -225,6 +225,7 @@ func (t *Table) moment() moment {
 	return moment{at, t.since(at), t.clock.at(at)}
 }
 
+// apply merges one record, for Apply, Hear and their batches. The caller holds s's lock.
 func (s *shard) apply(t *Table, at int32, hash uint64, p *probe, r *Record, q Queue, least time.Duration, now *moment) Result {
 	id := s.find(p)
 	if id != 0 {
@@ -422,7 +423,7 @@ func (s *shard) update(t *Table, id uint32, hash uint64, r *Record, q Queue, unt
 	s.dests.swap(&e.dest, &dest)
 	s.modes.swap(&e.mode, &mode)
 	e.clock, e.deadline = v.Clock, toTick(until)
-	s.tell(t, id, e, r)
+	s.storeExtras(t, id, e, r)
 	s.wheel.set(&s.entries, id, until)
 	s.count(hash, &old, v, r.Timeout)
 }
@@ -451,14 +452,14 @@ func (s *shard) put(t *Table, p *probe, hash uint64, r *Record, until time.Durat
 	dest, mode := endpointOf(r.Dest), modeOf(r, r.Version)
 	e.dest, e.mode = s.dests.hold(&dest), s.modes.hold(&mode)
 	e.clock, e.deadline = r.Version.Clock, toTick(until)
-	s.tell(t, id, e, r)
+	s.storeExtras(t, id, e, r)
 	s.wheel.add(&s.entries, id, until)
 	s.count(hash, &term{}, r.Version, r.Timeout)
 	return id
 }
 
-// tell stores r's extras, cookie and deleted flag in e.
-func (s *shard) tell(t *Table, id uint32, e *entry, r *Record) {
+// storeExtras stores r's extras, cookie and deleted flag in e.
+func (s *shard) storeExtras(t *Table, id uint32, e *entry, r *Record) {
 	s.setExtra(id, e, r)
 	e.cookie = r.Cookie
 	if r.Deleted == e.deleted() {

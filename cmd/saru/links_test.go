@@ -45,7 +45,7 @@ func TestTwoDirectorsAndLinks(t *testing.T) {
 	l.neverTwice()
 
 	// It has concluded that it is alone. Until the first heartbeat after the
-	// healing is acted on both accept, as PROTOCOL.md says of lan.
+	// healing is acted on both accept, as docs/protocol.md says of lan.
 	mark = time.Now()
 	l.must(in(d1.ns, func() error { return exec.Command("nft", "delete table netdev deaf").Run() }))
 	time.Sleep(500 * time.Millisecond)

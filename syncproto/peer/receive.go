@@ -52,6 +52,7 @@ func (s *Session) receive(datagram []byte, from netip.AddrPort, group bool) {
 	}
 }
 
+// onRecords delivers the records of one datagram, unless it is a duplicate.
 func (s *Session) onRecords(h *head, boot seal.Boot, c *cursor) {
 	var head recordsHead
 	if err := head.parse(h, c); err != nil {

@@ -81,6 +81,7 @@ func (a *audit) run(ctx context.Context) error {
 	return nil
 }
 
+// pass compares the kernel's whole table with the mirror once, and repairs differences.
 func (a *audit) pass(ctx context.Context) {
 	e := a.e
 	start, used := time.Now(), a.pacer.used

@@ -42,6 +42,8 @@ func (e *Engine) inject(ctx context.Context) error {
 	}
 }
 
+// injectSome gives the kernel the newest state of each entry in refs, unless that state is
+// our own or must wait. It returns the buffer conns.
 func (e *Engine) injectSome(ctx context.Context, refs []conntable.Ref, conns []conntable.Connection) []conntable.Connection {
 	e.taken = e.table.TakeAll(refs, conntable.ToKernel, e.taken[:0])
 	for i := range e.taken {
@@ -61,7 +63,7 @@ func (e *Engine) injectSome(ctx context.Context, refs []conntable.Ref, conns []c
 		case e.lacksServer(r):
 			e.heldBack.Add(1)
 			if r.Moved {
-				e.table.NoteMove(r.Key) // until it is injected
+				e.table.NoteMove(r.Key) // keep the mark until r is injected
 			}
 		case e.replacingTemplate(&r.Key): // injected when the old one is gone
 		default:

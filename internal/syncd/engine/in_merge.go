@@ -35,6 +35,7 @@ func (e *Engine) deliver(recs []conntable.Record) {
 	e.mergeAll(d, recs[:n])
 }
 
+// mergeAll merges recs as one batch, and queues the changed entries for the kernel.
 func (e *Engine) mergeAll(d *delivery, recs []conntable.Record) {
 	results := e.table.ApplyAll(&d.batch, recs, conntable.ToKernel)
 	var outcomes [conntable.Outcomes]uint64

@@ -53,7 +53,7 @@ func (e *Engine) requeueLost() {
 	defer last.mu.Unlock()
 	lost, before := e.kernel.Lost(), last.lost
 	last.lost = lost
-	if lost <= before { // less: the source has changed
+	if lost <= before { // the count falls when the source changes
 		return
 	}
 	n := uint64(0)

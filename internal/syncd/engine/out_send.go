@@ -57,6 +57,7 @@ func (e *Engine) flush(ctx context.Context) error {
 	}
 }
 
+// sendQueued announces the newest state of each entry in refs. It returns the buffer recs.
 func (e *Engine) sendQueued(refs []conntable.Ref, recs []conntable.Record) []conntable.Record {
 	for len(refs) > 0 {
 		n := min(len(refs), flushChunk)

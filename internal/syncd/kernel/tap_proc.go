@@ -100,7 +100,7 @@ func templateOf(s *ipvs.Service) conntable.Key {
 	return conntable.Key{Virtual: netip.AddrPortFrom(netip.AddrFrom4([4]byte(mark[:])), 0), Template: true}
 }
 
-// IsCall reports whether c is a persistence engine's template. /proc shows either
+// isCall reports whether c is a persistence engine's template. /proc shows either
 // its data or its origin, never both.
 func (k *serviceIndex) isCall(c *conntable.Connection) bool {
 	return k.engines[withoutClient(&c.Key)]
@@ -142,7 +142,7 @@ func (k *serviceIndex) complete(c *conntable.Connection) {
 	}
 }
 
-// MarkOf returns the mark of the fwmark service that has c's real server. It
+// markOf returns the mark of the fwmark service that has c's real server. It
 // returns 0 if there is none, or if c may belong to a service on all ports. A real
 // server's port 0 stands for the port that the client used.
 func (k *serviceIndex) markOf(c *conntable.Connection) uint32 {

@@ -213,7 +213,7 @@ func (q *Queue) Offer(res *conntable.Result, queued bool) {
 	}
 }
 
-// OfferAll is offer for many results, under one lock.
+// OfferAll is Offer for many results, under one lock.
 func (q *Queue) OfferAll(results []conntable.Result) {
 	q.mu.Lock()
 	before := len(q.first.refs) + len(q.later.refs)
