@@ -86,7 +86,7 @@ func (s *Share) FilterConfig() nft.Config {
 	}
 }
 
-// filter returns the inside of the filter's configuration.
+// filterInside returns the inside of the filter's configuration.
 func (s *Share) filterInside() *nft.Inside {
 	if s.Inside == nil {
 		return nil

@@ -65,7 +65,7 @@
 // The variants change one part each:
 //
 //	the kernel module reports               usersync/listener.go     Run
-//	                                        kernel/module.go         event
+//	                                        kernel/feed.go           event
 //	                                        out_events.go            Event, mergeEvent
 //	the kernel module injects               kernel/module_inject.go  Inject
 //	                                        usersync/client.go       Create
