@@ -126,8 +126,8 @@ func TestRecordingsAndNobodyElse(t *testing.T) {
 func TestRecordingsBesideAnUnknownVersion(t *testing.T) {
 	w := calm(t, 2, faults{recorded: true})
 	upgraded, n := w.nodes[0], w.nodes[1]
+	w.run(w.now + 5*foreignFor) // a recording that lasts through both phases
 	r := w.record(upgraded)
-	r.sent = r.sent[len(r.sent)-5:] // it had a share then
 	unreadable := &Fetch{Header: upgraded.core.head()}
 	unreadable.Inc++
 	upgraded.kill()
@@ -147,10 +147,10 @@ func TestRecordingsBesideAnUnknownVersion(t *testing.T) {
 		w.after(w.interval, beat)
 	}
 	w.after(w.interval/2, beat)
-	w.run(w.now + 2*foreignFor)
+	w.run(w.now + foreignFor + 2*time.Second)
 	w.want(t, "the other version serves", 0, 0)
 	serves = false
-	w.run(w.now + 2*foreignFor)
+	w.run(w.now + foreignFor + 2*time.Second)
 	w.want(t, "only replays are left", 0, 16)
 }
 
