@@ -64,6 +64,13 @@ func newSite(t *testing.T, setup string) *site {
 	return s
 }
 
+// useRules overrides testedBackend, for tests that damage particular chains.
+func (s *site) useRules(setup string) {
+	if setup != queueing {
+		s.edit("[share]", "[share]\nbackend = 'nftables'")
+	}
+}
+
 // sh runs a script on the director. It stops at the first command that fails.
 func (n *node) sh(script string) error {
 	return in(n.ns, func() error {
@@ -204,6 +211,7 @@ func TestDamageIsRepaired(t *testing.T) {
 	} {
 		t.Run(setup, func(t *testing.T) {
 			s := newSite(t, setup)
+			s.useRules(setup)
 			if setup == flooding {
 				s.edit(`["10.9.0.100"]`, `["10.9.0.100", "10.9.0.128/30", "2001:db8:9::100"]`)
 				s.vips = append(s.vips, "10.9.0.129", "2001:db8:9::100")
@@ -256,6 +264,7 @@ func TestDamageBeyondRepair(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := newSite(t, c.setup)
+			s.useRules(c.setup)
 			s.start()
 			var undo func()
 			s.reports(c.says, func() { undo = c.do(s) })

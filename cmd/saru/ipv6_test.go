@@ -18,10 +18,11 @@ func (l *lab) edit(old, text string) {
 	for _, n := range l.nodes {
 		b, err := os.ReadFile(n.conf)
 		l.must(err)
-		if !strings.Contains(string(b), old) {
+		conf := withoutTestedBackend(b)
+		if !strings.Contains(conf, old) {
 			l.Fatalf("%q is not in the configuration", old)
 		}
-		l.must(os.WriteFile(n.conf, []byte(strings.Replace(string(b), old, text, 1)), 0o600))
+		l.must(os.WriteFile(n.conf, []byte(strings.Replace(conf, old, text, 1)), 0o600))
 	}
 }
 

@@ -203,6 +203,7 @@ func (n *node) start() {
 // program that runs what its arguments end with.
 func (n *node) startWith(env []string, by ...string) {
 	n.Helper()
+	n.useTestedBackend()
 	exe, err := os.Executable()
 	n.must(err)
 	n.log, err = os.OpenFile(n.conf+".log", os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)

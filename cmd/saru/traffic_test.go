@@ -132,6 +132,7 @@ func (l *lab) goUntilEnd(stop, f func()) {
 // signal tells the daemon something.
 func (n *node) signal(s syscall.Signal) {
 	n.Helper()
+	n.useTestedBackend() // for a reload
 	n.paused = s == syscall.SIGSTOP
 	n.stopped = n.stopped || n.paused
 	n.must(n.cmd.Process.Signal(s))

@@ -7,9 +7,11 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"saru/internal/director/settings"
+	"saru/partition/bpf"
 	"saru/partition/forward"
 	"saru/partition/lan"
 	"saru/partition/nft"
@@ -25,7 +27,7 @@ import (
 // packet.
 func removeLeftovers(log *slog.Logger, changes *lan.Changes, all []*settings.Share) {
 	var filters, forwarders []string
-	fences := map[string]bool{}
+	fences, programs := map[string]bool{}, map[string]bool{}
 	place := func(device string, share int) string { return fmt.Sprint(device, " ", share) }
 	serves := false
 	for _, s := range all {
@@ -34,18 +36,25 @@ func removeLeftovers(log *slog.Logger, changes *lan.Changes, all []*settings.Sha
 		}
 		serves = true
 		filters = append(filters, s.TableName())
+		if s.Backend == settings.BackendBPF {
+			programs[place(s.Interface, s.ID)] = true
+			if s.Inside != nil {
+				programs[place(s.Inside.Interface, s.ID)] = true
+			}
+		}
 		if s.Forward {
 			forwarders, fences[place(s.Interface, s.ID)] = append(forwarders, s.TableName()), true
 		}
 	}
 	addresses, aerr := changes.Tidy()
-	programs, perr := forward.Tidy(func(device string, share int) bool { return fences[place(device, share)] })
+	oldFences, ferr := forward.Tidy(func(device string, share int) bool { return fences[place(device, share)] })
+	oldPrograms, perr := bpf.Tidy(func(device string, share int) bool { return programs[place(device, share)] })
 	tables, terr := nft.Tidy(settings.OwnTables, filters, forwarders)
-	if removed := append(append(addresses, programs...), tables...); len(removed) > 0 {
+	if removed := slices.Concat(addresses, oldFences, oldPrograms, tables); len(removed) > 0 {
 		log.Info("removed kernel state left by an earlier run", "removed", removed)
 	}
 	// A node that serves nothing may lack the rights to look, or nftables.
-	if err := errors.Join(aerr, perr, terr); err != nil && serves {
+	if err := errors.Join(aerr, ferr, perr, terr); err != nil && serves {
 		log.Warn("cannot remove kernel state left by an earlier run", "err", err)
 	}
 }

@@ -21,6 +21,7 @@ import (
 	"saru/internal/metrics"
 	"saru/membership"
 	"saru/partition"
+	"saru/partition/bpf"
 	"saru/partition/lan"
 	"saru/partition/nft"
 	"saru/partition/queue"
@@ -112,6 +113,9 @@ func (d *daemon) openShare(changes *lan.Changes) (err error) {
 	}
 	d.paths = append(d.paths, frames)
 	d.filter, err = openFilter(d.current())
+	if errors.Is(err, bpf.ErrXDP) {
+		return config.Bad("share.xdp = true: %v; remove the key to filter in traffic control alone", err)
+	}
 	if err != nil {
 		return config.BadAddress(err, "%w", err) // of the lease, which only one saru has
 	}
@@ -134,9 +138,12 @@ func openFilter(s *settings.Share) (engine.Filter, error) {
 	cfg := s.FilterConfig()
 	var f engine.Filter
 	var err error
-	if s.Backend == settings.BackendQueues {
+	switch s.Backend {
+	case settings.BackendQueues:
 		f, err = queue.Open(cfg)
-	} else {
+	case settings.BackendBPF:
+		f, err = bpf.Open(cfg, bpf.Options{XDP: s.XDP})
+	default:
 		f, err = nft.Open(cfg)
 	}
 	if err != nil {

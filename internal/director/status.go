@@ -25,7 +25,7 @@ func (d *daemon) configuredStatus() *view.Status {
 	st := &view.Status{
 		Cluster: s.Cluster, Node: s.Node, Role: s.Role(), Version: d.Version, Paths: []view.PathStatus{},
 		Share:  view.ShareStatus{ID: s.ID, Addresses: []string{}, Interface: s.Interface, MAC: s.MAC.String(), Target: "local", Sense: s.Sense.String(), Total: s.Buckets},
-		Filter: view.FilterStatus{Backend: s.Backend},
+		Filter: view.FilterStatus{Backend: s.Backend, XDP: s.XDP},
 	}
 	if s.IPVS {
 		st.Share.Target = "ipvs"

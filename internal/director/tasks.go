@@ -76,7 +76,7 @@ func (d *daemon) shareTasks() []task.Task {
 	if !s.Forward {
 		add("flooding check", d.watcher.WatchFlooding)
 	}
-	if !s.Forward && s.Backend == settings.BackendRules {
+	if !s.Forward && s.Backend != settings.BackendQueues {
 		add("storm control check", func(ctx context.Context) error { return d.watcher.WatchStormControl(ctx, d.filter.Stats) })
 	}
 	return all

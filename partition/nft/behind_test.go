@@ -129,7 +129,7 @@ func TestPacketsThroughIPVS(t *testing.T) {
 	}
 	for _, directors := range []int{2, 3, 5} {
 		t.Run(fmt.Sprint("flood ", directors), func(t *testing.T) {
-			cfg := config(time.Minute)
+			cfg := config(time.Hour)
 			cfg.Plan, cfg.Backstop = servedPlan(), true
 			divider, err := partition.NewDivider(cfg.Plan)
 			if err != nil {
@@ -169,9 +169,9 @@ func TestPacketsOfTwoShares(t *testing.T) {
 	if testing.Short() {
 		packets = 1000
 	}
-	first := config(time.Minute)
+	first := config(time.Hour)
 	first.Plan.Seed = rand.Uint32()
-	second := config(time.Minute)
+	second := config(time.Hour)
 	second.Name, second.ShareID, second.MAC = "saru-7", 7, net.HardwareAddr{2, 0, 0x5e, 0, 1, 7}
 	second.Plan = partition.Plan{
 		VIPs: partition.Hosts(netip.MustParseAddr("10.9.0.107"), vip6), Buckets: 64, Seed: rand.Uint32(),

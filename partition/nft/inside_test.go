@@ -26,7 +26,7 @@ var (
 
 // insideConfig is LVS-NAT: real servers answer TCP from port 8080, UDP from 53.
 func insideConfig() nft.Config {
-	cfg := config(time.Minute)
+	cfg := config(time.Hour)
 	port80 := partition.Division{Sense: partition.SrcPort}
 	masked := partition.Division{Sense: partition.SrcAddr, Bits4: 24}
 	host := partition.Hosts(vip)[0]

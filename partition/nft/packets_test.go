@@ -78,7 +78,7 @@ func TestPackets(t *testing.T) {
 		}},
 	} {
 		t.Run(fmt.Sprint(c.directors), func(t *testing.T) {
-			cfg := config(time.Minute)
+			cfg := config(time.Hour)
 			c.plan.Seed = rand.Uint32()
 			cfg.Plan, cfg.Backstop = c.plan, c.backstop
 			divider, err := partition.NewDivider(cfg.Plan)
@@ -150,7 +150,7 @@ func (w *network) beSettling() {
 				d.settling.Add(b)
 			}
 		}
-		if err := d.filter.Settle(&d.settling, time.Minute); err != nil {
+		if err := d.filter.Settle(&d.settling, time.Hour); err != nil {
 			w.t.Fatal(err)
 		}
 	}

@@ -28,6 +28,7 @@ const (
 type applier struct {
 	log      *slog.Logger
 	filter   Filter
+	what     string // names the filter in messages
 	backstop bool
 	feedback
 	requests chan applyRequest
@@ -52,7 +53,7 @@ type applyRequest struct{ open, rest, gained partition.Set }
 
 func newApplier(log *slog.Logger, f Filter, backstop bool, to feedback) *applier {
 	return &applier{
-		log: log, filter: f, backstop: backstop, feedback: to,
+		log: log, filter: f, what: "the nftables table", backstop: backstop, feedback: to,
 		requests: make(chan applyRequest, 1), verify: make(chan struct{}, 1), up: make(chan struct{}),
 		calls: make(chan func()), said: map[string]bool{},
 	}
@@ -185,11 +186,11 @@ func (a *applier) unsettle() {
 // wraps nft.ErrUnknown.
 func (a *applier) reset(why error) (is nft.Desired, err error) {
 	if err := a.filter.Reset(); err != nil {
-		a.complain(a.log.Error, "cannot replace the nftables table that another program changed", err)
+		a.complain(a.log.Error, "cannot replace "+a.what+" that another program changed", err)
 		return nft.Desired{}, fmt.Errorf("%w: %w", nft.ErrUnknown, err)
 	}
-	a.log.Warn("replaced the nftables table that another program changed; the share reopens with the next lease", "why", why)
-	a.events.Note(journal.Filter, "another program changed the nftables table (%v); the share is closed until the next lease", why)
+	a.log.Warn("replaced "+a.what+" that another program changed; the share reopens with the next lease", "why", why)
+	a.events.Note(journal.Filter, "another program changed %s (%v); the share is closed until the next lease", a.what, why)
 	a.was = nft.Desired{}
 	return a.was, nil
 }

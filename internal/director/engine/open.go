@@ -48,6 +48,9 @@ func New(leave context.Context, c Config) (*Engine, error) {
 	e.wantsRealtime, e.queued = c.Realtime, s.Backend == settings.BackendQueues
 	if c.Filter != nil {
 		e.applier = newApplier(c.Log, c.Filter, s.IPVS, e.feedback())
+		if s.Backend == settings.BackendBPF {
+			e.applier.what = "the BPF program or the nftables table"
+		}
 	}
 	if s.IPVS && len(s.VIPs) > 0 {
 		e.barriers = syncdlink.NewBarriers(c.Log, s.Syncd, func(ctx context.Context, token uint64) {

@@ -12,6 +12,7 @@ import (
 
 	"saru/internal/director/settings"
 	"saru/ipvs"
+	"saru/partition/bpf"
 	"saru/partition/lan"
 	"saru/partition/nft"
 )
@@ -40,6 +41,7 @@ func Check(w io.Writer, s *settings.Share) error {
 	printKeyLife(w, s)
 	fmt.Fprintf(w, "nftables       %s\n", verdict("yes", nft.Probe()))
 	fmt.Fprintf(w, "nfqueue        %s\n", verdict("yes", nft.ProbeQueues()))
+	printBPF(w, s)
 	fmt.Fprintf(w, "IPVS           %s\n", verdict(probeIPVS()))
 	if len(s.VIPs) > 0 {
 		printObstacles(w, s)
@@ -54,6 +56,16 @@ func Check(w io.Writer, s *settings.Share) error {
 		}
 	}
 	return nil
+}
+
+// printBPF says whether backend bpf works here.
+func printBPF(w io.Writer, s *settings.Share) {
+	fmt.Fprintf(w, "bpf            %s\n", verdict("yes", bpf.Probe(bpf.Options{})))
+	for _, share := range s.All() {
+		if share.XDP {
+			fmt.Fprintf(w, "XDP            not tried on %s: attaching a program may take the link down\n", share.Interface)
+		}
+	}
 }
 
 // checkMachine returns everything that must change on this machine for the share.

@@ -10,6 +10,7 @@ import (
 	"saru/internal/config"
 	"saru/internal/director/settings"
 	"saru/ipvs"
+	"saru/partition/bpf"
 	"saru/partition/forward"
 	"saru/partition/nft"
 )
@@ -22,6 +23,11 @@ func Possible(s *settings.Share) error {
 	}
 	if err := probeFilter(s.Backend); err != nil {
 		return err
+	}
+	if s.Backend == settings.BackendBPF {
+		if err := probeBPF(s); err != nil {
+			return err
+		}
 	}
 	if s.Forward {
 		if err := forward.Probe(); err != nil {
@@ -53,6 +59,18 @@ func probeFilter(backend string) error {
 		return config.Bad("this kernel cannot fence a share: %v; use one with %s", err, needs)
 	}
 	return fmt.Errorf("ask the kernel whether it can fence a share: %w", err)
+}
+
+// probeBPF is probeFilter for what backend bpf needs besides nftables.
+func probeBPF(s *settings.Share) error {
+	err := bpf.Probe(bpf.Options{XDP: s.XDP})
+	switch {
+	case errors.Is(err, nft.ErrNotSupported):
+		return config.Bad("share.backend = %q: %v; use Linux 6.1 or later with bpf(2) allowed, or backend %q", s.Backend, err, settings.BackendRules)
+	case errors.Is(err, os.ErrPermission):
+		return config.Bad("share.backend = %q: %v; under systemd, copy examples/saru-bpf.conf to /etc/systemd/system/saru.service.d/", s.Backend, err)
+	}
+	return err
 }
 
 // hasIPVS requires IPVS and the right sysctls, if the share needs them.

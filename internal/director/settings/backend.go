@@ -7,10 +7,13 @@ import (
 	"saru/internal/config"
 )
 
-// modeAndBackend validates share.mode and share.backend.
+// modeAndBackend validates share.mode, share.backend and share.xdp.
 func (f *File) modeAndBackend(s *Share) error {
-	if s.Backend = f.Share.Backend; s.Backend != BackendRules && s.Backend != BackendQueues {
-		return config.Bad("share.backend = %q: no such value; use %q or %q", s.Backend, BackendRules, BackendQueues)
+	if s.Backend = f.Share.Backend; s.Backend != BackendRules && s.Backend != BackendQueues && s.Backend != BackendBPF {
+		return config.Bad("share.backend = %q: no such value; use %q, %q or %q", s.Backend, BackendRules, BackendBPF, BackendQueues)
+	}
+	if s.XDP = f.Share.XDP; s.XDP && s.Backend != BackendBPF {
+		return config.Bad("share.xdp = true: only with backend %q; set that, or remove the key", BackendBPF)
 	}
 	if s.Forward = f.Share.Mode == ModeForward; !s.Forward && f.Share.Mode != ModeFlood {
 		return config.Bad("share.mode = %q: no such value; use %q or %q", f.Share.Mode, ModeFlood, ModeForward)
@@ -18,8 +21,11 @@ func (f *File) modeAndBackend(s *Share) error {
 	if s.Forward && f.Share.MAC != "" {
 		return config.Bad("share.mac = %q: mode %q uses the interfaces' own addresses; remove the key", f.Share.MAC, ModeForward)
 	}
+	if s.Forward && s.Backend == BackendBPF {
+		return config.Bad("share.backend = %q: only with mode %q; use backend %q with mode %q", BackendBPF, ModeFlood, BackendRules, ModeForward)
+	}
 	if f.Share.Inside != nil && (s.Forward || s.Backend == BackendQueues) {
-		return config.Bad("share.inside: only with mode %q and backend %q", ModeFlood, BackendRules)
+		return config.Bad("share.inside: only with mode %q and backend %q or %q", ModeFlood, BackendRules, BackendBPF)
 	}
 	return nil
 }

@@ -62,6 +62,7 @@ type ShareSection struct {
 	MAC       string   `toml:"mac"`
 	Mode      string   `toml:"mode"`
 	Backend   string   `toml:"backend"`
+	XDP       bool     `toml:"xdp"`
 	Target    string   `toml:"target"`
 	Fragments int      `toml:"fragments"`
 	Probe     string   `toml:"probe"`
@@ -93,6 +94,7 @@ type ControlSection struct {
 const (
 	BackendRules  = "nftables"
 	BackendQueues = "nfqueue"
+	BackendBPF    = "bpf"
 )
 
 // The values of share.mode, which selects how packets reach their director.

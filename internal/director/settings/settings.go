@@ -33,6 +33,7 @@ type Share struct {
 	MAC       net.HardwareAddr
 	IPVS      bool // the target is IPVS, else local sockets
 	Backend   string
+	XDP       bool                // backend bpf also refuses in the driver
 	Forward   bool                // mode forward: the MAC is the interface's own
 	Fragments int                 // let in at most, a second
 	Probe     string              // ProbeAct, ProbeShow or ProbeOff

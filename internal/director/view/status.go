@@ -102,6 +102,7 @@ type ServiceStatus struct {
 // FilterStatus holds the filter's packet counters.
 type FilterStatus struct {
 	Backend   string `json:"backend"`
+	XDP       bool   `json:"xdp,omitempty"`
 	Accepted  uint64 `json:"accepted_packets"`
 	Dropped   uint64 `json:"dropped_packets"` // other directors', without a lease, or not fit to be judged
 	Lapsed    uint64 `json:"lapsed_packets"`

@@ -1,0 +1,147 @@
+package main
+
+import (
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/link"
+)
+
+// testedBackend is what SARU_TEST_BACKEND adds to each share of mode flood that names no
+// backend. It runs all tests of this package with another default.
+var testedBackend = func() string {
+	switch name := os.Getenv("SARU_TEST_BACKEND"); name {
+	case "", "nftables":
+		return ""
+	case "xdp":
+		return "backend = 'bpf' # under test\nxdp = true\n"
+	default:
+		return "backend = '" + name + "' # under test\n"
+	}
+}()
+
+var shareSection = regexp.MustCompile(`(?m)^\[+share\]+\n(?:[^\[\n].*\n|\n)*`)
+
+func withoutTestedBackend(conf []byte) string {
+	return strings.ReplaceAll(string(conf), testedBackend, "")
+}
+
+// useTestedBackend puts testedBackend into the configuration, if there is one.
+func (n *node) useTestedBackend() {
+	if testedBackend == "" {
+		return
+	}
+	conf, err := os.ReadFile(n.conf)
+	if err != nil {
+		return
+	}
+	n.must(os.WriteFile(n.conf, []byte(shareSection.ReplaceAllStringFunc(withoutTestedBackend(conf), func(section string) string {
+		if strings.Contains(section, "backend") || strings.Contains(section, "forward") {
+			return section
+		}
+		return strings.Replace(section, "\n", "\n"+testedBackend, 1)
+	})), 0o600))
+}
+
+// editOwn changes the configuration of this node alone.
+func (n *node) editOwn(old, text string) {
+	n.Helper()
+	(&lab{T: n.T, nodes: []*node{n}}).edit(old, text)
+}
+
+// Directors with nftables, tc and XDP share. None accepts a datagram that another accepts,
+// also when one is stopped, or is killed and comes back with another backend.
+func TestBPF(t *testing.T) {
+	l := newLab(t, 3, "")
+	rules, tc, xdp := l.nodes[0], l.nodes[1], l.nodes[2]
+	rules.editOwn("[share]", "[share]\nbackend = 'nftables'")
+	tc.editOwn("[share]", "[share]\nbackend = 'bpf'")
+	xdp.editOwn("[share]", "[share]\nbackend = 'bpf'\nxdp = true")
+	l.start()
+	stop := l.traffic()
+	defer stop()
+	serves := func(n *node, backend string) {
+		l.eventually(n.name+" serves by "+backend, func() string {
+			st, err := n.status()
+			if f := st.Filter; err != nil || f.Backend != backend || f.XDP != (n == xdp) || f.Accepted == 0 || f.Dropped == 0 || !f.Intact {
+				return fmt.Sprintf("%+v, %v", f, err)
+			}
+			return ""
+		})
+	}
+	serves(tc, "bpf")
+	serves(xdp, "bpf")
+	l.survives("SIGSTOP", func() { xdp.signal(syscall.SIGSTOP) }, "SIGCONT", func() { xdp.signal(syscall.SIGCONT) })
+	tc.editOwn("'bpf'", "'nftables'")
+	l.survives("SIGKILL", tc.kill, "start with nftables", tc.start)
+	serves(tc, "nftables")
+	rules.editOwn("'nftables'", "'bpf'")
+	l.survives("SIGKILL", rules.kill, "start with bpf", rules.start)
+	serves(rules, "bpf")
+	stop()
+	l.neverTwice()
+}
+
+// Where the backend cannot work, saru prints one line with the cure and exits with status 2.
+func TestBPFRefusals(t *testing.T) {
+	l := newLab(t, 1, "")
+	d := l.nodes[0]
+	refused := func(says string, by ...string) {
+		t.Helper()
+		l.must(os.WriteFile(d.conf+".log", nil, 0o600))
+		d.startWith(nil, by...)
+		status := d.wait()
+		out, err := os.ReadFile(d.conf + ".log")
+		l.must(err)
+		if status != 2 || !strings.Contains(string(out), says) || strings.Count(string(out), "\n") != 1 {
+			t.Errorf("status %d, %q; want 2 and one line with %q", status, out, says)
+		}
+		l.clean(d)
+	}
+	l.must(d.sh("ip link add br0 type bridge; ip link set br0 up"))
+	l.edit(`interface = "eth0"`, "interface = 'br0'\nbackend = 'bpf'\nxdp = true")
+	refused("br0: its driver does not support XDP")
+	refused("without CAP_PERFMON", "setpriv", "--bounding-set=-perfmon,-sys_admin")
+	l.edit("'bpf'", "'nftables'")
+	refused(`share.xdp = true: only with backend "bpf"`)
+	l.edit("'nftables'", "'bpf'\nmode = 'forward'")
+	refused(`share.backend = "bpf": only with mode "flood"`)
+}
+
+// saru notices when its program or its table is removed, warns, and serves again.
+func TestBPFIsRestored(t *testing.T) {
+	s := newSite(t, flooding)
+	s.edit("[share]", "[share]\nbackend = 'bpf'")
+	s.start()
+	s.reports("replaced the BPF program", func() { s.must(in(s.victim.ns, detachProgram)) })
+	s.served("the program's removal", 2)
+	s.reports("nftables table", func() { s.must(s.victim.sh("nft flush ruleset")) })
+	s.holds("nft list chain inet saru mute")
+	s.served("a flush", 2)
+}
+
+// detachProgram removes the program at the ingress of eth0, as bpftool or tc would.
+func detachProgram() error {
+	eth0, err := net.InterfaceByName("eth0")
+	if err != nil {
+		return err
+	}
+	tcx, err := link.QueryPrograms(link.QueryOptions{Target: eth0.Index, Attach: ebpf.AttachTCXIngress})
+	if err != nil || len(tcx.Programs) == 0 {
+		return exec.Command("tc", "qdisc", "del", "dev", "eth0", "clsact").Run()
+	}
+	id, _ := tcx.Programs[0].LinkID()
+	l, err := link.NewFromID(id)
+	if err != nil {
+		return err
+	}
+	defer l.Close()
+	return l.Detach()
+}
