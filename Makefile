@@ -5,6 +5,7 @@ GO          ?= go
 VERSION     ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo devel)
 KERNEL      ?= 6.1
 SYNC        ?= syncd
+BACKEND     ?= nftables
 CLOCK       ?= virtual
 OUT         ?= out
 SEEDS       ?= 1000
@@ -35,13 +36,13 @@ BPF_PACKAGES := clang-14 llvm-14 libbpf-dev linux-libc-dev
 
 # Packages whose tests need a kernel with IPVS; elsewhere they skip with a
 # reason, in the lab's guests they must run.
-LAB_TESTS := ./ipvs ./ipvs/firstpacket ./partition/forward ./partition/lan ./partition/nft ./partition/queue ./internal/syncd ./internal/syncd/kernel ./internal/netif ./cmd/syncd ./test/lab ./test/e2e
+LAB_TESTS := ./ipvs ./ipvs/firstpacket ./partition/bpf ./partition/forward ./partition/lan ./partition/nft ./partition/queue ./internal/syncd ./internal/syncd/kernel ./internal/netif ./cmd/syncd ./test/lab ./test/e2e
 
 # The tests that follow are named without "Test", for regular expressions.
 
 # What takes too long in a guest for every change, or is tried natively as well:
 # "make test" leaves it out there, "make test-kernels" does not.
-LONG_TESTS := OneHostName|SocketsFollowTheNetwork|TwoOfOneName|Queues|Inside|Forward|PathMTU|ForeignReload|MixedConnectionsOutliveTenFailovers|LegacyDirectorIsReplaced|KeepalivedIsReplaced|PersistentClientKeepsItsServer|CallsKeepTheirServer|FTPOutlivesItsDirectors|MixedDatagramsKeepTheirServer|ForwardModeOutlivesItsDirectors|NewConnectionsThroughout|MigrationAndBack|PersistentGroupsKeepTheirServer|PacketsThroughIPVS|EveryForwardingMethod|Systemd|KeysRotateOnRealDirectors|KeysRotateAtSIGHUP|Standstill|TemplatesThatDisagreeInTwoKernels|ClockJumps|ThreeNodesOnALAN|InterfaceVanishesAndReturns|PacketsOfTwoShares|Divide|DatagramFlowMovesInTheKernel
+LONG_TESTS := OneHostName|SocketsFollowTheNetwork|TwoOfOneName|Queues|BPF|XDP|MixedBackends|FilterIsRestored|OpenIsRefused|Inside|Forward|PathMTU|ForeignReload|MixedConnectionsOutliveTenFailovers|LegacyDirectorIsReplaced|KeepalivedIsReplaced|PersistentClientKeepsItsServer|CallsKeepTheirServer|FTPOutlivesItsDirectors|MixedDatagramsKeepTheirServer|ForwardModeOutlivesItsDirectors|NewConnectionsThroughout|MigrationAndBack|PersistentGroupsKeepTheirServer|PacketsThroughIPVS|EveryForwardingMethod|Systemd|KeysRotateOnRealDirectors|KeysRotateAtSIGHUP|Standstill|TemplatesThatDisagreeInTwoKernels|ClockJumps|ThreeNodesOnALAN|InterfaceVanishesAndReturns|PacketsOfTwoShares|Divide|DatagramFlowMovesInTheKernel
 
 # What a busy machine would spoil: in a guest whose clock counts instructions.
 COUNTED := DirectorsOfOneHostName|RebootRefusesNoConnection|RollingUpgradeLosesNoFlow|NewConnectionsThroughout|MigrationAndBack
@@ -68,10 +69,13 @@ SUITE = $(GO) run ./test/cmd/suite $(SHORT) $(if $(V),-v) -guests $(GUESTS) -tim
 SHORT = -short
 
 # Of the daemon's tests, those that need IPVS, VLANs or bonds, or depend on the kernel's version.
-SARU_LAB := ^Test(RecreatedInterface|UnusableInterface|DamageIsRepaired|LastRealServerFails|NAT|WaitsAtBootWithIPVS|PersistentServices|GrayFailuresOfIPVS|EmptyIPVSAtBoot)$$
+SARU_LAB := ^Test(BPF|BPFIsRestored|RecreatedInterface|UnusableInterface|DamageIsRepaired|LastRealServerFails|NAT|WaitsAtBootWithIPVS|PersistentServices|GrayFailuresOfIPVS|EmptyIPVSAtBoot)$$
 
 # The lease's bound as packet captures see it, and what the kernel is refused for.
 BOUND := ^Test(Bound|BoundOfTheLast|BoundBesideReloads|FirewallIsNotDeath|PoisonedSwitch|Standstills|Refusals)$$
+
+# The backend of the shares in cmd/saru's tests that name none.
+export SARU_TEST_BACKEND = $(BACKEND)
 
 export CGO_ENABLED = 0
 # Plain "go vet" and friends must not reach for another toolchain.
@@ -137,7 +141,7 @@ released: ## saru and syncd of the first release, below .cache, for the upgrade'
 	$(GO) test -count=1 -run '^TestBinaries$$' ./internal/released
 
 .PHONY: bound
-bound: deps build $(KERNELS:%=fetch-%) ## the lease's bound by packet captures, natively and on 6.1 and 6.12
+bound: deps build $(KERNELS:%=fetch-%) ## the lease's bound by packet captures, natively and on 6.1 and 6.12 (BACKEND=nftables|bpf|xdp)
 	@$(SUITE) 'native ./cmd/saru run=$(BOUND)' $(call on-kernels,,./cmd/saru run=$(BOUND))
 
 .PHONY: e2e
@@ -191,6 +195,10 @@ bench: bench-go bench-wire bench-convergence bench-memory bench-failover bench-g
 .PHONY: bench-go
 bench-go: ## benchmarks, with allocations
 	$(GO) test -run '^$$' -bench . -benchmem ./...
+
+.PHONY: bench-admission
+bench-admission: deps ## of those, a packet's cost by each backend, without a filter and by iptables -m cluster, as root
+	$(GO) test -run '^$$' -bench '^BenchmarkBackends$$' -benchtime 200x ./partition/nft
 
 .PHONY: bench-wire
 bench-wire: ## bytes that a connection takes on the wire
@@ -259,6 +267,7 @@ INSTALLED = \
 	644 packaging/network/networkd-saru.conf         $(PREFIX)/lib/systemd/networkd.conf.d/saru.conf \
 	644 packaging/network/NetworkManager-saru.conf   $(SYSCONFDIR)/NetworkManager/conf.d/saru.conf \
 	644 packaging/saru.toml                          $(PREFIX)/share/doc/saru/examples/saru.toml \
+	644 packaging/systemd/saru-bpf.conf              $(PREFIX)/share/doc/saru/examples/saru-bpf.conf \
 	644 packaging/syncd.toml                         $(PREFIX)/share/doc/saru/examples/syncd.toml \
 	644 README.md                                    $(PREFIX)/share/doc/saru/README.md \
 	644 LICENSE                                      $(PREFIX)/share/doc/saru/LICENSE \

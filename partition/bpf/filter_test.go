@@ -72,7 +72,7 @@ func (h host) installed(device string) string {
 }
 
 // Verify notices each damage, and Reset restores everything, closed. Close leaves nothing.
-func TestDamage(t *testing.T) {
+func TestFilterIsRestored(t *testing.T) {
 	h := newHost(t)
 	f, err := h.open("lan0", 1, Options{XDP: true})
 	must(t, err)
@@ -136,7 +136,7 @@ func TestResetInAnotherNamespace(t *testing.T) {
 }
 
 // A refused Open says why in one line, and changes nothing.
-func TestRefusals(t *testing.T) {
+func TestOpenIsRefused(t *testing.T) {
 	h := newHost(t)
 	h.sh("ip link add br0 type bridge")
 	first, err := h.open("lan0", 1, Options{XDP: true})
