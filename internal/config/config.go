@@ -137,7 +137,7 @@ func Parse(name, text string, v any) error {
 		return Bad("%s: %q and %q are the same key; remove one", name, one, other)
 	}
 	if key, n := withoutUnit(reflect.ValueOf(v), ""); key != "" {
-		return Bad("%s: %s = %d has no unit; write \"%dms\" or \"%ds\"", name, key, n, n, n)
+		return Bad("%s: %s = %d has no unit; write \"%dms\" or \"%ds\"", placeOf(name, b, key, n), key, n, n, n)
 	}
 	return nil
 }
@@ -146,8 +146,8 @@ func explain(path, text string, v any, err error) error {
 	var strict *toml.StrictMissingError
 	if errors.As(err, &strict) && len(strict.Errors) > 0 {
 		e := &strict.Errors[0]
-		row, _ := e.Position()
-		key := strings.Join(e.Key(), ".")
+		row, col := e.Position()
+		key := strings.Join(slices.Insert(e.Key(), len(e.Key())-1, inlineTables(text, row, col)...), ".")
 		return Bad("%s:%d: unknown key %q; %s", path, row, key, unknown(key, v))
 	}
 	var dec *toml.DecodeError

@@ -19,6 +19,9 @@ var assignment = regexp.MustCompile(`^([\w.-]+) *([=: ]) *(.*?)[ ,;]*$`)
 // bare is text without quotes.
 var bare = regexp.MustCompile(`^[\w.:/-]+$`)
 
+// unquotable matches the lines that cure must not rewrite: secrets and inline tables.
+var unquotable = regexp.MustCompile(`(?i)^\W*([\w.-]+\.)?(passw|secret)|\{.*=`)
+
 // quotes are the characters that people and editors use as quotes.
 const quotes = "\"'`´“”„‟‘’‚‛«»‹›″′＂"
 
@@ -30,6 +33,9 @@ func cure(line string, inList bool) string {
 		return "" // the mistake is in a line above
 	}
 	line, _, _ = strings.Cut(line, "#")
+	if unquotable.MatchString(line) {
+		return "this line is not TOML; put each text between two plain quotes, and check commas and braces"
+	}
 	why := foreign(line)
 	line = strings.TrimSpace(strings.Map(plainSpace, line))
 	if strings.HasPrefix(line, "//") || strings.HasPrefix(line, ";") {
@@ -121,8 +127,9 @@ func quoted(value string) string {
 	return `"` + strings.Trim(value, quotes+" ") + `"`
 }
 
-// keys returns the names of all keys and sections that t, a struct, has.
-func keys(t reflect.Type) (all []string) {
+// keys returns the names of all keys and sections that t, a struct, has. The user
+// names the sections of a map; entry stands for them.
+func keys(t reflect.Type, entry string) (all []string) {
 	for t.Kind() == reflect.Pointer || t.Kind() == reflect.Slice {
 		t = t.Elem()
 	}
@@ -130,21 +137,64 @@ func keys(t reflect.Type) (all []string) {
 		return nil
 	}
 	for f := range t.Fields() {
-		name := f.Tag.Get("toml")
+		name := keyOf(f)
 		if name == "" {
 			continue
 		}
 		all = append(all, name)
-		for _, k := range keys(f.Type) {
+		if f.Type.Kind() == reflect.Map {
+			name, f.Type = name+"."+entry, f.Type.Elem()
+			all = append(all, name)
+		}
+		for _, k := range keys(f.Type, entry) {
 			all = append(all, name+"."+k)
 		}
 	}
 	return all
 }
 
+// braces matches the strings of a line, and the starts and ends of its inline tables.
+var braces = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|'[^']*'|([\w.-]+)[ \t]*=[ \t]*\{|\}`)
+
+// inlineTables returns the keys of the inline tables that are open at a position. The
+// decoder leaves them out of an unknown key.
+func inlineTables(text string, row, col int) (open []string) {
+	line := strings.Split(text, "\n")[row-1]
+	for _, m := range braces.FindAllStringSubmatch(line[:min(col-1, len(line))], -1) {
+		if m[1] != "" {
+			open = append(open, m[1])
+		} else if m[0] == "}" && len(open) > 0 {
+			open = open[:len(open)-1]
+		}
+	}
+	return open
+}
+
+// placeOf returns the file's name with the first line that assigns n to key, if it finds one.
+func placeOf(name string, text []byte, key string, n int64) string {
+	last := regexp.QuoteMeta(key[strings.LastIndexByte(key, '.')+1:])
+	found := regexp.MustCompile(fmt.Sprintf(`(?mi)^[^#\n]*\b%s\s*=\s*%d\b`, last, n)).FindIndex(text)
+	if found == nil {
+		return name
+	}
+	return fmt.Sprintf("%s:%d", name, 1+strings.Count(string(text[:found[0]]), "\n"))
+}
+
+// keyOf returns the key of a field, or "" if the file cannot set it.
+func keyOf(f reflect.StructField) string {
+	name, _, _ := strings.Cut(f.Tag.Get("toml"), ",")
+	if name == "-" {
+		return ""
+	}
+	return name
+}
+
 // unknown suggests a correction for a key that v does not have.
 func unknown(key string, v any) string {
-	all := keys(reflect.TypeOf(v))
+	all := keys(reflect.TypeOf(v), "NAME")
+	if parts := strings.Split(key, "."); len(parts) > 2 && slices.Contains(all, parts[0]+".NAME") {
+		all = keys(reflect.TypeOf(v), parts[1])
+	}
 	section, name := "", key
 	if i := strings.LastIndexByte(key, '.'); i >= 0 {
 		section, name = key[:i], key[i+1:]
@@ -258,9 +308,15 @@ func withoutUnit(v reflect.Value, at string) (key string, n int64) {
 				return key, n
 			}
 		}
+	case reflect.Map:
+		for name, entry := range v.Seq2() {
+			if key, n = withoutUnit(entry, at+"."+name.String()); key != "" {
+				return key, n
+			}
+		}
 	case reflect.Struct:
 		for i := range v.NumField() {
-			name := v.Type().Field(i).Tag.Get("toml")
+			name := keyOf(v.Type().Field(i))
 			if name == "" {
 				continue
 			}
