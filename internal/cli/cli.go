@@ -81,13 +81,12 @@ func untilSignal() (context.Context, context.CancelFunc) {
 // oneLine formats an error on one line, even a joined one.
 func oneLine(err error) string { return strings.ReplaceAll(err.Error(), "\n", "; ") }
 
-// Command returns the command line of p: the daemon, "run" and "version". f is
-// filled in when a command runs.
-func (p *Program) Command(f *Flags) *cobra.Command {
+// Root returns a command line without a daemon: it has only its help and "version".
+func (p *Program) Root() *cobra.Command {
 	root := &cobra.Command{
 		Use: p.Name, Short: p.Short, Version: p.Version, Args: NoArgs,
 		SilenceErrors: true, SilenceUsage: true,
-		RunE: func(cmd *cobra.Command, _ []string) error { return p.run(cmd.Context(), f) },
+		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
 		return config.Bad("%s; see '%s --help'", flagError(err), cmd.CommandPath())
@@ -95,6 +94,15 @@ func (p *Program) Command(f *Flags) *cobra.Command {
 	root.SetGlobalNormalizationFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 		return pflag.NormalizedName(strings.ReplaceAll(name, "-", "_")) // people expect either
 	})
+	root.AddCommand(p.version())
+	return root
+}
+
+// Command returns the command line of p: the daemon, "run" and "version". f is
+// filled in when a command runs.
+func (p *Program) Command(f *Flags) *cobra.Command {
+	root := p.Root()
+	root.RunE = func(cmd *cobra.Command, _ []string) error { return p.run(cmd.Context(), f) }
 	root.PersistentFlags().StringVar(&f.Config, "config", p.ConfigPath, "configuration file")
 	run := &cobra.Command{Use: "run", Short: "Run the daemon (the default)", Args: NoArgs, RunE: root.RunE}
 	for _, c := range []*cobra.Command{root, run} {
@@ -102,7 +110,7 @@ func (p *Program) Command(f *Flags) *cobra.Command {
 		c.Flags().StringVar(&f.facility, "log_facility", defaultFacility(), "where to log: a syslog facility, or - for the terminal")
 		c.Flags().BoolVar(&f.Keep, "keep", false, p.KeepHelp)
 	}
-	root.AddCommand(run, p.version())
+	root.AddCommand(run)
 	return root
 }
 
