@@ -1,0 +1,77 @@
+package health
+
+import (
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"net/netip"
+	"time"
+)
+
+// A Check says how to test a server, and how results become verdicts.
+type Check struct {
+	Name     string `json:"-"`
+	Kind     string // the protocol's key in the configuration, such as "https"
+	Protocol Protocol
+
+	Interval, Timeout time.Duration
+	Fall, Rise        int           // results in a row that change the verdict; at least 1
+	Damping           time.Duration `json:",omitzero"` // see Tracker; 0 for none
+	Connects          int           `json:",omitzero"` // plain connects between two full checks
+
+	Source    netip.Addr `json:",omitzero"` // of the check's packets, like the next two
+	Interface string     `json:",omitzero"`
+	Mark      uint32     `json:",omitzero"`
+}
+
+// ReportsLoad reports whether the check's results include the server's load.
+func (c *Check) ReportsLoad() bool {
+	p, isProgram := c.Protocol.(*Program)
+	return c.advisory() || isProgram && p.Load
+}
+
+// advisory reports whether the check has no verdict: an unreachable agent changes nothing.
+func (c *Check) advisory() bool {
+	_, is := c.Protocol.(*Agent)
+	return is
+}
+
+// A ProbeID is a hash of a probe's target and parameters, without the check's name.
+// Verdicts belong to it: they survive a reload, and a changed check starts without one.
+type ProbeID [16]byte
+
+// A Probe is a check applied to one target.
+type Probe struct {
+	ID      ProbeID
+	Check   *Check
+	Target  netip.AddrPort
+	Service ServiceID // zero unless the check passes the service to a program
+}
+
+// Probe applies c to a target on behalf of a service. Services that check the same
+// target in the same way get the same ID.
+func (c *Check) Probe(target netip.AddrPort, service ServiceID) (*Probe, error) {
+	p := &Probe{Check: c, Target: target}
+	portless := netip.AddrPortFrom(target.Addr(), 0)
+	switch protocol := c.Protocol.(type) {
+	case *Ping:
+		p.Target = portless
+	case *Program:
+		if protocol.Convention == Ldirectord {
+			p.Service = service
+		} else {
+			p.Target = portless
+		}
+	default:
+		if target.Port() == 0 {
+			return nil, fmt.Errorf("check %q has no port to connect to; give the server or the check one", c.Name)
+		}
+	}
+	text, err := json.Marshal([]any{c, p.Target, p.Service})
+	if err != nil {
+		return nil, fmt.Errorf("identify check %q: %w", c.Name, err)
+	}
+	sum := sha256.Sum256(text)
+	copy(p.ID[:], sum[:])
+	return p, nil
+}

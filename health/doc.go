@@ -1,0 +1,18 @@
+// Package health computes the IPVS table that follows from a configuration and
+// from the health of its real servers. It does no I/O and reads no clock.
+//
+//	check results ── Tracker ── verdicts ─┐
+//	load reports ─── Damper ─── loads ────┼── Config.Table ── Table
+//	the operator ────────────── drains ───┘
+//
+// What must hold:
+//
+//   - The table is a function of Config, State and the time. Directors with equal
+//     inputs have equal tables, and no weight is ever accumulated.
+//   - A server with checks gets no traffic before its first verdict, unless the
+//     kernel's table already gave it some.
+//   - A drained server gets no traffic, not even as the fallback.
+//   - Every configured service is in every table. So is every LVS-NAT server: saru
+//     divides the answers by these servers' ports, so the ports must not come and go.
+//   - Load and slow start never take a server below a tenth of its weight.
+package health

@@ -1,0 +1,73 @@
+package health
+
+import "time"
+
+// A Status is a probe's or a server's health.
+type Status uint8
+
+// The statuses.
+const (
+	Unknown Status = iota
+	Up
+	Down
+)
+
+func (s Status) String() string { return [...]string{"unknown", "up", "down"}[s] }
+
+// A Verdict is the conclusion from a probe's results.
+type Verdict struct {
+	Status Status
+	Since  time.Time
+	First  bool // the status before was Unknown
+}
+
+// A Tracker turns the results of one probe into verdicts. The zero value is ready.
+//
+//	Unknown ── one pass ──▶ Up ◀── Rise passes in a row, and the hold is over ──┐
+//	   │                    │                                                   │
+//	   └────────────────────┴───── Fall failures in a row ──────────────────▶ Down
+//
+// A server flaps if it fails within Check.Damping of its return. It must then pass
+// without a break for a hold time, which doubles with each flap up to Check.Damping.
+// Damping never delays Down.
+type Tracker struct {
+	verdict  Verdict
+	passes   int // in a row, like failures
+	failures int
+	passing  time.Time // of the first of passes
+	hold     time.Duration
+}
+
+// Verdict returns the current verdict.
+func (t *Tracker) Verdict() Verdict { return t.verdict }
+
+// Record adds a result of c and reports whether the verdict changed.
+func (t *Tracker) Record(c *Check, passed bool, now time.Time) bool {
+	if passed {
+		t.passes, t.failures = t.passes+1, 0
+	} else {
+		t.passes, t.failures = 0, t.failures+1
+	}
+	if t.passes == 1 {
+		t.passing = now
+	}
+	old := t.verdict.Status
+	next := Up
+	switch {
+	case old != Down && t.failures >= c.Fall:
+		next, t.hold = Down, t.nextHold(c, now)
+	case old == Unknown && passed:
+	case old == Down && t.passes >= c.Rise && now.Sub(t.passing) >= t.hold:
+	default:
+		return false
+	}
+	t.verdict = Verdict{Status: next, Since: now, First: old == Unknown}
+	return true
+}
+
+func (t *Tracker) nextHold(c *Check, now time.Time) time.Duration {
+	if v := t.verdict; v.Status != Up || v.First || now.Sub(v.Since) >= c.Damping {
+		return 0
+	}
+	return min(2*max(t.hold, time.Duration(c.Rise)*c.Interval), c.Damping)
+}
