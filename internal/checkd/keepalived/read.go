@@ -1,0 +1,153 @@
+package keepalived
+
+import (
+	"cmp"
+	"strings"
+
+	"saru/health"
+	"saru/internal/checkd/settings"
+)
+
+// notTaken has the reason for some of the statements that have no counterpart.
+var notTaken = map[string]string{
+	"alpha":                "a new server always waits for its first check",
+	"warmup":               "a new server always waits for its first check",
+	"omega":                `use an alert with on = "stop"`,
+	"delay_before_retry":   "retries follow at the check's interval, so consider a shorter one",
+	"ha_suspend":           "all directors are active",
+	"enable_sni":           "the virtual host is always the server name",
+	"nat_mask":             "keepalived ignores it too",
+	"virtual_server_group": "no virtual server uses it",
+	"vrrp_instance":        "virtual addresses belong in saru.toml",
+	"BFD_CHECK":            "the server counts as up unless another check fails",
+	"FILE_CHECK":           "the server counts as up unless another check fails",
+}
+
+type reader struct {
+	*settings.Report
+	file         *settings.File
+	globals, ssl *node
+	groups       map[string]*node
+	recipients   []string
+}
+
+// Read adds the virtual servers of the file called name to f, and reports errors and
+// remarks. Lines that begin with "@" are compared with id.
+func Read(f *settings.File, name string, text []byte, id string, files Files, report *settings.Report) {
+	root := new(node)
+	p := preprocessor{tree: &tree{report, root}, id: id, files: files, parameters: map[string]string{"_INSTANCE": id}}
+	if p.file(name, text, 0); p.overrun {
+		return
+	}
+	if p.open != root {
+		report.Errorf(p.open.at, `%s lacks its "}"`, p.open.name)
+	}
+	r := &reader{Report: report, file: f, globals: new(node), ssl: root.get("SSL"), groups: map[string]*node{}}
+	for _, n := range root.all("global_defs") {
+		r.globals.children = append(r.globals.children, n.children...)
+	}
+	for _, n := range root.children {
+		if n.name == "virtual_server_group" {
+			r.groups[n.arg(0)] = n
+		}
+	}
+	r.mail()
+	for _, n := range r.blocks(root, "virtual_server") {
+		r.service(n)
+	}
+	r.leftovers(root)
+}
+
+// leftovers reports the unused statements. It omits their arguments, which may be secret.
+func (r *reader) leftovers(n *node) {
+	for _, child := range n.children {
+		switch {
+		case child.used:
+			r.leftovers(child)
+		case child.name == "local_address_group" || child.name == "laddr_group_name" || child.name == "syn_proxy":
+			r.Errorf(child.at, "%s belongs to DPVS; Linux IPVS does not have it", child.name)
+		case child.name == "virtual_server" || child.name == "real_server":
+			r.Errorf(child.at, "%s is in the wrong block; check the braces above", child.name)
+		default:
+			r.Remarkf(child.at, "%s is not taken: %s", child.name, cmp.Or(notTaken[child.name], "it has no meaning for checkd in this place"))
+		}
+	}
+}
+
+func (r *reader) mail() {
+	if n := r.globals.get("notification_email_from"); n != nil {
+		r.file.Mail.From = r.text(n)
+		r.file.Record("mail.from", n.at)
+	}
+	server := r.globals.get("smtp_server")
+	if server == nil {
+		return // keepalived then sends no mail
+	}
+	r.file.Mail.Server = endpoint(server.arg(0), server.arg(1))
+	r.file.Record("mail.server", server.at)
+	for _, list := range r.globals.all("notification_email") {
+		r.recipients = append(r.recipients, list.args...)
+		for _, n := range list.children {
+			n.used, r.recipients = true, append(append(r.recipients, n.name), n.args...)
+		}
+	}
+}
+
+// mails reports whether changes of a virtual or real server are mailed.
+func (r *reader) mails(n *node, otherwise bool) bool {
+	if len(r.recipients) == 0 {
+		return false
+	}
+	if set := cmp.Or(n.get("smtp_alert"), r.globals.get("smtp_alert_checker"), r.globals.get("smtp_alert")); set != nil {
+		return r.enabled(set)
+	}
+	return otherwise
+}
+
+func (r *reader) alerts(virtual *node, reals []*node) (all []*settings.Alert) {
+	mail := func(server string, on ...string) {
+		origin := settings.Origin{Start: r.globals.get("notification_email").at}
+		all = append(all, &settings.Alert{Origin: origin, Mail: r.recipients, Server: server, On: on})
+	}
+	run := func(n *node, server, on string) {
+		if n != nil {
+			r.WarnOfShell(n.at, n.arg(0))
+			all = append(all, &settings.Alert{
+				Origin: settings.Origin{Start: n.at}, Run: n.arg(0), Convention: health.Keepalived,
+				User: r.user(n, 1), Server: server, On: []string{on},
+			})
+		}
+	}
+	run(virtual.first("quorum_down"), "", settings.OnServiceDown)
+	run(virtual.first("quorum_up"), "", settings.OnServiceUp)
+	if r.mails(virtual, false) {
+		mail("", settings.OnServiceDown, settings.OnServiceUp)
+	}
+	var mailed []string
+	for _, n := range reals {
+		server := n.arg(0) // only NAT keeps the port in the table
+		if r.forward(n.inherit("lvs_method", "lb_kind")) == "nat" {
+			server = endpoint(server, n.arg(1))
+		}
+		run(n.first("notify_down"), server, settings.OnDown)
+		run(n.first("notify_up"), server, settings.OnUp)
+		if r.mails(n, true) {
+			mailed = append(mailed, server)
+		}
+	}
+	if len(mailed) == len(reals) {
+		mailed = []string{""}
+	}
+	for _, server := range mailed {
+		mail(server, settings.OnDown, settings.OnUp)
+	}
+	return all
+}
+
+// user returns the user and group in the arguments of n from i on, or else the global ones.
+func (r *reader) user(n *node, i int) string {
+	if n.arg(i) == "" {
+		n, i = r.globals.get("script_user"), 0
+	}
+	return strings.TrimSuffix(n.arg(i)+":"+n.arg(i+1), ":")
+}

@@ -1,0 +1,180 @@
+package keepalived
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"saru/internal/checkd/settings"
+	"saru/internal/config"
+)
+
+func (r *reader) service(n *node) {
+	reals := r.blocks(n, "real_server")
+	if len(reals) == 0 {
+		r.Remarkf(n.at, "a virtual_server without real servers is left out, as in keepalived")
+		return
+	}
+	s := &settings.Service{
+		Origin:     settings.Origin{Start: n.at},
+		Name:       r.text(n.get("snmp_name")),
+		Quorum:     r.number(n.get("quorum"), 32, 0),
+		Hysteresis: r.number(n.get("hysteresis"), 32, 0),
+		FailOpen:   new(false),
+		Alerts:     r.alerts(n, reals),
+	}
+	for _, real := range reals {
+		s.AddServer(real.at, settings.Server{
+			Address: endpoint(real.arg(0), real.arg(1)),
+			Forward: r.forward(real.inherit("lvs_method", "lb_kind")),
+			Weight:  r.number(real.get("weight"), 31, 1),
+			Upper:   r.number(real.get("uthreshold"), 31, 0),
+			Lower:   r.number(real.get("lthreshold"), 31, 0),
+			Quiesce: r.enabled(real.inherit("inhibit_on_failure")),
+			Checks:  r.checks(real),
+		})
+	}
+	if sorry := n.get("sorry_server"); sorry != nil {
+		method := cmp.Or(n.get("sorry_server_lvs_method"), n.get("lvs_method", "lb_kind"))
+		s.SetFallback(sorry.at, endpoint(sorry.arg(0), sorry.arg(1)), r.forward(method))
+	}
+	r.persistence(n, s)
+	otherMarks := r.listen(n, s, r.ipv6(n, reals))
+	r.scheduling(n, s)
+	if len(s.Listen)+len(s.Marks) > 0 {
+		r.file.Services = append(r.file.Services, s)
+	}
+	if len(otherMarks) > 0 {
+		other := *s
+		other.Listen, other.Marks, other.IPv6 = nil, otherMarks, !s.IPv6
+		r.file.Services = append(r.file.Services, &other)
+	}
+}
+
+// ipv6 returns the family of a virtual server's marks. Tunneled servers do not imply one.
+func (r *reader) ipv6(n *node, reals []*node) bool {
+	if family := n.get("ip_family"); family != nil {
+		return r.text(family) == "inet6"
+	}
+	if mask := n.get("persistence_granularity"); mask != nil {
+		return !strings.Contains(mask.arg(0), ".")
+	}
+	return slices.ContainsFunc(reals, func(real *node) bool {
+		return strings.Contains(real.arg(0), ":") && !strings.EqualFold(real.inherit("lvs_method", "lb_kind").arg(0), "TUN")
+	})
+}
+
+// listen sets the addresses and marks of s. It returns the marks of the other family.
+func (r *reader) listen(n *node, s *settings.Service, ipv6 bool) (other settings.Marks) {
+	s.IPv6 = ipv6
+	members := []*node{{at: n.at, name: n.arg(0), args: []string{n.arg(1), n.arg(2)}}}
+	if n.arg(0) == "group" {
+		group := r.groups[n.arg(1)]
+		if group == nil || len(group.children) == 0 {
+			r.Errorf(n.at, "virtual_server_group %q is missing or empty", n.arg(1))
+			return nil
+		}
+		group.used, members = true, group.children
+	}
+	for _, m := range members {
+		switch m.used = true; {
+		case m.name != "fwmark":
+			s.Listen = append(s.Listen, endpoint(prefixAsRange(m.name), m.arg(0)))
+			s.Record("listen", m.at)
+		case m.arg(1) != "" && (m.arg(1) == "inet6") != ipv6:
+			other = append(other, r.parseNumber(m, m.arg(0), 32))
+		default:
+			s.Marks = append(s.Marks, r.parseNumber(m, m.arg(0), 32))
+			s.Record("mark", m.at)
+		}
+	}
+	if len(s.Listen) == 0 {
+		return other
+	}
+	if protocol := n.get("protocol"); protocol != nil {
+		s.Protocol = strings.ToLower(r.text(protocol))
+		s.Record("protocol", protocol.at)
+	} else {
+		s.Protocol = "udp"
+		r.Remarkf(n.at, "protocol is missing; using UDP, as keepalived does")
+	}
+	return other
+}
+
+// prefixAsRange rewrites "10.0.0.8/30" as "10.0.0.8-10.0.0.11". Other text stays.
+func prefixAsRange(s string) string {
+	prefix, err := netip.ParsePrefix(s)
+	if err != nil {
+		return s
+	}
+	b := prefix.Addr().AsSlice()
+	for bit := prefix.Bits(); bit < 8*len(b); bit++ {
+		b[bit/8] |= 0x80 >> (bit % 8)
+	}
+	last, _ := netip.AddrFromSlice(b)
+	return prefix.Masked().Addr().String() + "-" + last.String()
+}
+
+func (r *reader) scheduling(n *node, s *settings.Service) {
+	if scheduler := n.get("lvs_sched", "lb_algo"); settings.KnownScheduler(r.text(scheduler)) {
+		s.Scheduler = scheduler.arg(0)
+	} else if scheduler != nil {
+		r.Remarkf(scheduler.at, "unknown scheduler %q; using wlc, as keepalived does", scheduler.arg(0))
+	}
+	for _, flag := range n.all("flag-1", "flag-2", "flag-3", "sh-port", "sh-fallback", "mh-port", "mh-fallback") {
+		s.Flags = append(s.Flags, flag.name)
+	}
+	s.OnePacket = (s.Protocol == "udp" || len(s.Listen) == 0) && n.get("ops") != nil
+}
+
+func (r *reader) persistence(n *node, s *settings.Service) {
+	const standard = 360 * time.Second
+	timeout, mask := n.get("persistence_timeout"), n.get("persistence_granularity")
+	switch {
+	case timeout.arg(0) == "0":
+		r.Remarkf(timeout.at, "persistence_timeout 0 is ignored, as in keepalived")
+	case timeout.arg(0) != "":
+		s.Persistent = config.Duration(r.seconds(timeout, standard))
+		s.Record("persistent", timeout.at)
+	case timeout != nil:
+		s.Persistent = config.Duration(standard)
+	}
+	if mask != nil {
+		s.Persistent = cmp.Or(s.Persistent, config.Duration(standard)) // as in pgr_handler
+		s.Netmask = r.text(mask)
+		s.Record("netmask", mask.at)
+	}
+	if s.Persistent > 0 {
+		s.Engine = r.text(n.get("persistence_engine"))
+	}
+}
+
+// forward translates: NAT | DR | TUN [type ipip|gue port N|gre] [nocsum|csum|remcsum].
+func (r *reader) forward(n *node) string {
+	if n == nil {
+		return "nat"
+	}
+	method := strings.ToLower(n.arg(0))
+	if method != "nat" && method != "dr" && method != "tun" {
+		r.Errorf(n.at, "%s %s: Linux IPVS has only NAT, DR and TUN", n.name, n.arg(0))
+		return "nat"
+	}
+	var port, checksum string
+	for i := 1; i < len(n.args); i++ {
+		switch word := n.args[i]; word {
+		case "type", "ipip", "nocsum":
+		case "gue", "gre":
+			method = word
+		case "csum", "remcsum":
+			checksum = "+" + word
+		case "port":
+			i++
+			port = ":" + n.arg(i)
+		default:
+			r.Errorf(n.at, "%s: unknown option %q", n.name, word)
+		}
+	}
+	return method + port + checksum
+}

@@ -1,0 +1,90 @@
+package loader
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"path/filepath"
+
+	"saru/internal/checkd/keepalived"
+	"saru/internal/checkd/ldirectord"
+	"saru/internal/checkd/mon"
+	"saru/internal/checkd/settings"
+	"saru/internal/config"
+)
+
+// A Loader reads configurations. All its I/O goes through Files and Resolver, except
+// that port names come from /etc/services.
+type Loader struct {
+	Files    keepalived.Files
+	Resolver settings.Resolver
+	Format   string // "" to detect it
+	ID       string // keepalived's configuration id
+}
+
+// A Result is an accepted configuration.
+type Result struct {
+	*settings.Settings
+	File    *settings.File // includes the content of an ldirectord.cf that it names
+	Remarks []string
+}
+
+// Load reads and validates the file called name. Its errors are config.Bad, with one
+// line for each mistake.
+func (l *Loader) Load(ctx context.Context, name string) (*Result, error) {
+	var report settings.Report
+	f, err := l.parse(name, &report)
+	if err != nil {
+		return nil, err
+	}
+	if other := f.Ldirectord; other != "" {
+		if !filepath.IsAbs(other) {
+			other = filepath.Join(filepath.Dir(name), other)
+		}
+		text, err := l.read(other)
+		if err != nil {
+			return nil, config.Bad("%v: %w", f.At("ldirectord"), err)
+		}
+		ldirectord.Read(f, other, text, &report)
+		f.Ldirectord = ""
+	}
+	s, err := f.Build(ctx, l.Resolver, &report)
+	if err != nil {
+		return nil, err
+	}
+	return &Result{Settings: s, File: f, Remarks: report.Remarks()}, nil
+}
+
+// read refuses an empty file: a failed copy must not remove all services.
+func (l *Loader) read(name string) ([]byte, error) {
+	text, err := l.Files.ReadFile(name)
+	if err == nil && len(bytes.TrimSpace(config.Text(text))) == 0 {
+		return nil, fmt.Errorf("%s is empty", name)
+	}
+	return text, err
+}
+
+func (l *Loader) parse(name string, report *settings.Report) (*settings.File, error) {
+	text, err := l.read(name)
+	if err != nil {
+		return nil, config.Bad("%w", err)
+	}
+	format := l.Format
+	if format == "" {
+		format = detect(name, text)
+	}
+	f := &settings.File{Origin: settings.Origin{Start: settings.Place{File: name}}}
+	switch format {
+	case TOML:
+		return settings.Parse(name, text)
+	case Ldirectord:
+		ldirectord.Read(f, name, text, report)
+	case Keepalived:
+		keepalived.Read(f, name, text, l.ID, l.Files, report)
+	case Mon:
+		mon.Read(f, name, text, report)
+	default:
+		return nil, config.Bad("%s: unknown format; use --format with toml, ldirectord, keepalived or mon", name)
+	}
+	return f, nil
+}

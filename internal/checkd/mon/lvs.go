@@ -1,0 +1,77 @@
+package mon
+
+import (
+	"cmp"
+	"strings"
+
+	"saru/health"
+	"saru/internal/checkd/settings"
+)
+
+type virtualKey struct{ protocol, address string }
+
+type memberKey struct {
+	virtualKey
+	server string
+}
+
+// A member is a real server, assembled from all calls of lvs.alert that name it.
+type member struct {
+	settings.Server
+	at      settings.Place
+	service *settings.Service
+}
+
+// methods has the values of -F. Some copies of the script take ipvsadm's letters.
+var methods = map[string]string{"dr": "dr", "nat": "nat", "tun": "tun", "g": "dr", "m": "nat", "i": "tun"}
+
+// options reads: -P tcp|udp -V VIP:PORT -R RIP[:PORT] -W WEIGHT -F dr|nat|tun [-u].
+func (r *reader) options(call line) map[string]string {
+	options := map[string]string{}
+	words, _ := health.SplitCommand(call.text) // the caller reports the missing options
+	for i := 0; i < len(words); i++ {
+		switch word := words[i]; {
+		case word == "-u":
+		case len(word) < 2 || word[0] != '-' || !strings.Contains("PVRWF", word[1:2]):
+			r.Remarkf(call.at, "lvs.alert: %q is not taken", word)
+		case len(word) > 2:
+			options[word[:2]] = word[2:]
+		case i+1 < len(words):
+			i++
+			options[word] = words[i]
+		default:
+			r.Errorf(call.at, "lvs.alert: %s has no value", word)
+		}
+	}
+	return options
+}
+
+// member returns the real server that a call names, or nil after an error.
+func (r *reader) member(call line) *member {
+	o := r.options(call)
+	weight, err := settings.ParseCount(cmp.Or(o["-W"], "1"))
+	forward := methods[strings.ToLower(cmp.Or(o["-F"], "dr"))]
+	if o["-V"] == "" || o["-R"] == "" || err != nil || forward == "" {
+		r.Errorf(call.at, "write lvs.alert -P tcp|udp -V VIP:PORT -R SERVER[:PORT] -W WEIGHT -F dr|nat|tun")
+		return nil
+	}
+	key := memberKey{virtualKey{strings.ToLower(cmp.Or(o["-P"], "tcp")), o["-V"]}, o["-R"]}
+	m := r.members[key]
+	if m == nil {
+		m = &member{at: call.at, service: r.virtual(call.at, key.virtualKey)}
+		r.members[key], r.order = m, append(r.order, m)
+	}
+	if m.Address == "" || call.keyword == "upalert" { // the call that adds the server decides
+		m.Address, m.Weight, m.Forward = key.server, weight, forward
+	}
+	return m
+}
+
+func (r *reader) virtual(at settings.Place, key virtualKey) *settings.Service {
+	if r.virtuals[key] == nil {
+		r.Remarkf(at, "mon.cf has no scheduler or persistence; using wlc without persistence, so compare with ipvsadm -L")
+		s := &settings.Service{Origin: settings.Origin{Start: at}, Listen: []string{key.address}, Protocol: key.protocol, FailOpen: new(false)}
+		r.virtuals[key], r.file.Services = s, append(r.file.Services, s)
+	}
+	return r.virtuals[key]
+}

@@ -1,0 +1,145 @@
+package mon
+
+import (
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"saru/internal/checkd/settings"
+)
+
+// A line is a keyword with the text after it.
+type line struct {
+	at            settings.Place
+	keyword, text string
+}
+
+// A block is a service or a period, with its lines.
+type block struct {
+	line
+	lines []line
+}
+
+// A service is one monitor of a watched host group.
+type service struct {
+	block
+	group   string
+	env     []string
+	periods []*block
+}
+
+var (
+	assignment     = regexp.MustCompile(`^(\w+)\s*=\s*(.*)$`)
+	periodKeywords = strings.Fields(`alert upalert startupalert ackalert disablealert alertevery alertafter
+		upalertafter numalerts comp_alerts no_comp_alerts`)
+)
+
+// logicalLines drops the comments and joins the lines that end in a backslash.
+func (r *reader) logicalLines(name string, text []byte) (all []line) {
+	var joined strings.Builder
+	var start settings.Place
+	for at, s := range settings.Lines(name, text) {
+		if s = strings.TrimLeftFunc(s, settings.Blank); strings.HasPrefix(s, "#") {
+			continue
+		}
+		if joined.Len() == 0 {
+			start = at
+		}
+		s, more := strings.CutSuffix(r.UTF8(at, s), `\`)
+		if joined.WriteString(s); more {
+			continue
+		}
+		keyword, rest := firstWord(joined.String())
+		all = append(all, line{start, keyword, rest})
+		joined.Reset()
+	}
+	if joined.Len() > 0 {
+		r.Errorf(start, "the file ends inside this line; remove the last backslash")
+	}
+	return all
+}
+
+func firstWord(s string) (word, rest string) {
+	if i := strings.IndexFunc(s, settings.Blank); i >= 0 {
+		return s[:i], strings.TrimFunc(s[i:], settings.Blank)
+	}
+	return s, ""
+}
+
+// scan reads the globals and host groups, and returns the services. An empty line ends a
+// host group. In mon it also ends a watch, which only makes the next line an error.
+func (r *reader) scan(lines []line) (all []*service) {
+	var section, group string
+	var s *service
+	for _, l := range lines {
+		variable := assignment.FindStringSubmatch(strings.TrimSpace(l.keyword + " " + l.text))
+		switch {
+		case l.keyword == "":
+			if section != "watch" {
+				section = ""
+			}
+		case variable != nil && s != nil && variable[1] == strings.ToUpper(variable[1]):
+			s.env = append(s.env, variable[1]+"="+variable[2])
+		case variable != nil:
+			r.global(line{l.at, variable[1], variable[2]})
+		case l.keyword == "hostgroup" || l.keyword == "watch":
+			name, hosts := firstWord(l.text)
+			if section, group, s = l.keyword, name, nil; name == "" {
+				r.Errorf(l.at, "%s has no name", l.keyword)
+			} else if section == "hostgroup" {
+				r.groups[group] = strings.Fields(hosts)
+			}
+		case l.keyword == "alias" || l.keyword == "view":
+			section, s = l.keyword, nil
+			r.skip(l)
+		case section == "alias" || section == "view":
+		case section == "hostgroup":
+			r.groups[group] = append(r.groups[group], strings.Fields(l.keyword+" "+l.text)...)
+		case section == "watch" && l.keyword == "service":
+			s = &service{block: block{line: l}, group: group}
+			all = append(all, s)
+		case s == nil:
+			r.Errorf(l.at, "unexpected %q outside a service; if the file uses m4, run that first", l.keyword)
+		case l.keyword == "period":
+			s.periods = append(s.periods, &block{line: l})
+		case !slices.Contains(periodKeywords, l.keyword):
+			s.lines = append(s.lines, l)
+		case len(s.periods) == 0:
+			r.Errorf(l.at, "%s needs a period above it", l.keyword)
+		default:
+			last := s.periods[len(s.periods)-1]
+			last.lines = append(last.lines, l)
+		}
+	}
+	return all
+}
+
+var (
+	timeValue = regexp.MustCompile(`^(\d{1,5}(?:\.\d+)?)([smhd])$`)
+	units     = map[string]time.Duration{"s": time.Second, "m": time.Minute, "h": time.Hour, "d": 24 * time.Hour}
+)
+
+// duration reads the first word of l.
+func (r *reader) duration(l line) time.Duration {
+	word, rest := firstWord(l.text)
+	m := timeValue.FindStringSubmatch(strings.ToLower(word))
+	if m == nil {
+		r.Errorf(l.at, "%s: %q is not a time such as 30s, 5m, 1.5h or 1d", l.keyword, word)
+		return time.Second
+	}
+	if rest != "" {
+		r.Remarkf(l.at, "%s: %q is not taken", l.keyword, rest)
+	}
+	n, _ := strconv.ParseFloat(m[1], 64)
+	return time.Duration(n * float64(units[m[2]])).Round(time.Millisecond)
+}
+
+func (r *reader) count(l line) uint16 {
+	n, err := strconv.ParseUint(l.text, 10, 16)
+	if err != nil {
+		r.Errorf(l.at, "%s: %q is not a number from 0 to 65535", l.keyword, l.text)
+	}
+	return uint16(n)
+}

@@ -1,0 +1,153 @@
+package settings
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"reflect"
+	"regexp"
+	"strings"
+	"time"
+
+	"saru/health"
+	"saru/internal/config"
+)
+
+// noCheck stands where the name of a check is expected and none is wanted.
+const noCheck = "none"
+
+var checkName = regexp.MustCompile(`^[\w.-]+$`)
+
+var standardPorts = map[string]uint16{
+	"ftp": 21, "smtp": 25, "dns": 53, "http": 80, "pop": 110, "nntp": 119, "imap": 143, "ldap": 389,
+	"https": 443, "submission": 587, "ldaps": 636, "imaps": 993, "pops": 995, "oracle": 1521,
+	"radius": 1812, "http_proxy": 3128, "mysql": 3306, "sip": 5060, "pgsql": 5432,
+}
+
+// StandardPort returns the usual port of a kind of check, or 0.
+func StandardPort(kind string) uint16 { return standardPorts[kind] }
+
+// StandardKind returns the usual kind of check for a port, or "".
+func StandardKind(port uint16) string {
+	for kind, p := range standardPorts {
+		if p == port {
+			return kind
+		}
+	}
+	return ""
+}
+
+// protocols returns the keys of the protocols that are set, and the last one's value.
+func (c *Check) protocols() (kinds []string, last health.Protocol) {
+	for field, value := range reflect.ValueOf(c).Elem().Fields() {
+		if p, is := value.Interface().(health.Protocol); is && !value.IsNil() {
+			kind, _, _ := strings.Cut(field.Tag.Get("toml"), ",")
+			kinds, last = append(kinds, kind), p
+		}
+	}
+	return kinds, last
+}
+
+// SetProtocol sets the protocol that has the key kind. p must be of that key's type.
+func (c *Check) SetProtocol(kind string, p health.Protocol) {
+	for field, value := range reflect.ValueOf(c).Elem().Fields() {
+		if strings.HasPrefix(field.Tag.Get("toml"), kind+",") {
+			value.Set(reflect.ValueOf(p))
+		}
+	}
+}
+
+type check struct {
+	*health.Check
+	file *Check
+	used bool
+}
+
+func (b *builder) check(name string, f *Check) *check {
+	const shortest = 10 * time.Millisecond
+	interval := valueOr(f.Interval, config.Duration(time.Second))
+	c := &health.Check{
+		Name:     name,
+		Interval: b.duration(&f.Origin, "interval", interval, shortest),
+		Timeout:  interval.Std(),
+		Damping:  b.duration(&f.Origin, "damping", f.Damping, 0),
+		Fall:     valueOr(f.Fall, 3), Rise: valueOr(f.Rise, 2),
+		Connects: int(f.Connects), Interface: f.Interface, Mark: f.Mark,
+	}
+	if f.Timeout != nil {
+		c.Timeout = b.duration(&f.Origin, "timeout", *f.Timeout, shortest)
+	}
+	if !checkName.MatchString(name) || name == noCheck {
+		b.Errorf(f.Start, "a check cannot be named %q; use letters, digits, _, . and -, and not %q", name, noCheck)
+	}
+	for key, n := range map[string]int{"fall": c.Fall, "rise": c.Rise} {
+		if n < 1 || n > 1000 {
+			b.Errorf(f.At(key), "%s = %d: use 1 to 1000", key, n)
+		}
+	}
+	if f.Source != "" {
+		var err error
+		if c.Source, err = netip.ParseAddr(f.Source); err != nil {
+			b.Errorf(f.At("source"), "source = %q: use an address", f.Source)
+		}
+	}
+	if f.Interface != "" {
+		b.ok(f.At("interface"), config.Name("interface", f.Interface, 15))
+	}
+	c.Kind, c.Protocol = b.protocol(name, f)
+	return &check{Check: c, file: f}
+}
+
+func (b *builder) protocol(name string, f *Check) (string, health.Protocol) {
+	kinds, p := f.protocols()
+	if len(kinds) != 1 {
+		b.Errorf(f.Start, `check %q has %d protocols; give it one, such as connect = {} or http = { path = "/" }`, name, len(kinds))
+		return "", nil
+	}
+	kind := kinds[0]
+	switch at, err := f.At(kind), p.Validate(); {
+	case err != nil:
+		b.Errorf(at, "%s: %v", kind, err)
+	case f.Agent != nil && f.Port == 0:
+		b.Errorf(at, "check %q needs the agent's port", name)
+	case f.HTTP != nil && f.HTTP.TLS != nil, f.POP != nil && f.POP.TLS != nil,
+		f.IMAP != nil && f.IMAP.TLS != nil, f.LDAP != nil && f.LDAP.TLS != nil:
+		b.Errorf(at, "%s does not use TLS; write %ss, or remove tls", kind, kind)
+	}
+	return kind, p
+}
+
+// probe applies the named check to a server. The check's own address and port come first.
+func (b *builder) probe(name string, server netip.AddrPort, service health.ServiceID) (*health.Probe, error) {
+	c, addr := b.checks[name], server.Addr()
+	if c.file.Address != "" {
+		var err error
+		if addr, err = b.host(c.file.Address, addr.Is6(), c.file.At("address")); err != nil {
+			return nil, fmt.Errorf("address of check %q: %w", name, err)
+		}
+	}
+	if c.Source.IsValid() && c.Source.Is4() != addr.Is4() {
+		return nil, fmt.Errorf("check %q cannot reach %v from its source %v", name, addr, c.Source)
+	}
+	p, err := c.Probe(netip.AddrPortFrom(addr, cmp.Or(c.file.Port, server.Port(), StandardPort(c.Kind))), service)
+	if err != nil {
+		return nil, err
+	}
+	if b.probes[p.ID] == nil {
+		b.probes[p.ID] = p
+		b.out.Probes = append(b.out.Probes, p)
+	}
+	return b.probes[p.ID], nil
+}
+
+// knownChecks returns the names that are defined, and records errors for the others.
+func (b *builder) knownChecks(at Place, names []string) (known []string) {
+	for _, name := range names {
+		if c := b.checks[name]; c != nil {
+			c.used, known = true, append(known, name)
+		} else if name != noCheck {
+			b.Errorf(at, "unknown check %q; define it as [check.%s]", name, name)
+		}
+	}
+	return known
+}

@@ -1,0 +1,160 @@
+package settings
+
+import (
+	"strconv"
+	"time"
+
+	"saru/health"
+	"saru/internal/config"
+)
+
+// A File is a configuration as it is written. Zero values stand for the defaults.
+// docs/checks.md describes the keys.
+type File struct {
+	Origin      `toml:"-"`
+	Ldirectord  string            `toml:"ldirectord,omitempty"`
+	Maintenance string            `toml:"maintenance_dir,omitempty"`
+	MaxPrograms uint16            `toml:"max_programs,omitempty"`
+	Cluster     Cluster           `toml:"cluster,omitempty"`
+	Control     Control           `toml:"control,omitempty"`
+	Mail        Mail              `toml:"mail,omitempty"`
+	Checks      map[string]*Check `toml:"check,omitempty"`
+	Services    []*Service        `toml:"service,omitempty"`
+	Alerts      []*Alert          `toml:"alert,omitempty"`
+
+	interned map[string]string // names of checks by their content
+}
+
+// Cluster names the directors that share the checks. Without peers checkd is alone.
+type Cluster struct {
+	Node    string `toml:"node,omitempty"`
+	Listen  string `toml:"listen,omitempty"`
+	Peers   List   `toml:"peers,omitempty"`
+	KeyFile string `toml:"key_file,omitempty"`
+}
+
+// Control says where checkd answers queries.
+type Control struct {
+	Socket  string `toml:"socket,omitempty"`
+	Metrics string `toml:"metrics,omitempty"`
+}
+
+// Mail says how alerts are mailed. Without a server they go to the local mailer.
+type Mail struct {
+	From   string `toml:"from,omitempty"`
+	Server string `toml:"server,omitempty"`
+}
+
+// A Check is a section [check.NAME]. Exactly one of its protocols is set.
+type Check struct {
+	Origin `toml:"-" json:"-"`
+
+	Connect    *health.Plain   `toml:"connect,omitempty,inline"`
+	Ping       *health.Ping    `toml:"ping,omitempty,inline"`
+	TCP        *health.TCP     `toml:"tcp,omitempty,inline"`
+	UDP        *health.UDP     `toml:"udp,omitempty,inline"`
+	HTTP       *health.HTTP    `toml:"http,omitempty,inline"`
+	HTTPS      *health.HTTP    `toml:"https,omitempty,inline"`
+	Proxy      *health.HTTP    `toml:"http_proxy,omitempty,inline"`
+	SMTP       *health.SMTP    `toml:"smtp,omitempty,inline"`
+	Submission *health.SMTP    `toml:"submission,omitempty,inline"`
+	POP        *health.Mailbox `toml:"pop,omitempty,inline"`
+	POPS       *health.Mailbox `toml:"pops,omitempty,inline"`
+	IMAP       *health.Mailbox `toml:"imap,omitempty,inline"`
+	IMAPS      *health.Mailbox `toml:"imaps,omitempty,inline"`
+	FTP        *health.FTP     `toml:"ftp,omitempty,inline"`
+	NNTP       *health.Plain   `toml:"nntp,omitempty,inline"`
+	LDAP       *health.LDAP    `toml:"ldap,omitempty,inline"`
+	LDAPS      *health.LDAP    `toml:"ldaps,omitempty,inline"`
+	DNS        *health.DNS     `toml:"dns,omitempty,inline"`
+	MySQL      *health.SQL     `toml:"mysql,omitempty,inline"`
+	PostgreSQL *health.SQL     `toml:"pgsql,omitempty,inline"`
+	Oracle     *health.SQL     `toml:"oracle,omitempty,inline"`
+	RADIUS     *health.RADIUS  `toml:"radius,omitempty,inline"`
+	SIP        *health.SIP     `toml:"sip,omitempty,inline"`
+	Program    *health.Program `toml:"program,omitempty,inline"`
+	Agent      *health.Agent   `toml:"agent,omitempty,inline"`
+
+	Address   string           `toml:"address,omitempty"`
+	Port      uint16           `toml:"port,omitempty"`
+	Interval  *config.Duration `toml:"interval,omitempty"`
+	Timeout   *config.Duration `toml:"timeout,omitempty"`
+	Fall      *int             `toml:"fall,omitempty"`
+	Rise      *int             `toml:"rise,omitempty"`
+	Damping   config.Duration  `toml:"damping,omitempty"`
+	Connects  uint16           `toml:"connects,omitempty"`
+	Source    string           `toml:"source,omitempty"`
+	Interface string           `toml:"interface,omitempty"`
+	Mark      uint32           `toml:"mark,omitempty"`
+}
+
+// SetTiming sets the timing of an imported check. In all the programs that checkd
+// replaces, one pass brings a server back.
+func (c *Check) SetTiming(interval, timeout time.Duration, fall int) {
+	c.Interval, c.Timeout = new(config.Duration(interval)), new(config.Duration(timeout))
+	c.Fall, c.Rise = &fall, new(1)
+}
+
+// A Service is a section [[service]]: one virtual service for each address and mark.
+type Service struct {
+	Origin     `toml:"-"`
+	Name       string           `toml:"name,omitempty"`
+	Listen     List             `toml:"listen,omitempty"`
+	Marks      Marks            `toml:"mark,omitempty"`
+	IPv6       bool             `toml:"ipv6,omitempty"`
+	Protocol   string           `toml:"protocol,omitempty"`
+	Scheduler  string           `toml:"scheduler,omitempty"`
+	Flags      List             `toml:"flags,omitempty"`
+	OnePacket  bool             `toml:"one_packet,omitempty"`
+	Persistent config.Duration  `toml:"persistent,omitempty"`
+	Netmask    string           `toml:"netmask,omitempty"`
+	Engine     string           `toml:"persistence_engine,omitempty"`
+	Forward    string           `toml:"forward,omitempty"`
+	Check      List             `toml:"check,omitempty"`
+	Port       uint16           `toml:"port,omitempty"`
+	Quiesce    *bool            `toml:"quiesce,omitempty"`
+	FailOpen   *bool            `toml:"fail_open,omitempty"`
+	Quorum     uint32           `toml:"quorum,omitempty"`
+	Hysteresis uint32           `toml:"hysteresis,omitempty"`
+	SlowStart  *config.Duration `toml:"slow_start,omitempty"`
+	Fallback   string           `toml:"fallback,omitempty"`
+	Servers    List             `toml:"servers,omitempty,multiline"`
+	Alerts     []*Alert         `toml:"alert,omitempty"`
+}
+
+// An Alert is a section [[alert]] or [[service.alert]].
+type Alert struct {
+	Origin     `toml:"-"`
+	Mail       List            `toml:"mail,omitempty"`
+	Run        string          `toml:"run,omitempty"`
+	Convention string          `toml:"convention,omitempty"`
+	User       string          `toml:"user,omitempty"`
+	On         List            `toml:"on,omitempty"`
+	Server     string          `toml:"server,omitempty"`
+	After      config.Duration `toml:"after,omitempty"`
+	Every      config.Duration `toml:"every,omitempty"`
+	Limit      uint16          `toml:"limit,omitempty"`
+}
+
+// A List is a list of strings. A single one needs no brackets.
+type List []string
+
+// UnmarshalText reads the form without brackets.
+func (l *List) UnmarshalText(text []byte) error {
+	*l = List{string(text)}
+	return nil
+}
+
+// Marks is a list of firewall marks. A single one needs no brackets.
+type Marks []uint32
+
+// UnmarshalText reads the form without brackets. A bad value becomes the invalid mark 0:
+// Build knows its line, and the decoder does not.
+func (m *Marks) UnmarshalText(text []byte) error {
+	n, err := strconv.ParseUint(string(text), 0, 32)
+	if err != nil {
+		n = 0
+	}
+	*m = Marks{uint32(n)}
+	return nil
+}

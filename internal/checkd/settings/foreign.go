@@ -1,0 +1,103 @@
+package settings
+
+import (
+	"encoding/json"
+	"fmt"
+	"iter"
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"saru/internal/config"
+)
+
+// Lines iterates over the lines of another program's file, in any editor's encoding.
+func Lines(name string, text []byte) iter.Seq2[Place, string] {
+	return func(yield func(Place, string) bool) {
+		at := Place{File: name}
+		for line := range strings.Lines(string(config.Text(text))) {
+			if at.Line++; !yield(at, strings.TrimRightFunc(line, Blank)) {
+				return
+			}
+		}
+	}
+}
+
+// Blank reports whether c is a space or invisible, as in text copied from a web page.
+func Blank(c rune) bool { return unicode.IsSpace(c) || unicode.Is(unicode.Cf, c) }
+
+// UTF8 returns a value in UTF-8, which TOML requires. It reads other text as Latin-1.
+func (r *Report) UTF8(at Place, value string) string {
+	if utf8.ValidString(value) {
+		return value
+	}
+	r.Remarkf(at, "this value is not UTF-8; read as Latin-1")
+	var b strings.Builder
+	for _, c := range []byte(value) {
+		b.WriteRune(rune(c))
+	}
+	return b.String()
+}
+
+// AddCheck adds c unless an equal check was added before, and returns its name.
+func (f *File) AddCheck(c *Check) string {
+	content, _ := json.Marshal(c) // cannot fail: a Check holds only strings and numbers
+	if name, ok := f.interned[string(content)]; ok {
+		return name
+	}
+	if f.Checks == nil {
+		f.Checks = map[string]*Check{}
+	}
+	if f.interned == nil {
+		f.interned = map[string]string{}
+	}
+	kinds, _ := c.protocols()
+	var name string
+	for n := len(f.Checks) + 1; name == "" || f.Checks[name] != nil; n++ {
+		name = fmt.Sprintf("%s-%d", strings.Join(kinds, "-"), n)
+	}
+	f.Checks[name], f.interned[string(content)] = c, name
+	return name
+}
+
+// AddServer appends a server. The first one sets the service's defaults, so that the
+// others only name their differences.
+func (s *Service) AddServer(at Place, server Server) {
+	if len(s.Servers) == 0 {
+		s.Forward, s.Check, s.Quiesce = server.Forward, server.Checks, &server.Quiesce
+	}
+	words := []string{server.Address}
+	option := func(differs bool, name string, value any) {
+		if differs {
+			words = append(words, fmt.Sprintf("%s=%v", name, value))
+		}
+	}
+	option(server.Weight != 1, "weight", server.Weight)
+	option(server.Forward != s.Forward, "forward", server.Forward)
+	option(server.Upper != 0, "upper", server.Upper)
+	option(server.Lower != 0, "lower", server.Lower)
+	option(server.Quiesce != *s.Quiesce, "quiesce", server.Quiesce)
+	if len(server.Checks) == 0 {
+		option(len(s.Check) > 0, "check", noCheck)
+	} else {
+		option(!slices.Equal(server.Checks, s.Check), "check", strings.Join(server.Checks, ","))
+	}
+	s.Servers = append(s.Servers, strings.Join(words, " "))
+	s.Record("servers", at)
+}
+
+// WarnOfShell remarks on an imported command that seems to rely on a shell.
+func (r *Report) WarnOfShell(at Place, command string) {
+	if strings.ContainsAny(command, "|&;<>$`") {
+		r.Remarkf(at, "no shell reads this command; move it into a script if it needs one")
+	}
+}
+
+// SetFallback sets the fallback. Call it after AddServer.
+func (s *Service) SetFallback(at Place, address, forward string) {
+	if s.Fallback = address; forward != s.Forward {
+		s.Fallback += " forward=" + forward
+	}
+	s.Record("fallback", at)
+}

@@ -1,0 +1,112 @@
+package settings
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"unicode"
+
+	"saru/internal/config"
+)
+
+// A Place is a line of a file, or with line 0 the whole file.
+type Place struct {
+	File string
+	Line int
+}
+
+func (p Place) String() string {
+	if p.Line == 0 {
+		return p.File
+	}
+	return fmt.Sprintf("%s:%d", p.File, p.Line)
+}
+
+// An Origin records where a section and its values were written.
+type Origin struct {
+	Start  Place
+	values map[string][]Place
+}
+
+// Record adds the place of a key's value, or of the next element of its list.
+func (o *Origin) Record(key string, at Place) {
+	if o.values == nil {
+		o.values = map[string][]Place{}
+	}
+	o.values[key] = append(o.values[key], at)
+}
+
+// At returns the place of a key, or else that of the section.
+func (o *Origin) At(key string) Place { return o.element(key, 0) }
+
+func (o *Origin) element(key string, i int) Place {
+	if all := o.values[key]; len(all) > 0 {
+		return all[min(i, len(all)-1)]
+	}
+	return o.Start
+}
+
+// A Report collects the errors and remarks on a configuration. The zero value is ready.
+type Report struct{ errors, remarks notes }
+
+// Errorf records a reason to refuse the configuration.
+func (r *Report) Errorf(at Place, format string, args ...any) {
+	r.errors.add(at, fmt.Sprintf(format, args...))
+}
+
+// Remarkf records something that was left out, changed or guessed.
+func (r *Report) Remarkf(at Place, format string, args ...any) {
+	r.remarks.add(at, fmt.Sprintf(format, args...))
+}
+
+// Remarks returns the remarks in the order of the file, one line each.
+func (r *Report) Remarks() []string { return r.remarks.lines() }
+
+// Err returns the first errors as bad input, one line each, or nil.
+func (r *Report) Err() error {
+	const most = 20
+	lines := r.errors.lines()
+	if len(lines) == 0 {
+		return nil
+	}
+	if len(lines) > most {
+		lines = append(lines[:most], fmt.Sprintf("and %d more errors", len(lines)-most))
+	}
+	return config.Bad("%s", strings.Join(lines, "\n"))
+}
+
+// notes has the places of each message. Generated files repeat a mistake hundreds of times.
+type notes map[string][]Place
+
+func (n *notes) add(at Place, text string) {
+	if *n == nil {
+		*n = notes{}
+	}
+	(*n)[text] = append((*n)[text], at)
+}
+
+func (n notes) lines() []string {
+	order := func(a, b Place) int { return cmp.Or(cmp.Compare(a.File, b.File), a.Line-b.Line) }
+	var lines []string
+	for text, places := range n {
+		slices.SortFunc(places, order)
+		n[text] = slices.Compact(places)
+		lines = append(lines, text)
+	}
+	slices.SortFunc(lines, func(a, b string) int { return cmp.Or(order(n[a][0], n[b][0]), cmp.Compare(a, b)) })
+	for i, text := range lines {
+		lines[i] = strings.Map(printable, fmt.Sprintf("%v: %s", n[text][0], text))
+		if count := len(n[text]); count > 1 {
+			lines[i] += fmt.Sprintf(" (on %d lines)", count)
+		}
+	}
+	return lines
+}
+
+func printable(c rune) rune {
+	if unicode.IsPrint(c) {
+		return c
+	}
+	return '?'
+}

@@ -1,0 +1,162 @@
+package settings
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+
+	"saru/health"
+)
+
+// A Server is an element of Service.Servers, such as "10.0.0.1-9:8080 weight=2".
+type Server struct {
+	Address              string
+	Forward              string
+	Weight, Upper, Lower uint32
+	Checks               []string
+	Quiesce              bool
+}
+
+// parse returns s with the address and options of line.
+func (s Server) parse(line string) (Server, error) {
+	words := strings.Fields(line)
+	if len(words) == 0 {
+		return s, fmt.Errorf("server %q has no address", line)
+	}
+	s.Address = words[0]
+	for _, word := range words[1:] {
+		var err error
+		switch key, value, _ := strings.Cut(word, "="); key {
+		case "weight":
+			s.Weight, err = ParseCount(value)
+		case "upper":
+			s.Upper, err = ParseCount(value)
+		case "lower":
+			s.Lower, err = ParseCount(value)
+		case "forward":
+			s.Forward = value
+		case "check":
+			s.Checks = strings.Split(value, ",")
+		case "quiesce":
+			if s.Quiesce = value == "true"; !s.Quiesce && value != "false" {
+				err = fmt.Errorf("%q is not true or false", value)
+			}
+		default:
+			return s, fmt.Errorf("unknown server option %q; use weight=, forward=, upper=, lower=, check= or quiesce=", word)
+		}
+		if err != nil {
+			return s, fmt.Errorf("%s: %w", word, err)
+		}
+	}
+	if s.Lower > s.Upper {
+		return s, fmt.Errorf("the lower threshold %d is above the upper threshold %d", s.Lower, s.Upper)
+	}
+	return s, nil
+}
+
+// ParseCount parses a number that fits the kernel's int, such as a weight.
+func ParseCount(s string) (uint32, error) {
+	n, err := strconv.ParseUint(s, 10, 31)
+	if err != nil {
+		return 0, fmt.Errorf("%q is not a number from 0 to 2147483647", s)
+	}
+	return uint32(n), nil
+}
+
+func parseForward(s string) (health.Forward, health.Tunnel, error) {
+	switch s {
+	case "dr":
+		return health.DirectRouting, health.Tunnel{}, nil
+	case "nat":
+		return health.NAT, health.Tunnel{}, nil
+	case "tun":
+		return health.Tunneling, health.Tunnel{}, nil
+	}
+	rest, checksum, _ := strings.Cut(s, "+")
+	kind, number, _ := strings.Cut(rest, ":")
+	port, err := strconv.ParseUint(number, 10, 16)
+	gue := kind == "gue" && err == nil && port > 0
+	if (gue || rest == "gre") && (s == rest || checksum == "csum" || gue && checksum == "remcsum") {
+		return health.Tunneling, health.Tunnel{Type: kind, Port: uint16(port), Checksum: checksum}, nil
+	}
+	return 0, health.Tunnel{}, fmt.Errorf("unknown forwarding method %q; use dr, nat, tun, gre[+csum] or gue:PORT[+csum|+remcsum]", s)
+}
+
+func (b *builder) servers(f *Service, id health.ServiceID) (all []health.Server, fallback *health.Real) {
+	defaults := Server{
+		Forward: cmp.Or(f.Forward, "dr"), Weight: 1, Quiesce: valueOr(f.Quiesce, true),
+		Checks: b.knownChecks(f.At("check"), f.Check),
+	}
+	if _, _, err := parseForward(defaults.Forward); !b.ok(f.At("forward"), err) {
+		return nil, nil
+	}
+	seen := map[netip.AddrPort]Place{}
+	for i, line := range f.Servers {
+		at := f.element("servers", i)
+		for _, s := range b.expand(at, line, defaults, id, f.Port) {
+			if first, twice := seen[s.Addr]; twice {
+				b.Remarkf(at, "real server %v is listed twice; using the first entry, at %v", s.Addr, first)
+				continue
+			}
+			seen[s.Addr], all = at, append(all, s)
+		}
+	}
+	slices.SortFunc(all, func(a, b health.Server) int { return a.Addr.Compare(b.Addr) })
+	if f.Fallback == "" {
+		return all, nil
+	}
+	defaults.Checks = nil
+	switch found := b.expand(f.At("fallback"), f.Fallback, defaults, id, 0); {
+	case len(found) == 0:
+	case len(found) > 1 || len(found[0].Probes) > 0:
+		b.Errorf(f.At("fallback"), "fallback = %q: name one server, without a check", f.Fallback)
+	default:
+		fallback = &found[0].Real
+	}
+	return all, fallback
+}
+
+// expand returns the servers of one line, or records an error and returns none.
+func (b *builder) expand(at Place, line string, defaults Server, id health.ServiceID, checkPort uint16) (all []health.Server) {
+	f, err := defaults.parse(line)
+	if !b.ok(at, err) || !b.room(at, 0) {
+		return nil
+	}
+	forward, tunnel, err := parseForward(f.Forward)
+	if !b.ok(at, err) {
+		return nil
+	}
+	addrs, err := b.addresses(f.Address, id.IPv6, at)
+	if !b.room(at, max(len(addrs), 1)*(1+len(f.Checks))) || !b.ok(at, err) {
+		return nil
+	}
+	if addrs[0].Addr().Is6() != id.IPv6 && forward != health.Tunneling {
+		b.Errorf(at, "server %s and its service differ in address family; only a tunnel allows that", f.Address)
+		return nil
+	}
+	port := cmp.Or(addrs[0].Port(), id.Addr.Port())
+	checkPort = cmp.Or(checkPort, port)
+	if forward != health.NAT && id.Mark == 0 && port != id.Addr.Port() {
+		b.Remarkf(at, "only NAT changes ports: the table has port %d instead of %d", id.Addr.Port(), port)
+		port = id.Addr.Port()
+	}
+	checks := b.knownChecks(at, f.Checks)
+	for _, a := range addrs {
+		s := health.Server{Quiesce: f.Quiesce, Real: health.Real{
+			Addr: netip.AddrPortFrom(a.Addr(), port), Forward: forward, Tunnel: tunnel,
+			Weight: f.Weight, Upper: f.Upper, Lower: f.Lower,
+		}}
+		for _, name := range checks {
+			p, err := b.probe(name, netip.AddrPortFrom(a.Addr(), checkPort), id)
+			if !b.ok(at, err) {
+				return nil
+			}
+			s.Probes = append(s.Probes, p)
+		}
+		all = append(all, s)
+	}
+	return all
+}

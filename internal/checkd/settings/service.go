@@ -1,0 +1,166 @@
+package settings
+
+import (
+	"cmp"
+	"math"
+	"net"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"saru/health"
+	"saru/internal/config"
+)
+
+// KnownScheduler reports whether Linux comes with a scheduler.
+func KnownScheduler(name string) bool {
+	return slices.Contains(strings.Fields("rr wrr lc wlc lblc lblcr dh sh mh sed nq fo ovf twos"), name)
+}
+
+// moduleName matches the name of a scheduler or persistence engine (IP_VS_SCHEDNAME_MAXLEN).
+var moduleName = regexp.MustCompile(`^[a-z0-9_]{0,15}$`)
+
+var schedulerFlags = map[string]health.SchedulerFlags{
+	"flag-1": health.Flag1, "sh-fallback": health.Flag1, "mh-fallback": health.Flag1,
+	"flag-2": health.Flag2, "sh-port": health.Flag2, "mh-port": health.Flag2,
+	"flag-3": health.Flag3,
+}
+
+func (b *builder) service(f *Service) {
+	if len(f.Servers) == 0 {
+		b.Remarkf(f.Start, "this service has no real servers")
+	}
+	ids := b.serviceIDs(f)
+	for _, id := range ids {
+		if !b.room(f.Start, len(f.Flags)+len(f.Check)) {
+			return
+		}
+		s := health.Service{
+			Virtual: b.virtual(f, id), Name: f.Name,
+			FailOpen: valueOr(f.FailOpen, true), Quorum: cmp.Or(f.Quorum, 1), Hysteresis: f.Hysteresis,
+		}
+		s.Servers, s.Fallback = b.servers(f, id)
+		b.weighting(f, &s)
+		b.out.Services = append(b.out.Services, s)
+	}
+	for _, a := range f.Alerts {
+		b.alert(a, ids)
+	}
+}
+
+func (b *builder) serviceIDs(f *Service) (ids []health.ServiceID) {
+	add := func(at Place, id health.ServiceID) {
+		if first, twice := b.services[id]; twice {
+			b.Errorf(at, "service %s is already defined at %v; remove one", strings.Join(strings.Fields(id.String()), " "), first)
+			return
+		}
+		b.services[id], ids = at, append(ids, id)
+	}
+	if len(f.Listen)+len(f.Marks) == 0 {
+		b.Errorf(f.Start, `a service needs listen = "ADDRESS:PORT" or mark = NUMBER`)
+	}
+	protocol := b.choice(&f.Origin, "protocol", f.Protocol, "tcp", "udp", "sctp")
+	for i, listen := range f.Listen {
+		at := f.element("listen", i)
+		addrs, err := b.addresses(listen, f.IPv6, at)
+		if !b.room(at, len(addrs)) {
+			return nil
+		}
+		if b.ok(at, err) && addrs[0].Port() == 0 && f.Persistent == 0 {
+			b.Errorf(at, "%s has no port; add one, or make the service persistent to serve all ports", listen)
+		}
+		for _, a := range addrs {
+			add(at, health.ServiceID{Protocol: protocol, Addr: a, IPv6: a.Addr().Is6()})
+		}
+	}
+	for i, mark := range f.Marks {
+		if at := f.element("mark", i); mark == 0 {
+			b.Errorf(at, "a firewall mark must be a number from 1 to 4294967295")
+		} else if b.room(at, 1) {
+			add(at, health.ServiceID{Mark: mark, IPv6: f.IPv6})
+		}
+	}
+	return ids
+}
+
+func (b *builder) virtual(f *Service, id health.ServiceID) health.Virtual {
+	v := health.Virtual{
+		ID: id, Scheduler: cmp.Or(f.Scheduler, "wlc"), OnePacket: f.OnePacket, Engine: f.Engine,
+		Persistent: b.duration(&f.Origin, "persistent", f.Persistent, 0),
+	}
+	if !moduleName.MatchString(v.Scheduler) {
+		b.Errorf(f.At("scheduler"), "scheduler = %q: use a name such as wlc, wrr or mh", v.Scheduler)
+	} else if !KnownScheduler(v.Scheduler) {
+		b.Remarkf(f.At("scheduler"), "Linux has no scheduler %q; it needs a module ip_vs_%s", v.Scheduler, v.Scheduler)
+	}
+	for _, name := range f.Flags {
+		if v.Flags |= schedulerFlags[name]; schedulerFlags[name] == 0 {
+			b.Errorf(f.At("flags"), "unknown scheduler flag %q; use sh-port, sh-fallback, mh-port, mh-fallback, or flag-1 to flag-3", name)
+		}
+	}
+	if v.OnePacket && id.Mark == 0 && id.Protocol != "udp" {
+		b.Errorf(f.At("one_packet"), "one_packet needs UDP or a mark")
+	}
+	if v.Persistent%time.Second != 0 {
+		b.Errorf(f.At("persistent"), "persistent = %q: use whole seconds", f.Persistent)
+	}
+	if !moduleName.MatchString(v.Engine) || v.Engine != "" && v.Persistent == 0 {
+		b.Errorf(f.At("persistence_engine"), `persistence_engine = %q: use a name such as "sip", together with persistent`, v.Engine)
+	}
+	if f.Netmask != "" {
+		v.Netmask = b.netmask(f, id.IPv6)
+	}
+	return v
+}
+
+// netmask returns the invalid address for a mask of all ones, which is the default.
+func (b *builder) netmask(f *Service, ipv6 bool) netip.Addr {
+	width := 32
+	if ipv6 {
+		width = 128
+	}
+	var mask netip.Addr
+	if bits, err := strconv.Atoi(f.Netmask); err == nil && bits > 0 {
+		mask, _ = netip.AddrFromSlice(net.CIDRMask(bits, width))
+	} else if !ipv6 {
+		mask, _ = netip.ParseAddr(f.Netmask)
+	}
+	switch {
+	case mask.BitLen() != width:
+		b.Errorf(f.At("netmask"), "netmask = %q: use a prefix length from 1 to %d, or for IPv4 a mask such as 255.255.255.0", f.Netmask, width)
+	case f.Persistent == 0:
+		b.Remarkf(f.At("netmask"), "netmask has no effect without persistent")
+	case mask.Next().IsValid():
+		return mask
+	}
+	return netip.Addr{}
+}
+
+// weighting decides whether the weights of s vary, and validates them.
+func (b *builder) weighting(f *Service, s *health.Service) {
+	var total, heaviest int64
+	for _, server := range s.Servers {
+		total, heaviest = total+int64(server.Weight), max(heaviest, int64(server.Weight))
+		s.ByLoad = s.ByLoad || slices.ContainsFunc(server.Probes, func(p *health.Probe) bool { return p.Check.ReportsLoad() })
+	}
+	if s.ByLoad && !s.Proportional() {
+		b.Remarkf(f.At("scheduler"), "weights do not follow load with scheduler %s; use wrr, wlc, sed, nq or twos", s.Scheduler)
+		s.ByLoad = false
+	}
+	if s.ByLoad {
+		s.SlowStart = 30 * time.Second
+	}
+	s.SlowStart = b.duration(&f.Origin, "slow_start", valueOr(f.SlowStart, config.Duration(s.SlowStart)), 0)
+	if s.SlowStart > 0 && !s.Proportional() {
+		b.Errorf(f.At("slow_start"), "slow_start does not work with scheduler %s; use wrr, wlc, sed, nq or twos", s.Scheduler)
+	}
+	if most := math.MaxInt32 / int64(s.Scale()); heaviest > most {
+		b.Errorf(f.At("servers"), "weight %d is too large for slow start and weights from load; use at most %d", heaviest, most)
+	}
+	if needed := int64(s.Quorum) + int64(s.Hysteresis); needed > max(total, 1) {
+		b.Remarkf(f.At("quorum"), "the quorum is never reached: it takes a weight of %d, and the servers have %d", needed, total)
+	}
+}

@@ -1,0 +1,154 @@
+package settings
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/pelletier/go-toml/v2"
+	"github.com/pelletier/go-toml/v2/unstable"
+
+	"saru/internal/config"
+)
+
+// Parse decodes the TOML file called name. Build validates the values.
+func Parse(name string, text []byte) (*File, error) {
+	f := new(File)
+	if err := config.Parse(name, string(text), f); err != nil {
+		return nil, err
+	}
+	f.locate(name, config.Text(text))
+	return f, nil
+}
+
+// TOML returns the file's text, with the remarks as comments at the top.
+func (f *File) TOML(remarks []string) ([]byte, error) {
+	var b bytes.Buffer
+	for _, remark := range remarks {
+		fmt.Fprintln(&b, "#", remark)
+	}
+	if len(remarks) > 0 {
+		b.WriteByte('\n')
+	}
+	if err := toml.NewEncoder(&b).Encode(f); err != nil {
+		return nil, fmt.Errorf("write TOML: %w", err)
+	}
+	return b.Bytes(), nil
+}
+
+// locate fills in the origins of a decoded file. The decoder does not keep positions.
+func (f *File) locate(name string, text []byte) {
+	l := locator{name: name, sections: map[string]*Origin{}, counts: map[string]int{}}
+	for i, c := range text {
+		if c == '\n' {
+			l.newlines = append(l.newlines, uint32(i))
+		}
+	}
+	l.scan(text)
+
+	f.Origin = *l.section("", Place{File: name})
+	for _, table := range []string{"cluster", "control", "mail"} {
+		for key, places := range l.section("/"+table, f.Start).values {
+			f.Record(table+"."+key, places[0])
+		}
+	}
+	for key, c := range f.Checks {
+		if c == nil {
+			c = new(Check)
+			f.Checks[key] = c
+		}
+		c.Origin = *l.section("/check/"+strings.ToLower(key), f.Start)
+	}
+	alerts := func(path string, all []*Alert) {
+		for i, a := range all {
+			a.Origin = *l.section(indexed(path+"/alert", i), f.Start)
+		}
+	}
+	alerts("", f.Alerts)
+	for i, s := range f.Services {
+		s.Origin = *l.section(indexed("/service", i), f.Start)
+		alerts(indexed("/service", i), s.Alerts)
+	}
+}
+
+// A locator finds the origins of all tables. Their paths look like "/service/2/alert/1".
+type locator struct {
+	name     string
+	newlines []uint32 // offsets
+	sections map[string]*Origin
+	counts   map[string]int // lengths of the arrays of tables
+}
+
+func indexed(path string, i int) string {
+	if i == 0 {
+		return path // the decoder also accepts [service] for a single [[service]]
+	}
+	return fmt.Sprintf("%s/%d", path, i)
+}
+
+func (l *locator) section(path string, start Place) *Origin {
+	if l.sections[path] == nil {
+		l.sections[path] = &Origin{Start: start}
+	}
+	return l.sections[path]
+}
+
+func (l *locator) place(n *unstable.Node) Place {
+	before, _ := slices.BinarySearch(l.newlines, n.Raw.Offset)
+	return Place{l.name, before + 1}
+}
+
+func (l *locator) scan(text []byte) {
+	var p unstable.Parser
+	p.Reset(text)
+	table := ""
+	for p.NextExpression() {
+		n := p.Expression()
+		if n.Kind == unstable.KeyValue {
+			l.assignment(table, n)
+			continue
+		}
+		parent, key, at := l.follow("", n)
+		if table = parent + "/" + key; n.Kind == unstable.ArrayTable {
+			l.counts[table]++
+			table = indexed(table, l.counts[table]-1)
+		}
+		l.section(table, at)
+	}
+}
+
+// follow walks a dotted key from a table. It returns the key's last part and its table.
+func (l *locator) follow(table string, n *unstable.Node) (parent, key string, at Place) {
+	for parts := n.Key(); parts.Next(); {
+		key, at = strings.ToLower(string(parts.Node().Data)), l.place(parts.Node())
+		l.section(table, at)
+		if !parts.IsLast() {
+			table += "/" + key
+			table = indexed(table, max(l.counts[table]-1, 0))
+		}
+	}
+	return table, key, at
+}
+
+func (l *locator) assignment(table string, n *unstable.Node) {
+	table, key, at := l.follow(table, n)
+	record := func(value *unstable.Node, i int) {
+		if value.Raw.Length > 0 {
+			at = l.place(value)
+		}
+		l.sections[table].Record(key, at)
+		if value.Kind == unstable.InlineTable {
+			for inner := value.Children(); inner.Next(); {
+				l.assignment(indexed(table+"/"+key, i), inner.Node())
+			}
+		}
+	}
+	if n.Value().Kind != unstable.Array {
+		record(n.Value(), 0)
+		return
+	}
+	for i, elements := 0, n.Value().Children(); elements.Next(); i++ {
+		record(elements.Node(), i)
+	}
+}
