@@ -86,8 +86,8 @@ help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  make %-18s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 .PHONY: build
-build: ## static binaries bin/saru and bin/syncd, and the lab's bin/lab and bin/demo
-	$(GO) build -trimpath -ldflags '-X main.version=$(VERSION)' -o bin/ ./cmd/saru ./cmd/syncd ./test/lab/cmd/lab ./test/demo/cmd/demo
+build: ## static binaries bin/saru, bin/syncd and bin/checkd, and the lab's bin/lab and bin/demo
+	$(GO) build -trimpath -ldflags '-X main.version=$(VERSION)' -o bin/ ./cmd/saru ./cmd/syncd ./cmd/checkd ./test/lab/cmd/lab ./test/demo/cmd/demo
 
 .PHONY: deps
 deps: ## install the Debian packages that tests and demo need (as root)

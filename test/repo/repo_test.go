@@ -71,6 +71,7 @@ var layers = map[string][]string{
 	"internal/seal":    {"internal/config", "internal/limit"},
 	"internal/task":    {},
 	"internal/web":     {"internal/limit"},
+	"health":           {},
 	"conntable":        {"internal/"},
 	"syncproto":        {"internal/", "conntable", "syncproto/"},
 	"ipvs":             {"internal/", "conntable", "syncproto/", "ipvs/usersync"},
