@@ -26,7 +26,7 @@ const (
 // netdev family.)
 const inetIngress nftables.ChainHook = 5
 
-// build makes the chains. With defragment, the kernel is told to reassemble
+// build makes the chains. With defragment, the kernel reassembles
 // IPv6 before the input hook.
 func (t *table) build(cfg *Config, s secrets, defragment bool) {
 	switch {
@@ -62,7 +62,7 @@ func (t *table) ingress(cfg *Config, s secrets) []chain {
 		rules := append([]phrase{notShared(cfg)}, f.whole(goTo("judged_"+f.name))...)
 		chains = append(chains, chain{name: "vip_" + f.name, rules: append(rules,
 			rule(f.fragment, goTo("fragment")),
-			jump("judge_"+f.name), // as judged does, with a chain less: most packets come this way
+			jump("judge_"+f.name), // like the chain judged, but inline: most packets come this way
 			goTo(moving),
 		)})
 	}
@@ -117,13 +117,13 @@ func notShared(cfg *Config) phrase {
 	return rule(notOtherHost(), goTo("own"))
 }
 
-// notOtherHost matches frames to the own MAC, and to all.
+// notOtherHost matches frames to the interface's MAC, broadcasts and multicasts.
 func notOtherHost() phrase {
 	return phrase{&expr.Meta{Key: expr.MetaKeyPKTTYPE, Register: unix.NFT_REG_1}, compare(expr.CmpOpNeq, unix.PACKET_OTHERHOST)}
 }
 
-// leased matches frames to a shared MAC under a live lease: one lookup tells
-// both, since the lease is an element of that MAC.
+// leased matches frames to a shared MAC under a live lease: one lookup checks
+// both, since the MAC is the key of the lease.
 func (t *table) leased() phrase { return phrase{load(linkHeader, keyReg, 0, 6), in(t.lease, keyReg)} }
 
 // unleased drops frames to a shared MAC without a live lease.
@@ -182,7 +182,7 @@ func toLoopback() phrase { return meta(expr.MetaKeyOIFTYPE, host16(unix.ARPHRD_L
 func defrag() chain { return chain{name: "defrag", rules: []phrase{defragRule()}} }
 
 func defragRule() phrase {
-	const noDevice = 0xfffe // ARPHRD_NONE: lo and Ethernet are none
+	const noDevice = 0xfffe // ARPHRD_NONE: neither lo nor Ethernet has this type
 	return rule(
 		meta(expr.MetaKeyIIFTYPE, host16(noDevice)...),
 		meta(expr.MetaKeyNFPROTO, unix.NFPROTO_IPV6), l4(unix.IPPROTO_TCP),

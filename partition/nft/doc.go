@@ -98,8 +98,8 @@
 // Sent late, a confirm finds its n lapsed and renews nothing. The datagrams
 // carry a random secret and must come from this process's uid. The chain runs
 // before conntrack and any usual filter chain, and what it consumes it drops,
-// which the sender sees as EPERM; a datagram that comes back unconsumed is
-// therefore news that n is not armed, or that the table is gone.
+// which the sender sees as EPERM; a datagram that comes back unconsumed
+// therefore shows that n is not armed, or that the table is gone.
 //
 // The sender's address and port, one for each share, are also the lock that
 // keeps a second daemon for it out of this network namespace.

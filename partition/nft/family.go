@@ -11,7 +11,7 @@ import (
 	"saru/partition"
 )
 
-// A family is what differs between IPv4 and IPv6.
+// A family holds the differences between IPv4 and IPv6.
 type family struct {
 	name     string // suffix of its chains and sets
 	is4      bool
@@ -33,7 +33,7 @@ type layout struct {
 	addrLen          uint32
 	clientPort, port uint32 // ports, from the transport header
 	proto            expr.Any
-	readable         phrase // what must hold of a quotation to be read so
+	readable         phrase // matches the quotations that have this layout
 }
 
 const (
@@ -99,8 +99,8 @@ func (f *family) isPacket() phrase {
 	return meta(expr.MetaKeyPROTOCOL, binary.BigEndian.AppendUint16(nil, f.ether)...)
 }
 
-// whole returns rules that do something with the packets that are soon seen to
-// be no fragments.
+// whole returns rules that act on a packet if a cheap test shows that it is
+// not a fragment.
 func (f *family) whole(what phrase) (rules []phrase) {
 	for _, proto := range []byte{unix.IPPROTO_TCP, unix.IPPROTO_UDP} {
 		if f.next != 0 {
@@ -113,7 +113,7 @@ func (f *family) whole(what phrase) (rules []phrase) {
 // has reports whether an address is of this family.
 func (f *family) has(a netip.Addr) bool { return a.Is4() == f.is4 }
 
-// flowKey loads what names a flow at keyReg: a key of the sets superseded.
+// flowKey loads a flow's identity at keyReg: a key of the sets superseded.
 func (f *family) flowKey() phrase {
 	l := &f.packet
 	words := l.addrLen / 4

@@ -17,8 +17,8 @@ func (c *Config) renewalAddr() netip.AddrPort {
 }
 
 // renewal returns the chains that consume the datagrams of package comment's
-// "The lease". Their layout is with type renewer. What the host sends else goes
-// by after one comparison.
+// "The lease". Their layout is with type renewer. The host's other packets
+// pass after one comparison.
 func (t *table) renewal(cfg *Config, s secrets) []chain {
 	to := cfg.renewalAddr().Addr().As4()
 	port := cfg.renewalAddr().Port()

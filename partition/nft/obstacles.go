@@ -127,7 +127,7 @@ func obstaclesIn(c *nftables.Conn, ch *nftables.Chain, nat bool) (all []Obstacle
 		if forwards && dropsInvalid(c, ch.Table, r.Exprs) {
 			all = append(all, Obstacle{
 				here,
-				"it drops what connection tracking calls invalid: that includes real servers' replies, as IPVS does not track them; accept what comes from the real servers before it",
+				"it drops what connection tracking calls invalid: that includes real servers' replies, as IPVS bypasses connection tracking; accept what comes from the real servers before it",
 			})
 		}
 	}

@@ -23,7 +23,7 @@ type Desired struct {
 	Rest partition.Set // buckets of which other TCP and SCTP is ours; holds Open
 }
 
-// A holding is what a director has of a bucket.
+// A holding is a bucket's state on this director.
 type holding uint8
 
 const (
@@ -123,7 +123,7 @@ func (f *Filter) Apply(d Desired) error {
 	f.write.Lock()
 	defer f.write.Unlock()
 	f.setPending(d)
-	// The second time, if somebody else has touched the maps, all is replaced.
+	// If another program has changed the maps, the second try replaces all elements.
 	var err, rerr error
 	var got Desired
 	for _, whole := range []bool{f.unknown.Load(), true} {
@@ -147,7 +147,7 @@ func (f *Filter) Apply(d Desired) error {
 }
 
 // setPending also reads the buckets' counters, since a transaction that
-// changes a bucket's element starts them anew.
+// changes a bucket's element resets them.
 func (f *Filter) setPending(d Desired) {
 	f.read.Lock()
 	defer f.read.Unlock()
@@ -212,7 +212,7 @@ func (f *Filter) readWhole() (d Desired, err error) {
 	return d, err
 }
 
-// readBuckets reads both maps, and counts what they counted.
+// readBuckets reads both maps, and collects their counters.
 func (f *Filter) readBuckets() (d Desired, err error) {
 	if f.table.open == nil {
 		return d, nil
