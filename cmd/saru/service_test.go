@@ -16,7 +16,12 @@ const packaging = "../../packaging"
 // unitValue returns the value of a key of saru's systemd unit.
 func unitValue(t *testing.T, key string) string {
 	t.Helper()
-	b, err := os.ReadFile(packaging + "/systemd/saru.service")
+	return systemdValue(t, "saru.service", key)
+}
+
+func systemdValue(t *testing.T, file, key string) string {
+	t.Helper()
+	b, err := os.ReadFile(packaging + "/systemd/" + file)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -25,7 +30,7 @@ func unitValue(t *testing.T, key string) string {
 			return value
 		}
 	}
-	t.Fatalf("the unit has no %s", key)
+	t.Fatalf("%s has no %s", file, key)
 	return ""
 }
 
@@ -51,13 +56,21 @@ func mounted(t *testing.T) []string {
 // serves, tells systemd when it does, and keeps its watchdog content. It can write
 // sysctls of the network alone.
 func TestUnderSystemdsRules(t *testing.T) {
+	const key = "CapabilityBoundingSet"
+	unit, dropIn := unitValue(t, key), systemdValue(t, "saru-bpf.conf", key)
+	t.Run("nftables", func(t *testing.T) { underSystemdsRules(t, "backend = 'nftables'", unit) })
+	t.Run("bpf", func(t *testing.T) { underSystemdsRules(t, "backend = 'bpf'\nxdp = true", unit+" "+dropIn) })
+}
+
+func underSystemdsRules(t *testing.T, share, capabilities string) {
 	if _, err := exec.LookPath("setpriv"); err != nil {
 		t.Skip(err)
 	}
 	l := newLab(t, 1, "")
 	d := l.nodes[0]
+	l.edit("[share]", "[share]\n"+share)
 	var caps []string
-	for _, c := range strings.Fields(unitValue(t, "CapabilityBoundingSet")) {
+	for _, c := range strings.Fields(capabilities) {
 		caps = append(caps, "+"+strings.ToLower(strings.TrimPrefix(c, "CAP_")))
 	}
 	expect := d.startNotifying(append(mounted(t), "setpriv", "--no-new-privs", "--bounding-set", "-all,"+strings.Join(caps, ","))...)
