@@ -113,6 +113,7 @@ lint: bpf-check ## formatting (gofumpt), go vet, staticcheck, bpf-check
 test: deps build kmod fetch-6.1 ## everything: unit, native namespaces, the module's build, and the lab on 6.1 (ONLY=TestName)
 	@$(SUITE) 'native ./cmd/saru parts=2' 'native ./membership ./internal/syncd/engine ./internal/syncd ./...' \
 		'6.1/single ./internal/syncd run=^Test($(REWRITING))$$' '6.1/single ./internal/syncd/kernel' \
+		'6.1/single ./ipvs/observer run=^TestObserverReports$$' \
 		'6.1/cluster ./test/e2e alone=true skip=^Test($(LONG_TESTS)|$(COUNTED))$$' \
 		'6.1 ./internal/syncd $(LAB_TESTS) skip=^Test($(LONG_TESTS)|$(COUNTED))$$'
 
@@ -123,6 +124,8 @@ on-kernels = $(foreach k,$(KERNELS),'$(k)$(1) $(2)')
 .PHONY: test-kernels
 test-kernels: deps build kmod released $(KERNELS:%=fetch-%) ## the lab's tests on 6.1 and on 6.12 (KERNELS="6.1 6.12", GUESTS, ONLY=TestName)
 	@$(SUITE) $(call on-kernels,/single,./internal/syncd run=^Test($(REWRITING))$$) \
+		$(call on-kernels,/single,./ipvs/observer run=^TestObserverInAChangingKernel$$) \
+		$(call on-kernels,/single,./ipvs/observer run=^TestObserver) \
 		$(call on-kernels,/single,./internal/syncd/kernel) \
 		$(call on-kernels,/cluster,./test/e2e alone=true skip=^Test($(COUNTED))$$) \
 		$(call on-kernels,,$(LAB_TESTS) skip=^Test($(COUNTED))$$) \
@@ -190,7 +193,7 @@ sim: ## the protocol attacked in virtual time: SEEDS worlds of each profile, and
 # All that docs/performance.md gives figures of, on a machine that does nothing
 # else: one after another, so not with -j.
 .PHONY: bench
-bench: bench-go bench-wire bench-convergence bench-memory bench-failover bench-gray bench-peers bench-threads bench-bulk compare ## all that follows but bench-busy, one after another, which takes hours (KERNEL=6.1|6.12)
+bench: bench-go bench-wire bench-convergence bench-memory bench-failover bench-gray bench-peers bench-threads bench-observer bench-bulk compare ## all that follows but bench-busy, one after another, which takes hours (KERNEL=6.1|6.12)
 
 .PHONY: bench-go
 bench-go: ## benchmarks, with allocations
@@ -221,6 +224,11 @@ bench-threads: deps build ## syncd beside the kernel's own sync threads, in a gu
 	bin/lab fetch --kernel $(KERNEL)
 	$(MEASURE) --env SARU_MEASURE=1 --env SYNCD_TEST_BINARY=$(CURDIR)/bin/syncd --' -run '^TestMeasureRate$$' ./internal/syncd
 
+.PHONY: bench-observer
+bench-observer: deps build ## what syncd's BPF programs add to a packet, and the time of a dump, in a guest (KERNEL=6.1|6.12)
+	bin/lab fetch --kernel $(KERNEL)
+	$(MEASURE) --append ip_vs.conn_tab_bits=16 --env SARU_MEASURE=1 --' -run '^TestMeasureObserver$$' ./ipvs/observer
+
 .PHONY: bench-bulk
 bench-bulk: deps build ## how fast a kernel takes BULK=300000 connections, its table of 2^12 and of 2^20 buckets, in guests (KERNEL=6.1|6.12)
 	bin/lab fetch --kernel $(KERNEL)
@@ -247,7 +255,7 @@ bench-peers: deps ## syncd beside conntrackd, 20,000 flows a second and as many 
 	$(GO) run ./test/versus/cmd/versus -rate 0
 
 .PHONY: compare
-compare: deps build kmod ## the kernel's sync threads, syncd's tap and the module, side by side (KERNEL=6.1|6.12, CLOCK=virtual|real)
+compare: deps build kmod ## the kernel's sync threads, syncd's tap, the module and BPF, side by side (KERNEL=6.1|6.12, CLOCK=virtual|real)
 	$(GO) build -trimpath -o bin/ ./test/compare/cmd/compare
 	bin/compare --host --clock $(CLOCK) --kernel $(KERNEL) --out $(CURDIR)/$(OUT)/compare-$(KERNEL)
 
@@ -269,6 +277,7 @@ INSTALLED = \
 	644 packaging/saru.toml                          $(PREFIX)/share/doc/saru/examples/saru.toml \
 	644 packaging/systemd/saru-bpf.conf              $(PREFIX)/share/doc/saru/examples/saru-bpf.conf \
 	644 packaging/syncd.toml                         $(PREFIX)/share/doc/saru/examples/syncd.toml \
+	644 packaging/systemd/syncd-bpf.conf             $(PREFIX)/share/doc/saru/examples/syncd-bpf.conf \
 	644 README.md                                    $(PREFIX)/share/doc/saru/README.md \
 	644 LICENSE                                      $(PREFIX)/share/doc/saru/LICENSE \
 	$(foreach d,$(wildcard docs/*.md),644 $(d) $(PREFIX)/share/doc/saru/$(notdir $(d)))
