@@ -3,6 +3,7 @@ package keepalived
 import (
 	"cmp"
 	"strings"
+	"unicode"
 
 	"saru/health"
 	"saru/internal/checkd/settings"
@@ -64,6 +65,8 @@ func (r *reader) leftovers(n *node) {
 		switch {
 		case child.used:
 			r.leftovers(child)
+		case strings.ContainsFunc(child.name, unicode.IsControl):
+			r.Errorf(child.at, "%q contains a control character", child.name)
 		case child.name == "local_address_group" || child.name == "laddr_group_name" || child.name == "syn_proxy":
 			r.Errorf(child.at, "%s belongs to DPVS; Linux IPVS does not have it", child.name)
 		case child.name == "virtual_server" || child.name == "real_server":

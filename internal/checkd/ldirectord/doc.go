@@ -3,5 +3,6 @@
 //
 // What must hold: a file gives the table and the checks that ldirectord makes of it,
 // except where ldirectord misreads its author. A file that ldirectord refuses is
-// accepted if it has only one meaning. Every directive is taken or gets a remark.
+// accepted if it has only one meaning. Every directive that affects the table, a check
+// or an alert is taken or gets a remark.
 package ldirectord

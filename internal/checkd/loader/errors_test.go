@@ -81,9 +81,11 @@ func TestErrorsNameLineAndCause(t *testing.T) {
 		{block + "~SEQ(i,1,2) x|}|}", "f:3: ~SEQ"},
 		{block + "$A=${A}${A}|$A", "f:4: includes or parameters expand too far"},
 		{"include f|include f", "f:1: includes or parameters expand too far"},
+		{block + "\x1b[1mweight 2|}|}", "contains a control character"},
 		{"include gone", "f:1: include: open gone"},
 
 		{watch + "interval 5", "f:3: interval"},
+		{watch + "period|alret lvs.alert", `f:4: unknown keyword "alret"`},
 		{watch + "alert x", "f:3: alert needs a period"},
 		{watch + "period|alert lvs.alert -R 10.0.0.2", "f:4: write lvs.alert"},
 		{watch + "period|alert lvs.alert -V 10.0.0.1:80 -R nowhere", `f:4: cannot resolve "nowhere"`},

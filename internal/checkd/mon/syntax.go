@@ -31,9 +31,12 @@ type service struct {
 }
 
 var (
-	assignment     = regexp.MustCompile(`^(\w+)\s*=\s*(.*)$`)
+	assignment      = regexp.MustCompile(`^(\w+)\s*=\s*(.*)$`)
+	serviceKeywords = strings.Fields(`alertdepend allow_empty_group dep_behavior dep_memory depend description
+		exclude_hosts exclude_period failure_interval hostdepend interval monitor monitordepend randskew
+		redistribute trapduration traptimeout unack_summary`)
 	periodKeywords = strings.Fields(`alert upalert startupalert ackalert disablealert alertevery alertafter
-		upalertafter numalerts comp_alerts no_comp_alerts`)
+		upalertafter alerts_dont_count numalerts comp_alerts no_comp_alerts`)
 )
 
 // logicalLines drops the comments and joins the lines that end in a backslash.
@@ -104,8 +107,10 @@ func (r *reader) scan(lines []line) (all []*service) {
 			r.Errorf(l.at, "unexpected %q outside a service; if the file uses m4, run that first", l.keyword)
 		case l.keyword == "period":
 			s.periods = append(s.periods, &block{line: l})
-		case !slices.Contains(periodKeywords, l.keyword):
+		case slices.Contains(serviceKeywords, l.keyword):
 			s.lines = append(s.lines, l)
+		case !slices.Contains(periodKeywords, l.keyword):
+			r.Errorf(l.at, "unknown keyword %q", l.keyword)
 		case len(s.periods) == 0:
 			r.Errorf(l.at, "%s needs a period above it", l.keyword)
 		default:
