@@ -4,9 +4,11 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"os"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -16,12 +18,18 @@ import (
 	"saru/ipvs/usersync"
 )
 
-// newModuleLAN is a realLAN with the module loaded and both daemons synced.
+// newModuleLAN is a realLAN with the module loaded.
 func newModuleLAN(t *testing.T) *realLAN {
 	t.Helper()
 	l := newRealLAN(t)
 	syncdtest.LoadModule(t)
 	t.Cleanup(func() { syncdtest.UnloadModule(t) })
+	return l
+}
+
+// startOn starts both daemons, and waits until they are synced and use source.
+func (l *realLAN) startOn(source string) {
+	l.t.Helper()
 	for i := range 2 {
 		// Nobody has this real server: the handshake is never finished.
 		l.run(i, "ipvsadm", "-A", "-t", testVIP+":81", "-s", "rr")
@@ -32,10 +40,8 @@ func newModuleLAN(t *testing.T) *realLAN {
 	for i := range 2 {
 		l.start(i)
 	}
-	for i := range 2 {
-		testnet.Await(t, fmt.Sprintf("d%d synced", i+1), func() bool { return l.status(i).Synced })
-	}
-	return l
+	l.synced(0, 1)
+	l.awaitSource(source)
 }
 
 func (l *realLAN) awaitSource(source string) {
@@ -53,7 +59,12 @@ func (l *realLAN) listing(i int) string { return l.run(i, "ipvsadm", "-Lnc") }
 
 func TestModuleTellsOfHalfOpenConnectionsAndOfTheirEnd(t *testing.T) {
 	l := newModuleLAN(t)
-	l.awaitSource("module")
+	l.startOn("module")
+	l.mirrorsHalfOpen(t)
+}
+
+// mirrorsHalfOpen checks that a half-open connection reaches the peer, and its end too.
+func (l *realLAN) mirrorsHalfOpen(t *testing.T) {
 	err := testnet.Within(l.Nodes[nodeClient], func() error {
 		_, err := net.DialTimeout("tcp4", testVIP+":81", 200*time.Millisecond)
 		return err
@@ -75,25 +86,12 @@ func TestModuleTellsOfHalfOpenConnectionsAndOfTheirEnd(t *testing.T) {
 	}
 
 	// It ends before its time on d1, thus on d2.
-	var key conntable.Key
-	must(t, testnet.Within(l.Nodes[0], func() error {
-		c, err := usersync.Dial()
-		if err != nil {
-			return err
-		}
-		defer c.Close()
-		vip81 := netip.MustParseAddrPort(testVIP + ":81")
-		err = c.Dump(usersync.Filter{Virtual: vip81}, func(r *usersync.Record) error { key = r.Key; return nil })
-		if err != nil {
-			return err
-		}
-		res, err := c.Delete(nil, []usersync.Change{{Connection: &conntable.Connection{Key: key}}})
-		if err != nil {
-			return err
-		}
-		return res[0].Err()
-	}))
+	captured := l.status(0).Kernel.Captured
+	l.run(0, "sysctl", "-qw", "net.ipv4.vs.expire_nodest_conn=1")
+	l.run(0, "ipvsadm", "-d", "-t", testVIP+":81", "-r", "10.97.0.99:81")
+	testnet.Await(t, "d1's kernel reports the end", func() bool { return l.status(0).Kernel.Captured > captured })
 	testnet.Await(t, "d2's kernel has it no more", func() bool { return halfOpen(1) == "" })
+	l.run(0, "sysctl", "-qw", "net.ipv4.vs.expire_nodest_conn=0")
 	for i := range 2 {
 		if st := l.status(i); st.Kernel.Drops != 0 {
 			t.Errorf("d%d: %+v", i+1, st.Kernel)
@@ -103,7 +101,16 @@ func TestModuleTellsOfHalfOpenConnectionsAndOfTheirEnd(t *testing.T) {
 
 func TestModuleComesAndGoesUnderTraffic(t *testing.T) {
 	l := newModuleLAN(t)
-	l.awaitSource("module")
+	l.startOn("module")
+	unload := func() { syncdtest.UnloadModule(t); l.awaitSource("daemon") }
+	load := func() { syncdtest.LoadModule(t); l.awaitSource("module") }
+	l.keepsConnections(t, []func(){unload, load, unload, load}, unload)
+}
+
+// keepsConnections makes changes while connections are opened. All of those must survive a
+// failover, a last change, and the failback.
+func (l *realLAN) keepsConnections(t *testing.T, changes []func(), last func()) {
+	var opened atomic.Int64
 	// A connection after another, all of them kept open.
 	var conns []net.Conn
 	stop := make(chan struct{})
@@ -128,16 +135,14 @@ func TestModuleComesAndGoesUnderTraffic(t *testing.T) {
 				t.Errorf("dial: %v", err)
 				return
 			}
+			opened.Add(1)
 			time.Sleep(20 * time.Millisecond) // the pace of the load, not a wait
 		}
 	})
-	for range 2 {
-		time.Sleep(300 * time.Millisecond)
-		syncdtest.UnloadModule(t)
-		l.awaitSource("daemon")
-		time.Sleep(300 * time.Millisecond)
-		syncdtest.LoadModule(t)
-		l.awaitSource("module")
+	for _, change := range changes {
+		before := opened.Load()
+		testnet.Await(t, "more connections", func() bool { return opened.Load() >= before+10 })
+		change()
 	}
 	stopDialling()
 	t.Cleanup(func() {
@@ -154,8 +159,7 @@ func TestModuleComesAndGoesUnderTraffic(t *testing.T) {
 	for i, c := range conns {
 		echo(t, c, fmt.Sprint("by d2, connection ", i))
 	}
-	syncdtest.UnloadModule(t)
-	l.awaitSource("daemon")
+	last()
 	l.via(0)
 	for i, c := range conns {
 		echo(t, c, fmt.Sprint("by d1, connection ", i))
@@ -169,28 +173,21 @@ func TestModuleComesAndGoesUnderTraffic(t *testing.T) {
 // The peer's kernel has a connection before the client gets its answer, so it survives
 // an immediate power cut.
 func TestFirstPacketIsHeldBack(t *testing.T) {
-	l := newRealLAN(t)
-	syncdtest.LoadModule(t)
-	t.Cleanup(func() { syncdtest.UnloadModule(t) })
+	l := newModuleLAN(t)
 	l.more = "[kernel]\nsource = \"module\"\ndefer = \"200ms\"\n"
-	l.serve()
-	l.via(0)
-	for i := range 2 {
-		l.start(i)
-	}
+	l.startOn("module")
+	l.defersFirstPackets(t)
+}
+
+func (l *realLAN) defersFirstPackets(t *testing.T) {
 	for i := range 2 {
 		testnet.Await(t, fmt.Sprintf("d%d synced", i+1), func() bool { st := l.status(i); return st.Synced && len(st.Peers) == 1 })
 	}
 	testnet.Await(t, "d1 holds first packets back", func() bool { st := l.status(0); return st.Defer != nil && st.Defer.InEffect })
-	var eye *usersync.Client
-	must(t, testnet.Within(l.Nodes[1], func() (err error) { eye, err = usersync.Dial(); return err }))
-	defer eye.Close()
 	has := func(c net.Conn) bool {
-		_, there, err := eye.Get(conntable.Key{
-			Client: netip.MustParseAddrPort(c.LocalAddr().String()), Virtual: netip.MustParseAddrPort(testVIP + ":80"), Protocol: 6,
-		})
+		table, err := os.ReadFile(fmt.Sprintf("/proc/%d/net/ip_vs_conn", l.procs[1].Process.Pid))
 		must(t, err)
-		return there
+		return strings.Contains(string(table), fmt.Sprintf(" %04X ", c.LocalAddr().(*net.TCPAddr).Port))
 	}
 	const many = 20
 	missing := 0
@@ -245,9 +242,7 @@ func (l *realLAN) entries(i int, filter usersync.Filter) (all []usersync.Record)
 // A service of one address family whose real server is of the other: the
 // kernel has it through tunnels, and not beside its sync threads.
 func TestModuleMirrorsBothFamiliesInOneService(t *testing.T) {
-	l := newRealLAN(t)
-	syncdtest.LoadModule(t)
-	t.Cleanup(func() { syncdtest.UnloadModule(t) })
+	l := newModuleLAN(t)
 	for i := range 4 {
 		l.run(i, "ip", "-6", "addr", "add", fmt.Sprintf("fd97::%d/64", i+1), "dev", "eth0", "nodad")
 	}

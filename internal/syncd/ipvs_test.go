@@ -34,7 +34,11 @@ func runDirector(ctx context.Context, path string) error {
 	if err != nil {
 		return err
 	}
-	return Run(ctx, slog.New(slog.NewTextHandler(os.Stderr, nil)), s, Options{})
+	var o Options
+	if os.Getenv(envBPF) != "" {
+		o.Ready = preferBPF()
+	}
+	return Run(ctx, slog.New(slog.NewTextHandler(os.Stderr, nil)), s, o)
 }
 
 const testVIP = "10.97.1.100"
