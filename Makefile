@@ -146,13 +146,7 @@ released: ## saru and syncd of the first release, below .cache, for the upgrade'
 
 .PHONY: bound
 bound: deps build $(KERNELS:%=fetch-%) ## the lease's bound by packet captures, natively and on 6.1 and 6.12 (BACKEND=nftables|bpf|xdp)
-ifeq ($(BACKEND),nftables)
 	@$(SUITE) 'native ./cmd/saru run=$(BOUND)' $(call on-kernels,,./cmd/saru run=$(BOUND))
-else
-	@$(SUITE) 'native ./cmd/saru run=$(BOUND)'
-	for k in $(KERNELS); do $(GO) test -short -count=1 -timeout 1h -run '$(BOUND)' ./cmd/saru \
-		-exec "$(CURDIR)/bin/lab run --kernel $$k --timeout 1h --env SARU_TEST_BACKEND=$(BACKEND) --" || exit; done
-endif
 
 .PHONY: e2e
 e2e: deps build released fetch-$(KERNEL) ## the end-to-end tests, in guests (KERNEL=6.1|6.12, ONLY=TestName)

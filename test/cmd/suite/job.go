@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -66,6 +67,7 @@ func (s *suite) command(ctx context.Context, j job) (*exec.Cmd, error) {
 		lab := []string{
 			filepath.Join(bin, "lab"), "run", "--kernel", kernel, "--timeout", s.timeout.String(),
 			"--out", filepath.Join(out, "lab-"+kernel), "--env", "SYNCD_TEST_BINARY=" + filepath.Join(bin, "syncd"),
+			"--env", "SARU_TEST_BACKEND=" + os.Getenv("SARU_TEST_BACKEND"),
 		}
 		if accel == "icount" {
 			lab = append(lab, "--smp", "1")
