@@ -238,11 +238,11 @@ bench-bulk: deps build ## how fast a kernel takes BULK=300000 connections, its t
 
 .PHONY: bench-failover
 bench-failover: deps build ## 30 power cuts each of saru and of keepalived, as root
-	$(GO) run ./test/failover/cmd/failover
+	$(GO) run ./test/measure/failover/cmd/failover
 
 .PHONY: bench-busy
 bench-busy: deps build ## on loaded processors no director is taken for dead or found at fault (DURATION=1h, SPINNERS=two a processor)
-	$(GO) run ./test/failover/cmd/failover -busy $(DURATION) $(if $(SPINNERS),-spinners $(SPINNERS))
+	$(GO) run ./test/measure/failover/cmd/failover -busy $(DURATION) $(if $(SPINNERS),-spinners $(SPINNERS))
 
 .PHONY: bench-gray
 bench-gray: deps build ## seconds until a director at fault has no share, and until it is back; with IPVS in a guest (KERNEL=6.1|6.12)
@@ -252,12 +252,12 @@ bench-gray: deps build ## seconds until a director at fault has no share, and un
 
 .PHONY: bench-peers
 bench-peers: deps ## syncd beside conntrackd, 20,000 flows a second and as many as there can be, as root
-	$(GO) run ./test/versus/cmd/versus
-	$(GO) run ./test/versus/cmd/versus -rate 0
+	$(GO) run ./test/measure/versus/cmd/versus
+	$(GO) run ./test/measure/versus/cmd/versus -rate 0
 
 .PHONY: compare
 compare: deps build kmod ## the kernel's sync threads, syncd's tap, the module and BPF, side by side (KERNEL=6.1|6.12, CLOCK=virtual|real)
-	$(GO) build -trimpath -o bin/ ./test/compare/cmd/compare
+	$(GO) build -trimpath -o bin/ ./test/measure/compare/cmd/compare
 	bin/compare --host --clock $(CLOCK) --kernel $(KERNEL) --out $(CURDIR)/$(OUT)/compare-$(KERNEL)
 
 # What is installed: mode, file, place. Paths of programs and documents in units

@@ -21,9 +21,9 @@ import (
 	"time"
 
 	"saru/internal/config"
-	"saru/test/compare"
 	"saru/test/lab"
 	"saru/test/lab/guest"
+	"saru/test/measure/compare"
 )
 
 func main() {

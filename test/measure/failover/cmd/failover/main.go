@@ -12,8 +12,8 @@ import (
 	"runtime"
 	"time"
 
-	"saru/test/failover"
 	"saru/test/lab"
+	"saru/test/measure/failover"
 )
 
 func main() {

@@ -12,7 +12,7 @@ import (
 	"strconv"
 	"syscall"
 
-	"saru/test/versus"
+	"saru/test/measure/versus"
 )
 
 func main() {
