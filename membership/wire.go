@@ -14,6 +14,7 @@ import (
 const (
 	// wireVersion is the version that this node sends, and the first released one.
 	// Layouts only grow at their end, so the next version is understood too.
+	// Other bytes need a new version, and version 3 must stay readable.
 	wireVersion   = 3
 	newestVersion = wireVersion + 1
 	headerSize    = 24
