@@ -116,6 +116,7 @@ test: deps build kmod fetch-6.1 ## everything: unit, native namespaces, the modu
 		'6.1/single ./internal/syncd run=^Test($(REWRITING))$$ skip=^Test($(LONG_TESTS))$$' '6.1/single ./internal/syncd/kernel' \
 		'6.1/single ./ipvs/observer run=^TestObserverReports$$' \
 		'6.1/cluster ./test/e2e alone=true skip=^Test($(LONG_TESTS)|$(COUNTED))$$' \
+		'6.1/cluster ./partition/nft skip=^Test($(LONG_TESTS))$$' \
 		'6.1 ./internal/syncd $(LAB_TESTS) skip=^Test($(LONG_TESTS)|$(COUNTED))$$'
 
 # The step $(2) for each of KERNELS, in guests of the kind $(1).
@@ -129,6 +130,7 @@ test-kernels: deps build kmod released $(KERNELS:%=fetch-%) ## the lab's tests o
 		$(call on-kernels,/single,./ipvs/observer run=^TestObserver) \
 		$(call on-kernels,/single,./internal/syncd/kernel) \
 		$(call on-kernels,/cluster,./test/e2e alone=true skip=^Test($(COUNTED))$$) \
+		$(call on-kernels,/cluster,./partition/nft) \
 		$(call on-kernels,,$(LAB_TESTS) skip=^Test($(COUNTED))$$) \
 		$(call on-kernels,/cluster,./cmd/saru run=$(SARU_LAB)) \
 		$(call on-kernels,/icount,$(LAB_TESTS) run=^Test($(COUNTED))$$)
