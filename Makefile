@@ -40,9 +40,13 @@ LAB_TESTS := ./ipvs ./ipvs/firstpacket ./partition/bpf ./partition/forward ./par
 
 # The tests that follow are named without "Test", for regular expressions.
 
+# syncd on BPF, in a guest of its own. These tests switch ftrace off and on, and after
+# that the kernel may refuse to load the module.
+TRACING := BPFMirrorsFromTheFirstPacket|BPFStopsAndReturnsUnderTraffic|BPFGivesWayToTheNextSource
+
 # What takes too long in a guest for every change, or is tried natively as well:
 # "make test" leaves it out there, "make test-kernels" does not.
-LONG_TESTS := BPFMirrorsFromTheFirstPacket|BPFStopsAndReturnsUnderTraffic|BPFGivesWayToTheNextSource|OneHostName|SocketsFollowTheNetwork|TwoOfOneName|Queues|BPF|XDP|MixedBackends|FilterIsRestored|OpenIsRefused|Inside|Forward|PathMTU|ForeignReload|MixedConnectionsOutliveTenFailovers|LegacyDirectorIsReplaced|KeepalivedIsReplaced|PersistentClientKeepsItsServer|CallsKeepTheirServer|FTPOutlivesItsDirectors|MixedDatagramsKeepTheirServer|ForwardModeOutlivesItsDirectors|NewConnectionsThroughout|MigrationAndBack|PersistentGroupsKeepTheirServer|PacketsThroughIPVS|EveryForwardingMethod|Systemd|KeysRotateOnRealDirectors|KeysRotateAtSIGHUP|Standstill|TemplatesThatDisagreeInTwoKernels|ClockJumps|ThreeNodesOnALAN|InterfaceVanishesAndReturns|PacketsOfTwoShares|Divide|DatagramFlowMovesInTheKernel
+LONG_TESTS := $(TRACING)|OneHostName|SocketsFollowTheNetwork|TwoOfOneName|Queues|BPF|XDP|MixedBackends|FilterIsRestored|OpenIsRefused|Inside|Forward|PathMTU|ForeignReload|MixedConnectionsOutliveTenFailovers|LegacyDirectorIsReplaced|KeepalivedIsReplaced|PersistentClientKeepsItsServer|CallsKeepTheirServer|FTPOutlivesItsDirectors|MixedDatagramsKeepTheirServer|ForwardModeOutlivesItsDirectors|NewConnectionsThroughout|MigrationAndBack|PersistentGroupsKeepTheirServer|PacketsThroughIPVS|EveryForwardingMethod|Systemd|KeysRotateOnRealDirectors|KeysRotateAtSIGHUP|Standstill|TemplatesThatDisagreeInTwoKernels|ClockJumps|ThreeNodesOnALAN|InterfaceVanishesAndReturns|PacketsOfTwoShares|Divide|DatagramFlowMovesInTheKernel
 
 # What a busy machine would spoil: in a guest whose clock counts instructions.
 COUNTED := DirectorsOfOneHostName|RebootRefusesNoConnection|RollingUpgradeLosesNoFlow|NewConnectionsThroughout|MigrationAndBack
@@ -51,7 +55,7 @@ COUNTED := DirectorsOfOneHostName|RebootRefusesNoConnection|RollingUpgradeLosesN
 # in a guest whose processors take turns, since an emulated one that runs
 # through the code just then may meet the breakpoint when the rewriting is over.
 # All of internal/syncd/kernel runs there too.
-REWRITING := BPFMirrorsFromTheFirstPacket|BPFStopsAndReturnsUnderTraffic|BPFGivesWayToTheNextSource|ModuleTellsOfHalfOpenConnectionsAndOfTheirEnd|ModuleComesAndGoesUnderTraffic|FirstPacketIsHeldBack|ModuleMirrorsBothFamiliesInOneService
+REWRITING := ModuleTellsOfHalfOpenConnectionsAndOfTheirEnd|ModuleComesAndGoesUnderTraffic|FirstPacketIsHeldBack|ModuleMirrorsBothFamiliesInOneService
 
 # What "make test-kernels" boots.
 KERNELS ?= 6.1 6.12
@@ -113,7 +117,7 @@ lint: bpf-check ## formatting (gofumpt), go vet, staticcheck, bpf-check
 .PHONY: test
 test: deps build kmod fetch-6.1 ## everything: unit, native namespaces, the module's build, and the lab on 6.1 (ONLY=TestName)
 	@$(SUITE) 'native ./cmd/saru parts=2' 'native ./membership ./internal/syncd/engine ./internal/syncd ./...' \
-		'6.1/single ./internal/syncd run=^Test($(REWRITING))$$ skip=^Test($(LONG_TESTS))$$' '6.1/single ./internal/syncd/kernel' \
+		'6.1/single ./internal/syncd run=^Test($(REWRITING))$$' '6.1/single ./internal/syncd/kernel' \
 		'6.1/single ./ipvs/observer run=^TestObserverReports$$' \
 		'6.1/cluster ./test/e2e alone=true skip=^Test($(LONG_TESTS)|$(COUNTED))$$' \
 		'6.1/cluster ./partition/nft skip=^Test($(LONG_TESTS))$$' \
@@ -126,6 +130,7 @@ on-kernels = $(foreach k,$(KERNELS),'$(k)$(1) $(2)')
 .PHONY: test-kernels
 test-kernels: deps build kmod released $(KERNELS:%=fetch-%) ## the lab's tests on 6.1 and on 6.12 (KERNELS="6.1 6.12", GUESTS, ONLY=TestName)
 	@$(SUITE) $(call on-kernels,/single,./internal/syncd run=^Test($(REWRITING))$$) \
+		$(call on-kernels,/single,./internal/syncd run=^Test($(TRACING))$$) \
 		$(call on-kernels,/single,./ipvs/observer run=^TestObserverInAChangingKernel$$) \
 		$(call on-kernels,/single,./ipvs/observer run=^TestObserver) \
 		$(call on-kernels,/single,./internal/syncd/kernel) \
