@@ -36,7 +36,9 @@ BPF_PACKAGES := clang-14 llvm-14 libbpf-dev linux-libc-dev
 
 # Packages whose tests need a kernel with IPVS; elsewhere they skip with a
 # reason, in the lab's guests they must run.
-LAB_TESTS := ./ipvs ./ipvs/firstpacket ./partition/bpf ./partition/forward ./partition/lan ./partition/nft ./partition/queue ./internal/syncd ./internal/syncd/kernel ./internal/netif ./cmd/syncd ./test/lab ./test/e2e
+IPVS_TESTS := ./ipvs ./ipvs/firstpacket ./partition/nft ./internal/syncd ./internal/syncd/kernel ./cmd/syncd ./test/lab ./test/e2e
+# "make test-kernels" adds those that run natively in full, but depend on the kernel's version.
+LAB_TESTS := $(IPVS_TESTS) ./partition/bpf ./partition/forward ./partition/lan ./partition/queue ./internal/netif
 
 # The tests that follow are named without "Test", for regular expressions.
 
@@ -46,7 +48,7 @@ TRACING := BPFMirrorsFromTheFirstPacket|BPFStopsAndReturnsUnderTraffic|BPFGivesW
 
 # What takes too long in a guest for every change, or is tried natively as well:
 # "make test" leaves it out there, "make test-kernels" does not.
-LONG_TESTS := $(TRACING)|OneHostName|SocketsFollowTheNetwork|TwoOfOneName|Queues|BPF|XDP|MixedBackends|FilterIsRestored|OpenIsRefused|Inside|Forward|PathMTU|ForeignReload|MixedConnectionsOutliveTenFailovers|LegacyDirectorIsReplaced|KeepalivedIsReplaced|PersistentClientKeepsItsServer|CallsKeepTheirServer|FTPOutlivesItsDirectors|MixedDatagramsKeepTheirServer|ForwardModeOutlivesItsDirectors|NewConnectionsThroughout|MigrationAndBack|PersistentGroupsKeepTheirServer|PacketsThroughIPVS|EveryForwardingMethod|Systemd|KeysRotateOnRealDirectors|KeysRotateAtSIGHUP|Standstill|TemplatesThatDisagreeInTwoKernels|ClockJumps|ThreeNodesOnALAN|InterfaceVanishesAndReturns|PacketsOfTwoShares|Divide|DatagramFlowMovesInTheKernel
+LONG_TESTS := $(TRACING)|SettleInTurn|BurstDuringAHandOver|ForwardOfTheDead|OneHostName|SocketsFollowTheNetwork|TwoOfOneName|Queues|BPF|XDP|MixedBackends|FilterIsRestored|OpenIsRefused|Inside|Forward|PathMTU|ForeignReload|MixedConnectionsOutliveTenFailovers|LegacyDirectorIsReplaced|KeepalivedIsReplaced|PersistentClientKeepsItsServer|CallsKeepTheirServer|FTPOutlivesItsDirectors|MixedDatagramsKeepTheirServer|ForwardModeOutlivesItsDirectors|NewConnectionsThroughout|MigrationAndBack|PersistentGroupsKeepTheirServer|PacketsThroughIPVS|EveryForwardingMethod|Systemd|KeysRotateOnRealDirectors|KeysRotateAtSIGHUP|Standstill|TemplatesThatDisagreeInTwoKernels|ClockJumps|ThreeNodesOnALAN|InterfaceVanishesAndReturns|PacketsOfTwoShares|Divide|DatagramFlowMovesInTheKernel
 
 # What a busy machine would spoil: in a guest whose clock counts instructions.
 COUNTED := DirectorsOfOneHostName|RebootRefusesNoConnection|RollingUpgradeLosesNoFlow|NewConnectionsThroughout|MigrationAndBack
@@ -121,7 +123,7 @@ test: deps build kmod fetch-6.1 ## everything: unit, native namespaces, the modu
 		'6.1/single ./ipvs/observer run=^TestObserverReports$$' \
 		'6.1/cluster ./test/e2e alone=true skip=^Test($(LONG_TESTS)|$(COUNTED))$$' \
 		'6.1/cluster ./partition/nft skip=^Test($(LONG_TESTS))$$' \
-		'6.1 ./internal/syncd $(LAB_TESTS) skip=^Test($(LONG_TESTS)|$(COUNTED))$$'
+		'6.1 ./internal/syncd $(IPVS_TESTS) skip=^Test($(LONG_TESTS)|$(COUNTED))$$'
 
 # The step $(2) for each of KERNELS, in guests of the kind $(1).
 on-kernels = $(foreach k,$(KERNELS),'$(k)$(1) $(2)')
