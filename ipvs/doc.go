@@ -38,7 +38,7 @@
 //     An output chain must allow it.
 //   - It is persistent. After a crash the master keeps sending into nothing;
 //     without the interface it would log an error for each record.
-//   - It costs a quarter less than sockets on lo or behind a veth pair, where the
+//   - It costs less than sockets on lo or behind a veth pair, where the
 //     kernel also receives each datagram (TestMeasureWays; docs/performance.md).
 //
 // Injected records enter through lo, which firewalls accept. They are batched in
@@ -58,7 +58,7 @@
 // Large buffers would save datagrams, but each record would wait for a full buffer.
 // With 1,472 bytes, or 40 records, that takes 0.8 s at 50 records a second, and 20
 // ms only from 2,000 a second on. Beside the cost of creating a connection the
-// saving is too small to measure (docs/performance.md). The size cannot follow the
+// saving is too small to measure (TestMeasureWays). The size cannot follow the
 // load either: a change stops the thread, which discards its queue just when that
 // is longest.
 //
