@@ -21,7 +21,7 @@
 //   - A failed test is retried only if it declared that it needs real time
 //     (package wallclock) and the machine stalled while it ran, or if the
 //     emulator crashed its guest. It is retried alone, in the same place, and
-//     the summary names it.
+//     the summary names it. No stall excuses a guest whose clock counts instructions.
 //
 // The exit status is 1 if a test or a build failed, or if no test ran.
 package main

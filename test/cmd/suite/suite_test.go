@@ -118,6 +118,16 @@ func TestGuestCrashes(t *testing.T) {
 	}
 }
 
+// A guest whose clock counts instructions runs in virtual time.
+func TestNoStallExcusesACountedGuest(t *testing.T) {
+	s := suite{stalled: func(_, _ time.Time) string { return "late" }}
+	for at, want := range map[place]bool{"native": true, "6.12/cluster": true, "6.12/icount": false} {
+		if why, ok := s.excuse(&result{job: job{place: at}, realTime: "a lease"}); ok != want {
+			t.Errorf("%s: retried: %v, because %s", at, ok, why)
+		}
+	}
+}
+
 // Only a stall during the test counts.
 func TestStalls(t *testing.T) {
 	at := func(second int) time.Time { return time.Unix(int64(second), 0) }
