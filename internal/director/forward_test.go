@@ -8,7 +8,7 @@ import (
 	"saru/partition/nft"
 )
 
-// A filter that divides anew behind rules that do not keeps the share closed.
+// A filter that divides again behind rules that do not keeps the share closed.
 func TestReplanBoth(t *testing.T) {
 	broken := errors.New("broken")
 	to := func(err error) func(partition.Plan) error { return func(partition.Plan) error { return err } }

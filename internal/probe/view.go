@@ -59,7 +59,7 @@ func (v View) String() string {
 	return "not tried"
 }
 
-// Fails reports whether the last connections were not accepted, whoever is at fault.
+// Fails reports whether the last connections were not accepted, whatever the cause.
 func (v View) Fails() bool { return v >= Unclear }
 
 // When something that all directors need comes back, the views of them recover one after

@@ -37,7 +37,7 @@ func TestForeigners(t *testing.T) {
 	}
 }
 
-// Whoever sends noise from ever new addresses does not push what else happened out
+// A host that sends noise from ever new addresses does not push what else happened out
 // of 'saru events'.
 func TestForeignersLeaveRoomForEvents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

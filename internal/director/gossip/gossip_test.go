@@ -271,7 +271,7 @@ func TestGossipReadsLittleWithoutAKey(t *testing.T) {
 	}
 }
 
-// What a member of commit 78f6e5f tells of itself by gossip.
+// The gossip metadata of a member of commit 78f6e5f.
 func TestReleasedMember(t *testing.T) {
 	g := gossipAlone()
 	for _, line := range released.Lines(t, "member") {

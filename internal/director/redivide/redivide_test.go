@@ -89,7 +89,7 @@ func TestReshape(t *testing.T) {
 	others = []string{"b"}
 	look("the others differ", 0, false)
 	if r.Why() == "" {
-		t.Error("nobody is told that the others differ")
+		t.Error("no warning says that the others differ")
 	}
 	asked := r.asked.settings
 	look("the services are as they were", 0, false)
@@ -146,7 +146,7 @@ func TestReshape(t *testing.T) {
 }
 
 // Real servers on other ports than their service's fail and return. The share is divided
-// anew only for a port that it has not seen, or for a director that cannot know the old ones.
+// again only for a port that it has not seen, or for a director that cannot know the old ones.
 func TestFailedRealServersCloseNoShare(t *testing.T) {
 	web := func(ports ...uint16) []services.Virtual {
 		return []services.Virtual{{Service: directortest.Service(6, "10.9.0.100:80", 0, 0xffffffff), Ports: ports}}

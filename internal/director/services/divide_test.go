@@ -97,7 +97,7 @@ func TestManyServices(t *testing.T) {
 		for _, v := range all {
 			d.add(v)
 		}
-		// Whoever looked at one after another would find none now.
+		// A linear search would find none now.
 		for i := range d.out {
 			d.out[i].VIP, d.out[i].Port = netip.Prefix{}, 0
 		}

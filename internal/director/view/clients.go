@@ -12,7 +12,7 @@ import (
 // Reached is the best view where only a closed port can be probed.
 const Reached = "reached"
 
-// Dead reports whether clients get nothing through the director, whoever is at fault.
+// Dead reports whether clients get nothing through the director, whatever the cause.
 func (s *ClientsStatus) Dead() bool {
 	return slices.Contains([]string{probe.Unserved.String(), probe.Refuses.String(), probe.Silent.String()}, s.View)
 }

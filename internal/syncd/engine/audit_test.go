@@ -83,7 +83,7 @@ func TestAuditTellsWhatTheKernelDidNot(t *testing.T) {
 				e, there := b.kernel.Entry(c.Key)
 				tc.check(t, c, e, there)
 				if name == "nothing" && (b.kernel.Injections() != injected || b.Status().Audit.Passes == 0) {
-					t.Errorf("told again %d times though nothing changed, %+v", b.kernel.Injections()-injected, b.Status().Audit)
+					t.Errorf("injected again %d times though nothing changed, %+v", b.kernel.Injections()-injected, b.Status().Audit)
 				}
 			})
 		})

@@ -60,12 +60,12 @@ func TestFilterThatIsWidenedFetches(t *testing.T) {
 		a.capture(c)
 		time.Sleep(time.Second)
 		if _, there := b.kernel.Entry(c.Key); there {
-			t.Fatal("the kernel was told of a service that is not mirrored")
+			t.Fatal("injected a connection of a service that is not mirrored")
 		}
 		b.SetFilter(all)
 		time.Sleep(3 * time.Second)
 		if _, there := b.kernel.Entry(c.Key); !there {
-			t.Error("the kernel was not told of what its peer has of a service that is mirrored now")
+			t.Error("did not inject the peer's connections of a newly mirrored service")
 		}
 	})
 }

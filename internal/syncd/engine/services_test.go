@@ -75,7 +75,7 @@ func TestHeldUntilTheRealServerAppears(t *testing.T) {
 			t.Error("not injected when the real server appeared")
 		}
 		if got := b.kernel.Injections() - before; got != 1 || b.Status().Kernel.Reinjected != 1 {
-			t.Errorf("told again %d times, counted %d; want 1", got, b.Status().Kernel.Reinjected)
+			t.Errorf("injected again %d times, counted %d; want 1", got, b.Status().Kernel.Reinjected)
 		}
 	})
 }
