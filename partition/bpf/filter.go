@@ -28,7 +28,7 @@ type Options struct {
 var errClosed = fmt.Errorf("bpf: %w", os.ErrClosed)
 
 // A Filter is the programs of one share, and their lease. Its methods may be called from
-// several goroutines. Arm and Confirm do not wait while the others talk to the kernel.
+// several goroutines. Arm, Confirm and Apply do not wait while the others talk to the kernel.
 type Filter struct {
 	options   Options
 	companion nft.Companion
@@ -42,11 +42,14 @@ type Filter struct {
 	change    *partition.Change
 	slot      uint8 // of the change's stage in the share
 
-	mu       sync.Mutex
-	state    *state // nil when closed; written under both locks
-	routing  *netlink.Handle
-	ports    map[string]*port // by interface name
-	attached bool             // all ports have the programs of change
+	mu      sync.Mutex
+	state   *state // nil when closed; written under both locks
+	routing *netlink.Handle
+	ports   map[string]*port // by interface name
+
+	// holding is all that Apply needs. It comes last, and is never held across a system call.
+	holding  sync.Mutex
+	attached bool // all ports have the programs of change
 	applied  nft.Desired
 }
 
@@ -91,15 +94,12 @@ func Open(cfg nft.Config, o Options) (_ *Filter, err error) {
 func namespace() (string, error) { return os.Readlink("/proc/thread-self/ns/net") }
 
 // install closes the share and replaces the programs. A nil next keeps the plan.
+// The caller holds replacing.
 func (f *Filter) install(next *partition.Plan) error {
-	f.replacing.Lock()
-	defer f.replacing.Unlock()
 	if f.state == nil {
 		return errClosed
 	}
-	f.mu.Lock()
-	f.shutLocked()
-	f.mu.Unlock()
+	f.shut()
 	if next != nil {
 		d, err := partition.NewDivider(*next)
 		if err != nil {
@@ -116,8 +116,10 @@ func (f *Filter) install(next *partition.Plan) error {
 	return f.attach(loaded)
 }
 
-// shutLocked closes the share until programs are attached again.
-func (f *Filter) shutLocked() {
+// shut closes the share until programs are attached again.
+func (f *Filter) shut() {
+	f.holding.Lock()
+	defer f.holding.Unlock()
 	f.lease.revoke()
 	f.attached, f.applied = false, nft.Desired{}
 	f.state.share.set(f.applied)
@@ -145,10 +147,12 @@ func (f *Filter) attach(loaded *ebpf.Collection) error {
 	defer f.mu.Unlock()
 	for _, p := range f.ports {
 		if err := p.attach(loaded.Programs); err != nil {
-			f.shutLocked()
+			f.shut()
 			return err
 		}
 	}
+	f.holding.Lock()
+	defer f.holding.Unlock()
 	f.attached = true
 	return nil
 }
@@ -178,11 +182,17 @@ func (f *Filter) findPort(name string) (ifindex int, err error) {
 
 // Reset closes the share, and puts the programs and the table in place again. Call it in
 // the network namespace of Open.
-func (f *Filter) Reset() error { return errors.Join(f.install(nil), f.companion.Reset()) }
+func (f *Filter) Reset() error {
+	f.replacing.Lock()
+	defer f.replacing.Unlock()
+	return errors.Join(f.install(nil), f.companion.Reset())
+}
 
 // Replan is Reset with another plan of as many buckets. After nft.ErrUnknown the share is
 // closed until a Reset succeeds. After any other error nothing has changed.
 func (f *Filter) Replan(p partition.Plan) error {
+	f.replacing.Lock()
+	defer f.replacing.Unlock()
 	tableErr := f.companion.Replan(p)
 	if tableErr != nil && !errors.Is(tableErr, nft.ErrUnknown) {
 		return tableErr
@@ -213,8 +223,8 @@ func (f *Filter) Renewable() error { return nil }
 // Apply makes the program admit d while the lease lives. It waits for no transaction of
 // nftables. The error is nft.ErrGone if the last Reset or Replan could not attach.
 func (f *Filter) Apply(d nft.Desired) error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+	f.holding.Lock()
+	defer f.holding.Unlock()
 	switch {
 	case !d.Rest.Contains(d.Open):
 		return errors.New("bpf: every bucket of Open must be in Rest, too")
@@ -250,7 +260,10 @@ func (f *Filter) intactLocked() (bool, error) {
 			return false, err
 		}
 	}
-	return f.attached && f.state.share.get() == f.applied && f.staging.intact(), nil
+	f.holding.Lock()
+	applied := f.attached && f.state.share.get() == f.applied
+	f.holding.Unlock()
+	return applied && f.staging.intact(), nil
 }
 
 // Preceded reports whether another tool's program or filter may run before ours. Its
@@ -279,7 +292,9 @@ func (f *Filter) Stats() (nft.Stats, error) {
 	if f.state == nil {
 		return s, errClosed
 	}
+	f.holding.Lock()
 	held := f.state.share.get()
+	f.holding.Unlock()
 	s.Open, s.Rest, s.OwnSender = held.Open, held.Rest, f.state.share.lastOwnSender(f.lease.now())
 	f.lease.report(&s)
 	if s.Intact {
@@ -306,6 +321,7 @@ func (f *Filter) Close() (err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.state != nil {
+		f.shut()
 		f.lease.close()
 		f.staging.close()
 		err = f.state.close()
@@ -316,6 +332,6 @@ func (f *Filter) Close() (err error) {
 	if f.routing != nil {
 		f.routing.Close()
 	}
-	f.state, f.ports, f.routing, f.attached = nil, nil, nil, false
+	f.state, f.ports, f.routing = nil, nil, nil
 	return errors.Join(err, f.companion.Close())
 }

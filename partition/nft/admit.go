@@ -46,6 +46,7 @@ func (t *table) build(cfg *Config, s secrets, defragment bool) {
 	if cfg.Relabeled {
 		t.chains = append(t.chains, t.relabeledOnly(cfg))
 	}
+	t.prune()
 	if defragment && slices.ContainsFunc(t.families, func(f served) bool { return !f.is4 }) {
 		t.chains = append(t.chains, defrag())
 	}

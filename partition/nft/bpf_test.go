@@ -32,7 +32,7 @@ func byProgram(d *director) bool {
 func TestBPF(t *testing.T) {
 	backend(openTC).passes(t, commonTests...)
 	backend(openTC).passes(t, TestInside, TestReplan, TestNoAllocations, TestHeadersInPages, TestForward, TestForwardOfTheDead)
-	backend(openTC).passes(t, TestChangeInside, TestChangeForward)
+	backend(openTC).passes(t, TestChangeInside, TestChangeForward, TestTakeoverDuringPrepare, TestReplacementDuringAnEdit)
 }
 
 func TestXDP(t *testing.T) {

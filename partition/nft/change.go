@@ -31,11 +31,12 @@ type staging struct {
 // partition.Prepared. The share stays open, and loses no packet. from must be the plan
 // that rules alone. A lingering plan is forgotten, so Prepare(p, p) ends a change.
 //
-// It may wait like Apply. After an error from still rules alone, and Verify fails if the
-// table was left half changed.
+// Apply and Settle go on meanwhile, and wait for one of its transactions at most. Reset,
+// Replan and Close wait for its end. After an error from still rules alone, and Verify fails
+// if the table was left half changed.
 func (f *Filter) Prepare(from, to partition.Plan) error {
-	f.write.Lock()
-	defer f.write.Unlock()
+	f.rules.Lock()
+	defer f.rules.Unlock()
 	stage := f.staging.setPreparing(true)
 	defer f.staging.setPreparing(false)
 	change, err := f.table.change.Next(stage, from, to)
@@ -44,41 +45,34 @@ func (f *Filter) Prepare(from, to partition.Plan) error {
 	}
 	next := newTable(f.cfg.Name, change, f.table.edition+1, f.cfg.Queues != nil)
 	next.build(&f.cfg, f.secrets, f.defragment)
-	before, err := f.beginEdit(next)
-	if err != nil {
+	if err := f.mustBeIntact(); err != nil { // the edit could hide the damage
 		return err
 	}
-	err = edit(f.wconn, f.table, next, f.table.sets(f.applied), next.sets(f.applied))
-
-	f.read.Lock()
-	defer f.read.Unlock()
-	f.editing, f.verified = false, 0
-	if err == nil {
-		f.table = next
-		f.staging.begin(next)
-		err = f.inspector.recordEdit(next, before)
+	f.editing.Store(true)
+	defer f.editing.Store(false)
+	e := edit{
+		conn: f.econn, inspector: &f.inspector, write: &f.write,
+		old: f.table, next: next, oldSets: f.table.sets(), nextSets: next.sets(),
+		buckets: func() []filled { return next.filledBucketSets(f.applied) },
+		adopt: func() {
+			f.read.Lock()
+			defer f.read.Unlock()
+			f.table = next
+			f.staging.begin(next)
+		},
 	}
-	if err != nil {
+	if err := e.run(); err != nil {
 		return f.gone("prepare a change", err)
 	}
-	return nil
+	return f.mustBeIntact()
 }
 
-// beginEdit suspends Verify. It refuses a damaged table, whose damage would become part
-// of the next fingerprint.
-func (f *Filter) beginEdit(next *table) (frame, error) {
-	f.read.Lock()
-	defer f.read.Unlock()
-	before, err := f.inspector.frame(f.table, next)
-	if err != nil {
-		return before, f.gone("prepare a change", err)
-	}
+func (f *Filter) mustBeIntact() error {
 	intact, err := f.verifyLocked()
 	if err == nil && !intact {
-		err = fmt.Errorf("nft: another program changed table %s: %w", f.cfg.Name, ErrGone)
+		err = fmt.Errorf("nft: table %s: %w", f.cfg.Name, errChanged)
 	}
-	f.editing = err == nil
-	return before, err
+	return err
 }
 
 // Enter sets the stage of the prepared change. When it returns nil, the kernel judges by

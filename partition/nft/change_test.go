@@ -224,7 +224,7 @@ func TestChangeSparesOthers(t *testing.T) {
 }
 
 // repeat calls f once, and then again in the background until stop is called.
-func repeat(t *testing.T, f func()) (stop func()) {
+func repeat(t testing.TB, f func()) (stop func()) {
 	var stopped atomic.Bool
 	var wg sync.WaitGroup
 	f()

@@ -1,42 +1,81 @@
 package nft_test
 
 import (
-	"runtime"
+	"errors"
+	"os"
+	"os/exec"
 	"testing"
 
 	"saru/partition/nft"
 )
 
-// An edit rewrites rules, but neither flags nor hooks. Damage to those must not become
-// part of the next fingerprint.
+// Damage at any step of an edit must not become part of the next fingerprint.
 func TestDamageDuringAnEdit(t *testing.T) {
 	d := newChanging(t)
-	for _, damage := range []string{
-		"nft add table inet saru { flags dormant ; }",
-		"nft add table netdev saru { flags dormant ; }",
-		"nft add chain inet saru mute { policy drop ; }",
+	from, to := d.change.From.Plan, d.change.To.Plan
+	steps := nft.AtEachStep(func() { d.prepare(from, to) }, func(int) {})
+	for damage, trace := range map[string]string{
+		"add table inet saru { flags dormant ; }":    "",
+		"add table netdev saru { flags dormant ; }":  "",
+		"add chain inet saru mute { policy drop ; }": "",
+		"add chain inet saru foreign":                "",
+		"flush chain netdev saru gate":               "",
+		"flush ruleset":                              "",
+		"insert rule inet saru ours ip ttl 7 accept": "ttl 7", // the edit may overwrite it
 	} {
-		must(t, d.filter.Reset())
-		d.duringAnEdit(damage)
-		if ok, err := d.filter.Verify(); ok || err != nil {
-			t.Errorf("%s: intact: %v, %v", damage, ok, err)
+		for at := 1; at <= steps; at++ {
+			must(t, d.filter.Reset())
+			nft.AtEachStep(func() { d.filter.Prepare(from, to) }, func(n int) {
+				if n == at {
+					d.run("nft " + damage)
+				}
+			})
+			healed := trace != "" && !containsAny(d.run("nft list chain inet saru ours"), trace)
+			if ok, err := d.filter.Verify(); ok != healed || err != nil {
+				t.Errorf("%s at step %d: intact: %v, %v", damage, at, ok, err)
+			}
 		}
 	}
 }
 
-// duringAnEdit runs a command in the middle of a Prepare.
-func (d *director) duringAnEdit(command string) {
-	f, plan := d.filter.(*nft.Filter), d.change.From.Plan
-	for range 100 {
-		result := make(chan error, 1)
-		go func() { result <- f.Prepare(plan, plan) }()
-		for ; len(result) == 0; runtime.Gosched() {
-			if f.IfEditing(func() { d.run(command) }) {
-				<-result
-				return
-			}
-		}
-		must(d.t, <-result)
+// An edit that fails before packets reach its rules leaves the table as it was.
+func TestEditIsTakenBack(t *testing.T) {
+	d := newChanging(t)
+	from, to := d.change.From.Plan, d.change.To.Plan
+	var err error
+	nft.AtEachStep(func() { err = d.filter.Prepare(from, to) }, func(int) {
+		d.try(exec.Command("nft", "add rule inet saru tcp_0v2_ip accept").Run) // fails until the chain exists
+	})
+	if ok, _ := d.filter.Verify(); err == nil || !ok {
+		t.Fatalf("Prepare: %v; intact: %v", err, ok)
 	}
-	d.t.Fatal("each edit ended unseen")
+	d.prepare(from, to)
+}
+
+// Reset, Replan and Close take effect after a Prepare that is under way.
+func TestReplacementDuringAnEdit(t *testing.T) {
+	d := newChanging(t)
+	f, from, to := d.filter, d.change.From.Plan, d.change.To.Plan
+	during := func(replace func() error) {
+		done := make(chan error, 1)
+		nft.AtEachStep(func() {
+			d.prepare(from, to)
+			must(t, <-done)
+		}, func(n int) {
+			if n == 2 {
+				go func() { done <- d.try(replace) }()
+			}
+		})
+	}
+	for _, replace := range []func() error{f.Reset, func() error { return f.Replan(from) }} {
+		must(t, takeOver(f, d.owns))
+		during(replace)
+		if s, err := f.Stats(); err != nil || !s.Intact || !s.Rest.Empty() {
+			t.Errorf("not closed and intact: %+v, %v", s, err)
+		}
+	}
+	during(f.Close)
+	if err, left := f.Prepare(from, to), d.run("nft list tables"); !errors.Is(err, os.ErrClosed) || left != "" {
+		t.Errorf("Prepare after Close: %v; tables: %q", err, left)
+	}
 }

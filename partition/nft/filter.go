@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -33,6 +34,8 @@ var (
 	ErrNotArmed = errors.New("heartbeat not armed")
 )
 
+var errClosed = fmt.Errorf("nft: %w", os.ErrClosed)
+
 // readings is how often an unexpected listing is read again. The kernel sends a list
 // in parts, and another program's transaction between two parts can falsify it.
 const readings = 10
@@ -42,7 +45,7 @@ const readings = 10
 type Filter struct {
 	cfg     Config
 	all     partition.Set // the buckets that there are
-	table   *table
+	table   *table        // replaced under all three locks
 	secrets secrets
 	renewer *renewer
 	unknown atomic.Bool
@@ -51,6 +54,15 @@ type Filter struct {
 
 	defragment bool // the kernel can reassemble IPv6 before the input hook
 
+	// The locks are taken in this order: rules, write, read.
+	//
+	// rules serialises all that writes or reads rules. That can take long, so Apply and
+	// Settle do without it.
+	rules     sync.Mutex
+	econn     *nftables.Conn // for edits
+	inspector inspector
+	editing   atomic.Bool // Prepare is changing the table
+
 	// write serialises transactions. It may be held as long as other people's
 	// transactions take.
 	write   sync.Mutex
@@ -58,16 +70,14 @@ type Filter struct {
 	applied Desired
 
 	// read serialises everything that only looks, which waits for nobody.
-	read      sync.Mutex
-	rconn     *nftables.Conn
-	inspector inspector         // knows the table as the last replacement left it
-	verified  uint32            // the ruleset's generation in which it was found so
-	editing   bool              // Prepare is changing it
-	want      Desired           // the buckets that it must hold then
-	pending   Desired           // or these, while a transaction is under way
-	settling  map[int]time.Time // until when, per bucket
-	earlier   counts            // of the tables before this one
-	last      counts            // as last read from this one
+	read     sync.Mutex
+	rconn    *nftables.Conn
+	verified uint32            // the ruleset's generation in which the table was found intact
+	want     Desired           // the buckets that it must hold then
+	pending  Desired           // or these, while a transaction is under way
+	settling map[int]time.Time // until when, per bucket
+	earlier  counts            // of the tables before this one
+	last     counts            // as last read from this one
 
 	earlierBuckets []BucketStats // of elements that were replaced
 	earlierBytes   uint64        // likewise
@@ -97,7 +107,7 @@ func Open(cfg Config) (_ *Filter, err error) {
 			err = errors.Join(err, f.Close())
 		}
 	}()
-	for _, conn := range []**nftables.Conn{&f.wconn, &f.rconn} {
+	for _, conn := range []**nftables.Conn{&f.econn, &f.wconn, &f.rconn} {
 		if *conn, err = nftables.New(nftables.AsLasting()); err != nil {
 			return nil, fmt.Errorf("nft: open a netlink socket: %w", err)
 		}
@@ -121,6 +131,8 @@ func Open(cfg Config) (_ *Filter, err error) {
 // back. It is the cure for ErrGone and for a table that Verify finds changed. A change of
 // the plan keeps its stage.
 func (f *Filter) Reset() error {
+	f.rules.Lock()
+	defer f.rules.Unlock()
 	f.write.Lock()
 	defer f.write.Unlock()
 	f.read.Lock()
@@ -162,6 +174,8 @@ func (f *Filter) resetLocked() error {
 // with as many buckets. If it fails the old one stays, or what is in the kernel
 // is unknown, as after Reset.
 func (f *Filter) Replan(p partition.Plan) error {
+	f.rules.Lock()
+	defer f.rules.Unlock()
 	f.write.Lock()
 	defer f.write.Unlock()
 	f.read.Lock()
@@ -266,26 +280,35 @@ func (f *Filter) Renewable() error { return f.renewer.connect() }
 
 // Verify reports whether the table is as Reset and Apply left it. If not,
 // somebody else touched it: call Reset, which closes. It is cheap while nobody
-// changes anything in this network namespace.
+// changes anything in this network namespace. It reports true in the middle of a
+// Prepare, which verifies the table at its end.
 func (f *Filter) Verify() (bool, error) {
-	f.read.Lock()
-	defer f.read.Unlock()
+	if f.editing.Load() {
+		return true, nil
+	}
+	f.rules.Lock()
+	defer f.rules.Unlock()
 	return f.verifyLocked()
 }
 
+// verifyLocked needs the lock rules alone.
 func (f *Filter) verifyLocked() (bool, error) {
-	if f.editing {
-		return true, nil
+	if f.econn == nil {
+		return false, errClosed
 	}
-	gen, err := f.rconn.GetGen()
+	gen, err := f.econn.GetGen()
 	if err != nil {
 		return false, fmt.Errorf("nft: read the generation: %w", err)
 	}
+	f.read.Lock()
 	transaction := gen.ID != f.verified
+	f.read.Unlock()
 	if same, err := f.inspector.unchanged(f.table, transaction); !same || !transaction {
 		return same, err
 	}
-	got, err := f.readBackLocked(f.want)
+	f.read.Lock()
+	defer f.read.Unlock()
+	got, err := f.readBackLocked(f.want, f.pending)
 	switch err := cmp.Or(err, f.checkStage()); {
 	case errors.Is(err, unix.ENOENT), errors.Is(err, errStrange):
 		return false, nil
@@ -301,22 +324,30 @@ func (f *Filter) verifyLocked() (bool, error) {
 
 // Close removes the table and gives the lock back. It may be called twice.
 func (f *Filter) Close() error {
+	f.rules.Lock()
+	defer f.rules.Unlock()
 	f.write.Lock()
 	defer f.write.Unlock()
-	var err error
+	err := closeConn(&f.econn)
 	if f.wconn != nil {
 		f.table.remove(f.wconn)
 		if ferr := f.wconn.Flush(); ferr != nil {
 			err = fmt.Errorf("nft: remove table %s: %w", f.cfg.Name, ferr)
 		}
-		err = errors.Join(err, f.wconn.CloseLasting())
-		f.wconn = nil
+		err = errors.Join(err, closeConn(&f.wconn))
 	}
 	f.read.Lock()
 	defer f.read.Unlock()
 	if f.rconn != nil {
-		err = errors.Join(err, f.rconn.CloseLasting(), f.inspector.close())
-		f.rconn = nil
+		err = errors.Join(err, closeConn(&f.rconn), f.inspector.close())
 	}
 	return errors.Join(err, f.renewer.close())
+}
+
+// closeConn closes a connection if there is one, and forgets it.
+func closeConn(c **nftables.Conn) (err error) {
+	if *c != nil {
+		err, *c = (*c).CloseLasting(), nil
+	}
+	return err
 }

@@ -3,9 +3,9 @@ package nft
 import (
 	"cmp"
 	"crypto/sha256"
+	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash"
 	"slices"
 
 	"github.com/google/nftables"
@@ -14,19 +14,32 @@ import (
 )
 
 // A fingerprint identifies a table as the kernel describes it, without the elements of
-// its sets. Two hashes cover it, since they change on different occasions.
-type fingerprint struct {
-	// rules covers the table's flags ("dormant"), its number of chains and sets, its
-	// hooks and all rules. Only a transaction changes it.
-	rules digest
-	// devices covers the chains that are hooked to an interface. It also changes
-	// without a transaction, when that interface is deleted: Linux 6.1 drops the chain,
-	// and 6.12.113 keeps it without a hook (nft_netdev_event in
-	// net/netfilter/nft_chain_filter.c).
-	devices digest
+// its sets. It has parts, so that an edit can renew just those that it writes.
+type fingerprint map[part]digest
+
+// A part is the answer to one request. Rules are requested by chain: the kernel begins each
+// datagram of a listing by skipping all earlier rules (__nf_tables_dump_rules).
+type part struct {
+	get    netlink.HeaderType
+	family nftables.TableFamily
+	chain  string
 }
 
-type digest [sha256.Size]byte
+func flagsOf(t *nftables.Table) part          { return part{unix.NFT_MSG_GETTABLE, t.Family, ""} }
+func hookOf(t *nftables.Table, c chain) part  { return part{unix.NFT_MSG_GETCHAIN, t.Family, c.name} }
+func rulesOf(t *nftables.Table, c chain) part { return part{unix.NFT_MSG_GETRULE, t.Family, c.name} }
+
+// hashed are the attributes that count in each kind of part.
+var hashed = map[netlink.HeaderType][]uint16{
+	unix.NFT_MSG_GETTABLE: {unix.NFTA_TABLE_FLAGS},
+	unix.NFT_MSG_GETCHAIN: {unix.NFTA_CHAIN_HOOK, unix.NFTA_CHAIN_POLICY},
+	unix.NFT_MSG_GETRULE:  {unix.NFTA_RULE_HANDLE, unix.NFTA_RULE_EXPRESSIONS},
+}
+
+type digest struct {
+	sum     [sha256.Size]byte
+	members int // a chain's rules, or a table's chains, sets and counters
+}
 
 // An inspector notices when another program changes a table. It reads that table alone,
 // however large the ruleset is. It uses netlink directly, because package nftables drops
@@ -50,140 +63,139 @@ func (in *inspector) close() error {
 	return in.conn.Close()
 }
 
-var errUnsteady = errors.New("the table changes while it is read")
+var errChanged = fmt.Errorf("another program changed it: %w", ErrGone)
 
-// record takes the fingerprint of a table that was just written. Two readings must agree.
+// record takes the fingerprint of a table that was just written.
 func (in *inspector) record(t *table) (err error) {
-	for range readings {
-		last := in.want
-		if in.want.rules, err = in.rules(t); err == nil {
-			in.want.devices, err = in.devices(t)
-		}
-		if err == nil && in.want == last {
-			return nil
-		}
-	}
-	return cmp.Or(err, errUnsteady)
-}
-
-// A frame is the part of a table that an edit does not write: its flags, and the hooks of
-// the chains that stay.
-type frame struct {
-	kept *table
-	sum  digest
-}
-
-// frame reads the frame of an edit from old to next.
-func (in *inspector) frame(old, next *table) (_ frame, err error) {
-	kept, h := *next, sha256.New()
-	kept.chains = without(next.chains, without(next.chains, old.chains))
-	for half := range kept.halves {
-		err = cmp.Or(err, in.hash(h, unix.NFT_MSG_GETTABLE, half, "", unix.NFTA_TABLE_FLAGS))
-	}
-	err = cmp.Or(err, in.hashHooks(h, &kept, true), in.hashHooks(h, &kept, false))
-	return frame{&kept, digest(h.Sum(nil))}, err
-}
-
-// recordEdit is record for an edited table. If its frame has changed meanwhile, the table
-// counts as changed from now on.
-func (in *inspector) recordEdit(t *table, before frame) error {
-	unrecorded := in.record(t)
-	after, err := in.frame(before.kept, t)
-	if err = cmp.Or(unrecorded, err); err == nil && after.sum != before.sum {
-		err = fmt.Errorf("another program changed its flags or hooks: %w", ErrGone)
-	}
-	if err != nil {
-		in.want = fingerprint{}
+	in.want = fingerprint{}
+	for half, chains := range t.halves {
+		err = cmp.Or(err, in.recordPart(half, flagsOf(half)), in.recordChains(half, chains))
 	}
 	return err
 }
 
-// unchanged reports whether t still has the recorded fingerprint. The rules are read
-// only if there was a transaction since they were last found unchanged.
-func (in *inspector) unchanged(t *table, transaction bool) (same bool, err error) {
-	for range readings {
-		now := in.want
-		if now.devices, err = in.devices(t); err == nil && transaction {
-			now.rules, err = in.rules(t)
-		}
-		if err == nil && now == in.want {
-			return true, nil
+// recordChains records the hooks and rules of new chains.
+func (in *inspector) recordChains(t *nftables.Table, chains []chain) (err error) {
+	for _, c := range chains {
+		if c.hook != nil {
+			err = cmp.Or(err, in.recordPart(t, hookOf(t, c)))
 		}
 	}
-	if err != nil && !errors.Is(err, unix.ENOENT) {
-		return false, fmt.Errorf("nft: read table %s: %w", t.Name, err)
-	}
-	return false, nil
+	return cmp.Or(err, in.recordRules(t, chains))
 }
 
-func (in *inspector) devices(t *table) (digest, error) {
-	h := sha256.New()
-	err := in.hashHooks(h, t, true)
-	return digest(h.Sum(nil)), err
+func (in *inspector) recordPart(t *nftables.Table, p part) (err error) {
+	in.want[p], err = in.readUntil(t, p, func(digest) bool { return true })
+	return err
 }
 
-func (in *inspector) rules(t *table) (digest, error) {
-	h := sha256.New()
-	for half := range t.halves {
-		err := cmp.Or(
-			in.hash(h, unix.NFT_MSG_GETTABLE, half, "", unix.NFTA_TABLE_FLAGS, unix.NFTA_TABLE_USE),
-			in.hash(h, unix.NFT_MSG_GETRULE, half, "", unix.NFTA_RULE_CHAIN, unix.NFTA_RULE_HANDLE, unix.NFTA_RULE_EXPRESSIONS))
-		if err != nil {
-			return digest{}, err
-		}
-	}
-	err := in.hashHooks(h, t, false)
-	return digest(h.Sum(nil)), err
-}
-
-// hashHooks adds the hooks and policies of the base chains with a device, or without one.
-func (in *inspector) hashHooks(h hash.Hash, t *table, withDevice bool) error {
-	for half, chains := range t.halves {
-		for _, c := range chains {
-			if c.hook == nil || (c.device != "") != withDevice {
-				continue
-			}
-			if err := in.hash(h, unix.NFT_MSG_GETCHAIN, half, c.name, unix.NFTA_CHAIN_HOOK, unix.NFTA_CHAIN_POLICY); err != nil {
-				return err
-			}
+// recordRules records rules that were just written. It refuses a chain with more or fewer.
+func (in *inspector) recordRules(t *nftables.Table, chains []chain) (err error) {
+	for _, c := range chains {
+		p := rulesOf(t, c)
+		if in.want[p], err = in.readUntil(t, p, func(d digest) bool { return d.members == len(c.rules) }); err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
-// hash asks for a table, its rules, or one of its chains, and adds some attributes of
-// the answers to h.
-func (in *inspector) hash(h hash.Hash, get netlink.HeaderType, t *nftables.Table, chain string, attributes ...uint16) error {
+func (in *inspector) forget(t *nftables.Table, chains []chain) {
+	for _, c := range chains {
+		delete(in.want, hookOf(t, c))
+		delete(in.want, rulesOf(t, c))
+	}
+}
+
+// grow expects n more chains and sets in a table.
+func (in *inspector) grow(t *nftables.Table, n int) {
+	d := in.want[flagsOf(t)]
+	d.members += n
+	in.want[flagsOf(t)] = d
+}
+
+// unchanged reports whether t still has the recorded fingerprint. transaction says whether
+// there was one since t was last found unchanged.
+//
+// Without one only the hooks at interfaces are read, which change when the interface is
+// deleted: Linux 6.1 drops the chain, and 6.12.113 keeps it without a hook (nft_netdev_event
+// in net/netfilter/nft_chain_filter.c).
+func (in *inspector) unchanged(t *table, transaction bool) (same bool, err error) {
+	for half, chains := range t.halves {
+		check := func(p part) {
+			if err == nil {
+				_, err = in.readUntil(half, p, func(d digest) bool { return d == in.want[p] })
+			}
+		}
+		for _, c := range chains {
+			if c.hook != nil && (transaction || c.device != "") {
+				check(hookOf(half, c))
+			}
+		}
+		if !transaction {
+			continue
+		}
+		check(flagsOf(half))
+		for batch := range batches(chains) {
+			for _, c := range batch {
+				check(rulesOf(half, c))
+			}
+		}
+	}
+	if err != nil && !errors.Is(err, errChanged) && !errors.Is(err, unix.ENOENT) {
+		return false, fmt.Errorf("nft: read table %s: %w", t.Name, err)
+	}
+	return err == nil, nil
+}
+
+// readUntil reads a part until it is as expected, a few times.
+func (in *inspector) readUntil(t *nftables.Table, p part, expected func(digest) bool) (d digest, err error) {
+	for range readings {
+		if d, err = in.read(t, p); err == nil && expected(d) {
+			return d, nil
+		}
+	}
+	return digest{}, cmp.Or(err, errChanged)
+}
+
+func (in *inspector) read(t *nftables.Table, p part) (d digest, err error) {
+	header := netlink.Header{Type: unix.NFNL_SUBSYS_NFTABLES<<8 | p.get, Flags: netlink.Request}
 	names := netlink.NewAttributeEncoder()
 	names.String(unix.NFTA_TABLE_NAME, t.Name) // equals NFTA_CHAIN_TABLE and NFTA_RULE_TABLE
-	if chain != "" {
-		names.String(unix.NFTA_CHAIN_NAME, chain)
+	switch p.get {
+	case unix.NFT_MSG_GETCHAIN:
+		names.String(unix.NFTA_CHAIN_NAME, p.chain)
+	case unix.NFT_MSG_GETRULE:
+		names.String(unix.NFTA_RULE_CHAIN, p.chain)
+		header.Flags |= netlink.Dump
 	}
 	body, err := names.Encode()
 	if err != nil {
-		return err
+		return d, err
 	}
-	header := netlink.Header{Type: unix.NFNL_SUBSYS_NFTABLES<<8 | get, Flags: netlink.Request}
-	if get == unix.NFT_MSG_GETRULE {
-		header.Flags |= netlink.Dump
-	}
-	nfgenmsg := []byte{byte(t.Family), unix.NFNETLINK_V0, 0, 0}
+	nfgenmsg := []byte{byte(p.family), unix.NFNETLINK_V0, 0, 0}
 	answers, err := in.conn.Execute(netlink.Message{Header: header, Data: append(nfgenmsg, body...)})
 	if err != nil {
-		return err
+		return d, err
 	}
+	h := sha256.New()
+	d.members = len(answers)
 	for _, m := range answers {
 		all, err := netlink.NewAttributeDecoder(m.Data[min(len(nfgenmsg), len(m.Data)):])
 		if err != nil {
-			return err
+			return d, err
 		}
+		all.ByteOrder = binary.BigEndian
 		for all.Next() {
-			if slices.Contains(attributes, all.Type()) {
+			if slices.Contains(hashed[p.get], all.Type()) {
 				h.Write(all.Bytes())
+			} else if p == flagsOf(t) && all.Type() == unix.NFTA_TABLE_USE {
+				d.members = int(all.Uint32())
 			}
 		}
 	}
-	return nil
+	h.Sum(d.sum[:0])
+	return d, nil
 }
 
 // halves yields the kernel's tables that t consists of, each with its chains.

@@ -36,9 +36,12 @@ import (
 // the Filter goes to one of the others as well. That one has forgotten this
 // director by then, so it hands the frame on as it does a router's.
 type Forwarder struct {
-	cfg     Config
-	ifindex uint32
-	forwarding
+	forwarding // replaced under both locks
+
+	// rules is as in a Filter. It comes before mu.
+	rules     sync.Mutex
+	econn     *nftables.Conn // for edits
+	inspector inspector
 
 	mu    sync.Mutex
 	conn  *nftables.Conn
@@ -46,14 +49,15 @@ type Forwarder struct {
 	now   Routes
 	known bool // what is in the kernel is now
 
-	inspector inspector
-	verified  uint32    // the ruleset's generation in which the table was last found intact
-	renewed   time.Time // the element of live
+	verified uint32    // the ruleset's generation in which the table was last found intact
+	renewed  time.Time // the element of live
 }
 
 // forwarding describes a Forwarder's table.
 type forwarding struct {
-	t *table
+	cfg     Config
+	ifindex uint32
+	t       *table
 
 	open, rest, foreign, peers, directors, live, heirs *nftables.Set
 
@@ -108,9 +112,9 @@ func OpenForwarder(cfg Config) (_ *Forwarder, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("nft: interface %q: %w", cfg.Interface, err)
 	}
-	f := &Forwarder{cfg: cfg, ifindex: uint32(ifi.Index)}
+	f := &Forwarder{forwarding: forwarding{cfg: cfg, ifindex: uint32(ifi.Index)}}
 	f.build(divider.Steady(), 0)
-	for _, c := range []**nftables.Conn{&f.conn, &f.read} {
+	for _, c := range []**nftables.Conn{&f.econn, &f.conn, &f.read} {
 		if *c, err = nftables.New(nftables.AsLasting()); err != nil {
 			return nil, errors.Join(fmt.Errorf("nft: open a netlink socket: %w", err), f.Close())
 		}
@@ -126,6 +130,8 @@ func OpenForwarder(cfg Config) (_ *Forwarder, err error) {
 
 // Replan divides flows in another way, and hands them on as before.
 func (f *Forwarder) Replan(p partition.Plan) error {
+	f.rules.Lock()
+	defer f.rules.Unlock()
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	cfg := f.cfg
@@ -141,38 +147,44 @@ func (f *Forwarder) Replan(p partition.Plan) error {
 }
 
 // Prepare is like Filter.Prepare, but a Forwarder has no stages. It hands a frame to its
-// owner by each plan, and their Filters decide. After an error the next Set replaces the
-// table by the prepared one.
+// owner by each plan, and their Filters decide. Set goes on meanwhile. A table that cannot
+// be edited is replaced by the prepared one, after an error by the next Set.
 func (f *Forwarder) Prepare(from, to partition.Plan) error {
 	change, err := partition.Between(from, to)
 	if err != nil {
 		return fmt.Errorf("nft: %w", err)
 	}
-	intact, err := f.Intact()
+	f.rules.Lock()
+	defer f.rules.Unlock()
+	if f.econn == nil {
+		return errClosed
+	}
+	next := f.forwarding
+	next.build(change, f.t.edition+1)
+	e := edit{
+		conn: f.econn, inspector: &f.inspector, write: &f.mu,
+		old: f.t, next: next.t, oldSets: f.sets(Routes{}), nextSets: next.sets(Routes{}),
+		buckets: func() []filled { return next.variableSets(f.now) },
+		adopt:   func() { f.forwarding = next },
+	}
+	intact := func() bool {
+		is, _ := f.intactLocked()
+		return is
+	}
+	edited := intact() && e.run() == nil && intact()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	old, oldSets := f.t, f.sets(f.now)
-	f.build(change, old.edition+1)
-	before, unread := f.inspector.frame(old, f.t)
-	if f.known = f.known && intact && err == nil && unread == nil; !f.known {
-		return f.set(f.now)
-	}
-	if err = edit(f.conn, old, f.t, oldSets, f.sets(f.now)); err == nil {
-		err = f.inspector.recordEdit(f.t, before)
-	}
-	if f.known = err == nil; !f.known {
-		return fmt.Errorf("nft: table %s: %w", f.t.Name, err)
-	}
-	return nil
+	f.forwarding, f.known = next, f.known && edited
+	return f.set(f.now)
 }
 
-func (f *Forwarder) build(c *partition.Change, edition uint32) {
+func (f *forwarding) build(c *partition.Change, edition uint32) {
 	cfg, d := &f.cfg, c.From
 	t := &table{
 		Table:  &nftables.Table{Name: cfg.Name + forwarderSuffix, Family: nftables.TableFamilyNetdev},
 		change: c, divider: d, edition: edition,
 	}
-	f.forwarding = forwarding{t: t}
+	f.t, f.listed = t, nil
 	t.blocks16 = t.blocks("blocks_port", nftables.TypeInetService)
 	t.blocks32 = t.blocks("blocks_address", nftables.TypeIPAddr)
 	for i := range families {
@@ -217,23 +229,24 @@ func (f *Forwarder) build(c *partition.Change, edition uint32) {
 		f.restore(),
 	}}
 	t.chains = append(t.chains, pieces, orphans, base)
+	t.prune()
 }
 
 // lapsed matches when Set has not been called for RoutesLast.
-func (f *Forwarder) lapsed() phrase {
+func (f *forwarding) lapsed() phrase {
 	return phrase{immediate(bucketReg, host32(0)...), notIn(f.live, bucketReg)}
 }
 
 // heir leaves a key of heirs in bucketReg. It is the same for all fragments of a
 // datagram: the bytes are the source address of IPv4, and in that of IPv6.
-func (f *Forwarder) heir() phrase {
+func (f *forwarding) heir() phrase {
 	return phrase{load(networkHeader, keyReg, 12, 4), &expr.Hash{
 		SourceRegister: keyReg, DestRegister: bucketReg, Length: 4, Modulus: MaxPeers + 1, Type: expr.HashTypeJenkins,
 	}}
 }
 
 // hand returns the chains for a family's frames.
-func (f *Forwarder) hand(v *served, cfg *Config, send phrase) []chain {
+func (f *forwarding) hand(v *served, cfg *Config, send phrase) []chain {
 	t := f.t
 	datagrams := func(match phrase, b buckets) []phrase { return append(f.route(f.open, match, b, send), f.leave()...) }
 	connections := func(opens func(bool) phrase, b buckets) []phrase {
@@ -265,7 +278,7 @@ func (f *Forwarder) hand(v *served, cfg *Config, send phrase) []chain {
 // route returns the rules that send matching frames to the directors that m names for
 // their buckets. A copy shares its bytes with the frame, so a later write costs a copy of
 // them. That is why a frame is dropped at once if the Filter does not need it.
-func (f *Forwarder) route(m *nftables.Set, match phrase, b buckets, send phrase) []phrase {
+func (f *forwarding) route(m *nftables.Set, match phrase, b buckets, send phrase) []phrase {
 	forward := rule(phrase{valueIn(m, bucketReg, macReg)}, count(cntForwarded), send)
 	foreign := phrase{in(f.foreign, bucketReg)}
 	if b.to == nil {
@@ -283,7 +296,7 @@ func (f *Forwarder) route(m *nftables.Set, match phrase, b buckets, send phrase)
 
 // leave returns the rules for a frame that goes on to the Filter. The source shows
 // whether a copy of it was sent.
-func (f *Forwarder) leave() []phrase {
+func (f *forwarding) leave() []phrase {
 	return []phrase{
 		rule(f.lapsed(), matchBytes(linkHeader, 6, expr.CmpOpNeq, f.cfg.MAC...), goTo("orphans")),
 		f.restore(),
@@ -292,7 +305,7 @@ func (f *Forwarder) leave() []phrase {
 
 // restore returns the rule that gives a frame its address back of which a copy was
 // sent.
-func (f *Forwarder) restore() phrase {
+func (f *forwarding) restore() phrase {
 	return rule(matchBytes(linkHeader, 6, expr.CmpOpEq, f.cfg.MAC...), phrase{immediate(keyReg, f.cfg.MAC...), write(keyReg, 0)})
 }
 
@@ -301,7 +314,7 @@ func write(reg, offset uint32) expr.Any {
 	return &expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: reg, Base: linkHeader, Offset: offset, Len: 6}
 }
 
-func (f *Forwarder) macs(name string, key nftables.SetDatatype) *nftables.Set {
+func (f *forwarding) macs(name string, key nftables.SetDatatype) *nftables.Set {
 	s := f.t.set(name, key)
 	s.IsMap, s.DataType = true, nftables.TypeEtherAddr
 	return s
@@ -312,10 +325,17 @@ func (f *Forwarder) macs(name string, key nftables.SetDatatype) *nftables.Set {
 // some times within RoutesLast, with the same Routes if nothing has changed.
 func (f *Forwarder) Set(r Routes) error {
 	f.mu.Lock()
+	if !f.known {
+		f.mu.Unlock()
+		f.rules.Lock()
+		defer f.rules.Unlock()
+		f.mu.Lock()
+	}
 	defer f.mu.Unlock()
 	return f.set(r)
 }
 
+// set needs mu, and also rules unless the table is known.
 func (f *Forwarder) set(r Routes) error {
 	if len(r.All) > MaxPeers {
 		return fmt.Errorf("nft: %d other directors: at most %d", len(r.All), MaxPeers)
@@ -346,12 +366,12 @@ func (f *Forwarder) set(r Routes) error {
 }
 
 // routeSets returns the sets that hold the Routes.
-func (f *Forwarder) routeSets() []*nftables.Set {
+func (f *forwarding) routeSets() []*nftables.Set {
 	return slices.AppendSeq([]*nftables.Set{f.open, f.rest, f.foreign, f.peers, f.directors, f.heirs}, maps.Values(f.listed))
 }
 
 // variableSets returns the sets that Set writes, filled for r.
-func (f *Forwarder) variableSets(r Routes) []filled {
+func (f *forwarding) variableSets(r Routes) []filled {
 	sets, elements := []filled{{f.live, alive()}}, f.elements(r)
 	for _, s := range f.routeSets() {
 		sets = append(sets, filled{s, elements[s]})
@@ -359,10 +379,10 @@ func (f *Forwarder) variableSets(r Routes) []filled {
 	return sets
 }
 
-func (f *Forwarder) sets(r Routes) []filled { return slices.Concat(f.t.maps, f.variableSets(r)) }
+func (f *forwarding) sets(r Routes) []filled { return slices.Concat(f.t.maps, f.variableSets(r)) }
 
 // elements returns the content of the routeSets for r.
-func (f *Forwarder) elements(r Routes) map[*nftables.Set][]nftables.SetElement {
+func (f *forwarding) elements(r Routes) map[*nftables.Set][]nftables.SetElement {
 	all := partition.FullSet(f.t.divider.Buckets)
 	elements := map[*nftables.Set][]nftables.SetElement{}
 	for b := range all.All() {
@@ -399,16 +419,25 @@ func (f *Forwarder) String() string {
 
 // Intact reports whether the table is as Set left it: its hook, rules and routes.
 func (f *Forwarder) Intact() (bool, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	gen, err := f.read.GetGen()
+	f.rules.Lock()
+	defer f.rules.Unlock()
+	return f.intactLocked()
+}
+
+// intactLocked needs the lock rules alone.
+func (f *Forwarder) intactLocked() (bool, error) {
+	gen, err := f.econn.GetGen()
 	if err != nil {
 		return false, fmt.Errorf("nft: read the generation: %w", err)
 	}
+	f.mu.Lock()
 	transaction := gen.ID != f.verified
+	f.mu.Unlock()
 	if same, err := f.inspector.unchanged(f.t, transaction); !same || !transaction {
 		return same, err
 	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	want := f.elements(f.now)
 	for _, s := range f.routeSets() {
 		found, err := f.read.GetSetElements(s)
@@ -435,6 +464,8 @@ func byKey(elements []nftables.SetElement) map[string]string {
 
 // Restore replaces the table by one that hands frames on as the last Set said.
 func (f *Forwarder) Restore() error {
+	f.rules.Lock()
+	defer f.rules.Unlock()
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.known = false
@@ -513,21 +544,21 @@ func (f *Forwarder) Stats() (s ForwarderStats, err error) {
 
 // Close removes the table. It may be called twice.
 func (f *Forwarder) Close() error {
+	f.rules.Lock()
+	defer f.rules.Unlock()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	var err error
+	err := closeConn(&f.econn)
 	if f.conn != nil {
 		f.conn.AddTable(f.t.Table)
 		f.conn.DelTable(f.t.Table)
 		if ferr := f.conn.Flush(); ferr != nil {
 			err = fmt.Errorf("nft: remove table %s: %w", f.t.Name, ferr)
 		}
-		err = errors.Join(err, f.conn.CloseLasting())
-		f.conn = nil
+		err = errors.Join(err, closeConn(&f.conn))
 	}
 	if f.read != nil {
-		err = errors.Join(err, f.read.CloseLasting(), f.inspector.close())
-		f.read = nil
+		err = errors.Join(err, closeConn(&f.read), f.inspector.close())
 	}
 	return err
 }

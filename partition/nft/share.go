@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/google/nftables"
@@ -184,15 +185,15 @@ func (f *Filter) readBack(d Desired) (Desired, error) {
 	return f.readBackLocked(d)
 }
 
-// readBackLocked reads the buckets until they are d, a few times: a dump that
+// readBackLocked reads the buckets until they are as expected, a few times: a dump that
 // another transaction interrupts may be incomplete.
-func (f *Filter) readBackLocked(d Desired) (got Desired, err error) {
+func (f *Filter) readBackLocked(expected ...Desired) (got Desired, err error) {
 	for range readings {
 		got, err = f.readBuckets()
 		for s, buckets := range f.table.bucketSets(got) {
 			err = cmp.Or(err, f.mustHold(s, keys(buckets)))
 		}
-		if err == nil && got == d || errors.Is(err, unix.ENOENT) {
+		if err == nil && slices.Contains(expected, got) || errors.Is(err, unix.ENOENT) {
 			break
 		}
 	}

@@ -135,6 +135,13 @@ func (t *table) bucketSets(d Desired) map[*nftables.Set]partition.Set {
 	return map[*nftables.Set]partition.Set{t.owned: d.Open, t.held: d.Rest}
 }
 
+func (t *table) filledBucketSets(d Desired) (sets []filled) {
+	for s, buckets := range t.bucketSets(d) {
+		sets = append(sets, filled{s, keys(buckets)})
+	}
+	return sets
+}
+
 // keys returns numbers as the elements of a set.
 func keys(numbers partition.Set) (elements []nftables.SetElement) {
 	for n := range numbers.All() {

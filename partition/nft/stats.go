@@ -125,6 +125,14 @@ func (f *Filter) bucketsLocked() []BucketStats {
 
 // Stats reads the kernel. Error: ErrGone, or the kernel's.
 func (f *Filter) Stats() (Stats, error) {
+	s, err := f.readStats()
+	if err == nil {
+		s.Intact, err = f.Verify()
+	}
+	return s, err
+}
+
+func (f *Filter) readStats() (Stats, error) {
 	var s Stats
 	f.read.Lock()
 	defer f.read.Unlock()
@@ -158,8 +166,7 @@ func (f *Filter) Stats() (Stats, error) {
 	if s.OwnSender, err = f.readSender(); err != nil {
 		return s, f.gone("read senders", err)
 	}
-	s.Intact, err = f.verifyLocked()
-	return s, err
+	return s, nil
 }
 
 // readCounters reads the named counters.

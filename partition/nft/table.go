@@ -242,6 +242,28 @@ func lastOf(p netip.Prefix) netip.Addr {
 	return last
 }
 
+// prune drops the chains without a hook that no rule or map names. Most pairs of divisions
+// occur with one protocol and family only. Unused rules are dear: the kernel walks all rules
+// that use a map when it adds another (nf_tables_bind_set), or an element.
+func (t *table) prune() {
+	named := map[string]bool{}
+	for _, ch := range t.chains {
+		for _, r := range ch.rules {
+			if v, ok := r[len(r)-1].(*expr.Verdict); ok {
+				named[v.Chain] = true
+			}
+		}
+	}
+	for _, m := range t.maps {
+		for _, e := range m.elements {
+			if e.VerdictData != nil {
+				named[e.VerdictData.Chain] = true
+			}
+		}
+	}
+	t.chains = slices.DeleteFunc(t.chains, func(ch chain) bool { return ch.hook == nil && !named[ch.name] })
+}
+
 // remove queues the removal of both halves, there or not.
 func (t *table) remove(c *nftables.Conn) {
 	for _, half := range []*nftables.Table{t.Table, t.gate} {
@@ -261,7 +283,7 @@ func (t *table) declare(c *nftables.Conn) error {
 	for _, name := range counterNames {
 		c.AddObj(&nftables.NamedObj{Table: t.Table, Name: name, Type: nftables.ObjTypeCounter, Obj: &expr.Counter{}})
 	}
-	if err := t.add(c, t.chains, t.sets(Desired{})); err != nil {
+	if err := t.add(c, t.chains, t.sets()); err != nil {
 		return err
 	}
 	for i := range t.admits {
@@ -271,8 +293,8 @@ func (t *table) declare(c *nftables.Conn) error {
 	return nil
 }
 
-// sets returns all sets of a Filter's table, as they begin with the buckets d.
-func (t *table) sets(d Desired) []filled {
+// sets returns all sets of a Filter's closed table.
+func (t *table) sets() []filled {
 	sets := slices.Clone(t.maps)
 	for _, plain := range []*nftables.Set{t.settling, t.armed, t.lease, t.senders} {
 		sets = append(sets, filled{Set: plain})
@@ -281,11 +303,9 @@ func (t *table) sets(d Desired) []filled {
 		sets = append(sets, filled{Set: f.superseded})
 	}
 	for _, m := range t.fateMaps() {
-		sets = append(sets, filled{m, elements(partition.FullSet(t.divider.Buckets), d)})
+		sets = append(sets, filled{m, elements(partition.FullSet(t.divider.Buckets), Desired{})})
 	}
-	for s, buckets := range t.bucketSets(d) {
-		sets = append(sets, filled{s, keys(buckets)})
-	}
+	sets = append(sets, t.filledBucketSets(Desired{})...)
 	if t.stage != nil {
 		sets = append(sets, filled{t.stage, stageElements(partition.Prepared)})
 	}

@@ -23,8 +23,12 @@ func (e *Engine) Withdraw(ctx context.Context, shape uint64) (bool, error) {
 }
 
 // Prepare loads a division into the filter beside the current one. Withdraw comes first.
+// It runs beside the applier, so that a takeover does not wait for it.
 func (e *Engine) Prepare(ctx context.Context, from, to partition.Plan) error {
-	return e.applier.between(ctx, func() error { return e.filter.Prepare(from, to) })
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	return e.filter.Prepare(from, to)
 }
 
 // Prepared lets the protocol change to a division that the kernel knows.

@@ -1,0 +1,118 @@
+package nft_test
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"testing"
+	"time"
+
+	"saru/partition"
+	"saru/partition/forward"
+	"saru/partition/nft"
+)
+
+// netmaskPlans have n² services, which change from each of n netmasks to each of n others.
+func netmaskPlans(n int) (from, to partition.Plan) {
+	from = config(0).Plan
+	from.VIPs = partition.Hosts(vip, vip6)
+	to = from
+	for i := range n * n {
+		s := partition.Service{VIP: from.VIPs[0], Proto: partition.TCP, Port: uint16(1000 + i), Division: byNetwork}
+		s.Division.Bits4 = 1 + i/n
+		from.Services = append(from.Services, s)
+		s.Division.Bits4 = 31 - i%n
+		to.Services = append(to.Services, s)
+	}
+	return from, to
+}
+
+// takeOver does what a director does when it gains buckets.
+func takeOver(f filter, buckets partition.Set) error {
+	return errors.Join(f.Settle(&buckets, time.Minute), f.Apply(nft.Desired{Open: buckets, Rest: buckets}))
+}
+
+// interleave loads a change, replaces it and unloads it. Each Prepare stands still at each of
+// its steps until move has returned. check gets the buckets of the last move.
+func interleave(t *testing.T, prepare func(from, to partition.Plan), move func(partition.Set) error, check func(partition.Set)) {
+	from, to := netmaskPlans(3)
+	var buckets partition.Set
+	for _, next := range []partition.Plan{to, to, from} {
+		steps := nft.AtEachStep(func() { prepare(from, next) }, func(n int) {
+			buckets = partition.FullSet(100 + n).Minus(partition.FullSet(n))
+			done := make(chan error, 1)
+			go func() { done <- move(buckets) }()
+			select {
+			case err := <-done:
+				if err != nil {
+					t.Errorf("step %d: %v", n, err)
+				}
+			case <-time.After(time.Minute):
+				panic("a takeover waits for Prepare")
+			}
+		})
+		if steps < 4 {
+			t.Errorf("only %d steps", steps)
+		}
+		check(buckets)
+	}
+}
+
+func TestTakeoverDuringPrepare(t *testing.T) {
+	cfg := config(time.Hour)
+	cfg.Plan, _ = netmaskPlans(3)
+	d := newNetwork(t, 1, cfg).directors[0]
+	interleave(t, d.prepare, func(b partition.Set) error { return takeOver(d.filter, b) }, func(b partition.Set) {
+		if s, err := d.filter.Stats(); err != nil || !s.Intact || s.Open != b || !s.Settling.Contains(b) {
+			t.Errorf("want buckets %v: %+v, %v", b, s, err)
+		}
+	})
+}
+
+func TestRoutesDuringPrepare(t *testing.T) {
+	plan, _ := netmaskPlans(3)
+	w, all := openForwarding(t, 1, plan)
+	f := all[0]
+	handles := func() string { return w.directors[0].run("nft --json list tables") }
+	before := handles()
+	interleave(t, func(from, to partition.Plan) { must(t, f.Prepare(from, to)) }, func(b partition.Set) error {
+		return f.Set(forward.RoutesOf(partition.Set{}, partition.Set{}, []forward.Director{{MAC: nft.MAC{2}, Open: b, Rest: b}}))
+	}, func(partition.Set) {
+		if found, err := f.Found(); err != nil || !maps.Equal(found, f.Wanted()) || handles() != before {
+			t.Errorf("the table is damaged or was replaced: %v, %v", found, err)
+		}
+	})
+}
+
+// BenchmarkTakeoverDuringPrepare loads and unloads a change. It reports the longest
+// of the takeovers that run meanwhile.
+func BenchmarkTakeoverDuringPrepare(b *testing.B) {
+	defer func() { openFilter = openRules }()
+	for i, open := range []backend{openRules, openTC} {
+		for _, n := range []int{1, 12} {
+			b.Run(fmt.Sprintf("%s/pairs=%d", []string{"nftables", "bpf"}[i], n*n), func(b *testing.B) {
+				from, to := netmaskPlans(n)
+				cfg := config(time.Hour)
+				openFilter, cfg.Plan, cfg.Backstop = open, from, true
+				d := newNetwork(b, 1, cfg).directors[0]
+				var longest time.Duration
+				turn := 0
+				stop := repeat(b, func() {
+					time.Sleep(20 * time.Millisecond)
+					turn++
+					start := time.Now()
+					if err := takeOver(d.filter, partition.FullSet(85+turn%2*43)); err != nil {
+						b.Error(err)
+					}
+					longest = max(longest, time.Since(start))
+				})
+				for b.Loop() {
+					d.prepare(from, to)
+					d.prepare(from, from)
+				}
+				stop()
+				b.ReportMetric(longest.Seconds()*1000, "ms/takeover")
+			})
+		}
+	}
+}
