@@ -4,9 +4,28 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+	"time"
 
 	"saru/partition"
+	"saru/partition/nft"
 )
+
+// Prepare holds these locks while the kernel verifies and attaches programs.
+func TestApplyWaitsForNoProgram(t *testing.T) {
+	f, err := newHost(t).open("lan0", 1, Options{})
+	must(t, err)
+	f.replacing.Lock()
+	defer f.replacing.Unlock()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	all := partition.FullSet(1)
+	want := nft.Desired{Open: all, Rest: all}
+	must(t, f.Settle(&all, time.Minute))
+	must(t, f.Apply(want))
+	if got := f.state.share.get(); got != want {
+		t.Errorf("the program has %v", got)
+	}
+}
 
 // change returns a change between two random parts of a plan.
 func (g generator) change() (*partition.Change, error) {

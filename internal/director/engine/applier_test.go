@@ -106,3 +106,34 @@ func TestKernelRefuses(t *testing.T) {
 		}
 	})
 }
+
+// busy is a Filter whose Prepare and Verify last until done is closed.
+type busy struct {
+	directortest.NoKernel
+	done    <-chan struct{}
+	applied nft.Desired
+}
+
+func (b *busy) Prepare(_, _ partition.Plan) error { <-b.done; return nil }
+
+func (b *busy) Verify() (bool, error) { <-b.done; return true, nil }
+
+func (b *busy) Apply(d nft.Desired) error { b.applied = d; return nil }
+
+// A director takes buckets while it loads a division and verifies its table.
+func TestTakeoverBesideSlowWork(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e, b := newPair(t).engines[0], &busy{done: t.Context().Done()}
+		e.filter, e.applier = b, newApplier(slog.New(slog.DiscardHandler), b, false, e.feedback())
+		go e.applier.Run(t.Context())
+		go e.Prepare(t.Context(), partition.Plan{}, partition.Plan{})
+		go e.Table(t.Context(), "saru").Found()
+		synctest.Wait()
+		running(t, e)
+		time.Sleep(10 * time.Second)
+		synctest.Wait()
+		if b.applied.Open.Empty() {
+			t.Error("no bucket was opened")
+		}
+	})
+}

@@ -9,7 +9,7 @@ import (
 	"saru/membership"
 )
 
-// A Table is the share's table in nftables, as a desired.Thing. The applier reads and
+// A Table is the share's table in nftables, as a desired.Thing. The applier
 // replaces it, so that the core learns of changes and losses in the order of the kernel.
 type Table struct {
 	ctx  context.Context // ends with the applier
@@ -38,8 +38,11 @@ func (t *Table) Wanted() desired.State { return desired.State{t.String(): intact
 func (t *Table) Found() (desired.State, error) {
 	const unread = "cannot read the nftables table; trying again each second"
 	found := t.Wanted()
+	same, err := t.a.filter.Verify() // reads all rules, for which no takeover may wait
 	return found, t.a.between(t.ctx, func() error {
-		same, err := t.a.filter.Verify()
+		if !same && err == nil { // the applier may have replaced the table meanwhile
+			same, err = t.a.filter.Verify()
+		}
 		if err != nil {
 			t.a.complain(t.a.log.Warn, unread, err)
 			return err
