@@ -24,17 +24,26 @@ type Clock struct {
 
 // More returns for how long the machine was suspended since the last call.
 func (c *Clock) More() time.Duration {
+	slept := c.total()
+	if !c.known {
+		c.slept, c.known = max(slept, c.total()), true // either reading may be delayed
+	}
+	more := slept - c.slept
+	c.slept = max(slept, c.slept)
+	if more <= short {
+		return 0
+	}
+	return more
+}
+
+// total returns the sum of all suspensions. A time namespace adds a constant of either sign
+// (time_namespaces(7)).
+func (c *Clock) total() time.Duration {
 	read := c.Read
 	if read == nil {
 		read = rawsys.Clock
 	}
 	// In this order a delay between the two readings does not look like a suspension.
 	boot := read(unix.CLOCK_BOOTTIME)
-	slept := boot - read(unix.CLOCK_MONOTONIC)
-	more := slept - c.slept
-	if !c.known || more <= short {
-		more = 0
-	}
-	c.slept, c.known = max(slept, c.slept), true
-	return more
+	return boot - read(unix.CLOCK_MONOTONIC)
 }

@@ -43,3 +43,25 @@ func TestClock(t *testing.T) {
 		}
 	}
 }
+
+// The clocks may begin any distance apart: in a time namespace each has its own offset.
+// And the first reading may be held up, like any other.
+func TestFirstReading(t *testing.T) {
+	for _, apart := range []time.Duration{-time.Hour, 0, time.Hour} {
+		for _, delay := range []time.Duration{0, time.Second} {
+			now, slept, held := 24*time.Hour, apart, delay
+			c := Clock{Read: func(clock int32) time.Duration {
+				if clock == unix.CLOCK_BOOTTIME {
+					return now + slept
+				}
+				now, held = now+held, 0
+				return now
+			}}
+			awake := c.More() + c.More()
+			slept += time.Minute
+			if got := c.More(); awake != 0 || got != time.Minute {
+				t.Errorf("%v apart, held up for %v: %v while awake, and %v after a minute's suspension", apart, delay, awake, got)
+			}
+		}
+	}
+}
