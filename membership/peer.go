@@ -232,7 +232,23 @@ func (c *Core) parted(p *peer) bool {
 // suspected reports whether renewals treat p as dead. A peer that was deaf when last
 // heard is never suspected: it may be taking over.
 func (c *Core) suspected(p *peer) bool {
-	return p.missed >= suspectAfter && c.now-p.lastRx > c.cfg.Interval*5/4 && p.lastRx-p.echoAt <= c.deafAfter()
+	return c.tardy(p) && p.lastRx-p.echoAt <= c.deafAfter()
+}
+
+// tardy reports whether a heartbeat of p is missing.
+func (c *Core) tardy(p *peer) bool {
+	return p.missed >= suspectAfter && c.now-p.lastRx > c.cfg.Interval*5/4
+}
+
+// Punctual returns the number of peers whose heartbeats arrive on time. It falls within
+// three ticks of a peer's death.
+func (c *Core) Punctual() (peers int) {
+	for _, p := range c.peers {
+		if p.heard && !c.tardy(p) {
+			peers++
+		}
+	}
+	return peers
 }
 
 // served reports whether any heard peer holds a bucket. A taker counts: when a whole share

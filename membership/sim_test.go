@@ -58,6 +58,9 @@ var profiles = map[string]faults{
 	"adivide":  {adaptive: true, services: true, stalls: true, kills: true, drop: 0.02, skew: time.Millisecond},
 	"mauto":    {adaptive: true, majority: true, witnesses: 1, drop: 0.02, skew: time.Millisecond, stalls: true, kills: true, cuts: true, adversary: true},
 
+	"together": {together: true, drop: 0.05, slow: 0.02, skew: time.Millisecond, stalls: true, kills: true, drain: true, moves: true},
+	"tlasting": {together: true, adaptive: true, lasting: true, cuts: true, pings: true},
+
 	"services": {services: true, steady: true, skew: 9 * time.Millisecond},
 	"dplanned": {services: true, steady: true, drain: true, moves: true, majority: true, witnesses: 1, skew: 9 * time.Millisecond},
 	"dcrashes": {services: true, brittle: true, kills: true, stalls: true, slowNft: true, flush: true, drain: true, drop: 0.05, dup: 0.05, slow: 0.02, skew: time.Millisecond},

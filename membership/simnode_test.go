@@ -180,6 +180,10 @@ func (n *simNode) tick(life int) {
 	n.runs().Tick(n.local())
 	n.act()
 	n.nextDue = max(n.nextDue+span(n.tickEvery(), n.rate), n.w.now)
+	if n.w.f.together || *simTogether {
+		every := n.tickEvery()
+		n.nextDue = n.w.now + max(every/2, every-n.w.now%every) + n.w.between(0, 200*time.Microsecond)
+	}
 	n.w.at(n.nextDue, func() { n.tick(life) })
 }
 

@@ -24,6 +24,8 @@ var (
 	simFirst   = flag.Uint64("sim.first", 0, "with -sim.seeds, the first seed")
 	simNodes   = flag.Int("sim.nodes", 0, "directors in each world, at most 14; 0: 2 to 5, by the seed, or what the profile says")
 	simProfile = flag.String("sim.profile", "", "run only this profile")
+
+	simTogether = flag.Bool("sim.together", false, "all nodes tick at the same moments, in every profile")
 )
 
 // progressEvery is how often a long search logs how far it is.
@@ -149,9 +151,12 @@ func (s search) world(j job) (w *world) {
 
 // replay returns the command that runs a job's world again.
 func (s search) replay(j job) string {
-	nodes := ""
+	flags := ""
 	if *simNodes > 0 {
-		nodes = fmt.Sprintf(" -sim.nodes %d", *simNodes)
+		flags = fmt.Sprintf(" -sim.nodes %d", *simNodes)
 	}
-	return fmt.Sprintf("go test ./membership -run '%s$' -sim.profile '%s' -sim.seed %d%s", s.test, j.profile, j.seed, nodes)
+	if *simTogether {
+		flags += " -sim.together"
+	}
+	return fmt.Sprintf("go test ./membership -run '%s$' -sim.profile '%s' -sim.seed %d%s", s.test, j.profile, j.seed, flags)
 }

@@ -32,6 +32,8 @@ const (
 )
 
 type faults struct {
+	together bool // all nodes tick at the same moments, as with synchronised clocks
+
 	drop, dup, slow       float64
 	skew                  time.Duration // of a client's frame, between two directors
 	stalls, kills, cuts   bool

@@ -121,11 +121,11 @@ func (k *Keeper) keep(ctx context.Context, t Thing, wake <-chan struct{}) {
 	}
 }
 
-// await returns when the next look is due: at an alarm, after every, or at a change, but
-// then not before the pause is over.
+// await returns when the next look is due: at an alarm, at the next round, or at a change.
+// Only an alarm cuts the pause short.
 func await(ctx context.Context, pause time.Duration, change, alarm <-chan struct{}) {
 	earliest := time.Now().Add(pause)
-	due := time.NewTimer(every)
+	due := time.NewTimer(max(pause, task.UntilRound(every)))
 	defer due.Stop()
 	for {
 		select {

@@ -98,6 +98,7 @@ func (d *daemon) openEngine(leave context.Context) (err error) {
 		c.OnHoldings = d.forward.holdings
 	}
 	c.OnPing = func(n uint64) { d.pinger.AskNow(n) }
+	c.OnPunctual = func(peers int) { d.gossip.SetPunctual(peers) }
 	d.engine, err = engine.New(leave, c)
 	return err
 }

@@ -123,18 +123,14 @@ func (s stopping) Run(ctx context.Context) error {
 
 // announceState gossips this node's state, for the other members' status.
 func (d *daemon) announceState(ctx context.Context) error {
-	tick := time.NewTicker(time.Second)
-	defer tick.Stop()
 	for {
 		state := ""
 		if err := d.engine.Do(ctx, func(c *membership.Core, _ time.Duration) { state = c.State().String() }); err != nil {
 			return nil // only when ctx ended
 		}
 		d.gossip.SetState(state)
-		select {
-		case <-ctx.Done():
+		if !task.NextRound(ctx, time.Second) {
 			return nil
-		case <-tick.C:
 		}
 	}
 }

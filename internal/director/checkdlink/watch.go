@@ -18,12 +18,13 @@ const askEvery = time.Second
 // with "" when the fault is over.
 func Watch(ctx context.Context, socket string, report func(fault string)) error {
 	client, last := control.NewClient(socket), ""
-	return task.Every(ctx, askEvery, func() {
+	for task.NextRound(ctx, askEvery) {
 		if fault := ask(ctx, client); fault != last {
 			last = fault
 			report(fault)
 		}
-	})
+	}
+	return nil
 }
 
 func ask(ctx context.Context, client *control.Client) (fault string) {

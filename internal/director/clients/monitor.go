@@ -108,7 +108,7 @@ func (c *Monitor) Run(ctx context.Context) (err error) {
 			if err != nil {
 				return nil // only when ctx ended
 			}
-			next = c.now() + again
+			next = c.now() + task.UntilRound(again)
 			continue
 		}
 		due := next
@@ -198,7 +198,7 @@ func (c *Monitor) sample(ctx context.Context) error {
 	if err := c.holdings(ctx); err != nil {
 		return err
 	}
-	if now := c.now(); now-c.sampled >= time.Second {
+	if now := c.now(); now-c.sampled >= time.Second-lookJitter {
 		c.sampled = now
 		for _, h := range c.held {
 			h.before = append(h.before, h.now)

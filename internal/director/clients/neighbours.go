@@ -61,7 +61,7 @@ func (n *neighbours) reach() probe.Reach {
 func (n *neighbours) watch(ctx context.Context) {
 	var looked time.Time
 	var learnt []netip.Addr
-	for task.Pause(ctx, neighboursWithin) {
+	for task.NextRound(ctx, neighboursWithin) {
 		alone := n.alone.Load()
 		if !alone && time.Since(looked) < routersEvery {
 			continue

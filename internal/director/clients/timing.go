@@ -11,6 +11,8 @@ const (
 	lookEvery = 500 * time.Millisecond
 	// lookSoon takes its place while a verdict on this director is near.
 	lookSoon = 100 * time.Millisecond
+	// lookJitter is by how much two looks may be closer than their rounds.
+	lookJitter = 10 * time.Millisecond
 	// diagnoseEvery is how often causes are looked for while probes fail.
 	diagnoseEvery = 2 * time.Second
 	// maxProbers bounds the addresses that are remembered as directors'.

@@ -39,6 +39,7 @@ type Engine struct {
 	onLead        func()
 	onPing        func(n uint64)                 // may be nil
 	onHoldings    func(all []membership.Holding) // may be nil
+	onPunctual    func(peers int)                // may be nil
 
 	// The kernel and syncd, also fixed.
 	filter   Filter      // nil without a share
@@ -70,6 +71,7 @@ type Engine struct {
 	deadline               time.Duration // for leaving; 0: not leaving
 	sleep                  suspend.Clock
 	holdings, lastHoldings []membership.Holding
+	punctual               int // as last passed to onPunctual
 
 	// This director's condition.
 	rating

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"time"
+
+	"saru/internal/task"
 )
 
 const (
@@ -94,15 +96,8 @@ func (f *fitness) judge(now time.Duration, c condition) string {
 
 // watchFitness judges until ctx ends.
 func (e *Engine) watchFitness(ctx context.Context) error {
-	tick := time.NewTicker(fitnessEvery)
-	defer tick.Stop()
 	f := fitness{interval: e.interval}
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick.C:
-		}
+	for task.NextRound(ctx, fitnessEvery) {
 		var overruns uint64
 		if e.filter != nil && e.queued {
 			if st, err := e.filter.Stats(); err == nil {
@@ -120,4 +115,5 @@ func (e *Engine) watchFitness(ctx context.Context) error {
 			e.rate(now)
 		})
 	}
+	return nil
 }

@@ -129,3 +129,21 @@ func TestBarriersNameTheRemainingDirectors(t *testing.T) {
 		}
 	}
 }
+
+// Gossip learns of a silent peer while that peer still counts as heard.
+func TestSilentPeerIsNotPunctual(t *testing.T) {
+	p := newPair(t)
+	e, punctual := p.engines[0], 0
+	e.onPunctual = func(peers int) { punctual = peers }
+	p.serving(t)
+	if punctual != 1 {
+		t.Fatalf("%d punctual peers, want 1", punctual)
+	}
+	for range 3 {
+		e.start, e.nextTick = e.start.Add(-e.interval/2), 0
+		e.turn()
+	}
+	if peer := e.core.Snapshot(e.now()).Members[1]; punctual != 0 || !peer.Heard {
+		t.Errorf("after three ticks: %d punctual peers, and %+v", punctual, peer)
+	}
+}

@@ -36,6 +36,7 @@ type Config struct {
 	OnLead     func()                         // Speaks has become true
 	OnPing     func(n uint64)                 // the ping nodes must be asked now; Pinged takes the replies
 	OnHoldings func(all []membership.Holding) // a director has opened or closed buckets
+	OnPunctual func(peers int)                // the result of Core.Punctual has changed
 }
 
 // New returns an Engine. When leave ends, the engine gives the share away and stops.
@@ -46,7 +47,7 @@ func New(leave context.Context, c Config) (*Engine, error) {
 		return nil, err
 	}
 	e.events, e.onLead, e.onHoldings = c.Events, c.OnLead, c.OnHoldings
-	e.onPing = c.OnPing
+	e.onPing, e.onPunctual = c.OnPing, c.OnPunctual
 	e.wantsRealtime, e.queued = c.Realtime, s.Backend == settings.BackendQueues
 	if c.Filter != nil {
 		e.applier = newApplier(c.Log, c.Filter, s.IPVS, e.feedback())

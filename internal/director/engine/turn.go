@@ -112,7 +112,8 @@ func (e *Engine) turn() {
 			e.perform()
 		}
 	}
-	switch now := e.now(); {
+	clock := time.Now()
+	switch now := clock.Sub(e.start); {
 	case now >= e.nextTick:
 		e.worstTick = max(e.worstTick, now-e.nextTick)
 		if e.sleep.More() > 0 {
@@ -120,7 +121,7 @@ func (e *Engine) turn() {
 			e.perform()
 		}
 		e.core.Tick(now)
-		e.nextTick = max(e.nextTick+e.core.Interval(), now+e.core.Interval()/2)
+		e.nextTick = now + untilTick(clock, e.core.Interval())
 		e.overdue.Set(e.nextTick - now + e.core.Interval()/4)
 	case now >= e.core.Next():
 		e.core.Wake(now)
@@ -205,7 +206,7 @@ func (e *Engine) apply(a membership.Action) {
 	e.applier.apply(applyRequest{a.Open, a.Rest, a.Gained})
 }
 
-// follow logs the core's events, and passes changes of master and holdings to the
+// follow logs the core's events, and passes changes of master, holdings and peers to the
 // rest of the daemon.
 func (e *Engine) follow() {
 	if e.followSpeaker() && e.onLead != nil {
@@ -216,6 +217,10 @@ func (e *Engine) follow() {
 		if !slices.Equal(e.holdings, e.lastHoldings) {
 			e.onHoldings(e.holdings)
 		}
+	}
+	if n := e.core.Punctual(); n != e.punctual && e.onPunctual != nil {
+		e.punctual = n
+		e.onPunctual(n)
 	}
 	happened := e.core.Events()
 	for i := range happened {

@@ -25,7 +25,7 @@ type Config struct {
 	Join     []netip.AddrPort
 	Keys     *seal.Keyring
 	Purpose  string        // for the derived keys
-	Interval time.Duration // between probes of members
+	Interval time.Duration // between pings of members, but see SetPunctual
 
 	// Only saru announces these: see Peer.
 	Weight         int
@@ -66,6 +66,8 @@ func Open(log *slog.Logger, s Config, l Listener) (*Node, error) {
 		return nil, config.BadAddress(err, "%s = %q: %w; free the port or choose another", s.BindKey, s.Bind, err)
 	}
 	c.Transport = g.net
+	g.pacer = newPacer(s.Interval, g.calm, g.net.ended.Done())
+	g.pacer.attach(c)
 	if g.list, err = memberlist.Create(c); err != nil {
 		return nil, errors.Join(fmt.Errorf("gossip: %w", err), g.net.Shutdown())
 	}

@@ -10,10 +10,12 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/memberlist"
 
+	"saru/internal/task"
 	"saru/membership"
 )
 
@@ -41,6 +43,8 @@ type Node struct {
 	listener Listener
 	up       chan struct{}
 	wake     chan struct{} // events are queued
+	pacer    *pacer
+	punctual atomic.Int64 // see SetPunctual
 
 	mu         sync.Mutex
 	seeds      []netip.AddrPort
@@ -61,8 +65,6 @@ func (g *Node) String() string { return "gossip" }
 // Run contacts missing members until ctx ends, and passes members' addresses to the
 // listener.
 func (g *Node) Run(ctx context.Context) error {
-	tick := time.NewTicker(rejoinEvery)
-	defer tick.Stop()
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	close(g.up)
@@ -78,7 +80,7 @@ func (g *Node) Run(ctx context.Context) error {
 			for _, ev := range g.dequeue() {
 				g.handle(ctx, ev)
 			}
-		case <-tick.C:
+		case <-time.After(task.UntilRound(rejoinEvery)):
 		}
 	}
 	return nil
@@ -254,6 +256,7 @@ func (g *Node) announce(change func(m *meta)) {
 	for g.changed && !g.announcing {
 		g.changed, g.announcing = false, true
 		g.mu.Unlock()
+		g.pacer.recheck()
 		if err := g.list.UpdateNode(time.Second); err != nil {
 			g.log.Debug("gossip: announce metadata", "err", err)
 		}

@@ -27,7 +27,7 @@ import (
 // gossipAlone is the gossip of a node whose engine does not run.
 func gossipAlone() *Node {
 	return &Node{
-		name: "d1", log: slog.New(slog.DiscardHandler), listener: deaf{},
+		name: "d1", log: slog.New(slog.DiscardHandler), listener: deaf{}, pacer: &pacer{},
 		peers: map[string]Peer{}, ever: map[string]netip.AddrPort{}, joining: map[string]bool{},
 	}
 }
@@ -89,8 +89,9 @@ func TestGone(t *testing.T) {
 	}
 }
 
-// Who says farewell is not looked for any more.
-func TestFarewell(t *testing.T) {
+// gossipPair returns two running nodes that know each other. stop makes d2 leave.
+func gossipPair(t *testing.T) (d1, d2 *Node, stop func()) {
+	t.Helper()
 	wallclock.Need(t, "gossip over real sockets has timeouts")
 	keys, err := seal.ParseKeyring([]byte("AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=\n"))
 	if err != nil {
@@ -120,9 +121,15 @@ func TestFarewell(t *testing.T) {
 		t.Cleanup(stop)
 		return g, stop
 	}
-	d1, _ := start("d1", first)
-	d2, stop := start("d2", second, first)
+	d1, _ = start("d1", first)
+	d2, stop = start("d2", second, first)
 	testnet.Await(t, "each knows the other", func() bool { return len(d1.Members()) == 1 && len(d2.Members()) == 1 })
+	return d1, d2, stop
+}
+
+// Who says farewell is not looked for any more.
+func TestFarewell(t *testing.T) {
+	d1, _, stop := gossipPair(t)
 	stop()
 	testnet.Await(t, "d2 is gone", func() bool { return len(d1.Members()) == 0 })
 	if m := d1.missing(); len(m) != 0 {

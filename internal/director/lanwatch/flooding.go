@@ -17,7 +17,7 @@ const unflooded = "other directors' UDP heartbeats arrive, but their frames to t
 // protocol notices missing frames only if another director receives them.
 func (w *Watcher) WatchFlooding(ctx context.Context) error {
 	since := time.Now()
-	for task.Pause(ctx, time.Second) {
+	for task.NextRound(ctx, time.Second) {
 		deaf, err := w.Protocol.Unflooded(ctx)
 		if err != nil {
 			return nil // only when ctx ended

@@ -76,7 +76,7 @@ func (g *Gate) Run(ctx context.Context) error {
 		if full {
 			wait = askSyncedEvery
 		}
-		if !task.Pause(ctx, wait) {
+		if !task.NextRound(ctx, wait) {
 			return nil
 		}
 	}
