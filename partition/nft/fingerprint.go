@@ -25,9 +25,17 @@ type part struct {
 	chain  string
 }
 
-func flagsOf(t *nftables.Table) part          { return part{unix.NFT_MSG_GETTABLE, t.Family, ""} }
-func hookOf(t *nftables.Table, c chain) part  { return part{unix.NFT_MSG_GETCHAIN, t.Family, c.name} }
-func rulesOf(t *nftables.Table, c chain) part { return part{unix.NFT_MSG_GETRULE, t.Family, c.name} }
+func flagsOf(t *nftables.Table) part {
+	return part{unix.NFT_MSG_GETTABLE, t.Family, ""}
+}
+
+func hookOf(t *nftables.Table, c chain) part {
+	return part{unix.NFT_MSG_GETCHAIN, t.Family, c.name}
+}
+
+func rulesOf(t *nftables.Table, c chain) part {
+	return part{unix.NFT_MSG_GETRULE, t.Family, c.name}
+}
 
 // hashed are the attributes that count in each kind of part.
 var hashed = map[netlink.HeaderType][]uint16{
