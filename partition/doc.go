@@ -30,7 +30,7 @@
 //	  │
 //	IPVS, or a local socket                  nft/admit.go      input
 //	  │
-//	unknown connection of a bucket           nft/judge.go      backstop, mute
+//	unknown connection of a bucket           nft/silence.go    mute, backstop
 //	that has just moved: no reset
 //
 // The variants change one part each:

@@ -16,8 +16,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The backstop silences a connection that nobody knows while its bucket is
-// settling, and leaves it to the stack's reset afterwards.
+// A director that is its own real server (LocalNode) serves the connections of buckets that
+// settle. IPVS passes their packets on to the host, as this kernel does without it.
 func TestBackstop(t *testing.T) {
 	cfg := config(time.Minute)
 	cfg.Backstop = true
@@ -36,18 +36,8 @@ func TestBackstop(t *testing.T) {
 	if s, err := d.filter.Stats(); err != nil || s.Settling != all {
 		t.Fatalf("%v, %v", s.Settling, err)
 	}
-	// The last ACK of the handshake is in the middle of a connection, so
-	// without IPVS to take it the server never hears it, and does not greet.
-	if c, err := w.dial(20001, port, 5*time.Second); err != nil {
-		t.Error(err)
-	} else {
-		if who, err := hear(c, 300*time.Millisecond); who != "" {
-			t.Errorf("%q, %v", who, err)
-		}
-		c.Close()
-	}
-	if s, err := d.filter.Stats(); err != nil || s.Silenced == 0 {
-		t.Errorf("silenced %d, %v", s.Silenced, err)
+	if who, err := w.greeting(20001, 5*time.Second); who != d.name {
+		t.Errorf("while settling: %q, %v", who, err)
 	}
 	one := partition.SetOf(b)
 	if err := d.filter.Settle(&one, 0); err != nil {
@@ -142,11 +132,18 @@ func burstDuringAHandOver(t *testing.T, ipvs bool) {
 	}
 }
 
-// Without IPVS the stack knows what is unknown, and the backstop keeps back the
-// reset that it answers: a connection whose bucket moves to another director
-// hears nothing while the bucket settles there, and is reset after that.
+// A connection whose bucket moves to another director hears nothing while the bucket
+// settles there, and is reset after that.
 func TestResetsAreKeptBack(t *testing.T) {
-	w := newNetwork(t, 2, config(time.Minute))
+	for _, ipvs := range []bool{true, false} {
+		t.Run(fmt.Sprintf("backstop %v", ipvs), func(t *testing.T) { resetsAreKeptBack(t, ipvs) })
+	}
+}
+
+func resetsAreKeptBack(t *testing.T, ipvs bool) {
+	cfg := config(time.Minute)
+	cfg.Backstop = ipvs
+	w := newNetwork(t, 2, cfg)
 	w.resolve()
 	w.beat(1)
 	knows, other, all := w.directors[0], w.directors[1], partition.FullSet(256)

@@ -242,9 +242,17 @@ func repeat(t testing.TB, f func()) (stop func()) {
 }
 
 // A service moves from one director to another. The taker does not reset an older
-// connection, and the giver leaves a new one alone.
+// connection, and the giver leaves a new one alone. With the backstop the directors stand
+// for real servers of their own IPVS.
 func TestChangeKeepsConnections(t *testing.T) {
+	for _, ipvs := range []bool{true, false} {
+		t.Run(fmt.Sprintf("backstop %v", ipvs), func(t *testing.T) { changeKeepsConnections(t, ipvs) })
+	}
+}
+
+func changeKeepsConnections(t *testing.T, ipvs bool) {
 	cfg := config(time.Hour)
+	cfg.Backstop = ipvs
 	w := newNetwork(t, 2, cfg)
 	w.resolve()
 	w.beat(1)

@@ -12,7 +12,7 @@ import (
 )
 
 // A Companion is the table beside a BPF program that judges (package bpf). It has the
-// chains behind IPVS: the backstop or mute, and under LVS-NAT leaks and masquerade. It
+// chains behind IPVS: mute and the backstop, and under LVS-NAT leaks and masquerade. It
 // also holds the lock against a second daemon. Methods without a comment are Filter's.
 //
 // The program admits most packets by itself. To two kinds it only gives a pass, and the

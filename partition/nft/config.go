@@ -51,10 +51,9 @@ type Config struct {
 	// how it is divided. Nil: what real servers send does not pass here.
 	Inside *Inside
 
-	// Backstop says that IPVS takes the packets. What it does not know is then
-	// dropped, in the buckets given to Settle. Without IPVS (target "local")
-	// that would drop everything, so only the resets are dropped by which this
-	// host answers connections that it does not know.
+	// Backstop says that IPVS takes the packets. SCTP that it does not know is then
+	// dropped, in the buckets given to Settle. Without IPVS (target "local") that
+	// would drop all SCTP. TCP needs no backstop: this host's resets are dropped.
 	Backstop bool
 
 	companion bool // set by OpenCompanion

@@ -47,8 +47,8 @@
 //	ours:   at ingress ─► admit: shared MAC? lease? pass    at input: lease? accept
 //
 //	gate (netdev), behind ingress: pass or piece? host
-//	backstop, input, priority 110: rest of a bucket in settling? drop
-//	mute, output, in its place where there is no IPVS: a reset that answers such? drop
+//	mute, output: a reset for an unknown connection of a bucket in settling? drop
+//	backstop, input, behind IPVS: SCTP of class rest in such a bucket? drop
 //
 // Each chain asks one question:
 //
@@ -116,6 +116,7 @@
 //	admit.go    the hooks: ingress, gate, input, and what asks for the lease
 //	inside.go   LVS-NAT: what real servers send, from ingress to the forward hook
 //	judge.go    what decides a packet: services, ICMP, classes, buckets that move
+//	silence.go  mute and backstop: no resets for connections that may still come
 //	family.go   where the fields are, IPv4 and IPv6, and how a bucket is computed
 //	lease.go    the chain of the renewal; renewal.go sends its datagrams
 //	table.go    the sets, and the table as a whole

@@ -182,7 +182,7 @@ func (w *network) mustTake(divider *partition.Divider, sent []generated) {
 				want = 1
 				accepted[i]++
 			}
-			if want == 1 && decision.Class == partition.Rest && (v.Concerned || d.settling.Has(decision.Bucket)) {
+			if want == 1 && decision.Class == partition.Rest && packet.Proto == partition.SCTP && (v.Concerned || d.settling.Has(decision.Bucket)) {
 				want = 0
 				silenced[i]++
 			}

@@ -27,8 +27,8 @@ type Queues struct {
 	N     uint16 // so many, one after the other; a CPU's packets go to one of them
 }
 
-// backstop is the queue of what neither IPVS nor a local connection may have,
-// or of what this host answers to it: the one behind the others.
+// backstop is the queue of this host's resets, and of the SCTP packets that IPVS did not
+// take: the one behind the others.
 func (q *Queues) backstop() uint16 { return q.First + q.N }
 
 // judgedPriority is behind the queues, and before all others.
@@ -51,7 +51,7 @@ func (t *table) queued(cfg *Config, s secrets, native bool) {
 		rule(fromLoopback(), accept()),
 	}}
 	judged := chain{name: "judged", hook: nftables.ChainHookInput, priority: judgedPriority, rules: []phrase{rule(fromLoopback(), accept())}}
-	mute := chain{name: "mute", hook: nftables.ChainHookOutput, priority: backstopPriority, rules: []phrase{rule(toLoopback(), accept())}}
+	muted := chain{name: "muted", rules: []phrase{rule(toLoopback(), accept())}}
 	backstop := chain{name: "backstop", hook: nftables.ChainHookInput, priority: backstopPriority, rules: []phrase{rule(fromLoopback(), accept())}}
 	last := toQueue(cfg.Queues.backstop(), 1, native)
 	for i := range t.families {
@@ -66,9 +66,8 @@ func (t *table) queued(cfg *Config, s secrets, native bool) {
 		input.rules = append(input.rules, f.toVIP(rule(toMAC(cfg.MAC, expr.CmpOpEq), goTo("input_"+f.name)))...)
 		input.rules = append(input.rules, f.toVIP(rule(toAll(), count(cntBroadcast), drop()))...)
 		judged.rules = append(judged.rules, f.toVIP(rule(toMAC(cfg.MAC, expr.CmpOpEq), goTo("judged_"+f.name)))...)
-		backstop.rules = append(backstop.rules, f.toVIP(rule(l4(unix.IPPROTO_TCP), tcpOpens(false), last))...)
 		backstop.rules = append(backstop.rules, f.toVIP(rule(l4(unix.IPPROTO_SCTP), sctpOpens(false), last))...)
-		mute.rules = append(mute.rules, f.mirror().toVIP(rule(l4(unix.IPPROTO_TCP), answersUnknown(), last))...)
+		muted.rules = append(muted.rules, f.mirror().toVIP(last)...)
 		all = append(all, vip, chain{name: "input_" + f.name, rules: []phrase{
 			rule(f.fragment, count(cntPieces), drop()),
 			t.unleased(),
@@ -78,11 +77,9 @@ func (t *table) queued(cfg *Config, s secrets, native bool) {
 			rule(count(cntAccepted), accept()),
 		}})
 	}
-	t.chains = append(append(all, ingress, input, judged), t.renewal(cfg, s)...)
+	t.chains = append(append(all, ingress, input, judged, muted, onResets(goTo(muted.name))), t.renewal(cfg, s)...)
 	if cfg.Backstop {
 		t.chains = append(t.chains, backstop)
-	} else {
-		t.chains = append(t.chains, mute)
 	}
 }
 

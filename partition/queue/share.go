@@ -125,7 +125,7 @@ func (v *view) judge(p *partition.Packet, d partition.Verdict) bool {
 }
 
 // A backstop keeps unknown connections in settling buckets from being reset. It drops
-// the packets that IPVS did not take or, without IPVS, this host's resets.
+// this host's TCP resets, and the SCTP packets that IPVS did not take.
 type backstop struct{ view }
 
 func (b *backstop) accept(q *queued) bool {
