@@ -74,6 +74,11 @@ func (d *daemon) reload(ctx context.Context) error {
 				d.clients.SetMode(next.Probe)
 			}
 			d.logSetting("%s is %v, was %v", c.Key, c.Is, c.Was)
+		case "share.gather":
+			if d.division != nil {
+				d.division.SetGather(next.Gather)
+			}
+			d.logSetting("%s is %v, was %v", c.Key, c.Is, c.Was)
 		case "share.prefer", "share.failback":
 			if next.Single { // else the mode changes too, which takes a restart
 				if err := d.engine.SetPreference(ctx, next.Preference); err != nil {

@@ -81,6 +81,7 @@ func Run(ctx context.Context, s *settings.Share, o Options) error {
 			return supervise(ctx, &shares[i], changes)
 		})
 	}
+	g.Go(func() error { return reader.Watch(ctx) })
 	g.Go(func() error {
 		up.Wait()
 		if ctx.Err() == nil && o.Ready != nil {

@@ -102,7 +102,7 @@ func (d *daemon) followServices(ctx context.Context) error {
 			return errors.Join(d.engine.Prepare(ctx, from, to), f.rules.Prepare(from, to))
 		}
 	}
-	return d.division.Run(ctx, d.engine, d.gossip, k)
+	return d.division.Run(ctx, d.engine, d.gossip, k, d.ipvs.Changed)
 }
 
 // watchCheckd degrades this director while it alone cannot reach the real servers.

@@ -64,6 +64,8 @@ func (p *plan) shareTOML(t *text, s *share) {
 	}
 	if t.set("target", p.Target); p.Target == targetLocal {
 		t.set("probe_ports", s.ports)
+	} else if p.Mode != settings.ModeSingle {
+		t.set("gather", settings.GatherMarks.String()) // the default is for clusters of the first release
 	}
 	if in := s.inside; in != nil {
 		t.section("[share.inside]")

@@ -28,7 +28,6 @@ type edit struct {
 }
 
 var (
-	// SIP and persistent marks gather all ports of the address.
 	allStreams = []uint16{editedPort, bystanderPort}
 
 	persistence = []edit{
@@ -38,10 +37,12 @@ var (
 	everyEdit = append([]edit{
 		{"add a persistent service", "-A -t VIP:443 -s rr -p 60 -M 255.255.255.0", nil},
 		{"add FTP", "-A -t VIP:21 -s rr", nil},
-		{"add SIP", "-A -u VIP:5060 -s rr -p 60 --pe sip", allStreams},
-		{"delete all three", "-D -t VIP:443; -D -t VIP:21; -D -u VIP:5060", allStreams},
-		{"add a persistent mark", "-A -f 7 -s rr -p 60", allStreams},
-		{"delete the mark", "-D -f 7", allStreams},
+		{"add SIP", "-A -u VIP:5060 -s rr -p 60 --pe sip", nil},
+		{"delete all three", "-D -t VIP:443; -D -t VIP:21; -D -u VIP:5060", nil},
+		{"add a service on all ports", "-A -u VIP:0 -s rr -p 60", nil},
+		{"delete it", "-D -u VIP:0", nil},
+		{"add a persistent mark", "-A -f 7 -s rr -p 60", nil},
+		{"delete the mark", "-D -f 7", nil},
 	}, persistence...)
 )
 
@@ -53,8 +54,9 @@ func TestServicesChange(t *testing.T) {
 		name, share string
 		edits       []edit
 	}{
-		{"hash", "", everyEdit},
-		{"nat", insideShare, everyEdit},
+		{"hash", "gather = 'none'", everyEdit},
+		{"nat", "gather = 'none'\n" + insideShare, everyEdit},
+		{"gathered", "", []edit{{"add SIP", "-A -u VIP:5060 -s rr -p 60 --pe sip", allStreams}}},
 		{"block", "method = 'block'\nsense = 'src-port'", persistence[:1]},
 		{"forward", "mode = 'forward'", persistence[:1]},
 		{"auto", "mode = 'auto'", persistence[:1]},
@@ -66,7 +68,32 @@ func TestServicesChange(t *testing.T) {
 }
 
 func TestServicesChangeOfAMark(t *testing.T) {
-	newEditedSite(t, "", 7).undergo([]edit{{"make the mark persistent", "-E -f 7 -s rr -p 60", allStreams}}, 100*time.Millisecond)
+	s := newEditedSite(t, "gather = 'none'", 7)
+	s.undergo([]edit{{"make the mark persistent", "-E -f 7 -s rr -p 60", []uint16{editedPort}}}, 100*time.Millisecond)
+}
+
+// Under LVS-NAT replies reach the wrong director until the division knows their service. So a
+// new service must be noticed at once. It translates to a port that is divided differently.
+func TestServicesChangeForANewNATService(t *testing.T) {
+	s := newEditedSite(t, insideShare, 0)
+	for port := range uint16(5) {
+		port += 8030
+		e := edit{what: "add a service", commands: fmt.Sprintf("-A -u VIP:%d -s rr", port)}
+		for _, r := range s.lab.RealServers {
+			e.commands += fmt.Sprintf("; -a -u VIP:%d -r %v:%d -m", port, r.Addr, editedPort)
+		}
+		s.apply(e)
+		added := time.Now()
+		m := s.stream(port)
+		_, switched := s.reached("switched", s.lab.Directors...)
+		h := m.check()
+		t.Logf("port %d: switched after %v; %+v", port, switched.Sub(added).Round(time.Millisecond), h)
+		if h.Gap > 300*time.Millisecond || h.Doubled > 0 {
+			t.Error("the new service was harmed")
+		}
+		s.harmless(nil, 0)
+		s.changeEnds()
+	}
 }
 
 // undergo makes the edits while connections are opened. Each may take as long as gap.
@@ -129,16 +156,22 @@ func (s *site) gatherClients(protocol string, port int) {
 	before, e := owners(), editedSite{site: s}
 	e.apply(edit{what: "add a mark", commands: "-A -f 7 -s rr -p 60 -M 255.255.255.0"})
 	e.reached("switched", s.lab.Directors...)
+	s.changeEnds()
+	s.t.Logf("the clients had %d directors", before) // by chance that may be one
+	if after := owners(); after != 1 {
+		s.t.Errorf("the clients have %d directors, want one", after)
+	}
+}
+
+// changeEnds waits until no old division lingers.
+func (s *site) changeEnds() {
+	s.t.Helper()
 	s.eventually("the change ends", func() error {
 		if slices.ContainsFunc(s.lab.Directors, func(d *lab.Director) bool { return s.status(d).Share.Changing }) {
 			return errors.New("a division lingers")
 		}
 		return nil
 	})
-	s.t.Logf("the clients had %d directors", before) // by chance that may be one
-	if after := owners(); after != 1 {
-		s.t.Errorf("the clients have %d directors, want one", after)
-	}
 }
 
 // An editedSite has long connections and two streams.

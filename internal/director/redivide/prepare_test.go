@@ -40,6 +40,28 @@ func (p *scripted) Prepared(_ context.Context, shape uint64) error {
 	return nil
 }
 
+// A reload of share.gather changes the division, although the services stay as they are.
+func TestReloadOfGather(t *testing.T) {
+	sip := directortest.Service(partition.UDP, "10.9.0.100:5060", ipvs.ServicePersistent, 0xffffffff)
+	sip.PEName = "sip"
+	listed := []services.Virtual{{Service: sip}, {Service: directortest.Service(partition.UDP, "10.9.0.100:53", 0, 0)}}
+	var current atomic.Pointer[settings.Share]
+	current.Store(natShare())
+	r := New(slog.New(slog.DiscardHandler), &current, func() ([]services.Virtual, error) { return listed, nil })
+	r.differ = func(string) []string { return nil }
+	r.follow(listed)
+	first := r.wanted()
+	r.SetGather(settings.GatherMarks)
+	if r.follow(listed); r.wanted() == first {
+		t.Error("SIP still gathers the other service")
+	}
+	r.adopt(r.asked)
+	r.SetGather(settings.GatherAll)
+	if r.follow(listed); r.wanted() != first {
+		t.Error("the first division does not return")
+	}
+}
+
 // Divisions are named by their number of persistent services.
 func TestKernelFollowsServicesAndProtocol(t *testing.T) {
 	var (

@@ -68,7 +68,8 @@ type Follower struct {
 	refused refusal // of another division
 	unended refusal // of the current division alone, which ends a change
 
-	why      atomic.Pointer[string] // see Why
+	gather   atomic.Pointer[settings.Gather] // nil until a reload changes it
+	why      atomic.Pointer[string]          // see Why
 	changing atomic.Bool
 }
 
@@ -116,12 +117,13 @@ func (r *Follower) logServices(services []partition.Service) {
 	}
 }
 
-// Run watches the services until ctx ends.
-func (r *Follower) Run(ctx context.Context, p Protocol, peers *gossip.Node, k Kernel) error {
+// Run follows the services until ctx ends. changed is services.Reader.Changed.
+func (r *Follower) Run(ctx context.Context, p Protocol, peers *gossip.Node, k Kernel, changed func() <-chan struct{}) error {
 	r.protocol, r.want, r.differ, r.kernel = p, peers.Want, peers.WantOther, k
 	tick := time.NewTicker(services.ReadEvery)
 	defer tick.Stop()
 	for {
+		edited := changed()
 		if err := r.look(ctx); err != nil && ctx.Err() == nil {
 			return err
 		}
@@ -129,6 +131,7 @@ func (r *Follower) Run(ctx context.Context, p Protocol, peers *gossip.Node, k Ke
 		case <-ctx.Done():
 			return nil
 		case <-tick.C:
+		case <-edited:
 		case <-p.Switched():
 		}
 	}
@@ -245,7 +248,7 @@ func (r *Follower) obstacle(wanted uint64, frozen, cut bool) string {
 	}
 	switch differs := r.differ(settings.ShapeText(wanted)); {
 	case len(differs) > 0:
-		return "the virtual services of " + strings.Join(differs, ", ") + " require another division; configure the same services on all directors"
+		return "the virtual services of " + strings.Join(differs, ", ") + " require another division; configure the same services and share.gather on all directors"
 	case wanted == r.now.shape:
 	case frozen:
 		return "the virtual services require another division, but planned moves are stopped; run 'saru unfreeze'"

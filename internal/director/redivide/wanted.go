@@ -15,12 +15,17 @@ type asked struct {
 	shape    uint64
 }
 
+// SetGather applies a new share.gather, as if the services had changed.
+func (r *Follower) SetGather(g settings.Gather) { r.gather.Store(&g) }
+
 // follow derives the division from the services. It skips unchanged services: there may
 // be thousands, and they are read each second.
 func (r *Follower) follow(all []services.Virtual) {
-	is := r.now.settings
-	same := func(a, b services.Virtual) bool { return a.Service == b.Service && slices.Equal(a.Ports, b.Ports) }
-	if r.asked.settings != nil && slices.EqualFunc(all, r.asked.services, same) {
+	is := new(*r.now.settings)
+	if g := r.gather.Load(); g != nil {
+		is.Gather = *g
+	}
+	if last := r.asked.settings; last != nil && last.Gather == is.Gather && services.Equal(all, r.asked.services) {
 		return
 	}
 	next := services.Divide(is, all)

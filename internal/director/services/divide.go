@@ -24,19 +24,20 @@ const ftpPort = 21
 //
 //   - A persistent service: by the client's address under its netmask.
 //   - FTP: its data connections have other ports, so all of TCP to the address,
-//     by the client's address. Other services of the address that are named
-//     keep their own division.
-//   - SIP: by address too. Calls that come through several proxies are
-//     not kept together: no field of a packet says that they are one call.
+//     by the client's address.
+//   - SIP: all ports of the address, by the client's address. Calls that come through
+//     several proxies are not kept together: no field of a packet says that they are one call.
 //   - A persistent firewall mark: the mangle table marks packets after saru's filter
 //     has seen them. So all addresses of the family, by the client's address.
+//
+// Another service on such ports keeps its own division, unless share.gather says otherwise.
 func divisions(s *settings.Share, all []ipvs.Service) []partition.Service {
-	d := deriver{settings: s, at: map[place]int{}}
+	d := newDeriver(s)
 	for _, v := range all {
 		d.add(v)
 	}
 	d.keepOthers(all)
-	d.underMarks()
+	d.coarsen()
 	return d.sorted()
 }
 
@@ -45,6 +46,11 @@ type deriver struct {
 	settings *settings.Share
 	out      []partition.Service
 	at       map[place]int // of out, where each place is
+	marked   map[bool]bool // by Addr.Is4: the family has a persistent mark
+}
+
+func newDeriver(s *settings.Share) *deriver {
+	return &deriver{settings: s, at: map[place]int{}, marked: map[bool]bool{}}
 }
 
 // A place is the scope of a division: a protocol (0: all), an address or a network, and
@@ -86,13 +92,14 @@ func (d *deriver) add(v ipvs.Service) {
 	persistent := v.Flags&ipvs.ServicePersistent != 0
 	switch {
 	case v.FWMark != 0 && persistent:
+		d.marked[v.Family == unix.AF_INET] = true
 		for _, vip := range d.settings.VIPs {
 			if vip.Addr().Is4() == (v.Family == unix.AF_INET) {
 				d.put(partition.Service{VIP: vip}, v, "firewall mark %d is persistent in IPVS%s, and its packets are marked after saru's filter", v.FWMark, maskText(v))
 			}
 		}
 	case v.FWMark != 0 || !d.ours(v.Addr.Addr()):
-	case v.PEName == "sip":
+	case isSIP(v):
 		d.put(partition.Service{VIP: one(v)}, v, "%s is SIP in IPVS: its calls use other ports", nameOf(v))
 	case persistent:
 		d.put(partition.Service{Proto: v.Protocol, VIP: one(v), Port: v.Addr.Port()}, v, "%s is persistent in IPVS%s", nameOf(v), maskText(v))
@@ -109,6 +116,8 @@ func (d *deriver) add(v ipvs.Service) {
 func IsFTP(v ipvs.Service) bool {
 	return v.FWMark == 0 && v.Protocol == partition.TCP && v.Addr.Port() == ftpPort
 }
+
+func isSIP(v ipvs.Service) bool { return v.PEName == "sip" }
 
 func (d *deriver) ours(a netip.Addr) bool {
 	return slices.ContainsFunc(d.settings.VIPs, func(v netip.Prefix) bool { return v.Contains(a) })
@@ -145,20 +154,31 @@ func coarser(a, b partition.Division) bool {
 	return a.Bits(true) < b.Bits(true) || a.Bits(false) < b.Bits(false)
 }
 
+// spares reports whether a service with a port of its own is left out of the divisions
+// that cover all ports of its address.
+func (d *deriver) spares(proto uint8, a netip.Addr) bool {
+	switch d.settings.Gather {
+	case settings.GatherAll:
+		return proto == partition.TCP && len(d.gathered(a)) == 0
+	case settings.GatherMarks:
+		return !d.marked[a.Is4()]
+	}
+	return true
+}
+
 // keepOthers gives the services that are not special the share's own division,
-// where a rule for all ports of their address would take them: but not below a
-// persistent mark, which may gather them.
+// where a rule for all ports of their address would take them.
 func (d *deriver) keepOthers(all []ipvs.Service) {
+	own := partition.Division{Sense: d.settings.Sense, Method: d.settings.Method}
 	for _, v := range all {
-		if v.FWMark != 0 || !d.ours(v.Addr.Addr()) || v.Addr.Port() == 0 || IsFTP(v) {
+		a := v.Addr.Addr()
+		if v.FWMark != 0 || !d.ours(a) || v.Addr.Port() == 0 || isSIP(v) || d.has(place{v.Protocol, one(v), v.Addr.Port()}) {
 			continue
 		}
-		wide, exact := place{partition.TCP, one(v), 0}, place{v.Protocol, one(v), v.Addr.Port()}
-		if v.Protocol == partition.TCP && d.has(wide) && !d.has(exact) && len(d.gathered(v.Addr.Addr())) == 0 {
-			own := partition.Division{Sense: d.settings.Sense, Method: d.settings.Method}
+		if covered := d.has(place{v.Protocol, one(v), 0}) || len(d.gathered(a)) > 0; covered && d.spares(v.Protocol, a) {
 			d.append(partition.Service{
 				Proto: v.Protocol, VIP: one(v), Port: v.Addr.Port(), Division: own,
-				Why: nameOf(v) + " is not FTP, so share.sense is kept",
+				Why: nameOf(v) + " is a service of its own in IPVS, so share.sense is kept",
 			})
 		}
 	}
@@ -177,11 +197,14 @@ func (d *deriver) sorted() []partition.Service {
 	return d.out
 }
 
-// underMarks makes each division within a persistent mark's scope at least as coarse as
-// the mark's.
-func (d *deriver) underMarks() {
+// coarsen makes each division that a persistent mark or SIP gathers at least as coarse as
+// theirs. FTP's control port follows its data ports.
+func (d *deriver) coarsen() {
 	for i := range d.out {
 		o := &d.out[i]
+		if o.Port != 0 && (o.Proto != partition.TCP || o.Port != ftpPort) && d.spares(o.Proto, o.VIP.Addr()) {
+			continue
+		}
 		for _, m := range d.gathered(o.VIP.Addr()) {
 			if by := d.out[m].Division; coarser(by, o.Division) {
 				o.Division = by

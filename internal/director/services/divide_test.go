@@ -92,7 +92,7 @@ func TestManyServices(t *testing.T) {
 	if got := divisions(s, all); len(got) != n+2 {
 		t.Fatalf("%d services are divided in a way of their own, want %d", len(got), n+2)
 	}
-	d := deriver{settings: s, at: map[place]int{}}
+	d := newDeriver(s)
 	for range 2 {
 		for _, v := range all {
 			d.add(v)

@@ -7,4 +7,7 @@
 //     so directors with the same services get the same shape.
 //   - All flows of a client to a persistent, FTP or SIP service fall into one bucket.
 //   - Under LVS-NAT both directions of a flow fall into one bucket.
+//   - With share.gather = "none" a service with a port of its own is divided alike whatever
+//     other services there are. The exceptions: FTP and SIP follow their other ports, and
+//     under LVS-NAT services that translate to one port follow each other.
 package services

@@ -35,47 +35,19 @@ func (f Filling) WaitsFor() string {
 // fillingEvery is the time between two questions to IPVS, which reports no changes.
 const fillingEvery = 200 * time.Millisecond
 
-// A serviceLister is an ipvs.Client.
-type serviceLister interface {
-	Services() ([]ipvs.Service, error)
-	Dests(ipvs.Service) ([]ipvs.Dest, error)
-	Close() error
-}
-
 // A fillingReader reads a share's filling. While all is well it asks for one service only:
 // there may be thousands.
 type fillingReader struct {
+	lister
 	vips []netip.Prefix
-	dial func() (serviceLister, error)
-	ipvs serviceLister // nil until the next read
 
 	is    Filling
 	proof ipvs.Service // has a real server, if is == filled
 	count int          // of the share's services when they were last listed
 }
 
-// read updates r.is. An error leaves it as it was, and the next read connects again: a
-// reloaded ip_vs has a new netlink family (genl_register_family in net/netlink/genetlink.c).
-func (r *fillingReader) read() error {
-	if r.ipvs == nil {
-		c, err := r.dial()
-		if err != nil {
-			return err
-		}
-		r.ipvs = c
-	}
-	if err := r.update(); err != nil {
-		return errors.Join(err, r.close())
-	}
-	return nil
-}
-
-func (r *fillingReader) close() (err error) {
-	if r.ipvs != nil {
-		err, r.ipvs = r.ipvs.Close(), nil
-	}
-	return err
-}
+// read updates r.is. An error leaves it as it was.
+func (r *fillingReader) read() error { return r.use(r.update) }
 
 func (r *fillingReader) update() error {
 	if r.is == Filled {
@@ -115,7 +87,7 @@ func (r *fillingReader) hasServer(s ipvs.Service) (bool, error) {
 
 // WatchFilling reports the filling of a share at each change, until ctx ends.
 func WatchFilling(ctx context.Context, log *slog.Logger, vips []netip.Prefix, report func(context.Context, Filling)) (err error) {
-	r := fillingReader{vips: vips, dial: func() (serviceLister, error) { return ipvs.Dial() }, is: NoServices}
+	r := fillingReader{vips: vips, lister: lister{dial: dialIPVS}, is: NoServices}
 	defer func() { err = errors.Join(err, r.close()) }()
 	for first := true; ; first = false {
 		was := r.is

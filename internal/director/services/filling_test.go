@@ -33,7 +33,8 @@ func (l *listedIPVS) Close() error { return nil }
 func TestFillingAfterModuleReload(t *testing.T) {
 	web := ipvs.Service{Addr: netip.MustParseAddrPort("10.9.0.100:80")}
 	module := &listedIPVS{}
-	r := fillingReader{vips: partition.Hosts(web.Addr.Addr()), dial: func() (serviceLister, error) { return module, nil }, is: NoServices}
+	r := fillingReader{vips: partition.Hosts(web.Addr.Addr()), is: NoServices}
+	r.dial = func() (serviceLister, error) { return module, nil }
 	err := r.read()
 	if err != nil {
 		t.Fatal(err)

@@ -9,7 +9,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/conntable"
 	"saru/internal/director/settings"
 	"saru/ipvs"
 )
@@ -21,17 +20,23 @@ const ReadEvery = time.Second
 // share asks for them every second, and there may be thousands.
 type Reader struct {
 	read func() ([]Virtual, error)
+	nat  bool // some share has LVS-NAT
 
-	mu  sync.Mutex
-	at  time.Time
-	all []Virtual
-	err error
+	mu      sync.Mutex
+	at      time.Time
+	all     []Virtual
+	err     error
+	changed chan struct{} // nil while nobody waits
 }
 
 // NewReader returns the reader for some shares.
 func NewReader(all []*settings.Share) *Reader {
-	nat := slices.ContainsFunc(all, func(s *settings.Share) bool { return s.Inside != nil })
-	return &Reader{read: func() ([]Virtual, error) { return readServices(nat) }}
+	nat := slices.ContainsFunc(all, func(s *settings.Share) bool { return s.Inside != nil && s.FollowsServices() })
+	return &Reader{nat: nat, read: func() (all []Virtual, err error) {
+		l := lister{dial: dialIPVS}
+		all, err = l.virtuals(nat)
+		return all, errors.Join(err, l.close())
+	}}
 }
 
 // Services returns the services as they are, or were a moment ago. Nobody may
@@ -53,35 +58,9 @@ type Virtual struct {
 	Ports []uint16
 }
 
-// readServices asks the kernel: for real servers' ports too if those matter.
-func readServices(ports bool) (all []Virtual, err error) {
-	c, err := ipvs.Dial()
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, c.Close()) }()
-	services, err := c.Services()
-	if err != nil {
-		return nil, err
-	}
-	for _, s := range services {
-		v := Virtual{Service: s}
-		if ports {
-			dests, err := c.Dests(s)
-			if err != nil {
-				return nil, err
-			}
-			for _, d := range dests {
-				if d.Forward&conntable.FlagFwdMask == conntable.FlagFwdMasq {
-					v.Ports = append(v.Ports, d.Addr.Port())
-				}
-			}
-			slices.Sort(v.Ports)
-			v.Ports = slices.Compact(v.Ports)
-		}
-		all = append(all, v)
-	}
-	return all, nil
+// Equal reports whether two listings have the same services in the same order.
+func Equal(a, b []Virtual) bool {
+	return slices.EqualFunc(a, b, func(v, w Virtual) bool { return v.Service == w.Service && slices.Equal(v.Ports, w.Ports) })
 }
 
 // IsServiceOf reports whether a service is a share's. A firewall mark may stand for

@@ -59,6 +59,7 @@ type ShareSection struct {
 	Interface string   `toml:"interface"`
 	Sense     string   `toml:"sense"`
 	Method    string   `toml:"method"`
+	Gather    string   `toml:"gather"`
 	Buckets   int      `toml:"buckets"`
 	MAC       string   `toml:"mac"`
 	Mode      string   `toml:"mode"`
@@ -125,7 +126,7 @@ func DefaultFile() File {
 	f.Cluster.Name, f.Cluster.Role, f.Cluster.Quorum, f.Cluster.Weight = "saru", "director", "lan", 100
 	f.Share = ShareSection{
 		ID: 1, Sense: "src-port", Method: "hash", Buckets: 256, Mode: ModeFlood, Backend: BackendRules, Target: "ipvs",
-		Fragments: nft.DefaultFragments, Probe: ProbeAct, Failback: new(true),
+		Fragments: nft.DefaultFragments, Probe: ProbeAct, Failback: new(true), Gather: GatherAll.String(),
 	}
 	f.Timing.Profile, f.Timing.Lease, f.Timing.Delay = "default", LeaseDuration(defaultLease), config.Duration(30*time.Second)
 	f.Timing.MaxLease = config.Duration(defaultLease)
@@ -178,7 +179,7 @@ func (s *ShareSection) fill(d *ShareSection) {
 	s.ID, s.Buckets, s.Fragments = cmp.Or(s.ID, d.ID), cmp.Or(s.Buckets, d.Buckets), cmp.Or(s.Fragments, d.Fragments)
 	s.Sense, s.Method, s.Mode = cmp.Or(s.Sense, d.Sense), cmp.Or(s.Method, d.Method), cmp.Or(s.Mode, d.Mode)
 	s.Backend, s.Target, s.Probe = cmp.Or(s.Backend, d.Backend), cmp.Or(s.Target, d.Target), cmp.Or(s.Probe, d.Probe)
-	s.Failback = cmp.Or(s.Failback, d.Failback)
+	s.Failback, s.Gather = cmp.Or(s.Failback, d.Failback), cmp.Or(s.Gather, d.Gather)
 }
 
 // Socket returns the control socket that the configuration at path names, which may

@@ -29,6 +29,7 @@ type Share struct {
 	Interface string
 	Sense     partition.Sense
 	Method    partition.Method
+	Gather    Gather
 	Buckets   int
 	MAC       net.HardwareAddr // the shared MAC, or see OwnMAC
 	SharedMAC net.HardwareAddr // nil in mode forward; in mode single only the filter sees it

@@ -157,6 +157,9 @@ func (f *File) share(s *Share) (err error) {
 	if s.Method, err = partition.ParseMethod(f.Share.Method); err != nil {
 		return config.Bad("share.method = %q: %v", f.Share.Method, err)
 	}
+	if s.Gather, err = parseGather(f.Share.Gather); err != nil {
+		return err
+	}
 	if s.Single { // nothing is divided; this sense lets syncd find the owner of a template, too
 		s.Sense, s.Method = partition.SrcAddr, partition.ByHash
 	}
