@@ -63,7 +63,7 @@ func (e *edit) run() error {
 	if err := e.delete(stale, staleSets); err != nil {
 		return err
 	}
-	e.inspector.grow(e.next.Table, len(added)+len(addedSets)-len(stale)-len(staleSets))
+	e.inspector.grow(e.next.Table, len(added)-len(stale), len(addedSets)-len(staleSets))
 	return nil
 }
 

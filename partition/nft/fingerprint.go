@@ -29,6 +29,14 @@ func flagsOf(t *nftables.Table) part {
 	return part{unix.NFT_MSG_GETTABLE, t.Family, ""}
 }
 
+func setsOf(t *nftables.Table) part {
+	return part{unix.NFT_MSG_GETSET, t.Family, ""}
+}
+
+func countersOf(t *nftables.Table) part {
+	return part{unix.NFT_MSG_GETOBJ, t.Family, ""}
+}
+
 func hookOf(t *nftables.Table, c chain) part {
 	return part{unix.NFT_MSG_GETCHAIN, t.Family, c.name}
 }
@@ -46,7 +54,18 @@ var hashed = map[netlink.HeaderType][]uint16{
 
 type digest struct {
 	sum     [sha256.Size]byte
-	members int // a chain's rules, or a table's chains, sets and counters
+	members int // what a listing has, or a table's chains, sets and counters together
+}
+
+// fits reports whether d is as the part p was recorded. A table may seem to have fewer
+// members: the kernel subtracts those that a transaction deletes before it commits or aborts
+// (nft_delchain). "nft -c" does that to us with a file that flushes the ruleset. A member
+// that is really gone shows in another part.
+func (f fingerprint) fits(p part, d digest) bool {
+	if p.get == unix.NFT_MSG_GETTABLE {
+		return d.sum == f[p].sum && d.members <= f[p].members
+	}
+	return d == f[p]
 }
 
 // An inspector notices when another program changes a table. It reads that table alone,
@@ -77,7 +96,13 @@ var errChanged = fmt.Errorf("another program changed it: %w", ErrGone)
 func (in *inspector) record(t *table) (err error) {
 	in.want = fingerprint{}
 	for half, chains := range t.halves {
-		err = cmp.Or(err, in.recordPart(half, flagsOf(half)), in.recordChains(half, chains))
+		for _, p := range []part{flagsOf(half), setsOf(half), countersOf(half)} {
+			err = cmp.Or(err, in.recordPart(half, p))
+		}
+		flags := in.want[flagsOf(half)] // its count may be too low: see fits
+		flags.members = len(chains) + in.want[setsOf(half)].members + in.want[countersOf(half)].members
+		in.want[flagsOf(half)] = flags
+		err = cmp.Or(err, in.recordChains(half, chains))
 	}
 	return err
 }
@@ -115,11 +140,13 @@ func (in *inspector) forget(t *nftables.Table, chains []chain) {
 	}
 }
 
-// grow expects n more chains and sets in a table.
-func (in *inspector) grow(t *nftables.Table, n int) {
-	d := in.want[flagsOf(t)]
-	d.members += n
-	in.want[flagsOf(t)] = d
+// grow expects more chains and sets in a table, or fewer.
+func (in *inspector) grow(t *nftables.Table, chains, sets int) {
+	for p, n := range map[part]int{flagsOf(t): chains + sets, setsOf(t): sets} {
+		d := in.want[p]
+		d.members += n
+		in.want[p] = d
+	}
 }
 
 // unchanged reports whether t still has the recorded fingerprint. transaction says whether
@@ -132,7 +159,7 @@ func (in *inspector) unchanged(t *table, transaction bool) (same bool, err error
 	for half, chains := range t.halves {
 		check := func(p part) {
 			if err == nil {
-				_, err = in.readUntil(half, p, func(d digest) bool { return d == in.want[p] })
+				_, err = in.readUntil(half, p, func(d digest) bool { return in.want.fits(p, d) })
 			}
 		}
 		for _, c := range chains {
@@ -144,6 +171,8 @@ func (in *inspector) unchanged(t *table, transaction bool) (same bool, err error
 			continue
 		}
 		check(flagsOf(half))
+		check(setsOf(half))
+		check(countersOf(half))
 		for batch := range batches(chains) {
 			for _, c := range batch {
 				check(rulesOf(half, c))
@@ -169,12 +198,14 @@ func (in *inspector) readUntil(t *nftables.Table, p part, expected func(digest) 
 func (in *inspector) read(t *nftables.Table, p part) (d digest, err error) {
 	header := netlink.Header{Type: unix.NFNL_SUBSYS_NFTABLES<<8 | p.get, Flags: netlink.Request}
 	names := netlink.NewAttributeEncoder()
-	names.String(unix.NFTA_TABLE_NAME, t.Name) // equals NFTA_CHAIN_TABLE and NFTA_RULE_TABLE
+	names.String(unix.NFTA_TABLE_NAME, t.Name) // equals NFTA_CHAIN_TABLE, NFTA_RULE_TABLE, and so on
 	switch p.get {
 	case unix.NFT_MSG_GETCHAIN:
 		names.String(unix.NFTA_CHAIN_NAME, p.chain)
 	case unix.NFT_MSG_GETRULE:
 		names.String(unix.NFTA_RULE_CHAIN, p.chain)
+		header.Flags |= netlink.Dump
+	case unix.NFT_MSG_GETSET, unix.NFT_MSG_GETOBJ:
 		header.Flags |= netlink.Dump
 	}
 	body, err := names.Encode()

@@ -152,6 +152,8 @@ func TestVerify(t *testing.T) {
 		"nft flush chain inet saru judge_ip",
 		"nft delete chain inet saru input",
 		"nft delete table netdev saru",
+		"nft delete counter inet saru leaks",
+		"nft add chain netdev saru more",
 		"nft add table inet saru { flags dormant ; }",
 		"nft add table netdev saru { flags dormant ; }",
 		"nft replace rule netdev saru gate handle 2 accept",
