@@ -26,7 +26,7 @@ func (f *Filter) Prepare(from, to partition.Plan) error {
 	if f.state == nil {
 		return errClosed
 	}
-	if intact, err := f.Verify(); !intact { // new programs would hide that the share was closed
+	if intact, err := f.verify(); !intact { // new programs would hide that the share was closed
 		return cmp.Or(err, fmt.Errorf("bpf: another program changed the filter: %w", nft.ErrGone))
 	}
 	stage := f.staging.setPreparing(true)

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"saru/internal/testnet"
 	"saru/partition"
 	"saru/partition/nft"
 )
@@ -87,4 +88,22 @@ func FuzzJudge(f *testing.F) {
 			}
 		}
 	})
+}
+
+// Replan closes the share for a moment. That is no change by another program.
+func TestVerifyDuringReplan(t *testing.T) {
+	h := newHost(t)
+	f, err := h.open("lan0", 1, Options{})
+	must(t, err)
+	for range 5 {
+		done := make(chan error, 1)
+		go func() { done <- testnet.Within(h.ns, func() error { return f.Replan(oneBucket) }) }()
+		intact := true
+		for ; intact && len(done) == 0; time.Sleep(100 * time.Microsecond) {
+			intact, err = f.Verify()
+		}
+		if must(t, <-done); !intact {
+			t.Fatalf("the filter counts as changed: %v", err)
+		}
+	}
 }

@@ -246,6 +246,16 @@ func (f *Filter) Settle(buckets *partition.Set, d time.Duration) error {
 // Verify reports whether the programs, the buckets and the table are as Reset and Apply
 // left them. If not, call Reset.
 func (f *Filter) Verify() (bool, error) {
+	if ok, err := f.verify(); ok || err != nil {
+		return ok, err
+	}
+	// Reset and Replan close the share for a while. Look again when they are done.
+	f.replacing.Lock()
+	defer f.replacing.Unlock()
+	return f.verify()
+}
+
+func (f *Filter) verify() (bool, error) {
 	if ok, err := f.companion.Verify(); !ok {
 		return false, err
 	}
