@@ -35,6 +35,8 @@ type staging struct {
 // Replan and Close wait for its end. After an error from still rules alone, and Verify fails
 // if the table was left half changed.
 func (f *Filter) Prepare(from, to partition.Plan) error {
+	f.editing.Store(true) // before the lock, so that no Verify queues behind this call
+	defer f.editing.Store(false)
 	f.rules.Lock()
 	defer f.rules.Unlock()
 	stage := f.staging.setPreparing(true)
@@ -48,8 +50,6 @@ func (f *Filter) Prepare(from, to partition.Plan) error {
 	if err := f.mustBeIntact(); err != nil { // the edit could hide the damage
 		return err
 	}
-	f.editing.Store(true)
-	defer f.editing.Store(false)
 	e := edit{
 		conn: f.econn, inspector: &f.inspector, write: &f.write,
 		old: f.table, next: next, oldSets: f.table.sets(), nextSets: next.sets(),

@@ -61,7 +61,7 @@ type Filter struct {
 	rules     sync.Mutex
 	econn     *nftables.Conn // for edits
 	inspector inspector
-	editing   atomic.Bool // Prepare is changing the table
+	editing   atomic.Bool // Prepare is under way
 
 	// write serialises transactions. It may be held as long as other people's
 	// transactions take.

@@ -116,3 +116,26 @@ func BenchmarkTakeoverDuringPrepare(b *testing.B) {
 		}
 	}
 }
+
+// Status and metrics wait for no step of Prepare, not even for its first look at the table.
+func TestStatsDuringPrepare(t *testing.T) {
+	from, to := netmaskPlans(3)
+	cfg := config(time.Hour)
+	cfg.Plan = from
+	d := newNetwork(t, 1, cfg).directors[0]
+	d.prepare(from, to)
+	d.run("nft add table inet operators") // the table is read only after a transaction
+	nft.AtEachStep(func() { d.prepare(from, from) }, func(n int) {
+		if n > 1 {
+			return
+		}
+		done := make(chan error, 1)
+		go func() { _, err := d.filter.Stats(); done <- err }()
+		select {
+		case err := <-done:
+			must(t, err)
+		case <-time.After(10 * time.Second):
+			t.Error("Stats waits for Prepare")
+		}
+	})
+}
