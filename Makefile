@@ -323,7 +323,7 @@ bench-busy: deps build ## on loaded processors no director is taken for dead or 
 	$(GO) run ./test/measure/failover/cmd/failover -busy $(DURATION) -lease $(LEASE) $(if $(SPINNERS),-spinners $(SPINNERS))
 
 .PHONY: bench-idle
-bench-idle: deps build ## processor time of an idle director of three, with a fixed lease and an automatic one
+bench-idle: deps build ## processor time of an idle director of three, with a fixed lease and an automatic one, beside keepalived
 	$(GO) run ./test/measure/failover/cmd/failover -idle 30s
 
 .PHONY: bench-gray

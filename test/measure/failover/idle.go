@@ -1,19 +1,23 @@
 package failover
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"os"
+	"strconv"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
 )
 
-// Idle prints the processor time that a director of each configuration takes without clients.
-func Idle(ctx context.Context, w io.Writer, dir string, d time.Duration, all ...Saru) error {
+// Idle prints the processor time that a director of each system takes without clients.
+func Idle(ctx context.Context, w io.Writer, dir string, d time.Duration, all ...System) error {
 	for i, s := range all {
-		c, err := open(ctx, s.System(), fmt.Sprintf("idle%d", i), dir, rate)
+		c, err := open(ctx, s, fmt.Sprintf("idle%d", i), dir, rate)
 		if err != nil {
 			return err
 		}
@@ -39,20 +43,31 @@ func (c *cluster) idle(ctx context.Context, w io.Writer, d time.Duration) error 
 		return err
 	}
 	part := float64(after-before) / float64(time.Since(mark)) / float64(c.directors)
+	fmt.Fprintf(w, "%-28s %5.2f %% of a processor", c.Name, 100*part)
 	leases, err := c.leases(mark)
-	fmt.Fprintf(w, "%-28s %5.2f %% of a processor; %v\n", c.Name, 100*part, leases)
+	if len(leases) > 0 {
+		fmt.Fprint(w, "; ", leases)
+	}
+	fmt.Fprintln(w)
 	return err
 }
 
-// processorTime returns the sum over all daemons.
+// processorTime returns the sum over all daemons and their children. keepalived works in one.
 func (c *cluster) processorTime() (sum time.Duration, err error) {
 	for name, p := range c.daemons {
-		var t unix.Timespec
-		clock := ^int32(p.Pid())<<3 | 2 // what clock_getcpuclockid(3) returns
-		if err := unix.ClockGettime(clock, &t); err != nil {
-			return 0, fmt.Errorf("processor time of %s: %w", name, err)
+		children, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%[1]d/children", p.Pid()))
+		if err != nil {
+			return 0, fmt.Errorf("children of %s: %w", name, err)
 		}
-		sum += time.Duration(t.Nano())
+		for _, field := range append(strings.Fields(string(children)), strconv.Itoa(p.Pid())) {
+			var t unix.Timespec
+			pid, err := strconv.Atoi(field)
+			clock := ^int32(pid)<<3 | 2 // what clock_getcpuclockid(3) returns
+			if err := cmp.Or(err, unix.ClockGettime(clock, &t)); err != nil {
+				return 0, fmt.Errorf("processor time of %s: %w", name, err)
+			}
+			sum += time.Duration(t.Nano())
+		}
 	}
 	return sum, nil
 }

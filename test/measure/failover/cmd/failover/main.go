@@ -60,7 +60,8 @@ func run() error {
 		}
 		return failover.Busy(ctx, os.Stdout, dir, s, failover.Load{Duration: *busy, Spinners: *spinners})
 	case *idle > 0:
-		return failover.Idle(ctx, os.Stdout, dir, *idle, with(3, "300ms", "nftables"), auto)
+		return failover.Idle(ctx, os.Stdout, dir, *idle, with(3, "300ms", "nftables").System(), auto.System(),
+			failover.Keepalived("0.1", time.Second), failover.Keepalived("0.01", time.Second))
 	}
 	results, err := failover.Run(ctx, os.Stdout, dir, *kills,
 		failover.Keepalived("1", 2*time.Second), failover.Keepalived("0.1", time.Second), failover.Keepalived("0.01", time.Second),
