@@ -74,6 +74,10 @@ func (f fingerprint) fits(p part, d digest) bool {
 type inspector struct {
 	conn *netlink.Conn
 	want fingerprint
+
+	// undercounted says that the last look found too few members: see fits. An added chain
+	// shows in no other part, and an aborted transaction starts no new generation.
+	undercounted bool
 }
 
 func (in *inspector) open() (err error) {
@@ -156,11 +160,14 @@ func (in *inspector) grow(t *nftables.Table, chains, sets int) {
 // deleted: Linux 6.1 drops the chain, and 6.12.113 keeps it without a hook (nft_netdev_event
 // in net/netfilter/nft_chain_filter.c).
 func (in *inspector) unchanged(t *table, transaction bool) (same bool, err error) {
+	transaction = transaction || in.undercounted
+	undercounted := false
 	for half, chains := range t.halves {
-		check := func(p part) {
+		check := func(p part) (d digest) {
 			if err == nil {
-				_, err = in.readUntil(half, p, func(d digest) bool { return in.want.fits(p, d) })
+				d, err = in.readUntil(half, p, func(d digest) bool { return in.want.fits(p, d) })
 			}
+			return d
 		}
 		for _, c := range chains {
 			if c.hook != nil && (transaction || c.device != "") {
@@ -170,7 +177,9 @@ func (in *inspector) unchanged(t *table, transaction bool) (same bool, err error
 		if !transaction {
 			continue
 		}
-		check(flagsOf(half))
+		if flags := flagsOf(half); check(flags).members < in.want[flags].members {
+			undercounted = true
+		}
 		check(setsOf(half))
 		check(countersOf(half))
 		for batch := range batches(chains) {
@@ -179,6 +188,7 @@ func (in *inspector) unchanged(t *table, transaction bool) (same bool, err error
 			}
 		}
 	}
+	in.undercounted = undercounted
 	if err != nil && !errors.Is(err, errChanged) && !errors.Is(err, unix.ENOENT) {
 		return false, fmt.Errorf("nft: read table %s: %w", t.Name, err)
 	}

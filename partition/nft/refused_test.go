@@ -13,12 +13,32 @@ import (
 // kernel refuses it, the table stays. But the kernel counts it as empty meanwhile.
 func TestRefusedReloadIsNoChange(t *testing.T) {
 	d := newNetwork(t, 1, config(time.Minute)).directors[0]
+	d.run("nft add table inet operators") // Verify reads only after a transaction
+	d.duringRefusedReload(func() {
+		if ok, err := d.filter.Verify(); !ok {
+			t.Errorf("the table counts as changed: %v", err)
+		}
+	})
+}
+
+// An added chain shows only in the kernel's count. No transaction follows the refused one.
+func TestRefusedReloadHidesNoChain(t *testing.T) {
+	d := newNetwork(t, 1, config(time.Minute)).directors[0]
+	d.run("nft add chain inet saru more { type filter hook input priority 0 ; policy drop ; }")
+	d.duringRefusedReload(func() { d.filter.Verify() })
+	if ok, err := d.filter.Verify(); ok || err != nil {
+		t.Errorf("after the reload: %v, %v", ok, err)
+	}
+}
+
+// duringRefusedReload calls f while the kernel works on a reload that it will refuse.
+func (d *director) duringRefusedReload(f func()) {
+	t := d.t
 	var reload, watch *nftables.Conn
 	for _, c := range []**nftables.Conn{&reload, &watch} {
 		d.do(func() (err error) { *c, err = nftables.New(nftables.AsLasting()); return err })
 		defer (*c).CloseLasting()
 	}
-	d.run("nft add table inet operators") // Verify reads only after a transaction
 
 	reload.FlushRuleset()
 	table := reload.AddTable(&nftables.Table{Name: "firewall", Family: nftables.TableFamilyINet})
@@ -40,9 +60,7 @@ func TestRefusedReloadIsNoChange(t *testing.T) {
 		must(t, err)
 		begun = ours.Use == 0
 	}
-	if ok, err := d.filter.Verify(); !ok {
-		t.Errorf("the table counts as changed: %v", err)
-	}
+	f()
 	if <-refused == nil {
 		t.Error("the kernel took the reload")
 	}
