@@ -154,7 +154,7 @@ func (f *Filter) resetLocked() error {
 		return fmt.Errorf("nft: replace table %s: %w", f.cfg.Name, sent)
 	}
 	if err == nil {
-		err = errors.Join(f.staging.restore(f.table, f.renewer), f.inspector.record(f.table))
+		err = errors.Join(f.staging.restore(f.table, f.renewer), f.inspector.record(f.table, len(f.table.sets()), len(counterNames)))
 	}
 	if err != nil {
 		f.unknown.Store(true)

@@ -96,12 +96,15 @@ func (in *inspector) close() error {
 
 var errChanged = fmt.Errorf("another program changed it: %w", ErrGone)
 
-// record takes the fingerprint of a table that was just written.
-func (in *inspector) record(t *table) (err error) {
+// record takes the fingerprint of a table that was just written, with so many sets and
+// counters. The gate has none.
+func (in *inspector) record(t *table, sets, counters int) (err error) {
 	in.want = fingerprint{}
+	members := map[part]int{setsOf(t.Table): sets, countersOf(t.Table): counters}
 	for half, chains := range t.halves {
-		for _, p := range []part{flagsOf(half), setsOf(half), countersOf(half)} {
-			err = cmp.Or(err, in.recordPart(half, p))
+		err = cmp.Or(err, in.recordPart(half, flagsOf(half)))
+		for _, p := range []part{setsOf(half), countersOf(half)} {
+			err = cmp.Or(err, in.recordListing(half, p, members[p]))
 		}
 		flags := in.want[flagsOf(half)] // its count may be too low: see fits
 		flags.members = len(chains) + in.want[setsOf(half)].members + in.want[countersOf(half)].members
@@ -126,11 +129,17 @@ func (in *inspector) recordPart(t *nftables.Table, p part) (err error) {
 	return err
 }
 
-// recordRules records rules that were just written. It refuses a chain with more or fewer.
-func (in *inspector) recordRules(t *nftables.Table, chains []chain) (err error) {
+// recordListing refuses a listing with more or fewer than n members. Another program's
+// transaction can falsify a listing: see readings.
+func (in *inspector) recordListing(t *nftables.Table, p part, n int) (err error) {
+	in.want[p], err = in.readUntil(t, p, func(d digest) bool { return d.members == n })
+	return err
+}
+
+// recordRules records rules that were just written.
+func (in *inspector) recordRules(t *nftables.Table, chains []chain) error {
 	for _, c := range chains {
-		p := rulesOf(t, c)
-		if in.want[p], err = in.readUntil(t, p, func(d digest) bool { return d.members == len(c.rules) }); err != nil {
+		if err := in.recordListing(t, rulesOf(t, c), len(c.rules)); err != nil {
 			return err
 		}
 	}

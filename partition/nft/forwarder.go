@@ -100,6 +100,8 @@ const (
 	cntCopied    = "copied" // fragments
 )
 
+var forwarderCounters = [...]string{cntForwarded, cntCopied}
+
 // OpenForwarder puts a table in place that hands nothing on yet, replacing one
 // that a crash left. Of cfg it takes Name, Interface, MAC, Plan and Fragments.
 func OpenForwarder(cfg Config) (_ *Forwarder, err error) {
@@ -355,7 +357,7 @@ func (f *Forwarder) set(r Routes) error {
 	}
 	err := f.conn.Flush()
 	if err == nil && !f.known {
-		err = f.inspector.record(f.t)
+		err = f.inspector.record(f.t, len(f.sets(r)), len(forwarderCounters))
 	}
 	if err != nil {
 		f.known = false
@@ -502,7 +504,7 @@ func (f *Forwarder) declare(r Routes) error {
 	c.AddTable(f.t.Table)
 	c.DelTable(f.t.Table)
 	c.AddTable(f.t.Table)
-	for _, name := range []string{cntForwarded, cntCopied} {
+	for _, name := range forwarderCounters {
 		c.AddObj(&nftables.NamedObj{Table: f.t.Table, Name: name, Type: nftables.ObjTypeCounter, Obj: &expr.Counter{}})
 	}
 	return f.t.add(c, f.t.chains, f.sets(r))

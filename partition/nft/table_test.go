@@ -11,6 +11,7 @@ import (
 	"saru/partition/nft"
 
 	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 )
 
@@ -218,6 +219,32 @@ func TestOthersChainsComeAndGo(t *testing.T) {
 	close(stop)
 	if err := <-done; err != nil {
 		t.Fatal(err)
+	}
+}
+
+// The kernel continues a listing of counters at an index that counts all tables' counters.
+// So it lists ours twice if another program adds one meanwhile. Reset must not record that.
+func TestOthersCountersComeAndGo(t *testing.T) {
+	d := newNetwork(t, 1, config(time.Minute)).directors[0]
+	var c *nftables.Conn
+	d.do(func() (err error) { c, err = nftables.New(nftables.AsLasting()); return err })
+	defer c.CloseLasting()
+	table := c.AddTable(&nftables.Table{Name: "firewall", Family: nftables.TableFamilyINet})
+	must(t, c.Flush())
+	stop := repeat(t, func() {
+		counter := c.AddObj(&nftables.NamedObj{Table: table, Name: "one", Type: nftables.ObjTypeCounter, Obj: &expr.Counter{}})
+		err := c.Flush()
+		c.DeleteObject(counter)
+		if err = errors.Join(err, c.Flush()); err != nil {
+			t.Error(err)
+		}
+	})
+	defer stop()
+	for i := range 100 {
+		must(t, d.filter.Reset())
+		if ok, err := d.filter.Verify(); !ok {
+			t.Fatalf("after Reset %d the table counts as changed: %v", i, err)
+		}
 	}
 }
 
