@@ -101,6 +101,9 @@ func stronger(a, b partition.Division) partition.Division {
 	switch {
 	case a.Sense == b.Sense:
 		a.Bits4, a.Bits6 = fewer(a.Bits4, b.Bits4), fewer(a.Bits6, b.Bits6)
+		if b.Method == partition.ByHash { // like Outward; else a and b would never agree
+			a.Method = partition.ByHash
+		}
 	case b.Sense == partition.SrcAddr:
 		return b
 	}

@@ -70,6 +70,26 @@ func TestBothDirectionsOfNAT(t *testing.T) {
 	}
 }
 
+// A persistent service is divided by hash whatever share.method says. A service that
+// translates to the same port follows it.
+func TestBlocksUnderNAT(t *testing.T) {
+	s := natSettings()
+	s.Sense, s.Method = partition.SrcAddr, partition.ByBlock
+	all := []Virtual{
+		{directortest.Service(partition.TCP, "10.9.0.100:80", ipvs.ServicePersistent, 0xffffffff), []uint16{80}},
+		{directortest.Service(partition.TCP, "10.9.0.101:80", 0, 0xffffffff), []uint16{80}},
+	}
+	d, err := partition.NewDivider(Divide(s, all).Plan())
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, v := range all {
+		if got := d.DivisionOf(v.Protocol, v.Addr); got != partition.Outward {
+			t.Errorf("%v is divided by %v", v.Addr, got)
+		}
+	}
+}
+
 // Real servers that come and go do not change the shape.
 func TestRealServersKeepTheShape(t *testing.T) {
 	with := Divide(natSettings(), []Virtual{{directortest.Service(6, "10.9.0.100:80", 0, 0xffffffff), []uint16{80}}})
