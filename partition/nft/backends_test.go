@@ -45,7 +45,7 @@ var commonTests = []func(*testing.T){
 	TestPackets, TestPacketsThroughIPVS, TestPacketsOfTwoShares, TestDivide, TestPing,
 	TestFragments, TestFragmentFlood, TestDatagramSizes, TestPathMTU,
 	TestOwnMAC, TestBroadcastFrame, TestForeignMAC, TestDefaultDeny,
-	TestBackstop, TestResetsAreKeptBack, TestClasses, TestSuperseded, TestBuckets,
+	TestBackstop, TestResetsAreKeptBack, TestResetsOfIPv6AreKeptBack, TestClasses, TestSuperseded, TestBuckets,
 	TestLeaseLapses, TestConfirmLate,
 	TestChange, TestChangeSparesOthers, TestChangeKeepsConnections,
 }

@@ -13,6 +13,7 @@ import (
 	"saru/partition"
 	"saru/partition/nft"
 
+	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 )
 
@@ -176,6 +177,53 @@ func resetsAreKeptBack(t *testing.T, ipvs bool) {
 	if err := other.filter.Settle(&all, 0); err != nil {
 		t.Fatal(err)
 	}
+	if who, err := hear(c, 20*time.Second); !errors.Is(err, unix.ECONNRESET) {
+		t.Errorf("settled: %q, %v; want a reset", who, err)
+	}
+}
+
+// The same holds for IPv6, for a host without a socket on the port, and under connection
+// tracking. Tracking keeps no entry for the unknown connection.
+func TestResetsOfIPv6AreKeptBack(t *testing.T) {
+	service := netip.AddrPortFrom(netip.MustParseAddr("fd00:9::100"), port)
+	cfg := config(time.Minute)
+	cfg.Backstop, cfg.Plan.VIPs = true, partition.Hosts(vip, service.Addr())
+	w := newNetwork(t, 2, cfg)
+	w.beat(1)
+	w.client.run("ip addr add fd00:9::1/64 dev eth0 nodad")
+	w.client.run(fmt.Sprintf("ip neigh replace %v lladdr %v dev eth0 nud permanent", service.Addr(), sharedMAC))
+	for _, d := range w.directors {
+		d.run(fmt.Sprintf("ip addr add %v/128 dev lo nodad", service.Addr()))
+		d.run("ip route add fd00:9::/64 dev eth0")
+		d.run("ip neigh replace fd00:9::1 lladdr " + w.client.mac("eth0") + " dev eth0 nud permanent")
+	}
+	knows, other, all := w.directors[0], w.directors[1], partition.FullSet(256)
+	other.run("nft add table inet firewall { chain input { type filter hook input priority 0 ; ct state invalid drop ; } ; }")
+	must(t, errors.Join(other.filter.Apply(nft.Desired{}), knows.filter.Apply(nft.Desired{Open: all, Rest: all})))
+	var ln net.Listener
+	knows.do(func() (err error) { ln, err = net.Listen("tcp6", service.String()); return err })
+	defer ln.Close()
+	var c net.Conn
+	w.client.do(func() (err error) { c, err = net.DialTimeout("tcp6", service.String(), 5*time.Second); return err })
+	defer c.Close()
+
+	must(t, errors.Join(other.filter.Settle(&all, time.Minute), knows.filter.Apply(nft.Desired{}), other.filter.Apply(nft.Desired{Open: all, Rest: all})))
+	_, err := c.Write([]byte("x"))
+	must(t, err)
+	if who, err := hear(c, 300*time.Millisecond); !errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Errorf("while settling: %q, %v; want silence", who, err)
+	}
+	if s, err := other.filter.Stats(); err != nil || s.Silenced == 0 {
+		t.Errorf("silenced %d, %v", s.Silenced, err)
+	}
+	other.do(func() error {
+		flows, err := netlink.ConntrackTableList(netlink.ConntrackTable, unix.AF_INET6)
+		if len(flows) > 0 {
+			t.Errorf("tracked: %v", flows)
+		}
+		return err
+	})
+	must(t, other.filter.Settle(&all, 0))
 	if who, err := hear(c, 20*time.Second); !errors.Is(err, unix.ECONNRESET) {
 		t.Errorf("settled: %q, %v; want a reset", who, err)
 	}
