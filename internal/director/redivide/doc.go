@@ -11,5 +11,5 @@
 //
 //   - The division changes only when all directors want the same one.
 //   - The kernel's divisions are never replaced while the protocol may switch between them.
-//   - A real server that fails or returns changes no division.
+//   - A real server that fails or returns changes no division, and neither does an empty IPVS.
 package redivide

@@ -62,6 +62,21 @@ func TestReloadOfGather(t *testing.T) {
 	}
 }
 
+// "ipvsadm -C" and "ipvsadm -R" change no division, on however many directors they run.
+func TestEmptyTableKeepsTheDivision(t *testing.T) {
+	web := []services.Virtual{{Service: directortest.Service(partition.TCP, "10.9.0.100:80", 0, 0), Ports: []uint16{8080}}}
+	foreign := []services.Virtual{{Service: directortest.Service(partition.TCP, "10.9.0.99:80", 0, 0)}}
+	var current atomic.Pointer[settings.Share]
+	current.Store(natShare())
+	r := New(slog.New(slog.DiscardHandler), &current, func() ([]services.Virtual, error) { return web, nil })
+	r.differ = func(string) []string { return nil }
+	for _, all := range [][]services.Virtual{nil, foreign, web, nil} {
+		if r.follow(all); r.wanted() != current.Load().Shape() {
+			t.Errorf("%v requires another division", all)
+		}
+	}
+}
+
 // Divisions are named by their number of persistent services.
 func TestKernelFollowsServicesAndProtocol(t *testing.T) {
 	var (

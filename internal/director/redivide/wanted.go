@@ -20,10 +20,16 @@ func (r *Follower) SetGather(g settings.Gather) { r.gather.Store(&g) }
 
 // follow derives the division from the services. It skips unchanged services: there may
 // be thousands, and they are read each second.
+//
+// A table without the share's services requires nothing. It is usually about to be filled
+// again, and a change for it would delay the change back by seconds.
 func (r *Follower) follow(all []services.Virtual) {
 	is := new(*r.now.settings)
 	if g := r.gather.Load(); g != nil {
 		is.Gather = *g
+	}
+	if !slices.ContainsFunc(all, func(v services.Virtual) bool { return services.IsServiceOf(is.VIPs, v.Service) }) {
+		all = r.now.services
 	}
 	if last := r.asked.settings; last != nil && last.Gather == is.Gather && services.Equal(all, r.asked.services) {
 		return
