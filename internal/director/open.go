@@ -40,6 +40,7 @@ func (d *daemon) open(ctx context.Context, changes *lan.Changes) (err error) {
 	s := d.settings
 	d.shape.Store(s)
 	if s.FollowsServices() {
+		d.ipvs.Add(s)
 		d.division = redivide.New(d.log, &d.shape, d.ipvs.Services)
 	}
 	if s.Metrics != "" {

@@ -42,7 +42,7 @@ func Run(ctx context.Context, s *settings.Share, o Options) error {
 			return err
 		}
 	}
-	reader := services.NewReader(all)
+	reader := services.NewReader()
 	daemons := make([]*daemon, len(all))
 	for i, share := range all {
 		one := o

@@ -20,7 +20,7 @@ const ReadEvery = time.Second
 // share asks for them every second, and there may be thousands.
 type Reader struct {
 	read func() ([]Virtual, error)
-	nat  bool // some share has LVS-NAT
+	nat  chan struct{} // closed once a share has LVS-NAT
 
 	mu      sync.Mutex
 	at      time.Time
@@ -29,14 +29,35 @@ type Reader struct {
 	changed chan struct{} // nil while nobody waits
 }
 
-// NewReader returns the reader for some shares.
-func NewReader(all []*settings.Share) *Reader {
-	nat := slices.ContainsFunc(all, func(s *settings.Share) bool { return s.Inside != nil && s.FollowsServices() })
-	return &Reader{nat: nat, read: func() (all []Virtual, err error) {
+// NewReader returns a reader for no share yet.
+func NewReader() *Reader {
+	r := &Reader{nat: make(chan struct{})}
+	r.read = func() ([]Virtual, error) {
 		l := lister{dial: dialIPVS}
-		all, err = l.virtuals(nat)
+		all, err := l.virtuals(r.hasNAT())
 		return all, errors.Join(err, l.close())
-	}}
+	}
+	return r
+}
+
+// Add makes r read all that a share needs. Call it whenever the share starts: its
+// configuration may have gained LVS-NAT since the process did.
+func (r *Reader) Add(s *settings.Share) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if s.Inside != nil && !r.hasNAT() {
+		close(r.nat)
+		r.at = time.Time{} // the last reading has no ports
+	}
+}
+
+func (r *Reader) hasNAT() bool {
+	select {
+	case <-r.nat:
+		return true
+	default:
+		return false
+	}
 }
 
 // Services returns the services as they are, or were a moment ago. Nobody may

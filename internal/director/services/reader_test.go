@@ -37,3 +37,15 @@ func TestSharesReadServicesTogether(t *testing.T) {
 		}
 	})
 }
+
+// A share that waited, or restarts, may come with LVS-NAT that it did not have at first.
+func TestLateNATGetsPorts(t *testing.T) {
+	r, e := NewReader(), &editedIPVS{port: 8080}
+	r.read = func() ([]Virtual, error) { return (&lister{ipvs: e}).virtuals(r.hasNAT()) }
+	for _, inside := range []*settings.Inside{nil, {}, {}} {
+		r.Add(&settings.Share{Inside: inside})
+		if all, err := r.Services(); err != nil || (len(all[0].Ports) == 1) != (inside != nil) {
+			t.Errorf("inside %v: %+v, %v", inside, all, err)
+		}
+	}
+}

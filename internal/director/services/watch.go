@@ -19,13 +19,15 @@ const (
 )
 
 // Watch looks for changes of the services until ctx ends, because IPVS reports none. It
-// returns at once unless a share has LVS-NAT. Only there does a late change of the division
+// begins when a share has LVS-NAT. Only there does a late change of the division
 // lose packets: replies from a port that it does not name reach the wrong director.
 func (r *Reader) Watch(ctx context.Context) error {
-	if !r.nat {
+	select {
+	case <-ctx.Done():
 		return nil
+	case <-r.nat:
+		return r.watch(ctx, lister{dial: dialIPVS})
 	}
-	return r.watch(ctx, lister{dial: dialIPVS})
 }
 
 func (r *Reader) watch(ctx context.Context, l lister) (err error) {
