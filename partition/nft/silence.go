@@ -32,7 +32,7 @@ func (t *table) mute() []chain {
 }
 
 // onResets returns the base chain mute. It has one rule, because the packets that IPVS
-// forwards by direct routing or through a tunnel pass the output hook, too.
+// forwards to real servers pass the output hook, too (net/netfilter/ipvs/ip_vs_xmit.c).
 func onResets(then phrase) chain {
 	return chain{name: "mute", hook: nftables.ChainHookOutput, priority: backstopPriority, rules: []phrase{
 		rule(l4(unix.IPPROTO_TCP), answersUnknown(), then),
