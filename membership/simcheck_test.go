@@ -2,6 +2,7 @@ package membership
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -120,8 +121,20 @@ func (w *world) thawed(a, b *simNode) bool {
 // split reports whether this world's nodes may be split without a quorum.
 func (w *world) split() bool { return w.f.cuts && !w.f.majority }
 
-// check is called after every change of n's kernel, which accepted was before.
-func (w *world) check(n *simNode, was partition.Set) {
+// splitFrom returns the holders of some buckets beside which a split excuses n now. The split
+// may heal while n writes these buckets, and a write cannot be recalled.
+func (w *world) splitFrom(n *simNode, buckets partition.Set) (holders []*simNode) {
+	for _, o := range w.nodes {
+		if both := buckets.Intersect(o.kernel.accepts(w.now)); o != n && w.split() && !both.Empty() && w.excused(n, o) {
+			holders = append(holders, o)
+		}
+	}
+	return holders
+}
+
+// check is called after every change of n's kernel, which accepted was before. n could not
+// know of the nodes unheard when it asked for the change.
+func (w *world) check(n *simNode, was partition.Set, unheard ...*simNode) {
 	w.checkFlows(n)
 	fresh := n.kernel.accepts(w.now).Minus(was)
 	if fresh.Empty() {
@@ -142,7 +155,7 @@ func (w *world) check(n *simNode, was partition.Set) {
 		}
 		switch {
 		case both.Empty():
-		case w.excused(n, o):
+		case w.excused(n, o), slices.Contains(unheard, o):
 			w.exempt++
 		default:
 			w.fail("%s and %s both accept %s", n.name, o.name, both)

@@ -16,6 +16,7 @@ var found = map[string][]uint64{
 	"pings":   {765, 862},                                  // two masters answer each other
 
 	"splanned": {31, 113, 153, 495}, // a newcomer speaks while the whole share moves
+	"acuts":    {138},               // judged when a write ended, just after a split had healed
 }
 
 func TestSeedsThatOnceFailed(t *testing.T) {

@@ -104,9 +104,12 @@ func (n *simNode) perform(life int, a simAction) {
 	}
 }
 
+// quickWrite is how long a transaction takes if no other program delays it.
+const quickWrite = 2 * time.Millisecond
+
 func (n *simNode) apply(life int, a *Action) {
 	w, k := n.w, &n.kernel
-	d := w.between(200*time.Microsecond, 2*time.Millisecond)
+	d := w.between(200*time.Microsecond, quickWrite)
 	commits, known := true, true
 	if w.f.slowNft {
 		if w.chance(0.1) {
@@ -117,6 +120,10 @@ func (n *simNode) apply(life int, a *Action) {
 	}
 	if !a.Rest.Contains(a.Open) {
 		w.fail("%s opens %s with rest %s", n.name, a.Open, a.Rest)
+	}
+	var unheard []*simNode
+	if d <= quickWrite {
+		unheard = w.splitFrom(n, a.Open)
 	}
 	w.after(d, func() {
 		if life != n.life {
@@ -129,7 +136,7 @@ func (n *simNode) apply(life int, a *Action) {
 			w.checkLinger(n, k.rest.Minus(a.Rest))
 			was := k.accepts(w.now)
 			k.open, k.rest = a.Open, a.Rest
-			w.check(n, was)
+			w.check(n, was, unheard...)
 		}
 		open, rest := k.open, k.rest
 		w.after(w.between(0, time.Millisecond), func() {
