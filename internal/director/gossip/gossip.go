@@ -223,8 +223,11 @@ func (g *Node) Limited() (connections, datagrams uint64) {
 	return g.net.guests.Refused(), g.net.unread()
 }
 
-// Want announces the shape that this node's services require.
-func (g *Node) Want(shape string) { g.announce(func(m *meta) { m.Wants = shape }) }
+// Want announces the shape that this node's services require. It does not wait for the
+// next rounds of gossip, because the caller has a division to load.
+func (g *Node) Want(shape string) {
+	g.announceWithin(time.Nanosecond, func(m *meta) { m.Wants = shape }) // 0 would wait for ever
+}
 
 // WantOther returns the directors that have not announced this shape.
 func (g *Node) WantOther(shape string) []string {
@@ -242,10 +245,13 @@ func (g *Node) names(match func(Peer) bool) (names []string) {
 	return names
 }
 
-// announce changes this node's metadata and announces it. memberlist's UpdateNode reads the
+// announce changes this node's metadata, and waits up to a second until that is sent.
+func (g *Node) announce(change func(m *meta)) { g.announceWithin(time.Second, change) }
+
+// announceWithin is announce with another wait. memberlist's UpdateNode reads the
 // metadata first and numbers it later, without a lock, so concurrent calls could let older
 // metadata win. Only one caller announces, until nothing has changed meanwhile.
-func (g *Node) announce(change func(m *meta)) {
+func (g *Node) announceWithin(wait time.Duration, change func(m *meta)) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	was := g.own
@@ -257,8 +263,8 @@ func (g *Node) announce(change func(m *meta)) {
 		g.changed, g.announcing = false, true
 		g.mu.Unlock()
 		g.pacer.recheck()
-		if err := g.list.UpdateNode(time.Second); err != nil {
-			g.log.Debug("gossip: announce metadata", "err", err)
+		if err := g.list.UpdateNode(wait); err != nil {
+			g.log.Debug("gossip: new metadata is not sent yet", "err", err)
 		}
 		g.mu.Lock()
 		g.announcing = false
