@@ -31,7 +31,8 @@ func (r *Follower) follow(all []services.Virtual) {
 	if !slices.ContainsFunc(all, func(v services.Virtual) bool { return services.IsServiceOf(is.VIPs, v.Service) }) {
 		all = r.now.services
 	}
-	if last := r.asked.settings; last != nil && last.Gather == is.Gather && services.Equal(all, r.asked.services) {
+	same := func(a, b services.Virtual) bool { return a.Service == b.Service && slices.Equal(a.Ports, b.Ports) }
+	if last := r.asked.settings; last != nil && last.Gather == is.Gather && slices.EqualFunc(all, r.asked.services, same) {
 		return
 	}
 	next := services.Divide(is, all)

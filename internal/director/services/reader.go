@@ -79,11 +79,6 @@ type Virtual struct {
 	Ports []uint16
 }
 
-// Equal reports whether two listings have the same services in the same order.
-func Equal(a, b []Virtual) bool {
-	return slices.EqualFunc(a, b, func(v, w Virtual) bool { return v.Service == w.Service && slices.Equal(v.Ports, w.Ports) })
-}
-
 // IsServiceOf reports whether a service is a share's. A firewall mark may stand for
 // any address of its family.
 func IsServiceOf(vips []netip.Prefix, s ipvs.Service) bool {

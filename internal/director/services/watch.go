@@ -1,8 +1,11 @@
 package services
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"hash/crc32"
+	"os"
 	"time"
 
 	"saru/internal/task"
@@ -26,30 +29,53 @@ func (r *Reader) Watch(ctx context.Context) error {
 	case <-ctx.Done():
 		return nil
 	case <-r.nat:
-		return r.watch(ctx, lister{dial: dialIPVS})
+		r.watch(ctx, (&procTable{path: "/proc/net/ip_vs"}).digest)
+		return nil
 	}
 }
 
-func (r *Reader) watch(ctx context.Context, l lister) (err error) {
-	defer func() { err = errors.Join(err, l.close()) }()
-	var last []Virtual
+func (r *Reader) watch(ctx context.Context, look func() (uint32, error)) {
+	var last uint32
 	var took time.Duration
 	for every := watchEvery; task.NextRound(ctx, every); {
 		start, before := time.Now(), took
-		all, err := l.virtuals(true)
-		if err != nil { // package redivide warns
+		digest, err := look()
+		if err != nil { // the services are still read every second
 			every = ReadEvery
 			continue
 		}
 		took = time.Since(start)
 		// One slow look may only have been interrupted.
 		every = watchEvery + (watchRest * min(took, before)).Truncate(watchEvery)
-		if !Equal(all, last) && task.Pause(ctx, editTime) {
-			last = all
+		if digest != last && task.Pause(ctx, editTime) {
+			last = digest
 			r.announce()
 		}
 	}
-	return nil
+}
+
+// A procTable is the file that lists all services and real servers (ip_vs_info_seq_show in
+// net/netfilter/ipvs/ip_vs_ctl.c). Netlink would take a request for each service.
+type procTable struct {
+	path string
+	text bytes.Buffer
+}
+
+// digest returns a checksum of the table, without weights and counts of connections.
+func (t *procTable) digest() (sum uint32, err error) {
+	f, err := os.Open(t.path)
+	if err != nil {
+		return 0, err
+	}
+	t.text.Reset()
+	_, err = t.text.ReadFrom(f)
+	for line := range bytes.Lines(t.text.Bytes()) {
+		if bytes.HasPrefix(line, []byte("  ->")) { // "  -> 0A090015:1F54  Masq  1  20  3"
+			line = bytes.TrimRight(line, "0123456789 \n")
+		}
+		sum = crc32.Update(sum, crc32.IEEETable, line)
+	}
+	return sum, errors.Join(err, f.Close())
 }
 
 // Changed returns a channel that is closed when Watch next finds a change. Services then

@@ -2,8 +2,12 @@ package services
 
 import (
 	"context"
+	"errors"
 	"net/netip"
+	"os"
+	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -19,7 +23,7 @@ import (
 type editedIPVS struct {
 	mu    sync.Mutex
 	port  uint16        // of its real server
-	takes time.Duration // to list the services
+	takes time.Duration // for a digest
 	err   error
 	looks int
 }
@@ -30,12 +34,14 @@ func (e *editedIPVS) edit(f func()) {
 	f()
 }
 
-func (e *editedIPVS) Services() (all []ipvs.Service, err error) {
+func (e *editedIPVS) digest() (sum uint32, err error) {
 	var takes time.Duration
-	e.edit(func() { takes, err, e.looks = e.takes, e.err, e.looks+1 })
+	e.edit(func() { sum, takes, err, e.looks = uint32(e.port), e.takes, e.err, e.looks+1 })
 	time.Sleep(takes)
-	return []ipvs.Service{{}}, err
+	return sum, err
 }
+
+func (e *editedIPVS) Services() ([]ipvs.Service, error) { return []ipvs.Service{{}}, nil }
 
 func (e *editedIPVS) Dests(ipvs.Service) (all []ipvs.Dest, err error) {
 	e.edit(func() {
@@ -48,16 +54,10 @@ func (e *editedIPVS) Close() error { return nil }
 
 // watched returns a reader that has watched e for a while.
 func watched(t *testing.T, e *editedIPVS) *Reader {
-	l := lister{dial: func() (serviceLister, error) { return e, nil }}
-	own := l
-	r := &Reader{read: func() ([]Virtual, error) { return own.virtuals(true) }}
+	r := &Reader{read: func() ([]Virtual, error) { return (&lister{ipvs: e}).virtuals(true) }}
 	ctx, stop := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
-	wg.Go(func() {
-		if err := r.watch(ctx, l); err != nil {
-			t.Error(err)
-		}
-	})
+	wg.Go(func() { r.watch(ctx, e.digest) })
 	t.Cleanup(func() { stop(); wg.Wait() })
 	time.Sleep(10 * time.Second)
 	return r
@@ -116,5 +116,39 @@ func TestWatchSparesTheProcessor(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+// Traffic and weights are no change. All that can change a division is one.
+func TestTableDigest(t *testing.T) {
+	const table = `IP Virtual Server version 1.2.1 (size=4096)
+Prot LocalAddress:Port Scheduler Flags
+  -> RemoteAddress:Port Forward Weight ActiveConn InActConn
+TCP  0A090064:0050 rr  persistent 15000 FFFFFF00
+  -> 0A090015:8080      Masq    1      20         3
+FWM  00000007 rr
+`
+	p := &procTable{path: filepath.Join(t.TempDir(), "ip_vs")}
+	digest := func(text string) uint32 {
+		written := os.WriteFile(p.path, []byte(text), 0o600)
+		sum, err := p.digest()
+		if err := errors.Join(written, err); err != nil {
+			t.Fatal(err)
+		}
+		return sum
+	}
+	for _, c := range []struct {
+		old, is string
+		changes bool
+	}{
+		{"1      20         3", "0      1999       40", false},
+		{":8080", ":8081", true},
+		{"Masq ", "Route", true},
+		{"FFFFFF00", "FFFFF800", true},
+		{"00000007", "00000008", true},
+	} {
+		if got := digest(table) != digest(strings.Replace(table, c.old, c.is, 1)); got != c.changes {
+			t.Errorf("%q to %q is a change: %v, want %v", c.old, c.is, got, c.changes)
+		}
 	}
 }
