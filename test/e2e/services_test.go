@@ -41,7 +41,7 @@ var (
 		{"delete all three", "-D -t VIP:443; -D -t VIP:21; -D -u VIP:5060", nil},
 		{"add a service on all ports", "-A -u VIP:0 -s rr -p 60 -M 255.255.255.0", nil},
 		{"delete it", "-D -u VIP:0", nil},
-		{"add a persistent mark", "-A -f 7 -s rr -p 60", nil},
+		{"add a persistent mark", "-A -f 7 -s rr -p 60 -M 255.255.255.0", nil},
 		{"delete the mark", "-D -f 7", nil},
 	}, persistence...)
 )
