@@ -49,8 +49,6 @@ func dividerOf(t *testing.T, gather settings.Gather, all []Virtual) *partition.D
 	return d
 }
 
-func isPersistentMark(v Virtual) bool { return v.FWMark != 0 && v.Flags&ipvs.ServicePersistent != 0 }
-
 // A service is divided as if it were alone. So no edit of another service moves its flows.
 func TestOtherServicesDecideNothing(t *testing.T) {
 	for seed := range uint64(300) {

@@ -38,8 +38,9 @@ func alignNAT(s *settings.Share, all []Virtual) {
 	replies := make([][]partition.ReplyPort, len(all))
 	users := map[partition.ReplyPort][]int{}
 	var look []int // services whose ports may have another division than they
+	marked := ofMarks(all)
 	for i, v := range all {
-		own[i] = partition.Outward // of a firewall mark
+		own[i] = marked
 		if v.FWMark == 0 {
 			own[i] = base.DivisionOf(v.Protocol, v.Addr)
 		}
@@ -95,6 +96,21 @@ func alignNAT(s *settings.Share, all []Virtual) {
 		return cmp.Or(cmp.Compare(a.Proto, b.Proto), cmp.Compare(a.Port, b.Port))
 	})
 }
+
+// ofMarks returns the division of the packets that may get a firewall mark: by the client's
+// address, under the shortest netmask of the persistent marks.
+func ofMarks(all []Virtual) partition.Division {
+	d := partition.Outward
+	for _, v := range all {
+		if isPersistentMark(v) {
+			bits4, bits6 := prefixBits(v.Service)
+			d.Bits4, d.Bits6 = fewer(d.Bits4, bits4), fewer(d.Bits6, bits6)
+		}
+	}
+	return d
+}
+
+func isPersistentMark(v Virtual) bool { return v.FWMark != 0 && v.Flags&ipvs.ServicePersistent != 0 }
 
 // stronger returns a division that keeps flows together if a or b does.
 func stronger(a, b partition.Division) partition.Division {

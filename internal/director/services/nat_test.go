@@ -120,3 +120,24 @@ func TestManyServicesOfNAT(t *testing.T) {
 		t.Errorf("twenty times as many services take %.0f times as long", ratio)
 	}
 }
+
+// A persistent mark's netmask divides all packets to the addresses, those of other marks too.
+// The replies follow.
+func TestMarksWithANetmaskUnderNAT(t *testing.T) {
+	all := []Virtual{
+		{ipvs.Service{Family: 2, FWMark: 3, Flags: ipvs.ServicePersistent, Netmask: 0x00ffffff}, []uint16{8080}},
+		{ipvs.Service{Family: 2, FWMark: 4}, []uint16{8081}},
+	}
+	d, err := partition.NewDivider(Divide(natSettings(), all).Plan())
+	if err != nil {
+		t.Fatal(err)
+	}
+	client, vip, server := netip.MustParseAddr("198.51.100.7"), netip.MustParseAddr("10.9.0.101"), netip.MustParseAddr("192.168.6.21")
+	there := d.Decide(&partition.Packet{Src: client, Dst: vip, Proto: partition.TCP, SrcPort: 40001, DstPort: 443})
+	for _, v := range all {
+		back := d.Decide(&partition.Packet{Src: server, Dst: client, Proto: partition.TCP, SrcPort: v.Ports[0], DstPort: 40001})
+		if back.Bucket != there.Bucket {
+			t.Errorf("mark %d: %+v there, %+v back", v.FWMark, there, back)
+		}
+	}
+}
