@@ -28,7 +28,8 @@ func TestDivisionBesideAReleasedDirector(t *testing.T) {
 			l.run(n.ns, fmt.Sprintf("ipvsadm -a -t 10.9.0.100:%d -r %s -g", services, n.addr))
 		}
 	}
-	divided := func(when string, closings, switches int) {
+	seen := 0
+	divided := func(when string) (news string) { // returns d1's events since the last call
 		t.Helper()
 		l.eventually(when, func() string {
 			for _, n := range l.nodes {
@@ -41,8 +42,14 @@ func TestDivisionBesideAReleasedDirector(t *testing.T) {
 		l.until(when, l.shared(3))
 		events, err := d1.saru("events")
 		l.must(err)
-		if strings.Count(events, "the share closes") != closings || strings.Count(events, "dividing by the new") != switches {
-			t.Fatalf("%s: want %d closings and %d switches so far:\n%s", when, closings, switches, events)
+		news, seen = events[seen:], len(events)
+		return news
+	}
+	const closes, switches = "the share closes", "dividing by the new"
+	undisturbed := func(when string, changes int) {
+		t.Helper()
+		if events := divided(when); strings.Contains(events, closes) || strings.Count(events, switches) != changes {
+			t.Fatalf("%s: want no closing and %d switches:\n%s", when, changes, events)
 		}
 	}
 	startReleased := func() { d3.startWith(nil, "sh", "-c", `shift; exec "$0" "$@"`, old) }
@@ -52,17 +59,22 @@ func TestDivisionBesideAReleasedDirector(t *testing.T) {
 	d1.start()
 	l.nodes[1].start()
 	startReleased()
-	divided("at the start", 0, 0)
+	undisturbed("at the start", 0)
 	addService()
-	divided("beside the release", 1, 0)
+	// If the released director closes first, d1 no longer has to.
+	events := divided("beside the release")
+	before, _, switched := strings.Cut(events, switches)
+	if switched == strings.Contains(events, closes) || switched && !strings.Contains(before, "d3 is fenced") {
+		t.Fatalf("want d1 to close, or to switch after d3 has closed:\n%s", events)
+	}
 
 	stop()
 	d3.start()
-	divided("upgraded", 1, 0)
+	undisturbed("upgraded", 0)
 	addService()
-	divided("changed after the upgrade", 1, 1)
+	undisturbed("changed after the upgrade", 1)
 
 	stop()
 	startReleased()
-	divided("downgraded", 1, 1)
+	undisturbed("downgraded", 0)
 }
