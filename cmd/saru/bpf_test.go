@@ -135,7 +135,7 @@ func TestBPFIsRestored(t *testing.T) {
 			s.reports("replaced the BPF program", func() { s.must(in(s.victim.ns, detachProgram)) })
 			s.served("the program's removal", 2)
 			s.reports("nftables table", func() { s.must(s.victim.sh("nft flush ruleset")) })
-			s.holds("nft list chain inet saru settle_ip")
+			s.holds("nft list chain inet saru mute_ip")
 			s.served("a flush", 2)
 		})
 	}
