@@ -91,7 +91,7 @@ func (d *deriver) gathered(a netip.Addr) (in []int) {
 func (d *deriver) add(v ipvs.Service) {
 	persistent := v.Flags&ipvs.ServicePersistent != 0
 	switch {
-	case v.FWMark != 0 && persistent:
+	case isPersistentMark(v):
 		d.marked[v.Family == unix.AF_INET] = true
 		for _, vip := range d.settings.VIPs {
 			if vip.Addr().Is4() == (v.Family == unix.AF_INET) {
@@ -118,6 +118,10 @@ func IsFTP(v ipvs.Service) bool {
 }
 
 func isSIP(v ipvs.Service) bool { return v.PEName == "sip" }
+
+func isPersistentMark(v ipvs.Service) bool {
+	return v.FWMark != 0 && v.Flags&ipvs.ServicePersistent != 0
+}
 
 func (d *deriver) ours(a netip.Addr) bool {
 	return slices.ContainsFunc(d.settings.VIPs, func(v netip.Prefix) bool { return v.Contains(a) })

@@ -54,7 +54,7 @@ func TestOtherServicesDecideNothing(t *testing.T) {
 	for seed := range uint64(300) {
 		all := randomTable(rand.New(rand.NewPCG(seed, 0)))
 		for _, gather := range []settings.Gather{settings.GatherMarks, settings.GatherNone} {
-			if gather == settings.GatherMarks && slices.ContainsFunc(all, isPersistentMark) {
+			if gather == settings.GatherMarks && slices.ContainsFunc(all, func(v Virtual) bool { return isPersistentMark(v.Service) }) {
 				continue
 			}
 			d := dividerOf(t, gather, all)
@@ -87,7 +87,7 @@ func TestGatherKeepsPersistence(t *testing.T) {
 			}
 			for _, v := range all {
 				switch {
-				case isPersistentMark(v):
+				case isPersistentMark(v.Service):
 					covers(v, partition.TCP, unnamed)
 					covers(v, partition.UDP, unnamed)
 					for _, o := range all {

@@ -102,15 +102,13 @@ func alignNAT(s *settings.Share, all []Virtual) {
 func ofMarks(all []Virtual) partition.Division {
 	d := partition.Outward
 	for _, v := range all {
-		if isPersistentMark(v) {
+		if isPersistentMark(v.Service) {
 			bits4, bits6 := prefixBits(v.Service)
 			d.Bits4, d.Bits6 = fewer(d.Bits4, bits4), fewer(d.Bits6, bits6)
 		}
 	}
 	return d
 }
-
-func isPersistentMark(v Virtual) bool { return v.FWMark != 0 && v.Flags&ipvs.ServicePersistent != 0 }
 
 // stronger returns a division that keeps flows together if a or b does.
 func stronger(a, b partition.Division) partition.Division {
