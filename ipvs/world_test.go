@@ -23,7 +23,7 @@ import (
 	"go.uber.org/goleak"
 
 	"saru/conntable"
-	"saru/internal/wallclock"
+	"saru/internal/need"
 )
 
 // The kernel tests of this package need IPVS and root. Each runs in a
@@ -51,7 +51,7 @@ func TestMain(m *testing.M) {
 // it starts that process, passes its output on, and returns false.
 func inside(t *testing.T) bool {
 	t.Helper()
-	wallclock.Need(t, "timers of the kernel's IPVS")
+	need.RealTime(t, "timers of the kernel's IPVS")
 	if os.Getenv(envInside) == t.Name() {
 		if err := ipvsadm("--clear"); err != nil {
 			t.Fatal(err)

@@ -21,8 +21,8 @@ import (
 	"saru/internal/cli"
 	"saru/internal/control"
 	"saru/internal/director/view"
+	"saru/internal/need"
 	"saru/internal/seal"
-	"saru/internal/wallclock"
 	"saru/partition/nft"
 	"saru/test/datagrams"
 	kernel "saru/test/lab"
@@ -156,7 +156,7 @@ func (l *lab) bridge(name string) {
 
 func newLab(t *testing.T, directors int, extra string) *lab {
 	t.Helper()
-	wallclock.Need(t, "real daemons with leases")
+	need.RealTime(t, "real daemons with leases")
 	if os.Getuid() != 0 {
 		t.Skip("needs root for network namespaces")
 	}

@@ -11,9 +11,9 @@ import (
 	"syscall"
 	"testing"
 
+	"saru/internal/need"
 	"saru/internal/syncd/syncdtest"
 	"saru/internal/testnet"
-	"saru/internal/wallclock"
 	"saru/ipvs"
 )
 
@@ -28,7 +28,7 @@ type initd struct {
 // newInitd skips unless this kernel has IPVS, since the daemon itself is run.
 func newInitd(t *testing.T) *initd {
 	t.Helper()
-	wallclock.Need(t, "an init script waits for a real daemon")
+	need.RealTime(t, "an init script waits for a real daemon")
 	c, err := ipvs.Dial()
 	if err != nil {
 		t.Skipf("cannot speak with IPVS: %v", err)

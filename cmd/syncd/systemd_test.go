@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"saru/internal/need"
 	"saru/internal/testnet"
-	"saru/internal/wallclock"
 )
 
 // A systemd is a service manager with the package's unit and next to nothing
@@ -28,7 +28,7 @@ type systemd struct {
 // /usr/sbin and /etc/saru, and has systemd there.
 func newSystemd(t *testing.T) *systemd {
 	t.Helper()
-	wallclock.Need(t, "systemd waits for a real daemon")
+	need.RealTime(t, "systemd waits for a real daemon")
 	if os.Getenv("SARU_LAB_KERNEL") == "" {
 		t.Skip("installs the daemon: only in a guest of the lab")
 	}

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"saru/health"
-	"saru/internal/wallclock"
+	"saru/internal/need"
 )
 
 const isolation = "CHECKER_TEST_ISOLATED"
@@ -64,7 +64,7 @@ func needNamespaces(t testing.TB) {
 	if os.Getenv(isolation) == "" {
 		t.Skip("needs root, for namespaces")
 	}
-	wallclock.Need(t, "real sockets and processes")
+	need.RealTime(t, "real sockets and processes")
 }
 
 func must(t testing.TB, err error) {

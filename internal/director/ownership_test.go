@@ -9,7 +9,7 @@ import (
 
 	"saru/internal/director/engine/enginetest"
 	"saru/internal/director/settings"
-	"saru/internal/wallclock"
+	"saru/internal/need"
 	"saru/partition"
 )
 
@@ -17,7 +17,7 @@ import (
 // without their sockets, which take some 2 % of a processor with 16 shares, and
 // only while they run.
 func TestSharesAreAskedWithoutSockets(t *testing.T) {
-	wallclock.Need(t, "a running engine's timers")
+	need.RealTime(t, "a running engine's timers")
 	var daemons []*daemon
 	for i := range 2 {
 		d := &daemon{engine: enginetest.Start(t), log: slog.New(slog.DiscardHandler), settings: &settings.Share{

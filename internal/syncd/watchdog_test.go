@@ -14,16 +14,16 @@ import (
 	"testing"
 	"time"
 
+	"saru/internal/need"
 	"saru/internal/syncd/engine"
 	"saru/internal/syncd/kernel/kerneltest"
-	"saru/internal/wallclock"
 	"saru/syncproto/peer/peertest"
 )
 
 // A systemd that listens to us, with a watchdog of the given period.
 func fakeSystemd(t *testing.T, limit time.Duration) *net.UnixConn {
 	t.Helper()
-	wallclock.Need(t, "the watchdog has a limit of milliseconds")
+	need.RealTime(t, "the watchdog has a limit of milliseconds")
 	path := filepath.Join(t.TempDir(), "notify")
 	c, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: path, Net: "unixgram"})
 	must(t, err)

@@ -10,7 +10,7 @@ import (
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/wallclock"
+	"saru/internal/need"
 )
 
 // A Namespace is a network namespace.
@@ -19,7 +19,7 @@ type Namespace = netns.NsHandle
 // NewNamespace makes one, without links but a loopback that is down.
 func NewNamespace(t *testing.T) Namespace {
 	t.Helper()
-	wallclock.Need(t, "packets and timers of a real kernel")
+	need.RealTime(t, "packets and timers of a real kernel")
 	if os.Geteuid() != 0 {
 		t.Skip("needs root, for network namespaces")
 	}

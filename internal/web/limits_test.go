@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"saru/internal/need"
 	"saru/internal/testnet"
-	"saru/internal/wallclock"
 	"saru/internal/web"
 )
 
@@ -28,7 +28,7 @@ func limited(t *testing.T, h http.HandlerFunc, l web.Limits) (s *web.Server, at 
 
 func limitedOn(t *testing.T, ln net.Listener, h http.HandlerFunc, l web.Limits) (s *web.Server, at string) {
 	t.Helper()
-	wallclock.Need(t, "timeouts of real connections")
+	need.RealTime(t, "timeouts of real connections")
 	s = web.NewServer("test", ln, h, l)
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)

@@ -11,7 +11,7 @@ import (
 	"github.com/google/nftables"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/wallclock"
+	"saru/internal/need"
 )
 
 func unhex(t testing.TB, s string) []byte {
@@ -129,7 +129,7 @@ func flush(t *testing.T, what func(*nftables.Conn)) {
 // goes with it.
 func inNamespace(t *testing.T, fn func()) {
 	t.Helper()
-	wallclock.Need(t, "packets and timers of a real kernel")
+	need.RealTime(t, "packets and timers of a real kernel")
 	done := make(chan struct{})
 	go func() {
 		defer close(done)

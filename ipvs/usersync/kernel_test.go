@@ -17,7 +17,7 @@ import (
 
 	"github.com/vishvananda/netns"
 
-	"saru/internal/wallclock"
+	"saru/internal/need"
 	"saru/ipvs"
 )
 
@@ -101,7 +101,7 @@ func insmod() error {
 // returns false.
 func inside(t *testing.T) bool {
 	t.Helper()
-	wallclock.Need(t, "timers of the kernel's IPVS")
+	need.RealTime(t, "timers of the kernel's IPVS")
 	if os.Getenv(envInside) == t.Name() {
 		must(t, insmod())
 		return true

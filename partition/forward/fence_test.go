@@ -14,7 +14,7 @@ import (
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/wallclock"
+	"saru/internal/need"
 )
 
 // A pair is two hosts on a link: a client and a director with eth0 each.
@@ -25,7 +25,7 @@ type pair struct {
 
 func newPair(t *testing.T) *pair {
 	t.Helper()
-	wallclock.Need(t, "packets and timers of a real kernel")
+	need.RealTime(t, "packets and timers of a real kernel")
 	if os.Getuid() != 0 {
 		t.Skip("needs root for network namespaces")
 	}

@@ -16,7 +16,7 @@ import (
 	"go.uber.org/goleak"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/wallclock"
+	"saru/internal/need"
 )
 
 var (
@@ -30,7 +30,7 @@ var (
 // has eth0, with its far end wire.
 func inNamespace(t *testing.T, f func(t *testing.T)) {
 	t.Helper()
-	wallclock.Need(t, "packets and timers of a real kernel")
+	need.RealTime(t, "packets and timers of a real kernel")
 	goleak.VerifyNone(t, goleak.IgnoreCurrent())
 	done, skip := make(chan struct{}), false
 	go func() {

@@ -21,7 +21,7 @@ import (
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/wallclock"
+	"saru/internal/need"
 	"saru/partition"
 	"saru/partition/lan"
 	"saru/partition/nft"
@@ -46,7 +46,7 @@ type host struct {
 // newHost makes a namespace with lo up, or skips the test.
 func newHost(t testing.TB, name string) *host {
 	t.Helper()
-	wallclock.Need(t, "leases in a real kernel")
+	need.RealTime(t, "leases in a real kernel")
 	h := &host{t: t, name: name, handle: netns.None()}
 	err := onThread(func() (err error) {
 		h.handle, err = netns.New()

@@ -17,7 +17,7 @@ import (
 	"go.uber.org/goleak"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/wallclock"
+	"saru/internal/need"
 	"saru/partition"
 	"saru/partition/nft"
 )
@@ -33,7 +33,7 @@ var (
 // eth1 comes in on eth0.
 func inNamespace(t testing.TB, f func() error) {
 	t.Helper()
-	wallclock.Need(t, "leases in a real kernel")
+	need.RealTime(t, "leases in a real kernel")
 	if os.Getuid() != 0 {
 		t.Skip("needs root for network namespaces")
 	}

@@ -24,8 +24,8 @@ import (
 
 	"saru/conntable"
 	"saru/internal/config"
+	"saru/internal/need"
 	"saru/internal/testnet"
-	"saru/internal/wallclock"
 	"saru/syncproto/kernelsync"
 )
 
@@ -154,7 +154,7 @@ type wire struct {
 
 func newWire(t *testing.T, group netip.AddrPort) *wire {
 	t.Helper()
-	wallclock.Need(t, "packets and timers of a real kernel")
+	need.RealTime(t, "packets and timers of a real kernel")
 	w := &wire{t: t, group: group, there: testnet.NewNamespace(t)}
 	own, err := netns.Get()
 	must(t, err)

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/wallclock"
+	"saru/internal/need"
 )
 
 func at(ms int) time.Time { return time.Unix(1000, int64(ms)*1e6) }
@@ -67,7 +67,7 @@ func TestOutage(t *testing.T) {
 }
 
 func TestOverLoopback(t *testing.T) {
-	wallclock.Need(t, "a sender keeps a rate")
+	need.RealTime(t, "a sender keeps a rate")
 	c, err := Listen(0)
 	if err != nil {
 		t.Fatal(err)

@@ -9,8 +9,8 @@ import (
 	"strconv"
 	"testing"
 
+	"saru/internal/need"
 	"saru/internal/syncd/syncdtest"
-	"saru/internal/wallclock"
 	"saru/test/demo"
 	"saru/test/lab"
 )
@@ -71,7 +71,7 @@ func TestFlowsOutliveARollingRestart(t *testing.T) {
 
 func keeps(t *testing.T, plan demo.Plan) {
 	t.Helper()
-	wallclock.Need(t, "real daemons with leases")
+	need.RealTime(t, "real daemons with leases")
 	if err := lab.Root(); err != nil {
 		t.Skip(err)
 	}

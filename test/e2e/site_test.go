@@ -18,8 +18,8 @@ import (
 
 	"saru/internal/control"
 	"saru/internal/director/view"
+	"saru/internal/need"
 	"saru/internal/seal"
-	"saru/internal/wallclock"
 	"saru/test/demo"
 	"saru/test/lab"
 )
@@ -57,7 +57,7 @@ type site struct {
 // newSite makes the lab and starts all daemons, or skips the test.
 func newSite(t *testing.T, topology lab.Topology, how setup) *site {
 	t.Helper()
-	wallclock.Need(t, "real daemons with leases")
+	need.RealTime(t, "real daemons with leases")
 	if err := lab.Root(); err != nil {
 		t.Skip(err)
 	}

@@ -11,14 +11,14 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/wallclock"
+	"saru/internal/need"
 	"saru/test/lab"
 )
 
 // start builds a lab that the test's end checks and removes.
 func start(t *testing.T, topology lab.Topology) *lab.Lab {
 	t.Helper()
-	wallclock.Need(t, "packets and timers of a real kernel")
+	need.RealTime(t, "packets and timers of a real kernel")
 	if err := lab.Root(); err != nil {
 		t.Skip(err)
 	}

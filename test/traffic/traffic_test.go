@@ -13,13 +13,13 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/wallclock"
+	"saru/internal/need"
 )
 
 // serve answers each connection to a loopback listener with handle.
 func serve(t *testing.T, handle func(c *net.TCPConn)) string {
 	t.Helper()
-	wallclock.Need(t, "timeouts of real connections")
+	need.RealTime(t, "timeouts of real connections")
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -23,10 +23,10 @@ import (
 	"saru/internal/checkd/cluster/wire"
 	"saru/internal/checkd/settings"
 	"saru/internal/config"
+	"saru/internal/need"
 	"saru/internal/seal"
 	"saru/internal/task"
 	"saru/internal/testnet"
-	"saru/internal/wallclock"
 )
 
 // memberlist's Shutdown does not wait for a probe that is under way.
@@ -53,7 +53,7 @@ type site struct {
 }
 
 func newSite(t testing.TB) *site {
-	wallclock.Need(t, "peers time out")
+	need.RealTime(t, "peers time out")
 	s := &site{TB: t, keyFile: filepath.Join(t.TempDir(), "key")}
 	check := &health.Check{Kind: "connect", Protocol: &health.Plain{}, Interval: 100 * time.Millisecond, Timeout: 5 * time.Second, Fall: 1, Rise: 1}
 	service := health.Service{Virtual: health.Virtual{ID: health.ServiceID{Mark: 1}}}

@@ -6,11 +6,11 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/wallclock"
+	"saru/internal/need"
 )
 
 func TestWaiter(t *testing.T) {
-	wallclock.Need(t, "timers of a real kernel")
+	need.RealTime(t, "timers of a real kernel")
 	var p, q [2]int
 	for _, pipe := range []*[2]int{&p, &q} {
 		if err := unix.Pipe2(pipe[:], unix.O_CLOEXEC|unix.O_NONBLOCK); err != nil {

@@ -17,10 +17,10 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
+	"saru/internal/need"
 	"saru/internal/released"
 	"saru/internal/seal"
 	"saru/internal/testnet"
-	"saru/internal/wallclock"
 	"saru/membership"
 )
 
@@ -92,7 +92,7 @@ func TestGone(t *testing.T) {
 // gossipPair returns two running nodes that know each other. stop makes d2 leave.
 func gossipPair(t *testing.T) (d1, d2 *Node, stop func()) {
 	t.Helper()
-	wallclock.Need(t, "gossip over real sockets has timeouts")
+	need.RealTime(t, "gossip over real sockets has timeouts")
 	keys, err := seal.ParseKeyring([]byte("AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=\n"))
 	if err != nil {
 		t.Fatal(err)
@@ -165,7 +165,7 @@ func TestManyNames(t *testing.T) {
 // Anybody can write a member's address on a datagram. What comes from there is
 // bounded too, at more than any member sends.
 func TestGossipInAMembersName(t *testing.T) {
-	wallclock.Need(t, "gossip over real sockets has timeouts")
+	need.RealTime(t, "gossip over real sockets has timeouts")
 	bind := netip.MustParseAddrPort("127.0.0.1:0")
 	n, err := openGossipNet(bind, func(netip.Addr) bool { return true })
 	if err != nil {

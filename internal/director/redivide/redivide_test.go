@@ -17,7 +17,7 @@ import (
 	"saru/internal/director/services"
 	"saru/internal/director/settings"
 	"saru/internal/director/view"
-	"saru/internal/wallclock"
+	"saru/internal/need"
 	"saru/ipvs"
 	"saru/membership"
 	"saru/partition"
@@ -28,7 +28,7 @@ import (
 // another shape; while the others want another it stays; and where the kernel's
 // answer is lost it stays closed, and tries again.
 func TestReshape(t *testing.T) {
-	wallclock.Need(t, "a running engine's timers")
+	need.RealTime(t, "a running engine's timers")
 	e := &restarts{Engine: enginetest.Start(t)}
 	snapshot := func() (s membership.Snapshot) {
 		if err := e.Do(t.Context(), func(c *membership.Core, now time.Duration) { s = c.Snapshot(now) }); err != nil {

@@ -9,7 +9,7 @@ import (
 	"saru/internal/director/directortest"
 	"saru/internal/director/settings"
 	"saru/internal/growth"
-	"saru/internal/wallclock"
+	"saru/internal/need"
 	"saru/ipvs"
 	"saru/partition"
 )
@@ -102,7 +102,7 @@ func TestRealServersKeepTheShape(t *testing.T) {
 // Each service shares a port of its real servers with the next one, and the last is
 // persistent, so all are divided as it is: in time that grows with their number.
 func TestManyServicesOfNAT(t *testing.T) {
-	wallclock.Need(t, "it compares running times")
+	need.RealTime(t, "it compares running times")
 	divide := func(n int) func() {
 		all := make([]Virtual, n)
 		for i := range all {

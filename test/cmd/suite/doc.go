@@ -19,7 +19,7 @@
 //     fails natively if it skips or declares that it needs real time, so no test
 //     of a kernel can hide among them.
 //   - A failed test is retried only if it declared that it needs real time
-//     (package wallclock) and the machine stalled while it ran, or if the
+//     (need.RealTime) and the machine stalled while it ran, or if the
 //     emulator crashed its guest. It is retried alone, in the same place, and
 //     the summary names it. No stall excuses a guest whose clock counts instructions.
 //

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"saru/internal/wallclock"
+	"saru/internal/need"
 )
 
 // An event is one line of cmd/test2json.
@@ -68,7 +68,7 @@ func (p *process) add(e event) {
 		p.output = append(p.output, e.Output)
 	case e.Action == "output" && !strings.HasPrefix(e.Output, "=== ATTR"):
 		r.output = append(r.output, e.Output)
-	case e.Action == "attr" && e.Key == wallclock.Attr:
+	case e.Action == "attr" && e.Key == need.RealTimeAttr:
 		r.realTime = e.Value
 	case e.Action == pass, e.Action == fail, e.Action == skip:
 		if e.Action == skip {

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"saru/internal/wallclock"
+	"saru/internal/need"
 )
 
 var leaked bool
@@ -24,7 +24,7 @@ func failOnce(t *testing.T) {
 	}
 }
 
-func declare(t *testing.T) { wallclock.Need(t, "a lease") }
+func declare(t *testing.T) { need.RealTime(t, "a lease") }
 func bubble(t *testing.T)  { synctest.Test(t, func(*testing.T) {}) }
 
 func TestUndeclared(t *testing.T)      { failOnce(t) }
