@@ -218,30 +218,6 @@ func TestFaultOfADebugKernel(t *testing.T) {
 	}
 }
 
-// A kernel for which no module can be built is of no use to the module's tests.
-func TestKernelWithHeaders(t *testing.T) {
-	bin := t.TempDir()
-	t.Setenv("PATH", bin+":/usr/bin:/bin")
-	for headers, want := range map[string]string{
-		"linux-headers-6.12.9+deb12-amd64 linux-headers-6.12.10+deb12-amd64":                                      "linux-image-6.12.9+deb12-amd64",
-		"linux-headers-6.12.8+deb12-amd64 linux-headers-6.12.10+deb12-amd64 linux-headers-6.12.11+deb12-rt-amd64": "linux-image-6.12.10+deb12-amd64-unsigned",
-		"": "linux-image-6.12.9+deb12-amd64",
-	} {
-		program := `#!/bin/sh
-case "$*" in
-"pkgnames linux-headers-6.12.") printf '%s\n' ` + headers + ` ;;
-"depends --important linux-image-6.12-amd64") echo "  Depends: linux-image-6.12.9+deb12-amd64" ;;
-esac
-`
-		if err := os.WriteFile(filepath.Join(bin, "apt-cache"), []byte(program), 0o755); err != nil {
-			t.Fatal(err)
-		}
-		if got, err := imagePackage(t.Context(), "6.12"); got != want || err != nil {
-			t.Errorf("apt has %q: %s, %v, want %s", headers, got, err, want)
-		}
-	}
-}
-
 func TestDebugKernelIsNotDownloaded(t *testing.T) {
 	t.Setenv("SARU_LAB_CACHE", t.TempDir())
 	_, err := Fetch(t.Context(), "6.12-debug")

@@ -1,14 +1,13 @@
 package guest
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"runtime"
 	"slices"
 	"strings"
@@ -16,19 +15,23 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A kernel is named by its series; Debian's package of that series depends on
-// the newest image.
-var kernelPackages = map[string]string{
-	"6.1":  "linux-image-amd64",
-	"6.12": "linux-image-6.12-amd64",
+// suites names the Debian suite of each kernel series. An empty name stands for the
+// machine's own sources, which are those of Debian 12 with its security updates.
+var suites = map[string]string{
+	"5.10": "bullseye",
+	"6.1":  "",
+	"6.12": "",
+	"6.18": "trixie-backports",
+	"7":    "trixie-backports",
 }
 
 // debugSuffix is that of a kernel with the checks that no package has, which
 // test/lab/debug-kernel.sh builds from the series' source.
 const debugSuffix = "-debug"
 
-// Kernels lists the kernel series that Fetch knows.
-func Kernels() []string { return []string{"6.1", "6.12"} }
+// Kernels lists the kernel series that Fetch knows, the oldest first. "7" is the
+// newest 7.x that Debian offers.
+func Kernels() []string { return slices.SortedFunc(maps.Keys(suites), compareVersions) }
 
 // Image is an unpacked kernel package.
 type Image struct {
@@ -71,13 +74,13 @@ func moduleRoot() (string, error) {
 	}
 }
 
-// Fetch returns the newest kernel of a series ("6.1", "6.12") from the cache,
+// Fetch returns the newest kernel of a series (see Kernels) from the cache,
 // after downloading it as a package when it is not there; "6.12-debug" must
 // have been built. It is safe to call from several processes at once; an
 // interrupted download leaves nothing that looks complete.
 func Fetch(ctx context.Context, series string) (Image, error) {
 	plain, debug := strings.CutSuffix(series, debugSuffix)
-	if _, ok := kernelPackages[plain]; !ok {
+	if _, ok := suites[plain]; !ok {
 		return Image{}, fmt.Errorf("kernel %q: unknown, choose one of %s", series, strings.Join(Kernels(), ", "))
 	}
 	if runtime.GOARCH != "amd64" {
@@ -132,7 +135,8 @@ func fetchInto(ctx context.Context, series, cache, dir string) error {
 	if err := Install(ctx, "depmod", "xz"); err != nil {
 		return err
 	}
-	pkg, err := imagePackage(ctx, series)
+	source := aptSource{suites[series]}
+	release, packages, err := source.findKernel(ctx, series)
 	if err != nil {
 		return err
 	}
@@ -142,19 +146,24 @@ func fetchInto(ctx context.Context, series, cache, dir string) error {
 	}
 	defer os.RemoveAll(tmp)
 	// Without the option apt warns that its own user cannot write here.
-	if err := command(ctx, tmp, "apt-get", "-o", "APT::Sandbox::User=root", "-q", "download", pkg); err != nil {
+	download := append([]string{"-o", "APT::Sandbox::User=root", "-q", "download"}, packages...)
+	if _, err := source.run(ctx, tmp, "apt-get", download...); err != nil {
 		return err
 	}
 	debs, err := filepath.Glob(filepath.Join(tmp, "*.deb"))
-	if err != nil || len(debs) != 1 {
-		return fmt.Errorf("apt-get download %s left %d packages (%v)", pkg, len(debs), err)
+	if err != nil || len(debs) != len(packages) {
+		return fmt.Errorf("apt-get download %s left %d packages (%v)", strings.Join(packages, " "), len(debs), err)
 	}
 	root := filepath.Join(tmp, "root")
-	if err := command(ctx, tmp, "dpkg", "-x", debs[0], root); err != nil {
+	for _, deb := range debs {
+		if err := command(ctx, tmp, "dpkg", "-x", deb, root); err != nil {
+			return err
+		}
+	}
+	if err := arrangeImage(root, release); err != nil {
 		return err
 	}
 	// The package makes modules.dep when it is installed; here nothing is.
-	release := strings.TrimSuffix(strings.TrimPrefix(pkg, imagePrefix), unsigned)
 	if err := command(ctx, tmp, "depmod", "-b", root, release); err != nil {
 		return err
 	}
@@ -167,53 +176,22 @@ func fetchInto(ctx context.Context, series, cache, dir string) error {
 	return os.Rename(root, dir)
 }
 
-const (
-	imagePrefix   = "linux-image-"
-	headersPrefix = "linux-headers-"
-	unsigned      = "-unsigned" // ends the name of an image without Secure Boot's signature
-)
-
-// imagePackage returns the image that a series' meta package depends on. While Debian
-// updates a kernel that one has no headers any more, and no module can be built for
-// it. Then it is the image that belongs to the newest headers, as kmod/headers.sh
-// takes them.
-func imagePackage(ctx context.Context, series string) (string, error) {
-	meta := kernelPackages[series]
-	for _, update := range []bool{false, true} {
-		if update {
-			if err := command(ctx, "", "apt-get", "-q", "update"); err != nil {
-				return "", err
-			}
-		}
-		// A missing package is an error of apt-cache and cured by the update.
-		for _, line := range aptCache(ctx, "depends", "--important", meta) {
-			name, ok := strings.CutPrefix(strings.TrimSpace(line), "Depends: ")
-			if ok && strings.HasPrefix(name, imagePrefix) {
-				return withHeaders(ctx, series, name), nil
-			}
+// arrangeImage gives unpacked packages the layout of Debian 12, which openImage and
+// depmod expect. Later packages keep the modules below usr, and the kernel beside them.
+func arrangeImage(root, release string) error {
+	if _, err := os.Stat(filepath.Join(root, "lib")); errors.Is(err, os.ErrNotExist) {
+		if err := os.Symlink("usr/lib", filepath.Join(root, "lib")); err != nil {
+			return err
 		}
 	}
-	return "", fmt.Errorf("package %s: not known to apt, add a Debian 12 source with it", meta)
-}
-
-// withHeaders returns the image, or that of the series' newest headers if apt has
-// headers, but not the image's.
-func withHeaders(ctx context.Context, series, image string) string {
-	plain := regexp.MustCompile(`[0-9]-amd64$`) // not cloud, not rt
-	all := slices.DeleteFunc(aptCache(ctx, "pkgnames", headersPrefix+series+"."), func(name string) bool { return !plain.MatchString(name) })
-	if len(all) == 0 || slices.Contains(all, headersPrefix+strings.TrimPrefix(image, imagePrefix)) {
-		return image
+	kernel := filepath.Join(root, "boot", "vmlinuz-"+release)
+	if _, err := os.Stat(kernel); err == nil {
+		return nil
 	}
-	newest := slices.MaxFunc(all, func(a, b string) int {
-		return cmp.Or(cmp.Compare(len(a), len(b)), cmp.Compare(a, b)) // one number differs
-	})
-	return imagePrefix + strings.TrimPrefix(newest, headersPrefix) + unsigned
-}
-
-// aptCache returns the lines that apt-cache prints.
-func aptCache(ctx context.Context, args ...string) []string {
-	out, _ := exec.CommandContext(ctx, "apt-cache", args...).Output()
-	return strings.Split(strings.TrimSpace(string(out)), "\n")
+	if err := os.MkdirAll(filepath.Dir(kernel), 0o755); err != nil {
+		return err
+	}
+	return os.Rename(filepath.Join(root, "lib", "modules", release, "vmlinuz.unsigned"), kernel)
 }
 
 // toolPackages names the Debian package of each program that the lab may need.
