@@ -7,7 +7,7 @@ VERSION     ?= $(shell packaging/dist/version.sh)
 KERNEL      ?= 6.1
 SYNC        ?= syncd
 BACKEND     ?= nftables
-SOURCE      ?= daemon
+SOURCE      ?= auto
 CLOCK       ?= virtual
 OUT         ?= out
 SEEDS       ?= 1000
@@ -33,10 +33,10 @@ PACKAGES := qemu-system-x86 busybox-static xz-utils nftables ipvsadm iproute2 km
             nginx-light redis-server curl iputils-ping keepalived lsb-base tcpdump procps
 # And what the kernel module is built with, where it is built; the peers that
 # are measured beside us.
-test test-kernels bench compare kmod kmod-test kmod-debug kmod-deb: PACKAGES += gcc make binutils sparse
+lab-files bench compare kmod kmod-test kmod-debug kmod-deb: PACKAGES += gcc make binutils sparse
 kmod-deb: PACKAGES += dkms dpkg-dev
 bench bench-peers: PACKAGES += conntrackd conntrack
-bench bench-checks bench-checkd test-kernels e2e: PACKAGES += ldirectord
+bench bench-checks bench-checkd e2e: PACKAGES += ldirectord
 
 # The servers that the health checks are tried against.
 CHECKED := nginx-light redis-server exim4-daemon-light dovecot-imapd dovecot-pop3d slapd unbound mariadb-server \
@@ -45,33 +45,18 @@ CHECKED := nginx-light redis-server exim4-daemon-light dovecot-imapd dovecot-pop
 # What the BPF programs are compiled with.
 BPF_PACKAGES := clang-14 llvm-14 libbpf-dev linux-libc-dev
 
-# Packages whose tests need a kernel with IPVS; elsewhere they skip with a
-# reason, in the lab's guests they must run.
-IPVS_TESTS := ./ipvs ./ipvs/firstpacket ./partition/nft ./internal/syncd ./internal/syncd/kernel ./cmd/syncd ./test/lab ./test/e2e
-# "make test-kernels" adds those that run natively in full, but depend on the kernel's version.
-LAB_TESTS := $(IPVS_TESTS) ./internal/checkd/writer ./partition/bpf ./partition/forward ./partition/lan ./partition/queue ./internal/netif
+# "make test-kernels" runs all tests on KERNELS, and the core on CORE_KERNELS.
+# Setting KERNELS alone leaves out the others.
+ifeq ($(origin KERNELS),undefined)
+CORE_KERNELS ?= 5.10 6.12 6.18
+endif
+KERNELS ?= 6.1 7
 
-# The tests that follow are named without "Test", for regular expressions.
+# The kernels that the module can be built for.
+MODULE_KERNELS := 6.1 6.12
 
-# syncd on BPF, in a guest of its own. These tests switch ftrace off and on, and the last
-# one locks the kernel down.
-TRACING := BPFAcrossAReloadOfIPVS|BPFAndTheModuleTakeTurns|BPFMirrorsFromTheFirstPacket|BPFStopsAndReturnsUnderTraffic|BPFGivesWayToTheNextSource|BPFAmongTheSources
-
-# What takes too long in a guest for every change, or is tried natively as well:
-# "make test" leaves it out there, "make test-kernels" does not.
-LONG_TESTS := $(TRACING)|SettleInTurn|DamageDuringAnEdit|BurstDuringAHandOver|ForwardOfTheDead|OneHostName|SocketsFollowTheNetwork|TwoOfOneName|Queues|BPF|XDP|MixedBackends|FilterIsRestored|OpenIsRefused|Inside|Forward|PathMTU|ForeignReload|MixedConnectionsOutliveTenFailovers|LegacyDirectorIsReplaced|KeepalivedIsReplaced|PersistentClientKeepsItsServer|CallsKeepTheirServer|FTPOutlivesItsDirectors|MixedDatagramsKeepTheirServer|ForwardModeOutlivesItsDirectors|SingleModeKeepsConnections|SingleModeKeepsHandshakes|NewConnectionsThroughout|MigrationAndBack|PersistentGroupsKeepTheirServer|PacketsThroughIPVS|EveryForwardingMethod|Systemd|KeysRotateOnRealDirectors|KeysRotateAtSIGHUP|Standstill|TemplatesThatDisagreeInTwoKernels|ClockJumps|ThreeNodesOnALAN|InterfaceVanishesAndReturns|PacketsOfTwoShares|Divide|DatagramFlowMovesInTheKernel|Change(Inside|Forward|SparesOthers|KeepsConnections|Damaged|WithoutLoopback)?
-
-# What a busy machine would spoil: in a guest whose clock counts instructions.
-COUNTED := Checkd.*|ReusedPortsDuringMoves|DirectorsOfOneHostName|RebootRefusesNoConnection|RollingUpgradeLosesNoFlow|NewConnectionsThroughout|MigrationAndBack|ServicesChange.*
-
-# What has the kernel rewrite its own code, as a module does that comes and goes:
-# in a guest whose processors take turns, since an emulated one that runs
-# through the code just then may meet the breakpoint when the rewriting is over.
-# All of internal/syncd/kernel runs there too.
-REWRITING := ModuleTellsOfHalfOpenConnectionsAndOfTheirEnd|ModuleComesAndGoesUnderTraffic|FirstPacketIsHeldBack|ModuleMirrorsBothFamiliesInOneService
-
-# What "make test-kernels" boots.
-KERNELS ?= 6.1 6.12
+# The Go packages whose tests the targets choose from.
+TESTS ?= ./...
 
 # How long one test process or guest may run.
 LAB_TIMEOUT ?= 30m
@@ -80,23 +65,24 @@ test-kernels e2e: LAB_TIMEOUT = 1h
 # How many guests run side by side.
 GUESTS ?= 2
 
-# Runs the steps that follow it: see "go doc ./test/cmd/suite". ONLY is a regular
-# expression for "place package TestName"; V=1 shows the output of all tests.
-SUITE = $(GO) run ./test/cmd/suite $(SHORT) $(if $(V),-v) -guests $(GUESTS) -timeout $(LAB_TIMEOUT) -out $(OUT) -only '$(value ONLY)'
+# Runs the tests of a target. Each test declares in its source what it needs: see
+# "go doc ./internal/need". ONLY is a regular expression for "place package TestName";
+# V=1 shows the output of all tests; PLAN=1 only prints where each test would run.
+SUITE = $(GO) run ./test/cmd/suite $(SHORT) $(if $(V),-v) $(if $(PLAN),-plan) -guests $(GUESTS) -timeout $(LAB_TIMEOUT) \
+        -out $(OUT) -only '$(value ONLY)'
 SHORT = -short
 
-# Of the daemon's tests, those that need IPVS, VLANs or bonds, or depend on the kernel's version.
-SARU_LAB := ^Test(BPF|BPFIsRestored|RecreatedInterface|UnusableInterface|DamageIsRepaired|LastRealServerFails|NAT|SingleNAT|WaitsAtBootWithIPVS|PersistentServices|DivisionBesideAReleasedDirector|GrayFailuresOfIPVS|EmptyIPVSAtBoot)$$
-
-# The lease's bound as packet captures see it, and what the kernel is refused for.
-BOUND := ^Test(Bound|BoundOfTheLast|BoundBesideReloads|FirewallIsNotDeath|PoisonedSwitch|Standstills|Refusals)$$
+# Installs, fetches and builds what guests with the kernels $(1) need, beside the compiler.
+prepare = $(if $(PLAN),:,$(MAKE) --no-print-directory -j2 lab-files compile KERNELS='$(1)')
 
 # The backend of the shares that name none, in the tests of cmd/saru and test/e2e.
 export SARU_TEST_BACKEND = $(BACKEND)
-# syncd's source in the tests that name none. BPF takes seconds to load in an emulator.
+# syncd's source in the tests that name none.
 export SARU_TEST_SOURCE = $(SOURCE)
 
 export CGO_ENABLED = 0
+# Programs, tests and vet share compiled packages only if their flags are the same.
+export GOFLAGS += -trimpath
 # Plain "go vet" and friends must not reach for another toolchain.
 export GOTOOLCHAIN = local
 # A user's build may: Go then fetches the version that go.mod names.
@@ -113,7 +99,7 @@ toolchain:
 
 .PHONY: build
 build: toolchain ## static binaries bin/saru, bin/syncd and bin/checkd, and the lab's bin/lab and bin/demo
-	$(GO) build -trimpath -ldflags '-X main.version=$(VERSION)' -o bin/ ./cmd/saru ./cmd/syncd ./cmd/checkd ./test/lab/cmd/lab ./test/demo/cmd/demo
+	$(GO) build -ldflags '-X main.version=$(VERSION)' -o bin/ ./cmd/saru ./cmd/syncd ./cmd/checkd ./test/lab/cmd/lab ./test/demo/cmd/demo
 
 .PHONY: deps
 deps: ## install the Debian packages that tests and demo need (as root)
@@ -135,33 +121,31 @@ lint: bpf-check ## formatting (gofumpt), go vet, staticcheck, bpf-check
 	$(GO) vet ./...
 	$(GO) run $(STATICCHECK) ./...
 
+.PHONY: check
+check: ## unit and simulation tests; needs no root, packages or emulator (TESTS=./ipvs, ONLY=TestName)
+	@$(SUITE) -target $@ $(TESTS)
+
 .PHONY: test
-test: deps build kmod fetch-6.1 ## everything: unit, native namespaces, the module's build, and the lab on 6.1 (ONLY=TestName)
-	@$(SUITE) 'native ./cmd/saru parts=2' 'native ./membership ./internal/syncd/engine ./internal/syncd ./...' \
-		'6.1/single ./internal/syncd run=^Test($(REWRITING))$$' '6.1/single ./internal/syncd/kernel' \
-		'6.1/single ./ipvs/observer run=^TestObserverReports$$' \
-		'6.1/cluster ./test/e2e alone=true skip=^Test($(LONG_TESTS)|$(COUNTED))$$' \
-		'6.1/cluster ./partition/nft skip=^Test($(LONG_TESTS))$$' \
-		'6.1 ./internal/syncd $(IPVS_TESTS) skip=^Test($(LONG_TESTS)|$(COUNTED))$$'
+test: ## those, tests in namespaces, the module's build, and the shorter tests on Linux 6.1, as root (TESTS, ONLY)
+	@+$(call prepare,6.1)
+	@$(SUITE) -target $@ -kernels 6.1 $(TESTS)
 
-# The step $(2) for each of KERNELS, in guests of the kind $(1).
-on-kernels = $(foreach k,$(KERNELS),'$(k)$(1) $(2)')
-
-# The guest of test/e2e needs two cores. With less its leases lapse.
 .PHONY: test-kernels
-test-kernels: deps build kmod released $(KERNELS:%=fetch-%) ## the lab's tests on 6.1 and on 6.12 (KERNELS="6.1 6.12", GUESTS, ONLY=TestName)
-	@$(SUITE) $(call on-kernels,/single,./internal/syncd run=^Test($(REWRITING))$$) \
-		$(call on-kernels,/single,./internal/syncd run=^Test($(TRACING))$$) \
-		$(call on-kernels,/single,./cmd/syncd run=^TestSystemd$$) \
-		$(call on-kernels,/single,./ipvs/observer run=^TestObserverInAChangingKernel$$) \
-		$(call on-kernels,/single,./ipvs/observer run=^TestObserver) \
-		$(call on-kernels,/single,./internal/syncd/kernel) \
-		$(call on-kernels,/own,./partition/bpf run=^TestMachine) \
-		$(call on-kernels,/cluster,./test/e2e alone=true skip=^Test($(COUNTED))$$) \
-		$(call on-kernels,/cluster,./partition/nft) \
-		$(call on-kernels,,$(LAB_TESTS) skip=^Test($(COUNTED))$$) \
-		$(call on-kernels,/cluster,./cmd/saru run=$(SARU_LAB)) \
-		$(call on-kernels,/icount,$(LAB_TESTS) run=^Test($(COUNTED))$$)
+test-kernels: ## all tests that depend on the kernel, in guests (KERNELS="6.1 7", CORE_KERNELS="5.10 6.12 6.18", GUESTS, TESTS, ONLY)
+	@+$(call prepare,$(KERNELS) $(CORE_KERNELS)) released
+	@$(if $(PLAN),:,test/install.sh ldirectord)
+	@$(SUITE) -target $@ -kernels '$(KERNELS)' -core-kernels '$(CORE_KERNELS)' $(TESTS)
+
+# One step after another, since apt allows one user at a time.
+.PHONY: lab-files
+lab-files: deps
+	@for kernel in $(KERNELS); do $(GO) run ./test/lab/cmd/lab fetch --kernel $$kernel || exit; done
+	@for kernel in $(filter $(MODULE_KERNELS),$(KERNELS)); do MAKEFLAGS= kmod/check.sh $$kernel || exit; done
+
+# Fills Go's cache with the packages of the tests. The suite then only links them.
+.PHONY: compile
+compile: build
+	@$(GO) list -export -test $(TESTS) >/dev/null
 
 .PHONY: test-without-btf
 test-without-btf: deps ## what saru and syncd say of BPF on a kernel without BTF, in User-Mode Linux
@@ -173,30 +157,25 @@ test-checks: ## every health check against a real server, as root; installs Exim
 	@test/install.sh iproute2 socat $(CHECKED)
 	CHECKER_TEST_SERVERS=1 $(GO) test -count=1 -tags oracle $(if $(V),-v) ./health/checker
 
-.PHONY: lab-tests
-lab-tests: fetch-$(KERNEL) ## some tests in a guest, after "make build" (KERNEL=6.1|6.12, LAB_TESTS=./ipvs, LAB_RUN=TestName, V=1)
-	@$(SUITE) '$(KERNEL)$(SARU_LAB_ACCEL:%=/%) $(LAB_TESTS) run=$(LAB_RUN)'
-
 fetch-%: deps
-	@$(GO) run -trimpath ./test/lab/cmd/lab fetch --kernel $*
+	@$(GO) run ./test/lab/cmd/lab fetch --kernel $*
 
 .PHONY: released
 released: ## saru and syncd of the first release, below .cache, for the upgrade's test
 	$(GO) test -count=1 -run '^TestBinaries$$' ./internal/released
 
 .PHONY: bound
-bound: deps build $(KERNELS:%=fetch-%) ## the lease's bound by packet captures, natively and on 6.1 and 6.12 (BACKEND=nftables|bpf|xdp)
-	@$(SUITE) 'native ./cmd/saru run=$(BOUND)' $(call on-kernels,,./cmd/saru run=$(BOUND))
+bound: deps build $(KERNELS:%=fetch-%) ## the lease's bound by packet captures, natively and in guests (KERNELS, BACKEND=nftables|bpf|xdp)
+	@$(SUITE) -target $@ -kernels '$(KERNELS)' $(TESTS)
 
 .PHONY: e2e
 e2e: deps build released fetch-$(KERNEL) ## the end-to-end tests, in guests (KERNEL=6.1|6.12, ONLY=TestName)
-	@$(SUITE) '$(KERNEL)/icount ./test/e2e run=^Test($(COUNTED))$$' '$(KERNEL)/cluster ./test/e2e alone=true'
+	@$(SUITE) -target test-kernels -kernels $(KERNEL) ./test/e2e
 
 .PHONY: test-modes
 test-modes: SHORT =
 test-modes: deps build released $(KERNELS:%=fetch-%) ## modes single and auto, resources and remote requests, natively and in guests (KERNELS, ONLY=TestName)
-	@$(SUITE) 'native ./cmd/saru run=^Test(Single.*|Auto|ModeChanges|.*Resource.*|BurstOfQuestions|Feed.*)$$' \
-		$(call on-kernels,/icount,./cmd/saru run=^Test(Auto|ModeChanges)$$)
+	@$(SUITE) -target $@ -kernels '$(KERNELS)' $(TESTS)
 
 .PHONY: test-console
 test-console: deps build fetch-$(KERNEL) ## 'saru web' in Chromium, alert rules by promtool; screenshots in out/console
@@ -228,17 +207,17 @@ kmod-deb: deps ## the module's Debian package for DKMS, built and installed in a
 .PHONY: rolling
 rolling: SHORT =
 rolling: deps build fetch-$(KERNEL) ## each director drained and restarted under load as a test, in a guest (KERNEL=6.1|6.12)
-	@$(SUITE) '$(KERNEL)/cluster ./test/e2e run=^TestFlowsOutliveARollingRestart$$'
+	@$(SUITE) -target $@ -kernels $(KERNEL) $(TESTS)
 
 .PHONY: try try-programs
 try: try-programs ## three directors, real servers and a client in namespaces; kill one and watch (as root)
 	@bin/try
 
 try-programs: toolchain
-	$(GO) build -trimpath -ldflags '-X main.version=$(VERSION)' -o bin/ ./cmd/... ./test/try
+	$(GO) build -ldflags '-X main.version=$(VERSION)' -o bin/ ./cmd/... ./test/try
 
 .PHONY: demo
-demo: deps build ## three directors, six power cuts, every flow must live (KERNEL=6.1|6.12, SYNC=syncd|kernel|kernel-tuned, BACKEND=nftables|bpf|xdp, SOURCE=auto|bpf|daemon)
+demo: deps build ## three directors, six power cuts, every flow must live (KERNEL=6.1|7, SYNC=syncd|kernel|kernel-tuned, BACKEND=nftables|bpf|xdp, SOURCE=auto|bpf|daemon)
 	bin/demo --host --kernel $(KERNEL) --sync $(SYNC) --backend $(BACKEND) --source $(SOURCE) --out $(CURDIR)/$(OUT)/demo-$(KERNEL)-$(SYNC)
 
 .PHONY: race
@@ -339,7 +318,7 @@ bench-peers: deps ## syncd beside conntrackd, 20,000 flows a second and as many 
 
 .PHONY: compare
 compare: deps build kmod ## the kernel's sync threads, syncd's tap, the module and BPF, side by side (KERNEL=6.1|6.12, CLOCK=virtual|real)
-	$(GO) build -trimpath -o bin/ ./test/measure/compare/cmd/compare
+	$(GO) build -o bin/ ./test/measure/compare/cmd/compare
 	bin/compare --host --clock $(CLOCK) --kernel $(KERNEL) --out $(CURDIR)/$(OUT)/compare-$(KERNEL)
 
 # packaging/dist/files lists what is installed and packed.
@@ -354,7 +333,7 @@ uninstall: ## remove what "make install" put there; configurations and keys stay
 	@$(INSTALL) -u
 
 programs-%: toolchain
-	GOARCH=$* $(GO) build -trimpath -ldflags '-s -X main.version=$(VERSION)' -o bin/$*/ ./cmd/...
+	GOARCH=$* $(GO) build -ldflags '-s -X main.version=$(VERSION)' -o bin/$*/ ./cmd/...
 	@packaging/dist/licences.sh $(GO) >bin/$*/THIRD-PARTY
 
 .PHONY: deb rpm tar
@@ -385,17 +364,15 @@ test-packages test-guides: SHORT =
 test-packages: root-bookworm root-trixie ## all packages, lintian, and install to purge on Debian 12 and 13, as root
 	@test/install.sh lintian rpm file
 	rm -rf out/$@ && $(MAKE) dist DIST=out/$@ LEVEL=1
-	@$(SUITE) 'native ./test/firsthour run=^TestPackage'
+	@$(SUITE) -target $@ $(TESTS)
 
 # Guides share guests: killed directors must leave a kernel in which the next ones work.
 test-guides: PACKAGES += openssh-client
-test-guides: LAB_TIMEOUT = 1h
+test-guides: LAB_TIMEOUT = 2h
 test-guides: deps build try-programs root-bookworm root-bookworm-lvs fetch-$(KERNEL) ## "make try", and the commands of the README and the guides in a guest (ONLY=TestName)
 	rm -rf out/$@ && $(MAKE) deb DIST=out/$@ LEVEL=0
 	$(GO) test -count=1 -run '^TestInstallForGuides$$' ./test/firsthour
-	@$(SUITE) 'native ./test/firsthour run=^TestTry' \
-		'$(KERNEL)/icount ./test/firsthour run=^Test(Try|GuideInREADME|GuideFromNothing)' \
-		'$(KERNEL)/icount ./test/firsthour run=^TestGuide'
+	@$(SUITE) -target $@ -kernels $(KERNEL) $(TESTS)
 
 .PHONY: clean
 clean: ## remove what was built, and the lab's output; keep .cache

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"saru/internal/desired"
+	"saru/internal/need"
 	"saru/internal/testnet"
 )
 
@@ -69,6 +70,7 @@ func TestInterfaceIsTakenAway(t *testing.T) {
 
 // The guard is restored after any change, also one that leaves as many rules.
 func TestGuardIsRestored(t *testing.T) {
+	need.Kernel(t, need.Plain)
 	guard := keptGuard{&Tap{log: testLog(t), guard: guard{iface: "syncd0", port: 8848}}}
 	ns := testnet.NewNamespace(t)
 	if err := testnet.Within(ns, guard.Restore); err != nil {

@@ -51,15 +51,14 @@ func TestMain(m *testing.M) {
 // it starts that process, passes its output on, and returns false.
 func inside(t *testing.T) bool {
 	t.Helper()
+	need.IPVS(t, need.Plain)
+	need.Core(t)
 	need.RealTime(t, "timers of the kernel's IPVS")
 	if os.Getenv(envInside) == t.Name() {
 		if err := ipvsadm("--clear"); err != nil {
 			t.Fatal(err)
 		}
 		return true
-	}
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
 	}
 	c, err := Dial()
 	if errors.Is(err, ErrNotSupported) {

@@ -4,6 +4,8 @@ import (
 	"net"
 	"testing"
 	"time"
+
+	"saru/internal/need"
 )
 
 // servedByAll waits until the client sends to mac, and checks that every director answers.
@@ -26,6 +28,7 @@ func (l *modeLab) servedByAll(mac string) {
 
 // The directors use flooding only while it reaches all of them, and all are in mode auto.
 func TestAuto(t *testing.T) {
+	need.Target(t, "test-modes", need.CountedClock)
 	skipShort(t)
 	l := newModeLab(t, 3, "mode = 'auto'")
 	d1, d2, d3 := l.nodes[0], l.nodes[1], l.nodes[2]

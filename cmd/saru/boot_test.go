@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"testing"
 
-	kernel "saru/test/lab"
+	"saru/internal/need"
 )
 
 // exits runs a command until it exits with status and prints text.
@@ -160,9 +160,8 @@ func TestWaitsAtBoot(t *testing.T) {
 }
 
 func TestWaitsAtBootWithIPVS(t *testing.T) {
-	if !kernel.HasIPVS() {
-		t.Skip(kernel.ErrNoIPVS)
-	}
+	need.IPVS(t, need.Cluster)
+	need.Long(t)
 	const nat = "'ipvs'\n[share.inside]\ninterface = 'eth1'\naddress = '192.168.6.1'\nnetworks = ['192.168.6.0/24']"
 	const sysctl = "sysctl -q net.ipv4."
 	for _, c := range []lateThing{

@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"saru/internal/need"
 )
 
 // Invariants 1 to 3 as packet captures see them. Whatever is done to a
@@ -112,6 +114,7 @@ func instants(brief, all int) int {
 func random(most time.Duration) time.Duration { return time.Duration(rand.Int64N(int64(most))) }
 
 func TestBound(t *testing.T) {
+	need.Target(t, "bound", need.Plain)
 	l, v, stop := labWithVictim(t)
 	defer stop()
 
@@ -145,6 +148,7 @@ func TestBound(t *testing.T) {
 // Who is left alone, since all others stand still at once as those of a busy
 // machine do, goes on without anybody's grant, and ends with its own heartbeats.
 func TestBoundOfTheLast(t *testing.T) {
+	need.Target(t, "bound", need.Plain)
 	l, v, stop := labWithVictim(t)
 	defer stop()
 	v.begin()
@@ -221,6 +225,7 @@ func (l *lab) blocklist(elements int) string {
 // They do not drop it either, as long as the machine has another processor
 // for the engine; on a busy one that is only logged.
 func TestBoundBesideReloads(t *testing.T) {
+	need.Target(t, "bound", need.Plain)
 	l := newLab(t, 2, "")
 	l.start()
 	stop := l.traffic()
@@ -278,6 +283,7 @@ func TestBoundBesideReloads(t *testing.T) {
 // A firewall that stops all of IP on a director, but for the service, leaves
 // its heartbeats their way as frames: it is not taken for dead.
 func TestFirewallIsNotDeath(t *testing.T) {
+	need.Target(t, "bound", need.Plain)
 	l := newLab(t, 3, "")
 	l.edit("[share]", "[share]\nprobe = \"show\"") // this firewall lets no answer to a client out
 	l.start()
@@ -301,6 +307,7 @@ func TestFirewallIsNotDeath(t *testing.T) {
 // One frame from the shared MAC makes the switch send all clients' frames to
 // one port. Who hears no such frames any more gives its share to who does.
 func TestPoisonedSwitch(t *testing.T) {
+	need.Target(t, "bound", need.Plain)
 	l := newLab(t, 3, "")
 	l.start()
 	stop := l.traffic()

@@ -16,6 +16,8 @@ import (
 	"github.com/cilium/ebpf/link"
 
 	kernel "saru/test/lab"
+
+	"saru/internal/need"
 )
 
 // testedBackend is what SARU_TEST_BACKEND adds to each share that names no
@@ -69,6 +71,7 @@ func (n *node) editOwn(old, text string) {
 // Directors with nftables, tc and XDP share. None accepts a datagram that another accepts,
 // also when one is stopped, or is killed and comes back with another backend.
 func TestBPF(t *testing.T) {
+	need.Kernel(t, need.Cluster)
 	l := newLab(t, 3, "")
 	rules, tc, xdp := l.nodes[0], l.nodes[1], l.nodes[2]
 	rules.editOwn("[share]", "[share]\nbackend = 'nftables'")
@@ -127,6 +130,7 @@ func TestBPFRefusals(t *testing.T) {
 
 // saru notices when its program or its table is removed, warns, and serves again.
 func TestBPFIsRestored(t *testing.T) {
+	need.Kernel(t, need.Cluster)
 	for _, setup := range []string{flooding, forwarding, natting} {
 		t.Run(setup, func(t *testing.T) {
 			s := newSite(t, setup)

@@ -12,6 +12,8 @@ import (
 	"github.com/vishvananda/netns"
 
 	kernel "saru/test/lab"
+
+	"saru/internal/need"
 )
 
 // A site is two directors and a client. Tests damage the kernel of the first director.
@@ -172,6 +174,7 @@ func flushed(what, content string) damage {
 // Everything that saru puts into the kernel is damaged in turn, in every setup. saru
 // restores it and warns, and clients are served by both directors again.
 func TestDamageIsRepaired(t *testing.T) {
+	need.Kernel(t, need.Cluster)
 	const fence = "tc filter show dev eth0 ingress | grep -q saru-fence"
 	for setup, all := range map[string][]damage{
 		flooding: {

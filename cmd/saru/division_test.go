@@ -6,16 +6,15 @@ import (
 	"syscall"
 	"testing"
 
+	"saru/internal/need"
 	"saru/internal/released"
-	kernel "saru/test/lab"
 )
 
 // Beside a director of the first release a new division closes the share. After its upgrade
 // the share stays open. A released director can still join afterwards.
 func TestDivisionBesideAReleasedDirector(t *testing.T) {
-	if !kernel.HasIPVS() {
-		t.Skip(kernel.ErrNoIPVS)
-	}
+	need.IPVS(t, need.Cluster)
+	need.Long(t)
 	old, _ := released.Binaries(t)
 	l := newLab(t, 3, "")
 	l.edit(`target = "local"`, `target = "ipvs"`)

@@ -12,10 +12,12 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"saru/internal/director/admin"
+	"saru/internal/need"
 )
 
 // Many operators ask at once. All get an answer, though a member has only a few connections.
 func TestBurstOfQuestions(t *testing.T) {
+	need.Target(t, "test-modes")
 	skipShort(t)
 	l := newLab(t, 2, "")
 	l.start()
@@ -29,6 +31,7 @@ func TestBurstOfQuestions(t *testing.T) {
 
 // The local member lacks a share, as a witness does, and restarts.
 func TestFeedOfOtherSharesOutlivesARestart(t *testing.T) {
+	need.Target(t, "test-modes")
 	skipShort(t)
 	l := newLab(t, 2, "")
 	d1, d2 := l.nodes[0], l.nodes[1]

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"saru/internal/need"
 )
 
 // A kernel's timers, and with them the lease, go by its jiffies. Where those
@@ -126,6 +128,7 @@ func longest(all []still, t time.Time) (d time.Duration) {
 // Only what stood still is added, only when it did, and of processors only if
 // all did.
 func TestStandstills(t *testing.T) {
+	need.Target(t, "bound", need.Plain)
 	at := func(ms int) time.Time { return time.Unix(1000, int64(ms)*1e6) }
 	s := &standstills{asleep: make([][]still, 2)}
 	s.saw(0, at(0), at(5), at(3))

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"saru/internal/director/view"
+	"saru/internal/need"
 	"saru/internal/released"
 )
 
@@ -146,6 +147,8 @@ func TestGrayFailures(t *testing.T) {
 
 // With each forwarding method a director gets a firewall, and later loses its services.
 func TestGrayFailuresOfIPVS(t *testing.T) {
+	need.IPVS(t, need.Cluster)
+	need.Long(t)
 	for _, c := range []struct {
 		name string
 		plan grayPlan
@@ -167,6 +170,8 @@ func TestGrayFailuresOfIPVS(t *testing.T) {
 
 // A director that starts before keepalived takes no share, not even alone.
 func TestEmptyIPVSAtBoot(t *testing.T) {
+	need.IPVS(t, need.Cluster)
+	need.Long(t)
 	s := newGraySite(t, grayPlan{method: "-g"})
 	late, other := s.nodes[0], s.nodes[1]
 	s.run(late.ns, "ipvsadm -C")

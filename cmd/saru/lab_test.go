@@ -156,10 +156,8 @@ func (l *lab) bridge(name string) {
 
 func newLab(t *testing.T, directors int, extra string) *lab {
 	t.Helper()
+	need.Root(t)
 	need.RealTime(t, "real daemons with leases")
-	if os.Getuid() != 0 {
-		t.Skip("needs root for network namespaces")
-	}
 	l := &lab{T: t, dir: t.TempDir(), seen: &datagrams.Ledger{Flows: ports}}
 	if err := nft.Probe(); err != nil {
 		t.Skip("this kernel: ", err)

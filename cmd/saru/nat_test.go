@@ -14,7 +14,7 @@ import (
 	"github.com/vishvananda/netns"
 
 	"saru/internal/director/view"
-	kernel "saru/test/lab"
+	"saru/internal/need"
 )
 
 // plugInside connects ns with the bridge of the real servers, as device.
@@ -66,9 +66,8 @@ func (s *natSite) add(addr, device string) string {
 // outside by themselves; nothing leaves with a real server's address; who loses
 // the inside LAN gives its share away.
 func TestNAT(t *testing.T) {
-	if !kernel.HasIPVS() {
-		t.Skip(kernel.ErrNoIPVS)
-	}
+	need.IPVS(t, need.Cluster)
+	need.Long(t)
 	for name, site := range natSites {
 		t.Run(name, func(t *testing.T) { translated(t, &site) })
 	}
@@ -185,6 +184,8 @@ func translated(t *testing.T, s *natSite) {
 // A health checker removes the last real server of a service, whose port is not the
 // service's, and adds it again. No director changes its division for that.
 func TestLastRealServerFails(t *testing.T) {
+	need.IPVS(t, need.Cluster)
+	need.Long(t)
 	s := newSite(t, natting)
 	s.start()
 	s.everywhere("probes are answered", "d1", answered)

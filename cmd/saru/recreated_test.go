@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"saru/internal/need"
 )
 
 // needsLink skips the test if the kernel cannot create an interface of a kind. The
@@ -22,6 +24,7 @@ func (n *node) needsLink(kind string) {
 // hooks it again. On each the director regains its memberships, answers ARP and serves. It
 // runs alone, so no other director can hide a fault; TestInterfaceIsMadeAgain has two.
 func TestRecreatedInterface(t *testing.T) {
+	need.Kernel(t, need.Cluster)
 	const group = "ip maddr show dev eth1 | grep -q 'inet  239.255'"
 	for _, c := range []struct {
 		name, setup, device string
@@ -73,6 +76,7 @@ func TestRecreatedInterface(t *testing.T) {
 
 // 'saru check' refuses interfaces that would not receive the share's frames, with the cure.
 func TestUnusableInterface(t *testing.T) {
+	need.Kernel(t, need.Cluster)
 	const enslave = "; ip link set eth0 down; ip link set eth0 master top"
 	for _, c := range []struct{ name, kind, then, device, mode, says string }{
 		{"bridge", "type bridge", enslave, "eth0", flooding, "name top"},

@@ -9,10 +9,13 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"saru/internal/need"
 )
 
 // Bad input ends with status 2 and one line, and leaves the kernel alone.
 func TestRefusals(t *testing.T) {
+	need.Target(t, "bound", need.Plain)
 	l := newLab(t, 1, "")
 	d := l.nodes[0]
 	status := 2

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"saru/internal/director/settings"
+	"saru/internal/need"
 )
 
 // resourceScript takes time to stop, and cannot start where a file forbids it.
@@ -51,6 +52,7 @@ func (l *resourceLab) then(calls ...string) {
 
 // Heartbeats may move a share before gossip has said who runs the resources.
 func TestResourcesDoNotOverlapWhenGossipIsLate(t *testing.T) {
+	need.Target(t, "test-modes")
 	l := newResourceLab(t)
 	d1, d2 := l.nodes[0], l.nodes[1]
 	l.edit("prefer = ['d1']", "failback = false")
@@ -73,6 +75,7 @@ func TestResourcesDoNotOverlapWhenGossipIsLate(t *testing.T) {
 
 // A director that cannot start a resource serves only until another can.
 func TestFailedResourceMovesTheShare(t *testing.T) {
+	need.Target(t, "test-modes")
 	l := newResourceLab(t)
 	d1, d2 := l.nodes[0], l.nodes[1]
 	l.must(os.WriteFile(l.script+".db.d1.broken", nil, 0o600))
@@ -88,6 +91,7 @@ func TestFailedResourceMovesTheShare(t *testing.T) {
 }
 
 func TestResourcesAreReloaded(t *testing.T) {
+	need.Target(t, "test-modes")
 	l := newResourceLab(t)
 	d1 := l.nodes[0]
 	l.edit("resources =", "#resources =")

@@ -6,16 +6,15 @@ import (
 	"testing"
 	"time"
 
-	kernel "saru/test/lab"
+	"saru/internal/need"
 )
 
 // A service that becomes persistent in IPVS is divided by the client's address
 // once it is so on all directors, and not before: then one client meets one
 // director, the one that explain names.
 func TestPersistentServices(t *testing.T) {
-	if !kernel.HasIPVS() {
-		t.Skip(kernel.ErrNoIPVS)
-	}
+	need.IPVS(t, need.Cluster)
+	need.Long(t)
 	const vip = "10.9.0.100:80"
 	l := newLab(t, 3, "")
 	l.edit(`target = "local"`, `target = "ipvs"`)

@@ -15,9 +15,9 @@ import (
 
 	"github.com/vishvananda/netns"
 
+	"saru/internal/need"
 	"saru/internal/released"
 	"saru/partition/lan"
-	kernel "saru/test/lab"
 )
 
 const vip4, vip6 = "10.9.0.100", "2001:db8:9::100"
@@ -127,6 +127,7 @@ func skipShort(t *testing.T) {
 
 // The share follows the preference through a hang, a crash, a move and a stop.
 func TestSingle(t *testing.T) {
+	need.Target(t, "test-modes")
 	for _, backend := range []string{"nftables", "bpf", "nfqueue"} {
 		t.Run(backend, func(t *testing.T) {
 			if backend != "nftables" {
@@ -175,6 +176,7 @@ func TestSingle(t *testing.T) {
 // An owner that wakes up without its lease finds requests in its sockets. Nobody has taken
 // over, since no majority is left, so any answer is wrong.
 func TestSingleIsSilentWithoutALease(t *testing.T) {
+	need.Target(t, "test-modes")
 	l := newModeLab(t, 2, "mode = 'single'\nprefer = ['d1']")
 	l.edit("[cluster]", "[cluster]\nquorum = 'majority'\nvoters = ['d1', 'd2']")
 	d1, d2 := l.nodes[0], l.nodes[1]
@@ -205,6 +207,7 @@ func TestSingleIsSilentWithoutALease(t *testing.T) {
 
 // Every director names the request as the reason for a move, whichever of them got it.
 func TestSingleMoveHasItsReason(t *testing.T) {
+	need.Target(t, "test-modes")
 	skipShort(t)
 	l := newModeLab(t, 3, "mode = 'single'\nprefer = ['d1']")
 	l.startEach()
@@ -224,6 +227,7 @@ func TestSingleMoveHasItsReason(t *testing.T) {
 // An owner that is stopped between its lease check and its write sends that frame when it
 // wakes up. The next owner corrects it, though its own announcements have long thinned out.
 func TestSingleCorrectsAStaleFrame(t *testing.T) {
+	need.Target(t, "test-modes")
 	skipShort(t)
 	l := newModeLab(t, 2, "mode = 'single'\nfailback = false")
 	d1, d2 := l.nodes[0], l.nodes[1]
@@ -252,6 +256,7 @@ func TestSingleCorrectsAStaleFrame(t *testing.T) {
 
 // A witness of the first release knows neither mode single nor pins, and still votes.
 func TestSingleBesideAReleasedWitness(t *testing.T) {
+	need.Target(t, "test-modes")
 	skipShort(t)
 	old, _ := released.Binaries(t)
 	l := newModeLab(t, 3, "mode = 'single'\nprefer = ['d1']")
@@ -272,6 +277,7 @@ func TestSingleBesideAReleasedWitness(t *testing.T) {
 
 // Two shares prefer different directors, and only one fails back.
 func TestSingleShares(t *testing.T) {
+	need.Target(t, "test-modes")
 	const second = "10.9.0.101"
 	l := newModeLab(t, 2, "mode = 'single'\nprefer = ['d1']")
 	l.edit("[share]", "[[share]]\nid = 2\naddresses = ['"+second+"']\ninterface = 'eth0'\ntarget = 'local'\n"+
@@ -311,6 +317,7 @@ func TestSingleShares(t *testing.T) {
 
 // A firewall keeps clients from the owner. It gives the share up, and does not take it back.
 func TestSingleOwnerFailsClients(t *testing.T) {
+	need.Target(t, "test-modes")
 	skipShort(t)
 	l := newModeLab(t, 2, "mode = 'single'\nprefer = ['d1']\nprobe_ports = [80]")
 	d1, d2 := l.nodes[0], l.nodes[1]
@@ -327,6 +334,7 @@ func TestSingleOwnerFailsClients(t *testing.T) {
 
 // The mode changes as the manual says: stop all but one, restart that one, start the others.
 func TestModeChanges(t *testing.T) {
+	need.Target(t, "test-modes", need.CountedClock)
 	skipShort(t)
 	l := newModeLab(t, 2, "mode = 'flood'")
 	d1, d2 := l.nodes[0], l.nodes[1]
@@ -365,9 +373,8 @@ func TestModeChanges(t *testing.T) {
 
 // The real servers' gateway moves with the share, on a LAN of its own.
 func TestSingleNAT(t *testing.T) {
-	if !kernel.HasIPVS() {
-		t.Skip(kernel.ErrNoIPVS)
-	}
+	need.IPVS(t, need.Cluster)
+	need.Long(t)
 	s := natSites["IPv6"]
 	l, client, servers := s.build(t, 2)
 	d1, d2 := l.nodes[0], l.nodes[1]

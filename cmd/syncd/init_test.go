@@ -28,6 +28,7 @@ type initd struct {
 // newInitd skips unless this kernel has IPVS, since the daemon itself is run.
 func newInitd(t *testing.T) *initd {
 	t.Helper()
+	need.IPVS(t, need.SingleCPU)
 	need.RealTime(t, "an init script waits for a real daemon")
 	c, err := ipvs.Dial()
 	if err != nil {

@@ -28,10 +28,8 @@ type systemd struct {
 // /usr/sbin and /etc/saru, and has systemd there.
 func newSystemd(t *testing.T) *systemd {
 	t.Helper()
+	need.Guest(t, need.Own)
 	need.RealTime(t, "systemd waits for a real daemon")
-	if os.Getenv("SARU_LAB_KERNEL") == "" {
-		t.Skip("installs the daemon: only in a guest of the lab")
-	}
 	const manager = "/lib/systemd/systemd"
 	if _, err := os.Stat(manager); err != nil {
 		t.Skip(err)
@@ -124,6 +122,7 @@ func (s *systemd) says(text string) {
 // reloads, starts anew a syncd that hangs, does not insist on a bad
 // configuration, and stops without leaving anything.
 func TestSystemd(t *testing.T) {
+	need.Long(t)
 	build := os.Getenv("SYNCD_TEST_BINARY")
 	if build == "" {
 		t.Skip("SYNCD_TEST_BINARY does not name the daemon")

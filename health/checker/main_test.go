@@ -61,6 +61,7 @@ func ip(commands string) error {
 
 func needNamespaces(t testing.TB) {
 	t.Helper()
+	need.Root(t)
 	if os.Getenv(isolation) == "" {
 		t.Skip("needs root, for namespaces")
 	}

@@ -52,7 +52,7 @@ const (
 const (
 	// RealTimeAttr has the reason that was given to RealTime.
 	RealTimeAttr = "realtime"
-	// GuestAttr marks a test that skipped because it did not run in a guest.
+	// GuestAttr marks a test that has asked for a guest, and has the kind.
 	GuestAttr = "guest"
 )
 
@@ -69,8 +69,9 @@ func Root(t testing.TB) {
 
 // Kernel declares that the test works on the machine's own kernel, but that its
 // result depends on the kernel's version. It implies Root.
-func Kernel(t testing.TB, _ Kind) {
+func Kernel(t testing.TB, kind Kind) {
 	t.Helper()
+	setAttr(t, GuestAttr, string(kind))
 	Root(t)
 }
 
@@ -82,7 +83,7 @@ func IPVS(t testing.TB, kind Kind) {
 	if _, err := os.Stat("/proc/net/ip_vs"); err != nil {
 		Guest(t, kind)
 	}
-	Root(t)
+	Kernel(t, kind)
 }
 
 // Guest skips the test unless it runs in a guest. It is for tests that change the
@@ -112,8 +113,12 @@ func Long(testing.TB) {}
 func Core(testing.TB) {}
 
 // Target adds the test to the make target of that name, such as "bound". That
-// target runs the test natively and, if a kind is given, also in such a guest.
+// target runs the test in its guest if it needs one, and otherwise natively. If a
+// kind is given, the test runs in such a guest as well.
 func Target(_ testing.TB, _ string, _ ...Kind) {}
+
+// OnlyTarget is like Target, and takes the test out of the targets in the table.
+func OnlyTarget(_ testing.TB, _ string, _ ...Kind) {}
 
 func setAttr(t testing.TB, key, value string) {
 	if t, ok := t.(*testing.T); ok { // Benchmarks share fixtures, but the suite does not run them.

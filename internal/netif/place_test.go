@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/listing"
+	"saru/internal/need"
 	"saru/internal/testnet"
 )
 
@@ -40,6 +41,7 @@ func TestChoose(t *testing.T) {
 
 // Each message from the kernel is allocated, so allocations show how much a look reads.
 func TestLookDoesNotGrowWithOtherInterfaces(t *testing.T) {
+	need.Kernel(t, need.Plain)
 	ns := testnet.NewLAN(t, 1).Nodes[0]
 	var k *listing.Conn
 	if err := testnet.Within(ns, func() (err error) { k, err = listing.Dial(); return err }); err != nil {

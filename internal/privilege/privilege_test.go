@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"saru/internal/need"
 )
 
 const inside = "PRIVILEGE_TEST_INSIDE"
@@ -51,9 +53,7 @@ func report() error {
 }
 
 func TestKeep(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("needs root, who has capabilities to give up")
-	}
+	need.Root(t)
 	cmd := exec.Command("/proc/self/exe")
 	cmd.Env = append(os.Environ(), inside+"=1")
 	out, err := cmd.CombinedOutput()

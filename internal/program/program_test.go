@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"saru/internal/need"
 )
 
 func sh(script string, args ...string) []string {
@@ -41,9 +43,7 @@ func TestRun(t *testing.T) {
 }
 
 func TestUser(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	need.Root(t)
 	if r, err := (Command{Args: sh("echo $(id -un) $(id -G)"), User: "nobody:1"}).Run(t.Context()); r.Line() != "nobody 1" {
 		t.Errorf("runs as %q, %v", r.Line(), err)
 	}

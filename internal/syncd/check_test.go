@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"saru/internal/config"
+	"saru/internal/need"
 	"saru/internal/syncd/kernel"
 	"saru/internal/syncd/settings"
 	"saru/internal/syncd/syncdtest"
@@ -30,6 +31,7 @@ func TestTableVerdict(t *testing.T) {
 
 // Check names the obstacle, or else describes IPVS's table.
 func TestCheck(t *testing.T) {
+	need.Kernel(t, need.CountedClock)
 	var out bytes.Buffer
 	err := Check(&out, &settings.Settings{Node: "d1", Source: kernel.SourceDaemon, Limit: 5, UDP: peer.UDPConfig{Interface: &net.Interface{Name: "lo"}, Group: peer.DefaultGroup}})
 	if c, dialErr := ipvs.Dial(); dialErr == nil {

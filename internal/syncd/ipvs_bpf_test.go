@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"saru/internal/need"
 	"saru/internal/privilege"
 	"saru/internal/syncd/kernel"
 	"saru/internal/syncd/settings"
@@ -30,9 +31,7 @@ func dropCapabilities() {
 
 // newTracedLAN is a realLAN with these keys of [kernel].
 func newTracedLAN(t *testing.T, keys string) *realLAN {
-	if os.Getenv("SARU_LAB_KERNEL") == "" {
-		t.Skip("tracing programs change the whole kernel: they are loaded in the lab's guests only")
-	}
+	need.Guest(t, need.SingleCPU)
 	l := newRealLAN(t)
 	l.kernel = keys
 	return l
@@ -67,6 +66,8 @@ func (l *realLAN) check() (string, error) {
 // ip_vs is reloaded to resize its table. It stays while syncd runs, and can go when syncd
 // has stopped. The next syncd loads it, and finds the new table.
 func TestBPFAcrossAReloadOfIPVS(t *testing.T) {
+	need.Long(t)
+	need.Guest(t, need.Own)
 	l := newTracedLAN(t, "")
 	unload := func() bool {
 		_ = unix.DeleteModule("ip_vs_rr", unix.O_NONBLOCK) // if it stays, so does ip_vs
@@ -105,6 +106,7 @@ func TestBPFAcrossAReloadOfIPVS(t *testing.T) {
 }
 
 func TestBPFMirrorsFromTheFirstPacket(t *testing.T) {
+	need.Long(t)
 	l := newBPFLAN(t, "source = 'bpf'\ndefer = '200ms'")
 	if threads := l.run(0, "ipvsadm", "-L", "--daemon"); strings.Contains(threads, "master") {
 		t.Errorf("want only the backup thread: %s", threads)
@@ -114,6 +116,7 @@ func TestBPFMirrorsFromTheFirstPacket(t *testing.T) {
 }
 
 func TestBPFStopsAndReturnsUnderTraffic(t *testing.T) {
+	need.Long(t)
 	l := newBPFLAN(t, "source = 'bpf'")
 	degraded := func(why string) {
 		testnet.Await(t, "status says "+why, func() bool { return strings.Contains(l.status(0).Degraded, why) })
@@ -146,6 +149,8 @@ func (l *realLAN) gaveWay(source, why string) {
 }
 
 func TestBPFGivesWayToTheNextSource(t *testing.T) {
+	need.Long(t)
+	need.Core(t)
 	l := newBPFLAN(t, "")
 	leave := func() { setFtrace(t, "0"); l.gaveWay(kernel.SourceDaemon, "ftrace_enabled") }
 	back := func() { setFtrace(t, "1"); l.awaitSource(kernel.SourceBPF); l.warns(0, "") }
@@ -162,6 +167,7 @@ func TestBPFGivesWayToTheNextSource(t *testing.T) {
 
 // The order of "auto" also holds while syncd runs.
 func TestBPFAndTheModuleTakeTurns(t *testing.T) {
+	need.Long(t)
 	l := newBPFLAN(t, "")
 	t.Cleanup(func() { syncdtest.UnloadModule(t) })
 	load := func() { syncdtest.LoadModule(t); l.awaitSource(kernel.SourceModule); l.warns(0, "") }
@@ -206,6 +212,8 @@ func (l *realLAN) refuses(why string) {
 
 // A lockdown is final, so this must be the last test of its guest.
 func TestBPFAmongTheSources(t *testing.T) {
+	need.Long(t)
+	need.Guest(t, need.Own)
 	l := newTracedLAN(t, "")
 	startsWith := func(source, why string) {
 		t.Helper()

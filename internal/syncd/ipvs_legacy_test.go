@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"saru/internal/control"
+	"saru/internal/need"
 	"saru/internal/syncd/view"
 	"saru/internal/testnet"
 )
@@ -116,6 +117,7 @@ func (l *realLAN) echoAll(conns []net.Conn, what string) {
 // A pair of directors with the kernel's own sync is replaced one at a time,
 // with flows alive.
 func TestLegacyDirectorIsReplaced(t *testing.T) {
+	need.Long(t)
 	for _, c := range []struct{ name, version, ports, group string }{
 		{"version 1", "1", "1", ""},
 		{"version 0", "0", "1", ""},
@@ -254,6 +256,7 @@ func (l *realLAN) keepalived(i int, conf string) (stop func()) {
 }
 
 func TestKeepalivedIsReplaced(t *testing.T) {
+	need.Long(t)
 	l := newRealLAN(t)
 	if _, err := exec.LookPath("keepalived"); err != nil {
 		t.Skip("needs keepalived")

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"saru/conntable"
+	"saru/internal/need"
 	"saru/internal/syncd/syncdtest"
 	"saru/internal/testnet"
 	"saru/ipvs/usersync"
@@ -476,6 +477,7 @@ func (l *mixLAN) same(when string, within func(owner, peer int) bool) {
 }
 
 func TestMixedConnectionsOutliveTenFailovers(t *testing.T) {
+	need.Long(t)
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
 	l := newMixLAN(t, seed)

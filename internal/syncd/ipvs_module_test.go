@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"saru/conntable"
+	"saru/internal/need"
 	"saru/internal/syncd/syncdtest"
 	"saru/internal/testnet"
 	"saru/ipvs/usersync"
@@ -21,6 +22,7 @@ import (
 // newModuleLAN is a realLAN with the module loaded, which "auto" chooses.
 func newModuleLAN(t *testing.T) *realLAN {
 	t.Helper()
+	need.Guest(t, need.CountedClock)
 	l := newRealLAN(t)
 	l.kernel = ""
 	syncdtest.LoadModule(t)

@@ -5,12 +5,14 @@ import (
 	"strings"
 	"testing"
 
+	"saru/internal/need"
 	"saru/internal/testnet"
 )
 
 // A flow of datagrams whose real server goes gets another one from its
 // director, and in the peer's kernel, which counts it there as its own does.
 func TestDatagramFlowMovesInTheKernel(t *testing.T) {
+	need.Long(t)
 	l := newRealLAN(t)
 	const service, first, second = testVIP + ":53", "10.97.0.4", "10.97.0.77"
 	for i := range 2 {

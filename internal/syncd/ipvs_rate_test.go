@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"saru/internal/need"
 	"saru/internal/syncd/kernel"
 	"saru/internal/syncd/syncdtest"
 	"saru/internal/testnet"
@@ -29,6 +30,7 @@ const rateFlows = 12_000
 // by syncd on each source. What the flows cost without any synchronisation is measured
 // first, and taken off.
 func TestMeasureRate(t *testing.T) {
+	need.OnlyTarget(t, "bench-threads")
 	if os.Getenv("SARU_MEASURE") == "" {
 		t.Skip("a measurement; set SARU_MEASURE=1")
 	}

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"saru/internal/need"
 	"saru/internal/syncd/kernel"
 	"saru/internal/testnet"
 	"saru/ipvs"
@@ -41,6 +42,7 @@ func (l *mixLAN) hears(i int, hears bool) {
 // one client. When they do, both kernels have the later choice, once nothing
 // uses the other any more, and the client stays there.
 func TestTemplatesThatDisagreeInTwoKernels(t *testing.T) {
+	need.Long(t)
 	l := newMixLAN(t, 1)
 	const another = "10.97.0.33"
 	l.run(nodeClient, "ip", "addr", "add", another+"/24", "dev", "eth0")

@@ -17,6 +17,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"saru/internal/need"
 	"saru/internal/syncd/settings"
 	"saru/internal/syncd/syncdtest"
 	"saru/internal/testnet"
@@ -54,6 +55,7 @@ const (
 )
 
 func newRealLAN(t *testing.T) *realLAN {
+	need.IPVS(t, need.CountedClock)
 	if c, err := ipvs.Dial(); err == nil {
 		c.Close()
 	} else if errors.Is(err, ipvs.ErrNotSupported) {
@@ -131,6 +133,7 @@ func echo(t *testing.T, c net.Conn, line string) {
 }
 
 func TestConnectionsOutliveTheirDirector(t *testing.T) {
+	need.Core(t)
 	l := newRealLAN(t)
 	l.serve()
 	l.via(0)
@@ -203,6 +206,7 @@ func (l *realLAN) asBefore(i int) {
 // each round one after the other is relieved, gets the file, and is restarted.
 // No connection is lost, and everybody hears everybody.
 func TestKeysRotateOnRealDirectors(t *testing.T) {
+	need.Long(t)
 	l := newRealLAN(t)
 	l.serve()
 	l.via(0)

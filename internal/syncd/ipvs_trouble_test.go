@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"saru/internal/need"
 	"saru/internal/testnet"
 )
 
@@ -20,9 +21,7 @@ import (
 
 func inGuest(t *testing.T) {
 	t.Helper()
-	if os.Getenv("SARU_LAB_KERNEL") == "" {
-		t.Skip("sets the machine's clock: only in a guest of the lab")
-	}
+	need.Guest(t, need.CountedClock)
 }
 
 // jump sets the wall clock by d.
@@ -36,6 +35,7 @@ func jump(t *testing.T, d time.Duration) {
 // Mirroring survives clock jumps in both directions. No entry expires early, and an
 // update after a jump back still wins.
 func TestClockJumps(t *testing.T) {
+	need.Long(t)
 	inGuest(t)
 	l := newRealLAN(t)
 	l.serve()

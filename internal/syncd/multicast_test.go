@@ -15,6 +15,7 @@ import (
 
 	"saru/conntable"
 	"saru/internal/config"
+	"saru/internal/need"
 	"saru/internal/syncd/engine"
 	"saru/internal/syncd/kernel/kerneltest"
 	"saru/internal/syncd/syncdtest"
@@ -30,6 +31,7 @@ type lan struct {
 
 func newLAN(t *testing.T, nodes int) *lan {
 	t.Helper()
+	need.Kernel(t, need.CountedClock)
 	return &lan{testnet.NewLAN(t, nodes), t}
 }
 

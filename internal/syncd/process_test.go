@@ -20,6 +20,7 @@ import (
 	"saru/conntable"
 	"saru/internal/config"
 	"saru/internal/control"
+	"saru/internal/need"
 	"saru/internal/syncd/engine"
 	"saru/internal/syncd/kernel/kerneltest"
 	"saru/internal/syncd/settings"
@@ -105,6 +106,7 @@ type daemons struct {
 var testedSource = fmt.Sprintf("source = %q", syncdtest.Source())
 
 func newDaemons(t *testing.T, nodes int, env string) *daemons {
+	need.Kernel(t, need.CountedClock)
 	l := &daemons{lan: newLAN(t, nodes), dir: t.TempDir(), env: env, sync: "interface = \"eth0\"\n", log: os.Stderr, procs: make([]*exec.Cmd, nodes)}
 	l.kernel = testedSource
 	must(t, os.WriteFile(filepath.Join(l.dir, "key"), []byte("AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=\n"), 0o600))

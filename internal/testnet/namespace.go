@@ -1,7 +1,6 @@
 package testnet
 
 import (
-	"os"
 	"runtime"
 	"testing"
 	"time"
@@ -19,10 +18,8 @@ type Namespace = netns.NsHandle
 // NewNamespace makes one, without links but a loopback that is down.
 func NewNamespace(t *testing.T) Namespace {
 	t.Helper()
+	need.Root(t)
 	need.RealTime(t, "packets and timers of a real kernel")
-	if os.Geteuid() != 0 {
-		t.Skip("needs root, for network namespaces")
-	}
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	before, err := netns.Get()

@@ -8,12 +8,14 @@ import (
 	"testing"
 
 	"saru/internal/desired"
+	"saru/internal/need"
 	"saru/internal/testnet"
 )
 
 // A firewall's reload takes the table and the packets that are held. The table is
 // restored, and the packets are counted.
 func TestFirewallReload(t *testing.T) {
+	need.Kernel(t, need.Plain)
 	lan := testnet.NewLAN(t, 2)
 	in := func(node int, f func() error) {
 		t.Helper()

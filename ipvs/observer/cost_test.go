@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"saru/internal/need"
 	"saru/ipvs/usersync"
 )
 
@@ -18,6 +19,7 @@ import (
 // long a dump takes. It is meant for a guest with one processor whose clock counts
 // instructions. There a datagram has gone all its way when its send returns.
 func TestMeasureObserver(t *testing.T) {
+	need.OnlyTarget(t, "bench-observer")
 	if os.Getenv("SARU_MEASURE") == "" {
 		t.Skip("a measurement; set SARU_MEASURE=1")
 	}

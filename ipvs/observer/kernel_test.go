@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"saru/internal/need"
 	"saru/internal/testnet"
 	"saru/ipvs/usersync"
 )
@@ -62,6 +63,7 @@ func withoutBTF() error {
 }
 
 func TestObserverSaysWhatIsMissing(t *testing.T) {
+	need.Long(t)
 	needGuest(t)
 	refused(t, openAfter(withoutBTF), "CONFIG_DEBUG_INFO_BTF_MODULES")
 	refused(t, openAfter(without(unix.CAP_SYS_ADMIN)), "CAP_SYS_ADMIN")
@@ -86,6 +88,8 @@ func loadAltered(t *testing.T, name, other string) {
 
 // This test needs a guest of its own: it unloads ip_vs, and a lockdown is final.
 func TestObserverInAChangingKernel(t *testing.T) {
+	need.Guest(t, need.Own)
+	need.Long(t)
 	needGuest(t)
 	unload := func() bool { return unix.DeleteModule("ip_vs", unix.O_NONBLOCK) == nil }
 	if !unload() {

@@ -8,12 +8,14 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"saru/internal/need"
 	"saru/internal/testnet"
 	"saru/ipvs/usersync"
 )
 
 // Small rings stand in for large bursts and tables.
 func TestObserverUnderPressure(t *testing.T) {
+	need.Long(t)
 	spec := programs(t)
 	spec.Maps["events"].MaxEntries = 64 << 10
 	spec.Maps["listed"].MaxEntries = 16 << 10

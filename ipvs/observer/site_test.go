@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/conntable"
+	"saru/internal/need"
 	"saru/internal/testnet"
 	"saru/ipvs/usersync"
 	"saru/syncproto/kernelsync"
@@ -55,9 +56,8 @@ func must(t testing.TB, err error) {
 
 func needGuest(t *testing.T) {
 	t.Helper()
-	if os.Getenv("SARU_LAB_KERNEL") == "" {
-		t.Skip("tracing programs change the whole kernel: they are loaded in the lab's guests only")
-	}
+	need.Guest(t, need.SingleCPU)
+	need.Core(t)
 	must(t, exec.Command("modprobe", "ip_vs").Run())
 }
 

@@ -101,13 +101,12 @@ func insmod() error {
 // returns false.
 func inside(t *testing.T) bool {
 	t.Helper()
+	need.IPVS(t, need.Plain)
+	need.OnlyTarget(t, "kmod-test")
 	need.RealTime(t, "timers of the kernel's IPVS")
 	if os.Getenv(envInside) == t.Name() {
 		must(t, insmod())
 		return true
-	}
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
 	}
 	c, err := ipvs.Dial()
 	if errors.Is(err, ipvs.ErrNotSupported) {

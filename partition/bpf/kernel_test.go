@@ -7,15 +7,14 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"saru/internal/need"
 	"saru/partition"
-	"saru/test/lab/guest"
 )
 
 // needOwnGuest skips a test that changes the whole machine, unless it runs alone in a guest.
 func needOwnGuest(t *testing.T) {
-	if os.Getenv(guest.EnvGuest) == "" || os.Getenv("SARU_OWN_GUEST") == "" {
-		t.Skip("changes the whole machine: needs a guest of its own, and SARU_OWN_GUEST=1")
-	}
+	need.Guest(t, need.Own)
+	need.Long(t)
 }
 
 // The programs read no kernel memory, and their loader reads no types of the kernel.

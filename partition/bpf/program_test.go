@@ -13,6 +13,7 @@ import (
 	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
 
+	"saru/internal/need"
 	"saru/partition"
 	"saru/partition/nft"
 )
@@ -35,6 +36,7 @@ type rig struct {
 }
 
 func needBPF(t *testing.T) {
+	need.Kernel(t, need.Plain)
 	if err := checkCapabilities(); err != nil {
 		t.Skip(err)
 	}

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"os"
 	"os/exec"
 	"runtime"
 	"strings"
@@ -25,10 +24,8 @@ type pair struct {
 
 func newPair(t *testing.T) *pair {
 	t.Helper()
+	need.Kernel(t, need.Plain)
 	need.RealTime(t, "packets and timers of a real kernel")
-	if os.Getuid() != 0 {
-		t.Skip("needs root for network namespaces")
-	}
 	if err := Probe(); errors.Is(err, unix.ENOSYS) || errors.Is(err, unix.EPERM) {
 		t.Skip(err)
 	}

@@ -30,6 +30,7 @@ var (
 // has eth0, with its far end wire.
 func inNamespace(t *testing.T, f func(t *testing.T)) {
 	t.Helper()
+	need.Kernel(t, need.Plain)
 	need.RealTime(t, "packets and timers of a real kernel")
 	goleak.VerifyNone(t, goleak.IgnoreCurrent())
 	done, skip := make(chan struct{}), false

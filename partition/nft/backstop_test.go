@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"saru/internal/need"
 	"saru/partition"
 	"saru/partition/nft"
 
@@ -232,6 +233,7 @@ func TestResetsOfIPv6AreKeptBack(t *testing.T) {
 // With IPVS: a connection whose bucket moves to a director that does not know
 // it hears nothing while the bucket settles, and a reset after that.
 func TestIPVS(t *testing.T) {
+	need.IPVS(t, need.Cluster)
 	const service = 4343
 	cfg := config(time.Minute)
 	cfg.Backstop = true

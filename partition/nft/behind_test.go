@@ -13,6 +13,7 @@ import (
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 
+	"saru/internal/need"
 	"saru/partition"
 	"saru/partition/nft"
 )
@@ -105,6 +106,8 @@ func servedPlan() partition.Plan {
 // What is admitted reaches IPVS, or the host where IPVS has no service for it,
 // at the one director that explain names, in both modes.
 func TestPacketsThroughIPVS(t *testing.T) {
+	need.IPVS(t, need.Cluster)
+	need.Long(t)
 	packets := 6000
 	if testing.Short() {
 		packets = 1000

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/clsact"
+	"saru/internal/need"
 	"saru/partition"
 	"saru/partition/bpf"
 	"saru/partition/nft"
@@ -30,17 +31,20 @@ func byProgram(d *director) bool {
 
 // What holds where rules judge holds where a BPF program does.
 func TestBPF(t *testing.T) {
+	need.Kernel(t, need.Cluster)
 	backend(openTC).passes(t, commonTests...)
 	backend(openTC).passes(t, TestInside, TestReplan, TestNoAllocations, TestHeadersInPages, TestForward, TestForwardOfTheDead)
 	backend(openTC).passes(t, TestChangeInside, TestChangeForward, TestTakeoverDuringPrepare, TestReplacementDuringAnEdit)
 }
 
 func TestXDP(t *testing.T) {
+	need.Kernel(t, need.Cluster)
 	backend(openXDP).passes(t, TestPackets, TestInside, TestSuperseded, TestBuckets, TestReplan, TestChange, TestChangeSparesOthers)
 }
 
 // Directors with different backends share.
 func TestMixedBackends(t *testing.T) {
+	need.Kernel(t, need.Cluster)
 	n := 0
 	backend(func(cfg nft.Config) (filter, error) {
 		n++

@@ -46,6 +46,7 @@ type host struct {
 // newHost makes a namespace with lo up, or skips the test.
 func newHost(t testing.TB, name string) *host {
 	t.Helper()
+	need.Kernel(t, need.Cluster)
 	need.RealTime(t, "leases in a real kernel")
 	h := &host{t: t, name: name, handle: netns.None()}
 	err := onThread(func() (err error) {

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"saru/internal/need"
 	"saru/partition/nft"
 	"saru/partition/queue"
 )
@@ -63,6 +64,7 @@ func (j *judged) Close() error {
 
 // What holds where rules judge holds where queues do.
 func TestQueues(t *testing.T) {
+	need.Kernel(t, need.Cluster)
 	if err := nft.ProbeQueues(); errors.Is(err, nft.ErrNotSupported) {
 		t.Skip(err)
 	}

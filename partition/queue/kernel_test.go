@@ -6,7 +6,6 @@ import (
 	"errors"
 	"net"
 	"net/netip"
-	"os"
 	"os/exec"
 	"runtime"
 	"testing"
@@ -33,10 +32,8 @@ var (
 // eth1 comes in on eth0.
 func inNamespace(t testing.TB, f func() error) {
 	t.Helper()
+	need.Kernel(t, need.Plain)
 	need.RealTime(t, "leases in a real kernel")
-	if os.Getuid() != 0 {
-		t.Skip("needs root for network namespaces")
-	}
 	done := make(chan error)
 	go func() {
 		runtime.LockOSThread() // never unlocked: the thread ends with us

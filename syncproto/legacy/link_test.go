@@ -154,6 +154,7 @@ type wire struct {
 
 func newWire(t *testing.T, group netip.AddrPort) *wire {
 	t.Helper()
+	need.Root(t)
 	need.RealTime(t, "packets and timers of a real kernel")
 	w := &wire{t: t, group: group, there: testnet.NewNamespace(t)}
 	own, err := netns.Get()

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"testing"
 
+	"saru/internal/need"
 	"saru/test/lab"
 )
 
@@ -24,6 +25,7 @@ const (
 // what two proxies say of one call apart: ip_vs_sip_ct_match compares the
 // client's address too.)
 func TestCallsKeepTheirServer(t *testing.T) {
+	need.Long(t)
 	s, c := startCalls(t)
 	for _, client := range s.lab.Clients {
 		used := map[string]bool{}
@@ -54,6 +56,7 @@ func TestCallsKeepTheirServer(t *testing.T) {
 
 // Calls keep their real server when a new division moves them to another director.
 func TestServicesChangeUnderCalls(t *testing.T) {
+	need.Long(t)
 	s, c := startCalls(t)
 	s.gatherClients("udp", sipPort)
 	c.say("UPDATE", 0)

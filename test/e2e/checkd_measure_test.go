@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"saru/internal/need"
 	"saru/ipvs"
 )
 
@@ -34,6 +35,7 @@ func (f *farm) poll(every time.Duration, is func() bool) time.Time {
 // The time from a program's start until the kernel has its whole table. Each server has
 // a connect check of its own, once a day. ldirectord has none: it would run them first.
 func TestMeasureCheckdLoad(t *testing.T) {
+	need.OnlyTarget(t, "bench-checkd")
 	layouts := map[string]struct{ top, service, server, end string }{
 		"checkd":     {"[check.c]\nconnect = {}\ninterval = '24h'\n", "[[service]]\nlisten = '10.9.0.100:%d'\nscheduler = 'rr'\ncheck = 'c'\nservers = [\n", "'%[1]s:%[2]d',\n", "]\n"},
 		"ldirectord": {"supervised=yes\nquiescent=yes\n", "virtual=10.9.0.100:%d\n\tscheduler=rr\n\tchecktype=on\n", "\treal=%s:%d gate\n", ""},
@@ -85,6 +87,7 @@ func TestMeasureCheckdLoad(t *testing.T) {
 // The time from a server's first bad answer, which decides, until it has weight 0 on the
 // first and on all of three directors. Each program checks once a second.
 func TestMeasureCheckdVerdict(t *testing.T) {
+	need.OnlyTarget(t, "bench-checkd")
 	for _, program := range []string{"checkd", "keepalived", "ldirectord"} {
 		t.Run(program, func(t *testing.T) {
 			f := measuredFarm(t, 3)

@@ -10,12 +10,14 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"saru/internal/need"
 	"saru/test/lab"
 )
 
 // Three directors run all three daemons. After each decision no new connection meets a
 // dead server, and no open connection is ever lost.
 func TestCheckdFollowsServersAndDirectors(t *testing.T) {
+	need.Long(t)
 	f := newFarm(t, "checks", 3)
 	f.serve()
 	configure := func(servers string) string {
@@ -124,6 +126,7 @@ virtual_server 10.9.0.100 8020 {
 
 // The steps of docs/checks.md, on one director after the other.
 func TestCheckdReplaces(t *testing.T) {
+	need.Long(t)
 	for name, text := range predecessors {
 		t.Run(name, func(t *testing.T) {
 			if _, err := exec.LookPath(name); err != nil {
@@ -167,6 +170,7 @@ func TestCheckdReplaces(t *testing.T) {
 }
 
 func TestCheckdUnderInitScripts(t *testing.T) {
+	need.Long(t)
 	f := newFarm(t, "init", 1)
 	link, config := filepath.Join(f.dir, "ldirectord"), filepath.Join(f.dir, "www.cf")
 	f.check(os.Symlink(f.checkd, link))

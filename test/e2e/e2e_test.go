@@ -59,10 +59,14 @@ func binaries(t *testing.T) demo.Binaries {
 }
 
 // Each director loses its power once: every flow that was established lives on.
-func TestFlowsOutliveEveryDirector(t *testing.T) { keeps(t, demo.Brief()) }
+func TestFlowsOutliveEveryDirector(t *testing.T) {
+	need.Core(t)
+	keeps(t, demo.Brief())
+}
 
 // Each director is drained and restarted, one after another, under load.
 func TestFlowsOutliveARollingRestart(t *testing.T) {
+	need.OnlyTarget(t, "rolling")
 	if testing.Short() {
 		t.Skip("takes five minutes under emulation")
 	}
@@ -71,13 +75,8 @@ func TestFlowsOutliveARollingRestart(t *testing.T) {
 
 func keeps(t *testing.T, plan demo.Plan) {
 	t.Helper()
+	need.IPVS(t, need.CountedClock)
 	need.RealTime(t, "real daemons with leases")
-	if err := lab.Root(); err != nil {
-		t.Skip(err)
-	}
-	if !lab.HasIPVS() {
-		t.Skip("this kernel has no IPVS; 'make e2e' runs this test in a guest")
-	}
 	dir := os.Getenv("SARU_LAB_OUT")
 	if dir == "" {
 		dir = t.TempDir()

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"saru/internal/need"
 	"saru/test/lab"
 )
 
@@ -11,6 +12,7 @@ import (
 // theirs. Two of three directors lose their power, the master first, and no
 // flow is lost.
 func TestForwardModeOutlivesItsDirectors(t *testing.T) {
+	need.Long(t)
 	s := newSite(t, lab.Topology{
 		Name: "forward", Directors: 3, RealServers: 2, Clients: 2, NoFlood: true,
 		Services: []lab.Service{{Proto: "tcp", Port: talkPort}},

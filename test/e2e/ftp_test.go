@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"saru/internal/need"
 	"saru/test/lab"
 )
 
@@ -15,6 +16,7 @@ import (
 // arrive, byte by byte, and on each control connection, idle meanwhile, the
 // server says so.
 func TestFTPOutlivesItsDirectors(t *testing.T) {
+	need.Long(t)
 	s, all, file := startTransfers(t)
 	flow := fmt.Sprintf("tcp %v:40000 %v:%d", s.lab.Clients[0].Addr, s.lab.Topology.VIP, ftpPort)
 	for range 2 {
@@ -33,6 +35,7 @@ func TestFTPOutlivesItsDirectors(t *testing.T) {
 
 // Files arrive when a new division moves their transfers to another director.
 func TestServicesChangeUnderFTP(t *testing.T) {
+	need.Long(t)
 	s, all, file := startTransfers(t)
 	s.gatherClients("tcp", ftpPort)
 	if open := underWay(all); open != len(all) {

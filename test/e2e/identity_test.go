@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"saru/internal/control"
+	"saru/internal/need"
 	"saru/internal/released"
 	"saru/internal/syncd/view"
 	"saru/test/lab"
@@ -18,6 +19,7 @@ import (
 // release, and no flow is lost then or at a power cut. A director whose syncd is given
 // the name of another takes no share.
 func TestDirectorsOfOneHostName(t *testing.T) {
+	need.Long(t)
 	s := newSite(t, lab.Topology{
 		Name: "identity", Directors: 3, RealServers: 2, Clients: 1,
 		Services: []lab.Service{{Proto: "tcp", Port: talkPort}},

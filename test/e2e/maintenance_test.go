@@ -4,6 +4,7 @@ import (
 	"os/exec"
 	"testing"
 
+	"saru/internal/need"
 	"saru/internal/released"
 	"saru/test/lab"
 )
@@ -12,6 +13,7 @@ import (
 // lost. keepalived fills IPVS: it removes the services when it stops, and at
 // boot it starts long after saru.
 func TestRebootRefusesNoConnection(t *testing.T) {
+	need.Long(t)
 	if _, err := exec.LookPath("keepalived"); err != nil {
 		t.Skip(err)
 	}
@@ -54,6 +56,7 @@ func TestRebootRefusesNoConnection(t *testing.T) {
 // under load, and no connection is refused or lost. On the way, flows move from
 // old directors to new ones and from new ones to old ones.
 func TestRollingUpgradeLosesNoFlow(t *testing.T) {
+	need.Long(t)
 	s := newSite(t, lab.Topology{
 		Name: "upgrade", Directors: 3, RealServers: 2, Clients: 1,
 		Services: []lab.Service{{Proto: "tcp", Port: talkPort}},

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"saru/internal/need"
 	"saru/test/lab"
 )
 
@@ -28,6 +29,7 @@ const (
 // directors of which two lose their power one after the other: all arrive,
 // byte by byte. Under LVS-NAT the real servers are on the clients' own LAN.
 func TestEveryForwardingMethod(t *testing.T) {
+	need.Long(t)
 	methods := []struct {
 		port    uint16
 		forward lab.Forward

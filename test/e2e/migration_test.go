@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"saru/internal/control"
+	"saru/internal/need"
 	"saru/internal/syncd/view"
 	"saru/test/lab"
 )
@@ -18,6 +19,7 @@ import (
 // one that hears of new MACs, and a router that keeps the MAC of the first
 // director for as long as the pair is migrated.
 func TestMigrationAndBack(t *testing.T) {
+	need.Long(t)
 	if _, err := exec.LookPath("keepalived"); err != nil {
 		t.Skip(err)
 	}

@@ -19,6 +19,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"saru/internal/need"
 	"saru/test/lab"
 )
 
@@ -42,6 +43,7 @@ const (
 // ends though the tables never rest. None fails but those that were young at
 // the power cut, and these do not wait for long.
 func TestNewConnectionsThroughout(t *testing.T) {
+	need.Long(t)
 	s := newSite(t, lab.Topology{
 		Name: "newcomers", Directors: 3, RealServers: 2, Clients: 1,
 		Services: []lab.Service{{Proto: "tcp", Port: talkPort}},
@@ -104,6 +106,7 @@ func TestNewConnectionsThroughout(t *testing.T) {
 // its last connection. No taker may send the new connection to another real server than
 // the giver did: that server would reset it.
 func TestReusedPortsDuringMoves(t *testing.T) {
+	need.Long(t)
 	s := newSite(t, lab.Topology{
 		Name: "reuse", Directors: 2, RealServers: 3, Clients: 1,
 		Services: []lab.Service{{Proto: "tcp", Port: talkPort}},

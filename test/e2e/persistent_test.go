@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"saru/internal/director/view"
+	"saru/internal/need"
 	"saru/test/lab"
 )
 
@@ -18,6 +19,8 @@ import (
 // real server is quiesced: all reach that server, by one template that is the
 // same everywhere, and requests larger than the tunnel's packets arrive.
 func TestPersistentClientKeepsItsServer(t *testing.T) {
+	need.Long(t)
+	need.Core(t)
 	p := startPersistent(t, lab.Service{Proto: "tcp", Port: persistentPort, Forward: lab.IPIP, Persistent: 600})
 	client := p.lab.Clients[0]
 	p.ask("three directors", client, 25, persistentPort)
@@ -42,6 +45,7 @@ func TestPersistentClientKeepsItsServer(t *testing.T) {
 // server, whichever port it asks, and two clients of one network are one to a
 // service that has a netmask, while two directors lose their power.
 func TestPersistentGroupsKeepTheirServer(t *testing.T) {
+	need.Long(t)
 	for _, c := range []struct {
 		name     string
 		services []lab.Service

@@ -12,6 +12,7 @@ import (
 
 	"saru/internal/control"
 	"saru/internal/director/journal"
+	"saru/internal/need"
 	"saru/test/lab"
 )
 
@@ -50,6 +51,7 @@ var (
 // no connection fails, and no datagram is accepted twice. A service loses datagrams only
 // if its own division changes, for at most 100 ms of the guest's counted clock.
 func TestServicesChange(t *testing.T) {
+	need.Long(t)
 	for _, c := range []struct {
 		name, share string
 		edits       []edit
@@ -68,6 +70,7 @@ func TestServicesChange(t *testing.T) {
 }
 
 func TestServicesChangeOfAMark(t *testing.T) {
+	need.Long(t)
 	s := newEditedSite(t, "gather = 'none'", 7)
 	s.undergo([]edit{{"make the mark persistent", "-E -f 7 -s rr -p 60", []uint16{editedPort}}}, 100*time.Millisecond)
 }
@@ -75,6 +78,7 @@ func TestServicesChangeOfAMark(t *testing.T) {
 // Under LVS-NAT replies reach the wrong director until the division knows their service. So a
 // new service must be noticed at once. It translates to a port that is divided differently.
 func TestServicesChangeForANewNATService(t *testing.T) {
+	need.Long(t)
 	s := newEditedSite(t, insideShare, 0)
 	for port := range uint16(5) {
 		port += 8030
@@ -126,6 +130,7 @@ func (s *editedSite) undergo(edits []edit, gap time.Duration) {
 // A director loses its power while two divisions rule. The others finish the change when its
 // lease has ended.
 func TestServicesChangeAtAPowerCut(t *testing.T) {
+	need.Long(t)
 	s := newEditedSite(t, "", 0)
 	victim := s.lab.Directors[2]
 	if err := victim.Netem(0, 300*time.Millisecond); err != nil { // draws the change out

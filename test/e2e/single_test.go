@@ -14,12 +14,14 @@ import (
 
 	"saru/internal/control"
 	"saru/internal/director/view"
+	"saru/internal/need"
 	"saru/test/lab"
 )
 
 // Two directors serve LVS-NAT one at a time, on a switch that floods nothing. No flow is lost
 // in a move, a power cut or the failback, and no handshake in the move.
 func TestSingleModeKeepsConnections(t *testing.T) {
+	need.Long(t)
 	s := newSite(t, lab.Topology{
 		Name: "single", Directors: 2, RealServers: 2, Clients: 1, NoFlood: true, Gateway: inside,
 		Services: []lab.Service{{Proto: "tcp", Port: talkPort, Forward: lab.Masq}},
@@ -71,6 +73,7 @@ func TestSingleModeKeepsConnections(t *testing.T) {
 // Under direct routing, handshakes begin at the old owner and end at the new one. The scan
 // that saru asks for at the move never ends, as on a machine that is too busy.
 func TestSingleModeKeepsHandshakes(t *testing.T) {
+	need.Long(t)
 	s := newSite(t, lab.Topology{
 		Name: "handshakes", Directors: 2, RealServers: 2, Clients: 1, NoFlood: true,
 		Services: []lab.Service{{Proto: "tcp", Port: talkPort}},

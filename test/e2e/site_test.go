@@ -57,13 +57,8 @@ type site struct {
 // newSite makes the lab and starts all daemons, or skips the test.
 func newSite(t *testing.T, topology lab.Topology, how setup) *site {
 	t.Helper()
+	need.IPVS(t, need.CountedClock)
 	need.RealTime(t, "real daemons with leases")
-	if err := lab.Root(); err != nil {
-		t.Skip(err)
-	}
-	if !lab.HasIPVS() {
-		t.Skip(lab.ErrNoIPVS)
-	}
 	for _, m := range how.modules {
 		if out, err := exec.Command("modprobe", m).CombinedOutput(); err != nil {
 			t.Skipf("this kernel has no %s: %v: %s", m, err, out)

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"testing"
 
+	"saru/internal/need"
 	"saru/test/lab"
 )
 
@@ -23,6 +24,7 @@ const (
 // has one entry of each: while a director is drained, while it returns, and
 // when one loses its power.
 func TestMixedDatagramsKeepTheirServer(t *testing.T) {
+	need.Long(t)
 	s := newSite(t, lab.Topology{
 		Name: "sizes", Directors: 3, RealServers: 2, Clients: 1, IPv6: true,
 		Services: []lab.Service{{Proto: "udp", Port: sizesPort}},

@@ -5,10 +5,12 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+
+	"saru/internal/need"
 )
 
 // dist returns the folder with the result of "make dist".
-func dist(t *testing.T) string { return need(t, "test-packages", "out/test-packages") }
+func dist(t *testing.T) string { return prepared(t, "test-packages", "out/test-packages") }
 
 func debian(t *testing.T, name string) string { return top(t, ".cache/roots/"+name) }
 
@@ -21,6 +23,7 @@ func inRoot(t *testing.T, root, shared string, command ...string) []string {
 }
 
 func TestPackageFromInstallToPurge(t *testing.T) {
+	need.OnlyTarget(t, "test-packages")
 	shared := t.TempDir()
 	sh(t, top(t, "."), `cp "$1"/saru_*_$3.deb "$2/new.deb"
 		cp test/firsthour/testdata/lifecycle.sh "$2"
@@ -33,11 +36,13 @@ func TestPackageFromInstallToPurge(t *testing.T) {
 }
 
 func TestPackagesPassLintian(t *testing.T) {
+	need.OnlyTarget(t, "test-packages")
 	t.Log(sh(t, dist(t), `lintian --allow-root --fail-on error ./*.deb`))
 }
 
 // All formats have the same files, and static programs for the right processor.
 func TestPackagesAgree(t *testing.T) {
+	need.OnlyTarget(t, "test-packages")
 	for _, arch := range [][]string{{"amd64", "x86_64", "x86-64"}, {"arm64", "aarch64", "aarch64"}} {
 		sh(t, t.TempDir(), `mkdir deb rpm tar
 			dpkg-deb --extract "$4"/saru_*_$1.deb deb
@@ -67,12 +72,14 @@ func script(all []step) string {
 }
 
 func TestPackageAsTarball(t *testing.T) {
+	need.OnlyTarget(t, "test-packages")
 	commands := script(steps(t, "docs/installing.md", "From a tarball")) + "systemd-analyze verify --man=no saru.service; saru version"
 	sh(t, "/", `unshare --net "$@"`, inRoot(t, debian(t, "trixie"), dist(t), "sh", "-ec", commands)...)
 }
 
 // The clone has what is committed. The test is root already, and installs below DESTDIR.
 func TestPackageFromAClone(t *testing.T) {
+	need.OnlyTarget(t, "test-packages")
 	dist(t)
 	const prelude = `sudo() { "$@"; }; unset MAKEFLAGS; export URL=file://$1 DESTDIR=$PWD/root LEVEL=0` + "\n"
 	sh(t, t.TempDir(), prelude+script(steps(t, "docs/installing.md", "From the source"))+"root/usr/local/sbin/saru version", top(t, "."))
@@ -87,7 +94,7 @@ const install = "apt install ./saru_*.deb"
 
 // The files that the installation changes become a layer of the directors' roots.
 func TestInstallForGuides(t *testing.T) {
-	shared := need(t, "test-guides", "out/test-guides")
+	shared := prepared(t, "test-guides", "out/test-guides")
 	for _, root := range []string{"bookworm", "bookworm-lvs"} {
 		t.Run(root, func(t *testing.T) {
 			commands := `touch /tmp/began; ` + install + `; mkdir -p "$0"

@@ -100,8 +100,8 @@ func top(t *testing.T, path string) string {
 	return abs
 }
 
-// need skips unless the make target has prepared the path, and returns its absolute form.
-func need(t *testing.T, target, path string) string {
+// prepared skips unless the make target has prepared the path, and returns its absolute form.
+func prepared(t *testing.T, target, path string) string {
 	t.Helper()
 	if _, err := os.Stat(top(t, path)); err != nil || testing.Short() {
 		t.Skipf("run 'make %s'", target)

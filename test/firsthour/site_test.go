@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"saru/internal/need"
 	"saru/internal/testnet"
-	"saru/test/lab/guest"
 )
 
 // patience bounds every command and every wait.
@@ -31,10 +31,9 @@ type host struct {
 }
 
 func newSite(t *testing.T, page string) *site {
-	packages := need(t, "test-guides", "out/test-guides")
-	if os.Getenv(guest.EnvGuest) == "" {
-		t.Skip("boots systemd and needs IPVS: only in a guest of the lab")
-	}
+	need.Guest(t, need.CountedClock)
+	need.OnlyTarget(t, "test-guides")
+	packages := prepared(t, "test-guides", "out/test-guides")
 	tickUntilTheEnd(t)
 	s := &site{t, page, t.TempDir(), map[string]*host{}}
 	// At random addresses the emulator would translate every program again at each start.

@@ -8,14 +8,17 @@ import (
 	"os/exec"
 	"regexp"
 	"testing"
+
+	"saru/internal/need"
 )
 
 func TestTry(t *testing.T) {
+	need.OnlyTarget(t, "test-guides", need.CountedClock)
 	tickUntilTheEnd(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
 	defer cancel()
 	tmp := t.TempDir()
-	cmd := exec.CommandContext(ctx, need(t, "test-guides", "bin/try"), "-bin", top(t, "bin"))
+	cmd := exec.CommandContext(ctx, prepared(t, "test-guides", "bin/try"), "-bin", top(t, "bin"))
 	cmd.Env = append(cmd.Environ(), "TMPDIR="+tmp)
 	keyboard, err := cmd.StdinPipe()
 	must(t, err)

@@ -18,10 +18,8 @@ import (
 // start builds a lab that the test's end checks and removes.
 func start(t *testing.T, topology lab.Topology) *lab.Lab {
 	t.Helper()
+	need.Kernel(t, need.Plain)
 	need.RealTime(t, "packets and timers of a real kernel")
-	if err := lab.Root(); err != nil {
-		t.Skip(err)
-	}
 	l, err := lab.New(t.Context(), topology, t.TempDir())
 	if err != nil {
 		t.Fatal(err)
@@ -261,9 +259,7 @@ func TestServicesNeedIPVS(t *testing.T) {
 // TestConnectionsThroughIPVS runs on a kernel with IPVS; TestInGuest brings it
 // to one.
 func TestConnectionsThroughIPVS(t *testing.T) {
-	if !lab.HasIPVS() {
-		t.Skip(lab.ErrNoIPVS)
-	}
+	need.IPVS(t, need.Plain)
 	for _, forward := range []lab.Forward{lab.Gate, lab.Masq, lab.IPIP} {
 		t.Run(string(forward), func(t *testing.T) { throughIPVS(t, forward) })
 	}

@@ -18,6 +18,7 @@ import (
 	"saru/health/checker"
 	"saru/internal/checkd/cluster"
 	"saru/internal/checkd/settings"
+	"saru/internal/need"
 	"saru/internal/task"
 	"saru/internal/testnet"
 )
@@ -108,6 +109,7 @@ func TestConventions(t *testing.T) {
 }
 
 func TestScriptsOfMon(t *testing.T) {
+	need.Root(t)
 	const dir = "/usr/lib/mon/alert.d/"
 	if _, err := os.Stat(dir); err != nil || exec.Command("unshare", "-mn", "test", "-e", "/usr/lib/sendmail").Run() != nil {
 		t.Skip("needs root, Debian's package mon and a /usr/lib/sendmail")

@@ -17,6 +17,7 @@ import (
 	"saru/health"
 	"saru/internal/checkd/loader"
 	"saru/internal/checkd/writer/writertest"
+	"saru/internal/need"
 	"saru/internal/testnet"
 	"saru/ipvs"
 )
@@ -32,6 +33,7 @@ func must(t *testing.T, err error) {
 
 // realKernel returns IPVS in a new namespace, and ipvsadm for it.
 func realKernel(t *testing.T) (c *ipvs.Client, ipvsadm func(args string) string) {
+	need.Kernel(t, need.Plain)
 	ns := testnet.NewNamespace(t)
 	testnet.Up(t, testnet.Handle(t, ns), "lo")
 	err := testnet.Within(ns, func() (err error) { c, err = ipvs.Dial(); return err })

@@ -8,6 +8,8 @@ import (
 
 	"golang.org/x/net/icmp"
 	"golang.org/x/net/ipv4"
+
+	"saru/internal/need"
 )
 
 // Only who has seen a question can answer it: an answer that somebody makes up
@@ -53,6 +55,7 @@ func TestOnlyAnswersToPingsCount(t *testing.T) {
 // Whoever pings this host, or answers others' pings, takes nothing of saru's
 // processors: the kernel does not hand it on.
 func TestPingsOfOthersStayAway(t *testing.T) {
+	need.Root(t)
 	c, err := icmp.ListenPacket("ip4:icmp", "127.0.0.1")
 	if err != nil {
 		t.Skip("needs root: ", err)

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/conntable"
+	"saru/internal/need"
 	"saru/internal/syncd/syncdtest"
 	"saru/internal/task"
 	"saru/internal/testnet"
@@ -74,6 +75,7 @@ func TestComparisonsRest(t *testing.T) {
 // realModule loads the module, and opens it in a new namespace.
 func realModule(t *testing.T, m Mirror) (k *moduleKernel) {
 	t.Helper()
+	need.Guest(t, need.SingleCPU)
 	c, err := ipvs.Dial() // loads ip_vs, which the module needs
 	if err != nil {
 		t.Skipf("needs IPVS: %v", err)

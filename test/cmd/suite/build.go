@@ -5,77 +5,78 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"go/token"
 	"os/exec"
+	"path"
 	"path/filepath"
-	"runtime"
-	"slices"
+	"strconv"
 	"strings"
-
-	"golang.org/x/sync/errgroup"
 )
 
 // A testPackage is a package with tests. "go list" fills the exported fields.
 type testPackage struct {
 	ImportPath, Dir           string
 	TestGoFiles, XTestGoFiles []string
+	Module                    struct{ Path, Dir string }
 
-	binary  string
-	tests   []string        // tests, examples and fuzz targets, as the binary lists them
-	virtual map[string]bool // those that run in virtual time
+	tests  []string         // tests, examples and fuzz targets
+	needs  map[string]needs // of each test
+	binary string
 }
 
-// build finds the packages of each step and compiles their tests below tmp, once
-// for all places. No compiler then competes with tests in real time.
-func build(ctx context.Context, steps []step, tmp string) error {
-	all := map[string]*testPackage{}
-	for i, s := range steps {
-		// -export compiles the packages, also those without tests.
-		out, err := output(ctx, "", "go", append([]string{"list", "-export", "-json"}, s.patterns...)...)
-		if err != nil {
+// loadPackages finds the packages that the patterns match, and reads their tests.
+func loadPackages(ctx context.Context, patterns ...string) (packages []*testPackage, err error) {
+	out, err := output(ctx, "go", append([]string{"list", "-json=ImportPath,Dir,TestGoFiles,XTestGoFiles,Module"}, patterns...)...)
+	if err != nil {
+		return nil, err
+	}
+	s := sources{files: token.NewFileSet(), packages: map[string]map[string]*function{}}
+	for dec := json.NewDecoder(strings.NewReader(out)); dec.More(); {
+		var p testPackage
+		if err := dec.Decode(&p); err != nil {
+			return nil, fmt.Errorf("go list: %w", err)
+		}
+		s.module, s.dir = p.Module.Path, p.Module.Dir
+		if err := s.readTests(&p); err != nil {
+			return nil, err
+		}
+		packages = append(packages, &p)
+	}
+	return packages, nil
+}
+
+// build compiles the tests of the jobs below tmp, once for all places. No compiler
+// then competes with tests in real time.
+func build(ctx context.Context, jobs []job, tmp string) error {
+	// One command builds many packages, but their binaries' names must differ.
+	var batches [][]string
+	sameName := map[string]int{}
+	for _, j := range jobs {
+		if p := j.pkg; p.binary == "" {
+			name := path.Base(p.ImportPath)
+			i := sameName[name]
+			if sameName[name]++; i == len(batches) {
+				batches = append(batches, nil)
+			}
+			batches[i] = append(batches[i], p.ImportPath)
+			p.binary = filepath.Join(tmp, strconv.Itoa(i), name+".test")
+		}
+	}
+	for i, batch := range batches {
+		// Without symbols, as "go test" links what it runs. "make lint" runs vet.
+		args := []string{"test", "-c", "-vet=off", "-ldflags=-s -w", "-o", filepath.Join(tmp, strconv.Itoa(i)) + "/"}
+		if _, err := output(ctx, "go", append(args, batch...)...); err != nil {
 			return err
 		}
-		for dec := json.NewDecoder(strings.NewReader(out)); dec.More(); {
-			var p testPackage
-			if err := dec.Decode(&p); err != nil {
-				return fmt.Errorf("go list: %w", err)
-			}
-			if len(p.TestGoFiles)+len(p.XTestGoFiles) == 0 {
-				continue
-			}
-			if all[p.ImportPath] == nil {
-				all[p.ImportPath] = &p
-			}
-			steps[i].packages = append(steps[i].packages, all[p.ImportPath])
-		}
 	}
-	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(runtime.NumCPU())
-	for _, p := range all {
-		g.Go(func() error { return p.compile(ctx, tmp) })
-	}
-	return g.Wait()
+	return nil
 }
 
-func (p *testPackage) compile(ctx context.Context, tmp string) error {
-	p.binary = filepath.Join(tmp, p.ImportPath+".test")
-	// Without symbols, as "go test" links what it runs. "make lint" runs vet.
-	if _, err := output(ctx, "", "go", "test", "-c", "-vet=off", "-ldflags=-s -w", "-o", p.binary, p.ImportPath); err != nil {
-		return err
-	}
-	list, err := output(ctx, p.Dir, p.binary, "-test.list=^(Test|Example|Fuzz)")
-	if err != nil {
-		return err
-	}
-	p.tests = strings.Fields(list)
-	p.virtual, err = inVirtualTime(p.Dir, slices.Concat(p.TestGoFiles, p.XTestGoFiles))
-	return err
-}
-
-// output runs a program in dir and returns its standard output.
-func output(ctx context.Context, dir, program string, args ...string) (string, error) {
+// output runs a program and returns its standard output.
+func output(ctx context.Context, program string, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, program, args...)
 	var out, messages bytes.Buffer
-	cmd.Dir, cmd.Stdout, cmd.Stderr = dir, &out, &messages
+	cmd.Stdout, cmd.Stderr = &out, &messages
 	if err := cmd.Run(); err != nil {
 		return "", fmt.Errorf("%v: %w\n%s", cmd, err, &messages)
 	}

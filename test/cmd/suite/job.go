@@ -12,6 +12,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"saru/internal/need"
 )
 
 // runJob runs a job's tests. If a test ends the process, the others get a new one.
@@ -57,7 +59,7 @@ func (s *suite) command(ctx context.Context, j job) (*exec.Cmd, error) {
 		j.pkg.binary, "-test.v=test2json", "-test.paniconexit0", "-test.timeout=" + s.timeout.String(),
 		fmt.Sprint("-test.short=", s.short), "-test.run=^(" + strings.Join(j.tests, "|") + ")$",
 	}
-	kernel, accel := j.place.split()
+	kernel, kind := j.place.split()
 	if j.place.guest() {
 		bin, binErr := filepath.Abs(s.bin)
 		out, outErr := filepath.Abs(s.out)
@@ -70,18 +72,15 @@ func (s *suite) command(ctx context.Context, j job) (*exec.Cmd, error) {
 			"--env", "SARU_TEST_BACKEND=" + os.Getenv("SARU_TEST_BACKEND"),
 			"--env", "SARU_TEST_SOURCE=" + os.Getenv("SARU_TEST_SOURCE"),
 		}
-		if accel == "" && slices.Contains([]string{"auto", "bpf"}, os.Getenv("SARU_TEST_SOURCE")) {
-			accel = "single" // see REWRITING in the Makefile
-		}
-		if accel == "icount" {
+		if kind == need.CountedClock {
 			lab = append(lab, "--smp", "1")
 		}
 		argv = slices.Concat(lab, []string{"--"}, argv)
 	}
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
 	cmd.Dir = j.pkg.Dir
-	if accel != "" {
-		cmd.Env = append(cmd.Environ(), "SARU_LAB_ACCEL="+accel)
+	if kind != "" {
+		cmd.Env = append(cmd.Environ(), "SARU_LAB_ACCEL="+string(kind))
 	}
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	cmd.WaitDelay = time.Minute

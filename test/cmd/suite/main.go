@@ -10,6 +10,7 @@ import (
 	"os/signal"
 	"regexp"
 	"runtime"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -19,7 +20,8 @@ import (
 
 // A suite is one run of the command.
 type suite struct {
-	only           regexp.Regexp
+	selection
+	printOnly      bool
 	native, guests int // jobs at a time
 	short          bool
 	timeout        time.Duration
@@ -31,6 +33,10 @@ type suite struct {
 
 func main() {
 	var s suite
+	flag.StringVar(&s.target, "target", targetTest, "run the tests of this make `target`")
+	kernels := flag.String("kernels", "6.1", "`list` of the guests' kernels")
+	coreKernels := flag.String("core-kernels", "", "`list` of further kernels, for the core tests only")
+	flag.BoolVar(&s.printOnly, "plan", false, "print where each test would run, and run none")
 	flag.TextVar(&s.only, "only", regexp.MustCompile(""), "run only tests whose \"place package TestName\" matches this `expression`")
 	flag.IntVar(&s.native, "native", runtime.NumCPU()+1, "native test processes at a time")
 	flag.IntVar(&s.guests, "guests", 2, "guests at a time")
@@ -40,6 +46,7 @@ func main() {
 	flag.StringVar(&s.bin, "bin", "bin", "`folder` with the programs lab and syncd")
 	flag.StringVar(&s.out, "out", "out", "`folder` for the files that guests leave")
 	flag.Parse()
+	s.kernels, s.coreKernels = strings.Fields(*kernels), strings.Fields(*coreKernels)
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	var machine stalls
@@ -55,24 +62,26 @@ func main() {
 	}
 }
 
-// run builds, runs, retries and sums up the tests of some steps.
-func (s *suite) run(ctx context.Context, w io.Writer, args []string) error {
+// run plans, builds, runs, retries and sums up the tests of some packages.
+func (s *suite) run(ctx context.Context, w io.Writer, patterns []string) error {
 	s.report.w, s.report.began = w, time.Now()
+	packages, err := loadPackages(ctx, patterns...)
+	if err != nil {
+		return err
+	}
+	jobs := s.plan(packages)
+	if s.printOnly {
+		printPlan(w, jobs)
+		return nil
+	}
 	tmp, err := os.MkdirTemp("", "suite-")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(tmp)
-	steps := make([]step, len(args))
-	for i, arg := range args {
-		if steps[i], err = parseStep(arg); err != nil {
-			return err
-		}
-	}
-	if err := build(ctx, steps, tmp); err != nil {
+	if err := build(ctx, jobs, tmp); err != nil {
 		return err
 	}
-	jobs := plan(steps, &s.only)
 	s.report.progress("built; %d jobs to run\n", len(jobs))
 	results := s.runSideBySide(ctx, jobs)
 	s.retry(ctx, results)

@@ -1,71 +1,79 @@
 package main
 
 import (
-	"errors"
+	"cmp"
 	"fmt"
+	"io"
 	"regexp"
-	"strconv"
+	"slices"
 	"strings"
+
+	"saru/internal/need"
 )
 
-// A place is where tests run: "native", "6.1", "6.1/icount".
+// A place is where tests run: "native", or a kernel and a kind of guest, "6.1/icount".
 type place string
 
-func (p place) guest() bool { return p != "native" }
+const native place = "native"
 
-func (p place) split() (kernel, accel string) {
-	kernel, accel, _ = strings.Cut(string(p), "/")
-	return kernel, accel
+func (p place) guest() bool { return p != native }
+
+func (p place) split() (kernel string, kind need.Kind) {
+	kernel, rest, _ := strings.Cut(string(p), "/")
+	return kernel, need.Kind(rest)
 }
 
-// A step is one argument of the command.
-type step struct {
-	place     place
-	patterns  []string
-	run, skip *regexp.Regexp // nil if not given
-	parts     int
-	alone     bool
+// The make targets that choose their tests by what these need. Any other target
+// runs the tests that name it.
+const (
+	targetCheck   = "check"
+	targetTest    = "test"
+	targetKernels = "test-kernels"
+)
 
-	packages []*testPackage // that the patterns match; set by build
+// A selection says which tests to run, and on which kernels.
+type selection struct {
+	target      string
+	kernels     []string // get all tests
+	coreKernels []string // get the tests that declare need.Core
+	only        regexp.Regexp
 }
 
-func parseStep(text string) (step, error) {
-	s := step{parts: 1}
-	for i, word := range strings.Fields(text) {
-		var err error
-		switch key, value, option := strings.Cut(word, "="); {
-		case i == 0:
-			s.place = place(word)
-		case !option:
-			s.patterns = append(s.patterns, word)
-		case key == "run":
-			s.run, err = regexp.Compile(value)
-		case key == "skip":
-			s.skip, err = regexp.Compile(value)
-		case key == "parts":
-			if s.parts, err = strconv.Atoi(value); err != nil || s.parts < 1 {
-				err = errors.New("give a number from 1")
-			}
-		case key == "alone":
-			s.alone, err = strconv.ParseBool(value)
-		default:
-			err = errors.New("unknown option, give run, skip, parts or alone")
+// places returns where the target runs a test.
+func (s *selection) places(n needs) (places []place) {
+	var natively bool
+	var kind need.Kind
+	switch added, named := n.targets[s.target]; {
+	case named && n.onlyGuest:
+		kind = cmp.Or(added, n.kind)
+	case named:
+		natively, kind = true, added
+	case n.onlyTargets:
+	case s.target == targetCheck:
+		natively = !n.root && !n.long
+	case s.target == targetTest && !n.long && n.onlyGuest:
+		kind = n.kind
+	case s.target == targetTest:
+		natively = !n.long
+	case s.target == targetKernels:
+		natively, kind = n.long && n.kind == "", n.kind
+	}
+	if natively {
+		places = append(places, native)
+	}
+	if kind == "" {
+		return places
+	}
+	kernels := s.kernels
+	if n.core {
+		kernels = slices.Concat(kernels, s.coreKernels)
+	}
+	for _, kernel := range kernels {
+		if p := place(kernel + "/" + string(kind)); !slices.Contains(places, p) {
+			places = append(places, p)
 		}
-		if err != nil {
-			return s, fmt.Errorf("step %q: %s: %w", text, word, err)
-		}
 	}
-	if len(s.patterns) == 0 {
-		return s, fmt.Errorf("step %q: give a place and packages", text)
-	}
-	return s, nil
-}
-
-func (s step) selects(p *testPackage, test string) bool {
-	if s.place.guest() && p.virtual[test] {
-		return false
-	}
-	return (s.run == nil || s.run.MatchString(test)) && (s.skip == nil || !s.skip.MatchString(test))
+	return places
 }
 
 // A job is some tests of one package, for one process.
@@ -73,39 +81,78 @@ type job struct {
 	place place
 	pkg   *testPackage
 	tests []string
-	alone bool // it needs all processors
+	alone bool // It needs all processors.
 }
 
 func (j job) String() string { return string(j.place) + " " + j.pkg.ImportPath }
 
-// plan gives each test to the first step that selects it, once for each kernel.
-func plan(steps []step, only *regexp.Regexp) (jobs []job) {
-	type run struct{ kernel, pkg, test string }
-	taken := map[run]bool{}
-	for _, s := range steps {
-		kernel, _ := s.place.split()
-		for _, p := range s.packages {
-			whole := job{place: s.place, pkg: p, alone: s.alone}
-			for _, test := range p.tests {
-				if r := (run{kernel, p.ImportPath, test}); !taken[r] && s.selects(p, test) {
-					taken[r] = true
-					if only.MatchString(whole.String() + " " + test) {
-						whole.tests = append(whole.tests, test)
-					}
-				}
+// plan returns the jobs, with those first that probably take longest.
+func (s *selection) plan(packages []*testPackage) (jobs []job) {
+	for _, p := range packages {
+		for _, j := range s.groupTests(p) {
+			jobs = append(jobs, j.divide()...)
+		}
+	}
+	slices.SortStableFunc(jobs, func(a, b job) int { return cmp.Compare(b.weight(), a.weight()) })
+	return jobs
+}
+
+// groupTests puts the selected tests of a package into one job for each place.
+func (s *selection) groupTests(p *testPackage) (jobs []job) {
+	for _, test := range p.tests {
+		for _, at := range s.places(p.needs[test]) {
+			_, kind := at.split()
+			j := job{place: at, pkg: p, alone: p.needs[test].alone && at.guest() && kind != need.CountedClock}
+			if !s.only.MatchString(j.String() + " " + test) {
+				continue
 			}
-			jobs = append(jobs, whole.divide(s.parts)...)
+			i := slices.IndexFunc(jobs, func(other job) bool { return other.place == at && other.alone == j.alone })
+			if i < 0 || kind == need.Own {
+				i, jobs = len(jobs), append(jobs, j)
+			}
+			jobs[i].tests = append(jobs[i].tests, test)
 		}
 	}
 	return jobs
 }
 
-// divide deals the tests out to at most n jobs. Neighbours in a file tend to take
-// equally long, so they go to different jobs.
-func (j job) divide(n int) []job {
-	parts := make([]job, min(n, len(j.tests)))
+// waitingTestsPerProcess bounds the tests in real time that one native process
+// runs. They mostly wait, so more processes finish sooner.
+const waitingTestsPerProcess = 64
+
+// divide deals the tests of a long native job out to several. Neighbours in a
+// file tend to take equally long, so they go to different jobs.
+func (j job) divide() []job {
+	if j.place.guest() {
+		return []job{j}
+	}
+	parts := make([]job, 1+j.count(func(n needs) bool { return n.realTime })/waitingTestsPerProcess)
 	for i, test := range j.tests {
-		parts[i%n] = job{j.place, j.pkg, append(parts[i%n].tests, test), j.alone}
+		part := &parts[i%len(parts)]
+		*part = job{j.place, j.pkg, append(part.tests, test), j.alone}
 	}
 	return parts
+}
+
+// weight estimates how long a job takes, in units of a unit test.
+func (j job) weight() int {
+	return len(j.tests) + 5*j.count(func(n needs) bool { return n.realTime }) + 50*j.count(func(n needs) bool { return n.long })
+}
+
+func (j job) count(is func(needs) bool) (n int) {
+	for _, test := range j.tests {
+		if is(j.pkg.needs[test]) {
+			n++
+		}
+	}
+	return n
+}
+
+// printPlan prints a line "place package TestName" for each run of a test.
+func printPlan(w io.Writer, jobs []job) {
+	for _, j := range jobs {
+		for _, test := range j.tests {
+			fmt.Fprintln(w, j, test)
+		}
+	}
 }

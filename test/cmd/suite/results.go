@@ -32,12 +32,25 @@ type result struct {
 	counts       map[string]int // the test and its subtests, by outcome
 	skips        []string       // name and reason of each that skipped
 	realTime     string         // why the test needs it, if it declared so
+	wantsGuest   bool           // it, or a subtest, declared a guest while it ran
 	note         string         // why a failure was retried, or was not
 }
 
 func (r *result) String() string { return strings.TrimSpace(r.job.String() + " " + r.test) }
 
 func (r *result) failed() bool { return r.outcome == fail }
+
+// checkDeclarations compares what a test declared while it ran with what the plan
+// took from its source, and describes a mistake, if there is one.
+func (r *result) checkDeclarations() string {
+	switch planned := r.job.pkg.needs[r.test]; {
+	case r.wantsGuest && planned.kind == "":
+		return "this test needs a guest, but no target gives it one: declare that in the test or in a function that it calls, not in a method"
+	case planned.virtual && r.realTime != "":
+		return "this test calls synctest.Test, but needs real time: divide it into two tests"
+	}
+	return ""
+}
 
 // A process collects the results of one run of a test binary.
 type process struct {
@@ -70,6 +83,8 @@ func (p *process) add(e event) {
 		r.output = append(r.output, e.Output)
 	case e.Action == "attr" && e.Key == need.RealTimeAttr:
 		r.realTime = e.Value
+	case e.Action == "attr" && e.Key == need.GuestAttr:
+		r.wantsGuest = true
 	case e.Action == pass, e.Action == fail, e.Action == skip:
 		if e.Action == skip {
 			r.skips = append(r.skips, e.Test+": "+skipReason(r.output))
@@ -98,9 +113,9 @@ func (p *process) begin(test string, repeat []string) *result {
 }
 
 func (p *process) end(r *result, outcome string) {
-	if p.job.pkg.virtual[r.test] && (r.realTime != "" || len(r.skips) > 0) {
+	if mistake := r.checkDeclarations(); mistake != "" {
 		outcome, r.realTime = fail, ""
-		r.output = append(r.output, "guests leave out this test because it calls synctest.Test, but it skips or needs real time: divide it into two tests\n")
+		r.output = append(r.output, mistake+"\n")
 	}
 	r.outcome, r.ended = outcome, time.Now()
 	r.counts[outcome]++

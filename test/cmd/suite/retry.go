@@ -6,6 +6,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"saru/internal/need"
 )
 
 const (
@@ -25,13 +27,13 @@ var (
 
 // excuse says whether a failure may be the machine's fault, and why or why not.
 func (s *suite) excuse(r *result) (why string, ok bool) {
-	_, accel := r.job.place.split()
+	_, kind := r.job.place.split()
 	switch output := strings.Join(r.output, ""); {
 	case emulatorCrash.MatchString(output):
 		return "the emulator crashed the guest", true
 	case guestFailed.MatchString(output):
 		return "the guest failed", false
-	case accel == "icount":
+	case kind == need.CountedClock:
 		return "its guest's clock counts instructions", false
 	case r.realTime == "":
 		return "it does not declare that it needs real time", false

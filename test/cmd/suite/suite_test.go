@@ -1,7 +1,6 @@
 package main
 
 import (
-	"fmt"
 	"regexp"
 	"slices"
 	"strings"
@@ -9,22 +8,19 @@ import (
 	"time"
 )
 
-func steps(t *testing.T, args ...string) (all []step) {
+func load(t *testing.T, pattern string) []*testPackage {
 	t.Helper()
-	for _, arg := range args {
-		s, err := parseStep(arg)
-		if err != nil {
-			t.Fatal(err)
-		}
-		all = append(all, s)
+	packages, err := loadPackages(t.Context(), pattern)
+	if err != nil {
+		t.Fatal(err)
 	}
-	return all
+	return packages
 }
 
 // A real test binary fails in each way, on a machine that stalls or does not.
 func TestVerdicts(t *testing.T) {
-	sample := steps(t, "native ./testdata/sample")
-	if err := build(t.Context(), sample, t.TempDir()); err != nil {
+	sample := load(t, "./testdata/sample")
+	if err := build(t.Context(), []job{{pkg: sample[0]}}, t.TempDir()); err != nil {
 		t.Fatal(err)
 	}
 	for _, tc := range []struct {
@@ -41,7 +37,7 @@ func TestVerdicts(t *testing.T) {
 		{"Broken", "late", false, retries, "0 passed, 1 failed"},
 		{"SkipsLater", "late", false, retries, "0 passed, 1 failed"},
 		{"VirtualAndReal", "late", false, 0, "divide it"},
-		{"VirtualAndSkips", "late", false, 0, "divide it"},
+		{"GuestInAMethod", "late", false, 0, "no target gives it one"},
 		{"Panics|Exits|Passes", "late", false, 0, "boom.*exit status 3.*1 passed, 2 failed"},
 		{"Leaks", "late", false, 0, "exit status 1"},
 		{"Skips", "", false, 0, "\n0 ran"},
@@ -50,45 +46,14 @@ func TestVerdicts(t *testing.T) {
 			t.Setenv("SAMPLE_STATE", t.TempDir())
 			var out strings.Builder
 			s := suite{report: report{w: &out}, stalled: func(_, _ time.Time) string { return tc.stall }}
-			results := s.runSideBySide(t.Context(), plan(sample, regexp.MustCompile("Test("+tc.tests+")$")))
+			s.selection = selection{target: targetTest, only: *regexp.MustCompile("Test(" + tc.tests + ")$")}
+			results := s.runSideBySide(t.Context(), s.plan(sample))
 			s.retry(t.Context(), results)
 			err := s.report.summary(results)
 			if (err == nil) != tc.ok || strings.Count(out.String(), " retry ") != tc.retries || !regexp.MustCompile("(?s)"+tc.want).MatchString(out.String()) {
 				t.Errorf("want %+v, got %v:\n%s", tc, err, &out)
 			}
 		})
-	}
-}
-
-func TestBadSteps(t *testing.T) {
-	for _, arg := range []string{"", "native", "native . parts=0", "native . run=(", "native . count=2", "native ./missing"} {
-		if err := new(suite).run(t.Context(), t.Output(), []string{arg}); err == nil {
-			t.Errorf("step %q is accepted", arg)
-		}
-	}
-}
-
-func TestPlan(t *testing.T) {
-	p := &testPackage{ImportPath: "p", tests: []string{"A", "B", "C", "D", "V"}, virtual: map[string]bool{"V": true}}
-	all := steps(t, "native p", "6.1/single p run=A parts=3", "6.1 p parts=2", "6.12 p skip=D alone=true")
-	for i := range all {
-		all[i].packages = []*testPackage{p}
-	}
-	for only, want := range map[string]string{
-		"":         "native[A B C D V] 6.1/single[A] 6.1[B D] 6.1[C] 6.12[A B C] ",
-		"A":        "native[A] 6.1/single[A] 6.12[A] ",
-		"^6.1 p A": "", // never in another kind of guest than its own
-	} {
-		got := ""
-		for _, j := range plan(all, regexp.MustCompile(only)) {
-			got += fmt.Sprint(j.place, j.tests, " ")
-			if j.alone != (j.place == "6.12") {
-				t.Errorf("%v: alone is %v", j, j.alone)
-			}
-		}
-		if got != want {
-			t.Errorf("only %q: %q, want %q", only, got, want)
-		}
 	}
 }
 

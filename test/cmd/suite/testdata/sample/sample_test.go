@@ -27,15 +27,19 @@ func failOnce(t *testing.T) {
 func declare(t *testing.T) { need.RealTime(t, "a lease") }
 func bubble(t *testing.T)  { synctest.Test(t, func(*testing.T) {}) }
 
-func TestUndeclared(t *testing.T)      { failOnce(t) }
-func TestDeclared(t *testing.T)        { t.Run("sub", declare); failOnce(t) }
-func TestBroken(t *testing.T)          { declare(t); t.Fail() }
-func TestSkipsLater(t *testing.T)      { declare(t); failOnce(t); t.Skip("too slow") }
-func TestVirtual(t *testing.T)         { synctest.Test(t, failOnce) }
-func TestVirtualAndReal(t *testing.T)  { bubble(t); declare(t) }
-func TestVirtualAndSkips(t *testing.T) { bubble(t); t.Run("kernel", TestSkips) }
-func TestPanics(t *testing.T)          { panic("boom") }
-func TestExits(t *testing.T)           { os.Exit(3) }
-func TestLeaks(t *testing.T)           { declare(t); leaked = true }
-func TestSkips(t *testing.T)           { t.Skip("no IPVS") }
-func TestPasses(t *testing.T)          {}
+type fixture struct{}
+
+func (fixture) boot(t *testing.T) { need.Guest(t, need.Plain) }
+
+func TestUndeclared(t *testing.T)     { failOnce(t) }
+func TestDeclared(t *testing.T)       { t.Run("sub", declare); failOnce(t) }
+func TestBroken(t *testing.T)         { declare(t); t.Fail() }
+func TestSkipsLater(t *testing.T)     { declare(t); failOnce(t); t.Skip("too slow") }
+func TestVirtual(t *testing.T)        { synctest.Test(t, failOnce) }
+func TestVirtualAndReal(t *testing.T) { bubble(t); declare(t) }
+func TestGuestInAMethod(t *testing.T) { fixture{}.boot(t) }
+func TestPanics(t *testing.T)         { panic("boom") }
+func TestExits(t *testing.T)          { os.Exit(3) }
+func TestLeaks(t *testing.T)          { declare(t); leaked = true }
+func TestSkips(t *testing.T)          { t.Skip("no IPVS") }
+func TestPasses(t *testing.T)         {}

@@ -1,0 +1,13 @@
+// Package variable has a declaration that cannot be read from the source.
+package variable
+
+import (
+	"testing"
+
+	"saru/internal/need"
+)
+
+func TestVariable(t *testing.T) {
+	kind := need.Plain
+	need.Guest(t, kind)
+}
