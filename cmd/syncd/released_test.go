@@ -10,3 +10,5 @@ import (
 func TestReleasedCommands(t *testing.T) {
 	released.Keep(t, "commands", clitest.Offers(command()))
 }
+
+func TestReleasedExitStatuses(t *testing.T) { clitest.ReleasedExitStatuses(t, command) }

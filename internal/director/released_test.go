@@ -1,11 +1,15 @@
 package director
 
 import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"saru/internal/director/admin"
 	"saru/internal/director/journal"
 	"saru/internal/director/settings"
 	"saru/internal/director/transport"
@@ -21,6 +25,7 @@ func TestReleasedFields(t *testing.T) {
 	var all []string
 	for name, v := range map[string]any{
 		"status": view.Status{}, "event": journal.Event{}, "explain": view.Explanation{}, "buckets": view.Buckets{}, "weight": view.Weight{}, "ownership": ownership.Told{},
+		"cluster": view.Cluster{}, "move": view.Move{}, "director's event": admin.Event{},
 	} {
 		all = append(all, released.Fields(t, name, v)...)
 	}
@@ -36,14 +41,33 @@ func TestReleasedMetrics(t *testing.T) {
 	})))
 }
 
-// The list has the patterns in internal/director/http.go of commit 78f6e5f.
 func TestReleasedRoutes(t *testing.T) {
 	f := settings.DefaultFile()
 	s, err := f.Settings()
 	if err != nil {
 		t.Fatal(err)
 	}
-	released.Routes(t, "routes", (&daemon{settings: s}).handler())
+	h := (&daemon{settings: s}).handler()
+	released.Routes(t, "routes", h)
+
+	// These two do not refuse a wrong method, but they refuse a bad body before they act.
+	for _, path := range []string{"/move", "/directors/d2/drain"} {
+		w := httptest.NewRecorder()
+		h.ServeHTTP(w, httptest.NewRequest(http.MethodPost, path, strings.NewReader(strings.Repeat("x", 1<<20))))
+		if w.Code != http.StatusBadRequest {
+			t.Errorf("POST %s with a bad body: status %d, want 400", path, w.Code)
+		}
+	}
+}
+
+// The levels of health are the exit statuses of "saru health" and the values of the
+// metric saru_health. Their names are values in the JSON of "saru status --all".
+func TestReleasedHealthLevels(t *testing.T) {
+	var all []string
+	for _, l := range []view.Level{view.Healthy, view.Degraded, view.Unserved, view.Unknown} {
+		all = append(all, fmt.Sprintf("%d %s", l, l))
+	}
+	released.Keep(t, "levels", all)
 }
 
 // What a saru of commit 78f6e5f with two shares had changed on the machine when it

@@ -15,10 +15,21 @@ const maybe = ", or none"
 // Fields returns the fields of v as JSON, each with its place and its type.
 func Fields(t *testing.T, name string, v any) []string {
 	t.Helper()
-	return fields(t, name, reflect.TypeOf(v), "", nil)
+	return fields(t, "json", name, reflect.TypeOf(v), "", nil)
 }
 
-func fields(t *testing.T, at string, typ reflect.Type, end string, above []reflect.Type) []string {
+// Keys returns the keys of a configuration file, each with its place and its type.
+// f is the struct that the file is decoded into.
+func Keys(t *testing.T, f any) []string {
+	t.Helper()
+	all := fields(t, "toml", "", reflect.TypeOf(f), "", nil)
+	for i, line := range all {
+		all[i] = strings.TrimSuffix(strings.TrimPrefix(line, "."), maybe)
+	}
+	return all
+}
+
+func fields(t *testing.T, tag, at string, typ reflect.Type, end string, above []reflect.Type) []string {
 	t.Helper()
 	for typ.Kind() == reflect.Pointer {
 		typ = typ.Elem()
@@ -28,9 +39,9 @@ func fields(t *testing.T, at string, typ reflect.Type, end string, above []refle
 	}
 	switch typ.Kind() {
 	case reflect.Slice, reflect.Array:
-		return fields(t, at+"[]", typ.Elem(), end, above)
+		return fields(t, tag, at+"[]", typ.Elem(), end, above)
 	case reflect.Map:
-		return fields(t, at+"{}", typ.Elem(), end, above)
+		return fields(t, tag, at+"{}", typ.Elem(), end, above)
 	case reflect.Struct:
 		if slices.Contains(above, typ) {
 			return []string{at + " the same again" + end}
@@ -38,7 +49,7 @@ func fields(t *testing.T, at string, typ reflect.Type, end string, above []refle
 		above = append(slices.Clip(above), typ)
 		var all []string
 		for f := range typ.Fields() {
-			name, options, _ := strings.Cut(f.Tag.Get("json"), ",")
+			name, options, _ := strings.Cut(f.Tag.Get(tag), ",")
 			if !f.IsExported() && !f.Anonymous || name == "-" {
 				continue
 			}
@@ -48,12 +59,12 @@ func fields(t *testing.T, at string, typ reflect.Type, end string, above []refle
 			}
 			switch {
 			case f.Anonymous && name == "":
-				all = append(all, fields(t, at, f.Type, end, above)...)
+				all = append(all, fields(t, tag, at, f.Type, end, above)...)
 				continue
 			case name == "":
 				name = f.Name
 			}
-			all = append(all, fields(t, at+"."+name, f.Type, end, above)...)
+			all = append(all, fields(t, tag, at+"."+name, f.Type, end, above)...)
 		}
 		return all
 	case reflect.String:

@@ -4,21 +4,27 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"reflect"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
 )
 
 // Metrics returns the types and the series that a handler of GET /metrics gives.
-func Metrics(t *testing.T, h http.Handler) (all []string) {
+func Metrics(t *testing.T, h http.Handler) []string {
 	t.Helper()
 	w := httptest.NewRecorder()
 	h.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/metrics", nil))
 	if w.Code != http.StatusOK {
 		t.Fatalf("GET /metrics: %d %s", w.Code, w.Body)
 	}
-	for line := range strings.Lines(w.Body.String()) {
-		line = strings.TrimSpace(line)
+	return Series(w.Body.String())
+}
+
+// Series returns the types and the series in the text of a scrape, without their values.
+func Series(scrape string) (all []string) {
+	for line := range strings.Lines(scrape) {
+		line = strings.ReplaceAll(strings.TrimSpace(line), runtime.Version(), "GOVERSION")
 		if typ, is := strings.CutPrefix(line, "# TYPE "); is {
 			all = append(all, typ)
 		} else if !strings.HasPrefix(line, "#") {

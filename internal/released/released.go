@@ -2,8 +2,8 @@
 // exist.
 //
 // What must hold: the lists in testdata/released only grow. With RELEASE=1 in its
-// environment a test adds new entries, and removes none. The first lists came from
-// running these tests in the tree of commit 78f6e5f, the first release.
+// environment a test adds new entries, and removes none. Every entry and every
+// recording comes from the code of a released commit.
 package released
 
 import (

@@ -31,7 +31,6 @@ func TestReleasedMetricsAndRoutes(t *testing.T) {
 			released.Metrics(t, metrics.Handler("syncd", n.Scrape)), // with what no status has
 			released.Metrics(t, metrics.Handler("syncd", func(s *metrics.Sink) error { st.Scrape(s); return nil }))...,
 		))
-		// The patterns in internal/syncd/http.go of commit 78f6e5f.
 		released.Routes(t, "routes", n.Handler())
 	})
 }

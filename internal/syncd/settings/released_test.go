@@ -13,7 +13,7 @@ func TestReleasedKeys(t *testing.T) {
 	released.Keep(t, "keys", released.Defaults(t, DefaultFile()))
 }
 
-// Each line of the list sets keys to values that packaging/syncd.toml of commit 78f6e5f
+// Each line of the list sets keys to values that packaging/syncd.toml of a release
 // names. They are still good, and have an effect.
 func TestReleasedValues(t *testing.T) {
 	for _, line := range released.Lines(t, "values") {

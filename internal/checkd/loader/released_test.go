@@ -1,0 +1,98 @@
+package loader
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"strings"
+	"testing"
+
+	"github.com/pelletier/go-toml/v2"
+
+	"saru/health"
+	"saru/internal/checkd/cluster/core"
+	"saru/internal/checkd/settings"
+	"saru/internal/released"
+)
+
+func TestReleasedKeys(t *testing.T) { released.Keep(t, "keys", released.Keys(t, settings.File{})) }
+
+// loadWith loads a small configuration, in which the keys of a line of TOML replace others.
+func loadWith(t *testing.T, line string) *Result {
+	t.Helper()
+	var file, change map[string]any
+	for text, to := range map[string]*map[string]any{line: &change, `
+		check.c = { connect = {} }
+		service = { listen = "10.9.0.100:80", servers = "10.9.0.21", check = "c" }
+		alert = { run = "/bin/true" }`: &file} {
+		if err := toml.Unmarshal([]byte(text), to); err != nil {
+			t.Fatalf("%s: %v", text, err)
+		}
+	}
+	for key, value := range change {
+		if section, has := file[key].(map[string]any); has {
+			maps.Copy(section, value.(map[string]any))
+		} else {
+			file[key] = value
+		}
+	}
+	text, err := toml.Marshal(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	r, err := load(TOML, string(text), "ldirectord.cf", "virtual=1\n\treal=10.9.0.22 gate")
+	if err != nil {
+		t.Fatalf("%s: %v", line, err)
+	}
+	return r
+}
+
+func settingsText(t *testing.T, r *Result) string {
+	t.Helper()
+	text, err := json.Marshal(r.Settings)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+// Each line of the list spells out a default, so it changes nothing.
+func TestReleasedDefaults(t *testing.T) {
+	want := settingsText(t, loadWith(t, ""))
+	for _, line := range released.Lines(t, "defaults") {
+		if got := settingsText(t, loadWith(t, line)); got != want {
+			t.Errorf("%s is not the default any more:\n%s, and without it\n%s", line, got, want)
+		}
+	}
+}
+
+// Each line of the list has values that a release accepts. They still have an effect, and
+// give the digest that they gave. The digest covers services, servers and checks with all
+// their defaults, and directors whose digests differ report different configurations.
+func TestReleasedValues(t *testing.T) {
+	var digests []string
+	plain := settingsText(t, loadWith(t, ""))
+	for _, line := range released.Lines(t, "values") {
+		r := loadWith(t, line)
+		if settingsText(t, r) == plain {
+			t.Errorf("%s has no effect", line)
+		}
+		digests = append(digests, fmt.Sprintf("%s has the digest %016x", line, core.Digest(&r.Config)))
+	}
+	released.Keep(t, "digests", digests)
+}
+
+// A file of each format gives the tables and the digest that it gave in a release.
+func TestReleasedFormats(t *testing.T) {
+	var all []string
+	for _, name := range samples {
+		r := mustLoad(t, read(t, "testdata/released/files/"+name))
+		all = append(all, fmt.Sprintf("%s has the digest %016x", name, core.Digest(&r.Config)))
+		for _, status := range []health.Status{health.Up, health.Down} {
+			for _, entry := range table(r, status) {
+				all = append(all, fmt.Sprintf("%s, all %v: %s", name, status, strings.Join(strings.Fields(health.Table{entry}.String()), " ")))
+			}
+		}
+	}
+	released.Keep(t, "tables", all)
+}

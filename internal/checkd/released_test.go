@@ -1,0 +1,31 @@
+package checkd
+
+import (
+	"testing"
+
+	"saru/internal/checkd/cluster"
+	"saru/internal/checkd/view"
+	"saru/internal/director/journal"
+	"saru/internal/released"
+)
+
+func TestReleasedFields(t *testing.T) {
+	var all []string
+	for name, v := range map[string]any{
+		"status": view.Status{}, "explain": view.Explanation{}, "reload": view.Configuration{}, "selection": view.Selection{},
+		"event": journal.Event{}, "cluster": cluster.Status{}, "state file": state{},
+	} {
+		all = append(all, released.Fields(t, name, v)...)
+	}
+	for _, kind := range []string{kindCheck, kindService, kindOperator} {
+		all = append(all, "event.kind = "+kind)
+	}
+	for _, state := range []string{view.Up, view.Down, view.Drained, view.Unchecked, view.Fallback, view.Leaving} {
+		all = append(all, "status.services[].servers[].state = "+state)
+	}
+	released.Keep(t, "fields", all)
+}
+
+func TestReleasedRoutes(t *testing.T) {
+	released.Routes(t, "routes", (&daemon{events: new(events)}).routes())
+}

@@ -1,0 +1,67 @@
+package console
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"saru/internal/control"
+	"saru/internal/director/admin"
+	"saru/internal/director/view"
+	"saru/internal/released"
+)
+
+// authorized returns the console's handler, as its own page meets it.
+func authorized(c *Console) http.Handler {
+	h := c.handler("secret")
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		r.Host = "localhost:1"
+		r.Header.Set("Origin", "http://localhost:1")
+		r.Header.Set("Authorization", "Bearer secret")
+		h.ServeHTTP(w, r)
+	})
+}
+
+func TestReleasedRoutes(t *testing.T) { released.Routes(t, "routes", authorized(new(Console))) }
+
+// The other routes pass on answers whose fields the daemons' packages list.
+func TestReleasedFields(t *testing.T) {
+	c := &Console{Checkd: control.NewClient(t.TempDir() + "/none")}
+	services, _ := c.services(httptest.NewRequest(http.MethodGet, "/", nil)) // without a daemon it still has the type
+	released.Keep(t, "fields", released.Fields(t, "services", services))
+}
+
+// Each command of the page becomes the request to saru that it became in a release.
+func TestReleasedCommands(t *testing.T) {
+	socket, requests := t.TempDir()+"/s", make(chan string, 1)
+	saru, err := control.Listen("saru", socket, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodPost {
+			body, _ := io.ReadAll(r.Body)
+			requests <- fmt.Sprintf("%s %s", r.URL, body)
+		}
+		control.JSON(w, view.Status{Node: "d1", Members: []view.MemberStatus{{Name: "d1"}, {Name: "d2"}}})
+	}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	ended := make(chan error)
+	go func() { ended <- saru.Run(t.Context()) }()
+	t.Cleanup(func() { <-ended })
+
+	var all []string
+	h := authorized(&Console{Saru: admin.Client{Local: control.NewClient(socket)}})
+	for _, body := range []string{
+		`{"command":"drain","director":"d2"}`, `{"command":"undrain","director":"d1"}`,
+		`{"command":"freeze"}`, `{"command":"unfreeze"}`, `{"command":"move","share":2,"director":"d2"}`,
+	} {
+		w := httptest.NewRecorder()
+		if h.ServeHTTP(w, httptest.NewRequest(http.MethodPost, "/api/command", strings.NewReader(body))); w.Code != http.StatusOK {
+			t.Fatalf("%s: %d %s", body, w.Code, w.Body)
+		}
+		all = append(all, body+" posts "+<-requests)
+	}
+	released.Keep(t, "commands", all)
+}

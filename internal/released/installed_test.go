@@ -1,0 +1,42 @@
+package released
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// Every package and "make install" put their files in place with install.sh. The pages
+// below docs are text for people, and may be renamed.
+func TestReleasedPaths(t *testing.T) {
+	programs, dest := t.TempDir(), t.TempDir()
+	commands, err := os.ReadDir(filepath.Join(root(t), "cmd"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range commands { // The paths do not depend on the programs, so nothing is compiled.
+		if err := os.WriteFile(filepath.Join(programs, c.Name()), []byte("#!/bin/sh\n"), 0o700); err != nil {
+			t.Fatal(err)
+		}
+	}
+	install := exec.Command("packaging/dist/install.sh")
+	install.Dir = root(t)
+	install.Env = append(os.Environ(), "DESTDIR="+dest, "PREFIX=/usr", "SYSCONFDIR=/etc", "BIN="+programs, "NATIVE="+programs)
+	out, err := install.CombinedOutput()
+	if err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	var all []string
+	for path := range strings.FieldsSeq(string(out)) {
+		file, err := os.Stat(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := os.Stat(filepath.Join(root(t), "docs", file.Name())); err != nil {
+			all = append(all, strings.TrimPrefix(path, dest)+" "+file.Mode().String())
+		}
+	}
+	Keep(t, "paths", all)
+}

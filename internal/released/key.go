@@ -1,0 +1,32 @@
+package released
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"saru/internal/seal"
+)
+
+// Key is the cluster key of the recordings: the bytes 0 to 31.
+const Key = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="
+
+// Keyring returns a keyring with Key.
+func Keyring(t *testing.T) *seal.Keyring {
+	t.Helper()
+	keys, err := seal.ParseKeyring([]byte(Key))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return keys
+}
+
+// KeyFile returns the path of a temporary file with Key.
+func KeyFile(t *testing.T) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "key")
+	if err := os.WriteFile(path, []byte(Key+"\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
