@@ -7,6 +7,7 @@ import (
 	"maps"
 	"os"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/cilium/ebpf"
@@ -28,7 +29,7 @@ type Listener struct {
 	observer *Observer
 	ring     *ring
 	links    []link.Link
-	lost     uint64 // of the losses, those reported
+	lost     atomic.Uint64 // of the losses, those reported
 }
 
 // Listen attaches the programs. Events are queued for Run from then on.
@@ -37,9 +38,11 @@ func (o *Observer) Listen() (_ *Listener, err error) {
 		return nil, err
 	}
 	l := &Listener{observer: o}
-	if l.lost, err = o.lost(); err != nil {
+	lost, err := o.lost()
+	if err != nil {
 		return nil, err
 	}
+	l.lost.Store(lost)
 	if l.ring, err = openRing(o.bpf.Maps["events"]); err != nil {
 		return nil, err
 	}
@@ -76,9 +79,9 @@ func (l *Listener) Run(ctx context.Context, h usersync.Handler) error {
 			return fmt.Errorf("read IPVS events: %w", err)
 		}
 		lost, err := l.observer.lost()
-		if l.ring.drain(deliver) && lost > l.lost {
-			h.Lost(fmt.Errorf("the BPF programs lost %d events", lost-l.lost))
-			l.lost = lost
+		if l.ring.drain(deliver) && lost > l.lost.Load() {
+			h.Lost(fmt.Errorf("the BPF programs lost %d events", lost-l.lost.Load()))
+			l.lost.Store(lost)
 		}
 		if err := errors.Join(err, Stopped()); err != nil {
 			return err
@@ -105,6 +108,13 @@ func (l *Listener) readFor(d time.Duration, deliver func([]byte)) error {
 // Progress returns how many bytes of events the kernel has written, and how many of them Run
 // has delivered. Any goroutine may call it.
 func (l *Listener) Progress() (written, delivered uint64) { return l.ring.progress() }
+
+// HasUnreportedLoss reports whether events were lost that Run has not reported yet. Any
+// goroutine may call it.
+func (l *Listener) HasUnreportedLoss() bool {
+	lost, err := l.observer.lost()
+	return err == nil && lost > l.lost.Load()
+}
 
 // lost counts the events that found the ring full, and the runs that the kernel skipped. It
 // skips a program that would interrupt itself (kernel/bpf/trampoline.c), as a received

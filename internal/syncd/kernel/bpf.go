@@ -71,9 +71,13 @@ func (t bpfTable) Dump(fn func(*usersync.Record) error) error {
 }
 
 func (k *bpfKernel) Entries(pace func() error, fn func(*Entry)) error {
+	timeouts, err := k.client.Timeouts()
+	if err != nil {
+		return err
+	}
 	var out Entry
 	return k.observer.Dump(pace, func(r *usersync.Record) error {
-		if out.set(r) {
+		if out.set(r, timeouts) {
 			fn(&out)
 		}
 		return nil
@@ -92,7 +96,7 @@ func (k *bpfKernel) Stats() Stats {
 		st.Degraded = "capture: " + (*stopped).Error()
 	case !injects:
 		st.Degraded = "injection: " + whyNot
-	case !k.repaired.Load():
+	case !k.repaired():
 		st.Degraded = "events of the BPF programs were lost; the table is being compared"
 	}
 	return st

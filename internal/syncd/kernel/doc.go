@@ -7,6 +7,7 @@
 //	bpf*.go       BPF programs, beside a tap that only injects
 //	container.go  where "auto" avoids BPF
 //	feed.go       events and their loss, for the module and BPF
+//	repair.go     waiting until lost events are made good
 //	services.go   the IPVS configuration, for all sources
 //	templates.go  templates' keys in the kernel and in the mirror
 //	protocols.go  the kernel's states, timeouts and names

@@ -20,17 +20,23 @@ type feed struct {
 	log    *slog.Logger
 	mirror Mirror
 
-	lost     chan error // signals lost events to repair
-	repaired atomic.Bool
+	lost    chan error    // signals lost events to repair
+	endRest chan struct{} // ends the pause between two comparisons
+	// wanted counts the requests for a comparison. compared is the value that it had when
+	// the last successful comparison began.
+	wanted, compared atomic.Uint64
 
 	captured, losses atomic.Uint64
 }
 
 func newFeed(log *slog.Logger, mirror Mirror) *feed {
-	f := &feed{log: log, mirror: mirror, lost: make(chan error, 1)}
-	f.repaired.Store(true)
-	return f
+	return &feed{log: log, mirror: mirror, lost: make(chan error, 1), endRest: make(chan struct{})}
 }
+
+var errLossAtBarrier = errors.New("events were lost before a planned move")
+
+// repaired reports whether every loss so far was followed by a complete comparison.
+func (f *feed) repaired() bool { return f.compared.Load() >= f.wanted.Load() }
 
 func (f *feed) event(r *usersync.Record) {
 	f.captured.Add(1)
@@ -45,7 +51,7 @@ func (f *feed) lose(why error) {
 
 // compare asks repair for a comparison.
 func (f *feed) compare(why error) {
-	f.repaired.Store(false)
+	f.wanted.Add(1)
 	select {
 	case f.lost <- why:
 	default:
@@ -57,7 +63,7 @@ const (
 	reconcileAgain = time.Second
 	// After a comparison, repair pauses for restAfter times its duration, at most
 	// restMax. Events are lost when the CPUs are busy, and constant comparisons of a
-	// large table would keep them busy.
+	// large table would keep them busy. A planned move ends the pause (AwaitRepair).
 	restAfter = 9
 	restMax   = time.Minute
 )
@@ -70,8 +76,10 @@ func (f *feed) repair(ctx context.Context, table Dumper) {
 			return
 		case why := <-f.lost:
 			took := f.reconcile(ctx, table, false, why)
-			if !task.Pause(ctx, min(restAfter*took, restMax)) {
-				return
+			select {
+			case <-ctx.Done():
+			case <-f.endRest:
+			case <-time.After(min(restAfter*took, restMax)):
 			}
 		}
 	}
@@ -81,16 +89,16 @@ func (f *feed) repair(ctx context.Context, table Dumper) {
 // ends. It returns how long the last attempt took.
 func (f *feed) reconcile(ctx context.Context, table Dumper, mark bool, why error) time.Duration {
 	for {
-		f.repaired.Store(true) // a loss from now on needs another comparison
+		wanted := f.wanted.Load() // A loss from now on needs another comparison.
 		start := time.Now()
 		done, err := f.mirror.Reconcile(table, mark)
 		took := time.Since(start)
 		if err == nil {
+			f.compared.Store(wanted)
 			f.log.Info("compared the kernel's table with the mirror", "why", why, "entries", done.Entries, "updates", done.Updates,
 				"gone", done.Gone, "reinjected", done.Reinjected, "took", took.Round(time.Millisecond))
 			return took
 		}
-		f.repaired.Store(false)
 		if errors.Is(err, usersync.ErrNotLoaded) || ctx.Err() != nil {
 			return took
 		}
@@ -102,7 +110,7 @@ func (f *feed) reconcile(ctx context.Context, table Dumper, mark bool, why error
 }
 
 // set makes e a copy of a dumped record. It reports false for one that Entries leaves out.
-func (e *Entry) set(r *usersync.Record) bool {
+func (e *Entry) set(r *usersync.Record, timeouts ipvs.Timeouts) bool {
 	if r.Remaining <= 0 || ipvs.IsBeat(&r.Connection) {
 		return false
 	}
@@ -112,6 +120,11 @@ func (e *Entry) set(r *usersync.Record) bool {
 		Synced:     r.Flags&conntable.FlagSync != 0,
 	}
 	e.Flags &= conntable.FlagBackupMask
+	if r.Packets == 0 && !r.Template {
+		// The timeout of an injected entry is the time that it had left then. With that
+		// timeout the injection would look like the entry's last packet.
+		e.Timeout = max(e.Timeout, stateTimeout(timeouts, r.Protocol, r.State))
+	}
 	if r.Seq != nil {
 		e.Seq = new(*r.Seq)
 	}

@@ -58,6 +58,7 @@ func (k *moduleKernel) Run(ctx context.Context, mark bool) error {
 	g.Go(func() error {
 		table := moduleTable{k.client}
 		if mark {
+			k.wanted.Add(1)
 			k.reconcile(ctx, table, true, errors.New("the module was loaded"))
 		}
 		k.repair(ctx, table)
@@ -77,6 +78,10 @@ func (t moduleTable) Dump(fn func(*usersync.Record) error) error {
 // before every few thousand entries.
 func (k *moduleKernel) Entries(pace func() error, fn func(*Entry)) error {
 	const slice = 4096
+	timeouts, err := k.lister.client.Timeouts()
+	if err != nil {
+		return err
+	}
 	n := 0
 	var out Entry
 	return k.client.Dump(usersync.Filter{}, func(r *usersync.Record) error {
@@ -86,7 +91,7 @@ func (k *moduleKernel) Entries(pace func() error, fn func(*Entry)) error {
 			}
 		}
 		n++
-		if out.set(r) {
+		if out.set(r, timeouts) {
 			fn(&out)
 		}
 		return nil
@@ -98,7 +103,7 @@ func (k *moduleKernel) Stats() Stats {
 	st := Stats{
 		Source: "module", Captured: k.captured.Load(), Injected: k.injected.Load(), Drops: k.refused.Load() + k.losses.Load(),
 	}
-	if !k.repaired.Load() {
+	if !k.repaired() {
 		st.Degraded = "events of the kernel module were lost; the table is being compared"
 	}
 	return st

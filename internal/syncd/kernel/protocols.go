@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"saru/conntable"
+	"saru/ipvs"
 )
 
 // IP protocol numbers.
@@ -27,8 +28,8 @@ const (
 	TCPSynAck      = 10
 )
 
-// sctpEstablished is IP_VS_SCTP_S_ESTABLISHED.
-const sctpEstablished = 8
+// SCTPEstablished is IP_VS_SCTP_S_ESTABLISHED. The states after it are those of a shutdown.
+const SCTPEstablished = 8
 
 // countsActive reports whether the kernel counts c among its real server's active
 // connections: TCP and SCTP in some of their states, nothing else, and no
@@ -41,7 +42,7 @@ func countsActive(c *conntable.Connection) bool {
 	case c.Protocol == TCP:
 		return tcpActive(c.State)
 	}
-	return c.Protocol == SCTP && c.State == sctpEstablished
+	return c.Protocol == SCTP && c.State == SCTPEstablished
 }
 
 func tcpActive(state uint16) bool {
@@ -67,6 +68,19 @@ func DefaultTimeout(protocol uint8, state uint16) time.Duration {
 		return sctpTimeouts[state] * time.Second
 	}
 	return 0
+}
+
+// stateTimeout returns the kernel's timeout for a state, or 0 if it is unknown.
+func stateTimeout(set ipvs.Timeouts, protocol uint8, state uint16) time.Duration {
+	switch {
+	case protocol == TCP && state == TCPEstablished:
+		return set.TCP
+	case protocol == TCP && state == TCPFinWait:
+		return set.TCPFin
+	case protocol == UDP:
+		return set.UDP
+	}
+	return DefaultTimeout(protocol, state)
 }
 
 var protocolNames = map[uint8]string{0: "IP", 6: "TCP", 17: "UDP", 50: "ESP", 51: "AH", 132: "SCTP"}

@@ -135,7 +135,7 @@ func (k *serviceIndex) complete(c *conntable.Connection) {
 		c.Flags |= conntable.FlagTemplate
 		c.Timeout = k.persist[withoutClient(&c.Key)]
 	default:
-		c.Timeout = k.timeout(c.Protocol, c.State)
+		c.Timeout = stateTimeout(k.timeouts, c.Protocol, c.State)
 	}
 	if !countsActive(c) {
 		c.Flags |= conntable.FlagInactive
@@ -154,17 +154,4 @@ func (k *serviceIndex) markOf(c *conntable.Connection) uint32 {
 		return 0
 	}
 	return k.marks[anyPort]
-}
-
-// timeout returns the kernel's timeout for a state, or 0 if it is unknown.
-func (k *serviceIndex) timeout(protocol uint8, state uint16) time.Duration {
-	switch {
-	case protocol == TCP && state == TCPEstablished:
-		return k.timeouts.TCP
-	case protocol == TCP && state == TCPFinWait:
-		return k.timeouts.TCPFin
-	case protocol == UDP:
-		return k.timeouts.UDP
-	}
-	return DefaultTimeout(protocol, state)
 }

@@ -75,8 +75,8 @@ func TestActivityOfFoundEntries(t *testing.T) {
 		{6, 0, true, false},
 		{6, 1, true, false}, // a template that is assured
 		{17, 0, false, false},
-		{132, sctpEstablished, false, true},
-		{132, sctpEstablished + 1, false, false},
+		{132, SCTPEstablished, false, true},
+		{132, SCTPEstablished + 1, false, false},
 		{50, 0, false, false},
 	} {
 		c := conntable.Connection{Key: conntable.Key{Virtual: vip, Protocol: tt.protocol, Template: tt.template}, Dest: realA, State: tt.state}
