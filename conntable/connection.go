@@ -26,9 +26,10 @@ const (
 	FlagBackupMask        = FlagFwdMask | FlagNoOutput | FlagInactive | FlagSeqMask | FlagNoCPort | FlagTemplate
 )
 
-// FlagRestored marks a connection that this node announced before it restarted,
-// and that its peers gave back. It is a flag of this node's Table alone: no kernel
-// and no peer gets it. A packet that passes here clears it (Hear, Extend).
+// FlagRestored marks a connection that this node announced, and that its kernel may
+// lack: peers gave it back after a restart, or the kernel lost it. It is a flag of this
+// node's Table alone: no kernel and no peer gets it.
+// A packet that passes here clears it (Hear, Extend).
 const FlagRestored uint32 = 1 << 31
 
 // A Key identifies a connection. The kernel looks entries up by the same fields

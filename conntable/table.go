@@ -533,6 +533,25 @@ func (t *Table) NoteMove(k Key) {
 	}
 }
 
+// MarkRestored sets FlagRestored on the entry of k if it still has version v, and
+// forgets its cookie. The version and the digests do not change.
+func (t *Table) MarkRestored(k Key, v Version) {
+	s, _ := t.shard(keyHash(&k))
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	p := s.probe(&k)
+	id := s.find(&p)
+	if id == 0 {
+		return
+	}
+	e := s.entries.at(id)
+	if m := *s.modes.at(e.mode); !m.deleted && v == (Version{e.clock, m.node}) {
+		m.flags |= FlagRestored
+		s.modes.swap(&e.mode, &m)
+		e.cookie = 0
+	}
+}
+
 // markShift is the position of the marks within entry.queues.
 const markShift = 4
 

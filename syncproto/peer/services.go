@@ -74,6 +74,24 @@ func (s *Session) SetServices(items []ServiceItem) {
 	}
 }
 
+// PeerMayHaveService reports whether some peer has an item of this name, or has
+// services that this node does not know yet.
+func (s *Session) PeerMayHaveService(name string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, p := range s.peers {
+		list := &p.services.list
+		if p.services.digest == s.services.digest {
+			list = &s.services
+		}
+		_, has := list.items[printable(name)]
+		if has || p.services.digest == 0 || list.digest != p.services.digest || len(list.items) == maxServiceItems {
+			return true
+		}
+	}
+	return false
+}
+
 var itemsSeed = maphash.MakeSeed()
 
 // hashItems returns a number for items in their order; never 0.

@@ -10,7 +10,6 @@ import (
 	"saru/internal/ownership"
 	"saru/internal/syncd/kernel"
 	"saru/internal/syncd/view"
-	"saru/internal/task"
 	"saru/ipvs"
 )
 
@@ -32,6 +31,8 @@ const (
 	// if the machine stalls for tenths of a second. Even then a live entry is
 	// declared gone only once in 10^10 times.
 	missedOften = 8
+	// missedTwice is how many must miss an entry before it is injected again.
+	missedTwice = 2
 
 	// maxInFlight is how long an update may be in flight between mirror and kernel.
 	maxInFlight = 2 * time.Second
@@ -44,14 +45,15 @@ const (
 // again where needed.
 //
 // The table is read in slices. When entries vanish meanwhile, as the tap's
-// heartbeats constantly do, the read skips others. A peer's entry is injected again
-// after two misses, which is harmless if it was there. A local entry counts as gone
-// only after missedOften misses.
+// heartbeats constantly do, the read skips others. A peer's entry, or one that the kernel
+// may have lost (lost.go), is injected again after two misses, which is harmless if it
+// was there. A connection counts as ended only after missedOften misses.
 type audit struct {
 	e     *Engine
 	pacer *pacer
 
 	began   uint64            // clock at the start of this pass
+	read    time.Time         // when this pass had read the kernel's table
 	at      conntable.Version // version at the start of the current slice
 	calm    bool              // nothing waits to be injected
 	rests   bool              // not on the tap: a slower read of /proc skips more entries
@@ -64,12 +66,14 @@ type audit struct {
 	// lacks the entry, or has another real server. strange: the mirror lacks it.
 	missing, strange *suspects
 
+	urgent urgentAudits
+
 	mu     sync.Mutex
 	counts view.AuditCounts
 }
 
 func newAudit(e *Engine, cpu func() time.Duration) *audit {
-	return &audit{e: e, pacer: newPacer(auditShare, auditBurst, cpu), missing: newSuspects(), strange: newSuspects()}
+	return &audit{e: e, pacer: newPacer(auditShare, auditBurst, cpu), missing: newSuspects(), strange: newSuspects(), urgent: urgentAudits{wake: make(chan struct{}, 1)}}
 }
 
 // run audits until ctx ends. It waits until the node is synced, because the mirror
@@ -78,12 +82,22 @@ func (a *audit) run(ctx context.Context) error {
 	runtime.LockOSThread() // the pacer counts this thread's CPU time
 	defer runtime.UnlockOSThread()
 	a.pacer.start()
-	for task.Pause(ctx, auditEvery) {
-		if a.e.synced.Load() && a.pacer.afford(ctx, a.cost) {
-			a.pass(ctx)
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(auditEvery):
+			a.passIfSynced(ctx)
+		case <-a.urgent.wake:
+			a.runUrgently(ctx)
 		}
 	}
-	return nil
+}
+
+func (a *audit) passIfSynced(ctx context.Context) {
+	if a.e.synced.Load() && a.pacer.afford(ctx, a.cost) {
+		a.pass(ctx)
+	}
 }
 
 // pass compares the kernel's whole table with the mirror once, and repairs differences.
@@ -104,6 +118,7 @@ func (a *audit) pass(ctx context.Context) {
 		a.at, a.calm = e.clock.Next(), e.toKernel.Idle()
 		return nil
 	}, a.entry)
+	a.read = time.Now()
 	if err == nil && ctx.Err() == nil && a.excuse(skipped) {
 		a.lookForMissing(ctx)
 	}
@@ -150,7 +165,7 @@ func (a *audit) entry(k *kernel.Entry) {
 		a.rest()
 	}
 	kernel.KeyCall(&k.Connection)
-	if !a.e.takes(&k.Connection) {
+	if !a.e.takes(&k.Connection) || hidesSuccessor(&k.Connection) {
 		return
 	}
 	a.seen.add(&k.Key)
@@ -177,9 +192,24 @@ func (a *audit) entry(k *kernel.Entry) {
 	case !here:
 		a.mirrorIsRight(k, &r)
 	case slept: // the entry is unchanged since before the suspension
+	case a.missedInjection(k, &r):
+		a.mirrorIsRight(k, &r)
 	case a.calm || r.Version.Node == a.e.self:
 		a.kernelIsRight(k, &r)
 	}
+}
+
+// missedInjection reports whether k is older than the peer's record r, although its
+// bucket is served here now. No packet has touched the entry since r was announced,
+// so the kernel knows nothing that the mirror does not.
+func (a *audit) missedInjection(k *kernel.Entry, r *conntable.Record) bool {
+	switch {
+	case r.Version.Node == a.e.self || r.Deleted:
+		return false
+	case k.Template: // Its timer does not show its use, but a use would have been reported.
+		return k.Synced && k.Dest != r.Dest
+	}
+	return !a.usedSince(k, r) && (k.Dest != r.Dest || k.State != r.State || k.Remaining < r.Remaining-exact)
 }
 
 // settled reports whether r was too old at clock to be in flight to or from the
@@ -283,7 +313,7 @@ func (a *audit) mirrorIsRight(k *kernel.Entry, r *conntable.Record) {
 		// A client has reused its port and begun a handshake here, which the sync
 		// threads do not report.
 	case k.Template && k.Dest != r.Dest:
-		a.e.replaceTemplate(k.Connection)
+		a.e.replaceTemplate(recordOfEntry(k).Connection)
 	case k.Dest != r.Dest && a.missing.again(&k.Key) >= 2: // seen twice, so not an update in flight
 		a.e.table.NoteMove(k.Key)
 		a.reinject(&r.Key)
@@ -300,9 +330,13 @@ func (a *audit) delete(k *kernel.Entry) {
 
 func (a *audit) reinject(k *conntable.Key) {
 	if a.e.queueForKernel(k) {
-		a.e.reinjected.Add(1)
-		a.add(&a.counts.Reinjected)
+		a.countReinjection()
 	}
+}
+
+func (a *audit) countReinjection() {
+	a.e.reinjected.Add(1)
+	a.add(&a.counts.Reinjected)
 }
 
 // lookForMissing finds the mirror's entries that this pass did not see in the
@@ -329,35 +363,24 @@ const auditChunk = 256
 // lacks handles an entry that this pass did not see in the kernel.
 func (a *audit) lacks(r *conntable.Record) {
 	e := a.e
-	here, sure := e.activeHere(r)
-	if !here {
-		switch {
-		case !sure:
-		case e.lacksServer(r):
-			a.held++
-		case !e.replacingTemplate(&r.Key) && a.missing.again(&r.Key) >= 2:
-			a.reinject(&r.Key)
+	if e.hasEnded(r) {
+		// A found entry is left to expire.
+		if a.missing.again(&r.Key) >= missedOften && r.Version.Clock >= conntable.LiveClock && e.handleAbsence(r, a.read) {
+			a.add(&a.counts.Gone)
 		}
 		return
 	}
-	if a.missing.again(&r.Key) < missedOften {
-		return
-	}
-	if r.Version.Clock < conntable.LiveClock {
-		return // only a found entry: let it expire
-	}
-	if !e.passedHere(r) {
-		// The connection has just moved here, and the kernel never had it. So the
-		// injection cannot overwrite newer state.
-		if e.lacksServer(r) {
-			a.held++
-		} else {
-			a.reinject(&r.Key)
+	switch {
+	case e.lacksServer(r):
+		a.held++
+	case e.replacingTemplate(&r.Key), e.passedHere(r) && ended(&r.Connection):
+	case a.missing.again(&r.Key) >= missedTwice:
+		// The real server may have been deleted since the services were read.
+		e.readServicesIfBefore(a.read)
+		if e.restore(r) {
+			a.countReinjection()
 		}
-		return
 	}
-	e.announceEnd(r)
-	a.add(&a.counts.Gone)
 }
 
 // excuse keeps the entries of unreadable lines from being taken for ended. It reports

@@ -16,6 +16,7 @@
 //	in_*                  from the peers to the kernel
 //	start_*               the scan of the kernel's table, and joining the peers
 //	audit*, reconcile     compare kernel and mirror: constantly, and after lost events
+//	lost                  entries that leave the kernel although their connections live
 //	handover_*            saru's requests while buckets move
 //	legacy*               directors that use the kernel's own sync protocol
 //	http, status          the control socket's answers
@@ -80,7 +81,8 @@
 //   - Every kernel report is a local update, and gets its version here. It is
 //     announced at once on a quiet system, and within flushWindow on a busy one.
 //   - The kernel does not check injected state. So syncd injects only state that is
-//     newer than every local update, and never a local update itself.
+//     newer than every local update, and a local update only if the kernel lost it.
+//   - A change of this director's table ends no connection on another (lost.go).
 //   - Each direction queues a connection once, however often it changes. So the
 //     table bounds the queues, and they always yield the newest state.
 //   - The kernel is right about connections that are active here, and the mirror

@@ -62,6 +62,8 @@ type Engine struct {
 	recent       recentInjections
 	services     atomic.Pointer[kernel.Services]
 	servers      atomic.Pointer[servers] // of services
+	watch        serviceWatch
+	losses       losses
 	templates    templates
 
 	// Ownership and repair.

@@ -32,9 +32,22 @@ func (e *Engine) wants(c *conntable.Connection) bool {
 func (e *Engine) announces(c *conntable.Connection) bool { return !e.clientless(c) && e.wants(c) }
 
 // clientless reports whether no client will ever use an entry of the own kernel: a
-// probe of saru's, or a template that IPVS has invalidated by setting its ports to 65535
-// (ip_vs_conn.c, ip_vs_check_template). Such records from older peers are still
-// accepted, or the tables would differ.
+// probe of saru's, or an invalidated template.
 func (e *Engine) clientless(c *conntable.Connection) bool {
-	return c.Template && c.Virtual.Port() == math.MaxUint16 && c.Dest.Port() == math.MaxUint16 || e.owner.IsProbe(&c.Key)
+	return invalidated(c) || e.owner.IsProbe(&c.Key)
+}
+
+// invalidated reports whether c is a template that IPVS has given up because its real
+// server is gone or quiescent. The kernel sets the real server's port to 65535
+// (net/netfilter/ipvs/ip_vs_conn.c, ip_vs_check_template).
+func invalidated(c *conntable.Connection) bool {
+	return c.Template && c.Dest.Port() == math.MaxUint16
+}
+
+// hidesSuccessor reports whether c is an invalidated template that has kept its key, as
+// on Linux 7.x. Older releases announce those, and such a record would replace the
+// client's valid template. Earlier kernels also set the virtual port to 65535. Records
+// with that key are harmless, and are accepted so that the tables do not differ.
+func hidesSuccessor(c *conntable.Connection) bool {
+	return invalidated(c) && c.Virtual.Port() != math.MaxUint16
 }

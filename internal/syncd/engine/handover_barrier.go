@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"saru/internal/identity"
+	"saru/internal/syncd/kernel"
 	"saru/internal/task"
 	"saru/syncproto/peer"
 )
@@ -21,13 +22,30 @@ const captureLag = 110 * time.Millisecond
 // kernel had at the call, as far as its sync threads report them. Only the peer can
 // see their lag, so CatchUp allows a fixed time for it.
 func (e *Engine) CatchUp(ctx context.Context, peer string, others ...string) error {
-	if !task.Pause(ctx, captureLag) {
+	start := time.Now()
+	e.readServices() // Connections may wait for a real server that was added just now.
+	if !task.Pause(ctx, captureLag-time.Since(start)) {
 		return ctx.Err()
 	}
 	if err := e.withDirector(ctx, peer, others, e.session.CatchUp); err != nil {
 		return err
 	}
+	// The local kernel may have lost entries, and the mirror may not know that yet.
+	if err := e.awaitRepair(ctx); err != nil {
+		return err
+	}
+	if err := e.audit.awaitUrgent(ctx); err != nil {
+		return err
+	}
 	return e.inKernel(ctx)
+}
+
+// awaitRepair waits until the mirror has the changes whose events were lost so far.
+func (e *Engine) awaitRepair(ctx context.Context) error {
+	if k, ok := e.kernel.(kernel.Repairer); ok {
+		return k.AwaitRepair(ctx)
+	}
+	return nil
 }
 
 // CatchUpBack waits until the connections that the local kernel had at the call are
@@ -58,7 +76,7 @@ func (e *Engine) capturedAll(ctx context.Context) error {
 			return ctx.Err()
 		}
 		if e.kernel.Stats().CaughtUp(before) {
-			return nil
+			return e.awaitRepair(ctx)
 		}
 	}
 }

@@ -19,6 +19,7 @@ const (
 // inject moves queued records into the kernel until ctx ends.
 func (e *Engine) inject(ctx context.Context) error {
 	var refs []conntable.Ref
+	var checked *time.Time // The services were read after this loss.
 	conns := make([]conntable.Connection, 0, injectChunk)
 	look := time.NewTicker(lostEvery)
 	defer look.Stop()
@@ -32,6 +33,10 @@ func (e *Engine) inject(ctx context.Context) error {
 		case <-e.toKernel.Readable():
 		}
 		refs = e.toKernel.Swap(refs)
+		if lost := e.losses.last.Load(); lost != checked {
+			checked = lost
+			e.readServicesIfBefore(*lost)
+		}
 		for rest := refs; len(rest) > 0 && ctx.Err() == nil; {
 			n := min(len(rest), injectChunk)
 			conns = e.injectSome(ctx, rest[:n], conns[:0])
@@ -49,7 +54,7 @@ func (e *Engine) injectSome(ctx context.Context, refs []conntable.Ref, conns []c
 	for i := range e.taken {
 		r := &e.taken[i]
 		switch {
-		case e.isOurs(r.Version):
+		case e.kernelIsNewer(r):
 			e.outrun.Add(1)
 		case !e.takes(&r.Connection):
 		case e.waitsForScan(r):
@@ -127,7 +132,7 @@ func (e *Engine) renew(conns []conntable.Connection) []conntable.Connection {
 	keep := conns[:0]
 	var r conntable.Record
 	for k, moved := range injectionsOf(conns) {
-		if e.table.Lookup(k, &r) && !e.isOurs(r.Version) && !r.Deleted {
+		if e.table.Lookup(k, &r) && !e.kernelIsNewer(&r) && !r.Deleted {
 			keep = appendForKernel(keep, &r, moved)
 		}
 	}

@@ -21,6 +21,8 @@ func (e *Engine) deliver(recs []conntable.Record) {
 		r := &recs[i]
 		switch {
 		case !e.wants(&r.Connection):
+		case hidesSuccessor(&r.Connection):
+			e.filtered.Add(1)
 		case r.Template || r.Version.Node == e.self || served && e.servedHere(r) || found && e.kernelWentOn(r, &old):
 			e.deliverOne(r)
 		default:
@@ -89,10 +91,11 @@ func (e *Engine) deliverOne(r *conntable.Record) {
 		e.insist(r, &old)
 		return
 	}
-	if e.ofEarlierRun(r) {
+	if r.Version.Node == e.self && !e.isOurs(r.Version) {
 		r.Flags |= conntable.FlagRestored
 	}
-	was := r.Template && e.table.Lookup(r.Key, &old) && !old.Deleted
+	// The kernel keeps a deleted template for a second, so a tombstone counts too.
+	was := r.Template && e.table.Lookup(r.Key, &old)
 	res := e.table.Apply(r, conntable.ToKernel)
 	e.outcomes[res.Outcome].Add(1)
 	if e.trace.On() {

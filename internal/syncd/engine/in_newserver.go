@@ -14,16 +14,22 @@ import (
 // entry, and then the true state. The mark is kept in the mirror's entry
 // (conntable.Table.NoteMove), so any number of connections may move.
 
-// noteMove marks the entry if a peer's record changed its real server.
+// noteMove marks the entry if a peer's record changed its real server. The kernel
+// may still have a deleted entry, because the sync threads delete by a timeout of
+// a second.
 func (e *Engine) noteMove(r *conntable.Record, res *conntable.Result) {
-	if res.Outcome == conntable.Updated && !res.Prev.SameTo && !res.Prev.Deleted && !r.Deleted && moves(&r.Key) {
+	if res.Outcome != conntable.Updated || res.Prev.SameTo || r.Deleted || r.Template {
+		return
+	}
+	if moves(&r.Key) || res.Prev.Deleted || closing(r.Protocol, res.Prev.State) {
 		e.table.NoteMove(r.Key)
 	}
 }
 
 // moves reports whether an inactive record of k should replace an entry with
 // another real server. For TCP and SCTP it may really be a late update of the
-// replaced connection, so the audit decides.
+// replaced connection. So the audit decides, unless the entry was closing, and the
+// client has evidently used its port again.
 func moves(k *conntable.Key) bool {
 	return !k.Template && k.Protocol != kernel.TCP && k.Protocol != kernel.SCTP
 }

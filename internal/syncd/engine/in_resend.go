@@ -93,6 +93,7 @@ func (e *Engine) delete(c conntable.Connection) error {
 		return errDeletionsPaused
 	}
 	c.Client = kernel.ClientOf(&c.Key)
+	c.Flags &= conntable.FlagBackupMask
 	err := e.kernel.Delete(c)
 	if err != nil {
 		now := time.Now()

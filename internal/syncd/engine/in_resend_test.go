@@ -82,7 +82,7 @@ func TestDeletionsAreToldAgain(t *testing.T) {
 		}
 		b.kernel.With(troubles["not taken"].end)
 		time.Sleep(lostEvery + 100*time.Millisecond)
-		if _, there := b.kernel.Entry(c.Key); there {
+		if e, there := b.kernel.Entry(c.Key); there && time.Until(e.Until) > time.Second {
 			t.Error("not deleted when the kernel took it")
 		}
 	})

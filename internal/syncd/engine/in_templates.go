@@ -37,8 +37,9 @@ func (e *Engine) replaceTemplates() {
 
 // outdated reports whether a peer's record in the mirror still contradicts the
 // kernel's template c. Meanwhile a packet may have arrived, or this director may
-// have become the owner.
+// have become the owner of a template that it made itself.
 func (e *Engine) outdated(c *conntable.Connection) bool {
 	var r conntable.Record
-	return e.table.Lookup(c.Key, &r) && !r.Deleted && !e.isOurs(r.Version) && !e.servedHere(&r) && r.Dest != c.Dest
+	injected := c.Flags&conntable.FlagSync != 0
+	return e.table.Lookup(c.Key, &r) && !r.Deleted && !e.isOurs(r.Version) && (injected || !e.servedHere(&r)) && r.Dest != c.Dest
 }

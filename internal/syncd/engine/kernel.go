@@ -81,3 +81,14 @@ func reportable(k *kernel.Entry) bool {
 func ended(c *conntable.Connection) bool {
 	return c.Protocol == kernelsync.ProtoTCP && (c.State == kernel.TCPTimeWait || c.State == kernel.TCPClose || c.State == kernel.TCPLastAck)
 }
+
+// closing reports whether a client has begun to close a connection in this state.
+func closing(protocol uint8, state uint16) bool {
+	switch protocol {
+	case kernel.TCP:
+		return state >= kernel.TCPFinWait && state <= kernel.TCPLastAck
+	case kernel.SCTP:
+		return state > kernel.SCTPEstablished
+	}
+	return false
+}

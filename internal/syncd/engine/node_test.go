@@ -79,6 +79,12 @@ func (n *node) event(kind usersync.Kind, c conntable.Connection) *usersync.Recor
 
 func (n *node) report(kind usersync.Kind, c conntable.Connection) { n.Event(n.event(kind, c)) }
 
+// packet is a client's packet that BPF or the module reports.
+func (n *node) packet(kind usersync.Kind, c conntable.Connection) {
+	n.kernel.Serve(c)
+	n.report(kind, c)
+}
+
 func twoNodes(t *testing.T, seed uint64) (a, b *node, network *peertest.Network) {
 	t.Helper()
 	network = peertest.New(seed)

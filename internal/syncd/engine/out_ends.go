@@ -22,10 +22,16 @@ const endsFor = 5 * time.Minute
 // missing. The session remembers a silent peer equally long.
 const aloneFor = 10 * time.Minute
 
+// missesPeer reports whether there may be a director that this node does not hear, or
+// that is not synced.
+func (e *Engine) missesPeer() bool {
+	return e.session.Misses() || !e.session.Hearing() && time.Since(e.started) < aloneFor
+}
+
 // keepEnds makes the mirror remember ended connections while a peer that missed
 // their end may return. That peer was cut off, or its syncd was not running.
 func (e *Engine) keepEnds() {
-	if e.session.Misses() || !e.session.Hearing() && time.Since(e.started) < aloneFor {
+	if e.missesPeer() {
 		e.missed = time.Now()
 	}
 	e.table.KeepEnds(!e.missed.IsZero() && time.Since(e.missed) < endsFor)

@@ -26,9 +26,23 @@ func (e *Engine) Event(k *usersync.Record) {
 	case !e.announces(&k.Connection):
 	case k.Kind == usersync.KindExpired:
 		e.mergeExpiry(k)
+	case k.Template && k.Remaining < k.Timeout-exact:
+		e.mergeEvent(k, e.templateVersion(k))
 	default:
 		e.mergeEvent(k, e.versionAt(k.Stamp))
 	}
+}
+
+// templateVersion dates the event k by the start of the template's timer. A template is
+// reported with the packets of its connections, which do not restart that timer, and
+// version plus timeout must be its deadline.
+func (e *Engine) templateVersion(k *usersync.Record) conntable.Version {
+	at := e.versionAt(k.Stamp)
+	var seen conntable.Record
+	if e.table.Lookup(k.Key, &seen) && seen.Version.Compare(at) >= 0 {
+		return at // The event is late, and must not outrank what came after it.
+	}
+	return e.lateVersion(seen.Version, at.Clock, k.Timeout, k.Remaining)
 }
 
 // mergeEvent merges k as a local update with version v.
@@ -59,19 +73,22 @@ func (e *Engine) mergeEvent(k *usersync.Record, v conntable.Version) {
 // never returns 0.
 func cookieOf(k *usersync.Record) uint16 { return max(uint16(k.Cookie), 1) }
 
-// mergeExpiry announces that an entry left the kernel's table before its time, if the
-// mirror has this very entry. A peer may have taken the connection over. Or a
-// client used its port again: then the kernel ends the old entry after it made
-// the new one, which has the same key and often the same real server.
+// mergeExpiry handles an entry that left the kernel's table before its time, if the
+// mirror has this very entry. A client may have used its port again: then the kernel
+// ends the old entry after it made the new one, which has the same key and often the
+// same real server.
 func (e *Engine) mergeExpiry(k *usersync.Record) {
 	var r conntable.Record
-	if !e.table.Lookup(k.Key, &r) || r.Deleted || !e.passedHere(&r) || r.Dest != k.Dest || r.Remaining <= expiringAnyway {
+	if k.Commanded || !e.table.Lookup(k.Key, &r) || r.Deleted || r.Dest != k.Dest || r.Remaining <= expiringAnyway {
 		return
 	}
 	if r.Cookie != 0 && r.Cookie != cookieOf(k) || e.versionAt(k.Stamp).Compare(r.Version) < 0 {
 		return
 	}
-	e.announceEnd(&r)
+	if ended(&k.Connection) {
+		r.State = k.State // The event of the last state may come later, or be lost.
+	}
+	e.handleAbsence(&r, e.mono.time(k.Stamp))
 }
 
 // activeSince returns when the last packet restarted k's timer. Packets must have

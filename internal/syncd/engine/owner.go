@@ -43,8 +43,9 @@ func (e *Engine) activeHere(r *conntable.Record) (here, known bool) {
 
 // passedHere reports whether the mirror shows that packets of r's connection passed
 // this director: this node announced it last, and learnt it from its own kernel.
-// Only then does a missing kernel entry mean that the connection ended. A record
-// that peers restored after a restart may never have reached the kernel.
+// Only then can a missing kernel entry mean that the connection ended. A record
+// that peers restored after a restart may never have reached the kernel, and a lost
+// one has left it (lost.go).
 func (e *Engine) passedHere(r *conntable.Record) bool {
 	return r.Version.Node == e.self && r.Flags&conntable.FlagRestored == 0
 }

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"hash/maphash"
+	"time"
 
 	"saru/conntable"
 	"saru/internal/syncd/kernel"
@@ -38,7 +39,7 @@ func (e *Engine) Reconcile(k kernel.Dumper, mark bool) (kernel.Reconciled, error
 	var missing []conntable.Key
 	e.table.Each(func(r *conntable.Record) bool {
 		_, there := seen[maphash.Comparable(seed, r.Key)]
-		if !there && !r.Deleted && e.takes(&r.Connection) && e.passedHere(r) && r.Version.Compare(before) < 0 {
+		if !there && e.belongsInKernel(r) && r.Version.Compare(before) < 0 {
 			missing = append(missing, r.Key)
 		}
 		return true
@@ -51,7 +52,7 @@ func (e *Engine) Reconcile(k kernel.Dumper, mark bool) (kernel.Reconciled, error
 	return out, err
 }
 
-// confirmByDump is confirmGone for a source without lookups. A connection has ended if a
+// confirmByDump is confirmGone for a source without lookups. A connection is absent if a
 // second dump lacks it too, and no update of it arrived after the version before.
 func (e *Engine) confirmByDump(k kernel.Dumper, missing []conntable.Key, before conntable.Version, out *kernel.Reconciled) error {
 	gone := make(map[conntable.Key]bool, len(missing))
@@ -69,21 +70,36 @@ func (e *Engine) confirmByDump(k kernel.Dumper, missing []conntable.Key, before 
 		return err
 	}
 	var mirrored conntable.Record
+	now := time.Now()
 	for key := range gone {
-		if e.table.Lookup(key, &mirrored) && !mirrored.Deleted && e.passedHere(&mirrored) && mirrored.Version.Compare(before) < 0 {
-			out.Gone++
-			e.announceEnd(&mirrored)
+		if e.table.Lookup(key, &mirrored) && !mirrored.Deleted && mirrored.Version.Compare(before) < 0 {
+			e.reconcileAbsence(&mirrored, now, out)
 		}
 	}
 	return nil
 }
 
-// confirmGone looks up each missing local connection, and announces its end if the kernel
+// belongsInKernel reports whether the kernel should have an entry for r.
+func (e *Engine) belongsInKernel(r *conntable.Record) bool {
+	return !r.Deleted && r.Remaining > expiringAnyway && e.takes(&r.Connection) && (e.passedHere(r) || !e.lacksServer(r) && !ended(&r.Connection))
+}
+
+// reconcileAbsence is handleAbsence, and counts the result.
+func (e *Engine) reconcileAbsence(r *conntable.Record, at time.Time, out *kernel.Reconciled) {
+	if e.handleAbsence(r, at) {
+		out.Gone++
+	} else {
+		out.Reinjected++
+	}
+}
+
+// confirmGone looks up each missing connection, and ends or restores it if the kernel
 // really lacks it.
 func (e *Engine) confirmGone(k kernel.Finder, missing []conntable.Key, out *kernel.Reconciled) error {
 	var mirrored conntable.Record
+	dumped := time.Now()
 	for _, key := range missing {
-		if !e.table.Lookup(key, &mirrored) {
+		if !e.table.Lookup(key, &mirrored) || mirrored.Deleted {
 			continue
 		}
 		asked := mirrored.Connection
@@ -97,8 +113,7 @@ func (e *Engine) confirmGone(k kernel.Finder, missing []conntable.Key, out *kern
 			e.compare(&r, false, out)
 			continue
 		}
-		out.Gone++
-		e.announceEnd(&mirrored)
+		e.reconcileAbsence(&mirrored, dumped, out)
 	}
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 
 	"saru/conntable"
 	"saru/internal/seal"
+	"saru/internal/syncd/kernel"
 	"saru/internal/syncd/queue"
 	"saru/internal/syncd/settings"
 	"saru/internal/task"
@@ -45,6 +46,7 @@ func New(cfg Config) *Engine {
 		log: cfg.Log, node: cfg.Node, saru: cfg.Saru, self: self, clock: conntable.NewClock(self), mono: newMonotonic(),
 		table: table, toPeers: queue.New(table, conntable.ToPeers), toKernel: queue.New(table, conntable.ToKernel),
 		scan: newStartupScan(), up: make(chan struct{}), started: time.Now(), halfOpen: handshakes{turn: make(chan struct{}, 1)},
+		watch: serviceWatch{wake: make(chan struct{}, 1), removed: map[kernel.Target]removedServer{}},
 	}
 	e.deliveries.New = func() any { return new(delivery) }
 	e.table.RefuseLate(e.clock, maxClockSkew)
@@ -71,14 +73,14 @@ func (e *Engine) Run(ctx context.Context) error {
 	if !await(ctx, e.scan.first) {
 		return g.Wait()
 	}
-	e.watchServices()
+	e.readServices()
 	g.Go(func() error { return e.session.Run(ctx) })
 	g.Go(func() error { return e.flush(ctx) })
 	g.Go(func() error { return e.inject(ctx) })
 	g.Go(func() error { return e.giveReceipts(ctx) })
 	g.Go(func() error { return e.join(ctx) })
 	g.Go(func() error { return task.Every(ctx, expireEvery, e.expire) })
-	g.Go(func() error { return task.Every(ctx, servicesEvery, e.watchServices) })
+	g.Go(func() error { return e.watchServices(ctx) })
 	g.Go(func() error { return task.Every(ctx, templatesEvery, e.replaceTemplates) })
 	g.Go(func() error { return e.audit.run(ctx) })
 	g.Go(func() error { return e.refresh(ctx) })

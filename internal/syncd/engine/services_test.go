@@ -107,7 +107,7 @@ func TestHeldOfAPeersFoundUntilTheRealServerAppears(t *testing.T) {
 
 // sharedServers are 20 real servers that each of so many services has, and a
 // connection to each service.
-func sharedServers(services int) (servers, []conntable.Record) {
+func sharedServers(services int) (*servers, []conntable.Record) {
 	targets := map[kernel.Target]struct{}{}
 	var recs []conntable.Record
 	for i := range services {
@@ -132,7 +132,7 @@ func TestServersThatManyServicesShare(t *testing.T) {
 		}
 	}
 	// A real server has no list of its services that a look-up would walk through.
-	if size := reflect.TypeFor[servers]().Elem().Size(); size != 0 {
+	if size := reflect.TypeOf(s.byAddress).Elem().Size() + reflect.TypeOf(s.byPort).Elem().Size(); size != 0 {
 		t.Errorf("a look-up finds %d bytes more than the answer", size)
 	}
 }

@@ -23,7 +23,7 @@ func (e *Engine) addFound(k *kernel.Entry, q conntable.Queue) {
 // foundHere copies the mirror's entry of k to found. It reports whether that entry
 // is known only from a scan of the local kernel.
 func (e *Engine) foundHere(k *conntable.Key, found *conntable.Record) bool {
-	return e.table.Lookup(*k, found) && found.Version.Node == e.self && found.Version.Clock < conntable.LiveClock
+	return e.table.Lookup(*k, found) && e.passedHere(found) && found.Version.Clock < conntable.LiveClock
 }
 
 // keepFound handles an earlier run's record r of an entry that was found at start.

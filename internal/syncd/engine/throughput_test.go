@@ -323,7 +323,7 @@ func startStill(b *testing.B) *stillEngine {
 		k.Targets[kernel.Target{Virtual: c.Virtual, Protocol: c.Protocol, Dest: c.Dest}] = struct{}{}
 	}
 	s.SetKernel(k)
-	s.watchServices()
+	s.readServices()
 	ctx, cancel := context.WithCancel(b.Context())
 	done := make(chan error, 1)
 	go func() { done <- s.session.Run(ctx) }()

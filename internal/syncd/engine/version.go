@@ -56,7 +56,7 @@ func (e *Engine) ofEarlierRun(r *conntable.Record) bool {
 }
 
 // predatesRun reports whether r was announced before this run started. Entries found
-// in the local kernel do not count.
+// in the local kernel do not count, unless a peer gave them back.
 func (e *Engine) predatesRun(r *conntable.Record) bool {
-	return r.Version.Clock < e.runStart.Load() && (r.Version.Node != e.self || r.Version.Clock >= conntable.LiveClock)
+	return r.Version.Clock < e.runStart.Load() && (!e.passedHere(r) || r.Version.Clock >= conntable.LiveClock)
 }

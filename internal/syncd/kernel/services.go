@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/bits"
 	"net/netip"
+	"os"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -20,12 +21,23 @@ type Target struct {
 	Dest     netip.AddrPort
 }
 
+// ItemName returns the name of t among Services.Items.
+func (t Target) ItemName() string { return t.serviceName() + " to " + t.Dest.String() }
+
+func (t Target) serviceName() string {
+	if t.FWMark != 0 {
+		return fmt.Sprintf("fwmark %d", t.FWMark)
+	}
+	return t.Virtual.String() + "/" + strings.ToLower(ProtocolName(t.Protocol))
+}
+
 // Services is the IPVS configuration.
 type Services struct {
 	Targets     map[Target]struct{}
 	Connections int  // active and inactive, at all real servers
 	Buckets     int  // of the kernel's connection table; 0: not known
 	Grows       bool // the kernel resizes that table by itself
+	Flushes     bool // deleting a real server removes its entries (expire_nodest_conn)
 	Items       []peer.ServiceItem
 }
 
@@ -46,9 +58,17 @@ func (k lister) Services() (Services, error) {
 	if err != nil {
 		return out, err
 	}
+	out.Flushes = flushesEntries()
 	info, err := k.client.Info()
 	out.Buckets, out.Grows = int(info.TableSize), ipvs.TableGrows()
 	return out, err
+}
+
+// flushesEntries reads net.ipv4.vs.expire_nodest_conn. If that fails it reports true,
+// which keeps more connections.
+func flushesEntries() bool {
+	text, err := os.ReadFile("/proc/sys/net/ipv4/vs/expire_nodest_conn")
+	return err != nil || strings.TrimSpace(string(text)) != "0"
 }
 
 func (k lister) each(fn func(*ipvs.Service, []ipvs.Dest)) error {
@@ -74,10 +94,7 @@ func target(s *ipvs.Service, d *ipvs.Dest) Target {
 // ipvsadm's terms. Directors need equal items to send a client to the same real
 // server, and to take over each other's connections.
 func appendItems(items []peer.ServiceItem, s *ipvs.Service, dests []ipvs.Dest) []peer.ServiceItem {
-	name := fmt.Sprintf("fwmark %d", s.FWMark)
-	if s.FWMark == 0 {
-		name = s.Addr.String() + "/" + strings.ToLower(ProtocolName(s.Protocol))
-	}
+	name := target(s, &ipvs.Dest{}).serviceName()
 	items = append(items, peer.ServiceItem{Name: name, Value: serviceValue(s)})
 	for i := range dests {
 		d := &dests[i]
@@ -85,7 +102,7 @@ func appendItems(items []peer.ServiceItem, s *ipvs.Service, dests []ipvs.Dest) [
 		if d.Upper != 0 || d.Lower != 0 {
 			value += fmt.Sprintf(", thresholds %d and %d", d.Upper, d.Lower)
 		}
-		items = append(items, peer.ServiceItem{Name: name + " to " + d.Addr.String(), Value: value})
+		items = append(items, peer.ServiceItem{Name: target(s, d).ItemName(), Value: value})
 	}
 	return items
 }

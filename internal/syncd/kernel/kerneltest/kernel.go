@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"saru/internal/syncd/kernel"
 	"saru/internal/syncd/syncdtest"
 	"saru/internal/task"
+	"saru/syncproto/peer"
 )
 
 // A Kernel accepts every injection unchecked, like IPVS, and expires its entries.
@@ -27,6 +29,7 @@ type Kernel struct {
 	Found         []conntable.Connection // put into the table when it is first read
 	Synced        map[conntable.Key]bool // of found
 	Targets       map[kernel.Target]struct{}
+	Flushes       bool // as net.ipv4.vs.expire_nodest_conn, see DeleteServers
 	Fail          error
 	Stall         time.Duration // before a deletion fails
 	OnInject      func(*conntable.Connection)
@@ -45,8 +48,9 @@ type Kernel struct {
 // An Entry is a connection in the table.
 type Entry struct {
 	conntable.Connection
-	Until  time.Time
-	Synced bool
+	Until     time.Time
+	Synced    bool
+	Untouched bool // No packet has come since its last injection.
 }
 
 // New has the real servers of the tests' connections.
@@ -82,24 +86,29 @@ func (k *Kernel) Inject(conns []conntable.Connection) error {
 			continue
 		}
 		k.Conns[c.Key] = c
-		e := k.Table[c.Key]
-		if e != nil && time.Until(e.Until) > 0 && !c.Template && e.Dest != c.Dest && c.Flags&conntable.FlagInactive != 0 {
-			continue // ip_vs_proc_conn: taken for the end of what was replaced
-		}
-		if e == nil {
-			e = &Entry{Connection: c, Synced: true}
-			k.Table[c.Key] = e
-		}
-		dest := e.Dest
-		e.Connection, e.Until = c, time.Now().Add(c.Timeout)
-		if c.Template {
-			e.Dest = dest
-		}
+		k.receive(c)
 	}
 	return nil
 }
 
-// Delete removes an entry.
+// receive applies a sync message, as ip_vs_proc_conn does.
+func (k *Kernel) receive(c conntable.Connection) {
+	e := k.Table[c.Key]
+	if e == nil || time.Until(e.Until) <= 0 {
+		e = &Entry{Connection: c, Synced: true}
+		k.Table[c.Key] = e
+	}
+	if !c.Template && e.Dest != c.Dest && c.Flags&conntable.FlagInactive != 0 {
+		return // It is taken for the end of a connection that was replaced.
+	}
+	dest := e.Dest
+	e.Connection, e.Until, e.Untouched = c, time.Now().Add(c.Timeout), true
+	if c.Template {
+		e.Dest = dest
+	}
+}
+
+// Delete removes an entry as ipvs.Tap does, by injecting it with a timeout of a second.
 func (k *Kernel) Delete(c conntable.Connection) error {
 	k.Lock()
 	defer k.Unlock()
@@ -116,7 +125,10 @@ func (k *Kernel) Delete(c conntable.Connection) error {
 		return nil
 	}
 	delete(k.Conns, c.Key)
-	delete(k.Table, c.Key)
+	if c.Timeout = time.Second; c.Protocol == kernel.TCP && !c.Template {
+		c.State, c.Flags = kernel.TCPClose, c.Flags|conntable.FlagInactive
+	}
+	k.receive(c)
 	return nil
 }
 
@@ -156,7 +168,7 @@ func (k *Kernel) Serve(c conntable.Connection) {
 	k.Lock()
 	defer k.Unlock()
 	synced := k.Table[c.Key] != nil && k.Table[c.Key].Synced
-	k.Table[c.Key] = &Entry{c, time.Now().Add(c.Timeout), synced}
+	k.Table[c.Key] = &Entry{Connection: c, Until: time.Now().Add(c.Timeout), Synced: synced}
 }
 
 // Vanish removes an entry without a report.
@@ -180,7 +192,7 @@ func (k *Kernel) Entry(key conntable.Key) (Entry, bool) {
 func (k *Kernel) Entries(pace func() error, fn func(*kernel.Entry)) error {
 	k.Lock()
 	for _, c := range k.Found {
-		k.Table[c.Key] = &Entry{c, time.Now().Add(c.Timeout), k.Synced[c.Key]}
+		k.Table[c.Key] = &Entry{Connection: c, Until: time.Now().Add(c.Timeout), Synced: k.Synced[c.Key]}
 	}
 	k.Found = nil
 	keys := slices.Collect(maps.Keys(k.Table))
@@ -214,7 +226,11 @@ func (k *Kernel) read(keys []conntable.Key) (some []kernel.Entry, slow time.Dura
 			delete(k.Table, key)
 			continue
 		}
-		some = append(some, kernel.Entry{Connection: e.Connection, Remaining: left, Synced: e.Synced, Torn: k.Torn})
+		entry := kernel.Entry{Connection: e.Connection, Remaining: left, Synced: e.Synced, Torn: k.Torn}
+		if e.Untouched && !e.Template { // Every source lists the state's full timeout.
+			entry.Timeout = max(e.Timeout, kernel.DefaultTimeout(e.Protocol, e.State))
+		}
+		some = append(some, entry)
 	}
 	during, slow := k.During, k.Slow
 	k.Unlock()
@@ -231,11 +247,30 @@ const Slice = 60
 func (k *Kernel) Services() (kernel.Services, error) {
 	k.Lock()
 	defer k.Unlock()
-	t := map[kernel.Target]struct{}{}
-	for x := range k.Targets {
-		t[x] = struct{}{}
+	s := kernel.Services{Targets: maps.Clone(k.Targets), Connections: len(k.Conns), Flushes: k.Flushes}
+	for t := range k.Targets {
+		s.Items = append(s.Items, peer.ServiceItem{Name: t.ItemName()})
 	}
-	return kernel.Services{Targets: t, Connections: len(k.Conns)}, nil
+	slices.SortFunc(s.Items, func(a, b peer.ServiceItem) int { return strings.Compare(a.Name, b.Name) })
+	if k.Flushes {
+		s.Connections = len(k.Table)
+	}
+	return s, nil
+}
+
+// DeleteServers removes real servers. With Flushes it also removes their entries, and
+// returns them.
+func (k *Kernel) DeleteServers(targets ...kernel.Target) (flushed []conntable.Connection) {
+	k.Forget(targets...)
+	k.Lock()
+	defer k.Unlock()
+	for key, e := range k.Table {
+		if k.Flushes && slices.Contains(targets, kernel.Target{Virtual: e.Virtual, Protocol: e.Protocol, Dest: e.Dest}) {
+			flushed = append(flushed, e.Connection)
+			delete(k.Table, key)
+		}
+	}
+	return flushed
 }
 
 // Learn adds real servers to the services.

@@ -1,0 +1,245 @@
+package engine
+
+import (
+	"net/netip"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"saru/conntable"
+	"saru/internal/ownership"
+	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/kernel/kerneltest"
+	"saru/ipvs/usersync"
+	"saru/syncproto/peer/peertest"
+)
+
+func targetOf(c conntable.Connection) kernel.Target {
+	return kernel.Target{Virtual: c.Virtual, Protocol: c.Protocol, Dest: c.Dest}
+}
+
+// flushingPair starts two directors with expire_nodest_conn = 1 and more real servers.
+func flushingPair(t *testing.T, seed uint64, more ...kernel.Target) (a, b *node) {
+	network := peertest.New(seed)
+	var nodes [2]*node
+	for i := range nodes {
+		k := kerneltest.New()
+		k.Flushes = true
+		k.Learn(more...)
+		nodes[i] = start(t, network, i+1, k)
+	}
+	time.Sleep(3 * time.Second)
+	return nodes[0], nodes[1]
+}
+
+// deleteServers deletes real servers, and reports the entries that go with them.
+func (n *node) deleteServers(targets ...kernel.Target) {
+	for _, c := range n.kernel.DeleteServers(targets...) {
+		n.report(usersync.KindExpired, c)
+	}
+}
+
+// wantEntry asserts that each node's kernel sends c to its real server.
+func wantEntry(t *testing.T, when string, c conntable.Connection, nodes ...*node) {
+	t.Helper()
+	for _, n := range nodes {
+		if e, ok := n.kernel.Entry(c.Key); !ok || e.Dest != c.Dest || e.State != c.State {
+			t.Errorf("%s: the kernel of %s has an entry: %v, state %d to %v; want state %d to %v", when, n.node, ok, e.State, e.Dest, c.State, c.Dest)
+		}
+	}
+}
+
+func wantNoEntry(t *testing.T, when string, c conntable.Connection, nodes ...*node) {
+	t.Helper()
+	for _, n := range nodes {
+		if e, ok := n.kernel.Entry(c.Key); ok {
+			t.Errorf("%s: the kernel of %s has the entry for another %v", when, n.node, time.Until(e.Until))
+		}
+	}
+}
+
+// drainAfter lets a serve all buckets while serve runs, then moves them to b and waits.
+func drainAfter(t *testing.T, a, b *node, wait time.Duration, serve func()) (stop func()) {
+	stopA, stopB := a.serves(t, true), b.serves(t, false)
+	time.Sleep(2 * ownership.Settle)
+	serve()
+	time.Sleep(time.Second)
+	stopA()
+	stopB()
+	stopA, stopB = a.serves(t, false), b.serves(t, true)
+	time.Sleep(wait)
+	return func() { stopA(); stopB() }
+}
+
+// Whatever removes an entry from a drained director, the owner keeps the connection.
+func TestDrainedDirectorEndsNoConnection(t *testing.T) {
+	c := tcp(2, established, 900*time.Second)
+	notices := map[string]func(t *testing.T, a *node){
+		"event": func(_ *testing.T, a *node) { a.report(usersync.KindExpired, c) },
+		"comparison after lost events": func(t *testing.T, a *node) {
+			_, err := a.Reconcile(fakeTable{}, false)
+			must(t, err)
+		},
+		"audit": func(*testing.T, *node) {},
+	}
+	for name, notice := range notices {
+		for _, wait := range []time.Duration{time.Second, time.Minute} {
+			t.Run(name+" after "+wait.String(), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					a, b, _ := twoNodes(t, 301)
+					defer drainAfter(t, a, b, wait, func() { a.packet(usersync.KindNew, c) })()
+					a.kernel.Vanish(c.Key)
+					notice(t, a)
+					time.Sleep(time.Minute)
+					wantEntry(t, "a minute later", c, a, b)
+				})
+			})
+		}
+	}
+}
+
+// Beside VRRP, keepalived stops on the master and clears its table. syncd has not yet
+// read that expire_nodest_conn is on.
+func TestStoppedMasterEndsNoConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b, _ := twoNodes(t, 300)
+		c := tcp(2, established, 900*time.Second)
+		a.packet(usersync.KindNew, c)
+		time.Sleep(1500 * time.Millisecond)
+		a.kernel.With(func(k *kerneltest.Kernel) { k.Flushes = true })
+		a.deleteServers(targetOf(c))
+		time.Sleep(2 * time.Minute)
+		wantEntry(t, "on the standby", c, b)
+		wantNoEntry(t, "without its real server", c, a)
+	})
+}
+
+// The sync threads report no expiry, so only the services show what happened.
+func TestOwnConnectionsReturnWithTheirServer(t *testing.T) {
+	for _, away := range []time.Duration{0, 3 * time.Second, time.Minute} {
+		t.Run(away.String(), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				a, b := flushingPair(t, 302)
+				c := tcp(2, established, 900*time.Second)
+				stop := drainAfter(t, a, b, time.Minute, func() { a.capture(c) })
+				a.kernel.DeleteServers(targetOf(c))
+				time.Sleep(away)
+				a.kernel.Learn(targetOf(c))
+				must(t, a.CatchUp(t.Context(), "d2"))
+				wantEntry(t, "after the barrier", c, a, b)
+				stop()
+				defer a.serves(t, true)()
+				defer b.serves(t, false)()
+				time.Sleep(2 * time.Minute)
+				wantEntry(t, "after the undrain", c, a, b)
+			})
+		})
+	}
+}
+
+// "ipvsadm -C; ipvsadm -R" takes milliseconds, and so must the return of the entries.
+func TestReloadedTableGetsItsEntriesBackAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := flushingPair(t, 303)
+		own, peers := tcp(2, established, 900*time.Second), tcp(4, established, 900*time.Second)
+		a.packet(usersync.KindNew, own)
+		b.packet(usersync.KindNew, peers)
+		for _, away := range []time.Duration{0, 20 * time.Millisecond, 300 * time.Millisecond} {
+			time.Sleep(10*time.Second + 100*time.Millisecond)
+			a.deleteServers(targetOf(own))
+			time.Sleep(away)
+			a.kernel.Learn(targetOf(own))
+			time.Sleep(100 * time.Millisecond)
+			wantEntry(t, "after "+away.String(), own, a, b)
+			wantEntry(t, "after "+away.String(), peers, a, b)
+		}
+	})
+}
+
+// An entry that is injected without its real server would still send clients there.
+func TestLostEntryWaitsForItsOwnServiceAndPort(t *testing.T) {
+	c := tcp(2, established, 900*time.Second)
+	otherService, otherPort := targetOf(c), targetOf(c)
+	otherService.Virtual = netip.AddrPortFrom(vip.Addr(), 443)
+	otherPort.Dest = netip.AddrPortFrom(c.Dest.Addr(), 8080)
+	for name, tt := range map[string]struct{ stays, goes []kernel.Target }{
+		"the server stays in another service": {[]kernel.Target{otherService}, []kernel.Target{targetOf(c)}},
+		"the server stays with another port":  {[]kernel.Target{otherPort}, []kernel.Target{targetOf(c)}},
+		"the whole service goes":              {[]kernel.Target{otherService}, []kernel.Target{targetOf(c), targetOf(tcp(1, 0, 0))}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				a, b := flushingPair(t, 304, tt.stays...)
+				a.packet(usersync.KindNew, c)
+				time.Sleep(1500 * time.Millisecond)
+				a.deleteServers(tt.goes...)
+				time.Sleep(time.Minute)
+				wantNoEntry(t, "without its real server", c, a)
+				wantEntry(t, "on the peer", c, b)
+			})
+		})
+	}
+}
+
+// A real server that failed for all directors returns without its old connections, which
+// would count as its load. A director that is not heard may still serve them.
+func TestConnectionsEndWhenNoDirectorHasTheirServer(t *testing.T) {
+	for name, peerRuns := range map[string]bool{"all are heard": true, "a peer's syncd is stopped": false} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				other := targetOf(tcp(2, 0, 0))
+				other.Protocol = kernel.UDP
+				a, b := flushingPair(t, 305)
+				b.kernel.Learn(other) // An unrelated difference does not matter.
+				c := tcp(2, established, 900*time.Second)
+				a.packet(usersync.KindNew, c)
+				time.Sleep(time.Second)
+				b.deleteServers(targetOf(c))
+				if time.Sleep(3 * time.Second); !peerRuns {
+					b.stop()
+				}
+				a.deleteServers(targetOf(c))
+				time.Sleep(30 * time.Second)
+				a.kernel.Learn(targetOf(c))
+				b.kernel.Learn(targetOf(c))
+				time.Sleep(30 * time.Second)
+				if peerRuns {
+					wantNoEntry(t, "after the server's return", c, a, b)
+				} else {
+					wantEntry(t, "after the server's return", c, a)
+				}
+			})
+		})
+	}
+}
+
+// syncd starts beside a connection, as at its installation. Then the director reboots.
+func TestFoundEntriesAreRestoredAfterAReboot(t *testing.T) {
+	c := tcp(2, established, 900*time.Second)
+	for name, eventsLost := range map[string]bool{"the real server comes late": false, "and events are lost before that": true} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				network := peertest.New(305)
+				k := kerneltest.New()
+				k.Serve(c)
+				a, b := start(t, network, 1, kerneltest.New()), start(t, network, 2, k)
+				time.Sleep(10 * time.Second)
+				b.stop()
+				time.Sleep(30 * time.Second)
+				k = kerneltest.New()
+				k.Forget(targetOf(c)) // Its first check has not passed yet.
+				b = start(t, network, 2, k)
+				time.Sleep(3 * time.Second)
+				if eventsLost {
+					_, err := b.Reconcile(fakeTable{}, false)
+					must(t, err)
+				}
+				k.Learn(targetOf(c))
+				time.Sleep(servicesEvery + 100*time.Millisecond)
+				wantEntry(t, "with its real server", c, a, b)
+				time.Sleep(2 * time.Minute)
+				wantEntry(t, "after many audits", c, a, b)
+			})
+		})
+	}
+}

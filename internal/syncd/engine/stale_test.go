@@ -1,0 +1,214 @@
+package engine
+
+import (
+	"context"
+	"math"
+	"net/netip"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"saru/conntable"
+	"saru/internal/ownership"
+	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/kernel/kerneltest"
+	"saru/ipvs/usersync"
+	"saru/partition"
+	"saru/syncproto/peer/peertest"
+)
+
+// The tests of this file are about kernel entries that are older than the mirror's record.
+
+// suspendAudit makes the audit ignore all entries, as if its next pass over a large table
+// were minutes away.
+func (n *node) suspendAudit(suspend bool) {
+	n.kernel.With(func(k *kerneltest.Kernel) { k.Torn = suspend })
+}
+
+// The peer's kernel keeps a deleted entry for a second. A new real server within that
+// time must reach it all the same.
+func TestNewServerJustAfterADeletion(t *testing.T) {
+	flow, halfClosed := tcp(2, 0, 300*time.Second), tcp(2, closeWait, time.Minute)
+	flow.Protocol, flow.Flags = kernel.UDP, flow.Flags|conntable.FlagInactive
+	halfClosed.Flags |= conntable.FlagInactive
+	for name, c := range map[string]conntable.Connection{"UDP": flow, "half-closed TCP": halfClosed, "template": template("10.2.0.1", realA)} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				a, b, _ := twoNodes(t, 304)
+				for _, n := range []*node{a, b} {
+					n.kernel.Learn(datagramTarget(realA), datagramTarget(realB))
+				}
+				time.Sleep(servicesEvery)
+				b.suspendAudit(true)
+				a.packet(usersync.KindNew, c)
+				time.Sleep(10 * time.Second)
+				a.kernel.Vanish(c.Key)
+				a.report(usersync.KindExpired, c)
+				time.Sleep(200 * time.Millisecond)
+				if b.table.Tombstones() != 1 {
+					t.Fatal("the end was not announced, so this test shows nothing")
+				}
+				c.Dest = realB
+				a.packet(usersync.KindNew, c)
+				time.Sleep(100 * time.Millisecond)
+				if c.Template {
+					time.Sleep(templateGone + 2*templatesEvery)
+				}
+				wantEntry(t, "after the new choice", c, b)
+			})
+		})
+	}
+}
+
+// A kernel misses a record, and then the bucket moves there. No packet has touched its
+// entry, so the audit must not announce it.
+func TestNewOwnerDoesNotTrustAnUntouchedEntry(t *testing.T) {
+	open, closed := tcp(2, established, 900*time.Second), tcp(2, kernel.TCPTimeWait, 2*time.Minute)
+	closed.Flags |= conntable.FlagInactive
+	toB := func(c conntable.Connection) conntable.Connection { c.Dest = realB; return c }
+	halfClosed := toB(closed)
+	halfClosed.State, halfClosed.Timeout = closeWait, time.Minute
+	sticky := template("10.2.0.1", realA)
+	byAddress := sharePlan
+	byAddress.Default.Sense = partition.SrcAddr
+	for name, tt := range map[string]struct {
+		old, next conntable.Connection
+		lose      int
+	}{
+		"it ignores an inactive record":    {closed, halfClosed, 0},
+		"it loses the record":              {closed, toB(open), 2},
+		"it loses a change of state":       {closed, open, 1},
+		"it loses a template's new server": {sticky, toB(sticky), 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				a, b, _ := twoNodes(t, 307)
+				a.packet(usersync.KindState, tt.old)
+				time.Sleep(12500 * time.Millisecond)
+				b.kernel.With(func(k *kerneltest.Kernel) { k.Lose, k.Keep = tt.lose, tt.lose })
+				b.suspendAudit(true)
+				a.packet(usersync.KindNew, tt.next)
+				defer a.servesOf(t, byAddress, false)()
+				defer b.servesOf(t, byAddress, true)()
+				time.Sleep(2 * ownership.Settle)
+				b.suspendAudit(false)
+				time.Sleep(20 * time.Second)
+				wantEntry(t, "after the audit", tt.next, a, b)
+			})
+		})
+	}
+}
+
+// An idle connection is injected long after its last packet. It then ends while the
+// peer's syncd restarts, and the injection must not count as a later packet.
+func TestInjectionDoesNotCountAsAPacket(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := peertest.New(309)
+		a := start(t, network, 1, kerneltest.New())
+		time.Sleep(3 * time.Second)
+		c := tcp(2, established, 900*time.Second)
+		a.packet(usersync.KindNew, c)
+		time.Sleep(time.Minute)
+		b := start(t, network, 2, kerneltest.New())
+		time.Sleep(10 * time.Second)
+		b.stop()
+		a.kernel.Vanish(c.Key)
+		a.report(usersync.KindExpired, c)
+		time.Sleep(time.Second)
+		b = start(t, network, 2, b.kernel)
+		time.Sleep(20 * time.Second)
+		wantNoEntry(t, "after its end", c, a, b)
+	})
+}
+
+// On Linux 7.x an invalidated template keeps the key of its successor.
+func TestInvalidatedTemplateDoesNotReplaceItsSuccessor(t *testing.T) {
+	valid := template("10.2.0.1", realA)
+	dead := valid
+	dead.Dest = netip.AddrPortFrom(realB.Addr(), math.MaxUint16)
+	for name, appear := range map[string]func(a, b *node){
+		"from the sync threads": func(a, _ *node) { a.Captured(&dead) },
+		"in an event":           func(a, _ *node) { a.report(usersync.KindUpdate, dead) },
+		"in the kernel's table": func(a, _ *node) {
+			a.audit.at = a.clock.Next()
+			a.audit.seen = newBloom(1)
+			a.audit.entry(&kernel.Entry{Connection: dead, Remaining: dead.Timeout})
+		},
+		"from an older release": func(a, b *node) {
+			b.deliver([]conntable.Record{{Connection: dead, Version: a.clock.Next(), Remaining: dead.Timeout}})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				a, b := pair(t, 1)
+				a.capture(valid)
+				time.Sleep(maxInFlight + 1500*time.Millisecond)
+				synctest.Wait()
+				appear(a, b)
+				time.Sleep(time.Second)
+				var r conntable.Record
+				if !b.table.Lookup(valid.Key, &r) || r.Dest != valid.Dest {
+					t.Errorf("the peer sends the client to %v, want %v", r.Dest, valid.Dest)
+				}
+			})
+		})
+	}
+}
+
+// BPF reports a template with each refresh of its connections, with the time that remains.
+// All nodes must drop such a record from their digests at the same moment.
+func TestTemplateUpdatesKeepTheDigestsEqual(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := peertest.New(308)
+		a := start(t, network, 1, kerneltest.New())
+		time.Sleep(500 * time.Millisecond) // So the two expire entries at different moments.
+		b := start(t, network, 2, kerneltest.New())
+		time.Sleep(10 * time.Second)
+		client := func(i int) conntable.Connection {
+			return template(netip.AddrFrom4([4]byte{10, 2, byte(i >> 8), byte(i)}).String(), realA)
+		}
+		unequal := 0
+		for s := range 700 { // There is one client a second, and its connection lasts 160 s.
+			a.packet(usersync.KindNew, client(s))
+			if s >= 160 {
+				r := a.event(usersync.KindUpdate, client(s-160))
+				r.Remaining = 140 * time.Second
+				a.Event(r)
+			}
+			time.Sleep(time.Second)
+			if s >= 500 && !*b.Status().Peers[0].DigestEqual {
+				unequal++
+			}
+		}
+		if p := b.Status().Peers[0]; unequal > 0 || p.Repairs > 0 {
+			t.Errorf("the tables are said to differ for %d of 200 s; %d repairs", unequal, p.Repairs)
+		}
+	})
+}
+
+// A repairingKernel has lost events, and needs a second to make them good.
+type repairingKernel struct {
+	*kerneltest.Kernel
+	repair func()
+}
+
+func (k *repairingKernel) AwaitRepair(context.Context) error {
+	time.Sleep(time.Second)
+	k.repair()
+	return nil
+}
+
+func TestBarrierWaitsForLostEvents(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := peertest.New(306)
+		k := &repairingKernel{Kernel: kerneltest.New()}
+		a, b := startOn(t, network.Node(1), 1, k, testKeys), start(t, network, 2, kerneltest.New())
+		time.Sleep(3 * time.Second)
+		c := tcp(2, established, 900*time.Second)
+		k.repair = func() { a.report(usersync.KindNew, c) }
+		must(t, a.CatchUpBack(t.Context(), "d2"))
+		if !b.Has(c.Key) {
+			t.Error("the barrier has passed, and the taker lacks the connection")
+		}
+	})
+}
