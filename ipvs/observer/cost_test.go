@@ -47,7 +47,7 @@ func TestMeasureObserver(t *testing.T) {
 		t.Logf("%s: a packet %v, one that makes an entry %v: %d entries a second", how, known, first, time.Second/first)
 		n, start := 0, time.Now()
 		must(t, s.Dump(nil, func(*usersync.Record) error { n++; return nil }))
-		t.Logf("a dump of %d entries in %d buckets: %v", n, s.buckets, time.Since(start))
+		t.Logf("a dump of %d entries in %d buckets: %v", n, s.buckets(t), time.Since(start))
 	}
 	median(1) // fills the caches
 	measure("not observed")

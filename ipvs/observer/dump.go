@@ -2,6 +2,7 @@ package observer
 
 import (
 	"fmt"
+	"time"
 
 	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
@@ -9,18 +10,28 @@ import (
 	"saru/ipvs/usersync"
 )
 
+const (
+	// resizePoll is how often Dump looks whether a resize of the table has ended, and
+	// resizeLimit is how long it waits for that.
+	resizePoll  = 5 * time.Millisecond
+	resizeLimit = time.Minute
+	// maxRestarts is how many new tables one Dump accepts. A table that doubles from
+	// the smallest size to the largest makes 19.
+	maxRestarts = 32
+)
+
 // locateTable lets the programs find the kernel's table.
 func (o *Observer) locateTable() error {
 	result, err := o.bpf.Programs["locate"].Run(&ebpf.RunOptions{})
 	switch errno := unix.Errno(result); {
 	case err != nil:
-		return unavailable("find the connection table: %w", err)
+		return unavailable("cannot find the connection table: %w; %s", err, upgradeRemedy)
 	case errno == unix.EPERM:
-		return unavailable("finding the connection table needs CAP_SYSLOG, and kernel.kptr_restrict below 2: %w", errno)
+		return unavailable("finding the connection table is refused: %w; grant CAP_SYSLOG, and set kernel.kptr_restrict below 2", errno)
 	case errno != 0:
-		return unavailable("this kernel has no symbol ip_vs_conn_tab; it lacks CONFIG_KALLSYMS_ALL, or is too new")
+		return unavailable("the kernel has no symbol ip_vs_conn_tab; use a kernel built with CONFIG_KALLSYMS_ALL")
 	}
-	return o.bpf.Variables["buckets"].Get(&o.buckets)
+	return nil
 }
 
 // Dump calls fn with each entry of the table, in linear time. The record is valid during the
@@ -28,11 +39,13 @@ func (o *Observer) locateTable() error {
 // error of either. Neither holds up the kernel or another Dump.
 //
 // This is no snapshot: when IPVS moves an entry to another bucket, its neighbours may be
-// missed or repeated. So may those of a chain that is longer than a slice.
+// missed or repeated. So may those of a chain that is longer than a slice. If the kernel
+// resizes the table, Dump waits for the new one and lists it from its start. That repeats
+// entries, and misses none.
 func (o *Observer) Dump(pace func() error, fn func(*usersync.Record) error) error {
 	dec := decoder{hz: o.hz}
 	var s slice
-	for s.next.Bucket < o.buckets {
+	for s.result != listDone {
 		if pace != nil {
 			if err := pace(); err != nil {
 				return err
@@ -40,6 +53,9 @@ func (o *Observer) Dump(pace func() error, fn func(*usersync.Record) error) erro
 		}
 		if err := o.list(&s); err != nil {
 			return fmt.Errorf("list IPVS connections: %w", err)
+		}
+		if s.result == listResizing {
+			time.Sleep(resizePoll)
 		}
 		for rest := s.records; len(rest) > 0; {
 			r, size, err := dec.decode(rest)
@@ -55,33 +71,71 @@ func (o *Observer) Dump(pace func() error, fn func(*usersync.Record) error) erro
 	return nil
 }
 
-// A slice holds the records of some buckets.
+// A listResult is what the program list returns.
+type listResult uint32
+
+const (
+	listMore listResult = iota
+	listDone
+	listResizing // Nothing was listed, because entries are moving to a new table.
+)
+
+// A cursor is a place in one generation of the table: a bucket, and the nodes passed in
+// its chain.
+type cursor struct{ Generation, Bucket, Passed uint32 }
+
+// A slice holds the records of some buckets, and the progress of its Dump.
 type slice struct {
 	records []byte
 	next    cursor
-}
+	result  listResult
 
-// A cursor is a place in the table: a bucket, and the entries passed in its chain.
-type cursor struct{ Bucket, Passed uint32 }
+	restarts int // restarts counts the tables that were replaced while they were listed.
+	polls    int // polls counts the latest results in a row that were listResizing.
+}
 
 // list replaces s with the slice that follows it.
 func (o *Observer) list(s *slice) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	from, shared := s.next, o.bpf.Variables["cursor"]
-	if err := shared.Set(from); err != nil {
+	shared := o.bpf.Variables["cursor"]
+	if err := shared.Set(s.next); err != nil {
 		return err
 	}
-	if _, err := o.bpf.Programs["list"].Run(&ebpf.RunOptions{}); err != nil {
+	result, err := o.bpf.Programs["list"].Run(&ebpf.RunOptions{})
+	if err != nil {
 		return err
 	}
 	s.records = s.records[:0]
 	o.listed.drain(func(record []byte) { s.records = append(s.records, record...) })
 	o.listed.release()
-	if err := shared.Get(&s.next); err != nil {
+	var next cursor
+	if err := shared.Get(&next); err != nil {
 		return err
 	}
-	if s.next == from {
+	return s.advance(listResult(result), next)
+}
+
+// advance notes the outcome of one run of the program list. It returns an error if the
+// Dump would not come to an end.
+func (s *slice) advance(result listResult, next cursor) error {
+	from := s.next
+	s.result, s.next = result, next
+	if result == listResizing {
+		if s.polls++; s.polls > int(resizeLimit/resizePoll) {
+			return fmt.Errorf("the kernel has been resizing the table for more than %v", resizeLimit)
+		}
+		return nil
+	}
+	s.polls = 0
+	if next.Generation != from.Generation && from != (cursor{}) {
+		s.restarts++
+	}
+	switch {
+	case result == listDone:
+	case s.restarts > maxRestarts:
+		return fmt.Errorf("the kernel resized the table %d times meanwhile", s.restarts)
+	case next == from:
 		return fmt.Errorf("cannot read beyond entry %d of bucket %d", from.Passed, from.Bucket)
 	}
 	return nil

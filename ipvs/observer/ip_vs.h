@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0 */
 /*
  * The parts of the kernel's types that observer.bpf.c reads (include/net/ip_vs.h).
- * Only names matter here. The loader takes the offsets from the running
- * kernel's BTF.
+ * The loader takes the offsets from the running kernel's BTF, and btf.go checks
+ * that each field exists there with this size.
  */
 #pragma once
 
@@ -30,10 +30,10 @@ struct netns_ipvs { struct net *net; };
 struct ip_vs_pe { char *name; };
 
 struct ip_vs_conn {
-	struct hlist_node	c_list;
 	struct netns_ipvs	*ipvs;
 
-	__u16			protocol, af, daf;
+	__u16			protocol;
+	__u8			af, daf;	/* the low byte, where the kernel has two */
 	union nf_inet_addr	caddr, vaddr, daddr;
 	__be16			cport, vport, dport;
 	struct ip_vs_dest	*dest;
@@ -55,8 +55,37 @@ struct ip_vs_conn {
 	struct rcu_head		rcu_head;
 };
 
+/* Kernels with one table of a fixed size for all network namespaces. */
+struct ip_vs_conn___fixed { struct hlist_node c_list; };
+
+/* Kernels with a resizable table for each network namespace. */
+struct hlist_bl_node___resizable { struct hlist_bl_node___resizable *next; };
+
+struct ip_vs_conn_hnode___resizable {
+	struct hlist_bl_node___resizable	node;
+	__u8					dir;	/* 1 in the second node of an LVS-NAT entry */
+};
+
+struct ip_vs_conn___resizable { struct ip_vs_conn_hnode___resizable hn0; };
+
+struct ip_vs_rht___resizable {
+	void				**buckets;
+	struct ip_vs_rht___resizable	*new_tbl;	/* the table itself, except during a resize */
+	int				size;
+	__u32				table_id;	/* the highest bit, which alternates */
+};
+
+struct netns_ipvs___resizable {
+	struct ip_vs_rht___resizable	*conn_tab;	/* NULL before the first service or sync thread */
+	atomic_t			conn_tab_changes;
+};
+
+struct net___resizable { struct netns_ipvs___resizable *ipvs; };
+struct nsproxy___resizable { struct net___resizable *net_ns; };
+struct task_struct___resizable { struct nsproxy___resizable *nsproxy; };
+
 #pragma clang attribute pop
 
-/* The connection that contains the member at ptr. */
-#define conn_of(ptr, member) \
-	((struct ip_vs_conn *)((void *)(ptr) - bpf_core_field_offset(struct ip_vs_conn, member)))
+/* The connection that contains the member at ptr. type is a variant of struct ip_vs_conn. */
+#define conn_of(ptr, type, member) \
+	((struct ip_vs_conn *)((void *)(ptr) - bpf_core_field_offset(struct type, member)))

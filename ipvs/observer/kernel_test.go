@@ -13,14 +13,21 @@ import (
 
 	"saru/internal/need"
 	"saru/internal/testnet"
+	"saru/internal/uname"
 	"saru/ipvs/usersync"
 )
 
-// refused checks that err is one line with the reason.
+// refused checks that err is one line with the kernel, the reason and, after a semicolon, a remedy.
 func refused(t *testing.T, err error, reason string) {
 	t.Helper()
-	if !errors.Is(err, ErrUnavailable) || !strings.Contains(err.Error(), reason) || strings.Contains(err.Error(), "\n") {
+	if !errors.Is(err, ErrUnavailable) {
 		t.Errorf("got %v, want ErrUnavailable with %q", err, reason)
+		return
+	}
+	for _, want := range []string{"Linux " + uname.Release(), reason, "; "} {
+		if line := err.Error(); !strings.Contains(line, want) || strings.Contains(line, "\n") || strings.Contains(line, "load program") {
+			t.Errorf("got %q, want one plain line with %q", line, want)
+		}
 	}
 }
 
@@ -31,7 +38,10 @@ func openAfter(prepare func() error) error {
 		runtime.LockOSThread()
 		err := prepare()
 		if err == nil {
-			_, err = Open()
+			var o *Observer
+			if o, err = Open(); err == nil {
+				err = o.Close()
+			}
 		}
 		done <- err
 	}()
@@ -67,7 +77,17 @@ func TestObserverSaysWhatIsMissing(t *testing.T) {
 	needGuest(t)
 	refused(t, openAfter(withoutBTF), "CONFIG_DEBUG_INFO_BTF_MODULES")
 	refused(t, openAfter(without(unix.CAP_SYS_ADMIN)), "CAP_SYS_ADMIN")
-	refused(t, openAfter(without(unix.CAP_SYSLOG)), "CAP_SYSLOG")
+	if err := openAfter(without(unix.CAP_SYSLOG)); hasResizableTable() {
+		must(t, err) // That table needs no symbol.
+	} else {
+		refused(t, err, "CAP_SYSLOG")
+	}
+}
+
+// hasResizableTable tells by a sysctl, independently of the BTF.
+func hasResizableTable() bool {
+	_, err := os.Stat("/proc/sys/net/ipv4/vs/conn_lfactor")
+	return err == nil
 }
 
 func TestWithoutBTF(t *testing.T) {
@@ -86,11 +106,18 @@ func loadAltered(t *testing.T, name, other string) {
 	must(t, unix.InitModule(bytes.ReplaceAll(image, []byte(name+"\x00"), []byte(other+"\x00")), ""))
 }
 
+// An alteration renames something in ip_vs, for which Open must give the reason.
+type alteration struct{ name, other, reason string }
+
 // This test needs a guest of its own: it unloads ip_vs, and a lockdown is final.
 func TestObserverInAChangingKernel(t *testing.T) {
 	need.Guest(t, need.Own)
 	need.Long(t)
 	needGuest(t)
+	table := alteration{"ip_vs_conn_tab", "ip_vs_conn_set", "no symbol ip_vs_conn_tab"}
+	if hasResizableTable() {
+		table = alteration{"ip_vs_rht", "ip_vs_set", "no struct ip_vs_rht"}
+	}
 	unload := func() bool { return unix.DeleteModule("ip_vs", unix.O_NONBLOCK) == nil }
 	if !unload() {
 		t.Skip("other tests have used ip_vs in this guest")
@@ -98,10 +125,11 @@ func TestObserverInAChangingKernel(t *testing.T) {
 	_, err := Open()
 	refused(t, err, "modprobe ip_vs")
 
-	for _, c := range []struct{ name, other, reason string }{
+	for _, c := range []alteration{
 		{".BTF", ".OFF", "CONFIG_DEBUG_INFO_BTF_MODULES"},
 		{"ip_vs_conn_rcu_free", "ip_vs_conn_released", "no function ip_vs_conn_rcu_free"},
-		{"ip_vs_conn_tab", "ip_vs_conn_set", "no symbol ip_vs_conn_tab"},
+		{"n_control", "n_managed", "no field ip_vs_conn.n_control"},
+		table,
 	} {
 		loadAltered(t, c.name, c.other)
 		_, err = Open()

@@ -28,10 +28,20 @@ struct {
 
 __u64 lost; /* events that found the ring full */
 
+/*
+ * This function is global, so that the verifier checks it once in a program and
+ * not on each path to each call. A global function can take no kernel pointer.
+ */
+__noinline int report_address(__u64 address, enum kind kind, __u64 restart)
+{
+	if (!write_record(&events, address, kind, restart))
+		__sync_fetch_and_add(&lost, 1);
+	return 0;
+}
+
 static __always_inline void report(const struct ip_vs_conn *cp, enum kind kind, __u64 restart)
 {
-	if (!write_record(&events, cp, kind, restart))
-		__sync_fetch_and_add(&lost, 1);
+	report_address(address_of(cp), kind, restart);
 }
 
 /* ---- Refreshes ---- */
@@ -69,7 +79,7 @@ struct {
 
 static __always_inline bool once_in(__u64 period, const struct ip_vs_conn *cp)
 {
-	__u32 cookie = cookie_of(cp);
+	__u32 cookie = cookie_of(address_of(cp));
 	__u64 now = bpf_jiffies64(), *last = bpf_map_lookup_elem(&reported, &cookie);
 
 	if (last && now - *last < period)
@@ -243,7 +253,7 @@ int BPF_PROG(ipsec_out, void *ipvs, int af, void *skb, void *iph, struct ip_vs_c
 SEC("fentry/ip_vs_conn_expire")
 int BPF_PROG(postponed, struct timer_list *timer)
 {
-	const struct ip_vs_conn *cp = conn_of(timer, timer);
+	const struct ip_vs_conn *cp = conn_of(timer, ip_vs_conn, timer);
 
 	if (BPF_CORE_READ(cp, n_control.counter) && holds_its_key(cp))
 		report(cp, UPDATE, 60 * hz);
@@ -254,7 +264,7 @@ int BPF_PROG(postponed, struct timer_list *timer)
 SEC("fentry/ip_vs_conn_rcu_free")
 int BPF_PROG(freed, struct rcu_head *head)
 {
-	report(conn_of(head, rcu_head), EXPIRED, 0);
+	report(conn_of(head, ip_vs_conn, rcu_head), EXPIRED, 0);
 	return 0;
 }
 
@@ -267,8 +277,9 @@ int anchor(void *ctx)
 	return 0;
 }
 
-static struct hlist_node **table;
-__u32 buckets; /* 0 until the table is located */
+static void **table; /* the heads of its chains */
+__u32 buckets;
+static struct net___resizable *observed; /* user space keeps this namespace alive */
 
 #define READ_SYMBOL(dst, name) ({						\
 	char symbol[] = name;							\
@@ -277,10 +288,18 @@ __u32 buckets; /* 0 until the table is located */
 		bpf_probe_read_kernel(dst, sizeof(*(dst)), (void *)address);	\
 })
 
-/* Finds the table, which stays in place while ip_vs is loaded. Returns an errno. */
+/*
+ * Finds the fixed table, which stays in place while ip_vs is loaded, or else the
+ * caller's namespace, which leads to the resizable one. Returns an errno.
+ */
 SEC("syscall")
 int locate(void *ctx)
 {
+	if (resizable) {
+		struct task_struct___resizable *caller = (void *)bpf_get_current_task();
+
+		return -BPF_CORE_READ_INTO(&observed, caller, nsproxy, net_ns);
+	}
 	return -(READ_SYMBOL(&table, "ip_vs_conn_tab") ?: READ_SYMBOL(&buckets, "ip_vs_conn_tab_size"));
 }
 
@@ -289,33 +308,89 @@ struct {
 	__uint(max_entries, 4 << 20);
 } listed SEC(".maps");
 
-/* A step visits a bucket or an entry. A slice ends with the chain in which it passes SLICE steps. */
+/* A step visits a bucket or a node. A slice ends with the chain in which it passes SLICE steps. */
 #define SLICE		512
 #define MAX_STEPS	(1 << 23) /* the limit of bpf_loop */
 
 /* Where list begins, and afterwards where it has ended. As cursor in dump.go. */
 struct {
+	__u32 generation;	/* tells a resizable table from its successors */
 	__u32 bucket;
-	__u32 passed; /* entries of its chain */
+	__u32 passed;		/* nodes of its chain */
 } cursor;
 
+/*
+ * Finds the namespace's present table, and rewinds the cursor if that belongs to
+ * an earlier one. Returns false during a resize, when entries move between two
+ * tables. A resize sets new_tbl an RCU grace period before the first move
+ * (ip_vs_conn.c, conn_resize_work_handler), so none can begin within a slice.
+ */
+static __always_inline bool find_resizable_table(void)
+{
+	struct net___resizable *net = observed;
+	struct netns_ipvs___resizable *ipvs = BPF_CORE_READ(net, ipvs);
+	__u32 generation = BPF_CORE_READ(ipvs, conn_tab_changes.counter);
+	struct ip_vs_rht___resizable *t = BPF_CORE_READ(ipvs, conn_tab);
+
+	buckets = 0;
+	if (!t)
+		return true;
+	if (BPF_CORE_READ(t, new_tbl) != t)
+		return false;
+	/* The kernel installs a table before it counts the change. The table's ID covers that moment. */
+	generation ^= BPF_CORE_READ(t, table_id);
+	if (generation != cursor.generation)
+		cursor = (typeof(cursor)){ .generation = generation };
+	table = BPF_CORE_READ(t, buckets);
+	buckets = BPF_CORE_READ(t, size);
+	return true;
+}
+
+/* Returns the entry of a chain's node, or NULL for the second node of an LVS-NAT entry. */
+static __always_inline const struct ip_vs_conn *conn_of_node(void *node)
+{
+	struct ip_vs_conn_hnode___resizable *hn;
+
+	if (!resizable)
+		return conn_of(node, ip_vs_conn___fixed, c_list);
+	hn = node - bpf_core_field_offset(struct ip_vs_conn_hnode___resizable, node);
+	return BPF_CORE_READ(hn, dir) ? NULL : conn_of(hn, ip_vs_conn___resizable, hn0);
+}
+
+static __always_inline void *next_node(void *node)
+{
+	struct hlist_bl_node___resizable *locked = node;
+	struct hlist_node *plain = node;
+
+	if (resizable)
+		return BPF_CORE_READ(locked, next);
+	return BPF_CORE_READ(plain, next);
+}
+
 struct walk {
-	struct hlist_node *node;	/* next in this chain */
-	__u32 skip;			/* entries that an earlier slice has listed */
+	void *node;	/* next in this chain */
+	__u32 skip;	/* nodes that an earlier slice has listed */
 };
 
 enum { CONTINUE, STOP };
 
+/* In a resizable table this bit of a chain's head is its lock (include/linux/list_bl.h). */
+#define HEAD_LOCK 1UL
+
 static __always_inline void begin_chain(struct walk *w, __u32 skip)
 {
-	bpf_probe_read_kernel(&w->node, sizeof(w->node), &table[cursor.bucket]);
+	unsigned long head;
+
+	bpf_probe_read_kernel(&head, sizeof(head), &table[cursor.bucket]);
+	w->node = (void *)(head & ~HEAD_LOCK);
 	w->skip = skip;
 	cursor.passed = 0;
 }
 
 static long step(__u32 steps, struct walk *w)
 {
-	struct hlist_node *node = w->node;
+	const struct ip_vs_conn *cp;
+	void *node = w->node;
 
 	if (!node) {
 		if (++cursor.bucket >= buckets)
@@ -323,12 +398,16 @@ static long step(__u32 steps, struct walk *w)
 		begin_chain(w, 0);
 		return steps < SLICE ? CONTINUE : STOP;
 	}
-	if (cursor.passed >= w->skip && !write_record(&listed, conn_of(node, c_list), LISTED, 0))
+	cp = cursor.passed >= w->skip ? conn_of_node(node) : NULL;
+	if (cp && !write_record(&listed, (__u64)cp, LISTED, 0))
 		return STOP;
 	cursor.passed++;
-	bpf_core_read(&w->node, sizeof(w->node), &node->next);
+	w->node = next_node(node);
 	return CONTINUE;
 }
+
+/* The results of list. As listResult in dump.go. */
+enum { LIST_MORE, LIST_DONE, LIST_RESIZING };
 
 /*
  * Lists a slice of the table. It ends within a chain only if the ring is full.
@@ -339,7 +418,11 @@ int list(void *ctx)
 {
 	struct walk w;
 
+	if (resizable && !find_resizable_table())
+		return LIST_RESIZING;
+	if (cursor.bucket >= buckets)
+		return LIST_DONE;
 	begin_chain(&w, cursor.passed);
 	bpf_loop(MAX_STEPS, step, &w, 0);
-	return 0;
+	return cursor.bucket < buckets ? LIST_MORE : LIST_DONE;
 }

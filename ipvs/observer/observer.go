@@ -7,11 +7,13 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"os"
 	"sync"
 
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/btf"
 	"github.com/cilium/ebpf/link"
+	"golang.org/x/sys/unix"
 )
 
 //go:embed observer.bpf.o
@@ -20,9 +22,11 @@ var object []byte
 // An Observer holds the programs for one network namespace. They keep ip_vs loaded, and
 // cost packets nothing until Listen. Its methods are safe for concurrent use.
 type Observer struct {
-	bpf     *ebpf.Collection
-	hz      uint64
-	buckets uint32
+	bpf *ebpf.Collection
+	hz  uint64
+	// namespace is a socket that keeps the network namespace alive, because the program
+	// list has a pointer to it.
+	namespace *os.File
 
 	mu     sync.Mutex // held while a slice of the table is listed
 	listed *ring
@@ -30,8 +34,8 @@ type Observer struct {
 }
 
 // Open loads the programs for the caller's network namespace. It needs ip_vs loaded,
-// CAP_SYS_ADMIN to open that module's BTF, and CAP_SYSLOG to find its table. If this kernel
-// or process cannot run the programs, the error is ErrUnavailable with the reason.
+// CAP_SYS_ADMIN to open that module's BTF, and before Linux 7.1 CAP_SYSLOG to find its table.
+// If this kernel or process cannot run the programs, the error is ErrUnavailable with the reason.
 //
 // Open also works while ftrace is off. The caller must then keep ip_vs loaded until Listen
 // succeeds, as a sync thread does.
@@ -49,18 +53,28 @@ func open(spec *ebpf.CollectionSpec) (*Observer, error) {
 	if err != nil {
 		return nil, err
 	}
-	o := new(Observer)
-	if err := o.configure(spec); err != nil {
-		return nil, err
+	socket, err := unix.Socket(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return nil, fmt.Errorf("open a socket in the network namespace: %w", err)
+	}
+	o := &Observer{namespace: os.NewFile(uintptr(socket), "namespace")}
+	if err := o.load(spec, cache, types); err != nil {
+		return nil, errors.Join(err, o.unload())
+	}
+	return o, nil
+}
+
+// load loads the programs, and prepares Dump.
+func (o *Observer) load(spec *ebpf.CollectionSpec, cache *btf.Cache, types kernelTypes) (err error) {
+	if err := o.configure(spec, types.hasResizableTable()); err != nil {
+		return err
 	}
 	// By default the loader would read the types of every module.
 	options := ebpf.CollectionOptions{Cache: cache}
-	options.Programs.ExtraRelocationTargets = []*btf.Spec{types}
-	if options.Programs.KernelTypes, err = cache.Kernel(); err != nil {
-		return nil, unavailable("%w", err)
-	}
+	options.Programs.ExtraRelocationTargets = []*btf.Spec{types.ipvs}
+	options.Programs.KernelTypes = types.vmlinux
 	if o.bpf, err = ebpf.NewCollectionWithOptions(spec, options); err != nil {
-		return nil, explainRefusal(err)
+		return explainRefusal(err)
 	}
 	if err = o.holdIPVS(); err == nil || errors.Is(err, ErrStopped) {
 		err = o.locateTable()
@@ -68,10 +82,7 @@ func open(spec *ebpf.CollectionSpec) (*Observer, error) {
 	if err == nil {
 		o.listed, err = openRing(o.bpf.Maps["listed"])
 	}
-	if err != nil {
-		return nil, errors.Join(err, o.unload())
-	}
-	return o, nil
+	return err
 }
 
 // holdIPVS keeps ip_vs loaded until Close.
@@ -90,14 +101,15 @@ func (o *Observer) attach(program string) (link.Link, error) {
 	}
 	l, err := link.AttachTracing(link.TracingOptions{Program: o.bpf.Programs[program]})
 	if err != nil {
-		return nil, unavailable("attach program %s: %w", program, err)
+		return nil, explainAttachError(program, err)
 	}
 	return l, nil
 }
 
 // configure sets the constants of record.h.
-func (o *Observer) configure(spec *ebpf.CollectionSpec) error {
-	netns, err := namespaceCookie()
+func (o *Observer) configure(spec *ebpf.CollectionSpec, resizable bool) error {
+	// A namespace's cookie is never reused.
+	netns, err := unix.GetsockoptUint64(int(o.namespace.Fd()), unix.SOL_SOCKET, unix.SO_NETNS_COOKIE)
 	if err != nil {
 		return unavailable("cannot identify the network namespace: %w; use Linux 6.1 or newer", err)
 	}
@@ -108,6 +120,7 @@ func (o *Observer) configure(spec *ebpf.CollectionSpec) error {
 	rand.Read(key[:])
 	return errors.Join(
 		spec.Variables["netns"].Set(netns),
+		spec.Variables["resizable"].Set(resizable),
 		spec.Variables["hz"].Set(o.hz),
 		spec.Variables["cookie_key"].Set(binary.NativeEndian.Uint64(key[:])|1),
 	)
@@ -120,10 +133,12 @@ func (o *Observer) Close() error {
 	return errors.Join(o.listed.close(), o.unload())
 }
 
-func (o *Observer) unload() error {
-	defer o.bpf.Close()
-	if o.anchor == nil {
-		return nil
+func (o *Observer) unload() (err error) {
+	if o.anchor != nil {
+		err = o.anchor.Close()
 	}
-	return o.anchor.Close()
+	if o.bpf != nil {
+		o.bpf.Close()
+	}
+	return errors.Join(err, o.namespace.Close())
 }

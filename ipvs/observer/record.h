@@ -30,19 +30,25 @@ const struct record *record_type; /* keeps the layout in the BTF, where a test r
 volatile const __u64 netns;		/* cookie of the observed network namespace */
 volatile const __u64 hz;		/* jiffies a second */
 volatile const __u64 cookie_key;	/* random and odd */
+volatile const bool resizable;		/* the kernel has a table for each namespace */
 
 #define NSEC_PER_SEC 1000000000
 
 /* Room for a struct ip_vs_conn, as maxConnSize. It has 288 bytes in Linux 6.12. */
 #define MAX_CONN_SIZE 352
 
-/* Distinguishes entries with one key, without giving their addresses away. */
-static __always_inline __u32 cookie_of(const struct ip_vs_conn *cp)
+/* Turns a pointer into a number. The verifier lets no cast do that. */
+static __always_inline __u64 address_of(const struct ip_vs_conn *cp)
 {
 	__u64 address;
 
-	/* The verifier allows no arithmetic on the pointer itself. */
 	bpf_probe_read_kernel(&address, sizeof(address), &cp);
+	return address;
+}
+
+/* Distinguishes entries with one key, without giving their addresses away. */
+static __always_inline __u32 cookie_of(__u64 address)
+{
 	return address * cookie_key >> 32;
 }
 
@@ -98,6 +104,16 @@ static __always_inline void fill_engine(struct engine *e, const struct ip_vs_con
 }
 
 /*
+ * IPVS retires a template whose real server is gone by setting the real port to
+ * 65535 (ip_vs_conn.c, ip_vs_check_template). On Linux 7.x it keeps its key, so
+ * its records would be taken for those of its successor.
+ */
+static __always_inline bool is_retired_template(const struct ip_vs_conn *cp)
+{
+	return cp->flags & IP_VS_CONN_F_TEMPLATE && cp->dport == 0xffff;
+}
+
+/*
  * One-packet entries are not worth mirroring. An entry that waits for the
  * client's port (FTP data) has no key yet.
  */
@@ -105,15 +121,16 @@ static __always_inline bool wanted(const struct ip_vs_conn *cp)
 {
 	const struct netns_ipvs *ipvs = cp->ipvs;
 
-	return !(cp->flags & (IP_VS_CONN_F_ONE_PACKET | IP_VS_CONN_F_NO_CPORT)) &&
+	return !(cp->flags & (IP_VS_CONN_F_ONE_PACKET | IP_VS_CONN_F_NO_CPORT)) && !is_retired_template(cp) &&
 	       BPF_CORE_READ(ipvs, net, net_cookie) == netns;
 }
 
 /*
- * Writes the record of a wanted entry to a ring. restart is the timeout that
- * the kernel is about to start, or 0. Returns false if the record is lost.
+ * Writes the record of the entry at address to a ring, if it is wanted. restart
+ * is the timeout that the kernel is about to start, or 0. Returns false if the
+ * record is lost.
  */
-static __noinline bool write_record(void *ring, const struct ip_vs_conn *entry, enum kind kind, __u64 restart)
+static __always_inline bool write_record(void *ring, __u64 address, enum kind kind, __u64 restart)
 {
 	/* Stamp first: then the later of two records holds all that the earlier one does. */
 	__u64 stamp = bpf_ktime_get_ns();
@@ -122,7 +139,7 @@ static __noinline bool write_record(void *ring, const struct ip_vs_conn *entry, 
 	struct record *r;
 
 	/* One checked read costs less than one for each field. */
-	if (bpf_probe_read_kernel(copy, bpf_core_type_size(struct ip_vs_conn), entry))
+	if (bpf_probe_read_kernel(copy, bpf_core_type_size(struct ip_vs_conn), (void *)address))
 		return false;
 	if (!wanted(cp))
 		return true;
@@ -139,7 +156,7 @@ static __noinline bool write_record(void *ring, const struct ip_vs_conn *entry, 
 
 	r->kind = kind;
 	r->stamp = stamp;
-	r->cookie = cookie_of(entry);
+	r->cookie = cookie_of(address);
 	fill_fields(r, cp);
 	fill_times(r, cp, restart);
 	bpf_ringbuf_submit(r, 0);
