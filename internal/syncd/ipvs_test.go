@@ -22,6 +22,7 @@ import (
 	"saru/internal/syncd/syncdtest"
 	"saru/internal/testnet"
 	"saru/ipvs"
+	"saru/test/lab"
 )
 
 // The tests in ipvs*_test.go need a kernel with IPVS, and ipvsadm. Each director
@@ -66,6 +67,7 @@ func newRealLAN(t *testing.T) *realLAN {
 	if _, err := exec.LookPath("ipvsadm"); err != nil {
 		t.Skip("needs ipvsadm")
 	}
+	must(t, lab.Preload(os.Args[0]))
 	l := &realLAN{daemons: newDaemons(t, 4, envDirector)}
 	for _, i := range []int{0, 1, nodeServer} {
 		l.run(i, "sysctl", "-qw", "net.ipv4.conf.all.arp_ignore=1")

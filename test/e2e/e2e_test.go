@@ -55,6 +55,9 @@ func binaries(t *testing.T) demo.Binaries {
 			t.Fatalf("%v; run 'make build' first", err)
 		}
 	}
+	if err := lab.Preload(b.Saru, b.Syncd, self); err != nil {
+		t.Fatal(err)
+	}
 	return b
 }
 

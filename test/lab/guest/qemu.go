@@ -21,9 +21,10 @@ import (
 
 // kernelParameters make the guest quick to boot and a panic the end of QEMU.
 // Namespaces are torn down after RCU grace periods, which are long under
-// emulation unless expedited.
+// emulation unless expedited. With random addresses (see norandmaps) the emulator
+// would translate a program's libraries again at each of its starts.
 const kernelParameters = "console=ttyS0 quiet panic=-1 oops=panic mitigations=off " +
-	"nokaslr audit=0 nowatchdog random.trust_cpu=on rcupdate.rcu_expedited=1" + oneProcessor
+	"nokaslr audit=0 nowatchdog random.trust_cpu=on rcupdate.rcu_expedited=1 norandmaps cryptomgr.notests" + oneProcessor
 
 // debugParameters let a debug kernel say on the console all that its checks
 // find, and let its stalls pass that an emulator on a busy machine makes.
@@ -49,7 +50,8 @@ func (m *machine) arguments() []string {
 	}
 	args := []string{
 		"-nodefaults", "-no-user-config", "-no-reboot", "-display", "none",
-		"-machine", "q35", "-cpu", "max,arch-capabilities=off",
+		// The emulator walks the page tables anew after each change of process, so four levels are cheaper than five.
+		"-machine", "q35", "-cpu", "max,arch-capabilities=off,la57=off",
 		"-smp", strconv.Itoa(m.SMP), "-m", strconv.Itoa(m.Memory),
 		"-kernel", m.image.Kernel, "-initrd", m.path("initramfs"),
 		"-append", strings.TrimSpace(parameters + " " + m.Append),
@@ -135,6 +137,13 @@ func (m *machine) qemu(ctx context.Context) error {
 func (m *machine) run(ctx context.Context) (int, error) {
 	ctx, stop := context.WithTimeoutCause(ctx, m.Timeout, fmt.Errorf("%w after %v", ErrTimeout, m.Timeout))
 	defer stop()
+	if !m.debug() { // A debug kernel may be built again, or lack a PVH entry point.
+		kernel, err := unpackKernel(ctx, m.image.Kernel)
+		if err != nil {
+			return 0, err
+		}
+		m.image.Kernel = kernel
+	}
 	listener, err := net.ListenUnix("unix", &net.UnixAddr{Name: m.path("port"), Net: "unix"})
 	if err != nil {
 		return 0, err
