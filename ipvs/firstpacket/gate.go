@@ -6,14 +6,8 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
-	"os"
 	"slices"
 	"sync"
-	"sync/atomic"
-	"syscall"
-	"time"
-
-	"golang.org/x/sys/unix"
 
 	"saru/internal/listing"
 )
@@ -39,9 +33,7 @@ type Packet struct {
 // A Gate holds packets. It is a task.
 type Gate struct {
 	arrived func(Packet)
-	file    *os.File
-	raw     syscall.RawConn
-	dropped atomic.Uint64
+	reader  *reader
 
 	mu        sync.Mutex
 	installed listing.Chain
@@ -51,46 +43,17 @@ type Gate struct {
 // Open creates the table and binds the queue. Run calls arrived with each packet, on
 // one goroutine. The caller must accept every packet in the end.
 func Open(arrived func(Packet)) (*Gate, error) {
-	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.NETLINK_NETFILTER)
+	g := &Gate{arrived: arrived, targets: map[netip.AddrPort]struct{}{}}
+	// The table comes first, because one that a crash left still has its targets, and
+	// no packet may arrive while the queue is being bound.
+	err := g.install()
 	if err != nil {
-		return nil, fmt.Errorf("defer: open a netlink socket: %w", err)
+		return nil, err
 	}
-	g := &Gate{arrived: arrived, file: os.NewFile(uintptr(fd), "nfqueue"), targets: map[netip.AddrPort]struct{}{}}
-	if g.raw, err = g.file.SyscallConn(); err == nil {
-		err = g.open(fd)
-	}
-	if err != nil {
-		return nil, errors.Join(err, g.file.Close())
+	if g.reader, err = openReader(); err != nil {
+		return nil, errors.Join(err, remove())
 	}
 	return g, nil
-}
-
-func (g *Gate) open(fd int) error {
-	err := errors.Join(
-		unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, socketBuffer),
-		unix.SetsockoptInt(fd, unix.SOL_NETLINK, unix.NETLINK_NO_ENOBUFS, 1),
-		unix.Bind(fd, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}),
-	)
-	if err != nil {
-		return fmt.Errorf("defer: %w", err)
-	}
-	// The kernel answers before the write returns.
-	if _, err := g.file.Write(bindMessage(queue, Waiting, copied)); err != nil {
-		return fmt.Errorf("defer: queue %d: %w", queue, err)
-	}
-	b := make([]byte, 4096)
-	n, err := g.file.Read(b)
-	if err != nil {
-		return fmt.Errorf("defer: queue %d: %w", queue, err)
-	}
-	_, _, answer, errno, _, err := next(b[:n])
-	switch {
-	case err != nil:
-		return err
-	case answer && errno != 0:
-		return fmt.Errorf("defer: queue %d: %w (does the kernel have nfnetlink_queue, and is the number free?)", queue, errno)
-	}
-	return g.install()
 }
 
 func (g *Gate) install() (err error) {
@@ -100,50 +63,27 @@ func (g *Gate) install() (err error) {
 	return err
 }
 
-// Run delivers packets until ctx ends.
+// Run delivers packets until ctx ends. Accept keeps working until Close.
 func (g *Gate) Run(ctx context.Context) error {
-	stop := context.AfterFunc(ctx, func() { _ = g.file.SetReadDeadline(time.Unix(1, 0)) })
-	defer stop()
-	b := make([]byte, 64<<10)
 	for {
-		n, err := g.file.Read(b)
-		switch {
-		case errors.Is(err, os.ErrDeadlineExceeded) && ctx.Err() != nil:
+		select {
+		case <-ctx.Done():
 			return nil
-		case err != nil:
+		case err := <-g.reader.failed:
 			return fmt.Errorf("defer: read the queue: %w", err)
-		}
-		for rest := b[:n]; len(rest) > 0; {
-			p, ok, answer, errno, more, err := next(rest)
-			if err != nil {
-				return err
-			}
-			rest = more
-			switch {
-			case answer && errno == unix.ENOENT: // to the verdict for a packet that is gone
-				g.dropped.Add(1)
-			case answer:
-			case ok:
-				g.arrived(p)
-			default:
-				_ = g.Accept(p.ID)
-			}
+		case p := <-g.reader.packets:
+			g.arrived(p)
 		}
 	}
 }
 
 // Accept lets a packet go. It is safe for concurrent use.
-func (g *Gate) Accept(id uint32) error {
-	if _, err := g.file.Write(verdictMessage(queue, id)); err != nil {
-		return fmt.Errorf("defer: verdict: %w", err)
-	}
-	return nil
-}
+func (g *Gate) Accept(id uint32) error { return g.reader.accept(id) }
 
 // Dropped counts packets that the kernel dropped while they were held. It empties all
 // queues of a network namespace when any netfilter hook is removed, as by a firewall's
 // reload (net/netfilter/nfnetlink_queue.c, nfqnl_nf_hook_drop).
-func (g *Gate) Dropped() uint64 { return g.dropped.Load() }
+func (g *Gate) Dropped() uint64 { return g.reader.dropped.Load() }
 
 // SetTargets sets the destinations whose packets are held.
 func (g *Gate) SetTargets(targets map[netip.AddrPort]struct{}) error {
@@ -189,4 +129,4 @@ func (g *Gate) Restore() (bool, error) {
 func Clean() error { return remove() }
 
 // Close removes the table and releases the queue. Run must have returned.
-func (g *Gate) Close() error { return errors.Join(remove(), g.file.Close()) }
+func (g *Gate) Close() error { return errors.Join(remove(), g.reader.close()) }

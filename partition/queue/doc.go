@@ -26,5 +26,6 @@
 //   - A packet costs no allocation.
 //
 // A packet costs a copy and part of a system call, some microseconds. That is why
-// this backend is not the default.
+// this backend is not the default. The package has its own reader, because go-nfqueue
+// allocates for each packet (BenchmarkReaders).
 package queue

@@ -126,18 +126,23 @@ func newWorld(cfg nft.Config, judges func(*view) judge) (_ *world, err error) {
 		return errors.Join(<-done, w.Close(), unix.Close(w.wire), unix.Close(w.socket))
 	}
 	<-w.Ready()
+	return w, w.openSockets()
+}
+
+// openSockets opens the client's socket and the service's.
+func (w *world) openSockets() error {
 	ifi, err := net.InterfaceByName("eth1")
 	if err != nil {
-		return nil, err
+		return err
 	}
 	w.ifindex = ifi.Index
 	if w.wire, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, 0); err != nil {
-		return nil, err
+		return err
 	}
 	if w.socket, err = unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0); err != nil {
-		return nil, err
+		return err
 	}
-	return w, errors.Join(
+	return errors.Join(
 		unix.SetsockoptInt(w.socket, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, 8<<20),
 		unix.Bind(w.socket, &unix.SockaddrInet4{Port: 4242, Addr: vip.As4()}))
 }

@@ -23,44 +23,10 @@ func unhex(t testing.TB, s string) []byte {
 	return b
 }
 
-// Byte order of the machines that this is run on: little-endian.
-const (
-	goldenVerdict = `20000000 0103 0100 00000000 00000000 00 00 5a29  0c00 0200 00000001 00000007`
-	goldenPacket  = `4c000000 0003 0000 00000000 00000000 02 00 5a29
-		0b00 0100 00000007 0800 04 00
-		2c00 0a00 45000028 00000000 4006 0000 0a01 0001 0a09 0064 9c40 0050 00000000 00000000 50 02 0000 00000000`
-)
-
-func TestWire(t *testing.T) {
-	if got, want := verdictMessage(queue, 7), unhex(t, goldenVerdict); !bytes.Equal(got, want) {
-		t.Errorf("verdict\n got %x\nwant %x", got, want)
-	}
-	p, ok, answer, _, rest, err := next(unhex(t, goldenPacket))
-	want := Packet{7, netip.MustParseAddrPort("10.1.0.1:40000"), netip.MustParseAddrPort("10.9.0.100:80")}
-	if err != nil || !ok || answer || len(rest) != 0 || p != want {
-		t.Errorf("packet %+v, %v, %v, rest %x, %v", p, ok, answer, rest, err)
-	}
-	if k := element(want.Target).Key; !bytes.Equal(k, unhex(t, "0a090064 0050 0000")) {
+func TestTargetIsEncodedAsASetElement(t *testing.T) {
+	if k := element(netip.MustParseAddrPort("10.9.0.100:80")).Key; !bytes.Equal(k, unhex(t, "0a090064 0050 0000")) {
 		t.Errorf("element %x", k)
 	}
-}
-
-func FuzzNext(f *testing.F) {
-	f.Add(unhex(f, goldenPacket))
-	f.Add(unhex(f, goldenVerdict))
-	f.Add(bindMessage(queue, 10, 10))
-	f.Fuzz(func(t *testing.T, b []byte) {
-		for len(b) > 0 {
-			p, ok, answer, _, rest, err := next(b)
-			if err != nil {
-				return
-			}
-			if ok && (answer || !p.Client.IsValid() || !p.Target.IsValid()) || len(rest) >= len(b) {
-				t.Fatalf("%+v, %v, rest of %d bytes %d", p, answer, len(b), len(rest))
-			}
-			b = rest
-		}
-	})
 }
 
 // The table is made, changed and removed on this machine's own kernel, if it

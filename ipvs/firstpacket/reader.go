@@ -1,0 +1,106 @@
+package firstpacket
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+
+	"github.com/florianl/go-nfqueue/v2"
+	"github.com/mdlayher/netlink"
+	"golang.org/x/sys/unix"
+)
+
+// These results of a callback tell go-nfqueue whether to go on.
+const (
+	keepReading = 0
+	stopReading = 1
+)
+
+// A reader receives the queue's packets through go-nfqueue.
+//
+// The library unbinds the queue when its context ends, and the kernel then drops all
+// held packets. So that context lasts until close, and the caller can still accept its
+// packets after Gate.Run has returned.
+type reader struct {
+	conn    *nfqueue.Nfqueue
+	cancel  context.CancelFunc
+	closing <-chan struct{}
+
+	packets chan Packet
+	failed  chan error    // It gets the error that ended the reading.
+	dropped atomic.Uint64 // It counts the verdicts for packets that were gone.
+}
+
+// openReader binds the queue in the calling thread's network namespace. No packet may
+// be queued meanwhile: the library configures the queue in several requests, and would
+// take a packet for the answer to one of them.
+func openReader() (*reader, error) {
+	conn, err := nfqueue.Open(&nfqueue.Config{
+		NfQueue: queue, MaxQueueLen: Waiting, Flags: nfqueue.NfQaCfgFlagFailOpen,
+		Copymode: nfqueue.NfQnlCopyPacket, MaxPacketLen: copied,
+	})
+	if err != nil {
+		return nil, fmt.Errorf("defer: open a netlink socket: %w", err)
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	r := &reader{conn: conn, cancel: cancel, closing: ctx.Done(), packets: make(chan Packet), failed: make(chan error, 1)}
+	// Packets that overflow the socket pass (fail-open), so ENOBUFS would report no loss.
+	if err := errors.Join(conn.Con.SetReadBuffer(socketBuffer), conn.SetOption(netlink.NoENOBUFS, true)); err != nil {
+		return nil, errors.Join(fmt.Errorf("defer: %w", err), r.close())
+	}
+	if err := conn.RegisterWithErrorFunc(ctx, r.handlePacket, r.handleError); err != nil {
+		err = fmt.Errorf("defer: queue %d: %w (does the kernel have nfnetlink_queue, and is the number free?)", queue, err)
+		return nil, errors.Join(err, r.close())
+	}
+	return r, nil
+}
+
+// handlePacket passes a TCP segment on, and accepts any other packet at once.
+func (r *reader) handlePacket(a nfqueue.Attribute) int {
+	if a.PacketID == nil {
+		return keepReading
+	}
+	p, ok := Packet{ID: *a.PacketID}, false
+	if a.Payload != nil {
+		p.Client, p.Target, ok = parseEndpoints(*a.Payload)
+	}
+	if ok {
+		select {
+		case r.packets <- p:
+			return keepReading
+		case <-r.closing:
+		}
+	}
+	_ = r.accept(p.ID) // If this fails, the client retransmits.
+	return keepReading
+}
+
+// handleError gets both the socket's errors and the kernel's refusals of verdicts.
+// Package netlink reports only a refusal as a bare errno.
+func (r *reader) handleError(err error) int {
+	if op, ok := errors.AsType[*netlink.OpError](err); ok {
+		if errno, refused := op.Err.(unix.Errno); refused {
+			if errno == unix.ENOENT {
+				r.dropped.Add(1)
+			}
+			return keepReading
+		}
+	}
+	r.failed <- err
+	return stopReading
+}
+
+func (r *reader) accept(id uint32) error {
+	if err := r.conn.SetVerdict(id, nfqueue.NfAccept); err != nil {
+		return fmt.Errorf("defer: verdict: %w", err)
+	}
+	return nil
+}
+
+// close releases the queue. The library's Close waits for a goroutine that ends only
+// with the context.
+func (r *reader) close() error {
+	r.cancel()
+	return r.conn.Close()
+}
