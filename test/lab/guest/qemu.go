@@ -76,12 +76,15 @@ const EnvAccel = "SARU_LAB_ACCEL"
 // Cluster is the value of EnvAccel for a guest that holds several directors.
 const Cluster = "cluster"
 
+// CountedClock is the value of EnvAccel for a guest whose clock counts instructions.
+const CountedClock = "icount"
+
 // Own is the value of EnvAccel for a guest that its program may spoil.
 const Own = "own"
 
 // accelerator returns QEMU's arguments for a way to run the processors:
 //
-//   - "": emulated, a thread for each.
+//   - "" or "plain": emulated, a thread for each.
 //   - "cluster": the same, with timers exact to 4 ms only (see clusterParameters).
 //   - "single": one thread, in which they take turns: slower, but none of them
 //     runs code that another one is rewriting (see pinHooks).
@@ -98,7 +101,7 @@ func accelerator(how string) []string {
 	switch {
 	case how == "kvm" && hasKVM():
 		return []string{"-accel", "kvm", "-accel", tcg("multi")}
-	case how == "icount":
+	case how == CountedClock:
 		return []string{"-accel", tcg("single"), "-icount", "shift=0,sleep=off", "-rtc", "clock=vm"}
 	case how == "single", how == Own:
 		return []string{"-accel", tcg("single")}

@@ -5,6 +5,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
@@ -78,8 +79,16 @@ func (o options) boot(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	// syncd's BPF programs make the kernel rewrite its code under traffic, which can
+	// crash emulated processors that run in parallel.
+	accel := cmp.Or(os.Getenv(guest.EnvAccel), guest.CountedClock)
+	processors, clock := "2", "is real"
+	if accel == guest.CountedClock {
+		processors, clock = "1", "counts instructions"
+	}
+	fmt.Printf("booting Linux %s in an emulated machine, whose clock %s\n", o.kernel, clock)
 	args := []string{
-		"run", "--kernel", o.kernel, "--out", out, "--timeout", "30m", "--console", filepath.Join(out, "console.log"),
+		"run", "--kernel", o.kernel, "--smp", processors, "--out", out, "--timeout", "30m", "--console", filepath.Join(out, "console.log"),
 		"--", self, "--sync", o.sync, "--backend", o.backend, "--source", o.source, "--out", guest.OutDir,
 	}
 	if o.brief {
@@ -91,11 +100,8 @@ func (o options) boot(ctx context.Context) error {
 	if err := os.MkdirAll(out, 0o755); err != nil {
 		return err
 	}
-	fmt.Printf("booting Linux %s in an emulated machine; its clock is real, its processors are slow\n", o.kernel)
 	cmd := exec.CommandContext(ctx, filepath.Join(filepath.Dir(self), "lab"), args...)
-	if os.Getenv(guest.EnvAccel) == "" {
-		cmd.Env = append(cmd.Environ(), guest.EnvAccel+"="+guest.Cluster)
-	}
+	cmd.Env = append(cmd.Environ(), guest.EnvAccel+"="+accel)
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	if err := cmd.Run(); err != nil {
@@ -115,6 +121,9 @@ func (o options) run(ctx context.Context) error {
 		return err
 	}
 	bin := filepath.Dir(self)
+	if err := lab.Preload(filepath.Join(bin, "saru"), filepath.Join(bin, "syncd"), self); err != nil {
+		return err
+	}
 	dir, err := os.MkdirTemp("", "demo-")
 	if err != nil {
 		return err
