@@ -71,6 +71,7 @@ func (n *node) editOwn(old, text string) {
 // Directors with nftables, tc and XDP share. None accepts a datagram that another accepts,
 // also when one is stopped, or is killed and comes back with another backend.
 func TestBPF(t *testing.T) {
+	need.BPF(t)
 	need.Kernel(t, need.Cluster)
 	l := newLab(t, 3, "")
 	rules, tc, xdp := l.nodes[0], l.nodes[1], l.nodes[2]
@@ -104,6 +105,7 @@ func TestBPF(t *testing.T) {
 
 // Where the backend cannot work, saru prints one line with the cure and exits with status 2.
 func TestBPFRefusals(t *testing.T) {
+	need.BPF(t)
 	l := newLab(t, 1, "")
 	d := l.nodes[0]
 	refused := func(says string, by ...string) {
@@ -130,6 +132,7 @@ func TestBPFRefusals(t *testing.T) {
 
 // saru notices when its program or its table is removed, warns, and serves again.
 func TestBPFIsRestored(t *testing.T) {
+	need.BPF(t)
 	need.Kernel(t, need.Cluster)
 	for _, setup := range []string{flooding, forwarding, natting} {
 		t.Run(setup, func(t *testing.T) {
@@ -148,6 +151,7 @@ func TestBPFIsRestored(t *testing.T) {
 // Another tool's program takes the first place, and its verdict skips saru's. The other
 // director serves all clients meanwhile, and status names the cause.
 func TestBPFBehindAnotherProgram(t *testing.T) {
+	need.BPF(t)
 	if testing.Short() {
 		t.Skip("not in short runs")
 	}

@@ -26,8 +26,11 @@
 package need
 
 import (
+	"fmt"
 	"os"
 	"testing"
+
+	"saru/internal/uname"
 )
 
 // A Kind is a way to run a guest. Its value is that of the lab's SARU_LAB_ACCEL.
@@ -93,6 +96,20 @@ func Guest(t testing.TB, kind Kind) {
 	if !InGuest() {
 		setAttr(t, GuestAttr, string(kind))
 		t.Skipf("needs a guest of the lab (%s)", kind)
+	}
+}
+
+// BPF skips the test on a kernel that is too old for the project's BPF programs. It
+// goes by the version, so that programs which a newer kernel refuses fail the test.
+func BPF(t testing.TB) {
+	t.Helper()
+	release := uname.Release()
+	var major, minor int
+	if _, err := fmt.Sscanf(release, "%d.%d", &major, &minor); err != nil {
+		t.Fatalf("kernel release %q: %v", release, err)
+	}
+	if major < 6 || major == 6 && minor < 1 {
+		t.Skipf("the BPF programs need Linux 6.1, and this is %d.%d", major, minor)
 	}
 }
 

@@ -32,6 +32,7 @@ func dropCapabilities() {
 // newTracedLAN is a realLAN with these keys of [kernel].
 func newTracedLAN(t *testing.T, keys string) *realLAN {
 	need.Guest(t, need.SingleCPU)
+	need.BPF(t)
 	l := newRealLAN(t)
 	l.kernel = keys
 	return l

@@ -57,6 +57,7 @@ func must(t testing.TB, err error) {
 func needGuest(t *testing.T) {
 	t.Helper()
 	need.Guest(t, need.SingleCPU)
+	need.BPF(t)
 	need.Core(t)
 	must(t, exec.Command("modprobe", "ip_vs").Run())
 }

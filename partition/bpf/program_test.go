@@ -37,6 +37,7 @@ type rig struct {
 
 func needBPF(t *testing.T) {
 	need.Kernel(t, need.Plain)
+	need.BPF(t)
 	if err := checkCapabilities(); err != nil {
 		t.Skip(err)
 	}

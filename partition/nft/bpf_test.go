@@ -31,6 +31,7 @@ func byProgram(d *director) bool {
 
 // What holds where rules judge holds where a BPF program does.
 func TestBPF(t *testing.T) {
+	need.BPF(t)
 	need.Kernel(t, need.Cluster)
 	backend(openTC).passes(t, commonTests...)
 	backend(openTC).passes(t, TestInside, TestReplan, TestNoAllocations, TestHeadersInPages, TestForward, TestForwardOfTheDead)
@@ -38,12 +39,14 @@ func TestBPF(t *testing.T) {
 }
 
 func TestXDP(t *testing.T) {
+	need.BPF(t)
 	need.Kernel(t, need.Cluster)
 	backend(openXDP).passes(t, TestPackets, TestInside, TestSuperseded, TestBuckets, TestReplan, TestChange, TestChangeSparesOthers)
 }
 
 // Directors with different backends share.
 func TestMixedBackends(t *testing.T) {
+	need.BPF(t)
 	need.Kernel(t, need.Cluster)
 	n := 0
 	backend(func(cfg nft.Config) (filter, error) {
@@ -55,6 +58,7 @@ func TestMixedBackends(t *testing.T) {
 // Some drivers leave all but the Ethernet header outside the linear part of an sk_buff.
 // A packet socket does the same with a frame that is larger than a page.
 func TestHeadersInPages(t *testing.T) {
+	need.BPF(t)
 	client, d := newHost(t, "client"), newHost(t, "d1")
 	client.join(d, "eth1")
 	client.run("ip link set eth1 mtu 9000")

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"saru/internal/need"
 	"saru/partition"
 	"saru/partition/bpf"
 	"saru/partition/forward"
@@ -14,6 +15,7 @@ import (
 // In mode forward the kernel would accept every frame. Program, fence and table each
 // prevent that alone, and a frame is admitted only by the program and the table together.
 func TestBPFLayers(t *testing.T) {
+	need.BPF(t)
 	const (
 		program = "tc filter del dev eth0 ingress pref 23553"
 		fence   = "tc filter del dev eth0 ingress pref 23041"

@@ -31,7 +31,7 @@ func ModuleBuilt() bool {
 func LoadModule(t *testing.T) {
 	t.Helper()
 	if !ModuleBuilt() {
-		t.Skip("no module for this kernel: run kmod/check.sh")
+		t.Skip("no module for this kernel: 'make kmod' builds it, for Linux 6.1 to 6.12 only")
 	}
 	image, err := os.ReadFile(moduleFile())
 	Must(t, err)
