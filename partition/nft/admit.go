@@ -29,6 +29,7 @@ const inetIngress nftables.ChainHook = 5
 // build makes the chains. With defragment, the kernel reassembles
 // IPv6 before the input hook.
 func (t *table) build(cfg *Config, s secrets, defragment bool) {
+	t.addDelaySets(cfg)
 	switch {
 	case cfg.companion:
 		t.accompany(cfg, s)

@@ -46,6 +46,7 @@ var commonTests = []func(*testing.T){
 	TestFragments, TestFragmentFlood, TestDatagramSizes, TestPathMTU,
 	TestOwnMAC, TestBroadcastFrame, TestForeignMAC, TestDefaultDeny,
 	TestBackstop, TestResetsAreKeptBack, TestResetsOfIPv6AreKeptBack, TestClasses, TestSuperseded, TestBuckets,
+	TestResetIsDelayed, TestRefusalsAndProbesAreNotDelayed,
 	TestLeaseLapses, TestConfirmLate,
 	TestChange, TestChangeSparesOthers, TestChangeKeepsConnections,
 }

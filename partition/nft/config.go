@@ -56,6 +56,12 @@ type Config struct {
 	// would drop all SCTP. TCP needs no backstop: this host's resets are dropped.
 	Backstop bool
 
+	// ResetDelay holds back the host's resets of each unknown TCP connection for this long
+	// after the first, in all buckets. IPVS may have lost the connection a moment ago, and
+	// there is then time to restore it or to call Settle. The client gets its reset when it
+	// sends again after the delay. It is 0 for no delay, or 10 ms to 1 min with Backstop.
+	ResetDelay time.Duration
+
 	companion bool // set by OpenCompanion
 }
 
@@ -110,6 +116,8 @@ func (c *Config) check() (*partition.Divider, error) {
 		return nil, fmt.Errorf("nft: short leases %v: use at most %d, of %v to %v", c.ShortLeases, maxShortLeases, MinLease, c.Lease)
 	case c.Fragments < 0:
 		return nil, fmt.Errorf("nft: %d fragments a second: use 1 or more, or 0 for %d", c.Fragments, DefaultFragments)
+	case c.ResetDelay != 0 && (!c.Backstop || c.ResetDelay < 10*time.Millisecond || c.ResetDelay > time.Minute):
+		return nil, fmt.Errorf("nft: reset delay %v: use 0, or 10ms to 1m with Backstop", c.ResetDelay)
 	case c.ShareID < 1 || c.ShareID > 255:
 		return nil, fmt.Errorf("nft: share id %d: use 1 to 255", c.ShareID)
 	}

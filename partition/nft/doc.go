@@ -48,6 +48,7 @@
 //
 //	gate (netdev), behind ingress: pass or piece? host
 //	mute, output: a reset for an unknown connection of a bucket in settling? drop
+//	              one whose connection has been unknown for less than ResetDelay? drop
 //	backstop, input, behind IPVS: SCTP of class rest in such a bucket? drop
 //
 // Each chain asks one question:
@@ -117,6 +118,7 @@
 //	inside.go   LVS-NAT: what real servers send, from ingress to the forward hook
 //	judge.go    what decides a packet: services, ICMP, classes, buckets that move
 //	silence.go  mute and backstop: no resets for connections that may still come
+//	delay.go    no resets for connections that IPVS may just have lost
 //	family.go   where the fields are, IPv4 and IPv6, and how a bucket is computed
 //	lease.go    the chain of the renewal; renewal.go sends its datagrams
 //	table.go    the sets, and the table as a whole

@@ -141,6 +141,14 @@ func update(set *nftables.Set, reg uint32, timeout time.Duration) expr.Any {
 	}
 }
 
+// insert is like update, but an element that is there keeps its time.
+func insert(set *nftables.Set, reg uint32, timeout time.Duration) expr.Any {
+	return &expr.Dynset{
+		SrcRegKey: reg, SetName: set.Name, SetID: set.ID,
+		Operation: unix.NFT_DYNSET_OP_ADD, Timeout: timeout,
+	}
+}
+
 // remove deletes the element whose key is in reg, if it is there.
 func remove(set *nftables.Set, reg uint32) expr.Any {
 	const opDelete = 2 // NFT_DYNSET_OP_DELETE, since Linux 5.4

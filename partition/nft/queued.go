@@ -52,6 +52,7 @@ func (t *table) queued(cfg *Config, s secrets, native bool) {
 	}}
 	judged := chain{name: "judged", hook: nftables.ChainHookInput, priority: judgedPriority, rules: []phrase{rule(fromLoopback(), accept())}}
 	muted := chain{name: "muted", rules: []phrase{rule(toLoopback(), accept())}}
+	all = append(all, t.delayResets(cfg, &muted)...)
 	backstop := chain{name: "backstop", hook: nftables.ChainHookInput, priority: backstopPriority, rules: []phrase{rule(fromLoopback(), accept())}}
 	last := toQueue(cfg.Queues.backstop(), 1, native)
 	for i := range t.families {
@@ -79,6 +80,7 @@ func (t *table) queued(cfg *Config, s secrets, native bool) {
 	}
 	t.chains = append(append(all, ingress, input, judged, muted, onResets(goTo(muted.name))), t.renewal(cfg, s)...)
 	if cfg.Backstop {
+		backstop.rules = append(backstop.rules, t.exemptProbes()...)
 		t.chains = append(t.chains, backstop)
 	}
 }

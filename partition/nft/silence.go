@@ -13,16 +13,16 @@ import (
 // noResets returns the chains that carry out Settle.
 func (t *table) noResets(cfg *Config) []chain {
 	if cfg.Backstop {
-		return append(t.mute(), t.backstop()...)
+		return append(t.mute(cfg), t.backstop()...)
 	}
-	return t.mute()
+	return t.mute(cfg)
 }
 
 // mute returns the chains that drop TCP's resets. Only the reset shows that a connection is
 // unknown: IPVS also passes known ones to the host, if that is their real server (LocalNode).
-func (t *table) mute() []chain {
+func (t *table) mute(cfg *Config) []chain {
 	muted := chain{name: "muted", rules: []phrase{rule(toLoopback(), accept())}}
-	var chains []chain
+	chains := t.delayResets(cfg, &muted) // This comes first, so that the delay runs while a bucket settles.
 	for i := range t.families {
 		f := t.families[i].mirror()
 		muted.rules = append(muted.rules, f.toVIP(goTo("mute_"+f.name))...)
@@ -51,6 +51,7 @@ func (t *table) backstop() []chain {
 		base.rules = append(base.rules, f.toVIP(rule(l4(unix.IPPROTO_SCTP), sctpOpens(false), goTo("settle_"+f.name)))...)
 		chains = append(chains, t.silence("settle", f, partition.SCTP)...)
 	}
+	base.rules = append(base.rules, t.exemptProbes()...)
 	return append(chains, base)
 }
 

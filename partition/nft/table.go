@@ -44,6 +44,7 @@ const (
 	cntSuperseding = "superseding" // dropped: opens a flow of a bucket that moves
 	cntSuperseded  = "superseded"  // dropped: rest of such a flow
 	cntSilenced    = "silenced"    // dropped by the backstop
+	cntUndelayed   = "undelayed"   // resets that were not delayed, because their sets were full
 	cntLeaks       = "leaks"       // dropped: a real server's, which nobody translated
 	cntArmed       = "armed"
 	cntConfirmed   = "confirmed"
@@ -51,7 +52,7 @@ const (
 
 var counterNames = [...]string{
 	cntAccepted, cntFragments, cntFlood, cntPieces, cntMalformed, cntBroadcast, cntLapsed, cntOwn, cntNeighbour,
-	cntSuperseding, cntSuperseded, cntSilenced, cntArmed, cntConfirmed, cntLeaks,
+	cntSuperseding, cntSuperseded, cntSilenced, cntArmed, cntConfirmed, cntLeaks, cntUndelayed,
 }
 
 // A table is the description of ours.
@@ -80,6 +81,10 @@ type served struct {
 	vips       *nftables.Set // if they are not few
 	superseded *nftables.Set
 	inside     *nftables.Set // networks of real servers, if it has any
+
+	// These sets hold the resets that were seen, and those that must still wait. They are nil
+	// without Config.ResetDelay.
+	unknown, delayed *nftables.Set
 }
 
 // few is up to how many virtual addresses comparing each beats a set.
@@ -301,6 +306,9 @@ func (t *table) sets() []filled {
 	}
 	for _, f := range t.families {
 		sets = append(sets, filled{Set: f.superseded})
+		if f.unknown != nil {
+			sets = append(sets, filled{Set: f.unknown}, filled{Set: f.delayed})
+		}
 	}
 	for _, m := range t.fateMaps() {
 		sets = append(sets, filled{m, elements(partition.FullSet(t.divider.Buckets), Desired{})})

@@ -76,6 +76,9 @@ func (e *Engine) Helpers() []task.Task {
 	if e.applier != nil {
 		all = append(all, e.applier)
 	}
+	if e.applier != nil && e.applier.backstop {
+		all = append(all, task.Func{Name: "resets without services", Do: e.muteWithoutServices})
+	}
 	return all
 }
 

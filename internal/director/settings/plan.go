@@ -93,6 +93,9 @@ func (s *Share) FilterConfig() nft.Config {
 		Name: s.TableName(), Interface: s.Interface, MAC: s.MAC, Lease: s.KernelLease(), ShareID: s.ID, Backstop: s.IPVS,
 		Plan: s.Plan(), Fragments: s.Fragments, ShortLeases: s.ShortLeases, Inside: s.filterInside(), Own: s.Forward,
 	}
+	if s.IPVS {
+		c.ResetDelay = ResetDelay
+	}
 	if s.Single {
 		c.MAC, c.Relabeled = s.SharedMAC, true
 	} else if s.Auto {

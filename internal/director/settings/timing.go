@@ -85,3 +85,7 @@ func (s *Share) GossipKeyDays(nodes int) int {
 // MovedFor is how long unknown connections get no reset in a bucket that came from a running
 // director. It covers the giver's lingering and the delivery of its last updates.
 const MovedFor = membership.DefaultLinger + membership.DefaultBarrierWait + time.Second
+
+// ResetDelay is how long a connection that IPVS does not know gets no reset. In this time saru
+// notices that the services are gone, or syncd restores the entries of a table that was reloaded.
+const ResetDelay = 5 * time.Second

@@ -1,0 +1,126 @@
+package nft_test
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"saru/internal/prober"
+	"saru/partition"
+	"saru/partition/nft"
+)
+
+const resetDelay = time.Second
+
+// A delaySite has two directors that delay resets, and a virtual address of each family.
+// No bucket ever settles there.
+type delaySite struct {
+	*network
+	t        *testing.T
+	services []netip.AddrPort
+}
+
+func newDelaySite(t *testing.T) *delaySite {
+	vip6 := netip.MustParseAddr("fd00:9::100")
+	cfg := config(time.Minute)
+	cfg.Backstop, cfg.ResetDelay, cfg.Plan.VIPs = true, resetDelay, partition.Hosts(vip, vip6)
+	s := &delaySite{newNetwork(t, 2, cfg), t, []netip.AddrPort{netip.AddrPortFrom(vip, 4444), netip.AddrPortFrom(vip6, 4444)}}
+	s.resolve()
+	s.beat(1)
+	s.client.run("ip addr add fd00:9::1/64 dev eth0 nodad")
+	s.client.run(fmt.Sprintf("ip neigh replace %v lladdr %v dev eth0 nud permanent", vip6, sharedMAC))
+	for _, d := range s.directors {
+		d.run(fmt.Sprintf("ip addr add %v/128 dev lo nodad", vip6))
+		d.run("ip route add fd00:9::/64 dev eth0")
+		d.run("ip neigh replace fd00:9::1 lladdr " + s.client.mac("eth0") + " dev eth0 nud permanent")
+	}
+	return s
+}
+
+// giveAll gives all buckets to one of the two directors.
+func (s *delaySite) giveAll(to int) {
+	all := partition.FullSet(256)
+	must(s.t, errors.Join(s.directors[1-to].filter.Apply(nft.Desired{}), s.directors[to].filter.Apply(nft.Desired{Open: all, Rest: all})))
+}
+
+// awaitSilenced waits until the second director has dropped more than n resets.
+func (s *delaySite) awaitSilenced(n uint64) uint64 {
+	for end := time.Now().Add(10 * time.Second); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
+		stats, err := s.directors[1].filter.Stats()
+		if must(s.t, err); stats.Silenced > n {
+			return stats.Silenced
+		}
+	}
+	s.t.Fatal("no reset was dropped")
+	return 0
+}
+
+// A connection survives a short time at a director that does not know it. If that happens
+// again and lasts, the connection gets the whole delay once more, and then a reset.
+func TestResetIsDelayed(t *testing.T) {
+	s := newDelaySite(t)
+	var silenced uint64
+	for _, service := range s.services {
+		s.giveAll(0)
+		var ln net.Listener
+		var client net.Conn
+		s.directors[0].do(func() (err error) { ln, err = net.Listen("tcp", service.String()); return err })
+		defer ln.Close()
+		s.client.do(func() (err error) { client, err = net.DialTimeout("tcp", service.String(), 5*time.Second); return err })
+		defer client.Close()
+		server, err := ln.Accept()
+		must(t, err)
+		defer server.Close()
+		end, b := time.Now().Add(time.Minute), []byte{0}
+		must(t, errors.Join(client.SetDeadline(end), server.SetDeadline(end)))
+		check := func(_ int, err error) { t.Helper(); must(t, err) }
+
+		s.giveAll(1)
+		check(client.Write(b))
+		s.awaitSilenced(silenced)
+		s.giveAll(0)
+		check(server.Read(b))
+		check(server.Write(b))
+		check(client.Read(b))
+		time.Sleep(resetDelay) // The first delay is over.
+
+		s.giveAll(1)
+		start := time.Now()
+		check(client.Write(b))
+		_, err = client.Read(b)
+		if took := time.Since(start); !errors.Is(err, unix.ECONNRESET) || took < resetDelay*9/10 {
+			t.Errorf("%v: %v after %v; want a reset after %v", service, err, took, resetDelay)
+		}
+		silenced = s.awaitSilenced(silenced)
+	}
+	if text := s.directors[1].run("nft list table inet saru"); !strings.Contains(text, "set unknown_ip6") {
+		t.Errorf("nft lists the table as:\n%s", text)
+	}
+}
+
+// A SYN to a closed port and another director's probe are reset at once. Each is sent only once.
+func TestRefusalsAndProbesAreNotDelayed(t *testing.T) {
+	s := newDelaySite(t)
+	s.giveAll(0)
+	var questions []prober.Question
+	for i, from := range []string{"10.9.0.1", "fd00:9::1"} {
+		for port, handshake := range map[uint16]bool{30000: false, 30001: true} {
+			questions = append(questions, prober.Question{
+				MAC: [6]byte(sharedMAC), From: netip.AddrPortFrom(netip.MustParseAddr(from), port), To: s.services[i], Handshake: handshake,
+			})
+		}
+	}
+	var answers []prober.Answer
+	s.client.do(func() (err error) { answers, err = prober.Ask("eth0", questions, 5*time.Second); return err })
+	for i, a := range answers {
+		if !a.Came || a.Accepted {
+			t.Errorf("%+v got %+v; want a reset", questions[i], a)
+		}
+	}
+}

@@ -1,0 +1,291 @@
+package e2e
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"saru/test/lab"
+)
+
+// At these ports each real server answers every line or datagram with its own name.
+const (
+	namesTCP        = 8030
+	namesPersistent = 8031
+	namesUDP        = 8032
+)
+
+var nameServices = []lab.Service{
+	{Proto: "tcp", Port: namesTCP}, {Proto: "tcp", Port: namesPersistent, Persistent: 900}, {Proto: "udp", Port: namesUDP},
+}
+
+// A flowKind is a way in which a client uses a service.
+type flowKind struct {
+	name  string
+	port  uint16
+	every time.Duration // It is 0 for a flow that speaks only on request.
+}
+
+var (
+	busyTCP          = flowKind{"busy TCP", namesTCP, 500 * time.Millisecond}
+	idleTCP          = flowKind{"idle TCP", namesTCP, 0}
+	udpFlow          = flowKind{"UDP", namesUDP, time.Second}
+	persistentClient = flowKind{"persistent", namesPersistent, 2 * time.Second} // It opens a new connection each time.
+)
+
+// A flow is a client that expects all its answers from the real server that gave the first.
+type flow struct {
+	flowKind
+	client *lab.Node
+	from   netip.AddrPort
+	to     netip.AddrPort
+	conn   net.Conn      // It is nil for a persistent client.
+	speak  chan struct{} // This asks for one more question.
+
+	// The following fields are guarded by flows.mu.
+	server       string
+	answered     time.Time // This is when the last answered question was sent.
+	excusedUntil time.Time // A question that was sent before this time may fail.
+	ended        bool
+}
+
+func (f *flow) String() string { return fmt.Sprintf("%s flow of %v to %s", f.name, f.from, f.server) }
+
+func (f *flow) proto() string {
+	if f.flowKind == udpFlow {
+		return "udp"
+	}
+	return "tcp"
+}
+
+// errNoAnswer says that a datagram or a new connection got no answer. That ends no flow.
+var errNoAnswer = errors.New("no answer")
+
+// ask sends one question, and returns the name of the real server that answers it.
+func (f *flow) ask() (server string, err error) {
+	c, patience := f.conn, 2*silence // TCP doubles the time between retransmissions.
+	if f.port != namesTCP {
+		patience = time.Second
+	}
+	if c == nil {
+		if c, err = f.dial(patience); err != nil {
+			return "", errNoAnswer
+		}
+		defer c.Close()
+	}
+	if err = c.SetDeadline(time.Now().Add(patience)); err == nil {
+		_, err = c.Write([]byte("?\n"))
+	}
+	if err == nil {
+		server, err = bufio.NewReaderSize(c, 16).ReadString('\n')
+	}
+	lostDatagram := errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, unix.ECONNREFUSED)
+	if err != nil && (f.flowKind == persistentClient || f.flowKind == udpFlow && lostDatagram) {
+		err = errNoAnswer
+	}
+	return strings.TrimSpace(server), err
+}
+
+func (f *flow) dial(patience time.Duration) (c net.Conn, err error) {
+	err = f.client.Do(func() (err error) {
+		c, err = (&net.Dialer{Timeout: patience, KeepAlive: -1}).Dial(f.proto()+"4", f.to.String())
+		return err
+	})
+	return c, err
+}
+
+// flows runs clients of nameServices, and collects their failures.
+type flows struct {
+	*site
+	wg sync.WaitGroup
+
+	mu       sync.Mutex
+	all      []*flow
+	failures []string
+	excused  int
+}
+
+// flows starts the real servers of nameServices.
+func (s *site) flows() *flows {
+	s.serveUDP(namesUDP, func(server string, _ []byte) []byte { return []byte(server + "\n") })
+	for _, r := range s.lab.RealServers {
+		for _, port := range []uint16{namesTCP, namesPersistent} {
+			var ln net.Listener
+			if err := r.Do(func() (err error) {
+				// A keepalive of the server would make an idle client send.
+				ln, err = (&net.ListenConfig{KeepAlive: -1}).Listen(s.t.Context(), "tcp4", fmt.Sprint(":", port))
+				return err
+			}); err != nil {
+				s.t.Fatal(err)
+			}
+			s.accept(ln, func(c net.Conn) {
+				for lines := bufio.NewScanner(c); lines.Scan(); {
+					fmt.Fprintln(c, r.Name)
+				}
+			})
+		}
+	}
+	fs := &flows{site: s}
+	s.t.Cleanup(fs.wg.Wait)
+	return fs
+}
+
+// open starts n flows of a client.
+func (fs *flows) open(kind flowKind, client *lab.Node, n int) {
+	fs.t.Helper()
+	for range n {
+		f := &flow{
+			flowKind: kind, client: client, speak: make(chan struct{}, 1),
+			from: netip.AddrPortFrom(client.Addr, 1), to: netip.AddrPortFrom(fs.lab.Topology.VIP, kind.port),
+		}
+		if kind != persistentClient {
+			var err error
+			if f.conn, err = f.dial(silence); err != nil {
+				fs.t.Fatalf("open a %s flow: %v", kind.name, err)
+			}
+			f.from = netip.MustParseAddrPort(f.conn.LocalAddr().String())
+			fs.closeAtEnd(f.conn)
+		}
+		fs.mu.Lock()
+		fs.all = append(fs.all, f)
+		fs.mu.Unlock()
+		fs.wg.Go(func() { fs.run(fs.t.Context(), f) })
+	}
+}
+
+func (fs *flows) run(ctx context.Context, f *flow) {
+	tick := time.Tick(f.every)
+	for {
+		sent := time.Now()
+		server, err := f.ask()
+		if ctx.Err() != nil || !fs.record(f, sent, server, err) {
+			return
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick:
+		case <-f.speak:
+		}
+	}
+}
+
+// record notes the outcome of a question, and reports whether the flow goes on.
+func (fs *flows) record(f *flow, sent time.Time, server string, err error) bool {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	if errors.Is(err, errNoAnswer) {
+		return true
+	}
+	f.ended = err != nil
+	if err == nil && f.server != "" && f.server != server {
+		err = fmt.Errorf("%s answered", server)
+	}
+	switch {
+	case err != nil && sent.Before(f.excusedUntil):
+		fs.excused++
+	case err != nil:
+		fs.failures = append(fs.failures, fmt.Sprintf("%s %v: %v", time.Now().Format(clockFormat), f, err))
+	}
+	f.server, f.answered = server, sent
+	return !f.ended
+}
+
+const clockFormat = "15:04:05.000"
+
+// each calls do for every flow that has not ended.
+func (fs *flows) each(do func(*flow)) {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	for _, f := range fs.all {
+		if !f.ended {
+			do(f)
+		}
+	}
+}
+
+// replaceEnded opens a new flow for each that has ended.
+func (fs *flows) replaceEnded() {
+	fs.mu.Lock()
+	ended := slices.DeleteFunc(slices.Clone(fs.all), func(f *flow) bool { return !f.ended })
+	fs.all = slices.DeleteFunc(fs.all, func(f *flow) bool { return f.ended })
+	fs.mu.Unlock()
+	for _, f := range ended {
+		fs.open(f.flowKind, f.client, 1)
+	}
+}
+
+// wake makes an idle flow ask one question.
+func (f *flow) wake() {
+	select {
+	case f.speak <- struct{}{}:
+	default:
+	}
+}
+
+// awaitAnswers waits until each flow has a new answer, and asserts that none has failed. Idle
+// flows take part only if withIdle is set.
+func (fs *flows) awaitAnswers(withIdle bool) {
+	fs.t.Helper()
+	now := time.Now()
+	fs.eventually("every flow is answered", func() (err error) {
+		fs.assertNoFailure()
+		fs.each(func(f *flow) {
+			if (withIdle || f.flowKind != idleTCP) && f.answered.Before(now) {
+				f.wake()
+				err = fmt.Errorf("the %v has no answer", f)
+			}
+		})
+		return err
+	})
+	fs.assertNoFailure()
+}
+
+// awaitMirrored waits until the kernel of every director has each flow with its real server.
+func (fs *flows) awaitMirrored() {
+	fs.t.Helper()
+	names := map[netip.Addr]string{}
+	for _, r := range fs.lab.RealServers {
+		names[r.Addr] = r.Name
+	}
+	fs.eventually("every director has every flow", func() error {
+		fs.assertNoFailure()
+		for _, d := range fs.lab.Directors {
+			table, err := d.ConnTable()
+			fs.each(func(f *flow) {
+				from := f.from
+				if f.flowKind == persistentClient {
+					from = netip.AddrPortFrom(from.Addr(), 0) // This is its template.
+				}
+				if !slices.ContainsFunc(table, func(c lab.Conn) bool {
+					return c.Client == from && c.Virtual == f.to && names[c.Dest.Addr()] == f.server
+				}) {
+					err = errors.Join(err, fmt.Errorf("%s lacks the %v", d.Name, f))
+				}
+			})
+			if err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+func (fs *flows) assertNoFailure() {
+	fs.t.Helper()
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	if len(fs.failures) > 0 {
+		fs.t.Fatalf("%d of %d flows ended or changed their server:\n%s", len(fs.failures), len(fs.all), strings.Join(fs.failures, "\n"))
+	}
+}

@@ -1,0 +1,70 @@
+package e2e
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"saru/internal/director/settings"
+	"saru/internal/need"
+	"saru/test/lab"
+)
+
+// newFlushSite has two directors with saru and syncd, and idle connections through both.
+func newFlushSite(t *testing.T, sysctls map[string]string) (*farm, *flows) {
+	s := newSite(t, lab.Topology{Name: "flush", Directors: 2, RealServers: 2, Clients: 1, Services: nameServices[:1]}, setup{sysctls: sysctls})
+	s.whole()
+	fs := s.flows()
+	fs.open(idleTCP, s.lab.Clients[0], 20) // One director gets none in 1 run of a million.
+	fs.awaitAnswers(true)
+	fs.awaitMirrored()
+	return &farm{site: s}, fs
+}
+
+// The table of a director that owns buckets is flushed. Its host resets no connection before
+// saru notices, nor while the buckets move, even if that takes long. When the last director loses
+// its services too, the clients get their resets.
+func TestFlushedOwnerResetsNoConnection(t *testing.T) {
+	need.Long(t)
+	f, fs := newFlushSite(t, nil)
+	d1, d2 := f.lab.Directors[0], f.lab.Directors[1]
+
+	// The taker waits for its syncd before it takes a bucket, so the move outlasts the delay.
+	syncd := f.running["d2 syncd"]
+	f.check(syncd.Stop())
+	f.on(d1.Node, "ipvsadm", "-C")
+	fs.each((*flow).wake)
+	time.Sleep(settings.ResetDelay + 2*time.Second)
+	if f.status(d1).Share.Buckets == 0 {
+		t.Error("the buckets have moved within the delay of resets")
+	}
+	f.check(syncd.Cont())
+	fs.awaitAnswers(true)
+	f.off[d1.Name] = true
+	f.whole()
+
+	f.on(d2.Node, "ipvsadm", "-C")
+	fs.each((*flow).wake)
+	f.eventually("every connection is reset", func() (err error) {
+		fs.each(func(*flow) { err = errNoAnswer })
+		return err
+	})
+	for _, failure := range fs.failures {
+		if !strings.Contains(failure, "connection reset") {
+			t.Error(failure)
+		}
+	}
+}
+
+// The table of an owner is flushed and restored before saru can notice. With expire_nodest_conn
+// the kernel drops its entries, and no connection is reset while syncd puts them back.
+func TestReloadedTableResetsNoConnection(t *testing.T) {
+	f, fs := newFlushSite(t, map[string]string{"net.ipv4.vs.expire_nodest_conn": "1"})
+	d1 := f.lab.Directors[0]
+	f.on(d1.Node, "ipvsadm", "-C")
+	fs.each((*flow).wake)
+	time.Sleep(20 * time.Millisecond)
+	f.check(d1.RestoreServices())
+	fs.awaitAnswers(true)
+	fs.awaitMirrored()
+}
