@@ -89,11 +89,17 @@ func (l *realLAN) mirrorsHalfOpen(t *testing.T) {
 		t.Errorf("d1 has %v, d2 %v", one, two)
 	}
 
-	// It ends before its time on d1, thus on d2.
+	// d1 loses it with its real server. It ends when no director has that server.
 	captured := l.status(0).Kernel.Captured
 	l.run(0, "sysctl", "-qw", "net.ipv4.vs.expire_nodest_conn=1")
 	l.run(0, "ipvsadm", "-d", "-t", testVIP+":81", "-r", "10.97.0.99:81")
 	testnet.Await(t, "d1's kernel reports the end", func() bool { return l.status(0).Kernel.Captured > captured })
+	time.Sleep(2 * time.Second) // A deletion takes d2's kernel a second.
+	if halfOpen(1) == "" {
+		t.Error("d2 still has the real server, and has lost the connection")
+	}
+	l.run(1, "ipvsadm", "-d", "-t", testVIP+":81", "-r", "10.97.0.99:81")
+	testnet.Await(t, "d2 hears of the end", func() bool { return l.status(1).Connections.Tombstones > 0 })
 	testnet.Await(t, "d2's kernel has it no more", func() bool { return halfOpen(1) == "" })
 	l.run(0, "sysctl", "-qw", "net.ipv4.vs.expire_nodest_conn=0")
 	for i := range 2 {

@@ -94,13 +94,14 @@ func runProcess(ctx context.Context, path string) error {
 // daemons are syncds, each a process on its node of a LAN.
 type daemons struct {
 	*lan
-	dir    string
-	env    string // tells the program which child it is
-	sync   string // of [sync]: where the peers are
-	kernel string // keys of [kernel]; by default the source under test
-	more   string // of the configuration, appended
-	log    io.Writer
-	procs  []*exec.Cmd
+	dir     string
+	env     string // tells the program which child it is
+	sync    string // of [sync]: where the peers are
+	kernel  string // keys of [kernel]; by default the source under test
+	control string // more keys of [control]
+	more    string // of the configuration, appended
+	log     io.Writer
+	procs   []*exec.Cmd
 }
 
 var testedSource = fmt.Sprintf("source = %q", syncdtest.Source())
@@ -124,8 +125,8 @@ func (l *daemons) start(i int) {
 func (l *daemons) startAs(i int, name string) {
 	l.t.Helper()
 	path := filepath.Join(l.dir, fmt.Sprintf("d%d.toml", i+1))
-	must(l.t, os.WriteFile(path, fmt.Appendf(nil, "[sync]\nnode = %q\n%skey_file = %q\n[control]\nsocket = %q\n[kernel]\n%s\n%s",
-		name, l.sync, filepath.Join(l.dir, "key"), l.socket(i), l.kernel, l.more), 0o600))
+	must(l.t, os.WriteFile(path, fmt.Appendf(nil, "[sync]\nnode = %q\n%skey_file = %q\n[control]\nsocket = %q\n%s[kernel]\n%s\n%s",
+		name, l.sync, filepath.Join(l.dir, "key"), l.socket(i), l.control, l.kernel, l.more), 0o600))
 	cmd := exec.Command("/proc/self/exe")
 	cmd.Env = append(os.Environ(), l.env+"="+path)
 	cmd.Stderr = l.log
