@@ -25,6 +25,13 @@ if [ -n "$checkpatch" ]; then
 jsonschema.validate(*(yaml.safe_load(open(f)) for f in sys.argv[1:]))' "$here/ipvs_sync.yaml" "$schema"
 	fi
 fi
+# The build must stop with its own message on kernels that the module does not support.
+for version in 5.10 6.0 6.13 6.18 7.3; do
+	if ! make -f "$here/Kbuild" VERSION="${version%.*}" PATCHLEVEL="${version#*.}" 2>&1 | grep -qF "6.1 to 6.12, not $version."; then
+		echo "check.sh: Kbuild does not refuse Linux $version" >&2
+		exit 1
+	fi
+done
 for series in ${*:-6.1 6.12}; do
 	kdir=$("$here/headers.sh" "$series")
 	build=$cache/$series

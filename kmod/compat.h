@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: GPL-2.0-only */
-/* What differs between kernel versions, all in one place. */
+/* What differs between kernel versions, all in one place. Kbuild has their range. */
 #ifndef _USYNC_COMPAT_H
 #define _USYNC_COMPAT_H
 
@@ -8,10 +8,6 @@
 #include <linux/version.h>
 #include <net/genetlink.h>
 #include <net/ip_vs.h>
-
-#if LINUX_VERSION_CODE < KERNEL_VERSION(6, 1, 0)
-#error "ip_vs_user_sync needs Linux 6.1 or newer"
-#endif
 
 /*
  * Events are appended with softirqs off and a spinlock held, which sleeps in a

@@ -13,7 +13,7 @@
  *
  * Their types are not checked by anything but the test on each kernel, so a
  * kernel without one of them is refused when the module is loaded, and
- * compat.h names the versions that were looked at.
+ * Kbuild names the versions that were looked at.
  */
 #define pr_fmt(fmt) KBUILD_MODNAME ": " fmt
 
