@@ -8,7 +8,7 @@ Name: saru
 Version: @VERSION@
 Release: 1
 Summary: Active-active LVS directors whose connections survive failovers
-License: Apache-2.0 AND GPL-2.0-only AND MPL-2.0 AND MIT AND BSD-3-Clause
+License: Apache-2.0 AND (GPL-2.0-only OR Apache-2.0) AND MPL-2.0 AND MIT AND BSD-3-Clause
 AutoReqProv: no
 
 %description
