@@ -21,6 +21,9 @@ type bpfKernel struct {
 	observer *observer.Observer
 	listener *observer.Listener
 	stopped  atomic.Pointer[error] // why the programs do not run
+
+	// proofRecords is how many of the tap's injections were those of proveCapture.
+	proofRecords uint64
 }
 
 func openBPF(log *slog.Logger, p *programs, cfg ipvs.Config, mirror Mirror) (*bpfKernel, error) {
@@ -32,10 +35,24 @@ func openBPF(log *slog.Logger, p *programs, cfg ipvs.Config, mirror Mirror) (*bp
 	if err != nil {
 		return nil, err
 	}
-	if err := p.attach(); err != nil {
+	if err = p.attach(); err == nil {
+		err = proveCapture(log, tap.tap, p.listener)
+	}
+	if err != nil {
 		return nil, errors.Join(err, tap.close())
 	}
-	return &bpfKernel{tapKernel: tap, feed: newFeed(log, mirror), observer: p.observer, listener: p.listener}, nil
+	return &bpfKernel{
+		tapKernel: tap, feed: newFeed(log, mirror), observer: p.observer, listener: p.listener,
+		proofRecords: tap.tap.Stats().Injected,
+	}, nil
+}
+
+// eventOfClients passes on an event, unless it belongs to the proof or to an earlier tap's
+// heartbeat.
+func (k *bpfKernel) eventOfClients(r *usersync.Record) {
+	if !ipvs.IsBeat(&r.Connection) {
+		k.event(r)
+	}
 }
 
 // run captures until ctx ends. If the kernel stops the programs, run returns
@@ -46,7 +63,7 @@ func (k *bpfKernel) run(ctx context.Context, insist bool) error {
 	g.Go(func() error { k.repair(ctx, bpfTable{k.observer, ctx.Err}); return nil })
 	g.Go(func() error {
 		for {
-			err := k.listener.Run(ctx, usersync.Handler{Event: k.event, Lost: k.lose})
+			err := k.listener.Run(ctx, usersync.Handler{Event: k.eventOfClients, Lost: k.lose})
 			if !insist || !errors.Is(err, observer.ErrStopped) {
 				return err
 			}
@@ -88,6 +105,7 @@ func (k *bpfKernel) Stats() Stats {
 	st := k.tapKernel.Stats()
 	st.Source, st.NotCovered = SourceBPF, []string{mixedFamilies}
 	st.Captured = k.captured.Load()
+	st.Injected -= k.proofRecords
 	st.Written, st.Merged = k.listener.Progress()
 	st.Drops += k.losses.Load()
 	injects, whyNot := k.tap.Healthy()

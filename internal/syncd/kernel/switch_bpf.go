@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 
+	"github.com/cilium/ebpf"
+
 	"saru/internal/config"
 	"saru/ipvs/observer"
 )
@@ -39,6 +41,9 @@ func (s *Switch) useStock() error {
 		return err
 	}
 	s.log.Warn("BPF is not the source", "why", why)
+	if verifier, ok := errors.AsType[*ebpf.VerifierError](why); ok {
+		s.log.Debug("the kernel's verifier refused the programs", "err", verifier)
+	}
 	if !errors.Is(why, observer.ErrStopped) {
 		s.programs.missing = why
 		if err := s.programs.unload(); err != nil {
