@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"os/exec"
 	"slices"
 	"strings"
 	"testing"
@@ -134,7 +135,7 @@ func TestKernelWithoutTrampolinesIsNamed(t *testing.T) {
 func TestObserverOpensOrNamesTheRemedy(t *testing.T) {
 	need.Guest(t, need.CountedClock)
 	need.Core(t)
-	needGuest(t)
+	must(t, exec.Command("modprobe", "ip_vs").Run())
 	o, err := Open()
 	if strings.HasPrefix(uname.Release(), "5.") {
 		refused(t, err, "use Linux 6.1 or newer")

@@ -2,6 +2,7 @@ package observer
 
 import (
 	"context"
+	"errors"
 	"os"
 	"runtime/debug"
 	"slices"
@@ -23,6 +24,7 @@ func TestMeasureObserver(t *testing.T) {
 	if os.Getenv("SARU_MEASURE") == "" {
 		t.Skip("a measurement; set SARU_MEASURE=1")
 	}
+	measureStart(t)
 	const blocks, packets = 5, 3000 // four medians use up the client's ports
 	s := newSite(t, programs(t), "\n--set 0 0 3600\n-A -u $VIP:53 -s rr\n-a -u $VIP:53 -r $SERVER -g")
 	defer debug.SetGCPercent(debug.SetGCPercent(-1))
@@ -72,6 +74,19 @@ func TestMeasureObserver(t *testing.T) {
 		}
 	}
 	measure("observed")
+}
+
+// measureStart times the loading and the attaching of the programs.
+func measureStart(t *testing.T) {
+	needGuest(t)
+	start := time.Now()
+	o, err := Open()
+	must(t, err)
+	loaded := time.Now()
+	l, err := o.Listen()
+	must(t, err)
+	t.Logf("Open %v, Listen %v", loaded.Sub(start), time.Since(loaded))
+	must(t, errors.Join(l.Close(), o.Close()))
 }
 
 // measureReader times the delivery of n queued events.

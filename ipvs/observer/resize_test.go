@@ -33,6 +33,7 @@ func TestObserverListsEachEntry(t *testing.T) {
 	t.Run("no retired template", s.testRetiredTemplate)
 	t.Run("while the table grows", s.testDumpDuringGrowth)
 	t.Run("while the table is rehashed", s.testDumpDuringRehash)
+	t.Run("not from a table whose entries move", s.testSliceDuringResize)
 }
 
 // natConns is how many connections testNATListedOnce leaves for the later cases.
@@ -166,6 +167,21 @@ func (s *site) testDumpDuringRehash(t *testing.T) {
 			t.Errorf("round %d: %d slices listed %d of %d connections", round, slices, len(listed), natConns)
 		}
 	}
+}
+
+// A resize lasts at least an RCU grace period, which is several ticks.
+func (s *site) testSliceDuringResize(t *testing.T) {
+	skipUnlessResizable(t)
+	s.setLoadFactor(t, 3)
+	for range 1000 {
+		var first slice
+		must(t, s.list(&first))
+		if first.result == listResizing && len(first.records) == 0 {
+			return
+		}
+		time.Sleep(200 * time.Microsecond)
+	}
+	t.Error("each slice was listed, although the table was resized")
 }
 
 func TestDumpComesToAnEnd(t *testing.T) {

@@ -137,6 +137,7 @@ func TestAutoTakesBPFOrSaysWhyNot(t *testing.T) {
 // Programs that observe another network namespace load and attach, but stay silent.
 func TestAutoLeavesSilentPrograms(t *testing.T) {
 	need.Guest(t, need.CountedClock)
+	need.BPF(t)
 	var p programs
 	must(t, testnet.Within(testnet.NewNamespace(t), func() error { p = loadPrograms(SourceAuto); return p.missing }))
 	s, log := newSwitch(t, p)
