@@ -111,7 +111,7 @@ func (f *feed) reconcile(ctx context.Context, table Dumper, mark bool, why error
 
 // set makes e a copy of a dumped record. It reports false for one that Entries leaves out.
 func (e *Entry) set(r *usersync.Record, timeouts ipvs.Timeouts) bool {
-	if r.Remaining <= 0 || ipvs.IsBeat(&r.Connection) {
+	if r.Remaining <= 0 || ipvs.IsBeat(&r.Connection) || isSupersededTemplate(&r.Connection) {
 		return false
 	}
 	*e = Entry{

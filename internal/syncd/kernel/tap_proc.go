@@ -20,7 +20,7 @@ func ReadProc(client *ipvs.Client, pace func() error, fn func(*Entry)) error {
 	}
 	var out Entry
 	return ipvs.ReadConns(pace, func(e *ipvs.Entry) error {
-		if e.Expires > 0 && !ipvs.IsBeat(&e.Connection) && !known.isCall(&e.Connection) {
+		if e.Expires > 0 && !ipvs.IsBeat(&e.Connection) && !isSupersededTemplate(&e.Connection) && !known.isCall(&e.Connection) {
 			out = Entry{e.Connection, e.Expires, e.Synced, e.Torn}
 			known.complete(&out.Connection)
 			fn(&out)
