@@ -33,7 +33,8 @@ type Entry struct {
 
 // ReadConns calls fn for each entry of the kernel's connection table; fn must not
 // retain the Entry. This is no snapshot: while the table changes, entries may be
-// missed or repeated.
+// missed or repeated. If the kernel resized the table meanwhile (see TableGrows),
+// ReadConns reads all of it again, so that a resize repeats entries but hides none.
 //
 // The cost is quadratic in the table's size (0.4 s for 10,000 entries under
 // emulation), so use it only at start and for slow audits. pace, unless nil, is
@@ -43,6 +44,10 @@ type Entry struct {
 // The error is ErrNotSupported if the kernel has no IPVS, and an *UnreadableError
 // if lines were skipped.
 func ReadConns(pace func() error, fn func(*Entry) error) error {
+	return repeatAfterResize(readTableShape, func() error { return readConnsOnce(pace, fn) })
+}
+
+func readConnsOnce(pace func() error, fn func(*Entry) error) error {
 	f, err := os.Open(procConns)
 	if err != nil {
 		return named("read the connection table", err, nil)

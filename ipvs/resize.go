@@ -1,0 +1,92 @@
+package ipvs
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// From Linux 7.1 on the kernel resizes the connection table. It moves the entries to a
+// second table with another hash key, and then installs that one. /proc lists only the
+// installed table, and resumes by a bucket's number. So a read that overlaps a resize
+// misses entries, without an error (ip_vs_conn_array and conn_resize_work_handler in
+// net/netfilter/ipvs/ip_vs_conn.c).
+
+// procStatus describes the table of the calling thread's network namespace. Only kernels
+// that resize the table have this file.
+const procStatus = "/proc/thread-self/net/ip_vs_status"
+
+const (
+	// resizePause gives the kernel time to finish a resize.
+	resizePause = 100 * time.Millisecond
+	// maxReads is more than the 19 doublings from the smallest table to the largest.
+	maxReads = 50
+)
+
+var errAlwaysResizing = fmt.Errorf("the kernel resized its connection table during each of %d reads", maxReads)
+
+// A tableShape tells one table of the kernel from its successor.
+type tableShape struct {
+	buckets    int  // is 0 if there is no table yet, or if the kernel never resizes it.
+	loadFactor int  // is the sysctl conn_lfactor. A change of it replaces the table, too.
+	resizing   bool // says that entries are being moved to a second table.
+}
+
+// repeatAfterResize calls read until a call has not overlapped a resize, or has failed.
+func repeatAfterResize(shape func() (tableShape, error), read func() error) error {
+	for range maxReads {
+		before, err := shape()
+		if err != nil {
+			return err
+		}
+		readErr := read()
+		if skipped := new(UnreadableError); before.buckets == 0 || readErr != nil && !errors.As(readErr, &skipped) {
+			return readErr
+		}
+		after, err := shape()
+		if err != nil {
+			return err
+		}
+		if after == before && !after.resizing {
+			return readErr
+		}
+		time.Sleep(resizePause)
+	}
+	return errAlwaysResizing
+}
+
+func readTableShape() (tableShape, error) {
+	text, err := os.ReadFile(procStatus)
+	if errors.Is(err, fs.ErrNotExist) {
+		return tableShape{}, nil
+	}
+	if err != nil {
+		return tableShape{}, fmt.Errorf("read the size of the connection table: %w", err)
+	}
+	return parseTableShape(string(text)), nil
+}
+
+// parseTableShape reads the text of ip_vs_status_show (ip_vs_ctl.c). Its histogram of
+// chain lengths counts the buckets of both tables during a resize, and so exceeds the
+// installed table's size. Lines that are not understood are ignored.
+func parseTableShape(text string) (shape tableShape) {
+	counted := 0
+	for line := range strings.Lines(text) {
+		name, value, _ := strings.Cut(line, ":\t")
+		switch {
+		case name == "Conn buckets":
+			var bits int
+			_, _ = fmt.Sscanf(value, "%d (%d bits, lfactor %d)", &shape.buckets, &bits, &shape.loadFactor)
+		case name == "Conn buckets empty", strings.HasPrefix(name, "Conn buckets len-"):
+			digits, _, _ := strings.Cut(value, " ")
+			n, _ := strconv.Atoi(digits)
+			counted += n
+		}
+	}
+	shape.resizing = counted > shape.buckets
+	return shape
+}

@@ -1,0 +1,116 @@
+package ipvs
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"saru/conntable"
+	"saru/internal/need"
+)
+
+// From Linux 7.1 on the kernel replaces its table while /proc is read. No entry ends
+// during this read, so none of the earlier entries may be missed.
+func TestReadConnsMissesNothingWhileTheTableGrows(t *testing.T) {
+	need.IPVS(t, need.CountedClock)
+	need.Core(t)
+	if !inside(t) {
+		return
+	}
+	if err := serve(); err != nil {
+		t.Fatal(err)
+	}
+	cfg := testConfig(t)
+	cfg.InjectOnly = true // The heartbeat's entries would come and go.
+	tap, err := OpenTap(testLog(t), cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	running(t, tap)
+	inject := func(conns []conntable.Connection) error {
+		defer time.Sleep(3 * time.Second) // The kernel checks the table's load every 2 s.
+		return errors.Join(tap.Inject(conns), tap.Settle(t.Context()))
+	}
+	conns := bulk(600)
+	earlier, later := conns[:400], conns[400:]
+	if err := inject(earlier); err != nil {
+		t.Fatal(err)
+	}
+	seen, grown := map[conntable.Key]bool{}, false
+	growOnce := func() error {
+		if grown || len(seen) < len(earlier)/2 {
+			return nil
+		}
+		grown = true
+		return inject(later)
+	}
+	if err := ReadConns(growOnce, func(e *Entry) error { seen[e.Key] = true; return nil }); err != nil {
+		t.Fatal(err)
+	}
+	missed := 0
+	for i := range earlier {
+		if !seen[earlier[i].Key] {
+			missed++
+		}
+	}
+	if missed > 0 {
+		t.Errorf("missed %d of %d entries that were there all the time", missed, len(earlier))
+	}
+}
+
+const (
+	statusHead  = "Conns:\t3\nConn buckets:\t256 (8 bits, lfactor -4)\n"
+	statusTail  = "Conn buckets len-1:\t3 (100%)\nServices:\t1\nService buckets:\t16 (4 bits, lfactor -3)\nService buckets empty:\t15 (93%)\n"
+	statusCalm  = statusHead + "Conn buckets empty:\t253 (98%)\n" + statusTail
+	statusMoves = statusHead + "Conn buckets empty:\t765 (99%)\n" + statusTail
+)
+
+func TestStatusShowsAResizeInProgress(t *testing.T) {
+	for text, want := range map[string]tableShape{
+		statusCalm:  {256, -4, false},
+		statusMoves: {256, -4, true},
+		"Conns:\t0\nConn buckets:\t0 (0 bits, lfactor 0)\n": {},
+	} {
+		if got := parseTableShape(text); got != want {
+			t.Errorf("got %+v, want %+v from\n%s", got, want, text)
+		}
+	}
+}
+
+func FuzzParseTableShape(f *testing.F) {
+	f.Add(statusCalm)
+	f.Add(statusMoves)
+	f.Fuzz(func(_ *testing.T, text string) { parseTableShape(text) })
+}
+
+func TestReadIsRepeatedAfterAResize(t *testing.T) {
+	small, moving, large := tableShape{256, -4, false}, tableShape{256, -4, true}, tableShape{512, -4, false}
+	stopped, skipped := errors.New("stopped"), &UnreadableError{Lines: 1}
+	for _, c := range []struct {
+		name    string
+		shapes  []tableShape // The last one stays.
+		readErr error
+		reads   int
+		want    error
+	}{
+		{"no resize", []tableShape{small}, nil, 1, nil},
+		{"the first table was made", []tableShape{{}, small}, nil, 1, nil},
+		{"a finished resize", []tableShape{small, large}, nil, 2, nil},
+		{"a resize in progress at the end", []tableShape{small, moving, large}, nil, 2, nil},
+		{"another load factor", []tableShape{small, {256, 0, false}}, nil, 2, nil},
+		{"the caller stops", []tableShape{small, large}, stopped, 1, stopped},
+		{"unreadable lines", []tableShape{small, large}, skipped, 2, skipped},
+		{"a resize without end", []tableShape{moving}, nil, maxReads, errAlwaysResizing},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			looks, reads := 0, 0
+			err := repeatAfterResize(
+				func() (tableShape, error) { looks++; return c.shapes[min(looks, len(c.shapes))-1], nil },
+				func() error { reads++; return c.readErr })
+			if !errors.Is(err, c.want) || reads != c.reads {
+				t.Errorf("%s: %d reads and %v, want %d and %v", c.name, reads, err, c.reads, c.want)
+			}
+		})
+	}
+}
