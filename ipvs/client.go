@@ -24,10 +24,21 @@ type Client struct {
 	family uint16
 }
 
-// Dial connects to the kernel. Asking for the family makes a kernel that has
-// IPVS as a module load it, if it can. The error is ErrNotSupported if the
-// kernel has no IPVS.
+// Dial connects to the kernel. If the kernel has IPVS as a module, Dial loads it,
+// if it can. The error is ErrNotSupported if the kernel has no IPVS.
 func Dial() (*Client, error) {
+	client, err := dialFamily()
+	if !errors.Is(err, ErrNotSupported) {
+		return client, err
+	}
+	// Linux 6.1 loads the module when it is asked for the family, but 5.10 does not.
+	if err := modprobe(); err != nil {
+		return nil, fmt.Errorf("generic netlink family %q: %w (%w)", familyName, ErrNotSupported, err)
+	}
+	return dialFamily()
+}
+
+func dialFamily() (*Client, error) {
 	conn, err := genetlink.Dial(nil)
 	if err != nil {
 		return nil, fmt.Errorf("open generic netlink: %w", err)

@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"net/netip"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -94,7 +93,7 @@ func OpenTap(log *slog.Logger, cfg Config) (*Tap, error) {
 	if err := cfg.check(); err != nil {
 		return nil, err
 	}
-	client, err := dialOrLoad()
+	client, err := dialOrExplain()
 	if err != nil {
 		return nil, err
 	}
@@ -110,26 +109,6 @@ func OpenTap(log *slog.Logger, cfg Config) (*Tap, error) {
 		return nil, err
 	}
 	return t, nil
-}
-
-// dialOrLoad loads the module if the kernel has it as one.
-func dialOrLoad() (*Client, error) {
-	client, err := Dial()
-	if !errors.Is(err, ErrNotSupported) {
-		return client, err
-	}
-	out, merr := exec.Command("modprobe", "ip_vs").CombinedOutput()
-	if merr == nil {
-		client, err = Dial()
-	}
-	if errors.Is(err, ErrNotSupported) {
-		why := "modprobe ip_vs loaded it, but it is not there"
-		if merr != nil {
-			why = fmt.Sprintf("modprobe ip_vs: %v %s", merr, strings.TrimSpace(string(out)))
-		}
-		return nil, fmt.Errorf("%w (%w)", config.Late("this kernel has no IPVS: %s; use a kernel built with CONFIG_IP_VS", why), ErrNotSupported)
-	}
-	return client, err
 }
 
 // open does the steps that change something, and undoes them on failure.

@@ -1,0 +1,22 @@
+package ipvs
+
+import (
+	"os/exec"
+	"testing"
+
+	"saru/internal/need"
+)
+
+// Linux 5.10 does not load the module when its netlink family is asked for.
+func TestDialLoadsTheModule(t *testing.T) {
+	need.Guest(t, need.Own) // In any other guest an earlier test has loaded the module.
+	need.Core(t)
+	if out, err := exec.Command("modprobe", "--remove", "ip_vs").CombinedOutput(); err != nil {
+		t.Fatalf("unload ip_vs: %v: %s", err, out)
+	}
+	c, err := Dial()
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.Close()
+}
