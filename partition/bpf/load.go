@@ -11,6 +11,7 @@ import (
 	"sync"
 
 	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/features"
 	"golang.org/x/sys/cpu"
 	"golang.org/x/sys/unix"
 
@@ -73,8 +74,22 @@ func Probe(o Options) error {
 	if refusal := new(ebpf.VerifierError); errors.As(err, &refusal) && slices.Contains(refusal.Log, "btf_vmlinux is malformed") {
 		err = errors.New("bpf: this kernel has no BTF")
 	}
+	if version, unknown := features.LinuxVersionCode(); unknown == nil {
+		err = explainOldKernel(err, version)
+	}
 	if err != nil && !limit.Exhausted(err) {
 		return fmt.Errorf("%w: %w", err, nft.ErrNotSupported)
+	}
+	return err
+}
+
+// explainOldKernel replaces a refusal that only the kernel's age explains. Before Linux
+// 5.11 maps count against RLIMIT_MEMLOCK, and the library advises to raise that limit,
+// after which the verifier would refuse the program. version is a LINUX_VERSION_CODE.
+func explainOldKernel(err error, version uint32) error {
+	const oldest = 6<<16 | 1<<8
+	if refusal := new(ebpf.VerifierError); version < oldest && (errors.Is(err, unix.EPERM) || errors.As(err, &refusal)) {
+		return fmt.Errorf("bpf: Linux %d.%d refuses the program", version>>16, version>>8&0xff)
 	}
 	return err
 }

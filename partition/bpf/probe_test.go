@@ -1,0 +1,23 @@
+package bpf
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	"saru/internal/need"
+	"saru/partition/nft"
+)
+
+// A kernel either runs the program, or is refused in words that help an operator.
+func TestProbeRefusesInPlainWords(t *testing.T) {
+	need.Kernel(t, need.CountedClock)
+	need.Core(t)
+	err := Probe(Options{})
+	if err == nil {
+		return
+	}
+	if text := err.Error(); !errors.Is(err, nft.ErrNotSupported) || strings.Contains(text, "MEMLOCK") || strings.Contains(text, "load program") {
+		t.Error(err)
+	}
+}
