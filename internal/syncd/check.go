@@ -7,12 +7,10 @@ import (
 	"saru/internal/config"
 	"saru/internal/syncd/kernel"
 	"saru/internal/syncd/settings"
+	"saru/internal/tablesize"
 	"saru/ipvs"
 	"saru/ipvs/usersync"
 )
-
-// smallTable is the kernel's default, 12 bits: long chains for any real load.
-const smallTable = 1 << 12
 
 // Check prints the settings and the kernel's capabilities. Its error says why syncd
 // could not mirror. It changes nothing, but its query may make the kernel load a
@@ -36,7 +34,7 @@ func Check(w io.Writer, s *settings.Settings) error {
 		return err
 	}
 	fmt.Fprintf(w, "IPVS           yes, version %d.%d.%d\n", info.Major, info.Minor, info.Patch)
-	fmt.Fprintf(w, "table          %s\n", tableVerdict(info.TableSize, ipvs.TableGrows()))
+	fmt.Fprintf(w, "table          %s\n", tableVerdict(tablesize.Max(info), ipvs.TableGrows()))
 	daemons, err := c.Daemons()
 	if err != nil {
 		return err
@@ -75,13 +73,17 @@ func checkModule() error {
 	return c.Close()
 }
 
-// tableVerdict says whether the kernel's table is large enough to be of use.
-func tableVerdict(buckets uint32, grows bool) string {
-	if grows {
-		return "the kernel resizes it as needed"
+// tableVerdict says whether the kernel's table can be large enough to be of use.
+func tableVerdict(maxBuckets int, grows bool) string {
+	size := fmt.Sprintf("%d buckets", maxBuckets)
+	switch {
+	case maxBuckets == 0:
+		return "the kernel resizes it, up to a limit that cannot be read"
+	case grows:
+		size += " at most"
 	}
-	if buckets > smallTable {
-		return fmt.Sprintf("%d buckets", buckets)
+	if !tablesize.IsSmall(maxBuckets) {
+		return size
 	}
-	return fmt.Sprintf("only %d buckets, and each packet walks one: set 'options ip_vs conn_tab_bits=20' in /etc/modprobe.d/ip_vs.conf, drain, and reload the module", buckets)
+	return fmt.Sprintf("only %s, and each packet walks one: set 'options ip_vs conn_tab_bits=20' in /etc/modprobe.d/ip_vs.conf, drain, and reload the module", size)
 }

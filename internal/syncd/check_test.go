@@ -16,16 +16,13 @@ import (
 )
 
 func TestTableVerdict(t *testing.T) {
-	if s := tableVerdict(1<<12, false); !strings.Contains(s, "conn_tab_bits=20") {
-		t.Errorf("the kernel's default: %s", s)
-	}
-	for _, buckets := range []uint32{0, 256} { // Linux 7.1, before and after the first service
-		if s := tableVerdict(buckets, true); strings.Contains(s, "buckets") {
-			t.Errorf("a table that grows: %s", s)
+	for _, grows := range []bool{false, true} {
+		if s := tableVerdict(1<<12, grows); !strings.Contains(s, "conn_tab_bits=20") {
+			t.Errorf("the kernel's default, grows %t: %s", grows, s)
 		}
-	}
-	if s := tableVerdict(1<<20, false); strings.Contains(s, "conn_tab_bits") {
-		t.Errorf("a large table: %s", s)
+		if s := tableVerdict(1<<20, grows); strings.Contains(s, "conn_tab_bits") {
+			t.Errorf("a large table, grows %t: %s", grows, s)
+		}
 	}
 }
 

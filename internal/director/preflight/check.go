@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"saru/internal/director/settings"
+	"saru/internal/tablesize"
 	"saru/ipvs"
 	"saru/partition/bpf"
 	"saru/partition/lan"
@@ -60,7 +61,11 @@ func Check(w io.Writer, s *settings.Share) error {
 
 // printBPF says whether backend bpf works here.
 func printBPF(w io.Writer, s *settings.Share) {
-	fmt.Fprintf(w, "bpf            %s\n", verdict("yes", bpf.Probe(bpf.Options{})))
+	err := bpf.Probe(bpf.Options{})
+	if errors.Is(err, nft.ErrNotSupported) {
+		err = fmt.Errorf("%w; it needs %s", err, bpfNeeds)
+	}
+	fmt.Fprintf(w, "bpf            %s\n", verdict("yes", err))
 	for _, share := range s.All() {
 		if share.XDP {
 			fmt.Fprintf(w, "XDP            not tried on %s: attaching a program may take the link down\n", share.Interface)
@@ -164,9 +169,6 @@ func verdict(yes string, err error) string {
 	return yes
 }
 
-// smallTable is the kernel's default, 12 bits: long chains for any real load.
-const smallTable = 1 << 12
-
 func probeIPVS() (is string, err error) {
 	c, err := ipvs.Dial()
 	if err != nil {
@@ -174,8 +176,8 @@ func probeIPVS() (is string, err error) {
 	}
 	defer func() { err = errors.Join(err, c.Close()) }()
 	info, err := c.Info()
-	if err == nil && info.TableSize <= smallTable && !ipvs.TableGrows() {
-		return fmt.Sprintf("yes, with a table of only %d buckets: set conn_tab_bits of ip_vs to 20", info.TableSize), nil
+	if buckets := tablesize.Max(info); err == nil && tablesize.IsSmall(buckets) {
+		return fmt.Sprintf("yes, with a table of only %d buckets: set conn_tab_bits of ip_vs to 20", buckets), nil
 	}
 	return "yes", err
 }

@@ -61,12 +61,15 @@ func probeFilter(backend string) error {
 	return fmt.Errorf("ask the kernel whether it can fence a share: %w", err)
 }
 
+// bpfNeeds is what backend bpf needs of the kernel.
+const bpfNeeds = "Linux 6.1 or later with CONFIG_DEBUG_INFO_BTF and bpf(2) allowed"
+
 // probeBPF is probeFilter for what backend bpf needs besides nftables.
 func probeBPF(s *settings.Share) error {
 	err := bpf.Probe(bpf.Options{XDP: s.XDP})
 	switch {
 	case errors.Is(err, nft.ErrNotSupported):
-		return config.Bad("share.backend = %q: %v; use Linux 6.1 or later with CONFIG_DEBUG_INFO_BTF and bpf(2) allowed, or backend %q", s.Backend, err, settings.BackendRules)
+		return config.Bad("share.backend = %q: %v; use %s, or backend %q", s.Backend, err, bpfNeeds, settings.BackendRules)
 	case errors.Is(err, os.ErrPermission):
 		return config.Bad("share.backend = %q: %v; under systemd, copy examples/saru-bpf.conf to /etc/systemd/system/saru.service.d/", s.Backend, err)
 	}

@@ -48,7 +48,7 @@ func (e *Engine) Status() view.Status {
 	}
 	if s := e.services.Load(); s != nil {
 		st.Connections.Kernel, st.Connections.Buckets = s.Connections, s.Buckets
-		if w := st.Connections.CrowdedWarning(); w != "" && !s.Grows {
+		if w := st.Connections.CrowdedWarning(s.MaxBuckets); w != "" {
 			st.Warnings = append(st.Warnings, w)
 		}
 	}

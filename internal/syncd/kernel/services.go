@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"saru/internal/tablesize"
 	"saru/ipvs"
 	"saru/syncproto/peer"
 )
@@ -36,7 +37,7 @@ type Services struct {
 	Targets     map[Target]struct{}
 	Connections int  // active and inactive, at all real servers
 	Buckets     int  // of the kernel's connection table; 0: not known
-	Grows       bool // the kernel resizes that table by itself
+	MaxBuckets  int  // the most that this table can have; 0: not known
 	Flushes     bool // deleting a real server removes its entries (expire_nodest_conn)
 	Items       []peer.ServiceItem
 }
@@ -60,7 +61,7 @@ func (k lister) Services() (Services, error) {
 	}
 	out.Flushes = flushesEntries()
 	info, err := k.client.Info()
-	out.Buckets, out.Grows = int(info.TableSize), ipvs.TableGrows()
+	out.Buckets, out.MaxBuckets = int(info.TableSize), tablesize.Max(info)
 	return out, err
 }
 

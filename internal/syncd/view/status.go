@@ -51,14 +51,14 @@ type ConnectionCounts struct {
 const crowdedAt = 2
 
 // CrowdedWarning returns a warning if the kernel's table has too few buckets for its own
-// or the mirror's connections.
-func (c *ConnectionCounts) CrowdedWarning() string {
-	n := max(c.Mirror, c.Kernel)
-	if c.Buckets == 0 || n <= crowdedAt*c.Buckets {
+// or the mirror's connections. A table that can still grow is judged by maxBuckets.
+func (c *ConnectionCounts) CrowdedWarning(maxBuckets int) string {
+	n, buckets := max(c.Mirror, c.Kernel), max(c.Buckets, maxBuckets)
+	if buckets == 0 || n <= crowdedAt*buckets {
 		return ""
 	}
 	return fmt.Sprintf("the kernel's table has %d buckets for %d connections, and each packet walks one: "+
-		"set 'options ip_vs conn_tab_bits=20' in /etc/modprobe.d/ip_vs.conf, drain, and reload the module", c.Buckets, n)
+		"set 'options ip_vs conn_tab_bits=20' in /etc/modprobe.d/ip_vs.conf, drain, and reload the module", buckets, n)
 }
 
 // fullAt is the percentage of its limit at which the mirror is nearly full.

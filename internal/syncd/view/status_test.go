@@ -127,7 +127,7 @@ func TestCrowdedKernelTableIsTold(t *testing.T) {
 		{ConnectionCounts{Kernel: 8193, Buckets: 4096}, true},
 		{ConnectionCounts{Mirror: 8193}, false}, // not known
 	} {
-		if got := c.counts.CrowdedWarning(); (got != "") != c.want {
+		if got := c.counts.CrowdedWarning(0); (got != "") != c.want {
 			t.Errorf("%+v: %q", c.counts, got)
 		}
 	}
