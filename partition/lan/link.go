@@ -47,6 +47,12 @@ func (l *LAN) Link() (is string, err error) {
 	case !bytes.Equal(link.Attrs().HardwareAddr, l.ownMAC):
 		return LinkNewMAC, nil
 	}
+	switch vlan, err := vlanKeepingTag(l.handle, link); {
+	case err != nil:
+		return "", err
+	case vlan != "":
+		return "receiving tagged frames, since " + vlan + " has reorder_hdr off", nil
+	}
 	return LinkUp, nil
 }
 
@@ -68,8 +74,34 @@ func Unusable(ifi *net.Interface, shared bool) (string, error) {
 		return fmt.Sprintf("is %s, which takes all its frames; name %s", portOf(master), master.Attrs().Name), nil
 	case shared && ownMACOnly(link):
 		return `is a macvlan, which receives no frames for a shared MAC; name its parent, or set share.mode = "forward"`, nil
+	case err != nil:
+		return "", err
+	}
+	vlan, err := vlanKeepingTag(h, link)
+	if vlan != "" {
+		return fmt.Sprintf("leaves VLAN tags in its frames, which saru cannot read; run 'ip link set %s type vlan reorder_hdr on'", vlan), nil
 	}
 	return "", err
+}
+
+// vlanKeepingTag returns the name of link, or of a VLAN interface below it, if that has
+// reorder_hdr off. The kernel then puts the tag back into each frame (vlan_do_receive in
+// net/8021q/vlan_core.c). Our packet sockets and the BPF program expect none.
+func vlanKeepingTag(h *netlink.Handle, link netlink.Link) (name string, err error) {
+	for {
+		vlan, is := link.(*netlink.Vlan)
+		switch {
+		case !is:
+			return "", nil
+		case vlan.ReorderHdr == nil || !*vlan.ReorderHdr: // The kernel omits the flags if none is set.
+			return vlan.Name, nil
+		case vlan.NetNsID >= 0: // The parent is in another namespace.
+			return "", nil
+		}
+		if link, err = h.LinkByIndex(vlan.ParentIndex); err != nil {
+			return "", unlessGone(err)
+		}
+	}
 }
 
 // ownMACOnly reports whether an interface ignores memberships of other unicast addresses
