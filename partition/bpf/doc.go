@@ -2,8 +2,9 @@
 // methods, configuration and errors of nft.Filter, which is the reference.
 //
 // The kernel takes a frame to the shared MAC for another host's, and its IP layer drops
-// it. The program marks the frames of this director's buckets as this host's. So without
-// the program nothing is accepted.
+// it. The program marks the frames of this director's buckets as this host's, and gives
+// them a pass. Some interfaces mark every frame as this host's, so nft.Companion drops
+// the frames without a pass. Without the program nothing is accepted, on any interface.
 //
 //	driver ─► saru_refuse ─► saru_admit ─► firewall ─► IPVS ─► nft.Companion
 //	          XDP, optional  tc ingress                        no resets while
@@ -30,7 +31,7 @@
 // # The pass
 //
 // Real servers' packets under LVS-NAT, and all packets with Config.Own (mode forward), are
-// only marked by the program. The table admits them: see nft.Companion. With Config.Own the
+// only given the pass. The table admits them: see nft.Companion. With Config.Own the
 // program runs before nft.Forwarder, so Stats.Foreign includes the forwarded frames.
 //
 // # Where things are

@@ -294,6 +294,7 @@ GLOBAL enum fate judge(const struct packet *p, enum sender sender)
 /*
  * Counts the fate of a frame to a shared MAC, and carries it out. Frames that we keep go
  * on to other programs. In mode forward all do, since nft.Forwarder needs the others.
+ * An admitted frame always gets the pass, without which nft.Companion drops it.
  */
 INLINE int enforce(struct __sk_buff *skb, enum fate fate, enum sender sender)
 {
@@ -302,10 +303,9 @@ INLINE int enforce(struct __sk_buff *skb, enum fate fate, enum sender sender)
 		bpf_skb_change_type(skb, PACKET_OTHERHOST);
 	if (fate != ACCEPTED && fate != FRAGMENT)
 		return fate < FOREIGN || lan.forwards ? TC_ACT_UNSPEC : TC_ACT_SHOT;
-	if (lan.forwards || sender == REAL_SERVER)
-		skb->priority = lan.pass;
-	else
-		bpf_skb_change_type(skb, PACKET_HOST);
+	skb->priority = lan.pass;
+	if (!lan.forwards) /* The table's gate admits real servers' packets. */
+		bpf_skb_change_type(skb, sender == REAL_SERVER ? PACKET_OTHERHOST : PACKET_HOST);
 	return TC_ACT_UNSPEC;
 }
 
