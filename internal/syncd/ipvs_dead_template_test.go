@@ -1,6 +1,7 @@
 package syncd
 
 import (
+	"fmt"
 	"net"
 	"slices"
 	"strings"
@@ -8,6 +9,7 @@ import (
 	"time"
 
 	"saru/internal/need"
+	"saru/internal/syncd/kernel"
 	"saru/internal/testnet"
 )
 
@@ -32,7 +34,16 @@ func (l *realLAN) realServersOf(i int) (templates, connections []string) {
 func TestPersistentClientKeepsItsSecondServer(t *testing.T) {
 	need.IPVS(t, need.CountedClock)
 	need.Core(t)
+	t.Run("table read from proc", func(t *testing.T) { testSecondServer(t, kernel.SourceDaemon) })
+	t.Run("table read by BPF", func(t *testing.T) {
+		need.BPF(t)
+		testSecondServer(t, kernel.SourceBPF)
+	})
+}
+
+func testSecondServer(t *testing.T, source string) {
 	l := newRealLAN(t)
+	l.kernel = fmt.Sprintf("source = %q", source)
 	service := func(i int, command string, more ...string) {
 		l.run(i, slices.Concat([]string{"ipvsadm", command, "-t", testVIP + ":80"}, more)...)
 	}

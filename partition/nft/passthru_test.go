@@ -52,6 +52,9 @@ func TestDeadDirectorOnPassthruAcceptsNothing(t *testing.T) {
 	} {
 		for name, open := range map[string]backend{"nftables": openRules, "bpf": openTC} {
 			t.Run(c.name+"/"+name, func(t *testing.T) {
+				if name == "bpf" {
+					need.BPF(t)
+				}
 				t.Parallel()
 				sender, d := newPassthruDirector(t)
 				cfg := c.config(d)
