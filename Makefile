@@ -161,7 +161,7 @@ fetch-%: deps
 	@$(GO) run ./test/lab/cmd/lab fetch --kernel $*
 
 .PHONY: released
-released: ## saru and syncd of the first release, below .cache, for the upgrade's test
+released: ## the programs of each release, below .cache, for the tests of upgrades
 	$(GO) test -count=1 -run '^TestBinaries$$' ./internal/released
 
 .PHONY: bound

@@ -5,72 +5,29 @@ package membership
 import (
 	"testing"
 	"time"
-
-	"saru/membership/released"
 )
 
-// A releasedCore is a Core of the released version.
-type releasedCore struct {
-	*released.Core
-	decoder released.Decoder
-}
-
-func init() {
-	newReleased = func(cfg Config, now time.Duration) engine {
-		old := released.Config{
-			Node: cfg.Node, Incarnation: cfg.Incarnation, Host: cfg.Host, Cluster: cfg.Cluster, Share: cfg.Share, Shape: cfg.Shape,
-			Buckets: cfg.Buckets, Lease: cfg.Lease, Interval: cfg.Interval, Arm: cfg.Arm, Settle: cfg.Settle, Weight: cfg.Weight,
-			Witness: cfg.Witness, Frames: cfg.Frames, BarrierWait: cfg.BarrierWait, LeaveWithin: cfg.LeaveWithin,
-		}
-		for _, v := range cfg.Voters {
-			old.Voters = append(old.Voters, released.NodeID(v))
-		}
-		return &releasedCore{Core: released.New(old, now)}
-	}
-}
-
-func (c *releasedCore) Actions() (as []Action) {
-	for _, a := range c.Core.Actions() {
-		as = append(as, Action{
-			Kind: Kind(a.Kind), N: a.N, To: NodeID(a.To), Message: releasedMessage{Message: a.Message},
-			Open: a.Open, Rest: a.Rest, Gained: a.Gained, Back: a.Back,
-		})
-	}
-	return as
-}
-
-func (c *releasedCore) hear(now time.Duration, frame bool, b []byte) {
-	m, err := c.decoder.Decode(b)
-	if err != nil {
-		panic(err)
-	}
-	if frame {
-		c.Frame(now, m)
-	}
-	c.Receive(now, m)
-}
-
-type releasedMessage struct {
-	released.Message
-	Header
-}
-
-func (m releasedMessage) Append(b []byte) []byte { return m.Message.Append(b) }
-
-func (m releasedMessage) header() *Header { return &m.Header }
-
-// Half of the nodes are of the released version. They share evenly under one master,
-// each can drain without a gap and come back, and the others take over when one dies.
 func TestMixedVersions(t *testing.T) {
-	t.Run("a death beside a cut", deathBesideACut)
-	t.Run("short leases", releasedJoinsShortLeases)
-	t.Run("a change of division", changeBesideReleased)
+	for name, r := range map[string]*release{"0.1.0": release010, "0.2.0": release020} {
+		t.Run("drains and deaths beside "+name, func(t *testing.T) { drainsAndDeaths(t, r) })
+		t.Run("a death beside a cut and "+name, func(t *testing.T) { deathBesideACut(t, r) })
+	}
+	t.Run("short leases beside 0.1.0", releasedJoinsShortLeases)
+	t.Run("a change of division beside 0.1.0", changeBeside010)
+	t.Run("a change of division beside 0.2.0", changeBeside020)
+}
+
+// Half of the nodes are of a release. They share evenly under one master,
+// each can drain without a gap and come back, and the others take over when one dies.
+func drainsAndDeaths(t *testing.T, r *release) {
 	for _, f := range []faults{{}, {majority: true, witnesses: 1}, {adaptive: true}} {
 		for seed := range uint64(2) {
 			directors := 2 + int(seed)
 			w := newWorld(seed, directors, f, 0)
 			for i, n := range w.nodes {
-				n.older = i%2 == int(seed)
+				if i%2 == int(seed) {
+					n.older = r
+				}
 			}
 			w.after(0, w.watch)
 			w.settle(t, 6*time.Second)
@@ -103,7 +60,7 @@ func TestMixedVersions(t *testing.T) {
 	}
 }
 
-// A director of the released version joins three whose lease is short, as one of them dies.
+// A director of 0.1.0 joins three whose lease is short, as one of them dies.
 func releasedJoinsShortLeases(t *testing.T) {
 	for seed := range uint64(4) {
 		w := newWorld(seed, 4, faults{adaptive: true, majority: seed%2 == 1}, 0)
@@ -112,7 +69,7 @@ func releasedJoinsShortLeases(t *testing.T) {
 		old.kill()
 		w.settle(t, 2*time.Second)
 		w.wantLease(t, "among themselves", shortLease(simLease, 0))
-		old.older = true
+		old.older = release010
 		old.start()
 		w.after(w.between(0, 2*simLease), w.nodes[0].kill)
 		w.settle(t, 2*time.Second)
@@ -132,12 +89,14 @@ func (w *world) even(t *testing.T, when string) {
 }
 
 // Under majority d0 and d1 do not hear each other, and d3 dies. Somebody leads, whichever of
-// them are of the released version (o) and of this one (n).
-func deathBesideACut(t *testing.T) {
+// them are of the release (o) and of this one (n).
+func deathBesideACut(t *testing.T, r *release) {
 	for _, versions := range []string{"nnon", "onnn", "nooo"} {
 		w := newWorld(7, 4, faults{majority: true, witnesses: 1}, 0)
 		for i, v := range versions {
-			w.nodes[i].older = v == 'o'
+			if v == 'o' {
+				w.nodes[i].older = r
+			}
 		}
 		w.settle(t, 4*time.Second)
 		for _, n := range w.nodes[1:4] { // the lower the number, the more senior
@@ -154,10 +113,10 @@ func deathBesideACut(t *testing.T) {
 	}
 }
 
-// No change begins beside a released director or witness. If such a director comes up in the
+// No change begins beside a director or witness of 0.1.0. If such a director comes up in the
 // middle of one, the others end it one way or the other. Later it joins with the new division.
-func changeBesideReleased(t *testing.T) {
-	restart := func(n *simNode) { n.kill(); n.older = true; n.start() }
+func changeBeside010(t *testing.T) {
+	restart := func(n *simNode) { n.kill(); n.older = release010; n.start() }
 	for _, older := range []int{1, 2} {
 		w := calm(t, 2, faults{services: true, majority: true, witnesses: 1})
 		restart(w.nodes[older])
@@ -182,6 +141,30 @@ func changeBesideReleased(t *testing.T) {
 			restart(w.nodes[2])
 			w.settle(t, 3*time.Second)
 			w.even(t, "after the change")
+		}
+	}
+}
+
+// A node of 0.2.0 takes part in a change of division, so no flow is refused.
+func changeBeside020(t *testing.T) {
+	for name, f := range quorums {
+		for _, older := range []int{0, 2} {
+			w := calm(t, 3, f)
+			n := w.nodes[older]
+			n.kill()
+			n.older = release020
+			n.start()
+			w.settle(t, 3*time.Second)
+			w.worstFlow = 0
+			w.wishAll(1)
+			if w.settle(t, 10*time.Second); w.worstFlow > gapBound {
+				t.Errorf("%s, beside d%d: flows were refused for %v", name, older, w.worstFlow)
+			}
+			for _, n := range w.nodes[:3] {
+				if d := n.divider().Division(); d.Shape != firstShape+1 || d.UnderWay {
+					t.Errorf("%s, beside d%d: %s has the division %+v", name, older, n.name, d)
+				}
+			}
 		}
 	}
 }

@@ -7,15 +7,15 @@ import (
 
 // kernelLease returns the two parts of the kernel's lease for an action.
 func (n *simNode) kernelLease(a simAction) (armed, confirmed time.Duration) {
-	if n.other == nil && a.lease < n.lease {
+	if _, adapts := n.runs().(adaptiveEngine); adapts && a.lease < n.lease {
 		return a.lease / 3, a.lease - a.lease/3
 	}
 	return n.arm, n.lease - n.arm
 }
 
 func (n *simNode) tickEvery() time.Duration {
-	if n.other == nil {
-		return n.core.Interval()
+	if e, adapts := n.runs().(adaptiveEngine); adapts {
+		return e.Interval()
 	}
 	return n.interval
 }
@@ -23,7 +23,7 @@ func (n *simNode) tickEvery() time.Duration {
 // pingNow performs the action Ping.
 func (n *simNode) pingNow(life int, beat uint64) {
 	if w := n.w; w.f.pings && n.pinged() > 0 {
-		w.after(w.between(0, time.Millisecond), func() { n.input(life, func() { n.core.Pinged(n.local(), beat) }) })
+		w.after(w.between(0, time.Millisecond), func() { n.input(life, func() { n.runs().(adaptiveEngine).Pinged(n.local(), beat) }) })
 	}
 }
 

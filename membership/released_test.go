@@ -6,5 +6,5 @@ import (
 	"saru/internal/released"
 )
 
-// Directors of this version and of the first released one are one cluster.
+// Directors of this version and of each release are one cluster.
 func TestBesideTheReleasedVersion(t *testing.T) { released.Beside(t, "sim,released") }

@@ -163,7 +163,7 @@ func (n *simNode) startDivided(cfg *Config) {
 	}
 	k := &n.kernel
 	k.from, k.to, k.stage = cfg.Shape, cfg.Shape, partition.Prepared
-	if !n.older {
+	if n.older == nil || n.older.divides {
 		n.followServices(n.life)
 	}
 }
@@ -172,8 +172,8 @@ func (n *simNode) startDivided(cfg *Config) {
 func (n *simNode) followServices(life int) {
 	w, k := n.w, &n.kernel
 	look := func() {
-		d, want := n.core.Division(), firstShape+w.wish[n.i]
-		if k.stage == partition.Prepared && k.to == want || d.UnderWay || !n.core.Withdraw(n.local()) {
+		d, want := n.divider().Division(), firstShape+w.wish[n.i]
+		if k.stage == partition.Prepared && k.to == want || d.UnderWay || !n.divider().Withdraw(n.local()) {
 			n.followServices(life)
 			return
 		}
@@ -183,7 +183,7 @@ func (n *simNode) followServices(life int) {
 			w.fail("%s reports shape %d, which does not rule its kernel", n.name, d.Shape)
 		}
 		w.after(w.between(0, 30*time.Millisecond), func() {
-			n.input(life, func() { n.core.Prepared(n.local(), want); n.followServices(life) })
+			n.input(life, func() { n.divider().Prepared(n.local(), want); n.followServices(life) })
 		})
 	}
 	w.after(w.between(0, 200*time.Millisecond), func() { n.input(life, look) })
@@ -205,7 +205,7 @@ func (n *simNode) enter(life int, a *Action) {
 	k.stage = a.Stage
 	w.checkFlows(n)
 	if !w.f.slowNft || !w.chance(0.1) {
-		w.after(0, func() { n.input(life, func() { n.core.Entered(n.local(), a.N) }) })
+		w.after(0, func() { n.input(life, func() { n.divider().Entered(n.local(), a.N) }) })
 	}
 }
 

@@ -18,8 +18,8 @@ type simNode struct {
 	upgrade  bool // it does so from its next start on
 	ungated  bool // its syncd is never synced
 	core     *Core
-	other    engine // runs instead of core: another version
-	older    bool   // the node runs the released version, from its next start on
+	other    engine   // runs instead of core: another version
+	older    *release // the node runs this release, from its next start on
 	decoder  Decoder
 	life     int // counts restarts; events of earlier runs are void
 	up       bool
@@ -116,8 +116,8 @@ func (n *simNode) start() {
 		n.startDivided(&cfg)
 	}
 	n.core, n.other = New(cfg, n.local()), nil
-	if n.older {
-		n.other = newReleased(cfg, n.local())
+	if n.older != nil {
+		n.other = n.older.newCore(cfg, n.local())
 	}
 	n.runs().SetGate(n.local(), n.w.chance(0.9) && !n.ungated, true)
 	n.runs().SetReach(n.local(), 1)

@@ -22,8 +22,27 @@ type engine interface {
 	hear(now time.Duration, frame bool, b []byte)
 }
 
-// newReleased returns a Core of the released version, see TestBesideTheReleasedVersion.
-var newReleased func(cfg Config, now time.Duration) engine
+// An adaptiveEngine is an engine that can shorten its lease.
+type adaptiveEngine interface {
+	Interval() time.Duration
+	Pinged(now time.Duration, beat uint64)
+}
+
+// A divider is an engine that takes part in changes of division.
+type divider interface {
+	Division() Division
+	Withdraw(now time.Duration) bool
+	Prepared(now time.Duration, shape uint64)
+	Entered(now time.Duration, token uint64)
+}
+
+// A release is a released version that a node can run, see TestBesideTheReleasedVersion.
+type release struct {
+	newCore func(cfg Config, now time.Duration) engine
+	divides bool // its engine is a divider
+}
+
+func (n *simNode) divider() divider { return n.runs().(divider) }
 
 func (n *simNode) runs() engine {
 	if n.other != nil {

@@ -3,6 +3,7 @@ package main
 import (
 	"io"
 	"net/http"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -14,6 +15,7 @@ import (
 	"saru/internal/cli/clitest"
 	"saru/internal/released"
 	"saru/internal/seal"
+	"saru/ipvs"
 )
 
 func TestReleasedCommands(t *testing.T) {
@@ -40,4 +42,24 @@ func TestReleasedMetrics(t *testing.T) {
 	text, err := io.ReadAll(answer.Body)
 	d.must(err)
 	released.Keep(t, "metrics", released.Series(string(text)))
+}
+
+// A checkd of 0.2.0 left this file. It owned the marks 1 to 3, an operator had drained
+// server 1 of mark 1 and forced server 3 of mark 2 down, and maintenance_dir named web_2.
+func TestReleasedState(t *testing.T) {
+	d := newDirector(t)
+	state, err := os.ReadFile("testdata/released/0.2.0/checkd.state.json")
+	d.must(err)
+	d.write("c.state.json", string(state))
+	d.write("maintenance/web_2", "")
+	d.noDNS.Store(true) // so that only the file knows the address of web_2
+	for _, mark := range []uint32{3, 9} {
+		d.ipvsadm(ipvs.AddService, mark, 0, ipvs.Dest{})
+	}
+	d.configure(web(1, "127.0.0.1-3 check=none") + web(2, "127.0.0.1-3 check=none"))
+	d.must(d.start())
+	d.has("1: 1=0 2=0 3=1; 2: 1=1 2=0 3=0; 9:")
+
+	d.must(os.Remove(d.path("maintenance/web_2")))
+	d.reaches("1: 1=0 2=1 3=1; 2: 1=1 2=1 3=0; 9:")
 }

@@ -90,17 +90,37 @@ func TestClusterFromOnePlace(t *testing.T) {
 
 func TestRequestsBesideAReleasedDirector(t *testing.T) {
 	if testing.Short() {
-		t.Skip("builds the first release: make test-console")
+		t.Skip("builds the releases: make test-console")
 	}
-	old, _ := released.Binaries(t)
-	l := newLab(t, 2, "")
-	l.edit(pace.lease.String(), (3 * pace.lease).String())
-	d1, d2 := l.nodes[0], l.nodes[1]
-	d1.start()
-	d2.startWith(nil, "sh", "-c", `shift; exec "$0" "$@"`, old)
-	l.until("both share", l.shared(2))
-	d1.hearsFrom("d2")
-	d1.prints("drain d2", 1, "d2 runs saru .* run the command there, or upgrade it")
-	d2.prints("drain d1", 1, "restart it to finish the upgrade")
-	d2.prints("drain d2", 0, "this director is drained")
+	released.Run(t, func(t *testing.T, r released.Release) {
+		old := released.Binaries(t, r).Saru
+		l := newLab(t, 2, "")
+		l.edit(pace.lease.String(), (3 * pace.lease).String())
+		d1, d2 := l.nodes[0], l.nodes[1]
+		d1.start()
+		d2.startWith(nil, "sh", "-c", `shift; exec "$0" "$@"`, old)
+		l.until("both share", l.shared(2))
+		d1.hearsFrom("d2")
+		if r == released.V010 {
+			d1.prints("drain d2", 1, "d2 runs saru .* run the command there, or upgrade it")
+			d2.prints("drain d1", 1, "restart it to finish the upgrade")
+			d2.prints("drain d2", 0, "this director is drained")
+			return
+		}
+		d2.hearsFrom("d1")
+		for from, to := range map[*node]string{d1: "d2", d2: "d1"} {
+			from.prints("status "+to, 0, "seen by "+to)
+			from.prints("weight "+to+" 50", 0, to+" has weight 50")
+			from.prints("events "+to, 0, "50")
+			from.prints("drain "+to, 0, to+" is drained")
+			from.prints("undrain "+to, 0, to)
+			l.until("both share again", l.shared(2))
+		}
+		// The released command line understands today's daemon.
+		for _, command := range []string{"status", "status --all", "events --all", "buckets", "explain tcp 10.9.0.11:40000 10.9.0.100:80", "freeze", "unfreeze"} {
+			if out, err := exec.Command(old, append(strings.Fields(command), "--config", d1.conf)...).CombinedOutput(); err != nil {
+				t.Errorf("saru %s: %v: %s", command, err, out)
+			}
+		}
+	})
 }

@@ -10,12 +10,16 @@ import (
 	"saru/internal/released"
 )
 
-// Beside a director of the first release a new division closes the share. After its upgrade
-// the share stays open. A released director can still join afterwards.
+// A new division closes the share beside a director of 0.1.0, but not beside one of 0.2.0, nor
+// after the upgrade. A released director can still join afterwards.
 func TestDivisionBesideAReleasedDirector(t *testing.T) {
 	need.IPVS(t, need.Cluster)
 	need.Long(t)
-	old, _ := released.Binaries(t)
+	released.Run(t, divisionBesideReleased)
+}
+
+func divisionBesideReleased(t *testing.T, r released.Release) {
+	old := released.Binaries(t, r).Saru
 	l := newLab(t, 3, "")
 	l.edit(`target = "local"`, `target = "ipvs"`)
 	d1, d3 := l.nodes[0], l.nodes[2]
@@ -60,11 +64,15 @@ func TestDivisionBesideAReleasedDirector(t *testing.T) {
 	startReleased()
 	undisturbed("at the start", 0)
 	addService()
-	// If the released director closes first, d1 no longer has to.
-	events := divided("beside the release")
-	before, _, switched := strings.Cut(events, switches)
-	if switched == strings.Contains(events, closes) || switched && !strings.Contains(before, "d3 is fenced") {
-		t.Fatalf("want d1 to close, or to switch after d3 has closed:\n%s", events)
+	if r == released.V010 {
+		// If the released director closes first, d1 no longer has to.
+		events := divided("beside the release")
+		before, _, switched := strings.Cut(events, switches)
+		if switched == strings.Contains(events, closes) || switched && !strings.Contains(before, "d3 is fenced") {
+			t.Fatalf("want d1 to close, or to switch after d3 has closed:\n%s", events)
+		}
+	} else {
+		undisturbed("beside the release", 1)
 	}
 
 	stop()

@@ -274,14 +274,19 @@ func TestGrayFailureOfOneShare(t *testing.T) {
 	s.until("it has both again", has(128))
 }
 
-// A director of the first release reports nothing. It is probed, its silence counts against
-// nobody, and as the master it moves the share of a newer director at fault.
+// A released director is probed, and as the master it moves the share of a newer director at
+// fault. One of 0.1.0 reports nothing, and its silence counts against nobody.
 func TestGrayFailureBesideReleased(t *testing.T) {
-	saru, _ := released.Binaries(t)
+	t.Parallel()
+	released.Run(t, grayFailureBesideReleased)
+}
+
+func grayFailureBesideReleased(t *testing.T, r released.Release) {
+	saru := released.Binaries(t, r).Saru
 	t.Parallel()
 	s := newGraySite(t, grayPlan{directors: 3, noPorts: true})
 	old, bad, third := s.nodes[0], s.nodes[1], s.nodes[2]
-	old.editOwn("[share]", "[share]\nbackend = 'nftables'") // the release has no bpf
+	old.editOwn("[share]", "[share]\nbackend = 'nftables'") // 0.1.0 has no bpf
 	old.startWith(nil, "sh", "-c", `shift; exec "$0" "$@"`, saru)
 	s.until("the old one serves", s.shared(1))
 	bad.start()
@@ -290,7 +295,7 @@ func TestGrayFailureBesideReleased(t *testing.T) {
 		return err == nil && st.Probes["accepted"] >= 4
 	})
 	if c := bad.clientsOf(bad.name); c.Faults > 0 {
-		t.Errorf("nobody probes the new one, and it was blamed: %+v", c)
+		t.Errorf("the new one was blamed: %+v", c)
 	}
 	third.start()
 	s.until("the new ones probe each other", func(open map[string]int) bool {

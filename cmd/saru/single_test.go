@@ -254,11 +254,15 @@ func TestSingleCorrectsAStaleFrame(t *testing.T) {
 	}
 }
 
-// A witness of the first release knows neither mode single nor pins, and still votes.
+// A released witness votes, even one of 0.1.0, which knows neither mode single nor pins.
 func TestSingleBesideAReleasedWitness(t *testing.T) {
 	need.Target(t, "test-modes")
 	skipShort(t)
-	old, _ := released.Binaries(t)
+	released.Run(t, singleBesideReleasedWitness)
+}
+
+func singleBesideReleasedWitness(t *testing.T, r released.Release) {
+	old := released.Binaries(t, r).Saru
 	l := newModeLab(t, 3, "mode = 'single'\nprefer = ['d1']")
 	l.edit("[cluster]", "[cluster]\nquorum = 'majority'\nvoters = ['d1', 'd2', 'd3']")
 	d1, d2, witness := l.nodes[0], l.nodes[1], l.nodes[2]

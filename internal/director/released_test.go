@@ -1,15 +1,23 @@
 package director
 
 import (
+	"encoding/json"
+	"errors"
 	"fmt"
+	"io"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"saru/internal/director/admin"
+	"saru/internal/director/gossip"
 	"saru/internal/director/journal"
 	"saru/internal/director/settings"
 	"saru/internal/director/transport"
@@ -17,7 +25,6 @@ import (
 	"saru/internal/metrics"
 	"saru/internal/ownership"
 	"saru/internal/released"
-	"saru/internal/seal"
 	"saru/membership"
 )
 
@@ -70,47 +77,77 @@ func TestReleasedHealthLevels(t *testing.T) {
 	released.Keep(t, "levels", all)
 }
 
-// What a saru of commit 78f6e5f with two shares had changed on the machine when it
-// crashed is undone: its files, which are as that version's lan package wrote them
-// beside the control socket, are found and become one.
+// What a released saru with two shares had changed on the machine when it crashed is
+// undone. The files that it left beside the control socket are found, and become one that
+// has all their addresses and settings.
 func TestReleasedState(t *testing.T) {
-	dir := t.TempDir()
-	if err := os.CopyFS(dir, os.DirFS("testdata/released/run")); err != nil {
-		t.Fatal(err)
-	}
-	changes, err := openChanges(filepath.Join(dir, "saru.sock"))
-	if err != nil || len(changes.Damaged) > 0 || changes.Unnoted() != nil {
-		t.Fatalf("%v, %+v", err, changes)
-	}
-	files, err := os.ReadDir(dir)
-	if err != nil || len(files) != 1 {
-		t.Fatalf("%v, %v; want one file", files, err)
-	}
-	text, err := os.ReadFile(filepath.Join(dir, files[0].Name()))
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, what := range []string{"10.9.0.100/32", "192.168.6.1/32", "10.9.7.0/24", "eth0/rp_filter", "eth1/arp_ignore", "eth2/arp_announce"} {
-		if !strings.Contains(string(text), what) {
-			t.Errorf("%s is forgotten: %s", what, text)
-		}
-	}
-}
-
-// A heartbeat of commit 78f6e5f, sealed by that version by a key of the bytes 0 to 31, opens.
-func TestReleasedHeartbeat(t *testing.T) {
-	keys, err := seal.ParseKeyring([]byte("AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="))
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, d := range released.Datagrams(t, "heartbeats") {
-		plain, _, _, err := seal.NewOpener(keys, transport.Purpose).Open(nil, d)
-		if err != nil {
+	released.Run(t, func(t *testing.T, r released.Release) {
+		dir := t.TempDir()
+		if err := os.CopyFS(dir, os.DirFS(filepath.Join("testdata/released", r.Version, "run"))); err != nil {
 			t.Fatal(err)
 		}
+		want, _ := recordedChanges(t, dir)
+		changes, err := openChanges(filepath.Join(dir, "saru.sock"))
+		if err != nil || len(changes.Damaged) > 0 || changes.Unnoted() != nil {
+			t.Fatalf("%v, %+v", err, changes)
+		}
+		got, files := recordedChanges(t, dir)
+		if files != 1 || len(want) == 0 || !slices.Equal(got, want) {
+			t.Errorf("%d files have %q, want one with %q", files, got, want)
+		}
+	})
+}
+
+// recordedChanges returns the addresses and the original settings in a folder's state files.
+func recordedChanges(t *testing.T, dir string) (all []string, files int) {
+	t.Helper()
+	paths, _ := filepath.Glob(filepath.Join(dir, "*")) // the pattern is well-formed
+	for _, path := range paths {
+		var state struct {
+			Sysctls map[string]struct{ Old string }
+			Local   []string
+		}
+		text, err := os.ReadFile(path)
+		if err = errors.Join(err, json.Unmarshal(text, &state)); err != nil {
+			t.Fatal(err)
+		}
+		for name, change := range state.Sysctls {
+			all = append(all, name+" was "+change.Old)
+		}
+		all = append(all, state.Local...)
+	}
+	slices.Sort(all)
+	return slices.Compact(all), len(paths)
+}
+
+// A heartbeat of 0.1.0 opens.
+func TestReleasedHeartbeat(t *testing.T) {
+	for _, plain := range released.Opened(t, "0.1.0/heartbeats", transport.Purpose) {
 		m, err := membership.Decode(plain)
 		if h, is := m.(*membership.Heartbeat); err != nil || !is || h.Name != "d1" || h.State != membership.Ready || !h.Open.Has(7) {
 			t.Errorf("%x is taken for %+v, %v", plain, m, err)
 		}
 	}
+}
+
+// The recording has one datagram of each size that a director of 0.2.0 sent to another: in
+// mode auto with an automatic lease and a drain, and then in mode single with a move.
+func TestReleasedMessages(t *testing.T) {
+	var all []string
+	for i, plain := range released.Opened(t, "0.2.0/messages", transport.Purpose) {
+		m, err := membership.Decode(plain)
+		if err != nil {
+			t.Fatalf("datagram %d: %v", i+1, err)
+		}
+		all = append(all, released.Values(fmt.Sprintf("%02d %T", i+1, m), m)...)
+	}
+	released.Keep(t, "0.2.0/contents", all)
+}
+
+func TestReleasedGossip(t *testing.T) {
+	from, to := netip.MustParseAddrPort("10.9.0.2:7946"), netip.MustParseAddrPort("10.9.0.3:7946")
+	d := &daemon{settings: &settings.Share{Cluster: "web", Node: "d2", Bind: to, Keys: released.Keyring(t), Lease: time.Second}}
+	released.AnswersPing(t, "0.2.0/ping", from, to, func() (io.Closer, error) {
+		return gossip.Open(slog.New(slog.DiscardHandler), d.gossipConfig(), nil)
+	})
 }

@@ -1,17 +1,21 @@
 package released
 
 import (
-	"os/exec"
 	"strings"
 	"testing"
 )
 
 // The cached programs run, and they are the released ones.
 func TestBinaries(t *testing.T) {
-	saru, syncd := Binaries(t)
-	for _, program := range []string{saru, syncd} {
-		if out, err := exec.Command(program, "--version").CombinedOutput(); err != nil || !strings.Contains(string(out), first) {
-			t.Errorf("%s --version: %v: %s", program, err, out)
+	Run(t, func(t *testing.T, r Release) {
+		p := Binaries(t, r)
+		for _, program := range []string{p.Saru, p.Syncd, p.Checkd} {
+			if program == "" {
+				continue
+			}
+			if out := run(t, ".", nil, program, "--version"); !strings.Contains(out, r.Commit) {
+				t.Errorf("%s --version: %s", program, out)
+			}
 		}
-	}
+	})
 }

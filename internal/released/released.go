@@ -54,7 +54,7 @@ func add(t *testing.T, list string, offered []string) {
 	all := append(strings.Split(strings.TrimSpace(string(text)), "\n"), offered...)
 	slices.Sort(all)
 	text = []byte(strings.TrimSpace(strings.Join(slices.Compact(all), "\n")) + "\n")
-	if err := errors.Join(os.MkdirAll(dir, 0o755), os.WriteFile(path, text, 0o644)); err != nil {
+	if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, text, 0o644)); err != nil {
 		t.Fatal(err)
 	}
 }

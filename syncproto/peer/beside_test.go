@@ -6,5 +6,5 @@ import (
 	"saru/internal/released"
 )
 
-// Nodes of this version and of the first released one are one cluster.
+// Nodes of this version and of each release are one cluster.
 func TestBesideTheReleasedVersion(t *testing.T) { released.Beside(t, "released") }

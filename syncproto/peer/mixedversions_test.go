@@ -11,11 +11,14 @@ import (
 	"time"
 
 	"saru/conntable"
+	seal010 "saru/internal/released/v010/seal"
+	v010 "saru/internal/released/v010/syncproto/peer"
+	seal020 "saru/internal/released/v020/seal"
+	v020 "saru/internal/released/v020/syncproto/peer"
 	"saru/syncproto/peer/peertest"
-	"saru/syncproto/peer/released"
 )
 
-// anySession is a Session of either version.
+// anySession is a Session of any version.
 type anySession interface {
 	Run(ctx context.Context) error
 	Joined() <-chan struct{}
@@ -33,7 +36,7 @@ type mirror struct {
 	port  uint16 // of the next client
 }
 
-func newMirror(t *testing.T, network *peertest.Network, i int, old bool) *mirror {
+func newMirror(t *testing.T, network *peertest.Network, i int, version string) *mirror {
 	t.Helper()
 	name := []string{"", "d1", "d2"}[i]
 	m := &mirror{table: conntable.New(1 << 16), clock: conntable.NewClock(conntable.NodeIDOf(name))}
@@ -46,12 +49,26 @@ func newMirror(t *testing.T, network *peertest.Network, i int, old bool) *mirror
 		Node: name, Keys: keys(t, keyA), Clock: m.clock, Transport: network.Node(i), Log: slog.New(slog.DiscardHandler),
 		Deliver: deliver, Ranked: m.table.Ranked, Walk: m.table.Walk, Len: m.table.Len,
 	}
-	if old {
-		m.anySession = released.NewSession(released.Config{
-			Node: cfg.Node, Keys: cfg.Keys, Clock: cfg.Clock, Transport: cfg.Transport, Log: cfg.Log,
+	switch version {
+	case "0.1.0":
+		keys, err := seal010.ParseKeyring([]byte(keyA))
+		if err != nil {
+			t.Fatal(err)
+		}
+		m.anySession = v010.NewSession(v010.Config{
+			Node: cfg.Node, Keys: keys, Clock: cfg.Clock, Transport: cfg.Transport, Log: cfg.Log,
 			Deliver: cfg.Deliver, Ranked: cfg.Ranked, Walk: cfg.Walk, Len: cfg.Len,
 		})
-	} else {
+	case "0.2.0":
+		keys, err := seal020.ParseKeyring([]byte(keyA))
+		if err != nil {
+			t.Fatal(err)
+		}
+		m.anySession = v020.NewSession(v020.Config{
+			Node: cfg.Node, Keys: keys, Clock: cfg.Clock, Transport: cfg.Transport, Log: cfg.Log,
+			Deliver: cfg.Deliver, Ranked: cfg.Ranked, Walk: cfg.Walk, Len: cfg.Len,
+		})
+	default:
 		m.anySession = NewSession(cfg)
 	}
 	return m
@@ -74,10 +91,10 @@ func (m *mirror) serve(n int, client string, tell bool) {
 // A joiner gets all that a node of the other version has, and then each gets what the
 // other tells, though a third of all datagrams is lost.
 func TestMixedVersions(t *testing.T) {
-	for _, oldFirst := range []bool{true, false} {
+	for _, versions := range [][2]string{{"0.1.0", "today"}, {"today", "0.1.0"}, {"0.2.0", "today"}, {"today", "0.2.0"}} {
 		synctest.Test(t, func(t *testing.T) {
 			network := peertest.New(1)
-			first, second := newMirror(t, network, 1, oldFirst), newMirror(t, network, 2, !oldFirst)
+			first, second := newMirror(t, network, 1, versions[0]), newMirror(t, network, 2, versions[1])
 			ctx, cancel := context.WithCancel(t.Context())
 			ended := make(chan error, 2)
 			go func() { ended <- first.Run(ctx) }()
@@ -89,7 +106,7 @@ func TestMixedVersions(t *testing.T) {
 			<-second.Joined()
 			second.SetSynced(true)
 			if n := second.table.Len(); n != 3000 {
-				t.Errorf("old first %v: the joiner has %d connections, want 3000", oldFirst, n)
+				t.Errorf("%v: the joiner has %d connections, want 3000", versions, n)
 			}
 
 			network.SetLoss(0.3)
@@ -106,13 +123,13 @@ func TestMixedVersions(t *testing.T) {
 			}
 			for _, m := range []*mirror{first, second} {
 				if n := m.table.Len(); n != 3400 {
-					t.Errorf("old first %v: %d connections, want 3400", oldFirst, n)
+					t.Errorf("%v: %d connections, want 3400", versions, n)
 				}
 				m.Drops(func(why string, n uint64) {
 					switch why {
 					case "version", "type", "malformed", "bad_records", "forged", "unknown_key", "seal_version":
 						if n > 0 {
-							t.Errorf("old first %v: %d dropped: %s", oldFirst, n, why)
+							t.Errorf("%v: %d dropped: %s", versions, n, why)
 						}
 					}
 				})

@@ -24,14 +24,16 @@ func releasedRecords() []conntable.Record {
 	return []conntable.Record{v4, v6, template, mixed, seq, gone}
 }
 
-// What a syncd of commit 78f6e5f sends is understood. The recording has all that its
+// What a released syncd sends is understood. Each recording has all that its
 // session d1 sent to d2, by the cluster key keyA: it told releasedRecords one after the
 // other, missed datagrams of d2, and waited until each had what the other had told.
-func TestReleasedDatagrams(t *testing.T) {
+func TestReleasedDatagrams(t *testing.T) { released.Run(t, replayDatagrams) }
+
+func replayDatagrams(t *testing.T, release released.Release) {
 	synctest.Test(t, func(t *testing.T) {
 		s, got := session(t, keys(t, keyA), "d2", silent{peertest.New(1).Node(2)})
 		time.Sleep(2 * DefaultStartPeriod) // as d1 did
-		for _, d := range released.Datagrams(t, "datagrams") {
+		for _, d := range released.Datagrams(t, release.Version+"/datagrams") {
 			s.receive(d, from, true)
 		}
 		for _, why := range []Drop{DropShort, DropSeal, DropKey, DropForged, DropVersion, DropType, DropMalformed, DropGroups} {

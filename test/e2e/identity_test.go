@@ -25,7 +25,8 @@ func TestDirectorsOfOneHostName(t *testing.T) {
 		Services: []lab.Service{{Proto: "tcp", Port: talkPort}},
 	}, setup{stopped: true})
 	current := s.bin
-	s.bin.Saru, s.bin.Syncd = released.Binaries(t)
+	old := released.Binaries(t, released.V010)
+	s.bin.Saru, s.bin.Syncd = old.Saru, old.Syncd
 	for _, d := range s.lab.Directors {
 		s.start(d)
 	}

@@ -52,17 +52,22 @@ func TestRebootRefusesNoConnection(t *testing.T) {
 	load.finish("d1 is back")
 }
 
-// Three directors of the first released version are upgraded one after another
+// Three directors of a release are upgraded one after another
 // under load, and no connection is refused or lost. On the way, flows move from
 // old directors to new ones and from new ones to old ones.
 func TestRollingUpgradeLosesNoFlow(t *testing.T) {
 	need.Long(t)
+	released.Run(t, rollingUpgrade)
+}
+
+func rollingUpgrade(t *testing.T, r released.Release) {
 	s := newSite(t, lab.Topology{
 		Name: "upgrade", Directors: 3, RealServers: 2, Clients: 1,
 		Services: []lab.Service{{Proto: "tcp", Port: talkPort}},
 	}, setup{stopped: true})
 	current := s.bin
-	s.bin.Saru, s.bin.Syncd = released.Binaries(t)
+	old := released.Binaries(t, r)
+	s.bin.Saru, s.bin.Syncd = old.Saru, old.Syncd
 	for _, d := range s.lab.Directors {
 		s.start(d)
 	}

@@ -4,18 +4,19 @@ import (
 	"errors"
 	"strings"
 
+	"saru/internal/released"
 	"saru/internal/syncd/syncdtest"
 	"saru/test/lab"
 )
 
-// isReleased reports whether a program is of the first release, which has no BPF.
-func isReleased(program string) bool { return strings.Contains(program, "/released/") }
+// isFirstRelease reports whether a program is of the first release, which has no BPF.
+func isFirstRelease(program string) bool { return strings.Contains(program, released.V010.Commit) }
 
 // backendFor chooses the backend for the next start of d's saru.
 func (s *site) backendFor(d *lab.Director) lab.Backend {
 	b := lab.TestedBackend()
 	switch {
-	case isReleased(s.bin.Saru):
+	case isFirstRelease(s.bin.Saru):
 		b = "nftables"
 	case strings.Contains(s.share, "mode"): // XDP is for mode flood
 		b = b.WithoutXDP()
@@ -27,7 +28,7 @@ func (s *site) backendFor(d *lab.Director) lab.Backend {
 // sourceFor chooses the source for the next start of d's syncd.
 func (s *site) sourceFor(d *lab.Director) string {
 	source := syncdtest.Source()
-	if isReleased(s.bin.Syncd) {
+	if isFirstRelease(s.bin.Syncd) {
 		source = "daemon"
 	}
 	s.sources[d.Name] = source

@@ -280,7 +280,7 @@ func TestGossipReadsLittleWithoutAKey(t *testing.T) {
 // The gossip metadata of a member of commit 78f6e5f.
 func TestReleasedMember(t *testing.T) {
 	g := gossipAlone()
-	for _, line := range released.Lines(t, "member") {
+	for _, line := range released.Lines(t, "0.1.0/member") {
 		g.handle(t.Context(), memberlist.NodeEvent{Event: memberlist.NodeJoin, Node: &memberlist.Node{Name: "d2", Addr: []byte{10, 9, 0, 3}, Port: 7946, Meta: []byte(line)}})
 	}
 	want := Peer{

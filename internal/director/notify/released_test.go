@@ -51,7 +51,9 @@ func TestReleasedCalls(t *testing.T) {
 		wg.Go(func() { m.Notifier.Run(ctx) })
 		synctest.Wait()
 		for i, e := range []journal.Event{
-			state("d1", "joining", "ready"), {Kind: "master", Node: "d2"}, taken,
+			state("d1", "joining", "ready"),
+			{Kind: "master", Node: "d2"},
+			taken,
 			state("d2", "ready", "unreachable"), state("d2", "unreachable", "ready"),
 			state("d1", "ready", "degraded"), lost, state("d1", "degraded", "ready"), taken, released,
 		} {

@@ -1,0 +1,92 @@
+//go:build released
+
+package cluster
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"testing"
+
+	"saru/health"
+	"saru/health/checker"
+	"saru/internal/checkd/settings"
+	v020 "saru/internal/released/v020/checkd/cluster"
+	settings020 "saru/internal/released/v020/checkd/settings"
+	"saru/internal/seal"
+	"saru/internal/task"
+)
+
+// startReleased starts a director of version 0.2.0.
+func (s *site) startReleased(c settings020.Cluster) (n *v020.Node) {
+	checks := checker.NewScheduler(func(r checker.Result) { n.Report(r) })
+	n, err := v020.Open(s.Context(), v020.Options{Log: slog.New(slog.DiscardHandler), Settings: c, Checker: checks})
+	must(s, err)
+	n.Configure(&s.config, nil)
+	ended := make(chan error, 1)
+	go func() { ended <- errors.Join(task.Run(s.Context(), nil, n, checks), n.Close()) }()
+	s.Cleanup(func() { must(s, <-ended) })
+	return n
+}
+
+// A director of version 0.2.0 finds two of today's through gossip. They share verdicts,
+// orders and notes in both directions, and agree on a reload.
+func TestMixedVersions(t *testing.T) {
+	s := newSite(t)
+	s.writeKeys(seal.NewKey())
+	s.join(1)
+	first, peers := s.nodes[0], []string{"127.0.9.1"}
+	must(t, first.Drain(health.Selector{Server: s.config.Probes[1].Target})) // before the others join, so only repair brings it
+	old := s.startReleased(settings020.Cluster{Listen: fmt.Sprint("127.0.9.2:", s.port), Peers: peers, KeyFile: s.keyFile})
+	last := s.start(settings.Cluster{Listen: fmt.Sprint("127.0.9.3:", s.port), Peers: peers, KeyFile: s.keyFile})
+	s.await(first.ticked, "all peers", func() bool {
+		return len(first.Status().Peers) == 2 && len(last.Status().Peers) == 2 && len(old.Status().Peers) == 2
+	})
+	expect := func(weights ...uint32) {
+		t.Helper()
+		s.expect(weights...)
+		<-old.Ready()
+		s.await(old.Changed(), fmt.Sprint(weights, " on the released director"), func() bool {
+			return slices.EqualFunc(old.Table()[0].Rows, weights, func(r health.Row, w uint32) bool { return r.Weight == w })
+		})
+	}
+	expect(1, 0)
+	must(t, old.Enable(health.Selector{}))
+	expect(1, 1)
+
+	s.servers[0].Close()
+	expect(0, 1)
+	s.serve(0, s.config.Probes[0].Target.String())
+	expect(1, 1)
+	for _, p := range s.config.Probes {
+		if theirs, ours := old.Probe(p.ID).Owners, first.Probe(p.ID).Owners; !slices.Equal(theirs, ours) {
+			t.Errorf("%v is checked by %v, but the released director says %v", p.Target, ours, theirs)
+		}
+	}
+
+	old.SetNote("theirs", 1)
+	first.SetNote("ours", 2)
+	s.await(first.ticked, "the notes", func() bool { return last.Note("theirs").Count == 1 && old.Note("ours").Count == 2 })
+
+	next := s.config
+	next.Services = slices.Clone(next.Services)
+	next.Services[0].Servers = slices.Clone(next.Services[0].Servers)
+	next.Services[0].Servers[1].Weight = 5
+	reloaded := make(chan struct{}, 3)
+	go func() { old.Agree(t.Context(), &next); old.Configure(&next, nil); reloaded <- struct{}{} }()
+	for _, n := range s.nodes {
+		s.await(n.Reread(), "the released director's proposal", func() bool { return n.Proposed(&next) })
+		go func() { n.Agree(t.Context(), &next); n.Configure(&next, nil); reloaded <- struct{}{} }()
+	}
+	for range cap(reloaded) {
+		<-reloaded
+	}
+	expect(1, 5)
+
+	for _, dropped := range []map[string]uint64{old.Status().Dropped, first.Status().Dropped, last.Status().Dropped} {
+		if dropped["version"]+dropped["malformed"]+dropped["forged"]+dropped["unknown_key"] > 0 {
+			t.Errorf("dropped: %v", dropped)
+		}
+	}
+}

@@ -1,0 +1,43 @@
+package cluster
+
+import (
+	"fmt"
+	"io"
+	"log/slog"
+	"net/netip"
+	"testing"
+
+	"saru/health/checker"
+	"saru/internal/checkd/cluster/wire"
+	"saru/internal/checkd/settings"
+	"saru/internal/need"
+	"saru/internal/released"
+)
+
+// Directors of this version and of 0.2.0 are one cluster.
+func TestBesideTheReleasedVersion(t *testing.T) {
+	need.RealTime(t, "peers time out")
+	released.Beside(t, "released")
+}
+
+// The recording has one datagram of each size that a director of 0.2.0 sent to another while
+// a server failed and came back, and while it drained one, forced a verdict and wrote a note.
+func TestReleasedDatagrams(t *testing.T) {
+	var all []string
+	for i, plain := range released.Opened(t, "0.2.0/datagrams", datagramPurpose) {
+		var m wire.Message
+		if err := m.Parse(plain); err != nil {
+			t.Fatalf("datagram %d: %v", i+1, err)
+		}
+		all = append(all, released.Values(fmt.Sprint(i+1), m)...)
+	}
+	released.Keep(t, "0.2.0/contents", all)
+}
+
+func TestReleasedGossip(t *testing.T) {
+	from, to := netip.MustParseAddrPort("127.0.9.1:7944"), netip.MustParseAddrPort("127.0.9.2:7944")
+	c := settings.Cluster{Listen: to.Addr().String(), Peers: []string{from.Addr().String()}, KeyFile: released.KeyFile(t)}
+	released.AnswersPing(t, "0.2.0/ping", from, to, func() (io.Closer, error) {
+		return Open(t.Context(), Options{Log: slog.New(slog.DiscardHandler), Settings: c, Checker: checker.NewScheduler(nil)})
+	})
+}

@@ -1,0 +1,99 @@
+package released
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"testing"
+)
+
+// A Release is a commit whose interfaces all later versions keep.
+type Release struct{ Version, Commit string }
+
+// The releases.
+var (
+	V010 = Release{"0.1.0", "78f6e5f"}
+	V020 = Release{"0.2.0", "ab61ca1"}
+
+	releases = []Release{V010, V020}
+)
+
+// Run runs a subtest for each release, the oldest first. It is named after the version.
+func Run(t *testing.T, test func(*testing.T, Release)) {
+	t.Helper()
+	for _, r := range releases {
+		t.Run(r.Version, func(t *testing.T) { test(t, r) })
+	}
+}
+
+// checkout returns a temporary folder with the files of a release. It skips the test in
+// a copy without that history.
+func checkout(t *testing.T, r Release) string {
+	t.Helper()
+	if out, err := exec.Command("git", "cat-file", "-e", r.Commit).CombinedOutput(); err != nil {
+		t.Skipf("commit %s is not in this copy's history: %v %s", r.Commit, err, out)
+	}
+	dir, archive := t.TempDir(), filepath.Join(t.TempDir(), "source.tar")
+	run(t, root(t), nil, "git", "archive", "-o", archive, r.Commit)
+	run(t, dir, nil, "tar", "-xf", archive)
+	return dir
+}
+
+// cached returns the folder .cache/released/NAME, which fill makes at the first call.
+// The folder appears complete or not at all, because tests run side by side.
+func cached(t *testing.T, name string, fill func(dir string)) string {
+	t.Helper()
+	cache := filepath.Join(root(t), ".cache", "released", name)
+	if _, err := os.Stat(cache); err == nil {
+		return cache
+	}
+	if err := os.MkdirAll(filepath.Dir(cache), 0o755); err != nil {
+		t.Fatalf("%v; for a guest, run 'make released' first", err)
+	}
+	tmp, err := os.MkdirTemp(filepath.Dir(cache), "build-")
+	if err != nil {
+		t.Fatalf("%v; for a guest, run 'make released' first", err)
+	}
+	defer os.RemoveAll(tmp)
+	fill(tmp)
+	if err := os.Rename(tmp, cache); err != nil && !errors.Is(err, fs.ErrExist) {
+		t.Fatal(err)
+	}
+	return cache
+}
+
+// releaseEnv builds a release as "make build" builds today's version. Without the paths
+// of its temporary folder, a package that has not changed comes from Go's build cache.
+var releaseEnv = []string{"CGO_ENABLED=0", "GOFLAGS=-trimpath"}
+
+// run runs a program in a folder, with additions to the environment, and returns its output.
+func run(t *testing.T, dir string, env []string, program string, args ...string) string {
+	t.Helper()
+	cmd := exec.Command(program, args...)
+	cmd.Dir, cmd.Env = dir, append(os.Environ(), env...)
+	out, err := cmd.Output()
+	if exit, is := errors.AsType[*exec.ExitError](err); is {
+		t.Fatalf("%v: %v: %s%s", cmd, err, out, exit.Stderr)
+	} else if err != nil {
+		t.Fatalf("%v: %v", cmd, err)
+	}
+	return string(out)
+}
+
+// root returns the folder of go.mod.
+func root(t *testing.T) string {
+	t.Helper()
+	dir, err := os.Getwd()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for ; dir != "/"; dir = filepath.Dir(dir) {
+		if _, err := os.Stat(filepath.Join(dir, "go.mod")); err == nil {
+			return dir
+		}
+	}
+	t.Fatal("no go.mod above the working directory")
+	return ""
+}

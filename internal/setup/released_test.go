@@ -1,0 +1,85 @@
+package setup
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"saru/internal/checkd/cluster/core"
+	"saru/internal/checkd/loader"
+	"saru/internal/director/settings"
+	"saru/internal/released"
+	mirror "saru/internal/syncd/settings"
+	"saru/internal/testnet"
+)
+
+// "saru init" of 0.2.0 wrote these folders and the key, on a machine with the addresses
+// 10.9.0.2 and 192.168.6.2.
+const releasedFiles = "testdata/released/0.2.0"
+
+func readReleased(t *testing.T, name string) Files {
+	t.Helper()
+	files, err := readFiles(filepath.Join(releasedFiles, name))
+	must(t, err)
+	files[keyFile], err = os.ReadFile(filepath.Join(releasedFiles, keyFile))
+	must(t, err)
+	return files
+}
+
+// Each daemon reads the files of 0.2.0 as that version did. The shape covers the key, too.
+func TestReleasedConfigurations(t *testing.T) {
+	ns := testnet.NewNamespace(t)
+	h := testnet.Handle(t, ns)
+	for i, address := range []string{"10.9.0.2/24", "192.168.6.2/24"} {
+		device := fmt.Sprint("eth", i)
+		testnet.Cable(t, h, device, testnet.NewNamespace(t), "port")
+		testnet.Up(t, h, device, address)
+	}
+	var all []string
+	for _, name := range []string{"direct", "nat", "local", "keepalived", "heartbeat"} {
+		dir, files := t.TempDir(), readReleased(t, name)
+		for file, text := range files {
+			must(t, os.WriteFile(filepath.Join(dir, file), bytes.ReplaceAll(text, []byte("/etc/saru"), []byte(dir)), 0o600))
+		}
+		note := func(what string, v any) { all = append(all, released.Values(name+": "+what, v)...) }
+		must(t, testnet.Within(ns, func() error {
+			s, err := settings.Load(filepath.Join(dir, saruFile))
+			if err != nil {
+				return err
+			}
+			note("saru", struct{ Shape, Cluster, Bind, Join, MAC, Lease, Delay, Ports, Preference, Instance any }{
+				settings.ShapeText(s.Shape()), s.Cluster, s.Bind, s.Join, s.SharedMAC.String(), s.Lease.String(), s.Delay.String(), s.Ports, s.Preference, s.Notify.Instance,
+			})
+			if files[syncdFile] == nil {
+				return nil
+			}
+			m, err := mirror.Load(filepath.Join(dir, syncdFile))
+			if err != nil {
+				return err
+			}
+			note("syncd", struct{ Peers, Source, Key any }{m.UDP.Peers, m.Source, m.Keys.Derive("test", 8)})
+			c, err := (&loader.Loader{Files: loader.Disk{}}).Load(t.Context(), filepath.Join(dir, checkdFile))
+			if err != nil {
+				return err
+			}
+			note("checkd", struct{ Peers, Digest any }{c.Cluster.Peers, core.Digest(&c.Config)})
+			return nil
+		}))
+	}
+	released.Keep(t, "0.2.0/contents", all)
+}
+
+// A director of this version imports what "saru init --export" of 0.2.0 wrote.
+func TestReleasedExport(t *testing.T) {
+	export, err := os.ReadFile(filepath.Join(releasedFiles, "export"))
+	must(t, err)
+	got, err := Import(bytes.NewReader(export))
+	must(t, err)
+	for name, want := range readReleased(t, "direct") {
+		if !bytes.Equal(got[name], want) {
+			t.Errorf("%s is imported as %q, want %q", name, got[name], want)
+		}
+	}
+}

@@ -1,0 +1,110 @@
+//go:build released
+
+package membership
+
+import (
+	"time"
+
+	v010 "saru/internal/released/v010/membership"
+	v020 "saru/internal/released/v020/membership"
+)
+
+// A core010 is a Core of version 0.1.0.
+type core010 struct {
+	*v010.Core
+	decoder v010.Decoder
+}
+
+var release010 = &release{
+	newCore: func(cfg Config, now time.Duration) engine {
+		old := v010.Config{
+			Node: cfg.Node, Incarnation: cfg.Incarnation, Host: cfg.Host, Cluster: cfg.Cluster, Share: cfg.Share, Shape: cfg.Shape,
+			Buckets: cfg.Buckets, Lease: cfg.Lease, Interval: cfg.Interval, Arm: cfg.Arm, Settle: cfg.Settle, Weight: cfg.Weight,
+			Witness: cfg.Witness, Frames: cfg.Frames, BarrierWait: cfg.BarrierWait, LeaveWithin: cfg.LeaveWithin,
+		}
+		for _, v := range cfg.Voters {
+			old.Voters = append(old.Voters, v010.NodeID(v))
+		}
+		return &core010{Core: v010.New(old, now)}
+	},
+}
+
+func (c *core010) Actions() (as []Action) {
+	for _, a := range c.Core.Actions() {
+		as = append(as, Action{
+			Kind: Kind(a.Kind), N: a.N, To: NodeID(a.To), Message: releasedMessage{encoder: a.Message},
+			Open: a.Open, Rest: a.Rest, Gained: a.Gained, Back: a.Back,
+		})
+	}
+	return as
+}
+
+func (c *core010) hear(now time.Duration, frame bool, b []byte) {
+	m, err := c.decoder.Decode(b)
+	if err != nil {
+		panic(err)
+	}
+	if frame {
+		c.Frame(now, m)
+	}
+	c.Receive(now, m)
+}
+
+// A core020 is a Core of version 0.2.0.
+type core020 struct {
+	*v020.Core
+	decoder v020.Decoder
+}
+
+var release020 = &release{
+	divides: true,
+	newCore: func(cfg Config, now time.Duration) engine {
+		old := v020.Config{
+			Node: cfg.Node, Incarnation: cfg.Incarnation, Host: cfg.Host, Cluster: cfg.Cluster, Share: cfg.Share, Shape: cfg.Shape,
+			Buckets: cfg.Buckets, Lease: cfg.Lease, Interval: cfg.Interval, Arm: cfg.Arm, Settle: cfg.Settle, Weight: cfg.Weight,
+			Witness: cfg.Witness, Frames: cfg.Frames, BarrierWait: cfg.BarrierWait, LeaveWithin: cfg.LeaveWithin,
+			Base: cfg.Base, Single: cfg.Single, Preference: v020.Preference{Order: cfg.Preference.Order, Failback: cfg.Preference.Failback}, Linger: cfg.Linger, Hysteresis: cfg.Hysteresis,
+			Adaptive: cfg.Adaptive, TrustPing: cfg.TrustPing, CalmAfter: cfg.CalmAfter, TrustAfter: cfg.TrustAfter,
+		}
+		for _, v := range cfg.Voters {
+			old.Voters = append(old.Voters, v020.NodeID(v))
+		}
+		return &core020{Core: v020.New(old, now)}
+	},
+}
+
+func (c *core020) Actions() (as []Action) {
+	for _, a := range c.Core.Actions() {
+		as = append(as, Action{
+			Kind: Kind(a.Kind), N: a.N, To: NodeID(a.To), Message: releasedMessage{encoder: a.Message},
+			Open: a.Open, Rest: a.Rest, Gained: a.Gained, Back: a.Back, Lease: a.Lease, Stage: a.Stage,
+		})
+	}
+	return as
+}
+
+func (c *core020) hear(now time.Duration, frame bool, b []byte) {
+	m, err := c.decoder.Decode(b)
+	if err != nil {
+		panic(err)
+	}
+	if frame {
+		c.Frame(now, m)
+	}
+	c.Receive(now, m)
+}
+
+func (c *core020) Division() Division {
+	d := c.Core.Division()
+	return Division{Shape: d.Shape, Next: d.Next, UnderWay: d.UnderWay, Rigid: d.Rigid, Cut: d.Cut}
+}
+
+// A releasedMessage is a message that a release encodes.
+type releasedMessage struct {
+	encoder interface{ Append(b []byte) []byte }
+	Header
+}
+
+func (m releasedMessage) Append(b []byte) []byte { return m.encoder.Append(b) }
+
+func (m releasedMessage) header() *Header { return &m.Header }
