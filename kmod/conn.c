@@ -355,7 +355,10 @@ bool usync_conn_replaced(const struct ip_vs_conn *cp)
 
 static bool same_dest(const struct ip_vs_conn *cp, const struct usync_conn *c)
 {
-	return cp->dport == c->dport && cp->daf == c->daf &&
+	/* A template for all ports has a port only if a sync message gave it one. */
+	bool any_port = cp->flags & IP_VS_CONN_F_TEMPLATE && !cp->vport;
+
+	return (any_port || cp->dport == c->dport) && cp->daf == c->daf &&
 	       ip_vs_addr_equal(cp->daf, &cp->daddr, &c->daddr);
 }
 
@@ -444,7 +447,33 @@ static void update_flags(struct ip_vs_conn *cp, u32 flags)
 	spin_unlock_bh(&cp->lock);
 }
 
-/* The entry of the real server, or NULL. Within rcu_read_lock. */
+/*
+ * The real server of a persistent service on many ports (a mark, port 0 or
+ * FTP), or NULL. The entries of such a service do not have the real server's
+ * port, and FTP's templates do not have the service's either
+ * (ip_vs_sched_persist), so ip_vs_find_dest misses it. Within rcu_read_lock.
+ */
+static struct ip_vs_dest *find_dest_by_addr(const struct usync_conn *c)
+{
+	const struct ip_vs_conn_param *p = &c->param;
+	struct ip_vs_service *svc;
+	struct ip_vs_dest *dest;
+
+	svc = usync_sym.service_find(p->ipvs, p->af, c->fwmark, p->protocol,
+				     p->vaddr, p->vport);
+	if (!svc && !p->vport)
+		svc = usync_sym.service_find(p->ipvs, p->af, 0, p->protocol,
+					     p->vaddr, FTPPORT);
+	if (!svc || !(svc->flags & IP_VS_SVC_F_PERSISTENT) ||
+	    (svc->port && svc->port == p->vport))
+		return NULL;
+	list_for_each_entry_rcu(dest, &svc->destinations, n_list)
+		if (dest->af == c->daf && ip_vs_addr_equal(c->daf, &dest->addr, &c->daddr))
+			return dest;
+	return NULL;
+}
+
+/* The real server as ip_vs itself finds it, or NULL. Within rcu_read_lock. */
 static struct ip_vs_dest *find_dest(const struct usync_conn *c, u32 flags)
 {
 	const struct ip_vs_conn_param *p = &c->param;
@@ -455,16 +484,20 @@ static struct ip_vs_dest *find_dest(const struct usync_conn *c, u32 flags)
 
 /*
  * Whether the entry must be made again to be bound to its real server:
- * ip_vs_try_bind_dest looks for servers of the client's family only.
+ * ip_vs_try_bind_dest looks for servers of the client's family only, and by
+ * their port.
  */
 static bool binds_anew(const struct ip_vs_conn *cp, const struct usync_conn *c, u32 flags)
 {
 	bool there;
 
-	if (cp->dest || cp->daf == cp->af)
+	if (cp->dest)
 		return false;
 	rcu_read_lock();
-	there = find_dest(c, flags);
+	if (find_dest(c, flags))
+		there = cp->daf != cp->af;
+	else
+		there = find_dest_by_addr(c);
 	rcu_read_unlock();
 	return there;
 }
@@ -476,8 +509,8 @@ static struct ip_vs_conn *make(struct usync_conn *c, u32 flags)
 
 	/* The real server's entry is found and bound within one RCU section. */
 	rcu_read_lock();
-	cp = ip_vs_conn_new(p, c->daf, &c->daddr, c->dport, flags, find_dest(c, flags),
-			    c->fwmark);
+	cp = ip_vs_conn_new(p, c->daf, &c->daddr, c->dport, flags,
+			    find_dest(c, flags) ?: find_dest_by_addr(c), c->fwmark);
 	rcu_read_unlock();
 	/* A template has taken the persistence data. */
 	if (cp && cp->pe_data == p->pe_data)

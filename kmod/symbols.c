@@ -70,6 +70,7 @@ int usync_symbols_find(void)
 		{ "ip_vs:ip_vs_conn_tab", &usync_sym.conn_tab },
 		{ "ip_vs:ip_vs_conn_tab_size", &usync_sym.conn_tab_size },
 		{ "ip_vs:ip_vs_find_dest", &usync_sym.find_dest },
+		{ "ip_vs:ip_vs_service_find", &usync_sym.service_find },
 		{ "ip_vs:ip_vs_ct_in_get", &usync_sym.ct_in_get },
 		{ "ip_vs:ip_vs_try_bind_dest", &usync_sym.try_bind_dest },
 		{ "ip_vs:ip_vs_conn_expire", &usync_sym.conn_expire },

@@ -88,6 +88,10 @@ struct usync_symbols {
 					const union nf_inet_addr *vaddr,
 					__be16 vport, __u16 protocol,
 					__u32 fwmark, __u32 flags);
+	struct ip_vs_service *(*service_find)(struct netns_ipvs *ipvs, int af,
+					      __u32 fwmark, __u16 protocol,
+					      const union nf_inet_addr *vaddr,
+					      __be16 vport);
 	struct ip_vs_conn *(*ct_in_get)(const struct ip_vs_conn_param *p);
 	void (*try_bind_dest)(struct ip_vs_conn *cp);
 	void (*conn_expire)(struct timer_list *t);
