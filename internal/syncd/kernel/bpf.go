@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"saru/conntable"
 	"saru/ipvs"
 	"saru/ipvs/observer"
 	"saru/ipvs/usersync"
@@ -60,7 +61,7 @@ func (k *bpfKernel) eventOfClients(r *usersync.Record) {
 func (k *bpfKernel) run(ctx context.Context, insist bool) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return k.tap.Run(ctx) })
-	g.Go(func() error { k.repair(ctx, bpfTable{k.observer, ctx.Err}); return nil })
+	g.Go(func() error { k.repair(ctx, bpfTable{k.observer, ctx.Err, k.restorePort}); return nil })
 	g.Go(func() error {
 		for {
 			err := k.listener.Run(ctx, usersync.Handler{Event: k.eventOfClients, Lost: k.lose})
@@ -81,10 +82,19 @@ func (k *bpfKernel) run(ctx context.Context, insist bool) error {
 type bpfTable struct {
 	*observer.Observer
 	interrupted func() error
+	restorePort func(*conntable.Connection)
 }
 
 func (t bpfTable) Dump(fn func(*usersync.Record) error) error {
-	return t.Observer.Dump(t.interrupted, fn)
+	return t.Observer.Dump(t.interrupted, func(r *usersync.Record) error {
+		t.restorePort(&r.Connection)
+		return fn(r)
+	})
+}
+
+func (k *bpfKernel) event(r *usersync.Record) {
+	k.restorePort(&r.Connection)
+	k.feed.event(r)
 }
 
 func (k *bpfKernel) Entries(pace func() error, fn func(*Entry)) error {
@@ -94,6 +104,7 @@ func (k *bpfKernel) Entries(pace func() error, fn func(*Entry)) error {
 	}
 	var out Entry
 	return k.observer.Dump(pace, func(r *usersync.Record) error {
+		k.restorePort(&r.Connection)
 		if out.set(r, timeouts) {
 			fn(&out)
 		}

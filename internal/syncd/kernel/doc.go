@@ -10,6 +10,8 @@
 //	repair.go     waiting until lost events are made good
 //	services.go   the IPVS configuration, for all sources
 //	templates.go  templates' keys in the kernel and in the mirror
+//	ports.go      the real server's port by which the backup thread binds an entry
+//	ftp.go        the FTP services whose templates the backup thread cannot bind
 //	protocols.go  the kernel's states, timeouts and names
 //
 // A new source needs a file that implements Kernel, a name beside [SourceAuto] that

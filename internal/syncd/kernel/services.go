@@ -40,6 +40,8 @@ type Services struct {
 	MaxBuckets  int  // the most that this table can have; 0: not known
 	Flushes     bool // deleting a real server removes its entries (expire_nodest_conn)
 	Items       []peer.ServiceItem
+
+	ports *portIndex
 }
 
 // A lister reads the IPVS configuration.
@@ -48,8 +50,9 @@ type lister struct {
 }
 
 func (k lister) Services() (Services, error) {
-	out := Services{Targets: map[Target]struct{}{}}
+	out := Services{Targets: map[Target]struct{}{}, ports: new(portIndex)}
 	err := k.each(func(s *ipvs.Service, dests []ipvs.Dest) {
+		out.ports.add(s, dests)
 		out.Items = appendItems(out.Items, s, dests)
 		for i := range dests {
 			out.Targets[target(s, &dests[i])] = struct{}{}

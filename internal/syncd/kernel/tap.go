@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"sync"
+	"sync/atomic"
 
 	"saru/conntable"
 	"saru/ipvs"
@@ -14,10 +16,20 @@ import (
 type tapKernel struct {
 	tap *ipvs.Tap
 	lister
+	ports   atomic.Pointer[portIndex] // It is as new as the last result of Services.
+	buffers sync.Pool                 // It holds Inject's *[]conntable.Connection.
 }
 
 // openTap starts the sync threads.
 func openTap(log *slog.Logger, cfg ipvs.Config) (*tapKernel, error) {
+	k := &tapKernel{buffers: sync.Pool{New: func() any { return new([]conntable.Connection) }}}
+	k.ports.Store(new(portIndex))
+	if captured := cfg.OnRecord; captured != nil {
+		cfg.OnRecord = func(c *conntable.Connection) {
+			k.restorePort(c)
+			captured(c)
+		}
+	}
 	tap, err := ipvs.OpenTap(log, cfg)
 	if err != nil {
 		return nil, err
@@ -26,14 +38,53 @@ func openTap(log *slog.Logger, cfg ipvs.Config) (*tapKernel, error) {
 	if err != nil {
 		return nil, errors.Join(err, tap.Close())
 	}
-	return &tapKernel{tap, lister{client}}, nil
+	k.tap, k.lister = tap, lister{client}
+	// After a change of source, injections may come before the engine's next reading.
+	if _, err := k.Services(); err != nil {
+		log.Debug("list services", "err", err)
+	}
+	return k, nil
 }
+
+// Services also renews the index of the real servers' ports.
+func (k *tapKernel) Services() (Services, error) {
+	s, err := k.lister.Services()
+	if err == nil {
+		k.ports.Store(s.ports)
+	}
+	return s, err
+}
+
+func (k *tapKernel) restorePort(c *conntable.Connection) { k.ports.Load().restorePort(c) }
 
 func (k *tapKernel) close() error { return errors.Join(k.client.Close(), k.tap.Close()) }
 
-func (k *tapKernel) Inject(conns []conntable.Connection) error { return k.tap.Inject(conns) }
+func (k *tapKernel) Inject(conns []conntable.Connection) error {
+	ports := k.ports.Load()
+	if !ports.multiport {
+		return k.tap.Inject(conns)
+	}
+	records := k.buffers.Get().(*[]conntable.Connection)
+	defer k.buffers.Put(records)
+	*records = (*records)[:0]
+	for i := range conns {
+		*records = ports.appendForBackupThread(*records, &conns[i])
+	}
+	return k.tap.Inject(*records)
+}
 
-func (k *tapKernel) Delete(c conntable.Connection) error { return k.tap.Delete(c) }
+func (k *tapKernel) Delete(c conntable.Connection) error {
+	if c.Protocol == TCP && !c.Template {
+		c.Flags |= conntable.FlagInactive // The tap closes the connection.
+	}
+	var records [2]conntable.Connection
+	for _, r := range k.ports.Load().appendForBackupThread(records[:0], &c) {
+		if err := k.tap.Delete(r); err != nil {
+			return err
+		}
+	}
+	return nil
+}
 
 func (k *tapKernel) Settle(ctx context.Context) error { return k.tap.Settle(ctx) }
 
@@ -48,6 +99,7 @@ func (k *tapKernel) Stats() Stats {
 	if !s.Guarded {
 		st.Warnings = append(st.Warnings, "other local processes can reach the tap: nftables cannot guard it here (see the log)")
 	}
+	st.Warnings = append(st.Warnings, k.ports.Load().ftpWarnings()...)
 	if ok, why := k.tap.Healthy(); !ok {
 		st.Degraded = "capture: " + why
 	}

@@ -1,6 +1,7 @@
 package kernel
 
 import (
+	"cmp"
 	"encoding/binary"
 	"net/netip"
 	"time"
@@ -23,6 +24,7 @@ func ReadProc(client *ipvs.Client, pace func() error, fn func(*Entry)) error {
 		if e.Expires > 0 && !ipvs.IsBeat(&e.Connection) && !isSupersededTemplate(&e.Connection) && !known.isCall(&e.Connection) {
 			out = Entry{e.Connection, e.Expires, e.Synced, e.Torn}
 			known.complete(&out.Connection)
+			known.ports.restorePort(&out.Connection)
 			fn(&out)
 		}
 		return nil
@@ -37,13 +39,18 @@ type serviceIndex struct {
 	persist map[conntable.Key]time.Duration // by templateOf
 	engines map[conntable.Key]bool          // services with a persistence engine, by templateOf
 
-	timeouts ipvs.Timeouts
+	// persistentMarks has the marks of persistent services, by real server. Their
+	// connections keep the client's port, whichever port the server has.
+	persistentMarks map[netip.Addr]uint32
+	ports           portIndex
+	timeouts        ipvs.Timeouts
 }
 
 func (k lister) indexServices() (*serviceIndex, error) {
 	out := &serviceIndex{
 		forward: map[Target]uint32{}, marks: map[netip.AddrPort]uint32{}, byDest: map[netip.Addr]uint32{},
 		persist: map[conntable.Key]time.Duration{}, engines: map[conntable.Key]bool{},
+		persistentMarks: map[netip.Addr]uint32{},
 	}
 	var err error
 	if out.timeouts, err = k.client.Timeouts(); err != nil {
@@ -51,12 +58,16 @@ func (k lister) indexServices() (*serviceIndex, error) {
 	}
 	err = k.each(func(s *ipvs.Service, dests []ipvs.Dest) {
 		out.learn(s)
+		out.ports.add(s, dests)
 		for i := range dests {
 			d := &dests[i]
 			out.forward[target(s, d)] = d.Forward
 			out.byDest[d.Addr.Addr()] = d.Forward
 			if s.FWMark != 0 {
 				out.marks[d.Addr] = s.FWMark
+			}
+			if s.FWMark != 0 && s.Flags&ipvs.ServicePersistent != 0 {
+				out.persistentMarks[d.Addr.Addr()] = s.FWMark
 			}
 		}
 	})
@@ -76,9 +87,6 @@ func (k *serviceIndex) learn(s *ipvs.Service) {
 		k.persist[key] = max(k.persist[key], time.Duration(s.Timeout)*time.Second)
 	}
 }
-
-// portFTP is FTPPORT of include/net/ip_vs.h.
-const portFTP = 21
 
 // templateOf returns the part of the key that a service's templates share:
 // protocol, address and port. The port is 0 for FTP and for services on all ports.
@@ -126,6 +134,9 @@ func (k *serviceIndex) complete(c *conntable.Connection) {
 			c.FWMark = binary.BigEndian.Uint32(b[:])
 		}
 	}
+	if server, multiport := k.ports.find(c); multiport {
+		fwd, ok = server.forward, true
+	}
 	if !ok {
 		fwd = conntable.FlagFwdGate // harmless: packets go to Dest unchanged
 	}
@@ -143,9 +154,12 @@ func (k *serviceIndex) complete(c *conntable.Connection) {
 }
 
 // markOf returns the mark of the fwmark service that has c's real server. It
-// returns 0 if there is none, or if c may belong to a service on all ports. A real
-// server's port 0 stands for the port that the client used.
+// returns 0 if there is none, or if c may belong to a service on all ports or to FTP.
+// A real server's port 0 stands for the port that the client used.
 func (k *serviceIndex) markOf(c *conntable.Connection) uint32 {
+	if _, multiport := k.ports.find(c); multiport || c.Template {
+		return 0
+	}
 	if mark := k.marks[c.Dest]; mark != 0 {
 		return mark
 	}
@@ -153,5 +167,5 @@ func (k *serviceIndex) markOf(c *conntable.Connection) uint32 {
 	if _, ok := k.forward[Target{Virtual: netip.AddrPortFrom(c.Virtual.Addr(), 0), Protocol: c.Protocol, Dest: anyPort}]; ok || c.Dest.Port() != c.Virtual.Port() {
 		return 0
 	}
-	return k.marks[anyPort]
+	return cmp.Or(k.marks[anyPort], k.persistentMarks[c.Dest.Addr()])
 }

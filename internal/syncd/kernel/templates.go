@@ -16,8 +16,12 @@ import (
 // client collide once in 65,535 times; the mirror then keeps the later one.
 
 // KeyCall gives a template of a persistence engine the key that it has in the
-// mirror.
+// mirror. It also removes the real server's port from a template for all ports, which
+// has one only if syncd injected it (ports.go).
 func KeyCall(c *conntable.Connection) {
+	if c.Template && c.Virtual.Port() == 0 {
+		c.Dest = netip.AddrPortFrom(c.Dest.Addr(), 0)
+	}
 	if !c.Template || len(c.PEData) == 0 {
 		return
 	}
