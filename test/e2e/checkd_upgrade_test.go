@@ -19,7 +19,11 @@ func TestCheckdRollingUpgrade(t *testing.T) {
 	f.serve()
 	config := f.file("checkd.toml", fmt.Sprintf(`
 check.web = { http = { expect = "^r" }, port = 80, timeout = "2s", fall = 2 }
-service = { listen = "10.9.0.100:%d", scheduler = "rr", check = "web", servers = "10.9.0.21-23" }`, talkPort)+f.clusterSection())
+[[service]]
+listen = "10.9.0.100:%d"
+scheduler = "rr"
+check = "web"
+servers = "10.9.0.21-23"`, talkPort)+f.clusterSection())
 	old, current := released.Binaries(t, released.V020).Checkd, f.checkd
 	f.checkd = old
 	for _, d := range f.lab.Directors {
