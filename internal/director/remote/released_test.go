@@ -22,6 +22,7 @@ func TestReleasedRequests(t *testing.T) {
 				return []byte("answer"), nil
 			}
 			conn := d.dial()
+			defer conn.Close() // after a failure
 			stream, err := seal.Client(conn, d.Share.Keys, "saru request 1 web")
 			if err == nil {
 				err = stream.Write([]byte(frame))
