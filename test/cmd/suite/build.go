@@ -45,9 +45,9 @@ func loadPackages(ctx context.Context, patterns ...string) (packages []*testPack
 	return packages, nil
 }
 
-// build compiles the tests of the jobs below tmp, once for all places. No compiler
+// build compiles the tests of the jobs below dir, once for all places. No compiler
 // then competes with tests in real time.
-func build(ctx context.Context, jobs []job, tmp string) error {
+func build(ctx context.Context, jobs []job, dir string) error {
 	// One command builds many packages, but their binaries' names must differ.
 	var batches [][]string
 	sameName := map[string]int{}
@@ -59,12 +59,12 @@ func build(ctx context.Context, jobs []job, tmp string) error {
 				batches = append(batches, nil)
 			}
 			batches[i] = append(batches[i], p.ImportPath)
-			p.binary = filepath.Join(tmp, strconv.Itoa(i), name+".test")
+			p.binary = filepath.Join(dir, strconv.Itoa(i), name+".test")
 		}
 	}
 	for i, batch := range batches {
 		// Without symbols, as "go test" links what it runs. "make lint" runs vet.
-		args := []string{"test", "-c", "-vet=off", "-ldflags=-s -w", "-o", filepath.Join(tmp, strconv.Itoa(i)) + "/"}
+		args := []string{"test", "-c", "-vet=off", "-ldflags=-s -w", "-o", filepath.Join(dir, strconv.Itoa(i)) + "/"}
 		if _, err := output(ctx, "go", append(args, batch...)...); err != nil {
 			return err
 		}

@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"regexp"
 	"runtime"
 	"strings"
@@ -44,7 +45,7 @@ func main() {
 	flag.BoolVar(&s.report.verbose, "v", false, "print the output of tests that pass, too")
 	flag.DurationVar(&s.timeout, "timeout", time.Hour, "limit for each process or guest")
 	flag.StringVar(&s.bin, "bin", "bin", "`folder` with the programs lab and syncd")
-	flag.StringVar(&s.out, "out", "out", "`folder` for the files that guests leave")
+	flag.StringVar(&s.out, "out", "out", "`folder` for the tests' binaries and the files that guests leave")
 	flag.Parse()
 	s.kernels, s.coreKernels = strings.Fields(*kernels), strings.Fields(*coreKernels)
 
@@ -74,12 +75,12 @@ func (s *suite) run(ctx context.Context, w io.Writer, patterns []string) error {
 		printPlan(w, jobs)
 		return nil
 	}
-	tmp, err := os.MkdirTemp("", "suite-")
+	// The binaries stay, so that the next run links only those that have changed.
+	binaries, err := filepath.Abs(filepath.Join(s.out, "tests"))
 	if err != nil {
 		return err
 	}
-	defer os.RemoveAll(tmp)
-	if err := build(ctx, jobs, tmp); err != nil {
+	if err := build(ctx, jobs, binaries); err != nil {
 		return err
 	}
 	s.report.progress("built; %d jobs to run\n", len(jobs))
