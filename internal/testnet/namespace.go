@@ -80,11 +80,21 @@ func Up(t *testing.T, h *netlink.Handle, name string, addrs ...string) {
 // assertion.
 func Await(t *testing.T, what string, is func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !is(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
+	for began := time.Now(); !is(); time.Sleep(pollInterval(time.Since(began))) {
+		if time.Since(began) > time.Minute {
 			t.Fatalf("not in a minute: %s", what)
 		}
 	}
+}
+
+// pollInterval returns the pause before the next poll. In a guest it grows with the
+// time waited, since each poll costs the emulator many milliseconds.
+func pollInterval(waited time.Duration) time.Duration {
+	const shortest, longest = 5 * time.Millisecond, 100 * time.Millisecond
+	if !need.InGuest() {
+		return shortest
+	}
+	return min(max(waited/4, shortest), longest)
 }
 
 func must(t *testing.T, err error) {
