@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"saru/internal/config"
+	"saru/internal/need"
 )
 
 func ring(t testing.TB, lines ...string) *Keyring {
@@ -437,6 +438,7 @@ func mustRing(t *testing.T, text string) *Keyring {
 
 // A key file of another user is refused: that user could read and change it.
 func TestKeyOfAnotherUser(t *testing.T) {
+	need.Root(t)
 	path := filepath.Join(t.TempDir(), "cluster.key")
 	if err := os.WriteFile(path, []byte(NewKey()+"\n"), 0o600); err != nil {
 		t.Fatal(err)

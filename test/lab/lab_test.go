@@ -259,6 +259,7 @@ func TestServicesNeedIPVS(t *testing.T) {
 // TestConnectionsThroughIPVS runs on a kernel with IPVS; TestInGuest brings it
 // to one.
 func TestConnectionsThroughIPVS(t *testing.T) {
+	need.Long(t)
 	need.IPVS(t, need.Plain)
 	for _, forward := range []lab.Forward{lab.Gate, lab.Masq, lab.IPIP} {
 		t.Run(string(forward), func(t *testing.T) { throughIPVS(t, forward) })

@@ -7,12 +7,14 @@ import (
 	"saru/internal/director/directortest"
 	"saru/internal/director/settings"
 	"saru/internal/limit"
+	"saru/internal/need"
 	"saru/partition/forward"
 )
 
 // A system that lacks descriptors for a moment says nothing of what its kernel can
 // do. Saru must end with a status after which it is started again.
 func TestNoDescriptorsAreNoOldKernel(t *testing.T) {
+	need.Root(t)
 	directortest.WithoutDescriptors(t, func() {
 		for _, backend := range []string{settings.BackendRules, settings.BackendQueues} {
 			if err := probeFilter(backend); !limit.Exhausted(err) || config.ExitStatus(err) != 1 {
