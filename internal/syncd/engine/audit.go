@@ -10,6 +10,7 @@ import (
 	"saru/internal/ownership"
 	"saru/internal/syncd/kernel"
 	"saru/internal/syncd/view"
+	"saru/internal/task"
 	"saru/ipvs"
 )
 
@@ -66,14 +67,12 @@ type audit struct {
 	// lacks the entry, or has another real server. strange: the mirror lacks it.
 	missing, strange *suspects
 
-	urgent urgentAudits
-
 	mu     sync.Mutex
 	counts view.AuditCounts
 }
 
 func newAudit(e *Engine, cpu func() time.Duration) *audit {
-	return &audit{e: e, pacer: newPacer(auditShare, auditBurst, cpu), missing: newSuspects(), strange: newSuspects(), urgent: urgentAudits{wake: make(chan struct{}, 1)}}
+	return &audit{e: e, pacer: newPacer(auditShare, auditBurst, cpu), missing: newSuspects(), strange: newSuspects()}
 }
 
 // run audits until ctx ends. It waits until the node is synced, because the mirror
@@ -82,22 +81,12 @@ func (a *audit) run(ctx context.Context) error {
 	runtime.LockOSThread() // the pacer counts this thread's CPU time
 	defer runtime.UnlockOSThread()
 	a.pacer.start()
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-time.After(auditEvery):
-			a.passIfSynced(ctx)
-		case <-a.urgent.wake:
-			a.runUrgently(ctx)
+	for task.Pause(ctx, auditEvery) {
+		if a.e.synced.Load() && a.pacer.afford(ctx, a.cost) {
+			a.pass(ctx)
 		}
 	}
-}
-
-func (a *audit) passIfSynced(ctx context.Context) {
-	if a.e.synced.Load() && a.pacer.afford(ctx, a.cost) {
-		a.pass(ctx)
-	}
+	return nil
 }
 
 // pass compares the kernel's whole table with the mirror once, and repairs differences.
@@ -208,6 +197,10 @@ func (a *audit) missedInjection(k *kernel.Entry, r *conntable.Record) bool {
 		return false
 	case k.Template: // Its timer does not show its use, but a use would have been reported.
 		return k.Synced && k.Dest != r.Dest
+	case k.Dest == r.Dest && closing(k.Protocol, k.State) && !closing(r.Protocol, r.State):
+		// A close may have followed r too closely for usedSince. It is older only if it
+		// belongs to an earlier connection from the same port.
+		return lastPacket(a.at.Clock, k.Timeout, k.Remaining)+uint64(exact/time.Microsecond) < r.Version.Clock
 	}
 	return !a.usedSince(k, r) && (k.Dest != r.Dest || k.State != r.State || k.Remaining < r.Remaining-exact)
 }
@@ -363,23 +356,24 @@ const auditChunk = 256
 // lacks handles an entry that this pass did not see in the kernel.
 func (a *audit) lacks(r *conntable.Record) {
 	e := a.e
-	if e.hasEnded(r) {
-		// A found entry is left to expire.
-		if a.missing.again(&r.Key) >= missedOften && r.Version.Clock >= conntable.LiveClock && e.handleAbsence(r, a.read) {
-			a.add(&a.counts.Gone)
-		}
+	if e.lacksServer(r) {
+		a.held++
 		return
 	}
-	switch {
-	case e.lacksServer(r):
-		a.held++
-	case e.replacingTemplate(&r.Key), e.passedHere(r) && ended(&r.Connection):
-	case a.missing.again(&r.Key) >= missedTwice:
-		// The real server may have been deleted since the services were read.
-		e.readServicesIfBefore(a.read)
-		if e.restore(r) {
-			a.countReinjection()
-		}
+	if e.replacingTemplate(&r.Key) || e.fateOf(r) == fateUnsure {
+		return
+	}
+	// The real server may have been deleted since the services were read.
+	missed := a.missing.again(&r.Key)
+	if missed < missedTwice || !e.readServicesSince(a.read) {
+		return
+	}
+	switch fate := e.fateOf(r); {
+	case fate == fateEnded && missed >= missedOften && r.Version.Clock >= conntable.LiveClock: // A found entry is left to expire.
+		e.announceEnd(r)
+		a.add(&a.counts.Gone)
+	case fate == fateLost && e.restore(r):
+		a.countReinjection()
 	}
 }
 

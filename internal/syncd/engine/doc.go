@@ -16,7 +16,7 @@
 //	in_*                  from the peers to the kernel
 //	start_*               the scan of the kernel's table, and joining the peers
 //	audit*, reconcile     compare kernel and mirror: constantly, and after lost events
-//	lost                  entries that leave the kernel although their connections live
+//	lost*                 entries that leave the kernel although their connections live
 //	handover_*            saru's requests while buckets move
 //	legacy*               directors that use the kernel's own sync protocol
 //	http, status          the control socket's answers

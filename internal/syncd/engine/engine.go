@@ -62,8 +62,8 @@ type Engine struct {
 	recent       recentInjections
 	services     atomic.Pointer[kernel.Services]
 	servers      atomic.Pointer[servers] // of services
-	watch        serviceWatch
-	losses       losses
+	watch        *serviceWatch
+	expiries     expiries
 	templates    templates
 
 	// Ownership and repair.

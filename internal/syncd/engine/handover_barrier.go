@@ -22,19 +22,17 @@ const captureLag = 110 * time.Millisecond
 // kernel had at the call, as far as its sync threads report them. Only the peer can
 // see their lag, so CatchUp allows a fixed time for it.
 func (e *Engine) CatchUp(ctx context.Context, peer string, others ...string) error {
-	start := time.Now()
-	e.readServices() // Connections may wait for a real server that was added just now.
-	if !task.Pause(ctx, captureLag-time.Since(start)) {
-		return ctx.Err()
+	var err error
+	if kernel.ReportsFirstPackets(e.kernel.Stats().Source) {
+		err = e.capturedAll(ctx) // Pending events may say that the local kernel has lost entries.
+	} else if !task.Pause(ctx, captureLag) {
+		err = ctx.Err()
 	}
+	if err != nil {
+		return err
+	}
+	e.restoreLostNow()
 	if err := e.withDirector(ctx, peer, others, e.session.CatchUp); err != nil {
-		return err
-	}
-	// The local kernel may have lost entries, and the mirror may not know that yet.
-	if err := e.awaitRepair(ctx); err != nil {
-		return err
-	}
-	if err := e.audit.awaitUrgent(ctx); err != nil {
 		return err
 	}
 	return e.inKernel(ctx)

@@ -19,7 +19,6 @@ const (
 // inject moves queued records into the kernel until ctx ends.
 func (e *Engine) inject(ctx context.Context) error {
 	var refs []conntable.Ref
-	var checked *time.Time // The services were read after this loss.
 	conns := make([]conntable.Connection, 0, injectChunk)
 	look := time.NewTicker(lostEvery)
 	defer look.Stop()
@@ -33,10 +32,6 @@ func (e *Engine) inject(ctx context.Context) error {
 		case <-e.toKernel.Readable():
 		}
 		refs = e.toKernel.Swap(refs)
-		if lost := e.losses.last.Load(); lost != checked {
-			checked = lost
-			e.readServicesIfBefore(*lost)
-		}
 		for rest := refs; len(rest) > 0 && ctx.Err() == nil; {
 			n := min(len(rest), injectChunk)
 			conns = e.injectSome(ctx, rest[:n], conns[:0])

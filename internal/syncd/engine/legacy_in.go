@@ -79,9 +79,10 @@ func (b *Bridge) merge(r, have *conntable.Record) {
 	case conntable.Full:
 		b.full.Add(1)
 	}
-	if r.Template && res.Outcome == conntable.Updated && !have.Deleted && have.Dest != r.Dest && !b.e.servedHere(r) {
+	if r.Template && res.Outcome == conntable.Updated && have.Dest != r.Dest && !b.e.servedHere(r) {
 		b.e.replaceTemplate(have.Connection)
 	}
+	b.e.noteMove(r, &res)
 	if b.e.nothingNew(r, &res) {
 		res.Queued &^= conntable.ToKernel
 	}
@@ -94,6 +95,9 @@ func legacySound(r *conntable.Record) bool {
 	r.Flags &= conntable.FlagBackupMask
 	if r.Flags&conntable.FlagFwdMask > conntable.FlagFwdBypass {
 		return false // unknown forwarding method
+	}
+	if hidesSuccessor(&r.Connection) {
+		return false
 	}
 	longest := legacyLongest
 	if r.Template {

@@ -1,7 +1,7 @@
 package engine
 
 import (
-	"sync/atomic"
+	"sync"
 	"time"
 
 	"saru/conntable"
@@ -17,62 +17,36 @@ import (
 //
 // An end is announced, and the peers delete their entries. A loss concerns only
 // this director. The record stays in the mirror, and is injected again like a peer's
-// as soon as the kernel has its real server. When in doubt an entry is lost,
+// as soon as the kernel has its real server. When in doubt nothing is announced,
 // because a stale entry only expires late, while a wrong deletion resets a client.
+//
+// lost_servers.go handles the losses that only the services show.
 
-// losses is what the engine remembers about lost entries.
-type losses struct {
-	// possible is set for good once expire_nodest_conn was seen switched on. The
-	// audit may notice a flush long after the setting was taken back.
-	possible atomic.Bool
-	// last is when a source last reported a lost entry, or nil.
-	last atomic.Pointer[time.Time]
-}
+// A fate says what the absence of an entry means.
+type fate uint8
 
-// hasEnded reports whether the absence of r from the kernel's table proves that the
-// connection is over.
-func (e *Engine) hasEnded(r *conntable.Record) bool {
-	if !e.passedHere(r) {
-		return false
-	}
+const (
+	fateEnded  fate = iota // The connection is over.
+	fateLost               // The kernel must get the entry again.
+	fateUnsure             // The connection has ended unseen, or its real server was deleted and added again.
+)
+
+// fateOf judges the absence of r from the kernel's table. Except for a closed connection,
+// the result is valid only if the services were read after the entry was missed.
+func (e *Engine) fateOf(r *conntable.Record) fate {
 	// The owner is unknown, with a time, while the bucket moves.
 	whose, since := e.owner.Of(time.Now(), &r.Key)
-	if whose == ownership.Elsewhere || whose == ownership.Unknown && !since.IsZero() {
-		return false
+	switch {
+	case !e.passedHere(r), whose == ownership.Elsewhere, whose == ownership.Unknown && !since.IsZero():
+		return fateLost
+	case ended(&r.Connection):
+		return fateEnded
+	case e.lacksServer(r):
+		return fateLost
+	case e.watch.everFlushed.Load():
+		return fateUnsure
 	}
-	// A real server may be deleted and added again between two readings of the
-	// services, so its presence proves nothing on a kernel that flushes entries.
-	return ended(&r.Connection) || !e.losses.possible.Load() && !e.lacksServer(r)
-}
-
-// handleAbsence announces the end of r, which the kernel lacked at the given time, or
-// else restores the entry. It reports whether the connection has ended.
-func (e *Engine) handleAbsence(r *conntable.Record, at time.Time) bool {
-	if e.hasEnded(r) && !ended(&r.Connection) {
-		e.readServicesIfBefore(at) // The real server may have been deleted just now.
-	}
-	if e.hasEnded(r) {
-		e.announceEnd(r)
-		return true
-	}
-	if !ended(&r.Connection) {
-		e.noteLoss(at)
-		e.restore(r)
-	}
-	return false
-}
-
-// noteLoss makes the engine read the services before its next injection, and then
-// more often for a while. An entry that is injected without its real server would
-// keep sending clients to that server.
-func (e *Engine) noteLoss(at time.Time) {
-	if last := e.losses.last.Load(); last == nil || at.After(*last) {
-		e.losses.last.Store(&at)
-	}
-	select {
-	case e.watch.wake <- struct{}{}:
-	default:
-	}
+	return fateEnded
 }
 
 // restore queues r for the kernel, which lacks it, even if this node announced r. It
@@ -84,47 +58,85 @@ func (e *Engine) restore(r *conntable.Record) bool {
 	return e.queueForKernel(&r.Key)
 }
 
+// mayBeDropped reports whether r is a handshake. The kernel drops those to survive a SYN
+// flood (net.ipv4.vs.drop_entry), and must not get them back.
+func mayBeDropped(r *conntable.Record) bool {
+	return r.Protocol == kernel.TCP && r.State == kernel.TCPSynRecv && !r.Template
+}
+
 // kernelIsNewer reports whether r is a local update that the kernel still has. The
 // kernel's entry is then at least as new as r, and r must not be injected.
 func (e *Engine) kernelIsNewer(r *conntable.Record) bool {
 	return e.isOurs(r.Version) && e.passedHere(r)
 }
 
-// abandonAfter is how long all directors must lack a real server before its lost
-// connections end. By then a peer that has added the server again has said so.
-const abandonAfter = 3 * servicesEvery
+// maxExpiries bounds the early expiries that wait for a reading of the services. A flush
+// of more entries shows in their real server's count of connections.
+const maxExpiries = 1 << 16
 
-// endAbandoned ends the connections of real servers that no director has any more.
-// They would otherwise return with their server, and count as its load until their
-// timeout. The caller holds e.watch.mu.
-func (e *Engine) endAbandoned(now time.Time) {
-	if len(e.watch.removed) == 0 {
-		return
-	}
-	abandoned := map[kernel.Target]struct{}{}
-	unsure := e.missesPeer()
-	for t, r := range e.watch.removed {
-		switch {
-		case unsure || e.session.PeerMayHaveService(r.item):
-			r.lastSeen = now
-			e.watch.removed[t] = r
-		case now.Sub(r.lastSeen) >= abandonAfter:
-			abandoned[t] = struct{}{}
-			delete(e.watch.removed, t)
-		}
-	}
-	if len(abandoned) == 0 {
-		return
-	}
-	gone, ends := serversOf(abandoned), 0
-	e.table.Each(func(r *conntable.Record) bool {
-		if !r.Deleted && r.Version.Node == e.self && gone.has(r) && e.lacksServer(r) {
+// expiries are the open connections whose entries a source has reported as gone. They wait
+// for the next reading of the services, because an entry that is injected without its real
+// server would keep sending clients there.
+type expiries struct {
+	mu      sync.Mutex
+	waiting []expiry
+	last    time.Time
+}
+
+type expiry struct {
+	key     conntable.Key
+	version conntable.Version
+}
+
+// noteExpiry handles a source's report that r's entry has left the kernel's table.
+func (e *Engine) noteExpiry(r *conntable.Record) {
+	if ended(&r.Connection) {
+		if e.fateOf(r) == fateEnded {
 			e.announceEnd(r)
-			ends++
 		}
-		return true
-	})
-	if ends > 0 {
-		e.log.Info("ended the connections of real servers that no director has", "real_servers", len(abandoned), "connections", ends)
+		return
+	}
+	x := &e.expiries
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if x.last = time.Now(); len(x.waiting) < maxExpiries {
+		x.waiting = append(x.waiting, expiry{r.Key, r.Version})
+	}
+	select {
+	case e.watch.wake <- struct{}{}:
+	default:
+	}
+}
+
+// state returns how many expiries wait, and when the last one came.
+func (x *expiries) state() (waiting int, last time.Time) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	return len(x.waiting), x.last
+}
+
+// take removes and returns the first n expiries.
+func (x *expiries) take(n int) []expiry {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	first := x.waiting[:n:n]
+	if x.waiting = x.waiting[n:]; len(x.waiting) == 0 {
+		x.waiting = nil
+	}
+	return first
+}
+
+// resolveExpiries ends or restores the first n waiting connections, unless they have changed.
+func (e *Engine) resolveExpiries(n int) {
+	var r conntable.Record
+	for _, x := range e.expiries.take(n) {
+		switch {
+		case !e.table.Lookup(x.key, &r) || r.Deleted || r.Version != x.version:
+		case e.fateOf(&r) == fateEnded:
+			e.announceEnd(&r)
+		case mayBeDropped(&r):
+		default: // The source would have reported a close, so even an unsure entry is lost.
+			e.restore(&r)
+		}
 	}
 }

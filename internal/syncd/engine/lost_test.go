@@ -1,7 +1,9 @@
 package engine
 
 import (
+	"errors"
 	"net/netip"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -242,4 +244,127 @@ func TestFoundEntriesAreRestoredAfterAReboot(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The owner has seen a reset, and its entry has expired 10 s later. syncd saw neither.
+func TestResetConnectionDoesNotReturnToItsOwner(t *testing.T) {
+	c := tcp(2, established, 900*time.Second)
+	for name, notice := range map[string]func(t *testing.T, a *node){
+		"the sync threads and a slow audit": func(*testing.T, *node) {},
+		"lost events": func(t *testing.T, a *node) {
+			_, err := a.Reconcile(fakeTable{}, false)
+			must(t, err)
+		},
+	} {
+		for setting, flushes := range map[string]bool{"expire_nodest_conn 0": false, "expire_nodest_conn 1": true} {
+			t.Run(name+", "+setting, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					a, b, _ := twoNodes(t, 403)
+					a.kernel.With(func(k *kerneltest.Kernel) { k.Flushes = flushes })
+					defer a.serves(t, true)()
+					defer b.serves(t, false)()
+					for i := range 10 {
+						a.capture(tcp(10+i, established, 900*time.Second))
+					}
+					a.capture(c)
+					time.Sleep(time.Minute)
+					a.kernel.Vanish(c.Key)
+					notice(t, a)
+					time.Sleep(10 * time.Minute)
+					wantNoEntry(t, "ten minutes after its end", c, a)
+					if !flushes { // Otherwise it may have been a flush, and the peer keeps its entry.
+						wantNoEntry(t, "ten minutes after its end", c, b)
+					}
+				})
+			})
+		}
+	}
+}
+
+// With drop_entry the kernel drops half-open connections when memory is short.
+func TestDroppedHandshakeIsNotInjectedAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := flushingPair(t, 404)
+		defer a.serves(t, true)()
+		defer b.serves(t, false)()
+		time.Sleep(10 * time.Second)
+		c := tcp(2, synRecv, time.Minute)
+		c.Flags |= conntable.FlagInactive
+		a.packet(usersync.KindNew, c)
+		for range 20 {
+			time.Sleep(time.Second)
+			if _, ok := a.kernel.Entry(c.Key); ok {
+				a.kernel.Vanish(c.Key)
+				a.report(usersync.KindExpired, c)
+			}
+		}
+		time.Sleep(time.Second)
+		if n := a.kernel.Injections(); n > 0 {
+			t.Errorf("the owner put the dropped handshake back %d times", n)
+		}
+	})
+}
+
+// A listingKernel counts the readings of its services, and can let them fail.
+type listingKernel struct {
+	*kerneltest.Kernel
+	readings atomic.Int64
+	fails    atomic.Bool
+}
+
+func (k *listingKernel) Services() (kernel.Services, error) {
+	if k.readings.Add(1); k.fails.Load() {
+		return kernel.Services{}, errors.New("no buffer space available")
+	}
+	return k.Kernel.Services()
+}
+
+func listingPair(t *testing.T, seed uint64, flushes bool) (a *node, k *listingKernel) {
+	network := peertest.New(seed)
+	k = &listingKernel{Kernel: kerneltest.New()}
+	k.Flushes = flushes
+	a = startOn(t, network.Node(1), 1, k, testKeys)
+	a.kernel = k.Kernel
+	start(t, network, 2, kerneltest.New())
+	time.Sleep(3 * time.Second)
+	return a, k
+}
+
+func TestEarlyExpiriesShareAReadingOfTheServices(t *testing.T) {
+	for name, flushes := range map[string]bool{"expire_nodest_conn 0": false, "expire_nodest_conn 1": true} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				a, k := listingPair(t, 405, flushes)
+				for i := range 1000 {
+					a.packet(usersync.KindNew, tcp(i, synRecv, time.Minute))
+				}
+				time.Sleep(time.Second)
+				before := k.readings.Load()
+				for i := range 1000 {
+					time.Sleep(time.Millisecond)
+					c := tcp(i, synRecv, time.Minute)
+					a.kernel.Vanish(c.Key)
+					a.report(usersync.KindExpired, c)
+				}
+				if n := k.readings.Load() - before; n > int64(2*time.Second/servicesSoonest) {
+					t.Errorf("the services were read %d times in a second", n)
+				}
+			})
+		})
+	}
+}
+
+func TestLostEntryWaitsForASuccessfulReading(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, k := listingPair(t, 406, true)
+		c := tcp(2, established, 900*time.Second)
+		a.packet(usersync.KindNew, c)
+		time.Sleep(1500 * time.Millisecond)
+		k.fails.Store(true)
+		a.deleteServers(targetOf(c))
+		time.Sleep(10 * time.Millisecond)
+		k.fails.Store(false)
+		time.Sleep(time.Minute)
+		wantNoEntry(t, "without its real server", c, a)
+	})
 }

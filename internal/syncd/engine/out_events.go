@@ -88,7 +88,7 @@ func (e *Engine) mergeExpiry(k *usersync.Record) {
 	if ended(&k.Connection) {
 		r.State = k.State // The event of the last state may come later, or be lost.
 	}
-	e.handleAbsence(&r, e.mono.time(k.Stamp))
+	e.noteExpiry(&r)
 }
 
 // activeSince returns when the last packet restarted k's timer. Packets must have

@@ -321,8 +321,7 @@ func (o *operation) movePlanned(i int) {
 	if i == o.active || taker.stopped || len(taker.missing) > 0 || !taker.Synced() {
 		return
 	}
-	// The sync threads do not show that one real server was deleted and added again.
-	if (!o.withSaru || o.source == kernel.SourceDaemon) && !o.canTakeOver(i) {
+	if !o.withSaru && !o.canTakeOver(i) { // Without saru there are no barriers.
 		return
 	}
 	ctx, cancel := context.WithTimeout(o.t.Context(), 10*time.Second)

@@ -84,11 +84,16 @@ func (e *Engine) belongsInKernel(r *conntable.Record) bool {
 	return !r.Deleted && r.Remaining > expiringAnyway && e.takes(&r.Connection) && (e.passedHere(r) || !e.lacksServer(r) && !ended(&r.Connection))
 }
 
-// reconcileAbsence is handleAbsence, and counts the result.
+// reconcileAbsence ends or restores r, which the kernel lacked at the given time.
 func (e *Engine) reconcileAbsence(r *conntable.Record, at time.Time, out *kernel.Reconciled) {
-	if e.handleAbsence(r, at) {
+	if !e.readServicesSince(at) {
+		return // The audit finds the entry.
+	}
+	switch fate := e.fateOf(r); {
+	case fate == fateEnded:
 		out.Gone++
-	} else {
+		e.announceEnd(r)
+	case fate == fateLost && e.restore(r):
 		out.Reinjected++
 	}
 }

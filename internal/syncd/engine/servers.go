@@ -21,21 +21,23 @@ type servicePort struct {
 	protocol uint8
 }
 
-// maxServicePorts bounds the services that are remembered after their deletion.
-const maxServicePorts = 1 << 16
-
 // servers is the set of configured real servers. The lookup for each injected
-// record takes constant time, however many services share a server.
+// record takes constant time, however many services share a server. It does not
+// change once the engine has published it.
 type servers struct {
-	count     int
+	targets   map[kernel.Target]struct{}
 	byAddress map[served]struct{}
-	byPort    map[kernel.Target]struct{}
-	// ports has the services on one port, also those that were deleted since the start.
-	ports map[servicePort]struct{}
+	ports     map[servicePort]struct{}
+	// deleted has the real servers that went during this run, each with the clock of
+	// the reading that first missed it.
+	deleted map[kernel.Target]uint64
 }
 
+// maxDeleted bounds the deleted real servers that are remembered.
+const maxDeleted = 1 << 16
+
 func serversOf(targets map[kernel.Target]struct{}) *servers {
-	s := &servers{count: len(targets), byAddress: map[served]struct{}{}, byPort: targets, ports: map[servicePort]struct{}{}}
+	s := &servers{targets: targets, byAddress: map[served]struct{}{}, ports: map[servicePort]struct{}{}}
 	for t := range targets {
 		if t.FWMark != 0 {
 			s.byAddress[served{dest: t.Dest.Addr(), mark: t.FWMark}] = struct{}{}
@@ -49,40 +51,67 @@ func serversOf(targets map[kernel.Target]struct{}) *servers {
 	return s
 }
 
-// rememberServices keeps the ports of earlier services, which may be nil. Otherwise the
-// connections of a deleted service would match another service of their address.
-func (s *servers) rememberServices(earlier *servers) {
-	if earlier == nil {
-		return
-	}
-	for p := range earlier.ports {
-		if len(s.ports) < maxServicePorts {
-			s.ports[p] = struct{}{}
+// noteDeletions remembers the real servers that earlier had or remembered, and s lacks.
+func (s *servers) noteDeletions(earlier *servers, clock uint64) {
+	s.deleted = map[kernel.Target]uint64{}
+	note := func(t kernel.Target, clock uint64) {
+		if _, there := s.targets[t]; !there && len(s.deleted) < maxDeleted {
+			s.deleted[t] = clock
 		}
+	}
+	for t := range earlier.targets {
+		note(t, clock)
+	}
+	for t, at := range earlier.deleted {
+		note(t, at)
 	}
 }
 
-// has reports whether the kernel would find r's real server, by r's mark or its
-// virtual address (net/netfilter/ipvs/ip_vs_ctl.c, ip_vs_find_dest).
+// has reports whether the kernel has a real server for r.
 //
-// A connection to a service's port needs its real server in that very service. For
-// all others, ports are not compared: FTP's data connections and templates, and the
-// connections of a service on all ports, have ports that no service names.
+// If the kernel could not bind r, a server of that address is usually enough: FTP's data
+// connections and templates, and persistent marks, have ports that no real server names.
+// It is not enough if r's own service lacks the server, or has lost it since r was announced.
 func (s *servers) has(r *conntable.Record) bool {
-	if r.FWMark != 0 {
-		if _, ok := s.byAddress[served{dest: r.Dest.Addr(), mark: r.FWMark}]; ok {
-			return true
-		}
+	if _, ok := findTarget(s.targets, s.ports, r); ok {
+		return true
 	}
-	t := kernel.Target{Virtual: r.Virtual, Protocol: r.Protocol, Dest: r.Dest}
-	if _, ok := s.byPort[t]; ok {
+	if t, ok := findTarget(s.deleted, s.ports, r); ok && r.Version.Clock <= s.deleted[t] {
+		return false
+	}
+	if _, ok := s.byAddress[served{dest: r.Dest.Addr(), mark: r.FWMark}]; ok {
 		return true
 	}
 	if _, ok := s.ports[servicePort{r.Virtual, r.Protocol}]; ok {
-		t.Dest = netip.AddrPortFrom(r.Dest.Addr(), 0) // It stands for the client's choice.
-		_, ok = s.byPort[t]
-		return ok
+		return false
 	}
 	_, ok := s.byAddress[served{dest: r.Dest.Addr(), virtual: r.Virtual.Addr(), protocol: r.Protocol}]
 	return ok
+}
+
+// findTarget returns the real server among targets that the kernel would bind r to. It
+// looks in the service of r's mark, of r's port, or else of all ports, for a server on
+// r's real port or on port 0 (net/netfilter/ipvs/ip_vs_ctl.c, ip_vs_find_dest).
+func findTarget[V any](targets map[kernel.Target]V, ports map[servicePort]struct{}, r *conntable.Record) (kernel.Target, bool) {
+	find := func(t kernel.Target) (kernel.Target, bool) {
+		t.Dest = r.Dest
+		if _, ok := targets[t]; ok {
+			return t, true
+		}
+		t.Dest = netip.AddrPortFrom(r.Dest.Addr(), 0)
+		_, ok := targets[t]
+		return t, ok
+	}
+	if r.FWMark != 0 {
+		if t, ok := find(kernel.Target{FWMark: r.FWMark}); ok {
+			return t, true
+		}
+	}
+	if t, ok := find(kernel.Target{Virtual: r.Virtual, Protocol: r.Protocol}); ok {
+		return t, true
+	}
+	if _, ok := ports[servicePort{r.Virtual, r.Protocol}]; ok {
+		return kernel.Target{}, false
+	}
+	return find(kernel.Target{Virtual: netip.AddrPortFrom(r.Virtual.Addr(), 0), Protocol: r.Protocol})
 }

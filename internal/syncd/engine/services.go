@@ -3,6 +3,7 @@ package engine
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"saru/conntable"
@@ -17,27 +18,27 @@ const (
 	// is usually loaded again at once.
 	servicesEvery   = 2 * time.Second
 	servicesSoonest = 50 * time.Millisecond
-
-	// maxRemoved bounds the deleted real servers that are remembered. The lost
-	// connections of further ones stay in the mirror until their timeout.
-	maxRemoved = 1 << 16
 )
 
 // A serviceWatch is the state between two readings of the services. IPVS does not
 // report changes of its configuration.
 type serviceWatch struct {
-	wake chan struct{} // asks for more frequent readings
+	wake chan struct{} // asks for a reading, and for more frequent ones
+	// everFlushed is set for good once expire_nodest_conn was seen switched on. The audit
+	// may notice a flush long after the setting was taken back.
+	everFlushed atomic.Bool
 
-	mu      sync.Mutex // is held during a reading
-	readAt  time.Time  // when the last reading began
-	took    time.Duration
-	removed map[kernel.Target]removedServer
+	mu        sync.Mutex // is held during a reading
+	readAt    time.Time  // when the last successful reading began
+	deletions map[kernel.Target]deletion
+	shrunken  shrunken
 }
 
-// A removedServer is a real server whose deletion flushed its entries.
-type removedServer struct {
-	item     string    // its name in the list that peers compare
-	lastSeen time.Time // when some director last may have had it
+func newServiceWatch() *serviceWatch {
+	return &serviceWatch{
+		wake: make(chan struct{}, 1), deletions: map[kernel.Target]deletion{},
+		shrunken: shrunken{servers: map[kernel.Target]struct{}{}},
+	}
 }
 
 // watchServices reads the services regularly until ctx ends.
@@ -51,51 +52,84 @@ func (e *Engine) watchServices(ctx context.Context) error {
 		case <-regular.C:
 			e.readServices()
 		case <-e.watch.wake:
-			for pause := e.pauseAfterLoss(); pause < servicesEvery && task.Pause(ctx, pause); pause = e.pauseAfterLoss() {
-				e.readServices()
-			}
+			e.readServicesOften(ctx)
 		}
 	}
 }
 
-// pauseAfterLoss grows with the time since the last loss. It leaves nine tenths of
-// the time to other work, however long a reading takes.
-func (e *Engine) pauseAfterLoss() time.Duration {
-	e.watch.mu.Lock()
-	defer e.watch.mu.Unlock()
-	return max(servicesSoonest, time.Since(*e.losses.last.Load())/4, 9*e.watch.took)
+// readServicesOften reads the services at pauses that grow with the time since the last
+// early expiry. It leaves nine tenths of the time to other work.
+func (e *Engine) readServicesOften(ctx context.Context) {
+	for {
+		select {
+		case <-e.watch.wake: // This reading answers it.
+		default:
+		}
+		start := time.Now()
+		e.readServices()
+		if !task.Pause(ctx, min(max(servicesSoonest, 9*time.Since(start)), servicesEvery)) {
+			return
+		}
+		_, last := e.expiries.state()
+		pause := time.Since(last) / 4
+		if pause >= servicesEvery {
+			return
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-e.watch.wake:
+		case <-time.After(pause - time.Since(start)):
+		}
+	}
 }
 
-// readServices reads the services now.
-func (e *Engine) readServices() { e.readServicesIfBefore(time.Now()) }
+// readServices reads the services now, and reports whether it could.
+func (e *Engine) readServices() bool { return e.readServicesSince(time.Now()) }
 
-// readServicesIfBefore reads the services, unless the last reading began after at.
-func (e *Engine) readServicesIfBefore(at time.Time) {
-	w := &e.watch
+// readServicesSince reads the services, unless the last reading began after the given time.
+// It reports whether there has been such a reading.
+func (e *Engine) readServicesSince(at time.Time) bool {
+	w := e.watch
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.readAt.After(at) {
-		return
+		return true
 	}
 	began := time.Now()
+	expired, _ := e.expiries.state()
 	now, err := e.kernel.Services()
 	if err != nil {
 		e.log.Debug("list services", "err", err)
-		return
+		return false
 	}
-	w.took = time.Since(began)
 	e.applyServices(&now)
 	w.readAt = began
-	e.endAbandoned(began)
+	e.resolveExpiries(expired)
+	e.restoreShrunken(&now, false)
+	e.endAbandoned()
+	return true
+}
+
+// restoreLostNow queues every entry that the services show to be lost and restorable.
+func (e *Engine) restoreLostNow() {
+	// The other sources report each lost entry.
+	if e.readServices() && !kernel.ReportsFirstPackets(e.kernel.Stats().Source) {
+		e.watch.mu.Lock()
+		defer e.watch.mu.Unlock()
+		e.restoreShrunken(e.services.Load(), true)
+	}
 }
 
 // applyServices acts on the changes since the last reading. The caller holds e.watch.mu.
 func (e *Engine) applyServices(now *kernel.Services) {
 	if now.Flushes {
-		e.losses.possible.Store(true)
+		e.watch.everFlushed.Store(true)
 	}
 	all, had := serversOf(now.Targets), e.servers.Load()
-	all.rememberServices(had)
+	if had != nil {
+		all.noteDeletions(had, e.clock.Now())
+	}
 	e.servers.Store(all)
 	e.publishServices(now)
 	if e.deferral != nil {
@@ -111,7 +145,7 @@ func (e *Engine) applyServices(now *kernel.Services) {
 	for t := range now.Targets {
 		if _, ok := before.Targets[t]; !ok {
 			appeared[t] = struct{}{}
-			delete(e.watch.removed, t)
+			delete(e.watch.deletions, t)
 		}
 	}
 	if !before.Flushes {
@@ -122,20 +156,6 @@ func (e *Engine) applyServices(now *kernel.Services) {
 	}
 	if now.Flushes {
 		e.noteFlushes(before, now)
-	}
-}
-
-// noteFlushes looks for signs that the kernel has flushed entries since the last reading.
-func (e *Engine) noteFlushes(before, now *kernel.Services) {
-	for t := range before.Targets {
-		if _, ok := now.Targets[t]; !ok && len(e.watch.removed) < maxRemoved {
-			e.watch.removed[t] = removedServer{t.ItemName(), time.Now()}
-		}
-	}
-	// The sync threads report no expiry. If the table was cleared and loaded again
-	// between two readings, only the number of connections shows it.
-	if 2*now.Connections < before.Connections && !kernel.ReportsFirstPackets(e.kernel.Stats().Source) {
-		e.audit.hurry()
 	}
 }
 
@@ -158,7 +178,7 @@ func (e *Engine) reinject(appeared, had *servers) {
 	})
 	if n > 0 {
 		e.reinjected.Add(n)
-		e.log.Info("real servers appeared; injecting their connections again", "real_servers", appeared.count, "connections", n)
+		e.log.Info("real servers appeared; injecting their connections again", "real_servers", len(appeared.targets), "connections", n)
 	}
 }
 

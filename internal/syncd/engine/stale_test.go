@@ -212,3 +212,54 @@ func TestBarrierWaitsForLostEvents(t *testing.T) {
 		}
 	})
 }
+
+// With the sync threads a server's reset is not reported. It comes just after a takeover.
+func TestNewOwnerKeepsAStateThatFollowsThePeersRecord(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b, _ := twoNodes(t, 413)
+		c := tcp(2, established, 900*time.Second)
+		closed := tcp(2, kernel.TCPTimeWait, 2*time.Minute)
+		closed.Flags |= conntable.FlagInactive
+		b.suspendAudit(true)
+		defer drainAfter(t, a, b, 500*time.Millisecond, func() { a.capture(c) })()
+		b.kernel.Serve(closed)
+		time.Sleep(6 * time.Second)
+		b.suspendAudit(false)
+		time.Sleep(20 * time.Second)
+		wantEntry(t, "after the audit", closed, a, b)
+	})
+}
+
+func TestLegacyRecordsOfChangedServers(t *testing.T) {
+	t.Run("an invalidated template of Linux 7.x", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			n, bridge, _ := startBridged(t, peertest.New(414), 1, kerneltest.New())
+			time.Sleep(3 * time.Second)
+			valid := template("10.2.0.1", realA)
+			dead := valid
+			dead.Dest = netip.AddrPortFrom(realB.Addr(), math.MaxUint16)
+			bridge.Receive(&valid)
+			time.Sleep(time.Second)
+			bridge.Receive(&dead)
+			time.Sleep(20 * time.Second)
+			wantEntry(t, "after the invalidated template", valid, n)
+		})
+	})
+	t.Run("a UDP flow's new server", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			k := kerneltest.New()
+			k.Learn(datagramTarget(realA), datagramTarget(realB))
+			n, bridge, _ := startBridged(t, peertest.New(415), 1, k)
+			time.Sleep(3 * time.Second)
+			n.suspendAudit(true)
+			flow := tcp(2, 0, 300*time.Second)
+			flow.Protocol, flow.Flags = kernel.UDP, flow.Flags|conntable.FlagInactive
+			bridge.Receive(&flow)
+			time.Sleep(time.Second)
+			flow.Dest = realB
+			bridge.Receive(&flow)
+			time.Sleep(time.Second)
+			wantEntry(t, "after the new choice", flow, n)
+		})
+	})
+}

@@ -35,10 +35,11 @@ func (t Target) serviceName() string {
 // Services is the IPVS configuration.
 type Services struct {
 	Targets     map[Target]struct{}
-	Connections int  // active and inactive, at all real servers
-	Buckets     int  // of the kernel's connection table; 0: not known
-	MaxBuckets  int  // the most that this table can have; 0: not known
-	Flushes     bool // deleting a real server removes its entries (expire_nodest_conn)
+	Entries     map[Target]int // the connections and templates of each real server that has any
+	Connections int            // active and inactive, at all real servers
+	Buckets     int            // of the kernel's connection table; 0: not known
+	MaxBuckets  int            // the most that this table can have; 0: not known
+	Flushes     bool           // deleting a real server removes its entries (expire_nodest_conn)
 	Items       []peer.ServiceItem
 
 	ports *portIndex
@@ -50,13 +51,16 @@ type lister struct {
 }
 
 func (k lister) Services() (Services, error) {
-	out := Services{Targets: map[Target]struct{}{}, ports: new(portIndex)}
+	out := Services{Targets: map[Target]struct{}{}, Entries: map[Target]int{}, ports: new(portIndex)}
 	err := k.each(func(s *ipvs.Service, dests []ipvs.Dest) {
 		out.ports.add(s, dests)
 		out.Items = appendItems(out.Items, s, dests)
 		for i := range dests {
 			out.Targets[target(s, &dests[i])] = struct{}{}
 			out.Connections += int(dests[i].Active + dests[i].Inactive)
+			if n := int(dests[i].Active + dests[i].Inactive + dests[i].Persisted); n > 0 {
+				out.Entries[target(s, &dests[i])] = n
+			}
 		}
 	})
 	if err != nil {
@@ -91,7 +95,10 @@ func (k lister) each(fn func(*ipvs.Service, []ipvs.Dest)) error {
 }
 
 func target(s *ipvs.Service, d *ipvs.Dest) Target {
-	return Target{Virtual: s.Addr, FWMark: s.FWMark, Protocol: s.Protocol, Dest: d.Addr}
+	if s.FWMark != 0 {
+		return Target{FWMark: s.FWMark, Dest: d.Addr}
+	}
+	return Target{Virtual: s.Addr, Protocol: s.Protocol, Dest: d.Addr}
 }
 
 // appendItems appends the names and settings of a service and its real servers, in

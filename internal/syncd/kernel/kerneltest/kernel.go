@@ -253,7 +253,12 @@ func (k *Kernel) Services() (kernel.Services, error) {
 	}
 	slices.SortFunc(s.Items, func(a, b peer.ServiceItem) int { return strings.Compare(a.Name, b.Name) })
 	if k.Flushes {
-		s.Connections = len(k.Table)
+		s.Entries = map[kernel.Target]int{}
+		for _, e := range k.Table {
+			if time.Until(e.Until) > 0 {
+				s.Entries[kernel.Target{Virtual: e.Virtual, Protocol: e.Protocol, Dest: e.Dest}]++
+			}
+		}
 	}
 	return s, nil
 }

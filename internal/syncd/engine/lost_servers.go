@@ -1,0 +1,135 @@
+package engine
+
+import (
+	"time"
+
+	"saru/conntable"
+	"saru/internal/ownership"
+	"saru/internal/syncd/kernel"
+)
+
+// The functions of this file run during a reading of the services, with e.watch.mu held,
+// and only on a kernel that flushes the entries of deleted real servers.
+
+// A deletion is a real server whose connections may still be served elsewhere.
+type deletion struct {
+	item     string    // its name in the list that peers compare
+	lastSeen time.Time // when some director last may have had it
+}
+
+// shrunken holds the real servers whose number of entries has halved. They may have been
+// deleted and added again between two readings.
+type shrunken struct {
+	servers map[kernel.Target]struct{}
+	missing int       // the entries that they have lost
+	checked time.Time // when the mirror was last searched for them
+}
+
+// noteFlushes looks for signs that the kernel has flushed entries since the last reading.
+func (e *Engine) noteFlushes(before, now *kernel.Services) {
+	w := e.watch
+	for t := range before.Targets {
+		_, there := now.Targets[t]
+		switch had, has := before.Entries[t], now.Entries[t]; {
+		case !there && len(w.deletions) < maxDeleted:
+			w.deletions[t] = deletion{t.ItemName(), time.Now()}
+			delete(w.shrunken.servers, t)
+		case there && 2*has < had && len(w.shrunken.servers) < maxDeleted:
+			w.shrunken.servers[t] = struct{}{}
+			w.shrunken.missing += had - has
+		}
+	}
+}
+
+// restoreShrunken restores the entries of each shrunken real server that has less than half
+// of what the mirror has for it. When connections simply end, the mirror shrinks too.
+//
+// That takes a walk of the whole mirror, and little-used servers shrink all the time. So
+// unless it is urgent, a loss of few entries waits for as long as a refresh round takes.
+func (e *Engine) restoreShrunken(now *kernel.Services, urgent bool) {
+	const fewEntries = 64 // one in so many
+	s, entries := &e.watch.shrunken, e.entries()
+	if len(s.servers) == 0 || !urgent && s.missing < entries/fewEntries && time.Since(s.checked) < roundTime(entries) {
+		return
+	}
+	ports, read := e.servers.Load().ports, e.clock.At(e.watch.readAt)
+	expected := func(r *conntable.Record) bool {
+		return !r.Deleted && r.Remaining > dying && r.Version.Clock <= read && !mayBeDropped(r) && e.takes(&r.Connection)
+	}
+	mirrored := map[kernel.Target]int{}
+	e.table.Each(func(r *conntable.Record) bool {
+		if t, ok := findTarget(s.servers, ports, r); ok && expected(r) {
+			mirrored[t]++
+		}
+		return true
+	})
+	flushed := map[kernel.Target]struct{}{}
+	for t, n := range mirrored {
+		if 2*now.Entries[t] < n {
+			flushed[t] = struct{}{}
+		}
+	}
+	*s = shrunken{servers: map[kernel.Target]struct{}{}, checked: time.Now()}
+	if len(flushed) == 0 {
+		return
+	}
+	n := uint64(0)
+	e.table.Each(func(r *conntable.Record) bool {
+		if _, ok := findTarget(flushed, ports, r); ok && expected(r) && e.restore(r) {
+			n++
+		}
+		return true
+	})
+	if n > 0 {
+		e.reinjected.Add(n)
+		e.log.Info("real servers lost their entries; injecting them again", "real_servers", len(flushed), "connections", n)
+	}
+}
+
+// abandonAfter is how long all directors must lack a real server before its lost
+// connections end. By then a peer that has added the server again has said so.
+const abandonAfter = 3 * servicesEvery
+
+// endAbandoned ends the connections of real servers that no director has any more.
+// They would otherwise return with their server, and count as its load until their
+// timeout.
+func (e *Engine) endAbandoned() {
+	if len(e.watch.deletions) == 0 {
+		return
+	}
+	// Legacy directors do not publish their services.
+	now, unsure := time.Now(), e.bridge != nil || e.missesPeer()
+	abandoned := map[kernel.Target]struct{}{}
+	for t, d := range e.watch.deletions {
+		switch {
+		case unsure || e.session.PeerMayHaveService(d.item):
+			e.watch.deletions[t] = deletion{d.item, now}
+		case now.Sub(d.lastSeen) >= abandonAfter:
+			abandoned[t] = struct{}{}
+			delete(e.watch.deletions, t)
+		}
+	}
+	if len(abandoned) == 0 {
+		return
+	}
+	gone, ends := serversOf(abandoned), 0
+	e.table.Each(func(r *conntable.Record) bool {
+		if !r.Deleted && gone.has(r) && e.lacksServer(r) && e.speaksFor(r) {
+			e.announceEnd(r)
+			ends++
+		}
+		return true
+	})
+	if ends > 0 {
+		e.log.Info("ended the connections of real servers that no director has", "real_servers", len(abandoned), "connections", ends)
+	}
+}
+
+// speaksFor reports whether it is this node's task to announce r's end. That is the owner's,
+// or else the last announcer's, or everybody's if that one has gone or restarted.
+func (e *Engine) speaksFor(r *conntable.Record) bool {
+	if whose, _ := e.owner.Of(time.Now(), &r.Key); whose != ownership.Unknown {
+		return whose == ownership.Here
+	}
+	return r.Version.Node == e.self || !e.session.HearsSince(r.Version)
+}

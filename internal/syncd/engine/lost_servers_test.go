@@ -1,0 +1,236 @@
+package engine
+
+import (
+	"context"
+	"net/netip"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"saru/conntable"
+	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/kernel/kerneltest"
+	"saru/ipvs/usersync"
+	"saru/syncproto/peer/peertest"
+)
+
+// The tests of this file are about real servers that are deleted, or deleted and added again.
+
+// A legacy director publishes no services, and may serve the connection.
+func TestClearedTableEndsNothingOnLegacyDirectors(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		k := kerneltest.New()
+		k.Flushes = true
+		a, _, link := startBridged(t, peertest.New(401), 1, k)
+		time.Sleep(aloneFor + time.Minute)
+		c := tcp(2, established, 900*time.Second)
+		a.packet(usersync.KindNew, c)
+		time.Sleep(5 * time.Second)
+		a.deleteServers(targetOf(c))
+		time.Sleep(20 * time.Second)
+		for _, told := range link.of(c) {
+			if told.State != established {
+				t.Errorf("the legacy directors got state %d with a timeout of %v", told.State, told.Timeout)
+			}
+		}
+	})
+}
+
+// The operator replaces a service on one port with a service on all ports.
+func TestServiceOnAllPortsReplacesADeletedService(t *testing.T) {
+	c := tcp(2, established, 900*time.Second)
+	c.Dest = netip.AddrPortFrom(realA.Addr(), vip.Port())
+	allPorts := kernel.Target{Virtual: netip.AddrPortFrom(vip.Addr(), 0), Protocol: c.Protocol, Dest: netip.AddrPortFrom(realA.Addr(), 0)}
+	for name, wait := range map[string]time.Duration{"at once": 3 * time.Second, "later": time.Minute} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				a, b := flushingPair(t, 402, allPorts, targetOf(c))
+				for _, n := range []*node{a, b} {
+					n.deleteServers(targetOf(c), targetOf(tcp(1, 0, 0)), targetOf(tcp(2, 0, 0)))
+				}
+				time.Sleep(wait)
+				a.packet(usersync.KindNew, c)
+				time.Sleep(30 * time.Second)
+				wantEntry(t, "a new connection", c, a, b)
+				if n := a.table.Tombstones(); n > 0 {
+					t.Errorf("%d live connection was announced as ended", n)
+				}
+			})
+		})
+	}
+}
+
+// The kernel compares the real server's port for marks too (ip_vs_find_dest), and never
+// flushes an entry that it could not bind.
+func TestLostEntryDoesNotReturnToADeletedServer(t *testing.T) {
+	marked := tcp(2, 0, 300*time.Second)
+	marked.Protocol, marked.FWMark, marked.Flags = kernel.UDP, 7, conntable.FlagInactive // NAT
+	marked.Dest = netip.AddrPortFrom(realA.Addr(), 5301)
+	anyPort := tcp(2, established, 900*time.Second)
+	anyPort.Virtual, anyPort.Dest = netip.AddrPortFrom(vip.Addr(), 5000), netip.AddrPortFrom(realA.Addr(), 5000)
+	for name, tt := range map[string]struct {
+		c           conntable.Connection
+		goes, stays kernel.Target
+	}{
+		"a mark with two servers on one address": {
+			marked,
+			kernel.Target{FWMark: 7, Dest: marked.Dest},
+			kernel.Target{FWMark: 7, Dest: netip.AddrPortFrom(realA.Addr(), 5302)},
+		},
+		"all ports, and the server stays in the web service": {
+			anyPort,
+			kernel.Target{Virtual: netip.AddrPortFrom(vip.Addr(), 0), Protocol: kernel.TCP, Dest: netip.AddrPortFrom(realA.Addr(), 0)},
+			targetOf(tcp(2, 0, 0)),
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				a, b := flushingPair(t, 407, tt.goes, tt.stays)
+				a.packet(usersync.KindNew, tt.c)
+				time.Sleep(1500 * time.Millisecond)
+				wantEntry(t, "before", tt.c, a, b)
+				for _, n := range []*node{a, b} {
+					n.kernel.Forget(tt.goes)
+					n.kernel.Vanish(tt.c.Key)
+					n.report(usersync.KindExpired, tt.c)
+				}
+				time.Sleep(time.Minute)
+				wantNoEntry(t, "a minute after all have deleted its server", tt.c, a, b)
+			})
+		})
+	}
+}
+
+// The sync threads are the source, and a drained director's table is loaded again at once.
+func TestBarrierRestoresALargeReloadedTable(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const n = maxSuspects + 5000
+		a, b := flushingPair(t, 408)
+		conns := make([]conntable.Connection, n)
+		for i := range conns {
+			conns[i] = tcp(2*i, established, 900*time.Second)
+			b.kernel.Serve(conns[i])
+		}
+		b.CapturedAll(conns)
+		time.Sleep(7500 * time.Millisecond)
+		if flushed := a.kernel.DeleteServers(targetOf(conns[0])); len(flushed) != n {
+			t.Fatalf("only %d entries were mirrored", len(flushed))
+		}
+		a.kernel.Learn(targetOf(conns[0]))
+		must(t, a.CatchUp(t.Context(), "d2"))
+		a.kernel.With(func(k *kerneltest.Kernel) {
+			if len(k.Table) != n {
+				t.Errorf("the barrier has passed, and the kernel has %d of %d entries", len(k.Table), n)
+			}
+		})
+	})
+}
+
+// Reading /proc takes minutes for a large table. The server's entries are known to be lost,
+// so the barrier needs no audit.
+func TestBarrierDoesNotWaitForTheAuditAfterADeletion(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := flushingPair(t, 409)
+		for i := range 400 {
+			b.capture(tcp(2*i, established, 900*time.Second))
+		}
+		for i := range 300 {
+			b.capture(tcp(2*i+1, established, 900*time.Second))
+		}
+		a.kernel.With(func(k *kerneltest.Kernel) { k.Slow = 5 * time.Second })
+		time.Sleep(10 * time.Second)
+		for _, n := range []*node{a, b} {
+			n.kernel.DeleteServers(targetOf(tcp(2, 0, 0)))
+		}
+		began := time.Now()
+		must(t, a.CatchUp(t.Context(), "d2"))
+		if took := time.Since(began); took > 5*time.Second {
+			t.Errorf("the barrier took %v, and nothing was to be restored", took)
+		}
+	})
+}
+
+// The taker's ring still holds the expiries of a flush when the barrier begins.
+func TestBarrierWaitsForTheTakersOwnEvents(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var written, merged atomic.Uint64
+		network, k := peertest.New(410), kerneltest.New()
+		k.Flushes = true
+		k.OnStats = func() kernel.Stats {
+			return kernel.Stats{Source: kernel.SourceBPF, Written: written.Load(), Merged: merged.Load()}
+		}
+		a, b := start(t, network, 1, k), start(t, network, 2, kerneltest.New())
+		time.Sleep(3 * time.Second)
+		c := tcp(2, established, 900*time.Second)
+		b.packet(usersync.KindNew, c)
+		time.Sleep(1500 * time.Millisecond)
+		k.DeleteServers(targetOf(c))
+		k.Learn(targetOf(c))
+		written.Add(1)
+		expiry := a.event(usersync.KindExpired, c)
+		time.AfterFunc(500*time.Millisecond, func() { a.Event(expiry); merged.Add(1) })
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+		must(t, a.CatchUp(ctx, "d2"))
+		wantEntry(t, "after the barrier", c, a)
+		time.Sleep(time.Second)
+	})
+}
+
+// Only the peer flushes entries. The owner's kernel keeps them, and could go on.
+func TestConnectionsThatAPeerKeepsDoNotEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b, _ := twoNodes(t, 412)
+		a.kernel.With(func(k *kerneltest.Kernel) { k.Flushes = true })
+		c := tcp(2, established, 900*time.Second)
+		defer drainAfter(t, a, b, time.Minute, func() { a.packet(usersync.KindNew, c) })()
+		a.deleteServers(targetOf(c))
+		b.deleteServers(targetOf(c))
+		time.Sleep(15 * time.Second)
+		b.kernel.Learn(targetOf(c))
+		time.Sleep(10 * time.Second)
+		wantEntry(t, "on the owner", c, b)
+	})
+}
+
+// The sync threads are the source, and the table is loaded again at once.
+func TestCallReturnsAfterAReload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := flushingPair(t, 416)
+		call := template("10.2.0.1", realA)
+		call.PEName, call.PEData = "sip", []byte("call-1")
+		b.capture(call)
+		time.Sleep(5500 * time.Millisecond)
+		wantEntry(t, "before", call, a)
+		a.kernel.DeleteServers(targetOf(call))
+		a.kernel.Learn(targetOf(call))
+		must(t, a.CatchUp(t.Context(), "d2"))
+		time.Sleep(time.Minute)
+		wantEntry(t, "a minute after the barrier", call, a)
+	})
+}
+
+// syncd restarts after a real server has failed for all directors.
+func TestConnectionsEndWithoutTheirServerAfterARestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := peertest.New(417)
+		ka, kb := kerneltest.New(), kerneltest.New()
+		ka.Flushes, kb.Flushes = true, true
+		a, b := start(t, network, 1, ka), start(t, network, 2, kb)
+		time.Sleep(3 * time.Second)
+		c := tcp(2, established, 900*time.Second)
+		a.packet(usersync.KindNew, c)
+		time.Sleep(time.Second)
+		a.stop()
+		ka.DeleteServers(targetOf(c))
+		b.deleteServers(targetOf(c))
+		time.Sleep(time.Second)
+		a = start(t, network, 1, ka)
+		time.Sleep(2 * time.Minute)
+		ka.Learn(targetOf(c))
+		kb.Learn(targetOf(c))
+		time.Sleep(10 * time.Second)
+		wantNoEntry(t, "after the server's return", c, a, b)
+	})
+}
