@@ -1,6 +1,7 @@
 package nft_test
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"net"
@@ -11,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"saru/internal/need"
 	"saru/internal/prober"
 	"saru/partition"
 	"saru/partition/nft"
@@ -122,5 +124,28 @@ func TestRefusalsAndProbesAreNotDelayed(t *testing.T) {
 		if !a.Came || a.Accepted {
 			t.Errorf("%+v got %+v; want a reset", questions[i], a)
 		}
+	}
+}
+
+// Resets that the filter has no room to remember pass at once, and are counted. Otherwise their
+// clients would never get one.
+func TestResetsBeyondTheLimitAreNotDelayed(t *testing.T) {
+	need.Long(t)
+	const limit, more = 65535, 10
+	d := newDelaySite(t).directors[0]
+	var fd int
+	d.do(func() (err error) { fd, err = unix.Socket(unix.AF_INET, unix.SOCK_RAW, unix.IPPROTO_TCP); return err })
+	defer unix.Close(fd)
+	must(t, unix.Bind(fd, &unix.SockaddrInet4{Addr: vip.As4()}))
+	reset, passed := append(numbers(4444, 30000), 0, 0, 0, 0, 0, 0, 0, 0, 0x50, 0x04, 0, 0, 0, 0, 0, 0), 0
+	for sequence := range uint32(limit + more) {
+		binary.BigEndian.PutUint32(reset[4:], sequence)
+		if err := unix.Sendto(fd, reset, 0, &unix.SockaddrInet4{Addr: [4]byte{10, 9, 0, 1}}); !errors.Is(err, unix.EPERM) {
+			must(t, err)
+			passed++
+		}
+	}
+	if counter := d.run("nft list counter inet saru undelayed"); passed != more || !strings.Contains(counter, fmt.Sprintf("packets %d ", more)) {
+		t.Errorf("%d resets passed, want %d; %s", passed, more, counter)
 	}
 }
