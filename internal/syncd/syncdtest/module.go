@@ -4,7 +4,6 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -17,7 +16,11 @@ const moduleName = "ip_vs_user_sync"
 // moduleFile returns where kmod/check.sh leaves the module for the lab's kernel.
 func moduleFile() string {
 	root, _ := os.Getwd()
-	root = root[:max(0, strings.LastIndex(root, "/internal/syncd"))]
+	for ; root != filepath.Dir(root); root = filepath.Dir(root) {
+		if _, err := os.Stat(filepath.Join(root, "go.mod")); err == nil {
+			break
+		}
+	}
 	return filepath.Join(root, ".cache", "kmod", os.Getenv("SARU_LAB_KERNEL"), moduleName+".ko")
 }
 
