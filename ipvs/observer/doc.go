@@ -15,6 +15,8 @@
 //     net.ipv4.vs.sync_threshold starts with 0.
 //   - An active connection is reported every 10 s, or four times per timeout if that is
 //     more often. Its other packets cost no event.
+//   - Open compares each field that the programs read with the kernel's BTF (btf.go).
+//   - A template that IPVS has retired is neither reported nor listed.
 //   - Only Open needs capabilities. Nothing stays in the kernel when the process ends.
 //   - Reading an event allocates nothing.
 //
