@@ -86,7 +86,7 @@ func TestObserverSaysWhatIsMissing(t *testing.T) {
 
 // hasResizableTable tells by a sysctl, independently of the BTF.
 func hasResizableTable() bool {
-	_, err := os.Stat("/proc/sys/net/ipv4/vs/conn_lfactor")
+	_, err := os.Stat(loadFactorPath)
 	return err == nil
 }
 

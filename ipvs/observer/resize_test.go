@@ -3,6 +3,8 @@ package observer
 import (
 	"fmt"
 	"os"
+	"runtime"
+	"runtime/debug"
 	"strings"
 	"testing"
 	"time"
@@ -33,7 +35,7 @@ func TestObserverListsEachEntry(t *testing.T) {
 	t.Run("no retired template", s.testRetiredTemplate)
 	t.Run("while the table grows", s.testDumpDuringGrowth)
 	t.Run("while the table is rehashed", s.testDumpDuringRehash)
-	t.Run("not from a table whose entries move", s.testSliceDuringResize)
+	t.Run("from a half-moved table", s.testDumpOfHalfMovedTable)
 }
 
 // natConns is how many connections testNATListedOnce leaves for the later cases.
@@ -121,11 +123,13 @@ func (s *site) tableSize(t *testing.T) (size int) {
 	return size
 }
 
+const loadFactorPath = "/proc/sys/net/ipv4/vs/conn_lfactor"
+
 // setLoadFactor makes the kernel move all entries to a new table, which has about
 // 2^-factor buckets for each of them.
 func (s *site) setLoadFactor(t *testing.T, factor int) {
 	s.in(t, director, func() error {
-		return os.WriteFile("/proc/sys/net/ipv4/vs/conn_lfactor", fmt.Append(nil, factor), 0)
+		return os.WriteFile(loadFactorPath, fmt.Append(nil, factor), 0)
 	})
 }
 
@@ -149,7 +153,7 @@ func (s *site) testDumpDuringGrowth(t *testing.T) {
 	}
 }
 
-// Here the dump goes on while the kernel moves the entries. Tables shrink and grow in turn.
+// Here the kernel replaces the table between two slices. Tables shrink and grow in turn.
 func (s *site) testDumpDuringRehash(t *testing.T) {
 	skipUnlessResizable(t)
 	for round := range 8 {
@@ -169,19 +173,44 @@ func (s *site) testDumpDuringRehash(t *testing.T) {
 	}
 }
 
-// A resize lasts at least an RCU grace period, which is several ticks.
-func (s *site) testSliceDuringResize(t *testing.T) {
+// outrankWorkers lets the calling goroutine interrupt the kernel's workers until the test ends.
+func outrankWorkers(t *testing.T) {
+	runtime.LockOSThread()
+	percent := debug.SetGCPercent(-1) // The collector would spin while it waits for other threads.
+	must(t, unix.SchedSetAttr(0, &unix.SchedAttr{Policy: unix.SCHED_FIFO, Priority: 1}, 0))
+	t.Cleanup(func() {
+		must(t, unix.SchedSetAttr(0, &unix.SchedAttr{Policy: unix.SCHED_NORMAL}, 0))
+		debug.SetGCPercent(percent)
+		runtime.UnlockOSThread()
+	})
+}
+
+// Here the dump begins when some entries have moved and others have not. On one processor
+// that takes a thread which can interrupt the resize.
+func (s *site) testDumpOfHalfMovedTable(t *testing.T) {
 	skipUnlessResizable(t)
-	s.setLoadFactor(t, 3)
-	for range 1000 {
+	var factor *os.File
+	s.in(t, director, func() (err error) { factor, err = os.OpenFile(loadFactorPath, os.O_WRONLY, 0); return err })
+	defer factor.Close()
+	outrankWorkers(t)
+	interrupted := 0
+	for round := range 12 {
+		_, err := factor.WriteAt(fmt.Append(nil, round%2), 0)
+		must(t, err)
+		_ = unix.Nanosleep(new(unix.NsecToTimespec(int64(round+1)*25_000)), nil) // A signal only shortens the pause.
 		var first slice
 		must(t, s.list(&first))
-		if first.result == listResizing && len(first.records) == 0 {
-			return
+		if first.result == listResizing {
+			interrupted++
 		}
-		time.Sleep(200 * time.Microsecond)
+		if listed := s.countListings(t, nil); len(listed) != natConns {
+			t.Errorf("round %d listed %d of %d connections", round, len(listed), natConns)
+		}
+		time.Sleep(20 * time.Millisecond) // The resize ends.
 	}
-	t.Error("each slice was listed, although the table was resized")
+	if interrupted == 0 {
+		t.Error("no dump began during a resize")
+	}
 }
 
 func TestDumpComesToAnEnd(t *testing.T) {
