@@ -1,6 +1,7 @@
 package ipvs
 
 import (
+	"os"
 	"os/exec"
 	"testing"
 
@@ -9,8 +10,12 @@ import (
 
 // Linux 5.10 does not load the module when its netlink family is asked for.
 func TestDialLoadsTheModule(t *testing.T) {
-	need.Guest(t, need.Own) // In any other guest an earlier test has loaded the module.
+	need.Guest(t, need.Own)
 	need.Core(t)
+	need.Long(t) // Linux 6.1, the kernel of "make test", loads the module by itself.
+	if os.Getenv("SARU_OWN_GUEST") == "" {
+		t.Skip("needs a guest of its own, where no other test uses the module")
+	}
 	if out, err := exec.Command("modprobe", "--remove", "ip_vs").CombinedOutput(); err != nil {
 		t.Fatalf("unload ip_vs: %v: %s", err, out)
 	}
