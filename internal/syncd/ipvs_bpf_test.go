@@ -17,6 +17,7 @@ import (
 	"saru/internal/syncd/settings"
 	"saru/internal/syncd/syncdtest"
 	"saru/internal/testnet"
+	"saru/ipvs"
 )
 
 // envNoBPF makes a director drop its capabilities before it can load BPF programs.
@@ -46,9 +47,22 @@ func newBPFLAN(t *testing.T, keys string) *realLAN {
 	return l
 }
 
-// setFtrace stops or starts all tracing programs of the guest.
+// setFtrace stops or starts all tracing programs of the guest. It skips the test on a kernel
+// that does not let ftrace be switched off, such as Linux 7.3.
 func setFtrace(t *testing.T, enabled string) {
-	must(t, os.WriteFile("/proc/sys/kernel/ftrace_enabled", []byte(enabled), 0))
+	if !trySetFtrace(t, enabled) {
+		t.Skip("this kernel does not let ftrace be switched off")
+	}
+}
+
+// trySetFtrace reports false if the kernel does not support the value.
+func trySetFtrace(t *testing.T, enabled string) bool {
+	err := os.WriteFile("/proc/sys/kernel/ftrace_enabled", []byte(enabled), 0)
+	if errors.Is(err, unix.EOPNOTSUPP) {
+		return false
+	}
+	must(t, err)
+	return true
 }
 
 // check runs "syncd check" on d1.
@@ -89,7 +103,11 @@ func TestBPFAcrossAReloadOfIPVS(t *testing.T) {
 	must(t, os.WriteFile("/run/modprobe.d/ip_vs.conf", []byte("options ip_vs conn_tab_bits=14\n"), 0o644))
 	l.start(0)
 	l.synced(0)
-	if table := l.run(0, "ipvsadm", "-Ln"); !strings.Contains(table, "size=16384") {
+	// A table that grows has the parameter as its limit, and not as its size.
+	if bits, err := os.ReadFile("/sys/module/ip_vs/parameters/conn_tab_bits"); err != nil || string(bits) != "14\n" {
+		t.Errorf("conn_tab_bits is %q (%v), want 14", bits, err)
+	}
+	if table := l.run(0, "ipvsadm", "-Ln"); !ipvs.TableGrows() && !strings.Contains(table, "size=16384") {
 		t.Errorf("the table was not resized: %s", table)
 	}
 	l.run(0, "ipvsadm", "-A", "-t", testVIP+":80", "-s", "rr")
@@ -235,12 +253,13 @@ func TestBPFAmongTheSources(t *testing.T) {
 	t.Setenv(envNoBPF, "")
 
 	// The programs are attached later, without the capabilities that loaded them.
-	setFtrace(t, "0")
-	l.start(0)
-	l.gaveWay(kernel.SourceDaemon, "ftrace_enabled")
-	setFtrace(t, "1")
-	testnet.Await(t, "d1 changes to BPF", func() bool { return l.status(0).Source == kernel.SourceBPF })
-	l.stop(0)
+	if trySetFtrace(t, "0") {
+		l.start(0)
+		l.gaveWay(kernel.SourceDaemon, "ftrace_enabled")
+		setFtrace(t, "1")
+		testnet.Await(t, "d1 changes to BPF", func() bool { return l.status(0).Source == kernel.SourceBPF })
+		l.stop(0)
+	}
 
 	syncdtest.LoadModule(t)
 	l.start(0)

@@ -27,7 +27,7 @@ func (o *Observer) locateTable() error {
 	case err != nil:
 		return unavailable("cannot find the connection table: %w; %s", err, upgradeRemedy)
 	case errno == unix.EPERM:
-		return unavailable("finding the connection table is refused: %w; grant CAP_SYSLOG, and set kernel.kptr_restrict below 2", errno)
+		return unavailable("finding the connection table needs CAP_SYSLOG: %w; grant it, and set kernel.kptr_restrict below 2", errno)
 	case errno != 0:
 		return unavailable("the kernel has no symbol ip_vs_conn_tab; use a kernel built with CONFIG_KALLSYMS_ALL")
 	}

@@ -18,7 +18,7 @@ func checkKernel(cache *btf.Cache, spec *ebpf.CollectionSpec) (types kernelTypes
 		return types, unavailable("ip_vs is not loaded; \"modprobe ip_vs\" loads it")
 	}
 	if !mayOpenBTF() {
-		return types, unavailable("loading the programs is refused: %w; grant CAP_SYS_ADMIN and the system call bpf", unix.EPERM)
+		return types, unavailable("loading the programs needs CAP_SYS_ADMIN and the system call bpf: %w; grant both", unix.EPERM)
 	}
 	if types.vmlinux, err = cache.Kernel(); err != nil {
 		return types, errNoBTF
