@@ -10,6 +10,7 @@ import (
 
 // Linux 5.10 does not load the module when its netlink family is asked for.
 func TestDialLoadsTheModule(t *testing.T) {
+	need.Long(t)
 	need.Guest(t, need.Own)
 	need.Core(t)
 	need.Long(t) // Linux 6.1, the kernel of "make test", loads the module by itself.

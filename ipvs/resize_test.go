@@ -13,6 +13,7 @@ import (
 // From Linux 7.1 on the kernel replaces its table while /proc is read. No entry ends
 // during this read, so none of the earlier entries may be missed.
 func TestReadConnsMissesNothingWhileTheTableGrows(t *testing.T) {
+	need.Long(t)
 	need.IPVS(t, need.CountedClock)
 	need.Core(t)
 	if !inside(t) {

@@ -76,6 +76,7 @@ func (d *initd) want(what string, status int) string {
 // The init script starts, reloads and stops the daemon, and tells the truth
 // about it.
 func TestInitScript(t *testing.T) {
+	need.Long(t)
 	d := newInitd(t)
 	bin := d.path("syncd")
 	build := os.Getenv("SYNCD_TEST_BINARY")

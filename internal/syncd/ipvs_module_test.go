@@ -110,6 +110,7 @@ func (l *realLAN) mirrorsHalfOpen(t *testing.T) {
 }
 
 func TestModuleComesAndGoesUnderTraffic(t *testing.T) {
+	need.Long(t)
 	l := newModuleLAN(t)
 	l.startOn("module")
 	unload := func() { syncdtest.UnloadModule(t); l.awaitSource("daemon"); l.warns(0, "restart syncd") }
@@ -252,6 +253,7 @@ func (l *realLAN) entries(i int, filter usersync.Filter) (all []usersync.Record)
 // A service of one address family whose real server is of the other: the
 // kernel has it through tunnels, and not beside its sync threads.
 func TestModuleMirrorsBothFamiliesInOneService(t *testing.T) {
+	need.Long(t)
 	l := newModuleLAN(t)
 	for i := range 4 {
 		l.run(i, "ip", "-6", "addr", "add", fmt.Sprintf("fd97::%d/64", i+1), "dev", "eth0", "nodad")

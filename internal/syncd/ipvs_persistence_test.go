@@ -323,6 +323,7 @@ func (l *persistenceLAN) returnTo(director int, visits []*visit, unbound func(*v
 }
 
 func TestPersistentClientsKeepTheirServerWithBPF(t *testing.T) {
+	need.Long(t)
 	need.Guest(t, need.CountedClock)
 	testPersistentClients(t, kernel.SourceBPF)
 }

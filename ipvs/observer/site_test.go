@@ -56,7 +56,7 @@ func must(t testing.TB, err error) {
 
 func needGuest(t *testing.T) {
 	t.Helper()
-	need.Guest(t, need.SingleCPU)
+	need.Guest(t, need.CountedClock)
 	need.BPF(t)
 	need.Core(t)
 	must(t, exec.Command("modprobe", "ip_vs").Run())

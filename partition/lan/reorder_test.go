@@ -12,6 +12,7 @@ import (
 // With reorder_hdr off a VLAN interface leaves its tag in each frame. Neither the packet
 // sockets nor the BPF program find their headers then.
 func TestVLANThatKeepsItsTagIsRefused(t *testing.T) {
+	need.Long(t)
 	need.Guest(t, need.Plain) // Not every machine's kernel has VLAN interfaces.
 	inNamespace(t, func(t *testing.T) {
 		run := func(script string) {

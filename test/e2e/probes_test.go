@@ -11,6 +11,7 @@ import (
 
 	"saru/internal/control"
 	"saru/internal/director/view"
+	"saru/internal/need"
 	"saru/test/lab"
 )
 
@@ -18,6 +19,7 @@ import (
 // in the mirror. The others serve the clients of one that has lost its
 // services, until it has them again.
 func TestDirectorsTryEachOtherThroughIPVS(t *testing.T) {
+	need.Long(t)
 	topology := lab.Topology{Name: "probes", Directors: 2, RealServers: 2, Gateway: inside, Services: []lab.Service{
 		{Proto: "tcp", Port: 80}, {Proto: "tcp", Port: 81, Forward: lab.IPIP}, {Proto: "tcp", Port: 82, Forward: lab.Masq},
 	}}

@@ -99,6 +99,7 @@ func (m newerMirror) Yields(r *usersync.Record) bool { return r.Key == m.key }
 
 // If the module is unloaded during a change, the error lets the next source retry it.
 func TestModuleGoesInTheMiddleOfAChange(t *testing.T) {
+	need.Long(t)
 	k := realModule(t, nil)
 	for _, refusal := range []unix.Errno{unix.EBUSY, unix.ESTALE} {
 		conn := tcp(1, established, 900*time.Second)
@@ -115,6 +116,7 @@ func TestModuleGoesInTheMiddleOfAChange(t *testing.T) {
 // A SIP template that packets have touched yields to newer state with another real
 // server. The mirror is asked by the call's key.
 func TestModuleTakesAPeersNewsOfACall(t *testing.T) {
+	need.Long(t)
 	call := template("10.97.1.9", realA)
 	call.PEName, call.PEData, call.State = "sip", []byte("call 1"), 0
 	k := realModule(t, newerMirror{key: KeyOf(&call)})
