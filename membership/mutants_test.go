@@ -5,6 +5,8 @@ import (
 	"go/parser"
 	"go/token"
 	"testing"
+
+	"saru/internal/need"
 )
 
 // mistakes are deliberate errors in the protocol or its kernel part. Each must make
@@ -95,6 +97,7 @@ func wrongIn(t *testing.T, name string, seed uint64, mut mutant) string {
 }
 
 func TestMutantsAreCaught(t *testing.T) {
+	need.Long(t)
 	for _, m := range mistakes {
 		t.Run(m.name, func(t *testing.T) {
 			t.Parallel()
