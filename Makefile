@@ -132,7 +132,7 @@ test: ## those, tests in namespaces, the module's build, and the shorter tests o
 
 .PHONY: test-kernels
 test-kernels: ## all tests that depend on the kernel, in guests (KERNELS="6.1 7", CORE_KERNELS="5.10 6.12 6.18", GUESTS, TESTS, ONLY)
-	@+$(call prepare,$(KERNELS) $(CORE_KERNELS)) released
+	@+$(call prepare,$(KERNELS) $(CORE_KERNELS))
 	@$(if $(PLAN),:,test/install.sh ldirectord)
 	@$(SUITE) -target $@ -kernels '$(KERNELS)' -core-kernels '$(CORE_KERNELS)' $(TESTS)
 
@@ -142,10 +142,12 @@ lab-files: deps
 	@for kernel in $(KERNELS); do $(GO) run ./test/lab/cmd/lab fetch --kernel $$kernel || exit; done
 	@for kernel in $(filter $(MODULE_KERNELS),$(KERNELS)); do MAKEFLAGS= kmod/check.sh $$kernel || exit; done
 
-# Fills Go's cache with the packages of the tests. The suite then only links them.
+# Fills Go's cache with the packages of the tests. The suite then only links them, and
+# no test builds a release while others run in real time.
 .PHONY: compile
 compile: build
 	@$(GO) list -export -test $(TESTS) >/dev/null
+	@$(MAKE) --no-print-directory released
 
 .PHONY: test-without-btf
 test-without-btf: deps ## what saru and syncd say of BPF on a kernel without BTF, in User-Mode Linux
