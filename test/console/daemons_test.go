@@ -46,7 +46,7 @@ func TestBesideAllDaemons(t *testing.T) {
 	}
 	for _, d := range s.Directors {
 		s.daemon(d, "checkd", services+"[control]")
-		s.daemon(d, "syncd", fmt.Sprintf("[sync]\nnode = %q\ninterface = 'eth0'\nkey_file = %q\n[kernel]\nsource = 'daemon'\n[control]", d.Name, s.key()))
+		s.daemon(d, "syncd", fmt.Sprintf("[sync]\nnode = %q\ninterface = 'eth0'\nkey_file = %q\n[control]", d.Name, s.key()))
 	}
 	d1 := s.Directors[0]
 	s.saru(d1, d1.Name, "[share]\naddresses = ['10.9.0.100']\ninterface = 'eth0'\n[timing]\nlease = '6s'")
