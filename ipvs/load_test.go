@@ -1,7 +1,6 @@
 package ipvs
 
 import (
-	"os"
 	"os/exec"
 	"testing"
 
@@ -10,13 +9,9 @@ import (
 
 // Linux 5.10 does not load the module when its netlink family is asked for.
 func TestDialLoadsTheModule(t *testing.T) {
-	need.Long(t)
 	need.Guest(t, need.Own)
 	need.Core(t)
 	need.Long(t) // Linux 6.1, the kernel of "make test", loads the module by itself.
-	if os.Getenv("SARU_OWN_GUEST") == "" {
-		t.Skip("needs a guest of its own, where no other test uses the module")
-	}
 	if out, err := exec.Command("modprobe", "--remove", "ip_vs").CombinedOutput(); err != nil {
 		t.Fatalf("unload ip_vs: %v: %s", err, out)
 	}

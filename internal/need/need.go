@@ -90,10 +90,11 @@ func IPVS(t testing.TB, kind Kind) {
 }
 
 // Guest skips the test unless it runs in a guest. It is for tests that change the
-// whole machine, for example by loading a module or by setting the clock.
+// whole machine, for example by loading a module or by setting the clock. With Own
+// it also skips in a guest of any other kind.
 func Guest(t testing.TB, kind Kind) {
 	t.Helper()
-	if !InGuest() {
+	if !InGuest() || kind == Own && os.Getenv("SARU_OWN_GUEST") == "" {
 		setAttr(t, GuestAttr, string(kind))
 		t.Skipf("needs a guest of the lab (%s)", kind)
 	}

@@ -229,7 +229,7 @@ func (l *realLAN) refuses(why string) {
 	l.asBefore(0)
 }
 
-// A lockdown is final, so this must be the last test of its guest.
+// A lockdown is final, so this test needs a guest of its own.
 func TestBPFAmongTheSources(t *testing.T) {
 	need.Long(t)
 	need.Guest(t, need.Own)
