@@ -169,6 +169,7 @@ func (a *audit) entry(k *kernel.Entry) {
 		}
 		return
 	}
+	a.renewTemplate(k, &r)
 	if !a.settled(&r, a.at.Clock) || k.Remaining <= dying {
 		return
 	}

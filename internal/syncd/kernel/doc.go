@@ -9,6 +9,7 @@
 //	feed.go       events and their loss, for the module and BPF
 //	repair.go     waiting until lost events are made good
 //	services.go   the IPVS configuration, for all sources
+//	persistence.go  the template of a connection
 //	templates.go  templates' keys in the kernel and in the mirror
 //	ports.go      the real server's port by which the backup thread binds an entry
 //	ftp.go        the FTP services whose templates the backup thread cannot bind

@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"saru/conntable"
 	"saru/internal/tablesize"
 	"saru/ipvs"
 	"saru/syncproto/peer"
@@ -41,6 +42,8 @@ type Services struct {
 	MaxBuckets  int            // the most that this table can have; 0: not known
 	Flushes     bool           // deleting a real server removes its entries (expire_nodest_conn)
 	Items       []peer.ServiceItem
+	// Persistent has the persistent services, by the key of their templates without a client.
+	Persistent map[conntable.Key]Persistence
 
 	ports *portIndex
 }
@@ -54,6 +57,7 @@ func (k lister) Services() (Services, error) {
 	out := Services{Targets: map[Target]struct{}{}, Entries: map[Target]int{}, ports: new(portIndex)}
 	err := k.each(func(s *ipvs.Service, dests []ipvs.Dest) {
 		out.ports.add(s, dests)
+		out.addPersistence(s)
 		out.Items = appendItems(out.Items, s, dests)
 		for i := range dests {
 			out.Targets[target(s, &dests[i])] = struct{}{}

@@ -30,6 +30,7 @@ type Kernel struct {
 	Synced        map[conntable.Key]bool // of found
 	Targets       map[kernel.Target]struct{}
 	Flushes       bool // as net.ipv4.vs.expire_nodest_conn, see DeleteServers
+	Persistent    map[conntable.Key]kernel.Persistence
 	Fail          error
 	Stall         time.Duration // before a deletion fails
 	OnInject      func(*conntable.Connection)
@@ -247,7 +248,7 @@ const Slice = 60
 func (k *Kernel) Services() (kernel.Services, error) {
 	k.Lock()
 	defer k.Unlock()
-	s := kernel.Services{Targets: maps.Clone(k.Targets), Connections: len(k.Conns), Flushes: k.Flushes}
+	s := kernel.Services{Targets: maps.Clone(k.Targets), Connections: len(k.Conns), Flushes: k.Flushes, Persistent: k.Persistent}
 	for t := range k.Targets {
 		s.Items = append(s.Items, peer.ServiceItem{Name: t.ItemName()})
 	}
