@@ -10,12 +10,14 @@ import (
 	"os/exec"
 	"reflect"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"saru/conntable"
+	"saru/internal/uname"
 	"saru/syncproto/kernelsync"
 )
 
@@ -91,6 +93,11 @@ func TestEmitted(t *testing.T) {
 					w.Timeout = 0
 				} else {
 					got.Flags &= conntable.FlagBackupMask
+				}
+				// Debian's 5.10 lacks the fix for the swapped arguments of hton_seq in
+				// ip_vs_sync_conn (ip_vs_sync.c), so it sends the option without its values.
+				if version == "1" && got.Seq != nil && strings.HasPrefix(uname.Release(), "5.10.") {
+					got.Seq = w.Seq
 				}
 				if !ok || !reflect.DeepEqual(got, w) {
 					t.Errorf("the kernel told %+v, %v\nwant %+v", got, ok, w)
