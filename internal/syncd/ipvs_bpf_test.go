@@ -47,12 +47,22 @@ func newBPFLAN(t *testing.T, keys string) *realLAN {
 	return l
 }
 
-// setFtrace stops or starts all tracing programs of the guest. It skips the test on a kernel
-// that does not let ftrace be switched off, such as Linux 7.3.
+// setFtrace stops or starts all tracing programs of the guest.
 func setFtrace(t *testing.T, enabled string) {
 	if !trySetFtrace(t, enabled) {
+		t.Fatalf("this kernel does not support ftrace_enabled = %s", enabled)
+	}
+}
+
+// needFtraceSwitch skips the test on a kernel that does not let ftrace be switched off, such
+// as Linux 7.3.
+func needFtraceSwitch(t *testing.T) {
+	need.Guest(t, need.SingleCPU)
+	need.BPF(t)
+	if !trySetFtrace(t, "0") {
 		t.Skip("this kernel does not let ftrace be switched off")
 	}
+	setFtrace(t, "1")
 }
 
 // trySetFtrace reports false if the kernel does not support the value.
@@ -136,6 +146,7 @@ func TestBPFMirrorsFromTheFirstPacket(t *testing.T) {
 
 func TestBPFStopsAndReturnsUnderTraffic(t *testing.T) {
 	need.Long(t)
+	needFtraceSwitch(t)
 	l := newBPFLAN(t, "source = 'bpf'")
 	degraded := func(why string) {
 		testnet.Await(t, "status says "+why, func() bool { return strings.Contains(l.status(0).Degraded, why) })
@@ -162,6 +173,7 @@ func TestBPFStopsAndReturnsUnderTraffic(t *testing.T) {
 func (l *realLAN) gaveWay(source, why string) {
 	l.t.Helper()
 	testnet.Await(l.t, "d1 uses source "+source, func() bool { return l.status(0).Source == source })
+	l.synced(0) // Until then the scan of the table has a warning of its own.
 	if w := l.status(0).Warnings; len(w) != 1 || !strings.Contains(w[0], why) || strings.Contains(w[0], "\n") {
 		l.t.Errorf("want one line with %q, got %q", why, w)
 	}
@@ -170,6 +182,7 @@ func (l *realLAN) gaveWay(source, why string) {
 func TestBPFGivesWayToTheNextSource(t *testing.T) {
 	need.Long(t)
 	need.Core(t)
+	needFtraceSwitch(t)
 	l := newBPFLAN(t, "")
 	leave := func() { setFtrace(t, "0"); l.gaveWay(kernel.SourceDaemon, "ftrace_enabled") }
 	back := func() { setFtrace(t, "1"); l.awaitSource(kernel.SourceBPF); l.warns(0, "") }
