@@ -140,7 +140,9 @@ func (m *machine) qemu(ctx context.Context) error {
 func (m *machine) run(ctx context.Context) (int, error) {
 	ctx, stop := context.WithTimeoutCause(ctx, m.Timeout, fmt.Errorf("%w after %v", ErrTimeout, m.Timeout))
 	defer stop()
-	if !m.debug() { // A debug kernel may be built again, or lack a PVH entry point.
+	// A debug kernel may be built again, or lack a PVH entry point. A guest of the kind
+	// Own may suspend, and does not wake up if it was started at that entry point.
+	if !m.debug() && os.Getenv(EnvAccel) != Own {
 		kernel, err := unpackKernel(ctx, m.image.Kernel)
 		if err != nil {
 			return 0, err
