@@ -15,7 +15,7 @@ import (
 // A firewall's reload takes the table and the packets that are held. The table is
 // restored, and the packets are counted.
 func TestFirewallReload(t *testing.T) {
-	need.Kernel(t, need.CountedClock)
+	need.Guest(t, need.CountedClock)
 	lan := testnet.NewLAN(t, 2)
 	in := func(node int, f func() error) {
 		t.Helper()

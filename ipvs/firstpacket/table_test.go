@@ -95,7 +95,7 @@ func flush(t *testing.T, what func(*nftables.Conn)) {
 // goes with it.
 func inNamespace(t *testing.T, fn func()) {
 	t.Helper()
-	need.Kernel(t, need.CountedClock)
+	need.Guest(t, need.CountedClock)
 	need.RealTime(t, "packets and timers of a real kernel")
 	done := make(chan struct{})
 	go func() {
