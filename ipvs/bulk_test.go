@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"saru/conntable"
+	"saru/internal/need"
 	"saru/syncproto/kernelsync"
 )
 
@@ -36,6 +37,7 @@ const bulkVar = "IPVS_BULK"
 // (SARU_LAB_ACCEL=icount, --smp 1) the kernel leaves part of them lying on lo for
 // a while, which must not look as if it had taken them.
 func TestBulk(t *testing.T) {
+	need.Long(t)
 	if !inside(t) {
 		return
 	}

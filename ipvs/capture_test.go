@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"saru/conntable"
+	"saru/internal/need"
 )
 
 // TestCaptureInject: a TCP connection made through one director is captured
@@ -74,6 +75,7 @@ func TestCaptureInject(t *testing.T) {
 
 // TestBurst: no record is lost when many connections come at once.
 func TestBurst(t *testing.T) {
+	need.Long(t)
 	if !inside(t) {
 		return
 	}
