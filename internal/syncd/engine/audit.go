@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"runtime"
 	"sync"
@@ -53,15 +54,16 @@ type audit struct {
 	e     *Engine
 	pacer *pacer
 
-	began   uint64            // clock at the start of this pass
-	read    time.Time         // when this pass had read the kernel's table
-	at      conntable.Version // version at the start of the current slice
-	calm    bool              // nothing waits to be injected
-	rests   bool              // not on the tap: a slower read of /proc skips more entries
-	seen    *bloom
-	entries int
-	held    int
-	cost    time.Duration // CPU time of the last pass
+	began    uint64            // clock at the start of this pass
+	interval time.Duration     // the pause before this pass
+	read     time.Time         // when this pass had read the kernel's table
+	at       conntable.Version // version at the start of the current slice
+	calm     bool              // nothing waits to be injected
+	rests    bool              // not on the tap: a slower read of /proc skips more entries
+	seen     *bloom
+	entries  int
+	held     int
+	cost     time.Duration // CPU time of the last pass
 
 	// These count differences that a later pass must confirm. missing: the kernel
 	// lacks the entry, or has another real server. strange: the mirror lacks it.
@@ -93,6 +95,7 @@ func (a *audit) run(ctx context.Context) error {
 func (a *audit) pass(ctx context.Context) {
 	e := a.e
 	start, used := time.Now(), a.pacer.used
+	a.interval = start.Sub(cmp.Or(a.read, start))
 	a.began, a.entries, a.held = e.clock.Now(), 0, 0
 	a.seen = newBloom(e.table.Len() + e.table.Tombstones())
 	source := e.kernel.Stats().Source

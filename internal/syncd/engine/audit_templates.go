@@ -20,7 +20,7 @@ func (a *audit) renewTemplate(k *kernel.Entry, r *conntable.Record) {
 	if !ok || !e.table.Lookup(key, &t) || t.Deleted || t.Dest.Addr() != r.Dest.Addr() {
 		return
 	}
-	if t.Remaining > timeout/2+auditEvery || e.lacksServer(&t) || !e.speaksFor(r) {
+	if t.Remaining > timeout/2+a.interval || e.lacksServer(&t) || !e.speaksFor(r) {
 		return
 	}
 	seen := t.Version

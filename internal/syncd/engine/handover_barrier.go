@@ -31,7 +31,9 @@ func (e *Engine) CatchUp(ctx context.Context, peer string, others ...string) err
 	if err != nil {
 		return err
 	}
-	e.restoreLostNow()
+	if err := e.restoreLostNow(); err != nil {
+		return err
+	}
 	if err := e.withDirector(ctx, peer, others, e.session.CatchUp); err != nil {
 		return err
 	}

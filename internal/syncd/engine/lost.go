@@ -58,20 +58,14 @@ func (e *Engine) restore(r *conntable.Record) bool {
 	return e.queueForKernel(&r.Key)
 }
 
-// mayBeDropped reports whether r is a handshake. The kernel drops those to survive a SYN
-// flood (net.ipv4.vs.drop_entry), and must not get them back.
-func mayBeDropped(r *conntable.Record) bool {
-	return r.Protocol == kernel.TCP && r.State == kernel.TCPSynRecv && !r.Template
-}
-
 // kernelIsNewer reports whether r is a local update that the kernel still has. The
 // kernel's entry is then at least as new as r, and r must not be injected.
 func (e *Engine) kernelIsNewer(r *conntable.Record) bool {
 	return e.isOurs(r.Version) && e.passedHere(r)
 }
 
-// maxExpiries bounds the early expiries that wait for a reading of the services. A flush
-// of more entries shows in their real server's count of connections.
+// maxExpiries bounds the early expiries that wait for a reading of the services. Of
+// further ones only the real server is noted.
 const maxExpiries = 1 << 16
 
 // expiries are the open connections whose entries a source has reported as gone. They wait
@@ -80,7 +74,9 @@ const maxExpiries = 1 << 16
 type expiries struct {
 	mu      sync.Mutex
 	waiting []expiry
-	last    time.Time
+	// overflow has the real servers of the expiries that found no room.
+	overflow map[kernel.Target]bool
+	last     time.Time
 }
 
 type expiry struct {
@@ -101,6 +97,10 @@ func (e *Engine) noteExpiry(r *conntable.Record) {
 	defer x.mu.Unlock()
 	if x.last = time.Now(); len(x.waiting) < maxExpiries {
 		x.waiting = append(x.waiting, expiry{r.Key, r.Version})
+	} else if s := e.servers.Load(); s != nil {
+		if t, _, ok := s.present.targetOf(r); ok {
+			x.overflow[t] = true
+		}
 	}
 	select {
 	case e.watch.wake <- struct{}{}:
@@ -115,28 +115,32 @@ func (x *expiries) state() (waiting int, last time.Time) {
 	return len(x.waiting), x.last
 }
 
-// take removes and returns the first n expiries.
-func (x *expiries) take(n int) []expiry {
+// take removes and returns the first n expiries, and the overflow.
+func (x *expiries) take(n int) (first []expiry, overflow map[kernel.Target]bool) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	first := x.waiting[:n:n]
-	if x.waiting = x.waiting[n:]; len(x.waiting) == 0 {
+	first, overflow = x.waiting[:n:n], x.overflow
+	if x.waiting, x.overflow = x.waiting[n:], map[kernel.Target]bool{}; len(x.waiting) == 0 {
 		x.waiting = nil
 	}
-	return first
+	return first, overflow
 }
 
 // resolveExpiries ends or restores the first n waiting connections, unless they have changed.
-func (e *Engine) resolveExpiries(n int) {
+// While the kernel drops entries to survive a flood, it does not get them back.
+func (e *Engine) resolveExpiries(n int, now *kernel.Services) {
 	var r conntable.Record
-	for _, x := range e.expiries.take(n) {
+	first, overflow := e.expiries.take(n)
+	for _, x := range first {
 		switch {
 		case !e.table.Lookup(x.key, &r) || r.Deleted || r.Version != x.version:
 		case e.fateOf(&r) == fateEnded:
 			e.announceEnd(&r)
-		case mayBeDropped(&r):
-		default: // The source would have reported a close, so even an unsure entry is lost.
+		case !now.Drops: // The source would have reported a close, so even an unsure entry is lost.
 			e.restore(&r)
 		}
+	}
+	if len(overflow) > 0 && now.Flushes && !now.Drops {
+		e.restoreAll(func(t kernel.Target, _ *conntable.Record) bool { return overflow[t] })
 	}
 }

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"maps"
 	"time"
 
 	"saru/conntable"
@@ -20,7 +21,9 @@ type deletion struct {
 // shrunken holds the real servers whose number of entries has halved. They may have been
 // deleted and added again between two readings.
 type shrunken struct {
-	servers map[kernel.Target]struct{}
+	// servers is true for those that lost half of their active connections too. When a server
+	// resets its connections, they become inactive some readings before they go.
+	servers map[kernel.Target]bool
 	missing int       // the entries that they have lost
 	checked time.Time // when the mirror was last searched for them
 }
@@ -34,9 +37,9 @@ func (e *Engine) noteFlushes(before, now *kernel.Services) {
 		case !there && len(w.deletions) < maxDeleted:
 			w.deletions[t] = deletion{t.ItemName(), time.Now()}
 			delete(w.shrunken.servers, t)
-		case there && 2*has < had && len(w.shrunken.servers) < maxDeleted:
-			w.shrunken.servers[t] = struct{}{}
-			w.shrunken.missing += had - has
+		case there && 2*has.All < had.All && len(w.shrunken.servers) < maxDeleted:
+			w.shrunken.servers[t] = w.shrunken.servers[t] || 2*has.Active < had.Active
+			w.shrunken.missing += had.All - has.All
 		}
 	}
 }
@@ -48,42 +51,60 @@ func (e *Engine) noteFlushes(before, now *kernel.Services) {
 // unless it is urgent, a loss of few entries waits for as long as a refresh round takes.
 func (e *Engine) restoreShrunken(now *kernel.Services, urgent bool) {
 	const fewEntries = 64 // one in so many
-	s, entries := &e.watch.shrunken, e.entries()
+	s, entries := e.watch.shrunken, e.entries()
 	if len(s.servers) == 0 || !urgent && s.missing < entries/fewEntries && time.Since(s.checked) < roundTime(entries) {
 		return
 	}
-	ports, read := e.servers.Load().ports, e.clock.At(e.watch.readAt)
-	expected := func(r *conntable.Record) bool {
-		return !r.Deleted && r.Remaining > dying && r.Version.Clock <= read && !mayBeDropped(r) && e.takes(&r.Connection)
+	e.watch.shrunken = shrunken{servers: map[kernel.Target]bool{}, checked: time.Now()}
+	suspect := func(t kernel.Target, r *conntable.Record) bool {
+		lostActive, ok := s.servers[t]
+		return ok && (lostActive || !kernel.CountsActive(&r.Connection)) && !isHandshake(r)
 	}
 	mirrored := map[kernel.Target]int{}
-	e.table.Each(func(r *conntable.Record) bool {
-		if t, ok := findTarget(s.servers, ports, r); ok && expected(r) {
+	e.eachWithServer(func(t kernel.Target, r *conntable.Record) {
+		if suspect(t, r) {
 			mirrored[t]++
+		}
+	})
+	maps.DeleteFunc(s.servers, func(t kernel.Target, _ bool) bool { return 2*now.Entries[t].All >= mirrored[t] })
+	if len(s.servers) > 0 {
+		e.restoreAll(suspect)
+	}
+}
+
+// eachWithServer calls fn for each live record that is older than the last reading of the
+// services, and whose real server the kernel has.
+func (e *Engine) eachWithServer(fn func(kernel.Target, *conntable.Record)) {
+	present, read := &e.servers.Load().present, e.clock.At(e.watch.readAt)
+	e.table.Each(func(r *conntable.Record) bool {
+		if r.Deleted || r.Remaining <= dying || r.Version.Clock > read || !e.takes(&r.Connection) {
+			return true
+		}
+		if t, _, ok := present.targetOf(r); ok {
+			fn(t, r)
 		}
 		return true
 	})
-	flushed := map[kernel.Target]struct{}{}
-	for t, n := range mirrored {
-		if 2*now.Entries[t] < n {
-			flushed[t] = struct{}{}
-		}
-	}
-	*s = shrunken{servers: map[kernel.Target]struct{}{}, checked: time.Now()}
-	if len(flushed) == 0 {
-		return
-	}
+}
+
+// restoreAll restores the records that lost selects.
+func (e *Engine) restoreAll(lost func(kernel.Target, *conntable.Record) bool) {
 	n := uint64(0)
-	e.table.Each(func(r *conntable.Record) bool {
-		if _, ok := findTarget(flushed, ports, r); ok && expected(r) && e.restore(r) {
+	e.eachWithServer(func(t kernel.Target, r *conntable.Record) {
+		if lost(t, r) && e.restore(r) {
 			n++
 		}
-		return true
 	})
 	if n > 0 {
 		e.reinjected.Add(n)
-		e.log.Info("real servers lost their entries; injecting them again", "real_servers", len(flushed), "connections", n)
+		e.log.Info("real servers lost their entries; injecting them again", "connections", n)
 	}
+}
+
+// isHandshake reports whether r is a half-open TCP connection. A SYN flood makes many of
+// them, and the kernel may drop them without a flush.
+func isHandshake(r *conntable.Record) bool {
+	return r.Protocol == kernel.TCP && r.State == kernel.TCPSynRecv && !r.Template
 }
 
 // abandonAfter is how long all directors must lack a real server before its lost
@@ -99,22 +120,22 @@ func (e *Engine) endAbandoned() {
 	}
 	// Legacy directors do not publish their services.
 	now, unsure := time.Now(), e.bridge != nil || e.missesPeer()
-	abandoned := map[kernel.Target]struct{}{}
+	abandoned := map[kernel.Target]bool{}
 	for t, d := range e.watch.deletions {
 		switch {
 		case unsure || e.session.PeerMayHaveService(d.item):
 			e.watch.deletions[t] = deletion{d.item, now}
 		case now.Sub(d.lastSeen) >= abandonAfter:
-			abandoned[t] = struct{}{}
+			abandoned[t] = true
 			delete(e.watch.deletions, t)
 		}
 	}
 	if len(abandoned) == 0 {
 		return
 	}
-	gone, ends := serversOf(abandoned), 0
+	all, ends := e.servers.Load(), 0
 	e.table.Each(func(r *conntable.Record) bool {
-		if !r.Deleted && gone.has(r) && e.lacksServer(r) && e.speaksFor(r) {
+		if t, ok := all.deletedTargetOf(r); ok && abandoned[t] && !r.Deleted && e.speaksFor(r) {
 			e.announceEnd(r)
 			ends++
 		}

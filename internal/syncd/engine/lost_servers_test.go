@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"saru/conntable"
+	"saru/internal/ownership"
 	"saru/internal/syncd/kernel"
 	"saru/internal/syncd/kernel/kerneltest"
 	"saru/ipvs/usersync"
@@ -232,5 +233,93 @@ func TestConnectionsEndWithoutTheirServerAfterARestart(t *testing.T) {
 		kb.Learn(targetOf(c))
 		time.Sleep(10 * time.Second)
 		wantNoEntry(t, "after the server's return", c, a, b)
+	})
+}
+
+// drop_entry removes unassured templates in a SYN flood (ip_vs_random_dropentry).
+func TestDroppedTemplateStaysDropped(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, _ := flushingPair(t, 606)
+		a.kernel.With(func(k *kerneltest.Kernel) { k.Drops = true })
+		for i := range 20 {
+			a.packet(usersync.KindNew, tcp(2*i, established, 900*time.Second))
+		}
+		spoofed := template("10.2.0.1", realA)
+		spoofed.State = 0
+		a.packet(usersync.KindNew, spoofed)
+		time.Sleep(3 * time.Second)
+		a.kernel.Vanish(spoofed.Key)
+		a.report(usersync.KindExpired, spoofed)
+		time.Sleep(time.Second)
+		wantNoEntry(t, "after drop_entry", spoofed, a)
+	})
+}
+
+// The sync threads are the source, and the audit is slow. A NAT server's process dies, and
+// its kernel resets all connections. Their entries expire 10 s later.
+func TestResetConnectionsDoNotReturn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := flushingPair(t, 607)
+		defer a.serves(t, true)()
+		defer b.serves(t, false)()
+		time.Sleep(2 * ownership.Settle)
+		a.kernel.With(func(k *kerneltest.Kernel) { k.Slow = 30 * time.Second })
+		const n = 600
+		for i := range n {
+			a.capture(tcp(2*i, established, 900*time.Second))
+		}
+		time.Sleep(10 * time.Second)
+		for i := range n {
+			a.kernel.Serve(tcp(2*i, kernel.TCPClose, 10*time.Second))
+		}
+		time.Sleep(30 * time.Second)
+		back := 0
+		for i := range n {
+			if e, ok := a.kernel.Entry(tcp(2*i, 0, 0).Key); ok && e.State == established {
+				back++
+			}
+		}
+		if back > 0 {
+			t.Errorf("%d of %d reset connections are established again on their owner", back, n)
+		}
+		a.kernel.With(func(k *kerneltest.Kernel) { k.Slow = 0 })
+		time.Sleep(31 * time.Second)
+	})
+}
+
+// With BPF a flush is cut short by the reload, after more entries than may wait and
+// fewer than half of the server's.
+func TestPartialFlushOfALargeServerIsRestored(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		k := kerneltest.New()
+		k.Flushes = true
+		a := start(t, peertest.New(608), 1, k)
+		time.Sleep(5 * time.Second)
+		const lost = maxExpiries + 2000
+		conn := func(i int) conntable.Connection {
+			c := tcp(2, established, 900*time.Second)
+			c.Client = netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 64 + byte(i>>16), byte(i >> 8), byte(i)}), 40000)
+			return c
+		}
+		for i := range 2*lost + 10 {
+			a.packet(usersync.KindNew, conn(i))
+		}
+		time.Sleep(2500 * time.Millisecond)
+		a.watch.mu.Lock() // One reading, or its pause, outlasts the burst.
+		for i := range lost {
+			k.Vanish(conn(i).Key)
+			a.report(usersync.KindExpired, conn(i))
+		}
+		a.watch.mu.Unlock()
+		time.Sleep(20 * time.Second)
+		missing := 0
+		for i := range lost {
+			if _, ok := k.Entry(conn(i).Key); !ok {
+				missing++
+			}
+		}
+		if missing > 0 {
+			t.Errorf("%d of %d lost entries are not back", missing, lost)
+		}
 	})
 }

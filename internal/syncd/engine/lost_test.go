@@ -285,6 +285,7 @@ func TestResetConnectionDoesNotReturnToItsOwner(t *testing.T) {
 func TestDroppedHandshakeIsNotInjectedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := flushingPair(t, 404)
+		a.kernel.With(func(k *kerneltest.Kernel) { k.Drops = true })
 		defer a.serves(t, true)()
 		defer b.serves(t, false)()
 		time.Sleep(10 * time.Second)

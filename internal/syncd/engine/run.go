@@ -9,6 +9,7 @@ import (
 
 	"saru/conntable"
 	"saru/internal/seal"
+	"saru/internal/syncd/kernel"
 	"saru/internal/syncd/queue"
 	"saru/internal/syncd/settings"
 	"saru/internal/task"
@@ -45,7 +46,7 @@ func New(cfg Config) *Engine {
 		log: cfg.Log, node: cfg.Node, saru: cfg.Saru, self: self, clock: conntable.NewClock(self), mono: newMonotonic(),
 		table: table, toPeers: queue.New(table, conntable.ToPeers), toKernel: queue.New(table, conntable.ToKernel),
 		scan: newStartupScan(), up: make(chan struct{}), started: time.Now(), halfOpen: handshakes{turn: make(chan struct{}, 1)},
-		watch: newServiceWatch(),
+		watch: newServiceWatch(), expiries: expiries{overflow: map[kernel.Target]bool{}},
 	}
 	e.deliveries.New = func() any { return new(delivery) }
 	e.table.RefuseLate(e.clock, maxClockSkew)

@@ -7,111 +7,154 @@ import (
 	"saru/internal/syncd/kernel"
 )
 
-// A served pairs a real server's address with its service: a virtual address or a
-// firewall mark.
+// A targetIndex finds the real server of a connection. A lookup takes constant time,
+// however many services share a server.
+type targetIndex struct {
+	targets map[kernel.Target]struct{}
+	// services has each target without its real server.
+	services map[kernel.Target]struct{}
+	// byAddress has each target by its service and its real server's address, with port 0.
+	byAddress map[kernel.Target]kernel.Target
+}
+
+func newTargetIndex(targets map[kernel.Target]struct{}) targetIndex {
+	x := targetIndex{targets, map[kernel.Target]struct{}{}, map[kernel.Target]kernel.Target{}}
+	for t := range targets {
+		x.services[withDest(t, netip.AddrPort{})] = struct{}{}
+		x.byAddress[withDest(t, withPort(t.Dest, 0))] = t
+	}
+	return x
+}
+
+func withDest(t kernel.Target, dest netip.AddrPort) kernel.Target { t.Dest = dest; return t }
+
+func withPort(a netip.AddrPort, port uint16) netip.AddrPort {
+	return netip.AddrPortFrom(a.Addr(), port)
+}
+
+// serviceOf returns r's service: that of its mark, of its port, of FTP, or of all ports
+// (net/netfilter/ipvs/ip_vs_ctl.c, ip_vs_service_find).
+func (x *targetIndex) serviceOf(r *conntable.Record) (kernel.Target, bool) {
+	on := func(port uint16) kernel.Target {
+		return kernel.Target{Virtual: withPort(r.Virtual, port), Protocol: r.Protocol}
+	}
+	candidates := [...]kernel.Target{{FWMark: r.FWMark}, on(r.Virtual.Port()), on(0), on(0)}
+	if kernel.MayBelongToFTP(&r.Connection) {
+		candidates[2] = on(kernel.PortFTP)
+	}
+	for _, service := range candidates {
+		if _, ok := x.services[service]; ok {
+			return service, true
+		}
+	}
+	return kernel.Target{}, false
+}
+
+// find returns r's real server in a service, and whether it has r's real port or port 0
+// (ip_vs_ctl.c, ip_vs_find_dest). The entries of a persistent service on many ports have the
+// client's port instead of the server's, so for those the address is enough.
+func (x *targetIndex) find(service kernel.Target, r *conntable.Record) (t kernel.Target, exact, ok bool) {
+	anyPort := withDest(service, withPort(r.Dest, 0))
+	for _, t := range [...]kernel.Target{withDest(service, r.Dest), anyPort} {
+		if _, ok := x.targets[t]; ok {
+			return t, true, true
+		}
+	}
+	onOwnPort := service.Virtual == r.Virtual && r.Virtual.Port() != 0
+	if onOwnPort || r.Dest.Port() != r.Virtual.Port() && service.Virtual.Port() != kernel.PortFTP {
+		return kernel.Target{}, false, false
+	}
+	t, ok = x.byAddress[anyPort]
+	return t, false, ok
+}
+
+// targetOf returns r's real server.
+func (x *targetIndex) targetOf(r *conntable.Record) (t kernel.Target, exact, ok bool) {
+	if service, ok := x.serviceOf(r); ok {
+		return x.find(service, r)
+	}
+	return kernel.Target{}, false, false
+}
+
+// A served pairs a real server's address with a virtual address or a firewall mark.
 type served struct {
 	dest, virtual netip.Addr
 	protocol      uint8
 	mark          uint32
 }
 
-// A servicePort identifies a virtual service on one port.
-type servicePort struct {
-	virtual  netip.AddrPort
-	protocol uint8
+// addresses is a set of real servers without any port.
+type addresses map[served]struct{}
+
+func addressesOf(targets map[kernel.Target]struct{}) addresses {
+	s := addresses{}
+	for t := range targets {
+		s[served{t.Dest.Addr(), t.Virtual.Addr(), t.Protocol, t.FWMark}] = struct{}{}
+	}
+	return s
 }
 
-// servers is the set of configured real servers. The lookup for each injected
-// record takes constant time, however many services share a server. It does not
-// change once the engine has published it.
+// has reports whether r's real server belongs to r's mark or virtual address.
+func (s addresses) has(r *conntable.Record) bool {
+	_, has := s[served{dest: r.Dest.Addr(), virtual: r.Virtual.Addr(), protocol: r.Protocol}]
+	if !has && r.FWMark != 0 {
+		_, has = s[served{dest: r.Dest.Addr(), mark: r.FWMark}]
+	}
+	return has
+}
+
+// servers holds the real servers that the kernel has, and those that it had earlier in this
+// run. It does not change once the engine has published it.
 type servers struct {
-	targets   map[kernel.Target]struct{}
-	byAddress map[served]struct{}
-	ports     map[servicePort]struct{}
-	// deleted has the real servers that went during this run, each with the clock of
-	// the reading that first missed it.
-	deleted map[kernel.Target]uint64
+	present, deleted targetIndex
+	addresses        addresses
 }
 
 // maxDeleted bounds the deleted real servers that are remembered.
 const maxDeleted = 1 << 16
 
 func serversOf(targets map[kernel.Target]struct{}) *servers {
-	s := &servers{targets: targets, byAddress: map[served]struct{}{}, ports: map[servicePort]struct{}{}}
-	for t := range targets {
-		if t.FWMark != 0 {
-			s.byAddress[served{dest: t.Dest.Addr(), mark: t.FWMark}] = struct{}{}
-			continue
-		}
-		s.byAddress[served{dest: t.Dest.Addr(), virtual: t.Virtual.Addr(), protocol: t.Protocol}] = struct{}{}
-		if t.Virtual.Port() != 0 {
-			s.ports[servicePort{t.Virtual, t.Protocol}] = struct{}{}
-		}
-	}
-	return s
+	return &servers{present: newTargetIndex(targets), addresses: addressesOf(targets)}
 }
 
 // noteDeletions remembers the real servers that earlier had or remembered, and s lacks.
-func (s *servers) noteDeletions(earlier *servers, clock uint64) {
-	s.deleted = map[kernel.Target]uint64{}
-	note := func(t kernel.Target, clock uint64) {
-		if _, there := s.targets[t]; !there && len(s.deleted) < maxDeleted {
-			s.deleted[t] = clock
+func (s *servers) noteDeletions(earlier *servers) {
+	deleted := map[kernel.Target]struct{}{}
+	for _, x := range []*targetIndex{&earlier.present, &earlier.deleted} {
+		for t := range x.targets {
+			if _, there := s.present.targets[t]; !there && len(deleted) < maxDeleted {
+				deleted[t] = struct{}{}
+			}
 		}
 	}
-	for t := range earlier.targets {
-		note(t, clock)
-	}
-	for t, at := range earlier.deleted {
-		note(t, at)
-	}
+	s.deleted = newTargetIndex(deleted)
 }
 
-// has reports whether the kernel has a real server for r.
-//
-// If the kernel could not bind r, a server of that address is usually enough: FTP's data
-// connections and templates, and persistent marks, have ports that no real server names.
-// It is not enough if r's own service lacks the server, or has lost it since r was announced.
+// has reports whether the kernel has r's real server.
 func (s *servers) has(r *conntable.Record) bool {
-	if _, ok := findTarget(s.targets, s.ports, r); ok {
-		return true
+	if service, ok := s.present.serviceOf(r); ok {
+		_, exact, ok := s.present.find(service, r)
+		switch {
+		case exact:
+			return true
+		case ok: // A deleted server with r's very port is a better match than one with its address.
+			_, wasExact, _ := s.deleted.targetOf(r)
+			return !wasExact
+		case service.FWMark == 0:
+			return false
+		}
 	}
-	if t, ok := findTarget(s.deleted, s.ports, r); ok && r.Version.Clock <= s.deleted[t] {
-		return false
-	}
-	if _, ok := s.byAddress[served{dest: r.Dest.Addr(), mark: r.FWMark}]; ok {
-		return true
-	}
-	if _, ok := s.ports[servicePort{r.Virtual, r.Protocol}]; ok {
-		return false
-	}
-	_, ok := s.byAddress[served{dest: r.Dest.Addr(), virtual: r.Virtual.Addr(), protocol: r.Protocol}]
-	return ok
+	// ip_vs_ftp can serve other ports than 21, and then no service names its data connections.
+	// A marked connection may come from a director that has no service for the mark.
+	_, _, wasDeleted := s.deleted.targetOf(r)
+	return !wasDeleted && s.addresses.has(r)
 }
 
-// findTarget returns the real server among targets that the kernel would bind r to. It
-// looks in the service of r's mark, of r's port, or else of all ports, for a server on
-// r's real port or on port 0 (net/netfilter/ipvs/ip_vs_ctl.c, ip_vs_find_dest).
-func findTarget[V any](targets map[kernel.Target]V, ports map[servicePort]struct{}, r *conntable.Record) (kernel.Target, bool) {
-	find := func(t kernel.Target) (kernel.Target, bool) {
-		t.Dest = r.Dest
-		if _, ok := targets[t]; ok {
-			return t, true
-		}
-		t.Dest = netip.AddrPortFrom(r.Dest.Addr(), 0)
-		_, ok := targets[t]
-		return t, ok
+// deletedTargetOf returns r's real server if the kernel had it and lacks it now.
+func (s *servers) deletedTargetOf(r *conntable.Record) (kernel.Target, bool) {
+	t, exact, ok := s.deleted.targetOf(r)
+	if service, there := s.present.serviceOf(r); there && !exact && service != withDest(t, netip.AddrPort{}) {
+		return t, false
 	}
-	if r.FWMark != 0 {
-		if t, ok := find(kernel.Target{FWMark: r.FWMark}); ok {
-			return t, true
-		}
-	}
-	if t, ok := find(kernel.Target{Virtual: r.Virtual, Protocol: r.Protocol}); ok {
-		return t, true
-	}
-	if _, ok := ports[servicePort{r.Virtual, r.Protocol}]; ok {
-		return kernel.Target{}, false
-	}
-	return find(kernel.Target{Virtual: netip.AddrPortFrom(r.Virtual.Addr(), 0), Protocol: r.Protocol})
+	return t, ok && !s.has(r)
 }

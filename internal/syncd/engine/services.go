@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -37,7 +38,7 @@ type serviceWatch struct {
 func newServiceWatch() *serviceWatch {
 	return &serviceWatch{
 		wake: make(chan struct{}, 1), deletions: map[kernel.Target]deletion{},
-		shrunken: shrunken{servers: map[kernel.Target]struct{}{}},
+		shrunken: shrunken{servers: map[kernel.Target]bool{}},
 	}
 }
 
@@ -105,20 +106,24 @@ func (e *Engine) readServicesSince(at time.Time) bool {
 	}
 	e.applyServices(&now)
 	w.readAt = began
-	e.resolveExpiries(expired)
+	e.resolveExpiries(expired, &now)
 	e.restoreShrunken(&now, false)
 	e.endAbandoned()
 	return true
 }
 
 // restoreLostNow queues every entry that the services show to be lost and restorable.
-func (e *Engine) restoreLostNow() {
+func (e *Engine) restoreLostNow() error {
+	if !e.readServices() && e.watch.everFlushed.Load() {
+		return errors.New("cannot read the IPVS services, so the kernel may lack connections")
+	}
 	// The other sources report each lost entry.
-	if e.readServices() && !kernel.ReportsFirstPackets(e.kernel.Stats().Source) {
+	if !kernel.ReportsFirstPackets(e.kernel.Stats().Source) {
 		e.watch.mu.Lock()
 		defer e.watch.mu.Unlock()
 		e.restoreShrunken(e.services.Load(), true)
 	}
+	return nil
 }
 
 // applyServices acts on the changes since the last reading. The caller holds e.watch.mu.
@@ -128,7 +133,7 @@ func (e *Engine) applyServices(now *kernel.Services) {
 	}
 	all, had := serversOf(now.Targets), e.servers.Load()
 	if had != nil {
-		all.noteDeletions(had, e.clock.Now())
+		all.noteDeletions(had)
 	}
 	e.servers.Store(all)
 	e.publishServices(now)
@@ -152,7 +157,7 @@ func (e *Engine) applyServices(now *kernel.Services) {
 		had = nil // The entries of a missing real server may have stayed.
 	}
 	if len(appeared) > 0 {
-		e.reinject(serversOf(appeared), had)
+		e.reinject(addressesOf(appeared), had)
 	}
 	if now.Flushes {
 		e.noteFlushes(before, now)
@@ -163,7 +168,7 @@ func (e *Engine) applyServices(now *kernel.Services) {
 // kernel could not bind stays unbound until then (net/netfilter/ipvs/ip_vs_sync.c,
 // ip_vs_proc_conn). If had is not nil, then at the last reading the kernel had
 // flushed the entries of all real servers that are not in it.
-func (e *Engine) reinject(appeared, had *servers) {
+func (e *Engine) reinject(appeared addresses, had *servers) {
 	n, lastReading := uint64(0), e.clock.At(e.watch.readAt)
 	e.table.Each(func(r *conntable.Record) bool {
 		if r.Deleted || !appeared.has(r) {
@@ -178,7 +183,7 @@ func (e *Engine) reinject(appeared, had *servers) {
 	})
 	if n > 0 {
 		e.reinjected.Add(n)
-		e.log.Info("real servers appeared; injecting their connections again", "real_servers", len(appeared.targets), "connections", n)
+		e.log.Info("real servers appeared; injecting their connections again", "real_servers", len(appeared), "connections", n)
 	}
 }
 

@@ -132,7 +132,7 @@ func TestServersThatManyServicesShare(t *testing.T) {
 		}
 	}
 	// A real server has no list of its services that a look-up would walk through.
-	if size := reflect.TypeOf(s.byAddress).Elem().Size() + reflect.TypeOf(s.targets).Elem().Size(); size != 0 {
+	if size := reflect.TypeOf(s.addresses).Elem().Size() + reflect.TypeOf(s.present.targets).Elem().Size(); size != 0 {
 		t.Errorf("a look-up finds %d bytes more than the answer", size)
 	}
 }

@@ -25,13 +25,19 @@ import (
 
 // These are FTPPORT and FTPDATA of include/net/ip_vs.h.
 const (
-	portFTP     = 21
+	PortFTP     = 21
 	portFTPData = 20
 )
 
 // firstUnprivilegedPort is the default of net.ipv4.ip_unprivileged_port_start. From
 // there on, a port without a service belongs to FTP (ip_vs_ctl.c, ip_vs_service_find).
 const firstUnprivilegedPort = 1024
+
+// MayBelongToFTP reports whether c has the port of an FTP template or data connection.
+func MayBelongToFTP(c *conntable.Connection) bool {
+	port := c.Virtual.Port()
+	return c.Protocol == TCP && (port == 0 || port == portFTPData || port >= firstUnprivilegedPort)
+}
 
 // A serviceID identifies a virtual service, by its address or by its mark.
 type serviceID struct {
@@ -75,7 +81,7 @@ func (x *portIndex) add(s *ipvs.Service, dests []ipvs.Dest) {
 		x.services = map[serviceID]map[netip.Addr]multiportServer{}
 	}
 	id := serviceIDOf(s)
-	ftp := s.FWMark == 0 && s.Protocol == TCP && s.Addr.Port() == portFTP
+	ftp := s.FWMark == 0 && s.Protocol == TCP && s.Addr.Port() == PortFTP
 	if s.Flags&ipvs.ServicePersistent == 0 || s.FWMark == 0 && s.Addr.Port() != 0 && !ftp {
 		x.services[id] = nil
 		return
@@ -109,8 +115,8 @@ func (x *portIndex) find(c *conntable.Connection) (server multiportServer, ok bo
 		}
 	}
 	// The kernel takes this step for port 0 only if no port is privileged.
-	if !found && c.Protocol == TCP && (port == 0 || port == portFTPData || port >= firstUnprivilegedPort) {
-		servers, found = x.services[id.withPort(portFTP)]
+	if !found && MayBelongToFTP(c) {
+		servers, found = x.services[id.withPort(PortFTP)]
 	}
 	if !found {
 		servers = x.services[id.withPort(0)]

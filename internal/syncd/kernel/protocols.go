@@ -31,11 +31,11 @@ const (
 // SCTPEstablished is IP_VS_SCTP_S_ESTABLISHED. The states after it are those of a shutdown.
 const SCTPEstablished = 8
 
-// countsActive reports whether the kernel counts c among its real server's active
+// CountsActive reports whether the kernel counts c among its real server's active
 // connections: TCP and SCTP in some of their states, nothing else, and no
 // template (net/netfilter/ipvs/ip_vs_proto_tcp.c, tcp_state_active_table,
 // ip_vs_proto_sctp.c, set_sctp_state, and ip_vs_ctl.c, __ip_vs_update_dest).
-func countsActive(c *conntable.Connection) bool {
+func CountsActive(c *conntable.Connection) bool {
 	switch {
 	case c.Template:
 		return false

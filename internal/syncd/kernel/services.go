@@ -36,11 +36,12 @@ func (t Target) serviceName() string {
 // Services is the IPVS configuration.
 type Services struct {
 	Targets     map[Target]struct{}
-	Entries     map[Target]int // the connections and templates of each real server that has any
-	Connections int            // active and inactive, at all real servers
-	Buckets     int            // of the kernel's connection table; 0: not known
-	MaxBuckets  int            // the most that this table can have; 0: not known
-	Flushes     bool           // deleting a real server removes its entries (expire_nodest_conn)
+	Entries     map[Target]Entries // of each real server that has any
+	Connections int                // active and inactive, at all real servers
+	Buckets     int                // of the kernel's connection table; 0: not known
+	MaxBuckets  int                // the most that this table can have; 0: not known
+	Flushes     bool               // deleting a real server removes its entries (expire_nodest_conn)
+	Drops       bool               // the kernel drops entries at random, to survive a flood (drop_entry)
 	Items       []peer.ServiceItem
 	// Persistent has the persistent services, by the key of their templates without a client.
 	Persistent map[conntable.Key]Persistence
@@ -48,13 +49,16 @@ type Services struct {
 	ports *portIndex
 }
 
+// Entries counts the connections and templates of a real server, and the active ones among them.
+type Entries struct{ All, Active int }
+
 // A lister reads the IPVS configuration.
 type lister struct {
 	client *ipvs.Client
 }
 
 func (k lister) Services() (Services, error) {
-	out := Services{Targets: map[Target]struct{}{}, Entries: map[Target]int{}, ports: new(portIndex)}
+	out := Services{Targets: map[Target]struct{}{}, Entries: map[Target]Entries{}, ports: new(portIndex)}
 	err := k.each(func(s *ipvs.Service, dests []ipvs.Dest) {
 		out.ports.add(s, dests)
 		out.addPersistence(s)
@@ -63,24 +67,26 @@ func (k lister) Services() (Services, error) {
 			out.Targets[target(s, &dests[i])] = struct{}{}
 			out.Connections += int(dests[i].Active + dests[i].Inactive)
 			if n := int(dests[i].Active + dests[i].Inactive + dests[i].Persisted); n > 0 {
-				out.Entries[target(s, &dests[i])] = n
+				out.Entries[target(s, &dests[i])] = Entries{n, int(dests[i].Active)}
 			}
 		}
 	})
 	if err != nil {
 		return out, err
 	}
-	out.Flushes = flushesEntries()
+	// An unreadable setting counts as the one that keeps more connections. drop_entry is 2
+	// while the defence is at work, and 3 if it always is (ip_vs_ctl.c, update_defense_level).
+	drops := readSysctl("drop_entry")
+	out.Flushes, out.Drops = readSysctl("expire_nodest_conn") != "0", drops == "2" || drops == "3"
 	info, err := k.client.Info()
 	out.Buckets, out.MaxBuckets = int(info.TableSize), tablesize.Max(info)
 	return out, err
 }
 
-// flushesEntries reads net.ipv4.vs.expire_nodest_conn. If that fails it reports true,
-// which keeps more connections.
-func flushesEntries() bool {
-	text, err := os.ReadFile("/proc/sys/net/ipv4/vs/expire_nodest_conn")
-	return err != nil || strings.TrimSpace(string(text)) != "0"
+// readSysctl returns a setting below net.ipv4.vs, or "" if it cannot be read.
+func readSysctl(name string) string {
+	text, _ := os.ReadFile("/proc/sys/net/ipv4/vs/" + name)
+	return strings.TrimSpace(string(text))
 }
 
 func (k lister) each(fn func(*ipvs.Service, []ipvs.Dest)) error {

@@ -95,7 +95,7 @@ func (k *serviceIndex) learn(s *ipvs.Service) {
 func templateOf(s *ipvs.Service) conntable.Key {
 	if s.FWMark == 0 {
 		virtual := s.Addr
-		if virtual.Port() == portFTP {
+		if virtual.Port() == PortFTP {
 			virtual = netip.AddrPortFrom(virtual.Addr(), 0)
 		}
 		return conntable.Key{Virtual: virtual, Protocol: s.Protocol, Template: true}
@@ -148,7 +148,7 @@ func (k *serviceIndex) complete(c *conntable.Connection) {
 	default:
 		c.Timeout = stateTimeout(k.timeouts, c.Protocol, c.State)
 	}
-	if !countsActive(c) {
+	if !CountsActive(c) {
 		c.Flags |= conntable.FlagInactive
 	}
 }

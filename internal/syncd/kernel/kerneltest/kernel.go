@@ -30,6 +30,7 @@ type Kernel struct {
 	Synced        map[conntable.Key]bool // of found
 	Targets       map[kernel.Target]struct{}
 	Flushes       bool // as net.ipv4.vs.expire_nodest_conn, see DeleteServers
+	Drops         bool // as net.ipv4.vs.drop_entry; it only shows in Services
 	Persistent    map[conntable.Key]kernel.Persistence
 	Fail          error
 	Stall         time.Duration // before a deletion fails
@@ -248,16 +249,21 @@ const Slice = 60
 func (k *Kernel) Services() (kernel.Services, error) {
 	k.Lock()
 	defer k.Unlock()
-	s := kernel.Services{Targets: maps.Clone(k.Targets), Connections: len(k.Conns), Flushes: k.Flushes, Persistent: k.Persistent}
+	s := kernel.Services{Targets: maps.Clone(k.Targets), Connections: len(k.Conns), Flushes: k.Flushes, Drops: k.Drops, Persistent: k.Persistent}
 	for t := range k.Targets {
 		s.Items = append(s.Items, peer.ServiceItem{Name: t.ItemName()})
 	}
 	slices.SortFunc(s.Items, func(a, b peer.ServiceItem) int { return strings.Compare(a.Name, b.Name) })
 	if k.Flushes {
-		s.Entries = map[kernel.Target]int{}
+		s.Entries = map[kernel.Target]kernel.Entries{}
 		for _, e := range k.Table {
 			if time.Until(e.Until) > 0 {
-				s.Entries[kernel.Target{Virtual: e.Virtual, Protocol: e.Protocol, Dest: e.Dest}]++
+				t := kernel.Target{Virtual: e.Virtual, Protocol: e.Protocol, Dest: e.Dest}
+				n := s.Entries[t]
+				if n.All++; kernel.CountsActive(&e.Connection) {
+					n.Active++
+				}
+				s.Entries[t] = n
 			}
 		}
 	}

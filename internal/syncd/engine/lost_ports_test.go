@@ -1,0 +1,88 @@
+package engine
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"saru/conntable"
+	"saru/internal/syncd/kernel"
+	"saru/ipvs/usersync"
+)
+
+// The tests of this file are about real servers that share an address.
+
+// The former master's table is cleared. Later the new master's health checker removes
+// one real server from another service of the same address.
+func TestAbandonedServerEndsNoConnectionOfAnotherService(t *testing.T) {
+	for name, fails := range map[string]bool{"control": false, "the other port fails": true} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				web := tcp(2, established, 900*time.Second)
+				c := web
+				c.Virtual, c.Dest = withPort(vip, 8443), withPort(web.Dest, 8443)
+				a, b := flushingPair(t, 601, targetOf(c))
+				a.packet(usersync.KindNew, c)
+				time.Sleep(5 * time.Second)
+				a.deleteServers(targetOf(c), targetOf(web), targetOf(tcp(1, 0, 0)))
+				time.Sleep(30 * time.Second)
+				wantEntry(t, "after the peer's table was cleared", c, b)
+				if fails {
+					b.deleteServers(targetOf(web))
+				}
+				time.Sleep(30 * time.Second)
+				wantEntry(t, "on the director that still has its server", c, b)
+			})
+		})
+	}
+}
+
+// These connections keep the client's port, which their real server does not name. The
+// machine stays in the web service.
+func TestFlushedEntryOfManyPortsDoesNotReturnToADeletedServer(t *testing.T) {
+	marked := tcp(2, 0, 300*time.Second)
+	marked.Protocol, marked.FWMark = kernel.TCP, 7
+	marked.State, marked.Virtual, marked.Dest = established, withPort(vip, 5000), withPort(realA, 5000)
+	data := marked
+	data.FWMark = 0
+	for name, tt := range map[string]struct {
+		c    conntable.Connection
+		goes kernel.Target
+	}{
+		"persistent mark, server with a port": {marked, kernel.Target{FWMark: 7, Dest: withPort(realA, 4000)}},
+		"FTP data":                            {data, kernel.Target{Virtual: withPort(vip, 21), Protocol: kernel.TCP, Dest: withPort(realA, 21)}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				a, b := flushingPair(t, 604, tt.goes)
+				a.packet(usersync.KindNew, tt.c)
+				time.Sleep(1500 * time.Millisecond)
+				wantEntry(t, "before", tt.c, a, b)
+				for _, n := range []*node{a, b} {
+					n.kernel.Forget(tt.goes)
+					n.kernel.Vanish(tt.c.Key)
+					n.report(usersync.KindExpired, tt.c)
+				}
+				time.Sleep(time.Minute)
+				wantNoEntry(t, "a minute after all have deleted its server", tt.c, a, b)
+			})
+		})
+	}
+}
+
+// The standby's health checker is three seconds faster than the owner's. Then the owner fails.
+func TestNewerRecordIsHeldForADeletedServer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := tcp(2, 0, 300*time.Second)
+		c.Protocol, c.FWMark, c.Flags, c.Dest = kernel.UDP, 7, conntable.FlagInactive, withPort(realA, 5301)
+		goes := kernel.Target{FWMark: 7, Dest: c.Dest}
+		a, b := flushingPair(t, 605, goes, kernel.Target{FWMark: 7, Dest: withPort(realA, 5302)})
+		b.kernel.Forget(goes)
+		time.Sleep(3 * time.Second)
+		a.packet(usersync.KindNew, c)
+		time.Sleep(time.Second)
+		a.stop()
+		time.Sleep(time.Minute)
+		wantNoEntry(t, "its own server was deleted here", c, b)
+	})
+}
