@@ -214,6 +214,15 @@ func (fs *flows) each(do func(*flow)) {
 	}
 }
 
+// endExcuses makes every later question count again.
+func (fs *flows) endExcuses() {
+	fs.each(func(f *flow) {
+		if now := time.Now(); f.excusedUntil.After(now) {
+			f.excusedUntil = now
+		}
+	})
+}
+
 // replaceEnded opens a new flow for each that has ended.
 func (fs *flows) replaceEnded() {
 	fs.mu.Lock()

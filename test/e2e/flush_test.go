@@ -69,3 +69,27 @@ func TestReloadedTableResetsNoConnection(t *testing.T) {
 	fs.awaitAnswers(true)
 	fs.awaitMirrored()
 }
+
+// Each daemon of an owner is stopped, and then killed, just when the clients send.
+func TestStoppedDaemonResetsNoConnection(t *testing.T) {
+	need.Long(t)
+	f, fs := newFlushSite(t, nil)
+	fs.open(busyTCP, f.lab.Clients[0], 10)
+	d1 := f.lab.Directors[0]
+	for _, daemon := range []string{"syncd", "saru"} {
+		for _, kill := range []bool{false, true} {
+			fs.awaitAnswers(true)
+			fs.awaitMirrored()
+			fs.each((*flow).wake)
+			if kill {
+				f.check(f.running["d1 "+daemon].Kill())
+			} else {
+				f.stopDaemon(d1, daemon)
+			}
+			fs.awaitAnswers(true)
+			f.startDaemon(d1, daemon, "")
+			f.whole()
+		}
+	}
+	fs.awaitAnswers(true)
+}

@@ -132,6 +132,7 @@ func (o *operator) step() {
 	o.flows.awaitAnswers(false)
 	o.flows.replaceEnded()
 	o.flows.awaitMirrored()
+	o.flows.endExcuses()
 	if !o.withSaru {
 		o.routeTo(choose(o, d, o.active))
 	}
