@@ -35,7 +35,7 @@ func TestFlushedOwnerResetsNoConnection(t *testing.T) {
 	f.check(syncd.Stop())
 	f.on(d1.Node, "ipvsadm", "-C")
 	fs.each((*flow).wake)
-	time.Sleep(settings.ResetDelay + 2*time.Second)
+	time.Sleep(settings.DefaultResetDelay + 2*time.Second)
 	if f.status(d1).Share.Buckets == 0 {
 		t.Error("the buckets have moved within the delay of resets")
 	}

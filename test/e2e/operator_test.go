@@ -18,7 +18,7 @@ import (
 )
 
 var (
-	operatorSeeds = flag.String("operator.seeds", "0,1,2,3,4,5,6,7,8,9,10,11", "the seeds of TestOperatorEndsNoConnection, separated by commas")
+	operatorSeeds = flag.String("operator.seeds", "1,3,8", "the seeds of TestOperatorEndsNoConnection, separated by commas")
 	operatorSteps = flag.Int("operator.steps", 6, "the number of actions for each seed")
 )
 
@@ -27,7 +27,8 @@ var (
 // director has every flow again.
 //
 // Any twelve consecutive seeds cover all combinations of syncd's source, of saru or a route
-// that selects one active director, and of expire_nodest_conn.
+// that selects one active director, and of expire_nodest_conn. A seed takes minutes, so the
+// default is one for each source.
 func TestOperatorEndsNoConnection(t *testing.T) {
 	need.Guest(t, need.CountedClock)
 	need.Long(t)

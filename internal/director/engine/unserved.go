@@ -9,7 +9,7 @@ import (
 	"saru/internal/task"
 )
 
-// muteEvery is well below settings.ResetDelay, within which the filter must be told.
+// muteEvery is well below timing.reset_delay, within which the filter must be told.
 const muteEvery = time.Second
 
 // muteWithoutServices suppresses the host's resets while IPVS has no services and a healthy

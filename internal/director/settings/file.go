@@ -82,11 +82,12 @@ type ShareSection struct {
 
 // A TimingSection is [timing].
 type TimingSection struct {
-	Profile   string          `toml:"profile"`
-	Lease     LeaseDuration   `toml:"lease"`
-	MaxLease  config.Duration `toml:"max_lease"`
-	TrustPing bool            `toml:"trust_ping"`
-	Delay     config.Duration `toml:"delay"`
+	Profile    string          `toml:"profile"`
+	Lease      LeaseDuration   `toml:"lease"`
+	MaxLease   config.Duration `toml:"max_lease"`
+	TrustPing  bool            `toml:"trust_ping"`
+	Delay      config.Duration `toml:"delay"`
+	ResetDelay config.Duration `toml:"reset_delay"`
 }
 
 // A ControlSection is [control].
@@ -129,6 +130,7 @@ func DefaultFile() File {
 		Fragments: nft.DefaultFragments, Probe: ProbeAct, Failback: new(true), Gather: GatherAll.String(),
 	}
 	f.Timing.Profile, f.Timing.Lease, f.Timing.Delay = "default", LeaseDuration(defaultLease), config.Duration(30*time.Second)
+	f.Timing.ResetDelay = config.Duration(DefaultResetDelay)
 	f.Timing.MaxLease = config.Duration(defaultLease)
 	f.Control.Socket, f.Control.Metrics, f.Control.Syncd = "/run/saru/saru.sock", "127.0.0.1:9646", "/run/saru/syncd.sock"
 	f.Control.Checkd = "/run/saru/checkd.sock"

@@ -94,7 +94,7 @@ func (s *Share) FilterConfig() nft.Config {
 		Plan: s.Plan(), Fragments: s.Fragments, ShortLeases: s.ShortLeases, Inside: s.filterInside(), Own: s.Forward,
 	}
 	if s.IPVS {
-		c.ResetDelay = ResetDelay
+		c.ResetDelay = s.ResetDelay
 	}
 	if s.Single {
 		c.MAC, c.Relabeled = s.SharedMAC, true

@@ -53,6 +53,7 @@ type Share struct {
 	ShortLeases []time.Duration // while this node is punctual; none unless timing.lease is "auto"
 	TrustPing   bool
 	Delay       time.Duration
+	ResetDelay  time.Duration
 	Socket      string
 	Metrics     string
 	Syncd       string

@@ -45,6 +45,9 @@ func (f *File) timing(s *Share) error {
 	if s.Delay != 0 && s.Delay < time.Millisecond || s.Delay > time.Hour {
 		return config.Bad("timing.delay = %q: use \"0s\", or \"1ms\" to \"1h\"", s.Delay)
 	}
+	if s.ResetDelay != 0 && s.ResetDelay < minResetDelay || s.ResetDelay > time.Minute {
+		return config.Bad("timing.reset_delay = %q: use \"0s\", or %q to \"1m\"", s.ResetDelay, minResetDelay)
+	}
 	return nil
 }
 
@@ -86,6 +89,9 @@ func (s *Share) GossipKeyDays(nodes int) int {
 // director. It covers the giver's lingering and the delivery of its last updates.
 const MovedFor = membership.DefaultLinger + membership.DefaultBarrierWait + time.Second
 
-// ResetDelay is how long a connection that IPVS does not know gets no reset. In this time saru
-// notices that the services are gone, or syncd restores the entries of a table that was reloaded.
-const ResetDelay = 5 * time.Second
+// DefaultResetDelay is how long a connection that IPVS does not know gets no reset. In this time
+// saru notices that the services are gone, or syncd restores the entries of a reloaded table.
+const DefaultResetDelay = 5 * time.Second
+
+// minResetDelay covers saru's noticing that the services are gone, and its muting the resets.
+const minResetDelay = 3 * time.Second

@@ -56,3 +56,15 @@ func TestKernelLease(t *testing.T) {
 		t.Errorf("this kernel has %d Hz", hz)
 	}
 }
+
+func TestResetDelayReachesTheFilter(t *testing.T) {
+	for key, want := range map[string]time.Duration{``: 5 * time.Second, `reset_delay = "0s"`: 0, `reset_delay = "20s"`: 20 * time.Second} {
+		s, err := load(t, strings.NewReplacer(`delay = "5s"`, key, `target    = "local"`, ``).Replace(full))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := s.FilterConfig().ResetDelay; got != want {
+			t.Errorf("%q: the filter delays resets by %v, want %v", key, got, want)
+		}
+	}
+}

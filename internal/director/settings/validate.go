@@ -20,7 +20,7 @@ func (f *File) first() (*Share, error) {
 		File:    *f,
 		Debug:   f.Control.Debug,
 		Cluster: f.Cluster.Name, Weight: f.Cluster.Weight, ID: f.Share.ID, Buckets: f.Share.Buckets,
-		Delay:  f.Timing.Delay.Std(),
+		Delay: f.Timing.Delay.Std(), ResetDelay: f.Timing.ResetDelay.Std(),
 		Socket: f.Control.Socket, Metrics: f.Control.Metrics, Syncd: f.Control.Syncd,
 	}
 	for _, check := range []func(*Share) error{f.modeAndBackend, f.cluster, f.quorum, f.share, f.inside, f.lease, f.timing, f.control, f.notify, f.keys} {
