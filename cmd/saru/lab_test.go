@@ -243,7 +243,6 @@ func (n *node) cleanUp() {
 		b, _ := os.ReadFile(n.conf + ".log")
 		n.Logf("log of %s:\n%s", n.name, b)
 	}
-	n.ns.Close()
 }
 
 // saru runs a subcommand beside the daemon.
