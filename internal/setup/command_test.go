@@ -71,6 +71,9 @@ func TestOneSetOfFilesFitsAllDirectors(t *testing.T) {
 	if len(first) != len(allFiles) || !private || strings.Contains(out, key[:20]) || !strings.Contains(out, "gossip 10.97.0.1:") {
 		t.Fatalf("files %q, output\n%s", first, out)
 	}
+	if !strings.Contains(first[saruFile], "reset_delay = '5s'") && !strings.Contains(first[saruFile], `reset_delay = "5s"`) {
+		t.Errorf("a cleared table would reset connections:\n%s", first[saruFile])
+	}
 	if _, err = s.run(0, Command{Request: request}); err != nil || !reflect.DeepEqual(s.contents(), first) {
 		t.Errorf("a second run: %v, %q", err, s.contents())
 	}

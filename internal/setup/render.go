@@ -46,9 +46,11 @@ func (p *plan) saruTOML(key string) []byte {
 		p.shareTOML(t, s)
 		p.notifyTOML(t, s)
 	}
+	t.section("[timing]")
 	if p.Target == targetLocal {
-		t.section("[timing]")
 		t.set("delay", "0s") // without IPVS there are no connections to wait for
+	} else {
+		t.set("reset_delay", settings.AdvisedResetDelay.String())
 	}
 	return t.Bytes()
 }

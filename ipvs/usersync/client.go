@@ -37,7 +37,7 @@ func resolve() (family, error) {
 	defer conn.Close()
 	ours, err := conn.GetFamily(Family)
 	if errors.Is(err, fs.ErrNotExist) {
-		return family{}, fmt.Errorf("generic netlink family %s: %w; load it with \"modprobe ip_vs_user_sync\"", Family, ErrNotLoaded)
+		return family{}, fmt.Errorf("generic netlink family %s: %w; on Linux 6.1 to 6.12, load it with \"modprobe ip_vs_user_sync\"", Family, ErrNotLoaded)
 	}
 	if err != nil {
 		return family{}, fmt.Errorf("generic netlink family %s: %w", Family, err)

@@ -12,7 +12,7 @@ import (
 
 // newFlushSite has two directors with saru and syncd, and idle connections through both.
 func newFlushSite(t *testing.T, sysctls map[string]string) (*farm, *flows) {
-	s := newSite(t, lab.Topology{Name: "flush", Directors: 2, RealServers: 2, Clients: 1, Services: nameServices[:1]}, setup{sysctls: sysctls})
+	s := newSite(t, lab.Topology{Name: "flush", Directors: 2, RealServers: 2, Clients: 1, Services: nameServices[:1]}, setup{sysctls: sysctls, resetDelay: settings.AdvisedResetDelay})
 	s.whole()
 	fs := s.flows()
 	fs.open(idleTCP, s.lab.Clients[0], 20) // One director gets none in 1 run of a million.
@@ -35,7 +35,7 @@ func TestFlushedOwnerResetsNoConnection(t *testing.T) {
 	f.check(syncd.Stop())
 	f.on(d1.Node, "ipvsadm", "-C")
 	fs.each((*flow).wake)
-	time.Sleep(settings.DefaultResetDelay + 2*time.Second)
+	time.Sleep(settings.AdvisedResetDelay + 2*time.Second)
 	if f.status(d1).Share.Buckets == 0 {
 		t.Error("the buckets have moved within the delay of resets")
 	}

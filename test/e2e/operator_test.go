@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"saru/internal/director/settings"
 	"saru/internal/need"
 	"saru/internal/syncd/syncdtest"
 	"saru/test/lab"
@@ -76,7 +77,7 @@ func newOperator(t *testing.T, seed uint64) *operator {
 	}
 	s := newSite(t, lab.Topology{
 		Name: "operator", Directors: directors, RealServers: 3, Clients: 2, Services: nameServices, VIPOnDirectors: !o.withSaru,
-	}, setup{stopped: true})
+	}, setup{stopped: true, resetDelay: settings.AdvisedResetDelay})
 	o.farm, o.flows = &farm{s, filepath.Join(filepath.Dir(s.bin.Saru), "checkd")}, s.flows()
 	var config strings.Builder
 	for _, v := range nameServices {

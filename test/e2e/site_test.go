@@ -38,6 +38,8 @@ type setup struct {
 	sysctls map[string]string          // of the directors
 	ready   func(st view.Status) error // what else must hold of a director at work
 	stopped bool                       // the test starts the daemons
+
+	resetDelay time.Duration // timing.reset_delay
 }
 
 // A site is a lab whose directors run both daemons.
@@ -238,8 +240,8 @@ func (s *site) startDaemon(d *lab.Director, daemon, more string) *lab.Process {
 			vips += fmt.Sprintf(", %q", lab.VIP6)
 		}
 		conf = fmt.Sprintf("[cluster]\nname = %q\nnode = %q\nbind = %q\njoin = [%s]\nkey_file = %q\n"+
-			"[share]\naddresses = [%s]\ninterface = \"eth0\"\n%s\n[timing]\nlease = %q\n[control]\nsocket = %q\nsyncd = %q\nmetrics = \"\"\n%s",
-			s.lab.Topology.Name, d.Name, d.Addr, strings.Join(join, ", "), key, vips, s.backendFor(d).Keys()+s.share, lease, saru, syncd, more)
+			"[share]\naddresses = [%s]\ninterface = \"eth0\"\n%s\n[timing]\nlease = %q\nreset_delay = %q\n[control]\nsocket = %q\nsyncd = %q\nmetrics = \"\"\n%s",
+			s.lab.Topology.Name, d.Name, d.Addr, strings.Join(join, ", "), key, vips, s.backendFor(d).Keys()+s.share, lease, s.resetDelay, saru, syncd, more)
 	}
 	if err := os.WriteFile(s.config(d, daemon), []byte(conf), 0o600); err != nil {
 		s.t.Fatal(err)

@@ -130,7 +130,6 @@ func DefaultFile() File {
 		Fragments: nft.DefaultFragments, Probe: ProbeAct, Failback: new(true), Gather: GatherAll.String(),
 	}
 	f.Timing.Profile, f.Timing.Lease, f.Timing.Delay = "default", LeaseDuration(defaultLease), config.Duration(30*time.Second)
-	f.Timing.ResetDelay = config.Duration(DefaultResetDelay)
 	f.Timing.MaxLease = config.Duration(defaultLease)
 	f.Control.Socket, f.Control.Metrics, f.Control.Syncd = "/run/saru/saru.sock", "127.0.0.1:9646", "/run/saru/syncd.sock"
 	f.Control.Checkd = "/run/saru/checkd.sock"

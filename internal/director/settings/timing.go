@@ -89,9 +89,10 @@ func (s *Share) GossipKeyDays(nodes int) int {
 // director. It covers the giver's lingering and the delivery of its last updates.
 const MovedFor = membership.DefaultLinger + membership.DefaultBarrierWait + time.Second
 
-// DefaultResetDelay is how long a connection that IPVS does not know gets no reset. In this time
+// AdvisedResetDelay is how long a connection that IPVS does not know gets no reset. In this time
 // saru notices that the services are gone, or syncd restores the entries of a reloaded table.
-const DefaultResetDelay = 5 * time.Second
+// "saru init" writes it. The default is no delay, because it also slows the resets that clients need.
+const AdvisedResetDelay = 5 * time.Second
 
 // minResetDelay covers saru's noticing that the services are gone, and its muting the resets.
 const minResetDelay = 3 * time.Second

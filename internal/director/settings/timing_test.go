@@ -58,7 +58,7 @@ func TestKernelLease(t *testing.T) {
 }
 
 func TestResetDelayReachesTheFilter(t *testing.T) {
-	for key, want := range map[string]time.Duration{``: 5 * time.Second, `reset_delay = "0s"`: 0, `reset_delay = "20s"`: 20 * time.Second} {
+	for key, want := range map[string]time.Duration{``: 0, `reset_delay = "0s"`: 0, `reset_delay = "20s"`: 20 * time.Second} {
 		s, err := load(t, strings.NewReplacer(`delay = "5s"`, key, `target    = "local"`, ``).Replace(full))
 		if err != nil {
 			t.Fatal(err)
