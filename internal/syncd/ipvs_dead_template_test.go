@@ -34,6 +34,7 @@ func (l *realLAN) realServersOf(i int) (templates, connections []string) {
 func TestPersistentClientKeepsItsSecondServer(t *testing.T) {
 	need.IPVS(t, need.CountedClock)
 	need.Core(t)
+	need.Long(t)
 	t.Run("table read from proc", func(t *testing.T) { testSecondServer(t, kernel.SourceDaemon) })
 	t.Run("table read by BPF", func(t *testing.T) {
 		need.BPF(t)

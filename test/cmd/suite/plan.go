@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -120,13 +121,20 @@ func (s *selection) groupTests(p *testPackage) (jobs []job) {
 // runs. They mostly wait, so more processes finish sooner.
 const waitingTestsPerProcess = 64
 
-// divide deals the tests of a long native job out to several. Neighbours in a
-// file tend to take equally long, so they go to different jobs.
+// longTestsPerGuest bounds the long tests of one guest whose clock counts instructions.
+// Such a guest uses one processor, and a package's tests could take it over an hour.
+const longTestsPerGuest = 6
+
+// divide deals the tests of a long job out to several. Neighbours in a file tend
+// to take equally long, so they go to different jobs.
 func (j job) divide() []job {
-	if j.place.guest() {
-		return []job{j}
+	n := 1
+	if _, kind := j.place.split(); kind == need.CountedClock {
+		n += j.count(func(n needs) bool { return n.long }) / longTestsPerGuest
+	} else if !j.place.guest() {
+		n += j.count(func(n needs) bool { return n.realTime }) / waitingTestsPerProcess
 	}
-	parts := make([]job, 1+j.count(func(n needs) bool { return n.realTime })/waitingTestsPerProcess)
+	parts := make([]job, n)
 	for i, test := range j.tests {
 		part := &parts[i%len(parts)]
 		*part = job{j.place, j.pkg, append(part.tests, test), j.alone}
@@ -136,7 +144,11 @@ func (j job) divide() []job {
 
 // weight estimates how long a job takes, in units of a unit test.
 func (j job) weight() int {
-	return len(j.tests) + 5*j.count(func(n needs) bool { return n.realTime }) + 50*j.count(func(n needs) bool { return n.long })
+	w := len(j.tests) + 5*j.count(func(n needs) bool { return n.realTime }) + 50*j.count(func(n needs) bool { return n.long })
+	if j.place.guest() && path.Base(j.pkg.ImportPath) == "e2e" { // Each test emulates a whole cluster.
+		w += 200 * len(j.tests)
+	}
+	return w
 }
 
 func (j job) count(is func(needs) bool) (n int) {
