@@ -171,7 +171,7 @@ bound: deps build $(KERNELS:%=fetch-%) ## the lease's bound by packet captures, 
 	@$(SUITE) -target $@ -kernels '$(KERNELS)' $(TESTS)
 
 .PHONY: e2e
-e2e: deps build released fetch-$(KERNEL) ## the end-to-end tests, in guests (KERNEL=6.1|6.12, ONLY=TestName)
+e2e: deps build released fetch-$(KERNEL) ## the end-to-end tests, in guests (KERNEL=6.1|7, ONLY=TestName)
 	@$(SUITE) -target test-kernels -kernels $(KERNEL) ./test/e2e
 
 .PHONY: test-modes
@@ -208,7 +208,7 @@ kmod-deb: deps ## the module's Debian package for DKMS, built and installed in a
 
 .PHONY: rolling
 rolling: SHORT =
-rolling: deps build fetch-$(KERNEL) ## each director drained and restarted under load as a test, in a guest (KERNEL=6.1|6.12)
+rolling: deps build fetch-$(KERNEL) ## each director drained and restarted under load as a test, in a guest (KERNEL=6.1|7)
 	@$(SUITE) -target $@ -kernels $(KERNEL) $(TESTS)
 
 .PHONY: try try-programs
@@ -276,12 +276,12 @@ bench-threads: deps build kmod ## syncd on each source beside the kernel's own s
 	$(MEASURE) --env SARU_MEASURE=1 --env SYNCD_TEST_BINARY=$(CURDIR)/bin/syncd --' -run '^TestMeasureRate$$' ./internal/syncd
 
 .PHONY: bench-observer
-bench-observer: deps build ## what syncd's BPF programs add to a packet, and the time of a dump, in a guest (KERNEL=6.1|6.12)
+bench-observer: deps build ## what syncd's BPF programs add to a packet, and the time of a dump, in a guest (KERNEL=6.1|7)
 	bin/lab fetch --kernel $(KERNEL)
 	$(MEASURE) --append ip_vs.conn_tab_bits=16 --env SARU_MEASURE=1 --' -run '^TestMeasureObserver$$' ./ipvs/observer
 
 .PHONY: bench-bulk
-bench-bulk: deps build ## how fast a kernel takes BULK=300000 connections, its table of 2^12 and of 2^20 buckets, in guests (KERNEL=6.1|6.12)
+bench-bulk: deps build ## how fast a kernel takes BULK=300000 connections, its table of 2^12 and of 2^20 buckets, in guests (KERNEL=6.1|7)
 	bin/lab fetch --kernel $(KERNEL)
 	$(MEASURE) --append ip_vs.conn_tab_bits=12 --env IPVS_BULK=$(BULK) --' -run '^TestBulk$$' ./ipvs
 	$(MEASURE) --append ip_vs.conn_tab_bits=20 --env IPVS_BULK=$(BULK) --' -run '^TestBulk$$' ./ipvs
@@ -308,7 +308,7 @@ bench-idle: deps build ## processor time of an idle director of three, with a fi
 	$(GO) run ./test/measure/failover/cmd/failover -idle 30s
 
 .PHONY: bench-gray
-bench-gray: deps build ## seconds until a director at fault has no share, and until it is back; with IPVS in a guest (KERNEL=6.1|6.12)
+bench-gray: deps build ## seconds until a director at fault has no share, and until it is back; with IPVS in a guest (KERNEL=6.1|7)
 	$(GO) test -count=1 -v -run '^TestGrayFailures$$' ./cmd/saru
 	bin/lab fetch --kernel $(KERNEL)
 	$(MEASURE) --env SARU_MEASURE=1 --' -run '^TestGrayFailuresOfIPVS$$' ./cmd/saru
