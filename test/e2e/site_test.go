@@ -239,9 +239,13 @@ func (s *site) startDaemon(d *lab.Director, daemon, more string) *lab.Process {
 		if s.lab.Topology.IPv6 {
 			vips += fmt.Sprintf(", %q", lab.VIP6)
 		}
+		timing := ""
+		if s.resetDelay != 0 { // The releases do not know the key.
+			timing = fmt.Sprintf("reset_delay = %q\n", s.resetDelay)
+		}
 		conf = fmt.Sprintf("[cluster]\nname = %q\nnode = %q\nbind = %q\njoin = [%s]\nkey_file = %q\n"+
-			"[share]\naddresses = [%s]\ninterface = \"eth0\"\n%s\n[timing]\nlease = %q\nreset_delay = %q\n[control]\nsocket = %q\nsyncd = %q\nmetrics = \"\"\n%s",
-			s.lab.Topology.Name, d.Name, d.Addr, strings.Join(join, ", "), key, vips, s.backendFor(d).Keys()+s.share, lease, s.resetDelay, saru, syncd, more)
+			"[share]\naddresses = [%s]\ninterface = \"eth0\"\n%s\n[timing]\nlease = %q\n%s[control]\nsocket = %q\nsyncd = %q\nmetrics = \"\"\n%s",
+			s.lab.Topology.Name, d.Name, d.Addr, strings.Join(join, ", "), key, vips, s.backendFor(d).Keys()+s.share, lease, timing, saru, syncd, more)
 	}
 	if err := os.WriteFile(s.config(d, daemon), []byte(conf), 0o600); err != nil {
 		s.t.Fatal(err)
