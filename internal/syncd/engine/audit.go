@@ -54,16 +54,17 @@ type audit struct {
 	e     *Engine
 	pacer *pacer
 
-	began    uint64            // clock at the start of this pass
-	interval time.Duration     // the pause before this pass
-	read     time.Time         // when this pass had read the kernel's table
-	at       conntable.Version // version at the start of the current slice
-	calm     bool              // nothing waits to be injected
-	rests    bool              // not on the tap: a slower read of /proc skips more entries
-	seen     *bloom
-	entries  int
-	held     int
-	cost     time.Duration // CPU time of the last pass
+	began           uint64            // clock at the start of this pass
+	interval        time.Duration     // the pause before this pass
+	read            time.Time         // when this pass had read the kernel's table
+	at              conntable.Version // version at the start of the current slice
+	calm            bool              // nothing waits to be injected
+	start           time.Time         // of this pass
+	reportsExpiries bool              // The source is BPF or the module.
+	seen            *bloom
+	entries         int
+	held            int
+	cost            time.Duration // CPU time of the last pass
 
 	// These count differences that a later pass must confirm. missing: the kernel
 	// lacks the entry, or has another real server. strange: the mirror lacks it.
@@ -99,7 +100,7 @@ func (a *audit) pass(ctx context.Context) {
 	a.began, a.entries, a.held = e.clock.Now(), 0, 0
 	a.seen = newBloom(e.table.Len() + e.table.Tombstones())
 	source := e.kernel.Stats().Source
-	a.rests = source == kernel.SourceBPF || source == kernel.SourceModule
+	a.start, a.reportsExpiries = start, kernel.ReportsFirstPackets(source)
 	a.missing.turn()
 	a.strange.turn()
 	skipped, err := e.readTable(func() error {
@@ -121,7 +122,7 @@ func (a *audit) pass(ctx context.Context) {
 }
 
 func (a *audit) rest() {
-	if a.rests {
+	if a.reportsExpiries { // A slower read of /proc would skip more entries.
 		time.Sleep(auditRest)
 	}
 }
@@ -364,7 +365,7 @@ func (a *audit) lacks(r *conntable.Record) {
 		a.held++
 		return
 	}
-	if e.replacingTemplate(&r.Key) || e.fateOf(r) == fateUnsure {
+	if e.replacingTemplate(&r.Key) || a.fateOf(r) == fateUnsure {
 		return
 	}
 	// The real server may have been deleted since the services were read.
@@ -372,13 +373,28 @@ func (a *audit) lacks(r *conntable.Record) {
 	if missed < missedTwice || !e.readServicesSince(a.read) {
 		return
 	}
-	switch fate := e.fateOf(r); {
+	switch fate := a.fateOf(r); {
 	case fate == fateEnded && missed >= missedOften && r.Version.Clock >= conntable.LiveClock: // A found entry is left to expire.
 		e.announceEnd(r)
 		a.add(&a.counts.Gone)
 	case fate == fateLost && e.restore(r):
 		a.countReinjection()
 	}
+}
+
+// fateOf is Engine.fateOf, with what the audit knows. The sync threads do not report a flush,
+// so an unsure entry is lost if its connection cannot have ended unseen. Only a masqueraded
+// server's packets end one without a report, and a frequent audit sees the closed entry.
+func (a *audit) fateOf(r *conntable.Record) fate {
+	fate := a.e.fateOf(r)
+	if s := a.e.services.Load(); fate != fateUnsure || a.reportsExpiries || s == nil || s.Drops {
+		return fate
+	}
+	masqueraded := r.Flags&conntable.FlagFwdMask == conntable.FlagFwdMasq && !moves(&r.Key) && !r.Template
+	if masqueraded && a.interval+a.read.Sub(a.start) >= kernel.DefaultTimeout(kernel.TCP, kernel.TCPClose) {
+		return fateUnsure
+	}
+	return fateLost
 }
 
 // excuse keeps the entries of unreadable lines from being taken for ended. It reports

@@ -266,7 +266,9 @@ func TestResetConnectionsDoNotReturn(t *testing.T) {
 		a.kernel.With(func(k *kerneltest.Kernel) { k.Slow = 30 * time.Second })
 		const n = 600
 		for i := range n {
-			a.capture(tcp(2*i, established, 900*time.Second))
+			c := tcp(2*i, established, 900*time.Second)
+			c.Flags = conntable.FlagFwdMasq
+			a.capture(c)
 		}
 		time.Sleep(10 * time.Second)
 		for i := range n {
@@ -322,4 +324,31 @@ func TestPartialFlushOfALargeServerIsRestored(t *testing.T) {
 			t.Errorf("%d of %d lost entries are not back", missing, lost)
 		}
 	})
+}
+
+// With the sync threads, the active director's table is loaded again at once. The busy clients
+// are reset and connect again, so their server's number of connections hardly changes.
+func TestIdleConnectionReturnsAmongReconnectingClients(t *testing.T) {
+	for name, method := range map[string]uint32{"direct routing": conntable.FlagFwdGate, "NAT": conntable.FlagFwdMasq} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				a, b := flushingPair(t, 609)
+				idle := tcp(2, established, 900*time.Second)
+				idle.Flags = method
+				a.capture(idle)
+				connect := func(from int) {
+					for i := range 10 {
+						a.capture(tcp(from+2*i, established, 900*time.Second))
+					}
+				}
+				connect(100)
+				time.Sleep(10500 * time.Millisecond)
+				a.kernel.DeleteServers(targetOf(idle))
+				a.kernel.Learn(targetOf(idle))
+				connect(200)
+				time.Sleep(3 * auditEvery)
+				wantEntry(t, "after two passes of the audit", idle, a, b)
+			})
+		})
+	}
 }

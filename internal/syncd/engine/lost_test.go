@@ -249,9 +249,15 @@ func TestFoundEntriesAreRestoredAfterAReboot(t *testing.T) {
 // The owner has seen a reset, and its entry has expired 10 s later. syncd saw neither.
 func TestResetConnectionDoesNotReturnToItsOwner(t *testing.T) {
 	c := tcp(2, established, 900*time.Second)
+	c.Flags = conntable.FlagFwdMasq
 	for name, notice := range map[string]func(t *testing.T, a *node){
-		"the sync threads and a slow audit": func(*testing.T, *node) {},
+		"the sync threads and a slow audit": func(_ *testing.T, a *node) {
+			a.kernel.With(func(k *kerneltest.Kernel) { k.During = func() { time.Sleep(10 * time.Second) } })
+		},
 		"lost events": func(t *testing.T, a *node) {
+			a.kernel.With(func(k *kerneltest.Kernel) {
+				k.OnStats = func() kernel.Stats { return kernel.Stats{Source: kernel.SourceBPF} }
+			})
 			_, err := a.Reconcile(fakeTable{}, false)
 			must(t, err)
 		},

@@ -305,8 +305,11 @@ func (k *Kernel) Forget(targets ...kernel.Target) {
 
 // Stats returns the result of the hook, if there is one.
 func (k *Kernel) Stats() kernel.Stats {
-	if k.OnStats != nil {
-		return k.OnStats()
+	k.Lock()
+	hook := k.OnStats
+	k.Unlock()
+	if hook != nil {
+		return hook()
 	}
 	return kernel.Stats{Source: "fake"}
 }
