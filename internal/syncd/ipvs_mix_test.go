@@ -49,6 +49,10 @@ type mixFlow struct {
 
 func newMixLAN(t *testing.T, seed uint64) *mixLAN {
 	l := &mixLAN{realLAN: newRealLAN(t), rnd: rand.New(rand.NewPCG(seed, 1)), lacks: map[string]bool{}}
+	if syncdtest.ModuleBuilt() && syncdtest.Source() == "auto" {
+		// The tests load the module for a moment to read the tables, and "auto" would switch to it and back.
+		l.kernel = `source = "bpf"`
+	}
 	for _, m := range []string{"ip_vs_pe_sip", "ip_vs_ftp", "sctp", "ipip", "ip6_tunnel"} {
 		if err := exec.Command("modprobe", m).Run(); err != nil {
 			t.Logf("without %s: %v", m, err)

@@ -4,8 +4,11 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"sync/atomic"
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"saru/conntable"
 	"saru/internal/seal"
@@ -31,6 +34,8 @@ type node struct {
 	kernel *kerneltest.Kernel
 	net    *peertest.Node
 	stop   func()
+
+	suspended atomic.Int64 // for how long its machine was suspended, as a time.Duration
 }
 
 func start(t *testing.T, network *peertest.Network, i int, k *kerneltest.Kernel) *node {
@@ -59,6 +64,12 @@ func startOn(t *testing.T, tr peer.Transport, i int, k kernel.Kernel, keys *seal
 	}
 	n.Engine = New(Config{Node: fmt.Sprintf("d%d", i), Keys: keys, Transport: tr, Log: slog.New(slog.DiscardHandler)})
 	n.SetKernel(k)
+	n.sleep.Read = func(clock int32) time.Duration {
+		if clock == unix.CLOCK_BOOTTIME {
+			return time.Duration(n.suspended.Load())
+		}
+		return 0
+	}
 	n.audit = newAudit(n.Engine, func() time.Duration { return 0 }) // no real time in virtual time
 	n.stop = syncdtest.Background(t, n)
 	return n

@@ -5,8 +5,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"saru/conntable"
 	"saru/internal/syncd/kernel/kerneltest"
 	"saru/syncproto/peer/peertest"
@@ -187,12 +185,7 @@ func TestSuspendedBringsNothingBack(t *testing.T) {
 		b.table.Apply(&had, 0)
 		b.kernel.Serve(c)
 		synctest.Wait()
-		b.sleep.Read = func(clock int32) time.Duration {
-			if clock == unix.CLOCK_BOOTTIME {
-				return 10000 * time.Hour // much more than this machine slept
-			}
-			return 0
-		}
+		b.suspended.Add(int64(10000 * time.Hour))
 		time.Sleep(refreshStep)
 		network.SetCut(a.net, b.net, false)
 		time.Sleep(10 * auditEvery)
@@ -213,14 +206,7 @@ func TestAuditMendsAfterASuspension(t *testing.T) {
 		c := tcp(2, established, 900*time.Second)
 		a.capture(c)
 		time.Sleep(30 * time.Second)
-		b.sleep.Read = func(clock int32) time.Duration {
-			var now unix.Timespec
-			must(t, unix.ClockGettime(clock, &now))
-			if clock == unix.CLOCK_BOOTTIME {
-				return time.Duration(now.Nano()) + 10*time.Second
-			}
-			return time.Duration(now.Nano())
-		}
+		b.suspended.Add(int64(10 * time.Second))
 		time.Sleep(time.Second)
 		if b.woke.Load() == nil {
 			t.Fatal("it was not suspended, so this test shows nothing")
