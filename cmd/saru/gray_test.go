@@ -283,7 +283,6 @@ func TestGrayFailureBesideReleased(t *testing.T) {
 
 func grayFailureBesideReleased(t *testing.T, r released.Release) {
 	saru := released.Binaries(t, r).Saru
-	t.Parallel()
 	s := newGraySite(t, grayPlan{directors: 3, noPorts: true})
 	old, bad, third := s.nodes[0], s.nodes[1], s.nodes[2]
 	old.editOwn("[share]", "[share]\nbackend = 'nftables'") // 0.1.0 has no bpf
