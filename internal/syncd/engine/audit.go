@@ -59,7 +59,7 @@ type audit struct {
 	read            time.Time         // when this pass had read the kernel's table
 	at              conntable.Version // version at the start of the current slice
 	calm            bool              // nothing waits to be injected
-	start           time.Time         // of this pass
+	start           time.Time         // This pass began then.
 	reportsExpiries bool              // The source is BPF or the module.
 	seen            *bloom
 	entries         int

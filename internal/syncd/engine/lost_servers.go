@@ -14,7 +14,7 @@ import (
 
 // A deletion is a real server whose connections may still be served elsewhere.
 type deletion struct {
-	item     string    // its name in the list that peers compare
+	item     string    // Peers list the real server under this name.
 	lastSeen time.Time // when some director last may have had it
 }
 

@@ -35,7 +35,7 @@ type node struct {
 	net    *peertest.Node
 	stop   func()
 
-	suspended atomic.Int64 // for how long its machine was suspended, as a time.Duration
+	suspended atomic.Int64 // Its machine was suspended for this many nanoseconds.
 }
 
 func start(t *testing.T, network *peertest.Network, i int, k *kerneltest.Kernel) *node {

@@ -36,7 +36,7 @@ func (t Target) serviceName() string {
 // Services is the IPVS configuration.
 type Services struct {
 	Targets     map[Target]struct{}
-	Entries     map[Target]Entries // of each real server that has any
+	Entries     map[Target]Entries // Real servers without entries are left out.
 	Connections int                // active and inactive, at all real servers
 	Buckets     int                // of the kernel's connection table; 0: not known
 	MaxBuckets  int                // the most that this table can have; 0: not known

@@ -29,8 +29,8 @@ type Kernel struct {
 	Found         []conntable.Connection // put into the table when it is first read
 	Synced        map[conntable.Key]bool // of found
 	Targets       map[kernel.Target]struct{}
-	Flushes       bool // as net.ipv4.vs.expire_nodest_conn, see DeleteServers
-	Drops         bool // as net.ipv4.vs.drop_entry; it only shows in Services
+	Flushes       bool // DeleteServers removes entries too, as with expire_nodest_conn.
+	Drops         bool // Services reports that drop_entry is at work.
 	Persistent    map[conntable.Key]kernel.Persistence
 	Fail          error
 	Stall         time.Duration // before a deletion fails
