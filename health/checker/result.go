@@ -9,9 +9,9 @@ import (
 	"strings"
 	"syscall"
 	"time"
-	"unicode"
 
 	"saru/health"
+	"saru/internal/printable"
 )
 
 // An Outcome is what a run found out about the server.
@@ -89,12 +89,7 @@ func sanitize(text string, secrets []string) string {
 		}
 	}
 	text = text[:min(len(text), 2*maxCause)]
-	text = strings.Trim(strings.Map(func(c rune) rune {
-		if unicode.IsPrint(c) {
-			return c
-		}
-		return ' '
-	}, text), " :")
+	text = strings.Trim(printable.Line(text, ' '), " :")
 	if len(text) > maxCause {
 		text = strings.ToValidUTF8(text[:maxCause-len("...")], "") + "..."
 	}

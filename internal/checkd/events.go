@@ -7,8 +7,8 @@ import (
 
 	"saru/health"
 	"saru/internal/checkd/cluster"
-	"saru/internal/checkd/view"
 	"saru/internal/director/journal"
+	"saru/internal/printable"
 )
 
 // The kinds of events, besides journal.Settings and journal.Kernel.
@@ -25,7 +25,7 @@ type events struct {
 }
 
 func (e *events) add(level slog.Level, event journal.Event) {
-	event.Text, event.Trouble = view.Printable(event.Text), level >= slog.LevelWarn
+	event.Text, event.Trouble = printable.Line(event.Text, '?'), level >= slog.LevelWarn
 	e.journal.Add(event)
 	e.log.Log(context.Background(), level, event.Text)
 }

@@ -5,7 +5,8 @@ import (
 	"strings"
 	"sync"
 	"time"
-	"unicode"
+
+	"saru/internal/printable"
 )
 
 // MaxOutput is the number of bytes that are kept of a program's output.
@@ -16,12 +17,7 @@ func (r Result) Line() string {
 	line, _, _ := bytes.Cut(bytes.TrimSpace(r.Output), []byte("\n"))
 	runes := bytes.Runes(line)
 	runes = runes[:min(len(runes), 200)]
-	for i, c := range runes {
-		if !unicode.IsPrint(c) {
-			runes[i] = ' '
-		}
-	}
-	return strings.TrimSpace(string(runes))
+	return strings.TrimSpace(printable.Line(string(runes), ' '))
 }
 
 // An output keeps the first bytes written to it, and discards the rest.

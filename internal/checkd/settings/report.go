@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"unicode"
 
 	"saru/internal/config"
+	"saru/internal/printable"
 )
 
 // A Place is a line of a file, or with line 0 the whole file.
@@ -96,17 +96,10 @@ func (n notes) lines() []string {
 	}
 	slices.SortFunc(lines, func(a, b string) int { return cmp.Or(order(n[a][0], n[b][0]), cmp.Compare(a, b)) })
 	for i, text := range lines {
-		lines[i] = strings.Map(printable, fmt.Sprintf("%v: %s", n[text][0], text))
+		lines[i] = printable.Line(fmt.Sprintf("%v: %s", n[text][0], text), '?')
 		if count := len(n[text]); count > 1 {
 			lines[i] += fmt.Sprintf(" (on %d lines)", count)
 		}
 	}
 	return lines
-}
-
-func printable(c rune) rune {
-	if unicode.IsPrint(c) {
-		return c
-	}
-	return '?'
 }

@@ -7,7 +7,8 @@ import (
 	"strings"
 	"text/tabwriter"
 	"time"
-	"unicode"
+
+	"saru/internal/printable"
 )
 
 // A page aligns columns. Its arguments cannot break a line or steer a terminal,
@@ -19,20 +20,10 @@ func newPage(w io.Writer) page { return page{tabwriter.NewWriter(w, 0, 0, 2, ' '
 func (p page) line(format string, args ...any) {
 	for i, a := range args {
 		if text, is := a.(string); is {
-			args[i] = Printable(text)
+			args[i] = printable.Line(text, '?')
 		}
 	}
 	fmt.Fprintf(p, format+"\n", args...)
-}
-
-// Printable replaces the control characters of text.
-func Printable(text string) string {
-	return strings.Map(func(c rune) rune {
-		if unicode.IsPrint(c) {
-			return c
-		}
-		return '?'
-	}, text)
 }
 
 func clock(t time.Time) string { return t.Local().Format(time.DateTime) }

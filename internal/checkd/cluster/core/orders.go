@@ -11,6 +11,7 @@ import (
 
 	"saru/health"
 	"saru/internal/checkd/cluster/wire"
+	"saru/internal/printable"
 )
 
 const maxOrders = 1 << 14 // cancelled ones included
@@ -43,7 +44,7 @@ func (r *record) isCancelled() bool { return strings.HasSuffix(r.value, ",") }
 
 func (r *record) order() (o Order, valid bool) {
 	f := strings.Split(r.value, ",")
-	if len(f) != 7 || len(r.value) > wire.MaxText || r.value != printable(r.value) {
+	if len(f) != 7 || len(r.value) > wire.MaxText || r.value != printable.Line(r.value, '?') {
 		return o, false
 	}
 	// A field that does not parse fails the comparison below.

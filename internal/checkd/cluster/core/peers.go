@@ -4,11 +4,10 @@ import (
 	"errors"
 	"net/netip"
 	"slices"
-	"strings"
 	"time"
-	"unicode"
 
 	"saru/internal/checkd/cluster/wire"
+	"saru/internal/printable"
 )
 
 const (
@@ -122,7 +121,7 @@ func (c *Core) meet(addr netip.AddrPort, stamp wire.Stamp, now time.Time) *peer 
 func (c *Core) hear(p *peer, h *wire.Heartbeat) {
 	old := p.Heartbeat
 	p.Heartbeat = *h
-	p.Name = printable(h.Name)
+	p.Name = printable.Line(h.Name, '?')
 	for page, sum := range h.Sums {
 		p.matched[page] = p.matched[page] || sum == c.store.pageSums[page]
 	}
@@ -186,14 +185,4 @@ func (c *Core) flush(p *peer, now time.Time) {
 func (c *Core) send(to netip.AddrPort, datagram []byte) {
 	c.counters.Sent++
 	c.Send(to, datagram)
-}
-
-// printable makes a peer's text safe for terminals, logs and mail.
-func printable(s string) string {
-	return strings.Map(func(r rune) rune {
-		if unicode.IsPrint(r) {
-			return r
-		}
-		return '?'
-	}, s)
 }

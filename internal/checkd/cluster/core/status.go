@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"saru/health"
+	"saru/internal/printable"
 )
 
 const maxEvents = 1 << 16
@@ -116,7 +117,7 @@ func (c *Core) Probe(id health.ProbeID) ProbeStatus {
 		st.Owners = append(st.Owners, second.Name)
 	}
 	if r := c.store.records[p.key()]; r != nil {
-		st.Since, st.Cause = r.since, printable(r.value[1:])
+		st.Since, st.Cause = r.since, printable.Line(r.value[1:], '?')
 	}
 	return st
 }

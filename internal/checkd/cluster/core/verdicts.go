@@ -7,6 +7,7 @@ import (
 
 	"saru/health"
 	"saru/internal/checkd/cluster/wire"
+	"saru/internal/printable"
 )
 
 // A verdict's value is a byte of these flags, then the cause.
@@ -159,7 +160,7 @@ func (c *Core) applyVerdict(r *record) bool {
 		c.lone[p.ID] = r.serial
 	}
 	if v.Status != p.status() {
-		c.addEvent(Event{p.Probe, v.Status, printable(r.value[1:]), r.since, p.status() == health.Unknown})
+		c.addEvent(Event{p.Probe, v.Status, printable.Line(r.value[1:], '?'), r.since, p.status() == health.Unknown})
 		c.endDissent(p)
 		p.finding, c.replan = health.Unknown, true
 	}
