@@ -35,7 +35,7 @@ func (t *Tap) PinServers(ctx context.Context) error {
 func (t *Tap) servePins(ctx context.Context) {
 	end := time.NewTimer(0) // an earlier Tap may have crashed during a pin
 	defer end.Stop()
-	for ctx.Err() == nil {
+	for stopped := false; !stopped; {
 		select {
 		case done := <-t.pins:
 			done <- t.pin()
@@ -43,6 +43,7 @@ func (t *Tap) servePins(ctx context.Context) {
 			continue
 		case <-end.C:
 		case <-ctx.Done():
+			stopped = true // Every way out of the loop restores the sysctl first.
 		}
 		if err := t.unpin(); err != nil {
 			t.log.Warn("cannot restore a sysctl", "name", sysctlPrefix+sysctlReuse, "err", err)

@@ -1,6 +1,8 @@
 package ipvs
 
 import (
+	"context"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -58,6 +60,20 @@ func TestPinIsTemporary(t *testing.T) {
 	must(tap.PinServers(t.Context()))
 	stop()
 	expect("after a stop during a pin", "2")
+
+	// The stop comes while the answer to the pin is being delivered.
+	tap = open(false)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	var serving sync.WaitGroup
+	serving.Go(func() { tap.servePins(ctx) })
+	answer := make(chan error)
+	tap.pins <- answer
+	cancel()
+	must(<-answer)
+	serving.Wait()
+	expect("after a stop at the start of a pin", "2")
+	must(tap.Close())
 
 	must(writeSysctl(sysctlReuse, "1"))
 	must(open(false).Close())
