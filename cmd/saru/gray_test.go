@@ -282,9 +282,7 @@ func TestGrayFailureBesideReleased(t *testing.T) {
 }
 
 func grayFailureBesideReleased(t *testing.T, r released.Release) {
-	if testing.Short() && r.Commit == released.V020.Commit {
-		t.Skip("known failure: beside a master of 0.2.0 the faulty director often keeps its share; run it without -short")
-	}
+	t.Parallel()
 	saru := released.Binaries(t, r).Saru
 	s := newGraySite(t, grayPlan{directors: 3, noPorts: true})
 	old, bad, third := s.nodes[0], s.nodes[1], s.nodes[2]
@@ -302,6 +300,16 @@ func grayFailureBesideReleased(t *testing.T, r released.Release) {
 	third.start()
 	s.until("the new ones probe each other", func(open map[string]int) bool {
 		return s.even(open) && answered(bad.clientsOf(bad.name)) && answered(bad.clientsOf(third.name))
+	})
+	// Without probe_ports a director counts silence only after it has had an answer, and a
+	// verdict needs both reporting directors. One of 0.1.0 does not report.
+	witnesses := []string{old.name, third.name}
+	if r.Commit == released.V010.Commit {
+		witnesses = witnesses[1:]
+	}
+	s.until("every reporting director has had an answer", func(map[string]int) bool {
+		c := bad.clientsOf(bad.name)
+		return answered(c) && slices.Equal(c.By, witnesses)
 	})
 	s.survives(firewall, bad)
 }
