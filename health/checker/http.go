@@ -68,13 +68,13 @@ func (s *session) http(c *httpCheck) error {
 		at.host = bracketed(s.Probe.Target.Addr())
 	}
 	for range 1 + maxRedirects {
-		response, err := s.fetch(c, at)
+		response, conn, err := s.fetch(c, at)
 		if err != nil {
 			return err
 		}
 		code := response.StatusCode
 		if slices.ContainsFunc(c.statuses, func(r [2]int) bool { return r[0] <= code && code <= r[1] }) {
-			return s.inspect(c, response)
+			return s.inspect(c, response, conn)
 		}
 		location := response.Header.Get("Location")
 		if !c.follow || code/100 != 3 || location == "" {
@@ -87,7 +87,7 @@ func (s *session) http(c *httpCheck) error {
 	return errors.New("too many redirects")
 }
 
-func (s *session) fetch(c *httpCheck, at page) (*http.Response, error) {
+func (s *session) fetch(c *httpCheck, at page) (*http.Response, net.Conn, error) {
 	secure, target := at.scheme == "https", at.path
 	if c.proxy {
 		if at.port = s.Probe.Target.Port(); !secure {
@@ -102,9 +102,10 @@ func (s *session) fetch(c *httpCheck, at page) (*http.Response, error) {
 		conn, err = s.handshake(conn, at.hostname())
 	}
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	return s.roundTrip(conn, c.request, target, at.host)
+	response, err := s.roundTrip(conn, c.request, target, at.host)
+	return response, conn, err
 }
 
 func (s *session) tunnel(proxy net.Conn, to page) error {
@@ -168,11 +169,14 @@ func (s *session) redirect(from page, location string) (page, error) {
 
 // inspect reads the body even if nothing is expected of it: a half-dead server still
 // sends headers.
-func (s *session) inspect(c *httpCheck, response *http.Response) error {
+func (s *session) inspect(c *httpCheck, response *http.Response, conn net.Conn) error {
 	s.step = "body"
 	content, err := s.content(response.Body)
 	if err != nil && !endsLikeAScript(response, len(content), err) {
 		return err
+	}
+	if len(content) < maxContent {
+		endWithReset(conn)
 	}
 	if c.md5 != "" {
 		digest := md5.New()
@@ -192,6 +196,15 @@ func (s *session) inspect(c *httpCheck, response *http.Response) error {
 		}
 	}
 	return s.expected(content)
+}
+
+// endWithReset makes the close of a connection send a reset, which saves a packet and
+// the server's TIME_WAIT. The answer must be complete, or the server logs an error. A
+// connection with TLS still ends in order, so that its close_notify arrives.
+func endWithReset(conn net.Conn) {
+	if file, is := conn.(fileConn); is {
+		_ = file.raw().Control(func(fd uintptr) { (&socket{fd: int(fd)}).resetOnClose() })
+	}
 }
 
 // endsLikeAScript excuses the abrupt end of a short body. Health scripts under inetd

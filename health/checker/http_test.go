@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"os/exec"
 	"strings"
 	"testing"
 
@@ -56,6 +57,23 @@ func TestHTTPWithNginx(t *testing.T) {
 	passes(t, probe("http", "[::1]:80", &health.HTTP{Path: "/moved", Follow: true, Expect: `host=\[::1\] `}))
 	passes(t, changed(get(health.HTTP{Path: "/echo", Expect: "from=127.0.0.9 "}), func(c *health.Check) { c.Source = netip.MustParseAddr("127.0.0.9") }))
 	nginx.hangAndDie()
+}
+
+// The reset must not reach nginx's log, even at the level at which it reports lost clients.
+func TestCompleteAnswerEndsWithAReset(t *testing.T) {
+	newSite(t)
+	serve(t, probe("http", ":80", &health.HTTP{}), `exec nginx -e stderr -g "error_log $PWD/errors info;" -c $PWD/nginx.conf`)
+	for range 10 {
+		for _, p := range []health.HTTP{{}, {Method: "HEAD"}, {Path: "/chunked"}, {Path: "/nginx.conf"}} {
+			passes(t, probe("http", "127.0.0.77:8080", &p))
+		}
+	}
+	if text, err := os.ReadFile(site + "/errors"); err != nil || strings.Contains(string(text), "client") {
+		t.Errorf("nginx's log: %v\n%s", err, text)
+	}
+	if left, err := exec.Command("ss", "-Htn", "state", "time-wait", "src 127.0.0.77 or dst 127.0.0.77").Output(); err != nil || len(left) > 0 {
+		t.Errorf("sockets in TIME_WAIT: %v\n%s", err, left)
+	}
 }
 
 func TestHTTPSWithNginx(t *testing.T) {

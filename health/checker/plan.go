@@ -19,6 +19,10 @@ type plan struct {
 	expect   *health.Pattern // nil for none
 	tls      *tlsSettings
 	secrets  []string
+
+	// speaksFirst is true if checkd sends data on each of the check's TCP connections
+	// before it waits for any. It is false if the server greets.
+	speaksFirst bool
 }
 
 func newPlan(c *health.Check) *plan {
@@ -26,6 +30,7 @@ func newPlan(c *health.Check) *plan {
 	err := c.Protocol.Validate()
 	if err == nil {
 		if pl.exchange = pl.prepare(c); pl.exchange != nil {
+			pl.speaksFirst = speaksFirst(c)
 			return pl
 		}
 		err = fmt.Errorf("unknown kind of check %q", c.Kind)
@@ -90,6 +95,22 @@ func (pl *plan) prepare(c *health.Check) exchange {
 		return with(p, (*session).program)
 	}
 	return nil
+}
+
+func speaksFirst(c *health.Check) bool {
+	switch p := c.Protocol.(type) {
+	case *health.HTTP, *health.LDAP, *health.DNS, *health.SIP:
+		return true
+	case *health.TCP:
+		return true // it sends a text, or at least the end of its data
+	case *health.Agent:
+		return p.Send != ""
+	case *health.Mailbox:
+		return strings.HasSuffix(c.Kind, "s") // the client begins a TLS handshake
+	case *health.SQL:
+		return c.Kind != "mysql"
+	}
+	return false
 }
 
 func with[P any](parameters P, method func(*session, P) error) exchange {
