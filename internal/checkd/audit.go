@@ -5,48 +5,72 @@ import (
 	"slices"
 	"time"
 
+	"saru/health"
 	"saru/internal/checkd/writer"
 	"saru/internal/director/journal"
 	"saru/internal/task"
 )
 
-// auditServers is about the most real servers that one audit reads without a reason.
-// In a larger table the services take turns.
-const auditServers = 4096
+// Reading a real server from IPVS costs about a third as much as a connect check. So each
+// audit reads only a part of the table, unless a service gives it a reason.
+const (
+	auditsPerRound = 10   // In so many audits each service has one turn.
+	fewestAudited  = 64   // A table with so few services and servers is read whole each time.
+	mostAudited    = 4096 // A table of more than ten times as many takes longer for a round.
+)
+
+// A rota decides whose turn it is to be audited.
+type rota struct {
+	next int // This is the index of the service that has the next turn.
+	debt int // Earlier audits have read so many rows more than their part.
+}
+
+// take returns the services of one audit: count services from first on, around the table's end.
+func (r *rota) take(table health.Table) (first, count int) {
+	if len(table) == 0 {
+		return 0, 0
+	}
+	rows := 0
+	for i := range table {
+		rows += 1 + len(table[i].Rows)
+	}
+	first = r.next % len(table)
+	r.debt = min(r.debt, rows) - min(max((rows+auditsPerRound-1)/auditsPerRound, fewestAudited), mostAudited)
+	for ; r.debt < 0 && count < len(table); count++ {
+		r.debt += 1 + len(table[(first+count)%len(table)].Rows)
+	}
+	r.next, r.debt = first+count, max(r.debt, 0)
+	return first, count
+}
 
 // auditEverySecond undoes the changes of other programs, which IPVS does not report.
 // It also repeats refused changes, and deletes servers that have finished leaving.
 func (k *keeper) auditEverySecond(ctx context.Context) error {
-	next := 0
+	var turns rota
 	return task.Every(ctx, time.Second, func() {
-		var due []int
-		due, next = k.due(next)
-		for _, i := range due {
+		for _, i := range k.due(&turns) {
 			k.audit(i) // a verdict waits for one service at most
 		}
 	})
 }
 
-// due returns the indexes of the services to audit: the suspect ones, and others from
-// first on. next is the first one for the next audit.
-func (k *keeper) due(first int) (due []int, next int) {
+// due returns the indexes of the services to audit: those whose turn it is, those that are
+// unfinished, and those that are missing or different in the kernel's list of services.
+func (k *keeper) due(turns *rota) (due []int) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if !k.recordLocked(wholeTable, k.writer.List()) {
-		return nil, first
+		return nil
 	}
 	k.retireLocked()
-	budget := auditServers
+	first, count := turns.take(k.table)
 	for n := range k.table {
 		i := (first + n) % len(k.table)
-		want := &k.table[i]
-		if budget > 0 {
-			due, next, budget = append(due, i), i+1, budget-1-len(want.Rows)
-		} else if have, _ := k.writer.Service(want.ID); have.Virtual != want.Virtual || k.unfinishedLocked(i) {
+		if have, _ := k.writer.Service(k.table[i].ID); n < count || have.Virtual != k.table[i].Virtual || k.unfinishedLocked(i) {
 			due = append(due, i)
 		}
 	}
-	return due, next
+	return due
 }
 
 // unfinishedLocked reports whether a service has a refused change or a leaving server.
