@@ -16,7 +16,7 @@ import (
 // keeps the deadline.
 type opener func(ctx context.Context, p *health.Probe, network string, port uint16, deadline time.Time) (net.Conn, error)
 
-func openSocket(ctx context.Context, p *health.Probe, network string, port uint16, deadline time.Time) (net.Conn, error) {
+func (pl *plan) openSocket(ctx context.Context, p *health.Probe, network string, port uint16, deadline time.Time) (net.Conn, error) {
 	kind, protocol := unix.SOCK_STREAM, unix.IPPROTO_TCP
 	if network == "udp" {
 		kind, protocol = unix.SOCK_DGRAM, unix.IPPROTO_UDP
@@ -25,8 +25,11 @@ func openSocket(ctx context.Context, p *health.Probe, network string, port uint1
 	if err != nil {
 		return nil, err
 	}
-	if network == "tcp" { // or the first request over TLS 1.3 may wait for a delayed ACK
-		_ = unix.SetsockoptInt(sock.fd, unix.IPPROTO_TCP, unix.TCP_NODELAY, 1)
+	if network == "tcp" {
+		sock.setTCPOption(unix.TCP_NODELAY, 1) // or the first request over TLS 1.3 may wait for a delayed ACK
+		if pl.speaksFirst {
+			sock.delayLastACK()
+		}
 	}
 	return sock.establish(ctx, deadline)
 }

@@ -26,7 +26,8 @@ type plan struct {
 }
 
 func newPlan(c *health.Check) *plan {
-	pl := &plan{open: openSocket, connects: c.Connects}
+	pl := &plan{connects: c.Connects}
+	pl.open = pl.openSocket
 	err := c.Protocol.Validate()
 	if err == nil {
 		if pl.exchange = pl.prepare(c); pl.exchange != nil {

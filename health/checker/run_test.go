@@ -13,6 +13,7 @@ import (
 	"runtime/debug"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 
@@ -181,15 +182,6 @@ func TestEchoedPasswordsAreHidden(t *testing.T) {
 	}
 }
 
-func TestConnectEndsWithAReset(t *testing.T) {
-	end := make(chan error)
-	passes(t, probe("connect", listen(t, func(conn net.Conn) { _, err := io.ReadAll(conn); end <- err }), &health.Plain{}))
-	if <-end == nil {
-		t.Error("the connection was closed in order, and stays in TIME_WAIT")
-	}
-	fails(t, probe("connect", "[::1]:1", &health.Plain{}), "^connect: connection refused$")
-}
-
 // Over loopback a handshake is over before connect returns. Here the first SYN is lost.
 func TestLateHandshake(t *testing.T) {
 	port := listen(t, func(conn net.Conn) { io.WriteString(conn, "200\n") })
@@ -208,15 +200,13 @@ func TestLateHandshake(t *testing.T) {
 }
 
 func TestConnectsBetweenFullChecks(t *testing.T) {
-	greetings := make(chan string)
-	p := probe("nntp", listen(t, func(conn net.Conn) { io.WriteString(conn, <-greetings) }), &health.Plain{})
+	var greeting atomic.Value
+	p := probe("nntp", listen(t, func(conn net.Conn) { io.WriteString(conn, greeting.Load().(string)) }), &health.Plain{})
 	p.Check.Connects = 2
 	pl, h := newPlan(p.Check), new(history)
 	for i, want := range []Outcome{Passed, Passed, Passed, Failed, Failed} {
-		outcome := make(chan Outcome)
-		go func() { outcome <- pl.run(t.Context(), p, h).Outcome }()
-		greetings <- map[bool]string{true: "200\n", false: "400\n"}[i == 0]
-		if got := <-outcome; got != want {
+		greeting.Store(map[bool]string{true: "200\n", false: "400\n"}[i == 0])
+		if got := pl.run(t.Context(), p, h).Outcome; got != want {
 			t.Errorf("run %d %v, want %v", i, got, want)
 		}
 	}

@@ -116,6 +116,16 @@ func (s *socket) resetOnClose() {
 	unix.RawSyscall6(unix.SYS_SETSOCKOPT, uintptr(s.fd), unix.SOL_SOCKET, unix.SO_LINGER, uintptr(unsafe.Pointer(&linger)), unix.SizeofLinger, 0)
 }
 
+// setTCPOption reports no error, because the options only save time.
+func (s *socket) setTCPOption(option int, value int32) {
+	unix.RawSyscall6(unix.SYS_SETSOCKOPT, uintptr(s.fd), unix.IPPROTO_TCP, uintptr(option), uintptr(unsafe.Pointer(&value)), unsafe.Sizeof(value), 0)
+}
+
+// delayLastACK makes the handshake's last ACK wait for the first data, and so saves a packet.
+// The server accepts the connection only when the ACK comes, so it must not be one that
+// speaks first. See tcp_rcv_synsent_state_process in Linux's net/ipv4/tcp_input.c.
+func (s *socket) delayLastACK() { s.setTCPOption(unix.TCP_QUICKACK, 0) }
+
 func (s *socket) close() { unix.RawSyscall(unix.SYS_CLOSE, uintptr(s.fd), 0, 0) }
 
 // A sockaddr is a struct sockaddr_in or sockaddr_in6: see ip(7) and ipv6(7).

@@ -11,8 +11,8 @@ import (
 	"saru/health"
 )
 
-// connect ends its connection with a reset. At 1,000 checks a second, orderly closes
-// would keep 60,000 sockets in TIME_WAIT.
+// connect answers the server's SYN-ACK with a reset. That does not wake the server's program.
+// At 1,000 checks a second, orderly closes would also keep 60,000 sockets in TIME_WAIT.
 func (s *session) connect() error {
 	s.step = "connect"
 	sock, err := newSocket(s.Probe, unix.SOCK_STREAM, unix.IPPROTO_TCP, s.Probe.Target.Port())
@@ -20,6 +20,7 @@ func (s *session) connect() error {
 		return err
 	}
 	sock.resetOnClose()
+	sock.delayLastACK()
 	var conn net.Conn
 	if err = sock.connect(); err != unix.EALREADY {
 		sock.close()
