@@ -105,6 +105,7 @@ func (b *builder) protocol(name string, f *Check) (string, health.Protocol) {
 		return "", nil
 	}
 	kind := kinds[0]
+	b.remarkOnPatterns(f.At(kind), reflect.ValueOf(p))
 	switch at, err := f.At(kind), p.Validate(); {
 	case err != nil:
 		b.Errorf(at, "%s: %v", kind, err)

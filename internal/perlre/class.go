@@ -1,0 +1,177 @@
+package perlre
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+)
+
+// highBytes is added to the bytes from 0x80 on, in patterns and in texts. The sums are
+// private-use characters, which the engines take neither for letters nor for spaces.
+const highBytes = 0xe000
+
+// These are the first and last characters of the ranges in \h and \v: see perlrecharclass(1).
+var (
+	horizontalSpace = [][2]rune{
+		{'\t', '\t'},
+		{' ', ' '},
+		{0xa0, 0xa0},
+		{0x1680, 0x1680},
+		{0x2000, 0x200a},
+		{0x202f, 0x202f},
+		{0x205f, 0x205f},
+		{0x3000, 0x3000},
+	}
+	verticalSpace = [][2]rune{{'\n', '\r'}, {0x85, 0x85}, {0x2028, 0x2029}}
+)
+
+// posixClasses has the first and last character of each range. The engines' own classes
+// differ from Perl's and from each other.
+var posixClasses = map[string]string{
+	"alnum": "09AZaz", "alpha": "AZaz", "ascii": "\x00\x7f", "blank": "\t\t  ", "cntrl": "\x00\x1f\x7f\x7f",
+	"digit": "09", "graph": "!~", "lower": "az", "print": " ~", "punct": "!/:@[`{~", "space": "\t\r  ",
+	"upper": "AZ", "word": "09AZ__az", "xdigit": "09AFaf",
+}
+
+// With the flag i, a class that contains these characters also matches s and k.
+const longS, kelvin = 0x17f, 0x212a
+
+// complement returns the characters that the sorted ranges lack. A range may be empty.
+func complement(ranges [][2]rune) (others [][2]rune) {
+	var next rune
+	for _, r := range ranges {
+		others, next = append(others, [2]rune{next, r[0] - 1}), r[1]+1
+	}
+	return append(others, [2]rune{next, unicode.MaxRune})
+}
+
+// spell returns a character in a form that is valid both inside and outside brackets.
+func (p *parser) spell(c rune) string {
+	if isAlphanumeric(c) {
+		return string(c)
+	}
+	if c >= utf8.RuneSelf && !p.unicode {
+		c += highBytes
+	}
+	return fmt.Sprintf(`\x{%x}`, c)
+}
+
+// spellRanges returns ranges as the members of a class.
+func (p *parser) spellRanges(ranges [][2]rune) string {
+	var members strings.Builder
+	for _, r := range ranges {
+		// The range is split, because the characters between ASCII and the high bytes
+		// include the Kelvin sign, which (?i) would turn into a k.
+		for _, part := range [][2]rune{{0, 0x7f}, {0x80, choose(p.unicode, unicode.MaxRune, 0xff)}} {
+			if first, last := max(r[0], part[0]), min(r[1], part[1]); first <= last {
+				members.WriteString(p.spell(first) + "-" + p.spell(last))
+			}
+		}
+	}
+	return members.String()
+}
+
+var (
+	shorthand  = token(`[dDwWsShHvV]`)
+	property   = token(`([pP])(?:([A-Z])|\{(\^?)([^}]+)\})`)
+	posixClass = token(`\[:(\^?)(\w+):\]`)
+)
+
+// parseClassEscape reads an escape that stands for a class, and returns the members. It
+// returns "" for other escapes.
+func (p *parser) parseClassEscape() string {
+	if m := p.scan(property); m != nil {
+		p.needsUnicode = true
+		return choose((m[1] == "P") != (m[3] == "^"), `\P{`, `\p{`) + m[2] + m[4] + "}"
+	}
+	m := p.scan(shorthand)
+	if m == nil {
+		return ""
+	}
+	negated := m[0] < "a"
+	switch letter := strings.ToLower(m[0]); letter {
+	case "h", "v":
+		ranges := choose(letter == "h", horizontalSpace, verticalSpace)
+		return p.spellRanges(choose(negated, complement(ranges), ranges))
+	default:
+		return p.spellPosix(map[string]string{"d": "digit", "w": "word", "s": "space"}[letter], negated)
+	}
+}
+
+// spellPosix returns the members of a class such as [:alpha:].
+func (p *parser) spellPosix(name string, negated bool) string {
+	if p.has("i") && (name == "upper" || name == "lower") {
+		name = "alpha"
+	}
+	var ranges [][2]rune
+	for pair := range slices.Chunk([]rune(posixClasses[name]), 2) {
+		ranges = append(ranges, [2]rune(pair))
+	}
+	if ranges == nil {
+		p.fail("there is no class [:%s:]", name)
+	}
+	if negated && p.has("i") && slices.ContainsFunc(ranges, func(r [2]rune) bool { return r[0] <= 'k' && 'k' <= r[1] }) {
+		ranges = append(ranges, [2]rune{longS, longS}, [2]rune{kelvin, kelvin})
+	}
+	return p.spellRanges(choose(negated, complement(ranges), ranges))
+}
+
+// parseClass reads what follows an opening bracket.
+func (p *parser) parseClass() *node {
+	var class strings.Builder
+	p.skipClassBlanks()
+	class.WriteString(choose(p.skip("^"), "[^", "["))
+	p.skipClassBlanks()
+	for first := true; first || !p.skip("]"); first = false {
+		if p.rest == "" {
+			p.fail("missing closing ]")
+			return nil
+		}
+		class.WriteString(p.parseRange())
+	}
+	return &node{kind: set, text: p.foldCase(class.String() + "]")}
+}
+
+func (p *parser) skipClassBlanks() {
+	if strings.Count(p.flags, "x") > 1 {
+		p.rest = strings.TrimLeft(p.rest, " \t")
+	}
+}
+
+// parseRange reads a character, a range or a named class between brackets. A hyphen
+// beside a named class or before the closing bracket is a character.
+func (p *parser) parseRange() string {
+	first, members := p.parseMember()
+	if !p.skip("-") {
+		return members
+	}
+	if p.skipClassBlanks(); first < 0 || strings.HasPrefix(p.rest, "]") {
+		return members + p.spell('-')
+	}
+	last, more := p.parseMember()
+	if last < 0 {
+		return members + p.spell('-') + more
+	}
+	if first > last {
+		p.fail("the range %q-%q runs backwards", first, last)
+	}
+	return p.spellRanges([][2]rune{{first, last}})
+}
+
+// parseMember reads a character, or a named class, for which it returns -1.
+func (p *parser) parseMember() (c rune, members string) {
+	defer p.skipClassBlanks()
+	if m := p.scan(posixClass); m != nil {
+		return -1, p.spellPosix(m[2], m[1] != "")
+	}
+	if !p.skip(`\`) {
+		c = p.nextRune()
+	} else if members = p.parseClassEscape(); members != "" {
+		return -1, members
+	} else {
+		c = p.parseCharacterEscape()
+	}
+	return c, p.spell(c)
+}

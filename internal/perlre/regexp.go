@@ -1,0 +1,159 @@
+package perlre
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+	"sync"
+	"time"
+	"unicode/utf8"
+
+	"github.com/dlclark/regexp2/v2"
+)
+
+// These limits bound the backtracking engine, whose matches may take exponential time.
+const (
+	longText = 64 << 10 // bytes
+
+	shortTimeout, longTimeout = 250 * time.Millisecond, 2 * time.Second
+
+	// A repeated group such as ((?!error).)* takes some stack slots for each character.
+	// Checks read at most a MiB.
+	slotsPerByte          = 8
+	shortStack, longStack = 2 * slotsPerByte * longText, slotsPerByte << 20
+)
+
+// longMatch lets one long text be matched at a time, since its stack may take 64 MiB.
+var longMatch sync.Mutex
+
+// A Regexp is a compiled pattern. It is safe for concurrent use.
+type Regexp struct {
+	linear *regexp.Regexp
+	// short and long backtrack, with the limits for a short and a long text. They are set if linear is nil.
+	short *regexp2.Regexp
+	long  func() *regexp2.Regexp
+
+	// encode rewrites a text that is not ASCII for the engines. It is nil if there is no need.
+	encode func(dst, text []byte) []byte
+
+	// untranslated says why the engines got the source itself.
+	untranslated error
+	hasDollar    bool
+}
+
+// Compile compiles a pattern. The empty one matches everything.
+func Compile(source string) (*Regexp, error) {
+	re := new(Regexp)
+	t, err := parse(source)
+	if err == nil {
+		err = re.compile(t.translate(false), t.translate(true))
+	}
+	switch {
+	case err != nil:
+		// Version 0.2.0 accepted whatever one of the engines did, and its files must load.
+		if re.compile(source, source) != nil {
+			return nil, err
+		}
+		re.untranslated, re.hasDollar = err, strings.Contains(source, "$")
+	case t.unicode:
+		re.encode = appendLatin1
+	case re.linear == nil || !ignoresEncoding(t.branches):
+		re.encode = appendHighBytes
+	}
+	return re, nil
+}
+
+func (re *Regexp) compile(linear, backtracking string) (err error) {
+	if re.linear, err = regexp.Compile(linear); err == nil {
+		return nil
+	}
+	re.short, err = compileBacktracking(backtracking, shortStack, shortTimeout)
+	re.long = sync.OnceValue(func() *regexp2.Regexp {
+		long, _ := compileBacktracking(backtracking, longStack, longTimeout) // short has the same source
+		return long
+	})
+	return err
+}
+
+func compileBacktracking(source string, stack int, timeout time.Duration) (*regexp2.Regexp, error) {
+	re, err := regexp2.Compile(source, regexp2.RE2, regexp2.OptionMaxBacktrackingStackSize(stack))
+	if err != nil { // its text ends with the translation, which the user has never seen
+		cause, _, _ := strings.Cut(strings.TrimPrefix(err.Error(), "error parsing regexp: "), " in `")
+		return nil, errors.New(strings.Join(strings.Fields(cause), " "))
+	}
+	re.MatchTimeout = timeout
+	return re, nil
+}
+
+// Remark says why the pattern may not mean what it means in Perl, or returns "".
+func (re *Regexp) Remark() string {
+	if re.untranslated == nil {
+		return ""
+	}
+	return fmt.Sprintf("%v, so the pattern may not match as in Perl; write it another way", re.untranslated)
+}
+
+var buffers = sync.Pool{New: func() any { return new([]byte) }}
+
+// Match reports whether the text contains a match. An error says that the match needed
+// too much backtracking.
+func (re *Regexp) Match(text []byte) (bool, error) {
+	isLong := len(text) > longText
+	if re.encode != nil && asciiPrefix(text) < len(text) {
+		buffer := buffers.Get().(*[]byte)
+		defer buffers.Put(buffer)
+		*buffer = re.encode((*buffer)[:0], text)
+		text = *buffer
+	}
+	found, err := re.run(text, isLong)
+	for _, end := range []string{"\n", "\r\n"} { // the engines' own $ matches only at the very end
+		if line, cut := bytes.CutSuffix(text, []byte(end)); cut && re.hasDollar && !found && err == nil {
+			found, err = re.run(line, isLong)
+		}
+	}
+	return found, err
+}
+
+func (re *Regexp) run(text []byte, isLong bool) (bool, error) {
+	switch {
+	case re.linear != nil:
+		return re.linear.Match(text), nil
+	case !isLong:
+		return re.short.MatchString(string(text))
+	}
+	longMatch.Lock()
+	defer longMatch.Unlock()
+	return re.long().MatchString(string(text))
+}
+
+func asciiPrefix(text []byte) int {
+	for i, b := range text {
+		if b >= utf8.RuneSelf {
+			return i
+		}
+	}
+	return len(text)
+}
+
+// appendHighBytes appends the text with one character for each byte.
+func appendHighBytes(dst, text []byte) []byte {
+	for _, b := range text {
+		if b < utf8.RuneSelf {
+			dst = append(dst, b)
+		} else {
+			dst = utf8.AppendRune(dst, highBytes+rune(b))
+		}
+	}
+	return dst
+}
+
+// appendLatin1 appends the text, in which it reads the bytes that are not UTF-8 as Latin-1.
+func appendLatin1(dst, text []byte) []byte {
+	for len(text) > 0 {
+		c, size := utf8.DecodeRune(text)
+		dst, text = utf8.AppendRune(dst, choose(size == 1, rune(text[0]), c)), text[size:]
+	}
+	return dst
+}
