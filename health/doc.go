@@ -11,7 +11,8 @@
 //     inputs have equal tables, and no weight is ever accumulated.
 //   - A server with checks gets no traffic before its first verdict, unless the
 //     kernel's table already gave it some.
-//   - A drained server gets no traffic, not even as the fallback.
+//   - A server that is drained or forced down has weight 0, even if the service fails open
+//     or the server is its fallback.
 //   - Every configured service is in every table. So is every LVS-NAT server: saru
 //     divides the answers by these servers' ports, so the ports must not come and go.
 //   - Load and slow start never take a server below a tenth of its weight.

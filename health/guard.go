@@ -20,11 +20,11 @@ type Lone map[ProbeID]uint64
 // Guarded is like Entry, but limits the harm of a single director that is wrong.
 // Lone verdicts take out at most half of the configured weight within GuardWindow; a
 // heavier server waits that long. They take out the last server only if the service
-// then falls back or fails open.
+// then falls back. A service that fails open spares nobody, because it uses all servers.
 func (s *Service) Guarded(st *State, lone Lone, now time.Time) Entry {
-	spared := s.spared(st, lone, now)
-	if len(spared) == 0 {
-		return s.Entry(st, now)
+	strict, spared := s.Entry(st, now), s.spared(st, lone, now)
+	if len(spared) == 0 || slices.ContainsFunc(strict.Rows, func(r Row) bool { return r.Reason == FailedOpen }) {
+		return strict
 	}
 	forced := map[Selector]Status{}
 	for _, x := range spared {
@@ -36,7 +36,7 @@ func (s *Service) Guarded(st *State, lone Lone, now time.Time) Entry {
 	e := s.Entry(&lenient, now)
 	for i := range e.Rows {
 		if row := &e.Rows[i]; forced[Selector{s.ID, row.Addr}] == Up && row.Weight > 0 && row.Reason != FallenBack {
-			row.Reason = Spared
+			row.Reason, row.Status = Spared, Down
 		}
 	}
 	return e
@@ -93,7 +93,7 @@ func (s *Service) spared(st *State, lone Lone, now time.Time) []suspect {
 			return suspects[i:]
 		}
 	}
-	if s.canFallBack(st) || s.FailOpen && s.Fallback == nil {
+	if s.canFallBack(st) {
 		return nil
 	}
 	return suspects[last:]

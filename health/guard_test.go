@@ -52,3 +52,12 @@ func TestLoneVerdictsAreGuarded(t *testing.T) {
 		}
 	}
 }
+
+// If overload has failed all servers, taking out half of them would make it worse.
+func TestFailOpenIsNotGuarded(t *testing.T) {
+	s, st := scene("dddd")
+	s.FailOpen = true
+	if got := weights(s.Guarded(st, Lone{{0}: 1, {1}: 2, {2}: 3, {3}: 4}, at(1))); got != "2 2 2 2" {
+		t.Errorf("the weights are %s", got)
+	}
+}

@@ -33,6 +33,9 @@ type Row struct {
 	Real
 	Reason Reason
 	Absent bool // the server does not belong in the kernel's table; Weight is 0
+
+	Status     Status // This is what the checks or the operator say, whatever the Reason.
+	Configured uint32 // This is the server's weight in the configuration.
 }
 
 // A Reason explains a row's weight.
@@ -72,7 +75,7 @@ func (c *Config) Table(st *State, now time.Time) Table {
 func (s *Service) Entry(st *State, now time.Time) Entry {
 	e := Entry{Virtual: s.Virtual, Rows: make([]Row, len(s.Servers), len(s.Servers)+1)}
 	var usable int64
-	pending := false
+	pending := false // A server may yet turn out to work.
 	for i := range s.Servers {
 		row := s.row(&s.Servers[i], st, now)
 		if row.Weight > 0 {
@@ -84,12 +87,12 @@ func (s *Service) Entry(st *State, now time.Time) Entry {
 	e.Quorate = usable >= s.needed(st.Quorate[s.ID])
 
 	fallBack := !e.Quorate && s.canFallBack(st)
-	failOpen := s.FailOpen && s.Fallback == nil && usable == 0 && !pending
+	failOpen := s.FailOpen && s.Fallback == nil && usable == 0
 	for i := range e.Rows {
 		switch row, server := &e.Rows[i], &s.Servers[i]; {
 		case fallBack && row.Weight > 0:
 			row.Weight, row.Reason, row.Absent = 0, NoQuorum, server.Removable()
-		case failOpen && row.Reason == Failed:
+		case failOpen && row.Reason == Failed && st.mayFailOpen(Member{s.ID, server.Addr}, server.Probes, pending):
 			row.Weight, row.Reason, row.Absent = server.Weight*s.Scale(), FailedOpen, false
 		}
 	}
@@ -112,7 +115,7 @@ func (s *Service) canFallBack(st *State) bool {
 		return false
 	}
 	m := Member{s.ID, s.Fallback.Addr}
-	return !st.Loads[m].Drain && !narrowest(st.Drains, m)
+	return !st.Loads[m].Drain && !narrowest(st.Drains, m) && !st.forcedDownByAddress(m)
 }
 
 // Removable reports whether the server leaves the table when it fails.
@@ -124,7 +127,7 @@ func (s *Service) row(server *Server, st *State, now time.Time) Row {
 	status, entered := st.status(m, server.Probes)
 	load := st.Loads[m]
 
-	row := Row{Real: server.Real}
+	row := Row{Real: server.Real, Status: status, Configured: server.Weight}
 	row.Weight = 0
 	if load.MaxConn > 0 {
 		row.Upper, row.Lower = load.MaxConn, min(row.Lower, load.MaxConn)
@@ -137,7 +140,7 @@ func (s *Service) row(server *Server, st *State, now time.Time) Row {
 	case status == Down:
 		row.Reason, row.Absent = Failed, server.Removable()
 	case status == Up:
-		row.Weight, row.Reason = s.weight(server.Weight, load, now.Sub(entered))
+		row.Weight, row.Reason = s.weight(server.Weight, load, now.Sub(later(entered, st.Released[m])))
 	case st.Adopted[m] > 0:
 		row.Weight, row.Reason = st.Adopted[m], Adopted
 	default:
@@ -167,7 +170,7 @@ func (s *Service) weight(configured uint32, load Load, up time.Duration) (uint32
 }
 
 func (e *Entry) addFallback(fallback Real, inUse bool) {
-	row := Row{Real: fallback, Reason: FallenBack}
+	row := Row{Real: fallback, Reason: FallenBack, Configured: fallback.Weight}
 	if !inUse {
 		row.Weight, row.Reason, row.Absent = 0, Standby, fallback.Forward != NAT
 	}

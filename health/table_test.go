@@ -65,6 +65,13 @@ func TestEntry(t *testing.T) {
 		{"fallback is a server", "dd", "- 1", func() { fallback(); s.Fallback.Addr = serverAddr(1) }},
 		{"fail open", "dd", "2 2", func() { s.FailOpen = true }},
 		{"fail open awaits verdicts", "d?", "- -", func() { s.FailOpen = true }},
+		{"a new server does not end fail open", "dd?", "2 - -", func() { s.FailOpen, st.Adopted[member(0)] = true, 2 }},
+		{"a check that never ran does not prevent fail open", "d?", "2 -", func() { s.FailOpen, st.Verdicts[ProbeID{0}] = true, Verdict{Status: Down} }},
+		{"forced down does not fail open", "Ud", "- 2", func() { s.FailOpen, st.Forced[Selector(member(0))] = true, Down }},
+		{"a service that is forced down does not fail open", "UU", "- -", func() { s.FailOpen, st.Forced[Selector{Service: s.ID}] = true, Down }},
+		{"a service that is forced down falls back", "U", "- 1", func() { fallback(); st.Forced[Selector{Service: s.ID}] = Down }},
+		{"a fallback that is forced down", "d", "- -", func() { fallback(); st.Forced[Selector{Server: serverAddr(9)}] = Down }},
+		{"assumed failures fail open", "UU", "2 2", func() { s.FailOpen, st = true, Assume(Down) }},
 		{"quorum not gained", "UUd", "- - - 1", quorum},
 		{"quorum gained", "UUU", "2 2 2 -", quorum},
 		{"quorum kept", "UUd", "2 2 - -", func() { quorum(); st.Quorate[s.ID] = true }},
@@ -87,6 +94,29 @@ func TestSlowStart(t *testing.T) {
 	for second, want := range map[int]string{-5: "20", 0: "20", 4: "40", 15: "100", 29: "180", 30: "200", 1e9: "200"} {
 		if got := weights(s.Entry(st, at(second))); got != want {
 			t.Errorf("after %d s the weight is %s, want %s", second, got, want)
+		}
+	}
+}
+
+func TestSlowStartBeginsWhenAServerIsLetBackIn(t *testing.T) {
+	for name, keepOut := range map[string]func(*State){
+		"drain":      func(st *State) { st.Drains[Selector(member(0))] = true },
+		"force down": func(st *State) { st.Forced[Selector(member(0))] = Down },
+		"agent":      func(st *State) { st.Loads[member(0)] = Load{Down: true} },
+	} {
+		s, st := scene("UU")
+		s.SlowStart = 30 * time.Second
+		keepOut(st)
+		s.NoteReleases(st, at(50))
+		st.Drains, st.Forced, st.Loads = nil, nil, nil
+		for i, want := range []string{"20 200", "100 200", "200 200"} {
+			s.NoteReleases(st, at(100+15*i))
+			if got := weights(s.Entry(st, at(100+15*i))); got != want {
+				t.Errorf("%s: after %d s the weights are %s, want %s", name, 15*i, got, want)
+			}
+		}
+		if len(st.Released) > 0 {
+			t.Errorf("%s: the state still has %v", name, st.Released)
 		}
 	}
 }

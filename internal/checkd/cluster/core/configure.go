@@ -96,7 +96,7 @@ func (c *Core) followReload(old, h *wire.Heartbeat) {
 func (c *Core) Configure(config *health.Config, digest uint64, adopted map[health.Member]uint32, now time.Time) {
 	c.self.Config, c.self.Next = digest, 0
 	c.state = health.State{
-		Drains: c.state.Drains, Forced: c.state.Forced, Adopted: adopted,
+		Drains: c.state.Drains, Forced: c.state.Forced, Adopted: adopted, Released: c.state.Released,
 		Verdicts: make(map[health.ProbeID]health.Verdict, len(config.Probes)),
 		Loads:    map[health.Member]health.Load{},
 		Quorate:  map[health.ServiceID]bool{},

@@ -34,6 +34,7 @@ func (c *Core) touch(s *service) {
 // refresh computes the outdated entries.
 func (c *Core) refresh(now time.Time) {
 	for _, s := range c.outdated {
+		s.NoteReleases(&c.state, now)
 		e := s.Guarded(&c.state, c.lone, now)
 		if e.Quorate != s.entry.Quorate || !slices.Equal(e.Rows, s.entry.Rows) {
 			*s.entry, c.news.Table = e, true
