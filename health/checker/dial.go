@@ -40,6 +40,12 @@ func (s *session) dial(network string) (net.Conn, error) {
 }
 
 func (s *session) dialPort(network string, port uint16) (net.Conn, error) {
+	if network == "udp" && !s.datagrams {
+		if err := s.machine.closed.admit(s.Probe, s.Requested, s.Start); err != nil {
+			return nil, err
+		}
+		s.datagrams = true
+	}
 	s.step = "connect"
 	conn, err := s.open(s.ctx, s.Probe, network, port, s.deadline)
 	if err != nil {

@@ -30,7 +30,7 @@ func (s *session) ping(p *health.Ping) error {
 	for try := 1; try <= tries; try++ {
 		message := icmp.Message{Type: request, Body: &icmp.Echo{Seq: try, Data: token}}
 		echo, _ := message.Marshal(nil) // fails only for an unknown type
-		until := s.Start.Add(s.Probe.Check.Timeout * time.Duration(try) / time.Duration(tries))
+		until := s.Start.Add(s.timeout * time.Duration(try) / time.Duration(tries))
 		if err = conn.SetDeadline(until); err == nil {
 			_, err = conn.Write(echo)
 		}

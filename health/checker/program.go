@@ -12,7 +12,7 @@ import (
 )
 
 func (s *session) program(p *health.Program) error {
-	command := program.Command{Env: p.Env, User: p.User, Timeout: s.Probe.Check.Timeout}
+	command := program.Command{Env: p.Env, User: p.User, Timeout: s.timeout}
 	command.Args, _ = health.SplitCommand(p.Run) // validated
 	switch p.Convention {
 	case health.Keepalived:
@@ -24,6 +24,7 @@ func (s *session) program(p *health.Program) error {
 	}
 	end, err := command.Run(s.ctx)
 	s.Status, s.Output = end.Status, string(end.Output)
+	s.starved = end.Starved
 	_, killed := errors.AsType[*exec.ExitError](err)
 	switch {
 	case killed || errors.Is(err, program.ErrTimeout):

@@ -38,6 +38,11 @@ type Result struct {
 	Status    int    // a program's exit status; -1 after a signal
 	Answered  bool   // the target sent something, if only a refusal; for a program: it passed
 	Requested bool   // the run answers a call of Scheduler.RunNow, and began after it
+
+	// Shortage names what this machine lacked: "neighbours_ipv4", "neighbours_ipv6",
+	// "conntrack", "processor", "descriptors", "ports", "memory" or "processes". The run is then
+	// Inconclusive, or has passed only because a late machine extended its timeout.
+	Shortage string
 }
 
 // A localError is a fault of this machine or of its configuration.

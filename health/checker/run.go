@@ -9,11 +9,8 @@ import (
 	"time"
 
 	"saru/health"
+	"saru/internal/shortage"
 )
-
-// A run that outlasts its timeout by this much was not running: the machine was paused
-// or swapping. This excuses only the first failure, so it cannot hide a dead server.
-const standstill = time.Second
 
 // Run runs a probe once. If ctx ends first, the result is Inconclusive.
 func Run(ctx context.Context, p *health.Probe) Result {
@@ -25,6 +22,11 @@ type history struct {
 	last     Result
 	connects int  // plain connects that remain before the next full check
 	hung     bool // the last run used up its time
+
+	machine    *machine      // nil without a Scheduler
+	requested  bool          // the next run answers RunNow
+	extension  time.Duration // of the next run's timeout; see excuseLateness
+	unanswered bool          // the last run got no answer to its SYN
 
 	passes, failures streak // the latest of each
 }
@@ -50,11 +52,19 @@ type session struct {
 	*plan
 	Result
 	ctx       context.Context // without the deadline, which is cheaper on the socket
+	timeout   time.Duration   // the check's, and its extension
 	deadline  time.Time
 	history   *history
+	machine   *machine
 	step      string // what the session is waiting for; it begins the cause
 	connected bool   // by TCP
 	cleanups  []func()
+
+	datagrams  bool          // closedPorts has admitted the run
+	silent     bool          // the run has passed because no ICMP error came
+	starved    time.Duration // how long a program waited for a processor before its timeout
+	extension  time.Duration // for the history, like the next
+	unanswered bool
 }
 
 func (s *session) atEnd(cleanup func()) { s.cleanups = append(s.cleanups, cleanup) }
@@ -62,16 +72,27 @@ func (s *session) atEnd(cleanup func()) { s.cleanups = append(s.cleanups, cleanu
 func (s *session) overdue() bool { return time.Until(s.deadline) <= 0 }
 
 func (pl *plan) run(ctx context.Context, p *health.Probe, h *history) Result {
-	s := &session{plan: pl, Result: Result{Probe: p, Start: time.Now()}, ctx: ctx, history: h}
-	s.deadline = s.Start.Add(p.Check.Timeout)
+	s := &session{plan: pl, Result: Result{Probe: p, Start: time.Now(), Requested: h.requested}, ctx: ctx, history: h, machine: h.machine}
+	if s.machine == nil {
+		s.machine = new(machine)
+	}
+	s.timeout = p.Check.Timeout + h.extension
+	s.deadline = s.Start.Add(s.timeout)
 	err := s.perform()
 	s.Duration = time.Since(s.Start)
 	for _, cleanup := range slices.Backward(s.cleanups) {
 		cleanup()
 	}
+	if s.datagrams {
+		err = s.machine.closed.record(p, err, s.silent, s.Start, s.Start.Add(s.Duration))
+	}
+	if err == nil && h.extension > 0 {
+		err = s.reviewExtension()
+	}
 	s.Outcome, s.Cause = s.judge(err)
 	s.Answered = s.answered(err)
 	h.add(s.Result)
+	h.extension, h.unanswered = s.extension, s.unanswered
 	return s.Result
 }
 
@@ -97,16 +118,22 @@ func (s *session) judge(err error) (Outcome, string) {
 	if err == nil {
 		return Passed, ""
 	}
-	outcome, cause := Failed, describe(err)
-	switch timeout := s.Probe.Check.Timeout; {
-	case s.ctx.Err() != nil:
+	if s.ctx.Err() != nil {
 		return Inconclusive, "the check was canceled"
+	}
+	// Some drivers hide that they timed out. A refusal is an answer, however late it is read.
+	_, remembered := errors.AsType[rememberedError](err)
+	refused := remembered || isRefusal(err) || errors.Is(err, syscall.ECONNREFUSED)
+	timedOut := isTimeout(err) || s.Duration >= s.timeout && !refused && !isLocal(err)
+	if s.Shortage = s.findShortage(err, timedOut); s.Shortage != "" {
+		return Inconclusive, shortage.Cause(s.Shortage)
+	}
+	outcome, cause := Failed, describe(err)
+	switch {
 	case isLocal(err):
 		outcome = Inconclusive
-	case s.Duration > timeout+standstill && s.history.last.Outcome == Passed:
-		return Inconclusive, "this machine stood still during the check"
-	case isTimeout(err) || s.Duration >= timeout: // some drivers hide the reason
-		cause = "no answer within " + timeout.String()
+	case timedOut:
+		cause = "no answer within " + s.Probe.Check.Timeout.String()
 	}
 	if s.step != "" {
 		cause = s.step + ": " + cause
@@ -122,6 +149,6 @@ func (s *session) answered(err error) bool {
 		return true
 	}
 	_, fromKernel := errors.AsType[syscall.Errno](err) // such as a missing route
-	inTime := s.Duration < s.Probe.Check.Timeout       // silence passes a UDP check
-	return inTime && !fromKernel && s.Outcome != Inconclusive
+	_, remembered := errors.AsType[rememberedError](err)
+	return s.Duration < s.timeout && !s.silent && !fromKernel && !remembered && s.Outcome != Inconclusive
 }

@@ -21,6 +21,7 @@ type Scheduler struct {
 	report   func(Result)
 	prepare  func(*health.Check) *plan
 	programs places
+	machine  machine
 	ready    chan struct{}
 	workers  sync.WaitGroup
 
@@ -93,6 +94,8 @@ func (s *Scheduler) RunNow(p *health.Probe) {
 // Run runs the probes until ctx ends. It then cancels the runs, waits for them and
 // returns nil. It may be called once.
 func (s *Scheduler) Run(ctx context.Context) error {
+	s.machine.kernel.Begin()
+	s.machine.delays.measure(time.Now())
 	s.mu.Lock()
 	s.ctx = ctx
 	for _, e := range s.entries {
@@ -103,7 +106,7 @@ func (s *Scheduler) Run(ctx context.Context) error {
 	s.mu.Unlock()
 	close(s.ready)
 
-	<-ctx.Done()
+	s.machine.delays.run(ctx)
 	s.Set(nil)
 	s.workers.Wait()
 	return nil
@@ -119,7 +122,7 @@ func (s *Scheduler) entryLocked(p *health.Probe, plans map[*health.Check]*plan) 
 		if plans[p.Check] == nil {
 			plans[p.Check] = s.prepare(p.Check)
 		}
-		s.entries[p.ID] = &entry{Job: Job{Probe: p}, plan: plans[p.Check]}
+		s.entries[p.ID] = &entry{Job: Job{Probe: p}, plan: plans[p.Check], history: history{machine: &s.machine}}
 	}
 	return s.entries[p.ID]
 }
@@ -183,7 +186,6 @@ func (s *Scheduler) run(e *entry, p *health.Probe, requested bool) Result {
 	if requested { // a plain connect would contradict a peer's full check
 		e.history.connects = 0
 	}
-	result := e.plan.run(s.ctx, p, &e.history)
-	result.Requested = requested
-	return result
+	e.history.requested = requested
+	return e.plan.run(s.ctx, p, &e.history)
 }

@@ -1,7 +1,6 @@
 package checker
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -161,18 +160,6 @@ func TestHangingServerFailsOnceInEachTimeout(t *testing.T) {
 		r := schedule(t, jobs, simulate)
 		if r.during(10500 * time.Millisecond); len(r.of(jobs[0])) != 10 {
 			t.Errorf("%d results, want 10", len(r.of(jobs[0])))
-		}
-	})
-}
-
-func TestStandstillExcusesOneFailure(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		paused := &plan{exchange: func(*session) error { time.Sleep(2 * patient); return errors.New("late") }}
-		h := &history{last: Result{Outcome: Passed}}
-		for _, want := range []Outcome{Inconclusive, Failed, Failed} {
-			if r := paused.run(t.Context(), living(1)[0].Probe, h); r.Outcome != want {
-				t.Errorf("%v, want %v", r.Outcome, want)
-			}
 		}
 	})
 }

@@ -1,7 +1,6 @@
 package checker
 
 import (
-	"cmp"
 	"context"
 	"encoding/binary"
 	"fmt"
@@ -16,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/health"
+	"saru/internal/shortage"
 )
 
 // A socket is a non-blocking socket that the runtime's poller does not know yet.
@@ -26,6 +26,7 @@ import (
 type socket struct {
 	fd   int
 	peer sockaddr
+	syn  time.Time // when the handshake began
 }
 
 // newSocket returns a socket for a port of the probe's target, with the check's options.
@@ -35,7 +36,11 @@ func newSocket(p *health.Probe, kind, protocol int, port uint16) (socket, error)
 	if errno != 0 {
 		return socket{}, localError{errno}
 	}
-	s := socket{int(fd), peer}
+	s := socket{fd: int(fd), peer: peer}
+	if shortage.IsReserved(s.fd) {
+		s.close()
+		return socket{}, localError{unix.EMFILE}
+	}
 	if err := s.configure(p.Check, protocol); err != nil {
 		s.close()
 		return socket{}, localError{err}
@@ -76,6 +81,7 @@ func (s *socket) configure(c *health.Check, protocol int) error {
 func (s *socket) connect() error {
 	err := s.call(unix.SYS_CONNECT, &s.peer)
 	if err == unix.EINPROGRESS {
+		s.syn = time.Now()
 		runtime.Gosched()
 		err = s.call(unix.SYS_CONNECT, &s.peer)
 	}
@@ -90,18 +96,33 @@ func (s socket) establish(ctx context.Context, deadline time.Time) (net.Conn, er
 		err = localError{unpollable}
 	}
 	if err == unix.EALREADY {
-		defer context.AfterFunc(ctx, func() { conn.Close() })()
-		ended := conn.raw().Write(func(uintptr) bool {
-			err = s.call(unix.SYS_CONNECT, &s.peer)
-			return err != unix.EALREADY
-		})
-		err = cmp.Or(ended, err)
+		err = s.awaitHandshake(ctx, conn)
 	}
 	if err != nil {
 		conn.Close()
 		return nil, err
 	}
 	return conn, nil
+}
+
+// awaitHandshake takes a copy of the socket, so that only a slow handshake moves it to the heap.
+func (s socket) awaitHandshake(ctx context.Context, conn fileConn) (err error) {
+	defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })()
+	ended := conn.raw().Write(func(uintptr) bool {
+		err = s.call(unix.SYS_CONNECT, &s.peer)
+		return err != unix.EALREADY
+	})
+	if ended == nil {
+		return err
+	}
+	// The timeout may only mean that this process was late, so the kernel has the last word.
+	switch err = s.call(unix.SYS_CONNECT, &s.peer); err {
+	case unix.EALREADY:
+		return unansweredError{time.Since(s.syn), shortage.IsTracked(s.fd, s.peer.family() == unix.AF_INET6)}
+	case unix.ECONNREFUSED:
+		return err
+	}
+	return ended
 }
 
 func (s *socket) call(number uintptr, addr *sockaddr) error {
@@ -172,6 +193,16 @@ func (c fileConn) address(get func(fd int) (unix.Sockaddr, error)) net.Addr {
 		return &net.TCPAddr{IP: name.Addr[:], Port: name.Port}
 	}
 	return &net.TCPAddr{}
+}
+
+// pendingError returns the error that the next read would return, such as one from ICMP.
+func (c fileConn) pendingError() error {
+	var errno int
+	_ = c.raw().Control(func(fd uintptr) { errno, _ = unix.GetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_ERROR) })
+	if errno > 0 {
+		return syscall.Errno(errno)
+	}
+	return nil
 }
 
 // closeWrite reports no error: the server may have answered and gone.

@@ -52,7 +52,13 @@ func (s *session) udp(p *health.UDP) error {
 	switch {
 	case err == nil:
 		return s.expected(answer)
-	case isTimeout(err) && !p.Reply && p.Expect == "":
+	case isTimeout(err) && passesBySilence(s.Probe.Check):
+		if file, is := conn.(fileConn); is { // a read that begins after the deadline does not look
+			if err := file.pendingError(); err != nil {
+				return err
+			}
+		}
+		s.silent = true
 		return nil
 	}
 	return err

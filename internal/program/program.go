@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -38,6 +39,10 @@ type Command struct {
 type Result struct {
 	Status int    // the exit status; -1 if Run returned an error
 	Output []byte // the first MaxOutput bytes of standard output and error
+
+	// Starved is how long the program's processes had waited for a processor when they were
+	// killed at the timeout. It is 0 for a program that ended in time.
+	Starved time.Duration
 }
 
 // Run runs the program to its end. An exit status is not an error. An error says that
@@ -49,7 +54,8 @@ func (c Command) Run(ctx context.Context) (Result, error) {
 		ctx, cancel = context.WithTimeoutCause(ctx, c.Timeout, fmt.Errorf("%w after %v", ErrTimeout, c.Timeout))
 		defer cancel()
 	}
-	cmd, out, err := c.start(ctx)
+	var starved atomic.Int64
+	cmd, out, err := c.start(ctx, &starved)
 	if err != nil {
 		return Result{Status: -1}, err
 	}
@@ -59,6 +65,7 @@ func (c Command) Run(ctx context.Context) (Result, error) {
 	}
 	err = cmd.Wait()
 	r := Result{Status: cmd.ProcessState.ExitCode(), Output: out.await(lingering)}
+	r.Starved = time.Duration(starved.Load())
 	switch {
 	case r.Status >= 0:
 		return r, nil
@@ -68,7 +75,7 @@ func (c Command) Run(ctx context.Context) (Result, error) {
 	return r, err
 }
 
-func (c Command) start(ctx context.Context) (*exec.Cmd, *output, error) {
+func (c Command) start(ctx context.Context, starved *atomic.Int64) (*exec.Cmd, *output, error) {
 	if len(c.Args) == 0 {
 		return nil, nil, errors.New("the command is missing")
 	}
@@ -95,7 +102,12 @@ func (c Command) start(ctx context.Context) (*exec.Cmd, *output, error) {
 	}
 	// A session leader cannot leave its process group, and has no terminal to wait for.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Credential: user}
-	cmd.Cancel = func() error { return unix.Kill(-cmd.Process.Pid, unix.SIGKILL) }
+	cmd.Cancel = func() error {
+		if ctx.Err() != nil {
+			starved.CompareAndSwap(0, int64(timeInRunQueue(cmd.Process.Pid)))
+		}
+		return unix.Kill(-cmd.Process.Pid, unix.SIGKILL)
+	}
 	return cmd, out, startOrdinary(cmd)
 }
 

@@ -1,0 +1,143 @@
+package checker
+
+import (
+	"errors"
+	"os"
+	"strings"
+	"syscall"
+	"time"
+
+	"saru/health"
+	"saru/internal/shortage"
+)
+
+// A machine has what the runs of one Scheduler know about this machine and its network.
+type machine struct {
+	delays delayMeter
+	kernel shortage.Watch
+	closed closedPorts
+}
+
+// An unansweredError is the timeout of a TCP handshake. The kernel completes a handshake
+// by itself, so a late process does not explain it. It is no net.Error, because drivers
+// replace those.
+type unansweredError struct {
+	waited  time.Duration // since the first SYN
+	tracked bool          // see shortage.IsTracked
+}
+
+func (unansweredError) Error() string { return "the handshake timed out" }
+
+func (unansweredError) Is(target error) bool { return target == os.ErrDeadlineExceeded }
+
+// findShortage returns the kind of shortage of this machine that explains a failed run, or
+// "" if there is none.
+func (s *session) findShortage(err error, timedOut bool) string {
+	errno, _ := errors.AsType[syscall.Errno](err)
+	_, isProgram := s.Probe.Check.Protocol.(*health.Program)
+	_, inSetup := errors.AsType[localError](err)
+	handshake, unanswered := errors.AsType[unansweredError](err)
+
+	// A program has only an exit status, but most programs print the error of their connect.
+	failedProgram := isProgram && !inSetup && !strings.Contains(strings.ToLower(s.Output), "refused")
+
+	// A datagram that finds no room in the neighbour table gets one of these two errors.
+	if timedOut || failedProgram || !inSetup && (errno == syscall.EINVAL || errno == syscall.ENOBUFS) {
+		c := s.Probe.Check
+		flow := shortage.Flow{Target: s.Probe.Target.Addr(), Source: c.Source, Interface: c.Interface, Mark: c.Mark}
+		if kind := s.machine.kernel.LackedNeighbour(flow, s.Start); kind != "" {
+			return kind
+		}
+	}
+	switch errno {
+	case syscall.EMFILE, syscall.ENFILE:
+		shortage.NoteNoDescriptor()
+		return shortage.Descriptors
+	case syscall.ENOMEM, syscall.ENOBUFS, syscall.ENOSPC: // the last is from epoll
+		return shortage.Memory
+	case syscall.EAGAIN, syscall.EADDRINUSE, syscall.EADDRNOTAVAIL:
+		if isProgram {
+			return shortage.Processes
+		} else if !inSetup && hasSourceAddress(s.Probe) {
+			return shortage.Ports
+		}
+	}
+	dropped := unanswered && !handshake.tracked || errno == syscall.EPERM && !inSetup
+	switch {
+	case failedProgram && !timedOut && s.wasKilled() && s.machine.kernel.KilledForMemorySince(s.Start):
+		return shortage.Memory
+	case failedProgram && s.machine.kernel.ForkFailedSince(s.Start):
+		return shortage.Processes
+	case (dropped || failedProgram) && shortage.ConntrackIsFull():
+		return shortage.Conntrack
+	case timedOut && s.excuseLateness(unanswered && handshake.waited >= s.Probe.Check.Timeout*3/4):
+		return shortage.Processor
+	}
+	return ""
+}
+
+// hasSourceAddress separates the two meanings of EADDRNOTAVAIL: no port, or no IPv6 address
+// to send from. Connecting a UDP socket sends nothing, and has another error for no port.
+func hasSourceAddress(p *health.Probe) bool {
+	sock, err := newSocket(p, syscall.SOCK_DGRAM, syscall.IPPROTO_UDP, p.Target.Port())
+	if err != nil {
+		return true
+	}
+	defer sock.close()
+	return sock.connect() != syscall.EADDRNOTAVAIL
+}
+
+// wasKilled reports whether a signal ended the program, or SIGKILL a command of its shell.
+func (s *session) wasKilled() bool { return s.Status < 0 || s.Status == 128+int(syscall.SIGKILL) }
+
+const (
+	// wakeUps is about how often a run waits for the server, and then for the processor.
+	wakeUps = 5
+
+	// maxExtension bounds the time that a late machine adds to a timeout.
+	maxExtension = time.Minute
+)
+
+// lostTime estimates how much of the run's time this machine has used up.
+func (s *session) lostTime() time.Duration {
+	return max(wakeUps*s.machine.delays.longestSince(s.Start, time.Now()), s.starved)
+}
+
+// excuseLateness reports whether this machine was so late that a timeout proves nothing. The
+// next run then gets more time, until the server has had its share: a healthy server passes
+// and a hanging one fails, however long the machine stays busy.
+func (s *session) excuseLateness(unanswered bool) bool {
+	h, timeout, lost := s.history, s.Probe.Check.Timeout, s.lostTime()
+	if h.machine == nil { // there is no next run
+		return false
+	}
+	if s.unanswered = unanswered; unanswered {
+		// Only a pause of the whole machine stops the kernel too, and hardly twice during a handshake.
+		return lost > timeout/2 && !h.unanswered
+	}
+	if lost <= h.extension+timeout/2 {
+		s.extension = min(h.extension, 2*lost)
+		return false
+	}
+	s.extension = min(2*lost, 3*h.extension+timeout, maxExtension) // it grows slowly, since a pause comes only once
+	return true
+}
+
+// reviewExtension judges a run that passed with more time than its check allows. It returns
+// a timeout if the server, and not this machine, needed that time.
+func (s *session) reviewExtension() error {
+	_, isProgram := s.Probe.Check.Protocol.(*health.Program) // its lost time is known only after a timeout
+	timeout, lost := s.Probe.Check.Timeout, s.lostTime()
+	late := lost > timeout/2
+	if late {
+		s.extension = min(s.history.extension, 2*lost)
+	}
+	switch {
+	case s.Duration <= timeout || s.silent:
+	case late || isProgram:
+		s.Shortage = shortage.Processor
+	default:
+		return os.ErrDeadlineExceeded
+	}
+	return nil
+}

@@ -1,0 +1,185 @@
+package checker
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"os"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"saru/health"
+	"saru/internal/need"
+	"saru/internal/shortage"
+	"saru/internal/testnet"
+)
+
+// outcomes returns a letter for each result: i, p or f.
+func outcomes(results []Result) string {
+	var text strings.Builder
+	for _, r := range results {
+		text.WriteString(r.Outcome.String()[:1])
+	}
+	return text.String()
+}
+
+func lacks(t *testing.T, p *health.Probe, kind string) {
+	t.Helper()
+	if r := ends(t, p, Inconclusive, shortage.Cause(kind)); r.Shortage != kind {
+		t.Errorf("%s: the shortage is %q, want %q", p.Check.Kind, r.Shortage, kind)
+	}
+}
+
+func setSysctl(t *testing.T, name string, value any) {
+	t.Helper()
+	path := "/proc/sys/" + strings.ReplaceAll(name, ".", "/")
+	old, err := os.ReadFile(path)
+	must(t, err)
+	must(t, os.WriteFile(path, fmt.Append(nil, value), 0))
+	t.Cleanup(func() { must(t, os.WriteFile(path, old, 0)) })
+}
+
+func TestLatenessExplainsOnlySomeTimeouts(t *testing.T) {
+	const timeout, never = time.Second, time.Hour
+	for name, c := range map[string]struct {
+		delays  []time.Duration // of this machine in each run; the last one repeats
+		answers time.Duration   // the time that the answer takes, with the delays
+		err     error           // at the timeout, or with the answer
+		want    string
+	}{
+		"on time":                {[]time.Duration{50 * time.Millisecond}, never, os.ErrDeadlineExceeded, "fffff"},
+		"paused once":            {[]time.Duration{time.Minute, 0}, never, os.ErrDeadlineExceeded, "iffff"},
+		"paused, slow server":    {[]time.Duration{time.Minute, 0}, 3 * timeout / 2, nil, "iffff"},
+		"busy, healthy server":   {[]time.Duration{timeout}, 3 * timeout, nil, "iippp"},
+		"busy, hanging server":   {[]time.Duration{timeout}, never, os.ErrDeadlineExceeded, "iiiff"},
+		"busy, dead host":        {[]time.Duration{timeout}, never, unansweredError{waited: timeout}, "iffff"},
+		"busy, the SYN was late": {[]time.Duration{timeout}, never, unansweredError{waited: timeout / 10}, "iiiff"},
+		"busy, closed port":      {[]time.Duration{timeout}, never, syscall.ECONNREFUSED, "fffff"},
+		"busy, bad status":       {[]time.Duration{timeout}, never, refusal("503"), "fffff"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			p, h := changed(living(1)[0].Probe, func(c *health.Check) { c.Timeout = timeout }), &history{machine: new(machine)}
+			h.machine.kernel.Begin()
+			var results []Result
+			pl := &plan{exchange: func(s *session) error {
+				time.Sleep(min(c.answers, s.timeout))
+				h.machine.delays.due = time.Now().Add(-c.delays[min(len(results), len(c.delays)-1)])
+				h.machine.delays.measure(time.Now())
+				if c.answers > s.timeout && c.err == nil {
+					return os.ErrDeadlineExceeded
+				}
+				return c.err
+			}}
+			for range len(c.want) {
+				r := pl.run(t.Context(), p, h)
+				if results = append(results, r); (r.Shortage == shortage.Processor) == (r.Outcome == Failed) {
+					t.Errorf("%s: %v with the shortage %q", name, r.Outcome, r.Shortage)
+				}
+			}
+			if got := outcomes(results); got != c.want {
+				t.Errorf("%s: %s, want %s", name, got, c.want)
+			}
+		})
+	}
+}
+
+// The checks need three processors, and have one. The healthy servers answer at once.
+func TestBusyDirectorFailsOnlyDeadServers(t *testing.T) {
+	need.Long(t)
+	newSite(t)
+	serve(t, probe("http", ":80", &health.HTTP{}), "yes fine | head -c 200000 >page; exec nginx -e stderr -c $PWD/nginx.conf")
+	page := &health.HTTP{Path: "/page", Reject: `(?i)error|exception|fatal`}
+	jobs := farm("127.0", 100, "http", page)
+	dead := []Job{{Probe: probe("http", "192.0.2.1:80", page)}, {Probe: probe("http", ":1", page)}, {Probe: probe("http", listen(t, ignore), page)}}
+	for _, j := range slices.Concat(jobs, dead) {
+		j.Probe.Check.Interval, j.Probe.Check.Timeout = 250*time.Millisecond, 250*time.Millisecond
+	}
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	r := schedule(t, slices.Concat(jobs, dead), nil)
+	all := func(jobs []Job, outcome string) func() bool {
+		return func() bool {
+			return !slices.ContainsFunc(jobs, func(j Job) bool { return !strings.Contains(outcomes(r.of(j)), outcome) })
+		}
+	}
+	testnet.Await(t, "all healthy servers have passed", all(jobs, "p"))
+	testnet.Await(t, "the dead servers have failed", all(dead, "f"))
+	late := 0
+	for _, j := range jobs {
+		if got := outcomes(r.of(j)); strings.Contains(got, "f") {
+			t.Errorf("the healthy %v: %s", j.Probe.Target, got)
+		} else if strings.Contains(got, "i") {
+			late++
+		}
+	}
+	if late == 0 {
+		t.Error("no check was late")
+	}
+	t.Logf("%d were late; the dead: %s, %s, %s", late, outcomes(r.of(dead[0])), outcomes(r.of(dead[1])), outcomes(r.of(dead[2])))
+}
+
+// The checker itself is on time, since its processes compete only with each other.
+func TestStarvedProgramIsInconclusive(t *testing.T) {
+	needNamespaces(t)
+	p := script(`cpu=$(taskset -cp $$ | grep -o "[0-9]*$"); for i in 1 2 3 4 5 6; do taskset -c $cpu yes >/dev/null & done; wait`, health.Program{})
+	p.Check.Timeout = 500 * time.Millisecond
+	if r := newPlan(p.Check).run(t.Context(), p, &history{machine: new(machine)}); r.Outcome != Inconclusive || r.Shortage != shortage.Processor {
+		t.Errorf("%+v", r)
+	}
+}
+
+func TestNoLocalPortIsAShortage(t *testing.T) {
+	needNamespaces(t)
+	setSysctl(t, "net.ipv4.ip_local_port_range", "50000 50000")
+	tcp, err := net.Listen("tcp", ":50000")
+	must(t, err)
+	defer tcp.Close()
+	udp, err := net.ListenPacket("udp", ":50000")
+	must(t, err)
+	defer udp.Close()
+	for _, target := range []string{":1", "[::1]:1"} {
+		for _, p := range slices.Concat(dialogues(target), datagrams(target), []*health.Probe{probe("connect", target, &health.Plain{})}) {
+			lacks(t, p, shortage.Ports)
+		}
+	}
+}
+
+func TestChecksLeaveSomeDescriptors(t *testing.T) {
+	needNamespaces(t)
+	var limit syscall.Rlimit
+	must(t, syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit))
+	must(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Cur: 128, Max: limit.Max}))
+	defer syscall.Setrlimit(syscall.RLIMIT_NOFILE, &limit)
+	shortage.NoteNoDescriptor()
+
+	ctx, cancel := context.WithCancel(t.Context())
+	var runs sync.WaitGroup
+	defer runs.Wait()
+	defer cancel()
+	results := make(chan Result, 200)
+	for _, j := range farm("192.0", cap(results), "connect", &health.Plain{}) {
+		runs.Go(func() { results <- Run(ctx, j.Probe) })
+	}
+	for range cap(results) - 128 + 32 {
+		if r := <-results; r.Outcome != Inconclusive || r.Shortage != shortage.Descriptors {
+			t.Fatalf("%+v", r)
+		}
+	}
+	openFiles(t) // needs a descriptor
+
+	must(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &limit))
+	fails(t, probe("connect", ":1", &health.Plain{}), "refused")
+}
+
+func TestPassingConnectAllocatesOnlyItsSession(t *testing.T) {
+	p, h := probe("connect", listen(t, ignore), &health.Plain{}), &history{machine: new(machine)}
+	pl := newPlan(p.Check)
+	if n := testing.AllocsPerRun(100, func() { pl.run(t.Context(), p, h) }); n > 1 || h.last.Outcome != Passed {
+		t.Errorf("%v allocations: %+v", n, h.last)
+	}
+}

@@ -1,0 +1,37 @@
+package shortage
+
+import (
+	"math"
+	"sync/atomic"
+
+	"golang.org/x/sys/unix"
+)
+
+// reservedDescriptors are kept from the checks, so that the daemon can still answer
+// "status", write its state and send alerts.
+const reservedDescriptors = 32
+
+// firstReserved is the lowest reserved descriptor, as of the last look at the limit. It is
+// global because the limit belongs to the process.
+var firstReserved atomic.Int64
+
+// IsReserved reports whether a new descriptor is one of the last that the process may open.
+// Linux hands out the lowest free number, so a low one needs no system call.
+func IsReserved(fd int) bool {
+	if int64(fd) < firstReserved.Load() {
+		return false
+	}
+	readDescriptorLimit() // the operator may have raised it
+	return int64(fd) >= firstReserved.Load()
+}
+
+// NoteNoDescriptor makes IsReserved notice a limit that was lowered.
+func NoteNoDescriptor() { firstReserved.Store(0) }
+
+func readDescriptorLimit() int {
+	limit := unix.Rlimit{Cur: math.MaxInt32}
+	_ = unix.Getrlimit(unix.RLIMIT_NOFILE, &limit)
+	n := int(min(limit.Cur, math.MaxInt32))
+	firstReserved.Store(int64(n - min(reservedDescriptors, n/4)))
+	return n
+}

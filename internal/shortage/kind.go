@@ -1,0 +1,75 @@
+package shortage
+
+import (
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+)
+
+// The kinds of shortage. They are the values of checker.Result.Shortage, and of a label
+// in checkd's metrics.
+const (
+	Neighbours4 = "neighbours_ipv4"
+	Neighbours6 = "neighbours_ipv6"
+	Conntrack   = "conntrack"
+	Processor   = "processor"
+	Descriptors = "descriptors"
+	Ports       = "ports"
+	Memory      = "memory"
+	Processes   = "processes"
+)
+
+// Kinds lists the kinds of shortage.
+var Kinds = []string{Neighbours4, Neighbours6, Conntrack, Processor, Descriptors, Ports, Memory, Processes}
+
+// Cause returns a few words that describe a kind of shortage.
+func Cause(kind string) string {
+	return map[string]string{
+		Neighbours4: "this director's IPv4 neighbour table is full",
+		Neighbours6: "this director's IPv6 neighbour table is full",
+		Conntrack:   "this director's conntrack table is full",
+		Processor:   "this director runs its checks late",
+		Descriptors: "this director has too many open files",
+		Ports:       "this director has no free local port",
+		Memory:      "this director is out of memory or buffers",
+		Processes:   "this director cannot start more processes",
+	}[kind]
+}
+
+// Remedy says how to end a kind of shortage. Its values follow from the limits in force,
+// and from the number of addresses that are checked.
+func Remedy(kind string, addresses int) string {
+	switch kind {
+	case Neighbours4, Neighbours6:
+		table, _ := readNeighbourTable(kind == Neighbours6)
+		return neighbourRemedy(kind == Neighbours6, max(table.limit, addresses))
+	case Conntrack:
+		_, limit := readConntrack()
+		return fmt.Sprintf("set the sysctl net.netfilter.nf_conntrack_max=%d, or exempt the checks with a notrack rule", 2*max(limit, 1<<15))
+	case Processor:
+		return "its processor is busy or throttled, or the machine was paused; give checkd more processor time, or use longer intervals or cheaper patterns"
+	case Descriptors:
+		return fmt.Sprintf("set LimitNOFILE=%d in checkd's unit, and see that the sysctl fs.file-max is larger", max(2*readDescriptorLimit(), 1<<19))
+	case Ports:
+		return `set the sysctl net.ipv4.ip_local_port_range="10000 65535", or find the program that holds the ports with 'ss -tuanp'`
+	case Memory:
+		return "free some memory, or raise MemoryMax in checkd's unit and the sysctls net.ipv4.tcp_mem and net.ipv4.udp_mem"
+	case Processes:
+		return "raise TasksMax and LimitNPROC in checkd's unit, or lower max_programs"
+	}
+	return ""
+}
+
+// readNumber returns the number that follows the key in a file of /proc or /sys, or with
+// an empty key the file's first number. It returns 0 if there is none.
+func readNumber(path, key string) int {
+	text, _ := os.ReadFile(path)
+	for line := range strings.Lines(string(text)) {
+		if rest, found := strings.CutPrefix(line, key); found {
+			n, _ := strconv.Atoi(strings.TrimSpace(rest))
+			return n
+		}
+	}
+	return 0
+}

@@ -1,0 +1,234 @@
+package shortage
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math/bits"
+	"net"
+	"net/netip"
+	"time"
+
+	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netlink/nl"
+	"golang.org/x/sys/unix"
+)
+
+// A neighbourTable describes the table of one family, which all network namespaces share.
+type neighbourTable struct {
+	entries, limit int // the limit is gc_thresh3
+	overflows      int // the statistic table_fulls
+}
+
+// These are from Linux's include/uapi/linux/neighbour.h.
+const (
+	sizeofNdtmsg = 4
+
+	ndtaThresh3 = 4
+	ndtaConfig  = 5
+	ndtaStats   = 7
+
+	entriesOffset    = 4  // in struct ndt_config
+	tableFullsOffset = 80 // in struct ndt_stats
+)
+
+func family(ipv6 bool) uint8 {
+	if ipv6 {
+		return unix.AF_INET6
+	}
+	return unix.AF_INET
+}
+
+// readNeighbourTable uses netlink, because only the first namespace has the files in /proc.
+func readNeighbourTable(ipv6 bool) (t neighbourTable, _ error) {
+	request := nl.NewNetlinkRequest(unix.RTM_GETNEIGHTBL, unix.NLM_F_DUMP)
+	request.AddRawData([]byte{family(ipv6), 0, 0, 0})
+	messages, err := request.Execute(unix.NETLINK_ROUTE, unix.RTM_NEWNEIGHTBL)
+	if len(messages) == 0 || len(messages[0]) < sizeofNdtmsg { // the others are about single interfaces
+		return t, errors.Join(errors.New("the kernel lists no neighbour table"), err)
+	}
+	attributes, err := nl.ParseRouteAttr(messages[0][sizeofNdtmsg:])
+	for _, a := range attributes {
+		switch v := a.Value; {
+		case a.Attr.Type == ndtaThresh3 && len(v) >= 4:
+			t.limit = int(binary.NativeEndian.Uint32(v))
+		case a.Attr.Type == ndtaConfig && len(v) >= entriesOffset+4:
+			t.entries = int(binary.NativeEndian.Uint32(v[entriesOffset:]))
+		case a.Attr.Type == ndtaStats && len(v) >= tableFullsOffset+8:
+			t.overflows = int(binary.NativeEndian.Uint64(v[tableFullsOffset:]))
+		}
+	}
+	return t, err
+}
+
+// nearLimit leaves a quarter of the table to clients, routers and other directors.
+func (t neighbourTable) nearLimit(entries int) bool {
+	return t.limit > 0 && entries > t.limit-t.limit/4
+}
+
+func (w *Watch) overflowedSince(ipv6 bool, t time.Time) bool {
+	overflows := &w.overflows4
+	if ipv6 {
+		overflows = &w.overflows6
+	}
+	return overflows.grewSince(t, func() (int, bool) {
+		table, _ := readNeighbourTable(ipv6)
+		return table.overflows, table.nearLimit(table.entries)
+	})
+}
+
+// A Flow has what decides the route of a check's packets. Only Target is required.
+type Flow struct {
+	Target, Source netip.Addr
+	Interface      string
+	Mark           uint32
+}
+
+// LackedNeighbour returns Neighbours4 or Neighbours6 if a full neighbour table can explain
+// why the flow's packets since start did not leave, and otherwise "". The table must have
+// overflowed, and the next hop must not have had an entry all the time. A next hop with an
+// entry was sent the packets, or was asked for its address and did not answer.
+func (w *Watch) LackedNeighbour(f Flow, start time.Time) string {
+	if !w.overflowedSince(false, start) && !w.overflowedSince(true, start) {
+		return ""
+	}
+	link, hop, err := nextHop(f)
+	if err != nil || !w.overflowedSince(hop.Is6(), start) {
+		return ""
+	}
+	entry, err := readNeighbour(link, hop)
+	if errors.Is(err, unix.ENOENT) && hop.Is4() { // loopback and point-to-point links have one entry for all
+		entry, err = readNeighbour(link, netip.IPv4Unspecified())
+	}
+	switch {
+	case err != nil && !errors.Is(err, unix.ENOENT), err == nil && existedSince(entry, time.Since(start)):
+		return ""
+	case hop.Is6():
+		return Neighbours6
+	}
+	return Neighbours4
+}
+
+// existedSince reports whether an entry has been there for a time, or has failed. A younger
+// one may have been made for a repeated SYN, too late for the answer. The kernel only keeps
+// the time of the last change of state, which the first packet of a check can cause.
+func existedSince(entry *netlink.Neigh, d time.Duration) bool {
+	const tick = 10 * time.Millisecond // USER_HZ
+	return entry.State&unix.NUD_FAILED != 0 || time.Duration(entry.Updated+1)*tick >= d-d/4
+}
+
+func nextHop(f Flow) (link int, hop netip.Addr, _ error) {
+	options := netlink.RouteGetOptions{Oif: f.Interface, SrcAddr: f.Source.AsSlice(), Mark: f.Mark}
+	if f.Target.Zone() != "" {
+		options.Oif = f.Target.Zone()
+	}
+	routes, err := netlink.RouteGetWithOptions(f.Target.AsSlice(), &options)
+	if err != nil || len(routes) == 0 {
+		return 0, hop, errors.Join(unix.ENETUNREACH, err)
+	}
+	if gateway, is := gatewayOf(&routes[0]); is {
+		return routes[0].LinkIndex, gateway, nil
+	}
+	return routes[0].LinkIndex, f.Target.WithZone(""), nil
+}
+
+func gatewayOf(r *netlink.Route) (netip.Addr, bool) {
+	gateway := r.Gw
+	if via, is := r.Via.(*netlink.Via); is { // an IPv4 route through an IPv6 router
+		gateway = via.Addr
+	}
+	addr, is := netip.AddrFromSlice(gateway)
+	return addr.Unmap(), is
+}
+
+func readNeighbour(link int, addr netip.Addr) (*netlink.Neigh, error) {
+	request := nl.NewNetlinkRequest(unix.RTM_GETNEIGH, 0)
+	request.AddData(&netlink.Ndmsg{Family: family(addr.Is6()), Index: uint32(link)})
+	request.AddData(nl.NewRtAttr(netlink.NDA_DST, addr.AsSlice()))
+	messages, err := request.Execute(unix.NETLINK_ROUTE, unix.RTM_NEWNEIGH)
+	if err != nil || len(messages) == 0 {
+		return nil, errors.Join(errors.New("read a neighbour"), err)
+	}
+	return netlink.NeighDeserialize(messages[0])
+}
+
+// neighbourRemedy also raises gc_thresh2, above which the kernel discards entries every
+// five seconds.
+func neighbourRemedy(ipv6 bool, entries int) string {
+	prefix, limit := "net.ipv4.neigh.default.", 4<<bits.Len(uint(max(entries, 1)-1))
+	if ipv6 {
+		prefix = "net.ipv6.neigh.default."
+	}
+	return fmt.Sprintf("set the sysctls %sgc_thresh3=%d and %[1]sgc_thresh2=%[3]d", prefix, limit, limit/2)
+}
+
+// NeighbourWarnings returns a warning for each family in which the servers on this machine's
+// links come near the limit of the neighbour table. The addresses must be distinct.
+func NeighbourWarnings(servers []netip.Addr) (warnings []string) {
+	for _, ipv6 := range []bool{false, true} {
+		table, _ := readNeighbourTable(ipv6)
+		if !table.nearLimit(len(servers)) {
+			continue
+		}
+		if n := countOnLink(servers, ipv6); table.nearLimit(n) {
+			warnings = append(warnings, fmt.Sprintf("%d real servers are on this director's links, and its neighbour table holds %d entries; "+
+				"neither checks nor clients reach a server without an entry; %s", n, table.limit, neighbourRemedy(ipv6, n)))
+		}
+	}
+	return warnings
+}
+
+// countOnLink counts the servers whose longest route in the main table has no gateway. It
+// leaves out those with a permanent entry, to which the limit does not apply.
+func countOnLink(servers []netip.Addr, ipv6 bool) (n int) {
+	routes, _ := netlink.RouteList(nil, int(family(ipv6)))
+	direct := map[netip.Prefix]bool{}
+	for _, r := range routes {
+		_, indirect := gatewayOf(&r)
+		prefix := prefixOf(r.Dst, ipv6)
+		if _, known := direct[prefix]; !known { // the lowest metric comes first
+			direct[prefix] = !indirect && len(r.MultiPath) == 0 && r.Type == unix.RTN_UNICAST
+		}
+	}
+	neighbours, _ := netlink.NeighList(0, int(family(ipv6)))
+	for _, entry := range neighbours {
+		if addr, is := netip.AddrFromSlice(entry.IP); is && (entry.State&unix.NUD_PERMANENT != 0 || entry.Flags&unix.NTF_EXT_LEARNED != 0) {
+			direct[netip.PrefixFrom(addr.Unmap(), addr.Unmap().BitLen())] = false
+		}
+	}
+	var lengths [129]bool
+	for prefix := range direct {
+		lengths[max(prefix.Bits(), 0)] = true
+	}
+	for _, addr := range servers {
+		for length := addr.BitLen(); length >= 0 && addr.Is6() == ipv6 && !addr.IsLoopback(); length-- {
+			if !lengths[length] {
+				continue
+			}
+			prefix, _ := addr.Prefix(length)
+			if is, known := direct[prefix]; known {
+				if is {
+					n++
+				}
+				break
+			}
+		}
+	}
+	return n
+}
+
+// prefixOf takes a missing destination for the default route.
+func prefixOf(network *net.IPNet, ipv6 bool) netip.Prefix {
+	if network != nil {
+		addr, _ := netip.AddrFromSlice(network.IP)
+		length, _ := network.Mask.Size()
+		if !ipv6 {
+			addr = addr.Unmap()
+		}
+		return netip.PrefixFrom(addr, length)
+	}
+	if ipv6 {
+		return netip.PrefixFrom(netip.IPv6Unspecified(), 0)
+	}
+	return netip.PrefixFrom(netip.IPv4Unspecified(), 0)
+}

@@ -1,0 +1,65 @@
+package shortage
+
+import (
+	"os"
+	"strings"
+	"sync"
+	"time"
+)
+
+// A Watch follows the kernel's counters of failures. The zero value is ready, and safe for
+// concurrent use.
+type Watch struct {
+	overflows4, overflows6, refusedForks, kills counter
+}
+
+// Begin reads the counters, so that earlier failures are not taken for new ones.
+func (w *Watch) Begin() {
+	now := time.Now()
+	w.overflowedSince(false, now)
+	w.overflowedSince(true, now)
+	w.ForkFailedSince(now)
+	w.KilledForMemorySince(now)
+}
+
+// ForkFailedSince reports whether the limit on tasks has stopped a fork in this process's
+// cgroup (Documentation/admin-guide/cgroup-v2.rst, pids.events).
+func (w *Watch) ForkFailedSince(t time.Time) bool {
+	return w.refusedForks.grewSince(t, func() (n int, recent bool) {
+		groups, _ := os.ReadFile("/proc/self/cgroup")
+		for line := range strings.Lines(string(groups)) {
+			if f := strings.SplitN(strings.TrimSpace(line), ":", 3); len(f) == 3 && (f[1] == "" || f[1] == "pids") {
+				n += readNumber("/sys/fs/cgroup/"+f[1]+f[2]+"/pids.events", "max ")
+			}
+		}
+		return n, false
+	})
+}
+
+// KilledForMemorySince reports whether the kernel has killed a process for lack of memory.
+func (w *Watch) KilledForMemorySince(t time.Time) bool {
+	return w.kills.grewSince(t, func() (int, bool) { return readNumber("/proc/vmstat", "oom_kill "), false })
+}
+
+// A counter is a number of the kernel that is read only when somebody asks.
+type counter struct {
+	mu         sync.Mutex
+	value      int
+	read, grew time.Time // grew is the first reading that had the value
+}
+
+// grewSince reports whether the number may have grown after t. At the first reading there
+// is nothing to compare with, so read also says whether the number probably grew just now.
+// Checks that time out together share one reading.
+func (c *counter) grewSince(t time.Time, read func() (value int, recent bool)) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if now := time.Now(); now.Sub(c.read) >= now.Sub(t)/10 {
+		value, recent := read()
+		if value > c.value && (recent || !c.read.IsZero()) {
+			c.grew = now
+		}
+		c.value, c.read = max(c.value, value), now // a reading that failed gives 0
+	}
+	return c.grew.After(t)
+}
