@@ -158,6 +158,7 @@ test-without-btf: deps ## what saru and syncd say of BPF on a kernel without BTF
 test-checks: ## every health check against a real server, as root; installs Exim in place of another mail server
 	@test/install.sh iproute2 socat $(CHECKED)
 	CHECKER_TEST_SERVERS=1 $(GO) test -count=1 -tags oracle $(if $(V),-v) ./health/checker
+	CHECKER_TEST_SERVERS=1 $(GO) test -count=1 -run '^TestDNS' $(if $(V),-v) ./cmd/checkd
 
 fetch-%: deps
 	@$(GO) run ./test/lab/cmd/lab fetch --kernel $*

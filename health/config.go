@@ -12,6 +12,10 @@ import (
 type Config struct {
 	Services []Service // with distinct IDs
 	Probes   []*Probe  // each once, however many servers depend on it
+
+	// Template is set if some servers come from DNS. It has a placeholder for the servers
+	// of each name, so it stays the same when they change. Directors compare Template.
+	Template *Config `json:",omitzero"`
 }
 
 // A ServiceID is the key of a virtual service in IPVS: an address or a firewall mark.

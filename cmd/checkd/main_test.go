@@ -74,7 +74,7 @@ func TestExample(t *testing.T) {
 	}
 	all := regexp.MustCompile(`(?m)^# (\w+ = |\[)`).ReplaceAll(bytes.ReplaceAll(text, []byte("/etc/ha.d/"), nil), []byte("$1"))
 	for _, text := range [][]byte{text, all} {
-		l := loader.Loader{Files: fstest.MapFS{"checkd.toml": {Data: text}, "ldirectord.cf": {Data: []byte("virtual=1")}}}
+		l := loader.Loader{DeferNames: true, Files: fstest.MapFS{"checkd.toml": {Data: text}, "ldirectord.cf": {Data: []byte("virtual=1")}}}
 		if _, err := l.Load(t.Context(), "checkd.toml"); err != nil {
 			t.Error(err)
 		}

@@ -45,6 +45,8 @@ type daemon struct {
 	keeper      *keeper
 	reloader    *reloader
 	maintenance *maintenance
+	follower    *follower
+	hosts       *hostWatch
 }
 
 // Run is the daemon. It refuses bad input before it changes the kernel.
@@ -85,17 +87,22 @@ func Run(ctx context.Context, log *slog.Logger, o Options) error {
 	defer d.node.Close()
 	d.alerts = alert.New(log, d.node)
 	d.maintenance = &maintenance{d: d}
-	d.keeper = newKeeper(d.Kernel, d.node, d.state, d.events, d.maintenance.begin, d.alerts.Wake)
+	d.follower, d.hosts = newFollower(d), &hostWatch{d: d}
+	d.keeper = newKeeper(d.Kernel, d.node, d.state, d.events, d.prepareTable, d.alerts.Wake)
 	routes.Handler = d.routes()
 	return d.run(ctx, conf, server)
 }
 
 func (d *daemon) run(ctx context.Context, conf *loader.Result, server task.Task) error {
+	d.follower.prefetch(ctx, conf.Settings)
 	if err := d.reloader.apply(conf); err != nil {
 		return err
 	}
 	tasks := []task.Task{
 		server, d.node, d.keeper,
+		task.Func{Name: "endpoints", Do: d.follower.follow},
+		d.afterTable("lookups", d.follower.ask),
+		d.afterTable("hosts", d.hosts.run),
 		d.afterTable("alerts", d.alerts.Run),
 		d.afterTable("checks", d.scheduler.Run),
 		d.afterTable("audit", d.keeper.auditEverySecond),
@@ -114,6 +121,12 @@ func (d *daemon) run(ctx context.Context, conf *loader.Result, server task.Task)
 	err := task.Run(ctx, d.Ready, tasks...)
 	d.events.log.Info("stop; the table stays in the kernel", "err", err)
 	return err
+}
+
+// prepareTable runs when the peers' records are here, and before the first table is written.
+func (d *daemon) prepareTable(ctx context.Context) {
+	d.follower.update()
+	d.maintenance.begin(ctx)
 }
 
 // afterTable returns a task that begins when the first table is in the kernel.

@@ -68,6 +68,7 @@ func (e *explainer) service(s *service) view.Service {
 		r := s.server(row.Real, cmp.Or(states[row.Reason], view.Up), string(row.Reason))
 		if i, ok := slices.BinarySearchFunc(s.Servers, row.Addr, func(r health.Server, a netip.AddrPort) int { return r.Addr.Compare(a) }); ok {
 			r.Configured = s.Servers[i].Weight * s.Scale()
+			r.Name = nameOf(e.reloader.current.Load().Found[health.Member{Service: s.ID, Server: row.Addr}])
 			e.addChecks(&r, s.Servers[i].Probes)
 			r.Cause = cmp.Or(e.overruled(s.ID, &r), r.Cause)
 		} else {

@@ -75,6 +75,9 @@ func (m *maintenance) scan(ctx context.Context, dir string) (wanted []health.Sel
 
 func (m *maintenance) resolve(ctx context.Context, name string) maintenanceFile {
 	f, known := m.files[name]
+	if isFollowed(m.d.reloader.current.Load().Settings, name) {
+		f = maintenanceFile{} // The drain moves with the name.
+	}
 	if f.servers != nil || time.Now().Before(f.retry) {
 		return f
 	}

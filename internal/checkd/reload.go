@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -25,6 +26,7 @@ type reloader struct {
 	source   source
 	requests chan chan<- error
 
+	mu             sync.Mutex // mu is held to replace current, which the follower does too.
 	current        atomic.Pointer[loaded]
 	taken, refused atomic.Uint64
 }
@@ -112,6 +114,7 @@ func (r *reloader) replace(ctx context.Context, conf *loader.Result) error {
 	if err := r.d.node.Reload(ctx, conf.Cluster); err != nil {
 		return err
 	}
+	r.d.follower.prefetch(ctx, conf.Settings)
 	r.d.node.Agree(ctx, &conf.Config)
 	if err := ctx.Err(); err != nil {
 		return err
@@ -121,7 +124,9 @@ func (r *reloader) replace(ctx context.Context, conf *loader.Result) error {
 
 func (r *reloader) apply(conf *loader.Result) error {
 	d := r.d
-	if err := d.keeper.configure(&conf.Config); err != nil {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if err := d.follower.configure(conf); err != nil {
 		return err
 	}
 	d.results.keep(conf.Probes)
@@ -142,6 +147,8 @@ func (r *reloader) record(err error) error {
 		r.taken.Add(1)
 		return nil
 	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	now := *r.current.Load()
 	now.view.Errors = strings.Split(err.Error(), "\n")
 	r.current.Store(&now)

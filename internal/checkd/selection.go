@@ -62,6 +62,9 @@ func (d *daemon) resolve(ctx context.Context, server string) (all []netip.AddrPo
 	if addr, err := netip.ParseAddr(name); err == nil {
 		return []netip.AddrPort{netip.AddrPortFrom(addr.Unmap(), port)}, nil
 	}
+	if all, followed := serversCalled(d.reloader.current.Load().Settings, name, port); followed {
+		return all, nil
+	}
 	ctx, cancel := context.WithTimeout(ctx, resolveWithin)
 	defer cancel()
 	addrs, err := d.Loader.Resolver.LookupNetIP(ctx, "ip", name)

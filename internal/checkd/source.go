@@ -38,7 +38,7 @@ func (s *source) load(ctx context.Context) (*loader.Result, error) {
 	defer cancel()
 	l := s.loader
 	w := &witness{Files: l.Files, resolver: l.Resolver, stamps: map[string]stamp{s.watched: stampOf(s.watched)}, contents: map[string]digest{}}
-	l.Files, l.Resolver = w, w
+	l.Files, l.Resolver, l.DeferNames = w, w, true
 	conf, err := l.Load(ctx, s.path)
 	if err == nil {
 		s.watched = conf.Ldirectord

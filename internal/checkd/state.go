@@ -19,6 +19,8 @@ type state struct {
 	Maintenance []health.Selector  `json:"maintenance"` // drained by a file
 
 	Resolved map[string][]health.Selector `json:"resolved"` // Maintenance, by the name of the file
+
+	Names map[string][]string `json:"names,omitempty"` // Names has the last endpoints of each name with resolve=.
 }
 
 // A stateFile lies beside the control socket, so a reboot removes it together with the

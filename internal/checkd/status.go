@@ -63,6 +63,8 @@ func (d *daemon) status(withServices bool) *view.Status {
 	}
 	const mostFailures = 20 // each service names its own too
 	st.Problems = slices.Concat(st.Problems, clusterProblems(&shared), snap.spared(), snap.failures[:min(len(snap.failures), mostFailures)])
+	d.follower.report(st)
+	d.hosts.report(st)
 	st.Configuration.Remarks = slices.Concat(st.Configuration.Remarks, advise(&d.reloader.current.Load().Config, sysctlIsOff))
 	e := d.explainer(false)
 	for _, s := range snap.services {

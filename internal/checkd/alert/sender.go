@@ -45,7 +45,8 @@ type Sender struct {
 	settings       atomic.Pointer[settings.Settings]
 	wake, places   chan struct{}
 	sent, failed   atomic.Uint64
-	announcing     atomic.Bool // a start or a reload
+	loads          atomic.Uint64 // loads counts the calls of Configure.
+	announcing     atomic.Bool   // a start or a reload
 
 	mu       sync.Mutex
 	schedule schedule
@@ -62,6 +63,13 @@ func New(log *slog.Logger, c Cluster) *Sender {
 
 // Configure sets the rules. The first call is the event "start", and each later one "reload".
 func (s *Sender) Configure(set *settings.Settings) {
+	s.settings.Store(new(*set))
+	s.loads.Add(1)
+	s.Wake()
+}
+
+// Update follows a change of the real servers that is not a reload.
+func (s *Sender) Update(set *settings.Settings) {
 	s.settings.Store(new(*set))
 	s.Wake()
 }
@@ -90,16 +98,17 @@ func (s *Sender) Run(ctx context.Context) error {
 	case <-s.Ready():
 	}
 	var deliveries sync.WaitGroup
-	var configured, announced *settings.Settings
+	var configured *settings.Settings
+	var announced uint64
 	event := settings.OnStart
 	for ok := true; ok; ok = task.Pause(ctx, gatherTime) {
-		set := s.settings.Load()
+		loads, set := s.loads.Load(), s.settings.Load()
 		for l, batch := range s.plan(set, set != configured) {
 			deliveries.Go(func() { s.work(ctx, l, batch) })
 		}
-		if configured = set; set != announced && s.announcing.CompareAndSwap(false, true) {
+		if configured = set; loads != announced && s.announcing.CompareAndSwap(false, true) {
 			alerts := s.alertsOn(event)
-			announced, event = set, settings.OnReload
+			announced, event = loads, settings.OnReload
 			deliveries.Go(func() { s.announce(ctx, alerts) })
 		}
 		select {

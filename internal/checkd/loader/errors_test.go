@@ -32,7 +32,7 @@ func TestErrorsNameLineAndCause(t *testing.T) {
 		{service + "servers = '10.0.0.2:65536'", "f:3: unknown port"},
 		{service + "servers = '10.0.0.9-2'", "f:3: the range 10.0.0.9-2 must ascend"},
 		{service + "servers = '10.0.0.1-11.0.0.1'", "more than 4096 addresses"},
-		{service + "servers = '10.0.0.1-10.0.15.0 check=none" + strings.Repeat(",none", 200) + "'", "f:3: the configuration has more than"},
+		{service + "servers = '10.0.0.1-10.0.15.0 check=none" + strings.Repeat(",none", 300) + "'", "f:3: the configuration has more than"},
 		{service + "servers = '::1'", "f:3: server ::1 and its service differ in address family"},
 		{service + "servers = '10.0.0.2 weight=-1'", "f:3: weight=-1"},
 		{service + "servers = '10.0.0.2 wieght=1'", "f:3: unknown server option"},

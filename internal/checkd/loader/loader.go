@@ -20,6 +20,9 @@ type Loader struct {
 	Resolver settings.Resolver
 	Format   string // "" to detect it
 	ID       string // keepalived's configuration id
+
+	// DeferNames leaves the names with resolve= without servers. The daemon follows them itself.
+	DeferNames bool
 }
 
 // A Result is an accepted configuration.
@@ -65,6 +68,7 @@ func (l *Loader) Load(ctx context.Context, name string) (*Result, error) {
 		return nil, err
 	}
 	r.Remarks = report.Remarks()
+	l.resolveNames(ctx, r)
 	return r, nil
 }
 

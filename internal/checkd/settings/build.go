@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"saru/health"
+	"saru/internal/checkd/names"
 	"saru/internal/checkd/view"
 	"saru/internal/config"
 	"saru/internal/metrics"
@@ -27,10 +28,18 @@ type Settings struct {
 	Socket      string
 	Metrics     string // "" for none
 	Mail        Mail
+
+	DNS     names.Options
+	Queries []names.Query // Queries has the names with resolve=, each once. Expand fills in their servers.
+	Hosts   []Host        // Hosts has all other names.
+
+	Found   map[health.Member]Found `json:"-"`
+	LeftOut []string                // LeftOut says which endpoints of the Queries are not servers, and why.
+	builder *builder                // builder is kept for Expand, and is nil without Queries.
 }
 
 const (
-	maxEntries  = 500_000             // services, servers and their checks together
+	maxEntries  = 1_000_000           // services, servers and their checks together
 	maxDuration = 31 * 24 * time.Hour // of any key
 )
 
@@ -46,10 +55,11 @@ type builder struct {
 	checks   map[string]*check
 	probes   map[health.ProbeID]*health.Probe
 	services map[health.ServiceID]Place
+	pools    map[health.ServiceID][]*pool
 }
 
 // Build validates f and resolves its names. It fails if r has any error afterwards,
-// including those of the file's reader.
+// including those of the file's reader. Names with resolve= are left to Settings.Expand.
 func (f *File) Build(ctx context.Context, resolver Resolver, r *Report) (*Settings, error) {
 	servers := 0
 	for _, s := range f.Services {
@@ -64,6 +74,7 @@ func (f *File) Build(ctx context.Context, resolver Resolver, r *Report) (*Settin
 		services: map[health.ServiceID]Place{},
 	}
 	b.globals(f)
+	b.dns(f)
 	for _, name := range slices.Sorted(maps.Keys(f.Checks)) {
 		b.checks[name] = b.check(name, f.Checks[name])
 	}
@@ -81,10 +92,11 @@ func (f *File) Build(ctx context.Context, resolver Resolver, r *Report) (*Settin
 	if len(f.Services) == 0 {
 		b.Remarkf(Place{File: f.Start.File}, "there is no virtual service")
 	}
+	s := b.finishNames(f)
 	if err := r.Err(); err != nil {
 		return nil, err
 	}
-	return new(b.out), nil
+	return s.Expand(nil, nil), nil
 }
 
 func (b *builder) globals(f *File) {
@@ -145,7 +157,7 @@ func (b *builder) ok(at Place, err error) bool {
 // room counts n more entries, and reports whether they are within the limit.
 func (b *builder) room(at Place, n int) bool {
 	if b.entries += n; b.entries > maxEntries {
-		b.Errorf(at, "the configuration has more than %d services, servers and checks", maxEntries)
+		b.Errorf(at, "the configuration has more than %d services, servers and checks of servers; use fewer checks, or divide the services among directors", maxEntries)
 	}
 	return b.entries <= maxEntries
 }

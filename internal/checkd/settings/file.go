@@ -17,6 +17,7 @@ type File struct {
 	MaxPrograms uint16            `toml:"max_programs,omitempty"`
 	Cluster     Cluster           `toml:"cluster,omitempty"`
 	Control     Control           `toml:"control,omitempty"`
+	DNS         DNS               `toml:"dns,omitempty"`
 	Mail        Mail              `toml:"mail,omitempty"`
 	Checks      map[string]*Check `toml:"check,omitempty"`
 	Services    []*Service        `toml:"service,omitempty"`

@@ -45,7 +45,7 @@ func (s Server) parse(line string) (Server, error) {
 				err = fmt.Errorf("%q is not true or false", value)
 			}
 		default:
-			return s, fmt.Errorf("unknown server option %q; use weight=, forward=, upper=, lower=, check= or quiesce=", word)
+			return s, fmt.Errorf("unknown server option %q; use weight=, forward=, upper=, lower=, check= or quiesce=, and in servers also resolve= or max=", word)
 		}
 		if err != nil {
 			return s, fmt.Errorf("%s: %w", word, err)
@@ -97,6 +97,10 @@ func (b *builder) servers(f *Service, id health.ServiceID) (all []health.Server,
 	var ofLine []health.Server
 	for i, line := range f.Servers {
 		at := f.element("servers", i)
+		line, valid := b.follow(at, line, defaults, id, f.Port)
+		if !valid {
+			continue
+		}
 		ofLine = b.expand(ofLine[:0], at, line, defaults, id, f.Port)
 		for _, s := range ofLine {
 			if first, twice := seen[s.Addr]; twice {

@@ -160,7 +160,7 @@ func (b *builder) weighting(f *Service, s *health.Service) {
 	if most := math.MaxInt32 / int64(s.Scale()); heaviest > most {
 		b.Errorf(f.At("servers"), "weight %d is too large for slow start and weights from load; use at most %d", heaviest, most)
 	}
-	if needed := int64(s.Quorum) + int64(s.Hysteresis); needed > max(total, 1) {
+	if needed := int64(s.Quorum) + int64(s.Hysteresis); needed > max(total, 1) && b.pools[s.ID] == nil {
 		b.Remarkf(f.At("quorum"), "the quorum is never reached: it takes a weight of %d, and the servers have %d", needed, total)
 	}
 }

@@ -48,7 +48,7 @@ func (f *File) locate(name string, text []byte) {
 	l.scan(text)
 
 	f.Origin = *l.section("", Place{File: name})
-	for _, table := range []string{"cluster", "control", "mail"} {
+	for _, table := range []string{"cluster", "control", "dns", "mail"} {
 		for key, places := range l.section("/"+table, f.Start).values {
 			f.Record(table+"."+key, places[0])
 		}

@@ -17,6 +17,7 @@ type Status struct {
 	Blind         string        `json:"blind,omitempty"`    // why this director alone cannot reach real servers
 	Configuration Configuration `json:"configuration"`
 	Peers         []Peer        `json:"peers,omitempty"`
+	Names         []Name        `json:"names,omitempty"`
 	Totals        Totals        `json:"totals"`
 	Counters      Counters      `json:"counters"`
 	Services      []Service     `json:"services,omitempty"`
@@ -105,7 +106,8 @@ const (
 // A Server is a real server of one service.
 type Server struct {
 	Address     netip.AddrPort `json:"address"`
-	Forward     string         `json:"forward"` // as ipvsadm prints it
+	Name        string         `json:"name,omitempty"` // that it was found by, with resolve=
+	Forward     string         `json:"forward"`        // as ipvsadm prints it
 	State       string         `json:"state"`
 	Reason      string         `json:"reason"`          // for its weight
 	Cause       string         `json:"cause,omitempty"` // of a failure or a drain

@@ -49,6 +49,9 @@ func (st *Status) Print(w io.Writer) error {
 	for _, peer := range st.Peers {
 		p.line("peer\t%s at %s, configuration %s", peer.Node, peer.Address, peer.Digest)
 	}
+	for _, n := range st.Names {
+		n.print(p)
+	}
 	for _, s := range st.Services {
 		p.line("")
 		s.print(p)
@@ -86,8 +89,8 @@ func (s *Service) print(p page) {
 	}
 	p.line("%s %s%s: %s%s", s.ID, s.Scheduler, ifSet(" (%s)", s.Name), state, ifSet("; %s", s.Error))
 	for _, r := range s.Servers {
-		p.line("  -> %v\t%s\t%s\tweight %d of %d\t%d connections\t%s%s",
-			r.Address, r.Forward, r.State, r.Weight, r.Configured, r.Connections, r.Reason, ifSet(": %s", r.Cause))
+		p.line("  -> %v%s\t%s\t%s\tweight %d of %d\t%d connections\t%s%s",
+			r.Address, ifSet(" (%s)", r.Name), r.Forward, r.State, r.Weight, r.Configured, r.Connections, r.Reason, ifSet(": %s", r.Cause))
 		for _, c := range r.Checks {
 			c.print(p)
 		}

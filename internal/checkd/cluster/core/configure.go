@@ -26,6 +26,9 @@ type reload struct {
 //
 // The fields are listed one by one, since directors of different versions must agree.
 func Digest(config *health.Config) (digest uint64) {
+	if config.Template != nil {
+		config = config.Template
+	}
 	var b []byte
 	for i := range config.Services {
 		s := &config.Services[i]
@@ -94,7 +97,9 @@ func (c *Core) followReload(old, h *wire.Heartbeat) {
 // Configure switches to a configuration with the given Digest. Probes that stay keep their
 // verdicts. adopted is health.State.Adopted.
 func (c *Core) Configure(config *health.Config, digest uint64, adopted map[health.Member]uint32, now time.Time) {
-	c.self.Config, c.self.Next = digest, 0
+	if digest != c.self.Config || digest == c.self.Next { // New servers from DNS do not end a reload that waits.
+		c.self.Config, c.self.Next = digest, 0
+	}
 	c.state = health.State{
 		Drains: c.state.Drains, Forced: c.state.Forced, Adopted: adopted, Released: c.state.Released,
 		Verdicts: make(map[health.ProbeID]health.Verdict, len(config.Probes)),

@@ -47,6 +47,8 @@ type Core struct {
 	store  store
 	serial uint64 // the highest so far
 
+	endpoints endpointSets
+
 	reload reload
 	probes []*probe
 	byID   map[health.ProbeID]*probe

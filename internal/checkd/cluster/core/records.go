@@ -71,6 +71,8 @@ func (c *Core) apply(r *record) bool {
 		return c.applyLoad(r)
 	case kindQuorum:
 		return c.applyQuorum(r)
+	case kindEndpoint:
+		return c.applyEndpoint(r)
 	case kindOrder:
 		return c.applyOrder(r)
 	}
@@ -78,6 +80,9 @@ func (c *Core) apply(r *record) bool {
 }
 
 func (r *record) expired(now time.Time) bool {
+	if r.isWithdrawn() {
+		return now.Sub(r.since) > withdrawnRetention
+	}
 	return now.Sub(r.since) > retention && (r.Kind == kindNote || r.Kind == kindOrder && r.isCancelled())
 }
 

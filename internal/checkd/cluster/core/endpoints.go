@@ -1,0 +1,116 @@
+package core
+
+import (
+	"slices"
+	"time"
+
+	"saru/internal/checkd/cluster/wire"
+)
+
+// An endpoint's record says that a DNS name has, or no longer has, an address. Its value
+// is the name's ID, a byte that is 1 while the endpoint is present, and the endpoint's text.
+// Package names has the rules for writing these records.
+const (
+	// kindEndpoint is below kindOrder, so these records stay within a group. A director
+	// that does not know them cannot load their configuration, and never gets one.
+	kindEndpoint = 0
+
+	nameIDSize = 8
+
+	// maxEndpoints bounds the records of one name, those of withdrawn endpoints included.
+	maxEndpoints = 1 << 14
+
+	// withdrawnRetention is how long the record of a withdrawn endpoint is kept. A director
+	// that stays away for longer may bring the endpoint back for one hold time.
+	withdrawnRetention = time.Hour
+)
+
+// endpointSets has the names of the configuration, by their IDs.
+type endpointSets struct {
+	byID    map[string]endpointSet
+	changed func()
+}
+
+// An endpointSet has the keys of one name's records, and whether each endpoint is present.
+type endpointSet map[wire.Key]bool
+
+func nameID(name string) string {
+	id := keyOf(kindEndpoint, name).ID
+	return string(id[:nameIDSize])
+}
+
+func endpointRecord(id, endpoint string, present bool, now time.Time) record {
+	return record{Key: keyOf(kindEndpoint, id+endpoint), value: id + string([]byte{wire.Flags(present)}) + endpoint, since: now}
+}
+
+func (r *record) isWithdrawn() bool {
+	return r.Kind == kindEndpoint && len(r.value) > nameIDSize && r.value[nameIDSize] == 0
+}
+
+// SetNames sets the names that have endpoints, and forgets the others. changed is called
+// when an endpoint comes or goes. It must not call the Core.
+func (c *Core) SetNames(names []string, changed func()) {
+	old := c.endpoints.byID
+	c.endpoints = endpointSets{map[string]endpointSet{}, changed}
+	for _, name := range names {
+		id := nameID(name)
+		if c.endpoints.byID[id] = old[id]; old[id] == nil {
+			c.endpoints.byID[id] = endpointSet{}
+		}
+	}
+	for id, set := range old {
+		for key := range set {
+			if r := c.store.records[key]; r != nil && c.endpoints.byID[id] == nil {
+				c.store.remove(r)
+			}
+		}
+	}
+}
+
+func (c *Core) applyEndpoint(r *record) bool {
+	if len(r.value) <= nameIDSize {
+		return false
+	}
+	id, present := r.value[:nameIDSize], !r.isWithdrawn()
+	set := c.endpoints.byID[id]
+	was, known := set[r.Key]
+	if set == nil || !known && len(set) >= maxEndpoints || r.Key != keyOf(kindEndpoint, id+r.value[nameIDSize+1:]) {
+		return false
+	}
+	if set[r.Key] = present; present != was {
+		c.endpoints.changed()
+	}
+	return true
+}
+
+// Endpoints returns the present endpoints of a name, and when each was last confirmed.
+func (c *Core) Endpoints(name string) map[string]time.Time {
+	set, all := c.endpoints.byID[nameID(name)], map[string]time.Time{}
+	for key, present := range set {
+		if r := c.store.records[key]; r == nil { // The record has expired.
+			delete(set, key)
+		} else if present {
+			all[r.value[nameIDSize+1:]] = r.since
+		}
+	}
+	return all
+}
+
+// WriteEndpoints confirms and withdraws endpoints of a name on all directors.
+func (c *Core) WriteEndpoints(name string, confirm, withdraw []string, now time.Time) {
+	id := nameID(name)
+	for i, endpoint := range slices.Concat(confirm, withdraw) {
+		r := endpointRecord(id, endpoint, i < len(confirm), now)
+		c.write(r.Key, r.value, now)
+	}
+}
+
+// RestoreEndpoints adds endpoints that were known earlier. Their records lose against any
+// that a director has written, and reach the peers by repair.
+func (c *Core) RestoreEndpoints(name string, endpoints []string, now time.Time) {
+	for _, endpoint := range endpoints {
+		if r := endpointRecord(nameID(name), endpoint, true, now); c.store.records[r.Key] == nil {
+			c.keep(r)
+		}
+	}
+}

@@ -1,0 +1,14 @@
+// Package names finds real servers in DNS. The directors share one set of endpoints for
+// each name, and each of them corrects that set by the answers of its own resolver:
+//
+//	name server ── Resolver ── Answer ── Tracker ── confirm, withdraw ──┐
+//	                                        └────── the shared set ─────┴── table
+//
+// What must hold:
+//
+//   - An endpoint joins the set when any director sees it. It leaves when no director has
+//     seen it for the hold time. Resolvers that disagree therefore do not fight.
+//   - A failed lookup and an empty answer remove nothing.
+//   - The order of the records in an answer has no effect.
+//   - MaxEndpoints bounds every answer, and what a Tracker remembers of them.
+package names

@@ -1,0 +1,90 @@
+package names
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"strings"
+
+	"saru/internal/printable"
+)
+
+const (
+	// MaxEndpoints is the most endpoints that are taken from one answer.
+	MaxEndpoints = 4096
+
+	// maxTarget is the length at which a target's name is cut, so that an endpoint fits
+	// into one of the cluster's records.
+	maxTarget = 180
+)
+
+// A Query is a name that is followed.
+type Query struct {
+	Name string // Name is in lower case. It ends with a dot only if it was written so.
+	SRV  bool
+	IPv6 bool // IPv6 selects the family of the addresses, also those of SRV targets.
+}
+
+// Type returns the types of the records that q asks for, such as "A" or "SRV+AAAA".
+func (q Query) Type() string {
+	kind := "A"
+	if q.IPv6 {
+		kind = "AAAA"
+	}
+	if q.SRV {
+		return "SRV+" + kind
+	}
+	return kind
+}
+
+// String identifies q among the directors and in the state file.
+func (q Query) String() string { return q.Name + " (" + q.Type() + ")" }
+
+// Equal reports whether two host names differ at most in case and in a final dot.
+func Equal(a, b string) bool {
+	return strings.EqualFold(strings.TrimSuffix(a, "."), strings.TrimSuffix(b, "."))
+}
+
+// An Endpoint is one address of a name. Without SRV it has nothing but the address.
+type Endpoint struct {
+	Addr             netip.AddrPort
+	Priority, Weight uint16
+	Target           string
+}
+
+// NoService stands for the SRV target ".", which says that the service is decidedly not
+// available (RFC 2782). With it, a name that has ever been answered has some endpoint.
+var NoService = Endpoint{Target: "."}
+
+// Compare orders by address. Of two endpoints with one address the preferred one is first.
+func (e Endpoint) Compare(o Endpoint) int {
+	return cmp.Or(e.Addr.Compare(o.Addr), cmp.Compare(e.Priority, o.Priority), cmp.Compare(o.Weight, e.Weight), cmp.Compare(e.Target, o.Target))
+}
+
+// String returns "ADDRESS:PORT,PRIORITY,WEIGHT,TARGET", which Parse reads.
+func (e Endpoint) String() string {
+	return fmt.Sprintf("%s,%d,%d,%s", e.Addr.AppendTo(nil), e.Priority, e.Weight, e.Target)
+}
+
+// Parse reads an endpoint of q from a peer or from the state file.
+func (q Query) Parse(text string) (e Endpoint, valid bool) {
+	addr, rest, _ := strings.Cut(text, ",")
+	// A field that does not parse fails the comparison below.
+	e.Addr, _ = netip.ParseAddrPort(addr)
+	_, _ = fmt.Sscanf(rest, "%d,%d,%s", &e.Priority, &e.Weight, &e.Target)
+	return e, e.String() == text && text == printable.Line(text, '?') && (e == NoService || q.accepts(e.Addr.Addr()))
+}
+
+// accepts reports whether IPVS can send to addr in a service of q's family.
+func (q Query) accepts(addr netip.Addr) bool {
+	return addr.IsValid() && addr.Is6() == q.IPv6 && !addr.Is4In6() && addr.Zone() == "" && !addr.IsUnspecified() && !addr.IsMulticast()
+}
+
+// Strings returns the texts of queries or endpoints.
+func Strings[T fmt.Stringer](all []T) []string {
+	texts := make([]string, len(all))
+	for i, one := range all {
+		texts[i] = one.String()
+	}
+	return texts
+}

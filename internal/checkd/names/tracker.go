@@ -1,0 +1,112 @@
+package names
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+)
+
+// Some name servers return a few of a name's addresses at a time. The sign of that is a
+// swap: an address returns in the same answer from which another one disappears. A change
+// that is rolled back makes one swap too, so it takes several.
+const (
+	rotationSwaps = 3
+	rotationHolds = 20 // The memory of addresses and swaps lasts this many hold times.
+)
+
+// A Tracker turns one director's answers for one name into changes of the shared set. It
+// does no I/O and reads no clock. The zero value is ready.
+type Tracker struct {
+	// misses counts the answers in a row that lacked an endpoint of the shared set.
+	misses map[Endpoint]int
+
+	seen  map[netip.AddrPort]sighting
+	clock time.Duration   // clock is the sum of the intervals of all answers.
+	swaps []time.Duration // swaps has the times of the latest swaps.
+}
+
+type sighting struct {
+	Endpoint
+	at time.Duration
+}
+
+// Remember adds endpoints that were seen before this run of the daemon.
+func (t *Tracker) Remember(endpoints []Endpoint) {
+	if t.seen == nil {
+		t.seen = map[netip.AddrPort]sighting{}
+	}
+	for _, e := range slices.Backward(endpoints) { // The preferred one of an address stays.
+		if _, known := t.seen[e.Addr]; known || len(t.seen) < 2*MaxEndpoints {
+			t.seen[e.Addr] = sighting{e, t.clock}
+		}
+	}
+}
+
+// Rotating reports whether the answers seem to be rotating subsets.
+func (t *Tracker) Rotating() bool { return len(t.swaps) >= rotationSwaps }
+
+// Observe takes an answer, of which there is one in each o.Interval. shared has the time at
+// which each endpoint of the shared set was last confirmed, by any director. Observe returns
+// the endpoints to add or to confirm again, and those to remove.
+func (t *Tracker) Observe(a Answer, shared map[Endpoint]time.Time, o Options, now time.Time) (confirm, withdraw []Endpoint) {
+	if len(a.Endpoints) == 0 {
+		return nil, nil
+	}
+	present := make(map[Endpoint]bool, len(a.Endpoints))
+	for _, e := range a.Endpoints {
+		present[e] = true
+	}
+	if t.detectRotation(a.Endpoints, o); t.Rotating() {
+		for _, s := range t.seen {
+			if _, isShared := shared[s.Endpoint]; isShared {
+				present[s.Endpoint] = true
+			}
+		}
+	}
+	for e := range present {
+		if confirmed, isShared := shared[e]; !isShared || now.Sub(confirmed) >= o.Hold/3 {
+			confirm = append(confirm, e)
+		}
+	}
+	// Counting answers keeps the time in which the resolver failed out of the hold time.
+	misses := map[Endpoint]int{}
+	for e, confirmed := range shared {
+		if present[e] || slices.Contains(a.Unresolved, e.Target) {
+			continue
+		}
+		if misses[e] = t.misses[e] + 1; misses[e] > int(o.Hold/o.Interval) && now.Sub(confirmed) >= o.Hold {
+			withdraw = append(withdraw, e)
+		}
+	}
+	t.misses = misses
+	slices.SortFunc(confirm, Endpoint.Compare)
+	slices.SortFunc(withdraw, Endpoint.Compare)
+	return confirm, withdraw
+}
+
+func (t *Tracker) detectRotation(answer []Endpoint, o Options) {
+	if !o.DetectRotation {
+		t.seen, t.swaps = nil, nil
+		return
+	}
+	// The tracker's clock advances with the answers, so it stands while the resolver fails.
+	previous := t.clock
+	t.clock += o.Interval
+	old := func(at time.Duration) bool { return t.clock-at > rotationHolds*o.Hold }
+	maps.DeleteFunc(t.seen, func(_ netip.AddrPort, s sighting) bool { return old(s.at) })
+	t.swaps = slices.DeleteFunc(t.swaps, old)
+
+	returned := slices.ContainsFunc(answer, func(e Endpoint) bool {
+		s, known := t.seen[e.Addr]
+		return known && s.at != previous
+	})
+	t.Remember(answer)
+	disappeared := false
+	for _, s := range t.seen {
+		disappeared = disappeared || s.at == previous
+	}
+	if returned && disappeared {
+		t.swaps = append(t.swaps[max(len(t.swaps)-rotationSwaps+1, 0):], t.clock)
+	}
+}

@@ -1,0 +1,185 @@
+package settings
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"saru/health"
+	"saru/internal/checkd/names"
+	"saru/internal/config"
+)
+
+const (
+	defaultDNSInterval = 5 * time.Second
+	defaultMaxServers  = 256 // of one name
+	maxNameServers     = 8
+)
+
+// DNS is the section [dns], which applies to the servers with the option resolve=.
+type DNS struct {
+	Servers  List             `toml:"servers,omitempty"`
+	Interval *config.Duration `toml:"interval,omitempty"`
+	Hold     *config.Duration `toml:"hold,omitempty"`
+}
+
+// A Host is a name without resolve=, and the one address that it stands for until a reload.
+type Host struct {
+	Name string
+	Addr netip.Addr
+}
+
+// A pool is a line of Service.Servers with resolve=, in one virtual service.
+type pool struct {
+	query names.Query
+	at    Place
+	max   int
+
+	// The rest makes an ordinary line for each endpoint.
+	port      uint16
+	options   string
+	defaults  Server
+	checkPort uint16
+
+	// placeholder takes the place of the servers while the file is validated, and in the
+	// digest. It is derived from all that decides which servers there will be.
+	placeholder netip.Addr
+}
+
+func (b *builder) dns(f *File) {
+	o := &b.out.DNS
+	o.Interval = b.duration(&f.Origin, "dns.interval", valueOr(f.DNS.Interval, config.Duration(defaultDNSInterval)), 100*time.Millisecond)
+	o.Hold, o.DetectRotation = 6*o.Interval, f.DNS.Hold == nil
+	if f.DNS.Hold != nil {
+		// With less, one director would remove what another has not yet confirmed again.
+		o.Hold = b.duration(&f.Origin, "dns.hold", *f.DNS.Hold, 3*o.Interval)
+	}
+	for _, server := range f.DNS.Servers {
+		host, port, err := SplitPort(strings.TrimSpace(server))
+		if err != nil || !isUnicast(host) {
+			b.Errorf(f.At("dns.servers"), "dns.servers = %q: use an address, with or without a port", server)
+			continue
+		}
+		o.Servers = append(o.Servers, netip.AddrPortFrom(netip.MustParseAddr(host), cmp.Or(port, 53)))
+	}
+	if len(o.Servers) > maxNameServers {
+		b.Errorf(f.At("dns.servers"), "dns.servers has %d entries; use at most %d", len(o.Servers), maxNameServers)
+	}
+}
+
+// follow returns an ordinary line as it is. If the line has resolve=, follow adds a pool
+// and returns the line of its placeholder. It reports false after an error.
+func (b *builder) follow(at Place, line string, defaults Server, id health.ServiceID, checkPort uint16) (string, bool) {
+	if !strings.Contains(line, "resolve") && !strings.Contains(line, "max") {
+		return line, true
+	}
+	p := &pool{at: at, defaults: defaults, checkPort: checkPort, query: names.Query{IPv6: id.IPv6}}
+	followed, err := p.parse(line)
+	if !b.ok(at, err) || !followed {
+		return line, err == nil
+	}
+	sum := sha256.Sum256(fmt.Appendln(nil, p.query, p.max, p.hasWeight(), len(b.pools[id]), b.out.DNS.Interval, b.out.DNS.Hold, b.out.DNS.DetectRotation))
+	// No real server is in 240.0.0.0/4, which is reserved, or in 100::/64, which is discarded.
+	p.placeholder = netip.AddrFrom4([4]byte{sum[0] | 0xf0, sum[1], sum[2], sum[3]})
+	if id.IPv6 {
+		p.placeholder = netip.AddrFrom16([16]byte(append([]byte{1, 7: 0}, sum[:8]...)))
+	}
+	if b.pools == nil {
+		b.pools = map[health.ServiceID][]*pool{}
+	}
+	b.pools[id] = append(b.pools[id], p)
+	if p.query.SRV {
+		return p.line(netip.AddrPortFrom(p.placeholder, cmp.Or(id.Addr.Port(), 1))), true
+	}
+	return p.line(netip.AddrPortFrom(p.placeholder, p.port)), true
+}
+
+// parse reads the name and the options of DNS, and keeps the other options as text.
+func (p *pool) parse(line string) (followed bool, err error) {
+	words := strings.Fields(line)
+	for _, word := range words[1:] {
+		switch key, value, _ := strings.Cut(word, "="); key {
+		case "resolve":
+			if value != "all" && value != "srv" {
+				return false, fmt.Errorf("%s: use resolve=all for all addresses of the name, or resolve=srv", word)
+			}
+			followed, p.query.SRV = true, value == "srv"
+		case "max":
+			n, _ := ParseCount(value)
+			if p.max = int(n); n < 1 || n > names.MaxEndpoints {
+				return false, fmt.Errorf("%s: use 1 to %d", word, names.MaxEndpoints)
+			}
+		default:
+			p.options += " " + word
+		}
+	}
+	if !followed {
+		if p.max > 0 {
+			err = fmt.Errorf("max=%d has no effect without resolve=; add resolve=all, or remove it", p.max)
+		}
+		return false, err
+	}
+	name, port, err := SplitPort(words[0])
+	switch _, notAddress := netip.ParseAddr(name); {
+	case err != nil:
+	case notAddress == nil || !hostName.MatchString(name) || len(name) > 254:
+		err = fmt.Errorf("%q is not a host name, which resolve= needs", name)
+	case p.query.SRV && port != 0:
+		err = fmt.Errorf("%s: SRV records have their own ports; remove the port", words[0])
+	}
+	p.query.Name, p.port, p.max = strings.ToLower(name), port, cmp.Or(p.max, defaultMaxServers)
+	return true, err
+}
+
+func (p *pool) hasWeight() bool { return strings.Contains(p.options, " weight=") }
+
+func (p *pool) line(addr netip.AddrPort) string {
+	if addr.Port() == 0 {
+		return addr.Addr().String() + p.options
+	}
+	return addr.String() + p.options
+}
+
+// finishNames lists the names of a file whose services are built, and returns its settings.
+func (b *builder) finishNames(f *File) *Settings {
+	s := new(b.out)
+	for q, a := range b.names {
+		if len(a.addrs) > 0 {
+			s.Hosts = append(s.Hosts, Host{q.name, slices.MinFunc(a.addrs, netip.Addr.Compare).Unmap()})
+		}
+	}
+	slices.SortFunc(s.Hosts, func(a, b Host) int { return cmp.Or(cmp.Compare(a.Name, b.Name), a.Addr.Compare(b.Addr)) })
+	if b.pools == nil {
+		if len(f.DNS.Servers) > 0 || f.DNS.Interval != nil || f.DNS.Hold != nil {
+			at := cmp.Or(slices.Concat(f.values["dns.servers"], f.values["dns.interval"], f.values["dns.hold"], []Place{f.Start})...)
+			b.Errorf(at, "[dns] has no effect, because no server has resolve=; add that option, or remove the section")
+		}
+		return s
+	}
+	listed := map[names.Query]bool{}
+	for i := range s.Services {
+		for _, p := range b.pools[s.Services[i].ID] {
+			if !listed[p.query] {
+				listed[p.query], s.Queries = true, append(s.Queries, p.query)
+			}
+			b.errors.replace(p.placeholder.String(), p.query.Name)
+		}
+	}
+	s.builder = b
+	return s
+}
+
+// replace rewrites a word in all messages.
+func (n notes) replace(word, by string) {
+	for _, text := range slices.Collect(maps.Keys(n)) {
+		if changed := strings.ReplaceAll(text, word, by); changed != text {
+			n[changed] = append(n[changed], n[text]...)
+			delete(n, text)
+		}
+	}
+}

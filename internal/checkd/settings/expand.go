@@ -1,0 +1,132 @@
+package settings
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+
+	"saru/health"
+	"saru/internal/checkd/names"
+)
+
+// A Found is a real server that comes from a line with resolve=.
+type Found struct {
+	Query  names.Query
+	Target string // Target is the host of an SRV record.
+}
+
+// Expand returns s with the given endpoints, which are sorted, as the servers of its
+// Queries. It reads no file and asks no name server. Calls must not overlap.
+//
+// A name without endpoints has never been answered. If that would leave a service without
+// servers, it gets those that inKernel returns. inKernel may be nil.
+func (s *Settings) Expand(endpoints map[names.Query][]names.Endpoint, inKernel func(health.ServiceID) []netip.AddrPort) *Settings {
+	if s.builder == nil {
+		return s
+	}
+	x := expansion{builder: *s.builder, endpoints: endpoints, inKernel: inKernel, found: map[health.Member]Found{}}
+	x.Report, x.probes, x.out.Probes = new(Report), maps.Clone(x.probes), nil
+
+	out := *s
+	out.Template = &s.builder.out.Config
+	out.Services, out.Probes = slices.Clone(out.Template.Services), nil
+	listed := map[health.ProbeID]bool{}
+	for i := range out.Services {
+		service := &out.Services[i]
+		if x.pools[service.ID] != nil {
+			x.fill(service)
+		}
+		for _, server := range service.Servers {
+			for _, p := range server.Probes {
+				if !listed[p.ID] {
+					listed[p.ID], out.Probes = true, append(out.Probes, p)
+				}
+			}
+		}
+	}
+	out.Found, out.LeftOut = x.found, x.errors.lines()
+	return &out
+}
+
+// An expansion is one call of Expand. Its errors say which endpoints were left out.
+type expansion struct {
+	builder
+	endpoints map[names.Query][]names.Endpoint
+	inKernel  func(health.ServiceID) []netip.AddrPort
+	found     map[health.Member]Found
+}
+
+// fill replaces the placeholders of a service. Of two servers with one address, one that
+// is written in the file comes first, and then that of the earlier line.
+func (x *expansion) fill(s *health.Service) {
+	pools := x.pools[s.ID]
+	s.Servers = slices.DeleteFunc(slices.Clone(s.Servers), func(r health.Server) bool {
+		return slices.ContainsFunc(pools, func(p *pool) bool { return p.placeholder == r.Addr.Addr() })
+	})
+	taken := map[netip.AddrPort]bool{}
+	for _, r := range s.Servers {
+		taken[r.Addr] = true
+	}
+	for _, p := range pools {
+		x.add(s, p, x.usable(s.ID, p), taken)
+	}
+	unanswered := slices.IndexFunc(pools, func(p *pool) bool { return len(x.endpoints[p.query]) == 0 })
+	if len(s.Servers) == 0 && unanswered >= 0 && x.inKernel != nil {
+		var kept []names.Endpoint
+		for _, addr := range x.inKernel(s.ID) {
+			if s.Fallback == nil || s.Fallback.Addr != addr {
+				kept = append(kept, names.Endpoint{Addr: addr})
+			}
+		}
+		x.add(s, pools[unanswered], kept, taken)
+	}
+	slices.SortFunc(s.Servers, func(a, b health.Server) int { return a.Addr.Compare(b.Addr) })
+}
+
+// usable returns the endpoints of p that a service can send to, by priority.
+func (x *expansion) usable(id health.ServiceID, p *pool) (all []names.Endpoint) {
+	line, _ := p.defaults.parse(p.query.Name + p.options) // Build has validated it.
+	fixedPort := line.Forward != "nat" && id.Addr.Port() != 0
+	reported := false
+	for _, e := range x.endpoints[p.query] {
+		switch {
+		case e == names.NoService:
+		case !fixedPort || e.Addr.Port() == 0 || e.Addr.Port() == id.Addr.Port():
+			all = append(all, e)
+		case !reported:
+			// Its check would pass on one port while its clients are refused on another.
+			reported = true
+			x.Errorf(p.at, "%v gets no clients, nor does any other server of %s whose port is not %d: only NAT changes ports; use forward=nat, or correct the record",
+				e.Addr, p.query.Name, id.Addr.Port())
+		}
+	}
+	slices.SortStableFunc(all, func(a, b names.Endpoint) int { return cmp.Compare(a.Priority, b.Priority) })
+	return all
+}
+
+func (x *expansion) add(s *health.Service, p *pool, endpoints []names.Endpoint, taken map[netip.AddrPort]bool) {
+	added := 0
+	for _, e := range endpoints {
+		if e.Priority != endpoints[0].Priority {
+			break
+		}
+		line := p.line(netip.AddrPortFrom(e.Addr.Addr(), cmp.Or(p.port, e.Addr.Port())))
+		if p.query.SRV && !p.hasWeight() {
+			// In RFC 2782 weight 0 is the smallest share. In IPVS it would be none.
+			line += fmt.Sprint(" weight=", max(e.Weight, 1))
+		}
+		for _, server := range x.expand(nil, p.at, line, p.defaults, s.ID, p.checkPort) {
+			if taken[server.Addr] {
+				continue
+			}
+			if added++; added > p.max {
+				x.Errorf(p.at, "some servers of %s get no clients, because it has more than %d; raise max=", p.query.Name, p.max)
+				return
+			}
+			taken[server.Addr], s.Servers = true, append(s.Servers, server)
+			x.found[health.Member{Service: s.ID, Server: server.Addr}] = Found{p.query, e.Target}
+		}
+	}
+}
