@@ -14,6 +14,7 @@
 //     they run on every director, one at a time.
 //   - A director that cannot judge the servers reports that itself: no verdict will.
 //   - A recovery is reported only after an outage that lasted for the rule's "after".
+//   - A recipient that the mail server defers is tried again, without the others.
 //   - Neither the checks nor the table wait for an alert.
 //   - Text from a server never becomes an argument or a mail header.
 package alert

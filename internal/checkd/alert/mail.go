@@ -4,56 +4,101 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"errors"
+	"crypto/rand"
 	"fmt"
+	"io"
+	"mime"
+	"mime/quotedprintable"
+	"net/mail"
 	"strings"
-
-	"github.com/wneessen/go-mail"
+	"time"
 
 	"saru/internal/program"
 )
 
+// A message is a mail and its envelope.
+type message struct {
+	from string
+	to   []string
+	text []byte
+	// isRetry says that the header may name more recipients than the envelope.
+	isRetry bool
+}
+
 // mail sends alerts of one rule as one message. It may reach some recipients and still
-// return an error.
+// return an error. Those that the server deferred are then noted for another attempt.
 func (s *Sender) mail(ctx context.Context, alerts []alert) (sent bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, deliveryTime)
 	defer cancel()
 	via := s.settings.Load().Mail
-	m, err := s.compose(cmp.Or(via.From, "checkd@"+s.host), alerts)
-	var text bytes.Buffer
-	if err == nil {
-		_, err = m.WriteTo(&text)
-	}
+	m, err := compose(cmp.Or(via.From, "checkd@"+s.host), s.host, alerts)
 	if err != nil {
 		return false, fmt.Errorf("compose mail: %w", err)
 	}
-	if via.Server != "" {
-		if sent, err = s.relay(ctx, via.Server, m, text.Bytes()); err != nil {
-			err = fmt.Errorf("mail.server = %q: %w", via.Server, err)
-		}
-		return sent, err
+	var deferred []string
+	if via.Server == "" {
+		sent, deferred, err = s.submit(ctx, m)
+	} else if sent, deferred, err = s.relay(ctx, via.Server, m); err != nil {
+		err = fmt.Errorf("mail.server = %q: %w", via.Server, err)
 	}
-	local := bytes.ReplaceAll(text.Bytes(), []byte("\r\n"), []byte("\n"))
-	if _, err := execute(ctx, program.Command{Args: []string{s.sendmail, "-oi", "-t"}, Stdin: local, KeepChildren: true}); err != nil {
-		return false, fmt.Errorf("%w; check the local mailer, or set mail.server", err)
+	// A first attempt that reached nobody stays due in the schedule, for any director.
+	if sent || m.isRetry {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.schedule.setDeferred(alerts, deferred, time.Now())
 	}
-	return true, nil
+	return sent, err
 }
 
-func (s *Sender) compose(from string, alerts []alert) (*mail.Msg, error) {
-	m := mail.NewMsg(mail.WithNoDefaultUserAgent())
-	err := m.From(qualified(from))
-	for _, to := range alerts[0].Mail {
-		err = errors.Join(err, m.AddTo(qualified(to)))
+// submit is like relay, for the local mailer.
+func (s *Sender) submit(ctx context.Context, m *message) (sent bool, deferred []string, err error) {
+	args := []string{s.sendmail, "-oi", "-t"}
+	if m.isRetry { // a reload has removed mail.server
+		args = append([]string{s.sendmail, "-oi", "--"}, m.to...)
 	}
-	var texts []string
-	for i := range alerts {
-		texts = append(texts, alerts[i].text(s.host))
+	text := bytes.ReplaceAll(m.text, []byte("\r\n"), []byte("\n"))
+	if _, err := execute(ctx, program.Command{Args: args, Stdin: text, KeepChildren: true}); err != nil {
+		return false, m.to, fmt.Errorf("%w; check the local mailer, or set mail.server", err)
 	}
-	m.Subject(headline(alerts))
-	m.SetGenHeader("Auto-Submitted", "auto-generated") // RFC 3834: no vacation replies
-	m.SetBodyString(mail.TypeTextPlain, strings.Join(texts, "\n"))
-	return m, err
+	return true, nil, nil
+}
+
+// compose writes the message of RFC 5322 that reports the alerts.
+func compose(from, host string, alerts []alert) (*message, error) {
+	var addresses, names []string
+	for _, mailbox := range append([]string{from}, alerts[0].Mail...) {
+		a, err := mail.ParseAddress(qualified(mailbox))
+		if err != nil {
+			return nil, fmt.Errorf("%q: %w", mailbox, err)
+		}
+		addresses, names = append(addresses, a.Address), append(names, a.String())
+	}
+	// A line may have 998 bytes. Encoded words are longer than their text, but can be folded.
+	subject := mime.QEncoding.Encode("UTF-8", fmt.Sprintf("%.900s", headline(alerts)))
+	var text bytes.Buffer
+	for _, field := range [][2]string{
+		{"Date", time.Now().Format(time.RFC1123Z)},
+		{"Message-ID", "<" + rand.Text() + "@" + cmp.Or(host, "localhost") + ">"},
+		{"From", names[0]},
+		{"To", strings.Join(names[1:], ",\r\n ")},
+		{"Subject", strings.ReplaceAll(subject, "?= =?", "?=\r\n =?")},
+		{"Auto-Submitted", "auto-generated"}, // RFC 3834: no vacation replies
+		{"MIME-Version", "1.0"},
+		{"Content-Type", "text/plain; charset=UTF-8"},
+		{"Content-Transfer-Encoding", "quoted-printable"},
+	} {
+		fmt.Fprintf(&text, "%s: %s\r\n", field[0], field[1])
+	}
+	body := quotedprintable.NewWriter(&text)
+	for i := range alerts { // the first empty line ends the header
+		_, _ = io.WriteString(body, "\n"+alerts[i].text(host)) // a bytes.Buffer does not fail
+	}
+	_ = body.Close()
+	m := &message{from: addresses[0], to: addresses[1:], text: text.Bytes(), isRetry: alerts[0].isRetry()}
+	if m.isRetry {
+		m.to = alerts[0].waiting
+	}
+	return m, nil
 }
 
 func qualified(mailbox string) string {

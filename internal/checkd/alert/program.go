@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os/exec"
 	"slices"
 	"strconv"
 	"strings"
@@ -33,9 +34,10 @@ func (s *Sender) run(ctx context.Context, a *alert) (ran bool, err error) {
 
 func execute(ctx context.Context, c program.Command) (ran bool, err error) {
 	result, err := c.Run(ctx)
+	_, signaled := errors.AsType[*exec.ExitError](err)
 	switch {
 	case err != nil:
-		return errors.Is(err, program.ErrTimeout), fmt.Errorf("%s: %w", c.Args[0], err)
+		return signaled || errors.Is(err, program.ErrTimeout), fmt.Errorf("%s: %w", c.Args[0], err)
 	case result.Status != 0:
 		return true, fmt.Errorf("%s: exit status %d: %s", c.Args[0], result.Status, result.Line())
 	}

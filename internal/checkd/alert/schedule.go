@@ -54,6 +54,9 @@ type lane struct {
 	created time.Time // no turn for an alert begins earlier
 	claimed time.Time
 	resume  time.Time
+
+	// deferred has, by key, the alerts that some recipients still wait for.
+	deferred map[string]alert
 }
 
 // An alert is one message for one rule.
@@ -63,6 +66,10 @@ type alert struct {
 	on      string // the event
 	count   uint32 // of the alerts on this outage, with this one; 0 for a recovery
 	cause   string
+
+	// waiting has the recipients that lack a mail which the others have. They are tried at retryAt.
+	waiting []string
+	retryAt time.Time
 }
 
 // isLocal reports whether each director sends the alert for itself.
@@ -133,6 +140,7 @@ func (s *schedule) due(now time.Time) map[*lane][]alert {
 		}
 		return !x.pending
 	})
+	s.addRetries(batches, now)
 	for l := range batches {
 		l.busy = true
 	}

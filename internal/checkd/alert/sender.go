@@ -164,6 +164,10 @@ func (s *Sender) work(ctx context.Context, l *lane, batch []alert) {
 		size, pause = len(batch), mailPause
 	}
 	for part := range slices.Chunk(batch, size) {
+		if part[0].isRetry() { // the cluster knows these alerts as sent
+			s.deliver(ctx, part)
+			continue
+		}
 		// A hook gets one attempt, since it shares its lane with all others.
 		if !s.deliver(ctx, part) && !part[0].isHook() {
 			pause = retryAfter

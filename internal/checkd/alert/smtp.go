@@ -8,39 +8,48 @@ import (
 	"fmt"
 	"net"
 	"net/smtp"
+	"net/textproto"
 	"strconv"
-
-	"github.com/wneessen/go-mail"
 
 	"saru/internal/checkd/settings"
 )
 
-// relay sends a message to the recipients that the server accepts. The client of package
-// mail would send it to nobody if one of them has left the company. ctx must end afterwards.
-func (s *Sender) relay(ctx context.Context, server string, m *mail.Msg, text []byte) (sent bool, err error) {
+// relay sends a message to the recipients that the server accepts. It returns those that
+// neither got the message nor were refused for good. ctx must end afterwards.
+func (s *Sender) relay(ctx context.Context, server string, m *message) (sent bool, deferred []string, err error) {
 	c, err := s.connect(ctx, server, true)
 	if err != nil {
-		return false, err
+		return false, m.to, err
 	}
 	defer c.Quit()
-	if err := c.Mail(m.GetFrom()[0].Address); err != nil {
-		return false, err
+	if err := c.Mail(m.from); err != nil {
+		return false, m.to, err
 	}
+	var accepted []string
 	var refusals []error
-	for _, to := range m.GetTo() {
-		if err := c.Rcpt(to.Address); err != nil {
-			refusals = append(refusals, fmt.Errorf("recipient %s: %w", to.Address, err))
+	for _, to := range m.to {
+		err := c.Rcpt(to)
+		if err == nil {
+			accepted = append(accepted, to)
+			continue
+		}
+		refusals = append(refusals, fmt.Errorf("recipient %s: %w", to, err))
+		if reply, is := errors.AsType[*textproto.Error](err); !is || reply.Code < 500 { // RFC 5321, section 4.2.1
+			deferred = append(deferred, to)
 		}
 	}
-	if len(refusals) == len(m.GetTo()) {
-		return false, errors.Join(refusals...)
+	if accepted == nil {
+		return false, deferred, errors.Join(refusals...)
 	}
 	data, err := c.Data()
 	if err == nil {
-		_, err = data.Write(text)
+		_, err = data.Write(m.text)
 		err = cmp.Or(err, data.Close())
 	}
-	return err == nil, errors.Join(append(refusals, err)...)
+	if err != nil {
+		deferred = append(deferred, accepted...)
+	}
+	return err == nil, deferred, errors.Join(append(refusals, err)...)
 }
 
 // connect returns a session that ends with ctx. Like mail servers among themselves, it accepts
