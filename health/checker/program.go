@@ -1,6 +1,7 @@
 package checker
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os/exec"
@@ -13,7 +14,8 @@ import (
 
 func (s *session) program(p *health.Program) error {
 	command := program.Command{Env: p.Env, User: p.User, Timeout: s.timeout}
-	command.Args, _ = health.SplitCommand(p.Run) // validated
+	command.SeparateStderr = p.Load && p.Convention != health.Keepalived // a warning is not a load
+	command.Args, _ = health.SplitCommand(p.Run)                         // validated
 	switch p.Convention {
 	case health.Keepalived:
 	case health.Ldirectord:
@@ -25,6 +27,7 @@ func (s *session) program(p *health.Program) error {
 	end, err := command.Run(s.ctx)
 	s.Status, s.Output = end.Status, string(end.Output)
 	s.starved = end.Starved
+	said := cmp.Or(summary(string(end.Stderr)), summary(s.Output))
 	_, killed := errors.AsType[*exec.ExitError](err)
 	switch {
 	case killed || errors.Is(err, program.ErrTimeout):
@@ -33,10 +36,10 @@ func (s *session) program(p *health.Program) error {
 		return localError{err}
 	case s.Status == 0, s.Status >= 2 && p.Load && p.Convention == health.Keepalived: // misc_dynamic
 		return nil
-	case summary(s.Output) == "":
+	case said == "":
 		return fmt.Errorf("exit status %d", s.Status)
 	}
-	return fmt.Errorf("exit status %d: %s", s.Status, summary(s.Output))
+	return fmt.Errorf("exit status %d: %s", s.Status, said)
 }
 
 func summary(output string) string {

@@ -51,6 +51,12 @@ func TestProgramOutcomes(t *testing.T) {
 	ends(t, script("true", health.Program{User: "missing"}), Inconclusive, "missing")
 }
 
+func TestStandardErrorIsNotALoad(t *testing.T) {
+	if r := passes(t, script("echo warning at line 87. >&2; echo 5", health.Program{Load: true})); r.Output != "5\n" {
+		t.Errorf("the load is read from %q", r.Output)
+	}
+}
+
 func TestProgramRunsAsItsUserAndLeavesNoChild(t *testing.T) {
 	needNamespaces(t)
 	child := strings.TrimSpace(passes(t, script("sleep 600 & echo $!; test $(id -un) = nobody", health.Program{User: "nobody"})).Output)

@@ -17,6 +17,7 @@ import (
 
 	"saru/internal/config"
 	"saru/internal/logs"
+	"saru/internal/program"
 )
 
 // A Program is one of the daemons.
@@ -145,6 +146,7 @@ func (p *Program) run(ctx context.Context, f *Flags) error {
 	slog.SetDefault(log)
 	// The log's reader may go away, and Go would then exit on SIGPIPE.
 	signal.Ignore(syscall.SIGPIPE)
+	go program.ReapOrphans(ctx)
 	return p.Run(ctx, log, f, func() {
 		log.Info("ready")
 		// Without systemd the notification does nothing.

@@ -2,6 +2,8 @@ package program
 
 import (
 	"bytes"
+	"io"
+	"os"
 	"strings"
 	"sync"
 	"time"
@@ -22,10 +24,27 @@ func (r Result) Line() string {
 
 // An output keeps the first bytes written to it, and discards the rest.
 type output struct {
+	pipe  *os.File      // the end that the program writes to
 	ended chan struct{} // closed after the last Write
 
 	mu   sync.Mutex
 	kept []byte
+}
+
+// newOutput returns an output that reads its pipe. The caller closes the pipe.
+func newOutput() (*output, error) {
+	r, w, err := os.Pipe()
+	if err != nil {
+		return nil, err
+	}
+	o := &output{pipe: w, ended: make(chan struct{})}
+	// This outlives Run while a child holds the pipe: SIGPIPE would kill the child.
+	go func() {
+		defer close(o.ended)
+		defer r.Close()
+		_, _ = io.Copy(o, r)
+	}()
+	return o, nil
 }
 
 // Write implements io.Writer.
@@ -36,11 +55,11 @@ func (o *output) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// await returns the output when it has ended, or as it is after the given time.
-func (o *output) await(within time.Duration) []byte {
+// await returns the output when it has ended, or as it is at the deadline.
+func (o *output) await(deadline time.Time) []byte {
 	select {
 	case <-o.ended:
-	case <-time.After(within):
+	case <-time.After(time.Until(deadline)):
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -5,11 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -33,12 +32,22 @@ type Command struct {
 	// KeepChildren spares the processes that the program leaves behind when it ends
 	// in time, as an init script does.
 	KeepChildren bool
+
+	// SeparateStderr keeps standard error out of Result.Output, for output that is data.
+	SeparateStderr bool
+
+	// ThroughShell lets /bin/sh start the program, as is done anyway for a script without
+	// "#!". Go cannot preempt a thread between vfork and exec, so a program on a slow disk
+	// would hold up the garbage collector. The price is that a program that cannot start
+	// gives the exit status 126 or 127 instead of an error.
+	ThroughShell bool
 }
 
 // A Result is the end of a program.
 type Result struct {
 	Status int    // the exit status; -1 if Run returned an error
 	Output []byte // the first MaxOutput bytes of standard output and error
+	Stderr []byte // the same of standard error alone, with SeparateStderr
 
 	// Starved is how long the program's processes had waited for a processor when they were
 	// killed at the timeout. It is 0 for a program that ended in time.
@@ -54,18 +63,23 @@ func (c Command) Run(ctx context.Context) (Result, error) {
 		ctx, cancel = context.WithTimeoutCause(ctx, c.Timeout, fmt.Errorf("%w after %v", ErrTimeout, c.Timeout))
 		defer cancel()
 	}
-	var starved atomic.Int64
-	cmd, out, err := c.start(ctx, &starved)
+	if ctx.Err() != nil {
+		return Result{Status: -1}, context.Cause(ctx)
+	}
+	p, err := c.start()
+	if errors.Is(err, errNeedsShell) {
+		c.ThroughShell = true
+		p, err = c.start()
+	}
 	if err != nil {
 		return Result{Status: -1}, err
 	}
-	awaitExit(cmd.Process.Pid)
-	if !c.KeepChildren {
-		_ = cmd.Cancel() // fails if nothing is left
+	err = p.wait(ctx, c.KeepChildren)
+	deadline := time.Now().Add(lingering)
+	r := Result{Status: p.ProcessState.ExitCode(), Output: p.output.await(deadline), Starved: p.starved}
+	if p.stderr != nil {
+		r.Stderr = p.stderr.await(deadline)
 	}
-	err = cmd.Wait()
-	r := Result{Status: cmd.ProcessState.ExitCode(), Output: out.await(lingering)}
-	r.Starved = time.Duration(starved.Load())
 	switch {
 	case r.Status >= 0:
 		return r, nil
@@ -75,44 +89,69 @@ func (c Command) Run(ctx context.Context) (Result, error) {
 	return r, err
 }
 
-func (c Command) start(ctx context.Context, starved *atomic.Int64) (*exec.Cmd, *output, error) {
+// A process is a program that has started.
+type process struct {
+	*exec.Cmd
+	// stderr is nil if standard error goes to output.
+	output, stderr *output
+	starved        time.Duration
+}
+
+func (c Command) start() (*process, error) {
 	if len(c.Args) == 0 {
-		return nil, nil, errors.New("the command is missing")
+		return nil, errors.New("the command is missing")
 	}
 	user, err := Credential(c.User)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	r, w, err := os.Pipe()
-	if err != nil {
-		return nil, nil, err
+	args := c.Args
+	if c.ThroughShell {
+		args = slices.Concat(shell, args)
 	}
-	defer w.Close()
-	out := &output{ended: make(chan struct{})}
-	// This outlives Run while a child holds the pipe: SIGPIPE would kill the child.
-	go func() {
-		defer close(out.ended)
-		defer r.Close()
-		_, _ = io.Copy(out, r)
-	}()
-	cmd := exec.CommandContext(ctx, c.Args[0], c.Args[1:]...)
-	cmd.Env, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = c.environment(), w, w, lingering
+	p := &process{Cmd: exec.Command(args[0], args[1:]...)}
+	if p.output, err = newOutput(); err != nil {
+		return nil, err
+	}
+	defer p.output.pipe.Close()
+	p.Env, p.Stdout, p.Stderr, p.WaitDelay = c.environment(), p.output.pipe, p.output.pipe, lingering
+	if c.SeparateStderr {
+		if p.stderr, err = newOutput(); err != nil {
+			return nil, err
+		}
+		defer p.stderr.pipe.Close()
+		p.Stderr = p.stderr.pipe
+	}
 	if c.Stdin != nil {
-		cmd.Stdin = bytes.NewReader(c.Stdin)
+		p.Stdin = bytes.NewReader(c.Stdin)
 	}
 	// A session leader cannot leave its process group, and has no terminal to wait for.
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Credential: user}
-	cmd.Cancel = func() error {
-		if ctx.Err() != nil {
-			starved.CompareAndSwap(0, int64(timeInRunQueue(cmd.Process.Pid)))
-		}
-		return unix.Kill(-cmd.Process.Pid, unix.SIGKILL)
+	p.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Credential: user}
+	if err := startAwaited(p.Cmd); err != nil {
+		return nil, explainStart(p.Path, err)
 	}
-	return cmd, out, startOrdinary(cmd)
+	return p, nil
+}
+
+// wait reaps the process when it has ended. It kills the process when ctx ends first.
+func (p *process) wait(ctx context.Context, keepChildren bool) error {
+	pid, killed := p.Process.Pid, make(chan struct{})
+	spare := context.AfterFunc(ctx, func() {
+		defer close(killed)
+		p.starved = timeInRunQueue(pid)
+		killSession(pid, true)
+	})
+	awaitExit(pid)
+	if !spare() {
+		<-killed
+	} else if !keepChildren {
+		killSession(pid, false)
+	}
+	return reap(p.Cmd)
 }
 
 // awaitExit waits for a process without reaping it, so that its number, which is also
-// its group's, is not reused yet.
+// its session's, is not reused yet.
 func awaitExit(pid int) {
 	for {
 		if err := unix.Waitid(unix.P_PID, pid, new(unix.Siginfo), unix.WEXITED|unix.WNOWAIT, nil); !errors.Is(err, unix.EINTR) {

@@ -54,11 +54,14 @@ func TestChildren(t *testing.T) {
 	for name, c := range map[string]struct {
 		script       string
 		keep, cancel bool
-		want         string
+		first, want  string // what the child writes before and after the context ends
 	}{
-		"die at the end":       {script: "sleep 600 &"},
-		"die with the context": {script: "sleep 600 & wait", keep: true, cancel: true},
-		"are kept":             {script: `(until [ -e "$1.go" ]; do sleep .05; done; echo output; printf alive >&3) &`, keep: true, want: "alive"},
+		"die at the end":                          {script: "sleep 600 &"},
+		"die with the context":                    {script: "sleep 600 & wait", keep: true, cancel: true},
+		"in another group die at the end":         {script: `timeout 600 sh -c ': >"$0.up"; sleep 600' "$1" & until [ -e "$1.up" ]; do sleep .05; done`},
+		"in another group die with the context":   {script: `timeout 600 sh -c 'printf up >&3; sleep 600'; :`, keep: true, cancel: true, first: "up"},
+		"in another session die with the context": {script: `setsid sh -c '(sleep 600 &); printf up >&3; sleep 600'; :`, keep: true, cancel: true, first: "up"},
+		"are kept": {script: `(until [ -e "$1.go" ]; do sleep .05; done; echo output; printf alive >&3) &`, keep: true, want: "alive"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			path := filepath.Join(t.TempDir(), "pipe")
@@ -77,6 +80,9 @@ func TestChildren(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer pipe.Close()
+			if _, err := io.ReadFull(pipe, []byte(c.first)); err != nil {
+				t.Fatal(err)
+			}
 			if c.cancel {
 				cancel()
 			}

@@ -22,11 +22,6 @@ const (
 	dropped   = "dropped"
 )
 
-// launcher starts every program, and expands nothing. Go cannot preempt a thread between
-// vfork and exec, so a program on a slow disk would hold up the garbage collector, and with
-// it the engine. A shell also runs old scripts that lack "#!".
-var launcher = []string{"/bin/sh", "-c", `exec "$@"`, "saru"}
-
 // call runs the program that a key of [notify] names, if there is one.
 func (n *Notifier) call(ctx context.Context, key string, c change, more ...string) {
 	if args := n.config().Programs[key]; args != nil {
@@ -66,7 +61,8 @@ func sandboxHint(text string) string {
 func (n *Notifier) launch(ctx context.Context, c change, args []string, more ...string) (program.Result, error) {
 	s, config := n.share, n.config()
 	return n.execute(program.Command{
-		Args: slices.Concat(launcher, args, more), User: config.User, Timeout: config.Timeout, KeepChildren: true,
+		Args: slices.Concat(args, more), User: config.User, Timeout: config.Timeout, KeepChildren: true,
+		ThroughShell: true, // a program on a slow disk must not hold up the engine
 		Env: []string{
 			"SARU_EVENT=" + c.event, "SARU_REASON=" + c.reason, "SARU_MEMBER=" + c.member,
 			"SARU_STATE=" + c.state, "SARU_ROLE=" + string(c.role()), "SARU_MASTER=" + c.master, "SARU_BUCKETS=" + strconv.Itoa(c.buckets),

@@ -101,7 +101,7 @@ func (m *machine) reload(n settings.Notify) {
 }
 
 func (m *machine) play(c program.Command, _ context.Context) (program.Result, error) {
-	args := c.Args[len(launcher):]
+	args := c.Args
 	if args[0] == "hang" {
 		time.Sleep(c.Timeout)
 		return program.Result{Status: -1}, program.ErrTimeout

@@ -34,7 +34,7 @@ func TestReleasedCalls(t *testing.T) {
 		m.Notifier = New(slog.New(slog.DiscardHandler), &journal.Log{}, share, m)
 		m.execute = func(c program.Command, ctx context.Context) (program.Result, error) {
 			m.locked(func() {
-				args := c.Args[len(launcher):]
+				args := c.Args
 				calls = append(calls, fmt.Sprintf("%s: %s", step, strings.Join(args, " ")))
 				for _, variable := range c.Env {
 					if name, _, _ := strings.Cut(variable, "="); args[0] == "run" {

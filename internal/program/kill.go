@@ -1,0 +1,75 @@
+package program
+
+import (
+	"bytes"
+	"os"
+	"strconv"
+
+	"golang.org/x/sys/unix"
+)
+
+// maxSearches bounds the search for processes that multiply and cannot be stopped.
+const maxSearches = 20
+
+// killSession kills the processes in the session of a program that has not been reaped. The
+// program's process group is not enough: timeout(1), for one, makes a group of its own.
+//
+// With descendants it also kills the sessions that those processes have started, as su(1)
+// does. A daemon that has left both its session and its parent cannot be found.
+func killSession(leader int, descendants bool) {
+	sessions, stopped := map[int]bool{leader: true}, map[int]bool{leader: true}
+	// All are stopped before any is killed, so that none forks or loses its parent unseen.
+	_ = unix.Kill(-leader, unix.SIGSTOP) // signals fail only for processes that are gone or out of reach
+	for range maxSearches {
+		known := len(stopped)
+		for _, pid := range listProcesses() {
+			session, err := unix.Getsid(pid)
+			if err != nil || stopped[pid] {
+				continue
+			}
+			if sessions[session] || descendants && session == pid && stopped[parentOf(pid)] {
+				sessions[session], stopped[pid] = true, true
+				_ = unix.Kill(pid, unix.SIGSTOP)
+			}
+		}
+		if len(stopped) == known {
+			break
+		}
+	}
+	_ = unix.Kill(-leader, unix.SIGKILL)
+	for pid := range stopped {
+		_ = unix.Kill(pid, unix.SIGKILL)
+	}
+}
+
+// listProcesses returns the IDs of all processes. It returns none if /proc is missing or
+// belongs to another PID namespace, where the IDs mean other processes.
+func listProcesses() (pids []int) {
+	if self, _ := os.Readlink("/proc/self"); self != strconv.Itoa(os.Getpid()) {
+		return nil
+	}
+	proc, err := os.Open("/proc")
+	if err != nil {
+		return nil
+	}
+	defer proc.Close()
+	names, _ := proc.Readdirnames(-1) // a part is better than none
+	for _, name := range names {
+		if pid, err := strconv.Atoi(name); err == nil {
+			pids = append(pids, pid)
+		}
+	}
+	return pids
+}
+
+// parentOf returns the ID of a process's parent, or 0 if the process is gone.
+func parentOf(pid int) int {
+	stat, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
+	// The state and the parent follow the name, which may contain any character.
+	fields := bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:])
+	if len(fields) < 2 {
+		return 0
+	}
+	parent, _ := strconv.Atoi(string(fields[1]))
+	return parent
+}
