@@ -116,6 +116,10 @@ type Server struct {
 	Real
 	Probes  []*Probe // all must pass; a server without probes is up
 	Quiesce bool     // after a failure it stays in the table with weight 0
+
+	// Tier is above 0 for a backup, which gets clients only while the servers of all lower
+	// tiers do not reach the quorum. It comes from the priority of an SRV record.
+	Tier uint16 `json:",omitzero"`
 }
 
 // A Service is a configured virtual service.

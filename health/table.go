@@ -85,6 +85,7 @@ func (s *Service) Entry(st *State, now time.Time) Entry {
 		e.Rows[i] = row
 	}
 	e.Quorate = usable >= s.needed(st.Quorate[s.ID])
+	s.idleBackups(e.Rows, max(int64(s.Quorum), 1))
 
 	fallBack := !e.Quorate && s.canFallBack(st)
 	failOpen := s.FailOpen && s.Fallback == nil && usable == 0

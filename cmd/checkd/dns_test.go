@@ -181,8 +181,12 @@ func TestDNSServiceRecords(t *testing.T) {
 	d.reaches("1: 1=5 2=1")
 	d.run("drain b.example.test", 0, "(b.example.test)")
 	d.has("1: 1=5 2=0")
+	d.broken[1].Store(true)
+	d.reaches("1: 1=0 2=0 3=7") // The backup takes over.
+	d.broken[1].Store(false)
 	d.run("enable _web._tcp.example.test", 0)
-	d.has("1: 1=5 2=1")
+	d.reaches("1: 1=5 2=1")
+	d.run("explain c.example.test", 0, "not in use", "up since")
 
 	// A target that fails keeps its server, and the others change all the same.
 	u.serve(records("b A 127.0.0.2", "c A 127.0.0.3"), srv("10 5 80 a", "10 2 80 c"))

@@ -80,6 +80,9 @@ func (w *watch) observe(table health.Table, now time.Time) {
 		anyUp, unchecked := false, false
 		for _, row := range e.Rows {
 			status := statusOf(row.Reason)
+			if row.Reason == health.Standby { // An idle backup has checks, and may have recovered.
+				status = row.Status
+			}
 			w.set(health.Member{Service: e.ID, Server: row.Addr}, status, row.Reason, now)
 			anyUp = anyUp || status == health.Up
 			unchecked = unchecked || row.Reason == health.Unchecked || row.Reason == health.Adopted

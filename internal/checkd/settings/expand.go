@@ -107,10 +107,10 @@ func (x *expansion) usable(id health.ServiceID, p *pool) (all []names.Endpoint) 
 }
 
 func (x *expansion) add(s *health.Service, p *pool, endpoints []names.Endpoint, taken map[netip.AddrPort]bool) {
-	added := 0
-	for _, e := range endpoints {
-		if e.Priority != endpoints[0].Priority {
-			break
+	added, tier := 0, uint16(0)
+	for i, e := range endpoints {
+		if i > 0 && e.Priority != endpoints[i-1].Priority {
+			tier++
 		}
 		line := p.line(netip.AddrPortFrom(e.Addr.Addr(), cmp.Or(p.port, e.Addr.Port())))
 		if p.query.SRV && !p.hasWeight() {
@@ -125,6 +125,7 @@ func (x *expansion) add(s *health.Service, p *pool, endpoints []names.Endpoint, 
 				x.Errorf(p.at, "some servers of %s get no clients, because it has more than %d; raise max=", p.query.Name, p.max)
 				return
 			}
+			server.Tier = tier
 			taken[server.Addr], s.Servers = true, append(s.Servers, server)
 			x.found[health.Member{Service: s.ID, Server: server.Addr}] = Found{p.query, e.Target}
 		}
