@@ -127,6 +127,9 @@ func (s *Service) row(server *Server, st *State, now time.Time) Row {
 	m := Member{s.ID, server.Addr}
 	status, entered := st.status(m, server.Probes)
 	load := st.Loads[m]
+	if narrowest(st.Forced, m) == Up { // the operator overrules the agent too
+		load.Down, load.Drain = false, false
+	}
 
 	row := Row{Real: server.Real, Status: status, Configured: server.Weight}
 	row.Weight = 0

@@ -37,7 +37,7 @@ func (d daemon) commands() []*cobra.Command {
 	return []*cobra.Command{
 		cli.StatusCommand("Show the services, their real servers and the peers", d.client, func() cli.Answer { return new(view.Status) }),
 		d.selecting("explain", "Show why a real server has its weight, with the last results of its checks", d.explain),
-		d.selecting("enable", "End a drain or a forced verdict on all directors", d.order("/enable")),
+		d.selecting("enable", "End a drain, a forced verdict or an agent's word on all directors", d.order("/enable")),
 		d.drainCommand(), d.eventsCommand(), d.reloadCommand(), force,
 	}
 }
@@ -110,15 +110,51 @@ func (d daemon) drainCommand() *cobra.Command {
 	c := d.selecting("drain", "Give a real server no new connections on any director, until 'enable'",
 		func(ctx context.Context, s view.Selection) (view.Explanation, error) {
 			e, err := d.order("/drain")(ctx, s)
-			for end := time.Now().Add(wait); err == nil && wait > 0 && e.Connections() > 0; e, err = d.explain(ctx, s) {
-				if time.Now().After(end) || !task.Pause(ctx, min(wait, time.Second)) {
-					return e, fmt.Errorf("%d connections are still open; the drain stays in force", e.Connections())
-				}
+			if err != nil || wait <= 0 {
+				return e, err
 			}
-			return e, err
+			return d.awaitDrain(ctx, s, wait)
 		})
-	c.Flags().DurationVar(&wait, "wait", 0, "wait at most this long for its connections to end, such as 10m")
+	c.Flags().DurationVar(&wait, "wait", 0, "wait at most this long for its connections to end on all directors, such as 10m")
 	return c
+}
+
+// awaitDrain waits until no director uses the selected servers. It fails if one cannot report,
+// because that one may still forward connections.
+func (d daemon) awaitDrain(ctx context.Context, s view.Selection, wait time.Duration) (view.Explanation, error) {
+	for end := time.Now().Add(wait); ; {
+		var e view.Explanation
+		if err := d.ask(ctx, s.ExplainWithPeers(), nil, &e); err != nil {
+			return e, err
+		}
+		busy, unknown := stillInUse(&e)
+		switch {
+		case busy == nil && unknown == nil:
+			return e, nil
+		case busy == nil:
+			return e, fmt.Errorf("no connection is known to be open, but %s; look there with 'ipvsadm -Ln'; the drain stays in force", strings.Join(unknown, ", "))
+		case time.Now().After(end) || !task.Pause(ctx, min(wait, time.Second)):
+			return e, fmt.Errorf("%s; the drain stays in force", strings.Join(append(busy, unknown...), ", "))
+		}
+	}
+}
+
+// stillInUse describes the directors that use the servers, and those that do not report.
+func stillInUse(e *view.Explanation) (busy, unknown []string) {
+	if n := e.Connections(); n > 0 {
+		busy = append(busy, fmt.Sprintf("%d connections are still open on this director", n))
+	}
+	for _, p := range e.Peers {
+		switch {
+		case p.Unknown != "":
+			unknown = append(unknown, fmt.Sprintf("%s cannot report (%s)", p.Node, p.Unknown))
+		case p.Connections > 0:
+			busy = append(busy, fmt.Sprintf("%d connections are still open on %s", p.Connections, p.Node))
+		case p.Serving:
+			busy = append(busy, p.Node+" still gives it new connections")
+		}
+	}
+	return busy, unknown
 }
 
 func (d daemon) reloadCommand() *cobra.Command {

@@ -79,7 +79,8 @@ func Run(ctx context.Context, log *slog.Logger, o Options) error {
 		d.results.add(&r)
 	})
 	d.node, err = cluster.Open(ctx, cluster.Options{
-		Log: log, Settings: conf.Cluster, Version: o.Version, Checker: &d.scheduler, Orders: d.state.get().Orders,
+		Log: log, Settings: conf.Cluster, Version: o.Version, Checker: &d.scheduler,
+		Orders: d.state.get().Orders, Words: d.state.get().Words, Count: d.countForPeer,
 	})
 	if err != nil {
 		return err

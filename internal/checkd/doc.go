@@ -1,10 +1,22 @@
 // Package checkd is the daemon that keeps virtual services and their healthy real
-// servers in IPVS. It connects these parts:
+// servers in IPVS. Each director runs every check. This is a verdict's way:
 //
-//	file ── reloader ── configuration ─┐
-//	checker.Scheduler ──── results ────┤
-//	operator, maintenance ─ drains ────┼── cluster.Node ── table ─┬─ keeper ── IPVS
-//	other directors ────── verdicts ───┘                          └─ alerts
+//	checker.Scheduler      runs the probe once in each interval
+//	  │ result             passed, failed, or inconclusive, which never counts
+//	health.Tracker         counts fall or rise results in a row
+//	  │ finding
+//	core: poll ◀────────▶  the other directors answer with their latest results
+//	  │ verdict            if most agree; a director that is outvoted misses the server
+//	core: record ◀──────▶  all directors keep the same version, as of drains and loads
+//	  │ health.State
+//	health.Service.Guarded applies orders, weights, quorum and fallback, and limits lone verdicts
+//	  │ table ──────────▶  alerts, status
+//	keeper, writer         send the differences to the kernel, and audit it
+//	  ▼
+//	IPVS
+//
+// Package cluster holds the core and its sockets. The reloader gives it the configuration,
+// and the control socket and maintenance_dir give it orders.
 //
 // What must hold:
 //

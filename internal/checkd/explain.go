@@ -16,7 +16,7 @@ func (d *daemon) explain(sel selection, withChecks bool) *view.Explanation {
 			d.keeper.audit(i)
 		}
 	}
-	out, e := new(view.Explanation), d.explainer(withChecks)
+	out, e := new(view.Explanation), explainer{d, withChecks}
 	for _, s := range d.keeper.snapshot().services {
 		if sel.touches(s.Service) {
 			v := e.service(&s)
@@ -30,25 +30,7 @@ func (d *daemon) explain(sel selection, withChecks bool) *view.Explanation {
 // An explainer describes services for one answer.
 type explainer struct {
 	*daemon
-	orders     health.State // only Drains and Forced
-	maintained selection
 	withChecks bool
-}
-
-func (d *daemon) explainer(withChecks bool) *explainer {
-	saved := d.state.get()
-	orders := health.State{Drains: map[health.Selector]bool{}, Forced: map[health.Selector]health.Status{}}
-	for _, o := range saved.Orders {
-		switch o.Value {
-		case "yes", "no":
-			orders.Drains[o.Selector] = o.Value == "yes"
-		case "up":
-			orders.Forced[o.Selector] = health.Up
-		case "down":
-			orders.Forced[o.Selector] = health.Down
-		}
-	}
-	return &explainer{d, orders, saved.Maintenance, withChecks}
 }
 
 // states has the state of a server by the reason for its weight. Other reasons mean view.Up.
@@ -101,11 +83,13 @@ func (e *explainer) addChecks(r *view.Server, probes []*health.Probe) {
 		}
 		if v.Status == health.Down {
 			r.Cause = cmp.Or(r.Cause, v.Cause)
+		} else if r.State == view.Up && v.Missed != "" {
+			r.Cause = cmp.Or(r.Cause, "check "+p.Check.Name+" fails here alone: "+v.Missed)
 		}
 		if e.withChecks {
 			r.Checks = append(r.Checks, view.Check{
 				Name: p.Check.Name, Kind: p.Check.Kind, Target: p.Target, Verdict: v.Status.String(),
-				Since: v.Since, Cause: v.Cause, Owners: v.Owners, Results: e.results.of(p.ID),
+				Since: v.Since, Cause: v.Cause, Owners: v.Voters, Results: e.results.of(p.ID),
 			})
 		}
 	}
@@ -113,16 +97,16 @@ func (e *explainer) addChecks(r *view.Server, probes []*health.Probe) {
 
 // overruled names the cause of a server's state if that is not its checks.
 func (e *explainer) overruled(id health.ServiceID, r *view.Server) string {
-	switch drained, forced := e.orders.Orders(health.Member{Service: id, Server: r.Address}); {
-	case drained && e.maintained.has(r.Address):
+	switch orders := e.node.OrdersFor(health.Member{Service: id, Server: r.Address}); {
+	case orders.ByFile:
 		return "by a file in maintenance_dir"
-	case drained:
+	case orders.Drained:
 		return "by the operator"
 	case r.Configured == 0:
 		return "by weight 0 in the configuration"
 	case r.State == view.Drained:
 		return "by its agent"
-	case forced != health.Unknown:
+	case orders.Forced != health.Unknown:
 		return "forced by the operator"
 	}
 	return ""

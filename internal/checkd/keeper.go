@@ -2,6 +2,7 @@ package checkd
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -142,6 +143,9 @@ func (k *keeper) followLocked() {
 	}
 	if orders := k.node.Orders(); !slices.Equal(orders, k.state.get().Orders) {
 		k.state.update(func(s *state) { s.Orders = orders })
+	}
+	if words := k.node.Words(); !maps.Equal(words, k.state.get().Words) {
+		k.state.update(func(s *state) { s.Words = words })
 	}
 	k.changed()
 }

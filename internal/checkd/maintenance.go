@@ -94,20 +94,24 @@ func (m *maintenance) resolve(ctx context.Context, name string) maintenanceFile 
 
 // drain acts only when a file comes or goes, so directors whose directories differ do not fight.
 func (m *maintenance) drain(wanted []health.Selector) (err error) {
-	had := m.d.state.get().Maintenance
-	if slices.Equal(had, wanted) {
+	saved := m.d.state.get()
+	had := saved.Maintenance
+	if slices.Equal(had, wanted) && (saved.Marked || len(had) == 0) {
 		return nil
 	}
 	for _, s := range had {
+		if !saved.Marked {
+			err = errors.Join(err, m.d.node.AdoptMaintenance(s.Server))
+		}
 		if !slices.Contains(wanted, s) {
-			err = errors.Join(err, m.d.node.Enable(s))
+			m.d.node.EndMaintenance(s.Server)
 		}
 	}
 	for _, s := range wanted {
-		// Enabling an address also enables each of its ports.
+		// A file that went may have restored an exception within this one's servers.
 		ended := func(h health.Selector) bool { return h.Server.Addr() == s.Server.Addr() && !slices.Contains(wanted, h) }
 		if !slices.Contains(had, s) || slices.ContainsFunc(had, ended) {
-			err = errors.Join(err, m.d.node.Drain(s))
+			err = errors.Join(err, m.d.node.BeginMaintenance(s.Server))
 		}
 	}
 	if err == nil {
@@ -116,7 +120,9 @@ func (m *maintenance) drain(wanted []health.Selector) (err error) {
 		for name, f := range m.files {
 			resolved[name] = f.servers
 		}
-		m.d.state.update(func(s *state) { s.Maintenance, s.Resolved, s.Orders = wanted, resolved, m.d.node.Orders() })
+		m.d.state.update(func(s *state) {
+			s.Maintenance, s.Resolved, s.Marked, s.Orders = wanted, resolved, true, m.d.node.Orders()
+		})
 	}
 	return err
 }

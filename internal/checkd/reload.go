@@ -95,15 +95,20 @@ func (r *reloader) followFile(ctx context.Context) error {
 	return r.replace(ctx, conf)
 }
 
-// followPeer reloads only if the file here is the one that a peer proposes. Another
-// one may be half edited.
+// followPeer reloads only if the file here is the one that a peer proposes or uses. Another
+// one may be half edited. The call repeats while a peer differs, so an error is recorded once.
 func (r *reloader) followPeer(ctx context.Context) {
 	trial := r.source
-	if conf, err := trial.load(ctx); err != nil {
-		r.record(err)
-	} else if r.d.node.Proposed(&conf.Config) {
+	conf, err := trial.load(ctx)
+	if err == nil {
+		if !r.d.node.Proposed(&conf.Config) {
+			return
+		}
 		r.source = trial
-		r.record(r.replace(ctx, conf))
+		err = r.replace(ctx, conf)
+	}
+	if err == nil || err.Error() != strings.Join(r.current.Load().view.Errors, "\n") {
+		r.record(err)
 	}
 }
 

@@ -47,11 +47,17 @@ func (d *daemon) routes() http.Handler {
 type question func(*http.Request) (any, error)
 
 func (d *daemon) answerExplain(r *http.Request) (any, error) {
-	s, err := d.selection(r.Context(), view.Selection{Server: r.FormValue("server"), Service: r.FormValue("service")})
+	s, err := d.selection(r.Context(), view.Selection{Server: r.FormValue("server"), Service: r.FormValue("service")}, d.reloader.current.Load().Services)
 	if err != nil {
 		return nil, err
 	}
-	return d.explain(s, true), nil
+	var peers []view.PeerConnections
+	if r.FormValue("peers") != "" {
+		peers = d.countOnPeers(r.Context(), s)
+	}
+	e := d.explain(s, true)
+	e.Peers = peers
+	return e, nil
 }
 
 func (d *daemon) answerReload(r *http.Request) (any, error) {
@@ -68,7 +74,11 @@ func (d *daemon) order(name string, give func(health.Selector) error) question {
 		if err := body.Decode(&asked); err != nil {
 			return nil, err
 		}
-		s, err := d.selection(r.Context(), asked)
+		services := d.reloader.current.Load().Services
+		if name == "enable" {
+			services = d.withOrders(services)
+		}
+		s, err := d.selection(r.Context(), asked, services)
 		if err != nil {
 			return nil, err
 		}

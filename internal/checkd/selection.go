@@ -17,8 +17,9 @@ import (
 // A selection is a view.Selection with its names resolved.
 type selection []health.Selector
 
-// selection fails unless s matches something: a typing error must not pass for a drain.
-func (d *daemon) selection(ctx context.Context, s view.Selection) (found selection, err error) {
+// selection fails unless s matches something in the services: a typing error must not pass
+// for a drain.
+func (d *daemon) selection(ctx context.Context, s view.Selection, services []health.Service) (found selection, err error) {
 	s.Server, s.Service = strings.TrimSpace(s.Server), strings.TrimSpace(s.Service)
 	if s == (view.Selection{}) {
 		return nil, errors.New("name a real server, or a service with --service")
@@ -30,10 +31,10 @@ func (d *daemon) selection(ctx context.Context, s view.Selection) (found selecti
 		}
 	}
 	named := s.Service == ""
-	for _, service := range d.reloader.current.Load().Services {
+	for _, service := range services {
 		var id health.ServiceID
 		if s.Service != "" {
-			if !isCalled(&service, s.Service) {
+			if service.ID == wholeTable || !isCalled(&service, s.Service) {
 				continue
 			}
 			id, named = service.ID, true

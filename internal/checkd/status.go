@@ -52,6 +52,7 @@ func (d *daemon) status(withServices bool) *view.Status {
 		Configuration: d.reloader.current.Load().view, Counters: snap.counters,
 		Totals: view.Totals{Foreign: snap.foreign, Checks: shared.Probes, ChecksHere: shared.Checked},
 	}
+	st.Configuration.Digest, st.Orders = shared.Config, d.orders()
 	d.results.count(&st.Counters)
 	st.Counters.Reloads, st.Counters.RefusedReloads = d.reloader.taken.Load(), d.reloader.refused.Load()
 	st.Counters.Alerts, st.Counters.FailedAlerts = alerts.Sent, alerts.Failed
@@ -66,7 +67,7 @@ func (d *daemon) status(withServices bool) *view.Status {
 	d.follower.report(st)
 	d.hosts.report(st)
 	st.Configuration.Remarks = slices.Concat(st.Configuration.Remarks, advise(&d.reloader.current.Load().Config, sysctlIsOff))
-	e := d.explainer(false)
+	e := explainer{daemon: d}
 	for _, s := range snap.services {
 		v := e.service(&s)
 		if st.Totals.Add(&v); withServices {
@@ -94,6 +95,9 @@ func clusterProblems(st *cluster.Status) (problems []string) {
 	}
 	if st.Unable != "" {
 		add("%s", st.Unable)
+	}
+	if st.Missed != "" {
+		add("%s", st.Missed)
 	}
 	if st.Held > 0 {
 		add("%d checks fail, but their servers stay in use: this director may be cut off from the network", st.Held)

@@ -73,7 +73,9 @@ type alert struct {
 }
 
 // isLocal reports whether each director sends the alert for itself.
-func (a *alert) isLocal() bool { return a.isHook() || a.isDirector() }
+func (a *alert) isLocal() bool {
+	return a.isHook() || a.isDirector() || slices.ContainsFunc(a.probes, core.IsLocal)
+}
 
 func (a *alert) key() string { return fmt.Sprint(a.name, a.Service, a.Member.Server) }
 
@@ -156,7 +158,7 @@ func (s *schedule) next(r *rule, x *subject) (a alert, at time.Time, owed bool) 
 	// contradict each other without end.
 	fits := func(n core.Note) bool { return n.Count > 0 == (x.status == health.Down) }
 	reported := fits(note) && !note.At.Before(x.since)
-	if shared := s.notes.Note(a.key()); shared.At.After(note.At) && (fits(shared) || !reported) {
+	if shared := s.notes.Note(a.key()); !a.isLocal() && shared.At.After(note.At) && (fits(shared) || !reported) {
 		note = shared
 	}
 	switch {

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"net/netip"
 	"time"
 
 	"saru/health"
@@ -15,6 +16,9 @@ type (
 	Status      = core.Status
 	PeerStatus  = core.PeerStatus
 	ProbeStatus = core.ProbeStatus
+	Words       = core.Words
+	Count       = core.Count
+	PeerCount   = core.PeerCount
 )
 
 // Report handles a result of the Checker. One that changes nothing wakes nobody.
@@ -43,6 +47,17 @@ func (n *Node) Events() []Event { return get(n, (*core.Core).Events) }
 // Orders returns the drains and forced verdicts, for Options.Orders of the next run.
 func (n *Node) Orders() []Order { return get(n, (*core.Core).Orders) }
 
+// Words returns what agents said to keep their servers out, for Options.Words of the next run.
+func (n *Node) Words() Words { return get(n, (*core.Core).Words) }
+
+// OrdersInForce returns the drains, their exceptions and the forced verdicts that hold now.
+func (n *Node) OrdersInForce() []Order { return get(n, (*core.Core).OrdersInForce) }
+
+// OrdersFor returns the orders that hold for one real server of one service.
+func (n *Node) OrdersFor(m health.Member) core.MemberOrders {
+	return get(n, func(c *core.Core) core.MemberOrders { return c.OrdersFor(m) })
+}
+
 // Status describes this director and its peers.
 func (n *Node) Status() Status {
 	st := get(n, (*core.Core).Status)
@@ -53,7 +68,7 @@ func (n *Node) Status() Status {
 	return st
 }
 
-// Trouble says why this director may keep dead servers in use, or returns "".
+// Trouble says why this director may send clients to servers that do not answer, or returns "".
 func (n *Node) Trouble() string {
 	return get(n, func(c *core.Core) string { return c.Trouble(time.Now()) })
 }
@@ -68,9 +83,26 @@ func (n *Node) Drain(s health.Selector) error {
 	return get(n, func(c *core.Core) error { return c.Drain(s, time.Now()) })
 }
 
-// Enable ends the drains of the selected servers on all directors.
+// Enable ends the drains and the agents' words on the selected servers on all directors.
 func (n *Node) Enable(s health.Selector) error {
 	return get(n, func(c *core.Core) error { return c.Enable(s, time.Now()) })
+}
+
+// BeginMaintenance drains a server on all directors, for a file in maintenance_dir.
+func (n *Node) BeginMaintenance(server netip.AddrPort) error {
+	return get(n, func(c *core.Core) error { return c.BeginMaintenance(server, time.Now()) })
+}
+
+// AdoptMaintenance lets EndMaintenance end a drain that version 0.2.0 gave for a file.
+func (n *Node) AdoptMaintenance(server netip.AddrPort) error {
+	return get(n, func(c *core.Core) error { return c.AdoptMaintenance(server, time.Now()) })
+}
+
+// EndMaintenance undoes BeginMaintenance. The operator's drains stay.
+func (n *Node) EndMaintenance(server netip.AddrPort) {
+	now := n.lock()
+	defer n.unlock()
+	n.core.EndMaintenance(server, now)
 }
 
 // Force overrules the probes of the selected servers on all directors. Unknown ends that.

@@ -21,7 +21,7 @@ import (
 // startReleased starts a director of version 0.2.0.
 func (s *site) startReleased(c settings020.Cluster) (n *v020.Node) {
 	checks := checker.NewScheduler(func(r checker.Result) { n.Report(r) })
-	n, err := v020.Open(s.Context(), v020.Options{Log: slog.New(slog.DiscardHandler), Settings: c, Checker: checks})
+	n, err := v020.Open(s.Context(), v020.Options{Log: slog.New(slog.DiscardHandler), Settings: c, Checker: onLoopback{checks}})
 	must(s, err)
 	n.Configure(&s.config, nil)
 	ended := make(chan error, 1)
@@ -30,10 +30,22 @@ func (s *site) startReleased(c settings020.Cluster) (n *v020.Node) {
 	return n
 }
 
+// bindChecks gives the site's check an interface.
+func (s *site) bindChecks(name string) {
+	check := *s.config.Probes[0].Check
+	check.Interface = name
+	for _, p := range s.config.Probes {
+		bound, err := check.Probe(p.Target, p.Service)
+		must(s, err)
+		*p = *bound
+	}
+}
+
 // A director of version 0.2.0 finds two of today's through gossip. They share verdicts,
 // orders and notes in both directions, and agree on a reload.
 func TestMixedVersions(t *testing.T) {
 	s := newSite(t)
+	s.bindChecks("lo") // for version 0.2.0 the interface is a part of the probes' IDs
 	s.writeKeys(seal.NewKey())
 	s.join(1)
 	first, peers := s.nodes[0], []string{"127.0.9.1"}
@@ -57,12 +69,27 @@ func TestMixedVersions(t *testing.T) {
 
 	s.servers[0].Close()
 	expect(0, 1)
-	s.serve(0, s.config.Probes[0].Target.String())
+	s.serve(0, listener(s.config.Probes[0]).Target.String())
 	expect(1, 1)
-	for _, p := range s.config.Probes {
-		if theirs, ours := old.Probe(p.ID).Owners, first.Probe(p.ID).Owners; !slices.Equal(theirs, ours) {
-			t.Errorf("%v is checked by %v, but the released director says %v", p.Target, ours, theirs)
-		}
+	if st := old.Status(); slices.ContainsFunc(st.Peers, func(p v020.PeerStatus) bool { return p.OtherConfig }) {
+		t.Errorf("the released director is in a group of its own: %+v", st)
+	}
+
+	server := s.config.Probes[1].Target
+	must(t, first.BeginMaintenance(server))
+	expect(1, 0)
+	last.EndMaintenance(server)
+	expect(1, 1)
+	must(t, old.Force(health.Selector{Service: s.config.Services[0].ID}, health.Down))
+	expect(0, 0)
+	must(t, first.Force(health.Selector{Server: server}, health.Unknown))
+	expect(0, 1)
+	must(t, old.Force(health.Selector{}, health.Unknown))
+	expect(1, 1)
+
+	counts := first.CountOnPeers(t.Context(), []health.Selector{{Server: server}})
+	if len(counts) != 2 || counts[0].Unknown != "its checkd is version 0.2.0" || counts[1].Connections != 7 {
+		t.Errorf("the peers' connections are %+v", counts)
 	}
 
 	old.SetNote("theirs", 1)
@@ -85,7 +112,7 @@ func TestMixedVersions(t *testing.T) {
 	expect(1, 5)
 
 	for _, dropped := range []map[string]uint64{old.Status().Dropped, first.Status().Dropped, last.Status().Dropped} {
-		if dropped["version"]+dropped["malformed"]+dropped["forged"]+dropped["unknown_key"] > 0 {
+		if dropped["version"]+dropped["malformed"]+dropped["forged"]+dropped["unknown_key"]+dropped["bad_record"] > 0 {
 			t.Errorf("dropped: %v", dropped)
 		}
 	}

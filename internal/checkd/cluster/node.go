@@ -32,6 +32,10 @@ type Options struct {
 	Version  string
 	Checker  Checker
 	Orders   []Order // of the previous run
+	Words    Words   // of the previous run
+
+	// Count answers a peer that waits for the end of a drain. It may call the Node.
+	Count func(context.Context, health.Selector) Count
 }
 
 // A Node is this director's part of the cluster. It is a task, and safe for concurrent use.
@@ -39,9 +43,9 @@ type Node struct {
 	options Options
 	link    *link // nil without a cluster
 
-	ready                         chan struct{}
-	wake, changed, reread, ticked signal
-	logged                        Status // Run's alone
+	ready                                 chan struct{}
+	wake, changed, reread, ticked, counts signal
+	logged                                Status // Run's alone
 
 	mu       sync.Mutex
 	core     *core.Core
@@ -62,7 +66,7 @@ func (s signal) raise() {
 func Open(ctx context.Context, o Options) (*Node, error) {
 	n := &Node{
 		options: o, ready: make(chan struct{}),
-		wake: make(signal, 1), changed: make(signal, 1), reread: make(signal, 1), ticked: make(signal, 1),
+		wake: make(signal, 1), changed: make(signal, 1), reread: make(signal, 1), ticked: make(signal, 1), counts: make(signal, 1),
 	}
 	at, err := locate(ctx, o.Settings)
 	if err != nil {
@@ -79,6 +83,7 @@ func Open(ctx context.Context, o Options) (*Node, error) {
 	}
 	n.core = core.New(self, time.Now())
 	n.core.Restore(o.Orders)
+	n.core.RestoreWords(o.Words)
 	n.move(at)
 	return n, nil
 }
@@ -101,7 +106,7 @@ func (n *Node) Ready() <-chan struct{} { return n.ready }
 func (n *Node) Run(ctx context.Context) error {
 	tasks := []task.Task{task.Func{Name: "verdicts", Do: n.loop}}
 	if n.link != nil {
-		tasks = append(tasks, n.link.gossip, task.Func{Name: "datagrams", Do: n.link.receive})
+		tasks = append(tasks, n.link.gossip, task.Func{Name: "datagrams", Do: n.link.receive}, task.Func{Name: "counts", Do: n.answerCounts})
 	}
 	return task.Run(ctx, nil, tasks...)
 }
@@ -137,6 +142,9 @@ func (n *Node) spread(news core.News) {
 	}
 	if news.Reread {
 		n.reread.raise()
+	}
+	if news.Counts {
+		n.counts.raise()
 	}
 	if news.Duties {
 		var jobs []checker.Job

@@ -59,6 +59,7 @@ func newSite(t testing.TB) *site {
 	service := health.Service{Virtual: health.Virtual{ID: health.ServiceID{Mark: 1}}}
 	for i := range s.servers {
 		addr := s.serve(i, fmt.Sprintf("127.0.8.%d:0", i+1))
+		addr = netip.AddrPortFrom(netip.AddrFrom4([4]byte{192, 0, 2, byte(i + 1)}), addr.Port())
 		p, err := check.Probe(addr, service.ID)
 		must(t, err)
 		service.Servers = append(service.Servers, health.Server{Real: health.Real{Addr: addr, Weight: 1}, Probes: []*health.Probe{p}})
@@ -74,6 +75,25 @@ func (s *site) serve(i int, addr string) netip.AddrPort {
 	s.servers[i] = l
 	s.Cleanup(func() { l.Close() })
 	return l.Addr().(*net.TCPAddr).AddrPort()
+}
+
+// onLoopback sends the checks of 192.0.2.N to 127.0.8.N. The site's servers cannot be
+// configured by their loopback addresses, because directors share no verdicts on those.
+type onLoopback struct{ *checker.Scheduler }
+
+func listener(p *health.Probe) *health.Probe {
+	moved := *p
+	moved.Target = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 8, p.Target.Addr().As4()[3]}), p.Target.Port())
+	return &moved
+}
+
+func (c onLoopback) RunNow(p *health.Probe) { c.Scheduler.RunNow(listener(p)) }
+
+func (c onLoopback) Set(jobs []checker.Job) {
+	for i := range jobs {
+		jobs[i].Probe = listener(jobs[i].Probe)
+	}
+	c.Scheduler.Set(jobs)
 }
 
 func (s *site) writeKeys(keys ...string) {
@@ -93,12 +113,13 @@ func (s *site) join(directors int) {
 
 func (s *site) start(c settings.Cluster) (n *Node) {
 	checks := checker.NewScheduler(func(r checker.Result) {
-		if r.Outcome == checker.Failed && slices.Contains(n.Probe(r.Probe.ID).Owners, n.core.Name) {
+		if r.Outcome == checker.Failed {
 			s.failed.CompareAndSwap(nil, new(time.Now()))
 		}
 		n.Report(r)
 	})
-	n, err := Open(s.Context(), Options{Log: slog.New(slog.DiscardHandler), Settings: c, Checker: checks})
+	count := func(context.Context, health.Selector) Count { return Count{Connections: 7} }
+	n, err := Open(s.Context(), Options{Log: slog.New(slog.DiscardHandler), Settings: c, Checker: onLoopback{checks}, Count: count})
 	must(s, err)
 	n.Configure(&s.config, nil)
 	ended := make(chan error, 1)
@@ -146,7 +167,7 @@ func TestDirectorsShareVerdictsAndReloads(t *testing.T) {
 	s.servers[0].Close()
 	s.expect(0, 1)
 	for _, n := range s.nodes {
-		if st := n.Probe(s.config.Probes[0].ID); len(st.Owners) != 2 || !strings.Contains(st.Cause, "refused") {
+		if st := n.Probe(s.config.Probes[0].ID); len(st.Voters) != 3 || !strings.Contains(st.Cause, "refused") {
 			t.Errorf("%+v", st)
 		}
 	}
@@ -248,7 +269,7 @@ func BenchmarkVerdict(b *testing.B) {
 				if failed := s.failed.Load(); failed != nil {
 					took = append(took, 1000*time.Since(*failed).Seconds())
 				}
-				s.serve(0, s.config.Probes[0].Target.String())
+				s.serve(0, listener(s.config.Probes[0]).Target.String())
 				s.expect(1, 1)
 			}
 			slices.Sort(took)

@@ -14,18 +14,18 @@ import (
 
 // Configure switches to a configuration. adopted is health.State.Adopted. The Node keeps both.
 func (n *Node) Configure(c *health.Config, adopted map[health.Member]uint32) {
-	digest := core.Digest(c)
+	id := core.Identify(c)
 	now := n.lock()
 	defer n.unlock()
-	n.core.Configure(c, digest, adopted, now)
+	n.core.Configure(c, id, adopted, now)
 }
 
 // Agree asks the peers to read their files. It returns when all of them are ready for
 // next, after 5 s, or when ctx ends. Configure must follow. Calls must not overlap.
 func (n *Node) Agree(ctx context.Context, next *health.Config) {
-	digest := core.Digest(next)
+	id := core.Identify(next)
 	now := n.lock()
-	n.core.Prepare(digest, now)
+	n.core.Prepare(id, now)
 	n.unlock()
 	for !get(n, func(c *core.Core) bool { return c.Agreed(time.Now()) }) {
 		select {
@@ -36,14 +36,14 @@ func (n *Node) Agree(ctx context.Context, next *health.Config) {
 	}
 }
 
-// Reread signals that a peer reloads. The daemon then reads its own file, and reloads
-// too if Proposed accepts it.
+// Reread signals that a peer reloads, and each 10 s that one has another configuration.
+// The daemon then reads its own file, and reloads too if Proposed accepts it.
 func (n *Node) Reread() <-chan struct{} { return n.reread }
 
 // Proposed reports whether next is new to this director, and a peer uses or prepares it.
 func (n *Node) Proposed(next *health.Config) bool {
-	digest := core.Digest(next)
-	return get(n, func(c *core.Core) bool { return c.Proposed(digest) })
+	id := core.Identify(next)
+	return get(n, func(c *core.Core) bool { return c.Proposed(id) })
 }
 
 // Reload reads the key file again, and switches to the peers and the gateway of s.

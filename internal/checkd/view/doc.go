@@ -3,9 +3,9 @@
 //	GET  /status    Status; with ?brief=1 without its Services
 //	GET  /cluster   cluster.Status, which saru polls
 //	GET  /events    one journal.Event a line; ?after=SEQ, ?follow=1
-//	GET  /explain   Explanation of the Selection in the query
+//	GET  /explain   Explanation of the Selection in the query; with ?peers=1 also its Peers
 //	POST /drain     Selection → Explanation, like the next three
-//	POST /enable    ends a drain and a forced verdict
+//	POST /enable    ends a drain, a forced verdict and an agent's word
 //	POST /force/up
 //	POST /force/down
 //	POST /reload    → Configuration

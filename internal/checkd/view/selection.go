@@ -8,6 +8,9 @@ type Selection struct {
 	Service string `json:"service,omitempty"` // its ID, ADDRESS:PORT, mark or name
 }
 
+// ExplainWithPeers is like Explain, but also asks for Explanation.Peers.
+func (s Selection) ExplainWithPeers() string { return s.Explain() + "&peers=1" }
+
 // Explain returns the resource that explains s.
 func (s Selection) Explain() string {
 	return "/explain?" + url.Values{"server": {s.Server}, "service": {s.Service}}.Encode()

@@ -18,6 +18,7 @@ type Status struct {
 	Configuration Configuration `json:"configuration"`
 	Peers         []Peer        `json:"peers,omitempty"`
 	Names         []Name        `json:"names,omitempty"`
+	Orders        []Order       `json:"orders,omitempty"`
 	Totals        Totals        `json:"totals"`
 	Counters      Counters      `json:"counters"`
 	Services      []Service     `json:"services,omitempty"`
@@ -38,6 +39,15 @@ type Peer struct {
 	Address string `json:"address"`
 	Digest  string `json:"digest"` // of its configuration
 	Blind   bool   `json:"blind,omitempty"`
+}
+
+// An Order is a drain or a forced verdict in force. An empty Server or Service stands for all.
+type Order struct {
+	Command string    `json:"command"` // "drain", "force up", "force down", or "enable" as an exception from a wider drain
+	Server  string    `json:"server,omitempty"`
+	Service string    `json:"service,omitempty"`
+	Since   time.Time `json:"since"`
+	Unused  bool      `json:"unused,omitempty"` // No configured server matches it now.
 }
 
 // Totals sum up the table. A server counts once for each of its services.
@@ -121,10 +131,19 @@ type Server struct {
 
 // An Explanation has the selected servers, with their checks.
 type Explanation struct {
-	Services []Service `json:"services"`
+	Services []Service         `json:"services"`
+	Peers    []PeerConnections `json:"peers,omitempty"` // The query must ask for them.
 }
 
-// Connections returns the sum of the servers' connections.
+// PeerConnections say how much the selected servers are in use on another director.
+type PeerConnections struct {
+	Node        string `json:"node"`
+	Connections uint32 `json:"connections"`
+	Serving     bool   `json:"serving,omitempty"` // One of the servers has a weight above 0 there.
+	Unknown     string `json:"unknown,omitempty"` // This is why the director has not reported.
+}
+
+// Connections returns the sum of the servers' connections on this director.
 func (e *Explanation) Connections() (n uint32) {
 	for _, s := range e.Services {
 		for _, r := range s.Servers {

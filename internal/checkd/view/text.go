@@ -43,7 +43,7 @@ func (st *Status) Print(w io.Writer) error {
 		p.line("PROBLEM\t%s", problem)
 	}
 	st.Configuration.print(p)
-	p.line("checks\t%d, of which %d run here: %d passed, %d failed", st.Totals.Checks, st.Totals.ChecksHere, st.Counters.Passed, st.Counters.Failed)
+	p.line("checks\t%d; runs: %d passed, %d failed", st.Totals.Checks, st.Counters.Passed, st.Counters.Failed)
 	p.line("kernel\t%d changes, %d repairs, %d errors; %d services of other programs",
 		st.Counters.Changes, st.Counters.Repairs, st.Counters.KernelErrors, st.Totals.Foreign)
 	for _, peer := range st.Peers {
@@ -51,6 +51,13 @@ func (st *Status) Print(w io.Writer) error {
 	}
 	for _, n := range st.Names {
 		n.print(p)
+	}
+	for _, o := range st.Orders {
+		unused := ""
+		if o.Unused {
+			unused = "; no server matches it now, and 'checkd enable' ends it"
+		}
+		p.line("order\t%s %s in %s, since %s%s", o.Command, cmp.Or(o.Server, "all servers"), cmp.Or(o.Service, "all services"), clock(o.Since), unused)
 	}
 	for _, s := range st.Services {
 		p.line("")
@@ -79,6 +86,9 @@ func (e *Explanation) Print(w io.Writer) error {
 	for _, s := range e.Services {
 		s.print(p)
 	}
+	for _, peer := range e.Peers {
+		p.line("on %s: %s", peer.Node, cmp.Or(peer.Unknown, fmt.Sprint(peer.Connections, " connections")))
+	}
 	return p.Flush()
 }
 
@@ -102,7 +112,7 @@ func (c *Check) print(p page) {
 	if !c.Since.IsZero() {
 		verdict += " since " + clock(c.Since)
 	}
-	p.line("     check %s (%s %v): %s, run by %s", c.Name, c.Kind, c.Target, verdict, strings.Join(c.Owners, " and "))
+	p.line("     check %s (%s %v): %s, run by %s", c.Name, c.Kind, c.Target, verdict, strings.Join(c.Owners, ", "))
 	for _, r := range c.Results {
 		p.line("       %s %8.1f ms  %s", clock(r.Time), 1000*r.Seconds, cmp.Or(r.Error, "passed"))
 	}

@@ -1,64 +1,31 @@
 package core
 
 import (
-	"encoding/binary"
-	"fmt"
 	"slices"
 	"time"
-
-	"github.com/cespare/xxhash/v2"
 
 	"saru/health"
 	"saru/internal/checkd/cluster/wire"
 )
 
-// reloadTime is how long a reload waits for directors that have another file.
-const reloadTime = 5 * time.Second
+const (
+	// reloadTime is how long a reload waits for directors that have another file.
+	reloadTime = 5 * time.Second
+
+	// rereadEvery is how often a director reads its file while a peer has another configuration.
+	rereadEvery = 10 * time.Second
+)
 
 // A reload waits for the peers to read the same file.
 type reload struct {
+	next     Identity
 	deadline time.Time
 	begun    bool // a peer has switched
 }
 
-// Digest identifies all of a configuration that the table depends on. Names and the order
-// of the services do not count. It is never 0.
-//
-// The fields are listed one by one, since directors of different versions must agree.
-func Digest(config *health.Config) (digest uint64) {
-	if config.Template != nil {
-		config = config.Template
-	}
-	var b []byte
-	for i := range config.Services {
-		s := &config.Services[i]
-		b = fmt.Appendln(b[:0], s.ID, s.Scheduler, uint8(s.Flags), s.OnePacket, int64(s.Persistent), s.Netmask.AsSlice(), s.Engine,
-			s.FailOpen, s.Quorum, s.Hysteresis, int64(s.SlowStart), s.ByLoad, len(s.Servers))
-		for _, server := range s.Servers {
-			b = append(appendReal(b, &server.Real), wire.Flags(server.Quiesce), byte(len(server.Probes)))
-			for _, p := range server.Probes {
-				b = append(b, p.ID[:]...)
-			}
-		}
-		if s.Fallback != nil {
-			b = appendReal(b, s.Fallback)
-		}
-		digest += xxhash.Sum64(b)
-	}
-	return digest | 1
-}
-
-func appendReal(b []byte, r *health.Real) []byte {
-	b = append(append(r.Addr.AppendTo(b), r.Tunnel.Type...), r.Tunnel.Checksum...)
-	for _, n := range [...]uint32{uint32(r.Forward), uint32(r.Tunnel.Port), r.Weight, r.Upper, r.Lower} {
-		b = binary.BigEndian.AppendUint32(b, n)
-	}
-	return b
-}
-
 // Prepare announces that this director is ready to switch to another configuration.
-func (c *Core) Prepare(digest uint64, now time.Time) {
-	c.self.Next, c.reload = digest, reload{deadline: now.Add(reloadTime)}
+func (c *Core) Prepare(next Identity, now time.Time) {
+	c.self.Next, c.reload = c.digestOf(next), reload{next: next, deadline: now.Add(reloadTime)}
 	c.regroup()
 	c.announce(now)
 }
@@ -71,17 +38,18 @@ func (c *Core) Agreed(now time.Time) bool {
 }
 
 // expireReload withdraws a configuration that the daemon failed to switch to. This director
-// would otherwise leave probes to a group whose verdicts it does not receive.
+// would otherwise count on a group whose verdicts it does not receive.
 func (c *Core) expireReload(now time.Time) {
 	if c.self.Next != 0 && now.Sub(c.reload.deadline) > reloadTime {
-		c.self.Next = 0
+		c.self.Next, c.rereadAt = 0, now.Add(rereadEvery)
 		c.regroup()
 	}
 }
 
 // Proposed reports whether a peer uses or prepares a configuration that this director
 // does not use.
-func (c *Core) Proposed(digest uint64) bool {
+func (c *Core) Proposed(id Identity) bool {
+	digest := c.digestOf(id)
 	return digest != c.self.Config && slices.ContainsFunc(c.peers, func(p *peer) bool { return p.Next == digest || p.Config == digest })
 }
 
@@ -94,10 +62,21 @@ func (c *Core) followReload(old, h *wire.Heartbeat) {
 	}
 }
 
-// Configure switches to a configuration with the given Digest. Probes that stay keep their
+// catchUp has the daemon read its file while a peer has another configuration. This director
+// may have been out of reach at a reload, or have got the file later.
+func (c *Core) catchUp(now time.Time) {
+	differs := func(p *peer) bool { return !c.inGroup(p) }
+	if c.settled && c.self.Next == 0 && !now.Before(c.rereadAt) && slices.ContainsFunc(c.peers, differs) {
+		c.news.Reread, c.rereadAt = true, now.Add(rereadEvery)
+	}
+}
+
+// Configure switches to a configuration with the given Identity. Probes that stay keep their
 // verdicts. adopted is health.State.Adopted.
-func (c *Core) Configure(config *health.Config, digest uint64, adopted map[health.Member]uint32, now time.Time) {
-	if digest != c.self.Config || digest == c.self.Next { // New servers from DNS do not end a reload that waits.
+func (c *Core) Configure(config *health.Config, id Identity, adopted map[health.Member]uint32, now time.Time) {
+	words := c.Words()
+	c.identity = id
+	if digest := c.digestOf(id); digest != c.self.Config || digest == c.self.Next { // New servers from DNS do not end a reload that waits.
 		c.self.Config, c.self.Next = digest, 0
 	}
 	c.state = health.State{
@@ -114,24 +93,31 @@ func (c *Core) Configure(config *health.Config, digest uint64, adopted map[healt
 			c.store.remove(r)
 		}
 	}
+	for _, p := range c.probes {
+		if p.local && p.verdict.value != "" {
+			c.adoptVerdict(p, p.verdict)
+		}
+	}
+	c.resumeLoads(words, now)
 	c.regroup()
 	c.judgeBlindness()
-	c.assignDuties()
 	c.announce(now)
 	c.refresh(now)
-	c.news.Table, c.news.Duties = true, true
+	c.news.Table = true
 }
 
 func (c *Core) indexProbes(probes []*health.Probe) {
 	old := c.byID
 	c.probes, c.byID = make([]*probe, len(probes)), make(map[health.ProbeID]*probe, len(probes))
+	c.bySharedID = make(map[health.ProbeID]*probe, len(probes))
 	for i, configured := range probes {
 		p := old[configured.ID]
 		if p == nil {
 			p = new(probe)
 		}
 		p.Probe, p.uses, p.gauges = configured, nil, nil
-		c.probes[i], c.byID[p.ID] = p, p
+		p.sharedID, p.local = c.sharedID(p.ID), IsLocal(configured)
+		c.probes[i], c.byID[p.ID], c.bySharedID[p.sharedID] = p, p, p
 	}
 	c.polls = slices.DeleteFunc(c.polls, func(v *poll) bool { return c.byID[v.probe.ID] == nil })
 }
@@ -154,6 +140,7 @@ func (c *Core) indexServices(services []health.Service) {
 			server := &s.Servers[j]
 			for _, configured := range server.Probes {
 				p := c.byID[configured.ID]
+				s.local = s.local || p.local
 				if p.uses = append(p.uses, use{s, server}); p.Check.ReportsLoad() {
 					c.addGauge(p, server.Weight, oldGauges)
 				}

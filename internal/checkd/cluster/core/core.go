@@ -49,11 +49,19 @@ type Core struct {
 
 	endpoints endpointSets
 
-	reload reload
-	probes []*probe
-	byID   map[health.ProbeID]*probe
-	gauges map[wire.Key]*gauge
-	replan bool // duties or blindness may have changed
+	identity   Identity
+	exactNames bool // A peer is of version 0.2.0; see Identity.
+	reload     reload
+	rereadAt   time.Time // This is the earliest time to follow a peer that has reloaded already.
+
+	probes           []*probe
+	byID, bySharedID map[health.ProbeID]*probe
+	gauges           map[wire.Key]*gauge
+	restoredWords    Words // They wait for the first configuration.
+	rejudge          bool  // Blindness may have changed.
+
+	surveys       []*Survey
+	countRequests []CountRequest
 
 	polls    []*poll
 	round    uint32
@@ -80,7 +88,8 @@ type News struct {
 	Duties  bool
 	Peers   bool // or Blind
 	Trouble bool // see Core.Trouble; repeats each minute
-	Reread  bool // a peer wants to reload
+	Reread  bool // a peer wants to reload, or has another configuration
+	Counts  bool // see Core.CountRequests
 }
 
 // New returns a director without services and peers.
@@ -92,8 +101,8 @@ func New(o Options, now time.Time) *Core {
 		state:    health.State{Drains: map[health.Selector]bool{}, Forced: map[health.Selector]health.Status{}},
 		counters: Counters{Dropped: map[string]uint64{}},
 	}
-	c.self.Name = o.Name
-	c.Configure(&health.Config{}, Digest(&health.Config{}), nil, now)
+	c.self.Name, c.self.ChecksAll = o.Name, true
+	c.Configure(&health.Config{}, Identify(&health.Config{}), nil, now)
 	return c
 }
 
@@ -132,14 +141,17 @@ func (c *Core) beat(now time.Time) {
 	c.expireRecords(now)
 	c.expireReload(now)
 	c.settle(now)
-	if c.replan {
+	c.catchUp(now)
+	if c.rejudge {
 		c.judgeBlindness()
-		c.assignDuties()
 	}
 	c.greet(now)
 	c.announce(now)
 	c.pull(now)
 	c.pursuePolls(now)
+	for _, s := range c.surveys {
+		c.requestCounts(s, now)
+	}
 	for _, s := range c.services {
 		if s.timed {
 			c.touch(s)

@@ -64,7 +64,7 @@ func (c *Core) noteFailure(p *probe, started, now time.Time) {
 
 // noteAnswer records that another machine answered a check, even if with a refusal.
 func (c *Core) noteAnswer(p *health.Probe, started time.Time) {
-	if !p.Target.Addr().IsLoopback() && started.After(c.answered) {
+	if !IsLocal(p) && started.After(c.answered) {
 		c.answered = started
 	}
 }

@@ -33,26 +33,44 @@ type Order struct {
 	Since    time.Time       `json:"since"`
 }
 
-// record encodes o as "drain,tcp,10.0.0.1:80,0,false,10.0.1.1:0,yes".
+// formatSelector encodes a selector as "tcp,10.0.0.1:80,0,false,10.0.1.1:0".
+func formatSelector(s health.Selector) string {
+	id := s.Service
+	return fmt.Sprintf("%s,%s,%d,%t,%s", id.Protocol, id.Addr.AppendTo(nil), id.Mark, id.IPv6, s.Server.AppendTo(nil))
+}
+
+func parseSelector(text string) (s health.Selector, valid bool) {
+	f := strings.Split(text, ",")
+	if len(f) != 5 {
+		return s, false
+	}
+	// A field that does not parse fails the comparison below.
+	addr, _ := netip.ParseAddrPort(f[1])
+	mark, _ := strconv.ParseUint(f[2], 10, 32)
+	s.Service = health.ServiceID{Protocol: f[0], Addr: addr, Mark: uint32(mark), IPv6: f[3] == "true"}
+	s.Server, _ = netip.ParseAddrPort(f[4])
+	return s, formatSelector(s) == text
+}
+
+// record encodes o as its topic, selector and value, with commas between them.
 func (o *Order) record() record {
-	id := o.Selector.Service
-	subject := fmt.Sprintf("%s,%s,%s,%d,%t,%s,", o.Topic, id.Protocol, id.Addr.AppendTo(nil), id.Mark, id.IPv6, o.Selector.Server.AppendTo(nil))
+	subject := o.Topic + "," + formatSelector(o.Selector) + ","
 	return record{keyOf(kindOrder, subject), firm, o.Serial, subject + o.Value, o.Since}
+}
+
+func newOrder(topic string, s health.Selector, value string, now time.Time) record {
+	return (&Order{Topic: topic, Selector: s, Value: value, Since: now}).record()
 }
 
 func (r *record) isCancelled() bool { return strings.HasSuffix(r.value, ",") }
 
 func (r *record) order() (o Order, valid bool) {
-	f := strings.Split(r.value, ",")
-	if len(f) != 7 || len(r.value) > wire.MaxText || r.value != printable.Line(r.value, '?') {
+	first, last := strings.Index(r.value, ","), strings.LastIndex(r.value, ",")
+	if first == last || len(r.value) > wire.MaxText || r.value != printable.Line(r.value, '?') {
 		return o, false
 	}
-	// A field that does not parse fails the comparison below.
-	addr, _ := netip.ParseAddrPort(f[2])
-	mark, _ := strconv.ParseUint(f[3], 10, 32)
-	server, _ := netip.ParseAddrPort(f[5])
-	id := health.ServiceID{Protocol: f[1], Addr: addr, Mark: uint32(mark), IPv6: f[4] == "true"}
-	o = Order{f[0], health.Selector{Service: id, Server: server}, f[6], r.serial, r.since}
+	s, _ := parseSelector(r.value[first+1 : last]) // a bad one fails the comparison
+	o = Order{r.value[:first], s, r.value[last+1:], r.serial, r.since}
 	return o, o.record() == *r
 }
 
@@ -60,6 +78,10 @@ func (c *Core) applyOrder(r *record) bool {
 	o, valid := r.order()
 	if !valid {
 		return false
+	}
+	if o.isMark() {
+		c.news.Table, c.urgent = true, true
+		return true
 	}
 	switch o.Topic + "=" + o.Value {
 	case "drain=yes", "drain=no":
@@ -93,6 +115,25 @@ func (c *Core) Orders() (all []Order) {
 	return all
 }
 
+// OrdersInForce returns the orders without the cancelled ones and the marks of files.
+func (c *Core) OrdersInForce() []Order {
+	return slices.DeleteFunc(c.Orders(), func(o Order) bool { return o.Value == "" || o.isMark() })
+}
+
+// MemberOrders are the orders that hold for one real server of one service.
+type MemberOrders struct {
+	Drained bool
+	ByFile  bool // A file in some director's maintenance_dir drains it.
+	Forced  health.Status
+}
+
+// OrdersFor returns the orders that hold for m.
+func (c *Core) OrdersFor(m health.Member) (o MemberOrders) {
+	o.Drained, o.Forced = c.state.Orders(m)
+	o.ByFile = o.Drained && (c.isFromFile(health.Selector{Server: m.Server}) || c.isFromFile(health.Selector{Server: netip.AddrPortFrom(m.Server.Addr(), 0)}))
+	return o
+}
+
 // Restore adds the orders of an earlier run. The peers' newer ones will replace them.
 func (c *Core) Restore(orders []Order) {
 	for _, o := range orders {
@@ -107,30 +148,73 @@ func (c *Core) Drain(s health.Selector, now time.Time) error {
 	return c.command(topicDrain, s, "yes", now)
 }
 
-// Enable ends every drain of the selected servers.
+// Enable ends every drain of the selected servers, and the words of their agents.
 func (c *Core) Enable(s health.Selector, now time.Time) error {
-	for other, drained := range c.state.Drains {
-		if both, overlap := intersect(s, other); drained && overlap && both != other {
-			return c.command(topicDrain, s, "no", now)
+	c.clearWords(s, now)
+	if c.cutsIntoDrain(s) {
+		return c.command(topicDrain, s, "no", now)
+	}
+	err := c.command(topicDrain, s, "", now)
+	for _, o := range c.OrdersInForce() {
+		if o.Value == "no" && !c.cutsIntoDrain(o.Selector) { // the exception has lost its drain
+			c.publish(newOrder(topicDrain, o.Selector, "", now), now)
 		}
 	}
-	return c.command(topicDrain, s, "", now)
+	return err
 }
 
-// Force overrules the probes of the selected servers. Unknown cancels the orders within s.
+// cutsIntoDrain reports whether s selects a part of some drain, but not all of it.
+func (c *Core) cutsIntoDrain(s health.Selector) bool {
+	for other, drained := range c.state.Drains {
+		if both, overlap := intersect(s, other); drained && overlap && both != other {
+			return true
+		}
+	}
+	return false
+}
+
+// Force overrules the probes of the selected servers. Unknown ends that.
 func (c *Core) Force(s health.Selector, status health.Status, now time.Time) error {
 	if status == health.Unknown {
-		return c.command(topicForce, s, "", now)
+		return c.endForce(s, now)
 	}
 	return c.command(topicForce, s, status.String(), now)
+}
+
+// endForce cancels the forced verdicts that touch s. Version 0.2.0 knows no exceptions from
+// them, so a wider one is replaced by an order for each of its members outside s.
+func (c *Core) endForce(s health.Selector, now time.Time) error {
+	var wider []health.Selector
+	for _, o := range c.OrdersInForce() {
+		if both, overlap := intersect(s, o.Selector); o.Topic == topicForce && overlap && both != o.Selector {
+			wider = append(wider, o.Selector)
+		}
+	}
+	var records []record
+	for _, service := range c.services {
+		for i := 0; i < len(service.Servers) && len(wider) > 0; i++ {
+			m := use{service, &service.Servers[i]}.member()
+			if !covers(s, m) && slices.ContainsFunc(wider, func(w health.Selector) bool { return covers(w, m) }) {
+				records = append(records, newOrder(topicForce, health.Selector(m), c.OrdersFor(m).Forced.String(), now))
+			}
+		}
+	}
+	// Under direct routing to a mark, a member has port 0, and its selector may be a wider one.
+	for _, w := range wider {
+		if cancel := newOrder(topicForce, w, "", now); !slices.ContainsFunc(records, func(r record) bool { return r.Key == cancel.Key }) {
+			records = append(records, cancel)
+		}
+	}
+	if err := c.publishOrders(records, now); err != nil {
+		return err
+	}
+	return c.command(topicForce, s, "", now)
 }
 
 // command makes an order hold for all of s. In the table the narrowest order holds, so
 // those within s are cancelled, and those that cut across s get an exception.
 func (c *Core) command(topic string, s health.Selector, value string, now time.Time) error {
-	order := func(s health.Selector, value string) record {
-		return (&Order{Topic: topic, Selector: s, Value: value, Since: now}).record()
-	}
+	order := func(s health.Selector, value string) record { return newOrder(topic, s, value, now) }
 	if _, valid := new(order(s, value)).order(); !valid {
 		return errors.New("the address of the service or server is not valid")
 	}
@@ -138,19 +222,30 @@ func (c *Core) command(topic string, s health.Selector, value string, now time.T
 	if value != "" || len(c.peers) < len(c.contacts) { // an absent director may hold the order
 		added = append(added, order(s, value))
 	}
-	for _, old := range c.Orders() {
+	for _, old := range c.OrdersInForce() {
 		switch both, overlap := intersect(s, old.Selector); {
-		case old.Topic != topic || old.Value == "" || !overlap:
+		case old.Topic != topic || !overlap:
 		case both == old.Selector && (both != s || value == ""):
 			cancelled = append(cancelled, order(both, ""))
-		case both != s && value != "" && old.Value != value:
+		case both != s && value != "" && (old.Value != value || c.isFromFile(old.Selector)): // a file may hide an exception
 			added = append(added, order(both, value))
 		}
 	}
-	if value != "" && c.store.count[kindOrder]+len(added) > maxOrders {
+	return c.publishOrders(slices.Concat(cancelled, added), now)
+}
+
+// publishOrders writes all records or none. Cancelling always works.
+func (c *Core) publishOrders(records []record, now time.Time) error {
+	added := 0
+	for _, r := range records {
+		if !r.isCancelled() && c.store.records[r.Key] == nil {
+			added++
+		}
+	}
+	if added > 0 && c.store.count[kindOrder]+added > maxOrders {
 		return errTooManyOrders
 	}
-	for _, r := range slices.Concat(cancelled, added) {
+	for _, r := range records {
 		c.publish(r, now)
 	}
 	return nil
@@ -166,6 +261,10 @@ func intersect(a, b health.Selector) (both health.Selector, overlap bool) {
 		both.Server = b.Server
 	}
 	return both, coversService(b.Service, both.Service) && coversServer(b.Server, both.Server)
+}
+
+func covers(s health.Selector, m health.Member) bool {
+	return coversService(s.Service, m.Service) && coversServer(s.Server, m.Server)
 }
 
 func coversService(wide, id health.ServiceID) bool { return wide == health.ServiceID{} || wide == id }

@@ -99,6 +99,12 @@ func (c *Core) accept(from netip.AddrPort, m *wire.Message, now time.Time) {
 	for _, b := range m.Answers {
 		c.count(p, b, now)
 	}
+	for _, r := range m.CountRequests {
+		c.queueCountRequest(p, r)
+	}
+	for _, n := range m.Counts {
+		c.noteCount(p, n)
+	}
 	for i := range m.Pulls {
 		c.compare(p, &m.Pulls[i])
 	}

@@ -18,42 +18,36 @@ const (
 	maxReminders = 2048
 )
 
-// A poll asks other directors whether they share this director's finding.
+// A poll compares this director's finding with the latest results of all voters. A probe has
+// at most one open poll.
 //
-//	ask the other owner ── agrees ───────────────────────────────▶ verdict
-//	        └── disagrees, or is silent ── ask all ── most agree ──▶ verdict
-//	                                          ├────── no answer ───▶ lone verdict
-//	                                          └────── otherwise ───▶ dissent
-//
-// A failure goes straight to "ask all" where two owners are not a majority.
-// A lookout asks the first owner, and never decides. A probe has at most one open poll.
+//	most agree ──▶ verdict      nobody answers ──▶ lone verdict      otherwise ──▶ dissent
 type poll struct {
 	probe    *probe
-	ballot   wire.Ballot
-	askAll   bool
+	round    uint32
+	passed   bool
 	deadline time.Time
 	answers  map[netip.AddrPort]wire.Ballot
 }
 
-// A question is a peer's, and waits for a run of the probe.
-type question struct {
-	from netip.AddrPort
-	wire.Ballot
-}
+func (v *poll) open() bool { return v.probe.poll == v }
+
+// answerTime allows for a run that is under way, one more, and lost datagrams.
+func (p *probe) answerTime() time.Duration { return 2*p.Check.Timeout + peerTimeout }
 
 // propose opens a poll if this director's finding would change or confirm the verdict.
 func (c *Core) propose(p *probe, now time.Time) {
-	confirms := c.isLone(p) && len(c.voters) > 1
+	confirms := c.isLone(p) && len(c.voters) > 1 && !p.local
 	if p.finding == health.Unknown || p.finding == p.status() && !confirms || p.poll != nil || now.Before(p.nextPoll) || !c.settled {
 		return
 	}
-	c.round++
-	v := &poll{
-		probe: p, ballot: wire.Ballot{Probe: p.ID, Round: c.round, Passed: p.finding == health.Up},
-		deadline: now.Add(p.answerTime()), answers: map[netip.AddrPort]wire.Ballot{},
+	if p.local {
+		c.decide(p, 1, 0, now)
+		return
 	}
-	if p.poll = v; p.finding == health.Down && c.failuresNeedAVote() {
-		v.askAll = true
+	c.round++
+	v := &poll{p, c.round, p.finding == health.Up, now.Add(p.answerTime()), map[netip.AddrPort]wire.Ballot{}}
+	if p.poll = v; len(c.voters) > 1 {
 		c.counters.Votes++
 	}
 	if c.tally(v, now); v.open() {
@@ -62,47 +56,10 @@ func (c *Core) propose(p *probe, now time.Time) {
 	}
 }
 
-func (c *Core) failuresNeedAVote() bool { return len(c.voters) > 3 && !c.self.Blind }
-
-// forewarn lets the voters run a probe one failure before its poll opens. The vote on a
-// hanging server would otherwise take another timeout.
-func (c *Core) forewarn(p *probe, now time.Time) {
-	if p.last == health.Down && p.tracker.Failures() == p.Check.Fall-1 && p.status() != health.Down && c.failuresNeedAVote() && c.owns(p.ID) {
-		c.askBystanders(wire.Ballot{Probe: p.ID}, now)
-	}
-}
-
-// askBystanders sends a question to the voters that do not own its probe.
-func (c *Core) askBystanders(b wire.Ballot, now time.Time) {
-	first, second := c.owners(b.Probe)
-	for _, p := range c.voters {
-		if p != first && p != second {
-			c.post(p, b.AppendQuestion(c.item[:0]), now)
-		}
-	}
-}
-
-// answerTime allows for a run that is under way, one more, and lost datagrams.
-func (p *probe) answerTime() time.Duration { return 2*p.Check.Timeout + peerTimeout }
-
-func (v *poll) open() bool { return v.probe.poll == v }
-
-// electorate returns the directors that a poll asks. It may include this one.
-func (c *Core) electorate(v *poll) []*peer {
-	switch first, second := c.owners(v.probe.ID); {
-	case v.askAll || second == nil:
-		return c.voters
-	case first == c.self:
-		return []*peer{second}
-	default:
-		return []*peer{first}
-	}
-}
-
 func (c *Core) ask(v *poll, now time.Time) {
-	for _, p := range c.electorate(v) {
+	for _, p := range c.voters {
 		if _, answered := v.answers[p.addr]; !answered && p != c.self {
-			c.post(p, v.ballot.AppendQuestion(c.item[:0]), now)
+			c.post(p, wire.Ballot{Probe: v.probe.sharedID, Round: v.round, Passed: v.passed}.AppendQuestion(c.item[:0]), now)
 		}
 	}
 }
@@ -117,8 +74,36 @@ func (c *Core) pursuePolls(now time.Time) {
 	}
 }
 
+// answer replies with this director's latest result. If that contradicts the question, the
+// server may just have changed, so the probe runs at once. The asker repeats a question that
+// gets no reply.
+func (c *Core) answer(from *peer, b wire.Ballot, now time.Time) {
+	switch p := c.bySharedID[b.Probe]; {
+	case p == nil:
+		c.Drop("other_config")
+	case b.Unable:
+		p.noteAbsentReader(from, now)
+	case p.unable() || p.local || p.isAgent():
+		b.Unable = true
+		c.post(from, b.AppendAnswer(c.item[:0]), now)
+	default:
+		// A run that has just begun to hang leaves an old pass, which must not outvote a failure.
+		agrees, validFor := (p.last == health.Up) == b.Passed, p.Check.Interval
+		if agrees {
+			validFor = max(validFor, p.Check.Timeout)
+		}
+		recent := now.Sub(p.lastAt) <= validFor+2*beatEvery
+		if !agrees || !recent {
+			c.RunNow(p.Probe)
+		}
+		if b.Passed = p.last == health.Up; recent {
+			c.post(from, b.AppendAnswer(c.item[:0]), now)
+		}
+	}
+}
+
 func (c *Core) count(from *peer, b wire.Ballot, now time.Time) {
-	if p := c.byID[b.Probe]; p != nil && p.poll != nil && p.poll.ballot.Round == b.Round {
+	if p := c.bySharedID[b.Probe]; p != nil && p.poll != nil && p.poll.round == b.Round {
 		p.poll.answers[from.addr] = b
 		c.tally(p.poll, now)
 	}
@@ -126,10 +111,10 @@ func (c *Core) count(from *peer, b wire.Ballot, now time.Time) {
 
 // votes counts the answers. This director's own vote is a yes.
 func (c *Core) votes(v *poll, now time.Time) (yes, no, awaited int) {
-	for _, p := range c.electorate(v) {
+	for _, p := range c.voters {
 		switch answer, answered := v.answers[p.addr]; {
 		case p == c.self, answer.Unable:
-		case answered && answer.Passed == v.ballot.Passed:
+		case answered && answer.Passed == v.passed:
 			yes++
 		case answered:
 			no++
@@ -140,24 +125,22 @@ func (c *Core) votes(v *poll, now time.Time) (yes, no, awaited int) {
 	return yes + 1, no, awaited
 }
 
-// tally closes a poll once its outcome is certain.
+// tally closes a poll once its outcome is certain. A blind director polls only to learn
+// whether it is still blind.
 func (c *Core) tally(v *poll, now time.Time) {
-	p, owner := v.probe, c.owns(v.probe.ID) || v.probe.standsIn(now)
+	p, isVoter := v.probe, slices.Contains(c.voters, c.self)
 	yes, no, awaited := c.votes(v, now)
 	switch {
 	case awaited > 0 && yes <= no+awaited && no <= yes+awaited:
-	case yes == 1 && owner && !v.askAll && len(c.voters) > 2:
-		v.askAll, v.deadline = true, now.Add(p.answerTime())
-		c.counters.Votes++
-		c.ask(v, now)
-	case yes < no, yes == no && !(owner && v.ballot.Passed && c.passWinsTie(p)):
-		p.poll, c.replan = nil, true
+	case yes < no, yes == no && !(isVoter && v.passed && c.passWinsTie(p)):
+		p.poll = nil
 		if p.dissent++; p.dissent >= maxDissent {
 			p.nextPoll = now.Add(dissentPause)
+			c.setMissed(p, !v.passed && p.status() == health.Up)
 		}
-	case !owner, p.finding == p.status() && (yes == 1 || !c.isLone(p)):
-		c.endDissent(p)
-	case !v.ballot.Passed && c.mayBeCutOff(p, now):
+	case !isVoter, p.finding == p.status() && (yes == 1 || !c.isLone(p)):
+		p.endDissent()
+	case !v.passed && c.mayBeCutOff(p, now):
 		c.holdBack(p, now)
 	default:
 		p.poll = nil
@@ -174,46 +157,11 @@ func (c *Core) passWinsTie(p *probe) bool {
 }
 
 func (c *Core) hasUndisputedServer(s *service) bool {
-	doubtful := func(p *health.Probe) bool { return c.byID[p.ID].status() == health.Down || c.byID[p.ID].disputed }
 	return slices.ContainsFunc(s.Servers, func(server health.Server) bool {
 		row, _ := s.entry.Row(server.Addr)
-		return row.Weight > 0 && !slices.ContainsFunc(server.Probes, doubtful)
+		return row.Weight > 0 && !c.anyProbe(&server, func(p *probe) bool { return p.status() == health.Down || p.disputed })
 	})
 }
 
 // endDissent closes p's poll and forgets the lost ones.
-func (c *Core) endDissent(p *probe) {
-	c.replan = c.replan || p.dissent > 0
-	p.poll, p.dissent, p.nextPoll = nil, 0, time.Time{}
-}
-
-// answer agrees at once if a recent result allows it. To disagree takes a new run: the
-// server may have changed since the last one.
-func (c *Core) answer(from *peer, b wire.Ballot, now time.Time) {
-	p, q := c.byID[b.Probe], question{from.addr, b}
-	switch {
-	case p == nil || p.isAgent():
-		c.Drop("other_config")
-	case b.Unable:
-		c.standIn(from, p, now)
-	case (p.last == health.Up) == b.Passed && now.Sub(p.lastAt) <= max(p.Check.Interval, p.Check.Timeout):
-		c.post(from, b.AppendAnswer(c.item[:0]), now)
-	case !slices.Contains(p.questions, q):
-		p.questions = append(slices.DeleteFunc(p.questions, func(old question) bool { return old.from == q.from }), q)
-		c.RunNow(p.Probe)
-	}
-}
-
-func (c *Core) answerWaiting(p *probe, newRun bool, now time.Time) {
-	passed := p.last == health.Up
-	p.questions = slices.DeleteFunc(p.questions, func(q question) bool {
-		if !newRun && q.Passed != passed {
-			return false
-		}
-		if asker := c.peer(q.from); asker != nil {
-			q.Passed = passed
-			c.post(asker, q.AppendAnswer(c.item[:0]), now)
-		}
-		return true
-	})
-}
+func (p *probe) endDissent() { p.poll, p.dissent, p.nextPoll = nil, 0, time.Time{} }

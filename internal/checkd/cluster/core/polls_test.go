@@ -26,7 +26,7 @@ func TestBlindDirectorsNeedAMajority(t *testing.T) {
 	})
 }
 
-// The voters must not begin their timeouts only when the owner's last one is over.
+// The voters must not begin their timeouts only when the proposer's last one is over.
 func TestAVoteOnAHangingServerTakesNoLonger(t *testing.T) {
 	sizes(t, farm(1, 24), []int{3, 5, 9}, func(w *world) {
 		for _, d := range w.directors {
@@ -34,9 +34,9 @@ func TestAVoteOnAHangingServerTakesNoLonger(t *testing.T) {
 		}
 		failures := map[*director]int{}
 		deciding := false
-		w.onFailure = func(d *director, p *health.Probe) {
+		w.onFailure = func(d *director, _ *health.Probe) {
 			failures[d]++
-			deciding = deciding || failures[d] == connect.Fall && d.owns(p.ID)
+			deciding = deciding || failures[d] == connect.Fall
 		}
 		w.within(5*second, "the deciding failure", func() bool { return deciding })
 		w.within(50*time.Millisecond, "out", func() bool { return w.directors[0].kernel[0].Rows[0].Weight == 0 && w.alike() })
@@ -122,7 +122,7 @@ func TestAFailedReloadLeavesTheGroup(t *testing.T) {
 		d.file = next
 	}
 	odd.stuck = true
-	w.call(odd, func(now time.Time) { odd.Prepare(Digest(next), now) })
+	w.call(odd, func(now time.Time) { odd.Prepare(Identify(next), now) })
 	w.run(15 * second)
 	for i := range 6 {
 		w.dead[server(0, i)] = true

@@ -111,7 +111,7 @@ func TestSlowStartIsAlikeWithWrongClocks(t *testing.T) {
 	w.run(5 * second)
 }
 
-func TestLoadsContinueWhenTheirOwnerDies(t *testing.T) {
+func TestLoadsContinueWhenTheirReaderDies(t *testing.T) {
 	file := farm(1, 1, agent)
 	file.Services[0].ByLoad = true
 	w := newWorld(t, 1, 4, file)
@@ -124,21 +124,21 @@ func TestLoadsContinueWhenTheirOwnerDies(t *testing.T) {
 		}
 		last[d] = weight
 	}
-	killOwner := func() {
+	killReader := func() {
 		all := w.running()
-		all[slices.IndexFunc(all, func(d *director) bool { return d.leads(file.Probes[1].ID) })].stop()
+		all[slices.IndexFunc(all, func(d *director) bool { return d.leads(file.Probes[1].ID, nil) })].stop()
 	}
 	for range 2 {
 		w.run(45 * second)
 		w.within(second, "alike", w.alike)
-		killOwner()
+		killReader()
 	}
 	if w.run(45 * second); last[w.running()[0]] > 50 || len(last) != 4 {
 		t.Errorf("the weights are still %v", w.allWeights())
 	}
 	w.onTable, w.output = nil, "drain"
 	w.expect(2*second, "[0]")
-	killOwner()
+	killReader()
 	w.output = "30%"
 	w.run(5 * second)
 	w.expect(0, "[0]")
@@ -167,7 +167,7 @@ func TestReloadSwitchesAllTogether(t *testing.T) {
 			d.file = next
 		}
 		w.hold("[1 1]", w.directors...)
-		w.call(w.directors[0], func(now time.Time) { w.directors[0].Prepare(Digest(next), now) })
+		w.call(w.directors[0], func(now time.Time) { w.directors[0].Prepare(Identify(next), now) })
 		w.within(100*time.Millisecond, "switched", func() bool { return len(w.directors[0].kernel) == 2 && w.alike() })
 	})
 }
@@ -176,7 +176,7 @@ func TestADirectorWithAnotherFileKeepsIt(t *testing.T) {
 	w := newWorld(t, 1, 3, farm(1, 3))
 	a, b, odd := w.directors[0], w.directors[1], w.directors[2]
 	a.file, b.file = farm(2, 3), farm(2, 3)
-	w.call(a, func(now time.Time) { a.Prepare(Digest(a.file), now) })
+	w.call(a, func(now time.Time) { a.Prepare(Identify(a.file), now) })
 	if took := w.within(6*second, "switched", func() bool { return len(a.kernel) == 2 }); took < reloadTime {
 		t.Errorf("the reload waited only %v", took)
 	}
@@ -231,6 +231,7 @@ func FuzzReceive(f *testing.F) {
 	}
 	ballot := wire.Ballot{Probe: file.Probes[0].ID}
 	f.Add(new(wire.Pull).Append(ballot.AppendAnswer(ballot.AppendQuestion(d.heartbeat().Append(nil)))))
+	f.Add(wire.Count{Round: 1}.Append(wire.CountRequest{Selector: formatSelector(health.Selector{})}.Append(nil)))
 	f.Fuzz(func(t *testing.T, items []byte) {
 		w := newWorld(t, 1, 2, file)
 		a, b := w.directors[0], w.directors[1]

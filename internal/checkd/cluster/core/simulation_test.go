@@ -16,7 +16,7 @@ var seeds = flag.Int("seeds", 16, "clusters that TestSimulation runs")
 // disturb does one thing that happens to clusters. Only the first director loses servers.
 func (w *world) disturb() {
 	d, target := w.directors[w.IntN(len(w.directors))], server(1+w.IntN(3), w.IntN(3))
-	switch w.IntN(9) {
+	switch w.IntN(11) {
 	case 0, 1, 2:
 		w.dead[target] = !w.dead[target]
 	case 3:
@@ -40,12 +40,16 @@ func (w *world) disturb() {
 		w.output = fmt.Sprint(1+w.IntN(100), "%")
 	case 8:
 		w.directors[0].misses = everything
+	case 9:
+		w.directors[0].misses = only(server(1+w.IntN(3), 3)) // these servers never die
+	case 10:
+		d.unable = !d.unable
 	}
 }
 
 func (w *world) heal() {
 	for _, d := range w.directors {
-		if d.side, d.frozen, d.misses = 0, false, nil; d.Core == nil {
+		if d.side, d.frozen, d.unable, d.misses = 0, false, false, nil; d.Core == nil {
 			w.start(d)
 		}
 		w.tick(d)
@@ -56,12 +60,13 @@ func (w *world) heal() {
 func (w *world) right() bool {
 	return !slices.ContainsFunc(w.running(), func(d *director) bool {
 		return d.Blind() != "" || slices.ContainsFunc(d.probes, func(p *probe) bool {
-			return !p.isAgent() && (p.status() == health.Unknown || (p.status() == health.Down) != w.dead[p.Target])
+			return !p.isAgent() && (p.missed || p.status() == health.Unknown || (p.status() == health.Down) != w.dead[p.Target])
 		})
 	})
 }
 
-// Clusters of 1 to 16 directors suffer splits, restarts, stalls and up to 10 % loss.
+// Clusters of 1 to 16 directors suffer splits, restarts, stalls, missed servers, checks that cannot
+// run, and up to 10 % loss.
 func TestSimulation(t *testing.T) {
 	file := farm(4, 4, agent) // the servers of the first service never fail
 	file.Services[1].SlowStart, file.Services[2].ByLoad = 20*second, true
@@ -71,6 +76,9 @@ func TestSimulation(t *testing.T) {
 	for seed := range *seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			w := newWorld(t, uint64(seed), 1+seed%16, file)
+			if seed%4 == 1 {
+				w.giveOwnSources()
+			}
 			w.loss = 0.05 * float64(seed%3)
 			w.hold("[1 1 1 1]", w.directors[1:]...)
 			others := w.onTable
@@ -104,7 +112,7 @@ func TestLargeCluster(t *testing.T) {
 	w := newWorld(t, 1, 3, file)
 	w.within(second, "right", w.right)
 	w.bytes, w.checks = 0, 0
-	if w.run(second); w.bytes > 10_000 || w.checks != 2*len(file.Probes) {
+	if w.run(second); w.bytes > 10_000 || w.checks != 3*len(file.Probes) {
 		t.Errorf("too much work at rest")
 	}
 	t.Logf("%d probes at rest: %d checks and %d bytes a second in all", len(file.Probes), w.checks, w.bytes)

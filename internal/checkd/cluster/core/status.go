@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
+	"slices"
 	"time"
 
 	"saru/health"
@@ -40,7 +41,7 @@ type Counters struct {
 	Sent      uint64            `json:"sent"` // datagrams, like Received
 	Received  uint64            `json:"received"`
 	Decisions uint64            `json:"decisions"` // verdicts that this director wrote
-	Votes     uint64            `json:"votes"`     // polls of the whole group
+	Votes     uint64            `json:"votes"`     // polls that asked peers
 	Repairs   uint64            `json:"repairs"`   // records sent because checksums differed
 	Dropped   map[string]uint64 `json:"dropped"`   // by reason
 }
@@ -57,6 +58,7 @@ type Status struct {
 	Checked int              `json:"checked"`          // by this director
 	Held    int              `json:"held"`             // see ProbeStatus.Held
 	Unable  string           `json:"unable,omitempty"` // why checks cannot run here
+	Missed  string           `json:"missed,omitempty"` // which checks fail here alone
 	Peers   []PeerStatus     `json:"peers"`
 	Missing []netip.AddrPort `json:"missing,omitempty"` // directors that do not answer
 	Counters
@@ -75,11 +77,9 @@ type PeerStatus struct {
 func (c *Core) Status() Status {
 	digest := func(p *peer) string { return fmt.Sprintf("%016x", p.Config) }
 	st := Status{Node: c.Name, Config: digest(c.self), Blind: c.blind, Probes: len(c.probes), Peers: []PeerStatus{}, Counters: c.counters}
-	st.Dropped, st.Unable = maps.Clone(st.Dropped), c.inability()
+	st.Dropped, st.Unable, st.Missed = maps.Clone(st.Dropped), c.inability(), c.misses()
+	st.Checked, st.Missing = len(c.probes), c.missing()
 	for _, p := range c.probes {
-		if p.role != idle {
-			st.Checked++
-		}
 		if p.held() {
 			st.Held++
 		}
@@ -87,12 +87,17 @@ func (c *Core) Status() Status {
 	for _, p := range c.peers {
 		st.Peers = append(st.Peers, PeerStatus{p.Name, p.addr, digest(p), !c.inGroup(p), p.Blind})
 	}
+	return st
+}
+
+// missing returns the contacts that do not answer.
+func (c *Core) missing() (all []netip.AddrPort) {
 	for _, addr := range c.contacts {
 		if c.peer(addr) == nil {
-			st.Missing = append(st.Missing, addr)
+			all = append(all, addr)
 		}
 	}
-	return st
+	return all
 }
 
 // ProbeStatus explains a verdict.
@@ -100,9 +105,10 @@ type ProbeStatus struct {
 	Status health.Status
 	Since  time.Time
 	Cause  string
-	Owners []string
-	Lone   bool // no second director has confirmed the failure
-	Held   bool // the probe fails, but this director may be cut off from the network
+	Voters []string // These directors' results count.
+	Missed string   // This is the cause, if the probe fails on this director alone.
+	Lone   bool     // no second director has confirmed the failure
+	Held   bool     // the probe fails, but this director may be cut off from the network
 }
 
 // Probe returns the status of a probe.
@@ -111,12 +117,17 @@ func (c *Core) Probe(id health.ProbeID) ProbeStatus {
 	if p == nil {
 		return ProbeStatus{}
 	}
-	first, second := c.owners(id)
-	st := ProbeStatus{Status: p.status(), Owners: []string{first.Name}, Lone: c.isLone(p), Held: p.held()}
-	if second != nil && !p.isAgent() {
-		st.Owners = append(st.Owners, second.Name)
+	st := ProbeStatus{Status: p.status(), Lone: c.isLone(p), Held: p.held()}
+	for _, voter := range c.voters {
+		st.Voters = append(st.Voters, voter.Name)
 	}
-	if r := c.store.records[p.key()]; r != nil {
+	if slices.Sort(st.Voters); p.local {
+		st.Voters = []string{c.Name}
+	}
+	if p.missed {
+		st.Missed = p.cause
+	}
+	if r := p.verdict; r.value != "" {
 		st.Since, st.Cause = r.since, printable.Line(r.value[1:], '?')
 	}
 	return st

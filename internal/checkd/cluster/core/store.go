@@ -23,7 +23,7 @@ const (
 	groupPages = wire.Pages / 2
 )
 
-// A record's standing counts before its serial. Only verdicts are ever less than firm.
+// A record's standing counts before its serial. Only verdicts and loads are ever less than firm.
 const (
 	doubted  = iota // its holder has reason to think that it is out of date
 	isolated        // a failure, found by a director without a group
@@ -87,6 +87,15 @@ func (s *store) remove(r *record) {
 	delete(s.records, r.Key)
 	s.buckets[r.bucket()] = slices.DeleteFunc(s.buckets[r.bucket()], func(other *record) bool { return other == r })
 	s.count[r.Kind]--
+}
+
+// move gives a record another key, if it exists.
+func (s *store) move(from, to wire.Key) {
+	if r := s.records[from]; r != nil {
+		s.remove(r)
+		r.Key = to
+		s.put(*r)
+	}
 }
 
 // toggle adds a record to the sums, or takes it out again.

@@ -15,7 +15,8 @@ type service struct {
 	quorum   wire.Key // of its record; zero without hysteresis
 	outdated bool
 	timed    bool // the entry may change as time passes
-	hasMiss  bool // see judgeBlindness
+	hasMiss  bool // This director misses one of its probes.
+	local    bool // It has a local probe, so each director keeps its own hysteresis.
 }
 
 // Table returns the current table. An unchanged entry keeps its slice of
@@ -36,15 +37,22 @@ func (c *Core) refresh(now time.Time) {
 	for _, s := range c.outdated {
 		s.NoteReleases(&c.state, now)
 		e := s.Guarded(&c.state, c.lone, now)
+		if s.hasMiss {
+			c.avoidMissed(s, &e)
+		}
 		if e.Quorate != s.entry.Quorate || !slices.Equal(e.Rows, s.entry.Rows) {
 			*s.entry, c.news.Table = e, true
 		}
 		// Hysteresis depends on the past, which each director saw in its own order.
 		unrecorded := e.Quorate != c.state.Quorate[s.ID] || c.store.records[s.quorum] == nil
-		if s.Hysteresis > 0 && unrecorded && c.settled && c.leads(s.quorum.ID) {
+		switch {
+		case s.Hysteresis == 0 || !c.settled:
+		case s.local:
+			c.state.Quorate[s.ID] = e.Quorate
+		case unrecorded && c.leads(s.quorum.ID, nil):
 			c.write(s.quorum, string([]byte{wire.Flags(e.Quorate)}), now)
 		}
-		s.timed = slices.ContainsFunc(e.Rows, func(r health.Row) bool { return r.Reason == health.Starting || r.Reason == health.Spared })
+		s.timed = s.hasMiss || slices.ContainsFunc(e.Rows, func(r health.Row) bool { return r.Reason == health.Starting || r.Reason == health.Spared })
 		s.outdated = false
 	}
 	c.outdated = c.outdated[:0]
@@ -70,7 +78,9 @@ func (c *Core) applyQuorum(r *record) bool {
 	if s == nil || len(r.value) != 1 {
 		return false
 	}
-	c.state.Quorate[s.ID] = r.value[0]&1 != 0
-	c.touch(s)
+	if !s.local {
+		c.state.Quorate[s.ID] = r.value[0]&1 != 0
+		c.touch(s)
+	}
 	return true
 }

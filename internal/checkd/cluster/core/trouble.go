@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Trouble says why this director may keep dead servers in use, or returns "". No verdict
+// Trouble says why this director may send clients to servers that do not answer, or returns "". No verdict
 // changes in that state, so the operator must learn of it in another way.
 func (c *Core) Trouble(now time.Time) string {
 	for _, p := range c.probes {
@@ -14,15 +14,15 @@ func (c *Core) Trouble(now time.Time) string {
 			return "failing servers stay in use: no peer, server or cluster.gateway answers, so this director may be cut off"
 		}
 	}
-	return c.inability()
+	return cmp.Or(c.inability(), c.misses())
 }
 
-// inability describes the duties that this director is unable to run, or returns "".
+// inability describes the probes that this director is unable to run, or returns "".
 func (c *Core) inability() string {
 	var first *probe
 	count := 0
 	for _, p := range c.probes {
-		if p.role != idle && p.unable() {
+		if p.unable() {
 			first, count = cmp.Or(first, p), count+1
 		}
 	}
@@ -30,6 +30,22 @@ func (c *Core) inability() string {
 		return ""
 	}
 	return fmt.Sprintf("%d checks cannot run on this director, so dead servers may stay in use; check %s: %s", count, first.Check.Name, first.obstacle)
+}
+
+// misses describes the probes that fail on this director alone, or returns "".
+func (c *Core) misses() string {
+	var first *probe
+	count := 0
+	for _, p := range c.probes {
+		if p.missed {
+			first, count = cmp.Or(first, p), count+1
+		}
+	}
+	if first == nil {
+		return ""
+	}
+	return fmt.Sprintf("%d checks fail on this director and pass on others, so look at its path to these servers; check %s of %v: %s",
+		count, first.Check.Name, first.Target.Addr(), first.cause)
 }
 
 // warn asks for a log line, at most once a minute.

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -19,6 +20,9 @@ const (
 	flagDisputed // it won a tie
 
 	maxCause = 120 // bytes
+
+	// unableAfter is a number of inconclusive runs in a row. A single one may be a stall.
+	unableAfter = 2
 )
 
 // A Result is one run of a probe.
@@ -35,10 +39,12 @@ type Result struct {
 // A probe is this director's knowledge of one health.Probe.
 type probe struct {
 	*health.Probe
-	uses   []use
-	gauges []*gauge
-	role   role
+	sharedID health.ProbeID // This is the ID in datagrams; see Identity.
+	local    bool           // See IsLocal.
+	uses     []use
+	gauges   []*gauge
 
+	verdict record // This version is in effect.
 	tracker health.Tracker
 	finding health.Status // what this director's results call for; Unknown if they are mixed
 	last    health.Status // the latest result
@@ -48,13 +54,15 @@ type probe struct {
 
 	inconclusive int    // runs in a row
 	obstacle     string // the cause of the latest one
-	standInUntil time.Time
+	passes       int    // in a row
 
-	poll      *poll
-	dissent   int  // polls lost in a row
-	disputed  bool // see flagDisputed
-	nextPoll  time.Time
-	questions []question
+	absentReaders map[netip.AddrPort]time.Time // Until these times, peers cannot read the load.
+
+	poll     *poll
+	dissent  int  // polls lost in a row
+	disputed bool // see flagDisputed
+	nextPoll time.Time
+	missed   bool // See Missed.
 }
 
 // A use is a real server that depends on a probe.
@@ -67,7 +75,15 @@ func (u use) member() health.Member {
 	return health.Member{Service: u.service.ID, Server: u.server.Addr}
 }
 
-func (p *probe) key() wire.Key { return wire.Key{Kind: kindVerdict, ID: p.ID} }
+func (p *probe) key() wire.Key { return wire.Key{Kind: kindVerdict, ID: p.sharedID} }
+
+// IsLocal reports whether a probe tests another machine on each director, as one of 127.0.0.1
+// does. Each director then has its own verdict and load.
+func IsLocal(p *health.Probe) bool { return p.Target.Addr().IsLoopback() }
+
+// unable reports whether this director cannot run p, for lack of a program, a file or
+// descriptors. It then abstains from polls.
+func (p *probe) unable() bool { return p.inconclusive >= unableAfter }
 
 func (p *probe) status() health.Status { return p.tracker.Verdict().Status }
 
@@ -89,25 +105,48 @@ func (c *Core) Report(r *Result, now time.Time) {
 	if p == nil {
 		return
 	}
-	if r.Status == health.Unknown {
-		c.noteInconclusive(p, r, now)
-		return
+	if r.Status != health.Unknown {
+		p.inconclusive = 0
+	} else if p.inconclusive, p.obstacle = p.inconclusive+1, r.Cause; p.unable() {
+		c.warn(now)
 	}
-	p.inconclusive = 0
-	if passed && p.role == firstOwner && c.settled {
+	if !r.Requested && (p.unable() || p.local || r.Status == health.Down && len(p.gauges) > 0) {
+		c.announceAbsence(p, now)
+	}
+	if passed && c.settled {
 		c.measure(p, r, now)
 	}
-	if p.isAgent() {
-		return
+	if r.Status != health.Unknown && !p.isAgent() {
+		c.observe(p, r, now)
 	}
+}
+
+// announceAbsence says that this director has no result of p for the others. The next
+// director then records the load. One of version 0.2.0 leaves most probes to two owners, and
+// runs them on this notice; it expects none for agents.
+func (c *Core) announceAbsence(p *probe, now time.Time) {
+	for _, to := range c.voters {
+		if to != c.self && (to.ChecksAll && len(p.gauges) > 0 && !p.local || !to.ChecksAll && !p.isAgent()) {
+			c.post(to, wire.Ballot{Probe: p.sharedID, Unable: true}.AppendQuestion(c.item[:0]), now)
+		}
+	}
+}
+
+// observe turns a pass or a failure into this director's finding.
+func (c *Core) observe(p *probe, r *Result, now time.Time) {
+	passed := r.Status == health.Up
 	if r.Status != p.last {
-		p.caution = caution{}
-		c.endDissent(p)
+		p.caution, p.passes = caution{}, 0
+		p.endDissent()
 	}
-	p.last, p.lastAt, p.cause = r.Status, now, r.Cause
-	c.answerWaiting(p, r.Requested, now)
-	if p.role == idle && !p.standsIn(now) {
-		return
+	if p.last, p.lastAt = r.Status, now; !passed || !p.missed {
+		p.cause = r.Cause
+	}
+	if passed {
+		p.passes++
+		c.setMissed(p, p.missed && p.passes < p.Check.Rise)
+	} else if p.missed {
+		c.warn(now)
 	}
 	if !passed {
 		c.noteFailure(p, r.Start, now)
@@ -115,7 +154,6 @@ func (c *Core) Report(r *Result, now time.Time) {
 	if p.finding = p.tracker.Observe(p.Check, passed, now); p.finding != r.Status {
 		p.finding = health.Unknown
 	}
-	c.forewarn(p, now)
 	c.propose(p, now)
 }
 
@@ -135,7 +173,12 @@ func (c *Core) decide(p *probe, yes, no int, now time.Time) {
 		r.standing = isolated
 	}
 	c.counters.Decisions++
-	c.publish(r, now)
+	if p.local {
+		r.serial = c.counters.Decisions
+		c.adoptVerdict(p, r)
+	} else {
+		c.publish(r, now)
+	}
 }
 
 // doubt lets any peer's verdict on p replace this director's.
@@ -146,10 +189,18 @@ func (c *Core) doubt(p *probe) {
 }
 
 func (c *Core) applyVerdict(r *record) bool {
-	p := c.byID[r.ID]
+	p := c.bySharedID[r.ID]
 	if p == nil || r.value == "" {
 		return false
 	}
+	if !p.local { // otherwise the record is one of version 0.2.0, and only keeps the sums equal
+		c.adoptVerdict(p, *r)
+	}
+	return true
+}
+
+func (c *Core) adoptVerdict(p *probe, r record) {
+	p.verdict = r
 	flags := r.value[0]
 	v := health.Verdict{Status: health.Down, Since: r.since, First: flags&flagFirst != 0}
 	p.disputed = flags&flagDisputed != 0
@@ -161,8 +212,8 @@ func (c *Core) applyVerdict(r *record) bool {
 	}
 	if v.Status != p.status() {
 		c.addEvent(Event{p.Probe, v.Status, printable.Line(r.value[1:], '?'), r.since, p.status() == health.Unknown})
-		c.endDissent(p)
-		p.finding, c.replan = health.Unknown, true
+		p.endDissent()
+		p.finding, p.missed, c.rejudge = health.Unknown, false, true
 	}
 	p.tracker.Adopt(p.Check, v)
 
@@ -174,5 +225,4 @@ func (c *Core) applyVerdict(r *record) bool {
 	for _, u := range p.uses {
 		c.touch(u.service)
 	}
-	return true
 }

@@ -16,8 +16,8 @@ func TestAVerdictReachesAllTablesAtOnce(t *testing.T) {
 		w.expect(0, "[1 1 1]")
 		failures := map[*director]int{}
 		var deciding, last time.Duration
-		w.onFailure = func(d *director, p *health.Probe) {
-			if failures[d]++; failures[d] == connect.Fall && d.owns(p.ID) && deciding == 0 {
+		w.onFailure = func(d *director, _ *health.Probe) {
+			if failures[d]++; failures[d] == connect.Fall && deciding == 0 {
 				deciding = w.now
 			}
 		}
@@ -32,21 +32,19 @@ func TestAVerdictReachesAllTablesAtOnce(t *testing.T) {
 	})
 }
 
-func TestTwoDirectorsRunEachProbe(t *testing.T) {
+func TestEachDirectorRunsEachProbeInItsTurn(t *testing.T) {
 	w := newWorld(t, 1, 5, farm(20, 10))
 	for range 3 {
 		w.checks = 0
-		if w.run(second); w.checks != 2*200 {
-			t.Errorf("%d checks in a second, want 400", w.checks)
+		phases := map[float64]bool{}
+		for _, d := range w.running() {
+			phases[d.Duties()[0].Phase] = true
 		}
-		before := w.directors[4].Duties()
+		if w.run(second); w.checks != len(w.running())*200 || len(phases) != len(w.running()) {
+			t.Errorf("%d directors ran %d checks in a second, in the phases %v", len(w.running()), w.checks, phases)
+		}
 		w.running()[0].stop()
 		w.run(3 * second)
-		for _, duty := range before {
-			if w.directors[4].duties[duty.Probe] == nil {
-				t.Fatal("a director's death moved a survivor's probe")
-			}
-		}
 	}
 }
 
@@ -76,9 +74,8 @@ func TestABlindDirectorBlamesItself(t *testing.T) {
 func TestOneLostServiceMakesBlindButOneServerDoesNot(t *testing.T) {
 	w := newWorld(t, 1, 3, farm(5, 6))
 	d := w.directors[0]
-	w.hold("[1 1 1 1 1 1]", w.directors...)
-	own := d.Duties()[0].Probe.Target
-	d.misses = func(a netip.AddrPort) bool { return a == own }
+	w.hold("[1 1 1 1 1 1]", w.directors[1:]...)
+	d.misses = only(server(0, 0))
 	if w.run(30 * second); d.Blind() != "" || d.Status().Votes == 0 {
 		t.Fatalf("with one missed server: %+v", d.Status())
 	}
@@ -99,19 +96,14 @@ func TestAnErraticServerMakesNobodyBlind(t *testing.T) {
 func TestMostVotesWin(t *testing.T) {
 	for failing, want := range map[int]string{1: "[1 1]", 2: "[1 1]", 3: "[0 1]"} {
 		w := newWorld(t, 1, 4, farm(1, 2))
-		id := w.directors[0].probes[0].ID
-		others := failing - 1 // the first owner fails, and the second never does
-		for _, d := range w.directors {
-			if !d.owns(id) && others > 0 {
-				others--
-			} else if !d.leads(id) {
-				continue
-			}
-			d.misses = func(a netip.AddrPort) bool { return a == server(0, 0) }
+		for _, d := range w.directors[:failing] {
+			d.misses = only(server(0, 0))
 		}
-		w.hold(want, w.directors...)
+		w.hold(want, w.directors[failing:]...)
 		w.run(20 * second)
-		w.expect(0, want)
+		if got := w.directors[3].weights(); got != want {
+			t.Errorf("%d of 4 directors fail, and the weights are %s", failing, got)
+		}
 	}
 }
 

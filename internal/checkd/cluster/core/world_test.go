@@ -41,6 +41,7 @@ type director struct {
 	file   *health.Config
 	kernel health.Table
 	saved  []Order
+	words  Words
 	side   int // of a split
 	frozen bool
 	unable bool // to run checks
@@ -145,11 +146,12 @@ func (w *world) start(d *director) {
 	d.duties = nil
 	d.SetContacts(all)
 	d.Restore(d.saved)
+	d.RestoreWords(d.words)
 	w.configure(d)
 	w.tick(d)
 }
 
-func (d *director) stop() { d.saved, d.Core, d.duties = d.Orders(), nil, nil }
+func (d *director) stop() { d.saved, d.words, d.Core, d.duties = d.Orders(), d.Words(), nil, nil }
 
 func (w *world) configure(d *director) {
 	adopted := map[health.Member]uint32{}
@@ -158,7 +160,7 @@ func (w *world) configure(d *director) {
 			adopted[health.Member{Service: e.ID, Server: row.Addr}] = row.Weight
 		}
 	}
-	d.Configure(d.file, Digest(d.file), adopted, w.clock(d))
+	d.Configure(d.file, Identify(d.file), adopted, w.clock(d))
 }
 
 // call gives d an input, unless it is stopped or frozen.
@@ -194,8 +196,8 @@ func (w *world) tick(d *director) {
 				w.onTable(d)
 			}
 		}
-		if news.Reread && d.Proposed(Digest(d.file)) {
-			d.Prepare(Digest(d.file), now)
+		if news.Reread && d.Proposed(Identify(d.file)) {
+			d.Prepare(Identify(d.file), now)
 		}
 		if d.self.Next != 0 && d.Agreed(now) && !d.stuck {
 			w.configure(d)
@@ -264,11 +266,14 @@ func (w *world) running() []*director {
 }
 
 // alike compares the tables. Until a server has a verdict, each kernel keeps its own weight.
+// A director that misses a server may differ too.
 func (w *world) alike() bool {
 	all := w.running()
 	return !slices.ContainsFunc(all, func(d *director) bool {
 		return !slices.EqualFunc(d.kernel, all[0].kernel, func(a, b health.Entry) bool {
-			return unjudged(a) && unjudged(b) || slices.EqualFunc(a.Rows, b.Rows, func(a, b health.Row) bool { return a.Real == b.Real && a.Absent == b.Absent })
+			return unjudged(a) && unjudged(b) || slices.EqualFunc(a.Rows, b.Rows, func(a, b health.Row) bool {
+				return a.Real == b.Real && a.Absent == b.Absent || a.Reason == Missed || b.Reason == Missed
+			})
 		})
 	})
 }
@@ -322,6 +327,10 @@ func (w *world) hold(weights string, directors ...*director) {
 }
 
 func everything(netip.AddrPort) bool { return true }
+
+func only(a netip.AddrPort) func(netip.AddrPort) bool {
+	return func(b netip.AddrPort) bool { return a == b }
+}
 
 func sizes(t *testing.T, file *health.Config, directors []int, test func(w *world)) {
 	for _, n := range directors {

@@ -20,11 +20,13 @@ type Message struct {
 	Records            []Record
 	Questions, Answers []Ballot
 	Pulls              []Pull
+	CountRequests      []CountRequest
+	Counts             []Count
 }
 
 // Parse replaces m with the content of a datagram. It reuses m's slices.
 func (m *Message) Parse(datagram []byte) error {
-	*m = Message{Header{}, m.Heartbeats[:0], m.Records[:0], m.Questions[:0], m.Answers[:0], m.Pulls[:0]}
+	*m = Message{Header{}, m.Heartbeats[:0], m.Records[:0], m.Questions[:0], m.Answers[:0], m.Pulls[:0], m.CountRequests[:0], m.Counts[:0]}
 	if len(datagram) > 0 && datagram[0] != Version {
 		return ErrVersion
 	}
@@ -48,7 +50,7 @@ func (m *Message) parseItem(itemType uint64, r *reader) {
 	switch itemType {
 	case typeHeartbeat:
 		flags := r.uint(1)
-		h := Heartbeat{Settled: flags&1 != 0, Blind: flags&2 != 0, Config: r.uint(8), Next: r.uint(8)}
+		h := Heartbeat{Settled: flags&1 != 0, Blind: flags&2 != 0, ChecksAll: flags&4 != 0, Config: r.uint(8), Next: r.uint(8)}
 		r.sums(h.Sums[:])
 		h.Name = r.text()
 		m.Heartbeats = append(m.Heartbeats, h)
@@ -65,6 +67,10 @@ func (m *Message) parseItem(itemType uint64, r *reader) {
 		r.require(p.Page < Pages)
 		r.sums(p.Sums[:])
 		m.Pulls = append(m.Pulls, p)
+	case typeCountRequest:
+		m.CountRequests = append(m.CountRequests, CountRequest{uint32(r.uint(4)), r.text()})
+	case typeCount:
+		m.Counts = append(m.Counts, Count{uint32(r.uint(4)), uint32(r.uint(4)), r.uint(1)&1 != 0})
 	}
 }
 

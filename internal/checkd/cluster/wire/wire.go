@@ -33,6 +33,8 @@ const (
 	typeQuestion
 	typeAnswer
 	typePull
+	typeCountRequest
+	typeCount
 )
 
 var be = binary.BigEndian
@@ -59,6 +61,7 @@ func (h Header) Append(b []byte) []byte {
 // A Heartbeat describes its sender.
 type Heartbeat struct {
 	Settled, Blind bool
+	ChecksAll      bool   // The sender runs every probe and answers a CountRequest, unlike version 0.2.0.
 	Config, Next   uint64 // digests of the configuration in use, and of one that waits (or 0)
 	Sums           [Pages]uint32
 	Name           string
@@ -67,7 +70,7 @@ type Heartbeat struct {
 // Append appends the item to b.
 func (h *Heartbeat) Append(b []byte) []byte {
 	b, body := begin(b, typeHeartbeat)
-	b = append(b, Flags(h.Settled, h.Blind))
+	b = append(b, Flags(h.Settled, h.Blind, h.ChecksAll))
 	b = be.AppendUint64(be.AppendUint64(b, h.Config), h.Next)
 	return end(appendText(appendSums(b, h.Sums[:]), h.Name), body)
 }
@@ -125,6 +128,30 @@ type Pull struct {
 func (p *Pull) Append(b []byte) []byte {
 	b, body := begin(b, typePull)
 	return end(appendSums(append(b, p.Page), p.Sums[:]), body)
+}
+
+// A CountRequest asks how much some real servers are in use on the receiver.
+type CountRequest struct {
+	Round    uint32
+	Selector string
+}
+
+// Append appends the item to b.
+func (r CountRequest) Append(b []byte) []byte {
+	b, body := begin(b, typeCountRequest)
+	return end(appendText(be.AppendUint32(b, r.Round), r.Selector), body)
+}
+
+// A Count answers the CountRequest with the same Round.
+type Count struct {
+	Round, Connections uint32
+	Serving            bool // One of the servers has a weight above 0.
+}
+
+// Append appends the item to b.
+func (n Count) Append(b []byte) []byte {
+	b, body := begin(b, typeCount)
+	return end(append(be.AppendUint32(be.AppendUint32(b, n.Round), n.Connections), Flags(n.Serving)), body)
 }
 
 // Flags packs up to eight bits, the first into the lowest.

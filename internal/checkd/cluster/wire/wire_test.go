@@ -26,26 +26,37 @@ func (m *Message) encode() []byte {
 	for _, p := range m.Pulls {
 		b = p.Append(b)
 	}
+	for _, r := range m.CountRequests {
+		b = r.Append(b)
+	}
+	for _, n := range m.Counts {
+		b = n.Append(b)
+	}
 	return b
 }
 
 var example = Message{
 	Header:     Header{Stamp{1, time.Second}, Stamp{2, 3 * time.Millisecond}},
-	Heartbeats: []Heartbeat{{Blind: true, Config: 4, Next: 5, Sums: [Pages]uint32{6}, Name: "d1"}},
+	Heartbeats: []Heartbeat{{Blind: true, ChecksAll: true, Config: 4, Next: 5, Sums: [Pages]uint32{6}, Name: "d1"}},
 	Records:    []Record{{Key{1, [16]byte{0xaa}}, 2, 7, 8 * time.Millisecond, "\x01"}},
 	Questions:  []Ballot{{[16]byte{0xbb}, 9, true, false}},
 	Answers:    []Ballot{{[16]byte{0xcc}, 10, false, false}},
 	Pulls:      []Pull{{31, [PageBuckets]uint32{11}}},
+
+	CountRequests: []CountRequest{{12, "s"}},
+	Counts:        []Count{{12, 13, true}},
 }
 
 func TestGolden(t *testing.T) {
 	zeros := func(n int) string { return strings.Repeat("00", n) }
 	golden := strings.ReplaceAll("01 0000000000000001 00000000000003e8 0000000000000002 0000000000000003"+
-		"01 0094 02 0000000000000004 0000000000000005 00000006"+zeros(124)+"02 6431"+
+		"01 0094 06 0000000000000004 0000000000000005 00000006"+zeros(124)+"02 6431"+
 		"02 0024 01 aa"+zeros(15)+"02 0000000000000007 0000000000000008 01 01"+
 		"03 0015 bb"+zeros(15)+"00000009 01"+
 		"04 0015 cc"+zeros(15)+"0000000a 00"+
-		"05 0101 1f 0000000b"+zeros(252), " ", "")
+		"05 0101 1f 0000000b"+zeros(252)+
+		"06 0006 0000000c 01 73"+
+		"07 0009 0000000c 0000000d 01", " ", "")
 	if got := hex.EncodeToString(example.encode()); got != golden {
 		t.Errorf("got  %s\nwant %s", got, golden)
 	}
@@ -55,7 +66,7 @@ func TestGolden(t *testing.T) {
 	}{
 		"as it is":        {golden, nil},
 		"an unknown item": {golden + "ff000100", nil},
-		"a longer body":   {strings.Replace(golden, "050101", "050102", 1) + "00", nil},
+		"a longer body":   {strings.Replace(golden, "070009", "07000a", 1) + "00", nil},
 		"cut":             {golden[:len(golden)-2], ErrMalformed},
 		"no such page":    {strings.Replace(golden, "0501011f", "05010120", 1), ErrMalformed},
 		"empty":           {"", ErrMalformed},

@@ -1,0 +1,62 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"testing"
+
+	"saru/internal/need"
+	"saru/internal/seal"
+	"saru/internal/testnet"
+	"saru/ipvs"
+)
+
+// startPair starts the directors "a" and "b" of one cluster, at the addresses 1 and 2 of a
+// network. Both check a's servers. configure writes their files.
+func startPair(t *testing.T, network, services string) (a, b *director, configure func(services string)) {
+	need.RealTime(t, "peers time out")
+	a = newDirector(t)
+	dir, err := os.MkdirTemp("", "checkd")
+	a.must(err)
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	b = &director{T: t, dir: dir, port: a.port}
+	key := seal.NewKey()
+	configure = func(services string) {
+		for i, d := range []*director{a, b} {
+			d.write("key", key)
+			d.write("c.toml", fmt.Sprintf(`control = { socket = 'DIR/c.sock', metrics = '' }
+cluster = { node = '%[4]c', listen = '%[1]s.%[2]d:PORT', peers = ['%[1]s.1', '%[1]s.2'], key_file = 'DIR/key' }
+check.web = { http = {}, port = PORT, interval = '100ms', timeout = '1m', source = '%[1]s.%[2]d' }
+%[3]s`, network, i+1, services, 'a'+i))
+		}
+	}
+	configure(services)
+	a.must(a.start())
+	b.must(b.start())
+	testnet.Await(t, "one group", func() bool { return a.status().Problems == nil && b.status().Problems == nil })
+	return a, b, configure
+}
+
+func TestDrainWaitsForTheConnectionsOfAllDirectors(t *testing.T) {
+	a, b, _ := startPair(t, "127.0.71", web(1, "127.0.0.1-2"))
+	a.run("drain 127.0.0.2", 0)
+	b.reaches("1: 1=1 2=0")
+	b.ipvsadm(ipvs.SetDest, 1, 2, ipvs.Dest{Active: 3})
+	a.run("drain 127.0.0.2 --wait 1ms", 1, "3 connections are still open on b")
+	a.run("drain 127.0.0.1 --wait 1m", 0, "on b: 0 connections")
+	b.stop()
+	a.complains("does not answer")
+	a.run("drain 127.0.0.1 --wait 1m", 1, "127.0.71.2 cannot report (its checkd does not answer)")
+}
+
+func TestFollowerRepeatsItsReload(t *testing.T) {
+	need.Long(t)
+	a, b, configure := startPair(t, "127.0.72", web(1, "127.0.0.1"))
+	configure(web(1, "127.0.0.1", "web_2"))
+	b.noDNS.Store(true)
+	a.run("reload", 0)
+	b.complains("reload refused")
+	b.noDNS.Store(false)
+	b.reaches("1: 1=1 2=1")
+	testnet.Await(t, "no problem", func() bool { return b.status().Problems == nil })
+}

@@ -1,0 +1,150 @@
+package core
+
+import (
+	"encoding/binary"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/cespare/xxhash/v2"
+
+	"saru/health"
+	"saru/internal/checkd/cluster/wire"
+)
+
+// An Identity is how directors name a configuration and its probes to each other.
+//
+// A check's source and interface belong to one director, so they do not count. They do count
+// for version 0.2.0, and while a director of that version is heard, all use its exact names.
+type Identity struct {
+	exact, shared uint64                            // These digests are equal unless a check has a source or an interface.
+	sharedIDs     map[health.ProbeID]health.ProbeID // These probes have a source or an interface.
+}
+
+// Identify returns the identity of a configuration.
+func Identify(config *health.Config) Identity {
+	id := Identity{exact: Digest(config), sharedIDs: shareIDs(config.Probes)}
+	ids := id.sharedIDs
+	if config.Template != nil {
+		ids = shareIDs(config.Template.Probes)
+	}
+	if id.shared = id.exact; len(ids) > 0 {
+		id.shared = digest(config, ids)
+	}
+	return id
+}
+
+// shareIDs returns the IDs that probes would have without their source and interface.
+// Probes that differ in nothing else, such as those over two links, are numbered in their order.
+func shareIDs(probes []*health.Probe) map[health.ProbeID]health.ProbeID {
+	isBound := func(p *health.Probe) bool { return p.Check.Source.IsValid() || p.Check.Interface != "" }
+	if !slices.ContainsFunc(probes, isBound) {
+		return nil
+	}
+	ids, taken := map[health.ProbeID]health.ProbeID{}, map[health.ProbeID]bool{}
+	for _, p := range probes {
+		taken[p.ID] = true
+	}
+	probers := map[*health.Check]*health.Prober{}
+	for _, p := range probes {
+		if !isBound(p) {
+			continue
+		}
+		if probers[p.Check] == nil {
+			unbound := *p.Check
+			unbound.Source, unbound.Interface = netip.Addr{}, ""
+			probers[p.Check] = &health.Prober{Check: &unbound}
+		}
+		same, err := probers[p.Check].Probe(p.Target, p.Service)
+		if err != nil { // the probe keeps its own ID
+			continue
+		}
+		for taken[same.ID] {
+			same.ID = keyOf(kindVerdict, string(same.ID[:])).ID
+		}
+		ids[p.ID], taken[same.ID] = same.ID, true
+	}
+	return ids
+}
+
+// Digest identifies all of a configuration that the table depends on, as version 0.2.0 does.
+// Names and the order of the services do not count. It is never 0.
+func Digest(config *health.Config) uint64 { return digest(config, nil) }
+
+// digest lists the fields one by one, since directors of different versions must agree.
+func digest(config *health.Config, sharedIDs map[health.ProbeID]health.ProbeID) (sum uint64) {
+	if config.Template != nil {
+		config = config.Template
+	}
+	var b []byte
+	for i := range config.Services {
+		s := &config.Services[i]
+		b = fmt.Appendln(b[:0], s.ID, s.Scheduler, uint8(s.Flags), s.OnePacket, int64(s.Persistent), s.Netmask.AsSlice(), s.Engine,
+			s.FailOpen, s.Quorum, s.Hysteresis, int64(s.SlowStart), s.ByLoad, len(s.Servers))
+		for _, server := range s.Servers {
+			b = append(appendReal(b, &server.Real), wire.Flags(server.Quiesce), byte(len(server.Probes)))
+			for _, p := range server.Probes {
+				id, isBound := sharedIDs[p.ID]
+				if !isBound {
+					id = p.ID
+				}
+				b = append(b, id[:]...)
+			}
+		}
+		if s.Fallback != nil {
+			b = appendReal(b, s.Fallback)
+		}
+		sum += xxhash.Sum64(b)
+	}
+	return sum | 1
+}
+
+func appendReal(b []byte, r *health.Real) []byte {
+	b = append(append(r.Addr.AppendTo(b), r.Tunnel.Type...), r.Tunnel.Checksum...)
+	for _, n := range [...]uint32{uint32(r.Forward), uint32(r.Tunnel.Port), r.Weight, r.Upper, r.Lower} {
+		b = binary.BigEndian.AppendUint32(b, n)
+	}
+	return b
+}
+
+func (c *Core) digestOf(id Identity) uint64 {
+	if c.exactNames {
+		return id.exact
+	}
+	return id.shared
+}
+
+func (c *Core) sharedID(id health.ProbeID) health.ProbeID {
+	if shared, isBound := c.identity.sharedIDs[id]; isBound && !c.exactNames {
+		return shared
+	}
+	return id
+}
+
+// followVersions changes the names when the first director of version 0.2.0 comes, or the last
+// one goes. Verdicts and loads move to their new keys.
+func (c *Core) followVersions() {
+	c.exactNames = slices.ContainsFunc(c.peers, func(p *peer) bool { return !p.ChecksAll })
+	if c.self.Next != 0 {
+		c.self.Next = c.digestOf(c.reload.next)
+	}
+	if c.self.Config == c.digestOf(c.identity) {
+		return
+	}
+	c.self.Config = c.digestOf(c.identity)
+	for id := range c.identity.sharedIDs {
+		p := c.byID[id]
+		old := p.key()
+		delete(c.bySharedID, p.sharedID)
+		p.sharedID = c.sharedID(id)
+		c.bySharedID[p.sharedID] = p
+		c.store.move(old, p.key())
+		for _, g := range p.gauges {
+			old := g.key
+			delete(c.gauges, old)
+			g.key = gaugeKey(p.sharedID, g.weight)
+			c.gauges[g.key] = g
+			c.store.move(old, g.key)
+		}
+	}
+}

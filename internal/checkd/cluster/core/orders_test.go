@@ -1,0 +1,205 @@
+package core
+
+import (
+	"net/netip"
+	"testing"
+	"time"
+
+	"saru/health"
+)
+
+func forceUp(c *Core, s health.Selector, now time.Time) error { return c.Force(s, health.Up, now) }
+
+func forceDown(c *Core, s health.Selector, now time.Time) error { return c.Force(s, health.Down, now) }
+
+func unforce(c *Core, s health.Selector, now time.Time) error { return c.Force(s, health.Unknown, now) }
+
+func addFile(c *Core, s health.Selector, now time.Time) error {
+	return c.BeginMaintenance(s.Server, now)
+}
+
+func removeFile(c *Core, s health.Selector, now time.Time) error {
+	c.EndMaintenance(s.Server, now)
+	return nil
+}
+
+// overlappingFarm returns two services with the same two servers.
+func overlappingFarm() *health.Config {
+	file := farm(1, 2)
+	file.Services = append(file.Services, file.Services[0])
+	file.Services[1].ID.Mark = 2
+	return file
+}
+
+func (w *world) anySelector() health.Selector {
+	one := server(0, w.IntN(2))
+	return health.Selector{
+		Service: health.ServiceID{Mark: w.Uint32N(3)},
+		Server:  []netip.AddrPort{one, netip.AddrPortFrom(one.Addr(), 0), {}}[w.IntN(3)],
+	}
+}
+
+// command gives an order at any director, and waits until all have it.
+func (w *world) command(give func(*Core, health.Selector, time.Time) error, s health.Selector) {
+	w.order(w.directors[w.IntN(len(w.directors))], give, s)
+	w.run(20 * time.Millisecond)
+}
+
+func (w *world) members() (all []health.Member) {
+	for _, s := range w.directors[0].services {
+		for i := range s.Servers {
+			all = append(all, use{s, &s.Servers[i]}.member())
+		}
+	}
+	return all
+}
+
+func TestLatestForcedVerdictHolds(t *testing.T) {
+	for seed := range uint64(10) {
+		w := newWorld(t, seed, 2, overlappingFarm())
+		forced := map[health.Member]health.Status{}
+		for range 60 {
+			s, status := w.anySelector(), health.Status(w.IntN(3))
+			w.command(func(c *Core, s health.Selector, now time.Time) error { return c.Force(s, status, now) }, s)
+			for _, m := range w.members() {
+				if covers(s, m) {
+					forced[m] = status
+				}
+				if got := w.directors[0].OrdersFor(m).Forced; got != forced[m] {
+					t.Fatalf("seed %d: after forcing %v to %v, %v is %v", seed, s, status, m, got)
+				}
+			}
+		}
+	}
+}
+
+// A file comes and goes, among the operator's drains before it and during it.
+func TestMaintenanceFileLeavesTheOperatorsOrders(t *testing.T) {
+	for seed := range uint64(20) {
+		w := newWorld(t, seed, 2, overlappingFarm())
+		drained := map[health.Member]bool{}
+		operate := func(drain bool) {
+			s := w.anySelector()
+			if drain {
+				w.command((*Core).Drain, s)
+			} else {
+				w.command((*Core).Enable, s)
+			}
+			for _, m := range w.members() {
+				if covers(s, m) {
+					drained[m] = drain
+				}
+			}
+		}
+		for range 20 {
+			operate(w.IntN(2) == 0)
+			operate(false)
+			file := health.Selector{Server: w.anySelector().Server}
+			if !file.Server.IsValid() {
+				continue
+			}
+			w.command(addFile, file)
+			w.command(addFile, file) // another director may have the file too
+			for _, m := range w.members() {
+				if got := w.directors[0].OrdersFor(m).Drained; got != (drained[m] || covers(file, m)) {
+					t.Fatalf("seed %d: with a file for %v, the drain of %v is %t", seed, file.Server, m, got)
+				}
+			}
+			if w.IntN(2) == 0 {
+				operate(true)
+			}
+			w.command(removeFile, file)
+			for _, m := range w.members() {
+				if got := w.directors[0].OrdersFor(m).Drained; got != drained[m] {
+					t.Fatalf("seed %d: after a file for %v, the drain of %v is %t: %v", seed, file.Server, m, got, w.directors[0].OrdersInForce())
+				}
+			}
+		}
+	}
+}
+
+func TestOperatorOverrulesAnAgent(t *testing.T) {
+	for _, word := range []string{"down", "drain", "0%"} {
+		w := newWorld(t, 1, 2, farm(1, 1, agent))
+		w.output = word
+		w.expect(2*second, "[0]")
+		w.command(forceUp, health.Selector{})
+		w.run(3 * second)
+		w.expect(0, "[1]")
+		w.command(forceDown, health.Selector{})
+		w.command(unforce, health.Selector{})
+		w.output = "" // the agent has stopped
+		w.run(3 * second)
+		w.expect(0, "[0]")
+		w.command((*Core).Enable, health.Selector{Server: server(0, 0)})
+		w.expect(0, "[1]")
+	}
+}
+
+func TestAgentsWordOutlastsReloadsAndRestarts(t *testing.T) {
+	file, slower := farm(1, 1, agent), *agent
+	slower.Interval = 2 * second
+	heavier := farm(1, 1, agent)
+	heavier.Services[0].Servers[0].Weight = 2
+	sizes(t, file, []int{1, 3}, func(w *world) {
+		w.output = "maint"
+		w.expect(2*second, "[0]")
+		w.output = ""
+		w.hold("[0]", w.directors...)
+		for _, next := range []*health.Config{heavier, farm(1, 1, &slower)} {
+			for _, d := range w.directors {
+				d.file = next
+			}
+			w.call(w.directors[0], func(now time.Time) { w.directors[0].Prepare(Identify(next), now) })
+			w.run(5 * second)
+		}
+		for _, d := range w.directors {
+			d.stop()
+		}
+		for _, d := range w.directors {
+			w.start(d)
+		}
+		w.run(5 * second)
+		w.onTable, w.output = nil, "ready"
+		w.expect(3*second, "[1]")
+	})
+}
+
+func TestAnotherDirectorReadsTheAgent(t *testing.T) {
+	for name, hinder := range map[string]func(*director){
+		"unable":  func(d *director) { d.unable = true },
+		"cut off": func(d *director) { d.misses = everything },
+	} {
+		t.Run(name, func(t *testing.T) {
+			file := farm(1, 12, agent)
+			file.Probes = nil
+			for i := range file.Services[0].Servers { // without a verdict no director becomes blind
+				s := &file.Services[0].Servers[i]
+				s.Probes = s.Probes[1:]
+				file.Probes = append(file.Probes, s.Probes...)
+			}
+			w := newWorld(t, 1, 3, file)
+			hinder(w.directors[0])
+			hinder(w.directors[1])
+			w.output = "drain"
+			w.expect(4*second, "[0 0 0 0 0 0 0 0 0 0 0 0]")
+		})
+	}
+}
+
+// One director is out of reach around the reload, or gets the file later.
+func TestDirectorThatMissedAReloadFollows(t *testing.T) {
+	for _, away := range []bool{true, false} {
+		w := newWorld(t, 1, 3, farm(1, 2))
+		next, late := farm(1, 3), w.directors[2]
+		w.directors[0].file, w.directors[1].file = next, next
+		if away {
+			late.side, late.file = 1, next
+		}
+		w.run(2 * second)
+		w.call(w.directors[0], func(now time.Time) { w.directors[0].Prepare(Identify(next), now) })
+		w.run(8 * second)
+		late.side, late.file = 0, next
+		w.expect(rereadEvery+second, "[1 1 1]")
+	}
+}

@@ -1,0 +1,60 @@
+package checkd
+
+import (
+	"cmp"
+	"slices"
+
+	"saru/health"
+	"saru/internal/checkd/view"
+)
+
+// orders lists the drains and forced verdicts in force, the oldest first.
+func (d *daemon) orders() (all []view.Order) {
+	services := d.reloader.current.Load().Services
+	for _, o := range d.node.OrdersInForce() {
+		v := view.Order{Command: o.Topic + " " + o.Value, Since: o.Since}
+		switch o.Value {
+		case "yes":
+			v.Command = "drain"
+		case "no":
+			v.Command = "enable"
+		}
+		if o.Selector.Server.IsValid() {
+			v.Server = host(o.Selector.Server)
+		}
+		if o.Selector.Service != wholeTable {
+			v.Service = o.Selector.Service.Label()
+		}
+		v.Unused = true
+		for i := 0; i < len(services) && v.Unused; i++ {
+			v.Unused = !selection{o.Selector}.touches(&services[i])
+		}
+		if !v.Unused || o.Value != "no" {
+			all = append(all, v)
+		}
+	}
+	slices.SortFunc(all, func(a, b view.Order) int {
+		return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.Server, b.Server), cmp.Compare(a.Service, b.Service))
+	})
+	return all
+}
+
+// withOrders returns the services, and one more for each order. An order may outlast its server
+// or its service, and "enable" must still find it.
+func (d *daemon) withOrders(services []health.Service) []health.Service {
+	all := slices.Clone(services)
+	for _, o := range d.node.OrdersInForce() {
+		if o.Value == "no" {
+			continue
+		}
+		s := health.Service{Virtual: health.Virtual{ID: o.Selector.Service}}
+		if i := slices.IndexFunc(services, func(configured health.Service) bool { return configured.ID == s.ID }); i >= 0 {
+			s.Name = services[i].Name
+		}
+		if o.Selector.Server.IsValid() {
+			s.Servers = []health.Server{{Real: health.Real{Addr: o.Selector.Server}}}
+		}
+		all = append(all, s)
+	}
+	return all
+}
