@@ -40,7 +40,7 @@ bench bench-checks bench-checkd e2e: PACKAGES += ldirectord
 
 # The servers that the health checks are tried against.
 CHECKED := nginx-light redis-server exim4-daemon-light dovecot-imapd dovecot-pop3d slapd unbound mariadb-server \
-           postgresql freeradius sip-tester vsftpd tinyproxy-bin sn mon
+           postgresql freeradius sip-tester vsftpd tinyproxy-bin sn mon etcd-server
 
 # What the BPF programs are compiled with.
 BPF_PACKAGES := clang-14 llvm-14 libbpf-dev linux-libc-dev

@@ -25,6 +25,12 @@ type Check struct {
 	Source    netip.Addr `json:",omitzero"` // of the check's packets, like the next two
 	Interface string     `json:",omitzero"`
 	Mark      uint32     `json:",omitzero"`
+
+	// ProxyProtocol is "v1" or "v2" if connections begin with a header of the PROXY protocol.
+	ProxyProtocol string `json:",omitzero"`
+	// SecretFiles has a path for each name. The file's content replaces "${name}" in the
+	// texts that the check sends. The paths are a part of the ProbeID, and the contents are not.
+	SecretFiles *map[string]string `json:",omitzero"`
 }
 
 // ReportsLoad reports whether the check's results include the server's load.

@@ -11,11 +11,17 @@ import (
 	"strconv"
 	"strings"
 	"unicode"
+
+	"golang.org/x/net/http/httpguts"
+
+	"saru/internal/hexbytes"
 )
 
 // A Protocol holds the parameters of one kind of check: it is a pointer to one of
 // the structs in this file. Fields named Expect and Reject are sources of a Pattern.
-// Unset fields are left out of the JSON form, so a new field changes no ProbeID.
+// Unset fields are left out of the JSON form, so a new field changes no ProbeID. Lists
+// are pointers where that keeps a struct comparable. A PasswordFile is the path of a
+// file that holds the Password; it is read when the check runs.
 type Protocol interface {
 	// Validate names the first unusable parameter. It never quotes a secret.
 	Validate() error
@@ -33,31 +39,80 @@ type Ping struct {
 
 func (*Ping) Validate() error { return nil }
 
-// TCP sends a text and passes if a line of the answer matches.
+// TCP sends a text and passes if a line of the answer matches, or takes Steps.
 type TCP struct {
-	Send   string `toml:"send,omitempty" json:",omitzero"`
-	Expect string `toml:"expect,omitempty" json:",omitzero"`
+	Send   string  `toml:"send,omitempty" json:",omitzero"`
+	Expect string  `toml:"expect,omitempty" json:",omitzero"`
+	Steps  *[]Step `toml:"steps,omitempty,inline" json:",omitzero"` // instead of Send and Expect
+	TLS    *TLS    `toml:"tls,omitempty,inline" json:",omitzero"`   // turns TLS on
 }
 
-func (p *TCP) Validate() error { return pattern("expect", p.Expect) }
+func (p *TCP) Validate() error {
+	if p.Steps != nil {
+		if p.Send != "" || p.Expect != "" {
+			return errors.New("give either steps, or send and expect")
+		}
+		if len(*p.Steps) == 0 {
+			return errors.New(`steps is empty; add one, such as { send = "PING\r\n", expect = "PONG" }`)
+		}
+		for i, step := range *p.Steps {
+			if err := step.validate(); err != nil {
+				return fmt.Errorf("step %d: %w", i+1, err)
+			}
+		}
+	}
+	return cmp.Or(pattern("expect", p.Expect), p.TLS.validate())
+}
+
+// A Step sends a text, waits for an answer, or does both. The answer is all that has
+// arrived since the last text was sent.
+type Step struct {
+	Send      string `toml:"send,omitempty" json:",omitzero"`
+	SendHex   string `toml:"send_hex,omitempty" json:",omitzero"`   // instead of Send
+	Expect    string `toml:"expect,omitempty" json:",omitzero"`     // matches a line, which may be unfinished
+	Reject    string `toml:"reject,omitempty" json:",omitzero"`     // fails at a line up to the expected one
+	ExpectHex string `toml:"expect_hex,omitempty" json:",omitzero"` // the answer's first bytes; x is any digit
+}
+
+func (s Step) validate() error {
+	switch {
+	case s == Step{}:
+		return errors.New("give send, send_hex, expect or expect_hex")
+	case s.Reject != "" && s.Expect == "":
+		return errors.New("reject needs expect, which says how far to read")
+	}
+	if _, err := hexbytes.Parse(s.SendHex); err != nil {
+		return fmt.Errorf("send_hex: %w", err)
+	}
+	return cmp.Or(either("send", s.Send, "send_hex", s.SendHex), expectation(s.Expect, s.ExpectHex), pattern("reject", s.Reject))
+}
+
+func expectation(text, digits string) error {
+	if _, err := hexbytes.ParsePrefix(digits); err != nil {
+		return fmt.Errorf("expect_hex: %w", err)
+	}
+	return cmp.Or(either("expect", text, "expect_hex", digits), pattern("expect", text))
+}
 
 // UDP sends a datagram and passes unless an ICMP error returns.
 type UDP struct {
 	Payload string `toml:"payload,omitempty" json:",omitzero"` // hexadecimal
 	Reply   bool   `toml:"reply,omitempty" json:",omitzero"`   // an answer is required
 	Expect  string `toml:"expect,omitempty" json:",omitzero"`  // implies Reply
+
+	ExpectHex string `toml:"expect_hex,omitempty" json:",omitzero"` // as in a Step; implies Reply
 }
 
 func (p *UDP) Validate() error {
 	if _, err := hex.DecodeString(p.Payload); err != nil {
-		return fmt.Errorf("payload = %q: use pairs of hexadecimal digits", p.Payload)
+		return errors.New("payload: use pairs of hexadecimal digits") // the value may hold a secret
 	}
-	return pattern("expect", p.Expect)
+	return expectation(p.Expect, p.ExpectHex)
 }
 
 // HTTP requests a page: directly, over TLS, or through the server as a proxy.
 type HTTP struct {
-	Method string `toml:"method,omitempty" json:",omitzero"` // GET by default
+	Method string `toml:"method,omitempty" json:",omitzero"` // GET by default, or POST with a Body
 	Path   string `toml:"path,omitempty" json:",omitzero"`   // "/" by default; a whole URL for a proxy
 	Host   string `toml:"host,omitempty" json:",omitzero"`   // the Host header, and the server name for TLS
 	Status string `toml:"status,omitempty" json:",omitzero"` // such as "200-299 401"; 200-299 by default
@@ -66,6 +121,13 @@ type HTTP struct {
 	MD5    string `toml:"md5,omitempty" json:",omitzero"`    // of the body
 	Follow bool   `toml:"follow,omitempty" json:",omitzero"` // redirects, on the same server only
 	TLS    *TLS   `toml:"tls,omitempty,inline" json:",omitzero"`
+
+	Headers      *[]string `toml:"headers,omitempty" json:",omitzero"` // each "Name: value"
+	Body         string    `toml:"body,omitempty" json:",omitzero"`
+	User         string    `toml:"user,omitempty" json:",omitzero"` // of a Basic login; at a proxy, the proxy's
+	Password     string    `toml:"password,omitempty" json:",omitzero"`
+	PasswordFile string    `toml:"password_file,omitempty" json:",omitzero"`
+	HTTP2        bool      `toml:"http2,omitempty" json:",omitzero"` // by ALPN, or without TLS by prior knowledge
 }
 
 func (p *HTTP) Validate() error {
@@ -80,34 +142,88 @@ func (p *HTTP) Validate() error {
 	if sum, err := hex.DecodeString(p.MD5); err != nil || p.MD5 != "" && len(sum) != md5.Size {
 		return fmt.Errorf("md5 = %q: use 32 hexadecimal digits", p.MD5)
 	}
-	return cmp.Or(oneOf("method", p.Method, "GET", "HEAD"), oneLine("path", p.Path), oneLine("host", p.Host),
-		pattern("expect", p.Expect), pattern("reject", p.Reject), p.TLS.validate())
+	switch {
+	case p.Method != "" && !httpguts.ValidHeaderFieldName(p.Method), p.Method != strings.ToUpper(p.Method):
+		return fmt.Errorf("method = %q: use one word in capitals, such as GET, HEAD or POST", p.Method)
+	case p.Method == "CONNECT":
+		return errors.New(`method = "CONNECT": use http_proxy with a path that begins with "https://"`)
+	case p.Method == "HEAD" && p.Body != "":
+		return errors.New("HEAD sends no body; remove method or body")
+	case p.User == "" && p.Password+p.PasswordFile != "":
+		return errors.New("a password needs user")
+	case strings.Contains(p.User, ":"):
+		return errors.New(`user contains ":", which a Basic login cannot carry; give the password a key of its own`)
+	}
+	return cmp.Or(oneLine("path", p.Path), oneLine("host", p.Host), oneLine("user", p.User), oneLine("password", p.Password),
+		headers(p.Headers, p.HTTP2), pattern("expect", p.Expect), pattern("reject", p.Reject), p.TLS.validate())
+}
+
+// headers refuses the headers that checkd must write itself, and those that HTTP/2
+// forbids (RFC 9113, section 8.2.2).
+func headers(lines *[]string, http2 bool) error {
+	if lines == nil {
+		return nil
+	}
+	for i, line := range *lines {
+		name, value, hasColon := strings.Cut(line, ":")
+		if name = strings.TrimSpace(name); !hasColon || !httpguts.ValidHeaderFieldName(name) || !httpguts.ValidHeaderFieldValue(strings.TrimSpace(value)) {
+			return fmt.Errorf(`headers: write entry %d as "Name: value", on one line`, i+1)
+		}
+		switch strings.ToLower(name) {
+		case "host":
+			return errors.New("headers: set Host with the key host")
+		case "content-length", "transfer-encoding":
+			return fmt.Errorf("headers: remove %s; checkd sends the length of body", name)
+		case "connection", "keep-alive", "proxy-connection", "upgrade":
+			if http2 {
+				return fmt.Errorf("headers: remove %s, which HTTP/2 does not have", name)
+			}
+		}
+	}
+	return nil
 }
 
 // Statuses returns the ranges of status codes that pass, each with its first and last code.
 func (p *HTTP) Statuses() (ranges [][2]int, err error) {
-	for word := range strings.FieldsSeq(cmp.Or(strings.TrimSpace(p.Status), "200-299")) {
+	return statuses(cmp.Or(strings.TrimSpace(p.Status), "200-299"), 100, 599)
+}
+
+func statuses(list string, least, most int) (ranges [][2]int, err error) {
+	for word := range strings.FieldsSeq(list) {
 		from, to, isRange := strings.Cut(word, "-")
 		if !isRange {
 			to = from
 		}
 		low, err1 := strconv.Atoi(from)
 		high, err2 := strconv.Atoi(to)
-		if err1 != nil || err2 != nil || low < 100 || low > high || high > 599 {
-			return nil, fmt.Errorf(`status = %q: use codes from 100 to 599, such as "200-299 401"`, p.Status)
+		if err1 != nil || err2 != nil || low < least || low > high || high > most {
+			return nil, fmt.Errorf(`status = %q: use codes from %d to %d, such as "200-299 401"`, list, least, most)
 		}
 		ranges = append(ranges, [2]int{low, high})
 	}
 	return ranges, nil
 }
 
-// TLS configures the checks that use it. By default any certificate is accepted.
+// GRPC passes if the method Check of grpc.health.v1.Health answers SERVING.
+type GRPC struct {
+	Service string    `toml:"service,omitempty" json:",omitzero"`    // the whole server by default
+	Host    string    `toml:"host,omitempty" json:",omitzero"`       // the authority, and the server name for TLS
+	Headers *[]string `toml:"headers,omitempty" json:",omitzero"`    // metadata, each "Name: value"
+	TLS     *TLS      `toml:"tls,omitempty,inline" json:",omitzero"` // turns TLS on
+}
+
+func (p *GRPC) Validate() error {
+	return cmp.Or(oneLine("service", p.Service), oneLine("host", p.Host), headers(p.Headers, true), p.TLS.validate())
+}
+
+// TLS configures the checks that use it. By default the certificate is not verified.
 type TLS struct {
 	Verify bool   `toml:"verify,omitempty" json:",omitzero"`      // the certificate's chain, name and expiry
 	Name   string `toml:"server_name,omitempty" json:",omitzero"` // for SNI and Verify
 	CA     string `toml:"ca_file,omitempty" json:",omitzero"`     // instead of the system's authorities
 	Cert   string `toml:"cert_file,omitempty" json:",omitzero"`   // the client's
 	Key    string `toml:"key_file,omitempty" json:",omitzero"`
+	ALPN   string `toml:"alpn,omitempty" json:",omitzero"` // a protocol to offer, such as "mqtt"
 }
 
 func (t *TLS) validate() error {
@@ -117,22 +233,29 @@ func (t *TLS) validate() error {
 		return errors.New("tls: give both cert_file and key_file, or neither")
 	case t.CA != "" && !t.Verify:
 		return errors.New("tls: ca_file needs verify = true")
+	case len(t.ALPN) > 255 || strings.ContainsAny(t.ALPN, ", "):
+		return errors.New(`tls: alpn takes the name of one protocol, such as "mqtt"`)
 	}
 	return nil
 }
 
 // SMTP passes if the server greets and accepts EHLO or HELO.
 type SMTP struct {
-	Helo string `toml:"helo,omitempty" json:",omitzero"`
+	Helo     string `toml:"helo,omitempty" json:",omitzero"`
+	StartTLS bool   `toml:"starttls,omitempty" json:",omitzero"`
+	TLS      *TLS   `toml:"tls,omitempty,inline" json:",omitzero"`
 }
 
-func (p *SMTP) Validate() error { return oneLine("helo", p.Helo) }
+func (p *SMTP) Validate() error { return cmp.Or(oneLine("helo", p.Helo), p.TLS.validate()) }
 
 // Mailbox passes if a POP or IMAP server greets, and accepts the login if there is one.
 type Mailbox struct {
 	User     string `toml:"user,omitempty" json:",omitzero"`
 	Password string `toml:"password,omitempty" json:",omitzero"`
 	TLS      *TLS   `toml:"tls,omitempty,inline" json:",omitzero"`
+
+	PasswordFile string `toml:"password_file,omitempty" json:",omitzero"`
+	StartTLS     bool   `toml:"starttls,omitempty" json:",omitzero"`
 }
 
 func (p *Mailbox) Validate() error {
@@ -145,10 +268,15 @@ type FTP struct {
 	Password string `toml:"password,omitempty" json:",omitzero"`
 	Path     string `toml:"path,omitempty" json:",omitzero"`
 	Expect   string `toml:"expect,omitempty" json:",omitzero"`
+
+	PasswordFile string `toml:"password_file,omitempty" json:",omitzero"`
+	StartTLS     bool   `toml:"starttls,omitempty" json:",omitzero"`
+	TLS          *TLS   `toml:"tls,omitempty,inline" json:",omitzero"`
 }
 
 func (p *FTP) Validate() error {
-	return cmp.Or(oneLine("user", p.User), oneLine("password", p.Password), oneLine("path", p.Path), pattern("expect", p.Expect))
+	return cmp.Or(oneLine("user", p.User), oneLine("password", p.Password), oneLine("path", p.Path),
+		pattern("expect", p.Expect), p.TLS.validate())
 }
 
 // LDAP binds and passes if the entry Base exists and its name matches.
@@ -158,6 +286,9 @@ type LDAP struct {
 	Base     string `toml:"base,omitempty" json:",omitzero"`
 	Expect   string `toml:"expect,omitempty" json:",omitzero"`
 	TLS      *TLS   `toml:"tls,omitempty,inline" json:",omitzero"`
+
+	PasswordFile string `toml:"password_file,omitempty" json:",omitzero"`
+	StartTLS     bool   `toml:"starttls,omitempty" json:",omitzero"`
 }
 
 func (p *LDAP) Validate() error { return cmp.Or(pattern("expect", p.Expect), p.TLS.validate()) }
@@ -181,6 +312,8 @@ type SQL struct {
 	Database string `toml:"database,omitempty" json:",omitzero"`
 	Query    string `toml:"query,omitempty" json:",omitzero"`
 	TLS      *TLS   `toml:"tls,omitempty,inline" json:",omitzero"` // requires TLS
+
+	PasswordFile string `toml:"password_file,omitempty" json:",omitzero"`
 }
 
 func (p *SQL) Validate() error { return cmp.Or(required("user", p.User), p.TLS.validate()) }
@@ -190,22 +323,34 @@ type RADIUS struct {
 	User     string `toml:"user,omitempty" json:",omitzero"`
 	Password string `toml:"password,omitempty" json:",omitzero"`
 	Secret   string `toml:"secret,omitempty" json:",omitzero"`
+
+	PasswordFile string `toml:"password_file,omitempty" json:",omitzero"`
+	SecretFile   string `toml:"secret_file,omitempty" json:",omitzero"`
 }
 
 func (p *RADIUS) Validate() error {
 	if len(p.User) > 253 || len(p.Password) > 128 { // RFC 2865, sections 5.1 and 5.2
 		return errors.New("use at most 253 bytes for user and 128 for password")
 	}
-	return cmp.Or(required("user", p.User), required("secret", p.Secret))
+	return cmp.Or(required("user", p.User), required("secret", p.Secret+p.SecretFile))
 }
 
-// SIP passes if OPTIONS is answered with 200.
+// SIP passes if OPTIONS is answered with an accepted code.
 type SIP struct {
-	User string `toml:"user,omitempty" json:",omitzero"`
-	TCP  bool   `toml:"tcp,omitempty" json:",omitzero"`
+	User   string `toml:"user,omitempty" json:",omitzero"`
+	TCP    bool   `toml:"tcp,omitempty" json:",omitzero"`
+	Status string `toml:"status,omitempty" json:",omitzero"` // such as "200 401-407"; 200 by default
 }
 
-func (p *SIP) Validate() error { return oneLine("user", p.User) }
+func (p *SIP) Validate() error {
+	_, err := p.Statuses()
+	return cmp.Or(oneLine("user", p.User), err)
+}
+
+// Statuses is like HTTP.Statuses. Only final responses count.
+func (p *SIP) Statuses() (ranges [][2]int, err error) {
+	return statuses(cmp.Or(strings.TrimSpace(p.Status), "200"), 200, 699)
+}
 
 // Agent reads one line in the protocol of HAProxy's agent check: see Damper.AgentLine.
 type Agent struct {
@@ -243,6 +388,13 @@ func (p *Program) Validate() error {
 func required(key, value string) error {
 	if value == "" {
 		return fmt.Errorf("%s is missing", key)
+	}
+	return nil
+}
+
+func either(key, value, otherKey, otherValue string) error {
+	if value != "" && otherValue != "" {
+		return fmt.Errorf("give either %s or %s", key, otherKey)
 	}
 	return nil
 }

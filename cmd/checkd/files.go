@@ -67,7 +67,9 @@ func importCommand(l *loader.Loader) *cobra.Command {
 	return &cobra.Command{
 		Use: "import FILE", Short: "Print ldirectord.cf, keepalived.conf or mon.cf as TOML, with remarks on all that is left out",
 		RunE: func(c *cobra.Command, args []string) error {
-			r, err := load(c, l, args)
+			converter := *l
+			converter.Converting = true
+			r, err := load(c, &converter, args)
 			if err != nil {
 				return err
 			}

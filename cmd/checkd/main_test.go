@@ -72,7 +72,7 @@ func TestExample(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	all := regexp.MustCompile(`(?m)^# (\w+ = |\[)`).ReplaceAll(bytes.ReplaceAll(text, []byte("/etc/ha.d/"), nil), []byte("$1"))
+	all := regexp.MustCompile(`(?m)^# ([\w.]+ = |\[)`).ReplaceAll(bytes.ReplaceAll(text, []byte("/etc/ha.d/"), nil), []byte("$1"))
 	for _, text := range [][]byte{text, all} {
 		l := loader.Loader{DeferNames: true, Files: fstest.MapFS{"checkd.toml": {Data: text}, "ldirectord.cf": {Data: []byte("virtual=1")}}}
 		if _, err := l.Load(t.Context(), "checkd.toml"); err != nil {

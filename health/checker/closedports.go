@@ -80,7 +80,7 @@ var errICMPLimit = localError{errors.New("the server is at its limit of ICMP err
 
 func passesBySilence(c *health.Check) bool {
 	p, is := c.Protocol.(*health.UDP)
-	return is && !p.Reply && p.Expect == ""
+	return is && !wantsReply(p)
 }
 
 // nextRunBy returns a time before which the probe runs again, unless it has been removed.

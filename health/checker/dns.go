@@ -50,7 +50,7 @@ func (s *session) resolve(network string, query *dns.Msg) (*dns.Msg, error) {
 		packet = append(binary.BigEndian.AppendUint16(nil, uint16(len(packet))), packet...)
 		read = func(conn net.Conn) ([]byte, error) { return (&dns.Conn{Conn: conn}).ReadMsgHeader(nil) }
 	}
-	conn, err := s.say(network, packet)
+	conn, err := s.request(network, packet)
 	if err == nil {
 		packet, err = read(conn)
 	}

@@ -2,9 +2,11 @@ package checker
 
 import (
 	"cmp"
+	"crypto/tls"
 	"regexp"
 	"strconv"
 	"strings"
+	"time"
 
 	"saru/health"
 )
@@ -18,13 +20,19 @@ func (s *session) ftp(p *health.FTP) error {
 	if err := st.require("", "220"); err != nil {
 		return err
 	}
+	var config *tls.Config // nil without TLS
+	if p.StartTLS {
+		if st, config, err = s.ftpStartTLS(st); err != nil {
+			return err
+		}
+	}
 	s.step = "login"
 	reply, err := st.ask("USER "+cmp.Or(p.User, "anonymous"), "2")
 	if isRefusal(err) && strings.HasPrefix(reply, "331") {
 		err = st.require("PASS "+cmp.Or(p.Password, "checkd@"), "2")
 	}
 	if err == nil && p.Path != "" {
-		err = s.retrieve(st, p.Path)
+		err = s.retrieve(st, p.Path, config)
 	}
 	if err == nil {
 		st.quit()
@@ -32,7 +40,34 @@ func (s *session) ftp(p *health.FTP) error {
 	return err
 }
 
-func (s *session) retrieve(control *stream, path string) error {
+// ftpStartTLS follows RFC 4217, section 4. It also returns the configuration for the data
+// connection: servers require that one to resume the session of the control connection.
+func (s *session) ftpStartTLS(plain *stream) (*stream, *tls.Config, error) {
+	s.step = "AUTH TLS"
+	config, err := s.tlsConfig("")
+	if err == nil {
+		err = plain.require("AUTH TLS", "234")
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	config.ClientSessionCache = tls.NewLRUClientSessionCache(1)
+	if config.InsecureSkipVerify { // even then, package tls resumes no session with an expired certificate
+		config.Time = func() time.Time { return time.Unix(1, 0) }
+	}
+	st, err := s.startTLS(plain, config)
+	return st, config, err
+}
+
+func (s *session) retrieve(control *stream, path string, config *tls.Config) error {
+	if config != nil { // RFC 4217, section 9
+		s.step = "PROT"
+		for _, command := range []string{"PBSZ 0", "PROT P"} {
+			if err := control.require(command, "2"); err != nil {
+				return err
+			}
+		}
+	}
 	s.step = "passive mode"
 	if err := control.require("TYPE I", "2"); err != nil {
 		return err
@@ -54,6 +89,12 @@ func (s *session) retrieve(control *stream, path string) error {
 	}
 	if err := control.require("RETR "+path, "1"); err != nil {
 		return err
+	}
+	if config != nil {
+		if data, err = s.handshakeWith(data, config); err != nil {
+			return err
+		}
+		s.step = "RETR"
 	}
 	content, err := s.content(data)
 	data.Close()

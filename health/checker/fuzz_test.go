@@ -7,6 +7,7 @@ import (
 	"net"
 	"strings"
 	"testing"
+	"testing/iotest"
 	"time"
 	"unicode"
 	"unicode/utf8"
@@ -40,6 +41,7 @@ func FuzzAnswers(f *testing.F) {
 		"ftp":        "220\r\n331\r\n230\r\n200\r\n500\r\n227 (1,2,3,4,5,6) (|||7|)\r\n150\r\n226\r\n",
 		"sip":        "SIP/2.0 100 Trying\r\n\r\nSIP/2.0 200 OK\r\n\r\n",
 		"ldap":       "0\x0c\x02\x01\x01a\x07\x0a\x01\x00\x04\x00\x04\x00",
+		"grpc":       "\x00\x00\x00\x04\x00\x00\x00\x00\x00" + "\x00\x00\x01\x0c\x00\x00\x00\x00\x00?" + "\x00\x00\x01\x01\x05\x00\x00\x00\x01\x88",
 		"pgsql":      "R\x00\x00\x00\x08\x00\x00\x00\x00Z\x00\x00\x00\x05I",
 	}
 	for i, p := range probes {
@@ -59,6 +61,34 @@ func FuzzAnswers(f *testing.F) {
 			len(pl.secrets) > 0 && strings.Contains(r.Cause, password),
 			!isDriver && strings.Contains(r.Cause, "unreadable answer"):
 			t.Errorf("%s %v: %q", p.Check.Kind, r.Outcome, r.Cause)
+		}
+	})
+}
+
+func FuzzGRPCMessages(f *testing.F) {
+	f.Add([]byte("\x00\x00\x00\x00\x02\x08\x01"))
+	f.Add([]byte("\x00\x00\x00\x00\x05\x12\x01a\x08\x02"))
+	f.Fuzz(func(t *testing.T, body []byte) {
+		if grpcHealth(body) == nil && (len(body) < 7 || !bytes.ContainsAny(body[grpcPrefixSize:], "\x01\x81")) {
+			t.Error("passed without the status SERVING")
+		}
+	})
+}
+
+// The filter passes whole frames of the known types, however the reads are cut.
+func FuzzFrameFilter(f *testing.F) {
+	f.Add([]byte("\x00\x00\x00\x04\x00\x00\x00\x00\x00" + "\x00\x00\x01\x0c\x00\x00\x00\x00\x00?" + "\x00\x00\x01\x00\x00\x00\x00\x00\x01!"))
+	f.Fuzz(func(t *testing.T, frames []byte) {
+		got, _ := io.ReadAll(&frameFilter{Conn: recording{bytes.NewReader(frames)}})
+		inBytes, _ := io.ReadAll(iotest.OneByteReader(&frameFilter{Conn: recording{iotest.OneByteReader(bytes.NewReader(frames))}}))
+		if !bytes.Equal(got, inBytes) {
+			t.Errorf("%x, but %x byte by byte", got, inBytes)
+		}
+		for len(got) >= frameHeaderSize {
+			if got[3] == framePriority || got[3] > frameContinuation {
+				t.Errorf("passed a frame of type %d", got[3])
+			}
+			got = got[min(len(got), frameHeaderSize+int(got[0])<<16+int(got[1])<<8+int(got[2])):]
 		}
 	})
 }

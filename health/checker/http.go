@@ -27,8 +27,10 @@ const (
 // An httpCheck writes its own requests and has net/http read the responses. An
 // http.Transport would add three goroutines to every run.
 type httpCheck struct {
-	request  *http.Request // only its method is set
-	first    page          // without port, and perhaps without host
+	first    page // without port, and perhaps without host
+	request  *httpRequest
+	connect  *httpRequest // to a proxy
+	http2    bool
 	proxy    bool
 	follow   bool
 	statuses [][2]int
@@ -48,9 +50,8 @@ func (p page) hostname() string { return (&url.URL{Host: p.host}).Hostname() }
 
 func newHTTPCheck(kind string, p *health.HTTP) *httpCheck {
 	c := &httpCheck{
-		request: &http.Request{Method: cmp.Or(p.Method, http.MethodGet)},
-		first:   page{scheme: strings.TrimSuffix(kind, "_proxy"), host: p.Host, path: cmp.Or(p.Path, "/")},
-		proxy:   kind == "http_proxy", follow: p.Follow, reject: compile(p.Reject), md5: p.MD5,
+		first: page{scheme: strings.TrimSuffix(kind, "_proxy"), host: p.Host, path: cmp.Or(p.Path, "/")},
+		http2: p.HTTP2, proxy: kind == "http_proxy", follow: p.Follow, reject: compile(p.Reject), md5: p.MD5,
 	}
 	c.statuses, _ = p.Statuses() // validated
 	if u, err := url.Parse(p.Path); err == nil && u.IsAbs() {
@@ -59,35 +60,87 @@ func newHTTPCheck(kind string, p *health.HTTP) *httpCheck {
 			c.first.scheme, c.first.host = u.Scheme, u.Host
 		}
 	}
+	headers := parseHeaders(p.Headers)
+	if user, password, has := urlLogin(p.Path); has {
+		headers.Set("Authorization", "Basic "+basicToken(user, password))
+	}
+	if p.User != "" && c.proxy {
+		headers.Set(proxyAuthorization, "Basic "+basicToken(p.User, p.Password))
+	} else if p.User != "" {
+		headers.Set("Authorization", "Basic "+basicToken(p.User, p.Password))
+	}
+	method := http.MethodGet
+	if p.Body != "" {
+		method = http.MethodPost
+	}
+	c.request = newHTTPRequest(cmp.Or(p.Method, method), headers, p.Body)
+	c.connect = newHTTPRequest(http.MethodConnect, http.Header{proxyAuthorization: headers[proxyAuthorization]}, "")
 	return c
 }
 
-func (s *session) http(c *httpCheck) error {
-	at := c.first
+// atTarget returns the page at the probe's target. A default host has the port unless
+// that is the usual one (RFC 9110, section 7.2).
+func (s *session) atTarget(at page) page {
 	if at.port = s.Probe.Target.Port(); at.host == "" {
 		at.host = bracketed(s.Probe.Target.Addr())
+		if at.port != usualPort(at.scheme) && s.Probe.Check.Kind != "http_proxy" {
+			at.host += ":" + strconv.Itoa(int(at.port))
+		}
 	}
+	return at
+}
+
+func usualPort(scheme string) uint16 {
+	switch scheme {
+	case "http":
+		return 80
+	case "https":
+		return 443
+	}
+	return 0
+}
+
+func inRanges(code int, ranges [][2]int) bool {
+	return slices.ContainsFunc(ranges, func(r [2]int) bool { return r[0] <= code && code <= r[1] })
+}
+
+func (s *session) http(c *httpCheck) error {
+	err := s.followRedirects(c, (*session).handshake)
+	if !c.http2 && s.answeredDuringRenegotiation(err) {
+		return s.followRedirects(c, (*session).handshakeWithoutRenegotiation)
+	}
+	return err
+}
+
+// A handshaker is a method like session.handshake.
+type handshaker func(s *session, conn net.Conn, host string) (net.Conn, error)
+
+func (s *session) followRedirects(c *httpCheck, handshake handshaker) error {
+	at, request := s.atTarget(c.first), c.request
 	for range 1 + maxRedirects {
-		response, conn, err := s.fetch(c, at)
+		response, conn, err := s.fetch(c, request, at, handshake)
 		if err != nil {
 			return err
 		}
 		code := response.StatusCode
-		if slices.ContainsFunc(c.statuses, func(r [2]int) bool { return r[0] <= code && code <= r[1] }) {
+		if inRanges(code, c.statuses) {
 			return s.inspect(c, response, conn)
 		}
 		location := response.Header.Get("Location")
 		if !c.follow || code/100 != 3 || location == "" {
 			return refusal(response.Status)
 		}
-		if at, err = s.redirect(at, location); err != nil {
+		next, err := s.redirect(at, location)
+		if err != nil {
 			return err
 		}
+		at, request = next, request.redirected(code, at.scheme == "https" && next.scheme != "https")
 	}
 	return errors.New("too many redirects")
 }
 
-func (s *session) fetch(c *httpCheck, at page) (*http.Response, net.Conn, error) {
+// fetch also returns the connection, if nothing but the response's body reads from it.
+func (s *session) fetch(c *httpCheck, request *httpRequest, at page, handshake handshaker) (*http.Response, net.Conn, error) {
 	secure, target := at.scheme == "https", at.path
 	if c.proxy {
 		if at.port = s.Probe.Target.Port(); !secure {
@@ -96,21 +149,25 @@ func (s *session) fetch(c *httpCheck, at page) (*http.Response, net.Conn, error)
 	}
 	conn, err := s.dialPort("tcp", at.port)
 	if err == nil && secure && c.proxy {
-		err = s.tunnel(conn, at)
+		err, request = s.tunnel(conn, c.connect, at), request.tunneled()
 	}
 	if err == nil && secure {
-		conn, err = s.handshake(conn, at.hostname())
+		conn, err = handshake(s, conn, at.hostname())
 	}
 	if err != nil {
 		return nil, nil, err
 	}
-	response, err := s.roundTrip(conn, c.request, target, at.host)
+	if c.http2 {
+		response, err := s.roundTripHTTP2(conn, request, at)
+		return response, nil, err
+	}
+	response, err := s.roundTrip(conn, request, target, at.host)
 	return response, conn, err
 }
 
-func (s *session) tunnel(proxy net.Conn, to page) error {
+func (s *session) tunnel(proxy net.Conn, connect *httpRequest, to page) error {
 	authority := net.JoinHostPort(to.hostname(), cmp.Or((&url.URL{Host: to.host}).Port(), "443"))
-	response, err := s.roundTrip(proxy, &http.Request{Method: http.MethodConnect}, authority, authority)
+	response, err := s.roundTrip(proxy, connect, authority, authority)
 	if err == nil && response.StatusCode/100 != 2 {
 		return refusal(response.Status)
 	}
@@ -118,17 +175,16 @@ func (s *session) tunnel(proxy net.Conn, to page) error {
 }
 
 // roundTrip returns the final response. The caller must bound its reading of the body.
-func (s *session) roundTrip(conn net.Conn, request *http.Request, target, host string) (*http.Response, error) {
+func (s *session) roundTrip(conn net.Conn, request *httpRequest, target, host string) (*http.Response, error) {
 	s.step = request.Method
-	_, err := fmt.Fprintf(conn, "%s %s HTTP/1.1\r\nHost: %s\r\nUser-Agent: checkd\r\nAccept: */*\r\nConnection: close\r\n\r\n",
-		request.Method, strings.ReplaceAll(target, " ", "%20"), host)
+	_, err := fmt.Fprintf(conn, "%s %s HTTP/1.1\r\nHost: %s\r\n%s", request.Method, strings.ReplaceAll(target, " ", "%20"), host, request.rest)
 	if err != nil {
 		return nil, err
 	}
 	st := s.newStream(conn)
 	st.conn.left = maxHeader
 	for {
-		response, err := http.ReadResponse(st.Reader, request)
+		response, err := http.ReadResponse(st.Reader, &request.Request)
 		if err != nil && st.conn.left <= 0 {
 			return nil, errTooLong
 		}
@@ -151,14 +207,13 @@ func (s *session) redirect(from page, location string) (page, error) {
 	if err != nil {
 		return page{}, err
 	}
-	usualPort := map[string]string{"http": "80", "https": "443"}[u.Scheme]
 	sameHost := strings.EqualFold(u.Hostname(), base.Hostname()) || u.Hostname() == s.Probe.Target.Addr().String()
-	if usualPort == "" || !sameHost {
+	if usualPort(u.Scheme) == 0 || !sameHost {
 		return page{}, fmt.Errorf("redirect to another host, %s; set host to that name, or accept the status", u.Redacted())
 	}
 	to := page{scheme: u.Scheme, host: u.Host, path: u.RequestURI(), port: from.port}
 	if u.Scheme != base.Scheme || u.Port() != "" && u.Port() != base.Port() {
-		port, err := strconv.ParseUint(cmp.Or(u.Port(), usualPort), 10, 16)
+		port, err := strconv.ParseUint(cmp.Or(u.Port(), fmt.Sprint(usualPort(u.Scheme))), 10, 16)
 		if err != nil {
 			return page{}, fmt.Errorf("redirect to the invalid port %s", u.Port())
 		}
@@ -213,5 +268,5 @@ func endsLikeAScript(r *http.Response, received int, err error) bool {
 	const short = 1 << 10
 	ended := errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET)
 	begun := received > 0 || r.ContentLength < 0
-	return ended && begun && len(r.TransferEncoding) == 0 && max(r.ContentLength, int64(received)) <= short
+	return r.ProtoMajor < 2 && ended && begun && len(r.TransferEncoding) == 0 && max(r.ContentLength, int64(received)) <= short
 }

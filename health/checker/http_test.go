@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"saru/health"
+	"saru/internal/checkspec"
 )
 
 const largeFile = "truncate -s 5M large; "
@@ -116,6 +117,14 @@ func TestProxyWithTinyproxy(t *testing.T) {
 	fails(t, get("http://127.0.0.2/", "fine"), "no match")
 	fails(t, get("http://127.0.0.2:1/", ""), "500")
 	fails(t, get("https://127.0.0.2:444/", ""), "^CONNECT.*403")
+
+	login := func(url, password, expect string) *health.Probe {
+		return probe("http_proxy", ":3129", &health.HTTP{Path: url, User: "ann", Password: password, Expect: expect})
+	}
+	serve(t, login("http://127.0.0.2/", "sesame", ""), "(sed s/3128/3129/ tinyproxy.conf; echo BasicAuth ann sesame) >login.conf; exec tinyproxy -d -c login.conf")
+	passes(t, login("https://127.0.0.2/request", "sesame", " login= "))
+	passes(t, login("http://ann:"+checkspec.URLEscape(password)+"@127.0.0.2/private", "sesame", "daemon"))
+	fails(t, login("https://127.0.0.2/", wrong, ""), "^CONNECT.*40[17]")
 	proxy.hangAndDie()
 	nginx.hangAndDie()
 }

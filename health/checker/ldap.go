@@ -13,9 +13,20 @@ func (s *session) ldap(p *health.LDAP) error {
 	if err != nil {
 		return err
 	}
-	client := ldap.NewConn(&boundedConn{conn, maxHeader}, false) // the answers are two short messages
+	client := ldap.NewConn(&boundedConn{conn, maxHeader}, false) // a handshake and three short messages at most
 	client.Start()
 	defer client.Close()
+
+	if p.StartTLS { // RFC 4511, section 4.14; the client discards what it has read ahead
+		s.step = "StartTLS"
+		config, err := s.tlsConfig("")
+		if err == nil {
+			err = client.StartTLS(config)
+		}
+		if err != nil {
+			return err
+		}
+	}
 
 	s.step = "bind"
 	bind := &ldap.SimpleBindRequest{AllowEmptyPassword: true}

@@ -21,7 +21,13 @@ func (s *session) smtp(p *health.SMTP) error {
 	name := cmp.Or(p.Helo, addressLiteral(st.conn.LocalAddr()))
 	s.step = "EHLO"
 	reply, err := st.ask("EHLO "+name, "250")
-	if isRefusal(err) && strings.HasPrefix(reply, "5") {
+	switch {
+	case p.StartTLS && err == nil: // RFC 3207, section 4
+		if st, err = s.askForTLS(st, "STARTTLS", "220"); err == nil {
+			s.step = "EHLO over TLS"
+			err = st.require("EHLO "+name, "250")
+		}
+	case !p.StartTLS && isRefusal(err) && strings.HasPrefix(reply, "5"):
 		s.step = "HELO"
 		err = st.require("HELO "+name, "250")
 	}
@@ -50,6 +56,11 @@ func (s *session) pop(p *health.Mailbox) error {
 	if err := st.require("", "+OK"); err != nil {
 		return err
 	}
+	if p.StartTLS { // RFC 2595, section 4
+		if st, err = s.askForTLS(st, "STLS", "+OK"); err != nil {
+			return err
+		}
+	}
 	if p.User != "" {
 		s.step = "login"
 		for _, command := range []string{"USER " + p.User, "PASS " + p.Password, "STAT"} {
@@ -71,13 +82,19 @@ func (s *session) imap(p *health.Mailbox) error {
 		return err
 	}
 	greeting, err := st.line()
-	switch upper := strings.ToUpper(greeting); {
+	upper := strings.ToUpper(greeting)
+	loggedIn := strings.HasPrefix(upper, "* PREAUTH") // that state has no STARTTLS
+	switch {
 	case err != nil:
 		return err
-	case strings.HasPrefix(upper, "* PREAUTH"):
-	case !strings.HasPrefix(upper, "* OK"):
+	case loggedIn && p.StartTLS, !loggedIn && !strings.HasPrefix(upper, "* OK"):
 		return refusal(greeting)
-	case p.User != "":
+	case p.StartTLS:
+		if st, err = s.imapStartTLS(st); err != nil {
+			return err
+		}
+	}
+	if p.User != "" && !loggedIn {
 		s.step = "login"
 		login := fmt.Sprintf(`LOGIN "%s" "%s"`, imapEscaper.Replace(p.User), imapEscaper.Replace(p.Password))
 		if err := st.tagged("A", login); err != nil {
@@ -89,6 +106,19 @@ func (s *session) imap(p *health.Mailbox) error {
 	}
 	_ = st.tagged("C", "LOGOUT") // as for quit
 	return nil
+}
+
+// imapStartTLS follows RFC 9051, section 6.2.1.
+func (s *session) imapStartTLS(plain *stream) (*stream, error) {
+	s.step = "STARTTLS"
+	config, err := s.tlsConfig("")
+	if err == nil {
+		err = plain.tagged("S", "STARTTLS")
+	}
+	if err != nil {
+		return nil, err
+	}
+	return s.startTLS(plain, config)
 }
 
 // tagged sends an IMAP command and waits for its OK.

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"saru/health"
+	"saru/internal/checkspec"
 )
 
 // An exchange is the dialogue of one protocol. It returns nil if the server is healthy.
@@ -26,17 +27,27 @@ type plan struct {
 }
 
 func newPlan(c *health.Check) *plan {
-	pl := &plan{connects: c.Connects}
+	pl := new(plan)
 	pl.open = pl.openSocket
-	err := c.Protocol.Validate()
+	filled, hasSecretFiles, err := checkspec.WithStandIns(c)
 	if err == nil {
-		if pl.exchange = pl.prepare(c); pl.exchange != nil {
-			pl.speaksFirst = speaksFirst(c)
-			return pl
+		if pl.exchange = pl.prepare(filled); pl.exchange == nil {
+			err = fmt.Errorf("unknown kind of check %q", c.Kind)
 		}
-		err = fmt.Errorf("unknown kind of check %q", c.Kind)
 	}
-	return &plan{exchange: func(*session) error { return localError{err} }}
+	if err != nil {
+		return &plan{exchange: func(*session) error { return localError{err} }}
+	}
+	if pl.speaksFirst = speaksFirst(c); checkspec.TakesConnects(c) {
+		pl.connects = c.Connects
+	}
+	if c.ProxyProtocol != "" {
+		pl.open = withProxyHeader(pl.open)
+	}
+	if pl.secrets = longestFirst(pl.secrets); hasSecretFiles {
+		pl.exchange = withSecretFiles(pl, c)
+	}
+	return pl
 }
 
 // prepare takes the parameters of a valid check, and returns its exchange.
@@ -45,18 +56,29 @@ func (pl *plan) prepare(c *health.Check) exchange {
 	case *health.Plain:
 		return map[string]exchange{"connect": (*session).connect, "nntp": (*session).nntp}[c.Kind]
 	case *health.Ping:
-		pl.connects = 0
 		return with(p, (*session).ping)
 	case *health.TCP:
-		pl.expect, pl.secrets = compile(p.Expect), secretWords(p.Send)
-		return with(p, (*session).tcp)
+		pl.expect, pl.tls, pl.secrets = compile(p.Expect), newTLSSettings(p.TLS), secretWords(p.Send)
+		if p.Steps == nil {
+			return with(p, (*session).tcp)
+		}
+		pl.secrets = stepSecrets(*p.Steps)
+		return with(newStepsCheck(p), (*session).steps)
 	case *health.UDP:
-		pl.expect, pl.connects = compile(p.Expect), 0
+		pl.expect = compile(p.Expect)
 		return with(p, (*session).udp)
 	case *health.HTTP:
-		pl.expect, pl.tls, pl.secrets = compile(p.Expect), newTLSSettings(p.TLS), secretWords(p.Path)
+		pl.expect, pl.tls, pl.secrets = compile(p.Expect), newTLSSettings(p.TLS), httpSecrets(p)
+		if p.HTTP2 {
+			pl.tls.ALPN = alpnHTTP2
+		}
 		return with(newHTTPCheck(c.Kind, p), (*session).http)
+	case *health.GRPC:
+		pl.tls, pl.secrets = newTLSSettings(p.TLS), headerSecrets(p.Headers)
+		pl.tls.ALPN = alpnHTTP2
+		return with(newGRPCCheck(p), (*session).grpc)
 	case *health.SMTP:
+		pl.tls = newTLSSettings(p.TLS)
 		return with(p, (*session).smtp)
 	case *health.Mailbox:
 		pl.tls, pl.secrets = newTLSSettings(p.TLS), spellings(p.Password)
@@ -65,15 +87,13 @@ func (pl *plan) prepare(c *health.Check) exchange {
 		}
 		return with(p, (*session).imap)
 	case *health.FTP:
-		pl.expect, pl.secrets = compile(p.Expect), spellings(p.Password)
+		pl.expect, pl.tls, pl.secrets = compile(p.Expect), newTLSSettings(p.TLS), spellings(p.Password)
 		return with(p, (*session).ftp)
 	case *health.LDAP:
 		pl.expect, pl.tls, pl.secrets = compile(p.Expect), newTLSSettings(p.TLS), spellings(p.Password)
 		return with(p, (*session).ldap)
 	case *health.DNS:
-		if pl.expect = compile(p.Expect); !p.TCP {
-			pl.connects = 0
-		}
+		pl.expect = compile(p.Expect)
 		return with(p, (*session).dns)
 	case *health.SQL:
 		pl.tls, pl.secrets = newTLSSettings(p.TLS), spellings(p.Password)
@@ -81,18 +101,14 @@ func (pl *plan) prepare(c *health.Check) exchange {
 			"mysql": with(p, (*session).mysql), "pgsql": with(p, (*session).postgres), "oracle": with(p, (*session).oracle),
 		}[c.Kind]
 	case *health.RADIUS:
-		pl.connects = 0
 		return with(p, (*session).radius)
 	case *health.SIP:
-		if !p.TCP {
-			pl.connects = 0
-		}
 		return with(p, (*session).sip)
 	case *health.Agent:
-		pl.connects = 0
+		pl.secrets = secretWords(p.Send)
 		return with(p, (*session).agent)
 	case *health.Program:
-		pl.secrets, pl.connects = append(secretValues(p.Env), secretWords(p.Run)...), 0
+		pl.secrets = append(secretValues(p.Env), secretWords(p.Run)...)
 		return with(p, (*session).program)
 	}
 	return nil
@@ -100,10 +116,11 @@ func (pl *plan) prepare(c *health.Check) exchange {
 
 func speaksFirst(c *health.Check) bool {
 	switch p := c.Protocol.(type) {
-	case *health.HTTP, *health.LDAP, *health.DNS, *health.SIP:
+	case *health.HTTP, *health.GRPC, *health.LDAP, *health.DNS, *health.SIP:
 		return true
 	case *health.TCP:
-		return true // it sends a text, or at least the end of its data
+		// Without steps the check sends a text, or at least the end of its data.
+		return p.Steps == nil || p.TLS != nil || (*p.Steps)[0].Send+(*p.Steps)[0].SendHex != ""
 	case *health.Agent:
 		return p.Send != ""
 	case *health.Mailbox:

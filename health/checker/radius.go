@@ -34,7 +34,7 @@ const (
 
 func (s *session) radius(p *health.RADIUS) error {
 	request := radiusRequest(p)
-	conn, err := s.say("udp", request)
+	conn, err := s.request("udp", request)
 	if err != nil {
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -59,6 +60,13 @@ func dialogues(target string) (probes []*health.Probe) {
 	add("ftp", &health.FTP{Password: password, Path: "file"})
 	add("nntp", &health.Plain{})
 	add("ldap ldaps", &health.LDAP{User: "cn=ann", Password: password})
+	add("tcp", &health.TCP{Steps: &[]health.Step{{Send: "AUTH " + password + "\n", Expect: "fine", Reject: "ill"}, {SendHex: "00", ExpectHex: "0x"}}})
+	add("http https", &health.HTTP{HTTP2: true, User: "ann", Password: password, Body: "?"})
+	add("grpc", &health.GRPC{Service: "shop"})
+	add("smtp", &health.SMTP{StartTLS: true})
+	add("pop imap", &health.Mailbox{StartTLS: true})
+	add("ftp", &health.FTP{StartTLS: true})
+	add("ldap", &health.LDAP{StartTLS: true})
 	add("dns", &health.DNS{TCP: true, Expect: "fine"})
 	add("sip", &health.SIP{TCP: true})
 	add("agent", &health.Agent{})
@@ -174,11 +182,9 @@ func TestEchoedPasswordsAreHidden(t *testing.T) {
 				}
 			}
 		})
-		for _, p := range dialogues(server) {
-			if p.Check.Kind == kind {
-				fails(t, p, `unknown command  .*\*\*\*`)
-			}
-		}
+		probes := dialogues(server)
+		first := slices.IndexFunc(probes, func(p *health.Probe) bool { return p.Check.Kind == kind })
+		fails(t, probes[first], `unknown command  .*\*\*\*`)
 	}
 }
 

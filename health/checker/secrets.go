@@ -1,44 +1,113 @@
 package checker
 
 import (
+	"encoding/base64"
+	"net/url"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
+
+	"saru/health"
+	"saru/internal/checkspec"
+	"saru/internal/hexbytes"
 )
 
 // spellings returns the forms in which a secret may come back in an error.
 func spellings(secret string) []string {
 	quoted := strconv.Quote(secret)
-	return []string{quoted[1 : len(quoted)-1], imapEscaper.Replace(secret), secret}
+	return []string{quoted[1 : len(quoted)-1], imapEscaper.Replace(secret), secret, checkspec.URLEscape(secret), checkspec.Hex(secret)}
 }
 
-const secretName = `(?i)(?:auth|pass|pwd|secret|token|key|community)\w*`
+// longestFirst sorts secrets for hiding: a short one may be a part of a long one.
+func longestFirst(secrets []string) []string {
+	slices.SortFunc(secrets, func(a, b string) int { return len(b) - len(a) })
+	return slices.Compact(secrets)
+}
+
+const secretName = `(?i)(?:auth|pass|pwd|secret|token|key|community|cookie)[\w-]*`
 
 var (
 	secretVariable = regexp.MustCompile(`^\w*` + secretName + `=(.+)`)
-	secretArgument = regexp.MustCompile(secretName + `[=: ]+([^&\r\n]+)`)
+	secretArgument = regexp.MustCompile(secretName + `"?[=: ]+([^&\r\n]+)`)
+
+	// loginPassword matches the likes of "redis://ann:PASSWORD@host" and curl's "-u ann:PASSWORD".
+	loginPassword = regexp.MustCompile(`://[^/:\s]*:(\S+)@|(?:^|\s)(?:-u ?|--user[ =])["']?[^:\s]+:([^\s"']+)`)
 )
 
-// secretValues returns the values of the variables whose names suggest a secret.
+// secretValues returns the values of the variables whose names suggest a secret, and
+// the passwords of URLs in all variables.
 func secretValues(env []string) (values []string) {
 	for _, variable := range env {
 		if m := secretVariable.FindStringSubmatch(variable); m != nil {
 			values = append(values, m[1])
 		}
+		values = append(values, loginPasswords(variable)...)
 	}
 	return values
 }
 
-// secretWords guesses the secrets in a request or a command line: the words that follow
-// the likes of "AUTH ", "?token=" and "--password=". Hiding very short words would only
-// garble the cause.
+// secretWords guesses the secrets in a request or a command line: the passwords of URLs,
+// and the words that follow the likes of "AUTH ", "?token=" and "--password=".
 func secretWords(text string) (words []string) {
 	for _, m := range secretArgument.FindAllStringSubmatch(text, -1) {
-		for word := range strings.FieldsFuncSeq(m[1], func(c rune) bool { return strings.ContainsRune(` ="'`, c) }) {
-			if len(word) > 3 {
-				words = append(words, word)
-			}
+		words = append(words, longWords(m[1])...)
+	}
+	return append(words, loginPasswords(text)...)
+}
+
+// longWords leaves out very short words, because hiding those would only garble the cause.
+func longWords(text string) []string {
+	words := strings.FieldsFunc(text, func(c rune) bool { return strings.ContainsRune(` ="';`, c) })
+	return slices.DeleteFunc(words, func(word string) bool { return len(word) <= 3 })
+}
+
+func loginPasswords(text string) (passwords []string) {
+	for _, m := range loginPassword.FindAllStringSubmatch(text, -1) {
+		written := m[1] + m[2]
+		passwords = append(passwords, written)
+		if decoded, err := url.PathUnescape(written); err == nil {
+			passwords = append(passwords, spellings(decoded)...)
 		}
 	}
-	return words
+	return passwords
+}
+
+func stepSecrets(steps []health.Step) (secrets []string) {
+	for _, step := range steps {
+		binary, _ := hexbytes.Parse(step.SendHex) // validated
+		for _, word := range secretWords(step.Send + string(binary)) {
+			secrets = append(secrets, spellings(word)...)
+		}
+	}
+	return secrets
+}
+
+func headerSecrets(headers *[]string) []string {
+	return secretWords(strings.Join(checkspec.List(headers), "\n"))
+}
+
+func httpSecrets(p *health.HTTP) []string {
+	secrets := slices.Concat(secretWords(p.Path), secretWords(p.Body), headerSecrets(p.Headers), spellings(p.Password))
+	if p.User != "" {
+		secrets = append(secrets, basicToken(p.User, p.Password))
+	}
+	if user, password, has := urlLogin(p.Path); has {
+		secrets = append(secrets, basicToken(user, password))
+	}
+	return secrets
+}
+
+// basicToken follows RFC 7617, section 2.
+func basicToken(user, password string) string {
+	return base64.StdEncoding.EncodeToString([]byte(user + ":" + password))
+}
+
+func urlLogin(path string) (user, password string, has bool) {
+	u, err := url.Parse(path)
+	if err != nil || !u.IsAbs() || u.User == nil {
+		return "", "", false
+	}
+	password, _ = u.User.Password()
+	return u.User.Username(), password, true
 }

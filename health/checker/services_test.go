@@ -29,7 +29,11 @@ func TestSMTPWithExim(t *testing.T) {
 	passes(t, probe("smtp", ":25", &health.SMTP{Helo: "old.test"}))
 	fails(t, probe("smtp", ":25", &health.SMTP{Helo: "banned.test"}), "^HELO.*550")
 	fails(t, probe("smtp", ":26", &health.SMTP{}), "^greeting.*451")
-	exim.hangAndDie(probe("submission", "[::1]:587", &health.SMTP{}))
+	passes(t, probe("smtp", ":587", &health.SMTP{StartTLS: true}))
+	fails(t, probe("smtp", ":25", &health.SMTP{StartTLS: true}), "^STARTTLS.*503")
+	fails(t, probe("smtp", ":587", &health.SMTP{StartTLS: true, Helo: "old.test"}), "^EHLO.*550")
+	fails(t, probe("smtp", ":587", &health.SMTP{StartTLS: true, TLS: verifying("expired")}), "^TLS handshake.*not expired.test")
+	exim.hangAndDie(probe("submission", "[::1]:587", &health.SMTP{}), probe("submission", ":587", &health.SMTP{StartTLS: true, TLS: verifying("good")}))
 }
 
 func TestMailboxesWithDovecot(t *testing.T) {
@@ -43,12 +47,16 @@ func TestMailboxesWithDovecot(t *testing.T) {
 			passes(t, probe(kind, port, &health.Mailbox{TLS: verifying("good")}))
 			fails(t, probe(kind, port, &health.Mailbox{TLS: verifying("expired")}), "has expired")
 		} else {
+			logins = append(logins, probe(kind, port, &health.Mailbox{User: "ann", PasswordFile: secretFile(t, password), StartTLS: true, TLS: verifying("good")}))
+			fails(t, probe(kind, port, &health.Mailbox{StartTLS: true, TLS: verifying("expired")}), "^TLS handshake.*has expired")
 			fails(t, probe(kind, port, &health.Mailbox{User: "ann", Password: wrong}), "^login.*Authentication failed")
 			fails(t, probe(kind, port, &health.Mailbox{User: "broken", Password: password}), "^login")
 		}
 	}
 	fails(t, probe("imap", ":110", &health.Mailbox{}), "^greeting")
 	fails(t, probe("pop", ":143", &health.Mailbox{}), "^greeting")
+	passes(t, withProxy("v2", probe("imap", ":144", &health.Mailbox{User: "ann", Password: password, StartTLS: true})))
+	fails(t, probe("imap", ":144", &health.Mailbox{}), silence)
 	dovecot.hangAndDie(logins...)
 }
 
@@ -76,6 +84,17 @@ func TestFTPWithVsftpd(t *testing.T) {
 	serve(t, probe("ftp", "[::1]:23", file), start+"-olisten_port=23 -olisten=NO -olisten_ipv6=YES")
 	serve(t, probe("ftp", ":24", &health.FTP{}), start+"-olisten_port=24 -opasv_enable=NO")
 	fails(t, probe("ftp", ":24", file), "^passive mode")
+
+	// By default vsftpd refuses a data connection that does not resume the session.
+	const secure = start + "-ossl_enable=YES -oallow_anon_ssl=YES -oforce_anon_logins_ssl=YES -oforce_anon_data_ssl=YES "
+	protected := health.FTP{User: "ftp", PasswordFile: secretFile(t, password), Path: "nginx.conf", Expect: "daemon off", StartTLS: true}
+	serve(t, probe("ftp", ":990", &protected), secure+"-olisten_port=990 -orsa_cert_file=$PWD/expired.pem")
+	protected.TLS = verifying("good")
+	serve(t, probe("ftp", ":991", &protected), secure+"-olisten_port=991 -orsa_cert_file=$PWD/good.pem")
+	passes(t, probe("ftp", ":991", &health.FTP{Path: "large", StartTLS: true}))
+	fails(t, probe("ftp", ":991", file), "^login.*530")
+	fails(t, probe("ftp", ":990", &protected), "^TLS handshake")
+	fails(t, probe("ftp", ":21", &protected), "^AUTH TLS.*530")
 	vsftpd.hangAndDie()
 }
 
@@ -91,7 +110,8 @@ func TestLDAPWithSlapd(t *testing.T) {
 	fails(t, search(health.LDAP{Base: "o=other"}), "No Such Object")
 	fails(t, search(health.LDAP{Expect: "other"}), "no match")
 	fails(t, probe("ldaps", ":636", &health.LDAP{TLS: verifying("expired")}), "has expired")
-	slapd.hangAndDie(probe("ldaps", ":636", &health.LDAP{}))
+	fails(t, search(health.LDAP{StartTLS: true, TLS: verifying("expired")}), "^StartTLS.*has expired")
+	slapd.hangAndDie(probe("ldaps", ":636", &health.LDAP{}), search(health.LDAP{User: ann, PasswordFile: secretFile(t, password), Base: "o=test", StartTLS: true}))
 }
 
 func TestDNSWithUnbound(t *testing.T) {
@@ -116,6 +136,10 @@ func TestDNSWithUnbound(t *testing.T) {
 	fails(t, ask(health.DNS{Name: "dropped.test"}), silence)
 
 	const rootSOA = "abcd" + "0100" + "0001000000000000" + "00" + "00060001"
+	passes(t, probe("udp", ":53", &health.UDP{Payload: rootSOA, ExpectHex: "abcd 8xx0"}))
+	fails(t, probe("udp", ":53", &health.UDP{Payload: rootSOA, ExpectHex: "abcd 8xx3"}), "no match for expect_hex in: abcd8")
+	exchange := health.Step{SendHex: "0011" + rootSOA, ExpectHex: "xxxx abcd 8xx0"}
+	passes(t, inSteps(":53", nil, exchange, exchange))
 	unbound.hangAndDie(probe("dns", "[::1]:53", &health.DNS{TCP: true}), probe("udp", ":53", &health.UDP{Payload: rootSOA, Expect: "ann"}))
 }
 
@@ -133,7 +157,7 @@ func TestRADIUSWithFreeRADIUS(t *testing.T) {
 	fails(t, login("ann", wrong, "shared"), "Access-Reject")
 	fails(t, login("ann", "", "shared"), "Access-Reject")
 	fails(t, login("ann", "ann!", wrong), silence)
-	radius.hangAndDie()
+	radius.hangAndDie(probe("radius", ":1812", &health.RADIUS{User: "ann", PasswordFile: secretFile(t, "ann!"), SecretFile: secretFile(t, "shared")}))
 }
 
 func TestSIPWithSIPp(t *testing.T) {
@@ -145,4 +169,6 @@ func TestSIPWithSIPp(t *testing.T) {
 		serve(t, inHaste(probe("udp", ":"+c.port, &health.UDP{})), fmt.Sprintf(start, c.status, c.port, "u1"))
 		fails(t, probe("sip", ":"+c.port, &health.SIP{}), c.cause)
 	}
+	passes(t, probe("sip", ":5062", &health.SIP{Status: "200 500-699"}))
+	fails(t, probe("sip", ":5062", &health.SIP{Status: "200 401 404"}), "503 Busy")
 }

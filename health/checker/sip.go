@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"crypto/rand"
 	"fmt"
+	"strconv"
 	"strings"
 
 	"saru/health"
@@ -24,7 +25,7 @@ const sipOptions = "OPTIONS sip:%[1]s SIP/2.0\r\n" +
 
 func (s *session) sip(p *health.SIP) error {
 	network := transport(p.TCP)
-	conn, err := s.dial(network)
+	conn, err := s.dialResending(network)
 	if err != nil {
 		return err
 	}
@@ -33,12 +34,14 @@ func (s *session) sip(p *health.SIP) error {
 	if _, err := fmt.Fprintf(conn, sipOptions, user, strings.ToUpper(network), conn.LocalAddr(), rand.Text()); err != nil {
 		return err
 	}
+	accepted, _ := p.Statuses() // validated
 	st := s.newStream(conn)
 	for provisional := false; ; {
 		line, err := st.line()
 		status, isStatus := strings.CutPrefix(line, "SIP/2.0 ")
+		code, _ := strconv.Atoi(status[:min(len(status), 3)])
 		switch {
-		case err != nil || isStatus && strings.HasPrefix(status, "200"):
+		case err != nil || isStatus && inRanges(code, accepted):
 			return err
 		case isStatus && strings.HasPrefix(status, "1"):
 			provisional = true

@@ -96,7 +96,8 @@ func isRefusal(err error) bool {
 
 // ask sends a command and returns the last line of the reply. The error is a refusal
 // unless that line begins with want. A reply that begins like "250-" goes on up to a line
-// like "250 text" (RFC 959, section 4.2; RFC 5321, section 4.2.1).
+// like "250 text" (RFC 959, section 4.2; RFC 5321, section 4.2.1). Package textproto
+// would refuse a code without a text, which RFC 5321 allows, and not limit a line.
 func (st *stream) ask(command, want string) (string, error) {
 	if err := st.send(command); err != nil {
 		return "", err

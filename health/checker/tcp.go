@@ -8,10 +8,15 @@ import (
 )
 
 // tcp follows ldirectord's check_simpletcp: it closes its sending side, and without a
-// pattern any line passes.
+// pattern any line passes. With TLS the sending side stays open, and without a text and
+// a pattern the handshake is the whole check.
 func (s *session) tcp(p *health.TCP) error {
-	conn, err := s.say("tcp", []byte(p.Send))
-	if err != nil {
+	conn, err := s.dialTCP(p.TLS != nil, "")
+	if err != nil || p.TLS != nil && p.Send == "" && p.Expect == "" {
+		return err
+	}
+	s.step = ""
+	if _, err := io.WriteString(conn, p.Send); err != nil {
 		return err
 	}
 	if file, is := conn.(fileConn); is {

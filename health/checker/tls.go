@@ -5,10 +5,11 @@ import (
 	"cmp"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"net"
 	"os"
-	"sync"
+	"strings"
 	"time"
 
 	"saru/health"
@@ -17,13 +18,12 @@ import (
 // rereadEvery is how soon a renewed certificate file takes effect.
 const rereadEvery = time.Minute
 
+const stepHandshake = "TLS handshake"
+
 // tlsSettings caches the files of a check's TLS settings.
 type tlsSettings struct {
 	health.TLS
-
-	mu     sync.Mutex
-	config *tls.Config
-	read   time.Time
+	config cached[*tls.Config]
 }
 
 func newTLSSettings(t *health.TLS) *tlsSettings {
@@ -31,21 +31,23 @@ func newTLSSettings(t *health.TLS) *tlsSettings {
 }
 
 func (t *tlsSettings) current() (*tls.Config, error) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if time.Since(t.read) >= rereadEvery {
-		config, err := t.load()
-		if err != nil {
-			return nil, localError{err}
-		}
-		t.config, t.read = config, time.Now()
+	config, err := t.config.get(rereadEvery, t.load)
+	if err != nil {
+		return nil, err
 	}
-	return t.config.Clone(), nil
+	if config = config.Clone(); t.Verify && t.CA == "" {
+		config.RootCAs, err = systemAuthorities.get(rereadEvery, readSystemAuthorities)
+	}
+	return config, err
 }
 
 // load sets up no session cache: a resumed session would not show the certificate.
 func (t *tlsSettings) load() (*tls.Config, error) {
-	c := &tls.Config{InsecureSkipVerify: !t.Verify}
+	// Some servers renegotiate to ask for a client's certificate on certain paths.
+	c := &tls.Config{InsecureSkipVerify: !t.Verify, Renegotiation: tls.RenegotiateFreelyAsClient}
+	if t.ALPN != "" {
+		c.NextProtos = []string{t.ALPN}
+	}
 	if !t.Verify { // the question is whether the server works, however old it is
 		c.MinVersion = tls.VersionTLS10
 		c.CurvePreferences = []tls.CurveID{tls.X25519, tls.CurveP256, tls.CurveP384, tls.CurveP521}
@@ -69,7 +71,8 @@ func (t *tlsSettings) load() (*tls.Config, error) {
 		if err := cmp.Or(certErr, keyErr, err); err != nil {
 			return nil, fmt.Errorf("cert_file and key_file: %w", err)
 		}
-		c.Certificates = []tls.Certificate{pair}
+		// Package tls would withhold the certificate unless the server names its direct issuer.
+		c.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &pair, nil }
 	}
 	return c, nil
 }
@@ -90,13 +93,62 @@ func (s *session) tlsConfig(host string) (*tls.Config, error) {
 	return config, nil
 }
 
+// dialTCP connects to the target, with TLS if secure is set.
+func (s *session) dialTCP(secure bool, host string) (net.Conn, error) {
+	conn, err := s.dial("tcp")
+	if err != nil || !secure {
+		return conn, err
+	}
+	return s.handshake(conn, host)
+}
+
 func (s *session) handshake(conn net.Conn, host string) (net.Conn, error) {
-	s.step = "TLS handshake"
+	s.step = stepHandshake
 	config, err := s.tlsConfig(host)
 	if err != nil {
 		return nil, err
 	}
+	return s.handshakeWith(conn, config)
+}
+
+func (s *session) handshakeWith(conn net.Conn, config *tls.Config) (net.Conn, error) {
+	s.step = stepHandshake
 	secure := tls.Client(conn, config)
 	s.atEnd(func() { secure.Close() }) // servers log a missing close_notify
-	return secure, secure.Handshake()
+	switch err := secure.Handshake(); {
+	case err != nil && strings.HasSuffix(err.Error(), "tls: handshake failure"): // the type of alerts is not exported
+		return nil, fmt.Errorf("%w; the server may need a client's certificate, or have an RSA-PSS or brainpool key, which checkd cannot use", err)
+	case err != nil:
+		return nil, err
+	case s.tls.ALPN == alpnHTTP2 && secure.ConnectionState().NegotiatedProtocol != alpnHTTP2:
+		return nil, errors.New("the server does not offer HTTP/2")
+	}
+	return secure, nil
+}
+
+// startTLS protects a stream after the server has agreed to that. What the server sent
+// behind its agreement is not protected, and must not pass for answers to later commands
+// (RFC 3207, section 4.2). If such data has not been read yet, it fails the handshake.
+func (s *session) startTLS(plain *stream, config *tls.Config) (*stream, error) {
+	if plain.Buffered() > 0 {
+		return nil, errors.New("the server sent data before the TLS handshake")
+	}
+	conn, err := s.handshakeWith(plain.conn.Conn, config)
+	if err != nil {
+		return nil, err
+	}
+	return s.newStream(conn), nil
+}
+
+// askForTLS is startTLS after a command whose reply must begin with want.
+func (s *session) askForTLS(plain *stream, command, want string) (*stream, error) {
+	s.step = command
+	config, err := s.tlsConfig("")
+	if err == nil {
+		err = plain.require(command, want)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return s.startTLS(plain, config)
 }

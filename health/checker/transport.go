@@ -14,6 +14,9 @@ import (
 // connect answers the server's SYN-ACK with a reset. That does not wake the server's program.
 // At 1,000 checks a second, orderly closes would also keep 60,000 sockets in TIME_WAIT.
 func (s *session) connect() error {
+	if s.Probe.Check.ProxyProtocol != "" {
+		return s.connectWithProxyHeader()
+	}
 	s.step = "connect"
 	sock, err := newSocket(s.Probe, unix.SOCK_STREAM, unix.IPPROTO_TCP, s.Probe.Target.Port())
 	if err != nil {
@@ -44,14 +47,14 @@ func (s *session) say(network string, text []byte) (net.Conn, error) {
 
 func (s *session) udp(p *health.UDP) error {
 	payload, _ := hex.DecodeString(p.Payload) // validated
-	conn, err := s.say("udp", payload)
+	conn, err := s.sendPayload(p, payload)
 	if err != nil {
 		return err
 	}
 	answer, err := receive(conn)
 	switch {
 	case err == nil:
-		return s.expected(answer)
+		return s.expectedDatagram(p, answer)
 	case isTimeout(err) && passesBySilence(s.Probe.Check):
 		if file, is := conn.(fileConn); is { // a read that begins after the deadline does not look
 			if err := file.pendingError(); err != nil {

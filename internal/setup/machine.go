@@ -28,7 +28,7 @@ type address struct {
 // Inspect looks at this machine.
 func Inspect() (*Machine, error) {
 	host, _ := os.Hostname() // without one, no name is this machine's
-	m := &Machine{Loader: loader.Loader{Files: loader.Disk{}, Resolver: net.DefaultResolver, ID: shortName(host)}, table: readTable}
+	m := &Machine{Loader: loader.Loader{Files: loader.Disk{}, Resolver: net.DefaultResolver, ID: shortName(host), Converting: true}, table: readTable}
 	interfaces, err := net.Interfaces()
 	if err != nil {
 		return nil, fmt.Errorf("list interfaces: %w", err)

@@ -118,19 +118,27 @@ func (r *reader) tls() *health.TLS {
 
 func (r *reader) udp(n *node) *health.UDP {
 	reply := n.get("require_reply")
-	if reply.arg(0) != "" {
-		r.Remarkf(reply.at, "the content of require_reply is not taken: any reply passes")
-	}
-	p := &health.UDP{Reply: reply != nil}
-	if payload := n.get("payload"); payload != nil {
-		for group := range strings.FieldsSeq(strings.Join(payload.args, " ")) {
-			if last := len(group) - 1; last%2 == 0 { // "12f" is 12 0f
-				group = group[:last] + "0" + group[last:]
-			}
-			p.Payload += group
-		}
+	p := &health.UDP{Reply: reply != nil, Payload: hexDigits(n.get("payload"))}
+	if content := hexDigits(reply); r.file.Converting {
+		p.ExpectHex = content
+	} else if content != "" {
+		r.Remarkf(reply.at, `the content of require_reply is not taken: any reply passes; "checkd import" converts it to expect_hex`)
 	}
 	return p
+}
+
+// hexDigits returns the arguments as whole bytes. keepalived reads "12f" as 12 0f.
+func hexDigits(n *node) (digits string) {
+	if n == nil {
+		return ""
+	}
+	for group := range strings.FieldsSeq(strings.Join(n.args, " ")) {
+		if last := len(group) - 1; last%2 == 0 {
+			group = group[:last] + "0" + group[last:]
+		}
+		digits += group
+	}
+	return digits
 }
 
 func (r *reader) program(n *node) *health.Program {

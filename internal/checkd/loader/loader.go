@@ -21,6 +21,8 @@ type Loader struct {
 	Format   string // "" to detect it
 	ID       string // keepalived's configuration id
 
+	Converting bool // see settings.File
+
 	// DeferNames leaves the names with resolve= without servers. The daemon follows them itself.
 	DeferNames bool
 }
@@ -82,7 +84,7 @@ func (l *Loader) read(name string) ([]byte, error) {
 }
 
 func (l *Loader) parse(name, format string, text []byte, report *settings.Report) (*settings.File, error) {
-	f := &settings.File{Origin: settings.Origin{Start: settings.Place{File: name}}}
+	f := &settings.File{Origin: settings.Origin{Start: settings.Place{File: name}}, Converting: l.Converting}
 	switch format {
 	case TOML:
 		return settings.Parse(name, text)

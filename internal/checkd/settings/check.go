@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"saru/health"
+	"saru/internal/checkspec"
 	"saru/internal/config"
 )
 
@@ -94,28 +95,28 @@ func (b *builder) check(name string, f *Check) *check {
 	if f.Interface != "" {
 		b.ok(f.At("interface"), config.Name("interface", f.Interface, 15))
 	}
-	c.Kind, c.Protocol = b.protocol(name, f)
+	c.ProxyProtocol, c.SecretFiles = f.ProxyProtocol, f.SecretFiles
+	b.protocol(c, f)
 	return &check{Prober: health.Prober{Check: c}, file: f}
 }
 
-func (b *builder) protocol(name string, f *Check) (string, health.Protocol) {
+// protocol sets the kind and the parameters of c, whose other fields are set.
+func (b *builder) protocol(c *health.Check, f *Check) {
 	kinds, p := f.protocols()
 	if len(kinds) != 1 {
-		b.Errorf(f.Start, `check %q has %d protocols; give it one, such as connect = {} or http = { path = "/" }`, name, len(kinds))
-		return "", nil
+		b.Errorf(f.Start, `check %q has %d protocols; give it one, such as connect = {} or http = { path = "/" }`, c.Name, len(kinds))
+		return
 	}
-	kind := kinds[0]
-	b.remarkOnPatterns(f.At(kind), reflect.ValueOf(p))
-	switch at, err := f.At(kind), p.Validate(); {
+	c.Kind, c.Protocol = kinds[0], p
+	b.remarkOnPatterns(f.At(c.Kind), reflect.ValueOf(p))
+	switch filled, _, err := checkspec.WithStandIns(c); {
 	case err != nil:
-		b.Errorf(at, "%s: %v", kind, err)
+		b.Errorf(f.At(c.Kind), "%s: %v", c.Kind, err)
 	case f.Agent != nil && f.Port == 0:
-		b.Errorf(at, "check %q needs the agent's port", name)
-	case f.HTTP != nil && f.HTTP.TLS != nil, f.POP != nil && f.POP.TLS != nil,
-		f.IMAP != nil && f.IMAP.TLS != nil, f.LDAP != nil && f.LDAP.TLS != nil:
-		b.Errorf(at, "%s does not use TLS; write %ss, or remove tls", kind, kind)
+		b.Errorf(f.At(c.Kind), "check %q needs the agent's port", c.Name)
+	default:
+		b.keysWithoutEffect(c, filled.Protocol, f)
 	}
-	return kind, p
 }
 
 // probe applies the named check to a server. The check's own address and port come first.

@@ -25,6 +25,11 @@ type File struct {
 
 	Supervised bool `toml:"-"` // "ldirectord start" stays in the foreground
 
+	// Converting says that another program's file is read to be written as TOML. Only then
+	// may its reader use keys that version 0.2.0 lacks: they change the IDs of probes, and
+	// directors of both versions must agree on a file that they run as it is.
+	Converting bool `toml:"-"`
+
 	interned map[string]string // names of checks by their content
 }
 
@@ -60,6 +65,7 @@ type Check struct {
 	HTTP       *health.HTTP    `toml:"http,omitempty,inline"`
 	HTTPS      *health.HTTP    `toml:"https,omitempty,inline"`
 	Proxy      *health.HTTP    `toml:"http_proxy,omitempty,inline"`
+	GRPC       *health.GRPC    `toml:"grpc,omitempty,inline"`
 	SMTP       *health.SMTP    `toml:"smtp,omitempty,inline"`
 	Submission *health.SMTP    `toml:"submission,omitempty,inline"`
 	POP        *health.Mailbox `toml:"pop,omitempty,inline"`
@@ -90,6 +96,9 @@ type Check struct {
 	Source    string           `toml:"source,omitempty"`
 	Interface string           `toml:"interface,omitempty"`
 	Mark      uint32           `toml:"mark,omitempty"`
+
+	ProxyProtocol string             `toml:"proxy_protocol,omitempty"`
+	SecretFiles   *map[string]string `toml:"secret_files,omitempty,inline"`
 }
 
 // SetTiming sets the timing of an imported check. In all the programs that checkd

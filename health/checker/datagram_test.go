@@ -1,0 +1,73 @@
+package checker
+
+import (
+	"context"
+	"crypto/md5"
+	"net"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/miekg/dns"
+
+	"saru/health"
+)
+
+// pipeTo returns an opener whose connections are served in memory. Each write is one datagram.
+func pipeTo(handle func(net.Conn)) opener {
+	return func(_ context.Context, _ *health.Probe, _ string, _ uint16, deadline time.Time) (net.Conn, error) {
+		client, server := net.Pipe()
+		go handle(server)
+		return client, client.SetDeadline(deadline)
+	}
+}
+
+func answerDatagram(kind string, request []byte) []byte {
+	switch query := new(dns.Msg); {
+	case kind == "dns" && query.Unpack(request) == nil:
+		answer, _ := new(dns.Msg).SetReply(query).Pack()
+		return answer
+	case kind == "radius":
+		header := []byte{accessAccept, request[1], 0, radiusAttributes}
+		sum := md5.Sum(slices.Concat(header, request[radiusAuthenticator:radiusAttributes], []byte(wrong)))
+		return append(header, sum[:]...)
+	}
+	return []byte("SIP/2.0 200 fine\r\n\r\n")
+}
+
+func TestLostDatagramsAreSentAgain(t *testing.T) {
+	const ms = time.Millisecond
+	for _, c := range []struct {
+		timeout time.Duration
+		lost    int
+		want    Outcome
+		sent    []time.Duration
+	}{
+		{10 * time.Second, 0, Passed, []time.Duration{0}},
+		{10 * time.Second, 2, Passed, []time.Duration{0, 500 * ms, 1500 * ms}},
+		{200 * ms, 1, Passed, []time.Duration{0, 100 * ms}},
+		{12 * time.Second, 9, Failed, []time.Duration{0, 500 * ms, 1500 * ms, 3500 * ms, 7500 * ms, 11500 * ms}},
+	} {
+		for _, p := range datagrams(":1") {
+			synctest.Test(t, func(t *testing.T) {
+				p.Check.Timeout = c.timeout
+				pl, start := newPlan(p.Check), time.Now()
+				var sent []time.Duration
+				var requests []string
+				pl.open = pipeTo(func(conn net.Conn) {
+					b := make([]byte, maxDatagram)
+					for n, err := conn.Read(b); err == nil; n, err = conn.Read(b) {
+						if sent, requests = append(sent, time.Since(start)), append(requests, string(b[:n])); len(sent) > c.lost {
+							conn.Write(answerDatagram(p.Check.Kind, b[:n]))
+						}
+					}
+				})
+				r := pl.run(t.Context(), p, new(history))
+				if synctest.Wait(); r.Outcome != c.want || r.Duration > c.timeout || !slices.Equal(sent, c.sent) || len(slices.Compact(requests)) != 1 {
+					t.Errorf("%s with %d lost: %v %s after %v; sent at %v", p.Check.Kind, c.lost, r.Outcome, r.Cause, r.Duration, sent)
+				}
+			})
+		}
+	}
+}

@@ -1,0 +1,130 @@
+package checker
+
+import (
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+
+	"google.golang.org/protobuf/encoding/protowire"
+
+	"saru/health"
+)
+
+// A call follows doc/PROTOCOL-HTTP2.md of gRPC, and its messages grpc/health/v1/health.proto.
+// Each message has one field: the service in the request, and the status in the response.
+const (
+	grpcContentType = "application/grpc"
+	grpcPrefixSize  = 5 // compressed (1) | length (4)
+	grpcField       = 1
+	grpcServing     = 1
+)
+
+var (
+	grpcStatuses = strings.Fields("UNKNOWN SERVING NOT_SERVING SERVICE_UNKNOWN")
+	grpcCodes    = strings.Fields(`OK CANCELLED UNKNOWN INVALID_ARGUMENT DEADLINE_EXCEEDED NOT_FOUND ALREADY_EXISTS
+		PERMISSION_DENIED RESOURCE_EXHAUSTED FAILED_PRECONDITION ABORTED OUT_OF_RANGE UNIMPLEMENTED INTERNAL
+		UNAVAILABLE DATA_LOSS UNAUTHENTICATED`)
+
+	errNotGRPC = errors.New("the answer is not a response of gRPC's health service")
+)
+
+type grpcCheck struct {
+	page    page
+	request *httpRequest
+}
+
+func newGRPCCheck(p *health.GRPC) *grpcCheck {
+	var message []byte
+	if p.Service != "" {
+		message = protowire.AppendString(protowire.AppendTag(nil, grpcField, protowire.BytesType), p.Service)
+	}
+	body := append(binary.BigEndian.AppendUint32([]byte{0}, uint32(len(message))), message...)
+	headers := parseHeaders(p.Headers)
+	headers.Set("Content-Type", cmp.Or(headers.Get("Content-Type"), grpcContentType))
+	headers.Set("Te", "trailers")
+	c := &grpcCheck{page{scheme: "http", host: p.Host, path: "/grpc.health.v1.Health/Check"}, newHTTPRequest(http.MethodPost, headers, string(body))}
+	if p.TLS != nil {
+		c.page.scheme = "https"
+	}
+	return c
+}
+
+func (s *session) grpc(c *grpcCheck) error {
+	at := s.atTarget(c.page)
+	conn, err := s.dialTCP(at.scheme == "https", at.hostname())
+	if err != nil {
+		return err
+	}
+	response, err := s.roundTripHTTP2(conn, c.request, at)
+	switch s.step = "gRPC"; {
+	case err != nil:
+		return err
+	case response.StatusCode != http.StatusOK:
+		return refusal(response.Status)
+	case !strings.HasPrefix(response.Header.Get("Content-Type"), grpcContentType):
+		return errNotGRPC
+	}
+	body, err := s.content(response.Body)
+	if err != nil {
+		return err
+	}
+	if len(body) == maxContent { // the trailers may still be arriving
+		return errTooLong
+	}
+	trailers := response.Trailer
+	if trailers.Get("Grpc-Status") == "" { // an error without a message comes in the headers
+		trailers = response.Header
+	}
+	return cmp.Or(grpcOutcome(trailers), grpcHealth(body))
+}
+
+// grpcOutcome returns nil if the call succeeded.
+func grpcOutcome(trailers http.Header) error {
+	code, err := strconv.ParseUint(trailers.Get("Grpc-Status"), 10, 32)
+	if err != nil {
+		return errNotGRPC
+	}
+	if code == 0 {
+		return nil
+	}
+	message := trailers.Get("Grpc-Message")
+	if decoded, err := url.PathUnescape(message); err == nil {
+		message = decoded
+	}
+	return refusal(strings.TrimSuffix(nameOf(code, grpcCodes)+": "+message, ": "))
+}
+
+// grpcHealth returns nil if the body is one message with the status SERVING.
+func grpcHealth(body []byte) error {
+	if len(body) < grpcPrefixSize || body[0] != 0 || binary.BigEndian.Uint32(body[1:]) != uint32(len(body)-grpcPrefixSize) {
+		return errNotGRPC
+	}
+	var status uint64
+	for message := body[grpcPrefixSize:]; len(message) > 0; {
+		field, kind, size := protowire.ConsumeField(message)
+		if size < 0 {
+			return errNotGRPC
+		}
+		if field == grpcField && kind == protowire.VarintType {
+			_, _, tagSize := protowire.ConsumeTag(message)
+			status, _ = protowire.ConsumeVarint(message[tagSize:])
+		}
+		message = message[size:]
+	}
+	if status != grpcServing {
+		return refusal(nameOf(status, grpcStatuses))
+	}
+	return nil
+}
+
+func nameOf(number uint64, names []string) string {
+	if number < uint64(len(names)) {
+		return names[number]
+	}
+	return fmt.Sprint(number)
+}

@@ -1,0 +1,98 @@
+package checker
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"strings"
+)
+
+const alpnHTTP2 = "h2"
+
+// roundTripHTTP2 is like roundTrip. The connection has its TLS already, so for the
+// transport it is always one with prior knowledge (RFC 9113, section 3.3).
+func (s *session) roundTripHTTP2(conn net.Conn, request *httpRequest, at page) (*http.Response, error) {
+	s.step = request.Method
+	transport := &http.Transport{
+		DialContext: func(context.Context, string, string) (net.Conn, error) { return &frameFilter{Conn: conn}, nil },
+		Protocols:   new(http.Protocols), DisableCompression: true, MaxResponseHeaderBytes: maxHeader,
+		HTTP2: &http.HTTP2Config{MaxReadFrameSize: 16 << 10, MaxReceiveBufferPerStream: maxContent},
+	}
+	transport.Protocols.SetUnencryptedHTTP2(true)
+	ctx := s.until(s.deadline)
+	client, err := transport.NewClientConn(ctx, "http", s.Probe.Target.String())
+	if err != nil {
+		return nil, err
+	}
+	s.atEnd(func() { client.Close() })
+	r := request.WithContext(ctx)
+	r.URL = &url.URL{Scheme: at.scheme, Host: at.host}
+	if path := strings.ReplaceAll(at.path, " ", "%20"); strings.HasPrefix(path, "//") { // Opaque would take that for a host
+		r.URL.Path, r.URL.RawQuery, _ = strings.Cut(path, "?")
+		r.URL.RawPath = r.URL.Path
+		r.URL.Path, _ = url.PathUnescape(r.URL.Path)
+	} else {
+		r.URL.Opaque = path
+	}
+	if request.body != "" {
+		r.Body, r.ContentLength = io.NopCloser(strings.NewReader(request.body)), int64(len(request.body))
+	}
+	return client.RoundTrip(r)
+}
+
+// The header and the types of HTTP/2's frames (RFC 9113, sections 4.1 and 6).
+const (
+	frameHeaderSize = 9 // length (3) | type (1) | flags (1) | stream (4)
+
+	framePriority     = 2
+	frameSettings     = 4
+	frameContinuation = 9 // the last type that the RFC defines
+)
+
+var errNotHTTP2 = errors.New("the server does not speak HTTP/2")
+
+// A frameFilter drops the frames that a client may ignore, such as ORIGIN and ALTSVC.
+// net/http writes a line to the log for each of them, so a server could fill the log.
+type frameFilter struct {
+	net.Conn
+	begun   bool
+	buffer  [frameHeaderSize]byte
+	header  []byte // the part of the buffer that the reader has yet to get
+	payload int    // the bytes of the frame that follow
+}
+
+func (f *frameFilter) Read(b []byte) (n int, err error) {
+	for len(f.header) == 0 && f.payload == 0 {
+		if err := f.nextFrame(); err != nil {
+			return 0, err
+		}
+	}
+	if len(f.header) > 0 {
+		n = copy(b, f.header)
+		f.header = f.header[n:]
+		return n, nil
+	}
+	n, err = f.Conn.Read(b[:min(len(b), f.payload)])
+	f.payload -= n
+	return n, err
+}
+
+func (f *frameFilter) nextFrame() error {
+	h := f.buffer[:]
+	if _, err := io.ReadFull(f.Conn, h); err != nil {
+		return err
+	}
+	length, kind := int(h[0])<<16|int(h[1])<<8|int(h[2]), h[3]
+	switch {
+	case !f.begun && kind != frameSettings:
+		return errNotHTTP2
+	case kind == framePriority || kind > frameContinuation:
+		_, err := io.CopyN(io.Discard, f.Conn, int64(length))
+		return err
+	}
+	f.begun, f.header, f.payload = true, h, length
+	return nil
+}

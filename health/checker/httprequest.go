@@ -1,0 +1,70 @@
+package checker
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+
+	"saru/internal/checkspec"
+)
+
+const proxyAuthorization = "Proxy-Authorization"
+
+// An httpRequest is a request without its URL. All runs of a check share it.
+type httpRequest struct {
+	http.Request // only Method and Header are set
+	body         string
+	rest         string // all that follows the Host header in HTTP/1.1
+}
+
+// parseHeaders takes validated lines.
+func parseHeaders(lines *[]string) http.Header {
+	headers := http.Header{}
+	for _, line := range checkspec.List(lines) {
+		name, value, _ := strings.Cut(line, ":")
+		headers.Add(strings.TrimSpace(name), strings.TrimSpace(value))
+	}
+	return headers
+}
+
+// newHTTPRequest adds the default headers that are missing, and keeps the map.
+func newHTTPRequest(method string, headers http.Header, body string) *httpRequest {
+	for name, value := range map[string]string{"User-Agent": "checkd", "Accept": "*/*"} {
+		if headers[name] == nil {
+			headers.Set(name, value)
+		}
+	}
+	var rest strings.Builder
+	_ = headers.Write(&rest) // a Builder cannot fail
+	if body != "" || method == http.MethodPost || method == http.MethodPut || method == http.MethodPatch {
+		fmt.Fprintf(&rest, "Content-Length: %d\r\n", len(body)) // RFC 9110, section 8.6
+	}
+	if headers["Connection"] == nil {
+		rest.WriteString("Connection: close\r\n")
+	}
+	return &httpRequest{http.Request{Method: method, Header: headers}, body, rest.String() + "\r\n" + body}
+}
+
+// redirected returns the request that follows a redirect (RFC 9110, section 15.4). A
+// request that leaves TLS loses the operator's headers and body, since they may be secret.
+func (r *httpRequest) redirected(code int, leavesTLS bool) *httpRequest {
+	method, headers, body := r.Method, r.Header.Clone(), r.body
+	if code == http.StatusSeeOther && method != http.MethodHead || code <= http.StatusFound && method == http.MethodPost {
+		method, body = http.MethodGet, ""
+		headers.Del("Content-Type")
+	}
+	if leavesTLS {
+		headers, body = http.Header{proxyAuthorization: headers[proxyAuthorization]}, ""
+	}
+	return newHTTPRequest(method, headers, body)
+}
+
+// tunneled returns the request without the proxy's login, which the origin must not see.
+func (r *httpRequest) tunneled() *httpRequest {
+	if r.Header[proxyAuthorization] == nil {
+		return r
+	}
+	headers := r.Header.Clone()
+	headers.Del(proxyAuthorization)
+	return newHTTPRequest(r.Method, headers, r.body)
+}

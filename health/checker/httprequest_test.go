@@ -1,0 +1,130 @@
+package checker
+
+import (
+	"bytes"
+	"crypto/md5"
+	"fmt"
+	"io"
+	"log"
+	"net"
+	"net/netip"
+	"os"
+	"testing"
+
+	"saru/health"
+	"saru/internal/checkspec"
+)
+
+func withProxy(version string, p *health.Probe) *health.Probe {
+	return changed(p, func(c *health.Check) { c.ProxyProtocol = version })
+}
+
+func TestRequestsWithNginx(t *testing.T) {
+	newSite(t)
+	serveNginx(t)
+	for _, way := range []struct {
+		kind, port, version string
+	}{{"http", ":8080", "1.1"}, {"https", ":8443", "1.1"}, {"http", ":8081", "2.0"}, {"https", ":8443", "2.0"}} {
+		request := func(p health.HTTP) *health.Probe {
+			p.HTTP2 = way.version == "2.0"
+			return probe(way.kind, way.port, &p)
+		}
+		for _, p := range []health.HTTP{
+			{Path: "/request?a=%2f b", Expect: `^GET /request\?a=%2f%20b HTTP/` + way.version + " agent=checkd x= login= length=$"},
+			{Path: "//request?a", Expect: `^GET //request\?a `},
+			{Path: "/echo", Expect: "^" + way.kind + " host=127.0.0.1" + way.port + " "},
+			{Path: "/request", Headers: &[]string{"x-test:a: b ", "User-Agent: other"}, Expect: "agent=other x=a: b login"},
+			{Path: "/request", Method: "PURGE", Expect: "^PURGE "},
+			{Path: "/request", Method: "PUT", Expect: "^PUT .*length=0$"},
+			{Path: "/body", Body: `{"deep": true}`, Expect: `^POST .*x={"deep": true} login= length=14$`},
+			{Path: "/see", Body: "a", Follow: true, Expect: "^GET .*length=$"},
+			{Path: "/repeat", Body: "a", User: "a", Follow: true, Expect: "^POST .*login=Basic YTo= length=1$"},
+			{Path: "/private", User: "ann", Password: password},
+			{Path: "/private", User: "ann", PasswordFile: secretFile(t, password)},
+			{Path: "http://ann:" + checkspec.URLEscape(password) + "@www.test/private"},
+			{Path: "/slow", Method: "HEAD"},
+			{Path: "/large", MD5: fmt.Sprintf("%x", md5.Sum(make([]byte, 5<<20)))},
+		} {
+			passes(t, request(p))
+		}
+		fails(t, request(health.HTTP{Path: "/private", User: "ann", Password: wrong}), "401")
+		fails(t, request(health.HTTP{Path: "/slow"}), silence)
+		fails(t, request(health.HTTP{Path: "/request", User: "ann", Password: password, Expect: "fine"}), `login=Basic \*\*\* `)
+		fails(t, request(health.HTTP{Path: "/request", Headers: &[]string{"Authorization: Bearer sesame"}, Expect: "fine"}), `login=\S+ \*\*\* `)
+	}
+	passes(t, probe("http", ":80", &health.HTTP{Path: "/echo", Expect: "host=127.0.0.1 "}))
+	passes(t, probe("https", ":443", &health.HTTP{Path: "/echo", Expect: "host=127.0.0.1 "}))
+	passes(t, probe("https", ":443", &health.HTTP{
+		Path: "/insecure", Follow: true, User: "ann", Headers: &[]string{"X-Test: a"}, Body: "a", Expect: " x= login= length=0$",
+	}))
+	fails(t, probe("https", ":443", &health.HTTP{HTTP2: true}), "^TLS handshake.*(no application protocol|does not offer HTTP/2)")
+	fails(t, probe("http", ":80", &health.HTTP{HTTP2: true}), "does not speak HTTP/2|reset|broken pipe")
+	fails(t, probe("grpc", ":8081", &health.GRPC{}), "^gRPC.*40[45]")
+}
+
+func TestProxyProtocolWithNginx(t *testing.T) {
+	newSite(t)
+	serve(t, probe("http", ":80", &health.HTTP{}), `exec nginx -e stderr -g "error_log $PWD/errors;" -c $PWD/nginx.conf`)
+	for _, version := range []string{"v1", "v2"} {
+		fromOther := changed(probe("http", ":8082", &health.HTTP{Path: "/client", Expect: "^127.0.0.9 to 127.0.0.1:8082$"}),
+			func(c *health.Check) { c.Source = netip.MustParseAddr("127.0.0.9") })
+		for _, p := range []*health.Probe{
+			probe("connect", ":8082", &health.Plain{}),
+			fromOther,
+			probe("http", "[::1]:8082", &health.HTTP{Path: "/client", Expect: "^::1 to ::1:8082$"}),
+			probe("https", ":8444", &health.HTTP{HTTP2: true, Path: "/client", Expect: ":8444$"}),
+			inSteps(":8082", nil, health.Step{Send: "GET /backend HTTP/1.0\r\n\r\n", Expect: " 200 "}),
+		} {
+			passes(t, withProxy(version, p))
+		}
+	}
+	if text, err := os.ReadFile(site + "/errors"); err != nil || len(text) > 0 {
+		t.Errorf("nginx's log: %v\n%s", err, text)
+	}
+	fails(t, probe("http", ":8082", &health.HTTP{}), ".")
+	fails(t, withProxy("v1", probe("http", ":80", &health.HTTP{})), "400")
+}
+
+// Drivers and plain connects make their connections in ways of their own.
+func TestEveryKindSendsTheProxyHeader(t *testing.T) {
+	lines := make(chan []byte, 100)
+	port := listen(t, func(conn net.Conn) {
+		line := make([]byte, len("PROXY TCP4 "))
+		io.ReadFull(conn, line)
+		lines <- line
+	})
+	for _, p := range append(dialogues(port), probe("connect", port, &health.Plain{})) {
+		Run(t.Context(), withProxy("v1", p))
+		for more := true; more; more = len(lines) > 0 {
+			if line := <-lines; string(line) != "PROXY TCP4 " {
+				t.Errorf("%s began with %q", p.Check.Kind, line)
+			}
+		}
+	}
+}
+
+func TestUnknownFramesStayOutOfTheLog(t *testing.T) {
+	const (
+		settings = "\x00\x00\x00\x04\x00\x00\x00\x00\x00"
+		origin   = "\x00\x00\x02\x0c\x00\x00\x00\x00\x00\x00\x00" // RFC 8336
+		status   = "\x00\x00\x01\x01\x05\x00\x00\x00\x01\x88"     // 200, and the end of the stream
+	)
+	port := listen(t, func(conn net.Conn) {
+		io.WriteString(conn, settings+origin+origin)
+		io.CopyN(io.Discard, conn, int64(len("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")))
+		for header := make([]byte, frameHeaderSize); header[3] != status[3]; { // up to the request's HEADERS
+			if _, err := io.ReadFull(conn, header); err != nil {
+				return
+			}
+			io.CopyN(io.Discard, conn, int64(header[2]))
+		}
+		io.WriteString(conn, status)
+		ignore(conn)
+	})
+	var logged bytes.Buffer
+	defer log.SetOutput(log.Writer())
+	log.SetOutput(&logged)
+	if passes(t, probe("http", port, &health.HTTP{HTTP2: true})); logged.Len() > 0 {
+		t.Error(logged.String())
+	}
+}

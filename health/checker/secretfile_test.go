@@ -1,0 +1,115 @@
+package checker
+
+import (
+	"bufio"
+	"fmt"
+	"net"
+	"os"
+	"strings"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"saru/health"
+)
+
+func secretFile(t *testing.T, secret string) string {
+	t.Helper()
+	path := t.TempDir() + "/secret"
+	must(t, os.WriteFile(path, []byte(secret+"\n"), 0o600))
+	return path
+}
+
+// withSecret makes the file the meaning of "${it}".
+func withSecret(p *health.Probe, path string) *health.Probe {
+	return changed(p, func(c *health.Check) { c.SecretFiles = &map[string]string{"it": path} })
+}
+
+func TestSecretFilesAsEditorsSaveThem(t *testing.T) {
+	path := t.TempDir() + "/secret"
+	for _, text := range []string{"a é", "a é\n", "a é \r\n\r\n", "\ufeffa é\r\n", "\n\ta é\r", "\xff\xfea\x00 \x00\xe9\x00\r\x00\n\x00"} {
+		must(t, os.WriteFile(path, []byte(text), 0o600))
+		if got, err := readSecret(path); got != "a é" || err != nil {
+			t.Errorf("%q gives %q, %v", text, got, err)
+		}
+	}
+}
+
+func TestUnusableSecretFilesAreInconclusive(t *testing.T) {
+	pipe := t.TempDir() + "/pipe"
+	must(t, syscall.Mkfifo(pipe, 0o600))
+	for _, c := range [][2]string{
+		{"/missing", "^password_file: open /missing: no such file"},
+		{"relative", "absolute path"},
+		{pipe, "not a regular file"},
+		{t.TempDir(), "not a regular file"},
+		{secretFile(t, strings.Repeat("a", maxSecretFile)), "at most 64 KiB"},
+		{secretFile(t, " "), "is empty"},
+		{secretFile(t, password+"\nDELE 1"), "several lines"},
+	} {
+		ends(t, probe("pop", ":1", &health.Mailbox{User: "ann", PasswordFile: c[0]}), Inconclusive, c[1])
+	}
+	ends(t, probe("radius", ":1", &health.RADIUS{User: "ann", Secret: "a", PasswordFile: secretFile(t, strings.Repeat("a", 129))}), Inconclusive, "128 for password")
+}
+
+// The server accepts only the new password.
+func TestSecretFilesAreReadAgain(t *testing.T) {
+	path := secretFile(t, "old")
+	synctest.Test(t, func(t *testing.T) {
+		p := probe("pop", ":1", &health.Mailbox{User: "ann", PasswordFile: path})
+		pl := newPlan(p.Check)
+		pl.open = pipeTo(func(conn net.Conn) {
+			fmt.Fprintln(conn, "+OK")
+			for lines := bufio.NewScanner(conn); lines.Scan(); {
+				fmt.Fprintln(conn, map[bool]string{true: "-ERR", false: "+OK"}[lines.Text() == "PASS old"])
+			}
+		})
+		write := func() error { return os.WriteFile(path, []byte("new"), 0o600) }
+		for i, stage := range []struct {
+			change func() error
+			want   Outcome
+		}{{func() error { return nil }, Failed}, {write, Passed}, {func() error { return os.Remove(path) }, Inconclusive}, {write, Passed}} {
+			must(t, stage.change())
+			time.Sleep(rereadSecretsEvery)
+			if r := pl.run(t.Context(), p, new(history)); r.Outcome != stage.want {
+				t.Errorf("stage %d: %v %s, want %v", i, r.Outcome, r.Cause, stage.want)
+			}
+		}
+	})
+}
+
+// The server's answer repeats the request.
+func TestEchoedSecretsAreHidden(t *testing.T) {
+	const secret = "sesame/1"
+	path := secretFile(t, secret)
+	echo := listen(t, func(conn net.Conn) {
+		request := make([]byte, maxDatagram)
+		n, _ := conn.Read(request)
+		fmt.Fprintf(conn, "HTTP/1.1 500 %s\r\n\r\n", strings.Join(strings.Fields(string(request[:n])), " "))
+	})
+	complain := func(arguments string, env ...string) *health.Probe {
+		return probe("program", ":0", &health.Program{Run: `sh -c 'echo "$* $DB"; false' sh ` + arguments, Env: env})
+	}
+	for _, p := range []*health.Probe{
+		complain("redis://ann:sesame@db.test/"),
+		complain("redis://:sesame%2F1@db.test/"),
+		complain("-u ann:sesame"),
+		complain("", "DB=postgres://ann:sesame@db.test/"),
+		withSecret(complain("", "DB=${it}"), path),
+		probe("tcp", echo, &health.TCP{Send: "OPEN amqp://ann:sesame@db.test\n", Expect: "fine"}),
+		probe("http", echo, &health.HTTP{Path: "http://ann:sesame@www.test/"}),
+		probe("http", echo, &health.HTTP{Headers: &[]string{"X-Api-Key: sesame"}}),
+		probe("http", echo, &health.HTTP{Headers: &[]string{"Cookie: id=sesame; a=b"}}),
+		probe("http", echo, &health.HTTP{Body: `{"password":"sesame"}`}),
+		withSecret(probe("http", echo, &health.HTTP{Path: "/${it}", Headers: &[]string{"X: ${it}"}, Body: "${it}"}), path),
+		withSecret(inSteps(echo, nil, health.Step{SendHex: "21 ${it}", ExpectHex: "00"}), path),
+	} {
+		r := fails(t, p, `\*\*\*`)
+		for _, form := range []string{"sesame", fmt.Sprintf("%x", "sesame"), basicToken("ann", "sesame")} {
+			if strings.Contains(r.Cause, form) {
+				t.Errorf("the log, the peers and the mail get: %s", r.Cause)
+			}
+		}
+	}
+}

@@ -1,0 +1,139 @@
+package checker
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+
+	"saru/health"
+	"saru/internal/hexbytes"
+)
+
+// maxStepAnswer is in bytes. It is small because an unfinished line is matched again
+// each time that it grows.
+const maxStepAnswer = 64 << 10
+
+// A stepsCheck is a dialogue that the operator wrote.
+type stepsCheck struct {
+	steps  []dialogueStep
+	secure bool
+}
+
+type dialogueStep struct {
+	name           string
+	send           []byte
+	expect, reject *health.Pattern // nil for none
+	prefix         hexbytes.Prefix
+}
+
+func newStepsCheck(p *health.TCP) *stepsCheck {
+	c := &stepsCheck{secure: p.TLS != nil}
+	for i, step := range *p.Steps {
+		binary, _ := hexbytes.Parse(step.SendHex) // validated, like the prefix
+		prefix, _ := hexbytes.ParsePrefix(step.ExpectHex)
+		c.steps = append(c.steps, dialogueStep{
+			name: fmt.Sprint("step ", i+1), send: append(binary, step.Send...),
+			expect: compile(step.Expect), reject: compile(step.Reject), prefix: prefix,
+		})
+	}
+	return c
+}
+
+// steps keeps its sending side open: proxies take a half close for a client that has left.
+func (s *session) steps(c *stepsCheck) error {
+	conn, err := s.dialTCP(c.secure, "")
+	if err != nil {
+		return err
+	}
+	a := answer{conn: conn}
+	for _, step := range c.steps {
+		if s.step = step.name; len(step.send) > 0 {
+			a.data = a.data[:0] // the rest of the last answer must not pass for the next one
+			if _, err := conn.Write(step.send); err != nil {
+				return err
+			}
+		}
+		if step.expect != nil {
+			err = a.awaitLine(step.expect, step.reject)
+		} else {
+			err = a.awaitPrefix(step.prefix)
+		}
+		if err != nil {
+			if len(a.data) > 0 && a.err != nil { // a timeout alone would hide the wrong answer
+				s.step += ": no match in: " + step.show(a.data) + "; after that"
+			}
+			return err
+		}
+	}
+	return nil
+}
+
+func (step *dialogueStep) show(data []byte) string {
+	if step.expect == nil {
+		return fmt.Sprintf("%x", data)
+	}
+	return string(bytes.TrimSpace(data))
+}
+
+// An answer is what a server has sent since the last text that it got.
+type answer struct {
+	conn net.Conn
+	data []byte
+	err  error // of the read that brought nothing
+}
+
+// readMore adds at least one byte, or fails.
+func (a *answer) readMore() error {
+	if len(a.data) >= maxStepAnswer {
+		return errTooLong
+	}
+	a.data = slices.Grow(a.data, 512)
+	n, err := io.ReadAtLeast(a.conn, a.data[len(a.data):cap(a.data)], 1)
+	a.data, a.err = a.data[:len(a.data)+n], err
+	return err
+}
+
+// awaitLine also matches the unfinished last line, because a prompt has no line end.
+func (a *answer) awaitLine(expect, reject *health.Pattern) error {
+	for finished := 0; ; {
+		for line := range bytes.Lines(a.data[finished:]) {
+			if reject != nil {
+				if found, err := reject.Match(line); found || err != nil {
+					return cmp.Or(err, error(refusal(bytes.TrimSpace(line))))
+				}
+			}
+			if found, err := expect.Match(line); found || err != nil {
+				return err
+			}
+			if line[len(line)-1] == '\n' {
+				finished += len(line)
+			}
+		}
+		if err := a.readMore(); err != nil {
+			return err
+		}
+	}
+}
+
+func (a *answer) awaitPrefix(prefix hexbytes.Prefix) error {
+	for len(a.data) < prefix.Len() && !prefix.Contradicts(a.data) {
+		if err := a.readMore(); err != nil {
+			return err
+		}
+	}
+	return beginsWith(a.data, prefix)
+}
+
+func beginsWith(data []byte, prefix hexbytes.Prefix) error {
+	switch {
+	case len(data) >= prefix.Len() && !prefix.Contradicts(data):
+		return nil
+	case len(data) == 0:
+		return errors.New("no match for expect_hex in: (nothing)")
+	}
+	return fmt.Errorf("no match for expect_hex in: %x", data)
+}

@@ -1,0 +1,114 @@
+package checker
+
+import (
+	"bufio"
+	"crypto/tls"
+	"io"
+	"net"
+	"os"
+	"os/exec"
+	"testing"
+	"time"
+
+	"saru/health"
+)
+
+func newOpenSSLSite(t *testing.T) {
+	t.Helper()
+	if _, err := exec.LookPath("openssl"); err != nil {
+		t.Skip(err)
+	}
+	newSite(t)
+}
+
+func TestRenegotiationPasses(t *testing.T) {
+	newOpenSSLSite(t)
+	serve(t, probe("https", ":443", &health.HTTP{}), "exec openssl s_server -www -tls1_2 -cert good.pem -accept 127.0.0.1:443")
+	passes(t, probe("https", ":443", &health.HTTP{Path: "/reneg"})) // the answer comes during the renegotiation
+
+	// Without headers behind the first line, the server answers only after the renegotiation.
+	passes(t, inSteps(":443", &health.TLS{}, health.Step{Send: "GET /reneg HTTP/1.0\r\n", Expect: " 200 "}))
+}
+
+// The server names only the root, and knows the intermediate authority.
+func TestClientCertificateIsAlwaysSent(t *testing.T) {
+	newOpenSSLSite(t)
+	serve(t, probe("connect", ":443", &health.Plain{}), `
+		issue() { name=$1; shift; openssl req -x509 -newkey ed25519 -nodes -subj /CN=$name -keyout $name.key -out $name.pem "$@"; }
+		issue root; issue branch -CA root.pem -CAkey root.key; issue client -CA branch.pem -CAkey branch.key
+		mkdir known; cp branch.pem known; openssl rehash known
+		exec openssl s_server -www -cert good.pem -Verify 3 -verify_return_error -CAfile root.pem -CApath known -accept 127.0.0.1:443`)
+	passes(t, probe("https", ":443", &health.HTTP{TLS: &health.TLS{Cert: site + "/client.pem", Key: site + "/client.key"}}))
+}
+
+func TestALPNIsOffered(t *testing.T) {
+	newSite(t)
+	serveNginx(t)
+	passes(t, probe("tcp", ":443", &health.TCP{TLS: &health.TLS{ALPN: "http/1.1"}}))
+	fails(t, probe("tcp", ":443", &health.TCP{TLS: &health.TLS{ALPN: "mqtt"}}), "no application protocol")
+}
+
+// Package tls has no way to use these keys, so the cause must name them.
+func TestUnsupportedKeysAreNamed(t *testing.T) {
+	newOpenSSLSite(t)
+	for port, key := range map[string]string{":443": "rsa-pss -pkeyopt rsa_keygen_bits:2048", ":444": "ec -pkeyopt ec_paramgen_curve:brainpoolP256r1"} {
+		serve(t, probe("connect", port, &health.Plain{}), "openssl req -x509 -nodes -subj /CN=x -keyout key -out cert -newkey "+key+`
+			exec openssl s_server -www -key key -cert cert -accept 127.0.0.1`+port)
+		fails(t, probe("https", port, &health.HTTP{}), "RSA-PSS or brainpool key, which checkd cannot use$")
+	}
+}
+
+func TestSystemAuthoritiesAreReadAgain(t *testing.T) {
+	newSite(t)
+	serveNginx(t)
+	const store = site + "/store.pem"
+	t.Setenv("SSL_CERT_FILE", store)
+	t.Setenv("SSL_CERT_DIR", t.TempDir())
+	aMinutePasses := func() { systemAuthorities.read = systemAuthorities.read.Add(-time.Minute) }
+	defer aMinutePasses()
+	verify := probe("https", ":443", &health.HTTP{TLS: &health.TLS{Verify: true, Name: "good.test"}})
+
+	aMinutePasses()
+	ends(t, verify, Inconclusive, "no certificate authorities")
+	must(t, os.Link(site+"/expired.pem", store))
+	fails(t, verify, "unknown authority")
+	must(t, os.Rename(site+"/good.pem", store))
+	aMinutePasses()
+	passes(t, verify)
+}
+
+// Behind its agreement the server sends, in clear text, all the answers that the check
+// needs. After the handshake it answers nothing.
+func TestDataBeforeTheHandshakeIsNoAnswer(t *testing.T) {
+	newSite(t)
+	pair, err := tls.LoadX509KeyPair(site+"/good.pem", site+"/good.pem")
+	must(t, err)
+	result := func(id, operation string) string {
+		return "0\x0c\x02\x01" + id + operation + "\x07\x0a\x01\x00\x04\x00\x04\x00"
+	}
+	const refused = "data before the TLS handshake"
+	login := &health.Mailbox{StartTLS: true, User: "ann"}
+	for _, c := range []struct {
+		kind     string
+		protocol health.Protocol
+		answers  []string // the greeting, and then one for each request
+		cause    string
+	}{
+		{"smtp", &health.SMTP{StartTLS: true}, []string{"220\n", "250\n", "220\n250\n221\n"}, refused},
+		{"pop", login, []string{"+OK\n", "+OK\n+OK\n+OK\n+OK\n+OK\n"}, refused},
+		{"imap", login, []string{"* OK\n", "S OK\nA OK\nB OK\nC OK\n"}, refused},
+		{"imap", login, []string{"* PREAUTH\n"}, "^greeting.*PREAUTH"},
+		{"ftp", &health.FTP{StartTLS: true}, []string{"220\n", "234\n230\n221\n"}, refused},
+		{"ldap", &health.LDAP{StartTLS: true}, []string{"", result("\x01", "x") + result("\x02", "a")}, "^bind"},
+	} {
+		fails(t, probe(c.kind, listen(t, func(conn net.Conn) {
+			for i, answer := range c.answers {
+				if i > 0 {
+					bufio.NewReader(conn).ReadByte()
+				}
+				io.WriteString(conn, answer)
+			}
+			tls.Server(conn, &tls.Config{Certificates: []tls.Certificate{pair}}).Read(make([]byte, 1))
+		}), c.protocol), c.cause)
+	}
+}
