@@ -39,7 +39,11 @@ func fields(t *testing.T, tag, at string, typ reflect.Type, end string, above []
 	}
 	switch typ.Kind() {
 	case reflect.Slice, reflect.Array:
-		return fields(t, tag, at+"[]", typ.Elem(), end, above)
+		all := fields(t, tag, at+"[]", typ.Elem(), end, above)
+		if _, takesOne := reflect.New(typ).Interface().(encoding.TextUnmarshaler); takesOne && tag == "toml" { // a list of one needs no brackets
+			all = append(all, fields(t, tag, at, typ.Elem(), end, above)...)
+		}
+		return all
 	case reflect.Map:
 		return fields(t, tag, at+"{}", typ.Elem(), end, above)
 	case reflect.Struct:

@@ -178,9 +178,9 @@ func resolve(ctx context.Context, m *Machine, hosts []string) (all []netip.Addr,
 // unbindChecks removes the source addresses with which checks would fail on all other directors.
 func (p *plan) unbindChecks() {
 	for _, c := range p.checkd.Checks {
-		source, _ := netip.ParseAddr(c.Source)
+		source, _ := netip.ParseAddr(strings.Join(c.Source, ",")) // a list or a network serves all directors
 		if len(p.directors) > 1 && slices.ContainsFunc(p.own, func(a address) bool { return a.Addr() == source }) {
-			c.Source = ""
+			c.Source = nil
 			p.Remarkf(c.At("source"), "the check's source %v is not taken: only this director has it, so each uses the source of its route", source)
 		}
 	}

@@ -76,7 +76,7 @@ func (r *reader) common(n *node, checker string) *settings.Check {
 	c.Address, c.Port = r.text(n.inherit("connect_ip")), uint16(r.number(n.inherit("connect_port"), 16, 0))
 	c.Interface, c.Mark = r.text(n.inherit("bind_if")), r.number(n.inherit("fwmark"), 32, 0)
 	if source := n.inherit("bindto"); source != nil {
-		c.Source = r.text(source)
+		c.Source = settings.List{r.text(source)}
 		c.Record("source", source.at)
 	}
 	return c

@@ -86,12 +86,7 @@ func (b *builder) check(name string, f *Check) *check {
 			b.Errorf(f.At(key), "%s = %d: use 1 to 1000", key, n)
 		}
 	}
-	if f.Source != "" {
-		var err error
-		if c.Source, err = netip.ParseAddr(f.Source); err != nil {
-			b.Errorf(f.At("source"), "source = %q: use an address", f.Source)
-		}
-	}
+	c.Source = b.source(f)
 	if f.Interface != "" {
 		b.ok(f.At("interface"), config.Name("interface", f.Interface, 15))
 	}

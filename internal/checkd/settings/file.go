@@ -93,7 +93,7 @@ type Check struct {
 	Rise      *int             `toml:"rise,omitempty"`
 	Damping   config.Duration  `toml:"damping,omitempty"`
 	Connects  uint16           `toml:"connects,omitempty"`
-	Source    string           `toml:"source,omitempty"`
+	Source    List             `toml:"source,omitempty"`
 	Interface string           `toml:"interface,omitempty"`
 	Mark      uint32           `toml:"mark,omitempty"`
 
