@@ -2,6 +2,7 @@ package checker
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -27,6 +28,7 @@ type Scheduler struct {
 
 	mu      sync.Mutex
 	ctx     context.Context // nil before Run
+	waiting []Job           // These jobs get their timers in Run, so that they do not delay a start.
 	entries map[health.ProbeID]*entry
 }
 
@@ -57,6 +59,14 @@ func (s *Scheduler) LimitPrograms(n int) { s.programs.resize(n) }
 func (s *Scheduler) Set(jobs []Job) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if s.ctx == nil {
+		s.waiting = slices.Clone(jobs)
+	} else {
+		s.setLocked(jobs)
+	}
+}
+
+func (s *Scheduler) setLocked(jobs []Job) {
 	plans := map[*health.Check]*plan{}
 	wanted := make(map[health.ProbeID]bool, len(jobs))
 	var queue time.Duration
@@ -98,6 +108,8 @@ func (s *Scheduler) Run(ctx context.Context) error {
 	s.machine.delays.measure(time.Now())
 	s.mu.Lock()
 	s.ctx = ctx
+	s.setLocked(s.waiting)
+	s.waiting = nil
 	for _, e := range s.entries {
 		if s.claimLocked(e) {
 			go s.work(e)
@@ -136,7 +148,7 @@ func (s *Scheduler) pruneLocked(e *entry) {
 // turn runs in the goroutine of the entry's timer.
 func (s *Scheduler) turn(e *entry) {
 	s.mu.Lock()
-	if e.timer != nil && (s.ctx == nil || s.ctx.Err() == nil) {
+	if e.timer != nil && s.ctx.Err() == nil {
 		e.timer.Reset(e.waitAfterRun(time.Now()))
 		e.due = true
 	}

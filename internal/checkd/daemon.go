@@ -39,7 +39,7 @@ type daemon struct {
 	state   *stateFile
 	results results
 
-	scheduler   duties
+	scheduler   *checker.Scheduler
 	node        *cluster.Node
 	alerts      *alert.Sender
 	keeper      *keeper
@@ -74,12 +74,12 @@ func Run(ctx context.Context, log *slog.Logger, o Options) error {
 		defer client.Close()
 		d.Kernel = client
 	}
-	d.scheduler.Scheduler = checker.NewScheduler(func(r checker.Result) {
+	d.scheduler = checker.NewScheduler(func(r checker.Result) {
 		d.node.Report(r)
 		d.results.add(&r)
 	})
 	d.node, err = cluster.Open(ctx, cluster.Options{
-		Log: log, Settings: conf.Cluster, Version: o.Version, Checker: &d.scheduler,
+		Log: log, Settings: conf.Cluster, Version: o.Version, Checker: d.scheduler,
 		Orders: d.state.get().Orders, Words: d.state.get().Words, Count: d.countForPeer,
 	})
 	if err != nil {
