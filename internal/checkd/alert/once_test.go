@@ -1,6 +1,7 @@
 package alert
 
 import (
+	"net/netip"
 	"testing"
 	"time"
 
@@ -69,6 +70,25 @@ func TestNoAlertGoesOutTwice(t *testing.T) {
 		}
 		if got != c.want {
 			t.Errorf("%s: %d alerts, want %d", name, got, c.want)
+		}
+	}
+}
+
+// The server at 127.0.0.1 is another machine on each director, so no director can speak for another.
+func TestEachDirectorReportsItsOwnLoopbackServer(t *testing.T) {
+	set, notes, now := site(1, settings.AlertRule{On: []string{"down", "up"}}), map[string]core.Note{}, time.Unix(1, 0)
+	set.Services[0].Servers[0].Probes = []*health.Probe{{Target: netip.MustParseAddrPort("127.0.0.1:80")}}
+	for rank, status := range []health.Status{health.Down, health.Up, health.Down} {
+		d := schedule{notes: notebook{notes, &now, rank}}
+		d.configure(set)
+		d.observe(set.Table(health.Assume(status), now), now)
+		sent := 0
+		for _, batch := range d.due(now) {
+			d.sent(&batch[0], now)
+			sent += len(batch)
+		}
+		if (sent == 1) != (status == health.Down) {
+			t.Errorf("director %d finds its server %v, and sends %d alerts", rank, status, sent)
 		}
 	}
 }
