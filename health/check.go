@@ -54,7 +54,8 @@ type Probe struct {
 	ID      ProbeID
 	Check   *Check
 	Target  netip.AddrPort
-	Service ServiceID // zero unless the check passes the service to a program
+	Service ServiceID // It is zero unless the check passes the service to a program, or tests the path to it.
+	Tunnel  *Tunnel   `json:",omitzero"` // It is nil unless the check tests a path through a tunnel.
 }
 
 // Probe applies c to a target on behalf of a service. Services that check the same
@@ -75,6 +76,8 @@ func (c *Prober) Probe(target netip.AddrPort, service ServiceID) (*Probe, error)
 	p := &Probe{Check: c.Check, Target: target}
 	portless := netip.AddrPortFrom(target.Addr(), 0)
 	switch protocol := c.Protocol.(type) {
+	case *Path:
+		return c.ProbePath(Real{Addr: target}, service)
 	case *Ping:
 		p.Target = portless
 	case *Program:
@@ -88,6 +91,11 @@ func (c *Prober) Probe(target netip.AddrPort, service ServiceID) (*Probe, error)
 			return nil, fmt.Errorf("check %q has no port to connect to; give the server or the check one", c.Name)
 		}
 	}
+	return c.identify(p)
+}
+
+// identify gives a probe its ID.
+func (c *Prober) identify(p *Probe) (*Probe, error) {
 	if c.parameters == nil {
 		text, err := json.Marshal(c.Check)
 		if err != nil {
@@ -98,6 +106,9 @@ func (c *Prober) Probe(target netip.AddrPort, service ServiceID) (*Probe, error)
 	text := p.Target.AppendTo(append(make([]byte, 0, 64), c.parameters...))
 	if p.Service != (ServiceID{}) {
 		text = append(text, " "+p.Service.Label()...)
+	}
+	if t := p.Tunnel; t != nil {
+		text = append(text, fmt.Sprintf(" tunnel %s:%d+%s", t.Type, t.Port, t.Checksum)...)
 	}
 	// The operator chooses the targets, so a fast hash will do.
 	binary.BigEndian.PutUint64(p.ID[:8], xxhash.Sum64(text))

@@ -46,11 +46,19 @@ type closedPorts struct {
 }
 
 type udpHost struct {
-	ports       map[uint16]*udpPort
+	ports       map[portKey]*udpPort
 	refilled    time.Time // when the whole burst is allowed again
 	emptyUntil  time.Time // until then the host may have been unable to send an error
 	silentUntil time.Time // until then some check of this host relies on silence
 }
+
+// A portKey separates a port of the server's own address from that of a virtual address.
+type portKey struct {
+	number  uint16
+	virtual netip.Addr
+}
+
+func portKeyOf(p *health.Probe) portKey { return portKey{p.Target.Port(), p.Service.Addr.Addr()} }
 
 type udpPort struct {
 	refusal        syscall.Errno // 0 if the port is open again
@@ -78,9 +86,9 @@ func (e rememberedError) Error() string { return e.refusal.Error() }
 
 var errICMPLimit = localError{errors.New("the server is at its limit of ICMP errors, so its silence proves nothing; check with reply or expect if the port answers")}
 
-func passesBySilence(c *health.Check) bool {
-	p, is := c.Protocol.(*health.UDP)
-	return is && !wantsReply(p)
+func passesBySilence(probe *health.Probe) bool {
+	p, is := probe.Check.Protocol.(*health.UDP)
+	return is && !wantsReply(p) || testsUDPPath(probe)
 }
 
 // nextRunBy returns a time before which the probe runs again, unless it has been removed.
@@ -98,16 +106,16 @@ func (c *closedPorts) admit(p *health.Probe, urgent bool, now time.Time) error {
 	if h == nil {
 		return nil
 	}
-	if passesBySilence(p.Check) {
+	if passesBySilence(p) {
 		h.silentUntil = nextRunBy(p.Check, now)
 	}
-	port := h.ports[p.Target.Port()]
+	port := h.ports[portKeyOf(p)]
 	if port == nil || port.refusal == 0 {
 		return nil
 	}
 	port.expires = nextRunBy(p.Check, now)
 	rest := 2 * icmpEvery * time.Duration(len(h.ports))
-	if passesBySilence(p.Check) {
+	if passesBySilence(p) {
 		rest = max(rest, min(restPerPort*time.Duration(c.ports), longestRest))
 	}
 	if urgent || port.refusals < p.Check.Fall { // a short restart must not count as many failures
@@ -136,7 +144,7 @@ func (c *closedPorts) record(p *health.Probe, err error, silent bool, start, now
 	if h == nil || err != nil {
 		return err
 	}
-	port := h.ports[p.Target.Port()]
+	port := h.ports[portKeyOf(p)]
 	closed := port != nil && port.refusal != 0
 	doubtful := silent && h.emptyUntil.After(start)
 	switch {
@@ -156,13 +164,13 @@ func (c *closedPorts) closeLocked(p *health.Probe, refusal syscall.Errno, now ti
 		if c.hosts == nil {
 			c.hosts = map[netip.Addr]*udpHost{}
 		}
-		h = &udpHost{ports: map[uint16]*udpPort{}, refilled: now}
+		h = &udpHost{ports: map[portKey]*udpPort{}, refilled: now}
 		c.hosts[p.Target.Addr()] = h
 	}
-	port := h.ports[p.Target.Port()]
+	port := h.ports[portKeyOf(p)]
 	if port == nil {
 		port = new(udpPort)
-		h.ports[p.Target.Port()] = port
+		h.ports[portKeyOf(p)] = port
 		c.ports++
 	}
 	if port.refusal == 0 {

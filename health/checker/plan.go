@@ -7,6 +7,7 @@ import (
 
 	"saru/health"
 	"saru/internal/checkspec"
+	"saru/internal/clientpath"
 )
 
 // An exchange is the dialogue of one protocol. It returns nil if the server is healthy.
@@ -55,6 +56,8 @@ func (pl *plan) prepare(c *health.Check) exchange {
 	switch p := c.Protocol.(type) {
 	case *health.Plain:
 		return map[string]exchange{"connect": (*session).connect, "nntp": (*session).nntp}[c.Kind]
+	case *health.Path:
+		return with(new(clientpath.Prober), (*session).path)
 	case *health.Ping:
 		return with(p, (*session).ping)
 	case *health.TCP:

@@ -123,7 +123,7 @@ func (s *session) judge(err error) (Outcome, string) {
 	}
 	// Some drivers hide that they timed out. A refusal is an answer, however late it is read.
 	_, remembered := errors.AsType[rememberedError](err)
-	refused := remembered || isRefusal(err) || errors.Is(err, syscall.ECONNREFUSED)
+	refused := remembered || isRefusal(err) || isPathError(err) || errors.Is(err, syscall.ECONNREFUSED)
 	timedOut := isTimeout(err) || s.Duration >= s.timeout && !refused && !isLocal(err)
 	if s.Shortage = s.findShortage(err, timedOut); s.Shortage != "" {
 		return Inconclusive, shortage.Cause(s.Shortage)

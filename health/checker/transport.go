@@ -55,7 +55,7 @@ func (s *session) udp(p *health.UDP) error {
 	switch {
 	case err == nil:
 		return s.expectedDatagram(p, answer)
-	case isTimeout(err) && passesBySilence(s.Probe.Check):
+	case isTimeout(err) && passesBySilence(s.Probe):
 		if file, is := conn.(fileConn); is { // a read that begins after the deadline does not look
 			if err := file.pendingError(); err != nil {
 				return err

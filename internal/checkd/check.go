@@ -1,18 +1,13 @@
 package checkd
 
 import (
-	"cmp"
-	"context"
 	"fmt"
 	"io"
 	"os"
 	"slices"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"saru/health"
-	"saru/health/checker"
 	"saru/internal/checkd/settings"
 	"saru/internal/checkd/writer"
 	"saru/internal/config"
@@ -81,34 +76,6 @@ func changes(have *writer.Service, want *health.Entry) (all []string) {
 		}
 	}
 	return all
-}
-
-// Probe runs each check once and prints the results. It fails if any check does.
-func Probe(ctx context.Context, out io.Writer, s *settings.Settings) error {
-	results := make([]checker.Result, len(s.Probes))
-	var g errgroup.Group
-	g.SetLimit(s.MaxPrograms)
-	for i, p := range s.Probes {
-		g.Go(func() error {
-			results[i] = checker.Run(ctx, p)
-			return ctx.Err()
-		})
-	}
-	if err := g.Wait(); err != nil {
-		return err
-	}
-	failed := 0
-	for _, r := range results {
-		fmt.Fprintf(out, "check          %s of %s, %v: %s\n",
-			r.Probe.Check.Name, host(r.Probe.Target), r.Duration.Round(time.Millisecond/10), cmp.Or(r.Cause, "passed"))
-		if r.Outcome != checker.Passed {
-			failed++
-		}
-	}
-	if failed > 0 {
-		return fmt.Errorf("%d of %d checks did not pass", failed, len(results))
-	}
-	return nil
 }
 
 // hazards are the ways in which clients still meet a failed server. checkd leaves the

@@ -52,6 +52,7 @@ func (e *explainer) service(s *service) view.Service {
 			r.Configured = s.Servers[i].Weight * s.Scale()
 			r.Name = nameOf(e.reloader.current.Load().Found[health.Member{Service: s.ID, Server: row.Addr}])
 			e.addChecks(&r, s.Servers[i].Probes)
+			e.addRemedy(&r, s.Servers[i].Probes)
 			r.Cause = cmp.Or(e.overruled(s.ID, &r), r.Cause)
 		} else {
 			r.Configured = s.Fallback.Weight

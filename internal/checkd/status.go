@@ -68,12 +68,15 @@ func (d *daemon) status(withServices bool) *view.Status {
 	d.hosts.report(st)
 	st.Configuration.Remarks = slices.Concat(st.Configuration.Remarks, advise(&d.reloader.current.Load().Config, sysctlIsOff))
 	e := explainer{daemon: d}
+	var paths pathProblems
 	for _, s := range snap.services {
 		v := e.service(&s)
+		paths.add(&v)
 		if st.Totals.Add(&v); withServices {
 			st.Services = append(st.Services, v)
 		}
 	}
+	st.Problems = append(st.Problems, paths.lines()...)
 	return st
 }
 

@@ -7,7 +7,7 @@ import "saru/health"
 // OverTCP reports whether the check begins with a TCP connection to its target.
 func OverTCP(c *health.Check) bool {
 	switch p := c.Protocol.(type) {
-	case *health.Ping, *health.UDP, *health.RADIUS, *health.Program:
+	case *health.Path, *health.Ping, *health.UDP, *health.RADIUS, *health.Program:
 		return false
 	case *health.DNS:
 		return p.TCP

@@ -133,6 +133,11 @@ func (c *Command) finish(ctx context.Context, daemons []string) error {
 		}
 		c.say("BEFORE A START", strings.Split(err.Error(), "\n")...)
 	}
+	if c.converts() && c.Start && slices.Contains(daemons, "checkd") {
+		if err := c.tryPaths(ctx); err != nil {
+			return fmt.Errorf("nothing was started: %w", err)
+		}
+	}
 	if c.From != "" && !c.Start {
 		c.say("note", "leave the virtual addresses where keepalived or heartbeat serves them; stopping it removes them")
 	}

@@ -113,6 +113,7 @@ func TestMake(t *testing.T) {
 	}{
 		"flags": {r: Request{Addresses: vip, Peers: peer, Servers: List{"10.9.0.21-22"}}, want: []string{
 			`join = ["10.9.0.2", "10.9.0.3"]`, `interface = "eth0" mac = "02:73:0a:09:00:64"`, "10.9.0.21-22", "connect", "[sync]", "!target", "!inside",
+			"[check.path] path = {}", "check = ['connect-1', 'path']", "!is new",
 		}},
 		"no servers":       {r: Request{Addresses: vip, Peers: peer}, want: []string{`target = "local" probe_ports = [80]`, "![sync]", "--target ipvs"}},
 		"another checker":  {r: Request{Addresses: vip, Peers: peer, Target: "ipvs"}, want: []string{"[sync]", "!checkd"}},
@@ -121,8 +122,12 @@ func TestMake(t *testing.T) {
 		"answers":          {answers: "10.9.0.100:80\n10.9.0.21, 10.9.0.22\n 10.9.0.4\u00a0wendy\r\n", want: []string{`"10.9.0.2", "10.9.0.3", "10.9.0.4"`, "10.9.0.22"}},
 		"suggested source": {disk: disk{"/etc/keepalived/keepalived.conf": vrrp}, answers: "\n", want: []string{"203.0.113.7", `target = "local"`}},
 		"NAT on one LAN": {r: Request{Addresses: vip, Peers: peer, Servers: List{"10.9.0.21"}, Gateway: "10.9.0.101"}, want: []string{
-			`networks = ["10.9.0.21/32"]`, "'nat'",
+			`networks = ["10.9.0.21/32"]`, "'nat'", "!path",
 		}},
+		"director as real server": {r: Request{Addresses: vip, Peers: peer, Servers: List{"10.9.0.3", "10.9.0.21"}}, want: []string{
+			"10.9.0.3 is both a director and a real server", "!path = {}",
+		}},
+		"converted servers get a path check": {disk: disk{"k": vrrp + virtualServer}, r: k, want: []string{"check = ['path']", "the path check is new"}},
 		"keepalived": {disk: disk{"k": vrrp + "include more", "more": virtualServer}, r: Request{From: "k"}, want: []string{
 			`join = ["192.168.6.2", "192.168.6.3"]`, `id = 2 addresses = ["203.0.113.7"] interface = "eth2"`,
 			`[legacy] interface = "eth1" group = "224.0.0.81:8848" syncid = 51`, "k:19: notify_master is a comment", `#master = "/bin/master"`, "10.9.0.21", "!secret",

@@ -92,6 +92,9 @@ func (b *builder) check(name string, f *Check) *check {
 	}
 	c.ProxyProtocol, c.SecretFiles = f.ProxyProtocol, f.SecretFiles
 	b.protocol(c, f)
+	if f.Path != nil {
+		b.refusePathKeys(f)
+	}
 	return &check{Prober: health.Prober{Check: c}, file: f}
 }
 
@@ -130,11 +133,16 @@ func (b *builder) probe(name string, server netip.AddrPort, service health.Servi
 	if err != nil {
 		return nil, err
 	}
+	return b.share(p), nil
+}
+
+// share returns the one probe that stands for all with the ID of p.
+func (b *builder) share(p *health.Probe) *health.Probe {
 	if shared := b.probes[p.ID]; shared != nil {
-		return shared, nil
+		return shared
 	}
 	b.probes[p.ID], b.out.Probes = p, append(b.out.Probes, p)
-	return p, nil
+	return p
 }
 
 // knownChecks returns the names that are defined, and records errors for the others.

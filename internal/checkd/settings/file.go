@@ -59,6 +59,7 @@ type Check struct {
 	Origin `toml:"-" json:"-"`
 
 	Connect    *health.Plain   `toml:"connect,omitempty,inline"`
+	Path       *health.Path    `toml:"path,omitempty,inline"`
 	Ping       *health.Ping    `toml:"ping,omitempty,inline"`
 	TCP        *health.TCP     `toml:"tcp,omitempty,inline"`
 	UDP        *health.UDP     `toml:"udp,omitempty,inline"`

@@ -159,11 +159,18 @@ func (b *builder) expand(all []health.Server, at Place, line string, defaults Se
 			Weight: f.Weight, Upper: f.Upper, Lower: f.Lower,
 		}}
 		for _, name := range checks {
-			p, err := b.probe(name, netip.AddrPortFrom(a.Addr(), checkPort), id)
+			var p *health.Probe
+			if c := b.checks[name]; c.file.Path != nil {
+				p, err = b.pathProbe(at, c, s.Real, id)
+			} else {
+				p, err = b.probe(name, netip.AddrPortFrom(a.Addr(), checkPort), id)
+			}
 			if !b.ok(at, err) {
 				return nil
 			}
-			s.Probes = append(s.Probes, p)
+			if p != nil {
+				s.Probes = append(s.Probes, p)
+			}
 		}
 		all = append(all, s)
 	}

@@ -119,9 +119,10 @@ type Server struct {
 	Name        string         `json:"name,omitempty"` // that it was found by, with resolve=
 	Forward     string         `json:"forward"`        // as ipvsadm prints it
 	State       string         `json:"state"`
-	Reason      string         `json:"reason"`          // for its weight
-	Cause       string         `json:"cause,omitempty"` // of a failure or a drain
-	Since       time.Time      `json:"since,omitzero"`  // its latest verdict
+	Reason      string         `json:"reason"`           // for its weight
+	Cause       string         `json:"cause,omitempty"`  // of a failure or a drain
+	Remedy      []string       `json:"remedy,omitempty"` // These lines, for a shell on the server, repair a failed path check.
+	Since       time.Time      `json:"since,omitzero"`   // its latest verdict
 	Weight      uint32         `json:"weight"`
 	Configured  uint32         `json:"configured_weight"` // on the scale of Weight
 	InKernel    bool           `json:"in_kernel"`

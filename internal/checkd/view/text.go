@@ -101,6 +101,12 @@ func (s *Service) print(p page) {
 	for _, r := range s.Servers {
 		p.line("  -> %v%s\t%s\t%s\tweight %d of %d\t%d connections\t%s%s",
 			r.Address, ifSet(" (%s)", r.Name), r.Forward, r.State, r.Weight, r.Configured, r.Connections, r.Reason, ifSet(": %s", r.Cause))
+		for i, line := range r.Remedy {
+			if i == 0 {
+				p.line("       # on %v", r.Address.Addr())
+			}
+			p.line("       %s", line)
+		}
 		for _, c := range r.Checks {
 			c.print(p)
 		}

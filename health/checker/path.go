@@ -1,0 +1,56 @@
+package checker
+
+import (
+	"errors"
+	"syscall"
+	"time"
+
+	"saru/health"
+	"saru/internal/clientpath"
+)
+
+// A pathError is a server's fault. Its text must reach the verdict unchanged, since the
+// remedy is found by it. A late machine does not explain it, because a path check gives the
+// server its time after each packet that it sends.
+type pathError clientpath.Fault
+
+func (e pathError) Error() string { return string(e) }
+
+func isPathError(err error) bool {
+	_, is := errors.AsType[pathError](err)
+	return is
+}
+
+// testsUDPPath reports whether a probe learns of a closed port only by an ICMP error.
+func testsUDPPath(p *health.Probe) bool {
+	_, is := p.Check.Protocol.(*health.Path)
+	return is && p.Service.Protocol == "udp"
+}
+
+func (s *session) path(prober *clientpath.Prober) error {
+	udp := testsUDPPath(s.Probe)
+	if udp && s.machine.closed.admit(s.Probe, s.Requested, s.Start) != nil {
+		s.silent = true
+		return pathError(clientpath.NotListening)
+	}
+	repeats := s.history.last.Probe != nil // A single run must leave no socket behind.
+	fault, err := prober.Run(s.ctx, s.Probe, repeats)
+	if err != nil {
+		return localError{err}
+	}
+	s.silent = fault == clientpath.Unreachable || fault == clientpath.Silent
+	s.connected = fault != "" && !s.silent
+	switch {
+	case udp && fault == clientpath.NotListening:
+		_ = s.machine.closed.record(s.Probe, syscall.ECONNREFUSED, false, s.Start, time.Now()) // It returns the same error.
+	case udp && fault == "":
+		err = s.machine.closed.record(s.Probe, nil, true, s.Start, time.Now())
+		if _, remembered := errors.AsType[rememberedError](err); remembered {
+			fault = clientpath.NotListening
+		}
+	}
+	if fault == "" {
+		return err
+	}
+	return pathError(fault)
+}

@@ -1,0 +1,72 @@
+package checkd
+
+import (
+	"fmt"
+	"slices"
+
+	"saru/health"
+	"saru/internal/checkd/view"
+	"saru/internal/clientpath"
+)
+
+func isPathProbe(p *health.Probe) bool {
+	_, is := p.Check.Protocol.(*health.Path)
+	return is
+}
+
+// addRemedy names the fault and the remedy of a server that fails a path check. While another
+// check fails too the server is probably just down, so only a claim on the address is named.
+func (e *explainer) addRemedy(r *view.Server, probes []*health.Probe) {
+	if !slices.ContainsFunc(probes, isPathProbe) {
+		return
+	}
+	var failed *health.Probe
+	var cause string
+	otherFails := false
+	for _, p := range probes {
+		switch v := e.node.Probe(p.ID); {
+		case v.Status != health.Down:
+		case !isPathProbe(p):
+			otherFails = true
+		case failed == nil:
+			failed, cause = p, v.Cause
+			// A verdict keeps its first cause, but a server may have rebooted or been half repaired since.
+			if last := e.results.of(p.ID); len(last) > 0 {
+				if latest := last[len(last)-1]; latest.Time.After(v.Since) && clientpath.Remedy(p, latest.Error) != nil {
+					cause = latest.Error
+				}
+			}
+		}
+	}
+	if failed != nil && (!otherFails || clientpath.Fault(cause).DivertsClients()) {
+		r.Cause, r.Remedy = cause, clientpath.Remedy(failed, cause)
+	}
+}
+
+// pathProblems collects a problem for the servers that are set up wrongly. Unlike a server that
+// is down, such a server looks healthy to its own monitoring.
+type pathProblems struct {
+	first string
+	count int
+}
+
+func (p *pathProblems) add(s *view.Service) {
+	for _, r := range s.Servers {
+		if r.Remedy == nil || r.State != view.Down && !clientpath.Fault(r.Cause).DivertsClients() {
+			continue
+		}
+		if p.count++; p.count == 1 {
+			p.first = fmt.Sprintf("%s: %v fails the path check: %s; 'checkd explain %[2]v' has the remedy", s.ID, r.Address.Addr(), r.Cause)
+		}
+	}
+}
+
+func (p *pathProblems) lines() []string {
+	switch p.count {
+	case 0:
+		return nil
+	case 1:
+		return []string{p.first}
+	}
+	return []string{fmt.Sprintf("%s (%d servers fail it)", p.first, p.count)}
+}

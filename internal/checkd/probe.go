@@ -1,0 +1,97 @@
+package checkd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"saru/health"
+	"saru/health/checker"
+	"saru/internal/checkd/settings"
+	"saru/internal/clientpath"
+)
+
+// Probe runs each check once and prints the results. It fails if any check does. It also tries
+// the path to the servers that have no path check, but only warns of what it finds there.
+func Probe(ctx context.Context, out io.Writer, s *settings.Settings) error {
+	probes := slices.Concat(s.Probes, uncheckedPaths(&s.Config))
+	results := make([]checker.Result, len(probes))
+	var g errgroup.Group
+	g.SetLimit(s.MaxPrograms)
+	for i, p := range probes {
+		g.Go(func() error {
+			results[i] = checker.Run(ctx, p)
+			return ctx.Err()
+		})
+	}
+	if err := g.Wait(); err != nil {
+		return err
+	}
+	failed := 0
+	for _, r := range results[:len(s.Probes)] {
+		fmt.Fprintf(out, "check          %s of %s, %v: %s\n",
+			r.Probe.Check.Name, describeTarget(r.Probe), r.Duration.Round(time.Millisecond/10), cmp.Or(r.Cause, "passed"))
+		printRemedy(out, &r)
+		if r.Outcome != checker.Passed {
+			failed++
+		}
+	}
+	printUncheckedPaths(out, results[len(s.Probes):])
+	if failed > 0 {
+		return fmt.Errorf("%d of %d checks did not pass", failed, len(s.Probes))
+	}
+	return nil
+}
+
+// uncheckedPaths returns a path probe for each server that could have one, and has none.
+func uncheckedPaths(c *health.Config) (probes []*health.Probe) {
+	prober := health.Prober{Check: &health.Check{Name: "path", Kind: "path", Protocol: new(health.Path), Interval: time.Second, Timeout: time.Second}}
+	for _, service := range c.Services {
+		for _, server := range service.Servers {
+			if p, err := prober.ProbePath(server.Real, service.ID); err == nil && !slices.ContainsFunc(server.Probes, isPathProbe) {
+				probes = append(probes, p)
+			}
+		}
+	}
+	return probes
+}
+
+func printUncheckedPaths(out io.Writer, results []checker.Result) {
+	passed, obstacles := 0, []string(nil)
+	for _, r := range results {
+		switch {
+		case r.Outcome == checker.Passed:
+			passed++
+		case r.Outcome == checker.Failed:
+			fmt.Fprintf(out, "warning        path of %s: %s\n", describeTarget(r.Probe), r.Cause)
+			printRemedy(out, &r)
+		case !slices.Contains(obstacles, r.Cause):
+			obstacles = append(obstacles, r.Cause)
+			fmt.Fprintf(out, "path           not tried: %s\n", r.Cause)
+		}
+	}
+	if len(results) > 0 {
+		fmt.Fprintf(out, "path           %d of %d passed; to test these servers all the time, give them a check with path = {}\n", passed, len(results))
+	}
+}
+
+func describeTarget(p *health.Probe) string {
+	if isPathProbe(p) {
+		return fmt.Sprintf("%v for %s", p.Target.Addr(), p.Service.Label())
+	}
+	return host(p.Target)
+}
+
+func printRemedy(out io.Writer, r *checker.Result) {
+	for i, line := range clientpath.Remedy(r.Probe, r.Cause) {
+		if i == 0 {
+			fmt.Fprintf(out, "%15s# on %v\n", "", r.Probe.Target.Addr())
+		}
+		fmt.Fprintf(out, "%15s%s\n", "", line)
+	}
+}

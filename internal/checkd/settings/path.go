@@ -1,0 +1,110 @@
+package settings
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"saru/health"
+)
+
+// refusePathKeys refuses the keys that would have no effect on a path check.
+func (b *builder) refusePathKeys(f *Check) {
+	for key, isSet := range map[string]bool{"interface": f.Interface != "", "mark": f.Mark != 0, "connects": f.Connects != 0} {
+		if isSet {
+			b.Errorf(f.At(key), "%s has no effect on a path check, which sends its packets as IPVS does; remove it", key)
+		}
+	}
+}
+
+// pathProbe applies a path check to a server, or remarks why it cannot and returns nil.
+func (b *builder) pathProbe(at Place, c *check, server health.Real, id health.ServiceID) (*health.Probe, error) {
+	if server.Forward == health.NAT {
+		b.Remarkf(at, "check %q leaves out servers under NAT, because they do not need the virtual address", c.Name)
+		return nil, nil
+	}
+	addr := id.Addr.Addr()
+	if c.file.Address != "" {
+		var err error
+		if addr, err = b.host(c.file.Address, id.IPv6, c.file.At("address")); err != nil {
+			return nil, fmt.Errorf("address of check %q: %w", c.Name, err)
+		}
+	}
+	virtual := health.ServiceID{Protocol: cmp.Or(id.Protocol, "tcp"), Addr: netip.AddrPortFrom(addr, cmp.Or(c.file.Port, id.Addr.Port())), IPv6: id.IPv6}
+	switch {
+	case !addr.IsValid():
+		b.Remarkf(at, "check %q leaves out services of a firewall mark; give it their virtual address as address", c.Name)
+		return nil, nil
+	case addr.Is6() != id.IPv6:
+		return nil, fmt.Errorf("the address of check %q and its service differ in address family; use a check for each family", c.Name)
+	case c.Source.IsValid() && (c.Source.Is6() != id.IPv6 || c.Source == addr):
+		return nil, fmt.Errorf("check %q cannot reach %v from its source %v; use an address of the director alone, of the same family", c.Name, addr, c.Source)
+	case c.file.Path.UDP && virtual.Addr.Port() == 0:
+		return nil, fmt.Errorf("check %q has udp = true, but no port; give it one", c.Name)
+	case c.file.Path.UDP:
+		virtual.Protocol = "udp"
+	}
+	p, err := c.ProbePath(server, virtual)
+	if err != nil {
+		return nil, err
+	}
+	return b.share(p), nil
+}
+
+// AddPathCheck gives a path check to all servers that can have one, and reports whether there
+// were any. It leaves a file alone that has such a check already.
+func (f *File) AddPathCheck() (added bool) {
+	for _, c := range f.Checks {
+		if c.Path != nil {
+			return false
+		}
+	}
+	name := "path"
+	for f.Checks[name] != nil {
+		name += "_"
+	}
+	for _, s := range f.Services {
+		added = len(s.Marks) == 0 && s.addCheckOutsideNAT(name) || added
+	}
+	if added && f.Checks == nil {
+		f.Checks = map[string]*Check{}
+	}
+	if added {
+		f.Checks[name] = &Check{Path: new(health.Path)}
+	}
+	return added
+}
+
+// addCheckOutsideNAT adds a check to the service, or to the servers that have their own list.
+func (s *Service) addCheckOutsideNAT(name string) (added bool) {
+	with := func(checks []string) List {
+		return append(slices.DeleteFunc(slices.Clone(checks), func(c string) bool { return c == noCheck }), name)
+	}
+	inherited := slices.Clone(s.Check)
+	if s.Forward != "nat" && len(s.Servers) > 0 {
+		s.Check, added = with(inherited), true
+	}
+	for i, line := range s.Servers {
+		forward, checks, words := s.Forward, inherited, []string(nil)
+		for _, word := range strings.Fields(line) {
+			if list, is := strings.CutPrefix(word, "check="); is {
+				checks = strings.Split(list, ",")
+				continue
+			}
+			if method, is := strings.CutPrefix(word, "forward="); is {
+				forward = method
+			}
+			words = append(words, word)
+		}
+		if forward != "nat" {
+			checks, added = with(checks), true
+		}
+		if !slices.Equal(checks, s.Check) {
+			words = append(words, "check="+cmp.Or(strings.Join(checks, ","), noCheck))
+		}
+		s.Servers[i] = strings.Join(words, " ")
+	}
+	return added
+}

@@ -1,0 +1,46 @@
+package clientpath
+
+import (
+	"net/netip"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"saru/health"
+)
+
+func FuzzParseAnswer(f *testing.F) {
+	for _, family := range families {
+		out := flow{netip.AddrPortFrom(family.director, firstPort), netip.AddrPortFrom(family.virtual, 80), usualHops}
+		icmp, unreachable := uint8(unix.IPPROTO_ICMP), byte(icmp4Unreachable)
+		if family == ip6 {
+			icmp, unreachable = unix.IPPROTO_ICMPV6, icmp6Unreachable
+		}
+		for _, packet := range [][]byte{out.tcp(flagSYN|flagACK, 1), out.echo(1), out.udp(nil, true), out.encapsulate(new(health.Tunnel), out.echo(1))} {
+			f.Add(false, packet)
+			f.Add(false, out.ip(icmp, append([]byte{unreachable, 0, 0, 0, 0, 0, 0, 0}, packet...)))
+		}
+	}
+	f.Add(true, arpQuestion(mac{2}, ip4.virtual, ip4.director))
+	f.Fuzz(func(t *testing.T, isARP bool, packet []byte) {
+		etherType := uint16(unix.ETH_P_IP)
+		if isARP {
+			etherType = unix.ETH_P_ARP
+		}
+		if a, ok := parseAnswer(etherType, mac{2}, packet); ok && (a.kind == 0 || !a.about.IsValid() && !a.addr.IsValid()) {
+			t.Errorf("the answer %+v is about nothing", a)
+		}
+	})
+}
+
+// A longer cause would be cut on its way between directors, and then have no remedy.
+func TestFaultsFitIntoAVerdict(t *testing.T) {
+	for _, fault := range []Fault{
+		Unreachable, Silent, NoAddress, NoTunnel, TunnelSilent4, TunnelSilent6, NotListening,
+		PortFiltered, BehindRouter, AnswersARP, AnswersSolicitations, AnnouncesByARP,
+	} {
+		if len(fault) > 120 {
+			t.Errorf("%q has %d bytes", fault, len(fault))
+		}
+	}
+}

@@ -1,0 +1,22 @@
+// Package clientpath tests a real server the way clients reach it under direct routing
+// and tunnels: with packets that are addressed to the virtual address.
+//
+//	checkd ── frame to the server's MAC, or tunnel packet ──▶ real server
+//	packet socket ◀── answer from the virtual address ────────────┘
+//
+// An ordinary socket cannot do that. The director has the virtual address too, so its
+// packets would stay in the machine or meet IPVS, and the kernel drops an IPv4 answer for
+// its local source address. This package therefore builds the packets that IPVS would
+// send, and reads the answers before the IP layer and its firewall see them.
+//
+// What must hold:
+//
+//   - A run changes no sysctl, route, rule or IPVS table, and nothing outlives the process.
+//     Like any connection, it makes the kernel resolve the next hop.
+//   - Only the server under test can pass a run. A server that routes the packets back to a
+//     director gets no answer for them, because their hop limit ends there.
+//   - No handshake is completed, and a reset follows each SYN.
+//   - Questions by ARP and neighbour discovery go to the server's MAC alone, and only answers
+//     from that MAC count. They give no other host a reason to change its neighbour cache.
+//   - Sockets for IP are open only during runs, so clients' packets do not pay for them in between.
+package clientpath

@@ -1,0 +1,123 @@
+package clientpath
+
+import (
+	"fmt"
+	"net/netip"
+
+	"saru/health"
+)
+
+// A Fault is the reason why a server cannot serve clients. Directors pass this text to each
+// other as the cause of a verdict, and find the remedy by it. So it has at most 120 bytes,
+// and does not change between releases.
+type Fault string
+
+// These faults belong to a server that is down. They have no remedy.
+const (
+	Unreachable Fault = "no answer to ARP or neighbour discovery for its own address"
+	Silent      Fault = "no answer at the virtual address, nor at its own"
+)
+
+// These faults belong to a server that is set up wrongly.
+const (
+	NoAddress            Fault = "lacks the virtual address, or its firewall drops packets for it"
+	NoTunnel             Fault = "lacks the tunnel, or its firewall rejects the tunnel's packets"
+	TunnelSilent4        Fault = "no answer through the tunnel: rp_filter drops its packets, or the tunnel or the virtual address is missing"
+	TunnelSilent6        Fault = "no answer through the tunnel: the tunnel or the virtual address is missing"
+	NotListening         Fault = "nothing listens on the service's port of the virtual address"
+	PortFiltered         Fault = "has the virtual address, but does not answer on the service's port"
+	BehindRouter         Fault = "is behind a router, where direct routing cannot reach it"
+	AnswersARP           Fault = "answers ARP for the virtual address"
+	AnswersSolicitations Fault = "answers neighbour solicitations for the virtual address"
+	AnnouncesByARP       Fault = "sends ARP requests from the virtual address"
+)
+
+// DivertsClients reports whether the server draws clients away from the directors, whatever its weight.
+func (f Fault) DivertsClients() bool {
+	return f == AnswersARP || f == AnswersSolicitations || f == AnnouncesByARP
+}
+
+const setARP = "sysctl -w net.ipv4.conf.all.arp_ignore=1 net.ipv4.conf.all.arp_announce=2"
+
+// Remedy returns the lines for a shell on the real server that repair the cause of a probe's
+// failure. What no command can do is a comment. Other causes and kinds of checks have no remedy.
+func Remedy(p *health.Probe, cause string) []string {
+	if _, is := p.Check.Protocol.(*health.Path); !is {
+		return nil
+	}
+	virtual, server := p.Service.Addr.Addr(), p.Target.Addr()
+	switch Fault(cause) {
+	case NoAddress, NoTunnel, TunnelSilent4, TunnelSilent6:
+		return setUp(virtual, server, p.Tunnel)
+	case AnswersARP, AnswersSolicitations:
+		// No sysctl hides an address of the LAN's own interface.
+		return append(setUp(virtual, server, nil), fmt.Sprintf(`ip address flush to %v dev "$(ip -o address show to %v | cut -d' ' -f2)"`, virtual, server))
+	case AnnouncesByARP:
+		return []string{setARP}
+	case NotListening:
+		return []string{
+			fmt.Sprintf("# make the program listen on %v, or on all addresses; this shows where it listens:", p.Service.Addr),
+			fmt.Sprintf("ss -lnp --%s sport = :%d", p.Service.Protocol, p.Service.Addr.Port()),
+		}
+	case PortFiltered:
+		return []string{fmt.Sprintf("# let TCP to %v through the firewall, also from the directors", p.Service.Addr)}
+	case BehindRouter:
+		return []string{`# connect the server to a LAN of the directors, or use forward = "tun" in checkd's file`}
+	}
+	return nil
+}
+
+// setUp returns all that a server needs, since one missing part hides the others. The address
+// comes last, so that the server never answers ARP for it.
+func setUp(virtual, server netip.Addr, t *health.Tunnel) (commands []string) {
+	holder := "lo"
+	if t != nil {
+		var device string
+		commands, device = setUpTunnel(virtual, server, t)
+		if virtual.Is4() {
+			// The higher of this value and that of "all" counts, so other interfaces stay strict.
+			// The loose filter still drops all on a device without an address (__fib_validate_source).
+			commands, holder = append(commands, fmt.Sprintf("sysctl -w net.ipv4.conf.%s.rp_filter=2", device)), device
+		}
+	}
+	if virtual.Is4() {
+		commands = append(commands, setARP)
+	}
+	return append(commands, fmt.Sprintf("ip address replace %v/%d dev %s", virtual, virtual.BitLen(), holder))
+}
+
+// setUpTunnel prefers the device that comes with a module, which takes packets from any director.
+func setUpTunnel(virtual, server netip.Addr, t *health.Tunnel) (commands []string, device string) {
+	switch {
+	case t.Type == "gre" && t.Checksum != "":
+		// A device takes either packets with a checksum or packets without one (ip_tunnel_rcv).
+		linkType := "gre"
+		if server.Is6() {
+			linkType = "ip6gre"
+		}
+		device = linkType + "-csum"
+		commands = []string{fmt.Sprintf("test -e /proc/sys/net/ipv4/conf/%s || ip link add %[1]s type %s local %v icsum", device, linkType, server)}
+	case t.Type == "gre" && server.Is4():
+		commands, device = []string{"modprobe ip_gre"}, "gre0"
+	case t.Type == "gre":
+		commands, device = []string{"modprobe ip6_gre"}, "ip6gre0"
+	case server.Is6():
+		commands, device = []string{"modprobe ip6_tunnel"}, "ip6tnl0"
+		if virtual.Is4() {
+			commands = append(commands, "ip -6 tunnel change ip6tnl0 mode any")
+		}
+	case virtual.Is6():
+		commands, device = []string{"modprobe sit"}, "sit0"
+	default:
+		commands, device = []string{"modprobe ipip"}, "tunl0"
+	}
+	if t.Type == "gue" {
+		module, option := "fou", ""
+		if server.Is6() {
+			module, option = "fou6", " -6"
+		}
+		commands = append(commands, "modprobe "+module,
+			fmt.Sprintf("ip fou show | grep -qx 'port %d gue%s' || ip fou add port %[1]d gue%[2]s", t.Port, option))
+	}
+	return append(commands, "ip link set "+device+" up"), device
+}

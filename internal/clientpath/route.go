@@ -1,0 +1,178 @@
+package clientpath
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"time"
+
+	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netlink/nl"
+	"golang.org/x/sys/unix"
+)
+
+// A route is the way that IPVS sends packets to a server.
+type route struct {
+	link    *netlink.LinkAttrs
+	local   bool       // The server is this director.
+	source  netip.Addr // It has the server's family.
+	next    netip.Addr // It is the server or a gateway.
+	nextMAC mac        // It is set by resolve.
+}
+
+func findRoute(server netip.Addr) (*route, error) {
+	found, err := netlink.RouteGet(server.AsSlice())
+	if err != nil || len(found) == 0 {
+		return nil, fmt.Errorf("this director has no route to %v: %w", server, err)
+	}
+	link, err := netlink.LinkByIndex(found[0].LinkIndex)
+	if err != nil {
+		return nil, fmt.Errorf("read the interface to %v: %w", server, err)
+	}
+	r := &route{link: link.Attrs(), local: found[0].Type == unix.RTN_LOCAL, source: addrOf(found[0].Src), next: server}
+	if via, is := found[0].Via.(*netlink.Via); is {
+		r.next = addrOf(via.Addr)
+	} else if found[0].Gw != nil {
+		r.next = addrOf(found[0].Gw)
+	}
+	return r, nil
+}
+
+func addrOf(ip net.IP) netip.Addr {
+	addr, _ := netip.AddrFromSlice(ip)
+	return addr.Unmap()
+}
+
+func familyOf(addr netip.Addr) int {
+	if addr.Is4() {
+		return unix.AF_INET
+	}
+	return unix.AF_INET6
+}
+
+func (r *route) hasNeighbours() bool {
+	return len(r.link.HardwareAddr) == len(mac{}) && r.link.RawFlags&unix.IFF_NOARP == 0
+}
+
+// sourceFor returns an address of this director that a server can answer from the virtual address.
+func (r *route) sourceFor(virtual netip.Addr) (netip.Addr, error) {
+	if r.source.BitLen() == virtual.BitLen() && r.source != virtual {
+		return r.source, nil
+	}
+	all, err := netlink.AddrList(&netlink.Device{LinkAttrs: *r.link}, familyOf(virtual))
+	if err != nil {
+		return netip.Addr{}, fmt.Errorf("read the addresses of %s: %w", r.link.Name, err)
+	}
+	var best netip.Addr
+	for _, a := range all {
+		const unusable = unix.IFA_F_TENTATIVE | unix.IFA_F_DEPRECATED
+		if addr := addrOf(a.IP); addr != virtual && addr.IsGlobalUnicast() && a.Flags&unusable == 0 {
+			// An address without a network may be another virtual address, which the server has too.
+			if ones, bits := a.Mask.Size(); ones < bits {
+				return addr, nil
+			}
+			best = addr
+		}
+	}
+	if !best.IsValid() {
+		return best, fmt.Errorf("%s has no address from which to reach %v; add one, or give the check a source", r.link.Name, virtual)
+	}
+	return best, nil
+}
+
+// errUnresolved means that the kernel asked for the next hop's MAC, and got no answer.
+var errUnresolved = errors.New("no answer to ARP or neighbour discovery")
+
+// resolve sets nextMAC from the kernel's neighbour table, which IPVS uses too.
+// Only the pauses count against the limit, so a late process does not shorten the neighbour's time.
+func (r *route) resolve(ctx context.Context, limit time.Duration) error {
+	for pause := time.Millisecond; r.hasNeighbours(); pause *= 2 {
+		n, err := r.neighbour(r.next)
+		if err != nil {
+			return err
+		}
+		known := len(n.HardwareAddr) == len(mac{})
+		if n.State == unix.NUD_NONE || n.State&(unix.NUD_STALE|unix.NUD_FAILED) != 0 {
+			// NTF_USE acts like a packet to the neighbour: the kernel finds or confirms its MAC.
+			err := netlink.NeighSet(&netlink.Neigh{LinkIndex: r.link.Index, IP: r.next.AsSlice(), Flags: unix.NTF_USE})
+			switch {
+			case err == nil || known:
+			case errors.Is(err, unix.EPERM):
+				return ErrNoCapability
+			case errors.Is(err, unix.ENOBUFS):
+				return fmt.Errorf("the neighbour table is full; raise the sysctl net.%s.neigh.default.gc_thresh3", sysctlFamily(r.next))
+			default:
+				return fmt.Errorf("resolve %v: %w", r.next, err)
+			}
+		}
+		if known {
+			r.nextMAC = mac(n.HardwareAddr)
+			break
+		}
+		if limit <= 0 {
+			return errUnresolved
+		}
+		pause = min(pause, limit)
+		limit -= pause
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(pause):
+		}
+	}
+	return nil
+}
+
+func sysctlFamily(addr netip.Addr) string {
+	if addr.Is4() {
+		return "ipv4"
+	}
+	return "ipv6"
+}
+
+// neighbour returns an entry of the neighbour table, or an empty one. The library could only
+// list the whole table.
+func (r *route) neighbour(addr netip.Addr) (*netlink.Neigh, error) {
+	request := nl.NewNetlinkRequest(unix.RTM_GETNEIGH, 0)
+	request.AddData(&netlink.Ndmsg{Family: uint8(familyOf(addr)), Index: uint32(r.link.Index)})
+	request.AddData(nl.NewRtAttr(unix.NDA_DST, addr.AsSlice()))
+	messages, err := request.Execute(unix.NETLINK_ROUTE, unix.RTM_NEWNEIGH)
+	switch {
+	case err != nil && !errors.Is(err, unix.ENOENT):
+		return nil, fmt.Errorf("read the neighbour table: %w", err)
+	case len(messages) == 0:
+		return new(netlink.Neigh), nil
+	}
+	return netlink.NeighDeserialize(messages[0])
+}
+
+// forgetClaim undoes what a server's answer for the virtual address did to this director's
+// neighbour table. Only a director that lacks the address has such an entry.
+func (r *route) forgetClaim(virtual netip.Addr) {
+	n, err := r.neighbour(virtual)
+	if err == nil && n.State&unix.NUD_PERMANENT == 0 && string(n.HardwareAddr) == string(r.nextMAC[:]) {
+		_ = netlink.NeighDel(n) // Otherwise the entry ages.
+	}
+}
+
+// sendRouted sends a whole IP packet to the server through routing and the firewall's output
+// chain, as IPVS sends a tunnel's packets.
+func sendRouted(server netip.Addr, packet []byte) error {
+	fd, err := unix.Socket(familyOf(server), unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.IPPROTO_RAW)
+	if err != nil {
+		return fmt.Errorf("open a raw socket: %w", err)
+	}
+	defer unix.Close(fd)
+	var to unix.Sockaddr = &unix.SockaddrInet6{Addr: server.As16()}
+	if server.Is4() {
+		to = &unix.SockaddrInet4{Addr: server.As4()}
+	}
+	if err = unix.Sendto(fd, packet, 0, to); errors.Is(err, unix.EPERM) {
+		return fmt.Errorf("this director's firewall or connection tracking drops the packets to %v", server)
+	} else if err != nil {
+		return fmt.Errorf("send to %v: %w", server, err)
+	}
+	return nil
+}

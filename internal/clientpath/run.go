@@ -1,0 +1,380 @@
+package clientpath
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"saru/health"
+)
+
+const (
+	rounds      = 4 // A run repeats its packets, in equal parts of its timeout.
+	discardPort = 9 // A SYN goes there if the service has no port (RFC 863).
+
+	// A run that expects silence waits for two round trips and this long. The first answer shows
+	// that the server is there, but its queues may have reordered the packets.
+	arpGrace = 2 * time.Millisecond
+	udpGrace = 20 * time.Millisecond
+
+	// A run goes on listening for ARP requests from the virtual address for watchIntervals.
+	// A request fails the server for holdIntervals, because no question shows the repair.
+	watchIntervals = 3
+	holdIntervals  = 30
+)
+
+// Evidence is a set of things that a run has seen.
+type evidence uint32
+
+const (
+	portAccepts evidence = 1 << iota // These four are answers for the virtual address.
+	portResets
+	addressEchoes
+	datagramRejected
+
+	serverAnswers // The server answers at its own address.
+	tunnelWorks   // It does so through the tunnel.
+	tunnelRefused
+	addressClaimed // The server answers ARP or a solicitation for the virtual address.
+
+	portAnswers    = portAccepts | portResets
+	addressAnswers = portAnswers | addressEchoes
+)
+
+// A run is one test of one server.
+type run struct {
+	*health.Probe
+	prober   *Prober
+	route    *route
+	virtual  flow // It leads to the virtual service.
+	own      flow // It leads to the server's own address.
+	token    uint32
+	taps     map[uint16]*tap
+	cleanups []func()
+
+	seen atomic.Uint32 // It holds evidence.
+	wake chan struct{}
+}
+
+// Run tests a probe of health.Path once. It returns the server's fault, or none. An error is
+// trouble of this director, and says nothing about the server.
+//
+// With watch, the prober listens for the server's ARP requests until the probe's next runs
+// are due, or until ctx ends.
+func (p *Prober) Run(ctx context.Context, probe *health.Probe, watch bool) (Fault, error) {
+	r := &run{Probe: probe, prober: p, token: rand.Uint32(), taps: map[uint16]*tap{}, wake: make(chan struct{}, 1)}
+	defer func() {
+		for _, cleanup := range slices.Backward(r.cleanups) {
+			cleanup()
+		}
+	}()
+	deadline := time.Now().Add(probe.Check.Timeout)
+	var err error
+	if r.route, err = findRoute(r.server()); err != nil || r.route.local {
+		return "", err // IPVS hands the packets for a local server to the director's own sockets.
+	}
+	if err := r.prepare(); err != nil {
+		return "", err
+	}
+	if err := r.route.resolve(ctx, probe.Check.Timeout/2); errors.Is(err, errUnresolved) {
+		if r.onLink() {
+			return Unreachable, nil
+		}
+		return "", fmt.Errorf("gateway %v: %w", r.route.next, err)
+	} else if err != nil {
+		return "", err
+	}
+	if r.asksNeighbour() {
+		if err := r.listenForClaims(ctx, watch); err != nil {
+			return "", err
+		}
+	}
+	if err := cmp.Or(r.exchange(ctx, deadline), ctx.Err()); err != nil {
+		return "", err
+	}
+	if r.has(addressClaimed) {
+		r.route.forgetClaim(r.Service.Addr.Addr())
+	}
+	return r.fault(), nil
+}
+
+func (r *run) server() netip.Addr { return r.Target.Addr().WithZone("") }
+
+func (r *run) onLink() bool { return r.route.next == r.server() }
+
+func (r *run) sameFamily() bool { return r.server().Is4() == r.Service.Addr.Addr().Is4() }
+
+// asksNeighbour reports whether the server can hear a question by ARP or neighbour discovery.
+func (r *run) asksNeighbour() bool {
+	path, _ := r.Check.Protocol.(*health.Path)
+	return r.onLink() && r.route.hasNeighbours() && (path.ARP == nil || *path.ARP)
+}
+
+// tests reports whether the run tests a port of this protocol, and not only the address.
+func (r *run) tests(protocol string) bool {
+	return r.Service.Protocol == protocol && r.Service.Addr.Port() != 0
+}
+
+// prepare chooses the addresses, and begins to listen for answers.
+func (r *run) prepare() error {
+	port, release, err := r.prober.acquirePort()
+	if err != nil {
+		return err
+	}
+	r.cleanups = append(r.cleanups, release)
+	virtual, source := r.Service.Addr.Addr(), r.Check.Source
+	if !source.IsValid() {
+		if source, err = r.route.sourceFor(virtual); err != nil {
+			return err
+		}
+	}
+	ownSource := r.route.source
+	if ownSource == virtual {
+		ownSource = source
+	} else if !ownSource.IsValid() {
+		return fmt.Errorf("this director has no address from which to reach %v", r.server())
+	}
+	servicePort := cmp.Or(r.Service.Addr.Port(), discardPort)
+	r.virtual = flow{netip.AddrPortFrom(source, port), netip.AddrPortFrom(virtual, servicePort), 1}
+	r.own = flow{netip.AddrPortFrom(ownSource, port), netip.AddrPortFrom(r.server(), servicePort), usualHops}
+
+	for _, etherType := range slices.Compact([]uint16{etherTypeOf(virtual), etherTypeOf(r.server())}) {
+		t, release, err := r.prober.acquireTap(etherType)
+		if err != nil {
+			return err
+		}
+		r.taps[etherType] = t
+		r.cleanups = append(r.cleanups, release, t.subscribe(topic{port: port}, r.note), t.subscribe(topic{addr: r.server()}, r.note))
+	}
+	return nil
+}
+
+func (r *run) claim() topic { return topic{addr: r.Service.Addr.Addr(), mac: r.route.nextMAC} }
+
+func (r *run) listenForClaims(ctx context.Context, watch bool) error {
+	if r.Service.Addr.Addr().Is6() {
+		r.cleanups = append(r.cleanups, r.taps[unix.ETH_P_IPV6].subscribe(r.claim(), r.note))
+		return nil
+	}
+	t, release, err := r.prober.acquireTap(unix.ETH_P_ARP)
+	if err != nil {
+		return err
+	}
+	r.taps[unix.ETH_P_ARP] = t
+	unsubscribe := t.subscribe(r.claim(), r.note)
+	r.cleanups = append(r.cleanups, func() {
+		if !watch {
+			unsubscribe()
+			release()
+			return
+		}
+		watching, cancel := context.WithTimeout(ctx, watchIntervals*r.Check.Interval)
+		context.AfterFunc(watching, func() {
+			cancel()
+			unsubscribe()
+			release()
+		})
+	})
+	return nil
+}
+
+// note turns an answer into evidence. A tap calls it.
+func (r *run) note(a answer) {
+	var e evidence
+	switch toVirtual := a.about == r.Service.Addr.Addr(); {
+	case a.kind == announced:
+		r.prober.announced.Store(a.topic, time.Now())
+	case a.kind == claimed:
+		e = addressClaimed
+	case a.kind == udpRejected && toVirtual:
+		e = datagramRejected
+	case a.kind == tunnelRejected && a.about == r.server() && r.Tunnel != nil:
+		e = tunnelRefused
+	case a.kind == echoed && a.token == ^r.token:
+		e = tunnelWorks | serverAnswers
+	case a.token != r.token:
+	case !toVirtual:
+		e = serverAnswers
+	case a.kind == accepted:
+		e = portAccepts
+	case a.kind == reset:
+		e = portResets
+	case a.kind == echoed:
+		e = addressEchoes
+	}
+	r.seen.Or(uint32(e))
+	select {
+	case r.wake <- struct{}{}:
+	default:
+	}
+}
+
+// has reports whether the run has seen any part of e.
+func (r *run) has(e evidence) bool { return evidence(r.seen.Load())&e != 0 }
+
+// await waits for any part of e, and reports whether it came.
+func (r *run) await(ctx context.Context, e evidence, limit time.Duration) bool {
+	timer := time.NewTimer(limit)
+	defer timer.Stop()
+	for !r.has(e) {
+		select {
+		case <-r.wake:
+		case <-ctx.Done():
+			return false
+		case <-timer.C:
+			for _, t := range r.taps {
+				t.flush()
+			}
+			return r.has(e)
+		}
+	}
+	return true
+}
+
+// exchange sends the run's packets, and collects the evidence.
+func (r *run) exchange(ctx context.Context, deadline time.Time) error {
+	enough := addressAnswers
+	if r.tests("tcp") {
+		enough = portAnswers
+	}
+	defer r.abortHandshakes()
+	step := max(time.Until(deadline), r.Check.Timeout/2) / rounds
+	for round := 0; round < rounds && ctx.Err() == nil; round++ {
+		sent := time.Now()
+		if err := r.sendRound(round); err != nil {
+			return err
+		}
+		if r.await(ctx, enough, step) {
+			return r.awaitObjections(ctx, time.Since(sent), step)
+		}
+	}
+	return nil
+}
+
+// sendRound sends the packets of one round. A healthy server sees only those of the first.
+func (r *run) sendRound(round int) error {
+	if err := r.askNeighbour(); err != nil {
+		return err
+	}
+	// A server that lacks the address may route a packet back to a director, and another server
+	// would answer it. A hop limit of 1 prevents that. But a server may also pass its port on to a
+	// container. So later rounds allow one hop, which IPVS would not forward again, or any number
+	// once the server has shown that it has the address.
+	echo := r.virtual
+	echo.hops = 1
+	if round > 0 && r.tests("tcp") {
+		if r.virtual.hops = 2; r.has(addressEchoes) {
+			r.virtual.hops = usualHops
+		}
+	}
+	err := r.forward(r.virtual.tcp(flagSYN, r.token))
+	if round > 0 || !r.tests("tcp") {
+		err = cmp.Or(err, r.forward(echo.echo(r.token)))
+	}
+	if round > 0 && !r.has(serverAnswers) {
+		// These packets only sharpen the diagnosis, so the director's firewall may drop them.
+		_ = sendRouted(r.server(), r.own.tcp(flagSYN, r.token))
+		_ = sendRouted(r.server(), r.own.echo(r.token))
+		if r.Tunnel != nil && r.sameFamily() {
+			_ = r.forward(r.own.echo(^r.token))
+		}
+	}
+	return err
+}
+
+// forward sends a packet to the server as IPVS would.
+func (r *run) forward(packet []byte) error {
+	if r.Tunnel != nil {
+		return sendRouted(r.server(), r.own.encapsulate(r.Tunnel, packet))
+	}
+	return r.taps[etherType(packet)].send(r.route, packet)
+}
+
+// askNeighbour asks the server whether it has the virtual address on the LAN.
+func (r *run) askNeighbour() error {
+	virtual := r.Service.Addr.Addr()
+	switch {
+	case !r.asksNeighbour():
+		return nil
+	case virtual.Is6():
+		return r.taps[unix.ETH_P_IPV6].send(r.route, r.virtual.solicitation())
+	}
+	t, own := r.taps[unix.ETH_P_ARP], mac(r.route.link.HardwareAddr)
+	if !r.sameFamily() { // The source may belong to another interface, so this is a probe of RFC 5227.
+		return t.send(r.route, arpQuestion(own, netip.IPv4Unspecified(), virtual))
+	}
+	// The second question teaches the server this director's MAC. Otherwise a server without
+	// arp_announce would ask for it by a broadcast from the virtual address, which routers believe.
+	source := r.own.from.Addr()
+	return cmp.Or(t.send(r.route, arpQuestion(own, source, virtual)), t.send(r.route, arpQuestion(own, source, r.server())))
+}
+
+// awaitObjections waits for the answers that only a faulty server sends.
+func (r *run) awaitObjections(ctx context.Context, roundTrip, limit time.Duration) error {
+	grace := arpGrace
+	if r.tests("udp") {
+		datagram := r.virtual
+		datagram.hops, grace = usualHops, udpGrace
+		if err := r.forward(datagram.udp(nil, true)); err != nil {
+			return err
+		}
+	} else if !r.asksNeighbour() {
+		return nil
+	}
+	r.await(ctx, datagramRejected|addressClaimed, min(2*roundTrip+grace, limit))
+	return nil
+}
+
+// abortHandshakes frees the server's half-open connections. If a reset is lost, they time out.
+func (r *run) abortHandshakes() {
+	if !r.has(portResets) {
+		_ = r.forward(r.virtual.tcp(flagRST, r.token+1))
+	}
+	if r.has(serverAnswers) {
+		_ = sendRouted(r.server(), r.own.tcp(flagRST, r.token+1))
+	}
+}
+
+// fault concludes from the evidence. A claim comes first, since it harms the other servers' clients.
+func (r *run) fault() Fault {
+	is4 := r.Service.Addr.Addr().Is4()
+	switch {
+	case r.has(addressClaimed) && is4:
+		return AnswersARP
+	case r.has(addressClaimed):
+		return AnswersSolicitations
+	case r.prober.announcedWithin(r.claim(), holdIntervals*r.Check.Interval):
+		return AnnouncesByARP
+	case r.has(portAccepts) && r.tests("tcp"):
+		return ""
+	case r.has(portResets) && r.tests("tcp"), r.has(datagramRejected):
+		return NotListening
+	case r.has(addressAnswers) && r.tests("tcp"):
+		return PortFiltered
+	case r.has(addressAnswers):
+		return ""
+	case r.has(tunnelWorks):
+		return NoAddress
+	case r.has(tunnelRefused):
+		return NoTunnel
+	case !r.has(serverAnswers) && r.tests("tcp"):
+		return Silent
+	case !r.has(serverAnswers):
+		return "" // Its firewall may admit nothing but the service, and UDP need not answer.
+	case r.Tunnel != nil && is4:
+		return TunnelSilent4
+	case r.Tunnel != nil:
+		return TunnelSilent6
+	case !r.onLink():
+		return BehindRouter
+	}
+	return NoAddress
+}

@@ -1,0 +1,171 @@
+package clientpath
+
+import (
+	"encoding/binary"
+	"net/netip"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"saru/health"
+)
+
+// These are the sizes of headers without options (RFC 791, 8200, 9293, 768, 792 and 826).
+const (
+	ip4Size  = 20
+	ip6Size  = 40
+	tcpSize  = 20
+	udpSize  = 8
+	icmpSize = 8
+	arpSize  = 28
+)
+
+const (
+	flagSYN = 0x02
+	flagRST = 0x04
+	flagACK = 0x10
+
+	icmp4EchoReply     = 0
+	icmp4Unreachable   = 3
+	icmp4Echo          = 8
+	icmp6Unreachable   = 1
+	icmp6BadParameter  = 4 // IPv6 reports an unknown protocol this way.
+	icmp6Echo          = 128
+	icmp6EchoReply     = 129
+	icmp6Solicitation  = 135
+	icmp6Advertisement = 136
+
+	arpRequest = 1
+
+	usualHops = 64
+)
+
+var be = binary.BigEndian
+
+// A mac is an Ethernet address.
+type mac [6]byte
+
+// A flow has the addresses and ports of the packets that its methods build.
+type flow struct {
+	from, to netip.AddrPort
+	hops     uint8
+}
+
+func (f flow) ip(protocol uint8, payload []byte) []byte {
+	from, to := f.from.Addr().AsSlice(), f.to.Addr().AsSlice()
+	if f.to.Addr().Is6() {
+		header := []byte{0x60, 0, 0, 0, 0, 0, protocol, f.hops}
+		be.PutUint16(header[4:], uint16(len(payload)))
+		return slices.Concat(header, from, to, payload)
+	}
+	b := slices.Concat([]byte{0x45, 0, 0, 0, 0, 0, 0x40, 0, f.hops, protocol, 0, 0}, from, to, payload)
+	be.PutUint16(b[2:], uint16(len(b)))
+	be.PutUint16(b[10:], checksum(b[:ip4Size]))
+	return b
+}
+
+// withChecksum fills in the checksum at an offset of the payload, and returns the packet.
+func (f flow) withChecksum(protocol uint8, payload []byte, offset int) []byte {
+	var pseudo []byte
+	if protocol != unix.IPPROTO_ICMP {
+		pseudo = slices.Concat(f.from.Addr().AsSlice(), f.to.Addr().AsSlice(), []byte{0, protocol})
+		pseudo = be.AppendUint16(pseudo, uint16(len(payload)))
+	}
+	sum := checksum(append(pseudo, payload...))
+	if sum == 0 && protocol == unix.IPPROTO_UDP {
+		sum = 0xffff // Zero means that there is no checksum.
+	}
+	be.PutUint16(payload[offset:], sum)
+	return f.ip(protocol, payload)
+}
+
+// checksum is that of RFC 1071. All packets of this package have an even length.
+func checksum(b []byte) uint16 {
+	var sum uint32
+	for word := range slices.Chunk(b, 2) {
+		sum += uint32(be.Uint16(word))
+	}
+	for sum>>16 != 0 {
+		sum = sum>>16 + sum&0xffff
+	}
+	return ^uint16(sum)
+}
+
+func (f flow) ports() []byte {
+	return be.AppendUint16(be.AppendUint16(nil, f.from.Port()), f.to.Port())
+}
+
+func (f flow) tcp(flags uint8, seq uint32) []byte {
+	b := append(be.AppendUint32(f.ports(), seq), 0, 0, 0, 0, 0, flags, 0xfa, 0xf0, 0, 0, 0, 0)
+	if flags == flagSYN {
+		b = append(b, 2, 4, 0x04, 0xc4) // Some firewalls drop a SYN without a maximum segment size.
+	}
+	b[12] = uint8(len(b) / 4 << 4)
+	return f.withChecksum(unix.IPPROTO_TCP, b, 16)
+}
+
+func (f flow) udp(payload []byte, withChecksum bool) []byte {
+	b := slices.Concat(be.AppendUint16(f.ports(), uint16(udpSize+len(payload))), []byte{0, 0}, payload)
+	if withChecksum {
+		return f.withChecksum(unix.IPPROTO_UDP, b, 6)
+	}
+	return f.ip(unix.IPPROTO_UDP, b)
+}
+
+// echo returns an echo request whose identifier is the flow's source port.
+func (f flow) echo(token uint32) []byte {
+	b := be.AppendUint32(append(be.AppendUint16([]byte{icmp4Echo, 0, 0, 0}, f.from.Port()), 0, 1), token)
+	if f.to.Addr().Is4() {
+		return f.withChecksum(unix.IPPROTO_ICMP, b, 2)
+	}
+	b[0] = icmp6Echo
+	return f.withChecksum(unix.IPPROTO_ICMPV6, b, 2)
+}
+
+// solicitation asks for the flow's destination, in the unicast form of RFC 4861, section 7.2.2.
+// It names no link-layer address, and Linux answers it without the flag that overrides one.
+func (f flow) solicitation() []byte {
+	f.hops = 255
+	return f.withChecksum(unix.IPPROTO_ICMPV6, append([]byte{icmp6Solicitation, 0, 0, 0, 0, 0, 0, 0}, f.to.Addr().AsSlice()...), 2)
+}
+
+func arpQuestion(own mac, sender, target netip.Addr) []byte {
+	return slices.Concat([]byte{0, 1, 8, 0, 6, 4, 0, arpRequest}, own[:], sender.AsSlice(), make([]byte, len(own)), target.AsSlice())
+}
+
+// encapsulate wraps a packet as ip_vs_tunnel_xmit does (net/netfilter/ipvs/ip_vs_xmit.c).
+// Like IPVS, it adds no option for "remcsum" to a packet whose own checksum is complete.
+func (f flow) encapsulate(t *health.Tunnel, inner []byte) []byte {
+	protocol := uint8(unix.IPPROTO_IPIP)
+	if etherType(inner) == unix.ETH_P_IPV6 {
+		protocol = unix.IPPROTO_IPV6
+	}
+	switch t.Type {
+	case "gue":
+		f.to = netip.AddrPortFrom(f.to.Addr(), t.Port)
+		return f.udp(append([]byte{0, protocol, 0, 0}, inner...), t.Checksum != "")
+	case "gre":
+		header := be.AppendUint16([]byte{0, 0}, etherType(inner))
+		if t.Checksum != "" {
+			header = append(header, 0, 0, 0, 0)
+			header[0] = 0x80
+			be.PutUint16(header[4:], checksum(slices.Concat(header, inner)))
+		}
+		return f.ip(unix.IPPROTO_GRE, append(header, inner...))
+	}
+	return f.ip(protocol, inner)
+}
+
+func etherType(packet []byte) uint16 {
+	if packet[0]>>4 == 6 {
+		return unix.ETH_P_IPV6
+	}
+	return unix.ETH_P_IP
+}
+
+func etherTypeOf(addr netip.Addr) uint16 {
+	if addr.Is6() {
+		return unix.ETH_P_IPV6
+	}
+	return unix.ETH_P_IP
+}

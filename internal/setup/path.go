@@ -1,0 +1,80 @@
+package setup
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
+
+	"saru/health"
+	"saru/internal/clientpath"
+)
+
+// addPathCheck makes checkd test that the real servers answer for the virtual addresses.
+func (p *plan) addPathCheck() {
+	if p.Target == targetLocal {
+		return
+	}
+	for _, service := range p.services {
+		for _, server := range service.Servers {
+			// Its IPVS would take the check's packets, and its saru may answer ARP.
+			if server.Forward != health.NAT && len(p.directors) > 1 && slices.Contains(p.directors, server.Addr.Addr()) {
+				p.remark(checkdFile, "there is no path check, because %v is both a director and a real server; see checks-path.md", server.Addr.Addr())
+				return
+			}
+		}
+	}
+	if p.checkd.AddPathCheck() && p.converts() {
+		p.remark(checkdFile, "the path check is new: it takes out servers that lack the virtual address or answer ARP for it; "+
+			"run 'checkd check --probe' before a start")
+	}
+}
+
+func (r *Request) converts() bool { return r.From != "" && r.From != none }
+
+// tryPaths returns an error if the path check would take out all servers of a service. The
+// servers of a converted file have served clients so far, and a start must not end that.
+func (c *Command) tryPaths(ctx context.Context) error {
+	m, err := Inspect()
+	if err != nil {
+		return err
+	}
+	conf, err := m.Load(ctx, filepath.Join(c.dir(), checkdFile))
+	if err != nil {
+		return err
+	}
+	var prober clientpath.Prober
+	var faults sync.Map
+	var g errgroup.Group
+	g.SetLimit(256)
+	for _, p := range conf.Probes {
+		if _, is := p.Check.Protocol.(*health.Path); is {
+			g.Go(func() error {
+				// The trouble of this director takes no server out, and a server that is down serves nobody now.
+				if fault, _ := prober.Run(ctx, p, false); clientpath.Remedy(p, string(fault)) != nil {
+					faults.Store(p, fault)
+				}
+				return ctx.Err()
+			})
+		}
+	}
+	if err := g.Wait(); err != nil {
+		return err
+	}
+	for _, service := range conf.Services {
+		var fault any
+		passes := func(s health.Server) bool {
+			return !slices.ContainsFunc(s.Probes, func(p *health.Probe) (failed bool) {
+				fault, failed = faults.Load(p)
+				return failed
+			})
+		}
+		if len(service.Servers) > 0 && !slices.ContainsFunc(service.Servers, passes) {
+			return fmt.Errorf("all servers of %s fail the path check (%s); 'checkd check --probe' has the commands that repair them", service.ID.Label(), fault)
+		}
+	}
+	return nil
+}
