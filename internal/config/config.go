@@ -154,7 +154,7 @@ func explain(path, text string, v any, err error) error {
 	if errors.As(err, &dec) {
 		row, col := dec.Position()
 		if lines := strings.Split(text, "\n"); len(dec.Key()) == 0 && row >= 1 && row <= len(lines) {
-			if says := cure(lines[row-1], strings.Contains(dec.Error(), "array")); says != "" {
+			if says := cure(lines[:row], strings.Contains(dec.Error(), "array")); says != "" {
 				return Bad("%s:%d: %s", path, row, says)
 			}
 		}

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"reflect"
@@ -19,23 +20,21 @@ var assignment = regexp.MustCompile(`^([\w.-]+) *([=: ]) *(.*?)[ ,;]*$`)
 // bare is text without quotes.
 var bare = regexp.MustCompile(`^[\w.:/-]+$`)
 
-// unquotable matches the lines that cure must not rewrite: secrets and inline tables.
-var unquotable = regexp.MustCompile(`(?i)^\W*([\w.-]+\.)?(passw|secret)|\{.*=`)
+// inlineTable matches the lines that have too many values for cure to rewrite.
+var inlineTable = regexp.MustCompile(`\{.*=`)
 
 // quotes are the characters that people and editors use as quotes.
 const quotes = "\"'`´“”„‟‘’‚‛«»‹›″′＂"
 
-// cure explains a line that cannot be parsed and how to write it, or returns "". Most
-// such lines have missing or typographic quotes. inList says that the line continues a
+// cure explains why the last of the lines cannot be parsed and how to write it, or returns "".
+// Most such lines have missing or typographic quotes. inList says that the line continues a
 // list.
-func cure(line string, inList bool) string {
+func cure(lines []string, inList bool) string {
+	line := lines[len(lines)-1]
 	if toml.Unmarshal([]byte(line), new(map[string]any)) == nil {
 		return "" // the mistake is in a line above
 	}
 	line, _, _ = strings.Cut(line, "#")
-	if unquotable.MatchString(line) {
-		return "this line is not TOML; put each text between two plain quotes, and check commas and braces"
-	}
 	why := foreign(line)
 	line = strings.TrimSpace(strings.Map(plainSpace, line))
 	if strings.HasPrefix(line, "//") || strings.HasPrefix(line, ";") {
@@ -43,6 +42,9 @@ func cure(line string, inList bool) string {
 	}
 	if strings.HasPrefix(line, "```") {
 		return "this line is Markdown; remove it"
+	}
+	if inlineTable.MatchString(line) || mayHoldSecret(lines) {
+		return cmp.Or(why, "this line is not TOML") + "; put each text between two plain quotes, and check commas and braces"
 	}
 	m := assignment.FindStringSubmatch(line)
 	if m == nil {
