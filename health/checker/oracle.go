@@ -5,6 +5,7 @@ package checker
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"strings"
 
@@ -35,9 +36,33 @@ func (s *session) oracle(p *health.SQL) error {
 		return localError{errors.New(`the Oracle driver refuses the parameters; set user, password and database = "SID" or "/service"`)}
 	}
 	connector := ora.NewConnector(url).(*ora.OracleConnector)
-	connector.Dialer(s.dialerUntil(s.deadline))
+	transport := new(databaseConn)
+	connector.Dialer(transport.through(limitRedirects(s.dialerUntil(s.deadline))))
 	connector.WithTLSConfig(config)
-	return s.query(connector, p.Query)
+	conn, err := s.login(connector)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	if p.Query == "" {
+		return nil
+	}
+	return s.query(conn, transport, p.Query)
+}
+
+// maxOracleRedirects is enough for a listener that hands over to a dispatcher.
+const maxOracleRedirects = 3
+
+// limitRedirects ends a chain of redirects, which the driver would follow for ever. A check
+// stays on its server, so the SCAN listener of a RAC, which names another host, is asked again.
+func limitRedirects(dial dialFunc) dialFunc {
+	dials := 0
+	return func(ctx context.Context, network, address string) (net.Conn, error) {
+		if dials++; dials > 1+maxOracleRedirects {
+			return nil, fmt.Errorf("the listener keeps redirecting to %s; check the database's own listener", address)
+		}
+		return dial(ctx, network, address)
+	}
 }
 
 // DialContext makes a dialFunc a dialer of the Oracle driver.

@@ -6,106 +6,91 @@ import (
 	"database/sql/driver"
 	"errors"
 	"io"
+	"net"
 	"time"
-
-	"github.com/go-sql-driver/mysql"
-	"github.com/jackc/pgx/v5/pgconn"
-
-	"saru/health"
 )
 
 var errNoRow = errors.New("the result has no row")
 
-func (s *session) mysql(p *health.SQL) (err error) {
-	c := mysql.NewConfig()
-	c.Net, c.Addr, c.DialFunc = "tcp", s.Probe.Target.String(), s.dialerUntil(s.deadline)
-	c.User, c.Passwd, c.DBName = p.User, p.Password, p.Database
-	c.Logger, c.AllowFallbackToPlaintext = &mysql.NopLogger{}, p.TLS == nil
-	if c.TLS, err = s.tlsConfig(""); err != nil {
-		return err
-	}
-	connector, err := mysql.NewConnector(c)
+// cancelWithin is the time for ending a query on the server after the run. A server that waits
+// for a lock does not notice that its client has gone, so checks would use up its connections.
+const cancelWithin = time.Second
+
+// dialToCancel is the dialFunc for ending a query. It works after the run's deadline, and
+// after the run was canceled.
+func (s *session) dialToCancel(context.Context, string, string) (net.Conn, error) {
+	deadline := time.Now().Add(cancelWithin)
+	conn, err := s.open(context.WithoutCancel(s.ctx), s.Probe, "tcp", s.Probe.Target.Port(), deadline)
 	if err != nil {
-		return localError{err}
+		return nil, err
 	}
-	return s.query(connector, p.Query)
+	time.AfterFunc(time.Until(deadline), func() { conn.Close() }) // drivers set deadlines of their own
+	return &boundedConn{conn, maxAnswer}, nil
 }
 
-// query uses a driver without database/sql, which would repeat a failed attempt. The
-// driver gets no deadline: dialerUntil closes its connection.
-func (s *session) query(connector driver.Connector, query string) error {
+// A databaseConn is the connection of a driver. It keeps what drivers do not reveal.
+type databaseConn struct {
+	net.Conn
+	// greeting has the first bytes from the server, as many as its capacity allows.
+	greeting []byte
+	// exhausted says that the server has sent more than a check reads.
+	exhausted bool
+}
+
+// through returns a dialFunc that makes c the connection that dial returns.
+func (c *databaseConn) through(dial dialFunc) dialFunc {
+	return func(ctx context.Context, network, address string) (net.Conn, error) {
+		conn, err := dial(ctx, network, address)
+		if err != nil {
+			return nil, err
+		}
+		c.Conn = conn
+		return c, nil
+	}
+}
+
+func (c *databaseConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	c.greeting = append(c.greeting, b[:min(n, cap(c.greeting)-len(c.greeting))]...)
+	c.exhausted = c.exhausted || errors.Is(err, errTooLong)
+	return n, err
+}
+
+// login uses a driver without database/sql, which would repeat a failed attempt. The driver
+// gets no deadline: dialerUntil closes its connection.
+func (s *session) login(connector driver.Connector) (driver.Conn, error) {
 	s.step = "login"
-	conn, err := connector.Connect(context.Background())
-	if err != nil {
-		return err
-	}
-	defer conn.Close()
-	if query == "" {
-		return nil
-	}
+	return connector.Connect(context.Background())
+}
+
+// query reads the whole result, since an error may follow the first row. A result that is
+// too long for that passes.
+func (s *session) query(conn driver.Conn, transport *databaseConn, query string) error {
 	s.step = "query"
 	rows, err := conn.(driver.QueryerContext).QueryContext(context.Background(), query, nil)
 	if err != nil {
 		return err
 	}
-	defer rows.Close()
-	if err = rows.Next(make([]driver.Value, len(rows.Columns()))); err == io.EOF {
-		return errNoRow
+	row := make([]driver.Value, len(rows.Columns()))
+	err = rows.Next(row)
+	hasRow := err == nil
+	for err == nil {
+		err = rows.Next(row)
 	}
-	return err
+	if err == io.EOF {
+		err = nil
+	}
+	err = cmp.Or(err, rows.Close()) // Close reads the further results of a procedure
+	return judgeResult(hasRow, transport.exhausted, err)
 }
 
-// cancelWithin is the time for canceling a query after the timeout. PostgreSQL does not
-// notice that the client has gone, so blocked checks would use up max_connections.
-const cancelWithin = 250 * time.Millisecond
-
-func (s *session) postgres(p *health.SQL) error {
-	config, err := s.postgresConfig(p)
-	if err != nil {
-		return err
-	}
-	s.step = "login"
-	ctx := s.until(s.deadline)
-	conn, err := pgconn.ConnectConfig(ctx, config)
-	if reply, is := errors.AsType[*pgconn.PgError](err); is {
-		return reply
-	} else if err != nil {
-		return cmp.Or(errors.Unwrap(err), err) // without user and database
-	}
-	defer func() {
-		conn.Close(ctx)
-		<-conn.CleanupDone()
-	}()
-	if p.Query == "" {
+// judgeResult returns nil if a query's result passes. The error is the one that ended the reading.
+func judgeResult(hasRow, tooLong bool, err error) error {
+	switch {
+	case !hasRow:
+		return cmp.Or(err, errNoRow)
+	case tooLong:
 		return nil
 	}
-	s.step = "query"
-	results := conn.Exec(ctx, p.Query)
-	defer results.Close()
-	for results.NextResult() {
-		if results.ResultReader().NextRow() {
-			return nil
-		}
-	}
-	if err := results.Close(); err != nil {
-		return err
-	}
-	return errNoRow
-}
-
-// postgresConfig prefers TLS as libpq does, unless the check requires it.
-func (s *session) postgresConfig(p *health.SQL) (*pgconn.Config, error) {
-	c, err := pgconn.ParseConfig("host=unused sslmode=disable passfile=/dev/null")
-	if err != nil {
-		return nil, localError{err}
-	}
-	c.Host, c.Port = s.Probe.Target.Addr().String(), s.Probe.Target.Port()
-	c.User, c.Password, c.Database = p.User, p.Password, p.Database
-	c.RuntimeParams = map[string]string{"application_name": "checkd"}
-	c.DialFunc, c.MaxProtocolMessageBodyLen = pgconn.DialFunc(s.dialerUntil(s.deadline.Add(cancelWithin))), maxAnswer
-	if p.TLS == nil {
-		c.Fallbacks = []*pgconn.FallbackConfig{{Host: c.Host, Port: c.Port}}
-	}
-	c.TLSConfig, err = s.tlsConfig("")
-	return c, err
+	return err
 }

@@ -2,9 +2,11 @@ package checker
 
 import (
 	"bufio"
+	"fmt"
 	"io"
 	"net"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -36,13 +38,14 @@ func testDatabase(t *testing.T, query func(string) *health.Probe) {
 
 func TestMySQLWithMariaDB(t *testing.T) {
 	newLargeSite(t)
-	const options = " --no-defaults --user=root --datadir=/run/data --skip-innodb --default-storage-engine=Aria --skip-name-resolve"
+	const options = " --no-defaults --user=root --datadir=/run/data --innodb-lock-wait-timeout=3600 --innodb-log-file-size=8M --skip-name-resolve"
 	query := database("mysql", ":3306")
-	mariadb := serve(t, query("SELECT 1"), "mariadb-install-db --no-defaults --datadir=/run/data >/dev/null; exec mariadbd"+options+
+	mariadb := serve(t, query("SELECT 1"), "mariadb-install-db --no-defaults --datadir=/run/data --innodb-log-file-size=8M >/dev/null; exec mariadbd"+options+
 		" --socket=/run/socket --init-file=$PWD/mariadb.sql --ssl-cert=$PWD/expired.pem")
 	testDatabase(t, query)
 	passes(t, query("SELECT REPEAT('x', 10000) FROM seq_1_to_1000"))
 	fails(t, query("SELECT SLEEP(600)"), silence)
+	testMySQLQueries(t, query)
 	mariadb.hangAndDie()
 
 	serve(t, query("SELECT 1"), "exec mariadbd"+options+" --socket=/run/socket --skip-ssl")
@@ -69,6 +72,15 @@ func TestPostgreSQL(t *testing.T) {
 	testnet.Await(t, "the blocked query is canceled", func() bool {
 		return Run(t.Context(), query("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'PgSleep'")).Cause == "query: "+errNoRow.Error()
 	})
+
+	testCanceledQuery(t, query("SELECT pg_sleep(600)"), query("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'PgSleep'"))
+
+	passes(t, query("CREATE TABLE beat (n int UNIQUE DEFERRABLE INITIALLY DEFERRED); INSERT INTO beat VALUES (1) RETURNING n"))
+	fails(t, query("INSERT INTO beat VALUES (1) RETURNING n"), "duplicate key") // at the commit
+	fails(t, query("SELECT 1; SELECT * FROM missing"), "missing")
+	fails(t, query("SELECT 1 / (2 - n) FROM generate_series(1, 2) AS n"), "division by zero")
+	passes(t, query("SELECT repeat('x', n * 5000000) FROM generate_series(0, 1) AS n"))
+	testPostgresIgnoresTheEnvironment(t, query("SELECT 1"))
 
 	passes(t, query("SET ROLE ann; SELECT 1 FROM pg_stat_ssl WHERE pid = pg_backend_pid() AND ssl"))
 	fails(t, query("ALTER SYSTEM SET ssl = off"), "no row")
@@ -99,4 +111,23 @@ func TestOracleAsksForItsDatabase(t *testing.T) {
 		fails(t, probe("oracle", listener, &health.SQL{User: "ann", Password: password, Database: name}), "ORA-12505")
 	}
 	ends(t, probe("oracle", ":1521", &health.SQL{User: "ann", Password: password}), Inconclusive, "database")
+}
+
+// The listener answers with a packet of type 5, as a RAC's SCAN listener does.
+func TestOracleFollowsFewRedirects(t *testing.T) {
+	if !hasOracle {
+		t.Skip("needs the build tag oracle")
+	}
+	var asked atomic.Int32
+	listener := listen(t, func(conn net.Conn) {
+		asked.Add(1)
+		conn.Read(make([]byte, 1024))
+		address := fmt.Sprintf("(ADDRESS=(PROTOCOL=TCP)(HOST=node2)(PORT=%d))", conn.LocalAddr().(*net.TCPAddr).Port)
+		conn.Write(append([]byte{0, byte(10 + len(address)), 0, 0, 5, 0, 0, 0, 0, byte(len(address))}, address...))
+		io.Copy(io.Discard, conn)
+	})
+	fails(t, probe("oracle", listener, &health.SQL{User: "ann", Password: password, Database: "/shop"}), "keeps redirecting to node2")
+	if n := asked.Load(); n != 4 {
+		t.Errorf("the listener was asked %d times", n)
+	}
 }

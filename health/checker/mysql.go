@@ -1,0 +1,119 @@
+package checker
+
+import (
+	"bytes"
+	"context"
+	"database/sql/driver"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+	"time"
+
+	"github.com/go-sql-driver/mysql"
+
+	"saru/health"
+)
+
+func (s *session) mysql(p *health.SQL) (err error) {
+	transport := &databaseConn{greeting: make([]byte, 0, maxMySQLGreeting)}
+	c := mysql.NewConfig()
+	c.Net, c.Addr, c.DialFunc = "tcp", s.Probe.Target.String(), transport.through(s.dialerUntil(s.deadline))
+	c.User, c.Passwd, c.DBName = p.User, p.Password, p.Database
+	c.Logger, c.AllowFallbackToPlaintext = &mysql.NopLogger{}, p.TLS == nil
+	if c.TLS, err = s.tlsConfig(""); err != nil {
+		return err
+	}
+	connector, err := mysql.NewConnector(c)
+	if err != nil {
+		return localError{err}
+	}
+	conn, err := s.login(connector)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	if p.Query == "" {
+		return nil
+	}
+	s.step = "query"
+	version, id := parseMySQLGreeting(transport.greeting)
+	if err := s.limitMySQLQuery(conn, version); err != nil {
+		return err
+	}
+	local := transport.LocalAddr() // which a closed connection no longer has
+	if err = s.query(conn, transport, p.Query); err != nil && (s.overdue() || s.ctx.Err() != nil) {
+		c.DialFunc = s.dialToCancel
+		s.atEnd(func() { killMySQLQuery(c, id, local, p.Query) })
+	}
+	return err
+}
+
+// maxMySQLGreeting covers the version and the connection's ID.
+const maxMySQLGreeting = 128
+
+// parseMySQLGreeting reads the beginning of Protocol::HandshakeV10: four bytes of header,
+// the protocol's number, the server's version with a NUL, and the connection's ID.
+func parseMySQLGreeting(greeting []byte) (version string, id uint32) {
+	text, rest, _ := bytes.Cut(greeting[min(len(greeting), 5):], []byte{0})
+	if len(rest) < 4 {
+		return "", 0
+	}
+	return string(text), binary.LittleEndian.Uint32(rest)
+}
+
+// limitMySQLQuery asks the server to end the query at the deadline by itself, which works even
+// if checkd is killed or cannot log in again. A refusal does not fail the check.
+//
+// A server that does not call itself MariaDB may be a proxy, for which an unknown variable can
+// change the routing of the session. So it is asked only after a run that timed out.
+func (s *session) limitMySQLQuery(conn driver.Conn, version string) error {
+	left := max(time.Until(s.deadline).Milliseconds(), 0) + 1 // 0 would mean no limit
+	var set string
+	switch {
+	case strings.Contains(version, "MariaDB"):
+		set = fmt.Sprintf("SET SESSION max_statement_time = %.3f", float64(left)/1000)
+	case s.history.hung: // max_execution_time came with MySQL 5.7.8, and applies only to SELECT
+		set = fmt.Sprintf("SET SESSION lock_wait_timeout = %d, innodb_lock_wait_timeout = %[1]d /*!50708 , max_execution_time = %d */", left/1000+1, left)
+	default:
+		return nil
+	}
+	_, err := conn.(driver.ExecerContext).ExecContext(context.Background(), set, nil)
+	if _, refused := errors.AsType[*mysql.MySQLError](err); refused {
+		return nil
+	}
+	return err
+}
+
+// killMySQLQuery logs in again and ends the check's connection, for which a user needs no
+// privilege. Behind a balancer the login may reach another server, where the ID belongs to
+// somebody else. So the connection must also have the check's port or its query.
+//
+// Errors are dropped: the check has failed already, and nothing else is left to try.
+func killMySQLQuery(c *mysql.Config, id uint32, local net.Addr, query string) {
+	defer func() { _ = recover() }() // as in perform
+	connector, err := mysql.NewConnector(c)
+	if err != nil {
+		return
+	}
+	ctx := context.Background()
+	conn, err := connector.Connect(ctx)
+	if err != nil {
+		return
+	}
+	defer conn.Close()
+	rows, err := conn.(driver.QueryerContext).QueryContext(ctx, fmt.Sprint("SELECT host, info FROM information_schema.processlist WHERE id = ", id), nil)
+	if err != nil {
+		return
+	}
+	row := make([]driver.Value, 2)
+	_ = rows.Next(row)
+	host, _ := row[0].([]byte)
+	info, _ := row[1].([]byte)
+	_, port, _ := net.SplitHostPort(local.String())
+	isOurs := bytes.HasSuffix(host, []byte(":"+port)) || len(info) > 0 && strings.HasPrefix(strings.TrimSpace(query), string(info))
+	if rows.Close() == nil && isOurs {
+		_, _ = conn.(driver.ExecerContext).ExecContext(ctx, fmt.Sprint("KILL ", id), nil)
+	}
+}

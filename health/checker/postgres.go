@@ -1,0 +1,95 @@
+package checker
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net"
+	"os"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
+
+	"saru/health"
+)
+
+// postgres sets no statement_timeout: PgBouncer refuses it at the login, and would pass a
+// SET on to other clients. Instead the driver cancels a query that is cut short.
+func (s *session) postgres(p *health.SQL) error {
+	config, err := s.postgresConfig(p)
+	if err != nil {
+		return err
+	}
+	// The driver cancels from a goroutine of its own, and then reads its first connection to the end.
+	var loggedIn atomic.Bool
+	dial := s.dialerUntil(s.deadline.Add(cancelWithin))
+	config.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
+		if loggedIn.Load() {
+			return s.dialToCancel(ctx, network, address)
+		}
+		return dial(ctx, network, address)
+	}
+	s.step = "login"
+	ctx := s.until(s.deadline)
+	conn, err := pgconn.ConnectConfig(ctx, config)
+	if reply, is := errors.AsType[*pgconn.PgError](err); is {
+		return reply
+	} else if err != nil {
+		return cmp.Or(errors.Unwrap(err), err) // without user and database
+	}
+	loggedIn.Store(true)
+	s.atEnd(func() {
+		conn.Close(ctx)
+		select {
+		case <-conn.CleanupDone():
+		case <-time.After(cancelWithin):
+		}
+	})
+	if p.Query == "" {
+		return nil
+	}
+	s.step = "query"
+	results, hasRow := conn.Exec(ctx, p.Query), false
+	for !hasRow && results.NextResult() {
+		hasRow = results.ResultReader().NextRow()
+	}
+	err = results.Close() // it reads the rest, where a later statement or the commit may fail
+	_, hugeRow := errors.AsType[*pgproto3.ExceededMaxBodyLenErr](err)
+	return judgeResult(hasRow, hugeRow || errors.Is(err, errTooLong), err)
+}
+
+// postgresConfig prefers TLS as libpq does, unless the check requires it.
+func (s *session) postgresConfig(p *health.SQL) (*pgconn.Config, error) {
+	defaults, err := postgresDefaults()
+	if err != nil {
+		return nil, localError{err}
+	}
+	c := defaults.Copy()
+	c.Host, c.Port = s.Probe.Target.Addr().String(), s.Probe.Target.Port()
+	c.User, c.Password, c.Database = p.User, p.Password, p.Database
+	c.RuntimeParams, c.MaxProtocolMessageBodyLen = map[string]string{"application_name": "checkd"}, maxAnswer
+	if p.TLS == nil {
+		c.Fallbacks = []*pgconn.FallbackConfig{{Host: c.Host, Port: c.Port}}
+	}
+	c.TLSConfig, err = s.tlsConfig("")
+	return c, err
+}
+
+var postgresDefaults = sync.OnceValues(parsePostgresDefaults)
+
+// parsePostgresDefaults returns a configuration that owes nothing to the environment or the
+// home directory. The driver accepts only one that its parser made, and no setting overrides
+// PGSERVICE, so the variables are hidden for the moment.
+func parsePostgresDefaults() (*pgconn.Config, error) {
+	for _, variable := range os.Environ() {
+		if name, value, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "PG") {
+			os.Unsetenv(name)
+			defer os.Setenv(name, value)
+		}
+	}
+	return pgconn.ParseConfig("host=unused user=unused passfile=/dev/null sslmode=disable sslrootcert='' sslcert='' sslkey=''")
+}
