@@ -7,6 +7,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/dlclark/regexp2/v2"
+
 	"saru/health"
 	"saru/internal/shortage"
 )
@@ -41,8 +43,10 @@ func (s *session) findShortage(err error, timedOut bool) string {
 	// A program has only an exit status, but most programs print the error of their connect.
 	failedProgram := isProgram && !inSetup && !strings.Contains(strings.ToLower(s.Output), "refused")
 
-	// A datagram that finds no room in the neighbour table gets one of these two errors.
-	if timedOut || failedProgram || !inSetup && (errno == syscall.EINVAL || errno == syscall.ENOBUFS) {
+	// A datagram that finds no room in the neighbour table gets EINVAL or ENOBUFS. With IPv6
+	// the host is also unreachable if there was no room for the solicitation.
+	unsent := errno == syscall.EINVAL || errno == syscall.ENOBUFS || errno == syscall.EHOSTUNREACH && s.Probe.Target.Addr().Is6()
+	if timedOut || failedProgram || unsent && !inSetup {
 		c := s.Probe.Check
 		flow := shortage.Flow{Target: s.Probe.Target.Addr(), Source: c.Source, Interface: c.Interface, Mark: c.Mark}
 		if kind := s.machine.kernel.LackedNeighbour(flow, s.Start); kind != "" {
@@ -70,6 +74,8 @@ func (s *session) findShortage(err error, timedOut bool) string {
 		return shortage.Processes
 	case (dropped || failedProgram) && shortage.ConntrackIsFull():
 		return shortage.Conntrack
+	case errors.Is(err, regexp2.ErrMatchTimeout) && s.lostTime() > 0:
+		return shortage.Processor
 	case timedOut && s.excuseLateness(unanswered && handshake.waited >= s.Probe.Check.Timeout*3/4):
 		return shortage.Processor
 	}

@@ -47,6 +47,7 @@ func setSysctl(t *testing.T, name string, value any) {
 
 func TestLatenessExplainsOnlySomeTimeouts(t *testing.T) {
 	const timeout, never = time.Second, time.Hour
+	_, slowMatch := compile(`^(?=a)(a|aa)+$`).Match([]byte(strings.Repeat("a", 100) + "b"))
 	for name, c := range map[string]struct {
 		delays  []time.Duration // of this machine in each run; the last one repeats
 		answers time.Duration   // the time that the answer takes, with the delays
@@ -61,6 +62,7 @@ func TestLatenessExplainsOnlySomeTimeouts(t *testing.T) {
 		"busy, dead host":        {[]time.Duration{timeout}, never, unansweredError{waited: timeout}, "iffff"},
 		"busy, the SYN was late": {[]time.Duration{timeout}, never, unansweredError{waited: timeout / 10}, "iiiff"},
 		"busy, closed port":      {[]time.Duration{timeout}, never, syscall.ECONNREFUSED, "fffff"},
+		"busy, slow pattern":     {[]time.Duration{timeout, 0}, timeout / 2, slowMatch, "iffff"},
 		"busy, bad status":       {[]time.Duration{timeout}, never, refusal("503"), "fffff"},
 	} {
 		synctest.Test(t, func(t *testing.T) {

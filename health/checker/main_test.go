@@ -20,6 +20,9 @@ import (
 
 const isolation = "CHECKER_TEST_ISOLATED"
 
+// firstNamespace is the network namespace that the tests have left. Only a guest passes it on.
+const firstNamespace = 3
+
 // The tests' network. Packets to 192.0.2.0/24 vanish, and 198.51.100.0/24 has no route.
 const network = `link set lo up
 link add void type veth peer name void1
@@ -36,6 +39,9 @@ func TestMain(m *testing.M) {
 		runtime.LockOSThread() // for Pdeathsig
 		cmd := exec.Command("/proc/self/exe")
 		cmd.Args, cmd.Env, cmd.Stdout, cmd.Stderr = os.Args, append(os.Environ(), isolation+"=new"), os.Stdout, os.Stderr
+		if first, err := os.Open("/proc/self/ns/net"); err == nil && need.InGuest() {
+			cmd.ExtraFiles = []*os.File{first}
+		}
 		cmd.SysProcAttr = &syscall.SysProcAttr{
 			Cloneflags: syscall.CLONE_NEWNET | syscall.CLONE_NEWPID | syscall.CLONE_NEWIPC, Unshareflags: syscall.CLONE_NEWNS,
 			Pdeathsig: syscall.SIGKILL,

@@ -11,6 +11,7 @@ import (
 	"saru/internal/checkd/settings"
 	"saru/internal/checkd/writer"
 	"saru/internal/config"
+	"saru/internal/shortage"
 	"saru/ipvs"
 )
 
@@ -50,7 +51,7 @@ func Check(out io.Writer, s *settings.Settings) error {
 		}
 	}
 	fmt.Fprintf(out, "IPVS           yes: %d services to adopt, %d to add, %d others\n", adopted, len(s.Services)-adopted, w.Len()-adopted)
-	for _, advice := range advise(&s.Config, sysctlIsOff) {
+	for _, advice := range append(advise(&s.Config, sysctlIsOff), shortage.NeighbourWarnings(serverAddresses(&s.Config))...) {
 		fmt.Fprintf(out, "warning        %s\n", advice)
 	}
 	return nil

@@ -34,10 +34,11 @@ type Options struct {
 
 type daemon struct {
 	Options
-	started time.Time
-	events  *events
-	state   *stateFile
-	results results
+	started   time.Time
+	events    *events
+	state     *stateFile
+	results   results
+	shortages shortages
 
 	scheduler   *checker.Scheduler
 	node        *cluster.Node
@@ -77,6 +78,11 @@ func Run(ctx context.Context, log *slog.Logger, o Options) error {
 	d.scheduler = checker.NewScheduler(func(r checker.Result) {
 		d.node.Report(r)
 		d.results.add(&r)
+		if r.Shortage != "" {
+			if line := d.shortages.add(&r, time.Now()); line != "" {
+				d.events.warn(kindCheck, "%s", line)
+			}
+		}
 	})
 	d.node, err = cluster.Open(ctx, cluster.Options{
 		Log: log, Settings: conf.Cluster, Version: o.Version, Checker: d.scheduler,

@@ -1,8 +1,11 @@
 package checkd
 
 import (
+	"time"
+
 	"saru/internal/checkd/view"
 	"saru/internal/metrics"
+	"saru/internal/shortage"
 )
 
 // maxServerSeries is the largest number of real servers that get series of their own.
@@ -30,6 +33,11 @@ func (d *daemon) scrape(s *metrics.Sink) error {
 		}
 	}
 	counters("check_runs_total", "Runs of health checks.", "result", map[string]uint64{"passed": c.Passed, "failed": c.Failed, "inconclusive": c.Inconclusive})
+	for _, kind := range shortage.Kinds {
+		runs, present := d.shortages.of(kind, time.Now())
+		s.Flag("shortage", "Whether this director lacks something that its checks need.", present, "of", kind)
+		s.Counter("shortage_runs_total", "Runs of health checks that met a shortage of this director.", runs, "of", kind)
+	}
 	counters("reloads_total", "Reloads of the configuration.", "result", map[string]uint64{"accepted": c.Reloads, "refused": c.RefusedReloads})
 	counters("alerts_total", "Alert mails and programs.", "result", map[string]uint64{"sent": c.Alerts, "failed": c.FailedAlerts})
 	counters("datagrams_total", "Datagrams between the directors.", "direction", map[string]uint64{"sent": shared.Sent, "received": shared.Received})

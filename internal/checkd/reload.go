@@ -135,13 +135,14 @@ func (r *reloader) apply(conf *loader.Result) error {
 		return err
 	}
 	d.results.keep(conf.Probes)
+	d.shortages.configure(&conf.Config)
 	d.scheduler.LimitPrograms(conf.MaxPrograms)
 	d.alerts.Configure(conf.Settings)
 	r.current.Store(&loaded{conf.Settings, view.Configuration{
 		File: r.source.path, Digest: d.node.Status().Config, Loaded: time.Now(), Remarks: conf.Remarks,
 	}})
 	d.events.info(journal.Settings, "loaded %s: %d services, %d checks", r.source.path, len(conf.Services), len(conf.Probes))
-	for _, remark := range slices.Concat(conf.Remarks, advise(&conf.Config, sysctlIsOff)) {
+	for _, remark := range slices.Concat(conf.Remarks, advise(&conf.Config, sysctlIsOff), d.shortages.warn()) {
 		d.events.log.Warn(remark)
 	}
 	return nil

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"time"
 
 	"saru/health"
 	"saru/internal/checkd/cluster"
@@ -66,7 +67,8 @@ func (d *daemon) status(withServices bool) *view.Status {
 	st.Problems = slices.Concat(st.Problems, clusterProblems(&shared), snap.spared(), snap.failures[:min(len(snap.failures), mostFailures)])
 	d.follower.report(st)
 	d.hosts.report(st)
-	st.Configuration.Remarks = slices.Concat(st.Configuration.Remarks, advise(&d.reloader.current.Load().Config, sysctlIsOff))
+	st.Configuration.Remarks = slices.Concat(st.Configuration.Remarks, advise(&d.reloader.current.Load().Config, sysctlIsOff), d.shortages.warn())
+	st.Problems = d.shortages.explain(st.Problems, time.Now())
 	e := explainer{daemon: d}
 	var paths pathProblems
 	for _, s := range snap.services {

@@ -101,12 +101,26 @@ func (w *Watch) LackedNeighbour(f Flow, start time.Time) string {
 		entry, err = readNeighbour(link, netip.IPv4Unspecified())
 	}
 	switch {
-	case err != nil && !errors.Is(err, unix.ENOENT), err == nil && existedSince(entry, time.Since(start)):
+	case err != nil && !errors.Is(err, unix.ENOENT):
 		return ""
-	case hop.Is6():
+	case hop.Is4() && (err != nil || !existedSince(entry, time.Since(start))):
+		return Neighbours4
+	case hop.Is6() && (err != nil || !existedSince(entry, time.Since(start)) || !couldSolicit(entry, hop)):
 		return Neighbours6
 	}
-	return Neighbours4
+	return ""
+}
+
+// couldSolicit reports whether an IPv6 neighbour has answered, or could be asked for its
+// address. Unlike an ARP request, the solicitation needs an entry of its own, for the
+// multicast group (RFC 4291, section 2.7.1; ndisc_send_skb in Linux's net/ipv6/ndisc.c).
+func couldSolicit(entry *netlink.Neigh, addr netip.Addr) bool {
+	if entry.State&(unix.NUD_INCOMPLETE|unix.NUD_FAILED) == 0 {
+		return true
+	}
+	a := addr.As16()
+	_, err := readNeighbour(entry.LinkIndex, netip.AddrFrom16([16]byte{0xff, 0x02, 11: 0x01, 0xff, a[13], a[14], a[15]}))
+	return err == nil
 }
 
 // existedSince reports whether an entry has been there for a time, or has failed. A younger
