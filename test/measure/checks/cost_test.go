@@ -53,7 +53,7 @@ func measure(t *testing.T, c contender, http bool) {
 	}
 	// Both readings come at the end of a round, since ldirectord checks in bursts.
 	const warmUp, rounds = 4, 3
-	round := c.servers * min(c.directors, 2)
+	round := c.servers * c.directors
 	before := readAfter(t, daemons, warmUp*round)
 	after := readAfter(t, daemons, (warmUp+rounds)*round)
 	if lab.HasIPVS() {
