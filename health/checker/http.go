@@ -177,8 +177,8 @@ func (s *session) tunnel(proxy net.Conn, connect *httpRequest, to page) error {
 // roundTrip returns the final response. The caller must bound its reading of the body.
 func (s *session) roundTrip(conn net.Conn, request *httpRequest, target, host string) (*http.Response, error) {
 	s.step = request.Method
-	_, err := fmt.Fprintf(conn, "%s %s HTTP/1.1\r\nHost: %s\r\n%s", request.Method, strings.ReplaceAll(target, " ", "%20"), host, request.rest)
-	if err != nil {
+	text := request.Method + " " + strings.ReplaceAll(target, " ", "%20") + " HTTP/1.1\r\nHost: " + host + "\r\n" + request.rest
+	if _, err := io.WriteString(conn, text); err != nil {
 		return nil, err
 	}
 	st := s.newStream(conn)

@@ -1,0 +1,26 @@
+package checker
+
+import (
+	"context"
+	"net"
+	"strings"
+	"testing"
+	"time"
+
+	"saru/health"
+)
+
+// BenchmarkPlainHTTP measures checkd's own part of the most common check, without the kernel's.
+func BenchmarkPlainHTTP(b *testing.B) {
+	p := probe("http", ":80", &health.HTTP{})
+	pl, h := newPlan(p.Check), new(history)
+	pl.open = func(context.Context, *health.Probe, string, uint16, time.Time) (net.Conn, error) {
+		return recording{strings.NewReader("HTTP/1.1 200 OK\r\nServer: nginx\r\nContent-Length: 3\r\nConnection: close\r\n\r\nOK\n")}, nil
+	}
+	b.ReportAllocs()
+	for b.Loop() {
+		if r := pl.run(b.Context(), p, h); r.Outcome != Passed {
+			b.Fatal(r.Cause)
+		}
+	}
+}
