@@ -22,7 +22,7 @@ func spellings(secret string) []string {
 // longestFirst sorts secrets for hiding: a short one may be a part of a long one.
 func longestFirst(secrets []string) []string {
 	slices.SortFunc(secrets, func(a, b string) int { return len(b) - len(a) })
-	return slices.Compact(secrets)
+	return slices.DeleteFunc(slices.Compact(secrets), func(secret string) bool { return secret == "" })
 }
 
 const secretName = `(?i)(?:auth|pass|pwd|secret|token|key|community|cookie)[\w-]*`

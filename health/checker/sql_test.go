@@ -29,6 +29,7 @@ func testDatabase(t *testing.T, query func(string) *health.Probe) {
 		return p
 	}
 	passes(t, login(func(p *health.SQL) { p.TLS = &health.TLS{} }))
+	passes(t, login(func(p *health.SQL) { p.Password, p.PasswordFile = "", secretFile(t, password) }))
 	fails(t, login(func(p *health.SQL) { p.TLS = verifying("expired") }), "has expired")
 	fails(t, login(func(p *health.SQL) { p.Password = wrong }), "^login.*password")
 	fails(t, login(func(p *health.SQL) { p.Database = "missing" }), "^login.*missing")
