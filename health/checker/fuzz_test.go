@@ -47,6 +47,9 @@ func FuzzAnswers(f *testing.F) {
 	for i, p := range probes {
 		f.Add(uint8(i), []byte(seeds[p.Check.Kind]))
 	}
+	for i := range probes { // a response to LDAP's StartTLS
+		f.Add(uint8(i), []byte("0\x0c\x02\x01\x01x\x07\x0a\x01\x00\x04\x00\x04\x00"))
+	}
 	f.Fuzz(func(t *testing.T, which uint8, answer []byte) {
 		p := probes[int(which)%len(probes)]
 		pl := newPlan(p.Check)

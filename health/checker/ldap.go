@@ -1,8 +1,12 @@
 package checker
 
 import (
+	"errors"
 	"fmt"
+	"io"
+	"net"
 
+	ber "github.com/go-asn1-ber/asn1-ber"
 	"github.com/go-ldap/ldap/v3"
 
 	"saru/health"
@@ -10,23 +14,15 @@ import (
 
 func (s *session) ldap(p *health.LDAP) error {
 	conn, err := s.dialService()
+	if err == nil && p.StartTLS {
+		conn, err = s.ldapStartTLS(conn)
+	}
 	if err != nil {
 		return err
 	}
-	client := ldap.NewConn(&boundedConn{conn, maxHeader}, false) // a handshake and three short messages at most
+	client := ldap.NewConn(&boundedConn{conn, maxHeader}, false) // the answers are two short messages
 	client.Start()
 	defer client.Close()
-
-	if p.StartTLS { // RFC 4511, section 4.14; the client discards what it has read ahead
-		s.step = "StartTLS"
-		config, err := s.tlsConfig("")
-		if err == nil {
-			err = client.StartTLS(config)
-		}
-		if err != nil {
-			return err
-		}
-	}
 
 	s.step = "bind"
 	bind := &ldap.SimpleBindRequest{AllowEmptyPassword: true}
@@ -50,4 +46,28 @@ func (s *session) ldap(p *health.LDAP) error {
 		return fmt.Errorf("found %d entries, not one", len(found.Entries))
 	}
 	return s.expected([]byte(found.Entries[0].DN))
+}
+
+// startTLSRequest is message 1 with the extended operation of RFC 4511, section 4.14.1.
+const startTLSRequest = "\x30\x1d\x02\x01\x01\x77\x18\x80\x16" + "1.3.6.1.4.1.1466.20037"
+
+// ldapStartTLS does not use the client's StartTLS, which waits for ever if another message
+// comes first, such as a notice of disconnection. It reads nothing behind the response, so
+// data that the server sends too early fails the handshake.
+func (s *session) ldapStartTLS(conn net.Conn) (net.Conn, error) {
+	s.step = "StartTLS"
+	if _, err := io.WriteString(conn, startTLSRequest); err != nil {
+		return nil, err
+	}
+	message, err := ber.ReadPacket(&boundedConn{conn, maxHeader})
+	if err != nil {
+		return nil, err
+	}
+	if len(message.Children) < 2 || message.Children[1].Tag != ldap.ApplicationExtendedResponse {
+		return nil, errors.New("the answer is not a response to the request")
+	}
+	if err := ldap.GetLDAPError(message); err != nil {
+		return nil, err
+	}
+	return s.handshake(conn, "")
 }

@@ -110,7 +110,7 @@ func TestLDAPWithSlapd(t *testing.T) {
 	fails(t, search(health.LDAP{Base: "o=other"}), "No Such Object")
 	fails(t, search(health.LDAP{Expect: "other"}), "no match")
 	fails(t, probe("ldaps", ":636", &health.LDAP{TLS: verifying("expired")}), "has expired")
-	fails(t, search(health.LDAP{StartTLS: true, TLS: verifying("expired")}), "^StartTLS.*has expired")
+	fails(t, search(health.LDAP{StartTLS: true, TLS: verifying("expired")}), "^TLS handshake.*has expired")
 	slapd.hangAndDie(probe("ldaps", ":636", &health.LDAP{}), search(health.LDAP{User: ann, PasswordFile: secretFile(t, password), Base: "o=test", StartTLS: true}))
 }
 

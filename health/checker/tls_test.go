@@ -99,7 +99,7 @@ func TestDataBeforeTheHandshakeIsNoAnswer(t *testing.T) {
 		{"imap", login, []string{"* OK\n", "S OK\nA OK\nB OK\nC OK\n"}, refused},
 		{"imap", login, []string{"* PREAUTH\n"}, "^greeting.*PREAUTH"},
 		{"ftp", &health.FTP{StartTLS: true}, []string{"220\n", "234\n230\n221\n"}, refused},
-		{"ldap", &health.LDAP{StartTLS: true}, []string{"", result("\x01", "x") + result("\x02", "a")}, "^bind"},
+		{"ldap", &health.LDAP{StartTLS: true}, []string{"", result("\x01", "x") + result("\x01", "a")}, "^TLS handshake"},
 	} {
 		fails(t, probe(c.kind, listen(t, func(conn net.Conn) {
 			for i, answer := range c.answers {
@@ -111,4 +111,14 @@ func TestDataBeforeTheHandshakeIsNoAnswer(t *testing.T) {
 			tls.Server(conn, &tls.Config{Certificates: []tls.Certificate{pair}}).Read(make([]byte, 1))
 		}), c.protocol), c.cause)
 	}
+}
+
+// A server that shuts down sends this notice in place of the response (RFC 4511, section 4.4.1).
+func TestLDAPNoticeEndsStartTLS(t *testing.T) {
+	port := listen(t, func(conn net.Conn) {
+		conn.Read(make([]byte, 100))
+		io.WriteString(conn, "0\x0c\x02\x01\x00x\x07\x0a\x01\x34\x04\x00\x04\x00")
+		ignore(conn)
+	})
+	fails(t, probe("ldap", port, &health.LDAP{StartTLS: true}), "^StartTLS.*Unavailable")
 }
