@@ -51,8 +51,9 @@ func (r *Follower) follow(all []services.Virtual) {
 //
 // Under LVS-NAT the shape contains the real servers' ports. Health checkers remove real
 // servers and add them again, which must not change the division. So the shape stays while
-// only ports have gone. A director that starts meanwhile cannot know these ports and asks
-// for the shape without them. Then all give them up, or it could not join.
+// only ports have gone. A director that starts meanwhile knows these ports only if checkd is
+// its health checker. Otherwise it asks for the shape without them. Then all give them up, or
+// it could not join.
 func (r *Follower) wanted() uint64 {
 	if !r.covered || r.asked.shape == r.now.shape {
 		return r.asked.shape

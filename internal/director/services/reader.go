@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/director/settings"
+	"saru/internal/natports"
 	"saru/ipvs"
 )
 
@@ -35,9 +36,23 @@ func NewReader() *Reader {
 	r.read = func() ([]Virtual, error) {
 		l := lister{dial: dialIPVS}
 		all, err := l.virtuals(r.hasNAT())
+		if r.hasNAT() {
+			addConfiguredPorts(all, natports.Read(natports.Dir))
+		}
 		return all, errors.Join(err, l.close())
 	}
 	return r
+}
+
+// addConfiguredPorts adds the ports of real servers that checkd has configured, but which IPVS
+// may lack at the moment. The division then does not depend on which servers are up.
+func addConfiguredPorts(all []Virtual, configured natports.Ports) {
+	for i, v := range all {
+		for _, port := range v.Ports {
+			configured.Add(v.Service, port)
+		}
+		all[i].Ports = configured.Of(v.Service)
+	}
 }
 
 // Add makes r read all that a share needs. Call it whenever the share starts: its

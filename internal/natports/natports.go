@@ -1,0 +1,104 @@
+// Package natports passes the ports of real servers under LVS-NAT from checkd to saru.
+//
+// saru divides the servers' answers by their ports, and all directors must agree on that.
+// IPVS does not show the port of a failed server or of an idle fallback that checkd had
+// to delete. So checkd lists the configured ports in a file. Like the kernel's table, the
+// file outlasts both programs, and a reboot removes it.
+package natports
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io/fs"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"saru/ipvs"
+)
+
+// Dir holds the files. It does not follow the control sockets, so that saru finds them.
+const Dir = "/run/saru"
+
+const suffix = ".nat-ports.json"
+
+// File returns the file of the checkd that has a control socket. A machine may run several.
+func File(dir, socket string) string {
+	return filepath.Join(dir, fmt.Sprintf("checkd.%08x%s", crc32.ChecksumIEEE([]byte(socket)), suffix))
+}
+
+// A key identifies a virtual service.
+type key struct {
+	Family   uint16         `json:"family"`
+	Protocol uint8          `json:"protocol,omitzero"`
+	Addr     netip.AddrPort `json:"address,omitzero"`
+	Mark     uint32         `json:"mark,omitzero"`
+}
+
+func keyOf(s ipvs.Service) key { return key{s.Family, s.Protocol, s.Addr, s.FWMark} }
+
+// An item is an element of the list that a file holds.
+type item struct {
+	key
+	Ports []uint16 `json:"ports"`
+}
+
+// Ports has the real servers' ports of each virtual service.
+type Ports map[key][]uint16
+
+// Add adds a port to a service.
+func (p Ports) Add(s ipvs.Service, port uint16) { p.add(keyOf(s), port) }
+
+func (p Ports) add(k key, port uint16) {
+	if i, found := slices.BinarySearch(p[k], port); !found {
+		p[k] = slices.Insert(p[k], i, port)
+	}
+}
+
+// Of returns the ports of a service, sorted.
+func (p Ports) Of(s ipvs.Service) []uint16 { return p[keyOf(s)] }
+
+// Write replaces a file. Without ports it removes the file.
+func Write(path string, p Ports) error {
+	if len(p) == 0 {
+		if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
+			return nil
+		}
+		return os.Remove(path)
+	}
+	items := make([]item, 0, len(p))
+	for k, ports := range p {
+		items = append(items, item{k, ports})
+	}
+	text, err := json.Marshal(items)
+	if err = cmp.Or(err, os.MkdirAll(filepath.Dir(path), 0o755)); err != nil {
+		return err
+	}
+	if err := os.WriteFile(path+".new", text, 0o644); err != nil {
+		return err
+	}
+	return os.Rename(path+".new", path)
+}
+
+// Read returns the ports of all files in dir. It skips a file that it cannot read: saru then
+// goes by IPVS alone, as it does beside other health checkers.
+func Read(dir string) Ports {
+	all := Ports{}
+	paths, _ := filepath.Glob(filepath.Join(dir, "*"+suffix)) // The pattern is valid.
+	for _, path := range paths {
+		var items []item
+		if text, err := os.ReadFile(path); err != nil || json.Unmarshal(text, &items) != nil {
+			continue
+		}
+		for _, it := range items {
+			for _, port := range it.Ports {
+				all.add(it.key, port)
+			}
+		}
+	}
+	return all
+}
