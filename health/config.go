@@ -115,7 +115,7 @@ type Real struct {
 type Server struct {
 	Real
 	Probes  []*Probe // all must pass; a server without probes is up
-	Quiesce bool     // after a failure it stays in the table with weight 0
+	Quiesce bool     // after a failure it stays with weight 0, if that keeps clients away
 
 	// Tier is above 0 for a backup, which gets clients only while the servers of all lower
 	// tiers do not reach the quorum. It comes from the priority of an SRV record.

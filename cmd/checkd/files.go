@@ -12,6 +12,7 @@ import (
 	"saru/health"
 	"saru/internal/checkd"
 	"saru/internal/checkd/loader"
+	"saru/internal/checkd/writer"
 	"saru/internal/cli"
 	"saru/internal/config"
 )
@@ -49,6 +50,9 @@ func tableCommand(l *loader.Loader) *cobra.Command {
 			status = health.Down
 		}
 		table := r.Table(health.Assume(status), time.Now())
+		for i := range table {
+			table[i] = writer.Preview(&table[i])
+		}
 		warn(c, r.Remarks...)
 		if slices.ContainsFunc(table, failedOpen) {
 			warn(c, "services without a fallback keep their servers when all of them fail; see fail_open")

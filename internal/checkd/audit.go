@@ -2,11 +2,9 @@ package checkd
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"saru/health"
-	"saru/internal/checkd/writer"
 	"saru/internal/director/journal"
 	"saru/internal/task"
 )
@@ -66,18 +64,18 @@ func (k *keeper) due(turns *rota) (due []int) {
 	first, count := turns.take(k.table)
 	for n := range k.table {
 		i := (first + n) % len(k.table)
-		if have, _ := k.writer.Service(k.table[i].ID); n < count || have.Virtual != k.table[i].Virtual || k.unfinishedLocked(i) {
+		if have, exists := k.writer.Service(k.table[i].ID); n < count || !exists || have.Altered() || k.unfinishedLocked(i) {
 			due = append(due, i)
 		}
 	}
 	return due
 }
 
-// unfinishedLocked reports whether a service has a refused change or a leaving server.
+// unfinishedLocked reports whether a service has a refused change, or one that had to wait.
 func (k *keeper) unfinishedLocked(i int) bool {
 	id := k.table[i].ID
 	have, _ := k.writer.Service(id)
-	return k.failures[id] != "" || slices.ContainsFunc(have.Servers, func(s writer.Server) bool { return !s.Leaving.IsZero() })
+	return k.failures[id] != "" || have.Unfinished
 }
 
 func (k *keeper) audit(i int) {

@@ -61,8 +61,12 @@ func Check(out io.Writer, s *settings.Settings) error {
 // there or have weight 0 may simply have failed.
 func changes(have *writer.Service, want *health.Entry) (all []string) {
 	add := func(format string, args ...any) { all = append(all, fmt.Sprintf(format, args...)) }
+	want = new(writer.Preview(want))
 	if have.Virtual != want.Virtual {
 		add("gets another scheduler, persistence or flags")
+	}
+	if have.OutOfOrder() {
+		add("gets its servers in the order of their addresses, which hashes new clients to other servers")
 	}
 	for _, server := range have.Servers {
 		switch row, listed := want.Row(server.Addr); {
@@ -79,28 +83,23 @@ func changes(have *writer.Service, want *health.Entry) (all []string) {
 	return all
 }
 
-// hazards are the ways in which clients still meet a failed server. checkd leaves the
-// sysctls to the operator, because they act on the services of other programs too
-// (Documentation/networking/ipvs-sysctl.rst).
+// hazards are the ways in which a failure harms TCP connections more than it must. checkd
+// leaves these settings to the operator, because they act on the services of other programs too.
 var hazards = []struct {
-	sysctl  string // that ends the hazard, if any
+	sysctl  string // that ends the hazard
 	applies func(s *health.Service, removable bool) bool
 	text    string
 }{
 	{
-		"expire_quiescent_template",
+		writer.ExpireTemplates,
 		func(s *health.Service, removable bool) bool { return s.Persistent > 0 && !removable },
-		"persistent clients stay with a failed server; set the sysctl net.ipv4.vs.expire_quiescent_template=1",
+		"a failed server is deleted despite quiesce, so that its persistent clients move; " +
+			"to keep its connections set the sysctl net.ipv4.vs.expire_quiescent_template=1",
 	},
 	{
-		"expire_nodest_conn",
+		writer.ExpireConnections,
 		func(_ *health.Service, removable bool) bool { return removable },
 		"connections to a failed server hang until they time out; set the sysctl net.ipv4.vs.expire_nodest_conn=1",
-	},
-	{
-		"",
-		func(s *health.Service, removable bool) bool { return s.RefusesAtWeightZero() && !removable },
-		"the scheduler refuses the clients of a failed server; use the flag sh-fallback or mh-fallback, or quiesce = false",
 	},
 }
 
@@ -109,10 +108,13 @@ func advise(c *health.Config, isOff func(sysctl string) bool) (advice []string) 
 	for _, h := range hazards {
 		for i := range c.Services {
 			s := &c.Services[i]
-			if !slices.ContainsFunc(s.Servers, func(r health.Server) bool { return len(r.Probes) > 0 && h.applies(s, r.Removable()) }) {
+			applies := func(r health.Server) bool {
+				return len(r.Probes) > 0 && h.applies(s, r.Removable() || s.Scheduler == "dh" || s.Persistent > 0 && !r.Quiesce)
+			}
+			if s.ID.Protocol == "udp" || s.ID.Protocol == "sctp" || !slices.ContainsFunc(s.Servers, applies) {
 				continue
 			}
-			if h.sysctl == "" || isOff(h.sysctl) {
+			if isOff(h.sysctl) {
 				advice = append(advice, s.ID.Label()+": "+h.text)
 			}
 			break

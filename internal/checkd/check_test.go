@@ -18,8 +18,9 @@ func TestAdvice(t *testing.T) {
 		{health.Virtual{}, false, true, "expire_nodest_conn"},
 		{health.Virtual{Persistent: time.Minute}, true, true, "expire_quiescent_template"},
 		{health.Virtual{Persistent: time.Minute}, true, false, ""},
-		{health.Virtual{Scheduler: "mh"}, true, false, "mh-fallback"},
-		{health.Virtual{Scheduler: "mh", Flags: health.Flag1}, true, false, ""},
+		{health.Virtual{Scheduler: "mh"}, true, true, ""},
+		{health.Virtual{Scheduler: "dh"}, true, true, "expire_nodest_conn"},
+		{health.Virtual{ID: health.ServiceID{Protocol: "udp"}}, false, true, ""},
 	} {
 		s := health.Service{Virtual: c.virtual, Servers: []health.Server{{Quiesce: c.quiesce, Probes: []*health.Probe{{}}}}}
 		got := advise(&health.Config{Services: []health.Service{s, s}}, func(string) bool { return c.sysctlOff })

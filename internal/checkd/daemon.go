@@ -15,6 +15,7 @@ import (
 	"saru/internal/checkd/writer"
 	"saru/internal/control"
 	"saru/internal/metrics"
+	"saru/internal/natports"
 	"saru/internal/task"
 	"saru/internal/web"
 )
@@ -73,7 +74,7 @@ func Run(ctx context.Context, log *slog.Logger, o Options) error {
 			return err
 		}
 		defer client.Close()
-		d.Kernel = client
+		d.Kernel = writer.System{Client: client}
 	}
 	d.scheduler = checker.NewScheduler(func(r checker.Result) {
 		d.node.Report(r)
@@ -96,6 +97,9 @@ func Run(ctx context.Context, log *slog.Logger, o Options) error {
 	d.maintenance = &maintenance{d: d}
 	d.follower, d.hosts = newFollower(d), &hostWatch{d: d}
 	d.keeper = newKeeper(d.Kernel, d.node, d.state, d.events, d.prepareTable, d.alerts.Wake)
+	if o.Kernel == nil {
+		d.keeper.portsFile = natports.File(natports.Dir, socket)
+	}
 	routes.Handler = d.routes()
 	return d.run(ctx, conf, server)
 }

@@ -12,6 +12,7 @@ import (
 	"saru/internal/checkd/view"
 	"saru/internal/checkd/writer"
 	"saru/internal/director/journal"
+	"saru/internal/natports"
 )
 
 // A keeper keeps the cluster's table in the kernel. It is a task.
@@ -22,6 +23,10 @@ type keeper struct {
 	prepare func(context.Context) // called before the first table
 	changed func()                // called after each new table
 	ready   chan struct{}
+
+	// portsFile is where saru finds the ports of the servers under NAT. It is empty for a
+	// table that is not this machine's.
+	portsFile string
 
 	mu       sync.Mutex
 	writer   *writer.Writer
@@ -74,6 +79,7 @@ func (k *keeper) configure(c *health.Config) error {
 	}
 	k.retired = slices.DeleteFunc(slices.Clone(k.state.get().Services), func(id health.ServiceID) bool { return configured[id] })
 	k.claimLocked()
+	k.publishPortsLocked()
 	k.node.Configure(c, adopted)
 	if running {
 		k.followLocked()
@@ -109,6 +115,17 @@ func (k *keeper) claimLocked() {
 		ours = append(ours, k.config.Services[i].ID)
 	}
 	k.state.update(func(s *state) { s.Services = ours })
+}
+
+// publishPortsLocked lets saru know the ports of all configured servers under NAT, before
+// any of them can be missing from the kernel.
+func (k *keeper) publishPortsLocked() {
+	if k.portsFile == "" {
+		return
+	}
+	if err := natports.Write(k.portsFile, writer.NATPorts(k.config)); err != nil {
+		k.events.warn(journal.Settings, "cannot save the ports of the servers under NAT, which saru needs if it starts while they are down: %v", err)
+	}
 }
 
 // follow writes the services that differ from the last table.

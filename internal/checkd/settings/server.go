@@ -149,6 +149,10 @@ func (b *builder) expand(all []health.Server, at Place, line string, defaults Se
 		b.Remarkf(at, "only NAT changes ports: the table has port %d instead of %d", id.Addr.Port(), port)
 		port = id.Addr.Port()
 	}
+	if forward == health.NAT && addrs[0].Addr().IsLoopback() && port != id.Addr.Port() {
+		b.Remarkf(at, "%s serves no client, because NAT cannot reach another port of a loopback address; "+
+			"leave the port out, or use another address of the director", f.Address)
+	}
 	checks := defaults.Checks
 	if !slices.Equal(f.Checks, checks) {
 		checks = b.knownChecks(at, f.Checks)

@@ -11,6 +11,7 @@ import (
 
 	"saru/conntable"
 	"saru/health"
+	"saru/internal/natports"
 	"saru/ipvs"
 )
 
@@ -90,6 +91,23 @@ func fromService(s ipvs.Service) health.Virtual {
 		v.Netmask, _ = netip.AddrFromSlice(binary.NativeEndian.AppendUint32(nil, s.Netmask))
 	}
 	return v
+}
+
+// NATPorts returns the ports of each service's servers under NAT, the fallback included.
+func NATPorts(c *health.Config) natports.Ports {
+	all := natports.Ports{}
+	for i := range c.Services {
+		s := &c.Services[i]
+		for j := range s.Servers {
+			if r := &s.Servers[j]; r.Forward == health.NAT {
+				all.Add(toService(s.Virtual), r.Addr.Port())
+			}
+		}
+		if r := s.Fallback; r != nil && r.Forward == health.NAT {
+			all.Add(toService(s.Virtual), r.Addr.Port())
+		}
+	}
+	return all
 }
 
 func toDest(r health.Real) ipvs.Dest {

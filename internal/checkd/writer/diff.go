@@ -22,88 +22,251 @@ type Service struct {
 	health.Virtual
 	Servers []Server  // sorted by address
 	Read    time.Time // when the connections were counted
+
+	// Unfinished is true if the service will need changes although its entry stays the same.
+	Unfinished bool
+
+	written health.Virtual // This is what the last Set wanted the kernel to have.
+
+	// hadFlows has the failed servers of a firewall mark that were deleted for their flows.
+	hadFlows map[netip.AddrPort]bool
 }
+
+// Altered reports whether the kernel's service differs from what the last Set wanted.
+// It does not compare the real servers.
+func (s *Service) Altered() bool { return s.Virtual != s.written }
 
 // A Server is a real server in the kernel.
 type Server struct {
 	health.Real
 	Active, Inactive uint32    // connections
 	Leaving          time.Time // since when it waits for its deletion; else zero
+
+	// rank is higher for a server that was added later, which the kernel lists earlier.
+	rank int
+	// lastWeight is what mh uses instead of Weight: the last weight above 0, or 0 for a server
+	// that was added with weight 0 (last_weight in ip_vs_ctl.c). It is -1 if unknown.
+	lastWeight int64
+	flows      flows
 }
+
+// flows says whether a server of weight 0 has UDP or SCTP entries.
+type flows uint8
+
+const (
+	unknownFlows flows = iota
+	noFlows
+	someFlows
+)
 
 // Server returns the real server with an address.
 func (s *Service) Server(addr netip.AddrPort) (Server, bool) {
+	if found := s.find(addr); found != nil {
+		return *found, true
+	}
+	return Server{}, false
+}
+
+func (s *Service) find(addr netip.AddrPort) *Server {
 	i, ok := slices.BinarySearchFunc(s.Servers, addr, func(s Server, a netip.AddrPort) int { return s.Addr.Compare(a) })
 	if !ok {
-		return Server{}, false
+		return nil
 	}
-	return s.Servers[i], true
+	return &s.Servers[i]
+}
+
+// OutOfOrder reports whether the service hashes clients otherwise than it would if its
+// servers had been added in the order of their addresses.
+func (s *Service) OutOfOrder() bool {
+	return rules{Virtual: &s.Virtual}.hashes() && !slices.IsSortedFunc(s.Servers, func(a, b Server) int { return a.rank - b.rank })
 }
 
 func byAddress(a, b Server) int { return a.Addr.Compare(b.Addr) }
 
-// diff appends the changes that turn have into want, and returns their outcome. have is
-// zero if the kernel lacks the service.
-func diff(changes []ipvs.Change, have Service, want *health.Entry, now time.Time) ([]ipvs.Change, Service) {
-	service := toService(want.Virtual)
-	change := func(op ipvs.Op, r health.Real) {
-		changes = append(changes, ipvs.Change{Op: op, Service: service, Dest: toDest(r)})
-	}
-	switch {
-	case have.ID != want.ID:
-		change(ipvs.AddService, health.Real{})
-	case have.Virtual != want.Virtual:
-		change(ipvs.SetService, health.Real{})
-	}
-	next := Service{Virtual: want.Virtual, Read: have.Read, Servers: make([]Server, 0, len(want.Rows))}
-	for _, row := range want.Rows {
-		if row.Absent {
-			continue
-		}
-		s, exists := have.Server(row.Addr)
-		if !exists {
-			change(ipvs.AddDest, row.Real)
-		} else if s.Real != row.Real && s.Weight <= row.Weight {
-			change(ipvs.SetDest, row.Real)
-		}
-		next.Servers = append(next.Servers, Server{Real: row.Real, Active: s.Active, Inactive: s.Inactive})
-	}
-	staying := len(next.Servers)
-	for _, s := range have.Servers {
-		switch row, listed := want.Row(s.Addr); {
-		case listed && !row.Absent:
-			if s.Weight > row.Weight {
-				change(ipvs.SetDest, row.Real)
-			}
-		case !mayLinger(&want.Virtual, row.Reason) || have.finished(&s, now):
-			change(ipvs.DeleteDest, s.Real)
-		default:
-			if s.Leaving.IsZero() {
-				s.Leaving = now
-			}
-			if s.Weight > 0 {
-				s.Weight = 0
-				change(ipvs.SetDest, s.Real)
-			}
-			next.Servers = append(next.Servers, s)
-		}
-	}
-	if len(next.Servers) > staying {
-		slices.SortFunc(next.Servers, byAddress)
-	}
-	return changes, next
+// conditions are all that a diff depends on besides the two tables.
+type conditions struct {
+	now              time.Time
+	expiresTemplates bool // The sysctl expire_quiescent_template is on.
+	mayMove          bool // A server that is deleted and added again will keep its entries.
 }
 
-// mayLinger reports whether a server that must go for a reason may first finish its
-// connections, with weight 0. The reason is empty for a server that is not configured.
-func mayLinger(v *health.Virtual, why health.Reason) bool {
-	if v.RefusesAtWeightZero() {
+// An edit brings one service from what the kernel has to what is wanted.
+type edit struct {
+	changes []ipvs.Change
+	next    Service // This is the outcome.
+
+	// The changes before index deletionsFrom delete no server for good. Only they move servers.
+	deletionsFrom  int
+	moves, deletes bool
+	endsFlows      bool // A deleted server may have flows, which must get another server.
+
+	rules   rules
+	mayMove bool
+	service ipvs.Service
+	topRank int
+}
+
+// diff appends the changes that turn have into want. have is zero if the kernel lacks the service.
+func diff(changes []ipvs.Change, have Service, want *health.Entry, c conditions) *edit {
+	e := &edit{
+		rules: rules{&want.Virtual, c.expiresTemplates, have.ID != want.ID, have.hadFlows}, mayMove: c.mayMove, service: toService(want.Virtual),
+		changes: append(changes, ipvs.Change{}), // The service's own change is known last, but may have to come first.
+		next:    Service{Read: have.Read, Servers: make([]Server, 0, len(want.Rows))},
+	}
+	for i := range have.Servers {
+		e.topRank = max(e.topRank, have.Servers[i].rank)
+	}
+	e.placeRows(&have, want)
+	var gone []health.Real
+	staying := len(e.next.Servers)
+	for _, s := range have.Servers {
+		switch row, listed := want.Row(s.Addr); {
+		case listed && e.rules.holds(&row, &s):
+		case e.rules.mayLinger(&s, row.Reason) && !have.finished(&s, c.now):
+			e.linger(s, c.now)
+		default:
+			gone = append(gone, s.Real)
+			e.endsFlows = e.endsFlows || e.rules.mayHaveFlows() && s.flows != noFlows
+		}
+	}
+	if len(e.next.Servers) > staying {
+		slices.SortFunc(e.next.Servers, byAddress)
+	}
+	e.deletionsFrom, e.deletes = len(e.changes), len(gone) > 0
+	for _, real := range gone {
+		e.change(ipvs.DeleteDest, real)
+	}
+	e.setService(&have, want.Virtual)
+	return e
+}
+
+func (e *edit) change(op ipvs.Op, r health.Real) {
+	e.changes = append(e.changes, ipvs.Change{Op: op, Service: e.service, Dest: toDest(r)})
+}
+
+// placeRows adds and updates the servers that belong in the kernel. Weights fall last.
+//
+// The kernel puts a new server at the head of its list. So under a hash, each server that
+// does not already follow its predecessor is added again, and with it all later ones.
+func (e *edit) placeRows(have *Service, want *health.Entry) {
+	type fall struct {
+		index int
+		to    health.Real
+	}
+	var falls []fall
+	lastRank := 0
+	for i := range want.Rows {
+		row := &want.Rows[i]
+		old := have.find(row.Addr)
+		if !e.rules.holds(row, old) {
+			if have.hadFlows[row.Addr] || old != nil && old.flows == someFlows {
+				if e.next.hadFlows == nil {
+					e.next.hadFlows = map[netip.AddrPort]bool{}
+				}
+				e.next.hadFlows[row.Addr] = true
+			}
+			continue
+		}
+		// mh keeps the slots of a server whose weight fell to 0, but gives none to one that
+		// was added with weight 0. So every server first gets its configured weight.
+		real := e.rules.inKernel(row)
+		first := real
+		if e.rules.Scheduler == "mh" && real.Weight == 0 {
+			first.Weight = max(row.Configured, 1)
+		}
+		var s Server
+		if old != nil {
+			s, s.Leaving = *old, time.Time{}
+		}
+		switch misplaced := e.rules.hashes() && s.rank < lastRank; {
+		case old == nil:
+			e.add(&s, first)
+		case misplaced && e.move(&s, first):
+		case first != real && s.lastWeight != int64(first.Weight):
+			e.set(&s, first)
+		}
+		if old != nil && s.Real == old.Real && s.Weight > real.Weight {
+			falls = append(falls, fall{len(e.next.Servers), real})
+		} else {
+			e.set(&s, real)
+		}
+		lastRank = max(lastRank, s.rank)
+		e.next.Servers = append(e.next.Servers, s)
+		e.next.Unfinished = e.next.Unfinished || real.Weight == 0 && s.flows == unknownFlows && e.rules.looksForFlows()
+	}
+	for _, f := range falls {
+		e.set(&e.next.Servers[f.index], f.to)
+	}
+}
+
+// linger lets a server finish its connections with weight 0. Under mh it gives up its
+// slots, so that the hash is the same as on a director that has deleted it.
+func (e *edit) linger(s Server, now time.Time) {
+	if s.Leaving.IsZero() {
+		s.Leaving = now
+	}
+	real := s.Real
+	if real.Weight = 0; e.rules.Scheduler == "mh" && s.lastWeight != 0 {
+		e.move(&s, real)
+	}
+	e.set(&s, real)
+	e.next.Servers, e.next.Unfinished = append(e.next.Servers, s), true
+}
+
+func (e *edit) add(s *Server, real health.Real) {
+	e.change(ipvs.AddDest, real)
+	e.topRank++
+	s.Real, s.rank, s.lastWeight = real, e.topRank, int64(real.Weight)
+}
+
+func (e *edit) set(s *Server, real health.Real) {
+	if s.Real == real {
+		return
+	}
+	e.change(ipvs.SetDest, real)
+	if s.Real = real; real.Weight > 0 {
+		s.lastWeight, s.flows = int64(real.Weight), unknownFlows
+	}
+}
+
+// move deletes a server and adds it again, and reports whether it may do so now. The kernel
+// takes the server back from its trash, with all its entries (ip_vs_add_dest in ip_vs_ctl.c).
+func (e *edit) move(s *Server, real health.Real) bool {
+	if !e.mayMove {
+		e.next.Unfinished = true
 		return false
 	}
-	if why == health.Standby {
-		return v.Persistent == 0 && v.ID.Protocol == "tcp" // other clients would stay with the fallback
+	e.change(ipvs.DeleteDest, s.Real)
+	e.add(s, real)
+	e.moves = true
+	return true
+}
+
+// setService fills in the first change, or removes it. sh and mh refuse the clients of a
+// server of weight 0, so they get their fallback flag for as long as they have such a server.
+func (e *edit) setService(have *Service, want health.Virtual) {
+	refuses := func(s Server) bool { return s.Weight == 0 && (want.Scheduler == "sh" || s.lastWeight != 0) }
+	inUse := func(s Server) bool { return s.Weight > 0 }
+	flagged := want
+	if want.RefusesAtWeightZero() {
+		flagged.Flags |= health.Flag1
 	}
-	return why == "" || why == health.NoQuorum
+	if slices.ContainsFunc(e.next.Servers, refuses) && slices.ContainsFunc(e.next.Servers, inUse) {
+		want = flagged
+	}
+	e.next.Virtual, e.next.written = want, want
+	change := ipvs.Change{Op: ipvs.SetService, Service: toService(want)}
+	if have.ID != want.ID {
+		change.Op = ipvs.AddService
+	}
+	if have.Virtual != want && have.Virtual != flagged {
+		e.changes[0] = change
+		return
+	}
+	e.changes, e.deletionsFrom = slices.Delete(e.changes, 0, 1), e.deletionsFrom-1
+	if have.Virtual != want { // The flag goes only after the last server of weight 0.
+		e.changes = append(e.changes, change)
+	}
 }
 
 // finished reports whether a leaving server has waited long enough.

@@ -1,13 +1,22 @@
 // Package writer brings IPVS to the table that package health computes. It is the only
 // part of checkd that changes the kernel.
 //
+// Package health says which servers get no clients. Weight 0 does not always achieve that,
+// so this package chooses between weight 0 and deletion (see rules.go).
+//
 // What must hold:
 //
-//   - Services and servers change in place. None is deleted and made again, because
-//     connections hang on them.
-//   - Only the services that the caller names are touched.
-//   - A table that is already right causes no change.
+//   - A server without a weight gets no clients, and no client is refused because of it.
+//     Only a drained server that works keeps its persistent clients and its flows.
+//   - Equal tables hash clients alike, whatever the kernel held before.
+//   - Services and servers change in place, because connections hang on them. The exception
+//     is a server of sh, dh or mh, which is deleted and added again at once to put it in
+//     its place. It keeps its connections and templates.
+//   - Only the services that the caller names are touched, and a sysctl only for a moment.
+//   - A table that is already right causes no change, except that a Writer sets a server of
+//     weight 0 under mh once: the kernel does not reveal the weight that mh remembers.
 //   - Within a service, weights rise before others fall, so it is never empty by accident.
-//   - A working server that must go keeps its connections, for up to Linger.
+//   - A working server that must go keeps its connections for up to Linger, where weight 0
+//     keeps new clients away and changes no hash.
 //   - A change that the kernel refuses holds up no other.
 package writer

@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"errors"
 	"maps"
+	"net/netip"
 	"slices"
+	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -24,12 +26,27 @@ type Kernel interface {
 // List and Read find the changes of other programs. It is not safe for concurrent use.
 type Writer struct {
 	kernel   Kernel
+	host     Host
 	services map[health.ServiceID]Service
 	changes  []ipvs.Change // reused
+
+	expiresTemplates bool      // This is the sysctl ExpireTemplates at the last List.
+	flushEnds        time.Time // Until then the kernel may be dropping the entries of deleted servers.
 }
 
+// flushTime is the time that the kernel gets to drop the entries of deleted servers. It walks
+// all entries in the background, and would also drop those of a server that is being moved
+// (ip_vs_expire_nodest_conn_flush in ip_vs_conn.c).
+const flushTime = 2 * time.Second
+
 // New returns a Writer that takes the kernel's table for empty until List is called.
-func New(k Kernel) *Writer { return &Writer{kernel: k, services: map[health.ServiceID]Service{}} }
+func New(k Kernel) *Writer {
+	host, is := k.(Host)
+	if !is {
+		host = noHost{}
+	}
+	return &Writer{kernel: k, host: host, services: map[health.ServiceID]Service{}, expiresTemplates: host.IsOn(ExpireTemplates)}
+}
 
 // Service returns a service as it was last read or written.
 func (w *Writer) Service(id health.ServiceID) (Service, bool) {
@@ -49,14 +66,14 @@ func (w *Writer) List() error {
 	if err != nil {
 		return err
 	}
-	services := make(map[health.ServiceID]Service, len(listed))
+	services, expires := make(map[health.ServiceID]Service, len(listed)), w.host.IsOn(ExpireTemplates)
 	for _, l := range listed {
 		v := fromService(l)
 		s := w.services[v.ID]
-		s.Virtual = v
+		s.Virtual, s.Unfinished = v, s.Unfinished || v.Persistent > 0 && expires != w.expiresTemplates
 		services[v.ID] = s
 	}
-	w.services = services
+	w.services, w.expiresTemplates = services, expires
 	return nil
 }
 
@@ -72,42 +89,94 @@ func (w *Writer) Read(id health.ServiceID, now time.Time) error {
 	}
 	servers := make([]Server, len(dests))
 	for i, d := range dests {
-		servers[i] = fromDest(d)
-		if before, _ := old.Server(d.Addr); d.Weight == 0 {
-			servers[i].Leaving = before.Leaving
+		s := fromDest(d)
+		s.rank, s.lastWeight = len(dests)-i, int64(d.Weight)
+		if before := old.find(d.Addr); d.Weight == 0 && before != nil && before.Weight == 0 {
+			s.Leaving, s.lastWeight, s.flows = before.Leaving, before.lastWeight, before.flows
+		} else if d.Weight == 0 {
+			s.lastWeight = -1
 		}
+		servers[i] = s
 	}
 	slices.SortFunc(servers, byAddress)
-	w.services[id] = Service{Virtual: old.Virtual, Servers: servers, Read: now}
+	if (rules{Virtual: &old.Virtual}).looksForFlows() {
+		w.lookForFlows(servers)
+	}
+	old.Servers, old.Read = servers, now
+	w.services[id] = old
 	return nil
+}
+
+// lookForFlows finds out which servers of weight 0 have flows. Such a server gets no new
+// flow, so one look is enough. If the entries cannot be read, any of them may be a flow.
+func (w *Writer) lookForFlows(servers []Server) {
+	read := sync.OnceValues(w.host.ServersWithFlows)
+	hasFlows := func(server netip.Addr) bool {
+		found, err := read()
+		return err != nil || found[server]
+	}
+	for i := range servers {
+		if s := &servers[i]; s.Weight == 0 && s.flows == unknownFlows {
+			if s.flows = noFlows; s.Active+s.Inactive > 0 && hasFlows(s.Addr.Addr()) {
+				s.flows = someFlows
+			}
+		}
+	}
 }
 
 // Set brings one service to want. It returns the number of changes that the kernel
 // made, and its first refusal.
 func (w *Writer) Set(want *health.Entry, now time.Time) (made int, err error) {
-	have := w.services[want.ID]
-	var next Service
-	if w.changes, next = diff(w.changes[:0], have, want, now); len(w.changes) == 0 {
-		w.services[want.ID] = next
+	have, c := w.services[want.ID], conditions{now, w.expiresTemplates, !now.Before(w.flushEnds)}
+	e := diff(w.changes[:0], have, want, c)
+	if w.changes = e.changes; len(e.changes) == 0 {
+		w.services[want.ID] = e.next
 		return 0, nil
 	}
-	refused, err := w.kernel.Apply(w.changes)
+	expiry := expirySwitch{host: w.host}
+	defer func() { err = errors.Join(err, expiry.restore()) }()
+	if e.moves && !expiry.turn(false, "put the servers in the order that the other directors have") {
+		c.mayMove = false
+		e = diff(w.changes[:0], have, want, c)
+	}
+	refused, err := w.apply(e, &expiry, now)
 	if err != nil {
 		return 0, err
 	}
-	made = len(w.changes) - len(refused)
-	switch op := w.changes[0].Op; {
+	if made = len(e.changes) - len(refused); len(refused) == 0 {
+		w.services[want.ID] = e.next
+		return made, nil
+	}
+	switch op := e.changes[0].Op; {
 	case refused[0] != nil && op == ipvs.AddService:
 		return made, refused[0]
 	case refused[0] != nil && op == ipvs.SetService:
-		next.Virtual = have.Virtual
+		e.next.Virtual = have.Virtual
 	}
-	w.services[want.ID] = next
-	if len(refused) == 0 {
-		return made, nil
-	}
+	w.services[want.ID] = e.next
 	first := slices.Min(slices.Collect(maps.Keys(refused)))
 	return made, errors.Join(refused[first], w.Read(want.ID, now))
+}
+
+// apply makes the changes of an edit. Servers that may have flows are deleted with
+// ExpireConnections on. Otherwise the kernel would discard each flow's packets until its entry
+// timed out, instead of choosing another server (ip_vs_in_hook in ip_vs_core.c).
+func (w *Writer) apply(e *edit, expiry *expirySwitch, now time.Time) (map[int]error, error) {
+	if !e.deletes {
+		return w.kernel.Apply(e.changes)
+	}
+	refused, err := w.kernel.Apply(e.changes[:e.deletionsFrom])
+	if err != nil {
+		return nil, err
+	}
+	if flush := e.endsFlows || expiry.wasOn(); flush && expiry.turn(true, "move the flows of deleted servers") {
+		w.flushEnds = now.Add(flushTime)
+	}
+	later, err := w.kernel.Apply(e.changes[e.deletionsFrom:])
+	for i, refusal := range later {
+		refused[e.deletionsFrom+i] = refusal
+	}
+	return refused, err
 }
 
 // Delete deletes a service with its real servers, if the kernel has it.
@@ -117,5 +186,8 @@ func (w *Writer) Delete(id health.ServiceID) error {
 		return err
 	}
 	delete(w.services, id)
+	if w.host.IsOn(ExpireConnections) {
+		w.flushEnds = time.Now().Add(flushTime)
+	}
 	return nil
 }

@@ -62,10 +62,15 @@ func onBothKernels(t *testing.T, test func(*testing.T, Kernel)) {
 // entry returns the healthy table of one [[service]], whose lines end with ";".
 func entry(t *testing.T, keys string) *health.Entry {
 	t.Helper()
+	return entryIn(t, health.Assume(health.Up), keys)
+}
+
+func entryIn(t *testing.T, st *health.State, keys string) *health.Entry {
+	t.Helper()
 	l := loader.Loader{Files: fstest.MapFS{"f": {Data: []byte("[[service]]\n" + strings.ReplaceAll(keys, ";", "\n"))}}}
 	r, err := l.Load(t.Context(), "f")
 	must(t, err)
-	return &r.Table(health.Assume(health.Up), epoch)[0]
+	return &r.Table(st, epoch)[0]
 }
 
 // holds asserts that a new Writer finds exactly want in the kernel, and changes nothing.
@@ -74,8 +79,14 @@ func holds(t *testing.T, k Kernel, want *health.Entry) {
 	w := New(k)
 	must(t, errors.Join(w.List(), w.Read(want.ID, epoch)))
 	got, _ := w.Service(want.ID)
-	if got.Virtual != want.Virtual || !slices.EqualFunc(got.Servers, want.Rows, func(s Server, r health.Row) bool { return s.Real == r.Real }) {
+	shown := Preview(want)
+	shown.Rows = slices.DeleteFunc(shown.Rows, func(r health.Row) bool { return r.Absent })
+	if got.Virtual != shown.Virtual || !slices.EqualFunc(got.Servers, shown.Rows, func(s Server, r health.Row) bool { return s.Real == r.Real }) {
 		t.Fatalf("the kernel has\n%+v, want\n%+v", got, want)
+	}
+	if want.Scheduler == "mh" && slices.ContainsFunc(want.Rows, func(r health.Row) bool { return r.Weight == 0 }) {
+		_, err := w.Set(want, epoch) // The first Set defines the weights that mh remembers.
+		must(t, errors.Join(err, w.Read(want.ID, epoch)))
 	}
 	if made, err := w.Set(want, epoch); made > 0 || err != nil {
 		t.Fatalf("%d needless changes, error %v", made, err)
@@ -107,8 +118,11 @@ type spy struct {
 }
 
 func (s *spy) Apply(changes []ipvs.Change) (map[int]error, error) {
-	for _, c := range changes {
-		if _, stays := s.want.Row(c.Dest.Addr); c.Op == ipvs.DeleteService || c.Op == ipvs.DeleteDest && stays {
+	for i, c := range changes {
+		row, stays := s.want.Row(c.Dest.Addr)
+		stays = stays && (row.Weight > 0 || s.want.Scheduler != "dh")
+		moves := rules{Virtual: &s.want.Virtual}.hashes() && i+1 < len(changes) && changes[i+1].Op == ipvs.AddDest && changes[i+1].Dest.Addr == c.Dest.Addr
+		if c.Op == ipvs.DeleteService || c.Op == ipvs.DeleteDest && stays && !moves {
 			s.t.Errorf("not in place: %+v", c)
 		}
 	}
@@ -174,8 +188,8 @@ func TestRefusalsHoldUpNothingElse(t *testing.T) {
 }
 
 func TestWeightsRiseFirst(t *testing.T) {
-	_, have := diff(nil, Service{}, entry(t, "mark=1; servers=['10.1.0.1-2', '10.1.0.3 weight=0']"), epoch)
-	changes, _ := diff(nil, have, entry(t, "mark=1; servers=['10.1.0.2 weight=0', '10.1.0.3-4']"), epoch)
+	have := diff(nil, Service{}, entry(t, "mark=1; servers=['10.1.0.1-2', '10.1.0.3 weight=0']"), conditions{now: epoch}).next
+	changes := diff(nil, have, entry(t, "mark=1; servers=['10.1.0.2 weight=0', '10.1.0.3-4']"), conditions{now: epoch}).changes
 	if !slices.EqualFunc(changes, []uint32{1, 1, 0, 0}, func(c ipvs.Change, weight uint32) bool { return c.Dest.Weight == weight }) {
 		t.Errorf("%+v", changes)
 	}
@@ -190,13 +204,16 @@ func TestLeavingServerKeepsItsConnections(t *testing.T) {
 	}{
 		{"", "", 1, 0, Linger},
 		{"", "", 0, 1, time.Second},
-		{"protocol='udp'", "", 0, 1, Linger},
+		{"protocol='udp'", "", 0, 1, 0},
+		{"protocol='udp'; one_packet=true", "", 0, 1, Linger},
+		{"persistent='1m'", "", 1, 0, 0},
 		{"", health.NoQuorum, 1, 0, Linger},
 		{"", health.Standby, 1, 0, Linger},
 		{"persistent='1m'", health.Standby, 1, 0, 0},
 		{"", health.Failed, 1, 0, 0},
 		{"scheduler='sh'", "", 1, 0, 0},
-		{"scheduler='sh'; flags='sh-fallback'", "", 1, 0, Linger},
+		{"scheduler='sh'; flags='sh-fallback'", "", 1, 0, 0},
+		{"scheduler='mh'", "", 1, 0, Linger},
 	} {
 		want := entry(t, "listen='10.0.0.1:80';"+c.keys)
 		server := health.Real{Addr: netip.MustParseAddrPort("10.1.0.1:80"), Weight: 1}
@@ -206,7 +223,7 @@ func TestLeavingServerKeepsItsConnections(t *testing.T) {
 		have := Service{Virtual: want.Virtual, Servers: []Server{{Real: server, Active: c.active, Inactive: c.inactive}}}
 		for after := time.Duration(0); after <= c.stays; after += time.Second {
 			have.Read = epoch.Add(after)
-			_, have = diff(nil, have, want, have.Read)
+			have = diff(nil, have, want, conditions{now: have.Read, mayMove: true}).next
 			if s, there := have.Server(server.Addr); there != (after < c.stays) || s.Weight > 0 {
 				t.Fatalf("%+v: after %v: %+v", c, after, have.Servers)
 			}

@@ -3,8 +3,6 @@
 package writertest
 
 import (
-	"maps"
-	"net/netip"
 	"slices"
 	"sync"
 
@@ -22,7 +20,7 @@ type Kernel struct {
 
 type service struct {
 	ipvs.Service
-	dests map[netip.AddrPort]ipvs.Dest
+	dests []ipvs.Dest // As in the kernel, the one that was added last comes first.
 }
 
 func key(s ipvs.Service) ipvs.Service {
@@ -44,7 +42,7 @@ func (k *Kernel) Dests(of ipvs.Service) ([]ipvs.Dest, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if s := k.services[key(of)]; s != nil {
-		return slices.Collect(maps.Values(s.dests)), nil
+		return slices.Clone(s.dests), nil
 	}
 	return nil, nil
 }
@@ -80,23 +78,26 @@ func (k *Kernel) apply(c ipvs.Change) error {
 	case s != nil:
 		return unix.EEXIST
 	default:
-		k.services[key(c.Service)] = &service{c.Service, map[netip.AddrPort]ipvs.Dest{}}
+		k.services[key(c.Service)] = &service{Service: c.Service}
 	}
 	return nil
 }
 
 func (s *service) apply(c ipvs.Change) error {
-	switch _, exists := s.dests[c.Dest.Addr]; {
+	i := slices.IndexFunc(s.dests, func(d ipvs.Dest) bool { return d.Addr == c.Dest.Addr })
+	switch exists := i >= 0; {
 	case exists && c.Op == ipvs.AddDest:
 		return unix.EEXIST
 	case !exists && c.Op != ipvs.AddDest:
 		return unix.ENOENT
 	case c.Op == ipvs.DeleteDest:
-		delete(s.dests, c.Dest.Addr)
+		s.dests = slices.Delete(s.dests, i, i+1)
 	case c.Dest.Lower > c.Dest.Upper:
 		return unix.ERANGE
+	case exists:
+		s.dests[i] = c.Dest
 	default:
-		s.dests[c.Dest.Addr] = c.Dest
+		s.dests = slices.Insert(s.dests, 0, c.Dest)
 	}
 	return nil
 }

@@ -1,0 +1,103 @@
+package writer
+
+import (
+	"net/netip"
+	"time"
+
+	"saru/health"
+)
+
+// rules knows what weight 0 and deletion do in one virtual service. The sources that it
+// names are in the kernel's net/netfilter/ipvs.
+type rules struct {
+	*health.Virtual
+	expiresTemplates bool // The sysctl expire_quiescent_template is on.
+	isNew            bool // The kernel lacks the service.
+
+	hadFlows map[netip.AddrPort]bool // This is Service.hadFlows.
+}
+
+// hashes reports whether the scheduler fills a hash table from the list of servers. The
+// order of that list then decides which server a client gets.
+func (r rules) hashes() bool {
+	return r.Scheduler == "sh" || r.Scheduler == "dh" || r.Scheduler == "mh"
+}
+
+// mayHaveFlows reports whether the service can have entries that a client renews for good,
+// without a sign of life from the server: UDP flows, and SCTP associations, whose clients
+// try again from the same port.
+func (r rules) mayHaveFlows() bool {
+	return r.ID.Protocol == "sctp" || r.ID.Protocol != "tcp" && !r.OnePacket
+}
+
+// looksForFlows reports whether only the kernel's entries can show if the service has such
+// flows. A firewall mark has no protocol, and most carry only TCP. Under a hash the table
+// must not depend on what one director has seen.
+func (r rules) looksForFlows() bool { return r.ID.Mark != 0 && r.mayHaveFlows() && !r.hashes() }
+
+// keepsClients reports whether clients go on reaching a server of weight 0, through their
+// flows or their persistence templates (ip_vs_check_template in ip_vs_conn.c).
+func (r rules) keepsClients() bool {
+	return r.mayHaveFlows() && !r.looksForFlows() || r.Persistent > 0 && !r.expiresTemplates
+}
+
+// holds reports whether a row belongs in the kernel. s is the server there, or nil.
+func (r rules) holds(row *health.Row, s *Server) bool {
+	switch {
+	case row.Absent:
+		return false
+	case row.Weight > 0:
+		return true
+	case r.Scheduler == "dh": // It has no flag that makes it skip a server of weight 0.
+		return false
+	case row.Reason == health.Standby && r.hashes(): // It would take buckets for good.
+		return false
+	case row.Reason == health.Drained && row.Status == health.Up:
+		return true
+	case row.Reason == health.Unchecked, row.Reason == health.Drained && row.Status == health.Unknown:
+		// Adding a server that was deleted for a failure would bring its templates back.
+		return s != nil || r.isNew || !r.keepsClients()
+	case r.looksForFlows() && (r.hadFlows[row.Addr] || s != nil && s.flows == someFlows):
+		return false
+	}
+	return !r.keepsClients()
+}
+
+// mayLinger reports whether a server that must go for a reason may first finish its
+// connections, with weight 0. The reason is empty for a server that is not configured.
+//
+// Under sh and dh a server of weight 0 takes buckets, so the hash would depend on the time at
+// which each director deletes it.
+func (r rules) mayLinger(s *Server, why health.Reason) bool {
+	works := why == "" || why == health.NoQuorum || why == health.Standby
+	return works && !r.keepsClients() && s.flows != someFlows && r.Scheduler != "sh" && r.Scheduler != "dh"
+}
+
+// inKernel returns a row's server as the kernel must get it. IPVS drops the packets of
+// clients that it would have to translate to a loopback address (ip_vs_nat_xmit in
+// ip_vs_xmit.c). Direct routing delivers them to the director, but cannot change the port.
+func (r rules) inKernel(row *health.Row) health.Real {
+	real := row.Real
+	if real.Forward == health.NAT && real.Addr.Addr().IsLoopback() && real.Addr.Port() == r.ID.Addr.Port() {
+		real.Forward = health.DirectRouting
+	}
+	return real
+}
+
+// Preview returns what a kernel with default sysctls holds for an entry.
+func Preview(want *health.Entry) health.Entry {
+	have := Service{Virtual: want.Virtual}
+	for _, row := range want.Rows {
+		if !row.Absent {
+			have.Servers = append(have.Servers, Server{Real: row.Real})
+		}
+	}
+	next := diff(nil, have, want, conditions{now: time.Now()}).next
+	e := health.Entry{Virtual: next.Virtual, Quorate: want.Quorate, Rows: make([]health.Row, len(want.Rows))}
+	for i, row := range want.Rows {
+		_, held := next.Server(row.Addr)
+		row.Real, row.Absent = rules{Virtual: &want.Virtual}.inKernel(&row), !held
+		e.Rows[i] = row
+	}
+	return e
+}

@@ -1,0 +1,219 @@
+package writer
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"saru/health"
+	"saru/internal/checkd/writer/writertest"
+	"saru/ipvs"
+)
+
+// A modelHost adds to the model of IPVS what netlink does not show.
+type modelHost struct {
+	writertest.Kernel
+	on         map[string]bool
+	readOnly   bool
+	flows      map[netip.Addr]bool
+	lastWeight map[netip.AddrPort]uint32
+	flushed    []netip.AddrPort // These servers were deleted while ExpireConnections was on.
+}
+
+func newModelHost() *modelHost {
+	return &modelHost{on: map[string]bool{}, flows: map[netip.Addr]bool{}, lastWeight: map[netip.AddrPort]uint32{}}
+}
+
+func (h *modelHost) IsOn(sysctl string) bool                        { return h.on[sysctl] }
+func (h *modelHost) ServersWithFlows() (map[netip.Addr]bool, error) { return h.flows, nil }
+
+func (h *modelHost) Turn(sysctl string, on bool) error {
+	if h.readOnly {
+		return errors.ErrUnsupported
+	}
+	h.on[sysctl] = on
+	return nil
+}
+
+func (h *modelHost) Dests(s ipvs.Service) ([]ipvs.Dest, error) {
+	dests, err := h.Kernel.Dests(s)
+	for i := range dests {
+		dests[i].Inactive = 1
+	}
+	return dests, err
+}
+
+func (h *modelHost) Apply(changes []ipvs.Change) (map[int]error, error) {
+	for _, c := range changes {
+		if c.Op == ipvs.AddDest || c.Op == ipvs.SetDest && c.Dest.Weight > 0 {
+			h.lastWeight[c.Dest.Addr] = c.Dest.Weight
+		} else if c.Op == ipvs.DeleteDest && h.on[ExpireConnections] {
+			h.flushed = append(h.flushed, c.Dest.Addr)
+		}
+	}
+	return h.Kernel.Apply(changes)
+}
+
+// hashInput returns all that sh, dh and mh compute their tables from.
+func (h *modelHost) hashInput() string {
+	services, _ := h.Services()
+	dests, _ := h.Dests(services[0])
+	text := fmt.Sprint("flags ", services[0].Flags)
+	for _, d := range dests {
+		if services[0].Scheduler != "mh" {
+			text += fmt.Sprintf(", %v=%d", d.Addr, d.Weight)
+		} else if h.lastWeight[d.Addr] > 0 {
+			text += fmt.Sprintf(", %v=%d/%d", d.Addr, d.Weight, h.lastWeight[d.Addr])
+		}
+	}
+	return text
+}
+
+func serverAt(n int) health.Selector {
+	return health.Selector{Server: netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 1, 0, byte(n)}), 0)}
+}
+
+// failing returns a state in which the servers with these last bytes are down.
+func failing(servers ...int) *health.State {
+	st := health.Assume(health.Up)
+	for _, n := range servers {
+		st.Forced[serverAt(n)] = health.Down
+	}
+	st.Drains = map[health.Selector]bool{}
+	return st
+}
+
+// settle writes an entry, and then audits it as checkd does until any move is due.
+func settle(t *testing.T, w *Writer, want *health.Entry, now *time.Time) {
+	t.Helper()
+	for range 2 {
+		_, err := w.Set(want, *now)
+		*now = now.Add(flushTime)
+		must(t, errors.Join(err, w.List(), w.Read(want.ID, *now)))
+	}
+}
+
+func TestServerWithoutWeightStaysOnlyWhereItGetsNoClients(t *testing.T) {
+	const tcp, udp, persistent = "listen='10.0.0.1:80';", "listen='10.0.0.1:80'; protocol='udp';", "persistent='1m';"
+	for _, c := range []struct {
+		keys, scene string
+		want        string // It is what becomes of the first of two servers.
+	}{
+		{tcp, "down", "stays"},
+		{tcp + "quiesce=false", "down", "deleted"},
+		{tcp + "forward='nat'; quiesce=false", "down", "stays"},
+		{tcp + persistent + "forward='nat'", "down", "deleted"},
+		{tcp + persistent, "down", "deleted"},
+		{tcp + persistent, "down " + ExpireTemplates, "stays"},
+		{tcp + persistent, "drained", "stays"},
+		{tcp + persistent, "drained down", "deleted"},
+		{tcp + "scheduler='sh'", "down", "stays flagged"},
+		{tcp + "scheduler='mh'", "drained", "stays flagged"},
+		{tcp + "scheduler='dh'", "drained", "deleted"},
+		{udp, "down", "deleted flushed"},
+		{udp, "drained", "stays"},
+		{udp + "one_packet=true", "down", "stays"},
+		{"listen='10.0.0.1:80'; protocol='sctp'", "down", "deleted flushed"},
+		{"mark=1", "down", "stays"},
+		{"mark=1", "down flows", "deleted flushed"},
+		{"mark=1", "drained flows", "stays"},
+		{"mark=1; scheduler='sh'", "down", "deleted flushed"},
+	} {
+		h, st, now := newModelHost(), failing(), epoch
+		keys, w := "servers='10.1.0.1-2';"+c.keys, New(h)
+		h.on[ExpireTemplates], h.flows[serverAt(1).Server.Addr()] = strings.Contains(c.scene, ExpireTemplates), strings.Contains(c.scene, "flows")
+		settle(t, w, entry(t, keys), &now)
+		if strings.Contains(c.scene, "down") {
+			st = failing(1)
+		}
+		st.Drains[serverAt(1)] = strings.Contains(c.scene, "drained")
+		want := entryIn(t, st, keys)
+		settle(t, w, want, &now)
+		settle(t, w, want, &now)
+		have, _ := w.Service(want.ID)
+		got := map[int]string{1: "deleted", 2: "stays"}[len(have.Servers)]
+		if len(h.flushed) > 0 {
+			got += " flushed"
+		}
+		if have.Flags != 0 {
+			got += " flagged"
+		}
+		if got != c.want || h.on[ExpireConnections] || have.Unfinished || have.Altered() {
+			t.Errorf("%s, %s: %s, want %s; sysctls %v; %+v", c.keys, c.scene, got, c.want, h.on, have)
+		}
+		settle(t, w, entry(t, keys), &now)
+		holds(t, h, entry(t, keys))
+	}
+}
+
+// One director goes through reloads, outages, drains, restarts and another program's table.
+// After each step another one boots.
+func TestHashDoesNotDependOnHistory(t *testing.T) {
+	for seed := range uint64(150) {
+		random, h, now := rand.New(rand.NewPCG(seed, 0)), newModelHost(), epoch
+		pick := func(choices ...string) string { return choices[random.IntN(len(choices))] }
+		keys := fmt.Sprintf("scheduler='%s'; %s; quiesce=%s; %s; %s; fail_open=false;", pick("sh", "dh", "mh"),
+			pick("listen='10.0.0.1:80'", "listen='10.0.0.1:80'; protocol='udp'", "mark=1"), pick("true", "false"),
+			pick("", "persistent='1m'", "flags='flag-1'"), pick("", "fallback='10.1.0.4'", "fallback='10.1.0.4'; forward='nat'"))
+		expires := random.IntN(2) == 0
+		h.on[ExpireConnections] = expires
+		service := toService(entry(t, keys).Virtual)
+		foreign := []ipvs.Change{{Op: ipvs.AddService, Service: service}}
+		for _, n := range random.Perm(7) {
+			real := health.Real{Addr: netip.AddrPortFrom(serverAt(n+1).Server.Addr(), service.Addr.Port()), Weight: random.Uint32N(3)}
+			foreign = append(foreign, ipvs.Change{Op: ipvs.AddDest, Service: service, Dest: toDest(real)})
+		}
+		h.Apply(foreign)
+		var w *Writer
+		for step := range 12 {
+			servers, st := "", failing(random.IntN(8), random.IntN(8))
+			st.Drains[serverAt(random.IntN(12))] = true
+			for _, n := range random.Perm(7)[:4+random.IntN(4)] {
+				servers += fmt.Sprintf("'10.1.0.%d weight=%d',", n+1, random.IntN(4))
+			}
+			want := entryIn(t, st, keys+"servers=["+servers+"]")
+			if w == nil || random.IntN(4) == 0 {
+				w = New(h)
+				must(t, errors.Join(w.List(), w.Read(want.ID, now)))
+			}
+			h.flushed = nil
+			settle(t, w, want, &now)
+			booted := newModelHost()
+			settle(t, New(booted), want, &now)
+			if a, b := h.hashInput(), booted.hashInput(); a != b {
+				t.Fatalf("seed %d, step %d: %s\nwith a history: %s\nafter a boot:   %s", seed, step, keys, a, b)
+			}
+			have, _ := w.Service(want.ID)
+			if slices.ContainsFunc(h.flushed, func(a netip.AddrPort) bool { return have.find(a) != nil }) || h.on[ExpireConnections] != expires {
+				t.Fatalf("seed %d, step %d: flushed %v, which leaves %+v and %v", seed, step, h.flushed, have.Servers, h.on)
+			}
+		}
+	}
+}
+
+func TestServersMoveOnlyWhenTheyKeepTheirEntries(t *testing.T) {
+	const keys = "listen='10.0.0.1:80'; scheduler='sh'; quiesce=false; servers='10.1.0.1-3'"
+	h, now := newModelHost(), epoch
+	w := New(h)
+	h.on[ExpireConnections] = true
+	set := func(st *health.State, inOrder bool, wantErr error) {
+		t.Helper()
+		want := entryIn(t, st, keys)
+		_, err := w.Set(want, now)
+		if have, _ := w.Service(want.ID); !errors.Is(err, wantErr) || have.OutOfOrder() == inOrder || have.Unfinished == inOrder {
+			t.Fatalf("error %v, %+v", err, have)
+		}
+	}
+	set(failing(), true, nil)
+	set(failing(1), true, nil)
+	set(failing(), false, nil) // The kernel may still be dropping entries.
+	now, h.readOnly = now.Add(flushTime), true
+	set(failing(), false, errors.ErrUnsupported)
+	h.readOnly = false
+	set(failing(), true, nil)
+}
