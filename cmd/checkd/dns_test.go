@@ -3,10 +3,14 @@ package main
 import (
 	"encoding/base64"
 	"fmt"
+	"net"
+	"net/http"
 	"os"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/vishvananda/netlink"
 
 	"saru/internal/checkd/writer/writertest"
 	"saru/internal/need"
@@ -226,17 +230,27 @@ func TestDNSGivesThreeDirectorsOneTable(t *testing.T) {
 	need.RealTime(t, "a director that stalls for longer than the hold time confirms no address")
 	site := newDirector(t)
 	site.write("key", base64.StdEncoding.EncodeToString(make([]byte, 32))+"\n")
+	// Directors share no verdicts on loopback addresses, so these servers have others.
+	testnet.Up(t, new(netlink.Handle), "lo", "10.9.0.1/24")
+	for n := range 3 {
+		ln, err := net.Listen("tcp", fmt.Sprintf("10.9.0.%d:%s", n+1, site.port))
+		site.must(err)
+		t.Cleanup(func() { ln.Close() })
+		go http.Serve(ln, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	}
+	farm := func(n int) string { return records(fmt.Sprint("web A 10.9.0.", n)) }
 	var directors [3]*director
 	var resolvers [3]*unbound
 	configure := func(servers ...string) {
 		for i, d := range directors {
-			d.follow(fmt.Sprintf("'127.0.0.5%d'", i), web(1, servers...)+fmt.Sprintf(
+			d.follow(fmt.Sprintf("'127.0.0.5%d'", i), fmt.Sprintf(
+				"check.bound = { connect = {}, port = PORT, source = '127.0.0.1%d', interval = '100ms', timeout = '1m' }\n", i)+web(1, servers...)+fmt.Sprintf(
 				"[cluster]\nlisten = '127.0.0.1%d'\npeers = ['127.0.0.10', '127.0.0.11', '127.0.0.12']\nkey_file = '%s'", i, site.path("key")))
 		}
 	}
 	for i := range directors {
 		directors[i] = &director{T: t, dir: site.path(fmt.Sprint(i)), port: site.port}
-		resolvers[i] = newUnbound(t, fmt.Sprint("127.0.0.5", i), web4(1))
+		resolvers[i] = newUnbound(t, fmt.Sprint("127.0.0.5", i), farm(1))
 	}
 	// Each director has the table, keeps it for several hold times, and is in one group with the others.
 	settle := func(table string) {
@@ -261,9 +275,9 @@ func TestDNSGivesThreeDirectorsOneTable(t *testing.T) {
 	}
 	settle("1: 1=1")
 
-	resolvers[1].serve(web4(2)) // The other two caches still have the old address.
+	resolvers[1].serve(farm(2)) // The other two caches still have the old address.
 	settle("1: 1=1 2=1")
-	resolvers[0].serve(web4(2))
+	resolvers[0].serve(farm(2))
 	settle("1: 1=1 2=1")
 	resolvers[2].stop() // A resolver that fails holds no address back.
 	settle("1: 2=1")
@@ -278,15 +292,16 @@ func TestDNSGivesThreeDirectorsOneTable(t *testing.T) {
 
 	// Its state file is out of date at its next start.
 	directors[2].stop()
-	resolvers[0].serve(web4(3), records("other A 127.0.0.1"))
-	resolvers[1].serve(web4(3))
+	resolvers[0].serve(farm(3), records("other A 10.9.0.1"))
+	resolvers[1].serve(farm(3))
 	directors[0].reaches("1: 3=1")
 	site.must(directors[2].start())
 	directors[2].has("1: 2=0 3=1")
 	settle("1: 3=1")
 
-	// It follows a reload that adds a name which only the first director can resolve.
-	configure(allOfWeb, "other.example.test resolve=all weight=4")
+	// It follows a reload that adds a name which only the first director can resolve. The source
+	// of that name's check differs on each director.
+	configure(allOfWeb, "other.example.test resolve=all weight=4 check=bound")
 	directors[0].run("reload", 0)
 	settle("1: 1=4 3=1")
 }

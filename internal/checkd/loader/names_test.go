@@ -78,3 +78,10 @@ func TestMistakesWithResolveAreRefused(t *testing.T) {
 		}
 	}
 }
+
+// The limit has room for ten times the largest table that an operator reported, with a check
+// for each server. The check "none" counts like any other, and costs no memory.
+func TestLimitAllowsTenTimesTheLargeTable(t *testing.T) {
+	line := "10.1.0.0-10.1.15.255 check=none" + strings.Repeat(",none", 2*10*(largeServices+largeServers)/4096)
+	mustLoad(t, withServers(line))
+}
