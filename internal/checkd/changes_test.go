@@ -1,12 +1,16 @@
 package checkd
 
 import (
+	"errors"
 	"net/netip"
 	"strings"
 	"testing"
+	"time"
 
 	"saru/health"
 	"saru/internal/checkd/writer"
+	"saru/internal/checkd/writer/writertest"
+	"saru/ipvs"
 )
 
 // An operator replaces another program once "checkd check" announces no change.
@@ -26,5 +30,24 @@ func TestCheckAnnouncesEveryChange(t *testing.T) {
 		if !strings.Contains(got, want) || want == "" && got != "" {
 			t.Errorf("got %q, want %q", got, want)
 		}
+	}
+}
+
+func TestCheckAnnouncesANewOrderButNotItsOwnFlag(t *testing.T) {
+	want := health.Entry{Virtual: health.Virtual{ID: health.ServiceID{Mark: 1}, Scheduler: "sh"}}
+	service := ipvs.Service{Family: 2, FWMark: 1, Scheduler: "sh", Flags: ipvs.ServiceSched1}
+	table := []ipvs.Change{{Op: ipvs.AddService, Service: service}}
+	for weight, addr := range []string{"10.0.0.2:0", "10.0.0.1:0"} {
+		real := health.Real{Addr: netip.MustParseAddrPort(addr), Forward: health.NAT, Weight: 1}
+		want.Rows = append([]health.Row{{Real: real}}, want.Rows...)
+		table = append(table, ipvs.Change{Op: ipvs.AddDest, Service: service, Dest: ipvs.Dest{Addr: real.Addr, Weight: uint32(weight)}})
+	}
+	kernel := new(writertest.Kernel)
+	_, err := kernel.Apply(table)
+	w := writer.New(kernel)
+	err = errors.Join(err, w.List(), w.Read(want.ID, time.Now()))
+	have, _ := w.Service(want.ID)
+	if got := changes(&have, &want); err != nil || len(got) != 1 || !strings.Contains(got[0], "order") {
+		t.Errorf("got %q, %v", got, err)
 	}
 }

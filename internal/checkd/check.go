@@ -61,8 +61,12 @@ func Check(out io.Writer, s *settings.Settings) error {
 // there or have weight 0 may simply have failed.
 func changes(have *writer.Service, want *health.Entry) (all []string) {
 	add := func(format string, args ...any) { all = append(all, fmt.Sprintf(format, args...)) }
+	flagged := want.Virtual // During an outage checkd gives sh and mh their fallback flag.
+	if want.RefusesAtWeightZero() && slices.ContainsFunc(have.Servers, func(s writer.Server) bool { return s.Weight == 0 }) {
+		flagged.Flags |= health.Flag1
+	}
 	want = new(writer.Preview(want))
-	if have.Virtual != want.Virtual {
+	if have.Virtual != want.Virtual && have.Virtual != flagged {
 		add("gets another scheduler, persistence or flags")
 	}
 	if have.OutOfOrder() {

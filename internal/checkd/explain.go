@@ -70,6 +70,9 @@ func (e *explainer) service(s *service) view.Service {
 // server reports the kernel's weight, which is the wanted one unless the kernel refused it.
 func (s *service) server(r health.Real, state, reason string) view.Server {
 	have, exists := s.have.Server(r.Addr)
+	if exists {
+		r.Forward = have.Forward // A loopback server under NAT gets direct routing.
+	}
 	return view.Server{
 		Address: r.Addr, Forward: r.Forward.String(), State: state, Reason: reason,
 		Weight: have.Weight, InKernel: exists, Connections: have.Connections(s.ID),
