@@ -175,9 +175,9 @@ func TestDNSServiceRecords(t *testing.T) {
 			t.Errorf("%s gives %q, want %q", service, got, want)
 		}
 	}
-	table("listen = '10.0.0.1:80'\nservers = '"+line+" forward=nat'", "-> 127.0.0.1:80 Masq 5 -> 127.0.0.2:8080 Masq 1")
+	table("listen = '10.0.0.1:81'\nservers = '"+line+" forward=nat'", "-> 127.0.0.1:80 Masq 5 -> 127.0.0.2:8080 Masq 1")
 	table("listen = '10.0.0.1:80'\nservers = '"+line+" weight=2'", "-> 127.0.0.1:80 Route 2", "127.0.0.2:8080 gets no clients")
-	table("listen = '10.0.0.1:80'\nforward = 'nat'\nservers = '"+line+" max=1'", "-> 127.0.0.1:80 Masq 5", "raise max=")
+	table("listen = '10.0.0.1:81'\nforward = 'nat'\nservers = '"+line+" max=1'", "-> 127.0.0.1:80 Masq 5", "raise max=")
 	table("listen = '[2001:db8::100]:80'\nservers = '"+line+"'", "-> [2001:db8::3]:80 Route 7", "target a.example.test.")
 
 	d.follow("'127.0.0.53'", web(1, line+" forward=nat"))
