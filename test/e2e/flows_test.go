@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -96,9 +97,19 @@ func (f *flow) ask() (server string, err error) {
 	return strings.TrimSpace(server), err
 }
 
+// persistentDials counts the connections of persistent clients, to give each a port of its own.
+// A SYN from a recently used port would revive that port's entry in FIN_WAIT, and reach its real
+// server without a look at the template (net/netfilter/ipvs/ip_vs_core.c, is_new_conn_expected).
+var persistentDials atomic.Int32
+
 func (f *flow) dial(patience time.Duration) (c net.Conn, err error) {
+	dialer := net.Dialer{Timeout: patience, KeepAlive: -1}
+	if f.flowKind == persistentClient {
+		const first, count = 10000, 20000 // These are below the ports that the kernel chooses.
+		dialer.LocalAddr = &net.TCPAddr{Port: first + int(persistentDials.Add(1))%count}
+	}
 	err = f.client.Do(func() (err error) {
-		c, err = (&net.Dialer{Timeout: patience, KeepAlive: -1}).Dial(f.proto()+"4", f.to.String())
+		c, err = dialer.Dial(f.proto()+"4", f.to.String())
 		return err
 	})
 	return c, err
