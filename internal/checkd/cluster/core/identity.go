@@ -56,6 +56,9 @@ func shareIDs(probes []*health.Probe) map[health.ProbeID]health.ProbeID {
 			probers[p.Check] = &health.Prober{Check: &unbound}
 		}
 		same, err := probers[p.Check].Probe(p.Target, p.Service)
+		if p.Tunnel != nil {
+			same, err = probers[p.Check].ProbePath(health.Real{Addr: p.Target, Forward: health.Tunneling, Tunnel: *p.Tunnel}, p.Service)
+		}
 		if err != nil { // the probe keeps its own ID
 			continue
 		}
