@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"slices"
 	"testing"
+	"time"
 
 	"saru/health"
 	"saru/health/checker"
@@ -41,11 +42,29 @@ func (s *site) bindChecks(name string) {
 	}
 }
 
+// addLoopbackService adds a server on the loopback interface, and returns its probes. They are so
+// many that a director of version 0.2.0 leaves some of them to its peers.
+func (s *site) addLoopbackService() (probes []*health.Probe) {
+	addr := listener(s.config.Probes[1]).Target
+	for i := range 24 {
+		check := *s.config.Probes[0].Check
+		check.Timeout += time.Duration(i)
+		p, err := check.Probe(addr, health.ServiceID{})
+		must(s, err)
+		probes = append(probes, p)
+	}
+	server := health.Server{Real: health.Real{Addr: addr, Weight: 1}, Probes: probes}
+	s.config.Services = append(s.config.Services, health.Service{Virtual: health.Virtual{ID: health.ServiceID{Mark: 2}}, Servers: []health.Server{server}})
+	s.config.Probes = append(s.config.Probes, probes...)
+	return probes
+}
+
 // A director of version 0.2.0 finds two of today's through gossip. They share verdicts,
 // orders and notes in both directions, and agree on a reload.
 func TestMixedVersions(t *testing.T) {
 	s := newSite(t)
 	s.bindChecks("lo") // for version 0.2.0 the interface is a part of the probes' IDs
+	local := s.addLoopbackService()
 	s.writeKeys(seal.NewKey())
 	s.join(1)
 	first, peers := s.nodes[0], []string{"127.0.9.1"}
@@ -74,6 +93,10 @@ func TestMixedVersions(t *testing.T) {
 	if st := old.Status(); slices.ContainsFunc(st.Peers, func(p v020.PeerStatus) bool { return p.OtherConfig }) {
 		t.Errorf("the released director is in a group of its own: %+v", st)
 	}
+
+	s.await(first.ticked, "the released director's verdicts on its loopback server", func() bool {
+		return !slices.ContainsFunc(local, func(p *health.Probe) bool { return old.Probe(p.ID).Status != health.Up })
+	})
 
 	server := s.config.Probes[1].Target
 	must(t, first.BeginMaintenance(server))
