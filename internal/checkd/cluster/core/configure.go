@@ -125,12 +125,17 @@ func (c *Core) indexProbes(probes []*health.Probe) {
 func (c *Core) indexServices(services []health.Service) {
 	oldGauges := c.gauges
 	c.gauges, c.quorums = map[wire.Key]*gauge{}, map[wire.Key]*service{}
+	c.slowServices = map[string][]*service{}
 	c.services, c.outdated, c.table = nil, nil, make(health.Table, len(services))
 	for i := range services {
 		s := &service{Service: &services[i], entry: &c.table[i]}
 		s.entry.Virtual = s.Virtual
 		c.services = append(c.services, s)
 		c.touch(s)
+		if s.SlowStart > 0 {
+			value := releaseValue(s.ID)
+			c.slowServices[value], s.releasesChanged = append(c.slowServices[value], s), c.store.count[kindNote] > 0
+		}
 		if s.Hysteresis > 0 {
 			s.quorum = keyOf(kindQuorum, s.ID.String())
 			c.quorums[s.quorum] = s

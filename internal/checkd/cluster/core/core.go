@@ -70,12 +70,13 @@ type Core struct {
 	warned   time.Time // of News.Trouble
 	blind    string
 
-	state    health.State
-	lone     health.Lone
-	services []*service
-	quorums  map[wire.Key]*service
-	outdated []*service
-	table    health.Table
+	state        health.State
+	lone         health.Lone
+	services     []*service
+	quorums      map[wire.Key]*service
+	outdated     []*service
+	slowServices map[string][]*service // They have a slow start; the key is releaseValue.
+	table        health.Table
 
 	news     News
 	events   []Event

@@ -1,4 +1,4 @@
-// Package core lets directors share their health checks and arrive at one IPVS table.
+// Package core lets directors share the results of their health checks and arrive at one IPVS table.
 // It does no I/O, reads no clock and starts no goroutine.
 //
 //	results ── polls, dampers ──┐            ┌── table

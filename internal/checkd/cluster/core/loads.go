@@ -99,13 +99,16 @@ func (c *Core) applyLoad(r *record) bool {
 }
 
 func (c *Core) adoptLoad(g *gauge, b [loadSize]byte, since time.Time) {
+	wordChanged := g.value()[1] != b[1]
 	if g.value() != b {
 		load := health.Load{Percent: uint32(b[0]), Down: b[1]&1 != 0, MaxConn: binary.BigEndian.Uint32(b[2:])}
 		g.damper.Resume(load, b[1]&2 != 0, b[1]&4 != 0, since)
 	}
 	for _, u := range g.probe.uses {
 		c.state.Loads[u.member()] = c.loadOf(u.server)
-		c.touch(u.service)
+		if c.touch(u.service); wordChanged {
+			u.service.noteCause(since)
+		}
 	}
 	c.news.Table = true // the daemon saves the Words, even if no weight changes
 }

@@ -99,6 +99,7 @@ func (c *Core) applyOrder(r *record) bool {
 	}
 	for _, s := range c.services {
 		if coversService(o.Selector.Service, s.ID) {
+			s.noteCause(r.since)
 			c.touch(s)
 		}
 	}

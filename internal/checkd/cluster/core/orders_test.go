@@ -203,3 +203,20 @@ func TestDirectorThatMissedAReloadFollows(t *testing.T) {
 		w.expect(rereadEvery+second, "[1 1 1]")
 	}
 }
+
+func TestSlowStartAfterADrainIsAlikeOnDirectorsThatWereAway(t *testing.T) {
+	file, one := farm(1, 2), health.Selector{Server: server(0, 0)}
+	file.Services[0].SlowStart = 90 * second
+	w := newWorld(t, 1, 3, file)
+	w.run(100 * second)
+	w.directors[1].side = 1 // it sees neither order
+	w.order(w.directors[0], (*Core).Drain, one)
+	w.run(second)
+	w.directors[2].side = 2 // it sees the end late
+	w.order(w.directors[0], (*Core).Enable, one)
+	w.run(22 * second)
+	w.hold("[30 100]", w.directors[0])
+	w.heal()
+	w.run(2 * second)
+	w.expect(0, "[30 100]")
+}

@@ -24,8 +24,9 @@ func (c *Core) write(key wire.Key, value string, now time.Time) bool {
 
 // publish numbers a record, stores it and sends it. The serial exceeds all that this
 // director has seen, so a wrong clock cannot make a version lose against its predecessor.
+// The random step keeps two writers from giving versions of different ages the same serial.
 func (c *Core) publish(r record, now time.Time) bool {
-	r.serial = min(max(c.serial+1, uint64(max(now.UnixMicro(), 0))), wire.MaxSerial)
+	r.serial = min(max(c.serial+1+c.random.Uint64N(1<<16), uint64(max(now.UnixMicro(), 0))), wire.MaxSerial)
 	if !c.keep(r) {
 		return false
 	}
@@ -75,8 +76,10 @@ func (c *Core) apply(r *record) bool {
 		return c.applyEndpoint(r)
 	case kindOrder:
 		return c.applyOrder(r)
+	case kindNote:
+		return c.applyNote(r)
 	}
-	return r.Kind == kindNote && len(r.value) == noteSize
+	return false
 }
 
 func (r *record) expired(now time.Time) bool {

@@ -14,9 +14,10 @@ import (
 var seeds = flag.Int("seeds", 16, "clusters that TestSimulation runs")
 
 // disturb does one thing that happens to clusters. Only the first director loses servers.
-func (w *world) disturb() {
+// It is believed if no other one can run a check, so those two faults do not come together.
+func (w *world) disturb(withUnable bool) {
 	d, target := w.directors[w.IntN(len(w.directors))], server(1+w.IntN(3), w.IntN(3))
-	switch w.IntN(11) {
+	switch w.IntN(10) {
 	case 0, 1, 2:
 		w.dead[target] = !w.dead[target]
 	case 3:
@@ -39,11 +40,11 @@ func (w *world) disturb() {
 		w.order(d, (*Core).Enable, health.Selector{Server: target})
 		w.output = fmt.Sprint(1+w.IntN(100), "%")
 	case 8:
-		w.directors[0].misses = everything
+		if d.unable = withUnable && !d.unable; !withUnable {
+			w.directors[0].misses = everything
+		}
 	case 9:
 		w.directors[0].misses = only(server(1+w.IntN(3), 3)) // these servers never die
-	case 10:
-		d.unable = !d.unable
 	}
 }
 
@@ -89,7 +90,7 @@ func TestSimulation(t *testing.T) {
 			}
 			for range 2 {
 				for range 10 {
-					w.disturb()
+					w.disturb(seed%5 < 2)
 					w.run(w.upTo(3 * second))
 				}
 				w.heal()

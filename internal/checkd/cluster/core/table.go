@@ -17,6 +17,9 @@ type service struct {
 	timed    bool // the entry may change as time passes
 	hasMiss  bool // This director misses one of its probes.
 	local    bool // It has a local probe, so each director keeps its own hysteresis.
+
+	releasesChanged bool      // A note has come; see shareReleases.
+	causedAt        time.Time // This is the time of the latest order or word since the last refresh.
 }
 
 // Table returns the current table. An unchanged entry keeps its slice of
@@ -34,8 +37,9 @@ func (c *Core) touch(s *service) {
 
 // refresh computes the outdated entries.
 func (c *Core) refresh(now time.Time) {
-	for _, s := range c.outdated {
-		s.NoteReleases(&c.state, now)
+	for i := 0; i < len(c.outdated); i++ { // a record that is written here may add a service
+		s := c.outdated[i]
+		c.shareReleases(s, now)
 		e := s.Guarded(&c.state, c.lone, now)
 		if s.hasMiss {
 			c.avoidMissed(s, &e)
