@@ -174,7 +174,7 @@ func (n *Node) logChanges() {
 		case p.Blind:
 			log.Warn("peer cannot reach the real servers", "peer", p.Name)
 		default:
-			log.Info("peer shares the checks", "peer", p.Name, "config", p.Config)
+			log.Info("peer shares its verdicts", "peer", p.Name, "config", p.Config)
 		}
 	}
 	for _, p := range old.Peers {
