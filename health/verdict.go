@@ -14,6 +14,10 @@ const (
 
 func (s Status) String() string { return [...]string{"unknown", "up", "down"}[s] }
 
+// Missed is the reason of a healthy server that has weight 0 on one director, whose checks
+// of it fail while the other directors' pass.
+const Missed Reason = "this director cannot reach it"
+
 // A Verdict is the conclusion from a probe's results.
 type Verdict struct {
 	Status Status

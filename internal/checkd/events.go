@@ -7,7 +7,6 @@ import (
 
 	"saru/health"
 	"saru/internal/checkd/cluster"
-	"saru/internal/checkd/cluster/core"
 	"saru/internal/director/journal"
 	"saru/internal/printable"
 )
@@ -74,5 +73,5 @@ func (e *events) entry(old, now *health.Entry) {
 
 // noteworthy reports whether a reason says more than the event of a verdict does.
 func noteworthy(r health.Reason) bool {
-	return r == core.Missed || r == health.Drained || r == health.Withdrawn || r == health.Spared || r == health.FailedOpen || r == health.FallenBack
+	return r == health.Missed || r == health.Drained || r == health.Withdrawn || r == health.Spared || r == health.FailedOpen || r == health.FallenBack
 }

@@ -107,7 +107,7 @@ func (w *watch) observeTrouble(trouble string, now time.Time) {
 // statusOf is Unknown for a drained server: maintenance silences its alerts.
 func statusOf(r health.Reason) health.Status {
 	switch r {
-	case health.Healthy, health.Starting, health.Loaded, health.NoQuorum, core.Missed: // a miss is this director's trouble
+	case health.Healthy, health.Starting, health.Loaded, health.NoQuorum, health.Missed: // a miss is this director's trouble
 		return health.Up
 	case health.Failed, health.FailedOpen, health.Spared, health.Withdrawn:
 		return health.Down

@@ -54,6 +54,8 @@ func (r rules) holds(row *health.Row, s *Server) bool {
 		return false
 	case row.Reason == health.Drained && row.Status == health.Up:
 		return true
+	case row.Reason == health.Missed: // It has the copies of other directors' flows and templates.
+		return true
 	case row.Reason == health.Unchecked, row.Reason == health.Drained && row.Status == health.Unknown:
 		// Adding a server that was deleted for a failure would bring its templates back.
 		return s != nil || r.isNew || !r.keepsClients()

@@ -14,9 +14,6 @@ import (
 // A server that answers at random must not make a director blind. So a miss has to
 // last for maxDissent polls, and one missed probe is not enough where there are more.
 
-// Missed is the reason of a healthy server that has weight 0 on this director alone.
-const Missed health.Reason = "this director cannot reach it"
-
 // Blind says why this director should give its clients away, or returns "".
 func (c *Core) Blind() string { return c.blind }
 
@@ -114,7 +111,7 @@ func (c *Core) avoidMissed(s *service, e *health.Entry) {
 	}
 	if 2*passing >= total {
 		for _, row := range missed {
-			row.Weight, row.Reason = 0, Missed
+			row.Weight, row.Reason = 0, health.Missed
 		}
 	}
 }

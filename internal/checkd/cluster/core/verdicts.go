@@ -62,7 +62,7 @@ type probe struct {
 	dissent  int  // polls lost in a row
 	disputed bool // see flagDisputed
 	nextPoll time.Time
-	missed   bool // See Missed.
+	missed   bool // Its runs fail on this director alone.
 }
 
 // A use is a real server that depends on a probe.

@@ -272,7 +272,7 @@ func (w *world) alike() bool {
 	return !slices.ContainsFunc(all, func(d *director) bool {
 		return !slices.EqualFunc(d.kernel, all[0].kernel, func(a, b health.Entry) bool {
 			return unjudged(a) && unjudged(b) || slices.EqualFunc(a.Rows, b.Rows, func(a, b health.Row) bool {
-				return a.Real == b.Real && a.Absent == b.Absent || a.Reason == Missed || b.Reason == Missed
+				return a.Real == b.Real && a.Absent == b.Absent || a.Reason == health.Missed || b.Reason == health.Missed
 			})
 		})
 	})
