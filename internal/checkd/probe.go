@@ -62,12 +62,13 @@ func uncheckedPaths(c *health.Config) (probes []*health.Probe) {
 }
 
 func printUncheckedPaths(out io.Writer, results []checker.Result) {
-	passed, obstacles := 0, []string(nil)
+	passed, failed, obstacles := 0, 0, []string(nil)
 	for _, r := range results {
 		switch {
 		case r.Outcome == checker.Passed:
 			passed++
 		case r.Outcome == checker.Failed:
+			failed++
 			fmt.Fprintf(out, "warning        path of %s: %s\n", describeTarget(r.Probe), r.Cause)
 			printRemedy(out, &r)
 		case !slices.Contains(obstacles, r.Cause):
@@ -75,8 +76,8 @@ func printUncheckedPaths(out io.Writer, results []checker.Result) {
 			fmt.Fprintf(out, "path           not tried: %s\n", r.Cause)
 		}
 	}
-	if len(results) > 0 {
-		fmt.Fprintf(out, "path           %d of %d passed; to test these servers all the time, give them a check with path = {}\n", passed, len(results))
+	if passed+failed > 0 {
+		fmt.Fprintf(out, "path           %d of %d passed; to test these servers all the time, give them a check with path = {}\n", passed, passed+failed)
 	}
 }
 

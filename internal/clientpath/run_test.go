@@ -151,6 +151,8 @@ func TestServerThatAsksFromTheAddressIsRepaired(t *testing.T) {
 	}
 	p.Check.Interval = time.Minute
 	l.expect(p, "")
+	l.shell(l.server, "ip neighbour flush all") // The check must not provoke a request either.
+	l.expect(p, "")
 	answerClient()
 	l.repair(p, AnnouncesByARP)
 	p.Check.Interval = time.Millisecond
@@ -304,7 +306,11 @@ func repairTunnel(t *testing.T, tunnel health.Tunnel, otherChecksums ...string) 
 				l.sysctl(l.server, "ipv4/conf/all/rp_filter=1")
 				l.listen(l.server, "tcp", "")
 				tcp, udp := l.probe("tcp", inner.virtual, outer.server, &tunnel), l.probe("udp", inner.virtual, outer.server, &tunnel)
-				l.repair(tcp, NoTunnel)
+				fault := NoTunnel
+				if tunnel.Type == "gue" && outer == ip6 { // IPv6 sends no error about a datagram without a checksum.
+					fault = map[family]Fault{ip4: TunnelSilent4, ip6: TunnelSilent6}[inner]
+				}
+				l.repair(tcp, fault)
 				l.expect(tcp, "")
 				l.expect(udp, NotListening)
 				l.listen(l.server, "udp", "")
