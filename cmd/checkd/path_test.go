@@ -3,7 +3,6 @@ package main
 import (
 	"fmt"
 	"net"
-	"os"
 	"os/exec"
 	"regexp"
 	"strings"
@@ -21,22 +20,13 @@ type pathSite struct {
 	server testnet.Namespace
 }
 
-// newPathSite runs the test again in a network namespace, since checkd's goroutines use that
-// of the process. It returns nil in the first process.
+// newPathSite returns nil if the test has run in another process: see testnet.Isolate.
 func newPathSite(t *testing.T) *pathSite {
-	const isolated = "CHECKD_TEST_ISOLATED"
-	ns := testnet.NewNamespace(t)
-	if os.Getenv(isolated) == "" {
-		t.Parallel()
-		testnet.Up(t, testnet.Handle(t, ns), "lo", "10.97.0.100/32")
-		again := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$")
-		again.Env, again.Stdout, again.Stderr = append(os.Environ(), isolated+"=1"), t.Output(), t.Output()
-		if err := testnet.Within(ns, again.Run); err != nil {
-			t.Error(err)
-		}
+	if !testnet.Isolate(t) {
 		return nil
 	}
-	s, own := &pathSite{newDirector(t), ns}, new(netlink.Handle)
+	s, own := &pathSite{newDirector(t), testnet.NewNamespace(t)}, new(netlink.Handle)
+	testnet.Up(t, own, "lo", "10.97.0.100/32")
 	testnet.Cable(t, own, "eth0", s.server, "eth0")
 	testnet.Up(t, own, "eth0", "10.97.0.1/24")
 	testnet.Up(t, testnet.Handle(t, s.server), "eth0", "10.97.0.2/24")

@@ -1,0 +1,39 @@
+package setup
+
+import (
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/vishvananda/netlink"
+
+	"saru/internal/testnet"
+)
+
+func TestStartIsRefusedIfThePathCheckWouldEmptyAService(t *testing.T) {
+	if !testnet.Isolate(t) {
+		return
+	}
+	server, own := testnet.NewNamespace(t), new(netlink.Handle)
+	testnet.Cable(t, own, "eth0", server, "eth0")
+	testnet.Up(t, own, "eth0", "10.97.0.1/24")
+	testnet.Up(t, testnet.Handle(t, server), "eth0", "10.97.0.2/24")
+	testnet.Await(t, "the server answers", func() bool {
+		_, err := net.Dial("tcp", "10.97.0.2:9")
+		return strings.Contains(fmt.Sprint(err), "refused")
+	})
+	c := &Command{Config: filepath.Join(t.TempDir(), saruFile)}
+	for servers, want := range map[string]string{
+		"'10.97.0.2'":                "all servers of tcp 10.97.0.100:80 fail the path check (lacks the virtual address",
+		"['10.97.0.2', '127.0.0.1']": "<nil>",
+	} {
+		text := "check.p.path = {}\n[[service]]\nlisten = '10.97.0.100:80'\ncheck = 'p'\nservers = " + servers
+		must(t, os.WriteFile(filepath.Join(c.dir(), checkdFile), []byte(text), 0o600))
+		if err := c.tryPaths(t.Context()); !strings.HasPrefix(fmt.Sprint(err), want) {
+			t.Errorf("%s: the error is %v, want %s", servers, err, want)
+		}
+	}
+}
