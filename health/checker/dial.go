@@ -31,6 +31,9 @@ func (pl *plan) openSocket(ctx context.Context, p *health.Probe, network string,
 			sock.delayLastACK()
 		}
 	}
+	if h, is := p.Check.Protocol.(*health.HTTP); is && p.Check.Kind == "http" && !h.HTTP2 {
+		return sock.establishQuickly(ctx, deadline)
+	}
 	return sock.establish(ctx, deadline)
 }
 
@@ -67,6 +70,10 @@ func (s *session) dialService() (net.Conn, error) {
 
 // own closes a connection when the session ends or is canceled.
 func (s *session) own(conn net.Conn) {
+	if _, is := conn.(*quickConn); is {
+		s.atEnd(func() { conn.Close() })
+		return
+	}
 	stop := context.AfterFunc(s.ctx, func() { conn.Close() })
 	s.atEnd(func() {
 		stop()

@@ -257,8 +257,11 @@ func (s *session) inspect(c *httpCheck, response *http.Response, conn net.Conn) 
 // the server's TIME_WAIT. The answer must be complete, or the server logs an error. A
 // connection with TLS still ends in order, so that its close_notify arrives.
 func endWithReset(conn net.Conn) {
-	if file, is := conn.(fileConn); is {
-		_ = file.raw().Control(func(fd uintptr) { (&socket{fd: int(fd)}).resetOnClose() })
+	switch conn := conn.(type) {
+	case *quickConn:
+		conn.resetOnClose()
+	case fileConn:
+		_ = conn.raw().Control(func(fd uintptr) { (&socket{fd: int(fd)}).resetOnClose() })
 	}
 }
 

@@ -40,12 +40,15 @@ func TestConnectEndsWithAResetInPlaceOfTheLastACK(t *testing.T) {
 // A server that greets needs the handshake's last ACK at once. Others get it with the request.
 func TestOnlyChecksThatSpeakFirstDelayTheLastACK(t *testing.T) {
 	target := listen(t, ignore)
-	const first = "tcp http https http_proxy pops imaps ldap ldaps dns sip pgsql oracle"
+	const first = "tcp grpc http https http_proxy pops imaps ldap ldaps dns sip pgsql oracle"
 	for _, p := range dialogues(target) {
 		delayed := onOneOfSeveralTries(func() bool {
 			conn, err := newPlan(p.Check).open(t.Context(), p, "tcp", p.Target.Port(), time.Now().Add(patient))
 			must(t, err)
 			defer conn.Close()
+			if quick, is := conn.(*quickConn); is {
+				conn = quick.file()
+			}
 			var info *unix.TCPInfo
 			must(t, conn.(fileConn).raw().Control(func(fd uintptr) { info, err = unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO) }))
 			must(t, err)

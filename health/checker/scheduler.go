@@ -147,6 +147,7 @@ func (s *Scheduler) pruneLocked(e *entry) {
 
 // turn runs in the goroutine of the entry's timer.
 func (s *Scheduler) turn(e *entry) {
+	growStack(0)
 	s.mu.Lock()
 	if e.timer != nil && s.ctx.Err() == nil {
 		e.timer.Reset(e.waitAfterRun(time.Now()))
@@ -157,6 +158,15 @@ func (s *Scheduler) turn(e *entry) {
 	if claimed {
 		s.work(e)
 	}
+}
+
+// growStack makes room for a whole run while the stack has few frames to move. Otherwise
+// each run's goroutine would copy a deep stack twice.
+//
+//go:noinline
+func growStack(i int) byte {
+	var room [5 << 10]byte
+	return room[i]
 }
 
 func (s *Scheduler) pendingLocked(e *entry) bool {

@@ -76,11 +76,14 @@ func (s *socket) configure(c *health.Check, protocol int) error {
 	return unix.SetsockoptInt(s.fd, unix.IPPROTO_IP, unix.IP_RECVERR, 1)
 }
 
-// connect returns EALREADY if the handshake is not over. Before it looks, it lets the
-// other runs of the batch send their SYNs, which takes longer than a LAN's round trip.
+// connect returns EALREADY if the handshake is not over. Before it looks for the last time,
+// it lets the other runs of the batch send their SYNs, which takes longer than a LAN's round trip.
 func (s *socket) connect() error {
 	err := s.call(unix.SYS_CONNECT, &s.peer)
-	if err == unix.EINPROGRESS {
+	if err == unix.EINPROGRESS { // a server in a container on this machine has answered already
+		err = s.call(unix.SYS_CONNECT, &s.peer)
+	}
+	if err == unix.EALREADY && s.syn.IsZero() {
 		s.syn = time.Now()
 		runtime.Gosched()
 		err = s.call(unix.SYS_CONNECT, &s.peer)
@@ -105,9 +108,12 @@ func (s socket) establish(ctx context.Context, deadline time.Time) (net.Conn, er
 	return conn, nil
 }
 
+// longAgo as a deadline ends a wait at once.
+var longAgo = time.Unix(1, 0)
+
 // awaitHandshake takes a copy of the socket, so that only a slow handshake moves it to the heap.
 func (s socket) awaitHandshake(ctx context.Context, conn fileConn) (err error) {
-	defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })()
+	defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(longAgo) })()
 	ended := conn.raw().Write(func(uintptr) bool {
 		err = s.call(unix.SYS_CONNECT, &s.peer)
 		return err != unix.EALREADY
