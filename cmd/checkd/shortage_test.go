@@ -19,16 +19,18 @@ import (
 )
 
 // Linux keeps 1,024 neighbours by default. The limit is global, so this needs a guest.
+// IPv4 has 1,500 servers and that default. IPv6 has a tenth of both, which is much quicker.
 func TestFullNeighbourTableTakesNoHealthyServerOut(t *testing.T) {
 	need.Guest(t, need.CountedClock)
 	need.Long(t)
-	t.Run("IPv4", func(t *testing.T) { crowdLink(t, "4", "10.7.0.1/16", "10.7.%d.1", "10.7.%d.1-250") })
-	t.Run("IPv6", func(t *testing.T) { crowdLink(t, "6", "2001:db8::1/64", "2001:db8::%d:1", "[2001:db8::%d:1-fa]") })
+	t.Run("IPv4", func(t *testing.T) { crowdLink(t, "4", "10.7.0.1/16", "10.7.%d.1", "10.7.%d.1-250", 250, 1024, 8192) })
+	t.Run("IPv6", func(t *testing.T) { crowdLink(t, "6", "2001:db8::1/64", "2001:db8::%d:1", "[2001:db8::%d:1-19]", 25, 100, 1024) })
 }
 
-// crowdLink puts six groups of 250 servers on a link. The formats take a group's number, and
-// give its first address and its range.
-func crowdLink(t *testing.T, version, director, first, group string) {
+// crowdLink puts six groups of servers on a link, and limits the neighbour table to room
+// entries. The formats take a group's number, and give its first address and its range.
+func crowdLink(t *testing.T, version, director, first, group string, groupSize, room, advised int) {
+	total := 6 * groupSize
 	d := newDirector(t)
 	here, err := netns.Get()
 	d.must(err)
@@ -52,7 +54,7 @@ func crowdLink(t *testing.T, version, director, first, group string) {
 	var groups []string
 	for n := 1; n <= 6; n++ {
 		groups = append(groups, fmt.Sprintf(group, n))
-		for i, addr := 0, netip.MustParseAddr(fmt.Sprintf(first, n)); i < 250; i, addr = i+1, addr.Next() {
+		for i, addr := 0, netip.MustParseAddr(fmt.Sprintf(first, n)); i < groupSize; i, addr = i+1, addr.Next() {
 			setup += fmt.Sprintf("address add %v dev far %s\n", addr, map[string]string{"6": "nodad"}[version])
 		}
 	}
@@ -62,12 +64,17 @@ func crowdLink(t *testing.T, version, director, first, group string) {
 		t.Cleanup(func() { server.Close() })
 		return err
 	}))
-	sysctl := func(name, value string) {
-		d.must(os.WriteFile("/proc/sys/"+strings.ReplaceAll(name, ".", "/"), []byte(value), 0))
+	// The test reads the metrics over loopback, which needs an entry too.
+	d.must(exec.Command("ip", "neighbour", "replace", "0.0.0.0", "dev", "lo", "lladdr", "0:0:0:0:0:0", "nud", "permanent").Run())
+	defer exec.Command("ip", "neighbour", "del", "0.0.0.0", "dev", "lo").Run()
+	sysctl := func(name string, value int) {
+		d.must(os.WriteFile("/proc/sys/"+strings.ReplaceAll(name, ".", "/"), fmt.Append(nil, value), 0))
 	}
 	limit, softLimit := "net.ipv"+version+".neigh.default.gc_thresh3", "net.ipv"+version+".neigh.default.gc_thresh2"
-	defer sysctl(limit, "1024")
-	defer sysctl(softLimit, "512")
+	sysctl(limit, room)
+	sysctl(softLimit, room/2)
+	defer sysctl(limit, 1024)
+	defer sysctl(softLimit, 512)
 
 	// The servers are in use when the checks begin.
 	servers := fmt.Sprintf("[[service]]\nmark = 1\nipv6 = %t\nport = 80\nservers = ['%s']\n", version == "6", strings.Join(groups, "', '"))
@@ -82,15 +89,15 @@ func crowdLink(t *testing.T, version, director, first, group string) {
 		}
 		return n
 	}
-	time.Sleep(10 * time.Second)
+	time.Sleep(6 * time.Second) // enough for three failures of each
 	st := d.status()
 	t.Logf("%s; %+v\n%q\n%q", st.Totals.Summary(), st.Counters, st.Problems, st.Configuration.Remarks)
-	if inUse() != 1500 || st.Counters.Failed > 0 || st.Counters.Inconclusive == 0 || len(st.Problems) != 1 {
+	if inUse() != total || st.Counters.Failed > 0 || st.Counters.Inconclusive == 0 || len(st.Problems) != 1 {
 		t.Errorf("%d servers are in use", inUse())
 	}
-	remedy := limit + "=8192 and " + softLimit + "=4096"
+	remedy := fmt.Sprintf("%s=%d and %s=%d", limit, advised, softLimit, advised/2)
 	d.complains(remedy)
-	d.run("status", 0, "IPv"+version+" neighbour table is full", "1500 real servers are on this director's links")
+	d.run("status", 0, "IPv"+version+" neighbour table is full", fmt.Sprint(total, " real servers are on this director's links"))
 	d.run("events", 0, remedy)
 	answer, err := http.Get("http://127.0.0.9:" + d.port + "/metrics")
 	d.must(err)
@@ -104,14 +111,14 @@ func crowdLink(t *testing.T, version, director, first, group string) {
 	d.must(err)
 	dead := strings.Fields(string(entries))[0]
 	onFarm(fmt.Sprintf("address del %s/%d dev far", dead, network.Addr().BitLen()))
-	testnet.Await(t, "the dead server is out", func() bool { time.Sleep(time.Second); return inUse() == 1499 })
+	testnet.Await(t, "the dead server is out", func() bool { time.Sleep(time.Second); return inUse() == total-1 })
 	d.run("explain "+dead, 0, "no answer within 1s")
 
-	sysctl(limit, "8192")
-	sysctl(softLimit, "4096")
+	sysctl(limit, advised)
+	sysctl(softLimit, advised/2)
 	testnet.Await(t, "all is well", func() bool {
 		time.Sleep(time.Second)
 		st = d.status()
-		return st.Totals.Up == 1499 && len(st.Problems) == 0 && !strings.Contains(fmt.Sprint(st.Configuration.Remarks), limit)
+		return st.Totals.Up == total-1 && len(st.Problems) == 0 && !strings.Contains(fmt.Sprint(st.Configuration.Remarks), limit)
 	})
 }
