@@ -1,29 +1,67 @@
 package e2e
 
 import (
+	"errors"
 	"fmt"
+	"os"
+	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
+	"saru/internal/checkd/view"
+	"saru/internal/control"
 	"saru/internal/need"
 	"saru/internal/released"
+	"saru/test/lab"
 )
 
 // The checkds of version 0.2.0 are upgraded one after another. Orders and verdicts pass
-// between the versions, and each version's command line works with the other's daemon.
+// between the versions, each alert goes out once, and each version's command line works with the
+// other's daemon. The check has an interface, which only version 0.2.0 counts in the digest.
 func TestCheckdRollingUpgrade(t *testing.T) {
 	need.IPVS(t, need.CountedClock)
 	need.Long(t)
 	f := newFarm(t, "checkd-upgrade", 3)
 	f.serve()
+	alerts := f.file("alerts", "")
+	alert := f.file("alert", "#!/bin/sh\necho \"$MON_ALERTTYPE\" >>"+alerts+"\n")
+	f.check(os.Chmod(alert, 0o700))
+	alerted := func(want string) {
+		t.Helper()
+		f.eventually("the alerts "+want, func() error {
+			text, err := os.ReadFile(alerts)
+			if got := strings.Join(strings.Fields(string(text)), " "); got != want {
+				return fmt.Errorf("got %q, %v", got, err)
+			}
+			return nil
+		})
+	}
+	oneGroup := func() {
+		t.Helper()
+		for _, d := range f.lab.Directors {
+			f.eventually(d.Name+" has no problem", func() error {
+				var st view.Status
+				socket := fmt.Sprintf("/proc/%d/root%s", f.running[d.Name+" checkd"].Pid(), view.DefaultSocket)
+				if err := control.NewClient(socket).Get(t.Context(), "/status?brief=1", &st); err != nil || st.Problems == nil {
+					return err
+				}
+				return fmt.Errorf("%q", st.Problems)
+			})
+		}
+		t.Log("the directors are one group")
+	}
 	config := f.file("checkd.toml", fmt.Sprintf(`
-check.web = { http = { expect = "^r" }, port = 80, timeout = "2s", fall = 2 }
+check.web = { http = { expect = "^r" }, port = 80, timeout = "2s", fall = 2, interface = %q }
+[[alert]]
+run = %q
+on = ["down", "up"]
 [[service]]
 listen = "10.9.0.100:%d"
 scheduler = "rr"
 check = "web"
-servers = "10.9.0.21-23"`, talkPort)+f.clusterSection())
+servers = "10.9.0.21-23"`, lab.Interface, alert, talkPort)+f.clusterSection())
 	old, current := released.Binaries(t, released.V020).Checkd, f.checkd
 	f.checkd = old
 	for _, d := range f.lab.Directors {
@@ -40,21 +78,47 @@ servers = "10.9.0.21-23"`, talkPort)+f.clusterSection())
 	f.startChecker(d1, "checkd", config)
 	f.says(d1, "2 up")
 	f.decided(talkPort, "[0 1 1]")
+	oneGroup()
+	if out, err := d1.Run(t.Context(), current, "drain", "10.9.0.21", "--wait", "1m"); !strings.Contains(fmt.Sprint(out, err), "cannot report (its checkd is version 0.2.0)") {
+		t.Errorf("drain --wait beside the released directors: %s, %v", out, err)
+	}
 	f.on(d1.Node, old, "enable", "10.9.0.21")
 	f.decided(talkPort, "[1 1 1]")
 	f.signalNginx("r2", unix.SIGSTOP)
 	f.decided(talkPort, "[1 0 1]")
+	alerted("failure")
 
 	f.stopDaemon(d2, "checkd")
 	f.startChecker(d2, "checkd", config)
 	f.says(d2, "1 down")
+	oneGroup()
 	f.on(d3.Node, old, "drain", "10.9.0.23")
 	f.signalNginx("r2", unix.SIGCONT)
 	f.decided(talkPort, "[1 1 0]")
+	alerted("failure up")
 
 	f.stopDaemon(d3, "checkd")
 	f.startChecker(d3, "checkd", config)
 	f.says(d3, "2 up")
 	f.decided(talkPort, "[1 1 0]")
+	oneGroup()
+	f.on(d1.Node, current, "drain", "10.9.0.23", "--wait", "1m")
+
+	// d3 alone loses a server.
+	f.on(d1.Node, current, "enable", "10.9.0.23")
+	f.on(d3.Node, "ip", "neigh", "replace", "10.9.0.21", "lladdr", "02:00:00:00:00:01", "dev", lab.Interface, "nud", "permanent")
+	f.says(d3, "1 checks fail on this director and pass on others")
+	for d, want := range map[*lab.Director]string{d1: "[1 1 1]", d3: "[0 1 1]"} {
+		c := f.dialIPVS(d)
+		defer c.Close()
+		f.eventually(d.Name+" has the weights "+want, func() error {
+			if got := f.weights(c, talkPort); got != want {
+				return errors.New(got)
+			}
+			return nil
+		})
+	}
+	time.Sleep(21 * time.Second) // the last director would repeat an alert after 20 s
+	alerted("failure up")
 	t.Log(f.on(d3.Node, old, "status"), f.on(d3.Node, old, "explain", "10.9.0.23"))
 }
