@@ -45,6 +45,7 @@ type Core struct {
 	item     []byte // room to encode one item
 
 	store  store
+	pulled [wire.Pages]pulledPage
 	serial uint64 // the highest so far
 
 	endpoints endpointSets

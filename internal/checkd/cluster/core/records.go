@@ -104,22 +104,35 @@ func (c *Core) expireRecords(now time.Time) {
 // shares reports whether p and this director keep the same records in a page.
 func (c *Core) shares(p *peer, page int) bool { return page >= groupPages || p.Config == c.self.Config }
 
+// A pulledPage counts the beats in a row in which a page was pulled with the same sum.
+type pulledPage struct {
+	sum   uint32
+	times int
+}
+
 // pull asks for each page that differs. It asks one peer, or a starting director would
-// receive every record from all of them.
+// receive every record from all of them. After two pulls in vain it asks two.
 func (c *Core) pull(now time.Time) {
+	var sources []*peer
 	for page, sum := range c.store.pageSums {
-		var source *peer
-		candidates := 0
+		sources = sources[:0]
 		for _, p := range c.peers {
 			if c.shares(p, page) && p.Sums[page] != sum && p.Sums[page] != 0 {
-				if candidates++; c.random.IntN(candidates) == 0 {
-					source = p
-				}
+				sources = append(sources, p)
 			}
 		}
-		if source != nil {
-			pull := wire.Pull{Page: uint8(page), Sums: c.store.bucketSums[page]}
-			c.post(source, pull.Append(c.item[:0]), now)
+		pulled := &c.pulled[page]
+		if len(sources) == 0 || pulled.sum != sum {
+			*pulled = pulledPage{sum: sum}
+		}
+		if len(sources) == 0 {
+			continue
+		}
+		pull := wire.Pull{Page: uint8(page), Sums: c.store.bucketSums[page]}
+		first := c.random.IntN(len(sources))
+		c.post(sources[first], pull.Append(c.item[:0]), now)
+		if pulled.times++; pulled.times > 2 && len(sources) > 1 {
+			c.post(sources[(first+1)%len(sources)], pull.Append(c.item[:0]), now)
 		}
 	}
 }
