@@ -16,6 +16,7 @@ const (
 	udpRejected                    // It is an ICMP error about an empty datagram.
 	tunnelRejected                 // It is a server's ICMP error about a packet in a tunnel.
 	claimed                        // It is an ARP reply or a neighbour advertisement.
+	defended                       // It is an ARP reply to a probe of RFC 5227.
 	announced                      // It is an ARP request.
 )
 
@@ -43,6 +44,8 @@ func parseAnswer(etherType uint16, sender mac, b []byte) (answer, bool) {
 		a := answer{topic: topic{addr: netip.AddrFrom4([4]byte(b[14:])), mac: sender}, kind: claimed}
 		if be.Uint16(b[6:]) == arpRequest {
 			a.kind = announced
+		} else if be.Uint32(b[24:]) == 0 {
+			a.kind = defended
 		}
 		return a, true
 	}

@@ -20,6 +20,8 @@ type Prober struct {
 	taps  map[uint16]*tap
 	ports map[uint16]bool // These are in use.
 
+	addresses addressCache
+
 	// announced has the time of each server's latest ARP request from a virtual address.
 	announced sync.Map
 }

@@ -56,32 +56,6 @@ func (r *route) hasNeighbours() bool {
 	return len(r.link.HardwareAddr) == len(mac{}) && r.link.RawFlags&unix.IFF_NOARP == 0
 }
 
-// sourceFor returns an address of this director that a server can answer from the virtual address.
-func (r *route) sourceFor(virtual netip.Addr) (netip.Addr, error) {
-	if r.source.BitLen() == virtual.BitLen() && r.source != virtual {
-		return r.source, nil
-	}
-	all, err := netlink.AddrList(&netlink.Device{LinkAttrs: *r.link}, familyOf(virtual))
-	if err != nil {
-		return netip.Addr{}, fmt.Errorf("read the addresses of %s: %w", r.link.Name, err)
-	}
-	var best netip.Addr
-	for _, a := range all {
-		const unusable = unix.IFA_F_TENTATIVE | unix.IFA_F_DEPRECATED
-		if addr := addrOf(a.IP); addr != virtual && addr.IsGlobalUnicast() && a.Flags&unusable == 0 {
-			// An address without a network may be another virtual address, which the server has too.
-			if ones, bits := a.Mask.Size(); ones < bits {
-				return addr, nil
-			}
-			best = addr
-		}
-	}
-	if !best.IsValid() {
-		return best, fmt.Errorf("%s has no address from which to reach %v; add one, or give the check a source", r.link.Name, virtual)
-	}
-	return best, nil
-}
-
 // errUnresolved means that the kernel asked for the next hop's MAC, and got no answer.
 var errUnresolved = errors.New("no answer to ARP or neighbour discovery")
 

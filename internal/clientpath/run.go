@@ -43,7 +43,8 @@ const (
 	serverAnswers // The server answers at its own address.
 	tunnelWorks   // It does so through the tunnel.
 	tunnelRefused
-	addressClaimed // The server answers ARP or a solicitation for the virtual address.
+	addressClaimed  // The server answers ARP or a solicitation for the virtual address.
+	addressDefended // It also answers an ARP probe for that address, which a proxy does not.
 
 	portAnswers    = portAccepts | portResets
 	addressAnswers = portAnswers | addressEchoes
@@ -57,6 +58,7 @@ type run struct {
 	virtual  flow // It leads to the virtual service.
 	own      flow // It leads to the server's own address.
 	token    uint32
+	sentSYN  bool // The flow to the virtual service may have a half-open connection.
 	taps     map[uint16]*tap
 	cleanups []func()
 
@@ -132,7 +134,7 @@ func (r *run) prepare() error {
 	r.cleanups = append(r.cleanups, release)
 	virtual, source := r.Service.Addr.Addr(), r.Check.Source
 	if !source.IsValid() {
-		if source, err = r.route.sourceFor(virtual); err != nil {
+		if source, err = r.chooseSource(); err != nil {
 			return err
 		}
 	}
@@ -155,6 +157,26 @@ func (r *run) prepare() error {
 		r.cleanups = append(r.cleanups, release, t.subscribe(topic{port: port}, r.note), t.subscribe(topic{addr: r.server()}, r.note))
 	}
 	return nil
+}
+
+// chooseSource returns an address of this director that the server can answer from the virtual address.
+func (r *run) chooseSource() (netip.Addr, error) {
+	virtual, source := r.Service.Addr.Addr(), r.route.source
+	if source.BitLen() == virtual.BitLen() && source != virtual {
+		return source, nil
+	}
+	all, err := r.prober.addresses.get()
+	if source = all.sourceFor(virtual, r.route.link.Index); err == nil && !source.IsValid() {
+		err = fmt.Errorf("%s has no address from which to reach %v; add one, or give the check a source", r.route.link.Name, virtual)
+	}
+	return source, err
+}
+
+// addressOnClientsLAN returns this director's address on the LAN of the virtual address, if that
+// is known to be another LAN than the server's. Otherwise it returns the zero address.
+func (r *run) addressOnClientsLAN() netip.Addr {
+	all, _ := r.prober.addresses.get() // Without the list the LAN is unknown.
+	return all.onOtherLAN(r.Service.Addr.Addr(), r.route.link.Index)
 }
 
 func (r *run) claim() topic { return topic{addr: r.Service.Addr.Addr(), mac: r.route.nextMAC} }
@@ -194,6 +216,8 @@ func (r *run) note(a answer) {
 		r.prober.announced.Store(a.topic, time.Now())
 	case a.kind == claimed:
 		e = addressClaimed
+	case a.kind == defended:
+		e = addressClaimed | addressDefended
 	case a.kind == udpRejected && toVirtual:
 		e = datagramRejected
 	case a.kind == tunnelRejected && a.about == r.server() && r.Tunnel != nil:
@@ -246,24 +270,44 @@ func (r *run) exchange(ctx context.Context, deadline time.Time) error {
 		enough = portAnswers
 	}
 	defer r.abortHandshakes()
-	step := max(time.Until(deadline), r.Check.Timeout/2) / rounds
+	start := time.Now()
+	step := max(deadline.Sub(start), r.Check.Timeout/2) / rounds
+	if err := r.askNeighbour(); err != nil {
+		return err
+	}
 	for round := 0; round < rounds && ctx.Err() == nil; round++ {
+		if round == rounds/2 {
+			r.changeSource()
+		}
 		sent := time.Now()
 		if err := r.sendRound(round); err != nil {
 			return err
 		}
 		if r.await(ctx, enough, step) {
-			return r.awaitObjections(ctx, time.Since(sent), step)
+			return cmp.Or(r.awaitObjections(ctx, time.Since(sent), step), r.confirmClaim(ctx, step))
 		}
 	}
-	return nil
+	if r.taps[etherTypeOf(r.Service.Addr.Addr())].overflowedSince(start) {
+		return errors.New("a flood of ICMP, SYN or RST packets has overflowed this director's packet socket")
+	}
+	return r.confirmClaim(ctx, step)
+}
+
+// changeSource moves the run to this director's address on the clients' LAN. A server may route
+// all that it sends from the virtual address to the clients' router, which need not know the
+// servers' network.
+func (r *run) changeSource() {
+	if r.Check.Source.IsValid() || r.has(addressAnswers) {
+		return
+	}
+	if source := r.addressOnClientsLAN(); source.IsValid() && source != r.virtual.from.Addr() {
+		r.resetVirtual()
+		r.virtual.from = netip.AddrPortFrom(source, r.virtual.from.Port())
+	}
 }
 
 // sendRound sends the packets of one round. A healthy server sees only those of the first.
 func (r *run) sendRound(round int) error {
-	if err := r.askNeighbour(); err != nil {
-		return err
-	}
 	// A server that lacks the address may route a packet back to a director, and another server
 	// would answer it. A hop limit of 1 prevents that. But a server may also pass its port on to a
 	// container. So later rounds allow one hop, which IPVS would not forward again, or any number
@@ -275,7 +319,12 @@ func (r *run) sendRound(round int) error {
 			r.virtual.hops = usualHops
 		}
 	}
-	err := r.forward(r.virtual.tcp(flagSYN, r.token))
+	// Outside TCP a ping comes first. A firewall would log a SYN, or spend an ICMP error on it that
+	// a closed UDP port then lacks.
+	var err error
+	if round > 0 || r.tests("tcp") {
+		r.sentSYN, err = true, r.forward(r.virtual.tcp(flagSYN, r.token))
+	}
 	if round > 0 || !r.tests("tcp") {
 		err = cmp.Or(err, r.forward(echo.echo(r.token)))
 	}
@@ -308,13 +357,32 @@ func (r *run) askNeighbour() error {
 		return r.taps[unix.ETH_P_IPV6].send(r.route, r.virtual.solicitation())
 	}
 	t, own := r.taps[unix.ETH_P_ARP], mac(r.route.link.HardwareAddr)
-	if !r.sameFamily() { // The source may belong to another interface, so this is a probe of RFC 5227.
-		return t.send(r.route, arpQuestion(own, netip.IPv4Unspecified(), virtual))
+	if !r.sameFamily() { // The source may belong to another interface.
+		return r.sendARPProbe()
 	}
 	// The second question teaches the server this director's MAC. Otherwise a server without
 	// arp_announce would ask for it by a broadcast from the virtual address, which routers believe.
 	source := r.own.from.Addr()
 	return cmp.Or(t.send(r.route, arpQuestion(own, source, virtual)), t.send(r.route, arpQuestion(own, source, r.server())))
+}
+
+// sendARPProbe asks for the virtual address without a sender's address (RFC 5227).
+func (r *run) sendARPProbe() error {
+	return r.taps[unix.ETH_P_ARP].send(r.route, arpQuestion(mac(r.route.link.HardwareAddr), netip.IPv4Unspecified(), r.Service.Addr.Addr()))
+}
+
+// confirmClaim separates a host that has the address from a router with proxy ARP, whose MAC
+// stands for the server's. Only the first answers a probe (arp_process in net/ipv4/arp.c). The
+// probe cannot be the only question, since it gets past arp_filter and arp_ignore = 2.
+func (r *run) confirmClaim(ctx context.Context, limit time.Duration) error {
+	if !r.has(addressClaimed) || r.has(addressDefended) || r.Service.Addr.Addr().Is6() {
+		return nil
+	}
+	if err := r.sendARPProbe(); err != nil {
+		return err
+	}
+	r.await(ctx, addressDefended, limit)
+	return nil
 }
 
 // awaitObjections waits for the answers that only a faulty server sends.
@@ -335,24 +403,39 @@ func (r *run) awaitObjections(ctx context.Context, roundTrip, limit time.Duratio
 
 // abortHandshakes frees the server's half-open connections. If a reset is lost, they time out.
 func (r *run) abortHandshakes() {
-	if !r.has(portResets) {
-		_ = r.forward(r.virtual.tcp(flagRST, r.token+1))
-	}
+	r.resetVirtual()
 	if r.has(serverAnswers) {
 		_ = sendRouted(r.server(), r.own.tcp(flagRST, r.token+1))
 	}
 }
 
-// fault concludes from the evidence. A claim comes first, since it harms the other servers' clients.
-func (r *run) fault() Fault {
-	is4 := r.Service.Addr.Addr().Is4()
+func (r *run) resetVirtual() {
+	if r.sentSYN && !r.has(portResets) {
+		_ = r.forward(r.virtual.tcp(flagRST, r.token+1))
+	}
+}
+
+// claimFault returns the way in which the server claims the virtual address, if it does.
+func (r *run) claimFault() Fault {
 	switch {
-	case r.has(addressClaimed) && is4:
+	case r.has(addressDefended):
 		return AnswersARP
-	case r.has(addressClaimed):
+	case r.has(addressClaimed) && r.Service.Addr.Addr().Is6():
 		return AnswersSolicitations
 	case r.prober.announcedWithin(r.claim(), holdIntervals*r.Check.Interval):
 		return AnnouncesByARP
+	}
+	return ""
+}
+
+// fault concludes from the evidence. A claim comes first, since it harms the other servers' clients.
+// But no client asks for the address on a LAN that only leads to the servers.
+func (r *run) fault() Fault {
+	if fault := r.claimFault(); fault != "" && !r.addressOnClientsLAN().IsValid() {
+		return fault
+	}
+	is4 := r.Service.Addr.Addr().Is4()
+	switch {
 	case r.has(portAccepts) && r.tests("tcp"):
 		return ""
 	case r.has(portResets) && r.tests("tcp"), r.has(datagramRejected):

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 	"syscall"
+	"time"
 
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
@@ -26,6 +27,7 @@ type tap struct {
 	mu          sync.Mutex
 	subscribers map[topic][]*subscriber
 	buffer      [snapSize]byte
+	overflowAt  time.Time // This is when the kernel last reported lost packets.
 }
 
 // A subscriber is called for each answer of its topics. It must not block.
@@ -69,8 +71,8 @@ func (t *tap) close() {
 	t.reader.Wait()
 }
 
-// filter keeps the clients' packets in the kernel. It passes TCP to the ports of runs, and the
-// types of ICMP that parseAnswer knows.
+// filter keeps the clients' packets in the kernel. It passes TCP with SYN or RST to the ports of
+// runs, and the types of ICMP that parseAnswer knows.
 func filter(etherType uint16) []bpf.Instruction {
 	pass, drop := bpf.RetConstant{Val: snapSize}, bpf.RetConstant{Val: 0}
 	if etherType == unix.ETH_P_ARP {
@@ -85,10 +87,12 @@ func filter(etherType uint16) []bpf.Instruction {
 	program := []bpf.Instruction{
 		loadHeaderSize,
 		bpf.LoadAbsolute{Off: protocolAt, Size: 1},
-		bpf.JumpIf{Cond: bpf.JumpEqual, Val: icmp, SkipTrue: 5},
-		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: unix.IPPROTO_TCP, SkipTrue: 3},
+		bpf.JumpIf{Cond: bpf.JumpEqual, Val: icmp, SkipTrue: 7},
+		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: unix.IPPROTO_TCP, SkipTrue: 5},
 		bpf.LoadIndirect{Off: 2, Size: 2},
-		bpf.JumpIf{Cond: bpf.JumpLessThan, Val: firstPort, SkipTrue: 1},
+		bpf.JumpIf{Cond: bpf.JumpLessThan, Val: firstPort, SkipTrue: 3},
+		bpf.LoadIndirect{Off: 13, Size: 1},
+		bpf.JumpIf{Cond: bpf.JumpBitsNotSet, Val: flagSYN | flagRST, SkipTrue: 1},
 		pass,
 		drop,
 		bpf.LoadIndirect{Off: 0, Size: 1},
@@ -126,6 +130,19 @@ func (t *tap) flush() {
 		for i := 0; i < mostBatches && t.receive(fd); i++ {
 		}
 	})
+}
+
+// overflowedSince reports whether the kernel may have dropped packets for lack of room since then.
+func (t *tap) overflowedSince(start time.Time) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	_ = t.conn.Control(func(fd uintptr) { // It fails only after close.
+		// Reading the counters resets them.
+		if stats, err := unix.GetsockoptTpacketStats(int(fd), unix.SOL_PACKET, unix.PACKET_STATISTICS); err == nil && stats.Drops > 0 {
+			t.overflowAt = time.Now()
+		}
+	})
+	return t.overflowAt.After(start)
 }
 
 func (t *tap) subscribe(to topic, notify subscriber) (cancel func()) {
