@@ -3,6 +3,7 @@ package setup
 import (
 	"context"
 	"fmt"
+	"net/netip"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -21,7 +22,7 @@ func (p *plan) addPathCheck() {
 	for _, service := range p.services {
 		for _, server := range service.Servers {
 			// Its IPVS would take the check's packets, and its saru may answer ARP.
-			if server.Forward != health.NAT && len(p.directors) > 1 && slices.Contains(p.directors, server.Addr.Addr()) {
+			if server.Forward != health.NAT && len(p.directors) > 1 && p.isDirector(server.Addr.Addr()) {
 				p.remark(checkdFile, "there is no path check, because %v is both a director and a real server; see checks-path.md", server.Addr.Addr())
 				return
 			}
@@ -31,6 +32,11 @@ func (p *plan) addPathCheck() {
 		p.remark(checkdFile, "the path check is new: it takes out servers that lack the virtual address or answer ARP for it; "+
 			"run 'checkd check --probe' before a start")
 	}
+}
+
+// isDirector knows all addresses of this director, and of the others those by which they join.
+func (p *plan) isDirector(a netip.Addr) bool {
+	return slices.Contains(p.directors, a) || slices.ContainsFunc(p.own, func(own address) bool { return own.Addr() == a })
 }
 
 func (r *Request) converts() bool { return r.From != "" && r.From != none }
@@ -53,9 +59,12 @@ func (c *Command) tryPaths(ctx context.Context) error {
 	for _, p := range conf.Probes {
 		if _, is := p.Check.Protocol.(*health.Path); is {
 			g.Go(func() error {
-				// The trouble of this director takes no server out, and a server that is down serves nobody now.
-				if fault, _ := prober.Run(ctx, p, false); clientpath.Remedy(p, string(fault)) != nil {
-					faults.Store(p, fault)
+				// A check that cannot run takes no server out, but after a reboot it lets none in.
+				// A server that is down serves nobody now.
+				if fault, err := prober.Run(ctx, p, false); err != nil {
+					faults.Store(p, fmt.Errorf("the path check cannot run for %s: %w", p.Service.Label(), err))
+				} else if clientpath.Remedy(p, string(fault)) != nil {
+					faults.Store(p, fmt.Errorf("all servers of %s fail the path check (%s); 'checkd check --probe' has the commands that repair them", p.Service.Label(), fault))
 				}
 				return ctx.Err()
 			})
@@ -73,7 +82,7 @@ func (c *Command) tryPaths(ctx context.Context) error {
 			})
 		}
 		if len(service.Servers) > 0 && !slices.ContainsFunc(service.Servers, passes) {
-			return fmt.Errorf("all servers of %s fail the path check (%s); 'checkd check --probe' has the commands that repair them", service.ID.Label(), fault)
+			return fault.(error)
 		}
 	}
 	return nil

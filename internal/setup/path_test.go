@@ -28,6 +28,7 @@ func TestStartIsRefusedIfThePathCheckWouldEmptyAService(t *testing.T) {
 	c := &Command{Config: filepath.Join(t.TempDir(), saruFile)}
 	for servers, want := range map[string]string{
 		"'10.97.0.2'":                "all servers of tcp 10.97.0.100:80 fail the path check (lacks the virtual address",
+		"'10.98.0.2 forward=tun'":    "the path check cannot run for tcp 10.97.0.100:80: this director has no route",
 		"['10.97.0.2', '127.0.0.1']": "<nil>",
 	} {
 		text := "check.p.path = {}\n[[service]]\nlisten = '10.97.0.100:80'\ncheck = 'p'\nservers = " + servers

@@ -127,6 +127,9 @@ func TestMake(t *testing.T) {
 		"director as real server": {r: Request{Addresses: vip, Peers: peer, Servers: List{"10.9.0.3", "10.9.0.21"}}, want: []string{
 			"10.9.0.3 is both a director and a real server", "!path = {}",
 		}},
+		"director as real server on another LAN": {r: Request{Addresses: vip, Peers: peer, Servers: List{"192.168.6.2-3"}}, want: []string{
+			"192.168.6.2 is both a director and a real server", "!path = {}",
+		}},
 		"converted servers get a path check": {disk: disk{"k": vrrp + virtualServer}, r: k, want: []string{"check = ['path']", "the path check is new"}},
 		"keepalived": {disk: disk{"k": vrrp + "include more", "more": virtualServer}, r: Request{From: "k"}, want: []string{
 			`join = ["192.168.6.2", "192.168.6.3"]`, `id = 2 addresses = ["203.0.113.7"] interface = "eth2"`,
