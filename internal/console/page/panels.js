@@ -11,7 +11,7 @@ export function services({ totals, problems, services: all = [], omitted }) {
     return service.servers?.map((s, i) => [
       i === 0 && name,
       el("code", s.address),
-      [badge(s.state), detail(s.cause)],
+      [badge(s.state), detail(s.cause), s.remedy && el("pre", ["# on this server", ...s.remedy].join("\n"))],
       `${s.weight} of ${s.configured_weight}`,
       count(s.connections),
     ]) ?? [[name, "none", "", "", ""]];
