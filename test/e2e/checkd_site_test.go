@@ -31,8 +31,10 @@ type farm struct {
 
 func newFarm(t *testing.T, name string, directors int) *farm {
 	s := newSite(t, lab.Topology{Name: name, Directors: directors, RealServers: 3, Clients: 1}, setup{stopped: true, modules: []string{"ip_vs_rr"}})
-	return &farm{s, filepath.Join(filepath.Dir(s.bin.Saru), "checkd")}
+	return farmOf(s)
 }
+
+func farmOf(s *site) *farm { return &farm{s, filepath.Join(filepath.Dir(s.bin.Saru), "checkd")} }
 
 func (f *farm) check(err error) {
 	f.t.Helper()

@@ -1,0 +1,99 @@
+package e2e
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"saru/internal/director/view"
+	"saru/internal/need"
+	"saru/internal/released"
+	"saru/test/lab"
+)
+
+// Under NAT saru divides answers by the ports of the real servers, which checkd deletes while
+// they are not in use. The checkd of 0.2.0 keeps them. No director may ask for another division.
+func TestDivisionStaysWhileNATServersFailAndReturn(t *testing.T) {
+	need.Long(t)
+	agrees := func(st view.Status) error {
+		if st.Share.ServicesWhy != "" {
+			return errors.New(st.Share.ServicesWhy)
+		}
+		return nil
+	}
+	f := farmOf(newSite(t, lab.Topology{Name: "division", Directors: 2, RealServers: 3, Clients: 1},
+		setup{stopped: true, share: insideShare, ready: agrees}))
+	m := &matrix{farm: f, health: map[string]func(){}}
+	config := f.file("checkd.toml", fmt.Sprintf(`
+check.open = { connect = {}, port = %d, fall = 1 }
+[[service]]
+listen = "10.9.0.100:80"
+forward = "nat"
+quiesce = false
+persistent = "1m"
+check = "open"
+servers = ["10.9.0.21:8081", "10.9.0.22:8082"]
+fallback = "10.9.0.23:8083"`, healthPort))
+	d1, d2, current := f.lab.Directors[0], f.lab.Directors[1], f.checkd
+	start := func(d *lab.Director, checkd, says string) {
+		f.checkd = checkd
+		f.startChecker(d, "checkd", config)
+		f.says(d, says)
+		f.startDaemon(d, "saru", "")
+	}
+	unchanged := func(what, weightsOfD2 string) {
+		t.Helper()
+		kernel := f.dialIPVS(d2)
+		defer kernel.Close()
+		f.eventually(what, func() error {
+			if got := f.weights(kernel, 80); got != weightsOfD2 {
+				return errors.New(got)
+			}
+			return nil
+		})
+		time.Sleep(2 * time.Second) // saru reads the services each second.
+		f.whole()
+		for _, d := range f.lab.Directors {
+			logs, _ := filepath.Glob(filepath.Join(d.Dir, "saru*.log"))
+			if len(logs) == 0 {
+				t.Fatalf("%s has no log of saru", d.Name)
+			}
+			for _, path := range logs {
+				if text, err := os.ReadFile(path); err != nil || strings.Contains(string(text), "the share's division") {
+					t.Fatalf("%s: the division of %s was in question: %v", what, d.Name, err)
+				}
+			}
+		}
+	}
+
+	m.pass("r1", "r2")
+	for d, checkd := range map[*lab.Director]string{d1: released.Binaries(t, released.V020).Checkd, d2: current} {
+		start(d, checkd, "2 up")
+		f.startDaemon(d, "syncd", "")
+	}
+	unchanged("beside 0.2.0, with an idle fallback", "[1 1]")
+	m.pass()
+	unchanged("all servers have failed", "[1]")
+
+	f.stopDaemon(d2, "saru")
+	f.stopDaemon(d2, "checkd")
+	f.startDaemon(d2, "saru", "")
+	unchanged("saru has restarted without checkd", "[1]")
+
+	f.checkd = current
+	f.stopDaemon(d1, "checkd")
+	f.startChecker(d1, "checkd", config)
+	f.says(d1, "2 down")
+	f.powerCut(d2)
+	f.check(d2.Boot())
+	delete(f.off, d2.Name)
+	start(d2, current, "2 down")
+	f.startDaemon(d2, "syncd", "")
+	unchanged("a director has booted during the outage", "[1]")
+	m.pass("r1", "r2")
+	unchanged("the servers have returned", "[1 1]")
+}
