@@ -79,15 +79,19 @@ func newHTTPCheck(kind string, p *health.HTTP) *httpCheck {
 }
 
 // atTarget returns the page at the probe's target. A default host has the port unless
-// that is the usual one (RFC 9110, section 7.2).
+// that is the usual one (RFC 9110, section 7.2), or the server is known to want none.
 func (s *session) atTarget(at page) page {
 	if at.port = s.Probe.Target.Port(); at.host == "" {
 		at.host = bracketed(s.Probe.Target.Addr())
-		if at.port != usualPort(at.scheme) && s.Probe.Check.Kind != "http_proxy" {
+		if s.hostNeedsPort(at) && s.history.host != hostWithoutPort {
 			at.host += ":" + strconv.Itoa(int(at.port))
 		}
 	}
 	return at
+}
+
+func (s *session) hostNeedsPort(at page) bool {
+	return s.Probe.Target.Port() != usualPort(at.scheme) && s.Probe.Check.Kind != "http_proxy"
 }
 
 func usualPort(scheme string) uint16 {
@@ -104,7 +108,41 @@ func inRanges(code int, ranges [][2]int) bool {
 	return slices.ContainsFunc(ranges, func(r [2]int) bool { return r[0] <= code && code <= r[1] })
 }
 
+// A hostForm is the form of the default Host header with which a server has passed.
+type hostForm uint8
+
+const (
+	hostUnknown hostForm = iota
+	hostWithPort
+	hostWithoutPort
+)
+
+// http finds out which default Host header the server wants. Some need the port. Others pass
+// only without it, as version 0.2.0 sent it: they compare the whole header, or redirect to
+// "https://" and the header. The first pass settles the form, so that a server that fails
+// later gets no second chance.
 func (s *session) http(c *httpCheck) error {
+	err := s.getPage(c)
+	if s.history.host != hostUnknown || c.first.host != "" || !s.hostNeedsPort(c.first) {
+		return err
+	}
+	if err == nil {
+		s.history.host = hostWithPort
+		return nil
+	}
+	mayRepeat := c.request.Method == http.MethodGet || c.request.Method == http.MethodHead
+	if !mayRepeat || !s.connected || s.overdue() {
+		return err
+	}
+	step := s.step
+	if s.history.host = hostWithoutPort; s.getPage(c) == nil {
+		return nil
+	}
+	s.history.host, s.step = hostUnknown, step
+	return err
+}
+
+func (s *session) getPage(c *httpCheck) error {
 	err := s.followRedirects(c, (*session).handshake)
 	if !c.http2 && s.answeredDuringRenegotiation(err) {
 		return s.followRedirects(c, (*session).handshakeWithoutRenegotiation)

@@ -1,14 +1,18 @@
 package checker
 
 import (
+	"bufio"
 	"bytes"
 	"crypto/md5"
 	"fmt"
 	"io"
 	"log"
 	"net"
+	"net/http"
 	"net/netip"
 	"os"
+	"strings"
+	"sync/atomic"
 	"testing"
 
 	"saru/health"
@@ -60,6 +64,47 @@ func TestRequestsWithNginx(t *testing.T) {
 	fails(t, probe("https", ":443", &health.HTTP{HTTP2: true}), "^TLS handshake.*(no application protocol|does not offer HTTP/2)")
 	fails(t, probe("http", ":80", &health.HTTP{HTTP2: true}), "does not speak HTTP/2|reset|broken pipe")
 	fails(t, probe("grpc", ":8081", &health.GRPC{}), "^gRPC.*40[45]")
+}
+
+// Version 0.2.0 sent the default Host header without the port.
+func TestServersThatWantNoPortInHostPass(t *testing.T) {
+	newSite(t)
+	serveNginx(t)
+	passes(t, probe("http", ":8080", &health.HTTP{Path: "/portless"}))
+	passes(t, probe("http", ":8080", &health.HTTP{Path: "/upgrade", Follow: true, Expect: "^https .*port=443$"}))
+	passes(t, probe("https", ":8443", &health.HTTP{Path: "/echo", Expect: "host=127.0.0.1 "}))
+	fails(t, probe("http", ":8080", &health.HTTP{Path: "/echo", Expect: "fine"}), "^body.*host=127.0.0.1:8080 ")
+	fails(t, probe("http", ":8080", &health.HTTP{Path: "/portless", Host: "127.0.0.1:8080"}), "404")
+}
+
+func TestRequestsAreRepeatedOnlyUntilOnePasses(t *testing.T) {
+	for _, c := range []struct {
+		method string
+		// statuses has the server's answer to each request, and ports says which had the port in Host.
+		statuses []int
+		ports    string
+		outcomes []Outcome
+	}{
+		{"GET", []int{200, 503, 200}, "yyy", []Outcome{Passed, Failed, Passed}},
+		{"GET", []int{503, 503, 404, 200, 503, 200}, "ynynnn", []Outcome{Failed, Passed, Failed, Passed}},
+		{"POST", []int{404, 200}, "yy", []Outcome{Failed, Passed}},
+	} {
+		var requests atomic.Int32
+		p := probe("http", listen(t, func(conn net.Conn) {
+			i := min(int(requests.Add(1)), len(c.statuses)) - 1
+			r, err := http.ReadRequest(bufio.NewReader(conn))
+			if err != nil || strings.Contains(r.Host, ":") != (c.ports[i] == 'y') {
+				t.Errorf("%+v: request %d is %v, %v", c, i, r, err)
+			}
+			fmt.Fprintf(conn, "HTTP/1.0 %d Text\r\n\r\n", c.statuses[i])
+		}), &health.HTTP{Method: c.method})
+		pl, h := newPlan(p.Check), new(history)
+		for i, want := range c.outcomes {
+			if r := pl.run(t.Context(), p, h); r.Outcome != want {
+				t.Errorf("%+v: run %d: %v %s", c, i, r.Outcome, r.Cause)
+			}
+		}
+	}
 }
 
 func TestProxyProtocolWithNginx(t *testing.T) {

@@ -28,6 +28,8 @@ type history struct {
 	extension  time.Duration // of the next run's timeout; see excuseLateness
 	unanswered bool          // the last run got no answer to its SYN
 
+	host hostForm // of an HTTP check
+
 	passes, failures streak // the latest of each
 }
 
