@@ -6,9 +6,9 @@ import (
 	"saru/internal/perlre"
 )
 
-// A Pattern is a regular expression in Perl's syntax. It matches bytes, or UTF-8 if it
-// names a Unicode character or property. It matches in linear time unless it needs
-// look-around, back references or possessive repeats.
+// A Pattern is a regular expression in Perl's syntax. A text may match it as bytes or as
+// UTF-8, but only as UTF-8 if it names a Unicode character or property. It matches in
+// linear time unless it needs look-around, back references or possessive repeats.
 type Pattern struct {
 	source string
 	re     *perlre.Regexp
@@ -27,4 +27,4 @@ func (p *Pattern) String() string { return p.source }
 
 // Match reports whether the text contains a match. As in Perl, $ also matches before a
 // final line end. An error says that the match needed too much backtracking.
-func (p *Pattern) Match(text []byte) (bool, error) { return p.re.Match(text) }
+func (p *Pattern) Match(text []byte) (bool, error) { return p.re.MatchEitherWay(text) }

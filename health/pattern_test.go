@@ -13,6 +13,11 @@ func TestPatternsOfPerl(t *testing.T) {
 		{`(?<=state: )[[:alpha:]]+`, "state: up", "state: 1"},
 		{`(\d+) of \1\b`, "3 of 3", "3 of 4"},
 		{`a++b\Z`, "aab", "aabc"},
+		{`^\xab\xcd.{2}$`, "\xab\xcd\xc3\xa9", "\xab\xcda"},
+		// Version 0.2.0 read every text as UTF-8.
+		{`Dienst l.uft`, "Dienst läuft", "Dienst lauuft"},
+		{`^caf\xe9$`, "café\n", "cafe"},
+		{`(?<=status: )\S ok`, "status: ✓ ok", "status: ✓✓ ok"},
 	} {
 		p, err := CompilePattern(c.source)
 		if err != nil {

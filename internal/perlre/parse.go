@@ -32,11 +32,11 @@ type parser struct {
 	needsUnicode bool
 }
 
-// parse returns the tree of a pattern.
-func parse(source string) (*tree, error) {
-	p := &parser{rest: source}
+// parse returns the tree of a pattern. With unicode it reads UTF-8 whatever the pattern names.
+func parse(source string, unicode bool) (*tree, error) {
+	p := &parser{rest: source, unicode: unicode}
 	branches := p.parseBranches()
-	if p.needsUnicode {
+	if p.needsUnicode && !unicode {
 		p = &parser{rest: source, unicode: true}
 		branches = p.parseBranches()
 	}

@@ -40,7 +40,7 @@ func compareWithPerl(t *testing.T, trials []trial) (compared int) {
 	}
 	var input strings.Builder
 	for _, c := range trials {
-		parsed, _ := parse(c.source)
+		parsed, _ := parse(c.source, false)
 		fmt.Fprintf(&input, "%d,%x", choose(parsed.unicode, 1, 0), c.source)
 		for _, text := range c.texts {
 			fmt.Fprintf(&input, ",%x", text)

@@ -38,15 +38,20 @@ type Regexp struct {
 	// encode rewrites a text that is not ASCII for the engines. It is nil if there is no need.
 	encode func(dst, text []byte) []byte
 
+	// decoding is the same pattern for UTF-8. It is nil if that would make no difference.
+	decoding func() (*Regexp, error)
+
 	// untranslated says why the engines got the source itself.
 	untranslated error
 	hasDollar    bool
 }
 
 // Compile compiles a pattern. The empty one matches everything.
-func Compile(source string) (*Regexp, error) {
+func Compile(source string) (*Regexp, error) { return compile(source, false) }
+
+func compile(source string, unicode bool) (*Regexp, error) {
 	re := new(Regexp)
-	t, err := parse(source)
+	t, err := parse(source, unicode)
 	if err == nil {
 		err = re.compile(t.translate(false), t.translate(true))
 	}
@@ -61,6 +66,9 @@ func Compile(source string) (*Regexp, error) {
 		re.encode = appendLatin1
 	case re.linear == nil || !ignoresEncoding(t.branches):
 		re.encode = appendHighBytes
+		if gainsByDecoding(t.branches) {
+			re.decoding = sync.OnceValues(func() (*Regexp, error) { return compile(source, true) })
+		}
 	}
 	return re, nil
 }
@@ -114,6 +122,20 @@ func (re *Regexp) Match(text []byte) (bool, error) {
 		}
 	}
 	return found, err
+}
+
+// MatchEitherWay is Match, but a text that does not match as bytes may still match as UTF-8,
+// as it does in Perl once it is decoded.
+func (re *Regexp) MatchEitherWay(text []byte) (bool, error) {
+	found, err := re.Match(text)
+	if found || err != nil || re.decoding == nil || asciiPrefix(text) == len(text) {
+		return found, err
+	}
+	decoding, err := re.decoding()
+	if err != nil {
+		return false, err
+	}
+	return decoding.Match(text)
 }
 
 func (re *Regexp) run(text []byte, isLong bool) (bool, error) {

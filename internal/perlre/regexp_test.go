@@ -77,6 +77,17 @@ func TestExtensionsOfPerlsMeaning(t *testing.T) {
 	}
 }
 
+func TestOnlySomePatternsAreMatchedTwice(t *testing.T) {
+	for source, want := range map[string]bool{
+		`error`: false, `(?i)error.*\d`: false, `<b>[^<]+</b>\S*`: false, `ä.`: false,
+		`a.b`: true, `(a|[^b]{2})`: true, `a\W?b`: true, `\xe9+`: true, `a\hb`: true,
+	} {
+		if twice := mustCompile(t, source).decoding != nil; twice != want {
+			t.Errorf("/%s/: %t", source, twice)
+		}
+	}
+}
+
 func TestUntranslatablePatternsAreRefusedOrRemarkedOn(t *testing.T) {
 	for source, want := range map[string]string{
 		`a\X`: `\X`, `\y$`: `\y`, `\N{DIGIT ONE}`: `\N`, `\b{wb}`: `\b{`, `\u0041`: `\u`, `(?<a>x)(?<-a>y)`: `(?<`,

@@ -65,6 +65,19 @@ func ignoresEncoding(branches [][]*node) bool {
 	})
 }
 
+// gainsByDecoding reports whether the branches may match a text as UTF-8 that they do not match
+// as bytes. They must count characters outside ASCII, or name some of them. Common patterns
+// such as (?i)error.*\d do neither, so a page is searched for them only once.
+func gainsByDecoding(branches [][]*node) bool {
+	const allHighBytes = `\x{e080}-\x{e0ff}`
+	return slices.ContainsFunc(slices.Concat(branches...), func(n *node) bool {
+		text := strings.ReplaceAll(n.text, allHighBytes, ".")
+		takesAll, takesSome := strings.Contains(text, ".") || strings.Contains(text, "[^"), strings.Contains(text, `\x{e0`)
+		return takesSome || takesAll && n.repeat != "*" && n.repeat != "+" ||
+			gainsByDecoding(n.branches) || n.condition != nil && gainsByDecoding(n.condition.branches)
+	})
+}
+
 // A sequel says what the pattern demands after a node. Perl's anchors look ahead, which
 // Go's engine cannot do, but in nearly all patterns the sequel makes it needless.
 type sequel uint8
