@@ -46,6 +46,7 @@ func newPlan(c *health.Check) *plan {
 		pl.open = withProxyHeader(pl.open)
 	}
 	if pl.secrets = longestFirst(pl.secrets); hasSecretFiles {
+		pl.secrets = nil // hiding the stand-ins would garble the name of a file that is missing
 		pl.exchange = withSecretFiles(pl, c)
 	}
 	return pl

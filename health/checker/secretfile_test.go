@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"saru/health"
+	"saru/internal/config"
 )
 
 func secretFile(t *testing.T, secret string) string {
@@ -30,7 +31,7 @@ func TestSecretFilesAsEditorsSaveThem(t *testing.T) {
 	path := t.TempDir() + "/secret"
 	for _, text := range []string{"a é", "a é\n", "a é \r\n\r\n", "\ufeffa é\r\n", "\n\ta é\r", "\xff\xfea\x00 \x00\xe9\x00\r\x00\n\x00"} {
 		must(t, os.WriteFile(path, []byte(text), 0o600))
-		if got, err := readSecret(path); got != "a é" || err != nil {
+		if got, err := config.ReadSecret(path); got != "a é" || err != nil {
 			t.Errorf("%q gives %q, %v", text, got, err)
 		}
 	}
@@ -40,11 +41,11 @@ func TestUnusableSecretFilesAreInconclusive(t *testing.T) {
 	pipe := t.TempDir() + "/pipe"
 	must(t, syscall.Mkfifo(pipe, 0o600))
 	for _, c := range [][2]string{
-		{"/missing", "^password_file: open /missing: no such file"},
+		{"/missing/x78", "^password_file: open /missing/x78: no such file"},
 		{"relative", "absolute path"},
 		{pipe, "not a regular file"},
 		{t.TempDir(), "not a regular file"},
-		{secretFile(t, strings.Repeat("a", maxSecretFile)), "at most 64 KiB"},
+		{secretFile(t, strings.Repeat("a", 64<<10)), "at most 64 KiB"},
 		{secretFile(t, " "), "is empty"},
 		{secretFile(t, password+"\nDELE 1"), "several lines"},
 	} {
@@ -95,6 +96,7 @@ func TestEchoedSecretsAreHidden(t *testing.T) {
 		complain("redis://ann:sesame@db.test/"),
 		complain("redis://:sesame%2F1@db.test/"),
 		complain("-u ann:sesame"),
+		complain("--password=ses;a;me"),
 		complain("", "DB=postgres://ann:sesame@db.test/"),
 		withSecret(complain("", "DB=${it}"), path),
 		probe("tcp", echo, &health.TCP{Send: "OPEN amqp://ann:sesame@db.test\n", Expect: "fine"}),
@@ -106,7 +108,7 @@ func TestEchoedSecretsAreHidden(t *testing.T) {
 		withSecret(inSteps(echo, nil, health.Step{SendHex: "21 ${it}", ExpectHex: "00"}), path),
 	} {
 		r := fails(t, p, `\*\*\*`)
-		for _, form := range []string{"sesame", fmt.Sprintf("%x", "sesame"), basicToken("ann", "sesame")} {
+		for _, form := range []string{"sesame", "ses;a;me", fmt.Sprintf("%x", "sesame"), basicToken("ann", "sesame")} {
 			if strings.Contains(r.Cause, form) {
 				t.Errorf("the log, the peers and the mail get: %s", r.Cause)
 			}

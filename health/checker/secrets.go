@@ -58,7 +58,12 @@ func secretWords(text string) (words []string) {
 
 // longWords leaves out very short words, because hiding those would only garble the cause.
 func longWords(text string) []string {
-	words := strings.FieldsFunc(text, func(c rune) bool { return strings.ContainsRune(` ="';`, c) })
+	words := strings.FieldsFunc(text, func(c rune) bool { return strings.ContainsRune(` ="'`, c) })
+	for _, word := range words {
+		if strings.Contains(word, ";") { // it may end a cookie, or be a part of the secret
+			words = append(words, strings.Split(word, ";")...)
+		}
+	}
 	return slices.DeleteFunc(words, func(word string) bool { return len(word) <= 3 })
 }
 

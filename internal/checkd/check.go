@@ -10,6 +10,7 @@ import (
 	"saru/health"
 	"saru/internal/checkd/settings"
 	"saru/internal/checkd/writer"
+	"saru/internal/checkspec"
 	"saru/internal/config"
 	"saru/internal/shortage"
 	"saru/ipvs"
@@ -27,6 +28,7 @@ func dial() (*ipvs.Client, error) {
 // run. It changes nothing.
 func Check(out io.Writer, s *settings.Settings) error {
 	fmt.Fprintf(out, "configuration  good: %d services, %d checks\n", len(s.Services), len(s.Probes))
+	warnOfSecretFiles(out, s.Probes)
 	c, err := dial()
 	if err != nil {
 		return err
@@ -55,6 +57,21 @@ func Check(out io.Writer, s *settings.Settings) error {
 		fmt.Fprintf(out, "warning        %s\n", advice)
 	}
 	return nil
+}
+
+// warnOfSecretFiles names the checks that could not run for lack of a secret. That is no
+// error: the file may come later, or the daemon may have more rights than this command.
+func warnOfSecretFiles(out io.Writer, probes []*health.Probe) {
+	seen := map[string]bool{}
+	for _, p := range probes {
+		if seen[p.Check.Name] {
+			continue
+		}
+		seen[p.Check.Name] = true
+		if _, err := checkspec.WithSecrets(p.Check, config.ReadSecret); err != nil {
+			fmt.Fprintf(out, "warning        check %s cannot run: %v\n", p.Check.Name, err)
+		}
+	}
 }
 
 // changes describes what a start does to a service in the kernel. Servers that are missing

@@ -1,11 +1,14 @@
 package checkd
 
 import (
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
 	"saru/health"
+	"saru/internal/checkd/settings"
 )
 
 func TestAdvice(t *testing.T) {
@@ -27,5 +30,22 @@ func TestAdvice(t *testing.T) {
 		if len(got) != min(len(c.want), 1) || !strings.Contains(strings.Join(got, ""), c.want) {
 			t.Errorf("%+v: %q", c, got)
 		}
+	}
+}
+
+func TestCheckNamesUnusableSecretFiles(t *testing.T) {
+	good, missing := t.TempDir()+"/good", t.TempDir()+"/missing"
+	if err := os.WriteFile(good, []byte("sesame\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	s := new(settings.Settings)
+	for _, path := range []string{good, missing} {
+		c := &health.Check{Name: filepath.Base(path), Kind: "pop", Protocol: &health.Mailbox{User: "ann", PasswordFile: path}}
+		s.Probes = append(s.Probes, &health.Probe{Check: c}, &health.Probe{Check: c})
+	}
+	var out strings.Builder
+	_ = Check(&out, s) // it fails without IPVS
+	if got := out.String(); strings.Count(got, "cannot run") != 1 || !strings.Contains(got, "check missing cannot run: password_file: open "+missing) {
+		t.Error(got)
 	}
 }
