@@ -7,7 +7,8 @@
 //   - The program does not inherit the daemon's environment, where NOTIFY_SOCKET
 //     would let it speak to systemd for the daemon.
 //   - It does not inherit the daemon's real-time class.
-//   - At its timeout the program is killed with its session and its descendants.
+//   - At its timeout the program is killed with its session, and with its descendants
+//     unless it may start daemons.
 //   - A daemon that is process 1 reaps the orphans, and takes nobody's exit status.
 //   - Its output takes bounded memory, and writing never blocks it.
 package program

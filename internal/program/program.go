@@ -30,7 +30,8 @@ type Command struct {
 	Timeout time.Duration // 0: only the context bounds it
 
 	// KeepChildren spares the processes that the program leaves behind when it ends
-	// in time, as an init script does.
+	// in time, as an init script does. At the timeout it spares those that have a session of
+	// their own, which is how a daemon detaches.
 	KeepChildren bool
 
 	// SeparateStderr keeps standard error out of Result.Output, for output that is data.
@@ -139,13 +140,14 @@ func (p *process) wait(ctx context.Context, keepChildren bool) error {
 	spare := context.AfterFunc(ctx, func() {
 		defer close(killed)
 		p.starved = timeInRunQueue(pid)
-		killSession(pid, true)
+		killSession(pid, !keepChildren)
 	})
 	awaitExit(pid)
 	if !spare() {
 		<-killed
 	} else if !keepChildren {
-		killSession(pid, false)
+		// A search for the rest of the session would read all of /proc at every run.
+		_ = unix.Kill(-pid, unix.SIGKILL) // it fails if nothing is left
 	}
 	return reap(p.Cmd)
 }

@@ -51,6 +51,7 @@ func TestUser(t *testing.T) {
 
 // The child holds a named pipe open, so the pipe ends when the child does.
 func TestChildren(t *testing.T) {
+	const outlast = `until [ -e "$0.go" ]; do sleep .05; done; echo output; printf alive >&3`
 	for name, c := range map[string]struct {
 		script       string
 		keep, cancel bool
@@ -58,10 +59,11 @@ func TestChildren(t *testing.T) {
 	}{
 		"die at the end":                          {script: "sleep 600 &"},
 		"die with the context":                    {script: "sleep 600 & wait", keep: true, cancel: true},
-		"in another group die at the end":         {script: `timeout 600 sh -c ': >"$0.up"; sleep 600' "$1" & until [ -e "$1.up" ]; do sleep .05; done`},
+		"in another group outlast the end":        {script: `timeout 600 sh -c ': >"$0.up"; ` + outlast + `' "$1" & until [ -e "$1.up" ]; do sleep .05; done`, want: "alive"},
 		"in another group die with the context":   {script: `timeout 600 sh -c 'printf up >&3; sleep 600'; :`, keep: true, cancel: true, first: "up"},
-		"in another session die with the context": {script: `setsid sh -c '(sleep 600 &); printf up >&3; sleep 600'; :`, keep: true, cancel: true, first: "up"},
-		"are kept": {script: `(until [ -e "$1.go" ]; do sleep .05; done; echo output; printf alive >&3) &`, keep: true, want: "alive"},
+		"in another session die with the context": {script: `setsid sh -c '(sleep 600 &); printf up >&3; sleep 600'; :`, cancel: true, first: "up"},
+		"in another session are kept":             {script: `setsid sh -c 'printf up >&3; ` + outlast + `' "$1" & sleep 600`, keep: true, cancel: true, first: "up", want: "alive"},
+		"are kept":                                {script: `sh -c '` + outlast + `' "$1" &`, keep: true, want: "alive"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			path := filepath.Join(t.TempDir(), "pipe")
