@@ -143,9 +143,10 @@ func (p *Program) run(ctx context.Context, f *Flags) error {
 	}
 	defer end()
 	// Libraries log there, net/http for one, and must not wait for a reader either.
-	slog.SetDefault(log)
-	// The log's reader may go away, and Go would then exit on SIGPIPE.
-	signal.Ignore(syscall.SIGPIPE)
+	logs.SetDefault(log)
+	// The log's reader may go away, and Go would then exit on SIGPIPE. Unlike a signal that
+	// is ignored, one that is caught has its usual effect on the programs that the daemon runs.
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	go program.ReapOrphans(ctx)
 	return p.Run(ctx, log, f, func() {
 		log.Info("ready")

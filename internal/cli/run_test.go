@@ -4,10 +4,18 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"io"
+	"log"
 	"log/slog"
+	"net"
+	"net/http"
+	"net/http/httptrace"
 	"os"
 	"os/exec"
+	"strings"
 	"testing"
+
+	"saru/internal/program"
 )
 
 // A daemon goes on when who reads its log goes away.
@@ -37,5 +45,76 @@ func TestReaderOfTheLogGoesAway(t *testing.T) {
 	out, err := cmd.Output()
 	if err != nil || !bytes.Contains(out, []byte("ended with 0")) {
 		t.Errorf("%v: %s", err, out)
+	}
+}
+
+// runDaemon calls run as the body of a daemon in a process of its own, and returns the
+// output and the log of that process. In that process it does not return.
+func runDaemon(t *testing.T, run func(context.Context)) string {
+	const child = "SARU_TEST_DAEMON"
+	if os.Getenv(child) != "" {
+		p := &Program{Name: "daemon", Run: func(ctx context.Context, _ *slog.Logger, _ *Flags, _ func()) error {
+			run(ctx)
+			return nil
+		}}
+		root := p.Command(new(Flags))
+		root.SetArgs([]string{"--log_facility", "-"})
+		os.Exit(Main(root))
+	}
+	cmd := exec.Command("/proc/self/exe", "-test.run=^"+t.Name()+"$")
+	cmd.Env = append(os.Environ(), child+"=1", "NOTIFY_SOCKET=")
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	return string(out)
+}
+
+// A script's "while ...; do echo; done | head -1" ends only by SIGPIPE. A daemon that a notify
+// script has started must not die of it when saru, which reads its output, restarts.
+func TestOnlyNotifyScriptsIgnoreSIGPIPE(t *testing.T) {
+	args := []string{"sh", "-c", "kill -PIPE $$"}
+	got := runDaemon(t, func(ctx context.Context) {
+		for _, c := range []program.Command{{Args: args}, {Args: args, ThroughShell: true}, {Args: args, ThroughShell: true, KeepChildren: true}} {
+			_, err := c.Run(ctx)
+			fmt.Println(err)
+		}
+	})
+	if want := "signal: broken pipe\nsignal: broken pipe\n<nil>\n"; got != want {
+		t.Errorf("the programs ended with %q, want %q", got, want)
+	}
+}
+
+// The server answers HEAD with a body. Each run of a check would add a line to the log.
+func TestBrokenHTTP2StaysOutOfTheLog(t *testing.T) {
+	const (
+		settings = "\x00\x00\x00\x04\x00\x00\x00\x00\x00"
+		status   = "\x00\x00\x01\x01\x04\x00\x00\x00\x01\x88"
+		data     = "\x00\x00\x02\x00\x01\x00\x00\x00\x01OK"
+	)
+	got := runDaemon(t, func(ctx context.Context) {
+		client, server := net.Pipe()
+		ended := make(chan struct{})
+		go func() {
+			defer close(ended)
+			io.Copy(io.Discard, server)
+		}()
+		transport := &http.Transport{Protocols: new(http.Protocols)}
+		transport.DialContext = func(context.Context, string, string) (net.Conn, error) { return client, nil }
+		transport.Protocols.SetUnencryptedHTTP2(true)
+		ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteHeaders: func() {
+			go func() {
+				io.WriteString(server, settings+status+data)
+				io.WriteString(server, settings) // the client has handled the rest when it reads this
+				server.Close()
+			}()
+		}})
+		request, _ := http.NewRequestWithContext(ctx, http.MethodHead, "http://www.test/", nil)
+		transport.RoundTrip(request)
+		<-ended
+		log.Print("another library")
+	})
+	if strings.Count(got, "\n") != 1 || !strings.Contains(got, `level=INFO msg="another library"`) {
+		t.Errorf("the log has:\n%s", got)
 	}
 }

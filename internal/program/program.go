@@ -107,7 +107,9 @@ func (c Command) start() (*process, error) {
 		return nil, err
 	}
 	args := c.Args
-	if c.ThroughShell {
+	if c.ThroughShell && c.KeepChildren {
+		args = slices.Concat(daemonShell, args)
+	} else if c.ThroughShell {
 		args = slices.Concat(shell, args)
 	}
 	p := &process{Cmd: exec.Command(args[0], args[1:]...)}

@@ -11,6 +11,10 @@ import (
 // shell starts the program in its arguments, and expands nothing.
 var shell = []string{"/bin/sh", "-c", `exec "$@"`, "sh"}
 
+// daemonShell is like shell, and ignores SIGPIPE as systemd does for services. A daemon that
+// the program starts inherits the pipe for its output, and may outlast the pipe's reader.
+var daemonShell = []string{"/bin/sh", "-c", `trap '' PIPE; exec "$@"`, "sh"}
+
 // errNeedsShell says that a program is a script without "#!". execvp(3) gives such a file
 // to the shell, and so does Perl, by which ldirectord and mon start their programs.
 var errNeedsShell = errors.New("the script has no #! line")
