@@ -18,14 +18,15 @@ func (s *Service) idleBackups(rows []Row, quorum int64) {
 			usable[server.Tier] += int64(server.Weight)
 		}
 	}
+	hashes := s.Scheduler == "sh" || s.Scheduler == "mh"
 	for _, last := range slices.Sorted(maps.Keys(usable)) {
 		if quorum -= usable[last]; quorum > 0 {
 			continue
 		}
 		for i, server := range s.Servers {
 			// A row of weight 0 would take a part of a hash, so an idle backup has none,
-			// whatever its verdict. A drained one may still have connections.
-			if row := &rows[i]; server.Tier > last && row.Reason != Drained {
+			// whatever its verdict. Without a hash, a drained one keeps its connections.
+			if row := &rows[i]; server.Tier > last && (row.Reason != Drained || hashes) {
 				if row.Absent = true; row.Weight > 0 {
 					row.Weight, row.Reason = 0, Standby
 				}

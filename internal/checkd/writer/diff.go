@@ -122,7 +122,7 @@ func diff(changes []ipvs.Change, have Service, want *health.Entry, c conditions)
 	for _, s := range have.Servers {
 		switch row, listed := want.Row(s.Addr); {
 		case listed && e.rules.holds(&row, &s):
-		case e.rules.mayLinger(&s, row.Reason) && !have.finished(&s, c.now):
+		case e.rules.mayLinger(&s, &row) && !have.finished(&s, c.now):
 			e.linger(s, c.now)
 		default:
 			gone = append(gone, s.Real)

@@ -65,13 +65,14 @@ func (r rules) holds(row *health.Row, s *Server) bool {
 	return !r.keepsClients()
 }
 
-// mayLinger reports whether a server that must go for a reason may first finish its
-// connections, with weight 0. The reason is empty for a server that is not configured.
+// mayLinger reports whether a server that must go may first finish its connections, with
+// weight 0. The row is zero for a server that is not configured.
 //
 // Under sh and dh a server of weight 0 takes buckets, so the hash would depend on the time at
 // which each director deletes it.
-func (r rules) mayLinger(s *Server, why health.Reason) bool {
-	works := why == "" || why == health.NoQuorum || why == health.Standby
+func (r rules) mayLinger(s *Server, row *health.Row) bool {
+	why := row.Reason
+	works := why == "" || why == health.NoQuorum || why == health.Standby || why == health.Drained && row.Status == health.Up
 	return works && !r.keepsClients() && s.flows != someFlows && r.Scheduler != "sh" && r.Scheduler != "dh"
 }
 
