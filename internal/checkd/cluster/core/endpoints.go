@@ -1,7 +1,6 @@
 package core
 
 import (
-	"slices"
 	"time"
 
 	"saru/internal/checkd/cluster/wire"
@@ -96,11 +95,19 @@ func (c *Core) Endpoints(name string) map[string]time.Time {
 	return all
 }
 
-// WriteEndpoints confirms and withdraws endpoints of a name on all directors.
+// WriteEndpoints confirms and withdraws endpoints of a name on all directors. If there is no
+// room for a new endpoint it withdraws none, or the name would end up without servers.
 func (c *Core) WriteEndpoints(name string, confirm, withdraw []string, now time.Time) {
-	id := nameID(name)
-	for i, endpoint := range slices.Concat(confirm, withdraw) {
-		r := endpointRecord(id, endpoint, i < len(confirm), now)
+	id, isFull := nameID(name), false
+	for _, endpoint := range confirm {
+		r := endpointRecord(id, endpoint, true, now)
+		isFull = !c.write(r.Key, r.value, now) || isFull
+	}
+	if isFull {
+		return
+	}
+	for _, endpoint := range withdraw {
+		r := endpointRecord(id, endpoint, false, now)
 		c.write(r.Key, r.value, now)
 	}
 }

@@ -72,3 +72,18 @@ func TestNewEndpointsDoNotEndAWaitingReload(t *testing.T) {
 		t.Error("the reload is withdrawn")
 	}
 }
+
+// Weights that change with each answer leave many records of withdrawn endpoints.
+func TestEndpointsDoNotLeaveWhileNoneCanJoin(t *testing.T) {
+	now := time.Unix(2e9, 0)
+	c := New(Options{Run: 1}, now)
+	c.SetNames([]string{"web"}, func() {})
+	var earlier []string
+	for i := range maxEndpoints - 1 {
+		earlier = append(earlier, fmt.Sprint(i))
+	}
+	c.WriteEndpoints("web", []string{"old"}, earlier, now)
+	if c.WriteEndpoints("web", []string{"new"}, []string{"old"}, now); len(c.Endpoints("web")) == 0 {
+		t.Error("the name has lost its last endpoint")
+	}
+}
