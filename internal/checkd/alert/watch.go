@@ -73,6 +73,10 @@ func (w *watch) follow(config *health.Config) {
 func (w *watch) observe(table health.Table, now time.Time) {
 	for i := range table {
 		e := &table[i]
+		// A service that has lost its last server is down. One that never had any is not reported.
+		if x := w.subjects[health.Member{Service: e.ID}]; len(e.Rows) == 0 && x != nil && x.status == health.Up {
+			w.set(x.Member, health.Down, health.NoQuorum, now)
+		}
 		if len(e.Rows) == 0 || w.seen[e.ID] == &e.Rows[0] {
 			continue
 		}
