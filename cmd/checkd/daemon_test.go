@@ -33,6 +33,11 @@ func serving(t *testing.T) *director {
 func (d *director) ipvsadm(op ipvs.Op, mark uint32, server byte, dest ipvs.Dest) {
 	d.Helper()
 	dest.Addr, dest.Forward = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, server}), 0), conntable.FlagFwdGate
+	d.changeDest(op, mark, dest)
+}
+
+func (d *director) changeDest(op ipvs.Op, mark uint32, dest ipvs.Dest) {
+	d.Helper()
 	refused, _ := d.kernel.Apply([]ipvs.Change{{Op: op, Service: ipvs.Service{Family: unix.AF_INET, FWMark: mark, Scheduler: "wlc"}, Dest: dest}})
 	d.must(refused[0])
 }

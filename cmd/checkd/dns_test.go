@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"net/netip"
 	"os"
 	"strings"
 	"testing"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"saru/conntable"
 	"saru/internal/checkd/writer/writertest"
 	"saru/internal/need"
 	"saru/internal/testnet"
@@ -22,6 +24,24 @@ const (
 	allOfWeb = "web.example.test resolve=all"
 	testHold = 600 * time.Millisecond // six intervals
 )
+
+// newFollower returns a director whose real servers are also at 10.9.0.1 to .3, because
+// loopback addresses are not taken from DNS.
+func newFollower(t *testing.T) *director {
+	d := newDirector(t)
+	testnet.Up(t, new(netlink.Handle), "lo", "10.9.0.1/24")
+	for n := 1; n < len(d.broken); n++ {
+		ln, err := net.Listen("tcp", fmt.Sprintf("10.9.0.%d:%s", n, d.port))
+		d.must(err)
+		t.Cleanup(func() { ln.Close() })
+		go http.Serve(ln, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			if d.broken[n].Load() {
+				w.WriteHeader(http.StatusServiceUnavailable)
+			}
+		}))
+	}
+	return d
+}
 
 // follow writes a configuration whose names are looked up at a name server.
 func (d *director) follow(nameServer, rest string) {
@@ -46,15 +66,15 @@ func TestDNSServersFollowTheirName(t *testing.T) {
 	if !inOwnNetwork(t) {
 		return
 	}
-	d, u := newDirector(t), newUnbound(t, "127.0.0.53", web4(1, 2), records("web AAAA 2001:db8::1"))
+	d, u := newFollower(t), newUnbound(t, "127.0.0.53", web4(1, 2), records("web AAAA 2001:db8::1"))
 	d.script("alert", "echo >>DIR/reloads")
 	file := web(1, allOfWeb+" weight=3") + "[[alert]]\nrun = 'DIR/alert'\non = 'reload'\n"
 	d.follow("'127.0.0.53'", file)
-	d.run("table "+d.path("c.toml"), 0, "127.0.0.1:0", "127.0.0.2:0")
+	d.run("table "+d.path("c.toml"), 0, "10.9.0.1:0", "10.9.0.2:0")
 	d.run("import "+d.path("c.toml"), 0, allOfWeb, "[dns]")
 	d.must(d.start())
 	d.reaches("1: 1=3 2=3")
-	d.run("drain 127.0.0.1", 0)
+	d.run("drain 10.9.0.1", 0)
 	before := d.status()
 
 	d.follow("'127.0.0.53'", web(7, allOfWeb)) // Nobody reloads this edit.
@@ -65,14 +85,15 @@ func TestDNSServersFollowTheirName(t *testing.T) {
 	d.broken[3].Store(false)
 	d.reaches("1: 1=0 2=3 3=3")
 
-	d.ipvsadm(ipvs.SetDest, 1, 2, ipvs.Dest{Weight: 3, Active: 1})
-	d.run("explain 127.0.0.2", 0, "(web.example.test)", "1 connections")
+	second := netip.MustParseAddrPort("10.9.0.2:0")
+	d.changeDest(ipvs.SetDest, 1, ipvs.Dest{Addr: second, Forward: conntable.FlagFwdGate, Weight: 3, Active: 1})
+	d.run("explain 10.9.0.2", 0, "(web.example.test)", "1 connections")
 	u.serve(web4(3, 1))
 	d.reaches("1: 1=0 2=0 3=3")
 	d.run("status", 0, "leaving", "web.example.test (A): 2 servers")
-	d.ipvsadm(ipvs.SetDest, 1, 2, ipvs.Dest{})
+	d.changeDest(ipvs.SetDest, 1, ipvs.Dest{Addr: second, Forward: conntable.FlagFwdGate})
 	d.reaches("1: 1=0 3=3")
-	d.run("events", 0, "now has 127.0.0.3", "no longer has 127.0.0.2")
+	d.run("events", 0, "now has 10.9.0.3", "no longer has 10.9.0.2")
 
 	changes := d.status().Counters.Changes
 	d.outlastsHold() // Unbound changes the order of its records.
@@ -100,7 +121,7 @@ func TestDNSServersFollowTheirName(t *testing.T) {
 func (d *director) complainsOfServer(n int) {
 	d.Helper()
 	testnet.Await(d.T, "the verdict", func() bool {
-		return strings.Contains(d.run("events", 0), fmt.Sprintf("127.0.0.%d:%s is down", n, d.port))
+		return strings.Contains(d.run("events", 0), fmt.Sprintf("10.9.0.%d:%s is down", n, d.port))
 	})
 }
 
@@ -108,8 +129,8 @@ func TestDNSFailuresKeepTheServers(t *testing.T) {
 	if !inOwnNetwork(t) {
 		return
 	}
-	d, u := newDirector(t), newUnbound(t, "127.0.0.53", web4(1, 2))
-	d.follow("'127.0.0.53'", web(1, allOfWeb, "127.0.0.3"))
+	d, u := newFollower(t), newUnbound(t, "127.0.0.53", web4(1, 2))
+	d.follow("'127.0.0.53'", web(1, allOfWeb, "10.9.0.3"))
 	d.must(d.start())
 	const all = "1: 1=1 2=1 3=1"
 	d.reaches(all)
@@ -158,14 +179,14 @@ func TestDNSServiceRecords(t *testing.T) {
 	if !inOwnNetwork(t) {
 		return
 	}
-	hosts := records("a A 127.0.0.1", "b A 127.0.0.2", "c A 127.0.0.3", "c AAAA 2001:db8::3")
+	hosts := records("a A 10.9.0.1", "b A 10.9.0.2", "c A 10.9.0.3", "c AAAA 2001:db8::3")
 	srv := func(values ...string) (text string) {
 		for _, v := range values {
 			text += records("_web._tcp SRV " + v + ".example.test.")
 		}
 		return text
 	}
-	d, u := newDirector(t), newUnbound(t, "127.0.0.53", hosts, srv("10 5 80 a", "10 0 8080 b", "20 7 80 c"))
+	d, u := newFollower(t), newUnbound(t, "127.0.0.53", hosts, srv("10 5 80 a", "10 0 8080 b", "20 7 80 c"))
 	const line = "_web._tcp.example.test resolve=srv"
 	table := func(service, want string, remarks ...string) {
 		t.Helper()
@@ -175,9 +196,9 @@ func TestDNSServiceRecords(t *testing.T) {
 			t.Errorf("%s gives %q, want %q", service, got, want)
 		}
 	}
-	table("listen = '10.0.0.1:81'\nservers = '"+line+" forward=nat'", "-> 127.0.0.1:80 Masq 5 -> 127.0.0.2:8080 Masq 1")
-	table("listen = '10.0.0.1:80'\nservers = '"+line+" weight=2'", "-> 127.0.0.1:80 Route 2", "127.0.0.2:8080 gets no clients")
-	table("listen = '10.0.0.1:81'\nforward = 'nat'\nservers = '"+line+" max=1'", "-> 127.0.0.1:80 Masq 5", "raise max=")
+	table("listen = '10.0.0.1:81'\nservers = '"+line+" forward=nat'", "-> 10.9.0.1:80 Masq 5 -> 10.9.0.2:8080 Masq 1")
+	table("listen = '10.0.0.1:80'\nservers = '"+line+" weight=2'", "-> 10.9.0.1:80 Route 2", "10.9.0.2:8080 gets no clients")
+	table("listen = '10.0.0.1:81'\nforward = 'nat'\nservers = '"+line+" max=1'", "-> 10.9.0.1:80 Masq 5", "raise max=")
 	table("listen = '[2001:db8::100]:80'\nservers = '"+line+"'", "-> [2001:db8::3]:80 Route 7", "target a.example.test.")
 
 	d.follow("'127.0.0.53'", web(1, line+" forward=nat"))
@@ -193,7 +214,7 @@ func TestDNSServiceRecords(t *testing.T) {
 	d.run("explain c.example.test", 0, "not in use", "up since")
 
 	// A target that fails keeps its server, and the others change all the same.
-	u.serve(records("b A 127.0.0.2", "c A 127.0.0.3"), srv("10 5 80 a", "10 2 80 c"))
+	u.serve(records("b A 10.9.0.2", "c A 10.9.0.3"), srv("10 5 80 a", "10 2 80 c"))
 	d.complains("target a.example.test.")
 	d.reaches("1: 1=5 3=2")
 
@@ -208,12 +229,12 @@ func TestDNSLargeAnswers(t *testing.T) {
 	}
 	var data string
 	for i := range 1000 {
-		data += records(fmt.Sprintf("web A 127.1.%d.%d", i/250, i%250+1))
+		data += records(fmt.Sprintf("web A 10.1.%d.%d", i/250, i%250+1))
 	}
 	for i := range 200 {
-		data += records(fmt.Sprintf("h%d A 127.2.0.%d", i, i+1), fmt.Sprintf("_web._tcp SRV 0 1 80 h%d.example.test.", i))
+		data += records(fmt.Sprintf("h%d A 10.2.0.%d", i, i+1), fmt.Sprintf("_web._tcp SRV 0 1 80 h%d.example.test.", i))
 	}
-	d := newDirector(t)
+	d := newFollower(t)
 	newUnbound(t, "127.0.0.53", data)
 	for line, want := range map[string]int{allOfWeb: 256, allOfWeb + " max=4096": 1000, "_web._tcp.example.test resolve=srv": 200} {
 		d.follow("'127.0.0.53'", web(1, line))
@@ -228,17 +249,8 @@ func TestDNSGivesThreeDirectorsOneTable(t *testing.T) {
 		return
 	}
 	need.RealTime(t, "a director that stalls for longer than the hold time confirms no address")
-	site := newDirector(t)
+	site := newFollower(t)
 	site.write("key", base64.StdEncoding.EncodeToString(make([]byte, 32))+"\n")
-	// Directors share no verdicts on loopback addresses, so these servers have others.
-	testnet.Up(t, new(netlink.Handle), "lo", "10.9.0.1/24")
-	for n := range 3 {
-		ln, err := net.Listen("tcp", fmt.Sprintf("10.9.0.%d:%s", n+1, site.port))
-		site.must(err)
-		t.Cleanup(func() { ln.Close() })
-		go http.Serve(ln, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
-	}
-	farm := func(n int) string { return records(fmt.Sprint("web A 10.9.0.", n)) }
 	var directors [3]*director
 	var resolvers [3]*unbound
 	configure := func(servers ...string) {
@@ -250,7 +262,7 @@ func TestDNSGivesThreeDirectorsOneTable(t *testing.T) {
 	}
 	for i := range directors {
 		directors[i] = &director{T: t, dir: site.path(fmt.Sprint(i)), port: site.port}
-		resolvers[i] = newUnbound(t, fmt.Sprint("127.0.0.5", i), farm(1))
+		resolvers[i] = newUnbound(t, fmt.Sprint("127.0.0.5", i), web4(1))
 	}
 	// Each director has the table, keeps it for several hold times, and is in one group with the others.
 	settle := func(table string) {
@@ -275,9 +287,9 @@ func TestDNSGivesThreeDirectorsOneTable(t *testing.T) {
 	}
 	settle("1: 1=1")
 
-	resolvers[1].serve(farm(2)) // The other two caches still have the old address.
+	resolvers[1].serve(web4(2)) // The other two caches still have the old address.
 	settle("1: 1=1 2=1")
-	resolvers[0].serve(farm(2))
+	resolvers[0].serve(web4(2))
 	settle("1: 1=1 2=1")
 	resolvers[2].stop() // A resolver that fails holds no address back.
 	settle("1: 2=1")
@@ -292,8 +304,8 @@ func TestDNSGivesThreeDirectorsOneTable(t *testing.T) {
 
 	// Its state file is out of date at its next start.
 	directors[2].stop()
-	resolvers[0].serve(farm(3), records("other A 10.9.0.1"))
-	resolvers[1].serve(farm(3))
+	resolvers[0].serve(web4(3), records("other A 10.9.0.1"))
+	resolvers[1].serve(web4(3))
 	directors[0].reaches("1: 3=1")
 	site.must(directors[2].start())
 	directors[2].has("1: 2=0 3=1")

@@ -62,16 +62,16 @@ func newUnbound(t *testing.T, addr string, lines ...string) *unbound {
 	return u
 }
 
-// web4 returns the records that give web.example.test the addresses 127.0.0.N.
+// web4 returns the records that give web.example.test the addresses 10.9.0.N.
 func web4(hosts ...int) string {
 	var b strings.Builder
 	for _, n := range hosts {
-		b.WriteString(records(fmt.Sprint("web A 127.0.0.", n)))
+		b.WriteString(records(fmt.Sprint("web A 10.9.0.", n)))
 	}
 	return b.String()
 }
 
-// records takes lines such as "web A 127.0.0.1", whose names are below example.test.
+// records takes lines such as "web A 10.9.0.1", whose names are below example.test.
 func records(lines ...string) string {
 	var b strings.Builder
 	for _, line := range lines {

@@ -16,8 +16,15 @@ import (
 	"saru/internal/task"
 )
 
-// gatherEndpoints is the pause that lets the records of one answer arrive together.
-const gatherEndpoints = 20 * time.Millisecond
+const (
+	// gatherEndpoints is the pause that lets the records of one answer arrive together.
+	gatherEndpoints = 20 * time.Millisecond
+
+	// An update rebuilds the whole table, and verdicts wait meanwhile. So the next one follows
+	// only after restFactor times as long as it took, or after longestRest.
+	restFactor  = 4
+	longestRest = 2 * time.Second
+)
 
 // A follower keeps the servers of the lines with resolve= up to date. Its lookups only
 // change the endpoints that the directors share, and the configuration follows those.
@@ -27,10 +34,10 @@ type follower struct {
 	changed, reloaded chan struct{}
 
 	// mu is taken after reloader.mu, and is never held during a lookup.
-	mu      sync.Mutex
-	names   map[names.Query]*followedName
-	options names.Options
-	fetched map[names.Query]names.Answer // fetched has the first answers for a configuration that is being loaded.
+	mu       sync.Mutex
+	names    map[names.Query]*followedName
+	settings *settings.Settings           // settings has the lines of these names.
+	fetched  map[names.Query]names.Answer // fetched has the first answers for a configuration that is being loaded.
 }
 
 type followedName struct {
@@ -40,6 +47,7 @@ type followedName struct {
 
 	answered, failing time.Time // failing is the start of the current run of failures.
 	failure           string
+	leftOut           []string // leftOut says which endpoints of the last answer cannot be used.
 }
 
 func newFollower(d *daemon) *follower {
@@ -74,7 +82,7 @@ func (f *follower) configure(conf *loader.Result) error {
 	next, endpoints := map[names.Query]*followedName{}, map[names.Query][]names.Endpoint{}
 	for _, q := range conf.Queries {
 		if next[q] = f.names[q]; next[q] == nil {
-			next[q] = f.newNameLocked(q)
+			next[q] = f.newNameLocked(conf.Settings, q)
 		}
 		endpoints[q] = next[q].endpoints
 	}
@@ -82,7 +90,7 @@ func (f *follower) configure(conf *loader.Result) error {
 	if err := f.d.keeper.configure(&conf.Config); err != nil {
 		return err
 	}
-	f.names, f.options, f.fetched = next, conf.DNS, nil
+	f.names, f.settings, f.fetched = next, conf.Settings, nil
 	f.d.node.SetNames(conf.Queries, func() { raise(f.changed) })
 	f.saveLocked()
 	raise(f.changed)
@@ -91,8 +99,11 @@ func (f *follower) configure(conf *loader.Result) error {
 }
 
 // newNameLocked begins with the endpoints of the last run, or else with the first answer.
-func (f *follower) newNameLocked(q names.Query) *followedName {
-	n := &followedName{endpoints: slices.Clone(f.fetched[q].Endpoints)}
+func (f *follower) newNameLocked(s *settings.Settings, q names.Query) *followedName {
+	n := new(followedName)
+	if a, asked := f.fetched[q]; asked {
+		n.endpoints = slices.Clone(f.screenLocked(s, q, n, a).Endpoints)
+	}
 	for _, text := range f.d.state.get().Names[q.String()] {
 		if e, valid := q.Parse(text); valid {
 			n.endpoints = append(n.endpoints, e)
@@ -100,9 +111,6 @@ func (f *follower) newNameLocked(q names.Query) *followedName {
 	}
 	slices.SortFunc(n.endpoints, names.Endpoint.Compare)
 	n.tracker.Remember(n.endpoints)
-	if a, asked := f.fetched[q]; asked {
-		f.noteAnswerLocked(q, n, a)
-	}
 	return n
 }
 
@@ -120,9 +128,12 @@ func (f *follower) saveLocked() {
 // too, because a starting director accepts verdicts only on servers that it has.
 func (f *follower) follow(ctx context.Context) error {
 	for await(ctx, f.changed) && task.Pause(ctx, gatherEndpoints) {
+		start := time.Now()
 		if !f.update() && task.Pause(ctx, time.Second) {
 			raise(f.changed)
+			continue
 		}
+		task.Pause(ctx, min(restFactor*time.Since(start), longestRest))
 	}
 	return nil
 }
@@ -144,12 +155,13 @@ func (f *follower) update() bool {
 		return true
 	}
 	now := *d.reloader.current.Load()
-	now.Settings = now.Expand(endpoints, d.keeper.serversInUse())
+	now.Settings = now.Expand(endpoints, now.serversOf)
 	if err := d.keeper.configure(&now.Config); err != nil {
 		d.events.warn(journal.Kernel, "cannot apply the servers from DNS: %v", err)
 		return false
 	}
 	d.results.keep(now.Probes)
+	d.shortages.configure(&now.Config)
 	d.alerts.Update(now.Settings)
 	d.reloader.current.Store(&now)
 	for _, q := range now.Queries {
@@ -230,7 +242,7 @@ func (f *follower) takeIdle() (idle map[names.Query]*followedName, o names.Optio
 			n.asking, idle[q] = true, n
 		}
 	}
-	return idle, f.options, len(f.names) > 0
+	return idle, f.settings.DNS, len(f.names) > 0
 }
 
 func (f *follower) observe(q names.Query, n *followedName, a names.Answer, o names.Options) {
@@ -239,12 +251,14 @@ func (f *follower) observe(q names.Query, n *followedName, a names.Answer, o nam
 	if n.asking = false; f.names[q] != n {
 		return // A reload has removed the name.
 	}
-	f.noteAnswerLocked(q, n, a)
+	a = f.screenLocked(f.settings, q, n, a)
 	confirm, withdraw := n.tracker.Observe(a, f.d.node.Endpoints(q), o, time.Now())
 	f.d.node.WriteEndpoints(q, confirm, withdraw)
 }
 
-func (f *follower) noteAnswerLocked(q names.Query, n *followedName, a names.Answer) {
+// screenLocked returns the usable part of an answer, and notes its problems for the status.
+func (f *follower) screenLocked(s *settings.Settings, q names.Query, n *followedName, a names.Answer) names.Answer {
+	a, n.leftOut = s.Screen(q, a)
 	switch {
 	case a.Err != nil && n.failing.IsZero():
 		n.failing = time.Now()
@@ -257,6 +271,17 @@ func (f *follower) noteAnswerLocked(q names.Query, n *followedName, a names.Answ
 	} else {
 		n.answered, n.failing, n.failure = time.Now(), time.Time{}, ""
 	}
+	return a
+}
+
+// serversOf lists the servers of a service. A service that took its servers from the kernel
+// thus keeps those that have lost their weight since.
+func (l *loaded) serversOf(id health.ServiceID) (all []netip.AddrPort) {
+	i := slices.IndexFunc(l.Services, func(s health.Service) bool { return s.ID == id })
+	for _, server := range l.Services[i].Servers {
+		all = append(all, server.Addr)
+	}
+	return all
 }
 
 // serversInUse returns a function that lists the servers with a weight in the kernel. The

@@ -20,12 +20,17 @@ const mostNameProblems = 20
 func (f *follower) report(st *view.Status) {
 	s := f.d.reloader.current.Load().Settings
 	servers := map[names.Query]int{}
-	for _, found := range s.Found {
-		servers[found.Query]++
+	for _, all := range s.Found {
+		for i, found := range all {
+			if i == 0 || found.Query != all[i-1].Query { // Several SRV targets may have one address.
+				servers[found.Query]++
+			}
+		}
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	var problems []string
+	leftOut := slices.Clone(s.LeftOut)
 	for _, q := range s.Queries {
 		n := f.names[q]
 		if n == nil { // A reload is under way.
@@ -38,8 +43,10 @@ func (f *follower) report(st *view.Status) {
 		if problem := n.problem(q, servers[q]); problem != "" {
 			problems = append(problems, problem)
 		}
+		leftOut = append(leftOut, n.leftOut...)
 	}
-	problems = append(problems, s.LeftOut...)
+	slices.Sort(leftOut)
+	problems = append(problems, slices.Compact(leftOut)...)
 	st.Problems = append(st.Problems, problems[:min(len(problems), mostNameProblems)]...)
 }
 
@@ -60,15 +67,17 @@ func (n *followedName) problem(q names.Query, servers int) string {
 // on any port if port is 0. It asks no name server, whose answer might be another one.
 func serversCalled(s *settings.Settings, name string, port uint16) (all []netip.AddrPort, followed bool) {
 	followed = slices.ContainsFunc(s.Queries, func(q names.Query) bool { return names.Equal(q.Name, name) })
-	for m, found := range s.Found {
-		if !names.Equal(found.Query.Name, name) && (found.Target == "" || !names.Equal(found.Target, name)) {
-			continue
-		}
-		switch followed = true; {
-		case names.Equal(found.Target, name), !found.Query.SRV:
-			all = append(all, netip.AddrPortFrom(m.Server.Addr(), port))
-		case port == 0 || port == m.Server.Port():
-			all = append(all, m.Server) // The host's other ports may belong to other names.
+	for m, ofServer := range s.Found {
+		for _, found := range ofServer {
+			if !names.Equal(found.Query.Name, name) && (found.Target == "" || !names.Equal(found.Target, name)) {
+				continue
+			}
+			switch followed = true; {
+			case names.Equal(found.Target, name), !found.Query.SRV:
+				all = append(all, netip.AddrPortFrom(m.Server.Addr(), port))
+			case port == 0 || port == m.Server.Port():
+				all = append(all, m.Server) // The host's other ports may belong to other names.
+			}
 		}
 	}
 	slices.SortFunc(all, netip.AddrPort.Compare)
@@ -82,9 +91,12 @@ func isFollowed(s *settings.Settings, server string) bool {
 	return followed
 }
 
-// nameOf returns the name that a server was found by, or "".
-func nameOf(found settings.Found) string {
-	return strings.TrimSuffix(cmp.Or(found.Target, found.Query.Name), ".")
+// nameOf returns the first name that a server was found by, or "".
+func nameOf(found []settings.Found) string {
+	if len(found) == 0 {
+		return ""
+	}
+	return strings.TrimSuffix(cmp.Or(found[0].Target, found[0].Query.Name), ".")
 }
 
 func describeEndpoint(q names.Query, e names.Endpoint) string {

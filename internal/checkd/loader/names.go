@@ -3,6 +3,7 @@ package loader
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"saru/internal/checkd/names"
 )
@@ -14,11 +15,17 @@ func (l *Loader) resolveNames(ctx context.Context, r *Result) {
 	if !l.DeferNames {
 		answers := names.NewResolver(l.Resolver, r.DNS.Servers).LookupAll(ctx, r.Queries)
 		for _, q := range r.Queries {
-			if endpoints[q] = answers[q].Endpoints; answers[q].Err != nil {
-				r.Remarks = append(r.Remarks, fmt.Sprintf("cannot resolve %v: %v; checkd keeps asking while it runs", q, answers[q].Err))
+			a, leftOut := r.Screen(q, answers[q])
+			r.Remarks = append(r.Remarks, leftOut...)
+			if endpoints[q] = a.Endpoints; a.Err != nil {
+				r.Remarks = append(r.Remarks, fmt.Sprintf("cannot resolve %v: %v; checkd keeps asking while it runs", q, a.Err))
 			}
 		}
 	}
 	r.Settings = r.Expand(endpoints, nil)
-	r.Remarks = append(r.Remarks, r.LeftOut...)
+	for _, text := range r.LeftOut {
+		if !slices.Contains(r.Remarks, text) {
+			r.Remarks = append(r.Remarks, text)
+		}
+	}
 }

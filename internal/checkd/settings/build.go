@@ -33,9 +33,9 @@ type Settings struct {
 	Queries []names.Query // Queries has the names with resolve=, each once. Expand fills in their servers.
 	Hosts   []Host        // Hosts has all other names.
 
-	Found   map[health.Member]Found `json:"-"`
-	LeftOut []string                // LeftOut says which endpoints of the Queries are not servers, and why.
-	builder *builder                // builder is kept for Expand, and is nil without Queries.
+	Found   map[health.Member][]Found `json:"-"`
+	LeftOut []string                  // LeftOut says which endpoints of the Queries are not servers, and why.
+	builder *builder                  // builder is kept for Expand, and is nil without Queries.
 }
 
 const (
@@ -55,7 +55,9 @@ type builder struct {
 	checks   map[string]*check
 	probes   map[health.ProbeID]*health.Probe
 	services map[health.ServiceID]Place
-	pools    map[health.ServiceID][]*pool
+
+	pools       map[health.ServiceID][]*pool
+	poolsByName map[names.Query][]*pool
 }
 
 // Build validates f and resolves its names. It fails if r has any error afterwards,

@@ -36,9 +36,10 @@ type Host struct {
 
 // A pool is a line of Service.Servers with resolve=, in one virtual service.
 type pool struct {
-	query names.Query
-	at    Place
-	max   int
+	query   names.Query
+	service health.ServiceID
+	at      Place
+	max     int
 
 	// The rest makes an ordinary line for each endpoint.
 	port      uint16
@@ -78,7 +79,7 @@ func (b *builder) follow(at Place, line string, defaults Server, id health.Servi
 	if !strings.Contains(line, "resolve") && !strings.Contains(line, "max") {
 		return line, true
 	}
-	p := &pool{at: at, defaults: defaults, checkPort: checkPort, query: names.Query{IPv6: id.IPv6}}
+	p := &pool{service: id, at: at, defaults: defaults, checkPort: checkPort, query: names.Query{IPv6: id.IPv6}}
 	followed, err := p.parse(line)
 	if !b.ok(at, err) || !followed {
 		return line, err == nil
@@ -138,11 +139,14 @@ func (p *pool) parse(line string) (followed bool, err error) {
 
 func (p *pool) hasWeight() bool { return strings.Contains(p.options, " weight=") }
 
-func (p *pool) line(addr netip.AddrPort) string {
+func (p *pool) line(addr netip.AddrPort) string { return formatServer(addr) + p.options }
+
+// formatServer leaves out port 0.
+func formatServer(addr netip.AddrPort) string {
 	if addr.Port() == 0 {
-		return addr.Addr().String() + p.options
+		return addr.Addr().String()
 	}
-	return addr.String() + p.options
+	return addr.String()
 }
 
 // finishNames lists the names of a file whose services are built, and returns its settings.
@@ -161,12 +165,13 @@ func (b *builder) finishNames(f *File) *Settings {
 		}
 		return s
 	}
-	listed := map[names.Query]bool{}
+	b.poolsByName = map[names.Query][]*pool{}
 	for i := range s.Services {
 		for _, p := range b.pools[s.Services[i].ID] {
-			if !listed[p.query] {
-				listed[p.query], s.Queries = true, append(s.Queries, p.query)
+			if b.poolsByName[p.query] == nil {
+				s.Queries = append(s.Queries, p.query)
 			}
+			b.poolsByName[p.query] = append(b.poolsByName[p.query], p)
 			b.errors.replace(p.placeholder.String(), p.query.Name)
 		}
 	}

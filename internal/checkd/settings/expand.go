@@ -11,7 +11,7 @@ import (
 	"saru/internal/checkd/names"
 )
 
-// A Found is a real server that comes from a line with resolve=.
+// A Found is a name with resolve= that stands for a real server. A server may have several.
 type Found struct {
 	Query  names.Query
 	Target string // Target is the host of an SRV record.
@@ -26,7 +26,7 @@ func (s *Settings) Expand(endpoints map[names.Query][]names.Endpoint, inKernel f
 	if s.builder == nil {
 		return s
 	}
-	x := expansion{builder: *s.builder, endpoints: endpoints, inKernel: inKernel, found: map[health.Member]Found{}}
+	x := expansion{builder: *s.builder, endpoints: endpoints, inKernel: inKernel, found: map[health.Member][]Found{}}
 	x.Report, x.probes, x.out.Probes = new(Report), maps.Clone(x.probes), nil
 
 	out := *s
@@ -55,7 +55,7 @@ type expansion struct {
 	builder
 	endpoints map[names.Query][]names.Endpoint
 	inKernel  func(health.ServiceID) []netip.AddrPort
-	found     map[health.Member]Found
+	found     map[health.Member][]Found
 }
 
 // fill replaces the placeholders of a service. Of two servers with one address, one that
@@ -70,7 +70,7 @@ func (x *expansion) fill(s *health.Service) {
 		taken[r.Addr] = true
 	}
 	for _, p := range pools {
-		x.add(s, p, x.usable(s.ID, p), taken)
+		x.add(s, p, x.usable(p, x.endpoints[p.query]), taken)
 	}
 	unanswered := slices.IndexFunc(pools, func(p *pool) bool { return len(x.endpoints[p.query]) == 0 })
 	if len(s.Servers) == 0 && unanswered >= 0 && x.inKernel != nil {
@@ -85,29 +85,8 @@ func (x *expansion) fill(s *health.Service) {
 	slices.SortFunc(s.Servers, func(a, b health.Server) int { return a.Addr.Compare(b.Addr) })
 }
 
-// usable returns the endpoints of p that a service can send to, by priority.
-func (x *expansion) usable(id health.ServiceID, p *pool) (all []names.Endpoint) {
-	line, _ := p.defaults.parse(p.query.Name + p.options) // Build has validated it.
-	fixedPort := line.Forward != "nat" && id.Addr.Port() != 0
-	reported := false
-	for _, e := range x.endpoints[p.query] {
-		switch {
-		case e == names.NoService:
-		case !fixedPort || e.Addr.Port() == 0 || e.Addr.Port() == id.Addr.Port():
-			all = append(all, e)
-		case !reported:
-			// Its check would pass on one port while its clients are refused on another.
-			reported = true
-			x.Errorf(p.at, "%v gets no clients, nor does any other server of %s whose port is not %d: only NAT changes ports; use forward=nat, or correct the record",
-				e.Addr, p.query.Name, id.Addr.Port())
-		}
-	}
-	slices.SortStableFunc(all, func(a, b names.Endpoint) int { return cmp.Compare(a.Priority, b.Priority) })
-	return all
-}
-
 func (x *expansion) add(s *health.Service, p *pool, endpoints []names.Endpoint, taken map[netip.AddrPort]bool) {
-	added, tier := 0, uint16(0)
+	added, most, tier := 0, x.mostServers(p), uint16(0)
 	for i, e := range endpoints {
 		if i > 0 && e.Priority != endpoints[i-1].Priority {
 			tier++
@@ -118,16 +97,16 @@ func (x *expansion) add(s *health.Service, p *pool, endpoints []names.Endpoint, 
 			line += fmt.Sprint(" weight=", max(e.Weight, 1))
 		}
 		for _, server := range x.expand(nil, p.at, line, p.defaults, s.ID, p.checkPort) {
-			if taken[server.Addr] {
-				continue
+			if !taken[server.Addr] {
+				if added++; added > most {
+					x.reportExcess(p)
+					return
+				}
+				server.Tier = tier
+				taken[server.Addr], s.Servers = true, append(s.Servers, server)
 			}
-			if added++; added > p.max {
-				x.Errorf(p.at, "some servers of %s get no clients, because it has more than %d; raise max=", p.query.Name, p.max)
-				return
-			}
-			server.Tier = tier
-			taken[server.Addr], s.Servers = true, append(s.Servers, server)
-			x.found[health.Member{Service: s.ID, Server: server.Addr}] = Found{p.query, e.Target}
+			m := health.Member{Service: s.ID, Server: server.Addr}
+			x.found[m] = append(x.found[m], Found{p.query, e.Target})
 		}
 	}
 }

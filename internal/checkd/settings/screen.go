@@ -1,0 +1,90 @@
+package settings
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"saru/internal/checkd/names"
+)
+
+// Screen removes from an answer the endpoints that no line of q can use, and those beyond
+// max=. leftOut gives the reasons. An answer of which nothing remains becomes a failure, so
+// that the name keeps its last servers.
+func (s *Settings) Screen(q names.Query, a names.Answer) (_ names.Answer, leftOut []string) {
+	if len(a.Endpoints) == 0 {
+		return a, nil
+	}
+	b := builder{Report: new(Report), services: s.builder.services}
+	wanted := map[names.Endpoint]bool{names.NoService: true}
+	for _, p := range s.builder.poolsByName[q] {
+		servers := map[netip.AddrPort]bool{}
+		for _, e := range b.usable(p, a.Endpoints) {
+			if servers[e.Addr] = true; len(servers) > p.max {
+				b.reportExcess(p)
+				break
+			}
+			wanted[e] = true
+		}
+	}
+	a.Endpoints = slices.DeleteFunc(slices.Clone(a.Endpoints), func(e names.Endpoint) bool { return !wanted[e] })
+	if len(a.Endpoints) == 0 {
+		a.Err = cmp.Or(a.Err, errors.New("nothing in the answer can be a real server"))
+	}
+	return a, b.errors.lines()
+}
+
+// mostServers returns how many servers p may have at a time. Screen applies the largest max=
+// of a name to each answer. That line gets as much room again for the servers of earlier
+// answers, or new servers that are not checked yet would displace those in use.
+func (b *builder) mostServers(p *pool) int {
+	if slices.ContainsFunc(b.poolsByName[p.query], func(other *pool) bool { return other.max > p.max }) {
+		return p.max
+	}
+	return 2 * p.max
+}
+
+func (b *builder) reportExcess(p *pool) {
+	b.Errorf(p.at, "some servers of %s get no clients, because it has more than %d; raise max=", p.query.Name, p.max)
+}
+
+// usable returns the endpoints that can be real servers of p, by priority. It reports the
+// first one that is left out for each reason.
+func (b *builder) usable(p *pool, endpoints []names.Endpoint) (all []names.Endpoint) {
+	line, _ := p.defaults.parse(p.query.Name + p.options) // Build has validated it.
+	reported := map[string]bool{}
+	for _, e := range endpoints {
+		if e == names.NoService {
+			continue
+		}
+		if reason := b.objection(p, e.Addr, line.Forward == "nat"); reason == "" {
+			all = append(all, e)
+		} else if !reported[reason] {
+			reported[reason] = true
+			b.Errorf(p.at, "%s gets no clients%s", formatServer(e.Addr), reason)
+		}
+	}
+	slices.SortStableFunc(all, func(a, b names.Endpoint) int { return cmp.Compare(a.Priority, b.Priority) })
+	return all
+}
+
+// objection says why an address from DNS cannot be a real server of p, or returns "". The
+// checks of such a server may well pass, because they do not go where its clients would.
+func (b *builder) objection(p *pool, addr netip.AddrPort, nat bool) string {
+	port, target := p.service.Addr.Port(), p.service
+	if target.Addr = netip.AddrPortFrom(addr.Addr(), port); nat {
+		target.Addr = netip.AddrPortFrom(addr.Addr(), cmp.Or(p.port, addr.Port(), port))
+	}
+	_, isVirtual := b.services[target]
+	switch {
+	case !addr.Addr().IsGlobalUnicast():
+		return fmt.Sprintf(": loopback, link-local and broadcast addresses are not taken from DNS; correct %s, or write the address in the file", p.query.Name)
+	case isVirtual:
+		return fmt.Sprintf(": it is a virtual service of this director; let %s point to the real servers", p.query.Name)
+	case !nat && port != 0 && addr.Port() != 0 && addr.Port() != port:
+		return fmt.Sprintf(", nor does any other server of %s whose port is not %d: only NAT changes ports; use forward=nat, or correct the record", p.query.Name, port)
+	}
+	return ""
+}
