@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
 	"os"
 	"strings"
 	"time"
@@ -15,7 +14,6 @@ import (
 	"saru/internal/config"
 	"saru/internal/control"
 	"saru/internal/director/journal"
-	"saru/internal/task"
 )
 
 // answerWithin allows for a name server that is slow.
@@ -103,58 +101,6 @@ func (d daemon) selecting(name, short string, act action) *cobra.Command {
 		return cli.Show(c.OutOrStdout(), &e, *asJSON)
 	}
 	return c
-}
-
-func (d daemon) drainCommand() *cobra.Command {
-	var wait time.Duration
-	c := d.selecting("drain", "Give a real server no new connections on any director, until 'enable'",
-		func(ctx context.Context, s view.Selection) (view.Explanation, error) {
-			e, err := d.order("/drain")(ctx, s)
-			if err != nil || wait <= 0 {
-				return e, err
-			}
-			return d.awaitDrain(ctx, s, wait)
-		})
-	c.Flags().DurationVar(&wait, "wait", 0, "wait at most this long for its connections to end on all directors, such as 10m")
-	return c
-}
-
-// awaitDrain waits until no director uses the selected servers. It fails if one cannot report,
-// because that one may still forward connections.
-func (d daemon) awaitDrain(ctx context.Context, s view.Selection, wait time.Duration) (view.Explanation, error) {
-	for end := time.Now().Add(wait); ; {
-		var e view.Explanation
-		if err := d.ask(ctx, s.ExplainWithPeers(), nil, &e); err != nil {
-			return e, err
-		}
-		busy, unknown := stillInUse(&e)
-		switch {
-		case busy == nil && unknown == nil:
-			return e, nil
-		case busy == nil:
-			return e, fmt.Errorf("no connection is known to be open, but %s; look there with 'ipvsadm -Ln'; the drain stays in force", strings.Join(unknown, ", "))
-		case time.Now().After(end) || !task.Pause(ctx, min(wait, time.Second)):
-			return e, fmt.Errorf("%s; the drain stays in force", strings.Join(append(busy, unknown...), ", "))
-		}
-	}
-}
-
-// stillInUse describes the directors that use the servers, and those that do not report.
-func stillInUse(e *view.Explanation) (busy, unknown []string) {
-	if n := e.Connections(); n > 0 {
-		busy = append(busy, fmt.Sprintf("%d connections are still open on this director", n))
-	}
-	for _, p := range e.Peers {
-		switch {
-		case p.Unknown != "":
-			unknown = append(unknown, fmt.Sprintf("%s cannot report (%s)", p.Node, p.Unknown))
-		case p.Connections > 0:
-			busy = append(busy, fmt.Sprintf("%d connections are still open on %s", p.Connections, p.Node))
-		case p.Serving:
-			busy = append(busy, p.Node+" still gives it new connections")
-		}
-	}
-	return busy, unknown
 }
 
 func (d daemon) reloadCommand() *cobra.Command {

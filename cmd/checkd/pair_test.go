@@ -5,6 +5,7 @@ import (
 	"os"
 	"testing"
 
+	"saru/internal/checkd/view"
 	"saru/internal/need"
 	"saru/internal/seal"
 	"saru/internal/testnet"
@@ -46,7 +47,27 @@ func TestDrainWaitsForTheConnectionsOfAllDirectors(t *testing.T) {
 	a.run("drain 127.0.0.1 --wait 1m", 0, "on b: 0 connections")
 	b.stop()
 	a.complains("does not answer")
-	a.run("drain 127.0.0.1 --wait 1m", 1, "127.0.71.2 cannot report (its checkd does not answer)")
+	const silent = "127.0.71.2 cannot report (its checkd does not answer)"
+	a.run("drain 127.0.0.1 --wait 1m", 0, "warning: ", silent) // a director may be down for repair
+	a.run("drain 127.0.0.1 --wait 1ms --strict", 1, silent)
+	a.run("drain 127.0.0.1 --strict", 2, "needs --wait")
+}
+
+// A checkd that restarts leaves its director's connections open.
+func TestDrainWaitsForADirectorThatFallsSilentWithConnections(t *testing.T) {
+	users := drainUsers{}
+	for _, step := range []struct {
+		peer view.PeerConnections
+		busy int
+	}{
+		{view.PeerConnections{Node: "b", Connections: 3}, 1},
+		{view.PeerConnections{Node: "192.0.2.2", Unknown: "its checkd does not answer"}, 1},
+		{view.PeerConnections{Node: "b"}, 0},
+	} {
+		if busy, _ := users.update(&view.Explanation{Peers: []view.PeerConnections{step.peer}}); len(busy) != step.busy {
+			t.Errorf("after %+v the busy directors are %q", step.peer, busy)
+		}
+	}
 }
 
 func TestFollowerRepeatsItsReload(t *testing.T) {

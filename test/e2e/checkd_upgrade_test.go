@@ -79,7 +79,7 @@ servers = "10.9.0.21-23"`, lab.Interface, alert, talkPort)+f.clusterSection())
 	f.says(d1, "2 up")
 	f.decided(talkPort, "[0 1 1]")
 	oneGroup()
-	if out, err := d1.Run(t.Context(), current, "drain", "10.9.0.21", "--wait", "1m"); !strings.Contains(fmt.Sprint(out, err), "cannot report (its checkd is version 0.2.0)") {
+	if out, err := d1.Run(t.Context(), current, "drain", "10.9.0.21", "--wait", "1m"); err != nil || !strings.Contains(out, "its checkd is version 0.2.0") {
 		t.Errorf("drain --wait beside the released directors: %s, %v", out, err)
 	}
 	f.on(d1.Node, old, "enable", "10.9.0.21")

@@ -1,0 +1,82 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"saru/internal/checkd/view"
+	"saru/internal/config"
+	"saru/internal/task"
+)
+
+func (d daemon) drainCommand() (c *cobra.Command) {
+	var wait time.Duration
+	var strict bool
+	c = d.selecting("drain", "Give a real server no new connections on any director, until 'enable'",
+		func(ctx context.Context, s view.Selection) (view.Explanation, error) {
+			if strict && wait <= 0 {
+				return view.Explanation{}, config.Bad("--strict needs --wait, such as --wait 10m")
+			}
+			e, err := d.order("/drain")(ctx, s)
+			if err != nil || wait <= 0 {
+				return e, err
+			}
+			e, unknown, err := d.awaitDrain(ctx, s, wait, strict)
+			if err == nil && unknown != nil {
+				c.PrintErrf("warning: no connection is known to be open, but %s; look there with 'ipvsadm -Ln'\n", strings.Join(unknown, ", "))
+			}
+			return e, err
+		})
+	c.Flags().DurationVar(&wait, "wait", 0, "wait at most this long for its connections to end on all directors, such as 10m")
+	c.Flags().BoolVar(&strict, "strict", false, "with --wait: wait also for directors that cannot report, instead of warning about them")
+	return c
+}
+
+// awaitDrain waits until no director is known to use the selected servers, and describes those that
+// cannot report. They count only with strict, because a drain must work while a director is down.
+func (d daemon) awaitDrain(ctx context.Context, s view.Selection, wait time.Duration, strict bool) (view.Explanation, []string, error) {
+	users := drainUsers{}
+	for end := time.Now().Add(wait); ; {
+		var e view.Explanation
+		if err := d.ask(ctx, s.ExplainWithPeers(), nil, &e); err != nil {
+			return e, nil, err
+		}
+		busy, unknown := users.update(&e)
+		if busy == nil && (unknown == nil || !strict) {
+			return e, unknown, nil
+		}
+		if time.Now().After(end) || !task.Pause(ctx, min(wait, time.Second)) {
+			return e, nil, fmt.Errorf("%s; the drain stays in force", strings.Join(append(busy, unknown...), ", "))
+		}
+	}
+}
+
+// drainUsers describes the peers that used the servers at their latest report, by their names.
+// One that falls silent stays, because connections outlast a checkd.
+type drainUsers map[string]string
+
+// update adds an answer. It describes the directors that use the servers, and those that do not report.
+func (u drainUsers) update(e *view.Explanation) (busy, unknown []string) {
+	for _, p := range e.Peers {
+		switch {
+		case p.Unknown != "":
+			unknown = append(unknown, fmt.Sprintf("%s cannot report (%s)", p.Node, p.Unknown))
+		case p.Connections > 0:
+			u[p.Node] = fmt.Sprintf("%d connections are still open on %s", p.Connections, p.Node)
+		case p.Serving:
+			u[p.Node] = p.Node + " still gives it new connections"
+		default:
+			delete(u, p.Node)
+		}
+	}
+	if n := e.Connections(); n > 0 {
+		busy = append(busy, fmt.Sprintf("%d connections are still open on this director", n))
+	}
+	return append(busy, slices.Sorted(maps.Values(u))...), unknown
+}
