@@ -57,7 +57,7 @@ func (c *Core) BeginMaintenance(server netip.AddrPort, now time.Time) error {
 
 // AdoptMaintenance marks a drain that version 0.2.0 gave for a file.
 func (c *Core) AdoptMaintenance(server netip.AddrPort, now time.Time) error {
-	if whole := (health.Selector{Server: server}); c.state.Drains[whole] && c.drainOrder(markOf(whole)).Value == "" {
+	if whole := (health.Selector{Server: server}); c.state.Drains[whole] && !c.isFromFile(whole) {
 		return c.publishOrders([]record{newOrder(topicDrain, markOf(whole), "yes", now)}, now)
 	}
 	return nil

@@ -220,3 +220,16 @@ func TestSlowStartAfterADrainIsAlikeOnDirectorsThatWereAway(t *testing.T) {
 	w.run(2 * second)
 	w.expect(0, "[30 100]")
 }
+
+// Both directors have the file. The one of version 0.2.0 sees it last, and is upgraded before it goes.
+func TestMaintenanceEndsAfterAnUpgrade(t *testing.T) {
+	w := newWorld(t, 1, 2, farm(1, 2))
+	a, b, file := w.directors[0], w.directors[1], health.Selector{Server: server(0, 0)}
+	adoptFile := func(c *Core, s health.Selector, now time.Time) error { return c.AdoptMaintenance(s.Server, now) }
+	w.order(a, addFile, file)
+	w.expect(second, "[0 1]")
+	w.order(b, (*Core).Drain, file)
+	w.order(b, adoptFile, file)
+	w.order(b, removeFile, file)
+	w.expect(second, "[1 1]")
+}
