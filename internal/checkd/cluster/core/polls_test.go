@@ -3,6 +3,7 @@ package core
 import (
 	"net/netip"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -131,4 +132,24 @@ func TestAFailedReloadLeavesTheGroup(t *testing.T) {
 	if !odd.Status().Peers[0].OtherConfig {
 		t.Errorf("the status hides the other configuration: %+v", odd.Status())
 	}
+}
+
+// Nobody can contradict the only director that runs a check, so its verdicts are lone.
+func TestOneAbleDirectorThatMissesAllLeavesTheLastServer(t *testing.T) {
+	sizes(t, farm(1, 4), []int{2, 5}, func(w *world) {
+		for _, d := range w.directors[1:] {
+			d.unable = true
+		}
+		w.run(3 * second)
+		w.directors[0].misses = everything
+		w.run(time.Minute)
+		for _, d := range w.directors {
+			if strings.Count(d.weights(), "1") != 1 || d.unable && d.Trouble(w.clock(d)) == "" {
+				w.Fatalf("%s has the weights %s and the trouble %q", d.Name, d.weights(), d.Trouble(w.clock(d)))
+			}
+			d.unable = false
+		}
+		w.expect(15*second, "[1 1 1 1]")
+		w.within(15*second, "blind", allBlind(w.directors[0]))
+	})
 }

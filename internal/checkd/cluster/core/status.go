@@ -79,11 +79,7 @@ func (c *Core) Status() Status {
 	st := Status{Node: c.Name, Config: digest(c.self), Blind: c.blind, Probes: len(c.probes), Peers: []PeerStatus{}, Counters: c.counters}
 	st.Dropped, st.Unable, st.Missed = maps.Clone(st.Dropped), c.inability(), c.misses()
 	st.Checked, st.Missing = len(c.probes), c.missing()
-	for _, p := range c.probes {
-		if p.held() {
-			st.Held++
-		}
-	}
+	st.Held, _ = c.countProbes((*probe).held)
 	for _, p := range c.peers {
 		st.Peers = append(st.Peers, PeerStatus{p.Name, p.addr, digest(p), !c.inGroup(p), p.Blind})
 	}

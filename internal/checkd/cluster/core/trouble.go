@@ -17,35 +17,31 @@ func (c *Core) Trouble(now time.Time) string {
 	return cmp.Or(c.inability(), c.misses())
 }
 
-// inability describes the probes that this director is unable to run, or returns "".
-func (c *Core) inability() string {
-	var first *probe
-	count := 0
+// countProbes returns the number of probes of which something holds, and the first of them.
+func (c *Core) countProbes(holds func(*probe) bool) (count int, first *probe) {
 	for _, p := range c.probes {
-		if p.unable() {
-			first, count = cmp.Or(first, p), count+1
+		if holds(p) {
+			count, first = count+1, cmp.Or(first, p)
 		}
 	}
-	if first == nil {
-		return ""
+	return count, first
+}
+
+// inability describes the probes that this director is unable to run, or returns "".
+func (c *Core) inability() string {
+	if count, first := c.countProbes((*probe).unable); count > 0 {
+		return fmt.Sprintf("%d checks cannot run on this director, so dead servers may stay in use; check %s: %s", count, first.Check.Name, first.obstacle)
 	}
-	return fmt.Sprintf("%d checks cannot run on this director, so dead servers may stay in use; check %s: %s", count, first.Check.Name, first.obstacle)
+	return ""
 }
 
 // misses describes the probes that fail on this director alone, or returns "".
 func (c *Core) misses() string {
-	var first *probe
-	count := 0
-	for _, p := range c.probes {
-		if p.missed {
-			first, count = cmp.Or(first, p), count+1
-		}
+	if count, first := c.countProbes((*probe).isMissed); count > 0 {
+		return fmt.Sprintf("%d checks fail on this director and pass on others, so look at its path to these servers; check %s of %v: %s",
+			count, first.Check.Name, first.Target.Addr(), first.cause)
 	}
-	if first == nil {
-		return ""
-	}
-	return fmt.Sprintf("%d checks fail on this director and pass on others, so look at its path to these servers; check %s of %v: %s",
-		count, first.Check.Name, first.Target.Addr(), first.cause)
+	return ""
 }
 
 // warn asks for a log line, at most once a minute.
