@@ -25,7 +25,7 @@ type reload struct {
 
 // Prepare announces that this director is ready to switch to another configuration.
 func (c *Core) Prepare(next Identity, now time.Time) {
-	c.self.Next, c.reload = c.digestOf(next), reload{next: next, deadline: now.Add(reloadTime)}
+	c.self.Next, c.reload = c.nextDigest(next), reload{next: next, deadline: now.Add(reloadTime)}
 	c.regroup()
 	c.announce(now)
 }
@@ -49,7 +49,7 @@ func (c *Core) expireReload(now time.Time) {
 // Proposed reports whether a peer uses or prepares a configuration that this director
 // does not use.
 func (c *Core) Proposed(id Identity) bool {
-	digest := c.digestOf(id)
+	digest := c.nextDigest(id)
 	return digest != c.self.Config && slices.ContainsFunc(c.peers, func(p *peer) bool { return p.Next == digest || p.Config == digest })
 }
 
@@ -57,7 +57,7 @@ func (c *Core) followReload(old, h *wire.Heartbeat) {
 	if h.Next != 0 && h.Next != old.Next && h.Next != c.self.Config && h.Next != c.self.Next {
 		c.news.Reread = true
 	}
-	if h.Config == c.self.Next && old.Config == c.self.Config {
+	if (h.Config == c.self.Next || h.Next == 0 && old.Next == c.self.Next) && old.Config == c.self.Config {
 		c.reload.begun = true
 	}
 }
@@ -75,10 +75,10 @@ func (c *Core) catchUp(now time.Time) {
 // verdicts. adopted is health.State.Adopted.
 func (c *Core) Configure(config *health.Config, id Identity, adopted map[health.Member]uint32, now time.Time) {
 	words := c.Words()
-	c.identity = id
-	if digest := c.digestOf(id); digest != c.self.Config || digest == c.self.Next { // New servers from DNS do not end a reload that waits.
-		c.self.Config, c.self.Next = digest, 0
+	if next := c.nextDigest(id); next != c.self.Config || next == c.self.Next { // New servers from DNS do not end a reload that waits.
+		c.self.Config, c.self.Next = c.digestOf(id), 0
 	}
+	c.identity = id
 	c.state = health.State{
 		Drains: c.state.Drains, Forced: c.state.Forced, Adopted: adopted, Released: c.state.Released,
 		Verdicts: make(map[health.ProbeID]health.Verdict, len(config.Probes)),
@@ -109,15 +109,21 @@ func (c *Core) Configure(config *health.Config, id Identity, adopted map[health.
 func (c *Core) indexProbes(probes []*health.Probe) {
 	old := c.byID
 	c.probes, c.byID = make([]*probe, len(probes)), make(map[health.ProbeID]*probe, len(probes))
-	c.bySharedID = make(map[health.ProbeID]*probe, len(probes))
 	for i, configured := range probes {
 		p := old[configured.ID]
 		if p == nil {
-			p = new(probe)
+			p = &probe{sharedID: c.sharedID(configured.ID), local: IsLocal(configured)}
 		}
-		p.Probe, p.uses, p.gauges = configured, nil, nil
-		p.sharedID, p.local = c.sharedID(p.ID), IsLocal(configured)
-		c.probes[i], c.byID[p.ID], c.bySharedID[p.sharedID] = p, p, p
+		p.Probe = configured
+		c.probes[i], c.byID[p.ID] = p, p
+	}
+	c.bySharedID = make(map[health.ProbeID]*probe, len(c.identity.sharedIDs))
+	for id, shared := range c.identity.sharedIDs {
+		c.bySharedID[shared] = c.byID[id]
+	}
+	c.renameProbes()
+	for _, p := range c.probes {
+		p.uses, p.gauges = nil, nil
 	}
 	c.polls = slices.DeleteFunc(c.polls, func(v *poll) bool { return c.byID[v.probe.ID] == nil })
 }

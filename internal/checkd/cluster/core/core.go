@@ -56,7 +56,7 @@ type Core struct {
 	rereadAt   time.Time // This is the earliest time to follow a peer that has reloaded already.
 
 	probes           []*probe
-	byID, bySharedID map[health.ProbeID]*probe
+	byID, bySharedID map[health.ProbeID]*probe // bySharedID has only the probes with a source or an interface.
 	gauges           map[wire.Key]*gauge
 	restoredWords    Words // They wait for the first configuration.
 	rejudge          bool  // Blindness may have changed.
@@ -178,7 +178,7 @@ func (c *Core) settle(now time.Time) {
 	fetched := len(c.peers) >= len(c.contacts) || patience == fetchTime && !c.isolated()
 	for _, p := range c.peers {
 		for page := range wire.Pages {
-			fetched = fetched && (p.matched[page] || !c.shares(p, page))
+			fetched = fetched && (p.matched[page] || page < groupPages && !c.hasSameConfig(p))
 		}
 	}
 	if c.settled = fetched || now.Sub(c.started) >= patience; c.settled {

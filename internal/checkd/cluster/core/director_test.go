@@ -168,8 +168,8 @@ func TestChecksOverTwoLinksStayApart(t *testing.T) {
 	first, second := *connect, *connect
 	first.Interface, second.Interface = "eth1", "eth2"
 	file := farm(1, 1, &first, &second)
-	if w := newWorld(t, 1, 1, file); len(w.directors[0].bySharedID) != 3 {
-		t.Errorf("three probes have the shared IDs %v", w.directors[0].bySharedID)
+	if w := newWorld(t, 1, 1, file); len(w.directors[0].store.records) != 3 {
+		t.Errorf("three probes have %d verdicts", len(w.directors[0].store.records))
 	}
 }
 

@@ -29,7 +29,13 @@ func (c *Core) Duties() []Duty {
 // inGroup reports whether p uses this director's configuration. The group holds together
 // while its members switch to the next one.
 func (c *Core) inGroup(p *peer) bool {
-	return p.Config == c.self.Config || p.Next == c.self.Config || p.Config == c.self.Next
+	return c.hasSameConfig(p) || p.Next == c.self.Config || p.Config == c.self.Next
+}
+
+// hasSameConfig accepts both digests of an Identity, because the directors do not notice a
+// peer of version 0.2.0 at the same moment.
+func (c *Core) hasSameConfig(p *peer) bool {
+	return p.Config == c.identity.shared || p.Config == c.identity.exact
 }
 
 func (c *Core) isolated() bool { return !slices.ContainsFunc(c.peers, c.inGroup) }

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"net/netip"
@@ -117,6 +118,15 @@ func (c *Core) digestOf(id Identity) uint64 {
 	return id.shared
 }
 
+// nextDigest returns the digest that announces a reload. If only sources or interfaces change, it is
+// the current one with a bit flipped, so that the peers still read their files.
+func (c *Core) nextDigest(id Identity) uint64 {
+	if c.digestOf(id) == c.self.Config && id.exact != c.identity.exact {
+		return c.self.Config ^ 2
+	}
+	return c.digestOf(id)
+}
+
 func (c *Core) sharedID(id health.ProbeID) health.ProbeID {
 	if shared, isBound := c.identity.sharedIDs[id]; isBound && !c.exactNames {
 		return shared
@@ -124,30 +134,50 @@ func (c *Core) sharedID(id health.ProbeID) health.ProbeID {
 	return id
 }
 
+// findProbe returns the probe that a peer means by either of its IDs, or nil.
+func (c *Core) findProbe(id health.ProbeID) *probe { return cmp.Or(c.byID[id], c.bySharedID[id]) }
+
 // followVersions changes the names when the first director of version 0.2.0 comes, or the last
-// one goes. Verdicts and loads move to their new keys.
+// one goes.
 func (c *Core) followVersions() {
-	c.exactNames = slices.ContainsFunc(c.peers, func(p *peer) bool { return !p.ChecksAll })
-	if c.self.Next != 0 {
-		c.self.Next = c.digestOf(c.reload.next)
-	}
-	if c.self.Config == c.digestOf(c.identity) {
+	exact := slices.ContainsFunc(c.peers, func(p *peer) bool { return !p.ChecksAll })
+	if exact == c.exactNames {
 		return
 	}
-	c.self.Config = c.digestOf(c.identity)
-	for id := range c.identity.sharedIDs {
-		p := c.byID[id]
-		old := p.key()
-		delete(c.bySharedID, p.sharedID)
-		p.sharedID = c.sharedID(id)
-		c.bySharedID[p.sharedID] = p
-		c.store.move(old, p.key())
-		for _, g := range p.gauges {
-			old := g.key
-			delete(c.gauges, old)
-			g.key = gaugeKey(p.sharedID, g.weight)
-			c.gauges[g.key] = g
-			c.store.move(old, g.key)
+	c.exactNames = exact
+	if c.self.Config = c.digestOf(c.identity); c.self.Next != 0 {
+		c.self.Next = c.nextDigest(c.reload.next)
+	}
+	c.renameProbes()
+}
+
+// renameProbes gives each probe its current shared ID, and moves its verdict and its loads to the
+// new keys. One probe may take the ID that another has just had.
+func (c *Core) renameProbes() {
+	var moved []record
+	move := func(from, to wire.Key) {
+		if r := c.store.records[from]; r != nil {
+			c.store.remove(r)
+			r.Key = to
+			moved = append(moved, *r)
 		}
 	}
+	gauges := make(map[wire.Key]*gauge, len(c.gauges))
+	for _, p := range c.probes {
+		if id := c.sharedID(p.ID); id != p.sharedID {
+			move(p.key(), wire.Key{Kind: kindVerdict, ID: id})
+			for _, g := range p.gauges {
+				move(g.key, gaugeKey(id, g.weight))
+				g.key = gaugeKey(id, g.weight)
+			}
+			p.sharedID = id
+		}
+		for _, g := range p.gauges {
+			gauges[g.key] = g
+		}
+	}
+	for _, r := range moved {
+		c.store.put(r)
+	}
+	c.gauges = gauges
 }

@@ -129,7 +129,7 @@ func (c *Core) hear(p *peer, h *wire.Heartbeat) {
 	p.Heartbeat = *h
 	p.Name = printable.Line(h.Name, '?')
 	for page, sum := range h.Sums {
-		p.matched[page] = p.matched[page] || sum == c.store.pageSums[page]
+		p.matched[page] = p.matched[page] || c.shares(p, page) && sum == c.store.pageSums[page]
 	}
 	if old.Config != h.Config || old.Next != h.Next || old.Blind != h.Blind {
 		c.followReload(&old, h)

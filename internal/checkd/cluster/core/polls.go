@@ -78,7 +78,7 @@ func (c *Core) pursuePolls(now time.Time) {
 // server may just have changed, so the probe runs at once. The asker repeats a question that
 // gets no reply.
 func (c *Core) answer(from *peer, b wire.Ballot, now time.Time) {
-	switch p := c.bySharedID[b.Probe]; {
+	switch p := c.findProbe(b.Probe); {
 	case p == nil:
 		c.Drop("other_config")
 	case b.Unable:
@@ -103,7 +103,7 @@ func (c *Core) answer(from *peer, b wire.Ballot, now time.Time) {
 }
 
 func (c *Core) count(from *peer, b wire.Ballot, now time.Time) {
-	if p := c.bySharedID[b.Probe]; p != nil && p.poll != nil && p.poll.round == b.Round {
+	if p := c.findProbe(b.Probe); p != nil && p.poll != nil && p.poll.round == b.Round {
 		p.poll.answers[from.addr] = b
 		c.tally(p.poll, now)
 	}

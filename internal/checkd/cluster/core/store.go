@@ -89,15 +89,6 @@ func (s *store) remove(r *record) {
 	s.count[r.Kind]--
 }
 
-// move gives a record another key, if it exists.
-func (s *store) move(from, to wire.Key) {
-	if r := s.records[from]; r != nil {
-		s.remove(r)
-		r.Key = to
-		s.put(*r)
-	}
-}
-
 // toggle adds a record to the sums, or takes it out again.
 func (s *store) toggle(r *record) {
 	sum := uint32(hash(r.append(make([]byte, 0, 2*wire.MaxText), r.since)) >> 32)

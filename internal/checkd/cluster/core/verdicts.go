@@ -189,8 +189,8 @@ func (c *Core) doubt(p *probe) {
 }
 
 func (c *Core) applyVerdict(r *record) bool {
-	p := c.bySharedID[r.ID]
-	if p == nil || r.value == "" {
+	p := c.findProbe(r.ID)
+	if p == nil || p.key() != r.Key || r.value == "" {
 		return false
 	}
 	if !p.local { // otherwise the record is one of version 0.2.0, and only keeps the sums equal

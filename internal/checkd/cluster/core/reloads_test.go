@@ -1,0 +1,70 @@
+package core
+
+import (
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	"saru/health"
+)
+
+// reload gives all directors their next files, and reloads the first one.
+func (w *world) reload(next func(*director) *health.Config) {
+	for _, d := range w.directors {
+		d.file = next(d)
+	}
+	first := w.directors[0]
+	w.call(first, func(now time.Time) { first.Prepare(Identify(first.file), now) })
+}
+
+// sameServer returns one service for each check. All have the same server, and no other check.
+func sameServer(checks ...*health.Check) *health.Config {
+	c := new(health.Config)
+	for i, check := range checks {
+		id := health.ServiceID{Mark: uint32(i + 1)}
+		p, _ := check.Probe(server(0, 0), id)
+		only := health.Server{Real: health.Real{Addr: server(0, 0), Weight: 1}, Probes: []*health.Probe{p}, Quiesce: true}
+		c.Services = append(c.Services, health.Service{Virtual: health.Virtual{ID: id, Scheduler: "wlc"}, Servers: []health.Server{only}})
+		c.Probes = append(c.Probes, p)
+	}
+	return c
+}
+
+func TestReloadOfAnInterfaceReachesAllDirectors(t *testing.T) {
+	sizes(t, farm(1, 2), []int{1, 2, 5}, func(w *world) {
+		w.hold("[1 1]", w.directors...)
+		for _, name := range []string{"eth1", "eth2", ""} {
+			w.reload(func(d *director) *health.Config {
+				return remake(farm(1, 2), func(_ *netip.AddrPort, c *health.Check) {
+					if c.Interface = name; name == "eth2" {
+						c.Source = d.addr.Addr()
+					}
+				})
+			})
+			w.within(second, "all check through "+name, func() bool {
+				return !slices.ContainsFunc(w.directors, func(d *director) bool { return d.probes[0].Check.Interface != name || d.self.Next != 0 })
+			})
+			w.run(second)
+		}
+	})
+}
+
+// Checks that differ only by their interface are numbered, so one changes its name when another
+// comes or goes.
+func TestVerdictStaysWithItsCheckWhenAnotherLinkComesOrGoes(t *testing.T) {
+	first, other := *connect, *connect
+	first.Interface, other.Interface = "eth1", "eth2"
+	w := newWorld(t, 1, 2, sameServer(&first))
+	w.onTable = func(d *director) {
+		if row := d.kernel[0].Rows[0]; row.Reason != health.Healthy {
+			t.Fatalf("at %v, %s has the row %+v", w.now, d.Name, row)
+		}
+	}
+	for _, checks := range [][]*health.Check{{&first, connect}, {&first}, {&first, &other}, {&first, &other, connect}, {&first}} {
+		w.reload(func(*director) *health.Config { return sameServer(checks...) })
+		if w.run(3 * second); len(w.directors[1].store.records) != len(checks) {
+			t.Fatalf("%d checks have %d records", len(checks), len(w.directors[1].store.records))
+		}
+	}
+}
