@@ -3,6 +3,7 @@ package core
 import (
 	"encoding/binary"
 	"encoding/hex"
+	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
@@ -117,10 +118,11 @@ func (c *Core) adoptLoad(g *gauge, b [loadSize]byte, since time.Time) {
 // An agent may say such a word once and then stop, so it must outlast reloads and restarts.
 type Words map[string]byte
 
-// wordKey names an agent by its address, so that its word also outlasts a change of the check.
+// wordKey names an agent by its address and its question, so that its word also outlasts a change
+// of the check's other keys. The question is hashed, because it may hold a password.
 func (p *probe) wordKey() string {
-	if p.isAgent() {
-		return p.Target.String()
+	if agent, is := p.Check.Protocol.(*health.Agent); is {
+		return fmt.Sprintf("%v %x", p.Target, hash([]byte(agent.Send)))
 	}
 	return hex.EncodeToString(p.ID[:])
 }

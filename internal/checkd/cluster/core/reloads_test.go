@@ -68,3 +68,23 @@ func TestVerdictStaysWithItsCheckWhenAnotherLinkComesOrGoes(t *testing.T) {
 		}
 	}
 }
+
+// One agent answers for two services, and the check's text says which one is meant.
+func TestAgentsWordStaysWithItsService(t *testing.T) {
+	shop, blog := *agent, *agent
+	shop.Protocol, blog.Protocol = &health.Agent{Send: "shop\n"}, &health.Agent{Send: "blog\n"}
+	w := newWorld(t, 1, 1, sameServer(&shop, &blog))
+	d := w.directors[0]
+	d.Report(&Result{Probe: d.file.Probes[0].ID, Status: health.Up, Output: "drain"}, w.clock(d))
+	expect := func(when string) {
+		w.run(2 * second)
+		if a, b := d.kernel[0].Rows[0], d.kernel[1].Rows[0]; a.Reason != health.Drained || b.Reason == health.Drained {
+			t.Errorf("after a %s the shop's server is %q, and the blog's %q", when, a.Reason, b.Reason)
+		}
+	}
+	w.configure(d)
+	expect("reload")
+	d.stop()
+	w.start(d)
+	expect("restart")
+}
