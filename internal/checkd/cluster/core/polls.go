@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 	"time"
@@ -130,9 +131,10 @@ func (c *Core) votes(v *poll, now time.Time) (yes, no, awaited int) {
 func (c *Core) tally(v *poll, now time.Time) {
 	p, isVoter := v.probe, slices.Contains(c.voters, c.self)
 	yes, no, awaited := c.votes(v, now)
+	vetoed := !v.passed && c.releasedOwnersMayPass(v, now)
 	switch {
-	case awaited > 0 && yes <= no+awaited && no <= yes+awaited:
-	case yes < no, yes == no && !(isVoter && v.passed && c.passWinsTie(p)):
+	case awaited > 0 && (vetoed || yes <= no+awaited && no <= yes+awaited):
+	case vetoed, yes < no, yes == no && !(isVoter && v.passed && c.passWinsTie(p)):
 		p.poll = nil
 		if p.dissent++; p.dissent >= maxDissent {
 			p.nextPoll = now.Add(dissentPause)
@@ -146,6 +148,25 @@ func (c *Core) tally(v *poll, now time.Time) {
 		p.poll = nil
 		c.decide(p, yes, no, now)
 	}
+}
+
+// releasedOwnersMayPass reports whether a director of version 0.2.0 may undo a failure. That version
+// takes a server back when the two voters with the highest scores pass it. The server would flap
+// if the majority insisted, so the majority misses it instead.
+func (c *Core) releasedOwnersMayPass(v *poll, now time.Time) (released bool) {
+	if !c.exactNames {
+		return false
+	}
+	id := v.probe.sharedID
+	byScore := slices.SortedFunc(slices.Values(c.voters), func(a, b *peer) int { return cmp.Compare(b.score(id), a.score(id)) })
+	for _, owner := range byScore[:min(2, len(byScore))] {
+		answer, answered := v.answers[owner.addr]
+		if passes := answer.Passed && !answer.Unable; owner == c.self || !passes && (answered || !now.Before(v.deadline)) {
+			return false
+		}
+		released = released || !owner.ChecksAll
+	}
+	return released
 }
 
 // passWinsTie reports whether a server is up if half of the voters reach it. A tie usually

@@ -123,10 +123,11 @@ func (c *Core) Report(r *Result, now time.Time) {
 
 // announceAbsence says that this director has no result of p for the others. The next
 // director then records the load. One of version 0.2.0 leaves most probes to two owners, and
-// runs them on this notice; it expects none for agents.
+// acts as an owner on this notice. So it gets none for agents, or for a run that merely failed.
 func (c *Core) announceAbsence(p *probe, now time.Time) {
+	needsReader, needsOwner := len(p.gauges) > 0 && !p.local, !p.isAgent() && (p.unable() || p.local)
 	for _, to := range c.voters {
-		if to != c.self && (to.ChecksAll && len(p.gauges) > 0 && !p.local || !to.ChecksAll && !p.isAgent()) {
+		if to != c.self && (to.ChecksAll && needsReader || !to.ChecksAll && needsOwner) {
 			c.post(to, wire.Ballot{Probe: p.sharedID, Unable: true}.AppendQuestion(c.item[:0]), now)
 		}
 	}

@@ -1,0 +1,155 @@
+//go:build released
+
+package core
+
+import (
+	"bytes"
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	"saru/health"
+	v020 "saru/internal/released/v020/checkd/cluster/core"
+)
+
+// downgrade replaces d's Core by one of version 0.2.0, which reaches all servers that are not dead.
+func (w *world) downgrade(d *director) (stop func()) {
+	d.Core = nil
+	var old *v020.Core
+	running := true
+	call := func(in time.Duration, do func(now time.Time)) {
+		w.after(in, func() {
+			if running {
+				do(w.clock(d))
+			}
+		})
+	}
+	check := func(p *health.Probe, requested bool) {
+		r := v020.Result{Probe: p.ID, Status: health.Up, Start: w.clock(d), Requested: requested, Answered: true}
+		if w.dead[p.Target] {
+			r.Status = health.Down
+		}
+		call(time.Millisecond, func(now time.Time) { old.Report(&r, now) })
+	}
+	old = v020.New(v020.Options{
+		Name: d.addr.String(), Addr: d.addr, Run: w.Uint64() | 1,
+		Send:   func(to netip.AddrPort, b []byte) { w.carry(d, w.directors[to.Addr().As4()[3]], bytes.Clone(b)) },
+		RunNow: func(p *health.Probe) { check(p, true) },
+	}, w.clock(d))
+	var all []netip.AddrPort
+	for _, other := range w.directors {
+		all = append(all, other.addr)
+	}
+	old.SetContacts(all)
+	old.Configure(d.file, v020.Digest(d.file), nil, w.clock(d))
+
+	others := w.onDatagram
+	w.onDatagram = func(from, to *director, datagram []byte) {
+		if to == d {
+			call(time.Millisecond, func(now time.Time) { old.Receive(from.addr, datagram, now) })
+		}
+		if others != nil {
+			others(from, to, datagram)
+		}
+	}
+	var tick, round func(now time.Time)
+	tick = func(now time.Time) {
+		old.Tick(now)
+		call(10*time.Millisecond, tick)
+	}
+	round = func(time.Time) {
+		for _, duty := range old.Duties() {
+			check(duty.Probe, false)
+		}
+		call(connect.Interval, round)
+	}
+	call(0, tick)
+	call(w.upTo(connect.Interval), round)
+	return func() { running = false }
+}
+
+func TestMixedVersions(t *testing.T) {
+	t.Run("a server that most directors miss does not flap", testOwnersAgainstTheMajority)
+	t.Run("a director that comes and goes changes no table", testReleasedDirectorComesAndGoes)
+	t.Run("directors vote together although only one hears it", testReleasedDirectorHeardByOne)
+	t.Run("the last director fetches the verdicts after its upgrade", testLastUpgrade)
+}
+
+// Version 0.2.0 takes a server back as soon as the two owners of its probe reach it.
+func testOwnersAgainstTheMajority(t *testing.T) {
+	monitor := *connect
+	monitor.Kind, monitor.Protocol = "program", &health.Program{Load: true}
+	for released := 1; released <= 2; released++ {
+		w := newWorld(t, 1, 5, farm(40, 3, &monitor))
+		for _, d := range w.directors[5-released:] {
+			w.downgrade(d)
+		}
+		w.run(3 * second)
+		for _, d := range w.directors[:3] {
+			d.misses = func(a netip.AddrPort) bool { return a.Addr().As4()[3] == 1 }
+		}
+		w.run(15 * second)
+		w.onTable = func(d *director) {
+			t.Fatalf("beside %d of version 0.2.0, the table of %s still changes", released, d.Name)
+		}
+		w.run(20 * second)
+		if slices.ContainsFunc(w.directors[0].kernel, func(e health.Entry) bool { return e.Rows[0].Weight > 0 }) {
+			t.Errorf("a director uses a server that it misses")
+		}
+		w.onTable, w.dead[server(0, 1)] = nil, true
+		w.within(4*second, "a dead server is out", func() bool { return w.directors[0].kernel[0].Rows[1].Weight == 0 })
+	}
+}
+
+func boundFarm(services, servers int) *health.Config {
+	return remake(farm(services, servers), func(_ *netip.AddrPort, c *health.Check) { c.Interface = "eth1" })
+}
+
+// Today's directors change the names of their probes each time, but not at the same moment.
+func testReleasedDirectorComesAndGoes(t *testing.T) {
+	for seed := range uint64(6) {
+		w := newWorld(t, seed, 3, boundFarm(1, 4))
+		a, b := w.directors[0], w.directors[1]
+		w.directors[2].stop()
+		a.misses, w.dead[server(0, 3)] = only(server(0, 0)), true
+		w.expectEach(8*second, "[0 1 1 0]", "[1 1 1 0]")
+		w.onTable = func(*director) { w.expectEach(0, "[0 1 1 0]", "[1 1 1 0]") }
+		w.onDatagram = func(_, _ *director, _ []byte) {
+			if a.isolated() || b.isolated() {
+				t.Fatalf("seed %d: at %v a director has left the group", seed, w.now)
+			}
+		}
+		for range 3 {
+			stop := w.downgrade(w.directors[2])
+			w.run(2*second + w.upTo(second))
+			stop()
+			w.run(2*second + w.upTo(second))
+		}
+	}
+}
+
+func testReleasedDirectorHeardByOne(t *testing.T) {
+	w := newWorld(t, 1, 3, boundFarm(1, 1))
+	a, b, old := w.directors[0], w.directors[1], w.directors[2]
+	b.SetContacts([]netip.AddrPort{a.addr})
+	w.downgrade(old)
+	w.run(3 * second)
+	w.dead[server(0, 0)] = true
+	w.expect(5*second, "[0]") // one director alone would keep the last server
+}
+
+func testLastUpgrade(t *testing.T) {
+	for seed := range uint64(20) {
+		w := newWorld(t, seed, 3, boundFarm(1, 3))
+		last := w.directors[2]
+		stop := w.downgrade(last)
+		w.dead[server(0, 0)] = true
+		w.run(5*second + w.upTo(second))
+		stop()
+		w.hold("[0 1 1]", w.directors...)
+		last.kernel = nil
+		w.start(last)
+		w.expect(2*second, "[0 1 1]")
+	}
+}

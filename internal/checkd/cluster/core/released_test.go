@@ -1,0 +1,9 @@
+package core
+
+import (
+	"testing"
+
+	"saru/internal/released"
+)
+
+func TestBesideTheReleasedVersion(t *testing.T) { released.Beside(t, "released") }
