@@ -24,7 +24,9 @@ func TestFullNeighbourTableTakesNoHealthyServerOut(t *testing.T) {
 	need.Guest(t, need.CountedClock)
 	need.Long(t)
 	t.Run("IPv4", func(t *testing.T) { crowdLink(t, "4", "10.7.0.1/16", "10.7.%d.1", "10.7.%d.1-250", 250, 1024, 8192) })
-	t.Run("IPv6", func(t *testing.T) { crowdLink(t, "6", "2001:db8::1/64", "2001:db8::%d:1", "[2001:db8::%d:1-19]", 25, 100, 1024) })
+	t.Run("IPv6", func(t *testing.T) {
+		crowdLink(t, "6", "2001:db8::1/64", "2001:db8::%d:1", "[2001:db8::%d:1-19]", 25, 100, 1024)
+	})
 }
 
 // crowdLink puts six groups of servers on a link, and limits the neighbour table to room
