@@ -147,7 +147,7 @@ func explain(path, text string, v any, err error) error {
 	if errors.As(err, &strict) && len(strict.Errors) > 0 {
 		e := &strict.Errors[0]
 		row, col := e.Position()
-		key := strings.Join(slices.Insert(e.Key(), len(e.Key())-1, inlineTables(text, row, col)...), ".")
+		key := strings.Join(slices.Insert(e.Key(), len(e.Key())-1, assignmentsAt(text, row, col)...), ".")
 		return Bad("%s:%d: unknown key %q; %s", path, row, key, unknown(key, v))
 	}
 	var dec *toml.DecodeError
@@ -158,11 +158,15 @@ func explain(path, text string, v any, err error) error {
 				return Bad("%s:%d: %s", path, row, says)
 			}
 		}
-		key := ""
-		if k := dec.Key(); len(k) > 0 {
-			key = fmt.Sprintf("key %q: ", strings.Join(k, "."))
+		says := strings.TrimPrefix(dec.Error(), "toml: ")
+		if len(dec.Key()) == 0 {
+			return Bad("%s:%d:%d: %s", path, row, col, plain(says, "", v))
 		}
-		return Bad("%s:%d:%d: %s%s", path, row, col, key, plain(strings.TrimPrefix(dec.Error(), "toml: ")))
+		key := strings.Join(dec.Key(), ".")
+		if open := assignmentsAt(text, row, col); len(open) > 1 && strings.HasSuffix(key, open[0]) {
+			key += "." + strings.Join(open[1:], ".") // The decoder names only the outermost assignment.
+		}
+		return Bad("%s:%d:%d: key %q: %s", path, row, col, key, plain(says, key, v))
 	}
 	if value, is := errors.AsType[notDuration](err); is { // without quotes, the decoder gives no position
 		lines := strings.Split(text, "\n")
@@ -180,15 +184,15 @@ func explain(path, text string, v any, err error) error {
 var misplaced = regexp.MustCompile(`^cannot (?:decode TOML (.+?) into .* type|store an? (.+) in an?) (.+)$`)
 
 // plain rewrites a decoder's message in the file's terms.
-func plain(msg string) string {
+func plain(msg, key string, v any) string {
 	m := misplaced.FindStringSubmatch(msg)
 	if m == nil {
 		return msg
 	}
-	return fmt.Sprintf("the value has the type %s; write %s", m[1]+m[2], wanted(m[3]))
+	return fmt.Sprintf("the value has the type %s; write %s", m[1]+m[2], wanted(m[3], key, v))
 }
 
-func wanted(goType string) string {
+func wanted(goType, key string, v any) string {
 	switch {
 	case goType == "string":
 		return "a string, in quotes"
@@ -201,7 +205,7 @@ func wanted(goType string) string {
 	case strings.HasPrefix(goType, "[]"), goType == "slice":
 		return "a list, in brackets"
 	}
-	return "a section of its own, as in the reference configuration"
+	return describeTable(key, v)
 }
 
 // A Duration is a time.Duration written like "300ms". A bare number means nanoseconds.

@@ -155,21 +155,68 @@ func keys(t reflect.Type, entry string) (all []string) {
 	return all
 }
 
-// braces matches the strings of a line, and the starts and ends of its inline tables.
-var braces = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|'[^']*'|([\w.-]+)[ \t]*=[ \t]*\{|\}`)
+// nesting matches strings and comments, the keys of assignments, and brackets and braces.
+var nesting = regexp.MustCompile(`(?s)"""(?:[^\\]|\\.)*?"""|'''.*?'''|"(?:[^"\\]|\\.)*"|'[^']*'|#[^\n]*|([\w.-]+)[ \t]*=|[][{},\n]`)
 
-// inlineTables returns the keys of the inline tables that are open at a position. The
-// decoder leaves them out of an unknown key.
-func inlineTables(text string, row, col int) (open []string) {
-	line := strings.Split(text, "\n")[row-1]
-	for _, m := range braces.FindAllStringSubmatch(line[:min(col-1, len(line))], -1) {
-		if m[1] != "" {
-			open = append(open, m[1])
-		} else if m[0] == "}" && len(open) > 0 {
-			open = open[:len(open)-1]
+// assignmentsAt returns the keys of the assignments whose values contain a position,
+// outermost first. The decoder leaves some of them out of its errors.
+func assignmentsAt(text string, row, col int) []string {
+	lines := strings.SplitAfter(text, "\n")
+	row = min(max(row, 1), len(lines))
+	before := strings.Join(lines[:row-1], "") + lines[row-1][:min(max(col-1, 0), len(lines[row-1]))]
+	open := []string{""} // The current key at each depth.
+	for _, m := range nesting.FindAllStringSubmatch(before, -1) {
+		switch last := len(open) - 1; {
+		case m[1] != "":
+			open[last] = m[1]
+		case m[0] == "{" || m[0] == "[":
+			open = append(open, "")
+		case m[0] == "}" || m[0] == "]":
+			open = open[:max(last, 1)]
+		case m[0] == "," || m[0] == "\n":
+			open[last] = ""
 		}
 	}
-	return open
+	return slices.DeleteFunc(open, func(key string) bool { return key == "" })
+}
+
+// keysLike returns the keys of v, with the section's name that the user chose in key.
+func keysLike(key string, v any) []string {
+	all := keys(reflect.TypeOf(v), "NAME")
+	if parts := strings.Split(key, "."); len(parts) > 2 && slices.Contains(all, parts[0]+".NAME") {
+		return keys(reflect.TypeOf(v), parts[1])
+	}
+	return all
+}
+
+// keysAfter returns the names that directly follow a prefix such as "timing.".
+func keysAfter(all []string, prefix string) (names []string) {
+	for _, k := range all {
+		if rest, is := strings.CutPrefix(k, prefix); is && !strings.Contains(rest, ".") {
+			names = append(names, rest)
+		}
+	}
+	return names
+}
+
+// describeTable says what to write for a key of v that takes a table.
+func describeTable(key string, v any) string {
+	all := keysLike(key, v)
+	if strings.Count(key, ".") < 2 || !slices.Contains(all, key) {
+		return "a section of its own, as in the reference configuration"
+	}
+	says := "a table in braces: {}"
+	if names := keysAfter(all, key+"."); len(names) > 0 {
+		says = "a table in braces, which may have " + strings.Join(names, ", ")
+	}
+	// The user may have meant a key of the same name in a table of this section.
+	dot := strings.LastIndexByte(key, '.')
+	for _, k := range all {
+		if in, is := strings.CutSuffix(k, key[dot:]); is && strings.HasPrefix(in, key[:dot+1]) {
+			return fmt.Sprintf("%s, or move the key below [%s]", says, in)
+		}
+	}
+	return says
 }
 
 // placeOf returns the file's name with the first line that assigns n to key, if it finds one.
@@ -193,10 +240,7 @@ func keyOf(f reflect.StructField) string {
 
 // unknown suggests a correction for a key that v does not have.
 func unknown(key string, v any) string {
-	all := keys(reflect.TypeOf(v), "NAME")
-	if parts := strings.Split(key, "."); len(parts) > 2 && slices.Contains(all, parts[0]+".NAME") {
-		all = keys(reflect.TypeOf(v), parts[1])
-	}
+	all := keysLike(key, v)
 	section, name := "", key
 	if i := strings.LastIndexByte(key, '.'); i >= 0 {
 		section, name = key[:i], key[i+1:]
@@ -224,12 +268,7 @@ func unknown(key string, v any) string {
 	if slices.Contains(all, section) {
 		in = section + "."
 	}
-	var there []string
-	for _, k := range all {
-		if rest, is := strings.CutPrefix(k, in); is && !strings.Contains(rest, ".") {
-			there = append(there, rest)
-		}
-	}
+	there := keysAfter(all, in)
 	if in == "" {
 		return "the sections are " + strings.Join(there, ", ")
 	}
