@@ -97,6 +97,14 @@ func TestErrorsNameLineAndCause(t *testing.T) {
 	}
 }
 
+func TestCheckWithTwoProtocolsGetsOneErrorWithTheRemedy(t *testing.T) {
+	_, err := load("", strings.ReplaceAll(check+"path = {}|"+service+"servers = '10.0.0.2 check=c'", "|", "\n"))
+	const want = `f:1: check "c" has 2 protocols (connect, path); give each a [check.NAME] of its own, and list them in the service's check`
+	if err == nil || err.Error() != want {
+		t.Errorf("got %v\nwant %s", err, want)
+	}
+}
+
 func TestRemarks(t *testing.T) {
 	for _, tc := range [][2]string{
 		{service, "f:1: this service has no real servers"},

@@ -101,8 +101,13 @@ func (b *builder) check(name string, f *Check) *check {
 // protocol sets the kind and the parameters of c, whose other fields are set.
 func (b *builder) protocol(c *health.Check, f *Check) {
 	kinds, p := f.protocols()
-	if len(kinds) != 1 {
-		b.Errorf(f.Start, `check %q has %d protocols; give it one, such as connect = {} or http = { path = "/" }`, c.Name, len(kinds))
+	if len(kinds) > 1 {
+		b.Errorf(f.Start, "check %q has %d protocols (%s); give each a [check.NAME] of its own, and list them in the service's check",
+			c.Name, len(kinds), strings.Join(kinds, ", "))
+		return
+	}
+	if len(kinds) == 0 {
+		b.Errorf(f.Start, `check %q has 0 protocols; give it one, such as connect = {} or http = { path = "/" }`, c.Name)
 		return
 	}
 	c.Kind, c.Protocol = kinds[0], p

@@ -164,7 +164,7 @@ func (b *builder) expand(all []health.Server, at Place, line string, defaults Se
 		}}
 		for _, name := range checks {
 			var p *health.Probe
-			if c := b.checks[name]; c.file.Path != nil {
+			if c := b.checks[name]; c.Kind == "path" {
 				p, err = b.pathProbe(at, c, s.Real, id)
 			} else {
 				p, err = b.probe(name, netip.AddrPortFrom(a.Addr(), checkPort), id)
