@@ -8,7 +8,8 @@
 //
 //   - A server without a weight gets no clients, and no client is refused because of it.
 //     Only a drained server that works keeps its persistent clients and its flows.
-//   - Equal tables hash clients alike, whatever the kernel held before.
+//   - Equal tables hash clients alike, whatever the kernel held before. Under sh with the flag
+//     sh-fallback that begins when the servers that must go have finished their connections.
 //   - Services and servers change in place, because connections hang on them. The exception
 //     is a server of sh, dh or mh, which is deleted and added again at once to put it in
 //     its place. It keeps its connections and templates.
@@ -17,6 +18,6 @@
 //     weight 0 under mh once: the kernel does not reveal the weight that mh remembers.
 //   - Within a service, weights rise before others fall, so it is never empty by accident.
 //   - A working server that must go keeps its connections for up to Linger, where weight 0
-//     keeps new clients away and changes no hash.
+//     keeps new clients away and refuses none.
 //   - A change that the kernel refuses holds up no other.
 package writer

@@ -69,11 +69,12 @@ func (r rules) holds(row *health.Row, s *Server) bool {
 // weight 0. The row is zero for a server that is not configured.
 //
 // Under sh and dh a server of weight 0 takes buckets, so the hash would depend on the time at
-// which each director deletes it.
+// which each director deletes it. An operator who has set the flag sh-fallback accepts that
+// for as long as the server has connections.
 func (r rules) mayLinger(s *Server, row *health.Row) bool {
 	why := row.Reason
 	works := why == "" || why == health.NoQuorum || why == health.Standby || why == health.Drained && row.Status == health.Up
-	return works && !r.keepsClients() && s.flows != someFlows && r.Scheduler != "sh" && r.Scheduler != "dh"
+	return works && !r.keepsClients() && s.flows != someFlows && (r.Scheduler == "mh" || !r.RefusesAtWeightZero())
 }
 
 // inKernel returns a row's server as the kernel must get it. IPVS drops the packets of

@@ -212,7 +212,8 @@ func TestLeavingServerKeepsItsConnections(t *testing.T) {
 		{"persistent='1m'", health.Standby, 1, 0, 0},
 		{"", health.Failed, 1, 0, 0},
 		{"scheduler='sh'", "", 1, 0, 0},
-		{"scheduler='sh'; flags='sh-fallback'", "", 1, 0, 0},
+		{"scheduler='sh'; flags='sh-fallback'", "", 1, 0, Linger},
+		{"scheduler='sh'; flags='sh-fallback'", "", 0, 1, time.Second},
 		{"scheduler='mh'", "", 1, 0, Linger},
 	} {
 		want := entry(t, "listen='10.0.0.1:80';"+c.keys)
