@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"saru/health"
 	"saru/ipvs"
 )
 
@@ -24,7 +25,13 @@ const (
 type Host interface {
 	IsOn(sysctl string) bool
 	Turn(sysctl string, on bool) error
-	ServersWithFlows() (map[netip.Addr]bool, error)
+	Flows() (map[Flow]bool, error)
+}
+
+// A Flow stands for the UDP or SCTP entries that lead from one virtual address to one server.
+type Flow struct {
+	To     health.ServiceID // Entries show no firewall mark, so this is the address that clients use.
+	Server netip.Addr
 }
 
 // System is the Kernel and Host of the calling thread's network namespace.
@@ -53,12 +60,13 @@ const mostEntries = 10_000
 
 var errEnoughEntries = errors.New("enough entries were read")
 
-// ServersWithFlows returns the real servers that have UDP or SCTP entries.
-func (System) ServersWithFlows() (map[netip.Addr]bool, error) {
-	servers, read := map[netip.Addr]bool{}, 0
+// Flows returns the flows among the kernel's entries.
+func (System) Flows() (map[Flow]bool, error) {
+	found, read := map[Flow]bool{}, 0
 	err := ipvs.ReadConns(nil, func(e *ipvs.Entry) error {
 		if !e.Template && (e.Protocol == unix.IPPROTO_UDP || e.Protocol == unix.IPPROTO_SCTP) {
-			servers[e.Dest.Addr()] = true
+			to := health.ServiceID{Protocol: protocols.from(uint8(e.Protocol)), Addr: e.Virtual, IPv6: e.Virtual.Addr().Is6()}
+			found[Flow{to, e.Dest.Addr()}] = true
 		}
 		if read++; read == mostEntries {
 			return errEnoughEntries
@@ -68,7 +76,7 @@ func (System) ServersWithFlows() (map[netip.Addr]bool, error) {
 	if errors.Is(err, errEnoughEntries) {
 		err = nil
 	}
-	return servers, err
+	return found, err
 }
 
 // An expirySwitch changes the sysctl ExpireConnections for the time of one Set.
@@ -112,6 +120,6 @@ func (s *expirySwitch) restore() error {
 // noHost stands in for the Host of a Kernel that has none.
 type noHost struct{}
 
-func (noHost) IsOn(string) bool                               { return false }
-func (noHost) Turn(string, bool) error                        { return nil }
-func (noHost) ServersWithFlows() (map[netip.Addr]bool, error) { return nil, nil }
+func (noHost) IsOn(string) bool              { return false }
+func (noHost) Turn(string, bool) error       { return nil }
+func (noHost) Flows() (map[Flow]bool, error) { return nil, nil }

@@ -20,17 +20,17 @@ type modelHost struct {
 	writertest.Kernel
 	on         map[string]bool
 	readOnly   bool
-	flows      map[netip.Addr]bool
+	flows      map[Flow]bool
 	lastWeight map[netip.AddrPort]uint32
 	flushed    []netip.AddrPort // These servers were deleted while ExpireConnections was on.
 }
 
 func newModelHost() *modelHost {
-	return &modelHost{on: map[string]bool{}, flows: map[netip.Addr]bool{}, lastWeight: map[netip.AddrPort]uint32{}}
+	return &modelHost{on: map[string]bool{}, flows: map[Flow]bool{}, lastWeight: map[netip.AddrPort]uint32{}}
 }
 
-func (h *modelHost) IsOn(sysctl string) bool                        { return h.on[sysctl] }
-func (h *modelHost) ServersWithFlows() (map[netip.Addr]bool, error) { return h.flows, nil }
+func (h *modelHost) IsOn(sysctl string) bool       { return h.on[sysctl] }
+func (h *modelHost) Flows() (map[Flow]bool, error) { return h.flows, nil }
 
 func (h *modelHost) Turn(sysctl string, on bool) error {
 	if h.readOnly {
@@ -126,7 +126,10 @@ func TestServerWithoutWeightStaysOnlyWhereItGetsNoClients(t *testing.T) {
 	} {
 		h, st, now := newModelHost(), failing(), epoch
 		keys, w := "servers='10.1.0.1-2';"+c.keys, New(h)
-		h.on[ExpireTemplates], h.flows[serverAt(1).Server.Addr()] = strings.Contains(c.scene, ExpireTemplates), strings.Contains(c.scene, "flows")
+		h.on[ExpireTemplates] = strings.Contains(c.scene, ExpireTemplates)
+		if strings.Contains(c.scene, "flows") {
+			h.flows[Flow{Server: serverAt(1).Server.Addr()}] = true
+		}
 		settle(t, w, entry(t, keys), &now)
 		if strings.Contains(c.scene, "down") {
 			st = failing(1)

@@ -110,7 +110,7 @@ func (w *Writer) Read(id health.ServiceID, now time.Time) error {
 // lookForFlows finds out which servers of weight 0 have flows. Such a server gets no new
 // flow, so one look is enough. If the entries cannot be read, any of them may be a flow.
 func (w *Writer) lookForFlows(servers []Server) {
-	read := sync.OnceValues(w.host.ServersWithFlows)
+	read := sync.OnceValues(w.serversWithMarkedFlows)
 	hasFlows := func(server netip.Addr) bool {
 		found, err := read()
 		return err != nil || found[server]
@@ -122,6 +122,19 @@ func (w *Writer) lookForFlows(servers []Server) {
 			}
 		}
 	}
+}
+
+// serversWithMarkedFlows returns the servers that have flows of a firewall mark. A flow to the
+// address of another service is taken to belong to that service.
+func (w *Writer) serversWithMarkedFlows() (map[netip.Addr]bool, error) {
+	found, err := w.host.Flows()
+	servers := map[netip.Addr]bool{}
+	for flow := range found {
+		if _, unmarked := w.services[flow.To]; !unmarked {
+			servers[flow.Server] = true
+		}
+	}
+	return servers, err
 }
 
 // Set brings one service to want. It returns the number of changes that the kernel
