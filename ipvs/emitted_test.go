@@ -94,9 +94,10 @@ func TestEmitted(t *testing.T) {
 				} else {
 					got.Flags &= conntable.FlagBackupMask
 				}
-				// Debian's 5.10 lacks the fix for the swapped arguments of hton_seq in
-				// ip_vs_sync_conn (ip_vs_sync.c), so it sends the option without its values.
-				if version == "1" && got.Seq != nil && strings.HasPrefix(uname.Release(), "5.10.") {
+				// Debian's 5.10 and 6.18 lack the fix for the swapped arguments of hton_seq in
+				// ip_vs_sync_conn (ip_vs_sync.c), so they send the option without its values.
+				unfixed := strings.HasPrefix(uname.Release(), "5.10.") || strings.HasPrefix(uname.Release(), "6.18.")
+				if version == "1" && got.Seq != nil && unfixed {
 					got.Seq = w.Seq
 				}
 				if !ok || !reflect.DeepEqual(got, w) {

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -15,6 +16,7 @@ import (
 
 	"saru/conntable"
 	"saru/internal/config"
+	"saru/internal/need"
 	"saru/syncproto/kernelsync"
 )
 
@@ -268,6 +270,8 @@ func TestHeals(t *testing.T) {
 
 // TestLost: what the backup thread's socket has no room for is counted.
 func TestLost(t *testing.T) {
+	need.Long(t)
+	need.IPVS(t, need.CountedClock) // That guest has one processor.
 	if !inside(t) {
 		return
 	}
@@ -279,10 +283,18 @@ func TestLost(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for range 4096 { // 64 MiB of the socket's 16, without a look at how it copes
-		if _, err := unix.Write(tap.inj.fd, msg); err != nil {
-			t.Fatal(err)
+	// The writer has real-time priority, because the backup thread of Linux 7 can keep up otherwise.
+	written := make(chan error)
+	go func() {
+		runtime.LockOSThread() // The thread ends with this goroutine.
+		err := unix.SchedSetAttr(0, &unix.SchedAttr{Policy: unix.SCHED_FIFO, Priority: 1}, 0)
+		for i := 0; i < 4096 && err == nil; i++ { // These are 64 MiB, and the socket holds 16.
+			_, err = unix.Write(tap.inj.fd, msg)
 		}
+		written <- err
+	}()
+	if err := <-written; err != nil {
+		t.Fatal(err)
 	}
 	eventually(t, "losses counted", func() bool { return tap.Lost() > 0 })
 }
