@@ -10,12 +10,14 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"saru/internal/need"
 	"saru/internal/task"
 )
 
 // Beside a host that asks ten times as often as all hosts may, others are answered.
 // They ask up to three times, as Linux does (ucast_solicit in arp(7)).
 func TestOneHostKeepsNobodyFromAnAnswer(t *testing.T) {
+	need.Kernel(t, need.CountedClock) // In real time an emulated guest cannot answer at this rate.
 	inNamespace(t, func(t *testing.T) {
 		cfg := config()
 		cfg.Answer = func(netip.Addr) bool { return true }
@@ -108,6 +110,7 @@ func TestDeletedWhileQuestionsWait(t *testing.T) {
 
 // After a failure of a switch all hosts of the LAN ask at once. All are answered.
 func TestManyHostsAskAtOnce(t *testing.T) {
+	need.Kernel(t, need.CountedClock) // In real time an emulated guest cannot answer at this rate.
 	inNamespace(t, func(t *testing.T) {
 		cfg := config()
 		cfg.VIPs = hosts(vip, vip6)
