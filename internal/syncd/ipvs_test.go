@@ -112,7 +112,12 @@ func (l *realLAN) serve() {
 			if err != nil {
 				return
 			}
-			go func() { defer c.Close(); io.Copy(c, c) }()
+			go func() {
+				defer c.Close()
+				// The client's FIN may never arrive, since a test can end without a director.
+				defer context.AfterFunc(l.t.Context(), func() { c.Close() })()
+				io.Copy(c, c)
+			}()
 		}
 	}()
 }
