@@ -53,7 +53,7 @@ func (e *explainer) service(s *service) view.Service {
 			r.Name = nameOf(e.reloader.current.Load().Found[health.Member{Service: s.ID, Server: row.Addr}])
 			e.addChecks(&r, s.Servers[i].Probes)
 			e.addRemedy(&r, s.Servers[i].Probes)
-			r.Cause = cmp.Or(e.overruled(s.ID, &r), r.Cause)
+			r.Cause = cmp.Or(e.overruled(s.ID, &r), r.Cause) + s.drainNote(&r)
 		} else {
 			r.Configured = s.Fallback.Weight
 		}
@@ -97,6 +97,20 @@ func (e *explainer) addChecks(r *view.Server, probes []*health.Probe) {
 			})
 		}
 	}
+}
+
+// drainNote says so if a drained server does not simply finish its connections. The cause
+// in r must still be that of its checks.
+func (s *service) drainNote(r *view.Server) string {
+	switch {
+	case r.State != view.Drained:
+		return ""
+	case !r.InKernel && r.Cause != "":
+		return "; it has also failed: " + r.Cause
+	case r.InKernel && s.sticky:
+		return "; its persistent clients can still connect"
+	}
+	return ""
 }
 
 // overruled names the cause of a server's state if that is not its checks.

@@ -26,6 +26,7 @@ type service struct {
 	want    health.Entry
 	have    writer.Service
 	failure string
+	sticky  bool // Known clients keep coming to a server of weight 0.
 }
 
 func (k *keeper) snapshot() snapshot {
@@ -37,7 +38,8 @@ func (k *keeper) snapshot() snapshot {
 		if exists {
 			snap.foreign--
 		}
-		snap.services[i] = service{&k.config.Services[i], want, have, k.failures[want.ID]}
+		sticky := want.Persistent > 0 && !k.writer.ExpiresTemplates()
+		snap.services[i] = service{&k.config.Services[i], want, have, k.failures[want.ID], sticky}
 	}
 	for id, text := range k.failures {
 		snap.failures = append(snap.failures, failure(id, text))

@@ -99,8 +99,12 @@ func (s *Service) print(p page) {
 	}
 	p.line("%s %s%s: %s%s", s.ID, s.Scheduler, ifSet(" (%s)", s.Name), state, ifSet("; %s", s.Error))
 	for _, r := range s.Servers {
-		p.line("  -> %v%s\t%s\t%s\tweight %d of %d\t%d connections\t%s%s",
-			r.Address, ifSet(" (%s)", r.Name), r.Forward, r.State, r.Weight, r.Configured, r.Connections, r.Reason, ifSet(": %s", r.Cause))
+		weight, connections := "not in IPVS", "-"
+		if r.InKernel {
+			weight, connections = fmt.Sprintf("weight %d of %d", r.Weight, r.Configured), fmt.Sprint(r.Connections, " connections")
+		}
+		p.line("  -> %v%s\t%s\t%s\t%s\t%s\t%s%s",
+			r.Address, ifSet(" (%s)", r.Name), r.Forward, r.State, weight, connections, r.Reason, ifSet(": %s", r.Cause))
 		for i, line := range r.Remedy {
 			if i == 0 {
 				p.line("       # on %v", r.Address.Addr())

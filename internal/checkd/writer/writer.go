@@ -48,6 +48,9 @@ func New(k Kernel) *Writer {
 	return &Writer{kernel: k, host: host, services: map[health.ServiceID]Service{}, expiresTemplates: host.IsOn(ExpireTemplates)}
 }
 
+// ExpiresTemplates reports whether weight 0 sends a server's persistent clients elsewhere.
+func (w *Writer) ExpiresTemplates() bool { return w.expiresTemplates }
+
 // Service returns a service as it was last read or written.
 func (w *Writer) Service(id health.ServiceID) (Service, bool) {
 	s, ok := w.services[id]
