@@ -24,8 +24,8 @@ const (
 	maxHeader    = 64 << 10 // bytes
 )
 
-// An httpCheck writes its own requests and has net/http read the responses. An
-// http.Transport would add three goroutines to every run.
+// An httpCheck writes its own requests and has net/http read all but the usual responses.
+// An http.Transport would add three goroutines to every run.
 type httpCheck struct {
 	first    page // without port, and perhaps without host
 	request  *httpRequest
@@ -215,14 +215,13 @@ func (s *session) tunnel(proxy net.Conn, connect *httpRequest, to page) error {
 // roundTrip returns the final response. The caller must bound its reading of the body.
 func (s *session) roundTrip(conn net.Conn, request *httpRequest, target, host string) (*http.Response, error) {
 	s.step = request.Method
-	text := request.Method + " " + strings.ReplaceAll(target, " ", "%20") + " HTTP/1.1\r\nHost: " + host + "\r\n" + request.rest
-	if _, err := io.WriteString(conn, text); err != nil {
+	st := s.newStream(conn)
+	if err := st.writeAll(request.Method, " ", strings.ReplaceAll(target, " ", "%20"), " HTTP/1.1\r\nHost: ", host, "\r\n", request.rest); err != nil {
 		return nil, err
 	}
-	st := s.newStream(conn)
 	st.conn.left = maxHeader
 	for {
-		response, err := http.ReadResponse(st.Reader, &request.Request)
+		response, err := st.readResponse(&request.Request)
 		if err != nil && st.conn.left <= 0 {
 			return nil, errTooLong
 		}

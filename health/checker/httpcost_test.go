@@ -13,9 +13,9 @@ import (
 // BenchmarkPlainHTTP measures checkd's own part of the most common check, without the kernel's.
 func BenchmarkPlainHTTP(b *testing.B) {
 	p := probe("http", ":80", &health.HTTP{})
-	pl, h := newPlan(p.Check), new(history)
+	pl, h := newPlan(p.Check), &history{machine: new(machine)}
 	pl.open = func(context.Context, *health.Probe, string, uint16, time.Time) (net.Conn, error) {
-		return recording{strings.NewReader("HTTP/1.1 200 OK\r\nServer: nginx\r\nContent-Length: 3\r\nConnection: close\r\n\r\nOK\n")}, nil
+		return recording{strings.NewReader(nginxResponse)}, nil
 	}
 	b.ReportAllocs()
 	for b.Loop() {

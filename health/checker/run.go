@@ -69,7 +69,13 @@ type session struct {
 	unanswered bool
 }
 
-func (s *session) atEnd(cleanup func()) { s.cleanups = append(s.cleanups, cleanup) }
+func (s *session) atEnd(cleanup func()) {
+	const usual = 4
+	if s.cleanups == nil {
+		s.cleanups = make([]func(), 0, usual)
+	}
+	s.cleanups = append(s.cleanups, cleanup)
+}
 
 func (s *session) overdue() bool { return time.Until(s.deadline) <= 0 }
 

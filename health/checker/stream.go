@@ -40,6 +40,10 @@ func (c *boundedConn) Read(b []byte) (int, error) {
 type stream struct {
 	*bufio.Reader
 	conn boundedConn
+
+	// These are here so that the next run can use their memory.
+	output []byte
+	usual  usualResponse
 }
 
 var streams = sync.Pool{New: func() any { return &stream{Reader: bufio.NewReaderSize(nil, maxDatagram)} }}
@@ -71,7 +75,16 @@ func (st *stream) send(command string) error {
 	if command == "" {
 		return nil
 	}
-	_, err := io.WriteString(&st.conn, command+"\r\n")
+	return st.writeAll(command, "\r\n")
+}
+
+// writeAll sends the texts in one write.
+func (st *stream) writeAll(texts ...string) error {
+	st.output = st.output[:0]
+	for _, text := range texts {
+		st.output = append(st.output, text...)
+	}
+	_, err := st.conn.Write(st.output)
 	return err
 }
 
