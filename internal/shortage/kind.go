@@ -46,7 +46,7 @@ func Remedy(kind string, addresses int) string {
 		return neighbourRemedy(kind == Neighbours6, max(table.limit, addresses))
 	case Conntrack:
 		_, limit := readConntrack()
-		return fmt.Sprintf("set the sysctl net.netfilter.nf_conntrack_max=%d, or exempt the checks with a notrack rule", 2*max(limit, 1<<15))
+		return fmt.Sprintf("set the sysctl net.netfilter.nf_conntrack_max=%d", 2*max(limit, 1<<15))
 	case Processor:
 		return "its processor is busy or throttled, or the machine was paused; give checkd more processor time, or use longer intervals or cheaper patterns"
 	case Descriptors:
