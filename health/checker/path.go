@@ -33,7 +33,7 @@ func (s *session) path(prober *clientpath.Prober) error {
 		s.silent = true
 		return pathError(clientpath.NotListening)
 	}
-	repeats := s.history.last.Probe != nil // A single run must leave no socket behind.
+	repeats := s.history.machine != nil // A single run must leave no socket behind.
 	fault, err := prober.Run(s.ctx, s.Probe, repeats)
 	if err != nil {
 		return localError{err}

@@ -18,5 +18,6 @@
 //   - No handshake is completed, and a reset follows each SYN.
 //   - Questions by ARP and neighbour discovery go to the server's MAC alone, and only answers
 //     from that MAC count. They give no other host a reason to change its neighbour cache.
+//   - The number of ARP frames in a second does not grow with the number of servers or services.
 //   - Sockets for IP are open only during runs, so clients' packets do not pay for them in between.
 package clientpath

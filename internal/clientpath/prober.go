@@ -14,8 +14,16 @@ const (
 	portCount = 1<<16 - firstPort
 )
 
-// A Prober runs path checks, any number at once. The zero value is ready.
+// directorsARP is shared by all probers, because a switch counts all frames from a port.
+var directorsARP arpSchedule
+
+// NewProber returns a Prober that keeps to this process's limit on ARP frames.
+func NewProber() *Prober { return &Prober{arp: &directorsARP} }
+
+// A Prober runs path checks, any number at once. The zero value asks by ARP in every run.
 type Prober struct {
+	arp *arpSchedule
+
 	mu    sync.Mutex
 	taps  map[uint16]*tap
 	ports map[uint16]bool // These are in use.

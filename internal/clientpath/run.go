@@ -59,6 +59,7 @@ type run struct {
 	own      flow // It leads to the server's own address.
 	token    uint32
 	sentSYN  bool // The flow to the virtual service may have a half-open connection.
+	asks     bool // The run asks by ARP or neighbour discovery.
 	taps     map[uint16]*tap
 	cleanups []func()
 
@@ -70,8 +71,9 @@ type run struct {
 // trouble of this director, and says nothing about the server.
 //
 // With watch, the prober listens for the server's ARP requests until the probe's next runs
-// are due, or until ctx ends.
-func (p *Prober) Run(ctx context.Context, probe *health.Probe, watch bool) (Fault, error) {
+// are due, or until ctx ends. Without it no later run is expected, so this one waits until the
+// limit on ARP frames allows its question.
+func (p *Prober) Run(ctx context.Context, probe *health.Probe, watch bool) (_ Fault, err error) {
 	r := &run{Probe: probe, prober: p, token: rand.Uint32(), taps: map[uint16]*tap{}, wake: make(chan struct{}, 1)}
 	defer func() {
 		for _, cleanup := range slices.Backward(r.cleanups) {
@@ -79,7 +81,6 @@ func (p *Prober) Run(ctx context.Context, probe *health.Probe, watch bool) (Faul
 		}
 	}()
 	deadline := time.Now().Add(probe.Check.Timeout)
-	var err error
 	if r.route, err = findRoute(r.server()); err != nil || r.route.local {
 		return "", err // IPVS hands the packets for a local server to the director's own sockets.
 	}
@@ -94,9 +95,20 @@ func (p *Prober) Run(ctx context.Context, probe *health.Probe, watch bool) (Faul
 	} else if err != nil {
 		return "", err
 	}
-	if r.asksNeighbour() {
+	if r.asks = r.testsClaim(); r.asks {
 		if err := r.listenForClaims(ctx, watch); err != nil {
 			return "", err
+		}
+	}
+	if r.sharesARP() {
+		start := time.Now()
+		if watch {
+			r.asks, _ = p.arp.tryTurn(r.claim(), probe.Check.Interval, start)
+		} else {
+			r.asks = p.arp.awaitTurn(ctx, r.claim(), probe.Check.Interval)
+		}
+		if deadline = deadline.Add(time.Since(start)); r.asks {
+			defer func() { p.arp.finish(r.claim(), err == nil, r.has(addressDefended), time.Now()) }()
 		}
 	}
 	if err := cmp.Or(r.exchange(ctx, deadline), ctx.Err()); err != nil {
@@ -114,8 +126,13 @@ func (r *run) onLink() bool { return r.route.next == r.server() }
 
 func (r *run) sameFamily() bool { return r.server().Is4() == r.Service.Addr.Addr().Is4() }
 
-// asksNeighbour reports whether the server can hear a question by ARP or neighbour discovery.
-func (r *run) asksNeighbour() bool {
+// sharesARP reports whether the run takes turns with others to ask by ARP.
+func (r *run) sharesARP() bool {
+	return r.prober.arp != nil && r.Service.Addr.Addr().Is4() && r.testsClaim()
+}
+
+// testsClaim reports whether the server can hear a question by ARP or neighbour discovery.
+func (r *run) testsClaim() bool {
 	path, _ := r.Check.Protocol.(*health.Path)
 	return r.onLink() && r.route.hasNeighbours() && (path.ARP == nil || *path.ARP)
 }
@@ -215,7 +232,9 @@ func (r *run) note(a answer) {
 	case a.kind == announced:
 		r.prober.announced.Store(a.topic, time.Now())
 	case a.kind == claimed:
-		e = addressClaimed
+		if e = addressClaimed; r.sharesARP() {
+			r.prober.arp.suspect(a.topic)
+		}
 	case a.kind == defended:
 		e = addressClaimed | addressDefended
 	case a.kind == udpRejected && toVirtual:
@@ -351,7 +370,11 @@ func (r *run) forward(packet []byte) error {
 func (r *run) askNeighbour() error {
 	virtual := r.Service.Addr.Addr()
 	switch {
-	case !r.asksNeighbour():
+	case !r.asks && r.sharesARP() && r.sameFamily():
+		// This ping does the job of the second question below: a server that has forgotten this
+		// director asks for it from its own address. Its token is no evidence.
+		return r.taps[unix.ETH_P_IP].send(r.route, r.own.echo(r.token^1))
+	case !r.asks:
 		return nil
 	case virtual.Is6():
 		return r.taps[unix.ETH_P_IPV6].send(r.route, r.virtual.solicitation())
@@ -375,7 +398,7 @@ func (r *run) sendARPProbe() error {
 // stands for the server's. Only the first answers a probe (arp_process in net/ipv4/arp.c). The
 // probe cannot be the only question, since it gets past arp_filter and arp_ignore = 2.
 func (r *run) confirmClaim(ctx context.Context, limit time.Duration) error {
-	if !r.has(addressClaimed) || r.has(addressDefended) || r.Service.Addr.Addr().Is6() {
+	if !r.asks || !r.has(addressClaimed) || r.has(addressDefended) || r.Service.Addr.Addr().Is6() {
 		return nil
 	}
 	if err := r.sendARPProbe(); err != nil {
@@ -387,17 +410,18 @@ func (r *run) confirmClaim(ctx context.Context, limit time.Duration) error {
 
 // awaitObjections waits for the answers that only a faulty server sends.
 func (r *run) awaitObjections(ctx context.Context, roundTrip, limit time.Duration) error {
-	grace := arpGrace
+	objection, grace := addressClaimed, arpGrace
 	if r.tests("udp") {
 		datagram := r.virtual
-		datagram.hops, grace = usualHops, udpGrace
+		// A claim may be harmless, so it does not end this wait.
+		datagram.hops, objection, grace = usualHops, datagramRejected, udpGrace
 		if err := r.forward(datagram.udp(nil, true)); err != nil {
 			return err
 		}
-	} else if !r.asksNeighbour() {
+	} else if !r.asks {
 		return nil
 	}
-	r.await(ctx, datagramRejected|addressClaimed, min(2*roundTrip+grace, limit))
+	r.await(ctx, objection, min(2*roundTrip+grace, limit))
 	return nil
 }
 
@@ -418,7 +442,7 @@ func (r *run) resetVirtual() {
 // claimFault returns the way in which the server claims the virtual address, if it does.
 func (r *run) claimFault() Fault {
 	switch {
-	case r.has(addressDefended):
+	case r.has(addressDefended), !r.asks && r.sharesARP() && r.prober.arp.claims(r.claim()):
 		return AnswersARP
 	case r.has(addressClaimed) && r.Service.Addr.Addr().Is6():
 		return AnswersSolicitations

@@ -52,7 +52,7 @@ func (c *Command) tryPaths(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	var prober clientpath.Prober
+	prober := clientpath.NewProber()
 	var faults sync.Map
 	var g errgroup.Group
 	g.SetLimit(256)
