@@ -58,11 +58,11 @@ func (pl *plan) prepare(c *health.Check) exchange {
 	case *health.Plain:
 		return map[string]exchange{"connect": (*session).connect, "nntp": (*session).nntp}[c.Kind]
 	case *health.Path:
-		return with(new(clientpath.Prober), (*session).path)
+		return with(clientpath.NewProber(), (*session).path)
 	case *health.Ping:
 		return with(p, (*session).ping)
 	case *health.TCP:
-		pl.expect, pl.tls, pl.secrets = compile(p.Expect), newTLSSettings(p.TLS), secretWords(p.Send)
+		pl.expect, pl.tls, pl.secrets = compile(p.Expect), newTLSSettings(p.TLS), stepSecrets([]health.Step{{Send: p.Send}})
 		if p.Steps == nil {
 			return with(p, (*session).tcp)
 		}

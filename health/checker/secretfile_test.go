@@ -100,6 +100,8 @@ func TestEchoedSecretsAreHidden(t *testing.T) {
 		complain("", "DB=postgres://ann:sesame@db.test/"),
 		withSecret(complain("", "DB=${it}"), path),
 		probe("tcp", echo, &health.TCP{Send: "OPEN amqp://ann:sesame@db.test\n", Expect: "fine"}),
+		probe("tcp", echo, &health.TCP{Send: "a1 LOGIN ann sesame\r\n", Expect: "fine"}),
+		probe("tcp", echo, &health.TCP{Send: "*2\r\n$4\r\nAUTH\r\n$6\r\nsesame\r\n", Expect: "fine"}),
 		probe("http", echo, &health.HTTP{Path: "http://ann:sesame@www.test/"}),
 		probe("http", echo, &health.HTTP{Headers: &[]string{"X-Api-Key: sesame"}}),
 		probe("http", echo, &health.HTTP{Headers: &[]string{"Cookie: id=sesame; a=b"}}),
@@ -112,6 +114,22 @@ func TestEchoedSecretsAreHidden(t *testing.T) {
 			if strings.Contains(r.Cause, form) {
 				t.Errorf("the log, the peers and the mail get: %s", r.Cause)
 			}
+		}
+	}
+}
+
+func TestPasswordsOfDialoguesAreHidden(t *testing.T) {
+	for _, steps := range [][]health.Step{
+		{{Send: "*3\r\n$4\r\nauth\r\n$3\r\nann\r\n$6\r\nsesame\r\n*1\r\n$4\r\nROLE\r\n"}},
+		{{Send: "a1 login \"ann b\" \"sesame\"\r\na2 ROLE\r\n"}},
+		{{Send: "a1 LOGIN ann {6+}\r\nsesame\r\n"}},
+		{{Send: "a1 LOGIN ann {6}\r\n", Expect: `^\+`}, {Send: "sesame\r\n"}, {Send: "ROLE\r\n"}},
+		{{Send: "a1 AUTHENTICATE PLAIN\r\n", Expect: `^\+`}, {Send: "sesame\r\n"}, {Send: "ROLE\r\n"}},
+		{{Send: "AUTH LOGIN\r\n"}, {Send: "YW5u\r\n"}, {Send: "sesame\r\n"}, {Send: "ROLE\r\n"}},
+		{{Send: "ann\n", Expect: "[Pp]assword:"}, {Send: "sesame\n"}, {Send: "ROLE\n"}},
+	} {
+		if cause := sanitize("no ROLE with sesame", longestFirst(stepSecrets(steps))); cause != "no ROLE with ***" {
+			t.Errorf("%q: the cause is %q", steps, cause)
 		}
 	}
 }

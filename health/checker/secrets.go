@@ -33,6 +33,13 @@ var (
 
 	// loginPassword matches the likes of "redis://ann:PASSWORD@host" and curl's "-u ann:PASSWORD".
 	loginPassword = regexp.MustCompile(`://[^/:\s]*:(\S+)@|(?:^|\s)(?:-u ?|--user[ =])["']?[^:\s]+:([^\s"']+)`)
+
+	// lengthPrefix matches what precedes an argument in Redis's arrays and in IMAP's literals.
+	lengthPrefix = regexp.MustCompile(`\r?\n\$\d+\r?\n| \{\d+\+?\}\r?\n`)
+
+	// dialoguePassword matches IMAP's LOGIN, and the logins of SASL that take several lines.
+	dialoguePassword = regexp.MustCompile(`(?i)(?:\bLOGIN +(?:"[^"]*"|\S+)\s+|\bAUTH\w* +(?:LOGIN\s+\S+|PLAIN|XOAUTH2|OAUTHBEARER)\r?\n)([^\r\n]+)`)
+	passwordPrompt   = regexp.MustCompile(`(?i)ass(?:word|phrase)`)
 )
 
 // secretValues returns the values of the variables whose names suggest a secret, and
@@ -78,12 +85,27 @@ func loginPasswords(text string) (passwords []string) {
 	return passwords
 }
 
+// stepSecrets guesses the secrets of a dialogue. A login may take several lines or steps.
 func stepSecrets(steps []health.Step) (secrets []string) {
+	var words []string
+	var dialogue strings.Builder
+	prompted := false
 	for _, step := range steps {
 		binary, _ := hexbytes.Parse(step.SendHex) // validated
-		for _, word := range secretWords(step.Send + string(binary)) {
-			secrets = append(secrets, spellings(word)...)
+		text := step.Send + string(binary)
+		if words = append(words, secretWords(text)...); prompted {
+			words = append(words, longWords(strings.TrimSpace(text))...)
 		}
+		prompted = prompted && text == "" || passwordPrompt.MatchString(step.Expect)
+		dialogue.WriteString(text)
+	}
+	commands := lengthPrefix.ReplaceAllString(dialogue.String(), " ")
+	words = append(words, secretWords(commands)...)
+	for _, m := range dialoguePassword.FindAllStringSubmatch(commands, -1) {
+		words = append(words, longWords(m[1])...)
+	}
+	for _, word := range words {
+		secrets = append(secrets, spellings(word)...)
 	}
 	return secrets
 }
