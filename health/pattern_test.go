@@ -17,6 +17,11 @@ func TestPatternsOfPerl(t *testing.T) {
 		// Version 0.2.0 read every text as UTF-8.
 		{`Dienst l.uft`, "Dienst läuft", "Dienst lauuft"},
 		{`^caf\xe9$`, "café\n", "cafe"},
+		{`^(?!.*l.uft nicht)`, "Dienst läuft", "Dienst läuft nicht"},
+		{`^((?!gest.rt).)*$`, "Dienst läuft", "Dienst gestört"},
+		{`^Dienst l.uft(?! .berlastet)`, "Dienst läuft", "Dienst läuft überlastet"},
+		{`^(?!.*\xc3\xb6)`, "läuft", "gestört"},
+		{`(?<!\xfc)ber`, "aber", "über"},
 		{`(?<=status: )\S ok`, "status: ✓ ok", "status: ✓✓ ok"},
 	} {
 		p, err := CompilePattern(c.source)

@@ -131,7 +131,7 @@ func (s *session) http(c *httpCheck) error {
 		return nil
 	}
 	mayRepeat := c.request.Method == http.MethodGet || c.request.Method == http.MethodHead
-	if !mayRepeat || !s.connected || s.overdue() {
+	if !mayRepeat || !s.connected || s.overdue() || isLocal(err) {
 		return err
 	}
 	step := s.step

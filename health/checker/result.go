@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"saru/health"
+	"saru/internal/perlre"
 	"saru/internal/printable"
 )
 
@@ -59,7 +60,7 @@ func isLocal(err error) bool {
 		return true
 	}
 	_, is := errors.AsType[localError](err)
-	return is
+	return is || errors.Is(err, perlre.ErrBusy)
 }
 
 func isTimeout(err error) bool {

@@ -25,8 +25,15 @@ const (
 	shortStack, longStack = 2 * slotsPerByte * longText, slotsPerByte << 20
 )
 
-// longMatch lets one long text be matched at a time, since its stack may take 64 MiB.
-var longMatch sync.Mutex
+// longMatches lets two long texts be matched at a time, since a stack may take 64 MiB. A pattern
+// takes only one of the places, so one that backtracks without end does not hold up the others.
+var longMatches = make(chan struct{}, 2)
+
+// longWait bounds the wait for a place. It outlasts one match.
+const longWait = longTimeout + time.Second
+
+// ErrBusy says that a text was not looked at, because other long texts took too much time.
+var ErrBusy = errors.New("too many long texts wait for a pattern that backtracks; simplify the pattern, or check a shorter page")
 
 // A Regexp is a compiled pattern. It is safe for concurrent use.
 type Regexp struct {
@@ -34,12 +41,16 @@ type Regexp struct {
 	// short and long backtrack, with the limits for a short and a long text. They are set if linear is nil.
 	short *regexp2.Regexp
 	long  func() *regexp2.Regexp
+	// longTurn is full while this pattern has a place in longMatches, or waits for one.
+	longTurn chan struct{}
 
 	// encode rewrites a text that is not ASCII for the engines. It is nil if there is no need.
 	encode func(dst, text []byte) []byte
 
 	// decoding is the same pattern for UTF-8. It is nil if that would make no difference.
 	decoding func() (*Regexp, error)
+	// gains and negated are the results of gainsByDecoding.
+	gains, negated bool
 
 	// untranslated says why the engines got the source itself.
 	untranslated error
@@ -66,7 +77,7 @@ func compile(source string, unicode bool) (*Regexp, error) {
 		re.encode = appendLatin1
 	case re.linear == nil || !ignoresEncoding(t.branches):
 		re.encode = appendHighBytes
-		if gainsByDecoding(t.branches) {
+		if re.gains, re.negated = gainsByDecoding(t.branches); re.gains || re.negated {
 			re.decoding = sync.OnceValues(func() (*Regexp, error) { return compile(source, true) })
 		}
 	}
@@ -78,6 +89,7 @@ func (re *Regexp) compile(linear, backtracking string) (err error) {
 		return nil
 	}
 	re.short, err = compileBacktracking(backtracking, shortStack, shortTimeout)
+	re.longTurn = make(chan struct{}, 1)
 	re.long = sync.OnceValue(func() *regexp2.Regexp {
 		long, _ := compileBacktracking(backtracking, longStack, longTimeout) // short has the same source
 		return long
@@ -106,7 +118,7 @@ func (re *Regexp) Remark() string {
 var buffers = sync.Pool{New: func() any { return new([]byte) }}
 
 // Match reports whether the text contains a match. An error says that the match needed
-// too much backtracking.
+// too much backtracking, or is ErrBusy.
 func (re *Regexp) Match(text []byte) (bool, error) {
 	isLong := len(text) > longText
 	if re.encode != nil && asciiPrefix(text) < len(text) {
@@ -125,11 +137,17 @@ func (re *Regexp) Match(text []byte) (bool, error) {
 }
 
 // MatchEitherWay is Match, but a text that does not match as bytes may still match as UTF-8,
-// as it does in Perl once it is decoded.
+// as it does in Perl once it is decoded. What a negative look-around forbids must be absent in
+// both readings. If the rest of the pattern depends on the reading too, valid UTF-8 is only decoded.
 func (re *Regexp) MatchEitherWay(text []byte) (bool, error) {
-	found, err := re.Match(text)
-	if found || err != nil || re.decoding == nil || asciiPrefix(text) == len(text) {
-		return found, err
+	if re.decoding == nil || asciiPrefix(text) == len(text) {
+		return re.Match(text)
+	}
+	if !re.gains || !re.negated || !utf8.Valid(text) {
+		// Decoding cannot undo a match that it can only gain, or a mismatch if it gains nothing.
+		if found, err := re.Match(text); found == re.gains || err != nil {
+			return found, err
+		}
 	}
 	decoding, err := re.decoding()
 	if err != nil {
@@ -145,8 +163,15 @@ func (re *Regexp) run(text []byte, isLong bool) (bool, error) {
 	case !isLong:
 		return re.short.MatchString(string(text))
 	}
-	longMatch.Lock()
-	defer longMatch.Unlock()
+	limit := time.After(longWait)
+	for _, places := range []chan struct{}{re.longTurn, longMatches} {
+		select {
+		case places <- struct{}{}:
+			defer func() { <-places }()
+		case <-limit:
+			return false, ErrBusy
+		}
+	}
 	return re.long().MatchString(string(text))
 }
 

@@ -68,14 +68,24 @@ func ignoresEncoding(branches [][]*node) bool {
 // gainsByDecoding reports whether the branches may match a text as UTF-8 that they do not match
 // as bytes. They must count characters outside ASCII, or name some of them. Common patterns
 // such as (?i)error.*\d do neither, so a page is searched for them only once.
-func gainsByDecoding(branches [][]*node) bool {
+// Such nodes inside a negative look-around have the opposite effect, and are reported apart.
+func gainsByDecoding(branches [][]*node) (gains, negated bool) {
 	const allHighBytes = `\x{e080}-\x{e0ff}`
-	return slices.ContainsFunc(slices.Concat(branches...), func(n *node) bool {
+	for _, n := range slices.Concat(branches...) {
 		text := strings.ReplaceAll(n.text, allHighBytes, ".")
 		takesAll, takesSome := strings.Contains(text, ".") || strings.Contains(text, "[^"), strings.Contains(text, `\x{e0`)
-		return takesSome || takesAll && n.repeat != "*" && n.repeat != "+" ||
-			gainsByDecoding(n.branches) || n.condition != nil && gainsByDecoding(n.condition.branches)
-	})
+		inner := n.branches
+		if n.condition != nil {
+			inner = append(slices.Clip(inner), []*node{n.condition})
+		}
+		innerGains, innerNegated := gainsByDecoding(inner)
+		if n.text == "(?!" || n.text == "(?<!" {
+			innerGains, innerNegated = innerNegated, innerGains
+		}
+		gains = gains || innerGains || takesSome || takesAll && n.repeat != "*" && n.repeat != "+"
+		negated = negated || innerNegated
+	}
+	return gains, negated
 }
 
 // A sequel says what the pattern demands after a node. Perl's anchors look ahead, which
