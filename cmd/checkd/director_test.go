@@ -68,7 +68,11 @@ func (d *director) LookupNetIP(ctx context.Context, _, name string) ([]netip.Add
 	case "web_2":
 		return []netip.Addr{netip.MustParseAddr("127.0.0.2")}, nil
 	case "slow":
-		d.lookups <- nil
+		select {
+		case d.lookups <- nil:
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
 		select {
 		case err := <-d.lookups:
 			return nil, err

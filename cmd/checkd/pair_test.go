@@ -3,6 +3,8 @@ package main
 import (
 	"fmt"
 	"os"
+	"strings"
+	"sync"
 	"testing"
 
 	"saru/internal/checkd/view"
@@ -20,7 +22,7 @@ func startPair(t *testing.T, network, services string) (a, b *director, configur
 	dir, err := os.MkdirTemp("", "checkd")
 	a.must(err)
 	t.Cleanup(func() { os.RemoveAll(dir) })
-	b = &director{T: t, dir: dir, port: a.port}
+	b = &director{T: t, dir: dir, port: a.port, lookups: make(chan error)}
 	key := seal.NewKey()
 	configure = func(services string) {
 		for i, d := range []*director{a, b} {
@@ -80,4 +82,36 @@ func TestFollowerRepeatsItsReload(t *testing.T) {
 	b.noDNS.Store(false)
 	b.reaches("1: 1=1 2=1")
 	testnet.Await(t, "no problem", func() bool { return b.status().Problems == nil })
+}
+
+// Nobody asked b to reload, so the complaint must end by itself, also when the peers agree again.
+func TestRepairEndsTheComplaintOfAReread(t *testing.T) {
+	need.Long(t)
+	a, b, configure := startPair(t, "127.0.73", web(1, "127.0.0.1"))
+	configure(web(1, "127.0.0.1-2"))
+	good, err := os.ReadFile(b.path("c.toml"))
+	b.must(err)
+	b.write("c.toml", strings.Replace(string(good), "127.0.0.1-2", "misspelt", 1))
+	a.run("reload", 0)
+	b.complains("reload refused")
+	configure(web(1, "127.0.0.1"))
+	a.run("reload", 0)
+	testnet.Await(t, "no problem", func() bool { return b.status().Problems == nil })
+}
+
+func TestReloadDoesNotWaitForTheNameServerOfAReread(t *testing.T) {
+	a, b, configure := startPair(t, "127.0.74", web(1, "127.0.0.1"))
+	configure(web(1, "127.0.0.1-2"))
+	good, err := os.ReadFile(b.path("c.toml"))
+	b.must(err)
+	b.write("c.toml", strings.Replace(string(good), "127.0.0.1-2", "slow", 1))
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { a.run("reload", 0) })
+	<-b.lookups
+	b.write("c.toml", string(good))
+	b.run("reload", 0)
+	if events := b.run("events", 0); strings.Contains(events, "refused") {
+		t.Errorf("the lookup ran to its end:\n%s", events)
+	}
 }

@@ -3,6 +3,7 @@ package checkd
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -19,12 +20,21 @@ import (
 // watchEvery is how often the daemon looks at ldirectord.cf and maintenance_dir.
 const watchEvery = time.Second
 
+// rereadAgain is the pause before a failed read for a peer is repeated.
+const rereadAgain = 10 * time.Second
+
+// errSuperseded ends a load that nobody asked for, because an operator's reload has come.
+var errSuperseded = errors.New("a reload was requested meanwhile")
+
 // A reloader replaces the configuration: on request, at SIGHUP, when a peer does, and
 // when ldirectord.cf changes.
 type reloader struct {
 	d        *daemon
 	source   source
 	requests chan chan<- error
+
+	// reread is set while the error in the status is only that of a read for a peer. Only run uses it.
+	reread <-chan time.Time
 
 	mu             sync.Mutex // mu is held to replace current, which the follower does too.
 	current        atomic.Pointer[loaded]
@@ -58,6 +68,8 @@ func (r *reloader) run(ctx context.Context) error {
 			}
 		case <-r.d.node.Reread():
 			r.followPeer(ctx)
+		case <-r.reread:
+			r.followPeer(ctx)
 		}
 	}
 }
@@ -82,10 +94,35 @@ func (r *reloader) reload(ctx context.Context) error {
 	return r.record(err)
 }
 
+// loadUnasked loads from a source, unless an operator's reload comes first. A silent name server
+// would hold that one up, so it is done at once, and the error is errSuperseded.
+func (r *reloader) loadUnasked(ctx context.Context, s *source) (conf *loader.Result, err error) {
+	loading, cancel := context.WithCancel(ctx)
+	defer cancel()
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		conf, err = s.load(loading)
+	}()
+	var done chan<- error
+	select {
+	case <-ended:
+		return conf, err
+	case done = <-r.requests:
+	case <-r.d.Hangup:
+	}
+	cancel()
+	<-ended
+	if result := r.reload(ctx); done != nil {
+		done <- result
+	}
+	return nil, errSuperseded
+}
+
 // followFile reloads without a request. A copy that stalls leaves a valid file, and a
 // deleted service loses its connections, so the loss of most services needs an operator.
 func (r *reloader) followFile(ctx context.Context) error {
-	conf, err := r.source.load(ctx)
+	conf, err := r.loadUnasked(ctx, &r.source)
 	if err != nil {
 		return err
 	}
@@ -97,18 +134,31 @@ func (r *reloader) followFile(ctx context.Context) error {
 
 // followPeer reloads only if the file here is the one that a peer proposes or uses. Another
 // one may be half edited. The call repeats while a peer differs, so an error is recorded once.
+// It ends with its cause, unless it has replaced the error of a reload.
 func (r *reloader) followPeer(ctx context.Context) {
 	trial := r.source
-	conf, err := trial.load(ctx)
+	conf, err := r.loadUnasked(ctx, &trial)
+	if errors.Is(err, errSuperseded) {
+		return
+	}
+	shown := r.current.Load().view.Errors
+	ownsErrors := shown == nil || r.reread != nil
 	if err == nil {
 		if !r.d.node.Proposed(&conf.Config) {
+			if r.reread != nil {
+				r.showErrors(nil)
+			}
+			r.reread = nil
 			return
 		}
 		r.source = trial
 		err = r.replace(ctx, conf)
 	}
-	if err == nil || err.Error() != strings.Join(r.current.Load().view.Errors, "\n") {
+	if err == nil || err.Error() != strings.Join(shown, "\n") {
 		r.record(err)
+	}
+	if err != nil && ownsErrors {
+		r.reread = time.After(rereadAgain)
 	}
 }
 
@@ -149,16 +199,24 @@ func (r *reloader) apply(conf *loader.Result) error {
 }
 
 func (r *reloader) record(err error) error {
-	if err == nil {
+	if errors.Is(err, errSuperseded) {
+		return err
+	}
+	if r.reread = nil; err == nil {
 		r.taken.Add(1)
 		return nil
 	}
+	lines := strings.Split(err.Error(), "\n")
+	r.showErrors(lines)
+	r.refused.Add(1)
+	r.d.events.warn(journal.Settings, "reload refused, the old configuration stays: %s", strings.Join(lines, "; "))
+	return err
+}
+
+func (r *reloader) showErrors(lines []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := *r.current.Load()
-	now.view.Errors = strings.Split(err.Error(), "\n")
+	now.view.Errors = lines
 	r.current.Store(&now)
-	r.refused.Add(1)
-	r.d.events.warn(journal.Settings, "reload refused, the old configuration stays: %s", strings.Join(now.view.Errors, "; "))
-	return err
 }
