@@ -163,7 +163,9 @@ func TestShortRestartFailsAUDPCheckOnce(t *testing.T) {
 		server := &limitedServer{closed: map[netip.AddrPort]bool{j.Probe.Target: true}}
 		r := schedule(t, []Job{j}, server.exchange)
 		synctest.Wait()
+		server.mu.Lock()
 		clear(server.closed)
+		server.mu.Unlock()
 		time.Sleep(time.Minute)
 		if got := outcomes(r.of(j)); !strings.HasPrefix(got, "fppp") {
 			t.Errorf("got %s", got)

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"sync/atomic"
 )
 
 const alpnHTTP2 = "h2"
@@ -16,8 +17,9 @@ const alpnHTTP2 = "h2"
 // transport it is always one with prior knowledge (RFC 9113, section 3.3).
 func (s *session) roundTripHTTP2(conn net.Conn, request *httpRequest, at page) (*http.Response, error) {
 	s.step = request.Method
+	filter := &frameFilter{Conn: conn}
 	transport := &http.Transport{
-		DialContext: func(context.Context, string, string) (net.Conn, error) { return &frameFilter{Conn: conn}, nil },
+		DialContext: func(context.Context, string, string) (net.Conn, error) { return filter, nil },
 		Protocols:   new(http.Protocols), DisableCompression: true, MaxResponseHeaderBytes: maxHeader,
 		HTTP2: &http.HTTP2Config{MaxReadFrameSize: 16 << 10, MaxReceiveBufferPerStream: maxContent},
 	}
@@ -40,7 +42,12 @@ func (s *session) roundTripHTTP2(conn net.Conn, request *httpRequest, at page) (
 	if request.body != "" {
 		r.Body, r.ContentLength = io.NopCloser(strings.NewReader(request.body)), int64(len(request.body))
 	}
-	return client.RoundTrip(r)
+	response, err := client.RoundTrip(r)
+	// If reading fails before the request is sent, net/http reports only that it has no connection.
+	if cause := filter.earlyErr.Load(); err != nil && cause != nil && !errors.Is(*cause, net.ErrClosed) {
+		return nil, *cause
+	}
+	return response, err
 }
 
 // The header and the types of HTTP/2's frames (RFC 9113, sections 4.1 and 6).
@@ -58,15 +65,19 @@ var errNotHTTP2 = errors.New("the server does not speak HTTP/2")
 // net/http writes a line to the log for each of them, so a server could fill the log.
 type frameFilter struct {
 	net.Conn
-	begun   bool
-	buffer  [frameHeaderSize]byte
-	header  []byte // the part of the buffer that the reader has yet to get
-	payload int    // the bytes of the frame that follow
+	earlyErr atomic.Pointer[error] // why the first frame could not be read
+	begun    bool
+	buffer   [frameHeaderSize]byte
+	header   []byte // the part of the buffer that the reader has yet to get
+	payload  int    // the bytes of the frame that follow
 }
 
 func (f *frameFilter) Read(b []byte) (n int, err error) {
 	for len(f.header) == 0 && f.payload == 0 {
 		if err := f.nextFrame(); err != nil {
+			if !f.begun {
+				f.earlyErr.CompareAndSwap(nil, new(err))
+			}
 			return 0, err
 		}
 	}
