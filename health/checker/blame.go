@@ -47,9 +47,7 @@ func (s *session) findShortage(err error, timedOut bool) string {
 	// the host is also unreachable if there was no room for the solicitation.
 	unsent := errno == syscall.EINVAL || errno == syscall.ENOBUFS || errno == syscall.EHOSTUNREACH && s.Probe.Target.Addr().Is6()
 	if timedOut || failedProgram || unsent && !inSetup {
-		c := s.Probe.Check
-		flow := shortage.Flow{Target: s.Probe.Target.Addr(), Source: c.Source, Interface: c.Interface, Mark: c.Mark}
-		if kind := s.machine.kernel.LackedNeighbour(flow, s.Start); kind != "" {
+		if kind := s.lackedNeighbour(); kind != "" {
 			return kind
 		}
 	}
@@ -80,6 +78,14 @@ func (s *session) findShortage(err error, timedOut bool) string {
 		return shortage.Processor
 	}
 	return ""
+}
+
+// lackedNeighbour returns the kind of shortage if a full neighbour table may have kept the
+// run's packets from leaving.
+func (s *session) lackedNeighbour() string {
+	c := s.Probe.Check
+	flow := shortage.Flow{Target: s.Probe.Target.Addr(), Source: c.Source, Interface: c.Interface, Mark: c.Mark}
+	return s.machine.kernel.LackedNeighbour(flow, s.Start)
 }
 
 // hasSourceAddress separates the two meanings of EADDRNOTAVAIL: no port, or no IPv6 address

@@ -123,6 +123,12 @@ func (s *session) perform() (err error) {
 }
 
 func (s *session) judge(err error) (Outcome, string) {
+	if err == nil && s.silent { // Silence proves nothing if the datagram never left.
+		if kind := s.lackedNeighbour(); kind != "" {
+			s.Shortage = kind
+			return Inconclusive, shortage.Cause(kind)
+		}
+	}
 	if err == nil {
 		return Passed, ""
 	}
