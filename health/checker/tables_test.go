@@ -40,6 +40,7 @@ func overflowProbes(target string) []*health.Probe {
 }
 
 func TestFullNeighbourTableExplainsOnlyTargetsWithoutAnEntry(t *testing.T) {
+	need.Long(t)
 	need.Guest(t, need.CountedClock)
 	need.Core(t)
 	newNeighbour(t)
