@@ -24,7 +24,7 @@ type machine struct {
 // by itself, so a late process does not explain it. It is no net.Error, because drivers
 // replace those.
 type unansweredError struct {
-	waited  time.Duration // since the first SYN
+	waited  time.Duration // This is the time since the first SYN.
 	tracked bool          // see shortage.IsTracked
 }
 
@@ -138,7 +138,7 @@ func (s *session) excuseLateness(unanswered bool) bool {
 // reviewExtension judges a run that passed with more time than its check allows. It returns
 // a timeout if the server, and not this machine, needed that time.
 func (s *session) reviewExtension() error {
-	_, isProgram := s.Probe.Check.Protocol.(*health.Program) // its lost time is known only after a timeout
+	_, isProgram := s.Probe.Check.Protocol.(*health.Program) // A program's lost time is known only after a timeout.
 	timeout, lost := s.Probe.Check.Timeout, s.lostTime()
 	late := lost > timeout/2
 	if late {

@@ -40,16 +40,16 @@ const (
 // could have sent an error. The zero value is ready, and safe for concurrent use.
 type closedPorts struct {
 	mu    sync.Mutex
-	hosts map[netip.Addr]*udpHost // those that have sent errors lately
-	ports int                     // of all hosts
+	hosts map[netip.Addr]*udpHost // These hosts have sent ICMP errors lately.
+	ports int                     // This counts the ports of all hosts.
 	swept time.Time
 }
 
 type udpHost struct {
 	ports       map[portKey]*udpPort
-	refilled    time.Time // when the whole burst is allowed again
-	emptyUntil  time.Time // until then the host may have been unable to send an error
-	silentUntil time.Time // until then some check of this host relies on silence
+	refilled    time.Time // At this time the host may send a whole burst again.
+	emptyUntil  time.Time // Until this time the host may have been unable to send an error.
+	silentUntil time.Time // Until this time some check of this host relies on silence.
 }
 
 // A portKey separates a port of the server's own address from that of a virtual address.

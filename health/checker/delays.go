@@ -15,7 +15,7 @@ const leastDelay = 20 * time.Millisecond
 // machine. The zero value is ready.
 type delayMeter struct {
 	mu     sync.Mutex
-	due    time.Time // of the next measurement; zero unless the meter runs
+	due    time.Time // The next measurement is due at this time. It is zero unless the meter runs.
 	delays []delay   // each is later and shorter than the one before
 }
 

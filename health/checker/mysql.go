@@ -42,7 +42,7 @@ func (s *session) mysql(p *health.SQL) (err error) {
 	if err := s.limitMySQLQuery(conn, version); err != nil {
 		return err
 	}
-	local := transport.LocalAddr() // which a closed connection no longer has
+	local := transport.LocalAddr() // A closed connection no longer has this address.
 	if err = s.query(conn, transport, p.Query); err != nil && (s.overdue() || s.ctx.Err() != nil) {
 		c.DialFunc = s.dialToCancel
 		s.atEnd(func() { killMySQLQuery(c, id, local, p.Query) })

@@ -25,10 +25,10 @@ type history struct {
 
 	machine    *machine      // nil without a Scheduler
 	requested  bool          // the next run answers RunNow
-	extension  time.Duration // of the next run's timeout; see excuseLateness
+	extension  time.Duration // The next run's timeout is longer by this much; see excuseLateness.
 	unanswered bool          // the last run got no answer to its SYN
 
-	host hostForm // of an HTTP check
+	host hostForm // An HTTP check remembers here which Host header to send.
 
 	passes, failures streak // the latest of each
 }
@@ -65,7 +65,7 @@ type session struct {
 	datagrams  bool          // closedPorts has admitted the run
 	silent     bool          // the run has passed because no ICMP error came
 	starved    time.Duration // how long a program waited for a processor before its timeout
-	extension  time.Duration // for the history, like the next
+	extension  time.Duration // This field and the next are copied to the history.
 	unanswered bool
 }
 

@@ -17,7 +17,7 @@ const rereadSecretsEvery = time.Second
 func withSecretFiles(template *plan, c *health.Check) exchange {
 	var (
 		current cached[*plan]
-		secrets map[string]string // of the current plan, by path; guarded by current
+		secrets map[string]string // These are the current plan's secrets by path. The lock current guards them.
 	)
 	load := func() (*plan, error) {
 		found := map[string]string{}

@@ -26,7 +26,7 @@ import (
 type socket struct {
 	fd   int
 	peer sockaddr
-	syn  time.Time // when the handshake began
+	syn  time.Time // The handshake began at this time.
 }
 
 // newSocket returns a socket for a port of the probe's target, with the check's options.

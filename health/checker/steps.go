@@ -83,7 +83,7 @@ func (step *dialogueStep) show(data []byte) string {
 type answer struct {
 	conn net.Conn
 	data []byte
-	err  error // of the read that brought nothing
+	err  error // This is the error of the read that returned no data.
 }
 
 // readMore adds at least one byte, or fails.

@@ -65,7 +65,7 @@ func LacksSecretFiles(c *health.Check) bool {
 // A filler puts secrets into the parameters of one check.
 type filler struct {
 	read  Reader
-	files map[string]string // by the names of placeholders
+	files map[string]string // The keys are the placeholders' names.
 
 	used           map[string]bool
 	sawPlaceholder bool

@@ -32,7 +32,7 @@ type Options struct {
 	Version  string
 	Checker  Checker
 	Orders   []Order // of the previous run
-	Words    Words   // of the previous run
+	Words    Words   // These are the agents' words that the previous run saved.
 
 	// Count answers a peer that waits for the end of a drain. It may call the Node.
 	Count func(context.Context, health.Selector) Count

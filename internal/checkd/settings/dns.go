@@ -17,7 +17,7 @@ import (
 
 const (
 	defaultDNSInterval = 5 * time.Second
-	defaultMaxServers  = 256 // of one name
+	defaultMaxServers  = 256 // This limit applies to each name.
 	maxNameServers     = 8
 )
 

@@ -15,7 +15,7 @@ import (
 type effectReport struct {
 	*Report
 	kind string
-	at   Place // of the protocol's key
+	at   Place // This is where the file has the protocol's key.
 }
 
 func (r effectReport) refuse(when bool, text string) {

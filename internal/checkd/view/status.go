@@ -116,11 +116,11 @@ const (
 // A Server is a real server of one service.
 type Server struct {
 	Address     netip.AddrPort `json:"address"`
-	Name        string         `json:"name,omitempty"` // that it was found by, with resolve=
+	Name        string         `json:"name,omitempty"` // With resolve=, this DNS name gave the server.
 	Forward     string         `json:"forward"`        // as ipvsadm prints it
 	State       string         `json:"state"`
-	Reason      string         `json:"reason"`           // for its weight
-	Cause       string         `json:"cause,omitempty"`  // of a failure or a drain
+	Reason      string         `json:"reason"`           // This explains the server's weight.
+	Cause       string         `json:"cause,omitempty"`  // This says why the server failed or is drained.
 	Remedy      []string       `json:"remedy,omitempty"` // These lines, for a shell on the server, repair a failed path check.
 	Since       time.Time      `json:"since,omitzero"`   // its latest verdict
 	Weight      uint32         `json:"weight"`

@@ -54,7 +54,7 @@ type probe struct {
 
 	inconclusive int    // runs in a row
 	obstacle     string // the cause of the latest one
-	passes       int    // in a row
+	passes       int    // This counts consecutive passes.
 
 	absentReaders map[netip.AddrPort]time.Time // Until these times, peers cannot read the load.
 
