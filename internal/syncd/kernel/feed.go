@@ -70,10 +70,11 @@ const (
 
 // repair compares mirror and kernel after each loss of events until ctx ends.
 func (f *feed) repair(ctx context.Context, table Dumper) {
-	for {
+	// The select alone could prefer a waiting loss to the ended context, and so delay a
+	// shutdown by whole comparisons.
+	for ctx.Err() == nil {
 		select {
 		case <-ctx.Done():
-			return
 		case why := <-f.lost:
 			took := f.reconcile(ctx, table, false, why)
 			select {

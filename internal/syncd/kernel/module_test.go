@@ -58,7 +58,7 @@ func TestComparisonsRest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &slowMirror{}
 		k := newFeed(slog.New(slog.DiscardHandler), m)
-		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+		ctx, cancel := context.WithTimeout(t.Context(), 55*time.Second)
 		defer cancel()
 		go func() {
 			for task.Pause(ctx, 10*time.Millisecond) {
@@ -66,8 +66,8 @@ func TestComparisonsRest(t *testing.T) {
 			}
 		}()
 		k.repair(ctx, nil)
-		if m.dumps < 20 || m.dumps > 31 {
-			t.Errorf("%d comparisons of a second within 5 minutes of losses, want one in 10 s", m.dumps)
+		if m.dumps != 6 {
+			t.Errorf("%d comparisons of a second within 55 s of losses, want 6: one in 10 s, and none after the end", m.dumps)
 		}
 	})
 }
