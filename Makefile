@@ -66,7 +66,7 @@ test-kernels e2e: LAB_TIMEOUT = 1h
 GUESTS ?= 2
 
 # Runs the tests of a target. Each test declares in its source what it needs: see
-# "go doc ./internal/need". ONLY is a regular expression for "place package TestName";
+# "go doc ./test/need". ONLY is a regular expression for "place package TestName";
 # V=1 shows the output of all tests; PLAN=1 only prints where each test would run.
 SUITE = $(GO) run ./test/cmd/suite $(SHORT) $(if $(V),-v) $(if $(PLAN),-plan) -guests $(GUESTS) -timeout $(LAB_TIMEOUT) \
         -out $(OUT) -only '$(value ONLY)'
@@ -152,7 +152,7 @@ compile: build
 .PHONY: test-without-btf
 test-without-btf: deps ## what saru and syncd say of BPF on a kernel without BTF, in User-Mode Linux
 	@test/install.sh user-mode-linux
-	$(GO) test -count=1 -exec $(CURDIR)/test/without-btf.sh -run '^TestWithoutBTF$$' ./internal/director/preflight ./ipvs/observer
+	$(GO) test -count=1 -exec $(CURDIR)/test/without-btf.sh -run '^TestWithoutBTF$$' ./internal/saru/preflight ./ipvs/observer
 
 .PHONY: test-checks
 test-checks: ## every health check against a real server, as root; installs Exim in place of another mail server
@@ -165,7 +165,7 @@ fetch-%: deps
 
 .PHONY: released
 released: ## the programs of each release, below .cache, for the tests of upgrades
-	$(GO) test -count=1 -run '^TestBinaries$$' ./internal/released
+	$(GO) test -count=1 -run '^TestBinaries$$' ./test/released
 
 .PHONY: bound
 bound: deps build $(KERNELS:%=fetch-%) ## the lease's bound by packet captures, natively and in guests (KERNELS, BACKEND=nftables|bpf|xdp)

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/vectors"
+	"saru/test/fixture/vectors"
 )
 
 // vectorRecord returns the record whose vectors begin with name, as node told it.

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/need"
 	"saru/syncproto/kernelsync"
+	"saru/test/need"
 )
 
 func bulk(n int) []conntable.Connection {

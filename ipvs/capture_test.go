@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/need"
+	"saru/test/need"
 )
 
 // TestCaptureInject: a TCP connection made through one director is captured

@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/conntable"
-	"saru/internal/uname"
+	"saru/internal/rawsys"
 	"saru/syncproto/kernelsync"
 )
 
@@ -96,7 +96,7 @@ func TestEmitted(t *testing.T) {
 				}
 				// Debian's 5.10 and 6.18 lack the fix for the swapped arguments of hton_seq in
 				// ip_vs_sync_conn (ip_vs_sync.c), so they send the option without its values.
-				unfixed := strings.HasPrefix(uname.Release(), "5.10.") || strings.HasPrefix(uname.Release(), "6.18.")
+				unfixed := strings.HasPrefix(rawsys.KernelRelease(), "5.10.") || strings.HasPrefix(rawsys.KernelRelease(), "6.18.")
 				if version == "1" && got.Seq != nil && unfixed {
 					got.Seq = w.Seq
 				}

@@ -13,7 +13,7 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/listing"
+	"saru/internal/nl"
 )
 
 // A guard is a table of nftables that keeps other local processes off the
@@ -33,7 +33,7 @@ import (
 type guard struct {
 	iface     string
 	port      uint16
-	installed atomic.Pointer[listing.Chain]
+	installed atomic.Pointer[nl.Chain]
 }
 
 const guardChain = "guard"
@@ -81,14 +81,14 @@ func (g *guard) install() error {
 	if err := c.Flush(); err != nil {
 		return fmt.Errorf("guard: %w", err)
 	}
-	installed, err := listing.ReadChain(g.table(), guardChain)
+	installed, err := nl.ReadChain(g.table(), guardChain)
 	g.installed.Store(&installed)
 	return err
 }
 
 // present reports whether the table is still as it was installed.
 func (g *guard) present() (bool, error) {
-	now, err := listing.ReadChain(g.table(), guardChain)
+	now, err := nl.ReadChain(g.table(), guardChain)
 	installed := g.installed.Load()
 	return installed != nil && now.Intact(*installed), err
 }

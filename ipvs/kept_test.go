@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"saru/internal/desired"
-	"saru/internal/need"
-	"saru/internal/testnet"
+	"saru/test/need"
+	"saru/test/testnet"
 )
 
 func sh(t *testing.T, script string) {

@@ -4,7 +4,7 @@ import (
 	"os/exec"
 	"testing"
 
-	"saru/internal/need"
+	"saru/test/need"
 )
 
 // Linux 5.10 does not load the module when its netlink family is asked for.

@@ -14,7 +14,7 @@ import (
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/testnet"
+	"saru/test/testnet"
 )
 
 // How many connections each way is given, as fast as they are made and one each

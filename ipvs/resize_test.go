@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/need"
+	"saru/test/need"
 )
 
 // From Linux 7.1 on the kernel replaces its table while /proc is read. No entry ends

@@ -16,8 +16,8 @@ import (
 
 	"saru/conntable"
 	"saru/internal/config"
-	"saru/internal/need"
 	"saru/syncproto/kernelsync"
+	"saru/test/need"
 )
 
 // everything is what a Tap may touch.

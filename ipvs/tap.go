@@ -22,7 +22,7 @@ import (
 
 	"saru/conntable"
 	"saru/internal/config"
-	"saru/internal/listing"
+	"saru/internal/nl"
 	"saru/syncproto/kernelsync"
 )
 
@@ -38,7 +38,7 @@ type Tap struct {
 	client   *Client
 	tun      atomic.Pointer[os.File]
 	reopened chan struct{} // tun was replaced
-	links    *listing.Conn
+	links    *nl.Conn
 	guard    guard
 	inj      *injector
 	pinger   *pinger
@@ -150,7 +150,7 @@ func (t *Tap) start() (err error) {
 	if err := loopbackUp(); err != nil {
 		return err
 	}
-	if t.links, err = listing.Dial(); err != nil {
+	if t.links, err = nl.Dial(); err != nil {
 		return err
 	}
 	if err := (keptSysctls{t}).Restore(); err != nil {

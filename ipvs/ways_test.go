@@ -16,7 +16,7 @@ import (
 	"golang.org/x/net/ipv4"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/testnet"
+	"saru/test/testnet"
 )
 
 // Where the master thread sends in TestMeasureWays, and how many of its

@@ -23,7 +23,7 @@ import (
 	"go.uber.org/goleak"
 
 	"saru/conntable"
-	"saru/internal/need"
+	"saru/test/need"
 )
 
 // The kernel tests of this package need IPVS and root. Each runs in a

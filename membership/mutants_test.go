@@ -6,7 +6,7 @@ import (
 	"go/token"
 	"testing"
 
-	"saru/internal/need"
+	"saru/test/need"
 )
 
 // mistakes are deliberate errors in the protocol or its kernel part. Each must make

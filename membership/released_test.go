@@ -3,7 +3,7 @@ package membership
 import (
 	"testing"
 
-	"saru/internal/released"
+	"saru/test/released"
 )
 
 // Directors of this version and of each release are one cluster.

@@ -5,8 +5,8 @@ package membership
 import (
 	"time"
 
-	v010 "saru/internal/released/v010/membership"
-	v020 "saru/internal/released/v020/membership"
+	v010 "saru/test/released/v010/membership"
+	v020 "saru/test/released/v020/membership"
 )
 
 // A core010 is a Core of version 0.1.0.

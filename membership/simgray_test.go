@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"saru/internal/probe"
+	"saru/internal/saru/probe"
 )
 
 // Gray failures: the heartbeats pass, and clients get nothing. The directors probe each

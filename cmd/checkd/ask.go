@@ -13,7 +13,7 @@ import (
 	"saru/internal/cli"
 	"saru/internal/config"
 	"saru/internal/control"
-	"saru/internal/director/journal"
+	"saru/internal/eventlog"
 )
 
 // answerWithin allows for a name server that is slow.
@@ -125,7 +125,7 @@ func (d daemon) eventsCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return cli.ShowEvents(c, client, *follow, *asJSON, func() cli.Answer { return new(journal.Event) })
+		return cli.ShowEvents(c, client, *follow, *asJSON, func() cli.Answer { return new(eventlog.Event) })
 	}
 	return c
 }

@@ -16,8 +16,8 @@ import (
 
 	"saru/conntable"
 	"saru/internal/config"
-	"saru/internal/testnet"
 	"saru/ipvs"
+	"saru/test/testnet"
 )
 
 // serving returns a director whose service 1 has three healthy servers.

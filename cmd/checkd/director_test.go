@@ -22,9 +22,9 @@ import (
 	"saru/internal/checkd/loader"
 	"saru/internal/checkd/view"
 	"saru/internal/checkd/writer"
-	"saru/internal/checkd/writer/writertest"
 	"saru/internal/config"
-	"saru/internal/testnet"
+	"saru/test/fixture/writertest"
+	"saru/test/testnet"
 )
 
 // A director is a checkd on a model of IPVS. Its real servers 1 to 3 are HTTP servers at

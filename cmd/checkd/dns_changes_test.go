@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"saru/internal/checkd/view"
-	"saru/internal/testnet"
+	"saru/test/testnet"
 )
 
 // stateOf returns the state of a server in the first service, or "" if it has none.

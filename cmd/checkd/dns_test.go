@@ -14,10 +14,10 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"saru/conntable"
-	"saru/internal/checkd/writer/writertest"
-	"saru/internal/need"
-	"saru/internal/testnet"
 	"saru/ipvs"
+	"saru/test/fixture/writertest"
+	"saru/test/need"
+	"saru/test/testnet"
 )
 
 const (

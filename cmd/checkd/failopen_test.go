@@ -3,7 +3,7 @@ package main
 import (
 	"testing"
 
-	"saru/internal/testnet"
+	"saru/test/testnet"
 )
 
 func TestForcedDownServerDoesNotFailOpen(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 	"saru/internal/checkd"
 	"saru/internal/checkd/loader"
 	"saru/internal/cli"
-	"saru/internal/cli/clitest"
+	"saru/test/fixture/clitest"
 )
 
 func TestManual(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"saru/internal/testnet"
+	"saru/test/testnet"
 )
 
 // agentSaying starts an agent that says a line until it is closed, and returns its check.

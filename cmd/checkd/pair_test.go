@@ -8,10 +8,10 @@ import (
 	"testing"
 
 	"saru/internal/checkd/view"
-	"saru/internal/need"
 	"saru/internal/seal"
-	"saru/internal/testnet"
 	"saru/ipvs"
+	"saru/test/need"
+	"saru/test/testnet"
 )
 
 // startPair starts the directors "a" and "b" of one cluster, at the addresses 1 and 2 of a

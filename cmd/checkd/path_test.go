@@ -11,7 +11,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"saru/internal/checkd"
-	"saru/internal/testnet"
+	"saru/test/testnet"
 )
 
 // A pathSite is a director with the virtual address 10.97.0.100, and one bare real server at 10.97.0.2.

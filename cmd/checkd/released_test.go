@@ -12,10 +12,10 @@ import (
 
 	"saru/internal/checkd"
 	"saru/internal/checkd/loader"
-	"saru/internal/cli/clitest"
-	"saru/internal/released"
 	"saru/internal/seal"
 	"saru/ipvs"
+	"saru/test/fixture/clitest"
+	"saru/test/released"
 )
 
 func TestReleasedCommands(t *testing.T) {

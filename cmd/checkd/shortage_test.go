@@ -14,8 +14,8 @@ import (
 
 	"github.com/vishvananda/netns"
 
-	"saru/internal/need"
-	"saru/internal/testnet"
+	"saru/test/need"
+	"saru/test/testnet"
 )
 
 // Linux keeps 1,024 neighbours by default. The limit is global, so this needs a guest.

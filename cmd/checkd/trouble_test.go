@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"saru/internal/testnet"
+	"saru/test/testnet"
 )
 
 func (d *director) complains(of string) {

@@ -5,8 +5,8 @@ import (
 
 	"saru/internal/cli"
 	"saru/internal/control"
-	"saru/internal/director/preflight"
-	"saru/internal/director/settings"
+	"saru/internal/saru/preflight"
+	"saru/internal/saru/settings"
 )
 
 func client(f *cli.Flags) (*control.Client, error) {

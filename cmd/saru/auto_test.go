@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/need"
+	"saru/test/need"
 )
 
 // servedByAll waits until the client sends to mac, and checks that every director answers.

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"testing"
 
-	"saru/internal/need"
+	"saru/test/need"
 )
 
 // exits runs a command until it exits with status and prints text.

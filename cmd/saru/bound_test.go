@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/need"
+	"saru/test/need"
 )
 
 // Invariants 1 to 3 as packet captures see them. Whatever is done to a

@@ -17,7 +17,7 @@ import (
 
 	kernel "saru/test/lab"
 
-	"saru/internal/need"
+	"saru/test/need"
 )
 
 // testedBackend is what SARU_TEST_BACKEND adds to each share that names no

@@ -6,7 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"saru/internal/cli"
-	"saru/internal/director/view"
+	"saru/internal/saru/view"
 )
 
 // bucketsCommand returns 'saru buckets'.

@@ -9,8 +9,8 @@ import (
 
 	"saru/internal/cli"
 	"saru/internal/config"
-	"saru/internal/director/engine"
-	"saru/internal/director/view"
+	"saru/internal/saru/engine"
+	"saru/internal/saru/view"
 	"saru/partition"
 )
 

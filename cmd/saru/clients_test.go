@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"saru/internal/director/view"
+	"saru/internal/saru/view"
 )
 
 // clientsOf returns what a director's status says of clients at another.

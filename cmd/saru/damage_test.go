@@ -13,7 +13,7 @@ import (
 
 	kernel "saru/test/lab"
 
-	"saru/internal/need"
+	"saru/test/need"
 )
 
 // A site is two directors and a client. Tests damage the kernel of the first director.

@@ -13,7 +13,7 @@ import (
 
 	"saru/internal/cli"
 	"saru/internal/config"
-	"saru/internal/director/admin"
+	"saru/internal/saru/admin"
 	"saru/internal/task"
 )
 

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"saru/internal/control"
-	"saru/internal/director/admin"
-	"saru/internal/released"
+	"saru/internal/saru/admin"
+	"saru/test/released"
 )
 
 // prints runs a command once, and checks its exit status and its output.

@@ -6,8 +6,8 @@ import (
 	"syscall"
 	"testing"
 
-	"saru/internal/need"
-	"saru/internal/released"
+	"saru/test/need"
+	"saru/test/released"
 )
 
 // A new division closes the share beside a director of 0.1.0, but not beside one of 0.2.0, nor

@@ -4,8 +4,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"saru/internal/cli"
-	"saru/internal/director/admin"
-	"saru/internal/director/journal"
+	"saru/internal/eventlog"
+	"saru/internal/saru/admin"
 )
 
 func eventsCommand(f *cli.Flags) *cobra.Command {
@@ -21,7 +21,7 @@ func eventsCommand(f *cli.Flags) *cobra.Command {
 			if all || t.name != "" {
 				return printFeed(cmd, &admin.Feed{Client: t.Client, Only: t.name}, follow, asJSON)
 			}
-			return cli.ShowEvents(cmd, t.Local, follow, asJSON, func() cli.Answer { return new(journal.Event) })
+			return cli.ShowEvents(cmd, t.Local, follow, asJSON, func() cli.Answer { return new(eventlog.Event) })
 		},
 	}
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print one JSON object a line")

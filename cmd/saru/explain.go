@@ -7,7 +7,7 @@ import (
 
 	"saru/internal/cli"
 	"saru/internal/config"
-	"saru/internal/director/view"
+	"saru/internal/saru/view"
 	"saru/partition"
 )
 

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/director/view"
+	"saru/internal/saru/view"
 )
 
 func (n *node) explain(args ...string) (*view.Explanation, error) {

@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 
-	"saru/internal/director/admin"
-	"saru/internal/need"
+	"saru/internal/saru/admin"
+	"saru/test/need"
 )
 
 // Many operators ask at once. All get an answer, though a member has only a few connections.

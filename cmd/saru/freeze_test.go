@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/need"
+	"saru/test/need"
 )
 
 // A kernel's timers, and with them the lease, go by its jiffies. Where those

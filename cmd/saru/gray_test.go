@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/director/view"
-	"saru/internal/need"
-	"saru/internal/released"
+	"saru/internal/saru/view"
+	"saru/test/need"
+	"saru/test/released"
 )
 
 // A grayFault leaves a director alive, and its clients without an answer.

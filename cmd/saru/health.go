@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"saru/internal/cli"
-	"saru/internal/director/view"
+	"saru/internal/saru/view"
 )
 
 // healthCommand returns the command that monitoring and scripts ask.

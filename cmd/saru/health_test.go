@@ -13,7 +13,7 @@ import (
 
 	"saru/internal/cli"
 	"saru/internal/control"
-	"saru/internal/director/view"
+	"saru/internal/saru/view"
 )
 
 // Monitoring goes by the exit status, and by one line on standard output.

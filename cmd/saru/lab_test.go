@@ -20,13 +20,13 @@ import (
 
 	"saru/internal/cli"
 	"saru/internal/control"
-	"saru/internal/director/view"
-	"saru/internal/need"
+	"saru/internal/saru/view"
 	"saru/internal/seal"
 	"saru/partition/nft"
 	"saru/test/datagrams"
 	kernel "saru/test/lab"
 	"saru/test/lab/guest"
+	"saru/test/need"
 )
 
 // emulated says that this is a guest: times there are worth little.

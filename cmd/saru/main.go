@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"saru/internal/cli"
-	"saru/internal/director"
-	"saru/internal/director/settings"
+	"saru/internal/saru"
+	"saru/internal/saru/settings"
 	"saru/internal/seal"
 )
 
@@ -48,7 +48,7 @@ func run(ctx context.Context, log *slog.Logger, f *cli.Flags, ready func()) erro
 	if err != nil {
 		return err
 	}
-	return director.Run(ctx, s, director.Options{
+	return saru.Run(ctx, s, saru.Options{
 		Log: log, Level: &f.Level, Debug: f.Debug, Path: f.Config, Version: version, Keep: f.Keep, Ready: ready,
 	})
 }

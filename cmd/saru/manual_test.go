@@ -3,7 +3,7 @@ package main
 import (
 	"testing"
 
-	"saru/internal/cli/clitest"
+	"saru/test/fixture/clitest"
 )
 
 func TestManual(t *testing.T) { clitest.Manual(t, "../../packaging/man/saru.8", command()) }

@@ -13,9 +13,9 @@ import (
 	"saru/internal/cli"
 	"saru/internal/config"
 	"saru/internal/control"
-	"saru/internal/director/admin"
-	"saru/internal/director/engine"
-	"saru/internal/director/view"
+	"saru/internal/saru/admin"
+	"saru/internal/saru/engine"
+	"saru/internal/saru/view"
 )
 
 // moveCommand returns 'saru move'.

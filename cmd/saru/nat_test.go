@@ -13,8 +13,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
 
-	"saru/internal/director/view"
-	"saru/internal/need"
+	"saru/internal/saru/view"
+	"saru/test/need"
 )
 
 // plugInside connects ns with the bridge of the real servers, as device.

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/packet"
+	"saru/internal/sock"
 )
 
 // padCable puts a cable between a director and the switch that pads short frames to 60
@@ -35,7 +35,7 @@ func (n *node) padCable() *atomic.Int64 {
 			ends[i] = os.NewFile(uintptr(fd), name)
 			return cmp.Or(err,
 				unix.SetsockoptInt(fd, unix.SOL_PACKET, unix.PACKET_VNET_HDR, 1),
-				unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: packet.NetworkOrder(unix.ETH_P_ALL), Ifindex: ifi.Index}))
+				unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: sock.NetworkOrder(unix.ETH_P_ALL), Ifindex: ifi.Index}))
 		}))
 	}
 	var padded atomic.Int64

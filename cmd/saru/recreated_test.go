@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"saru/internal/need"
+	"saru/test/need"
 )
 
 // needsLink skips the test if the kernel cannot create an interface of a kind. The

@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"testing"
 
-	"saru/internal/need"
+	"saru/test/need"
 )
 
 // Bad input ends with status 2 and one line, and leaves the kernel alone.

@@ -8,8 +8,8 @@ import (
 	"syscall"
 	"testing"
 
-	"saru/internal/director/settings"
-	"saru/internal/need"
+	"saru/internal/saru/settings"
+	"saru/test/need"
 )
 
 // resourceScript takes time to stop, and cannot start where a file forbids it.

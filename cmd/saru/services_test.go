@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/need"
+	"saru/test/need"
 )
 
 // A service that becomes persistent in IPVS is divided by the client's address

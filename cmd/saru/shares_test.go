@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"saru/internal/control"
-	"saru/internal/director/view"
 	"saru/internal/ownership"
+	"saru/internal/saru/view"
 )
 
 // Two shares of one configuration, on one LAN: each is divided among both

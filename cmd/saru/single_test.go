@@ -15,9 +15,9 @@ import (
 
 	"github.com/vishvananda/netns"
 
-	"saru/internal/need"
-	"saru/internal/released"
 	"saru/partition/lan"
+	"saru/test/need"
+	"saru/test/released"
 )
 
 const vip4, vip6 = "10.9.0.100", "2001:db8:9::100"

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/director/view"
+	"saru/internal/saru/view"
 )
 
 // As many directors as we are made for share the buckets evenly, from a cold

@@ -8,7 +8,7 @@ import (
 	"saru/internal/cli"
 	"saru/internal/console"
 	"saru/internal/control"
-	"saru/internal/director/settings"
+	"saru/internal/saru/settings"
 )
 
 func webCommand(f *cli.Flags) *cobra.Command {

@@ -11,10 +11,10 @@ import (
 	"syscall"
 	"testing"
 
-	"saru/internal/need"
-	"saru/internal/syncd/syncdtest"
-	"saru/internal/testnet"
 	"saru/ipvs"
+	"saru/test/fixture/syncdtest"
+	"saru/test/need"
+	"saru/test/testnet"
 )
 
 // An initd runs the init script of the package, each time in a mount namespace

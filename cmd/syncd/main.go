@@ -16,7 +16,6 @@ import (
 	"saru/internal/cli"
 	"saru/internal/config"
 	"saru/internal/control"
-	"saru/internal/privilege"
 	"saru/internal/syncd"
 	"saru/internal/syncd/settings"
 )
@@ -52,7 +51,7 @@ func run(ctx context.Context, log *slog.Logger, f *cli.Flags, ready func()) erro
 		Ready: ready,
 		Opened: func() {
 			// Modules and BPF programs are loaded, and files are open; what is left needs no more.
-			if err := privilege.Keep(unix.CAP_NET_ADMIN, unix.CAP_NET_RAW); err != nil {
+			if err := cli.KeepCapabilities(unix.CAP_NET_ADMIN, unix.CAP_NET_RAW); err != nil {
 				log.Warn("cannot drop unneeded capabilities", "err", err)
 			}
 		},

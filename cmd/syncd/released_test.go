@@ -3,8 +3,8 @@ package main
 import (
 	"testing"
 
-	"saru/internal/cli/clitest"
-	"saru/internal/released"
+	"saru/test/fixture/clitest"
+	"saru/test/released"
 )
 
 func TestReleasedCommands(t *testing.T) {

@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/need"
-	"saru/internal/testnet"
+	"saru/test/need"
+	"saru/test/testnet"
 )
 
 // A systemd is a service manager with the package's unit and next to nothing

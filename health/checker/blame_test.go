@@ -16,9 +16,9 @@ import (
 	"time"
 
 	"saru/health"
-	"saru/internal/need"
 	"saru/internal/shortage"
-	"saru/internal/testnet"
+	"saru/test/need"
+	"saru/test/testnet"
 )
 
 // outcomes returns a letter for each result: i, p or f.

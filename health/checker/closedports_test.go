@@ -18,7 +18,7 @@ import (
 	"github.com/vishvananda/netns"
 
 	"saru/health"
-	"saru/internal/testnet"
+	"saru/test/testnet"
 )
 
 // newNeighbour returns a machine at the other end of a link. It has the addresses 10.7.0.2

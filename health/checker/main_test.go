@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"saru/health"
-	"saru/internal/need"
+	"saru/test/need"
 )
 
 const isolation = "CHECKER_TEST_ISOLATED"

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"saru/health"
-	"saru/internal/testnet"
+	"saru/test/testnet"
 )
 
 func script(text string, p health.Program) *health.Probe {

@@ -21,7 +21,7 @@ import (
 	"go.uber.org/goleak"
 
 	"saru/health"
-	"saru/internal/testnet"
+	"saru/test/testnet"
 )
 
 // listen serves TCP connections, and returns its port as ":80".

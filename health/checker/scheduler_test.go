@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"saru/health"
-	"saru/internal/testnet"
+	"saru/test/testnet"
 )
 
 // A recorder is a running Scheduler with all its results.

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"saru/health"
-	"saru/internal/testnet"
+	"saru/test/testnet"
 )
 
 // site is where servers find testdata and certificates. Each test mounts its own.

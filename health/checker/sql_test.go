@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"saru/health"
-	"saru/internal/testnet"
+	"saru/test/testnet"
 )
 
 // database returns a function that makes probes with the right login.

@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"saru/health"
-	"saru/internal/need"
 	"saru/internal/shortage"
-	"saru/internal/testnet"
+	"saru/test/need"
+	"saru/test/testnet"
 )
 
 // setGlobalSysctl sets a sysctl that only the first network namespace has. It is for guests.

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"saru/health"
-	"saru/internal/director/journal"
+	"saru/internal/eventlog"
 	"saru/internal/task"
 )
 
@@ -89,6 +89,6 @@ func (k *keeper) audit(i int) {
 		k.recordLocked(want.ID, err)
 	} else if k.writeLocked(want) > 0 && !expected {
 		k.counters.Repairs++
-		k.events.warn(journal.Kernel, "restored %s, which another program had changed; to take a server out use 'checkd drain'", want.ID.Label())
+		k.events.warn(eventlog.Kernel, "restored %s, which another program had changed; to take a server out use 'checkd drain'", want.ID.Label())
 	}
 }

@@ -9,8 +9,8 @@ import (
 
 	"saru/health"
 	"saru/internal/checkd/writer"
-	"saru/internal/checkd/writer/writertest"
 	"saru/ipvs"
+	"saru/test/fixture/writertest"
 )
 
 // An operator replaces another program once "checkd check" announces no change.

@@ -7,7 +7,7 @@ import (
 
 	"saru/health"
 	"saru/internal/checkd/cluster"
-	"saru/internal/director/journal"
+	"saru/internal/eventlog"
 	"saru/internal/printable"
 )
 
@@ -21,21 +21,21 @@ const (
 // events writes to the log and to the journal of "checkd events".
 type events struct {
 	log     *slog.Logger
-	journal journal.Log
+	journal eventlog.Log
 }
 
-func (e *events) add(level slog.Level, event journal.Event) {
+func (e *events) add(level slog.Level, event eventlog.Event) {
 	event.Text, event.Trouble = printable.Line(event.Text, '?'), level >= slog.LevelWarn
 	e.journal.Add(event)
 	e.log.Log(context.Background(), level, event.Text)
 }
 
 func (e *events) info(kind, format string, args ...any) {
-	e.add(slog.LevelInfo, journal.Event{Kind: kind, Text: fmt.Sprintf(format, args...)})
+	e.add(slog.LevelInfo, eventlog.Event{Kind: kind, Text: fmt.Sprintf(format, args...)})
 }
 
 func (e *events) warn(kind, format string, args ...any) {
-	e.add(slog.LevelWarn, journal.Event{Kind: kind, Text: fmt.Sprintf(format, args...)})
+	e.add(slog.LevelWarn, eventlog.Event{Kind: kind, Text: fmt.Sprintf(format, args...)})
 }
 
 // verdict leaves out first passes: a start would push all else out of the journal.
@@ -43,7 +43,7 @@ func (e *events) verdict(v cluster.Event) {
 	if v.First && v.Status == health.Up {
 		return
 	}
-	level, event := slog.LevelInfo, journal.Event{
+	level, event := slog.LevelInfo, eventlog.Event{
 		Time: v.At, Kind: kindCheck, Is: v.Status.String(), Why: v.Cause,
 		Text: fmt.Sprintf("%s is %v by check %s", host(v.Probe.Target), v.Status, v.Probe.Check.Name),
 	}

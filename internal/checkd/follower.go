@@ -12,7 +12,7 @@ import (
 	"saru/internal/checkd/loader"
 	"saru/internal/checkd/names"
 	"saru/internal/checkd/settings"
-	"saru/internal/director/journal"
+	"saru/internal/eventlog"
 	"saru/internal/task"
 )
 
@@ -157,7 +157,7 @@ func (f *follower) update() bool {
 	now := *d.reloader.current.Load()
 	now.Settings = now.Expand(endpoints, now.serversOf)
 	if err := d.keeper.configure(&now.Config); err != nil {
-		d.events.warn(journal.Kernel, "cannot apply the servers from DNS: %v", err)
+		d.events.warn(eventlog.Kernel, "cannot apply the servers from DNS: %v", err)
 		return false
 	}
 	d.results.keep(now.Probes)
@@ -262,9 +262,9 @@ func (f *follower) screenLocked(s *settings.Settings, q names.Query, n *followed
 	switch {
 	case a.Err != nil && n.failing.IsZero():
 		n.failing = time.Now()
-		f.d.events.warn(journal.Settings, "cannot resolve %v: %v", q, a.Err)
+		f.d.events.warn(eventlog.Settings, "cannot resolve %v: %v", q, a.Err)
 	case a.Err == nil && !n.failing.IsZero():
-		f.d.events.info(journal.Settings, "%v resolves again", q)
+		f.d.events.info(eventlog.Settings, "%v resolves again", q)
 	}
 	if a.Err != nil {
 		n.failure = a.Err.Error()

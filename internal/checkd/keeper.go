@@ -11,7 +11,7 @@ import (
 	"saru/internal/checkd/cluster"
 	"saru/internal/checkd/view"
 	"saru/internal/checkd/writer"
-	"saru/internal/director/journal"
+	"saru/internal/eventlog"
 	"saru/internal/natports"
 )
 
@@ -124,7 +124,7 @@ func (k *keeper) publishPortsLocked() {
 		return
 	}
 	if err := natports.Write(k.portsFile, writer.NATPorts(k.config)); err != nil {
-		k.events.warn(journal.Settings, "cannot save the ports of the servers under NAT, which saru needs if it starts while they are down: %v", err)
+		k.events.warn(eventlog.Settings, "cannot save the ports of the servers under NAT, which saru needs if it starts while they are down: %v", err)
 	}
 }
 
@@ -204,7 +204,7 @@ func (k *keeper) recordLocked(id health.ServiceID, err error) bool {
 	k.counters.KernelErrors++
 	if text := err.Error(); text != k.failures[id] {
 		k.failures[id] = text
-		k.events.warn(journal.Kernel, "%s", failure(id, text))
+		k.events.warn(eventlog.Kernel, "%s", failure(id, text))
 	}
 	return false
 }

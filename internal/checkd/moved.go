@@ -11,7 +11,7 @@ import (
 	"saru/internal/checkd/names"
 	"saru/internal/checkd/settings"
 	"saru/internal/checkd/view"
-	"saru/internal/director/journal"
+	"saru/internal/eventlog"
 	"saru/internal/task"
 )
 
@@ -63,7 +63,7 @@ func (w *hostWatch) look(ctx context.Context, hosts []settings.Host) {
 				m.since = time.Now()
 			}
 			if m.to = a.Endpoints[0].Addr.Addr(); m.answers == movedAfter {
-				w.d.events.warn(journal.Settings, "%s", m.describe(h))
+				w.d.events.warn(eventlog.Settings, "%s", m.describe(h))
 			}
 		}
 		moves[h] = m

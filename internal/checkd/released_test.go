@@ -5,15 +5,15 @@ import (
 
 	"saru/internal/checkd/cluster"
 	"saru/internal/checkd/view"
-	"saru/internal/director/journal"
-	"saru/internal/released"
+	"saru/internal/eventlog"
+	"saru/test/released"
 )
 
 func TestReleasedFields(t *testing.T) {
 	var all []string
 	for name, v := range map[string]any{
 		"status": view.Status{}, "explain": view.Explanation{}, "reload": view.Configuration{}, "selection": view.Selection{},
-		"event": journal.Event{}, "cluster": cluster.Status{}, "state file": state{},
+		"event": eventlog.Event{}, "cluster": cluster.Status{}, "state file": state{},
 	} {
 		all = append(all, released.Fields(t, name, v)...)
 	}

@@ -14,7 +14,7 @@ import (
 	"saru/internal/checkd/loader"
 	"saru/internal/checkd/settings"
 	"saru/internal/checkd/view"
-	"saru/internal/director/journal"
+	"saru/internal/eventlog"
 )
 
 // watchEvery is how often the daemon looks at ldirectord.cf and maintenance_dir.
@@ -191,7 +191,7 @@ func (r *reloader) apply(conf *loader.Result) error {
 	r.current.Store(&loaded{conf.Settings, view.Configuration{
 		File: r.source.path, Digest: d.node.Status().Config, Loaded: time.Now(), Remarks: conf.Remarks,
 	}})
-	d.events.info(journal.Settings, "loaded %s: %d services, %d checks", r.source.path, len(conf.Services), len(conf.Probes))
+	d.events.info(eventlog.Settings, "loaded %s: %d services, %d checks", r.source.path, len(conf.Services), len(conf.Probes))
 	for _, remark := range slices.Concat(conf.Remarks, advise(&conf.Config, sysctlIsOff), d.shortages.warn()) {
 		d.events.log.Warn(remark)
 	}
@@ -209,7 +209,7 @@ func (r *reloader) record(err error) error {
 	lines := strings.Split(err.Error(), "\n")
 	r.showErrors(lines)
 	r.refused.Add(1)
-	r.d.events.warn(journal.Settings, "reload refused, the old configuration stays: %s", strings.Join(lines, "; "))
+	r.d.events.warn(eventlog.Settings, "reload refused, the old configuration stays: %s", strings.Join(lines, "; "))
 	return err
 }
 

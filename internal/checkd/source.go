@@ -10,8 +10,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/checkd/keepalived"
 	"saru/internal/checkd/loader"
+	"saru/internal/checkd/loader/keepalived"
 	"saru/internal/checkd/settings"
 	"saru/internal/config"
 )

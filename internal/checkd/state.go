@@ -9,7 +9,7 @@ import (
 
 	"saru/health"
 	"saru/internal/checkd/cluster"
-	"saru/internal/director/journal"
+	"saru/internal/eventlog"
 )
 
 // state is what one run leaves for the next. Its slices are replaced, never modified.
@@ -44,7 +44,7 @@ func openState(path string, e *events) *stateFile {
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		f.state = state{}
-		e.warn(journal.Settings, "ignoring the state file %s: %v", path, err)
+		e.warn(eventlog.Settings, "ignoring the state file %s: %v", path, err)
 	}
 	return f
 }
@@ -67,6 +67,6 @@ func (f *stateFile) update(change func(*state)) {
 		err = os.Rename(f.path+".new", f.path)
 	}
 	if err != nil {
-		f.events.warn(journal.Settings, "cannot save drains and the list of services for the next run: %v", err)
+		f.events.warn(eventlog.Settings, "cannot save drains and the list of services for the next run: %v", err)
 	}
 }

@@ -16,7 +16,6 @@ import (
 	"github.com/spf13/pflag"
 
 	"saru/internal/config"
-	"saru/internal/logs"
 	"saru/internal/program"
 )
 
@@ -58,7 +57,7 @@ func Main(root *cobra.Command) int {
 		return int(said)
 	}
 	if err != nil {
-		fmt.Fprintf(os.Stderr, "%s%s: %s\n", logs.Prefix(os.Stderr, slog.LevelError), root.Name(), oneLine(err))
+		fmt.Fprintf(os.Stderr, "%s%s: %s\n", JournalPrefix(os.Stderr, slog.LevelError), root.Name(), oneLine(err))
 	}
 	return config.ExitStatus(err)
 }
@@ -137,13 +136,13 @@ func (p *Program) run(ctx context.Context, f *Flags) error {
 	if f.Debug {
 		f.Level.Set(slog.LevelDebug)
 	}
-	log, end, err := logs.New(p.Name, f.facility, &f.Level)
+	log, end, err := NewLogger(p.Name, f.facility, &f.Level)
 	if err != nil {
 		return err
 	}
 	defer end()
 	// Libraries log there, net/http for one, and must not wait for a reader either.
-	logs.SetDefault(log)
+	SetDefaultLogger(log)
 	// The log's reader may go away, and Go would then exit on SIGPIPE. Unlike a signal that
 	// is ignored, one that is caught has its usual effect on the programs that the daemon runs.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/testnet"
+	"saru/test/testnet"
 )
 
 // The runs come in a fixed order and partly at the same moment, which must leave nobody out.

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"saru/health"
-	"saru/internal/testnet"
+	"saru/test/testnet"
 )
 
 // A family has the addresses of the tests' LAN in one address family.

@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/health"
-	"saru/internal/need"
-	"saru/internal/testnet"
+	"saru/test/need"
+	"saru/test/testnet"
 )
 
 // addClientsLAN gives the director a second interface, and returns the addresses of the LAN

@@ -17,8 +17,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/health"
-	"saru/internal/need"
-	"saru/internal/testnet"
+	"saru/test/need"
+	"saru/test/testnet"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/packet"
+	"saru/internal/sock"
 )
 
 // A tap is a packet socket for one EtherType on all interfaces. All runs share it, because
@@ -52,8 +52,8 @@ func openTap(etherType uint16) (*tap, error) {
 	t := &tap{etherType: etherType, file: os.NewFile(uintptr(fd), "packet socket"), subscribers: map[topic][]*subscriber{}}
 	t.conn, _ = t.file.SyscallConn()                                                // It fails only for a nil file.
 	_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, receiveBuffer) // The default will do for few servers.
-	if err = packet.Only(fd, filter(etherType)...); err == nil {
-		err = unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: packet.NetworkOrder(etherType)})
+	if err = sock.AttachFilter(fd, filter(etherType)...); err == nil {
+		err = unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: sock.NetworkOrder(etherType)})
 	}
 	if err != nil {
 		t.file.Close()
@@ -161,7 +161,7 @@ func (t *tap) subscribe(to topic, notify subscriber) (cancel func()) {
 
 // send sends a packet of the tap's EtherType to the next hop, past routing and IPVS.
 func (t *tap) send(r *route, payload []byte) (err error) {
-	to := &unix.SockaddrLinklayer{Protocol: packet.NetworkOrder(t.etherType), Ifindex: r.link.Index, Halen: uint8(len(r.nextMAC))}
+	to := &unix.SockaddrLinklayer{Protocol: sock.NetworkOrder(t.etherType), Ifindex: r.link.Index, Halen: uint8(len(r.nextMAC))}
 	copy(to.Addr[:], r.nextMAC[:])
 	closed := t.conn.Control(func(fd uintptr) { err = unix.Sendto(int(fd), payload, 0, to) })
 	if err = errors.Join(closed, err); err != nil {

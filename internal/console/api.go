@@ -10,8 +10,8 @@ import (
 
 	checkd "saru/internal/checkd/view"
 	"saru/internal/config"
-	"saru/internal/director/admin"
-	"saru/internal/director/view"
+	"saru/internal/saru/admin"
+	"saru/internal/saru/view"
 )
 
 // The most rows that the page gets.

@@ -16,7 +16,7 @@ import (
 
 	"saru/internal/config"
 	"saru/internal/control"
-	"saru/internal/director/admin"
+	"saru/internal/saru/admin"
 	"saru/internal/web"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	checkd "saru/internal/checkd/view"
 	"saru/internal/control"
-	"saru/internal/director/admin"
+	"saru/internal/saru/admin"
 )
 
 // No daemon runs, so a request that passes the guards gets 502.

@@ -9,9 +9,9 @@ import (
 	"testing"
 
 	"saru/internal/control"
-	"saru/internal/director/admin"
-	"saru/internal/director/view"
-	"saru/internal/released"
+	"saru/internal/saru/admin"
+	"saru/internal/saru/view"
+	"saru/test/released"
 )
 
 // authorized returns the console's handler, as its own page meets it.

@@ -14,7 +14,7 @@ import (
 
 	"saru/internal/config"
 	"saru/internal/metrics"
-	"saru/internal/testnet"
+	"saru/test/testnet"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

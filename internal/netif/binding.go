@@ -10,7 +10,7 @@ import (
 
 	"saru/internal/config"
 	"saru/internal/desired"
-	"saru/internal/listing"
+	"saru/internal/nl"
 	"saru/internal/task"
 )
 
@@ -18,7 +18,7 @@ import (
 // and safe for concurrent use.
 type Binding[S io.Closer] struct {
 	want   Want
-	kernel *listing.Conn
+	kernel *nl.Conn
 	open   func(Place) (S, error)
 
 	mu      sync.Mutex
@@ -31,7 +31,7 @@ type Binding[S io.Closer] struct {
 
 // Bind opens the sockets. open must leave nothing behind if it fails.
 func Bind[S io.Closer](w Want, open func(Place) (S, error)) (*Binding[S], error) {
-	k, err := listing.Dial()
+	k, err := nl.Dial()
 	if err != nil {
 		return nil, err
 	}

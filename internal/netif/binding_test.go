@@ -8,9 +8,9 @@ import (
 	"os/exec"
 	"testing"
 
-	"saru/internal/multicast"
-	"saru/internal/need"
-	"saru/internal/testnet"
+	"saru/internal/sock"
+	"saru/test/need"
+	"saru/test/testnet"
 )
 
 // An interface that is recreated between two looks has its old index and no memberships.
@@ -20,11 +20,11 @@ func TestLostMembershipIsFound(t *testing.T) {
 	for _, name := range []string{"239.192.0.81:8849", "224.0.0.81:8848", "[ff12::81]:8849"} {
 		group := netip.MustParseAddrPort(name)
 		join := func(at Place) (*net.UDPConn, error) {
-			c, err := multicast.Listen(group, multicast.Config{Device: at.Name})
+			c, err := sock.ListenMulticast(group, sock.MulticastConfig{Device: at.Name})
 			if err != nil {
 				return nil, err
 			}
-			return c, multicast.NewConn(c, group.Addr().Is6()).JoinGroup(at.Interface(), net.UDPAddrFromAddrPort(group))
+			return c, sock.NewBatchConn(c, group.Addr().Is6()).JoinGroup(at.Interface(), net.UDPAddrFromAddrPort(group))
 		}
 		err := testnet.Within(testnet.NewLAN(t, 1).Nodes[0], func() error {
 			if err := sh(create); err != nil {

@@ -11,7 +11,7 @@ import (
 
 	"saru/internal/config"
 	"saru/internal/limit"
-	"saru/internal/listing"
+	"saru/internal/nl"
 )
 
 // A Want says where sockets belong.
@@ -48,7 +48,7 @@ var errNoCarrier = errors.New("has no carrier; check the cable and the switch")
 
 // Locate returns the Place of w, or a config.Late error that says what is missing.
 func Locate(w Want) (Place, error) {
-	k, err := listing.Dial()
+	k, err := nl.Dial()
 	if err != nil {
 		return Place{}, err
 	}
@@ -57,7 +57,7 @@ func Locate(w Want) (Place, error) {
 }
 
 // locate keeps the source address inUse unless there is a better one.
-func locate(k *listing.Conn, w Want, inUse netip.Addr) (Place, error) {
+func locate(k *nl.Conn, w Want, inUse netip.Addr) (Place, error) {
 	if w.Name == "" {
 		return byRoute(k, w, inUse)
 	}
@@ -73,7 +73,7 @@ func locate(k *listing.Conn, w Want, inUse netip.Addr) (Place, error) {
 
 // byRoute keeps inUse while the route to any destination has it as its source. Otherwise
 // it takes the source of the first route.
-func byRoute(k *listing.Conn, w Want, inUse netip.Addr) (p Place, err error) {
+func byRoute(k *nl.Conn, w Want, inUse netip.Addr) (p Place, err error) {
 	for i, to := range append([]netip.Addr{w.Peer}, w.Others...) {
 		switch from, err := k.Source(to); {
 		case limit.Exhausted(err):
@@ -91,12 +91,12 @@ func byRoute(k *listing.Conn, w Want, inUse netip.Addr) (p Place, err error) {
 	return p, err
 }
 
-func onInterface(k *listing.Conn, w Want, inUse netip.Addr) (Place, error) {
+func onInterface(k *nl.Conn, w Want, inUse netip.Addr) (Place, error) {
 	link, err := k.Link(w.Name)
-	var addrs []listing.Addr
+	var addrs []nl.Addr
 	if err == nil && w.Peer.IsValid() {
 		addrs, err = k.Addrs(link.Index)
-		addrs = slices.DeleteFunc(addrs, func(a listing.Addr) bool { return a.Addr().Is4() != w.Peer.Is4() })
+		addrs = slices.DeleteFunc(addrs, func(a nl.Addr) bool { return a.Addr().Is4() != w.Peer.Is4() })
 	}
 	p := Place{w.Name, link.Index, link.MTU, choose(addrs, inUse)}
 	switch lacksAddress := w.Peer.IsValid() && !p.Addr.IsValid(); {
@@ -118,8 +118,8 @@ func onInterface(k *listing.Conn, w Want, inUse netip.Addr) (Place, error) {
 
 // choose returns the best source address: among equals inUse, else the first. A
 // tentative address cannot be bound yet, so inUse stays until then, or there is none.
-func choose(addrs []listing.Addr, inUse netip.Addr) netip.Addr {
-	var best, current listing.Addr
+func choose(addrs []nl.Addr, inUse netip.Addr) netip.Addr {
+	var best, current nl.Addr
 	for _, a := range addrs {
 		if a.Addr() == inUse && !tentative(a) {
 			current = a
@@ -134,10 +134,10 @@ func choose(addrs []listing.Addr, inUse netip.Addr) netip.Addr {
 	return best.Addr()
 }
 
-func tentative(a listing.Addr) bool { return a.Flags&unix.IFA_F_TENTATIVE != 0 }
+func tentative(a nl.Addr) bool { return a.Flags&unix.IFA_F_TENTATIVE != 0 }
 
 // rank is higher for an address that reaches further or stays longer, and 0 for a useless one.
-func rank(a listing.Addr) int {
+func rank(a nl.Addr) int {
 	switch {
 	case !a.IsValid() || a.Flags&unix.IFA_F_DADFAILED != 0:
 		return 0

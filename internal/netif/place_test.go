@@ -7,31 +7,31 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/listing"
-	"saru/internal/need"
-	"saru/internal/testnet"
+	"saru/internal/nl"
+	"saru/test/need"
+	"saru/test/testnet"
 )
 
 func TestChoose(t *testing.T) {
-	addr := func(s string, flags uint8) listing.Addr {
-		return listing.Addr{Prefix: netip.MustParsePrefix(s + "/64"), Flags: flags}
+	addr := func(s string, flags uint8) nl.Addr {
+		return nl.Addr{Prefix: netip.MustParsePrefix(s + "/64"), Flags: flags}
 	}
-	var none listing.Addr
+	var none nl.Addr
 	local, first, second := addr("fe80::1", 0), addr("fd00::1", 0), addr("fd00::2", 0)
 	temporary, deprecated := addr("fd00::3", unix.IFA_F_TEMPORARY), addr("fd00::4", unix.IFA_F_DEPRECATED)
 	tentative, duplicate := addr("fd00::5", unix.IFA_F_TENTATIVE), addr("fd00::6", unix.IFA_F_TENTATIVE|unix.IFA_F_DADFAILED)
 	for _, c := range []struct {
-		all         []listing.Addr
-		inUse, want listing.Addr
+		all         []nl.Addr
+		inUse, want nl.Addr
 	}{
 		{nil, first, none},
-		{[]listing.Addr{temporary, deprecated, duplicate, local, first, second}, none, first},
-		{[]listing.Addr{first, second}, second, second},
-		{[]listing.Addr{first, local}, local, first},
-		{[]listing.Addr{deprecated, second}, deprecated, second},
-		{[]listing.Addr{tentative, local}, none, none},
-		{[]listing.Addr{tentative, local}, local, local},
-		{[]listing.Addr{duplicate, local}, none, local},
+		{[]nl.Addr{temporary, deprecated, duplicate, local, first, second}, none, first},
+		{[]nl.Addr{first, second}, second, second},
+		{[]nl.Addr{first, local}, local, first},
+		{[]nl.Addr{deprecated, second}, deprecated, second},
+		{[]nl.Addr{tentative, local}, none, none},
+		{[]nl.Addr{tentative, local}, local, local},
+		{[]nl.Addr{duplicate, local}, none, local},
 	} {
 		if got := choose(c.all, c.inUse.Addr()); got != c.want.Addr() {
 			t.Errorf("%v with %v in use: %v, want %v", c.all, c.inUse, got, c.want)
@@ -43,8 +43,8 @@ func TestChoose(t *testing.T) {
 func TestLookDoesNotGrowWithOtherInterfaces(t *testing.T) {
 	need.Kernel(t, need.Plain)
 	ns := testnet.NewLAN(t, 1).Nodes[0]
-	var k *listing.Conn
-	if err := testnet.Within(ns, func() (err error) { k, err = listing.Dial(); return err }); err != nil {
+	var k *nl.Conn
+	if err := testnet.Within(ns, func() (err error) { k, err = nl.Dial(); return err }); err != nil {
 		t.Fatal(err)
 	}
 	defer k.Close()

@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/need"
+	"saru/test/need"
 )
 
 func sh(script string, args ...string) []string {

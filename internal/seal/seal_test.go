@@ -15,7 +15,7 @@ import (
 	"testing"
 
 	"saru/internal/config"
-	"saru/internal/need"
+	"saru/test/need"
 )
 
 func ring(t testing.TB, lines ...string) *Keyring {

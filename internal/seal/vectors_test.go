@@ -7,7 +7,7 @@ import (
 	"io"
 	"testing"
 
-	"saru/internal/vectors"
+	"saru/test/fixture/vectors"
 )
 
 func vectorKeys(t *testing.T, v *vectors.Vectors) *Keyring {

@@ -17,8 +17,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/config"
-	"saru/internal/director/preflight"
-	"saru/internal/director/settings"
+	"saru/internal/saru/preflight"
+	"saru/internal/saru/settings"
 )
 
 // A Command is one call of 'saru init'.

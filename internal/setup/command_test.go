@@ -11,8 +11,8 @@ import (
 
 	"saru/internal/checkd/loader"
 	"saru/internal/config"
-	"saru/internal/director/settings"
-	"saru/internal/testnet"
+	"saru/internal/saru/settings"
+	"saru/test/testnet"
 )
 
 // A site is a LAN of three machines. The first two are directors. All use one folder.

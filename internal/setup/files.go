@@ -12,9 +12,9 @@ import (
 	"slices"
 	"strings"
 
-	"saru/internal/checkd/keepalived"
+	"saru/internal/checkd/loader/keepalived"
 	"saru/internal/config"
-	"saru/internal/director/settings"
+	"saru/internal/saru/settings"
 	"saru/internal/seal"
 	mirror "saru/internal/syncd/settings"
 )

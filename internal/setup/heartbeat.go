@@ -10,9 +10,9 @@ import (
 	"strings"
 	"unicode"
 
-	"saru/internal/checkd/keepalived"
-	"saru/internal/checkd/ldirectord"
-	"saru/internal/checkd/mon"
+	"saru/internal/checkd/loader/keepalived"
+	"saru/internal/checkd/loader/ldirectord"
+	"saru/internal/checkd/loader/mon"
 	checks "saru/internal/checkd/settings"
 	"saru/internal/config"
 )

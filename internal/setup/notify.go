@@ -5,9 +5,9 @@ import (
 	"slices"
 	"strings"
 
-	"saru/internal/checkd/keepalived"
+	"saru/internal/checkd/loader/keepalived"
 	checks "saru/internal/checkd/settings"
-	"saru/internal/director/settings"
+	"saru/internal/saru/settings"
 )
 
 const notifyHeader = "[share.notify]"

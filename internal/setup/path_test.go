@@ -10,7 +10,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"saru/internal/testnet"
+	"saru/test/testnet"
 )
 
 func TestStartIsRefusedIfThePathCheckWouldEmptyAService(t *testing.T) {

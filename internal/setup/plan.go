@@ -7,10 +7,10 @@ import (
 	"slices"
 	"strings"
 
-	"saru/internal/checkd/keepalived"
+	"saru/internal/checkd/loader/keepalived"
 	checks "saru/internal/checkd/settings"
 	"saru/internal/config"
-	"saru/internal/director/settings"
+	"saru/internal/saru/settings"
 )
 
 const targetLocal = "local"

@@ -15,9 +15,9 @@ import (
 	"saru/internal/checkd/loader"
 	checks "saru/internal/checkd/settings"
 	"saru/internal/checkd/writer"
-	"saru/internal/checkd/writer/writertest"
 	"saru/internal/config"
-	"saru/internal/director/settings"
+	"saru/internal/saru/settings"
+	"saru/test/fixture/writertest"
 )
 
 // A disk has files by path. As a resolver it knows the host wendy.

@@ -9,10 +9,10 @@ import (
 
 	"saru/internal/checkd/cluster/core"
 	"saru/internal/checkd/loader"
-	"saru/internal/director/settings"
-	"saru/internal/released"
+	"saru/internal/saru/settings"
 	mirror "saru/internal/syncd/settings"
-	"saru/internal/testnet"
+	"saru/test/released"
+	"saru/test/testnet"
 )
 
 // "saru init" of 0.2.0 wrote these folders and the key, on a machine with the addresses

@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"saru/internal/config"
-	"saru/internal/director/settings"
+	"saru/internal/saru/settings"
 )
 
 func (p *plan) render(dir string) (files Files, err error) {

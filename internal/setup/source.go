@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"saru/health"
-	"saru/internal/checkd/keepalived"
+	"saru/internal/checkd/loader/keepalived"
 	checks "saru/internal/checkd/settings"
 	"saru/internal/config"
 )

@@ -8,7 +8,7 @@ import (
 	"github.com/pelletier/go-toml/v2"
 
 	"saru/internal/config"
-	"saru/internal/director/settings"
+	"saru/internal/saru/settings"
 )
 
 // maxExport has room for the largest checkd.toml, in base64.

@@ -7,10 +7,10 @@ import (
 	"strings"
 	"testing"
 
-	"saru/internal/need"
 	"saru/internal/syncd/kernel"
 	"saru/internal/syncd/settings"
 	"saru/syncproto/peer"
+	"saru/test/need"
 )
 
 // Whether the table has a fixed size or grows, it never exceeds 2^conn_tab_bits buckets.

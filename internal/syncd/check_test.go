@@ -7,12 +7,12 @@ import (
 	"testing"
 
 	"saru/internal/config"
-	"saru/internal/need"
 	"saru/internal/syncd/kernel"
 	"saru/internal/syncd/settings"
-	"saru/internal/syncd/syncdtest"
 	"saru/ipvs"
 	"saru/syncproto/peer"
+	"saru/test/fixture/syncdtest"
+	"saru/test/need"
 )
 
 func TestTableVerdict(t *testing.T) {

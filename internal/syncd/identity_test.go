@@ -8,7 +8,7 @@ import (
 
 	"saru/internal/control"
 	"saru/internal/syncd/view"
-	"saru/internal/testnet"
+	"saru/test/testnet"
 )
 
 // hears waits until node i is synced and lists exactly so many peers, all up.

@@ -11,13 +11,13 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/need"
-	"saru/internal/privilege"
+	"saru/internal/cli"
 	"saru/internal/syncd/kernel"
 	"saru/internal/syncd/settings"
-	"saru/internal/syncd/syncdtest"
-	"saru/internal/testnet"
 	"saru/ipvs"
+	"saru/test/fixture/syncdtest"
+	"saru/test/need"
+	"saru/test/testnet"
 )
 
 // envNoBPF makes a director drop its capabilities before it can load BPF programs.
@@ -25,7 +25,7 @@ const envNoBPF = "SYNCD_TEST_NO_BPF"
 
 // dropCapabilities does as cmd/syncd.
 func dropCapabilities() {
-	if err := privilege.Keep(unix.CAP_NET_ADMIN, unix.CAP_NET_RAW); err != nil && !errors.Is(err, privilege.ErrNotSupported) {
+	if err := cli.KeepCapabilities(unix.CAP_NET_ADMIN, unix.CAP_NET_RAW); err != nil && !errors.Is(err, cli.ErrCgoKeepsCapabilities) {
 		panic(err)
 	}
 }

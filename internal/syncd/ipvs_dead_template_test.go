@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/need"
 	"saru/internal/syncd/kernel"
-	"saru/internal/testnet"
+	"saru/test/need"
+	"saru/test/testnet"
 )
 
 // realServersOf returns the real servers of director i's templates and of its established

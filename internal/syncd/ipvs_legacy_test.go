@@ -18,9 +18,9 @@ import (
 	"time"
 
 	"saru/internal/control"
-	"saru/internal/need"
 	"saru/internal/syncd/view"
-	"saru/internal/testnet"
+	"saru/test/need"
+	"saru/test/testnet"
 )
 
 // The tests of this file need a kernel with IPVS; the second one keepalived,

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/need"
-	"saru/internal/testnet"
+	"saru/test/need"
+	"saru/test/testnet"
 )
 
 // A persistent client keeps one connection open for longer than the persistence timeout,

@@ -13,12 +13,12 @@ import (
 	"time"
 
 	"saru/internal/control"
-	"saru/internal/need"
 	"saru/internal/ownership"
 	"saru/internal/syncd/kernel"
-	"saru/internal/syncd/syncdtest"
-	"saru/internal/testnet"
 	"saru/partition"
+	"saru/test/fixture/syncdtest"
+	"saru/test/need"
+	"saru/test/testnet"
 )
 
 // startBesideSaru starts director i with a socket that answers as saru does. It says that

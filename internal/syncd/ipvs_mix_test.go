@@ -16,10 +16,10 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/need"
-	"saru/internal/syncd/syncdtest"
-	"saru/internal/testnet"
 	"saru/ipvs/usersync"
+	"saru/test/fixture/syncdtest"
+	"saru/test/need"
+	"saru/test/testnet"
 )
 
 // The mix: all kinds of connections that a stock kernel makes, through ten

@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/need"
-	"saru/internal/syncd/syncdtest"
-	"saru/internal/testnet"
 	"saru/ipvs/usersync"
+	"saru/test/fixture/syncdtest"
+	"saru/test/need"
+	"saru/test/testnet"
 )
 
 // newModuleLAN is a realLAN with the module loaded, which "auto" chooses.

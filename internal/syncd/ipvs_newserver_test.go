@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"saru/internal/need"
-	"saru/internal/testnet"
+	"saru/test/need"
+	"saru/test/testnet"
 )
 
 // A flow of datagrams whose real server goes gets another one from its

@@ -12,11 +12,11 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/need"
 	"saru/internal/syncd/kernel"
-	"saru/internal/syncd/syncdtest"
 	"saru/internal/syncd/view"
-	"saru/internal/testnet"
+	"saru/test/fixture/syncdtest"
+	"saru/test/need"
+	"saru/test/testnet"
 )
 
 // The two real servers of a persistenceLAN. Each answers a line with its node's number.

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/testnet"
+	"saru/test/testnet"
 )
 
 // Protocols of the mix that package net does not know.

@@ -14,11 +14,11 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/need"
 	"saru/internal/syncd/kernel"
-	"saru/internal/syncd/syncdtest"
-	"saru/internal/testnet"
 	"saru/ipvs"
+	"saru/test/fixture/syncdtest"
+	"saru/test/need"
+	"saru/test/testnet"
 )
 
 // rateFlows is how many connections a way to synchronise is given to tell.

@@ -9,10 +9,10 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/need"
 	"saru/internal/syncd/kernel"
-	"saru/internal/testnet"
 	"saru/ipvs"
+	"saru/test/need"
+	"saru/test/testnet"
 )
 
 // templateAt is the real server of the client's template for port 81 in

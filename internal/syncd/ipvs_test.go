@@ -17,12 +17,12 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"saru/internal/need"
 	"saru/internal/syncd/settings"
-	"saru/internal/syncd/syncdtest"
-	"saru/internal/testnet"
 	"saru/ipvs"
+	"saru/test/fixture/syncdtest"
 	"saru/test/lab"
+	"saru/test/need"
+	"saru/test/testnet"
 )
 
 // The tests in ipvs*_test.go need a kernel with IPVS, and ipvsadm. Each director

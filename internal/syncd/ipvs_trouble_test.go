@@ -12,8 +12,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/need"
-	"saru/internal/testnet"
+	"saru/test/need"
+	"saru/test/testnet"
 )
 
 // The tests of this file need a kernel with IPVS, of a guest: they set its

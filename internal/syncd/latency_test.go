@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/conntable"
-	"saru/internal/testnet"
 	"saru/ipvs/usersync"
+	"saru/test/testnet"
 )
 
 var latencyEvents = flag.Int("latency.events", 300, "how many events TestEventToPeersKernel measures")

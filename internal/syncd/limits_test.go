@@ -17,7 +17,7 @@ import (
 	"saru/internal/metrics"
 	"saru/internal/seal"
 	"saru/internal/task"
-	"saru/internal/testnet"
+	"saru/test/testnet"
 )
 
 const metricsAt = "127.0.0.1:9647"

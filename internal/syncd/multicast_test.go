@@ -15,12 +15,12 @@ import (
 
 	"saru/conntable"
 	"saru/internal/config"
-	"saru/internal/need"
 	"saru/internal/syncd/engine"
-	"saru/internal/syncd/kernel/kerneltest"
-	"saru/internal/syncd/syncdtest"
-	"saru/internal/testnet"
 	"saru/syncproto/peer"
+	"saru/test/fixture/kerneltest"
+	"saru/test/fixture/syncdtest"
+	"saru/test/need"
+	"saru/test/testnet"
 )
 
 // A lan is a LAN with syncds on its nodes.

@@ -11,10 +11,10 @@ import (
 	"saru/internal/control"
 	"saru/internal/syncd/settings"
 	"saru/internal/syncd/view"
-	"saru/internal/testnet"
 	"saru/ipvs"
 	"saru/syncproto/legacy"
 	"saru/syncproto/peer"
+	"saru/test/testnet"
 )
 
 // sh runs a shell script in node i.

@@ -20,16 +20,16 @@ import (
 	"saru/conntable"
 	"saru/internal/config"
 	"saru/internal/control"
-	"saru/internal/need"
 	"saru/internal/syncd/engine"
-	"saru/internal/syncd/kernel/kerneltest"
 	"saru/internal/syncd/settings"
-	"saru/internal/syncd/syncdtest"
 	"saru/internal/syncd/view"
 	"saru/internal/task"
-	"saru/internal/testnet"
 	"saru/syncproto/peer"
+	"saru/test/fixture/kerneltest"
+	"saru/test/fixture/syncdtest"
 	"saru/test/lab"
+	"saru/test/need"
+	"saru/test/testnet"
 )
 
 // The tests of this file run whole processes, this test's program, in network

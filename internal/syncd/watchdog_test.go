@@ -14,10 +14,10 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/need"
 	"saru/internal/syncd/engine"
-	"saru/internal/syncd/kernel/kerneltest"
 	"saru/syncproto/peer/peertest"
+	"saru/test/fixture/kerneltest"
+	"saru/test/need"
 )
 
 // A systemd that listens to us, with a watchdog of the given period.

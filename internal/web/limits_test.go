@@ -11,9 +11,9 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/need"
-	"saru/internal/testnet"
 	"saru/internal/web"
+	"saru/test/need"
+	"saru/test/testnet"
 )
 
 // limited serves with limits until the test ends.

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"sync"
 
-	"saru/internal/listing"
+	"saru/internal/nl"
 )
 
 const (
@@ -36,7 +36,7 @@ type Gate struct {
 	reader  *reader
 
 	mu        sync.Mutex
-	installed listing.Chain
+	installed nl.Chain
 	targets   map[netip.AddrPort]struct{}
 }
 
@@ -58,7 +58,7 @@ func Open(arrived func(Packet)) (*Gate, error) {
 
 func (g *Gate) install() (err error) {
 	if err = install(queue); err == nil {
-		g.installed, err = listing.ReadChain(table(), chainName)
+		g.installed, err = nl.ReadChain(table(), chainName)
 	}
 	return err
 }

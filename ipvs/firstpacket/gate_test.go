@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"saru/internal/desired"
-	"saru/internal/need"
-	"saru/internal/testnet"
+	"saru/test/need"
+	"saru/test/testnet"
 )
 
 // A firewall's reload takes the table and the packets that are held. The table is

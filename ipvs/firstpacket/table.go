@@ -11,7 +11,7 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/listing"
+	"saru/internal/nl"
 )
 
 // tableName is fixed, as a network namespace has one syncd.
@@ -136,12 +136,12 @@ func change(add, remove []netip.AddrPort) error {
 
 // holds returns the number of targets in the table, or -1 if its rules were flushed or
 // changed.
-func holds(installed listing.Chain) (targets int, err error) {
+func holds(installed nl.Chain) (targets int, err error) {
 	c, err := nftables.New()
 	if err != nil {
 		return 0, fmt.Errorf("defer: %w", err)
 	}
-	now, err := listing.ReadChain(table(), chainName)
+	now, err := nl.ReadChain(table(), chainName)
 	if err == nil && !now.Intact(installed) {
 		return -1, nil
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/google/nftables"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/need"
+	"saru/test/need"
 )
 
 func unhex(t testing.TB, s string) []byte {

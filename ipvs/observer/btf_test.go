@@ -13,8 +13,8 @@ import (
 	"github.com/cilium/ebpf/asm"
 	"github.com/cilium/ebpf/btf"
 
-	"saru/internal/need"
-	"saru/internal/uname"
+	"saru/internal/rawsys"
+	"saru/test/need"
 )
 
 // specOf encodes and parses types, as the BTF of a kernel.
@@ -137,7 +137,7 @@ func TestObserverOpensOrNamesTheRemedy(t *testing.T) {
 	need.Core(t)
 	must(t, exec.Command("modprobe", "ip_vs").Run())
 	o, err := Open()
-	if strings.HasPrefix(uname.Release(), "5.") {
+	if strings.HasPrefix(rawsys.KernelRelease(), "5.") {
 		refused(t, err, "use Linux 6.1 or newer")
 		return
 	}

@@ -12,8 +12,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/need"
 	"saru/ipvs/usersync"
+	"saru/test/need"
 )
 
 // TestMeasureObserver measures what the programs and their reader add to a packet, and how

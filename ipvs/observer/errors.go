@@ -7,7 +7,7 @@ import (
 	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/uname"
+	"saru/internal/rawsys"
 )
 
 // ErrUnavailable says that this kernel or process cannot run the programs. The error that
@@ -23,7 +23,7 @@ var errNoBTF = unavailable("/sys/kernel/btf does not describe ip_vs; use a kerne
 const upgradeRemedy = "use a release of syncd that supports this kernel"
 
 func unavailable(format string, args ...any) error {
-	return fmt.Errorf("%w on Linux %s: %w", ErrUnavailable, uname.Release(), fmt.Errorf(format, args...))
+	return fmt.Errorf("%w on Linux %s: %w", ErrUnavailable, rawsys.KernelRelease(), fmt.Errorf(format, args...))
 }
 
 // A loadError shows only its explanation. The loader's error, which can quote the verifier,

@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/conntable"
-	"saru/internal/testnet"
 	"saru/ipvs/usersync"
+	"saru/test/testnet"
 )
 
 // States of include/net/ip_vs.h, and TCP's flags.

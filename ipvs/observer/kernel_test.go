@@ -11,10 +11,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/need"
-	"saru/internal/testnet"
-	"saru/internal/uname"
+	"saru/internal/rawsys"
 	"saru/ipvs/usersync"
+	"saru/test/need"
+	"saru/test/testnet"
 )
 
 // refused checks that err is one line with the kernel, the reason and, after a semicolon, a remedy.
@@ -24,7 +24,7 @@ func refused(t *testing.T, err error, reason string) {
 		t.Errorf("got %v, want ErrUnavailable with %q", err, reason)
 		return
 	}
-	for _, want := range []string{"Linux " + uname.Release(), reason, "; "} {
+	for _, want := range []string{"Linux " + rawsys.KernelRelease(), reason, "; "} {
 		if line := err.Error(); !strings.Contains(line, want) || strings.Contains(line, "\n") || strings.Contains(line, "load program") {
 			t.Errorf("got %q, want one plain line with %q", line, want)
 		}

@@ -8,9 +8,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/need"
-	"saru/internal/testnet"
 	"saru/ipvs/usersync"
+	"saru/test/need"
+	"saru/test/testnet"
 )
 
 // Small rings stand in for large bursts and tables.

@@ -11,9 +11,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/need"
-	"saru/internal/testnet"
 	"saru/ipvs/usersync"
+	"saru/test/need"
+	"saru/test/testnet"
 )
 
 // retiredPort is the real port of a template that IPVS no longer uses.

@@ -17,10 +17,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/conntable"
-	"saru/internal/need"
-	"saru/internal/testnet"
 	"saru/ipvs/usersync"
 	"saru/syncproto/kernelsync"
+	"saru/test/need"
+	"saru/test/testnet"
 )
 
 // Nodes of a site.

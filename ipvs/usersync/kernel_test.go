@@ -17,8 +17,8 @@ import (
 
 	"github.com/vishvananda/netns"
 
-	"saru/internal/need"
 	"saru/ipvs"
+	"saru/test/need"
 )
 
 // The tests on a real kernel need one with IPVS, root, and the module built

@@ -10,7 +10,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/testnet"
+	"saru/test/testnet"
 )
 
 func must(t *testing.T, err error) {

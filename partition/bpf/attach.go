@@ -9,7 +9,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/clsact"
+	"saru/internal/nl"
 )
 
 // ErrXDP reports an interface that cannot take the XDP program. The error says why.
@@ -17,10 +17,10 @@ var ErrXDP = errors.New("cannot attach an XDP program")
 
 // legacy is the program's place on kernels without tcx. It is early, because another
 // filter's verdict would hide frames from it.
-var legacy = clsact.Kind{Name: "filter", Priority: 0x100}
+var legacy = nl.IngressKind{Name: "filter", Priority: 0x100}
 
 // late is the place for Options.Late, behind the programs of package forward.
-var late = clsact.Kind{Name: "late-filter", Priority: 0x5c00}
+var late = nl.IngressKind{Name: "late-filter", Priority: 0x5c00}
 
 // Tidy removes the programs that a crash left and no share needs, and returns where they
 // were. They would drop another backend's packets. Only clsact outlives a process.
@@ -37,7 +37,7 @@ func TidyLate(needed func(device string, share int) bool) (removed []string, err
 type port struct {
 	device   netlink.Link
 	tcx, xdp hook
-	clsact   *clsact.Filter
+	clsact   *nl.IngressFilter
 	clsactID int  // of the program there; 0 if tcx is used
 	late     bool // never use tcx, which runs before clsact
 }

@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/testnet"
 	"saru/partition"
 	"saru/partition/nft"
+	"saru/test/testnet"
 )
 
 // Prepare holds these locks while the kernel verifies and attaches programs.

@@ -13,8 +13,8 @@ import (
 	"github.com/cilium/ebpf/link"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/testnet"
 	"saru/partition/nft"
+	"saru/test/testnet"
 )
 
 // A host is a network namespace with a director's interface, lan0, and its peer, lan1.

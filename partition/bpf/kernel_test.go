@@ -7,8 +7,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/need"
 	"saru/partition"
+	"saru/test/need"
 )
 
 // needOwnGuest skips a test that changes the whole machine, unless it runs alone in a guest.

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"saru/internal/need"
 	"saru/partition/nft"
+	"saru/test/need"
 )
 
 // A kernel either runs the program, or is refused in words that help an operator.

@@ -13,9 +13,9 @@ import (
 	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/need"
 	"saru/partition"
 	"saru/partition/nft"
+	"saru/test/need"
 )
 
 var (

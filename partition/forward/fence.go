@@ -11,20 +11,20 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/clsact"
+	"saru/internal/nl"
 )
 
 // A Fence marks frames for a share's virtual addresses as PACKET_OTHERHOST, on one
 // interface.
 type Fence struct {
 	handle *netlink.Handle // nil when closed
-	filter *clsact.Filter
+	filter *nl.IngressFilter
 	device string
 	code   []byte
 }
 
 // fences have a late priority, so that other programs' filters run first.
-var fences = clsact.Kind{Name: "fence", Priority: 0x5a00}
+var fences = nl.IngressKind{Name: "fence", Priority: 0x5a00}
 
 // OpenFence attaches the program. It replaces one that a crash left.
 func OpenFence(device string, share int, vips []netip.Prefix) (*Fence, error) {

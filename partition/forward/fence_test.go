@@ -13,7 +13,7 @@ import (
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/need"
+	"saru/test/need"
 )
 
 // A pair is two hosts on a link: a client and a director with eth0 each.

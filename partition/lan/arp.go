@@ -11,7 +11,7 @@ import (
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/packet"
+	"saru/internal/sock"
 )
 
 // An ARP frame as on Ethernet (RFC 826), offsets from the frame's start:
@@ -73,8 +73,8 @@ func openARP(ifi *net.Interface, mac [6]byte, about ...netip.Prefix) (*os.File, 
 	// Attach the filter before bind, so that no frame bypasses it.
 	err = errors.Join(
 		keepMany(fd),
-		packet.Only(fd, append(packet.OfLAN(ifi.Index), naming(about, true, 28, 38)...)...),
-		unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: packet.NetworkOrder(unix.ETH_P_ARP), Ifindex: ifi.Index}),
+		sock.AttachFilter(fd, append(sock.DropOtherVLANs(ifi.Index), naming(about, true, 28, 38)...)...),
+		unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: sock.NetworkOrder(unix.ETH_P_ARP), Ifindex: ifi.Index}),
 		unix.SetsockoptPacketMreq(fd, unix.SOL_PACKET, unix.PACKET_ADD_MEMBERSHIP, macRequest(ifi.Index, mac)))
 	if err != nil {
 		unix.Close(fd)

@@ -10,8 +10,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"saru/internal/need"
 	"saru/internal/task"
+	"saru/test/need"
 )
 
 // Beside a host that asks ten times as often as all hosts may, others are answered.

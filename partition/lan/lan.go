@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/limit"
-	"saru/internal/listing"
+	"saru/internal/nl"
 )
 
 // A Config names the interface, and the addresses shared on it.
@@ -85,7 +85,7 @@ type LAN struct {
 	ownMAC   net.HardwareAddr // of the interface at Open
 	listsMAC bool             // the driver lists the shared MAC, so its loss can be seen
 	handle   *netlink.Handle
-	lists    *listing.Conn
+	lists    *nl.Conn
 	changes  *Changes
 	home     string   // the network namespace that Open was called in
 	arp      *os.File // also holds the membership of the shared MAC
@@ -133,7 +133,7 @@ func Open(cfg Config) (_ *LAN, err error) {
 	if l.arp, err = openARP(ifi, l.mac, cfg.VIPs...); err != nil {
 		return nil, fmt.Errorf("lan: join %v on %s: %w", cfg.MAC, cfg.Interface, err)
 	}
-	if l.lists, err = listing.Dial(); err == nil {
+	if l.lists, err = nl.Dial(); err == nil {
 		l.listsMAC, err = l.hasMAC()
 	}
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 	"go.uber.org/goleak"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/need"
+	"saru/test/need"
 )
 
 var (

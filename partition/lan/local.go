@@ -11,7 +11,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/listing"
+	"saru/internal/nl"
 )
 
 // label marks the IPv4 addresses on lo that are ours. IPv6 ones have no label:
@@ -35,7 +35,7 @@ func (c *Changes) addLocal(l *LAN) error {
 	}
 	var errs []error // one failure does not stop the others
 	for _, vip := range l.cfg.VIPs {
-		i := slices.IndexFunc(have, func(a listing.Addr) bool { return vip.IsSingleIP() && a.Addr() == vip.Addr() })
+		i := slices.IndexFunc(have, func(a nl.Addr) bool { return vip.IsSingleIP() && a.Addr() == vip.Addr() })
 		if i >= 0 && have[i].Label != label && !slices.Contains(c.state.Local, vip) {
 			continue
 		}
@@ -68,7 +68,7 @@ func hintFor(vip netip.Prefix) string {
 
 // adopt leaves an existing local route to the operator unless it has our mark.
 func (c *Changes) adopt(h *netlink.Handle, lo netlink.Link, vip netip.Prefix) error {
-	have, err := listing.Whole(func() ([]netlink.Route, error) {
+	have, err := nl.ListConsistently(func() ([]netlink.Route, error) {
 		return h.RouteListFiltered(familyOf(vip), localRoute(lo, vip), netlink.RT_FILTER_TABLE|netlink.RT_FILTER_DST)
 	})
 	if err == nil && !slices.ContainsFunc(have, func(r netlink.Route) bool { return r.Protocol == routeProto }) {
@@ -143,7 +143,7 @@ func markedLocal(h *netlink.Handle) (vips []netip.Prefix, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("lan: interface lo: %w", err)
 	}
-	addrs, err := listing.Whole(func() ([]netlink.Addr, error) { return h.AddrList(lo, unix.AF_INET) })
+	addrs, err := nl.ListConsistently(func() ([]netlink.Addr, error) { return h.AddrList(lo, unix.AF_INET) })
 	if err != nil {
 		return nil, fmt.Errorf("lan: list addresses of lo: %w", err)
 	}
@@ -153,7 +153,7 @@ func markedLocal(h *netlink.Handle) (vips []netip.Prefix, err error) {
 		}
 	}
 	ours := &netlink.Route{LinkIndex: lo.Attrs().Index, Table: unix.RT_TABLE_LOCAL, Protocol: routeProto}
-	routes, err := listing.Whole(func() ([]netlink.Route, error) {
+	routes, err := nl.ListConsistently(func() ([]netlink.Route, error) {
 		return h.RouteListFiltered(netlink.FAMILY_ALL, ours, netlink.RT_FILTER_TABLE|netlink.RT_FILTER_OIF|netlink.RT_FILTER_PROTOCOL)
 	})
 	if err != nil {
@@ -174,7 +174,7 @@ func HostAddrs() (hosts []netip.Addr, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("lan: interface lo: %w", err)
 	}
-	all, err := listing.Whole(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, unix.AF_UNSPEC) })
+	all, err := nl.ListConsistently(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, unix.AF_UNSPEC) })
 	if err != nil {
 		return nil, fmt.Errorf("lan: list addresses: %w", err)
 	}

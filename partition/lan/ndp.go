@@ -11,7 +11,7 @@ import (
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/packet"
+	"saru/internal/sock"
 )
 
 // A neighbour message on Ethernet (RFC 4861 sections 4.3 and 4.4), offsets from
@@ -153,7 +153,7 @@ func openND(ifi *net.Interface, about ...netip.Prefix) (*os.File, error) {
 		return nil, err
 	}
 	// Attach the filter before bind, so that no frame bypasses it.
-	err = errors.Join(keepMany(fd), onlyND(fd, ifi.Index, about), unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: packet.NetworkOrder(unix.ETH_P_IPV6), Ifindex: ifi.Index}))
+	err = errors.Join(keepMany(fd), onlyND(fd, ifi.Index, about), unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: sock.NetworkOrder(unix.ETH_P_IPV6), Ifindex: ifi.Index}))
 	if err != nil {
 		unix.Close(fd)
 		return nil, err
@@ -163,7 +163,7 @@ func openND(ifi *net.Interface, about ...netip.Prefix) (*os.File, error) {
 
 // onlyND restricts a packet socket to neighbour messages.
 func onlyND(fd, ifindex int, about []netip.Prefix) error {
-	program := append(packet.OfLAN(ifindex),
+	program := append(sock.DropOtherVLANs(ifindex),
 		bpf.LoadAbsolute{Off: 20, Size: 1},
 		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: unix.IPPROTO_ICMPV6, SkipTrue: 3},
 		bpf.LoadAbsolute{Off: ndHeader, Size: 1},
@@ -171,7 +171,7 @@ func onlyND(fd, ifindex int, about []netip.Prefix) error {
 		bpf.JumpIf{Cond: bpf.JumpEqual, Val: advertisement, SkipTrue: 1},
 		bpf.RetConstant{Val: 0},
 	)
-	return packet.Only(fd, append(program, naming(about, false, 22, ndTarget)...)...)
+	return sock.AttachFilter(fd, append(program, naming(about, false, 22, ndTarget)...)...)
 }
 
 // joinGroups returns a socket that keeps the interface in the addresses'

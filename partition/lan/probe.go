@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/listing"
+	"saru/internal/nl"
 )
 
 // probes is the number of requests for each address, as frames may be lost.
@@ -22,7 +22,7 @@ const probes = 3
 // section 5.4). It returns the last MAC that answered for each in time. It changes
 // nothing.
 func Probe(ctx context.Context, device string, addrs []netip.Addr, within time.Duration) (map[netip.Addr]net.HardwareAddr, error) {
-	ifi, err := listing.Interface(device)
+	ifi, err := nl.Interface(device)
 	if err != nil {
 		return nil, fmt.Errorf("lan: interface %q: %w", device, err)
 	}

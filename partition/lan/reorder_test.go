@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"saru/internal/need"
+	"saru/test/need"
 )
 
 // With reorder_hdr off a VLAN interface leaves its tag in each frame. Neither the packet

@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/need"
 	"saru/partition"
 	"saru/partition/nft"
+	"saru/test/need"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"

@@ -13,9 +13,9 @@ import (
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 
-	"saru/internal/need"
 	"saru/partition"
 	"saru/partition/nft"
+	"saru/test/need"
 )
 
 // The virtual addresses of the tests with IPVS, the ports that it serves there,

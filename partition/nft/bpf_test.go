@@ -14,11 +14,11 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/clsact"
-	"saru/internal/need"
+	"saru/internal/nl"
 	"saru/partition"
 	"saru/partition/bpf"
 	"saru/partition/nft"
+	"saru/test/need"
 )
 
 func openTC(cfg nft.Config) (filter, error)  { return bpf.Open(cfg, bpf.Options{}) }
@@ -147,7 +147,7 @@ func (h *host) runProgram(kind ebpf.ProgramType, hook ebpf.AttachType, code asm.
 		l, err := link.AttachRawLink(link.RawLinkOptions{Program: p, Target: index, Attach: hook})
 		if errors.Is(err, unix.EINVAL) && kind == ebpf.SchedCLS { // no tcx before Linux 6.6
 			device := &netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: index}}
-			return errors.Join(clsact.Kind{Priority: 1}.On(&netlink.Handle{}, device, 0).Attach(p.FD()), p.Close())
+			return errors.Join(nl.IngressKind{Priority: 1}.On(&netlink.Handle{}, device, 0).Attach(p.FD()), p.Close())
 		}
 		if err == nil {
 			h.t.Cleanup(func() { l.Close() })

@@ -72,7 +72,7 @@ func (t *table) delayResets(cfg *Config, muted *chain) (chains []chain) {
 // director's probe in advance, so that it passes at once: a probe is never retransmitted.
 //
 // A probe is a bare ACK without options, with a window of 64240 and with 0 as its IPv4
-// identification or IPv6 flow label (saru/internal/prober). A client's ACK that looks the same
+// identification or IPv6 flow label (saru/internal/saru/prober). A client's ACK that looks the same
 // is merely reset without delay.
 func (t *table) exemptProbes() (rules []phrase) {
 	for i := range t.families {

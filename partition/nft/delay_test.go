@@ -12,10 +12,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/need"
-	"saru/internal/prober"
+	"saru/internal/saru/prober"
 	"saru/partition"
 	"saru/partition/nft"
+	"saru/test/need"
 )
 
 const resetDelay = time.Second

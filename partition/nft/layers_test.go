@@ -5,11 +5,11 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/need"
 	"saru/partition"
 	"saru/partition/bpf"
 	"saru/partition/forward"
 	"saru/partition/nft"
+	"saru/test/need"
 )
 
 // In mode forward the kernel would accept every frame. Program, fence and table each

@@ -21,10 +21,10 @@ import (
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/need"
 	"saru/partition"
 	"saru/partition/lan"
 	"saru/partition/nft"
+	"saru/test/need"
 )
 
 // A LAN of namespaces: a switch, a client, and directors which answer clients

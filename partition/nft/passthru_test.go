@@ -13,9 +13,9 @@ import (
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/link"
 
-	"saru/internal/need"
 	"saru/partition"
 	"saru/partition/nft"
+	"saru/test/need"
 )
 
 // A macvlan in mode passthru marks every unicast frame as this host's, so the IP layer

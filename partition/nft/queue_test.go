@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/need"
 	"saru/partition/nft"
 	"saru/partition/queue"
+	"saru/test/need"
 )
 
 // A judged filter is one whose queues are read.

@@ -16,9 +16,9 @@ import (
 	"go.uber.org/goleak"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/need"
 	"saru/partition"
 	"saru/partition/nft"
+	"saru/test/need"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

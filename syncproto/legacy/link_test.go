@@ -24,9 +24,9 @@ import (
 
 	"saru/conntable"
 	"saru/internal/config"
-	"saru/internal/need"
-	"saru/internal/testnet"
 	"saru/syncproto/kernelsync"
+	"saru/test/need"
+	"saru/test/testnet"
 )
 
 // Root runs the tests in a network namespace of their own, so that whatever

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/config"
-	"saru/internal/multicast"
+	"saru/internal/sock"
 )
 
 const (
@@ -29,7 +29,7 @@ type sockets struct {
 	ifi   *net.Interface
 	in    []*net.UDPConn // one for each port
 	outc  *net.UDPConn
-	out   multicast.Conn // of outc
+	out   sock.BatchConn // of outc
 	group *net.UDPAddr
 	room  int // for a message that is not fragmented, in bytes
 }
@@ -55,15 +55,15 @@ func (s *sockets) open(group netip.AddrPort, ports int) (err error) {
 	if s.outc, err = s.listen(netip.AddrPortFrom(any, 0)); err != nil {
 		return err
 	}
-	s.out = multicast.NewConn(s.outc, v6)
-	failed := multicast.OnLink(s.out, s.ifi)
+	s.out = sock.NewBatchConn(s.outc, v6)
+	failed := sock.SendOnLink(s.out, s.ifi)
 	for i := range uint16(ports) {
 		c, err := s.listen(netip.AddrPortFrom(group.Addr(), group.Port()+i))
 		if err != nil {
 			return err
 		}
 		s.in = append(s.in, c)
-		failed = errors.Join(failed, multicast.NewConn(c, v6).JoinGroup(s.ifi, s.group))
+		failed = errors.Join(failed, sock.NewBatchConn(c, v6).JoinGroup(s.ifi, s.group))
 	}
 	if failed != nil {
 		return fmt.Errorf("legacy.interface = %q: cannot do multicast to %v: %w; use the interface of the directors' sync daemons", s.ifi.Name, group, failed)
@@ -74,7 +74,7 @@ func (s *sockets) open(group netip.AddrPort, ports int) (err error) {
 // listen binds to exactly at on the interface. The kernel's backup thread of
 // the tap may have the same address and port on another interface.
 func (s *sockets) listen(at netip.AddrPort) (*net.UDPConn, error) {
-	c, err := multicast.Listen(at, multicast.Config{Device: s.ifi.Name, Buffer: receiveBuffer})
+	c, err := sock.ListenMulticast(at, sock.MulticastConfig{Device: s.ifi.Name, Buffer: receiveBuffer})
 	switch {
 	case errors.Is(err, unix.EADDRINUSE):
 		return nil, config.BadAddress(err, "legacy.group: UDP %v on %s: %w; stop the program that uses it ('ipvsadm --stop-daemon backup', or lvs_sync_daemon in keepalived.conf)", at, s.ifi.Name, err)
@@ -123,7 +123,7 @@ func (s *sockets) receive(deliver func([]byte)) error {
 }
 
 func (s *sockets) receiveOn(c *net.UDPConn, deliver func([]ipv4.Message)) error {
-	in := multicast.NewConn(c, s.group.IP.To4() == nil)
+	in := sock.NewBatchConn(c, s.group.IP.To4() == nil)
 	ms := make([]ipv4.Message, max(1, receiveBatch/len(s.in)))
 	for i := range ms {
 		ms[i].Buffers = [][]byte{make([]byte, maxMessage)}

@@ -3,7 +3,7 @@ package peer
 import (
 	"testing"
 
-	"saru/internal/released"
+	"saru/test/released"
 )
 
 // Nodes of this version and of each release are one cluster.

@@ -11,11 +11,11 @@ import (
 	"time"
 
 	"saru/conntable"
-	seal010 "saru/internal/released/v010/seal"
-	v010 "saru/internal/released/v010/syncproto/peer"
-	seal020 "saru/internal/released/v020/seal"
-	v020 "saru/internal/released/v020/syncproto/peer"
 	"saru/syncproto/peer/peertest"
+	seal010 "saru/test/released/v010/seal"
+	v010 "saru/test/released/v010/syncproto/peer"
+	seal020 "saru/test/released/v020/seal"
+	v020 "saru/test/released/v020/syncproto/peer"
 )
 
 // anySession is a Session of any version.

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/released"
 	"saru/syncproto/peer/peertest"
+	"saru/test/released"
 )
 
 // releasedRecords are what the recording tells: one of each kind.

@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/config"
-	"saru/internal/multicast"
 	"saru/internal/netif"
+	"saru/internal/sock"
 )
 
 // longAgo is a deadline that interrupts a blocked call.
@@ -28,7 +28,7 @@ var longAgo = time.Unix(1, 0)
 type sockets struct {
 	netif.Place
 	own   *net.UDPConn   // sends everything, receives unicast
-	out   multicast.Conn // of own
+	out   sock.BatchConn // of own
 	group *net.UDPConn   // receives from the group; nil with a list of peers
 	ln    *net.TCPListener
 }
@@ -51,15 +51,15 @@ func (s *sockets) open(cfg *UDPConfig) error {
 	if s.own, err = s.listen(at); err != nil {
 		return err
 	}
-	s.out = multicast.NewConn(s.own, s.Addr.Is6())
+	s.out = sock.NewBatchConn(s.own, s.Addr.Is6())
 	if len(cfg.Peers) > 0 {
 		return nil
 	}
 	if s.group, err = s.listen(cfg.Group); err != nil {
 		return err
 	}
-	err = multicast.NewConn(s.group, s.Addr.Is6()).JoinGroup(s.Interface(), net.UDPAddrFromAddrPort(cfg.Group))
-	if err = errors.Join(err, multicast.OnLink(s.out, s.Interface())); err != nil {
+	err = sock.NewBatchConn(s.group, s.Addr.Is6()).JoinGroup(s.Interface(), net.UDPAddrFromAddrPort(cfg.Group))
+	if err = errors.Join(err, sock.SendOnLink(s.out, s.Interface())); err != nil {
 		return fmt.Errorf("sync.interface = %q: cannot do multicast to %v: %w; use an interface that can, or list the other directors in sync.peers", s.Name, cfg.Group, err)
 	}
 	return nil
@@ -79,7 +79,7 @@ func (s *sockets) scope(other netip.Addr) func(_, _ string, c syscall.RawConn) e
 // listen binds to exactly at. A datagram from another interface is not from a peer. No
 // datagram is fragmented.
 func (s *sockets) listen(at netip.AddrPort) (*net.UDPConn, error) {
-	c, err := multicast.Listen(at, multicast.Config{Device: s.Name, Buffer: receiveBuffer, DontFragment: true})
+	c, err := sock.ListenMulticast(at, sock.MulticastConfig{Device: s.Name, Buffer: receiveBuffer, DontFragment: true})
 	if errors.Is(err, syscall.EADDRINUSE) {
 		return nil, taken("UDP", at, err)
 	}
@@ -108,7 +108,7 @@ func (s *sockets) receive(ctx context.Context, deliver Deliverer) error {
 		}
 		g.Go(func() error {
 			defer context.AfterFunc(ctx, func() { c.SetReadDeadline(longAgo) })()
-			return receive(c, multicast.NewConn(c, s.Addr.Is6()), &one, c == s.group, deliver)
+			return receive(c, sock.NewBatchConn(c, s.Addr.Is6()), &one, c == s.group, deliver)
 		})
 	}
 	return g.Wait()

@@ -12,8 +12,8 @@ import (
 	"golang.org/x/net/ipv4"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/multicast"
 	"saru/internal/netif"
+	"saru/internal/sock"
 )
 
 // DefaultGroup is the default multicast group, and DefaultGroup6 an example for
@@ -201,7 +201,7 @@ func (u *UDP) sendLocked(datagrams [][]byte, to *net.UDPAddr) (tooLarge error) {
 type Deliverer = func(datagram []byte, from netip.AddrPort, group bool)
 
 // receive delivers c's datagrams, one at a time, until a read fails.
-func receive(c *net.UDPConn, pc multicast.Conn, one *sync.Mutex, group bool, deliver Deliverer) error {
+func receive(c *net.UDPConn, pc sock.BatchConn, one *sync.Mutex, group bool, deliver Deliverer) error {
 	ms := make([]ipv4.Message, receiveBatch)
 	for i := range ms {
 		ms[i].Buffers = [][]byte{make([]byte, MaxDatagram)}

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/vectors"
+	"saru/test/fixture/vectors"
 )
 
 // What docs/vectors.md says of messages.

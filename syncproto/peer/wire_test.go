@@ -14,8 +14,8 @@ import (
 
 	"saru/conntable"
 	"saru/internal/seal"
-	"saru/internal/vectors"
 	"saru/syncproto/peer/peertest"
+	"saru/test/fixture/vectors"
 )
 
 const self = conntable.NodeID(0x01020304)

@@ -11,10 +11,10 @@ import (
 	"strings"
 	"testing"
 
-	saru "saru/internal/director/view"
 	"saru/internal/metrics"
-	"saru/internal/released"
+	saru "saru/internal/saru/view"
 	syncd "saru/internal/syncd/view"
+	"saru/test/released"
 )
 
 const monitoring = "../../packaging/monitoring/"

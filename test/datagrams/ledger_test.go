@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/need"
+	"saru/test/need"
 )
 
 func at(ms int) time.Time { return time.Unix(1000, int64(ms)*1e6) }

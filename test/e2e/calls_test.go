@@ -10,8 +10,8 @@ import (
 	"sync"
 	"testing"
 
-	"saru/internal/need"
 	"saru/test/lab"
+	"saru/test/need"
 )
 
 const (

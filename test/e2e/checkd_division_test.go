@@ -9,10 +9,10 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/director/view"
-	"saru/internal/need"
-	"saru/internal/released"
+	"saru/internal/saru/view"
 	"saru/test/lab"
+	"saru/test/need"
+	"saru/test/released"
 )
 
 // Under NAT saru divides answers by the ports of the real servers, which checkd deletes while

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/need"
 	"saru/test/lab"
+	"saru/test/need"
 )
 
 // checkd has the kernel drop the flows of a failed server, and syncd injects entries that the

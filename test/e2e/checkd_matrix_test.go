@@ -15,9 +15,9 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/need"
 	"saru/ipvs"
 	"saru/test/lab"
+	"saru/test/need"
 )
 
 // A combination is one virtual service of the matrix.

@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/need"
 	"saru/ipvs"
+	"saru/test/need"
 )
 
 func measuredFarm(t *testing.T, directors int) *farm {

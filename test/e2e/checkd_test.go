@@ -10,8 +10,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/need"
 	"saru/test/lab"
+	"saru/test/need"
 )
 
 // Three directors run all three daemons. After each decision no new connection meets a

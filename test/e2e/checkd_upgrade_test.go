@@ -12,9 +12,9 @@ import (
 
 	"saru/internal/checkd/view"
 	"saru/internal/control"
-	"saru/internal/need"
-	"saru/internal/released"
 	"saru/test/lab"
+	"saru/test/need"
+	"saru/test/released"
 )
 
 // The checkds of version 0.2.0 are upgraded one after another. Orders and verdicts pass

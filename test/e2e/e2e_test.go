@@ -9,10 +9,10 @@ import (
 	"strconv"
 	"testing"
 
-	"saru/internal/need"
-	"saru/internal/syncd/syncdtest"
 	"saru/test/demo"
+	"saru/test/fixture/syncdtest"
 	"saru/test/lab"
+	"saru/test/need"
 )
 
 // TestMain lets the test binary be a client's process too.

@@ -5,9 +5,9 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/director/settings"
-	"saru/internal/need"
+	"saru/internal/saru/settings"
 	"saru/test/lab"
+	"saru/test/need"
 )
 
 // newFlushSite has two directors with saru and syncd, and idle connections through both.

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"testing"
 
-	"saru/internal/need"
 	"saru/test/lab"
+	"saru/test/need"
 )
 
 // On a switch that floods nothing the master hands to the others what is

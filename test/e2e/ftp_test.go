@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/need"
 	"saru/test/lab"
+	"saru/test/need"
 )
 
 // Files are on their way by FTP under LVS-NAT, in each mode and to several

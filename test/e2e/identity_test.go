@@ -8,10 +8,10 @@ import (
 	"testing"
 
 	"saru/internal/control"
-	"saru/internal/need"
-	"saru/internal/released"
 	"saru/internal/syncd/view"
 	"saru/test/lab"
+	"saru/test/need"
+	"saru/test/released"
 )
 
 // Three directors with one host name and one machine ID need no names in their files.

@@ -4,9 +4,9 @@ import (
 	"os/exec"
 	"testing"
 
-	"saru/internal/need"
-	"saru/internal/released"
 	"saru/test/lab"
+	"saru/test/need"
+	"saru/test/released"
 )
 
 // One of three directors reboots under load, and no connection is refused or

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"testing"
 
-	"saru/internal/need"
 	"saru/test/lab"
+	"saru/test/need"
 )
 
 // inside is the real servers' gateway under LVS-NAT, on the clients' own LAN.

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"saru/internal/control"
-	"saru/internal/need"
 	"saru/internal/syncd/view"
 	"saru/test/lab"
+	"saru/test/need"
 )
 
 // A pair with keepalived, VRRP and the kernel's own sync, becomes a pair with

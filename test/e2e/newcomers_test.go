@@ -19,8 +19,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/need"
 	"saru/test/lab"
+	"saru/test/need"
 )
 
 const (

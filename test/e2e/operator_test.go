@@ -12,10 +12,10 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/director/settings"
-	"saru/internal/need"
-	"saru/internal/syncd/syncdtest"
+	"saru/internal/saru/settings"
+	"saru/test/fixture/syncdtest"
 	"saru/test/lab"
+	"saru/test/need"
 )
 
 var (

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"saru/internal/need"
+	"saru/test/need"
 )
 
 // Two directors run all three daemons, and have the virtual address. Each mistake on a real

@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/director/view"
-	"saru/internal/need"
+	"saru/internal/saru/view"
 	"saru/test/lab"
+	"saru/test/need"
 )
 
 // One client opens 100 connections to a persistent service, reached by IPIP

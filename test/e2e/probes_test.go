@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"saru/internal/control"
-	"saru/internal/director/view"
-	"saru/internal/need"
+	"saru/internal/saru/view"
 	"saru/test/lab"
+	"saru/test/need"
 )
 
 // Directors try each other through IPVS, by every forwarding method, and leave nothing

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"saru/internal/control"
-	"saru/internal/director/journal"
-	"saru/internal/need"
+	"saru/internal/eventlog"
 	"saru/test/lab"
+	"saru/test/need"
 )
 
 const (
@@ -245,7 +245,7 @@ func (s *editedSite) reached(stage string, directors ...*lab.Director) (first, l
 	for _, d := range directors {
 		s.eventually(d.Name+" enters the stage "+stage, func() error {
 			events := s.events(d)
-			i := slices.IndexFunc(events, func(e journal.Event) bool { return e.Kind == "division" && e.Is == stage })
+			i := slices.IndexFunc(events, func(e eventlog.Event) bool { return e.Kind == "division" && e.Is == stage })
 			if i < 0 {
 				return fmt.Errorf("its events: %+v", events)
 			}
@@ -257,7 +257,7 @@ func (s *editedSite) reached(stage string, directors ...*lab.Director) (first, l
 }
 
 // events returns a director's events since the last edit. None may say that it has closed.
-func (s *editedSite) events(d *lab.Director) (all []journal.Event) {
+func (s *editedSite) events(d *lab.Director) (all []eventlog.Event) {
 	s.t.Helper()
 	body, err := control.NewClient(s.socket(d, "saru")).Do(s.t.Context(), http.MethodGet, "/events", nil)
 	if err != nil {
@@ -265,12 +265,12 @@ func (s *editedSite) events(d *lab.Director) (all []journal.Event) {
 	}
 	defer body.Close()
 	for lines := json.NewDecoder(body); lines.More(); {
-		var e journal.Event
+		var e eventlog.Event
 		switch err := lines.Decode(&e); {
 		case err != nil:
 			s.t.Fatal(err)
 		case e.Time.Before(s.edited):
-		case e.Kind == "closed" || e.Kind == journal.Redivide || e.Kind == journal.Filter:
+		case e.Kind == "closed" || e.Kind == eventlog.Redivide || e.Kind == eventlog.Filter:
 			s.t.Fatalf("%s: %s", d.Name, e.Text)
 		default:
 			all = append(all, e)

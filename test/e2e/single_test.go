@@ -13,9 +13,9 @@ import (
 	"testing"
 
 	"saru/internal/control"
-	"saru/internal/director/view"
-	"saru/internal/need"
+	"saru/internal/saru/view"
 	"saru/test/lab"
+	"saru/test/need"
 )
 
 // Two directors serve LVS-NAT one at a time, on a switch that floods nothing. No flow is lost

@@ -17,11 +17,11 @@ import (
 	"time"
 
 	"saru/internal/control"
-	"saru/internal/director/view"
-	"saru/internal/need"
+	"saru/internal/saru/view"
 	"saru/internal/seal"
 	"saru/test/demo"
 	"saru/test/lab"
+	"saru/test/need"
 )
 
 // wholeWithin is generous: a guest loads some thirty modules for the first table.

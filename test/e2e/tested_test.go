@@ -4,9 +4,9 @@ import (
 	"errors"
 	"strings"
 
-	"saru/internal/released"
-	"saru/internal/syncd/syncdtest"
+	"saru/test/fixture/syncdtest"
 	"saru/test/lab"
+	"saru/test/released"
 )
 
 // isFirstRelease reports whether a program is of the first release, which has no BPF.

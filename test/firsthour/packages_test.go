@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"saru/internal/need"
+	"saru/test/need"
 )
 
 // dist returns the folder with the result of "make dist".

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/need"
-	"saru/internal/testnet"
+	"saru/test/need"
+	"saru/test/testnet"
 )
 
 // patience bounds every command and every wait.

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"time"
 
-	"saru/internal/testnet"
+	"saru/test/testnet"
 )
 
 // serve starts a web server on a host. Its header Server has the host's name.

@@ -9,7 +9,7 @@ import (
 	"regexp"
 	"testing"
 
-	"saru/internal/need"
+	"saru/test/need"
 )
 
 func TestTry(t *testing.T) {

@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/need"
 	"saru/test/lab"
+	"saru/test/need"
 )
 
 // start builds a lab that the test's end checks and removes.

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/need"
+	"saru/test/need"
 )
 
 // serve answers each connection to a loopback listener with handle.

@@ -18,9 +18,9 @@ import (
 	"saru/health/checker"
 	"saru/internal/checkd/cluster"
 	"saru/internal/checkd/settings"
-	"saru/internal/need"
 	"saru/internal/task"
-	"saru/internal/testnet"
+	"saru/test/need"
+	"saru/test/testnet"
 )
 
 // memberlist's Shutdown does not wait for a probe that is under way.

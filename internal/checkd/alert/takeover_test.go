@@ -16,7 +16,7 @@ import (
 	"saru/internal/checkd/settings"
 	"saru/internal/seal"
 	"saru/internal/task"
-	"saru/internal/testnet"
+	"saru/test/testnet"
 )
 
 // Three directors talk over real sockets. The one in charge has no mailer.

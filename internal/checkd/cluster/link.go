@@ -12,7 +12,7 @@ import (
 
 	"saru/internal/checkd/cluster/wire"
 	"saru/internal/config"
-	"saru/internal/director/gossip"
+	"saru/internal/gossip"
 	"saru/internal/seal"
 	"saru/internal/task"
 )

@@ -13,10 +13,10 @@ import (
 	"saru/health"
 	"saru/health/checker"
 	"saru/internal/checkd/settings"
-	v020 "saru/internal/released/v020/checkd/cluster"
-	settings020 "saru/internal/released/v020/checkd/settings"
 	"saru/internal/seal"
 	"saru/internal/task"
+	v020 "saru/test/released/v020/checkd/cluster"
+	settings020 "saru/test/released/v020/checkd/settings"
 )
 
 // startReleased starts a director of version 0.2.0.

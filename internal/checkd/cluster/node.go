@@ -15,7 +15,7 @@ import (
 	"saru/health/checker"
 	"saru/internal/checkd/cluster/core"
 	"saru/internal/checkd/settings"
-	"saru/internal/identity"
+	"saru/internal/config"
 	"saru/internal/task"
 )
 
@@ -78,7 +78,7 @@ func Open(ctx context.Context, o Options) (*Node, error) {
 		if n.link, err = openLink(n, at); err != nil {
 			return nil, err
 		}
-		self.Name = cmp.Or(o.Settings.Node, identity.Default(host, at.bind.Addr()))
+		self.Name = cmp.Or(o.Settings.Node, config.DefaultNodeName(host, at.bind.Addr()))
 		self.Addr, self.Send = datagramPort(at.bind), n.link.send
 	}
 	n.core = core.New(self, time.Now())

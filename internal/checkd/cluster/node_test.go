@@ -23,10 +23,10 @@ import (
 	"saru/internal/checkd/cluster/wire"
 	"saru/internal/checkd/settings"
 	"saru/internal/config"
-	"saru/internal/need"
 	"saru/internal/seal"
 	"saru/internal/task"
-	"saru/internal/testnet"
+	"saru/test/need"
+	"saru/test/testnet"
 )
 
 // memberlist's Shutdown does not wait for a probe that is under way.

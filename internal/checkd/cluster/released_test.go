@@ -10,8 +10,8 @@ import (
 	"saru/health/checker"
 	"saru/internal/checkd/cluster/wire"
 	"saru/internal/checkd/settings"
-	"saru/internal/need"
-	"saru/internal/released"
+	"saru/test/need"
+	"saru/test/released"
 )
 
 // Directors of this version and of 0.2.0 are one cluster.

@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"path/filepath"
 
-	"saru/internal/checkd/keepalived"
-	"saru/internal/checkd/ldirectord"
-	"saru/internal/checkd/mon"
+	"saru/internal/checkd/loader/keepalived"
+	"saru/internal/checkd/loader/ldirectord"
+	"saru/internal/checkd/loader/mon"
 	"saru/internal/checkd/settings"
 	"saru/internal/config"
 )

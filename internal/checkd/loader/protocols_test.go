@@ -8,7 +8,7 @@ import (
 
 	"saru/health"
 	"saru/internal/checkd/settings"
-	"saru/internal/released"
+	"saru/test/released"
 )
 
 // withCheck returns a file whose second line begins the keys of a check that is in use.

@@ -12,7 +12,7 @@ import (
 	"saru/health"
 	"saru/internal/checkd/cluster/core"
 	"saru/internal/checkd/settings"
-	"saru/internal/released"
+	"saru/test/released"
 )
 
 func TestReleasedKeys(t *testing.T) { released.Keep(t, "keys", released.Keys(t, settings.File{})) }

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"saru/health"
-	"saru/internal/need"
-	"saru/internal/testnet"
 	"saru/ipvs"
+	"saru/test/need"
+	"saru/test/testnet"
 )
 
 // A director is a new kernel that owns all of 10.0.0.0/8, and so is its own clients and servers.

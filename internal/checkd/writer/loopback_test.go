@@ -10,7 +10,7 @@ import (
 
 	"saru/health"
 	"saru/internal/checkd/loader"
-	"saru/internal/testnet"
+	"saru/test/testnet"
 )
 
 func TestLoopbackFallbackServesUnderNAT(t *testing.T) {

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"saru/health"
-	"saru/internal/checkd/writer/writertest"
 	"saru/ipvs"
+	"saru/test/fixture/writertest"
 )
 
 // A modelHost adds to the model of IPVS what netlink does not show.

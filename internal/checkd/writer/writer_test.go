@@ -16,10 +16,10 @@ import (
 
 	"saru/health"
 	"saru/internal/checkd/loader"
-	"saru/internal/checkd/writer/writertest"
-	"saru/internal/need"
-	"saru/internal/testnet"
 	"saru/ipvs"
+	"saru/test/fixture/writertest"
+	"saru/test/need"
+	"saru/test/testnet"
 )
 
 var epoch = time.Unix(1e9, 0)

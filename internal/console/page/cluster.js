@@ -1,4 +1,4 @@
-// The panel of saru: view.Cluster in internal/director/view.
+// The panel of saru: view.Cluster in internal/saru/view.
 
 import { commandButton } from "./commands.js";
 import { badge, clock, count, detail, el, faults, table, toneOf } from "./dom.js";

@@ -11,8 +11,8 @@ import (
 
 	"saru/conntable"
 	"saru/internal/syncd/kernel"
-	"saru/internal/syncd/syncdtest"
 	"saru/ipvs/firstpacket"
+	"saru/test/fixture/syncdtest"
 )
 
 const deferTest = 20 * time.Millisecond

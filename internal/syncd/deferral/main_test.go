@@ -5,7 +5,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"saru/internal/syncd/syncdtest"
+	"saru/test/fixture/syncdtest"
 )
 
 var (

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"saru/internal/syncd/kernel"
-	"saru/internal/syncd/kernel/kerneltest"
-	"saru/internal/syncd/syncdtest"
+	"saru/test/fixture/kerneltest"
+	"saru/test/fixture/syncdtest"
 )
 
 // The audit takes its share of a core and no more, whatever it has to read.

@@ -11,9 +11,9 @@ import (
 
 	"saru/conntable"
 	"saru/internal/syncd/kernel"
-	"saru/internal/syncd/kernel/kerneltest"
 	"saru/ipvs"
 	"saru/syncproto/peer/peertest"
+	"saru/test/fixture/kerneltest"
 )
 
 const closedLife = 10 * time.Second // the kernel's timeout in CLOSE

@@ -9,8 +9,8 @@ import (
 
 	"saru/conntable"
 	"saru/internal/ownership"
+	"saru/internal/rawsys"
 	"saru/internal/seal"
-	"saru/internal/suspend"
 	"saru/internal/syncd/deferral"
 	"saru/internal/syncd/filter"
 	"saru/internal/syncd/kernel"
@@ -37,7 +37,7 @@ type Engine struct {
 	surelyOursFrom atomic.Uint64 // our versions from this clock on are surely from this run; 0: not known yet
 	mono           monotonic
 	horizon        atomic.Uint64 // of the newest digests
-	sleep          suspend.Clock
+	sleep          rawsys.SuspendClock
 	woke           atomic.Pointer[time.Time] // after the last suspension; nil: there was none
 
 	// The start.

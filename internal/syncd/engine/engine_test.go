@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/syncd/kernel/kerneltest"
 	"saru/syncproto/peer/peertest"
+	"saru/test/fixture/kerneltest"
 )
 
 func TestOneConnectionReachesAllKernelsAtOnce(t *testing.T) {

@@ -10,9 +10,9 @@ import (
 	"saru/internal/ownership"
 	"saru/internal/syncd/filter"
 	"saru/internal/syncd/kernel"
-	"saru/internal/syncd/kernel/kerneltest"
 	"saru/partition"
 	"saru/syncproto/peer/peertest"
+	"saru/test/fixture/kerneltest"
 )
 
 // A service that is mirrored no more is left alone, in all kernels.

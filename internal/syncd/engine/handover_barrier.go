@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"saru/internal/identity"
+	"saru/internal/config"
 	"saru/internal/syncd/kernel"
 	"saru/internal/task"
 	"saru/syncproto/peer"
@@ -90,7 +90,7 @@ func (e *Engine) withDirector(ctx context.Context, name string, others []string,
 	for _, p := range e.session.Peers() {
 		all, silent[p.Name] = append(all, p.Name), p.State == "silent"
 	}
-	names := identity.Match(name, all, others...)
+	names := config.MatchNodeName(name, all, others...)
 	if len(names) > 1 {
 		names = slices.DeleteFunc(names, func(n string) bool { return silent[n] })
 	}

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"saru/internal/metrics"
-	"saru/internal/syncd/kernel/kerneltest"
 	"saru/syncproto/peer/peertest"
+	"saru/test/fixture/kerneltest"
 )
 
 func TestControl(t *testing.T) {

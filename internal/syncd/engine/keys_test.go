@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"saru/internal/seal"
-	"saru/internal/syncd/kernel/kerneltest"
-	"saru/internal/syncd/syncdtest"
 	"saru/syncproto/peer/peertest"
+	"saru/test/fixture/kerneltest"
+	"saru/test/fixture/syncdtest"
 )
 
 func ring(t *testing.T, text string) *seal.Keyring {

@@ -15,11 +15,11 @@ import (
 	"saru/conntable"
 	"saru/internal/metrics"
 	"saru/internal/syncd/kernel"
-	"saru/internal/syncd/kernel/kerneltest"
 	"saru/internal/syncd/settings"
 	"saru/syncproto/legacy"
 	"saru/syncproto/peer"
 	"saru/syncproto/peer/peertest"
+	"saru/test/fixture/kerneltest"
 )
 
 // A fakeLegacy is a network of legacy directors, which takes what it is told.

@@ -11,9 +11,9 @@ import (
 	"saru/conntable"
 	"saru/internal/ownership"
 	"saru/internal/syncd/kernel"
-	"saru/internal/syncd/kernel/kerneltest"
 	"saru/ipvs/usersync"
 	"saru/syncproto/peer/peertest"
+	"saru/test/fixture/kerneltest"
 )
 
 func targetOf(c conntable.Connection) kernel.Target {

@@ -13,11 +13,11 @@ import (
 	"saru/conntable"
 	"saru/internal/seal"
 	"saru/internal/syncd/kernel"
-	"saru/internal/syncd/kernel/kerneltest"
-	"saru/internal/syncd/syncdtest"
 	"saru/ipvs/usersync"
 	"saru/syncproto/peer"
 	"saru/syncproto/peer/peertest"
+	"saru/test/fixture/kerneltest"
+	"saru/test/fixture/syncdtest"
 )
 
 const (

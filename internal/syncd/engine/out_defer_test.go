@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"saru/internal/syncd/deferral"
-	"saru/internal/syncd/syncdtest"
 	"saru/ipvs/firstpacket"
 	"saru/ipvs/usersync"
+	"saru/test/fixture/syncdtest"
 )
 
 // deferring makes n hold first packets back.

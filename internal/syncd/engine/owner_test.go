@@ -16,9 +16,9 @@ import (
 	"saru/internal/ownership"
 	"saru/internal/syncd/kernel"
 	"saru/internal/task"
-	"saru/internal/testnet"
 	"saru/partition"
 	"saru/syncproto/peer/peertest"
+	"saru/test/testnet"
 )
 
 var sharePlan = partition.Plan{VIPs: partition.Hosts(vip.Addr()), Buckets: 256, Default: partition.Division{Sense: partition.SrcPort}}

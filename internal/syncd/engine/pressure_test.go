@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/syncd/kernel/kerneltest"
 	"saru/internal/syncd/queue"
 	"saru/syncproto/peer/peertest"
+	"saru/test/fixture/kerneltest"
 )
 
 // A turnstile lets one through at a time, and nobody while it is shut.

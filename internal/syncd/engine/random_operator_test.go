@@ -15,9 +15,9 @@ import (
 
 	"saru/conntable"
 	"saru/internal/syncd/kernel"
-	"saru/internal/syncd/kernel/kerneltest"
 	"saru/ipvs/usersync"
 	"saru/syncproto/peer/peertest"
+	"saru/test/fixture/kerneltest"
 )
 
 var operatorSeeds = flag.Uint64("operator.seeds", 0, "seeds of TestNoOperatorActionEndsAConnection; 0: 96, or 12 with -short")

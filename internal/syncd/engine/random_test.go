@@ -9,8 +9,8 @@ import (
 
 	"saru/conntable"
 	"saru/internal/syncd/kernel"
-	"saru/internal/syncd/kernel/kerneltest"
 	"saru/syncproto/peer/peertest"
+	"saru/test/fixture/kerneltest"
 )
 
 // A trial is three directors without saru, and clients whose packets come to one of

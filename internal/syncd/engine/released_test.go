@@ -5,11 +5,11 @@ import (
 	"testing/synctest"
 
 	"saru/internal/metrics"
-	"saru/internal/released"
-	"saru/internal/syncd/kernel/kerneltest"
 	"saru/internal/syncd/trace"
 	"saru/internal/syncd/view"
 	"saru/syncproto/peer/peertest"
+	"saru/test/fixture/kerneltest"
+	"saru/test/released"
 )
 
 func TestReleasedFields(t *testing.T) {

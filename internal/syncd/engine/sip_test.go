@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/syncd/kernel/kerneltest"
 	"saru/internal/syncd/view"
 	"saru/syncproto/peer/peertest"
+	"saru/test/fixture/kerneltest"
 )
 
 // A client's calls are templates of their own, and go into the kernel as the

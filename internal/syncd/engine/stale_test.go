@@ -11,10 +11,10 @@ import (
 	"saru/conntable"
 	"saru/internal/ownership"
 	"saru/internal/syncd/kernel"
-	"saru/internal/syncd/kernel/kerneltest"
 	"saru/ipvs/usersync"
 	"saru/partition"
 	"saru/syncproto/peer/peertest"
+	"saru/test/fixture/kerneltest"
 )
 
 // The tests of this file are about kernel entries that are older than the mirror's record.

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/syncd/kernel/kerneltest"
 	"saru/syncproto/peer/peertest"
+	"saru/test/fixture/kerneltest"
 )
 
 // synced starts nodes 1 to n, of which the first has so many connections, and

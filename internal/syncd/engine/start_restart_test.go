@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/syncd/kernel/kerneltest"
 	"saru/syncproto/peer/peertest"
+	"saru/test/fixture/kerneltest"
 )
 
 // A restartScene has two directors. The syncd of a restarts, and its kernel keeps serving.

@@ -9,7 +9,7 @@ import (
 	"saru/conntable"
 	"saru/internal/ownership"
 	"saru/internal/syncd/kernel"
-	"saru/internal/syncd/kernel/kerneltest"
+	"saru/test/fixture/kerneltest"
 )
 
 // A director that lost power gets its connections back from its peers. Its

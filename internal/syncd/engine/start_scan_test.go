@@ -8,8 +8,8 @@ import (
 
 	"saru/conntable"
 	"saru/internal/syncd/kernel"
-	"saru/internal/syncd/kernel/kerneltest"
 	"saru/syncproto/peer/peertest"
+	"saru/test/fixture/kerneltest"
 )
 
 // A director mirrors during a long startup scan, and is synced after it. Until then it

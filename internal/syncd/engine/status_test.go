@@ -12,8 +12,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 
 	"saru/internal/metrics"
-	"saru/internal/syncd/kernel/kerneltest"
 	"saru/syncproto/peer/peertest"
+	"saru/test/fixture/kerneltest"
 )
 
 // Status counts the connections that a full mirror sheds, and warns.

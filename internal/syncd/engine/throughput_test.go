@@ -13,11 +13,11 @@ import (
 
 	"saru/conntable"
 	"saru/internal/syncd/kernel"
-	"saru/internal/syncd/kernel/kerneltest"
 	"saru/ipvs/usersync"
 	"saru/syncproto/kernelsync"
 	"saru/syncproto/peer"
 	"saru/syncproto/peer/peertest"
+	"saru/test/fixture/kerneltest"
 )
 
 // Benchmarks of the way from the kernel's datagrams to sealed ones, and back,

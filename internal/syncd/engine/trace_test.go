@@ -15,9 +15,9 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/syncd/kernel/kerneltest"
 	"saru/internal/syncd/trace"
 	"saru/syncproto/peer/peertest"
+	"saru/test/fixture/kerneltest"
 )
 
 // A streamed is the answer to one who traces.

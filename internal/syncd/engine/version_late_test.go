@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/syncd/kernel/kerneltest"
 	"saru/ipvs/usersync"
+	"saru/test/fixture/kerneltest"
 )
 
 // Clients move between two directors that do not hear each other. The old owner's late

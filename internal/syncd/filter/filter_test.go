@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"saru/conntable"
-	"saru/internal/syncd/syncdtest"
+	"saru/test/fixture/syncdtest"
 )
 
 var must = syncdtest.Must

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/uname"
+	"saru/internal/rawsys"
 	"saru/ipvs"
 	"saru/ipvs/observer"
 	"saru/ipvs/usersync"
@@ -58,7 +58,7 @@ func proveCapture(log *slog.Logger, tap *ipvs.Tap, listener *observer.Listener) 
 		return err
 	}
 	return fmt.Errorf("%w on Linux %s: the programs are attached, but did not report a test connection; "+
-		"use a release of syncd that supports this kernel", observer.ErrUnavailable, uname.Release())
+		"use a release of syncd that supports this kernel", observer.ErrUnavailable, rawsys.KernelRelease())
 }
 
 // provokeEvents injects an entry, sends it a packet and ends it. IPVS sees the packet only if

@@ -11,12 +11,12 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/need"
-	"saru/internal/syncd/syncdtest"
-	"saru/internal/testnet"
-	"saru/internal/uname"
+	"saru/internal/rawsys"
 	"saru/ipvs"
 	"saru/ipvs/usersync"
+	"saru/test/fixture/syncdtest"
+	"saru/test/need"
+	"saru/test/testnet"
 )
 
 func TestProofNeedsTheEventsOfItsEntry(t *testing.T) {
@@ -79,14 +79,14 @@ func wantFallBack(t *testing.T, s *Switch, log *strings.Builder, reason string) 
 	if st.Source != SourceDaemon || strings.Contains(line, "\n") {
 		t.Errorf("the source is %s, want %s and one warning", st.Source, SourceDaemon)
 	}
-	for _, want := range []string{"Linux " + uname.Release(), reason, "; use "} {
+	for _, want := range []string{"Linux " + rawsys.KernelRelease(), reason, "; use "} {
 		if !strings.Contains(line, want) || !strings.Contains(strings.Join(st.Warnings, "\n"), want) {
 			t.Errorf("want %q in the log and in %q", want, st.Warnings)
 		}
 	}
 }
 
-func kernelIsTooOldForBPF() bool { return strings.HasPrefix(uname.Release(), "5.") }
+func kernelIsTooOldForBPF() bool { return strings.HasPrefix(rawsys.KernelRelease(), "5.") }
 
 func TestAutoTakesBPFOrSaysWhyNot(t *testing.T) {
 	need.Guest(t, need.CountedClock)

@@ -12,12 +12,12 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/conntable"
-	"saru/internal/need"
-	"saru/internal/syncd/syncdtest"
 	"saru/internal/task"
-	"saru/internal/testnet"
 	"saru/ipvs"
 	"saru/ipvs/usersync"
+	"saru/test/fixture/syncdtest"
+	"saru/test/need"
+	"saru/test/testnet"
 )
 
 // An injection is retried after ENOMEM, but not after a permanent refusal.

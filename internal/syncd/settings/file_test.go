@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"saru/internal/config"
-	"saru/internal/config/configtest"
 	"saru/internal/seal"
-	"saru/internal/syncd/syncdtest"
 	"saru/syncproto/legacy"
+	"saru/test/fixture/configtest"
+	"saru/test/fixture/syncdtest"
 )
 
 var must = syncdtest.Must

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"saru/internal/config"
-	"saru/internal/released"
+	"saru/test/released"
 )
 
 // A released key is there, and one that is left out means what it did.

@@ -7,7 +7,7 @@ import (
 	"reflect"
 	"time"
 
-	"saru/internal/identity"
+	"saru/internal/config"
 	"saru/internal/netif"
 	"saru/internal/seal"
 	"saru/internal/syncd/filter"
@@ -45,7 +45,7 @@ type Legacy struct {
 // Name returns the name of a node that peers reach at addr.
 func (s *Settings) Name(addr netip.Addr) string {
 	if s.unnamed {
-		return identity.Default(s.Node, addr)
+		return config.DefaultNodeName(s.Node, addr)
 	}
 	return s.Node
 }

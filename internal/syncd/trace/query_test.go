@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/syncd/syncdtest"
 	"saru/internal/syncd/view"
+	"saru/test/fixture/syncdtest"
 )
 
 var tcp = syncdtest.TCP

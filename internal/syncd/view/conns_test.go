@@ -8,7 +8,7 @@ import (
 
 	"saru/conntable"
 	"saru/internal/syncd/kernel"
-	"saru/internal/syncd/syncdtest"
+	"saru/test/fixture/syncdtest"
 )
 
 var (

@@ -2,7 +2,7 @@ package view
 
 // A Barrier is saru's request to wait for a peer, before and after a bucket move.
 type Barrier struct {
-	Peer string `json:"peer"` // its name in saru (identity.Match)
+	Peer string `json:"peer"` // its name in saru (identity.MatchNodeName)
 	Back bool   `json:"back"` // true: Engine.CatchUpBack; false: Engine.CatchUp
 
 	// Others names the remaining directors, so that none of their syncds is taken for Peer's.

@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"time"
 
-	"saru/internal/need"
+	"saru/test/need"
 )
 
 // runJob runs a job's tests. If a test ends the process, the others get a new one.

@@ -9,7 +9,7 @@ import (
 	"go/types"
 	"strconv"
 
-	"saru/internal/need"
+	"saru/test/need"
 )
 
 // needs is what a test and its fixtures declare with package need.
@@ -44,7 +44,7 @@ func (s *sources) needsOf(test *function) (n needs, err error) {
 			switch {
 			case c.pkg == "testing/synctest" && c.name == "Test":
 				n.virtual = true
-			case c.pkg == s.module+"/internal/need":
+			case c.pkg == s.module+"/test/need":
 				if err := n.declare(c.name, c.args); err != nil {
 					return n, fmt.Errorf("%v: need.%s: %w", s.files.Position(c.pos), c.name, err)
 				}

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"saru/internal/need"
+	"saru/test/need"
 )
 
 // A place is where tests run: "native", or a kernel and a kind of guest, "6.1/icount".

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"saru/internal/need"
+	"saru/test/need"
 )
 
 // An event is one line of cmd/test2json.

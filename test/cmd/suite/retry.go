@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"saru/internal/need"
+	"saru/test/need"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 
 	"saru/internal/checkd"
 	"saru/internal/checkd/loader"
-	"saru/internal/checkd/writer/writertest"
+	"saru/test/fixture/writertest"
 )
 
 // withoutIPVS as the first argument makes the test's binary a checkd that keeps its table

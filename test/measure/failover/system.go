@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"saru/internal/director/view"
+	"saru/internal/saru/view"
 	"saru/internal/seal"
 	"saru/membership"
 	"saru/test/lab"

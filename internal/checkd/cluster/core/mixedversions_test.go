@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"saru/health"
-	v020 "saru/internal/released/v020/checkd/cluster/core"
+	v020 "saru/test/released/v020/checkd/cluster/core"
 )
 
 // downgrade replaces d's Core by one of version 0.2.0, which reaches all servers that are not dead.

@@ -3,7 +3,7 @@ package core
 import (
 	"testing"
 
-	"saru/internal/released"
+	"saru/test/released"
 )
 
 func TestBesideTheReleasedVersion(t *testing.T) { released.Beside(t, "released") }

@@ -4,8 +4,8 @@ package declared
 import (
 	"testing"
 
-	"saru/internal/need"
-	"saru/internal/testnet"
+	"saru/test/need"
+	"saru/test/testnet"
 )
 
 func newSite(t *testing.T) { need.IPVS(t, need.CountedClock) }

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"saru/internal/need"
+	"saru/test/need"
 )
 
 var leaked bool

@@ -4,7 +4,7 @@ package variable
 import (
 	"testing"
 
-	"saru/internal/need"
+	"saru/test/need"
 )
 
 func TestVariable(t *testing.T) {

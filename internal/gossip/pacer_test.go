@@ -1,0 +1,61 @@
+package gossip
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+
+	"saru/internal/task"
+	"saru/test/testnet"
+)
+
+func TestPauseAfterAPing(t *testing.T) {
+	const interval, rest = time.Second, restIntervals * time.Second
+	synctest.Test(t, func(t *testing.T) {
+		g, ended := gossipAlone(), make(chan struct{})
+		var c memberlist.Config
+		g.pacer = newPacer(interval, g.calm, ended)
+		g.pacer.attach(&c)
+		expect := func(when string, want time.Duration, meanwhile func()) {
+			t.Helper()
+			task.NextRound(t.Context(), rest)
+			if meanwhile != nil {
+				time.AfterFunc(interval, meanwhile)
+			}
+			start := time.Now()
+			c.Ping.NotifyPingComplete(nil, 0, nil)
+			if got := time.Since(start); got != want {
+				t.Errorf("%s: a pause of %v, want %v", when, got, want)
+			}
+		}
+		g.peers = map[string]Peer{"d2": {}, "d3": {}}
+		expect("without heartbeats", 0, nil)
+		g.SetPunctual(2)
+		expect("all are punctual", rest, nil)
+		expect("one falls silent", interval, func() { g.SetPunctual(1) })
+		g.SetPunctual(3)
+		expect("gossip lacks one", 0, nil)
+		g.SetPunctual(2)
+		g.announcing = true
+		expect("with new metadata", 0, nil)
+		g.announcing = false
+		c.DisableTcpPingsForNode("d2")
+		for range waryPings {
+			expect("after a failed ping", 0, nil)
+		}
+		expect("calm again", rest, nil)
+		expect("at the end", interval, func() { close(ended) })
+	})
+}
+
+// A member whose gossip fails is dropped, even if its heartbeats go on.
+func TestFailureIsFoundAtRest(t *testing.T) {
+	d1, d2, _ := gossipPair(t)
+	d1.SetPunctual(1)
+	if err := d2.net.Shutdown(); err != nil {
+		t.Fatal(err)
+	}
+	testnet.Await(t, "d2 is gone", func() bool { return len(d1.Members()) == 0 })
+}

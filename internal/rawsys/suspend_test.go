@@ -1,0 +1,67 @@
+package rawsys
+
+import (
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// Only a suspension is one: no start on a machine that has slept before, and no
+// thread that waits between reading the two clocks.
+func TestClock(t *testing.T) {
+	var boot, monotonic time.Duration = time.Hour, time.Minute
+	c := SuspendClock{Read: func(clock int32) time.Duration {
+		if clock == unix.CLOCK_BOOTTIME {
+			return boot
+		}
+		return monotonic
+	}}
+	for _, s := range []struct {
+		what  string
+		boot  time.Duration
+		other time.Duration
+		more  time.Duration
+	}{
+		{"the first look", 0, 0, 0},
+		{"awake", time.Second, time.Second, 0},
+		{"suspended", 2 * time.Second, time.Second, time.Second},
+		{"awake since", time.Second, time.Second, 0},
+		{"held up between the clocks", 0, 300 * time.Millisecond, 0},
+		{"and no more", 300 * time.Millisecond, 0, 0},
+		{"suspended for a moment", 30 * time.Millisecond, 0, 30 * time.Millisecond},
+	} {
+		boot, monotonic = boot+s.boot, monotonic+s.other
+		if got := c.More(); got != s.more {
+			t.Errorf("%s: %v, want %v", s.what, got, s.more)
+		}
+	}
+	var real SuspendClock
+	for range 2 {
+		if real.More() != 0 {
+			t.Error("this machine was suspended just now")
+		}
+	}
+}
+
+// The clocks may begin any distance apart: in a time namespace each has its own offset.
+// And the first reading may be held up, like any other.
+func TestFirstReading(t *testing.T) {
+	for _, apart := range []time.Duration{-time.Hour, 0, time.Hour} {
+		for _, delay := range []time.Duration{0, time.Second} {
+			now, slept, held := 24*time.Hour, apart, delay
+			c := SuspendClock{Read: func(clock int32) time.Duration {
+				if clock == unix.CLOCK_BOOTTIME {
+					return now + slept
+				}
+				now, held = now+held, 0
+				return now
+			}}
+			awake := c.More() + c.More()
+			slept += time.Minute
+			if got := c.More(); awake != 0 || got != time.Minute {
+				t.Errorf("%v apart, held up for %v: %v while awake, and %v after a minute's suspension", apart, delay, awake, got)
+			}
+		}
+	}
+}

@@ -1,0 +1,119 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"saru/internal/config"
+	"saru/internal/control"
+	"saru/internal/saru/view"
+	"saru/membership"
+)
+
+// answerWithin bounds one question to one director.
+const answerWithin = 5 * time.Second
+
+// A Client asks directors by name. The name "" is the local director.
+type Client struct{ Local *control.Client }
+
+func route(director, resource string) string {
+	if director == "" {
+		return resource
+	}
+	return "/directors/" + url.PathEscape(director) + resource
+}
+
+// explain replaces the answer of a local daemon that lacks a route.
+func explain(err error) error {
+	if err != nil && err.Error() == "404 page not found" {
+		return errors.New("the saru that runs here is too old for this request; restart it to finish the upgrade")
+	}
+	return err
+}
+
+// Status returns a director's status.
+func (c Client) Status(ctx context.Context, director string) (*view.Status, error) {
+	ctx, cancel := context.WithTimeout(ctx, answerWithin)
+	defer cancel()
+	var st view.Status
+	if err := c.Local.Get(ctx, route(director, "/status"), &st); err != nil {
+		return nil, explain(err)
+	}
+	return &st, nil
+}
+
+// Command posts a command such as "drain" to a director, and waits until it is done.
+func (c Client) Command(ctx context.Context, director, command string, body any) error {
+	return explain(c.Local.Post(ctx, route(director, "/"+command), body, nil))
+}
+
+// Resolve returns the director that an operator means: by its name in any case, its host
+// name without the domain, or its address.
+func (c Client) Resolve(ctx context.Context, typed string) (string, error) {
+	st, err := c.Status(ctx, "")
+	if err != nil {
+		return "", err
+	}
+	name, err := Member(st.Members, typed)
+	if name == st.Node {
+		name = ""
+	}
+	return name, err
+}
+
+// Member is Resolve among the given members. It returns the local director's name, too.
+func Member(members []view.MemberStatus, typed string) (string, error) {
+	typed = strings.TrimSpace(typed)
+	var all, meant []string
+	for _, m := range members {
+		if typed != "" && (membership.Names(typed, m.Name) || typed == m.Addr) {
+			meant = append(meant, m.Name)
+		}
+		all = append(all, m.Name)
+	}
+	slices.Sort(all)
+	switch {
+	case slices.Contains(meant, typed):
+		return typed, nil
+	case len(meant) == 1:
+		return meant[0], nil
+	case len(meant) > 1:
+		return "", config.Bad("%q is ambiguous; use %s", typed, strings.Join(meant, " or "))
+	}
+	return "", config.Bad("%q is not a member of this cluster; use one of %s", typed, strings.Join(all, ", "))
+}
+
+// Cluster returns every member's own status. It fails only if the local director does.
+func (c Client) Cluster(ctx context.Context) (*view.Cluster, error) {
+	local, err := c.Status(ctx, "")
+	if err != nil {
+		return nil, err
+	}
+	names := others(local)
+	all := make([]view.Director, 1+len(names))
+	all[0] = view.NewDirector(local.Node, local, nil)
+	var asking sync.WaitGroup
+	for i, name := range names {
+		asking.Go(func() {
+			st, err := c.Status(ctx, name)
+			all[1+i] = view.NewDirector(name, st, err)
+		})
+	}
+	asking.Wait()
+	return &view.Cluster{Name: local.Cluster, Directors: all}, nil
+}
+
+// others names the other members, without those that have left.
+func others(st *view.Status) (names []string) {
+	for _, m := range st.Members {
+		if m.Name != st.Node && m.State != "left" {
+			names = append(names, m.Name)
+		}
+	}
+	return names
+}

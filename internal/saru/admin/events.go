@@ -1,0 +1,143 @@
+package admin
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"sync"
+
+	"saru/internal/eventlog"
+)
+
+// An Event is an event with the director that recorded it.
+type Event struct {
+	Director string `json:"director"`
+	Share    int    `json:"share,omitempty"` // absent for the first
+	eventlog.Event
+}
+
+// A Feed reads the events of several directors, each event once. It is not safe for
+// concurrent use.
+type Feed struct {
+	Client Client
+	Only   string // another director; "" for all
+
+	cursors map[string]*cursor // nil until the local director has answered
+}
+
+// A cursor is a place in one director's journals. Each share has one.
+type cursor struct {
+	last    map[int]eventlog.Event // by Event.Share
+	shares  []int                  // its ids; nil: to be asked for
+	failing bool
+}
+
+// Next returns the new events, ordered by their directors' clocks. missing has an error
+// for each director that has stopped answering since the last call.
+func (f *Feed) Next(ctx context.Context) (events []Event, missing []error, err error) {
+	local, err := f.Client.Status(ctx, "")
+	if err != nil {
+		return nil, nil, err
+	}
+	names := append(others(local), local.Node)
+	if f.Only != "" {
+		names = []string{f.Only}
+	}
+	if f.cursors == nil {
+		f.cursors = map[string]*cursor{}
+	}
+	news, errs := make([][]Event, len(names)), make([]error, len(names))
+	var asking sync.WaitGroup
+	for i, name := range names {
+		if f.cursors[name] == nil {
+			f.cursors[name] = &cursor{last: map[int]eventlog.Event{}}
+		}
+		c := f.cursors[name]
+		asking.Go(func() { news[i], errs[i] = c.advance(ctx, f.Client, local.Node, name) })
+	}
+	asking.Wait()
+	for i, name := range names {
+		c := f.cursors[name]
+		if errs[i] != nil && !c.failing {
+			missing = append(missing, errs[i])
+		}
+		c.failing = errs[i] != nil
+		events = append(events, news[i]...)
+	}
+	slices.SortStableFunc(events, func(a, b Event) int { return a.Time.Compare(b.Time) })
+	return events, missing, nil
+}
+
+// advance returns one director's new events, of all its shares. The local member may have
+// fewer, as a witness does.
+func (c *cursor) advance(ctx context.Context, client Client, local, director string) (all []Event, failed error) {
+	via := director
+	if director == local {
+		via = ""
+	}
+	if c.shares == nil {
+		st, err := client.Status(ctx, via)
+		if err != nil {
+			return nil, err
+		}
+		for _, s := range st.Shares {
+			c.shares = append(c.shares, s.Share.ID)
+		}
+	}
+	for i, id := range c.shares {
+		share := id
+		if i == 0 {
+			share = 0
+		}
+		news, err := client.eventsSince(ctx, route(via, fmt.Sprint("/events?share=", id)), c.last[share])
+		if err != nil || len(news) > 0 && news[0].Seq == 1 {
+			c.shares = nil // a restart may change them
+		}
+		if err != nil && i == 0 {
+			return nil, err // the other shares are reached through the first
+		}
+		failed = errors.Join(failed, err)
+		for _, e := range news {
+			all, c.last[share] = append(all, Event{director, share, e}), e
+		}
+	}
+	return all, failed
+}
+
+// eventsSince returns a director's events after last. It asks for last, too: if that is
+// gone, the director has restarted and counts from 1 again.
+func (c Client) eventsSince(ctx context.Context, resource string, last eventlog.Event) ([]eventlog.Event, error) {
+	if last.Seq > 0 {
+		events, err := c.events(ctx, resource, last.Seq-1)
+		if err != nil {
+			return nil, err
+		}
+		if len(events) > 0 && events[0].Time.Equal(last.Time) {
+			return events[1:], nil
+		}
+	}
+	return c.events(ctx, resource, 0)
+}
+
+func (c Client) events(ctx context.Context, resource string, after uint64) (all []eventlog.Event, err error) {
+	ctx, cancel := context.WithTimeout(ctx, answerWithin)
+	defer cancel()
+	body, err := c.Local.Do(ctx, http.MethodGet, fmt.Sprint(resource, "&after=", after), nil)
+	if err != nil {
+		return nil, explain(err)
+	}
+	defer body.Close()
+	for dec := json.NewDecoder(body); ; {
+		var e eventlog.Event
+		if err := dec.Decode(&e); errors.Is(err, io.EOF) {
+			return all, nil
+		} else if err != nil {
+			return nil, fmt.Errorf("events: %w", err)
+		}
+		all = append(all, e)
+	}
+}

@@ -1,0 +1,127 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"saru/internal/saru/view"
+	"saru/membership"
+)
+
+const (
+	// drainLook is how often a drain looks whether the share is gone.
+	drainLook = 50 * time.Millisecond
+	// DrainWithin bounds how long a drain is waited for: the longest that
+	// established flows of a bucket given away are still served here, and a
+	// little for giving it away.
+	DrainWithin = membership.DefaultLingerMax + 10*time.Second
+	// blockedFor is how long a drain may be blocked before it fails. A director that had to
+	// close is soon ready again, and news of an unfreeze may be on its way.
+	blockedFor = 2 * time.Second
+)
+
+// Reasons why a drain cannot go on. The director stays draining.
+var (
+	errNoTaker = errors.New("no other director is ready to take the share; it stays here until one is, or run 'saru undrain' to cancel the drain")
+	errFrozen  = errors.New("planned moves are stopped; run 'saru unfreeze' to let the share go, or 'saru undrain' to cancel the drain")
+)
+
+// errTakersFail refuses a drain before it begins. The protocol ranks a degraded director above
+// a drained one, and would hand it all clients.
+var errTakersFail = errors.New("not drained: no other director serves clients now; 'saru status' says why. Repair one first, or stop saru to give the share up anyway")
+
+// Drain gives the share away, and returns when no packet is admitted here, not even of
+// established flows. probed has the probes' results by director: Drain refuses if all
+// takers fail.
+func (e *Engine) Drain(ctx context.Context, probed map[string]view.ClientsStatus) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, DrainWithin, fmt.Errorf("the drain has not finished after %v; 'saru status' shows the remaining buckets", DrainWithin))
+	defer cancel()
+	if err := e.beginDrain(ctx, probed); err != nil {
+		return err
+	}
+	unblocked := time.Now()
+	tick := time.NewTicker(drainLook)
+	defer tick.Stop()
+	for {
+		var snap membership.Snapshot
+		draining := false
+		if err := e.Do(ctx, func(c *membership.Core, now time.Duration) { snap, draining = c.Snapshot(now), c.Draining() }); err != nil {
+			return context.Cause(ctx)
+		}
+		blocked := drainBlocked(&snap)
+		if blocked == nil {
+			unblocked = time.Now()
+		}
+		switch {
+		case snap.Open.Empty() && snap.Rest.Empty():
+			return nil
+		case !draining: // the state may be another: one that had to close still drains
+			return fmt.Errorf("the drain was cancelled: this node is %v now", snap.State)
+		case blocked != nil && time.Since(unblocked) > blockedFor:
+			return blocked
+		}
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// drainBlocked returns why the share cannot move now, or nil. A freeze does not stop a move
+// that has begun.
+func drainBlocked(s *membership.Snapshot) error {
+	switch {
+	case s.Frozen && !s.Assigned.Empty():
+		return errFrozen
+	case !slices.ContainsFunc(s.Members[1:], isTaker):
+		return errNoTaker
+	}
+	return nil
+}
+
+func (e *Engine) beginDrain(ctx context.Context, probed map[string]view.ClientsStatus) error {
+	var refused error
+	err := e.Do(ctx, func(c *membership.Core, now time.Duration) {
+		if snap := c.Snapshot(now); !c.Draining() && lastToServe(snap.Members, probed) {
+			refused = errTakersFail
+			return
+		}
+		c.Drain(now, true)
+	})
+	if err != nil {
+		return err
+	}
+	return refused
+}
+
+// lastToServe reports whether the first of members serves clients, and its share would go to
+// directors that do not.
+func lastToServe(members []membership.MemberInfo, probed map[string]view.ClientsStatus) bool {
+	self, takers := members[0], 0
+	for _, m := range members[1:] {
+		if !isTaker(m) {
+			continue
+		}
+		// A director without services is not probed, but asks for the least: see rating.asks.
+		out := m.State == membership.Degraded.String() && m.Weight == 1 && self.Weight > 1
+		if !out && !probed[m.Name].Fails {
+			return false
+		}
+		takers++
+	}
+	return takers > 0 && self.Open > 0 && !probed[self.Name].Fails
+}
+
+// isTaker reports whether m may take this node's share.
+func isTaker(m membership.MemberInfo) bool {
+	return m.Heard && m.Role == "director" && (m.State == membership.Ready.String() || m.State == membership.Degraded.String())
+}
+
+// StartDrained makes an engine that does not run yet start without taking a share.
+func (e *Engine) StartDrained() {
+	e.postNow(func(now time.Duration) { e.core.Drain(now, true) })
+}

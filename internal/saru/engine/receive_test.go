@@ -1,0 +1,88 @@
+package engine
+
+import (
+	"context"
+	"log/slog"
+	"net/netip"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"saru/internal/eventlog"
+	"saru/internal/saru/settings"
+	"saru/internal/saru/transport"
+	"saru/internal/seal"
+	"saru/membership"
+	"saru/partition"
+	"saru/test/fixture/sarutest"
+)
+
+// FuzzReceive hears a message from who has the key, as a datagram or as a frame to
+// the shared MAC. Whatever is in it, what is told of it can go to a terminal, and no
+// more ways are remembered than there is one sender.
+func FuzzReceive(f *testing.F) {
+	h := membership.Header{Share: 1, Cluster: membership.ClusterID("test"), From: membership.ID("b"), Inc: 1}
+	other, clone := h, h
+	other.Cluster++
+	clone.From = membership.ID("a")
+	for _, m := range []membership.Message{
+		&membership.Heartbeat{Header: h, N: 1, Lease: time.Second, Words: 4, Name: "b"},
+		&membership.Heartbeat{Header: other, N: 1, Lease: time.Second, Words: 4, Name: "b"},
+		&membership.Heartbeat{Header: clone, N: 1, Lease: time.Second, Words: 4, Name: "a"},
+		&membership.Ack{Header: h, To: membership.ID("a"), Words: 4},
+	} {
+		f.Add(m.Append(nil), true)
+		f.Add(m.Append(nil), false)
+	}
+	keys := sarutest.Keys(f)
+	sealer := seal.NewSealer(keys, transport.Purpose)
+	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0) // no address of a network can be sent to here
+	if err != nil {
+		f.Fatal(err)
+	}
+	f.Cleanup(func() { unix.Close(pair[0]); unix.Close(pair[1]) })
+	s := &settings.Share{
+		Cluster: "test", Node: "a", Keys: keys, Weight: 100, ID: 1, IDs: []int{1, 2}, Buckets: 256, Lease: time.Second,
+		VIPs: partition.Hosts(netip.MustParseAddr("10.9.0.100")), Sense: partition.SrcPort,
+	}
+	p := &transport.Path{FD: pair[0], Sealer: sealer}
+	e, err := newEngine(slog.New(slog.DiscardHandler), s, context.Background(), &sarutest.NoKernel{}, []*transport.Path{p}) // to make one takes long
+	if err != nil {
+		f.Fatal(err)
+	}
+	f.Cleanup(func() { e.Close() })
+	f.Fuzz(func(t *testing.T, b []byte, framed bool) {
+		if len(b) > membership.MaxMessage {
+			return
+		}
+		e.core, e.rejected, *e.events = membership.New(e.config, e.now()), rejections{}, eventlog.Log{}
+		clear(e.peers)
+		e.core.SetGate(e.now(), true, true)
+		at := netip.MustParseAddrPort("10.9.0.2:7947")
+		if p.Header = nil; framed {
+			p.Header, at = make([]byte, transport.HeaderSize), netip.AddrPort{}
+			copy(p.Header, []byte{2, 0, 0x5e, 0, 1, 1})
+			copy(e.in, append(p.Header[:6:6], 2, 0, 0, 0, 0, 2))
+		}
+		for range 3 {
+			d, _ := sealer.Seal(nil, b)
+			e.receive(p, d, at)
+			e.perform()
+			e.core.Tick(e.now() + s.Lease)
+			e.perform()
+			e.follow()
+		}
+		if len(e.peers) > 1 {
+			t.Errorf("%x: %d ways to one sender", b, len(e.peers))
+		}
+		told, _ := e.events.After(0, eventlog.Capacity)
+		for _, ev := range told {
+			if strings.ContainsFunc(ev.Text+ev.Why+ev.Node, func(c rune) bool { return !strconv.IsPrint(c) }) {
+				t.Errorf("%x: %+q is told", b, ev.Text)
+			}
+		}
+	})
+}

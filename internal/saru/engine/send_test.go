@@ -1,0 +1,81 @@
+package engine
+
+import (
+	"net"
+	"net/netip"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"saru/internal/saru/transport"
+	"saru/membership"
+	"saru/test/fixture/sarutest"
+	"saru/test/testnet"
+)
+
+// What is for one node reaches it in a frame and nobody else, so long as frames
+// come from it; then it goes to all, on every path.
+func TestWhatIsForOneNode(t *testing.T) {
+	l := testnet.NewLAN(t, 3)
+	keys := sarutest.Keys(t)
+	shared := net.HardwareAddr{2, 0, 0x5e, 0, 1, 0xc9}
+	var frames, groups []*transport.Path
+	var macs []net.HardwareAddr
+	for i, ns := range l.Nodes {
+		frames = append(frames, sarutest.OpenIn(t, ns, func() (*transport.Path, error) {
+			ifi, err := net.InterfaceByName("eth0")
+			if err != nil {
+				return nil, err
+			}
+			macs = append(macs, ifi.HardwareAddr)
+			return transport.OpenFrames(ifi, shared, keys)
+		}))
+		groups = append(groups, sarutest.OpenIn(t, ns, func() (*transport.Path, error) {
+			return transport.OpenGroup(netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 97, 0, byte(i + 1)}), 7946), transport.GroupOf(1), keys)
+		}))
+	}
+	const peer = membership.NodeID(7)
+	e := &Engine{start: time.Now(), peers: map[membership.NodeID]peerAddr{}, paths: []*transport.Path{groups[0], frames[0]}}
+	e.config.Lease = time.Hour
+	e.learnFrames(peer, macs[1])
+
+	buf := make([]byte, transport.MaxDatagram)
+	came := func(p *transport.Path) bool { b, _ := p.Receive(buf); return b != nil }
+	until := func(p *transport.Path) {
+		t.Helper()
+		for deadline := time.Now().Add(10 * time.Second); !came(p); {
+			if time.Now().After(deadline) {
+				t.Fatalf("nothing came by %s", p.Name)
+			}
+			e.sendOne(peer, []byte("for one"))
+			// A pause for what is under way, not for what is to happen.
+			_, _ = unix.Poll([]unix.PollFd{{Fd: int32(p.FD), Events: unix.POLLIN}}, 100)
+		}
+	}
+	until(frames[1])
+	for i, others := range [][]*transport.Path{{groups[1]}, {frames[2], groups[2]}} {
+		for _, p := range others {
+			if came(p) {
+				t.Errorf("node %d heard what is for another by %s", i+1, p.Name)
+			}
+		}
+	}
+	e.config.Lease = 0 // its frames are too long ago
+	until(frames[2])
+	until(groups[2])
+	until(frames[1])
+}
+
+// Addresses of replaced hosts make room for new ones.
+func TestManyAddresses(t *testing.T) {
+	e := newPair(t).engines[0]
+	for i := range 3 * maxPeers {
+		e.learn(membership.NodeID(1000+i), netip.MustParseAddrPort("10.9.0.9:7947"))
+	}
+	at := netip.MustParseAddrPort("10.9.9.2:7947")
+	e.learn(membership.ID("d2"), at)
+	if e.peers[membership.ID("d2")].addr != at || len(e.peers) > maxPeers {
+		t.Errorf("d2 is at %v, of %d", e.peers[membership.ID("d2")].addr, len(e.peers))
+	}
+}

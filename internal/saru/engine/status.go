@@ -1,0 +1,62 @@
+package engine
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"saru/internal/eventlog"
+	"saru/internal/saru/view"
+	"saru/internal/seal"
+	"saru/membership"
+)
+
+// A Report is the engine's state in one turn.
+type Report struct {
+	membership.Snapshot
+	Addrs   map[membership.NodeID]string // of the members
+	Limited Limited
+}
+
+// Status fills in the engine's counters in st, and returns its state. After an error st must
+// not be used.
+func (e *Engine) Status(ctx context.Context, st *view.Status) (*Report, error) {
+	return query(ctx, e, func(now time.Duration) *Report {
+		snap, addrs := e.core.Snapshot(now), map[membership.NodeID]string{}
+		for id, w := range e.peers {
+			if w.addr.IsValid() {
+				addrs[id] = w.addr.Addr().String()
+			}
+		}
+		e.counters(st, &snap)
+		if snap.State == membership.Joining {
+			snap.Why = cmp.Or(e.filling.WaitsFor(), snap.Why)
+			snap.Members[0].Why = snap.Why
+		}
+		if snap.Why == eventlog.DegradedItself {
+			snap.Why = cmp.Or(e.whyLess(), snap.Why)
+		}
+		st.Foreigners = e.rejected.recent(now)
+		return &Report{snap, addrs, Limited{e.lateConflicts, e.drops[seal.ErrUnknown], e.rejected.unnamed}}
+	})
+}
+
+func (e *Engine) counters(st *view.Status, snap *membership.Snapshot) {
+	st.Engine = view.EngineStatus{
+		Heartbeat: snap.N, WorstTickMS: view.Milliseconds(e.worstTick), StandInTurns: e.backupTurns, Realtime: e.realtime == "",
+		ArmErrors: e.armErrors, ConfirmErrors: e.confirmErrors, Drops: map[string]uint64{},
+	}
+	for err, n := range e.drops {
+		st.Engine.Drops[err.Error()] = n
+	}
+	for _, p := range e.paths {
+		st.Paths = append(st.Paths, view.PathStatus{Name: p.Name, Sent: p.Sent, Unsent: p.Unsent, Received: p.Received, Refused: p.Refused})
+	}
+	st.Protocol, st.Syncd = snap.Stats, e.syncd.Text
+	if e.applier != nil {
+		st.Filter.Resets = e.applier.resets
+	}
+}
+
+// Limited counts how often other hosts have met the engine's limits.
+type Limited struct{ StartDelay, UnknownSenders, Rejections uint64 }

@@ -1,0 +1,40 @@
+package engine
+
+import (
+	"context"
+	"time"
+
+	"saru/internal/saru/services"
+	"saru/internal/saru/settings"
+	"saru/internal/task"
+)
+
+// muteEvery is well below timing.reset_delay, within which the filter must be told.
+const muteEvery = time.Second
+
+// muteWithoutServices suppresses the host's resets while IPVS has no services and a healthy
+// director can take the share, until ctx ends. The move may take longer than the filter
+// delays resets by itself. Without such a director the clients are better off with a reset.
+func (e *Engine) muteWithoutServices(ctx context.Context) error {
+	for task.NextRound(ctx, muteEvery) {
+		mute, err := query(ctx, e, func(now time.Duration) bool {
+			return e.filling == services.NoServices && e.anotherIsHealthy(now)
+		})
+		if err == nil && mute {
+			_ = e.applier.between(ctx, e.applier.muteOpenBuckets) // It fails only when ctx has ended.
+		}
+	}
+	return nil
+}
+
+// muteOpenBuckets suppresses resets in the open buckets. No open bucket is settling for longer
+// than MovedFor, so this shortens nothing.
+func (a *applier) muteOpenBuckets() error {
+	if a.was.Open.Empty() {
+		return nil
+	}
+	if err := a.filter.Settle(&a.was.Open, settings.MovedFor); err != nil {
+		a.complain(a.log.Warn, "cannot suppress resets while IPVS has no services", err)
+	}
+	return nil
+}

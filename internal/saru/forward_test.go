@@ -1,0 +1,25 @@
+package saru
+
+import (
+	"errors"
+	"testing"
+
+	"saru/partition"
+	"saru/partition/nft"
+)
+
+// A filter that divides again behind rules that do not keeps the share closed.
+func TestReplanBoth(t *testing.T) {
+	broken := errors.New("broken")
+	to := func(err error) func(partition.Plan) error { return func(partition.Plan) error { return err } }
+	for _, c := range []struct{ filter, forward, want error }{
+		{nil, nil, nil}, {broken, nil, broken}, {nil, broken, nft.ErrUnknown}, {nft.ErrUnknown, nil, nft.ErrUnknown},
+	} {
+		if err := replanBoth(to(c.filter), to(c.forward))(partition.Plan{}); !errors.Is(err, c.want) {
+			t.Errorf("filter %v, forwarding %v: %v, want %v", c.filter, c.forward, err, c.want)
+		}
+	}
+	if err := replanBoth(to(broken), to(nil))(partition.Plan{}); errors.Is(err, nft.ErrUnknown) {
+		t.Error("what the filter refused is known")
+	}
+}

@@ -1,0 +1,37 @@
+package saru
+
+import (
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"saru/internal/desired"
+	"saru/internal/saru/settings"
+	"saru/test/testnet"
+)
+
+// Somebody switches off what LVS-NAT needs after saru's start.
+func TestForwardingIsSwitchedOff(t *testing.T) {
+	for gateway, key := range map[string]string{"192.168.6.1": "net/ipv4/ip_forward", "fd00::1": "net/ipv6/conf/all/forwarding"} {
+		s := &settings.Share{Inside: &settings.Inside{Address: netip.MustParseAddr(gateway)}}
+		if err := testnet.Within(testnet.NewNamespace(t), func() error {
+			for _, value := range []string{"1", "0"} {
+				if err := os.WriteFile("/proc/sys/"+key, []byte(value), 0); err != nil {
+					return err
+				}
+				f, err := desired.Look(requiredBy(s))
+				if err != nil {
+					return err
+				}
+				if len(f.Restored) > 0 || (value == "0") != slices.Contains(f.Broken, strings.ReplaceAll(key, "/", ".")+" is 0, must be 1") {
+					t.Errorf("%s = %s: %+v", key, value, f)
+				}
+			}
+			return nil
+		}); err != nil {
+			t.Error(err)
+		}
+	}
+}

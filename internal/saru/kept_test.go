@@ -1,0 +1,120 @@
+package saru
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/netip"
+	"os/exec"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+
+	"saru/internal/desired"
+	"saru/internal/saru/settings"
+	"saru/internal/saru/transport"
+	"saru/partition"
+	"saru/partition/lan"
+	"saru/test/fixture/sarutest"
+	"saru/test/testnet"
+)
+
+// allocations returns the fewest allocations of some calls of f. Each entry that the
+// kernel lists costs at least one.
+func allocations(t *testing.T, f func() error) uint64 {
+	fewest := ^uint64(0)
+	for range 5 {
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		if err := f(); err != nil {
+			t.Error(err)
+		}
+		runtime.ReadMemStats(&after)
+		fewest = min(fewest, after.Mallocs-before.Mallocs)
+	}
+	return fewest
+}
+
+// What a running share asks the kernel again and again costs the same beside 200 other
+// interfaces with their addresses.
+func TestCostIgnoresOtherInterfaces(t *testing.T) {
+	const others = 200
+	ip := func(commands string) error {
+		cmd := exec.Command("ip", "-batch", "-")
+		cmd.Stdin = strings.NewReader(commands)
+		return cmd.Run()
+	}
+	var crowd strings.Builder
+	for i := range others / 2 {
+		fmt.Fprintf(&crowd, "link add v%d type veth peer name w%[1]d\naddr add 10.1.%[1]d.1/24 dev v%[1]d\naddr add fd00:%[1]d::1/64 dev w%[1]d\n", i)
+	}
+	for _, mode := range []string{settings.ModeFlood, settings.ModeForward} {
+		err := testnet.Within(testnet.NewNamespace(t), func() error {
+			if err := ip("link set lo up\nlink add eth0 address 02:00:00:00:00:02 type veth peer name wire\n" +
+				"link set wire up\nlink set eth0 up\naddr add 10.9.0.2/24 dev eth0\n"); err != nil {
+				return err
+			}
+			d, err := openKept(t, mode)
+			defer d.close(false)
+			if err != nil {
+				return err
+			}
+			jobs := map[string]func() error{
+				"announcement": d.lan.Announce,
+				"repair":       d.lan.Restore,
+				"ARP probe":    func() error { _, err := lan.Probe(t.Context(), "eth0", nil, 0); return err },
+			}
+			for _, k := range d.inventory(t.Context()) {
+				jobs[k.String()] = func() error { _, err := desired.Look(k); return err }
+			}
+			testnet.Await(t, "a carrier", func() bool { is, _ := d.lan.Link(); return is == lan.LinkUp })
+			alone := map[string]uint64{}
+			for name, job := range jobs {
+				alone[name] = allocations(t, job)
+			}
+			err = ip(crowd.String())
+			for name, job := range jobs {
+				n := allocations(t, job)
+				t.Logf("%s, %s: %d allocations alone, %d beside others", mode, name, alone[name], n)
+				if n > alone[name]+others/4 {
+					t.Errorf("%s, %s: the cost grows", mode, name)
+				}
+			}
+			return err
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// openKept opens the kernel's side of a share on eth0.
+func openKept(t *testing.T, mode string) (*daemon, error) {
+	keys := sarutest.Keys(t)
+	s := &settings.Share{
+		Cluster: "test", Node: "a", Weight: 100,
+		ID: 1, Interface: "eth0", MAC: net.HardwareAddr{2, 0, 0x5e, 0, 1, 1}, Forward: mode == settings.ModeForward, Keys: keys,
+		VIPs: partition.Hosts(netip.MustParseAddr("10.9.0.100"), netip.MustParseAddr("2001:db8:9::100")),
+		Bind: netip.MustParseAddrPort("10.9.0.2:7946"), Buckets: 256, Sense: partition.SrcPort,
+	}
+	s.Lease = time.Second
+	if s.Forward {
+		s.MAC = net.HardwareAddr{2, 0, 0, 0, 0, 2}
+	}
+	d := &daemon{settings: s, log: slog.New(slog.DiscardHandler)}
+	d.shape.Store(s)
+	group, err := transport.OpenGroup(s.Bind, transport.GroupOf(1), keys)
+	d.paths = append(d.paths, group)
+	err = errors.Join(err, d.openShare(nil))
+	if err = errors.Join(err, d.openEngine(t.Context())); err != nil {
+		return d, err
+	}
+	for _, h := range d.engine.Helpers() {
+		if h.String() == "filter" {
+			go h.Run(t.Context())
+		}
+	}
+	return d, nil
+}

@@ -1,0 +1,71 @@
+package lanwatch
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"net/netip"
+	"time"
+
+	"saru/internal/eventlog"
+	"saru/internal/gossip"
+	"saru/internal/saru/view"
+	"saru/membership"
+)
+
+// A Protocol is a Watcher's view of the cluster. *engine.Engine is one.
+type Protocol interface {
+	Snapshot(ctx context.Context) (membership.Snapshot, error)
+	Unflooded(ctx context.Context) (bool, error)
+	AddressConflict()
+	DirectorAt(mac net.HardwareAddr, f func(name string, found bool))
+}
+
+// A Watcher runs the detectors for one share.
+type Watcher struct {
+	Log      *slog.Logger
+	Events   *eventlog.Log
+	Protocol Protocol
+	Gossip   *gossip.Node
+	Single   bool // the owner answers for the virtual addresses, not the master
+
+	Faults Faults
+	Claims Claims
+}
+
+// report records a detector's result, and logs a new fault.
+func (w *Watcher) report(watcher, says string) {
+	if w.Faults.Set(watcher, says) {
+		w.Log.Warn("detected a LAN fault", "fault", says)
+		w.Events.Note(eventlog.LAN, "%s", says)
+	}
+}
+
+// Claimed reports to the protocol that another host claims a virtual address, and logs
+// it once.
+func (w *Watcher) Claimed(addr netip.Addr, mac net.HardwareAddr) {
+	w.Protocol.AddressConflict()
+	if !w.Claims.add(addr, mac, time.Now()) {
+		return
+	}
+	w.Log.Warn("somebody else answers for a virtual address", "address", addr, "mac", mac)
+	s := view.Stranger{Addr: addr.String(), MAC: mac.String()}
+	w.Protocol.DirectorAt(mac, func(name string, _ bool) {
+		s.Director = name
+		w.Claims.identify(s.MAC, s.Director)
+		w.Events.Note(eventlog.Stranger, "%s", s.Text())
+	})
+}
+
+// ClaimedUnlessDirector is Claimed for the modes in which a director rightly answers with
+// its own MAC.
+func (w *Watcher) ClaimedUnlessDirector(addr netip.Addr, mac net.HardwareAddr) {
+	w.Protocol.DirectorAt(mac, func(_ string, found bool) {
+		for _, p := range w.Gossip.Members() {
+			found = found || p.MAC == mac.String() || p.InsideMAC == mac.String()
+		}
+		if !found {
+			w.Claimed(addr, mac)
+		}
+	})
+}

@@ -1,0 +1,90 @@
+package saru
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"saru/internal/saru/settings"
+	"saru/partition/bpf"
+	"saru/partition/forward"
+	"saru/partition/lan"
+	"saru/partition/nft"
+)
+
+// A saru that is killed leaves everything in the kernel: tables, fences, and
+// addresses and sysctls for its LANs. The next run may have other shares,
+// addresses or interfaces, or another mode. It replaces what it needs itself, and
+// removeLeftovers removes the rest.
+
+// removeLeftovers removes an earlier run's kernel state that no share needs. Call it
+// after all shares have their closed tables. Then removing an old table admits no
+// packet.
+func removeLeftovers(log *slog.Logger, changes *lan.Changes, all []*settings.Share) {
+	var filters, forwarders []string
+	fences, programs, late := map[string]bool{}, map[string]bool{}, map[string]bool{}
+	place := func(device string, share int) string { return fmt.Sprint(device, " ", share) }
+	serves := false
+	for _, s := range all {
+		if len(s.VIPs) == 0 {
+			continue
+		}
+		serves = true
+		filters = append(filters, s.TableName())
+		places := []string{place(s.Interface, s.ID)}
+		if s.Inside != nil {
+			places = append(places, place(s.Inside.Interface, s.ID))
+		}
+		for _, at := range places {
+			fences[at] = s.OwnMAC()
+			if s.Backend == settings.BackendBPF {
+				programs[at], late[at] = !s.Single, s.Single
+			}
+		}
+		if s.Forward {
+			forwarders = append(forwarders, s.TableName())
+		}
+	}
+	addresses, aerr := changes.Tidy()
+	oldFences, ferr := forward.Tidy(func(device string, share int) bool { return fences[place(device, share)] })
+	oldPrograms, perr := bpf.Tidy(func(device string, share int) bool { return programs[place(device, share)] })
+	oldLate, lerr := bpf.TidyLate(func(device string, share int) bool { return late[place(device, share)] })
+	tables, terr := nft.Tidy(settings.OwnTables, filters, forwarders)
+	if removed := slices.Concat(addresses, oldFences, oldPrograms, oldLate, tables); len(removed) > 0 {
+		log.Info("removed kernel state left by an earlier run", "removed", removed)
+	}
+	// A node that serves nothing may lack the rights to look, or nftables.
+	if err := errors.Join(aerr, ferr, perr, lerr, terr); err != nil && serves {
+		log.Warn("cannot remove kernel state left by an earlier run", "err", err)
+	}
+}
+
+// The ends of the names of files that have a LAN's changes. Releases before
+// lan.Changes had one for each LAN of each share.
+const (
+	stateSuffix       = ".lan.json"
+	insideStateSuffix = ".inside.json"
+)
+
+// openChanges reads the record of an earlier run's changes to this machine. The files
+// are beside the control socket, and named after it.
+func openChanges(socket string) (*lan.Changes, error) {
+	name := strings.TrimSuffix(socket, ".sock")
+	others := []string{filepath.Clean(name + insideStateSuffix)}
+	beside, err := os.ReadDir(filepath.Dir(socket))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("look for state files: %w", err)
+	}
+	for _, e := range beside {
+		share, is := strings.CutPrefix(e.Name(), filepath.Base(socket)+".")
+		if is && (strings.HasSuffix(share, stateSuffix) || strings.HasSuffix(share, insideStateSuffix)) {
+			others = append(others, filepath.Join(filepath.Dir(socket), e.Name()))
+		}
+	}
+	return lan.OpenChanges(filepath.Clean(name+stateSuffix), others...)
+}

@@ -1,0 +1,105 @@
+package notify
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+
+	"saru/internal/eventlog"
+	"saru/internal/program"
+	"saru/internal/saru/settings"
+	"saru/internal/saru/view"
+)
+
+// The outcomes that are counted.
+const (
+	succeeded = "succeeded"
+	failed    = "failed"
+	dropped   = "dropped"
+)
+
+// call runs the program that a key of [notify] names, if there is one.
+func (n *Notifier) call(ctx context.Context, key string, c change, more ...string) {
+	if args := n.config().Programs[key]; args != nil {
+		n.setFault(key, n.perform(ctx, c, args, more...))
+	}
+}
+
+// perform runs a program that has to succeed. The log omits the configured arguments,
+// which may be secret.
+func (n *Notifier) perform(ctx context.Context, c change, args []string, more ...string) error {
+	name := strings.Join(slices.Concat(args[:1], more), " ")
+	r, err := n.launch(ctx, c, args, more...)
+	if r.Status == 0 {
+		n.count(succeeded)
+		n.log.Info("notify: program succeeded", "program", name, "event", c.event)
+		return nil
+	}
+	if err == nil {
+		err = fmt.Errorf("exit status %d", r.Status)
+	}
+	n.count(failed)
+	text := err.Error() + view.Because(r.Line())
+	return fmt.Errorf("%s: %s%s", name, text, sandboxHint(text))
+}
+
+// sandboxHint names the cure for errors that the unit's sandbox causes.
+func sandboxHint(text string) string {
+	text = strings.ToLower(text)
+	for _, sign := range []string{"read-only file system", "operation not permitted", "permission denied"} {
+		if strings.Contains(text, sign) && os.Getenv("INVOCATION_ID") != "" {
+			return "; if saru.service forbids it, install the drop-in saru-notify.conf"
+		}
+	}
+	return ""
+}
+
+func (n *Notifier) launch(ctx context.Context, c change, args []string, more ...string) (program.Result, error) {
+	s, config := n.share, n.config()
+	return n.execute(program.Command{
+		Args: slices.Concat(args, more), User: config.User, Timeout: config.Timeout, KeepChildren: true,
+		ThroughShell: true, // a program on a slow disk must not hold up the engine
+		Env: []string{
+			"SARU_EVENT=" + c.event, "SARU_REASON=" + c.reason, "SARU_MEMBER=" + c.member,
+			"SARU_STATE=" + c.state, "SARU_ROLE=" + string(c.role()), "SARU_MASTER=" + c.master, "SARU_BUCKETS=" + strconv.Itoa(c.buckets),
+			"SARU_CLUSTER=" + s.Cluster, "SARU_NODE=" + s.Node, "SARU_SHARE=" + strconv.Itoa(s.ID),
+			"SARU_INTERFACE=" + s.Interface, "SARU_ADDRESSES=" + strings.Join(settings.VIPTexts(s.VIPs), " "),
+		},
+	}, ctx)
+}
+
+func (n *Notifier) count(outcome string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.outcomes[outcome]++
+}
+
+// setFault records the last outcome for a key of [notify]. A new fault is logged.
+func (n *Notifier) setFault(key string, err error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if err == nil {
+		delete(n.faults, key)
+	} else if text := fmt.Sprintf("notify.%s: %v", key, err); text != n.faults[key] {
+		n.faults[key] = text
+		n.log.Warn(text)
+		n.events.Add(eventlog.Event{Kind: eventlog.Notify, Text: text, Trouble: true})
+	}
+}
+
+// Status returns the counts and the current faults. A nil or idle Notifier has none.
+func (n *Notifier) Status() view.NotifyStatus {
+	if n == nil {
+		return view.NotifyStatus{}
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if c := n.config(); len(c.Programs)+len(c.Resources)+len(n.faults) == 0 {
+		return view.NotifyStatus{}
+	}
+	return view.NotifyStatus{Outcomes: maps.Clone(n.outcomes), Faults: slices.Sorted(maps.Values(n.faults))}
+}

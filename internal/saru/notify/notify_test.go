@@ -1,0 +1,298 @@
+package notify
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"saru/internal/eventlog"
+	"saru/internal/program"
+	"saru/internal/saru/settings"
+)
+
+var (
+	taken    = eventlog.Event{Kind: "opened", Buckets: "0-255", Count: 256}
+	released = eventlog.Event{Kind: "closed", Buckets: "0-255", Count: 256}
+	lost     = eventlog.Event{Kind: "closed", Buckets: "0-255", Count: 256, Trouble: true, Why: "no lease"}
+	redivide = eventlog.Event{Kind: eventlog.Redivide, Text: "another way"}
+)
+
+func state(node, was, is string) eventlog.Event {
+	return eventlog.Event{Kind: "state", Node: node, Was: was, Is: is}
+}
+
+func TestChanges(t *testing.T) {
+	tr := tracker{standing: standing{node: "d1"}}
+	for i, step := range []struct {
+		eventlog.Event
+		event, reason string
+		role          role
+	}{
+		{eventlog.Event{Kind: "master", Node: "d1"}, "master", "", backup},
+		{eventlog.Event{Kind: "master"}, "", "", backup},
+		{eventlog.Event{Kind: "master", Node: "d1"}, "", "", backup},
+		{eventlog.Event{Kind: "moved", To: "d1", Why: "d2 drains"}, "", "", backup},
+		{eventlog.Event{Kind: "opened", Buckets: "10-255", Count: 246}, "taken", "d2 drains", backup},
+		{eventlog.Event{Kind: "opened", Buckets: "0-9", Count: 10}, "", "", active},
+		{state("d2", "ready", "unreachable"), "member_down", "", active},
+		{state("d2", "unreachable", "degraded"), "member_up", "", active},
+		{state("d1", "ready", "degraded"), "degraded", "", active},
+		{lost, "lost", "no lease", faulty},
+		{state("d1", "degraded", "fenced"), "", "", faulty},
+		{state("d1", "fenced", "joining"), "", "", faulty},
+		{state("d1", "joining", "ready"), "recovered", "", backup},
+		{taken, "taken", "", active},
+		{redivide, "", "another way", active},
+		{lost, "released", "another way", backup},
+		{taken, "taken", "", active},
+		{eventlog.Event{Kind: "closed", Buckets: "0", Count: 1}, "", "", backup},
+	} {
+		if c := tr.apply(&step.Event); c.event != step.event || c.reason != step.reason || c.role() != step.role {
+			t.Errorf("step %d: %+v as %s, want %q because %q as %s", i, c, c.role(), step.event, step.reason, step.role)
+		}
+	}
+	if c := tr.end(); c.event != "lost" || c.role() != stopped {
+		t.Errorf("an end with open buckets: %+v", c)
+	}
+}
+
+// A machine plays the programs and the gossip, in virtual time. cmd/saru tests real ones.
+type machine struct {
+	*testing.T
+	*Notifier
+	stop func()
+
+	lock      sync.Mutex
+	calls     []string
+	running   map[string]bool
+	fails     string // a command line
+	others    []string
+	silent    []string
+	broken    string
+	announced bool
+}
+
+func (m *machine) locked(f func()) {
+	m.lock.Lock()
+	defer m.lock.Unlock()
+	f()
+}
+
+func (m *machine) SetResources(running bool) { m.locked(func() { m.announced = running }) }
+
+func (m *machine) Claimants(context.Context) (others, silent []string) {
+	if !m.Claims() {
+		m.Error("it asks before it claims, so two directors could miss each other")
+	}
+	m.locked(func() { others, silent = m.others, m.silent })
+	return others, silent
+}
+
+func (m *machine) SetBroken(why string) { m.locked(func() { m.broken = why }) }
+
+func (m *machine) reload(n settings.Notify) {
+	n.Timeout = 2 * time.Second
+	m.Reload(&settings.Share{Weight: 80, Notify: n})
+}
+
+func (m *machine) play(c program.Command, _ context.Context) (program.Result, error) {
+	args := c.Args
+	if args[0] == "hang" {
+		time.Sleep(c.Timeout)
+		return program.Result{Status: -1}, program.ErrTimeout
+	}
+	m.lock.Lock()
+	defer m.lock.Unlock()
+	line, verb := strings.Join(args, " "), args[len(args)-1]
+	if verb == "status" {
+		return program.Result{Output: []byte(map[bool]string{true: "is running", false: "is NOT running"}[m.running[args[0]]])}, nil
+	}
+	if m.calls = append(m.calls, line); line == m.fails {
+		return program.Result{Status: 1, Output: []byte("busy\n")}, nil
+	}
+	if m.running[args[0]] = verb == "start"; verb == "start" && !m.announced {
+		m.Errorf("%s before the others know", line)
+	}
+	return program.Result{}, nil
+}
+
+// expect adds events, lets more than one first retry's time pass, and compares the calls.
+func (m *machine) expect(calls string, events ...eventlog.Event) {
+	m.Helper()
+	for _, e := range events {
+		m.events.Add(e)
+	}
+	time.Sleep(firstRetry * 8 / 5)
+	m.locked(func() {
+		if got := strings.Join(m.calls, ", "); got != calls {
+			m.Errorf("ran %q, want %q", got, calls)
+		}
+		m.calls = nil
+	})
+}
+
+func (m *machine) expectFaults(want ...string) {
+	m.Helper()
+	if got := m.Status().Faults; !slices.Equal(got, want) {
+		m.Errorf("faults %q, want %q", got, want)
+	}
+}
+
+// simulate runs test beside a Notifier. The resource "leftover" runs from the start.
+func simulate(t *testing.T, n settings.Notify, test func(m *machine)) {
+	synctest.Test(t, func(t *testing.T) {
+		m := &machine{T: t, running: map[string]bool{"leftover": true}}
+		n.Timeout = time.Second
+		m.Notifier = New(slog.New(slog.DiscardHandler), &eventlog.Log{}, &settings.Share{Node: "d1", Weight: 90, Notify: n}, m)
+		m.execute = m.play
+		ctx, cancel := context.WithCancel(t.Context())
+		var wg sync.WaitGroup
+		wg.Go(func() { m.Notifier.Run(ctx) })
+		m.stop = func() { cancel(); wg.Wait() }
+		defer m.stop()
+		synctest.Wait()
+		test(m)
+	})
+}
+
+var diskAndServer = settings.Notify{Resources: [][]string{{"disk", "/mnt"}, {"server"}}}
+
+func TestResourcesWaitForTheOldDirector(t *testing.T) {
+	simulate(t, diskAndServer, func(m *machine) {
+		m.locked(func() { m.others = []string{"d2"} })
+		m.expect("", taken)
+		m.expectFaults("notify.resources: waiting for d2 to stop them; see 'saru status d2'")
+		m.expect("", released)
+		m.expect("", taken)
+		m.locked(func() { m.others = nil })
+		m.expect("disk /mnt start, server start")
+		m.expectFaults()
+		m.stop()
+		m.expect("server stop, disk /mnt stop")
+	})
+}
+
+func TestResourcesThatFail(t *testing.T) {
+	simulate(t, diskAndServer, func(m *machine) {
+		m.locked(func() { m.fails = "disk /mnt start" })
+		m.expect("disk /mnt start, disk /mnt start", taken)
+		m.expectFaults("notify.resources: disk start: exit status 1: busy")
+		m.locked(func() { m.fails = "server stop" })
+		m.expect("disk /mnt start, server start")
+		if m.expect("server stop, server stop", lost); !m.announced {
+			m.Error("the others may start a resource that still runs here")
+		}
+		m.locked(func() { m.running["server"] = false })
+		if m.expect("server stop, disk /mnt stop"); m.announced {
+			m.Error("the others still wait")
+		}
+		m.expectFaults()
+	})
+}
+
+func TestSilentDirectorGetsOneTimeout(t *testing.T) {
+	simulate(t, settings.Notify{}, func(m *machine) {
+		m.locked(func() { m.silent = []string{"d2"} })
+		m.reload(diskAndServer)
+		m.expect("", taken)
+		m.expect("disk /mnt start, server start")
+	})
+}
+
+// A resource that cannot be stopped here does not entitle this director to start the others.
+func TestLeftoverGivesNoTurn(t *testing.T) {
+	simulate(t, settings.Notify{}, func(m *machine) {
+		m.locked(func() { m.fails, m.others = "leftover stop", []string{"d2"} })
+		m.reload(settings.Notify{Resources: [][]string{{"leftover"}, {"server"}}})
+		m.expect("leftover stop, leftover stop")
+		m.expect("", taken)
+		m.locked(func() { m.others = nil })
+		m.expect("server start")
+	})
+}
+
+func TestFailedStartDegradesOnlyAnOwner(t *testing.T) {
+	for _, single := range []bool{true, false} {
+		simulate(t, diskAndServer, func(m *machine) {
+			m.locked(func() { m.share.Single, m.fails = single, "disk /mnt start" })
+			m.expect("disk /mnt start, disk /mnt start", taken)
+			if m.expect("disk /mnt stop", released); (m.broken != "") != single {
+				m.Errorf("single %v: broken %q", single, m.broken)
+			}
+			m.locked(func() { m.fails = "" })
+			if m.expect("disk /mnt start, server start", taken); m.broken != "" {
+				m.Errorf("still broken: %s", m.broken)
+			}
+		})
+	}
+}
+
+func TestReloadWaitsForAFailedStop(t *testing.T) {
+	simulate(t, diskAndServer, func(m *machine) {
+		m.expect("disk /mnt start, server start", taken)
+		m.locked(func() { m.fails = "server stop" })
+		m.reload(settings.Notify{Resources: [][]string{{"disk", "/srv"}}})
+		m.expect("server stop, server stop")
+		m.locked(func() { m.fails = "" })
+		m.expect("server stop, disk /mnt stop, disk /srv start")
+	})
+}
+
+func TestReloadReplacesScripts(t *testing.T) {
+	simulate(t, settings.Notify{Programs: map[string][]string{"master": {"m"}}}, func(m *machine) {
+		m.locked(func() { m.fails = "m" })
+		m.expect("m", taken)
+		m.reload(settings.Notify{Programs: map[string][]string{"keepalived": {"k"}}, Instance: "web"})
+		m.expectFaults()
+		m.expect("k INSTANCE web BACKUP 80", released)
+	})
+}
+
+func TestResourcesOfACrashedRunAreStopped(t *testing.T) {
+	simulate(t, settings.Notify{Resources: [][]string{{"leftover"}, {"server"}}}, func(m *machine) { m.expect("leftover stop") })
+}
+
+func TestRedivisionKeepsResources(t *testing.T) {
+	simulate(t, diskAndServer, func(m *machine) {
+		m.expect("disk /mnt start, server start", taken)
+		m.expect("", redivide, lost)
+		m.expect("", taken)
+		m.expect("", redivide, lost)
+		time.Sleep(redivideWithin)
+		m.expect("server stop, disk /mnt stop")
+	})
+}
+
+func TestKeepalivedScripts(t *testing.T) {
+	programs := map[string][]string{"keepalived": {"k", "-v"}, "master": {"m"}, "backup": {"b"}, "fault": {"f"}, "stop": {"s"}}
+	simulate(t, settings.Notify{Programs: programs, Instance: "web"}, func(m *machine) {
+		m.expect("b, k -v INSTANCE web BACKUP 90")
+		m.expect("m, k -v INSTANCE web MASTER 90", taken)
+		m.expect("f, k -v INSTANCE web FAULT 90", state("d1", "ready", "fenced"), lost)
+		m.stop()
+		m.expect("s, k -v INSTANCE web STOP 90")
+	})
+	simulate(t, settings.Notify{Programs: programs, Instance: "all", Group: true}, func(m *machine) { m.expect("b, k -v GROUP all BACKUP 0") })
+}
+
+func TestProgramsThatHangAreBounded(t *testing.T) {
+	simulate(t, settings.Notify{Programs: map[string][]string{"run": {"hang"}, "keepalived": {"hang"}}}, func(m *machine) {
+		start := time.Now()
+		for range 500 {
+			m.events.Add(taken)
+			m.events.Add(lost)
+			synctest.Wait()
+		}
+		if got := m.Status().Outcomes[dropped]; got != 1000-1-maxWaiting {
+			m.Errorf("%d changes were dropped", got)
+		}
+		if m.stop(); time.Since(start) > 2*m.share.Notify.Timeout {
+			m.Errorf("the stop took %v", time.Since(start))
+		}
+	})
+}

@@ -1,0 +1,22 @@
+package preflight
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"saru/internal/config"
+	"saru/internal/saru/settings"
+)
+
+// Hiding /sys/kernel/btf does not show this: the verifier itself needs the kernel's types.
+func TestWithoutBTF(t *testing.T) {
+	if os.Getenv("SARU_WITHOUT_BTF") == "" {
+		t.Skip("needs a kernel without BTF: make test-without-btf")
+	}
+	err := probeBPF(&settings.Share{Backend: settings.BackendBPF})
+	t.Log(err)
+	if config.ExitStatus(err) != 2 || !strings.Contains(err.Error(), "this kernel has no BTF") || strings.Contains(err.Error(), "\n") {
+		t.Error("want status 2, and one line with the cause")
+	}
+}

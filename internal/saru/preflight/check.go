@@ -1,0 +1,183 @@
+package preflight
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/netip"
+	"slices"
+	"time"
+
+	"saru/internal/saru/settings"
+	"saru/internal/tablesize"
+	"saru/ipvs"
+	"saru/partition/bpf"
+	"saru/partition/lan"
+	"saru/partition/nft"
+)
+
+// Check prints the configuration, and the abilities of the kernel and the LAN. It fails
+// if saru would refuse to start, would have to wait, or would get all clients by a stray
+// address.
+func Check(w io.Writer, s *settings.Share) error {
+	fmt.Fprintf(w, "configuration  good: node %s of cluster %s, gossip %v, heartbeats UDP port %d\n", s.Node, s.Cluster, s.Bind, s.Bind.Port()+1)
+	if s.File.Blank() {
+		fmt.Fprintf(w, "WARNING        saru will not start: %s\n", settings.HowToBegin)
+	}
+	for _, share := range s.All() {
+		for _, says := range share.Warnings() {
+			fmt.Fprintf(w, "WARNING        %s\n", says)
+		}
+	}
+	if len(s.VIPs) == 0 {
+		fmt.Fprintln(w, "share          none: no addresses are configured, membership only")
+	} else {
+		fmt.Fprintf(w, "share          %s on %s, MAC %v, %d buckets by %v, lease %v\n", settings.VIPList(s.VIPs), s.Interface, s.MAC, s.Buckets, s.Sense, s.Lease)
+	}
+	if in := s.Inside; in != nil {
+		fmt.Fprintf(w, "inside         %v on %s, MAC %v, real servers in %s\n", in.Address, in.Interface, in.MAC, settings.VIPList(in.Networks))
+	}
+	printKeyLife(w, s)
+	fmt.Fprintf(w, "nftables       %s\n", verdict("yes", nft.Probe()))
+	fmt.Fprintf(w, "nfqueue        %s\n", verdict("yes", nft.ProbeQueues()))
+	printBPF(w, s)
+	fmt.Fprintf(w, "IPVS           %s\n", verdict(probeIPVS()))
+	if len(s.VIPs) > 0 {
+		printObstacles(w, s)
+		printFlooding(w, s, printAnswers(w, s))
+	}
+	for _, o := range s.Others {
+		fmt.Fprintf(w, "share %-8d %s on %s, MAC %v, %d buckets by %v\n", o.ID, settings.VIPList(o.VIPs), o.Interface, o.MAC, o.Buckets, o.Sense)
+	}
+	for _, share := range s.All() {
+		if err := checkMachine(share); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// printBPF says whether backend bpf works here.
+func printBPF(w io.Writer, s *settings.Share) {
+	err := bpf.Probe(bpf.Options{})
+	if errors.Is(err, nft.ErrNotSupported) {
+		err = fmt.Errorf("%w; it needs %s", err, bpfNeeds)
+	}
+	fmt.Fprintf(w, "bpf            %s\n", verdict("yes", err))
+	for _, share := range s.All() {
+		if share.XDP {
+			fmt.Fprintf(w, "XDP            not tried on %s: attaching a program may take the link down\n", share.Interface)
+		}
+	}
+}
+
+// checkMachine returns everything that must change on this machine for the share.
+func checkMachine(s *settings.Share) error {
+	if err := Possible(s); err != nil {
+		return err
+	}
+	if err := Inspect(s); err != nil {
+		return err
+	}
+	errs := slices.Clone(s.Missing)
+	for _, p := range placements(s) {
+		all, err := strays(p.vips)
+		errs = append(errs, err)
+		for _, a := range all {
+			if !a.sole && a.device == p.device {
+				errs = append(errs, fmt.Errorf("%v is on %s of this machine, which then gets all clients; %s", a.prefix.Addr(), a.device, RemoveAdvice(a.prefix, a.device)))
+			}
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// printKeyLife says how often to change the key, for the nodes that the configuration names.
+func printKeyLife(w io.Writer, s *settings.Share) {
+	nodes := len(s.Join)
+	if !slices.Contains(s.Join, s.Bind) {
+		nodes++
+	}
+	if nodes = max(nodes, len(s.Voters)); nodes > 1 {
+		fmt.Fprintf(w, "key            change it within %d days of use by %d nodes; see \"Keys\" in operating.md\n", s.GossipKeyDays(nodes), nodes)
+	}
+}
+
+// answersWithin is how long 'saru check' waits for ARP replies and neighbour
+// advertisements.
+const answersWithin = 900 * time.Millisecond
+
+// printAnswers prints which hosts answer for the virtual addresses. It reports whether a
+// director already serves with the shared MAC.
+func printAnswers(w io.Writer, s *settings.Share) (served bool) {
+	var ask []netip.Addr
+	for _, v := range s.VIPs {
+		if v.IsSingleIP() {
+			ask = append(ask, v.Addr())
+		}
+	}
+	own, err := lan.OnInterface(s.Interface, s.VIPs)
+	if err != nil {
+		fmt.Fprintf(w, "addresses      of this machine: not checked: %v\n", err)
+	}
+	for _, a := range own {
+		fmt.Fprintf(w, "addresses      %v is on %s: %s\n", a, s.Interface, StrayEffect)
+	}
+	found, err := lan.Probe(context.Background(), s.Interface, ask, answersWithin)
+	if err != nil {
+		fmt.Fprintf(w, "addresses      not checked: %v\n", err)
+		return false
+	}
+	for _, a := range ask {
+		switch mac := found[a]; {
+		case mac == nil:
+			fmt.Fprintf(w, "addresses      %v: no other host on %s answers for it\n", a, s.Interface)
+		case !s.OwnMAC() && bytes.Equal(mac, s.MAC), s.Auto && bytes.Equal(mac, s.SharedMAC):
+			served = true
+			fmt.Fprintf(w, "addresses      %v: served with the shared MAC already\n", a)
+		case s.Single:
+			fmt.Fprintf(w, "addresses      %v: answered by %v; is that the owner?\n", a, mac)
+		case s.Forward:
+			fmt.Fprintf(w, "addresses      %v: answered by %v; is that the master?\n", a, mac)
+		default:
+			fmt.Fprintf(w, "addresses      %v: ANSWERED BY %v, which is not the shared MAC: remove the address from that machine, or it keeps getting the clients\n", a, mac)
+		}
+	}
+	return served
+}
+
+// printObstacles lists firewall rules that drop the share's packets.
+func printObstacles(w io.Writer, s *settings.Share) {
+	all, err := nft.Obstacles(settings.OwnTables, s.Inside != nil)
+	switch {
+	case err != nil:
+		fmt.Fprintf(w, "other rules    not read: %v\n", err)
+	case len(all) == 0:
+		fmt.Fprintln(w, "other rules    no nftables rule drops the share's packets")
+	}
+	for _, o := range all {
+		fmt.Fprintf(w, "other rules    %v\n", o)
+	}
+}
+
+func verdict(yes string, err error) string {
+	if err != nil {
+		return "no: " + err.Error()
+	}
+	return yes
+}
+
+func probeIPVS() (is string, err error) {
+	c, err := ipvs.Dial()
+	if err != nil {
+		return "", err
+	}
+	defer func() { err = errors.Join(err, c.Close()) }()
+	info, err := c.Info()
+	if buckets := tablesize.Max(info); err == nil && tablesize.IsSmall(buckets) {
+		return fmt.Sprintf("yes, with a table of only %d buckets: set conn_tab_bits of ip_vs to 20", buckets), nil
+	}
+	return "yes", err
+}

@@ -1,0 +1,83 @@
+package preflight
+
+import (
+	"fmt"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"saru/internal/config"
+	"saru/internal/saru/settings"
+	"saru/internal/saru/transport"
+	"saru/internal/seal"
+	"saru/test/fixture/sarutest"
+)
+
+// A kernel that schedules connections from their middle is refused, with the
+// setting that does it; one without IPVS, or with other settings, is not.
+func TestSloppyIsRefused(t *testing.T) {
+	dir := t.TempDir()
+	if err := notSloppy(dir); err != nil {
+		t.Errorf("without IPVS: %v", err)
+	}
+	set := func(name, value string) {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(value+"\n"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, name := range []string{"sloppy_tcp", "sloppy_sctp"} {
+		set("sloppy_tcp", "0")
+		set("sloppy_sctp", "0")
+		if err := notSloppy(dir); err != nil {
+			t.Errorf("both 0: %v", err)
+		}
+		set(name, "1")
+		err := notSloppy(dir)
+		if !config.IsLate(err) || !strings.Contains(err.Error(), "net.ipv4.vs."+name+" = 1") {
+			t.Errorf("%s = 1: %v", name, err)
+		}
+	}
+}
+
+// Two voters are less than one director alone: either's death stops everything.
+func TestFewVotersAreWarnedOf(t *testing.T) {
+	for voters, warns := range map[string]bool{`"d1"`: true, `"d1", "d2"`: true, `"d1", "d2", "w1"`: false} {
+		s, err := settings.Load(sarutest.ConfigFile(t, "cluster = {node = 'd1', quorum = 'majority', voters = ["+voters+"]}"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		var out strings.Builder
+		if err := Check(&out, s); err != nil || strings.Contains(out.String(), "survives no failure") != warns {
+			t.Errorf("voters %s: %v\n%s", voters, err, out.String())
+		}
+	}
+}
+
+// Ethernet fills short frames up with zeros, which would look like another key's.
+func TestChecksFillTheirFrames(t *testing.T) {
+	for _, name := range []string{"a", "d1", "director-1.example.org"} {
+		g := greeting(name)
+		if n := transport.HeaderSize + seal.Overhead + len(g); n < 60 || greeter(g) != `"`+name+`"` {
+			t.Errorf("%s: a frame of %d bytes, from %s", name, n, greeter(g))
+		}
+	}
+}
+
+// Sixteen nodes use up the gossip's key in five months, or in one with the profile "fast".
+func TestCheckSaysWhenToChangeTheKey(t *testing.T) {
+	for lease, want := range map[string]string{"300ms": "155 days", "60ms": "31 days"} {
+		s, err := settings.Load(sarutest.ConfigFile(t, fmt.Sprintf("timing.lease = %q", lease)))
+		if err != nil {
+			t.Fatal(err)
+		}
+		for i := range byte(16) {
+			s.Join = append(s.Join, netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1 + i}), settings.DefaultPort))
+		}
+		var out strings.Builder
+		if err := Check(&out, s); err != nil || !strings.Contains(out.String(), want) {
+			t.Errorf("lease %s: %v, want %s in\n%s", lease, err, want, &out)
+		}
+	}
+}

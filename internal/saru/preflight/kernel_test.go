@@ -1,0 +1,28 @@
+package preflight
+
+import (
+	"testing"
+
+	"saru/internal/config"
+	"saru/internal/limit"
+	"saru/internal/saru/settings"
+	"saru/partition/forward"
+	"saru/test/fixture/sarutest"
+	"saru/test/need"
+)
+
+// A system that lacks descriptors for a moment says nothing of what its kernel can
+// do. Saru must end with a status after which it is started again.
+func TestNoDescriptorsAreNoOldKernel(t *testing.T) {
+	need.Root(t)
+	sarutest.WithoutDescriptors(t, func() {
+		for _, backend := range []string{settings.BackendRules, settings.BackendQueues} {
+			if err := probeFilter(backend); !limit.Exhausted(err) || config.ExitStatus(err) != 1 {
+				t.Errorf("%s: %v, exit status %d, want 1", backend, err, config.ExitStatus(err))
+			}
+		}
+		if err := forward.Probe(); !limit.Exhausted(err) {
+			t.Errorf("mode forward: %v", err)
+		}
+	})
+}

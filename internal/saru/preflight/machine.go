@@ -1,0 +1,140 @@
+package preflight
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"saru/internal/config"
+	"saru/internal/nl"
+	"saru/internal/saru/settings"
+)
+
+// A placement is the addresses that the directors share on one LAN.
+type placement struct {
+	key    string // of the addresses in the configuration
+	device string
+	vips   []netip.Prefix
+}
+
+func placements(s *settings.Share) (all []placement) {
+	if len(s.VIPs) > 0 {
+		all = append(all, placement{"share.addresses", s.Interface, s.VIPs})
+	}
+	if in := s.Inside; in != nil {
+		all = append(all, placement{"share.inside.address", in.Interface, []netip.Prefix{netip.PrefixFrom(in.Address, in.Address.BitLen())}})
+	}
+	return all
+}
+
+// Inspect adds to s.Missing everything else that keeps the share from starting now. It
+// returns an error only if waiting cannot help. It changes nothing in the kernel.
+func Inspect(s *settings.Share) error {
+	if len(s.VIPs) == 0 {
+		return nil
+	}
+	found := []error{hasIPVS(s), isUp("lo")}
+	for _, p := range placements(s) {
+		found = append(found, isUp(p.device), p.hasIPv6(), p.notOwn())
+	}
+	for _, err := range found {
+		if err := s.Postpone(err); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// isUp requires that an interface is up, if it exists. A carrier is not required: without
+// one the share runs closed, and the node still votes over the cluster's network.
+func isUp(device string) error {
+	if ifi, err := net.InterfaceByName(device); err == nil && ifi.Flags&net.FlagUp == 0 {
+		return config.Late("interface %s is down; run 'ip link set %[1]s up'", device)
+	}
+	return nil
+}
+
+// hasIPv6 requires IPv6 on the LAN interface and on lo, if an address needs it.
+func (p *placement) hasIPv6() error {
+	const sysctls = "/proc/sys/net/ipv6/conf/"
+	i := slices.IndexFunc(p.vips, func(v netip.Prefix) bool { return v.Addr().Is6() })
+	if i < 0 {
+		return nil
+	}
+	if _, err := os.Stat(sysctls); errors.Is(err, fs.ErrNotExist) {
+		return config.Late("%s has %s, but the kernel has no IPv6; load its module, or boot without ipv6.disable=1", p.key, settings.VIPText(p.vips[i]))
+	}
+	for _, device := range []string{"lo", p.device} {
+		if b, err := os.ReadFile(sysctls + device + "/disable_ipv6"); err == nil && strings.TrimSpace(string(b)) != "0" {
+			return config.Late("%s has %s, but IPv6 is switched off on %s; run 'sysctl net/ipv6/conf/%[3]s/disable_ipv6=0'", p.key, settings.VIPText(p.vips[i]), device)
+		}
+	}
+	return nil
+}
+
+// notOwn requires that no shared address is the machine's own. saru would announce it at
+// the shared MAC, and the neighbours would lose the machine.
+func (p *placement) notOwn() error {
+	all, err := strays(p.vips)
+	for _, a := range all {
+		if a.sole {
+			return config.Late("%s has %v, which is this machine's own address on %s; share another address, or give %[3]s another one and %s",
+				p.key, a.prefix.Addr(), a.device, RemoveAdvice(a.prefix, a.device))
+		}
+	}
+	return err
+}
+
+// A stray is a shared address that an interface has itself, as a killed keepalived leaves it.
+type stray struct {
+	prefix netip.Prefix
+	device string
+	sole   bool // the interface has only shared addresses, apart from link-local ones
+}
+
+// RemoveAdvice names the command that removes an address from an interface.
+func RemoveAdvice(p netip.Prefix, device string) string {
+	return fmt.Sprintf("run 'ip addr del %v dev %s'", p, device)
+}
+
+// strays returns the addresses of vips that are on an interface with neighbours. lo, dummies
+// and tunnels have none.
+func strays(vips []netip.Prefix) (all []stray, err error) {
+	addrs, err := nl.ListConsistently(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, unix.AF_UNSPEC) })
+	if err != nil {
+		return nil, fmt.Errorf("list addresses: %w", err)
+	}
+	hasOwn := map[int]bool{}
+	shared := map[netip.Prefix][]int{}
+	for _, a := range addrs {
+		ip, _ := netip.AddrFromSlice(a.IP)
+		bits, _ := a.Mask.Size()
+		p := netip.PrefixFrom(ip.Unmap(), bits)
+		if slices.ContainsFunc(vips, func(v netip.Prefix) bool { return v.Contains(p.Addr()) }) {
+			shared[p] = append(shared[p], a.LinkIndex)
+		} else if p.Addr().IsGlobalUnicast() {
+			hasOwn[a.LinkIndex] = true
+		}
+	}
+	for p, indexes := range shared {
+		for _, index := range indexes {
+			// An interface that is gone by now has no addresses.
+			if l, err := netlink.LinkByIndex(index); err == nil && l.Attrs().RawFlags&(unix.IFF_LOOPBACK|unix.IFF_NOARP) == 0 {
+				all = append(all, stray{p, l.Attrs().Name, !hasOwn[index]})
+			}
+		}
+	}
+	slices.SortStableFunc(all, func(a, b stray) int { return a.prefix.Compare(b.prefix) })
+	return all, nil
+}
+
+// StrayEffect describes the harm of a virtual address on the LAN interface.
+const StrayEffect = "this director answers for it with its own MAC, and gets all clients"

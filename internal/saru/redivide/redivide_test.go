@@ -1,0 +1,222 @@
+package redivide
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"saru/internal/saru/engine"
+	"saru/internal/saru/services"
+	"saru/internal/saru/settings"
+	"saru/internal/saru/view"
+	"saru/ipvs"
+	"saru/membership"
+	"saru/partition"
+	"saru/partition/nft"
+	"saru/test/fixture/enginetest"
+	"saru/test/fixture/sarutest"
+	"saru/test/need"
+)
+
+// Beside an older node a share is closed when its table is replaced, and rejoins with
+// another shape; while the others want another it stays; and where the kernel's
+// answer is lost it stays closed, and tries again.
+func TestReshape(t *testing.T) {
+	need.RealTime(t, "a running engine's timers")
+	e := &restarts{Engine: enginetest.Start(t)}
+	snapshot := func() (s membership.Snapshot) {
+		if err := e.Do(t.Context(), func(c *membership.Core, now time.Duration) { s = c.Snapshot(now) }); err != nil {
+			t.Fatal(err)
+		}
+		return s
+	}
+	serving := func() {
+		t.Helper()
+		for end := time.Now().Add(20 * time.Second); ; time.Sleep(20 * time.Millisecond) {
+			s := snapshot()
+			if s.Open.Len() == 256 && s.LeaseLeft > 0 {
+				return
+			}
+			if time.Now().After(end) {
+				t.Fatalf("not serving: %+v", s)
+			}
+		}
+	}
+	serving()
+
+	var current atomic.Pointer[settings.Share]
+	first := &settings.Share{ID: 1, VIPs: partition.Hosts(netip.MustParseAddr("10.9.0.100")), Buckets: 256, Sense: partition.SrcPort, IPVS: true}
+	current.Store(first)
+	var listed []services.Virtual
+	var others []string
+	var answers []error
+	replans := 0
+	r := &Follower{
+		current: &current, now: asked{nil, first, first.Shape()}, protocol: e, log: slog.New(slog.DiscardHandler),
+		read: func() ([]services.Virtual, error) { return listed, nil },
+		want: func(string) {}, differ: func(string) []string { return others },
+		kernel: Kernel{Replan: func(p partition.Plan) error {
+			if s := snapshot(); !s.Open.Empty() || !s.Rest.Empty() {
+				t.Errorf("replaced the table with %v open", s.Open)
+			}
+			replans++
+			if len(p.Services) != 1 {
+				t.Errorf("the plan has the services %v", p.Services)
+			}
+			answer := answers[0]
+			answers = answers[1:]
+			return answer
+		}},
+	}
+	look := func(what string, wantReplans int, wantChange bool) {
+		t.Helper()
+		was := current.Load().Shape()
+		if err := r.look(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if replans != wantReplans || (current.Load().Shape() != was) != wantChange {
+			t.Errorf("%s: replaced %d times, want %d; the shape has changed: %v, want %v", what, replans, wantReplans, current.Load().Shape() != was, wantChange)
+		}
+	}
+	look("nothing changed", 0, false)
+	listed = []services.Virtual{{Service: sarutest.Service(partition.TCP, "10.9.0.100:80", ipvs.ServicePersistent, 0xffffffff)}}
+	others = []string{"b"}
+	look("the others differ", 0, false)
+	if r.Why() == "" {
+		t.Error("no warning says that the others differ")
+	}
+	asked := r.asked.settings
+	look("the services are as they were", 0, false)
+	if r.asked.settings != asked {
+		t.Error("what the services ask for was worked out again though they are as they were")
+	}
+	serving()
+
+	others = nil
+	freeze := func(on bool) {
+		t.Helper()
+		if err := e.Do(t.Context(), func(c *membership.Core, now time.Duration) { c.Freeze(now, on) }); err != nil {
+			t.Fatal(err)
+		}
+	}
+	freeze(true)
+	look("planned moves are stopped", 0, false)
+	if !strings.Contains(r.Why(), "unfreeze") {
+		t.Errorf("%q does not say what keeps the share divided as it is", r.Why())
+	}
+	serving()
+	freeze(false)
+
+	if err := e.SetWeight(t.Context(), 70); err != nil {
+		t.Fatal(err)
+	}
+	answers = []error{errors.New("refused"), fmt.Errorf("lost: %w", nft.ErrUnknown), nil}
+	look("refused", 1, false)
+	look("refused a moment ago", 1, false)
+	if !strings.Contains(r.Why(), "refused") {
+		t.Errorf("%q does not say what keeps the share divided as it is", r.Why())
+	}
+	serving()
+	r.refused.until = time.Now()
+	look("lost", 2, false)
+	others = []string{"b"} // does not matter any more: the table may be the new one
+	look("tried again", 3, true)
+	if e.shape != current.Load().Shape() {
+		t.Error("the protocol has another shape than the table")
+	}
+	others = nil
+	look("all is as asked", 3, false)
+	if r.Why() != "" {
+		t.Error(r.Why())
+	}
+	serving() // though nobody has told the protocol of syncd since
+	if weight := snapshot().Members[0].Weight; weight != 70 {
+		t.Errorf("the weight that was set at run time is %d in the new life", weight)
+	}
+	var st view.Status
+	if _, err := e.Status(t.Context(), &st); err != nil || st.Engine.ArmErrors > 0 {
+		t.Errorf("the filter refused %d heartbeats: %v", st.Engine.ArmErrors, err)
+	}
+}
+
+// Real servers on other ports than their service's fail and return. The share is divided
+// again only for a port that it has not seen, or for a director that cannot know the old ones.
+func TestFailedRealServersCloseNoShare(t *testing.T) {
+	web := func(ports ...uint16) []services.Virtual {
+		return []services.Virtual{{Service: sarutest.Service(6, "10.9.0.100:80", 0, 0xffffffff), Ports: ports}}
+	}
+	mark := func(ports ...uint16) []services.Virtual {
+		return []services.Virtual{{Service: ipvs.Service{Family: 2, FWMark: 3}, Ports: ports}}
+	}
+	chained := func(ports ...uint16) []services.Virtual {
+		return append(web(8080), services.Virtual{Service: sarutest.Service(6, "10.9.0.101:81", ipvs.ServicePersistent, 0xffffffff), Ports: ports})
+	}
+	for name, with := range map[string]func(...uint16) []services.Virtual{"service": web, "firewall mark": mark, "shared with a persistent service": chained} {
+		var current atomic.Pointer[settings.Share]
+		current.Store(services.Divide(natShare(), nil))
+		var peer uint64 // the shape that the other director asks for
+		r := &Follower{current: &current, log: slog.New(slog.DiscardHandler), now: asked{nil, current.Load(), current.Load().Shape()}, differ: func(shape string) []string {
+			if shape == settings.ShapeText(peer) {
+				return nil
+			}
+			return []string{"peer"}
+		}}
+		for _, step := range []struct {
+			what             string
+			services         []services.Virtual
+			restart, changes bool
+		}{
+			{"IPVS is filled", with(8080, 8081), false, true},
+			{"one port fails", with(8081), false, false},
+			{"all fail", with(), false, false},
+			{"the other port returns", with(8080), false, false},
+			{"all are back", with(8080, 8081), false, false},
+			{"a new port", with(8080, 9090), false, true},
+			{"all fail again", with(), false, false},
+			{"the peer restarts", with(), true, true},
+		} {
+			fresh := services.Divide(natShare(), step.services).Shape()
+			want := current.Load().Shape()
+			if peer = want; step.restart {
+				peer = fresh
+			}
+			if step.changes {
+				want = fresh
+			}
+			if r.follow(step.services); r.wanted() != want {
+				t.Errorf("%s, %s: the shape changes: %v, want %v", name, step.what, !step.changes, step.changes)
+			}
+			if step.changes {
+				r.adopt(r.asked)
+			}
+		}
+	}
+}
+
+func natShare() *settings.Share {
+	return &settings.Share{
+		VIPs: partition.Hosts(netip.MustParseAddr("10.9.0.100"), netip.MustParseAddr("10.9.0.101")), Buckets: 256, Sense: partition.SrcPort, IPVS: true,
+		Inside: &settings.Inside{Address: netip.MustParseAddr("192.168.6.1"), Networks: []netip.Prefix{netip.MustParsePrefix("192.168.6.0/24")}},
+	}
+}
+
+// restarts is an engine beside an older node. It records the shape of its last restart.
+type restarts struct {
+	*engine.Engine
+	shape uint64
+}
+
+func (r *restarts) Division(context.Context) (membership.Division, error) {
+	return membership.Division{Rigid: "b"}, nil
+}
+
+func (r *restarts) Restart(ctx context.Context, shape uint64) error {
+	r.shape = shape
+	return r.Engine.Restart(ctx, shape)
+}

@@ -1,0 +1,153 @@
+package saru
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"saru/internal/eventlog"
+	"saru/internal/gossip"
+	"saru/internal/metrics"
+	"saru/internal/ownership"
+	"saru/internal/saru/admin"
+	"saru/internal/saru/settings"
+	"saru/internal/saru/transport"
+	"saru/internal/saru/view"
+	"saru/membership"
+	"saru/test/released"
+)
+
+func TestReleasedFields(t *testing.T) {
+	var all []string
+	for name, v := range map[string]any{
+		"status": view.Status{}, "event": eventlog.Event{}, "explain": view.Explanation{}, "buckets": view.Buckets{}, "weight": view.Weight{}, "ownership": ownership.Told{},
+		"cluster": view.Cluster{}, "move": view.Move{}, "director's event": admin.Event{},
+	} {
+		all = append(all, released.Fields(t, name, v)...)
+	}
+	released.Keep(t, "fields", all)
+}
+
+func TestReleasedMetrics(t *testing.T) {
+	var st view.Status
+	released.Fill(&st)
+	released.Keep(t, "metrics", released.Metrics(t, metrics.Handler("saru", func(s *metrics.Sink) error {
+		st.Scrape(s)
+		return nil
+	})))
+}
+
+func TestReleasedRoutes(t *testing.T) {
+	f := settings.DefaultFile()
+	s, err := f.Settings()
+	if err != nil {
+		t.Fatal(err)
+	}
+	h := (&daemon{settings: s}).handler()
+	released.Routes(t, "routes", h)
+
+	// These two do not refuse a wrong method, but they refuse a bad body before they act.
+	for _, path := range []string{"/move", "/directors/d2/drain"} {
+		w := httptest.NewRecorder()
+		h.ServeHTTP(w, httptest.NewRequest(http.MethodPost, path, strings.NewReader(strings.Repeat("x", 1<<20))))
+		if w.Code != http.StatusBadRequest {
+			t.Errorf("POST %s with a bad body: status %d, want 400", path, w.Code)
+		}
+	}
+}
+
+// The levels of health are the exit statuses of "saru health" and the values of the
+// metric saru_health. Their names are values in the JSON of "saru status --all".
+func TestReleasedHealthLevels(t *testing.T) {
+	var all []string
+	for _, l := range []view.Level{view.Healthy, view.Degraded, view.Unserved, view.Unknown} {
+		all = append(all, fmt.Sprintf("%d %s", l, l))
+	}
+	released.Keep(t, "levels", all)
+}
+
+// What a released saru with two shares had changed on the machine when it crashed is
+// undone. The files that it left beside the control socket are found, and become one that
+// has all their addresses and settings.
+func TestReleasedState(t *testing.T) {
+	released.Run(t, func(t *testing.T, r released.Release) {
+		dir := t.TempDir()
+		if err := os.CopyFS(dir, os.DirFS(filepath.Join("testdata/released", r.Version, "run"))); err != nil {
+			t.Fatal(err)
+		}
+		want, _ := recordedChanges(t, dir)
+		changes, err := openChanges(filepath.Join(dir, "saru.sock"))
+		if err != nil || len(changes.Damaged) > 0 || changes.Unnoted() != nil {
+			t.Fatalf("%v, %+v", err, changes)
+		}
+		got, files := recordedChanges(t, dir)
+		if files != 1 || len(want) == 0 || !slices.Equal(got, want) {
+			t.Errorf("%d files have %q, want one with %q", files, got, want)
+		}
+	})
+}
+
+// recordedChanges returns the addresses and the original settings in a folder's state files.
+func recordedChanges(t *testing.T, dir string) (all []string, files int) {
+	t.Helper()
+	paths, _ := filepath.Glob(filepath.Join(dir, "*")) // the pattern is well-formed
+	for _, path := range paths {
+		var state struct {
+			Sysctls map[string]struct{ Old string }
+			Local   []string
+		}
+		text, err := os.ReadFile(path)
+		if err = errors.Join(err, json.Unmarshal(text, &state)); err != nil {
+			t.Fatal(err)
+		}
+		for name, change := range state.Sysctls {
+			all = append(all, name+" was "+change.Old)
+		}
+		all = append(all, state.Local...)
+	}
+	slices.Sort(all)
+	return slices.Compact(all), len(paths)
+}
+
+// A heartbeat of 0.1.0 opens.
+func TestReleasedHeartbeat(t *testing.T) {
+	for _, plain := range released.Opened(t, "0.1.0/heartbeats", transport.Purpose) {
+		m, err := membership.Decode(plain)
+		if h, is := m.(*membership.Heartbeat); err != nil || !is || h.Name != "d1" || h.State != membership.Ready || !h.Open.Has(7) {
+			t.Errorf("%x is taken for %+v, %v", plain, m, err)
+		}
+	}
+}
+
+// The recording has one datagram of each size that a director of 0.2.0 sent to another: in
+// mode auto with an automatic lease and a drain, and then in mode single with a move.
+func TestReleasedMessages(t *testing.T) {
+	var all []string
+	for i, plain := range released.Opened(t, "0.2.0/messages", transport.Purpose) {
+		m, err := membership.Decode(plain)
+		if err != nil {
+			t.Fatalf("datagram %d: %v", i+1, err)
+		}
+		all = append(all, released.Values(fmt.Sprintf("%02d %T", i+1, m), m)...)
+	}
+	released.Keep(t, "0.2.0/contents", all)
+}
+
+func TestReleasedGossip(t *testing.T) {
+	from, to := netip.MustParseAddrPort("10.9.0.2:7946"), netip.MustParseAddrPort("10.9.0.3:7946")
+	d := &daemon{settings: &settings.Share{Cluster: "web", Node: "d2", Bind: to, Keys: released.Keyring(t), Lease: time.Second}}
+	released.AnswersPing(t, "0.2.0/ping", from, to, func() (io.Closer, error) {
+		return gossip.Open(slog.New(slog.DiscardHandler), d.gossipConfig(), nil)
+	})
+}

@@ -1,0 +1,47 @@
+package remote
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"testing/synctest"
+
+	"saru/internal/seal"
+	"saru/test/released"
+)
+
+// The recording has the frame in which a director of 0.2.0 makes each kind of request,
+// without its seal, which differs for each connection. Each is handled and answered as it was.
+func TestReleasedRequests(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var all []string
+		for i, frame := range released.Lines(t, "0.2.0/requests") {
+			d := newDirector(t, nil)
+			d.Handle = func(_ context.Context, r *Request) ([]byte, error) {
+				all = append(all, released.Values(fmt.Sprint(i+1), r)...)
+				return []byte("answer"), nil
+			}
+			conn := d.dial()
+			defer conn.Close() // after a failure
+			stream, err := seal.Client(conn, d.Share.Keys, "saru request 1 web")
+			if err == nil {
+				err = stream.Write([]byte(frame))
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			var h struct{ Size int }
+			err = receive(stream, &h)
+			if answer, _ := stream.Read(); err != nil || h.Size != len("answer") || string(answer) != "answer" {
+				t.Errorf("%s is answered with %+v and %q: %v", frame, h, answer, err)
+			}
+			conn.Close()
+			d.serving.Wait()
+		}
+		released.Keep(t, "0.2.0/contents", all)
+	})
+}
+
+func TestReleasedFields(t *testing.T) {
+	released.Keep(t, "fields", append(released.Fields(t, "request", Request{}), released.Fields(t, "head", head{})...))
+}

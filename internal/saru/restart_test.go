@@ -1,0 +1,48 @@
+package saru
+
+import (
+	"log/slog"
+	"net"
+	"path/filepath"
+	"sync"
+	"testing"
+	"time"
+
+	"saru/internal/saru/settings"
+	"saru/test/fixture/sarutest"
+)
+
+// A share may wait long for its recreated interface. systemd must not kill the process
+// meanwhile: a drain and a weight would be lost.
+func TestWatchdogIsFedBetweenTwoStarts(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "notify")
+	socket, err := net.ListenPacket("unixgram", path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer socket.Close()
+	t.Setenv("NOTIFY_SOCKET", path)
+	t.Setenv("WATCHDOG_USEC", "2700000")
+	s, err := settings.Read(sarutest.ConfigFile(t, "cluster.key_file = 'KEY'\nshare = {addresses = ['10.9.0.100'], interface = 'gone0'}"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	d := &daemon{settings: s, log: slog.New(slog.DiscardHandler)}
+	d.accepted.Store(s.Whole)
+	var wg sync.WaitGroup
+	t.Cleanup(wg.Wait)
+	wg.Go(func() {
+		if d.openAgain(t.Context(), nil) != nil {
+			t.Error("the share started without its interface")
+		}
+	})
+	if err := socket.SetReadDeadline(time.Now().Add(20 * time.Second)); err != nil {
+		t.Fatal(err)
+	}
+	buf := make([]byte, 64)
+	for i := range 3 { // more than fit between two attempts
+		if n, _, err := socket.ReadFrom(buf); err != nil || string(buf[:n]) != "WATCHDOG=1" {
+			t.Fatalf("notification %d: %q, %v", i+1, buf[:n], err)
+		}
+	}
+}

@@ -1,0 +1,156 @@
+package services
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+
+	"saru/internal/saru/settings"
+	"saru/ipvs"
+	"saru/partition"
+)
+
+// Divide returns the settings that the services ask for.
+func Divide(s *settings.Share, all []Virtual) *settings.Share {
+	next := *s
+	services := make([]ipvs.Service, len(all))
+	for i, v := range all {
+		services[i] = v.Service
+	}
+	next.Services, next.Replies = divisions(s, services), nil
+	if s.Inside != nil {
+		alignNAT(&next, all)
+	}
+	return &next
+}
+
+// alignNAT makes both directions of LVS-NAT agree. A reply shows its source port, but
+// not its service. So services that translate to the same port get the same division. A
+// service's own port counts too, so that losing the last real server keeps the shape.
+// Other traffic to the address of real servers' outgoing connections is divided by the
+// remote address.
+func alignNAT(s *settings.Share, all []Virtual) {
+	base, err := partition.NewDivider(s.Plan())
+	if err != nil {
+		return // the shape stays as it is: the plan is refused again when it is used
+	}
+	own := make([]partition.Division, len(all))
+	replies := make([][]partition.ReplyPort, len(all))
+	users := map[partition.ReplyPort][]int{}
+	var look []int // services whose ports may have another division than they
+	marked := ofMarks(all)
+	for i, v := range all {
+		own[i] = marked
+		if v.FWMark == 0 {
+			own[i] = base.DivisionOf(v.Protocol, v.Addr)
+		}
+		replies[i] = v.replyPorts(s)
+		for _, p := range replies[i] {
+			users[p] = append(users[p], i)
+		}
+		look = append(look, i)
+	}
+	ports := map[partition.ReplyPort]partition.Division{}
+	for len(look) > 0 { // divisions only get stronger, so this ends
+		i := look[len(look)-1]
+		look = look[:len(look)-1]
+		for _, p := range replies[i] {
+			if was, known := ports[p]; known {
+				own[i] = stronger(own[i], was)
+			}
+		}
+		for _, p := range replies[i] {
+			was, known := ports[p]
+			if ports[p] = own[i]; known && was != own[i] {
+				look = append(look, users[p]...)
+			}
+		}
+	}
+	s.Services = slices.DeleteFunc(slices.Clone(s.Services), func(o partition.Service) bool { return o.Port != 0 })
+	for i, v := range all {
+		if v.FWMark == 0 && v.Addr.Port() != 0 && slices.ContainsFunc(s.VIPs, func(n netip.Prefix) bool { return n.Contains(v.Addr.Addr()) }) {
+			s.Services = append(s.Services, partition.Service{
+				Proto: v.Protocol, VIP: one(v.Service), Port: v.Addr.Port(), Division: own[i], Why: base.WhyOf(v.Protocol, v.Addr, own[i]),
+			})
+		}
+	}
+	wide := []netip.Addr{s.Outward()}
+	if slices.ContainsFunc(all, func(v Virtual) bool { return v.FWMark != 0 && len(v.Ports) > 0 }) {
+		wide = wide[:0]
+		for _, v := range s.VIPs {
+			if v.IsSingleIP() {
+				wide = append(wide, v.Addr())
+			}
+		}
+	}
+	for _, a := range wide {
+		at := partition.Service{VIP: partition.Hosts(a)[0], Division: partition.Outward, Why: "real servers' outgoing connections use this address"}
+		if !slices.ContainsFunc(s.Services, func(o partition.Service) bool { return o.Proto == 0 && o.Port == 0 && o.VIP == at.VIP }) {
+			s.Services = append(s.Services, at)
+		}
+	}
+	for p, d := range ports {
+		s.Replies = append(s.Replies, partition.Reply{Proto: p.Proto, Port: p.Port, Division: d})
+	}
+	slices.SortFunc(s.Replies, func(a, b partition.Reply) int {
+		return cmp.Or(cmp.Compare(a.Proto, b.Proto), cmp.Compare(a.Port, b.Port))
+	})
+}
+
+// ofMarks returns the division of the packets that may get a firewall mark: by the client's
+// address, under the shortest netmask of the persistent marks.
+func ofMarks(all []Virtual) partition.Division {
+	d := partition.Outward
+	for _, v := range all {
+		if isPersistentMark(v.Service) {
+			bits4, bits6 := prefixBits(v.Service)
+			d.Bits4, d.Bits6 = fewer(d.Bits4, bits4), fewer(d.Bits6, bits6)
+		}
+	}
+	return d
+}
+
+// stronger returns a division that keeps flows together if a or b does.
+func stronger(a, b partition.Division) partition.Division {
+	switch {
+	case a.Sense == b.Sense:
+		a.Bits4, a.Bits6 = fewer(a.Bits4, b.Bits4), fewer(a.Bits6, b.Bits6)
+		if b.Method == partition.ByHash { // like Outward; else a and b would never agree
+			a.Method = partition.ByHash
+		}
+	case b.Sense == partition.SrcAddr:
+		return b
+	}
+	return a
+}
+
+// fewer returns the shorter of two prefixes; 0 is all of an address.
+func fewer(a, b int) int {
+	if a == 0 || b != 0 && b < a {
+		return b
+	}
+	return a
+}
+
+// replyPorts returns the source ports of the service's replies.
+func (v *Virtual) replyPorts(s *settings.Share) (ports []partition.ReplyPort) {
+	if v.FWMark == 0 && !slices.ContainsFunc(s.VIPs, func(n netip.Prefix) bool { return n.Contains(v.Addr.Addr()) }) {
+		return nil
+	}
+	all := slices.Clone(v.Ports)
+	if v.FWMark == 0 {
+		all = append(all, v.Addr.Port())
+	}
+	protos := []uint8{v.Protocol}
+	if v.FWMark != 0 {
+		protos = partition.Ported
+	}
+	for _, p := range all {
+		for _, proto := range protos {
+			if p != 0 {
+				ports = append(ports, partition.ReplyPort{Proto: proto, Port: p})
+			}
+		}
+	}
+	return ports
+}

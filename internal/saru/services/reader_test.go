@@ -1,0 +1,51 @@
+package services
+
+import (
+	"math/rand/v2"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"saru/internal/saru/settings"
+)
+
+// The services are read as often for many shares as for one, and none gets old
+// ones.
+func TestSharesReadServicesTogether(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const seconds = 20
+		var reads []time.Time
+		r := &Reader{read: func() ([]Virtual, error) {
+			reads = append(reads, time.Now())
+			return make([]Virtual, len(reads)), nil
+		}}
+		for range settings.MaxShares {
+			go func() {
+				time.Sleep(rand.N(ReadEvery))
+				for range seconds {
+					all, err := r.Services()
+					if err != nil || time.Since(reads[len(all)-1]) >= ReadEvery {
+						t.Errorf("a share got the services of %v ago, %v", time.Since(reads[len(all)-1]), err)
+					}
+					time.Sleep(ReadEvery)
+				}
+			}()
+		}
+		time.Sleep((seconds + 1) * time.Second)
+		if len(reads) < seconds || len(reads) > 2*seconds+1 {
+			t.Errorf("for %d shares the services were read %d times in %d s", settings.MaxShares, len(reads), seconds)
+		}
+	})
+}
+
+// A share that waited, or restarts, may come with LVS-NAT that it did not have at first.
+func TestLateNATGetsPorts(t *testing.T) {
+	r, e := NewReader(), &editedIPVS{port: 8080}
+	r.read = func() ([]Virtual, error) { return (&lister{ipvs: e}).virtuals(r.hasNAT()) }
+	for _, inside := range []*settings.Inside{nil, {}, {}} {
+		r.Add(&settings.Share{Inside: inside})
+		if all, err := r.Services(); err != nil || (len(all[0].Ports) == 1) != (inside != nil) {
+			t.Errorf("inside %v: %+v, %v", inside, all, err)
+		}
+	}
+}

@@ -1,0 +1,40 @@
+package settings
+
+import (
+	"reflect"
+	"strings"
+	"testing"
+
+	"saru/internal/config"
+	"saru/test/fixture/sarutest"
+	"saru/test/released"
+)
+
+// A released key is there, and one that is left out means what it did.
+func TestReleasedKeys(t *testing.T) {
+	released.Keep(t, "keys", released.Defaults(t, DefaultFile()))
+	released.Keep(t, "types", released.Keys(t, File{}))
+}
+
+// Each line of the list sets keys to values that packaging/saru.toml of a release
+// names. They are still good, have an effect, and give the shape that they gave: directors
+// whose shapes differ do not share.
+func TestReleasedValues(t *testing.T) {
+	var shapes []string
+	key := released.KeyFile(t)
+	for _, line := range released.Lines(t, "values") {
+		text := strings.ReplaceAll(line, "; ", "\n")
+		if strings.Contains(line, "addresses =") {
+			text += "\ncluster.key_file = 'KEY'" // a share has always needed one
+		}
+		text = strings.ReplaceAll(text, "KEY", key) // the shape depends on the key
+		s, err := load(t, text)
+		if err == nil && reflect.DeepEqual(s.File, DefaultFile()) || err != nil && !config.IsLate(err) {
+			t.Errorf("%s: %v", line, err)
+		}
+		if s, err := Read(sarutest.ConfigFile(t, text)); err == nil && len(s.VIPs) > 0 {
+			shapes = append(shapes, line+" has the shape "+ShapeText(s.Shape()))
+		}
+	}
+	released.Keep(t, "shapes", shapes)
+}

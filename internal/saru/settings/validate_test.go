@@ -1,0 +1,294 @@
+package settings
+
+import (
+	"fmt"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"saru/internal/config"
+	"saru/internal/seal"
+	"saru/membership"
+	"saru/partition"
+	"saru/test/fixture/configtest"
+	"saru/test/fixture/sarutest"
+)
+
+// full has every key of the contract, as far as this version does them.
+const full = `
+[cluster]
+name     = "web"
+node     = "d1"
+bind     = "127.0.0.2:7946"
+join     = ["127.0.0.3", "127.0.0.4:9000"]
+key_file = "KEY"
+role     = "director"
+quorum   = "lan"
+voters   = []
+weight   = 50
+ping     = ["10.9.0.254"]
+[share]
+id        = 1
+addresses = []
+interface = "eth0"
+sense     = "src-port"
+method    = "hash"
+buckets   = 256
+mac       = "02:00:5e:00:01:c9"
+mode      = "flood"
+backend   = "nftables"
+target    = "local"
+fragments = 1000
+[timing]
+lease = "60ms"
+delay = "5s"
+[control]
+socket  = "/run/saru/saru.sock"
+metrics = "127.0.0.1:9646"
+syncd   = "/run/saru/syncd.sock"
+`
+
+func FuzzSettings(f *testing.F) {
+	f.Add(full)
+	f.Add(full + "[[share]]\nid = 2\n")
+	f.Add("[cluster]\nkey_file = \"KEY\"\n[[share]]\nid = 1\n[[share]]\nid = 2\naddresses = [\"10.9.0.100\"]\n")
+	f.Fuzz(func(t *testing.T, text string) {
+		s, err := load(t, text)
+		switch {
+		case err != nil:
+			if config.ExitStatus(err) != config.BadInputStatus && !config.IsLate(err) || strings.Contains(err.Error(), "\n") {
+				t.Errorf("%q: %q, exit status %d", text, err, config.ExitStatus(err))
+			}
+		case s.Node == "" || s.Lease <= 0 || s.Lease > membership.MaxLease || !partition.ValidBuckets(s.Buckets) || len(s.Others) >= MaxShares:
+			t.Errorf("%q was taken: %+v", text, s)
+		}
+	})
+}
+
+func load(t *testing.T, text string) (*Share, error) {
+	t.Helper()
+	return Load(sarutest.ConfigFile(t, text))
+}
+
+func TestFullConfiguration(t *testing.T) {
+	s, err := load(t, full)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if s.Node != "d1" || s.Weight != 50 || s.Lease != 60*time.Millisecond || s.Interval() != 10*time.Millisecond || s.Delay != 5*time.Second {
+		t.Errorf("got %+v", s)
+	}
+	want := []netip.AddrPort{netip.MustParseAddrPort("127.0.0.3:7946"), netip.MustParseAddrPort("127.0.0.4:9000")}
+	if len(s.Join) != 2 || s.Join[0] != want[0] || s.Join[1] != want[1] {
+		t.Errorf("join is %v, want %v", s.Join, want)
+	}
+}
+
+// What comes late at boot is no fault of the configuration, and hides none.
+func TestLateAtBoot(t *testing.T) {
+	for old, text := range map[string]string{
+		`bind     = "127.0.0.2:7946"`:          `bind = "192.0.2.1"`,
+		"addresses = []\ninterface = \"eth0\"": "addresses = [\"10.9.0.100\"]\ninterface = \"nope0\"",
+	} {
+		if _, err := load(t, strings.Replace(full, old, text, 1)); !config.IsLate(err) || config.ExitStatus(err) != 1 {
+			t.Errorf("%s: %v, exit status %d, want 1", text, err, config.ExitStatus(err))
+		}
+		if _, err := load(t, strings.NewReplacer(old, text, `"5s"`, `"5h"`).Replace(full)); config.ExitStatus(err) != config.BadInputStatus {
+			t.Errorf("%s and a delay of 5 h: %v, want exit status 2", text, err)
+		}
+	}
+}
+
+// A virtual address must not be one by which the directors reach each other.
+func TestDirectorsOwnAddress(t *testing.T) {
+	for _, c := range []struct{ join, vip, says string }{
+		{"10.9.0.3", "10.9.0.3", "cluster.join"},
+		{"10.9.0.3", "10.9.0.0/28", "cluster.join"},
+	} {
+		text := strings.NewReplacer(`"127.0.0.3"`, fmt.Sprintf("%q", c.join), "addresses = []", fmt.Sprintf("addresses = [%q]", c.vip)).Replace(full)
+		if _, err := load(t, text); config.ExitStatus(err) != config.BadInputStatus || !strings.Contains(err.Error(), c.says) {
+			t.Errorf("%v: %v", c, err)
+		}
+	}
+}
+
+// Each is refused in one line that names the key, with exit status 2.
+func TestBadConfiguration(t *testing.T) {
+	for _, tc := range []struct{ old, new, says string }{
+		{`role     = "director"`, `role = "witness"`, `cluster.role = "witness": quorum "lan" has no voters`},
+		{`role     = "director"`, `role = "boss"`, `cluster.role = "boss"`},
+		{`quorum   = "lan"`, `quorum = "most"`, `cluster.quorum = "most"`},
+		{`quorum   = "lan"`, `quorum = "majority"`, `cluster.voters is not set`},
+		{`voters   = []`, `voters = ["d1"]`, `quorum "lan" has no voters`},
+		{"quorum   = \"lan\"\nvoters   = []", "quorum = \"majority\"\nvoters = [\"d1\", \"d1\"]", `names "d1" twice`},
+		{"quorum   = \"lan\"\nvoters   = []", "quorum = \"majority\"\nvoters = [\"\"]", `cluster.voters`},
+		{"role     = \"director\"\nquorum   = \"lan\"\nvoters   = []", "role = \"witness\"\nquorum = \"majority\"\nvoters = [\"d2\"]", `"d1", is not among them`},
+		{`method    = "hash"`, `method = "random"`, `share.method = "random"`},
+		{`mode      = "flood"`, `mode = "anycast"`, `share.mode`},
+		{`backend   = "nftables"`, `backend = "iptables"`, `share.backend`},
+		{`[timing]`, "[share.inside]\ninterface = \"eth1\"\n[timing]", `share.inside`},
+		{`name     = "web"`, `name = ""`, `cluster.name`},
+		{`bind     = "127.0.0.2:7946"`, `bind = "0.0.0.0"`, `cluster.bind`},
+		{`bind     = "127.0.0.2:7946"`, `bind = "x"`, `cluster.bind`},
+		{`bind     = "127.0.0.2:7946"`, ``, `cluster.bind`},
+		{`"127.0.0.3"`, `"d2"`, `cluster.join`},
+		{`"KEY"`, `"/nonexistent/key"`, `key_file`},
+		{`key_file = "KEY"`, ``, `cluster.key_file`},
+		{`weight   = 50`, `weight = 0`, `cluster.weight`},
+		{`"10.9.0.254"`, `"gateway"`, `cluster.ping`},
+		{`id        = 1`, `id = 256`, `share.id`},
+		{`addresses = []`, `addresses = ["fe80::1"]`, `share.addresses`},
+		{`addresses = []`, `addresses = ["10.9.0.100", "10.9.0.100"]`, `share.addresses`},
+		{`addresses = []`, `addresses = ["10.9.0.100/24"]`, `use the network 10.9.0.0/24`},
+		{`addresses = []`, `addresses = ["10.9.7.0/24", "10.9.7.9"]`, `overlap`},
+		{`addresses = []`, `addresses = ["127.0.0.0/8"]`, `share.addresses`},
+		{`addresses = []`, `addresses = ["::ffff:10.9.0.100"]`, `share.addresses`},
+		{`addresses = []`, `addresses = ["2000::/3"]`, `too large`},
+		{`sense     = "src-port"`, `sense = "colour"`, `share.sense`},
+		{`buckets   = 256`, `buckets = 100`, `share.buckets = 100`},
+		{`fragments = 1000`, `fragments = 0`, `share.fragments`},
+		{`target    = "local"`, `target = "moon"`, `share.target`},
+		{`lease = "60ms"`, `lease = "59ms"`, `timing.lease`},
+		{`lease = "60ms"`, `lease = "11s"`, `timing.lease`},
+		{`lease = "60ms"`, `lease = "soon"`, `lease`},
+		{`delay = "5s"`, `delay = "-1s"`, `timing.delay`},
+		{`delay = "5s"`, `reset_delay = "1s"`, `timing.reset_delay = "1s": use "0s", or "3s" to "1m"`},
+		{`delay = "5s"`, `delay = 5`, `timing.delay = 5 has no unit`},
+		{`delay = "5s"`, `delay = [5]`, `write a duration`},
+		{`name     = "web"`, `name = "our web"`, `cluster.name = "our web": use 1 to 63 printable`},
+		{`name     = "web"`, `name = 5`, `; write a string`},
+		{`metrics = "127.0.0.1:9646"`, `metrics = "0.0.0.0:9646"`, `control.metrics`},
+		{`socket  = "/run/saru/saru.sock"`, `socket = "saru.sock"`, `control.socket`},
+		{`weight   = 50`, `wieght = 50`, `wieght`},
+	} {
+		t.Run(tc.new, func(t *testing.T) {
+			_, err := load(t, strings.Replace(full, tc.old, tc.new, 1))
+			if err == nil {
+				t.Fatal("accepted")
+			}
+			if config.ExitStatus(err) != config.BadInputStatus || strings.Contains(err.Error(), "\n") || !strings.Contains(err.Error(), tc.says) {
+				t.Errorf("status %d: %v; want one line with %q", config.ExitStatus(err), err, tc.says)
+			}
+		})
+	}
+}
+
+// What a witness does not use is checked all the same: it counts in buckets.
+func TestBadWitness(t *testing.T) {
+	text := strings.NewReplacer(`"director"`, `"witness"`, `"lan"`, `"majority"`, "voters   = []", `voters = ["d1"]`).Replace(full)
+	if _, err := load(t, text); err != nil {
+		t.Fatal(err)
+	}
+	for _, n := range []string{"0", "-1", "100", "8192"} {
+		_, err := load(t, strings.Replace(text, "buckets   = 256", "buckets = "+n, 1))
+		if config.ExitStatus(err) != config.BadInputStatus || !strings.Contains(err.Error(), "share.buckets = "+n) {
+			t.Errorf("%s buckets: %v", n, err)
+		}
+	}
+}
+
+func TestNoConfigurationIsAClusterOfOne(t *testing.T) {
+	if exists(DefaultPath) {
+		t.Skip("this machine has a configuration")
+	}
+	s, err := Load(DefaultPath)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(s.VIPs) != 0 || len(s.Join) != 0 || !s.Bind.Addr().IsLoopback() {
+		t.Errorf("got %+v", s)
+	}
+	if _, err := Load("/nonexistent/saru.toml"); config.ExitStatus(err) != config.BadInputStatus {
+		t.Errorf("a file that was named and is not there: %v", err)
+	}
+}
+
+// What picks a bucket is secret, the same for all who have the key, and stays
+// when the key is rotated under a line that says so.
+func TestSeedIsOfTheKey(t *testing.T) {
+	old, other := seal.NewKey(), seal.NewKey()
+	seed := func(lines string) uint32 {
+		t.Helper()
+		path := filepath.Join(t.TempDir(), "key")
+		if err := os.WriteFile(path, []byte(lines), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		f := DefaultFile()
+		f.Cluster.KeyFile = path
+		var s Share
+		if err := f.keys(&s); err != nil {
+			t.Fatal(err)
+		}
+		return s.Seed
+	}
+	was := seed(old + "\n")
+	if was == 0 || seed(old+"\n") != was || seed(old+"\n"+other+"\n") != was || seed(other+"\nseed "+old+"\n") != was {
+		t.Error("the seed is not that of the key that says so")
+	}
+	if seed(other+"\n") == was {
+		t.Error("two keys have one seed")
+	}
+}
+
+// Directors that differ in what decides a packet must not share it.
+func TestShape(t *testing.T) {
+	base := func() *Share {
+		s, err := load(t, full)
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.Seed = 1
+		return s
+	}
+	a := base()
+	a.VIPs = partition.Hosts(netip.MustParseAddr("10.9.0.1"), netip.MustParseAddr("10.9.0.2"))
+	b := base()
+	b.VIPs = []netip.Prefix{a.VIPs[1], a.VIPs[0]}
+	b.Node, b.Weight, b.Lease = "d2", 7, time.Second
+	if a.Shape() != b.Shape() {
+		t.Error("the order of addresses, name, weight or lease changes the shape")
+	}
+	for what, change := range map[string]func(*Share){
+		"seed": func(s *Share) { s.Seed++ }, "buckets": func(s *Share) { s.Buckets *= 2 },
+		"sense": func(s *Share) { s.Sense++ }, "addresses": func(s *Share) { s.VIPs = nil },
+		"mac": func(s *Share) { s.MAC = []byte{2, 0, 0, 0, 0, 1} }, "id": func(s *Share) { s.ID++ },
+	} {
+		s := base()
+		s.VIPs = a.VIPs
+		if change(s); s.Shape() == a.Shape() {
+			t.Errorf("another %s has the same shape", what)
+		}
+	}
+}
+
+// The reference file has every key, each with its default.
+func TestReferenceFile(t *testing.T) {
+	const name = "../../../packaging/saru.toml"
+	var f File
+	if err := config.Load(name, &f); err != nil {
+		t.Fatal(err)
+	}
+	want := DefaultFile()
+	none := []string{}
+	want.Notify.Resources, want.Share.Prefer = none, none
+	want.Cluster.Join, want.Cluster.Voters, want.Cluster.Ping, want.Share.Addresses, want.Share.Ports = none, none, none, none, []int{}
+	if !reflect.DeepEqual(f, want) {
+		t.Errorf("%s says\n%+v, the defaults are\n%+v", name, f, want)
+	}
+	configtest.SameKeys(t, name, want)
+}
+
+// Prometheus asks one director, at its own address.
+func TestMetricsAreNotAtAVirtualAddress(t *testing.T) {
+	for at, good := range map[string]bool{"10.9.0.2:9646": true, "10.9.0.100:9646": false} {
+		f := DefaultFile()
+		s := &Share{Socket: f.Control.Socket, Syncd: f.Control.Syncd, Metrics: at, VIPs: partition.Hosts(netip.MustParseAddr("10.9.0.100"))}
+		if err := f.control(s); (err == nil) != good || !good && config.ExitStatus(err) != config.BadInputStatus {
+			t.Errorf("%s: %v", at, err)
+		}
+	}
+}

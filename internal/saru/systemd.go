@@ -1,0 +1,76 @@
+package saru
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"os"
+	"strings"
+	"time"
+
+	systemd "github.com/coreos/go-systemd/v22/daemon"
+
+	"saru/internal/control"
+	"saru/internal/saru/view"
+	"saru/internal/task"
+	"saru/membership"
+)
+
+// showHealthEvery is how often the line in 'systemctl status' is brought up to date.
+const showHealthEvery = 3 * time.Second
+
+// watchdog reports to systemd for as long as the engine answers. A daemon that hangs holds
+// no lease, and is better restarted.
+func (d *daemon) watchdog(ctx context.Context) error {
+	return feedWatchdog(ctx, d.log, func() error { return d.engine.Do(ctx, func(*membership.Core, time.Duration) {}) })
+}
+
+// feedWatchdog notifies systemd's watchdog, if there is one, three times in each of its
+// periods (sd_watchdog_enabled(3)). alive blocks while the daemon hangs, and fails only when
+// ctx has ended.
+func feedWatchdog(ctx context.Context, log *slog.Logger, alive func() error) error {
+	within, err := systemd.SdWatchdogEnabled(false)
+	if err != nil {
+		return fmt.Errorf("systemd's watchdog: %w", err)
+	}
+	for within > 0 && alive() == nil {
+		notifySystemd(log, systemd.SdNotifyWatchdog)
+		if !task.Pause(ctx, within/3) {
+			break
+		}
+	}
+	return nil
+}
+
+// pauseAlive waits for d, and feeds the watchdog meanwhile. It is for the time between two
+// engines. Work between two pauses feeds nothing, so systemd still notices if that hangs.
+func pauseAlive(ctx context.Context, log *slog.Logger, d time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, d)
+	defer cancel()
+	_ = feedWatchdog(ctx, log, ctx.Err) // a malformed WATCHDOG_USEC has already failed the first start
+	<-ctx.Done()
+}
+
+// showHealth keeps the line of 'saru health' in 'systemctl status' until ctx ends. It asks
+// the control socket, which answers for all shares, whether they run or wait.
+func showHealth(ctx context.Context, log *slog.Logger, socket string) {
+	if os.Getenv("NOTIFY_SOCKET") == "" {
+		return
+	}
+	const most = 1000 // characters; systemd drops a notification of more than PIPE_BUF bytes
+	client := control.NewClient(socket)
+	for pause := time.Duration(0); task.Pause(ctx, pause); pause = showHealthEvery {
+		var st view.Status
+		if client.Get(ctx, "/status", &st) == nil {
+			h := st.Health()
+			notifySystemd(log, fmt.Sprintf("STATUS=%.*s", most, strings.ReplaceAll(h.Line(), "\n", "; ")))
+		}
+	}
+}
+
+// notifySystemd sends a notification (sd_notify(3)). Without systemd it does nothing.
+func notifySystemd(log *slog.Logger, state string) {
+	if _, err := systemd.SdNotify(false, state); err != nil {
+		log.Warn("cannot notify systemd", "err", err)
+	}
+}

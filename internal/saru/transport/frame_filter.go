@@ -1,0 +1,50 @@
+package transport
+
+import (
+	"encoding/binary"
+	"net"
+
+	"golang.org/x/net/bpf"
+
+	"saru/internal/saru/settings"
+	"saru/internal/seal"
+	"saru/internal/sock"
+	"saru/membership"
+)
+
+// packetHost is the type of a frame to the interface's own MAC: PACKET_HOST of
+// include/uapi/linux/if_packet.h.
+const packetHost = 0
+
+// maxSiblings bounds the senders that the kernel ignores. It covers the other shares of
+// the largest cluster, and some restarts.
+const maxSiblings = membership.MaxNodes * settings.MaxShares
+
+// onlyTo filters a packet socket for frames to mac or to the interface's own MAC. The
+// socket would otherwise get other shares' frames too. It also drops frames sealed by
+// siblings.
+func onlyTo(fd, ifindex int, mac net.HardwareAddr, siblings []seal.Boot) error {
+	program := append(sock.DropOtherVLANs(ifindex),
+		bpf.LoadExtension{Num: bpf.ExtType},
+		bpf.JumpIf{Cond: bpf.JumpEqual, Val: packetHost, SkipTrue: 5},
+		bpf.LoadAbsolute{Off: 0, Size: 4},
+		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: binary.BigEndian.Uint32(mac), SkipTrue: 2},
+		bpf.LoadAbsolute{Off: 4, Size: 2},
+		bpf.JumpIf{Cond: bpf.JumpEqual, Val: uint32(binary.BigEndian.Uint16(mac[4:])), SkipTrue: 1},
+		bpf.RetConstant{Val: 0},
+	)
+	if len(siblings) > 0 {
+		program = append(program,
+			bpf.LoadAbsolute{Off: HeaderSize + seal.BootOffset, Size: 4}, bpf.StoreScratch{Src: bpf.RegA, N: 0},
+			bpf.LoadAbsolute{Off: HeaderSize + seal.BootOffset + 4, Size: 4}, bpf.StoreScratch{Src: bpf.RegA, N: 1})
+	}
+	for _, boot := range siblings {
+		program = append(program,
+			bpf.LoadScratch{Dst: bpf.RegA, N: 0},
+			bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: binary.BigEndian.Uint32(boot[:]), SkipTrue: 3},
+			bpf.LoadScratch{Dst: bpf.RegA, N: 1},
+			bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: binary.BigEndian.Uint32(boot[4:]), SkipTrue: 1},
+			bpf.RetConstant{Val: 0})
+	}
+	return sock.AttachFilter(fd, append(program, bpf.RetConstant{Val: 1 << 16})...)
+}

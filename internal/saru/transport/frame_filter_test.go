@@ -1,0 +1,60 @@
+package transport
+
+import (
+	"net"
+	"slices"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"saru/internal/rawsys"
+	"saru/internal/seal"
+	"saru/test/fixture/sarutest"
+	"saru/test/testnet"
+)
+
+// The kernel has room for the senders of the largest cluster (net.core.optmem_max).
+func TestManySiblingsAreIgnored(t *testing.T) {
+	const more = 5
+	shared := net.HardwareAddr{2, 0, 0x5e, 0, 1, 0xc9}
+	var paths []*Path
+	for _, ns := range testnet.NewLAN(t, 2).Nodes {
+		paths = append(paths, sarutest.OpenIn(t, ns, func() (*Path, error) {
+			ifi, err := net.InterfaceByName("eth0")
+			if err != nil {
+				return nil, err
+			}
+			return OpenFrames(ifi, shared, sarutest.Keys(t))
+		}))
+	}
+	from, to := paths[0], paths[1]
+	boot := func(i int) seal.Boot { return seal.Boot{0: 0xff, 3: byte(i >> 8), 7: byte(i)} }
+	for i := range maxSiblings + more {
+		to.Ignore(boot(i))
+	}
+	var want, came []seal.Boot
+	buf := make([]byte, MaxDatagram)
+	for i := range maxSiblings + 2*more {
+		if i < more || i >= maxSiblings+more {
+			want = append(want, boot(i))
+		}
+		frame := append(slices.Clone(from.Header), make([]byte, 64)...)
+		b := boot(i)
+		copy(frame[HeaderSize+seal.BootOffset:], b[:])
+		if err := rawsys.SendTo(from.FD, frame, &from.link); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for len(came) < len(want) {
+		// They come in order, so what should be dropped would be among them.
+		if n, err := unix.Poll([]unix.PollFd{{Fd: int32(to.FD), Events: unix.POLLIN}}, 5000); n == 0 && err == nil {
+			break
+		}
+		if b, _ := to.Receive(buf); b != nil {
+			came = append(came, seal.Boot(b[seal.BootOffset:]))
+		}
+	}
+	if !slices.Equal(came, want) {
+		t.Errorf("%d came, %v; want %v", len(came), came, want)
+	}
+}

@@ -1,0 +1,73 @@
+package transport
+
+import (
+	"net/netip"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"saru/internal/desired"
+	"saru/membership"
+	"saru/test/fixture/sarutest"
+	"saru/test/testnet"
+)
+
+// The membership ends with its interface. When there is another one with the address,
+// heartbeats come and go by the group again.
+func TestGroupPathIsKept(t *testing.T) {
+	l := testnet.NewLAN(t, 2)
+	keys := sarutest.Keys(t)
+	cluster := membership.ClusterID("web")
+	paths := []*Path{groupIn(t, l.Nodes[0], 0, cluster, keys), groupIn(t, l.Nodes[1], 1, cluster, keys)}
+	within := func(f func() error) {
+		t.Helper()
+		if err := testnet.Within(l.Nodes[0], f); err != nil {
+			t.Fatal(err)
+		}
+	}
+	var g *KeptGroup
+	within(func() error {
+		g = KeepGroup(paths[0], netip.MustParseAddr("10.97.0.1"))
+		return nil
+	})
+	look := func(what string, restored, broken int) {
+		t.Helper()
+		within(func() error {
+			f, err := desired.Look(g)
+			if len(f.Restored) != restored || len(f.Broken) != broken {
+				t.Errorf("%s: %+v", what, f)
+			}
+			return err
+		})
+	}
+	look("open", 0, 0)
+	for range 25 { // more than a socket can be a member of
+		h := testnet.Handle(t, l.Nodes[0])
+		eth0, err := h.LinkByName("eth0")
+		if err == nil {
+			err = h.LinkDel(eth0)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		look("the interface is gone", 0, 1)
+		l.Plug(0)
+		look("it is back", 1, 0)
+	}
+	buf := make([]byte, MaxDatagram)
+	for _, way := range [][2]*Path{{paths[0], paths[1]}, {paths[1], paths[0]}} {
+		came := false
+		for range 50 {
+			way[0].Send([]byte("x"), nil)
+			// A pause for what is under way, not for what is to happen.
+			_, _ = unix.Poll([]unix.PollFd{{Fd: int32(way[1].FD), Events: unix.POLLIN}}, 100)
+			if b, _ := way[1].Receive(buf); b != nil {
+				came = true
+				break
+			}
+		}
+		if !came || way[0].Unsent > 0 {
+			t.Errorf("nothing came by the group; %d not sent", way[0].Unsent)
+		}
+	}
+}

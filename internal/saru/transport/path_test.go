@@ -1,0 +1,97 @@
+package transport
+
+import (
+	"net"
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"saru/internal/rawsys"
+	"saru/internal/seal"
+	"saru/membership"
+	"saru/test/fixture/sarutest"
+	"saru/test/testnet"
+)
+
+// groupIn opens the path to a cluster's group at node i of a LAN.
+func groupIn(t *testing.T, ns testnet.Namespace, i int, cluster uint32, keys *seal.Keyring) *Path {
+	t.Helper()
+	return sarutest.OpenIn(t, ns, func() (*Path, error) {
+		return OpenGroup(netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 97, 0, byte(i + 1)}), 7946), GroupOf(cluster), keys)
+	})
+}
+
+// What a node tells the group reaches the others of its cluster, known or not,
+// with the address at which it takes datagrams; not itself, nor another cluster.
+func TestGroupReachesTheCluster(t *testing.T) {
+	l := testnet.NewLAN(t, 3)
+	keys := sarutest.Keys(t)
+	clusters := []string{"web", "web", "mail"}
+	var paths []*Path
+	for i, ns := range l.Nodes {
+		paths = append(paths, groupIn(t, ns, i, membership.ClusterID(clusters[i]), keys))
+	}
+	const text = "from the first"
+	buf := make([]byte, MaxDatagram)
+	var got []byte
+	var from netip.AddrPort
+	for deadline := time.Now().Add(10 * time.Second); got == nil && time.Now().Before(deadline); {
+		paths[0].Send([]byte(text), nil)
+		// A pause for what is under way, not for what is to happen.
+		_, _ = unix.Poll([]unix.PollFd{{Fd: int32(paths[1].FD), Events: unix.POLLIN}}, 100)
+		got, from = paths[1].Receive(buf)
+	}
+	if paths[0].Unsent > 0 {
+		t.Errorf("%d could not be sent", paths[0].Unsent)
+	}
+	if want := netip.MustParseAddrPort("10.97.0.1:7947"); from != want {
+		t.Errorf("it came from %v, want %v", from, want)
+	}
+	if plain, _, _, err := seal.NewOpener(keys, Purpose).Open(nil, got); err != nil || string(plain) != text {
+		t.Errorf("came %q, %v", plain, err)
+	}
+	for i, who := range map[int]string{0: "the sender", 2: "another cluster's node"} {
+		if b, _ := paths[i].Receive(buf); b != nil {
+			t.Errorf("%s heard it", who)
+		}
+	}
+}
+
+// Heartbeats in another VLAN on the same cable are of another LAN, whose
+// directors are no strangers here.
+func TestFramesOfAnotherVLAN(t *testing.T) {
+	l := testnet.NewLAN(t, 2)
+	keys := sarutest.Keys(t)
+	var paths []*Path
+	for _, ns := range l.Nodes {
+		paths = append(paths, sarutest.OpenIn(t, ns, func() (*Path, error) {
+			ifi, err := net.InterfaceByName("eth0")
+			if err != nil {
+				return nil, err
+			}
+			return OpenFrames(ifi, Broadcast, keys)
+		}))
+	}
+	from, to := paths[0], paths[1]
+	send := func(text string, vlan byte) {
+		frame, _ := from.Sealer.Seal(slices.Clone(from.Header), []byte(text))
+		if err := rawsys.SendTo(from.FD, slices.Insert(frame, 12, 0x81, 0, 0, vlan), &from.link); err != nil {
+			t.Fatal(err)
+		}
+	}
+	buf := make([]byte, MaxDatagram)
+	var got []byte
+	for deadline := time.Now().Add(10 * time.Second); got == nil && time.Now().Before(deadline); {
+		send("from VLAN 30", 30)
+		send("with a priority", 0)
+		// A pause for what is under way, not for what is to happen.
+		_, _ = unix.Poll([]unix.PollFd{{Fd: int32(to.FD), Events: unix.POLLIN}}, 100)
+		got, _ = to.Receive(buf)
+	}
+	if plain, _, _, err := seal.NewOpener(keys, Purpose).Open(nil, got); err != nil || string(plain) != "with a priority" {
+		t.Errorf("came %q, %v", plain, err)
+	}
+}

@@ -1,0 +1,105 @@
+package testnet
+
+import (
+	"runtime"
+	"testing"
+	"time"
+
+	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netns"
+	"golang.org/x/sys/unix"
+
+	"saru/test/need"
+)
+
+// A Namespace is a network namespace.
+type Namespace = netns.NsHandle
+
+// NewNamespace makes one, without links but a loopback that is down.
+func NewNamespace(t *testing.T) Namespace {
+	t.Helper()
+	need.Root(t)
+	need.RealTime(t, "packets and timers of a real kernel")
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	before, err := netns.Get()
+	must(t, err)
+	defer before.Close()
+	ns, err := netns.New()
+	if err != nil {
+		t.Skipf("no network namespaces here: %v", err)
+	}
+	must(t, netns.Set(before))
+	t.Cleanup(func() { ns.Close() })
+	return ns
+}
+
+// Within runs do in the namespace. Goroutines that do starts are not in it.
+func Within(ns Namespace, do func() error) error {
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	before, err := netns.Get()
+	if err != nil {
+		return err
+	}
+	defer before.Close()
+	if err := netns.Set(ns); err != nil {
+		return err
+	}
+	defer netns.Set(before)
+	return do()
+}
+
+// Handle returns a netlink handle for the namespace, usable from any thread.
+func Handle(t *testing.T, ns Namespace) *netlink.Handle {
+	t.Helper()
+	h, err := netlink.NewHandleAt(ns, unix.NETLINK_ROUTE) // others a kernel may lack
+	must(t, err)
+	t.Cleanup(h.Close)
+	return h
+}
+
+// Up gives a link addresses, such as "10.97.0.1/24", and brings it up. IPv6
+// addresses are usable at once.
+func Up(t *testing.T, h *netlink.Handle, name string, addrs ...string) {
+	t.Helper()
+	link, err := h.LinkByName(name)
+	must(t, err)
+	for _, a := range addrs {
+		addr, err := netlink.ParseAddr(a)
+		must(t, err)
+		if addr.IP.To4() == nil {
+			addr.Flags = unix.IFA_F_NODAD
+		}
+		must(t, h.AddrAdd(link, addr))
+	}
+	must(t, h.LinkSetUp(link))
+}
+
+// Await waits until what is true. Its minute is a bound for a stuck test, no
+// assertion.
+func Await(t *testing.T, what string, is func() bool) {
+	t.Helper()
+	for began := time.Now(); !is(); time.Sleep(pollInterval(time.Since(began))) {
+		if time.Since(began) > time.Minute {
+			t.Fatalf("not in a minute: %s", what)
+		}
+	}
+}
+
+// pollInterval returns the pause before the next poll. In a guest it grows with the
+// time waited, since each poll costs the emulator many milliseconds.
+func pollInterval(waited time.Duration) time.Duration {
+	const shortest, longest = 5 * time.Millisecond, 100 * time.Millisecond
+	if !need.InGuest() {
+		return shortest
+	}
+	return min(max(waited/4, shortest), longest)
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
