@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -43,9 +44,14 @@ func TestUnreadableDeclarationIsRefused(t *testing.T) {
 }
 
 func TestEveryTestHasAMakeTarget(t *testing.T) {
-	makefile, err := os.ReadFile("../../../Makefile")
-	if err != nil {
-		t.Fatal(err)
+	included, _ := filepath.Glob("../../../mk/*.mk") // The pattern is well-formed.
+	var makefile []byte
+	for _, path := range append(included, "../../../Makefile") {
+		text, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		makefile = append(makefile, text...)
 	}
 	for _, p := range load(t, "saru/...") {
 		for test, n := range p.needs {
