@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"saru/internal/checkd/view"
+	"saru/internal/checkd/api"
 	"saru/internal/cli"
 	"saru/internal/config"
 	"saru/internal/control"
@@ -33,7 +33,7 @@ func (d daemon) commands() []*cobra.Command {
 		d.selecting("up", "Count a real server as healthy", d.order("/force/up")),
 		d.selecting("down", "Count a real server as failed", d.order("/force/down")))
 	return []*cobra.Command{
-		cli.StatusCommand("Show the services, their real servers and the peers", d.client, func() cli.Answer { return new(view.Status) }),
+		cli.StatusCommand("Show the services, their real servers and the peers", d.client, func() cli.Answer { return new(api.Status) }),
 		d.selecting("explain", "Show why a real server has its weight, with the last results of its checks", d.explain),
 		d.selecting("enable", "End a drain, a forced verdict or an agent's word on all directors", d.order("/enable")),
 		d.drainCommand(), d.eventsCommand(), d.reloadCommand(), force,
@@ -45,9 +45,9 @@ func (d daemon) client() (*control.Client, error) {
 	if d.Socket != "" {
 		return control.NewClient(d.Socket), nil
 	}
-	socket, err := config.Socket(d.Config, view.DefaultSocket)
+	socket, err := config.Socket(d.Config, api.DefaultSocket)
 	if d.Config == defaultConfig && errors.Is(err, os.ErrNotExist) {
-		socket, err = view.DefaultSocket, nil
+		socket, err = api.DefaultSocket, nil
 	}
 	return control.NewClient(socket), err
 }
@@ -67,22 +67,22 @@ func (d daemon) ask(ctx context.Context, resource string, in, out any) error {
 }
 
 // An action does something to real servers, and returns their state.
-type action func(context.Context, view.Selection) (view.Explanation, error)
+type action func(context.Context, api.Selection) (api.Explanation, error)
 
-func (d daemon) explain(ctx context.Context, s view.Selection) (e view.Explanation, err error) {
+func (d daemon) explain(ctx context.Context, s api.Selection) (e api.Explanation, err error) {
 	err = d.ask(ctx, s.Explain(), nil, &e)
 	return e, err
 }
 
 func (d daemon) order(resource string) action {
-	return func(ctx context.Context, s view.Selection) (e view.Explanation, err error) {
+	return func(ctx context.Context, s api.Selection) (e api.Explanation, err error) {
 		err = d.ask(ctx, resource, s, &e)
 		return e, err
 	}
 }
 
 func (d daemon) selecting(name, short string, act action) *cobra.Command {
-	var s view.Selection
+	var s api.Selection
 	c := &cobra.Command{Use: name + " [SERVER[:PORT]]", Short: short}
 	c.Flags().StringVar(&s.Service, "service", "", "only in this service: ADDRESS:PORT, mark or name")
 	asJSON := c.Flags().Bool("json", false, "print JSON")
@@ -107,7 +107,7 @@ func (d daemon) reloadCommand() *cobra.Command {
 	c := &cobra.Command{Use: "reload", Short: "Read the configuration again, on all directors that have the same one", Args: cli.NoArgs}
 	asJSON := c.Flags().Bool("json", false, "print JSON")
 	c.RunE = func(c *cobra.Command, _ []string) error {
-		var now view.Configuration
+		var now api.Configuration
 		if err := d.ask(c.Context(), "/reload", struct{}{}, &now); err != nil {
 			return err
 		}

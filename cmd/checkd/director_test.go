@@ -19,8 +19,8 @@ import (
 	"time"
 
 	"saru/internal/checkd"
+	"saru/internal/checkd/api"
 	"saru/internal/checkd/loader"
-	"saru/internal/checkd/view"
 	"saru/internal/checkd/writer"
 	"saru/internal/config"
 	"saru/test/fixture/writertest"
@@ -152,7 +152,7 @@ func (d *director) run(line string, status int, parts ...string) string {
 	return out.String()
 }
 
-func (d *director) status() (st view.Status) {
+func (d *director) status() (st api.Status) {
 	d.must(json.Unmarshal([]byte(d.run("status --json", 0)), &st))
 	return st
 }

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"saru/internal/checkd/view"
+	"saru/internal/checkd/api"
 	"saru/test/testnet"
 )
 
@@ -97,7 +97,7 @@ func TestDNSServersFromTheKernelOutlastOtherChanges(t *testing.T) {
 	d.must(d.start())
 	d.run("drain 10.9.0.2", 0)
 	u.serve(web4(1, 3))
-	testnet.Await(t, "the new server", func() bool { return d.stateOf("10.9.0.3") == view.Up })
+	testnet.Await(t, "the new server", func() bool { return d.stateOf("10.9.0.3") == api.Up })
 	d.run("enable 10.9.0.2", 0)
 	testnet.Await(t, "the checks", func() bool { return d.status().Totals.Unchecked == 0 })
 	d.has("1: 1=1 3=1; 2: 1=1 2=1")
@@ -131,10 +131,10 @@ check = 'passes'
 slow_start = '1h'
 servers = '`+allOfWeb+"'")
 	d.must(d.start())
-	testnet.Await(t, "the first server", func() bool { return d.stateOf("2001:db8::1") == view.Up })
+	testnet.Await(t, "the first server", func() bool { return d.stateOf("2001:db8::1") == api.Up })
 	before := d.status().Services[0].Servers[0]
 	u.serve(records("web AAAA 2001:db8::1", "web AAAA 2001:db8::2"))
-	testnet.Await(t, "the second server", func() bool { return d.stateOf("2001:db8::2") == view.Up })
+	testnet.Await(t, "the second server", func() bool { return d.stateOf("2001:db8::2") == api.Up })
 	for _, s := range d.status().Services[0].Servers {
 		if s.Weight != before.Weight || s.Weight == 0 || s.Weight >= s.Configured {
 			t.Errorf("%+v is not in its slow start; the first server was %+v", s, before)

@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"saru/internal/checkd/view"
+	"saru/internal/checkd/api"
 	"saru/internal/config"
 	"saru/internal/task"
 )
@@ -19,9 +19,9 @@ func (d daemon) drainCommand() (c *cobra.Command) {
 	var wait time.Duration
 	var strict bool
 	c = d.selecting("drain", "Give a real server no new connections on any director, until 'enable'",
-		func(ctx context.Context, s view.Selection) (view.Explanation, error) {
+		func(ctx context.Context, s api.Selection) (api.Explanation, error) {
 			if strict && wait <= 0 {
-				return view.Explanation{}, config.Bad("--strict needs --wait, such as --wait 10m")
+				return api.Explanation{}, config.Bad("--strict needs --wait, such as --wait 10m")
 			}
 			e, err := d.order("/drain")(ctx, s)
 			if err != nil || wait <= 0 {
@@ -40,10 +40,10 @@ func (d daemon) drainCommand() (c *cobra.Command) {
 
 // awaitDrain waits until no director is known to use the selected servers, and describes those that
 // cannot report. They count only with strict, because a drain must work while a director is down.
-func (d daemon) awaitDrain(ctx context.Context, s view.Selection, wait time.Duration, strict bool) (view.Explanation, []string, error) {
+func (d daemon) awaitDrain(ctx context.Context, s api.Selection, wait time.Duration, strict bool) (api.Explanation, []string, error) {
 	users := drainUsers{}
 	for end := time.Now().Add(wait); ; {
-		var e view.Explanation
+		var e api.Explanation
 		if err := d.ask(ctx, s.ExplainWithPeers(), nil, &e); err != nil {
 			return e, nil, err
 		}
@@ -62,7 +62,7 @@ func (d daemon) awaitDrain(ctx context.Context, s view.Selection, wait time.Dura
 type drainUsers map[string]string
 
 // update adds an answer. It describes the directors that use the servers, and those that do not report.
-func (u drainUsers) update(e *view.Explanation) (busy, unknown []string) {
+func (u drainUsers) update(e *api.Explanation) (busy, unknown []string) {
 	for _, p := range e.Peers {
 		switch {
 		case p.Unknown != "":

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"testing"
 
-	"saru/internal/checkd/view"
+	"saru/internal/checkd/api"
 	"saru/internal/seal"
 	"saru/ipvs"
 	"saru/test/need"
@@ -59,14 +59,14 @@ func TestDrainWaitsForTheConnectionsOfAllDirectors(t *testing.T) {
 func TestDrainWaitsForADirectorThatFallsSilentWithConnections(t *testing.T) {
 	users := drainUsers{}
 	for _, step := range []struct {
-		peer view.PeerConnections
+		peer api.PeerConnections
 		busy int
 	}{
-		{view.PeerConnections{Node: "b", Connections: 3}, 1},
-		{view.PeerConnections{Node: "192.0.2.2", Unknown: "its checkd does not answer"}, 1},
-		{view.PeerConnections{Node: "b"}, 0},
+		{api.PeerConnections{Node: "b", Connections: 3}, 1},
+		{api.PeerConnections{Node: "192.0.2.2", Unknown: "its checkd does not answer"}, 1},
+		{api.PeerConnections{Node: "b"}, 0},
 	} {
-		if busy, _ := users.update(&view.Explanation{Peers: []view.PeerConnections{step.peer}}); len(busy) != step.busy {
+		if busy, _ := users.update(&api.Explanation{Peers: []api.PeerConnections{step.peer}}); len(busy) != step.busy {
 			t.Errorf("after %+v the busy directors are %q", step.peer, busy)
 		}
 	}

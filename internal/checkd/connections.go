@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"saru/health"
+	"saru/internal/checkd/api"
 	"saru/internal/checkd/cluster"
-	"saru/internal/checkd/view"
 )
 
 // countForPeer counts in this director's kernel, for a peer that waits for a drain to end.
@@ -22,9 +22,9 @@ func (d *daemon) countForPeer(ctx context.Context, s health.Selector) (n cluster
 	return n
 }
 
-func (d *daemon) countOnPeers(ctx context.Context, s selection) (all []view.PeerConnections) {
+func (d *daemon) countOnPeers(ctx context.Context, s selection) (all []api.PeerConnections) {
 	for _, n := range d.node.CountOnPeers(ctx, s) {
-		all = append(all, view.PeerConnections{Node: n.Node, Connections: n.Connections, Serving: n.Serving, Unknown: n.Unknown})
+		all = append(all, api.PeerConnections{Node: n.Node, Connections: n.Connections, Serving: n.Serving, Unknown: n.Unknown})
 	}
 	return all
 }

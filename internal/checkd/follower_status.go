@@ -8,16 +8,16 @@ import (
 	"strings"
 	"time"
 
+	"saru/internal/checkd/api"
 	"saru/internal/checkd/names"
 	"saru/internal/checkd/settings"
-	"saru/internal/checkd/view"
 )
 
 // mostNameProblems keeps the status readable when a name server fails for all names.
 const mostNameProblems = 20
 
 // report adds the followed names and their problems to a status.
-func (f *follower) report(st *view.Status) {
+func (f *follower) report(st *api.Status) {
 	s := f.d.reloader.current.Load().Settings
 	servers := map[names.Query]int{}
 	for _, all := range s.Found {
@@ -36,7 +36,7 @@ func (f *follower) report(st *view.Status) {
 		if n == nil { // A reload is under way.
 			continue
 		}
-		st.Names = append(st.Names, view.Name{
+		st.Names = append(st.Names, api.Name{
 			Name: q.Name, Type: q.Type(), Servers: servers[q], Rotating: n.tracker.Rotating(),
 			Answered: n.answered, FailingSince: n.failing, Error: n.failure,
 		})

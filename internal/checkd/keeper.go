@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"saru/health"
+	"saru/internal/checkd/api"
 	"saru/internal/checkd/cluster"
-	"saru/internal/checkd/view"
 	"saru/internal/checkd/writer"
 	"saru/internal/eventlog"
 	"saru/internal/natports"
@@ -34,7 +34,7 @@ type keeper struct {
 	table    health.Table       // as written, in the order of config; nil before that
 	retired  []health.ServiceID // ours, no longer configured, and not yet deleted
 	failures map[health.ServiceID]string
-	counters view.Counters // those of the kernel
+	counters api.Counters // those of the kernel
 }
 
 // wholeTable is the key in keeper.failures for an error that concerns all services.

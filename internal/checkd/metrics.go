@@ -3,7 +3,7 @@ package checkd
 import (
 	"time"
 
-	"saru/internal/checkd/view"
+	"saru/internal/checkd/api"
 	"saru/internal/metrics"
 	"saru/internal/shortage"
 )
@@ -24,7 +24,7 @@ func (d *daemon) scrape(s *metrics.Sink) error {
 	s.Gauge("peers", "Other directors whose checkd answers.", float64(len(st.Peers)))
 	s.Gauge("checks", "Distinct health checks in the configuration.", float64(t.Checks))
 	s.Gauge("checks_here", "Health checks that this director runs.", float64(t.ChecksHere))
-	for state, n := range map[string]int{view.Up: t.Up, view.Down: t.Down, view.Drained: t.Drained, view.Unchecked: t.Unchecked} {
+	for state, n := range map[string]int{api.Up: t.Up, api.Down: t.Down, api.Drained: t.Drained, api.Unchecked: t.Unchecked} {
 		s.Gauge("servers", "Real servers, counted once for each of their services.", float64(n), "state", state)
 	}
 	counters := func(name, help, label string, values map[string]uint64) {
@@ -53,7 +53,7 @@ func (d *daemon) scrape(s *metrics.Sink) error {
 		}
 		for _, r := range v.Servers {
 			labels := []string{"service", v.ID, "server", r.Address.String()}
-			s.Flag("server_down", "Whether a real server has failed.", r.State == view.Down, labels...)
+			s.Flag("server_down", "Whether a real server has failed.", r.State == api.Down, labels...)
 			s.Gauge("server_weight", "Weight of a real server in IPVS.", float64(r.Weight), labels...)
 		}
 	}

@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
+	"saru/internal/checkd/api"
 	"saru/internal/checkd/names"
 	"saru/internal/checkd/settings"
-	"saru/internal/checkd/view"
 	"saru/internal/eventlog"
 	"saru/internal/task"
 )
@@ -79,7 +79,7 @@ func (m move) describe(h settings.Host) string {
 }
 
 // report adds the names that have moved to the problems of a status.
-func (w *hostWatch) report(st *view.Status) {
+func (w *hostWatch) report(st *api.Status) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	reported := 0

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"saru/internal/checkd/api"
 	"saru/internal/checkd/settings"
-	"saru/internal/checkd/view"
 )
 
 // fixedAnswer has the addresses of every name. Without any, its lookups time out.
@@ -45,7 +45,7 @@ func TestPlainNameThatMovedIsAProblem(t *testing.T) {
 	} {
 		d.Loader.Resolver = step.answer
 		w.look(t.Context(), hosts)
-		var st view.Status
+		var st api.Status
 		if w.report(&st); strings.Contains(strings.Join(st.Problems, ""), "the address 10.0.0.3 since") != step.moved {
 			t.Errorf("step %d: %q", i, st.Problems)
 		}

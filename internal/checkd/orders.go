@@ -5,14 +5,14 @@ import (
 	"slices"
 
 	"saru/health"
-	"saru/internal/checkd/view"
+	"saru/internal/checkd/api"
 )
 
 // orders lists the drains and forced verdicts in force, the oldest first.
-func (d *daemon) orders() (all []view.Order) {
+func (d *daemon) orders() (all []api.Order) {
 	services := d.reloader.current.Load().Services
 	for _, o := range d.node.OrdersInForce() {
-		v := view.Order{Command: o.Topic + " " + o.Value, Since: o.Since}
+		v := api.Order{Command: o.Topic + " " + o.Value, Since: o.Since}
 		switch o.Value {
 		case "yes":
 			v.Command = "drain"
@@ -33,7 +33,7 @@ func (d *daemon) orders() (all []view.Order) {
 			all = append(all, v)
 		}
 	}
-	slices.SortFunc(all, func(a, b view.Order) int {
+	slices.SortFunc(all, func(a, b api.Order) int {
 		return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.Server, b.Server), cmp.Compare(a.Service, b.Service))
 	})
 	return all

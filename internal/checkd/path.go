@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"saru/health"
-	"saru/internal/checkd/view"
+	"saru/internal/checkd/api"
 	"saru/internal/clientpath"
 )
 
@@ -16,7 +16,7 @@ func isPathProbe(p *health.Probe) bool {
 
 // addRemedy names the fault and the remedy of a server that fails a path check. While another
 // check fails too the server is probably just down, so only a claim on the address is named.
-func (e *explainer) addRemedy(r *view.Server, probes []*health.Probe) {
+func (e *explainer) addRemedy(r *api.Server, probes []*health.Probe) {
 	if !slices.ContainsFunc(probes, isPathProbe) {
 		return
 	}
@@ -50,9 +50,9 @@ type pathProblems struct {
 	count int
 }
 
-func (p *pathProblems) add(s *view.Service) {
+func (p *pathProblems) add(s *api.Service) {
 	for _, r := range s.Servers {
-		if r.Remedy == nil || r.State != view.Down && !clientpath.Fault(r.Cause).DivertsClients() {
+		if r.Remedy == nil || r.State != api.Down && !clientpath.Fault(r.Cause).DivertsClients() {
 			continue
 		}
 		if p.count++; p.count == 1 {

@@ -3,8 +3,8 @@ package checkd
 import (
 	"testing"
 
+	"saru/internal/checkd/api"
 	"saru/internal/checkd/cluster"
-	"saru/internal/checkd/view"
 	"saru/internal/eventlog"
 	"saru/test/released"
 )
@@ -12,7 +12,7 @@ import (
 func TestReleasedFields(t *testing.T) {
 	var all []string
 	for name, v := range map[string]any{
-		"status": view.Status{}, "explain": view.Explanation{}, "reload": view.Configuration{}, "selection": view.Selection{},
+		"status": api.Status{}, "explain": api.Explanation{}, "reload": api.Configuration{}, "selection": api.Selection{},
 		"event": eventlog.Event{}, "cluster": cluster.Status{}, "state file": state{},
 	} {
 		all = append(all, released.Fields(t, name, v)...)
@@ -20,7 +20,7 @@ func TestReleasedFields(t *testing.T) {
 	for _, kind := range []string{kindCheck, kindService, kindOperator} {
 		all = append(all, "event.kind = "+kind)
 	}
-	for _, state := range []string{view.Up, view.Down, view.Drained, view.Unchecked, view.Fallback, view.Leaving} {
+	for _, state := range []string{api.Up, api.Down, api.Drained, api.Unchecked, api.Fallback, api.Leaving} {
 		all = append(all, "status.services[].servers[].state = "+state)
 	}
 	released.Keep(t, "fields", all)

@@ -11,9 +11,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"saru/internal/checkd/api"
 	"saru/internal/checkd/loader"
 	"saru/internal/checkd/settings"
-	"saru/internal/checkd/view"
 	"saru/internal/eventlog"
 )
 
@@ -44,7 +44,7 @@ type reloader struct {
 // loaded is the configuration in use. It is never modified.
 type loaded struct {
 	*settings.Settings
-	view view.Configuration
+	view api.Configuration
 }
 
 func newReloader(d *daemon) *reloader {
@@ -188,7 +188,7 @@ func (r *reloader) apply(conf *loader.Result) error {
 	d.shortages.configure(&conf.Config)
 	d.scheduler.LimitPrograms(conf.MaxPrograms)
 	d.alerts.Configure(conf.Settings)
-	r.current.Store(&loaded{conf.Settings, view.Configuration{
+	r.current.Store(&loaded{conf.Settings, api.Configuration{
 		File: r.source.path, Digest: d.node.Status().Config, Loaded: time.Now(), Remarks: conf.Remarks,
 	}})
 	d.events.info(eventlog.Settings, "loaded %s: %d services, %d checks", r.source.path, len(conf.Services), len(conf.Probes))

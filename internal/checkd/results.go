@@ -5,7 +5,7 @@ import (
 
 	"saru/health"
 	"saru/health/checker"
-	"saru/internal/checkd/view"
+	"saru/internal/checkd/api"
 )
 
 // results keeps the last results of each probe, for "checkd explain".
@@ -16,7 +16,7 @@ type results struct {
 }
 
 type history struct {
-	ring  [10]view.Result
+	ring  [10]api.Result
 	added int
 }
 
@@ -43,11 +43,11 @@ func (r *results) add(result *checker.Result) {
 		h = new(history)
 		r.probes[result.Probe.ID] = h
 	}
-	h.ring[h.added%len(h.ring)] = view.Result{Time: result.Start, Seconds: result.Duration.Seconds(), Error: result.Cause}
+	h.ring[h.added%len(h.ring)] = api.Result{Time: result.Start, Seconds: result.Duration.Seconds(), Error: result.Cause}
 	h.added++
 }
 
-func (r *results) of(id health.ProbeID) (last []view.Result) {
+func (r *results) of(id health.ProbeID) (last []api.Result) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if h := r.probes[id]; h != nil {
@@ -58,7 +58,7 @@ func (r *results) of(id health.ProbeID) (last []view.Result) {
 	return last
 }
 
-func (r *results) count(c *view.Counters) {
+func (r *results) count(c *api.Counters) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	c.Passed, c.Failed, c.Inconclusive = r.outcomes[checker.Passed], r.outcomes[checker.Failed], r.outcomes[checker.Inconclusive]

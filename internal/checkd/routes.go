@@ -7,7 +7,7 @@ import (
 	"net/http"
 
 	"saru/health"
-	"saru/internal/checkd/view"
+	"saru/internal/checkd/api"
 	"saru/internal/control"
 )
 
@@ -47,11 +47,11 @@ func (d *daemon) routes() http.Handler {
 type question func(*http.Request) (any, error)
 
 func (d *daemon) answerExplain(r *http.Request) (any, error) {
-	s, err := d.selection(r.Context(), view.Selection{Server: r.FormValue("server"), Service: r.FormValue("service")}, d.reloader.current.Load().Services)
+	s, err := d.selection(r.Context(), api.Selection{Server: r.FormValue("server"), Service: r.FormValue("service")}, d.reloader.current.Load().Services)
 	if err != nil {
 		return nil, err
 	}
-	var peers []view.PeerConnections
+	var peers []api.PeerConnections
 	if r.FormValue("peers") != "" {
 		peers = d.countOnPeers(r.Context(), s)
 	}
@@ -68,7 +68,7 @@ func (d *daemon) answerReload(r *http.Request) (any, error) {
 // order answers when this director's kernel follows the order.
 func (d *daemon) order(name string, give func(health.Selector) error) question {
 	return func(r *http.Request) (any, error) {
-		var asked view.Selection
+		var asked api.Selection
 		body := json.NewDecoder(r.Body)
 		body.DisallowUnknownFields() // a misspelt "server" would select the whole service
 		if err := body.Decode(&asked); err != nil {

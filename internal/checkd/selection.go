@@ -10,8 +10,8 @@ import (
 	"strings"
 
 	"saru/health"
+	"saru/internal/checkd/api"
 	"saru/internal/checkd/settings"
-	"saru/internal/checkd/view"
 )
 
 // A selection is a view.Selection with its names resolved.
@@ -19,9 +19,9 @@ type selection []health.Selector
 
 // selection fails unless s matches something in the services: a typing error must not pass
 // for a drain.
-func (d *daemon) selection(ctx context.Context, s view.Selection, services []health.Service) (found selection, err error) {
+func (d *daemon) selection(ctx context.Context, s api.Selection, services []health.Service) (found selection, err error) {
 	s.Server, s.Service = strings.TrimSpace(s.Server), strings.TrimSpace(s.Service)
-	if s == (view.Selection{}) {
+	if s == (api.Selection{}) {
 		return nil, errors.New("name a real server, or a service with --service")
 	}
 	servers := []netip.AddrPort{{}}

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"saru/health"
+	"saru/internal/checkd/api"
 	"saru/internal/checkd/cluster"
-	"saru/internal/checkd/view"
 	"saru/internal/checkd/writer"
 )
 
@@ -17,7 +17,7 @@ type snapshot struct {
 	services []service
 	failures []string
 	foreign  int
-	counters view.Counters
+	counters api.Counters
 }
 
 // A service is one virtual service as configured, as wanted, and as it is.
@@ -48,19 +48,19 @@ func (k *keeper) snapshot() snapshot {
 	return snap
 }
 
-func (d *daemon) status(withServices bool) *view.Status {
+func (d *daemon) status(withServices bool) *api.Status {
 	snap, shared, alerts := d.keeper.snapshot(), d.node.Status(), d.alerts.Stats()
-	st := &view.Status{
+	st := &api.Status{
 		Node: shared.Node, PID: os.Getpid(), Started: d.started, Blind: shared.Blind,
 		Configuration: d.reloader.current.Load().view, Counters: snap.counters,
-		Totals: view.Totals{Foreign: snap.foreign, Checks: shared.Probes, ChecksHere: shared.Checked},
+		Totals: api.Totals{Foreign: snap.foreign, Checks: shared.Probes, ChecksHere: shared.Checked},
 	}
 	st.Configuration.Digest, st.Orders = shared.Config, d.orders()
 	d.results.count(&st.Counters)
 	st.Counters.Reloads, st.Counters.RefusedReloads = d.reloader.taken.Load(), d.reloader.refused.Load()
 	st.Counters.Alerts, st.Counters.FailedAlerts = alerts.Sent, alerts.Failed
 	for _, p := range shared.Peers {
-		st.Peers = append(st.Peers, view.Peer{Node: p.Name, Address: p.Addr.String(), Digest: p.Config, Blind: p.Blind})
+		st.Peers = append(st.Peers, api.Peer{Node: p.Name, Address: p.Addr.String(), Digest: p.Config, Blind: p.Blind})
 	}
 	for _, line := range st.Configuration.Errors {
 		st.Problems = append(st.Problems, "reload refused: "+line)

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	checkd "saru/internal/checkd/view"
+	checkd "saru/internal/checkd/api"
 	"saru/internal/config"
 	"saru/internal/saru/admin"
 	"saru/internal/saru/view"

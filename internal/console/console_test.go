@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	checkd "saru/internal/checkd/view"
+	checkd "saru/internal/checkd/api"
 	"saru/internal/control"
 	"saru/internal/saru/admin"
 )

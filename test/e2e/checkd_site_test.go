@@ -17,7 +17,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/checkd/view"
+	"saru/internal/checkd/api"
 	"saru/internal/control"
 	"saru/ipvs"
 	"saru/test/lab"
@@ -85,9 +85,9 @@ func (f *farm) startChecker(d *lab.Director, name, config string) *lab.Process {
 func (f *farm) says(d *lab.Director, text string) {
 	f.t.Helper()
 	f.eventually(d.Name+" says "+text, func() error {
-		var st view.Status
+		var st api.Status
 		var out strings.Builder
-		socket := fmt.Sprintf("/proc/%d/root%s", f.running[d.Name+" checkd"].Pid(), view.DefaultSocket)
+		socket := fmt.Sprintf("/proc/%d/root%s", f.running[d.Name+" checkd"].Pid(), api.DefaultSocket)
 		if err := errors.Join(control.NewClient(socket).Get(f.t.Context(), "/status?brief=1", &st), st.Print(&out)); err != nil || strings.Contains(out.String(), text) {
 			return err
 		}

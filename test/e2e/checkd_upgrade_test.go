@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/checkd/view"
+	"saru/internal/checkd/api"
 	"saru/internal/control"
 	"saru/test/lab"
 	"saru/test/need"
@@ -42,8 +42,8 @@ func TestCheckdRollingUpgrade(t *testing.T) {
 		t.Helper()
 		for _, d := range f.lab.Directors {
 			f.eventually(d.Name+" has no problem", func() error {
-				var st view.Status
-				socket := fmt.Sprintf("/proc/%d/root%s", f.running[d.Name+" checkd"].Pid(), view.DefaultSocket)
+				var st api.Status
+				socket := fmt.Sprintf("/proc/%d/root%s", f.running[d.Name+" checkd"].Pid(), api.DefaultSocket)
 				if err := control.NewClient(socket).Get(t.Context(), "/status?brief=1", &st); err != nil || st.Problems == nil {
 					return err
 				}

@@ -20,7 +20,7 @@ import (
 	"syscall"
 	"time"
 
-	"saru/internal/checkd/view"
+	"saru/internal/checkd/api"
 	"saru/internal/control"
 	"saru/internal/task"
 )
@@ -63,7 +63,7 @@ func isDaemon(pid int) bool {
 // Socket returns the control socket. Several instances may run, so all but the usual
 // one replace the default with a name of their own.
 func (i *Instance) Socket(configured string) string {
-	if name := filepath.Base(i.Config); configured == view.DefaultSocket && name != usualConfig && name != "checkd.toml" {
+	if name := filepath.Base(i.Config); configured == api.DefaultSocket && name != usualConfig && name != "checkd.toml" {
 		return strings.TrimSuffix(configured, "sock") + name + ".sock"
 	}
 	return configured
@@ -86,7 +86,7 @@ func (i *Instance) Start(ctx context.Context, program string, argv []string, soc
 	}()
 	var err error
 	for err == nil && task.Pause(ctx, poll) {
-		var st view.Status
+		var st api.Status
 		if control.NewClient(socket).Get(ctx, "/status?brief=1", &st) != nil || st.PID != cmd.Process.Pid {
 			continue
 		}

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"saru/health"
+	"saru/internal/checkd/api"
 	"saru/internal/checkd/names"
-	"saru/internal/checkd/view"
 	"saru/internal/config"
 	"saru/internal/metrics"
 )
@@ -106,7 +106,7 @@ func (b *builder) globals(f *File) {
 	s.Maintenance, s.Cluster, s.Mail = f.Maintenance, f.Cluster, f.Mail
 	s.MaxPrograms = cmp.Or(int(f.MaxPrograms), 32)
 	s.Cluster.KeyFile = cmp.Or(s.Cluster.KeyFile, "/etc/saru/cluster.key")
-	s.Socket, s.Metrics = cmp.Or(f.Control.Socket, view.DefaultSocket), valueOr(f.Control.Metrics, defaultMetrics)
+	s.Socket, s.Metrics = cmp.Or(f.Control.Socket, api.DefaultSocket), valueOr(f.Control.Metrics, defaultMetrics)
 
 	b.ok(f.At("control.socket"), config.SocketPath("control.socket", s.Socket))
 	b.ok(f.At("control.metrics"), metrics.CheckAddress(s.Metrics, defaultMetrics))

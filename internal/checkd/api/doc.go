@@ -1,4 +1,4 @@
-// Package view has the answers of checkd's control socket, as JSON and as text.
+// Package api has the answers of checkd's control socket, as JSON and as text.
 //
 //	GET  /status    Status; with ?brief=1 without its Services
 //	GET  /cluster   cluster.Status, which saru polls
@@ -13,4 +13,4 @@
 // A POST acts on all directors. Bad input gets status 400, with cause and cure as text.
 //
 // What must hold: fields are added, never renamed. No answer contains a password.
-package view
+package api
