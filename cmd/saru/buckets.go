@@ -6,7 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"saru/internal/cli"
-	"saru/internal/saru/view"
+	"saru/internal/saru/api"
 )
 
 // bucketsCommand returns 'saru buckets'.
@@ -21,7 +21,7 @@ func bucketsCommand(f *cli.Flags) *cobra.Command {
 			}
 			ctx, cancel := context.WithTimeout(cmd.Context(), cli.AnswerWithin)
 			defer cancel()
-			var b view.Buckets
+			var b api.Buckets
 			if err := c.Get(ctx, "/buckets", &b); err != nil {
 				return err
 			}

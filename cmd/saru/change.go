@@ -9,8 +9,8 @@ import (
 
 	"saru/internal/cli"
 	"saru/internal/config"
+	"saru/internal/saru/api"
 	"saru/internal/saru/engine"
-	"saru/internal/saru/view"
 	"saru/partition"
 )
 
@@ -90,7 +90,7 @@ func weightCommand(f *cli.Flags) *cobra.Command {
 			if err != nil || n < 1 || n > partition.MaxWeight {
 				return config.Bad("weight %q: use 1 to %d as the last argument; 'saru drain' gives the share away", args[last], partition.MaxWeight)
 			}
-			t, err := post(cmd, f, args[:last], view.Weight{Weight: n})
+			t, err := post(cmd, f, args[:last], api.Weight{Weight: n})
 			if err != nil {
 				return err
 			}

@@ -7,16 +7,16 @@ import (
 	"strings"
 	"testing"
 
-	"saru/internal/saru/view"
+	"saru/internal/saru/api"
 )
 
 // clientsOf returns what a director's status says of clients at another.
-func (n *node) clientsOf(name string) (c view.ClientsStatus) {
+func (n *node) clientsOf(name string) (c api.ClientsStatus) {
 	st, err := n.status()
 	if err != nil {
 		return c
 	}
-	i := slices.IndexFunc(st.Members, func(m view.MemberStatus) bool { return m.Name == name })
+	i := slices.IndexFunc(st.Members, func(m api.MemberStatus) bool { return m.Name == name })
 	if i < 0 {
 		return c
 	}
@@ -24,17 +24,17 @@ func (n *node) clientsOf(name string) (c view.ClientsStatus) {
 }
 
 // everywhere waits until all directors say so of clients at one.
-func (l *lab) everywhere(what, name string, is func(c view.ClientsStatus) bool) {
+func (l *lab) everywhere(what, name string, is func(c api.ClientsStatus) bool) {
 	l.Helper()
 	l.until(what, func(map[string]int) bool {
 		return !slices.ContainsFunc(l.nodes, func(n *node) bool { return !is(n.clientsOf(name)) })
 	})
 }
 
-func answered(c view.ClientsStatus) bool {
+func answered(c api.ClientsStatus) bool {
 	return (c.View == "answered" || c.View == "reached") && !c.Fails
 }
-func fails(c view.ClientsStatus) bool { return c.View == "not answered" && c.Fails }
+func fails(c api.ClientsStatus) bool { return c.View == "not answered" && c.Fails }
 
 // watched waits until all directors try each other in every way.
 func (l *lab) watched() {

@@ -13,13 +13,13 @@ import (
 
 	"saru/internal/cli"
 	"saru/internal/config"
-	"saru/internal/saru/admin"
+	"saru/internal/saru/api"
 	"saru/internal/task"
 )
 
 // A target is the director that a command is meant for.
 type target struct {
-	admin.Client
+	api.Client
 	name string // "" for the local one
 }
 
@@ -61,7 +61,7 @@ func statusCommand(f *cli.Flags) *cobra.Command {
 
 // printFeed prints other directors' events. Without follow, a missing director is an error.
 // With follow even the local one may restart, once it has answered.
-func printFeed(cmd *cobra.Command, feed *admin.Feed, follow, asJSON bool) error {
+func printFeed(cmd *cobra.Command, feed *api.Feed, follow, asJSON bool) error {
 	ctx := cmd.Context()
 	down := false
 	for pause := time.Duration(0); task.Pause(ctx, pause); pause = time.Second {
@@ -89,7 +89,7 @@ func printFeed(cmd *cobra.Command, feed *admin.Feed, follow, asJSON bool) error 
 	return nil
 }
 
-func printEventOf(w io.Writer, e admin.Event, asJSON bool) error {
+func printEventOf(w io.Writer, e api.Event, asJSON bool) error {
 	if asJSON {
 		return json.NewEncoder(w).Encode(e)
 	}

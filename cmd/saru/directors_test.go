@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"saru/internal/control"
-	"saru/internal/saru/admin"
+	"saru/internal/saru/api"
 	"saru/test/released"
 )
 
@@ -27,9 +27,9 @@ func (n *node) prints(command string, status int, pattern string) {
 }
 
 // hearsFrom waits until gossip has brought the others' addresses, which may follow their heartbeats.
-func (n *node) hearsFrom(others ...string) admin.Client {
+func (n *node) hearsFrom(others ...string) api.Client {
 	n.Helper()
-	c := admin.Client{Local: control.NewClient(n.dir + "/" + n.name + ".sock")}
+	c := api.Client{Local: control.NewClient(n.dir + "/" + n.name + ".sock")}
 	n.eventually("gossip has the others", func() string {
 		for _, name := range others {
 			if _, err := c.Status(n.Context(), name); err != nil && strings.Contains(err.Error(), "unreachable") {
@@ -47,7 +47,7 @@ func TestClusterFromOnePlace(t *testing.T) {
 	l.edit(pace.lease.String(), (3 * pace.lease).String())
 	l.start()
 	d1, d3 := l.nodes[0], l.nodes[2]
-	feed := admin.Feed{Client: d1.hearsFrom("d2", "d3")}
+	feed := api.Feed{Client: d1.hearsFrom("d2", "d3")}
 	d1.prints("status 10.9.0.4", 0, "seen by d3")
 	d1.prints("drain d4", 2, "use one of d1, d2, d3")
 	d1.prints("weight D3 50", 0, "^d3 has weight 50\n$")

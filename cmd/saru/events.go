@@ -5,7 +5,7 @@ import (
 
 	"saru/internal/cli"
 	"saru/internal/eventlog"
-	"saru/internal/saru/admin"
+	"saru/internal/saru/api"
 )
 
 func eventsCommand(f *cli.Flags) *cobra.Command {
@@ -19,7 +19,7 @@ func eventsCommand(f *cli.Flags) *cobra.Command {
 				return err
 			}
 			if all || t.name != "" {
-				return printFeed(cmd, &admin.Feed{Client: t.Client, Only: t.name}, follow, asJSON)
+				return printFeed(cmd, &api.Feed{Client: t.Client, Only: t.name}, follow, asJSON)
 			}
 			return cli.ShowEvents(cmd, t.Local, follow, asJSON, func() cli.Answer { return new(eventlog.Event) })
 		},

@@ -7,7 +7,7 @@ import (
 
 	"saru/internal/cli"
 	"saru/internal/config"
-	"saru/internal/saru/view"
+	"saru/internal/saru/api"
 	"saru/partition"
 )
 
@@ -40,8 +40,8 @@ the protocol has ports, and none where it has not.`,
 			}
 			ctx, cancel := context.WithTimeout(cmd.Context(), cli.AnswerWithin)
 			defer cancel()
-			var e view.Explanation
-			if err := c.Get(ctx, view.ExplainQuery(args[0], args[1], args[2]), &e); err != nil {
+			var e api.Explanation
+			if err := c.Get(ctx, api.ExplainQuery(args[0], args[1], args[2]), &e); err != nil {
 				return err
 			}
 			return cli.Show(cmd.OutOrStdout(), &e, asJSON)

@@ -12,15 +12,15 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/saru/view"
+	"saru/internal/saru/api"
 )
 
-func (n *node) explain(args ...string) (*view.Explanation, error) {
+func (n *node) explain(args ...string) (*api.Explanation, error) {
 	out, err := n.saru(append([]string{"explain", "--json"}, args...)...)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %s", err, out)
 	}
-	var e view.Explanation
+	var e api.Explanation
 	return &e, json.Unmarshal([]byte(out), &e)
 }
 
@@ -35,14 +35,14 @@ func TestExplainNamesTheAcceptor(t *testing.T) {
 	l.plug(client, "br0", "client", "10.9.0.1")
 	for port := 30000; port < 30012; port++ {
 		from := fmt.Sprintf("10.9.0.1:%d", port)
-		var told []*view.Explanation
+		var told []*api.Explanation
 		for _, n := range l.nodes {
 			e, err := n.explain("tcp", from, "10.9.0.100:80")
 			l.must(err)
 			if e.Here.Node != n.name || !e.Here.Lease || e.Here.Open != (e.Owner == n.name) {
 				t.Errorf("%s says of itself %+v, owner %s", n.name, e.Here, e.Owner)
 			}
-			e.Here, e.Rest = view.HereExplanation{}, nil // the hand-over may still linger
+			e.Here, e.Rest = api.HereExplanation{}, nil // the hand-over may still linger
 			told = append(told, e)
 		}
 		if !reflect.DeepEqual(told[0], told[1]) {
@@ -67,7 +67,7 @@ func TestExplainNamesTheAcceptor(t *testing.T) {
 	for _, n := range l.nodes {
 		out, err := n.saru("buckets", "--json")
 		l.must(err)
-		var b view.Buckets
+		var b api.Buckets
 		l.must(json.Unmarshal([]byte(out), &b))
 		for _, s := range b.Buckets {
 			if s.Count.OpenAdmitted > 0 && !s.Open || s.Open != (s.Owner == n.name) {

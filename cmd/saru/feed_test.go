@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 
-	"saru/internal/saru/admin"
+	"saru/internal/saru/api"
 	"saru/test/need"
 )
 
@@ -37,7 +37,7 @@ func TestFeedOfOtherSharesOutlivesARestart(t *testing.T) {
 	d1, d2 := l.nodes[0], l.nodes[1]
 	d2.editOwn("[share]", "[[share]]\nid = 2\naddresses = ['10.9.0.101']\ninterface = 'eth0'\ntarget = 'local'\n[[share]]")
 	l.start()
-	feed := &admin.Feed{Client: d1.hearsFrom("d2")}
+	feed := &api.Feed{Client: d1.hearsFrom("d2")}
 
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/saru/view"
+	"saru/internal/saru/api"
 	"saru/test/need"
 	"saru/test/released"
 )
@@ -206,7 +206,7 @@ func TestGrayFailuresOfAll(t *testing.T) {
 			s.run(s.near, "ip neigh flush to 10.9.0.100")
 			s.until("health is critical", func(map[string]int) bool {
 				st, err := s.nodes[0].status()
-				return err == nil && st.Health().Level == view.Unserved
+				return err == nil && st.Health().Level == api.Unserved
 			})
 			for _, n := range s.nodes {
 				n.shows(c.says)

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"saru/internal/cli"
-	"saru/internal/saru/view"
+	"saru/internal/saru/api"
 )
 
 // healthCommand returns the command that monitoring and scripts ask.
@@ -29,13 +29,13 @@ needs attention, and 2 if clients are not served or the daemon does not answer.`
 			line := h.Line()
 			if icinga {
 				line = h.Plugin()
-			} else if h.Level == view.Unknown {
-				h.Level = view.Unserved
+			} else if h.Level == api.Unknown {
+				h.Level = api.Unserved
 			}
 			if _, err := fmt.Fprintln(cmd.OutOrStdout(), strings.ReplaceAll(line, "\n", "; ")); err != nil {
 				return err
 			}
-			if h.Level == view.Healthy {
+			if h.Level == api.Healthy {
 				return nil
 			}
 			return cli.Exit(h.Level)
@@ -45,19 +45,19 @@ needs attention, and 2 if clients are not served or the daemon does not answer.`
 	return cmd
 }
 
-func health(ctx context.Context, f *cli.Flags) view.Health {
+func health(ctx context.Context, f *cli.Flags) api.Health {
 	ctx, cancel := context.WithTimeout(ctx, cli.AnswerWithin)
 	defer cancel()
-	var st view.Status
+	var st api.Status
 	c, err := client(f)
 	if err == nil {
 		err = c.Get(ctx, "/status", &st)
 	}
 	switch {
 	case errors.Is(err, os.ErrPermission):
-		return view.Health{Level: view.Unknown, Why: err.Error()}
+		return api.Health{Level: api.Unknown, Why: err.Error()}
 	case err != nil:
-		return view.Health{Level: view.Unserved, Why: "no answer: " + err.Error()}
+		return api.Health{Level: api.Unserved, Why: "no answer: " + err.Error()}
 	}
 	return st.Health()
 }

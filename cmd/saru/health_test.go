@@ -13,15 +13,15 @@ import (
 
 	"saru/internal/cli"
 	"saru/internal/control"
-	"saru/internal/saru/view"
+	"saru/internal/saru/api"
 )
 
 // Monitoring goes by the exit status, and by one line on standard output.
 func TestHealthEndsWithItsStatus(t *testing.T) {
-	st := view.Status{
-		Cluster: "web", Node: "d1", Role: "director", State: "ready", Engine: view.EngineStatus{Realtime: true}, Filter: view.FilterStatus{Intact: true},
-		Share:   view.ShareStatus{Addresses: []string{"10.9.0.100"}, Total: 256, Buckets: 256, LeaseLeftMS: 200},
-		Members: []view.MemberStatus{{Name: "d1", Role: "director", State: "ready", Buckets: 256}},
+	st := api.Status{
+		Cluster: "web", Node: "d1", Role: "director", State: "ready", Engine: api.EngineStatus{Realtime: true}, Filter: api.FilterStatus{Intact: true},
+		Share:   api.ShareStatus{Addresses: []string{"10.9.0.100"}, Total: 256, Buckets: 256, LeaseLeftMS: 200},
+		Members: []api.MemberStatus{{Name: "d1", Role: "director", State: "ready", Buckets: 256}},
 	}
 	dir := t.TempDir()
 	file := filepath.Join(dir, "saru.toml")

@@ -20,7 +20,7 @@ import (
 
 	"saru/internal/cli"
 	"saru/internal/control"
-	"saru/internal/saru/view"
+	"saru/internal/saru/api"
 	"saru/internal/seal"
 	"saru/partition/nft"
 	"saru/test/datagrams"
@@ -259,10 +259,10 @@ func (n *node) saru(args ...string) (string, error) {
 
 // status asks the daemon's socket, as 'saru status --json' does: a process for
 // each question would take the processor from the daemons.
-func (n *node) status() (*view.Status, error) {
+func (n *node) status() (*api.Status, error) {
 	ctx, cancel := context.WithTimeout(n.Context(), cli.AnswerWithin)
 	defer cancel()
-	var st view.Status
+	var st api.Status
 	return &st, control.NewClient(n.dir+"/"+n.name+".sock").Get(ctx, "/status", &st)
 }
 

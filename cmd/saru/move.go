@@ -13,9 +13,8 @@ import (
 	"saru/internal/cli"
 	"saru/internal/config"
 	"saru/internal/control"
-	"saru/internal/saru/admin"
+	"saru/internal/saru/api"
 	"saru/internal/saru/engine"
-	"saru/internal/saru/view"
 )
 
 // moveCommand returns 'saru move'.
@@ -59,12 +58,12 @@ next move. Run it on any director.`,
 }
 
 // findMove resolves a share's id or address, and a director as 'saru drain' does.
-func findMove(ctx context.Context, c *control.Client, share, director string) (m view.Move, err error) {
+func findMove(ctx context.Context, c *control.Client, share, director string) (m api.Move, err error) {
 	share = strings.TrimSpace(share)
 	if a, err := netip.ParseAddr(share); err == nil {
 		share = a.String() // IPv6 has many spellings
 	}
-	var st view.Status
+	var st api.Status
 	if err := c.Get(ctx, "/status", &st); err != nil {
 		return m, err
 	}
@@ -72,9 +71,9 @@ func findMove(ctx context.Context, c *control.Client, share, director string) (m
 		if id, _ := strconv.Atoi(share); id != s.Share.ID && !slices.Contains(s.Share.Addresses, share) {
 			continue
 		}
-		m = view.Move{Share: s.Share.ID, Director: director}
+		m = api.Move{Share: s.Share.ID, Director: director}
 		if len(s.Members) > 1 { // else the daemon has the better reason: the share may be waiting
-			m.Director, err = admin.Member(s.Members, director)
+			m.Director, err = api.Member(s.Members, director)
 		}
 		return m, err
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
 
-	"saru/internal/saru/view"
+	"saru/internal/saru/api"
 	"saru/test/need"
 )
 
@@ -192,7 +192,7 @@ func TestLastRealServerFails(t *testing.T) {
 	for _, n := range s.nodes {
 		s.run(n.ns, "ipvsadm -d -t 10.9.0.100:80 -r 192.168.6.21:8080")
 	}
-	s.everywhere("the outage is seen", "d1", func(c view.ClientsStatus) bool { return !answered(c) })
+	s.everywhere("the outage is seen", "d1", func(c api.ClientsStatus) bool { return !answered(c) })
 	for _, n := range s.nodes {
 		s.run(n.ns, "ipvsadm -a -t 10.9.0.100:80 -r 192.168.6.21:8080 -m")
 	}

@@ -9,7 +9,7 @@ import (
 
 	"saru/internal/control"
 	"saru/internal/ownership"
-	"saru/internal/saru/view"
+	"saru/internal/saru/api"
 )
 
 // Two shares of one configuration, on one LAN: each is divided among both
@@ -109,10 +109,10 @@ func TestOtherSharesServeOn(t *testing.T) {
 	l.plugInside(d.ns, "eth1", "far", "10.10.0.2")
 	l.edit("[share]", "[[share]]\nid = 7\naddresses = [\"10.10.0.107\"]\ninterface = \"eth1\"\ntarget = \"local\"\n[[share]]")
 	l.start()
-	share := func(socket string) (st view.Status) {
+	share := func(socket string) (st api.Status) {
 		t.Helper()
 		l.eventually(socket+" serves", func() string {
-			st = view.Status{}
+			st = api.Status{}
 			if err := control.NewClient(l.dir+"/"+socket).Get(t.Context(), "/status", &st); err != nil || st.Share.Buckets != 256 {
 				return fmt.Sprintf("%d buckets, %v", st.Share.Buckets, err)
 			}

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/saru/view"
+	"saru/internal/saru/api"
 )
 
 // As many directors as we are made for share the buckets evenly, from a cold
@@ -51,7 +51,7 @@ func TestSixteenDirectors(t *testing.T) {
 	told := func() (group, beats uint64) {
 		st, err := l.nodes[7].status()
 		l.must(err)
-		at := slices.IndexFunc(st.Paths, func(p view.PathStatus) bool { return p.Name == "group" })
+		at := slices.IndexFunc(st.Paths, func(p api.PathStatus) bool { return p.Name == "group" })
 		return st.Paths[at].Sent, st.Engine.Heartbeat
 	}
 	group, beats := told()

@@ -10,8 +10,7 @@ import (
 
 	checkd "saru/internal/checkd/api"
 	"saru/internal/config"
-	"saru/internal/saru/admin"
-	"saru/internal/saru/view"
+	"saru/internal/saru/api"
 )
 
 // The most rows that the page gets.
@@ -25,7 +24,7 @@ func (c *Console) events(r *http.Request) (any, error) {
 	defer c.mu.Unlock()
 	news, _, err := c.feed.Next(r.Context()) // the cluster's panel names missing directors
 	all := slices.Concat(c.recent, news)
-	slices.SortStableFunc(all, func(a, b admin.Event) int { return a.Time.Compare(b.Time) })
+	slices.SortStableFunc(all, func(a, b api.Event) int { return a.Time.Compare(b.Time) })
 	c.recent = all[max(0, len(all)-maxEvents):]
 	return c.recent, err
 }
@@ -146,7 +145,7 @@ func (c *Console) command(r *http.Request) (any, error) {
 	case "freeze", "unfreeze":
 		return nil, c.Saru.Command(ctx, "", body.Command, struct{}{})
 	case "move":
-		return nil, c.Saru.Command(ctx, "", body.Command, view.Move{Share: body.Share, Director: body.Director})
+		return nil, c.Saru.Command(ctx, "", body.Command, api.Move{Share: body.Share, Director: body.Director})
 	}
 	return nil, config.Bad("%q is not a command of the console", body.Command)
 }

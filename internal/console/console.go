@@ -16,7 +16,7 @@ import (
 
 	"saru/internal/config"
 	"saru/internal/control"
-	"saru/internal/saru/admin"
+	"saru/internal/saru/api"
 	"saru/internal/web"
 )
 
@@ -30,12 +30,12 @@ var page embed.FS
 
 // A Console shows the daemons of one director. syncd and checkd need not run.
 type Console struct {
-	Saru          admin.Client
+	Saru          api.Client
 	Syncd, Checkd *control.Client
 
 	mu     sync.Mutex
-	feed   admin.Feed
-	recent []admin.Event // oldest first
+	feed   api.Feed
+	recent []api.Event // oldest first
 }
 
 // Run serves the page until ctx ends, and prints its address to out. listen is a port, or

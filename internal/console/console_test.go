@@ -9,13 +9,13 @@ import (
 
 	checkd "saru/internal/checkd/api"
 	"saru/internal/control"
-	"saru/internal/saru/admin"
+	"saru/internal/saru/api"
 )
 
 // No daemon runs, so a request that passes the guards gets 502.
 func TestGuards(t *testing.T) {
 	none := control.NewClient(t.TempDir() + "/none")
-	h := (&Console{Saru: admin.Client{Local: none}, Syncd: none, Checkd: none}).handler("secret")
+	h := (&Console{Saru: api.Client{Local: none}, Syncd: none, Checkd: none}).handler("secret")
 	for _, c := range []struct {
 		host, origin, token string
 		page, get, post     int

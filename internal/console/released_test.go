@@ -9,8 +9,7 @@ import (
 	"testing"
 
 	"saru/internal/control"
-	"saru/internal/saru/admin"
-	"saru/internal/saru/view"
+	"saru/internal/saru/api"
 	"saru/test/released"
 )
 
@@ -42,7 +41,7 @@ func TestReleasedCommands(t *testing.T) {
 			body, _ := io.ReadAll(r.Body)
 			requests <- fmt.Sprintf("%s %s", r.URL, body)
 		}
-		control.JSON(w, view.Status{Node: "d1", Members: []view.MemberStatus{{Name: "d1"}, {Name: "d2"}}})
+		control.JSON(w, api.Status{Node: "d1", Members: []api.MemberStatus{{Name: "d1"}, {Name: "d2"}}})
 	}))
 	if err != nil {
 		t.Fatal(err)
@@ -52,7 +51,7 @@ func TestReleasedCommands(t *testing.T) {
 	t.Cleanup(func() { <-ended })
 
 	var all []string
-	h := authorized(&Console{Saru: admin.Client{Local: control.NewClient(socket)}})
+	h := authorized(&Console{Saru: api.Client{Local: control.NewClient(socket)}})
 	for _, body := range []string{
 		`{"command":"drain","director":"d2"}`, `{"command":"undrain","director":"d1"}`,
 		`{"command":"freeze"}`, `{"command":"unfreeze"}`, `{"command":"move","share":2,"director":"d2"}`,

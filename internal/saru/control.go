@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"saru/internal/control"
-	"saru/internal/saru/view"
+	"saru/internal/saru/api"
 	"saru/membership"
 )
 
@@ -58,7 +58,7 @@ func (d *daemon) handler() http.Handler {
 }
 
 func (d *daemon) serveWeight(w http.ResponseWriter, r *http.Request) {
-	var body view.Weight
+	var body api.Weight
 	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, 4<<10)).Decode(&body); err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return

@@ -28,10 +28,9 @@
 //	   ping       pings the ping nodes
 //	   notify     runs the operator's programs at changes
 //	   remote     carries an operator's request to another director
-//	   admin      asks all directors through one control socket
 //
 //	1  settings   the configuration file, validated
-//	   view       status, health, explain and metrics, as types and as text
+//	   api        status, health, explain and metrics, as types and as text; their client
 //
 //	0  journal    the recent events
 //

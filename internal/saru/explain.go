@@ -8,14 +8,14 @@ import (
 	"time"
 
 	"saru/internal/control"
-	"saru/internal/saru/view"
+	"saru/internal/saru/api"
 	"saru/membership"
 	"saru/partition"
 	"saru/partition/nft"
 )
 
 // explain returns which director accepts a flow, and why.
-func (d *daemon) explain(ctx context.Context, f partition.Flow) (*view.Explanation, error) {
+func (d *daemon) explain(ctx context.Context, f partition.Flow) (*api.Explanation, error) {
 	s := d.current()
 	if len(s.VIPs) == 0 {
 		return nil, errNoShare
@@ -28,7 +28,7 @@ func (d *daemon) explain(ctx context.Context, f partition.Flow) (*view.Explanati
 	if err != nil {
 		return nil, err
 	}
-	e := &view.Explanation{Explanation: pure, Tcpdump: fmt.Sprintf("tcpdump -eni %s '%s'", s.Interface, pure.Capture)}
+	e := &api.Explanation{Explanation: pure, Tcpdump: fmt.Sprintf("tcpdump -eni %s '%s'", s.Interface, pure.Capture)}
 	e.Here.Node = s.Node
 	var bucket membership.BucketInfo
 	err = d.engine.Do(ctx, func(c *membership.Core, now time.Duration) {
@@ -68,7 +68,7 @@ func (d *daemon) serveExplain(w http.ResponseWriter, r *http.Request) {
 }
 
 // buckets collects Buckets.
-func (d *daemon) buckets(ctx context.Context) (*view.Buckets, error) {
+func (d *daemon) buckets(ctx context.Context) (*api.Buckets, error) {
 	if d.filter == nil {
 		return nil, errNoShare
 	}
@@ -76,11 +76,11 @@ func (d *daemon) buckets(ctx context.Context) (*view.Buckets, error) {
 	if err != nil {
 		return nil, err
 	}
-	b := &view.Buckets{Node: d.settings.Node, Buckets: make([]view.BucketStatus, len(counts))}
+	b := &api.Buckets{Node: d.settings.Node, Buckets: make([]api.BucketStatus, len(counts))}
 	err = d.engine.Do(ctx, func(c *membership.Core, now time.Duration) {
 		s := c.Snapshot(now)
 		for i := range b.Buckets {
-			b.Buckets[i] = view.BucketStatus{Bucket: i, Owner: c.Bucket(now, i).Owner, Open: s.Open.Has(i), Rest: s.Rest.Has(i), Count: packetsOf(counts[i])}
+			b.Buckets[i] = api.BucketStatus{Bucket: i, Owner: c.Bucket(now, i).Owner, Open: s.Open.Has(i), Rest: s.Rest.Has(i), Count: packetsOf(counts[i])}
 		}
 	})
 	return b, err
@@ -98,6 +98,6 @@ func (d *daemon) serveBuckets(w http.ResponseWriter, r *http.Request) {
 	control.JSON(w, b)
 }
 
-func packetsOf(s nft.BucketStats) view.BucketPackets {
-	return view.BucketPackets{OpenAdmitted: s.OpenOurs, OpenRefused: s.OpenForeign, RestAdmitted: s.RestOurs, RestRefused: s.RestForeign}
+func packetsOf(s nft.BucketStats) api.BucketPackets {
+	return api.BucketPackets{OpenAdmitted: s.OpenOurs, OpenRefused: s.OpenForeign, RestAdmitted: s.RestOurs, RestRefused: s.RestForeign}
 }

@@ -20,10 +20,9 @@ import (
 	"saru/internal/gossip"
 	"saru/internal/metrics"
 	"saru/internal/ownership"
-	"saru/internal/saru/admin"
+	"saru/internal/saru/api"
 	"saru/internal/saru/settings"
 	"saru/internal/saru/transport"
-	"saru/internal/saru/view"
 	"saru/membership"
 	"saru/test/released"
 )
@@ -31,8 +30,8 @@ import (
 func TestReleasedFields(t *testing.T) {
 	var all []string
 	for name, v := range map[string]any{
-		"status": view.Status{}, "event": eventlog.Event{}, "explain": view.Explanation{}, "buckets": view.Buckets{}, "weight": view.Weight{}, "ownership": ownership.Told{},
-		"cluster": view.Cluster{}, "move": view.Move{}, "director's event": admin.Event{},
+		"status": api.Status{}, "event": eventlog.Event{}, "explain": api.Explanation{}, "buckets": api.Buckets{}, "weight": api.Weight{}, "ownership": ownership.Told{},
+		"cluster": api.Cluster{}, "move": api.Move{}, "director's event": api.Event{},
 	} {
 		all = append(all, released.Fields(t, name, v)...)
 	}
@@ -40,7 +39,7 @@ func TestReleasedFields(t *testing.T) {
 }
 
 func TestReleasedMetrics(t *testing.T) {
-	var st view.Status
+	var st api.Status
 	released.Fill(&st)
 	released.Keep(t, "metrics", released.Metrics(t, metrics.Handler("saru", func(s *metrics.Sink) error {
 		st.Scrape(s)
@@ -71,7 +70,7 @@ func TestReleasedRoutes(t *testing.T) {
 // metric saru_health. Their names are values in the JSON of "saru status --all".
 func TestReleasedHealthLevels(t *testing.T) {
 	var all []string
-	for _, l := range []view.Level{view.Healthy, view.Degraded, view.Unserved, view.Unknown} {
+	for _, l := range []api.Level{api.Healthy, api.Degraded, api.Unserved, api.Unknown} {
 		all = append(all, fmt.Sprintf("%d %s", l, l))
 	}
 	released.Keep(t, "levels", all)

@@ -13,22 +13,22 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"saru/internal/control"
+	"saru/internal/saru/api"
 	"saru/internal/saru/settings"
-	"saru/internal/saru/view"
 )
 
 // othersWithin bounds the wait for another share's answer.
 const othersWithin = 2 * time.Second
 
 // addOthers adds the other shares to the first's status.
-func (d *daemon) addOthers(ctx context.Context, st *view.Status) {
-	st.Shares = []view.OneShare{st.One()}
+func (d *daemon) addOthers(ctx context.Context, st *api.Status) {
+	st.Shares = []api.OneShare{st.One()}
 	ctx, cancel := context.WithTimeout(ctx, othersWithin)
 	defer cancel()
 	for _, o := range d.settings.Others {
-		var other view.Status
+		var other api.Status
 		if err := control.NewClient(o.Socket).Get(ctx, "/status", &other); err != nil {
-			other = view.Status{State: "unknown", Why: err.Error(), Share: view.ShareStatus{ID: o.ID, Addresses: settings.VIPTexts(o.VIPs)}}
+			other = api.Status{State: "unknown", Why: err.Error(), Share: api.ShareStatus{ID: o.ID, Addresses: settings.VIPTexts(o.VIPs)}}
 		}
 		st.Shares = append(st.Shares, other.One())
 		st.Notify.AddFaults(o.ID, other.Notify)

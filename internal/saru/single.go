@@ -9,8 +9,8 @@ import (
 
 	"saru/internal/config"
 	"saru/internal/control"
+	"saru/internal/saru/api"
 	"saru/internal/saru/settings"
-	"saru/internal/saru/view"
 	"saru/membership"
 	"saru/partition/forward"
 )
@@ -36,7 +36,7 @@ func (d *daemon) openRelabelers() error {
 }
 
 // ownerStatus adds the owner and the reasons for choosing it to st, which has its members.
-func ownerStatus(st *view.Status, snap *membership.Snapshot) {
+func ownerStatus(st *api.Status, snap *membership.Snapshot) {
 	st.Share.Prefer, st.Share.Failback, st.Share.Pinned = snap.Preference.Order, &snap.Preference.Failback, snap.Pinned
 	for _, m := range st.Members {
 		if m.Buckets > 0 && m.State != "foreign" {
@@ -51,7 +51,7 @@ func (d *daemon) withMove(next http.Handler) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("/", next)
 	mux.HandleFunc("POST /move", func(w http.ResponseWriter, r *http.Request) {
-		var m view.Move
+		var m api.Move
 		if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, 4<<10)).Decode(&m); err != nil {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return
@@ -68,7 +68,7 @@ func (d *daemon) withMove(next http.Handler) http.Handler {
 	return mux
 }
 
-func (d *daemon) move(ctx context.Context, m view.Move) error {
+func (d *daemon) move(ctx context.Context, m api.Move) error {
 	switch s := d.settings.Pick(m.Share); {
 	case s == nil:
 		return config.Bad("share %d: no such share; 'saru status' lists the shares", m.Share)

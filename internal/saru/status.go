@@ -9,9 +9,9 @@ import (
 
 	"saru/internal/gossip"
 	"saru/internal/metrics"
+	"saru/internal/saru/api"
 	"saru/internal/saru/engine"
 	"saru/internal/saru/settings"
-	"saru/internal/saru/view"
 	"saru/membership"
 	"saru/partition"
 )
@@ -20,12 +20,12 @@ import (
 const changesShown = 8
 
 // configuredStatus returns the part of the status that needs no running share.
-func (d *daemon) configuredStatus() *view.Status {
+func (d *daemon) configuredStatus() *api.Status {
 	s := d.settings
-	st := &view.Status{
-		Cluster: s.Cluster, Node: s.Node, Role: s.Role(), Version: d.Version, Paths: []view.PathStatus{},
-		Share:  view.ShareStatus{ID: s.ID, Addresses: []string{}, Interface: s.Interface, MAC: s.MAC.String(), Target: "local", Sense: s.Sense.String(), Total: s.Buckets},
-		Filter: view.FilterStatus{Backend: s.Backend, XDP: s.XDP},
+	st := &api.Status{
+		Cluster: s.Cluster, Node: s.Node, Role: s.Role(), Version: d.Version, Paths: []api.PathStatus{},
+		Share:  api.ShareStatus{ID: s.ID, Addresses: []string{}, Interface: s.Interface, MAC: s.MAC.String(), Target: "local", Sense: s.Sense.String(), Total: s.Buckets},
+		Filter: api.FilterStatus{Backend: s.Backend, XDP: s.XDP},
 	}
 	if s.IPVS {
 		st.Share.Target = "ipvs"
@@ -39,7 +39,7 @@ func (d *daemon) configuredStatus() *view.Status {
 }
 
 // status collects a Status.
-func (d *daemon) status(ctx context.Context) (*view.Status, error) {
+func (d *daemon) status(ctx context.Context) (*api.Status, error) {
 	s, st := d.settings, d.configuredStatus()
 	st.Share.Services, st.Share.ServicesWhy = serviceStatus(d.current()), d.division.Why()
 	st.Share.Changing = d.division.Changing()
@@ -48,11 +48,11 @@ func (d *daemon) status(ctx context.Context) (*view.Status, error) {
 		return nil, fmt.Errorf("the engine does not answer: %w", err)
 	}
 	st.State, st.Why, st.Master = snap.State.String(), snap.Why, snap.Master
-	st.Frozen, st.Overlap = snap.Frozen, view.OverlapOf(snap.Overlap)
+	st.Frozen, st.Overlap = snap.Frozen, api.OverlapOf(snap.Overlap)
 	st.Epoch = uint64(snap.Epoch.Term)<<32 | uint64(snap.Epoch.Counter)
 	st.Share.Buckets, st.Share.Assigned = snap.Open.Len(), snap.Assigned.Len()
 	st.Share.Fraction = float64(st.Share.Buckets) / float64(s.Buckets)
-	st.Share.LeaseMS, st.Share.LeaseLeftMS = view.Milliseconds(snap.Lease), view.Milliseconds(snap.LeaseLeft)
+	st.Share.LeaseMS, st.Share.LeaseLeftMS = api.Milliseconds(snap.Lease), api.Milliseconds(snap.LeaseLeft)
 	d.memberStatus(st, snap)
 	if s.Single {
 		ownerStatus(st, &snap.Snapshot)
@@ -72,19 +72,19 @@ func (d *daemon) status(ctx context.Context) (*view.Status, error) {
 }
 
 // memberStatus lists the members: this node first, then the others by name.
-func (d *daemon) memberStatus(st *view.Status, snap *engine.Report) {
+func (d *daemon) memberStatus(st *api.Status, snap *engine.Report) {
 	gossiped := d.gossip.Members()
 	found, probes := d.clients.Status()
 	st.Probes = probes
-	st.Quorum = view.QuorumStatus{Policy: snap.Policy, Have: snap.Have, Need: snap.Need}
+	st.Quorum = api.QuorumStatus{Policy: snap.Policy, Have: snap.Have, Need: snap.Need}
 	for i, m := range snap.Members {
 		if m.Name == "" { // of another version's message only the id can be read
 			m.Name = gossipName(gossiped, m.Node)
 		}
 		g := gossiped[m.Name]
-		ms := view.MemberStatus{
+		ms := api.MemberStatus{
 			Name: m.Name, Addr: snap.Addrs[m.Node], Role: m.Role, State: m.State, Why: m.Why, Weight: m.Weight,
-			Buckets: m.Open, SilentMS: view.Milliseconds(m.Silent), Version: g.Version, Clients: found[m.Name],
+			Buckets: m.Open, SilentMS: api.Milliseconds(m.Silent), Version: g.Version, Clients: found[m.Name],
 		}
 		if m.Name == "" {
 			ms.Name = m.Node.String()
@@ -96,12 +96,12 @@ func (d *daemon) memberStatus(st *view.Status, snap *engine.Report) {
 		st.Members = append(st.Members, ms)
 	}
 	for _, g := range gossiped {
-		st.Members = append(st.Members, view.MemberStatus{
+		st.Members = append(st.Members, api.MemberStatus{
 			Name: g.Name, Addr: g.Addr.Addr().String(), Role: g.Role, State: "unheard", Weight: g.Weight, Version: g.Version,
 			Why: "seen in gossip, but no heartbeats arrive; are its UDP port and its frames blocked, or does its share.id differ?",
 		})
 	}
-	slices.SortFunc(st.Members[1:], func(a, b view.MemberStatus) int { return cmp.Compare(a.Name, b.Name) })
+	slices.SortFunc(st.Members[1:], func(a, b api.MemberStatus) int { return cmp.Compare(a.Name, b.Name) })
 }
 
 // gossipName returns the name of a node that gossip knows, or "".
@@ -114,7 +114,7 @@ func gossipName(gossiped map[string]gossip.Peer, id membership.NodeID) string {
 	return ""
 }
 
-func (d *daemon) filterStatus(st *view.Status) {
+func (d *daemon) filterStatus(st *api.Status) {
 	if d.filter == nil {
 		st.Filter.Backend = "none"
 		return
@@ -142,12 +142,12 @@ func (d *daemon) filterStatus(st *view.Status) {
 }
 
 // serviceStatus lists the services that are not divided as the share is.
-func serviceStatus(s *settings.Share) []view.ServiceStatus {
+func serviceStatus(s *settings.Share) []api.ServiceStatus {
 	own := partition.Division{Sense: s.Sense, Method: s.Method}
-	list := []view.ServiceStatus{}
+	list := []api.ServiceStatus{}
 	for _, v := range s.Services {
 		if v.Division != own {
-			list = append(list, view.ServiceStatus{Service: v.String(), Sense: v.Division.String(), Why: v.Why})
+			list = append(list, api.ServiceStatus{Service: v.String(), Sense: v.Division.String(), Why: v.Why})
 		}
 	}
 	return list

@@ -3,7 +3,7 @@ package saru
 import (
 	"testing"
 
-	"saru/internal/saru/view"
+	"saru/internal/saru/api"
 	"saru/partition/nft"
 	"saru/test/fixture/sarutest"
 )
@@ -21,7 +21,7 @@ func TestAllDropsAreCounted(t *testing.T) {
 	d := &daemon{filter: &counting{stats: nft.Stats{
 		Foreign: 1, Superseded: 2, Lapsed: 4, Flood: 8, Pieces: 16, Malformed: 32, Broadcast: 64, Overruns: 128, Silenced: 256, Leaks: 512, Flushed: 1024,
 	}}}
-	var st view.Status
+	var st api.Status
 	d.filterStatus(&st)
 	if f := st.Filter; f.Dropped != 255+1024 || f.Flushed != 1024 || f.Excess != 8 || f.Overruns != 128 || f.Silenced != 256 || f.Leaks != 512 {
 		t.Errorf("%+v", f)

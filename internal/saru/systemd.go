@@ -11,7 +11,7 @@ import (
 	systemd "github.com/coreos/go-systemd/v22/daemon"
 
 	"saru/internal/control"
-	"saru/internal/saru/view"
+	"saru/internal/saru/api"
 	"saru/internal/task"
 	"saru/membership"
 )
@@ -60,7 +60,7 @@ func showHealth(ctx context.Context, log *slog.Logger, socket string) {
 	const most = 1000 // characters; systemd drops a notification of more than PIPE_BUF bytes
 	client := control.NewClient(socket)
 	for pause := time.Duration(0); task.Pause(ctx, pause); pause = showHealthEvery {
-		var st view.Status
+		var st api.Status
 		if client.Get(ctx, "/status", &st) == nil {
 			h := st.Health()
 			notifySystemd(log, fmt.Sprintf("STATUS=%.*s", most, strings.ReplaceAll(h.Line(), "\n", "; ")))

@@ -13,9 +13,9 @@ import (
 	"saru/internal/control"
 	"saru/internal/eventlog"
 	"saru/internal/ownership"
+	"saru/internal/saru/api"
 	"saru/internal/saru/preflight"
 	"saru/internal/saru/settings"
-	"saru/internal/saru/view"
 	"saru/internal/task"
 	"saru/partition"
 	"saru/partition/lan"
@@ -162,12 +162,12 @@ func (w *waitingShare) handler() http.Handler {
 	return w.d.withMove(w.d.withOthers(mux))
 }
 
-func (w *waitingShare) status() *view.Status {
+func (w *waitingShare) status() *api.Status {
 	s, st := w.d.settings, w.d.configuredStatus()
-	st.State, st.Why = view.StateWaiting, *w.why.Load()
-	st.Members = []view.MemberStatus{{Name: s.Node, Addr: s.Bind.Addr().String(), Role: st.Role, State: st.State, Weight: s.Weight, Version: st.Version}}
+	st.State, st.Why = api.StateWaiting, *w.why.Load()
+	st.Members = []api.MemberStatus{{Name: s.Node, Addr: s.Bind.Addr().String(), Role: st.Role, State: st.State, Weight: s.Weight, Version: st.Version}}
 	// Programs that read the JSON expect lists and objects here, not null.
-	st.Strangers, st.Foreigners, st.LAN, st.Share.Services = []view.Stranger{}, []view.Foreigner{}, []string{}, []view.ServiceStatus{}
+	st.Strangers, st.Foreigners, st.LAN, st.Share.Services = []api.Stranger{}, []api.Foreigner{}, []string{}, []api.ServiceStatus{}
 	st.Limited, st.Probes, st.Engine.Drops = map[string]uint64{}, map[string]uint64{}, map[string]uint64{}
 	st.Members[0].Clients.By = []string{}
 	st.Changes, _ = w.events.After(0, changesShown)

@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"saru/internal/metrics"
-	saru "saru/internal/saru/view"
+	saru "saru/internal/saru/api"
 	syncd "saru/internal/syncd/view"
 	"saru/test/released"
 )

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/saru/view"
+	"saru/internal/saru/api"
 	"saru/test/lab"
 	"saru/test/need"
 	"saru/test/released"
@@ -19,7 +19,7 @@ import (
 // they are not in use. The checkd of 0.2.0 keeps them. No director may ask for another division.
 func TestDivisionStaysWhileNATServersFailAndReturn(t *testing.T) {
 	need.Long(t)
-	agrees := func(st view.Status) error {
+	agrees := func(st api.Status) error {
 		if st.Share.ServicesWhy != "" {
 			return errors.New(st.Share.ServicesWhy)
 		}

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/saru/view"
+	"saru/internal/saru/api"
 	"saru/test/lab"
 	"saru/test/need"
 )
@@ -87,8 +87,8 @@ type persistent struct {
 
 // divided asks a director for at least so many services with a division of
 // their own.
-func divided(services int) func(view.Status) error {
-	return func(st view.Status) error {
+func divided(services int) func(api.Status) error {
+	return func(st api.Status) error {
 		if len(st.Share.Services) < services {
 			return fmt.Errorf("divided by %v", st.Share.Services)
 		}

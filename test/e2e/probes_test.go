@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"saru/internal/control"
-	"saru/internal/saru/view"
+	"saru/internal/saru/api"
 	"saru/test/lab"
 	"saru/test/need"
 )
@@ -92,7 +92,7 @@ func (s *site) answered(seen string, through ...*lab.Director) {
 	began := time.Now()
 	s.eventually("clients are "+seen, func() error {
 		for _, d := range s.serving() {
-			var st view.Status
+			var st api.Status
 			if err := control.NewClient(s.socket(d, "saru")).Get(s.t.Context(), "/status", &st); err != nil {
 				return err
 			}

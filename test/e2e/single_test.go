@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"saru/internal/control"
-	"saru/internal/saru/view"
+	"saru/internal/saru/api"
 	"saru/test/lab"
 	"saru/test/need"
 )
@@ -129,7 +129,7 @@ func (s *site) ownedBy(owner *lab.Director) {
 	s.t.Helper()
 	s.eventually(owner.Name+" has the share", func() error {
 		for _, d := range s.serving() {
-			var st view.Status
+			var st api.Status
 			err := control.NewClient(s.socket(d, "saru")).Get(s.t.Context(), "/status", &st)
 			if err != nil || st.State != "ready" || st.Share.Owner != owner.Name {
 				return fmt.Errorf("%s is %s %s, and names the owner %q: %v", d.Name, st.State, st.Why, st.Share.Owner, err)

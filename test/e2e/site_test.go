@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"saru/internal/control"
-	"saru/internal/saru/view"
+	"saru/internal/saru/api"
 	"saru/internal/seal"
 	"saru/test/demo"
 	"saru/test/lab"
@@ -33,11 +33,11 @@ const lease = 6 * time.Second
 
 // A setup is what one site has and another has not.
 type setup struct {
-	share   string                     // more of [share]
-	modules []string                   // that the services need
-	sysctls map[string]string          // of the directors
-	ready   func(st view.Status) error // what else must hold of a director at work
-	stopped bool                       // the test starts the daemons
+	share   string                    // more of [share]
+	modules []string                  // that the services need
+	sysctls map[string]string         // of the directors
+	ready   func(st api.Status) error // what else must hold of a director at work
+	stopped bool                      // the test starts the daemons
 
 	resetDelay time.Duration // timing.reset_delay
 }
@@ -333,7 +333,7 @@ func (s *site) whole() {
 func (s *site) incomplete() error {
 	sum := 0
 	for _, d := range s.serving() {
-		var st view.Status
+		var st api.Status
 		err := control.NewClient(s.socket(d, "saru")).Get(s.t.Context(), "/status", &st)
 		if err == nil && s.ready != nil {
 			err = s.ready(st)
@@ -351,11 +351,11 @@ func (s *site) incomplete() error {
 
 // owner returns the director that has a flow, "tcp 10.9.0.11:40000
 // 10.9.0.100:80", and how that is known.
-func (s *site) owner(flow string) (*lab.Director, view.Explanation) {
+func (s *site) owner(flow string) (*lab.Director, api.Explanation) {
 	s.t.Helper()
-	var e view.Explanation
+	var e api.Explanation
 	f := strings.Fields(flow)
-	if err := control.NewClient(s.socket(s.serving()[0], "saru")).Get(s.t.Context(), view.ExplainQuery(f[0], f[1], f[2]), &e); err != nil {
+	if err := control.NewClient(s.socket(s.serving()[0], "saru")).Get(s.t.Context(), api.ExplainQuery(f[0], f[1], f[2]), &e); err != nil {
 		s.t.Fatalf("explain %s: %v", flow, err)
 	}
 	i := slices.IndexFunc(s.lab.Directors, func(d *lab.Director) bool { return d.Name == e.Owner })
@@ -396,7 +396,7 @@ func (s *site) eventually(what string, f func() error) {
 }
 
 // status returns what a director says of itself.
-func (s *site) status(d *lab.Director) (st view.Status) {
+func (s *site) status(d *lab.Director) (st api.Status) {
 	s.t.Helper()
 	if err := control.NewClient(s.socket(d, "saru")).Get(s.t.Context(), "/status", &st); err != nil {
 		s.t.Fatalf("%s: %v", d.Name, err)
@@ -417,7 +417,7 @@ func (s *site) logs() {
 		if !d.Running() {
 			continue
 		}
-		var st view.Status
+		var st api.Status
 		err := control.NewClient(s.socket(d, "saru")).Get(ctx, "/status", &st)
 		text, _ := json.MarshalIndent(st, "", " ")
 		s.t.Logf("%s: %v %s", d.Name, err, text)

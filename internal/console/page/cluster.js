@@ -1,4 +1,4 @@
-// The panel of saru: view.Cluster in internal/saru/view.
+// The panel of saru: api.Cluster in internal/saru/api.
 
 import { commandButton } from "./commands.js";
 import { badge, clock, count, detail, el, faults, table, toneOf } from "./dom.js";

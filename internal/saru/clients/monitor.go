@@ -15,11 +15,11 @@ import (
 	"time"
 
 	"saru/internal/eventlog"
+	"saru/internal/saru/api"
 	"saru/internal/saru/probe"
 	"saru/internal/saru/prober"
 	"saru/internal/saru/settings"
 	"saru/internal/saru/transport"
-	"saru/internal/saru/view"
 	"saru/internal/task"
 )
 
@@ -49,10 +49,10 @@ type Monitor struct {
 	part       probe.Part  // that this director shall have
 
 	mu     sync.Mutex
-	from   map[netip.Addr]time.Duration  // when a director last named it as its probes' source
-	found  map[string]view.ClientsStatus // by director
-	logged map[string]bool               // directors whose failure is in the log
-	counts map[string]uint64             // probes, by outcome
+	from   map[netip.Addr]time.Duration // when a director last named it as its probes' source
+	found  map[string]api.ClientsStatus // by director
+	logged map[string]bool              // directors whose failure is in the log
+	counts map[string]uint64            // probes, by outcome
 }
 
 // New returns the Monitor of one share.
@@ -62,7 +62,7 @@ func New(cfg Config) *Monitor {
 		log: cfg.Log, cfg: cfg, node: s.Node, held: map[string]*held{}, start: time.Now(), up: make(chan struct{}),
 		neighbours: neighbours{device: s.Interface, pings: s.Ping}, bulletin: make(chan string, 1),
 		from:  map[netip.Addr]time.Duration{},
-		found: map[string]view.ClientsStatus{}, logged: map[string]bool{}, counts: map[string]uint64{},
+		found: map[string]api.ClientsStatus{}, logged: map[string]bool{}, counts: map[string]uint64{},
 	}
 	c.SetMode(s.Probe)
 	for _, is4 := range []bool{true, false} {
@@ -323,7 +323,7 @@ func (c *Monitor) holdings(ctx context.Context) error {
 
 // Status returns the result for each director, and the number of probes by outcome. It
 // may be called on nil.
-func (c *Monitor) Status() (found map[string]view.ClientsStatus, probes map[string]uint64) {
+func (c *Monitor) Status() (found map[string]api.ClientsStatus, probes map[string]uint64) {
 	if c == nil {
 		return nil, nil
 	}
@@ -440,7 +440,7 @@ func (c *Monitor) Probers() []netip.Addr {
 func (c *Monitor) note(rulings map[string]ruling, bulletins map[string]bulletin) (failing bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	maps.DeleteFunc(c.found, func(name string, _ view.ClientsStatus) bool { return c.held[name] == nil })
+	maps.DeleteFunc(c.found, func(name string, _ api.ClientsStatus) bool { return c.held[name] == nil })
 	maps.DeleteFunc(c.logged, func(name string, _ bool) bool { return c.held[name] == nil })
 	for name, v := range rulings {
 		is := statusAfter(c.found[name], v, time.Now().Round(0))

@@ -10,10 +10,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"saru/internal/saru/api"
 	"saru/internal/saru/probe"
 	"saru/internal/saru/prober"
 	"saru/internal/saru/settings"
-	"saru/internal/saru/view"
 	"saru/ipvs"
 	"saru/partition"
 )
@@ -166,7 +166,7 @@ func TestRouterIsScouted(t *testing.T) {
 func TestCausesOf(t *testing.T) {
 	all := map[string]bulletin{"d1": {causes: "sv"}, "d2": {causes: "?"}}
 	for name, storm := range map[string]bool{"d1": true, "d2": false} {
-		s := view.ClientsStatus{Causes: causesOf(name, all)}
+		s := api.ClientsStatus{Causes: causesOf(name, all)}
 		if got := s.Failure(); strings.Contains(got, "storm control") != storm || !strings.Contains(got, "stale VIP") {
 			t.Errorf("%s: %s", name, got)
 		}

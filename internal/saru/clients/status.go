@@ -3,8 +3,8 @@ package clients
 import (
 	"time"
 
+	"saru/internal/saru/api"
 	"saru/internal/saru/probe"
-	"saru/internal/saru/view"
 )
 
 // A ruling is a finding about one director on one way.
@@ -23,15 +23,15 @@ func worse(a, b ruling) ruling {
 }
 
 // statusAfter returns the status that follows s by a ruling.
-func statusAfter(s view.ClientsStatus, v ruling, now time.Time) view.ClientsStatus {
+func statusAfter(s api.ClientsStatus, v ruling, now time.Time) api.ClientsStatus {
 	if s.Fails && !v.Fault && v.out {
 		return s // without buckets it cannot be probed, and a trial may still fail
 	}
-	is := view.ClientsStatus{View: v.View.String(), Since: s.Since, By: append([]string{}, v.By...), Fails: v.Fault, Faults: s.Faults}
+	is := api.ClientsStatus{View: v.View.String(), Since: s.Since, By: append([]string{}, v.By...), Fails: v.Fault, Faults: s.Faults}
 	switch {
 	case v.way.field.Served:
 	case v.View == probe.Serves:
-		is.View = view.Reached
+		is.View = api.Reached
 	case v.View == probe.Silent && !v.Fault: // all may have a firewall that lets only clients in
 		is.View = probe.Unclear.String()
 	}

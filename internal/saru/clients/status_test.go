@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"saru/internal/metrics"
+	"saru/internal/saru/api"
 	"saru/internal/saru/probe"
-	"saru/internal/saru/view"
 )
 
 // A fault is counted once, and stays in status and metrics while the director has no buckets
@@ -16,11 +16,11 @@ import (
 func TestFaultIsShownUntilTheShareIsBack(t *testing.T) {
 	way := &clientWay{is4: true, field: probe.Field{Served: true}}
 	fault := probe.Finding{Fault: true, View: probe.Silent, By: []string{"d1", "d3"}}
-	var c view.ClientsStatus
+	var c api.ClientsStatus
 	for i, r := range []ruling{{fault, way, false}, {probe.Finding{}, way, true}, {fault, way, true}, {probe.Finding{}, way, true}} {
 		c = statusAfter(c, r, time.Unix(int64(100+i), 0))
 	}
-	st := view.Status{Shares: []view.OneShare{{}, {Share: view.ShareStatus{ID: 7}, Members: []view.MemberStatus{{Name: "d2", Clients: c}}}}}
+	st := api.Status{Shares: []api.OneShare{{}, {Share: api.ShareStatus{ID: 7}, Members: []api.MemberStatus{{Name: "d2", Clients: c}}}}}
 	got := httptest.NewRecorder()
 	metrics.Handler("saru", func(s *metrics.Sink) error { st.Scrape(s); return nil }).ServeHTTP(got, httptest.NewRequest("GET", "/metrics", nil))
 	for _, want := range []string{

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"saru/internal/saru/view"
+	"saru/internal/saru/api"
 	"saru/membership"
 )
 
@@ -36,7 +36,7 @@ var errTakersFail = errors.New("not drained: no other director serves clients no
 // Drain gives the share away, and returns when no packet is admitted here, not even of
 // established flows. probed has the probes' results by director: Drain refuses if all
 // takers fail.
-func (e *Engine) Drain(ctx context.Context, probed map[string]view.ClientsStatus) error {
+func (e *Engine) Drain(ctx context.Context, probed map[string]api.ClientsStatus) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, DrainWithin, fmt.Errorf("the drain has not finished after %v; 'saru status' shows the remaining buckets", DrainWithin))
 	defer cancel()
 	if err := e.beginDrain(ctx, probed); err != nil {
@@ -83,7 +83,7 @@ func drainBlocked(s *membership.Snapshot) error {
 	return nil
 }
 
-func (e *Engine) beginDrain(ctx context.Context, probed map[string]view.ClientsStatus) error {
+func (e *Engine) beginDrain(ctx context.Context, probed map[string]api.ClientsStatus) error {
 	var refused error
 	err := e.Do(ctx, func(c *membership.Core, now time.Duration) {
 		if snap := c.Snapshot(now); !c.Draining() && lastToServe(snap.Members, probed) {
@@ -100,7 +100,7 @@ func (e *Engine) beginDrain(ctx context.Context, probed map[string]view.ClientsS
 
 // lastToServe reports whether the first of members serves clients, and its share would go to
 // directors that do not.
-func lastToServe(members []membership.MemberInfo, probed map[string]view.ClientsStatus) bool {
+func lastToServe(members []membership.MemberInfo, probed map[string]api.ClientsStatus) bool {
 	self, takers := members[0], 0
 	for _, m := range members[1:] {
 		if !isTaker(m) {

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"saru/internal/limit"
-	"saru/internal/saru/view"
+	"saru/internal/saru/api"
 )
 
 const (
@@ -30,7 +30,7 @@ const (
 )
 
 type rejection struct {
-	view.Foreigner
+	api.Foreigner
 	frame bool
 	at    time.Duration
 }
@@ -47,7 +47,7 @@ func newRejections() rejections {
 }
 
 // add records a sender, and returns it if it is new.
-func (f *rejections) add(now time.Duration, frame bool, from, name, why string) *view.Foreigner {
+func (f *rejections) add(now time.Duration, frame bool, from, name, why string) *api.Foreigner {
 	f.all = slices.DeleteFunc(f.all, func(o rejection) bool { return now-o.at > rejectionLasts })
 	for i := range f.all {
 		if o := &f.all[i]; o.From == from && o.Why == why {
@@ -65,13 +65,13 @@ func (f *rejections) add(now time.Duration, frame bool, from, name, why string) 
 	if !frame {
 		f.all = slices.DeleteFunc(f.all, func(o rejection) bool { return o.frame && o.Why == why })
 	}
-	f.all = append(f.all, rejection{Foreigner: view.Foreigner{From: from, Name: name, Why: why}, frame: frame, at: now})
+	f.all = append(f.all, rejection{Foreigner: api.Foreigner{From: from, Name: name, Why: why}, frame: frame, at: now})
 	return &f.all[len(f.all)-1].Foreigner
 }
 
 // recent returns the senders of the last rejectionLasts.
-func (f *rejections) recent(now time.Duration) []view.Foreigner {
-	out := []view.Foreigner{}
+func (f *rejections) recent(now time.Duration) []api.Foreigner {
+	out := []api.Foreigner{}
 	for _, o := range f.all {
 		if o.AgoS = (now - o.at).Seconds(); now-o.at <= rejectionLasts {
 			out = append(out, o.Foreigner)

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"saru/internal/eventlog"
-	"saru/internal/saru/view"
+	"saru/internal/saru/api"
 	"saru/internal/seal"
 	"saru/membership"
 )
@@ -20,7 +20,7 @@ type Report struct {
 
 // Status fills in the engine's counters in st, and returns its state. After an error st must
 // not be used.
-func (e *Engine) Status(ctx context.Context, st *view.Status) (*Report, error) {
+func (e *Engine) Status(ctx context.Context, st *api.Status) (*Report, error) {
 	return query(ctx, e, func(now time.Duration) *Report {
 		snap, addrs := e.core.Snapshot(now), map[membership.NodeID]string{}
 		for id, w := range e.peers {
@@ -41,16 +41,16 @@ func (e *Engine) Status(ctx context.Context, st *view.Status) (*Report, error) {
 	})
 }
 
-func (e *Engine) counters(st *view.Status, snap *membership.Snapshot) {
-	st.Engine = view.EngineStatus{
-		Heartbeat: snap.N, WorstTickMS: view.Milliseconds(e.worstTick), StandInTurns: e.backupTurns, Realtime: e.realtime == "",
+func (e *Engine) counters(st *api.Status, snap *membership.Snapshot) {
+	st.Engine = api.EngineStatus{
+		Heartbeat: snap.N, WorstTickMS: api.Milliseconds(e.worstTick), StandInTurns: e.backupTurns, Realtime: e.realtime == "",
 		ArmErrors: e.armErrors, ConfirmErrors: e.confirmErrors, Drops: map[string]uint64{},
 	}
 	for err, n := range e.drops {
 		st.Engine.Drops[err.Error()] = n
 	}
 	for _, p := range e.paths {
-		st.Paths = append(st.Paths, view.PathStatus{Name: p.Name, Sent: p.Sent, Unsent: p.Unsent, Received: p.Received, Refused: p.Refused})
+		st.Paths = append(st.Paths, api.PathStatus{Name: p.Name, Sent: p.Sent, Unsent: p.Unsent, Received: p.Received, Refused: p.Refused})
 	}
 	st.Protocol, st.Syncd = snap.Stats, e.syncd.Text
 	if e.applier != nil {

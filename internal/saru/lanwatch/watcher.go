@@ -9,7 +9,7 @@ import (
 
 	"saru/internal/eventlog"
 	"saru/internal/gossip"
-	"saru/internal/saru/view"
+	"saru/internal/saru/api"
 	"saru/membership"
 )
 
@@ -49,7 +49,7 @@ func (w *Watcher) Claimed(addr netip.Addr, mac net.HardwareAddr) {
 		return
 	}
 	w.Log.Warn("somebody else answers for a virtual address", "address", addr, "mac", mac)
-	s := view.Stranger{Addr: addr.String(), MAC: mac.String()}
+	s := api.Stranger{Addr: addr.String(), MAC: mac.String()}
 	w.Protocol.DirectorAt(mac, func(name string, _ bool) {
 		s.Director = name
 		w.Claims.identify(s.MAC, s.Director)

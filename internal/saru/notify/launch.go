@@ -11,8 +11,8 @@ import (
 
 	"saru/internal/eventlog"
 	"saru/internal/program"
+	"saru/internal/saru/api"
 	"saru/internal/saru/settings"
-	"saru/internal/saru/view"
 )
 
 // The outcomes that are counted.
@@ -43,7 +43,7 @@ func (n *Notifier) perform(ctx context.Context, c change, args []string, more ..
 		err = fmt.Errorf("exit status %d", r.Status)
 	}
 	n.count(failed)
-	text := err.Error() + view.Because(r.Line())
+	text := err.Error() + api.Because(r.Line())
 	return fmt.Errorf("%s: %s%s", name, text, sandboxHint(text))
 }
 
@@ -92,14 +92,14 @@ func (n *Notifier) setFault(key string, err error) {
 }
 
 // Status returns the counts and the current faults. A nil or idle Notifier has none.
-func (n *Notifier) Status() view.NotifyStatus {
+func (n *Notifier) Status() api.NotifyStatus {
 	if n == nil {
-		return view.NotifyStatus{}
+		return api.NotifyStatus{}
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if c := n.config(); len(c.Programs)+len(c.Resources)+len(n.faults) == 0 {
-		return view.NotifyStatus{}
+		return api.NotifyStatus{}
 	}
-	return view.NotifyStatus{Outcomes: maps.Clone(n.outcomes), Faults: slices.Sorted(maps.Values(n.faults))}
+	return api.NotifyStatus{Outcomes: maps.Clone(n.outcomes), Faults: slices.Sorted(maps.Values(n.faults))}
 }

@@ -11,10 +11,10 @@ import (
 	"testing"
 	"time"
 
+	"saru/internal/saru/api"
 	"saru/internal/saru/engine"
 	"saru/internal/saru/services"
 	"saru/internal/saru/settings"
-	"saru/internal/saru/view"
 	"saru/ipvs"
 	"saru/membership"
 	"saru/partition"
@@ -139,7 +139,7 @@ func TestReshape(t *testing.T) {
 	if weight := snapshot().Members[0].Weight; weight != 70 {
 		t.Errorf("the weight that was set at run time is %d in the new life", weight)
 	}
-	var st view.Status
+	var st api.Status
 	if _, err := e.Status(t.Context(), &st); err != nil || st.Engine.ArmErrors > 0 {
 		t.Errorf("the filter refused %d heartbeats: %v", st.Engine.ArmErrors, err)
 	}

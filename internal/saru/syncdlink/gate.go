@@ -8,7 +8,7 @@ import (
 	"saru/internal/control"
 	"saru/internal/eventlog"
 	"saru/internal/limit"
-	"saru/internal/saru/view"
+	"saru/internal/saru/api"
 	"saru/internal/task"
 )
 
@@ -69,7 +69,7 @@ func (g *Gate) Run(ctx context.Context) error {
 			continue
 		}
 		if g.lost(time.Now(), err) {
-			text = view.SyncdGone
+			text = api.SyncdGone
 		}
 		g.report(ctx, State{full, cold, text, degraded})
 		wait := askSyncdEvery
@@ -91,8 +91,8 @@ func (g *Gate) lost(now time.Time, err error) bool {
 	gone := !g.heard.IsZero() && now.Sub(g.heard) > syncdGoneAfter
 	switch {
 	case gone && !g.gone:
-		g.log.Warn(view.SyncdGone, "err", err)
-		g.events.Note(eventlog.Syncd, "%s", view.SyncdGone)
+		g.log.Warn(api.SyncdGone, "err", err)
+		g.events.Note(eventlog.Syncd, "%s", api.SyncdGone)
 	case !gone && g.gone:
 		g.log.Info("syncd answers again")
 		g.events.Note(eventlog.Syncd, "syncd answers again")
@@ -118,5 +118,5 @@ func (g *Gate) judge(ctx context.Context, up time.Duration) (full, cold bool, te
 	case st.Synced:
 		return true, true, "synced", "", nil
 	}
-	return false, up >= coldWait, "syncd is not synced yet" + view.Because(st.Degraded), st.Degraded, nil
+	return false, up >= coldWait, "syncd is not synced yet" + api.Because(st.Degraded), st.Degraded, nil
 }

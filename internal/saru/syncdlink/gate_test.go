@@ -9,7 +9,7 @@ import (
 	"saru/internal/control"
 	"saru/internal/eventlog"
 	"saru/internal/limit"
-	"saru/internal/saru/view"
+	"saru/internal/saru/api"
 	"saru/test/fixture/sarutest"
 )
 
@@ -34,7 +34,7 @@ func TestSyncdIsMissed(t *testing.T) {
 			t.Errorf("step %d: lost %v, want %v", i, got, c.lost)
 		}
 	}
-	if some, _ := g.events.After(0, 10); len(some) != 2 || some[0].Text != view.SyncdGone || some[1].Text != "syncd answers again" {
+	if some, _ := g.events.After(0, 10); len(some) != 2 || some[0].Text != api.SyncdGone || some[1].Text != "syncd answers again" {
 		t.Errorf("events: %+v", some)
 	}
 }

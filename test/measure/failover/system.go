@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"saru/internal/saru/view"
+	"saru/internal/saru/api"
 	"saru/internal/seal"
 	"saru/membership"
 	"saru/test/lab"
@@ -111,11 +111,11 @@ metrics = ""
 func saruConf(d *lab.Director) string { return filepath.Join(d.Dir, "saru.toml") }
 
 // saruStatus asks the saru of d.
-func saruStatus(ctx context.Context, binary string, d *lab.Director) (*view.Status, error) {
+func saruStatus(ctx context.Context, binary string, d *lab.Director) (*api.Status, error) {
 	out, err := d.Run(ctx, binary, "status", "--json", "--config", saruConf(d))
 	if err != nil {
 		return nil, err
 	}
-	var st view.Status
+	var st api.Status
 	return &st, json.Unmarshal([]byte(out), &st)
 }

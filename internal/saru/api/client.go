@@ -1,4 +1,4 @@
-package admin
+package api
 
 import (
 	"context"
@@ -11,7 +11,6 @@ import (
 
 	"saru/internal/config"
 	"saru/internal/control"
-	"saru/internal/saru/view"
 	"saru/membership"
 )
 
@@ -37,10 +36,10 @@ func explain(err error) error {
 }
 
 // Status returns a director's status.
-func (c Client) Status(ctx context.Context, director string) (*view.Status, error) {
+func (c Client) Status(ctx context.Context, director string) (*Status, error) {
 	ctx, cancel := context.WithTimeout(ctx, answerWithin)
 	defer cancel()
-	var st view.Status
+	var st Status
 	if err := c.Local.Get(ctx, route(director, "/status"), &st); err != nil {
 		return nil, explain(err)
 	}
@@ -67,7 +66,7 @@ func (c Client) Resolve(ctx context.Context, typed string) (string, error) {
 }
 
 // Member is Resolve among the given members. It returns the local director's name, too.
-func Member(members []view.MemberStatus, typed string) (string, error) {
+func Member(members []MemberStatus, typed string) (string, error) {
 	typed = strings.TrimSpace(typed)
 	var all, meant []string
 	for _, m := range members {
@@ -89,27 +88,27 @@ func Member(members []view.MemberStatus, typed string) (string, error) {
 }
 
 // Cluster returns every member's own status. It fails only if the local director does.
-func (c Client) Cluster(ctx context.Context) (*view.Cluster, error) {
+func (c Client) Cluster(ctx context.Context) (*Cluster, error) {
 	local, err := c.Status(ctx, "")
 	if err != nil {
 		return nil, err
 	}
 	names := others(local)
-	all := make([]view.Director, 1+len(names))
-	all[0] = view.NewDirector(local.Node, local, nil)
+	all := make([]Director, 1+len(names))
+	all[0] = NewDirector(local.Node, local, nil)
 	var asking sync.WaitGroup
 	for i, name := range names {
 		asking.Go(func() {
 			st, err := c.Status(ctx, name)
-			all[1+i] = view.NewDirector(name, st, err)
+			all[1+i] = NewDirector(name, st, err)
 		})
 	}
 	asking.Wait()
-	return &view.Cluster{Name: local.Cluster, Directors: all}, nil
+	return &Cluster{Name: local.Cluster, Directors: all}, nil
 }
 
 // others names the other members, without those that have left.
-func others(st *view.Status) (names []string) {
+func others(st *Status) (names []string) {
 	for _, m := range st.Members {
 		if m.Name != st.Node && m.State != "left" {
 			names = append(names, m.Name)

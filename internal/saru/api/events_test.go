@@ -1,4 +1,4 @@
-package admin
+package api
 
 import (
 	"net"
@@ -7,13 +7,12 @@ import (
 
 	"saru/internal/control"
 	"saru/internal/eventlog"
-	"saru/internal/saru/view"
 )
 
 func TestFailedShareHidesNoOther(t *testing.T) {
-	st := view.Status{Node: "d1"}
+	st := Status{Node: "d1"}
 	for id := 1; id <= 3; id++ {
-		st.Shares = append(st.Shares, view.OneShare{Share: view.ShareStatus{ID: id}})
+		st.Shares = append(st.Shares, OneShare{Share: ShareStatus{ID: id}})
 	}
 	var log eventlog.Log
 	log.Note(eventlog.Start, "started")
