@@ -24,8 +24,8 @@ func (t *Table) ApplyAll(b *Batch, recs []Record, q Queue) []Result {
 	return t.applyAll(b, recs, q, 0)
 }
 
-// HearAll is like ApplyAll, but uses Hear.
-func (t *Table) HearAll(b *Batch, recs []Record, q Queue, least time.Duration) []Result {
+// ApplyAllLocal is like ApplyAll, but uses Hear.
+func (t *Table) ApplyAllLocal(b *Batch, recs []Record, q Queue, least time.Duration) []Result {
 	return t.applyAll(b, recs, q, least)
 }
 

@@ -56,10 +56,10 @@ func batchIsOneByOne(t *rapid.T, keys []Key, limit int) error {
 		}
 		q := rapid.SampledFrom([]Queue{0, ToPeers, ToPeers | ToLegacy}).Draw(t, "queue")
 		least := rapid.SampledFrom([]time.Duration{0, time.Minute}).Draw(t, "least")
-		results := many.HearAll(&b, recs, q, least)
+		results := many.ApplyAllLocal(&b, recs, q, least)
 		var refs []Ref
 		for i := range recs {
-			want := one.Hear(&recs[i], q, least)
+			want := one.ApplyLocal(&recs[i], q, least)
 			if !reflect.DeepEqual(results[i], want) {
 				return fmt.Errorf("record %d: %+v, want %+v", i, results[i], want)
 			}
@@ -76,7 +76,7 @@ func batchIsOneByOne(t *rapid.T, keys []Key, limit int) error {
 			if got := many.TakeAll(refs, ToPeers, nil); len(got)+len(want) > 0 && !reflect.DeepEqual(got, want) {
 				return fmt.Errorf("taken: %+v, want %+v", got, want)
 			}
-			clock.Turn()
+			clock.ResetShared()
 		}
 		time.Sleep(time.Duration(rapid.IntRange(0, 20_000).Draw(t, "ms")) * time.Millisecond)
 		if a, b := one.Expire(), many.Expire(); a != b {
@@ -84,7 +84,7 @@ func batchIsOneByOne(t *rapid.T, keys []Key, limit int) error {
 		}
 	}
 	h := clock.Now() + HorizonReach
-	if digests(t, one, h) != digests(t, many, h) || !reflect.DeepEqual(contents(one), contents(many)) || one.Shed() != many.Shed() {
+	if digests(t, one, h) != digests(t, many, h) || !reflect.DeepEqual(contents(one), contents(many)) || one.Evictions() != many.Evictions() {
 		return fmt.Errorf("the tables differ")
 	}
 	return nil
@@ -99,7 +99,7 @@ func TestHear(t *testing.T) {
 		hear := func(change func(*Record)) Outcome {
 			r := record(1, clock.Next(), 1, 100*time.Second)
 			change(r)
-			return tab.Hear(r, ToPeers, time.Minute).Outcome
+			return tab.ApplyLocal(r, ToPeers, time.Minute).Outcome
 		}
 		same := func(*Record) {}
 		if got := hear(same); got != Added {

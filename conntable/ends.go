@@ -4,7 +4,7 @@ import "time"
 
 // A closed connection expires within seconds or minutes. A node that missed the
 // close keeps it until the earlier, longer deadline, and may bring it back. So
-// while KeepEnds is on, the expired entry stays as an end until that deadline. An
+// while SetKeepEndMarkers is on, the expired entry stays as an end until that deadline. An
 // end only refuses older records. It counts as a tombstone, but readers and digests
 // do not see it. A full table evicts ends first.
 
@@ -16,9 +16,9 @@ const (
 	endSlack = 3 * time.Second
 )
 
-// KeepEnds says whether Expire keeps ends from now on. It keeps none when more than
+// SetKeepEndMarkers says whether Expire keeps ends from now on. It keeps none when more than
 // half of the table is used.
-func (t *Table) KeepEnds(keep bool) { t.keepEnds.Store(keep) }
+func (t *Table) SetKeepEndMarkers(keep bool) { t.keepEnds.Store(keep) }
 
 // outlived returns how long other nodes may keep e's present state after its
 // replacement r has expired at until. The unit is endUnit.

@@ -94,7 +94,7 @@ func (m *model) apply(r *Record) Outcome {
 	case e != nil && r.Version.Compare(e.rec.Version) < 0:
 		return Stale
 	case r.Version.Clock > MaxClock:
-		return Absurd
+		return InvalidVersion
 	case r.Remaining <= 0:
 		return Late
 	case e == nil && len(m.entries) >= m.limit:

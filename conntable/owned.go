@@ -1,23 +1,23 @@
 package conntable
 
-// Owned counts the connections that a node announced last, in the classes that real
+// OwnedCounts counts the connections that a node announced last, in the classes that real
 // servers count.
-type Owned struct {
+type OwnedCounts struct {
 	Active, Inactive, Templates int
 }
 
-// Owned counts the connections with a version of node. It excludes tombstones, and
+// CountOwned counts the connections with a version of node. It excludes tombstones, and
 // found entries that a sync message created (FlagSync). It reads no entries, only
 // the reference counts of a few hundred modes at most.
-func (t *Table) Owned(node NodeID) Owned {
-	var o Owned
+func (t *Table) CountOwned(node NodeID) OwnedCounts {
+	var o OwnedCounts
 	for i := range t.shards {
 		t.shards[i].owned(node, &o)
 	}
 	return o
 }
 
-func (s *shard) owned(node NodeID, o *Owned) {
+func (s *shard) owned(node NodeID, o *OwnedCounts) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i := range s.modes.values {

@@ -28,10 +28,10 @@ func TestOwned(t *testing.T) {
 	apply(1, 2, them, FlagFwdGate, false)            // went to them
 	apply(2, 2, us, FlagFwdGate|FlagInactive, false) // closes
 	apply(13, 2, us, FlagFwdGate, false)             // came to us
-	if got, want := table.Owned(us), (Owned{8, 2, 1}); got != want {
+	if got, want := table.CountOwned(us), (OwnedCounts{8, 2, 1}); got != want {
 		t.Errorf("we own %+v, want %+v", got, want)
 	}
-	if got, want := table.Owned(them), (Owned{1, 0, 0}); got != want {
+	if got, want := table.CountOwned(them), (OwnedCounts{1, 0, 0}); got != want {
 		t.Errorf("they own %+v, want %+v", got, want)
 	}
 }

@@ -33,21 +33,21 @@ type Record struct {
 // An Outcome is the effect of Apply on a record.
 type Outcome uint8
 
-// Outcomes.
+// NumOutcomes.
 const (
-	Added    Outcome = iota // the key was not known
-	Updated                 // the key had an older version
-	Same                    // the key has this version
-	Stale                   // the key has a newer version
-	Late                    // the record is past its own deadline
-	Full                    // the key is new, and no entry could be evicted
-	Absurd                  // the version is higher than MaxClock
-	Extended                // only the deadline moved; nothing to announce (Hear)
-	Ended                   // the connection ended after the record was made (KeepEnds)
-	Outcomes
+	Added          Outcome = iota // the key was not known
+	Updated                       // the key had an older version
+	Same                          // the key has this version
+	Stale                         // the key has a newer version
+	Late                          // the record is past its own deadline
+	Full                          // the key is new, and no entry could be evicted
+	InvalidVersion                // the version is higher than MaxClock
+	Extended                      // only the deadline moved; nothing to announce (Hear)
+	Ended                         // the connection ended after the record was made (SetKeepEndMarkers)
+	NumOutcomes
 )
 
-var outcomeNames = [Outcomes]string{"added", "updated", "same", "stale", "late", "full", "absurd", "extended", "ended"}
+var outcomeNames = [NumOutcomes]string{"added", "updated", "same", "stale", "late", "full", "absurd", "extended", "ended"}
 
 func (o Outcome) String() string { return outcomeNames[o] }
 
@@ -149,8 +149,8 @@ func (t *Table) Tombstones() int { return int(t.tombs.Load()) }
 // Limit returns the most entries that the table takes.
 func (t *Table) Limit() int { return int(t.limit) }
 
-// Shed returns how many entries were evicted since New.
-func (t *Table) Shed() uint64 { return t.shed.Load() }
+// Evictions returns how many entries were evicted since New.
+func (t *Table) Evictions() uint64 { return t.shed.Load() }
 
 func (t *Table) now() time.Duration { return t.since(time.Now()) }
 
@@ -158,9 +158,9 @@ func (t *Table) since(at time.Time) time.Duration {
 	return at.Sub(t.start) + time.Duration(t.slept.Load())
 }
 
-// Slept says that the machine was suspended for d. The monotonic clock stood still
+// NoteSuspend says that the machine was suspended for d. The monotonic clock stood still
 // meanwhile, so all entries have that much less remaining.
-func (t *Table) Slept(d time.Duration) { t.slept.Add(int64(d)) }
+func (t *Table) NoteSuspend(d time.Duration) { t.slept.Add(int64(d)) }
 
 // Apply merges r. If that changes the entry, Apply puts it on the queues q. The
 // table retains r's Seq and PEData, which must not change later. It drops the zones
@@ -174,9 +174,9 @@ func (t *Table) Slept(d time.Duration) { t.slept.Add(int64(d)) }
 // the new one lives longer.
 func (t *Table) Apply(r *Record, q Queue) Result { return t.hear(r, q, 0) }
 
-// Retell is a conditional Apply, for announcing an entry again. The Outcome is
+// CompareAndApply is a conditional Apply, for announcing an entry again. The Outcome is
 // Stale if the entry has changed since it was read at version seen.
-func (t *Table) Retell(seen Version, r *Record, q Queue) Result {
+func (t *Table) CompareAndApply(seen Version, r *Record, q Queue) Result {
 	hash := keyHash(&r.Key)
 	s, at := t.shard(hash)
 	s.mu.Lock()
@@ -194,13 +194,15 @@ func (t *Table) Retell(seen Version, r *Record, q Queue) Result {
 	return s.apply(t, at, hash, &p, r, q, 0, &now)
 }
 
-// Hear is Apply for local updates, and suppresses needless refreshes. A refresh is
+// ApplyLocal is Apply for local updates, and suppresses needless refreshes. A refresh is
 // needless if only the deadline changed, and the peers' copy (version plus timeout)
 // has at least half its timeout left. Hear then moves the deadline, queues nothing
 // and returns Extended. The version and the digests do not change.
 //
 // Timeouts below least are never suppressed. A least of 0 turns suppression off.
-func (t *Table) Hear(r *Record, q Queue, least time.Duration) Result { return t.hear(r, q, least) }
+func (t *Table) ApplyLocal(r *Record, q Queue, least time.Duration) Result {
+	return t.hear(r, q, least)
+}
 
 func (t *Table) hear(r *Record, q Queue, least time.Duration) Result {
 	hash := keyHash(&r.Key)
@@ -261,7 +263,7 @@ func (s *shard) apply(t *Table, at int32, hash uint64, p *probe, r *Record, q Qu
 	}
 	switch {
 	case r.Version.Clock > MaxClock:
-		res.Outcome = Absurd
+		res.Outcome = InvalidVersion
 		return res
 	case r.Remaining <= 0 || t.late(r, now):
 		res.Outcome = Late
@@ -482,9 +484,9 @@ func (s *shard) count(hash uint64, old *term, v Version, timeout time.Duration) 
 	s.calendar.replace(sliceIn(hash), old, &now, enterOf(v))
 }
 
-// Queue puts the entry of k on the queues q as Apply does, and reports which
+// Enqueue puts the entry of k on the queues q as Apply does, and reports which
 // of them the caller must put ref on.
-func (t *Table) Queue(k Key, q Queue) (ref Ref, queued Queue) {
+func (t *Table) Enqueue(k Key, q Queue) (ref Ref, queued Queue) {
 	s, at := t.shard(keyHash(&k))
 	s.mu.Lock()
 	defer s.mu.Unlock()

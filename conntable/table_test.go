@@ -213,13 +213,13 @@ func TestRetell(t *testing.T) {
 		tab := New(10)
 		tab.Apply(record(1, Version{LiveClock + 1, 1}, 1, 100*time.Second), ToPeers)
 		x.since(tab)
-		got := tab.Retell(Version{LiveClock + 1, 1}, record(1, Version{LiveClock + 3, 1}, 1, 100*time.Second), 0)
+		got := tab.CompareAndApply(Version{LiveClock + 1, 1}, record(1, Version{LiveClock + 3, 1}, 1, 100*time.Second), 0)
 		var r Record
 		if found := tab.Lookup(testKey(1), &r); !found || got.Outcome != x.want || (r.Version == Version{LiveClock + 3, 1}) != (x.want == Updated) {
 			t.Errorf("after %s: %v, %+v; want %v", what, got.Outcome, r, x.want)
 		}
 	}
-	if got := New(10).Retell(Version{LiveClock + 1, 1}, record(1, Version{LiveClock + 3, 1}, 1, time.Second), 0); got.Outcome != Stale {
+	if got := New(10).CompareAndApply(Version{LiveClock + 1, 1}, record(1, Version{LiveClock + 3, 1}, 1, time.Second), 0); got.Outcome != Stale {
 		t.Errorf("of what is not there: %v", got.Outcome)
 	}
 }
@@ -345,8 +345,8 @@ func TestAFullTableShedsWhatWouldDieFirst(t *testing.T) {
 				}
 			}
 		}
-		if tab.Shed() != 2 || tab.Tombstones() != 0 || tab.Len() != 3 {
-			t.Errorf("%d shed, %d connections, %d tombstones; want 2, 3 and 0", tab.Shed(), tab.Len(), tab.Tombstones())
+		if tab.Evictions() != 2 || tab.Tombstones() != 0 || tab.Len() != 3 {
+			t.Errorf("%d shed, %d connections, %d tombstones; want 2, 3 and 0", tab.Evictions(), tab.Len(), tab.Tombstones())
 		}
 	})
 }
@@ -434,10 +434,10 @@ func TestQueueHoldsAnEntryOnce(t *testing.T) {
 	if !tab.Take(res.Ref, ToKernel, &r) {
 		t.Error("one queue took it off another")
 	}
-	if _, q := tab.Queue(testKey(1), ToKernel); q != ToKernel {
+	if _, q := tab.Enqueue(testKey(1), ToKernel); q != ToKernel {
 		t.Errorf("Queue: %d", q)
 	}
-	if _, q := tab.Queue(testKey(2), ToKernel); q != 0 {
+	if _, q := tab.Enqueue(testKey(2), ToKernel); q != 0 {
 		t.Errorf("Queue of what is not there: %d", q)
 	}
 }
@@ -618,7 +618,7 @@ func TestSharedVersion(t *testing.T) {
 	if w := clock.Shared(); w != v {
 		t.Fatalf("shared %v, then %v", v, w)
 	}
-	clock.Turn()
+	clock.ResetShared()
 	if w := clock.Shared(); w.Compare(v) <= 0 {
 		t.Fatalf("%v after %v and a turn", w, v)
 	}
@@ -663,7 +663,7 @@ func TestEndsAreKept(t *testing.T) {
 		clock := NewClock(1)
 		tab := New(10)
 		tab.RefuseLate(clock, time.Hour)
-		tab.KeepEnds(true)
+		tab.SetKeepEndMarkers(true)
 		open := record(1, clock.Next(), 1, 900*time.Second)
 		tab.Apply(open, 0)
 		time.Sleep(time.Second)
@@ -716,7 +716,7 @@ func TestEndsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const limit = 100
 		tab, clock := New(limit), NewClock(1)
-		tab.KeepEnds(true)
+		tab.SetKeepEndMarkers(true)
 		for i := range limit {
 			tab.Apply(record(i, clock.Next(), 1, 900*time.Second), 0)
 			tab.Apply(record(i, clock.Next(), 4, 10*time.Second), 0)
@@ -726,7 +726,7 @@ func TestEndsAreBounded(t *testing.T) {
 		if got := tab.Tombstones(); got != limit/2 {
 			t.Errorf("%d ends are kept, want %d", got, limit/2)
 		}
-		tab.KeepEnds(false)
+		tab.SetKeepEndMarkers(false)
 		time.Sleep(900 * time.Second)
 		tab.Expire()
 		if got := tab.Tombstones(); got != 0 {
@@ -740,7 +740,7 @@ func TestEndsMakeRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const limit = 1000
 		tab, clock := New(limit), NewClock(1)
-		tab.KeepEnds(true)
+		tab.SetKeepEndMarkers(true)
 		for i := range limit / 2 {
 			tab.Apply(record(i, clock.Next(), 1, 900*time.Second), 0)
 			tab.Apply(record(i, clock.Next(), 4, 10*time.Second), 0)

@@ -109,8 +109,8 @@ func (c *Clock) Shared() Version {
 	return Version{v, c.node}
 }
 
-// Turn makes Shared return a new version.
-func (c *Clock) Turn() { c.share.Store(0) }
+// ResetShared makes Shared return a new version.
+func (c *Clock) ResetShared() { c.share.Store(0) }
 
 // Now returns the clock's reading without making a version.
 func (c *Clock) Now() uint64 { return c.at(time.Now()) }

@@ -35,10 +35,10 @@ const (
 	lastingAt = time.Minute // shortest timeout of a lasting entry
 )
 
-// Ranked starts a walk that returns the most important entries first: recently
+// RankedCursor starts a walk that returns the most important entries first: recently
 // announced ones with long timeouts, then others with long timeouts, then the rest.
 // It makes three passes over the table.
-func (t *Table) Ranked() Cursor {
+func (t *Table) RankedCursor() Cursor {
 	now := t.clock.Now()
 	return Cursor{ranked: true, since: now - min(now, uint64(livelyFor/time.Microsecond))}
 }

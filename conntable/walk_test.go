@@ -39,7 +39,7 @@ func TestRankedWalk(t *testing.T) {
 		}
 		told := map[Key]bool{}
 		last := 0
-		c := tab.Ranked()
+		c := tab.RankedCursor()
 		for {
 			recs := make([]Record, rapid.IntRange(1, 700).Draw(rt, "room"))
 			k := tab.Walk(&c, nil, recs)
@@ -78,7 +78,7 @@ func FuzzParseCursor(f *testing.F) {
 	for i := range 300 {
 		tab.Apply(record(i, clock.Next(), 1, time.Hour), 0)
 	}
-	c := tab.Ranked()
+	c := tab.RankedCursor()
 	f.Add(c.AppendTo(nil))
 	tab.Walk(&c, nil, make([]Record, 100))
 	f.Add(c.AppendTo(nil))

@@ -30,9 +30,9 @@ const (
 	windowBytes = 64 << 10
 	// queueHigh is the queue, in bytes, above which the injector waits.
 	queueHigh = 64 << 10
-	// Unread bounds the records that the backup thread may not have read: those
+	// MaxUnreadRecords bounds the records that the backup thread may not have read: those
 	// queued at the last check, and those sent since.
-	Unread = ((windowBytes+queueHigh)/(8192+256) + 1) * injectRecords
+	MaxUnreadRecords = ((windowBytes+queueHigh)/(8192+256) + 1) * injectRecords
 	// stuckAfter is how long the queue may stay high before the backup
 	// thread counts as stuck.
 	stuckAfter = 5 * time.Second

@@ -15,8 +15,8 @@ import (
 const (
 	// queue is our nfnetlink_queue number. saru's are below 22272.
 	queue = 23081
-	// Waiting is how many packets may be held. Further packets pass.
-	Waiting = 4096
+	// MaxHeld is how many packets may be held. Further packets pass.
+	MaxHeld = 4096
 	// copied is how many bytes of each packet are read: enough for the headers.
 	copied = 128
 

@@ -37,7 +37,7 @@ type reader struct {
 // take a packet for the answer to one of them.
 func openReader() (*reader, error) {
 	conn, err := nfqueue.Open(&nfqueue.Config{
-		NfQueue: queue, MaxQueueLen: Waiting, Flags: nfqueue.NfQaCfgFlagFailOpen,
+		NfQueue: queue, MaxQueueLen: MaxHeld, Flags: nfqueue.NfQaCfgFlagFailOpen,
 		Copymode: nfqueue.NfQnlCopyPacket, MaxPacketLen: copied,
 	})
 	if err != nil {

@@ -121,7 +121,7 @@ func TestPacketsPassAFullQueue(t *testing.T) {
 	g := r.open(func(Packet) {})
 	defer r.in(g.Close)
 	const excess = 10
-	for i := range Waiting + excess {
+	for i := range MaxHeld + excess {
 		r.send(uint16(1024+i), 0)
 	}
 	r.wantForwarded("with a full queue", excess)

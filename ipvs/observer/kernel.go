@@ -59,9 +59,9 @@ func mayOpenBTF() bool {
 	return !errors.Is(all.Err(), unix.EPERM)
 }
 
-// Stopped returns ErrStopped while ftrace is switched off. Attached programs are silent
+// CheckFtrace returns ErrStopped while ftrace is switched off. Attached programs are silent
 // for that time.
-func Stopped() error {
+func CheckFtrace() error {
 	if on, _ := os.ReadFile("/proc/sys/kernel/ftrace_enabled"); bytes.HasPrefix(on, []byte("0")) {
 		return ErrStopped
 	}

@@ -83,7 +83,7 @@ func (l *Listener) Run(ctx context.Context, h usersync.Handler) error {
 			h.Lost(fmt.Errorf("the BPF programs lost %d events", lost-l.lost.Load()))
 			l.lost.Store(lost)
 		}
-		if err := errors.Join(err, Stopped()); err != nil {
+		if err := errors.Join(err, CheckFtrace()); err != nil {
 			return err
 		}
 	}

@@ -96,7 +96,7 @@ func (o *Observer) holdIPVS() (err error) {
 }
 
 func (o *Observer) attach(program string) (link.Link, error) {
-	if err := Stopped(); err != nil {
+	if err := CheckFtrace(); err != nil {
 		return nil, err
 	}
 	l, err := link.AttachTracing(link.TracingOptions{Program: o.bpf.Programs[program]})

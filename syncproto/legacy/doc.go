@@ -5,7 +5,7 @@
 // What must hold:
 //
 //   - That network has no key, so its input is hostile. Records are decoded as the
-//     kernel would, and at most MaxHeard a second are delivered. Every drop is counted
+//     kernel would, and at most MaxRecordRate a second are delivered. Every drop is counted
 //     by its reason. The caller decides a record's effect.
 //   - A syncd's record is never taken for a legacy director's, so records cannot loop.
 //     It has a flag that kernels neither set nor read (net/netfilter/ipvs/ip_vs_sync.c

@@ -30,8 +30,8 @@ var ExampleGroup6 = netip.MustParseAddrPort("[ff02::81]:8848")
 const MaxPorts = 64
 
 const (
-	// MaxHeard limits the records delivered in a second.
-	MaxHeard = 50_000
+	// MaxRecordRate limits the records delivered in a second.
+	MaxRecordRate = 50_000
 
 	receiveBatch = 16
 	sendBatch    = 16
@@ -63,7 +63,7 @@ type Stats struct {
 	Decoded kernelsync.Counts // of received messages
 	Heard   uint64            // records delivered
 	Syncd   uint64            // records of other syncds
-	Flood   uint64            // records above MaxHeard
+	Flood   uint64            // records above MaxRecordRate
 	Told    uint64            // records sent
 	Sent    uint64            // datagrams
 	Untold  uint64            // records that the protocol cannot encode
@@ -149,7 +149,7 @@ func (l *Link) take(msg []byte, second int64) {
 		switch {
 		case c.Flags&mark != 0:
 			l.syncd++
-		case l.n >= MaxHeard:
+		case l.n >= MaxRecordRate:
 			l.flood++
 		default:
 			l.n++

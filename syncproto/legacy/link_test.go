@@ -107,15 +107,15 @@ func TestFloodIsCut(t *testing.T) {
 		conns = append(conns, conn(i))
 	}
 	msg := message(t, conns...)
-	const messages = 2 * MaxHeard / kernelsync.MaxRecords
+	const messages = 2 * MaxRecordRate / kernelsync.MaxRecords
 	for range messages {
 		l.take(msg, 1)
 	}
-	if st := l.Stats(); len(*got) != MaxHeard || st.Flood != messages*kernelsync.MaxRecords-MaxHeard {
+	if st := l.Stats(); len(*got) != MaxRecordRate || st.Flood != messages*kernelsync.MaxRecords-MaxRecordRate {
 		t.Errorf("%d handed on, %+v", len(*got), st)
 	}
 	l.take(msg, 2)
-	if len(*got) != MaxHeard+kernelsync.MaxRecords {
+	if len(*got) != MaxRecordRate+kernelsync.MaxRecords {
 		t.Error("the next second is not a new one")
 	}
 }

@@ -52,7 +52,7 @@ func (b *batch) collect(d *drops) {
 	var g group
 	for i := range b.recs {
 		if !groupOf(&b.recs[i], b.clock, b.self, &g) {
-			d.count(DropUnsayable)
+			d.count(DropUnencodable)
 			b.of = append(b.of, -1)
 			continue
 		}

@@ -32,9 +32,9 @@ func (s *Session) CatchUp(ctx context.Context, name string) error {
 	return nil
 }
 
-// Delivered waits until every record sent before the call is delivered at the named
+// WaitDelivered waits until every record sent before the call is delivered at the named
 // peer. It asks a question, which the peer answers only then.
-func (s *Session) Delivered(ctx context.Context, name string) error {
+func (s *Session) WaitDelivered(ctx context.Context, name string) error {
 	if err := s.askAndWait(ctx, name, true); err != nil {
 		return fmt.Errorf("have %q catch up: %w", name, err)
 	}

@@ -153,7 +153,7 @@ func TestDelivered(t *testing.T) {
 				a.Send([]conntable.Record{now(a)})
 			}
 			start := time.Now()
-			if err := a.Delivered(t.Context(), "d2"); err != nil {
+			if err := a.WaitDelivered(t.Context(), "d2"); err != nil {
 				t.Fatal(err)
 			}
 			if len(*got) < n {
@@ -162,7 +162,7 @@ func TestDelivered(t *testing.T) {
 			if d := time.Since(start); loss == 0 && d > 2*heartbeatSoon {
 				t.Errorf("waited %v without a loss", d)
 			}
-			if err := a.Delivered(t.Context(), "d3"); !errors.Is(err, ErrUnknownPeer) {
+			if err := a.WaitDelivered(t.Context(), "d3"); !errors.Is(err, ErrUnknownPeer) {
 				t.Errorf("an unknown peer: %v", err)
 			}
 		})

@@ -13,27 +13,27 @@ type Drop uint8
 
 // Drops.
 const (
-	DropShort     Drop = iota // shorter than a sealed datagram
-	DropSeal                  // another version of the seal
-	DropKey                   // sealed with a key that is not ours
-	DropForged                // does not open
-	DropReplay                // opened before, or too old to tell
-	DropUnknown               // rate limit for unknown senders
-	DropOwn                   // sent by ourselves
-	DropNameClash             // another node has our name, or two share one
-	DropOldBoot               // from or for an earlier run
-	DropVersion               // another version of the protocol
-	DropType                  // unknown type of message
-	DropMalformed             // a message's fields are wrong
-	DropGroups                // records that cannot be read
-	DropDuplicate             // records that came before
-	DropLate                  // a record past its version plus timeout
-	DropPeers                 // more than maxPeers nodes
-	DropGone                  // asked for records that are no longer kept
-	DropFlood                 // asked for more at once than we resend
-	DropUnsayable             // a connection that the protocol cannot encode
-	DropSend                  // the system refused to send
-	DropStream                // a stream that was refused or broke
+	DropShort        Drop = iota // shorter than a sealed datagram
+	DropSeal                     // another version of the seal
+	DropKey                      // sealed with a key that is not ours
+	DropForged                   // does not open
+	DropReplay                   // opened before, or too old to tell
+	DropUnknown                  // rate limit for unknown senders
+	DropOwn                      // sent by ourselves
+	DropNameClash                // another node has our name, or two share one
+	DropOldBoot                  // from or for an earlier run
+	DropVersion                  // another version of the protocol
+	DropType                     // unknown type of message
+	DropMalformed                // a message's fields are wrong
+	DropBadRecords               // records that cannot be read
+	DropDuplicate                // records that came before
+	DropLate                     // a record past its version plus timeout
+	DropTooManyPeers             // more than maxPeers nodes
+	DropNotRetained              // asked for records that are no longer kept
+	DropFlood                    // asked for more at once than we resend
+	DropUnencodable              // a connection that the protocol cannot encode
+	DropSend                     // the system refused to send
+	DropStream                   // a stream that was refused or broke
 	dropCount
 )
 

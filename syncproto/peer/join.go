@@ -185,14 +185,14 @@ func (s *Session) checkJoined(now time.Time) bool {
 	return true
 }
 
-// Doubted returns how many peers this node joined without, since they answered no
+// UnverifiedPeerCount returns how many peers this node joined without, since they answered no
 // question.
-func (s *Session) Doubted() uint64 { return s.doubted.Load() }
+func (s *Session) UnverifiedPeerCount() uint64 { return s.doubted.Load() }
 
-// Differ returns the names of synced peers that may have records that we lack.
+// DifferingPeers returns the names of synced peers that may have records that we lack.
 // Their newest digest differs from ours or is not compared yet, and no repair has
 // fetched the difference.
-func (s *Session) Differ() (names []string) {
+func (s *Session) DifferingPeers() (names []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
@@ -204,9 +204,9 @@ func (s *Session) Differ() (names []string) {
 	return names
 }
 
-// Unread returns the names of synced peers whose table is unknown here. It was
+// UnpulledPeers returns the names of synced peers whose table is unknown here. It was
 // pulled neither from them nor from a peer with the same table.
-func (s *Session) Unread() (names []string) {
+func (s *Session) UnpulledPeers() (names []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
@@ -219,9 +219,9 @@ func (s *Session) Unread() (names []string) {
 	return names
 }
 
-// Agrees reports whether at least one live peer is synced, and the tables of all
+// MatchesSyncedPeers reports whether at least one live peer is synced, and the tables of all
 // such peers equalled ours at the last comparison.
-func (s *Session) Agrees() bool {
+func (s *Session) MatchesSyncedPeers() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now, n := time.Now(), 0
@@ -236,8 +236,8 @@ func (s *Session) Agrees() bool {
 	return n > 0
 }
 
-// Misses reports whether a known peer is silent or not synced.
-func (s *Session) Misses() bool {
+// HasSilentOrUnsyncedPeer reports whether a known peer is silent or not synced.
+func (s *Session) HasSilentOrUnsyncedPeer() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
@@ -249,17 +249,17 @@ func (s *Session) Misses() bool {
 	return false
 }
 
-// HearsSince reports whether v's node is a live peer that has not restarted since
+// IsAuthorStillUp reports whether v's node is a live peer that has not restarted since
 // v.
-func (s *Session) HearsSince(v conntable.Version) bool {
+func (s *Session) IsAuthorStillUp(v conntable.Version) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p := s.peers[v.Node]
 	return p != nil && p.up(time.Now()) && p.incarnation <= v.Clock
 }
 
-// Compared returns a channel that is closed at the next comparison of digests.
-func (s *Session) Compared() <-chan struct{} {
+// NextComparison returns a channel that is closed at the next comparison of digests.
+func (s *Session) NextComparison() <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.compared

@@ -37,16 +37,16 @@ func (s *Session) clash(h *head, from netip.AddrPort, c *cursor) {
 	}
 }
 
-// Clashes reports whether a message with this node's name came lately, replays included.
-func (s *Session) Clashes() bool {
+// HasSeenOwnName reports whether a message with this node's name came lately, replays included.
+func (s *Session) HasSeenOwnName() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return time.Since(s.clashAt) < clashFor
 }
 
-// Namesake describes another running node with this node's name, or is empty. The two
+// NameConflict describes another running node with this node's name, or is empty. The two
 // ignore each other's records, so neither holds the cluster's state.
-func (s *Session) Namesake() string {
+func (s *Session) NameConflict() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if time.Since(s.namesakeAt) >= namesakeFor {

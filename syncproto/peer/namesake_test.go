@@ -19,17 +19,17 @@ func TestNamesakeOrReplay(t *testing.T) {
 			d, _ := seal.NewSealer(kr, purposeDatagram).Seal(nil, hb.append(nil, s.self))
 			s.receive(d, from, true)
 		}
-		if hear(s.incarnation - 1); s.Namesake() != "" {
+		if hear(s.incarnation - 1); s.NameConflict() != "" {
 			t.Error("a replay counts as a namesake")
 		}
 		ahead := s.incarnation + uint64(time.Hour/time.Microsecond)
-		if hear(ahead); s.Namesake() == "" {
+		if hear(ahead); s.NameConflict() == "" {
 			t.Error("a namesake was missed")
 		}
 		if s.cfg.Clock.Now() < ahead {
 			t.Error("a namesake whose clock is ahead would take this node for a replay")
 		}
-		if time.Sleep(namesakeFor); s.Namesake() != "" {
+		if time.Sleep(namesakeFor); s.NameConflict() != "" {
 			t.Error("a silent namesake still counts")
 		}
 	})

@@ -84,7 +84,7 @@ func (s *Session) beat(now time.Time) time.Time {
 		ask: question, answers: answers, paths: paths,
 	}
 	s.connections.Store(hb.connections)
-	if s.synced.Load() && s.Namesake() == "" {
+	if s.synced.Load() && s.NameConflict() == "" {
 		hb.flags |= flagSynced
 	}
 	if s.announcesFound(now) {

@@ -27,10 +27,10 @@ type peerState struct {
 	version     uint8 // its highest protocol version
 	streams     uint8 // streams that it is serving
 	rate        uint32
-	proven      bool    // this run has proved that it is no replay
-	asks        uint64  // its unanswered question
-	asksOf      uint64  // its highest sequence then; answer once that is delivered
-	receipt     Receipt // the receipt that it waits for
+	proven      bool           // this run has proved that it is no replay
+	asks        uint64         // its unanswered question
+	asksOf      uint64         // its highest sequence then; answer once that is delivered
+	receipt     ReceiptRequest // the receipt that it waits for
 
 	gaps      gaps
 	lowest    uint64 // lowest sequence that it can resend

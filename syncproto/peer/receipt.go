@@ -19,8 +19,8 @@ import (
 // Neither message is retransmitted, because the asker waits only for a bounded
 // time. Receipts are cumulative.
 
-// A Receipt is a peer's pending request for confirmation. Give answers it.
-type Receipt struct {
+// A ReceiptRequest is a peer's pending request for confirmation. Give answers it.
+type ReceiptRequest struct {
 	to       netip.AddrPort
 	boot     seal.Boot
 	sequence uint64
@@ -40,9 +40,9 @@ func parseReceipt(c *cursor) (boot seal.Boot, sequence uint64, err error) {
 	return boot, sequence, nil
 }
 
-// Ask requests receipts from all peers for the records sent so far. It returns the
+// RequestReceipts requests receipts from all peers for the records sent so far. It returns the
 // sequence number to wait for, or 0 if nothing was sent yet.
-func (s *Session) Ask() uint64 {
+func (s *Session) RequestReceipts() uint64 {
 	s.ringMu.Lock()
 	highest := s.ring.highest
 	s.ringMu.Unlock()
@@ -54,12 +54,12 @@ func (s *Session) Ask() uint64 {
 	return highest
 }
 
-// Asked yields the requested receipts whose records have been delivered. Call Give
+// ReceiptRequests yields the requested receipts whose records have been delivered. Call Give
 // once the records are injected.
-func (s *Session) Asked() <-chan Receipt { return s.asks }
+func (s *Session) ReceiptRequests() <-chan ReceiptRequest { return s.asks }
 
-// Give sends a receipt.
-func (s *Session) Give(r Receipt) {
+// SendReceipt sends a receipt.
+func (s *Session) SendReceipt(r ReceiptRequest) {
 	d, _ := s.sealer.Seal(nil, appendReceipt(nil, typeReceipt, s.self, r.boot, r.sequence))
 	s.resend([][]byte{d}, r.to)
 }
@@ -76,7 +76,7 @@ func (s *Session) onAsk(node conntable.NodeID, from netip.AddrPort, c *cursor) {
 	if p == nil || p.boot != boot {
 		return // no heartbeat yet, so its gaps are unknown
 	}
-	p.receipt = Receipt{from, boot, max(sequence, p.receiptSequence())}
+	p.receipt = ReceiptRequest{from, boot, max(sequence, p.receiptSequence())}
 	s.receiptLocked(p)
 }
 
@@ -98,7 +98,7 @@ func (s *Session) receiptLocked(p *peerState) {
 	case s.asks <- p.receipt:
 	default: // the asker will time out
 	}
-	p.receipt = Receipt{}
+	p.receipt = ReceiptRequest{}
 }
 
 func (s *Session) onReceipt(c *cursor) {
@@ -113,8 +113,8 @@ func (s *Session) onReceipt(c *cursor) {
 	}
 }
 
-// Hearing reports whether any peer is up.
-func (s *Session) Hearing() bool {
+// HasLivePeer reports whether any peer is up.
+func (s *Session) HasLivePeer() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()

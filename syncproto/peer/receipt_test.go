@@ -38,7 +38,7 @@ func TestNoReceiptBeforeThePull(t *testing.T) {
 		state := func() string { return b.Peers()[0].State }
 		asked := func() bool {
 			select {
-			case <-b.Asked():
+			case <-b.ReceiptRequests():
 				return true
 			default:
 				return false
@@ -47,7 +47,7 @@ func TestNoReceiptBeforeThePull(t *testing.T) {
 		if len(b.Peers()) != 1 || state() != "pulling" {
 			t.Fatalf("peers: %+v, so this test shows nothing", b.Peers())
 		}
-		a.Ask()
+		a.RequestReceipts()
 		time.Sleep(100 * time.Millisecond)
 		if asked() || state() != "pulling" {
 			t.Errorf("a receipt is given while the peer's table is pulled, in state %s", state())
@@ -61,9 +61,9 @@ func TestNoReceiptBeforeThePull(t *testing.T) {
 
 // Nor for what was missed so often that it is left to a pull.
 func TestNoReceiptForWhatIsLeftToAPull(t *testing.T) {
-	s := &Session{asks: make(chan Receipt, 1)}
+	s := &Session{asks: make(chan ReceiptRequest, 1)}
 	boot := seal.Boot{1}
-	p := &peerState{boot: boot, receipt: Receipt{boot: boot, sequence: 2*maxSpans + 2}}
+	p := &peerState{boot: boot, receipt: ReceiptRequest{boot: boot, sequence: 2*maxSpans + 2}}
 	p.gaps.begin(0)
 	for seq := uint64(2); seq <= 2*maxSpans+2; seq += 2 {
 		_, lost := p.gaps.heard(seq)

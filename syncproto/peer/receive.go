@@ -68,7 +68,7 @@ func (s *Session) onRecords(h *head, boot seal.Boot, c *cursor) {
 	s.came = 0
 	m := origin{clock: head.clock, sender: h.node, age: head.age}
 	if err := s.decoder.records(c.b, &m, s.deliverLive); err != nil {
-		s.drops.count(DropGroups)
+		s.drops.count(DropBadRecords)
 	}
 	s.live.flush()
 	s.countReceived(h.node, s.came)
@@ -204,7 +204,7 @@ func (s *Session) introduceLocked(node conntable.NodeID, boot seal.Boot, from ne
 	switch {
 	case p == nil:
 		if len(s.peers) >= maxPeers {
-			s.drops.count(DropPeers)
+			s.drops.count(DropTooManyPeers)
 			return nil
 		}
 		p = &peerState{node: node, name: string(name)}
@@ -255,7 +255,7 @@ func (s *Session) onMissing(asker netip.AddrPort, c *cursor) {
 	for _, r := range s.missing.ranges {
 		from, to := s.keeps(r)
 		if from > r.from || to < r.to {
-			s.drops.count(DropGone)
+			s.drops.count(DropNotRetained)
 		}
 		for seq := from; seq <= to; seq++ {
 			if !s.mayResend(now) {

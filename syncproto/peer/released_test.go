@@ -36,7 +36,7 @@ func replayDatagrams(t *testing.T, release released.Release) {
 		for _, d := range released.Datagrams(t, release.Version+"/datagrams") {
 			s.receive(d, from, true)
 		}
-		for _, why := range []Drop{DropShort, DropSeal, DropKey, DropForged, DropVersion, DropType, DropMalformed, DropGroups} {
+		for _, why := range []Drop{DropShort, DropSeal, DropKey, DropForged, DropVersion, DropType, DropMalformed, DropBadRecords} {
 			if n := s.drops[why].Load(); n > 0 {
 				t.Errorf("%d dropped: %v", n, why)
 			}

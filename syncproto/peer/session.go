@@ -99,7 +99,7 @@ type Config struct {
 	Datagram    int           // largest UDP payload of the local link, in bytes; 0: assume an MTU of 1,500
 
 	// TellsFound promises that, after joining, this node announces the entries that
-	// it found at start and no peer has, and then calls FoundSent. Synced peers then
+	// it found at start and no peer has, and then calls NoteFoundAnnounced. Synced peers then
 	// do not pull its table when it restarts.
 	TellsFound bool
 
@@ -135,7 +135,7 @@ type Session struct {
 	usual       int           // that size until the peers report theirs
 
 	kick   chan struct{} // wakes pace
-	asks   chan Receipt
+	asks   chan ReceiptRequest
 	joined chan struct{}
 	up     chan struct{}
 	group  *errgroup.Group
@@ -205,7 +205,7 @@ func NewSession(cfg Config) *Session {
 	s := &Session{
 		cfg: cfg, log: cfg.Log, self: cfg.Clock.Node(), incarnation: cfg.Clock.Now(),
 		sealer: seal.NewSealer(cfg.Keys, purposeDatagram), opener: seal.NewOpener(cfg.Keys, purposeDatagram),
-		kick: make(chan struct{}, 1), asks: make(chan Receipt, maxPeers), joined: make(chan struct{}), up: make(chan struct{}), changed: make(chan struct{}), compared: make(chan struct{}),
+		kick: make(chan struct{}, 1), asks: make(chan ReceiptRequest, maxPeers), joined: make(chan struct{}), up: make(chan struct{}), changed: make(chan struct{}), compared: make(chan struct{}),
 		peers: map[conntable.NodeID]*peerState{}, catchUps: map[*catchUp]struct{}{}, plain: make([]byte, 0, 64<<10),
 		out: make([][]byte, sendBatch),
 	}
@@ -246,11 +246,11 @@ func (s *Session) Joined() <-chan struct{} { return s.joined }
 // SetSynced sets whether heartbeats announce this node as synced.
 func (s *Session) SetSynced(v bool) { s.synced.Store(v); s.wake() }
 
-// FoundSent records that the found entries are announced or queued
+// NoteFoundAnnounced records that the found entries are announced or queued
 // (Config.TellsFound).
-func (s *Session) FoundSent() { s.foundSent.Store(true) }
+func (s *Session) NoteFoundAnnounced() { s.foundSent.Store(true) }
 
-// announcesFound reports whether peers may rely on Config.TellsFound. If FoundSent is
+// announcesFound reports whether peers may rely on Config.TellsFound. If NoteFoundAnnounced is
 // not called in time, they pull instead.
 func (s *Session) announcesFound(now time.Time) bool {
 	return s.cfg.TellsFound && (s.foundSent.Load() || now.Sub(s.started) < foundWithin)

@@ -114,11 +114,11 @@ func TestWhatIsDropped(t *testing.T) {
 			{"half a heartbeat", sealed(hb.append(nil, other)[:40]), DropMalformed},
 			{"records without a sequence", body(0, nil), DropMalformed},
 			{"a sequence out of range", sealed((&recordsHead{sequence: conntable.MaxClock + 1, clock: clock}).append(nil, other)), DropMalformed},
-			{"bad groups", body(5, []byte{1, 0x80}), DropGroups},
+			{"bad groups", body(5, []byte{1, 0x80}), DropBadRecords},
 			{"the same records again", body(5, nil), DropDuplicate},
 			{"a record of long ago", at(long, 6, ago), DropLate},
 			{"missing, of our earlier life", sealed((&missing{ranges: []span{{1, 1}}}).append(nil, other)), DropOldBoot},
-			{"missing, what never was", sealed((&missing{boot: s.sealer.Boot(), ranges: []span{{1, 1 << 31}}}).append(nil, other)), DropGone},
+			{"missing, what never was", sealed((&missing{boot: s.sealer.Boot(), ranges: []span{{1, 1 << 31}}}).append(nil, other)), DropNotRetained},
 			{"missing, nothing", sealed((&missing{boot: s.sealer.Boot()}).append(nil, other)), DropMalformed},
 			{"ask for nothing", sealed(appendReceipt(nil, typeAsk, other, seal.Boot{7}, 0)), DropMalformed},
 			{"half an ask", sealed(appendReceipt(nil, typeAsk, other, seal.Boot{7}, 1)[:20]), DropMalformed},
@@ -156,8 +156,8 @@ func TestPeersAreBounded(t *testing.T) {
 		d, _ := sealer.Seal(nil, hb.append(nil, conntable.NodeID(i+1)))
 		s.receive(d, netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 1, byte(i)}), 8849), true)
 	}
-	if len(s.peers) != maxPeers || s.drops[DropPeers].Load() != maxPeers {
-		t.Errorf("%d peers, %d dropped", len(s.peers), s.drops[DropPeers].Load())
+	if len(s.peers) != maxPeers || s.drops[DropTooManyPeers].Load() != maxPeers {
+		t.Errorf("%d peers, %d dropped", len(s.peers), s.drops[DropTooManyPeers].Load())
 	}
 }
 
@@ -206,8 +206,8 @@ func TestResendsWhatIsKept(t *testing.T) {
 		sealer := seal.NewSealer(kr, purposeDatagram)
 		d, _ := sealer.Seal(nil, (&missing{boot: s.sealer.Boot(), ranges: []span{{1, 20}, {ringSize + 9, ringSize + 100}}}).append(nil, 77))
 		s.receive(d, from, true)
-		if s.resent != 9+2 || s.drops[DropGone].Load() != 2 {
-			t.Errorf("%d were sent again, want those from 12 to 20 and the last 2; %d ranges with some that are gone, want 2", s.resent, s.drops[DropGone].Load())
+		if s.resent != 9+2 || s.drops[DropNotRetained].Load() != 2 {
+			t.Errorf("%d were sent again, want those from 12 to 20 and the last 2; %d ranges with some that are gone, want 2", s.resent, s.drops[DropNotRetained].Load())
 		}
 		synctest.Wait()
 	})

@@ -87,7 +87,7 @@ func perRecord(t testing.TB, flush int, next func() conntable.Record, turn func(
 			records += n
 		}
 	}
-	if n := d[DropUnsayable].Load(); n > 0 {
+	if n := d[DropUnencodable].Load(); n > 0 {
 		t.Fatalf("%d records cannot be said", n)
 	}
 	return float64(bytes) / float64(records)
@@ -98,8 +98,8 @@ func TestBytesPerRecord(t *testing.T) {
 		for _, flush := range []int{50, 150, 2000} {
 			t.Run(fmt.Sprintf("%d real servers, flushes of %d", dests, flush), func(t *testing.T) {
 				m := &mix{rand.New(rand.NewPCG(1, 2)), dests, conntable.NewClock(self)}
-				refresh := perRecord(t, flush, m.established, m.clock.Turn)
-				lively := perRecord(t, flush, m.lively, m.clock.Turn)
+				refresh := perRecord(t, flush, m.established, m.clock.ResetShared)
+				lively := perRecord(t, flush, m.lively, m.clock.ResetShared)
 				t.Logf("%.1f bytes for a refresh, %.1f in a mix with closing connections", refresh, lively)
 				if dests <= 4 && refresh > refreshBytes {
 					t.Errorf("%.2f bytes for a refresh, want %d at most", refresh, refreshBytes)

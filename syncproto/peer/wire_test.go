@@ -223,7 +223,7 @@ func TestRecordsComeBackInAnyBatch(t *testing.T) {
 			}
 		}
 		if got != len(recs) {
-			t.Fatalf("%d of %d came back; %d cannot be said", got, len(recs), d[DropUnsayable].Load())
+			t.Fatalf("%d of %d came back; %d cannot be said", got, len(recs), d[DropUnencodable].Load())
 		}
 	})
 }
@@ -236,8 +236,8 @@ func TestWhatCannotBeSaid(t *testing.T) {
 	var b batch
 	var d drops
 	b.load(slices.Clone(recs), self, &d)
-	if _, n := b.next(nil, 1400); n != 2 || d[DropUnsayable].Load() != uint64(5-n) {
-		t.Errorf("encoded %d, counted %d; want 2 and 3", n, d[DropUnsayable].Load())
+	if _, n := b.next(nil, 1400); n != 2 || d[DropUnencodable].Load() != uint64(5-n) {
+		t.Errorf("encoded %d, counted %d; want 2 and 3", n, d[DropUnencodable].Load())
 	}
 }
 

@@ -23,7 +23,7 @@ import (
 
 // maxRecent bounds the connections that were announced before their first packet
 // reached the gate.
-const maxRecent = 2 * firstpacket.Waiting
+const maxRecent = 2 * firstpacket.MaxHeld
 
 // A Gate holds packets back (firstpacket.Gate).
 type Gate interface {
@@ -149,7 +149,7 @@ func (d *Deferral) hold(k Opening, id uint32) bool {
 	}
 	sequence, announced := d.recent[k]
 	delete(d.recent, k) // the client may use its port again
-	if announced && sequence <= d.given || !announced && d.known(k) || len(d.waiting) >= firstpacket.Waiting {
+	if announced && sequence <= d.given || !announced && d.known(k) || len(d.waiting) >= firstpacket.MaxHeld {
 		return false
 	}
 	h := &packet{Opening: k, ids: []uint32{id}, sequence: sequence, deadline: time.Now().Add(d.max)}

@@ -122,15 +122,15 @@ func TestHeldPacketsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d, g := running(t)
 		start := time.Now()
-		for i := range firstpacket.Waiting + 10 {
+		for i := range firstpacket.MaxHeld + 10 {
 			c := tcp(i, synRecv, time.Minute)
 			d.Arrived(firstPacket(uint32(i), &c))
 		}
-		if c := d.Counts(); c.Waiting != firstpacket.Waiting || c.Passed != 10 {
+		if c := d.Counts(); c.Waiting != firstpacket.MaxHeld || c.Passed != 10 {
 			t.Errorf("%+v", c)
 		}
 		time.Sleep(time.Second)
-		if first := g.After(start, 0); first != deferTest || len(g.Accepted) != firstpacket.Waiting+10 || len(d.order) != 0 {
+		if first := g.After(start, 0); first != deferTest || len(g.Accepted) != firstpacket.MaxHeld+10 || len(d.order) != 0 {
 			t.Errorf("the first after %v, %d let go, %d remembered", first, len(g.Accepted), len(d.order))
 		}
 		for i := range 3 * maxRecent {

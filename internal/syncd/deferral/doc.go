@@ -5,7 +5,7 @@
 //	IPVS creates the entry ── event ──► announced up to sequence n ── ask
 //	the packet reaches the gate ── held ──► receipt for n, or the limit ── accepted
 //
-// What must hold: no packet waits longer than the limit, and at most firstpacket.Waiting
+// What must hold: no packet waits longer than the limit, and at most firstpacket.MaxHeld
 // packets wait. None waits while no peer is heard. None waits without BPF or the module,
 // because the sync threads report a connection too late.
 package deferral

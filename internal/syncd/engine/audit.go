@@ -224,7 +224,7 @@ func (a *audit) unknown(k *kernel.Entry) {
 	injected := k.Synced && whose != ownership.Here // and not taken over since
 	switch {
 	case k.Remaining <= dying:
-	case injected && k.Template && a.e.table.Shed() == 0:
+	case injected && k.Template && a.e.table.Evictions() == 0:
 		if a.strange.again(&k.Key) >= 2 {
 			a.delete(k)
 		}

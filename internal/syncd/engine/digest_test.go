@@ -38,8 +38,8 @@ func TestOnePeerIsEnoughForARepair(t *testing.T) {
 				time.Sleep(40 * time.Second)
 				var mended, inVain uint64
 				for i, nd := range nodes {
-					if nd.table.Len() != conns+lacking || !nd.session.Agrees() {
-						t.Errorf("%s: %d connections, want %d; equal to all: %v", nd.node, nd.table.Len(), conns+lacking, nd.session.Agrees())
+					if nd.table.Len() != conns+lacking || !nd.session.MatchesSyncedPeers() {
+						t.Errorf("%s: %d connections, want %d; equal to all: %v", nd.node, nd.table.Len(), conns+lacking, nd.session.MatchesSyncedPeers())
 					}
 					for _, p := range nd.Status().Peers {
 						if i == 0 {

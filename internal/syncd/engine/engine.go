@@ -87,8 +87,8 @@ type Engine struct {
 type counters struct {
 	captured   atomic.Uint64
 	found      atomic.Uint64
-	outcomes   [conntable.Outcomes]atomic.Uint64 // of the peers' records
-	shed       atomic.Uint64                     // our own records that found the table full
+	outcomes   [conntable.NumOutcomes]atomic.Uint64 // of the peers' records
+	shed       atomic.Uint64                        // our own records that found the table full
 	injected   atomic.Uint64
 	outrun     atomic.Uint64 // not injected: a local update was newer
 	refused    atomic.Uint64 // failed injections and deletions
@@ -111,7 +111,7 @@ func (e *Engine) SetKernel(k kernel.Kernel) { e.kernel = k }
 // Synced reports whether this node has finished joining, and no other node has its
 // name. The mirror and the kernel then have the connections that the reachable
 // peers held when it joined.
-func (e *Engine) Synced() bool { return e.synced.Load() && e.session.Namesake() == "" }
+func (e *Engine) Synced() bool { return e.synced.Load() && e.session.NameConflict() == "" }
 
 // entries returns the mirror's size, tombstones included.
 func (e *Engine) entries() int { return e.table.Len() + e.table.Tombstones() }

@@ -65,7 +65,7 @@ func (e *Engine) CatchUpBack(ctx context.Context, peer string, others ...string)
 	if err := e.toPeers.Flushed(ctx); err != nil {
 		return err
 	}
-	return e.withDirector(ctx, peer, others, e.session.Delivered)
+	return e.withDirector(ctx, peer, others, e.session.WaitDelivered)
 }
 
 // capturedAll waits until the kernel's pending reports are in the mirror.

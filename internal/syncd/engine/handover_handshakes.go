@@ -112,7 +112,7 @@ func (e *Engine) readHandshakes(ctx context.Context) (announced int, err error) 
 		case announced >= handshakesAtOnce:
 			return errManyHandshakes
 		}
-		e.clock.Turn()
+		e.clock.ResetShared()
 		at = e.clock.Next() // reports captured from now on are newer
 		return ctx.Err()
 	}, func(k *kernel.Entry) {

@@ -40,7 +40,7 @@ func (e *Engine) deliver(recs []conntable.Record) {
 // mergeAll merges recs as one batch, and queues the changed entries for the kernel.
 func (e *Engine) mergeAll(d *delivery, recs []conntable.Record) {
 	results := e.table.ApplyAll(&d.batch, recs, conntable.ToKernel)
-	var outcomes [conntable.Outcomes]uint64
+	var outcomes [conntable.NumOutcomes]uint64
 	for i := range results {
 		r, res := &recs[i], &results[i]
 		outcomes[res.Outcome]++
@@ -118,7 +118,7 @@ func (e *Engine) deliverOne(r *conntable.Record) {
 // since removed. The peer missed the close, so diedHere announces a deletion. It
 // does nothing once a full table has evicted entries: this one may be among them.
 func (e *Engine) diedHere(r *conntable.Record) bool {
-	if r.Deleted || r.Remaining <= dying || !e.surelyOurs(r.Version) || e.table.Lookup(r.Key, new(conntable.Record)) || e.table.Shed() > 0 {
+	if r.Deleted || r.Remaining <= dying || !e.surelyOurs(r.Version) || e.table.Lookup(r.Key, new(conntable.Record)) || e.table.Evictions() > 0 {
 		return false
 	}
 	res := e.table.Apply(r, 0)

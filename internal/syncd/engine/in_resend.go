@@ -15,7 +15,7 @@ const (
 	lostEvery = time.Second
 	// resendWindow is how many recent injections are repeated after a loss: those that
 	// the kernel may not have read, plus the chunks sent between checks.
-	resendWindow = ipvs.Unread + 2*injectChunk
+	resendWindow = ipvs.MaxUnreadRecords + 2*injectChunk
 )
 
 // recentInjections is a ring of the most recent injections.

@@ -152,5 +152,5 @@ func (e *Engine) speaksFor(r *conntable.Record) bool {
 	if whose, _ := e.owner.Of(time.Now(), &r.Key); whose != ownership.Unknown {
 		return whose == ownership.Here
 	}
-	return r.Version.Node == e.self || !e.session.HearsSince(r.Version)
+	return r.Version.Node == e.self || !e.session.IsAuthorStillUp(r.Version)
 }

@@ -73,7 +73,7 @@ func recordOf(c *conntable.Connection, v conntable.Version, r *conntable.Record)
 
 // mergeCaptured merges c's records as local updates, and queues them for the peers.
 func (e *Engine) mergeCaptured(c *capture) {
-	results := e.table.HearAll(&c.batch, c.recs, e.outQueues(), suppressFrom(e.entries()))
+	results := e.table.ApplyAllLocal(&c.batch, c.recs, e.outQueues(), suppressFrom(e.entries()))
 	for i := range results {
 		switch res := &results[i]; res.Outcome {
 		case conntable.Same, conntable.Stale:

@@ -14,7 +14,7 @@ import (
 // source reports a connection at its first packet. Call it before Run. The caller
 // runs the result's tasks, and closes it.
 func (e *Engine) DeferFirst(limit time.Duration, early func() bool) (_ *deferral.Deferral, err error) {
-	usable := func() bool { return early() && e.session.Hearing() }
+	usable := func() bool { return early() && e.session.HasLivePeer() }
 	known := func(k deferral.Opening) bool { return e.knows(k, limit) }
 	e.deferral, err = deferral.Open(e.log, limit, usable, known)
 	return e.deferral, err
@@ -42,11 +42,11 @@ func (e *Engine) giveReceipts(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case r := <-e.session.Asked():
+		case r := <-e.session.ReceiptRequests():
 			if e.toKernel.Flushed(ctx) != nil {
 				return nil // ctx ended
 			}
-			e.session.Give(r)
+			e.session.SendReceipt(r)
 		}
 	}
 }

@@ -25,7 +25,7 @@ const aloneFor = 10 * time.Minute
 // missesPeer reports whether there may be a director that this node does not hear, or
 // that is not synced.
 func (e *Engine) missesPeer() bool {
-	return e.session.Misses() || !e.session.Hearing() && time.Since(e.started) < aloneFor
+	return e.session.HasSilentOrUnsyncedPeer() || !e.session.HasLivePeer() && time.Since(e.started) < aloneFor
 }
 
 // keepEnds makes the mirror remember ended connections while a peer that missed
@@ -34,14 +34,14 @@ func (e *Engine) keepEnds() {
 	if e.missesPeer() {
 		e.missed = time.Now()
 	}
-	e.table.KeepEnds(!e.missed.IsZero() && time.Since(e.missed) < endsFor)
+	e.table.SetKeepEndMarkers(!e.missed.IsZero() && time.Since(e.missed) < endsFor)
 }
 
 // repeatEnd answers a peer's record r with a deletion, because the connection ended
 // at version end. All peers know the end, so only its announcer answers. If that
 // node is silent or has restarted, the others do.
 func (e *Engine) repeatEnd(r *conntable.Record, end conntable.Version) {
-	if r.Deleted || end.Node != e.self && e.session.HearsSince(end) {
+	if r.Deleted || end.Node != e.self && e.session.IsAuthorStillUp(end) {
 		return
 	}
 	gone := conntable.Record{Connection: r.Connection, Remaining: r.Remaining, Deleted: true}

@@ -59,7 +59,7 @@ func (e *Engine) mergeEvent(k *usersync.Record, v conntable.Version) {
 	}
 	// Of two events in the same microsecond, the later arrival wins.
 	for range 4 {
-		res := e.table.Hear(&r, e.outQueues(), least)
+		res := e.table.ApplyLocal(&r, e.outQueues(), least)
 		e.merged(&r, &res)
 		e.enqueue(res)
 		if res.Outcome != conntable.Same {

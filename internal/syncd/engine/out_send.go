@@ -44,7 +44,7 @@ func (e *Engine) flush(ctx context.Context) error {
 			}
 		}
 		refs = e.toPeers.Swap(refs)
-		e.clock.Turn()
+		e.clock.ResetShared()
 		last = time.Now()
 		// Send urgent updates separately, unless only a few refreshes follow.
 		n := e.toPeers.Urgent()
@@ -75,7 +75,7 @@ func (e *Engine) sendQueued(refs []conntable.Ref, recs []conntable.Record) []con
 func (e *Engine) send(recs []conntable.Record) {
 	e.session.Send(recs)
 	if e.deferral != nil {
-		e.deferral.Announced(recs, e.session.Ask())
+		e.deferral.Announced(recs, e.session.RequestReceipts())
 	}
 }
 

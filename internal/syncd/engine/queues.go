@@ -30,7 +30,7 @@ func (e *Engine) enqueue(res conntable.Result) {
 // queueForKernel queues the entry of k for injection. It reports false if the entry is
 // already queued or does not exist.
 func (e *Engine) queueForKernel(k *conntable.Key) bool {
-	ref, queued := e.table.Queue(*k, conntable.ToKernel)
+	ref, queued := e.table.Enqueue(*k, conntable.ToKernel)
 	if queued == 0 {
 		return false
 	}
@@ -52,7 +52,7 @@ func (e *Engine) merged(r *conntable.Record, res *conntable.Result) {
 // announceAgain announces r again. It reports false, and does nothing, if the entry has
 // changed since it was read at version seen.
 func (e *Engine) announceAgain(seen conntable.Version, r *conntable.Record) bool {
-	res := e.table.Retell(seen, r, e.outQueues())
+	res := e.table.CompareAndApply(seen, r, e.outQueues())
 	if res.Outcome == conntable.Stale {
 		return false
 	}

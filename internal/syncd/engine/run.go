@@ -60,7 +60,7 @@ func New(cfg Config) *Engine {
 				e.deferral.Received(sequence)
 			}
 		},
-		Deliver: e.deliver, Ranked: e.table.Ranked, Walk: e.table.Walk, Len: e.table.Len,
+		Deliver: e.deliver, Ranked: e.table.RankedCursor, Walk: e.table.Walk, Len: e.table.Len,
 	})
 	return e
 }
@@ -107,7 +107,7 @@ func (e *Engine) String() string { return "engine" }
 // expire drops expired entries. It also renews the shared version, which then is
 // never older than a second, even while flush is blocked.
 func (e *Engine) expire() {
-	e.clock.Turn()
+	e.clock.ResetShared()
 	e.becomeSure()
 	e.keepEnds()
 	e.expired.Add(uint64(e.table.Expire()))

@@ -23,7 +23,7 @@ func (e *Engine) join(ctx context.Context) error {
 	if !await(ctx, e.scan.all) {
 		return nil
 	}
-	for e.session.Namesake() != "" {
+	for e.session.NameConflict() != "" {
 		if !task.Pause(ctx, time.Second) {
 			return nil
 		}
@@ -45,9 +45,9 @@ func (e *Engine) agree(ctx context.Context) bool {
 	patience := time.NewTimer(agreePatience)
 	defer patience.Stop()
 	for {
-		compared := e.session.Compared()
+		compared := e.session.NextComparison()
 		e.digest(e.horizon.Load()) // again: pulled records change past digests
-		differ := e.session.Differ()
+		differ := e.session.DifferingPeers()
 		if len(differ) == 0 {
 			return true
 		}
@@ -56,12 +56,12 @@ func (e *Engine) agree(ctx context.Context) bool {
 			return false
 		case <-compared:
 		case <-patience.C:
-			if unread := e.session.Unread(); len(unread) > 0 {
+			if unread := e.session.UnpulledPeers(); len(unread) > 0 {
 				e.log.Warn("not synced: peers hold connections that cannot be pulled from them; is their TCP port open to us?", "peers", unread)
 				patience.Reset(agreePatience)
 				continue
 			}
-			if differ = e.session.Differ(); len(differ) > 0 {
+			if differ = e.session.DifferingPeers(); len(differ) > 0 {
 				e.log.Warn("synced, although tables differ; repairs go on", "peers", differ)
 			}
 			return true

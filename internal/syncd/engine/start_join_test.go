@@ -719,7 +719,7 @@ func TestRecordingsDelayAJoiner(t *testing.T) {
 			network.Inject(2, tape[i], netip.MustParseAddrPort("10.0.0.66:8849"))
 			time.Sleep(time.Second)
 			if time.Since(d2.started) > time.Minute {
-				t.Fatalf("not synced after a minute: it waits for %q", d2.session.Unread())
+				t.Fatalf("not synced after a minute: it waits for %q", d2.session.UnpulledPeers())
 			}
 		}
 		if n := d2.table.Len(); n != 100 {

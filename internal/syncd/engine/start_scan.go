@@ -160,12 +160,12 @@ func (e *Engine) announceScanned() {
 		if r.Version.Node != e.self || r.Version.Clock >= conntable.LiveClock || r.Deleted {
 			return true
 		}
-		if ref, queued := e.table.Queue(r.Key, conntable.ToPeers); queued != 0 {
+		if ref, queued := e.table.Enqueue(r.Key, conntable.ToPeers); queued != 0 {
 			e.toPeers.PushLater(ref)
 		}
 		return true
 	})
-	e.session.FoundSent()
+	e.session.NoteFoundAnnounced()
 }
 
 // injectPostponed queues the records that waited for the startup scan, unless the kernel

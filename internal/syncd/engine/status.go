@@ -18,7 +18,7 @@ func (e *Engine) Status() view.Status {
 	waiting, _ := e.toKernel.Progress()
 	st := view.Status{
 		Node: e.node, Synced: e.Synced(), Source: k.Source, NotCovered: slices.Concat(k.NotCovered, kernel.NoSourceCovers),
-		Degraded: cmp.Or(e.session.Namesake(), e.session.Trouble(), k.Degraded, e.deferral.Trouble()),
+		Degraded: cmp.Or(e.session.NameConflict(), e.session.Trouble(), k.Degraded, e.deferral.Trouble()),
 		Filter:   e.filter.Load().String(), Filtered: e.filtered.Load(),
 		UptimeS: time.Since(e.started).Round(time.Millisecond).Seconds(),
 		Connections: view.ConnectionCounts{
@@ -27,11 +27,11 @@ func (e *Engine) Status() view.Status {
 		Peers: e.session.Peers(), Warnings: slices.Concat(e.scan.warnings(), k.Warnings, e.session.Warnings()),
 		Kernel: view.KernelCounts{
 			Captured: e.captured.Load(), Found: e.found.Load(), Injected: e.injected.Load(),
-			Drops: k.Drops + e.refused.Load(), Reinjected: e.reinjected.Load(), Shed: e.shed.Load() + e.table.Shed(), Waiting: waiting,
+			Drops: k.Drops + e.refused.Load(), Reinjected: e.reinjected.Load(), Shed: e.shed.Load() + e.table.Evictions(), Waiting: waiting,
 		},
 		Records: map[string]uint64{}, Drops: map[string]uint64{},
 	}
-	o := e.table.Owned(e.self)
+	o := e.table.CountOwned(e.self)
 	st.Connections.Owned, st.Connections.Active, st.Connections.Inactive, st.Connections.Templates = o.Active+o.Inactive+o.Templates, o.Active, o.Inactive, o.Templates
 	if e.bridge != nil {
 		st.Legacy = e.bridge.Status()
@@ -105,7 +105,7 @@ func (e *Engine) Summary() string {
 		state = "synced"
 	}
 	line := fmt.Sprintf("%s, %d of %d peers up, %d connections", state, up, len(peers), e.table.Len())
-	if why := cmp.Or(e.session.Namesake(), e.session.Trouble()); why != "" {
+	if why := cmp.Or(e.session.NameConflict(), e.session.Trouble()); why != "" {
 		line += "; " + why
 	}
 	return line
@@ -115,7 +115,7 @@ func (e *Engine) Summary() string {
 func (e *Engine) Backlog() (waiting int, done uint64) { return e.toPeers.Progress() }
 
 // DelayedStarts returns how many peers this node joined without, as they never answered.
-func (e *Engine) DelayedStarts() uint64 { return e.session.Doubted() }
+func (e *Engine) DelayedStarts() uint64 { return e.session.UnverifiedPeerCount() }
 
 // SetWarning makes Status show the caller's warning w. An empty w removes it.
 func (e *Engine) SetWarning(w string) { e.warning.Store(&w) }

@@ -11,7 +11,7 @@ import (
 func (e *Engine) noteSleep() {
 	if slept := e.sleep.More(); slept > 0 {
 		now := time.Now()
-		e.table.Slept(slept)
+		e.table.NoteSuspend(slept)
 		e.woke.Store(&now)
 		e.log.Warn("this machine was suspended: connections have that much less time left", "for", slept)
 	}

@@ -129,7 +129,7 @@ func benchEngine(node string, limit int, n *stillNet) *Engine {
 // flushNow is what flush does when enough waits.
 func (e *Engine) flushNow(refs []conntable.Ref, recs []conntable.Record) ([]conntable.Ref, []conntable.Record) {
 	refs = e.toPeers.Swap(refs)
-	e.clock.Turn()
+	e.clock.ResetShared()
 	recs = e.sendQueued(refs, recs)
 	e.toPeers.Finish(len(refs))
 	return refs, recs
@@ -415,7 +415,7 @@ func BenchmarkPull(b *testing.B) {
 				defer one.Unlock()
 				table.ApplyAll(&batch, recs, 0)
 			},
-			Ranked: table.Ranked, Walk: table.Walk, Len: table.Len,
+			Ranked: table.RankedCursor, Walk: table.Walk, Len: table.Len,
 		})
 		b.StartTimer()
 		halt := run(joiner)

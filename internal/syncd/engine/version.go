@@ -18,14 +18,14 @@ func (e *Engine) announcedHere(r *conntable.Record) bool {
 // wrong wall clocks.
 func (e *Engine) surelyOurs(v conntable.Version) bool {
 	since := e.surelyOursFrom.Load()
-	return v.Node == e.self && since != 0 && v.Clock >= since && !e.session.Clashes()
+	return v.Node == e.self && since != 0 && v.Clock >= since && !e.session.HasSeenOwnName()
 }
 
 // becomeSure records the clock from which on all versions with our name are from
 // this run. Once our table matches the peers', we have seen the versions of all
 // earlier runs.
 func (e *Engine) becomeSure() {
-	if e.surelyOursFrom.Load() == 0 && e.Synced() && e.session.Agrees() {
+	if e.surelyOursFrom.Load() == 0 && e.Synced() && e.session.MatchesSyncedPeers() {
 		e.surelyOursFrom.Store(e.clock.Now())
 	}
 }

@@ -44,7 +44,7 @@ func (p *programs) usable() error {
 	if p.observer == nil {
 		return p.missing
 	}
-	return observer.Stopped()
+	return observer.CheckFtrace()
 }
 
 // attach makes the programs queue events, unless they already do.
@@ -73,7 +73,7 @@ func (p *programs) unload() (err error) {
 // awaitTracing waits until the kernel runs attached programs. It reports false if ctx ended.
 func awaitTracing(ctx context.Context) bool {
 	for task.Pause(ctx, stoppedEvery) {
-		if observer.Stopped() == nil {
+		if observer.CheckFtrace() == nil {
 			return true
 		}
 	}

@@ -176,8 +176,8 @@ func TestQueueForgetsTheDead(t *testing.T) {
 			q.Push(res.Ref)
 		}
 	}
-	if table.Shed() < n/10*9 || q.Len() > manyWait {
-		t.Errorf("%d wait of a table of %d, of which %d were shed", q.Len(), table.Len()+table.Tombstones(), table.Shed())
+	if table.Evictions() < n/10*9 || q.Len() > manyWait {
+		t.Errorf("%d wait of a table of %d, of which %d were shed", q.Len(), table.Len()+table.Tombstones(), table.Evictions())
 	}
 	live := table.Len() + table.Tombstones()
 	if got := len(table.TakeAll(q.Swap(nil), conntable.ToKernel, nil)); got != live {

@@ -1,0 +1,6 @@
+package ipvs
+
+// Unread is the former name of MaxUnreadRecords.
+//
+// Deprecated: Use MaxUnreadRecords.
+const Unread = MaxUnreadRecords

@@ -1,0 +1,6 @@
+package firstpacket
+
+// Waiting is the former name of MaxHeld.
+//
+// Deprecated: Use MaxHeld.
+const Waiting = MaxHeld
