@@ -21,7 +21,6 @@ import (
 	"saru/internal/saru/lanwatch"
 	"saru/internal/saru/notify"
 	"saru/internal/saru/ping"
-	"saru/internal/saru/redivide"
 	"saru/internal/saru/remote"
 	"saru/internal/saru/services"
 	"saru/internal/saru/settings"
@@ -67,7 +66,7 @@ type daemon struct {
 
 	gate        *syncdlink.Gate
 	pinger      *ping.Pinger
-	division    *redivide.Follower // nil where no services are read
+	division    *services.Follower // nil where no services are read
 	shape       atomic.Pointer[settings.Share]
 	lastPlan    atomic.Pointer[planID] // to syncd
 	lead        chan struct{}

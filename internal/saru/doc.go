@@ -16,14 +16,13 @@
 //
 //	3  engine     drives membership.Core: heartbeats, the lease, the bucket sets
 //	   clients    probes the other directors as a client would
-//	   redivide   changes the share's division when the services require it
 //	   lanwatch   detects faults of the LAN
 //	   flooding   in mode auto, tries whether the LAN floods
 //	   preflight  checks the kernel and the machine before a start; 'saru check'
 //
 //	2  transport  the sockets of heartbeats: UDP, multicast, Ethernet frames
 //	   gossip     finds members, and carries their metadata
-//	   services   reads IPVS, and derives the division that it requires
+//	   services   reads IPVS, and changes the share's division as it requires
 //	   syncdlink  asks the local syncd whether connections are mirrored
 //	   ping       pings the ping nodes
 //	   notify     runs the operator's programs at changes

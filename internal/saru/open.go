@@ -17,7 +17,7 @@ import (
 	"saru/internal/saru/lanwatch"
 	"saru/internal/saru/notify"
 	"saru/internal/saru/ping"
-	"saru/internal/saru/redivide"
+	"saru/internal/saru/services"
 	"saru/internal/saru/settings"
 	"saru/internal/saru/syncdlink"
 	"saru/internal/saru/transport"
@@ -41,7 +41,7 @@ func (d *daemon) open(ctx context.Context, changes *lan.Changes) (err error) {
 	d.shape.Store(s)
 	if s.FollowsServices() {
 		d.ipvs.Add(s)
-		d.division = redivide.New(d.log, &d.shape, d.ipvs.Services)
+		d.division = services.NewFollower(d.log, &d.shape, d.ipvs.Services)
 	}
 	if s.Metrics != "" {
 		if d.metrics, err = metrics.Listen(d.log, s.Metrics, metrics.Handler("saru", d.scrape)); err != nil {

@@ -7,7 +7,6 @@ import (
 
 	"saru/internal/eventlog"
 	"saru/internal/saru/checkdlink"
-	"saru/internal/saru/redivide"
 	"saru/internal/saru/services"
 	"saru/internal/saru/settings"
 	"saru/internal/task"
@@ -95,7 +94,7 @@ func (d *daemon) shareTasks() []task.Task {
 
 // followServices keeps the filter and the forwarding rules divided as IPVS requires.
 func (d *daemon) followServices(ctx context.Context) error {
-	k := redivide.Kernel{Prepare: d.engine.Prepare, Replan: d.filter.Replan}
+	k := services.Kernel{Prepare: d.engine.Prepare, Replan: d.filter.Replan}
 	if f := d.forward; f != nil {
 		k.Replan = replanBoth(d.filter.Replan, f.rules.Replan)
 		k.Prepare = func(ctx context.Context, from, to partition.Plan) error {

@@ -1,6 +1,11 @@
 // Package services reads the virtual services in IPVS. It derives how they require a
 // share to be divided (Divide), and whether they can serve clients yet (Filling).
 //
+// A Follower changes the share's division when the services require it. It loads the next
+// division into the kernel. The protocol then switches all directors over while they serve
+// (membership/division.go). Beside a node of the first release the Follower closes the share,
+// replaces the division and rejoins instead.
+//
 // What must hold:
 //
 //   - Divide does no I/O. Its result does not depend on the order of the services,
@@ -12,4 +17,7 @@
 //   - With share.gather = "none" a service with a port of its own is divided alike whatever
 //     other services there are. The exceptions: FTP and SIP follow their other ports, and
 //     under LVS-NAT services that translate to one port follow each other.
+//   - The division changes only when all directors want the same one.
+//   - The kernel's divisions are never replaced while the protocol may switch between them.
+//   - A real server that fails or returns changes no division, and neither does an empty IPVS.
 package services

@@ -92,7 +92,7 @@ func WatchFilling(ctx context.Context, log *slog.Logger, vips []netip.Prefix, re
 	for first := true; ; first = false {
 		was := r.is
 		if err := r.read(); err != nil {
-			log.Debug("cannot read IPVS", "err", err) // package redivide warns
+			log.Debug("cannot read IPVS", "err", err) // the Follower warns
 		}
 		if is := r.is; is != was || first && r.count == 0 {
 			if is != Filled {

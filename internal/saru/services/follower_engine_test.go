@@ -1,10 +1,9 @@
-package redivide
+package services_test
 
 import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net/netip"
 	"strings"
 	"sync/atomic"
@@ -57,11 +56,10 @@ func TestReshape(t *testing.T) {
 	var others []string
 	var answers []error
 	replans := 0
-	r := &Follower{
-		current: &current, now: asked{nil, first, first.Shape()}, protocol: e, log: slog.New(slog.DiscardHandler),
-		read: func() ([]services.Virtual, error) { return listed, nil },
-		want: func(string) {}, differ: func(string) []string { return others },
-		kernel: Kernel{Replan: func(p partition.Plan) error {
+	r := services.NewTestFollower(&current, e,
+		func() ([]services.Virtual, error) { return listed, nil },
+		func(string) []string { return others },
+		services.Kernel{Replan: func(p partition.Plan) error {
 			if s := snapshot(); !s.Open.Empty() || !s.Rest.Empty() {
 				t.Errorf("replaced the table with %v open", s.Open)
 			}
@@ -73,11 +71,11 @@ func TestReshape(t *testing.T) {
 			answers = answers[1:]
 			return answer
 		}},
-	}
+	)
 	look := func(what string, wantReplans int, wantChange bool) {
 		t.Helper()
 		was := current.Load().Shape()
-		if err := r.look(t.Context()); err != nil {
+		if err := r.Reconcile(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		if replans != wantReplans || (current.Load().Shape() != was) != wantChange {
@@ -91,9 +89,9 @@ func TestReshape(t *testing.T) {
 	if r.Why() == "" {
 		t.Error("no warning says that the others differ")
 	}
-	asked := r.asked.settings
+	asked := r.DesiredSettings()
 	look("the services are as they were", 0, false)
-	if r.asked.settings != asked {
+	if r.DesiredSettings() != asked {
 		t.Error("what the services ask for was worked out again though they are as they were")
 	}
 	serving()
@@ -123,7 +121,7 @@ func TestReshape(t *testing.T) {
 		t.Errorf("%q does not say what keeps the share divided as it is", r.Why())
 	}
 	serving()
-	r.refused.until = time.Now()
+	r.RetryNow()
 	look("lost", 2, false)
 	others = []string{"b"} // does not matter any more: the table may be the new one
 	look("tried again", 3, true)
@@ -142,67 +140,6 @@ func TestReshape(t *testing.T) {
 	var st api.Status
 	if _, err := e.Status(t.Context(), &st); err != nil || st.Engine.ArmErrors > 0 {
 		t.Errorf("the filter refused %d heartbeats: %v", st.Engine.ArmErrors, err)
-	}
-}
-
-// Real servers on other ports than their service's fail and return. The share is divided
-// again only for a port that it has not seen, or for a director that cannot know the old ones.
-func TestFailedRealServersCloseNoShare(t *testing.T) {
-	web := func(ports ...uint16) []services.Virtual {
-		return []services.Virtual{{Service: sarutest.Service(6, "10.9.0.100:80", 0, 0xffffffff), Ports: ports}}
-	}
-	mark := func(ports ...uint16) []services.Virtual {
-		return []services.Virtual{{Service: ipvs.Service{Family: 2, FWMark: 3}, Ports: ports}}
-	}
-	chained := func(ports ...uint16) []services.Virtual {
-		return append(web(8080), services.Virtual{Service: sarutest.Service(6, "10.9.0.101:81", ipvs.ServicePersistent, 0xffffffff), Ports: ports})
-	}
-	for name, with := range map[string]func(...uint16) []services.Virtual{"service": web, "firewall mark": mark, "shared with a persistent service": chained} {
-		var current atomic.Pointer[settings.Share]
-		current.Store(services.Divide(natShare(), nil))
-		var peer uint64 // the shape that the other director asks for
-		r := &Follower{current: &current, log: slog.New(slog.DiscardHandler), now: asked{nil, current.Load(), current.Load().Shape()}, differ: func(shape string) []string {
-			if shape == settings.ShapeText(peer) {
-				return nil
-			}
-			return []string{"peer"}
-		}}
-		for _, step := range []struct {
-			what             string
-			services         []services.Virtual
-			restart, changes bool
-		}{
-			{"IPVS is filled", with(8080, 8081), false, true},
-			{"one port fails", with(8081), false, false},
-			{"all fail", with(), false, false},
-			{"the other port returns", with(8080), false, false},
-			{"all are back", with(8080, 8081), false, false},
-			{"a new port", with(8080, 9090), false, true},
-			{"all fail again", with(), false, false},
-			{"the peer restarts", with(), true, true},
-		} {
-			fresh := services.Divide(natShare(), step.services).Shape()
-			want := current.Load().Shape()
-			if peer = want; step.restart {
-				peer = fresh
-			}
-			if step.changes {
-				want = fresh
-			}
-			if r.follow(step.services); r.wanted() != want {
-				t.Errorf("%s, %s: the shape changes: %v, want %v", name, step.what, !step.changes, step.changes)
-			}
-			if step.changes {
-				r.adopt(r.asked)
-			}
-		}
-	}
-}
-
-func natShare() *settings.Share {
-	return &settings.Share{
-		VIPs: partition.Hosts(netip.MustParseAddr("10.9.0.100"), netip.MustParseAddr("10.9.0.101")), Buckets: 256, Sense: partition.SrcPort, IPVS: true,
-		Inside: &settings.Inside{Address: netip.MustParseAddr("192.168.6.1"), Networks: []netip.Prefix{netip.MustParsePrefix("192.168.6.0/24")}},
 	}
 }
 

@@ -1,4 +1,4 @@
-package redivide
+package services
 
 import (
 	"testing"

@@ -1,16 +1,15 @@
-package redivide
+package services
 
 import (
 	"slices"
 
-	"saru/internal/saru/services"
 	"saru/internal/saru/settings"
 	"saru/ipvs"
 )
 
 // An asked is a list of services with the division that it requires.
 type asked struct {
-	services []services.Virtual
+	services []Virtual
 	settings *settings.Share
 	shape    uint64
 }
@@ -23,26 +22,26 @@ func (r *Follower) SetGather(g settings.Gather) { r.gather.Store(&g) }
 //
 // A table without the share's services requires nothing. It is usually about to be filled
 // again, and a change for it would delay the change back by seconds.
-func (r *Follower) follow(all []services.Virtual) {
+func (r *Follower) follow(all []Virtual) {
 	is := new(*r.now.settings)
 	if g := r.gather.Load(); g != nil {
 		is.Gather = *g
 	}
-	if !slices.ContainsFunc(all, func(v services.Virtual) bool { return services.IsServiceOf(is.VIPs, v.Service) }) {
+	if !slices.ContainsFunc(all, func(v Virtual) bool { return IsServiceOf(is.VIPs, v.Service) }) {
 		all = r.now.services
 	}
-	same := func(a, b services.Virtual) bool { return a.Service == b.Service && slices.Equal(a.Ports, b.Ports) }
+	same := func(a, b Virtual) bool { return a.Service == b.Service && slices.Equal(a.Ports, b.Ports) }
 	if last := r.asked.settings; last != nil && last.Gather == is.Gather && slices.EqualFunc(all, r.asked.services, same) {
 		return
 	}
-	next := services.Divide(is, all)
+	next := Divide(is, all)
 	r.asked = asked{all, next, next.Shape()}
 	if r.asked.shape == r.now.shape {
 		r.now.services, r.covered = all, true
 		return
 	}
 	all = withPortsOf(all, r.now.services)
-	if r.covered = is.Inside != nil && services.Divide(is, all).Shape() == r.now.shape; r.covered {
+	if r.covered = is.Inside != nil && Divide(is, all).Shape() == r.now.shape; r.covered {
 		r.now.services = all
 	}
 }
@@ -68,8 +67,8 @@ func (r *Follower) wanted() uint64 {
 }
 
 // withPortsOf returns all, each with the real servers' ports that it had earlier, too.
-func withPortsOf(all, earlier []services.Virtual) []services.Virtual {
-	key := func(v services.Virtual) ipvs.Service {
+func withPortsOf(all, earlier []Virtual) []Virtual {
+	key := func(v Virtual) ipvs.Service {
 		return ipvs.Service{Family: v.Family, Protocol: v.Protocol, Addr: v.Addr, FWMark: v.FWMark}
 	}
 	had := map[ipvs.Service][]uint16{}

@@ -1,4 +1,4 @@
-package redivide
+package services
 
 import (
 	"cmp"
@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"saru/internal/gossip"
-	"saru/internal/saru/services"
 	"saru/internal/saru/settings"
 	"saru/membership"
 	"saru/partition"
+	"saru/partition/nft"
 )
 
 const (
@@ -55,7 +55,7 @@ type Follower struct {
 	protocol Protocol
 	kernel   Kernel
 	log      *slog.Logger
-	read     func() ([]services.Virtual, error)
+	read     func() ([]Virtual, error)
 	want     func(shape string)          // announces it by gossip
 	differ   func(shape string) []string // the directors that want another
 
@@ -89,9 +89,9 @@ func (f *refusal) of(shape uint64) error {
 	return nil
 }
 
-// New reads the services once, and stores the settings that they require in
+// NewFollower reads the services once, and stores the settings that they require in
 // current. Run keeps current up to date.
-func New(log *slog.Logger, current *atomic.Pointer[settings.Share], read func() ([]services.Virtual, error)) *Follower {
+func NewFollower(log *slog.Logger, current *atomic.Pointer[settings.Share], read func() ([]Virtual, error)) *Follower {
 	r := &Follower{current: current, log: log, read: read}
 	all, err := read()
 	if err != nil {
@@ -99,7 +99,7 @@ func New(log *slog.Logger, current *atomic.Pointer[settings.Share], read func() 
 		r.note(unread(err))
 		return r
 	}
-	s := services.Divide(current.Load(), all)
+	s := Divide(current.Load(), all)
 	current.Store(s)
 	r.now = asked{all, s, s.Shape()}
 	r.logServices(s.Services)
@@ -117,10 +117,10 @@ func (r *Follower) logServices(services []partition.Service) {
 	}
 }
 
-// Run follows the services until ctx ends. changed is services.Reader.Changed.
+// Run follows the services until ctx ends. changed is Reader.Changed.
 func (r *Follower) Run(ctx context.Context, p Protocol, peers *gossip.Node, k Kernel, changed func() <-chan struct{}) error {
 	r.protocol, r.want, r.differ, r.kernel = p, peers.Want, peers.WantOther, k
-	tick := time.NewTicker(services.ReadEvery)
+	tick := time.NewTicker(ReadEvery)
 	defer tick.Stop()
 	for {
 		edited := changed()
@@ -210,6 +210,33 @@ func (r *Follower) prepare(ctx context.Context, is membership.Division, next ask
 	}
 	r.offered = true
 	return r.protocol.Prepared(ctx, next.shape)
+}
+
+// changeClosed closes the share, replaces the table and rejoins. A node of the first release
+// knows no other way, so all do the same while one is in the cluster (rule R8).
+func (r *Follower) changeClosed(ctx context.Context, next asked) error {
+	if err := r.protocol.Hold(ctx); err != nil {
+		if ctx.Err() != nil {
+			return err
+		}
+		r.refuse(next.shape, fmt.Errorf("the share did not close: %w", err))
+		return r.protocol.Release(ctx)
+	}
+	known := r.stuck == nil
+	r.stuck = nil
+	switch err := r.kernel.Replan(next.settings.Plan()); {
+	case errors.Is(err, nft.ErrUnknown):
+		// Whichever division the kernel has, the share stays closed until it is known.
+		if r.stuck = &next; known {
+			r.log.Error("cannot read the new division back from the kernel; the share stays closed meanwhile", "err", err)
+		}
+		return nil
+	case err != nil:
+		r.refuse(next.shape, err)
+		return r.protocol.Release(ctx)
+	}
+	r.adopt(next)
+	return r.protocol.Restart(ctx, next.shape)
 }
 
 // adopt publishes the division that the kernel has changed to.

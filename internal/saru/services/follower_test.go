@@ -1,0 +1,266 @@
+package services
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"saru/internal/saru/settings"
+	"saru/ipvs"
+	"saru/membership"
+	"saru/partition"
+	"saru/test/fixture/sarutest"
+)
+
+// A scripted is a Protocol whose changes a test makes. Closing the share panics.
+type scripted struct {
+	Protocol
+	is membership.Division
+}
+
+func (p *scripted) Leaving() bool                                         { return false }
+func (p *scripted) Frozen(context.Context) (bool, error)                  { return false, nil }
+func (p *scripted) Division(context.Context) (membership.Division, error) { return p.is, nil }
+
+func (p *scripted) Withdraw(context.Context, uint64) (bool, error) {
+	if !p.is.UnderWay {
+		p.is.Next = 0
+	}
+	return !p.is.UnderWay, nil
+}
+
+func (p *scripted) Prepared(_ context.Context, shape uint64) error {
+	p.is.Next = shape
+	return nil
+}
+
+// A reload of share.gather changes the division, although the services stay as they are.
+func TestReloadOfGather(t *testing.T) {
+	sip := sarutest.Service(partition.UDP, "10.9.0.100:5060", ipvs.ServicePersistent, 0xffffffff)
+	sip.PEName = "sip"
+	listed := []Virtual{{Service: sip}, {Service: sarutest.Service(partition.UDP, "10.9.0.100:53", 0, 0)}}
+	var current atomic.Pointer[settings.Share]
+	current.Store(natShare())
+	r := NewFollower(slog.New(slog.DiscardHandler), &current, func() ([]Virtual, error) { return listed, nil })
+	r.differ = func(string) []string { return nil }
+	r.follow(listed)
+	first := r.wanted()
+	r.SetGather(settings.GatherMarks)
+	if r.follow(listed); r.wanted() == first {
+		t.Error("SIP still gathers the other service")
+	}
+	r.adopt(r.asked)
+	r.SetGather(settings.GatherAll)
+	if r.follow(listed); r.wanted() != first {
+		t.Error("the first division does not return")
+	}
+}
+
+// "ipvsadm -C" and "ipvsadm -R" change no division, on however many directors they run.
+func TestEmptyTableKeepsTheDivision(t *testing.T) {
+	web := []Virtual{{Service: sarutest.Service(partition.TCP, "10.9.0.100:80", 0, 0), Ports: []uint16{8080}}}
+	foreign := []Virtual{{Service: sarutest.Service(partition.TCP, "10.9.0.99:80", 0, 0)}}
+	var current atomic.Pointer[settings.Share]
+	current.Store(natShare())
+	r := NewFollower(slog.New(slog.DiscardHandler), &current, func() ([]Virtual, error) { return web, nil })
+	r.differ = func(string) []string { return nil }
+	for _, all := range [][]Virtual{nil, foreign, web, nil} {
+		if r.follow(all); r.wanted() != current.Load().Shape() {
+			t.Errorf("%v requires another division", all)
+		}
+	}
+}
+
+// Divisions are named by their number of persistent services.
+func TestKernelFollowsServicesAndProtocol(t *testing.T) {
+	var (
+		current atomic.Pointer[settings.Share]
+		listed  []Virtual
+		loaded  string
+		refusal error
+	)
+	share := natShare()
+	share.Inside = nil
+	current.Store(share)
+	r := NewFollower(slog.New(slog.DiscardHandler), &current, func() ([]Virtual, error) { return listed, nil })
+	p := &scripted{is: membership.Division{Shape: share.Shape()}}
+	r.protocol, r.want, r.differ = p, func(string) {}, func(string) []string { return nil }
+	r.kernel.Prepare = func(_ context.Context, from, to partition.Plan) error {
+		if p.is.Next != 0 || p.is.UnderWay {
+			t.Errorf("the kernel's divisions are replaced during %+v", p.is)
+		}
+		loaded = fmt.Sprint(len(from.Services), " to ", len(to.Services))
+		return refusal
+	}
+	begin := func() { p.is.UnderWay = true }
+	switchOver := func() { p.is.Shape, p.is.Next = p.is.Next, 0 }
+	end := func() { p.is.UnderWay, p.is.Next = false, 0 }
+	for _, step := range []struct {
+		what     string
+		do       func()
+		services int
+		loads    string
+		offers   bool
+		divided  int
+		why      string
+	}{
+		{what: "nothing changes"},
+		{what: "a service comes", services: 1, loads: "0 to 1", offers: true},
+		{what: "the others lack it", services: 1, offers: true},
+		{what: "it goes again", loads: "0 to 0"},
+		{what: "the kernel refuses", do: func() { refusal = errors.New("no memory") }, services: 1, loads: "0 to 1", why: "no memory"},
+		{what: "a moment later", do: func() { refusal = nil }, services: 1, loads: "0 to 0", why: "no memory"},
+		{what: "the retry is due", do: func() { r.refused.until = time.Now() }, services: 1, loads: "0 to 1", offers: true},
+		{what: "a second service in the middle", do: begin, services: 2, offers: true},
+		{what: "the switch", do: switchOver, services: 2, divided: 1},
+		{what: "the end of the first change", do: end, services: 2, loads: "1 to 2", offers: true, divided: 1},
+		{what: "the second is given up", do: end, services: 2, loads: "1 to 1", divided: 1, why: "retrying in 2s"},
+		{what: "it is tried again", do: func() { r.refused.until = time.Now() }, services: 2, loads: "1 to 2", offers: true, divided: 1},
+		{what: "a cut", do: func() { p.is.Cut = true }, services: 2, offers: true, divided: 1, why: "hear each other"},
+		{what: "it succeeds unseen", do: switchOver, services: 2, loads: "2 to 2", divided: 2},
+		{what: "all is done", services: 2, divided: 2},
+	} {
+		listed, loaded = nil, ""
+		for i := range step.services {
+			at := fmt.Sprint("10.9.0.100:", 80+i)
+			listed = append(listed, Virtual{Service: sarutest.Service(partition.TCP, at, ipvs.ServicePersistent, 0xffffffff)})
+		}
+		if step.do != nil {
+			step.do()
+		}
+		if err := r.look(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if divided := len(current.Load().Services); loaded != step.loads || (p.is.Next != 0) != step.offers || divided != step.divided {
+			t.Fatalf("loaded %q, offers %x, divided by %d; want %+v", loaded, p.is.Next, divided, step)
+		}
+		if r.Changing() != p.is.UnderWay {
+			t.Errorf("%s: Changing is %v", step.what, r.Changing())
+		}
+		if why := r.Why(); !strings.Contains(why, step.why) || step.why == "" && why != "" {
+			t.Errorf("%s: the obstacle is %q, want %q", step.what, why, step.why)
+		}
+	}
+}
+
+// Until the next Prepare succeeds, two directors serve the flows that a change has moved.
+// That must end although the kernel refuses the following division, and for a while any.
+func TestRefusedChangeEndsTheLastOne(t *testing.T) {
+	for _, switched := range []bool{true, false} {
+		for _, refusesAll := range []time.Duration{0, 30 * time.Second} {
+			t.Run(fmt.Sprint(switched, "/", refusesAll), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) { testRefusedChange(t, switched, refusesAll) })
+			})
+		}
+	}
+}
+
+func testRefusedChange(t *testing.T, switched bool, refusesAll time.Duration) {
+	var (
+		current atomic.Pointer[settings.Share]
+		listed  []Virtual
+		healed  time.Time
+		lingers bool
+		tries   int
+	)
+	share := natShare()
+	share.Inside = nil
+	current.Store(share)
+	r := NewFollower(slog.New(slog.DiscardHandler), &current, func() ([]Virtual, error) { return listed, nil })
+	p := &scripted{is: membership.Division{Shape: share.Shape()}}
+	r.protocol, r.want, r.differ = p, func(string) {}, func(string) []string { return nil }
+	r.kernel.Prepare = func(_ context.Context, _, to partition.Plan) error {
+		if tries++; len(to.Services) > 1 || time.Now().Before(healed) {
+			return errors.New("no memory")
+		}
+		lingers = false
+		return nil
+	}
+	add := func(service string, looks int) {
+		listed = append(listed, Virtual{Service: sarutest.Service(partition.TCP, service, ipvs.ServicePersistent, 0xffffffff)})
+		for range looks {
+			if err := r.look(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(ReadEvery)
+		}
+	}
+
+	add("10.9.0.100:80", 1)
+	if switched {
+		p.is.Shape = p.is.Next
+	}
+	p.is.Next, lingers, healed = 0, true, time.Now().Add(refusesAll)
+	add("10.9.0.100:81", 100)
+	if lingers || tries > 15 || !strings.Contains(r.Why(), "no memory") {
+		t.Errorf("the last change lingers: %v; %d tries; the obstacle is %q", lingers, tries, r.Why())
+	}
+}
+
+// Real servers on other ports than their service's fail and return. The share is divided
+// again only for a port that it has not seen, or for a director that cannot know the old ones.
+func TestFailedRealServersCloseNoShare(t *testing.T) {
+	web := func(ports ...uint16) []Virtual {
+		return []Virtual{{Service: sarutest.Service(6, "10.9.0.100:80", 0, 0xffffffff), Ports: ports}}
+	}
+	mark := func(ports ...uint16) []Virtual {
+		return []Virtual{{Service: ipvs.Service{Family: 2, FWMark: 3}, Ports: ports}}
+	}
+	chained := func(ports ...uint16) []Virtual {
+		return append(web(8080), Virtual{Service: sarutest.Service(6, "10.9.0.101:81", ipvs.ServicePersistent, 0xffffffff), Ports: ports})
+	}
+	for name, with := range map[string]func(...uint16) []Virtual{"service": web, "firewall mark": mark, "shared with a persistent service": chained} {
+		var current atomic.Pointer[settings.Share]
+		current.Store(Divide(natShare(), nil))
+		var peer uint64 // the shape that the other director asks for
+		r := &Follower{current: &current, log: slog.New(slog.DiscardHandler), now: asked{nil, current.Load(), current.Load().Shape()}, differ: func(shape string) []string {
+			if shape == settings.ShapeText(peer) {
+				return nil
+			}
+			return []string{"peer"}
+		}}
+		for _, step := range []struct {
+			what             string
+			services         []Virtual
+			restart, changes bool
+		}{
+			{"IPVS is filled", with(8080, 8081), false, true},
+			{"one port fails", with(8081), false, false},
+			{"all fail", with(), false, false},
+			{"the other port returns", with(8080), false, false},
+			{"all are back", with(8080, 8081), false, false},
+			{"a new port", with(8080, 9090), false, true},
+			{"all fail again", with(), false, false},
+			{"the peer restarts", with(), true, true},
+		} {
+			fresh := Divide(natShare(), step.services).Shape()
+			want := current.Load().Shape()
+			if peer = want; step.restart {
+				peer = fresh
+			}
+			if step.changes {
+				want = fresh
+			}
+			if r.follow(step.services); r.wanted() != want {
+				t.Errorf("%s, %s: the shape changes: %v, want %v", name, step.what, !step.changes, step.changes)
+			}
+			if step.changes {
+				r.adopt(r.asked)
+			}
+		}
+	}
+}
+
+func natShare() *settings.Share {
+	return &settings.Share{
+		VIPs: partition.Hosts(netip.MustParseAddr("10.9.0.100"), netip.MustParseAddr("10.9.0.101")), Buckets: 256, Sense: partition.SrcPort, IPVS: true,
+		Inside: &settings.Inside{Address: netip.MustParseAddr("192.168.6.1"), Networks: []netip.Prefix{netip.MustParsePrefix("192.168.6.0/24")}},
+	}
+}
