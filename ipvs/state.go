@@ -5,15 +5,20 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
+
+	"saru/internal/sysctl"
 )
 
-// sysctlDir is where IPVS's sysctls of this network namespace are.
-const sysctlDir = "/proc/sys/net/ipv4/vs"
+// sysctlDir is where IPVS's sysctls of this network namespace are. sysctlKeyDir is the
+// same directory as a key of package sysctl.
+const (
+	sysctlKeyDir = "net/ipv4/vs"
+	sysctlDir    = "/proc/sys/" + sysctlKeyDir
+)
 
 // A setting is a sysctl and a value: the original one in saved, the wanted one in
 // Config.sysctls.
@@ -32,32 +37,28 @@ type saved struct {
 }
 
 func here() (saved, error) {
-	boot, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
+	boot, err := sysctl.Read("kernel/random/boot_id")
 	if err != nil {
 		return saved{}, fmt.Errorf("boot id: %w", err)
 	}
-	ns, err := os.Readlink("/proc/thread-self/ns/net")
+	ns, err := sysctl.Namespace()
 	if err != nil {
 		return saved{}, fmt.Errorf("network namespace: %w", err)
 	}
-	return saved{Boot: strings.TrimSpace(string(boot)), Netns: ns}, nil
+	return saved{Boot: boot, Netns: ns}, nil
 }
 
 // loadSaved reads the file that a Tap before us left. It returns false if
 // there is none, or one of another boot or network namespace.
 func loadSaved(path string, now saved) (saved, bool, error) {
-	b, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return now, false, nil
-	}
-	if err != nil {
-		return now, false, fmt.Errorf("saved kernel settings: %w", err)
-	}
-	s, err := parseSaved(b)
-	if err != nil {
+	s, found, err := sysctl.Load(sysctl.UndoFile(path), parseSaved)
+	var corrupt *sysctl.CorruptError
+	switch {
+	case errors.As(err, &corrupt):
 		return now, false, fmt.Errorf("saved kernel settings %s: %w", path, err)
-	}
-	if s.Boot != now.Boot || s.Netns != now.Netns {
+	case err != nil:
+		return now, false, fmt.Errorf("saved kernel settings: %w", err)
+	case !found || s.Boot != now.Boot || s.Netns != now.Netns:
 		return now, false, nil
 	}
 	return s, true, nil
@@ -79,29 +80,19 @@ func parseSaved(b []byte) (s saved, err error) {
 
 func (s saved) store(path string) error {
 	b, err := json.Marshal(s)
+	if err == nil {
+		err = sysctl.UndoFile(path).Store(append(b, '\n'))
+	}
 	if err != nil {
-		return fmt.Errorf("save kernel settings: %w", err)
-	}
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-		return fmt.Errorf("save kernel settings: %w", err)
-	}
-	tmp := path + ".new"
-	if err := os.WriteFile(tmp, append(b, '\n'), 0o600); err != nil {
-		return fmt.Errorf("save kernel settings: %w", err)
-	}
-	if err := os.Rename(tmp, path); err != nil {
 		return fmt.Errorf("save kernel settings: %w", err)
 	}
 	return nil
 }
 
-func readSysctl(name string) (string, error) {
-	b, err := os.ReadFile(filepath.Join(sysctlDir, name))
-	return strings.TrimSpace(string(b)), err
-}
+func readSysctl(name string) (string, error) { return sysctl.Read(filepath.Join(sysctlKeyDir, name)) }
 
 func writeSysctl(name, value string) error {
-	return os.WriteFile(filepath.Join(sysctlDir, name), []byte(value+"\n"), 0o644)
+	return sysctl.Write(filepath.Join(sysctlKeyDir, name), value)
 }
 
 // apply writes Was to the sysctl, unless the setting already holds.

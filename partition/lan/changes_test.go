@@ -14,6 +14,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"saru/internal/sysctl"
 )
 
 // onLo returns all virtual addresses and networks of lo.
@@ -91,7 +93,7 @@ func TestAfterCrashOtherLANs(t *testing.T) {
 		dir := t.TempDir()
 		first, second := filepath.Join(dir, "saru.lan.json"), filepath.Join(dir, "saru.sock.7.lan.json")
 		redirects := conf("eth0", "send_redirects")
-		must(t, os.WriteFile(path(redirects), []byte("1"), 0))
+		must(t, sysctl.Write(redirects, "1"))
 		before := values(t)
 		lo, err := netlink.LinkByName("lo")
 		must(t, err)
@@ -126,7 +128,7 @@ func TestAfterCrashOtherLANs(t *testing.T) {
 		if got := onLo(t); !slices.Equal(got, []string{"10.9.0.100/32", "192.0.2.1/32", "2001:db8:9::100/128"}) {
 			t.Errorf("on lo: %v", got)
 		}
-		if v, err := readSysctl(redirects); err != nil || v != "1" || values(t) != [4]string{"1", "2", "1", "2"} {
+		if v, err := sysctl.Read(redirects); err != nil || v != "1" || values(t) != [4]string{"1", "2", "1", "2"} {
 			t.Errorf("send_redirects %s, %v; the others %v", v, err, values(t))
 		}
 
@@ -146,7 +148,7 @@ func TestAfterCrashOtherLANs(t *testing.T) {
 		if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
 			t.Errorf("files left: %v, %v", left, err)
 		}
-		must(t, os.WriteFile(path(watched[0]), []byte(before[0]), 0)) // lost with the file
+		must(t, sysctl.Write(watched[0], before[0])) // lost with the file
 	})
 }
 
@@ -201,7 +203,7 @@ func FuzzState(f *testing.F) {
 			return
 		}
 		for key := range s.Sysctls {
-			if file := filepath.Clean(path(key)); !strings.HasPrefix(file, "/proc/sys/net/ipv4/conf/") {
+			if file := filepath.Clean(sysctl.Path(key)); !strings.HasPrefix(file, "/proc/sys/net/ipv4/conf/") {
 				t.Errorf("%q would be written to %s", key, file)
 			}
 		}

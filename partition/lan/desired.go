@@ -15,6 +15,7 @@ import (
 
 	"saru/internal/desired"
 	"saru/internal/limit"
+	"saru/internal/sysctl"
 )
 
 // A LAN is a desired.Thing: its addresses, sysctls and memberships. An address counts
@@ -56,7 +57,7 @@ func (l *LAN) Found() (desired.State, error) {
 			return err
 		}
 		for _, s := range l.settings() {
-			is, err := readSysctl(s.key)
+			is, err := sysctl.Read(s.key)
 			if errors.Is(err, fs.ErrNotExist) {
 				is, err = s.value, nil
 			}
@@ -142,7 +143,7 @@ func (l *LAN) Restore() error {
 func (l *LAN) atHome(f func() error) error {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
-	here, err := namespace()
+	here, err := sysctl.Namespace()
 	if err != nil {
 		return err
 	}

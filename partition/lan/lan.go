@@ -18,6 +18,7 @@ import (
 
 	"saru/internal/limit"
 	"saru/internal/nl"
+	"saru/internal/sysctl"
 )
 
 // A Config names the interface, and the addresses shared on it.
@@ -119,7 +120,7 @@ func Open(cfg Config) (_ *LAN, err error) {
 		return nil, fmt.Errorf("lan: interface %q is not Ethernet", cfg.Interface)
 	}
 	l.ifindex, l.ownMAC = ifi.Index, ifi.HardwareAddr
-	if l.home, err = namespace(); err != nil {
+	if l.home, err = sysctl.Namespace(); err != nil {
 		return nil, fmt.Errorf("lan: %w", err)
 	}
 	defer func() {

@@ -16,6 +16,7 @@ import (
 	"go.uber.org/goleak"
 	"golang.org/x/sys/unix"
 
+	"saru/internal/sysctl"
 	"saru/test/need"
 )
 
@@ -97,7 +98,7 @@ var watched = []string{
 
 func values(t *testing.T) (v [4]string) {
 	for i, key := range watched {
-		s, err := readSysctl(key)
+		s, err := sysctl.Read(key)
 		must(t, err)
 		v[i] = s
 	}
@@ -117,7 +118,7 @@ func config() Config {
 
 func TestOpenClose(t *testing.T) {
 	inNamespace(t, func(t *testing.T) {
-		must(t, os.WriteFile(path(watched[2]), []byte("2"), 0))
+		must(t, sysctl.Write(watched[2], "2"))
 		addrs, before := loAddrs(t), values(t)
 		l, err := Open(config())
 		must(t, err)
@@ -153,7 +154,7 @@ func TestOperatorsOwn(t *testing.T) {
 		want[1] = "1"
 		l, err := Open(config())
 		must(t, err)
-		must(t, os.WriteFile(path(watched[1]), []byte("1"), 0))
+		must(t, sysctl.Write(watched[1], "1"))
 		must(t, l.Close())
 		if got := loAddrs(t); len(got) != len(before) {
 			t.Errorf("addresses %v, before %v", got, before)

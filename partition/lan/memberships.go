@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/desired"
+	"saru/internal/sysctl"
 )
 
 // The sockets of a LAN hold memberships of the interface: the shared MAC, and the groups
@@ -75,7 +76,7 @@ func (l *LAN) findGroups(found desired.State) error {
 	for _, g := range groups {
 		found[l.membership(g)] = joined
 	}
-	found[dotted(l.disable6())], err = readSysctl(l.disable6())
+	found[dotted(l.disable6())], err = sysctl.Read(l.disable6())
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}

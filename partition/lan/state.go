@@ -4,12 +4,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"saru/internal/sysctl"
 )
 
 // A state lists the changes that Close undoes. Each is written to a file first, so
@@ -32,19 +33,16 @@ func openState(file string) (s state, damaged, err error) {
 	if file == "" {
 		return s, nil, nil
 	}
-	b, err := os.ReadFile(file)
-	if errors.Is(err, fs.ErrNotExist) {
-		return s, nil, nil
+	had, found, err := sysctl.Load(sysctl.UndoFile(file), parseState)
+	var corrupt *sysctl.CorruptError
+	if errors.As(err, &corrupt) {
+		damaged, err = fmt.Errorf("%s%s: %w", file, unreadable, corrupt.Err), os.Rename(file, file+unreadable)
 	}
 	if err != nil {
 		return s, nil, fmt.Errorf("lan: state file: %w", err)
 	}
-	had, damaged := parseState(b)
-	if damaged != nil {
-		if err := os.Rename(file, file+unreadable); err != nil {
-			return s, nil, fmt.Errorf("lan: state file: %w", err)
-		}
-		return s, fmt.Errorf("%s%s: %w", file, unreadable, damaged), nil
+	if !found {
+		return s, damaged, nil
 	}
 	had.file = file
 	return had, nil, nil
@@ -95,13 +93,7 @@ func (s *state) store() error {
 	}
 	b, err := json.Marshal(s)
 	if err == nil {
-		err = os.MkdirAll(filepath.Dir(s.file), 0o755)
-	}
-	if err == nil {
-		err = os.WriteFile(s.file+".new", b, 0o600)
-	}
-	if err == nil {
-		err = os.Rename(s.file+".new", s.file)
+		err = sysctl.UndoFile(s.file).Store(b)
 	}
 	if err != nil {
 		return fmt.Errorf("lan: state file: %w", err)
@@ -113,7 +105,7 @@ func (s *state) remove() error {
 	if s.file == "" {
 		return nil
 	}
-	if err := os.Remove(s.file); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := sysctl.UndoFile(s.file).Remove(); err != nil {
 		return fmt.Errorf("lan: state file: %w", err)
 	}
 	return nil

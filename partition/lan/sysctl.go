@@ -4,9 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"strconv"
-	"strings"
+
+	"saru/internal/sysctl"
 )
 
 // A setting is a sysctl and the value that it must have.
@@ -38,7 +38,7 @@ const (
 func strict(device string) (bool, error) {
 	effective := 0
 	for _, where := range []string{device, "all"} {
-		text, err := readSysctl(conf(where, "rp_filter"))
+		text, err := sysctl.Read(conf(where, "rp_filter"))
 		if errors.Is(err, fs.ErrNotExist) {
 			return false, nil // the interface is gone for now
 		}
@@ -65,24 +65,17 @@ func (s *state) loosen(device string) error {
 // interface's counts).
 func LogsMartians(device string) bool {
 	for _, where := range []string{"all", device} {
-		if v, err := readSysctl(conf(where, "log_martians")); err == nil && v != "0" {
+		if v, err := sysctl.Read(conf(where, "log_martians")); err == nil && v != "0" {
 			return true
 		}
 	}
 	return false
 }
 
-func path(key string) string { return "/proc/sys/" + key }
-
-func readSysctl(key string) (string, error) {
-	b, err := os.ReadFile(path(key))
-	return strings.TrimSpace(string(b)), err
-}
-
 // set records a sysctl's old value in the file, and then writes value. A sysctl that
 // already has the value is the operator's, and is never restored.
 func (s *state) set(key, value string) error {
-	old, err := readSysctl(key)
+	old, err := sysctl.Read(key)
 	if err != nil {
 		return fmt.Errorf("lan: sysctl: %w", err)
 	}
@@ -93,7 +86,7 @@ func (s *state) set(key, value string) error {
 		s.Sysctls[key] = change{old, value}
 		s.note()
 	}
-	if err := os.WriteFile(path(key), []byte(value), 0); err != nil {
+	if err := sysctl.Write(key, value); err != nil {
 		return fmt.Errorf("lan: sysctl %s is %s and must be %s: %w", dotted(key), old, value, err)
 	}
 	return nil
@@ -107,9 +100,9 @@ func (s *state) restoreSysctls(needed func(key string) bool) (restored []string,
 		if needed(key) {
 			continue
 		}
-		now, err := readSysctl(key)
+		now, err := sysctl.Read(key)
 		if err == nil && now == c.New {
-			err = os.WriteFile(path(key), []byte(c.Old), 0)
+			err = sysctl.Write(key, c.Old)
 		}
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			errs = append(errs, fmt.Errorf("lan: sysctl: %w", err))
@@ -120,6 +113,3 @@ func (s *state) restoreSysctls(needed func(key string) bool) (restored []string,
 	}
 	return restored, errors.Join(errs...)
 }
-
-// namespace identifies the calling thread's network namespace.
-func namespace() (string, error) { return os.Readlink("/proc/thread-self/ns/net") }

@@ -1,12 +1,12 @@
 package lan
 
 import (
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"saru/internal/desired"
+	"saru/internal/sysctl"
 )
 
 // A strict reverse path filter is loose while the LAN is open, also when the
@@ -17,13 +17,13 @@ func TestReversePathFilter(t *testing.T) {
 			{"0", "1", "2"}, {"1", "0", "2"}, {"1", "1", "2"}, {"0", "0", "0"}, {"2", "1", "1"}, {"1", "2", "2"},
 		} {
 			all, in := conf("all", "rp_filter"), conf("eth0", "rp_filter")
-			must(t, os.WriteFile(path(all), []byte(c.all), 0))
-			must(t, os.WriteFile(path(in), []byte(c.in), 0))
+			must(t, sysctl.Write(all, c.all))
+			must(t, sysctl.Write(in, c.in))
 			cfg := config()
 			cfg.State = filepath.Join(t.TempDir(), "lan.json")
 			l, err := Open(cfg)
 			must(t, err)
-			if got, err := readSysctl(in); err != nil || got != c.open {
+			if got, err := sysctl.Read(in); err != nil || got != c.open {
 				t.Errorf("all %s, eth0 %s: %s while it is open, want %s (%v)", c.all, c.in, got, c.open, err)
 			}
 			look, err := desired.Look(l)
@@ -31,14 +31,14 @@ func TestReversePathFilter(t *testing.T) {
 				t.Errorf("all %s, eth0 %s: %+v", c.all, c.in, look)
 			}
 			if c.open == "2" && c.in != "2" {
-				must(t, os.WriteFile(path(in), []byte("1"), 0))
+				must(t, sysctl.Write(in, "1"))
 				look, err := desired.Look(l)
 				if must(t, err); len(look.Restored) != 1 || !strings.Contains(look.Restored[0], "net.ipv4.conf.eth0.rp_filter is strict") {
 					t.Errorf("all %s, eth0 %s: %+v", c.all, c.in, look)
 				}
 			}
 			must(t, l.Close())
-			if got, err := readSysctl(in); err != nil || got != c.in {
+			if got, err := sysctl.Read(in); err != nil || got != c.in {
 				t.Errorf("all %s, eth0 %s: left %s (%v)", c.all, c.in, got, err)
 			}
 		}
@@ -51,12 +51,12 @@ func TestNoRedirects(t *testing.T) {
 	inNamespace(t, func(t *testing.T) {
 		keys := []string{conf("all", "send_redirects"), conf("eth0", "send_redirects")}
 		for _, key := range keys {
-			must(t, os.WriteFile(path(key), []byte("1"), 0))
+			must(t, sysctl.Write(key, "1"))
 		}
 		want := func(what, value string) {
 			t.Helper()
 			for _, key := range keys {
-				if got, err := readSysctl(key); err != nil || got != value {
+				if got, err := sysctl.Read(key); err != nil || got != value {
 					t.Errorf("%s: %s is %s, want %s (%v)", what, key, got, value, err)
 				}
 			}
@@ -79,8 +79,8 @@ func TestLogsMartians(t *testing.T) {
 			all, in string
 			want    bool
 		}{{"0", "0", false}, {"1", "0", true}, {"0", "1", true}} {
-			must(t, os.WriteFile(path(conf("all", "log_martians")), []byte(c.all), 0))
-			must(t, os.WriteFile(path(conf("eth0", "log_martians")), []byte(c.in), 0))
+			must(t, sysctl.Write(conf("all", "log_martians"), c.all))
+			must(t, sysctl.Write(conf("eth0", "log_martians"), c.in))
 			if got := LogsMartians("eth0"); got != c.want {
 				t.Errorf("all %s, eth0 %s: %v", c.all, c.in, got)
 			}

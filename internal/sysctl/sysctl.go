@@ -1,0 +1,27 @@
+// Package sysctl reads and writes kernel settings, and keeps their original values in a
+// file, so that the next start can restore them after a crash.
+//
+// A key is a path below /proc/sys, such as "net/ipv4/conf/all/arp_ignore". Keys below
+// "net" belong to the network namespace of the calling thread.
+package sysctl
+
+import (
+	"os"
+	"strings"
+)
+
+// Path returns the file of a key.
+func Path(key string) string { return "/proc/sys/" + key }
+
+// Read returns the value of a key, without surrounding white space. The error is
+// fs.ErrNotExist if the kernel lacks the key.
+func Read(key string) (string, error) {
+	b, err := os.ReadFile(Path(key))
+	return strings.TrimSpace(string(b)), err
+}
+
+// Write sets the value of a key. The error is fs.ErrNotExist if the kernel lacks the key.
+func Write(key, value string) error { return os.WriteFile(Path(key), []byte(value+"\n"), 0o644) }
+
+// Namespace identifies the network namespace of the calling thread, within one boot.
+func Namespace() (string, error) { return os.Readlink("/proc/thread-self/ns/net") }
