@@ -50,7 +50,7 @@ func TestCostIgnoresOtherInterfaces(t *testing.T) {
 	for i := range others / 2 {
 		fmt.Fprintf(&crowd, "link add v%d type veth peer name w%[1]d\naddr add 10.1.%[1]d.1/24 dev v%[1]d\naddr add fd00:%[1]d::1/64 dev w%[1]d\n", i)
 	}
-	for _, mode := range []string{settings.ModeFlood, settings.ModeForward} {
+	for _, mode := range []settings.Mode{settings.ModeFlood, settings.ModeForward} {
 		err := testnet.Within(testnet.NewNamespace(t), func() error {
 			if err := ip("link set lo up\nlink add eth0 address 02:00:00:00:00:02 type veth peer name wire\n" +
 				"link set wire up\nlink set eth0 up\naddr add 10.9.0.2/24 dev eth0\n"); err != nil {
@@ -91,16 +91,16 @@ func TestCostIgnoresOtherInterfaces(t *testing.T) {
 }
 
 // openKept opens the kernel's side of a share on eth0.
-func openKept(t *testing.T, mode string) (*daemon, error) {
+func openKept(t *testing.T, mode settings.Mode) (*daemon, error) {
 	keys := sarutest.Keys(t)
 	s := &settings.Share{
 		Cluster: "test", Node: "a", Weight: 100,
-		ID: 1, Interface: "eth0", MAC: net.HardwareAddr{2, 0, 0x5e, 0, 1, 1}, Forward: mode == settings.ModeForward, Keys: keys,
+		ID: 1, Interface: "eth0", MAC: net.HardwareAddr{2, 0, 0x5e, 0, 1, 1}, Mode: mode, Keys: keys,
 		VIPs: partition.Hosts(netip.MustParseAddr("10.9.0.100"), netip.MustParseAddr("2001:db8:9::100")),
 		Bind: netip.MustParseAddrPort("10.9.0.2:7946"), Buckets: 256, Sense: partition.SrcPort,
 	}
 	s.Lease = time.Second
-	if s.Forward {
+	if s.Mode.Forwards() {
 		s.MAC = net.HardwareAddr{2, 0, 0, 0, 0, 2}
 	}
 	d := &daemon{settings: s, log: slog.New(slog.DiscardHandler)}

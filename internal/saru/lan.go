@@ -27,7 +27,7 @@ const (
 // openLAN takes this director's place on a LAN.
 func (d *daemon) openLAN(device string, addresses []netip.Prefix, mac net.HardwareAddr, changes *lan.Changes) (*lan.LAN, error) {
 	c := lan.Config{
-		Interface: device, VIPs: addresses, MAC: mac, Own: d.settings.OwnMAC(),
+		Interface: device, VIPs: addresses, MAC: mac, Own: d.settings.Mode.UsesOwnMAC(),
 		Router:      d.settings.Inside != nil && addresses[0].Contains(d.settings.Inside.Address),
 		NoRedirects: d.settings.Inside != nil && d.settings.Inside.Interface == d.settings.Interface,
 		Changes:     changes,
@@ -35,9 +35,9 @@ func (d *daemon) openLAN(device string, addresses []netip.Prefix, mac net.Hardwa
 		Claimed:     d.claimed,
 		Kept:        true, // by keeper
 	}
-	if d.settings.Single {
+	if d.settings.Mode.HasSingleOwner() {
 		c.Speaks = func() bool { return d.engine.Speaks() }
-	} else if d.settings.Auto {
+	} else if d.settings.Mode == settings.ModeAuto {
 		c.Flooded, c.Floods = d.settings.SharedMAC, func() bool { return d.trial.Floods() }
 	}
 	return lan.Open(c)
@@ -46,7 +46,7 @@ func (d *daemon) openLAN(device string, addresses []netip.Prefix, mac net.Hardwa
 // claimed handles another host's claim that a virtual address is at mac.
 func (d *daemon) claimed(addr netip.Addr, mac net.HardwareAddr) {
 	switch {
-	case !d.settings.OwnMAC():
+	case !d.settings.Mode.UsesOwnMAC():
 		d.watcher.Claimed(addr, mac)
 	case time.Since(d.listening) >= d.settings.Lease: // until then the directors' MACs are unknown
 		d.watcher.ClaimedUnlessDirector(addr, mac)
@@ -86,7 +86,7 @@ func (d *daemon) announce(ctx context.Context) error {
 		switch again--; {
 		case again >= 0:
 			pause = announceAgainAfter
-		case d.settings.Single:
+		case d.settings.Mode.HasSingleOwner():
 			pause = min(2*pause, announceEvery)
 		default:
 			pause = announceEvery

@@ -41,12 +41,12 @@ func removeLeftovers(log *slog.Logger, changes *lan.Changes, all []*settings.Sha
 			places = append(places, place(s.Inside.Interface, s.ID))
 		}
 		for _, at := range places {
-			fences[at] = s.OwnMAC()
+			fences[at] = s.Mode.UsesOwnMAC()
 			if s.Backend == settings.BackendBPF {
-				programs[at], late[at] = !s.Single, s.Single
+				programs[at], late[at] = !s.Mode.Relabels(), s.Mode.Relabels()
 			}
 		}
-		if s.Forward {
+		if s.Mode.Forwards() {
 			forwarders = append(forwarders, s.TableName())
 		}
 	}

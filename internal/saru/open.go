@@ -73,7 +73,7 @@ func (d *daemon) open(ctx context.Context, changes *lan.Changes) (err error) {
 	if d.gossip, err = gossip.Open(d.log, d.gossipConfig(), d.engine); err != nil {
 		return err
 	}
-	d.watcher = &lanwatch.Watcher{Log: d.log, Events: &d.events, Protocol: d.engine, Gossip: d.gossip, Single: s.Single}
+	d.watcher = &lanwatch.Watcher{Log: d.log, Events: &d.events, Protocol: d.engine, Gossip: d.gossip, Single: s.Mode.HasSingleOwner()}
 	if len(s.VIPs) > 0 {
 		d.clients = clients.New(clients.Config{
 			Log: d.log, Events: &d.events, Protocol: d.engine, Gossip: d.gossip,
@@ -82,7 +82,7 @@ func (d *daemon) open(ctx context.Context, changes *lan.Changes) (err error) {
 	}
 	d.notifier = notify.New(d.log, &d.events, s, resourceCluster{d, ctx})
 	d.remote.Share, d.remote.Handle = s, d.answerDirector
-	if s.Auto && len(s.VIPs) > 0 {
+	if s.Mode == settings.ModeAuto && len(s.VIPs) > 0 {
 		d.trial = &flooding.Trial{Log: d.log, Events: &d.events, Settings: s, Protocol: d.engine, ClientsFail: d.clients.Failing, Changed: d.announceSoon}
 	}
 	d.requests.Handler = d.handler()
@@ -92,7 +92,7 @@ func (d *daemon) open(ctx context.Context, changes *lan.Changes) (err error) {
 func (d *daemon) openEngine(leave context.Context) (err error) {
 	c := engine.Config{Log: d.log, Events: &d.events, Settings: d.current(), Filter: d.filter, Paths: d.paths, Realtime: true}
 	c.OnLead = d.announceSoon
-	if d.settings.Single { // a director that returns from a split or a stall may have drawn hosts to itself
+	if d.settings.Mode.HasSingleOwner() { // a director that returns from a split or a stall may have drawn hosts to itself
 		c.OnHoldings = func([]membership.Holding) { d.announceSoon() }
 	}
 	if d.forward != nil {
@@ -112,7 +112,7 @@ func (d *daemon) openShare(changes *lan.Changes) (err error) {
 		return fmt.Errorf("interface %q: %w: %w", s.Interface, transport.ErrRecreated, err)
 	}
 	to := s.MAC
-	if s.OwnMAC() {
+	if s.Mode.UsesOwnMAC() {
 		to = transport.Broadcast
 	}
 	frames, err := transport.OpenFrames(ifi, to, s.Keys)
@@ -127,13 +127,13 @@ func (d *daemon) openShare(changes *lan.Changes) (err error) {
 	if err != nil {
 		return config.BadAddress(err, "%w", err) // of the lease, which only one saru has
 	}
-	if s.Forward {
+	if s.Mode.Forwards() {
 		members := func() map[string]gossip.Peer { return d.gossip.Members() }
 		if d.forward, err = openForwarding(d.log, d.current(), members); err != nil {
 			return err
 		}
 	}
-	if s.Single {
+	if s.Mode.HasSingleOwner() {
 		if err := d.openRelabelers(); err != nil {
 			return err
 		}
@@ -142,7 +142,7 @@ func (d *daemon) openShare(changes *lan.Changes) (err error) {
 		return err
 	}
 	in, mac := s.Inside, s.Inside.MAC
-	if s.Single {
+	if s.Mode.HasSingleOwner() {
 		mac = in.OwnMAC
 	}
 	d.inside, err = d.openLAN(in.Interface, partition.Hosts(in.Address), mac, changes)
@@ -158,7 +158,7 @@ func openFilter(s *settings.Share) (engine.Filter, error) {
 	case settings.BackendQueues:
 		f, err = queue.Open(cfg)
 	case settings.BackendBPF:
-		f, err = bpf.Open(cfg, bpf.Options{XDP: s.XDP, Late: s.Single})
+		f, err = bpf.Open(cfg, bpf.Options{XDP: s.XDP, Late: s.Mode.HasSingleOwner()})
 	default:
 		f, err = nft.Open(cfg)
 	}
@@ -219,7 +219,7 @@ func (d *daemon) gossipConfig() gossip.Config {
 	if s.Inside != nil {
 		c.InsideMAC = s.Inside.OwnMAC.String()
 	}
-	if s.OwnMAC() {
+	if s.Mode.UsesOwnMAC() {
 		c.MAC = s.MAC.String()
 	}
 	return c

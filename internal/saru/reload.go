@@ -80,7 +80,7 @@ func (d *daemon) reload(ctx context.Context) error {
 			}
 			d.logSetting("%s is %v, was %v", c.Key, c.Is, c.Was)
 		case "share.prefer", "share.failback":
-			if next.Single { // else the mode changes too, which takes a restart
+			if next.Mode.HasSingleOwner() { // else the mode changes too, which takes a restart
 				if err := d.engine.SetPreference(ctx, next.Preference); err != nil {
 					return err
 				}

@@ -74,8 +74,8 @@ func (d *daemon) move(ctx context.Context, m api.Move) error {
 		return config.Bad("share %d: no such share; 'saru status' lists the shares", m.Share)
 	case len(s.VIPs) == 0:
 		return config.Bad("%v; run 'saru move' on a director", errNoShare)
-	case !s.Single:
-		return config.Bad("share %d: in mode %q all directors serve; use 'saru drain' or 'saru weight'", s.ID, s.Mode())
+	case !s.Mode.HasSingleOwner():
+		return config.Bad("share %d: in mode %q all directors serve; use 'saru drain' or 'saru weight'", s.ID, s.Mode)
 	case s != d.settings:
 		return control.AsBad(control.NewClient(s.Socket).Post(ctx, "/move", m, nil))
 	case d.engine == nil:

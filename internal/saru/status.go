@@ -30,7 +30,7 @@ func (d *daemon) configuredStatus() *api.Status {
 	if s.IPVS {
 		st.Share.Target = "ipvs"
 	}
-	st.Share.Mode = s.Mode()
+	st.Share.Mode = s.Mode.String()
 	st.Share.Addresses = settings.VIPTexts(s.VIPs)
 	if why := d.reloadError.Load(); why != nil {
 		st.ReloadRefused = *why
@@ -54,7 +54,7 @@ func (d *daemon) status(ctx context.Context) (*api.Status, error) {
 	st.Share.Fraction = float64(st.Share.Buckets) / float64(s.Buckets)
 	st.Share.LeaseMS, st.Share.LeaseLeftMS = api.Milliseconds(snap.Lease), api.Milliseconds(snap.LeaseLeft)
 	d.memberStatus(st, snap)
-	if s.Single {
+	if s.Mode.HasSingleOwner() {
 		ownerStatus(st, &snap.Snapshot)
 	} else if d.trial != nil {
 		st.Share.Using, st.Share.UsingWhy = d.trial.Result()

@@ -83,10 +83,10 @@ func (d *daemon) shareTasks() []task.Task {
 	if d.trial != nil {
 		add("flooding trial", d.trial.Run)
 	}
-	if !s.OwnMAC() {
+	if !s.Mode.UsesOwnMAC() {
 		add("flooding check", d.watcher.WatchFlooding)
 	}
-	if !s.OwnMAC() && s.Backend != settings.BackendQueues {
+	if !s.Mode.UsesOwnMAC() && s.Backend != settings.BackendQueues {
 		add("storm control check", func(ctx context.Context) error { return d.watcher.WatchStormControl(ctx, d.filter.Stats) })
 	}
 	return all

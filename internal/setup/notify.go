@@ -70,7 +70,7 @@ func (p *plan) takeScripts(to *keepalived.Scripts, from keepalived.Scripts) {
 			if to.Calls = append(to.Calls, c); c.Keyword == "notify" {
 				to.Name, to.Group = from.Name, from.Group
 			}
-			if p.Mode != settings.ModeSingle {
+			if p.Mode != settings.ModeSingle.String() {
 				p.Remarkf(c.At, "%s is a comment in %s: a BACKUP serves clients too; remove the # if the script allows that, or use --mode single", c.Keyword, saruFile)
 			}
 			p.remark(saruFile, "scripts run in the sandbox of saru.service, as root unless share.notify.user is set; that key needs the drop-in saru-notify.conf")
@@ -93,7 +93,7 @@ func (p *plan) notifyTOML(t *text, s *share) {
 		if !ofRole {
 			key = "keepalived"
 		}
-		if p.Mode != settings.ModeSingle {
+		if p.Mode != settings.ModeSingle.String() {
 			key = "#" + key
 		}
 		t.set(key, c.Command)

@@ -63,7 +63,7 @@ func Make(ctx context.Context, m *Machine, r Request, d *Dialog, dir string) (Fi
 	p.unbindChecks()
 	p.addPathCheck()
 	p.assignPrograms()
-	if p.Mode == settings.ModeSingle && len(p.prefer) == 0 {
+	if p.Mode == settings.ModeSingle.String() && len(p.prefer) == 0 {
 		p.remark(saruFile, "no director has priority; set share.prefer if one should")
 	}
 	files, err := p.render(dir)

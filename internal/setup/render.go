@@ -60,13 +60,13 @@ func (p *plan) shareTOML(t *text, s *share) {
 	t.set("interface", s.device)
 	t.set("mac", p.mac(s.addresses[0]))
 	t.set("mode", p.Mode)
-	if p.Mode == settings.ModeSingle {
+	if p.Mode == settings.ModeSingle.String() {
 		t.set("prefer", p.prefer)
 		t.set("failback", !p.noFailback)
 	}
 	if t.set("target", p.Target); p.Target == targetLocal {
 		t.set("probe_ports", s.ports)
-	} else if p.Mode != settings.ModeSingle {
+	} else if p.Mode != settings.ModeSingle.String() {
 		t.set("gather", settings.GatherMarks.String()) // the default is for clusters of the first release
 	}
 	if in := s.inside; in != nil {
@@ -81,7 +81,7 @@ func (p *plan) shareTOML(t *text, s *share) {
 // mac derives a locally administered MAC from an address, so that two clusters on one
 // LAN differ. It returns "" in the modes without a shared MAC.
 func (p *plan) mac(a netip.Addr) string {
-	if p.Mode == settings.ModeForward || p.Mode == settings.ModeSingle {
+	if p.Mode == settings.ModeForward.String() || p.Mode == settings.ModeSingle.String() {
 		return ""
 	}
 	mac := net.HardwareAddr{0x02, 's', 0, 0, 0, 0}

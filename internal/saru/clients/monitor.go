@@ -154,7 +154,7 @@ func (c *Monitor) look(ctx context.Context) (again time.Duration, err error) {
 	case c.now()-c.diagnosed >= diagnoseEvery:
 		c.causes, c.diagnosed = c.cfg.Diagnose().letters(), c.now()
 	}
-	if c.settings.Single {
+	if c.settings.Mode.HasSingleOwner() {
 		return lookEvery, c.judgeOwner(ctx)
 	}
 	// A trial has to succeed on the way that failed.
@@ -282,7 +282,7 @@ func (c *Monitor) give(ctx context.Context, part probe.Part) error {
 		probe.Trial: "takes a few buckets, to see whether clients are answered again",
 		probe.Whole: "takes its whole share again",
 	}[part]
-	if c.settings.Single && part == probe.Whole {
+	if c.settings.Mode.HasSingleOwner() && part == probe.Whole {
 		text = "stands by again"
 	}
 	level := slog.LevelInfo
@@ -401,7 +401,7 @@ func (c *Monitor) try(ctx context.Context) (failed bool) {
 // since it last asked. A router with such an ARP entry hands probes back to their sender, which
 // says nothing of the director that they were for.
 func (c *Monitor) cameToOwnMAC() bool {
-	if c.settings.Forward {
+	if c.settings.Mode.Forwards() {
 		return false // there all packets do, and are handed on
 	}
 	st, err := c.cfg.Stats()

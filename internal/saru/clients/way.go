@@ -254,7 +254,7 @@ func (w *clientWay) question(a probe.Attempt, h *held) (q prober.Question, bucke
 	q = prober.Question{MAC: h.mac, From: netip.AddrPortFrom(w.own, port), To: at, Handshake: a.Kind == probe.Handshake}
 	if w.routed {
 		q.MAC = w.router
-	} else if !w.divides.OwnMAC() {
+	} else if !w.divides.Mode.UsesOwnMAC() {
 		q.MAC = [6]byte(w.divides.MAC)
 	}
 	return q, bucket, ok && q.MAC != [6]byte{}

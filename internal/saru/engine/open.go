@@ -131,7 +131,7 @@ func newEngine(log *slog.Logger, s *settings.Share, leave context.Context, filte
 	if s.FollowsServices() && !s.Witness {
 		e.config.Base = s.BaseShape()
 	}
-	e.single = s.Single && !s.Witness
+	e.single = s.Mode.HasSingleOwner() && !s.Witness
 	e.config.Single, e.config.Preference = e.single, s.Preference
 	e.short, _ = filter.(shortFilter)
 	e.config.Adaptive = len(s.ShortLeases) > 0 && (filter == nil || e.short != nil)

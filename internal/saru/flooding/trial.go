@@ -44,18 +44,18 @@ type Trial struct {
 // Floods reports whether clients shall send to the shared MAC. It never blocks.
 func (t *Trial) Floods() bool {
 	mode, _ := t.Result()
-	return mode == settings.ModeFlood
+	return mode == settings.ModeFlood.String()
 }
 
 // Result returns the mode in use, and the reason if it is forward.
 func (t *Trial) Result() (mode, why string) {
 	switch why := t.whyNot.Load(); {
 	case why == nil:
-		return settings.ModeForward, onTrial
+		return settings.ModeForward.String(), onTrial
 	case *why != "":
-		return settings.ModeForward, *why
+		return settings.ModeForward.String(), *why
 	}
-	return settings.ModeFlood, ""
+	return settings.ModeFlood.String(), ""
 }
 
 // Run sends and counts ballots until ctx ends. Its socket also makes the interface

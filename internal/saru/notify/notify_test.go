@@ -217,9 +217,10 @@ func TestLeftoverGivesNoTurn(t *testing.T) {
 }
 
 func TestFailedStartDegradesOnlyAnOwner(t *testing.T) {
-	for _, single := range []bool{true, false} {
+	for _, mode := range []settings.Mode{settings.ModeSingle, settings.ModeFlood} {
+		single := mode == settings.ModeSingle
 		simulate(t, diskAndServer, func(m *machine) {
-			m.locked(func() { m.share.Single, m.fails = single, "disk /mnt start" })
+			m.locked(func() { m.share.Mode, m.fails = mode, "disk /mnt start" })
 			m.expect("disk /mnt start, disk /mnt start", taken)
 			if m.expect("disk /mnt stop", released); (m.broken != "") != single {
 				m.Errorf("single %v: broken %q", single, m.broken)

@@ -106,7 +106,7 @@ func (g *group) start(ctx context.Context, c change) error {
 			continue
 		}
 		if err := g.perform(ctx, c, script, "start"); err != nil {
-			if g.share.Single {
+			if g.share.Mode.HasSingleOwner() {
 				g.cluster.SetBroken("resource " + script[0] + " did not start; repair it, then reload saru")
 			}
 			return err

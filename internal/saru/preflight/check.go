@@ -134,12 +134,12 @@ func printAnswers(w io.Writer, s *settings.Share) (served bool) {
 		switch mac := found[a]; {
 		case mac == nil:
 			fmt.Fprintf(w, "addresses      %v: no other host on %s answers for it\n", a, s.Interface)
-		case !s.OwnMAC() && bytes.Equal(mac, s.MAC), s.Auto && bytes.Equal(mac, s.SharedMAC):
+		case s.Mode.UsesSharedMAC() && bytes.Equal(mac, s.SharedMAC):
 			served = true
 			fmt.Fprintf(w, "addresses      %v: served with the shared MAC already\n", a)
-		case s.Single:
+		case s.Mode.HasSingleOwner():
 			fmt.Fprintf(w, "addresses      %v: answered by %v; is that the owner?\n", a, mac)
-		case s.Forward:
+		case s.Mode.Forwards():
 			fmt.Fprintf(w, "addresses      %v: answered by %v; is that the master?\n", a, mac)
 		default:
 			fmt.Fprintf(w, "addresses      %v: ANSWERED BY %v, which is not the shared MAC: remove the address from that machine, or it keeps getting the clients\n", a, mac)

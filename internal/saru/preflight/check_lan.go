@@ -57,7 +57,7 @@ func listenLAN(s *settings.Share) (h heard, err error) {
 		return h, err
 	}
 	to := s.MAC
-	if s.OwnMAC() {
+	if s.Mode.UsesOwnMAC() {
 		to = transport.Broadcast
 	}
 	beats, err := transport.OpenFrames(ifi, to, s.Keys)
@@ -114,7 +114,7 @@ func printFlooding(w io.Writer, s *settings.Share, served bool) {
 
 func (h *heard) text(s *settings.Share, served bool) string {
 	what := fmt.Sprintf("frames to %v, an unknown unicast address,", s.MAC)
-	if s.OwnMAC() {
+	if s.Mode.UsesOwnMAC() {
 		what = "broadcast frames"
 	}
 	names := slices.Sorted(maps.Keys(h.serving))
@@ -126,7 +126,7 @@ func (h *heard) text(s *settings.Share, served bool) string {
 		return fmt.Sprintf("yes: %s arrive on %s, from %s", what, s.Interface, strings.Join(names, ", "))
 	case h.sealed > 0:
 		return fmt.Sprintf("yes: %s arrive on %s, but sealed with another key, or for another cluster; compare cluster.key_file", what, s.Interface)
-	case served && !s.OwnMAC():
+	case served && !s.Mode.UsesOwnMAC():
 		return fmt.Sprintf("NO: a director serves with the shared MAC, but no %s arrive on %s: does the switch flood, or has it learned that address somewhere? Use share.mode = %q where it does not", what, s.Interface, settings.ModeForward)
 	}
 	return fmt.Sprintf("unknown: no host sends %s now; run 'saru check' on two directors at once", what)

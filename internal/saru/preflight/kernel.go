@@ -29,9 +29,9 @@ func Possible(s *settings.Share) error {
 			return err
 		}
 	}
-	if s.OwnMAC() {
+	if s.Mode.UsesOwnMAC() {
 		if err := forward.Probe(); err != nil {
-			return config.BadAddress(err, "share.mode = %q: %w", s.Mode(), err)
+			return config.BadAddress(err, "share.mode = %q: %w", s.Mode, err)
 		}
 	}
 	if s.Inside != nil {

@@ -106,14 +106,6 @@ const (
 	BackendBPF    = "bpf"
 )
 
-// The values of share.mode, which selects how packets reach their director.
-const (
-	ModeFlood   = "flood"
-	ModeForward = "forward"
-	ModeAuto    = "auto"   // forward, and flood while the LAN floods
-	ModeSingle  = "single" // one director at a time
-)
-
 // The values of share.probe.
 const (
 	ProbeAct  = "act"  // try the others, and give the share away when clients get nothing here
@@ -126,7 +118,7 @@ func DefaultFile() File {
 	var f File
 	f.Cluster.Name, f.Cluster.Role, f.Cluster.Quorum, f.Cluster.Weight = "saru", "director", "lan", 100
 	f.Share = ShareSection{
-		ID: 1, Sense: "src-port", Method: "hash", Buckets: 256, Mode: ModeFlood, Backend: BackendRules, Target: "ipvs",
+		ID: 1, Sense: "src-port", Method: "hash", Buckets: 256, Mode: ModeFlood.String(), Backend: BackendRules, Target: "ipvs",
 		Fragments: nft.DefaultFragments, Probe: ProbeAct, Failback: new(true), Gather: GatherAll.String(),
 	}
 	f.Timing.Profile, f.Timing.Lease, f.Timing.Delay = "default", LeaseDuration(defaultLease), config.Duration(30*time.Second)

@@ -31,7 +31,7 @@ func (f *File) inside(s *Share) (err error) {
 	}
 	ifi, err := s.lanInterface("share.inside.interface", in.Interface)
 	if err == nil {
-		err = usable("share.inside.interface", ifi, !s.Single)
+		err = usable("share.inside.interface", ifi, !s.Mode.UsesOwnMAC())
 	}
 	if err != nil {
 		return err
@@ -39,7 +39,7 @@ func (f *File) inside(s *Share) (err error) {
 	if out.MAC, err = sharedMAC("share.inside.mac", cmp.Or(in.MAC, fmt.Sprintf("02:00:5e:00:02:%02x", s.ID)), ifi); err != nil {
 		return err
 	}
-	if s.Single {
+	if s.Mode.UsesOwnMAC() {
 		out.OwnMAC = ifi.HardwareAddr
 	}
 	if bytes.Equal(out.MAC, s.MAC) {

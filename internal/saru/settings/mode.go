@@ -1,48 +1,126 @@
 package settings
 
 import (
+	"fmt"
+	"net"
 	"slices"
+	"strconv"
+	"strings"
 
 	"saru/internal/config"
 	"saru/membership"
 )
 
-// mode validates share.mode, and the keys that only some modes have.
-func (f *File) mode(s *Share) error {
+// A Mode is the value of share.mode: how a share's frames reach the directors. Code outside
+// this file asks a Mode for the property that it depends on, and does not compare modes.
+type Mode uint8
+
+// The values of share.mode. A new mode needs a constant, a row in modes, and a file
+// mode_NAME.go in package saru.
+const (
+	// ModeFlood has the switches flood every frame to all directors. It is the default.
+	ModeFlood Mode = iota
+	// ModeForward has the master pass each frame on to the director that serves it.
+	ModeForward
+	// ModeAuto is ModeForward, but uses the shared MAC while the LAN floods.
+	ModeAuto
+	// ModeSingle has one director serve all clients.
+	ModeSingle
+)
+
+// modes holds the name and the properties of each Mode. The methods of Mode explain them.
+var modes = [...]struct {
+	name                                               string
+	ownMAC, sharedMAC, forwards, relabels, singleOwner bool
+}{
+	ModeFlood:   {name: "flood", sharedMAC: true},
+	ModeForward: {name: "forward", ownMAC: true, forwards: true},
+	ModeAuto:    {name: "auto", ownMAC: true, sharedMAC: true, forwards: true},
+	ModeSingle:  {name: "single", ownMAC: true, relabels: true, singleOwner: true},
+}
+
+func (m Mode) String() string { return modes[m].name }
+
+// UsesOwnMAC reports whether clients' frames may be addressed to an interface's own MAC.
+// Share.MAC then differs between directors.
+func (m Mode) UsesOwnMAC() bool { return modes[m].ownMAC }
+
+// UsesSharedMAC reports whether clients' frames may be addressed to the shared MAC, which
+// the switches flood.
+func (m Mode) UsesSharedMAC() bool { return modes[m].sharedMAC }
+
+// Forwards reports whether a director passes frames on to the director that serves them.
+func (m Mode) Forwards() bool { return modes[m].forwards }
+
+// Relabels reports whether frames for an interface's own MAC get the shared MAC before the
+// filter sees them.
+func (m Mode) Relabels() bool { return modes[m].relabels }
+
+// HasSingleOwner reports whether one director owns all buckets.
+func (m Mode) HasSingleOwner() bool { return modes[m].singleOwner }
+
+func parseMode(text string) (Mode, error) {
+	var names []string
+	for m, row := range modes {
+		if row.name == text {
+			return Mode(m), nil
+		}
+		names = append(names, strconv.Quote(row.name))
+	}
+	last := len(names) - 1
+	return 0, config.Bad("share.mode = %q: no such value; use %s or %s", text, strings.Join(names[:last], ", "), names[last])
+}
+
+// validateBackend validates share.backend and share.xdp.
+func (f *File) validateBackend(s *Share) error {
+	if s.Backend = f.Share.Backend; s.Backend != BackendRules && s.Backend != BackendQueues && s.Backend != BackendBPF {
+		return config.Bad("share.backend = %q: no such value; use %q, %q or %q", s.Backend, BackendRules, BackendBPF, BackendQueues)
+	}
+	if s.XDP = f.Share.XDP; s.XDP && s.Backend != BackendBPF {
+		return config.Bad("share.xdp = true: only with backend %q; set that, or remove the key", BackendBPF)
+	}
+	return nil
+}
+
+// validateMode validates share.mode, and refuses the keys that do not fit the mode.
+func (f *File) validateMode(s *Share) (err error) {
 	c := &f.Share
-	switch c.Mode {
-	case ModeFlood:
-	case ModeForward:
-		s.Forward = true
-	case ModeAuto:
-		s.Forward, s.Auto = true, true
-	case ModeSingle:
-		s.Single = true
-		return f.single(s)
-	default:
-		return config.Bad("share.mode = %q: no such value; use %q, %q, %q or %q", c.Mode, ModeFlood, ModeForward, ModeAuto, ModeSingle)
+	if s.Mode, err = parseMode(c.Mode); err != nil {
+		return err
 	}
 	switch {
+	case s.Mode.HasSingleOwner():
+		if err := f.validateSingleOwner(s); err != nil {
+			return err
+		}
 	case len(c.Prefer) > 0:
-		return config.Bad("share.prefer = %q: in mode %q all directors serve; set share.mode = %q, or remove the key", c.Prefer, c.Mode, ModeSingle)
+		return config.Bad("share.prefer = %q: in mode %q all directors serve; set share.mode = %q, or remove the key", c.Prefer, s.Mode, ModeSingle)
 	case !c.failsBack():
-		return config.Bad("share.failback = false: in mode %q all directors serve; set share.mode = %q, or remove the key", c.Mode, ModeSingle)
-	case s.Auto && c.Backend == BackendQueues:
-		return config.Bad("share.backend = %q: mode %q needs backend %q or %q; use one, or choose a mode", c.Backend, ModeAuto, BackendRules, BackendBPF)
+		return config.Bad("share.failback = false: in mode %q all directors serve; set share.mode = %q, or remove the key", s.Mode, ModeSingle)
+	}
+	switch {
+	case s.Mode == ModeAuto && s.Backend == BackendQueues:
+		return config.Bad("share.backend = %q: mode %q needs backend %q or %q; use one, or choose a mode", s.Backend, s.Mode, BackendRules, BackendBPF)
+	case !s.Mode.UsesSharedMAC() && c.MAC != "":
+		return config.Bad("share.mac = %q: mode %q uses the interfaces' own addresses; remove the key", c.MAC, s.Mode)
+	case s.Mode.Forwards() && s.XDP:
+		return config.Bad("share.xdp = true: mode %q forwards other directors' packets, which XDP would drop; remove the key", s.Mode)
+	case c.Inside != nil && (s.Mode.Forwards() || s.Backend == BackendQueues):
+		return config.Bad("share.inside: only with mode %q or %q, and backend %q or %q", ModeFlood, ModeSingle, BackendRules, BackendBPF)
 	}
 	return nil
 }
 
 func (s *ShareSection) failsBack() bool { return s.Failback == nil || *s.Failback }
 
-// single validates the keys of mode single.
-func (f *File) single(s *Share) error {
+// validateSingleOwner validates the keys of a share that one director serves at a time.
+func (f *File) validateSingleOwner(s *Share) error {
 	c := &f.Share
 	switch {
 	case c.Inside != nil && c.Inside.MAC != "":
-		return config.Bad("share.inside.mac = %q: mode %q uses the interfaces' own addresses; remove the key", c.Inside.MAC, ModeSingle)
+		return config.Bad("share.inside.mac = %q: mode %q uses the interfaces' own addresses; remove the key", c.Inside.MAC, s.Mode)
 	case c.XDP:
-		return config.Bad("share.xdp = true: in mode %q no other director's packets arrive; remove the key", ModeSingle)
+		return config.Bad("share.xdp = true: in mode %q no other director's packets arrive; remove the key", s.Mode)
 	case len(c.Prefer) > membership.MaxNodes:
 		return config.Bad("share.prefer names %d directors; a cluster has at most %d", len(c.Prefer), membership.MaxNodes)
 	}
@@ -58,24 +136,26 @@ func (f *File) single(s *Share) error {
 	return nil
 }
 
-// Mode returns the value of share.mode.
-func (s *Share) Mode() string {
-	switch {
-	case s.Single:
-		return ModeSingle
-	case s.Auto:
-		return ModeAuto
-	case s.Forward:
-		return ModeForward
+// validateMACs sets the MACs that the share's mode needs. ifi is the share's interface.
+func (f *File) validateMACs(s *Share, ifi *net.Interface) (err error) {
+	if s.Mode.UsesSharedMAC() || s.Mode.Relabels() {
+		if err := usable("share.interface", ifi, !s.Mode.UsesOwnMAC()); err != nil {
+			return err
+		}
+		text := f.Share.MAC
+		if text == "" {
+			text = fmt.Sprintf("02:00:5e:00:01:%02x", s.ID)
+		}
+		s.SharedMAC, err = sharedMAC("share.mac", text, ifi)
 	}
-	return ModeFlood
+	if s.MAC = s.SharedMAC; s.Mode.UsesOwnMAC() {
+		s.MAC = ifi.HardwareAddr
+	}
+	return err
 }
 
-// OwnMAC reports whether s.MAC is the interface's own, and so differs between directors.
-func (s *Share) OwnMAC() bool { return s.Forward || s.Single }
-
-// FollowsServices reports whether the filter depends on the services in IPVS. In mode
-// single it needs only the real servers' ports under LVS-NAT.
+// FollowsServices reports whether the filter depends on the services in IPVS. A single
+// owner divides nothing, and needs only the real servers' ports under LVS-NAT.
 func (s *Share) FollowsServices() bool {
-	return s.IPVS && len(s.VIPs) > 0 && (!s.Single || s.Inside != nil)
+	return s.IPVS && len(s.VIPs) > 0 && (!s.Mode.HasSingleOwner() || s.Inside != nil)
 }

@@ -36,12 +36,12 @@ func TestKeysOfModes(t *testing.T) {
 // Directors work together exactly if their modes allow it, whatever their own MACs.
 func TestShapesOfModes(t *testing.T) {
 	shape := func(s Share) uint64 { return s.Shape() }
-	single, forward := shape(Share{Single: true}), shape(Share{Forward: true})
+	single, forward := shape(Share{Mode: ModeSingle}), shape(Share{Mode: ModeForward})
 	if single == forward || single == shape(Share{}) {
 		t.Error("mode single has the shape of another mode")
 	}
 	own := net.HardwareAddr{2, 0, 0, 0, 0, 1}
-	if single != shape(Share{Single: true, MAC: own}) || forward != shape(Share{Forward: true, Auto: true, MAC: own}) {
+	if single != shape(Share{Mode: ModeSingle, MAC: own}) || forward != shape(Share{Mode: ModeAuto, MAC: own}) {
 		t.Error("the shape depends on the own MAC, or on mode auto")
 	}
 }

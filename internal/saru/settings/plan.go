@@ -54,10 +54,10 @@ func (s *Share) Shape() uint64 {
 	}
 	h := sha256.New()
 	mac := s.MAC.String()
-	if s.Forward {
+	if s.Mode.Forwards() {
 		mac = "forward" // each has its own; mode auto works beside mode forward
-	} else if s.Single {
-		mac = ModeSingle
+	} else if s.Mode.UsesOwnMAC() {
+		mac = s.Mode.String()
 	}
 	fmt.Fprintf(h, "saru shape 2 %d %s %s; %s", s.ID, mac, quorum, plan)
 	if s.Inside != nil {
@@ -91,14 +91,14 @@ func (s *Share) TableName() string {
 func (s *Share) FilterConfig() nft.Config {
 	c := nft.Config{
 		Name: s.TableName(), Interface: s.Interface, MAC: s.MAC, Lease: s.KernelLease(), ShareID: s.ID, Backstop: s.IPVS,
-		Plan: s.Plan(), Fragments: s.Fragments, ShortLeases: s.ShortLeases, Inside: s.filterInside(), Own: s.Forward,
+		Plan: s.Plan(), Fragments: s.Fragments, ShortLeases: s.ShortLeases, Inside: s.filterInside(), Own: s.Mode.Forwards(),
 	}
 	if s.IPVS {
 		c.ResetDelay = s.ResetDelay
 	}
-	if s.Single {
+	if s.Mode.Relabels() {
 		c.MAC, c.Relabeled = s.SharedMAC, true
-	} else if s.Auto {
+	} else if s.Mode.UsesOwnMAC() && s.Mode.UsesSharedMAC() {
 		c.Flooded = s.SharedMAC
 	}
 	return c

@@ -35,10 +35,8 @@ type Share struct {
 	SharedMAC net.HardwareAddr // nil in mode forward; in mode single only the filter sees it
 	IPVS      bool             // the target is IPVS, else local sockets
 	Backend   string
-	XDP       bool                // backend bpf also refuses in the driver
-	Forward   bool                // mode forward or auto
-	Auto      bool                // mode auto
-	Single    bool                // mode single
+	XDP       bool // backend bpf also refuses in the driver
+	Mode      Mode
 	Fragments int                 // let in at most, a second
 	Probe     string              // ProbeAct, ProbeShow or ProbeOff
 	Ports     []uint16            // TCP ports to probe, served by the directors themselves

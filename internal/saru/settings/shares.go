@@ -61,7 +61,7 @@ func apart(a, b *Share) error {
 		}
 	}
 	// Except in mode flood, all shares of an interface have its own address.
-	if len(a.MAC) > 0 && !(a.OwnMAC() && b.OwnMAC()) && bytes.Equal(a.MAC, b.MAC) {
+	if len(a.MAC) > 0 && !(a.Mode.UsesOwnMAC() && b.Mode.UsesOwnMAC()) && bytes.Equal(a.MAC, b.MAC) {
 		return config.Bad("share.mac = %q is used by shares %d and %d; give each its own", a.MAC, a.ID, b.ID)
 	}
 	return insidesApart(a, b)

@@ -23,7 +23,7 @@ func (f *File) first() (*Share, error) {
 		Delay: f.Timing.Delay.Std(), ResetDelay: f.Timing.ResetDelay.Std(),
 		Socket: f.Control.Socket, Metrics: f.Control.Metrics, Syncd: f.Control.Syncd,
 	}
-	for _, check := range []func(*Share) error{f.modeAndBackend, f.cluster, f.quorum, f.share, f.inside, f.lease, f.timing, f.control, f.notify, f.keys} {
+	for _, check := range []func(*Share) error{f.validateBackend, f.validateMode, f.cluster, f.quorum, f.share, f.inside, f.lease, f.timing, f.control, f.notify, f.keys} {
 		if err := check(s); err != nil {
 			return nil, err
 		}
@@ -160,7 +160,7 @@ func (f *File) share(s *Share) (err error) {
 	if s.Gather, err = parseGather(f.Share.Gather); err != nil {
 		return err
 	}
-	if s.Single { // nothing is divided; this sense lets syncd find the owner of a template, too
+	if s.Mode.HasSingleOwner() { // nothing is divided; this sense lets syncd find the owner of a template, too
 		s.Sense, s.Method = partition.SrcAddr, partition.ByHash
 	}
 	if !partition.ValidBuckets(s.Buckets) || s.Buckets < 2 || s.Buckets > membership.MaxBuckets {
@@ -201,7 +201,7 @@ func (f *File) share(s *Share) (err error) {
 	if err != nil {
 		return err
 	}
-	if err := f.macs(s, ifi); err != nil {
+	if err := f.validateMACs(s, ifi); err != nil {
 		return err
 	}
 	_, err = partition.NewDivider(s.Plan())

@@ -17,9 +17,7 @@ func (s *Share) Warnings() (all []string) {
 			all = append(all, fmt.Sprintf("%s = %q is the MAC of VRRP router %d; if one runs on the LAN it gets all clients; begin the MAC with 02", key, mac, mac[5]))
 		}
 	}
-	if !s.OwnMAC() {
-		ofVRRP("share.mac", s.MAC)
-	} else if s.Auto {
+	if s.Mode.UsesSharedMAC() {
 		ofVRRP("share.mac", s.SharedMAC)
 	}
 	if s.Inside != nil {
