@@ -70,15 +70,15 @@ func (c *Config) check() error {
 	const maxLen = kernelsync.HeaderSize + kernelsync.MaxRecords*kernelsync.RecordSize4
 	switch {
 	case len(c.Interface) >= unix.IFNAMSIZ || strings.ContainsAny(c.Interface, "/ \t\n") || c.Interface == "." || c.Interface == "..":
-		return config.Bad("tap interface %q: not an interface name; use up to 15 letters and digits", c.Interface)
+		return config.Invalidf("tap interface %q: not an interface name; use up to 15 letters and digits", c.Interface)
 	case c.CapturePort == c.InjectPort || c.CaptureID == c.InjectID:
-		return config.Bad("tap ports %d and %d, sync IDs %d and %d: both pairs must differ", c.CapturePort, c.InjectPort, c.CaptureID, c.InjectID)
+		return config.Invalidf("tap ports %d and %d, sync IDs %d and %d: both pairs must differ", c.CapturePort, c.InjectPort, c.CaptureID, c.InjectID)
 	case c.MaxLen > maxLen:
-		return config.Bad("tap message size %d: the kernel miscounts records beyond %d bytes", c.MaxLen, maxLen)
+		return config.Invalidf("tap message size %d: the kernel miscounts records beyond %d bytes", c.MaxLen, maxLen)
 	case c.RefreshPeriod < 0 || c.RefreshPeriod > maxRefresh || c.RefreshPeriod%time.Second != 0:
-		return config.Bad("refresh period %v: use whole seconds, at most %v", c.RefreshPeriod, maxRefresh)
+		return config.Invalidf("refresh period %v: use whole seconds, at most %v", c.RefreshPeriod, maxRefresh)
 	case c.BeatRate < 1 || c.BeatRate > 1000:
-		return config.Bad("heartbeat rate %d a second: use 1 to 1000", c.BeatRate)
+		return config.Invalidf("heartbeat rate %d a second: use 1 to 1000", c.BeatRate)
 	}
 	return nil
 }

@@ -14,9 +14,9 @@ import (
 
 // keeper returns the task that restores the tap's state after other programs change
 // it.
-func (t *Tap) keeper() *desired.Keeper {
-	things := []desired.Thing{keptSysctls{t}, keptPath{t}, keptGuard{t}}
-	return desired.NewKeeper(func(thing desired.Thing, f desired.Finding) {
+func (t *Tap) keeper() *desired.Reconciler {
+	things := []desired.Object{keptSysctls{t}, keptPath{t}, keptGuard{t}}
+	return desired.NewReconciler(func(thing desired.Object, f desired.Outcome) {
 		if len(f.Restored) > 0 {
 			t.log.Warn("restored what another program changed", "what", thing.String(), "found", strings.Join(f.Restored, "; "))
 		}

@@ -83,10 +83,10 @@ func TestGuardIsRestored(t *testing.T) {
 		"add chain ip syncd0 guard { policy drop; }":   1,
 		"replace rule ip syncd0 guard handle 2 accept": 1,
 	} {
-		var f desired.Finding
+		var f desired.Outcome
 		err := testnet.Within(ns, func() (err error) {
 			if err = exec.Command("nft", change).Run(); err == nil {
-				f, err = desired.Look(guard)
+				f, err = desired.Reconcile(guard)
 			}
 			return err
 		})

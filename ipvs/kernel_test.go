@@ -48,7 +48,7 @@ func TestLoopbackDown(t *testing.T) {
 	}
 	before := everything(t)
 	_, err := OpenTap(testLog(t), testConfig(t))
-	if !config.IsLate(err) || !strings.Contains(err.Error(), "ip link set lo up") {
+	if !config.IsNotReady(err) || !strings.Contains(err.Error(), "ip link set lo up") {
 		t.Errorf("%v", err)
 	}
 	if after := everything(t); after != before {
@@ -63,7 +63,7 @@ func TestNoIPVS(t *testing.T) {
 		t.Skip("this kernel has IPVS")
 	}
 	_, err := OpenTap(testLog(t), testConfig(t))
-	if !config.IsLate(err) || !errors.Is(err, ErrNotSupported) {
+	if !config.IsNotReady(err) || !errors.Is(err, ErrNotSupported) {
 		t.Errorf("%v", err)
 	}
 	if err := ReadConns(nil, func(*Entry) error { return nil }); !errors.Is(err, ErrNotSupported) {

@@ -22,7 +22,7 @@ func Load() error {
 func dialOrExplain() (*Client, error) {
 	client, err := Dial()
 	if errors.Is(err, ErrNotSupported) {
-		return nil, fmt.Errorf("%w (%w)", config.Late("this kernel has no IPVS; load the module ip_vs, or use a kernel built with CONFIG_IP_VS"), err)
+		return nil, fmt.Errorf("%w (%w)", config.NotReadyf("this kernel has no IPVS; load the module ip_vs, or use a kernel built with CONFIG_IP_VS"), err)
 	}
 	return client, err
 }

@@ -204,7 +204,7 @@ func TestForeignThread(t *testing.T) {
 		}
 		before := everything(t)
 		_, err := OpenTap(testLog(t), testConfig(t))
-		if !config.IsLate(err) {
+		if !config.IsNotReady(err) {
 			t.Fatalf("beside a foreign %s thread: %v", role, err)
 		}
 		t.Log(err)

@@ -137,7 +137,7 @@ func (t *Tap) refuseForeign() error {
 	}
 	for _, d := range daemons {
 		if !t.cfg.ours(d) {
-			return config.Late("%s", t.cfg.foreign(d))
+			return config.NotReadyf("%s", t.cfg.foreign(d))
 		}
 	}
 	return nil
@@ -227,7 +227,7 @@ func loopbackUp() error {
 		return fmt.Errorf("interface lo: %w", err)
 	}
 	if lo.Attrs().Flags&unix.IFF_UP == 0 {
-		return config.Late("interface lo is down; bring it up with \"ip link set lo up\"")
+		return config.NotReadyf("interface lo is down; bring it up with \"ip link set lo up\"")
 	}
 	return nil
 }

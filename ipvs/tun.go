@@ -32,7 +32,7 @@ var tunAddr = netip.MustParseAddr("169.254.81.48")
 func openTUN(name string) (_ *os.File, err error) {
 	fd, err := unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return nil, config.Late("interface %q: /dev/net/tun: %v; load the tun module, and run as root", name, err)
+		return nil, config.NotReadyf("interface %q: /dev/net/tun: %v; load the tun module, and run as root", name, err)
 	}
 	defer func() {
 		if err != nil {
@@ -41,15 +41,15 @@ func openTUN(name string) (_ *os.File, err error) {
 	}()
 	req, err := unix.NewIfreq(name)
 	if err != nil {
-		return nil, config.Bad("interface %q: not an interface name of at most 15 bytes", name)
+		return nil, config.Invalidf("interface %q: not an interface name of at most 15 bytes", name)
 	}
 	req.SetUint16(unix.IFF_TUN | unix.IFF_NO_PI)
 	err = unix.IoctlIfreq(fd, unix.TUNSETIFF, req)
 	switch {
 	case errors.Is(err, unix.EBUSY):
-		return nil, config.Bad("interface %q: another syncd has it; stop that one first", name)
+		return nil, config.Invalidf("interface %q: another syncd has it; stop that one first", name)
 	case errors.Is(err, unix.EINVAL):
-		return nil, config.Bad("interface %q: exists and is not a TUN interface; remove it or choose another name", name)
+		return nil, config.Invalidf("interface %q: exists and is not a TUN interface; remove it or choose another name", name)
 	case err != nil:
 		return nil, fmt.Errorf("attach to the TUN interface %q: %w", name, err)
 	}

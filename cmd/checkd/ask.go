@@ -26,14 +26,14 @@ func (d daemon) commands() []*cobra.Command {
 	force := &cobra.Command{
 		Use: "force", Short: "Overrule the checks of a real server on all directors, until 'enable'",
 		RunE: func(*cobra.Command, []string) error {
-			return config.Bad("write 'force up SERVER' or 'force down SERVER'")
+			return config.Invalidf("write 'force up SERVER' or 'force down SERVER'")
 		},
 	}
 	force.AddCommand(
 		d.selecting("up", "Count a real server as healthy", d.order("/force/up")),
 		d.selecting("down", "Count a real server as failed", d.order("/force/down")))
 	return []*cobra.Command{
-		cli.StatusCommand("Show the services, their real servers and the peers", d.client, func() cli.Answer { return new(api.Status) }),
+		cli.StatusCommand("Show the services, their real servers and the peers", d.client, func() cli.Response { return new(api.Status) }),
 		d.selecting("explain", "Show why a real server has its weight, with the last results of its checks", d.explain),
 		d.selecting("enable", "End a drain, a forced verdict or an agent's word on all directors", d.order("/enable")),
 		d.drainCommand(), d.eventsCommand(), d.reloadCommand(), force,
@@ -45,7 +45,7 @@ func (d daemon) client() (*control.Client, error) {
 	if d.Socket != "" {
 		return control.NewClient(d.Socket), nil
 	}
-	socket, err := config.Socket(d.Config, api.DefaultSocket)
+	socket, err := config.ReadSocketPath(d.Config, api.DefaultSocket)
 	if d.Config == defaultConfig && errors.Is(err, os.ErrNotExist) {
 		socket, err = api.DefaultSocket, nil
 	}
@@ -61,9 +61,9 @@ func (d daemon) ask(ctx context.Context, resource string, in, out any) error {
 	ctx, cancel := context.WithTimeout(ctx, answerWithin)
 	defer cancel()
 	if in == nil {
-		return control.AsBad(c.Get(ctx, resource, out))
+		return control.AsInvalid(c.Get(ctx, resource, out))
 	}
-	return control.AsBad(c.Post(ctx, resource, in, out))
+	return control.AsInvalid(c.Post(ctx, resource, in, out))
 }
 
 // An action does something to real servers, and returns their state.
@@ -89,7 +89,7 @@ func (d daemon) selecting(name, short string, act action) *cobra.Command {
 	c.RunE = func(c *cobra.Command, args []string) error {
 		// An empty argument is an unset variable of a script, and would select all servers.
 		if len(args) > 1 || len(args) == 1 && strings.TrimSpace(args[0]) == "" || len(args) == 0 && s.Service == "" {
-			return config.Bad("name one real server, or a service with --service; see '%s --help'", c.CommandPath())
+			return config.Invalidf("name one real server, or a service with --service; see '%s --help'", c.CommandPath())
 		}
 		if len(args) == 1 {
 			s.Server = args[0]
@@ -98,7 +98,7 @@ func (d daemon) selecting(name, short string, act action) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return cli.Show(c.OutOrStdout(), &e, *asJSON)
+		return cli.PrintResponse(c.OutOrStdout(), &e, *asJSON)
 	}
 	return c
 }
@@ -111,7 +111,7 @@ func (d daemon) reloadCommand() *cobra.Command {
 		if err := d.ask(c.Context(), "/reload", struct{}{}, &now); err != nil {
 			return err
 		}
-		return cli.Show(c.OutOrStdout(), &now, *asJSON)
+		return cli.PrintResponse(c.OutOrStdout(), &now, *asJSON)
 	}
 	return c
 }
@@ -125,7 +125,7 @@ func (d daemon) eventsCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return cli.ShowEvents(c, client, *follow, *asJSON, func() cli.Answer { return new(eventlog.Event) })
+		return cli.PrintEvents(c, client, *follow, *asJSON, func() cli.Response { return new(eventlog.Event) })
 	}
 	return c
 }

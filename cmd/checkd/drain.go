@@ -21,7 +21,7 @@ func (d daemon) drainCommand() (c *cobra.Command) {
 	c = d.selecting("drain", "Give a real server no new connections on any director, until 'enable'",
 		func(ctx context.Context, s api.Selection) (api.Explanation, error) {
 			if strict && wait <= 0 {
-				return api.Explanation{}, config.Bad("--strict needs --wait, such as --wait 10m")
+				return api.Explanation{}, config.Invalidf("--strict needs --wait, such as --wait 10m")
 			}
 			e, err := d.order("/drain")(ctx, s)
 			if err != nil || wait <= 0 {

@@ -90,12 +90,12 @@ func importCommand(l *loader.Loader) *cobra.Command {
 // load prints a file's errors itself, so that each has a line of its own.
 func load(c *cobra.Command, l *loader.Loader, args []string) (*loader.Result, error) {
 	if len(args) != 1 {
-		return nil, config.Bad("name one file; see '%s --help'", c.CommandPath())
+		return nil, config.Invalidf("name one file; see '%s --help'", c.CommandPath())
 	}
 	r, err := l.Load(c.Context(), args[0])
 	if err != nil {
 		warn(c, strings.Split(err.Error(), "\n")...)
-		return nil, cli.Exit(config.ExitStatus(err))
+		return nil, cli.ExitError(config.ExitStatus(err))
 	}
 	return r, nil
 }

@@ -30,7 +30,7 @@ func ldirectordCommand(l *loader.Loader) *cobra.Command {
 		}
 		if len(args) != 2 || !slices.Contains(strings.Split(ldirectordActions, "|"), args[1]) {
 			c.PrintErrln("Usage:", c.Use)
-			return cli.Exit(255)
+			return cli.ExitError(255)
 		}
 		i := instance.Find(args[0])
 		switch action, running := args[1], i.PID != 0; {
@@ -59,9 +59,9 @@ func ldirectordStatus(c *cobra.Command, i *instance.Instance) error {
 	fmt.Fprintf(c.OutOrStdout(), "ldirectord is stopped for %s\n", i.Config)
 	if _, err := os.Stat(i.PIDFile); err == nil {
 		c.PrintErrf("ldirectord stale pid file %s for %s\n", i.PIDFile, i.Config)
-		return cli.Exit(1)
+		return cli.ExitError(1)
 	}
-	return cli.Exit(3)
+	return cli.ExitError(3)
 }
 
 // ldirectordRestart leaves a running daemon alone if the file has an error.

@@ -15,7 +15,7 @@ import (
 )
 
 func TestManual(t *testing.T) {
-	clitest.Manual(t, "../../packaging/man/checkd.8", command(new(checkd.Options)))
+	clitest.CheckManual(t, "../../packaging/man/checkd.8", command(new(checkd.Options)))
 }
 
 func TestCommands(t *testing.T) {

@@ -19,13 +19,13 @@ func bucketsCommand(f *cli.Flags) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			ctx, cancel := context.WithTimeout(cmd.Context(), cli.AnswerWithin)
+			ctx, cancel := context.WithTimeout(cmd.Context(), cli.RequestTimeout)
 			defer cancel()
 			var b api.Buckets
 			if err := c.Get(ctx, "/buckets", &b); err != nil {
 				return err
 			}
-			return cli.Show(cmd.OutOrStdout(), &b, asJSON)
+			return cli.PrintResponse(cmd.OutOrStdout(), &b, asJSON)
 		},
 	}
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")

@@ -22,9 +22,9 @@ func drainCommand(f *cli.Flags) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			ctx, cancel := context.WithTimeout(cmd.Context(), engine.DrainWithin+cli.AnswerWithin)
+			ctx, cancel := context.WithTimeout(cmd.Context(), engine.DrainWithin+cli.RequestTimeout)
 			defer cancel()
-			done := cli.Progress(ctx, cmd.ErrOrStderr(), t.drainProgress)
+			done := cli.ShowProgress(ctx, cmd.ErrOrStderr(), t.drainProgress)
 			err = t.Command(ctx, t.name, "drain", struct{}{})
 			done()
 			undo := "saru undrain"
@@ -80,7 +80,7 @@ func weightCommand(f *cli.Flags) *cobra.Command {
 		Use: "weight [DIRECTOR] N", Short: "Set a director's weight, until a restart or a reload that changes cluster.weight",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) < 1 || len(args) > 2 {
-				return config.Bad("'%s' takes the new weight, 1 to %d, after an optional director", cmd.CommandPath(), partition.MaxWeight)
+				return config.Invalidf("'%s' takes the new weight, 1 to %d, after an optional director", cmd.CommandPath(), partition.MaxWeight)
 			}
 			return nil
 		},
@@ -88,7 +88,7 @@ func weightCommand(f *cli.Flags) *cobra.Command {
 			last := len(args) - 1
 			n, err := strconv.Atoi(args[last])
 			if err != nil || n < 1 || n > partition.MaxWeight {
-				return config.Bad("weight %q: use 1 to %d as the last argument; 'saru drain' gives the share away", args[last], partition.MaxWeight)
+				return config.Invalidf("weight %q: use 1 to %d as the last argument; 'saru drain' gives the share away", args[last], partition.MaxWeight)
 			}
 			t, err := post(cmd, f, args[:last], api.Weight{Weight: n})
 			if err != nil {
@@ -101,7 +101,7 @@ func weightCommand(f *cli.Flags) *cobra.Command {
 
 // post sends the request of cmd's name to the director that args name.
 func post(cmd *cobra.Command, f *cli.Flags, args []string, body any) (target, error) {
-	ctx, cancel := context.WithTimeout(cmd.Context(), cli.AnswerWithin)
+	ctx, cancel := context.WithTimeout(cmd.Context(), cli.RequestTimeout)
 	defer cancel()
 	t, err := findTarget(ctx, f, args)
 	if err != nil {

@@ -37,9 +37,9 @@ func findTarget(ctx context.Context, f *cli.Flags, args []string) (t target, err
 func oneDirector(cmd *cobra.Command, args []string) error {
 	switch {
 	case len(args) > 1:
-		return config.Bad("'%s' takes one director at a time", cmd.CommandPath())
+		return config.Invalidf("'%s' takes one director at a time", cmd.CommandPath())
 	case len(args) == 1 && cmd.Flags().Changed("all"):
-		return config.Bad("give either a director or --all")
+		return config.Invalidf("give either a director or --all")
 	}
 	return nil
 }
@@ -48,9 +48,9 @@ func statusCommand(f *cli.Flags) *cobra.Command {
 	var all bool
 	cmd := &cobra.Command{Use: "status [DIRECTOR]", Short: "Show the cluster's members, their states and shares, and any faults", Args: oneDirector}
 	cmd.Flags().BoolVar(&all, "all", false, "ask every director for its own state and faults")
-	return cli.Watchable(cmd, func(args []string) (cli.Question, error) {
+	return cli.MakeWatchable(cmd, func(args []string) (cli.Query, error) {
 		t, err := findTarget(cmd.Context(), f, args)
-		return func(ctx context.Context) (cli.Answer, error) {
+		return func(ctx context.Context) (cli.Response, error) {
 			if all {
 				return t.Cluster(ctx)
 			}
@@ -97,5 +97,5 @@ func printEventOf(w io.Writer, e api.Event, asJSON bool) error {
 		e.Text = fmt.Sprintf("share %d: %s", e.Share, e.Text)
 	}
 	e.Text = "[" + e.Director + "] " + e.Text
-	return cli.Show(w, &e, false)
+	return cli.PrintResponse(w, &e, false)
 }

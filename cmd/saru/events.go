@@ -21,7 +21,7 @@ func eventsCommand(f *cli.Flags) *cobra.Command {
 			if all || t.name != "" {
 				return printFeed(cmd, &api.Feed{Client: t.Client, Only: t.name}, follow, asJSON)
 			}
-			return cli.ShowEvents(cmd, t.Local, follow, asJSON, func() cli.Answer { return new(eventlog.Event) })
+			return cli.PrintEvents(cmd, t.Local, follow, asJSON, func() cli.Response { return new(eventlog.Event) })
 		},
 	}
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print one JSON object a line")

@@ -26,25 +26,25 @@ the protocol has ports, and none where it has not.`,
   saru explain icmp 198.51.100.7 10.9.0.100`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) != 3 {
-				return config.Bad("%d arguments: use 'saru explain tcp 198.51.100.7:40312 10.9.0.100:80'", len(args))
+				return config.Invalidf("%d arguments: use 'saru explain tcp 198.51.100.7:40312 10.9.0.100:80'", len(args))
 			}
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if _, err := partition.ParseFlow(args[0], args[1], args[2]); err != nil {
-				return config.Bad("%v", err)
+				return config.Invalidf("%v", err)
 			}
 			c, err := client(f)
 			if err != nil {
 				return err
 			}
-			ctx, cancel := context.WithTimeout(cmd.Context(), cli.AnswerWithin)
+			ctx, cancel := context.WithTimeout(cmd.Context(), cli.RequestTimeout)
 			defer cancel()
 			var e api.Explanation
 			if err := c.Get(ctx, api.ExplainQuery(args[0], args[1], args[2]), &e); err != nil {
 				return err
 			}
-			return cli.Show(cmd.OutOrStdout(), &e, asJSON)
+			return cli.PrintResponse(cmd.OutOrStdout(), &e, asJSON)
 		},
 	}
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")

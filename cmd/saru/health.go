@@ -38,7 +38,7 @@ needs attention, and 2 if clients are not served or the daemon does not answer.`
 			if h.Level == api.Healthy {
 				return nil
 			}
-			return cli.Exit(h.Level)
+			return cli.ExitError(h.Level)
 		},
 	}
 	cmd.Flags().BoolVar(&icinga, "icinga", false, "print it as a plugin of Icinga or Nagios, with performance data; status 3 if permission is denied")
@@ -46,7 +46,7 @@ needs attention, and 2 if clients are not served or the daemon does not answer.`
 }
 
 func health(ctx context.Context, f *cli.Flags) api.Health {
-	ctx, cancel := context.WithTimeout(ctx, cli.AnswerWithin)
+	ctx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
 	defer cancel()
 	var st api.Status
 	c, err := client(f)

@@ -40,7 +40,7 @@ func TestHealthEndsWithItsStatus(t *testing.T) {
 	}
 	expect(2, "not served: no answer: ")
 	expect(2, "SARU CRITICAL - no answer: ", "--icinga")
-	s, err := control.Listen("saru", dir+"/sock", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { control.JSON(w, &st) }))
+	s, err := control.Listen("saru", dir+"/sock", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { control.WriteJSON(w, &st) }))
 	if err != nil {
 		t.Fatal(err)
 	}

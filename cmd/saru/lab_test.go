@@ -260,7 +260,7 @@ func (n *node) saru(args ...string) (string, error) {
 // status asks the daemon's socket, as 'saru status --json' does: a process for
 // each question would take the processor from the daemons.
 func (n *node) status() (*api.Status, error) {
-	ctx, cancel := context.WithTimeout(n.Context(), cli.AnswerWithin)
+	ctx, cancel := context.WithTimeout(n.Context(), cli.RequestTimeout)
 	defer cancel()
 	var st api.Status
 	return &st, control.NewClient(n.dir+"/"+n.name+".sock").Get(ctx, "/status", &st)

@@ -31,7 +31,7 @@ next move. Run it on any director.`,
   saru move 10.9.0.100 d2`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) != 2 {
-				return config.Bad("%d arguments: name a share and a director, as in 'saru move 1 d2'", len(args))
+				return config.Invalidf("%d arguments: name a share and a director, as in 'saru move 1 d2'", len(args))
 			}
 			return nil
 		},
@@ -40,17 +40,17 @@ next move. Run it on any director.`,
 			if err != nil {
 				return err
 			}
-			ctx, cancel := context.WithTimeout(cmd.Context(), engine.MoveWithin+cli.AnswerWithin)
+			ctx, cancel := context.WithTimeout(cmd.Context(), engine.MoveWithin+cli.RequestTimeout)
 			defer cancel()
 			m, err := findMove(ctx, c, args[0], args[1])
 			if err != nil {
 				return err
 			}
-			done := cli.Progress(ctx, cmd.ErrOrStderr(), func(context.Context) string { return "waiting for " + m.Director + " to take the share" })
+			done := cli.ShowProgress(ctx, cmd.ErrOrStderr(), func(context.Context) string { return "waiting for " + m.Director + " to take the share" })
 			err = c.Post(ctx, "/move", m, nil)
 			done()
 			if err != nil {
-				return control.AsBad(err)
+				return control.AsInvalid(err)
 			}
 			return confirm(cmd, fmt.Sprintf("%s has share %d", m.Director, m.Share))
 		},
@@ -77,5 +77,5 @@ func findMove(ctx context.Context, c *control.Client, share, director string) (m
 		}
 		return m, err
 	}
-	return m, config.Bad("share %q: no such share; use an id or an address that 'saru status' lists", share)
+	return m, config.Invalidf("share %q: no such share; use an id or an address that 'saru status' lists", share)
 }

@@ -8,7 +8,7 @@ import (
 )
 
 func TestReleasedCommands(t *testing.T) {
-	released.Keep(t, "commands", clitest.Offers(command()))
+	released.Keep(t, "commands", clitest.ListCommands(command()))
 }
 
-func TestReleasedExitStatuses(t *testing.T) { clitest.ReleasedExitStatuses(t, command) }
+func TestReleasedExitStatuses(t *testing.T) { clitest.CheckReleasedExitStatuses(t, command) }

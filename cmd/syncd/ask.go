@@ -22,7 +22,7 @@ import (
 func statusCommand(f *cli.Flags) *cobra.Command {
 	return cli.StatusCommand("Show whether syncd is synced, its peers and its counters",
 		func() (*control.Client, error) { return client(f) },
-		func() cli.Answer { return new(view.Status) })
+		func() cli.Response { return new(view.Status) })
 }
 
 func checkCommand(f *cli.Flags) *cobra.Command {
@@ -137,7 +137,7 @@ func resyncCommand(f *cli.Flags) *cobra.Command {
 				return err
 			}
 			var done view.Resynced
-			erase := cli.Progress(cmd.Context(), cmd.ErrOrStderr(), func(ctx context.Context) string { return pullProgress(ctx, c) })
+			erase := cli.ShowProgress(cmd.Context(), cmd.ErrOrStderr(), func(ctx context.Context) string { return pullProgress(ctx, c) })
 			err = c.Post(cmd.Context(), "/resync", struct{}{}, &done)
 			erase()
 			if err != nil {

@@ -63,7 +63,7 @@ func run(ctx context.Context, log *slog.Logger, f *cli.Flags, ready func()) erro
 func client(f *cli.Flags) (*control.Client, error) {
 	socket := settings.DefaultFile().Control.Socket
 	if _, err := os.Stat(f.Config); f.Config != settings.DefaultConfigPath || !errors.Is(err, os.ErrNotExist) {
-		if socket, err = config.Socket(f.Config, socket); err != nil {
+		if socket, err = config.ReadSocketPath(f.Config, socket); err != nil {
 			return nil, err
 		}
 	}

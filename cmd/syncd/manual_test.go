@@ -6,8 +6,8 @@ import (
 	"saru/test/fixture/clitest"
 )
 
-func TestManual(t *testing.T) { clitest.Manual(t, "../../packaging/man/syncd.8", command()) }
+func TestManual(t *testing.T) { clitest.CheckManual(t, "../../packaging/man/syncd.8", command()) }
 
 func TestCommandsWithABrokenConfiguration(t *testing.T) {
-	clitest.BrokenConfiguration(t, command, []string{"status"}, []string{"conns"}, []string{"trace"}, []string{"resync"})
+	clitest.CheckBrokenConfig(t, command, []string{"status"}, []string{"conns"}, []string{"trace"}, []string{"resync"})
 }

@@ -16,7 +16,7 @@ import (
 // A machine has what the runs of one Scheduler know about this machine and its network.
 type machine struct {
 	delays delayMeter
-	kernel shortage.Watch
+	kernel shortage.Monitor
 	closed closedPorts
 }
 
@@ -53,7 +53,7 @@ func (s *session) findShortage(err error, timedOut bool) string {
 	}
 	switch errno {
 	case syscall.EMFILE, syscall.ENFILE:
-		shortage.NoteNoDescriptor()
+		shortage.ForgetDescriptorLimit()
 		return shortage.Descriptors
 	case syscall.ENOMEM, syscall.ENOBUFS, syscall.ENOSPC: // the last is from epoll
 		return shortage.Memory
@@ -85,7 +85,7 @@ func (s *session) findShortage(err error, timedOut bool) string {
 func (s *session) lackedNeighbour() string {
 	c := s.Probe.Check
 	flow := shortage.Flow{Target: s.Probe.Target.Addr(), Source: c.Source, Interface: c.Interface, Mark: c.Mark}
-	return s.machine.kernel.LackedNeighbour(flow, s.Start)
+	return s.machine.kernel.NeighbourShortage(flow, s.Start)
 }
 
 // hasSourceAddress separates the two meanings of EADDRNOTAVAIL: no port, or no IPv6 address

@@ -68,7 +68,7 @@ func TestLatenessExplainsOnlySomeTimeouts(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			p, h := changed(living(1)[0].Probe, func(c *health.Check) { c.Timeout = timeout }), &history{machine: new(machine)}
-			h.machine.kernel.Begin()
+			h.machine.kernel.ReadBaseline()
 			var results []Result
 			pl := &plan{exchange: func(s *session) error {
 				time.Sleep(min(c.answers, s.timeout))
@@ -161,7 +161,7 @@ func TestChecksLeaveSomeDescriptors(t *testing.T) {
 	must(t, syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit))
 	must(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Cur: 128, Max: limit.Max}))
 	defer syscall.Setrlimit(syscall.RLIMIT_NOFILE, &limit)
-	shortage.NoteNoDescriptor()
+	shortage.ForgetDescriptorLimit()
 
 	ctx, cancel := context.WithCancel(t.Context())
 	var runs sync.WaitGroup

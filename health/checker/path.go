@@ -38,7 +38,7 @@ func (s *session) path(prober *clientpath.Prober) error {
 	if err != nil {
 		return localError{err}
 	}
-	s.silent = fault == clientpath.Unreachable || fault == clientpath.Silent
+	s.silent = fault == clientpath.Unreachable || fault == clientpath.NoAnswer
 	s.connected = fault != "" && !s.silent
 	switch {
 	case udp && fault == clientpath.NotListening:

@@ -26,7 +26,7 @@ func (s *session) program(p *health.Program) error {
 	}
 	end, err := command.Run(s.ctx)
 	s.Status, s.Output = end.Status, string(end.Output)
-	s.starved = end.Starved
+	s.starved = end.RunQueueWait
 	said := cmp.Or(summary(string(end.Stderr)), summary(s.Output))
 	_, killed := errors.AsType[*exec.ExitError](err)
 	switch {

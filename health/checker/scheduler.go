@@ -104,7 +104,7 @@ func (s *Scheduler) RunNow(p *health.Probe) {
 // Run runs the probes until ctx ends. It then cancels the runs, waits for them and
 // returns nil. It may be called once.
 func (s *Scheduler) Run(ctx context.Context) error {
-	s.machine.kernel.Begin()
+	s.machine.kernel.ReadBaseline()
 	s.machine.delays.measure(time.Now())
 	s.mu.Lock()
 	s.ctx = ctx

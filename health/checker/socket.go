@@ -37,7 +37,7 @@ func newSocket(p *health.Probe, kind, protocol int, port uint16) (socket, error)
 		return socket{}, localError{errno}
 	}
 	s := socket{fd: int(fd), peer: peer}
-	if shortage.IsReserved(s.fd) {
+	if shortage.IsReservedDescriptor(s.fd) {
 		s.close()
 		return socket{}, localError{unix.EMFILE}
 	}

@@ -122,7 +122,7 @@ func TestLimitsOfACgroupFailNoProgram(t *testing.T) {
 	defer write(root+"/cgroup.procs", 0)
 
 	h := &history{machine: new(machine)}
-	h.machine.kernel.Begin()
+	h.machine.kernel.ReadBaseline()
 	for _, c := range []struct{ script, want string }{
 		{"false", ""},
 		{"echo 1 >" + group + "/pids.max; trap 'echo max >" + group + "/pids.max' EXIT; /bin/true; /bin/true", shortage.Processes},

@@ -19,7 +19,7 @@ import (
 func dial() (*ipvs.Client, error) {
 	c, err := ipvs.Dial()
 	if err != nil {
-		return nil, config.Late("this kernel has no IPVS: %v; load the module ip_vs", err)
+		return nil, config.NotReadyf("this kernel has no IPVS: %v; load the module ip_vs", err)
 	}
 	return c, nil
 }

@@ -61,7 +61,7 @@ func Run(ctx context.Context, log *slog.Logger, o Options) error {
 	}
 	// The control socket comes first: its owner is the only writer of the state file.
 	socket := cmp.Or(o.Socket, conf.Socket)
-	var routes web.Late
+	var routes web.DeferredHandler
 	server, err := control.Listen("checkd", socket, &routes)
 	if err != nil {
 		return err

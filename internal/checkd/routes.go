@@ -19,7 +19,7 @@ func (d *daemon) routes() http.Handler {
 	enable := func(s health.Selector) error { return errors.Join(d.node.Force(s, health.Unknown), d.node.Enable(s)) }
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /events", d.events.journal.Serve)
-	mux.HandleFunc("GET /cluster", func(w http.ResponseWriter, _ *http.Request) { control.JSON(w, d.node.Status()) })
+	mux.HandleFunc("GET /cluster", func(w http.ResponseWriter, _ *http.Request) { control.WriteJSON(w, d.node.Status()) })
 	for pattern, answer := range map[string]question{
 		"GET /status":      func(r *http.Request) (any, error) { return d.status(r.FormValue("brief") == ""), nil },
 		"GET /explain":     d.answerExplain,
@@ -36,7 +36,7 @@ func (d *daemon) routes() http.Handler {
 			} else if v, err := answer(r); err != nil {
 				http.Error(w, err.Error(), http.StatusBadRequest)
 			} else {
-				control.JSON(w, v)
+				control.WriteJSON(w, v)
 			}
 		})
 	}

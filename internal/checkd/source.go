@@ -32,7 +32,7 @@ type source struct {
 	retry      time.Time
 }
 
-// load returns a config.Late error if a name server failed: the file may be right.
+// load returns a config.NotReadyf error if a name server failed: the file may be right.
 func (s *source) load(ctx context.Context) (*loader.Result, error) {
 	ctx, cancel := context.WithTimeout(ctx, resolveWithin)
 	defer cancel()
@@ -46,7 +46,7 @@ func (s *source) load(ctx context.Context) (*loader.Result, error) {
 	s.read, s.content, s.retry = w.stamps[s.watched], w.contents[s.watched], time.Time{}
 	if err != nil && w.unanswered {
 		s.retry = time.Now().Add(resolveAgain)
-		return nil, config.Late("%v", err)
+		return nil, config.NotReadyf("%v", err)
 	}
 	return conf, err
 }

@@ -41,10 +41,10 @@ type Flags struct {
 	facility string
 }
 
-// An Exit is the exit status of a command that has already printed its error.
-type Exit int
+// An ExitError is the exit status of a command that has already printed its error.
+type ExitError int
 
-func (e Exit) Error() string { return fmt.Sprintf("exit status %d", int(e)) }
+func (e ExitError) Error() string { return fmt.Sprintf("exit status %d", int(e)) }
 
 // Main runs the command line until it is done or a signal ends it, and returns the
 // exit status.
@@ -52,7 +52,7 @@ func Main(root *cobra.Command) int {
 	ctx, stop := untilSignal()
 	defer stop()
 	err := root.ExecuteContext(ctx)
-	var said Exit
+	var said ExitError
 	if errors.As(err, &said) {
 		return int(said)
 	}
@@ -89,7 +89,7 @@ func (p *Program) Root() *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
-		return config.Bad("%s; see '%s --help'", flagError(err), cmd.CommandPath())
+		return config.Invalidf("%s; see '%s --help'", flagError(err), cmd.CommandPath())
 	})
 	root.SetGlobalNormalizationFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 		return pflag.NormalizedName(strings.ReplaceAll(name, "-", "_")) // people expect either
@@ -178,7 +178,7 @@ func defaultFacility() string {
 // NoArgs refuses arguments, as bad input.
 func NoArgs(cmd *cobra.Command, args []string) error {
 	if len(args) > 0 {
-		return config.Bad("%q is not a command or argument of '%s'; see '%s --help'", args[0], cmd.CommandPath(), cmd.CommandPath())
+		return config.Invalidf("%q is not a command or argument of '%s'; see '%s --help'", args[0], cmd.CommandPath(), cmd.CommandPath())
 	}
 	return nil
 }

@@ -12,15 +12,15 @@ import (
 	"saru/internal/control"
 )
 
-// ShowEvents prints a daemon's events, and with follow also those to come. empty returns
+// PrintEvents prints a daemon's events, and with follow also those to come. empty returns
 // a new event to decode into.
-func ShowEvents(cmd *cobra.Command, c *control.Client, follow, asJSON bool, empty func() Answer) error {
+func PrintEvents(cmd *cobra.Command, c *control.Client, follow, asJSON bool, empty func() Response) error {
 	ctx, resource := cmd.Context(), "/events"
 	if follow {
 		resource += "?follow=1"
 	} else {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, AnswerWithin)
+		ctx, cancel = context.WithTimeout(ctx, RequestTimeout)
 		defer cancel()
 	}
 	body, err := c.Do(ctx, "GET", resource, nil)
@@ -38,7 +38,7 @@ func ShowEvents(cmd *cobra.Command, c *control.Client, follow, asJSON bool, empt
 	return err
 }
 
-func printEvents(w io.Writer, body io.Reader, asJSON bool, empty func() Answer) error {
+func printEvents(w io.Writer, body io.Reader, asJSON bool, empty func() Response) error {
 	if asJSON {
 		_, err := io.Copy(w, body)
 		return err
@@ -51,7 +51,7 @@ func printEvents(w io.Writer, body io.Reader, asJSON bool, empty func() Answer) 
 		case err != nil:
 			return fmt.Errorf("events: %w", err)
 		}
-		if err := Show(w, e, false); err != nil {
+		if err := PrintResponse(w, e, false); err != nil {
 			return err
 		}
 	}

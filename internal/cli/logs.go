@@ -38,7 +38,7 @@ func NewLogger(tag, facility string, level slog.Leveler) (*slog.Logger, func(), 
 	}
 	pri, ok := facilities[facility]
 	if !ok {
-		return nil, nil, config.Bad("--log_facility %q: no such facility; use \"-\" for the terminal, or %s", facility, names())
+		return nil, nil, config.Invalidf("--log_facility %q: no such facility; use \"-\" for the terminal, or %s", facility, names())
 	}
 	w, err := syslog.New(pri, tag)
 	if err != nil {

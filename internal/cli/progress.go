@@ -10,9 +10,9 @@ import (
 	"saru/internal/task"
 )
 
-// Progress shows a long command's elapsed time and state on one line of w, if w is a
+// ShowProgress shows a long command's elapsed time and state on one line of w, if w is a
 // terminal. The returned function erases the line.
-func Progress(ctx context.Context, w io.Writer, state func(context.Context) string) (done func()) {
+func ShowProgress(ctx context.Context, w io.Writer, state func(context.Context) string) (done func()) {
 	if _, terminal := screenOf(w); !terminal {
 		return func() {}
 	}

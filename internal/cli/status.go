@@ -13,16 +13,16 @@ import (
 	"saru/internal/control"
 )
 
-// AnswerWithin is how long a daemon may take for a short answer.
-const AnswerWithin = 5 * time.Second
+// RequestTimeout is how long a daemon may take for a short answer.
+const RequestTimeout = 5 * time.Second
 
-// An Answer is a daemon's JSON answer that can also be printed as text.
-type Answer interface {
+// An Response is a daemon's JSON answer that can also be printed as text.
+type Response interface {
 	Print(w io.Writer) error
 }
 
-// Show writes an answer as JSON or as text.
-func Show(w io.Writer, a Answer, asJSON bool) error {
+// PrintResponse writes an answer as JSON or as text.
+func PrintResponse(w io.Writer, a Response, asJSON bool) error {
 	if !asJSON {
 		var b bytes.Buffer
 		if err := a.Print(&b); err != nil {
@@ -39,22 +39,22 @@ func Show(w io.Writer, a Answer, asJSON bool) error {
 
 // StatusCommand returns the command "status", which asks the daemon that
 // client finds. empty returns a new Answer to decode into.
-func StatusCommand(short string, client func() (*control.Client, error), empty func() Answer) *cobra.Command {
-	return Watchable(&cobra.Command{Use: "status", Short: short, Args: NoArgs}, func([]string) (Question, error) {
+func StatusCommand(short string, client func() (*control.Client, error), empty func() Response) *cobra.Command {
+	return MakeWatchable(&cobra.Command{Use: "status", Short: short, Args: NoArgs}, func([]string) (Query, error) {
 		c, err := client()
-		return func(ctx context.Context) (Answer, error) {
+		return func(ctx context.Context) (Response, error) {
 			st := empty()
 			return st, c.Get(ctx, "/status", st)
 		}, err
 	})
 }
 
-// A Question asks a daemon once.
-type Question func(context.Context) (Answer, error)
+// A Query asks a daemon once.
+type Query func(context.Context) (Response, error)
 
-// Watchable makes cmd print the answer to a question, with the flags --json and --watch.
+// MakeWatchable makes cmd print the answer to a question, with the flags --json and --watch.
 // prepare returns the question for cmd's arguments.
-func Watchable(cmd *cobra.Command, prepare func(args []string) (Question, error)) *cobra.Command {
+func MakeWatchable(cmd *cobra.Command, prepare func(args []string) (Query, error)) *cobra.Command {
 	var asJSON, watch bool
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		q, err := prepare(args)
@@ -71,19 +71,19 @@ func Watchable(cmd *cobra.Command, prepare func(args []string) (Question, error)
 	return cmd
 }
 
-func (q Question) print(ctx context.Context, w io.Writer, asJSON bool) error {
-	ctx, cancel := context.WithTimeout(ctx, AnswerWithin)
+func (q Query) print(ctx context.Context, w io.Writer, asJSON bool) error {
+	ctx, cancel := context.WithTimeout(ctx, RequestTimeout)
 	defer cancel()
 	st, err := q(ctx)
 	if err != nil {
 		return err
 	}
-	return Show(w, st, asJSON)
+	return PrintResponse(w, st, asJSON)
 }
 
 // watch prints the status every second until ctx ends, over the last one on a
 // terminal.
-func (q Question) watch(ctx context.Context, w io.Writer, asJSON bool) error {
+func (q Query) watch(ctx context.Context, w io.Writer, asJSON bool) error {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	for {

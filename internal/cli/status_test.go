@@ -36,7 +36,7 @@ func answers(t *testing.T, before func(asked int)) (socket string) {
 			http.Error(w, "busy", http.StatusServiceUnavailable)
 			return
 		}
-		control.JSON(w, &c)
+		control.WriteJSON(w, &c)
 	})
 	s, err := control.Listen("test", socket, mux)
 	if err != nil {
@@ -73,7 +73,7 @@ func TestWatch(t *testing.T) {
 					stop()
 				}
 			})
-			cmd := StatusCommand("", func() (*control.Client, error) { return control.NewClient(socket), nil }, func() Answer { return new(count) })
+			cmd := StatusCommand("", func() (*control.Client, error) { return control.NewClient(socket), nil }, func() Response { return new(count) })
 			var out bytes.Buffer
 			cmd.SetOut(&out)
 			cmd.SetArgs(form.args)

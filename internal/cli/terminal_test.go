@@ -51,11 +51,11 @@ func pseudoTerminal(t *testing.T) (*os.File, *bufio.Reader) {
 func TestProgress(t *testing.T) {
 	state := func(context.Context) string { return "\x1b[2J 85 buckets are left" }
 	var pipe bytes.Buffer
-	if Progress(t.Context(), &pipe, state)(); pipe.Len() > 0 {
+	if ShowProgress(t.Context(), &pipe, state)(); pipe.Len() > 0 {
 		t.Errorf("a pipe got %q", &pipe)
 	}
 	terminal, output := pseudoTerminal(t)
-	defer Progress(t.Context(), terminal, state)()
+	defer ShowProgress(t.Context(), terminal, state)()
 	if got, err := output.ReadString('K'); !strings.HasSuffix(got, " s  ?[2J 85 buck>"+restOfLine) {
 		t.Errorf("the terminal got %q, %v", got, err)
 	}

@@ -36,7 +36,7 @@ func FuzzParseAnswer(f *testing.F) {
 // A longer cause would be cut on its way between directors, and then have no remedy.
 func TestFaultsFitIntoAVerdict(t *testing.T) {
 	for _, fault := range []Fault{
-		Unreachable, Silent, NoAddress, NoTunnel, TunnelSilent4, TunnelSilent6, NotListening,
+		Unreachable, NoAnswer, NoAddress, NoTunnel, TunnelSilent4, TunnelSilent6, NotListening,
 		PortFiltered, BehindRouter, AnswersARP, AnswersSolicitations, AnnouncesByARP,
 	} {
 		if len(fault) > 120 {

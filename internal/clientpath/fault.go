@@ -15,7 +15,7 @@ type Fault string
 // These faults belong to a server that is down. They have no remedy.
 const (
 	Unreachable Fault = "no answer to ARP or neighbour discovery for its own address"
-	Silent      Fault = "no answer at the virtual address, nor at its own"
+	NoAnswer    Fault = "no answer at the virtual address, nor at its own"
 )
 
 // These faults belong to a server that is set up wrongly.

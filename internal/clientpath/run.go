@@ -473,7 +473,7 @@ func (r *run) fault() Fault {
 	case r.has(tunnelRefused):
 		return NoTunnel
 	case !r.has(serverAnswers) && r.tests("tcp"):
-		return Silent
+		return NoAnswer
 	case !r.has(serverAnswers):
 		return "" // Its firewall may admit nothing but the service, and UDP need not answer.
 	case r.Tunnel != nil && is4:

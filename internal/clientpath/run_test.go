@@ -205,7 +205,7 @@ func TestFirewalls(t *testing.T) {
 		l.shell(l.server, firewall("input", "add rule inet f input meta l4proto { icmp, icmpv6 } accept"))
 		l.expect(tcp, PortFiltered)
 		l.shell(l.server, firewall("input", ""))
-		l.expect(tcp, Silent)
+		l.expect(tcp, NoAnswer)
 		l.expect(udp, "")
 	})
 }

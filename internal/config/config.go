@@ -35,9 +35,9 @@ type badInput struct{ error }
 
 func (e *badInput) Unwrap() error { return e.error }
 
-// Bad returns an error for input that the user must mend. Its text is one line
+// Invalidf returns an error for input that the user must mend. Its text is one line
 // that names the thing, the value, what is wrong and the cure.
-func Bad(format string, args ...any) error {
+func Invalidf(format string, args ...any) error {
 	return &badInput{fmt.Errorf(format, args...)}
 }
 
@@ -45,29 +45,29 @@ type late struct{ error }
 
 func (e *late) Unwrap() error { return e.error }
 
-// Late returns an error for something that the machine lacks and may still get, such as an
+// NotReadyf returns an error for something that the machine lacks and may still get, such as an
 // interface or an address at boot. A daemon waits for it; a command exits with status 1.
 // Its text is like Bad's.
-func Late(format string, args ...any) error { return &late{fmt.Errorf(format, args...)} }
+func NotReadyf(format string, args ...any) error { return &late{fmt.Errorf(format, args...)} }
 
-// IsLate reports whether an error of Late is in err's chain.
-func IsLate(err error) bool {
+// IsNotReady reports whether an error of Late is in err's chain.
+func IsNotReady(err error) bool {
 	var l *late
 	return errors.As(err, &l)
 }
 
-// BadAddress returns the error for an address that a program could not listen
+// ListenErrorf returns the error for an address that a program could not listen
 // on because of cause. It is bad input unless the next start may succeed: any
 // user can hold a port above 1023 for a while, an address or interface can go away
 // for a while, and so can descriptors and memory.
-func BadAddress(cause error, format string, args ...any) error {
+func ListenErrorf(cause error, format string, args ...any) error {
 	err := fmt.Errorf(format, args...)
 	errno, _ := errors.AsType[syscall.Errno](cause)
 	passing := []syscall.Errno{syscall.EADDRINUSE, syscall.EADDRNOTAVAIL, syscall.ENODEV, syscall.ENETDOWN}
-	if slices.Contains(passing, errno) || limit.Exhausted(cause) {
+	if slices.Contains(passing, errno) || limit.IsExhausted(cause) {
 		return err
 	}
-	return Bad("%v", err)
+	return Invalidf("%v", err)
 }
 
 // ExitStatus returns the exit status of a program that ended with err: 0, 1,
@@ -88,7 +88,7 @@ func ExitStatus(err error) int {
 func Load(path string, v any) error {
 	text, err := os.ReadFile(path)
 	if err != nil {
-		return Bad("configuration: %v; name the file with --config", err)
+		return Invalidf("configuration: %v; name the file with --config", err)
 	}
 	return Parse(path, string(text), v)
 }
@@ -97,18 +97,18 @@ func Load(path string, v any) error {
 // name is "socket", and a socket's path is absolute.
 var brokenSocket = regexp.MustCompile(`(?m)^[^#\n]*\bsocket\b[^#/\n]*=[^#/\n]*(/[\w./@:+-]+)`)
 
-// Socket returns control.socket of the configuration at path, or the default. It
+// ReadSocketPath returns control.socket of the configuration at path, or the default. It
 // ignores other errors in the file: the operator must reach a running daemon while the
 // configuration is broken.
-func Socket(path, otherwise string) (string, error) {
+func ReadSocketPath(path, otherwise string) (string, error) {
 	text, err := os.ReadFile(path)
 	if err != nil {
-		return "", Bad("configuration: %w; name the file with --config", err)
+		return "", Invalidf("configuration: %w; name the file with --config", err)
 	}
 	var f struct {
 		Control struct{ Socket string }
 	}
-	text = Text(text)
+	text = NormalizeText(text)
 	if toml.Unmarshal(text, &f) == nil {
 		return cmp.Or(f.Control.Socket, otherwise), nil
 	}
@@ -120,10 +120,10 @@ func Socket(path, otherwise string) (string, error) {
 
 // Parse is Load for a configuration in memory; name stands for the file.
 func Parse(name, text string, v any) error {
-	b := Text([]byte(text))
+	b := NormalizeText([]byte(text))
 	for n, line := range bytes.Split(b, []byte("\n")) {
 		if !utf8.Valid(line) {
-			return Bad("%s:%d: a character of this line is not UTF-8; save the file in that encoding", name, n+1)
+			return Invalidf("%s:%d: a character of this line is not UTF-8; save the file in that encoding", name, n+1)
 		}
 	}
 	if err := toml.NewDecoder(bytes.NewReader(b)).DisallowUnknownFields().Decode(v); err != nil {
@@ -134,10 +134,10 @@ func Parse(name, text string, v any) error {
 		return explain(name, string(b), v, err)
 	}
 	if one, other := twice(all); one != "" {
-		return Bad("%s: %q and %q are the same key; remove one", name, one, other)
+		return Invalidf("%s: %q and %q are the same key; remove one", name, one, other)
 	}
 	if key, n := withoutUnit(reflect.ValueOf(v), ""); key != "" {
-		return Bad("%s: %s = %d has no unit; write \"%dms\" or \"%ds\"", placeOf(name, b, key, n), key, n, n, n)
+		return Invalidf("%s: %s = %d has no unit; write \"%dms\" or \"%ds\"", placeOf(name, b, key, n), key, n, n, n)
 	}
 	return nil
 }
@@ -148,36 +148,36 @@ func explain(path, text string, v any, err error) error {
 		e := &strict.Errors[0]
 		row, col := e.Position()
 		key := strings.Join(slices.Insert(e.Key(), len(e.Key())-1, assignmentsAt(text, row, col)...), ".")
-		return Bad("%s:%d: unknown key %q; %s", path, row, key, unknown(key, v))
+		return Invalidf("%s:%d: unknown key %q; %s", path, row, key, unknown(key, v))
 	}
 	var dec *toml.DecodeError
 	if errors.As(err, &dec) {
 		row, col := dec.Position()
 		if lines := strings.Split(text, "\n"); len(dec.Key()) == 0 && row >= 1 && row <= len(lines) {
 			if says := cure(lines[:row], strings.Contains(dec.Error(), "array")); says != "" {
-				return Bad("%s:%d: %s", path, row, says)
+				return Invalidf("%s:%d: %s", path, row, says)
 			}
 		}
 		says := strings.TrimPrefix(dec.Error(), "toml: ")
 		if len(dec.Key()) == 0 {
-			return Bad("%s:%d:%d: %s", path, row, col, plain(says, "", v))
+			return Invalidf("%s:%d:%d: %s", path, row, col, plain(says, "", v))
 		}
 		key := strings.Join(dec.Key(), ".")
 		if open := assignmentsAt(text, row, col); len(open) > 1 && strings.HasSuffix(key, open[0]) {
 			key += "." + strings.Join(open[1:], ".") // The decoder names only the outermost assignment.
 		}
-		return Bad("%s:%d:%d: key %q: %s", path, row, col, key, plain(says, key, v))
+		return Invalidf("%s:%d:%d: key %q: %s", path, row, col, key, plain(says, key, v))
 	}
 	if value, is := errors.AsType[notDuration](err); is { // without quotes, the decoder gives no position
 		lines := strings.Split(text, "\n")
 		for n, line := range lines {
 			if errors.Is(toml.Unmarshal([]byte(strings.Join(lines[:n+1], "\n")), v), value) {
 				key, _, _ := strings.Cut(line, "=")
-				return Bad("%s:%d: key %q: %v", path, n+1, strings.TrimSpace(key), value)
+				return Invalidf("%s:%d: key %q: %v", path, n+1, strings.TrimSpace(key), value)
 			}
 		}
 	}
-	return Bad("%s: %s", path, strings.TrimPrefix(err.Error(), "toml: "))
+	return Invalidf("%s: %s", path, strings.TrimPrefix(err.Error(), "toml: "))
 }
 
 // misplaced matches the decoder's type errors, which name Go types.
@@ -243,11 +243,11 @@ func (d Duration) String() string { return d.Std().String() }
 // Std returns d as the standard library's type.
 func (d Duration) Std() time.Duration { return time.Duration(d) }
 
-// Name checks a name that other nodes print, of at most so many characters.
-func Name(key, name string, most int) error {
+// CheckName checks a name that other nodes print, of at most so many characters.
+func CheckName(key, name string, most int) error {
 	strange := strings.ContainsFunc(name, func(c rune) bool { return c <= ' ' || c > '~' })
 	if name == "" || len(name) > most || strange {
-		return Bad("%s = %q: use 1 to %d printable ASCII characters without spaces", key, name, most)
+		return Invalidf("%s = %q: use 1 to %d printable ASCII characters without spaces", key, name, most)
 	}
 	return nil
 }
@@ -256,17 +256,17 @@ func Name(key, name string, most int) error {
 // number may follow.
 const maxPath = 100
 
-// SocketPath validates a socket's path.
-func SocketPath(key, path string) error {
+// CheckSocketPath validates a socket's path.
+func CheckSocketPath(key, path string) error {
 	if !filepath.IsAbs(path) || len(path) > maxPath {
-		return Bad("%s = %q: use an absolute path of at most %d characters", key, path, maxPath)
+		return Invalidf("%s = %q: use an absolute path of at most %d characters", key, path, maxPath)
 	}
 	return nil
 }
 
-// Interface returns the network interface that key names. If there is none, it returns
+// LookupInterface returns the network interface that key names. If there is none, it returns
 // a Late error that lists the interfaces.
-func Interface(key, name string) (*net.Interface, error) {
+func LookupInterface(key, name string) (*net.Interface, error) {
 	ifi, err := net.InterfaceByName(name)
 	if err == nil {
 		return ifi, nil
@@ -279,5 +279,5 @@ func Interface(key, name string) (*net.Interface, error) {
 	for _, i := range all {
 		names = append(names, i.Name)
 	}
-	return nil, Late("%s = %q: no such interface; there are %s", key, name, strings.Join(names, ", "))
+	return nil, NotReadyf("%s = %q: no such interface; there are %s", key, name, strings.Join(names, ", "))
 }

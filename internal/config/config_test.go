@@ -108,7 +108,7 @@ func TestNoFile(t *testing.T) {
 
 func TestName(t *testing.T) {
 	for name, good := range map[string]bool{"d1": true, "director-1.example.org": true, "": false, "a b": false, "a\nb": false, "é": false, "12345678": true, "123456789012345678901234567890123": false} {
-		if err := Name("cluster.node", name, 32); err == nil != good {
+		if err := CheckName("cluster.node", name, 32); err == nil != good {
 			t.Errorf("Name(%q): %v", name, err)
 		}
 	}
@@ -116,14 +116,14 @@ func TestName(t *testing.T) {
 
 func TestSocketPath(t *testing.T) {
 	for path, good := range map[string]bool{"/run/saru/saru.sock": true, "": false, "saru.sock": false, "/" + strings.Repeat("x", 120): false} {
-		if err := SocketPath("control.socket", path); err == nil != good {
+		if err := CheckSocketPath("control.socket", path); err == nil != good {
 			t.Errorf("SocketPath(%q): %v", path, err)
 		}
 	}
 }
 
 func TestExitStatus(t *testing.T) {
-	for want, err := range map[int]error{0: nil, 1: os.ErrClosed, 2: Bad("x")} {
+	for want, err := range map[int]error{0: nil, 1: os.ErrClosed, 2: Invalidf("x")} {
 		if got := ExitStatus(err); got != want {
 			t.Errorf("ExitStatus(%v) = %d, want %d", err, got, want)
 		}
@@ -131,7 +131,7 @@ func TestExitStatus(t *testing.T) {
 }
 
 func TestInterfaceNamesTheOthers(t *testing.T) {
-	_, err := Interface("share.interface", "eth77")
+	_, err := LookupInterface("share.interface", "eth77")
 	if err == nil || !strings.Contains(err.Error(), "lo") || !strings.Contains(err.Error(), `share.interface = "eth77"`) {
 		t.Errorf("Interface: %v, want the key, the value and the names there are", err)
 	}
@@ -157,11 +157,11 @@ func TestSocket(t *testing.T) {
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if got, err := Socket(path, otherwise); got != want || err != nil {
+		if got, err := ReadSocketPath(path, otherwise); got != want || err != nil {
 			t.Errorf("%q: %q, %v; want %q", text, got, err, want)
 		}
 	}
-	if _, err := Socket("/nonexistent/saru.toml", otherwise); ExitStatus(err) != BadInputStatus || !errors.Is(err, os.ErrNotExist) {
+	if _, err := ReadSocketPath("/nonexistent/saru.toml", otherwise); ExitStatus(err) != BadInputStatus || !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("no file: %v", err)
 	}
 }
@@ -169,7 +169,7 @@ func TestSocket(t *testing.T) {
 // An address or interface can go away between validation and use. The daemon must be restarted then.
 func TestAddressGoesAwayAtTheStart(t *testing.T) {
 	for cause, want := range map[syscall.Errno]int{syscall.EADDRNOTAVAIL: 1, syscall.ENODEV: 1, syscall.ENETDOWN: 1, syscall.EADDRINUSE: 1, syscall.EACCES: 2} {
-		if got := ExitStatus(BadAddress(cause, "listen: %w", cause)); got != want {
+		if got := ExitStatus(ListenErrorf(cause, "listen: %w", cause)); got != want {
 			t.Errorf("%v: exit status %d, want %d", cause, got, want)
 		}
 	}

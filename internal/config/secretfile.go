@@ -26,7 +26,7 @@ func ReadSecret(path string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	secret := strings.TrimSpace(string(Text(text)))
+	secret := strings.TrimSpace(string(NormalizeText(text)))
 	switch {
 	case secret == "":
 		return "", fmt.Errorf("%s is empty; write the secret into it", path)

@@ -6,9 +6,9 @@ import (
 	"unicode/utf16"
 )
 
-// Text converts a file to UTF-8 with line feeds. It accepts a byte order mark, UTF-16
+// NormalizeText converts a file to UTF-8 with line feeds. It accepts a byte order mark, UTF-16
 // and carriage returns.
-func Text(b []byte) []byte {
+func NormalizeText(b []byte) []byte {
 	if order := utf16Order(b); order != nil {
 		units := make([]uint16, len(b)/2)
 		for i := range units {

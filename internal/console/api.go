@@ -132,7 +132,7 @@ func (c *Console) command(r *http.Request) (any, error) {
 		Share             int
 	}
 	if err := json.NewDecoder(r.Body).Decode(&body); err != nil {
-		return nil, config.Bad("cannot read the command: %v", err)
+		return nil, config.Invalidf("cannot read the command: %v", err)
 	}
 	ctx := r.Context()
 	switch body.Command {
@@ -147,5 +147,5 @@ func (c *Console) command(r *http.Request) (any, error) {
 	case "move":
 		return nil, c.Saru.Command(ctx, "", body.Command, api.Move{Share: body.Share, Director: body.Director})
 	}
-	return nil, config.Bad("%q is not a command of the console", body.Command)
+	return nil, config.Invalidf("%q is not a command of the console", body.Command)
 }

@@ -51,12 +51,12 @@ func (c *Console) Run(ctx context.Context, listen string, out io.Writer) error {
 	}
 	ln, err := net.Listen("tcp", at)
 	if err != nil {
-		return config.Bad("--listen %q: %v; choose another port, or 0 for any", listen, err)
+		return config.Invalidf("--listen %q: %v; choose another port, or 0 for any", listen, err)
 	}
 	token := rand.Text()
 	fmt.Fprintf(out, "The console of cluster %s runs until Ctrl-C. Its address is its password:\n\n  http://%v/#%s\n\n", st.Cluster, ln.Addr(), token)
 	fmt.Fprintf(out, "From another machine, first run: ssh -NL %d:%v %s\n", ln.Addr().(*net.TCPAddr).Port, ln.Addr(), st.Members[0].Addr)
-	return web.NewServer("console", ln, c.handler(token), web.Limits{Connections: 64, Accepts: 200, Requests: 100, Within: commandWithin}).Run(ctx)
+	return web.NewServer("console", ln, c.handler(token), web.Limits{MaxConns: 64, AcceptsPerSecond: 200, RequestsPerSecond: 100, Timeout: commandWithin}).Run(ctx)
 }
 
 func listenAddress(typed string) (string, error) {
@@ -66,7 +66,7 @@ func listenAddress(typed string) (string, error) {
 	}
 	host, port, err := net.SplitHostPort(at)
 	if host = cmp.Or(host, "127.0.0.1"); err != nil || !isLoopback(host) || strings.Trim(port, "0123456789") != "" {
-		return "", config.Bad("--listen %q: use a port, or a loopback address with a port; reach it from elsewhere with 'ssh -L'", typed)
+		return "", config.Invalidf("--listen %q: use a port, or a loopback address with a port; reach it from elsewhere with 'ssh -L'", typed)
 	}
 	return net.JoinHostPort(host, port), nil
 }
@@ -94,7 +94,7 @@ func answer(within time.Duration, f func(*http.Request) (any, error)) http.Handl
 		defer cancel()
 		switch v, err := f(r.WithContext(ctx)); {
 		case err == nil:
-			control.JSON(w, v)
+			control.WriteJSON(w, v)
 		case config.ExitStatus(err) == 2:
 			http.Error(w, err.Error(), http.StatusBadRequest)
 		default:

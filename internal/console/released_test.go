@@ -41,7 +41,7 @@ func TestReleasedCommands(t *testing.T) {
 			body, _ := io.ReadAll(r.Body)
 			requests <- fmt.Sprintf("%s %s", r.URL, body)
 		}
-		control.JSON(w, api.Status{Node: "d1", Members: []api.MemberStatus{{Name: "d1"}, {Name: "d2"}}})
+		control.WriteJSON(w, api.Status{Node: "d1", Members: []api.MemberStatus{{Name: "d1"}, {Name: "d2"}}})
 	}))
 	if err != nil {
 		t.Fatal(err)

@@ -38,12 +38,12 @@ const (
 // socket. A running daemon's socket, or any other file, is bad input.
 func Listen(name, path string, h http.Handler) (*web.Server, error) {
 	bad := func(err error) error {
-		return config.Bad("control socket %q: %v; name another with control.socket", path, err)
+		return config.Invalidf("control socket %q: %v; name another with control.socket", path, err)
 	}
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return nil, bad(err)
 	}
-	another := config.Bad("control socket %q: another %s answers there; stop it first, or name another socket with control.socket", path, name)
+	another := config.Invalidf("control socket %q: another %s answers there; stop it first, or name another socket with control.socket", path, name)
 	lock, err := lockFile(path + ".lock")
 	if errors.Is(err, unix.EWOULDBLOCK) {
 		return nil, another
@@ -65,7 +65,7 @@ func Listen(name, path string, h http.Handler) (*web.Server, error) {
 		lock.Close()
 		return nil, bad(err)
 	}
-	return web.NewServer("control socket", locked{ln, lock}, h, web.Limits{Connections: maxClients}), nil
+	return web.NewServer("control socket", locked{ln, lock}, h, web.Limits{MaxConns: maxClients}), nil
 }
 
 // lockFile locks the file at path until it is closed. The lock keeps two starting
@@ -117,8 +117,8 @@ func listenPrivate(path string) (net.Listener, error) {
 	return private.Listen(context.Background(), "unix", path)
 }
 
-// JSON writes v as the indented JSON answer to a request.
-func JSON(w http.ResponseWriter, v any) {
+// WriteJSON writes v as the indented JSON answer to a request.
+func WriteJSON(w http.ResponseWriter, v any) {
 	b, err := json.MarshalIndent(v, "", "  ")
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)

@@ -23,7 +23,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 func start(t *testing.T, path string) (stop func() error) {
 	t.Helper()
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) { JSON(w, map[string]int{"epoch": 7}) })
+	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) { WriteJSON(w, map[string]int{"epoch": 7}) })
 	mux.HandleFunc("POST /drain", func(w http.ResponseWriter, _ *http.Request) {
 		http.Error(w, "the last director cannot drain", http.StatusConflict)
 	})

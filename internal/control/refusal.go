@@ -15,10 +15,10 @@ type refusal struct {
 
 func (r *refusal) Error() string { return r.text }
 
-// AsBad returns a config.Bad if the daemon blamed the request for err, and else err.
-func AsBad(err error) error {
+// AsInvalid returns a config.Invalidf if the daemon blamed the request for err, and else err.
+func AsInvalid(err error) error {
 	if r, is := errors.AsType[*refusal](err); is && r.status == http.StatusBadRequest {
-		return config.Bad("%w", err)
+		return config.Invalidf("%w", err)
 	}
 	return err
 }

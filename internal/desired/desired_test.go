@@ -49,15 +49,15 @@ func TestLook(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		thing thing
-		want  Finding
+		want  Outcome
 		fails bool
 	}{
-		{"right", thing{is: "right"}, Finding{}, false},
-		{"changed", thing{is: "wrong"}, Finding{Restored: []string{"it is wrong, must be right"}}, false},
-		{"stuck", thing{is: "wrong", stuck: true}, Finding{Broken: []string{"it is wrong, must be right", "read-only"}}, false},
-		{"the kernel does not answer", thing{is: "wrong", unasked: errors.New("no memory")}, Finding{}, true},
+		{"right", thing{is: "right"}, Outcome{}, false},
+		{"changed", thing{is: "wrong"}, Outcome{Restored: []string{"it is wrong, must be right"}}, false},
+		{"stuck", thing{is: "wrong", stuck: true}, Outcome{Broken: []string{"it is wrong, must be right", "read-only"}}, false},
+		{"the kernel does not answer", thing{is: "wrong", unasked: errors.New("no memory")}, Outcome{}, true},
 	} {
-		got, err := Look(&c.thing)
+		got, err := Reconcile(&c.thing)
 		if (err != nil) != c.fails || !slices.Equal(got.Restored, c.want.Restored) || !slices.Equal(got.Broken, c.want.Broken) {
 			t.Errorf("%s: %+v, %v", c.name, got, err)
 		}
@@ -69,8 +69,8 @@ func TestLook(t *testing.T) {
 func TestKeep(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &thing{is: "right"}
-		var told []Finding
-		k := NewKeeper(func(_ Thing, f Finding) { told = append(told, f) }, f)
+		var told []Outcome
+		k := NewReconciler(func(_ Object, f Outcome) { told = append(told, f) }, f)
 		go k.keep(t.Context(), f, k.wake[0])
 		change := func(to func(), wake bool, after time.Duration) {
 			time.Sleep(2 * rest)
@@ -119,7 +119,7 @@ func (a *alarmed) Alarm() <-chan struct{} { return a.alarm }
 func TestAlarm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := &alarmed{thing{is: "wrong"}, make(chan struct{}, 1)}
-		go NewKeeper(func(Thing, Finding) {}, a).keep(t.Context(), a, nil)
+		go NewReconciler(func(Object, Outcome) {}, a).keep(t.Context(), a, nil)
 		for range 3 {
 			synctest.Wait()
 			if a.is != "right" {

@@ -29,25 +29,25 @@ const (
 // thousands of those at once.
 const groups = unix.RTMGRP_LINK | unix.RTMGRP_TC | unix.RTMGRP_IPV4_IFADDR | unix.RTMGRP_IPV6_IFADDR
 
-// An Alarmed Thing notices by itself that it differs. The Keeper then looks at it without
+// An AlarmingObject Thing notices by itself that it differs. The Keeper then looks at it without
 // a pause, so the Thing must limit the rate of its alarms.
-type Alarmed interface {
-	Thing
+type AlarmingObject interface {
+	Object
 	Alarm() <-chan struct{}
 }
 
-// A Keeper maintains Things. It is a task. No Thing waits for another.
-type Keeper struct {
-	things []Thing
-	report func(Thing, Finding)
+// A Reconciler maintains Things. It is a task. No Thing waits for another.
+type Reconciler struct {
+	things []Object
+	report func(Object, Outcome)
 	wake   []chan struct{}
 	up     chan struct{}
 }
 
-// NewKeeper returns a Keeper. It calls report after a repair, and when the list of
+// NewReconciler returns a Keeper. It calls report after a repair, and when the list of
 // broken items changes. Calls for different Things may be concurrent.
-func NewKeeper(report func(Thing, Finding), things ...Thing) *Keeper {
-	k := &Keeper{things: things, report: report, up: make(chan struct{})}
+func NewReconciler(report func(Object, Outcome), things ...Object) *Reconciler {
+	k := &Reconciler{things: things, report: report, up: make(chan struct{})}
 	for range things {
 		k.wake = append(k.wake, make(chan struct{}, 1))
 	}
@@ -55,12 +55,12 @@ func NewKeeper(report func(Thing, Finding), things ...Thing) *Keeper {
 }
 
 // Ready is closed once the Keeper has subscribed to changes.
-func (k *Keeper) Ready() <-chan struct{} { return k.up }
+func (k *Reconciler) Ready() <-chan struct{} { return k.up }
 
-func (k *Keeper) String() string { return "desired state" }
+func (k *Reconciler) String() string { return "desired state" }
 
 // Run looks after the Things until ctx ends.
-func (k *Keeper) Run(ctx context.Context) error {
+func (k *Reconciler) Run(ctx context.Context) error {
 	conn, err := netlink.Dial(unix.NETLINK_ROUTE, &netlink.Config{Groups: groups})
 	if err != nil {
 		return fmt.Errorf("watch links and addresses: %w", err)
@@ -81,7 +81,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 
 // listen triggers a comparison of all Things whenever the kernel reports any change.
 // An overrun counts as a change.
-func (k *Keeper) listen(ctx context.Context, conn *netlink.Conn) error {
+func (k *Reconciler) listen(ctx context.Context, conn *netlink.Conn) error {
 	for {
 		_, err := conn.Receive()
 		switch {
@@ -100,15 +100,15 @@ func (k *Keeper) listen(ctx context.Context, conn *netlink.Conn) error {
 }
 
 // keep looks after one Thing until ctx ends.
-func (k *Keeper) keep(ctx context.Context, t Thing, wake <-chan struct{}) {
+func (k *Reconciler) keep(ctx context.Context, t Object, wake <-chan struct{}) {
 	var broken []string
 	var alarm <-chan struct{}
-	if a, is := t.(Alarmed); is {
+	if a, is := t.(AlarmingObject); is {
 		alarm = a.Alarm()
 	}
 	for ctx.Err() == nil {
 		pause := apart
-		if f, err := Look(t); err == nil { // else the last finding stands
+		if f, err := Reconcile(t); err == nil { // else the last finding stands
 			if len(f.Restored) > 0 || !slices.Equal(f.Broken, broken) {
 				k.report(t, f)
 			}

@@ -24,8 +24,8 @@ func Differences(wanted, found State) (all []string) {
 	return all
 }
 
-// A Thing is something that a daemon needs in the kernel.
-type Thing interface {
+// A Object is something that a daemon needs in the kernel.
+type Object interface {
 	// Wanted returns the desired state.
 	Wanted() State
 	// Found returns the actual state. After an error the state is unknown.
@@ -36,15 +36,15 @@ type Thing interface {
 	String() string
 }
 
-// A Finding is the result of Look. The zero Finding means that nothing differed.
-type Finding struct {
+// A Outcome is the result of Look. The zero Finding means that nothing differed.
+type Outcome struct {
 	Restored []string // differed, and was repaired
 	Broken   []string // differs, and cannot be restored
 	Err      error    // of Restore, if it failed; Broken ends with its text
 }
 
-// Look compares t with the kernel, restores it if it differs, and compares again.
-func Look(t Thing) (f Finding, err error) {
+// Reconcile compares t with the kernel, restores it if it differs, and compares again.
+func Reconcile(t Object) (f Outcome, err error) {
 	was, err := compare(t)
 	if err != nil || len(was) == 0 {
 		return f, err
@@ -65,7 +65,7 @@ func Look(t Thing) (f Finding, err error) {
 	return f, nil
 }
 
-func compare(t Thing) ([]string, error) {
+func compare(t Object) ([]string, error) {
 	found, err := t.Found()
 	if err != nil {
 		return nil, fmt.Errorf("%v: %w", t, err)

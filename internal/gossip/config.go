@@ -63,7 +63,7 @@ func Open(log *slog.Logger, s Config, l Listener) (*Node, error) {
 	}
 	c.Keyring, g.ring, g.purpose = ring, ring, s.Purpose
 	if g.net, err = openGossipNet(s.Bind, g.knows); err != nil {
-		return nil, config.BadAddress(err, "%s = %q: %w; free the port or choose another", s.BindKey, s.Bind, err)
+		return nil, config.ListenErrorf(err, "%s = %q: %w; free the port or choose another", s.BindKey, s.Bind, err)
 	}
 	c.Transport = g.net
 	g.pacer = newPacer(s.Interval, g.calm, g.net.ended.Done())

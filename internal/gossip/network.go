@@ -42,19 +42,19 @@ type gossipNet struct {
 	end      context.CancelFunc
 	tasks    sync.WaitGroup
 
-	guests    limit.Guests
-	accepts   limit.Pace
-	datagrams limit.Pace    // of strangers
-	members   limit.Senders // of the others
+	guests    limit.ConnLimiter
+	accepts   limit.RateLimiter
+	datagrams limit.RateLimiter   // of strangers
+	members   limit.SenderLimiter // of the others
 }
 
 func openGossipNet(bind netip.AddrPort, known func(netip.Addr) bool) (*gossipNet, error) {
 	n := &gossipNet{
 		bind: bind, known: known, packets: make(chan *memberlist.Packet), streams: make(chan net.Conn), requests: make(chan net.Conn),
-		guests:    limit.Guests{Strangers: gossipStrangers, From: gossipFrom},
-		accepts:   limit.Pace{Every: time.Second / gossipAccepts, Burst: gossipStrangers},
-		datagrams: limit.Pace{Every: time.Second / gossipDatagrams, Burst: gossipDatagrams},
-		members:   limit.Senders{Every: time.Second / gossipMember, Burst: gossipMember},
+		guests:    limit.ConnLimiter{MaxUnknown: gossipStrangers, MaxPerAddr: gossipFrom},
+		accepts:   limit.RateLimiter{Interval: time.Second / gossipAccepts, Burst: gossipStrangers},
+		datagrams: limit.RateLimiter{Interval: time.Second / gossipDatagrams, Burst: gossipDatagrams},
+		members:   limit.SenderLimiter{Interval: time.Second / gossipMember, Burst: gossipMember},
 	}
 	var err error
 	if n.tcp, err = net.Listen("tcp", bind.String()); err != nil {
@@ -80,13 +80,13 @@ func (n *gossipNet) accept() {
 			continue
 		}
 		at, _ := netip.ParseAddrPort(c.RemoteAddr().String())
-		from := limit.Guest{From: at.Addr().Unmap()}
-		from.Stranger = !n.known(from.From)
-		if !n.guests.Enter(from) {
+		from := limit.Conn{From: at.Addr().Unmap()}
+		from.Unknown = !n.known(from.From)
+		if !n.guests.Acquire(from) {
 			c.Close()
 			continue
 		}
-		g := &gossipConn{Conn: c, left: gossipState, leave: sync.OnceFunc(func() { n.guests.Leave(from) })}
+		g := &gossipConn{Conn: c, left: gossipState, leave: sync.OnceFunc(func() { n.guests.Release(from) })}
 		n.tasks.Go(func() { n.route(g) })
 	}
 }

@@ -8,8 +8,8 @@ import (
 
 var exhaustion = []syscall.Errno{syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.ENOBUFS}
 
-// Exhausted reports whether err means a lack of descriptors or memory. Such an error
+// IsExhausted reports whether err means a lack of descriptors or memory. Such an error
 // says nothing about the link, peer or daemon that was queried.
-func Exhausted(err error) bool {
+func IsExhausted(err error) bool {
 	return slices.ContainsFunc(exhaustion, func(e syscall.Errno) bool { return errors.Is(err, e) })
 }

@@ -5,12 +5,12 @@ import (
 	"sync"
 )
 
-// Guests are connections whose other end has not shown a key yet. Strangers
+// ConnLimiter are connections whose other end has not shown a key yet. Strangers
 // take nothing away from known hosts: a connection from a known host's address
 // is bounded for that address alone. It is safe for concurrent use.
-type Guests struct {
-	Strangers int // at once
-	From      int // at once from one address
+type ConnLimiter struct {
+	MaxUnknown int // at once
+	MaxPerAddr int // at once from one address
 
 	mu        sync.Mutex
 	strangers int
@@ -18,21 +18,21 @@ type Guests struct {
 	refused   uint64
 }
 
-// A Guest is one connection.
-type Guest struct {
-	From     netip.Addr
-	Stranger bool // no known host has that address
+// A Conn is one connection.
+type Conn struct {
+	From    netip.Addr
+	Unknown bool // no known host has that address
 }
 
-// Enter reports whether one more connection may come. Leave must follow then.
-func (g *Guests) Enter(c Guest) bool {
+// Acquire reports whether one more connection may come. Leave must follow then.
+func (g *ConnLimiter) Acquire(c Conn) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if c.Stranger && g.strangers >= g.Strangers || g.from[c.From] >= g.From {
+	if c.Unknown && g.strangers >= g.MaxUnknown || g.from[c.From] >= g.MaxPerAddr {
 		g.refused++
 		return false
 	}
-	if c.Stranger {
+	if c.Unknown {
 		g.strangers++
 	}
 	if g.from == nil {
@@ -42,11 +42,11 @@ func (g *Guests) Enter(c Guest) bool {
 	return true
 }
 
-// Leave makes room: the connection ended, or its other end has shown a key.
-func (g *Guests) Leave(c Guest) {
+// Release makes room: the connection ended, or its other end has shown a key.
+func (g *ConnLimiter) Release(c Conn) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if c.Stranger {
+	if c.Unknown {
 		g.strangers--
 	}
 	if g.from[c.From]--; g.from[c.From] == 0 {
@@ -55,7 +55,7 @@ func (g *Guests) Leave(c Guest) {
 }
 
 // Refused returns how many connections were refused.
-func (g *Guests) Refused() uint64 {
+func (g *ConnLimiter) Refused() uint64 {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.refused

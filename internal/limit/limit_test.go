@@ -12,7 +12,7 @@ import (
 // nobody used gives back a burst and no more.
 func TestPace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := Pace{Every: 100 * time.Millisecond, Burst: 5}
+		p := RateLimiter{Interval: 100 * time.Millisecond, Burst: 5}
 		took := func(calls int) time.Duration {
 			start := time.Now()
 			for range calls {
@@ -57,7 +57,7 @@ func TestPace(t *testing.T) {
 // Who may not wait is refused; that costs those who come later nothing.
 func TestAllow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := Pace{Every: 100 * time.Millisecond, Burst: 5}
+		p := RateLimiter{Interval: 100 * time.Millisecond, Burst: 5}
 		allowed := func(calls int) (n int) {
 			for range calls {
 				if p.Allow() {
@@ -77,7 +77,7 @@ func TestAllow(t *testing.T) {
 }
 
 func TestNoPace(t *testing.T) {
-	var p Pace
+	var p RateLimiter
 	for range 1000 {
 		if !p.Wait(t.Context()) || p.Delayed() != 0 {
 			t.Fatal("the zero value delays")
@@ -88,11 +88,11 @@ func TestNoPace(t *testing.T) {
 // Strangers are bounded by address and in all; a known host is bounded by its
 // address alone.
 func TestGuests(t *testing.T) {
-	g := Guests{Strangers: 4, From: 2}
+	g := ConnLimiter{MaxUnknown: 4, MaxPerAddr: 2}
 	at := func(i byte) netip.Addr { return netip.AddrFrom4([4]byte{10, 9, 0, i}) }
 	enter := func(i byte, stranger, want bool) {
 		t.Helper()
-		if got := g.Enter(Guest{at(i), stranger}); got != want {
+		if got := g.Acquire(Conn{at(i), stranger}); got != want {
 			t.Errorf("a connection of 10.9.0.%d, stranger %v: entered %v", i, stranger, got)
 		}
 	}
@@ -105,7 +105,7 @@ func TestGuests(t *testing.T) {
 	enter(5, false, true)
 	enter(5, false, true)
 	enter(5, false, false)
-	g.Leave(Guest{at(1), true})
+	g.Release(Conn{at(1), true})
 	enter(4, true, true)
 	if n := g.Refused(); n != 3 {
 		t.Errorf("%d refused, want 3", n)

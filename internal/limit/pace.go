@@ -8,11 +8,11 @@ import (
 	"saru/internal/task"
 )
 
-// A Pace lets Burst callers through at once, and one more after each Every.
+// A RateLimiter lets Burst callers through at once, and one more after each Every.
 // The zero value delays nobody. It is safe for concurrent use.
-type Pace struct {
-	Every time.Duration
-	Burst int
+type RateLimiter struct {
+	Interval time.Duration
+	Burst    int
 
 	mu      sync.Mutex
 	next    time.Time // the next turn once the burst is used up
@@ -21,7 +21,7 @@ type Pace struct {
 
 // Wait blocks until the caller's turn, or returns false when ctx ends. A cancelled
 // caller gives its turn back.
-func (p *Pace) Wait(ctx context.Context) bool {
+func (p *RateLimiter) Wait(ctx context.Context) bool {
 	wait := p.turn(time.Now())
 	if wait <= 0 {
 		return ctx.Err() == nil
@@ -31,13 +31,13 @@ func (p *Pace) Wait(ctx context.Context) bool {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.next = p.next.Add(-p.Every)
+	p.next = p.next.Add(-p.Interval)
 	return false
 }
 
 // Allow reports whether it is the caller's turn now. A caller that is refused is
 // counted, and takes no turn.
-func (p *Pace) Allow() bool {
+func (p *RateLimiter) Allow() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()
@@ -51,7 +51,7 @@ func (p *Pace) Allow() bool {
 }
 
 // turn takes the next turn, and returns how far away it is.
-func (p *Pace) turn(now time.Time) time.Duration {
+func (p *RateLimiter) turn(now time.Time) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.next = p.after(now)
@@ -63,16 +63,16 @@ func (p *Pace) turn(now time.Time) time.Duration {
 }
 
 // after returns when the next turn is.
-func (p *Pace) after(now time.Time) time.Time {
+func (p *RateLimiter) after(now time.Time) time.Time {
 	next := p.next
-	if full := now.Add(-time.Duration(p.Burst) * p.Every); next.Before(full) {
+	if full := now.Add(-time.Duration(p.Burst) * p.Interval); next.Before(full) {
 		next = full
 	}
-	return next.Add(p.Every)
+	return next.Add(p.Interval)
 }
 
 // Delayed returns how many callers had to wait, or were refused.
-func (p *Pace) Delayed() uint64 {
+func (p *RateLimiter) Delayed() uint64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.delayed

@@ -9,13 +9,13 @@ import (
 
 const sendersBuckets = 128
 
-// Senders allows each address Burst messages at once, and one more after each Every. A
+// SenderLimiter allows each address Burst messages at once, and one more after each Every. A
 // secret hash maps addresses to 256 token buckets, which bounds the total too. Each
 // address has two buckets and needs room in one, so a flood from one address rarely
 // blocks another. Both fields must be set. It is safe for concurrent use.
-type Senders struct {
-	Every time.Duration
-	Burst int
+type SenderLimiter struct {
+	Interval time.Duration
+	Burst    int
 
 	mu      sync.Mutex
 	seed    maphash.Seed
@@ -29,7 +29,7 @@ type bucket struct {
 }
 
 // Allow reports whether a message from an address may be looked at now.
-func (l *Senders) Allow(from netip.Addr, now time.Time) bool {
+func (l *SenderLimiter) Allow(from netip.Addr, now time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.seed == (maphash.Seed{}) {
@@ -46,12 +46,12 @@ func (l *Senders) Allow(from netip.Addr, now time.Time) bool {
 }
 
 // take takes a token from a bucket, if it has one.
-func (l *Senders) take(b *bucket, now time.Time) bool {
-	if back := int(now.Sub(b.at) / l.Every); back >= b.used {
+func (l *SenderLimiter) take(b *bucket, now time.Time) bool {
+	if back := int(now.Sub(b.at) / l.Interval); back >= b.used {
 		b.used, b.at = 0, now
 	} else if back > 0 {
 		// The remainder of a step counts for the next one.
-		b.used, b.at = b.used-back, b.at.Add(time.Duration(back)*l.Every)
+		b.used, b.at = b.used-back, b.at.Add(time.Duration(back)*l.Interval)
 	}
 	if b.used >= l.Burst {
 		return false
@@ -61,7 +61,7 @@ func (l *Senders) take(b *bucket, now time.Time) bool {
 }
 
 // Refused returns how many messages were not let through.
-func (l *Senders) Refused() uint64 {
+func (l *SenderLimiter) Refused() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.refused

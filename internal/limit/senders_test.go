@@ -12,7 +12,7 @@ func TestSendersKeepTheirRate(t *testing.T) {
 	from := netip.MustParseAddr("10.0.0.9")
 	const step, burst = time.Second / 32, 64
 	for _, every := range []time.Duration{time.Millisecond, step * 2 / 3, step * 99 / 100} {
-		l := Senders{Every: step, Burst: burst}
+		l := SenderLimiter{Interval: step, Burst: burst}
 		start := time.Now()
 		now, got := start, 0
 		const long = time.Minute
@@ -41,7 +41,7 @@ func TestSendersKeepTheirRate(t *testing.T) {
 // One that sends without an end takes no other's place, though there are fewer places
 // than addresses.
 func TestSendersLeaveRoomForOthers(t *testing.T) {
-	l, now := Senders{Every: time.Second, Burst: 1000}, time.Now()
+	l, now := SenderLimiter{Interval: time.Second, Burst: 1000}, time.Now()
 	at := func(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 0, byte(i >> 8), byte(i)}) }
 	for range 2 * l.Burst {
 		l.Allow(at(0), now)

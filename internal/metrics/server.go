@@ -19,7 +19,7 @@ import (
 // limits are for any user of the machine. A scrape takes saru some milliseconds,
 // in the real-time class: a thread of another class would not do, since under
 // load the whole process would wait for it when Go collects garbage.
-var limits = web.Limits{Connections: 16, Accepts: 200, Requests: 10, Within: 10 * time.Second}
+var limits = web.Limits{MaxConns: 16, AcceptsPerSecond: 200, RequestsPerSecond: 10, Timeout: 10 * time.Second}
 
 // retryEvery is how often a port is tried that another program holds.
 const retryEvery = time.Second
@@ -42,7 +42,7 @@ func CheckAddress(at, example string) error {
 	}
 	a, err := netip.ParseAddrPort(at)
 	if err != nil || a.Addr().IsUnspecified() || a.Addr().IsMulticast() || a.Port() == 0 {
-		return config.Bad("control.metrics = %q: use one address of this machine and a port, such as %q, or \"\" for none", at, example)
+		return config.Invalidf("control.metrics = %q: use one address of this machine and a port, such as %q, or \"\" for none", at, example)
 	}
 	return nil
 }
@@ -53,7 +53,7 @@ func Listen(log *slog.Logger, at string, h http.Handler) (*Server, error) {
 	s := &Server{log: log, at: at, handler: h, up: make(chan struct{})}
 	err := s.open()
 	if err != nil && !errors.Is(err, syscall.EADDRINUSE) && !errors.Is(err, syscall.EADDRNOTAVAIL) {
-		return nil, config.BadAddress(err, "control.metrics = %q: %w; name another port, or \"\" for none", at, err)
+		return nil, config.ListenErrorf(err, "control.metrics = %q: %w; name another port, or \"\" for none", at, err)
 	}
 	return s, nil
 }
@@ -68,8 +68,8 @@ func (s *Server) open() error {
 	return nil
 }
 
-// Waiting returns why the server does not listen yet, or "" if it does.
-func (s *Server) Waiting() string {
+// ListenFailure returns why the server does not listen yet, or "" if it does.
+func (s *Server) ListenFailure() string {
 	if s.web.Load() != nil {
 		return ""
 	}
@@ -105,11 +105,11 @@ func (s *Server) Close() error {
 	return nil
 }
 
-// Limited returns how many connections were ended or refused because there were
+// LimitCounts returns how many connections were ended or refused because there were
 // too many, and how many requests had to wait.
-func (s *Server) Limited() (connections, requests uint64) {
+func (s *Server) LimitCounts() (connections, requests uint64) {
 	if s == nil || s.web.Load() == nil {
 		return 0, 0
 	}
-	return s.web.Load().Limited()
+	return s.web.Load().LimitCounts()
 }

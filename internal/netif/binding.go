@@ -14,30 +14,30 @@ import (
 	"saru/internal/task"
 )
 
-// A Binding keeps a set of sockets S at the Place of a Want. It is a desired.Thing,
+// A Binding keeps a set of sockets S at the Place of a Want. It is a desired.Object,
 // and safe for concurrent use.
 type Binding[S io.Closer] struct {
-	want   Want
+	want   Spec
 	kernel *nl.Conn
-	open   func(Place) (S, error)
+	open   func(Location) (S, error)
 
 	mu      sync.Mutex
 	sockets S
 	isOpen  bool
-	place   Place         // of the sockets
+	place   Location      // of the sockets
 	trouble error         // why they do not work
 	changed chan struct{} // closed when they are replaced
 }
 
 // Bind opens the sockets. open must leave nothing behind if it fails.
-func Bind[S io.Closer](w Want, open func(Place) (S, error)) (*Binding[S], error) {
+func Bind[S io.Closer](w Spec, open func(Location) (S, error)) (*Binding[S], error) {
 	k, err := nl.Dial()
 	if err != nil {
 		return nil, err
 	}
 	b := &Binding[S]{want: w, kernel: k, open: open, changed: make(chan struct{})}
 	err = b.Restore()
-	later := w.Optional && config.IsLate(err) && !errors.Is(err, ErrNoInterface)
+	later := w.Optional && config.IsNotReady(err) && !errors.Is(err, ErrNoInterface)
 	if !b.isOpen && !later {
 		return nil, errors.Join(err, k.Close())
 	}
@@ -51,8 +51,8 @@ func (b *Binding[S]) Sockets() (s S, ok bool) {
 	return b.sockets, b.isOpen
 }
 
-// Trouble says why the sockets did not work at the last look, or is empty.
-func (b *Binding[S]) Trouble() string {
+// Problem says why the sockets did not work at the last look, or is empty.
+func (b *Binding[S]) Problem() string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.trouble == nil {
@@ -92,10 +92,10 @@ func (b *Binding[S]) Run(ctx context.Context, log *slog.Logger, read func(contex
 	}})
 }
 
-func (b *Binding[S]) keeper(log *slog.Logger) *desired.Keeper {
-	return desired.NewKeeper(func(_ desired.Thing, f desired.Finding) {
+func (b *Binding[S]) keeper(log *slog.Logger) *desired.Reconciler {
+	return desired.NewReconciler(func(_ desired.Object, f desired.Outcome) {
 		if len(f.Broken) > 0 {
-			log.Warn("network lost; waiting for it", "why", b.Trouble())
+			log.Warn("network lost; waiting for it", "why", b.Problem())
 		} else {
 			log.Info("sockets reopened after a change of the network", "for", b.want.Key)
 		}
@@ -104,13 +104,13 @@ func (b *Binding[S]) keeper(log *slog.Logger) *desired.Keeper {
 
 func (b *Binding[S]) String() string { return b.want.Key }
 
-// Wanted implements desired.Thing.
+// Wanted implements desired.Object.
 func (b *Binding[S]) Wanted() desired.State { return desired.State{b.want.Key: "bound"} }
 
-// Found implements desired.Thing.
+// Found implements desired.Object.
 func (b *Binding[S]) Found() (desired.State, error) {
 	place, err := b.locate()
-	if err != nil && !config.IsLate(err) {
+	if err != nil && !config.IsNotReady(err) {
 		return nil, err
 	}
 	left := err == nil && b.leftGroup(place)
@@ -127,7 +127,7 @@ func (b *Binding[S]) Found() (desired.State, error) {
 
 // leftGroup reports whether the interface is known not to be in the sockets' group. That
 // is the only trace of an interface that was recreated with its index between two looks.
-func (b *Binding[S]) leftGroup(at Place) bool {
+func (b *Binding[S]) leftGroup(at Location) bool {
 	if !b.want.Group.IsMulticast() {
 		return false
 	}
@@ -137,14 +137,14 @@ func (b *Binding[S]) leftGroup(at Place) bool {
 
 // locate does not hold the lock while it asks: the kernel may take long, and senders
 // must not wait.
-func (b *Binding[S]) locate() (Place, error) {
+func (b *Binding[S]) locate() (Location, error) {
 	b.mu.Lock()
 	inUse := b.place.Addr
 	b.mu.Unlock()
 	return locate(b.kernel, b.want, inUse)
 }
 
-// Restore implements desired.Thing: it opens the sockets again if that is possible.
+// Restore implements desired.Object: it opens the sockets again if that is possible.
 func (b *Binding[S]) Restore() error {
 	place, err := b.locate()
 	b.mu.Lock()

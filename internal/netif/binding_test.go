@@ -19,7 +19,7 @@ func TestLostMembershipIsFound(t *testing.T) {
 	const create = "ip link add link eth0 mv0 index 77 up type macvlan"
 	for _, name := range []string{"239.192.0.81:8849", "224.0.0.81:8848", "[ff12::81]:8849"} {
 		group := netip.MustParseAddrPort(name)
-		join := func(at Place) (*net.UDPConn, error) {
+		join := func(at Location) (*net.UDPConn, error) {
 			c, err := sock.ListenMulticast(group, sock.MulticastConfig{Device: at.Name})
 			if err != nil {
 				return nil, err
@@ -30,7 +30,7 @@ func TestLostMembershipIsFound(t *testing.T) {
 			if err := sh(create); err != nil {
 				return err
 			}
-			b, err := Bind(Want{Key: "interface", Name: "mv0", Group: group.Addr()}, join)
+			b, err := Bind(Spec{Key: "interface", Name: "mv0", Group: group.Addr()}, join)
 			if err != nil {
 				return err
 			}

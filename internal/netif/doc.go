@@ -6,7 +6,7 @@
 // What must hold:
 //
 //   - A look asks the kernel about one interface and never lists the others.
-//   - Whatever may still come (interface, carrier, address, route) is a config.Late
+//   - Whatever may still come (interface, carrier, address, route) is a config.NotReadyf
 //     error that names it.
 //   - Sockets are opened again after every outage. The kernel drops the group
 //     memberships of a deleted interface, and its successor may have the same index.

@@ -14,8 +14,8 @@ import (
 // MaxOutput is the number of bytes that are kept of a program's output.
 const MaxOutput = 8 << 10
 
-// Line returns the first line of the output: at most 200 characters, all printable.
-func (r Result) Line() string {
+// FirstLine returns the first line of the output: at most 200 characters, all printable.
+func (r Result) FirstLine() string {
 	line, _, _ := bytes.Cut(bytes.TrimSpace(r.Output), []byte("\n"))
 	runes := bytes.Runes(line)
 	runes = runes[:min(len(runes), 200)]

@@ -50,9 +50,9 @@ type Result struct {
 	Output []byte // the first MaxOutput bytes of standard output and error
 	Stderr []byte // the same of standard error alone, with SeparateStderr
 
-	// Starved is how long the program's processes had waited for a processor when they were
+	// RunQueueWait is how long the program's processes had waited for a processor when they were
 	// killed at the timeout. It is 0 for a program that ended in time.
-	Starved time.Duration
+	RunQueueWait time.Duration
 }
 
 // Run runs the program to its end. An exit status is not an error. An error says that
@@ -77,7 +77,7 @@ func (c Command) Run(ctx context.Context) (Result, error) {
 	}
 	err = p.wait(ctx, c.KeepChildren)
 	deadline := time.Now().Add(lingering)
-	r := Result{Status: p.ProcessState.ExitCode(), Output: p.output.await(deadline), Starved: p.starved}
+	r := Result{Status: p.ProcessState.ExitCode(), Output: p.output.await(deadline), RunQueueWait: p.starved}
 	if p.stderr != nil {
 		r.Stderr = p.stderr.await(deadline)
 	}
@@ -102,7 +102,7 @@ func (c Command) start() (*process, error) {
 	if len(c.Args) == 0 {
 		return nil, errors.New("the command is missing")
 	}
-	user, err := Credential(c.User)
+	user, err := LookupCredential(c.User)
 	if err != nil {
 		return nil, err
 	}

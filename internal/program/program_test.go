@@ -36,16 +36,16 @@ func TestRun(t *testing.T) {
 		"no user":     {Command{Args: sh(":"), User: "no such"}, -1, "", "/etc/passwd"},
 	} {
 		r, err := c.Run(t.Context())
-		if r.Status != c.status || r.Line() != c.line || len(r.Output) > MaxOutput || (err == nil) != (c.err == "") || err != nil && !strings.Contains(err.Error(), c.err) {
-			t.Errorf("%s: status %d, %q of %d bytes, %v", name, r.Status, r.Line(), len(r.Output), err)
+		if r.Status != c.status || r.FirstLine() != c.line || len(r.Output) > MaxOutput || (err == nil) != (c.err == "") || err != nil && !strings.Contains(err.Error(), c.err) {
+			t.Errorf("%s: status %d, %q of %d bytes, %v", name, r.Status, r.FirstLine(), len(r.Output), err)
 		}
 	}
 }
 
 func TestUser(t *testing.T) {
 	need.Root(t)
-	if r, err := (Command{Args: sh("echo $(id -un) $(id -G)"), User: "nobody:1"}).Run(t.Context()); r.Line() != "nobody 1" {
-		t.Errorf("runs as %q, %v", r.Line(), err)
+	if r, err := (Command{Args: sh("echo $(id -un) $(id -G)"), User: "nobody:1"}).Run(t.Context()); r.FirstLine() != "nobody 1" {
+		t.Errorf("runs as %q, %v", r.FirstLine(), err)
 	}
 }
 

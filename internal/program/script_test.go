@@ -23,7 +23,7 @@ func TestScriptRunsOrNamesItsDefect(t *testing.T) {
 			t.Fatal(err)
 		}
 		r, err := Command{Args: []string{path, "$HOME *"}}.Run(t.Context())
-		if got := fmt.Sprint(r.Line(), " ", err); !strings.Contains(got, want) {
+		if got := fmt.Sprint(r.FirstLine(), " ", err); !strings.Contains(got, want) {
 			t.Errorf("%q: %s; want %s", text, got, want)
 		}
 	}

@@ -10,9 +10,9 @@ import (
 	"syscall"
 )
 
-// Credential looks up "user" or "user:group", each a name or a number. It returns nil
+// LookupCredential looks up "user" or "user:group", each a name or a number. It returns nil
 // for "" and for the process's own user and group: these need no CAP_SETUID.
-func Credential(name string) (*syscall.Credential, error) {
+func LookupCredential(name string) (*syscall.Credential, error) {
 	if name == "" {
 		return nil, nil
 	}

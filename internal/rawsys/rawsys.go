@@ -33,8 +33,8 @@ func sendTo(fd int, b []byte, to unsafe.Pointer, size uintptr) error {
 	return err
 }
 
-// Ready reports whether an epoll descriptor has an event.
-func Ready(epoll int) (bool, error) {
+// HasEpollEvent reports whether an epoll descriptor has an event.
+func HasEpollEvent(epoll int) (bool, error) {
 	var event unix.EpollEvent
 	n, err := result(unix.RawSyscall6(unix.SYS_EPOLL_PWAIT, uintptr(epoll), uintptr(unsafe.Pointer(&event)), 1, 0, 0, 0))
 	return n > 0, err

@@ -20,8 +20,8 @@ type SuspendClock struct {
 	known bool
 }
 
-// More returns for how long the machine was suspended since the last call.
-func (c *SuspendClock) More() time.Duration {
+// SinceLastCall returns for how long the machine was suspended since the last call.
+func (c *SuspendClock) SinceLastCall() time.Duration {
 	slept := c.total()
 	if !c.known {
 		c.slept, c.known = max(slept, c.total()), true // either reading may be delayed

@@ -32,13 +32,13 @@ func TestClock(t *testing.T) {
 		{"suspended for a moment", 30 * time.Millisecond, 0, 30 * time.Millisecond},
 	} {
 		boot, monotonic = boot+s.boot, monotonic+s.other
-		if got := c.More(); got != s.more {
+		if got := c.SinceLastCall(); got != s.more {
 			t.Errorf("%s: %v, want %v", s.what, got, s.more)
 		}
 	}
 	var real SuspendClock
 	for range 2 {
-		if real.More() != 0 {
+		if real.SinceLastCall() != 0 {
 			t.Error("this machine was suspended just now")
 		}
 	}
@@ -57,9 +57,9 @@ func TestFirstReading(t *testing.T) {
 				now, held = now+held, 0
 				return now
 			}}
-			awake := c.More() + c.More()
+			awake := c.SinceLastCall() + c.SinceLastCall()
 			slept += time.Minute
-			if got := c.More(); awake != 0 || got != time.Minute {
+			if got := c.SinceLastCall(); awake != 0 || got != time.Minute {
 				t.Errorf("%v apart, held up for %v: %v while awake, and %v after a minute's suspension", apart, delay, awake, got)
 			}
 		}

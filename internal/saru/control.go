@@ -23,7 +23,7 @@ func (d *daemon) handler() http.Handler {
 			return
 		}
 		d.addOthers(ctx, st)
-		control.JSON(w, st)
+		control.WriteJSON(w, st)
 	})
 	mux.HandleFunc("GET /explain", d.serveExplain)
 	mux.HandleFunc("GET /buckets", d.serveBuckets)
@@ -51,7 +51,7 @@ func (d *daemon) handler() http.Handler {
 				http.Error(w, err.Error(), http.StatusServiceUnavailable)
 				return
 			}
-			control.JSON(w, struct{}{})
+			control.WriteJSON(w, struct{}{})
 		})
 	}
 	return d.withMove(d.withOthers(mux))
@@ -67,5 +67,5 @@ func (d *daemon) serveWeight(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
-	control.JSON(w, struct{}{})
+	control.WriteJSON(w, struct{}{})
 }

@@ -51,7 +51,7 @@ type daemon struct {
 
 	ipvs     *services.Reader // of all shares
 	control  *web.Server
-	requests *web.Late // where control hands them
+	requests *web.DeferredHandler // where control hands them
 	metrics  *metrics.Server
 	paths    []*transport.Path
 	engine   *engine.Engine
@@ -95,7 +95,7 @@ func (d *daemon) current() *settings.Share { return d.shape.Load() }
 // newDaemon returns the daemon of one share, which has nothing open yet.
 func newDaemon(s *settings.Share, o Options) *daemon {
 	d := &daemon{
-		settings: s, file: s.File, Options: o, log: o.Log, requests: &web.Late{},
+		settings: s, file: s.File, Options: o, log: o.Log, requests: &web.DeferredHandler{},
 		lead: make(chan struct{}, 1), again: make(chan error, 1), hangup: make(chan os.Signal, 1),
 	}
 	d.accepted.Store(s.Whole)

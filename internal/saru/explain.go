@@ -64,7 +64,7 @@ func (d *daemon) serveExplain(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	control.JSON(w, e)
+	control.WriteJSON(w, e)
 }
 
 // buckets collects Buckets.
@@ -95,7 +95,7 @@ func (d *daemon) serveBuckets(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
-	control.JSON(w, b)
+	control.WriteJSON(w, b)
 }
 
 func packetsOf(s nft.BucketStats) api.BucketPackets {

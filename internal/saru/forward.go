@@ -42,7 +42,7 @@ type forwarding struct {
 func openForwarding(log *slog.Logger, s *settings.Share, gossip func() map[string]gossip.Peer) (*forwarding, error) {
 	rules, err := forward.Open(s.FilterConfig())
 	if err != nil {
-		return nil, config.BadAddress(err, "share.mode = %q: %w", settings.ModeForward, err)
+		return nil, config.ListenErrorf(err, "share.mode = %q: %w", settings.ModeForward, err)
 	}
 	return &forwarding{
 		log: log, lease: s.Lease, rules: rules, gossip: gossip, up: make(chan struct{}), change: make(chan struct{}, 1),

@@ -26,7 +26,7 @@ const (
 
 // A kept is something that the share needs in the kernel.
 type kept struct {
-	desired.Thing
+	desired.Object
 	effect effect
 }
 
@@ -64,18 +64,18 @@ func (d *daemon) inventory(ctx context.Context) (all []kept) {
 }
 
 // keeper returns the task that compares the inventory with the kernel and restores it.
-func (d *daemon) keeper(ctx context.Context) *desired.Keeper {
-	var things []desired.Thing
+func (d *daemon) keeper(ctx context.Context) *desired.Reconciler {
+	var things []desired.Object
 	effects := map[string]effect{}
 	for _, k := range d.inventory(ctx) {
-		things, effects[k.String()] = append(things, k.Thing), k.effect
+		things, effects[k.String()] = append(things, k.Object), k.effect
 	}
-	return desired.NewKeeper(func(t desired.Thing, f desired.Finding) { d.found(ctx, kept{t, effects[t.String()]}, f) }, things...)
+	return desired.NewReconciler(func(t desired.Object, f desired.Outcome) { d.found(ctx, kept{t, effects[t.String()]}, f) }, things...)
 }
 
 // found reports a Finding, and applies its effect to the share.
-func (d *daemon) found(ctx context.Context, k kept, f desired.Finding) {
-	if _, is := k.Thing.(*engine.Table); !is { // applier.reset has reported it
+func (d *daemon) found(ctx context.Context, k kept, f desired.Outcome) {
+	if _, is := k.Object.(*engine.Table); !is { // applier.reset has reported it
 		for _, what := range f.Restored {
 			d.log.Warn("restored kernel state that another program changed", "state", what)
 			d.events.Note(eventlog.Kernel, "restored kernel state that another program changed: %s", what)

@@ -8,19 +8,19 @@ import (
 // A renewer is a Filter that renews its lease by datagrams over lo.
 type renewer interface{ Renewable() error }
 
-// A keptLease is the route of these datagrams, as a desired.Thing. "ip addr flush dev lo"
+// A keptLease is the route of these datagrams, as a desired.Object. "ip addr flush dev lo"
 // removes it. The kernel's lease then ends while the heartbeats go on.
 type keptLease struct{ renewer }
 
 func (l keptLease) String() string { return "the route that renews the lease" }
 
-// Wanted implements desired.Thing.
+// Wanted implements desired.Object.
 func (l keptLease) Wanted() desired.State { return desired.State{l.String(): "intact"} }
 
-// Found implements desired.Thing.
+// Found implements desired.Object.
 func (l keptLease) Found() (desired.State, error) {
 	switch err := l.Renewable(); {
-	case limit.Exhausted(err):
+	case limit.IsExhausted(err):
 		return nil, err
 	case err != nil:
 		return nil, nil
@@ -28,5 +28,5 @@ func (l keptLease) Found() (desired.State, error) {
 	return l.Wanted(), nil
 }
 
-// Restore implements desired.Thing. The error names the cure.
+// Restore implements desired.Object. The error names the cure.
 func (l keptLease) Restore() error { return l.Renewable() }

@@ -9,7 +9,7 @@ import (
 	"saru/partition/lan"
 )
 
-// A link is an interface of the share, as a desired.Thing. saru cannot repair a cable.
+// A link is an interface of the share, as a desired.Object. saru cannot repair a cable.
 // It can follow an interface that was recreated, by a restart of the network or a
 // driver's reload. Sockets, memberships and hooks are lost then, so the share restarts
 // as soon as the addresses are back. It also restarts when the MAC changes, since
@@ -23,16 +23,16 @@ type link struct {
 
 func (l *link) String() string { return "interface " + l.device }
 
-// Wanted implements desired.Thing.
+// Wanted implements desired.Object.
 func (l *link) Wanted() desired.State { return desired.State{l.String(): lan.LinkUp} }
 
-// Found implements desired.Thing.
+// Found implements desired.Object.
 func (l *link) Found() (desired.State, error) {
 	is, err := l.lan.Link()
 	return desired.State{l.String(): is}, err
 }
 
-// Restore implements desired.Thing.
+// Restore implements desired.Object.
 func (l *link) Restore() error {
 	if is, err := l.lan.Link(); err != nil || is != lan.LinkReplaced && is != lan.LinkNewMAC {
 		return err

@@ -11,7 +11,7 @@ import (
 	"saru/internal/saru/settings"
 )
 
-// A required is the sysctls that saru needs and leaves to the operator, as a desired.Thing:
+// A required is the sysctls that saru needs and leaves to the operator, as a desired.Object:
 // it does not start without them (preflight.Inspect), and others change them later.
 type required struct{ desired.State }
 
@@ -33,10 +33,10 @@ func requiredBy(s *settings.Share) required {
 
 func (r required) String() string { return "sysctls" }
 
-// Wanted implements desired.Thing.
+// Wanted implements desired.Object.
 func (r required) Wanted() desired.State { return r.State }
 
-// Found implements desired.Thing. Where IPVS is not there yet, it starts with the right
+// Found implements desired.Object. Where IPVS is not there yet, it starts with the right
 // values.
 func (r required) Found() (desired.State, error) {
 	found := desired.State{}
@@ -53,7 +53,7 @@ func (r required) Found() (desired.State, error) {
 	return found, nil
 }
 
-// Restore implements desired.Thing.
+// Restore implements desired.Object.
 func (r required) Restore() error {
 	return errors.New("saru does not change it; set it with sysctl(8)")
 }

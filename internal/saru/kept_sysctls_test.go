@@ -21,7 +21,7 @@ func TestForwardingIsSwitchedOff(t *testing.T) {
 				if err := os.WriteFile("/proc/sys/"+key, []byte(value), 0); err != nil {
 					return err
 				}
-				f, err := desired.Look(requiredBy(s))
+				f, err := desired.Reconcile(requiredBy(s))
 				if err != nil {
 					return err
 				}

@@ -67,7 +67,7 @@ func TestCostIgnoresOtherInterfaces(t *testing.T) {
 				"ARP probe":    func() error { _, err := lan.Probe(t.Context(), "eth0", nil, 0); return err },
 			}
 			for _, k := range d.inventory(t.Context()) {
-				jobs[k.String()] = func() error { _, err := desired.Look(k); return err }
+				jobs[k.String()] = func() error { _, err := desired.Reconcile(k); return err }
 			}
 			testnet.Await(t, "a carrier", func() bool { is, _ := d.lan.Link(); return is == lan.LinkUp })
 			alone := map[string]uint64{}

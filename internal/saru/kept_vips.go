@@ -12,7 +12,7 @@ import (
 )
 
 // A misplaced checks that no virtual address is on the LAN interface. It is a
-// desired.Thing. A killed keepalived or an old network configuration leaves them there.
+// desired.Object. A killed keepalived or an old network configuration leaves them there.
 // saru did not add them, so it does not remove them.
 type misplaced struct {
 	lan  *lan.LAN
@@ -21,7 +21,7 @@ type misplaced struct {
 
 func (m *misplaced) String() string { return "virtual addresses of " + m.lan.String() }
 
-// Wanted implements desired.Thing.
+// Wanted implements desired.Object.
 func (m *misplaced) Wanted() desired.State {
 	want := desired.State{}
 	for _, v := range m.vips {
@@ -30,7 +30,7 @@ func (m *misplaced) Wanted() desired.State {
 	return want
 }
 
-// Found implements desired.Thing.
+// Found implements desired.Object.
 func (m *misplaced) Found() (desired.State, error) {
 	found := m.Wanted()
 	all, err := m.lan.OnInterface()
@@ -40,7 +40,7 @@ func (m *misplaced) Found() (desired.State, error) {
 	return found, err
 }
 
-// Restore implements desired.Thing.
+// Restore implements desired.Object.
 func (m *misplaced) Restore() error {
 	addrs, err := m.lan.Addrs()
 	says := preflight.StrayEffect

@@ -6,7 +6,7 @@ import "saru/internal/saru/engine"
 // limits. Each limit has a line here, one in docs/reference.md ("Limits for
 // strangers") and one in TestLimits of cmd/saru, which compares the three.
 func (d *daemon) limited(e engine.Limited) map[string]uint64 {
-	connections, requests := d.metrics.Limited()
+	connections, requests := d.metrics.LimitCounts()
 	streams, datagrams := d.gossip.Limited()
 	var messages uint64
 	for _, l := range d.lans() {

@@ -122,10 +122,10 @@ func (d *daemon) openShare(changes *lan.Changes) (err error) {
 	d.paths = append(d.paths, frames)
 	d.filter, err = openFilter(d.current())
 	if errors.Is(err, bpf.ErrXDP) {
-		return config.Bad("share.xdp = true: %v; remove the key to filter in traffic control alone", err)
+		return config.Invalidf("share.xdp = true: %v; remove the key to filter in traffic control alone", err)
 	}
 	if err != nil {
-		return config.BadAddress(err, "%w", err) // of the lease, which only one saru has
+		return config.ListenErrorf(err, "%w", err) // of the lease, which only one saru has
 	}
 	if s.Mode.Forwards() {
 		members := func() map[string]gossip.Peer { return d.gossip.Members() }

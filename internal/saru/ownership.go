@@ -120,5 +120,5 @@ func (d *daemon) serveOwnership(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
-	control.JSON(w, told)
+	control.WriteJSON(w, told)
 }

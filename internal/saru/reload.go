@@ -50,7 +50,7 @@ func (d *daemon) reload(ctx context.Context) error {
 		return err
 	}
 	if next = next.Pick(d.settings.ID); next == nil {
-		return config.Bad("share %d is not in the configuration any more; restart saru to apply the change", d.settings.ID)
+		return config.Invalidf("share %d is not in the configuration any more; restart saru to apply the change", d.settings.ID)
 	}
 	all := settings.Changes(&d.file, &next.File)
 	d.file = next.File
@@ -113,7 +113,7 @@ func (d *daemon) logSetting(format string, args ...any) {
 // another one.
 func (d *daemon) setWeight(ctx context.Context, weight int) error {
 	if weight < 1 || weight > partition.MaxWeight {
-		return config.Bad("weight %d: use 1 to %d; 'saru drain' gives the share away", weight, partition.MaxWeight)
+		return config.Invalidf("weight %d: use 1 to %d; 'saru drain' gives the share away", weight, partition.MaxWeight)
 	}
 	if err := d.engine.SetWeight(ctx, weight); err != nil {
 		return err

@@ -31,7 +31,7 @@ func Run(ctx context.Context, s *settings.Share, o Options) error {
 	signal.Notify(hangup, syscall.SIGHUP) // between two starts nobody else does, and it would end the process
 	defer signal.Stop(hangup)
 	if s.File.Blank() {
-		return config.Bad("%s: %s", o.Path, settings.HowToBegin)
+		return config.Invalidf("%s: %s", o.Path, settings.HowToBegin)
 	}
 	all := s.All()
 	for _, share := range all {

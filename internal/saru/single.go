@@ -28,7 +28,7 @@ func (d *daemon) openRelabelers() error {
 	for device, mac := range labels {
 		r, err := forward.OpenRelabeler(device, s.ID, s.Plan().VIPs, mac)
 		if err != nil {
-			return config.BadAddress(err, "share.mode = %q: %w", settings.ModeSingle, err)
+			return config.ListenErrorf(err, "share.mode = %q: %w", settings.ModeSingle, err)
 		}
 		d.relabelers = append(d.relabelers, r)
 	}
@@ -62,7 +62,7 @@ func (d *daemon) withMove(next http.Handler) http.Handler {
 		case err != nil:
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		default:
-			control.JSON(w, struct{}{})
+			control.WriteJSON(w, struct{}{})
 		}
 	})
 	return mux
@@ -71,13 +71,13 @@ func (d *daemon) withMove(next http.Handler) http.Handler {
 func (d *daemon) move(ctx context.Context, m api.Move) error {
 	switch s := d.settings.Pick(m.Share); {
 	case s == nil:
-		return config.Bad("share %d: no such share; 'saru status' lists the shares", m.Share)
+		return config.Invalidf("share %d: no such share; 'saru status' lists the shares", m.Share)
 	case len(s.VIPs) == 0:
-		return config.Bad("%v; run 'saru move' on a director", errNoShare)
+		return config.Invalidf("%v; run 'saru move' on a director", errNoShare)
 	case !s.Mode.HasSingleOwner():
-		return config.Bad("share %d: in mode %q all directors serve; use 'saru drain' or 'saru weight'", s.ID, s.Mode)
+		return config.Invalidf("share %d: in mode %q all directors serve; use 'saru drain' or 'saru weight'", s.ID, s.Mode)
 	case s != d.settings:
-		return control.AsBad(control.NewClient(s.Socket).Post(ctx, "/move", m, nil))
+		return control.AsInvalid(control.NewClient(s.Socket).Post(ctx, "/move", m, nil))
 	case d.engine == nil:
 		return fmt.Errorf("share %d is waiting to start here; run 'saru move' on another director", s.ID)
 	}

@@ -63,7 +63,7 @@ func (d *daemon) status(ctx context.Context) (*api.Status, error) {
 	st.Strangers, st.StrangerClaims = d.watcher.Claims.Recent(time.Now())
 	st.LAN = d.watcher.Faults.All()
 	if d.metrics != nil {
-		st.MetricsWhy = d.metrics.Waiting()
+		st.MetricsWhy = d.metrics.ListenFailure()
 	}
 	st.Notify, st.RequestsRefused = d.notifier.Status(), d.remote.Refused()
 	st.Limited = d.limited(snap.Limited)

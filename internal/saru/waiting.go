@@ -120,7 +120,7 @@ func (w *waitingShare) reload() error {
 	}
 	was := w.d.settings
 	if s := all.Pick(was.ID); s == nil || !slices.Equal(s.IDs, was.IDs) || s.Socket != was.Socket || (s.Inside == nil) != (was.Inside == nil) {
-		return config.Bad("a share or [share.inside] was added or removed, or control.socket has changed; restart saru to apply the change")
+		return config.Invalidf("a share or [share.inside] was added or removed, or control.socket has changed; restart saru to apply the change")
 	}
 	w.file = all.File
 	return nil
@@ -140,20 +140,20 @@ func (w *waitingShare) handler() http.Handler {
 	mux.HandleFunc("GET /status", func(rw http.ResponseWriter, r *http.Request) {
 		st := w.status()
 		w.d.addOthers(r.Context(), st)
-		control.JSON(rw, st)
+		control.WriteJSON(rw, st)
 	})
 	mux.HandleFunc("GET /events", w.events.Serve)
 	if s := w.d.settings; len(s.VIPs) > 0 {
 		mux.HandleFunc("GET /ownership", func(rw http.ResponseWriter, r *http.Request) {
 			nothing := ownership.NewTold(s.Plan(), partition.Set{})
 			nothing.ID = w.d.planID(s)
-			control.JSON(rw, w.d.withSiblings(r.Context(), nothing, r.URL.Query().Get("known")))
+			control.WriteJSON(rw, w.d.withSiblings(r.Context(), nothing, r.URL.Query().Get("known")))
 		})
 	}
 	for path, drained := range map[string]bool{"/drain": true, "/undrain": false} {
 		mux.HandleFunc("POST "+path, func(rw http.ResponseWriter, _ *http.Request) {
 			w.drained.Store(drained)
-			control.JSON(rw, struct{}{})
+			control.WriteJSON(rw, struct{}{})
 		})
 	}
 	mux.HandleFunc("/", func(rw http.ResponseWriter, _ *http.Request) {

@@ -16,8 +16,8 @@ import (
 const (
 	// HeaderSize is the size of a sealed datagram's clear header in bytes.
 	HeaderSize = 24
-	// BootOffset is the offset of the sender's boot in the header.
-	BootOffset = 8
+	// BootIDOffset is the offset of the sender's boot in the header.
+	BootIDOffset = 8
 	// Overhead is the number of bytes that sealing adds.
 	Overhead = HeaderSize + tagSize
 
@@ -38,16 +38,16 @@ const (
 // Why a datagram did not open. Each is one counter of the receiver. Do not reword them:
 // they are keys in saru's JSON status.
 var (
-	ErrShort   = errors.New("shorter than a sealed datagram")
-	ErrVersion = errors.New("unknown seal version")
-	ErrKey     = errors.New("sealed with a key that is not in the keyring")
-	ErrForged  = errors.New("does not open: forged or damaged")
-	ErrReplay  = errors.New("replayed or too old")
-	ErrUnknown = errors.New("too many unknown senders at this address")
+	ErrShort          = errors.New("shorter than a sealed datagram")
+	ErrVersion        = errors.New("unknown seal version")
+	ErrKey            = errors.New("sealed with a key that is not in the keyring")
+	ErrForged         = errors.New("does not open: forged or damaged")
+	ErrReplay         = errors.New("replayed or too old")
+	ErrTooManySenders = errors.New("too many unknown senders at this address")
 )
 
-// Boot identifies one run of a sender. Each Sealer draws a random one.
-type Boot [8]byte
+// BootID identifies one run of a sender. Each Sealer draws a random one.
+type BootID [8]byte
 
 // A Sealer seals one sender's datagrams for one purpose. It is safe for
 // concurrent use.
@@ -82,8 +82,8 @@ func (s *Sealer) SetKeys(kr *Keyring) {
 	s.aead = newAEAD(derive(k, s.head[8:16], s.purpose, 32))
 }
 
-// Boot returns the sender's boot, as receivers see it.
-func (s *Sealer) Boot() Boot { return Boot(s.head[8:16]) }
+// BootID returns the sender's boot, as receivers see it.
+func (s *Sealer) BootID() BootID { return BootID(s.head[8:16]) }
 
 // Seal appends the sealed plaintext to dst and returns the result and the
 // datagram's sequence number. dst must not overlap plaintext. With capacity
@@ -105,14 +105,14 @@ type Opener struct {
 	kr      *Keyring
 	purpose string
 	senders map[senderKey]*sender
-	unknown limit.Senders
+	unknown limit.SenderLimiter
 	tick    uint64
 	nonce   [nonceSize]byte
 }
 
 type senderKey struct {
 	id   uint32
-	boot Boot
+	boot BootID
 }
 
 type sender struct {
@@ -123,7 +123,7 @@ type sender struct {
 
 // NewOpener returns an Opener for datagrams of one purpose.
 func NewOpener(kr *Keyring, purpose string) *Opener {
-	return &Opener{kr: kr, purpose: purpose, senders: map[senderKey]*sender{}, unknown: limit.Senders{Every: unknownEvery, Burst: unknownBurst}}
+	return &Opener{kr: kr, purpose: purpose, senders: map[senderKey]*sender{}, unknown: limit.SenderLimiter{Interval: unknownEvery, Burst: unknownBurst}}
 }
 
 // SetKeys switches to the keys of kr, and forgets the senders of other keys.
@@ -142,21 +142,21 @@ func (o *Opener) SetKeys(kr *Keyring) {
 // the sender's boot and sequence number. Its error is one of this package's
 // Err values; then nothing is appended. For known senders, and with capacity
 // in dst, it does not allocate.
-func (o *Opener) Open(dst, datagram []byte) ([]byte, Boot, uint64, error) {
+func (o *Opener) Open(dst, datagram []byte) ([]byte, BootID, uint64, error) {
 	return o.OpenFrom(dst, datagram, netip.Addr{})
 }
 
 // OpenFrom is Open for a datagram with a source address. An unknown sender costs a key
 // derivation, so those are rate-limited by address. A flood delays only new senders at
 // that address, or at the few with the same hash.
-func (o *Opener) OpenFrom(dst, datagram []byte, from netip.Addr) ([]byte, Boot, uint64, error) {
+func (o *Opener) OpenFrom(dst, datagram []byte, from netip.Addr) ([]byte, BootID, uint64, error) {
 	if len(datagram) < Overhead {
-		return dst, Boot{}, 0, ErrShort
+		return dst, BootID{}, 0, ErrShort
 	}
 	if datagram[0] != version || datagram[1]|datagram[2]|datagram[3] != 0 {
-		return dst, Boot{}, 0, ErrVersion
+		return dst, BootID{}, 0, ErrVersion
 	}
-	sk := senderKey{binary.BigEndian.Uint32(datagram[4:]), Boot(datagram[8:16])}
+	sk := senderKey{binary.BigEndian.Uint32(datagram[4:]), BootID(datagram[8:16])}
 	seq := binary.BigEndian.Uint64(datagram[16:])
 
 	o.mu.Lock()
@@ -166,22 +166,22 @@ func (o *Opener) OpenFrom(dst, datagram []byte, from netip.Addr) ([]byte, Boot, 
 	if !known {
 		k := o.kr.byID(sk.id)
 		if k == nil {
-			return dst, Boot{}, 0, ErrKey
+			return dst, BootID{}, 0, ErrKey
 		}
 		if from.IsValid() && !o.unknown.Allow(from, time.Now()) {
-			return dst, Boot{}, 0, ErrUnknown
+			return dst, BootID{}, 0, ErrTooManySenders
 		}
 		s = newSender(k, sk.boot, o.purpose)
 	} else if !s.window.fresh(seq) {
-		return dst, Boot{}, 0, ErrReplay
+		return dst, BootID{}, 0, ErrReplay
 	}
 	binary.BigEndian.PutUint64(o.nonce[nonceSize-8:], seq)
 	plain, err := s.aead.Open(dst, o.nonce[:], datagram[HeaderSize:], datagram[:HeaderSize])
 	if err != nil {
-		return dst, Boot{}, 0, ErrForged
+		return dst, BootID{}, 0, ErrForged
 	}
 	if !s.window.accept(seq) {
-		return dst, Boot{}, 0, ErrReplay
+		return dst, BootID{}, 0, ErrReplay
 	}
 	o.tick++
 	s.used = o.tick
@@ -192,7 +192,7 @@ func (o *Opener) OpenFrom(dst, datagram []byte, from netip.Addr) ([]byte, Boot, 
 }
 
 // newSender takes boot by value: the caller's copy then stays off the heap.
-func newSender(k *key, boot Boot, purpose string) *sender {
+func newSender(k *key, boot BootID, purpose string) *sender {
 	return &sender{aead: newAEAD(derive(k, boot[:], purpose, 32))}
 }
 

@@ -49,28 +49,28 @@ func NewKey() string {
 // be root's or this process's own user's, and nobody else may read or write it.
 func LoadKeyring(path string) (*Keyring, error) {
 	if path == "" {
-		return nil, config.Bad("key_file is not set; name the file that 'saru keygen' wrote")
+		return nil, config.Invalidf("key_file is not set; name the file that 'saru keygen' wrote")
 	}
 	st, err := os.Stat(path)
 	if err != nil {
-		return nil, config.Bad("key_file %q: %v; make one with 'saru keygen > %s' under umask 077 and copy it to every node", path, unwrapPath(err), path)
+		return nil, config.Invalidf("key_file %q: %v; make one with 'saru keygen > %s' under umask 077 and copy it to every node", path, unwrapPath(err), path)
 	}
 	if !st.Mode().IsRegular() {
-		return nil, config.Bad("key_file %q is not a regular file; name the file that 'saru keygen' wrote", path)
+		return nil, config.Invalidf("key_file %q is not a regular file; name the file that 'saru keygen' wrote", path)
 	}
 	if perm := st.Mode().Perm(); perm&0o177 != 0 {
-		return nil, config.Bad("key_file %q has mode %#o, open to more than its owner; run 'chmod 600 %s'", path, perm, path)
+		return nil, config.Invalidf("key_file %q has mode %#o, open to more than its owner; run 'chmod 600 %s'", path, perm, path)
 	}
 	if st, is := st.Sys().(*syscall.Stat_t); is && st.Uid != 0 && int(st.Uid) != os.Geteuid() {
-		return nil, config.Bad("key_file %q belongs to user %d, who can read and change it; run 'chown root %s'", path, st.Uid, path)
+		return nil, config.Invalidf("key_file %q belongs to user %d, who can read and change it; run 'chown root %s'", path, st.Uid, path)
 	}
 	b, err := os.ReadFile(path)
 	if err != nil {
-		return nil, config.Bad("key_file %q: %v; the daemon must be able to read it", path, unwrapPath(err))
+		return nil, config.Invalidf("key_file %q: %v; the daemon must be able to read it", path, unwrapPath(err))
 	}
 	kr, err := ParseKeyring(b)
 	if err != nil {
-		return nil, config.Bad("key_file %q: %v", path, err)
+		return nil, config.Invalidf("key_file %q: %v", path, err)
 	}
 	return kr, nil
 }
@@ -79,7 +79,7 @@ func LoadKeyring(path string) (*Keyring, error) {
 // never quote the contents.
 func ParseKeyring(b []byte) (*Keyring, error) {
 	kr := &Keyring{}
-	sc := bufio.NewScanner(bytes.NewReader(config.Text(b)))
+	sc := bufio.NewScanner(bytes.NewReader(config.NormalizeText(b)))
 	for n := 1; sc.Scan(); n++ {
 		line := strings.TrimSpace(sc.Text())
 		if line == "" || strings.HasPrefix(line, "#") {

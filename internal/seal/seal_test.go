@@ -39,7 +39,7 @@ func TestDatagramOpensOnceAndWhole(t *testing.T) {
 		t.Errorf("sealed 5 bytes into %d, want %d", len(d), 5+Overhead)
 	}
 	p, boot, n, err := o.Open(nil, d)
-	if err != nil || string(p) != "alive" || boot != s.Boot() || n != seq {
+	if err != nil || string(p) != "alive" || boot != s.BootID() || n != seq {
 		t.Fatalf("Open = %q, %x, %d, %v", p, boot, n, err)
 	}
 	if _, _, _, err := o.Open(nil, d); !errors.Is(err, ErrReplay) {
@@ -407,7 +407,7 @@ func TestSeedLine(t *testing.T) {
 func TestSetKeys(t *testing.T) {
 	a, b := NewKey(), NewKey()
 	s, o := NewSealer(mustRing(t, a), "x"), NewOpener(mustRing(t, a), "x")
-	boot := s.Boot()
+	boot := s.BootID()
 	open := func(want error) {
 		t.Helper()
 		d, _ := s.Seal(nil, []byte("text"))

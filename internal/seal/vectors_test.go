@@ -43,7 +43,7 @@ func TestVectors(t *testing.T) {
 	datagram, _ := s.Seal(nil, v.Bytes("records"))
 	equal(t, "the datagram", datagram, v.Bytes("datagram"))
 	plain, from, seq, err := NewOpener(kr, purpose).Open(nil, v.Bytes("datagram"))
-	if err != nil || from != Boot(boot) || seq != 1 {
+	if err != nil || from != BootID(boot) || seq != 1 {
 		t.Errorf("the datagram opens as %d of %x: %v", seq, from, err)
 	}
 	equal(t, "what the datagram says", plain, v.Bytes("records"))

@@ -55,15 +55,15 @@ func (c *Command) dir() string { return filepath.Dir(c.Config) }
 func (c *Command) checkFlags() error {
 	switch describes := !reflect.ValueOf(c.Request).IsZero(); {
 	case filepath.Base(c.Config) != saruFile:
-		return config.Bad("--config %q: name a file %s; the other files go beside it", c.Config, saruFile)
+		return config.Invalidf("--config %q: name a file %s; the other files go beside it", c.Config, saruFile)
 	case c.Export && (describes || c.Import || c.DryRun || c.Start):
-		return config.Bad("--export copies the existing files; leave the other flags out")
+		return config.Invalidf("--export copies the existing files; leave the other flags out")
 	case c.Import && describes:
-		return config.Bad("--import takes the files as they are; leave out all flags but --start or --dry_run")
+		return config.Invalidf("--import takes the files as they are; leave out all flags but --start or --dry_run")
 	case c.Export && isTerminal(c.Out), c.Import && isTerminal(c.In):
-		return config.Bad("the files include the key, so use a pipe: saru init --export | ssh DIRECTOR saru init --import")
+		return config.Invalidf("the files include the key, so use a pipe: saru init --export | ssh DIRECTOR saru init --import")
 	case c.Start && c.Config != settings.DefaultPath:
-		return config.Bad("--start: the services read %s; leave out --config, or start the daemons yourself", settings.DefaultPath)
+		return config.Invalidf("--start: the services read %s; leave out --config, or start the daemons yourself", settings.DefaultPath)
 	}
 	return nil
 }

@@ -83,7 +83,7 @@ func (f Files) Write(ctx context.Context, m *Machine, dir string) (written []str
 		}
 	}
 	if len(inTheWay) > 0 {
-		return nil, config.Bad("%s has another %s already, so nothing was written; move the old files away, or edit them", dir, strings.Join(inTheWay, " and "))
+		return nil, config.Invalidf("%s has another %s already, so nothing was written; move the old files away, or edit them", dir, strings.Join(inTheWay, " and "))
 	}
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, err
@@ -115,7 +115,7 @@ func (f Files) Check(ctx context.Context, m *Machine, dir string) error {
 func (f Files) validate(ctx context.Context, m *Machine, dir, stage string) error {
 	for _, name := range f.Names() {
 		path := filepath.Join(stage, name)
-		text := bytes.ReplaceAll(config.Text(f[name]), []byte(filepath.Join(dir, keyFile)), []byte(filepath.Join(stage, keyFile)))
+		text := bytes.ReplaceAll(config.NormalizeText(f[name]), []byte(filepath.Join(dir, keyFile)), []byte(filepath.Join(stage, keyFile)))
 		err := os.WriteFile(path, text, 0o600)
 		if err != nil {
 			return err
@@ -133,7 +133,7 @@ func (f Files) validate(ctx context.Context, m *Machine, dir, stage string) erro
 			_, err = settings.Load(path)
 		}
 		if err != nil {
-			return config.Bad("nothing was written: %s", strings.ReplaceAll(err.Error(), stage, dir))
+			return config.Invalidf("nothing was written: %s", strings.ReplaceAll(err.Error(), stage, dir))
 		}
 	}
 	return nil

@@ -31,14 +31,14 @@ func (s *source) readHeartbeat(ctx context.Context, m *Machine, name string) err
 	h := &heartbeat{source: s, machine: m, dir: filepath.Dir(name)}
 	text, err := m.Files.ReadFile(name)
 	if err != nil {
-		return config.Bad("--from: %w", err)
+		return config.Invalidf("--from: %w", err)
 	}
 	if h.directives(name, text); s.Err() != nil {
 		return s.Err()
 	}
 	name = filepath.Join(h.dir, "haresources")
 	if text, err = m.Files.ReadFile(name); err != nil {
-		return config.Bad("%w; without it use --from with ldirectord.cf or %q", err, fromKernel)
+		return config.Invalidf("%w; without it use --from with ldirectord.cf or %q", err, fromKernel)
 	}
 	for at, words := range statements(name, text) {
 		if !slices.Contains(s.prefer, words[0]) {

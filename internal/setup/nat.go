@@ -28,7 +28,7 @@ func (p *plan) findInside(d *Dialog) (*inside, error) {
 			p.Gateway = d.ask(`Default gateway of the real servers, which the directors will share, or "none"`, "")
 		}
 		if p.Gateway == "" {
-			return nil, config.Bad("%v is behind NAT: name its default gateway with --gateway, so that the directors share it; use --gateway none if they masquerade the clients", servers[0])
+			return nil, config.Invalidf("%v is behind NAT: name its default gateway with --gateway, so that the directors share it; use --gateway none if they masquerade the clients", servers[0])
 		}
 	}
 	if p.Gateway == "" || p.Gateway == none {
@@ -38,7 +38,7 @@ func (p *plan) findInside(d *Dialog) (*inside, error) {
 	p.own = slices.DeleteFunc(p.own, func(a address) bool { return a.Addr() == gateway })
 	lan, found := nearest(p.own, gateway)
 	if !found {
-		return nil, config.Bad("--gateway %q: use an IP address on a LAN where this director has another address of its own", p.Gateway)
+		return nil, config.Invalidf("--gateway %q: use an IP address on a LAN where this director has another address of its own", p.Gateway)
 	}
 	in := &inside{virtual: virtual{Addr: gateway, device: lan.device}}
 	// On a LAN with clients, only the real servers themselves are inside.
@@ -89,7 +89,7 @@ func (p *plan) attach(in *inside) error {
 	case 1:
 		users[0].inside = in
 	default:
-		return config.Bad("the services on %s and on %s use NAT, and need a gateway each; use --gateway none, then write [share.inside] for each", users[0].device, users[1].device)
+		return config.Invalidf("the services on %s and on %s use NAT, and need a gateway each; use --gateway none, then write [share.inside] for each", users[0].device, users[1].device)
 	}
 	return nil
 }

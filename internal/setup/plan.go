@@ -57,7 +57,7 @@ func Make(ctx context.Context, m *Machine, r Request, d *Dialog, dir string) (Fi
 		return nil, nil, err
 	}
 	if p.references, err = resolve(ctx, m, s.ping); err != nil {
-		return nil, nil, config.Bad("ping node: %w", err)
+		return nil, nil, config.Invalidf("ping node: %w", err)
 	}
 	p.chooseTarget()
 	p.unbindChecks()
@@ -95,7 +95,7 @@ func (p *plan) divide(d *Dialog) error {
 		device := cmp.Or(p.Interface, v.device, near.device)
 		if device == "" {
 			if device = d.ask("Interface on which clients reach "+v.String(), ""); device == "" {
-				return config.Bad("this machine has no other address in the network of %v; check the address, or name its --interface", v.Addr)
+				return config.Invalidf("this machine has no other address in the network of %v; check the address, or name its --interface", v.Addr)
 			}
 		}
 		s := p.shareOn(device)
@@ -104,7 +104,7 @@ func (p *plan) divide(d *Dialog) error {
 		}
 	}
 	if len(p.shares) == 0 {
-		return config.Bad("the real servers' gateway is the only virtual address; name the clients' with --address")
+		return config.Invalidf("the real servers' gateway is the only virtual address; name the clients' with --address")
 	}
 	for _, service := range p.services {
 		if a := service.ID.Addr.Addr(); a.IsValid() && !p.isVirtual(a) {
@@ -127,12 +127,12 @@ func (p *plan) shareOn(device string) *share {
 // findDirectors resolves the peers, and adds this director unless it is among them.
 func (p *plan) findDirectors(ctx context.Context, m *Machine) (err error) {
 	if p.directors, err = resolve(ctx, m, p.Peers); err != nil {
-		return config.Bad("%w; name the directors' IPv4 addresses with --peers", err)
+		return config.Invalidf("%w; name the directors' IPv4 addresses with --peers", err)
 	}
 	if !slices.ContainsFunc(p.own, func(a address) bool { return slices.Contains(p.directors, a.Addr()) }) {
 		own, found := p.ownAddress()
 		if !found {
-			return config.Bad("this director has no IPv4 address of its own on %s; name all directors with --peers, this one too", p.shares[0].device)
+			return config.Invalidf("this director has no IPv4 address of its own on %s; name all directors with --peers, this one too", p.shares[0].device)
 		}
 		p.directors = append(p.directors, own)
 	}
@@ -169,7 +169,7 @@ func resolve(ctx context.Context, m *Machine, hosts []string) (all []netip.Addr,
 			}
 		}
 		if !a.Is4() || !a.IsGlobalUnicast() {
-			return nil, config.Bad("%q is not the IPv4 address or the name of a host", host)
+			return nil, config.Invalidf("%q is not the IPv4 address or the name of a host", host)
 		}
 		all = appendNew(all, a)
 	}

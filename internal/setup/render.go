@@ -99,7 +99,7 @@ func (p *plan) syncdTOML(key string) ([]byte, error) {
 	if old := p.sync; old.Interface != "" {
 		id, err := strconv.ParseUint(cmp.Or(old.ID, "0"), 10, 8)
 		if err != nil {
-			return nil, config.Bad("%s: the sync daemon's ID %q is not a number from 0 to 255", p.From, old.ID)
+			return nil, config.Invalidf("%s: the sync daemon's ID %q is not a number from 0 to 255", p.From, old.ID)
 		}
 		t.section("[legacy]")
 		t.set("interface", old.Interface)

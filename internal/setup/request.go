@@ -86,14 +86,14 @@ func (r *Request) complete(ctx context.Context, m *Machine, d *Dialog) (*source,
 	if len(s.virtuals)+len(r.Addresses) == 0 {
 		if d.askList(&r.Addresses, "Virtual addresses with ports, such as 10.9.0.100:80"); len(r.Addresses) == 0 {
 			if r.From != "" && r.From != none {
-				return nil, config.Bad("%s has no virtual address; name it with --address", r.From)
+				return nil, config.Invalidf("%s has no virtual address; name it with --address", r.From)
 			}
-			return nil, config.Bad("name the virtual address, as in --address 10.9.0.100:80, or a configuration to take over, as in --from %s", cmp.Or(likely, "keepalived.conf"))
+			return nil, config.Invalidf("name the virtual address, as in --address 10.9.0.100:80, or a configuration to take over, as in --from %s", cmp.Or(likely, "keepalived.conf"))
 		}
 		if len(s.services) == 0 && r.Target != targetLocal {
 			if d.askList(&r.Servers, "Real servers; leave empty if the directors answer clients themselves"); len(r.Servers) == 0 {
 				if d.silent() {
-					return nil, config.Bad("name the real servers with --servers, or use --target local")
+					return nil, config.Invalidf("name the real servers with --servers, or use --target local")
 				}
 				r.Target = cmp.Or(r.Target, targetLocal)
 			}
@@ -103,7 +103,7 @@ func (r *Request) complete(ctx context.Context, m *Machine, d *Dialog) (*source,
 		r.Peers = s.peers
 	}
 	if d.askList(&r.Peers, "Addresses of the other directors"); len(r.Peers) == 0 {
-		return nil, config.Bad("name the other directors, as in --peers 10.9.0.3,10.9.0.4; a director without others names its own address")
+		return nil, config.Invalidf("name the other directors, as in --peers 10.9.0.3,10.9.0.4; a director without others names its own address")
 	}
 	return s, s.overrule(ctx, m, r)
 }

@@ -74,7 +74,7 @@ func (m *Machine) read(ctx context.Context, from string) (*source, error) {
 func (s *source) readFile(ctx context.Context, m *Machine, name string) error {
 	text, err := m.Files.ReadFile(name)
 	if err != nil {
-		return config.Bad("--from: %w; name a keepalived.conf, ha.cf, ldirectord.cf or mon.cf, or %q", err, fromKernel)
+		return config.Invalidf("--from: %w; name a keepalived.conf, ha.cf, ldirectord.cf or mon.cf, or %q", err, fromKernel)
 	}
 	r, err := m.Load(ctx, name)
 	if err != nil {
@@ -120,10 +120,10 @@ func (s *source) overrule(ctx context.Context, m *Machine, r *Request) error {
 		return err
 	}
 	if len(s.services) > 0 || r.Target == targetLocal {
-		return config.Bad("--servers goes neither with --target local nor with the services of --from; leave one out")
+		return config.Invalidf("--servers goes neither with --target local nor with the services of --from; leave one out")
 	}
 	if i := slices.IndexFunc(s.virtuals, func(v virtual) bool { return v.port == 0 }); i >= 0 {
-		return config.Bad("--servers needs the service's port, as in --address %v", netip.AddrPortFrom(s.virtuals[i].Addr, 80))
+		return config.Invalidf("--servers needs the service's port, as in --address %v", netip.AddrPortFrom(s.virtuals[i].Addr, 80))
 	}
 	service := &checks.Service{Origin: checks.Origin{Start: checks.Place{File: "--servers"}}, Servers: checks.List(r.Servers), Check: s.connectCheck()}
 	for _, v := range s.virtuals {

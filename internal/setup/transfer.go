@@ -21,11 +21,11 @@ func Export(w io.Writer, dir string) error {
 		return err
 	}
 	if !f.complete() {
-		return config.Bad("%s lacks %s or %s; run 'saru init' here first", dir, saruFile, keyFile)
+		return config.Invalidf("%s lacks %s or %s; run 'saru init' here first", dir, saruFile, keyFile)
 	}
 	for _, daemon := range f.Daemons() {
 		if name := daemon + ".toml"; personal(f[name]) {
-			return config.Bad("%s fits this director alone; remove node and listen, and use bind = %q", filepath.Join(dir, name), settings.BindAuto)
+			return config.Invalidf("%s fits this director alone; remove node and listen, and use bind = %q", filepath.Join(dir, name), settings.BindAuto)
 		}
 	}
 	return json.NewEncoder(w).Encode(f)
@@ -35,7 +35,7 @@ func Export(w io.Writer, dir string) error {
 func Import(r io.Reader) (f Files, err error) {
 	err = json.NewDecoder(io.LimitReader(r, maxExport)).Decode(&f)
 	if err != nil || !f.complete() || len(f) != len(f.Names()) {
-		return nil, config.Bad("the input is not the whole output of 'saru init --export'")
+		return nil, config.Invalidf("the input is not the whole output of 'saru init --export'")
 	}
 	return f, nil
 }
@@ -47,7 +47,7 @@ func personal(text []byte) bool {
 	var f struct {
 		Cluster, Sync struct{ Node, Bind, Listen string }
 	}
-	_ = toml.Unmarshal(config.Text(text), &f) // the importing director names syntax errors
+	_ = toml.Unmarshal(config.NormalizeText(text), &f) // the importing director names syntax errors
 	c := f.Cluster
 	return f.Sync.Node+c.Node+c.Listen != "" || c.Bind != "" && c.Bind != settings.BindAuto
 }

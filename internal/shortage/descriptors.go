@@ -15,9 +15,9 @@ const reservedDescriptors = 32
 // global because the limit belongs to the process.
 var firstReserved atomic.Int64
 
-// IsReserved reports whether a new descriptor is one of the last that the process may open.
+// IsReservedDescriptor reports whether a new descriptor is one of the last that the process may open.
 // Linux hands out the lowest free number, so a low one needs no system call.
-func IsReserved(fd int) bool {
+func IsReservedDescriptor(fd int) bool {
 	if int64(fd) < firstReserved.Load() {
 		return false
 	}
@@ -25,8 +25,8 @@ func IsReserved(fd int) bool {
 	return int64(fd) >= firstReserved.Load()
 }
 
-// NoteNoDescriptor makes IsReserved notice a limit that was lowered.
-func NoteNoDescriptor() { firstReserved.Store(0) }
+// ForgetDescriptorLimit makes IsReservedDescriptor notice a limit that was lowered.
+func ForgetDescriptorLimit() { firstReserved.Store(0) }
 
 func readDescriptorLimit() int {
 	limit := unix.Rlimit{Cur: math.MaxInt32}

@@ -66,7 +66,7 @@ func (t neighbourTable) nearLimit(entries int) bool {
 	return t.limit > 0 && entries > t.limit-t.limit/4
 }
 
-func (w *Watch) overflowedSince(ipv6 bool, t time.Time) bool {
+func (w *Monitor) overflowedSince(ipv6 bool, t time.Time) bool {
 	overflows := &w.overflows4
 	if ipv6 {
 		overflows = &w.overflows6
@@ -84,11 +84,11 @@ type Flow struct {
 	Mark           uint32
 }
 
-// LackedNeighbour returns Neighbours4 or Neighbours6 if a full neighbour table can explain
+// NeighbourShortage returns Neighbours4 or Neighbours6 if a full neighbour table can explain
 // why the flow's packets since start did not leave, and otherwise "". The table must have
 // overflowed, and the next hop must not have had an entry all the time. A next hop with an
 // entry was sent the packets, or was asked for its address and did not answer.
-func (w *Watch) LackedNeighbour(f Flow, start time.Time) string {
+func (w *Monitor) NeighbourShortage(f Flow, start time.Time) string {
 	if !w.overflowedSince(false, start) && !w.overflowedSince(true, start) {
 		return ""
 	}

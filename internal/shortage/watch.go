@@ -7,14 +7,14 @@ import (
 	"time"
 )
 
-// A Watch follows the kernel's counters of failures. The zero value is ready, and safe for
+// A Monitor follows the kernel's counters of failures. The zero value is ready, and safe for
 // concurrent use.
-type Watch struct {
+type Monitor struct {
 	overflows4, overflows6, refusedForks, kills counter
 }
 
-// Begin reads the counters, so that earlier failures are not taken for new ones.
-func (w *Watch) Begin() {
+// ReadBaseline reads the counters, so that earlier failures are not taken for new ones.
+func (w *Monitor) ReadBaseline() {
 	now := time.Now()
 	w.overflowedSince(false, now)
 	w.overflowedSince(true, now)
@@ -24,7 +24,7 @@ func (w *Watch) Begin() {
 
 // ForkFailedSince reports whether the limit on tasks has stopped a fork in this process's
 // cgroup (Documentation/admin-guide/cgroup-v2.rst, pids.events).
-func (w *Watch) ForkFailedSince(t time.Time) bool {
+func (w *Monitor) ForkFailedSince(t time.Time) bool {
 	return w.refusedForks.grewSince(t, func() (n int, recent bool) {
 		groups, _ := os.ReadFile("/proc/self/cgroup")
 		for line := range strings.Lines(string(groups)) {
@@ -37,7 +37,7 @@ func (w *Watch) ForkFailedSince(t time.Time) bool {
 }
 
 // KilledForMemorySince reports whether the kernel has killed a process for lack of memory.
-func (w *Watch) KilledForMemorySince(t time.Time) bool {
+func (w *Monitor) KilledForMemorySince(t time.Time) bool {
 	return w.kills.grewSince(t, func() (int, bool) { return readNumber("/proc/vmstat", "oom_kill "), false })
 }
 

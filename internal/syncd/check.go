@@ -26,7 +26,7 @@ func Check(w io.Writer, s *settings.Settings) error {
 	c, err := ipvs.Dial()
 	if err != nil {
 		fmt.Fprintf(w, "IPVS           no: %v\n", err)
-		return config.Late("this kernel has no IPVS to mirror: %v; load the module ip_vs", err)
+		return config.NotReadyf("this kernel has no IPVS to mirror: %v; load the module ip_vs", err)
 	}
 	defer c.Close()
 	info, err := c.Info()
@@ -53,7 +53,7 @@ func Check(w io.Writer, s *settings.Settings) error {
 		}
 	}
 	if s.Source == kernel.SourceModule && module != nil {
-		return config.Late("kernel.source = %q: %v; load ip_vs_user_sync, or use %q", s.Source, module, kernel.SourceAuto)
+		return config.NotReadyf("kernel.source = %q: %v; load ip_vs_user_sync, or use %q", s.Source, module, kernel.SourceAuto)
 	}
 	return nil
 }

@@ -38,7 +38,7 @@ func TestCheck(t *testing.T) {
 		}
 		return
 	}
-	if !config.IsLate(err) || !strings.Contains(err.Error(), "IPVS") || !strings.Contains(out.String(), "node d1") {
+	if !config.IsNotReady(err) || !strings.Contains(err.Error(), "IPVS") || !strings.Contains(out.String(), "node d1") {
 		t.Errorf("%v: %s", err, out.String())
 	}
 }

@@ -103,7 +103,7 @@ type daemon struct {
 }
 
 // open opens everything, the kernel last.
-func (d *daemon) open(log *slog.Logger, s *settings.Settings, place netif.Place, keep bool) (err error) {
+func (d *daemon) open(log *slog.Logger, s *settings.Settings, place netif.Location, keep bool) (err error) {
 	s.UDP.Log = log
 	if d.udp, err = peer.NewUDP(s.UDP); err != nil {
 		return err
@@ -184,7 +184,7 @@ func datagramFor(mtu, headers int) int {
 // docs/reference.md ("Limits for strangers") lists each limit, and TestLimits
 // compares the two. Discards are already counted in drops_total.
 func (d *daemon) scrape(s *metrics.Sink) error {
-	connections, requests := d.metrics.Limited()
+	connections, requests := d.metrics.LimitCounts()
 	for limit, n := range map[string]uint64{
 		"metrics_connections": connections,
 		"metrics_requests":    requests,

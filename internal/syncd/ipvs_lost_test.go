@@ -32,7 +32,7 @@ func (l *realLAN) startBesideSaru(i int, owner *atomic.Int32) {
 		if int(owner.Load()) == i {
 			set = partition.FullSet(plan.Buckets)
 		}
-		control.JSON(w, ownership.NewTold(plan, set))
+		control.WriteJSON(w, ownership.NewTold(plan, set))
 	}))
 	must(l.t, err)
 	l.t.Cleanup(func() { saru.Close() })

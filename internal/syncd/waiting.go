@@ -34,7 +34,7 @@ func (r *reception) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 		case engine != nil:
 			(*engine).ServeHTTP(w, req)
 		case st != nil && req.Method == http.MethodGet && req.URL.Path == "/status":
-			control.JSON(w, st)
+			control.WriteJSON(w, st)
 		case st != nil:
 			http.Error(w, "syncd is "+st.Degraded, http.StatusServiceUnavailable)
 		case task.Pause(req.Context(), 10*time.Millisecond): // the engine is being opened
@@ -49,10 +49,10 @@ func (r *reception) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 // awaitNetwork waits for the interfaces, carrier and address that s needs, and names
 // what is missing in the log, in status and to systemd. A syncd that started without
 // them would hear no peer and call itself synced.
-func (r *reception) awaitNetwork(ctx context.Context, log *slog.Logger, s *settings.Settings) (netif.Place, error) {
+func (r *reception) awaitNetwork(ctx context.Context, log *slog.Logger, s *settings.Settings) (netif.Location, error) {
 	for start, last := time.Now(), ""; ; {
 		place, err := s.Locate()
-		if !config.IsLate(err) {
+		if !config.IsNotReady(err) {
 			return place, err
 		}
 		why := "waiting for the network: " + err.Error()

@@ -20,16 +20,16 @@ const (
 
 // Limits bound the resources that clients can use. 0 means no limit.
 type Limits struct {
-	// Connections limits open connections. A further one evicts the longest idle one,
+	// MaxConns limits open connections. A further one evicts the longest idle one,
 	// or is refused if none is idle.
-	Connections int
-	// Accepts is how many connections are accepted in a second. More wait in the
+	MaxConns int
+	// AcceptsPerSecond is how many connections are accepted in a second. More wait in the
 	// kernel, and take no descriptors there.
-	Accepts int
-	// Requests is how many are answered in a second. More wait.
-	Requests int
-	// Within bounds the time to read a request, and that to answer it.
-	Within time.Duration
+	AcceptsPerSecond int
+	// RequestsPerSecond is how many are answered in a second. More wait.
+	RequestsPerSecond int
+	// Timeout bounds the time to read a request, and that to answer it.
+	Timeout time.Duration
 }
 
 // acceptPause is the pause after a failed accept.
@@ -40,13 +40,13 @@ const acceptPause = 100 * time.Millisecond
 // daemon.
 type patientListener struct {
 	net.Listener
-	pace limit.Pace
+	pace limit.RateLimiter
 }
 
 func (l *Limits) patient(ln net.Listener) net.Listener {
 	p := &patientListener{Listener: ln}
-	if l.Accepts > 0 {
-		p.pace.Every, p.pace.Burst = time.Second/time.Duration(l.Accepts), l.Accepts
+	if l.AcceptsPerSecond > 0 {
+		p.pace.Interval, p.pace.Burst = time.Second/time.Duration(l.AcceptsPerSecond), l.AcceptsPerSecond
 	}
 	return p
 }
@@ -65,9 +65,9 @@ func (l *patientListener) Accept() (net.Conn, error) {
 	}
 }
 
-// Limited returns how many connections were ended or refused because there were
+// LimitCounts returns how many connections were ended or refused because there were
 // too many, and how many requests had to wait.
-func (s *Server) Limited() (connections, requests uint64) {
+func (s *Server) LimitCounts() (connections, requests uint64) {
 	return s.door.count(), s.pace.Delayed()
 }
 

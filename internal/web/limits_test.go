@@ -61,7 +61,7 @@ func ask(t *testing.T, at string) (net.Conn, error) {
 // However many connections stay open, the next client is served, and the server
 // keeps no more than it may.
 func TestIdleConnectionsMakeRoom(t *testing.T) {
-	s, at := limited(t, func(http.ResponseWriter, *http.Request) {}, web.Limits{Connections: 4})
+	s, at := limited(t, func(http.ResponseWriter, *http.Request) {}, web.Limits{MaxConns: 4})
 	var all []net.Conn
 	for i := range 40 {
 		c, err := ask(t, at)
@@ -70,7 +70,7 @@ func TestIdleConnectionsMakeRoom(t *testing.T) {
 		}
 		all = append(all, c)
 	}
-	if n, _ := s.Limited(); n != 36 {
+	if n, _ := s.LimitCounts(); n != 36 {
 		t.Errorf("%d connections were ended, want 36", n)
 	}
 	for i, c := range all[:36] {
@@ -83,7 +83,7 @@ func TestIdleConnectionsMakeRoom(t *testing.T) {
 // A connection that waits for its answer is not ended for another one.
 func TestAnswersAreNotCutOff(t *testing.T) {
 	asked, answer := make(chan struct{}), make(chan struct{})
-	s, at := limited(t, func(http.ResponseWriter, *http.Request) { asked <- struct{}{}; <-answer }, web.Limits{Connections: 2})
+	s, at := limited(t, func(http.ResponseWriter, *http.Request) { asked <- struct{}{}; <-answer }, web.Limits{MaxConns: 2})
 	results := make(chan error)
 	for range 2 {
 		go func() { _, err := ask(t, at); results <- err }()
@@ -98,14 +98,14 @@ func TestAnswersAreNotCutOff(t *testing.T) {
 			t.Errorf("a client that waited: %v", err)
 		}
 	}
-	if n, _ := s.Limited(); n != 1 {
+	if n, _ := s.LimitCounts(); n != 1 {
 		t.Errorf("%d connections were refused, want 1", n)
 	}
 }
 
 // Requests beyond the limit wait, whether they come on one connection or many.
 func TestRequestsWait(t *testing.T) {
-	s, at := limited(t, func(http.ResponseWriter, *http.Request) {}, web.Limits{Requests: 50, Accepts: 1000})
+	s, at := limited(t, func(http.ResponseWriter, *http.Request) {}, web.Limits{RequestsPerSecond: 50, AcceptsPerSecond: 1000})
 	start := time.Now()
 	for range 75 {
 		if _, err := ask(t, at); err != nil {
@@ -115,7 +115,7 @@ func TestRequestsWait(t *testing.T) {
 	if d := time.Since(start); d < 400*time.Millisecond {
 		t.Errorf("75 answers took %v, at 50 a second and 50 at once", d)
 	}
-	if _, n := s.Limited(); n == 0 {
+	if _, n := s.LimitCounts(); n == 0 {
 		t.Error("no request was counted as delayed")
 	}
 }
@@ -123,7 +123,7 @@ func TestRequestsWait(t *testing.T) {
 // Clients that ask and go away leave no queue behind: the next one is answered
 // as soon as if they had not been there.
 func TestWhoGoesAwayHoldsNobodyUp(t *testing.T) {
-	s, at := limited(t, func(http.ResponseWriter, *http.Request) {}, web.Limits{Requests: 5})
+	s, at := limited(t, func(http.ResponseWriter, *http.Request) {}, web.Limits{RequestsPerSecond: 5})
 	for range 200 {
 		c, err := net.Dial("tcp", at)
 		if err != nil {
@@ -132,7 +132,7 @@ func TestWhoGoesAwayHoldsNobodyUp(t *testing.T) {
 		io.WriteString(c, "GET / HTTP/1.1\r\nHost: x\r\n\r\n")
 		c.Close()
 	}
-	testnet.Await(t, "requests were delayed", func() bool { _, n := s.Limited(); return n > 100 })
+	testnet.Await(t, "requests were delayed", func() bool { _, n := s.LimitCounts(); return n > 100 })
 	start := time.Now()
 	if _, err := ask(t, at); err != nil {
 		t.Fatal(err)

@@ -23,17 +23,17 @@ type Server struct {
 	handler http.Handler
 	limits  Limits
 	door    door
-	pace    limit.Pace   // of requests
-	busy    sync.RWMutex // held for reading by each request
+	pace    limit.RateLimiter // of requests
+	busy    sync.RWMutex      // held for reading by each request
 	up      chan struct{}
 }
 
 // NewServer returns a Server called name, which takes ownership of ln. A handler must
 // return soon after its request's context ends.
 func NewServer(name string, ln net.Listener, h http.Handler, l Limits) *Server {
-	s := &Server{name: name, ln: ln, handler: h, limits: l, door: door{most: l.Connections}, up: make(chan struct{})}
-	if l.Requests > 0 {
-		s.pace.Every, s.pace.Burst = time.Second/time.Duration(l.Requests), l.Requests
+	s := &Server{name: name, ln: ln, handler: h, limits: l, door: door{most: l.MaxConns}, up: make(chan struct{})}
+	if l.RequestsPerSecond > 0 {
+		s.pace.Interval, s.pace.Burst = time.Second/time.Duration(l.RequestsPerSecond), l.RequestsPerSecond
 	}
 	return s
 }
@@ -51,7 +51,7 @@ func (s *Server) Close() error {
 func (s *Server) Run(ctx context.Context) error {
 	srv := &http.Server{
 		Handler: http.HandlerFunc(s.serve), ReadHeaderTimeout: headerWithin, IdleTimeout: idleFor, MaxHeaderBytes: maxHeader,
-		ReadTimeout: s.limits.Within, WriteTimeout: s.limits.Within,
+		ReadTimeout: s.limits.Timeout, WriteTimeout: s.limits.Timeout,
 		BaseContext: func(net.Listener) context.Context { return ctx },
 		ConnContext: withConn, ConnState: s.door.changed,
 	}
@@ -80,6 +80,6 @@ func (s *Server) Ready() <-chan struct{} { return s.up }
 
 func (s *Server) String() string { return s.name }
 
-// A Late is a handler whose Handler is set later, but before the first request. A
+// A DeferredHandler is a handler whose Handler is set later, but before the first request. A
 // daemon takes its listener first, as that excludes a second daemon.
-type Late struct{ http.Handler }
+type DeferredHandler struct{ http.Handler }

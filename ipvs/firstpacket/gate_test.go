@@ -48,7 +48,7 @@ func TestFirewallReload(t *testing.T) {
 		in(router, func() error { return g.Accept((<-held).ID) })
 		testnet.Await(t, "its loss is counted", func() bool { return g.Dropped() == uint64(n+1) })
 		in(router, func() error {
-			f, err := desired.Look(g.Table())
+			f, err := desired.Reconcile(g.Table())
 			if len(f.Restored) != 1 {
 				t.Errorf("not restored: %+v", f)
 			}

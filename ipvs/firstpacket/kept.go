@@ -8,7 +8,7 @@ import (
 
 // Table returns the Gate's nftables table as desired state. The queue needs no keeper:
 // it belongs to the Gate's socket, and no other program can unbind it.
-func (g *Gate) Table() desired.Thing { return keptTable{g} }
+func (g *Gate) Table() desired.Object { return keptTable{g} }
 
 type keptTable struct{ gate *Gate }
 

@@ -60,7 +60,7 @@ func (f *Forwarder) Keep() (stood bool, err error) {
 	return false, f.fence.Restore()
 }
 
-// String implements desired.Thing.
+// String implements desired.Object.
 func (f *Forwarder) String() string { return "forwarding on " + f.fence.device }
 
 // The states of the Fence and the rules.
@@ -69,12 +69,12 @@ const (
 	changed = "gone or changed"
 )
 
-// Wanted implements desired.Thing.
+// Wanted implements desired.Object.
 func (f *Forwarder) Wanted() desired.State {
 	return desired.State{f.fence.String(): inPlace, f.rules.String(): inPlace}
 }
 
-// Found implements desired.Thing.
+// Found implements desired.Object.
 func (f *Forwarder) Found() (desired.State, error) {
 	fence, err := f.fence.Intact()
 	if err != nil {
@@ -85,7 +85,7 @@ func (f *Forwarder) Found() (desired.State, error) {
 	return desired.State{f.fence.String(): is[fence], f.rules.String(): is[rules]}, err
 }
 
-// Restore implements desired.Thing.
+// Restore implements desired.Object.
 func (f *Forwarder) Restore() error { return errors.Join(f.fence.Restore(), f.rules.Restore()) }
 
 // Close removes the Fence and the rules. It may be called twice.

@@ -37,7 +37,7 @@ func TestForwarderIsKept(t *testing.T) {
 		{"tc qdisc del dev eth0 clsact", "the fence on eth0"},
 	} {
 		p.run(p.director, c.done)
-		look, err := desired.Look(f)
+		look, err := desired.Reconcile(f)
 		must(t, err)
 		if says := strings.Join(look.Restored, "; "); len(look.Broken) > 0 || (says == "") != (c.named == "") || !strings.Contains(says, c.named) {
 			t.Errorf("%s: %+v, want %q restored", c.done, look, c.named)

@@ -16,7 +16,7 @@ import (
 // to the Filter's MAC instead. So every backend judges them like flooded frames, and
 // without a Filter nothing admits them. The Filter's MAC never appears on the LAN.
 //
-// It is a desired.Thing.
+// It is a desired.Object.
 type Relabeler struct{ *Fence }
 
 // OpenRelabeler attaches the program. It replaces a Fence that a crash left, and Tidy
@@ -29,10 +29,10 @@ func OpenRelabeler(device string, share int, vips []netip.Prefix, to net.Hardwar
 	return Relabeler{f}, err
 }
 
-// Wanted implements desired.Thing.
+// Wanted implements desired.Object.
 func (r Relabeler) Wanted() desired.State { return desired.State{r.String(): inPlace} }
 
-// Found implements desired.Thing.
+// Found implements desired.Object.
 func (r Relabeler) Found() (desired.State, error) {
 	if intact, err := r.Intact(); !intact {
 		return desired.State{r.String(): changed}, err

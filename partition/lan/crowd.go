@@ -30,15 +30,15 @@ func keepMany(fd int) error {
 
 // A crowd rate-limits the senders of one kind of message.
 type crowd struct {
-	each         limit.Senders
-	all, refused limit.Pace
+	each         limit.SenderLimiter
+	all, refused limit.RateLimiter
 }
 
 func newCrowd() *crowd {
 	return &crowd{
-		each:    limit.Senders{Every: time.Second / messagesOfHost, Burst: messagesAtOnce},
-		all:     limit.Pace{Every: time.Second / messagesPerSecond, Burst: messagesAtOnce},
-		refused: limit.Pace{Every: time.Second / refusedPerSecond, Burst: messagesAtOnce},
+		each:    limit.SenderLimiter{Interval: time.Second / messagesOfHost, Burst: messagesAtOnce},
+		all:     limit.RateLimiter{Interval: time.Second / messagesPerSecond, Burst: messagesAtOnce},
+		refused: limit.RateLimiter{Interval: time.Second / refusedPerSecond, Burst: messagesAtOnce},
 	}
 }
 

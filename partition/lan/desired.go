@@ -18,7 +18,7 @@ import (
 	"saru/internal/sysctl"
 )
 
-// A LAN is a desired.Thing: its addresses, sysctls and memberships. An address counts
+// A LAN is a desired.Object: its addresses, sysctls and memberships. An address counts
 // as present if the kernel routes it to this host.
 
 // The wanted states of an address and of a reverse path filter.
@@ -34,7 +34,7 @@ const (
 	settleLooks = 20
 )
 
-// Wanted implements desired.Thing.
+// Wanted implements desired.Object.
 func (l *LAN) Wanted() desired.State {
 	want := l.wantedMemberships()
 	for _, s := range l.settings() {
@@ -49,7 +49,7 @@ func (l *LAN) Wanted() desired.State {
 	return want
 }
 
-// Found implements desired.Thing. The sysctls of a missing interface count as correct.
+// Found implements desired.Object. The sysctls of a missing interface count as correct.
 func (l *LAN) Found() (desired.State, error) {
 	var found desired.State
 	err := l.atHome(func() (err error) {
@@ -75,7 +75,7 @@ func (l *LAN) Found() (desired.State, error) {
 	}
 	for _, v := range l.cfg.VIPs {
 		routes, err := l.handle.RouteGet(v.Addr().AsSlice())
-		if limit.Exhausted(err) {
+		if limit.IsExhausted(err) {
 			return nil, fmt.Errorf("ask for %v: %w", v, err)
 		}
 		if err == nil && len(routes) > 0 && routes[0].Type == unix.RTN_LOCAL {
@@ -113,7 +113,7 @@ func onInterface(get func(net.IP, *netlink.RouteGetOptions) ([]netlink.Route, er
 	for _, v := range vips {
 		// Ask for the route through this interface, which ignores the addresses of lo.
 		routes, err := get(v.Addr().AsSlice(), &netlink.RouteGetOptions{FIBMatch: true, OifIndex: index})
-		if limit.Exhausted(err) {
+		if limit.IsExhausted(err) {
 			return nil, fmt.Errorf("lan: ask for %v: %w", v, err)
 		}
 		if err == nil && len(routes) > 0 && routes[0].Type == unix.RTN_LOCAL && v.IsSingleIP() {
@@ -123,7 +123,7 @@ func onInterface(get func(net.IP, *netlink.RouteGetOptions) ([]netlink.Route, er
 	return all, nil
 }
 
-// Restore implements desired.Thing.
+// Restore implements desired.Object.
 func (l *LAN) Restore() error {
 	l.restored.Add(1)
 	if err := l.atHome(func() error { return errors.Join(l.changes.makeAgain(l), l.rejoin()) }); err != nil {
@@ -154,8 +154,8 @@ func (l *LAN) atHome(f func() error) error {
 }
 
 // keeper maintains the LAN unless Config.Kept is set.
-func (l *LAN) keeper() *desired.Keeper {
-	return desired.NewKeeper(func(_ desired.Thing, f desired.Finding) {
+func (l *LAN) keeper() *desired.Reconciler {
+	return desired.NewReconciler(func(_ desired.Object, f desired.Outcome) {
 		for _, what := range append(f.Restored, f.Broken...) {
 			if l.cfg.Changed != nil {
 				l.cfg.Changed(what)

@@ -38,7 +38,7 @@ func TestKeepsSettings(t *testing.T) {
 			{"sysctl -qw net.ipv4.conf.eth0.arp_announce=0", "net.ipv4.conf.eth0.arp_announce is 0, must be 2"},
 		} {
 			run(c.done)
-			look, err := desired.Look(l)
+			look, err := desired.Reconcile(l)
 			must(t, err)
 			if len(look.Broken) > 0 || (c.named == "") != (len(look.Restored) == 0) || !strings.Contains(strings.Join(look.Restored, "; "), c.named) {
 				t.Errorf("%s: %+v, want %q restored", c.done, look, c.named)
@@ -58,7 +58,7 @@ func TestKeepsSettings(t *testing.T) {
 		run("ip addr del 10.9.0.100/24 dev eth0; ip addr del 2001:db8:9::100/64 dev eth0")
 
 		run("sysctl -qw net.ipv6.conf.lo.disable_ipv6=1; ip addr del 10.9.0.100/32 dev lo")
-		look, err := desired.Look(l)
+		look, err := desired.Reconcile(l)
 		must(t, err)
 		if says := strings.Join(look.Broken, "; "); !strings.Contains(says, "2001:db8:9::100 is not there, must be on lo") || strings.Contains(says, "10.9.0.100") {
 			t.Errorf("IPv6 is off: %+v", look)

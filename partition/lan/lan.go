@@ -63,7 +63,7 @@ type Config struct {
 	// has failed to. One of Run's goroutines calls it.
 	Changed func(what string)
 
-	// Kept means that the caller maintains the LAN as a desired.Thing, so Run does not.
+	// Kept means that the caller maintains the LAN as a desired.Object, so Run does not.
 	Kept bool
 
 	// Changes records the changes that Close undoes. LANs that are open at the same
@@ -254,7 +254,7 @@ func (l *LAN) serve(ctx context.Context, from *os.File, hosts *crowd, answer fun
 // the link's watcher handles it.
 func lost(err error) bool {
 	var gone netlink.LinkNotFoundError
-	return limit.Exhausted(err) || errors.As(err, &gone) || slices.ContainsFunc([]error{unix.ENETDOWN, unix.EAGAIN, unix.ENXIO, unix.ENODEV},
+	return limit.IsExhausted(err) || errors.As(err, &gone) || slices.ContainsFunc([]error{unix.ENETDOWN, unix.EAGAIN, unix.ENXIO, unix.ENODEV},
 		func(e error) bool { return errors.Is(err, e) })
 }
 

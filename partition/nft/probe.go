@@ -111,7 +111,7 @@ func (ft *feature) probe() error {
 		return nil
 	case errors.Is(err, unix.EPERM):
 		return fmt.Errorf("nft: %w", unix.EPERM)
-	case limit.Exhausted(err): // which says nothing of what the kernel can do
+	case limit.IsExhausted(err): // which says nothing of what the kernel can do
 		return fmt.Errorf("nft: try %s: %w", ft.name, err)
 	case err == nil:
 		return fmt.Errorf("nft: the kernel created table %s twice; remove it with: nft delete table inet %s", t.Name, t.Name)

@@ -98,7 +98,7 @@ type Link struct {
 
 // Open joins the group. If the interface is down, Run joins it later.
 func Open(cfg Config) (*Link, error) {
-	bound, err := netif.Bind(netif.Want{Key: "legacy.interface", Name: cfg.Interface, Group: cfg.Group.Addr(), Optional: true}, func(at netif.Place) (*sockets, error) {
+	bound, err := netif.Bind(netif.Spec{Key: "legacy.interface", Name: cfg.Interface, Group: cfg.Group.Addr(), Optional: true}, func(at netif.Location) (*sockets, error) {
 		return openSockets(at.Interface(), cfg.Group, cfg.Ports)
 	})
 	if err != nil {
@@ -169,7 +169,7 @@ func (l *Link) Stats() Stats {
 	l.statsMu.Unlock()
 	st.Told, st.Sent, st.Untold, st.Failed = l.records.Load(), l.sent.Load(), l.untold.Load(), l.bad.Load()
 	if l.bound != nil {
-		st.Down = l.bound.Trouble()
+		st.Down = l.bound.Problem()
 	}
 	return st
 }

@@ -77,7 +77,7 @@ func (s *sockets) listen(at netip.AddrPort) (*net.UDPConn, error) {
 	c, err := sock.ListenMulticast(at, sock.MulticastConfig{Device: s.ifi.Name, Buffer: receiveBuffer})
 	switch {
 	case errors.Is(err, unix.EADDRINUSE):
-		return nil, config.BadAddress(err, "legacy.group: UDP %v on %s: %w; stop the program that uses it ('ipvsadm --stop-daemon backup', or lvs_sync_daemon in keepalived.conf)", at, s.ifi.Name, err)
+		return nil, config.ListenErrorf(err, "legacy.group: UDP %v on %s: %w; stop the program that uses it ('ipvsadm --stop-daemon backup', or lvs_sync_daemon in keepalived.conf)", at, s.ifi.Name, err)
 	case err != nil:
 		return nil, fmt.Errorf("legacy sync: %w", err)
 	}

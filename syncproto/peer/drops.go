@@ -58,7 +58,7 @@ func sealDrop(err error) Drop {
 		return DropKey
 	case errors.Is(err, seal.ErrReplay):
 		return DropReplay
-	case errors.Is(err, seal.ErrUnknown):
+	case errors.Is(err, seal.ErrTooManySenders):
 		return DropUnknown
 	}
 	return DropForged

@@ -162,12 +162,12 @@ func (s *Session) PullAll() { s.pullAll() }
 
 // pullAll requests a full pull from every live peer, and returns these peers with
 // their boots.
-func (s *Session) pullAll() map[*peerState]seal.Boot {
+func (s *Session) pullAll() map[*peerState]seal.BootID {
 	defer s.wake()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
-	asked := map[*peerState]seal.Boot{}
+	asked := map[*peerState]seal.BootID{}
 	for _, p := range s.peers {
 		if p.up(now) {
 			asked[p] = p.boot

@@ -13,7 +13,7 @@ import (
 type peerState struct {
 	node        conntable.NodeID
 	name        string
-	boot        seal.Boot
+	boot        seal.BootID
 	incarnation uint64
 	addr        netip.AddrPort // where its datagrams come from
 	port        uint16         // its TCP port
@@ -71,7 +71,7 @@ func (p *peerState) stateName(now time.Time) string {
 }
 
 // begin resets p for a new run of the peer.
-func (p *peerState) begin(boot seal.Boot, hb *heartbeat, now time.Time) {
+func (p *peerState) begin(boot seal.BootID, hb *heartbeat, now time.Time) {
 	p.boot, p.incarnation = boot, hb.incarnation
 	p.since, p.way.groupAt, p.promise, p.proven = now, now, promiseUnknown, false
 	p.gaps.begin(hb.highest)

@@ -33,7 +33,7 @@ func TestWhoIsPulledFrom(t *testing.T) {
 		s.SetSynced(c.synced)
 		node := conntable.NodeIDOf("d2")
 		for life := range 2 { // the first one, and after a restart
-			boot := seal.Boot{byte(life + 1)}
+			boot := seal.BootID{byte(life + 1)}
 			for _, flags := range c.flags {
 				hb := heartbeat{
 					incarnation: uint64(life + 1), highest: c.highest, lowest: max(c.highest, 4096) - 4095, clock: 1,

@@ -16,7 +16,7 @@ import (
 
 type pullTarget struct {
 	peer *peerState // only compared and kept; guarded by Session.mu
-	boot seal.Boot
+	boot seal.BootID
 	name string
 	addr netip.AddrPort
 	port uint16

@@ -22,16 +22,16 @@ import (
 // A ReceiptRequest is a peer's pending request for confirmation. Give answers it.
 type ReceiptRequest struct {
 	to       netip.AddrPort
-	boot     seal.Boot
+	boot     seal.BootID
 	sequence uint64
 }
 
-func appendReceipt(b []byte, typ uint8, node conntable.NodeID, boot seal.Boot, sequence uint64) []byte {
+func appendReceipt(b []byte, typ uint8, node conntable.NodeID, boot seal.BootID, sequence uint64) []byte {
 	b = append(appendHead(b, typ, node), boot[:]...)
 	return binary.BigEndian.AppendUint64(b, sequence)
 }
 
-func parseReceipt(c *cursor) (boot seal.Boot, sequence uint64, err error) {
+func parseReceipt(c *cursor) (boot seal.BootID, sequence uint64, err error) {
 	copy(boot[:], c.take(8))
 	sequence = c.u64()
 	if c.bad || sequence == 0 || sequence > conntable.MaxClock {
@@ -49,7 +49,7 @@ func (s *Session) RequestReceipts() uint64 {
 	if highest == 0 {
 		return 0
 	}
-	d, _ := s.sealer.Seal(nil, appendReceipt(nil, typeAsk, s.self, s.sealer.Boot(), highest))
+	d, _ := s.sealer.Seal(nil, appendReceipt(nil, typeAsk, s.self, s.sealer.BootID(), highest))
 	s.broadcast([][]byte{d}, false)
 	return highest
 }
@@ -106,7 +106,7 @@ func (s *Session) onReceipt(c *cursor) {
 	switch {
 	case err != nil:
 		s.drops.count(DropMalformed)
-	case boot != s.sealer.Boot():
+	case boot != s.sealer.BootID():
 		s.drops.count(DropOldBoot)
 	case s.cfg.Received != nil:
 		s.cfg.Received(sequence)

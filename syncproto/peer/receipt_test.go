@@ -62,7 +62,7 @@ func TestNoReceiptBeforeThePull(t *testing.T) {
 // Nor for what was missed so often that it is left to a pull.
 func TestNoReceiptForWhatIsLeftToAPull(t *testing.T) {
 	s := &Session{asks: make(chan ReceiptRequest, 1)}
-	boot := seal.Boot{1}
+	boot := seal.BootID{1}
 	p := &peerState{boot: boot, receipt: ReceiptRequest{boot: boot, sequence: 2*maxSpans + 2}}
 	p.gaps.begin(0)
 	for seq := uint64(2); seq <= 2*maxSpans+2; seq += 2 {

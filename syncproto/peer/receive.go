@@ -20,7 +20,7 @@ func (s *Session) receive(datagram []byte, from netip.AddrPort, group bool) {
 		return
 	}
 	s.plain = plain[:0]
-	if boot == s.sealer.Boot() {
+	if boot == s.sealer.BootID() {
 		s.drops.count(DropOwn)
 		return
 	}
@@ -53,7 +53,7 @@ func (s *Session) receive(datagram []byte, from netip.AddrPort, group bool) {
 }
 
 // onRecords delivers the records of one datagram, unless it is a duplicate.
-func (s *Session) onRecords(h *head, boot seal.Boot, c *cursor) {
+func (s *Session) onRecords(h *head, boot seal.BootID, c *cursor) {
 	var head recordsHead
 	if err := head.parse(h, c); err != nil {
 		s.drops.count(DropMalformed)
@@ -113,7 +113,7 @@ func (d *deliveries) flush() {
 
 // noteRecords marks a datagram's sequence number as received. It reports false for
 // a duplicate.
-func (s *Session) noteRecords(node conntable.NodeID, boot seal.Boot, head *recordsHead) bool {
+func (s *Session) noteRecords(node conntable.NodeID, boot seal.BootID, head *recordsHead) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p := s.peers[node]
@@ -148,7 +148,7 @@ func (s *Session) countReceived(node conntable.NodeID, n uint64) {
 	}
 }
 
-func (s *Session) onHeartbeat(node conntable.NodeID, boot seal.Boot, from netip.AddrPort, c *cursor) {
+func (s *Session) onHeartbeat(node conntable.NodeID, boot seal.BootID, from netip.AddrPort, c *cursor) {
 	hb := &s.heartbeat
 	name, err := hb.parse(c)
 	if err != nil {
@@ -199,7 +199,7 @@ func (s *Session) onHeartbeat(node conntable.NodeID, boot seal.Boot, from netip.
 
 // introduceLocked returns the state of hb's sender. It creates the state for a new
 // peer, and resets it after a restart. It returns nil if hb must be ignored.
-func (s *Session) introduceLocked(node conntable.NodeID, boot seal.Boot, from netip.AddrPort, hb *heartbeat, name []byte, now time.Time) *peerState {
+func (s *Session) introduceLocked(node conntable.NodeID, boot seal.BootID, from netip.AddrPort, hb *heartbeat, name []byte, now time.Time) *peerState {
 	p := s.peers[node]
 	switch {
 	case p == nil:
@@ -235,7 +235,7 @@ func (s *Session) onMissing(asker netip.AddrPort, c *cursor) {
 		s.drops.count(DropMalformed)
 		return
 	}
-	if s.missing.boot != s.sealer.Boot() {
+	if s.missing.boot != s.sealer.BootID() {
 		s.drops.count(DropOldBoot)
 		return
 	}

@@ -22,8 +22,8 @@ func FuzzReceive(f *testing.F) {
 	records, clock := encode(f, conn("10.1.0.1:40000", 1))
 	f.Add(append((&recordsHead{sequence: 9, clock: clock}).append(nil, other), records...))
 	f.Add((&missing{ranges: []span{{1, 1 << 31}, {2, 2}}}).append(nil, other))
-	f.Add(appendReceipt(nil, typeAsk, other, seal.Boot{}, 7))
-	f.Add(appendReceipt(nil, typeReceipt, other, seal.Boot{}, 7))
+	f.Add(appendReceipt(nil, typeAsk, other, seal.BootID{}, 7))
+	f.Add(appendReceipt(nil, typeReceipt, other, seal.BootID{}, 7))
 	f.Add(appendServices(nil, other, 7))
 
 	s, got := session(f, keys(f, keyA), "d1", nowhere{})
@@ -46,10 +46,10 @@ func FuzzReceive(f *testing.F) {
 			var h head
 			switch _, _ = h.parse(b); h.typ {
 			case typeMissing, typeReceipt:
-				boot := s.sealer.Boot()
+				boot := s.sealer.BootID()
 				copy(b[headSize:], boot[:])
 			case typeAsk:
-				boot := sealer.Boot()
+				boot := sealer.BootID()
 				copy(b[headSize:], boot[:])
 			}
 		}

@@ -29,15 +29,15 @@ const (
 )
 
 // guest classifies a connection by its remote address.
-func (s *Session) guest(conn net.Conn) limit.Guest {
+func (s *Session) guest(conn net.Conn) limit.Conn {
 	at, _ := netip.ParseAddrPort(conn.RemoteAddr().String())
-	c := limit.Guest{From: at.Addr().Unmap(), Stranger: true}
+	c := limit.Conn{From: at.Addr().Unmap(), Unknown: true}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
 	for _, p := range s.peers {
 		if p.addr.Addr() == c.From && p.up(now) {
-			c.Stranger = false
+			c.Unknown = false
 		}
 	}
 	return c
@@ -50,7 +50,7 @@ func (s *Session) serve(ctx context.Context) error {
 	defer stop()
 	var streams sync.WaitGroup
 	defer streams.Wait()
-	door := server{s: s, guests: limit.Guests{Strangers: maxGuests, From: maxGuestsFrom}, slots: make(chan struct{}, maxPulls)}
+	door := server{s: s, guests: limit.ConnLimiter{MaxUnknown: maxGuests, MaxPerAddr: maxGuestsFrom}, slots: make(chan struct{}, maxPulls)}
 	for {
 		conn, err := ln.Accept()
 		if ctx.Err() != nil {
@@ -70,7 +70,7 @@ func (s *Session) serve(ctx context.Context) error {
 			continue
 		}
 		from := s.guest(conn)
-		if !door.guests.Enter(from) {
+		if !door.guests.Acquire(from) {
 			s.drops.count(DropStream)
 			conn.Close()
 			continue
@@ -90,16 +90,16 @@ func (s *Session) serve(ctx context.Context) error {
 // A server serves the streams of one Session.
 type server struct {
 	s      *Session
-	guests limit.Guests
+	guests limit.ConnLimiter
 	slots  chan struct{} // has one for each stream that is served
 }
 
 var errBusy = errors.New("as many streams as there may be are served already")
 
 // serve authenticates a guest, and serves it if a slot is free.
-func (v *server) serve(conn net.Conn, from limit.Guest) error {
+func (v *server) serve(conn net.Conn, from limit.Conn) error {
 	st, first, err := v.s.greet(conn)
-	v.guests.Leave(from)
+	v.guests.Release(from)
 	if err != nil {
 		return err
 	}

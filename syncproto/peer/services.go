@@ -180,7 +180,7 @@ func appendServices(b []byte, self conntable.NodeID, digest uint64) []byte {
 }
 
 // onServices takes a peer's digest.
-func (s *Session) onServices(node conntable.NodeID, boot seal.Boot, c *cursor) {
+func (s *Session) onServices(node conntable.NodeID, boot seal.BootID, c *cursor) {
 	digest := c.u64()
 	if c.bad || digest == 0 {
 		s.drops.count(DropMalformed)

@@ -322,6 +322,6 @@ func FuzzServices(f *testing.F) {
 				}
 			}
 		}
-		s.onServices(conntable.NodeIDOf("d2"), seal.Boot{}, &cursor{b: list})
+		s.onServices(conntable.NodeIDOf("d2"), seal.BootID{}, &cursor{b: list})
 	})
 }

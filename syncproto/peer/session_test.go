@@ -118,12 +118,12 @@ func TestWhatIsDropped(t *testing.T) {
 			{"the same records again", body(5, nil), DropDuplicate},
 			{"a record of long ago", at(long, 6, ago), DropLate},
 			{"missing, of our earlier life", sealed((&missing{ranges: []span{{1, 1}}}).append(nil, other)), DropOldBoot},
-			{"missing, what never was", sealed((&missing{boot: s.sealer.Boot(), ranges: []span{{1, 1 << 31}}}).append(nil, other)), DropNotRetained},
-			{"missing, nothing", sealed((&missing{boot: s.sealer.Boot()}).append(nil, other)), DropMalformed},
-			{"ask for nothing", sealed(appendReceipt(nil, typeAsk, other, seal.Boot{7}, 0)), DropMalformed},
-			{"half an ask", sealed(appendReceipt(nil, typeAsk, other, seal.Boot{7}, 1)[:20]), DropMalformed},
-			{"receipt of our earlier life", sealed(appendReceipt(nil, typeReceipt, other, seal.Boot{7}, 1)), DropOldBoot},
-			{"receipt for nothing", sealed(appendReceipt(nil, typeReceipt, other, s.sealer.Boot(), 0)), DropMalformed},
+			{"missing, what never was", sealed((&missing{boot: s.sealer.BootID(), ranges: []span{{1, 1 << 31}}}).append(nil, other)), DropNotRetained},
+			{"missing, nothing", sealed((&missing{boot: s.sealer.BootID()}).append(nil, other)), DropMalformed},
+			{"ask for nothing", sealed(appendReceipt(nil, typeAsk, other, seal.BootID{7}, 0)), DropMalformed},
+			{"half an ask", sealed(appendReceipt(nil, typeAsk, other, seal.BootID{7}, 1)[:20]), DropMalformed},
+			{"receipt of our earlier life", sealed(appendReceipt(nil, typeReceipt, other, seal.BootID{7}, 1)), DropOldBoot},
+			{"receipt for nothing", sealed(appendReceipt(nil, typeReceipt, other, s.sealer.BootID(), 0)), DropMalformed},
 		} {
 			var before [dropCount]uint64
 			for i := range s.drops {
@@ -170,7 +170,7 @@ func TestResendingIsBounded(t *testing.T) {
 		}
 		sealer := seal.NewSealer(kr, purposeDatagram)
 		ask := func() {
-			d, _ := sealer.Seal(nil, (&missing{boot: s.sealer.Boot(), ranges: []span{{1, 3000}}}).append(nil, 77))
+			d, _ := sealer.Seal(nil, (&missing{boot: s.sealer.BootID(), ranges: []span{{1, 3000}}}).append(nil, 77))
 			s.receive(d, from, true)
 		}
 		ask()
@@ -204,7 +204,7 @@ func TestResendsWhatIsKept(t *testing.T) {
 			}
 		}
 		sealer := seal.NewSealer(kr, purposeDatagram)
-		d, _ := sealer.Seal(nil, (&missing{boot: s.sealer.Boot(), ranges: []span{{1, 20}, {ringSize + 9, ringSize + 100}}}).append(nil, 77))
+		d, _ := sealer.Seal(nil, (&missing{boot: s.sealer.BootID(), ranges: []span{{1, 20}, {ringSize + 9, ringSize + 100}}}).append(nil, 77))
 		s.receive(d, from, true)
 		if s.resent != 9+2 || s.drops[DropNotRetained].Load() != 2 {
 			t.Errorf("%d were sent again, want those from 12 to 20 and the last 2; %d ranges with some that are gone, want 2", s.resent, s.drops[DropNotRetained].Load())

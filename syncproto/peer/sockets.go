@@ -26,15 +26,15 @@ var longAgo = time.Unix(1, 0)
 // They are bound to the interface and their addresses have no zone. Package net caches
 // a zone's index, which is wrong after the interface was created again.
 type sockets struct {
-	netif.Place
+	netif.Location
 	own   *net.UDPConn   // sends everything, receives unicast
 	out   sock.BatchConn // of own
 	group *net.UDPConn   // receives from the group; nil with a list of peers
 	ln    *net.TCPListener
 }
 
-func (cfg *UDPConfig) open(at netif.Place) (*sockets, error) {
-	s := &sockets{Place: at}
+func (cfg *UDPConfig) open(at netif.Location) (*sockets, error) {
+	s := &sockets{Location: at}
 	if err := s.open(cfg); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
@@ -88,7 +88,7 @@ func (s *sockets) listen(at netip.AddrPort) (*net.UDPConn, error) {
 
 func taken(what string, at netip.AddrPort, err error) error {
 	if errors.Is(err, syscall.EADDRINUSE) {
-		return config.BadAddress(err, "sync.group: %s port %d is taken on %v; stop the other syncd or program that has it, or name another port", what, at.Port(), at.Addr())
+		return config.ListenErrorf(err, "sync.group: %s port %d is taken on %v; stop the other syncd or program that has it, or name another port", what, at.Port(), at.Addr())
 	}
 	return fmt.Errorf("listen on %s %v: %w", what, at, err)
 }

@@ -68,20 +68,20 @@ func (cfg *UDPConfig) IsIPv6() bool {
 
 // Locate returns the interface and source address that a UDP would use now, or says
 // what is missing.
-func (cfg *UDPConfig) Locate() (netif.Place, error) { return netif.Locate(cfg.want()) }
+func (cfg *UDPConfig) Locate() (netif.Location, error) { return netif.Locate(cfg.want()) }
 
-func (cfg *UDPConfig) want() netif.Want {
+func (cfg *UDPConfig) want() netif.Spec {
 	to := cfg.destinations()[0].Addr()
 	if cfg.Interface != nil {
-		w := netif.Want{Key: "sync.interface", Name: cfg.Interface.Name, Peer: to}
+		w := netif.Spec{Key: "sync.interface", Name: cfg.Interface.Name, Peer: to}
 		if to.IsMulticast() {
 			w.Group = to
 		}
 		return w
 	}
-	w := netif.Want{Key: "sync.peers", Name: to.Zone(), Peer: to}
+	w := netif.Spec{Key: "sync.peers", Name: to.Zone(), Peer: to}
 	for _, other := range cfg.destinations()[1:] {
-		w.Others = append(w.Others, other.Addr())
+		w.OtherPeers = append(w.OtherPeers, other.Addr())
 	}
 	return w
 }
@@ -115,7 +115,7 @@ func (u *UDP) Receive(ctx context.Context, deliver Deliverer) error {
 }
 
 // Trouble says why no peer can be reached from this machine, or is empty.
-func (u *UDP) Trouble() string { return u.bound.Trouble() }
+func (u *UDP) Trouble() string { return u.bound.Problem() }
 
 // Group implements Transport.
 func (u *UDP) Group() bool { return len(u.cfg.Peers) == 0 }

@@ -101,7 +101,7 @@ func TestGoldenGroups(t *testing.T) {
 
 func TestGoldenMessages(t *testing.T) {
 	v := vectors.Load(t, "../../docs/vectors.md", vectors.Others)
-	boot := seal.Boot{1, 2, 3, 4, 5, 6, 7, 8}
+	boot := seal.BootID{1, 2, 3, 4, 5, 6, 7, 8}
 	items := []ServiceItem{ // in another order than the digest's
 		{v.Text("services' second name"), v.Text("services' second value")},
 		{v.Text("services' first name"), v.Text("services' first value")},
@@ -361,8 +361,8 @@ func FuzzMessages(f *testing.F) {
 		answers: []answer{{5, 6}}, paths: []path{{node: 7, size: 1400}, {node: 8, alone: true}},
 	}).append(nil, self))
 	f.Add((&missing{ranges: []span{{1, 2}}}).append(nil, self))
-	f.Add(appendReceipt(nil, typeAsk, self, seal.Boot{1}, 7))
-	f.Add(appendReceipt(nil, typeReceipt, self, seal.Boot{1}, 7))
+	f.Add(appendReceipt(nil, typeAsk, self, seal.BootID{1}, 7))
+	f.Add(appendReceipt(nil, typeReceipt, self, seal.BootID{1}, 7))
 	f.Add((&recordsHead{sequence: 7}).append(nil, self))
 	f.Add(appendPull(nil, self, "d1", nil))
 	f.Fuzz(func(t *testing.T, b []byte) {

@@ -49,8 +49,8 @@ func (p *clientPlan) run(ctx context.Context) error {
 	stop, done := make(chan struct{}), make(chan struct{})
 	stopOnce := sync.OnceFunc(func() { close(stop) })
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /totals", func(w http.ResponseWriter, _ *http.Request) { control.JSON(w, log.Totals()) })
-	mux.HandleFunc("GET /flows", func(w http.ResponseWriter, _ *http.Request) { control.JSON(w, log.Flows()) })
+	mux.HandleFunc("GET /totals", func(w http.ResponseWriter, _ *http.Request) { control.WriteJSON(w, log.Totals()) })
+	mux.HandleFunc("GET /flows", func(w http.ResponseWriter, _ *http.Request) { control.WriteJSON(w, log.Flows()) })
 	mux.HandleFunc("POST /stop", func(w http.ResponseWriter, r *http.Request) {
 		stopOnce()
 		select {

@@ -39,7 +39,7 @@ func execute(ctx context.Context, c program.Command) (ran bool, err error) {
 	case err != nil:
 		return signaled || errors.Is(err, program.ErrTimeout), fmt.Errorf("%s: %w", c.Args[0], err)
 	case result.Status != 0:
-		return true, fmt.Errorf("%s: exit status %d: %s", c.Args[0], result.Status, result.Line())
+		return true, fmt.Errorf("%s: exit status %d: %s", c.Args[0], result.Status, result.FirstLine())
 	}
 	return true, nil
 }

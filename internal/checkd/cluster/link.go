@@ -27,7 +27,7 @@ const (
 // sealReasons names the counters of datagrams that do not open.
 var sealReasons = map[error]string{
 	seal.ErrShort: "malformed", seal.ErrVersion: "version", seal.ErrKey: "unknown_key",
-	seal.ErrForged: "forged", seal.ErrReplay: "replay", seal.ErrUnknown: "sender_limit",
+	seal.ErrForged: "forged", seal.ErrReplay: "replay", seal.ErrTooManySenders: "sender_limit",
 }
 
 // A link is a Node's connection to the other directors.
@@ -45,9 +45,9 @@ type link struct {
 func openLink(n *Node, at *place) (*link, error) {
 	conn, err := net.ListenUDP("udp4", net.UDPAddrFromAddrPort(datagramPort(at.bind)))
 	if errors.Is(err, unix.EADDRNOTAVAIL) {
-		return nil, config.Late("cluster.listen = %q: no interface of this machine has this address", at.bind)
+		return nil, config.NotReadyf("cluster.listen = %q: no interface of this machine has this address", at.bind)
 	} else if err != nil {
-		return nil, config.BadAddress(err, "cluster.listen = %q: %w; checkd needs this port and the next", at.bind, err)
+		return nil, config.ListenErrorf(err, "cluster.listen = %q: %w; checkd needs this port and the next", at.bind, err)
 	}
 	l := &link{node: n, bind: at.bind, conn: conn, sealer: seal.NewSealer(at.keys, datagramPurpose), opener: seal.NewOpener(at.keys, datagramPurpose)}
 	if l.raw, err = conn.SyscallConn(); err == nil {

@@ -62,7 +62,7 @@ func (s signal) raise() {
 	}
 }
 
-// Open binds the cluster's ports, if there is a cluster. An error may be a config.Late.
+// Open binds the cluster's ports, if there is a cluster. An error may be a config.NotReadyf.
 func Open(ctx context.Context, o Options) (*Node, error) {
 	n := &Node{
 		options: o, ready: make(chan struct{}),

@@ -249,7 +249,7 @@ func TestOneFileServesAllDirectors(t *testing.T) {
 		t.Errorf("%+v, %v", at, err)
 	}
 	c.Peers = c.Peers[:1]
-	if _, err := locate(context.Background(), c); !config.IsLate(err) {
+	if _, err := locate(context.Background(), c); !config.IsNotReady(err) {
 		t.Errorf("without an address of this machine: %v", err)
 	}
 }

@@ -62,11 +62,11 @@ func locate(ctx context.Context, s settings.Cluster) (at *place, err error) {
 func resolve(ctx context.Context, key, text string, defaultPort uint16) (netip.AddrPort, error) {
 	host, port, err := settings.SplitPort(text)
 	if err != nil {
-		return netip.AddrPort{}, config.Bad("%s = %q: %v", key, text, err)
+		return netip.AddrPort{}, config.Invalidf("%s = %q: %v", key, text, err)
 	}
 	addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip4", host)
 	if err != nil {
-		return netip.AddrPort{}, config.Late("%s = %q: %v; correct the name or use an IPv4 address", key, text, err)
+		return netip.AddrPort{}, config.NotReadyf("%s = %q: %v; correct the name or use an IPv4 address", key, text, err)
 	}
 	return netip.AddrPortFrom(slices.MinFunc(addrs, netip.Addr.Compare).Unmap(), cmp.Or(port, defaultPort)), nil
 }
@@ -84,5 +84,5 @@ func ownAmong(peers []netip.AddrPort) (netip.AddrPort, error) {
 			}
 		}
 	}
-	return netip.AddrPort{}, config.Late("cluster.peers has no address of this machine; add it, or set cluster.listen")
+	return netip.AddrPort{}, config.NotReadyf("cluster.peers has no address of this machine; add it, or set cluster.listen")
 }

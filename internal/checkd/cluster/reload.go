@@ -57,7 +57,7 @@ func (n *Node) Reload(ctx context.Context, s settings.Cluster) error {
 		bind = n.link.bind
 	}
 	if at.bind != bind || s.Node != n.options.Settings.Node {
-		return config.Bad("this director's name or address in [cluster] has changed; restart checkd, which leaves IPVS as it is")
+		return config.Invalidf("this director's name or address in [cluster] has changed; restart checkd, which leaves IPVS as it is")
 	}
 	if n.link != nil {
 		if err := n.link.reload(at); err != nil {

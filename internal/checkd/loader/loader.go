@@ -36,13 +36,13 @@ type Result struct {
 	Ldirectord string // the path of the ldirectord.cf that was read, if any
 }
 
-// Load reads and validates the file called name. Its errors are config.Bad, with one
+// Load reads and validates the file called name. Its errors are config.Invalidf, with one
 // line for each mistake.
 func (l *Loader) Load(ctx context.Context, name string) (*Result, error) {
 	var report settings.Report
 	text, err := l.read(name)
 	if err != nil {
-		return nil, config.Bad("%w", err)
+		return nil, config.Invalidf("%w", err)
 	}
 	format := l.Format
 	if format == "" {
@@ -61,7 +61,7 @@ func (l *Loader) Load(ctx context.Context, name string) (*Result, error) {
 		}
 		text, err := l.read(other)
 		if err != nil {
-			return nil, config.Bad("%v: %w", f.At("ldirectord"), err)
+			return nil, config.Invalidf("%v: %w", f.At("ldirectord"), err)
 		}
 		ldirectord.Read(f, other, text, &report)
 		r.Ldirectord, f.Ldirectord = other, ""
@@ -77,7 +77,7 @@ func (l *Loader) Load(ctx context.Context, name string) (*Result, error) {
 // read refuses an empty file: a failed copy must not remove all services.
 func (l *Loader) read(name string) ([]byte, error) {
 	text, err := l.Files.ReadFile(name)
-	if err == nil && len(bytes.TrimSpace(config.Text(text))) == 0 {
+	if err == nil && len(bytes.TrimSpace(config.NormalizeText(text))) == 0 {
 		return nil, fmt.Errorf("%s is empty", name)
 	}
 	return text, err
@@ -95,7 +95,7 @@ func (l *Loader) parse(name, format string, text []byte, report *settings.Report
 	case Mon:
 		mon.Read(f, name, text, report)
 	default:
-		return nil, config.Bad("%s: unknown format; use --format with toml, ldirectord, keepalived or mon", name)
+		return nil, config.Invalidf("%s: unknown format; use --format with toml, ldirectord, keepalived or mon", name)
 	}
 	return f, nil
 }

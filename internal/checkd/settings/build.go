@@ -108,10 +108,10 @@ func (b *builder) globals(f *File) {
 	s.Cluster.KeyFile = cmp.Or(s.Cluster.KeyFile, "/etc/saru/cluster.key")
 	s.Socket, s.Metrics = cmp.Or(f.Control.Socket, api.DefaultSocket), valueOr(f.Control.Metrics, defaultMetrics)
 
-	b.ok(f.At("control.socket"), config.SocketPath("control.socket", s.Socket))
+	b.ok(f.At("control.socket"), config.CheckSocketPath("control.socket", s.Socket))
 	b.ok(f.At("control.metrics"), metrics.CheckAddress(s.Metrics, defaultMetrics))
 	if s.Cluster.Node != "" {
-		b.ok(f.At("cluster.node"), config.Name("cluster.node", s.Cluster.Node, 64))
+		b.ok(f.At("cluster.node"), config.CheckName("cluster.node", s.Cluster.Node, 64))
 	}
 	require := func(key, cure string, valid func(string) bool, values ...string) {
 		for _, value := range values {

@@ -88,7 +88,7 @@ func (b *builder) check(name string, f *Check) *check {
 	}
 	c.Source = b.source(f)
 	if f.Interface != "" {
-		b.ok(f.At("interface"), config.Name("interface", f.Interface, 15))
+		b.ok(f.At("interface"), config.CheckName("interface", f.Interface, 15))
 	}
 	c.ProxyProtocol, c.SecretFiles = f.ProxyProtocol, f.SecretFiles
 	b.protocol(c, f)

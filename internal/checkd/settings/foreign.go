@@ -16,7 +16,7 @@ import (
 func Lines(name string, text []byte) iter.Seq2[Place, string] {
 	return func(yield func(Place, string) bool) {
 		at := Place{File: name}
-		for line := range strings.Lines(string(config.Text(text))) {
+		for line := range strings.Lines(string(config.NormalizeText(text))) {
 			if at.Line++; !yield(at, strings.TrimRightFunc(line, Blank)) {
 				return
 			}

@@ -73,7 +73,7 @@ func (r *Report) Err() error {
 	if len(lines) > most {
 		lines = append(lines[:most], fmt.Sprintf("and %d more errors", len(lines)-most))
 	}
-	return config.Bad("%s", strings.Join(lines, "\n"))
+	return config.Invalidf("%s", strings.Join(lines, "\n"))
 }
 
 // notes has the places of each message. Generated files repeat a mistake hundreds of times.

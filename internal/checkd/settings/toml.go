@@ -18,7 +18,7 @@ func Parse(name string, text []byte) (*File, error) {
 	if err := config.Parse(name, string(text), f); err != nil {
 		return nil, err
 	}
-	f.locate(name, config.Text(text))
+	f.locate(name, config.NormalizeText(text))
 	return f, nil
 }
 

@@ -82,9 +82,9 @@ func Member(members []MemberStatus, typed string) (string, error) {
 	case len(meant) == 1:
 		return meant[0], nil
 	case len(meant) > 1:
-		return "", config.Bad("%q is ambiguous; use %s", typed, strings.Join(meant, " or "))
+		return "", config.Invalidf("%q is ambiguous; use %s", typed, strings.Join(meant, " or "))
 	}
-	return "", config.Bad("%q is not a member of this cluster; use one of %s", typed, strings.Join(all, ", "))
+	return "", config.Invalidf("%q is not a member of this cluster; use one of %s", typed, strings.Join(all, ", "))
 }
 
 // Cluster returns every member's own status. It fails only if the local director does.

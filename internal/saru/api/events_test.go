@@ -24,7 +24,7 @@ func TestFailedShareHidesNoOther(t *testing.T) {
 	go http.Serve(ln, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.FormValue("share") {
 		case "":
-			control.JSON(w, st)
+			control.WriteJSON(w, st)
 		case "2":
 			http.Error(w, "no answer", http.StatusServiceUnavailable)
 		default:

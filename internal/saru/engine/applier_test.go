@@ -94,7 +94,7 @@ func TestKernelRefuses(t *testing.T) {
 			t.Errorf("tried %d times in %d heartbeats", r.applied, beats)
 		}
 		for range 5 {
-			if _, err := desired.Look(&Table{t.Context(), e.applier, "saru"}); !errors.Is(err, errNoMemory) {
+			if _, err := desired.Reconcile(&Table{t.Context(), e.applier, "saru"}); !errors.Is(err, errNoMemory) {
 				t.Errorf("a look at the table: %v", err)
 			}
 		}

@@ -9,7 +9,7 @@ import (
 	"saru/membership"
 )
 
-// A Table is the share's table in nftables, as a desired.Thing. The applier
+// A Table is the share's table in nftables, as a desired.Object. The applier
 // replaces it, so that the core learns of changes and losses in the order of the kernel.
 type Table struct {
 	ctx  context.Context // ends with the applier
@@ -17,7 +17,7 @@ type Table struct {
 	name string
 }
 
-// Table returns the share's table for a desired.Keeper. ctx must end when the helpers do.
+// Table returns the share's table for a desired.Reconciler. ctx must end when the helpers do.
 func (e *Engine) Table(ctx context.Context, name string) *Table {
 	return &Table{ctx, e.applier, name}
 }
@@ -28,13 +28,13 @@ var errForeignChange = errors.New("it differs from the table that saru wrote")
 
 func (t *Table) String() string { return "the table " + t.name }
 
-// Alarm implements desired.Alarmed: a heartbeat found the table gone.
+// Alarm implements desired.AlarmingObject: a heartbeat found the table gone.
 func (t *Table) Alarm() <-chan struct{} { return t.a.verify }
 
-// Wanted implements desired.Thing.
+// Wanted implements desired.Object.
 func (t *Table) Wanted() desired.State { return desired.State{t.String(): intact} }
 
-// Found implements desired.Thing.
+// Found implements desired.Object.
 func (t *Table) Found() (desired.State, error) {
 	const unread = "cannot read the nftables table; trying again each second"
 	found := t.Wanted()
@@ -55,7 +55,7 @@ func (t *Table) Found() (desired.State, error) {
 	})
 }
 
-// Restore implements desired.Thing. The new table is closed until the core opens it.
+// Restore implements desired.Object. The new table is closed until the core opens it.
 func (t *Table) Restore() error {
 	return t.a.between(t.ctx, func() error {
 		if _, err := t.a.reset(errForeignChange); err != nil {

@@ -47,7 +47,7 @@ func newPoller(fds ...int) (*poller, error) {
 		return nil, errors.Join(err, w.close())
 	}
 	w.ready = func(fd uintptr) bool {
-		ready, err := rawsys.Ready(int(fd))
+		ready, err := rawsys.HasEpollEvent(int(fd))
 		return ready || err != nil && !errors.Is(err, unix.EINTR)
 	}
 	return w, nil

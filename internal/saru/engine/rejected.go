@@ -39,11 +39,11 @@ type rejection struct {
 type rejections struct {
 	all     []rejection
 	unnamed uint64 // messages whose sender was not listed or logged
-	lines   limit.Pace
+	lines   limit.RateLimiter
 }
 
 func newRejections() rejections {
-	return rejections{lines: limit.Pace{Every: rejectionEvery, Burst: rejectionLines}}
+	return rejections{lines: limit.RateLimiter{Interval: rejectionEvery, Burst: rejectionLines}}
 }
 
 // add records a sender, and returns it if it is new.

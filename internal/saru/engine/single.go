@@ -54,7 +54,7 @@ func (e *Engine) PinOwner(ctx context.Context) error {
 }
 
 // Move pins the share to the named director, and returns when that one serves. A wrong
-// name is a config.Bad.
+// name is a config.Invalidf.
 func (e *Engine) Move(ctx context.Context, name string) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, MoveWithin, fmt.Errorf("the share has not reached %s after %v; the request stays in force, and 'saru status' shows the owner", name, MoveWithin))
 	defer cancel()
@@ -102,9 +102,9 @@ func moveTarget(s *membership.Snapshot, name string) (to membership.MemberInfo, 
 	slices.Sort(all)
 	switch {
 	case len(named) == 0:
-		return to, config.Bad("director %q: not a director of this share; use one of %s", name, strings.Join(all, ", "))
+		return to, config.Invalidf("director %q: not a director of this share; use one of %s", name, strings.Join(all, ", "))
 	case len(named) > 1:
-		return to, config.Bad("director %q: several have this host name; use one of %s", name, strings.Join(named, ", "))
+		return to, config.Invalidf("director %q: several have this host name; use one of %s", name, strings.Join(named, ", "))
 	case s.Frozen:
 		return to, errors.New("not moved: planned moves are stopped; run 'saru unfreeze' first")
 	case !isTaker(to):

@@ -37,7 +37,7 @@ func (e *Engine) Status(ctx context.Context, st *api.Status) (*Report, error) {
 			snap.Why = cmp.Or(e.whyLess(), snap.Why)
 		}
 		st.Foreigners = e.rejected.recent(now)
-		return &Report{snap, addrs, Limited{e.lateConflicts, e.drops[seal.ErrUnknown], e.rejected.unnamed}}
+		return &Report{snap, addrs, Limited{e.lateConflicts, e.drops[seal.ErrTooManySenders], e.rejected.unnamed}}
 	})
 }
 

@@ -116,7 +116,7 @@ func (e *Engine) turn() {
 	switch now := clock.Sub(e.start); {
 	case now >= e.nextTick:
 		e.worstTick = max(e.worstTick, now-e.nextTick)
-		if e.sleep.More() > 0 {
+		if e.sleep.SinceLastCall() > 0 {
 			e.core.Suspended(now)
 			e.perform()
 		}

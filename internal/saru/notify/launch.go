@@ -43,7 +43,7 @@ func (n *Notifier) perform(ctx context.Context, c change, args []string, more ..
 		err = fmt.Errorf("exit status %d", r.Status)
 	}
 	n.count(failed)
-	text := err.Error() + api.Because(r.Line())
+	text := err.Error() + api.Because(r.FirstLine())
 	return fmt.Errorf("%s: %s%s", name, text, sandboxHint(text))
 }
 

@@ -35,7 +35,7 @@ func TestSloppyIsRefused(t *testing.T) {
 		}
 		set(name, "1")
 		err := notSloppy(dir)
-		if !config.IsLate(err) || !strings.Contains(err.Error(), "net.ipv4.vs."+name+" = 1") {
+		if !config.IsNotReady(err) || !strings.Contains(err.Error(), "net.ipv4.vs."+name+" = 1") {
 			t.Errorf("%s = 1: %v", name, err)
 		}
 	}

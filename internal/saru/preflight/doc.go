@@ -4,6 +4,6 @@
 // What must hold:
 //
 //   - No check leaves anything behind in the kernel.
-//   - A fault that waiting may cure is a config.Late. A missing kernel feature
-//     that needs another configuration is a config.Bad.
+//   - A fault that waiting may cure is a config.NotReadyf. A missing kernel feature
+//     that needs another configuration is a config.Invalidf.
 package preflight

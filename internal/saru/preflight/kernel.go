@@ -31,12 +31,12 @@ func Possible(s *settings.Share) error {
 	}
 	if s.Mode.UsesOwnMAC() {
 		if err := forward.Probe(); err != nil {
-			return config.BadAddress(err, "share.mode = %q: %w", s.Mode, err)
+			return config.ListenErrorf(err, "share.mode = %q: %w", s.Mode, err)
 		}
 	}
 	if s.Inside != nil {
 		if err := nft.ProbeInside(); err != nil {
-			return config.Bad("share.inside: %v", err)
+			return config.Invalidf("share.inside: %v", err)
 		}
 	}
 	return nil
@@ -54,9 +54,9 @@ func probeFilter(backend string) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, os.ErrPermission):
-		return config.Bad("%v; run saru as root, or with CAP_NET_ADMIN and CAP_NET_RAW", err)
+		return config.Invalidf("%v; run saru as root, or with CAP_NET_ADMIN and CAP_NET_RAW", err)
 	case errors.Is(err, nft.ErrNotSupported):
-		return config.Bad("this kernel cannot fence a share: %v; use one with %s", err, needs)
+		return config.Invalidf("this kernel cannot fence a share: %v; use one with %s", err, needs)
 	}
 	return fmt.Errorf("ask the kernel whether it can fence a share: %w", err)
 }
@@ -69,9 +69,9 @@ func probeBPF(s *settings.Share) error {
 	err := bpf.Probe(bpf.Options{XDP: s.XDP})
 	switch {
 	case errors.Is(err, nft.ErrNotSupported):
-		return config.Bad("share.backend = %q: %v; use %s, or backend %q", s.Backend, err, bpfNeeds, settings.BackendRules)
+		return config.Invalidf("share.backend = %q: %v; use %s, or backend %q", s.Backend, err, bpfNeeds, settings.BackendRules)
 	case errors.Is(err, os.ErrPermission):
-		return config.Bad("share.backend = %q: %v; under systemd, copy examples/saru-bpf.conf to /etc/systemd/system/saru.service.d/", s.Backend, err)
+		return config.Invalidf("share.backend = %q: %v; under systemd, copy examples/saru-bpf.conf to /etc/systemd/system/saru.service.d/", s.Backend, err)
 	}
 	return err
 }
@@ -89,7 +89,7 @@ func hasIPVS(s *settings.Share) error {
 	}
 	c, err := ipvs.Dial()
 	if errors.Is(err, ipvs.ErrNotSupported) {
-		return config.Late("share.target = \"ipvs\": this kernel has no IPVS; load ip_vs, or use \"local\" if the directors answer themselves")
+		return config.NotReadyf("share.target = \"ipvs\": this kernel has no IPVS; load ip_vs, or use \"local\" if the directors answer themselves")
 	}
 	if err != nil {
 		return fmt.Errorf("ask the kernel for IPVS: %w", err)
@@ -108,7 +108,7 @@ func notSloppy(sysctls string) error {
 		// Where IPVS is not there yet, it starts with 0.
 		b, err := os.ReadFile(filepath.Join(sysctls, name))
 		if v := strings.TrimSpace(string(b)); err == nil && v != "0" {
-			return config.Late("net.ipv4.vs.%s = %s: a director that takes a share over would move established connections to other real servers; set it to 0", name, v)
+			return config.NotReadyf("net.ipv4.vs.%s = %s: a director that takes a share over would move established connections to other real servers; set it to 0", name, v)
 		}
 	}
 	return nil
@@ -128,7 +128,7 @@ func forwards(s *settings.Share) error {
 		return fmt.Errorf("share.inside: %w", err)
 	}
 	if strings.TrimSpace(string(b)) == "0" {
-		return config.Late("share.inside: %s = 0, so the kernel drops real servers' replies; set it to 1", strings.ReplaceAll(key, "/", "."))
+		return config.NotReadyf("share.inside: %s = 0, so the kernel drops real servers' replies; set it to 1", strings.ReplaceAll(key, "/", "."))
 	}
 	return nil
 }

@@ -17,11 +17,11 @@ func TestNoDescriptorsAreNoOldKernel(t *testing.T) {
 	need.Root(t)
 	sarutest.WithoutDescriptors(t, func() {
 		for _, backend := range []string{settings.BackendRules, settings.BackendQueues} {
-			if err := probeFilter(backend); !limit.Exhausted(err) || config.ExitStatus(err) != 1 {
+			if err := probeFilter(backend); !limit.IsExhausted(err) || config.ExitStatus(err) != 1 {
 				t.Errorf("%s: %v, exit status %d, want 1", backend, err, config.ExitStatus(err))
 			}
 		}
-		if err := forward.Probe(); !limit.Exhausted(err) {
+		if err := forward.Probe(); !limit.IsExhausted(err) {
 			t.Errorf("mode forward: %v", err)
 		}
 	})

@@ -57,7 +57,7 @@ func Inspect(s *settings.Share) error {
 // one the share runs closed, and the node still votes over the cluster's network.
 func isUp(device string) error {
 	if ifi, err := net.InterfaceByName(device); err == nil && ifi.Flags&net.FlagUp == 0 {
-		return config.Late("interface %s is down; run 'ip link set %[1]s up'", device)
+		return config.NotReadyf("interface %s is down; run 'ip link set %[1]s up'", device)
 	}
 	return nil
 }
@@ -70,11 +70,11 @@ func (p *placement) hasIPv6() error {
 		return nil
 	}
 	if _, err := os.Stat(sysctls); errors.Is(err, fs.ErrNotExist) {
-		return config.Late("%s has %s, but the kernel has no IPv6; load its module, or boot without ipv6.disable=1", p.key, settings.VIPText(p.vips[i]))
+		return config.NotReadyf("%s has %s, but the kernel has no IPv6; load its module, or boot without ipv6.disable=1", p.key, settings.VIPText(p.vips[i]))
 	}
 	for _, device := range []string{"lo", p.device} {
 		if b, err := os.ReadFile(sysctls + device + "/disable_ipv6"); err == nil && strings.TrimSpace(string(b)) != "0" {
-			return config.Late("%s has %s, but IPv6 is switched off on %s; run 'sysctl net/ipv6/conf/%[3]s/disable_ipv6=0'", p.key, settings.VIPText(p.vips[i]), device)
+			return config.NotReadyf("%s has %s, but IPv6 is switched off on %s; run 'sysctl net/ipv6/conf/%[3]s/disable_ipv6=0'", p.key, settings.VIPText(p.vips[i]), device)
 		}
 	}
 	return nil
@@ -86,7 +86,7 @@ func (p *placement) notOwn() error {
 	all, err := strays(p.vips)
 	for _, a := range all {
 		if a.sole {
-			return config.Late("%s has %v, which is this machine's own address on %s; share another address, or give %[3]s another one and %s",
+			return config.NotReadyf("%s has %v, which is this machine's own address on %s; share another address, or give %[3]s another one and %s",
 				p.key, a.prefix.Addr(), a.device, RemoveAdvice(a.prefix, a.device))
 		}
 	}

@@ -12,16 +12,16 @@ const BindAuto = "auto"
 // there is none yet, the share waits, and loopback stands in.
 func (f *File) ownEntry(s *Share) (string, error) {
 	if len(f.Cluster.Join) == 0 {
-		return "", config.Bad("cluster.bind = %q: list all directors in cluster.join, this one too", BindAuto)
+		return "", config.Invalidf("cluster.bind = %q: list all directors in cluster.join, this one too", BindAuto)
 	}
 	for _, entry := range f.Cluster.Join {
 		at, err := endpoint("cluster.join", entry)
 		if err == nil {
 			err = localAddress("cluster.join", at.Addr())
 		}
-		if !config.IsLate(err) {
+		if !config.IsNotReady(err) {
 			return entry, err
 		}
 	}
-	return "127.0.0.1", s.Postpone(config.Late("cluster.bind = %q: this machine has no address of cluster.join = %q; list all directors there", BindAuto, f.Cluster.Join))
+	return "127.0.0.1", s.Postpone(config.NotReadyf("cluster.bind = %q: this machine has no address of cluster.join = %q; list all directors there", BindAuto, f.Cluster.Join))
 }

@@ -147,7 +147,7 @@ func readFile(path string) (File, error) {
 		return f, nil
 	}
 	var kind struct{ Share any }
-	if err != nil || toml.Unmarshal(config.Text(text), &kind) != nil {
+	if err != nil || toml.Unmarshal(config.NormalizeText(text), &kind) != nil {
 		return f, config.Load(path, &f) // for its error message
 	}
 	if _, many := kind.Share.([]any); !many {
@@ -158,7 +158,7 @@ func readFile(path string) (File, error) {
 		return f, err
 	}
 	if len(m.Share) == 0 {
-		return f, config.Bad("%s: share = [] names no share; remove the key for none, or write [[share]] sections", path)
+		return f, config.Invalidf("%s: share = [] names no share; remove the key for none, or write [[share]] sections", path)
 	}
 	for i := range m.Share {
 		m.Share[i].fill(&f.Share)
@@ -182,7 +182,7 @@ func Socket(path string) (string, error) {
 	if path == DefaultPath && !exists(path) {
 		return socket, nil
 	}
-	return config.Socket(path, socket)
+	return config.ReadSocketPath(path, socket)
 }
 
 func exists(path string) bool {

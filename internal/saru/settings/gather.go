@@ -30,7 +30,7 @@ func (g Gather) String() string { return gatherNames[g] }
 func parseGather(text string) (Gather, error) {
 	i := slices.Index(gatherNames, strings.ToLower(strings.TrimSpace(text)))
 	if i < 0 {
-		return 0, config.Bad("share.gather = %q: no such value; use %q, %q or %q", text, GatherAll, GatherMarks, GatherNone)
+		return 0, config.Invalidf("share.gather = %q: no such value; use %q, %q or %q", text, GatherAll, GatherMarks, GatherNone)
 	}
 	return Gather(i), nil
 }

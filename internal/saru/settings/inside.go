@@ -23,11 +23,11 @@ func (f *File) inside(s *Share) (err error) {
 	out := &Inside{Interface: in.Interface}
 	switch {
 	case len(s.VIPs) == 0:
-		return config.Bad("share.inside: there is no share; name share.addresses, or remove the section")
+		return config.Invalidf("share.inside: there is no share; name share.addresses, or remove the section")
 	case !s.IPVS:
-		return config.Bad("share.inside: LVS-NAT needs share.target = \"ipvs\"; remove the section, or change the target")
+		return config.Invalidf("share.inside: LVS-NAT needs share.target = \"ipvs\"; remove the section, or change the target")
 	case s.Sense&(partition.DstAddr|partition.DstPort) != 0:
-		return config.Bad("share.sense = %q: a real server's reply does not show the virtual address and port; with share.inside use \"src-port\", \"src-addr\" or both", f.Share.Sense)
+		return config.Invalidf("share.sense = %q: a real server's reply does not show the virtual address and port; with share.inside use \"src-port\", \"src-addr\" or both", f.Share.Sense)
 	}
 	ifi, err := s.lanInterface("share.inside.interface", in.Interface)
 	if err == nil {
@@ -43,15 +43,15 @@ func (f *File) inside(s *Share) (err error) {
 		out.OwnMAC = ifi.HardwareAddr
 	}
 	if bytes.Equal(out.MAC, s.MAC) {
-		return config.Bad("share.inside.mac = %q is share.mac, too; use another", out.MAC)
+		return config.Invalidf("share.inside.mac = %q is share.mac, too; use another", out.MAC)
 	}
 	gateway, err := virtualOne("share.inside.address", in.Address)
 	if err != nil || !gateway.IsSingleIP() {
-		return config.Bad("share.inside.address = %q: not the real servers' gateway, such as \"192.168.6.1\"", in.Address)
+		return config.Invalidf("share.inside.address = %q: not the real servers' gateway, such as \"192.168.6.1\"", in.Address)
 	}
 	out.Address = gateway.Addr()
 	if len(in.Networks) == 0 || len(in.Networks) > maxInside {
-		return config.Bad("share.inside.networks names %d networks; name the real servers', 1 to %d, such as \"192.168.6.0/24\"", len(in.Networks), maxInside)
+		return config.Invalidf("share.inside.networks names %d networks; name the real servers', 1 to %d, such as \"192.168.6.0/24\"", len(in.Networks), maxInside)
 	}
 	for _, t := range in.Networks {
 		n, err := virtualOne("share.inside.networks", t)
@@ -60,20 +60,20 @@ func (f *File) inside(s *Share) (err error) {
 		}
 		for _, v := range s.VIPs {
 			if n.Overlaps(v) {
-				return config.Bad("share.inside.networks = %q: the virtual address %s is in it; real servers and virtual addresses must not share a network", t, VIPText(v))
+				return config.Invalidf("share.inside.networks = %q: the virtual address %s is in it; real servers and virtual addresses must not share a network", t, VIPText(v))
 			}
 		}
 		out.Networks = append(out.Networks, n)
 	}
 	if slices.ContainsFunc(s.VIPs, func(v netip.Prefix) bool { return v.Contains(out.Address) }) {
-		return config.Bad("share.inside.address = %q is a virtual address of the share, too; use another", in.Address)
+		return config.Invalidf("share.inside.address = %q is a virtual address of the share, too; use another", in.Address)
 	}
 	if !slices.ContainsFunc(s.VIPs, func(v netip.Prefix) bool { return v.IsSingleIP() && v.Addr().Is4() == out.Address.Is4() }) {
-		return config.Bad("share.inside.address = %q: share.addresses has no single address of its family", in.Address)
+		return config.Invalidf("share.inside.address = %q: share.addresses has no single address of its family", in.Address)
 	}
 	s.Inside = out
 	if _, err := partition.NewDivider(s.Plan()); err != nil {
-		return config.Bad("share.inside: %v", err)
+		return config.Invalidf("share.inside: %v", err)
 	}
 	return nil
 }

@@ -40,22 +40,22 @@ func (l LeaseDuration) String() string {
 func (f *File) lease(s *Share) error {
 	t := &f.Timing
 	if s.TrustPing = t.TrustPing; t.TrustPing && (t.Lease != autoLease || len(f.Cluster.Ping) == 0 || len(s.Voters) > 0) {
-		return config.Bad("timing.trust_ping = true: it needs timing.lease = \"auto\", cluster.ping and quorum \"lan\"; set these, or remove the key")
+		return config.Invalidf("timing.trust_ping = true: it needs timing.lease = \"auto\", cluster.ping and quorum \"lan\"; set these, or remove the key")
 	}
 	if t.Lease != autoLease {
 		if s.Lease = time.Duration(t.Lease); t.MaxLease.Std() != defaultLease {
-			return config.Bad("timing.max_lease = %q: only with timing.lease = \"auto\"; set that, or remove the key", t.MaxLease)
+			return config.Invalidf("timing.max_lease = %q: only with timing.lease = \"auto\"; set that, or remove the key", t.MaxLease)
 		}
 		return nil
 	}
 	s.Lease, s.ShortLeases = t.MaxLease.Std(), membership.ShortLeases(t.MaxLease.Std())
 	switch {
 	case t.Profile == "fast":
-		return config.Bad("timing.lease = \"auto\": the profile \"fast\" has a fixed lease; remove one of the two keys")
+		return config.Invalidf("timing.lease = \"auto\": the profile \"fast\" has a fixed lease; remove one of the two keys")
 	case s.Lease < defaultLease || s.Lease > maxLease:
-		return config.Bad("timing.max_lease = %q: use %v to %v", t.MaxLease, defaultLease, maxLease)
+		return config.Invalidf("timing.max_lease = %q: use %v to %v", t.MaxLease, defaultLease, maxLease)
 	case kernelHZ() < slowestHZ:
-		return config.Bad("timing.lease = \"auto\": this kernel's timers have %d Hz, %d are needed; use a fixed lease", kernelHZ(), slowestHZ)
+		return config.Invalidf("timing.lease = \"auto\": this kernel's timers have %d Hz, %d are needed; use a fixed lease", kernelHZ(), slowestHZ)
 	}
 	return nil
 }

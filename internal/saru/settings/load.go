@@ -49,7 +49,7 @@ func (f *File) Settings() (*Share, error) {
 // others validates the shares after the first, and checks all shares for conflicts.
 func (f *File) others(first *Share) (all []*Share, err error) {
 	if len(f.more) >= MaxShares {
-		return nil, config.Bad("%d shares: use at most %d", len(f.more)+1, MaxShares)
+		return nil, config.Invalidf("%d shares: use at most %d", len(f.more)+1, MaxShares)
 	}
 	seen := []*Share{first}
 	for i, section := range f.more {

@@ -18,9 +18,9 @@ import (
 // collects them in Share.Missing and goes on, so that a mistake further down in the file
 // is still reported at once.
 
-// Postpone records err as missing if it is of config.Late. It returns any other error.
+// Postpone records err as missing if it is of config.NotReadyf. It returns any other error.
 func (s *Share) Postpone(err error) error {
-	if !config.IsLate(err) {
+	if !config.IsNotReady(err) {
 		return err
 	}
 	s.Missing = append(s.Missing, err)
@@ -48,7 +48,7 @@ func localAddress(key string, a netip.Addr) error {
 	if a.IsLoopback() {
 		return nil // all of 127.0.0.0/8 is local
 	}
-	return config.Late("%s = %q: no interface of this machine has this address; it has %s", key, a, strings.Join(have, ", "))
+	return config.NotReadyf("%s = %q: no interface of this machine has this address; it has %s", key, a, strings.Join(have, ", "))
 }
 
 // lanInterface returns the LAN interface that key names. For a missing interface it returns
@@ -58,21 +58,21 @@ func (s *Share) lanInterface(key, name string) (*net.Interface, error) {
 	// characters come from pasted text.
 	wrong := func(c rune) bool { return !unicode.IsPrint(c) || strings.ContainsRune("/: ", c) }
 	if name == "" || len(name) >= unix.IFNAMSIZ || strings.ContainsFunc(name, wrong) {
-		return nil, config.Bad("%s = %q: not the name of an interface; use one that 'ip link' lists, such as \"eth0\"", key, name)
+		return nil, config.Invalidf("%s = %q: not the name of an interface; use one that 'ip link' lists, such as \"eth0\"", key, name)
 	}
 	ifi, err := lanInterface(key, name)
 	if err != nil {
 		return &net.Interface{Name: name}, s.Postpone(err)
 	}
 	if len(ifi.HardwareAddr) != 6 {
-		return nil, config.Bad("%s = %q: not an Ethernet interface; name the interface of that LAN", key, name)
+		return nil, config.Invalidf("%s = %q: not an Ethernet interface; name the interface of that LAN", key, name)
 	}
 	return ifi, nil
 }
 
 // lanInterface returns the interface of a LAN that key names.
 func lanInterface(key, name string) (*net.Interface, error) {
-	ifi, err := config.Interface(key, name)
+	ifi, err := config.LookupInterface(key, name)
 	if err != nil {
 		return nil, err
 	}
@@ -86,7 +86,7 @@ func usable(key string, ifi *net.Interface, sharedMAC bool) error {
 	}
 	why, err := lan.Unusable(ifi, sharedMAC)
 	if why != "" {
-		return config.Bad("%s = %q: %s", key, ifi.Name, why)
+		return config.Invalidf("%s = %q: %s", key, ifi.Name, why)
 	}
 	return err
 }
@@ -95,10 +95,10 @@ func usable(key string, ifi *net.Interface, sharedMAC bool) error {
 func sharedMAC(key, text string, ifi *net.Interface) (net.HardwareAddr, error) {
 	mac, err := net.ParseMAC(text)
 	if err != nil || len(mac) != 6 || mac[0]&1 != 0 || bytes.Equal(mac, make([]byte, 6)) {
-		return nil, config.Bad("%s = %q: not a unicast Ethernet address such as \"02:00:5e:00:01:c9\"", key, text)
+		return nil, config.Invalidf("%s = %q: not a unicast Ethernet address such as \"02:00:5e:00:01:c9\"", key, text)
 	}
 	if bytes.Equal(mac, ifi.HardwareAddr) {
-		return nil, config.Bad("%s = %q is the MAC of %s; the shared MAC must belong to no interface", key, text, ifi.Name)
+		return nil, config.Invalidf("%s = %q is the MAC of %s; the shared MAC must belong to no interface", key, text, ifi.Name)
 	}
 	return mac, nil
 }

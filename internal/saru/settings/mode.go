@@ -68,16 +68,16 @@ func parseMode(text string) (Mode, error) {
 		names = append(names, strconv.Quote(row.name))
 	}
 	last := len(names) - 1
-	return 0, config.Bad("share.mode = %q: no such value; use %s or %s", text, strings.Join(names[:last], ", "), names[last])
+	return 0, config.Invalidf("share.mode = %q: no such value; use %s or %s", text, strings.Join(names[:last], ", "), names[last])
 }
 
 // validateBackend validates share.backend and share.xdp.
 func (f *File) validateBackend(s *Share) error {
 	if s.Backend = f.Share.Backend; s.Backend != BackendRules && s.Backend != BackendQueues && s.Backend != BackendBPF {
-		return config.Bad("share.backend = %q: no such value; use %q, %q or %q", s.Backend, BackendRules, BackendBPF, BackendQueues)
+		return config.Invalidf("share.backend = %q: no such value; use %q, %q or %q", s.Backend, BackendRules, BackendBPF, BackendQueues)
 	}
 	if s.XDP = f.Share.XDP; s.XDP && s.Backend != BackendBPF {
-		return config.Bad("share.xdp = true: only with backend %q; set that, or remove the key", BackendBPF)
+		return config.Invalidf("share.xdp = true: only with backend %q; set that, or remove the key", BackendBPF)
 	}
 	return nil
 }
@@ -94,19 +94,19 @@ func (f *File) validateMode(s *Share) (err error) {
 			return err
 		}
 	case len(c.Prefer) > 0:
-		return config.Bad("share.prefer = %q: in mode %q all directors serve; set share.mode = %q, or remove the key", c.Prefer, s.Mode, ModeSingle)
+		return config.Invalidf("share.prefer = %q: in mode %q all directors serve; set share.mode = %q, or remove the key", c.Prefer, s.Mode, ModeSingle)
 	case !c.failsBack():
-		return config.Bad("share.failback = false: in mode %q all directors serve; set share.mode = %q, or remove the key", s.Mode, ModeSingle)
+		return config.Invalidf("share.failback = false: in mode %q all directors serve; set share.mode = %q, or remove the key", s.Mode, ModeSingle)
 	}
 	switch {
 	case s.Mode == ModeAuto && s.Backend == BackendQueues:
-		return config.Bad("share.backend = %q: mode %q needs backend %q or %q; use one, or choose a mode", s.Backend, s.Mode, BackendRules, BackendBPF)
+		return config.Invalidf("share.backend = %q: mode %q needs backend %q or %q; use one, or choose a mode", s.Backend, s.Mode, BackendRules, BackendBPF)
 	case !s.Mode.UsesSharedMAC() && c.MAC != "":
-		return config.Bad("share.mac = %q: mode %q uses the interfaces' own addresses; remove the key", c.MAC, s.Mode)
+		return config.Invalidf("share.mac = %q: mode %q uses the interfaces' own addresses; remove the key", c.MAC, s.Mode)
 	case s.Mode.Forwards() && s.XDP:
-		return config.Bad("share.xdp = true: mode %q forwards other directors' packets, which XDP would drop; remove the key", s.Mode)
+		return config.Invalidf("share.xdp = true: mode %q forwards other directors' packets, which XDP would drop; remove the key", s.Mode)
 	case c.Inside != nil && (s.Mode.Forwards() || s.Backend == BackendQueues):
-		return config.Bad("share.inside: only with mode %q or %q, and backend %q or %q", ModeFlood, ModeSingle, BackendRules, BackendBPF)
+		return config.Invalidf("share.inside: only with mode %q or %q, and backend %q or %q", ModeFlood, ModeSingle, BackendRules, BackendBPF)
 	}
 	return nil
 }
@@ -118,18 +118,18 @@ func (f *File) validateSingleOwner(s *Share) error {
 	c := &f.Share
 	switch {
 	case c.Inside != nil && c.Inside.MAC != "":
-		return config.Bad("share.inside.mac = %q: mode %q uses the interfaces' own addresses; remove the key", c.Inside.MAC, s.Mode)
+		return config.Invalidf("share.inside.mac = %q: mode %q uses the interfaces' own addresses; remove the key", c.Inside.MAC, s.Mode)
 	case c.XDP:
-		return config.Bad("share.xdp = true: in mode %q no other director's packets arrive; remove the key", s.Mode)
+		return config.Invalidf("share.xdp = true: in mode %q no other director's packets arrive; remove the key", s.Mode)
 	case len(c.Prefer) > membership.MaxNodes:
-		return config.Bad("share.prefer names %d directors; a cluster has at most %d", len(c.Prefer), membership.MaxNodes)
+		return config.Invalidf("share.prefer names %d directors; a cluster has at most %d", len(c.Prefer), membership.MaxNodes)
 	}
 	for i, name := range c.Prefer {
-		if err := config.Name("share.prefer", name, membership.MaxName); err != nil {
+		if err := config.CheckName("share.prefer", name, membership.MaxName); err != nil {
 			return err
 		}
 		if slices.Contains(c.Prefer[:i], name) {
-			return config.Bad("share.prefer names %q twice; remove one", name)
+			return config.Invalidf("share.prefer names %q twice; remove one", name)
 		}
 	}
 	s.Preference = membership.Preference{Order: c.Prefer, Failback: c.failsBack()}

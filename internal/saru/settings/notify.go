@@ -51,10 +51,10 @@ func (f *File) notify(s *Share) (err error) {
 		n, section = f.Share.Notify, "share.notify"
 	}
 	if len(f.Notify.Resources) > 0 && (len(f.more) > 0 || f.Share.Notify != nil) {
-		return config.Bad("notify.resources: resources follow one share; move the key to that share's [share.notify]")
+		return config.Invalidf("notify.resources: resources follow one share; move the key to that share's [share.notify]")
 	}
 	if s.Notify, err = n.validate(s.ID); err != nil {
-		return config.Bad("%s.%v", section, err)
+		return config.Invalidf("%s.%v", section, err)
 	}
 	return nil
 }
@@ -68,7 +68,7 @@ func (n *NotifySection) validate(share int) (v Notify, err error) {
 	if v.Timeout < 100*time.Millisecond || v.Timeout > 10*time.Minute {
 		return v, fmt.Errorf("timeout = %q: use 100ms to 10m", v.Timeout)
 	}
-	if _, err := program.Credential(n.User); err != nil {
+	if _, err := program.LookupCredential(n.User); err != nil {
 		return v, fmt.Errorf("user: %w; add it, or name another", err)
 	}
 	for _, p := range []struct{ key, line string }{

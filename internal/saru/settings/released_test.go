@@ -29,7 +29,7 @@ func TestReleasedValues(t *testing.T) {
 		}
 		text = strings.ReplaceAll(text, "KEY", key) // the shape depends on the key
 		s, err := load(t, text)
-		if err == nil && reflect.DeepEqual(s.File, DefaultFile()) || err != nil && !config.IsLate(err) {
+		if err == nil && reflect.DeepEqual(s.File, DefaultFile()) || err != nil && !config.IsNotReady(err) {
 			t.Errorf("%s: %v", line, err)
 		}
 		if s, err := Read(sarutest.ConfigFile(t, text)); err == nil && len(s.VIPs) > 0 {

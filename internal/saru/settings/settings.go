@@ -58,7 +58,7 @@ type Share struct {
 	Debug       bool // log more
 	Notify      Notify
 
-	Missing []error // reasons why the share must wait, each a config.Late
+	Missing []error // reasons why the share must wait, each a config.NotReadyf
 
 	Whole  *File    // with all shares
 	Others []*Share // of the other shares

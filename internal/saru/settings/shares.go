@@ -25,7 +25,7 @@ func (s *Share) shift() error {
 	by := s.rank * portsPerShare
 	move := func(key string, at netip.AddrPort) (netip.AddrPort, error) {
 		if int(at.Port())+by > 65534 {
-			return at, config.Bad("%s = %q: share %d takes the ports from %d on; use a lower one", key, at, s.ID, int(at.Port())+by)
+			return at, config.Invalidf("%s = %q: share %d takes the ports from %d on; use a lower one", key, at, s.ID, int(at.Port())+by)
 		}
 		return netip.AddrPortFrom(at.Addr(), at.Port()+uint16(by)), nil
 	}
@@ -51,18 +51,18 @@ func (s *Share) shift() error {
 // apart refuses two shares with the same id or MAC, or with overlapping addresses.
 func apart(a, b *Share) error {
 	if a.ID == b.ID {
-		return config.Bad("share.id = %d names two shares; give each its own", a.ID)
+		return config.Invalidf("share.id = %d names two shares; give each its own", a.ID)
 	}
 	for _, v := range a.VIPs {
 		for _, w := range b.VIPs {
 			if v.Overlaps(w) {
-				return config.Bad("share.addresses: %s of share %d and %s of share %d overlap", VIPText(v), a.ID, VIPText(w), b.ID)
+				return config.Invalidf("share.addresses: %s of share %d and %s of share %d overlap", VIPText(v), a.ID, VIPText(w), b.ID)
 			}
 		}
 	}
 	// Except in mode flood, all shares of an interface have its own address.
 	if len(a.MAC) > 0 && !(a.Mode.UsesOwnMAC() && b.Mode.UsesOwnMAC()) && bytes.Equal(a.MAC, b.MAC) {
-		return config.Bad("share.mac = %q is used by shares %d and %d; give each its own", a.MAC, a.ID, b.ID)
+		return config.Invalidf("share.mac = %q is used by shares %d and %d; give each its own", a.MAC, a.ID, b.ID)
 	}
 	return insidesApart(a, b)
 }
@@ -76,12 +76,12 @@ func insidesApart(a, b *Share) error {
 			continue
 		}
 		if bytes.Equal(in.MAC, other.MAC) {
-			return config.Bad("share.inside.mac = %q of share %d is share.mac of share %d; give each its own", in.MAC, pair[0].ID, other.ID)
+			return config.Invalidf("share.inside.mac = %q of share %d is share.mac of share %d; give each its own", in.MAC, pair[0].ID, other.ID)
 		}
 		for _, n := range in.Networks {
 			for _, v := range other.VIPs {
 				if n.Overlaps(v) {
-					return config.Bad("share.inside.networks = %q of share %d: the virtual address %s of share %d is in it", n, pair[0].ID, VIPText(v), other.ID)
+					return config.Invalidf("share.inside.networks = %q of share %d: the virtual address %s of share %d is in it", n, pair[0].ID, VIPText(v), other.ID)
 				}
 			}
 		}
@@ -90,13 +90,13 @@ func insidesApart(a, b *Share) error {
 		return nil
 	}
 	if a.Inside.Address == b.Inside.Address || bytes.Equal(a.Inside.MAC, b.Inside.MAC) {
-		return config.Bad("share.inside: shares %d and %d have one gateway, %v at %v and %v at %v; give each its own address and MAC",
+		return config.Invalidf("share.inside: shares %d and %d have one gateway, %v at %v and %v at %v; give each its own address and MAC",
 			a.ID, b.ID, a.Inside.Address, a.Inside.MAC, b.Inside.Address, b.Inside.MAC)
 	}
 	for _, n := range a.Inside.Networks {
 		for _, m := range b.Inside.Networks {
 			if n.Overlaps(m) {
-				return config.Bad("share.inside.networks: %v of share %d and %v of share %d overlap; a real server's network belongs to one share", n, a.ID, m, b.ID)
+				return config.Invalidf("share.inside.networks: %v of share %d and %v of share %d overlap; a real server's network belongs to one share", n, a.ID, m, b.ID)
 			}
 		}
 	}

@@ -27,26 +27,26 @@ func (f *File) timing(s *Share) error {
 	case "default":
 	case "fast":
 		if s.Lease != defaultLease && s.Lease != fastLease {
-			return config.Bad("timing.lease = %q: the profile \"fast\" has a lease of %v; remove one of the two keys", s.Lease, fastLease)
+			return config.Invalidf("timing.lease = %q: the profile \"fast\" has a lease of %v; remove one of the two keys", s.Lease, fastLease)
 		}
 		s.Lease = fastLease
 		if hz := kernelHZ(); hz < slowestHZ {
-			return config.Bad("timing.profile = \"fast\": this kernel's timers have %d Hz, %d are needed; use \"default\"", hz, slowestHZ)
+			return config.Invalidf("timing.profile = \"fast\": this kernel's timers have %d Hz, %d are needed; use \"default\"", hz, slowestHZ)
 		}
 	default:
-		return config.Bad("timing.profile = %q: no such value; use \"default\" or \"fast\"", f.Timing.Profile)
+		return config.Invalidf("timing.profile = %q: no such value; use \"default\" or \"fast\"", f.Timing.Profile)
 	}
 	if s.Lease < minLease || s.Lease > maxLease {
-		return config.Bad("timing.lease = %q: use %v to %v", s.Lease, minLease, maxLease)
+		return config.Invalidf("timing.lease = %q: use %v to %v", s.Lease, minLease, maxLease)
 	}
 	if s.kernelLease(kernelHZ()) < minLease/2 {
-		return config.Bad("timing.lease = %q: this kernel's timers, of %d Hz, are too coarse for it; use a longer one", s.Lease, kernelHZ())
+		return config.Invalidf("timing.lease = %q: this kernel's timers, of %d Hz, are too coarse for it; use a longer one", s.Lease, kernelHZ())
 	}
 	if s.Delay != 0 && s.Delay < time.Millisecond || s.Delay > time.Hour {
-		return config.Bad("timing.delay = %q: use \"0s\", or \"1ms\" to \"1h\"", s.Delay)
+		return config.Invalidf("timing.delay = %q: use \"0s\", or \"1ms\" to \"1h\"", s.Delay)
 	}
 	if s.ResetDelay != 0 && s.ResetDelay < minResetDelay || s.ResetDelay > time.Minute {
-		return config.Bad("timing.reset_delay = %q: use \"0s\", or %q to \"1m\"", s.ResetDelay, minResetDelay)
+		return config.Invalidf("timing.reset_delay = %q: use \"0s\", or %q to \"1m\"", s.ResetDelay, minResetDelay)
 	}
 	return nil
 }

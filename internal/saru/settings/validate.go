@@ -32,7 +32,7 @@ func (f *File) first() (*Share, error) {
 }
 
 func (f *File) cluster(s *Share) (err error) {
-	if err = config.Name("cluster.name", s.Cluster, membership.MaxName); err != nil {
+	if err = config.CheckName("cluster.name", s.Cluster, membership.MaxName); err != nil {
 		return err
 	}
 	if s.Node = f.Cluster.Node; s.Node == "" {
@@ -40,11 +40,11 @@ func (f *File) cluster(s *Share) (err error) {
 			return fmt.Errorf("host name: %w", err)
 		}
 	}
-	if err = config.Name("cluster.node", s.Node, membership.MaxName); err != nil {
+	if err = config.CheckName("cluster.node", s.Node, membership.MaxName); err != nil {
 		return err
 	}
 	if s.Weight < 1 || s.Weight > partition.MaxWeight {
-		return config.Bad("cluster.weight = %d: use 1 to %d", s.Weight, partition.MaxWeight)
+		return config.Invalidf("cluster.weight = %d: use 1 to %d", s.Weight, partition.MaxWeight)
 	}
 	bind := f.Cluster.Bind
 	switch bind {
@@ -54,7 +54,7 @@ func (f *File) cluster(s *Share) (err error) {
 		}
 	case "":
 		if len(f.Cluster.Join) > 0 {
-			return config.Bad("cluster.bind is not set: give the address that the others reach this node at, as in \"10.9.0.2:%d\", or %q for its entry in cluster.join", DefaultPort, BindAuto)
+			return config.Invalidf("cluster.bind is not set: give the address that the others reach this node at, as in \"10.9.0.2:%d\", or %q for its entry in cluster.join", DefaultPort, BindAuto)
 		}
 		bind = "127.0.0.1"
 	}
@@ -62,7 +62,7 @@ func (f *File) cluster(s *Share) (err error) {
 		return err
 	}
 	if a := s.Bind.Addr(); a.IsUnspecified() || a.IsMulticast() {
-		return config.Bad("cluster.bind = %q: give the one address that the others reach this node at", bind)
+		return config.Invalidf("cluster.bind = %q: give the one address that the others reach this node at", bind)
 	}
 	s.Node = f.nodeName(s)
 	if err := s.Postpone(localAddress("cluster.bind", s.Bind.Addr())); err != nil {
@@ -76,12 +76,12 @@ func (f *File) cluster(s *Share) (err error) {
 		s.Join = append(s.Join, at)
 	}
 	if len(s.Join) > membership.MaxNodes {
-		return config.Bad("cluster.join names %d nodes; a cluster has at most %d", len(s.Join), membership.MaxNodes)
+		return config.Invalidf("cluster.join names %d nodes; a cluster has at most %d", len(s.Join), membership.MaxNodes)
 	}
 	for _, p := range f.Cluster.Ping {
 		a, err := netip.ParseAddr(p)
 		if err != nil || !a.Is4() {
-			return config.Bad("cluster.ping = %q: not an IPv4 address such as \"10.9.0.254\"", p)
+			return config.Invalidf("cluster.ping = %q: not an IPv4 address such as \"10.9.0.254\"", p)
 		}
 		s.Ping = append(s.Ping, a)
 	}
@@ -95,38 +95,38 @@ func (f *File) quorum(s *Share) error {
 	case "witness":
 		s.Witness = true
 	default:
-		return config.Bad("cluster.role = %q: no such value; use \"director\" or \"witness\"", f.Cluster.Role)
+		return config.Invalidf("cluster.role = %q: no such value; use \"director\" or \"witness\"", f.Cluster.Role)
 	}
 	switch f.Cluster.Quorum {
 	case "lan":
 		switch {
 		case len(f.Cluster.Voters) > 0:
-			return config.Bad("cluster.voters = %q: quorum \"lan\" has no voters; use \"majority\" or remove the key", f.Cluster.Voters)
+			return config.Invalidf("cluster.voters = %q: quorum \"lan\" has no voters; use \"majority\" or remove the key", f.Cluster.Voters)
 		case s.Witness:
-			return config.Bad("cluster.role = \"witness\": quorum \"lan\" has no voters, so a witness changes nothing; use \"majority\" on all nodes")
+			return config.Invalidf("cluster.role = \"witness\": quorum \"lan\" has no voters, so a witness changes nothing; use \"majority\" on all nodes")
 		}
 		return nil
 	case "majority":
 	default:
-		return config.Bad("cluster.quorum = %q: no such value; use \"lan\" or \"majority\"", f.Cluster.Quorum)
+		return config.Invalidf("cluster.quorum = %q: no such value; use \"lan\" or \"majority\"", f.Cluster.Quorum)
 	}
 	switch n := len(f.Cluster.Voters); {
 	case n == 0:
-		return config.Bad("cluster.voters is not set: with quorum \"majority\" list all voting directors and witnesses; use the same list on every node, with an odd number of names if possible")
+		return config.Invalidf("cluster.voters is not set: with quorum \"majority\" list all voting directors and witnesses; use the same list on every node, with an odd number of names if possible")
 	case n > membership.MaxNodes:
-		return config.Bad("cluster.voters names %d nodes; at most %d vote", n, membership.MaxNodes)
+		return config.Invalidf("cluster.voters names %d nodes; at most %d vote", n, membership.MaxNodes)
 	}
 	for i, v := range f.Cluster.Voters {
-		if err := config.Name("cluster.voters", v, membership.MaxName); err != nil {
+		if err := config.CheckName("cluster.voters", v, membership.MaxName); err != nil {
 			return err
 		}
 		if slices.Contains(f.Cluster.Voters[:i], v) {
-			return config.Bad("cluster.voters names %q twice; remove one", v)
+			return config.Invalidf("cluster.voters names %q twice; remove one", v)
 		}
 		s.Voters = append(s.Voters, membership.ID(v))
 	}
 	if s.Witness && !slices.Contains(f.Cluster.Voters, s.Node) {
-		return config.Bad("cluster.voters = %q: this witness, %q, is not among them; a witness that does not vote is of no use", f.Cluster.Voters, s.Node)
+		return config.Invalidf("cluster.voters = %q: this witness, %q, is not among them; a witness that does not vote is of no use", f.Cluster.Voters, s.Node)
 	}
 	return nil
 }
@@ -137,25 +137,25 @@ func endpoint(key, text string) (netip.AddrPort, error) {
 	if err != nil {
 		a, aerr := netip.ParseAddr(text)
 		if aerr != nil {
-			return at, config.Bad("%s = %q: not an address such as \"10.9.0.2\" or \"10.9.0.2:%d\"", key, text, DefaultPort)
+			return at, config.Invalidf("%s = %q: not an address such as \"10.9.0.2\" or \"10.9.0.2:%d\"", key, text, DefaultPort)
 		}
 		at = netip.AddrPortFrom(a, DefaultPort)
 	}
 	if !at.Addr().Is4() || at.Port() == 0 || at.Port() == 65535 {
-		return at, config.Bad("%s = %q: use an IPv4 address and a port from 1 to 65534", key, text)
+		return at, config.Invalidf("%s = %q: use an IPv4 address and a port from 1 to 65534", key, text)
 	}
 	return at, nil
 }
 
 func (f *File) share(s *Share) (err error) {
 	if s.ID < 1 || s.ID > 255 {
-		return config.Bad("share.id = %d: use 1 to 255", s.ID)
+		return config.Invalidf("share.id = %d: use 1 to 255", s.ID)
 	}
 	if s.Sense, err = partition.ParseSense(f.Share.Sense); err != nil {
-		return config.Bad("share.sense = %q: %v", f.Share.Sense, err)
+		return config.Invalidf("share.sense = %q: %v", f.Share.Sense, err)
 	}
 	if s.Method, err = partition.ParseMethod(f.Share.Method); err != nil {
-		return config.Bad("share.method = %q: %v", f.Share.Method, err)
+		return config.Invalidf("share.method = %q: %v", f.Share.Method, err)
 	}
 	if s.Gather, err = parseGather(f.Share.Gather); err != nil {
 		return err
@@ -164,11 +164,11 @@ func (f *File) share(s *Share) (err error) {
 		s.Sense, s.Method = partition.SrcAddr, partition.ByHash
 	}
 	if !partition.ValidBuckets(s.Buckets) || s.Buckets < 2 || s.Buckets > membership.MaxBuckets {
-		return config.Bad("share.buckets = %d: use a power of two from 2 to %d", s.Buckets, membership.MaxBuckets)
+		return config.Invalidf("share.buckets = %d: use a power of two from 2 to %d", s.Buckets, membership.MaxBuckets)
 	}
 	if s.Witness {
 		if len(f.Share.Addresses) > 0 {
-			return config.Bad("share.addresses = %q: a witness has no share; remove the key", f.Share.Addresses)
+			return config.Invalidf("share.addresses = %q: a witness has no share; remove the key", f.Share.Addresses)
 		}
 		return nil
 	}
@@ -176,10 +176,10 @@ func (f *File) share(s *Share) (err error) {
 	case "ipvs", "local":
 		s.IPVS = f.Share.Target == "ipvs"
 	default:
-		return config.Bad("share.target = %q: no such value; use \"ipvs\" or \"local\"", f.Share.Target)
+		return config.Invalidf("share.target = %q: no such value; use \"ipvs\" or \"local\"", f.Share.Target)
 	}
 	if s.Fragments = f.Share.Fragments; s.Fragments < 1 || s.Fragments > maxFragments {
-		return config.Bad("share.fragments = %d: use 1 to %d a second", s.Fragments, maxFragments)
+		return config.Invalidf("share.fragments = %d: use 1 to %d a second", s.Fragments, maxFragments)
 	}
 	if err := f.probe(s); err != nil {
 		return err
@@ -195,7 +195,7 @@ func (f *File) share(s *Share) (err error) {
 	}
 	s.Interface = f.Share.Interface
 	if s.Interface == "" {
-		return config.Bad("share.interface is not set: name the interface of the clients' LAN, such as \"eth0\"")
+		return config.Invalidf("share.interface is not set: name the interface of the clients' LAN, such as \"eth0\"")
 	}
 	ifi, err := s.lanInterface("share.interface", s.Interface)
 	if err != nil {
@@ -206,19 +206,19 @@ func (f *File) share(s *Share) (err error) {
 	}
 	_, err = partition.NewDivider(s.Plan())
 	if err != nil {
-		return config.Bad("share: %v", err)
+		return config.Invalidf("share: %v", err)
 	}
 	return nil
 }
 
 func (f *File) control(s *Share) error {
 	for _, at := range []struct{ key, path string }{{"control.socket", s.Socket}, {"control.syncd", s.Syncd}, {"control.checkd", f.Control.Checkd}} {
-		if err := config.SocketPath(at.key, at.path); err != nil {
+		if err := config.CheckSocketPath(at.key, at.path); err != nil {
 			return err
 		}
 	}
 	if at, err := netip.ParseAddrPort(s.Metrics); err == nil && (&partition.Plan{VIPs: s.VIPs}).IsVIP(at.Addr()) {
-		return config.Bad("control.metrics = %q: is a virtual address, which clients reach on any director; use this node's own", s.Metrics)
+		return config.Invalidf("control.metrics = %q: is a virtual address, which clients reach on any director; use this node's own", s.Metrics)
 	}
 	return metrics.CheckAddress(s.Metrics, DefaultFile().Control.Metrics)
 }
@@ -227,7 +227,7 @@ func (f *File) keys(s *Share) (err error) {
 	if f.Cluster.KeyFile != "" {
 		s.Keys, err = seal.LoadKeyring(f.Cluster.KeyFile)
 	} else if len(s.Join) > 0 || len(s.VIPs) > 0 {
-		return config.Bad("cluster.key_file is not set: make one with 'saru keygen' and name it here; use the same key on every node")
+		return config.Invalidf("cluster.key_file is not set: make one with 'saru keygen' and name it here; use the same key on every node")
 	} else {
 		s.Keys, err = seal.ParseKeyring([]byte(seal.NewKey()))
 	}

@@ -60,7 +60,7 @@ func FuzzSettings(f *testing.F) {
 		s, err := load(t, text)
 		switch {
 		case err != nil:
-			if config.ExitStatus(err) != config.BadInputStatus && !config.IsLate(err) || strings.Contains(err.Error(), "\n") {
+			if config.ExitStatus(err) != config.BadInputStatus && !config.IsNotReady(err) || strings.Contains(err.Error(), "\n") {
 				t.Errorf("%q: %q, exit status %d", text, err, config.ExitStatus(err))
 			}
 		case s.Node == "" || s.Lease <= 0 || s.Lease > membership.MaxLease || !partition.ValidBuckets(s.Buckets) || len(s.Others) >= MaxShares:
@@ -94,7 +94,7 @@ func TestLateAtBoot(t *testing.T) {
 		`bind     = "127.0.0.2:7946"`:          `bind = "192.0.2.1"`,
 		"addresses = []\ninterface = \"eth0\"": "addresses = [\"10.9.0.100\"]\ninterface = \"nope0\"",
 	} {
-		if _, err := load(t, strings.Replace(full, old, text, 1)); !config.IsLate(err) || config.ExitStatus(err) != 1 {
+		if _, err := load(t, strings.Replace(full, old, text, 1)); !config.IsNotReady(err) || config.ExitStatus(err) != 1 {
 			t.Errorf("%s: %v, exit status %d, want 1", text, err, config.ExitStatus(err))
 		}
 		if _, err := load(t, strings.NewReplacer(old, text, `"5s"`, `"5h"`).Replace(full)); config.ExitStatus(err) != config.BadInputStatus {
@@ -279,7 +279,7 @@ func TestReferenceFile(t *testing.T) {
 	if !reflect.DeepEqual(f, want) {
 		t.Errorf("%s says\n%+v, the defaults are\n%+v", name, f, want)
 	}
-	configtest.SameKeys(t, name, want)
+	configtest.CheckSameKeys(t, name, want)
 }
 
 // Prometheus asks one director, at its own address.

@@ -15,7 +15,7 @@ const maxVIPs = 64
 // virtual reads virtual addresses and networks.
 func virtual(key string, texts []string) ([]netip.Prefix, error) {
 	if len(texts) > maxVIPs {
-		return nil, config.Bad("%s has %d addresses; use at most %d", key, len(texts), maxVIPs)
+		return nil, config.Invalidf("%s has %d addresses; use at most %d", key, len(texts), maxVIPs)
 	}
 	var vips []netip.Prefix
 	for _, t := range texts {
@@ -26,9 +26,9 @@ func virtual(key string, texts []string) ([]netip.Prefix, error) {
 		for _, w := range vips {
 			switch {
 			case w == v:
-				return nil, config.Bad("%s names %v twice; remove one", key, VIPText(v))
+				return nil, config.Invalidf("%s names %v twice; remove one", key, VIPText(v))
 			case w.Overlaps(v):
-				return nil, config.Bad("%s: %v and %v overlap; name each address once", key, VIPText(w), VIPText(v))
+				return nil, config.Invalidf("%s: %v and %v overlap; name each address once", key, VIPText(w), VIPText(v))
 			}
 		}
 		vips = append(vips, v)
@@ -43,11 +43,11 @@ func virtualOne(key, text string) (netip.Prefix, error) {
 	}
 	switch a := v.Addr(); {
 	case err != nil || a.Zone() != "" || a.Is4In6() || a.IsMulticast() || a.IsUnspecified() || a.IsLoopback() || a.IsLinkLocalUnicast():
-		return v, config.Bad("%s = %q: not an address that clients can use, such as \"10.9.0.100\" or \"2001:db8::100\", or a network", key, text)
+		return v, config.Invalidf("%s = %q: not an address that clients can use, such as \"10.9.0.100\" or \"2001:db8::100\", or a network", key, text)
 	case v != v.Masked():
-		return v, config.Bad("%s = %q: use the network %v, or the address %v", key, text, v.Masked(), a)
+		return v, config.Invalidf("%s = %q: use the network %v, or the address %v", key, text, v.Masked(), a)
 	case v.Bits() < 8:
-		return v, config.Bad("%s = %q: too large; use a network of at least 8 bits", key, text)
+		return v, config.Invalidf("%s = %q: too large; use a network of at least 8 bits", key, text)
 	}
 	return v, nil
 }
@@ -65,7 +65,7 @@ func notOwn(key string, vips []netip.Prefix) error {
 	for _, a := range all {
 		for _, v := range vips {
 			if !v.IsSingleIP() && v.Contains(a) {
-				return config.Bad("%s = %q: this machine's own address %v is in the network; use one that holds virtual addresses only", key, v, a)
+				return config.Invalidf("%s = %q: this machine's own address %v is in the network; use one that holds virtual addresses only", key, v, a)
 			}
 		}
 	}
@@ -79,7 +79,7 @@ func (s *Share) notDirectors() error {
 	for _, key := range []string{"cluster.bind", "cluster.join"} {
 		for _, at := range own[key] {
 			if i := slices.IndexFunc(s.VIPs, func(v netip.Prefix) bool { return v.Contains(at.Addr()) }); i >= 0 {
-				return config.Bad("share.addresses: %s has %v, which is a director's own address by %s; give clients another one, and each director its own", VIPText(s.VIPs[i]), at.Addr(), key)
+				return config.Invalidf("share.addresses: %s has %v, which is a director's own address by %s; give clients another one, and each director its own", VIPText(s.VIPs[i]), at.Addr(), key)
 			}
 		}
 	}

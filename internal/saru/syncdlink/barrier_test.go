@@ -24,7 +24,7 @@ func TestHandshakesAreToldAfterGiving(t *testing.T) {
 	mux.HandleFunc("POST /handshakes", func(w http.ResponseWriter, _ *http.Request) {
 		asked <- struct{}{}
 		<-answer
-		control.JSON(w, struct{ Told int }{3})
+		control.WriteJSON(w, struct{ Told int }{3})
 	})
 	server, err := control.Listen("syncd", socket, mux)
 	if err != nil {

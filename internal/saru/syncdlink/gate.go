@@ -62,7 +62,7 @@ func (g *Gate) Run(ctx context.Context) error {
 	close(g.up)
 	for start := time.Now(); ; {
 		full, cold, text, degraded, err := g.judge(ctx, time.Since(start))
-		if limit.Exhausted(err) { // syncd's last answer still holds
+		if limit.IsExhausted(err) { // syncd's last answer still holds
 			if !task.Pause(ctx, askSyncdEvery) {
 				return nil
 			}

@@ -43,11 +43,11 @@ func TestSyncdIsMissed(t *testing.T) {
 func TestNoDescriptorsAreNoNews(t *testing.T) {
 	g := NewGate(nil, nil, filepath.Join(t.TempDir(), "syncd.sock"), 0, nil)
 	sarutest.WithoutDescriptors(t, func() {
-		if _, _, _, _, err := g.judge(t.Context(), 0); !limit.Exhausted(err) {
+		if _, _, _, _, err := g.judge(t.Context(), 0); !limit.IsExhausted(err) {
 			t.Errorf("syncd: %v, want an error that says nothing of it", err)
 		}
 	})
-	if _, _, _, _, err := g.judge(t.Context(), 0); err == nil || limit.Exhausted(err) {
+	if _, _, _, _, err := g.judge(t.Context(), 0); err == nil || limit.IsExhausted(err) {
 		t.Errorf("syncd is not there: %v, want an error that says so", err)
 	}
 }

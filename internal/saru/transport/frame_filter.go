@@ -23,7 +23,7 @@ const maxSiblings = membership.MaxNodes * settings.MaxShares
 // onlyTo filters a packet socket for frames to mac or to the interface's own MAC. The
 // socket would otherwise get other shares' frames too. It also drops frames sealed by
 // siblings.
-func onlyTo(fd, ifindex int, mac net.HardwareAddr, siblings []seal.Boot) error {
+func onlyTo(fd, ifindex int, mac net.HardwareAddr, siblings []seal.BootID) error {
 	program := append(sock.DropOtherVLANs(ifindex),
 		bpf.LoadExtension{Num: bpf.ExtType},
 		bpf.JumpIf{Cond: bpf.JumpEqual, Val: packetHost, SkipTrue: 5},
@@ -35,8 +35,8 @@ func onlyTo(fd, ifindex int, mac net.HardwareAddr, siblings []seal.Boot) error {
 	)
 	if len(siblings) > 0 {
 		program = append(program,
-			bpf.LoadAbsolute{Off: HeaderSize + seal.BootOffset, Size: 4}, bpf.StoreScratch{Src: bpf.RegA, N: 0},
-			bpf.LoadAbsolute{Off: HeaderSize + seal.BootOffset + 4, Size: 4}, bpf.StoreScratch{Src: bpf.RegA, N: 1})
+			bpf.LoadAbsolute{Off: HeaderSize + seal.BootIDOffset, Size: 4}, bpf.StoreScratch{Src: bpf.RegA, N: 0},
+			bpf.LoadAbsolute{Off: HeaderSize + seal.BootIDOffset + 4, Size: 4}, bpf.StoreScratch{Src: bpf.RegA, N: 1})
 	}
 	for _, boot := range siblings {
 		program = append(program,

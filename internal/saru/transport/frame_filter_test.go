@@ -28,11 +28,11 @@ func TestManySiblingsAreIgnored(t *testing.T) {
 		}))
 	}
 	from, to := paths[0], paths[1]
-	boot := func(i int) seal.Boot { return seal.Boot{0: 0xff, 3: byte(i >> 8), 7: byte(i)} }
+	boot := func(i int) seal.BootID { return seal.BootID{0: 0xff, 3: byte(i >> 8), 7: byte(i)} }
 	for i := range maxSiblings + more {
 		to.Ignore(boot(i))
 	}
-	var want, came []seal.Boot
+	var want, came []seal.BootID
 	buf := make([]byte, MaxDatagram)
 	for i := range maxSiblings + 2*more {
 		if i < more || i >= maxSiblings+more {
@@ -40,7 +40,7 @@ func TestManySiblingsAreIgnored(t *testing.T) {
 		}
 		frame := append(slices.Clone(from.Header), make([]byte, 64)...)
 		b := boot(i)
-		copy(frame[HeaderSize+seal.BootOffset:], b[:])
+		copy(frame[HeaderSize+seal.BootIDOffset:], b[:])
 		if err := rawsys.SendTo(from.FD, frame, &from.link); err != nil {
 			t.Fatal(err)
 		}
@@ -51,7 +51,7 @@ func TestManySiblingsAreIgnored(t *testing.T) {
 			break
 		}
 		if b, _ := to.Receive(buf); b != nil {
-			came = append(came, seal.Boot(b[seal.BootOffset:]))
+			came = append(came, seal.BootID(b[seal.BootIDOffset:]))
 		}
 	}
 	if !slices.Equal(came, want) {

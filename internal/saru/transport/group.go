@@ -13,7 +13,7 @@ import (
 	"saru/internal/limit"
 )
 
-// A KeptGroup is a path's multicast membership, as a desired.Thing. The membership ends
+// A KeptGroup is a path's multicast membership, as a desired.Object. The membership ends
 // with the interface that has the address of cluster.bind.
 type KeptGroup struct {
 	*Path
@@ -33,10 +33,10 @@ func (g *KeptGroup) String() string { return "heartbeats' multicast group" }
 // joined is how the group must be.
 const joined = "joined"
 
-// Wanted implements desired.Thing.
+// Wanted implements desired.Object.
 func (g *KeptGroup) Wanted() desired.State { return desired.State{g.String(): joined} }
 
-// Found implements desired.Thing.
+// Found implements desired.Object.
 func (g *KeptGroup) Found() (desired.State, error) {
 	index, err := interfaceOf(g.bind)
 	if err != nil {
@@ -57,7 +57,7 @@ func (g *KeptGroup) dropped() bool {
 	return err == nil && len(routes) > 0 && uint32(routes[0].Flags)&local == 0
 }
 
-// Restore implements desired.Thing.
+// Restore implements desired.Object.
 func (g *KeptGroup) Restore() error {
 	index, err := interfaceOf(g.bind)
 	if err != nil || index == 0 {
@@ -77,7 +77,7 @@ func (g *KeptGroup) Restore() error {
 // interfaceOf returns the index of the interface that has an address, 0 if none has.
 func interfaceOf(a netip.Addr) (index int, err error) {
 	routes, err := netlink.RouteGetWithOptions(a.AsSlice(), &netlink.RouteGetOptions{FIBMatch: true})
-	if limit.Exhausted(err) {
+	if limit.IsExhausted(err) {
 		return 0, fmt.Errorf("ask for the interface of %v: %w", a, err)
 	}
 	if err != nil || len(routes) == 0 || routes[0].Type != unix.RTN_LOCAL {

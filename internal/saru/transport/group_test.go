@@ -33,7 +33,7 @@ func TestGroupPathIsKept(t *testing.T) {
 	look := func(what string, restored, broken int) {
 		t.Helper()
 		within(func() error {
-			f, err := desired.Look(g)
+			f, err := desired.Reconcile(g)
 			if len(f.Restored) != restored || len(f.Broken) != broken {
 				t.Errorf("%s: %+v", what, f)
 			}

@@ -38,7 +38,7 @@ type Path struct {
 	buf    []byte
 	one    unix.RawSockaddrLinklayer // of a frame to one MAC, as link is
 
-	siblings []seal.Boot // whose frames do not come (see Ignore)
+	siblings []seal.BootID // whose frames do not come (see Ignore)
 
 	Sent, Unsent, Received, Refused uint64
 }
@@ -52,7 +52,7 @@ func OpenUDP(bind netip.AddrPort, keys *seal.Keyring) (*Path, error) {
 	at := netip.AddrPortFrom(bind.Addr(), bind.Port()+1)
 	if err := unix.Bind(fd, &unix.SockaddrInet4{Port: int(at.Port()), Addr: at.Addr().As4()}); err != nil {
 		unix.Close(fd)
-		return nil, config.BadAddress(err, "cluster.bind = %q: heartbeats take the next port, %v: %w; free it or choose another port", bind, at, err)
+		return nil, config.ListenErrorf(err, "cluster.bind = %q: heartbeats take the next port, %v: %w; free it or choose another port", bind, at, err)
 	}
 	return &Path{Name: "udp", FD: fd, Sealer: seal.NewSealer(keys, Purpose)}, nil
 }
@@ -228,7 +228,7 @@ var ErrRecreated = errors.New("the interface was recreated, or has a new MAC")
 // Ignore makes the kernel drop the frames of a sender that belongs to another share.
 // Every share receives frames to this director's own MAC, and broadcasts in mode
 // forward. Only the decrypted frame shows its share.
-func (p *Path) Ignore(sibling seal.Boot) {
+func (p *Path) Ignore(sibling seal.BootID) {
 	if slices.Contains(p.siblings, sibling) {
 		return // it was under way, or the kernel has no room for more
 	}

@@ -40,7 +40,7 @@ type Deferral struct {
 	max  time.Duration
 	gate Gate
 
-	keeper *desired.Keeper // of the gate's table; a task of its own
+	keeper *desired.Reconciler // of the gate's table; a task of its own
 	broken atomic.Pointer[string]
 
 	usable func() bool
@@ -78,12 +78,12 @@ func Open(log *slog.Logger, limit time.Duration, usable func() bool, known func(
 	if err != nil {
 		return nil, err
 	}
-	d.gate, d.keeper = gate, desired.NewKeeper(d.found, gate.Table())
+	d.gate, d.keeper = gate, desired.NewReconciler(d.found, gate.Table())
 	return d, nil
 }
 
 // found takes the keeper's findings about the gate's table.
-func (d *Deferral) found(table desired.Thing, f desired.Finding) {
+func (d *Deferral) found(table desired.Object, f desired.Outcome) {
 	why := strings.Join(f.Broken, "; ")
 	d.broken.Store(&why)
 	switch {

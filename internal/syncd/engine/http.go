@@ -24,7 +24,7 @@ import (
 //	POST /handshakes  announces half-open connections; Handshakes
 func (e *Engine) Handler() http.Handler {
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) { control.JSON(w, e.Status()) })
+	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) { control.WriteJSON(w, e.Status()) })
 	mux.HandleFunc("GET /conns", e.serveConns)
 	mux.HandleFunc("GET /trace", e.serveTrace)
 	mux.HandleFunc("POST /resync", func(w http.ResponseWriter, r *http.Request) {
@@ -33,7 +33,7 @@ func (e *Engine) Handler() http.Handler {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 			return
 		}
-		control.JSON(w, view.Resynced{Peers: n, Connections: e.table.Len()})
+		control.WriteJSON(w, view.Resynced{Peers: n, Connections: e.table.Len()})
 	})
 	mux.HandleFunc("POST /barrier", e.serveBarrier)
 	mux.HandleFunc("POST /handshakes", e.serveHandshakes)
@@ -56,7 +56,7 @@ func (e *Engine) serveBarrier(w http.ResponseWriter, r *http.Request) {
 	case err != nil:
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 	default:
-		control.JSON(w, struct{}{})
+		control.WriteJSON(w, struct{}{})
 	}
 }
 
@@ -68,7 +68,7 @@ func (e *Engine) serveHandshakes(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
-	control.JSON(w, view.Handshakes{Told: n})
+	control.WriteJSON(w, view.Handshakes{Told: n})
 }
 
 func (e *Engine) serveConns(w http.ResponseWriter, r *http.Request) {

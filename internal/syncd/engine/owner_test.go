@@ -192,7 +192,7 @@ func TestAskingSaru(t *testing.T) {
 			if told.Plan.Buckets+told.Others[0].Plan.Buckets == 0 {
 				omitted.Add(1)
 			}
-			control.JSON(w, told)
+			control.WriteJSON(w, told)
 		}
 	}))
 	must(t, err)

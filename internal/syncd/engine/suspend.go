@@ -9,7 +9,7 @@ import (
 // noteSleep ages the mirror by the time for which this machine was suspended. Its
 // timers stood still, and other directors served on.
 func (e *Engine) noteSleep() {
-	if slept := e.sleep.More(); slept > 0 {
+	if slept := e.sleep.SinceLastCall(); slept > 0 {
 		now := time.Now()
 		e.table.NoteSuspend(slept)
 		e.woke.Store(&now)

@@ -50,7 +50,7 @@ func parseServices(key string, list []string) (out serviceMatches, err error) {
 	for _, s := range list {
 		m, ok := parseService(s)
 		if !ok {
-			return out, config.Bad("%s: %q: must be such as \"10.9.0.100:80\", \"10.9.0.100:53/udp\", \"10.9.0.0/24\", \"[2001:db8::1]:80\" or \"fwmark 5\"", key, s)
+			return out, config.Invalidf("%s: %q: must be such as \"10.9.0.100:80\", \"10.9.0.100:53/udp\", \"10.9.0.0/24\", \"[2001:db8::1]:80\" or \"fwmark 5\"", key, s)
 		}
 		out.add(m)
 	}

@@ -95,7 +95,7 @@ func Open(log *slog.Logger, mode, stateFile string, keep bool, mirror Mirror) (*
 func unavailable(err error) error {
 	if errors.Is(err, usersync.ErrNotLoaded) || errors.Is(err, usersync.ErrVersion) {
 		// DKMS may still be building it for a new kernel.
-		return config.Late("kernel.source = \"module\": %v; or use \"auto\"", err)
+		return config.NotReadyf("kernel.source = \"module\": %v; or use \"auto\"", err)
 	}
 	return err
 }

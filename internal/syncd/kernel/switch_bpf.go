@@ -13,7 +13,7 @@ import (
 // WithoutBPF explains why source = "bpf" cannot be used.
 func WithoutBPF(err error) error {
 	if errors.Is(err, observer.ErrUnavailable) {
-		return config.Late("kernel.source = %q: %v; or use %q", SourceBPF, err, SourceAuto)
+		return config.NotReadyf("kernel.source = %q: %v; or use %q", SourceBPF, err, SourceAuto)
 	}
 	return err
 }

@@ -109,17 +109,17 @@ func (f *File) checkNode(s *Settings) error {
 	if s.Node == "" {
 		name, err := os.Hostname()
 		if err != nil {
-			return config.Bad("sync.node: no host name to use: %v; set it", err)
+			return config.Invalidf("sync.node: no host name to use: %v; set it", err)
 		}
 		s.Node, s.unnamed = name, true
 	}
-	return config.Name("sync.node", s.Node, peer.MaxName)
+	return config.CheckName("sync.node", s.Node, peer.MaxName)
 }
 
 func (f *File) checkPeers(s *Settings) error {
 	group, err := netip.ParseAddrPort(f.Sync.Group)
 	if err != nil || !isGroup(group) {
-		return config.Bad("sync.group = %q: must be a multicast address with a port, such as %q or %q", f.Sync.Group, peer.DefaultGroup, peer.DefaultGroup6)
+		return config.Invalidf("sync.group = %q: must be a multicast address with a port, such as %q or %q", f.Sync.Group, peer.DefaultGroup, peer.DefaultGroup6)
 	}
 	s.UDP.Group = group
 	for _, p := range f.Sync.Peers {
@@ -128,10 +128,10 @@ func (f *File) checkPeers(s *Settings) error {
 			return err
 		}
 		if len(s.UDP.Peers) > 0 && ap.Addr().Is4() != s.UDP.Peers[0].Addr().Is4() {
-			return config.Bad("sync.peers: %v and %v: must all be of one address family", s.UDP.Peers[0].Addr(), ap.Addr())
+			return config.Invalidf("sync.peers: %v and %v: must all be of one address family", s.UDP.Peers[0].Addr(), ap.Addr())
 		}
 		if slices.Contains(s.UDP.Peers, ap) {
-			return config.Bad("sync.peers names %q twice; remove one", p)
+			return config.Invalidf("sync.peers names %q twice; remove one", p)
 		}
 		s.UDP.Peers = append(s.UDP.Peers, ap)
 	}
@@ -151,7 +151,7 @@ func parsePeer(p string, port uint16) (netip.AddrPort, error) {
 		ap = netip.AddrPortFrom(a, port)
 	}
 	if err != nil || ap.Addr().Is4In6() || ap.Addr().IsMulticast() || ap.Port() == 0 {
-		return ap, config.Bad("sync.peers: %q: must be the address of another director, such as \"10.9.0.3\"", p)
+		return ap, config.Invalidf("sync.peers: %q: must be the address of another director, such as \"10.9.0.3\"", p)
 	}
 	return ap, nil
 }
@@ -159,7 +159,7 @@ func parsePeer(p string, port uint16) (netip.AddrPort, error) {
 func (f *File) checkInterface(s *Settings) error {
 	if f.Sync.Interface == "" {
 		if len(s.UDP.Peers) == 0 {
-			return config.Bad("sync.interface is not set; name the interface on the directors' common LAN, or list the other directors in sync.peers")
+			return config.Invalidf("sync.interface is not set; name the interface on the directors' common LAN, or list the other directors in sync.peers")
 		}
 		return nil
 	}
@@ -171,7 +171,7 @@ func (f *File) checkInterface(s *Settings) error {
 // wait for it (net/core/dev.c, dev_valid_name).
 func interfaceName(key, name string) error {
 	if len(name) >= unix.IFNAMSIZ || strings.ContainsAny(name, "/: \t\r\n\x00") {
-		return config.Bad("%s = %q: not an interface name; use one that 'ip link' lists, such as \"eth0\"", key, name)
+		return config.Invalidf("%s = %q: not an interface name; use one that 'ip link' lists, such as \"eth0\"", key, name)
 	}
 	return nil
 }
@@ -181,14 +181,14 @@ func (f *File) checkKernel(s *Settings) error {
 	case kernel.SourceAuto, kernel.SourceBPF, kernel.SourceModule, kernel.SourceDaemon:
 		s.Source = f.Kernel.Source
 	default:
-		return config.Bad("kernel.source = %q: must be \"auto\", \"bpf\", \"module\" or \"daemon\"", f.Kernel.Source)
+		return config.Invalidf("kernel.source = %q: must be \"auto\", \"bpf\", \"module\" or \"daemon\"", f.Kernel.Source)
 	}
 	if d := f.Kernel.Defer.Std(); d != 0 && (d < time.Millisecond || d > maxDefer || f.Kernel.Source == kernel.SourceDaemon) {
-		return config.Bad("kernel.defer = %q: must be 1ms to %v, or \"0s\" for off, and needs kernel.source \"auto\", \"bpf\" or \"module\"", d, maxDefer)
+		return config.Invalidf("kernel.defer = %q: must be 1ms to %v, or \"0s\" for off, and needs kernel.source \"auto\", \"bpf\" or \"module\"", d, maxDefer)
 	}
 	s.Defer = f.Kernel.Defer.Std()
 	if f.Kernel.Limit < 1 || f.Kernel.Limit > maxLimit {
-		return config.Bad("kernel.limit = %d: must be 1 to %d connections", f.Kernel.Limit, maxLimit)
+		return config.Invalidf("kernel.limit = %d: must be 1 to %d connections", f.Kernel.Limit, maxLimit)
 	}
 	return nil
 }
@@ -201,19 +201,19 @@ func (f *File) checkLegacy(s *Settings) error {
 	group, err := netip.ParseAddrPort(l.Group)
 	switch {
 	case err != nil || !isGroup(group):
-		return config.Bad("legacy.group = %q: must be a multicast address with a port, as the other directors' sync daemons have it: %q by default, or an IPv6 group such as %q", l.Group, legacy.DefaultGroup, legacy.ExampleGroup6)
+		return config.Invalidf("legacy.group = %q: must be a multicast address with a port, as the other directors' sync daemons have it: %q by default, or an IPv6 group such as %q", l.Group, legacy.DefaultGroup, legacy.ExampleGroup6)
 	case l.Ports < 1 || l.Ports > legacy.MaxPorts || int(group.Port())+l.Ports > 1<<16:
-		return config.Bad("legacy.ports = %d: must be 1 to %d, net.ipv4.vs.sync_ports of the other directors", l.Ports, legacy.MaxPorts)
+		return config.Invalidf("legacy.ports = %d: must be 1 to %d, net.ipv4.vs.sync_ports of the other directors", l.Ports, legacy.MaxPorts)
 	case l.SyncID < 0 || l.SyncID > 255:
-		return config.Bad("legacy.syncid = %d: must be 0 to 255, that of the other directors' sync daemons", l.SyncID)
+		return config.Invalidf("legacy.syncid = %d: must be 0 to 255, that of the other directors' sync daemons", l.SyncID)
 	case l.Version != 0 && l.Version != 1:
-		return config.Bad("legacy.version = %d: must be 1, or 0 for directors with net.ipv4.vs.sync_version=0 or a kernel before 2.6.39", l.Version)
+		return config.Invalidf("legacy.version = %d: must be 1, or 0 for directors with net.ipv4.vs.sync_version=0 or a kernel before 2.6.39", l.Version)
 	case l.Resend.Std() < leastResend:
-		return config.Bad("legacy.resend = %q: must be at least %q", l.Resend.Std(), leastResend)
+		return config.Invalidf("legacy.resend = %q: must be at least %q", l.Resend.Std(), leastResend)
 	case l.Interface == "":
 		return nil
 	case group.Addr() == s.UDP.Group.Addr() && uint(s.UDP.Group.Port()-group.Port()) < uint(l.Ports):
-		return config.Bad("legacy.group = %q: is sync.group too; use another group or port for one of them", l.Group)
+		return config.Invalidf("legacy.group = %q: is sync.group too; use another group or port for one of them", l.Group)
 	}
 	s.Legacy = &Legacy{l.Interface, group, l.Ports, uint8(l.SyncID), l.Version, l.Resend.Std()}
 	return interfaceName("legacy.interface", l.Interface)
@@ -228,11 +228,11 @@ func (f *File) checkControl(s *Settings) error {
 	if f.Control.Debug {
 		s.Level = slog.LevelDebug
 	}
-	if err := config.SocketPath("control.socket", f.Control.Socket); err != nil {
+	if err := config.CheckSocketPath("control.socket", f.Control.Socket); err != nil {
 		return err
 	}
 	if f.Control.Saru != "" {
-		if err := config.SocketPath("control.saru", f.Control.Saru); err != nil {
+		if err := config.CheckSocketPath("control.saru", f.Control.Saru); err != nil {
 			return err
 		}
 	}

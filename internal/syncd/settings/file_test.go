@@ -132,5 +132,5 @@ func TestReferenceFile(t *testing.T) {
 	if !reflect.DeepEqual(f, want) {
 		t.Errorf("%s says\n%+v, the defaults are\n%+v", name, f, want)
 	}
-	configtest.SameKeys(t, name, want)
+	configtest.CheckSameKeys(t, name, want)
 }

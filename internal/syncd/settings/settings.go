@@ -51,16 +51,16 @@ func (s *Settings) Name(addr netip.Addr) string {
 }
 
 // Locate returns where the peers are reached, or says what the network still lacks.
-func (s *Settings) Locate() (netif.Place, error) {
+func (s *Settings) Locate() (netif.Location, error) {
 	place, err := s.UDP.Locate()
 	if err == nil && s.Legacy != nil {
 		// It only has to exist: the legacy director at the other end may be off for good.
-		if _, err := netif.Locate(netif.Want{Key: "legacy.interface", Name: s.Legacy.Interface}); errors.Is(err, netif.ErrNoInterface) {
+		if _, err := netif.Locate(netif.Spec{Key: "legacy.interface", Name: s.Legacy.Interface}); errors.Is(err, netif.ErrNoInterface) {
 			return place, err
 		}
 	}
 	if err == nil && s.Source != kernel.SourceModule {
-		_, err = netif.Locate(netif.Want{Key: "interface", Name: "lo"}) // the tap injects there
+		_, err = netif.Locate(netif.Spec{Key: "interface", Name: "lo"}) // the tap injects there
 	}
 	return place, err
 }

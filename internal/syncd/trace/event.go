@@ -31,7 +31,7 @@ var paths = []Path{Captured, Sent, Received, Injected, FromLegacy, ToLegacy}
 func ParsePaths(v url.Values) (out []Path, err error) {
 	for _, s := range strings.FieldsFunc(v.Get("path"), func(c rune) bool { return c == ',' }) {
 		if !slices.Contains(paths, Path(s)) {
-			return nil, config.Bad("--path %q: use some of %v, with commas between", s, paths)
+			return nil, config.Invalidf("--path %q: use some of %v, with commas between", s, paths)
 		}
 		out = append(out, Path(s))
 	}

@@ -60,7 +60,7 @@ func ParseQuery(v url.Values) (*Picker, error) {
 	p.virtual, errs[2] = parseEnd("virtual", v.Get("virtual"))
 	p.dest, errs[3] = parseEnd("dest", v.Get("dest"))
 	if names := ipvs.StateNames(); p.state != "" && !slices.ContainsFunc(names, func(n string) bool { return strings.EqualFold(n, p.state) }) {
-		errs[5] = config.Bad("--state %q is no state; use one of %s", p.state, strings.Join(names, ", "))
+		errs[5] = config.Invalidf("--state %q is no state; use one of %s", p.state, strings.Join(names, ", "))
 	}
 	switch owner := v.Get("owner"); owner {
 	case "":
@@ -69,7 +69,7 @@ func ParseQuery(v url.Values) (*Picker, error) {
 	case "foreign":
 		p.foreign = true
 	default:
-		errs[4] = config.Bad("--owner %q: use owned, for connections that this node announced last, or foreign", owner)
+		errs[4] = config.Invalidf("--owner %q: use owned, for connections that this node announced last, or foreign", owner)
 	}
 	return p, errors.Join(errs[:]...)
 }
@@ -91,7 +91,7 @@ func parseProtocol(s string) (int, error) {
 	if n, err := strconv.ParseUint(s, 10, 8); err == nil {
 		return int(n), nil
 	}
-	return 0, config.Bad("--proto %q is no protocol; use tcp, udp, sctp or a number", s)
+	return 0, config.Invalidf("--proto %q is no protocol; use tcp, udp, sctp or a number", s)
 }
 
 func parseEnd(flag, s string) (func(netip.AddrPort) bool, error) {
@@ -107,7 +107,7 @@ func parseEnd(flag, s string) (func(netip.AddrPort) bool, error) {
 	if p, err := netip.ParsePrefix(s); err == nil {
 		return func(x netip.AddrPort) bool { return p.Contains(x.Addr()) }, nil
 	}
-	return nil, config.Bad("--%s %q is no address; use 10.0.0.1, 10.0.0.1:80 or 10.0.0.0/24", flag, s)
+	return nil, config.Invalidf("--%s %q is no address; use 10.0.0.1, 10.0.0.1:80 or 10.0.0.0/24", flag, s)
 }
 
 // ParseLimit parses the greatest number of results; 0 means all.
@@ -117,7 +117,7 @@ func ParseLimit(s string) (int, error) {
 	}
 	n, err := strconv.ParseUint(s, 10, 32)
 	if err != nil {
-		return 0, config.Bad("--limit %q: must be a number up to 4294967295, 0 for all", s)
+		return 0, config.Invalidf("--limit %q: must be a number up to 4294967295, 0 for all", s)
 	}
 	return int(n), nil
 }

@@ -36,7 +36,7 @@ func main() {
 	flag.BoolVar(&o.keep, "keep", false, "leave the logs of a run that went well, too")
 	flag.Parse()
 	if err := o.plan().Check(); err != nil {
-		exit(config.Bad("%v", err))
+		exit(config.Invalidf("%v", err))
 	}
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer cancel()
@@ -114,7 +114,7 @@ func (o options) boot(ctx context.Context) error {
 // run makes the demonstration on this kernel.
 func (o options) run(ctx context.Context) error {
 	if !lab.HasIPVS() {
-		return config.Bad("this kernel has no IPVS; run the demonstration in a guest with --host")
+		return config.Invalidf("this kernel has no IPVS; run the demonstration in a guest with --host")
 	}
 	self, err := os.Executable()
 	if err != nil {

@@ -54,7 +54,7 @@ type options struct {
 func (o *options) run(ctx context.Context) error {
 	switch {
 	case o.clock != compare.Real && o.clock != compare.Virtual:
-		return config.Bad("--clock %q: give %s or %s", o.clock, compare.Real, compare.Virtual)
+		return config.Invalidf("--clock %q: give %s or %s", o.clock, compare.Real, compare.Virtual)
 	case o.report:
 		return report(ctx, flag.Args())
 	case o.host:
@@ -65,7 +65,7 @@ func (o *options) run(ctx context.Context) error {
 		}
 		return report(ctx, []string{o.out})
 	case o.way == "":
-		return config.Bad("give --host, --report or --way (%s)", strings.Join(compare.Ways, ", "))
+		return config.Invalidf("give --host, --report or --way (%s)", strings.Join(compare.Ways, ", "))
 	}
 	return o.measure(ctx)
 }
@@ -105,7 +105,7 @@ func (o *options) boot(ctx context.Context, way string) error {
 // measure measures one way on this kernel.
 func (o *options) measure(ctx context.Context) error {
 	if !lab.HasIPVS() {
-		return config.Bad("this kernel has no IPVS; measure in guests with --host")
+		return config.Invalidf("this kernel has no IPVS; measure in guests with --host")
 	}
 	self, err := os.Executable()
 	if err != nil {
