@@ -15,16 +15,14 @@ import (
 	"saru/internal/eventlog"
 	"saru/internal/gossip"
 	"saru/internal/metrics"
-	"saru/internal/saru/clients"
 	"saru/internal/saru/engine"
-	"saru/internal/saru/flooding"
 	"saru/internal/saru/lanwatch"
+	"saru/internal/saru/local"
 	"saru/internal/saru/notify"
-	"saru/internal/saru/ping"
+	"saru/internal/saru/prober"
 	"saru/internal/saru/remote"
 	"saru/internal/saru/services"
 	"saru/internal/saru/settings"
-	"saru/internal/saru/syncdlink"
 	"saru/internal/saru/transport"
 	"saru/internal/web"
 	"saru/partition/forward"
@@ -61,11 +59,11 @@ type daemon struct {
 	forward  *forwarding // nil but in mode forward
 	inside   *lan.LAN    // LVS-NAT only
 
-	relabelers []forward.Relabeler // in mode single, one for each interface
-	trial      *flooding.Trial     // nil but in mode auto
+	relabelers []forward.Relabeler  // in mode single, one for each interface
+	trial      *lanwatch.FloodTrial // nil but in mode auto
 
-	gate        *syncdlink.Gate
-	pinger      *ping.Pinger
+	gate        *local.SyncdGate
+	pinger      *lanwatch.Pinger
 	division    *services.Follower // nil where no services are read
 	shape       atomic.Pointer[settings.Share]
 	lastPlan    atomic.Pointer[planID] // to syncd
@@ -82,7 +80,7 @@ type daemon struct {
 	listening time.Time // since when this node hears the others
 	events    eventlog.Log
 	watcher   *lanwatch.Watcher
-	clients   *clients.Monitor // nil without a share
+	clients   *prober.Monitor // nil without a share
 	notifier  *notify.Notifier
 	remote    remote.Server
 	turns     remote.Turns

@@ -15,20 +15,19 @@
 //	4  director   one daemon for each share
 //
 //	3  engine     drives membership.Core: heartbeats, the lease, the bucket sets
-//	   clients    probes the other directors as a client would
-//	   lanwatch   detects faults of the LAN
-//	   flooding   in mode auto, tries whether the LAN floods
+//	   prober     probes the other directors as a client would
+//	   lanwatch   detects faults of the LAN, tries whether it floods, pings the ping nodes
 //	   preflight  checks the kernel and the machine before a start; 'saru check'
 //
 //	2  transport  the sockets of heartbeats: UDP, multicast, Ethernet frames
 //	   gossip     finds members, and carries their metadata
 //	   services   reads IPVS, and changes the share's division as it requires
-//	   syncdlink  asks the local syncd whether connections are mirrored
-//	   ping       pings the ping nodes
+//	   local      asks the syncd and the checkd of this director
 //	   notify     runs the operator's programs at changes
 //	   remote     carries an operator's request to another director
 //
 //	1  settings   the configuration file, validated
+//	   probe      the rules of probes; no I/O
 //	   api        status, health, explain and metrics, as types and as text; their client
 //
 //	0  journal    the recent events

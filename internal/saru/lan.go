@@ -6,8 +6,8 @@ import (
 	"net/netip"
 	"time"
 
-	"saru/internal/saru/clients"
 	"saru/internal/saru/lanwatch"
+	"saru/internal/saru/prober"
 	"saru/internal/saru/settings"
 	"saru/partition/bpf"
 	"saru/partition/lan"
@@ -119,13 +119,13 @@ func (d *daemon) warnOfObstacles() {
 }
 
 // diagnose looks for known causes of failed probes.
-func (d *daemon) diagnose() clients.Diagnosis {
+func (d *daemon) diagnose() prober.Diagnosis {
 	drops, err := nft.Policies(settings.OwnTables, d.settings.Inside != nil)
 	claims, _ := d.watcher.Claims.Recent(time.Now())
 	own, _ := d.lan.OnInterface() // the keeper reports the error
 	program, byProgram := d.filter.(*bpf.Filter)
 	faults := &d.watcher.Faults
-	return clients.Diagnosis{
+	return prober.Diagnosis{
 		Firewall:     err == nil && len(drops) > 0,
 		NoFlooding:   faults.Has(lanwatch.NoFlooding),
 		StormControl: faults.Has(lanwatch.StormControl),

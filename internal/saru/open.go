@@ -11,15 +11,13 @@ import (
 	"saru/internal/control"
 	"saru/internal/gossip"
 	"saru/internal/metrics"
-	"saru/internal/saru/clients"
 	"saru/internal/saru/engine"
-	"saru/internal/saru/flooding"
 	"saru/internal/saru/lanwatch"
+	"saru/internal/saru/local"
 	"saru/internal/saru/notify"
-	"saru/internal/saru/ping"
+	"saru/internal/saru/prober"
 	"saru/internal/saru/services"
 	"saru/internal/saru/settings"
-	"saru/internal/saru/syncdlink"
 	"saru/internal/saru/transport"
 	"saru/membership"
 	"saru/partition"
@@ -66,24 +64,24 @@ func (d *daemon) open(ctx context.Context, changes *lan.Changes) (err error) {
 	if err := d.openEngine(ctx); err != nil {
 		return err
 	}
-	d.gate = syncdlink.NewGate(d.log, &d.events, s.Syncd, s.Delay, d.engine.SetSyncd)
-	if d.pinger, err = ping.Open(d.log, s, d.engine); err != nil {
+	d.gate = local.NewSyncdGate(d.log, &d.events, s.Syncd, s.Delay, d.engine.SetSyncd)
+	if d.pinger, err = lanwatch.OpenPinger(d.log, s, d.engine); err != nil {
 		return err
 	}
 	if d.gossip, err = gossip.Open(d.log, d.gossipConfig(), d.engine); err != nil {
 		return err
 	}
-	d.watcher = &lanwatch.Watcher{Log: d.log, Events: &d.events, Protocol: d.engine, Gossip: d.gossip, Single: s.Mode.HasSingleOwner()}
+	d.watcher = &lanwatch.Watcher{Log: d.log, Events: &d.events, Engine: d.engine, Gossip: d.gossip, Single: s.Mode.HasSingleOwner()}
 	if len(s.VIPs) > 0 {
-		d.clients = clients.New(clients.Config{
-			Log: d.log, Events: &d.events, Protocol: d.engine, Gossip: d.gossip,
+		d.clients = prober.NewMonitor(prober.Config{
+			Log: d.log, Events: &d.events, Engine: d.engine, Gossip: d.gossip,
 			Settings: d.current, Services: d.ipvs.Services, Stats: d.filter.Stats, Diagnose: d.diagnose, PinOwner: d.engine.PinOwner,
 		})
 	}
 	d.notifier = notify.New(d.log, &d.events, s, resourceCluster{d, ctx})
 	d.remote.Share, d.remote.Handle = s, d.answerDirector
 	if s.Mode == settings.ModeAuto && len(s.VIPs) > 0 {
-		d.trial = &flooding.Trial{Log: d.log, Events: &d.events, Settings: s, Protocol: d.engine, ClientsFail: d.clients.Failing, Changed: d.announceSoon}
+		d.trial = &lanwatch.FloodTrial{Log: d.log, Events: &d.events, Settings: s, Engine: d.engine, ClientsFail: d.clients.Failing, Changed: d.announceSoon}
 	}
 	d.requests.Handler = d.handler()
 	return nil

@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"saru/internal/saru/clients"
+	"saru/internal/saru/prober"
 	"saru/internal/saru/settings"
 )
 
@@ -24,7 +24,7 @@ func TestReloadTellsOfNewShares(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	d := &daemon{settings: s, file: s.File, log: slog.New(slog.DiscardHandler), clients: &clients.Monitor{}}
+	d := &daemon{settings: s, file: s.File, log: slog.New(slog.DiscardHandler), clients: &prober.Monitor{}}
 	d.clients.SetMode(settings.ProbeAct)
 	d.Path = path
 	for _, step := range []struct{ text, says string }{

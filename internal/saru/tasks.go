@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"saru/internal/eventlog"
-	"saru/internal/saru/checkdlink"
+	"saru/internal/saru/local"
 	"saru/internal/saru/services"
 	"saru/internal/saru/settings"
 	"saru/internal/task"
@@ -106,7 +106,7 @@ func (d *daemon) followServices(ctx context.Context) error {
 
 // watchCheckd degrades this director while it alone cannot reach the real servers.
 func (d *daemon) watchCheckd(ctx context.Context) error {
-	return checkdlink.Watch(ctx, d.settings.File.Control.Checkd, func(fault string) { d.engine.SetBroken(ctx, "checkd", fault) })
+	return local.WatchCheckd(ctx, d.settings.File.Control.Checkd, func(fault string) { d.engine.SetBroken(ctx, "checkd", fault) })
 }
 
 // stopping is a task that ends all others when it ends.

@@ -110,16 +110,16 @@ func TestResetIsDelayed(t *testing.T) {
 func TestRefusalsAndProbesAreNotDelayed(t *testing.T) {
 	s := newDelaySite(t)
 	s.giveAll(0)
-	var questions []prober.Question
+	var questions []prober.Request
 	for i, from := range []string{"10.9.0.1", "fd00:9::1"} {
 		for port, handshake := range map[uint16]bool{30000: false, 30001: true} {
-			questions = append(questions, prober.Question{
+			questions = append(questions, prober.Request{
 				MAC: [6]byte(sharedMAC), From: netip.AddrPortFrom(netip.MustParseAddr(from), port), To: s.services[i], Handshake: handshake,
 			})
 		}
 	}
-	var answers []prober.Answer
-	s.client.do(func() (err error) { answers, err = prober.Ask("eth0", questions, 5*time.Second); return err })
+	var answers []prober.Reply
+	s.client.do(func() (err error) { answers, err = prober.Send("eth0", questions, 5*time.Second); return err })
 	for i, a := range answers {
 		if !a.Came || a.Accepted {
 			t.Errorf("%+v got %+v; want a reset", questions[i], a)

@@ -7,14 +7,14 @@ import (
 	"strings"
 	"time"
 
+	"saru/internal/saru/local"
 	"saru/internal/saru/probe"
 	"saru/internal/saru/services"
-	"saru/internal/saru/syncdlink"
 	"saru/membership"
 )
 
 // SetSyncd records syncd's state. To join, the director also needs its IPVS filled.
-func (e *Engine) SetSyncd(ctx context.Context, s syncdlink.State) {
+func (e *Engine) SetSyncd(ctx context.Context, s local.SyncdState) {
 	e.post(ctx, func(now time.Duration) {
 		e.syncd = s
 		e.core.SetGate(now, s.Full && e.filling == services.Filled, s.Cold && e.filling != services.NoServices)

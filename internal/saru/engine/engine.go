@@ -12,7 +12,7 @@ import (
 
 	"saru/internal/eventlog"
 	"saru/internal/rawsys"
-	"saru/internal/saru/syncdlink"
+	"saru/internal/saru/local"
 	"saru/internal/saru/transport"
 	"saru/internal/seal"
 	"saru/membership"
@@ -45,7 +45,7 @@ type Engine struct {
 	short    shortFilter // the same filter, or nil
 	queued   bool        // the filter is of backend nfqueue
 	applier  *applier
-	barriers *syncdlink.Barriers // nil where there are no connections to wait for
+	barriers *local.Barriers // nil where there are no connections to wait for
 
 	// Shared between goroutines without a lock.
 	calls     chan func(now time.Duration)
@@ -74,7 +74,7 @@ type Engine struct {
 
 	// This director's condition.
 	rating
-	syncd  syncdlink.State
+	syncd  local.SyncdState
 	noLink map[string]bool   // faults that close the share, such as a lost carrier
 	broken map[string]string // faults that degrade the share: name to description
 	held   bool              // the share is kept closed while its division changes

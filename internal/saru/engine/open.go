@@ -14,9 +14,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/eventlog"
+	"saru/internal/saru/local"
 	"saru/internal/saru/services"
 	"saru/internal/saru/settings"
-	"saru/internal/saru/syncdlink"
 	"saru/internal/saru/transport"
 	"saru/internal/seal"
 	"saru/internal/task"
@@ -56,7 +56,7 @@ func New(leave context.Context, c Config) (*Engine, error) {
 		}
 	}
 	if s.IPVS && len(s.VIPs) > 0 {
-		e.barriers = syncdlink.NewBarriers(c.Log, s.Syncd, func(ctx context.Context, token uint64) {
+		e.barriers = local.NewBarriers(c.Log, s.Syncd, func(ctx context.Context, token uint64) {
 			e.post(ctx, func(now time.Duration) { e.core.BarrierDone(now, token) })
 		})
 		e.filling = services.NoServices // until IPVS was read

@@ -9,7 +9,7 @@ import (
 
 	"saru/internal/eventlog"
 	"saru/internal/rawsys"
-	"saru/internal/saru/syncdlink"
+	"saru/internal/saru/local"
 	"saru/internal/saru/transport"
 	"saru/membership"
 	"saru/partition/nft"
@@ -184,7 +184,7 @@ func (e *Engine) barrier(a membership.Action) {
 		e.later = append(e.later, func(now time.Duration) { e.core.BarrierDone(now, a.N) })
 		return
 	}
-	e.barriers.Request(syncdlink.Barrier{Token: a.N, Peer: e.core.Name(a.To), Back: a.Back, Others: e.directorsBut(a.To)})
+	e.barriers.Request(local.Barrier{Token: a.N, Peer: e.core.Name(a.To), Back: a.Back, Others: e.directorsBut(a.To)})
 }
 
 // directorsBut names the other running directors, except one. It omits former members,

@@ -96,7 +96,7 @@ func (w *Watcher) WatchARP(ctx context.Context, device string, vips []netip.Pref
 		return nil
 	}
 	for task.Pause(ctx, askEvery) {
-		snap, err := w.Protocol.Snapshot(ctx)
+		snap, err := w.Engine.Snapshot(ctx)
 		if err != nil {
 			return nil // only when ctx ended
 		}

@@ -1,15 +1,18 @@
-// Package lanwatch detects faults of the LAN, and names them for the operator.
+// Package lanwatch observes a share's LAN. It detects the LAN's faults and explains them to
+// the operator, finds out whether the LAN floods, and pings the ping nodes.
 //
 // What must hold:
 //
-//   - A detector moves no share. A claim of a VIP can only delay a start.
-//
+//   - The faults of a Watcher move no share. An address conflict can only delay a start.
 //   - A fault is logged when it begins, not at every check.
-//
 //   - Other hosts cannot make any list grow without bound.
 //
-//     arp.go       the master does not answer ARP requests or solicitations
-//     flooding.go  the switch does not flood frames for the shared MAC
-//     storm.go     the switch limits flooded traffic
-//     claims.go    another host answers for a VIP
+// # Files
+//
+//	arp.go       the master does not answer ARP requests or solicitations
+//	flooding.go  the switch does not flood frames for the shared MAC
+//	storm.go     the switch limits flooded traffic
+//	claims.go    another host answers for a VIP
+//	trial.go     in mode auto, chooses between flood and forward
+//	ping.go      pings the nodes of cluster.ping
 package lanwatch

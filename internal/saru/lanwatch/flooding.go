@@ -18,7 +18,7 @@ const unflooded = "other directors' UDP heartbeats arrive, but their frames to t
 func (w *Watcher) WatchFlooding(ctx context.Context) error {
 	since := time.Now()
 	for task.NextRound(ctx, time.Second) {
-		deaf, err := w.Protocol.Unflooded(ctx)
+		deaf, err := w.Engine.Unflooded(ctx)
 		if err != nil {
 			return nil // only when ctx ended
 		}

@@ -13,8 +13,8 @@ import (
 	"saru/membership"
 )
 
-// A Protocol is a Watcher's view of the cluster. *engine.Engine is one.
-type Protocol interface {
+// A Engine is a Watcher's view of the cluster. *engine.Engine is one.
+type Engine interface {
 	Snapshot(ctx context.Context) (membership.Snapshot, error)
 	Unflooded(ctx context.Context) (bool, error)
 	AddressConflict()
@@ -23,11 +23,11 @@ type Protocol interface {
 
 // A Watcher runs the detectors for one share.
 type Watcher struct {
-	Log      *slog.Logger
-	Events   *eventlog.Log
-	Protocol Protocol
-	Gossip   *gossip.Node
-	Single   bool // the owner answers for the virtual addresses, not the master
+	Log    *slog.Logger
+	Events *eventlog.Log
+	Engine Engine
+	Gossip *gossip.Node
+	Single bool // the owner answers for the virtual addresses, not the master
 
 	Faults Faults
 	Claims Claims
@@ -44,13 +44,13 @@ func (w *Watcher) report(watcher, says string) {
 // Claimed reports to the protocol that another host claims a virtual address, and logs
 // it once.
 func (w *Watcher) Claimed(addr netip.Addr, mac net.HardwareAddr) {
-	w.Protocol.AddressConflict()
+	w.Engine.AddressConflict()
 	if !w.Claims.add(addr, mac, time.Now()) {
 		return
 	}
 	w.Log.Warn("somebody else answers for a virtual address", "address", addr, "mac", mac)
 	s := api.Stranger{Addr: addr.String(), MAC: mac.String()}
-	w.Protocol.DirectorAt(mac, func(name string, _ bool) {
+	w.Engine.DirectorAt(mac, func(name string, _ bool) {
 		s.Director = name
 		w.Claims.identify(s.MAC, s.Director)
 		w.Events.Note(eventlog.Stranger, "%s", s.Text())
@@ -60,7 +60,7 @@ func (w *Watcher) Claimed(addr netip.Addr, mac net.HardwareAddr) {
 // ClaimedUnlessDirector is Claimed for the modes in which a director rightly answers with
 // its own MAC.
 func (w *Watcher) ClaimedUnlessDirector(addr netip.Addr, mac net.HardwareAddr) {
-	w.Protocol.DirectorAt(mac, func(_ string, found bool) {
+	w.Engine.DirectorAt(mac, func(_ string, found bool) {
 		for _, p := range w.Gossip.Members() {
 			found = found || p.MAC == mac.String() || p.InsideMAC == mac.String()
 		}

@@ -1,14 +1,25 @@
-// Package prober sends the probes that package probe schedules, as a client's router
-// would, and reads the answers.
+// Package prober probes the other directors as a client would. It gives this director's
+// share away when the probes of the others find this director at fault. Package probe has
+// the rules, and this package has the sockets and the clock.
 //
 // What must hold:
 //
-//   - A packet counts as an answer only if it has the probe's sequence number.
-//   - A reset follows each SYN, so no real server keeps a half-open connection.
-//   - Sockets are open only while an answer is awaited. So they cost clients' packets
-//     nothing in between, and a recreated interface needs no care.
+//   - A director reduces only its own share.
+//   - A probe counts only if its bucket stayed with the probed director.
+//   - A packet counts as a reply only if it has the probe's sequence number.
+//   - A probe leaves no persistence template in IPVS. A reset follows each SYN, so no real
+//     server keeps a half-open connection.
+//   - The probes' sockets are open only while a reply is awaited. So they cost clients'
+//     packets nothing in between, and a recreated interface needs no care.
+//   - Known causes explain a fault. They never decide one.
 //
-// The answers come to this director's own address from a virtual address, which is
-// its own, too. Its IP layer drops them for that, so they are read from a packet
-// socket.
+// # From a probe to a smaller share
+//
+//	note each director's buckets         monitor.go   sample
+//	pick a service and a source port     way.go       question
+//	send the probes, read the replies    send.go      Send
+//	exchange results by gossip           monitor.go   exchange
+//	or in frames, where gossip fails     courier.go   exchange
+//	evaluate every director              monitor.go   judge
+//	change this director's share         monitor.go   give
 package prober

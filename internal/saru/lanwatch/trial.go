@@ -1,0 +1,164 @@
+package lanwatch
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"saru/internal/eventlog"
+	"saru/internal/nl"
+	"saru/internal/saru/settings"
+	"saru/internal/saru/transport"
+	"saru/internal/seal"
+	"saru/internal/task"
+	"saru/membership"
+)
+
+// ballotPurpose selects the key of ballots: see package seal.
+const ballotPurpose = "flooding"
+
+var errBallot = errors.New("frame is no ballot on flooding")
+
+// A TrialEngine is a Trial's view of the cluster. *engine.Engine is one.
+type TrialEngine interface {
+	Snapshot(ctx context.Context) (membership.Snapshot, error)
+	CountDrops(ctx context.Context, why error, n uint64)
+}
+
+// A FloodTrial keeps trying whether one share's LAN floods, for mode auto.
+//
+// In that mode every director filters frames to its own MAC and to the shared MAC by the
+// same buckets and lease. The trial only decides which of the two MACs the master announces.
+// So a change leaves no gap, and no wrong result has a packet accepted twice.
+//
+// Each director sends a sealed ballot to the shared MAC four times a second. The ballot
+// states whether its sender receives the ballots of all others. The LAN counts as flooding
+// when all directors have voted yes for three seconds.
+//
+// What must hold:
+//
+//   - In doubt the result is forward, which needs no flooding.
+//   - A director that sends no ballots, as in mode forward, keeps all at forward.
+//   - Failing probes overrule the ballots: a router may not flood what a switch does.
+type FloodTrial struct {
+	Log         *slog.Logger
+	Events      *eventlog.Log
+	Settings    *settings.Share
+	Engine      TrialEngine
+	ClientsFail func() bool // probes through some director fail
+	Changed     func()      // called when Floods has changed
+
+	whyNot atomic.Pointer[string] // nil before the first count
+}
+
+// Floods reports whether clients shall send to the shared MAC. It never blocks.
+func (t *FloodTrial) Floods() bool {
+	mode, _ := t.Result()
+	return mode == settings.ModeFlood.String()
+}
+
+// Result returns the mode in use, and the reason if it is forward.
+func (t *FloodTrial) Result() (mode, why string) {
+	switch why := t.whyNot.Load(); {
+	case why == nil:
+		return settings.ModeForward.String(), onTrial
+	case *why != "":
+		return settings.ModeForward.String(), *why
+	}
+	return settings.ModeFlood.String(), ""
+}
+
+// Run sends and counts ballots until ctx ends. Its socket also makes the interface
+// receive the clients' frames to the shared MAC.
+func (t *FloodTrial) Run(ctx context.Context) (err error) {
+	s := t.Settings
+	path, err := openBallotPath(s)
+	if err != nil { // the interface was there a moment ago
+		return fmt.Errorf("%w: %w", transport.ErrRecreated, err)
+	}
+	defer func() { err = errors.Join(err, path.Close()) }()
+	box := ballotBox{path, seal.NewOpener(s.Keys, ballotPurpose), make([]byte, transport.MaxDatagram), s.ID}
+	p := poll{lasts: 3*sendEvery + s.Lease, ballots: map[string]ballot{}}
+	for start := time.Now(); ; {
+		snap, err := t.Engine.Snapshot(ctx)
+		if err != nil {
+			return nil // only when ctx ended
+		}
+		now := time.Since(start)
+		if n := box.empty(now, &p); n > 0 {
+			t.Engine.CountDrops(ctx, errBallot, n)
+		}
+		yes, whyNot := p.count(now, otherDirectors(&snap), t.ClientsFail())
+		plain, _ := json.Marshal(ballot{Share: s.ID, From: s.Node, Yes: yes}) // of plain fields
+		path.Send(plain, nil)
+		t.publish(whyNot)
+		if !task.Pause(ctx, sendEvery) {
+			return nil
+		}
+	}
+}
+
+func openBallotPath(s *settings.Share) (*transport.Path, error) {
+	ifi, err := nl.Interface(s.Interface)
+	if err != nil {
+		return nil, err
+	}
+	return transport.OpenFramesOf(transport.OtherType, ifi, s.SharedMAC, seal.NewSealer(s.Keys, ballotPurpose))
+}
+
+// otherDirectors names the other directors that are heard.
+func otherDirectors(s *membership.Snapshot) (names []string) {
+	for _, m := range s.Members[1:] {
+		if m.Heard && m.Role == "director" {
+			names = append(names, m.Name)
+		}
+	}
+	return names
+}
+
+func (t *FloodTrial) publish(whyNot string) {
+	flooded := t.Floods()
+	t.whyNot.Store(&whyNot)
+	if t.Floods() == flooded {
+		return
+	}
+	t.Changed()
+	text := "using mode flood: flooded frames reach all directors"
+	if flooded {
+		text = "using mode forward: " + whyNot
+	}
+	t.Log.Info(text)
+	t.Events.Note(eventlog.LAN, "%s", text)
+}
+
+// A ballotBox is the socket that receives one share's ballots.
+type ballotBox struct {
+	path   *transport.Path
+	opener *seal.Opener
+	buf    []byte
+	share  int
+}
+
+// empty adds the waiting ballots to p, and returns how many frames were no ballots.
+func (x *ballotBox) empty(now time.Duration, p *poll) (refused uint64) {
+	for range transport.DrainLimit {
+		sealed, _ := x.path.Receive(x.buf)
+		if sealed == nil {
+			break
+		}
+		if [6]byte(x.buf) != [6]byte(x.path.Header) {
+			continue // to the own MAC, which proves no flooding
+		}
+		var b ballot
+		if plain, _, _, err := x.opener.Open(nil, sealed); err != nil || json.Unmarshal(plain, &b) != nil {
+			refused++
+		} else if b.Share == x.share {
+			p.add(now, b)
+		}
+	}
+	return refused
+}

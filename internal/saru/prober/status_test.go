@@ -1,0 +1,37 @@
+package prober
+
+import (
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"saru/internal/metrics"
+	"saru/internal/saru/api"
+	"saru/internal/saru/probe"
+)
+
+// A fault is counted once, and stays in status and metrics while the director has no buckets
+// to be probed in.
+func TestFaultIsShownUntilTheShareIsBack(t *testing.T) {
+	way := &clientWay{is4: true, field: probe.Field{Served: true}}
+	fault := probe.Finding{Fault: true, View: probe.Silent, By: []string{"d1", "d3"}}
+	var c api.ClientsStatus
+	for i, r := range []ruling{{fault, way, false}, {probe.Finding{}, way, true}, {fault, way, true}, {probe.Finding{}, way, true}} {
+		c = statusAfter(c, r, time.Unix(int64(100+i), 0))
+	}
+	st := api.Status{Shares: []api.OneShare{{}, {Share: api.ShareStatus{ID: 7}, Members: []api.MemberStatus{{Name: "d2", Clients: c}}}}}
+	got := httptest.NewRecorder()
+	metrics.Handler("saru", func(s *metrics.Sink) error { st.Scrape(s); return nil }).ServeHTTP(got, httptest.NewRequest("GET", "/metrics", nil))
+	for _, want := range []string{
+		`saru_clients_fail{director="d2",share="7"} 1`, `saru_clients_faults_total{director="d2",share="7"} 1`,
+		`view="not answered"`, `from="d1,d3"`, "} 100\n",
+	} {
+		if !strings.Contains(got.Body.String(), want) {
+			t.Errorf("%s is not in\n%s", want, got.Body)
+		}
+	}
+	if c = statusAfter(c, ruling{probe.Finding{View: probe.Serves}, way, false}, time.Unix(200, 0)); c.Fails || c.View != "answered" || c.Since.Unix() != 200 {
+		t.Errorf("after its return: %+v", c)
+	}
+}
