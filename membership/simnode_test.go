@@ -80,6 +80,7 @@ func (n *simNode) local() time.Duration {
 func span(d time.Duration, rate float64) time.Duration { return time.Duration(float64(d) / rate) }
 
 func (n *simNode) start() {
+	n.w.hash.addStats(n)
 	n.life++
 	n.born, n.spoke, n.barred, n.made = n.w.now, false, 0, 0
 	n.setLease()
@@ -260,6 +261,7 @@ func (n *simNode) note() {
 			}
 		}
 		n.w.logf(n, "says: %v", e)
+		n.w.hash.addEvent(n, &e)
 		if n.record != nil {
 			*n.record = append(*n.record, e)
 		}
@@ -280,6 +282,7 @@ func (n *simNode) act() {
 		n.todo = n.todoBuf
 	}
 	actions := n.runs().Actions()
+	n.w.hash.addActions(n, actions)
 	for i := range actions {
 		a := &actions[i]
 		s := simAction{kind: a.Kind, n: a.N, to: a.To, lease: a.Lease}

@@ -104,6 +104,7 @@ func (s search) all(t *testing.T) {
 	report := func(j job, w *world) {
 		mu.Lock()
 		defer mu.Unlock()
+		w.printHash(j)
 		if s.seen != nil {
 			s.seen(j, w)
 		}

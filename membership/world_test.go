@@ -101,6 +101,7 @@ type world struct {
 	message []byte // being written
 	trace   []string
 	tally   tallies
+	hash    *behaviourHash
 }
 
 func (w *world) at(t time.Duration, do func()) {
@@ -130,7 +131,7 @@ func (w *world) logf(n *simNode, format string, args ...any) {
 }
 
 func newWorld(seed uint64, nodes int, f faults, mut mutant) *world {
-	w := &world{Rand: rand.New(rand.NewPCG(seed, 1)), f: f, mut: mut}
+	w := &world{Rand: rand.New(rand.NewPCG(seed, 1)), f: f, mut: mut, hash: newBehaviourHash()}
 	w.lease, w.interval, w.arm = simLease, simInterval, simArm
 	if f.fast {
 		w.lease, w.interval, w.arm = simLease/5, simInterval/5, simArm/5
