@@ -1,7 +1,6 @@
 package eventlog
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -10,8 +9,6 @@ import (
 	"strconv"
 	"sync"
 	"time"
-
-	"saru/membership"
 )
 
 // Capacity is the number of events that a Log keeps.
@@ -100,28 +97,6 @@ func (r *Log) After(seq uint64, limit int) ([]Event, <-chan struct{}) {
 	}
 	return out, r.more
 }
-
-// FromCore converts a membership event. unfit is the reason why this node is degraded,
-// which the protocol does not know.
-func FromCore(e *membership.Event, unfit string) Event {
-	if e.Kind == membership.StateChanged && e.Why == DegradedItself {
-		e.Why = cmp.Or(unfit, e.Why)
-	}
-	out := Event{
-		Kind: e.Kind.String(), Node: e.Node, From: e.From, To: e.To, Was: e.Was, Is: e.Is, Why: e.Why, Text: e.String(),
-		Trouble: e.Trouble(),
-	}
-	if e.Epoch != (membership.Epoch{}) {
-		out.Epoch = e.Epoch.String()
-	}
-	if !e.Buckets.Empty() {
-		out.Buckets, out.Count = e.Buckets.String(), e.Buckets.Len()
-	}
-	return out
-}
-
-// DegradedItself is the protocol's reason for a node that declared itself degraded.
-const DegradedItself = "degraded"
 
 // Serve answers GET /events: one JSON object a line, those after ?after=; with
 // ?follow=1 also those to come, until the client goes.

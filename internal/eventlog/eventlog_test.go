@@ -3,11 +3,7 @@ package eventlog
 import (
 	"encoding/json"
 	"net/http/httptest"
-	"strings"
 	"testing"
-
-	"saru/membership"
-	"saru/partition"
 )
 
 // The last 1,000 events are kept, in their order, and numbered from 1.
@@ -39,10 +35,8 @@ func TestEventsFollowed(t *testing.T) {
 	var r Log
 	r.Note("test", "before")
 	_, more := r.After(0, 1)
-	var moved partition.Set
-	moved.Add(3)
-	e := membership.Event{Kind: membership.Moved, From: "d1", To: "d2", Why: "d1 drains", Buckets: moved, Epoch: membership.Epoch{Term: 2, Counter: 5}}
-	r.Add(FromCore(&e, ""))
+	want := Event{Kind: "moved", From: "d1", To: "d2", Why: "d1 drains", Buckets: "3", Count: 1, Epoch: "2.5", Text: "3 from d1 to d2: d1 drains"}
+	r.Add(want)
 	<-more
 	w := httptest.NewRecorder()
 	r.Serve(w, httptest.NewRequest("GET", "/events?after=1", nil))
@@ -50,8 +44,7 @@ func TestEventsFollowed(t *testing.T) {
 	if err := json.Unmarshal(w.Body.Bytes(), &got); err != nil {
 		t.Fatalf("%v: %s", err, w.Body)
 	}
-	if got.Seq != 2 || got.Kind != "moved" || got.From != "d1" || got.To != "d2" || got.Why != "d1 drains" ||
-		got.Buckets != "3" || got.Count != 1 || got.Epoch != "2.5" || got.Time.IsZero() || !strings.Contains(got.Text, "from d1 to d2: d1 drains") {
+	if want.Seq, want.Time = 2, got.Time; got != want || got.Time.IsZero() {
 		t.Errorf("%+v", got)
 	}
 	w = httptest.NewRecorder()

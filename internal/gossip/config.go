@@ -13,7 +13,6 @@ import (
 
 	"saru/internal/config"
 	"saru/internal/seal"
-	"saru/membership"
 )
 
 // Config describes a member. saru and checkd each have a gossip of their own.
@@ -38,7 +37,7 @@ func Open(log *slog.Logger, s Config, l Listener) (*Node, error) {
 	g := &Node{
 		name: s.Name, log: log, bind: s.Bind, listener: l, up: make(chan struct{}), wake: make(chan struct{}, 1),
 		own: meta{
-			Role: s.Role, Port: s.Bind.Port() + 1, State: membership.Joining.String(), Version: s.Version,
+			Role: s.Role, Port: s.Bind.Port() + 1, State: stateJoining, Version: s.Version,
 			Weight: s.Weight, MAC: s.MAC, InsideMAC: s.InsideMAC, Requests: s.Requests,
 		},
 		peers: map[string]Peer{}, ever: map[string]netip.AddrPort{}, joining: map[string]bool{},

@@ -16,12 +16,19 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"saru/internal/task"
-	"saru/membership"
 )
 
 // rejoinEvery is how often missing members are joined again: memberlist does
 // not heal a partition by itself.
 const rejoinEvery = time.Second
+
+// These constants equal those of package membership, which checkd must not link.
+const (
+	maxNameLen   = 63 // bytes
+	maxMembers   = 16
+	stateJoining = "joining"
+	stateLeft    = "left"
+)
 
 // A Listener receives gossip's findings. *engine.Engine is one.
 type Listener interface {
@@ -133,7 +140,7 @@ func values[K comparable, V any](m map[K]V) []V { return slices.Collect(maps.Val
 
 func (g *Node) handle(ctx context.Context, ev memberlist.NodeEvent) {
 	n := ev.Node
-	if n.Name == g.name || len(n.Name) > membership.MaxName {
+	if n.Name == g.name || len(n.Name) > maxNameLen {
 		return
 	}
 	if ev.Event == memberlist.NodeLeave {
@@ -159,7 +166,7 @@ func (g *Node) handle(ctx context.Context, ev memberlist.NodeEvent) {
 func (g *Node) gone(name string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	left := g.peers[name].State == membership.Left.String()
+	left := g.peers[name].State == stateLeft
 	delete(g.peers, name)
 	if left {
 		delete(g.ever, name)
@@ -168,7 +175,7 @@ func (g *Node) gone(name string) {
 }
 
 // maxEver bounds the former members that are looked for.
-const maxEver = 4 * membership.MaxNodes
+const maxEver = 4 * maxMembers
 
 // here records a member's metadata and gossip address. A full table evicts former
 // members.
@@ -273,7 +280,7 @@ func (g *Node) announceWithin(wait time.Duration, change func(m *meta)) {
 
 // Close leaves the cluster and ends memberlist's goroutines.
 func (g *Node) Close() error {
-	g.SetState(membership.Left.String())
+	g.SetState(stateLeft)
 	if err := g.list.Leave(500 * time.Millisecond); err != nil {
 		g.log.Debug("gossip: leave", "err", err)
 	}

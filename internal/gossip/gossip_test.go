@@ -310,3 +310,11 @@ type deaf struct{}
 
 func (deaf) Discovered(context.Context, string, netip.AddrPort) {}
 func (deaf) NameConflict(netip.AddrPort)                        {}
+
+func TestConstantsEqualThoseOfMembership(t *testing.T) {
+	got := [...]any{maxNameLen, maxMembers, stateJoining, stateLeft}
+	want := [...]any{membership.MaxName, membership.MaxNodes, membership.Joining.String(), membership.Left.String()}
+	if got != want {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"time"
 
-	"saru/internal/eventlog"
 	"saru/internal/saru/api"
 	"saru/internal/seal"
 	"saru/membership"
@@ -33,7 +32,7 @@ func (e *Engine) Status(ctx context.Context, st *api.Status) (*Report, error) {
 			snap.Why = cmp.Or(e.filling.WaitsFor(), snap.Why)
 			snap.Members[0].Why = snap.Why
 		}
-		if snap.Why == eventlog.DegradedItself {
+		if snap.Why == selfDegradedReason {
 			snap.Why = cmp.Or(e.whyLess(), snap.Why)
 		}
 		st.Foreigners = e.rejected.recent(now)

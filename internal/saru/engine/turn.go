@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"saru/internal/eventlog"
 	"saru/internal/rawsys"
 	"saru/internal/saru/local"
 	"saru/internal/saru/transport"
@@ -224,7 +223,7 @@ func (e *Engine) follow() {
 	}
 	happened := e.core.Events()
 	for i := range happened {
-		event := eventlog.FromCore(&happened[i], e.whyLess())
+		event := toLogEvent(&happened[i], e.whyLess())
 		level := slog.LevelInfo
 		if happened[i].Trouble() {
 			level = slog.LevelWarn
