@@ -32,7 +32,7 @@ func ldirectordCommand(l *loader.Loader) *cobra.Command {
 			c.PrintErrln("Usage:", c.Use)
 			return cli.ExitError(255)
 		}
-		i := instance.Find(args[0])
+		i := instance.FindInstance(args[0])
 		switch action, running := args[1], i.PID != 0; {
 		case action == "status":
 			return ldirectordStatus(c, i)
@@ -51,7 +51,7 @@ func ldirectordCommand(l *loader.Loader) *cobra.Command {
 	return c
 }
 
-func ldirectordStatus(c *cobra.Command, i *instance.Instance) error {
+func ldirectordStatus(c *cobra.Command, i *instance.LdirectordInstance) error {
 	if i.PID != 0 {
 		c.PrintErrf("ldirectord for %s is running with pid: %d\n", i.Config, i.PID)
 		return nil
@@ -65,7 +65,7 @@ func ldirectordStatus(c *cobra.Command, i *instance.Instance) error {
 }
 
 // ldirectordRestart leaves a running daemon alone if the file has an error.
-func ldirectordRestart(c *cobra.Command, l *loader.Loader, i *instance.Instance, debug bool) error {
+func ldirectordRestart(c *cobra.Command, l *loader.Loader, i *instance.LdirectordInstance, debug bool) error {
 	r, err := load(c, l, []string{i.Config})
 	if err != nil {
 		return err

@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/checkd/cluster/wire"
+	"saru/internal/checkd/cluster/core"
 	"saru/internal/config"
 	"saru/internal/gossip"
 	"saru/internal/seal"
@@ -97,7 +97,7 @@ func (l *link) send(to netip.AddrPort, datagram []byte) {
 
 func (l *link) receive(ctx context.Context) error {
 	defer context.AfterFunc(ctx, func() { _ = l.conn.SetReadDeadline(time.Unix(1, 0)) })()
-	sealed, plain := make([]byte, wire.MaxDatagram+seal.Overhead), make([]byte, 0, wire.MaxDatagram)
+	sealed, plain := make([]byte, core.MaxDatagram+seal.Overhead), make([]byte, 0, core.MaxDatagram)
 	for ctx.Err() == nil {
 		size, from, err := l.conn.ReadFromUDPAddrPort(sealed)
 		if err != nil { // the end, or no memory for a moment

@@ -20,7 +20,7 @@ import (
 
 	"saru/health"
 	"saru/health/checker"
-	"saru/internal/checkd/cluster/wire"
+	"saru/internal/checkd/cluster/core"
 	"saru/internal/checkd/settings"
 	"saru/internal/config"
 	"saru/internal/seal"
@@ -223,7 +223,7 @@ func TestDropsAreCountedByReason(t *testing.T) {
 		b, _ := seal.NewSealer(keys, purpose).Seal(nil, plain)
 		return b
 	}
-	hello := sealed(key, datagramPurpose, wire.Header{Sent: wire.Stamp{Run: 2}}.Append(nil))
+	hello := sealed(key, datagramPurpose, core.Header{Sent: core.Stamp{Run: 2}}.Append(nil))
 	for _, c := range []struct {
 		reason   string
 		datagram []byte
@@ -231,7 +231,7 @@ func TestDropsAreCountedByReason(t *testing.T) {
 		{"malformed", []byte("hello")},
 		{"unknown_key", sealed(seal.NewKey(), datagramPurpose, nil)},
 		{"forged", sealed(key, "another daemon", nil)},
-		{"version", sealed(key, datagramPurpose, []byte{wire.Version + 1})},
+		{"version", sealed(key, datagramPurpose, []byte{core.ProtocolVersion + 1})},
 		{"stranger", hello},
 		{"replay", hello},
 	} {

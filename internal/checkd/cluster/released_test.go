@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"saru/health/checker"
-	"saru/internal/checkd/cluster/wire"
+	"saru/internal/checkd/cluster/core"
 	"saru/internal/checkd/settings"
 	"saru/test/need"
 	"saru/test/released"
@@ -25,7 +25,7 @@ func TestBesideTheReleasedVersion(t *testing.T) {
 func TestReleasedDatagrams(t *testing.T) {
 	var all []string
 	for i, plain := range released.Opened(t, "0.2.0/datagrams", datagramPurpose) {
-		var m wire.Message
+		var m core.Message
 		if err := m.Parse(plain); err != nil {
 			t.Fatalf("datagram %d: %v", i+1, err)
 		}

@@ -26,21 +26,21 @@ import (
 )
 
 const (
-	usualConfig = "ldirectord.cf"
-	within      = time.Minute // to start, and to stop
-	poll        = 50 * time.Millisecond
+	defaultLdirectordConfig = "ldirectord.cf"
+	startStopTimeout        = time.Minute // to start, and to stop
+	startStopPollInterval   = 50 * time.Millisecond
 )
 
-// An Instance is the daemon of one configuration.
-type Instance struct {
+// An LdirectordInstance is the daemon of one configuration.
+type LdirectordInstance struct {
 	Config, PIDFile string
 	PID             int // 0 if it does not run; may be a real ldirectord's
 }
 
-// Find returns the instance for ldirectord's argument CONFIG, which may be empty.
-func Find(name string) *Instance {
-	i := &Instance{PIDFile: "/var/run/ldirectord." + filepath.Base(cmp.Or(name, "ldirectord")) + ".pid"}
-	name = cmp.Or(name, usualConfig)
+// FindInstance returns the instance for ldirectord's argument CONFIG, which may be empty.
+func FindInstance(name string) *LdirectordInstance {
+	i := &LdirectordInstance{PIDFile: "/var/run/ldirectord." + filepath.Base(cmp.Or(name, "ldirectord")) + ".pid"}
+	name = cmp.Or(name, defaultLdirectordConfig)
 	given, _ := filepath.Abs(name)
 	for _, i.Config = range []string{filepath.Join("/etc/ha.d", name), filepath.Join("/etc/ha.d/conf", name), given} {
 		if st, err := os.Stat(i.Config); err == nil && !st.IsDir() {
@@ -48,13 +48,13 @@ func Find(name string) *Instance {
 		}
 	}
 	text, _ := os.ReadFile(i.PIDFile)
-	if pid, _ := strconv.Atoi(string(bytes.TrimSpace(text))); isDaemon(pid) {
+	if pid, _ := strconv.Atoi(string(bytes.TrimSpace(text))); isDaemonProcess(pid) {
 		i.PID = pid
 	}
 	return i
 }
 
-func isDaemon(pid int) bool {
+func isDaemonProcess(pid int) bool {
 	argv, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid)) // a zombie's is empty
 	name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid))
 	return pid != os.Getpid() && len(argv) > 0 && (bytes.HasPrefix(argv, []byte("checkd\x00run\x00")) || string(name) == "ldirectord\n")
@@ -62,8 +62,8 @@ func isDaemon(pid int) bool {
 
 // Socket returns the control socket. Several instances may run, so all but the usual
 // one replace the default with a name of their own.
-func (i *Instance) Socket(configured string) string {
-	if name := filepath.Base(i.Config); configured == api.DefaultSocket && name != usualConfig && name != "checkd.toml" {
+func (i *LdirectordInstance) Socket(configured string) string {
+	if name := filepath.Base(i.Config); configured == api.DefaultSocket && name != defaultLdirectordConfig && name != "checkd.toml" {
 		return strings.TrimSuffix(configured, "sock") + name + ".sock"
 	}
 	return configured
@@ -71,13 +71,13 @@ func (i *Instance) Socket(configured string) string {
 
 // Start runs the daemon, and waits until it answers at socket. The caller must exit
 // soon: it collects the daemon's standard error until then.
-func (i *Instance) Start(ctx context.Context, program string, argv []string, socket string) error {
-	var said strings.Builder
-	cmd := &exec.Cmd{Path: program, Args: argv, Dir: "/", Stderr: &said, SysProcAttr: &syscall.SysProcAttr{Setsid: true}}
+func (i *LdirectordInstance) Start(ctx context.Context, program string, argv []string, socket string) error {
+	var stderr strings.Builder
+	cmd := &exec.Cmd{Path: program, Args: argv, Dir: "/", Stderr: &stderr, SysProcAttr: &syscall.SysProcAttr{Setsid: true}}
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, within)
+	ctx, cancel := context.WithTimeout(ctx, startStopTimeout)
 	defer cancel()
 	ended := make(chan error, 1)
 	go func() {
@@ -85,7 +85,7 @@ func (i *Instance) Start(ctx context.Context, program string, argv []string, soc
 		cancel()
 	}()
 	var err error
-	for err == nil && task.Pause(ctx, poll) {
+	for err == nil && task.Pause(ctx, startStopPollInterval) {
 		var st api.Status
 		if control.NewClient(socket).Get(ctx, "/status?brief=1", &st) != nil || st.PID != cmd.Process.Pid {
 			continue
@@ -96,20 +96,20 @@ func (i *Instance) Start(ctx context.Context, program string, argv []string, soc
 	}
 	cmd.Process.Kill() // unless it has ended
 	err = cmp.Or(err, <-ended, ctx.Err())
-	return fmt.Errorf("the daemon did not start: %w: %s", err, strings.TrimSpace(said.String()))
+	return fmt.Errorf("the daemon did not start: %w: %s", err, strings.TrimSpace(stderr.String()))
 }
 
 // Stop ends the daemon if it runs, and removes its pid file.
-func (i *Instance) Stop(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, within)
+func (i *LdirectordInstance) Stop(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, startStopTimeout)
 	defer cancel()
 	if i.PID != 0 {
 		if err := syscall.Kill(i.PID, syscall.SIGTERM); err != nil && !errors.Is(err, syscall.ESRCH) {
 			return fmt.Errorf("stop process %d: %w", i.PID, err)
 		}
 	}
-	for isDaemon(i.PID) {
-		if !task.Pause(ctx, poll) {
+	for isDaemonProcess(i.PID) {
+		if !task.Pause(ctx, startStopPollInterval) {
 			return fmt.Errorf("process %d has not stopped: %w", i.PID, ctx.Err())
 		}
 	}

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"saru/health"
-	"saru/internal/checkd/cluster/wire"
 )
 
 const (
@@ -53,7 +52,7 @@ func (c *Core) Proposed(id Identity) bool {
 	return digest != c.self.Config && slices.ContainsFunc(c.peers, func(p *peer) bool { return p.Next == digest || p.Config == digest })
 }
 
-func (c *Core) followReload(old, h *wire.Heartbeat) {
+func (c *Core) followReload(old, h *Heartbeat) {
 	if h.Next != 0 && h.Next != old.Next && h.Next != c.self.Config && h.Next != c.self.Next {
 		c.news.Reread = true
 	}
@@ -130,7 +129,7 @@ func (c *Core) indexProbes(probes []*health.Probe) {
 
 func (c *Core) indexServices(services []health.Service) {
 	oldGauges := c.gauges
-	c.gauges, c.quorums = map[wire.Key]*gauge{}, map[wire.Key]*service{}
+	c.gauges, c.quorums = map[Key]*gauge{}, map[Key]*service{}
 	c.slowServices = map[string][]*service{}
 	c.services, c.outdated, c.table = nil, nil, make(health.Table, len(services))
 	for i := range services {

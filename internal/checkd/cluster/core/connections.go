@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"saru/health"
-	"saru/internal/checkd/cluster/wire"
 )
 
 // maxCountRequests bounds the peers' requests that wait for the daemon.
@@ -78,13 +77,13 @@ func (c *Core) requestCounts(s *Survey, now time.Time) {
 	for _, p := range c.peers {
 		for i, selector := range s.selectors {
 			if _, answered := s.answers[surveyAnswer{p.addr, i}]; !answered && p.ChecksAll {
-				c.post(p, wire.CountRequest{Round: s.firstRound + uint32(i), Selector: formatSelector(selector)}.Append(c.item[:0]), now)
+				c.post(p, CountRequestItem{Round: s.firstRound + uint32(i), Selector: formatSelector(selector)}.Append(c.item[:0]), now)
 			}
 		}
 	}
 }
 
-func (c *Core) noteCount(from *peer, n wire.Count) {
+func (c *Core) noteCount(from *peer, n CountItem) {
 	for _, s := range c.surveys {
 		if i := n.Round - s.firstRound; i < uint32(len(s.selectors)) {
 			s.answers[surveyAnswer{from.addr, int(i)}] = Count{n.Connections, n.Serving}
@@ -99,7 +98,7 @@ type CountRequest struct {
 	round    uint32
 }
 
-func (c *Core) queueCountRequest(from *peer, w wire.CountRequest) {
+func (c *Core) queueCountRequest(from *peer, w CountRequestItem) {
 	selector, valid := parseSelector(w.Selector)
 	switch r := (CountRequest{selector, from.addr, w.Round}); {
 	case !valid:
@@ -121,6 +120,6 @@ func (c *Core) CountRequests() (requests []CountRequest) {
 // AnswerCount answers a request.
 func (c *Core) AnswerCount(r CountRequest, n Count, now time.Time) {
 	if p := c.peer(r.from); p != nil {
-		c.post(p, wire.Count{Round: r.round, Connections: n.Connections, Serving: n.Serving}.Append(c.item[:0]), now)
+		c.post(p, CountItem{Round: r.round, Connections: n.Connections, Serving: n.Serving}.Append(c.item[:0]), now)
 	}
 }

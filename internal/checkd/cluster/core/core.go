@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"saru/health"
-	"saru/internal/checkd/cluster/wire"
 )
 
 const (
@@ -41,11 +40,11 @@ type Core struct {
 	peers    []*peer
 	voters   []*peer // the group without its blind members
 	self     *peer
-	inbox    wire.Message
+	inbox    Message
 	item     []byte // room to encode one item
 
 	store  store
-	pulled [wire.Pages]pulledPage
+	pulled [pageCount]pulledPage
 	serial uint64 // the highest so far
 
 	endpoints endpointSets
@@ -57,7 +56,7 @@ type Core struct {
 
 	probes           []*probe
 	byID, bySharedID map[health.ProbeID]*probe // bySharedID has only the probes with a source or an interface.
-	gauges           map[wire.Key]*gauge
+	gauges           map[Key]*gauge
 	restoredWords    Words // They wait for the first configuration.
 	rejudge          bool  // Blindness may have changed.
 
@@ -74,7 +73,7 @@ type Core struct {
 	state        health.State
 	lone         health.Lone
 	services     []*service
-	quorums      map[wire.Key]*service
+	quorums      map[Key]*service
 	outdated     []*service
 	slowServices map[string][]*service // They have a slow start; the key is releaseValue.
 	table        health.Table
@@ -99,7 +98,7 @@ func New(o Options, now time.Time) *Core {
 	c := &Core{
 		Options: o, random: rand.New(rand.NewPCG(o.Run, 0)), started: now,
 		self:     newPeer(o.Addr),
-		store:    store{records: map[wire.Key]*record{}},
+		store:    store{records: map[Key]*record{}},
 		state:    health.State{Drains: map[health.Selector]bool{}, Forced: map[health.Selector]health.Status{}},
 		counters: Counters{Dropped: map[string]uint64{}},
 	}
@@ -177,7 +176,7 @@ func (c *Core) settle(now time.Time) {
 	}
 	fetched := len(c.peers) >= len(c.contacts) || patience == fetchTime && !c.isolated()
 	for _, p := range c.peers {
-		for page := range wire.Pages {
+		for page := range pageCount {
 			fetched = fetched && (p.matched[page] || page < groupPages && !c.hasSameConfig(p))
 		}
 	}

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"saru/health"
-	"saru/internal/checkd/cluster/wire"
 )
 
 // These tests are about what holds for one director alone: its loopback address, its path to a
@@ -191,9 +190,9 @@ func TestVerdictsOutlastTheChangeOfNames(t *testing.T) {
 		}
 	}
 	for _, d := range w.directors[:2] {
-		header := wire.Header{Sent: wire.Stamp{Run: 2}, Echo: d.header(wire.Stamp{}, w.clock(d)).Sent}
+		header := Header{Sent: Stamp{Run: 2}, Echo: d.header(Stamp{}, w.clock(d)).Sent}
 		w.call(d, func(now time.Time) {
-			d.Receive(old.addr, (&wire.Heartbeat{Config: Digest(file)}).Append(header.Append(nil)), now)
+			d.Receive(old.addr, (&Heartbeat{Config: Digest(file)}).Append(header.Append(nil)), now)
 		})
 	}
 	w.run(second)

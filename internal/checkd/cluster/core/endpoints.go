@@ -2,8 +2,6 @@ package core
 
 import (
 	"time"
-
-	"saru/internal/checkd/cluster/wire"
 )
 
 // An endpoint's record says that a DNS name has, or no longer has, an address. Its value
@@ -31,7 +29,7 @@ type endpointSets struct {
 }
 
 // An endpointSet has the keys of one name's records, and whether each endpoint is present.
-type endpointSet map[wire.Key]bool
+type endpointSet map[Key]bool
 
 func nameID(name string) string {
 	id := keyOf(kindEndpoint, name).ID
@@ -39,7 +37,7 @@ func nameID(name string) string {
 }
 
 func endpointRecord(id, endpoint string, present bool, now time.Time) record {
-	return record{Key: keyOf(kindEndpoint, id+endpoint), value: id + string([]byte{wire.Flags(present)}) + endpoint, since: now}
+	return record{Key: keyOf(kindEndpoint, id+endpoint), value: id + string([]byte{packFlags(present)}) + endpoint, since: now}
 }
 
 func (r *record) isWithdrawn() bool {

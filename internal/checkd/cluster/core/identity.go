@@ -10,7 +10,6 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"saru/health"
-	"saru/internal/checkd/cluster/wire"
 )
 
 // An Identity is how directors name a configuration and its probes to each other.
@@ -86,7 +85,7 @@ func digest(config *health.Config, sharedIDs map[health.ProbeID]health.ProbeID) 
 		b = fmt.Appendln(b[:0], s.ID, s.Scheduler, uint8(s.Flags), s.OnePacket, int64(s.Persistent), s.Netmask.AsSlice(), s.Engine,
 			s.FailOpen, s.Quorum, s.Hysteresis, int64(s.SlowStart), s.ByLoad, len(s.Servers))
 		for _, server := range s.Servers {
-			b = append(appendReal(b, &server.Real), wire.Flags(server.Quiesce), byte(len(server.Probes)))
+			b = append(appendReal(b, &server.Real), packFlags(server.Quiesce), byte(len(server.Probes)))
 			for _, p := range server.Probes {
 				id, isBound := sharedIDs[p.ID]
 				if !isBound {
@@ -155,17 +154,17 @@ func (c *Core) followVersions() {
 // new keys. One probe may take the ID that another has just had.
 func (c *Core) renameProbes() {
 	var moved []record
-	move := func(from, to wire.Key) {
+	move := func(from, to Key) {
 		if r := c.store.records[from]; r != nil {
 			c.store.remove(r)
 			r.Key = to
 			moved = append(moved, *r)
 		}
 	}
-	gauges := make(map[wire.Key]*gauge, len(c.gauges))
+	gauges := make(map[Key]*gauge, len(c.gauges))
 	for _, p := range c.probes {
 		if id := c.sharedID(p.ID); id != p.sharedID {
-			move(p.key(), wire.Key{Kind: kindVerdict, ID: id})
+			move(p.key(), Key{Kind: kindVerdict, ID: id})
 			for _, g := range p.gauges {
 				move(g.key, gaugeKey(id, g.weight))
 				g.key = gaugeKey(id, g.weight)

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"saru/health"
-	"saru/internal/checkd/cluster/wire"
 )
 
 const loadSize = 6 // percent, flags, and four bytes of maxconn
@@ -18,25 +17,25 @@ const loadSize = 6 // percent, flags, and four bytes of maxconn
 // A gauge is the load that a probe reports. The leading director among those that can read it
 // runs the Damper, and the others keep theirs ready to take over.
 type gauge struct {
-	key    wire.Key
+	key    Key
 	probe  *probe
 	weight uint32 // the servers' configured weight, which keepalived's exit status refers to
 	damper health.Damper
 }
 
-func gaugeKey(id health.ProbeID, weight uint32) wire.Key {
+func gaugeKey(id health.ProbeID, weight uint32) Key {
 	return keyOf(kindLoad, string(binary.BigEndian.AppendUint32(id[:], weight)))
 }
 
 func (g *gauge) value() (b [loadSize]byte) {
 	load := g.damper.Load()
 	byPercent, byWord := g.damper.AskedForZero()
-	b[0], b[1] = byte(load.Percent), wire.Flags(load.Down, byPercent, byWord)
+	b[0], b[1] = byte(load.Percent), packFlags(load.Down, byPercent, byWord)
 	binary.BigEndian.PutUint32(b[2:], load.MaxConn)
 	return b
 }
 
-func (c *Core) addGauge(p *probe, weight uint32, old map[wire.Key]*gauge) {
+func (c *Core) addGauge(p *probe, weight uint32, old map[Key]*gauge) {
 	if slices.ContainsFunc(p.gauges, func(g *gauge) bool { return g.weight == weight }) {
 		return
 	}

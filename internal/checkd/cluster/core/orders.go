@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"saru/health"
-	"saru/internal/checkd/cluster/wire"
 	"saru/internal/printable"
 )
 
@@ -66,7 +65,7 @@ func (r *record) isCancelled() bool { return strings.HasSuffix(r.value, ",") }
 
 func (r *record) order() (o Order, valid bool) {
 	first, last := strings.Index(r.value, ","), strings.LastIndex(r.value, ",")
-	if first == last || len(r.value) > wire.MaxText || r.value != printable.Line(r.value, '?') {
+	if first == last || len(r.value) > maxTextSize || r.value != printable.Line(r.value, '?') {
 		return o, false
 	}
 	s, _ := parseSelector(r.value[first+1 : last]) // a bad one fails the comparison
@@ -138,7 +137,7 @@ func (c *Core) OrdersFor(m health.Member) (o MemberOrders) {
 // Restore adds the orders of an earlier run. The peers' newer ones will replace them.
 func (c *Core) Restore(orders []Order) {
 	for _, o := range orders {
-		if r := o.record(); r.serial <= wire.MaxSerial && r.supersedes(c.store.records[r.Key]) {
+		if r := o.record(); r.serial <= maxSerial && r.supersedes(c.store.records[r.Key]) {
 			c.keep(r)
 		}
 	}

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"saru/internal/checkd/cluster/wire"
 	"saru/internal/printable"
 )
 
@@ -19,15 +18,15 @@ const (
 
 // A peer is a director that this one hears, and that hears this one.
 type peer struct {
-	wire.Heartbeat
+	Heartbeat
 	addr  netip.AddrPort
-	seed  uint64     // for rendezvous hashing
-	stamp wire.Stamp // its latest
+	seed  uint64 // for rendezvous hashing
+	stamp Stamp  // its latest
 	heard time.Time
 
-	outbox  []byte           // the datagram that is being filled
-	matched [wire.Pages]bool // the page's sums have been equal once
-	wanted  []int            // buckets that it has pulled
+	outbox  []byte          // the datagram that is being filled
+	matched [pageCount]bool // the page's sums have been equal once
+	wanted  []int           // buckets that it has pulled
 	pushed  time.Time
 }
 
@@ -60,7 +59,7 @@ func (c *Core) Receive(from netip.AddrPort, datagram []byte, now time.Time) {
 	m := &c.inbox
 	err := m.Parse(datagram)
 	switch age := now.Sub(c.started) - m.Echo.Uptime; {
-	case errors.Is(err, wire.ErrVersion):
+	case errors.Is(err, errVersion):
 		c.Drop("version")
 	case err != nil:
 		c.Drop("malformed")
@@ -75,7 +74,7 @@ func (c *Core) Receive(from netip.AddrPort, datagram []byte, now time.Time) {
 	}
 }
 
-func (c *Core) accept(from netip.AddrPort, m *wire.Message, now time.Time) {
+func (c *Core) accept(from netip.AddrPort, m *Message, now time.Time) {
 	p := c.peer(from)
 	if p == nil || p.stamp.Run != m.Sent.Run {
 		if len(m.Heartbeats) == 0 {
@@ -111,7 +110,7 @@ func (c *Core) accept(from netip.AddrPort, m *wire.Message, now time.Time) {
 }
 
 // meet adds a peer, or begins its next run.
-func (c *Core) meet(addr netip.AddrPort, stamp wire.Stamp, now time.Time) *peer {
+func (c *Core) meet(addr netip.AddrPort, stamp Stamp, now time.Time) *peer {
 	p := c.peer(addr)
 	if p == nil {
 		p = new(peer)
@@ -124,7 +123,7 @@ func (c *Core) meet(addr netip.AddrPort, stamp wire.Stamp, now time.Time) *peer 
 	return p
 }
 
-func (c *Core) hear(p *peer, h *wire.Heartbeat) {
+func (c *Core) hear(p *peer, h *Heartbeat) {
 	old := p.Heartbeat
 	p.Heartbeat = *h
 	p.Name = printable.Line(h.Name, '?')
@@ -149,7 +148,7 @@ func (c *Core) expirePeers(now time.Time) {
 func (c *Core) greet(now time.Time) {
 	for _, addr := range c.contacts {
 		if p := c.peer(addr); p == nil || now.Sub(p.heard) > peerTimeout/2 {
-			c.send(addr, c.header(wire.Stamp{}, now).Append(c.item[:0]))
+			c.send(addr, c.header(Stamp{}, now).Append(c.item[:0]))
 		}
 	}
 }
@@ -160,22 +159,22 @@ func (c *Core) announce(now time.Time) {
 	}
 }
 
-func (c *Core) heartbeat() *wire.Heartbeat {
+func (c *Core) heartbeat() *Heartbeat {
 	c.self.Settled, c.self.Sums = c.settled, c.store.pageSums
 	return &c.self.Heartbeat
 }
 
-func (c *Core) header(echo wire.Stamp, now time.Time) wire.Header {
-	return wire.Header{Sent: wire.Stamp{Run: c.Run, Uptime: now.Sub(c.started)}, Echo: echo}
+func (c *Core) header(echo Stamp, now time.Time) Header {
+	return Header{Sent: Stamp{Run: c.Run, Uptime: now.Sub(c.started)}, Echo: echo}
 }
 
 // post adds an item to the next datagram for p. It takes over the item's memory.
 func (c *Core) post(p *peer, item []byte, now time.Time) {
-	if len(p.outbox)+len(item) > wire.MaxDatagram {
+	if len(p.outbox)+len(item) > MaxDatagram {
 		c.flush(p, now)
 	}
 	if len(p.outbox) == 0 {
-		p.outbox = wire.Header{}.Append(p.outbox) // flush fills it in
+		p.outbox = Header{}.Append(p.outbox) // flush fills it in
 	}
 	p.outbox, c.item, c.urgent = append(p.outbox, item...), item, true
 }

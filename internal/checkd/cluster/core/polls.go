@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"saru/health"
-	"saru/internal/checkd/cluster/wire"
 )
 
 const (
@@ -28,7 +27,7 @@ type poll struct {
 	round    uint32
 	passed   bool
 	deadline time.Time
-	answers  map[netip.AddrPort]wire.Ballot
+	answers  map[netip.AddrPort]Ballot
 }
 
 func (v *poll) open() bool { return v.probe.poll == v }
@@ -47,7 +46,7 @@ func (c *Core) propose(p *probe, now time.Time) {
 		return
 	}
 	c.round++
-	v := &poll{p, c.round, p.finding == health.Up, now.Add(p.answerTime()), map[netip.AddrPort]wire.Ballot{}}
+	v := &poll{p, c.round, p.finding == health.Up, now.Add(p.answerTime()), map[netip.AddrPort]Ballot{}}
 	if p.poll = v; len(c.voters) > 1 {
 		c.counters.Votes++
 	}
@@ -60,7 +59,7 @@ func (c *Core) propose(p *probe, now time.Time) {
 func (c *Core) ask(v *poll, now time.Time) {
 	for _, p := range c.voters {
 		if _, answered := v.answers[p.addr]; !answered && p != c.self {
-			c.post(p, wire.Ballot{Probe: v.probe.sharedID, Round: v.round, Passed: v.passed}.AppendQuestion(c.item[:0]), now)
+			c.post(p, Ballot{Probe: v.probe.sharedID, Round: v.round, Passed: v.passed}.AppendQuestion(c.item[:0]), now)
 		}
 	}
 }
@@ -78,7 +77,7 @@ func (c *Core) pursuePolls(now time.Time) {
 // answer replies with this director's latest result. If that contradicts the question, the
 // server may just have changed, so the probe runs at once. The asker repeats a question that
 // gets no reply.
-func (c *Core) answer(from *peer, b wire.Ballot, now time.Time) {
+func (c *Core) answer(from *peer, b Ballot, now time.Time) {
 	switch p := c.findProbe(b.Probe); {
 	case p == nil:
 		c.Drop("other_config")
@@ -103,7 +102,7 @@ func (c *Core) answer(from *peer, b wire.Ballot, now time.Time) {
 	}
 }
 
-func (c *Core) count(from *peer, b wire.Ballot, now time.Time) {
+func (c *Core) count(from *peer, b Ballot, now time.Time) {
 	if p := c.findProbe(b.Probe); p != nil && p.poll != nil && p.poll.round == b.Round {
 		p.poll.answers[from.addr] = b
 		c.tally(p.poll, now)

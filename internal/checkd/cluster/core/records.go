@@ -3,8 +3,6 @@ package core
 import (
 	"slices"
 	"time"
-
-	"saru/internal/checkd/cluster/wire"
 )
 
 const (
@@ -18,7 +16,7 @@ const (
 )
 
 // write replaces a value on all directors. It reports false if there is no room.
-func (c *Core) write(key wire.Key, value string, now time.Time) bool {
+func (c *Core) write(key Key, value string, now time.Time) bool {
 	return c.publish(record{Key: key, standing: firm, value: value, since: now}, now)
 }
 
@@ -26,7 +24,7 @@ func (c *Core) write(key wire.Key, value string, now time.Time) bool {
 // director has seen, so a wrong clock cannot make a version lose against its predecessor.
 // The random step keeps two writers from giving versions of different ages the same serial.
 func (c *Core) publish(r record, now time.Time) bool {
-	r.serial = min(max(c.serial+1+c.random.Uint64N(1<<16), uint64(max(now.UnixMicro(), 0))), wire.MaxSerial)
+	r.serial = min(max(c.serial+1+c.random.Uint64N(1<<16), uint64(max(now.UnixMicro(), 0))), maxSerial)
 	if !c.keep(r) {
 		return false
 	}
@@ -38,7 +36,7 @@ func (c *Core) publish(r record, now time.Time) bool {
 	return true
 }
 
-func (c *Core) merge(from *peer, w wire.Record, now time.Time) {
+func (c *Core) merge(from *peer, w RecordItem, now time.Time) {
 	r := record{w.Key, min(w.Standing, firm), w.Serial, w.Value, now.Add(-w.Age)}
 	if !c.shares(from, r.page()) {
 		c.Drop("other_config")
@@ -128,7 +126,7 @@ func (c *Core) pull(now time.Time) {
 		if len(sources) == 0 {
 			continue
 		}
-		pull := wire.Pull{Page: uint8(page), Sums: c.store.bucketSums[page]}
+		pull := Pull{Page: uint8(page), Sums: c.store.bucketSums[page]}
 		first := c.random.IntN(len(sources))
 		c.post(sources[first], pull.Append(c.item[:0]), now)
 		if pulled.times++; pulled.times > 2 && len(sources) > 1 {
@@ -138,14 +136,14 @@ func (c *Core) pull(now time.Time) {
 }
 
 // compare queues the buckets that a pull asks for.
-func (c *Core) compare(p *peer, pull *wire.Pull) {
+func (c *Core) compare(p *peer, pull *Pull) {
 	page := int(pull.Page)
 	if !c.shares(p, page) {
 		c.Drop("other_config")
 		return
 	}
 	for i, sum := range c.store.bucketSums[page] {
-		if bucket := page*wire.PageBuckets + i; sum != pull.Sums[i] && !slices.Contains(p.wanted, bucket) {
+		if bucket := page*bucketsPerPage + i; sum != pull.Sums[i] && !slices.Contains(p.wanted, bucket) {
 			p.wanted, c.urgent = append(p.wanted, bucket), true
 		}
 	}

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"saru/health"
-	"saru/internal/checkd/cluster/wire"
 )
 
 var agent = &health.Check{Kind: "agent", Protocol: &health.Agent{}, Interval: second, Timeout: second, Fall: 3, Rise: 2}
@@ -226,12 +225,12 @@ func FuzzReceive(f *testing.F) {
 	d.SetNote("alert", 1, w.clock(d))
 	w.run(2 * second)
 	for _, r := range d.store.records {
-		r.serial = wire.MaxSerial
+		r.serial = maxSerial
 		f.Add(r.append(nil, r.since))
 	}
-	ballot := wire.Ballot{Probe: file.Probes[0].ID}
-	f.Add(new(wire.Pull).Append(ballot.AppendAnswer(ballot.AppendQuestion(d.heartbeat().Append(nil)))))
-	f.Add(wire.Count{Round: 1}.Append(wire.CountRequest{Selector: formatSelector(health.Selector{})}.Append(nil)))
+	ballot := Ballot{Probe: file.Probes[0].ID}
+	f.Add(new(Pull).Append(ballot.AppendAnswer(ballot.AppendQuestion(d.heartbeat().Append(nil)))))
+	f.Add(CountItem{Round: 1}.Append(CountRequestItem{Selector: formatSelector(health.Selector{})}.Append(nil)))
 	f.Fuzz(func(t *testing.T, items []byte) {
 		w := newWorld(t, 1, 2, file)
 		a, b := w.directors[0], w.directors[1]

@@ -6,8 +6,6 @@ import (
 	"encoding/binary"
 	"slices"
 	"time"
-
-	"saru/internal/checkd/cluster/wire"
 )
 
 // The kinds of records. Those below kindOrder refer to a configuration, stay within a
@@ -20,7 +18,7 @@ const (
 	kindNote
 	kinds
 
-	groupPages = wire.Pages / 2
+	groupPages = pageCount / 2
 )
 
 // A record's standing counts before its serial. Only verdicts and loads are ever less than firm.
@@ -32,7 +30,7 @@ const (
 
 // A record is one version of a shared value.
 type record struct {
-	wire.Key
+	Key
 	standing uint8
 	serial   uint64
 	value    string
@@ -45,11 +43,11 @@ func (r *record) supersedes(old *record) bool {
 }
 
 func (r *record) append(b []byte, now time.Time) []byte {
-	return wire.Record{Key: r.Key, Standing: r.standing, Serial: r.serial, Age: now.Sub(r.since), Value: r.value}.Append(b)
+	return RecordItem{Key: r.Key, Standing: r.standing, Serial: r.serial, Age: now.Sub(r.since), Value: r.value}.Append(b)
 }
 
 func (r *record) bucket() int {
-	const buckets = groupPages * wire.PageBuckets
+	const buckets = groupPages * bucketsPerPage
 	b := int(binary.BigEndian.Uint16(r.ID[:])) % buckets
 	if r.Kind >= kindOrder {
 		b += buckets
@@ -57,15 +55,15 @@ func (r *record) bucket() int {
 	return b
 }
 
-func (r *record) page() int { return r.bucket() / wire.PageBuckets }
+func (r *record) page() int { return r.bucket() / bucketsPerPage }
 
 // A store holds the records under a tree of checksums with two levels.
 type store struct {
-	records    map[wire.Key]*record
+	records    map[Key]*record
 	count      [kinds]int
-	buckets    [wire.Pages * wire.PageBuckets][]*record
-	bucketSums [wire.Pages][wire.PageBuckets]uint32
-	pageSums   [wire.Pages]uint32
+	buckets    [pageCount * bucketsPerPage][]*record
+	bucketSums [pageCount][bucketsPerPage]uint32
+	pageSums   [pageCount]uint32
 }
 
 func (s *store) put(r record) {
@@ -91,8 +89,8 @@ func (s *store) remove(r *record) {
 
 // toggle adds a record to the sums, or takes it out again.
 func (s *store) toggle(r *record) {
-	sum := uint32(hash(r.append(make([]byte, 0, 2*wire.MaxText), r.since)) >> 32)
-	s.bucketSums[r.page()][r.bucket()%wire.PageBuckets] ^= sum
+	sum := uint32(hash(r.append(make([]byte, 0, 2*maxTextSize), r.since)) >> 32)
+	s.bucketSums[r.page()][r.bucket()%bucketsPerPage] ^= sum
 	s.pageSums[r.page()] ^= sum
 }
 
@@ -101,7 +99,7 @@ func (s *store) global(kind uint8) (all []*record) {
 	if s.count[kind] == 0 {
 		return nil
 	}
-	for _, bucket := range s.buckets[groupPages*wire.PageBuckets:] {
+	for _, bucket := range s.buckets[groupPages*bucketsPerPage:] {
 		for _, r := range bucket {
 			if r.Kind == kind {
 				all = append(all, r)
@@ -116,7 +114,7 @@ func hash(b []byte) uint64 {
 	return binary.BigEndian.Uint64(sum[:])
 }
 
-func keyOf(kind uint8, name string) wire.Key {
+func keyOf(kind uint8, name string) Key {
 	sum := sha256.Sum256([]byte(name))
-	return wire.Key{Kind: kind, ID: [16]byte(sum[:])}
+	return Key{Kind: kind, ID: [16]byte(sum[:])}
 }

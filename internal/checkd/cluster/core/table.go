@@ -5,14 +5,13 @@ import (
 	"time"
 
 	"saru/health"
-	"saru/internal/checkd/cluster/wire"
 )
 
 // A service is a health.Service and the state of its entry in the table.
 type service struct {
 	*health.Service
 	entry    *health.Entry
-	quorum   wire.Key // of its record; zero without hysteresis
+	quorum   Key // of its record; zero without hysteresis
 	outdated bool
 	timed    bool // the entry may change as time passes
 	hasMiss  bool // This director misses one of its probes.
@@ -54,7 +53,7 @@ func (c *Core) refresh(now time.Time) {
 		case s.local:
 			c.state.Quorate[s.ID] = e.Quorate
 		case unrecorded && c.leads(s.quorum.ID, nil):
-			c.write(s.quorum, string([]byte{wire.Flags(e.Quorate)}), now)
+			c.write(s.quorum, string([]byte{packFlags(e.Quorate)}), now)
 		}
 		s.timed = s.hasMiss || slices.ContainsFunc(e.Rows, func(r health.Row) bool { return r.Reason == health.Starting || r.Reason == health.Spared })
 		s.outdated = false

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"saru/health"
-	"saru/internal/checkd/cluster/wire"
 	"saru/internal/printable"
 )
 
@@ -75,7 +74,7 @@ func (u use) member() health.Member {
 	return health.Member{Service: u.service.ID, Server: u.server.Addr}
 }
 
-func (p *probe) key() wire.Key { return wire.Key{Kind: kindVerdict, ID: p.sharedID} }
+func (p *probe) key() Key { return Key{Kind: kindVerdict, ID: p.sharedID} }
 
 // IsLocal reports whether a probe tests another machine on each director, as one of 127.0.0.1
 // does. Each director then has its own verdict and load.
@@ -128,7 +127,7 @@ func (c *Core) announceAbsence(p *probe, now time.Time) {
 	needsReader, needsOwner := len(p.gauges) > 0 && !p.local, !p.isAgent() && (p.unable() || p.local)
 	for _, to := range c.voters {
 		if to != c.self && (to.ChecksAll && needsReader || !to.ChecksAll && needsOwner) {
-			c.post(to, wire.Ballot{Probe: p.sharedID, Unable: true}.AppendQuestion(c.item[:0]), now)
+			c.post(to, Ballot{Probe: p.sharedID, Unable: true}.AppendQuestion(c.item[:0]), now)
 		}
 	}
 }
@@ -163,7 +162,7 @@ func (c *Core) decide(p *probe, yes, no int, now time.Time) {
 	old, up := p.tracker.Verdict(), p.finding == health.Up
 	first := old.Status == health.Unknown
 	inUse := old.Status == health.Up || first && slices.ContainsFunc(p.uses, func(u use) bool { return c.state.Adopted[u.member()] > 0 })
-	flags := wire.Flags(up, first, inUse, yes == 1 && inUse && !up, yes == no)
+	flags := packFlags(up, first, inUse, yes == 1 && inUse && !up, yes == no)
 	cause := strings.ToValidUTF8(p.cause[:min(len(p.cause), maxCause)], "")
 
 	r := record{Key: p.key(), standing: firm, value: string([]byte{flags}) + cause, since: now}

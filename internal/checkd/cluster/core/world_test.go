@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"saru/health"
-	"saru/internal/checkd/cluster/wire"
 )
 
 // A world simulates directors, their network and the real servers. Its seed decides all.
@@ -248,7 +247,7 @@ func (w *world) check(d *director, p *health.Probe, requested bool) {
 
 // carry loses datagrams and reorders them.
 func (w *world) carry(from, to *director, datagram []byte) {
-	if w.bytes += len(datagram); len(datagram) > wire.MaxDatagram {
+	if w.bytes += len(datagram); len(datagram) > MaxDatagram {
 		w.Fatalf("a datagram has %d bytes", len(datagram))
 	}
 	if w.onDatagram != nil {

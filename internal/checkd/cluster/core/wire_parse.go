@@ -1,4 +1,4 @@
-package wire
+package core
 
 import (
 	"errors"
@@ -7,8 +7,8 @@ import (
 
 // The errors of Parse.
 var (
-	ErrVersion   = errors.New("unknown protocol version")
-	ErrMalformed = errors.New("malformed datagram")
+	errVersion   = errors.New("unknown protocol version")
+	errMalformed = errors.New("malformed datagram")
 )
 
 const maxDuration = 100 * 365 * 24 * time.Hour
@@ -17,18 +17,18 @@ const maxDuration = 100 * 365 * 24 * time.Hour
 type Message struct {
 	Header
 	Heartbeats         []Heartbeat
-	Records            []Record
+	Records            []RecordItem
 	Questions, Answers []Ballot
 	Pulls              []Pull
-	CountRequests      []CountRequest
-	Counts             []Count
+	CountRequests      []CountRequestItem
+	Counts             []CountItem
 }
 
 // Parse replaces m with the content of a datagram. It reuses m's slices.
 func (m *Message) Parse(datagram []byte) error {
 	*m = Message{Header{}, m.Heartbeats[:0], m.Records[:0], m.Questions[:0], m.Answers[:0], m.Pulls[:0], m.CountRequests[:0], m.Counts[:0]}
-	if len(datagram) > 0 && datagram[0] != Version {
-		return ErrVersion
+	if len(datagram) > 0 && datagram[0] != ProtocolVersion {
+		return errVersion
 	}
 	r := reader{rest: datagram}
 	r.take(1)
@@ -41,7 +41,7 @@ func (m *Message) Parse(datagram []byte) error {
 		r.require(!body.bad)
 	}
 	if r.bad {
-		return ErrMalformed
+		return errMalformed
 	}
 	return nil
 }
@@ -55,8 +55,8 @@ func (m *Message) parseItem(itemType uint64, r *reader) {
 		h.Name = r.text()
 		m.Heartbeats = append(m.Heartbeats, h)
 	case typeRecord:
-		record := Record{Key{uint8(r.uint(1)), r.id()}, uint8(r.uint(1)), r.uint(8), r.duration(), r.text()}
-		r.require(record.Serial <= MaxSerial)
+		record := RecordItem{Key{uint8(r.uint(1)), r.id()}, uint8(r.uint(1)), r.uint(8), r.duration(), r.text()}
+		r.require(record.Serial <= maxSerial)
 		m.Records = append(m.Records, record)
 	case typeQuestion:
 		m.Questions = append(m.Questions, r.ballot())
@@ -64,13 +64,13 @@ func (m *Message) parseItem(itemType uint64, r *reader) {
 		m.Answers = append(m.Answers, r.ballot())
 	case typePull:
 		p := Pull{Page: uint8(r.uint(1))}
-		r.require(p.Page < Pages)
+		r.require(p.Page < pageCount)
 		r.sums(p.Sums[:])
 		m.Pulls = append(m.Pulls, p)
 	case typeCountRequest:
-		m.CountRequests = append(m.CountRequests, CountRequest{uint32(r.uint(4)), r.text()})
+		m.CountRequests = append(m.CountRequests, CountRequestItem{uint32(r.uint(4)), r.text()})
 	case typeCount:
-		m.Counts = append(m.Counts, Count{uint32(r.uint(4)), uint32(r.uint(4)), r.uint(1)&1 != 0})
+		m.Counts = append(m.Counts, CountItem{uint32(r.uint(4)), uint32(r.uint(4)), r.uint(1)&1 != 0})
 	}
 }
 

@@ -1,4 +1,4 @@
-package wire
+package core
 
 import (
 	"encoding/hex"
@@ -35,19 +35,19 @@ func (m *Message) encode() []byte {
 	return b
 }
 
-var example = Message{
+var exampleMessage = Message{
 	Header:     Header{Stamp{1, time.Second}, Stamp{2, 3 * time.Millisecond}},
-	Heartbeats: []Heartbeat{{Blind: true, ChecksAll: true, Config: 4, Next: 5, Sums: [Pages]uint32{6}, Name: "d1"}},
-	Records:    []Record{{Key{1, [16]byte{0xaa}}, 2, 7, 8 * time.Millisecond, "\x01"}},
+	Heartbeats: []Heartbeat{{Blind: true, ChecksAll: true, Config: 4, Next: 5, Sums: [pageCount]uint32{6}, Name: "d1"}},
+	Records:    []RecordItem{{Key{1, [16]byte{0xaa}}, 2, 7, 8 * time.Millisecond, "\x01"}},
 	Questions:  []Ballot{{[16]byte{0xbb}, 9, true, false}},
 	Answers:    []Ballot{{[16]byte{0xcc}, 10, false, false}},
-	Pulls:      []Pull{{31, [PageBuckets]uint32{11}}},
+	Pulls:      []Pull{{31, [bucketsPerPage]uint32{11}}},
 
-	CountRequests: []CountRequest{{12, "s"}},
-	Counts:        []Count{{12, 13, true}},
+	CountRequests: []CountRequestItem{{12, "s"}},
+	Counts:        []CountItem{{12, 13, true}},
 }
 
-func TestGolden(t *testing.T) {
+func TestMessageEncodesToGoldenBytes(t *testing.T) {
 	zeros := func(n int) string { return strings.Repeat("00", n) }
 	golden := strings.ReplaceAll("01 0000000000000001 00000000000003e8 0000000000000002 0000000000000003"+
 		"01 0094 06 0000000000000004 0000000000000005 00000006"+zeros(124)+"02 6431"+
@@ -57,7 +57,7 @@ func TestGolden(t *testing.T) {
 		"05 0101 1f 0000000b"+zeros(252)+
 		"06 0006 0000000c 01 73"+
 		"07 0009 0000000c 0000000d 01", " ", "")
-	if got := hex.EncodeToString(example.encode()); got != golden {
+	if got := hex.EncodeToString(exampleMessage.encode()); got != golden {
 		t.Errorf("got  %s\nwant %s", got, golden)
 	}
 	for name, c := range map[string]struct {
@@ -67,21 +67,21 @@ func TestGolden(t *testing.T) {
 		"as it is":        {golden, nil},
 		"an unknown item": {golden + "ff000100", nil},
 		"a longer body":   {strings.Replace(golden, "070009", "07000a", 1) + "00", nil},
-		"cut":             {golden[:len(golden)-2], ErrMalformed},
-		"no such page":    {strings.Replace(golden, "0501011f", "05010120", 1), ErrMalformed},
-		"empty":           {"", ErrMalformed},
-		"next version":    {"02" + golden[2:], ErrVersion},
+		"cut":             {golden[:len(golden)-2], errMalformed},
+		"no such page":    {strings.Replace(golden, "0501011f", "05010120", 1), errMalformed},
+		"empty":           {"", errMalformed},
+		"next version":    {"02" + golden[2:], errVersion},
 	} {
 		var m Message
 		b, _ := hex.DecodeString(c.hex)
-		if err := m.Parse(b); !errors.Is(err, c.want) || err == nil && !reflect.DeepEqual(m, example) {
+		if err := m.Parse(b); !errors.Is(err, c.want) || err == nil && !reflect.DeepEqual(m, exampleMessage) {
 			t.Errorf("%s: %v, %+v", name, err, m)
 		}
 	}
 }
 
-func FuzzParse(f *testing.F) {
-	f.Add(example.encode())
+func FuzzParseDatagram(f *testing.F) {
+	f.Add(exampleMessage.encode())
 	f.Fuzz(func(t *testing.T, datagram []byte) {
 		var m, again Message
 		if m.Parse(datagram) != nil {

@@ -1,30 +1,31 @@
-// Package wire encodes the datagrams between the checkds of a cluster. docs/formats.md,
-// section 5, draws them.
-//
-//	datagram = header item*
-//	item     = type:1 length:2 body
-//
-// What must hold: a datagram parses whole or not at all. A newer version may add item
-// types and append to bodies, and a receiver skips both.
-package wire
+package core
 
 import (
 	"encoding/binary"
 	"time"
 )
 
+// This file encodes the datagrams between the checkds of a cluster, and wire_parse.go parses
+// them. docs/formats.md, section 5, draws them.
+//
+//	datagram = header item*
+//	item     = type:1 length:2 body
+//
+// A datagram parses whole or not at all. A newer version may add item types and append to
+// bodies, and a receiver skips both.
+
 // Sizes are in bytes.
 const (
-	Version     = 1
-	HeaderSize  = 33
-	MaxDatagram = 1200 // before sealing
-	MaxText     = 255  // of a name or a record's value
+	ProtocolVersion = 1
+	headerSize      = 33
+	MaxDatagram     = 1200 // before sealing
+	maxTextSize     = 255  // of a name or a record's value
 
-	Pages       = 32 // of the store
-	PageBuckets = 64
+	pageCount      = 32 // of the store
+	bucketsPerPage = 64
 
-	// MaxSerial leaves room to count on from any serial that was received.
-	MaxSerial = 1 << 62
+	// maxSerial leaves room to count on from any serial that was received.
+	maxSerial = 1 << 62
 )
 
 const (
@@ -53,7 +54,7 @@ type Header struct {
 
 // Append appends the header to b.
 func (h Header) Append(b []byte) []byte {
-	b = append(b, Version)
+	b = append(b, ProtocolVersion)
 	b = appendDuration(be.AppendUint64(b, h.Sent.Run), h.Sent.Uptime)
 	return appendDuration(be.AppendUint64(b, h.Echo.Run), h.Echo.Uptime)
 }
@@ -61,18 +62,18 @@ func (h Header) Append(b []byte) []byte {
 // A Heartbeat describes its sender.
 type Heartbeat struct {
 	Settled, Blind bool
-	ChecksAll      bool   // The sender runs every probe and answers a CountRequest, unlike version 0.2.0.
+	ChecksAll      bool   // The sender runs every probe and answers a CountRequestItem, unlike version 0.2.0.
 	Config, Next   uint64 // digests of the configuration in use, and of one that waits (or 0)
-	Sums           [Pages]uint32
+	Sums           [pageCount]uint32
 	Name           string
 }
 
 // Append appends the item to b.
 func (h *Heartbeat) Append(b []byte) []byte {
-	b, body := begin(b, typeHeartbeat)
-	b = append(b, Flags(h.Settled, h.Blind, h.ChecksAll))
+	b, body := beginItem(b, typeHeartbeat)
+	b = append(b, packFlags(h.Settled, h.Blind, h.ChecksAll))
 	b = be.AppendUint64(be.AppendUint64(b, h.Config), h.Next)
-	return end(appendText(appendSums(b, h.Sums[:]), h.Name), body)
+	return endItem(appendText(appendSums(b, h.Sums[:]), h.Name), body)
 }
 
 // A Key names a record.
@@ -81,8 +82,8 @@ type Key struct {
 	ID   [16]byte
 }
 
-// A Record is one version of a shared value.
-type Record struct {
+// A RecordItem is one version of a shared value.
+type RecordItem struct {
 	Key
 	Standing uint8
 	Serial   uint64
@@ -91,11 +92,11 @@ type Record struct {
 }
 
 // Append appends the item to b.
-func (r Record) Append(b []byte) []byte {
-	b, body := begin(b, typeRecord)
+func (r RecordItem) Append(b []byte) []byte {
+	b, body := beginItem(b, typeRecord)
 	b = append(append(b, r.Kind), r.ID[:]...)
 	b = be.AppendUint64(append(b, r.Standing), r.Serial)
-	return end(appendText(appendDuration(b, r.Age), r.Value), body)
+	return endItem(appendText(appendDuration(b, r.Age), r.Value), body)
 }
 
 // A Ballot carries its sender's result of a probe. A question asks for the receiver's.
@@ -113,49 +114,49 @@ func (v Ballot) AppendQuestion(b []byte) []byte { return v.appendAs(b, typeQuest
 func (v Ballot) AppendAnswer(b []byte) []byte { return v.appendAs(b, typeAnswer) }
 
 func (v Ballot) appendAs(b []byte, itemType byte) []byte {
-	b, body := begin(b, itemType)
+	b, body := beginItem(b, itemType)
 	b = be.AppendUint32(append(b, v.Probe[:]...), v.Round)
-	return end(append(b, Flags(v.Passed, v.Unable)), body)
+	return endItem(append(b, packFlags(v.Passed, v.Unable)), body)
 }
 
 // A Pull asks for the records of those buckets of a page whose sums differ.
 type Pull struct {
 	Page uint8
-	Sums [PageBuckets]uint32
+	Sums [bucketsPerPage]uint32
 }
 
 // Append appends the item to b.
 func (p *Pull) Append(b []byte) []byte {
-	b, body := begin(b, typePull)
-	return end(appendSums(append(b, p.Page), p.Sums[:]), body)
+	b, body := beginItem(b, typePull)
+	return endItem(appendSums(append(b, p.Page), p.Sums[:]), body)
 }
 
-// A CountRequest asks how much some real servers are in use on the receiver.
-type CountRequest struct {
+// A CountRequestItem asks how much some real servers are in use on the receiver.
+type CountRequestItem struct {
 	Round    uint32
 	Selector string
 }
 
 // Append appends the item to b.
-func (r CountRequest) Append(b []byte) []byte {
-	b, body := begin(b, typeCountRequest)
-	return end(appendText(be.AppendUint32(b, r.Round), r.Selector), body)
+func (r CountRequestItem) Append(b []byte) []byte {
+	b, body := beginItem(b, typeCountRequest)
+	return endItem(appendText(be.AppendUint32(b, r.Round), r.Selector), body)
 }
 
-// A Count answers the CountRequest with the same Round.
-type Count struct {
+// A CountItem answers the CountRequestItem with the same Round.
+type CountItem struct {
 	Round, Connections uint32
 	Serving            bool // One of the servers has a weight above 0.
 }
 
 // Append appends the item to b.
-func (n Count) Append(b []byte) []byte {
-	b, body := begin(b, typeCount)
-	return end(append(be.AppendUint32(be.AppendUint32(b, n.Round), n.Connections), Flags(n.Serving)), body)
+func (n CountItem) Append(b []byte) []byte {
+	b, body := beginItem(b, typeCount)
+	return endItem(append(be.AppendUint32(be.AppendUint32(b, n.Round), n.Connections), packFlags(n.Serving)), body)
 }
 
-// Flags packs up to eight bits, the first into the lowest.
-func Flags(bits ...bool) (flags byte) {
+// packFlags packs up to eight bits, the first into the lowest.
+func packFlags(bits ...bool) (flags byte) {
 	for i, set := range bits {
 		if set {
 			flags |= 1 << i
@@ -164,11 +165,11 @@ func Flags(bits ...bool) (flags byte) {
 	return flags
 }
 
-func begin(b []byte, itemType byte) (_ []byte, body int) {
+func beginItem(b []byte, itemType byte) (_ []byte, body int) {
 	return append(b, itemType, 0, 0), len(b) + 3
 }
 
-func end(b []byte, body int) []byte {
+func endItem(b []byte, body int) []byte {
 	be.PutUint16(b[body-2:], uint16(len(b)-body))
 	return b
 }
@@ -178,7 +179,7 @@ func appendDuration(b []byte, d time.Duration) []byte {
 }
 
 func appendText(b []byte, s string) []byte {
-	s = s[:min(len(s), MaxText)]
+	s = s[:min(len(s), maxTextSize)]
 	return append(append(b, byte(len(s))), s...)
 }
 
