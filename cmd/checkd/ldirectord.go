@@ -9,7 +9,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"saru/internal/checkd/instance"
 	"saru/internal/checkd/loader"
 	"saru/internal/cli"
 )
@@ -32,12 +31,12 @@ func ldirectordCommand(l *loader.Loader) *cobra.Command {
 			c.PrintErrln("Usage:", c.Use)
 			return cli.ExitError(255)
 		}
-		i := instance.FindInstance(args[0])
+		i := findInstance(args[0])
 		switch action, running := args[1], i.PID != 0; {
 		case action == "status":
 			return ldirectordStatus(c, i)
 		case action == "stop":
-			return i.Stop(c.Context())
+			return i.stop(c.Context())
 		case strings.HasSuffix(action, "reload"):
 			if !running {
 				return fmt.Errorf("ldirectord is stopped for %s; start it", i.Config)
@@ -51,7 +50,7 @@ func ldirectordCommand(l *loader.Loader) *cobra.Command {
 	return c
 }
 
-func ldirectordStatus(c *cobra.Command, i *instance.LdirectordInstance) error {
+func ldirectordStatus(c *cobra.Command, i *instance) error {
 	if i.PID != 0 {
 		c.PrintErrf("ldirectord for %s is running with pid: %d\n", i.Config, i.PID)
 		return nil
@@ -65,7 +64,7 @@ func ldirectordStatus(c *cobra.Command, i *instance.LdirectordInstance) error {
 }
 
 // ldirectordRestart leaves a running daemon alone if the file has an error.
-func ldirectordRestart(c *cobra.Command, l *loader.Loader, i *instance.LdirectordInstance, debug bool) error {
+func ldirectordRestart(c *cobra.Command, l *loader.Loader, i *instance, debug bool) error {
 	r, err := load(c, l, []string{i.Config})
 	if err != nil {
 		return err
@@ -74,13 +73,13 @@ func ldirectordRestart(c *cobra.Command, l *loader.Loader, i *instance.Ldirector
 	if err != nil {
 		return err
 	}
-	if err := i.Stop(c.Context()); err != nil {
+	if err := i.stop(c.Context()); err != nil {
 		return err
 	}
-	socket := i.Socket(r.Socket)
+	socket := i.controlSocket(r.Socket)
 	argv := []string{"checkd", "run", "--config", i.Config, "--socket", socket, "--format", l.Format, "--id", l.ID}
 	if debug || r.File.Supervised {
 		return syscall.Exec(self, append(argv, "--log_facility", "-", fmt.Sprint("--debug=", debug)), os.Environ())
 	}
-	return i.Start(c.Context(), self, argv, socket)
+	return i.start(c.Context(), self, argv, socket)
 }

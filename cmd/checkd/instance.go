@@ -1,9 +1,4 @@
-// Package instance starts and stops a checkd in the background, under the file names
-// that ldirectord uses.
-//
-// What must hold: a pid file never leads to a signal to an unrelated process. Start
-// returns when the table is in the kernel, and Stop when the daemon is gone.
-package instance
+package main
 
 import (
 	"bytes"
@@ -31,15 +26,18 @@ const (
 	startStopPollInterval   = 50 * time.Millisecond
 )
 
-// An LdirectordInstance is the daemon of one configuration.
-type LdirectordInstance struct {
+// An instance is the background daemon of one configuration, under the file names that
+// ldirectord uses. A pid file never leads to a signal to an unrelated process. start returns
+// when the table is in the kernel, and stop when the daemon is gone.
+type instance struct {
 	Config, PIDFile string
-	PID             int // 0 if it does not run; may be a real ldirectord's
+	// PID is 0 if the daemon does not run. The process may be a real ldirectord.
+	PID int
 }
 
-// FindInstance returns the instance for ldirectord's argument CONFIG, which may be empty.
-func FindInstance(name string) *LdirectordInstance {
-	i := &LdirectordInstance{PIDFile: "/var/run/ldirectord." + filepath.Base(cmp.Or(name, "ldirectord")) + ".pid"}
+// findInstance returns the instance for ldirectord's argument CONFIG, which may be empty.
+func findInstance(name string) *instance {
+	i := &instance{PIDFile: "/var/run/ldirectord." + filepath.Base(cmp.Or(name, "ldirectord")) + ".pid"}
 	name = cmp.Or(name, defaultLdirectordConfig)
 	given, _ := filepath.Abs(name)
 	for _, i.Config = range []string{filepath.Join("/etc/ha.d", name), filepath.Join("/etc/ha.d/conf", name), given} {
@@ -60,18 +58,18 @@ func isDaemonProcess(pid int) bool {
 	return pid != os.Getpid() && len(argv) > 0 && (bytes.HasPrefix(argv, []byte("checkd\x00run\x00")) || string(name) == "ldirectord\n")
 }
 
-// Socket returns the control socket. Several instances may run, so all but the usual
+// controlSocket returns the control socket. Several instances may run, so all but the usual
 // one replace the default with a name of their own.
-func (i *LdirectordInstance) Socket(configured string) string {
+func (i *instance) controlSocket(configured string) string {
 	if name := filepath.Base(i.Config); configured == api.DefaultSocket && name != defaultLdirectordConfig && name != "checkd.toml" {
 		return strings.TrimSuffix(configured, "sock") + name + ".sock"
 	}
 	return configured
 }
 
-// Start runs the daemon, and waits until it answers at socket. The caller must exit
+// start runs the daemon, and waits until it answers at socket. The caller must exit
 // soon: it collects the daemon's standard error until then.
-func (i *LdirectordInstance) Start(ctx context.Context, program string, argv []string, socket string) error {
+func (i *instance) start(ctx context.Context, program string, argv []string, socket string) error {
 	var stderr strings.Builder
 	cmd := &exec.Cmd{Path: program, Args: argv, Dir: "/", Stderr: &stderr, SysProcAttr: &syscall.SysProcAttr{Setsid: true}}
 	if err := cmd.Start(); err != nil {
@@ -99,8 +97,8 @@ func (i *LdirectordInstance) Start(ctx context.Context, program string, argv []s
 	return fmt.Errorf("the daemon did not start: %w: %s", err, strings.TrimSpace(stderr.String()))
 }
 
-// Stop ends the daemon if it runs, and removes its pid file.
-func (i *LdirectordInstance) Stop(ctx context.Context) error {
+// stop ends the daemon if it runs, and removes its pid file.
+func (i *instance) stop(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, startStopTimeout)
 	defer cancel()
 	if i.PID != 0 {
