@@ -23,8 +23,8 @@ func TestOwnershipIsWhatIsServed(t *testing.T) {
 	l.plug(client, "br0", "client", "10.9.0.1")
 	feeds := make([]ownership.Feed, len(l.nodes))
 	update := func(i int, n *node) {
-		var told ownership.Told
-		known := feeds[i].Known()
+		var told ownership.Report
+		known := feeds[i].KnownPlans()
 		l.must(control.NewClient(l.dir+"/"+n.name+".sock").Get(t.Context(), "/ownership?known="+known, &told))
 		if (known == told.ID) != (len(told.Plan.VIPs) == 0) {
 			t.Errorf("%s tells plan %q to who has %q: %+v", n.name, told.ID, known, told.Plan)
@@ -41,7 +41,7 @@ func TestOwnershipIsWhatIsServed(t *testing.T) {
 			update(i, n)
 			for port := range 256 {
 				k := flow(31000 + port)
-				if whose, _ := feeds[i].Of(time.Now(), &k); whose == ownership.Unknown {
+				if whose, _ := feeds[i].OwnerOf(time.Now(), &k); whose == ownership.Unknown {
 					return false
 				}
 			}
@@ -53,7 +53,7 @@ func TestOwnershipIsWhatIsServed(t *testing.T) {
 			t.Fatal("a minute after the start a director does not know of some flows whose they are")
 		}
 	}
-	seen := map[ownership.Whose]int{}
+	seen := map[ownership.Owner]int{}
 	for port := 31000; port < 31012; port++ {
 		from := fmt.Sprintf("10.9.0.1:%d", port)
 		var by string
@@ -68,7 +68,7 @@ func TestOwnershipIsWhatIsServed(t *testing.T) {
 				want = ownership.Here
 			}
 			update(i, n) // the answers must be fresh
-			got, _ := feeds[i].Of(time.Now(), &k)
+			got, _ := feeds[i].OwnerOf(time.Now(), &k)
 			if got != want {
 				t.Errorf("%s took %s; %s says %v, want %v", by, from, n.name, got, want)
 			}

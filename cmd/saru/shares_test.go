@@ -67,7 +67,7 @@ func twoShares(t *testing.T, mode string) {
 		t.Errorf("answered by %v, explained as %+v", by, e)
 	}
 	d1, d2 := l.nodes[0], l.nodes[1]
-	var told ownership.Told
+	var told ownership.Report
 	l.must(control.NewClient(l.dir+"/"+d1.name+".sock").Get(t.Context(), "/ownership", &told))
 	if len(told.Others) != 1 || !told.Others[0].Plan.IsVIP(netip.MustParseAddr("10.9.0.107")) {
 		t.Errorf("syncd is told of %d shares beside the first: %+v", len(told.Others), told)

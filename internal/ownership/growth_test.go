@@ -15,7 +15,7 @@ import (
 // so many addresses, and one connection to each address.
 func sharesOf(tb testing.TB, shares, addresses int) (*Feed, time.Time, []*conntable.Key) {
 	tb.Helper()
-	var told Told
+	var told Report
 	var keys []*conntable.Key
 	for i := range shares {
 		p := plan
@@ -25,7 +25,7 @@ func sharesOf(tb testing.TB, shares, addresses int) (*Feed, time.Time, []*connta
 			p.VIPs = append(p.VIPs, netip.PrefixFrom(a, 32))
 			keys = append(keys, conn("10.1.2.3:4567", netip.AddrPortFrom(a, 80), false))
 		}
-		if one := *NewTold(p, partition.FullSet(p.Buckets)); i == 0 {
+		if one := *NewReport(p, partition.FullSet(p.Buckets)); i == 0 {
 			told = one
 		} else {
 			told.Others = append(told.Others, one)
@@ -33,7 +33,7 @@ func sharesOf(tb testing.TB, shares, addresses int) (*Feed, time.Time, []*connta
 	}
 	var f Feed
 	now := time.Unix(1_000_000, 0)
-	for range 2 * Settle / time.Second {
+	for range 2 * SettleTime / time.Second {
 		if err := f.Update(now, &told); err != nil {
 			tb.Fatal(err)
 		}
@@ -54,7 +54,7 @@ func TestOfDoesNotLookAtAllAddresses(t *testing.T) {
 	}
 	f.shares = nil
 	for _, k := range keys {
-		if whose, _ := f.Of(now, k); whose != Here {
+		if whose, _ := f.OwnerOf(now, k); whose != Here {
 			t.Fatalf("%v: %v, want %v", *k, whose, Here)
 		}
 	}
@@ -70,7 +70,7 @@ func TestSamePlanIsNotDividedAgain(t *testing.T) {
 		p := plan
 		p.VIPs, p.Services = partition.Hosts(netip.MustParseAddr("10.9.0.0")), nil
 		change(&p)
-		if err := f.Update(now, overJSON(t, NewTold(p, partition.Set{}))); err != nil {
+		if err := f.Update(now, overJSON(t, NewReport(p, partition.Set{}))); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -99,9 +99,9 @@ func TestSamePlanIsNotDividedAgain(t *testing.T) {
 func TestSameSharesAreNotGatheredAgain(t *testing.T) {
 	again := func(addresses int) float64 {
 		f, now, _ := sharesOf(t, 16, addresses)
-		var told Told
+		var told Report
 		for i, s := range f.shares {
-			one := Told{ID: fmt.Sprint(i), Plan: s.plan, Serves: NewTold(s.plan, partition.FullSet(s.plan.Buckets)).Serves}
+			one := Report{ID: fmt.Sprint(i), Plan: s.plan, Serves: NewReport(s.plan, partition.FullSet(s.plan.Buckets)).Serves}
 			if i == 0 {
 				told = one
 			} else {
@@ -133,9 +133,9 @@ func TestPlansAreToldOnce(t *testing.T) {
 	now := time.Unix(1_000_000, 0)
 	k := conn("10.1.2.3:4567", netip.AddrPortFrom(vip.Addr(), 1007), false)
 	for i := range 10 {
-		told := NewTold(big, partition.FullSet(big.Buckets))
+		told := NewReport(big, partition.FullSet(big.Buckets))
 		told.ID = "big"
-		told.Omit(f.Known())
+		told.OmitKnownPlan(f.KnownPlans())
 		text, err := json.Marshal(told)
 		if err != nil {
 			t.Fatal(err)
@@ -148,10 +148,10 @@ func TestPlansAreToldOnce(t *testing.T) {
 		}
 		now = now.Add(time.Second)
 	}
-	if whose, _ := f.Of(now, k); whose != Here {
+	if whose, _ := f.OwnerOf(now, k); whose != Here {
 		t.Errorf("%v: %v, want %v", *k, whose, Here)
 	}
-	if err := new(Feed).Update(now, &Told{ID: "big", Serves: NewTold(big, partition.Set{}).Serves}); err == nil {
+	if err := new(Feed).Update(now, &Report{ID: "big", Serves: NewReport(big, partition.Set{}).Serves}); err == nil {
 		t.Error("who does not know the plan takes the answer without it")
 	}
 }
@@ -162,7 +162,7 @@ func BenchmarkOf(b *testing.B) {
 			f, now, keys := sharesOf(b, c[0], c[1])
 			b.ReportAllocs()
 			for i := 0; b.Loop(); i++ {
-				f.Of(now, keys[i*7%len(keys)])
+				f.OwnerOf(now, keys[i*7%len(keys)])
 			}
 		})
 	}
@@ -178,7 +178,7 @@ func BenchmarkUpdate(b *testing.B) {
 					Proto: partition.TCP, VIP: netip.PrefixFrom(vip.Addr(), 32), Port: uint16(i + 1), Division: partition.Division{Sense: partition.SrcAddr},
 				})
 			}
-			told := NewTold(p, partition.FullSet(p.Buckets))
+			told := NewReport(p, partition.FullSet(p.Buckets))
 			var f Feed
 			now := time.Unix(1_000_000, 0)
 			for b.Loop() {

@@ -16,47 +16,47 @@ import (
 )
 
 const (
-	// Settle is how long a bucket's owner is unknown after it moved. It is longer than
+	// SettleTime is how long a bucket's owner is unknown after it moved. It is longer than
 	// two directors serve the bucket.
-	Settle = 5 * time.Second
-	// Stale is when saru's report expires: saru may have lost its lease since.
-	Stale = 2 * time.Second
+	SettleTime = 5 * time.Second
+	// MaxReportAge is when saru's report expires: saru may have lost its lease since.
+	MaxReportAge = 2 * time.Second
 )
 
-// A Told is saru's report, the answer to GET /ownership: the buckets that a director
+// A Report is saru's report, the answer to GET /ownership: the buckets that a director
 // serves of a share. The first share's report includes those of the other shares that
 // answer.
 //
 // syncd asks several times a second, and a plan may have thousands of services.
 // So the question GET /ownership?known=1f2e,3d4c names the plans that syncd has, and
 // their places in the answer are empty.
-type Told struct {
+type Report struct {
 	ID     string         `json:"id,omitempty"` // plans of one ID decide alike
 	Plan   partition.Plan `json:"plan"`
 	Serves string         `json:"serves"` // buckets whose established flows are served under a valid lease; hex, bucket b is bit b%8 of byte b/8
-	Others []Told         `json:"others,omitempty"`
+	Others []Report       `json:"others,omitempty"`
 
 	Probers []netip.Addr `json:"probers,omitempty"` // the addresses that directors probe the share from
 }
 
-// NewTold returns the report of a director that serves set under p.
-func NewTold(p partition.Plan, set partition.Set) *Told {
-	return &Told{Plan: p, Serves: hex.EncodeToString(set.AppendBits(nil, p.Buckets))}
+// NewReport returns the report of a director that serves set under p.
+func NewReport(p partition.Plan, set partition.Set) *Report {
+	return &Report{Plan: p, Serves: hex.EncodeToString(set.AppendBits(nil, p.Buckets))}
 }
 
-// Omit leaves out the plan if it is one of those that are known.
-func (t *Told) Omit(known string) {
+// OmitKnownPlan leaves out the plan if it is one of those that are known.
+func (t *Report) OmitKnownPlan(known string) {
 	if t.ID != "" && slices.Contains(strings.Split(known, ","), t.ID) {
 		t.Plan = partition.Plan{}
 	}
 }
 
-// A Whose says where a connection's packets go.
-type Whose uint8
+// A Owner says where a connection's packets go.
+type Owner uint8
 
 // Here, to another director, or not known.
 const (
-	Unknown Whose = iota
+	Unknown Owner = iota
 	Here
 	Elsewhere
 )
@@ -92,7 +92,7 @@ const maxShares = 64
 // Update stores saru's report of time now. It retains t's plans, so the caller must
 // not change them. A share that is new, or differs in more than its services,
 // starts without history. An invalid report changes nothing.
-func (f *Feed) Update(now time.Time, t *Told) error {
+func (f *Feed) Update(now time.Time, t *Report) error {
 	if len(t.Others) >= maxShares {
 		return fmt.Errorf("ownership: %d shares are more than %d", len(t.Others)+1, maxShares)
 	}
@@ -137,8 +137,8 @@ func (f *Feed) Update(now time.Time, t *Told) error {
 	return nil
 }
 
-// Known returns the IDs of the last report's plans, for the next request.
-func (f *Feed) Known() string {
+// KnownPlans returns the IDs of the last report's plans, for the next request.
+func (f *Feed) KnownPlans() string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	var ids []string
@@ -151,7 +151,7 @@ func (f *Feed) Known() string {
 }
 
 // newShare makes a share from its report.
-func newShare(t *Told, last []*share) (*share, error) {
+func newShare(t *Report, last []*share) (*share, error) {
 	s, err := planned(t, last)
 	if err != nil {
 		return nil, fmt.Errorf("ownership: %w", err)
@@ -169,7 +169,7 @@ func newShare(t *Told, last []*share) (*share, error) {
 
 // planned makes a share with the reported plan. It reuses a divider from last if it
 // can: building one for thousands of services is slow.
-func planned(t *Told, last []*share) (*share, error) {
+func planned(t *Report, last []*share) (*share, error) {
 	for _, s := range last {
 		if t.ID != "" && t.ID == s.id || samePlan(s.plan, t.Plan) {
 			return &share{id: t.ID, plan: s.plan, shape: s.shape, divider: s.divider}, nil
@@ -198,7 +198,7 @@ func sameButServices(a, b *partition.Plan) bool {
 // stale.
 func (f *Feed) before(now time.Time, next *share) *share {
 	for _, s := range f.shares {
-		if (s.shape == next.shape || sameButServices(&s.plan, &next.plan)) && now.Sub(f.at) <= Stale {
+		if (s.shape == next.shape || sameButServices(&s.plan, &next.plan)) && now.Sub(f.at) <= MaxReportAge {
 			return s
 		}
 	}
@@ -237,9 +237,9 @@ func (s *share) followDivision(before *share, now time.Time) {
 	s.earlier, s.redivided = before.divider, now
 }
 
-// Of returns the owner of the connection k at time now, and a time since which it has
+// OwnerOf returns the owner of the connection k at time now, and a time since which it has
 // surely been the owner.
-func (f *Feed) Of(now time.Time, k *conntable.Key) (Whose, time.Time) {
+func (f *Feed) OwnerOf(now time.Time, k *conntable.Key) (Owner, time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	s := f.of(now, k.Virtual.Addr())
@@ -257,7 +257,7 @@ func (f *Feed) Of(now time.Time, k *conntable.Key) (Whose, time.Time) {
 		since = s.redivided
 	}
 	switch {
-	case now.Sub(since) < Settle:
+	case now.Sub(since) < SettleTime:
 		return Unknown, since
 	case s.serves.Has(d.Bucket):
 		return Here, since
@@ -276,18 +276,18 @@ func (f *Feed) IsProbe(k *conntable.Key) bool {
 
 // of returns the share that has the virtual address, nil if none is known to.
 func (f *Feed) of(now time.Time, virtual netip.Addr) *share {
-	if now.Sub(f.at) > Stale {
+	if now.Sub(f.at) > MaxReportAge {
 		return nil
 	}
 	s, _ := f.byVIP.Get(virtual)
 	return s
 }
 
-// Shares returns how many shares saru reports at time now.
-func (f *Feed) Shares(now time.Time) int {
+// ShareCount returns how many shares saru reports at time now.
+func (f *Feed) ShareCount(now time.Time) int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if now.Sub(f.at) > Stale {
+	if now.Sub(f.at) > MaxReportAge {
 		return 0
 	}
 	return len(f.shares)

@@ -39,13 +39,13 @@ func bucketOf(t *testing.T, k *conntable.Key) int {
 }
 
 // overJSON is t as the other daemon gets it.
-func overJSON(t *testing.T, told *Told) *Told {
+func overJSON(t *testing.T, told *Report) *Report {
 	t.Helper()
 	b, err := json.Marshal(told)
 	if err != nil {
 		t.Fatal(err)
 	}
-	var out Told
+	var out Report
 	if err := json.Unmarshal(b, &out); err != nil {
 		t.Fatal(err)
 	}
@@ -59,40 +59,40 @@ func TestFeed(t *testing.T) {
 	theirs.Remove(b)
 	var f Feed
 	now := time.Unix(1_000_000, 0)
-	want := func(what string, k *conntable.Key, whose Whose) {
+	want := func(what string, k *conntable.Key, whose Owner) {
 		t.Helper()
-		if got, _ := f.Of(now, k); got != whose {
+		if got, _ := f.OwnerOf(now, k); got != whose {
 			t.Errorf("%s: %v, want %v", what, got, whose)
 		}
 	}
 	tell := func(set partition.Set, span time.Duration) {
 		t.Helper()
 		for end := now.Add(span); now.Before(end); now = now.Add(250 * time.Millisecond) {
-			if err := f.Update(now, overJSON(t, NewTold(plan, set))); err != nil {
+			if err := f.Update(now, overJSON(t, NewReport(plan, set))); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
 	want("nothing told", k, Unknown)
 	came := now
-	tell(mine, Settle/2)
+	tell(mine, SettleTime/2)
 	want("just told", k, Unknown)
-	tell(mine, Settle)
+	tell(mine, SettleTime)
 	want("for a while", k, Here)
-	if _, since := f.Of(now, k); !since.Equal(came) {
+	if _, since := f.OwnerOf(now, k); !since.Equal(came) {
 		t.Errorf("since %v, want %v", since, came)
 	}
 	want("another address", conn("10.1.2.3:4567", other, false), Unknown)
 	want("a template that the ports of its connections would divide", conn("10.1.2.3:0", vip, true), Unknown)
-	tell(theirs, Settle/2)
+	tell(theirs, SettleTime/2)
 	want("it went", k, Unknown)
-	tell(theirs, Settle)
+	tell(theirs, SettleTime)
 	want("it is gone", k, Elsewhere)
-	now = now.Add(Stale + time.Second)
+	now = now.Add(MaxReportAge + time.Second)
 	want("saru is silent", k, Unknown)
-	tell(mine, Settle/2)
+	tell(mine, SettleTime/2)
 	want("saru is back", k, Unknown)
-	tell(mine, Settle)
+	tell(mine, SettleTime)
 	want("saru is back for a while", k, Here)
 }
 
@@ -110,9 +110,9 @@ func TestSeveralShares(t *testing.T) {
 	a, b := conn("10.1.2.3:4567", vip, false), conn("10.1.2.3:4567", other, false)
 	var f Feed
 	now := time.Unix(1_000_000, 0)
-	tell := func(span time.Duration, others ...Told) {
+	tell := func(span time.Duration, others ...Report) {
 		t.Helper()
-		told := NewTold(first, partition.FullSet(256))
+		told := NewReport(first, partition.FullSet(256))
 		told.Others = others
 		for end := now.Add(span); now.Before(end); now = now.Add(250 * time.Millisecond) {
 			if err := f.Update(now, overJSON(t, told)); err != nil {
@@ -120,22 +120,22 @@ func TestSeveralShares(t *testing.T) {
 			}
 		}
 	}
-	want := func(what string, ofA, ofB Whose, shares int) {
+	want := func(what string, ofA, ofB Owner, shares int) {
 		t.Helper()
-		gotA, _ := f.Of(now, a)
-		gotB, _ := f.Of(now, b)
-		if gotA != ofA || gotB != ofB || f.Shares(now) != shares {
-			t.Errorf("%s: %v and %v of %d shares, want %v and %v of %d", what, gotA, gotB, f.Shares(now), ofA, ofB, shares)
+		gotA, _ := f.OwnerOf(now, a)
+		gotB, _ := f.OwnerOf(now, b)
+		if gotA != ofA || gotB != ofB || f.ShareCount(now) != shares {
+			t.Errorf("%s: %v and %v of %d shares, want %v and %v of %d", what, gotA, gotB, f.ShareCount(now), ofA, ofB, shares)
 		}
 	}
-	none := *NewTold(second, partition.Set{})
-	tell(2*Settle, none)
+	none := *NewReport(second, partition.Set{})
+	tell(2*SettleTime, none)
 	want("both are told of", Here, Elsewhere, 2)
 	tell(time.Second)
 	want("the second does not answer", Here, Unknown, 1)
-	tell(Settle/2, none)
+	tell(SettleTime/2, none)
 	want("the second is back", Here, Unknown, 2)
-	tell(Settle, none)
+	tell(SettleTime, none)
 	want("the second is back for a while", Here, Elsewhere, 2)
 }
 
@@ -146,31 +146,31 @@ func TestTemplateHasItsConnectionsOwner(t *testing.T) {
 	var f Feed
 	now := time.Unix(1_000_000, 0)
 	for range 40 {
-		if err := f.Update(now, NewTold(plan, partition.SetOf(bucketOf(t, tmpl)))); err != nil {
+		if err := f.Update(now, NewReport(plan, partition.SetOf(bucketOf(t, tmpl)))); err != nil {
 			t.Fatal(err)
 		}
 		now = now.Add(250 * time.Millisecond)
 	}
 	for i := range 20 {
 		c := conn(fmt.Sprintf("10.1.2.%d:%d", i+1, 5000+i), https, false)
-		if got, _ := f.Of(now, c); got != Here {
+		if got, _ := f.OwnerOf(now, c); got != Here {
 			t.Errorf("%v: %v", c, got)
 		}
 	}
-	if got, _ := f.Of(now, tmpl); got != Here {
+	if got, _ := f.OwnerOf(now, tmpl); got != Here {
 		t.Errorf("the template: %v", got)
 	}
 }
 
 func TestBadTellings(t *testing.T) {
-	for name, told := range map[string]*Told{
+	for name, told := range map[string]*Report{
 		"no plan": {}, "short bitmap": {Plan: plan, Serves: "00"}, "no hex": {Plan: plan, Serves: "zz"},
-		"bad plan":        {Plan: partition.Plan{Buckets: 256}, Serves: NewTold(plan, partition.Set{}).Serves},
-		"bad other share": {Plan: plan, Serves: NewTold(plan, partition.Set{}).Serves, Others: []Told{{}}},
-		"many shares":     {Plan: plan, Serves: NewTold(plan, partition.Set{}).Serves, Others: slices.Repeat([]Told{*NewTold(plan, partition.Set{})}, maxShares)},
+		"bad plan":        {Plan: partition.Plan{Buckets: 256}, Serves: NewReport(plan, partition.Set{}).Serves},
+		"bad other share": {Plan: plan, Serves: NewReport(plan, partition.Set{}).Serves, Others: []Report{{}}},
+		"many shares":     {Plan: plan, Serves: NewReport(plan, partition.Set{}).Serves, Others: slices.Repeat([]Report{*NewReport(plan, partition.Set{})}, maxShares)},
 	} {
 		var f Feed
-		if f.Update(time.Unix(1, 0), told) == nil || f.Shares(time.Unix(1, 0)) > 0 {
+		if f.Update(time.Unix(1, 0), told) == nil || f.ShareCount(time.Unix(1, 0)) > 0 {
 			t.Errorf("%s was taken", name)
 		}
 	}
@@ -178,10 +178,10 @@ func TestBadTellings(t *testing.T) {
 
 // Whatever comes out of saru's socket, syncd goes on.
 func FuzzTold(f *testing.F) {
-	told := NewTold(plan, partition.SetOf(3, 200))
+	told := NewReport(plan, partition.SetOf(3, 200))
 	two := *told
-	two.Others = []Told{*told}
-	for _, t := range []*Told{told, &two, {}} {
+	two.Others = []Report{*told}
+	for _, t := range []*Report{told, &two, {}} {
 		b, err := json.Marshal(t)
 		if err != nil {
 			f.Fatal(err)
@@ -189,7 +189,7 @@ func FuzzTold(f *testing.F) {
 		f.Add(b)
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		var told Told
+		var told Report
 		if json.Unmarshal(b, &told) != nil {
 			return
 		}
@@ -200,7 +200,7 @@ func FuzzTold(f *testing.F) {
 			t.Errorf("%s: %v, and then %v", b, err, again)
 		}
 		for _, k := range []*conntable.Key{conn("10.1.2.3:4567", vip, false), conn("10.1.2.0:0", vip, true)} {
-			if whose, _ := feed.Of(now.Add(time.Second), k); err != nil && whose != Unknown {
+			if whose, _ := feed.OwnerOf(now.Add(time.Second), k); err != nil && whose != Unknown {
 				t.Errorf("%s is refused, and believed: %v", b, whose)
 			}
 		}

@@ -16,7 +16,7 @@ import (
 
 // ownership says which established flows this director serves now: none when
 // its lease has lapsed.
-func (d *daemon) ownership(ctx context.Context) (*ownership.Told, error) {
+func (d *daemon) ownership(ctx context.Context) (*ownership.Report, error) {
 	s := d.current()
 	if len(s.VIPs) == 0 {
 		return nil, errNoShare
@@ -30,7 +30,7 @@ func (d *daemon) ownership(ctx context.Context) (*ownership.Told, error) {
 	if err != nil {
 		return nil, fmt.Errorf("the engine does not answer: %w", err)
 	}
-	told := ownership.NewTold(s.Plan(), serves)
+	told := ownership.NewReport(s.Plan(), serves)
 	told.ID, told.Probers = d.planID(s), d.clients.Probers()
 	return told, nil
 }
@@ -46,12 +46,12 @@ func (d *daemon) planID(s *settings.Share) string {
 
 // siblingWithin bounds the wait for another share's ownership. syncd ignores a stale
 // answer, so one share must not delay the others.
-const siblingWithin = ownership.Stale / 8
+const siblingWithin = ownership.MaxReportAge / 8
 
 // siblingOwnership is ownership for another share of this process, without the plan if
 // it is known; nil while this one does not run. It is asked four times a second, so
 // not by its socket.
-func (d *daemon) siblingOwnership(ctx context.Context, known string) *ownership.Told {
+func (d *daemon) siblingOwnership(ctx context.Context, known string) *ownership.Report {
 	d.running.RLock()
 	defer d.running.RUnlock()
 	if d.inner == nil || d.inner.Err() != nil {
@@ -64,7 +64,7 @@ func (d *daemon) siblingOwnership(ctx context.Context, known string) *ownership.
 	if err != nil {
 		return nil
 	}
-	told.Omit(known)
+	told.OmitKnownPlan(known)
 	return told
 }
 
@@ -84,7 +84,7 @@ func (d *daemon) ended() {
 
 // allOwnership adds the other shares of this process, as many as answer, to the
 // first's. It leaves out the plans that are known.
-func (d *daemon) allOwnership(ctx context.Context, known string) (*ownership.Told, error) {
+func (d *daemon) allOwnership(ctx context.Context, known string) (*ownership.Report, error) {
 	told, err := d.ownership(ctx)
 	if err != nil {
 		return nil, err
@@ -93,11 +93,11 @@ func (d *daemon) allOwnership(ctx context.Context, known string) (*ownership.Tol
 }
 
 // withSiblings adds the other shares to told, which is the first share's.
-func (d *daemon) withSiblings(ctx context.Context, told *ownership.Told, known string) *ownership.Told {
-	told.Omit(known)
+func (d *daemon) withSiblings(ctx context.Context, told *ownership.Report, known string) *ownership.Report {
+	told.OmitKnownPlan(known)
 	ctx, cancel := context.WithTimeout(ctx, siblingWithin)
 	defer cancel()
-	others := make([]*ownership.Told, len(d.siblings))
+	others := make([]*ownership.Report, len(d.siblings))
 	var wg sync.WaitGroup
 	for i := range d.siblings {
 		wg.Go(func() { others[i] = d.siblings[i].Load().siblingOwnership(ctx, known) })

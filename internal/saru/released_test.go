@@ -30,7 +30,7 @@ import (
 func TestReleasedFields(t *testing.T) {
 	var all []string
 	for name, v := range map[string]any{
-		"status": api.Status{}, "event": eventlog.Event{}, "explain": api.Explanation{}, "buckets": api.Buckets{}, "weight": api.Weight{}, "ownership": ownership.Told{},
+		"status": api.Status{}, "event": eventlog.Event{}, "explain": api.Explanation{}, "buckets": api.Buckets{}, "weight": api.Weight{}, "ownership": ownership.Report{},
 		"cluster": api.Cluster{}, "move": api.Move{}, "director's event": api.Event{},
 	} {
 		all = append(all, released.Fields(t, name, v)...)

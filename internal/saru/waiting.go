@@ -145,7 +145,7 @@ func (w *waitingShare) handler() http.Handler {
 	mux.HandleFunc("GET /events", w.events.Serve)
 	if s := w.d.settings; len(s.VIPs) > 0 {
 		mux.HandleFunc("GET /ownership", func(rw http.ResponseWriter, r *http.Request) {
-			nothing := ownership.NewTold(s.Plan(), partition.Set{})
+			nothing := ownership.NewReport(s.Plan(), partition.Set{})
 			nothing.ID = w.d.planID(s)
 			control.WriteJSON(rw, w.d.withSiblings(r.Context(), nothing, r.URL.Query().Get("known")))
 		})

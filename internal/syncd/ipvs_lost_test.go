@@ -32,7 +32,7 @@ func (l *realLAN) startBesideSaru(i int, owner *atomic.Int32) {
 		if int(owner.Load()) == i {
 			set = partition.FullSet(plan.Buckets)
 		}
-		control.WriteJSON(w, ownership.NewTold(plan, set))
+		control.WriteJSON(w, ownership.NewReport(plan, set))
 	}))
 	must(l.t, err)
 	l.t.Cleanup(func() { saru.Close() })
@@ -84,7 +84,7 @@ func TestDrainedDirectorClearsItsTable(t *testing.T) {
 			testnet.Await(t, "d2's kernel has the connections", has(1, len(conns)))
 			owner.Store(1)
 			l.via(1)
-			time.Sleep(ownership.Settle + time.Second)
+			time.Sleep(ownership.SettleTime + time.Second)
 
 			l.run(0, "ipvsadm", "-C")
 			testnet.Await(t, "d1's kernel has flushed them", has(0, 0))

@@ -220,7 +220,7 @@ func (a *audit) settled(r *conntable.Record, clock uint64) bool {
 // injected template is deleted instead: it has expired at its owner, and lives
 // longer here because it got its full timeout (forKernel).
 func (a *audit) unknown(k *kernel.Entry) {
-	whose, _ := a.e.owner.Of(time.Now(), &k.Key)
+	whose, _ := a.e.owner.OwnerOf(time.Now(), &k.Key)
 	injected := k.Synced && whose != ownership.Here // and not taken over since
 	switch {
 	case k.Remaining <= dying:
@@ -294,7 +294,7 @@ func (a *audit) announce(k *kernel.Entry, r *conntable.Record) {
 
 // elsewhere reports whether saru says that another director serves k.
 func (a *audit) elsewhere(k *kernel.Entry) bool {
-	whose, _ := a.e.owner.Of(time.Now(), &k.Key)
+	whose, _ := a.e.owner.OwnerOf(time.Now(), &k.Key)
 	return whose == ownership.Elsewhere
 }
 

@@ -111,7 +111,7 @@ func TestEntriesWithoutAClient(t *testing.T) {
 		template.Template, template.Flags = true, template.Flags|conntable.FlagTemplate
 		template.Client = netip.AddrPortFrom(template.Client.Addr(), 0)
 		template.Virtual, template.Dest = netip.AddrPortFrom(vip.Addr(), 65535), netip.AddrPortFrom(template.Dest.Addr(), 65535)
-		told := ownership.NewTold(sharePlan, partition.FullSet(sharePlan.Buckets))
+		told := ownership.NewReport(sharePlan, partition.FullSet(sharePlan.Buckets))
 		told.Probers = []netip.Addr{probe.Client.Addr()}
 		must(t, a.owner.Update(time.Now(), told))
 		for _, c := range []conntable.Connection{probe, template, tcp(3, established, time.Hour)} {

@@ -129,7 +129,7 @@ func (e *Engine) readHandshakes(ctx context.Context) (announced int, err error) 
 // director owns it. The new owner has itself scheduled any SYN that was
 // retransmitted after the move.
 func (e *Engine) announceHandshake(k *kernel.Entry, at conntable.Version) bool {
-	if whose, _ := e.owner.Of(time.Now(), &k.Key); whose == ownership.Elsewhere {
+	if whose, _ := e.owner.OwnerOf(time.Now(), &k.Key); whose == ownership.Elsewhere {
 		return false
 	}
 	var known conntable.Record

@@ -13,7 +13,7 @@ type delivery struct{ batch conntable.Batch }
 // deliver merges a peer's records and queues them for the kernel. Most are merged
 // as a batch; special cases go to deliverOne.
 func (e *Engine) deliver(recs []conntable.Record) {
-	served := e.owner.Shares(time.Now()) > 0
+	served := e.owner.ShareCount(time.Now()) > 0
 	found := e.found.Load() > 0 && e.surelyOursFrom.Load() == 0
 	var old conntable.Record
 	n := 0

@@ -129,7 +129,7 @@ func TestTemplateThatIsServedIsNotReplaced(t *testing.T) {
 		byClient.Default.Sense = partition.SrcAddr
 		defer a.servesOf(t, byClient, true)()
 		defer b.servesOf(t, byClient, false)()
-		time.Sleep(2 * ownership.Settle)
+		time.Sleep(2 * ownership.SettleTime)
 		network.SetCut(a.net, b.net, false)
 		time.Sleep(30 * time.Second)
 		for _, n := range []*node{a, b} {

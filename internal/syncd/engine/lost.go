@@ -35,7 +35,7 @@ const (
 // the result is valid only if the services were read after the entry was missed.
 func (e *Engine) fateOf(r *conntable.Record) fate {
 	// The owner is unknown, with a time, while the bucket moves.
-	whose, since := e.owner.Of(time.Now(), &r.Key)
+	whose, since := e.owner.OwnerOf(time.Now(), &r.Key)
 	switch {
 	case !e.passedHere(r), whose == ownership.Elsewhere, whose == ownership.Unknown && !since.IsZero():
 		return fateLost

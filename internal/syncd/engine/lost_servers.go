@@ -149,7 +149,7 @@ func (e *Engine) endAbandoned() {
 // speaksFor reports whether it is this node's task to announce what follows from r. That is the owner's,
 // or else the last announcer's, or everybody's if that one has gone or restarted.
 func (e *Engine) speaksFor(r *conntable.Record) bool {
-	if whose, _ := e.owner.Of(time.Now(), &r.Key); whose != ownership.Unknown {
+	if whose, _ := e.owner.OwnerOf(time.Now(), &r.Key); whose != ownership.Unknown {
 		return whose == ownership.Here
 	}
 	return r.Version.Node == e.self || !e.session.IsAuthorStillUp(r.Version)

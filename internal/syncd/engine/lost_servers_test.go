@@ -262,7 +262,7 @@ func TestResetConnectionsDoNotReturn(t *testing.T) {
 		a, b := flushingPair(t, 607)
 		defer a.serves(t, true)()
 		defer b.serves(t, false)()
-		time.Sleep(2 * ownership.Settle)
+		time.Sleep(2 * ownership.SettleTime)
 		a.kernel.With(func(k *kerneltest.Kernel) { k.Slow = 30 * time.Second })
 		const n = 600
 		for i := range n {

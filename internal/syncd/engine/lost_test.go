@@ -63,7 +63,7 @@ func wantNoEntry(t *testing.T, when string, c conntable.Connection, nodes ...*no
 // drainAfter lets a serve all buckets while serve runs, then moves them to b and waits.
 func drainAfter(t *testing.T, a, b *node, wait time.Duration, serve func()) (stop func()) {
 	stopA, stopB := a.serves(t, true), b.serves(t, false)
-	time.Sleep(2 * ownership.Settle)
+	time.Sleep(2 * ownership.SettleTime)
 	serve()
 	time.Sleep(time.Second)
 	stopA()

@@ -32,7 +32,7 @@ const (
 // not announced the connection yet.
 func (e *Engine) activeHere(r *conntable.Record) (here, known bool) {
 	own := e.passedHere(r)
-	switch whose, _ := e.owner.Of(time.Now(), &r.Key); whose {
+	switch whose, _ := e.owner.OwnerOf(time.Now(), &r.Key); whose {
 	case ownership.Here:
 		return true, true
 	case ownership.Elsewhere:
@@ -53,7 +53,7 @@ func (e *Engine) passedHere(r *conntable.Record) bool {
 // servedHere reports whether saru names this director as the owner of r's
 // connection.
 func (e *Engine) servedHere(r *conntable.Record) bool {
-	whose, _ := e.owner.Of(time.Now(), &r.Key)
+	whose, _ := e.owner.OwnerOf(time.Now(), &r.Key)
 	return whose == ownership.Here
 }
 
@@ -61,7 +61,7 @@ func (e *Engine) servedHere(r *conntable.Record) bool {
 // overwrite a local update, although this director owned the connection when r was
 // made. Then our record, copied to old, wins whatever the versions.
 func (e *Engine) contested(r, old *conntable.Record) bool {
-	whose, since := e.owner.Of(time.Now(), &r.Key)
+	whose, since := e.owner.OwnerOf(time.Now(), &r.Key)
 	if whose != ownership.Here || !e.table.Lookup(r.Key, old) || old.Deleted || r.Version.Compare(old.Version) <= 0 {
 		return false
 	}
@@ -69,7 +69,7 @@ func (e *Engine) contested(r, old *conntable.Record) bool {
 		return false
 	}
 	// While the bucket was moving here, both directors' updates were valid.
-	alone := time.Since(since) - ownership.Settle
+	alone := time.Since(since) - ownership.SettleTime
 	return e.clock.Now()-min(r.Version.Clock, e.clock.Now()) < uint64(alone/time.Microsecond)
 }
 
@@ -101,9 +101,9 @@ func (e *Engine) followOwner(ctx context.Context) error {
 	client := control.NewClient(e.saru)
 	var last error
 	for {
-		var shares ownership.Told
-		limited, cancel := context.WithTimeout(ctx, ownership.Stale/2)
-		err := client.Get(limited, "/ownership?"+url.Values{"known": {e.owner.Known()}}.Encode(), &shares)
+		var shares ownership.Report
+		limited, cancel := context.WithTimeout(ctx, ownership.MaxReportAge/2)
+		err := client.Get(limited, "/ownership?"+url.Values{"known": {e.owner.KnownPlans()}}.Encode(), &shares)
 		cancel()
 		if err == nil {
 			err = e.owner.Update(time.Now(), &shares)

@@ -40,7 +40,7 @@ func (n *node) servesOf(t *testing.T, plan partition.Plan, all bool) (stop func(
 	go func() {
 		defer close(done)
 		for ctx.Err() == nil {
-			if err := n.owner.Update(time.Now(), ownership.NewTold(plan, set)); err != nil {
+			if err := n.owner.Update(time.Now(), ownership.NewReport(plan, set)); err != nil {
 				t.Error(err)
 			}
 			task.Pause(ctx, ownerEvery)
@@ -115,9 +115,9 @@ func TestTheOwnerIsRight(t *testing.T) {
 				a, b := pair(t, 41)
 				defer a.serves(t, true)()
 				defer b.serves(t, false)()
-				time.Sleep(ownership.Settle + time.Second)
+				time.Sleep(ownership.SettleTime + time.Second)
 				a.capture(c)
-				time.Sleep(2*ownership.Settle + maxInFlight)
+				time.Sleep(2*ownership.SettleTime + maxInFlight)
 				run(t, a, b)
 			})
 		})
@@ -131,7 +131,7 @@ func TestTwoOwnersDoNotInsistWithoutEnd(t *testing.T) {
 		a, b := pair(t, 52)
 		defer a.serves(t, true)()
 		defer b.serves(t, true)()
-		time.Sleep(2 * ownership.Settle)
+		time.Sleep(2 * ownership.SettleTime)
 		const n = 50
 		for i := range n {
 			a.capture(tcp(2*i, established, 900*time.Second)) // to realA
@@ -183,12 +183,12 @@ func TestAskingSaru(t *testing.T) {
 	var omitted atomic.Int32
 	srv, err := control.Listen("saru", socket, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/ownership" {
-			told, second := ownership.NewTold(sharePlan, partition.FullSet(256)), sharePlan
+			told, second := ownership.NewReport(sharePlan, partition.FullSet(256)), sharePlan
 			second.VIPs = partition.Hosts(netip.MustParseAddr("10.9.0.101"))
-			told.Others = []ownership.Told{*ownership.NewTold(second, partition.Set{})}
+			told.Others = []ownership.Report{*ownership.NewReport(second, partition.Set{})}
 			told.ID, told.Others[0].ID = "1", "2"
-			told.Omit(r.URL.Query().Get("known"))
-			told.Others[0].Omit(r.URL.Query().Get("known"))
+			told.OmitKnownPlan(r.URL.Query().Get("known"))
+			told.Others[0].OmitKnownPlan(r.URL.Query().Get("known"))
 			if told.Plan.Buckets+told.Others[0].Plan.Buckets == 0 {
 				omitted.Add(1)
 			}
@@ -201,10 +201,10 @@ func TestAskingSaru(t *testing.T) {
 	go func() { done <- srv.Run(ctx) }()
 	e := New(Config{Node: "d1", Keys: testKeys, Transport: peertest.New(1).Node(1), Log: slog.New(slog.DiscardHandler), Saru: socket})
 	go func() { done <- e.followOwner(ctx) }()
-	testnet.Await(t, "saru was heard", func() bool { return e.owner.Shares(time.Now()) == 2 })
+	testnet.Await(t, "saru was heard", func() bool { return e.owner.ShareCount(time.Now()) == 2 })
 	// The plans are told once. What is served is believed on all the same.
 	testnet.Await(t, "the plans were not told again", func() bool { return omitted.Load() > 2 })
-	if n := e.owner.Shares(time.Now()); n != 2 {
+	if n := e.owner.ShareCount(time.Now()); n != 2 {
 		t.Errorf("%d shares are known of 2", n)
 	}
 	cancel()

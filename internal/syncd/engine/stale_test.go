@@ -90,7 +90,7 @@ func TestNewOwnerDoesNotTrustAnUntouchedEntry(t *testing.T) {
 				a.packet(usersync.KindNew, tt.next)
 				defer a.servesOf(t, byAddress, false)()
 				defer b.servesOf(t, byAddress, true)()
-				time.Sleep(2 * ownership.Settle)
+				time.Sleep(2 * ownership.SettleTime)
 				b.suspendAudit(false)
 				time.Sleep(20 * time.Second)
 				wantEntry(t, "after the audit", tt.next, a, b)

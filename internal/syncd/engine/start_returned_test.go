@@ -102,7 +102,7 @@ func TestReturnedDirectorSeesAServersReset(t *testing.T) {
 		time.Sleep(time.Second)
 		b.stop()
 		b = start(t, network, 2, kerneltest.New())
-		time.Sleep(2 * ownership.Settle)
+		time.Sleep(2 * ownership.SettleTime)
 		c.State, c.Timeout, c.Flags = kernel.TCPClose, closedLife, c.Flags|conntable.FlagInactive
 		b.kernel.Serve(c)
 		time.Sleep(auditEvery + time.Second)

@@ -52,7 +52,7 @@ func (e *Engine) Status() view.Status {
 			st.Warnings = append(st.Warnings, w)
 		}
 	}
-	shares := e.owner.Shares(time.Now())
+	shares := e.owner.ShareCount(time.Now())
 	st.Ownership = view.OwnershipStatus{Known: shares > 0, Shares: shares, Contested: e.contests.Load()}
 	st.Kernel.HeldBack, st.Audit = e.heldBack.Load(), e.audit.Counts()
 	st.Templates.Conflicts, st.Templates.Left = e.templates.counts()
