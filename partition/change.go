@@ -32,8 +32,8 @@ type Pair struct{ From, To Division }
 // Differs reports whether the change concerns these flows.
 func (p Pair) Differs() bool { return p.From != p.To }
 
-// Steady returns the change from d to itself.
-func (d *Divider) Steady() *Change {
+// IdentityChange returns the change from d to itself.
+func (d *Divider) IdentityChange() *Change {
 	c := &Change{From: d, To: d, Exact: d.Exact, AnyPort: d.AnyPort, Networks: d.Networks, Replies: d.Replies}
 	for _, division := range d.Divisions {
 		c.Pairs = append(c.Pairs, Pair{division, division})
@@ -48,7 +48,7 @@ func NewChange(from, to *Divider) (*Change, error) {
 		return nil, errors.New("addresses, buckets and seed cannot change while the share is open")
 	}
 	if from.Shape() == to.Shape() {
-		return to.Steady(), nil
+		return to.IdentityChange(), nil
 	}
 	c := &Change{From: from, To: to, Exact: map[Endpoint]int{}, AnyPort: map[Endpoint]int{}, Replies: map[ReplyPort]int{}}
 	c.index(0, 0)
@@ -73,7 +73,7 @@ func NewChange(from, to *Divider) (*Change, error) {
 // Next returns the change that follows c, which is at stage s. The plan from must rule
 // alone there, so that a filter opens the same flows when it has prepared the result.
 func (c *Change) Next(s Stage, from, to Plan) (*Change, error) {
-	next, err := Between(from, to)
+	next, err := NewChangeFromPlans(from, to)
 	if err != nil {
 		return nil, err
 	}
@@ -84,8 +84,8 @@ func (c *Change) Next(s Stage, from, to Plan) (*Change, error) {
 	return next, nil
 }
 
-// Between is NewChange for plans that are not checked yet.
-func Between(from, to Plan) (*Change, error) {
+// NewChangeFromPlans is NewChange for plans that are not checked yet.
+func NewChangeFromPlans(from, to Plan) (*Change, error) {
 	a, errFrom := NewDivider(from)
 	b, errTo := NewDivider(to)
 	if err := cmp.Or(errFrom, errTo); err != nil {
@@ -121,7 +121,7 @@ func (c *Change) placeNetworks() {
 	longestFirst := func(a, b netip.Prefix) int { return cmp.Or(b.Bits()-a.Bits(), comparePrefixes(a, b)) }
 	for _, vip := range slices.SortedFunc(maps.Keys(prefixes), longestFirst) {
 		for _, port := range append(c.portsAround(vip), 0) {
-			for _, proto := range Ported {
+			for _, proto := range ProtosWithPorts {
 				s := Service{Proto: proto, VIP: vip, Port: port}
 				c.Networks = append(c.Networks, Network{s, c.index(c.From.networkDivision(s), c.To.networkDivision(s))})
 			}
@@ -171,7 +171,7 @@ func (d *Divider) numbered(i int) Division {
 
 // base is the shape without all that a Change may alter.
 func (d *Divider) base() string {
-	bare := Divider{Plan: d.Plan, Divisions: []Division{Outward}}
+	bare := Divider{Plan: d.Plan, Divisions: []Division{OutboundDivision}}
 	if d.Inside != nil {
 		bare.Inside = &Inside{Networks: d.Inside.Networks}
 	}

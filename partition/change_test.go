@@ -15,7 +15,7 @@ func (g dice) addr(subnet byte) netip.Addr {
 func (g dice) port() uint16 { return uint16(g.IntN(4)) }
 
 func (g dice) division() Division {
-	return []Division{Outward, {Sense: SrcPort}, {Sense: SrcPort, Method: ByBlock}, {Sense: SrcAddr, Bits4: 24}}[g.IntN(4)]
+	return []Division{OutboundDivision, {Sense: SrcPort}, {Sense: SrcPort, Method: ByBlock}, {Sense: SrcAddr, Bits4: 24}}[g.IntN(4)]
 }
 
 func (g dice) plan() Plan {
@@ -28,7 +28,7 @@ func (g dice) plan() Plan {
 			p.Services = append(p.Services, s)
 		}
 	}
-	for _, proto := range Ported {
+	for _, proto := range ProtosWithPorts {
 		p.Inside.Replies = append(p.Inside.Replies, Reply{proto, 1 + g.port(), g.division()})
 	}
 	return p
@@ -37,7 +37,7 @@ func (g dice) plan() Plan {
 func (g dice) packet() *Packet {
 	p := &Packet{
 		Src: g.addr(byte(2 + g.IntN(200))), SrcPort: uint16(g.Uint32()), Dst: g.addr(0), DstPort: g.port(),
-		Proto: Ported[g.IntN(3)], Opens: g.IntN(2) == 0,
+		Proto: ProtosWithPorts[g.IntN(3)], Opens: g.IntN(2) == 0,
 	}
 	if g.IntN(4) == 0 {
 		p.Src, p.SrcPort, p.Dst, p.DstPort = g.addr(1), p.DstPort, p.Src, p.SrcPort
@@ -52,7 +52,7 @@ func FuzzChange(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, seed uint64) {
 		g := dice{rand.New(rand.NewPCG(seed, 0))}
-		c, err := Between(g.plan(), g.plan())
+		c, err := NewChangeFromPlans(g.plan(), g.plan())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -80,7 +80,7 @@ func FuzzChange(f *testing.F) {
 			openers := map[*Divider]int{} // by ruling plan
 			for i := range open {
 				s := Stage(g.IntN(4))
-				v := c.Judge(p, s, &open[i], &rest[i])
+				v := c.Decide(p, s, &open[i], &rest[i])
 				byFrom, byTo := HoldingOf(from.Bucket, &open[i], &rest[i]), HoldingOf(to.Bucket, &open[i], &rest[i])
 				switch undisturbed := !pair.Differs() || s == Prepared; {
 				case v.Concerned == undisturbed, undisturbed && (v.Holding != byFrom || v.Bucket != from.Bucket):
@@ -109,7 +109,7 @@ func FuzzChange(f *testing.F) {
 func TestNextChange(t *testing.T) {
 	g := dice{rand.New(rand.NewPCG(1, 0))}
 	plans := []Plan{g.plan(), g.plan(), g.plan()}
-	c, err := Between(plans[0], plans[1])
+	c, err := NewChangeFromPlans(plans[0], plans[1])
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -128,7 +128,7 @@ func TestNextChange(t *testing.T) {
 	} {
 		to := g.plan()
 		alter(&to)
-		if _, err := Between(plans[0], to); err == nil {
+		if _, err := NewChangeFromPlans(plans[0], to); err == nil {
 			t.Errorf("a change of the %s was accepted", what)
 		}
 	}

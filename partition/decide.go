@@ -20,9 +20,9 @@ const (
 	// directors may take it.
 	Rest
 
-	// Later: a fragment. Every director with a lease takes it; the datagram is
+	// Fragment: a fragment. Every director with a lease takes it; the datagram is
 	// decided by its ports when it is whole.
-	Later
+	Fragment
 
 	// Neighbour discovery belongs to no flow. The filters leave it untouched, so
 	// packet sockets see it and the IP layer does not.
@@ -64,7 +64,7 @@ func (d *Divider) Decide(p *Packet) Decision {
 	case !outside && !d.isInside(p.Src):
 		return Decision{Class: NotOurs, Bucket: -1, Division: ByAddress}
 	case p.Fragment:
-		return Decision{Class: Later, Bucket: -1, Division: ByAddress}
+		return Decision{Class: Fragment, Bucket: -1, Division: ByAddress}
 	case !outside:
 		return d.fromInside(p)
 	}
@@ -97,7 +97,7 @@ func (d *Divider) ported(p *Packet, class Class) Decision {
 // read, the quoted client decides: the error's own source is some router. All
 // else is judged by the source address.
 func (d *Divider) icmp(p *Packet) Decision {
-	if p.Proto == protoICMPv6 && p.Src.Is6() && !p.Short && p.ICMP >= Neighbours[0] && p.ICMP <= Neighbours[1] {
+	if p.Proto == protoICMPv6 && p.Src.Is6() && !p.Short && p.ICMP >= NeighbourDiscoveryTypes[0] && p.ICMP <= NeighbourDiscoveryTypes[1] {
 		return Decision{Class: Neighbour, Bucket: -1, Division: ByAddress}
 	}
 	q := p.Quote

@@ -52,7 +52,7 @@
 //	              Plan: VIPs, services ──┘ each with its Division: sense, method, netmask
 //
 // [Assign] chooses the owners, and nft.Filter.Apply writes a director's buckets to
-// its kernel. While services change, [Change.Judge] combines the decisions of two plans.
+// its kernel. While services change, [Change.Decide] combines the decisions of two plans.
 //
 // What must hold:
 //

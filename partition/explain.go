@@ -101,9 +101,9 @@ func (d *Divider) DivisionOf(proto uint8, vip netip.AddrPort) Division {
 	return d.Divisions[d.division(proto, vip)]
 }
 
-// WhyOf returns what Explain says of a service that has a division, which need
+// ReasonForDivision returns what Explain says of a service that has a division, which need
 // not be this plan's.
-func (d *Divider) WhyOf(proto uint8, vip netip.AddrPort, has Division) string {
+func (d *Divider) ReasonForDivision(proto uint8, vip netip.AddrPort, has Division) string {
 	if s, ok := d.service(Flow{Proto: proto, VIP: vip}); ok && s.Division == has {
 		return s.Why
 	}

@@ -72,7 +72,7 @@ func TestServiceOfAFlow(t *testing.T) {
 			t.Fatal(err)
 		}
 		at := netip.AddrPortFrom(rapid.SampledFrom(addresses).Draw(t, "to").Addr(), rapid.SampledFrom([]uint16{80, 81, 82}).Draw(t, "at"))
-		f := Flow{Proto: rapid.SampledFrom(Ported).Draw(t, "of"), VIP: at}
+		f := Flow{Proto: rapid.SampledFrom(ProtosWithPorts).Draw(t, "of"), VIP: at}
 		want := slices.IndexFunc(d.Services, func(s Service) bool {
 			return (s.Proto == 0 || s.Proto == f.Proto) && (s.Port == 0 || s.Port == at.Port()) && s.VIP.Contains(at.Addr())
 		})

@@ -32,7 +32,7 @@ func ParseFlow(proto, client, vip string) (f Flow, err error) {
 		text string
 		to   *netip.AddrPort
 	}{{client, &f.Client}, {vip, &f.VIP}} {
-		if *end.to, err = parseEnd(proto, end.text, slices.Contains(Ported, f.Proto)); err != nil {
+		if *end.to, err = parseEnd(proto, end.text, slices.Contains(ProtosWithPorts, f.Proto)); err != nil {
 			return f, err
 		}
 	}
@@ -88,7 +88,7 @@ func (p *Packet) Flow() Flow {
 
 // String returns "tcp 198.51.100.7:40312 10.9.0.100:80", as ParseFlow reads it.
 func (f Flow) String() string {
-	if slices.Contains(Ported, f.Proto) {
+	if slices.Contains(ProtosWithPorts, f.Proto) {
 		return fmt.Sprintf("%s %v %v", f.protocol(), f.Client, f.VIP)
 	}
 	return fmt.Sprintf("%s %v %v", f.protocol(), f.Client.Addr(), f.VIP.Addr())

@@ -28,7 +28,7 @@ type Inside struct {
 // A Reply says how what real servers send from a port is divided: as what
 // clients send to its service.
 type Reply struct {
-	Proto uint8 // one of Ported
+	Proto uint8 // one of ProtosWithPorts
 	Port  uint16
 	Division
 }
@@ -39,9 +39,9 @@ type ReplyPort struct {
 	Port  uint16
 }
 
-// Outward is how a real server's own flows are divided, where the remote side
+// OutboundDivision is how a real server's own flows are divided, where the remote side
 // is the client: AddrBucket says the same.
-var Outward = Division{Sense: SrcAddr, Method: ByHash}
+var OutboundDivision = Division{Sense: SrcAddr, Method: ByHash}
 
 var errNoNetworks = errors.New("inside: no networks of real servers given")
 
@@ -77,7 +77,7 @@ func (p *Plan) checkInside() error {
 		return cmp.Or(cmp.Compare(a.Proto, b.Proto), cmp.Compare(a.Port, b.Port))
 	})
 	for i, r := range in.Replies {
-		if !slices.Contains(Ported, r.Proto) || r.Port == 0 {
+		if !slices.Contains(ProtosWithPorts, r.Proto) || r.Port == 0 {
 			return fmt.Errorf("inside: replies of protocol %d from port %d: use TCP, UDP or SCTP, and a port", r.Proto, r.Port)
 		}
 		if i > 0 && in.Replies[i-1].Proto == r.Proto && in.Replies[i-1].Port == r.Port {

@@ -9,7 +9,7 @@ func natPlan() Plan {
 	return Plan{
 		VIPs: vips("10.9.0.100", "192.168.6.1"), Buckets: 256, Seed: 0x5a17, Default: Division{Sense: SrcPort},
 		Services: []Service{
-			{VIP: vips("10.9.0.100")[0], Division: Outward},
+			{VIP: vips("10.9.0.100")[0], Division: OutboundDivision},
 			{Proto: TCP, VIP: vips("10.9.0.100")[0], Port: 80, Division: Division{Sense: SrcPort}},
 			{Proto: UDP, VIP: vips("10.9.0.100")[0], Port: 53, Division: Division{Sense: SrcAddr, Bits4: 24}},
 		},

@@ -29,7 +29,7 @@ type Packet struct {
 	// below.
 	Short bool
 
-	SrcPort, DstPort uint16 // of the protocols in Ported
+	SrcPort, DstPort uint16 // of the protocols in ProtosWithPorts
 	Opens            bool   // TCP SYN without ACK; SCTP INIT
 	ICMP             uint8  // type of an ICMP or ICMPv6 message
 	Quote            Quote  // what an ICMP error quotes
@@ -215,9 +215,9 @@ func ICMPErrors(is4 bool) []uint8 {
 	return slices.Clone(icmpv6Errors)
 }
 
-// Neighbours are the types of the ICMPv6 messages that find routers and
+// NeighbourDiscoveryTypes are the types of the ICMPv6 messages that find routers and
 // neighbours (RFC 4861 section 4), the first and the last.
-var Neighbours = [2]uint8{133, 137}
+var NeighbourDiscoveryTypes = [2]uint8{133, 137}
 
 // quote4 reads a quoted IPv4 packet. The rules of nftables read fields at
 // fixed places only, so one with options counts as not readable.
@@ -226,7 +226,7 @@ func quote4(b []byte) Quote {
 		return Quote{}
 	}
 	q := Quote{Src: netip.AddrFrom4([4]byte(b[12:])), Dst: netip.AddrFrom4([4]byte(b[16:]))}
-	if len(b) < 24 || b[0] != 0x45 || binary.BigEndian.Uint16(b[6:])&0x1fff != 0 || !slices.Contains(Ported, b[9]) {
+	if len(b) < 24 || b[0] != 0x45 || binary.BigEndian.Uint16(b[6:])&0x1fff != 0 || !slices.Contains(ProtosWithPorts, b[9]) {
 		return q
 	}
 	q.Readable, q.Proto = true, b[9]
@@ -245,7 +245,7 @@ func quote6(b []byte) Quote {
 	if proto == protoFragment && len(rest) >= 12 && binary.BigEndian.Uint16(rest[2:])&0xfff8 == 0 {
 		proto, rest = rest[0], rest[8:]
 	}
-	if len(rest) < 4 || !slices.Contains(Ported, proto) {
+	if len(rest) < 4 || !slices.Contains(ProtosWithPorts, proto) {
 		return q
 	}
 	q.Readable, q.Proto = true, proto

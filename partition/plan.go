@@ -20,8 +20,8 @@ const (
 	SCTP = 132
 )
 
-// Ported are the protocols with ports.
-var Ported = []uint8{TCP, UDP, SCTP}
+// ProtosWithPorts are the protocols with ports.
+var ProtosWithPorts = []uint8{TCP, UDP, SCTP}
 
 // A Plan says how the flow space of a share is divided. All directors must
 // have the same: it is the larger part of the share's shape.
@@ -94,7 +94,7 @@ type Service struct {
 }
 
 func (s Service) check(vips []netip.Prefix) error {
-	if s.Proto != 0 && !slices.Contains(Ported, s.Proto) {
+	if s.Proto != 0 && !slices.Contains(ProtosWithPorts, s.Proto) {
 		return fmt.Errorf("protocol %d has no ports: use TCP, UDP, SCTP or all", s.Proto)
 	}
 	if !s.VIP.IsValid() {
@@ -274,7 +274,7 @@ func (d *Divider) place(s Service, index int) {
 	}
 	protos := []uint8{s.Proto}
 	if s.Proto == 0 {
-		protos = Ported
+		protos = ProtosWithPorts
 	}
 	to := d.Exact
 	if s.Port == 0 {

@@ -123,7 +123,7 @@ func TestShape(t *testing.T) {
 		"order of services":  func(p *Plan) { slices.Reverse(p.Services) },
 		"said twice":         func(p *Plan) { p.Services = append(p.Services, p.Services...) },
 		"protocols apart": func(p *Plan) {
-			for _, proto := range Ported {
+			for _, proto := range ProtosWithPorts {
 				s := p.Services[0]
 				s.Proto = proto
 				p.Services = append(p.Services, s)

@@ -82,9 +82,9 @@ func (v Verdict) Admits() bool { return v.Holding.admits(v.Class) }
 
 func (h Holding) admits(c Class) bool { return h == Ours || h == InMotion && c == Rest }
 
-// Judge is Divider.Decide for a director in the middle of a change, whose buckets are open
+// Decide is Divider.Decide for a director in the middle of a change, whose buckets are open
 // and rest. The filters are tested against it. It does not allocate.
-func (c *Change) Judge(p *Packet, s Stage, open, rest *Set) Verdict {
+func (c *Change) Decide(p *Packet, s Stage, open, rest *Set) Verdict {
 	first := Verdict{Decision: c.From.Decide(p)}
 	if first.Bucket < 0 {
 		return first

@@ -33,7 +33,7 @@ func TestSpreadToADeadSaru(t *testing.T) {
 	}
 	d2.kill()
 	l.until("taken over", l.shared(2))
-	time.Sleep(nft.RoutesLast)
+	time.Sleep(nft.RoutesTTL)
 	if by := ask(31000); len(by) != 2 || by["d2"] > 0 {
 		t.Errorf("answered by %v, want the others", by)
 	}

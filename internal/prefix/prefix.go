@@ -43,13 +43,13 @@ func (m *Map[T]) Set(p netip.Prefix, v T) {
 // netip.Prefix.Contains has it: an address with a zone is in none, and an
 // IPv4-mapped one is an IPv6 address. It does not allocate.
 func (m *Map[T]) Get(a netip.Addr) (v T, ok bool) {
-	m.Some(a, func(found T) bool { v, ok = found, true; return true })
+	m.ContainsFunc(a, func(found T) bool { v, ok = found, true; return true })
 	return v, ok
 }
 
-// Some reports whether is holds for the value of one of the networks that a is in.
+// ContainsFunc reports whether is holds for the value of one of the networks that a is in.
 // It asks for the smallest first.
-func (m *Map[T]) Some(a netip.Addr, is func(T) bool) bool {
+func (m *Map[T]) ContainsFunc(a netip.Addr, is func(T) bool) bool {
 	if a.Zone() != "" {
 		return false
 	}

@@ -68,7 +68,7 @@ func (f *forwarding) String() string { return "forwarding" }
 
 // Run follows the changes until ctx ends.
 func (f *forwarding) Run(ctx context.Context) error {
-	tick, renew := time.NewTicker(macsEvery), time.NewTicker(nft.RoutesLast/3)
+	tick, renew := time.NewTicker(macsEvery), time.NewTicker(nft.RoutesTTL/3)
 	defer tick.Stop()
 	defer renew.Stop()
 	close(f.up)

@@ -33,7 +33,7 @@ func (m *misplaced) Wanted() desired.State {
 // Found implements desired.Object.
 func (m *misplaced) Found() (desired.State, error) {
 	found := m.Wanted()
-	all, err := m.lan.OnInterface()
+	all, err := m.lan.VIPsOnInterface()
 	for _, a := range all {
 		found[a.String()] = "on " + m.lan.Device()
 	}

@@ -108,7 +108,7 @@ func (d *daemon) warnOfObstacles() {
 	for _, o := range all {
 		d.log.Warn("a firewall rule may drop the share's packets", "where", o.Where, "effect", o.What)
 	}
-	tooLarge, err := d.lan.Unannounced()
+	tooLarge, err := d.lan.UnannouncedNetworks()
 	if err != nil {
 		d.log.Warn("cannot read the LAN's subnets", "err", err)
 	}
@@ -120,9 +120,9 @@ func (d *daemon) warnOfObstacles() {
 
 // diagnose looks for known causes of failed probes.
 func (d *daemon) diagnose() prober.Diagnosis {
-	drops, err := nft.Policies(settings.OwnTables, d.settings.Inside != nil)
+	drops, err := nft.PolicyObstacles(settings.OwnTables, d.settings.Inside != nil)
 	claims, _ := d.watcher.Claims.Recent(time.Now())
-	own, _ := d.lan.OnInterface() // the keeper reports the error
+	own, _ := d.lan.VIPsOnInterface() // the keeper reports the error
 	program, byProgram := d.filter.(*bpf.Filter)
 	faults := &d.watcher.Faults
 	return prober.Diagnosis{

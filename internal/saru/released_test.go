@@ -87,7 +87,7 @@ func TestReleasedState(t *testing.T) {
 		}
 		want, _ := recordedChanges(t, dir)
 		changes, err := openChanges(filepath.Join(dir, "saru.sock"))
-		if err != nil || len(changes.Damaged) > 0 || changes.Unnoted() != nil {
+		if err != nil || len(changes.Damaged) > 0 || changes.SaveError() != nil {
 			t.Fatalf("%v, %+v", err, changes)
 		}
 		got, files := recordedChanges(t, dir)

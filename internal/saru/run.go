@@ -119,7 +119,7 @@ func openAll(ctx context.Context, log *slog.Logger, daemons []*daemon) (*lan.Cha
 		}
 	}
 	removeLeftovers(log, changes, all)
-	if err := changes.Unnoted(); err != nil {
+	if err := changes.SaveError(); err != nil {
 		log.Warn("cannot write the state file; saru's changes to this machine would remain after a crash", "err", err)
 	}
 	return changes, nil

@@ -33,21 +33,21 @@ func (g generator) change() (*partition.Change, error) {
 	whole := g.plan()
 	part := func() partition.Plan {
 		p := whole
-		p.Default = pick(g, p.Default, partition.Outward)
+		p.Default = pick(g, p.Default, partition.OutboundDivision)
 		p.Services = some(g, p.Services)
 		if p.Inside != nil {
 			p.Inside = &partition.Inside{Networks: p.Inside.Networks, Replies: some(g, p.Inside.Replies)}
 		}
 		return p
 	}
-	return partition.Between(part(), part())
+	return partition.NewChangeFromPlans(part(), part())
 }
 
 func some[T any](g generator, all []T) []T {
 	return slices.DeleteFunc(slices.Clone(all), func(T) bool { return g.oneIn(3) })
 }
 
-// For random changes, stages and packets, both programs agree with partition.Change.Judge.
+// For random changes, stages and packets, both programs agree with partition.Change.Decide.
 func FuzzJudge(f *testing.F) {
 	for seed := range uint64(20) {
 		if seed < 4 || !testing.Short() {
@@ -67,7 +67,7 @@ func FuzzJudge(f *testing.F) {
 		for range 2000 {
 			packet, stage := g.packet(), partition.Stage(g.IntN(4))
 			p, err := partition.ParsePacket(packet)
-			v := c.Judge(&p, stage, &held.Open, &held.Rest)
+			v := c.Decide(&p, stage, &held.Open, &held.Rest)
 			if err != nil || v.Bucket < 0 {
 				continue
 			}

@@ -105,7 +105,7 @@ func (f *Filter) install(next *partition.Plan) error {
 		if err != nil {
 			return fmt.Errorf("bpf: %w", err)
 		}
-		f.begin(d.Steady())
+		f.begin(d.IdentityChange())
 	}
 	f.staging.restore()
 	loaded, err := f.load(f.change, f.slot)

@@ -77,7 +77,7 @@ func (g generator) plan() partition.Plan {
 		p.VIPs = append(p.VIPs, vip)
 		for range g.IntN(16) {
 			s := partition.Service{
-				Proto: pick(g, 0, pick(g, partition.Ported...)), VIP: around(g.addr(is4, subnet), g.IntN(4)), Port: pick[uint16](g, 0, 53, 80),
+				Proto: pick(g, 0, pick(g, partition.ProtosWithPorts...)), VIP: around(g.addr(is4, subnet), g.IntN(4)), Port: pick[uint16](g, 0, 53, 80),
 			}
 			if !named[s] && s.VIP.Overlaps(vip) && s.VIP.Bits() >= vip.Bits() {
 				named[s] = true
@@ -88,7 +88,7 @@ func (g generator) plan() partition.Plan {
 	}
 	if nat {
 		p.Inside = &partition.Inside{Networks: []netip.Prefix{around(g.addr(true, serversSubnet), 3), around(g.addr(false, serversSubnet), 2)}}
-		for _, proto := range partition.Ported {
+		for _, proto := range partition.ProtosWithPorts {
 			p.Inside.Replies = append(p.Inside.Replies, partition.Reply{Proto: proto, Port: pick[uint16](g, 53, 80), Division: g.division(nat)})
 		}
 	}

@@ -101,12 +101,12 @@ func tryLoading(o Options) error {
 	}
 	defer s.close()
 	d, err := partition.NewDivider(partition.Plan{
-		VIPs: partition.Hosts(netip.MustParseAddr("192.0.2.1")), Buckets: 1, Default: partition.Outward,
+		VIPs: partition.Hosts(netip.MustParseAddr("192.0.2.1")), Buckets: 1, Default: partition.OutboundDivision,
 	})
 	if err != nil {
 		return err
 	}
-	programs, err := load(s, d.Steady(), 0, lan{}, o.XDP)
+	programs, err := load(s, d.IdentityChange(), 0, lan{}, o.XDP)
 	if err != nil {
 		return err
 	}

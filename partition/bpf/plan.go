@@ -86,7 +86,7 @@ func planOf(c *partition.Change, slot uint8) plan {
 	d := c.From
 	p := plan{
 		Buckets: uint32(d.Buckets), Seed: d.Seed, Differs: c.Differs(), Slot: slot,
-		Standard: pairOf(c.Pairs[0]), ByAddress: pairOf(partition.Pair{From: partition.Outward, To: partition.Outward}),
+		Standard: pairOf(c.Pairs[0]), ByAddress: pairOf(partition.Pair{From: partition.OutboundDivision, To: partition.OutboundDivision}),
 		HasMoreVIPs: len(d.VIPs) > fewVIPs,
 		HasExact:    len(c.Exact) > 0, HasAnyPort: len(c.AnyPort) > 0, HasNetworks: len(c.Networks) > 0,
 	}
@@ -112,7 +112,7 @@ func mapsOf(c *partition.Change) map[string]entries {
 	for rank, n := range c.Networks { // the most specific comes first
 		ranked := pairOf(c.Pairs[n.Index])
 		ranked.Rank = uint32(rank)
-		for _, proto := range partition.Ported {
+		for _, proto := range partition.ProtosWithPorts {
 			if key := trieKey(proto, n.VIP, n.Port); (n.Proto == 0 || n.Proto == proto) && networks[key] == nil {
 				networks[key] = ranked
 			}

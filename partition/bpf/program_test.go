@@ -56,7 +56,7 @@ func must(t *testing.T, err error) {
 func newRig(t *testing.T, p partition.Plan) *rig {
 	d, err := partition.NewDivider(p)
 	must(t, err)
-	return newChangingRig(t, d.Steady())
+	return newChangingRig(t, d.IdentityChange())
 }
 
 func newChangingRig(t *testing.T, c *partition.Change) *rig {
@@ -144,7 +144,7 @@ func (r *rig) compare(d *partition.Divider, packet []byte, counts []nft.BucketSt
 		return
 	}
 	switch decision := d.Decide(&p); decision.Class {
-	case partition.Later: // Decide needs the whole datagram: see TestFragments
+	case partition.Fragment: // Decide needs the whole datagram: see TestFragments
 	case partition.NotOurs:
 		r.expect(refuse, packet, "untouched")
 		r.expect(admit, packet, "untouched")
@@ -164,7 +164,7 @@ func (r *rig) compare(d *partition.Divider, packet []byte, counts []nft.BucketSt
 		r.share.holdings[b].Store(notHeld)
 		r.expect(admit, packet, "foreign")
 		*foreign++
-		if usual := slices.Contains(partition.Ported, p.Proto) && (p.Src.Is4() || packet[6] == p.Proto); usual {
+		if usual := slices.Contains(partition.ProtosWithPorts, p.Proto) && (p.Src.Is4() || packet[6] == p.Proto); usual {
 			r.expect(refuse, packet, "foreign")
 			*foreign++
 		}

@@ -19,7 +19,7 @@ func TestLargePlan(t *testing.T) {
 	for i := range 2500 {
 		vip := partition.Hosts(netip.AddrFrom4([4]byte{10, 8, byte(i >> 8), byte(i)}))[0]
 		p.VIPs = append(p.VIPs, vip)
-		p.Services = append(p.Services, partition.Service{VIP: vip, Port: 53, Division: partition.Outward})
+		p.Services = append(p.Services, partition.Service{VIP: vip, Port: 53, Division: partition.OutboundDivision})
 	}
 	h := newHost(t)
 	f, err := h.open("lan0", 1, Options{XDP: true})

@@ -51,9 +51,9 @@ func Probe() error {
 // Stats returns the counters of forwarded frames.
 func (f *Forwarder) Stats() (nft.ForwarderStats, error) { return f.rules.Stats() }
 
-// Keep reports whether the Fence was in place, and restores it otherwise. Without it
+// RepairFence reports whether the Fence was in place, and restores it otherwise. Without it
 // only the nftables rules keep out other directors' packets.
-func (f *Forwarder) Keep() (stood bool, err error) {
+func (f *Forwarder) RepairFence() (stood bool, err error) {
 	if stood, err = f.fence.Intact(); stood || err != nil {
 		return stood, err
 	}

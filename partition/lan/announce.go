@@ -38,10 +38,10 @@ func (l *LAN) Announce() error {
 	return first
 }
 
-// Unannounced returns the virtual networks on the LAN that are too large to be
+// UnannouncedNetworks returns the virtual networks on the LAN that are too large to be
 // announced. After a change of the master, hosts send these networks' packets to the
 // old one until their ARP entries expire.
-func (l *LAN) Unannounced() ([]netip.Prefix, error) {
+func (l *LAN) UnannouncedNetworks() ([]netip.Prefix, error) {
 	_, tooLarge, err := l.onLink()
 	return tooLarge, err
 }

@@ -39,7 +39,7 @@ func TestAnnounceNetworks(t *testing.T) {
 			if p, _ := w.next(t); p.sender != vip {
 				t.Errorf("own MAC %v: announced %v, too", own, p.sender)
 			}
-			tooLarge, err := l.Unannounced()
+			tooLarge, err := l.UnannouncedNetworks()
 			if must(t, err); own != slices.Equal(tooLarge, []netip.Prefix{large}) {
 				t.Errorf("own MAC %v: too large: %v", own, tooLarge)
 			}

@@ -69,9 +69,9 @@ func OpenChanges(file string, others ...string) (*Changes, error) {
 	return &Changes{state: s, Damaged: damaged}, nil
 }
 
-// Unnoted returns why the file lacks some changes, or nil. These could not be undone
+// SaveError returns why the file lacks some changes, or nil. These could not be undone
 // after a crash.
-func (c *Changes) Unnoted() error {
+func (c *Changes) SaveError() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.state.unnoted

@@ -226,7 +226,7 @@ func TestStateFileCannotBeWritten(t *testing.T) {
 		must(t, os.Mkdir(cfg.State+".new", 0o700)) // where it is written first
 		l, err := Open(cfg)
 		must(t, err)
-		if l.changes.Unnoted() == nil {
+		if l.changes.SaveError() == nil {
 			t.Error("nothing is said of it")
 		}
 		must(t, l.Close())

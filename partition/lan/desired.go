@@ -85,9 +85,9 @@ func (l *LAN) Found() (desired.State, error) {
 	return found, nil
 }
 
-// OnInterface returns the virtual addresses that the interface has itself. The kernel
+// VIPsOnInterface returns the virtual addresses that the interface has itself. The kernel
 // answers ARP requests and solicitations for them, and clients send all to this host.
-func (l *LAN) OnInterface() ([]netip.Addr, error) {
+func (l *LAN) VIPsOnInterface() ([]netip.Addr, error) {
 	return onInterface(l.handle.RouteGetWithOptions, l.ifindex, l.cfg.VIPs)
 }
 
@@ -100,8 +100,8 @@ func (l *LAN) Addrs() (all []netip.Prefix, err error) {
 	return all, err
 }
 
-// OnInterface is like [LAN.OnInterface], but needs no open LAN.
-func OnInterface(device string, vips []netip.Prefix) ([]netip.Addr, error) {
+// VIPsOnInterface is like [LAN.VIPsOnInterface], but needs no open LAN.
+func VIPsOnInterface(device string, vips []netip.Prefix) ([]netip.Addr, error) {
 	ifi, err := net.InterfaceByName(device)
 	if err != nil {
 		return nil, fmt.Errorf("lan: interface %q: %w", device, err)

@@ -48,11 +48,11 @@ func TestKeepsSettings(t *testing.T) {
 			}
 		}
 
-		if on, err := l.OnInterface(); err != nil || len(on) > 0 {
+		if on, err := l.VIPsOnInterface(); err != nil || len(on) > 0 {
 			t.Errorf("eth0 has %v, %v", on, err)
 		}
 		run("ip addr add 10.9.0.100/24 dev eth0; ip addr add 2001:db8:9::100/64 dev eth0 nodad; sleep 0.1")
-		if on, err := l.OnInterface(); err != nil || len(on) != 2 {
+		if on, err := l.VIPsOnInterface(); err != nil || len(on) != 2 {
 			t.Errorf("eth0 has both addresses; found %v, %v", on, err)
 		}
 		run("ip addr del 10.9.0.100/24 dev eth0; ip addr del 2001:db8:9::100/64 dev eth0")

@@ -56,9 +56,9 @@ func (l *LAN) Link() (is string, err error) {
 	return LinkUp, nil
 }
 
-// Unusable returns why a LAN on an interface would receive nothing, with the cure, or "".
+// WhyUnusable returns why a LAN on an interface would receive nothing, with the cure, or "".
 // shared says that frames come to a shared MAC.
-func Unusable(ifi *net.Interface, shared bool) (string, error) {
+func WhyUnusable(ifi *net.Interface, shared bool) (string, error) {
 	h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 	if err != nil {
 		return "", fmt.Errorf("lan: open a netlink socket: %w", err)

@@ -28,13 +28,13 @@ func TestVLANThatKeepsItsTagIsRefused(t *testing.T) {
 		l, err := Open(cfg)
 		must(t, err)
 		defer l.Close()
-		if why, err := Unusable(ifi, true); why != "" || err != nil {
+		if why, err := WhyUnusable(ifi, true); why != "" || err != nil {
 			t.Errorf("an ordinary VLAN %s, %v", why, err)
 		}
 		for _, name := range []string{"inner", "outer"} {
 			run("ip link set " + name + " type vlan reorder_hdr off")
 			cure := "ip link set " + name + " type vlan reorder_hdr on"
-			if why, err := Unusable(ifi, false); !strings.Contains(why, cure) || err != nil {
+			if why, err := WhyUnusable(ifi, false); !strings.Contains(why, cure) || err != nil {
 				t.Errorf("%s keeps its tag, and the reason is %q, %v", name, why, err)
 			}
 			if is, err := l.Link(); !strings.Contains(is, "reorder_hdr") || err != nil {

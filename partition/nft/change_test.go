@@ -52,7 +52,7 @@ func changingPlans() (from, to partition.Plan) {
 func (d *director) prepare(from, to partition.Plan) {
 	d.t.Helper()
 	d.do(func() (err error) {
-		d.change, err = partition.Between(from, to)
+		d.change, err = partition.NewChangeFromPlans(from, to)
 		return errors.Join(err, d.filter.Prepare(from, to))
 	})
 	d.stage = partition.Prepared
@@ -79,14 +79,14 @@ func (w *network) beChanging(from, to partition.Plan) {
 func (d *director) verdict(steady *partition.Divider, p *partition.Packet) partition.Verdict {
 	c := d.change
 	if c == nil {
-		c = steady.Steady()
+		c = steady.IdentityChange()
 	}
 	rest := d.rest.Union(d.owns)
-	return c.Judge(p, d.stage, &d.owns, &rest)
+	return c.Decide(p, d.stage, &d.owns, &rest)
 }
 
 // In each stage, packets of every kind are accepted, silenced and counted as
-// partition.Change.Judge says. Buckets move meanwhile, and one filter is repaired.
+// partition.Change.Decide says. Buckets move meanwhile, and one filter is repaired.
 func TestChange(t *testing.T) {
 	from, to := changingPlans()
 	to.Services[1].Division = byBlock

@@ -94,7 +94,7 @@ func Open(cfg Config) (_ *Filter, err error) {
 	}
 	cfg.Plan, cfg.MAC = divider.Plan, slices.Clone(cfg.MAC)
 	f := &Filter{
-		cfg: cfg, all: partition.FullSet(cfg.Plan.Buckets), table: newTable(cfg.Name, divider.Steady(), 0, cfg.Queues != nil), secrets: newSecrets(),
+		cfg: cfg, all: partition.FullSet(cfg.Plan.Buckets), table: newTable(cfg.Name, divider.IdentityChange(), 0, cfg.Queues != nil), secrets: newSecrets(),
 		earlierBuckets: make([]BucketStats, cfg.Plan.Buckets), lastBuckets: make([]bucketCount, cfg.Plan.Buckets),
 		settling: map[int]time.Time{}, defragment: canDefrag(), staging: staging{optional: cfg.companion},
 	}
@@ -190,7 +190,7 @@ func (f *Filter) Replan(p partition.Plan) error {
 		return fmt.Errorf("nft: %d buckets instead of %d: their number cannot change", p.Buckets, f.cfg.Plan.Buckets)
 	}
 	cfg.Plan = divider.Plan
-	next := newTable(cfg.Name, divider.Steady(), 0, cfg.Queues != nil)
+	next := newTable(cfg.Name, divider.IdentityChange(), 0, cfg.Queues != nil)
 	next.build(&cfg, f.secrets, f.defragment)
 	was, wasPlan := f.table, f.cfg.Plan
 	f.table, f.cfg.Plan = next, cfg.Plan

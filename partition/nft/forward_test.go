@@ -97,7 +97,7 @@ func (w *network) keepRoutes(all []*forward.Forwarder) (stop func()) {
 			select {
 			case <-quit:
 				return
-			case <-time.After(nft.RoutesLast / 8):
+			case <-time.After(nft.RoutesTTL / 8):
 				renew()
 			}
 		}
@@ -189,7 +189,7 @@ func TestForwardOfTheDead(t *testing.T) {
 		d.run("ip addr replace 10.9.0.100/32 dev lo")
 		d.witness()
 	}
-	time.Sleep(time.Until(died.Add(nft.RoutesLast + 100*time.Millisecond)))
+	time.Sleep(time.Until(died.Add(nft.RoutesTTL + 100*time.Millisecond)))
 	sent := (&network{t: t, client: w.client, directors: w.directors[:1]}).spread(plan, 1000)
 	w.mustTakeOne(divider, sent)
 }

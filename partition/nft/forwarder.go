@@ -32,7 +32,7 @@ import (
 //
 // The kernel goes on when the process is dead. The others have this director's
 // buckets then, and a router that divides flows by itself still sends their
-// packets here. So when Set has not been called for RoutesLast, what is left to
+// packets here. So when Set has not been called for RoutesTTL, what is left to
 // the Filter goes to one of the others as well. That one has forgotten this
 // director by then, so it hands the frame on as it does a router's.
 type Forwarder struct {
@@ -68,9 +68,9 @@ type forwarding struct {
 // MaxPeers is how many other directors a Forwarder can know.
 const MaxPeers = 31
 
-// RoutesLast is for how long a Forwarder takes itself for alive after each Set.
+// RoutesTTL is for how long a Forwarder takes itself for alive after each Set.
 // If it is wrong, packets are copied in vain.
-const RoutesLast = 1200 * time.Millisecond
+const RoutesTTL = 1200 * time.Millisecond
 
 // A MAC is an Ethernet address.
 type MAC [6]byte
@@ -115,7 +115,7 @@ func OpenForwarder(cfg Config) (_ *Forwarder, err error) {
 		return nil, fmt.Errorf("nft: interface %q: %w", cfg.Interface, err)
 	}
 	f := &Forwarder{forwarding: forwarding{cfg: cfg, ifindex: uint32(ifi.Index)}}
-	f.build(divider.Steady(), 0)
+	f.build(divider.IdentityChange(), 0)
 	for _, c := range []**nftables.Conn{&f.econn, &f.conn, &f.read} {
 		if *c, err = nftables.New(nftables.AsLasting()); err != nil {
 			return nil, errors.Join(fmt.Errorf("nft: open a netlink socket: %w", err), f.Close())
@@ -143,7 +143,7 @@ func (f *Forwarder) Replan(p partition.Plan) error {
 		return err
 	}
 	f.cfg = cfg
-	f.build(divider.Steady(), 0)
+	f.build(divider.IdentityChange(), 0)
 	f.known = false
 	return f.set(f.now)
 }
@@ -152,7 +152,7 @@ func (f *Forwarder) Replan(p partition.Plan) error {
 // owner by each plan, and their Filters decide. Set goes on meanwhile. A table that cannot
 // be edited is replaced by the prepared one, after an error by the next Set.
 func (f *Forwarder) Prepare(from, to partition.Plan) error {
-	change, err := partition.Between(from, to)
+	change, err := partition.NewChangeFromPlans(from, to)
 	if err != nil {
 		return fmt.Errorf("nft: %w", err)
 	}
@@ -234,7 +234,7 @@ func (f *forwarding) build(c *partition.Change, edition uint32) {
 	t.prune()
 }
 
-// lapsed matches when Set has not been called for RoutesLast.
+// lapsed matches when Set has not been called for RoutesTTL.
 func (f *forwarding) lapsed() phrase {
 	return phrase{immediate(bucketReg, host32(0)...), notIn(f.live, bucketReg)}
 }
@@ -263,7 +263,7 @@ func (f *forwarding) hand(v *served, cfg *Config, send phrase) []chain {
 			chain{name: t.flowChain("sctp", k, v.family), rules: connections(sctpOpens, b)})
 	}
 	chains = append(chains, t.icmp(v, accept(), func(b buckets) []phrase { return datagrams(nil, b) })...)
-	services := t.services(v, &v.packet, partition.Ported, func(proto uint8, k int) string {
+	services := t.services(v, &v.packet, partition.ProtosWithPorts, func(proto uint8, k int) string {
 		return t.flowChain(partition.ProtoName(proto), k, v.family)
 	})
 	rules := []phrase{
@@ -324,7 +324,7 @@ func (f *forwarding) macs(name string, key nftables.SetDatatype) *nftables.Set {
 
 // Set makes the kernel hand frames on as r says, in one transaction. The first
 // time, and when the table is not as it was left, it replaces the table. Call it
-// some times within RoutesLast, with the same Routes if nothing has changed.
+// some times within RoutesTTL, with the same Routes if nothing has changed.
 func (f *Forwarder) Set(r Routes) error {
 	f.mu.Lock()
 	if !f.known {
@@ -476,12 +476,12 @@ func (f *Forwarder) Restore() error {
 
 // alive is the one element of live.
 func alive() []nftables.SetElement {
-	return []nftables.SetElement{{Key: host32(0), Timeout: RoutesLast}}
+	return []nftables.SetElement{{Key: host32(0), Timeout: RoutesTTL}}
 }
 
 // renew keeps the element of live from lapsing.
 func (f *Forwarder) renew() error {
-	if time.Since(f.renewed) < RoutesLast/4 {
+	if time.Since(f.renewed) < RoutesTTL/4 {
 		return nil
 	}
 	f.conn.FlushSet(f.live)
@@ -513,7 +513,7 @@ func (f *Forwarder) declare(r Routes) error {
 // ForwarderStats is what the kernel counted since the table was put in place,
 // in packets.
 type ForwarderStats struct {
-	Forwarded uint64 // handed to the director of their bucket, or see RoutesLast
+	Forwarded uint64 // handed to the director of their bucket, or see RoutesTTL
 	Copied    uint64 // copies of fragments
 }
 

@@ -255,7 +255,7 @@ func (t *table) judgeInside(f *served) []chain {
 	}); to != nil {
 		judge.rules = append(judge.rules, to)
 	}
-	for _, proto := range partition.Ported {
+	for _, proto := range partition.ProtosWithPorts {
 		judge.rules = append(judge.rules, rule(isProto(&l, proto), goTo(fmt.Sprintf("%s_in_out_%s", partition.ProtoName(proto), f.name))))
 	}
 	judge.rules = append(judge.rules, rule(l4(f.family.icmp), goTo(icmp.name)), goTo(other.name))

@@ -32,7 +32,7 @@ func insideConfig() nft.Config {
 	host := partition.Hosts(vip)[0]
 	cfg.Plan.VIPs = partition.Hosts(vip, gateway)
 	cfg.Plan.Services = []partition.Service{
-		{VIP: host, Division: partition.Outward},
+		{VIP: host, Division: partition.OutboundDivision},
 		{Proto: partition.TCP, VIP: host, Port: 80, Division: port80},
 		{Proto: partition.UDP, VIP: host, Port: 53, Division: masked},
 	}

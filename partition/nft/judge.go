@@ -29,7 +29,7 @@ func (t *table) judge(f *served) []chain {
 	chains = append(chains, t.icmp(f, rule(count(cntNeighbour), accept()), func(b buckets) []phrase {
 		return append(t.judgement(datagram, nil, b), goTo("other_"+f.name))
 	})...)
-	services := t.services(f, &f.packet, partition.Ported, func(proto uint8, k int) string {
+	services := t.services(f, &f.packet, partition.ProtosWithPorts, func(proto uint8, k int) string {
 		return t.flowChain(partition.ProtoName(proto), k, f.family)
 	})
 	return append(chains,
@@ -92,7 +92,7 @@ func (t *table) icmp(f *served, neighbour phrase, by func(buckets) []phrase) []c
 		for k, p := range t.change.Pairs {
 			chains = append(chains, chain{name: t.flowChain(what, k, f.family), rules: by(t.bucketsOf(f.family, l, p))})
 		}
-		services := t.services(f, l, partition.Ported, func(_ uint8, k int) string { return t.flowChain(what, k, f.family) })
+		services := t.services(f, l, partition.ProtosWithPorts, func(_ uint8, k int) string { return t.flowChain(what, k, f.family) })
 		chains = append(chains, chain{name: what + "_" + f.name, rules: append(services, goTo(byClient.name))})
 	}
 	for _, kind := range partition.ICMPErrors(f.is4) {
@@ -108,7 +108,7 @@ func neighbourDiscovery() phrase {
 		load(transportHeader, unix.NFT_REG_1, 0, 1),
 		&expr.Range{
 			Op: expr.CmpOpEq, Register: unix.NFT_REG_1,
-			FromData: []byte{partition.Neighbours[0]}, ToData: []byte{partition.Neighbours[1]},
+			FromData: []byte{partition.NeighbourDiscoveryTypes[0]}, ToData: []byte{partition.NeighbourDiscoveryTypes[1]},
 		},
 	}
 }

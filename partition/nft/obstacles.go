@@ -43,9 +43,9 @@ func Obstacles(own string, nat bool) (all []Obstacle, err error) {
 	return all, nil
 }
 
-// Policies returns the Obstacles that are chains' policies. It reads no rules, however many
+// PolicyObstacles returns the Obstacles that are chains' policies. It reads no rules, however many
 // there are.
-func Policies(own string, nat bool) (all []Obstacle, err error) {
+func PolicyObstacles(own string, nat bool) (all []Obstacle, err error) {
 	_, chains, err := othersChains(own)
 	if err != nil {
 		return nil, err

@@ -54,7 +54,7 @@ func TestObstacles(t *testing.T) {
 				}
 			}
 			h.do(func() error {
-				if got, err := nft.Policies("saru", c.nat); err != nil || (len(got) > 0) != (what == "policies") {
+				if got, err := nft.PolicyObstacles("saru", c.nat); err != nil || (len(got) > 0) != (what == "policies") {
 					t.Errorf("policies: %v, %v", got, err)
 				}
 				got, err := nft.Obstacles("saru", c.nat)

@@ -77,7 +77,7 @@ func (ft *feature) probe() error {
 	if err != nil {
 		return fmt.Errorf("nft: %w", err)
 	}
-	t := newTable("saru-probe", d.Steady(), 0, false)
+	t := newTable("saru-probe", d.IdentityChange(), 0, false)
 	c.AddTable(t.Table)
 	ch := chain{name: "probe", hook: &ft.chain, rules: nil}
 	if ft.chain == inetIngress {

@@ -10,7 +10,7 @@ import (
 	"saru/partition"
 )
 
-// This file expresses partition.Change.Judge as rules. Only the chains of services that a
+// This file expresses partition.Change.Decide as rules. Only the chains of services that a
 // change concerns have them.
 //
 // The set stage holds the stage as its only element. It is empty for partition.Both,

@@ -28,7 +28,7 @@ type share struct {
 
 func newShare(d *partition.Divider) *share {
 	return &share{
-		change: d.Steady(), start: time.Now(), settling: make([]atomic.Int64, d.Buckets),
+		change: d.IdentityChange(), start: time.Now(), settling: make([]atomic.Int64, d.Buckets),
 		stats:      stats{buckets: make([]bucketStats, d.Buckets)},
 		superseded: superseded{flows: map[flow]time.Time{}},
 	}
@@ -59,7 +59,7 @@ func (s *share) judged(err error) error {
 func (s *share) replan(d *partition.Divider) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.change, s.stage = d.Steady(), partition.Prepared
+	s.change, s.stage = d.IdentityChange(), partition.Prepared
 }
 
 // A view is a share that is held for one reader's batch.
@@ -76,7 +76,7 @@ func (v *view) hold(now time.Time) {
 func (v *view) release() { v.mu.RUnlock() }
 
 func (v *view) verdict(p *partition.Packet) partition.Verdict {
-	return v.change.Judge(p, v.stage, &v.held.Open, &v.held.Rest)
+	return v.change.Decide(p, v.stage, &v.held.Open, &v.held.Rest)
 }
 
 // accept decides a packet, as the maps and the chain moving of partition/nft

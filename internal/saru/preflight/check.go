@@ -118,7 +118,7 @@ func printAnswers(w io.Writer, s *settings.Share) (served bool) {
 			ask = append(ask, v.Addr())
 		}
 	}
-	own, err := lan.OnInterface(s.Interface, s.VIPs)
+	own, err := lan.VIPsOnInterface(s.Interface, s.VIPs)
 	if err != nil {
 		fmt.Fprintf(w, "addresses      of this machine: not checked: %v\n", err)
 	}

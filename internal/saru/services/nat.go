@@ -70,7 +70,7 @@ func alignNAT(s *settings.Share, all []Virtual) {
 	for i, v := range all {
 		if v.FWMark == 0 && v.Addr.Port() != 0 && slices.ContainsFunc(s.VIPs, func(n netip.Prefix) bool { return n.Contains(v.Addr.Addr()) }) {
 			s.Services = append(s.Services, partition.Service{
-				Proto: v.Protocol, VIP: one(v.Service), Port: v.Addr.Port(), Division: own[i], Why: base.WhyOf(v.Protocol, v.Addr, own[i]),
+				Proto: v.Protocol, VIP: one(v.Service), Port: v.Addr.Port(), Division: own[i], Why: base.ReasonForDivision(v.Protocol, v.Addr, own[i]),
 			})
 		}
 	}
@@ -84,7 +84,7 @@ func alignNAT(s *settings.Share, all []Virtual) {
 		}
 	}
 	for _, a := range wide {
-		at := partition.Service{VIP: partition.Hosts(a)[0], Division: partition.Outward, Why: "real servers' outgoing connections use this address"}
+		at := partition.Service{VIP: partition.Hosts(a)[0], Division: partition.OutboundDivision, Why: "real servers' outgoing connections use this address"}
 		if !slices.ContainsFunc(s.Services, func(o partition.Service) bool { return o.Proto == 0 && o.Port == 0 && o.VIP == at.VIP }) {
 			s.Services = append(s.Services, at)
 		}
@@ -100,7 +100,7 @@ func alignNAT(s *settings.Share, all []Virtual) {
 // ofMarks returns the division of the packets that may get a firewall mark: by the client's
 // address, under the shortest netmask of the persistent marks.
 func ofMarks(all []Virtual) partition.Division {
-	d := partition.Outward
+	d := partition.OutboundDivision
 	for _, v := range all {
 		if isPersistentMark(v.Service) {
 			bits4, bits6 := prefixBits(v.Service)
@@ -143,7 +143,7 @@ func (v *Virtual) replyPorts(s *settings.Share) (ports []partition.ReplyPort) {
 	}
 	protos := []uint8{v.Protocol}
 	if v.FWMark != 0 {
-		protos = partition.Ported
+		protos = partition.ProtosWithPorts
 	}
 	for _, p := range all {
 		for _, proto := range protos {

@@ -84,7 +84,7 @@ func TestBlocksUnderNAT(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, v := range all {
-		if got := d.DivisionOf(v.Protocol, v.Addr); got != partition.Outward {
+		if got := d.DivisionOf(v.Protocol, v.Addr); got != partition.OutboundDivision {
 			t.Errorf("%v is divided by %v", v.Addr, got)
 		}
 	}

@@ -84,7 +84,7 @@ func usable(key string, ifi *net.Interface, sharedMAC bool) error {
 	if ifi.Index == 0 {
 		return nil // it is not there yet
 	}
-	why, err := lan.Unusable(ifi, sharedMAC)
+	why, err := lan.WhyUnusable(ifi, sharedMAC)
 	if why != "" {
 		return config.Invalidf("%s = %q: %s", key, ifi.Name, why)
 	}

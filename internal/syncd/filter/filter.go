@@ -126,7 +126,7 @@ func (s *serviceMatches) have(c *conntable.Connection) bool {
 		return true
 	}
 	port := c.Virtual.Port()
-	return s.at.Some(c.Virtual.Addr(), func(in map[endpoint]bool) bool {
+	return s.at.ContainsFunc(c.Virtual.Addr(), func(in map[endpoint]bool) bool {
 		for _, protocol := range [...]int{-1, int(c.Protocol)} {
 			if in[endpoint{protocol: protocol}] || in[endpoint{port: port, protocol: protocol}] ||
 				c.Template && port == 0 && in[endpoint{protocol: protocol, portless: true}] {
