@@ -8,8 +8,6 @@ import (
 	"strings"
 	"time"
 
-	systemd "github.com/coreos/go-systemd/v22/daemon"
-
 	"saru/internal/control"
 	"saru/internal/saru/api"
 	"saru/internal/task"
@@ -29,17 +27,9 @@ func (d *daemon) watchdog(ctx context.Context) error {
 // periods (sd_watchdog_enabled(3)). alive blocks while the daemon hangs, and fails only when
 // ctx has ended.
 func feedWatchdog(ctx context.Context, log *slog.Logger, alive func() error) error {
-	within, err := systemd.SdWatchdogEnabled(false)
-	if err != nil {
-		return fmt.Errorf("systemd's watchdog: %w", err)
-	}
-	for within > 0 && alive() == nil {
-		notifySystemd(log, systemd.SdNotifyWatchdog)
-		if !task.Pause(ctx, within/3) {
-			break
-		}
-	}
-	return nil
+	watchdog, err := task.NewWatchdog(log)
+	watchdog.Feed(ctx, alive)
+	return err
 }
 
 // pauseAlive waits for d, and feeds the watchdog meanwhile. It is for the time between two
@@ -70,7 +60,5 @@ func showHealth(ctx context.Context, log *slog.Logger, socket string) {
 
 // notifySystemd sends a notification (sd_notify(3)). Without systemd it does nothing.
 func notifySystemd(log *slog.Logger, state string) {
-	if _, err := systemd.SdNotify(false, state); err != nil {
-		log.Warn("cannot notify systemd", "err", err)
-	}
+	task.NotifySystemd(log, slog.LevelWarn, state)
 }

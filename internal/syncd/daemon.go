@@ -80,9 +80,7 @@ func (d *daemon) run(ctx context.Context, log *slog.Logger, s *settings.Settings
 	if d.metrics != nil {
 		tasks = append(tasks, d.metrics)
 	}
-	if w := newWatchdog(log, d.engine); w != nil {
-		tasks = append(tasks, w)
-	}
+	tasks = append(tasks, task.Func{Name: "watchdog", Do: func(ctx context.Context) error { return feedWatchdog(ctx, log, d.engine) }})
 	err = task.Run(ctx, o.Ready, tasks...)
 	notify(log, stateStopping)
 	log.Info("stop", "err", err)

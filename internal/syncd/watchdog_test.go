@@ -48,19 +48,12 @@ func heard(t *testing.T, c *net.UnixConn, d time.Duration) string {
 }
 
 func TestWatchdog(t *testing.T) {
-	if newWatchdog(slog.Default(), nil) != nil && os.Getenv("NOTIFY_SOCKET") == "" {
-		t.Error("a watchdog without systemd")
-	}
 	systemd := fakeSystemd(t, 60*time.Millisecond)
 	e := engine.New(engine.Config{Node: "d1", Keys: testKeys, Transport: peertest.New(1).Node(1), Log: slog.New(slog.DiscardHandler)})
 	e.SetKernel(kerneltest.New())
-	w := newWatchdog(slog.New(slog.DiscardHandler), e)
-	if w == nil || w.limit != 60*time.Millisecond || w.every != 20*time.Millisecond {
-		t.Fatalf("%+v", w)
-	}
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
-	go func() { done <- w.Run(ctx) }()
+	go func() { done <- feedWatchdog(ctx, slog.New(slog.DiscardHandler), e) }()
 	for range 3 {
 		if got := heard(t, systemd, time.Minute); !strings.Contains(got, "WATCHDOG=1") || !strings.Contains(got, "STATUS=joining, 0 of 0 peers up, 0 connections") {
 			t.Errorf("systemd heard %q", got)
