@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"saru/internal/desired"
+	"saru/internal/task"
 )
 
 // keeper returns the task that restores the tap's state after other programs change
@@ -158,10 +159,7 @@ func (k keptPath) restoreTUN() error {
 			return err
 		}
 		err = removeTUN(k.tun.Swap(tun))
-		select {
-		case k.reopened <- struct{}{}:
-		default:
-		}
+		task.Wake(k.reopened)
 		if err != nil {
 			return err
 		}

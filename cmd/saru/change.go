@@ -9,6 +9,7 @@ import (
 
 	"saru/internal/cli"
 	"saru/internal/config"
+	"saru/internal/printable"
 	"saru/internal/saru/api"
 	"saru/internal/saru/engine"
 	"saru/partition"
@@ -119,6 +120,6 @@ func (t target) ifFrozen(ctx context.Context) string {
 }
 
 func confirm(cmd *cobra.Command, result string) error {
-	_, err := fmt.Fprintln(cmd.OutOrStdout(), cli.Printable(result))
+	_, err := fmt.Fprintln(cmd.OutOrStdout(), printable.Text(result))
 	return err
 }

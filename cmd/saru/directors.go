@@ -13,6 +13,7 @@ import (
 
 	"saru/internal/cli"
 	"saru/internal/config"
+	"saru/internal/printable"
 	"saru/internal/saru/api"
 	"saru/internal/task"
 )
@@ -83,7 +84,7 @@ func printFeed(cmd *cobra.Command, feed *api.Feed, follow, asJSON bool) error {
 			return errors.Join(append(missing, err)...)
 		}
 		for _, err := range missing {
-			fmt.Fprintln(cmd.ErrOrStderr(), "saru:", cli.Printable(err.Error()))
+			fmt.Fprintln(cmd.ErrOrStderr(), "saru:", printable.Text(err.Error()))
 		}
 	}
 	return nil

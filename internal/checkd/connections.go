@@ -6,11 +6,12 @@ import (
 	"saru/health"
 	"saru/internal/checkd/api"
 	"saru/internal/checkd/cluster"
+	"saru/internal/task"
 )
 
 // countForPeer counts in this director's kernel, for a peer that waits for a drain to end.
 func (d *daemon) countForPeer(ctx context.Context, s health.Selector) (n cluster.Count) {
-	if !await(ctx, d.keeper.Ready()) {
+	if !task.Await(ctx, d.keeper.Ready()) {
 		return n
 	}
 	d.keeper.follow() // the drain may have arrived just before the request

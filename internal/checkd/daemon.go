@@ -143,19 +143,9 @@ func (d *daemon) prepareTable(ctx context.Context) {
 // afterTable returns a task that begins when the first table is in the kernel.
 func (d *daemon) afterTable(name string, run func(context.Context) error) task.Task {
 	return task.Func{Name: name, Do: func(ctx context.Context) error {
-		if !await(ctx, d.keeper.Ready()) {
+		if !task.Await(ctx, d.keeper.Ready()) {
 			return nil
 		}
 		return run(ctx)
 	}}
-}
-
-// await receives from c. It returns false if ctx ends first.
-func await(ctx context.Context, c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }

@@ -54,13 +54,6 @@ func newFollower(d *daemon) *follower {
 	return &follower{d: d, changed: make(chan struct{}, 1), reloaded: make(chan struct{}, 1)}
 }
 
-func raise(signal chan<- struct{}) {
-	select {
-	case signal <- struct{}{}:
-	default:
-	}
-}
-
 // prefetch looks up the names that are new in a configuration. A server that is in use
 // and now comes from a name then keeps its verdict and its weight.
 func (f *follower) prefetch(ctx context.Context, s *settings.Settings) {
@@ -91,10 +84,10 @@ func (f *follower) configure(conf *loader.Result) error {
 		return err
 	}
 	f.names, f.settings, f.fetched = next, conf.Settings, nil
-	f.d.node.SetNames(conf.Queries, func() { raise(f.changed) })
+	f.d.node.SetNames(conf.Queries, func() { task.Wake(f.changed) })
 	f.saveLocked()
-	raise(f.changed)
-	raise(f.reloaded)
+	task.Wake(f.changed)
+	task.Wake(f.reloaded)
 	return nil
 }
 
@@ -127,10 +120,10 @@ func (f *follower) saveLocked() {
 // follow applies the shared endpoints whenever they change. It runs before the first table
 // too, because a starting director accepts verdicts only on servers that it has.
 func (f *follower) follow(ctx context.Context) error {
-	for await(ctx, f.changed) && task.Pause(ctx, gatherEndpoints) {
+	for task.Await(ctx, f.changed) && task.Pause(ctx, gatherEndpoints) {
 		start := time.Now()
 		if !f.update() && task.Pause(ctx, time.Second) {
-			raise(f.changed)
+			task.Wake(f.changed)
 			continue
 		}
 		task.Pause(ctx, min(restFactor*time.Since(start), longestRest))

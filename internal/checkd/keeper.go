@@ -13,6 +13,7 @@ import (
 	"saru/internal/checkd/writer"
 	"saru/internal/eventlog"
 	"saru/internal/natports"
+	"saru/internal/task"
 )
 
 // A keeper keeps the cluster's table in the kernel. It is a task.
@@ -46,13 +47,13 @@ func newKeeper(kernel writer.Kernel, node *cluster.Node, state *stateFile, e *ev
 
 // Run writes every new table. It waits for the peers' verdicts first.
 func (k *keeper) Run(ctx context.Context) error {
-	if !await(ctx, k.node.Ready()) {
+	if !task.Await(ctx, k.node.Ready()) {
 		return nil
 	}
 	k.prepare(ctx)
 	k.follow()
 	close(k.ready)
-	for await(ctx, k.node.Changed()) {
+	for task.Await(ctx, k.node.Changed()) {
 		k.follow()
 	}
 	return nil

@@ -6,6 +6,7 @@ import (
 	"saru/internal/checkd/api"
 	"saru/internal/metrics"
 	"saru/internal/shortage"
+	"saru/internal/task"
 )
 
 // maxServerSeries is the largest number of real servers that get series of their own.
@@ -13,7 +14,7 @@ import (
 const maxServerSeries = 5000
 
 func (d *daemon) scrape(s *metrics.Sink) error {
-	if !await(s.Context(), d.keeper.Ready()) {
+	if !task.Await(s.Context(), d.keeper.Ready()) {
 		return s.Context().Err()
 	}
 	st, shared := d.status(true), d.node.Status()

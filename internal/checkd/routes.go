@@ -9,6 +9,7 @@ import (
 	"saru/health"
 	"saru/internal/checkd/api"
 	"saru/internal/control"
+	"saru/internal/task"
 )
 
 // routes returns the control socket's handler, which package view describes.
@@ -31,7 +32,7 @@ func (d *daemon) routes() http.Handler {
 	} {
 		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
 			r.Body = http.MaxBytesReader(w, r.Body, 4096)
-			if !await(r.Context(), d.keeper.Ready()) {
+			if !task.Await(r.Context(), d.keeper.Ready()) {
 				http.Error(w, "checkd is stopping", http.StatusServiceUnavailable)
 			} else if v, err := answer(r); err != nil {
 				http.Error(w, err.Error(), http.StatusBadRequest)

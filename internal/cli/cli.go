@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"saru/internal/config"
+	"saru/internal/printable"
 	"saru/internal/program"
 )
 
@@ -79,7 +80,7 @@ func untilSignal() (context.Context, context.CancelFunc) {
 }
 
 // oneLine formats an error on one line, even a joined one.
-func oneLine(err error) string { return strings.ReplaceAll(Printable(err.Error()), "\n", "; ") }
+func oneLine(err error) string { return strings.ReplaceAll(printable.Text(err.Error()), "\n", "; ") }
 
 // Root returns a command line without a daemon: it has only its help and "version".
 func (p *Program) Root() *cobra.Command {

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"saru/internal/printable"
 	"saru/internal/task"
 )
 
@@ -23,7 +24,7 @@ func ShowProgress(ctx context.Context, w io.Writer, state func(context.Context) 
 		for start := time.Now(); task.Pause(ctx, 500*time.Millisecond); {
 			line := fmt.Sprintf("%2d s  %s", time.Since(start)/time.Second, state(ctx))
 			s, _ := screenOf(w)
-			fmt.Fprint(w, "\r"+s.cut(Printable(line))+restOfLine)
+			fmt.Fprint(w, "\r"+s.cut(printable.Text(line))+restOfLine)
 		}
 	})
 	return func() {

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"saru/internal/control"
+	"saru/internal/printable"
 )
 
 // RequestTimeout is how long a daemon may take for a short answer.
@@ -28,7 +29,7 @@ func PrintResponse(w io.Writer, a Response, asJSON bool) error {
 		if err := a.Print(&b); err != nil {
 			return err
 		}
-		_, err := io.WriteString(w, Printable(b.String()))
+		_, err := io.WriteString(w, printable.Text(b.String()))
 		return err
 	}
 	enc := json.NewEncoder(w)

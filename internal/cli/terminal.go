@@ -6,7 +6,6 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"unicode"
 
 	"golang.org/x/sys/unix"
 )
@@ -58,15 +57,4 @@ func (s screen) frame(text string) string {
 		lines = append(lines[:room], s.cut(fmt.Sprintf("(%d more lines)", len(lines)-room)))
 	}
 	return home + strings.Join(append(lines, restOfScreen), restOfLine+"\n")
-}
-
-// Printable replaces control characters other than newline and tab, so that text from the
-// network cannot command a terminal.
-func Printable(text string) string {
-	return strings.Map(func(c rune) rune {
-		if unicode.IsControl(c) && c != '\n' && c != '\t' {
-			return '?'
-		}
-		return c
-	}, text)
 }

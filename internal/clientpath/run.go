@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/health"
+	"saru/internal/task"
 )
 
 const (
@@ -254,10 +255,7 @@ func (r *run) note(a answer) {
 		e = addressEchoes
 	}
 	r.seen.Or(uint32(e))
-	select {
-	case r.wake <- struct{}{}:
-	default:
-	}
+	task.Wake(r.wake)
 }
 
 // has reports whether the run has seen any part of e.

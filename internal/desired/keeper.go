@@ -91,10 +91,7 @@ func (k *Reconciler) listen(ctx context.Context, conn *netlink.Conn) error {
 			return fmt.Errorf("watch links and addresses: %w", err)
 		}
 		for _, w := range k.wake {
-			select {
-			case w <- struct{}{}:
-			default:
-			}
+			task.Wake(w)
 		}
 	}
 }

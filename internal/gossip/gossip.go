@@ -345,10 +345,7 @@ func (g *Node) queue(t memberlist.NodeEventType, n *memberlist.Node) {
 	if len(g.events) < maxQueued {
 		g.events = append(g.events, memberlist.NodeEvent{Event: t, Node: &copied})
 	}
-	select {
-	case g.wake <- struct{}{}:
-	default:
-	}
+	task.Wake(g.wake)
 }
 
 func (g *Node) dequeue() (all []memberlist.NodeEvent) {

@@ -42,10 +42,7 @@ func (p *pacer) attach(c *memberlist.Config) {
 
 // recheck ends the current pause, unless all is still calm. It never blocks.
 func (p *pacer) recheck() {
-	select {
-	case p.changed <- struct{}{}:
-	default:
-	}
+	task.Wake(p.changed)
 }
 
 // AckPayload implements memberlist.PingDelegate.

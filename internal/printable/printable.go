@@ -3,6 +3,7 @@
 package printable
 
 import (
+	"fmt"
 	"strings"
 	"unicode"
 )
@@ -17,3 +18,41 @@ func Line(text string, substitute rune) string {
 		return substitute
 	}, text)
 }
+
+// Text replaces control characters other than newline and tab with "?", so that text from
+// the network cannot send commands to a terminal.
+func Text(text string) string {
+	return strings.Map(func(c rune) rune {
+		if unicode.IsControl(c) && c != '\n' && c != '\t' {
+			return '?'
+		}
+		return c
+	}, text)
+}
+
+// ASCII replaces each byte outside printable ASCII with "?". The length stays the same.
+func ASCII(text string) string {
+	b := []byte(text)
+	for i, c := range b {
+		if !isPrintableASCII(c) {
+			b[i] = '?'
+		}
+	}
+	return string(b)
+}
+
+// Escape writes backslashes and all bytes outside printable ASCII as \xNN. The escaping is
+// reversible.
+func Escape[T string | []byte](text T) string {
+	var b strings.Builder
+	for _, c := range []byte(text) {
+		if !isPrintableASCII(c) || c == '\\' {
+			fmt.Fprintf(&b, `\x%02x`, c)
+		} else {
+			b.WriteByte(c)
+		}
+	}
+	return b.String()
+}
+
+func isPrintableASCII(c byte) bool { return c >= ' ' && c <= '~' }

@@ -20,3 +20,16 @@ func TestLineReplacesWhatCannotBePrinted(t *testing.T) {
 		}
 	}
 }
+
+func TestTextKeepsLinesAndASCIIAndEscapeWorkOnBytes(t *testing.T) {
+	const text = "a\\\x1b\n\tö"
+	for got, want := range map[string]string{
+		printable.Text(text):   "a\\?\n\tö",
+		printable.ASCII(text):  `a\?????`,
+		printable.Escape(text): `a\x5c\x1b\x0a\x09\xc3\xb6`,
+	} {
+		if got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}

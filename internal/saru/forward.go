@@ -14,6 +14,7 @@ import (
 	"saru/internal/config"
 	"saru/internal/gossip"
 	"saru/internal/saru/settings"
+	"saru/internal/task"
 	"saru/membership"
 	"saru/partition"
 	"saru/partition/forward"
@@ -55,10 +56,7 @@ func (f *forwarding) holdings(all []membership.Holding) {
 	f.mu.Lock()
 	f.now = append(f.now[:0], all...)
 	f.mu.Unlock()
-	select {
-	case f.change <- struct{}{}:
-	default:
-	}
+	task.Wake(f.change)
 }
 
 // Ready is closed when changes are followed.

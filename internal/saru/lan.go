@@ -9,6 +9,7 @@ import (
 	"saru/internal/saru/lanwatch"
 	"saru/internal/saru/prober"
 	"saru/internal/saru/settings"
+	"saru/internal/task"
 	"saru/partition/bpf"
 	"saru/partition/lan"
 	"saru/partition/nft"
@@ -55,10 +56,7 @@ func (d *daemon) claimed(addr netip.Addr, mac net.HardwareAddr) {
 
 // announceSoon starts a series of announcements. It never blocks.
 func (d *daemon) announceSoon() {
-	select {
-	case d.lead <- struct{}{}:
-	default:
-	}
+	task.Wake(d.lead)
 }
 
 // announce announces the virtual addresses on the LAN while this node answers for them. It

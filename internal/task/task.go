@@ -8,7 +8,6 @@ package task
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 )
@@ -67,15 +66,3 @@ func (f Func) Run(ctx context.Context) error { return f.Do(ctx) }
 func (f Func) Ready() <-chan struct{} { return always }
 
 func (f Func) String() string { return f.Name }
-
-// Pause waits for d. It returns false if ctx ends first.
-func Pause(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}

@@ -5,19 +5,64 @@ import (
 	"time"
 )
 
-// origin is where all rounds of this process count from. It differs between machines, so
-// they are not all busy at the same moment.
-var origin = time.Now()
-
-// UntilRound returns the time until the next multiple of period: more than 0, and at most
-// period. Periodic tasks that wait for it run together. Waking an idle process costs more
-// than most of them do.
-func UntilRound(period time.Duration) time.Duration {
-	past := time.Since(origin) % period
-	return period - (past+period)%period // a test's clock may be before the origin
+// Pause waits for d. It returns false if ctx ends first.
+func Pause(ctx context.Context, d time.Duration) bool {
+	t := time.NewTimer(d)
+	defer t.Stop()
+	select {
+	case <-t.C:
+		return true
+	case <-ctx.Done():
+		return false
+	}
 }
 
-// NextRound waits for UntilRound. It returns false if ctx ends first.
+// Await waits until it receives from c, or c is closed. It returns false if ctx ends first.
+func Await(ctx context.Context, c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// Wake wakes the goroutine that receives from c, and never blocks. With a buffer of one no
+// wake-up is lost, and several that are pending count as one.
+func Wake(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// Every calls do once per interval until ctx ends, and then returns nil.
+func Every(ctx context.Context, interval time.Duration, do func()) error {
+	t := time.NewTicker(interval)
+	defer t.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-t.C:
+			do()
+		}
+	}
+}
+
+// roundOrigin is the time from which all rounds of this process count. It differs between
+// machines, so they are not all busy at the same moment.
+var roundOrigin = time.Now()
+
+// UntilRound returns the time until the next round, which begins at each multiple of period.
+// The result is more than 0, and at most period. Periodic tasks that wait for a round run
+// together. That saves processor time: waking an idle process costs more than most tasks do.
+func UntilRound(period time.Duration) time.Duration {
+	past := time.Since(roundOrigin) % period
+	return period - (past+period)%period // A test's clock may be before the origin.
+}
+
+// NextRound waits for the next round; see UntilRound. It returns false if ctx ends first.
 func NextRound(ctx context.Context, period time.Duration) bool {
 	return Pause(ctx, UntilRound(period))
 }

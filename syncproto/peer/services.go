@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"saru/conntable"
+	"saru/internal/printable"
 	"saru/internal/seal"
 )
 
@@ -84,7 +85,7 @@ func (s *Session) PeerMayHaveService(name string) bool {
 		if p.services.digest == s.services.digest {
 			list = &s.services
 		}
-		_, has := list.items[printable(name)]
+		_, has := list.items[cleanServiceText(name)]
 		if has || p.services.digest == 0 || list.digest != p.services.digest || len(list.items) == maxServiceItems {
 			return true
 		}
@@ -116,7 +117,7 @@ func newServiceList(items []ServiceItem) serviceList {
 	}
 	for _, it := range items {
 		if len(l.items) < maxServiceItems {
-			l.items[printable(it.Name)] = printable(it.Value)
+			l.items[cleanServiceText(it.Name)] = cleanServiceText(it.Value)
 		}
 	}
 	h := sha256.New()
@@ -135,15 +136,9 @@ func appendItem(b []byte, name, value string) []byte {
 	return append(append(b, byte(len(value))), value...)
 }
 
-// printable makes s safe for a terminal, and cuts it to maxServiceText.
-func printable(s string) string {
-	b := []byte(s[:min(len(s), maxServiceText)])
-	for i, c := range b {
-		if c < ' ' || c > '~' {
-			b[i] = '?'
-		}
-	}
-	return string(b)
+// cleanServiceText makes s safe for a terminal, and cuts it to maxServiceText.
+func cleanServiceText(s string) string {
+	return printable.ASCII(s[:min(len(s), maxServiceText)])
 }
 
 // A peerServices is our view of a peer's services. It is guarded by Session.mu.

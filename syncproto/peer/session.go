@@ -14,6 +14,7 @@ import (
 
 	"saru/conntable"
 	"saru/internal/seal"
+	"saru/internal/task"
 )
 
 // Times of the protocol.
@@ -280,10 +281,7 @@ func (s *Session) Sent() (datagrams, records uint64) {
 }
 
 func (s *Session) wake() {
-	select {
-	case s.kick <- struct{}{}:
-	default:
-	}
+	task.Wake(s.kick)
 }
 
 // Send announces recs to all peers. It does not fail: a datagram that the system

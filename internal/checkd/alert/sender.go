@@ -76,10 +76,7 @@ func (s *Sender) Update(set *settings.Settings) {
 
 // Wake says that the table has changed.
 func (s *Sender) Wake() {
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
+	task.Wake(s.wake)
 }
 
 // Stats returns the counters.

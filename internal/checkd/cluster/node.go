@@ -56,10 +56,7 @@ type Node struct {
 type signal chan struct{}
 
 func (s signal) raise() {
-	select {
-	case s <- struct{}{}:
-	default:
-	}
+	task.Wake(s)
 }
 
 // Open binds the cluster's ports, if there is a cluster. An error may be a config.NotReadyf.

@@ -65,10 +65,7 @@ func (a *applier) apply(r applyRequest) { a.requests <- r }
 
 // verifySoon asks the keeper to check the table now.
 func (a *applier) verifySoon() {
-	select {
-	case a.verify <- struct{}{}:
-	default:
-	}
+	task.Wake(a.verify)
 }
 
 // between calls f between two changes, and returns its error.

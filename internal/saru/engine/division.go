@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"saru/internal/task"
 	"saru/membership"
 	"saru/partition"
 )
@@ -49,9 +50,6 @@ func (e *Engine) enter(stage partition.Stage, token uint64) {
 	}
 	e.later = append(e.later, func(now time.Duration) { e.core.Entered(now, token) })
 	if stage == partition.Switched {
-		select {
-		case e.switched <- struct{}{}:
-		default:
-		}
+		task.Wake(e.switched)
 	}
 }

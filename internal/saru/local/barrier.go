@@ -72,10 +72,7 @@ func (b *Barriers) Request(r Barrier) {
 // Handshakes asks syncd to announce half-open connections, because buckets are about to
 // move. It never blocks.
 func (b *Barriers) Handshakes() {
-	select {
-	case b.half <- struct{}{}:
-	default: // the question that waits covers these too
-	}
+	task.Wake(b.half) // the question that waits covers these too
 }
 
 // sendHandshakes sends the requests of Handshakes, one at a time.

@@ -11,6 +11,7 @@ import (
 	"saru/internal/eventlog"
 	"saru/internal/program"
 	"saru/internal/saru/settings"
+	"saru/internal/task"
 	"saru/membership"
 )
 
@@ -77,10 +78,7 @@ func (n *Notifier) Reload(s *settings.Share) {
 			n.setFault(key, nil)
 		}
 	}
-	select {
-	case n.reloads <- struct{}{}:
-	default:
-	}
+	task.Wake(n.reloads)
 }
 
 func (n *Notifier) config() *settings.Notify { return &n.reloaded.Load().Notify }

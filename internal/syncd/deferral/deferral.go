@@ -173,10 +173,7 @@ func (d *Deferral) awaitLocked(h *packet) {
 }
 
 func (d *Deferral) kick() {
-	select {
-	case d.wake <- struct{}{}:
-	default:
-	}
+	task.Wake(d.wake)
 }
 
 // Announced records that recs were announced, and that a receipt for sequence covers

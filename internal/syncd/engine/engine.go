@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"context"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -115,13 +114,3 @@ func (e *Engine) Synced() bool { return e.synced.Load() && e.session.NameConflic
 
 // entries returns the mirror's size, tombstones included.
 func (e *Engine) entries() int { return e.table.Len() + e.table.Tombstones() }
-
-// await waits for ch. It returns false if ctx ends first.
-func await(ctx context.Context, ch <-chan struct{}) bool {
-	select {
-	case <-ch:
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}

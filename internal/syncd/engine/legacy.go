@@ -60,7 +60,7 @@ func (b *Bridge) SetLink(l LegacyLink) { b.link = l }
 // Run receives and sends until ctx ends.
 func (b *Bridge) Run(ctx context.Context) error {
 	f := b.e.scan
-	if !await(ctx, f.first) {
+	if !task.Await(ctx, f.first) {
 		return nil
 	}
 	late := !f.read.Load()
@@ -68,7 +68,7 @@ func (b *Bridge) Run(ctx context.Context) error {
 		b.log.Info("legacy sync starts after the kernel's table has been read")
 		close(b.up)
 	}
-	if !await(ctx, f.all) {
+	if !task.Await(ctx, f.all) {
 		return nil
 	}
 	g, ctx := errgroup.WithContext(ctx)
@@ -76,7 +76,7 @@ func (b *Bridge) Run(ctx context.Context) error {
 	g.Go(func() error { return b.send(ctx) })
 	if !late {
 		g.Go(func() error {
-			if await(ctx, b.link.Ready()) {
+			if task.Await(ctx, b.link.Ready()) {
 				close(b.up)
 			}
 			return nil

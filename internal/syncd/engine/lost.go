@@ -7,6 +7,7 @@ import (
 	"saru/conntable"
 	"saru/internal/ownership"
 	"saru/internal/syncd/kernel"
+	"saru/internal/task"
 )
 
 // An entry that leaves the kernel's table before its deadline has either ended or
@@ -102,10 +103,7 @@ func (e *Engine) noteExpiry(r *conntable.Record) {
 			x.overflow[t] = true
 		}
 	}
-	select {
-	case e.watch.wake <- struct{}{}:
-	default:
-	}
+	task.Wake(e.watch.wake)
 }
 
 // state returns how many expiries wait, and when the last one came.

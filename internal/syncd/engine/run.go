@@ -70,7 +70,7 @@ func New(cfg Config) *Engine {
 func (e *Engine) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return e.scanKernel(ctx) })
-	if !await(ctx, e.scan.first) {
+	if !task.Await(ctx, e.scan.first) {
 		return g.Wait()
 	}
 	e.readServices()

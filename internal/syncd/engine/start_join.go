@@ -20,7 +20,7 @@ func (e *Engine) join(ctx context.Context) error {
 	case <-e.session.Joined():
 	}
 	e.announceScanned()
-	if !await(ctx, e.scan.all) {
+	if !task.Await(ctx, e.scan.all) {
 		return nil
 	}
 	for e.session.NameConflict() != "" {

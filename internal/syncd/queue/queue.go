@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"saru/conntable"
+	"saru/internal/task"
 )
 
 // LaterChunk bounds the refreshes taken at once, so that they do not delay urgent
@@ -82,10 +83,7 @@ func (q *Queue) overtakeLocked(ref conntable.Ref) {
 }
 
 func (q *Queue) signal() {
-	select {
-	case q.readable <- struct{}{}:
-	default:
-	}
+	task.Wake(q.readable)
 }
 
 // Idle reports whether no entry is waiting or in progress.

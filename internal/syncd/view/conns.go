@@ -3,10 +3,10 @@ package view
 import (
 	"fmt"
 	"io"
-	"strings"
 	"time"
 
 	"saru/conntable"
+	"saru/internal/printable"
 	"saru/internal/syncd/kernel"
 	"saru/ipvs"
 )
@@ -35,22 +35,8 @@ func ConnOf(r *conntable.Record, self conntable.NodeID) Conn {
 		Protocol: kernel.ProtocolName(r.Protocol), State: ipvs.StateName(r.Protocol, r.Template, r.State), ExpireS: r.Remaining.Seconds(),
 		Client: kernel.ClientOf(&r.Key).String(), Virtual: r.Virtual.String(), Dest: r.Dest.String(), FWMark: r.FWMark,
 		Forward: kernel.ForwardName(r.Flags), Template: r.Template, Deleted: r.Deleted,
-		Owned: owns(r, self), Clock: r.Version.Clock, PEName: printable(r.PEName), PEData: printable(r.PEData),
+		Owned: owns(r, self), Clock: r.Version.Clock, PEName: printable.Escape(r.PEName), PEData: printable.Escape(r.PEData),
 	}
-}
-
-// printable escapes backslashes and all bytes outside printable ASCII as \xNN. The
-// escaping is reversible.
-func printable[T string | []byte](s T) string {
-	var b strings.Builder
-	for _, c := range []byte(s) {
-		if c < ' ' || c > '~' || c == '\\' {
-			fmt.Fprintf(&b, `\x%02x`, c)
-		} else {
-			b.WriteByte(c)
-		}
-	}
-	return b.String()
 }
 
 const connFormat = "%-3s %-6s %-11s %-18s %-18s %s\n"
