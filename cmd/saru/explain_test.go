@@ -42,7 +42,7 @@ func TestExplainNamesTheAcceptor(t *testing.T) {
 			if e.Here.Node != n.name || !e.Here.Lease || e.Here.Open != (e.Owner == n.name) {
 				t.Errorf("%s says of itself %+v, owner %s", n.name, e.Here, e.Owner)
 			}
-			e.Here, e.Rest = api.HereExplanation{}, nil // the hand-over may still linger
+			e.Here, e.Rest = api.LocalExplanation{}, nil // the hand-over may still linger
 			told = append(told, e)
 		}
 		if !reflect.DeepEqual(told[0], told[1]) {

@@ -28,7 +28,7 @@ needs attention, and 2 if clients are not served or the daemon does not answer.`
 			h := health(cmd.Context(), f)
 			line := h.Line()
 			if icinga {
-				line = h.Plugin()
+				line = h.PluginLine()
 			} else if h.Level == api.Unknown {
 				h.Level = api.Unserved
 			}

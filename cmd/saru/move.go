@@ -73,7 +73,7 @@ func findMove(ctx context.Context, c *control.Client, share, director string) (m
 		}
 		m = api.Move{Share: s.Share.ID, Director: director}
 		if len(s.Members) > 1 { // else the daemon has the better reason: the share may be waiting
-			m.Director, err = api.Member(s.Members, director)
+			m.Director, err = api.ResolveMember(s.Members, director)
 		}
 		return m, err
 	}

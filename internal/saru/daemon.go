@@ -83,7 +83,7 @@ type daemon struct {
 	clients   *prober.Monitor // nil without a share
 	notifier  *notify.Notifier
 	remote    remote.Server
-	turns     remote.Turns
+	turns     remote.QueryLimiter
 }
 
 // current returns the settings, with the services that the share is divided by

@@ -65,7 +65,7 @@ func (d *daemon) answerDirector(ctx context.Context, r *remote.Request) ([]byte,
 	if r.Resource == "/resources" {
 		return strconv.AppendBool(nil, d.notifier.Claims()), nil
 	}
-	if r.Changes() {
+	if r.IsCommand() {
 		command, _, _ := strings.Cut(r.Resource[1:], "?")
 		d.log.Info("command from another director", "command", command, "from", r.From)
 		d.events.Note(eventlog.Command, "%s was requested from %.64q", command, r.From)

@@ -99,7 +99,7 @@ func (d *daemon) warnOfObstacles() {
 	if d.filter == nil {
 		return
 	}
-	all, err := nft.Obstacles(settings.OwnTables, d.settings.Inside != nil)
+	all, err := nft.Obstacles(settings.TablePrefix, d.settings.Inside != nil)
 	if err != nil {
 		d.log.Warn("cannot read the firewall rules", "err", err)
 	}
@@ -118,7 +118,7 @@ func (d *daemon) warnOfObstacles() {
 
 // diagnose looks for known causes of failed probes.
 func (d *daemon) diagnose() prober.Diagnosis {
-	drops, err := nft.PolicyObstacles(settings.OwnTables, d.settings.Inside != nil)
+	drops, err := nft.PolicyObstacles(settings.TablePrefix, d.settings.Inside != nil)
 	claims, _ := d.watcher.Claims.Recent(time.Now())
 	own, _ := d.lan.VIPsOnInterface() // the keeper reports the error
 	program, byProgram := d.filter.(*bpf.Filter)
@@ -129,6 +129,6 @@ func (d *daemon) diagnose() prober.Diagnosis {
 		StormControl: faults.Has(lanwatch.StormControl),
 		NoAnswers:    faults.Has(lanwatch.NoAnswers),
 		StaleVIP:     len(claims)+len(own) > 0,
-		Preceded:     byProgram && program.Preceded(len(d.settings.IDs)),
+		Preceded:     byProgram && program.Preceded(len(d.settings.ShareIDs)),
 	}
 }

@@ -54,7 +54,7 @@ func removeLeftovers(log *slog.Logger, changes *lan.Changes, all []*settings.Sha
 	oldFences, ferr := forward.Tidy(func(device string, share int) bool { return fences[place(device, share)] })
 	oldPrograms, perr := bpf.Tidy(func(device string, share int) bool { return programs[place(device, share)] })
 	oldLate, lerr := bpf.TidyLate(func(device string, share int) bool { return late[place(device, share)] })
-	tables, terr := nft.Tidy(settings.OwnTables, filters, forwarders)
+	tables, terr := nft.Tidy(settings.TablePrefix, filters, forwarders)
 	if removed := slices.Concat(addresses, oldFences, oldPrograms, oldLate, tables); len(removed) > 0 {
 		log.Info("removed kernel state left by an earlier run", "removed", removed)
 	}

@@ -153,7 +153,7 @@ func openFilter(s *settings.Share) (engine.Filter, error) {
 	var f engine.Filter
 	var err error
 	switch s.Backend {
-	case settings.BackendQueues:
+	case settings.BackendNfqueue:
 		f, err = queue.Open(cfg)
 	case settings.BackendBPF:
 		f, err = bpf.Open(cfg, bpf.Options{XDP: s.XDP, Late: s.Mode.HasSingleOwner()})

@@ -68,29 +68,29 @@ func (d *daemon) reload(ctx context.Context) error {
 			}
 		case "cluster.ping":
 			d.pinger.Change(next.Ping)
-			d.logSetting("%s is %v, was %v", c.Key, c.Is, c.Was)
+			d.logSetting("%s is %v, was %v", c.Key, c.New, c.Old)
 		case "share.probe":
 			if d.clients != nil {
 				d.clients.SetMode(next.Probe)
 			}
-			d.logSetting("%s is %v, was %v", c.Key, c.Is, c.Was)
+			d.logSetting("%s is %v, was %v", c.Key, c.New, c.Old)
 		case "share.gather":
 			if d.division != nil {
 				d.division.SetGather(next.Gather)
 			}
-			d.logSetting("%s is %v, was %v", c.Key, c.Is, c.Was)
+			d.logSetting("%s is %v, was %v", c.Key, c.New, c.Old)
 		case "share.prefer", "share.failback":
 			if next.Mode.HasSingleOwner() { // else the mode changes too, which takes a restart
 				if err := d.engine.SetPreference(ctx, next.Preference); err != nil {
 					return err
 				}
 			}
-			d.logSetting("%s is %v, was %v", c.Key, c.Is, c.Was)
+			d.logSetting("%s is %v, was %v", c.Key, c.New, c.Old)
 		case "control.debug":
 			d.Level.Set(d.level(next.Debug))
-			d.logSetting("%s is %v, was %v", c.Key, c.Is, c.Was)
+			d.logSetting("%s is %v, was %v", c.Key, c.New, c.Old)
 		default:
-			d.logSetting("%s has changed from %v to %v; restart saru to apply the change", c.Key, c.Was, c.Is)
+			d.logSetting("%s has changed from %v to %v; restart saru to apply the change", c.Key, c.Old, c.New)
 		}
 	}
 	added := d.settings.Unserved(next)

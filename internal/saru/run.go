@@ -30,8 +30,8 @@ func Run(ctx context.Context, s *settings.Share, o Options) error {
 	hangup := make(chan os.Signal, 1)
 	signal.Notify(hangup, syscall.SIGHUP) // between two starts nobody else does, and it would end the process
 	defer signal.Stop(hangup)
-	if s.File.Blank() {
-		return config.Invalidf("%s: %s", o.Path, settings.HowToBegin)
+	if s.File.IsBlank() {
+		return config.Invalidf("%s: %s", o.Path, settings.SetupAdvice)
 	}
 	all := s.All()
 	for _, share := range all {

@@ -22,7 +22,7 @@ const othersWithin = 2 * time.Second
 
 // addOthers adds the other shares to the first's status.
 func (d *daemon) addOthers(ctx context.Context, st *api.Status) {
-	st.Shares = []api.OneShare{st.One()}
+	st.Shares = []api.ShareSummary{st.ShareSummary()}
 	ctx, cancel := context.WithTimeout(ctx, othersWithin)
 	defer cancel()
 	for _, o := range d.settings.Others {
@@ -30,7 +30,7 @@ func (d *daemon) addOthers(ctx context.Context, st *api.Status) {
 		if err := control.NewClient(o.Socket).Get(ctx, "/status", &other); err != nil {
 			other = api.Status{State: "unknown", Why: err.Error(), Share: api.ShareStatus{ID: o.ID, Addresses: settings.VIPTexts(o.VIPs)}}
 		}
-		st.Shares = append(st.Shares, other.One())
+		st.Shares = append(st.Shares, other.ShareSummary())
 		st.Notify.AddFaults(o.ID, other.Notify)
 	}
 }

@@ -86,7 +86,7 @@ func (d *daemon) shareTasks() []task.Task {
 	if !s.Mode.UsesOwnMAC() {
 		add("flooding check", d.watcher.WatchFlooding)
 	}
-	if !s.Mode.UsesOwnMAC() && s.Backend != settings.BackendQueues {
+	if !s.Mode.UsesOwnMAC() && s.Backend != settings.BackendNfqueue {
 		add("storm control check", func(ctx context.Context) error { return d.watcher.WatchStormControl(ctx, d.filter.Stats) })
 	}
 	return all

@@ -119,7 +119,7 @@ func (w *waitingShare) reload() error {
 		return err
 	}
 	was := w.d.settings
-	if s := all.Pick(was.ID); s == nil || !slices.Equal(s.IDs, was.IDs) || s.Socket != was.Socket || (s.Inside == nil) != (was.Inside == nil) {
+	if s := all.Pick(was.ID); s == nil || !slices.Equal(s.ShareIDs, was.ShareIDs) || s.Socket != was.Socket || (s.Inside == nil) != (was.Inside == nil) {
 		return config.Invalidf("a share or [share.inside] was added or removed, or control.socket has changed; restart saru to apply the change")
 	}
 	w.file = all.File
@@ -167,7 +167,7 @@ func (w *waitingShare) status() *api.Status {
 	st.State, st.Why = api.StateWaiting, *w.why.Load()
 	st.Members = []api.MemberStatus{{Name: s.Node, Addr: s.Bind.Addr().String(), Role: st.Role, State: st.State, Weight: s.Weight, Version: st.Version}}
 	// Programs that read the JSON expect lists and objects here, not null.
-	st.Strangers, st.Foreigners, st.LAN, st.Share.Services = []api.Stranger{}, []api.Foreigner{}, []string{}, []api.ServiceStatus{}
+	st.Strangers, st.Foreigners, st.LAN, st.Share.Services = []api.AddressConflict{}, []api.RejectedPeer{}, []string{}, []api.ServiceStatus{}
 	st.Limited, st.Probes, st.Engine.Drops = map[string]uint64{}, map[string]uint64{}, map[string]uint64{}
 	st.Members[0].Clients.By = []string{}
 	st.Changes, _ = w.events.After(0, changesShown)

@@ -50,7 +50,7 @@ func TestReleasedConfigurations(t *testing.T) {
 				return err
 			}
 			note("saru", struct{ Shape, Cluster, Bind, Join, MAC, Lease, Delay, Ports, Preference, Instance any }{
-				settings.ShapeText(s.Shape()), s.Cluster, s.Bind, s.Join, s.SharedMAC.String(), s.Lease.String(), s.Delay.String(), s.Ports, s.Preference, s.Notify.Instance,
+				settings.ShapeText(s.Shape()), s.Cluster, s.Bind, s.Join, s.SharedMAC.String(), s.Lease.String(), s.Delay.String(), s.ProbePorts, s.Preference, s.Notify.Instance,
 			})
 			if files[syncdFile] == nil {
 				return nil

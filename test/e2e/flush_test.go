@@ -18,7 +18,7 @@ func newFlushSite(t *testing.T, sysctls map[string]string) (*farm, *flows) {
 	fs.open(idleTCP, s.lab.Clients[0], 20) // One director gets none in 1 run of a million.
 	fs.awaitAnswers(true)
 	fs.awaitMirrored()
-	time.Sleep(settings.MovedFor) // Until then new buckets get no resets anyway.
+	time.Sleep(settings.ResetDelayAfterMove) // Until then new buckets get no resets anyway.
 	return &farm{site: s}, fs
 }
 

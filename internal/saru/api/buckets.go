@@ -15,14 +15,17 @@ type Buckets struct {
 	Buckets []BucketStatus `json:"buckets"`
 }
 
-// BucketStatus is one bucket. Packets count where they were judged; a lapsed
-// lease may have stopped them after that.
+// BucketStatus describes one bucket. Packets are counted when their bucket is looked up, so an
+// expired lease may still have dropped a packet that counts as admitted.
 type BucketStatus struct {
-	Bucket int           `json:"bucket"`
-	Owner  string        `json:"owner"` // by the assignment, or ""
-	Open   bool          `json:"open"`  // packets that open a flow are taken here
-	Rest   bool          `json:"rest"`  // and others of TCP and SCTP
-	Count  BucketPackets `json:"packets"`
+	Bucket int `json:"bucket"`
+	// Owner is the director that the assignment names, or "".
+	Owner string `json:"owner"`
+	// Open is true if this director admits the bucket's new flows.
+	Open bool `json:"open"`
+	// Rest is true if this director admits the bucket's established TCP and SCTP flows.
+	Rest  bool          `json:"rest"`
+	Count BucketPackets `json:"packets"`
 }
 
 // BucketPackets counts a bucket's packets.
@@ -50,7 +53,7 @@ func (b *Buckets) Print(w io.Writer) error {
 		case s.Rest:
 			here = "rest"
 		}
-		fmt.Fprintf(tw, "%d\t%s\t%s\t%d\t%d\t%d\t%d\n", s.Bucket, orNone(s.Owner), here,
+		fmt.Fprintf(tw, "%d\t%s\t%s\t%d\t%d\t%d\t%d\n", s.Bucket, orDash(s.Owner), here,
 			s.Count.OpenAdmitted, s.Count.OpenRefused, s.Count.RestAdmitted, s.Count.RestRefused)
 	}
 	if err := tw.Flush(); err != nil {

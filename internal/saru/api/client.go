@@ -14,21 +14,21 @@ import (
 	"saru/membership"
 )
 
-// answerWithin bounds one question to one director.
-const answerWithin = 5 * time.Second
+// queryTimeout bounds one query to one director.
+const queryTimeout = 5 * time.Second
 
 // A Client asks directors by name. The name "" is the local director.
 type Client struct{ Local *control.Client }
 
-func route(director, resource string) string {
+func directorRoute(director, resource string) string {
 	if director == "" {
 		return resource
 	}
 	return "/directors/" + url.PathEscape(director) + resource
 }
 
-// explain replaces the answer of a local daemon that lacks a route.
-func explain(err error) error {
+// explainMissingRoute replaces the error 404 of an older local daemon with a remedy.
+func explainMissingRoute(err error) error {
 	if err != nil && err.Error() == "404 page not found" {
 		return errors.New("the saru that runs here is too old for this request; restart it to finish the upgrade")
 	}
@@ -37,18 +37,18 @@ func explain(err error) error {
 
 // Status returns a director's status.
 func (c Client) Status(ctx context.Context, director string) (*Status, error) {
-	ctx, cancel := context.WithTimeout(ctx, answerWithin)
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	var st Status
-	if err := c.Local.Get(ctx, route(director, "/status"), &st); err != nil {
-		return nil, explain(err)
+	if err := c.Local.Get(ctx, directorRoute(director, "/status"), &st); err != nil {
+		return nil, explainMissingRoute(err)
 	}
 	return &st, nil
 }
 
 // Command posts a command such as "drain" to a director, and waits until it is done.
 func (c Client) Command(ctx context.Context, director, command string, body any) error {
-	return explain(c.Local.Post(ctx, route(director, "/"+command), body, nil))
+	return explainMissingRoute(c.Local.Post(ctx, directorRoute(director, "/"+command), body, nil))
 }
 
 // Resolve returns the director that an operator means: by its name in any case, its host
@@ -58,15 +58,16 @@ func (c Client) Resolve(ctx context.Context, typed string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	name, err := Member(st.Members, typed)
+	name, err := ResolveMember(st.Members, typed)
 	if name == st.Node {
 		name = ""
 	}
 	return name, err
 }
 
-// Member is Resolve among the given members. It returns the local director's name, too.
-func Member(members []MemberStatus, typed string) (string, error) {
+// ResolveMember is like Client.Resolve among the given members, but returns the local
+// director's name instead of "".
+func ResolveMember(members []MemberStatus, typed string) (string, error) {
 	typed = strings.TrimSpace(typed)
 	var all, meant []string
 	for _, m := range members {
@@ -87,13 +88,14 @@ func Member(members []MemberStatus, typed string) (string, error) {
 	return "", config.Invalidf("%q is not a member of this cluster; use one of %s", typed, strings.Join(all, ", "))
 }
 
-// Cluster returns every member's own status. It fails only if the local director does.
+// Cluster returns every member's own status. It fails only if the local director does not
+// answer.
 func (c Client) Cluster(ctx context.Context) (*Cluster, error) {
 	local, err := c.Status(ctx, "")
 	if err != nil {
 		return nil, err
 	}
-	names := others(local)
+	names := peerNames(local)
 	all := make([]Director, 1+len(names))
 	all[0] = NewDirector(local.Node, local, nil)
 	var asking sync.WaitGroup
@@ -107,8 +109,8 @@ func (c Client) Cluster(ctx context.Context) (*Cluster, error) {
 	return &Cluster{Name: local.Cluster, Directors: all}, nil
 }
 
-// others names the other members, without those that have left.
-func others(st *Status) (names []string) {
+// peerNames returns the names of the other members, except those that have left.
+func peerNames(st *Status) (names []string) {
 	for _, m := range st.Members {
 		if m.Name != st.Node && m.State != "left" {
 			names = append(names, m.Name)

@@ -9,16 +9,16 @@ import (
 	"saru/internal/saru/probe"
 )
 
-// Reached is the best view where only a closed port can be probed.
+// Reached is the best ClientsStatus.View that is possible if only a closed port can be probed.
 const Reached = "reached"
 
-// Dead reports whether clients get nothing through the director, whatever the cause.
-func (s *ClientsStatus) Dead() bool {
+// IsUnanswered reports whether clients get no answer through the director, whatever the cause.
+func (s *ClientsStatus) IsUnanswered() bool {
 	return slices.Contains([]string{probe.Unserved.String(), probe.Refuses.String(), probe.Silent.String()}, s.View)
 }
 
-// Failure says which probes fail, as seen from where, and why they may.
-func (s *ClientsStatus) Failure() string {
+// FailureText describes which probes fail, which directors sent them, and the possible causes.
+func (s *ClientsStatus) FailureText() string {
 	text := fmt.Sprintf("connections from %s are %s there", strings.Join(s.By, " and "), s.View)
 	if s.Way != "" {
 		text += " (" + s.Way + ")"
@@ -32,8 +32,8 @@ func (s *ClientsStatus) Failure() string {
 	return text
 }
 
-// failedProbes returns a line for each director and share whose probes fail.
-func (st *Status) failedProbes() (lines []string) {
+// failedProbeLines returns a line for each director and share whose probes fail.
+func (st *Status) failedProbeLines() (lines []string) {
 	for i, share := range st.allShares() {
 		which := ""
 		if i > 0 {
@@ -42,23 +42,23 @@ func (st *Status) failedProbes() (lines []string) {
 		reached := slices.ContainsFunc(share.Members, func(m MemberStatus) bool { return m.Clients.View == Reached })
 		for _, m := range share.Members {
 			switch c := &m.Clients; {
-			case c.Fails || c.Dead():
-				lines = append(lines, fmt.Sprintf("%sclients get nothing through %s for %s: %s", which, m.Name, c.lasts(), c.Failure()))
+			case c.Fails || c.IsUnanswered():
+				lines = append(lines, fmt.Sprintf("%sclients get nothing through %s for %s: %s", which, m.Name, c.viewAge(), c.FailureText()))
 			case reached && c.View == probe.Unclear.String():
-				lines = append(lines, fmt.Sprintf("%s%s has answered nothing for %s, not even at a closed port, and others do: does a firewall there keep clients out?", which, m.Name, c.lasts()))
+				lines = append(lines, fmt.Sprintf("%s%s has answered nothing for %s, not even at a closed port, and others do: does a firewall there keep clients out?", which, m.Name, c.viewAge()))
 			}
 		}
 	}
 	return lines
 }
 
-// answered summarises the probes' results for the first line of the status.
-func (st *Status) answered() string {
+// probeSummary summarizes the probes' results for the first line of the status.
+func (st *Status) probeSummary() string {
 	var fail []string
-	each := st.open() > 0
+	each := st.openBuckets() > 0
 	for _, share := range st.allShares() {
 		for _, m := range share.Members {
-			if (m.Clients.Fails || m.Clients.Dead()) && !slices.Contains(fail, m.Name) {
+			if (m.Clients.Fails || m.Clients.IsUnanswered()) && !slices.Contains(fail, m.Name) {
 				fail = append(fail, m.Name)
 			}
 			each = each && (m.Buckets == 0 || m.Clients.View == probe.Serves.String())
@@ -75,14 +75,14 @@ func (st *Status) answered() string {
 	return ""
 }
 
-// lasts returns the age of the current view.
-func (s *ClientsStatus) lasts() string {
-	return strings.TrimSuffix(ago(max(0, time.Since(s.Since))), " ago")
+// viewAge formats the time since View last changed.
+func (s *ClientsStatus) viewAge() string {
+	return strings.TrimSuffix(formatAge(max(0, time.Since(s.Since))), " ago")
 }
 
 func (s *ClientsStatus) text() string {
 	if len(s.By) == 0 {
 		return "-" // not probed
 	}
-	return s.View + " for " + s.lasts()
+	return s.View + " for " + s.viewAge()
 }

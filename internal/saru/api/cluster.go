@@ -8,25 +8,29 @@ import (
 
 // A Cluster is the output of 'saru status --all --json'.
 type Cluster struct {
-	Name      string     `json:"cluster"`
-	Directors []Director `json:"directors"` // the local one first
+	Name string `json:"cluster"`
+	// Directors begins with the local director.
+	Directors []Director `json:"directors"`
 }
 
-// A Director is one member's own account.
+// A Director is one member's report about itself.
 type Director struct {
-	Name     string   `json:"name"`
-	Health   string   `json:"health"` // a Level; "unknown" without an answer
-	Summary  string   `json:"summary,omitempty"`
-	Troubles []string `json:"troubles"`         // or why it does not answer
-	Status   *Status  `json:"status,omitempty"` // absent without an answer
+	Name string `json:"name"`
+	// Health is the name of a Level. It is "unknown" if the member does not answer.
+	Health  string `json:"health"`
+	Summary string `json:"summary,omitempty"`
+	// Troubles lists the member's faults, or the reason why it does not answer.
+	Troubles []string `json:"troubles"`
+	// Status is nil if the member does not answer.
+	Status *Status `json:"status,omitempty"`
 }
 
-// NewDirector sums up a member's status, or the failure to get it.
+// NewDirector summarizes a member's status, or the failure to get it.
 func NewDirector(name string, st *Status, err error) Director {
 	if err != nil {
 		return Director{Name: name, Health: Unknown.String(), Troubles: []string{err.Error()}}
 	}
-	return Director{name, st.Health().Level.String(), st.verdict() + st.answered(), append([]string{}, st.troubles()...), st}
+	return Director{name, st.Health().Level.String(), st.summary() + st.probeSummary(), append([]string{}, st.faultLines()...), st}
 }
 
 // Print writes every director's faults, then a row for each director and share. Rows that
@@ -50,13 +54,13 @@ func (c *Cluster) Print(w io.Writer) error {
 		}
 		for _, s := range d.Status.allShares() {
 			fmt.Fprintf(tw, "%s\t%d\t%s\t%d\t%s\t%d\t%s\t%s\n",
-				d.Name, s.Share.ID, s.State, s.Share.Buckets, orNone(s.Master), s.Filter.Accepted, d.Status.Version, orNone(d.Status.Syncd))
+				d.Name, s.Share.ID, s.State, s.Share.Buckets, orDash(s.Master), s.Filter.Accepted, d.Status.Version, orDash(d.Status.Syncd))
 		}
 	}
 	return tw.Flush()
 }
 
-// DrainProgress says what a drain of this director waits for.
+// DrainProgress describes what a drain of this director is waiting for.
 func (st *Status) DrainProgress() string {
 	open := 0
 	for _, s := range st.allShares() {

@@ -16,7 +16,8 @@ import (
 // An Event is an event with the director that recorded it.
 type Event struct {
 	Director string `json:"director"`
-	Share    int    `json:"share,omitempty"` // absent for the first
+	// Share is the share's id, or 0 for the director's first share.
+	Share int `json:"share,omitempty"`
 	eventlog.Event
 }
 
@@ -24,16 +25,21 @@ type Event struct {
 // concurrent use.
 type Feed struct {
 	Client Client
-	Only   string // another director; "" for all
+	// Only selects one other director by name. If it is empty, all directors are read.
+	Only string
 
-	cursors map[string]*cursor // nil until the local director has answered
+	// cursors holds a cursor for each director. It is nil until the local director has
+	// answered.
+	cursors map[string]*cursor
 }
 
-// A cursor is a place in one director's journals. Each share has one.
+// A cursor is a position in the event logs of one director. Each share has its own log.
 type cursor struct {
-	last    map[int]eventlog.Event // by Event.Share
-	shares  []int                  // its ids; nil: to be asked for
-	failing bool
+	// last holds the latest event that was read, by Event.Share.
+	last map[int]eventlog.Event
+	// shareIDs lists the director's shares. If it is nil, advance asks for them.
+	shareIDs []int
+	failing  bool
 }
 
 // Next returns the new events, ordered by their directors' clocks. missing has an error
@@ -43,7 +49,7 @@ func (f *Feed) Next(ctx context.Context) (events []Event, missing []error, err e
 	if err != nil {
 		return nil, nil, err
 	}
-	names := append(others(local), local.Node)
+	names := append(peerNames(local), local.Node)
 	if f.Only != "" {
 		names = []string{f.Only}
 	}
@@ -72,33 +78,35 @@ func (f *Feed) Next(ctx context.Context) (events []Event, missing []error, err e
 	return events, missing, nil
 }
 
-// advance returns one director's new events, of all its shares. The local member may have
-// fewer, as a witness does.
+// advance returns the new events of all shares of one director. It asks that director for its
+// shares, since the local member may have fewer, as a witness does.
 func (c *cursor) advance(ctx context.Context, client Client, local, director string) (all []Event, failed error) {
 	via := director
 	if director == local {
 		via = ""
 	}
-	if c.shares == nil {
+	if c.shareIDs == nil {
 		st, err := client.Status(ctx, via)
 		if err != nil {
 			return nil, err
 		}
 		for _, s := range st.Shares {
-			c.shares = append(c.shares, s.Share.ID)
+			c.shareIDs = append(c.shareIDs, s.Share.ID)
 		}
 	}
-	for i, id := range c.shares {
+	for i, id := range c.shareIDs {
 		share := id
 		if i == 0 {
 			share = 0
 		}
-		news, err := client.eventsSince(ctx, route(via, fmt.Sprint("/events?share=", id)), c.last[share])
+		news, err := client.eventsSince(ctx, directorRoute(via, fmt.Sprint("/events?share=", id)), c.last[share])
 		if err != nil || len(news) > 0 && news[0].Seq == 1 {
-			c.shares = nil // a restart may change them
+			// The director may have restarted with other shares.
+			c.shareIDs = nil
 		}
 		if err != nil && i == 0 {
-			return nil, err // the other shares are reached through the first
+			// The other shares are reached through the first.
+			return nil, err
 		}
 		failed = errors.Join(failed, err)
 		for _, e := range news {
@@ -108,11 +116,11 @@ func (c *cursor) advance(ctx context.Context, client Client, local, director str
 	return all, failed
 }
 
-// eventsSince returns a director's events after last. It asks for last, too: if that is
+// eventsSince returns a director's events after last. It asks for last, too. If that event is
 // gone, the director has restarted and counts from 1 again.
 func (c Client) eventsSince(ctx context.Context, resource string, last eventlog.Event) ([]eventlog.Event, error) {
 	if last.Seq > 0 {
-		events, err := c.events(ctx, resource, last.Seq-1)
+		events, err := c.fetchEvents(ctx, resource, last.Seq-1)
 		if err != nil {
 			return nil, err
 		}
@@ -120,15 +128,15 @@ func (c Client) eventsSince(ctx context.Context, resource string, last eventlog.
 			return events[1:], nil
 		}
 	}
-	return c.events(ctx, resource, 0)
+	return c.fetchEvents(ctx, resource, 0)
 }
 
-func (c Client) events(ctx context.Context, resource string, after uint64) (all []eventlog.Event, err error) {
-	ctx, cancel := context.WithTimeout(ctx, answerWithin)
+func (c Client) fetchEvents(ctx context.Context, resource string, after uint64) (all []eventlog.Event, err error) {
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	body, err := c.Local.Do(ctx, http.MethodGet, fmt.Sprint(resource, "&after=", after), nil)
 	if err != nil {
-		return nil, explain(err)
+		return nil, explainMissingRoute(err)
 	}
 	defer body.Close()
 	for dec := json.NewDecoder(body); ; {

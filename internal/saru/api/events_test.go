@@ -9,10 +9,10 @@ import (
 	"saru/internal/eventlog"
 )
 
-func TestFailedShareHidesNoOther(t *testing.T) {
+func TestFeedContinuesAfterFailedShare(t *testing.T) {
 	st := Status{Node: "d1"}
 	for id := 1; id <= 3; id++ {
-		st.Shares = append(st.Shares, OneShare{Share: ShareStatus{ID: id}})
+		st.Shares = append(st.Shares, ShareSummary{Share: ShareStatus{ID: id}})
 	}
 	var log eventlog.Log
 	log.Note(eventlog.Start, "started")

@@ -12,26 +12,34 @@ import (
 // why. Only Here differs between directors with the same assignment.
 type Explanation struct {
 	partition.Explanation
-	Owner   string          `json:"owner"`   // by the assignment, or ""
-	Epoch   uint64          `json:"epoch"`   // of the assignment, as in Status
-	Open    []string        `json:"open_by"` // directors that accept new flows
-	Rest    []string        `json:"rest_by"` // directors that accept established flows
-	Tcpdump string          `json:"tcpdump"` // the command that shows the flow on a director
-	Here    HereExplanation `json:"here"`
+	// Owner is the director that the assignment names for the flow's bucket, or "".
+	Owner string `json:"owner"`
+	// Epoch is the assignment's epoch, encoded as in Status.
+	Epoch uint64 `json:"epoch"`
+	// Open names the directors that admit the bucket's new flows.
+	Open []string `json:"open_by"`
+	// Rest names the directors that admit the bucket's established flows.
+	Rest []string `json:"rest_by"`
+	// Tcpdump is a command that shows the flow on a director.
+	Tcpdump string           `json:"tcpdump"`
+	Here    LocalExplanation `json:"here"`
 }
 
-// HereExplanation describes how the local director treats the flow.
-type HereExplanation struct {
-	Node  string `json:"node"`
-	Open  bool   `json:"open"`  // it takes packets that open the flow
-	Rest  bool   `json:"rest"`  // and the others of TCP and SCTP
-	Lease bool   `json:"lease"` // its lease lives; without it nothing is taken
+// A LocalExplanation describes how the local director treats the flow.
+type LocalExplanation struct {
+	Node string `json:"node"`
+	// Open is true if the director admits the packets that begin the flow.
+	Open bool `json:"open"`
+	// Rest is true if the director admits the later packets of a TCP or SCTP flow.
+	Rest bool `json:"rest"`
+	// Lease is true while the director's lease is valid. Without a lease it admits nothing.
+	Lease bool `json:"lease"`
 
-	Packets BucketPackets `json:"bucket_packets"` // of all flows of the bucket, here
+	// Packets counts the packets of all flows of the bucket on this director.
+	Packets BucketPackets `json:"bucket_packets"`
 }
 
-// ExplainQuery returns the resource that the control socket explains a flow
-// at.
+// ExplainQuery returns the path and query with which the control socket explains a flow.
 func ExplainQuery(proto, client, vip string) string {
 	return "/explain?" + url.Values{"proto": {proto}, "client": {client}, "vip": {vip}}.Encode()
 }
@@ -58,8 +66,8 @@ rule      %s
 why       %s
 here      %s %s; of the bucket it has admitted %d new and %d other packets, and refused %d and %d
 show      %s
-`, e.Flow, e.Service, e.Sense, e.Method, e.Bucket, orNone(e.Owner), e.Epoch>>32, e.Epoch&0xffffffff,
-		orNobody(e.Open), orNobody(e.Rest), e.Rule, e.Why, e.Here.Node, here,
+`, e.Flow, e.Service, e.Sense, e.Method, e.Bucket, orDash(e.Owner), e.Epoch>>32, e.Epoch&0xffffffff,
+		joinDirectors(e.Open), joinDirectors(e.Rest), e.Rule, e.Why, e.Here.Node, here,
 		e.Here.Packets.OpenAdmitted, e.Here.Packets.RestAdmitted, e.Here.Packets.OpenRefused, e.Here.Packets.RestRefused, e.Tcpdump)
 	return err
 }

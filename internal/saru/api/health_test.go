@@ -5,16 +5,16 @@ import (
 	"testing"
 )
 
-// All clients served and all well is 0, all served and something wrong 1, clients that are
-// not served 2; each with the reason in the line.
-func TestHealth(t *testing.T) {
+// The level is 0 if all is well, 1 if all clients are served but something is wrong, and 2 if
+// some clients are not served. The line gives the reason.
+func TestHealthLevelAndReason(t *testing.T) {
 	gone := func(st *Status) {
 		st.Members[1].State, st.Members[1].Buckets, st.Members[1].Why = "unreachable", 0, "no heartbeat for longer than its lease"
 	}
 	for name, c := range map[string]struct {
-		change func(*Status)
-		want   Level
-		says   string
+		change   func(*Status)
+		want     Level
+		wantText string
 	}{
 		"all is well":            {func(*Status) {}, Healthy, "all 256 buckets have an acceptor; 2 of 2 directors serve; clients are answered through each"},
 		"a director has left":    {func(st *Status) { st.Members[0].Buckets, st.Members[1].Buckets, st.Members[1].State = 256, 0, "left" }, Healthy, "1 of 1 directors serve"},
@@ -41,39 +41,39 @@ func TestHealth(t *testing.T) {
 		"no syncd":         {func(st *Status) { st.Syncd = "no syncd answers" }, Healthy, "all 256"},
 		"a refused reload": {func(st *Status) { st.ReloadRefused = "saru.toml:7: unknown key" }, Degraded, "saru.toml:7"},
 		"another share": {func(st *Status) {
-			st.Shares = []OneShare{st.One(), {State: "ready", Share: ShareStatus{ID: 2, Addresses: []string{"10.9.0.101"}, Total: 256}}}
+			st.Shares = []ShareSummary{st.ShareSummary(), {State: "ready", Share: ShareStatus{ID: 2, Addresses: []string{"10.9.0.101"}, Total: 256}}}
 		}, Unserved, "share 2: NOBODY serves"},
 		"a director fails another share's clients": {func(st *Status) {
-			other := healthy()
+			other := healthyStatus()
 			other.Share.ID, other.Members[1].Clients.View, other.Members[1].Clients.Fails = 2, "not answered", true
-			st.Shares = []OneShare{st.One(), other.One()}
+			st.Shares = []ShareSummary{st.ShareSummary(), other.ShareSummary()}
 		}, Unserved, "share 2: clients get nothing through d2"},
 		"another share does not answer": {func(st *Status) {
-			st.Shares = []OneShare{st.One(), {State: "unknown", Why: "timeout", Share: ShareStatus{ID: 2}}}
+			st.Shares = []ShareSummary{st.ShareSummary(), {State: "unknown", Why: "timeout", Share: ShareStatus{ID: 2}}}
 		}, Unserved, "share 2: no answer: timeout"},
 		"a witness of all": {func(st *Status) { st.Role, st.Share = "witness", ShareStatus{Total: 512} }, Healthy, "2 of 2 directors serve 256 buckets"},
 		"a witness of nothing": {func(st *Status) {
 			st.Role, st.Share, st.Members[0].Buckets, st.Members[1].Buckets = "witness", ShareStatus{Total: 512}, 0, 0
 		}, Unserved, "0 of 2 directors serve"},
 	} {
-		st := healthy()
+		st := healthyStatus()
 		c.change(st)
 		h := st.Health()
-		if h.Level != c.want || !strings.Contains(h.Line(), c.says) || strings.Contains(h.Line(), "\n") {
-			t.Errorf("%s: %d, %q; want %d with %q", name, h.Level, h.Line(), c.want, c.says)
+		if h.Level != c.want || !strings.Contains(h.Line(), c.wantText) || strings.Contains(h.Line(), "\n") {
+			t.Errorf("%s: %d, %q; want %d with %q", name, h.Level, h.Line(), c.want, c.wantText)
 		}
 	}
 }
 
-func TestHealthAsAPlugin(t *testing.T) {
-	st := healthy()
+func TestHealthAsMonitoringPlugin(t *testing.T) {
+	st := healthyStatus()
 	h := st.Health()
 	const want = "SARU OK - all 256 buckets have an acceptor; 2 of 2 directors serve; clients are answered through each | buckets=256;;256:;0;256 directors=2;;;0;2"
-	if got := h.Plugin(); got != want {
+	if got := h.PluginLine(); got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 	h = Health{Level: Unserved, Why: "a|b"}
-	if got := h.Plugin(); got != "SARU CRITICAL - a/b" {
+	if got := h.PluginLine(); got != "SARU CRITICAL - a/b" {
 		t.Errorf("got %q", got)
 	}
 }

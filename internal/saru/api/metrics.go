@@ -85,7 +85,8 @@ func (st *Status) scrapeClients(s *metrics.Sink) {
 		for _, m := range share.Members {
 			c, labels := &m.Clients, []string{"director", m.Name, "share", strconv.Itoa(share.Share.ID)}
 			if c.View == "" {
-				continue // a witness, or not heard
+				// The member is a witness, or is not heard.
+				continue
 			}
 			s.Flag("clients_fail", "1 if probes fail through a director and succeed through others.", c.Fails, labels...)
 			s.Counter("clients_faults_total", "Times that probes found a director at fault.", c.Faults, labels...)

@@ -4,8 +4,10 @@ import "fmt"
 
 // NotifyStatus is the state of the programs of [notify].
 type NotifyStatus struct {
-	Outcomes map[string]uint64 `json:"outcomes"`         // "succeeded", "failed", "dropped"
-	Faults   []string          `json:"faults,omitempty"` // of programs whose last run failed
+	// Outcomes counts the programs' runs as "succeeded", "failed" or "dropped".
+	Outcomes map[string]uint64 `json:"outcomes"`
+	// Faults describes each program whose last run failed.
+	Faults []string `json:"faults,omitempty"`
 }
 
 // AddFaults adds the faults of another share.

@@ -7,7 +7,7 @@ import (
 	"saru/membership"
 )
 
-// OverlapOf returns nil if there is no overlap.
+// OverlapOf converts an overlap for the status. It returns nil if no bucket overlaps.
 func OverlapOf(o membership.Overlap) *OverlapStatus {
 	if o.Buckets.Empty() {
 		return nil
@@ -15,8 +15,8 @@ func OverlapOf(o membership.Overlap) *OverlapStatus {
 	return &OverlapStatus{o.Buckets.Len(), o.Directors}
 }
 
-// overlaps returns a line for each share that has an overlap.
-func (st *Status) overlaps() (lines []string) {
+// overlapLines returns a line for each share that has an overlap.
+func (st *Status) overlapLines() (lines []string) {
 	for _, s := range st.Shares {
 		if o := s.Overlap; o != nil {
 			lines = append(lines, fmt.Sprintf("%d buckets of share %d are open on more than one of %s: these directors do not all hear each other; repair the network between them, or stop saru on one side",

@@ -11,38 +11,38 @@ import (
 // Print writes the status as text: a summary, the faults, the members, and the latest
 // events.
 func (st *Status) Print(w io.Writer) error {
-	fmt.Fprintf(w, "cluster %s, seen by %s: %s%s\n", st.Cluster, st.Node, st.verdict(), st.answered())
-	for _, t := range append(st.troubles(), st.losses()...) {
+	fmt.Fprintf(w, "cluster %s, seen by %s: %s%s\n", st.Cluster, st.Node, st.summary(), st.probeSummary())
+	for _, t := range append(st.faultLines(), st.lossLines()...) {
 		fmt.Fprintf(w, "  ! %s\n", t)
 	}
 	if st.State == StateWaiting {
-		st.printOthers(w)
+		st.printLaterShares(w)
 		return nil
 	}
 	fmt.Fprintln(w)
 	if err := st.printMembers(w); err != nil {
 		return err
 	}
-	fmt.Fprintf(w, "\nmaster  %s, epoch %d.%d; quorum %s\n", orNone(st.Master), st.Epoch>>32, st.Epoch&0xffffffff, st.Quorum.text())
+	fmt.Fprintf(w, "\nmaster  %s, epoch %d.%d; quorum %s\n", orDash(st.Master), st.Epoch>>32, st.Epoch&0xffffffff, st.Quorum.text())
 	st.printShare(w)
-	st.printOthers(w)
-	fmt.Fprintf(w, "syncd   %s\n", orNone(st.Syncd))
+	st.printLaterShares(w)
+	fmt.Fprintf(w, "syncd   %s\n", orDash(st.Syncd))
 	for _, p := range st.Paths {
 		fmt.Fprintf(w, "path    %-6s sent %d, received %d, refused %d, unsent %d\n", p.Name, p.Sent, p.Received, p.Refused, p.Unsent)
 	}
 	return st.printChanges(w, time.Now())
 }
 
-// verdict says in one line how the share is served.
-func (st *Status) verdict() string {
+// summary describes in one line how the share is served.
+func (st *Status) summary() string {
 	if st.State == StateWaiting {
 		return "waiting to start" + Because(st.Why)
 	}
 	if len(st.Share.Addresses) == 0 && st.Role != "witness" {
 		return "no addresses are configured in [share], membership only"
 	}
-	serving, directors := st.directors()
-	open, total := st.open(), st.Share.Total
+	serving, directors := st.countDirectors()
+	open, total := st.openBuckets(), st.Share.Total
 	if st.Role == "witness" {
 		return fmt.Sprintf("%d of %d directors serve %d buckets", serving, directors, open)
 	}
@@ -50,7 +50,7 @@ func (st *Status) verdict() string {
 	case st.Overlap != nil:
 		return fmt.Sprintf("%d of %d buckets have MORE THAN ONE ACCEPTOR; %d of %d directors serve", st.Overlap.Buckets, total, serving, directors)
 	case open == total && st.Share.Owner != "":
-		return st.ownerVerdict()
+		return st.ownerSummary()
 	case open == total:
 		return fmt.Sprintf("all %d buckets have an acceptor; %d of %d directors serve", total, serving, directors)
 	case open == 0:
@@ -61,9 +61,9 @@ func (st *Status) verdict() string {
 	return fmt.Sprintf("the share is moving; %d of %d directors serve", serving, directors)
 }
 
-// troubles lists this director's current faults, with their cures. A member's faults are
-// in its row of the table.
-func (st *Status) troubles() (all []string) {
+// faultLines describes this director's current faults, with their remedies. Another member's
+// faults are in its row of the table.
+func (st *Status) faultLines() (all []string) {
 	add := func(when bool, format string, args ...any) {
 		if when {
 			all = append(all, fmt.Sprintf(format, args...))
@@ -74,16 +74,16 @@ func (st *Status) troubles() (all []string) {
 		return all
 	}
 	add(st.State != "ready" && st.State != "left", "this node is %s%s", st.State, Because(st.Why))
-	all = append(all, st.failedProbes()...)
-	all = append(all, st.overlaps()...)
+	all = append(all, st.failedProbeLines()...)
+	all = append(all, st.overlapLines()...)
 	for _, s := range st.Strangers {
-		add(true, "%s (last seen %s)", s.Text(), ago(max(0, time.Since(s.Last))))
+		add(true, "%s (last seen %s)", s.Text(), formatAge(max(0, time.Since(s.Last))))
 	}
 	for i := range st.Foreigners {
 		add(true, "%s", st.Foreigners[i].Text())
 	}
-	for _, says := range st.LAN {
-		add(true, "%s", says)
+	for _, fault := range st.LAN {
+		add(true, "%s", fault)
 	}
 	all = append(all, st.Notify.Faults...)
 	add(st.Syncd == SyncdGone, "%s", SyncdGone)
@@ -99,9 +99,9 @@ func (st *Status) troubles() (all []string) {
 	return all
 }
 
-// losses lists packets that were dropped or misdirected since the start. They do not
-// affect the health, because the counts never fall.
-func (st *Status) losses() (all []string) {
+// lossLines describes the packets that were dropped or misdirected since the start. They do
+// not affect the health, because the counts never fall.
+func (st *Status) lossLines() (all []string) {
 	if len(st.Share.Addresses) == 0 {
 		return nil
 	}
@@ -126,14 +126,14 @@ func (st *Status) printMembers(w io.Writer) error {
 			name += " *"
 		}
 		if i > 0 {
-			heard = ago(time.Duration(m.SilentMS * float64(time.Millisecond)))
+			heard = formatAge(time.Duration(m.SilentMS * float64(time.Millisecond)))
 		}
 		if m.State == "unheard" {
 			heard = "never"
 		}
 		bar := strings.Repeat(" ", barWidth)
 		if m.Role != "witness" {
-			bar = bars(m.Buckets, st.Share.Total)
+			bar = drawBar(m.Buckets, st.Share.Total)
 		}
 		fmt.Fprintf(tw, "%s\t%s\t%s\t%d\t%d\t%s\t%s\t%s\t%s\n", name, m.Addr, m.State, m.Weight, m.Buckets, bar, heard, m.Clients.text(), m.Why)
 	}
@@ -166,7 +166,7 @@ func (st *Status) printChanges(w io.Writer, now time.Time) error {
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	for i := range st.Changes {
 		c := &st.Changes[i]
-		fmt.Fprintf(tw, "%s\t%s\t%s\n", c.Time.Local().Format("15:04:05.000"), ago(max(0, now.Sub(c.Time))), c.Text)
+		fmt.Fprintf(tw, "%s\t%s\t%s\n", c.Time.Local().Format("15:04:05.000"), formatAge(max(0, now.Sub(c.Time))), c.Text)
 	}
 	return tw.Flush()
 }
@@ -178,15 +178,15 @@ func (q *QuorumStatus) text() string {
 	return fmt.Sprintf("%s, %d heard", q.Policy, q.Have)
 }
 
-// printOthers prints the shares after the first.
-func (st *Status) printOthers(w io.Writer) {
+// printLaterShares prints the shares after the first.
+func (st *Status) printLaterShares(w io.Writer) {
 	for _, o := range st.Shares[min(1, len(st.Shares)):] {
 		open := 0
 		for _, m := range o.Members {
 			open += m.Buckets
 		}
 		fmt.Fprintf(w, "share %d %s: %s, %d of %d buckets here, %d in all; master %s\n",
-			o.Share.ID, strings.Join(o.Share.Addresses, ", "), o.State+Because(o.Why), o.Share.Buckets, o.Share.Total, open, orNone(o.Master))
+			o.Share.ID, strings.Join(o.Share.Addresses, ", "), o.State+Because(o.Why), o.Share.Buckets, o.Share.Total, open, orDash(o.Master))
 		if text := o.Share.modeText(o.Members); text != "" {
 			fmt.Fprintf(w, "        mode %s\n", text)
 		}

@@ -10,8 +10,8 @@ import (
 	"saru/internal/metrics"
 )
 
-// healthy is what a director in a good cluster knows.
-func healthy() *Status {
+// healthyStatus returns the status of a director in a healthy cluster of two.
+func healthyStatus() *Status {
 	return &Status{
 		Cluster: "web", Node: "d1", Role: "director", State: "ready", Master: "d2", Epoch: 3<<32 | 7, Quorum: QuorumStatus{"lan", 2, 1}, Syncd: "synced",
 		Share:  ShareStatus{Addresses: []string{"10.9.0.100"}, Interface: "eth0", Target: "ipvs", Sense: "src-port", Total: 256, Buckets: 128, LeaseMS: 300, LeaseLeftMS: 211.4},
@@ -28,7 +28,7 @@ func answeredBy(name string) ClientsStatus {
 	return ClientsStatus{View: "answered", Since: time.Now().Add(-5 * time.Minute), By: []string{name}}
 }
 
-func text(t *testing.T, st *Status) string {
+func printStatus(t *testing.T, st *Status) string {
 	t.Helper()
 	var b strings.Builder
 	if err := st.Print(&b); err != nil {
@@ -37,7 +37,7 @@ func text(t *testing.T, st *Status) string {
 	return b.String()
 }
 
-func TestStatusOfAGoodCluster(t *testing.T) {
+func TestStatusTextOfHealthyCluster(t *testing.T) {
 	const want = `cluster web, seen by d1: all 256 buckets have an acceptor; 2 of 2 directors serve; clients are answered through each
 
 MEMBER  ADDRESS   STATE  WEIGHT  BUCKETS  SHARE                     HEARD      CLIENTS             WHY
@@ -51,16 +51,16 @@ filter  accepted 5, dropped 4, silenced 0 packets; replaced 0 times
 syncd   synced
 path    udp    sent 9, received 8, refused 0, unsent 0
 `
-	if got := text(t, healthy()); got != want {
+	if got := printStatus(t, healthyStatus()); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
 }
 
-// What is wrong is said first, with what it means.
-func TestStatusSaysWhatIsWrong(t *testing.T) {
+// Faults come first in the text, with their consequences.
+func TestStatusTextListsFaults(t *testing.T) {
 	for name, c := range map[string]struct {
-		change func(*Status)
-		says   []string
+		change   func(*Status)
+		wantText []string
 	}{
 		"a member is gone": {func(st *Status) {
 			st.Members[1].State, st.Members[1].Buckets, st.Members[1].Why = "unreachable", 0, "no heartbeat for longer than its lease"
@@ -96,22 +96,22 @@ func TestStatusSaysWhatIsWrong(t *testing.T) {
 			st.Changes = []eventlog.Event{{Time: time.Now().Add(-90 * time.Second), Kind: "moved", Text: "epoch 3.7: 0-127 from d3 to d2: d3 drains"}}
 		}, []string{"LAST CHANGES", "90 s ago", "from d3 to d2: d3 drains"}},
 	} {
-		st := healthy()
+		st := healthyStatus()
 		c.change(st)
-		got := text(t, st)
-		for _, says := range c.says {
-			if !strings.Contains(got, says) {
-				t.Errorf("%s: %q is not in\n%s", name, says, got)
+		got := printStatus(t, st)
+		for _, wantText := range c.wantText {
+			if !strings.Contains(got, wantText) {
+				t.Errorf("%s: %q is not in\n%s", name, wantText, got)
 			}
 		}
-		if troubles := strings.Count(got, "! "); strings.HasPrefix(c.says[len(c.says)-1], "!") != (troubles == 1) {
+		if troubles := strings.Count(got, "! "); strings.HasPrefix(c.wantText[len(c.wantText)-1], "!") != (troubles == 1) {
 			t.Errorf("%s: %d troubles in\n%s", name, troubles, got)
 		}
 	}
 }
 
-func TestMetrics(t *testing.T) {
-	st := healthy()
+func TestStatusIsExportedAsMetrics(t *testing.T) {
+	st := healthyStatus()
 	w := httptest.NewRecorder()
 	metrics.Handler("saru", func(s *metrics.Sink) error { st.Scrape(s); return nil }).ServeHTTP(w, httptest.NewRequest("GET", "/metrics", nil))
 	for _, want := range []string{

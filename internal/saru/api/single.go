@@ -14,8 +14,8 @@ type Move struct {
 	Director string `json:"director"`
 }
 
-// ownerVerdict names the owner and the directors that could take over.
-func (st *Status) ownerVerdict() string {
+// ownerSummary names the owner and the directors that could take over.
+func (st *Status) ownerSummary() string {
 	var standbys []string
 	for _, m := range st.Members {
 		if m.Role == "director" && m.State == "ready" && m.Name != st.Share.Owner {
@@ -23,7 +23,7 @@ func (st *Status) ownerVerdict() string {
 		}
 	}
 	slices.Sort(standbys)
-	return fmt.Sprintf("%s has share %d; standby: %s", st.Share.Owner, st.Share.ID, orNone(strings.Join(standbys, ", ")))
+	return fmt.Sprintf("%s has share %d; standby: %s", st.Share.Owner, st.Share.ID, orDash(strings.Join(standbys, ", ")))
 }
 
 // modeText describes the choices of mode single or auto. It is "" in other modes.
@@ -34,7 +34,7 @@ func (s *ShareStatus) modeText(members []MemberStatus) string {
 	if s.Failback == nil {
 		return ""
 	}
-	text := s.Mode + ", owner " + orNone(s.Owner)
+	text := s.Mode + ", owner " + orDash(s.Owner)
 	if s.Pinned != "" {
 		text += "; pinned to " + s.Pinned
 	}

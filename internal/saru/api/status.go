@@ -8,40 +8,52 @@ import (
 	"saru/membership"
 )
 
-// A Status is what 'saru status --json' prints.
+// A Status is the answer to GET /status, which 'saru status --json' prints. Shares summarizes
+// all shares; the other fields describe the process and the share whose socket was asked.
 type Status struct {
-	Cluster        string           `json:"cluster"`
-	Node           string           `json:"node"`
-	Role           string           `json:"role"`
-	State          string           `json:"state"`
-	Why            string           `json:"why,omitempty"`
-	Master         string           `json:"master"`
-	Epoch          uint64           `json:"epoch"` // term << 32 | counter: only grows
-	Frozen         bool             `json:"frozen"`
-	Quorum         QuorumStatus     `json:"quorum"`
-	Members        []MemberStatus   `json:"members"`
-	Share          ShareStatus      `json:"share"`
-	Shares         []OneShare       `json:"shares"` // all of them, this one first
-	Filter         FilterStatus     `json:"filter"`
-	Syncd          string           `json:"syncd"`
-	Paths          []PathStatus     `json:"paths"`
-	Engine         EngineStatus     `json:"engine"`
-	Strangers      []Stranger       `json:"strangers"`  // other hosts that claim a virtual address
-	Foreigners     []Foreigner      `json:"foreigners"` // whose heartbeats come and are not acted on
-	StrangerClaims uint64           `json:"stranger_claims"`
-	LAN            []string         `json:"lan"`     // the LAN's faults, as seen from here
-	Changes        []eventlog.Event `json:"changes"` // the last few of 'saru events'
-	Version        string           `json:"version"`
-	ReloadRefused  string           `json:"reload_refused,omitempty"` // why, if the last one was
-	MetricsWhy     string           `json:"metrics_why,omitempty"`    // why the metrics are not served yet
+	Cluster string `json:"cluster"`
+	Node    string `json:"node"`
+	Role    string `json:"role"`
+	State   string `json:"state"`
+	Why     string `json:"why,omitempty"`
+	Master  string `json:"master"`
+	// Epoch is the assignment's term << 32 | counter. It only grows.
+	Epoch   uint64         `json:"epoch"`
+	Frozen  bool           `json:"frozen"`
+	Quorum  QuorumStatus   `json:"quorum"`
+	Members []MemberStatus `json:"members"`
+	Share   ShareStatus    `json:"share"`
+	// Shares summarizes all shares, beginning with this one.
+	Shares []ShareSummary `json:"shares"`
+	Filter FilterStatus   `json:"filter"`
+	Syncd  string         `json:"syncd"`
+	Paths  []PathStatus   `json:"paths"`
+	Engine EngineStatus   `json:"engine"`
+	// Strangers lists other hosts that claim a virtual address.
+	Strangers []AddressConflict `json:"strangers"`
+	// Foreigners lists the senders whose heartbeats arrive and are rejected.
+	Foreigners     []RejectedPeer `json:"foreigners"`
+	StrangerClaims uint64         `json:"stranger_claims"`
+	// LAN lists the LAN's faults, as this director sees them.
+	LAN []string `json:"lan"`
+	// Changes holds the last few events of 'saru events'.
+	Changes []eventlog.Event `json:"changes"`
+	Version string           `json:"version"`
+	// ReloadRefused is the error of the last reload, if it was refused.
+	ReloadRefused string `json:"reload_refused,omitempty"`
+	// MetricsWhy is the reason why the metrics are not served yet.
+	MetricsWhy string `json:"metrics_why,omitempty"`
 
 	Overlap *OverlapStatus `json:"overlap,omitempty"`
 
-	Limited map[string]uint64 `json:"limited"` // how often strangers met each limit
-	Probes  map[string]uint64 `json:"probes"`  // probes sent, by outcome
+	// Limited counts how often unauthenticated traffic hit each limit.
+	Limited map[string]uint64 `json:"limited"`
+	// Probes counts the probes that were sent, by outcome.
+	Probes map[string]uint64 `json:"probes"`
 
-	Notify          NotifyStatus `json:"notify,omitzero"`
-	RequestsRefused uint64       `json:"requests_refused"` // at the gossip port
+	Notify NotifyStatus `json:"notify,omitzero"`
+	// RequestsRefused counts the requests that were refused at the gossip port.
+	RequestsRefused uint64 `json:"requests_refused"`
 
 	Protocol membership.Stats `json:"protocol"`
 }
@@ -52,7 +64,7 @@ const StateWaiting = "waiting"
 // SyncdGone is Status.Syncd after syncd has stopped answering.
 const SyncdGone = "no syncd answers any more: connections are not mirrored"
 
-// QuorumStatus says how many voters are heard, this one included.
+// QuorumStatus counts the voters that are heard, this one included, and those that are needed.
 type QuorumStatus struct {
 	Policy string `json:"policy"`
 	Have   int    `json:"have"`
@@ -71,7 +83,8 @@ type MemberStatus struct {
 	SilentMS float64 `json:"silent_ms"`
 	Version  string  `json:"version,omitempty"`
 
-	Clients ClientsStatus `json:"clients"` // whether they are answered through it
+	// Clients shows whether clients are answered through the member.
+	Clients ClientsStatus `json:"clients"`
 }
 
 // ShareStatus is this director's share.
@@ -84,20 +97,27 @@ type ShareStatus struct {
 	Target    string   `json:"target"`
 	Sense     string   `json:"sense"`
 
-	// In mode single.
-	Owner    string   `json:"owner,omitempty"`
-	Pinned   string   `json:"pinned,omitempty"` // the director that overrides Prefer
+	// Owner is the director that serves the share. It and the next three fields are set in
+	// mode single only.
+	Owner string `json:"owner,omitempty"`
+	// Pinned is the director that the operator chose, which overrides Prefer.
+	Pinned   string   `json:"pinned,omitempty"`
 	Prefer   []string `json:"prefer,omitempty"`
 	Failback *bool    `json:"failback,omitempty"`
 
-	// In mode auto.
-	Using    string `json:"using,omitempty"`     // flood or forward
-	UsingWhy string `json:"using_why,omitempty"` // why not flood
+	Using string `json:"using,omitempty"`
+	// UsingWhy is the reason why mode auto does not flood.
+	UsingWhy string `json:"using_why,omitempty"`
 
-	Services    []ServiceStatus `json:"services"`               // divided in a way of their own
-	ServicesWhy string          `json:"services_why,omitempty"` // why the division does not follow IPVS
-	Changing    bool            `json:"changing,omitempty"`     // a change of division has not ended yet
+	// Services lists the services that have a division of their own.
+	Services []ServiceStatus `json:"services"`
+	// ServicesWhy is the reason why the division does not follow IPVS.
+	ServicesWhy string `json:"services_why,omitempty"`
+	// Changing is true until a change of division has ended.
+	Changing bool `json:"changing,omitempty"`
 
+	// Total counts all buckets, Buckets those open here, and Assigned those assigned to this
+	// director.
 	Total       int     `json:"buckets_total"`
 	Buckets     int     `json:"buckets"`
 	Assigned    int     `json:"assigned"`
@@ -106,7 +126,7 @@ type ShareStatus struct {
 	LeaseLeftMS float64 `json:"lease_left_ms"`
 }
 
-// ServiceStatus is a service that is not divided as the share is.
+// ServiceStatus describes a service whose division differs from the share's default.
 type ServiceStatus struct {
 	Service string `json:"service"`
 	Sense   string `json:"sense"`
@@ -115,29 +135,40 @@ type ServiceStatus struct {
 
 // FilterStatus holds the filter's packet counters.
 type FilterStatus struct {
-	Backend   string `json:"backend"`
-	XDP       bool   `json:"xdp,omitempty"`
-	Accepted  uint64 `json:"accepted_packets"`
-	Dropped   uint64 `json:"dropped_packets"` // other directors', without a lease, or not fit to be judged
+	Backend  string `json:"backend"`
+	XDP      bool   `json:"xdp,omitempty"`
+	Accepted uint64 `json:"accepted_packets"`
+	// Dropped counts packets that belong to other directors, came without a lease, were
+	// invalid or exceeded a limit.
+	Dropped   uint64 `json:"dropped_packets"`
 	Lapsed    uint64 `json:"lapsed_packets"`
 	Own       uint64 `json:"own_mac_packets"`
 	OwnSender string `json:"own_mac_sender,omitempty"`
 	Silenced  uint64 `json:"silenced_packets"`
-	Leaks     uint64 `json:"leaked_packets"` // LVS-NAT: real servers' replies to nothing that is known; dropped
-	Settling  int    `json:"settling_buckets"`
-	Waiting   uint64 `json:"queue_waiting_packets"`   // backend nfqueue only
-	Bytes     uint64 `json:"flooded_bytes"`           // all that came to the shared MAC and was judged
-	Forwarded uint64 `json:"forwarded_packets"`       // mode forward only: handed to the director of their bucket
-	Copied    uint64 `json:"forwarded_fragments"`     // copies of fragments
-	Overruns  uint64 `json:"queue_overrun_packets"`   // dropped: more than could be judged
-	Flushed   uint64 `json:"queue_flushed_packets"`   // dropped: the kernel emptied the queues
-	Excess    uint64 `json:"excess_fragment_packets"` // dropped: fragments beyond share.fragments
-	Intact    bool   `json:"intact"`
-	Resets    uint64 `json:"resets"`
-	Why       string `json:"why,omitempty"`
+	// Leaks counts real servers' replies under LVS-NAT that were dropped because they match no
+	// connection.
+	Leaks    uint64 `json:"leaked_packets"`
+	Settling int    `json:"settling_buckets"`
+	// Waiting is the number of packets in the queues of backend nfqueue.
+	Waiting uint64 `json:"queue_waiting_packets"`
+	// Bytes counts all traffic to the shared MAC that the filter has seen.
+	Bytes uint64 `json:"flooded_bytes"`
+	// Forwarded counts the packets that were passed on to the director of their bucket.
+	Forwarded uint64 `json:"forwarded_packets"`
+	// Copied counts the copies of fragments that were forwarded.
+	Copied uint64 `json:"forwarded_fragments"`
+	// Overruns counts the packets that were dropped because the queues were full.
+	Overruns uint64 `json:"queue_overrun_packets"`
+	// Flushed counts the packets that were dropped when the kernel emptied the queues.
+	Flushed uint64 `json:"queue_flushed_packets"`
+	// Excess counts the fragments that were dropped by the limit share.fragments.
+	Excess uint64 `json:"excess_fragment_packets"`
+	Intact bool   `json:"intact"`
+	Resets uint64 `json:"resets"`
+	Why    string `json:"why,omitempty"`
 }
 
-// PathStatus counts one way that heartbeats take.
+// PathStatus counts the messages on one of the paths that heartbeats take.
 type PathStatus struct {
 	Name     string `json:"name"`
 	Sent     uint64 `json:"sent"`
@@ -146,19 +177,21 @@ type PathStatus struct {
 	Refused  uint64 `json:"refused"`
 }
 
-// EngineStatus says how well the engine keeps its time.
+// EngineStatus shows how punctual the engine is, and counts its errors.
 type EngineStatus struct {
-	Heartbeat     uint64            `json:"heartbeat"`
-	WorstTickMS   float64           `json:"worst_tick_ms"`
-	StandInTurns  uint64            `json:"stand_in_turns"` // done while the engine's own thread was held up
+	Heartbeat   uint64  `json:"heartbeat"`
+	WorstTickMS float64 `json:"worst_tick_ms"`
+	// StandInTurns counts the turns that a backup thread ran while the engine's thread was
+	// blocked.
+	StandInTurns  uint64            `json:"stand_in_turns"`
 	Realtime      bool              `json:"realtime"`
 	ArmErrors     uint64            `json:"arm_errors"`
 	ConfirmErrors uint64            `json:"confirm_errors"`
 	Drops         map[string]uint64 `json:"drops"`
 }
 
-// OneShare is the status of one of several shares.
-type OneShare struct {
+// A ShareSummary is the part of a Status that is shown for every share of a process.
+type ShareSummary struct {
 	State   string         `json:"state"`
 	Why     string         `json:"why,omitempty"`
 	Master  string         `json:"master"`
@@ -169,26 +202,27 @@ type OneShare struct {
 	Overlap *OverlapStatus `json:"overlap,omitempty"`
 }
 
-// One returns the part of st that belongs to its own share.
-func (st *Status) One() OneShare {
-	return OneShare{st.State, st.Why, st.Master, st.Epoch, st.Share, st.Filter, st.Members, st.Overlap}
+// ShareSummary returns the part of st that belongs to its own share.
+func (st *Status) ShareSummary() ShareSummary {
+	return ShareSummary{st.State, st.Why, st.Master, st.Epoch, st.Share, st.Filter, st.Members, st.Overlap}
 }
 
-// allShares returns all shares, also of a status that lists none.
-func (st *Status) allShares() []OneShare {
-	return append([]OneShare{st.One()}, st.Shares[min(1, len(st.Shares)):]...)
+// allShares returns the summaries of all shares. It includes st's own share even if st.Shares
+// is empty.
+func (st *Status) allShares() []ShareSummary {
+	return append([]ShareSummary{st.ShareSummary()}, st.Shares[min(1, len(st.Shares)):]...)
 }
 
-// open returns how many buckets have an acceptor.
-func (st *Status) open() (n int) {
+// openBuckets returns the number of buckets that the members have open.
+func (st *Status) openBuckets() (n int) {
 	for i := range st.Members {
 		n += st.Members[i].Buckets
 	}
 	return n
 }
 
-// directors returns how many directors serve, of how many.
-func (st *Status) directors() (serving, all int) {
+// countDirectors returns how many directors serve, and how many there are.
+func (st *Status) countDirectors() (serving, all int) {
 	for i := range st.Members {
 		m := &st.Members[i]
 		if m.Buckets > 0 {
@@ -201,34 +235,36 @@ func (st *Status) directors() (serving, all int) {
 	return serving, all
 }
 
-// A Stranger is a host that claims a virtual address, such as an old keepalived or a
+// An AddressConflict is a host that claims a virtual address, such as an old keepalived or a
 // misconfigured server.
-type Stranger struct {
+type AddressConflict struct {
 	Addr string    `json:"addr"`
 	MAC  string    `json:"mac"`
 	Last time.Time `json:"last"`
 
-	Director string `json:"director,omitempty"` // that has this MAC, if it is one of this cluster after all
+	// Director is set if the MAC belongs to a director of this cluster.
+	Director string `json:"director,omitempty"`
 }
 
-// Text describes the fault and its cure.
-func (s Stranger) Text() string {
+// Text describes the conflict and its remedy.
+func (s AddressConflict) Text() string {
 	if s.Director != "" {
 		return fmt.Sprintf("%s answers for %s with its own MAC %s: remove the address from its interface", s.Director, s.Addr, s.MAC)
 	}
 	return fmt.Sprintf("%s claims %s but is not a director of this cluster: remove the address from that host", s.MAC, s.Addr)
 }
 
-// A Foreigner is a sender whose heartbeats are rejected.
-type Foreigner struct {
-	From string  `json:"from"` // an address, or a MAC where only frames come
+// A RejectedPeer is a sender whose heartbeats are rejected.
+type RejectedPeer struct {
+	// From is the sender's IP address, or its MAC if only Ethernet frames arrive.
+	From string  `json:"from"`
 	Name string  `json:"name,omitempty"`
 	Why  string  `json:"why"`
 	AgoS float64 `json:"ago_s"`
 }
 
-// Text names the sender, the fault and its cure.
-func (f *Foreigner) Text() string {
+// Text names the sender, the reason for the rejection and the remedy.
+func (f *RejectedPeer) Text() string {
 	who := f.From
 	if f.Name != "" {
 		who = f.Name + " at " + f.From
@@ -244,20 +280,27 @@ type Weight struct {
 // Milliseconds converts d for a JSON field, to one decimal.
 func Milliseconds(d time.Duration) float64 { return float64(d.Round(100*time.Microsecond)) / 1e6 }
 
-// ClientsStatus says whether clients are answered through a director, as its peers' probes
-// find.
+// ClientsStatus shows whether clients are answered through a director, according to its peers'
+// probes.
 type ClientsStatus struct {
-	View   string    `json:"view"`             // "answered", "reached", "not answered", "refused", ...
-	Since  time.Time `json:"since"`            // when that was found first
-	By     []string  `json:"by"`               // the directors that find so
-	Fails  bool      `json:"fails"`            // clients get nothing through it, and something through others
-	Faults uint64    `json:"faults"`           // how often Fails became true while it was heard
-	Way    string    `json:"way,omitempty"`    // of the probes that fail: "IPv6 through the router"
-	Causes []string  `json:"causes,omitempty"` // that may explain it
+	// View is the probes' result, such as "answered", "reached", "not answered" or "refused".
+	View string `json:"view"`
+	// Since is the time when View took its present value.
+	Since time.Time `json:"since"`
+	// By names the directors whose probes have this result.
+	By []string `json:"by"`
+	// Fails is true if clients get no answer through this director, but do through others.
+	Fails bool `json:"fails"`
+	// Faults counts how often Fails became true while the director was heard.
+	Faults uint64 `json:"faults"`
+	// Way is the route of the failing probes, such as "IPv6 through the router".
+	Way string `json:"way,omitempty"`
+	// Causes lists possible causes of the failure.
+	Causes []string `json:"causes,omitempty"`
 }
 
 // OverlapStatus names directors that have had the same buckets open for longer than two
-// leases. Quorum lan cannot rule that out while they do not hear each other.
+// leases. Quorum lan cannot prevent an overlap between directors that do not hear each other.
 type OverlapStatus struct {
 	Buckets   int      `json:"buckets"`
 	Directors []string `json:"directors"`

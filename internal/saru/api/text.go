@@ -14,8 +14,8 @@ func Because(why string) string {
 	return ": " + why
 }
 
-// bars draws a part of a whole; a part that is not nothing shows.
-func bars(part, whole int) string {
+// drawBar draws the ratio of part to whole. A part above zero fills at least one cell.
+func drawBar(part, whole int) string {
 	full := 0
 	if whole > 0 {
 		full = (part*barWidth + whole/2) / whole
@@ -27,8 +27,8 @@ func bars(part, whole int) string {
 	return strings.Repeat("#", full) + strings.Repeat(".", barWidth-full)
 }
 
-// ago formats an age in one unit.
-func ago(d time.Duration) string {
+// formatAge formats an age in one unit.
+func formatAge(d time.Duration) string {
 	switch {
 	case d < time.Second:
 		return fmt.Sprintf("%d ms ago", d.Milliseconds())
@@ -40,14 +40,14 @@ func ago(d time.Duration) string {
 	return fmt.Sprintf("%d h ago", int(d.Hours()))
 }
 
-func orNone(s string) string {
+func orDash(s string) string {
 	if s == "" {
 		return "-"
 	}
 	return s
 }
 
-func orNobody(names []string) string {
+func joinDirectors(names []string) string {
 	if len(names) == 0 {
 		return "no director now"
 	}

@@ -156,7 +156,7 @@ func (a *applier) settle(r applyRequest) {
 	for _, f := range []struct {
 		buckets partition.Set
 		d       time.Duration
-	}{{moved, settings.MovedFor}, {lapsed, settleFor}, {given, givenFor}} {
+	}{{moved, settings.ResetDelayAfterMove}, {lapsed, settleFor}, {given, givenFor}} {
 		if f.buckets.Empty() {
 			continue
 		}

@@ -57,7 +57,7 @@ func TestUnknownConnectionsSettle(t *testing.T) {
 			t.Fatal(step.what, err)
 		}
 		a.unsettle()
-		for d, want := range map[time.Duration]partition.Set{settings.MovedFor: step.moved, settleFor: step.dead, givenFor: step.given, 0: step.gone} {
+		for d, want := range map[time.Duration]partition.Set{settings.ResetDelayAfterMove: step.moved, settleFor: step.dead, givenFor: step.given, 0: step.gone} {
 			if f.at[d] != want {
 				t.Errorf("%s: %v are silenced for %v, want %v", step.what, f.at[d], d, want)
 			}

@@ -48,7 +48,7 @@ func New(leave context.Context, c Config) (*Engine, error) {
 	}
 	e.events, e.onLead, e.onHoldings = c.Events, c.OnLead, c.OnHoldings
 	e.onPing, e.onPunctual = c.OnPing, c.OnPunctual
-	e.wantsRealtime, e.queued = c.Realtime, s.Backend == settings.BackendQueues
+	e.wantsRealtime, e.queued = c.Realtime, s.Backend == settings.BackendNfqueue
 	if c.Filter != nil {
 		e.applier = newApplier(c.Log, c.Filter, s.IPVS, e.feedback())
 		if s.Backend == settings.BackendBPF {
@@ -110,7 +110,7 @@ func newEngine(log *slog.Logger, s *settings.Share, leave context.Context, filte
 		events: &eventlog.Log{}, noLink: map[string]bool{}, broken: map[string]string{}, in: make([]byte, transport.MaxDatagram), drops: map[error]uint64{},
 		rejected: newRejections(), switched: make(chan struct{}, 1),
 	}
-	for _, id := range s.IDs {
+	for _, id := range s.ShareIDs {
 		e.shares = append(e.shares, uint16(id))
 	}
 	for _, j := range s.Join {

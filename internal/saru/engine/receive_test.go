@@ -45,7 +45,7 @@ func FuzzReceive(f *testing.F) {
 	}
 	f.Cleanup(func() { unix.Close(pair[0]); unix.Close(pair[1]) })
 	s := &settings.Share{
-		Cluster: "test", Node: "a", Keys: keys, Weight: 100, ID: 1, IDs: []int{1, 2}, Buckets: 256, Lease: time.Second,
+		Cluster: "test", Node: "a", Keys: keys, Weight: 100, ID: 1, ShareIDs: []int{1, 2}, Buckets: 256, Lease: time.Second,
 		VIPs: partition.Hosts(netip.MustParseAddr("10.9.0.100")), Sense: partition.SrcPort,
 	}
 	p := &transport.Path{FD: pair[0], Sealer: sealer}

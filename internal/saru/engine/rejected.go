@@ -30,7 +30,7 @@ const (
 )
 
 type rejection struct {
-	api.Foreigner
+	api.RejectedPeer
 	frame bool
 	at    time.Duration
 }
@@ -47,7 +47,7 @@ func newRejections() rejections {
 }
 
 // add records a sender, and returns it if it is new.
-func (f *rejections) add(now time.Duration, frame bool, from, name, why string) *api.Foreigner {
+func (f *rejections) add(now time.Duration, frame bool, from, name, why string) *api.RejectedPeer {
 	f.all = slices.DeleteFunc(f.all, func(o rejection) bool { return now-o.at > rejectionLasts })
 	for i := range f.all {
 		if o := &f.all[i]; o.From == from && o.Why == why {
@@ -65,16 +65,16 @@ func (f *rejections) add(now time.Duration, frame bool, from, name, why string) 
 	if !frame {
 		f.all = slices.DeleteFunc(f.all, func(o rejection) bool { return o.frame && o.Why == why })
 	}
-	f.all = append(f.all, rejection{Foreigner: api.Foreigner{From: from, Name: name, Why: why}, frame: frame, at: now})
-	return &f.all[len(f.all)-1].Foreigner
+	f.all = append(f.all, rejection{RejectedPeer: api.RejectedPeer{From: from, Name: name, Why: why}, frame: frame, at: now})
+	return &f.all[len(f.all)-1].RejectedPeer
 }
 
 // recent returns the senders of the last rejectionLasts.
-func (f *rejections) recent(now time.Duration) []api.Foreigner {
-	out := []api.Foreigner{}
+func (f *rejections) recent(now time.Duration) []api.RejectedPeer {
+	out := []api.RejectedPeer{}
 	for _, o := range f.all {
 		if o.AgoS = (now - o.at).Seconds(); now-o.at <= rejectionLasts {
-			out = append(out, o.Foreigner)
+			out = append(out, o.RejectedPeer)
 		}
 	}
 	return out

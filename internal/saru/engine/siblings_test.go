@@ -54,7 +54,7 @@ func TestFramesComeToTheirShareAlone(t *testing.T) {
 				p, own := open(1, id)
 				copy(to[:], own)
 				e, err := newEngine(slog.New(slog.DiscardHandler), &settings.Share{
-					Cluster: "test", Node: "a", Keys: keys, ID: id, IDs: ids, Buckets: 256, Lease: time.Second,
+					Cluster: "test", Node: "a", Keys: keys, ID: id, ShareIDs: ids, Buckets: 256, Lease: time.Second,
 				}, context.Background(), &sarutest.NoKernel{}, []*transport.Path{p})
 				if err != nil {
 					t.Fatal(err)

@@ -33,7 +33,7 @@ func (a *applier) muteOpenBuckets() error {
 	if a.was.Open.Empty() {
 		return nil
 	}
-	if err := a.filter.Settle(&a.was.Open, settings.MovedFor); err != nil {
+	if err := a.filter.Settle(&a.was.Open, settings.ResetDelayAfterMove); err != nil {
 		a.complain(a.log.Warn, "cannot suppress resets while IPVS has no services", err)
 	}
 	return nil

@@ -20,7 +20,7 @@ const (
 // Claims lists the hosts that claim a virtual address. It is safe for concurrent use.
 type Claims struct {
 	mu      sync.Mutex
-	all     []api.Stranger
+	all     []api.AddressConflict
 	claims  uint64
 	unnamed uint64 // claims that found the list full
 }
@@ -30,7 +30,7 @@ func (s *Claims) add(addr netip.Addr, mac net.HardwareAddr, now time.Time) bool 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.claims++
-	s.all = slices.DeleteFunc(s.all, func(o api.Stranger) bool { return now.Sub(o.Last) > claimLasts })
+	s.all = slices.DeleteFunc(s.all, func(o api.AddressConflict) bool { return now.Sub(o.Last) > claimLasts })
 	for i := range s.all {
 		if o := &s.all[i]; o.Addr == addr.String() && o.MAC == mac.String() {
 			o.Last = now
@@ -41,15 +41,15 @@ func (s *Claims) add(addr netip.Addr, mac net.HardwareAddr, now time.Time) bool 
 		s.unnamed++
 		return false
 	}
-	s.all = append(s.all, api.Stranger{Addr: addr.String(), MAC: mac.String(), Last: now})
+	s.all = append(s.all, api.AddressConflict{Addr: addr.String(), MAC: mac.String(), Last: now})
 	return true
 }
 
 // Recent returns the recent claimants, and the number of claims since the start.
-func (s *Claims) Recent(now time.Time) ([]api.Stranger, uint64) {
+func (s *Claims) Recent(now time.Time) ([]api.AddressConflict, uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	out := []api.Stranger{}
+	out := []api.AddressConflict{}
 	for _, o := range s.all {
 		if now.Sub(o.Last) <= claimLasts {
 			out = append(out, o)

@@ -49,7 +49,7 @@ func (w *Watcher) Claimed(addr netip.Addr, mac net.HardwareAddr) {
 		return
 	}
 	w.Log.Warn("somebody else answers for a virtual address", "address", addr, "mac", mac)
-	s := api.Stranger{Addr: addr.String(), MAC: mac.String()}
+	s := api.AddressConflict{Addr: addr.String(), MAC: mac.String()}
 	w.Engine.DirectorAt(mac, func(name string, _ bool) {
 		s.Director = name
 		w.Claims.identify(s.MAC, s.Director)

@@ -23,8 +23,8 @@ import (
 // address.
 func Check(w io.Writer, s *settings.Share) error {
 	fmt.Fprintf(w, "configuration  good: node %s of cluster %s, gossip %v, heartbeats UDP port %d\n", s.Node, s.Cluster, s.Bind, s.Bind.Port()+1)
-	if s.File.Blank() {
-		fmt.Fprintf(w, "WARNING        saru will not start: %s\n", settings.HowToBegin)
+	if s.File.IsBlank() {
+		fmt.Fprintf(w, "WARNING        saru will not start: %s\n", settings.SetupAdvice)
 	}
 	for _, share := range s.All() {
 		for _, says := range share.Warnings() {
@@ -150,7 +150,7 @@ func printAnswers(w io.Writer, s *settings.Share) (served bool) {
 
 // printObstacles lists firewall rules that drop the share's packets.
 func printObstacles(w io.Writer, s *settings.Share) {
-	all, err := nft.Obstacles(settings.OwnTables, s.Inside != nil)
+	all, err := nft.Obstacles(settings.TablePrefix, s.Inside != nil)
 	switch {
 	case err != nil:
 		fmt.Fprintf(w, "other rules    not read: %v\n", err)

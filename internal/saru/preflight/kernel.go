@@ -46,7 +46,7 @@ func Possible(s *settings.Share) error {
 // support a backend. After any other error that is unknown.
 func probeFilter(backend string) error {
 	probe, needs := nft.Probe, "CONFIG_NF_TABLES, its inet and netdev families and CONFIG_NFT_HASH, or share.backend = \"nfqueue\""
-	if backend == settings.BackendQueues {
+	if backend == settings.BackendNfqueue {
 		probe, needs = nft.ProbeQueues, "CONFIG_NF_TABLES, its inet and netdev families and CONFIG_NETFILTER_NETLINK_QUEUE"
 	}
 	err := probe()
@@ -69,7 +69,7 @@ func probeBPF(s *settings.Share) error {
 	err := bpf.Probe(bpf.Options{XDP: s.XDP})
 	switch {
 	case errors.Is(err, nft.ErrNotSupported):
-		return config.Invalidf("share.backend = %q: %v; use %s, or backend %q", s.Backend, err, bpfNeeds, settings.BackendRules)
+		return config.Invalidf("share.backend = %q: %v; use %s, or backend %q", s.Backend, err, bpfNeeds, settings.BackendNftables)
 	case errors.Is(err, os.ErrPermission):
 		return config.Invalidf("share.backend = %q: %v; under systemd, copy examples/saru-bpf.conf to /etc/systemd/system/saru.service.d/", s.Backend, err)
 	}

@@ -16,7 +16,7 @@ import (
 func TestNoDescriptorsAreNoOldKernel(t *testing.T) {
 	need.Root(t)
 	sarutest.WithoutDescriptors(t, func() {
-		for _, backend := range []string{settings.BackendRules, settings.BackendQueues} {
+		for _, backend := range []string{settings.BackendNftables, settings.BackendNfqueue} {
 			if err := probeFilter(backend); !limit.IsExhausted(err) || config.ExitStatus(err) != 1 {
 				t.Errorf("%s: %v, exit status %d, want 1", backend, err, config.ExitStatus(err))
 			}

@@ -46,7 +46,7 @@ func Inspect(s *settings.Share) error {
 		found = append(found, isUp(p.device), p.hasIPv6(), p.notOwn())
 	}
 	for _, err := range found {
-		if err := s.Postpone(err); err != nil {
+		if err := s.RecordIfMissing(err); err != nil {
 			return err
 		}
 	}

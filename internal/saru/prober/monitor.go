@@ -67,7 +67,7 @@ func NewMonitor(cfg Config) *Monitor {
 	for _, is4 := range []bool{true, false} {
 		if slices.ContainsFunc(s.VIPs, func(v netip.Prefix) bool { return v.Addr().Is4() == is4 }) {
 			for _, routed := range []bool{false, true} {
-				c.ways = append(c.ways, newClientWay(s.Node, len(s.IDs), is4, routed))
+				c.ways = append(c.ways, newClientWay(s.Node, len(s.ShareIDs), is4, routed))
 			}
 		}
 	}
@@ -336,7 +336,7 @@ func (c *Monitor) Failing() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, s := range c.found {
-		if s.Dead() {
+		if s.IsUnanswered() {
 			return true
 		}
 	}
@@ -448,10 +448,10 @@ func (c *Monitor) note(rulings map[string]ruling, bulletins map[string]bulletin)
 		}
 		c.found[name] = is
 		switch {
-		case (is.Fails || is.Dead() && v.Alike) && !c.logged[name]:
+		case (is.Fails || is.IsUnanswered() && v.Alike) && !c.logged[name]:
 			c.logged[name] = true
 			c.log.Warn("clients get nothing through a director", "director", name, "connections", is.View, "from", is.By, "way", is.Way, "answered_through", cmp.Or(v.Beside, "-"))
-			c.cfg.Events.Add(eventlog.Event{Kind: eventlog.Clients, Node: name, Why: is.View, Text: "clients get nothing through " + name + ": " + is.Failure()})
+			c.cfg.Events.Add(eventlog.Event{Kind: eventlog.Clients, Node: name, Why: is.View, Text: "clients get nothing through " + name + ": " + is.FailureText()})
 		case v.View == probe.Serves && !is.Fails && c.logged[name]:
 			delete(c.logged, name)
 			c.log.Info("clients are answered through a director again", "director", name)

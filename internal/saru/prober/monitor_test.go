@@ -166,7 +166,7 @@ func TestCausesOf(t *testing.T) {
 	all := map[string]bulletin{"d1": {causes: "sv"}, "d2": {causes: "?"}}
 	for name, storm := range map[string]bool{"d1": true, "d2": false} {
 		s := api.ClientsStatus{Causes: causesOf(name, all)}
-		if got := s.Failure(); strings.Contains(got, "storm control") != storm || !strings.Contains(got, "stale VIP") {
+		if got := s.FailureText(); strings.Contains(got, "storm control") != storm || !strings.Contains(got, "stale VIP") {
 			t.Errorf("%s: %s", name, got)
 		}
 	}

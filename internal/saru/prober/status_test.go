@@ -20,7 +20,7 @@ func TestFaultIsShownUntilTheShareIsBack(t *testing.T) {
 	for i, r := range []ruling{{fault, way, false}, {probe.Finding{}, way, true}, {fault, way, true}, {probe.Finding{}, way, true}} {
 		c = statusAfter(c, r, time.Unix(int64(100+i), 0))
 	}
-	st := api.Status{Shares: []api.OneShare{{}, {Share: api.ShareStatus{ID: 7}, Members: []api.MemberStatus{{Name: "d2", Clients: c}}}}}
+	st := api.Status{Shares: []api.ShareSummary{{}, {Share: api.ShareStatus{ID: 7}, Members: []api.MemberStatus{{Name: "d2", Clients: c}}}}}
 	got := httptest.NewRecorder()
 	metrics.Handler("saru", func(s *metrics.Sink) error { st.Scrape(s); return nil }).ServeHTTP(got, httptest.NewRequest("GET", "/metrics", nil))
 	for _, want := range []string{

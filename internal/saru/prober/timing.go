@@ -21,6 +21,6 @@ const (
 	// sent into, at least.
 	heldFor = 2
 	// settledFor is for how many seconds a director must have had a bucket that it is
-	// sent a Touch in: before that it may be silent to it (see settings.MovedFor).
-	settledFor = int(settings.MovedFor/time.Second) + 1
+	// sent a Touch in: before that it may be silent to it (see settings.ResetDelayAfterMove).
+	settledFor = int(settings.ResetDelayAfterMove/time.Second) + 1
 )

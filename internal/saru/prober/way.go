@@ -149,7 +149,7 @@ func (w *clientWay) follow(s *settings.Share, read func() ([]services.Virtual, e
 			return
 		}
 	}
-	if w.targets = w.targetsOf(s.VIPs, all, s.Ports); len(w.targets) == 0 {
+	if w.targets = w.targetsOf(s.VIPs, all, s.ProbePorts); len(w.targets) == 0 {
 		w.why = "every port of the virtual addresses may be persistent in IPVS"
 	}
 }

@@ -10,19 +10,21 @@ import (
 	"saru/test/released"
 )
 
-// The recording has the frame in which a director of 0.2.0 makes each kind of request,
-// without its seal, which differs for each connection. Each is handled and answered as it was.
+// The test data has one frame for each kind of request that a director of 0.2.0 makes. The
+// frames are not sealed, since the seal differs for each connection. Each request is still
+// handled and answered as it was.
 func TestReleasedRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var all []string
 		for i, frame := range released.Lines(t, "0.2.0/requests") {
-			d := newDirector(t, nil)
+			d := newTestDirector(t, nil)
 			d.Handle = func(_ context.Context, r *Request) ([]byte, error) {
 				all = append(all, released.Values(fmt.Sprint(i+1), r)...)
 				return []byte("answer"), nil
 			}
 			conn := d.dial()
-			defer conn.Close() // after a failure
+			// The deferred call matters only if the test fails.
+			defer conn.Close()
 			stream, err := seal.Client(conn, d.Share.Keys, "saru request 1 web")
 			if err == nil {
 				err = stream.Write([]byte(frame))
@@ -31,7 +33,7 @@ func TestReleasedRequests(t *testing.T) {
 				t.Fatal(err)
 			}
 			var h struct{ Size int }
-			err = receive(stream, &h)
+			err = receiveJSON(stream, &h)
 			if answer, _ := stream.Read(); err != nil || h.Size != len("answer") || string(answer) != "answer" {
 				t.Errorf("%s is answered with %+v and %q: %v", frame, h, answer, err)
 			}
@@ -43,5 +45,5 @@ func TestReleasedRequests(t *testing.T) {
 }
 
 func TestReleasedFields(t *testing.T) {
-	released.Keep(t, "fields", append(released.Fields(t, "request", Request{}), released.Fields(t, "head", head{})...))
+	released.Keep(t, "fields", append(released.Fields(t, "request", Request{}), released.Fields(t, "head", answerHeader{})...))
 }

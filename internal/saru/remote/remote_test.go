@@ -17,21 +17,21 @@ import (
 	"saru/internal/seal"
 )
 
-var drain = Request{From: "d1", To: "d2", Method: "POST", Resource: "/drain"}
+var drainRequest = Request{From: "d1", To: "d2", Method: "POST", Resource: "/drain"}
 
-// A director answers on pipes.
-type director struct {
+// A testDirector is a Server that answers on pipes, and counts the requests that it handles.
+type testDirector struct {
 	Server
 	handled atomic.Int32
 	serving sync.WaitGroup
 }
 
-func newDirector(t testing.TB, answer []byte) *director {
+func newTestDirector(t testing.TB, answer []byte) *testDirector {
 	keys, err := seal.ParseKeyring([]byte(seal.NewKey()))
 	if err != nil {
 		t.Fatal(err)
 	}
-	d := &director{}
+	d := &testDirector{}
 	d.Share = &settings.Share{Cluster: "web", Node: "d2", ID: 1, Keys: keys}
 	d.Handle = func(context.Context, *Request) ([]byte, error) {
 		d.handled.Add(1)
@@ -40,36 +40,36 @@ func newDirector(t testing.TB, answer []byte) *director {
 	return d
 }
 
-func (d *director) dial() net.Conn {
+func (d *testDirector) dial() net.Conn {
 	near, far := net.Pipe()
 	d.serving.Go(func() { d.Serve(context.Background(), far) })
 	return near
 }
 
-func TestAnswers(t *testing.T) {
+func TestAnswerArrivesUpToMaxSize(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, size := range []int{0, 1, seal.MaxFrame + 1, MaxAnswer, MaxAnswer + 1} {
 			want := bytes.Repeat([]byte("x"), size)
-			d := newDirector(t, want)
-			if got, err := Ask(t.Context(), d.dial(), d.Share, &drain); (err == nil && bytes.Equal(got, want)) != (size <= MaxAnswer) {
+			d := newTestDirector(t, want)
+			if got, err := Ask(t.Context(), d.dial(), d.Share, &drainRequest); (err == nil && bytes.Equal(got, want)) != (size <= MaxAnswer) {
 				t.Errorf("%d bytes: got %d, %v", size, len(got), err)
 			}
 		}
 	})
 }
 
-func TestRefusals(t *testing.T) {
+func TestForeignOrForbiddenRequestIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for name, change := range map[string]func(*settings.Share, *Request){
-			"another key":      func(s *settings.Share, _ *Request) { s.Keys = newDirector(t, nil).Share.Keys },
+			"another key":      func(s *settings.Share, _ *Request) { s.Keys = newTestDirector(t, nil).Share.Keys },
 			"another cluster":  func(s *settings.Share, _ *Request) { s.Cluster = "mail" },
 			"another share":    func(s *settings.Share, _ *Request) { s.ID = 2 },
 			"another director": func(_ *settings.Share, r *Request) { r.To = "d3" },
 			"a second hop":     func(_ *settings.Share, r *Request) { r.Resource = "/directors/d3/drain" },
 			"a large body":     func(_ *settings.Share, r *Request) { r.Body = strings.Repeat("x", MaxBody+1) },
 		} {
-			d := newDirector(t, nil)
-			s, r := *d.Share, drain
+			d := newTestDirector(t, nil)
+			s, r := *d.Share, drainRequest
 			change(&s, &r)
 			_, err := Ask(t.Context(), d.dial(), &s, &r)
 			if d.serving.Wait(); err == nil || d.handled.Load() != 0 || d.Refused() != 1 {
@@ -79,33 +79,33 @@ func TestRefusals(t *testing.T) {
 	})
 }
 
-type recorder struct {
+type capturingConn struct {
 	net.Conn
 	sent []byte
 }
 
-func (r *recorder) Write(b []byte) (int, error) {
+func (r *capturingConn) Write(b []byte) (int, error) {
 	r.sent = append(r.sent, b...)
 	return r.Conn.Write(b)
 }
 
-func TestReplayedAndLateRequests(t *testing.T) {
+func TestReplayedOrLateRequestIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newDirector(t, nil)
-		first := &recorder{Conn: d.dial()}
-		if _, err := Ask(t.Context(), first, d.Share, &drain); err != nil || bytes.Contains(first.sent, []byte("drain")) {
+		d := newTestDirector(t, nil)
+		first := &capturingConn{Conn: d.dial()}
+		if _, err := Ask(t.Context(), first, d.Share, &drainRequest); err != nil || bytes.Contains(first.sent, []byte("drain")) {
 			t.Fatalf("sent %q, %v", first.sent, err)
 		}
 		again := d.dial()
 		go again.Write(first.sent)
 		_, _ = io.Copy(io.Discard, again)
 
-		late, err := seal.Client(d.dial(), d.Share.Keys, purpose(d.Share))
+		late, err := seal.Client(d.dial(), d.Share.Keys, sealPurpose(d.Share))
 		if err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(2 * arriveWithin)
-		_ = send(late, drain)
+		time.Sleep(2 * arrivalTimeout)
+		_ = sendJSON(late, drainRequest)
 		if d.serving.Wait(); d.handled.Load() != 1 || d.Refused() != 2 {
 			t.Errorf("%d handled, %d refused", d.handled.Load(), d.Refused())
 		}
@@ -114,16 +114,16 @@ func TestReplayedAndLateRequests(t *testing.T) {
 
 func TestCommandsAreBoundedAndEndWithTheirSender(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d, start := newDirector(t, nil), time.Now()
+		d, start := newTestDirector(t, nil), time.Now()
 		d.Handle = func(ctx context.Context, r *Request) ([]byte, error) {
-			if r.Changes() {
+			if r.IsCommand() {
 				<-ctx.Done()
 			}
 			return nil, nil
 		}
 		ctx, giveUp := context.WithCancel(t.Context())
 		for range maxCommands + 3 {
-			go Ask(ctx, d.dial(), d.Share, &drain)
+			go Ask(ctx, d.dial(), d.Share, &drainRequest)
 		}
 		synctest.Wait()
 		_, err := Ask(ctx, d.dial(), d.Share, &Request{To: "d2", Method: "GET", Resource: "/status"})
@@ -138,16 +138,16 @@ func TestCommandsAreBoundedAndEndWithTheirSender(t *testing.T) {
 func FuzzRequest(f *testing.F) {
 	f.Add([]byte(`{"to":"d2","method":"GET","resource":"/events?after=1"}`))
 	f.Add([]byte(`{"to":"d2","method":"POST /drain","resource":""}`))
-	d := newDirector(f, nil)
+	d := newTestDirector(f, nil)
 	f.Fuzz(func(t *testing.T, frame []byte) {
 		d.Handle = func(_ context.Context, r *Request) ([]byte, error) {
-			if !strings.HasPrefix(r.Resource, "/") || !slices.Contains(routes, r.Method+" "+strings.Split(r.Resource, "?")[0]) {
+			if !strings.HasPrefix(r.Resource, "/") || !slices.Contains(allowedRoutes, r.Method+" "+strings.Split(r.Resource, "?")[0]) {
 				t.Errorf("handled %+v", r)
 			}
 			return nil, nil
 		}
 		c := d.dial()
-		if stream, err := seal.Client(c, d.Share.Keys, purpose(d.Share)); err == nil {
+		if stream, err := seal.Client(c, d.Share.Keys, sealPurpose(d.Share)); err == nil {
 			_ = stream.Write(frame)
 		}
 		c.Close()

@@ -74,7 +74,7 @@ func alignNAT(s *settings.Share, all []Virtual) {
 			})
 		}
 	}
-	wide := []netip.Addr{s.Outward()}
+	wide := []netip.Addr{s.OutboundVIP()}
 	if slices.ContainsFunc(all, func(v Virtual) bool { return v.FWMark != 0 && len(v.Ports) > 0 }) {
 		wide = wide[:0]
 		for _, v := range s.VIPs {

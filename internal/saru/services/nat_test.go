@@ -61,7 +61,7 @@ func TestBothDirectionsOfNAT(t *testing.T) {
 		}
 		same("outward",
 			partition.Packet{Src: server, Dst: client, Proto: partition.UDP, SrcPort: 50001, DstPort: 123},
-			partition.Packet{Src: client, Dst: s.Outward(), Proto: partition.UDP, SrcPort: 123, DstPort: 50001})
+			partition.Packet{Src: client, Dst: s.OutboundVIP(), Proto: partition.UDP, SrcPort: 123, DstPort: 50001})
 		shape := s.Shape()
 		slices.Reverse(services)
 		if Divide(natSettings(), services).Shape() != shape {

@@ -8,20 +8,20 @@ import (
 // directors can have the same file.
 const BindAuto = "auto"
 
-// ownEntry returns the first entry of cluster.join that is an address of this machine. If
-// there is none yet, the share waits, and loopback stands in.
-func (f *File) ownEntry(s *Share) (string, error) {
+// ownJoinEntry returns the first entry of cluster.join that is an address of this machine. If
+// there is none yet, the share must wait, and the loopback address is a placeholder.
+func (f *File) ownJoinEntry(s *Share) (string, error) {
 	if len(f.Cluster.Join) == 0 {
 		return "", config.Invalidf("cluster.bind = %q: list all directors in cluster.join, this one too", BindAuto)
 	}
 	for _, entry := range f.Cluster.Join {
-		at, err := endpoint("cluster.join", entry)
+		at, err := parseEndpoint("cluster.join", entry)
 		if err == nil {
-			err = localAddress("cluster.join", at.Addr())
+			err = checkLocalAddress("cluster.join", at.Addr())
 		}
 		if !config.IsNotReady(err) {
 			return entry, err
 		}
 	}
-	return "127.0.0.1", s.Postpone(config.NotReadyf("cluster.bind = %q: this machine has no address of cluster.join = %q; list all directors there", BindAuto, f.Cluster.Join))
+	return "127.0.0.1", s.RecordIfMissing(config.NotReadyf("cluster.bind = %q: this machine has no address of cluster.join = %q; list all directors there", BindAuto, f.Cluster.Join))
 }

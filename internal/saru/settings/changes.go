@@ -9,13 +9,13 @@ import (
 
 // A Change is a key of the configuration whose value has changed.
 type Change struct {
-	Key     string
-	Was, Is any
+	Key      string
+	Old, New any
 }
 
 // Changes returns the keys in which two configurations differ, in their order
 // in the file.
-func Changes(was, is *File) (all []Change) {
+func Changes(before, after *File) (all []Change) {
 	var walk func(prefix string, a, b reflect.Value)
 	walk = func(prefix string, a, b reflect.Value) {
 		for i := range a.NumField() {
@@ -25,21 +25,23 @@ func Changes(was, is *File) (all []Change) {
 			case !a.Type().Field(i).IsExported():
 			case x.Kind() == reflect.Struct:
 				walk(prefix+key+".", x, y)
-			case x.Kind() == reflect.Slice && x.Len()+y.Len() == 0: // a key that is left out, or []
+			// A key that is left out equals an empty list.
+			case x.Kind() == reflect.Slice && x.Len()+y.Len() == 0:
 			case reflect.DeepEqual(x.Interface(), y.Interface()):
-			case strings.Contains(prefix+key, "notify"): // a command line may hold a secret
+			// The values are hidden, because a command line may hold a secret.
+			case strings.Contains(prefix+key, "notify"):
 				all = append(all, Change{prefix + key, "one value", "another"})
 			default:
-				all = append(all, Change{prefix + key, show(x), show(y)})
+				all = append(all, Change{prefix + key, formatValue(x), formatValue(y)})
 			}
 		}
 	}
-	walk("", reflect.ValueOf(*was), reflect.ValueOf(*is))
+	walk("", reflect.ValueOf(*before), reflect.ValueOf(*after))
 	return all
 }
 
-// show formats a value for the log. An absent section is "none".
-func show(v reflect.Value) any {
+// formatValue formats a value for the log. An absent section is "none".
+func formatValue(v reflect.Value) any {
 	if v.Kind() != reflect.Pointer {
 		return v.Interface()
 	}
@@ -52,20 +54,20 @@ func show(v reflect.Value) any {
 // Unserved returns the shares that next adds. Only the first share returns them, so they
 // are logged once.
 func (s *Share) Unserved(next *Share) (ids []int) {
-	for _, id := range next.IDs {
-		if s.rank == 0 && id != s.ID && !slices.Contains(s.IDs, id) {
+	for _, id := range next.ShareIDs {
+		if s.index == 0 && id != s.ID && !slices.Contains(s.ShareIDs, id) {
 			ids = append(ids, id)
 		}
 	}
 	return ids
 }
 
-// HowToBegin is the advice for a configuration that sets nothing.
-const HowToBegin = "nothing is configured; run 'saru init'; or make a key with 'saru keygen', set cluster.bind, cluster.join, cluster.key_file, " +
+// SetupAdvice is the advice for a configuration that sets nothing.
+const SetupAdvice = "nothing is configured; run 'saru init'; or make a key with 'saru keygen', set cluster.bind, cluster.join, cluster.key_file, " +
 	"share.addresses and share.interface, then run 'saru check'"
 
-// Blank reports whether every key has its default.
-func (f *File) Blank() bool {
+// IsBlank reports whether every key has its default.
+func (f *File) IsBlank() bool {
 	defaults := DefaultFile()
-	return len(f.more) == 0 && len(Changes(&defaults, f)) == 0
+	return len(f.laterShares) == 0 && len(Changes(&defaults, f)) == 0
 }

@@ -6,7 +6,7 @@ import (
 )
 
 // Each key that differs is named as in the file, with both values.
-func TestChanges(t *testing.T) {
+func TestChangesNamesKeysWithBothValues(t *testing.T) {
 	a, b := DefaultFile(), DefaultFile()
 	if c := Changes(&a, &b); len(c) != 0 {
 		t.Errorf("of the same: %v", c)

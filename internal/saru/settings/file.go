@@ -14,14 +14,14 @@ import (
 )
 
 const (
-	// DefaultPath is where the configuration is, unless --config says
-	// otherwise.
+	// DefaultPath is the configuration file, unless --config names another.
 	DefaultPath = "/etc/saru/saru.toml"
 
-	// DefaultPort is the gossip's port, TCP and UDP; heartbeats take the next.
+	// DefaultPort is the TCP and UDP port of gossip. Heartbeats use the next port.
 	DefaultPort = 7946
 
-	// maxFragments is more than a link of 100 Gbit/s brings.
+	// maxFragments is the upper limit of share.fragments. A link of 100 Gbit/s carries fewer
+	// in a second.
 	maxFragments = 100_000_000
 
 	defaultLease = 300 * time.Millisecond
@@ -35,7 +35,9 @@ type File struct {
 	Control ControlSection `toml:"control"`
 	Notify  NotifySection  `toml:"notify"`
 
-	more []ShareSection // the other shares, by id; Share has the lowest
+	// laterShares holds the sections after Share, which has the lowest id. They are ordered by
+	// id.
+	laterShares []ShareSection
 }
 
 // A ClusterSection is [cluster].
@@ -54,24 +56,24 @@ type ClusterSection struct {
 
 // A ShareSection is [share], or one of several [[share]].
 type ShareSection struct {
-	ID        int      `toml:"id"`
-	Addresses []string `toml:"addresses"`
-	Interface string   `toml:"interface"`
-	Sense     string   `toml:"sense"`
-	Method    string   `toml:"method"`
-	Gather    string   `toml:"gather"`
-	Buckets   int      `toml:"buckets"`
-	MAC       string   `toml:"mac"`
-	Mode      string   `toml:"mode"`
-	Prefer    []string `toml:"prefer"`
-	Failback  *bool    `toml:"failback"`
-	Backend   string   `toml:"backend"`
-	XDP       bool     `toml:"xdp"`
-	Target    string   `toml:"target"`
-	Fragments int      `toml:"fragments"`
-	Probe     string   `toml:"probe"`
-	Ports     []int    `toml:"probe_ports"`
-	Inside    *struct {
+	ID         int      `toml:"id"`
+	Addresses  []string `toml:"addresses"`
+	Interface  string   `toml:"interface"`
+	Sense      string   `toml:"sense"`
+	Method     string   `toml:"method"`
+	Gather     string   `toml:"gather"`
+	Buckets    int      `toml:"buckets"`
+	MAC        string   `toml:"mac"`
+	Mode       string   `toml:"mode"`
+	Prefer     []string `toml:"prefer"`
+	Failback   *bool    `toml:"failback"`
+	Backend    string   `toml:"backend"`
+	XDP        bool     `toml:"xdp"`
+	Target     string   `toml:"target"`
+	Fragments  int      `toml:"fragments"`
+	Probe      string   `toml:"probe"`
+	ProbePorts []int    `toml:"probe_ports"`
+	Inside     *struct {
 		Interface string   `toml:"interface"`
 		Address   string   `toml:"address"`
 		MAC       string   `toml:"mac"`
@@ -101,16 +103,20 @@ type ControlSection struct {
 
 // The values of share.backend, which selects the packet filter.
 const (
-	BackendRules  = "nftables"
-	BackendQueues = "nfqueue"
-	BackendBPF    = "bpf"
+	BackendNftables = "nftables"
+	BackendNfqueue  = "nfqueue"
+	BackendBPF      = "bpf"
 )
 
 // The values of share.probe.
 const (
-	ProbeAct  = "act"  // try the others, and give the share away when clients get nothing here
-	ProbeShow = "show" // probe, but only report the results
-	ProbeOff  = "off"  // send no probes; report the others' results
+	// ProbeAct probes the other directors, and gives the share away if clients get no answer
+	// through this one.
+	ProbeAct = "act"
+	// ProbeShow probes, but only reports the results.
+	ProbeShow = "show"
+	// ProbeOff sends no probes, and reports the other directors' results.
+	ProbeOff = "off"
 )
 
 // DefaultFile returns a configuration of defaults: a cluster of one.
@@ -118,7 +124,7 @@ func DefaultFile() File {
 	var f File
 	f.Cluster.Name, f.Cluster.Role, f.Cluster.Quorum, f.Cluster.Weight = "saru", "director", "lan", 100
 	f.Share = ShareSection{
-		ID: 1, Sense: "src-port", Method: "hash", Buckets: 256, Mode: ModeFlood.String(), Backend: BackendRules, Target: "ipvs",
+		ID: 1, Sense: "src-port", Method: "hash", Buckets: 256, Mode: ModeFlood.String(), Backend: BackendNftables, Target: "ipvs",
 		Fragments: nft.DefaultFragments, Probe: ProbeAct, Failback: new(true), Gather: GatherAll.String(),
 	}
 	f.Timing.Profile, f.Timing.Lease, f.Timing.Delay = "default", LeaseDuration(defaultLease), config.Duration(30*time.Second)
@@ -129,8 +135,8 @@ func DefaultFile() File {
 	return f
 }
 
-// manyFile is a File with [[share]] in place of [share].
-type manyFile struct {
+// multiShareFile is a File with [[share]] in place of [share].
+type multiShareFile struct {
 	Cluster ClusterSection `toml:"cluster"`
 	Share   []ShareSection `toml:"share"`
 	Timing  TimingSection  `toml:"timing"`
@@ -138,8 +144,8 @@ type manyFile struct {
 	Notify  NotifySection  `toml:"notify"`
 }
 
-// readFile reads the configuration at path: the defaults, if there is none at
-// the default place.
+// readFile reads the configuration at path. It returns the defaults if path is DefaultPath and
+// does not exist.
 func readFile(path string) (File, error) {
 	f := DefaultFile()
 	text, err := os.ReadFile(path)
@@ -148,12 +154,13 @@ func readFile(path string) (File, error) {
 	}
 	var kind struct{ Share any }
 	if err != nil || toml.Unmarshal(config.NormalizeText(text), &kind) != nil {
-		return f, config.Load(path, &f) // for its error message
+		// Load fails too, with a better message.
+		return f, config.Load(path, &f)
 	}
 	if _, many := kind.Share.([]any); !many {
 		return f, config.Load(path, &f)
 	}
-	m := manyFile{Cluster: f.Cluster, Timing: f.Timing, Control: f.Control, Notify: f.Notify}
+	m := multiShareFile{Cluster: f.Cluster, Timing: f.Timing, Control: f.Control, Notify: f.Notify}
 	if err := config.Load(path, &m); err != nil {
 		return f, err
 	}
@@ -161,31 +168,31 @@ func readFile(path string) (File, error) {
 		return f, config.Invalidf("%s: share = [] names no share; remove the key for none, or write [[share]] sections", path)
 	}
 	for i := range m.Share {
-		m.Share[i].fill(&f.Share)
+		m.Share[i].fillDefaults(&f.Share)
 	}
 	slices.SortStableFunc(m.Share, func(a, b ShareSection) int { return cmp.Compare(a.ID, b.ID) })
-	return File{Cluster: m.Cluster, Share: m.Share[0], Timing: m.Timing, Control: m.Control, Notify: m.Notify, more: m.Share[1:]}, nil
+	return File{Cluster: m.Cluster, Share: m.Share[0], Timing: m.Timing, Control: m.Control, Notify: m.Notify, laterShares: m.Share[1:]}, nil
 }
 
-// fill sets unset keys to their defaults.
-func (s *ShareSection) fill(d *ShareSection) {
+// fillDefaults sets unset keys to their defaults.
+func (s *ShareSection) fillDefaults(d *ShareSection) {
 	s.ID, s.Buckets, s.Fragments = cmp.Or(s.ID, d.ID), cmp.Or(s.Buckets, d.Buckets), cmp.Or(s.Fragments, d.Fragments)
 	s.Sense, s.Method, s.Mode = cmp.Or(s.Sense, d.Sense), cmp.Or(s.Method, d.Method), cmp.Or(s.Mode, d.Mode)
 	s.Backend, s.Target, s.Probe = cmp.Or(s.Backend, d.Backend), cmp.Or(s.Target, d.Target), cmp.Or(s.Probe, d.Probe)
 	s.Failback, s.Gather = cmp.Or(s.Failback, d.Failback), cmp.Or(s.Gather, d.Gather)
 }
 
-// Socket returns the control socket that the configuration at path names, which may
-// be broken otherwise.
+// Socket returns the control socket that the configuration at path names, even if other keys
+// are invalid.
 func Socket(path string) (string, error) {
 	socket := DefaultFile().Control.Socket
-	if path == DefaultPath && !exists(path) {
+	if path == DefaultPath && !fileExists(path) {
 		return socket, nil
 	}
 	return config.ReadSocketPath(path, socket)
 }
 
-func exists(path string) bool {
+func fileExists(path string) bool {
 	_, err := os.Stat(path)
 	return err == nil
 }

@@ -7,8 +7,9 @@ import (
 	"saru/internal/config"
 )
 
-// A Gather is share.gather. Some virtual services are divided by the client's address on all
-// ports. Gather says which of them take the other services of their address along.
+// A Gather is the value of share.gather. Some virtual services must be divided by the client's
+// address on all ports. Gather selects which of them impose that division on the other
+// services of their virtual address.
 type Gather uint8
 
 // The values of share.gather.
@@ -16,10 +17,12 @@ const (
 	// GatherAll is the default, because the first release knows no other value. Directors
 	// that derive different divisions cannot serve together.
 	GatherAll Gather = iota
-	// GatherMarks is the least that is always right: IPVS looks a packet's mark up before
-	// its port (ip_vs_service_find in net/netfilter/ipvs/ip_vs_ctl.c).
+	// GatherMarks selects only the services of firewall marks. That is the least that is
+	// always correct, since IPVS looks a packet's mark up before its port (ip_vs_service_find
+	// in net/netfilter/ipvs/ip_vs_ctl.c).
 	GatherMarks
-	// GatherNone is right if no packet of another service gets a persistent mark.
+	// GatherNone selects none. That is correct if no packet of another service gets a
+	// persistent mark.
 	GatherNone
 )
 

@@ -8,7 +8,7 @@ import (
 	"saru/internal/config"
 )
 
-func TestDefaultName(t *testing.T) {
+func TestNodeNameDefaultsToHostAndAddress(t *testing.T) {
 	host, err := os.Hostname()
 	if err != nil {
 		t.Fatal(err)
@@ -25,7 +25,7 @@ func TestDefaultName(t *testing.T) {
 		var f File
 		f.Cluster.Node, f.Cluster.Bind, f.Cluster.Voters = c.node, c.bind, []string{c.voter}
 		s := &Share{Cluster: "c", Weight: 1}
-		if err := f.cluster(s); err != nil || s.Node != c.want {
+		if err := f.validateCluster(s); err != nil || s.Node != c.want {
 			t.Errorf("%+v: %q, %v", c, s.Node, err)
 		}
 	}

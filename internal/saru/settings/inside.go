@@ -11,11 +11,11 @@ import (
 	"saru/partition"
 )
 
-// maxInside is how many networks of real servers a share can have.
-const maxInside = 16
+// maxInsideNetworks is how many networks of real servers a share can have.
+const maxInsideNetworks = 16
 
-// inside reads [share.inside].
-func (f *File) inside(s *Share) (err error) {
+// validateInside validates [share.inside].
+func (f *File) validateInside(s *Share) (err error) {
 	in := f.Share.Inside
 	if in == nil {
 		return nil
@@ -29,14 +29,14 @@ func (f *File) inside(s *Share) (err error) {
 	case s.Sense&(partition.DstAddr|partition.DstPort) != 0:
 		return config.Invalidf("share.sense = %q: a real server's reply does not show the virtual address and port; with share.inside use \"src-port\", \"src-addr\" or both", f.Share.Sense)
 	}
-	ifi, err := s.lanInterface("share.inside.interface", in.Interface)
+	ifi, err := s.validateInterface("share.inside.interface", in.Interface)
 	if err == nil {
-		err = usable("share.inside.interface", ifi, !s.Mode.UsesOwnMAC())
+		err = checkUsable("share.inside.interface", ifi, !s.Mode.UsesOwnMAC())
 	}
 	if err != nil {
 		return err
 	}
-	if out.MAC, err = sharedMAC("share.inside.mac", cmp.Or(in.MAC, fmt.Sprintf("02:00:5e:00:02:%02x", s.ID)), ifi); err != nil {
+	if out.MAC, err = parseSharedMAC("share.inside.mac", cmp.Or(in.MAC, fmt.Sprintf("02:00:5e:00:02:%02x", s.ID)), ifi); err != nil {
 		return err
 	}
 	if s.Mode.UsesOwnMAC() {
@@ -45,16 +45,16 @@ func (f *File) inside(s *Share) (err error) {
 	if bytes.Equal(out.MAC, s.MAC) {
 		return config.Invalidf("share.inside.mac = %q is share.mac, too; use another", out.MAC)
 	}
-	gateway, err := virtualOne("share.inside.address", in.Address)
+	gateway, err := parseVIP("share.inside.address", in.Address)
 	if err != nil || !gateway.IsSingleIP() {
 		return config.Invalidf("share.inside.address = %q: not the real servers' gateway, such as \"192.168.6.1\"", in.Address)
 	}
 	out.Address = gateway.Addr()
-	if len(in.Networks) == 0 || len(in.Networks) > maxInside {
-		return config.Invalidf("share.inside.networks names %d networks; name the real servers', 1 to %d, such as \"192.168.6.0/24\"", len(in.Networks), maxInside)
+	if len(in.Networks) == 0 || len(in.Networks) > maxInsideNetworks {
+		return config.Invalidf("share.inside.networks names %d networks; name the real servers', 1 to %d, such as \"192.168.6.0/24\"", len(in.Networks), maxInsideNetworks)
 	}
 	for _, t := range in.Networks {
-		n, err := virtualOne("share.inside.networks", t)
+		n, err := parseVIP("share.inside.networks", t)
 		if err != nil {
 			return err
 		}

@@ -36,8 +36,8 @@ func (l LeaseDuration) String() string {
 	return time.Duration(l).String()
 }
 
-// lease reads timing.lease, and the keys that go with "auto".
-func (f *File) lease(s *Share) error {
+// validateLease validates timing.lease, and the keys that go with "auto".
+func (f *File) validateLease(s *Share) error {
 	t := &f.Timing
 	if s.TrustPing = t.TrustPing; t.TrustPing && (t.Lease != autoLease || len(f.Cluster.Ping) == 0 || len(s.Voters) > 0) {
 		return config.Invalidf("timing.trust_ping = true: it needs timing.lease = \"auto\", cluster.ping and quorum \"lan\"; set these, or remove the key")
@@ -54,8 +54,8 @@ func (f *File) lease(s *Share) error {
 		return config.Invalidf("timing.lease = \"auto\": the profile \"fast\" has a fixed lease; remove one of the two keys")
 	case s.Lease < defaultLease || s.Lease > maxLease:
 		return config.Invalidf("timing.max_lease = %q: use %v to %v", t.MaxLease, defaultLease, maxLease)
-	case kernelHZ() < slowestHZ:
-		return config.Invalidf("timing.lease = \"auto\": this kernel's timers have %d Hz, %d are needed; use a fixed lease", kernelHZ(), slowestHZ)
+	case kernelHZ() < assumedHZ:
+		return config.Invalidf("timing.lease = \"auto\": this kernel's timers have %d Hz, %d are needed; use a fixed lease", kernelHZ(), assumedHZ)
 	}
 	return nil
 }

@@ -8,8 +8,8 @@ import (
 	"saru/internal/config"
 )
 
-func TestAutoLease(t *testing.T) {
-	if kernelHZ() < slowestHZ {
+func TestAutoLeaseKeysAreValidated(t *testing.T) {
+	if kernelHZ() < assumedHZ {
 		t.Skip("this kernel's timers are too coarse")
 	}
 	for keys, want := range map[string]string{
@@ -29,7 +29,7 @@ func TestAutoLease(t *testing.T) {
 		err := config.Parse("saru.toml", "[timing]\n"+strings.ReplaceAll(keys, "; ", "\n"), &f)
 		var s Share
 		if err == nil {
-			err = f.lease(&s)
+			err = f.validateLease(&s)
 		}
 		got := fmt.Sprintf("%v, or %v", s.Lease, s.ShortLeases)
 		if err != nil {

@@ -35,7 +35,7 @@ func Read(path string) (*Share, error) {
 // file, and touches nothing.
 func (f *File) Settings() (*Share, error) {
 	s, err := f.first()
-	if err == nil && len(f.more) > 0 {
+	if err == nil && len(f.laterShares) > 0 {
 		s.Others, err = f.others(s)
 	}
 	if err == nil {
@@ -48,23 +48,23 @@ func (f *File) Settings() (*Share, error) {
 
 // others validates the shares after the first, and checks all shares for conflicts.
 func (f *File) others(first *Share) (all []*Share, err error) {
-	if len(f.more) >= MaxShares {
-		return nil, config.Invalidf("%d shares: use at most %d", len(f.more)+1, MaxShares)
+	if len(f.laterShares) >= MaxShares {
+		return nil, config.Invalidf("%d shares: use at most %d", len(f.laterShares)+1, MaxShares)
 	}
 	seen := []*Share{first}
-	for i, section := range f.more {
+	for i, section := range f.laterShares {
 		g := *f
-		g.Share, g.more = section, nil
+		g.Share, g.laterShares = section, nil
 		s, err := g.first()
 		if err != nil {
 			return nil, fmt.Errorf("share %d: %w", section.ID, err)
 		}
-		s.rank, s.Keys, s.Seed = i+1, first.Keys, first.Seed
-		if err := s.shift(); err != nil {
+		s.index, s.Keys, s.Seed = i+1, first.Keys, first.Seed
+		if err := s.assignOwnEndpoints(); err != nil {
 			return nil, err
 		}
 		for _, o := range seen {
-			if err := apart(o, s); err != nil {
+			if err := checkNoConflict(o, s); err != nil {
 				return nil, err
 			}
 		}
@@ -72,7 +72,7 @@ func (f *File) others(first *Share) (all []*Share, err error) {
 	}
 	for _, s := range seen {
 		for _, o := range seen {
-			s.IDs = append(s.IDs, o.ID)
+			s.ShareIDs = append(s.ShareIDs, o.ID)
 		}
 	}
 	return all, nil

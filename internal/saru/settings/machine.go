@@ -18,8 +18,9 @@ import (
 // collects them in Share.Missing and goes on, so that a mistake further down in the file
 // is still reported at once.
 
-// Postpone records err as missing if it is of config.NotReadyf. It returns any other error.
-func (s *Share) Postpone(err error) error {
+// RecordIfMissing adds err to s.Missing if it was made by config.NotReadyf. It returns any
+// other error.
+func (s *Share) RecordIfMissing(err error) error {
 	if !config.IsNotReady(err) {
 		return err
 	}
@@ -27,7 +28,7 @@ func (s *Share) Postpone(err error) error {
 	return nil
 }
 
-func localAddress(key string, a netip.Addr) error {
+func checkLocalAddress(key string, a netip.Addr) error {
 	all, err := net.InterfaceAddrs()
 	if err != nil {
 		return fmt.Errorf("list addresses: %w", err)
@@ -46,23 +47,24 @@ func localAddress(key string, a netip.Addr) error {
 		}
 	}
 	if a.IsLoopback() {
-		return nil // all of 127.0.0.0/8 is local
+		// All of 127.0.0.0/8 is local.
+		return nil
 	}
 	return config.NotReadyf("%s = %q: no interface of this machine has this address; it has %s", key, a, strings.Join(have, ", "))
 }
 
-// lanInterface returns the LAN interface that key names. For a missing interface it returns
-// a placeholder without a MAC address.
-func (s *Share) lanInterface(key, name string) (*net.Interface, error) {
+// validateInterface returns the LAN interface that key names. For a missing interface it
+// returns a placeholder without a MAC address.
+func (s *Share) validateInterface(key, name string) (*net.Interface, error) {
 	// The kernel refuses such names (dev_valid_name in net/core/dev.c), and invisible
 	// characters come from pasted text.
 	wrong := func(c rune) bool { return !unicode.IsPrint(c) || strings.ContainsRune("/: ", c) }
 	if name == "" || len(name) >= unix.IFNAMSIZ || strings.ContainsFunc(name, wrong) {
 		return nil, config.Invalidf("%s = %q: not the name of an interface; use one that 'ip link' lists, such as \"eth0\"", key, name)
 	}
-	ifi, err := lanInterface(key, name)
+	ifi, err := lookUpInterface(key, name)
 	if err != nil {
-		return &net.Interface{Name: name}, s.Postpone(err)
+		return &net.Interface{Name: name}, s.RecordIfMissing(err)
 	}
 	if len(ifi.HardwareAddr) != 6 {
 		return nil, config.Invalidf("%s = %q: not an Ethernet interface; name the interface of that LAN", key, name)
@@ -70,19 +72,20 @@ func (s *Share) lanInterface(key, name string) (*net.Interface, error) {
 	return ifi, nil
 }
 
-// lanInterface returns the interface of a LAN that key names.
-func lanInterface(key, name string) (*net.Interface, error) {
+// lookUpInterface returns the LAN interface that key names, if it exists and is usable.
+func lookUpInterface(key, name string) (*net.Interface, error) {
 	ifi, err := config.LookupInterface(key, name)
 	if err != nil {
 		return nil, err
 	}
-	return ifi, usable(key, ifi, false)
+	return ifi, checkUsable(key, ifi, false)
 }
 
-// usable refuses an interface that would not receive the share's frames.
-func usable(key string, ifi *net.Interface, sharedMAC bool) error {
+// checkUsable refuses an interface that would not receive the share's frames.
+func checkUsable(key string, ifi *net.Interface, sharedMAC bool) error {
 	if ifi.Index == 0 {
-		return nil // it is not there yet
+		// The interface does not exist yet.
+		return nil
 	}
 	why, err := lan.WhyUnusable(ifi, sharedMAC)
 	if why != "" {
@@ -91,8 +94,8 @@ func usable(key string, ifi *net.Interface, sharedMAC bool) error {
 	return err
 }
 
-// sharedMAC reads a MAC that all directors have.
-func sharedMAC(key, text string, ifi *net.Interface) (net.HardwareAddr, error) {
+// parseSharedMAC parses a MAC that all directors have in common.
+func parseSharedMAC(key, text string, ifi *net.Interface) (net.HardwareAddr, error) {
 	mac, err := net.ParseMAC(text)
 	if err != nil || len(mac) != 6 || mac[0]&1 != 0 || bytes.Equal(mac, make([]byte, 6)) {
 		return nil, config.Invalidf("%s = %q: not a unicast Ethernet address such as \"02:00:5e:00:01:c9\"", key, text)

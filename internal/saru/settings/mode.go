@@ -73,8 +73,8 @@ func parseMode(text string) (Mode, error) {
 
 // validateBackend validates share.backend and share.xdp.
 func (f *File) validateBackend(s *Share) error {
-	if s.Backend = f.Share.Backend; s.Backend != BackendRules && s.Backend != BackendQueues && s.Backend != BackendBPF {
-		return config.Invalidf("share.backend = %q: no such value; use %q, %q or %q", s.Backend, BackendRules, BackendBPF, BackendQueues)
+	if s.Backend = f.Share.Backend; s.Backend != BackendNftables && s.Backend != BackendNfqueue && s.Backend != BackendBPF {
+		return config.Invalidf("share.backend = %q: no such value; use %q, %q or %q", s.Backend, BackendNftables, BackendBPF, BackendNfqueue)
 	}
 	if s.XDP = f.Share.XDP; s.XDP && s.Backend != BackendBPF {
 		return config.Invalidf("share.xdp = true: only with backend %q; set that, or remove the key", BackendBPF)
@@ -99,14 +99,14 @@ func (f *File) validateMode(s *Share) (err error) {
 		return config.Invalidf("share.failback = false: in mode %q all directors serve; set share.mode = %q, or remove the key", s.Mode, ModeSingle)
 	}
 	switch {
-	case s.Mode == ModeAuto && s.Backend == BackendQueues:
-		return config.Invalidf("share.backend = %q: mode %q needs backend %q or %q; use one, or choose a mode", s.Backend, s.Mode, BackendRules, BackendBPF)
+	case s.Mode == ModeAuto && s.Backend == BackendNfqueue:
+		return config.Invalidf("share.backend = %q: mode %q needs backend %q or %q; use one, or choose a mode", s.Backend, s.Mode, BackendNftables, BackendBPF)
 	case !s.Mode.UsesSharedMAC() && c.MAC != "":
 		return config.Invalidf("share.mac = %q: mode %q uses the interfaces' own addresses; remove the key", c.MAC, s.Mode)
 	case s.Mode.Forwards() && s.XDP:
 		return config.Invalidf("share.xdp = true: mode %q forwards other directors' packets, which XDP would drop; remove the key", s.Mode)
-	case c.Inside != nil && (s.Mode.Forwards() || s.Backend == BackendQueues):
-		return config.Invalidf("share.inside: only with mode %q or %q, and backend %q or %q", ModeFlood, ModeSingle, BackendRules, BackendBPF)
+	case c.Inside != nil && (s.Mode.Forwards() || s.Backend == BackendNfqueue):
+		return config.Invalidf("share.inside: only with mode %q or %q, and backend %q or %q", ModeFlood, ModeSingle, BackendNftables, BackendBPF)
 	}
 	return nil
 }
@@ -139,14 +139,14 @@ func (f *File) validateSingleOwner(s *Share) error {
 // validateMACs sets the MACs that the share's mode needs. ifi is the share's interface.
 func (f *File) validateMACs(s *Share, ifi *net.Interface) (err error) {
 	if s.Mode.UsesSharedMAC() || s.Mode.Relabels() {
-		if err := usable("share.interface", ifi, !s.Mode.UsesOwnMAC()); err != nil {
+		if err := checkUsable("share.interface", ifi, !s.Mode.UsesOwnMAC()); err != nil {
 			return err
 		}
 		text := f.Share.MAC
 		if text == "" {
 			text = fmt.Sprintf("02:00:5e:00:01:%02x", s.ID)
 		}
-		s.SharedMAC, err = sharedMAC("share.mac", text, ifi)
+		s.SharedMAC, err = parseSharedMAC("share.mac", text, ifi)
 	}
 	if s.MAC = s.SharedMAC; s.Mode.UsesOwnMAC() {
 		s.MAC = ifi.HardwareAddr

@@ -8,7 +8,7 @@ import (
 	"saru/internal/config"
 )
 
-func TestKeysOfModes(t *testing.T) {
+func TestKeyThatDoesNotFitModeIsRefused(t *testing.T) {
 	for keys, want := range map[string]string{
 		"mode = 'single'; prefer = ['d1', 'lb@10.9.0.3']; failback = false; backend = 'bpf'": "",
 		"mode = 'auto'; mac = '02:00:00:00:00:01'":                                           "",
@@ -34,7 +34,7 @@ func TestKeysOfModes(t *testing.T) {
 }
 
 // Directors work together exactly if their modes allow it, whatever their own MACs.
-func TestShapesOfModes(t *testing.T) {
+func TestOnlyCompatibleModesHaveSameShape(t *testing.T) {
 	shape := func(s Share) uint64 { return s.Shape() }
 	single, forward := shape(Share{Mode: ModeSingle}), shape(Share{Mode: ModeForward})
 	if single == forward || single == shape(Share{}) {

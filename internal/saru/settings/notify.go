@@ -37,20 +37,22 @@ type NotifySection struct {
 
 // Notify is a validated NotifySection.
 type Notify struct {
-	Programs  map[string][]string // by key: "run", "keepalived", "master", ...
-	Resources [][]string          // each a script and its arguments
+	// Programs holds the command lines by key, such as "run", "keepalived" or "master".
+	Programs map[string][]string
+	// Resources holds a script and its arguments for each resource.
+	Resources [][]string
 	Instance  string
 	Group     bool
 	User      string
 	Timeout   time.Duration
 }
 
-func (f *File) notify(s *Share) (err error) {
+func (f *File) validateNotify(s *Share) (err error) {
 	n, section := &f.Notify, "notify"
 	if f.Share.Notify != nil {
 		n, section = f.Share.Notify, "share.notify"
 	}
-	if len(f.Notify.Resources) > 0 && (len(f.more) > 0 || f.Share.Notify != nil) {
+	if len(f.Notify.Resources) > 0 && (len(f.laterShares) > 0 || f.Share.Notify != nil) {
 		return config.Invalidf("notify.resources: resources follow one share; move the key to that share's [share.notify]")
 	}
 	if s.Notify, err = n.validate(s.ID); err != nil {
@@ -59,7 +61,8 @@ func (f *File) notify(s *Share) (err error) {
 	return nil
 }
 
-// validate returns errors that begin with the key.
+// validate validates the section for the share with the given id. Its errors begin with the
+// key.
 func (n *NotifySection) validate(share int) (v Notify, err error) {
 	v = Notify{
 		Programs: map[string][]string{}, Instance: cmp.Or(n.Instance, fmt.Sprint("VI_", share)), Group: n.Group,
@@ -82,7 +85,7 @@ func (n *NotifySection) validate(share int) (v Notify, err error) {
 		}
 	}
 	for _, word := range n.Resources {
-		args, err := resource(strings.TrimSpace(word))
+		args, err := parseResource(strings.TrimSpace(word))
 		if err != nil {
 			return v, fmt.Errorf("resources: %q: %w", word, err)
 		}
@@ -102,9 +105,9 @@ func CommandLine(line string) ([]string, error) {
 	return args, err
 }
 
-// resource reads one word of a line of haresources, "script::argument::argument". It finds
-// the script as scriptpath in heartbeat's ResourceManager does.
-func resource(word string) ([]string, error) {
+// parseResource parses one word of a line of haresources, "script::argument::argument". It
+// finds the script as scriptpath in heartbeat's ResourceManager does.
+func parseResource(word string) ([]string, error) {
 	host, _, _ := strings.Cut(word, "/")
 	if _, err := netip.ParseAddr(host); err == nil {
 		return nil, errors.New("move the address to share.addresses")
@@ -114,7 +117,7 @@ func resource(word string) ([]string, error) {
 		return nil, errors.New(`name one script, with arguments as in "script::one::two"`)
 	}
 	if name := args[0]; !filepath.IsAbs(name) {
-		if args[0] = "/etc/ha.d/resource.d/" + name; !exists(args[0]) {
+		if args[0] = "/etc/ha.d/resource.d/" + name; !fileExists(args[0]) {
 			args[0] = "/etc/init.d/" + name
 		}
 	}

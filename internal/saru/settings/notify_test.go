@@ -10,7 +10,7 @@ import (
 	"saru/internal/config"
 )
 
-func TestNotify(t *testing.T) {
+func TestNotifySectionIsValidated(t *testing.T) {
 	const two = "\n[[share]]\nid = 1\n[[share]]\nid = 2\n"
 	for text, want := range map[string]string{
 		`run = "true 'a b' $c"`:                        `map["run":["true" "a b" "$c"]] [] VI_1 30s []`,

@@ -11,19 +11,19 @@ import (
 	"saru/partition/nft"
 )
 
-// Plan is how the share is divided.
+// Plan returns the share's virtual addresses and services, each with its division.
 func (s *Share) Plan() partition.Plan {
 	p := partition.Plan{
 		VIPs: s.VIPs, Buckets: s.Buckets, Seed: s.Seed,
 		Default: partition.Division{Sense: s.Sense, Method: s.Method}, Services: s.Services,
 	}
-	s.planInside(&p)
+	s.addInside(&p)
 	return p
 }
 
-// planInside adds the inside to a plan: the gateway's address is one that
-// exactly one director answers for.
-func (s *Share) planInside(p *partition.Plan) {
+// addInside adds the real servers' side to a plan. The gateway counts as a virtual address,
+// since exactly one director must answer each packet for it.
+func (s *Share) addInside(p *partition.Plan) {
 	if s.Inside == nil {
 		return
 	}
@@ -31,31 +31,36 @@ func (s *Share) planInside(p *partition.Plan) {
 	p.Inside = &partition.Inside{Networks: s.Inside.Networks, Replies: s.Replies}
 }
 
-// Outward returns the virtual address that real servers' own flows leave with.
-func (s *Share) Outward() netip.Addr {
+// OutboundVIP returns the virtual address that is the source of the flows that real servers
+// begin.
+func (s *Share) OutboundVIP() netip.Addr {
 	for _, v := range s.VIPs {
 		if v.IsSingleIP() && v.Addr().Is4() == s.Inside.Address.Is4() {
 			return v.Addr()
 		}
 	}
-	return netip.Addr{} // refused when the configuration was read
+	// Validation refuses a share without such an address.
+	return netip.Addr{}
 }
 
-// Shape is the hash of all that decides a packet: directors that differ in it
-// must not divide a share between them.
+// Shape returns a hash of all settings that decide which director admits a packet. Directors
+// with different shapes must not divide a share between them.
 func (s *Share) Shape() uint64 {
 	quorum := "lan"
 	if len(s.Voters) > 0 {
-		quorum = "majority" // without the voters, so that one at a time can change
+		// The voters' names are left out, so that they can be changed one at a time.
+		quorum = "majority"
 	}
 	plan := ""
-	if d, err := partition.NewDivider(s.Plan()); err == nil { // else there is no share, or it was refused
+	// NewDivider fails only if there is no share, or if validation refuses it.
+	if d, err := partition.NewDivider(s.Plan()); err == nil {
 		plan = d.Shape()
 	}
 	h := sha256.New()
 	mac := s.MAC.String()
 	if s.Mode.Forwards() {
-		mac = "forward" // each has its own; mode auto works beside mode forward
+		// Each director has its own MAC, and mode auto works beside mode forward.
+		mac = "forward"
 	} else if s.Mode.UsesOwnMAC() {
 		mac = s.Mode.String()
 	}
@@ -76,15 +81,15 @@ func (s *Share) BaseShape() uint64 {
 // ShapeText formats a shape for gossip and for syncd.
 func ShapeText(shape uint64) string { return fmt.Sprintf("%016x", shape) }
 
-// OwnTables is the prefix of saru's table names in nftables.
-const OwnTables = "saru"
+// TablePrefix is the prefix of saru's table names in nftables.
+const TablePrefix = "saru"
 
-// TableName is the share's table in nftables.
+// TableName returns the name of the share's table in nftables.
 func (s *Share) TableName() string {
-	if s.rank == 0 {
-		return OwnTables
+	if s.index == 0 {
+		return TablePrefix
 	}
-	return fmt.Sprintf("%s-%d", OwnTables, s.ID)
+	return fmt.Sprintf("%s-%d", TablePrefix, s.ID)
 }
 
 // FilterConfig returns the configuration of the share's filter.
@@ -109,5 +114,5 @@ func (s *Share) filterInside() *nft.Inside {
 	if s.Inside == nil {
 		return nil
 	}
-	return &nft.Inside{Interface: s.Inside.Interface, MAC: s.Inside.MAC, From: s.Outward()}
+	return &nft.Inside{Interface: s.Inside.Interface, MAC: s.Inside.MAC, From: s.OutboundVIP()}
 }

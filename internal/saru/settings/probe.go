@@ -2,28 +2,28 @@ package settings
 
 import "saru/internal/config"
 
-// maxPorts is how many ports share.probe_ports can name.
-const maxPorts = 16
+// maxProbePorts is how many ports share.probe_ports can name.
+const maxProbePorts = 16
 
-// probe reads share.probe and share.probe_ports.
-func (f *File) probe(s *Share) error {
+// validateProbe validates share.probe and share.probe_ports.
+func (f *File) validateProbe(s *Share) error {
 	switch f.Share.Probe {
 	case ProbeAct, ProbeShow, ProbeOff:
 		s.Probe = f.Share.Probe
 	default:
 		return config.Invalidf("share.probe = %q: no such value; use %q, %q or %q", f.Share.Probe, ProbeAct, ProbeShow, ProbeOff)
 	}
-	switch all := f.Share.Ports; {
-	case len(all) > maxPorts:
-		return config.Invalidf("share.probe_ports names %d ports; use at most %d", len(all), maxPorts)
+	switch all := f.Share.ProbePorts; {
+	case len(all) > maxProbePorts:
+		return config.Invalidf("share.probe_ports names %d ports; use at most %d", len(all), maxProbePorts)
 	case len(all) > 0 && s.IPVS:
 		return config.Invalidf("share.probe_ports = %v: with share.target = \"ipvs\" saru probes the services in IPVS; remove the key", all)
 	}
-	for _, port := range f.Share.Ports {
+	for _, port := range f.Share.ProbePorts {
 		if port < 1 || port > 65535 {
-			return config.Invalidf("share.probe_ports = %v: %d is not a TCP port; use 1 to 65535", f.Share.Ports, port)
+			return config.Invalidf("share.probe_ports = %v: %d is not a TCP port; use 1 to 65535", f.Share.ProbePorts, port)
 		}
-		s.Ports = append(s.Ports, uint16(port))
+		s.ProbePorts = append(s.ProbePorts, uint16(port))
 	}
 	return nil
 }

@@ -7,11 +7,11 @@ import (
 	"saru/internal/config"
 )
 
-func TestProbedPorts(t *testing.T) {
+func TestProbePortsAreValidated(t *testing.T) {
 	for _, c := range []struct {
-		ports []int
-		ipvs  bool
-		says  string
+		ports    []int
+		ipvs     bool
+		wantText string
 	}{
 		{nil, true, ""},
 		{[]int{80, 65535}, false, ""},
@@ -20,11 +20,11 @@ func TestProbedPorts(t *testing.T) {
 		{[]int{65536}, false, "65536 is not a TCP port"},
 		{make([]int, 17), false, "at most 16"},
 	} {
-		f, s := &File{Share: ShareSection{Probe: ProbeAct, Ports: c.ports}}, &Share{IPVS: c.ipvs}
-		switch err := f.probe(s); {
-		case c.says == "" && (err != nil || len(s.Ports) != len(c.ports)):
-			t.Errorf("%v: %v, %v", c.ports, s.Ports, err)
-		case c.says != "" && (config.ExitStatus(err) != config.BadInputStatus || !strings.Contains(err.Error(), c.says)):
+		f, s := &File{Share: ShareSection{Probe: ProbeAct, ProbePorts: c.ports}}, &Share{IPVS: c.ipvs}
+		switch err := f.validateProbe(s); {
+		case c.wantText == "" && (err != nil || len(s.ProbePorts) != len(c.ports)):
+			t.Errorf("%v: %v, %v", c.ports, s.ProbePorts, err)
+		case c.wantText != "" && (config.ExitStatus(err) != config.BadInputStatus || !strings.Contains(err.Error(), c.wantText)):
 			t.Errorf("%v: %v", c.ports, err)
 		}
 	}

@@ -10,15 +10,15 @@ import (
 	"saru/test/released"
 )
 
-// A released key is there, and one that is left out means what it did.
+// Every released key still exists, with the same type and default.
 func TestReleasedKeys(t *testing.T) {
 	released.Keep(t, "keys", released.Defaults(t, DefaultFile()))
 	released.Keep(t, "types", released.Keys(t, File{}))
 }
 
-// Each line of the list sets keys to values that packaging/saru.toml of a release
-// names. They are still good, have an effect, and give the shape that they gave: directors
-// whose shapes differ do not share.
+// Each line of the list sets keys to values that packaging/saru.toml of a release names. The
+// values are still valid, have an effect, and give the same shape as then. Directors with
+// different shapes would not serve together.
 func TestReleasedValues(t *testing.T) {
 	var shapes []string
 	key := released.KeyFile(t)

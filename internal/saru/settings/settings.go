@@ -24,26 +24,26 @@ type Share struct {
 	Witness bool                // votes, has no share
 	Voters  []membership.NodeID // none: quorum lan
 
-	ID        int
-	VIPs      []netip.Prefix // none: no share, membership only
-	Interface string
-	Sense     partition.Sense
-	Method    partition.Method
-	Gather    Gather
-	Buckets   int
-	MAC       net.HardwareAddr // the shared MAC, or see OwnMAC
-	SharedMAC net.HardwareAddr // nil in mode forward; in mode single only the filter sees it
-	IPVS      bool             // the target is IPVS, else local sockets
-	Backend   string
-	XDP       bool // backend bpf also refuses in the driver
-	Mode      Mode
-	Fragments int                 // let in at most, a second
-	Probe     string              // ProbeAct, ProbeShow or ProbeOff
-	Ports     []uint16            // TCP ports to probe, served by the directors themselves
-	Services  []partition.Service // divided in a way of their own, as IPVS asks
-	Inside    *Inside             // LVS-NAT only
-	Replies   []partition.Reply   // LVS-NAT: the source ports of replies, from IPVS
-	Seed      uint32
+	ID         int
+	VIPs       []netip.Prefix // none: no share, membership only
+	Interface  string
+	Sense      partition.Sense
+	Method     partition.Method
+	Gather     Gather
+	Buckets    int
+	MAC        net.HardwareAddr // the shared MAC, or see OwnMAC
+	SharedMAC  net.HardwareAddr // nil in mode forward; in mode single only the filter sees it
+	IPVS       bool             // the target is IPVS, else local sockets
+	Backend    string
+	XDP        bool // backend bpf also refuses in the driver
+	Mode       Mode
+	Fragments  int                 // let in at most, a second
+	Probe      string              // ProbeAct, ProbeShow or ProbeOff
+	ProbePorts []uint16            // TCP ports to probe, served by the directors themselves
+	Services   []partition.Service // divided in a way of their own, as IPVS asks
+	Inside     *Inside             // LVS-NAT only
+	Replies    []partition.Reply   // LVS-NAT: the source ports of replies, from IPVS
+	Seed       uint32
 
 	Preference membership.Preference // in mode single
 
@@ -60,10 +60,10 @@ type Share struct {
 
 	Missing []error // reasons why the share must wait, each a config.NotReadyf
 
-	Whole  *File    // with all shares
-	Others []*Share // of the other shares
-	IDs    []int    // of all shares, this one too
-	rank   int      // of the share among all, by id
+	Whole    *File    // with all shares
+	Others   []*Share // of the other shares
+	ShareIDs []int    // of all shares, this one too
+	index    int      // of the share among all, by id
 }
 
 // An Inside is the real servers' side of a share, under LVS-NAT.

@@ -16,13 +16,14 @@ import (
 const (
 	// MaxShares is how many shares a cluster can have.
 	MaxShares = 16
-	// portsPerShare: gossip and heartbeats. Metrics skip syncd's port.
+	// portsPerShare is the distance between two shares' ports: each has one for gossip and one
+	// for heartbeats. The same step makes the metrics skip syncd's port.
 	portsPerShare = 2
 )
 
-// shift gives a share ports and a socket of its own.
-func (s *Share) shift() error {
-	by := s.rank * portsPerShare
+// assignOwnEndpoints gives a share after the first its own ports and control socket.
+func (s *Share) assignOwnEndpoints() error {
+	by := s.index * portsPerShare
 	move := func(key string, at netip.AddrPort) (netip.AddrPort, error) {
 		if int(at.Port())+by > 65534 {
 			return at, config.Invalidf("%s = %q: share %d takes the ports from %d on; use a lower one", key, at, s.ID, int(at.Port())+by)
@@ -48,8 +49,8 @@ func (s *Share) shift() error {
 	return nil
 }
 
-// apart refuses two shares with the same id or MAC, or with overlapping addresses.
-func apart(a, b *Share) error {
+// checkNoConflict refuses two shares with the same id or MAC, or with overlapping addresses.
+func checkNoConflict(a, b *Share) error {
 	if a.ID == b.ID {
 		return config.Invalidf("share.id = %d names two shares; give each its own", a.ID)
 	}
@@ -60,16 +61,16 @@ func apart(a, b *Share) error {
 			}
 		}
 	}
-	// Except in mode flood, all shares of an interface have its own address.
+	// Shares on one interface may all use that interface's own MAC.
 	if len(a.MAC) > 0 && !(a.Mode.UsesOwnMAC() && b.Mode.UsesOwnMAC()) && bytes.Equal(a.MAC, b.MAC) {
 		return config.Invalidf("share.mac = %q is used by shares %d and %d; give each its own", a.MAC, a.ID, b.ID)
 	}
-	return insidesApart(a, b)
+	return checkNoInsideConflict(a, b)
 }
 
-// insidesApart refuses overlapping insides. A reply's source and gateway must identify
-// its share.
-func insidesApart(a, b *Share) error {
+// checkNoInsideConflict refuses overlapping insides. A reply's source and gateway must
+// identify its share.
+func checkNoInsideConflict(a, b *Share) error {
 	for _, pair := range [][2]*Share{{a, b}, {b, a}} {
 		in, other := pair[0].Inside, pair[1]
 		if in == nil {

@@ -24,7 +24,7 @@ sense = "src-addr"
 id = 4
 `
 
-func TestSeveralShares(t *testing.T) {
+func TestLaterShareGetsOwnPortsSocketAndTable(t *testing.T) {
 	s, err := load(t, twoShares)
 	if err != nil {
 		t.Fatal(err)
@@ -47,14 +47,14 @@ func TestSeveralShares(t *testing.T) {
 	}
 }
 
-func TestNoShares(t *testing.T) {
+func TestEmptyShareListIsRefused(t *testing.T) {
 	if _, err := load(t, "share = []\n"); config.ExitStatus(err) != config.BadInputStatus || !strings.Contains(err.Error(), "share = []") {
 		t.Errorf("an empty list: %v", err)
 	}
 }
 
-// Real servers of two shares must be told apart.
-func TestInsidesOfShares(t *testing.T) {
+// A real server's reply must identify its share.
+func TestConflictingInsidesAreRefused(t *testing.T) {
 	share := func(id int, vip, gateway string, last byte, networks ...string) *Share {
 		s := &Share{ID: id, VIPs: partition.Hosts(netip.MustParseAddr(vip)), MAC: net.HardwareAddr{2, 0, 0, 0, 1, byte(id)}}
 		if gateway != "" {
@@ -67,8 +67,8 @@ func TestInsidesOfShares(t *testing.T) {
 	}
 	first := share(1, "10.9.0.100", "192.168.6.1", 1, "192.168.6.0/24")
 	for name, c := range map[string]struct {
-		other *Share
-		says  string
+		other    *Share
+		wantText string
 	}{
 		"another farm":       {share(2, "10.9.0.101", "192.168.7.1", 2, "192.168.7.0/24"), ""},
 		"no farm":            {share(2, "10.9.0.101", "", 0), ""},
@@ -78,22 +78,22 @@ func TestInsidesOfShares(t *testing.T) {
 		"a farm of VIPs":     {share(2, "192.168.6.9", "", 0), "192.168.6.9"},
 		"outside and inside": {func() *Share { s := share(2, "10.9.0.101", "", 0); s.MAC = first.Inside.MAC; return s }(), "share.mac"},
 	} {
-		err := apart(first, c.other)
-		if (c.says == "") != (err == nil) || err != nil && !strings.Contains(err.Error(), c.says) {
-			t.Errorf("%s: %v, want %q", name, err, c.says)
+		err := checkNoConflict(first, c.other)
+		if (c.wantText == "") != (err == nil) || err != nil && !strings.Contains(err.Error(), c.wantText) {
+			t.Errorf("%s: %v, want %q", name, err, c.wantText)
 		}
 	}
 }
 
-func TestSharesThatAreNotApart(t *testing.T) {
-	for change, says := range map[string]string{
+func TestInvalidShareListIsRefused(t *testing.T) {
+	for change, wantText := range map[string]string{
 		"id = 9\nsense = \"src-addr\"": "id = 4",
 		"id = 4":                       "idd = 4",
 		"bind = \"127.0.0.2:7946\"":    "bind = \"127.0.0.2:65534\"",
 	} {
-		_, err := load(t, strings.Replace(twoShares, change, says, 1))
+		_, err := load(t, strings.Replace(twoShares, change, wantText, 1))
 		if err == nil || config.ExitStatus(err) != config.BadInputStatus || strings.Contains(err.Error(), "\n") {
-			t.Errorf("%s: %v", says, err)
+			t.Errorf("%s: %v", wantText, err)
 		}
 	}
 	path := filepath.Join(t.TempDir(), "bad.toml")

@@ -14,15 +14,15 @@ const (
 	minLease  = fastLease
 	maxLease  = 10 * time.Second
 
-	// lateJiffies is by how many jiffies a kernel's timer may be late; the
-	// watchers of a lease allow for it as if all kernels had slowestHZ.
+	// lateJiffies is by how many jiffies a kernel's timer may be late. Nodes that wait for a
+	// lease to end allow for that delay, and assume that every kernel has at least assumedHZ.
 	lateJiffies = 6
-	slowestHZ   = 250
+	assumedHZ   = 250
 )
 
-// timing reads the lease and the delay. The profile "fast" is a lease of 60 ms
-// and an interval of 10 ms.
-func (f *File) timing(s *Share) error {
+// validateTiming validates the profile, the range of the lease, and the delays. The profile
+// "fast" has a lease of 60 ms and an interval of 10 ms.
+func (f *File) validateTiming(s *Share) error {
 	switch f.Timing.Profile {
 	case "default":
 	case "fast":
@@ -30,8 +30,8 @@ func (f *File) timing(s *Share) error {
 			return config.Invalidf("timing.lease = %q: the profile \"fast\" has a lease of %v; remove one of the two keys", s.Lease, fastLease)
 		}
 		s.Lease = fastLease
-		if hz := kernelHZ(); hz < slowestHZ {
-			return config.Invalidf("timing.profile = \"fast\": this kernel's timers have %d Hz, %d are needed; use \"default\"", hz, slowestHZ)
+		if hz := kernelHZ(); hz < assumedHZ {
+			return config.Invalidf("timing.profile = \"fast\": this kernel's timers have %d Hz, %d are needed; use \"default\"", hz, assumedHZ)
 		}
 	default:
 		return config.Invalidf("timing.profile = %q: no such value; use \"default\" or \"fast\"", f.Timing.Profile)
@@ -59,16 +59,17 @@ func (s *Share) Interval() time.Duration { return s.Lease / 6 }
 func (s *Share) KernelLease() time.Duration { return s.kernelLease(kernelHZ()) }
 
 func (s *Share) kernelLease(hz int) time.Duration {
-	late, allowed := lateJiffies*time.Second/time.Duration(hz), lateJiffies*time.Second/slowestHZ
+	late, allowed := lateJiffies*time.Second/time.Duration(hz), lateJiffies*time.Second/assumedHZ
 	return s.Lease - max(0, late-allowed)
 }
 
-// kernelHZ is how many jiffies a second has: the coarse clock advances with
-// them (time(7)).
+// kernelHZ returns the number of jiffies in a second. The coarse clock advances once a jiffy
+// (time(7)).
 func kernelHZ() int {
 	var tick unix.Timespec
 	if err := unix.ClockGetres(unix.CLOCK_MONOTONIC_COARSE, &tick); err != nil || tick.Nano() <= 0 {
-		return 100 // the slowest that there is
+		// No kernel is slower than this.
+		return 100
 	}
 	return int(time.Second / time.Duration(tick.Nano()))
 }
@@ -85,14 +86,15 @@ func (s *Share) GossipKeyDays(nodes int) int {
 	return int((1 << 32) / perDay)
 }
 
-// MovedFor is how long unknown connections get no reset in a bucket that came from a running
-// director. It covers the giver's lingering and the delivery of its last updates.
-const MovedFor = membership.DefaultLinger + membership.DefaultBarrierWait + time.Second
+// ResetDelayAfterMove is how long unknown connections get no reset in a bucket that came from
+// a running director. It covers the giver's lingering and the delivery of its last updates.
+const ResetDelayAfterMove = membership.DefaultLinger + membership.DefaultBarrierWait + time.Second
 
 // AdvisedResetDelay is how long a connection that IPVS does not know gets no reset. In this time
 // saru notices that the services are gone, or syncd restores the entries of a reloaded table.
 // "saru init" writes it. The default is no delay, because it also slows the resets that clients need.
 const AdvisedResetDelay = 5 * time.Second
 
-// minResetDelay covers saru's noticing that the services are gone, and its muting the resets.
+// minResetDelay gives saru enough time to notice that the services are gone, and to mute the
+// resets.
 const minResetDelay = 3 * time.Second

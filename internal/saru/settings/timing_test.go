@@ -8,7 +8,7 @@ import (
 	"saru/internal/config"
 )
 
-func TestTiming(t *testing.T) {
+func TestProfileAndLeaseAreValidated(t *testing.T) {
 	for name, c := range map[string]struct {
 		profile string
 		lease   time.Duration
@@ -27,14 +27,14 @@ func TestTiming(t *testing.T) {
 		f := DefaultFile()
 		f.Timing.Profile, f.Timing.Lease = c.profile, LeaseDuration(c.lease)
 		s := &Share{Lease: c.lease}
-		err := f.timing(s)
+		err := f.validateTiming(s)
 		if c.refused != "" {
 			if err == nil || config.ExitStatus(err) != config.BadInputStatus || !strings.HasPrefix(err.Error(), c.refused) {
 				t.Errorf("%s: %v", name, err)
 			}
 			continue
 		}
-		if kernelHZ() < slowestHZ {
+		if kernelHZ() < assumedHZ {
 			continue
 		}
 		if err != nil || s.Lease != c.is || s.Interval() != c.is/6 {
@@ -43,9 +43,8 @@ func TestTiming(t *testing.T) {
 	}
 }
 
-// Where the kernel's timers are coarser than the others allow for, it holds a
-// shorter lease.
-func TestKernelLease(t *testing.T) {
+// A kernel whose timers are coarser than the peers assume enforces a shorter lease.
+func TestCoarseTimersShortenKernelLease(t *testing.T) {
 	s := &Share{Lease: 300 * time.Millisecond}
 	for hz, want := range map[int]time.Duration{1000: 300, 250: 300, 100: 264} {
 		if got := s.kernelLease(hz); got != want*time.Millisecond {
@@ -59,7 +58,7 @@ func TestKernelLease(t *testing.T) {
 
 func TestResetDelayReachesTheFilter(t *testing.T) {
 	for key, want := range map[string]time.Duration{``: 0, `reset_delay = "0s"`: 0, `reset_delay = "20s"`: 20 * time.Second} {
-		s, err := load(t, strings.NewReplacer(`delay = "5s"`, key, `target    = "local"`, ``).Replace(full))
+		s, err := load(t, strings.NewReplacer(`delay = "5s"`, key, `target    = "local"`, ``).Replace(fullConfig))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -23,7 +23,7 @@ func (f *File) first() (*Share, error) {
 		Delay: f.Timing.Delay.Std(), ResetDelay: f.Timing.ResetDelay.Std(),
 		Socket: f.Control.Socket, Metrics: f.Control.Metrics, Syncd: f.Control.Syncd,
 	}
-	for _, check := range []func(*Share) error{f.validateBackend, f.validateMode, f.cluster, f.quorum, f.share, f.inside, f.lease, f.timing, f.control, f.notify, f.keys} {
+	for _, check := range []func(*Share) error{f.validateBackend, f.validateMode, f.validateCluster, f.validateQuorum, f.validateShare, f.validateInside, f.validateLease, f.validateTiming, f.validateControl, f.validateNotify, f.loadKeys} {
 		if err := check(s); err != nil {
 			return nil, err
 		}
@@ -31,7 +31,7 @@ func (f *File) first() (*Share, error) {
 	return s, nil
 }
 
-func (f *File) cluster(s *Share) (err error) {
+func (f *File) validateCluster(s *Share) (err error) {
 	if err = config.CheckName("cluster.name", s.Cluster, membership.MaxName); err != nil {
 		return err
 	}
@@ -49,7 +49,7 @@ func (f *File) cluster(s *Share) (err error) {
 	bind := f.Cluster.Bind
 	switch bind {
 	case BindAuto:
-		if bind, err = f.ownEntry(s); err != nil {
+		if bind, err = f.ownJoinEntry(s); err != nil {
 			return err
 		}
 	case "":
@@ -58,18 +58,18 @@ func (f *File) cluster(s *Share) (err error) {
 		}
 		bind = "127.0.0.1"
 	}
-	if s.Bind, err = endpoint("cluster.bind", bind); err != nil {
+	if s.Bind, err = parseEndpoint("cluster.bind", bind); err != nil {
 		return err
 	}
 	if a := s.Bind.Addr(); a.IsUnspecified() || a.IsMulticast() {
 		return config.Invalidf("cluster.bind = %q: give the one address that the others reach this node at", bind)
 	}
 	s.Node = f.nodeName(s)
-	if err := s.Postpone(localAddress("cluster.bind", s.Bind.Addr())); err != nil {
+	if err := s.RecordIfMissing(checkLocalAddress("cluster.bind", s.Bind.Addr())); err != nil {
 		return err
 	}
 	for _, j := range f.Cluster.Join {
-		at, err := endpoint("cluster.join", j)
+		at, err := parseEndpoint("cluster.join", j)
 		if err != nil {
 			return err
 		}
@@ -88,8 +88,8 @@ func (f *File) cluster(s *Share) (err error) {
 	return nil
 }
 
-// quorum validates the policy, the voters and this node's role.
-func (f *File) quorum(s *Share) error {
+// validateQuorum validates the policy, the voters and this node's role.
+func (f *File) validateQuorum(s *Share) error {
 	switch f.Cluster.Role {
 	case "director":
 	case "witness":
@@ -131,8 +131,8 @@ func (f *File) quorum(s *Share) error {
 	return nil
 }
 
-// endpoint parses an IPv4 address with or without a port.
-func endpoint(key, text string) (netip.AddrPort, error) {
+// parseEndpoint parses an IPv4 address with or without a port.
+func parseEndpoint(key, text string) (netip.AddrPort, error) {
 	at, err := netip.ParseAddrPort(text)
 	if err != nil {
 		a, aerr := netip.ParseAddr(text)
@@ -147,7 +147,7 @@ func endpoint(key, text string) (netip.AddrPort, error) {
 	return at, nil
 }
 
-func (f *File) share(s *Share) (err error) {
+func (f *File) validateShare(s *Share) (err error) {
 	if s.ID < 1 || s.ID > 255 {
 		return config.Invalidf("share.id = %d: use 1 to 255", s.ID)
 	}
@@ -160,7 +160,8 @@ func (f *File) share(s *Share) (err error) {
 	if s.Gather, err = parseGather(f.Share.Gather); err != nil {
 		return err
 	}
-	if s.Mode.HasSingleOwner() { // nothing is divided; this sense lets syncd find the owner of a template, too
+	// Nothing is divided, but this sense lets syncd find the owner of a template, too.
+	if s.Mode.HasSingleOwner() {
 		s.Sense, s.Method = partition.SrcAddr, partition.ByHash
 	}
 	if !partition.ValidBuckets(s.Buckets) || s.Buckets < 2 || s.Buckets > membership.MaxBuckets {
@@ -181,13 +182,13 @@ func (f *File) share(s *Share) (err error) {
 	if s.Fragments = f.Share.Fragments; s.Fragments < 1 || s.Fragments > maxFragments {
 		return config.Invalidf("share.fragments = %d: use 1 to %d a second", s.Fragments, maxFragments)
 	}
-	if err := f.probe(s); err != nil {
+	if err := f.validateProbe(s); err != nil {
 		return err
 	}
-	if s.VIPs, err = virtual("share.addresses", f.Share.Addresses); err != nil {
+	if s.VIPs, err = parseVIPs("share.addresses", f.Share.Addresses); err != nil {
 		return err
 	}
-	if err := s.notDirectors(); err != nil {
+	if err := s.checkNoDirectorAddress(); err != nil {
 		return err
 	}
 	if len(s.VIPs) == 0 {
@@ -197,7 +198,7 @@ func (f *File) share(s *Share) (err error) {
 	if s.Interface == "" {
 		return config.Invalidf("share.interface is not set: name the interface of the clients' LAN, such as \"eth0\"")
 	}
-	ifi, err := s.lanInterface("share.interface", s.Interface)
+	ifi, err := s.validateInterface("share.interface", s.Interface)
 	if err != nil {
 		return err
 	}
@@ -211,7 +212,7 @@ func (f *File) share(s *Share) (err error) {
 	return nil
 }
 
-func (f *File) control(s *Share) error {
+func (f *File) validateControl(s *Share) error {
 	for _, at := range []struct{ key, path string }{{"control.socket", s.Socket}, {"control.syncd", s.Syncd}, {"control.checkd", f.Control.Checkd}} {
 		if err := config.CheckSocketPath(at.key, at.path); err != nil {
 			return err
@@ -223,7 +224,7 @@ func (f *File) control(s *Share) error {
 	return metrics.CheckAddress(s.Metrics, DefaultFile().Control.Metrics)
 }
 
-func (f *File) keys(s *Share) (err error) {
+func (f *File) loadKeys(s *Share) (err error) {
 	if f.Cluster.KeyFile != "" {
 		s.Keys, err = seal.LoadKeyring(f.Cluster.KeyFile)
 	} else if len(s.Join) > 0 || len(s.VIPs) > 0 {
@@ -234,8 +235,8 @@ func (f *File) keys(s *Share) (err error) {
 	if err != nil {
 		return err
 	}
-	// Secret, so that clients cannot pick their director. It changes with the
-	// sealing key, so a rotation that moves keys needs all directors restarted.
+	// The seed is secret, so that clients cannot pick their director. It changes with the
+	// sealing key, so a rotation that replaces that key needs a restart of all directors.
 	s.Seed = binary.BigEndian.Uint32(s.Keys.DeriveSeed("hash seed", 4))
 	return nil
 }

@@ -18,8 +18,8 @@ import (
 	"saru/test/fixture/sarutest"
 )
 
-// full has every key of the contract, as far as this version does them.
-const full = `
+// fullConfig is a valid configuration that sets the basic keys.
+const fullConfig = `
 [cluster]
 name     = "web"
 node     = "d1"
@@ -53,8 +53,8 @@ syncd   = "/run/saru/syncd.sock"
 `
 
 func FuzzSettings(f *testing.F) {
-	f.Add(full)
-	f.Add(full + "[[share]]\nid = 2\n")
+	f.Add(fullConfig)
+	f.Add(fullConfig + "[[share]]\nid = 2\n")
 	f.Add("[cluster]\nkey_file = \"KEY\"\n[[share]]\nid = 1\n[[share]]\nid = 2\naddresses = [\"10.9.0.100\"]\n")
 	f.Fuzz(func(t *testing.T, text string) {
 		s, err := load(t, text)
@@ -74,8 +74,8 @@ func load(t *testing.T, text string) (*Share, error) {
 	return Load(sarutest.ConfigFile(t, text))
 }
 
-func TestFullConfiguration(t *testing.T) {
-	s, err := load(t, full)
+func TestFullConfigurationIsLoaded(t *testing.T) {
+	s, err := load(t, fullConfig)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -88,37 +88,38 @@ func TestFullConfiguration(t *testing.T) {
 	}
 }
 
-// What comes late at boot is no fault of the configuration, and hides none.
-func TestLateAtBoot(t *testing.T) {
+// An address or interface that appears late at boot is not an invalid configuration, and does
+// not hide an invalid key.
+func TestMissingInterfaceOrAddressIsNotInvalid(t *testing.T) {
 	for old, text := range map[string]string{
 		`bind     = "127.0.0.2:7946"`:          `bind = "192.0.2.1"`,
 		"addresses = []\ninterface = \"eth0\"": "addresses = [\"10.9.0.100\"]\ninterface = \"nope0\"",
 	} {
-		if _, err := load(t, strings.Replace(full, old, text, 1)); !config.IsNotReady(err) || config.ExitStatus(err) != 1 {
+		if _, err := load(t, strings.Replace(fullConfig, old, text, 1)); !config.IsNotReady(err) || config.ExitStatus(err) != 1 {
 			t.Errorf("%s: %v, exit status %d, want 1", text, err, config.ExitStatus(err))
 		}
-		if _, err := load(t, strings.NewReplacer(old, text, `"5s"`, `"5h"`).Replace(full)); config.ExitStatus(err) != config.BadInputStatus {
+		if _, err := load(t, strings.NewReplacer(old, text, `"5s"`, `"5h"`).Replace(fullConfig)); config.ExitStatus(err) != config.BadInputStatus {
 			t.Errorf("%s and a delay of 5 h: %v, want exit status 2", text, err)
 		}
 	}
 }
 
 // A virtual address must not be one by which the directors reach each other.
-func TestDirectorsOwnAddress(t *testing.T) {
-	for _, c := range []struct{ join, vip, says string }{
+func TestDirectorsOwnAddressIsRefusedAsVIP(t *testing.T) {
+	for _, c := range []struct{ join, vip, wantText string }{
 		{"10.9.0.3", "10.9.0.3", "cluster.join"},
 		{"10.9.0.3", "10.9.0.0/28", "cluster.join"},
 	} {
-		text := strings.NewReplacer(`"127.0.0.3"`, fmt.Sprintf("%q", c.join), "addresses = []", fmt.Sprintf("addresses = [%q]", c.vip)).Replace(full)
-		if _, err := load(t, text); config.ExitStatus(err) != config.BadInputStatus || !strings.Contains(err.Error(), c.says) {
+		text := strings.NewReplacer(`"127.0.0.3"`, fmt.Sprintf("%q", c.join), "addresses = []", fmt.Sprintf("addresses = [%q]", c.vip)).Replace(fullConfig)
+		if _, err := load(t, text); config.ExitStatus(err) != config.BadInputStatus || !strings.Contains(err.Error(), c.wantText) {
 			t.Errorf("%v: %v", c, err)
 		}
 	}
 }
 
-// Each is refused in one line that names the key, with exit status 2.
-func TestBadConfiguration(t *testing.T) {
-	for _, tc := range []struct{ old, new, says string }{
+// Each invalid value is refused in one line that names the key, with exit status 2.
+func TestInvalidValueIsRefusedWithItsKey(t *testing.T) {
+	for _, tc := range []struct{ old, new, wantText string }{
 		{`role     = "director"`, `role = "witness"`, `cluster.role = "witness": quorum "lan" has no voters`},
 		{`role     = "director"`, `role = "boss"`, `cluster.role = "boss"`},
 		{`quorum   = "lan"`, `quorum = "most"`, `cluster.quorum = "most"`},
@@ -166,20 +167,20 @@ func TestBadConfiguration(t *testing.T) {
 		{`weight   = 50`, `wieght = 50`, `wieght`},
 	} {
 		t.Run(tc.new, func(t *testing.T) {
-			_, err := load(t, strings.Replace(full, tc.old, tc.new, 1))
+			_, err := load(t, strings.Replace(fullConfig, tc.old, tc.new, 1))
 			if err == nil {
 				t.Fatal("accepted")
 			}
-			if config.ExitStatus(err) != config.BadInputStatus || strings.Contains(err.Error(), "\n") || !strings.Contains(err.Error(), tc.says) {
-				t.Errorf("status %d: %v; want one line with %q", config.ExitStatus(err), err, tc.says)
+			if config.ExitStatus(err) != config.BadInputStatus || strings.Contains(err.Error(), "\n") || !strings.Contains(err.Error(), tc.wantText) {
+				t.Errorf("status %d: %v; want one line with %q", config.ExitStatus(err), err, tc.wantText)
 			}
 		})
 	}
 }
 
-// What a witness does not use is checked all the same: it counts in buckets.
-func TestBadWitness(t *testing.T) {
-	text := strings.NewReplacer(`"director"`, `"witness"`, `"lan"`, `"majority"`, "voters   = []", `voters = ["d1"]`).Replace(full)
+// share.buckets is validated on a witness too, since its votes count buckets.
+func TestWitnessValidatesBucketCount(t *testing.T) {
+	text := strings.NewReplacer(`"director"`, `"witness"`, `"lan"`, `"majority"`, "voters   = []", `voters = ["d1"]`).Replace(fullConfig)
 	if _, err := load(t, text); err != nil {
 		t.Fatal(err)
 	}
@@ -192,7 +193,7 @@ func TestBadWitness(t *testing.T) {
 }
 
 func TestNoConfigurationIsAClusterOfOne(t *testing.T) {
-	if exists(DefaultPath) {
+	if fileExists(DefaultPath) {
 		t.Skip("this machine has a configuration")
 	}
 	s, err := Load(DefaultPath)
@@ -207,9 +208,9 @@ func TestNoConfigurationIsAClusterOfOne(t *testing.T) {
 	}
 }
 
-// What picks a bucket is secret, the same for all who have the key, and stays
-// when the key is rotated under a line that says so.
-func TestSeedIsOfTheKey(t *testing.T) {
+// The hash seed is secret and the same for all who have the key. It survives a rotation if a
+// "seed" line names the old key.
+func TestHashSeedDerivesFromKey(t *testing.T) {
 	old, other := seal.NewKey(), seal.NewKey()
 	seed := func(lines string) uint32 {
 		t.Helper()
@@ -220,7 +221,7 @@ func TestSeedIsOfTheKey(t *testing.T) {
 		f := DefaultFile()
 		f.Cluster.KeyFile = path
 		var s Share
-		if err := f.keys(&s); err != nil {
+		if err := f.loadKeys(&s); err != nil {
 			t.Fatal(err)
 		}
 		return s.Seed
@@ -234,10 +235,10 @@ func TestSeedIsOfTheKey(t *testing.T) {
 	}
 }
 
-// Directors that differ in what decides a packet must not share it.
-func TestShape(t *testing.T) {
+// Directors that would admit different packets must have different shapes.
+func TestShapeCoversAllThatDecidesAdmission(t *testing.T) {
 	base := func() *Share {
-		s, err := load(t, full)
+		s, err := load(t, fullConfig)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -266,7 +267,7 @@ func TestShape(t *testing.T) {
 }
 
 // The reference file has every key, each with its default.
-func TestReferenceFile(t *testing.T) {
+func TestReferenceFileHasAllKeysWithDefaults(t *testing.T) {
 	const name = "../../../packaging/saru.toml"
 	var f File
 	if err := config.Load(name, &f); err != nil {
@@ -275,9 +276,9 @@ func TestReferenceFile(t *testing.T) {
 	want := DefaultFile()
 	none := []string{}
 	want.Notify.Resources, want.Share.Prefer = none, none
-	want.Cluster.Join, want.Cluster.Voters, want.Cluster.Ping, want.Share.Addresses, want.Share.Ports = none, none, none, none, []int{}
+	want.Cluster.Join, want.Cluster.Voters, want.Cluster.Ping, want.Share.Addresses, want.Share.ProbePorts = none, none, none, none, []int{}
 	if !reflect.DeepEqual(f, want) {
-		t.Errorf("%s says\n%+v, the defaults are\n%+v", name, f, want)
+		t.Errorf("%s has\n%+v, the defaults are\n%+v", name, f, want)
 	}
 	configtest.CheckSameKeys(t, name, want)
 }
@@ -287,7 +288,7 @@ func TestMetricsAreNotAtAVirtualAddress(t *testing.T) {
 	for at, good := range map[string]bool{"10.9.0.2:9646": true, "10.9.0.100:9646": false} {
 		f := DefaultFile()
 		s := &Share{Socket: f.Control.Socket, Syncd: f.Control.Syncd, Metrics: at, VIPs: partition.Hosts(netip.MustParseAddr("10.9.0.100"))}
-		if err := f.control(s); (err == nil) != good || !good && config.ExitStatus(err) != config.BadInputStatus {
+		if err := f.validateControl(s); (err == nil) != good || !good && config.ExitStatus(err) != config.BadInputStatus {
 			t.Errorf("%s: %v", at, err)
 		}
 	}

@@ -12,14 +12,14 @@ import (
 // maxVIPs is how many virtual addresses and networks a share can have.
 const maxVIPs = 64
 
-// virtual reads virtual addresses and networks.
-func virtual(key string, texts []string) ([]netip.Prefix, error) {
+// parseVIPs parses virtual addresses and networks, and refuses overlaps.
+func parseVIPs(key string, texts []string) ([]netip.Prefix, error) {
 	if len(texts) > maxVIPs {
 		return nil, config.Invalidf("%s has %d addresses; use at most %d", key, len(texts), maxVIPs)
 	}
 	var vips []netip.Prefix
 	for _, t := range texts {
-		v, err := virtualOne(key, t)
+		v, err := parseVIP(key, t)
 		if err != nil {
 			return nil, err
 		}
@@ -33,10 +33,10 @@ func virtual(key string, texts []string) ([]netip.Prefix, error) {
 		}
 		vips = append(vips, v)
 	}
-	return vips, notOwn(key, vips)
+	return vips, checkNoHostAddress(key, vips)
 }
 
-func virtualOne(key, text string) (netip.Prefix, error) {
+func parseVIP(key, text string) (netip.Prefix, error) {
 	v, err := netip.ParsePrefix(text)
 	if a, aerr := netip.ParseAddr(text); aerr == nil {
 		v, err = netip.PrefixFrom(a, a.BitLen()), nil
@@ -52,9 +52,9 @@ func virtualOne(key, text string) (netip.Prefix, error) {
 	return v, nil
 }
 
-// notOwn refuses virtual networks with an address of an interface in them: the
-// network would be this host's alone, its neighbours out of reach.
-func notOwn(key string, vips []netip.Prefix) error {
+// checkNoHostAddress refuses a virtual network that contains an address of this machine. The
+// whole network would become local, and the neighbours in it unreachable.
+func checkNoHostAddress(key string, vips []netip.Prefix) error {
 	if !slices.ContainsFunc(vips, func(v netip.Prefix) bool { return !v.IsSingleIP() }) {
 		return nil
 	}
@@ -72,9 +72,9 @@ func notOwn(key string, vips []netip.Prefix) error {
 	return nil
 }
 
-// notDirectors refuses virtual addresses that are a director's own: it would announce
-// them at the shared MAC, and nobody would reach that machine any more.
-func (s *Share) notDirectors() error {
+// checkNoDirectorAddress refuses a virtual address that is a director's own. saru would
+// announce it at the shared MAC, and that director would become unreachable.
+func (s *Share) checkNoDirectorAddress() error {
 	own := map[string][]netip.AddrPort{"cluster.bind": {s.Bind}, "cluster.join": s.Join}
 	for _, key := range []string{"cluster.bind", "cluster.join"} {
 		for _, at := range own[key] {
@@ -86,7 +86,7 @@ func (s *Share) notDirectors() error {
 	return nil
 }
 
-// VIPText names a virtual address, or a network.
+// VIPText formats a virtual address without a prefix length, or a network with one.
 func VIPText(v netip.Prefix) string {
 	if v.IsSingleIP() {
 		return v.Addr().String()
