@@ -5,10 +5,10 @@ import (
 	"slices"
 )
 
-// idleBackups takes the servers of the tiers that are not needed out of use. A tier is
-// needed while the usable weights of the tiers before it sum to less than the quorum.
-// rows has one row for each of s.Servers.
-func (s *Service) idleBackups(rows []Row, quorum int64) {
+// idleUnneededBackups takes the servers of the tiers that are not needed out of use. A tier is
+// needed while the usable weights of the tiers before it sum to less than the quorum. rows has
+// one row for each of s.Servers.
+func (s *Service) idleUnneededBackups(rows []Row, quorum int64) {
 	if !slices.ContainsFunc(s.Servers, func(server Server) bool { return server.Tier > 0 }) {
 		return
 	}
@@ -24,8 +24,9 @@ func (s *Service) idleBackups(rows []Row, quorum int64) {
 			continue
 		}
 		for i, server := range s.Servers {
-			// A row of weight 0 would take a part of a hash, so an idle backup has none,
-			// whatever its verdict. Without a hash, a drained one keeps its connections.
+			// A row of weight 0 would take a part of the scheduler's hash table, so an idle
+			// backup is absent, whatever its verdict. With other schedulers a drained backup
+			// stays, and keeps its connections.
 			if row := &rows[i]; server.Tier > last && (row.Reason != Drained || hashes) {
 				if row.Absent = true; row.Weight > 0 {
 					row.Weight, row.Reason = 0, Standby

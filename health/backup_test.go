@@ -20,11 +20,11 @@ func TestBackupsServeOnlyWhileTheQuorumNeedsThem(t *testing.T) {
 		{2, "duuu", "011-"},
 		{2, "dddu", "0001"},
 	} {
-		s, st := Service{Quorum: c.quorum, FailOpen: true}, State{Verdicts: map[ProbeID]Verdict{}}
+		s, st := Service{Quorum: c.quorum, FailOpen: true}, State{Verdicts: map[TargetCheckID]Verdict{}}
 		for i, tier := range []uint16{0, 0, 1, 2} {
-			p := &Probe{ID: ProbeID{byte(i)}, Check: &Check{Protocol: &Plain{}}}
+			p := &TargetCheck{ID: TargetCheckID{byte(i)}, Check: &Check{Protocol: &Plain{}}}
 			addr := netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, byte(i + 1)}), 80)
-			s.Servers = append(s.Servers, Server{Real: Real{Addr: addr, Weight: 1}, Probes: []*Probe{p}, Quiesce: true, Tier: tier})
+			s.Servers = append(s.Servers, Server{Real: Real{Addr: addr, Weight: 1}, Probes: []*TargetCheck{p}, Quiesce: true, Tier: tier})
 			st.Verdicts[p.ID] = Verdict{Status: map[byte]Status{'u': Up, 'd': Down}[c.verdicts[i]]}
 		}
 		var got []byte

@@ -13,71 +13,85 @@ import (
 
 // A Check says how to test a server, and how results become verdicts.
 type Check struct {
-	Name     string `json:"-"`
-	Kind     string // the protocol's key in the configuration, such as "https"
+	Name string `json:"-"`
+	// Kind is the protocol's key in the configuration, such as "https".
+	Kind     string
 	Protocol Protocol
 
 	Interval, Timeout time.Duration
-	Fall, Rise        int           // results in a row that change the verdict; at least 1
-	Damping           time.Duration `json:",omitzero"` // see Tracker; 0 for none
-	Connects          int           `json:",omitzero"` // plain connects between two full checks
+	// Fall and Rise are the numbers of failures and of passes in a row that change the
+	// verdict. Each is at least 1.
+	Fall, Rise int
+	// Damping is the longest hold time of a flapping server, or 0 for none. See Tracker.
+	Damping time.Duration `json:",omitzero"`
+	// Connects is the number of plain TCP connects between two full checks.
+	Connects int `json:",omitzero"`
 
-	Source    netip.Addr `json:",omitzero"` // of the check's packets, like the next two
+	// Source, Interface and Mark are the source address, the outgoing interface and the
+	// firewall mark of the check's packets.
+	Source    netip.Addr `json:",omitzero"`
 	Interface string     `json:",omitzero"`
 	Mark      uint32     `json:",omitzero"`
 
 	// ProxyProtocol is "v1" or "v2" if connections begin with a header of the PROXY protocol.
 	ProxyProtocol string `json:",omitzero"`
 	// SecretFiles has a path for each name. The file's content replaces "${name}" in the
-	// texts that the check sends. The paths are a part of the ProbeID, and the contents are not.
+	// texts that the check sends. The paths are a part of the TargetCheckID, and the contents are not.
 	SecretFiles *map[string]string `json:",omitzero"`
 }
 
 // ReportsLoad reports whether the check's results include the server's load.
 func (c *Check) ReportsLoad() bool {
 	p, isProgram := c.Protocol.(*Program)
-	return c.advisory() || isProgram && p.Load
+	return c.isAdvisory() || isProgram && p.Load
 }
 
-// advisory reports whether the check has no verdict: an unreachable agent changes nothing.
-func (c *Check) advisory() bool {
+// isAdvisory reports whether the check has no verdict. That is true of an agent check, because
+// an unreachable agent changes nothing.
+func (c *Check) isAdvisory() bool {
 	_, is := c.Protocol.(*Agent)
 	return is
 }
 
-// A ProbeID is a hash of a probe's target and parameters, without the check's name.
-// Verdicts belong to it: they survive a reload, and a changed check starts without one.
-type ProbeID [16]byte
+// A TargetCheckID is a hash of a check's target and parameters, without the check's name.
+// Verdicts belong to this ID, so they survive a reload, and a changed check starts without
+// one.
+type TargetCheckID [16]byte
 
-// A Probe is a check applied to one target.
-type Probe struct {
-	ID      ProbeID
-	Check   *Check
-	Target  netip.AddrPort
-	Service ServiceID // It is zero unless the check passes the service to a program, or tests the path to it.
-	Tunnel  *Tunnel   `json:",omitzero"` // It is nil unless the check tests a path through a tunnel.
+// A TargetCheck is a check applied to one target. It is the unit that is scheduled and that
+// gets a verdict. The fields named Probe and Probes in this package and in package checker
+// hold TargetChecks.
+type TargetCheck struct {
+	ID     TargetCheckID
+	Check  *Check
+	Target netip.AddrPort
+	// Service is zero unless the check passes the service to a program, or tests the path to
+	// the service.
+	Service ServiceID
+	// Tunnel is nil unless the check tests a path through a tunnel.
+	Tunnel *Tunnel `json:",omitzero"`
 }
 
-// Probe applies c to a target on behalf of a service. Services that check the same
-// target in the same way get the same ID.
-func (c *Check) Probe(target netip.AddrPort, service ServiceID) (*Probe, error) {
-	return (&Prober{Check: c}).Probe(target, service)
+// ForTarget applies c to a target on behalf of a service. Services that check the same target
+// in the same way get the same ID.
+func (c *Check) ForTarget(target netip.AddrPort, service ServiceID) (*TargetCheck, error) {
+	return (&TargetCheckBuilder{Check: c}).ForTarget(target, service)
 }
 
-// A Prober applies one check to many targets, and hashes its parameters only once.
-// The check must not change after the first probe.
-type Prober struct {
+// A TargetCheckBuilder applies one check to many targets, and hashes the check's parameters
+// only once. The check must not change after the first call.
+type TargetCheckBuilder struct {
 	*Check
-	parameters []byte
+	parametersHash []byte
 }
 
-// Probe is like Check.Probe.
-func (c *Prober) Probe(target netip.AddrPort, service ServiceID) (*Probe, error) {
-	p := &Probe{Check: c.Check, Target: target}
+// ForTarget is like Check.ForTarget.
+func (c *TargetCheckBuilder) ForTarget(target netip.AddrPort, service ServiceID) (*TargetCheck, error) {
+	p := &TargetCheck{Check: c.Check, Target: target}
 	portless := netip.AddrPortFrom(target.Addr(), 0)
 	switch protocol := c.Protocol.(type) {
 	case *Path:
-		return c.ProbePath(Real{Addr: target}, service)
+		return c.ForPath(Real{Addr: target}, service)
 	case *Ping:
 		p.Target = portless
 	case *Program:
@@ -91,19 +105,19 @@ func (c *Prober) Probe(target netip.AddrPort, service ServiceID) (*Probe, error)
 			return nil, fmt.Errorf("check %q has no port to connect to; give the server or the check one", c.Name)
 		}
 	}
-	return c.identify(p)
+	return c.assignID(p)
 }
 
-// identify gives a probe its ID.
-func (c *Prober) identify(p *Probe) (*Probe, error) {
-	if c.parameters == nil {
+// assignID computes the ID of p, and returns p.
+func (c *TargetCheckBuilder) assignID(p *TargetCheck) (*TargetCheck, error) {
+	if c.parametersHash == nil {
 		text, err := json.Marshal(c.Check)
 		if err != nil {
 			return nil, fmt.Errorf("identify check %q: %w", c.Name, err)
 		}
-		c.parameters = new(sha256.Sum256(text))[:len(p.ID)]
+		c.parametersHash = new(sha256.Sum256(text))[:len(p.ID)]
 	}
-	text := p.Target.AppendTo(append(make([]byte, 0, 64), c.parameters...))
+	text := p.Target.AppendTo(append(make([]byte, 0, 64), c.parametersHash...))
 	if p.Service != (ServiceID{}) {
 		text = append(text, " "+p.Service.Label()...)
 	}

@@ -8,10 +8,12 @@ import (
 	"time"
 )
 
-// A Config lists the virtual services and the probes of their real servers.
+// A Config lists the virtual services and the checks of their real servers.
 type Config struct {
-	Services []Service // with distinct IDs
-	Probes   []*Probe  // each once, however many servers depend on it
+	// Services have distinct IDs.
+	Services []Service
+	// Probes lists each TargetCheck once, however many servers depend on it.
+	Probes []*TargetCheck
 
 	// Template is set if some servers come from DNS. It has a placeholder for the servers
 	// of each name, so it stays the same when they change. Directors compare Template.
@@ -20,10 +22,12 @@ type Config struct {
 
 // A ServiceID is the key of a virtual service in IPVS: an address or a firewall mark.
 type ServiceID struct {
-	Protocol string         // "tcp", "udp" or "sctp"; empty with Mark
-	Addr     netip.AddrPort // invalid with Mark; port 0 stands for all ports
-	Mark     uint32
-	IPv6     bool
+	// Protocol is "tcp", "udp" or "sctp". It is empty if Mark is set.
+	Protocol string
+	// Addr is invalid if Mark is set. Port 0 stands for all ports.
+	Addr netip.AddrPort
+	Mark uint32
+	IPv6 bool
 }
 
 // String returns the ID as "ipvsadm -L -n" prints it.
@@ -50,13 +54,18 @@ func (id ServiceID) Label() string {
 
 // A Virtual is a virtual service as the kernel holds it.
 type Virtual struct {
-	ID         ServiceID
-	Scheduler  string
-	Flags      SchedulerFlags
-	OnePacket  bool          // schedule each UDP datagram by itself
-	Persistent time.Duration // whole seconds; 0 without persistence
-	Netmask    netip.Addr    // clients equal under it share a template; invalid: none do
-	Engine     string        // the persistence engine, or empty
+	ID        ServiceID
+	Scheduler string
+	Flags     SchedulerFlags
+	// OnePacket makes IPVS schedule each UDP datagram by itself.
+	OnePacket bool
+	// Persistent is the persistence timeout in whole seconds, or 0 without persistence.
+	Persistent time.Duration
+	// Netmask groups clients: those whose masked addresses are equal share a template. If it
+	// is invalid, each client has its own template.
+	Netmask netip.Addr
+	// Engine is the name of the persistence engine, or empty.
+	Engine string
 }
 
 // Proportional reports whether the scheduler divides new connections in proportion
@@ -97,25 +106,32 @@ func (f Forward) String() string { return [...]string{"Route", "Masq", "Tunnel"}
 
 // A Tunnel is the encapsulation that Tunneling uses. The zero value is IP in IP.
 type Tunnel struct {
-	Type     string // empty, "gue" or "gre"
-	Port     uint16 // of GUE
-	Checksum string // empty, "csum" or, with GUE, "remcsum"
+	// Type is empty, "gue" or "gre".
+	Type string
+	// Port is the UDP port of GUE.
+	Port uint16
+	// Checksum is empty, "csum" or, with GUE, "remcsum".
+	Checksum string
 }
 
 // A Real is a real server as the kernel holds it.
 type Real struct {
-	Addr         netip.AddrPort
-	Forward      Forward
-	Tunnel       Tunnel
-	Weight       uint32
-	Upper, Lower uint32 // connection thresholds; 0 for none
+	Addr    netip.AddrPort
+	Forward Forward
+	Tunnel  Tunnel
+	Weight  uint32
+	// Upper and Lower are IPVS's connection thresholds, or 0 for none.
+	Upper, Lower uint32
 }
 
 // A Server is a configured real server.
 type Server struct {
 	Real
-	Probes  []*Probe // all must pass; a server without probes is up
-	Quiesce bool     // after a failure it stays with weight 0, if that keeps clients away
+	// Probes are the server's checks, which must all pass. A server without checks is up.
+	Probes []*TargetCheck
+	// Quiesce keeps a failed server in the table with weight 0, provided that weight 0 keeps
+	// new clients away.
+	Quiesce bool
 
 	// Tier is above 0 for a backup, which gets clients only while the servers of all lower
 	// tiers do not reach the quorum. It comes from the priority of an SRV record.
@@ -125,9 +141,12 @@ type Server struct {
 // A Service is a configured virtual service.
 type Service struct {
 	Virtual
-	Name     string   // for people; may be empty
-	Servers  []Server // sorted by address, each address once
-	Fallback *Real    // replaces the servers while the quorum is lost; may be one of them
+	// Name is a label for people. It may be empty.
+	Name string
+	// Servers is sorted by address, and has each address once.
+	Servers []Server
+	// Fallback replaces the servers while the quorum is lost. It may be one of them.
+	Fallback *Real
 
 	// FailOpen keeps the servers in use when all of them fail and there is no
 	// fallback. The cause is then often the check, or something that they all need.
@@ -137,8 +156,10 @@ type Service struct {
 	// sum to Quorum+Hysteresis. It loses it below Quorum-Hysteresis, and at 0.
 	Quorum, Hysteresis uint32
 
-	SlowStart time.Duration // how long a returning server climbs to its weight
-	ByLoad    bool          // weights follow Load.Percent
+	// SlowStart is the time in which a returning server climbs to its full weight.
+	SlowStart time.Duration
+	// ByLoad makes the weights follow Load.Percent.
+	ByLoad bool
 }
 
 // Scale returns the factor between the configured weights and the table's. It is 100

@@ -7,22 +7,23 @@ import (
 	"time"
 )
 
-// Spared is the reason of a failed server that Service.Guarded keeps in use.
+// Spared is the reason of a failed server that Service.GuardedEntry keeps in use.
 const Spared Reason = "in use: only one director saw it fail"
 
 // GuardWindow is the time in which lone verdicts take out at most half of a service.
 const GuardWindow = 10 * time.Second
 
-// Lone lists the probes that a single director found down while their servers were in use.
-// The numbers are above 0, and order these verdicts in the same way on all directors.
-type Lone map[ProbeID]uint64
+// LoneVerdicts lists the checks that a single director found down while their servers were in
+// use. The numbers are above 0, and order these verdicts in the same way on all directors.
+type LoneVerdicts map[TargetCheckID]uint64
 
-// Guarded is like Entry, but limits the harm of a single director that is wrong.
-// Lone verdicts take out at most half of the configured weight within GuardWindow; a
-// heavier server waits that long. They take out the last server only if the service
-// then falls back. A service that fails open spares nobody, because it uses all servers.
-func (s *Service) Guarded(st *State, lone Lone, now time.Time) Entry {
-	strict, spared := s.Entry(st, now), s.spared(st, lone, now)
+// GuardedEntry is like Entry, but limits the harm of a single director that is wrong. Lone
+// verdicts take out at most half of the configured weight within GuardWindow, and a server
+// with more than half of the weight waits that long. They take out the last server only if the
+// service then uses its fallback. A service that fails open spares no server, because it uses
+// all of them.
+func (s *Service) GuardedEntry(st *State, lone LoneVerdicts, now time.Time) Entry {
+	strict, spared := s.Entry(st, now), s.sparedServers(st, lone, now)
 	if len(spared) == 0 || slices.ContainsFunc(strict.Rows, func(r Row) bool { return r.Reason == FailedOpen }) {
 		return strict
 	}
@@ -50,12 +51,15 @@ func (e *Entry) Up() bool {
 // A suspect is a server that only lone verdicts keep out of use.
 type suspect struct {
 	server *Server
-	order  uint64
-	out    time.Time // when it leaves
+	// order is the lowest number of the server's verdicts in LoneVerdicts.
+	order uint64
+	// leavesAt is when the server is taken out of use.
+	leavesAt time.Time
 }
 
-// spared lets the suspects leave one after another, and returns those that remain.
-func (s *Service) spared(st *State, lone Lone, now time.Time) []suspect {
+// sparedServers takes the suspects out of use one after another, and returns those that are
+// still in use at the given time.
+func (s *Service) sparedServers(st *State, lone LoneVerdicts, now time.Time) []suspect {
 	if len(lone) == 0 {
 		return nil
 	}
@@ -63,7 +67,7 @@ func (s *Service) spared(st *State, lone Lone, now time.Time) []suspect {
 	var total int64
 	for i := range s.Servers {
 		total += int64(s.Servers[i].Weight)
-		if x, is := s.suspect(&s.Servers[i], st, lone, now); is {
+		if x, is := s.asSuspect(&s.Servers[i], st, lone, now); is {
 			suspects = append(suspects, x)
 		}
 	}
@@ -72,24 +76,25 @@ func (s *Service) spared(st *State, lone Lone, now time.Time) []suspect {
 	}
 	slices.SortStableFunc(suspects, func(a, b suspect) int { return cmp.Compare(a.order, b.order) })
 	last := len(suspects)
-	if !slices.ContainsFunc(s.Servers, func(server Server) bool { return s.row(&server, st, now).Weight > 0 }) {
+	if !slices.ContainsFunc(s.Servers, func(server Server) bool { return s.computeRow(&server, st, now).Weight > 0 }) {
 		last--
 	}
 
-	var turn time.Time
-	var leaving int64 // the weight of suspects[oldest:i+1]
+	var nextLeaveAt time.Time
+	// leaving is the weight of suspects[oldest:i+1].
+	var leaving int64
 	oldest := 0
 	for i := range last {
 		x := &suspects[i]
-		turn = later(turn, x.out)
+		nextLeaveAt = laterOf(nextLeaveAt, x.leavesAt)
 		for leaving += int64(x.server.Weight); 2*leaving > total && oldest < i; oldest++ {
-			turn = later(turn, suspects[oldest].out.Add(GuardWindow))
+			nextLeaveAt = laterOf(nextLeaveAt, suspects[oldest].leavesAt.Add(GuardWindow))
 			leaving -= int64(suspects[oldest].server.Weight)
 		}
 		if 2*leaving > total {
-			turn = later(turn, x.out.Add(GuardWindow))
+			nextLeaveAt = laterOf(nextLeaveAt, x.leavesAt.Add(GuardWindow))
 		}
-		if x.out = turn; turn.After(now) {
+		if x.leavesAt = nextLeaveAt; nextLeaveAt.After(now) {
 			return suspects[i:]
 		}
 	}
@@ -99,21 +104,23 @@ func (s *Service) spared(st *State, lone Lone, now time.Time) []suspect {
 	return suspects[last:]
 }
 
-func (s *Service) suspect(server *Server, st *State, lone Lone, now time.Time) (x suspect, is bool) {
+// asSuspect reports whether only lone verdicts keep a server out of use, and describes the
+// suspect.
+func (s *Service) asSuspect(server *Server, st *State, lone LoneVerdicts, now time.Time) (x suspect, is bool) {
 	m := Member{s.ID, server.Addr}
 	for _, p := range server.Probes {
 		switch v := st.Verdicts[p.ID]; {
-		case p.Check.advisory(), v.Status == Up, v.Status == Unknown && st.Adopted[m] > 0:
+		case p.Check.isAdvisory(), v.Status == Up, v.Status == Unknown && st.Adopted[m] > 0:
 		case lone[p.ID] == 0:
 			return x, false
 		case !is || lone[p.ID] < x.order:
 			x, is = suspect{server, lone[p.ID], v.Since}, true
 		}
 	}
-	return x, is && narrowest(st.Forced, m) == Unknown && s.row(server, st, now).Reason == Failed
+	return x, is && narrowestMatch(st.Forced, m) == Unknown && s.computeRow(server, st, now).Reason == Failed
 }
 
-func later(a, b time.Time) time.Time {
+func laterOf(a, b time.Time) time.Time {
 	if b.After(a) {
 		return b
 	}

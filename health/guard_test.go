@@ -10,24 +10,24 @@ import (
 func TestLoneVerdictsAreGuarded(t *testing.T) {
 	for seed := range uint64(300) {
 		r := rand.New(rand.NewPCG(seed, 0))
-		s, st, lone := new(Service), &State{Verdicts: map[ProbeID]Verdict{}}, Lone{}
+		s, st, lone := new(Service), &State{Verdicts: map[TargetCheckID]Verdict{}}, LoneVerdicts{}
 		var total uint32
 		var fails []int
 		for i := range byte(1 + r.IntN(8)) {
-			p := &Probe{ID: ProbeID{i}, Check: &Check{}}
+			p := &TargetCheck{ID: TargetCheckID{i}, Check: &Check{}}
 			real := Real{Addr: netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, i}), 80), Weight: 1 + r.Uint32N(9)}
-			s.Servers = append(s.Servers, Server{Real: real, Probes: []*Probe{p}})
+			s.Servers = append(s.Servers, Server{Real: real, Probes: []*TargetCheck{p}})
 			st.Verdicts[p.ID], total, fails = Verdict{Status: Up}, total+real.Weight, append(fails, r.IntN(20))
 		}
 		left := map[int]int{} // the second at which each server left
 		for second := range 100 {
 			for i, when := range fails {
-				if id := (ProbeID{byte(i)}); when == second {
+				if id := (TargetCheckID{byte(i)}); when == second {
 					st.Verdicts[id], lone[id] = Verdict{Status: Down, Since: at(second)}, uint64(len(lone)+1)
 				}
 			}
 			var recent, waited uint32
-			for i, row := range s.Guarded(st, lone, at(second)).Rows {
+			for i, row := range s.GuardedEntry(st, lone, at(second)).Rows {
 				if _, was := left[i]; was && row.Weight > 0 {
 					t.Fatalf("seed %d: server %d came back", seed, i)
 				} else if !was && row.Weight == 0 {
@@ -47,7 +47,7 @@ func TestLoneVerdictsAreGuarded(t *testing.T) {
 			t.Fatalf("seed %d: %d of %d servers left", seed, len(left), len(s.Servers))
 		}
 		s.Fallback = &Real{Addr: netip.MustParseAddrPort("127.0.0.1:80"), Weight: 1}
-		if rows := s.Guarded(st, lone, at(100)).Rows; rows[len(rows)-1].Reason != FallenBack {
+		if rows := s.GuardedEntry(st, lone, at(100)).Rows; rows[len(rows)-1].Reason != FallenBack {
 			t.Fatalf("seed %d: with a fallback: %v", seed, rows)
 		}
 	}
@@ -57,7 +57,7 @@ func TestLoneVerdictsAreGuarded(t *testing.T) {
 func TestFailOpenIsNotGuarded(t *testing.T) {
 	s, st := scene("dddd")
 	s.FailOpen = true
-	if got := weights(s.Guarded(st, Lone{{0}: 1, {1}: 2, {2}: 3, {3}: 4}, at(1))); got != "2 2 2 2" {
+	if got := weights(s.GuardedEntry(st, LoneVerdicts{{0}: 1, {1}: 2, {2}: 3, {3}: 4}, at(1))); got != "2 2 2 2" {
 		t.Errorf("the weights are %s", got)
 	}
 }

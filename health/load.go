@@ -9,23 +9,28 @@ import (
 
 // Weights vary between these percentages of the configured weight.
 const (
-	leastPercent = 10
-	fullPercent  = 100
+	minPercent  = 10
+	fullPercent = 100
 )
 
-// The damper's tuning. Steps and gaps are in percent of the configured weight.
+// These constants tune the Damper. Steps and gaps are in percent of the configured weight.
 const (
-	smoothing = 2.0 / (10 + 1) // an exponential average over ten readings
-	stepEvery = 10 * time.Second
-	maxStep   = 10
-	deadBand  = 5 // a weight at rest ignores a smaller gap
-	gain      = 0.2
+	// smoothing gives an exponential average over ten readings.
+	smoothing    = 2.0 / (10 + 1)
+	stepInterval = 10 * time.Second
+	maxStep      = 10
+	// deadBand is the smallest gap that makes a steady weight move.
+	deadBand = 5
+	gain     = 0.2
 )
 
 // A Load is a server's own report, after damping. The zero value changes nothing.
 type Load struct {
-	Percent uint32 // of the configured weight, 10 to 100; 0 before the first reading
-	MaxConn uint32 // replaces the upper threshold unless it is 0
+	// Percent is the part of the configured weight to use, from 10 to 100. It is 0 before the
+	// first reading.
+	Percent uint32
+	// MaxConn replaces the upper threshold unless it is 0.
+	MaxConn uint32
 	Drain   bool
 	Down    bool
 }
@@ -41,35 +46,41 @@ type Load struct {
 //
 // Only one director may run a server's Damper. The others use its Load.
 type Damper struct {
-	weight, average float64 // in percent; 0 before the first reading
-	heading         float64 // the last step; 0 at rest
-	stepped         time.Time
+	// weight is the damped weight, and average the moving average of the readings. Both are in
+	// percent, and 0 before the first reading.
+	weight, average float64
+	// lastStep is the last change of weight, or 0 while the weight is steady.
+	lastStep   float64
+	lastStepAt time.Time
 
-	maxConn           uint32
-	zero, drain, down bool // zero: the server asked for weight 0
+	maxConn uint32
+	// askedForZero is true if the server's last percentage was 0. drain and down are true
+	// after the agent's words of these names.
+	askedForZero, drain, down bool
 }
 
 // Load returns the current load.
 func (d *Damper) Load() Load {
-	return Load{Percent: uint32(math.Round(d.weight)), MaxConn: d.maxConn, Drain: d.zero || d.drain, Down: d.down}
+	return Load{Percent: uint32(math.Round(d.weight)), MaxConn: d.maxConn, Drain: d.askedForZero || d.drain, Down: d.down}
 }
 
-// AskedForZero reports whether the last percentage was 0, and whether the server said
-// "drain". Either sets Load.Drain, but different reports end them.
-func (d *Damper) AskedForZero() (byPercent, byWord bool) { return d.zero, d.drain }
+// DrainCauses reports whether the last percentage was 0, and whether the server said "drain".
+// Either sets Load.Drain, but different reports end them.
+func (d *Damper) DrainCauses() (byPercent, byWord bool) { return d.askedForZero, d.drain }
 
-// Resume continues from the load that another director's Damper reached at the given time.
-// The flags are those of AskedForZero.
+// Resume continues from the load that another director's Damper reached at the given time. The
+// flags are those of DrainCauses.
 func (d *Damper) Resume(l Load, byPercent, byWord bool, at time.Time) {
 	*d = Damper{
-		weight: float64(l.Percent), average: float64(l.Percent), stepped: at,
-		maxConn: l.MaxConn, zero: byPercent, drain: byWord, down: l.Down,
+		weight: float64(l.Percent), average: float64(l.Percent), lastStepAt: at,
+		maxConn: l.MaxConn, askedForZero: byPercent, drain: byWord, down: l.Down,
 	}
 }
 
-// AgentLine records an answer in the protocol of HAProxy's agent check, such as
-// "up 75% maxconn:30". Unknown words are ignored. All but a percentage above 0 acts at once.
-func (d *Damper) AgentLine(line string, now time.Time) {
+// RecordAgentLine records an answer in the protocol of HAProxy's agent check, such as "up 75%
+// maxconn:30". Unknown words are ignored. A percentage above 0 is damped, and everything else
+// takes effect at once.
+func (d *Damper) RecordAgentLine(line string, now time.Time) {
 	if end := strings.IndexAny(line, "#\r\n"); end >= 0 {
 		line = line[:end]
 	}
@@ -85,40 +96,43 @@ func (d *Damper) AgentLine(line string, now time.Time) {
 				d.maxConn = uint32(n)
 			}
 		} else if number, is := strings.CutSuffix(word, "%"); is {
-			if percent, ok := reading(number); ok {
-				d.want(percent, now)
+			if percent, ok := parsePercent(number); ok {
+				d.recordPercent(percent, now)
 			}
 		}
 	}
 }
 
-// ExitStatus records the exit status of a program that follows keepalived's
-// misc_dynamic: from 2 on it asks for the weight status−2, here at most the configured one.
-func (d *Damper) ExitStatus(status int, configured uint32, now time.Time) {
+// RecordExitStatus records the exit status of a program that follows keepalived's
+// misc_dynamic. A status of 2 or more asks for the weight status−2, which is limited here to
+// the configured weight.
+func (d *Damper) RecordExitStatus(status int, configured uint32, now time.Time) {
 	if status >= 2 && configured > 0 {
-		d.want(fullPercent*float64(status-2)/float64(configured), now)
+		d.recordPercent(fullPercent*float64(status-2)/float64(configured), now)
 	}
 }
 
-// Summary records a monitor's output. The first number of its first line is the
+// RecordSummary records a monitor's output. The first number of its first line is the
 // server's utilization in percent. Output without one changes nothing.
-func (d *Damper) Summary(output string, now time.Time) {
+func (d *Damper) RecordSummary(output string, now time.Time) {
 	line, _, _ := strings.Cut(output, "\n")
 	for word := range strings.FieldsSeq(line) {
-		if busy, ok := reading(strings.TrimSuffix(word, "%")); ok {
-			d.want(max(fullPercent-busy, 1), now)
+		if busy, ok := parsePercent(strings.TrimSuffix(word, "%")); ok {
+			d.recordPercent(max(fullPercent-busy, 1), now)
 			return
 		}
 	}
 }
 
-func reading(s string) (float64, bool) {
+func parsePercent(s string) (float64, bool) {
 	n, err := strconv.ParseFloat(s, 64)
 	return n, err == nil && n >= 0 && !math.IsInf(n, 0)
 }
 
-func (d *Damper) want(percent float64, now time.Time) {
-	if d.zero = percent == 0; d.zero {
+// recordPercent records the weight that the server asks for, and moves the damped weight
+// towards it if a step is due.
+func (d *Damper) recordPercent(percent float64, now time.Time) {
+	if d.askedForZero = percent == 0; d.askedForZero {
 		return
 	}
 	if d.weight == 0 {
@@ -126,18 +140,18 @@ func (d *Damper) want(percent float64, now time.Time) {
 	}
 	percent = min(percent, fullPercent)
 	d.average += smoothing * (percent - d.average)
-	if now.Sub(d.stepped) < stepEvery {
+	if now.Sub(d.lastStepAt) < stepInterval {
 		return
 	}
-	d.stepped = now
+	d.lastStepAt = now
 
 	// The average lags and the last reading is noisy, so go only as far as both agree.
 	goal := min(max(d.weight, min(percent, d.average)), max(percent, d.average))
 	gap := goal - d.weight
-	if underWay := gap*d.heading > 0 && math.Abs(gap) >= 0.5; !underWay && math.Abs(gap) < deadBand {
-		d.heading = 0
+	if underWay := gap*d.lastStep > 0 && math.Abs(gap) >= 0.5; !underWay && math.Abs(gap) < deadBand {
+		d.lastStep = 0
 		return
 	}
-	d.heading = min(max(gain*gap*d.weight/fullPercent, -maxStep), maxStep)
-	d.weight = max(d.weight+d.heading, leastPercent)
+	d.lastStep = min(max(gain*gap*d.weight/fullPercent, -maxStep), maxStep)
+	d.weight = max(d.weight+d.lastStep, minPercent)
 }

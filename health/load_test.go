@@ -20,7 +20,7 @@ func TestAgentWords(t *testing.T) {
 	} {
 		var d Damper
 		for line := range strings.SplitSeq(lines, "|") {
-			d.AgentLine(line, at(0))
+			d.RecordAgentLine(line, at(0))
 		}
 		if got := d.Load(); got != want {
 			t.Errorf("%q gives %+v, want %+v", lines, got, want)
@@ -34,9 +34,9 @@ func TestSteadyReportsAreReached(t *testing.T) {
 	for _, percent := range []int{75, 20, 1, 100} {
 		for range 1800 {
 			second++
-			agent.AgentLine(fmt.Sprintf("%d%%", percent), at(second))
-			exit.ExitStatus(2*percent+2, 200, at(second))
-			summary.Summary(fmt.Sprintf("10.0.0.1 cpu %d%%\n7", 100-percent), at(second))
+			agent.RecordAgentLine(fmt.Sprintf("%d%%", percent), at(second))
+			exit.RecordExitStatus(2*percent+2, 200, at(second))
+			summary.RecordSummary(fmt.Sprintf("10.0.0.1 cpu %d%%\n7", 100-percent), at(second))
 		}
 		want := Load{Percent: uint32(max(percent, 10))}
 		if agent.Load() != want || exit.Load() != want || summary.Load() != want {
@@ -53,7 +53,7 @@ func TestStepsAreSmallAndRare(t *testing.T) {
 		if r.IntN(200) == 0 {
 			wanted = 1 + r.IntN(200)
 		}
-		d.want(float64(wanted), at(second))
+		d.recordPercent(float64(wanted), at(second))
 		if now := int(d.Load().Percent); now != old {
 			if second-changed < 10 || max(now-old, old-now) > 10 {
 				t.Fatalf("from %d to %d %% after %d s", old, now, second-changed)
@@ -69,8 +69,8 @@ func FuzzReports(f *testing.F) {
 	f.Fuzz(func(t *testing.T, line string) {
 		var d Damper
 		for i := range 20 {
-			d.AgentLine(line, at(20*i))
-			d.Summary(line, at(20*i+10))
+			d.RecordAgentLine(line, at(20*i))
+			d.RecordSummary(line, at(20*i+10))
 			if w := d.weight; w != 0 && !(w >= 10 && w <= 100) {
 				t.Fatalf("weight %v", w)
 			}

@@ -25,7 +25,7 @@ func CompilePattern(source string) (*Pattern, error) {
 
 func (p *Pattern) String() string { return p.source }
 
-// Match reports whether the text contains a match. As in Perl, $ also matches before a
-// final line end. An error says that the match needed too much backtracking, or waited too
-// long for other matches that do.
+// Match reports whether the text contains a match. As in Perl, $ also matches before a final
+// line end. An error means that the match needed too much backtracking, or waited too long for
+// other matches that backtrack.
 func (p *Pattern) Match(text []byte) (bool, error) { return p.re.MatchEitherWay(text) }

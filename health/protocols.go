@@ -17,11 +17,11 @@ import (
 	"saru/internal/hexbytes"
 )
 
-// A Protocol holds the parameters of one kind of check: it is a pointer to one of
-// the structs in this file. Fields named Expect and Reject are sources of a Pattern.
-// Unset fields are left out of the JSON form, so a new field changes no ProbeID. Lists
-// are pointers where that keeps a struct comparable. A PasswordFile is the path of a
-// file that holds the Password; it is read when the check runs.
+// A Protocol holds the parameters of one kind of check: it is a pointer to one of the structs
+// in this file. Fields named Expect and Reject are sources of a Pattern. Unset fields are left
+// out of the JSON form, so a new field changes no TargetCheckID. Lists are pointers where that
+// keeps a struct comparable. A PasswordFile is the path of a file that holds the Password; it
+// is read when the check runs.
 type Protocol interface {
 	// Validate names the first unusable parameter. It never quotes a secret.
 	Validate() error
@@ -34,17 +34,20 @@ func (*Plain) Validate() error { return nil }
 
 // Ping passes if one of Tries ICMP echo requests is answered.
 type Ping struct {
-	Tries uint8 `toml:"tries,omitempty" json:",omitzero"` // 0 means 1
+	// Tries is the number of requests. 0 means 1.
+	Tries uint8 `toml:"tries,omitempty" json:",omitzero"`
 }
 
 func (*Ping) Validate() error { return nil }
 
 // TCP sends a text and passes if a line of the answer matches, or takes Steps.
 type TCP struct {
-	Send   string  `toml:"send,omitempty" json:",omitzero"`
-	Expect string  `toml:"expect,omitempty" json:",omitzero"`
-	Steps  *[]Step `toml:"steps,omitempty,inline" json:",omitzero"` // instead of Send and Expect
-	TLS    *TLS    `toml:"tls,omitempty,inline" json:",omitzero"`   // turns TLS on
+	Send   string `toml:"send,omitempty" json:",omitzero"`
+	Expect string `toml:"expect,omitempty" json:",omitzero"`
+	// Steps is a dialogue that replaces Send and Expect.
+	Steps *[]Step `toml:"steps,omitempty,inline" json:",omitzero"`
+	// TLS turns TLS on if it is not nil.
+	TLS *TLS `toml:"tls,omitempty,inline" json:",omitzero"`
 }
 
 func (p *TCP) Validate() error {
@@ -61,17 +64,22 @@ func (p *TCP) Validate() error {
 			}
 		}
 	}
-	return cmp.Or(pattern("expect", p.Expect), p.TLS.validate())
+	return cmp.Or(validatePattern("expect", p.Expect), p.TLS.validate())
 }
 
 // A Step sends a text, waits for an answer, or does both. The answer is all that has
 // arrived since the last text was sent.
 type Step struct {
-	Send      string `toml:"send,omitempty" json:",omitzero"`
-	SendHex   string `toml:"send_hex,omitempty" json:",omitzero"`   // instead of Send
-	Expect    string `toml:"expect,omitempty" json:",omitzero"`     // matches a line, which may be unfinished
-	Reject    string `toml:"reject,omitempty" json:",omitzero"`     // fails at a line up to the expected one
-	ExpectHex string `toml:"expect_hex,omitempty" json:",omitzero"` // the answer's first bytes; x is any digit
+	Send string `toml:"send,omitempty" json:",omitzero"`
+	// SendHex is an alternative to Send, in hexadecimal digits.
+	SendHex string `toml:"send_hex,omitempty" json:",omitzero"`
+	// Expect must match a line of the answer. The line may be unfinished.
+	Expect string `toml:"expect,omitempty" json:",omitzero"`
+	// Reject fails the step if it matches any line up to the expected one.
+	Reject string `toml:"reject,omitempty" json:",omitzero"`
+	// ExpectHex gives the answer's first bytes in hexadecimal digits. An x stands for any
+	// digit.
+	ExpectHex string `toml:"expect_hex,omitempty" json:",omitzero"`
 }
 
 func (s Step) validate() error {
@@ -84,56 +92,71 @@ func (s Step) validate() error {
 	if _, err := hexbytes.Parse(s.SendHex); err != nil {
 		return fmt.Errorf("send_hex: %w", err)
 	}
-	return cmp.Or(either("send", s.Send, "send_hex", s.SendHex), expectation(s.Expect, s.ExpectHex), pattern("reject", s.Reject))
+	return cmp.Or(validateExclusive("send", s.Send, "send_hex", s.SendHex), validateExpectation(s.Expect, s.ExpectHex), validatePattern("reject", s.Reject))
 }
 
-func expectation(text, digits string) error {
+func validateExpectation(text, digits string) error {
 	if _, err := hexbytes.ParsePrefix(digits); err != nil {
 		return fmt.Errorf("expect_hex: %w", err)
 	}
-	return cmp.Or(either("expect", text, "expect_hex", digits), pattern("expect", text))
+	return cmp.Or(validateExclusive("expect", text, "expect_hex", digits), validatePattern("expect", text))
 }
 
 // UDP sends a datagram and passes unless an ICMP error returns.
 type UDP struct {
-	Payload string `toml:"payload,omitempty" json:",omitzero"` // hexadecimal
-	Reply   bool   `toml:"reply,omitempty" json:",omitzero"`   // an answer is required
-	Expect  string `toml:"expect,omitempty" json:",omitzero"`  // implies Reply
+	// Payload is the datagram in hexadecimal digits.
+	Payload string `toml:"payload,omitempty" json:",omitzero"`
+	// Reply requires an answer.
+	Reply bool `toml:"reply,omitempty" json:",omitzero"`
+	// Expect must match the answer. It implies Reply.
+	Expect string `toml:"expect,omitempty" json:",omitzero"`
 
-	ExpectHex string `toml:"expect_hex,omitempty" json:",omitzero"` // as in a Step; implies Reply
+	// ExpectHex is as in a Step. It implies Reply.
+	ExpectHex string `toml:"expect_hex,omitempty" json:",omitzero"`
 }
 
 func (p *UDP) Validate() error {
 	if _, err := hex.DecodeString(p.Payload); err != nil {
-		return errors.New("payload: use pairs of hexadecimal digits") // the value may hold a secret
+		// The error does not quote the value, which may hold a secret.
+		return errors.New("payload: use pairs of hexadecimal digits")
 	}
-	return expectation(p.Expect, p.ExpectHex)
+	return validateExpectation(p.Expect, p.ExpectHex)
 }
 
 // HTTP requests a page: directly, over TLS, or through the server as a proxy.
 type HTTP struct {
-	Method string `toml:"method,omitempty" json:",omitzero"` // GET by default, or POST with a Body
-	Path   string `toml:"path,omitempty" json:",omitzero"`   // "/" by default; a whole URL for a proxy
-	Host   string `toml:"host,omitempty" json:",omitzero"`   // the Host header, and the server name for TLS
-	Status string `toml:"status,omitempty" json:",omitzero"` // such as "200-299 401"; 200-299 by default
+	// Method is GET by default, or POST if there is a Body.
+	Method string `toml:"method,omitempty" json:",omitzero"`
+	// Path is "/" by default. For a proxy it is a whole URL.
+	Path string `toml:"path,omitempty" json:",omitzero"`
+	// Host is the Host header, and the server name for TLS.
+	Host string `toml:"host,omitempty" json:",omitzero"`
+	// Status lists the codes that pass, such as "200-299 401". The default is 200-299.
+	Status string `toml:"status,omitempty" json:",omitzero"`
 	Expect string `toml:"expect,omitempty" json:",omitzero"`
 	Reject string `toml:"reject,omitempty" json:",omitzero"`
-	MD5    string `toml:"md5,omitempty" json:",omitzero"`    // of the body
-	Follow bool   `toml:"follow,omitempty" json:",omitzero"` // redirects, on the same server only
-	TLS    *TLS   `toml:"tls,omitempty,inline" json:",omitzero"`
+	// MD5 is the expected checksum of the body.
+	MD5 string `toml:"md5,omitempty" json:",omitzero"`
+	// Follow makes the check follow redirects that stay on the same server.
+	Follow bool `toml:"follow,omitempty" json:",omitzero"`
+	TLS    *TLS `toml:"tls,omitempty,inline" json:",omitzero"`
 
-	Headers      *[]string `toml:"headers,omitempty" json:",omitzero"` // each "Name: value"
-	Body         string    `toml:"body,omitempty" json:",omitzero"`
-	User         string    `toml:"user,omitempty" json:",omitzero"` // of a Basic login; at a proxy, the proxy's
-	Password     string    `toml:"password,omitempty" json:",omitzero"`
-	PasswordFile string    `toml:"password_file,omitempty" json:",omitzero"`
-	HTTP2        bool      `toml:"http2,omitempty" json:",omitzero"` // by ALPN, or without TLS by prior knowledge
+	// Headers has lines of the form "Name: value".
+	Headers *[]string `toml:"headers,omitempty" json:",omitzero"`
+	Body    string    `toml:"body,omitempty" json:",omitzero"`
+	// User is the name for a Basic login. A check of a proxy logs in to the proxy.
+	User         string `toml:"user,omitempty" json:",omitzero"`
+	Password     string `toml:"password,omitempty" json:",omitzero"`
+	PasswordFile string `toml:"password_file,omitempty" json:",omitzero"`
+	// HTTP2 selects HTTP/2: by ALPN, or without TLS by prior knowledge.
+	HTTP2 bool `toml:"http2,omitempty" json:",omitzero"`
 }
 
 func (p *HTTP) Validate() error {
 	if p.Path != "" && p.Path[0] != '/' {
 		if u, err := url.Parse(p.Path); err != nil || u.Host == "" {
-			return errors.New(`path: begin with "/", or give a whole URL`) // the value may hold a token
+			// The error does not quote the value, which may hold a token.
+			return errors.New(`path: begin with "/", or give a whole URL`)
 		}
 	}
 	if _, err := p.Statuses(); err != nil {
@@ -154,13 +177,13 @@ func (p *HTTP) Validate() error {
 	case strings.Contains(p.User, ":"):
 		return errors.New(`user contains ":", which a Basic login cannot carry; give the password a key of its own`)
 	}
-	return cmp.Or(oneLine("path", p.Path), oneLine("host", p.Host), oneLine("user", p.User), oneLine("password", p.Password),
-		headers(p.Headers, p.HTTP2), pattern("expect", p.Expect), pattern("reject", p.Reject), p.TLS.validate())
+	return cmp.Or(validateOneLine("path", p.Path), validateOneLine("host", p.Host), validateOneLine("user", p.User), validateOneLine("password", p.Password),
+		validateHeaders(p.Headers, p.HTTP2), validatePattern("expect", p.Expect), validatePattern("reject", p.Reject), p.TLS.validate())
 }
 
-// headers refuses the headers that checkd must write itself, and those that HTTP/2
+// validateHeaders refuses the headers that checkd must write itself, and those that HTTP/2
 // forbids (RFC 9113, section 8.2.2).
-func headers(lines *[]string, http2 bool) error {
+func validateHeaders(lines *[]string, http2 bool) error {
 	if lines == nil {
 		return nil
 	}
@@ -185,10 +208,10 @@ func headers(lines *[]string, http2 bool) error {
 
 // Statuses returns the ranges of status codes that pass, each with its first and last code.
 func (p *HTTP) Statuses() (ranges [][2]int, err error) {
-	return statuses(cmp.Or(strings.TrimSpace(p.Status), "200-299"), 100, 599)
+	return parseStatusRanges(cmp.Or(strings.TrimSpace(p.Status), "200-299"), 100, 599)
 }
 
-func statuses(list string, least, most int) (ranges [][2]int, err error) {
+func parseStatusRanges(list string, least, most int) (ranges [][2]int, err error) {
 	for word := range strings.FieldsSeq(list) {
 		from, to, isRange := strings.Cut(word, "-")
 		if !isRange {
@@ -206,24 +229,33 @@ func statuses(list string, least, most int) (ranges [][2]int, err error) {
 
 // GRPC passes if the method Check of grpc.health.v1.Health answers SERVING.
 type GRPC struct {
-	Service string    `toml:"service,omitempty" json:",omitzero"`    // the whole server by default
-	Host    string    `toml:"host,omitempty" json:",omitzero"`       // the authority, and the server name for TLS
-	Headers *[]string `toml:"headers,omitempty" json:",omitzero"`    // metadata, each "Name: value"
-	TLS     *TLS      `toml:"tls,omitempty,inline" json:",omitzero"` // turns TLS on
+	// Service is the gRPC service to ask about. The default is the whole server.
+	Service string `toml:"service,omitempty" json:",omitzero"`
+	// Host is the authority, and the server name for TLS.
+	Host string `toml:"host,omitempty" json:",omitzero"`
+	// Headers is the call's metadata, in lines of the form "Name: value".
+	Headers *[]string `toml:"headers,omitempty" json:",omitzero"`
+	// TLS turns TLS on if it is not nil.
+	TLS *TLS `toml:"tls,omitempty,inline" json:",omitzero"`
 }
 
 func (p *GRPC) Validate() error {
-	return cmp.Or(oneLine("service", p.Service), oneLine("host", p.Host), headers(p.Headers, true), p.TLS.validate())
+	return cmp.Or(validateOneLine("service", p.Service), validateOneLine("host", p.Host), validateHeaders(p.Headers, true), p.TLS.validate())
 }
 
 // TLS configures the checks that use it. By default the certificate is not verified.
 type TLS struct {
-	Verify bool   `toml:"verify,omitempty" json:",omitzero"`      // the certificate's chain, name and expiry
-	Name   string `toml:"server_name,omitempty" json:",omitzero"` // for SNI and Verify
-	CA     string `toml:"ca_file,omitempty" json:",omitzero"`     // instead of the system's authorities
-	Cert   string `toml:"cert_file,omitempty" json:",omitzero"`   // the client's
-	Key    string `toml:"key_file,omitempty" json:",omitzero"`
-	ALPN   string `toml:"alpn,omitempty" json:",omitzero"` // a protocol to offer, such as "mqtt"
+	// Verify makes the check verify the certificate's chain, name and expiry.
+	Verify bool `toml:"verify,omitempty" json:",omitzero"`
+	// Name is the server's name for SNI and for Verify.
+	Name string `toml:"server_name,omitempty" json:",omitzero"`
+	// CA is a file of authorities to trust instead of the system's.
+	CA string `toml:"ca_file,omitempty" json:",omitzero"`
+	// Cert and Key are the files of the client's certificate.
+	Cert string `toml:"cert_file,omitempty" json:",omitzero"`
+	Key  string `toml:"key_file,omitempty" json:",omitzero"`
+	// ALPN is a protocol to offer, such as "mqtt".
+	ALPN string `toml:"alpn,omitempty" json:",omitzero"`
 }
 
 func (t *TLS) validate() error {
@@ -246,7 +278,7 @@ type SMTP struct {
 	TLS      *TLS   `toml:"tls,omitempty,inline" json:",omitzero"`
 }
 
-func (p *SMTP) Validate() error { return cmp.Or(oneLine("helo", p.Helo), p.TLS.validate()) }
+func (p *SMTP) Validate() error { return cmp.Or(validateOneLine("helo", p.Helo), p.TLS.validate()) }
 
 // Mailbox passes if a POP or IMAP server greets, and accepts the login if there is one.
 type Mailbox struct {
@@ -259,7 +291,7 @@ type Mailbox struct {
 }
 
 func (p *Mailbox) Validate() error {
-	return cmp.Or(oneLine("user", p.User), oneLine("password", p.Password), p.TLS.validate())
+	return cmp.Or(validateOneLine("user", p.User), validateOneLine("password", p.Password), p.TLS.validate())
 }
 
 // FTP logs in, anonymously by default, and retrieves Path if there is one.
@@ -275,8 +307,8 @@ type FTP struct {
 }
 
 func (p *FTP) Validate() error {
-	return cmp.Or(oneLine("user", p.User), oneLine("password", p.Password), oneLine("path", p.Path),
-		pattern("expect", p.Expect), p.TLS.validate())
+	return cmp.Or(validateOneLine("user", p.User), validateOneLine("password", p.Password), validateOneLine("path", p.Path),
+		validatePattern("expect", p.Expect), p.TLS.validate())
 }
 
 // LDAP binds and passes if the entry Base exists and its name matches.
@@ -291,18 +323,20 @@ type LDAP struct {
 	StartTLS     bool   `toml:"starttls,omitempty" json:",omitzero"`
 }
 
-func (p *LDAP) Validate() error { return cmp.Or(pattern("expect", p.Expect), p.TLS.validate()) }
+func (p *LDAP) Validate() error { return cmp.Or(validatePattern("expect", p.Expect), p.TLS.validate()) }
 
 // DNS passes if a query succeeds and, with Expect, a record of the answer matches.
 type DNS struct {
-	Name   string `toml:"name,omitempty" json:",omitzero"` // the root by default; an address for PTR
-	Type   string `toml:"type,omitempty" json:",omitzero"` // A by default
+	// Name is the name to look up, or an address for type PTR. The default is the root.
+	Name string `toml:"name,omitempty" json:",omitzero"`
+	// Type is the record type. The default is A.
+	Type   string `toml:"type,omitempty" json:",omitzero"`
 	Expect string `toml:"expect,omitempty" json:",omitzero"`
 	TCP    bool   `toml:"tcp,omitempty" json:",omitzero"`
 }
 
 func (p *DNS) Validate() error {
-	return cmp.Or(oneOf("type", p.Type, "A", "AAAA", "CNAME", "MX", "NS", "PTR", "SOA", "SRV", "TXT"), pattern("expect", p.Expect))
+	return cmp.Or(validateOneOf("type", p.Type, "A", "AAAA", "CNAME", "MX", "NS", "PTR", "SOA", "SRV", "TXT"), validatePattern("expect", p.Expect))
 }
 
 // SQL logs in to MySQL, PostgreSQL or Oracle. A Query must return a row.
@@ -311,12 +345,13 @@ type SQL struct {
 	Password string `toml:"password,omitempty" json:",omitzero"`
 	Database string `toml:"database,omitempty" json:",omitzero"`
 	Query    string `toml:"query,omitempty" json:",omitzero"`
-	TLS      *TLS   `toml:"tls,omitempty,inline" json:",omitzero"` // requires TLS
+	// TLS makes TLS mandatory if it is not nil.
+	TLS *TLS `toml:"tls,omitempty,inline" json:",omitzero"`
 
 	PasswordFile string `toml:"password_file,omitempty" json:",omitzero"`
 }
 
-func (p *SQL) Validate() error { return cmp.Or(required("user", p.User), p.TLS.validate()) }
+func (p *SQL) Validate() error { return cmp.Or(validateRequired("user", p.User), p.TLS.validate()) }
 
 // RADIUS passes if an Access-Request is accepted.
 type RADIUS struct {
@@ -332,47 +367,57 @@ func (p *RADIUS) Validate() error {
 	if len(p.User) > 253 || len(p.Password) > 128 { // RFC 2865, sections 5.1 and 5.2
 		return errors.New("use at most 253 bytes for user and 128 for password")
 	}
-	return cmp.Or(required("user", p.User), required("secret", p.Secret+p.SecretFile))
+	return cmp.Or(validateRequired("user", p.User), validateRequired("secret", p.Secret+p.SecretFile))
 }
 
 // SIP passes if OPTIONS is answered with an accepted code.
 type SIP struct {
-	User   string `toml:"user,omitempty" json:",omitzero"`
-	TCP    bool   `toml:"tcp,omitempty" json:",omitzero"`
-	Status string `toml:"status,omitempty" json:",omitzero"` // such as "200 401-407"; 200 by default
+	User string `toml:"user,omitempty" json:",omitzero"`
+	TCP  bool   `toml:"tcp,omitempty" json:",omitzero"`
+	// Status lists the codes that pass, such as "200 401-407". The default is 200.
+	Status string `toml:"status,omitempty" json:",omitzero"`
 }
 
 func (p *SIP) Validate() error {
 	_, err := p.Statuses()
-	return cmp.Or(oneLine("user", p.User), err)
+	return cmp.Or(validateOneLine("user", p.User), err)
 }
 
 // Statuses is like HTTP.Statuses. Only final responses count.
 func (p *SIP) Statuses() (ranges [][2]int, err error) {
-	return statuses(cmp.Or(strings.TrimSpace(p.Status), "200"), 200, 699)
+	return parseStatusRanges(cmp.Or(strings.TrimSpace(p.Status), "200"), 200, 699)
 }
 
-// Agent reads one line in the protocol of HAProxy's agent check: see Damper.AgentLine.
+// Agent reads one line in the protocol of HAProxy's agent check: see Damper.RecordAgentLine.
 type Agent struct {
 	Send string `toml:"send,omitempty" json:",omitzero"`
 }
 
 func (*Agent) Validate() error { return nil }
 
-// The conventions for calling a program, and the arguments that each adds to a check's.
+// These are the conventions for calling a program. They differ in the arguments that are added
+// to the check's command.
 const (
-	Mon        = "mon"        // the server's address; the default
-	Ldirectord = "ldirectord" // VIP or mark, its port, the server's address, its port
-	Keepalived = "keepalived" // none
+	// Mon adds the server's address. It is the default.
+	Mon = "mon"
+	// Ldirectord adds the VIP or mark, its port, the server's address, and its port.
+	Ldirectord = "ldirectord"
+	// Keepalived adds no arguments.
+	Keepalived = "keepalived"
 )
 
 // Program passes if a command exits with status 0.
 type Program struct {
-	Run        string   `toml:"run,omitempty" json:",omitzero"` // see SplitCommand
-	Convention string   `toml:"convention,omitempty" json:",omitzero"`
-	User       string   `toml:"user,omitempty" json:",omitzero"` // "user" or "user:group"
-	Env        []string `toml:"env,omitempty" json:",omitempty"` // NAME=value
-	Load       bool     `toml:"load,omitempty" json:",omitzero"` // see Damper.ExitStatus and Damper.Summary
+	// Run is the command line, which SplitCommand splits.
+	Run        string `toml:"run,omitempty" json:",omitzero"`
+	Convention string `toml:"convention,omitempty" json:",omitzero"`
+	// User is "user" or "user:group".
+	User string `toml:"user,omitempty" json:",omitzero"`
+	// Env has variables of the form NAME=value.
+	Env []string `toml:"env,omitempty" json:",omitempty"`
+	// Load is true if the program also reports the server's load. See Damper.RecordExitStatus
+	// and Damper.RecordSummary.
+	Load bool `toml:"load,omitempty" json:",omitzero"`
 }
 
 func (p *Program) Validate() error {
@@ -382,39 +427,39 @@ func (p *Program) Validate() error {
 	if slices.ContainsFunc(p.Env, func(s string) bool { return strings.Index(s, "=") < 1 }) {
 		return errors.New(`env: write each variable as "NAME=value"`)
 	}
-	return oneOf("convention", p.Convention, Mon, Ldirectord, Keepalived)
+	return validateOneOf("convention", p.Convention, Mon, Ldirectord, Keepalived)
 }
 
-func required(key, value string) error {
+func validateRequired(key, value string) error {
 	if value == "" {
 		return fmt.Errorf("%s is missing", key)
 	}
 	return nil
 }
 
-func either(key, value, otherKey, otherValue string) error {
+func validateExclusive(key, value, otherKey, otherValue string) error {
 	if value != "" && otherValue != "" {
 		return fmt.Errorf("give either %s or %s", key, otherKey)
 	}
 	return nil
 }
 
-func oneOf(key, value string, known ...string) error {
+func validateOneOf(key, value string, known ...string) error {
 	if value != "" && !slices.Contains(known, value) {
 		return fmt.Errorf("%s = %q: use one of %s", key, value, strings.Join(known, ", "))
 	}
 	return nil
 }
 
-// oneLine refuses a value that would break out of its line in a text protocol.
-func oneLine(key, value string) error {
+// validateOneLine refuses a value that would break out of its line in a text protocol.
+func validateOneLine(key, value string) error {
 	if strings.ContainsFunc(value, unicode.IsControl) {
 		return fmt.Errorf("%s contains a control character; remove it", key)
 	}
 	return nil
 }
 
-func pattern(key, value string) error {
+func validatePattern(key, value string) error {
 	if _, err := CompilePattern(value); err != nil {
 		return fmt.Errorf("%s = %w", key, err)
 	}

@@ -91,13 +91,13 @@ func TestWeightsFromLoadDoNotOscillate(t *testing.T) {
 		if math.Abs(idle-d.weight) >= deadBand { // noise alone must not count as oscillation
 			d.weight = idle
 		}
-		return max(d.weight, leastPercent)
+		return max(d.weight, minPercent)
 	})
 	if fixed == 0 || undamped == 0 {
 		t.Fatal("the farms are too easy: they need no weights from load, or no damping")
 	}
 	oscillating, overloaded := simulate("damped", func(d *Damper, idle float64, now time.Time) float64 {
-		d.AgentLine(fmt.Sprintf("%d%%", int(idle)), now)
+		d.RecordAgentLine(fmt.Sprintf("%d%%", int(idle)), now)
 		return float64(d.Load().Percent)
 	})
 	if oscillating > 0 || overloaded > fixed/10 {

@@ -20,10 +20,12 @@ type Selector Member
 // State is all that the table depends on besides the configuration and the time.
 // The zero value describes a start with an empty kernel table.
 type State struct {
-	Verdicts map[ProbeID]Verdict
+	Verdicts map[TargetCheckID]Verdict
 	Loads    map[Member]Load
-	Drains   map[Selector]bool   // false makes an exception from a wider drain
-	Forced   map[Selector]Status // the operator's verdicts, which overrule the probes
+	// Drains has the operator's drains. The value false makes an exception from a wider drain.
+	Drains map[Selector]bool
+	// Forced has the operator's verdicts, which overrule the checks.
+	Forced map[Selector]Status
 
 	// Adopted has the kernel's weights at the last start or reload. A server keeps
 	// that weight until it has a verdict.
@@ -32,70 +34,75 @@ type State struct {
 	// Quorate has Entry.Quorate of the previous table, for the hysteresis.
 	Quorate map[ServiceID]bool
 
-	// Released has the time at which each server was last let back in by the operator or
-	// its agent, or the zero time while they keep it out. Service.NoteReleases maintains it.
-	Released map[Member]time.Time
+	// Readmitted has the time at which the operator or a server's agent last let the server
+	// back in, or the zero time while they keep it out. Service.UpdateReadmissions maintains
+	// the map.
+	Readmitted map[Member]time.Time
 
-	assumed bool // The entry of Forced that matches all members is not the operator's.
+	// isAssumed is true if the entry of Forced that matches all members comes from Assume and
+	// not from the operator.
+	isAssumed bool
 }
 
 // Assume returns a state in which every server has the given status.
 func Assume(status Status) *State {
-	return &State{Forced: map[Selector]Status{{}: status}, assumed: true}
+	return &State{Forced: map[Selector]Status{{}: status}, isAssumed: true}
 }
 
 // Orders returns the operator's orders that hold for m.
 func (st *State) Orders(m Member) (drained bool, forced Status) {
-	return narrowest(st.Drains, m), narrowest(st.Forced, m)
+	return narrowestMatch(st.Drains, m), narrowestMatch(st.Forced, m)
 }
 
-// forcedDown reports whether the operator has declared m down.
-func (st *State) forcedDown(m Member) bool {
-	return narrowest(st.Forced, m) == Down && (!st.assumed || st.Forced[Selector{}] != Down)
+// isForcedDown reports whether the operator has declared m down.
+func (st *State) isForcedDown(m Member) bool {
+	return narrowestMatch(st.Forced, m) == Down && (!st.isAssumed || st.Forced[Selector{}] != Down)
 }
 
-// forcedDownByAddress is like forcedDown, but ignores an order for a whole service. Such an
-// order asks for the fallback, and so does not apply to it.
-func (st *State) forcedDownByAddress(m Member) bool {
+// isForcedDownByAddress is like isForcedDown, but ignores an order for a whole service. Such
+// an order asks for the fallback, and so does not apply to the fallback.
+func (st *State) isForcedDownByAddress(m Member) bool {
 	for _, server := range [...]netip.AddrPort{m.Server, netip.AddrPortFrom(m.Server.Addr(), 0)} {
 		if st.Forced[Selector{m.Service, server}] == Down || st.Forced[Selector{Server: server}] == Down {
-			return st.forcedDown(m)
+			return st.isForcedDown(m)
 		}
 	}
 	return false
 }
 
-// mayFailOpen reports whether a failed server is used when no other one is usable. While
-// another server awaits its first verdict, only a server that has been in use is.
-func (st *State) mayFailOpen(m Member, probes []*Probe, pending bool) bool {
-	wasUp := func(p *Probe) bool { v := st.Verdicts[p.ID]; return v.Status == Down && !v.First }
-	return !st.forcedDown(m) && (!pending || st.Adopted[m] > 0 || slices.ContainsFunc(probes, wasUp))
+// mayFailOpen reports whether a failed server may be used when no other one is usable. While
+// another server awaits its first verdict, only a server that has been in use qualifies.
+func (st *State) mayFailOpen(m Member, checks []*TargetCheck, hasUnchecked bool) bool {
+	wasUp := func(p *TargetCheck) bool { v := st.Verdicts[p.ID]; return v.Status == Down && !v.First }
+	return !st.isForcedDown(m) && (!hasUnchecked || st.Adopted[m] > 0 || slices.ContainsFunc(checks, wasUp))
 }
 
-// NoteReleases updates st.Released for the service's servers, so that a slow start begins
-// when a drain ends. Call it after each change of the state, before Entry.
-func (s *Service) NoteReleases(st *State, now time.Time) {
+// UpdateReadmissions updates st.Readmitted for the service's servers, so that a slow start
+// begins when a drain ends. Call it after each change of the state, before Entry.
+func (s *Service) UpdateReadmissions(st *State, now time.Time) {
 	if s.SlowStart == 0 {
 		return
 	}
-	if st.Released == nil {
-		st.Released = map[Member]time.Time{}
+	if st.Readmitted == nil {
+		st.Readmitted = map[Member]time.Time{}
 	}
 	for i := range s.Servers {
 		m := Member{s.ID, s.Servers[i].Addr}
-		reason := s.row(&s.Servers[i], st, now).Reason
-		switch released, noted := st.Released[m]; {
-		case reason == Drained || reason == Withdrawn || st.forcedDown(m):
-			st.Released[m] = time.Time{}
-		case noted && released.IsZero():
-			st.Released[m] = now
-		case noted && now.Sub(released) >= s.SlowStart:
-			delete(st.Released, m)
+		reason := s.computeRow(&s.Servers[i], st, now).Reason
+		switch readmittedAt, noted := st.Readmitted[m]; {
+		case reason == Drained || reason == Withdrawn || st.isForcedDown(m):
+			st.Readmitted[m] = time.Time{}
+		case noted && readmittedAt.IsZero():
+			st.Readmitted[m] = now
+		case noted && now.Sub(readmittedAt) >= s.SlowStart:
+			delete(st.Readmitted, m)
 		}
 	}
 }
 
-func narrowest[T any](selected map[Selector]T, m Member) (value T) {
+// narrowestMatch returns the value of the narrowest selector that matches m, or the zero
+// value.
+func narrowestMatch[T any](selected map[Selector]T, m Member) (value T) {
 	if len(selected) == 0 {
 		return value
 	}
@@ -109,16 +116,16 @@ func narrowest[T any](selected map[Selector]T, m Member) (value T) {
 	return value
 }
 
-// status combines the verdicts on m. For a server that is up it also returns when it
-// entered service, or the zero time if it was never out.
-func (st *State) status(m Member, probes []*Probe) (status Status, entered time.Time) {
-	if forced := narrowest(st.Forced, m); forced != Unknown {
+// combinedStatus combines the verdicts of m's checks. For a server that is up it also returns
+// when the server entered service, or the zero time if it was never out.
+func (st *State) combinedStatus(m Member, checks []*TargetCheck) (status Status, entered time.Time) {
+	if forced := narrowestMatch(st.Forced, m); forced != Unknown {
 		return forced, entered
 	}
 	status = Up
-	for _, p := range probes {
+	for _, p := range checks {
 		switch v := st.Verdicts[p.ID]; {
-		case p.Check.advisory():
+		case p.Check.isAdvisory():
 		case v.Status == Down:
 			return Down, time.Time{}
 		case v.Status == Unknown:

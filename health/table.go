@@ -12,19 +12,21 @@ type Table []Entry
 // An Entry is a virtual service with its real servers.
 type Entry struct {
 	Virtual
+	// Quorate is true if the service has its quorum.
 	Quorate bool
-	Rows    []Row // sorted by address, each address once
+	// Rows is sorted by address, and has each address once.
+	Rows []Row
 }
 
 // Row returns the row of a server.
 func (e *Entry) Row(server netip.AddrPort) (Row, bool) {
-	if i, ok := e.search(server); ok {
+	if i, ok := e.findRow(server); ok {
 		return e.Rows[i], true
 	}
 	return Row{}, false
 }
 
-func (e *Entry) search(server netip.AddrPort) (int, bool) {
+func (e *Entry) findRow(server netip.AddrPort) (int, bool) {
 	return slices.BinarySearchFunc(e.Rows, server, func(r Row, a netip.AddrPort) int { return r.Addr.Compare(a) })
 }
 
@@ -32,10 +34,13 @@ func (e *Entry) search(server netip.AddrPort) (int, bool) {
 type Row struct {
 	Real
 	Reason Reason
-	Absent bool // the server does not belong in the kernel's table; Weight is 0
+	// Absent is true if the server does not belong in the kernel's table. Weight is then 0.
+	Absent bool
 
-	Status     Status // This is what the checks or the operator say, whatever the Reason.
-	Configured uint32 // This is the server's weight in the configuration.
+	// Status is the verdict of the checks or of the operator, whatever the Reason is.
+	Status Status
+	// Configured is the server's weight in the configuration.
+	Configured uint32
 }
 
 // A Reason explains a row's weight.
@@ -75,17 +80,18 @@ func (c *Config) Table(st *State, now time.Time) Table {
 func (s *Service) Entry(st *State, now time.Time) Entry {
 	e := Entry{Virtual: s.Virtual, Rows: make([]Row, len(s.Servers), len(s.Servers)+1)}
 	var usable int64
-	pending := false // A server may yet turn out to work.
+	// hasUnchecked is true if a server may yet turn out to work.
+	hasUnchecked := false
 	for i := range s.Servers {
-		row := s.row(&s.Servers[i], st, now)
+		row := s.computeRow(&s.Servers[i], st, now)
 		if row.Weight > 0 {
 			usable += int64(s.Servers[i].Weight)
 		}
-		pending = pending || row.Reason == Unchecked
+		hasUnchecked = hasUnchecked || row.Reason == Unchecked
 		e.Rows[i] = row
 	}
-	e.Quorate = usable >= s.needed(st.Quorate[s.ID])
-	s.idleBackups(e.Rows, max(int64(s.Quorum), 1))
+	e.Quorate = usable >= s.quorumWeight(st.Quorate[s.ID])
+	s.idleUnneededBackups(e.Rows, max(int64(s.Quorum), 1))
 
 	fallBack := !e.Quorate && s.canFallBack(st)
 	failOpen := s.FailOpen && s.Fallback == nil && usable == 0
@@ -93,7 +99,7 @@ func (s *Service) Entry(st *State, now time.Time) Entry {
 		switch row, server := &e.Rows[i], &s.Servers[i]; {
 		case fallBack && row.Weight > 0:
 			row.Weight, row.Reason, row.Absent = 0, NoQuorum, server.Removable()
-		case failOpen && row.Reason == Failed && st.mayFailOpen(Member{s.ID, server.Addr}, server.Probes, pending):
+		case failOpen && row.Reason == Failed && st.mayFailOpen(Member{s.ID, server.Addr}, server.Probes, hasUnchecked):
 			row.Weight, row.Reason, row.Absent = server.Weight*s.Scale(), FailedOpen, false
 		}
 	}
@@ -103,8 +109,9 @@ func (s *Service) Entry(st *State, now time.Time) Entry {
 	return e
 }
 
-// needed returns the sum of weights that the quorum takes.
-func (s *Service) needed(quorate bool) int64 {
+// quorumWeight returns the sum of weights that the service needs for its quorum. With
+// hysteresis that depends on whether it has the quorum now.
+func (s *Service) quorumWeight(quorate bool) int64 {
 	if quorate {
 		return max(int64(s.Quorum)-int64(s.Hysteresis), 1)
 	}
@@ -116,18 +123,19 @@ func (s *Service) canFallBack(st *State) bool {
 		return false
 	}
 	m := Member{s.ID, s.Fallback.Addr}
-	return !st.Loads[m].Drain && !narrowest(st.Drains, m) && !st.forcedDownByAddress(m)
+	return !st.Loads[m].Drain && !narrowestMatch(st.Drains, m) && !st.isForcedDownByAddress(m)
 }
 
 // Removable reports whether the server leaves the table when it fails.
 func (s *Server) Removable() bool { return !s.Quiesce && s.Forward != NAT }
 
-// row decides on one server without regard to the others.
-func (s *Service) row(server *Server, st *State, now time.Time) Row {
+// computeRow decides on one server without regard to the others.
+func (s *Service) computeRow(server *Server, st *State, now time.Time) Row {
 	m := Member{s.ID, server.Addr}
-	status, entered := st.status(m, server.Probes)
+	status, entered := st.combinedStatus(m, server.Probes)
 	load := st.Loads[m]
-	if narrowest(st.Forced, m) == Up { // the operator overrules the agent too
+	// The operator overrules the agent too.
+	if narrowestMatch(st.Forced, m) == Up {
 		load.Down, load.Drain = false, false
 	}
 
@@ -139,34 +147,36 @@ func (s *Service) row(server *Server, st *State, now time.Time) Row {
 	switch {
 	case load.Down:
 		row.Reason, row.Absent = Withdrawn, server.Removable()
-	case server.Weight == 0 || load.Drain || narrowest(st.Drains, m):
+	case server.Weight == 0 || load.Drain || narrowestMatch(st.Drains, m):
 		row.Reason, row.Absent = Drained, status == Down && server.Removable()
 	case status == Down:
 		row.Reason, row.Absent = Failed, server.Removable()
 	case status == Up:
-		row.Weight, row.Reason = s.weight(server.Weight, load, now.Sub(later(entered, st.Released[m])))
+		row.Weight, row.Reason = s.effectiveWeight(server.Weight, load, now.Sub(laterOf(entered, st.Readmitted[m])))
 	case st.Adopted[m] > 0:
 		row.Weight, row.Reason = st.Adopted[m], Adopted
 	default:
-		_, inKernel := st.Adopted[m] // with weight 0, but it may have connections
+		// The server may be in the kernel with weight 0, and still have connections.
+		_, inKernel := st.Adopted[m]
 		row.Reason, row.Absent = Unchecked, !inKernel && server.Removable()
 	}
 	return row
 }
 
-// weight returns the weight of a server that has been up for some time.
-func (s *Service) weight(configured uint32, load Load, up time.Duration) (uint32, Reason) {
+// effectiveWeight returns the weight of a server that has been up for the given time, after
+// load and slow start.
+func (s *Service) effectiveWeight(configured uint32, load Load, up time.Duration) (uint32, Reason) {
 	if s.Scale() == 1 {
 		return configured, Healthy
 	}
 	percent, reason := uint32(fullPercent), Healthy
 	if s.ByLoad && load.Percent > 0 && load.Percent < percent {
-		percent, reason = max(load.Percent, leastPercent), Loaded
+		percent, reason = max(load.Percent, minPercent), Loaded
 	}
 	if up = max(up, 0); up < s.SlowStart {
 		// Coarse steps keep the directors' tables equal although their clocks differ a little.
-		const steps = (fullPercent - leastPercent) / maxStep
-		if ramp := leastPercent + maxStep*uint32(steps*up/s.SlowStart); ramp < percent {
+		const steps = (fullPercent - minPercent) / maxStep
+		if ramp := minPercent + maxStep*uint32(steps*up/s.SlowStart); ramp < percent {
 			percent, reason = ramp, Starting
 		}
 	}
@@ -178,7 +188,7 @@ func (e *Entry) addFallback(fallback Real, inUse bool) {
 	if !inUse {
 		row.Weight, row.Reason, row.Absent = 0, Standby, fallback.Forward != NAT
 	}
-	i, isServer := e.search(row.Addr)
+	i, isServer := e.findRow(row.Addr)
 	switch {
 	case !isServer:
 		e.Rows = slices.Insert(e.Rows, i, row)

@@ -20,12 +20,12 @@ func member(i int) Member { return Member{ServiceID{Mark: 1}, serverAddr(i)} }
 func scene(statuses string) (*Service, *State) {
 	s := &Service{Virtual: Virtual{ID: member(0).Service}}
 	st := &State{
-		Verdicts: map[ProbeID]Verdict{}, Loads: map[Member]Load{}, Drains: map[Selector]bool{},
+		Verdicts: map[TargetCheckID]Verdict{}, Loads: map[Member]Load{}, Drains: map[Selector]bool{},
 		Forced: map[Selector]Status{}, Adopted: map[Member]uint32{}, Quorate: map[ServiceID]bool{},
 	}
 	for i, letter := range statuses {
-		p := &Probe{ID: ProbeID{byte(i)}, Check: &Check{Protocol: &Plain{}}}
-		s.Servers = append(s.Servers, Server{Real: Real{Addr: serverAddr(i), Weight: 2}, Probes: []*Probe{p}})
+		p := &TargetCheck{ID: TargetCheckID{byte(i)}, Check: &Check{Protocol: &Plain{}}}
+		s.Servers = append(s.Servers, Server{Real: Real{Addr: serverAddr(i), Weight: 2}, Probes: []*TargetCheck{p}})
 		st.Verdicts[p.ID] = Verdict{Status: Status(strings.IndexRune("?Ud", letter)), Since: at(0), First: true}
 	}
 	return s, st
@@ -66,7 +66,7 @@ func TestEntry(t *testing.T) {
 		{"fail open", "dd", "2 2", func() { s.FailOpen = true }},
 		{"fail open awaits verdicts", "d?", "- -", func() { s.FailOpen = true }},
 		{"a new server does not end fail open", "dd?", "2 - -", func() { s.FailOpen, st.Adopted[member(0)] = true, 2 }},
-		{"a check that never ran does not prevent fail open", "d?", "2 -", func() { s.FailOpen, st.Verdicts[ProbeID{0}] = true, Verdict{Status: Down} }},
+		{"a check that never ran does not prevent fail open", "d?", "2 -", func() { s.FailOpen, st.Verdicts[TargetCheckID{0}] = true, Verdict{Status: Down} }},
 		{"forced down does not fail open", "Ud", "- 2", func() { s.FailOpen, st.Forced[Selector(member(0))] = true, Down }},
 		{"a service that is forced down does not fail open", "UU", "- -", func() { s.FailOpen, st.Forced[Selector{Service: s.ID}] = true, Down }},
 		{"a service that is forced down falls back", "U", "- 1", func() { fallback(); st.Forced[Selector{Service: s.ID}] = Down }},
@@ -107,16 +107,16 @@ func TestSlowStartBeginsWhenAServerIsLetBackIn(t *testing.T) {
 		s, st := scene("UU")
 		s.SlowStart = 30 * time.Second
 		keepOut(st)
-		s.NoteReleases(st, at(50))
+		s.UpdateReadmissions(st, at(50))
 		st.Drains, st.Forced, st.Loads = nil, nil, nil
 		for i, want := range []string{"20 200", "100 200", "200 200"} {
-			s.NoteReleases(st, at(100+15*i))
+			s.UpdateReadmissions(st, at(100+15*i))
 			if got := weights(s.Entry(st, at(100+15*i))); got != want {
 				t.Errorf("%s: after %d s the weights are %s, want %s", name, 15*i, got, want)
 			}
 		}
-		if len(st.Released) > 0 {
-			t.Errorf("%s: the state still has %v", name, st.Released)
+		if len(st.Readmitted) > 0 {
+			t.Errorf("%s: the state still has %v", name, st.Readmitted)
 		}
 	}
 }
@@ -172,7 +172,7 @@ func TestInvariantsOfRandomTables(t *testing.T) {
 				continue
 			}
 			never(load.MaxConn > 0 && row.Upper != load.MaxConn, "maxconn is ignored")
-			switch st.Verdicts[ProbeID{byte(i)}].Status {
+			switch st.Verdicts[TargetCheckID{byte(i)}].Status {
 			case Unknown:
 				never(inUse && st.Adopted[member(i)] == 0, "an unchecked server is in use")
 			case Down:

@@ -17,7 +17,7 @@ func (t Table) String() string {
 		var lines []string
 		for _, row := range e.Rows {
 			if !row.Absent {
-				lines = append(lines, row.line())
+				lines = append(lines, row.ipvsadmLine())
 			}
 		}
 		slices.Sort(lines)
@@ -57,7 +57,7 @@ func (v *Virtual) flagNames() string {
 	return strings.Join(set, ",")
 }
 
-func (r *Real) line() string {
+func (r *Real) ipvsadmLine() string {
 	b := new(strings.Builder)
 	fmt.Fprintf(b, "  -> %-28v %-7v %d", r.Addr, r.Forward, r.Weight)
 	printIfSet(b, " upper=%d", r.Upper)

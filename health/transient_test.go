@@ -50,16 +50,16 @@ func ringing(farms uint64, slower float64, control controller) (n int) {
 // TestWeightsFromLoadDoNotOscillate judges the steady state, and this test the way there.
 func TestWeightsFromLoadDoNotRing(t *testing.T) {
 	const farms = 100
-	if ringing(10, 1, func(_ *Damper, idle float64, _ time.Time) float64 { return max(idle, leastPercent) }) == 0 {
+	if ringing(10, 1, func(_ *Damper, idle float64, _ time.Time) float64 { return max(idle, minPercent) }) == 0 {
 		t.Fatal("the test does not notice undamped weights")
 	}
 	damped := func(d *Damper, idle float64, now time.Time) float64 {
-		d.AgentLine(fmt.Sprintf("%d%%", int(idle)), now)
+		d.RecordAgentLine(fmt.Sprintf("%d%%", int(idle)), now)
 		return float64(d.Load().Percent)
 	}
 	handedOver := func(d *Damper, idle float64, now time.Time) float64 {
 		if now.Sub(at(0))%(2*time.Minute) == 0 {
-			d.Resume(d.Load(), false, false, d.stepped)
+			d.Resume(d.Load(), false, false, d.lastStepAt)
 		}
 		return damped(d, idle, now)
 	}

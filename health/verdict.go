@@ -2,7 +2,7 @@ package health
 
 import "time"
 
-// A Status is a probe's or a server's health.
+// A Status is the health of a TargetCheck or of a server.
 type Status uint8
 
 // The statuses.
@@ -18,14 +18,15 @@ func (s Status) String() string { return [...]string{"unknown", "up", "down"}[s]
 // of it fail while the other directors' pass.
 const Missed Reason = "this director cannot reach it"
 
-// A Verdict is the conclusion from a probe's results.
+// A Verdict is the conclusion from the results of a TargetCheck.
 type Verdict struct {
 	Status Status
 	Since  time.Time
-	First  bool // the status before was Unknown
+	// First is true if the status before was Unknown.
+	First bool
 }
 
-// A Tracker turns the results of one probe into verdicts. The zero value is ready.
+// A Tracker turns the results of one TargetCheck into verdicts. The zero value is ready.
 //
 //	Unknown ── one pass ──▶ Up ◀── Rise passes in a row, and the hold is over ──┐
 //	   │                    │                                                   │
@@ -35,11 +36,14 @@ type Verdict struct {
 // without a break for a hold time, which doubles with each flap up to Check.Damping.
 // Damping never delays Down.
 type Tracker struct {
-	verdict  Verdict
-	passes   int // in a row, like failures
+	verdict Verdict
+	// passes and failures count consecutive results. One of them is always 0.
+	passes   int
 	failures int
-	passing  time.Time // of the first of passes
-	hold     time.Duration
+	// passingSince is the time of the first of the consecutive passes.
+	passingSince time.Time
+	// holdTime is how long a flapping server must pass before it is up again.
+	holdTime time.Duration
 }
 
 // Verdict returns the current verdict.
@@ -57,8 +61,8 @@ func (t *Tracker) Record(c *Check, passed bool, now time.Time) bool {
 	return next != old
 }
 
-// Observe adds a result of c and returns the status that the results call for. The
-// verdict stays: directors that share a probe agree first, and then call Adopt.
+// Observe adds a result of c and returns the status that the results call for. The verdict
+// stays: directors that share a check agree first, and then call Adopt.
 func (t *Tracker) Observe(c *Check, passed bool, now time.Time) Status {
 	if passed {
 		t.passes, t.failures = t.passes+1, 0
@@ -66,12 +70,12 @@ func (t *Tracker) Observe(c *Check, passed bool, now time.Time) Status {
 		t.passes, t.failures = 0, t.failures+1
 	}
 	if t.passes == 1 {
-		t.passing = now
+		t.passingSince = now
 	}
 	switch {
 	case t.failures >= c.Fall:
 		return Down
-	case passed && t.verdict.Status == Unknown, t.passes >= c.Rise && now.Sub(t.passing) >= t.hold:
+	case passed && t.verdict.Status == Unknown, t.passes >= c.Rise && now.Sub(t.passingSince) >= t.holdTime:
 		return Up
 	}
 	return t.verdict.Status
@@ -80,20 +84,20 @@ func (t *Tracker) Observe(c *Check, passed bool, now time.Time) Status {
 // Adopt replaces the verdict. After a change of status, earlier results no longer count.
 func (t *Tracker) Adopt(c *Check, v Verdict) {
 	if v.Status != t.verdict.Status {
-		t.Interrupt()
+		t.ResetCounts()
 		if v.Status == Down {
-			t.hold = t.nextHold(c, v.Since)
+			t.holdTime = t.nextHoldTime(c, v.Since)
 		}
 	}
 	t.verdict = v
 }
 
-// Interrupt ends the current row of results.
-func (t *Tracker) Interrupt() { t.passes, t.failures = 0, 0 }
+// ResetCounts forgets the consecutive passes or failures.
+func (t *Tracker) ResetCounts() { t.passes, t.failures = 0, 0 }
 
-func (t *Tracker) nextHold(c *Check, now time.Time) time.Duration {
+func (t *Tracker) nextHoldTime(c *Check, now time.Time) time.Duration {
 	if v := t.verdict; v.Status != Up || v.First || now.Sub(v.Since) >= c.Damping {
 		return 0
 	}
-	return min(2*max(t.hold, time.Duration(c.Rise)*c.Interval), c.Damping)
+	return min(2*max(t.holdTime, time.Duration(c.Rise)*c.Interval), c.Damping)
 }

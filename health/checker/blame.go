@@ -90,7 +90,7 @@ func (s *session) lackedNeighbour() string {
 
 // hasSourceAddress separates the two meanings of EADDRNOTAVAIL: no port, or no IPv6 address
 // to send from. Connecting a UDP socket sends nothing, and has another error for no port.
-func hasSourceAddress(p *health.Probe) bool {
+func hasSourceAddress(p *health.TargetCheck) bool {
 	sock, err := newSocket(p, syscall.SOCK_DGRAM, syscall.IPPROTO_UDP, p.Target.Port())
 	if err != nil {
 		return true

@@ -30,7 +30,7 @@ func outcomes(results []Result) string {
 	return text.String()
 }
 
-func lacks(t *testing.T, p *health.Probe, kind string) {
+func lacks(t *testing.T, p *health.TargetCheck, kind string) {
 	t.Helper()
 	if r := ends(t, p, Inconclusive, shortage.Cause(kind)); r.Shortage != kind {
 		t.Errorf("%s: the shortage is %q, want %q", p.Check.Kind, r.Shortage, kind)
@@ -149,7 +149,7 @@ func TestNoLocalPortIsAShortage(t *testing.T) {
 	must(t, err)
 	defer udp.Close()
 	for _, target := range []string{":1", "[::1]:1"} {
-		for _, p := range slices.Concat(dialogues(target), datagrams(target), []*health.Probe{probe("connect", target, &health.Plain{})}) {
+		for _, p := range slices.Concat(dialogues(target), datagrams(target), []*health.TargetCheck{probe("connect", target, &health.Plain{})}) {
 			lacks(t, p, shortage.Ports)
 		}
 	}

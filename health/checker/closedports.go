@@ -58,7 +58,7 @@ type portKey struct {
 	virtual netip.Addr
 }
 
-func portKeyOf(p *health.Probe) portKey { return portKey{p.Target.Port(), p.Service.Addr.Addr()} }
+func portKeyOf(p *health.TargetCheck) portKey { return portKey{p.Target.Port(), p.Service.Addr.Addr()} }
 
 type udpPort struct {
 	refusal        syscall.Errno // 0 if the port is open again
@@ -86,7 +86,7 @@ func (e rememberedError) Error() string { return e.refusal.Error() }
 
 var errICMPLimit = localError{errors.New("the server is at its limit of ICMP errors, so its silence proves nothing; check with reply or expect if the port answers")}
 
-func passesBySilence(probe *health.Probe) bool {
+func passesBySilence(probe *health.TargetCheck) bool {
 	p, is := probe.Check.Protocol.(*health.UDP)
 	return is && !wantsReply(p) || testsUDPPath(probe)
 }
@@ -98,7 +98,7 @@ func nextRunBy(c *health.Check, now time.Time) time.Time {
 
 // admit returns nil if the probe may send its datagram. An urgent one does not wait for the
 // end of its rest.
-func (c *closedPorts) admit(p *health.Probe, urgent bool, now time.Time) error {
+func (c *closedPorts) admit(p *health.TargetCheck, urgent bool, now time.Time) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.sweepLocked(now)
@@ -131,7 +131,7 @@ func (c *closedPorts) admit(p *health.Probe, urgent bool, now time.Time) error {
 
 // record takes the end of a run that was admitted at start, and returns the error that
 // counts. silent says that the run passed because nothing came.
-func (c *closedPorts) record(p *health.Probe, err error, silent bool, start, now time.Time) error {
+func (c *closedPorts) record(p *health.TargetCheck, err error, silent bool, start, now time.Time) error {
 	errno, _ := errors.AsType[syscall.Errno](err)
 	refused := errno == syscall.ECONNREFUSED || errno == syscall.EHOSTUNREACH || errno == syscall.EACCES // a firewall sends the last two
 	c.mu.Lock()
@@ -158,7 +158,7 @@ func (c *closedPorts) record(p *health.Probe, err error, silent bool, start, now
 	return nil
 }
 
-func (c *closedPorts) closeLocked(p *health.Probe, refusal syscall.Errno, now time.Time) {
+func (c *closedPorts) closeLocked(p *health.TargetCheck, refusal syscall.Errno, now time.Time) {
 	h := c.hosts[p.Target.Addr()]
 	if h == nil {
 		if c.hosts == nil {

@@ -38,7 +38,7 @@ func newNeighbour(t *testing.T) testnet.Namespace {
 	return there
 }
 
-func silentProbe(target string, interval time.Duration) *health.Probe {
+func silentProbe(target string, interval time.Duration) *health.TargetCheck {
 	return changed(probe("udp", target, &health.UDP{}), func(c *health.Check) {
 		c.Interval, c.Timeout, c.Fall, c.Rise = interval, interval, 3, 2
 	})
@@ -93,7 +93,7 @@ func (l *limitedServer) refuses(port netip.AddrPort) bool {
 
 func (l *limitedServer) exchange(s *session) error {
 	pl := *s.plan
-	pl.open = func(context.Context, *health.Probe, string, uint16, time.Time) (net.Conn, error) {
+	pl.open = func(context.Context, *health.TargetCheck, string, uint16, time.Time) (net.Conn, error) {
 		if l.refuses(s.Probe.Target) {
 			return nil, syscall.ECONNREFUSED
 		}

@@ -16,7 +16,7 @@ import (
 
 // pipeTo returns an opener whose connections are served in memory. Each write is one datagram.
 func pipeTo(handle func(net.Conn)) opener {
-	return func(_ context.Context, _ *health.Probe, _ string, _ uint16, deadline time.Time) (net.Conn, error) {
+	return func(_ context.Context, _ *health.TargetCheck, _ string, _ uint16, deadline time.Time) (net.Conn, error) {
 		client, server := net.Pipe()
 		go handle(server)
 		return client, client.SetDeadline(deadline)

@@ -14,9 +14,9 @@ import (
 
 // An opener connects to a port of the probe's target by "tcp" or "udp". The connection
 // keeps the deadline.
-type opener func(ctx context.Context, p *health.Probe, network string, port uint16, deadline time.Time) (net.Conn, error)
+type opener func(ctx context.Context, p *health.TargetCheck, network string, port uint16, deadline time.Time) (net.Conn, error)
 
-func (pl *plan) openSocket(ctx context.Context, p *health.Probe, network string, port uint16, deadline time.Time) (net.Conn, error) {
+func (pl *plan) openSocket(ctx context.Context, p *health.TargetCheck, network string, port uint16, deadline time.Time) (net.Conn, error) {
 	kind, protocol := unix.SOCK_STREAM, unix.IPPROTO_TCP
 	if network == "udp" {
 		kind, protocol = unix.SOCK_DGRAM, unix.IPPROTO_UDP

@@ -53,7 +53,7 @@ func FuzzAnswers(f *testing.F) {
 	f.Fuzz(func(t *testing.T, which uint8, answer []byte) {
 		p := probes[int(which)%len(probes)]
 		pl := newPlan(p.Check)
-		pl.open = func(context.Context, *health.Probe, string, uint16, time.Time) (net.Conn, error) {
+		pl.open = func(context.Context, *health.TargetCheck, string, uint16, time.Time) (net.Conn, error) {
 			return recording{bytes.NewReader(answer)}, nil
 		}
 		r := pl.run(t.Context(), p, new(history))

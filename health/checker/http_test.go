@@ -22,7 +22,7 @@ func serveNginx(t *testing.T) server {
 func TestHTTPWithNginx(t *testing.T) {
 	newSite(t)
 	nginx := serveNginx(t)
-	get := func(p health.HTTP) *health.Probe { return probe("http", ":8080", &p) }
+	get := func(p health.HTTP) *health.TargetCheck { return probe("http", ":8080", &p) }
 	for _, p := range []health.HTTP{
 		{Expect: "^OK$", Reject: "error"},
 		{Expect: `^(?!error)\w++$`},
@@ -80,7 +80,9 @@ func TestCompleteAnswerEndsWithAReset(t *testing.T) {
 func TestHTTPSWithNginx(t *testing.T) {
 	newSite(t)
 	nginx := serveNginx(t)
-	get := func(port string, tls *health.TLS) *health.Probe { return probe("https", port, &health.HTTP{TLS: tls}) }
+	get := func(port string, tls *health.TLS) *health.TargetCheck {
+		return probe("https", port, &health.HTTP{TLS: tls})
+	}
 	good := verifying("good").CA
 
 	passes(t, probe("https", ":443", &health.HTTP{Path: "/echo", Host: "www.test:8443", Expect: "sni=www.test "}))
@@ -108,7 +110,7 @@ func TestHTTPSWithNginx(t *testing.T) {
 func TestProxyWithTinyproxy(t *testing.T) {
 	newLargeSite(t)
 	nginx := serveNginx(t)
-	get := func(url, expect string) *health.Probe {
+	get := func(url, expect string) *health.TargetCheck {
 		return probe("http_proxy", ":3128", &health.HTTP{Path: url, Expect: expect, Follow: true})
 	}
 	proxy := serve(t, get("http://127.0.0.2/echo", "host=127.0.0.2"), "exec tinyproxy -d -c tinyproxy.conf")
@@ -118,7 +120,7 @@ func TestProxyWithTinyproxy(t *testing.T) {
 	fails(t, get("http://127.0.0.2:1/", ""), "500")
 	fails(t, get("https://127.0.0.2:444/", ""), "^CONNECT.*403")
 
-	login := func(url, password, expect string) *health.Probe {
+	login := func(url, password, expect string) *health.TargetCheck {
 		return probe("http_proxy", ":3129", &health.HTTP{Path: url, User: "ann", Password: password, Expect: expect})
 	}
 	serve(t, login("http://127.0.0.2/", "sesame", ""), "(sed s/3128/3129/ tinyproxy.conf; echo BasicAuth ann sesame) >login.conf; exec tinyproxy -d -c login.conf")

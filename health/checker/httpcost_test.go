@@ -14,7 +14,7 @@ import (
 func BenchmarkPlainHTTP(b *testing.B) {
 	p := probe("http", ":80", &health.HTTP{})
 	pl, h := newPlan(p.Check), &history{machine: new(machine)}
-	pl.open = func(context.Context, *health.Probe, string, uint16, time.Time) (net.Conn, error) {
+	pl.open = func(context.Context, *health.TargetCheck, string, uint16, time.Time) (net.Conn, error) {
 		return recording{strings.NewReader(nginxResponse)}, nil
 	}
 	b.ReportAllocs()

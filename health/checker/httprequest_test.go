@@ -19,7 +19,7 @@ import (
 	"saru/internal/checkspec"
 )
 
-func withProxy(version string, p *health.Probe) *health.Probe {
+func withProxy(version string, p *health.TargetCheck) *health.TargetCheck {
 	return changed(p, func(c *health.Check) { c.ProxyProtocol = version })
 }
 
@@ -29,7 +29,7 @@ func TestRequestsWithNginx(t *testing.T) {
 	for _, way := range []struct {
 		kind, port, version string
 	}{{"http", ":8080", "1.1"}, {"https", ":8443", "1.1"}, {"http", ":8081", "2.0"}, {"https", ":8443", "2.0"}} {
-		request := func(p health.HTTP) *health.Probe {
+		request := func(p health.HTTP) *health.TargetCheck {
 			p.HTTP2 = way.version == "2.0"
 			return probe(way.kind, way.port, &p)
 		}
@@ -113,7 +113,7 @@ func TestProxyProtocolWithNginx(t *testing.T) {
 	for _, version := range []string{"v1", "v2"} {
 		fromOther := changed(probe("http", ":8082", &health.HTTP{Path: "/client", Expect: "^127.0.0.9 to 127.0.0.1:8082$"}),
 			func(c *health.Check) { c.Source = netip.MustParseAddr("127.0.0.9") })
-		for _, p := range []*health.Probe{
+		for _, p := range []*health.TargetCheck{
 			probe("connect", ":8082", &health.Plain{}),
 			fromOther,
 			probe("http", "[::1]:8082", &health.HTTP{Path: "/client", Expect: "^::1 to ::1:8082$"}),

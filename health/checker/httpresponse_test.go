@@ -90,7 +90,7 @@ func TestResponseOfNginxIsUsual(t *testing.T) {
 func TestPassingHTTPCheckConnectsOnce(t *testing.T) {
 	p := probe("http", ":8080", &health.HTTP{})
 	pl, h, connections := newPlan(p.Check), new(history), 0
-	pl.open = func(context.Context, *health.Probe, string, uint16, time.Time) (net.Conn, error) {
+	pl.open = func(context.Context, *health.TargetCheck, string, uint16, time.Time) (net.Conn, error) {
 		connections++
 		return recording{strings.NewReader(nginxResponse)}, nil
 	}

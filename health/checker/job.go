@@ -9,7 +9,7 @@ import (
 
 // A Job is a probe that runs once in each of its intervals.
 type Job struct {
-	Probe *health.Probe
+	Probe *health.TargetCheck
 
 	// Phase shifts the runs by this part of the interval, from 0 to below 1. The times
 	// follow from the probe's ID and the wall clock, so two directors with phases 0 and

@@ -91,12 +91,12 @@ const (
 )
 
 // probe returns a probe of the target, whose address is 127.0.0.1 if it is left out.
-func probe(kind, target string, p health.Protocol) *health.Probe {
+func probe(kind, target string, p health.Protocol) *health.TargetCheck {
 	if target[0] == ':' {
 		target = "127.0.0.1" + target
 	}
 	c := &health.Check{Name: "test", Kind: kind, Protocol: p, Interval: time.Second, Timeout: patient}
-	result, err := c.Probe(netip.MustParseAddrPort(target), health.ServiceID{})
+	result, err := c.ForTarget(netip.MustParseAddrPort(target), health.ServiceID{})
 	if err != nil {
 		panic(err)
 	}
@@ -104,23 +104,23 @@ func probe(kind, target string, p health.Protocol) *health.Probe {
 }
 
 // changed returns a copy of the probe with a changed check.
-func changed(p *health.Probe, change func(*health.Check)) *health.Probe {
+func changed(p *health.TargetCheck, change func(*health.Check)) *health.TargetCheck {
 	q := *p
 	q.Check = new(*p.Check)
 	change(q.Check)
 	return &q
 }
 
-func inHaste(p *health.Probe) *health.Probe {
+func inHaste(p *health.TargetCheck) *health.TargetCheck {
 	return changed(p, func(c *health.Check) { c.Timeout = hasty })
 }
 
-func passes(t *testing.T, p *health.Probe) Result {
+func passes(t *testing.T, p *health.TargetCheck) Result {
 	t.Helper()
 	return ends(t, p, Passed, "")
 }
 
-func fails(t *testing.T, p *health.Probe, cause string) Result {
+func fails(t *testing.T, p *health.TargetCheck, cause string) Result {
 	t.Helper()
 	if strings.Contains(cause, silence) {
 		p = inHaste(p)
@@ -129,7 +129,7 @@ func fails(t *testing.T, p *health.Probe, cause string) Result {
 }
 
 // ends runs the probe. The cause is a regular expression.
-func ends(t *testing.T, p *health.Probe, want Outcome, cause string) Result {
+func ends(t *testing.T, p *health.TargetCheck, want Outcome, cause string) Result {
 	t.Helper()
 	r := Run(t.Context(), p)
 	t.Logf("%s %v: %s", p.Check.Kind, r.Outcome, r.Cause)

@@ -22,7 +22,7 @@ func isPathError(err error) bool {
 }
 
 // testsUDPPath reports whether a probe learns of a closed port only by an ICMP error.
-func testsUDPPath(p *health.Probe) bool {
+func testsUDPPath(p *health.TargetCheck) bool {
 	_, is := p.Check.Protocol.(*health.Path)
 	return is && p.Service.Protocol == "udp"
 }

@@ -30,7 +30,7 @@ type plan struct {
 func newPlan(c *health.Check) *plan {
 	pl := new(plan)
 	pl.open = pl.openSocket
-	filled, hasSecretFiles, err := checkspec.WithStandIns(c)
+	filled, hasSecretFiles, err := checkspec.WithDummySecrets(c)
 	if err == nil {
 		if pl.exchange = pl.prepare(filled); pl.exchange == nil {
 			err = fmt.Errorf("unknown kind of check %q", c.Kind)
@@ -39,7 +39,7 @@ func newPlan(c *health.Check) *plan {
 	if err != nil {
 		return &plan{exchange: func(*session) error { return localError{err} }}
 	}
-	if pl.speaksFirst = speaksFirst(c); checkspec.TakesConnects(c) {
+	if pl.speaksFirst = speaksFirst(c); checkspec.AllowsPlainConnects(c) {
 		pl.connects = c.Connects
 	}
 	if c.ProxyProtocol != "" {

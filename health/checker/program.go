@@ -48,7 +48,7 @@ func summary(output string) string {
 }
 
 // ldirectordArguments follows check_external of ldirectord 4.12.0.
-func ldirectordArguments(p *health.Probe) []string {
+func ldirectordArguments(p *health.TargetCheck) []string {
 	virtual := fmt.Sprint(p.Service.Mark)
 	if p.Service.Addr.IsValid() {
 		virtual = bracketed(p.Service.Addr.Addr())

@@ -11,7 +11,7 @@ import (
 	"saru/test/testnet"
 )
 
-func script(text string, p health.Program) *health.Probe {
+func script(text string, p health.Program) *health.TargetCheck {
 	p.Run = "sh -c '" + text + "' sh"
 	return probe("program", "[2001:db8::1]:8080", &p)
 }

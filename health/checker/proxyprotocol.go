@@ -15,7 +15,7 @@ import (
 // withProxyHeader returns an opener that begins each TCP connection with the header of
 // the PROXY protocol. FTP's data connections get none, since servers expect none there.
 func withProxyHeader(open opener) opener {
-	return func(ctx context.Context, p *health.Probe, network string, port uint16, deadline time.Time) (net.Conn, error) {
+	return func(ctx context.Context, p *health.TargetCheck, network string, port uint16, deadline time.Time) (net.Conn, error) {
 		conn, err := open(ctx, p, network, port, deadline)
 		if err != nil || network != "tcp" || p.Check.Kind == "ftp" && port != p.Target.Port() {
 			return conn, err

@@ -17,7 +17,7 @@ import (
 func TestEndlessBodyEndsAtTheTimeoutOrWhenCanceled(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	endless := func(begun func()) *health.Probe {
+	endless := func(begun func()) *health.TargetCheck {
 		return probe("http", listen(t, func(conn net.Conn) {
 			_, err := io.WriteString(conn, "HTTP/1.1 200 OK\r\n\r\n")
 			for text := make([]byte, 1<<16); err == nil; begun() {

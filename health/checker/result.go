@@ -29,7 +29,7 @@ func (o Outcome) String() string { return [...]string{"inconclusive", "passed", 
 
 // A Result describes one run of a probe.
 type Result struct {
-	Probe    *health.Probe
+	Probe    *health.TargetCheck
 	Outcome  Outcome
 	Start    time.Time
 	Duration time.Duration

@@ -13,7 +13,7 @@ import (
 )
 
 // Run runs a probe once. If ctx ends first, the result is Inconclusive.
-func Run(ctx context.Context, p *health.Probe) Result {
+func Run(ctx context.Context, p *health.TargetCheck) Result {
 	return newPlan(p.Check).run(ctx, p, new(history))
 }
 
@@ -79,7 +79,7 @@ func (s *session) atEnd(cleanup func()) {
 
 func (s *session) overdue() bool { return time.Until(s.deadline) <= 0 }
 
-func (pl *plan) run(ctx context.Context, p *health.Probe, h *history) Result {
+func (pl *plan) run(ctx context.Context, p *health.TargetCheck, h *history) Result {
 	s := &session{plan: pl, Result: Result{Probe: p, Start: time.Now(), Requested: h.requested}, ctx: ctx, history: h, machine: h.machine}
 	if s.machine == nil {
 		s.machine = new(machine)

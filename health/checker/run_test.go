@@ -44,7 +44,7 @@ func listen(t *testing.T, handle func(net.Conn)) string {
 func ignore(conn net.Conn) { io.Copy(io.Discard, conn) }
 
 // dialogues returns a probe of each kind that judges an answer over TCP.
-func dialogues(target string) (probes []*health.Probe) {
+func dialogues(target string) (probes []*health.TargetCheck) {
 	add := func(kinds string, p health.Protocol) {
 		for kind := range strings.FieldsSeq(kinds) {
 			if kind != "oracle" || hasOracle {
@@ -74,19 +74,19 @@ func dialogues(target string) (probes []*health.Probe) {
 	return probes
 }
 
-func datagrams(target string) []*health.Probe {
-	return []*health.Probe{
+func datagrams(target string) []*health.TargetCheck {
+	return []*health.TargetCheck{
 		probe("udp", target, &health.UDP{Expect: "fine"}), probe("dns", target, &health.DNS{}), probe("sip", target, &health.SIP{}),
 		probe("radius", target, &health.RADIUS{User: "ann", Password: password, Secret: wrong}),
 	}
 }
 
 // everyKind returns a probe of each kind that uses the network.
-func everyKind(target string) []*health.Probe {
+func everyKind(target string) []*health.TargetCheck {
 	return append(append(dialogues(target), datagrams(target)...), probe("connect", target, &health.Plain{}), probe("ping", target, &health.Ping{Tries: 2}))
 }
 
-func concurrently(probes []*health.Probe, do func(*health.Probe)) {
+func concurrently(probes []*health.TargetCheck, do func(*health.TargetCheck)) {
 	var runs sync.WaitGroup
 	for _, p := range probes {
 		runs.Go(func() { do(p) })
@@ -111,7 +111,7 @@ func TestBrokenServersFailAndLeakNothing(t *testing.T) {
 		}
 	}
 	for name, c := range map[string]struct {
-		probes []*health.Probe
+		probes []*health.TargetCheck
 		cause  string
 	}{
 		"no route":    {everyKind("198.51.100.1:1"), "network is unreachable$"},
@@ -125,7 +125,7 @@ func TestBrokenServersFailAndLeakNothing(t *testing.T) {
 			defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
 			defer debug.SetGCPercent(debug.SetGCPercent(-1)) // finalizers would close leaked sockets
 			before := openFiles(t)
-			concurrently(c.probes, func(p *health.Probe) {
+			concurrently(c.probes, func(p *health.TargetCheck) {
 				if r := fails(t, p, c.cause); r.Duration >= patient {
 					t.Errorf("%s went on for %v", p.Check.Kind, r.Duration)
 				}
@@ -164,10 +164,10 @@ func TestMarkAndInterfaceChooseTheRoute(t *testing.T) {
 	needNamespaces(t)
 	must(t, ip("rule add fwmark 7 prohibit"))
 	defer ip("rule del fwmark 7")
-	concurrently(everyKind("192.0.2.1:1"), func(p *health.Probe) {
+	concurrently(everyKind("192.0.2.1:1"), func(p *health.TargetCheck) {
 		fails(t, changed(p, func(c *health.Check) { c.Mark = 7 }), "permission denied")
 	})
-	concurrently(everyKind("198.51.100.1:1"), func(p *health.Probe) {
+	concurrently(everyKind("198.51.100.1:1"), func(p *health.TargetCheck) {
 		fails(t, changed(p, func(c *health.Check) { c.Interface = "void" }), silence)
 	})
 }
@@ -183,7 +183,7 @@ func TestEchoedPasswordsAreHidden(t *testing.T) {
 			}
 		})
 		probes := dialogues(server)
-		first := slices.IndexFunc(probes, func(p *health.Probe) bool { return p.Check.Kind == kind })
+		first := slices.IndexFunc(probes, func(p *health.TargetCheck) bool { return p.Check.Kind == kind })
 		fails(t, probes[first], `unknown command  .*\*\*\*`)
 	}
 }

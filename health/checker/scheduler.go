@@ -29,7 +29,7 @@ type Scheduler struct {
 	mu      sync.Mutex
 	ctx     context.Context // nil before Run
 	waiting []Job           // These jobs get their timers in Run, so that they do not delay a start.
-	entries map[health.ProbeID]*entry
+	entries map[health.TargetCheckID]*entry
 }
 
 // An entry exists while its probe is in the set, is requested, or runs.
@@ -45,7 +45,7 @@ type entry struct {
 // NewScheduler returns a Scheduler without jobs. It calls report with every result:
 // in order for one probe, concurrently for different ones. report may call the Scheduler.
 func NewScheduler(report func(Result)) *Scheduler {
-	s := &Scheduler{report: report, prepare: newPlan, ready: make(chan struct{}), entries: map[health.ProbeID]*entry{}}
+	s := &Scheduler{report: report, prepare: newPlan, ready: make(chan struct{}), entries: map[health.TargetCheckID]*entry{}}
 	s.LimitPrograms(defaultPrograms)
 	return s
 }
@@ -68,7 +68,7 @@ func (s *Scheduler) Set(jobs []Job) {
 
 func (s *Scheduler) setLocked(jobs []Job) {
 	plans := map[*health.Check]*plan{}
-	wanted := make(map[health.ProbeID]bool, len(jobs))
+	wanted := make(map[health.TargetCheckID]bool, len(jobs))
 	var queue time.Duration
 	for _, job := range jobs {
 		wanted[job.Probe.ID] = true
@@ -91,7 +91,7 @@ func (s *Scheduler) setLocked(jobs []Job) {
 
 // RunNow runs a probe once, whether it is in the set or not. If the probe is running,
 // the run follows that one. Calls that wait for the same run share its result.
-func (s *Scheduler) RunNow(p *health.Probe) {
+func (s *Scheduler) RunNow(p *health.TargetCheck) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	e := s.entryLocked(p, map[*health.Check]*plan{})
@@ -129,7 +129,7 @@ func (s *Scheduler) Ready() <-chan struct{} { return s.ready }
 
 func (s *Scheduler) String() string { return "checks" }
 
-func (s *Scheduler) entryLocked(p *health.Probe, plans map[*health.Check]*plan) *entry {
+func (s *Scheduler) entryLocked(p *health.TargetCheck, plans map[*health.Check]*plan) *entry {
 	if s.entries[p.ID] == nil {
 		if plans[p.Check] == nil {
 			plans[p.Check] = s.prepare(p.Check)
@@ -200,7 +200,7 @@ func (s *Scheduler) work(e *entry) {
 	s.mu.Unlock()
 }
 
-func (s *Scheduler) run(e *entry, p *health.Probe, requested bool) Result {
+func (s *Scheduler) run(e *entry, p *health.TargetCheck, requested bool) Result {
 	if _, is := p.Check.Protocol.(*health.Program); is {
 		release := s.programs.take(e.history.hung)
 		defer release()

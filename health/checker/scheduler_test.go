@@ -16,12 +16,12 @@ import (
 type recorder struct {
 	*Scheduler
 	mu      sync.Mutex
-	results map[*health.Probe][]Result
+	results map[*health.TargetCheck][]Result
 }
 
 // schedule runs jobs until the test ends. Unless instead is nil, it replaces the checks.
 func schedule(t *testing.T, jobs []Job, instead exchange) *recorder {
-	r := &recorder{results: map[*health.Probe][]Result{}}
+	r := &recorder{results: map[*health.TargetCheck][]Result{}}
 	r.Scheduler = NewScheduler(func(result Result) {
 		r.mu.Lock()
 		defer r.mu.Unlock()

@@ -23,7 +23,7 @@ func secretFile(t *testing.T, secret string) string {
 }
 
 // withSecret makes the file the meaning of "${it}".
-func withSecret(p *health.Probe, path string) *health.Probe {
+func withSecret(p *health.TargetCheck, path string) *health.TargetCheck {
 	return changed(p, func(c *health.Check) { c.SecretFiles = &map[string]string{"it": path} })
 }
 
@@ -89,10 +89,10 @@ func TestEchoedSecretsAreHidden(t *testing.T) {
 		n, _ := conn.Read(request)
 		fmt.Fprintf(conn, "HTTP/1.1 500 %s\r\n\r\n", strings.Join(strings.Fields(string(request[:n])), " "))
 	})
-	complain := func(arguments string, env ...string) *health.Probe {
+	complain := func(arguments string, env ...string) *health.TargetCheck {
 		return probe("program", ":0", &health.Program{Run: `sh -c 'echo "$* $DB"; false' sh ` + arguments, Env: env})
 	}
-	for _, p := range []*health.Probe{
+	for _, p := range []*health.TargetCheck{
 		complain("redis://ann:sesame@db.test/"),
 		complain("redis://:sesame%2F1@db.test/"),
 		complain("-u ann:sesame"),

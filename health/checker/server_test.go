@@ -66,11 +66,11 @@ func verifying(name string) *health.TLS {
 type server struct {
 	t       *testing.T
 	pid     int
-	healthy *health.Probe
+	healthy *health.TargetCheck
 }
 
 // serve runs a shell script in the site, and waits until the probe passes.
-func serve(t *testing.T, healthy *health.Probe, script string) server {
+func serve(t *testing.T, healthy *health.TargetCheck, script string) server {
 	t.Helper()
 	log, err := os.CreateTemp(site, "log")
 	must(t, err)
@@ -98,7 +98,7 @@ func serve(t *testing.T, healthy *health.Probe, script string) server {
 }
 
 // hangAndDie stops the server, continues it and kills it. The probes must follow.
-func (s server) hangAndDie(others ...*health.Probe) {
+func (s server) hangAndDie(others ...*health.TargetCheck) {
 	s.t.Helper()
 	for _, stage := range []struct {
 		signal syscall.Signal

@@ -11,7 +11,7 @@ import (
 
 func TestTCPWithRedis(t *testing.T) {
 	newSite(t)
-	ask := func(send, expect string) *health.Probe {
+	ask := func(send, expect string) *health.TargetCheck {
 		return probe("tcp", ":6379", &health.TCP{Send: send, Expect: expect})
 	}
 	redis := serve(t, ask("PING\n", `^\+PONG$`), "exec redis-server --rename-command AUTH LOGIN")
@@ -39,7 +39,7 @@ func TestSMTPWithExim(t *testing.T) {
 func TestMailboxesWithDovecot(t *testing.T) {
 	newLargeSite(t)
 	dovecot := serve(t, probe("pop", ":110", &health.Mailbox{}), "exec dovecot -F -c dovecot.conf")
-	var logins []*health.Probe
+	var logins []*health.TargetCheck
 	for kind, port := range map[string]string{"pop": ":110", "pops": ":995", "imap": ":143", "imaps": ":993"} {
 		passes(t, probe(kind, port, &health.Mailbox{}))
 		logins = append(logins, probe(kind, port, &health.Mailbox{User: "ann", Password: password}))
@@ -101,7 +101,7 @@ func TestFTPWithVsftpd(t *testing.T) {
 func TestLDAPWithSlapd(t *testing.T) {
 	newLargeSite(t)
 	const ann = "cn=ann,o=test"
-	search := func(p health.LDAP) *health.Probe { return probe("ldap", ":389", &p) }
+	search := func(p health.LDAP) *health.TargetCheck { return probe("ldap", ":389", &p) }
 	slapd := serve(t, search(health.LDAP{User: ann, Password: password, Base: "o=test", Expect: "^o=test$"}), `
 		printf 'dn: o=test\nobjectClass: organization\n' | slapadd -f slapd.conf
 		exec slapd -d 0 -f slapd.conf -h 'ldap:/// ldaps:///'`)
@@ -116,7 +116,7 @@ func TestLDAPWithSlapd(t *testing.T) {
 
 func TestDNSWithUnbound(t *testing.T) {
 	newLargeSite(t)
-	ask := func(p health.DNS) *health.Probe { return probe("dns", ":53", &p) }
+	ask := func(p health.DNS) *health.TargetCheck { return probe("dns", ":53", &p) }
 	unbound := serve(t, ask(health.DNS{Type: "SOA"}), `
 		seq -f 'local-data: "truncated.test. TXT text%g"' 99 >>unbound.conf
 		exec unbound -d -c $PWD/unbound.conf`)
@@ -146,7 +146,7 @@ func TestDNSWithUnbound(t *testing.T) {
 // The server takes each user's name with an exclamation mark as the password.
 func TestRADIUSWithFreeRADIUS(t *testing.T) {
 	newLargeSite(t)
-	login := func(user, password, secret string) *health.Probe {
+	login := func(user, password, secret string) *health.TargetCheck {
 		return probe("radius", ":1812", &health.RADIUS{User: user, Password: password, Secret: secret})
 	}
 	radius := serve(t, login("ann", "ann!", "shared"), "exec freeradius -f -l stdout -d $PWD")

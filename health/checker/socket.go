@@ -30,7 +30,7 @@ type socket struct {
 }
 
 // newSocket returns a socket for a port of the probe's target, with the check's options.
-func newSocket(p *health.Probe, kind, protocol int, port uint16) (socket, error) {
+func newSocket(p *health.TargetCheck, kind, protocol int, port uint16) (socket, error) {
 	peer := newSockaddr(p.Target.Addr(), port)
 	fd, _, errno := unix.RawSyscall(unix.SYS_SOCKET, uintptr(peer.family()), uintptr(kind|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC), uintptr(protocol))
 	if errno != 0 {

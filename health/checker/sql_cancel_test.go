@@ -16,7 +16,7 @@ import (
 )
 
 // hasRow reports whether a query passes, and fails the test if it does not just lack a row.
-func hasRow(t *testing.T, p *health.Probe) bool {
+func hasRow(t *testing.T, p *health.TargetCheck) bool {
 	r := Run(t.Context(), p)
 	if r.Outcome != Passed && !strings.HasSuffix(r.Cause, errNoRow.Error()) {
 		t.Fatal(r.Cause)
@@ -25,7 +25,7 @@ func hasRow(t *testing.T, p *health.Probe) bool {
 }
 
 // testCanceledQuery cancels a run, as a reload does, once the query active has a row.
-func testCanceledQuery(t *testing.T, blocked, active *health.Probe) {
+func testCanceledQuery(t *testing.T, blocked, active *health.TargetCheck) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var run sync.WaitGroup
 	run.Go(func() { Run(ctx, changed(blocked, func(c *health.Check) { c.Timeout = time.Hour })) })
@@ -62,7 +62,7 @@ func rewritingProxy(t *testing.T, pairs ...string) string {
 }
 
 // testMySQLQueries needs a server with InnoDB.
-func testMySQLQueries(t *testing.T, query func(string) *health.Probe) {
+func testMySQLQueries(t *testing.T, query func(string) *health.TargetCheck) {
 	for _, statement := range []string{
 		"CREATE TABLE beat (n int PRIMARY KEY) ENGINE=InnoDB", "INSERT INTO beat VALUES (1)",
 		"CREATE PROCEDURE broken() BEGIN SELECT 1; SELECT * FROM missing; END",
@@ -74,7 +74,7 @@ func testMySQLQueries(t *testing.T, query func(string) *health.Probe) {
 	fails(t, query("CALL broken()"), "^query.*missing")
 	fails(t, query("SELECT (SELECT 1 UNION SELECT n) FROM (SELECT 1 AS n UNION SELECT 2) AS second_row_fails"), "more than 1 row")
 
-	running := func(text string) *health.Probe {
+	running := func(text string) *health.TargetCheck {
 		return query("SELECT 1 FROM information_schema.processlist WHERE info LIKE '" + text + "%'")
 	}
 	ctx, release := context.WithCancel(t.Context())
@@ -86,7 +86,7 @@ func testMySQLQueries(t *testing.T, query func(string) *health.Probe) {
 
 	const locking = "SELECT n FROM beat FOR UPDATE"
 	for name, c := range map[string]struct {
-		probe *health.Probe
+		probe *health.TargetCheck
 		hung  bool
 	}{
 		"directly":                      {probe: query(locking)},
@@ -106,7 +106,7 @@ func testMySQLQueries(t *testing.T, query func(string) *health.Probe) {
 }
 
 // testPostgresIgnoresTheEnvironment sets what psql's users have in their shells.
-func testPostgresIgnoresTheEnvironment(t *testing.T, healthy *health.Probe) {
+func testPostgresIgnoresTheEnvironment(t *testing.T, healthy *health.TargetCheck) {
 	home := t.TempDir()
 	must(t, os.Mkdir(home+"/.postgresql", 0o700))
 	must(t, os.WriteFile(home+"/.postgresql/root.crt", nil, 0o600))

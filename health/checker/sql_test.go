@@ -15,15 +15,15 @@ import (
 )
 
 // database returns a function that makes probes with the right login.
-func database(kind, port string) func(query string) *health.Probe {
-	return func(query string) *health.Probe {
+func database(kind, port string) func(query string) *health.TargetCheck {
+	return func(query string) *health.TargetCheck {
 		return probe(kind, port, &health.SQL{User: "ann", Password: password, Database: "shop", Query: query})
 	}
 }
 
 // testDatabase needs a server that has the expired certificate.
-func testDatabase(t *testing.T, query func(string) *health.Probe) {
-	login := func(change func(*health.SQL)) *health.Probe {
+func testDatabase(t *testing.T, query func(string) *health.TargetCheck) {
+	login := func(change func(*health.SQL)) *health.TargetCheck {
 		p := query("")
 		change(p.Check.Protocol.(*health.SQL))
 		return p

@@ -9,7 +9,7 @@ import (
 	"saru/health"
 )
 
-func inSteps(target string, tls *health.TLS, steps ...health.Step) *health.Probe {
+func inSteps(target string, tls *health.TLS, steps ...health.Step) *health.TargetCheck {
 	return probe("tcp", target, &health.TCP{Steps: &steps, TLS: tls})
 }
 
@@ -20,7 +20,7 @@ func TestStepsWithRedis(t *testing.T) {
 	right := secretFile(t, password)
 	redis := serve(t, withSecret(inSteps(":6379", nil, login, ping), right),
 		"exec redis-server --requirepass '"+password+"' --tls-port 6380 --tls-cert-file good.pem --tls-key-file good.pem --tls-auth-clients no")
-	secure := func(steps ...health.Step) *health.Probe {
+	secure := func(steps ...health.Step) *health.TargetCheck {
 		return withSecret(inSteps(":6380", verifying("good"), append([]health.Step{login}, steps...)...), right)
 	}
 	info := health.Step{Send: "INFO replication\r\n", Expect: "^connected_slaves:0$"}

@@ -31,8 +31,8 @@ func setGlobalSysctl(t *testing.T, name string, value int) {
 	t.Cleanup(func() { must(t, testnet.Within(firstNamespace, func() error { return os.WriteFile(path, old, 0) })) })
 }
 
-func overflowProbes(target string) []*health.Probe {
-	return []*health.Probe{
+func overflowProbes(target string) []*health.TargetCheck {
+	return []*health.TargetCheck{
 		probe("connect", target, &health.Plain{}), probe("http", target, &health.HTTP{}), probe("pgsql", target, &health.SQL{User: "ann"}),
 		probe("udp", target, &health.UDP{}), probe("dns", target, &health.DNS{}), probe("ping", target, &health.Ping{}),
 		probe("program", target, &health.Program{Run: "false"}),
@@ -48,7 +48,7 @@ func TestFullNeighbourTableExplainsOnlyTargetsWithoutAnEntry(t *testing.T) {
 		{"ipv4", shortage.Neighbours4, "10.7.0.", "10.8.0."}, {"ipv6", shortage.Neighbours6, "2001:db8:7::", "2001:db8:8::"},
 	} {
 		at := func(addr string) string { return netip.AddrPortFrom(netip.MustParseAddr(addr), 1).String() }
-		connect := func(addr string) *health.Probe { return probe("connect", at(addr), &health.Plain{}) }
+		connect := func(addr string) *health.TargetCheck { return probe("connect", at(addr), &health.Plain{}) }
 		testnet.Await(t, "the link works", func() bool { return Run(t.Context(), inHaste(connect(c.prefix+"2"))).Answered })
 
 		// The host .8 has died while it had an entry, and .9 has none. Each is a router too.

@@ -61,7 +61,7 @@ func Check(out io.Writer, s *settings.Settings) error {
 
 // warnOfSecretFiles names the checks that could not run for lack of a secret. That is no
 // error: the file may come later, or the daemon may have more rights than this command.
-func warnOfSecretFiles(out io.Writer, probes []*health.Probe) {
+func warnOfSecretFiles(out io.Writer, probes []*health.TargetCheck) {
 	seen := map[string]bool{}
 	for _, p := range probes {
 		if seen[p.Check.Name] {

@@ -25,7 +25,7 @@ func TestAdvice(t *testing.T) {
 		{health.Virtual{Scheduler: "dh"}, true, true, "expire_nodest_conn"},
 		{health.Virtual{ID: health.ServiceID{Protocol: "udp"}}, false, true, ""},
 	} {
-		s := health.Service{Virtual: c.virtual, Servers: []health.Server{{Quiesce: c.quiesce, Probes: []*health.Probe{{}}}}}
+		s := health.Service{Virtual: c.virtual, Servers: []health.Server{{Quiesce: c.quiesce, Probes: []*health.TargetCheck{{}}}}}
 		got := advise(&health.Config{Services: []health.Service{s, s}}, func(string) bool { return c.sysctlOff })
 		if len(got) != min(len(c.want), 1) || !strings.Contains(strings.Join(got, ""), c.want) {
 			t.Errorf("%+v: %q", c, got)
@@ -41,7 +41,7 @@ func TestCheckNamesUnusableSecretFiles(t *testing.T) {
 	s := new(settings.Settings)
 	for _, path := range []string{good, missing} {
 		c := &health.Check{Name: filepath.Base(path), Kind: "pop", Protocol: &health.Mailbox{User: "ann", PasswordFile: path}}
-		s.Probes = append(s.Probes, &health.Probe{Check: c}, &health.Probe{Check: c})
+		s.Probes = append(s.Probes, &health.TargetCheck{Check: c}, &health.TargetCheck{Check: c})
 	}
 	var out strings.Builder
 	_ = Check(&out, s) // it fails without IPVS

@@ -9,7 +9,7 @@
 //	  │ verdict            if most agree; a director that is outvoted misses the server
 //	core: record ◀──────▶  all directors keep the same version, as of drains and loads
 //	  │ health.State
-//	health.Service.Guarded applies orders, weights, quorum and fallback, and limits lone verdicts
+//	health.Service.GuardedEntry applies orders, weights, quorum and fallback, and limits lone verdicts
 //	  │ table ──────────▶  alerts, status
 //	keeper, writer         send the differences to the kernel, and audit it
 //	  ▼

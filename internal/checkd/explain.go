@@ -79,7 +79,7 @@ func (s *service) server(r health.Real, state, reason string) api.Server {
 	}
 }
 
-func (e *explainer) addChecks(r *api.Server, probes []*health.Probe) {
+func (e *explainer) addChecks(r *api.Server, probes []*health.TargetCheck) {
 	for _, p := range probes {
 		v := e.node.Probe(p.ID)
 		if v.Since.After(r.Since) {

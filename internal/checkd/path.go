@@ -9,18 +9,18 @@ import (
 	"saru/internal/clientpath"
 )
 
-func isPathProbe(p *health.Probe) bool {
+func isPathProbe(p *health.TargetCheck) bool {
 	_, is := p.Check.Protocol.(*health.Path)
 	return is
 }
 
 // addRemedy names the fault and the remedy of a server that fails a path check. While another
 // check fails too the server is probably just down, so only a claim on the address is named.
-func (e *explainer) addRemedy(r *api.Server, probes []*health.Probe) {
+func (e *explainer) addRemedy(r *api.Server, probes []*health.TargetCheck) {
 	if !slices.ContainsFunc(probes, isPathProbe) {
 		return
 	}
-	var failed *health.Probe
+	var failed *health.TargetCheck
 	var cause string
 	otherFails := false
 	for _, p := range probes {

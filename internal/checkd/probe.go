@@ -49,11 +49,11 @@ func Probe(ctx context.Context, out io.Writer, s *settings.Settings) error {
 }
 
 // uncheckedPaths returns a path probe for each server that could have one, and has none.
-func uncheckedPaths(c *health.Config) (probes []*health.Probe) {
-	prober := health.Prober{Check: &health.Check{Name: "path", Kind: "path", Protocol: new(health.Path), Interval: time.Second, Timeout: time.Second}}
+func uncheckedPaths(c *health.Config) (probes []*health.TargetCheck) {
+	prober := health.TargetCheckBuilder{Check: &health.Check{Name: "path", Kind: "path", Protocol: new(health.Path), Interval: time.Second, Timeout: time.Second}}
 	for _, service := range c.Services {
 		for _, server := range service.Servers {
-			if p, err := prober.ProbePath(server.Real, service.ID); err == nil && !slices.ContainsFunc(server.Probes, isPathProbe) {
+			if p, err := prober.ForPath(server.Real, service.ID); err == nil && !slices.ContainsFunc(server.Probes, isPathProbe) {
 				probes = append(probes, p)
 			}
 		}
@@ -81,7 +81,7 @@ func printUncheckedPaths(out io.Writer, results []checker.Result) {
 	}
 }
 
-func describeTarget(p *health.Probe) string {
+func describeTarget(p *health.TargetCheck) string {
 	if isPathProbe(p) {
 		return fmt.Sprintf("%v for %s", p.Target.Addr(), p.Service.Label())
 	}

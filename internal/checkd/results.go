@@ -11,7 +11,7 @@ import (
 // results keeps the last results of each probe, for "checkd explain".
 type results struct {
 	mu       sync.Mutex
-	probes   map[health.ProbeID]*history // nil for a probe that never ran here
+	probes   map[health.TargetCheckID]*history // nil for a probe that never ran here
 	outcomes [checker.Failed + 1]uint64
 }
 
@@ -21,10 +21,10 @@ type history struct {
 }
 
 // keep forgets all other probes.
-func (r *results) keep(probes []*health.Probe) {
+func (r *results) keep(probes []*health.TargetCheck) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	kept := make(map[health.ProbeID]*history, len(probes))
+	kept := make(map[health.TargetCheckID]*history, len(probes))
 	for _, p := range probes {
 		kept[p.ID] = r.probes[p.ID]
 	}
@@ -47,7 +47,7 @@ func (r *results) add(result *checker.Result) {
 	h.added++
 }
 
-func (r *results) of(id health.ProbeID) (last []api.Result) {
+func (r *results) of(id health.TargetCheckID) (last []api.Result) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if h := r.probes[id]; h != nil {

@@ -4,8 +4,8 @@ package checkspec
 
 import "saru/health"
 
-// OverTCP reports whether the check begins with a TCP connection to its target.
-func OverTCP(c *health.Check) bool {
+// UsesTCP reports whether the check begins with a TCP connection to its target.
+func UsesTCP(c *health.Check) bool {
 	switch p := c.Protocol.(type) {
 	case *health.Path, *health.Ping, *health.UDP, *health.RADIUS, *health.Program:
 		return false
@@ -17,10 +17,10 @@ func OverTCP(c *health.Check) bool {
 	return true
 }
 
-// TakesConnects reports whether plain connects can stand in for runs of the check. An
-// agent must be read each time.
-func TakesConnects(c *health.Check) bool {
-	return OverTCP(c) && c.Kind != "agent" && c.Kind != "connect"
+// AllowsPlainConnects reports whether plain TCP connects can stand in for runs of the check.
+// They cannot for an agent, which must be read each time.
+func AllowsPlainConnects(c *health.Check) bool {
+	return UsesTCP(c) && c.Kind != "agent" && c.Kind != "connect"
 }
 
 // List returns the elements of a list that may be missing.

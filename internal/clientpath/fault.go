@@ -41,7 +41,7 @@ const setARP = "sysctl -w net.ipv4.conf.all.arp_ignore=1 net.ipv4.conf.all.arp_a
 
 // Remedy returns the lines for a shell on the real server that repair the cause of a probe's
 // failure. What no command can do is a comment. Other causes and kinds of checks have no remedy.
-func Remedy(p *health.Probe, cause string) []string {
+func Remedy(p *health.TargetCheck, cause string) []string {
 	if _, is := p.Check.Protocol.(*health.Path); !is {
 		return nil
 	}

@@ -87,13 +87,13 @@ func (l *lan) listen(ns testnet.Namespace, protocol, host string) (socket io.Clo
 }
 
 // probe returns a probe of port 80. The tunnel is nil for direct routing.
-func (l *lan) probe(protocol string, virtual, server netip.Addr, tunnel *health.Tunnel) *health.Probe {
+func (l *lan) probe(protocol string, virtual, server netip.Addr, tunnel *health.Tunnel) *health.TargetCheck {
 	check := &health.Check{Kind: "path", Protocol: new(health.Path), Interval: 50 * time.Millisecond, Timeout: 200 * time.Millisecond}
 	service := health.ServiceID{Protocol: protocol, Addr: netip.AddrPortFrom(virtual, 80), IPv6: virtual.Is6()}
-	return &health.Probe{Check: check, Target: netip.AddrPortFrom(server, 80), Service: service, Tunnel: tunnel}
+	return &health.TargetCheck{Check: check, Target: netip.AddrPortFrom(server, 80), Service: service, Tunnel: tunnel}
 }
 
-func (l *lan) run(p *health.Probe) (fault Fault, err error) {
+func (l *lan) run(p *health.TargetCheck) (fault Fault, err error) {
 	err = testnet.Within(l.director, func() (err error) {
 		fault, err = l.prober.Run(l.Context(), p, true)
 		return err
@@ -103,7 +103,7 @@ func (l *lan) run(p *health.Probe) (fault Fault, err error) {
 
 // expect asserts the fault of a probe. It repeats the run, since a loaded machine can delay the
 // answers. But no delay lets a faulty TCP server pass.
-func (l *lan) expect(p *health.Probe, want Fault) {
+func (l *lan) expect(p *health.TargetCheck, want Fault) {
 	l.Helper()
 	for try := 1; ; try++ {
 		got, err := l.run(p)
@@ -118,7 +118,7 @@ func (l *lan) expect(p *health.Probe, want Fault) {
 }
 
 // repair asserts a fault, and runs its remedy on the server.
-func (l *lan) repair(p *health.Probe, fault Fault) {
+func (l *lan) repair(p *health.TargetCheck, fault Fault) {
 	l.Helper()
 	l.expect(p, fault)
 	l.shell(l.server, Remedy(p, string(fault))...)

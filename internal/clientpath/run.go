@@ -53,7 +53,7 @@ const (
 
 // A run is one test of one server.
 type run struct {
-	*health.Probe
+	*health.TargetCheck
 	prober   *Prober
 	route    *route
 	virtual  flow // It leads to the virtual service.
@@ -74,8 +74,8 @@ type run struct {
 // With watch, the prober listens for the server's ARP requests until the probe's next runs
 // are due, or until ctx ends. Without it no later run is expected, so this one waits until the
 // limit on ARP frames allows its question.
-func (p *Prober) Run(ctx context.Context, probe *health.Probe, watch bool) (_ Fault, err error) {
-	r := &run{Probe: probe, prober: p, token: rand.Uint32(), taps: map[uint16]*tap{}, wake: make(chan struct{}, 1)}
+func (p *Prober) Run(ctx context.Context, probe *health.TargetCheck, watch bool) (_ Fault, err error) {
+	r := &run{TargetCheck: probe, prober: p, token: rand.Uint32(), taps: map[uint16]*tap{}, wake: make(chan struct{}, 1)}
 	defer func() {
 		for _, cleanup := range slices.Backward(r.cleanups) {
 			cleanup()

@@ -31,11 +31,11 @@ func TestServerWithoutTheAddressIsRepaired(t *testing.T) {
 		anyPort.Service.Addr = netip.AddrPortFrom(f.virtual, 0)
 		l.listen(l.server, "tcp", "")
 		l.listen(l.server, "udp", "")
-		for _, p := range []*health.Probe{udp, sctp, anyPort} {
+		for _, p := range []*health.TargetCheck{udp, sctp, anyPort} {
 			l.expect(p, NoAddress)
 		}
 		l.repair(tcp, NoAddress)
-		for _, p := range []*health.Probe{tcp, udp, sctp, anyPort} {
+		for _, p := range []*health.TargetCheck{tcp, udp, sctp, anyPort} {
 			l.expect(p, "")
 		}
 		testnet.Await(l.T, "the server has no connection", func() bool { return l.shell(l.server, "ss -Htn state connected") == "" })
@@ -219,7 +219,7 @@ func TestAbsentServerFailsAndLocalServerPasses(t *testing.T) {
 
 func TestTroubleOfTheDirectorIsNoFault(t *testing.T) {
 	l := newLAN(t)
-	inconclusive := func(p *health.Probe, want string) {
+	inconclusive := func(p *health.TargetCheck, want string) {
 		t.Helper()
 		if fault, err := l.run(p); fault != "" || !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("got %q and error %v, want an error with %q", fault, err, want)
@@ -326,7 +326,7 @@ func repairTunnel(t *testing.T, tunnel health.Tunnel, otherChecksums ...string) 
 
 // breakTunnel makes the other mistakes on a server with a working tunnel. Their remedies must
 // cope with the parts that exist.
-func (l *lan) breakTunnel(p *health.Probe) {
+func (l *lan) breakTunnel(p *health.TargetCheck) {
 	virtual := p.Service.Addr.Addr()
 	_, device := setUpTunnel(virtual, p.Target.Addr(), p.Tunnel)
 	if virtual.Is4() {

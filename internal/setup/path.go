@@ -76,7 +76,7 @@ func (c *Command) tryPaths(ctx context.Context) error {
 	for _, service := range conf.Services {
 		var fault any
 		passes := func(s health.Server) bool {
-			return !slices.ContainsFunc(s.Probes, func(p *health.Probe) (failed bool) {
+			return !slices.ContainsFunc(s.Probes, func(p *health.TargetCheck) (failed bool) {
 				fault, failed = faults.Load(p)
 				return failed
 			})

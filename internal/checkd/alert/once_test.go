@@ -77,7 +77,7 @@ func TestNoAlertGoesOutTwice(t *testing.T) {
 // The server at 127.0.0.1 is another machine on each director, so no director can speak for another.
 func TestEachDirectorReportsItsOwnLoopbackServer(t *testing.T) {
 	set, notes, now := site(1, settings.AlertRule{On: []string{"down", "up"}}), map[string]core.Note{}, time.Unix(1, 0)
-	set.Services[0].Servers[0].Probes = []*health.Probe{{Target: netip.MustParseAddrPort("127.0.0.1:80")}}
+	set.Services[0].Servers[0].Probes = []*health.TargetCheck{{Target: netip.MustParseAddrPort("127.0.0.1:80")}}
 	for rank, status := range []health.Status{health.Down, health.Up, health.Down} {
 		d := schedule{notes: notebook{notes, &now, rank}}
 		d.configure(set)

@@ -27,7 +27,7 @@ type Cluster interface {
 	Notes
 	Ready() <-chan struct{}
 	Table() health.Table
-	Probe(health.ProbeID) core.ProbeStatus
+	Probe(health.TargetCheckID) core.ProbeStatus
 	Trouble() string
 }
 

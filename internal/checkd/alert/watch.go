@@ -17,7 +17,7 @@ const onTrouble = "trouble"
 type subject struct {
 	health.Member
 	label  string // the service's name
-	probes []*health.Probe
+	probes []*health.TargetCheck
 
 	status        health.Status
 	reason        health.Reason
@@ -51,7 +51,7 @@ type watch struct {
 func (w *watch) follow(config *health.Config) {
 	old := w.subjects
 	*w = watch{subjects: map[health.Member]*subject{}, seen: map[health.ServiceID]*health.Row{}}
-	add := func(s *health.Service, server netip.AddrPort, probes []*health.Probe) {
+	add := func(s *health.Service, server netip.AddrPort, probes []*health.TargetCheck) {
 		m := health.Member{Service: s.ID, Server: server}
 		x := old[m]
 		if x == nil {

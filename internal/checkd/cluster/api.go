@@ -74,7 +74,7 @@ func (n *Node) Trouble() string {
 }
 
 // Probe explains a verdict.
-func (n *Node) Probe(id health.ProbeID) ProbeStatus {
+func (n *Node) Probe(id health.TargetCheckID) ProbeStatus {
 	return get(n, func(c *core.Core) ProbeStatus { return c.Probe(id) })
 }
 

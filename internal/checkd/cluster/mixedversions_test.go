@@ -44,7 +44,7 @@ func (s *site) bindChecks(name string) {
 
 // addLoopbackService adds a server on the loopback interface, and returns its probes. They are so
 // many that a director of version 0.2.0 leaves some of them to its peers.
-func (s *site) addLoopbackService() (probes []*health.Probe) {
+func (s *site) addLoopbackService() (probes []*health.TargetCheck) {
 	addr := listener(s.config.Probes[1]).Target
 	for i := range 24 {
 		check := *s.config.Probes[0].Check
@@ -95,7 +95,7 @@ func TestMixedVersions(t *testing.T) {
 	}
 
 	s.await(first.ticked, "the released director's verdicts on its loopback server", func() bool {
-		return !slices.ContainsFunc(local, func(p *health.Probe) bool { return old.Probe(p.ID).Status != health.Up })
+		return !slices.ContainsFunc(local, func(p *health.TargetCheck) bool { return old.Probe(p.ID).Status != health.Up })
 	})
 
 	server := s.config.Probes[1].Target

@@ -22,7 +22,7 @@ import (
 // A Checker runs probes and passes the results to Node.Report. *checker.Scheduler is one.
 type Checker interface {
 	Set([]checker.Job)
-	RunNow(*health.Probe)
+	RunNow(*health.TargetCheck)
 }
 
 // Options are the parameters of Open.

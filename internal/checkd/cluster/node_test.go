@@ -60,9 +60,9 @@ func newSite(t testing.TB) *site {
 	for i := range s.servers {
 		addr := s.serve(i, fmt.Sprintf("127.0.8.%d:0", i+1))
 		addr = netip.AddrPortFrom(netip.AddrFrom4([4]byte{192, 0, 2, byte(i + 1)}), addr.Port())
-		p, err := check.Probe(addr, service.ID)
+		p, err := check.ForTarget(addr, service.ID)
 		must(t, err)
-		service.Servers = append(service.Servers, health.Server{Real: health.Real{Addr: addr, Weight: 1}, Probes: []*health.Probe{p}})
+		service.Servers = append(service.Servers, health.Server{Real: health.Real{Addr: addr, Weight: 1}, Probes: []*health.TargetCheck{p}})
 		s.config.Probes, s.port = append(s.config.Probes, p), addr.Port()
 	}
 	s.config.Services = []health.Service{service}
@@ -81,13 +81,13 @@ func (s *site) serve(i int, addr string) netip.AddrPort {
 // configured by their loopback addresses, because directors share no verdicts on those.
 type onLoopback struct{ *checker.Scheduler }
 
-func listener(p *health.Probe) *health.Probe {
+func listener(p *health.TargetCheck) *health.TargetCheck {
 	moved := *p
 	moved.Target = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 8, p.Target.Addr().As4()[3]}), p.Target.Port())
 	return &moved
 }
 
-func (c onLoopback) RunNow(p *health.Probe) { c.Scheduler.RunNow(listener(p)) }
+func (c onLoopback) RunNow(p *health.TargetCheck) { c.Scheduler.RunNow(listener(p)) }
 
 func (c onLoopback) Set(jobs []checker.Job) {
 	for i := range jobs {

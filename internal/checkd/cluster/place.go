@@ -20,7 +20,7 @@ type place struct {
 	bind    netip.AddrPort // invalid without a cluster
 	seeds   []netip.AddrPort
 	keys    *seal.Keyring
-	gateway *health.Probe // or nil
+	gateway *health.TargetCheck // or nil
 }
 
 func datagramPort(gossip netip.AddrPort) netip.AddrPort {
@@ -31,7 +31,7 @@ func locate(ctx context.Context, s settings.Cluster) (at *place, err error) {
 	at = new(place)
 	if gateway, _ := netip.ParseAddr(s.Gateway); gateway.IsValid() {
 		ping := health.Check{Name: "gateway", Kind: "ping", Protocol: &health.Ping{}, Interval: time.Second, Timeout: time.Second}
-		if at.gateway, err = ping.Probe(netip.AddrPortFrom(gateway, 0), health.ServiceID{}); err != nil {
+		if at.gateway, err = ping.ForTarget(netip.AddrPortFrom(gateway, 0), health.ServiceID{}); err != nil {
 			return nil, err
 		}
 	}

@@ -62,7 +62,7 @@ func BenchmarkLoad(b *testing.B) {
 func BenchmarkTable(b *testing.B) {
 	r := mustLoad(b, farm(0, largeServices, largeServers))
 	now := time.Now()
-	st := &health.State{Verdicts: map[health.ProbeID]health.Verdict{}}
+	st := &health.State{Verdicts: map[health.TargetCheckID]health.Verdict{}}
 	for i, p := range r.Probes {
 		st.Verdicts[p.ID] = health.Verdict{Status: health.Status(i % 3), Since: now}
 	}

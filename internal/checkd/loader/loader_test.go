@@ -194,7 +194,7 @@ func TestServicesShareProbes(t *testing.T) {
 
 func TestOnlyAChangedCheckLosesItsVerdicts(t *testing.T) {
 	text := read(t, "testdata/checkd.toml")
-	id := func(from, to string) health.ProbeID {
+	id := func(from, to string) health.TargetCheckID {
 		return mustLoad(t, strings.ReplaceAll(text, from, to)).Probes[0].ID
 	}
 	old := id("", "")

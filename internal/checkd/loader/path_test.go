@@ -52,7 +52,7 @@ func TestPathCheckFollowsItsService(t *testing.T) {
 }
 
 func TestPathProbeChangesWithTheForwardingMethod(t *testing.T) {
-	seen := map[health.ProbeID]string{}
+	seen := map[health.TargetCheckID]string{}
 	for _, method := range strings.Fields("dr tun gre gre+csum gue:1 gue:2 gue:1+csum") {
 		id := mustLoad(t, lines("check.p.path = {}|"+service+"check = 'p'|servers = '10.0.0.2 forward="+method+"'")).Probes[0].ID
 		if other, twice := seen[id]; twice {
@@ -76,7 +76,7 @@ func TestAddedPathCheckLeavesOutNAT(t *testing.T) {
 	after := mustLoad(t, string(text))
 	for i, s := range after.Services {
 		for j, server := range s.Servers {
-			others := slices.DeleteFunc(slices.Clone(server.Probes), func(p *health.Probe) bool { return p.Check.Kind == "path" })
+			others := slices.DeleteFunc(slices.Clone(server.Probes), func(p *health.TargetCheck) bool { return p.Check.Kind == "path" })
 			wantsPath := server.Forward != health.NAT && s.ID.Mark == 0
 			if len(others) != len(before.Services[i].Servers[j].Probes) || (len(server.Probes) == len(others)+1) != wantsPath || len(after.Remarks) > 0 {
 				t.Fatalf("%v of %v has wrong checks, or there are remarks %q:\n%s", server.Addr, s.ID, after.Remarks, text)

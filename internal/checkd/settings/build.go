@@ -53,7 +53,7 @@ type builder struct {
 	lookup   func(query) ([]netip.Addr, error)
 	names    map[query]answer
 	checks   map[string]*check
-	probes   map[health.ProbeID]*health.Probe
+	probes   map[health.TargetCheckID]*health.TargetCheck
 	services map[health.ServiceID]Place
 
 	pools       map[health.ServiceID][]*pool
@@ -72,7 +72,7 @@ func (f *File) Build(ctx context.Context, resolver Resolver, r *Report) (*Settin
 		lookup:   func(q query) ([]netip.Addr, error) { return resolver.LookupNetIP(ctx, q.network, q.name) },
 		names:    map[query]answer{},
 		checks:   map[string]*check{},
-		probes:   make(map[health.ProbeID]*health.Probe, min(servers, maxEntries)),
+		probes:   make(map[health.TargetCheckID]*health.TargetCheck, min(servers, maxEntries)),
 		services: map[health.ServiceID]Place{},
 	}
 	b.globals(f)

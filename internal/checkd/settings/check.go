@@ -59,7 +59,7 @@ func (c *Check) SetProtocol(kind string, p health.Protocol) {
 }
 
 type check struct {
-	health.Prober
+	health.TargetCheckBuilder
 	file *Check
 	used bool
 }
@@ -95,7 +95,7 @@ func (b *builder) check(name string, f *Check) *check {
 	if f.Path != nil {
 		b.refusePathKeys(f)
 	}
-	return &check{Prober: health.Prober{Check: c}, file: f}
+	return &check{TargetCheckBuilder: health.TargetCheckBuilder{Check: c}, file: f}
 }
 
 // protocol sets the kind and the parameters of c, whose other fields are set.
@@ -112,7 +112,7 @@ func (b *builder) protocol(c *health.Check, f *Check) {
 	}
 	c.Kind, c.Protocol = kinds[0], p
 	b.remarkOnPatterns(f.At(c.Kind), reflect.ValueOf(p))
-	switch filled, _, err := checkspec.WithStandIns(c); {
+	switch filled, _, err := checkspec.WithDummySecrets(c); {
 	case err != nil:
 		b.Errorf(f.At(c.Kind), "%s: %v", c.Kind, err)
 	case f.Agent != nil && f.Port == 0:
@@ -123,7 +123,7 @@ func (b *builder) protocol(c *health.Check, f *Check) {
 }
 
 // probe applies the named check to a server. The check's own address and port come first.
-func (b *builder) probe(name string, server netip.AddrPort, service health.ServiceID) (*health.Probe, error) {
+func (b *builder) probe(name string, server netip.AddrPort, service health.ServiceID) (*health.TargetCheck, error) {
 	c, addr := b.checks[name], server.Addr()
 	if c.file.Address != "" {
 		var err error
@@ -134,7 +134,7 @@ func (b *builder) probe(name string, server netip.AddrPort, service health.Servi
 	if c.Source.IsValid() && c.Source.Is4() != addr.Is4() {
 		return nil, fmt.Errorf("check %q cannot reach %v from its source %v", name, addr, c.Source)
 	}
-	p, err := c.Probe(netip.AddrPortFrom(addr, cmp.Or(c.file.Port, server.Port(), StandardPort(c.Kind))), service)
+	p, err := c.ForTarget(netip.AddrPortFrom(addr, cmp.Or(c.file.Port, server.Port(), StandardPort(c.Kind))), service)
 	if err != nil {
 		return nil, err
 	}
@@ -142,7 +142,7 @@ func (b *builder) probe(name string, server netip.AddrPort, service health.Servi
 }
 
 // share returns the one probe that stands for all with the ID of p.
-func (b *builder) share(p *health.Probe) *health.Probe {
+func (b *builder) share(p *health.TargetCheck) *health.TargetCheck {
 	if shared := b.probes[p.ID]; shared != nil {
 		return shared
 	}

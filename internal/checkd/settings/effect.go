@@ -61,7 +61,7 @@ func (b *builder) keysWithoutEffect(c *health.Check, filled health.Protocol, f *
 func (b *builder) commonKeysWithoutEffect(c *health.Check, f *Check) {
 	switch at := f.At("proxy_protocol"); {
 	case c.ProxyProtocol == "":
-	case !checkspec.OverTCP(c):
+	case !checkspec.UsesTCP(c):
 		b.Errorf(at, "proxy_protocol needs TCP, which this %s check does not use; remove it", c.Kind)
 	default:
 		b.choice(&f.Origin, "proxy_protocol", c.ProxyProtocol, "v1", "v2")
@@ -69,7 +69,7 @@ func (b *builder) commonKeysWithoutEffect(c *health.Check, f *Check) {
 	if c.SecretFiles != nil && len(*c.SecretFiles) == 0 {
 		b.Errorf(f.At("secret_files"), `secret_files is empty; write the likes of { token = "/etc/saru/token" }, or remove it`)
 	}
-	if c.Connects > 0 && !checkspec.TakesConnects(c) {
+	if c.Connects > 0 && !checkspec.AllowsPlainConnects(c) {
 		b.Remarkf(f.At("connects"), "connects has no effect on this %s check: each run is a full one", c.Kind)
 	}
 	// The importers fill in some of these keys for every kind, so only written ones count.

@@ -32,7 +32,7 @@ func (s *Settings) Expand(endpoints map[names.Query][]names.Endpoint, inKernel f
 	out := *s
 	out.Template = &s.builder.out.Config
 	out.Services, out.Probes = slices.Clone(out.Template.Services), nil
-	listed := map[health.ProbeID]bool{}
+	listed := map[health.TargetCheckID]bool{}
 	for i := range out.Services {
 		service := &out.Services[i]
 		if x.pools[service.ID] != nil {

@@ -20,7 +20,7 @@ func (b *builder) refusePathKeys(f *Check) {
 }
 
 // pathProbe applies a path check to a server, or remarks why it cannot and returns nil.
-func (b *builder) pathProbe(at Place, c *check, server health.Real, id health.ServiceID) (*health.Probe, error) {
+func (b *builder) pathProbe(at Place, c *check, server health.Real, id health.ServiceID) (*health.TargetCheck, error) {
 	if server.Forward == health.NAT {
 		b.Remarkf(at, "check %q leaves out servers under NAT, because they do not need the virtual address", c.Name)
 		return nil, nil
@@ -46,7 +46,7 @@ func (b *builder) pathProbe(at Place, c *check, server health.Real, id health.Se
 	case c.file.Path.UDP:
 		virtual.Protocol = "udp"
 	}
-	p, err := c.ProbePath(server, virtual)
+	p, err := c.ForPath(server, virtual)
 	if err != nil {
 		return nil, err
 	}

@@ -163,7 +163,7 @@ func (b *builder) expand(all []health.Server, at Place, line string, defaults Se
 			Weight: f.Weight, Upper: f.Upper, Lower: f.Lower,
 		}}
 		for _, name := range checks {
-			var p *health.Probe
+			var p *health.TargetCheck
 			if c := b.checks[name]; c.Kind == "path" {
 				p, err = b.pathProbe(at, c, s.Real, id)
 			} else {

@@ -144,7 +144,7 @@ func (b *builder) weighting(f *Service, s *health.Service) {
 	var total, heaviest int64
 	for _, server := range s.Servers {
 		total, heaviest = total+int64(server.Weight), max(heaviest, int64(server.Weight))
-		s.ByLoad = s.ByLoad || slices.ContainsFunc(server.Probes, func(p *health.Probe) bool { return p.Check.ReportsLoad() })
+		s.ByLoad = s.ByLoad || slices.ContainsFunc(server.Probes, func(p *health.TargetCheck) bool { return p.Check.ReportsLoad() })
 	}
 	if s.ByLoad && !s.Proportional() {
 		b.Remarkf(f.At("scheduler"), "weights do not follow load with scheduler %s; use wrr, wlc, sed, nq or twos", s.Scheduler)

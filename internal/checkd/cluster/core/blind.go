@@ -26,7 +26,7 @@ func (c *Core) setMissed(p *probe, missed bool) {
 func (p *probe) isMissed() bool { return p.missed }
 
 func (c *Core) anyProbe(server *health.Server, holds func(*probe) bool) bool {
-	return slices.ContainsFunc(server.Probes, func(p *health.Probe) bool { return holds(c.byID[p.ID]) })
+	return slices.ContainsFunc(server.Probes, func(p *health.TargetCheck) bool { return holds(c.byID[p.ID]) })
 }
 
 func (c *Core) judgeBlindness() {

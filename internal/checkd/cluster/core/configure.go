@@ -79,12 +79,12 @@ func (c *Core) Configure(config *health.Config, id Identity, adopted map[health.
 	}
 	c.identity = id
 	c.state = health.State{
-		Drains: c.state.Drains, Forced: c.state.Forced, Adopted: adopted, Released: c.state.Released,
-		Verdicts: make(map[health.ProbeID]health.Verdict, len(config.Probes)),
+		Drains: c.state.Drains, Forced: c.state.Forced, Adopted: adopted, Readmitted: c.state.Readmitted,
+		Verdicts: make(map[health.TargetCheckID]health.Verdict, len(config.Probes)),
 		Loads:    map[health.Member]health.Load{},
 		Quorate:  map[health.ServiceID]bool{},
 	}
-	c.lone = health.Lone{}
+	c.lone = health.LoneVerdicts{}
 	c.indexProbes(config.Probes)
 	c.indexServices(config.Services)
 	for _, r := range c.store.records {
@@ -105,18 +105,18 @@ func (c *Core) Configure(config *health.Config, id Identity, adopted map[health.
 	c.news.Table = true
 }
 
-func (c *Core) indexProbes(probes []*health.Probe) {
+func (c *Core) indexProbes(probes []*health.TargetCheck) {
 	old := c.byID
-	c.probes, c.byID = make([]*probe, len(probes)), make(map[health.ProbeID]*probe, len(probes))
+	c.probes, c.byID = make([]*probe, len(probes)), make(map[health.TargetCheckID]*probe, len(probes))
 	for i, configured := range probes {
 		p := old[configured.ID]
 		if p == nil {
 			p = &probe{sharedID: c.sharedID(configured.ID), local: IsLocal(configured)}
 		}
-		p.Probe = configured
+		p.TargetCheck = configured
 		c.probes[i], c.byID[p.ID] = p, p
 	}
-	c.bySharedID = make(map[health.ProbeID]*probe, len(c.identity.sharedIDs))
+	c.bySharedID = make(map[health.TargetCheckID]*probe, len(c.identity.sharedIDs))
 	for id, shared := range c.identity.sharedIDs {
 		c.bySharedID[shared] = c.byID[id]
 	}

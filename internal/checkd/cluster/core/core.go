@@ -25,7 +25,7 @@ type Options struct {
 
 	// Neither function may call the Core. Send must not keep the datagram.
 	Send   func(to netip.AddrPort, datagram []byte)
-	RunNow func(*health.Probe)
+	RunNow func(*health.TargetCheck)
 }
 
 // A Core is one director. Call Tick after any call that makes Urgent true, and when the
@@ -55,7 +55,7 @@ type Core struct {
 	rereadAt   time.Time // This is the earliest time to follow a peer that has reloaded already.
 
 	probes           []*probe
-	byID, bySharedID map[health.ProbeID]*probe // bySharedID has only the probes with a source or an interface.
+	byID, bySharedID map[health.TargetCheckID]*probe // bySharedID has only the probes with a source or an interface.
 	gauges           map[Key]*gauge
 	restoredWords    Words // They wait for the first configuration.
 	rejudge          bool  // Blindness may have changed.
@@ -65,13 +65,13 @@ type Core struct {
 
 	polls    []*poll
 	round    uint32
-	gateway  *health.Probe
+	gateway  *health.TargetCheck
 	answered time.Time // the start of the latest check that another machine answered
 	warned   time.Time // of News.Trouble
 	blind    string
 
 	state        health.State
-	lone         health.Lone
+	lone         health.LoneVerdicts
 	services     []*service
 	quorums      map[Key]*service
 	outdated     []*service

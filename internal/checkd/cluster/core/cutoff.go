@@ -29,7 +29,7 @@ func (p *probe) heldLong(now time.Time) bool {
 }
 
 // SetGateway sets a probe whose passing shows that this director's network works, or nil.
-func (c *Core) SetGateway(p *health.Probe) { c.gateway, c.news.Duties, c.urgent = p, true, true }
+func (c *Core) SetGateway(p *health.TargetCheck) { c.gateway, c.news.Duties, c.urgent = p, true, true }
 
 // mayBeCutOff advances the caution of a probe that fails. A director that is configured
 // with neither peers nor a gateway has nobody to ask.
@@ -39,7 +39,7 @@ func (c *Core) mayBeCutOff(p *probe, now time.Time) bool {
 		x.since = now
 	case x.held() && x.answered.IsZero() && (len(c.peers) > 0 || c.answered.After(x.since)):
 		if x.answered = now; p.poll != nil {
-			c.RunNow(p.Probe)
+			c.RunNow(p.TargetCheck)
 		}
 	}
 	return p.caution.held()
@@ -63,7 +63,7 @@ func (c *Core) noteFailure(p *probe, started, now time.Time) {
 }
 
 // noteAnswer records that another machine answered a check, even if with a refusal.
-func (c *Core) noteAnswer(p *health.Probe, started time.Time) {
+func (c *Core) noteAnswer(p *health.TargetCheck, started time.Time) {
 	if !IsLocal(p) && started.After(c.answered) {
 		c.answered = started
 	}

@@ -25,7 +25,7 @@ func remake(file *health.Config, change func(*netip.AddrPort, *health.Check)) *h
 			for k, p := range server.Probes {
 				check := *p.Check
 				change(&server.Addr, &check)
-				server.Probes[k], _ = check.Probe(server.Addr, s.ID)
+				server.Probes[k], _ = check.ForTarget(server.Addr, s.ID)
 			}
 			c.Probes = append(c.Probes, server.Probes...)
 		}

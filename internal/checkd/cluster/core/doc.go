@@ -12,7 +12,7 @@
 // What must hold:
 //
 //   - A verdict changes by a vote of the group. A minority of the voters fails no server.
-//     A verdict that nobody could confirm is lone, and health.Service.Guarded limits its effect.
+//     A verdict that nobody could confirm is lone, and health.Service.GuardedEntry limits its effect.
 //   - Tables differ only by facts about one director: its local probes, and those that it misses.
 //   - A director without a group fails no server before something else has answered it.
 //     Its failures never overrule the verdicts of directors that it meets later.

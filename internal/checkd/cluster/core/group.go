@@ -9,7 +9,7 @@ import (
 
 // A Duty is a probe that this director runs regularly.
 type Duty struct {
-	Probe *health.Probe
+	Probe *health.TargetCheck
 	Phase float64 // This is a part of the interval, so that the directors take turns.
 }
 
@@ -18,7 +18,7 @@ func (c *Core) Duties() []Duty {
 	duties := make([]Duty, 0, len(c.probes)+1)
 	phase := float64(c.Rank("checks")) / float64(len(c.peers)+1)
 	for _, p := range c.probes {
-		duties = append(duties, Duty{p.Probe, phase})
+		duties = append(duties, Duty{p.TargetCheck, phase})
 	}
 	if c.gateway != nil {
 		duties = append(duties, Duty{Probe: c.gateway})

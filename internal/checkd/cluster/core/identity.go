@@ -17,8 +17,8 @@ import (
 // A check's source and interface belong to one director, so they do not count. They do count
 // for version 0.2.0, and while a director of that version is heard, all use its exact names.
 type Identity struct {
-	exact, shared uint64                            // These digests are equal unless a check has a source or an interface.
-	sharedIDs     map[health.ProbeID]health.ProbeID // These probes have a source or an interface.
+	exact, shared uint64                                        // These digests are equal unless a check has a source or an interface.
+	sharedIDs     map[health.TargetCheckID]health.TargetCheckID // These probes have a source or an interface.
 }
 
 // Identify returns the identity of a configuration.
@@ -36,16 +36,16 @@ func Identify(config *health.Config) Identity {
 
 // shareIDs returns the IDs that probes would have without their source and interface.
 // Probes that differ in nothing else, such as those over two links, are numbered in their order.
-func shareIDs(probes []*health.Probe) map[health.ProbeID]health.ProbeID {
-	isBound := func(p *health.Probe) bool { return p.Check.Source.IsValid() || p.Check.Interface != "" }
+func shareIDs(probes []*health.TargetCheck) map[health.TargetCheckID]health.TargetCheckID {
+	isBound := func(p *health.TargetCheck) bool { return p.Check.Source.IsValid() || p.Check.Interface != "" }
 	if !slices.ContainsFunc(probes, isBound) {
 		return nil
 	}
-	ids, taken := map[health.ProbeID]health.ProbeID{}, map[health.ProbeID]bool{}
+	ids, taken := map[health.TargetCheckID]health.TargetCheckID{}, map[health.TargetCheckID]bool{}
 	for _, p := range probes {
 		taken[p.ID] = true
 	}
-	probers := map[*health.Check]*health.Prober{}
+	probers := map[*health.Check]*health.TargetCheckBuilder{}
 	for _, p := range probes {
 		if !isBound(p) {
 			continue
@@ -53,11 +53,11 @@ func shareIDs(probes []*health.Probe) map[health.ProbeID]health.ProbeID {
 		if probers[p.Check] == nil {
 			unbound := *p.Check
 			unbound.Source, unbound.Interface = netip.Addr{}, ""
-			probers[p.Check] = &health.Prober{Check: &unbound}
+			probers[p.Check] = &health.TargetCheckBuilder{Check: &unbound}
 		}
-		same, err := probers[p.Check].Probe(p.Target, p.Service)
+		same, err := probers[p.Check].ForTarget(p.Target, p.Service)
 		if p.Tunnel != nil {
-			same, err = probers[p.Check].ProbePath(health.Real{Addr: p.Target, Forward: health.Tunneling, Tunnel: *p.Tunnel}, p.Service)
+			same, err = probers[p.Check].ForPath(health.Real{Addr: p.Target, Forward: health.Tunneling, Tunnel: *p.Tunnel}, p.Service)
 		}
 		if err != nil { // the probe keeps its own ID
 			continue
@@ -75,7 +75,7 @@ func shareIDs(probes []*health.Probe) map[health.ProbeID]health.ProbeID {
 func Digest(config *health.Config) uint64 { return digest(config, nil) }
 
 // digest lists the fields one by one, since directors of different versions must agree.
-func digest(config *health.Config, sharedIDs map[health.ProbeID]health.ProbeID) (sum uint64) {
+func digest(config *health.Config, sharedIDs map[health.TargetCheckID]health.TargetCheckID) (sum uint64) {
 	if config.Template != nil {
 		config = config.Template
 	}
@@ -126,7 +126,7 @@ func (c *Core) nextDigest(id Identity) uint64 {
 	return c.digestOf(id)
 }
 
-func (c *Core) sharedID(id health.ProbeID) health.ProbeID {
+func (c *Core) sharedID(id health.TargetCheckID) health.TargetCheckID {
 	if shared, isBound := c.identity.sharedIDs[id]; isBound && !c.exactNames {
 		return shared
 	}
@@ -134,7 +134,7 @@ func (c *Core) sharedID(id health.ProbeID) health.ProbeID {
 }
 
 // findProbe returns the probe that a peer means by either of its IDs, or nil.
-func (c *Core) findProbe(id health.ProbeID) *probe { return cmp.Or(c.byID[id], c.bySharedID[id]) }
+func (c *Core) findProbe(id health.TargetCheckID) *probe { return cmp.Or(c.byID[id], c.bySharedID[id]) }
 
 // followVersions changes the names when the first director of version 0.2.0 comes, or the last
 // one goes.

@@ -23,13 +23,13 @@ type gauge struct {
 	damper health.Damper
 }
 
-func gaugeKey(id health.ProbeID, weight uint32) Key {
+func gaugeKey(id health.TargetCheckID, weight uint32) Key {
 	return keyOf(kindLoad, string(binary.BigEndian.AppendUint32(id[:], weight)))
 }
 
 func (g *gauge) value() (b [loadSize]byte) {
 	load := g.damper.Load()
-	byPercent, byWord := g.damper.AskedForZero()
+	byPercent, byWord := g.damper.DrainCauses()
 	b[0], b[1] = byte(load.Percent), packFlags(load.Down, byPercent, byWord)
 	binary.BigEndian.PutUint32(b[2:], load.MaxConn)
 	return b
@@ -67,11 +67,11 @@ func (c *Core) measure(p *probe, r *Result, now time.Time) {
 		before := g.value()
 		switch program, is := p.Check.Protocol.(*health.Program); {
 		case !is:
-			g.damper.AgentLine(r.Output, now)
+			g.damper.RecordAgentLine(r.Output, now)
 		case program.Convention == health.Keepalived:
-			g.damper.ExitStatus(r.ExitStatus, g.weight, now)
+			g.damper.RecordExitStatus(r.ExitStatus, g.weight, now)
 		default:
-			g.damper.Summary(r.Output, now)
+			g.damper.RecordSummary(r.Output, now)
 		}
 		if after := g.value(); after != before {
 			c.recordLoad(g, after, now)

@@ -25,7 +25,7 @@ func (w *world) downgrade(d *director) (stop func()) {
 			}
 		})
 	}
-	check := func(p *health.Probe, requested bool) {
+	check := func(p *health.TargetCheck, requested bool) {
 		r := v020.Result{Probe: p.ID, Status: health.Up, Start: w.clock(d), Requested: requested, Answered: true}
 		if w.dead[p.Target] {
 			r.Status = health.Down
@@ -35,7 +35,7 @@ func (w *world) downgrade(d *director) (stop func()) {
 	old = v020.New(v020.Options{
 		Name: d.addr.String(), Addr: d.addr, Run: w.Uint64() | 1,
 		Send:   func(to netip.AddrPort, b []byte) { w.carry(d, w.directors[to.Addr().As4()[3]], bytes.Clone(b)) },
-		RunNow: func(p *health.Probe) { check(p, true) },
+		RunNow: func(p *health.TargetCheck) { check(p, true) },
 	}, w.clock(d))
 	var all []netip.AddrPort
 	for _, other := range w.directors {

@@ -94,7 +94,7 @@ func (c *Core) answer(from *peer, b Ballot, now time.Time) {
 		}
 		recent := now.Sub(p.lastAt) <= validFor+2*beatEvery
 		if !agrees || !recent {
-			c.RunNow(p.Probe)
+			c.RunNow(p.TargetCheck)
 		}
 		if b.Passed = p.last == health.Up; recent {
 			c.post(from, b.AppendAnswer(c.item[:0]), now)

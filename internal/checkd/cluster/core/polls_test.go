@@ -35,7 +35,7 @@ func TestAVoteOnAHangingServerTakesNoLonger(t *testing.T) {
 		}
 		failures := map[*director]int{}
 		deciding := false
-		w.onFailure = func(d *director, _ *health.Probe) {
+		w.onFailure = func(d *director, _ *health.TargetCheck) {
 			failures[d]++
 			deciding = deciding || failures[d] == connect.Fall
 		}

@@ -39,12 +39,12 @@ func (s *service) noteCause(at time.Time) {
 func (c *Core) shareReleases(s *service, now time.Time) {
 	at, changed := cmp.Or(s.causedAt, now), s.releasesChanged
 	s.causedAt, s.releasesChanged = time.Time{}, false
-	if s.NoteReleases(&c.state, now); s.SlowStart == 0 || s.local {
+	if s.UpdateReadmissions(&c.state, now); s.SlowStart == 0 || s.local {
 		return
 	}
 	for i := range s.Servers {
 		m := use{s, &s.Servers[i]}.member()
-		released, noted := c.state.Released[m]
+		released, noted := c.state.Readmitted[m]
 		isNew := released.Equal(now)
 		if keptOut := noted && released.IsZero(); keptOut || !isNew && !changed {
 			continue
@@ -54,9 +54,9 @@ func (c *Core) shareReleases(s *service, now time.Time) {
 			c.publish(record{Key: key, standing: firm, value: releaseValue(s.ID), since: at}, now)
 		}
 		if r := c.store.records[key]; r != nil {
-			c.state.Released[m] = r.since
+			c.state.Readmitted[m] = r.since
 		} else if !c.settled { // the peers have a note if the release was a real one
-			delete(c.state.Released, m)
+			delete(c.state.Readmitted, m)
 		}
 	}
 }

@@ -15,7 +15,7 @@ const maxEvents = 1 << 16
 
 // An Event is a change of a probe's status.
 type Event struct {
-	Probe  *health.Probe
+	Probe  *health.TargetCheck
 	Status health.Status
 	Cause  string
 	At     time.Time
@@ -108,7 +108,7 @@ type ProbeStatus struct {
 }
 
 // Probe returns the status of a probe.
-func (c *Core) Probe(id health.ProbeID) ProbeStatus {
+func (c *Core) Probe(id health.TargetCheckID) ProbeStatus {
 	p := c.byID[id]
 	if p == nil {
 		return ProbeStatus{}

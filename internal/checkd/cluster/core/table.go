@@ -39,7 +39,7 @@ func (c *Core) refresh(now time.Time) {
 	for i := 0; i < len(c.outdated); i++ { // a record that is written here may add a service
 		s := c.outdated[i]
 		c.shareReleases(s, now)
-		e := s.Guarded(&c.state, c.lone, now)
+		e := s.GuardedEntry(&c.state, c.lone, now)
 		if s.hasMiss {
 			c.avoidMissed(s, &e)
 		}

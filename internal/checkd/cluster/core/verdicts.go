@@ -26,7 +26,7 @@ const (
 
 // A Result is one run of a probe.
 type Result struct {
-	Probe         health.ProbeID
+	Probe         health.TargetCheckID
 	Status        health.Status // Unknown if this machine could not run the check
 	Start         time.Time
 	Requested     bool // through Options.RunNow
@@ -35,11 +35,11 @@ type Result struct {
 	ExitStatus    int
 }
 
-// A probe is this director's knowledge of one health.Probe.
+// A probe is this director's knowledge of one health.TargetCheck.
 type probe struct {
-	*health.Probe
-	sharedID health.ProbeID // This is the ID in datagrams; see Identity.
-	local    bool           // See IsLocal.
+	*health.TargetCheck
+	sharedID health.TargetCheckID // This is the ID in datagrams; see Identity.
+	local    bool                 // See IsLocal.
 	uses     []use
 	gauges   []*gauge
 
@@ -78,7 +78,7 @@ func (p *probe) key() Key { return Key{Kind: kindVerdict, ID: p.sharedID} }
 
 // IsLocal reports whether a probe tests another machine on each director, as one of 127.0.0.1
 // does. Each director then has its own verdict and load.
-func IsLocal(p *health.Probe) bool { return p.Target.Addr().IsLoopback() }
+func IsLocal(p *health.TargetCheck) bool { return p.Target.Addr().IsLoopback() }
 
 // unable reports whether this director cannot run p, for lack of a program, a file or
 // descriptors. It then abstains from polls.
@@ -97,7 +97,7 @@ func (p *probe) isAgent() bool {
 func (c *Core) Report(r *Result, now time.Time) {
 	p, passed := c.byID[r.Probe], r.Status == health.Up
 	if r.Answered && p != nil {
-		c.noteAnswer(p.Probe, r.Start)
+		c.noteAnswer(p.TargetCheck, r.Start)
 	} else if passed && c.gateway != nil && r.Probe == c.gateway.ID {
 		c.noteAnswer(c.gateway, r.Start)
 	}
@@ -211,7 +211,7 @@ func (c *Core) adoptVerdict(p *probe, r record) {
 		c.lone[p.ID] = r.serial
 	}
 	if v.Status != p.status() {
-		c.addEvent(Event{p.Probe, v.Status, printable.Line(r.value[1:], '?'), r.since, p.status() == health.Unknown})
+		c.addEvent(Event{p.TargetCheck, v.Status, printable.Line(r.value[1:], '?'), r.since, p.status() == health.Unknown})
 		p.endDissent()
 		p.finding, p.missed, c.rejudge = health.Unknown, false, true
 	}

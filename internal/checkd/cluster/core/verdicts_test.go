@@ -16,7 +16,7 @@ func TestAVerdictReachesAllTablesAtOnce(t *testing.T) {
 		w.expect(0, "[1 1 1]")
 		failures := map[*director]int{}
 		var deciding, last time.Duration
-		w.onFailure = func(d *director, _ *health.Probe) {
+		w.onFailure = func(d *director, _ *health.TargetCheck) {
 			if failures[d]++; failures[d] == connect.Fall && deciding == 0 {
 				deciding = w.now
 			}
@@ -140,7 +140,7 @@ func TestACutOffDirectorChangesNothing(t *testing.T) {
 func TestTheGatewayVouchesForTheNetwork(t *testing.T) {
 	w := newWorld(t, 1, 1, farm(1, 2))
 	d := w.directors[0]
-	gateway, _ := connect.Probe(server(9, 9), health.ServiceID{})
+	gateway, _ := connect.ForTarget(server(9, 9), health.ServiceID{})
 	d.SetGateway(gateway)
 	d.misses = everything
 	w.run(20 * second)

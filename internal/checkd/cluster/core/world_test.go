@@ -28,7 +28,7 @@ type world struct {
 	bytes  int
 
 	onTable    func(*director)
-	onFailure  func(*director, *health.Probe)
+	onFailure  func(*director, *health.TargetCheck)
 	onDatagram func(from, to *director, datagram []byte)
 }
 
@@ -46,7 +46,7 @@ type director struct {
 	unable bool // to run checks
 	stuck  bool // its reloads fail at the last step
 	misses func(netip.AddrPort) bool
-	duties map[*health.Probe]*Duty
+	duties map[*health.TargetCheck]*Duty
 	wakeAt time.Duration
 }
 
@@ -75,9 +75,9 @@ func farm(services, servers int, more ...*health.Check) *health.Config {
 	for i := range services {
 		s := health.Service{Virtual: health.Virtual{ID: health.ServiceID{Mark: uint32(i + 1)}, Scheduler: "wlc"}}
 		for j := range servers {
-			var probes []*health.Probe
+			var probes []*health.TargetCheck
 			for _, check := range append([]*health.Check{connect}, more...) {
-				p, _ := check.Probe(server(i, j), s.ID)
+				p, _ := check.ForTarget(server(i, j), s.ID)
 				probes = append(probes, p)
 			}
 			s.Servers = append(s.Servers, health.Server{Real: health.Real{Addr: server(i, j), Weight: 1}, Probes: probes, Quiesce: true})
@@ -136,7 +136,7 @@ func (w *world) start(d *director) {
 	d.Core = New(Options{
 		Name: d.addr.String(), Addr: d.addr, Run: w.Uint64() | 1,
 		Send:   func(to netip.AddrPort, b []byte) { w.carry(d, w.directors[to.Addr().As4()[3]], bytes.Clone(b)) },
-		RunNow: func(p *health.Probe) { w.check(d, p, true) },
+		RunNow: func(p *health.TargetCheck) { w.check(d, p, true) },
 	}, w.clock(d))
 	var all []netip.AddrPort
 	for _, other := range w.directors {
@@ -206,7 +206,7 @@ func (w *world) tick(d *director) {
 
 func (w *world) schedule(d *director) {
 	old := d.duties
-	d.duties = map[*health.Probe]*Duty{}
+	d.duties = map[*health.TargetCheck]*Duty{}
 	for _, duty := range d.Duties() {
 		p := duty.Probe
 		if d.duties[p] = old[p]; old[p] != nil {
@@ -225,7 +225,7 @@ func (w *world) schedule(d *director) {
 }
 
 // check runs a probe. A dead server refuses at once, and a missed one times out.
-func (w *world) check(d *director, p *health.Probe, requested bool) {
+func (w *world) check(d *director, p *health.TargetCheck, requested bool) {
 	w.checks++
 	r := Result{Probe: p.ID, Status: health.Up, Start: w.clock(d), Requested: requested, Output: w.output}
 	takes := time.Millisecond
