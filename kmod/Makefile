@@ -35,5 +35,5 @@ test: check
 		CGO_ENABLED=0 go test -v -count=1 -timeout $(TIMEOUT) -exec "$$in" \
 			./ipvs/usersync -usync.loads=$(LOADS) || exit 1; \
 		CGO_ENABLED=0 go test -v -count=1 -timeout $(TIMEOUT) -exec "$$in" \
-			-p 1 ./internal/syncd ./internal/syncd/kernel -run 'TestModule|TestFirstPacketIsHeld' || exit 1; \
+			-p 1 ./internal/syncd ./internal/syncd/source -run 'TestModule|TestFirstPacketIsHeld' || exit 1; \
 	done

@@ -15,14 +15,14 @@ import (
 	"saru/internal/cli"
 	"saru/internal/control"
 	"saru/internal/syncd"
+	"saru/internal/syncd/api"
 	"saru/internal/syncd/settings"
-	"saru/internal/syncd/view"
 )
 
 func statusCommand(f *cli.Flags) *cobra.Command {
 	return cli.StatusCommand("Show whether syncd is synced, its peers and its counters",
 		func() (*control.Client, error) { return client(f) },
-		func() cli.Response { return new(view.Status) })
+		func() cli.Response { return new(api.Status) })
 }
 
 func checkCommand(f *cli.Flags) *cobra.Command {
@@ -41,11 +41,11 @@ func checkCommand(f *cli.Flags) *cobra.Command {
 func connsCommand(f *cli.Flags) *cobra.Command {
 	var asJSON bool
 	var limit uint32
-	var filter view.Query
+	var filter api.Query
 	cmd := &cobra.Command{
 		Use: "conns", Short: "List the mirrored connections, like ipvsadm -Lnc", Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if _, err := view.ParseQuery(filter.Values()); err != nil {
+			if _, err := api.ParseQuery(filter.Values()); err != nil {
 				return err
 			}
 			c, err := client(f)
@@ -74,7 +74,7 @@ func connsCommand(f *cli.Flags) *cobra.Command {
 	return cmd
 }
 
-func filterFlags(cmd *cobra.Command, filter *view.Query) {
+func filterFlags(cmd *cobra.Command, filter *api.Query) {
 	for _, x := range []struct {
 		to         *string
 		name, help string
@@ -93,12 +93,12 @@ func filterFlags(cmd *cobra.Command, filter *view.Query) {
 }
 
 func printConns(w io.Writer, lines io.Reader) error {
-	if err := view.PrintConnsHead(w); err != nil {
+	if err := api.PrintConnsHead(w); err != nil {
 		return err
 	}
 	dec := json.NewDecoder(lines)
 	for {
-		var c view.Conn
+		var c api.Conn
 		if err := dec.Decode(&c); errors.Is(err, io.EOF) {
 			return nil
 		} else if err != nil {
@@ -136,7 +136,7 @@ func resyncCommand(f *cli.Flags) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			var done view.Resynced
+			var done api.Resynced
 			erase := cli.ShowProgress(cmd.Context(), cmd.ErrOrStderr(), func(ctx context.Context) string { return pullProgress(ctx, c) })
 			err = c.Post(cmd.Context(), "/resync", struct{}{}, &done)
 			erase()
@@ -150,7 +150,7 @@ func resyncCommand(f *cli.Flags) *cobra.Command {
 }
 
 func pullProgress(ctx context.Context, c *control.Client) string {
-	var st view.Status
+	var st api.Status
 	if c.Get(ctx, "/status", &st) == nil {
 		for _, p := range st.Peers {
 			if p.State == "pulling" {

@@ -11,22 +11,21 @@ import (
 	"github.com/spf13/cobra"
 
 	"saru/internal/cli"
-	"saru/internal/syncd/trace"
-	"saru/internal/syncd/view"
+	"saru/internal/syncd/api"
 )
 
 func traceCommand(f *cli.Flags) *cobra.Command {
 	var asJSON bool
 	var paths string
 	var count uint64
-	var filter view.Query
+	var filter api.Query
 	cmd := &cobra.Command{
 		Use: "trace", Short: "Print updates as they pass, until interrupted", Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			query := filter.Values()
 			query.Set("path", paths)
-			_, perr := trace.ParsePaths(url.Values{"path": {paths}})
-			if _, err := view.ParseQuery(query); err != nil || perr != nil {
+			_, perr := api.ParseTracePaths(url.Values{"path": {paths}})
+			if _, err := api.ParseQuery(query); err != nil || perr != nil {
 				return errors.Join(err, perr)
 			}
 			c, err := client(f)
@@ -70,7 +69,7 @@ func printTrace(w io.Writer, lines io.Reader, asJSON bool, count uint64) error {
 			}
 			continue
 		}
-		var ev trace.Event
+		var ev api.TraceEvent
 		if err := json.Unmarshal(line, &ev); err != nil {
 			return fmt.Errorf("the daemon's answer: %w", err)
 		}

@@ -5,8 +5,8 @@ import (
 	"io"
 
 	"saru/internal/config"
-	"saru/internal/syncd/kernel"
 	"saru/internal/syncd/settings"
+	"saru/internal/syncd/source"
 	"saru/internal/tablesize"
 	"saru/ipvs"
 	"saru/ipvs/usersync"
@@ -45,15 +45,15 @@ func Check(w io.Writer, s *settings.Settings) error {
 	for _, d := range daemons {
 		fmt.Fprintf(w, "sync threads   %v on %s, sync ID %d: syncd's own if it runs, else in its way\n", d.Role, d.Interface, d.SyncID)
 	}
-	if s.Source == kernel.SourceBPF || s.Source == kernel.SourceAuto {
-		err := kernel.CheckBPF(s.Source)
+	if s.Source == source.SourceBPF || s.Source == source.SourceAuto {
+		err := source.CheckBPF(s.Source)
 		fmt.Fprintf(w, "BPF            %s\n", orYes(err))
-		if s.Source == kernel.SourceBPF {
-			return kernel.WithoutBPF(err)
+		if s.Source == source.SourceBPF {
+			return source.WithoutBPF(err)
 		}
 	}
-	if s.Source == kernel.SourceModule && module != nil {
-		return config.NotReadyf("kernel.source = %q: %v; load ip_vs_user_sync, or use %q", s.Source, module, kernel.SourceAuto)
+	if s.Source == source.SourceModule && module != nil {
+		return config.NotReadyf("kernel.source = %q: %v; load ip_vs_user_sync, or use %q", s.Source, module, source.SourceAuto)
 	}
 	return nil
 }

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"saru/internal/syncd/kernel"
 	"saru/internal/syncd/settings"
+	"saru/internal/syncd/source"
 	"saru/syncproto/peer"
 	"saru/test/need"
 )
@@ -19,7 +19,7 @@ func TestCheckAdvisesALargerTable(t *testing.T) {
 	need.Core(t)
 	var out bytes.Buffer
 	must(t, Check(&out, &settings.Settings{
-		Node: "d1", Source: kernel.SourceDaemon, Limit: 5,
+		Node: "d1", Source: source.SourceDaemon, Limit: 5,
 		UDP: peer.UDPConfig{Interface: &net.Interface{Name: "lo"}, Group: peer.DefaultGroup},
 	}))
 	bits, err := os.ReadFile("/sys/module/ip_vs/parameters/conn_tab_bits")

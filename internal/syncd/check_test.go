@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"saru/internal/config"
-	"saru/internal/syncd/kernel"
 	"saru/internal/syncd/settings"
+	"saru/internal/syncd/source"
 	"saru/ipvs"
 	"saru/syncproto/peer"
 	"saru/test/fixture/syncdtest"
@@ -30,7 +30,7 @@ func TestTableVerdict(t *testing.T) {
 func TestCheck(t *testing.T) {
 	need.Kernel(t, need.CountedClock)
 	var out bytes.Buffer
-	err := Check(&out, &settings.Settings{Node: "d1", Source: kernel.SourceDaemon, Limit: 5, UDP: peer.UDPConfig{Interface: &net.Interface{Name: "lo"}, Group: peer.DefaultGroup}})
+	err := Check(&out, &settings.Settings{Node: "d1", Source: source.SourceDaemon, Limit: 5, UDP: peer.UDPConfig{Interface: &net.Interface{Name: "lo"}, Group: peer.DefaultGroup}})
 	if c, dialErr := ipvs.Dial(); dialErr == nil {
 		c.Close()
 		if err != nil || !strings.Contains(out.String(), "buckets") || !strings.Contains(out.String(), "sync threads") {

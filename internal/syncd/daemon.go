@@ -15,8 +15,8 @@ import (
 	"saru/internal/netif"
 	"saru/internal/syncd/deferral"
 	"saru/internal/syncd/engine"
-	"saru/internal/syncd/kernel"
 	"saru/internal/syncd/settings"
+	"saru/internal/syncd/source"
 	"saru/internal/task"
 	"saru/internal/web"
 	"saru/ipvs/firstpacket"
@@ -93,7 +93,7 @@ type daemon struct {
 	control   *web.Server
 	udp       *peer.UDP
 	metrics   *metrics.Server
-	kernel    *kernel.Switch
+	kernel    *source.Switch
 	engine    *engine.Engine
 	legacy    *legacy.Link
 	bridge    *engine.Bridge
@@ -118,7 +118,7 @@ func (d *daemon) open(log *slog.Logger, s *settings.Settings, place netif.Locati
 	}
 	// The state file is named after the socket, so each syncd has its own.
 	state := filepath.Clean(strings.TrimSuffix(s.Socket, ".sock") + ".tap.json")
-	if d.kernel, err = kernel.Open(log, s.Source, state, keep, d.engine); err != nil {
+	if d.kernel, err = source.Open(log, s.Source, state, keep, d.engine); err != nil {
 		return err
 	}
 	d.engine.SetKernel(d.kernel)

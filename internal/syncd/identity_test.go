@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"saru/internal/control"
-	"saru/internal/syncd/view"
+	"saru/internal/syncd/api"
 	"saru/test/testnet"
 )
 
@@ -42,12 +42,12 @@ func TestOneHostName(t *testing.T) {
 	// d2's saru has the default name, is a voter, uses another network, or has a name set.
 	for _, inSaru := range []string{name, host, host + "@192.0.2.2", "d2"} {
 		for _, back := range []bool{false, true} {
-			must(t, control.NewClient(l.socket(0)).Post(t.Context(), "/barrier", view.Barrier{Peer: inSaru, Back: back}, nil))
+			must(t, control.NewClient(l.socket(0)).Post(t.Context(), "/barrier", api.Barrier{Peer: inSaru, Back: back}, nil))
 		}
 	}
 	// A fourth director's syncd is not running. No other one may answer for it.
 	for _, back := range []bool{false, true} {
-		b := view.Barrier{Peer: host + "@10.97.0.9", Back: back, Others: []string{name, l.status(2).Node}}
+		b := api.Barrier{Peer: host + "@10.97.0.9", Back: back, Others: []string{name, l.status(2).Node}}
 		if err := control.NewClient(l.socket(0)).Post(t.Context(), "/barrier", b, nil); err == nil {
 			t.Errorf("%+v was reached", b)
 		}

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/source"
 	"saru/test/need"
 	"saru/test/testnet"
 )
@@ -35,10 +35,10 @@ func TestPersistentClientKeepsItsSecondServer(t *testing.T) {
 	need.IPVS(t, need.CountedClock)
 	need.Core(t)
 	need.Long(t)
-	t.Run("table read from proc", func(t *testing.T) { testSecondServer(t, kernel.SourceDaemon) })
+	t.Run("table read from proc", func(t *testing.T) { testSecondServer(t, source.SourceDaemon) })
 	t.Run("table read by BPF", func(t *testing.T) {
 		need.BPF(t)
-		testSecondServer(t, kernel.SourceBPF)
+		testSecondServer(t, source.SourceBPF)
 	})
 }
 

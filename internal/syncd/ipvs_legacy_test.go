@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"saru/internal/control"
-	"saru/internal/syncd/view"
+	"saru/internal/syncd/api"
 	"saru/test/need"
 	"saru/test/testnet"
 )
@@ -76,7 +76,7 @@ func (l *realLAN) conns(i int) []string {
 	defer body.Close()
 	var text strings.Builder
 	for dec := json.NewDecoder(body); ; {
-		var c view.Conn
+		var c api.Conn
 		if err := dec.Decode(&c); errors.Is(err, io.EOF) {
 			return tcpLines(text.String())
 		} else if err != nil {

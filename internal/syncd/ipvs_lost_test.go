@@ -14,7 +14,7 @@ import (
 
 	"saru/internal/control"
 	"saru/internal/ownership"
-	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/source"
 	"saru/partition"
 	"saru/test/fixture/syncdtest"
 	"saru/test/need"
@@ -66,7 +66,7 @@ func (l *realLAN) openIdle(n int) (conns []net.Conn) {
 // stay with the director that serves, and return to it.
 func TestDrainedDirectorClearsItsTable(t *testing.T) {
 	need.Core(t)
-	for _, source := range []string{kernel.SourceAuto, kernel.SourceDaemon} {
+	for _, source := range []string{source.SourceAuto, source.SourceDaemon} {
 		t.Run(source, func(t *testing.T) {
 			l := newRealLAN(t)
 			l.kernel = fmt.Sprintf("source = %q", source)

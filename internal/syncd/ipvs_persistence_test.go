@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/syncd/kernel"
-	"saru/internal/syncd/view"
+	"saru/internal/syncd/api"
+	"saru/internal/syncd/source"
 	"saru/test/fixture/syncdtest"
 	"saru/test/need"
 	"saru/test/testnet"
@@ -123,12 +123,12 @@ type persistenceLAN struct {
 // persistentClients is how many client addresses each network has.
 const persistentClients = 3
 
-func newPersistenceLAN(t *testing.T, source string) *persistenceLAN {
+func newPersistenceLAN(t *testing.T, sourceName string) *persistenceLAN {
 	if out, err := exec.Command("modprobe", "-a", "ip_vs", "ip_vs_rr", "ip_vs_sh", "nf_tables", "ipip", "ip6_tunnel").CombinedOutput(); err != nil {
 		t.Fatalf("modprobe: %v: %s", err, out)
 	}
 	l := &persistenceLAN{daemons: newDaemons(t, serverB+1, envDirector)}
-	l.kernel = fmt.Sprintf("source = %q", source)
+	l.kernel = fmt.Sprintf("source = %q", sourceName)
 	var vips, marks, clients string
 	servers := map[int]string{}
 	for _, family := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
@@ -325,13 +325,13 @@ func (l *persistenceLAN) returnTo(director int, visits []*visit, unbound func(*v
 func TestPersistentClientsKeepTheirServerWithBPF(t *testing.T) {
 	need.Long(t)
 	need.Guest(t, need.CountedClock)
-	testPersistentClients(t, kernel.SourceBPF)
+	testPersistentClients(t, source.SourceBPF)
 }
 
 func TestPersistentClientsKeepTheirServerWithSyncThreads(t *testing.T) {
 	need.Guest(t, need.CountedClock)
 	need.Long(t)
-	testPersistentClients(t, kernel.SourceDaemon)
+	testPersistentClients(t, source.SourceDaemon)
 }
 
 func TestPersistentClientsKeepTheirServerWithTheModule(t *testing.T) {
@@ -339,15 +339,15 @@ func TestPersistentClientsKeepTheirServerWithTheModule(t *testing.T) {
 	need.Long(t)
 	syncdtest.LoadModule(t)
 	t.Cleanup(func() { syncdtest.UnloadModule(t) })
-	testPersistentClients(t, kernel.SourceModule)
+	testPersistentClients(t, source.SourceModule)
 }
 
 // testPersistentClients checks that persistent clients keep their connections through a
 // failover and a failback, and that their new ones meet the same real server. Without
 // the module FTP's templates are the exception, which the status names.
-func testPersistentClients(t *testing.T, source string) {
-	l := newPersistenceLAN(t, source)
-	limited := func(s *persistentService) bool { return s.needsModule && source != kernel.SourceModule }
+func testPersistentClients(t *testing.T, sourceName string) {
+	l := newPersistenceLAN(t, sourceName)
+	limited := func(s *persistentService) bool { return s.needsModule && sourceName != source.SourceModule }
 	none := func(*visit) bool { return false }
 	l.via(0)
 	visits := l.visitAll(1) // syncd finds these in the kernel's table.
@@ -370,7 +370,7 @@ func testPersistentClients(t *testing.T, source string) {
 	l.awaitEntries(0, "ESTABLISHED", len(opened))
 	opened = slices.DeleteFunc(opened, func(v *visit) bool { return limited(v.persistentService) })
 	l.returnTo(0, opened, none)
-	if source == kernel.SourceModule {
+	if sourceName == source.SourceModule {
 		return
 	}
 
@@ -390,7 +390,7 @@ func testPersistentClients(t *testing.T, source string) {
 // the ports of injected entries for a difference.
 func (l *persistenceLAN) awaitQuietAudits() {
 	l.t.Helper()
-	repairs := func(st view.Status) uint64 { return st.Audit.Told + st.Audit.Reinjected + st.Audit.Deleted }
+	repairs := func(st api.Status) uint64 { return st.Audit.Told + st.Audit.Reinjected + st.Audit.Deleted }
 	before := l.status(1)
 	after := before
 	for deadline := time.Now().Add(10 * time.Minute); after.Audit.Passes < before.Audit.Passes+3; after = l.status(1) {

@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/source"
 	"saru/ipvs"
 	"saru/test/fixture/syncdtest"
 	"saru/test/need"
@@ -44,12 +44,12 @@ func TestMeasureRate(t *testing.T) {
 		}
 	})
 	t.Logf("the kernel's sync threads: %.0f updates a second, %v each", threads.perSecond(), threads.cost(&alone))
-	for _, source := range []string{kernel.SourceDaemon, kernel.SourceBPF, kernel.SourceModule} {
-		syncd := measureRate(t, "source "+source, func(l *realLAN) {
-			if source == kernel.SourceModule {
+	for _, sourceName := range []string{source.SourceDaemon, source.SourceBPF, source.SourceModule} {
+		syncd := measureRate(t, "source "+sourceName, func(l *realLAN) {
+			if sourceName == source.SourceModule {
 				syncdtest.LoadModule(l.t)
 			}
-			l.kernel = fmt.Sprintf("source = %q", source)
+			l.kernel = fmt.Sprintf("source = %q", sourceName)
 			for i := range 2 {
 				l.start(i)
 			}
@@ -57,7 +57,7 @@ func TestMeasureRate(t *testing.T) {
 		})
 		if syncd.came > 0 {
 			t.Logf("source %s: %.0f updates a second, %.2f of the kernel's, %v each",
-				source, syncd.perSecond(), syncd.perSecond()/threads.perSecond(), syncd.cost(&alone))
+				sourceName, syncd.perSecond(), syncd.perSecond()/threads.perSecond(), syncd.cost(&alone))
 		}
 	}
 }

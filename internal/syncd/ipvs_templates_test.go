@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/source"
 	"saru/ipvs"
 	"saru/test/need"
 	"saru/test/testnet"
@@ -136,9 +136,9 @@ func TestFoundTemplatesHaveTheirTimeouts(t *testing.T) {
 			return err
 		}
 		defer client.Close()
-		return kernel.ReadProc(client, func() error { return nil }, func(e *kernel.Entry) {
+		return source.ReadProc(client, func() error { return nil }, func(e *source.Entry) {
 			if e.Template {
-				got[kernel.ProtocolName(e.Protocol)+" "+e.Virtual.String()] = e.Timeout
+				got[source.ProtocolName(e.Protocol)+" "+e.Virtual.String()] = e.Timeout
 			}
 		})
 	}))

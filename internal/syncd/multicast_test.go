@@ -17,7 +17,7 @@ import (
 	"saru/internal/config"
 	"saru/internal/syncd/engine"
 	"saru/syncproto/peer"
-	"saru/test/fixture/kerneltest"
+	"saru/test/fixture/sourcetest"
 	"saru/test/fixture/syncdtest"
 	"saru/test/need"
 	"saru/test/testnet"
@@ -71,11 +71,11 @@ func (l *lan) startIn(group netip.AddrPort, i int, peers ...netip.AddrPort) *dir
 type director struct {
 	*engine.Engine
 	node   string
-	kernel *kerneltest.Kernel
+	kernel *sourcetest.Kernel
 }
 
 func startDirector(t *testing.T, name string, tr peer.Transport) *director {
-	d := &director{node: name, kernel: kerneltest.New()}
+	d := &director{node: name, kernel: sourcetest.New()}
 	d.Engine = engine.New(engine.Config{Node: name, Keys: testKeys, Transport: tr, Log: slog.New(slog.DiscardHandler)})
 	d.SetKernel(d.kernel)
 	syncdtest.Background(t, d)

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"saru/internal/control"
+	"saru/internal/syncd/api"
 	"saru/internal/syncd/settings"
-	"saru/internal/syncd/view"
 	"saru/ipvs"
 	"saru/syncproto/legacy"
 	"saru/syncproto/peer"
@@ -27,7 +27,7 @@ func (l *daemons) sh(i int, script string) {
 func (l *daemons) reaches(i int, addr string) {
 	l.t.Helper()
 	testnet.Await(l.t, fmt.Sprintf("d%d pulls from %s", i+1, addr), func() bool {
-		var pulled view.Resynced
+		var pulled api.Resynced
 		st := l.status(i)
 		return st.Degraded == "" && len(st.Peers) == 1 && st.Peers[0].State == "up" && strings.Contains(st.Peers[0].Addr, addr) &&
 			control.NewClient(l.socket(i)).Post(l.t.Context(), "/resync", nil, &pulled) == nil && pulled.Peers == 1

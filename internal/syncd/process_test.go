@@ -20,12 +20,12 @@ import (
 	"saru/conntable"
 	"saru/internal/config"
 	"saru/internal/control"
+	"saru/internal/syncd/api"
 	"saru/internal/syncd/engine"
 	"saru/internal/syncd/settings"
-	"saru/internal/syncd/view"
 	"saru/internal/task"
 	"saru/syncproto/peer"
-	"saru/test/fixture/kerneltest"
+	"saru/test/fixture/sourcetest"
 	"saru/test/fixture/syncdtest"
 	"saru/test/lab"
 	"saru/test/need"
@@ -68,7 +68,7 @@ func runProcess(ctx context.Context, path string) error {
 	}
 	defer udp.Close()
 	e := engine.New(engine.Config{Node: s.Name(place.Addr), Keys: s.Keys, Transport: udp, Log: log})
-	e.SetKernel(kerneltest.New())
+	e.SetKernel(sourcetest.New())
 	ctl, err := control.Listen("syncd", s.Socket, e.Handler())
 	if err != nil {
 		return err
@@ -146,7 +146,7 @@ func (l *daemons) stop(i int) {
 	}
 }
 
-func (l *daemons) status(i int) (st view.Status) {
+func (l *daemons) status(i int) (st api.Status) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	control.NewClient(l.socket(i)).Get(ctx, "/status", &st) // not there yet: not synced
@@ -157,7 +157,7 @@ func (l *daemons) status(i int) (st view.Status) {
 func (l *daemons) synced(nodes ...int) {
 	l.t.Helper()
 	for _, i := range nodes {
-		var st view.Status
+		var st api.Status
 		testnet.Await(l.t, fmt.Sprintf("d%d synced", i+1), func() bool { st = l.status(i); return st.Synced })
 		if l.env == envDirector && l.kernel == testedSource {
 			must(l.t, lab.SourceInUse(syncdtest.Source(), st.Source))
@@ -282,7 +282,7 @@ func TestKeysRotateAtSIGHUP(t *testing.T) {
 	l.start(1)
 	l.synced(0, 1)
 	l.same()
-	before := [2]view.Status{l.status(0), l.status(1)}
+	before := [2]api.Status{l.status(0), l.status(1)}
 	for round, text := range syncdtest.Rotation[1:] {
 		for i := range 2 {
 			must(t, os.WriteFile(filepath.Join(l.dir, "key"), []byte(text+"\n"), 0o600))

@@ -12,8 +12,8 @@ import (
 	"saru/internal/config"
 	"saru/internal/control"
 	"saru/internal/netif"
+	"saru/internal/syncd/api"
 	"saru/internal/syncd/settings"
-	"saru/internal/syncd/view"
 	"saru/internal/task"
 	"saru/syncproto/peer"
 )
@@ -24,7 +24,7 @@ const networkEvery = 250 * time.Millisecond
 // A reception serves the control socket from the start: by itself while syncd waits for
 // its network, and then through the engine.
 type reception struct {
-	waiting atomic.Pointer[view.Status] // nil unless syncd waits
+	waiting atomic.Pointer[api.Status] // nil unless syncd waits
 	engine  atomic.Pointer[http.Handler]
 }
 
@@ -60,7 +60,7 @@ func (r *reception) awaitNetwork(ctx context.Context, log *slog.Logger, s *setti
 			log.Warn("waiting for the network", "why", err)
 			last = why
 		}
-		r.waiting.Store(&view.Status{
+		r.waiting.Store(&api.Status{
 			Node: s.Node, Source: "none", Waiting: err.Error(), Degraded: why, UptimeS: time.Since(start).Seconds(),
 			NotCovered: []string{}, Peers: []peer.PeerStatus{}, Records: map[string]uint64{},
 		})

@@ -16,7 +16,7 @@ import (
 
 	"saru/internal/syncd/engine"
 	"saru/syncproto/peer/peertest"
-	"saru/test/fixture/kerneltest"
+	"saru/test/fixture/sourcetest"
 	"saru/test/need"
 )
 
@@ -50,7 +50,7 @@ func heard(t *testing.T, c *net.UnixConn, d time.Duration) string {
 func TestWatchdog(t *testing.T) {
 	systemd := fakeSystemd(t, 60*time.Millisecond)
 	e := engine.New(engine.Config{Node: "d1", Keys: testKeys, Transport: peertest.New(1).Node(1), Log: slog.New(slog.DiscardHandler)})
-	e.SetKernel(kerneltest.New())
+	e.SetKernel(sourcetest.New())
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- feedWatchdog(ctx, slog.New(slog.DiscardHandler), e) }()

@@ -13,7 +13,7 @@ import (
 
 	"saru/internal/metrics"
 	saru "saru/internal/saru/api"
-	syncd "saru/internal/syncd/view"
+	syncd "saru/internal/syncd/api"
 	"saru/test/released"
 )
 

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"saru/internal/control"
-	"saru/internal/syncd/view"
+	"saru/internal/syncd/api"
 	"saru/test/lab"
 	"saru/test/need"
 	"saru/test/released"
@@ -99,7 +99,7 @@ func (s *site) startAs(d *lab.Director, daemon, name string) {
 }
 
 // mirror returns the status of a director's syncd, as soon as it answers.
-func (s *site) mirror(d *lab.Director) (st view.Status) {
+func (s *site) mirror(d *lab.Director) (st api.Status) {
 	s.t.Helper()
 	s.eventually(d.Name+"'s syncd answers", func() error {
 		return control.NewClient(s.socket(d, "syncd")).Get(s.t.Context(), "/status", &st)

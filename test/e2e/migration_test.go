@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"saru/internal/control"
-	"saru/internal/syncd/view"
+	"saru/internal/syncd/api"
 	"saru/test/lab"
 	"saru/test/need"
 )
@@ -180,7 +180,7 @@ func (m *migration) legacy(d *lab.Director) {
 	m.t.Helper()
 	m.startDaemon(d, "syncd", "[legacy]\ninterface = \"eth0\"\nsyncid = 7\nresend = \"10s\"\n")
 	m.eventually("syncd of "+d.Name, func() error {
-		var st view.Status
+		var st api.Status
 		err := control.NewClient(m.socket(d, "syncd")).Get(m.t.Context(), "/status", &st)
 		if err == nil && !st.Synced {
 			err = errors.New("not synced")

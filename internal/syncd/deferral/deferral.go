@@ -15,8 +15,8 @@ import (
 
 	"saru/conntable"
 	"saru/internal/desired"
-	"saru/internal/syncd/kernel"
-	"saru/internal/syncd/view"
+	"saru/internal/syncd/api"
+	"saru/internal/syncd/source"
 	"saru/internal/task"
 	"saru/ipvs/firstpacket"
 )
@@ -182,7 +182,7 @@ func (d *Deferral) Announced(recs []conntable.Record, sequence uint64) {
 	d.mu.Lock()
 	for i := range recs {
 		r := &recs[i]
-		if r.Deleted || r.Template || r.Protocol != kernel.TCP {
+		if r.Deleted || r.Template || r.Protocol != source.TCP {
 			continue
 		}
 		waits := false
@@ -195,7 +195,7 @@ func (d *Deferral) Announced(recs []conntable.Record, sequence uint64) {
 				}
 			}
 		}
-		if !waits && r.State == kernel.TCPSynRecv {
+		if !waits && r.State == source.TCPSynRecv {
 			d.rememberLocked(Opening{r.Client, r.Virtual}, sequence)
 			d.rememberLocked(Opening{r.Client, r.Dest}, sequence)
 		}
@@ -291,13 +291,13 @@ func (d *Deferral) watchDeadlines(ctx context.Context) {
 
 // SetTargets makes the gate hold first packets to the services and real servers of
 // s.
-func (d *Deferral) SetTargets(s *kernel.Services) error {
+func (d *Deferral) SetTargets(s *source.Services) error {
 	targets := map[netip.AddrPort]struct{}{}
 	for t := range s.Targets {
-		if t.Protocol == kernel.TCP || t.FWMark != 0 {
+		if t.Protocol == source.TCP || t.FWMark != 0 {
 			targets[t.Dest] = struct{}{}
 		}
-		if t.Protocol == kernel.TCP && t.FWMark == 0 {
+		if t.Protocol == source.TCP && t.FWMark == 0 {
 			targets[t.Virtual] = struct{}{}
 		}
 	}
@@ -305,14 +305,14 @@ func (d *Deferral) SetTargets(s *kernel.Services) error {
 }
 
 // Counts returns the results so far, or nil if d is nil.
-func (d *Deferral) Counts() *view.DeferCounts {
+func (d *Deferral) Counts() *api.DeferCounts {
 	if d == nil {
 		return nil
 	}
 	d.mu.Lock()
 	waiting := len(d.waiting)
 	d.mu.Unlock()
-	return &view.DeferCounts{
+	return &api.DeferCounts{
 		Held: d.deferred.Load(), Acked: d.acked.Load(), Late: d.late.Load(), Passed: d.passed.Load(),
 		MaxMS: d.max.Milliseconds(), Waiting: waiting, InEffect: d.usable(), Dropped: d.gate.Dropped(),
 	}

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/source"
 	"saru/ipvs/firstpacket"
 	"saru/test/fixture/syncdtest"
 )
@@ -28,7 +28,7 @@ func running(t *testing.T) (*Deferral, *syncdtest.Gate) {
 func TestDeferTargets(t *testing.T) {
 	g := &syncdtest.Gate{}
 	d := New(slog.New(slog.DiscardHandler), g, deferTest, nil, nil)
-	must(t, d.SetTargets(&kernel.Services{Targets: map[kernel.Target]struct{}{
+	must(t, d.SetTargets(&source.Services{Targets: map[source.Target]struct{}{
 		{Virtual: vip, Protocol: 6, Dest: realA}: {},
 		{FWMark: 5, Dest: realB}:                 {},
 		{Virtual: netip.MustParseAddrPort("10.9.0.100:53"), Protocol: 17, Dest: netip.MustParseAddrPort("192.168.6.10:53")}: {},

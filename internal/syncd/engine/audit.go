@@ -9,8 +9,8 @@ import (
 
 	"saru/conntable"
 	"saru/internal/ownership"
-	"saru/internal/syncd/kernel"
-	"saru/internal/syncd/view"
+	"saru/internal/syncd/api"
+	"saru/internal/syncd/source"
 	"saru/internal/task"
 	"saru/ipvs"
 )
@@ -71,7 +71,7 @@ type audit struct {
 	missing, strange *suspects
 
 	mu     sync.Mutex
-	counts view.AuditCounts
+	counts api.AuditCounts
 }
 
 func newAudit(e *Engine, cpu func() time.Duration) *audit {
@@ -99,8 +99,8 @@ func (a *audit) pass(ctx context.Context) {
 	a.interval = start.Sub(cmp.Or(a.read, start))
 	a.began, a.entries, a.held = e.clock.Now(), 0, 0
 	a.seen = newBloom(e.table.Len() + e.table.Tombstones())
-	source := e.kernel.Stats().Source
-	a.start, a.reportsExpiries = start, kernel.ReportsFirstPackets(source)
+	sourceName := e.kernel.Stats().Source
+	a.start, a.reportsExpiries = start, source.ReportsFirstPackets(sourceName)
 	a.missing.turn()
 	a.strange.turn()
 	skipped, err := e.readTable(func() error {
@@ -146,18 +146,18 @@ func (a *audit) add(n *uint64) {
 }
 
 // Counts returns the results so far.
-func (a *audit) Counts() view.AuditCounts {
+func (a *audit) Counts() api.AuditCounts {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.counts
 }
 
 // entry compares one kernel entry with the mirror.
-func (a *audit) entry(k *kernel.Entry) {
+func (a *audit) entry(k *source.Entry) {
 	if a.entries++; a.entries%auditStretch == 0 {
 		a.rest()
 	}
-	kernel.KeyCall(&k.Connection)
+	source.KeyCall(&k.Connection)
 	if !a.e.takes(&k.Connection) || hidesSuccessor(&k.Connection) {
 		return
 	}
@@ -196,7 +196,7 @@ func (a *audit) entry(k *kernel.Entry) {
 // missedInjection reports whether k is older than the peer's record r, although its
 // bucket is served here now. No packet has touched the entry since r was announced,
 // so the kernel knows nothing that the mirror does not.
-func (a *audit) missedInjection(k *kernel.Entry, r *conntable.Record) bool {
+func (a *audit) missedInjection(k *source.Entry, r *conntable.Record) bool {
 	switch {
 	case r.Version.Node == a.e.self || r.Deleted:
 		return false
@@ -219,7 +219,7 @@ func (a *audit) settled(r *conntable.Record, clock uint64) bool {
 // unknown adds a kernel entry that no event reported within one audit pass. An
 // injected template is deleted instead: it has expired at its owner, and lives
 // longer here because it got its full timeout (forKernel).
-func (a *audit) unknown(k *kernel.Entry) {
+func (a *audit) unknown(k *source.Entry) {
 	whose, _ := a.e.owner.OwnerOf(time.Now(), &k.Key)
 	injected := k.Synced && whose != ownership.Here // and not taken over since
 	switch {
@@ -236,7 +236,7 @@ func (a *audit) unknown(k *kernel.Entry) {
 }
 
 // kernelIsRight announces the kernel's changes to an entry that is active here.
-func (a *audit) kernelIsRight(k *kernel.Entry, r *conntable.Record) {
+func (a *audit) kernelIsRight(k *source.Entry, r *conntable.Record) {
 	switch longer := k.Remaining - r.Remaining; {
 	case !reportable(k):
 	case r.Deleted && r.Version.Node != a.e.self && !a.usedSince(k, r): // deleted before it moved here
@@ -255,13 +255,13 @@ func (a *audit) kernelIsRight(k *kernel.Entry, r *conntable.Record) {
 
 // usedSince reports whether the kernel's entry saw a packet after r was announced.
 // Then the connection is still alive, or is a new one.
-func (a *audit) usedSince(k *kernel.Entry, r *conntable.Record) bool {
+func (a *audit) usedSince(k *source.Entry, r *conntable.Record) bool {
 	return !k.Template && !a.e.sleptThrough(k) && usedSince(a.at.Clock, &k.Connection, k.Remaining, r.Version.Clock)
 }
 
 // announce sends k as of its last packet (version_late.go). Fields that /proc does
 // not show are taken from r.
-func (a *audit) announce(k *kernel.Entry, r *conntable.Record) {
+func (a *audit) announce(k *source.Entry, r *conntable.Record) {
 	n := *r
 	n.Version = a.e.lateVersion(r.Version, a.at.Clock, k.Timeout, k.Remaining)
 	n.Deleted, n.Dest, n.State, n.Remaining = false, k.Dest, k.State, k.Remaining
@@ -282,7 +282,7 @@ func (a *audit) announce(k *kernel.Entry, r *conntable.Record) {
 	if r.Deleted {
 		n.Connection.Flags = k.Flags
 	}
-	if k.Protocol != kernel.TCP && k.Dest != r.Dest {
+	if k.Protocol != source.TCP && k.Dest != r.Dest {
 		// Announce it as active. A peer's kernel does not change the real server for an
 		// inactive record, and UDP entries are always inactive
 		// (net/netfilter/ipvs/ip_vs_sync.c, ip_vs_proc_conn).
@@ -293,14 +293,14 @@ func (a *audit) announce(k *kernel.Entry, r *conntable.Record) {
 }
 
 // elsewhere reports whether saru says that another director serves k.
-func (a *audit) elsewhere(k *kernel.Entry) bool {
+func (a *audit) elsewhere(k *source.Entry) bool {
 	whose, _ := a.e.owner.OwnerOf(time.Now(), &k.Key)
 	return whose == ownership.Elsewhere
 }
 
 // mirrorIsRight corrects the kernel's copy of a peer's entry. A deadline that is
 // too late in the kernel does no harm, and stays.
-func (a *audit) mirrorIsRight(k *kernel.Entry, r *conntable.Record) {
+func (a *audit) mirrorIsRight(k *source.Entry, r *conntable.Record) {
 	switch {
 	case r.Deleted && reportable(k) && a.usedSince(k, r) && !a.elsewhere(k):
 		a.announce(k, r)
@@ -320,7 +320,7 @@ func (a *audit) mirrorIsRight(k *kernel.Entry, r *conntable.Record) {
 	}
 }
 
-func (a *audit) delete(k *kernel.Entry) {
+func (a *audit) delete(k *source.Entry) {
 	if a.e.delete(k.Connection) == nil {
 		a.add(&a.counts.Deleted)
 	}
@@ -348,7 +348,7 @@ func (a *audit) lookForMissing(ctx context.Context) {
 			return
 		}
 		for i := range n {
-			if r := &recs[i]; !r.Deleted && !kernel.IsCall(&r.Key) && a.e.takes(&r.Connection) && r.Remaining > dying && a.settled(r, a.began) && !a.seen.has(&r.Key) {
+			if r := &recs[i]; !r.Deleted && !source.IsCall(&r.Key) && a.e.takes(&r.Connection) && r.Remaining > dying && a.settled(r, a.began) && !a.seen.has(&r.Key) {
 				a.lacks(r)
 			}
 		}
@@ -391,7 +391,7 @@ func (a *audit) fateOf(r *conntable.Record) fate {
 		return fate
 	}
 	masqueraded := r.Flags&conntable.FlagFwdMask == conntable.FlagFwdMasq && !moves(&r.Key) && !r.Template
-	if masqueraded && a.interval+a.read.Sub(a.start) >= kernel.DefaultTimeout(kernel.TCP, kernel.TCPClose) {
+	if masqueraded && a.interval+a.read.Sub(a.start) >= source.DefaultTimeout(source.TCP, source.TCPClose) {
 		return fateUnsure
 	}
 	return fateLost

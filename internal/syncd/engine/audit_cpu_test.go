@@ -6,8 +6,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"saru/internal/syncd/kernel"
-	"saru/test/fixture/kerneltest"
+	"saru/internal/syncd/source"
+	"saru/test/fixture/sourcetest"
 	"saru/test/fixture/syncdtest"
 )
 
@@ -41,26 +41,26 @@ func TestPacerKeepsToItsShare(t *testing.T) {
 
 // A timedTable counts how many of its entries are read at each moment.
 type timedTable struct {
-	kernel.Kernel
+	source.Kernel
 	source string
 	read   map[time.Time]int
 }
 
-func (k timedTable) Stats() kernel.Stats { return kernel.Stats{Source: k.source} }
+func (k timedTable) Stats() source.Stats { return source.Stats{Source: k.source} }
 
-func (k timedTable) Entries(_ func() error, fn func(*kernel.Entry)) error {
+func (k timedTable) Entries(_ func() error, fn func(*source.Entry)) error {
 	for range 10 * auditStretch {
 		k.read[time.Now()]++
-		fn(&kernel.Entry{Connection: syncdtest.TCP(1, 1, time.Minute)})
+		fn(&source.Entry{Connection: syncdtest.TCP(1, 1, time.Minute)})
 	}
 	return nil
 }
 
 // Virtual time passes only while the audit leaves the processor to others.
 func TestAuditRests(t *testing.T) {
-	for source, stretches := range map[string]int{kernel.SourceBPF: 10, kernel.SourceModule: 10, kernel.SourceDaemon: 1} {
+	for source, stretches := range map[string]int{source.SourceBPF: 10, source.SourceModule: 10, source.SourceDaemon: 1} {
 		synctest.Test(t, func(t *testing.T) {
-			k := timedTable{kerneltest.New(), source, map[time.Time]int{}}
+			k := timedTable{sourcetest.New(), source, map[time.Time]int{}}
 			e := benchEngine("d1", 100, newStillNet(nil))
 			e.SetKernel(k)
 			newAudit(e, func() time.Duration { return 0 }).pass(t.Context())

@@ -2,14 +2,14 @@ package engine
 
 import (
 	"saru/conntable"
-	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/source"
 )
 
 // renewTemplate keeps the template of an open, injected connection alive. The kernel does
 // that only for the connections that it scheduled itself (net/netfilter/ipvs/ip_vs_conn.c,
 // ip_vs_conn_expire). After a failover a client with one long connection, such as FTP's
 // control connection, would otherwise meet another real server with its next one.
-func (a *audit) renewTemplate(k *kernel.Entry, r *conntable.Record) {
+func (a *audit) renewTemplate(k *source.Entry, r *conntable.Record) {
 	e := a.e
 	services := e.services.Load()
 	if services == nil || len(services.Persistent) == 0 || !k.Synced || k.Template || r.Deleted || closing(r.Protocol, r.State) {

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/source"
 	"saru/syncproto/peer/peertest"
-	"saru/test/fixture/kerneltest"
+	"saru/test/fixture/sourcetest"
 )
 
 // The director that scheduled a long connection dies. The client's template lives for as
@@ -21,8 +21,8 @@ func TestOpenConnectionKeepsItsTemplateAfterAFailover(t *testing.T) {
 				nodes := make([]*node, 3)
 				network := peertest.New(501)
 				for i := range nodes {
-					k := kerneltest.New()
-					k.Persistent = map[conntable.Key]kernel.Persistence{{Virtual: vip, Protocol: kernel.TCP, Template: true}: {Timeout: timeout, MaskBits: 32}}
+					k := sourcetest.New()
+					k.Persistent = map[conntable.Key]source.Persistence{{Virtual: vip, Protocol: source.TCP, Template: true}: {Timeout: timeout, MaskBits: 32}}
 					nodes[i] = start(t, network, i+1, k)
 				}
 				time.Sleep(3 * time.Second)

@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/source"
 	"saru/ipvs"
 	"saru/syncproto/peer/peertest"
-	"saru/test/fixture/kerneltest"
+	"saru/test/fixture/sourcetest"
 )
 
 const closedLife = 10 * time.Second // the kernel's timeout in CLOSE
@@ -33,22 +33,22 @@ func TestAuditTellsWhatTheKernelDidNot(t *testing.T) {
 	for name, tc := range map[string]struct {
 		do    func(a *node, c conntable.Connection) // silently, 5 s after c was told
 		after time.Duration
-		check func(t *testing.T, c conntable.Connection, e kerneltest.Entry, there bool)
+		check func(t *testing.T, c conntable.Connection, e sourcetest.Entry, there bool)
 	}{
 		"a server's reset": {
 			func(a *node, c conntable.Connection) {
-				c.State, c.Timeout, c.Flags = kernel.TCPClose, closedLife, c.Flags|conntable.FlagInactive
+				c.State, c.Timeout, c.Flags = source.TCPClose, closedLife, c.Flags|conntable.FlagInactive
 				a.kernel.Serve(c)
 			}, 6 * time.Second,
-			func(t *testing.T, _ conntable.Connection, e kerneltest.Entry, there bool) {
-				if !there || e.State != kernel.TCPClose || time.Until(e.Until) > closedLife || e.Flags&conntable.FlagInactive == 0 {
+			func(t *testing.T, _ conntable.Connection, e sourcetest.Entry, there bool) {
+				if !there || e.State != source.TCPClose || time.Until(e.Until) > closedLife || e.Flags&conntable.FlagInactive == 0 {
 					t.Errorf("the peer's kernel has %+v, %v; want a connection that is closed", e, there)
 				}
 			},
 		},
 		"it goes at once": {
 			func(a *node, c conntable.Connection) { a.kernel.Vanish(c.Key) }, (missedOften + 1) * auditEvery,
-			func(t *testing.T, _ conntable.Connection, e kerneltest.Entry, there bool) {
+			func(t *testing.T, _ conntable.Connection, e sourcetest.Entry, there bool) {
 				if there {
 					t.Errorf("the peer's kernel still has %+v", e)
 				}
@@ -56,7 +56,7 @@ func TestAuditTellsWhatTheKernelDidNot(t *testing.T) {
 		},
 		"its life was cut": {
 			func(a *node, c conntable.Connection) { c.Timeout = 60 * time.Second; a.kernel.Serve(c) }, 10 * time.Second,
-			func(t *testing.T, _ conntable.Connection, e kerneltest.Entry, there bool) {
+			func(t *testing.T, _ conntable.Connection, e sourcetest.Entry, there bool) {
 				if left := time.Until(e.Until); !there || left > 53*time.Second || left < 47*time.Second {
 					t.Errorf("in the peer's kernel %v remain, %v; want 50 s", left, there)
 				}
@@ -64,7 +64,7 @@ func TestAuditTellsWhatTheKernelDidNot(t *testing.T) {
 		},
 		"nothing": {
 			func(*node, conntable.Connection) {}, 30 * time.Second,
-			func(t *testing.T, _ conntable.Connection, e kerneltest.Entry, there bool) {
+			func(t *testing.T, _ conntable.Connection, e sourcetest.Entry, there bool) {
 				if left := time.Until(e.Until); !there || e.State != established || left > 866*time.Second || left < 864*time.Second {
 					t.Errorf("the peer's kernel has %+v with %v left, %v; want what the owner has, 865 s", e, left, there)
 				}
@@ -202,7 +202,7 @@ func TestAuditNeverReplacesNewerState(t *testing.T) {
 		a.capture(c)
 		time.Sleep(5 * time.Second)
 		closed, news := c, c
-		closed.State, closed.Timeout = kernel.TCPClose, closedLife
+		closed.State, closed.Timeout = source.TCPClose, closedLife
 		news.State, news.Timeout = finWait, 120*time.Second
 		var read atomic.Int32
 		a.kernel.Lock()
@@ -258,7 +258,7 @@ func TestAuditDeletesAgain(t *testing.T) {
 		kept := c
 		kept.Flags |= conntable.FlagSync
 		b.kernel.Lock()
-		b.kernel.Table[c.Key] = &kerneltest.Entry{Connection: kept, Until: time.Now().Add(700 * time.Second), Synced: true}
+		b.kernel.Table[c.Key] = &sourcetest.Entry{Connection: kept, Until: time.Now().Add(700 * time.Second), Synced: true}
 		b.kernel.Unlock()
 		time.Sleep(6 * time.Second)
 		if _, ok := b.kernel.Entry(c.Key); ok || b.Status().Audit.Deleted != 1 {
@@ -305,17 +305,17 @@ func TestAuditDoesNotDeleteWhatIsUsed(t *testing.T) {
 func TestAuditLeavesANewHandshake(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := pair(t, 27)
-		for i, state := range []uint16{kernel.TCPTimeWait, kernel.TCPClose} {
+		for i, state := range []uint16{source.TCPTimeWait, source.TCPClose} {
 			c := tcp(2*i, state, 120*time.Second)
 			b.capture(c)
 			time.Sleep(4 * time.Second)
-			c.State, c.Timeout = kernel.TCPSynRecv, time.Minute
+			c.State, c.Timeout = source.TCPSynRecv, time.Minute
 			if i == 0 {
 				c.Dest = realB
 			}
 			a.kernel.Serve(c)
 			time.Sleep(30 * time.Second)
-			if e, _ := a.kernel.Entry(c.Key); e.State != kernel.TCPSynRecv || e.Dest != c.Dest {
+			if e, _ := a.kernel.Entry(c.Key); e.State != source.TCPSynRecv || e.Dest != c.Dest {
 				t.Errorf("after state %d: the kernel has %+v; want the handshake", state, e.Connection)
 			}
 		}
@@ -324,11 +324,11 @@ func TestAuditLeavesANewHandshake(t *testing.T) {
 
 // A garbledKernel's table ends with a line that cannot be read.
 type garbledKernel struct {
-	*kerneltest.Kernel
+	*sourcetest.Kernel
 	line string
 }
 
-func (k garbledKernel) Entries(pace func() error, fn func(*kernel.Entry)) error {
+func (k garbledKernel) Entries(pace func() error, fn func(*source.Entry)) error {
 	if err := k.Kernel.Entries(pace, fn); err != nil {
 		return err
 	}
@@ -345,7 +345,7 @@ func TestUnreadableLine(t *testing.T) {
 		"may be either connection": 2,
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			n := startOn(t, peertest.New(1).Node(1), 1, garbledKernel{kerneltest.New(), line}, testKeys)
+			n := startOn(t, peertest.New(1).Node(1), 1, garbledKernel{sourcetest.New(), line}, testKeys)
 			time.Sleep(3 * time.Second)
 			n.Captured(&garbled)
 			n.Captured(&ended)

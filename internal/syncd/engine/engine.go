@@ -10,11 +10,10 @@ import (
 	"saru/internal/ownership"
 	"saru/internal/rawsys"
 	"saru/internal/seal"
+	"saru/internal/syncd/api"
 	"saru/internal/syncd/deferral"
-	"saru/internal/syncd/filter"
-	"saru/internal/syncd/kernel"
-	"saru/internal/syncd/queue"
-	"saru/internal/syncd/trace"
+	"saru/internal/syncd/settings"
+	"saru/internal/syncd/source"
 	"saru/ipvs"
 	"saru/syncproto/peer"
 )
@@ -27,8 +26,8 @@ type Engine struct {
 	self    conntable.NodeID
 	table   *conntable.Table // the mirror
 	session *peer.Session
-	kernel  kernel.Kernel
-	filter  atomic.Pointer[filter.Filter]
+	kernel  source.Kernel
+	filter  atomic.Pointer[settings.Filter]
 
 	// Time and versions.
 	clock          *conntable.Clock
@@ -47,19 +46,19 @@ type Engine struct {
 
 	// From the kernel to the peers.
 	capture  capture
-	toPeers  *queue.Queue
+	toPeers  *refQueue
 	missed   time.Time // when a peer was last missing; used only by expire
 	halfOpen handshakes
 	deferral *deferral.Deferral // nil if first packets are not held back
 
 	// From the peers to the kernel.
 	deliveries   sync.Pool // of *delivery: several goroutines deliver
-	toKernel     *queue.Queue
+	toKernel     *refQueue
 	taken        []conntable.Record        // used only by injectSome
 	undeleted    []conntable.Key           // failed deletions; used only by inject's goroutine
 	deleteFailed atomic.Pointer[time.Time] // when a deletion last failed; nil: never
 	recent       recentInjections
-	services     atomic.Pointer[kernel.Services]
+	services     atomic.Pointer[source.Services]
 	servers      atomic.Pointer[servers] // of services
 	watch        *serviceWatch
 	expiries     expiries
@@ -73,11 +72,11 @@ type Engine struct {
 
 	// Both are nil without legacy directors.
 	bridge   *Bridge
-	toLegacy *queue.Queue
+	toLegacy *refQueue
 
 	// For the operator.
 	counters
-	trace   trace.Tracer
+	trace   api.Tracer
 	warning atomic.Pointer[string]               // see SetWarning
 	skipped atomic.Pointer[ipvs.UnreadableError] // by the last reading of the kernel's table
 }
@@ -105,7 +104,7 @@ type counters struct {
 func (e *Engine) SetKeys(kr *seal.Keyring) { e.session.SetKeys(kr) }
 
 // SetKernel sets the kernel to mirror.
-func (e *Engine) SetKernel(k kernel.Kernel) { e.kernel = k }
+func (e *Engine) SetKernel(k source.Kernel) { e.kernel = k }
 
 // Synced reports whether this node has finished joining, and no other node has its
 // name. The mirror and the kernel then have the connections that the reachable

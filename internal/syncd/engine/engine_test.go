@@ -10,13 +10,13 @@ import (
 
 	"saru/conntable"
 	"saru/syncproto/peer/peertest"
-	"saru/test/fixture/kerneltest"
+	"saru/test/fixture/sourcetest"
 )
 
 func TestOneConnectionReachesAllKernelsAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(1)
-		a, b, c := start(t, network, 1, kerneltest.New()), start(t, network, 2, kerneltest.New()), start(t, network, 3, kerneltest.New())
+		a, b, c := start(t, network, 1, sourcetest.New()), start(t, network, 2, sourcetest.New()), start(t, network, 3, sourcetest.New())
 		time.Sleep(3 * time.Second)
 		for _, n := range []*node{a, b, c} {
 			if !n.Synced() {
@@ -45,7 +45,7 @@ func TestOneConnectionReachesAllKernelsAtOnce(t *testing.T) {
 func TestLossIsRepaired(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(2)
-		nodes := []*node{start(t, network, 1, kerneltest.New()), start(t, network, 2, kerneltest.New()), start(t, network, 3, kerneltest.New())}
+		nodes := []*node{start(t, network, 1, sourcetest.New()), start(t, network, 2, sourcetest.New()), start(t, network, 3, sourcetest.New())}
 		time.Sleep(3 * time.Second)
 		network.SetLoss(0.3)
 		const each = 2000
@@ -89,7 +89,7 @@ func TestLossIsRepaired(t *testing.T) {
 func TestNewestStateWins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(3)
-		a, b := start(t, network, 1, kerneltest.New()), start(t, network, 2, kerneltest.New())
+		a, b := start(t, network, 1, sourcetest.New()), start(t, network, 2, sourcetest.New())
 		time.Sleep(3 * time.Second)
 		conn := tcp(1, established, 900*time.Second)
 		a.capture(conn)
@@ -124,7 +124,7 @@ func TestNewestStateWins(t *testing.T) {
 func TestLocalNewsOutrunWhatWaitsForTheKernel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(13)
-		a, b := start(t, network, 1, kerneltest.New()), start(t, network, 2, kerneltest.New())
+		a, b := start(t, network, 1, sourcetest.New()), start(t, network, 2, sourcetest.New())
 		time.Sleep(3 * time.Second)
 		b.kernel.Lock()
 		b.kernel.Fail = errors.New("stuck")
@@ -150,7 +150,7 @@ func TestLocalNewsOutrunWhatWaitsForTheKernel(t *testing.T) {
 func TestJoinerPullsEverything(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(4)
-		a := start(t, network, 1, kerneltest.New())
+		a := start(t, network, 1, sourcetest.New())
 		time.Sleep(3 * time.Second)
 		const many = 5000
 		for i := range many {
@@ -161,7 +161,7 @@ func TestJoinerPullsEverything(t *testing.T) {
 		template.Client = netip.AddrPortFrom(template.Client.Addr(), 0)
 		a.capture(template)
 		time.Sleep(100 * time.Second)
-		b := start(t, network, 2, kerneltest.New())
+		b := start(t, network, 2, sourcetest.New())
 		time.Sleep(time.Millisecond)
 		if b.Synced() {
 			t.Fatal("b is synced before it heard anybody")
@@ -189,10 +189,10 @@ func TestJoinerPullsEverything(t *testing.T) {
 func TestSyncedOnlyWhenTheKernelTookIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(5)
-		a := start(t, network, 1, kerneltest.New())
+		a := start(t, network, 1, sourcetest.New())
 		a.capture(tcp(1, established, 900*time.Second))
 		time.Sleep(3 * time.Second)
-		k := kerneltest.New()
+		k := sourcetest.New()
 		k.Fail = errors.New("stuck")
 		b := start(t, network, 2, k)
 		time.Sleep(2200 * time.Millisecond)
@@ -213,13 +213,13 @@ func TestSyncedOnlyWhenTheKernelTookIt(t *testing.T) {
 func TestSyncedOnlyWhenTheKernelLostNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(5)
-		a := start(t, network, 1, kerneltest.New())
+		a := start(t, network, 1, sourcetest.New())
 		const n = 20
 		for i := range n {
 			a.capture(tcp(i, established, 900*time.Second))
 		}
 		time.Sleep(3 * time.Second)
-		k := kerneltest.New()
+		k := sourcetest.New()
 		k.Lose, k.Finds, k.Lag = n, 1, 300*time.Millisecond
 		b := start(t, network, 2, k)
 		for !b.Synced() {
@@ -235,12 +235,12 @@ func TestSyncedOnlyWhenTheKernelLostNothing(t *testing.T) {
 func TestCaughtUpWhenTheKernelLostNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(5)
-		k := &orderKernel{Kernel: kerneltest.New(), gate: newTurnstile()}
-		a, b := start(t, network, 1, kerneltest.New()), startOn(t, network.Node(2), 2, k, testKeys)
+		k := &orderKernel{Kernel: sourcetest.New(), gate: newTurnstile()}
+		a, b := start(t, network, 1, sourcetest.New()), startOn(t, network.Node(2), 2, k, testKeys)
 		time.Sleep(3 * time.Second)
 		const n = 20
 		k.gate.shut()
-		k.With(func(k *kerneltest.Kernel) {
+		k.With(func(k *sourcetest.Kernel) {
 			k.Lose = n
 			k.OnInject = func(*conntable.Connection) {
 				if k.Lose > 0 {
@@ -276,14 +276,14 @@ func TestCaughtUpWhenTheKernelLostNothing(t *testing.T) {
 func TestPowerCutComesBackEmptyAndIsTold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(7)
-		a, b := start(t, network, 1, kerneltest.New()), start(t, network, 2, kerneltest.New())
+		a, b := start(t, network, 1, sourcetest.New()), start(t, network, 2, sourcetest.New())
 		time.Sleep(3 * time.Second)
 		a.capture(tcp(1, established, 900*time.Second))
 		b.capture(tcp(2, established, 900*time.Second))
 		time.Sleep(time.Second)
 		a.stop()
 		time.Sleep(time.Second)
-		a = start(t, network, 1, kerneltest.New())
+		a = start(t, network, 1, sourcetest.New())
 		time.Sleep(4 * time.Second)
 		// Also what its own earlier life told.
 		if !a.Synced() || a.kernel.Len() != 2 {
@@ -298,7 +298,7 @@ func TestPowerCutComesBackEmptyAndIsTold(t *testing.T) {
 func TestLongCutIsHealedByAPull(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(8)
-		a, b := start(t, network, 1, kerneltest.New()), start(t, network, 2, kerneltest.New())
+		a, b := start(t, network, 1, sourcetest.New()), start(t, network, 2, sourcetest.New())
 		time.Sleep(3 * time.Second)
 		network.SetCut(a.net, b.net, true)
 		const many = 6000 // datagrams: more than the ring keeps
@@ -323,7 +323,7 @@ func TestLongCutIsHealedByAPull(t *testing.T) {
 func TestUpdatesAreCoalesced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(10)
-		a, b := start(t, network, 1, kerneltest.New()), start(t, network, 2, kerneltest.New())
+		a, b := start(t, network, 1, sourcetest.New()), start(t, network, 2, sourcetest.New())
 		time.Sleep(3 * time.Second)
 		conn := tcp(1, established, 900*time.Second)
 		a.capture(conn)
@@ -345,7 +345,7 @@ func TestUpdatesAreCoalesced(t *testing.T) {
 
 func TestAloneIsSyncedAfterTheStartPeriod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a := start(t, peertest.New(11), 1, kerneltest.New())
+		a := start(t, peertest.New(11), 1, sourcetest.New())
 		time.Sleep(1900 * time.Millisecond)
 		if a.Synced() {
 			t.Fatal("synced before the start period ended")
@@ -360,7 +360,7 @@ func TestAloneIsSyncedAfterTheStartPeriod(t *testing.T) {
 func TestResync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(12)
-		a, b := start(t, network, 1, kerneltest.New()), start(t, network, 2, kerneltest.New())
+		a, b := start(t, network, 1, sourcetest.New()), start(t, network, 2, sourcetest.New())
 		time.Sleep(3 * time.Second)
 		a.capture(tcp(1, established, 900*time.Second))
 		time.Sleep(time.Second)
@@ -395,7 +395,7 @@ func TestResyncWhileAPeerFallsSilent(t *testing.T) {
 func TestTablesThatDifferAreMended(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(1)
-		a, b := start(t, network, 1, kerneltest.New()), start(t, network, 2, kerneltest.New())
+		a, b := start(t, network, 1, sourcetest.New()), start(t, network, 2, sourcetest.New())
 		time.Sleep(3 * time.Second)
 		const same, missing = 2000, 5
 		for i := range same {

@@ -4,19 +4,19 @@ import (
 	"math"
 
 	"saru/conntable"
-	"saru/internal/syncd/filter"
+	"saru/internal/syncd/settings"
 )
 
 // SetFilter replaces the filter. Entries of excluded services stay in the mirror
 // until their deadline, but are no longer injected. Entries of newly included
 // services are pulled from the peers.
-func (e *Engine) SetFilter(f *filter.Filter) {
+func (e *Engine) SetFilter(f *settings.Filter) {
 	e.filter.Store(f)
 	e.session.PullAll()
 }
 
 // takes reports whether c is mirrored.
-func (e *Engine) takes(c *conntable.Connection) bool { return e.filter.Load().Takes(c) }
+func (e *Engine) takes(c *conntable.Connection) bool { return e.filter.Load().Selects(c) }
 
 // wants is like takes, and counts the records that it rejects.
 func (e *Engine) wants(c *conntable.Connection) bool {

@@ -8,11 +8,11 @@ import (
 
 	"saru/conntable"
 	"saru/internal/ownership"
-	"saru/internal/syncd/filter"
-	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/settings"
+	"saru/internal/syncd/source"
 	"saru/partition"
 	"saru/syncproto/peer/peertest"
-	"saru/test/fixture/kerneltest"
+	"saru/test/fixture/sourcetest"
 )
 
 // A service that is mirrored no more is left alone, in all kernels.
@@ -23,7 +23,7 @@ func TestFilterThatIsNarrowedDeletesNothing(t *testing.T) {
 		a.capture(mine)
 		b.capture(theirs)
 		time.Sleep(time.Second)
-		f, err := filter.Parse(nil, []string{vip.String()})
+		f, err := settings.ParseFilter(nil, []string{vip.String()})
 		must(t, err)
 		a.SetFilter(f)
 		before := a.kernel.Injections()
@@ -50,9 +50,9 @@ func TestFilterThatIsNarrowedDeletesNothing(t *testing.T) {
 func TestFilterThatIsWidenedFetches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := pair(t, 4)
-		none, err := filter.Parse(nil, []string{vip.String()})
+		none, err := settings.ParseFilter(nil, []string{vip.String()})
 		must(t, err)
-		all, err := filter.Parse(nil, nil)
+		all, err := settings.ParseFilter(nil, nil)
 		must(t, err)
 		b.SetFilter(none)
 		time.Sleep(time.Second)
@@ -74,9 +74,9 @@ func TestFilterThatIsWidenedFetches(t *testing.T) {
 func TestOnlyFilteredServicesAreMirrored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(1)
-		f, err := filter.Parse([]string{vip.String()}, nil)
+		f, err := settings.ParseFilter([]string{vip.String()}, nil)
 		must(t, err)
-		a, b := start(t, network, 1, kerneltest.New()), start(t, network, 2, kerneltest.New())
+		a, b := start(t, network, 1, sourcetest.New()), start(t, network, 2, sourcetest.New())
 		a.SetFilter(f)
 		time.Sleep(3 * time.Second)
 		in, out := tcp(1, established, 900*time.Second), tcp(2, established, 900*time.Second)
@@ -106,7 +106,7 @@ func TestOnlyFilteredServicesAreMirrored(t *testing.T) {
 func TestEntriesWithoutAClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := pair(t, 1)
-		probe, template := tcp(1, kernel.TCPClose, time.Hour), tcp(2, 0, time.Hour)
+		probe, template := tcp(1, source.TCPClose, time.Hour), tcp(2, 0, time.Hour)
 		probe.Client = netip.MustParseAddrPort("192.0.2.2:40000")
 		template.Template, template.Flags = true, template.Flags|conntable.FlagTemplate
 		template.Client = netip.AddrPortFrom(template.Client.Addr(), 0)

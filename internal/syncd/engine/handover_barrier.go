@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"saru/internal/config"
-	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/source"
 	"saru/internal/task"
 	"saru/syncproto/peer"
 )
@@ -23,7 +23,7 @@ const captureLag = 110 * time.Millisecond
 // see their lag, so CatchUp allows a fixed time for it.
 func (e *Engine) CatchUp(ctx context.Context, peer string, others ...string) error {
 	var err error
-	if kernel.ReportsFirstPackets(e.kernel.Stats().Source) {
+	if source.ReportsFirstPackets(e.kernel.Stats().Source) {
 		err = e.capturedAll(ctx) // Pending events may say that the local kernel has lost entries.
 	} else if !task.Pause(ctx, captureLag) {
 		err = ctx.Err()
@@ -42,7 +42,7 @@ func (e *Engine) CatchUp(ctx context.Context, peer string, others ...string) err
 
 // awaitRepair waits until the mirror has the changes whose events were lost so far.
 func (e *Engine) awaitRepair(ctx context.Context) error {
-	if k, ok := e.kernel.(kernel.Repairer); ok {
+	if k, ok := e.kernel.(source.Repairer); ok {
 		return k.AwaitRepair(ctx)
 	}
 	return nil

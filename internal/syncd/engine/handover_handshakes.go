@@ -9,7 +9,7 @@ import (
 
 	"saru/conntable"
 	"saru/internal/ownership"
-	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/source"
 	"saru/internal/task"
 	"saru/syncproto/kernelsync"
 )
@@ -54,7 +54,7 @@ func (e *Engine) AnnounceHandshakes(ctx context.Context) (announced int, err err
 	}
 	// A handshake that begins after the scan is announced too late for a taker that
 	// still has the port's last connection. So it must go where that one went.
-	if k, ok := e.kernel.(kernel.Pinner); ok && e.pin(ctx, k) {
+	if k, ok := e.kernel.(source.Pinner); ok && e.pin(ctx, k) {
 		var renewal sync.WaitGroup
 		defer renewal.Wait()
 		scanning, done := context.WithCancel(ctx)
@@ -68,10 +68,10 @@ func (e *Engine) AnnounceHandshakes(ctx context.Context) (announced int, err err
 }
 
 func (e *Engine) scansForHandshakes() bool {
-	return !kernel.ReportsFirstPackets(e.kernel.Stats().Source)
+	return !source.ReportsFirstPackets(e.kernel.Stats().Source)
 }
 
-func (e *Engine) pin(ctx context.Context, k kernel.Pinner) (ok bool) {
+func (e *Engine) pin(ctx context.Context, k source.Pinner) (ok bool) {
 	err := k.PinServers(ctx)
 	if err != nil && ctx.Err() == nil {
 		e.log.Warn("a client that reuses a port may be reset while buckets move", "err", err)
@@ -115,9 +115,9 @@ func (e *Engine) readHandshakes(ctx context.Context) (announced int, err error) 
 		e.clock.ResetShared()
 		at = e.clock.Next() // reports captured from now on are newer
 		return ctx.Err()
-	}, func(k *kernel.Entry) {
+	}, func(k *source.Entry) {
 		read++
-		if k.Protocol == kernelsync.ProtoTCP && k.State == kernel.TCPSynRecv && !k.Synced && e.announces(&k.Connection) && e.announceHandshake(k, at) {
+		if k.Protocol == kernelsync.ProtoTCP && k.State == source.TCPSynRecv && !k.Synced && e.announces(&k.Connection) && e.announceHandshake(k, at) {
 			announced++
 		}
 	})
@@ -128,7 +128,7 @@ func (e *Engine) readHandshakes(ctx context.Context) (announced int, err error) 
 // announceHandshake announces one handshake, unless the mirror has it or another
 // director owns it. The new owner has itself scheduled any SYN that was
 // retransmitted after the move.
-func (e *Engine) announceHandshake(k *kernel.Entry, at conntable.Version) bool {
+func (e *Engine) announceHandshake(k *source.Entry, at conntable.Version) bool {
 	if whose, _ := e.owner.OwnerOf(time.Now(), &k.Key); whose == ownership.Elsewhere {
 		return false
 	}
@@ -155,7 +155,7 @@ func (e *Engine) announceHandshake(k *kernel.Entry, at conntable.Version) bool {
 
 // overtook reports whether a peer announced the live connection r after the last packet of
 // the local handshake k. The client has then repeated its SYN at that peer.
-func (e *Engine) overtook(r *conntable.Record, k *kernel.Entry) bool {
+func (e *Engine) overtook(r *conntable.Record, k *source.Entry) bool {
 	lastPacket := time.Now().Add(k.Remaining - synRecvTimeout)
 	return r.Version.Node != e.self && !ended(&r.Connection) && r.Version.Clock > e.clock.At(lastPacket)
 }

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/source"
 	"saru/syncproto/peer/peertest"
-	"saru/test/fixture/kerneltest"
+	"saru/test/fixture/sourcetest"
 )
 
 // Half-open connections are announced once when buckets move, unless the mirror has
@@ -20,20 +20,20 @@ import (
 func TestHandshakesAreTold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := pair(t, 51)
-		half := tcp(0, kernel.TCPSynRecv, time.Minute)
+		half := tcp(0, source.TCPSynRecv, time.Minute)
 		half.Flags |= conntable.FlagInactive
 		known := tcp(1, established, 15*time.Minute)
 		a.Captured(&known)
 		a.kernel.Serve(known)
 		a.kernel.Serve(half)
 		late := known
-		late.State = kernel.TCPSynRecv // the table was read before the mirror heard
+		late.State = source.TCPSynRecv // the table was read before the mirror heard
 		a.kernel.Serve(late)
-		reused := tcp(2, kernel.TCPClose, time.Hour) // ends, and its client uses the port again
+		reused := tcp(2, source.TCPClose, time.Hour) // ends, and its client uses the port again
 		reused.Flags |= conntable.FlagInactive
 		a.Captured(&reused)
 		again := reused
-		again.State, again.Dest = kernel.TCPSynRecv, realB
+		again.State, again.Dest = source.TCPSynRecv, realB
 		a.kernel.Serve(again)
 		time.Sleep(2 * auditEvery)
 		if _, there := b.kernel.Get(half.Key); there {
@@ -42,7 +42,7 @@ func TestHandshakesAreTold(t *testing.T) {
 		reset := tcp(3, established, time.Hour) // its server's reset was not told, and its port is used again
 		a.Captured(&reset)
 		anew := reset
-		anew.State, anew.Dest = kernel.TCPSynRecv, realA
+		anew.State, anew.Dest = source.TCPSynRecv, realA
 		a.kernel.Serve(anew)
 		for i, want := range []int{3, 0} {
 			if told, err := a.AnnounceHandshakes(t.Context()); err != nil || told != want {
@@ -53,11 +53,11 @@ func TestHandshakesAreTold(t *testing.T) {
 		if n := a.Status().Sent.Handshakes; n != 3 {
 			t.Errorf("the status counts %d handshakes told, want 3", n)
 		}
-		if c, there := b.kernel.Get(half.Key); !there || c.State != kernel.TCPSynRecv || c.Dest != half.Dest || c.Flags&conntable.FlagInactive == 0 {
+		if c, there := b.kernel.Get(half.Key); !there || c.State != source.TCPSynRecv || c.Dest != half.Dest || c.Flags&conntable.FlagInactive == 0 {
 			t.Errorf("the peer's kernel has %+v, %v; want the connection that is half open", c, there)
 		}
 		for _, want := range []conntable.Connection{again, anew} {
-			if e, _ := b.kernel.Entry(want.Key); e.State != kernel.TCPSynRecv || e.Dest != want.Dest {
+			if e, _ := b.kernel.Entry(want.Key); e.State != source.TCPSynRecv || e.Dest != want.Dest {
 				t.Errorf("the peer's kernel has %+v; want the new connection from a port that was used before, to %v", e.Connection, want.Dest)
 			}
 		}
@@ -88,7 +88,7 @@ func TestManySharesAskForHandshakes(t *testing.T) {
 		}
 		ask(0)
 		synctest.Wait()
-		a.kernel.Serve(tcp(0, kernel.TCPSynRecv, time.Minute)) // the first reading is past it
+		a.kernel.Serve(tcp(0, source.TCPSynRecv, time.Minute)) // the first reading is past it
 		gone, cancel := context.WithCancel(t.Context())
 		wg.Go(func() { _, _ = a.AnnounceHandshakes(gone) })
 		for range shares {
@@ -113,11 +113,11 @@ func TestHandshakesOfALongTable(t *testing.T) {
 		because error
 	}{
 		"long":    {established, 2 * handshakesAmong, 0, errLongTable},
-		"a flood": {kernel.TCPSynRecv, 2 * handshakesAtOnce, handshakesAtOnce, errManyHandshakes},
+		"a flood": {source.TCPSynRecv, 2 * handshakesAtOnce, handshakesAtOnce, errManyHandshakes},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				a := start(t, peertest.New(52), 1, kerneltest.New())
+				a := start(t, peertest.New(52), 1, sourcetest.New())
 				synctest.Wait() // what is there at start is found
 				for i := range tc.many {
 					a.kernel.Serve(tcp(i, tc.state, time.Minute))
@@ -135,30 +135,30 @@ func TestHandshakesOfALongTable(t *testing.T) {
 // come late; but not for those of a kernel that is not heard.
 func TestBarrierWaitsForHeartbeats(t *testing.T) {
 	for name, tc := range map[string]struct {
-		stats func(since time.Duration) kernel.Stats
+		stats func(since time.Duration) source.Stats
 		after time.Duration
 	}{
-		"quiet": {func(d time.Duration) kernel.Stats {
-			return kernel.Stats{Source: kernel.SourceDaemon, Beats: uint64(d / (50 * time.Millisecond))}
+		"quiet": {func(d time.Duration) source.Stats {
+			return source.Stats{Source: source.SourceDaemon, Beats: uint64(d / (50 * time.Millisecond))}
 		}, captureLag},
-		"late": {func(d time.Duration) kernel.Stats {
-			return kernel.Stats{Source: kernel.SourceDaemon, Beats: uint64(d / time.Second)}
+		"late": {func(d time.Duration) source.Stats {
+			return source.Stats{Source: source.SourceDaemon, Beats: uint64(d / time.Second)}
 		}, 2 * time.Second},
-		"not heard": {func(time.Duration) kernel.Stats {
-			return kernel.Stats{Source: kernel.SourceDaemon, Degraded: "capture: no heartbeat"}
+		"not heard": {func(time.Duration) source.Stats {
+			return source.Stats{Source: source.SourceDaemon, Degraded: "capture: no heartbeat"}
 		}, captureLag},
-		"a full ring": {func(d time.Duration) kernel.Stats {
-			return kernel.Stats{Source: kernel.SourceBPF, Written: uint64(time.Second + d), Merged: uint64(d)}
+		"a full ring": {func(d time.Duration) source.Stats {
+			return source.Stats{Source: source.SourceBPF, Written: uint64(time.Second + d), Merged: uint64(d)}
 		}, time.Second},
-		"the module": {func(time.Duration) kernel.Stats {
-			return kernel.Stats{Source: kernel.SourceModule}
+		"the module": {func(time.Duration) source.Stats {
+			return source.Stats{Source: source.SourceModule}
 		}, captureLag},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				a, _ := pair(t, 53)
 				began := time.Now()
-				a.kernel.OnStats = func() kernel.Stats { return tc.stats(time.Since(began)) }
+				a.kernel.OnStats = func() source.Stats { return tc.stats(time.Since(began)) }
 				if err := a.capturedAll(t.Context()); err != nil {
 					t.Error(err)
 				}
@@ -181,9 +181,9 @@ func TestInTheKernelMeansDone(t *testing.T) {
 	const lag = 700 * time.Millisecond
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(54)
-		a := start(t, network, 1, kerneltest.New())
+		a := start(t, network, 1, sourcetest.New())
 		time.Sleep(3 * time.Second)
-		k := kerneltest.New()
+		k := sourcetest.New()
 		k.Lag, k.Stuck = 10*time.Second, 1
 		b := start(t, network, 2, k)
 		time.Sleep(20 * time.Second) // it was stuck once
@@ -218,7 +218,7 @@ func TestInTheKernelMeansDone(t *testing.T) {
 func TestBarrierBackDeliversHandshakes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := pair(t, 55)
-		half := tcp(0, kernel.TCPSynRecv, time.Minute)
+		half := tcp(0, source.TCPSynRecv, time.Minute)
 		a.kernel.Serve(half)
 		if err := a.CatchUpBack(t.Context(), b.node); err != nil || !b.Has(half.Key) {
 			t.Errorf("the taker has the handshake: %v, %v", b.Has(half.Key), err)
@@ -233,7 +233,7 @@ func TestLateScanSparesTheTakersConnection(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				a, b := pair(t, 56)
-				half, whole := tcp(0, kernel.TCPSynRecv, time.Minute), tcp(0, established, time.Hour)
+				half, whole := tcp(0, source.TCPSynRecv, time.Minute), tcp(0, established, time.Hour)
 				half.Dest, whole.Dest = realA, realB
 				want := half.Dest
 				if stale {
@@ -256,7 +256,7 @@ func TestLateScanSparesTheTakersConnection(t *testing.T) {
 }
 
 type pinningKernel struct {
-	*kerneltest.Kernel
+	*sourcetest.Kernel
 	pinned atomic.Int64 // when, in Unix nanoseconds
 }
 
@@ -268,7 +268,7 @@ func (k *pinningKernel) PinServers(context.Context) error {
 // A pin lasts a second, and saru asks again only when the scan has ended.
 func TestPinOutlastsASlowScan(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		k := &pinningKernel{Kernel: kerneltest.New()}
+		k := &pinningKernel{Kernel: sourcetest.New()}
 		a := startOn(t, peertest.New(57).Node(1), 1, k, testKeys)
 		synctest.Wait()
 		k.Lock()

@@ -10,7 +10,7 @@ import (
 
 	"saru/conntable"
 	"saru/internal/control"
-	"saru/internal/syncd/view"
+	"saru/internal/syncd/api"
 	"saru/syncproto/peer"
 )
 
@@ -33,7 +33,7 @@ func (e *Engine) Handler() http.Handler {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 			return
 		}
-		control.WriteJSON(w, view.Resynced{Peers: n, Connections: e.table.Len()})
+		control.WriteJSON(w, api.Resynced{Peers: n, Connections: e.table.Len()})
 	})
 	mux.HandleFunc("POST /barrier", e.serveBarrier)
 	mux.HandleFunc("POST /handshakes", e.serveHandshakes)
@@ -41,7 +41,7 @@ func (e *Engine) Handler() http.Handler {
 }
 
 func (e *Engine) serveBarrier(w http.ResponseWriter, r *http.Request) {
-	var b view.Barrier
+	var b api.Barrier
 	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, 4<<10)).Decode(&b); err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
@@ -68,16 +68,16 @@ func (e *Engine) serveHandshakes(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
-	control.WriteJSON(w, view.Handshakes{Told: n})
+	control.WriteJSON(w, api.Handshakes{Told: n})
 }
 
 func (e *Engine) serveConns(w http.ResponseWriter, r *http.Request) {
-	pick, err := view.ParseQuery(r.URL.Query())
+	pick, err := api.ParseQuery(r.URL.Query())
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	limit, err := view.ParseLimit(r.URL.Query().Get("limit"))
+	limit, err := api.ParseLimit(r.URL.Query().Get("limit"))
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
@@ -85,7 +85,7 @@ func (e *Engine) serveConns(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/jsonl")
 	bw := bufio.NewWriterSize(w, 64<<10)
 	enc := json.NewEncoder(bw)
-	e.Conns(pick, func(c view.Conn) bool {
+	e.Conns(pick, func(c api.Conn) bool {
 		limit--
 		return enc.Encode(c) == nil && limit != 0
 	})
@@ -104,8 +104,8 @@ func (e *Engine) serveTrace(w http.ResponseWriter, r *http.Request) {
 
 // Conns calls yield with each living connection that pick picks, until it
 // returns false.
-func (e *Engine) Conns(pick *view.Picker, yield func(view.Conn) bool) {
+func (e *Engine) Conns(pick *api.Picker, yield func(api.Conn) bool) {
 	e.table.Each(func(r *conntable.Record) bool {
-		return r.Deleted || !pick.Matches(r, e.self) || yield(view.ConnOf(r, e.self))
+		return r.Deleted || !pick.Matches(r, e.self) || yield(api.ConnOf(r, e.self))
 	})
 }

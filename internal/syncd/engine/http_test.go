@@ -12,12 +12,12 @@ import (
 
 	"saru/internal/metrics"
 	"saru/syncproto/peer/peertest"
-	"saru/test/fixture/kerneltest"
+	"saru/test/fixture/sourcetest"
 )
 
 func TestControl(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := start(t, peertest.New(1), 1, kerneltest.New())
+		n := start(t, peertest.New(1), 1, sourcetest.New())
 		time.Sleep(3 * time.Second)
 		for i := range 10 {
 			n.capture(tcp(i, established, 900*time.Second))

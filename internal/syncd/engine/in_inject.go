@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/syncd/trace"
+	"saru/internal/syncd/api"
 	"saru/internal/task"
 )
 
@@ -136,6 +136,6 @@ func (e *Engine) renew(conns []conntable.Connection) []conntable.Connection {
 
 func (e *Engine) traceInjected(r *conntable.Record) {
 	if e.trace.On() {
-		e.trace.Outgoing(trace.Injected, r)
+		e.trace.Outgoing(api.PathInjected, r)
 	}
 }

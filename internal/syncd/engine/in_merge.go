@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/syncd/trace"
+	"saru/internal/syncd/api"
 )
 
 // A delivery holds the buffers for merging peers' records.
@@ -45,7 +45,7 @@ func (e *Engine) mergeAll(d *delivery, recs []conntable.Record) {
 		r, res := &recs[i], &results[i]
 		outcomes[res.Outcome]++
 		if e.trace.On() {
-			e.trace.Merged(trace.Received, r, res)
+			e.trace.Merged(api.PathReceived, r, res)
 		}
 		if res.Outcome == conntable.Ended {
 			e.repeatEnd(r, res.Prev.Version)
@@ -99,7 +99,7 @@ func (e *Engine) deliverOne(r *conntable.Record) {
 	res := e.table.Apply(r, conntable.ToKernel)
 	e.outcomes[res.Outcome].Add(1)
 	if e.trace.On() {
-		e.trace.Merged(trace.Received, r, &res)
+		e.trace.Merged(api.PathReceived, r, &res)
 	}
 	if res.Outcome == conntable.Ended {
 		e.repeatEnd(r, res.Prev.Version)

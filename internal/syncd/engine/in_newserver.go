@@ -4,7 +4,7 @@ import (
 	"iter"
 
 	"saru/conntable"
-	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/source"
 )
 
 // A connection's real server may change after it was injected. The kernel ignores
@@ -31,7 +31,7 @@ func (e *Engine) noteMove(r *conntable.Record, res *conntable.Result) {
 // replaced connection. So the audit decides, unless the entry was closing, and the
 // client has evidently used its port again.
 func moves(k *conntable.Key) bool {
-	return !k.Template && k.Protocol != kernel.TCP && k.Protocol != kernel.SCTP
+	return !k.Template && k.Protocol != source.TCP && k.Protocol != source.SCTP
 }
 
 // injectionsOf yields the mirror's key of each connection in conns, and whether it moved.
@@ -39,8 +39,8 @@ func moves(k *conntable.Key) bool {
 func injectionsOf(conns []conntable.Connection) iter.Seq2[conntable.Key, bool] {
 	return func(yield func(conntable.Key, bool) bool) {
 		for i := 0; i < len(conns); i++ {
-			k := kernel.KeyOf(&conns[i])
-			moved := i+1 < len(conns) && kernel.KeyOf(&conns[i+1]) == k
+			k := source.KeyOf(&conns[i])
+			moved := i+1 < len(conns) && source.KeyOf(&conns[i+1]) == k
 			if moved {
 				i++
 			}

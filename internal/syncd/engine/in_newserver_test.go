@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/source"
 	"saru/syncproto/peer/peertest"
 )
 
@@ -22,12 +22,12 @@ func datagramPair(t *testing.T, seed uint64) (a, b *node, flow conntable.Connect
 	}
 	time.Sleep(servicesEvery + time.Second)
 	flow = tcp(1, 0, 300*time.Second)
-	flow.Protocol, flow.Dest, flow.Flags = kernel.UDP, realA, flow.Flags|conntable.FlagInactive
+	flow.Protocol, flow.Dest, flow.Flags = source.UDP, realA, flow.Flags|conntable.FlagInactive
 	return a, b, flow
 }
 
-func datagramTarget(dest netip.AddrPort) kernel.Target {
-	return kernel.Target{Virtual: vip, Protocol: kernel.UDP, Dest: dest}
+func datagramTarget(dest netip.AddrPort) source.Target {
+	return source.Target{Virtual: vip, Protocol: source.UDP, Dest: dest}
 }
 
 // The audit moves a UDP flow on the peers, although kernels ignore the real server of
@@ -54,7 +54,7 @@ func TestNewerNewsStaysQueued(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := New(Config{Node: "d1", Keys: testKeys, Transport: peertest.New(1).Node(1), Log: slog.New(slog.DiscardHandler)})
 		c := tcp(1, established, 900*time.Second)
-		e.addFound(&kernel.Entry{Connection: c, Remaining: 900 * time.Second}, 0)
+		e.addFound(&source.Entry{Connection: c, Remaining: 900 * time.Second}, 0)
 		clock := conntable.NewClock(7)
 		same := conntable.Record{Connection: c, Version: clock.Next(), Remaining: 900 * time.Second}
 		res := e.table.Apply(&same, conntable.ToKernel)
@@ -141,7 +141,7 @@ func TestManyDatagramFlowsMove(t *testing.T) {
 		const flows = 20_000
 		flow := func(i int) conntable.Connection {
 			c := tcp(i, 0, 300*time.Second)
-			c.Protocol, c.Flags = kernel.UDP, c.Flags|conntable.FlagInactive
+			c.Protocol, c.Flags = source.UDP, c.Flags|conntable.FlagInactive
 			return c
 		}
 		for _, dest := range []netip.AddrPort{realA, realB} {

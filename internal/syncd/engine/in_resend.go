@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/source"
 	"saru/ipvs"
 )
 
@@ -86,13 +86,13 @@ var errDeletionsPaused = errors.New("the kernel does not take deletions")
 // A stuck kernel blocks every attempt. So after one failure all deletions fail at
 // once, until shortly before requeueDeletions runs again.
 func (e *Engine) delete(c conntable.Connection) error {
-	if kernel.IsCall(&c.Key) && len(c.PEData) == 0 {
+	if source.IsCall(&c.Key) && len(c.PEData) == 0 {
 		return nil
 	}
 	if at := e.deleteFailed.Load(); at != nil && time.Since(*at) < lostEvery/2 {
 		return errDeletionsPaused
 	}
-	c.Client = kernel.ClientOf(&c.Key)
+	c.Client = source.ClientOf(&c.Key)
 	c.Flags &= conntable.FlagBackupMask
 	err := e.kernel.Delete(c)
 	if err != nil {

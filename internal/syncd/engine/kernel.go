@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/source"
 	"saru/ipvs"
 	"saru/syncproto/kernelsync"
 )
@@ -24,7 +24,7 @@ const refreshSlack = 15 * time.Second
 
 // readTable is like Kernel.Entries, but unreadable lines are not an error. It
 // returns them, and status warns until a scan has none.
-func (e *Engine) readTable(pace func() error, fn func(*kernel.Entry)) (skipped *ipvs.UnreadableError, err error) {
+func (e *Engine) readTable(pace func() error, fn func(*source.Entry)) (skipped *ipvs.UnreadableError, err error) {
 	if err := e.kernel.Entries(pace, fn); err != nil && !errors.As(err, &skipped) {
 		return nil, err
 	}
@@ -33,10 +33,10 @@ func (e *Engine) readTable(pace func() error, fn func(*kernel.Entry)) (skipped *
 }
 
 // recordOfEntry converts k to a record without a version.
-func recordOfEntry(k *kernel.Entry) conntable.Record {
+func recordOfEntry(k *source.Entry) conntable.Record {
 	r := conntable.Record{Connection: k.Connection, Remaining: k.Remaining}
 	r.Timeout = max(r.Timeout, k.Remaining)
-	kernel.KeyCall(&r.Connection)
+	source.KeyCall(&r.Connection)
 	if k.Synced {
 		r.Flags |= conntable.FlagSync
 	}
@@ -48,7 +48,7 @@ func recordOfEntry(k *kernel.Entry) conntable.Record {
 // timeout, because it keeps the injected value for ever.
 func forKernel(r *conntable.Record) conntable.Connection {
 	c := r.Connection
-	c.Client = kernel.ClientOf(&c.Key)
+	c.Client = source.ClientOf(&c.Key)
 	c.Flags &= conntable.FlagBackupMask
 	if !c.Template {
 		// Round up to whole seconds: 0 would select the kernel's default.
@@ -64,7 +64,7 @@ func forKernel(r *conntable.Record) conntable.Connection {
 
 // reportable reports whether the kernel's sync threads report entries in k's state
 // (net/netfilter/ipvs/ip_vs_sync.c, ip_vs_sync_conn_needed).
-func reportable(k *kernel.Entry) bool {
+func reportable(k *source.Entry) bool {
 	if k.Template {
 		return true
 	}
@@ -79,16 +79,16 @@ func reportable(k *kernel.Entry) bool {
 
 // ended reports whether only a SYN can revive c.
 func ended(c *conntable.Connection) bool {
-	return c.Protocol == kernelsync.ProtoTCP && (c.State == kernel.TCPTimeWait || c.State == kernel.TCPClose || c.State == kernel.TCPLastAck)
+	return c.Protocol == kernelsync.ProtoTCP && (c.State == source.TCPTimeWait || c.State == source.TCPClose || c.State == source.TCPLastAck)
 }
 
 // closing reports whether a client has begun to close a connection in this state.
 func closing(protocol uint8, state uint16) bool {
 	switch protocol {
-	case kernel.TCP:
-		return state >= kernel.TCPFinWait && state <= kernel.TCPLastAck
-	case kernel.SCTP:
-		return state > kernel.SCTPEstablished
+	case source.TCP:
+		return state >= source.TCPFinWait && state <= source.TCPLastAck
+	case source.SCTP:
+		return state > source.SCTPEstablished
 	}
 	return false
 }

@@ -7,7 +7,7 @@ import (
 
 	"saru/internal/seal"
 	"saru/syncproto/peer/peertest"
-	"saru/test/fixture/kerneltest"
+	"saru/test/fixture/sourcetest"
 	"saru/test/fixture/syncdtest"
 )
 
@@ -32,7 +32,7 @@ func TestKeysRotateWithoutAGap(t *testing.T) {
 		}},
 		{"restarted", func(t *testing.T, network *peertest.Network, n *node, i int, keys *seal.Keyring) *node {
 			n.stop()
-			return startWith(t, network, i+1, kerneltest.New(), keys)
+			return startWith(t, network, i+1, sourcetest.New(), keys)
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -40,7 +40,7 @@ func TestKeysRotateWithoutAGap(t *testing.T) {
 				network := peertest.New(21)
 				var nodes []*node
 				for i := range 3 {
-					nodes = append(nodes, startWith(t, network, i+1, kerneltest.New(), ring(t, syncdtest.Rotation[0])))
+					nodes = append(nodes, startWith(t, network, i+1, sourcetest.New(), ring(t, syncdtest.Rotation[0])))
 				}
 				time.Sleep(3 * time.Second)
 				conns := 0

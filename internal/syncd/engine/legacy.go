@@ -9,9 +9,8 @@ import (
 
 	"saru/conntable"
 	"saru/internal/metrics"
-	"saru/internal/syncd/queue"
+	"saru/internal/syncd/api"
 	"saru/internal/syncd/settings"
-	"saru/internal/syncd/view"
 	"saru/internal/task"
 	"saru/syncproto/legacy"
 )
@@ -48,7 +47,7 @@ type Bridge struct {
 // NewBridge makes e speak with legacy directors. It must be called before e
 // runs. The link delivers to Heard.
 func NewBridge(e *Engine, s settings.Legacy) *Bridge {
-	e.toLegacy = queue.New(e.table, conntable.ToLegacy)
+	e.toLegacy = newRefQueue(e.table, conntable.ToLegacy)
 	b := &Bridge{Legacy: s, e: e, log: e.log, up: make(chan struct{})}
 	e.bridge = b
 	return b
@@ -119,9 +118,9 @@ func (b *Bridge) legacyDrops(yield func(why string, n uint64)) {
 }
 
 // Status returns the present status.
-func (b *Bridge) Status() *view.LegacyStatus {
+func (b *Bridge) Status() *api.LegacyStatus {
 	st := b.link.Stats()
-	out := &view.LegacyStatus{
+	out := &api.LegacyStatus{
 		Interface: b.Interface, SyncID: b.SyncID, Down: st.Down, Heard: st.Heard, Taken: b.taken.Load(), Told: st.Told,
 		Again: b.refreshed.Load(), Passes: b.passes.Load(), Drops: map[string]uint64{},
 	}

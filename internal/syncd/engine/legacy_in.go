@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/syncd/kernel"
-	"saru/internal/syncd/trace"
+	"saru/internal/syncd/api"
+	"saru/internal/syncd/source"
 )
 
 const (
@@ -35,7 +35,7 @@ func (b *Bridge) Receive(c *conntable.Connection) {
 		b.strange.Add(1)
 		return
 	}
-	kernel.KeyCall(&r.Connection)
+	source.KeyCall(&r.Connection)
 	if !b.e.wants(c) {
 		return
 	}
@@ -69,7 +69,7 @@ func (b *Bridge) merge(r, have *conntable.Record) {
 	}
 	res := b.e.table.Apply(r, conntable.ToKernel|conntable.ToPeers)
 	if b.e.trace.On() {
-		b.e.trace.Merged(trace.FromLegacy, r, &res)
+		b.e.trace.Merged(api.PathFromLegacy, r, &res)
 	}
 	switch res.Outcome {
 	case conntable.Added, conntable.Updated:
@@ -116,7 +116,7 @@ func legacyTimeout(r *conntable.Record) time.Duration {
 	if r.Template {
 		return legacyTemplateTimeout
 	}
-	if t := kernel.DefaultTimeout(r.Protocol, r.State); t > 0 {
+	if t := source.DefaultTimeout(r.Protocol, r.State); t > 0 {
 		return t
 	}
 	return silentTimeout
@@ -133,7 +133,7 @@ func repeats(have, r *conntable.Record) bool {
 // records are not authenticated, so they must not make this director forward to
 // destinations outside its configuration.
 type legacyServices struct {
-	of     *kernel.Services
+	of     *source.Services
 	vips   map[netip.Addr]struct{}
 	dests  map[netip.Addr]struct{}
 	fwmark map[uint32]struct{}
@@ -142,7 +142,7 @@ type legacyServices struct {
 // has reports whether c's service and real server are configured here. Ports are
 // not compared, because FTP data connections and templates do not have the
 // service's port.
-func (k *legacyServices) has(now *kernel.Services, c *conntable.Connection) bool {
+func (k *legacyServices) has(now *source.Services, c *conntable.Connection) bool {
 	if now == nil {
 		return false
 	}
@@ -155,12 +155,12 @@ func (k *legacyServices) has(now *kernel.Services, c *conntable.Connection) bool
 	if _, ok := k.vips[c.Virtual.Addr()]; ok {
 		return true
 	}
-	mark := kernel.MarkOf(c)
+	mark := source.MarkOf(c)
 	_, ok := k.fwmark[mark]
 	return ok && mark != 0
 }
 
-func (k *legacyServices) read(now *kernel.Services) {
+func (k *legacyServices) read(now *source.Services) {
 	*k = legacyServices{now, map[netip.Addr]struct{}{}, map[netip.Addr]struct{}{}, map[uint32]struct{}{}}
 	for t := range now.Targets {
 		k.dests[t.Dest.Addr()] = struct{}{}

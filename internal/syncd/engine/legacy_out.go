@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/syncd/kernel"
-	"saru/internal/syncd/trace"
+	"saru/internal/syncd/api"
+	"saru/internal/syncd/source"
 )
 
 const (
@@ -57,7 +57,7 @@ func (b *Bridge) appendQueued(refs []conntable.Ref, conns []conntable.Connection
 		// Skip entries that a peer or a legacy director has updated since.
 		if b.e.table.Take(ref, conntable.ToLegacy, &r) && r.Version.Node == b.e.self {
 			if b.e.trace.On() {
-				b.e.trace.Outgoing(trace.ToLegacy, &r)
+				b.e.trace.Outgoing(api.PathToLegacy, &r)
 			}
 			conns = append(conns, forLegacy(&r))
 		}
@@ -71,8 +71,8 @@ func forLegacy(r *conntable.Record) conntable.Connection {
 	c := forKernel(r)
 	if r.Deleted {
 		c.Timeout = time.Second
-		if !c.Template && c.Protocol == kernel.TCP {
-			c.State, c.Flags = kernel.TCPClose, c.Flags|conntable.FlagInactive
+		if !c.Template && c.Protocol == source.TCP {
+			c.State, c.Flags = source.TCPClose, c.Flags|conntable.FlagInactive
 		}
 	}
 	return c

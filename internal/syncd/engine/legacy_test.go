@@ -14,12 +14,12 @@ import (
 
 	"saru/conntable"
 	"saru/internal/metrics"
-	"saru/internal/syncd/kernel"
 	"saru/internal/syncd/settings"
+	"saru/internal/syncd/source"
 	"saru/syncproto/legacy"
 	"saru/syncproto/peer"
 	"saru/syncproto/peer/peertest"
-	"saru/test/fixture/kerneltest"
+	"saru/test/fixture/sourcetest"
 )
 
 // A fakeLegacy is a network of legacy directors, which takes what it is told.
@@ -55,16 +55,16 @@ func (l *fakeLegacy) of(c conntable.Connection) []conntable.Connection {
 
 // startBridged starts an engine that speaks with legacy directors, for a
 // service with the real servers realA and realB.
-func startBridged(t *testing.T, network *peertest.Network, i int, k *kerneltest.Kernel) (*node, *Bridge, *fakeLegacy) {
+func startBridged(t *testing.T, network *peertest.Network, i int, k *sourcetest.Kernel) (*node, *Bridge, *fakeLegacy) {
 	t.Helper()
 	return startBridgedOf(t, network, i, k, 0)
 }
 
 // startBridgedOf is startBridged with a mirror of so many entries.
-func startBridgedOf(t *testing.T, network *peertest.Network, i int, k *kerneltest.Kernel, limit int) (*node, *Bridge, *fakeLegacy) {
+func startBridgedOf(t *testing.T, network *peertest.Network, i int, k *sourcetest.Kernel, limit int) (*node, *Bridge, *fakeLegacy) {
 	t.Helper()
 	for _, r := range []netip.AddrPort{realA, realB} {
-		k.Targets[kernel.Target{Virtual: vip, Protocol: 6, Dest: r}] = struct{}{}
+		k.Targets[source.Target{Virtual: vip, Protocol: 6, Dest: r}] = struct{}{}
 	}
 	n := &node{kernel: k, net: network.Node(i)}
 	n.Engine = New(Config{Node: fmt.Sprintf("d%d", i), Keys: testKeys, Transport: n.net, Log: slog.New(slog.DiscardHandler), Limit: limit})
@@ -93,9 +93,9 @@ func TestLegacyIsReady(t *testing.T) {
 	for name, slices := range map[string]int{"a short table": 1, "a long table": 20} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				k := kerneltest.New()
+				k := sourcetest.New()
 				k.Slow = time.Second
-				for i := range slices * kerneltest.Slice {
+				for i := range slices * sourcetest.Slice {
 					k.Found = append(k.Found, tcp(i, established, 900*time.Second))
 				}
 				_, bridge, link := startBridged(t, peertest.New(1), 1, k)
@@ -124,7 +124,7 @@ func closed(ch <-chan struct{}) bool {
 // Legacy records leave a tenth of the mirror free, tombstones included.
 func TestLegacyLeavesRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, bridge, _ := startBridgedOf(t, peertest.New(1), 1, kerneltest.New(), 10_000)
+		n, bridge, _ := startBridgedOf(t, peertest.New(1), 1, sourcetest.New(), 10_000)
 		time.Sleep(3 * time.Second)
 		for i := range 9000 {
 			c := conntable.Record{Connection: tcp(i, established, 900*time.Second), Version: n.clock.Next(), Deleted: i%2 == 0}
@@ -142,8 +142,8 @@ func TestLegacyLeavesRoom(t *testing.T) {
 func TestLegacyWordReachesAllKernels(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(1)
-		a, bridge, link := startBridged(t, network, 1, kerneltest.New())
-		b := start(t, network, 2, kerneltest.New())
+		a, bridge, link := startBridged(t, network, 1, sourcetest.New())
+		b := start(t, network, 2, sourcetest.New())
 		time.Sleep(3 * time.Second)
 		c := tcp(1, established, 900*time.Second)
 		heard := c
@@ -189,7 +189,7 @@ func TestLegacyWordReachesAllKernels(t *testing.T) {
 // A legacy record may be seconds old, so it does not overwrite a recent local update.
 func TestLegacyWordIsNotTakenOverNewerState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, bridge, _ := startBridged(t, peertest.New(2), 1, kerneltest.New())
+		a, bridge, _ := startBridged(t, peertest.New(2), 1, sourcetest.New())
 		time.Sleep(3 * time.Second)
 		c := tcp(1, finWait, 120*time.Second)
 		a.capture(c)
@@ -226,8 +226,8 @@ func TestLegacyWordIsNotTakenOverNewerState(t *testing.T) {
 func TestDigestsBesideLegacyDirectors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(4)
-		a, bridge, _ := startBridged(t, network, 1, kerneltest.New())
-		b := start(t, network, 2, kerneltest.New())
+		a, bridge, _ := startBridged(t, network, 1, sourcetest.New())
+		b := start(t, network, 2, sourcetest.New())
 		time.Sleep(10 * time.Second)
 		for i := range 20_000 { // 1,000 a second
 			c := tcp(i, established, 900*time.Second)
@@ -251,8 +251,8 @@ func TestDigestsBesideLegacyDirectors(t *testing.T) {
 // Legacy records for unknown services or real servers are refused.
 func TestLegacyStrangersAreRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		k := kerneltest.New()
-		k.Targets[kernel.Target{FWMark: 5, Protocol: 6, Dest: realA}] = struct{}{}
+		k := sourcetest.New()
+		k.Targets[source.Target{FWMark: 5, Protocol: 6, Dest: realA}] = struct{}{}
 		a, bridge, _ := startBridged(t, peertest.New(3), 1, k)
 		time.Sleep(3 * time.Second)
 		other := netip.MustParseAddrPort("10.66.0.1:80")
@@ -299,7 +299,7 @@ func TestLegacyStrangersAreRefused(t *testing.T) {
 // A legacy record does not overwrite a connection that this director owns.
 func TestLegacyWordOnWhatIsServedHere(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, bridge, _ := startBridged(t, peertest.New(6), 1, kerneltest.New())
+		a, bridge, _ := startBridged(t, peertest.New(6), 1, sourcetest.New())
 		stop := a.serves(t, true)
 		defer stop()
 		time.Sleep(time.Minute)
@@ -322,12 +322,12 @@ func TestLegacyWordOnWhatIsServedHere(t *testing.T) {
 func TestLegacyDirectorsAreTold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(4)
-		k := kerneltest.New()
+		k := sourcetest.New()
 		own, synced := tcp(1, established, 900*time.Second), tcp(2, established, 900*time.Second)
 		k.Found = []conntable.Connection{own, synced}
 		k.Synced = map[conntable.Key]bool{synced.Key: true}
 		a, _, link := startBridged(t, network, 1, k)
-		b := start(t, network, 2, kerneltest.New())
+		b := start(t, network, 2, sourcetest.New())
 		time.Sleep(3 * time.Second)
 		if len(link.of(own)) != 1 || len(link.of(synced)) != 0 {
 			t.Errorf("at start: told %d times of a connection of ours, %d times of one that came by sync; want 1 and 0", len(link.of(own)), len(link.of(synced)))
@@ -343,7 +343,7 @@ func TestLegacyDirectorsAreTold(t *testing.T) {
 		k.Vanish(gone.Key)
 		a.enqueue(a.table.Delete(gone.Key, a.clock.Next(), a.outQueues()))
 		time.Sleep(20 * time.Millisecond)
-		if told := link.of(gone); len(told) != 2 || told[1].State != kernel.TCPClose || told[1].Timeout != time.Second {
+		if told := link.of(gone); len(told) != 2 || told[1].State != source.TCPClose || told[1].Timeout != time.Second {
 			t.Errorf("told %+v of a connection that is gone", told)
 		}
 		// All of ours, again and again, with what remains: never longer than
@@ -376,7 +376,7 @@ func TestLegacyDirectorsAreTold(t *testing.T) {
 
 func TestLegacyInStatusAndMetrics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, bridge, _ := startBridged(t, peertest.New(5), 1, kerneltest.New())
+		a, bridge, _ := startBridged(t, peertest.New(5), 1, sourcetest.New())
 		time.Sleep(3 * time.Second)
 		c := tcp(1, established, 900*time.Second)
 		c.Dest = netip.MustParseAddrPort("10.66.0.1:80")

@@ -6,7 +6,7 @@ import (
 
 	"saru/conntable"
 	"saru/internal/ownership"
-	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/source"
 	"saru/internal/task"
 )
 
@@ -76,7 +76,7 @@ type expiries struct {
 	mu      sync.Mutex
 	waiting []expiry
 	// overflow has the real servers of the expiries that found no room.
-	overflow map[kernel.Target]bool
+	overflow map[source.Target]bool
 	last     time.Time
 }
 
@@ -114,11 +114,11 @@ func (x *expiries) state() (waiting int, last time.Time) {
 }
 
 // take removes and returns the first n expiries, and the overflow.
-func (x *expiries) take(n int) (first []expiry, overflow map[kernel.Target]bool) {
+func (x *expiries) take(n int) (first []expiry, overflow map[source.Target]bool) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	first, overflow = x.waiting[:n:n], x.overflow
-	if x.waiting, x.overflow = x.waiting[n:], map[kernel.Target]bool{}; len(x.waiting) == 0 {
+	if x.waiting, x.overflow = x.waiting[n:], map[source.Target]bool{}; len(x.waiting) == 0 {
 		x.waiting = nil
 	}
 	return first, overflow
@@ -126,7 +126,7 @@ func (x *expiries) take(n int) (first []expiry, overflow map[kernel.Target]bool)
 
 // resolveExpiries ends or restores the first n waiting connections, unless they have changed.
 // While the kernel drops entries to survive a flood, it does not get them back.
-func (e *Engine) resolveExpiries(n int, now *kernel.Services) {
+func (e *Engine) resolveExpiries(n int, now *source.Services) {
 	var r conntable.Record
 	first, overflow := e.expiries.take(n)
 	for _, x := range first {
@@ -139,6 +139,6 @@ func (e *Engine) resolveExpiries(n int, now *kernel.Services) {
 		}
 	}
 	if len(overflow) > 0 && now.Flushes && !now.Drops {
-		e.restoreAll(func(t kernel.Target, _ *conntable.Record) bool { return overflow[t] })
+		e.restoreAll(func(t source.Target, _ *conntable.Record) bool { return overflow[t] })
 	}
 }

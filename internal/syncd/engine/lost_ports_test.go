@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/source"
 	"saru/ipvs/usersync"
 )
 
@@ -41,16 +41,16 @@ func TestAbandonedServerEndsNoConnectionOfAnotherService(t *testing.T) {
 // machine stays in the web service.
 func TestFlushedEntryOfManyPortsDoesNotReturnToADeletedServer(t *testing.T) {
 	marked := tcp(2, 0, 300*time.Second)
-	marked.Protocol, marked.FWMark = kernel.TCP, 7
+	marked.Protocol, marked.FWMark = source.TCP, 7
 	marked.State, marked.Virtual, marked.Dest = established, withPort(vip, 5000), withPort(realA, 5000)
 	data := marked
 	data.FWMark = 0
 	for name, tt := range map[string]struct {
 		c    conntable.Connection
-		goes kernel.Target
+		goes source.Target
 	}{
-		"persistent mark, server with a port": {marked, kernel.Target{FWMark: 7, Dest: withPort(realA, 4000)}},
-		"FTP data":                            {data, kernel.Target{Virtual: withPort(vip, 21), Protocol: kernel.TCP, Dest: withPort(realA, 21)}},
+		"persistent mark, server with a port": {marked, source.Target{FWMark: 7, Dest: withPort(realA, 4000)}},
+		"FTP data":                            {data, source.Target{Virtual: withPort(vip, 21), Protocol: source.TCP, Dest: withPort(realA, 21)}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -74,9 +74,9 @@ func TestFlushedEntryOfManyPortsDoesNotReturnToADeletedServer(t *testing.T) {
 func TestNewerRecordIsHeldForADeletedServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := tcp(2, 0, 300*time.Second)
-		c.Protocol, c.FWMark, c.Flags, c.Dest = kernel.UDP, 7, conntable.FlagInactive, withPort(realA, 5301)
-		goes := kernel.Target{FWMark: 7, Dest: c.Dest}
-		a, b := flushingPair(t, 605, goes, kernel.Target{FWMark: 7, Dest: withPort(realA, 5302)})
+		c.Protocol, c.FWMark, c.Flags, c.Dest = source.UDP, 7, conntable.FlagInactive, withPort(realA, 5301)
+		goes := source.Target{FWMark: 7, Dest: c.Dest}
+		a, b := flushingPair(t, 605, goes, source.Target{FWMark: 7, Dest: withPort(realA, 5302)})
 		b.kernel.Forget(goes)
 		time.Sleep(3 * time.Second)
 		a.packet(usersync.KindNew, c)

@@ -6,7 +6,7 @@ import (
 
 	"saru/conntable"
 	"saru/internal/ownership"
-	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/source"
 )
 
 // The functions of this file run during a reading of the services, with e.watch.mu held,
@@ -23,13 +23,13 @@ type deletion struct {
 type shrunken struct {
 	// servers is true for those that lost half of their active connections too. When a server
 	// resets its connections, they become inactive some readings before they go.
-	servers map[kernel.Target]bool
+	servers map[source.Target]bool
 	missing int       // the entries that they have lost
 	checked time.Time // when the mirror was last searched for them
 }
 
 // noteFlushes looks for signs that the kernel has flushed entries since the last reading.
-func (e *Engine) noteFlushes(before, now *kernel.Services) {
+func (e *Engine) noteFlushes(before, now *source.Services) {
 	w := e.watch
 	for t := range before.Targets {
 		_, there := now.Targets[t]
@@ -49,24 +49,24 @@ func (e *Engine) noteFlushes(before, now *kernel.Services) {
 //
 // That takes a walk of the whole mirror, and little-used servers shrink all the time. So
 // unless it is urgent, a loss of few entries waits for as long as a refresh round takes.
-func (e *Engine) restoreShrunken(now *kernel.Services, urgent bool) {
+func (e *Engine) restoreShrunken(now *source.Services, urgent bool) {
 	const fewEntries = 64 // one in so many
 	s, entries := e.watch.shrunken, e.entries()
 	if len(s.servers) == 0 || !urgent && s.missing < entries/fewEntries && time.Since(s.checked) < roundTime(entries) {
 		return
 	}
-	e.watch.shrunken = shrunken{servers: map[kernel.Target]bool{}, checked: time.Now()}
-	suspect := func(t kernel.Target, r *conntable.Record) bool {
+	e.watch.shrunken = shrunken{servers: map[source.Target]bool{}, checked: time.Now()}
+	suspect := func(t source.Target, r *conntable.Record) bool {
 		lostActive, ok := s.servers[t]
-		return ok && (lostActive || !kernel.CountsActive(&r.Connection)) && !isHandshake(r)
+		return ok && (lostActive || !source.CountsActive(&r.Connection)) && !isHandshake(r)
 	}
-	mirrored := map[kernel.Target]int{}
-	e.eachWithServer(func(t kernel.Target, r *conntable.Record) {
+	mirrored := map[source.Target]int{}
+	e.eachWithServer(func(t source.Target, r *conntable.Record) {
 		if suspect(t, r) {
 			mirrored[t]++
 		}
 	})
-	maps.DeleteFunc(s.servers, func(t kernel.Target, _ bool) bool { return 2*now.Entries[t].All >= mirrored[t] })
+	maps.DeleteFunc(s.servers, func(t source.Target, _ bool) bool { return 2*now.Entries[t].All >= mirrored[t] })
 	if len(s.servers) > 0 {
 		e.restoreAll(suspect)
 	}
@@ -74,7 +74,7 @@ func (e *Engine) restoreShrunken(now *kernel.Services, urgent bool) {
 
 // eachWithServer calls fn for each live record that is older than the last reading of the
 // services, and whose real server the kernel has.
-func (e *Engine) eachWithServer(fn func(kernel.Target, *conntable.Record)) {
+func (e *Engine) eachWithServer(fn func(source.Target, *conntable.Record)) {
 	present, read := &e.servers.Load().present, e.clock.At(e.watch.readAt)
 	e.table.Each(func(r *conntable.Record) bool {
 		if r.Deleted || r.Remaining <= dying || r.Version.Clock > read || !e.takes(&r.Connection) {
@@ -88,9 +88,9 @@ func (e *Engine) eachWithServer(fn func(kernel.Target, *conntable.Record)) {
 }
 
 // restoreAll restores the records that lost selects.
-func (e *Engine) restoreAll(lost func(kernel.Target, *conntable.Record) bool) {
+func (e *Engine) restoreAll(lost func(source.Target, *conntable.Record) bool) {
 	n := uint64(0)
-	e.eachWithServer(func(t kernel.Target, r *conntable.Record) {
+	e.eachWithServer(func(t source.Target, r *conntable.Record) {
 		if lost(t, r) && e.restore(r) {
 			n++
 		}
@@ -104,7 +104,7 @@ func (e *Engine) restoreAll(lost func(kernel.Target, *conntable.Record) bool) {
 // isHandshake reports whether r is a half-open TCP connection. A SYN flood makes many of
 // them, and the kernel may drop them without a flush.
 func isHandshake(r *conntable.Record) bool {
-	return r.Protocol == kernel.TCP && r.State == kernel.TCPSynRecv && !r.Template
+	return r.Protocol == source.TCP && r.State == source.TCPSynRecv && !r.Template
 }
 
 // abandonAfter is how long all directors must lack a real server before its lost
@@ -120,7 +120,7 @@ func (e *Engine) endAbandoned() {
 	}
 	// Legacy directors do not publish their services.
 	now, unsure := time.Now(), e.bridge != nil || e.missesPeer()
-	abandoned := map[kernel.Target]bool{}
+	abandoned := map[source.Target]bool{}
 	for t, d := range e.watch.deletions {
 		switch {
 		case unsure || e.session.PeerMayHaveService(d.item):

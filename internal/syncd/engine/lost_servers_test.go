@@ -10,10 +10,10 @@ import (
 
 	"saru/conntable"
 	"saru/internal/ownership"
-	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/source"
 	"saru/ipvs/usersync"
 	"saru/syncproto/peer/peertest"
-	"saru/test/fixture/kerneltest"
+	"saru/test/fixture/sourcetest"
 )
 
 // The tests of this file are about real servers that are deleted, or deleted and added again.
@@ -21,7 +21,7 @@ import (
 // A legacy director publishes no services, and may serve the connection.
 func TestClearedTableEndsNothingOnLegacyDirectors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		k := kerneltest.New()
+		k := sourcetest.New()
 		k.Flushes = true
 		a, _, link := startBridged(t, peertest.New(401), 1, k)
 		time.Sleep(aloneFor + time.Minute)
@@ -42,7 +42,7 @@ func TestClearedTableEndsNothingOnLegacyDirectors(t *testing.T) {
 func TestServiceOnAllPortsReplacesADeletedService(t *testing.T) {
 	c := tcp(2, established, 900*time.Second)
 	c.Dest = netip.AddrPortFrom(realA.Addr(), vip.Port())
-	allPorts := kernel.Target{Virtual: netip.AddrPortFrom(vip.Addr(), 0), Protocol: c.Protocol, Dest: netip.AddrPortFrom(realA.Addr(), 0)}
+	allPorts := source.Target{Virtual: netip.AddrPortFrom(vip.Addr(), 0), Protocol: c.Protocol, Dest: netip.AddrPortFrom(realA.Addr(), 0)}
 	for name, wait := range map[string]time.Duration{"at once": 3 * time.Second, "later": time.Minute} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -66,22 +66,22 @@ func TestServiceOnAllPortsReplacesADeletedService(t *testing.T) {
 // flushes an entry that it could not bind.
 func TestLostEntryDoesNotReturnToADeletedServer(t *testing.T) {
 	marked := tcp(2, 0, 300*time.Second)
-	marked.Protocol, marked.FWMark, marked.Flags = kernel.UDP, 7, conntable.FlagInactive // NAT
+	marked.Protocol, marked.FWMark, marked.Flags = source.UDP, 7, conntable.FlagInactive // NAT
 	marked.Dest = netip.AddrPortFrom(realA.Addr(), 5301)
 	anyPort := tcp(2, established, 900*time.Second)
 	anyPort.Virtual, anyPort.Dest = netip.AddrPortFrom(vip.Addr(), 5000), netip.AddrPortFrom(realA.Addr(), 5000)
 	for name, tt := range map[string]struct {
 		c           conntable.Connection
-		goes, stays kernel.Target
+		goes, stays source.Target
 	}{
 		"a mark with two servers on one address": {
 			marked,
-			kernel.Target{FWMark: 7, Dest: marked.Dest},
-			kernel.Target{FWMark: 7, Dest: netip.AddrPortFrom(realA.Addr(), 5302)},
+			source.Target{FWMark: 7, Dest: marked.Dest},
+			source.Target{FWMark: 7, Dest: netip.AddrPortFrom(realA.Addr(), 5302)},
 		},
 		"all ports, and the server stays in the web service": {
 			anyPort,
-			kernel.Target{Virtual: netip.AddrPortFrom(vip.Addr(), 0), Protocol: kernel.TCP, Dest: netip.AddrPortFrom(realA.Addr(), 0)},
+			source.Target{Virtual: netip.AddrPortFrom(vip.Addr(), 0), Protocol: source.TCP, Dest: netip.AddrPortFrom(realA.Addr(), 0)},
 			targetOf(tcp(2, 0, 0)),
 		},
 	} {
@@ -120,7 +120,7 @@ func TestBarrierRestoresALargeReloadedTable(t *testing.T) {
 		}
 		a.kernel.Learn(targetOf(conns[0]))
 		must(t, a.CatchUp(t.Context(), "d2"))
-		a.kernel.With(func(k *kerneltest.Kernel) {
+		a.kernel.With(func(k *sourcetest.Kernel) {
 			if len(k.Table) != n {
 				t.Errorf("the barrier has passed, and the kernel has %d of %d entries", len(k.Table), n)
 			}
@@ -139,7 +139,7 @@ func TestBarrierDoesNotWaitForTheAuditAfterADeletion(t *testing.T) {
 		for i := range 300 {
 			b.capture(tcp(2*i+1, established, 900*time.Second))
 		}
-		a.kernel.With(func(k *kerneltest.Kernel) { k.Slow = 5 * time.Second })
+		a.kernel.With(func(k *sourcetest.Kernel) { k.Slow = 5 * time.Second })
 		time.Sleep(10 * time.Second)
 		for _, n := range []*node{a, b} {
 			n.kernel.DeleteServers(targetOf(tcp(2, 0, 0)))
@@ -156,12 +156,12 @@ func TestBarrierDoesNotWaitForTheAuditAfterADeletion(t *testing.T) {
 func TestBarrierWaitsForTheTakersOwnEvents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var written, merged atomic.Uint64
-		network, k := peertest.New(410), kerneltest.New()
+		network, k := peertest.New(410), sourcetest.New()
 		k.Flushes = true
-		k.OnStats = func() kernel.Stats {
-			return kernel.Stats{Source: kernel.SourceBPF, Written: written.Load(), Merged: merged.Load()}
+		k.OnStats = func() source.Stats {
+			return source.Stats{Source: source.SourceBPF, Written: written.Load(), Merged: merged.Load()}
 		}
-		a, b := start(t, network, 1, k), start(t, network, 2, kerneltest.New())
+		a, b := start(t, network, 1, k), start(t, network, 2, sourcetest.New())
 		time.Sleep(3 * time.Second)
 		c := tcp(2, established, 900*time.Second)
 		b.packet(usersync.KindNew, c)
@@ -183,7 +183,7 @@ func TestBarrierWaitsForTheTakersOwnEvents(t *testing.T) {
 func TestConnectionsThatAPeerKeepsDoNotEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, _ := twoNodes(t, 412)
-		a.kernel.With(func(k *kerneltest.Kernel) { k.Flushes = true })
+		a.kernel.With(func(k *sourcetest.Kernel) { k.Flushes = true })
 		c := tcp(2, established, 900*time.Second)
 		defer drainAfter(t, a, b, time.Minute, func() { a.packet(usersync.KindNew, c) })()
 		a.deleteServers(targetOf(c))
@@ -216,7 +216,7 @@ func TestCallReturnsAfterAReload(t *testing.T) {
 func TestConnectionsEndWithoutTheirServerAfterARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(417)
-		ka, kb := kerneltest.New(), kerneltest.New()
+		ka, kb := sourcetest.New(), sourcetest.New()
 		ka.Flushes, kb.Flushes = true, true
 		a, b := start(t, network, 1, ka), start(t, network, 2, kb)
 		time.Sleep(3 * time.Second)
@@ -240,7 +240,7 @@ func TestConnectionsEndWithoutTheirServerAfterARestart(t *testing.T) {
 func TestDroppedTemplateStaysDropped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, _ := flushingPair(t, 606)
-		a.kernel.With(func(k *kerneltest.Kernel) { k.Drops = true })
+		a.kernel.With(func(k *sourcetest.Kernel) { k.Drops = true })
 		for i := range 20 {
 			a.packet(usersync.KindNew, tcp(2*i, established, 900*time.Second))
 		}
@@ -263,7 +263,7 @@ func TestResetConnectionsDoNotReturn(t *testing.T) {
 		defer a.serves(t, true)()
 		defer b.serves(t, false)()
 		time.Sleep(2 * ownership.SettleTime)
-		a.kernel.With(func(k *kerneltest.Kernel) { k.Slow = 30 * time.Second })
+		a.kernel.With(func(k *sourcetest.Kernel) { k.Slow = 30 * time.Second })
 		const n = 600
 		for i := range n {
 			c := tcp(2*i, established, 900*time.Second)
@@ -272,7 +272,7 @@ func TestResetConnectionsDoNotReturn(t *testing.T) {
 		}
 		time.Sleep(10 * time.Second)
 		for i := range n {
-			a.kernel.Serve(tcp(2*i, kernel.TCPClose, 10*time.Second))
+			a.kernel.Serve(tcp(2*i, source.TCPClose, 10*time.Second))
 		}
 		time.Sleep(30 * time.Second)
 		back := 0
@@ -284,7 +284,7 @@ func TestResetConnectionsDoNotReturn(t *testing.T) {
 		if back > 0 {
 			t.Errorf("%d of %d reset connections are established again on their owner", back, n)
 		}
-		a.kernel.With(func(k *kerneltest.Kernel) { k.Slow = 0 })
+		a.kernel.With(func(k *sourcetest.Kernel) { k.Slow = 0 })
 		time.Sleep(31 * time.Second)
 	})
 }
@@ -293,7 +293,7 @@ func TestResetConnectionsDoNotReturn(t *testing.T) {
 // fewer than half of the server's.
 func TestPartialFlushOfALargeServerIsRestored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		k := kerneltest.New()
+		k := sourcetest.New()
 		k.Flushes = true
 		a := start(t, peertest.New(608), 1, k)
 		time.Sleep(5 * time.Second)

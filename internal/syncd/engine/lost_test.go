@@ -10,22 +10,22 @@ import (
 
 	"saru/conntable"
 	"saru/internal/ownership"
-	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/source"
 	"saru/ipvs/usersync"
 	"saru/syncproto/peer/peertest"
-	"saru/test/fixture/kerneltest"
+	"saru/test/fixture/sourcetest"
 )
 
-func targetOf(c conntable.Connection) kernel.Target {
-	return kernel.Target{Virtual: c.Virtual, Protocol: c.Protocol, Dest: c.Dest}
+func targetOf(c conntable.Connection) source.Target {
+	return source.Target{Virtual: c.Virtual, Protocol: c.Protocol, Dest: c.Dest}
 }
 
 // flushingPair starts two directors with expire_nodest_conn = 1 and more real servers.
-func flushingPair(t *testing.T, seed uint64, more ...kernel.Target) (a, b *node) {
+func flushingPair(t *testing.T, seed uint64, more ...source.Target) (a, b *node) {
 	network := peertest.New(seed)
 	var nodes [2]*node
 	for i := range nodes {
-		k := kerneltest.New()
+		k := sourcetest.New()
 		k.Flushes = true
 		k.Learn(more...)
 		nodes[i] = start(t, network, i+1, k)
@@ -35,7 +35,7 @@ func flushingPair(t *testing.T, seed uint64, more ...kernel.Target) (a, b *node)
 }
 
 // deleteServers deletes real servers, and reports the entries that go with them.
-func (n *node) deleteServers(targets ...kernel.Target) {
+func (n *node) deleteServers(targets ...source.Target) {
 	for _, c := range n.kernel.DeleteServers(targets...) {
 		n.report(usersync.KindExpired, c)
 	}
@@ -108,7 +108,7 @@ func TestStoppedMasterEndsNoConnection(t *testing.T) {
 		c := tcp(2, established, 900*time.Second)
 		a.packet(usersync.KindNew, c)
 		time.Sleep(1500 * time.Millisecond)
-		a.kernel.With(func(k *kerneltest.Kernel) { k.Flushes = true })
+		a.kernel.With(func(k *sourcetest.Kernel) { k.Flushes = true })
 		a.deleteServers(targetOf(c))
 		time.Sleep(2 * time.Minute)
 		wantEntry(t, "on the standby", c, b)
@@ -164,10 +164,10 @@ func TestLostEntryWaitsForItsOwnServiceAndPort(t *testing.T) {
 	otherService, otherPort := targetOf(c), targetOf(c)
 	otherService.Virtual = netip.AddrPortFrom(vip.Addr(), 443)
 	otherPort.Dest = netip.AddrPortFrom(c.Dest.Addr(), 8080)
-	for name, tt := range map[string]struct{ stays, goes []kernel.Target }{
-		"the server stays in another service": {[]kernel.Target{otherService}, []kernel.Target{targetOf(c)}},
-		"the server stays with another port":  {[]kernel.Target{otherPort}, []kernel.Target{targetOf(c)}},
-		"the whole service goes":              {[]kernel.Target{otherService}, []kernel.Target{targetOf(c), targetOf(tcp(1, 0, 0))}},
+	for name, tt := range map[string]struct{ stays, goes []source.Target }{
+		"the server stays in another service": {[]source.Target{otherService}, []source.Target{targetOf(c)}},
+		"the server stays with another port":  {[]source.Target{otherPort}, []source.Target{targetOf(c)}},
+		"the whole service goes":              {[]source.Target{otherService}, []source.Target{targetOf(c), targetOf(tcp(1, 0, 0))}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -190,7 +190,7 @@ func TestConnectionsEndWhenNoDirectorHasTheirServer(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				other := targetOf(tcp(2, 0, 0))
-				other.Protocol = kernel.UDP
+				other.Protocol = source.UDP
 				a, b := flushingPair(t, 305)
 				b.kernel.Learn(other) // An unrelated difference does not matter.
 				c := tcp(2, established, 900*time.Second)
@@ -222,13 +222,13 @@ func TestFoundEntriesAreRestoredAfterAReboot(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				network := peertest.New(305)
-				k := kerneltest.New()
+				k := sourcetest.New()
 				k.Serve(c)
-				a, b := start(t, network, 1, kerneltest.New()), start(t, network, 2, k)
+				a, b := start(t, network, 1, sourcetest.New()), start(t, network, 2, k)
 				time.Sleep(10 * time.Second)
 				b.stop()
 				time.Sleep(30 * time.Second)
-				k = kerneltest.New()
+				k = sourcetest.New()
 				k.Forget(targetOf(c)) // Its first check has not passed yet.
 				b = start(t, network, 2, k)
 				time.Sleep(3 * time.Second)
@@ -252,11 +252,11 @@ func TestResetConnectionDoesNotReturnToItsOwner(t *testing.T) {
 	c.Flags = conntable.FlagFwdMasq
 	for name, notice := range map[string]func(t *testing.T, a *node){
 		"the sync threads and a slow audit": func(_ *testing.T, a *node) {
-			a.kernel.With(func(k *kerneltest.Kernel) { k.During = func() { time.Sleep(10 * time.Second) } })
+			a.kernel.With(func(k *sourcetest.Kernel) { k.During = func() { time.Sleep(10 * time.Second) } })
 		},
 		"lost events": func(t *testing.T, a *node) {
-			a.kernel.With(func(k *kerneltest.Kernel) {
-				k.OnStats = func() kernel.Stats { return kernel.Stats{Source: kernel.SourceBPF} }
+			a.kernel.With(func(k *sourcetest.Kernel) {
+				k.OnStats = func() source.Stats { return source.Stats{Source: source.SourceBPF} }
 			})
 			_, err := a.Reconcile(fakeTable{}, false)
 			must(t, err)
@@ -266,7 +266,7 @@ func TestResetConnectionDoesNotReturnToItsOwner(t *testing.T) {
 			t.Run(name+", "+setting, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					a, b, _ := twoNodes(t, 403)
-					a.kernel.With(func(k *kerneltest.Kernel) { k.Flushes = flushes })
+					a.kernel.With(func(k *sourcetest.Kernel) { k.Flushes = flushes })
 					defer a.serves(t, true)()
 					defer b.serves(t, false)()
 					for i := range 10 {
@@ -291,7 +291,7 @@ func TestResetConnectionDoesNotReturnToItsOwner(t *testing.T) {
 func TestDroppedHandshakeIsNotInjectedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := flushingPair(t, 404)
-		a.kernel.With(func(k *kerneltest.Kernel) { k.Drops = true })
+		a.kernel.With(func(k *sourcetest.Kernel) { k.Drops = true })
 		defer a.serves(t, true)()
 		defer b.serves(t, false)()
 		time.Sleep(10 * time.Second)
@@ -314,25 +314,25 @@ func TestDroppedHandshakeIsNotInjectedAgain(t *testing.T) {
 
 // A listingKernel counts the readings of its services, and can let them fail.
 type listingKernel struct {
-	*kerneltest.Kernel
+	*sourcetest.Kernel
 	readings atomic.Int64
 	fails    atomic.Bool
 }
 
-func (k *listingKernel) Services() (kernel.Services, error) {
+func (k *listingKernel) Services() (source.Services, error) {
 	if k.readings.Add(1); k.fails.Load() {
-		return kernel.Services{}, errors.New("no buffer space available")
+		return source.Services{}, errors.New("no buffer space available")
 	}
 	return k.Kernel.Services()
 }
 
 func listingPair(t *testing.T, seed uint64, flushes bool) (a *node, k *listingKernel) {
 	network := peertest.New(seed)
-	k = &listingKernel{Kernel: kerneltest.New()}
+	k = &listingKernel{Kernel: sourcetest.New()}
 	k.Flushes = flushes
 	a = startOn(t, network.Node(1), 1, k, testKeys)
 	a.kernel = k.Kernel
-	start(t, network, 2, kerneltest.New())
+	start(t, network, 2, sourcetest.New())
 	time.Sleep(3 * time.Second)
 	return a, k
 }

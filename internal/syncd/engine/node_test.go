@@ -12,11 +12,11 @@ import (
 
 	"saru/conntable"
 	"saru/internal/seal"
-	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/source"
 	"saru/ipvs/usersync"
 	"saru/syncproto/peer"
 	"saru/syncproto/peer/peertest"
-	"saru/test/fixture/kerneltest"
+	"saru/test/fixture/sourcetest"
 	"saru/test/fixture/syncdtest"
 )
 
@@ -31,19 +31,19 @@ const synRecv = 3
 // A node is one engine of a test.
 type node struct {
 	*Engine
-	kernel *kerneltest.Kernel
+	kernel *sourcetest.Kernel
 	net    *peertest.Node
 	stop   func()
 
 	suspended atomic.Int64 // Its machine was suspended for this many nanoseconds.
 }
 
-func start(t *testing.T, network *peertest.Network, i int, k *kerneltest.Kernel) *node {
+func start(t *testing.T, network *peertest.Network, i int, k *sourcetest.Kernel) *node {
 	t.Helper()
 	return startWith(t, network, i, k, testKeys)
 }
 
-func startWith(t *testing.T, network *peertest.Network, i int, k *kerneltest.Kernel, keys *seal.Keyring) *node {
+func startWith(t *testing.T, network *peertest.Network, i int, k *sourcetest.Kernel, keys *seal.Keyring) *node {
 	t.Helper()
 	nd := network.Node(i)
 	n := startOn(t, nd, i, k, keys)
@@ -53,11 +53,11 @@ func startWith(t *testing.T, network *peertest.Network, i int, k *kerneltest.Ker
 
 // startOn starts an engine over any transport, with any kernel that has a
 // Kernel in it.
-func startOn(t *testing.T, tr peer.Transport, i int, k kernel.Kernel, keys *seal.Keyring) *node {
+func startOn(t *testing.T, tr peer.Transport, i int, k source.Kernel, keys *seal.Keyring) *node {
 	t.Helper()
 	n := &node{}
 	switch k := k.(type) {
-	case *kerneltest.Kernel:
+	case *sourcetest.Kernel:
 		n.kernel = k
 	case *orderKernel:
 		n.kernel = k.Kernel
@@ -99,7 +99,7 @@ func (n *node) packet(kind usersync.Kind, c conntable.Connection) {
 func twoNodes(t *testing.T, seed uint64) (a, b *node, network *peertest.Network) {
 	t.Helper()
 	network = peertest.New(seed)
-	a, b = start(t, network, 1, kerneltest.New()), start(t, network, 2, kerneltest.New())
+	a, b = start(t, network, 1, sourcetest.New()), start(t, network, 2, sourcetest.New())
 	time.Sleep(3 * time.Second)
 	return a, b, network
 }
@@ -117,7 +117,7 @@ func (n *node) peerOf(t *testing.T, name string) (p peer.PeerStatus) {
 }
 
 // troubles are the ways in which an injection fails.
-var troubles = map[string]struct{ begin, end func(k *kerneltest.Kernel) }{
-	"lost":      {func(k *kerneltest.Kernel) { k.Lose = 1000 }, func(k *kerneltest.Kernel) { k.Lose = 0; k.LostDatagrams.Add(1) }},
-	"not taken": {func(k *kerneltest.Kernel) { k.Fail = errors.New("stuck") }, func(k *kerneltest.Kernel) { k.Fail = nil }},
+var troubles = map[string]struct{ begin, end func(k *sourcetest.Kernel) }{
+	"lost":      {func(k *sourcetest.Kernel) { k.Lose = 1000 }, func(k *sourcetest.Kernel) { k.Lose = 0; k.LostDatagrams.Add(1) }},
+	"not taken": {func(k *sourcetest.Kernel) { k.Fail = errors.New("stuck") }, func(k *sourcetest.Kernel) { k.Fail = nil }},
 }

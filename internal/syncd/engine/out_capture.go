@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/source"
 	"saru/syncproto/kernelsync"
 )
 
@@ -65,7 +65,7 @@ func recordOf(c *conntable.Connection, v conntable.Version, r *conntable.Record)
 		r.Seq = &conntable.SeqPair{In: c.Seq.In, Out: c.Seq.Out}
 	}
 	r.PEData = slices.Clone(c.PEData)
-	kernel.KeyCall(&r.Connection)
+	source.KeyCall(&r.Connection)
 	if r.Timeout <= 0 {
 		r.Timeout, r.Remaining = silentTimeout, silentTimeout
 	}

@@ -7,7 +7,7 @@ import (
 
 	"saru/conntable"
 	"saru/internal/syncd/deferral"
-	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/source"
 )
 
 // DeferFirst holds first packets back, for at most limit, while early says that the
@@ -26,11 +26,11 @@ func (e *Engine) DeferFirst(limit time.Duration, early func() bool) (_ *deferral
 // target is the virtual address.
 func (e *Engine) knows(k deferral.Opening, limit time.Duration) bool {
 	var r conntable.Record
-	key := conntable.Key{Client: k.Client, Virtual: k.Target, Protocol: kernel.TCP}
+	key := conntable.Key{Client: k.Client, Virtual: k.Target, Protocol: source.TCP}
 	if e.owner.IsProbe(&key) {
 		return true // it is never announced, so no receipt would come
 	}
-	return e.table.Lookup(key, &r) && !r.Deleted && slices.Contains([]uint16{kernel.TCPEstablished, kernel.TCPSynSent, kernel.TCPSynRecv}, r.State) &&
+	return e.table.Lookup(key, &r) && !r.Deleted && slices.Contains([]uint16{source.TCPEstablished, source.TCPSynSent, source.TCPSynRecv}, r.State) &&
 		time.Duration(e.clock.Now()-min(r.Version.Clock, e.clock.Now()))*time.Microsecond > limit
 }
 

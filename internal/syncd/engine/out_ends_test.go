@@ -7,7 +7,7 @@ import (
 
 	"saru/conntable"
 	"saru/syncproto/peer/peertest"
-	"saru/test/fixture/kerneltest"
+	"saru/test/fixture/sourcetest"
 )
 
 // A director that did not hear that a connection ended does not bring it back, and
@@ -211,7 +211,7 @@ func TestAuditMendsAfterASuspension(t *testing.T) {
 		if b.woke.Load() == nil {
 			t.Fatal("it was not suspended, so this test shows nothing")
 		}
-		b.kernel.With(func(k *kerneltest.Kernel) { k.Lose = 1 })
+		b.kernel.With(func(k *sourcetest.Kernel) { k.Lose = 1 })
 		closes(&c)
 		a.capture(c)
 		time.Sleep(3 * auditEvery)

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/source"
 	"saru/ipvs"
 	"saru/ipvs/usersync"
 )
@@ -21,7 +21,7 @@ func (e *Engine) Event(k *usersync.Record) {
 		return // of a tap that is being closed
 	}
 	e.captured.Add(1)
-	kernel.KeyCall(&k.Connection)
+	source.KeyCall(&k.Connection)
 	switch {
 	case !e.announces(&k.Connection):
 	case k.Kind == usersync.KindExpired:

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/syncd/view"
+	"saru/internal/syncd/api"
 	"saru/internal/task"
 )
 
@@ -28,7 +28,7 @@ import (
 const (
 	// refreshRound is the shortest duration of one scan for due refreshes. A scan
 	// covers at most refreshRate entries a second.
-	refreshRound = view.ShortestRound
+	refreshRound = api.ShortestRound
 	refreshRate  = 100_000
 	refreshStep  = 100 * time.Millisecond
 	// refreshLeast is the shortest timeout whose refreshes may be suppressed.

@@ -9,7 +9,7 @@ import (
 
 	"saru/conntable"
 	"saru/syncproto/peer/peertest"
-	"saru/test/fixture/kerneltest"
+	"saru/test/fixture/sourcetest"
 )
 
 // A connection that talks costs the peers two records for each of its
@@ -115,9 +115,9 @@ func TestServerAloneKeepsAlive(t *testing.T) {
 func TestSilentTemplatesLeaveAllDigestsAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(54)
-		a := start(t, network, 1, kerneltest.New())
+		a := start(t, network, 1, sourcetest.New())
 		time.Sleep(500 * time.Millisecond) // so that they drop them at other moments
-		b := start(t, network, 2, kerneltest.New())
+		b := start(t, network, 2, sourcetest.New())
 		time.Sleep(10 * time.Second)
 		client := func(i int) string { return netip.AddrFrom4([4]byte{10, 2, byte(i >> 8), byte(i)}).String() }
 		unequal := 0
@@ -177,7 +177,7 @@ func TestOnlyRefreshesAreHeldBack(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				a := start(t, peertest.New(34), 1, kerneltest.New())
+				a := start(t, peertest.New(34), 1, sourcetest.New())
 				c := tcp(1, established, 900*time.Second)
 				if name == "short" {
 					change(&c)

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/syncd/trace"
+	"saru/internal/syncd/api"
 )
 
 const (
@@ -89,7 +89,7 @@ func (e *Engine) ours(recs []conntable.Record) []conntable.Record {
 			continue
 		}
 		if e.trace.On() {
-			e.trace.Outgoing(trace.Sent, r)
+			e.trace.Outgoing(api.PathSent, r)
 		}
 		if n != i {
 			recs[n] = *r

@@ -14,7 +14,7 @@ import (
 	"saru/conntable"
 	"saru/internal/control"
 	"saru/internal/ownership"
-	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/source"
 	"saru/internal/task"
 	"saru/partition"
 	"saru/syncproto/peer/peertest"
@@ -72,7 +72,7 @@ func TestTheOwnerIsRight(t *testing.T) {
 		// b tells another state, with a newer version, of what a serves.
 		"a peer tells otherwise": func(t *testing.T, a, b *node) {
 			closed := c
-			closed.State, closed.Timeout = kernel.TCPClose, closedLife
+			closed.State, closed.Timeout = source.TCPClose, closedLife
 			before := a.kernel.Injections()
 			b.Captured(&closed)
 			time.Sleep(2 * time.Second)
@@ -88,10 +88,10 @@ func TestTheOwnerIsRight(t *testing.T) {
 			b.capture(c)
 			time.Sleep(maxInFlight + time.Second)
 			closed := c
-			closed.State, closed.Timeout = kernel.TCPClose, closedLife
+			closed.State, closed.Timeout = source.TCPClose, closedLife
 			a.kernel.Serve(closed)
 			time.Sleep(auditEvery + time.Second)
-			if e, ok := b.kernel.Entry(c.Key); !ok || e.State != kernel.TCPClose {
+			if e, ok := b.kernel.Entry(c.Key); !ok || e.State != source.TCPClose {
 				t.Errorf("the peer's kernel has %+v, %v; want it closed", e, ok)
 			}
 		},

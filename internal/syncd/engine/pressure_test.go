@@ -9,9 +9,8 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/syncd/queue"
 	"saru/syncproto/peer/peertest"
-	"saru/test/fixture/kerneltest"
+	"saru/test/fixture/sourcetest"
 )
 
 // A turnstile lets one through at a time, and nobody while it is shut.
@@ -26,7 +25,7 @@ func (g turnstile) shut() { <-g }
 // An orderKernel notes in which order it is told, and waits at each batch while
 // it is shut.
 type orderKernel struct {
-	*kerneltest.Kernel
+	*sourcetest.Kernel
 	gate  turnstile
 	order []conntable.Key
 }
@@ -83,7 +82,7 @@ func (n *node) freshAndClosing() (fresh, closing conntable.Key) {
 func checkOrder(t *testing.T, k *orderKernel, told int, fresh, closing conntable.Key) {
 	t.Helper()
 	for what, key := range map[string]conntable.Key{"the new connection": fresh, "the closing one": closing} {
-		if n := k.takenBefore(key, told); n < 0 || n > queue.LaterChunk+2*injectChunk {
+		if n := k.takenBefore(key, told); n < 0 || n > maxRefreshesPerTake+2*injectChunk {
 			t.Errorf("%s came after %d others of %d", what, n, pressed)
 		}
 	}
@@ -96,9 +95,9 @@ func checkOrder(t *testing.T, k *orderKernel, told int, fresh, closing conntable
 // updates.
 func TestSlowKernel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		k := &orderKernel{Kernel: kerneltest.New(), gate: newTurnstile()}
+		k := &orderKernel{Kernel: sourcetest.New(), gate: newTurnstile()}
 		network := peertest.New(31)
-		a, b := start(t, network, 1, kerneltest.New()), startOn(t, network.Node(2), 2, k, testKeys)
+		a, b := start(t, network, 1, sourcetest.New()), startOn(t, network.Node(2), 2, k, testKeys)
 		time.Sleep(3 * time.Second)
 		a.refreshAll()
 		time.Sleep(time.Second)
@@ -133,10 +132,10 @@ func (l *fullLink) Broadcast(d [][]byte) error {
 
 func TestFullLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		k := &orderKernel{Kernel: kerneltest.New(), gate: newTurnstile()}
+		k := &orderKernel{Kernel: sourcetest.New(), gate: newTurnstile()}
 		network := peertest.New(32)
 		link := &fullLink{Node: network.Node(1), gate: newTurnstile()}
-		a := startOn(t, link, 1, kerneltest.New(), testKeys)
+		a := startOn(t, link, 1, sourcetest.New(), testKeys)
 		startOn(t, network.Node(2), 2, k, testKeys)
 		time.Sleep(3 * time.Second)
 		a.refreshAll()
@@ -220,7 +219,7 @@ func TestStuckKernelIsLeftAlone(t *testing.T) {
 						a.kernel.Serve(tc.conn(i))
 					}
 					time.Sleep(time.Second)
-					b.kernel.With(func(k *kerneltest.Kernel) { k.Fail, k.Stall = errors.New("stuck"), 200*time.Millisecond })
+					b.kernel.With(func(k *sourcetest.Kernel) { k.Fail, k.Stall = errors.New("stuck"), 200*time.Millisecond })
 					for i := range n {
 						tc.outdate(a, tc.conn(i))
 					}
@@ -233,7 +232,7 @@ func TestStuckKernelIsLeftAlone(t *testing.T) {
 						}
 						return
 					}
-					b.kernel.With(func(k *kerneltest.Kernel) { k.Fail = nil })
+					b.kernel.With(func(k *sourcetest.Kernel) { k.Fail = nil })
 					time.Sleep(8 * time.Second)
 					old := 0
 					for i := range n {

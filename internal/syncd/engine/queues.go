@@ -2,7 +2,7 @@ package engine
 
 import (
 	"saru/conntable"
-	"saru/internal/syncd/trace"
+	"saru/internal/syncd/api"
 )
 
 // outQueues returns the queues that local updates go to.
@@ -45,7 +45,7 @@ func (e *Engine) merged(r *conntable.Record, res *conntable.Result) {
 	}
 	if e.trace.On() {
 		seen, what := *r, *res // so that r stays off the heap
-		e.trace.Merged(trace.Captured, &seen, &what)
+		e.trace.Merged(api.PathCaptured, &seen, &what)
 	}
 }
 

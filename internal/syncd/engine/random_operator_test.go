@@ -14,10 +14,10 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/source"
 	"saru/ipvs/usersync"
 	"saru/syncproto/peer/peertest"
-	"saru/test/fixture/kerneltest"
+	"saru/test/fixture/sourcetest"
 )
 
 var operatorSeeds = flag.Uint64("operator.seeds", 0, "seeds of TestNoOperatorActionEndsAConnection; 0: 96, or 12 with -short")
@@ -31,7 +31,7 @@ type operation struct {
 	source    string
 	withSaru  bool
 	flushes   bool
-	targets   []kernel.Target
+	targets   []source.Target
 	directors [3]operatedDirector
 	active    int
 	clients   [36]operatedClient
@@ -43,7 +43,7 @@ type operatedDirector struct {
 	*node
 	stopSaru   func() // nil while saru is stopped
 	stopped    bool   // Its syncd is stopped.
-	missing    map[kernel.Target]struct{}
+	missing    map[source.Target]struct{}
 	wholeSince time.Time // the last action that it had to recover from
 }
 
@@ -63,7 +63,7 @@ func TestNoOperatorActionEndsAConnection(t *testing.T) {
 	if seeds == 0 {
 		seeds = map[bool]uint64{false: 96, true: 12}[testing.Short()]
 	}
-	sources := []string{kernel.SourceDaemon, kernel.SourceBPF, kernel.SourceModule}
+	sources := []string{source.SourceDaemon, source.SourceBPF, source.SourceModule}
 	for seed := range seeds {
 		source, withSaru, flushes := sources[seed%3], seed/3%2 == 0, seed/6%4 != 3
 		t.Run(fmt.Sprintf("%d %s saru=%v flushes=%v", seed, source, withSaru, flushes), func(t *testing.T) {
@@ -77,12 +77,12 @@ func TestNoOperatorActionEndsAConnection(t *testing.T) {
 
 func (o *operation) run() {
 	for _, dest := range []netip.AddrPort{realA, realB} {
-		o.targets = append(o.targets, kernel.Target{Virtual: vip, Protocol: kernel.TCP, Dest: dest}, datagramTarget(dest),
-			kernel.Target{Virtual: netip.AddrPortFrom(vip.Addr(), 443), Protocol: kernel.TCP, Dest: dest})
+		o.targets = append(o.targets, source.Target{Virtual: vip, Protocol: source.TCP, Dest: dest}, datagramTarget(dest),
+			source.Target{Virtual: netip.AddrPortFrom(vip.Addr(), 443), Protocol: source.TCP, Dest: dest})
 	}
 	for i := range o.directors {
 		o.directors[i].node = &node{kernel: o.newKernel()}
-		o.directors[i].missing = map[kernel.Target]struct{}{}
+		o.directors[i].missing = map[source.Target]struct{}{}
 		o.directors[i].kernel.Learn(o.targets...)
 		o.startSyncd(i)
 		defer o.stopSaru(i)
@@ -108,10 +108,10 @@ func (o *operation) run() {
 	}
 }
 
-func (o *operation) newKernel() *kerneltest.Kernel {
-	k := kerneltest.New()
+func (o *operation) newKernel() *sourcetest.Kernel {
+	k := sourcetest.New()
 	k.Flushes = o.flushes
-	k.OnStats = func() kernel.Stats { return kernel.Stats{Source: o.source, Degraded: "no heartbeat is simulated"} }
+	k.OnStats = func() source.Stats { return source.Stats{Source: o.source, Degraded: "no heartbeat is simulated"} }
 	clear(k.Targets)
 	return k
 }
@@ -126,7 +126,7 @@ func (o *operation) open(i int) {
 	c.Connection = tcp(i, established, 900*time.Second)
 	c.Virtual, c.Protocol, c.Dest = t.Virtual, t.Protocol, t.Dest
 	switch {
-	case c.Protocol == kernel.UDP:
+	case c.Protocol == source.UDP:
 		c.State, c.Timeout, c.Flags = 0, 300*time.Second, c.Flags|conntable.FlagInactive
 	case i < len(o.targets):
 		c.Template, c.Flags, c.Client = true, c.Flags|conntable.FlagTemplate, netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 2, 0, byte(i)}), 0)
@@ -138,7 +138,7 @@ func (o *operation) open(i int) {
 func (o *operation) talk() {
 	for i := range o.clients {
 		c := &o.clients[i]
-		if idle := time.Since(c.last); idle > 2*exact && o.rng.IntN(40) == 0 || c.Protocol == kernel.UDP && idle > 30*time.Second {
+		if idle := time.Since(c.last); idle > 2*exact && o.rng.IntN(40) == 0 || c.Protocol == source.UDP && idle > 30*time.Second {
 			o.send(c, usersync.KindUpdate)
 		}
 	}
@@ -146,7 +146,7 @@ func (o *operation) talk() {
 
 func (o *operation) send(c *operatedClient, kind usersync.Kind) {
 	c.last = time.Now()
-	if o.source == kernel.SourceDaemon {
+	if o.source == source.SourceDaemon {
 		o.directors[o.active].capture(c.Connection)
 	} else {
 		o.directors[o.active].packet(kind, c.Connection)
@@ -198,7 +198,7 @@ func (o *operation) act(i int) {
 	case 11, 12:
 		o.deleteServers(i, "a real server is deleted", o.targets[o.rng.IntN(len(o.targets)):][:1])
 	case 13:
-		o.deleteServers(i, "a service is deleted", slices.DeleteFunc(slices.Clone(o.targets), func(t kernel.Target) bool { return t.Virtual.Port() != 443 }))
+		o.deleteServers(i, "a service is deleted", slices.DeleteFunc(slices.Clone(o.targets), func(t source.Target) bool { return t.Virtual.Port() != 443 }))
 	case 14:
 		o.stopSyncd(i)
 	default:
@@ -220,7 +220,7 @@ func (o *operation) act(i int) {
 }
 
 // deleteServers deletes real servers, and lets the source report what the kernel flushes.
-func (o *operation) deleteServers(i int, what string, targets []kernel.Target) {
+func (o *operation) deleteServers(i int, what string, targets []source.Target) {
 	d := &o.directors[i]
 	eventsLost := o.rng.IntN(4) == 0
 	o.log(i, "%s (%v); events are lost: %v", what, targets[0].ItemName(), eventsLost)
@@ -232,7 +232,7 @@ func (o *operation) deleteServers(i int, what string, targets []kernel.Target) {
 		o.addServers(i)
 	}
 	switch time.Sleep(10 * time.Millisecond); {
-	case d.stopped || o.source == kernel.SourceDaemon:
+	case d.stopped || o.source == source.SourceDaemon:
 	case eventsLost:
 		o.reconcile(d.node)
 	default:
@@ -245,7 +245,7 @@ func (o *operation) deleteServers(i int, what string, targets []kernel.Target) {
 // reconcile compares n's table with its mirror. Only the module can look entries up.
 func (o *operation) reconcile(n *node) {
 	table := fakeTable{}
-	n.kernel.With(func(k *kerneltest.Kernel) {
+	n.kernel.With(func(k *sourcetest.Kernel) {
 		for _, e := range k.Table {
 			r := n.event(usersync.KindNone, e.Connection)
 			if r.Remaining = time.Until(e.Until); e.Untouched {
@@ -254,8 +254,8 @@ func (o *operation) reconcile(n *node) {
 			table.put(r)
 		}
 	})
-	var dumper kernel.Dumper = table
-	if o.source == kernel.SourceBPF {
+	var dumper source.Dumper = table
+	if o.source == source.SourceBPF {
 		dumper = dumpFunc(table.Dump)
 	}
 	_, err := n.Reconcile(dumper, false)

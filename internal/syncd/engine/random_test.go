@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/source"
 	"saru/syncproto/peer/peertest"
-	"saru/test/fixture/kerneltest"
+	"saru/test/fixture/sourcetest"
 )
 
 // A trial is three directors without saru, and clients whose packets come to one of
@@ -75,7 +75,7 @@ func (tr *trial) open(i int) {
 		c.Dest = realA
 	}
 	if i%4 == 3 { // a flow of datagrams
-		c.Protocol, c.State, c.Timeout, c.Flags = kernel.UDP, 0, 300*time.Second, c.Flags|conntable.FlagInactive
+		c.Protocol, c.State, c.Timeout, c.Flags = source.UDP, 0, 300*time.Second, c.Flags|conntable.FlagInactive
 	}
 	tr.pass(c)
 }
@@ -85,10 +85,10 @@ func (tr *trial) packet(i int) {
 	c := &tr.clients[i]
 	switch what := tr.rng.IntN(8); {
 	case time.Since(c.last) < 2*exact: // kernels tell whole seconds, so which packet was later is not known
-	case what == 0 && c.State == established && c.Protocol == kernel.TCP:
+	case what == 0 && c.State == established && c.Protocol == source.TCP:
 		closes(&c.Connection)
 		tr.pass(c)
-	case what == 1 && c.State != established && (c.Protocol == kernel.TCP || time.Since(c.last) > 100*time.Second):
+	case what == 1 && c.State != established && (c.Protocol == source.TCP || time.Since(c.last) > 100*time.Second):
 		tr.open(i)
 	case time.Now().Before(c.ends):
 		tr.pass(c)
@@ -136,7 +136,7 @@ func (tr *trial) mend(all bool) {
 	}
 	for i, at := range tr.back {
 		if !at.IsZero() && (all || time.Now().After(at)) {
-			tr.nodes[i].kernel.With(func(k *kerneltest.Kernel) { k.Slow = time.Duration(tr.rng.IntN(2)*8) * time.Second }) // a long table
+			tr.nodes[i].kernel.With(func(k *sourcetest.Kernel) { k.Slow = time.Duration(tr.rng.IntN(2)*8) * time.Second }) // a long table
 			tr.nodes[i] = start(tr.t, tr.network, i+1, tr.nodes[i].kernel)
 			tr.back[i] = time.Time{}
 		}

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/source"
 	"saru/ipvs"
 	"saru/ipvs/usersync"
 )
@@ -17,8 +17,8 @@ import (
 // entry that was only injected yields to the mirror. With mark, the peers'
 // untouched connections are all injected again: entries that the sync threads
 // created do not report their first local packet.
-func (e *Engine) Reconcile(k kernel.Dumper, mark bool) (kernel.Reconciled, error) {
-	var out kernel.Reconciled
+func (e *Engine) Reconcile(k source.Dumper, mark bool) (source.Reconciled, error) {
+	var out source.Reconciled
 	before := e.versionAt(e.mono.now())
 	seed := maphash.MakeSeed()
 	// Of two keys with one hash the second may be missed, once in 2^64.
@@ -27,7 +27,7 @@ func (e *Engine) Reconcile(k kernel.Dumper, mark bool) (kernel.Reconciled, error
 		if ipvs.IsBeat(&r.Connection) || e.clientless(&r.Connection) || !e.takes(&r.Connection) {
 			return nil
 		}
-		kernel.KeyCall(&r.Connection)
+		source.KeyCall(&r.Connection)
 		seen[maphash.Comparable(seed, r.Key)] = struct{}{}
 		out.Entries++
 		e.compare(r, mark, &out)
@@ -44,7 +44,7 @@ func (e *Engine) Reconcile(k kernel.Dumper, mark bool) (kernel.Reconciled, error
 		}
 		return true
 	})
-	if finder, ok := k.(kernel.Finder); ok {
+	if finder, ok := k.(source.Finder); ok {
 		err = e.confirmGone(finder, missing, &out)
 	} else if len(missing) > 0 {
 		err = e.confirmByDump(k, missing, before, &out)
@@ -54,13 +54,13 @@ func (e *Engine) Reconcile(k kernel.Dumper, mark bool) (kernel.Reconciled, error
 
 // confirmByDump is confirmGone for a source without lookups. A connection is absent if a
 // second dump lacks it too, and no update of it arrived after the version before.
-func (e *Engine) confirmByDump(k kernel.Dumper, missing []conntable.Key, before conntable.Version, out *kernel.Reconciled) error {
+func (e *Engine) confirmByDump(k source.Dumper, missing []conntable.Key, before conntable.Version, out *source.Reconciled) error {
 	gone := make(map[conntable.Key]bool, len(missing))
 	for _, key := range missing {
 		gone[key] = true
 	}
 	err := k.Dump(func(r *usersync.Record) error {
-		if kernel.KeyCall(&r.Connection); gone[r.Key] {
+		if source.KeyCall(&r.Connection); gone[r.Key] {
 			delete(gone, r.Key)
 			e.compare(r, false, out)
 		}
@@ -85,7 +85,7 @@ func (e *Engine) belongsInKernel(r *conntable.Record) bool {
 }
 
 // reconcileAbsence ends or restores r, which the kernel lacked at the given time.
-func (e *Engine) reconcileAbsence(r *conntable.Record, at time.Time, out *kernel.Reconciled) {
+func (e *Engine) reconcileAbsence(r *conntable.Record, at time.Time, out *source.Reconciled) {
 	if !e.readServicesSince(at) {
 		return // The audit finds the entry.
 	}
@@ -100,7 +100,7 @@ func (e *Engine) reconcileAbsence(r *conntable.Record, at time.Time, out *kernel
 
 // confirmGone looks up each missing connection, and ends or restores it if the kernel
 // really lacks it.
-func (e *Engine) confirmGone(k kernel.Finder, missing []conntable.Key, out *kernel.Reconciled) error {
+func (e *Engine) confirmGone(k source.Finder, missing []conntable.Key, out *source.Reconciled) error {
 	var mirrored conntable.Record
 	dumped := time.Now()
 	for _, key := range missing {
@@ -108,13 +108,13 @@ func (e *Engine) confirmGone(k kernel.Finder, missing []conntable.Key, out *kern
 			continue
 		}
 		asked := mirrored.Connection
-		asked.Client = kernel.ClientOf(&key)
+		asked.Client = source.ClientOf(&key)
 		r, there, err := k.Find(&asked)
 		switch {
 		case err != nil:
 			return err
 		case there:
-			kernel.KeyCall(&r.Connection)
+			source.KeyCall(&r.Connection)
 			e.compare(&r, false, out)
 			continue
 		}
@@ -124,7 +124,7 @@ func (e *Engine) confirmGone(k kernel.Finder, missing []conntable.Key, out *kern
 }
 
 // compare reconciles one kernel entry with the mirror.
-func (e *Engine) compare(k *usersync.Record, mark bool, out *kernel.Reconciled) {
+func (e *Engine) compare(k *usersync.Record, mark bool, out *source.Reconciled) {
 	var m conntable.Record
 	known := e.table.Lookup(k.Key, &m)
 	touched := k.Packets > 0

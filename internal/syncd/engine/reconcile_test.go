@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/source"
 	"saru/ipvs/usersync"
 )
 
@@ -65,7 +65,7 @@ func TestReconcile(t *testing.T) {
 
 		out, err := a.Reconcile(k, false)
 		must(t, err)
-		if want := (kernel.Reconciled{Entries: 6, Updates: 3, Gone: 1, Reinjected: 1}); out != want {
+		if want := (source.Reconciled{Entries: 6, Updates: 3, Gone: 1, Reinjected: 1}); out != want {
 			t.Errorf("found %+v, want %+v", out, want)
 		}
 		time.Sleep(100 * time.Millisecond)

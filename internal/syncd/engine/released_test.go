@@ -5,17 +5,16 @@ import (
 	"testing/synctest"
 
 	"saru/internal/metrics"
-	"saru/internal/syncd/trace"
-	"saru/internal/syncd/view"
+	"saru/internal/syncd/api"
 	"saru/syncproto/peer/peertest"
-	"saru/test/fixture/kerneltest"
+	"saru/test/fixture/sourcetest"
 	"saru/test/released"
 )
 
 func TestReleasedFields(t *testing.T) {
 	var all []string
 	for name, v := range map[string]any{
-		"status": view.Status{}, "conns": view.Conn{}, "trace": trace.Event{}, "barrier": view.Barrier{}, "handshakes": view.Handshakes{}, "resync": view.Resynced{},
+		"status": api.Status{}, "conns": api.Conn{}, "trace": api.TraceEvent{}, "barrier": api.Barrier{}, "handshakes": api.Handshakes{}, "resync": api.Resynced{},
 	} {
 		all = append(all, released.Fields(t, name, v)...)
 	}
@@ -24,7 +23,7 @@ func TestReleasedFields(t *testing.T) {
 
 func TestReleasedMetricsAndRoutes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := start(t, peertest.New(1), 1, kerneltest.New())
+		n := start(t, peertest.New(1), 1, sourcetest.New())
 		st := n.Status()
 		released.Fill(&st)
 		released.Keep(t, "metrics", append(

@@ -9,9 +9,8 @@ import (
 
 	"saru/conntable"
 	"saru/internal/seal"
-	"saru/internal/syncd/kernel"
-	"saru/internal/syncd/queue"
 	"saru/internal/syncd/settings"
+	"saru/internal/syncd/source"
 	"saru/internal/task"
 	"saru/syncproto/peer"
 )
@@ -44,9 +43,9 @@ func New(cfg Config) *Engine {
 	table := conntable.New(cfg.Limit)
 	e := &Engine{
 		log: cfg.Log, node: cfg.Node, saru: cfg.Saru, self: self, clock: conntable.NewClock(self), mono: newMonotonic(),
-		table: table, toPeers: queue.New(table, conntable.ToPeers), toKernel: queue.New(table, conntable.ToKernel),
+		table: table, toPeers: newRefQueue(table, conntable.ToPeers), toKernel: newRefQueue(table, conntable.ToKernel),
 		scan: newStartupScan(), up: make(chan struct{}), started: time.Now(), halfOpen: handshakes{turn: make(chan struct{}, 1)},
-		watch: newServiceWatch(), expiries: expiries{overflow: map[kernel.Target]bool{}},
+		watch: newServiceWatch(), expiries: expiries{overflow: map[source.Target]bool{}},
 	}
 	e.deliveries.New = func() any { return new(delivery) }
 	e.table.RefuseLate(e.clock, maxClockSkew)

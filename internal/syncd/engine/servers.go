@@ -4,21 +4,21 @@ import (
 	"net/netip"
 
 	"saru/conntable"
-	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/source"
 )
 
 // A targetIndex finds the real server of a connection. A lookup takes constant time,
 // however many services share a server.
 type targetIndex struct {
-	targets map[kernel.Target]struct{}
+	targets map[source.Target]struct{}
 	// services has each target without its real server.
-	services map[kernel.Target]struct{}
+	services map[source.Target]struct{}
 	// byAddress has each target by its service and its real server's address, with port 0.
-	byAddress map[kernel.Target]kernel.Target
+	byAddress map[source.Target]source.Target
 }
 
-func newTargetIndex(targets map[kernel.Target]struct{}) targetIndex {
-	x := targetIndex{targets, map[kernel.Target]struct{}{}, map[kernel.Target]kernel.Target{}}
+func newTargetIndex(targets map[source.Target]struct{}) targetIndex {
+	x := targetIndex{targets, map[source.Target]struct{}{}, map[source.Target]source.Target{}}
 	for t := range targets {
 		x.services[withDest(t, netip.AddrPort{})] = struct{}{}
 		x.byAddress[withDest(t, withPort(t.Dest, 0))] = t
@@ -26,7 +26,7 @@ func newTargetIndex(targets map[kernel.Target]struct{}) targetIndex {
 	return x
 }
 
-func withDest(t kernel.Target, dest netip.AddrPort) kernel.Target { t.Dest = dest; return t }
+func withDest(t source.Target, dest netip.AddrPort) source.Target { t.Dest = dest; return t }
 
 func withPort(a netip.AddrPort, port uint16) netip.AddrPort {
 	return netip.AddrPortFrom(a.Addr(), port)
@@ -34,46 +34,46 @@ func withPort(a netip.AddrPort, port uint16) netip.AddrPort {
 
 // serviceOf returns r's service: that of its mark, of its port, of FTP, or of all ports
 // (net/netfilter/ipvs/ip_vs_ctl.c, ip_vs_service_find).
-func (x *targetIndex) serviceOf(r *conntable.Record) (kernel.Target, bool) {
-	on := func(port uint16) kernel.Target {
-		return kernel.Target{Virtual: withPort(r.Virtual, port), Protocol: r.Protocol}
+func (x *targetIndex) serviceOf(r *conntable.Record) (source.Target, bool) {
+	on := func(port uint16) source.Target {
+		return source.Target{Virtual: withPort(r.Virtual, port), Protocol: r.Protocol}
 	}
-	candidates := [...]kernel.Target{{FWMark: r.FWMark}, on(r.Virtual.Port()), on(0), on(0)}
-	if kernel.MayBelongToFTP(&r.Connection) {
-		candidates[2] = on(kernel.PortFTP)
+	candidates := [...]source.Target{{FWMark: r.FWMark}, on(r.Virtual.Port()), on(0), on(0)}
+	if source.MayBelongToFTP(&r.Connection) {
+		candidates[2] = on(source.PortFTP)
 	}
 	for _, service := range candidates {
 		if _, ok := x.services[service]; ok {
 			return service, true
 		}
 	}
-	return kernel.Target{}, false
+	return source.Target{}, false
 }
 
 // find returns r's real server in a service, and whether it has r's real port or port 0
 // (ip_vs_ctl.c, ip_vs_find_dest). The entries of a persistent service on many ports have the
 // client's port instead of the server's, so for those the address is enough.
-func (x *targetIndex) find(service kernel.Target, r *conntable.Record) (t kernel.Target, exact, ok bool) {
+func (x *targetIndex) find(service source.Target, r *conntable.Record) (t source.Target, exact, ok bool) {
 	anyPort := withDest(service, withPort(r.Dest, 0))
-	for _, t := range [...]kernel.Target{withDest(service, r.Dest), anyPort} {
+	for _, t := range [...]source.Target{withDest(service, r.Dest), anyPort} {
 		if _, ok := x.targets[t]; ok {
 			return t, true, true
 		}
 	}
 	onOwnPort := service.Virtual == r.Virtual && r.Virtual.Port() != 0
-	if onOwnPort || r.Dest.Port() != r.Virtual.Port() && service.Virtual.Port() != kernel.PortFTP {
-		return kernel.Target{}, false, false
+	if onOwnPort || r.Dest.Port() != r.Virtual.Port() && service.Virtual.Port() != source.PortFTP {
+		return source.Target{}, false, false
 	}
 	t, ok = x.byAddress[anyPort]
 	return t, false, ok
 }
 
 // targetOf returns r's real server.
-func (x *targetIndex) targetOf(r *conntable.Record) (t kernel.Target, exact, ok bool) {
+func (x *targetIndex) targetOf(r *conntable.Record) (t source.Target, exact, ok bool) {
 	if service, ok := x.serviceOf(r); ok {
 		return x.find(service, r)
 	}
-	return kernel.Target{}, false, false
+	return source.Target{}, false, false
 }
 
 // A served pairs a real server's address with a virtual address or a firewall mark.
@@ -86,7 +86,7 @@ type served struct {
 // addresses is a set of real servers without any port.
 type addresses map[served]struct{}
 
-func addressesOf(targets map[kernel.Target]struct{}) addresses {
+func addressesOf(targets map[source.Target]struct{}) addresses {
 	s := addresses{}
 	for t := range targets {
 		s[served{t.Dest.Addr(), t.Virtual.Addr(), t.Protocol, t.FWMark}] = struct{}{}
@@ -113,13 +113,13 @@ type servers struct {
 // maxDeleted bounds the deleted real servers that are remembered.
 const maxDeleted = 1 << 16
 
-func serversOf(targets map[kernel.Target]struct{}) *servers {
+func serversOf(targets map[source.Target]struct{}) *servers {
 	return &servers{present: newTargetIndex(targets), addresses: addressesOf(targets)}
 }
 
 // noteDeletions remembers the real servers that earlier had or remembered, and s lacks.
 func (s *servers) noteDeletions(earlier *servers) {
-	deleted := map[kernel.Target]struct{}{}
+	deleted := map[source.Target]struct{}{}
 	for _, x := range []*targetIndex{&earlier.present, &earlier.deleted} {
 		for t := range x.targets {
 			if _, there := s.present.targets[t]; !there && len(deleted) < maxDeleted {
@@ -151,7 +151,7 @@ func (s *servers) has(r *conntable.Record) bool {
 }
 
 // deletedTargetOf returns r's real server if the kernel had it and lacks it now.
-func (s *servers) deletedTargetOf(r *conntable.Record) (kernel.Target, bool) {
+func (s *servers) deletedTargetOf(r *conntable.Record) (source.Target, bool) {
 	t, exact, ok := s.deleted.targetOf(r)
 	if service, there := s.present.serviceOf(r); there && !exact && service != withDest(t, netip.AddrPort{}) {
 		return t, false

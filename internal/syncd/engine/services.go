@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/source"
 	"saru/internal/task"
 	"saru/syncproto/peer"
 )
@@ -31,14 +31,14 @@ type serviceWatch struct {
 
 	mu        sync.Mutex // is held during a reading
 	readAt    time.Time  // when the last successful reading began
-	deletions map[kernel.Target]deletion
+	deletions map[source.Target]deletion
 	shrunken  shrunken
 }
 
 func newServiceWatch() *serviceWatch {
 	return &serviceWatch{
-		wake: make(chan struct{}, 1), deletions: map[kernel.Target]deletion{},
-		shrunken: shrunken{servers: map[kernel.Target]bool{}},
+		wake: make(chan struct{}, 1), deletions: map[source.Target]deletion{},
+		shrunken: shrunken{servers: map[source.Target]bool{}},
 	}
 }
 
@@ -118,7 +118,7 @@ func (e *Engine) restoreLostNow() error {
 		return errors.New("cannot read the IPVS services, so the kernel may lack connections")
 	}
 	// The other sources report each lost entry.
-	if !kernel.ReportsFirstPackets(e.kernel.Stats().Source) {
+	if !source.ReportsFirstPackets(e.kernel.Stats().Source) {
 		e.watch.mu.Lock()
 		defer e.watch.mu.Unlock()
 		e.restoreShrunken(e.services.Load(), true)
@@ -127,7 +127,7 @@ func (e *Engine) restoreLostNow() error {
 }
 
 // applyServices acts on the changes since the last reading. The caller holds e.watch.mu.
-func (e *Engine) applyServices(now *kernel.Services) {
+func (e *Engine) applyServices(now *source.Services) {
 	if now.Flushes {
 		e.watch.everFlushed.Store(true)
 	}
@@ -144,9 +144,9 @@ func (e *Engine) applyServices(now *kernel.Services) {
 	}
 	before := e.services.Swap(now)
 	if before == nil {
-		before = &kernel.Services{}
+		before = &source.Services{}
 	}
-	appeared := map[kernel.Target]struct{}{}
+	appeared := map[source.Target]struct{}{}
 	for t := range now.Targets {
 		if _, ok := before.Targets[t]; !ok {
 			appeared[t] = struct{}{}
@@ -189,7 +189,7 @@ func (e *Engine) reinject(appeared addresses, had *servers) {
 
 // publishServices publishes the local services and filter, so that peers can detect
 // differences.
-func (e *Engine) publishServices(s *kernel.Services) {
+func (e *Engine) publishServices(s *source.Services) {
 	items := s.Items
 	if f := e.filter.Load().String(); f != "" {
 		items = append(items[:len(items):len(items)], peer.ServiceItem{Name: "syncd's filter", Value: f})

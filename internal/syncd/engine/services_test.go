@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/source"
 	"saru/syncproto/peer/peertest"
-	"saru/test/fixture/kerneltest"
+	"saru/test/fixture/sourcetest"
 )
 
 // After a power cut, this director's own connections wait for their real server. They
@@ -19,14 +19,14 @@ import (
 func TestHeldOfAnEarlierLifeIsNotGone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(30)
-		a, b := start(t, network, 1, kerneltest.New()), start(t, network, 2, kerneltest.New())
+		a, b := start(t, network, 1, sourcetest.New()), start(t, network, 2, sourcetest.New())
 		time.Sleep(3 * time.Second)
 		c := tcp(3, established, 900*time.Second)
 		b.capture(c)
 		time.Sleep(time.Second)
 		b.stop()
-		target := kernel.Target{Virtual: vip, Protocol: 6, Dest: c.Dest}
-		k := kerneltest.New()
+		target := source.Target{Virtual: vip, Protocol: 6, Dest: c.Dest}
+		k := sourcetest.New()
 		k.Forget(target)
 		b = start(t, network, 2, k)
 		time.Sleep((missedOften + 3) * auditEvery)
@@ -52,7 +52,7 @@ func TestHeldOfAnEarlierLifeIsNotGone(t *testing.T) {
 func TestHeldUntilTheRealServerAppears(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := pair(t, 26)
-		target := kernel.Target{Virtual: vip, Protocol: 6, Dest: realB}
+		target := source.Target{Virtual: vip, Protocol: 6, Dest: realB}
 		b.kernel.Forget(target)
 		time.Sleep(servicesEvery + time.Second)
 		toA, toB := tcp(2, established, 900*time.Second), tcp(3, established, 900*time.Second)
@@ -87,9 +87,9 @@ func TestHeldOfAPeersFoundUntilTheRealServerAppears(t *testing.T) {
 		network := peertest.New(34)
 		c := tcp(3, established, 900*time.Second)
 		c.Dest = realB
-		ka, kb := kerneltest.New(), kerneltest.New()
+		ka, kb := sourcetest.New(), sourcetest.New()
 		ka.Found = []conntable.Connection{c}
-		target := kernel.Target{Virtual: vip, Protocol: 6, Dest: realB}
+		target := source.Target{Virtual: vip, Protocol: 6, Dest: realB}
 		kb.Forget(target)
 		start(t, network, 1, ka)
 		start(t, network, 2, kb)
@@ -108,12 +108,12 @@ func TestHeldOfAPeersFoundUntilTheRealServerAppears(t *testing.T) {
 // sharedServers are 20 real servers that each of so many services has, and a
 // connection to each service.
 func sharedServers(services int) (*servers, []conntable.Record) {
-	targets := map[kernel.Target]struct{}{}
+	targets := map[source.Target]struct{}{}
 	var recs []conntable.Record
 	for i := range services {
 		virtual := netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 9, byte(i >> 8), byte(i)}), 80)
 		for j := range 20 {
-			targets[kernel.Target{Virtual: virtual, Protocol: 6, Dest: netip.AddrPortFrom(netip.AddrFrom4([4]byte{192, 168, 6, byte(j)}), 80)}] = struct{}{}
+			targets[source.Target{Virtual: virtual, Protocol: 6, Dest: netip.AddrPortFrom(netip.AddrFrom4([4]byte{192, 168, 6, byte(j)}), 80)}] = struct{}{}
 		}
 		r := conntable.Record{Connection: tcp(i, established, time.Minute)}
 		r.Virtual, r.Dest = virtual, netip.AddrPortFrom(netip.AddrFrom4([4]byte{192, 168, 6, byte(i % 20)}), 80)
@@ -138,7 +138,7 @@ func TestServersThatManyServicesShare(t *testing.T) {
 }
 
 func TestServersOfAMark(t *testing.T) {
-	s := serversOf(map[kernel.Target]struct{}{
+	s := serversOf(map[source.Target]struct{}{
 		{FWMark: 5, Dest: realA}:                 {},
 		{Virtual: vip, Protocol: 6, Dest: realB}: {},
 	})

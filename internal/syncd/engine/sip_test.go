@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/syncd/view"
+	"saru/internal/syncd/api"
 	"saru/syncproto/peer/peertest"
-	"saru/test/fixture/kerneltest"
+	"saru/test/fixture/sourcetest"
 )
 
 // A client's calls are templates of their own, and go into the kernel as the
@@ -65,7 +65,7 @@ func TestCallsAreToldAgain(t *testing.T) {
 				}
 				time.Sleep(500 * time.Millisecond)
 				told := map[string]int{}
-				b.kernel.With(func(k *kerneltest.Kernel) { k.OnInject = func(c *conntable.Connection) { told[string(c.PEData)]++ } })
+				b.kernel.With(func(k *sourcetest.Kernel) { k.OnInject = func(c *conntable.Connection) { told[string(c.PEData)]++ } })
 				b.kernel.With(x.end)
 				time.Sleep(2 * time.Second)
 				for call, n := range told {
@@ -84,7 +84,7 @@ func TestCallsAreToldAgain(t *testing.T) {
 // A call id is shown, with its control characters escaped.
 func TestCallsAreShown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := start(t, peertest.New(1), 1, kerneltest.New())
+		n := start(t, peertest.New(1), 1, sourcetest.New())
 		time.Sleep(3 * time.Second)
 		call := template("10.1.0.9", realA)
 		call.PEName, call.PEData = "sip", []byte("a84b\\4c@h\x1b[2J\n\xff")
@@ -92,7 +92,7 @@ func TestCallsAreShown(t *testing.T) {
 		const want = `a84b\x5c4c@h\x1b[2J\x0a\xff`
 		w := httptest.NewRecorder()
 		n.Handler().ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), "GET", "/conns", nil))
-		var got view.Conn
+		var got api.Conn
 		must(t, json.Unmarshal(w.Body.Bytes(), &got))
 		if got.PEName != "sip" || got.PEData != want || got.Client != "10.1.0.9:0" {
 			t.Errorf("%+v, want the data %s", got, want)

@@ -10,11 +10,11 @@ import (
 
 	"saru/conntable"
 	"saru/internal/ownership"
-	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/source"
 	"saru/ipvs/usersync"
 	"saru/partition"
 	"saru/syncproto/peer/peertest"
-	"saru/test/fixture/kerneltest"
+	"saru/test/fixture/sourcetest"
 )
 
 // The tests of this file are about kernel entries that are older than the mirror's record.
@@ -22,14 +22,14 @@ import (
 // suspendAudit makes the audit ignore all entries, as if its next pass over a large table
 // were minutes away.
 func (n *node) suspendAudit(suspend bool) {
-	n.kernel.With(func(k *kerneltest.Kernel) { k.Torn = suspend })
+	n.kernel.With(func(k *sourcetest.Kernel) { k.Torn = suspend })
 }
 
 // The peer's kernel keeps a deleted entry for a second. A new real server within that
 // time must reach it all the same.
 func TestNewServerJustAfterADeletion(t *testing.T) {
 	flow, halfClosed := tcp(2, 0, 300*time.Second), tcp(2, closeWait, time.Minute)
-	flow.Protocol, flow.Flags = kernel.UDP, flow.Flags|conntable.FlagInactive
+	flow.Protocol, flow.Flags = source.UDP, flow.Flags|conntable.FlagInactive
 	halfClosed.Flags |= conntable.FlagInactive
 	for name, c := range map[string]conntable.Connection{"UDP": flow, "half-closed TCP": halfClosed, "template": template("10.2.0.1", realA)} {
 		t.Run(name, func(t *testing.T) {
@@ -63,7 +63,7 @@ func TestNewServerJustAfterADeletion(t *testing.T) {
 // A kernel misses a record, and then the bucket moves there. No packet has touched its
 // entry, so the audit must not announce it.
 func TestNewOwnerDoesNotTrustAnUntouchedEntry(t *testing.T) {
-	open, closed := tcp(2, established, 900*time.Second), tcp(2, kernel.TCPTimeWait, 2*time.Minute)
+	open, closed := tcp(2, established, 900*time.Second), tcp(2, source.TCPTimeWait, 2*time.Minute)
 	closed.Flags |= conntable.FlagInactive
 	toB := func(c conntable.Connection) conntable.Connection { c.Dest = realB; return c }
 	halfClosed := toB(closed)
@@ -85,7 +85,7 @@ func TestNewOwnerDoesNotTrustAnUntouchedEntry(t *testing.T) {
 				a, b, _ := twoNodes(t, 307)
 				a.packet(usersync.KindState, tt.old)
 				time.Sleep(12500 * time.Millisecond)
-				b.kernel.With(func(k *kerneltest.Kernel) { k.Lose, k.Keep = tt.lose, tt.lose })
+				b.kernel.With(func(k *sourcetest.Kernel) { k.Lose, k.Keep = tt.lose, tt.lose })
 				b.suspendAudit(true)
 				a.packet(usersync.KindNew, tt.next)
 				defer a.servesOf(t, byAddress, false)()
@@ -104,12 +104,12 @@ func TestNewOwnerDoesNotTrustAnUntouchedEntry(t *testing.T) {
 func TestInjectionDoesNotCountAsAPacket(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(309)
-		a := start(t, network, 1, kerneltest.New())
+		a := start(t, network, 1, sourcetest.New())
 		time.Sleep(3 * time.Second)
 		c := tcp(2, established, 900*time.Second)
 		a.packet(usersync.KindNew, c)
 		time.Sleep(time.Minute)
-		b := start(t, network, 2, kerneltest.New())
+		b := start(t, network, 2, sourcetest.New())
 		time.Sleep(10 * time.Second)
 		b.stop()
 		a.kernel.Vanish(c.Key)
@@ -132,7 +132,7 @@ func TestInvalidatedTemplateDoesNotReplaceItsSuccessor(t *testing.T) {
 		"in the kernel's table": func(a, _ *node) {
 			a.audit.at = a.clock.Next()
 			a.audit.seen = newBloom(1)
-			a.audit.entry(&kernel.Entry{Connection: dead, Remaining: dead.Timeout})
+			a.audit.entry(&source.Entry{Connection: dead, Remaining: dead.Timeout})
 		},
 		"from an older release": func(a, b *node) {
 			b.deliver([]conntable.Record{{Connection: dead, Version: a.clock.Next(), Remaining: dead.Timeout}})
@@ -160,9 +160,9 @@ func TestInvalidatedTemplateDoesNotReplaceItsSuccessor(t *testing.T) {
 func TestTemplateUpdatesKeepTheDigestsEqual(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(308)
-		a := start(t, network, 1, kerneltest.New())
+		a := start(t, network, 1, sourcetest.New())
 		time.Sleep(500 * time.Millisecond) // So the two expire entries at different moments.
-		b := start(t, network, 2, kerneltest.New())
+		b := start(t, network, 2, sourcetest.New())
 		time.Sleep(10 * time.Second)
 		client := func(i int) conntable.Connection {
 			return template(netip.AddrFrom4([4]byte{10, 2, byte(i >> 8), byte(i)}).String(), realA)
@@ -188,7 +188,7 @@ func TestTemplateUpdatesKeepTheDigestsEqual(t *testing.T) {
 
 // A repairingKernel has lost events, and needs a second to make them good.
 type repairingKernel struct {
-	*kerneltest.Kernel
+	*sourcetest.Kernel
 	repair func()
 }
 
@@ -201,8 +201,8 @@ func (k *repairingKernel) AwaitRepair(context.Context) error {
 func TestBarrierWaitsForLostEvents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(306)
-		k := &repairingKernel{Kernel: kerneltest.New()}
-		a, b := startOn(t, network.Node(1), 1, k, testKeys), start(t, network, 2, kerneltest.New())
+		k := &repairingKernel{Kernel: sourcetest.New()}
+		a, b := startOn(t, network.Node(1), 1, k, testKeys), start(t, network, 2, sourcetest.New())
 		time.Sleep(3 * time.Second)
 		c := tcp(2, established, 900*time.Second)
 		k.repair = func() { a.report(usersync.KindNew, c) }
@@ -218,7 +218,7 @@ func TestNewOwnerKeepsAStateThatFollowsThePeersRecord(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, _ := twoNodes(t, 413)
 		c := tcp(2, established, 900*time.Second)
-		closed := tcp(2, kernel.TCPTimeWait, 2*time.Minute)
+		closed := tcp(2, source.TCPTimeWait, 2*time.Minute)
 		closed.Flags |= conntable.FlagInactive
 		b.suspendAudit(true)
 		defer drainAfter(t, a, b, 500*time.Millisecond, func() { a.capture(c) })()
@@ -233,7 +233,7 @@ func TestNewOwnerKeepsAStateThatFollowsThePeersRecord(t *testing.T) {
 func TestLegacyRecordsOfChangedServers(t *testing.T) {
 	t.Run("an invalidated template of Linux 7.x", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			n, bridge, _ := startBridged(t, peertest.New(414), 1, kerneltest.New())
+			n, bridge, _ := startBridged(t, peertest.New(414), 1, sourcetest.New())
 			time.Sleep(3 * time.Second)
 			valid := template("10.2.0.1", realA)
 			dead := valid
@@ -247,13 +247,13 @@ func TestLegacyRecordsOfChangedServers(t *testing.T) {
 	})
 	t.Run("a UDP flow's new server", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			k := kerneltest.New()
+			k := sourcetest.New()
 			k.Learn(datagramTarget(realA), datagramTarget(realB))
 			n, bridge, _ := startBridged(t, peertest.New(415), 1, k)
 			time.Sleep(3 * time.Second)
 			n.suspendAudit(true)
 			flow := tcp(2, 0, 300*time.Second)
-			flow.Protocol, flow.Flags = kernel.UDP, flow.Flags|conntable.FlagInactive
+			flow.Protocol, flow.Flags = source.UDP, flow.Flags|conntable.FlagInactive
 			bridge.Receive(&flow)
 			time.Sleep(time.Second)
 			flow.Dest = realB

@@ -2,12 +2,12 @@ package engine
 
 import (
 	"saru/conntable"
-	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/source"
 )
 
 // addFound adds a kernel entry that the mirror lacks, and puts it on the queues q. Its
 // version is older than that of any reported update.
-func (e *Engine) addFound(k *kernel.Entry, q conntable.Queue) {
+func (e *Engine) addFound(k *source.Entry, q conntable.Queue) {
 	if !e.announces(&k.Connection) {
 		return
 	}
@@ -84,7 +84,7 @@ func (e *Engine) announceFound(old conntable.Version, found *conntable.Record) {
 
 // updateFromScan merges the kernel's changes to k since an earlier run announced it. It
 // is keepFound for a record that arrived before the scan reached the entry.
-func (e *Engine) updateFromScan(k *kernel.Entry, found, mirrored *conntable.Record) {
+func (e *Engine) updateFromScan(k *source.Entry, found, mirrored *conntable.Record) {
 	if mirrored.State == k.State && e.continues(found, mirrored) {
 		e.table.Extend(k.Key, k.Remaining)
 	}

@@ -10,7 +10,7 @@ import (
 
 	"saru/conntable"
 	"saru/syncproto/peer/peertest"
-	"saru/test/fixture/kerneltest"
+	"saru/test/fixture/sourcetest"
 )
 
 // synced starts nodes 1 to n, of which the first has so many connections, and
@@ -19,7 +19,7 @@ func synced(t *testing.T, network *peertest.Network, n, conns int) []*node {
 	t.Helper()
 	var nodes []*node
 	for i := range n {
-		nodes = append(nodes, start(t, network, i+1, kerneltest.New()))
+		nodes = append(nodes, start(t, network, i+1, sourcetest.New()))
 	}
 	time.Sleep(3 * time.Second)
 	for i := range conns {
@@ -53,7 +53,7 @@ func TestJoinerPullsFromTheLeastLoaded(t *testing.T) {
 			busy()
 			time.Sleep(100 * time.Millisecond)
 		}
-		joiner := start(t, network, 4, kerneltest.New())
+		joiner := start(t, network, 4, sourcetest.New())
 		for range 50 {
 			busy()
 			time.Sleep(100 * time.Millisecond)
@@ -78,7 +78,7 @@ func TestJoinerHearsAPeerLate(t *testing.T) {
 		nodes := synced(t, network, 2, conns)
 		late := nodes[0]
 		network.SetCut(late.net, network.Node(3), true) // before it is there: d1 may speak at any time
-		joiner := start(t, network, 3, kerneltest.New())
+		joiner := start(t, network, 3, sourcetest.New())
 		time.Sleep(time.Second)
 		if p := joiner.peerOf(t, "d2"); p.Pulled != conns || joiner.Synced() {
 			t.Fatalf("synced %v, %d of %d records pulled", joiner.Synced(), p.Pulled, conns)
@@ -101,7 +101,7 @@ func TestPullGoesOnAfterABreak(t *testing.T) {
 		const conns = 40_000
 		nodes := synced(t, network, 1, conns)
 		network.BreakStream(200_000)
-		joiner := start(t, network, 2, kerneltest.New())
+		joiner := start(t, network, 2, sourcetest.New())
 		time.Sleep(500 * time.Millisecond)
 		for i := range 100 { // between the two streams
 			nodes[0].capture(tcp(i, finWait, 120*time.Second))
@@ -132,7 +132,7 @@ func TestPullBeginsAnewWhenAllIsAskedFor(t *testing.T) {
 		synced(t, network, 1, conns)
 		network.BreakStream(200_000)
 		network.SetStreamDelay(50 * time.Millisecond)
-		joiner := start(t, network, 2, kerneltest.New())
+		joiner := start(t, network, 2, sourcetest.New())
 		for joiner.table.Len() == 0 {
 			time.Sleep(10 * time.Millisecond)
 		}
@@ -213,7 +213,7 @@ func slowPull(t *testing.T) (network *peertest.Network, source, joiner *node) {
 	network = peertest.New(12)
 	source = synced(t, network, 1, slowConns)[0]
 	network.SetStreamDelay(50 * time.Millisecond) // it is not to time out before it begins
-	joiner = start(t, network, 2, kerneltest.New())
+	joiner = start(t, network, 2, sourcetest.New())
 	for joiner.table.Len() == 0 {
 		time.Sleep(10 * time.Millisecond)
 	}
@@ -228,11 +228,11 @@ func TestPullOfARestartedSource(t *testing.T) {
 		network := peertest.New(24)
 		const conns = 3000
 		source := synced(t, network, 1, conns)[0]
-		joiner := start(t, network, 2, kerneltest.New())
+		joiner := start(t, network, 2, sourcetest.New())
 		time.Sleep(50 * time.Millisecond) // before it chooses whom to pull from
 		source.stop()
 		network.SetStreamDelay(100 * time.Millisecond)
-		k := kerneltest.New()
+		k := sourcetest.New()
 		k.Slow = 100 * time.Millisecond // a read of the table: nothing is accepted for 2 s
 		for i := range conns {
 			k.Found = append(k.Found, tcp(i, established, 900*time.Second))
@@ -253,7 +253,7 @@ func TestLiveNewsDuringAPull(t *testing.T) {
 		const conns = 20_000
 		nodes := synced(t, network, 2, conns)
 		network.SetStreamDelay(300 * time.Millisecond)
-		joiner := start(t, network, 3, kerneltest.New())
+		joiner := start(t, network, 3, sourcetest.New())
 		time.Sleep(2500 * time.Millisecond)
 		var before uint64
 		for i := range 10 {
@@ -289,7 +289,7 @@ func TestStalledPullerBlocksNobody(t *testing.T) {
 		network := peertest.New(14)
 		nodes := synced(t, network, 2, 20_000)
 		network.SetStreamDelay(time.Hour)
-		joiner := start(t, network, 3, kerneltest.New())
+		joiner := start(t, network, 3, sourcetest.New())
 		for i := range 100 {
 			c := tcp(20_000+i, established, 900*time.Second)
 			nodes[0].capture(c)
@@ -317,7 +317,7 @@ func TestSyncedOnlyWhenTablesAgree(t *testing.T) {
 			nodes[1].capture(tcp(1, established, 900*time.Second))
 			time.Sleep(100 * time.Millisecond)
 		}
-		joiner := start(t, network, 3, kerneltest.New())
+		joiner := start(t, network, 3, sourcetest.New())
 		for range 300 {
 			time.Sleep(100 * time.Millisecond)
 			if joiner.Synced() {
@@ -342,7 +342,7 @@ func TestNotSyncedWithoutWhatPeersHold(t *testing.T) {
 		network := peertest.New(16)
 		synced(t, network, 2, 100)
 		network.SetNoStreams(true)
-		joiner := start(t, network, 3, kerneltest.New())
+		joiner := start(t, network, 3, sourcetest.New())
 		time.Sleep(5 * agreePatience)
 		if joiner.Synced() {
 			t.Errorf("synced with %d of 100 connections", joiner.table.Len())
@@ -373,7 +373,7 @@ func TestNotSyncedByAPart(t *testing.T) {
 	join := func(t *testing.T, network *peertest.Network, source *node) *node {
 		network.BreakStream(200_000)
 		network.SetStreamDelay(100 * time.Millisecond)
-		joiner := start(t, network, 2, kerneltest.New())
+		joiner := start(t, network, 2, sourcetest.New())
 		for joiner.table.Len() == 0 {
 			time.Sleep(10 * time.Millisecond)
 		}
@@ -406,7 +406,7 @@ func TestNotSyncedByAPart(t *testing.T) {
 			joiner := join(t, network, source)
 			source.stop()
 			network.SetNoStreams(false)
-			k := kerneltest.New()
+			k := sourcetest.New()
 			k.Slow = 20 * time.Millisecond // a read of the table
 			for i := range conns {
 				k.Found = append(k.Found, tcp(i, established, 900*time.Second))
@@ -443,7 +443,7 @@ func TestRestartBesideAFullKernel(t *testing.T) {
 				const conns, more = 2000, 50
 				nodes := synced(t, network, n, conns)
 				nodes[0].stop()
-				k := kerneltest.New()
+				k := sourcetest.New()
 				for i := range conns + more {
 					k.Found = append(k.Found, tcp(i, established, 900*time.Second))
 				}
@@ -511,7 +511,7 @@ func TestEarlierLifeAheadIsNotClosed(t *testing.T) {
 		time.Sleep(time.Second)
 		nodes[0].stop()
 		network.SetCut(nodes[0].net, nodes[1].net, true)
-		again := start(t, network, 1, kerneltest.New())
+		again := start(t, network, 1, sourcetest.New())
 		network.SetCut(again.net, nodes[1].net, true)
 		time.Sleep(10 * time.Second)
 		if !again.Synced() {
@@ -529,10 +529,10 @@ func TestEarlierLifeAheadIsNotClosed(t *testing.T) {
 func TestNamesakesCloseNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(19)
-		third := start(t, network, 3, kerneltest.New())
+		third := start(t, network, 3, sourcetest.New())
 		var namesakes [2]*node
 		for i := range namesakes {
-			k := kerneltest.New()
+			k := sourcetest.New()
 			namesakes[i] = startOn(t, network.Node(1+i), 1, k, testKeys)
 		}
 		time.Sleep(5 * time.Second)
@@ -698,7 +698,7 @@ func TestRecordingsDelayAJoiner(t *testing.T) {
 		// Of two runs of d3: the second begins when the joiner has chosen its source.
 		first := record()
 		nodes[2].stop()
-		d3 := start(t, network, 3, kerneltest.New())
+		d3 := start(t, network, 3, sourcetest.New())
 		time.Sleep(time.Minute)
 		second := record()
 		d3.stop()
@@ -710,7 +710,7 @@ func TestRecordingsDelayAJoiner(t *testing.T) {
 		time.Sleep(time.Second)
 		nodes[1].stop()
 		time.Sleep(5 * time.Second)
-		d2 := start(t, network, 2, kerneltest.New())
+		d2 := start(t, network, 2, sourcetest.New())
 		for i := 0; !d2.Synced(); i++ {
 			tape := second
 			if i < 4 {

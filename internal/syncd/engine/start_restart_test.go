@@ -7,7 +7,7 @@ import (
 
 	"saru/conntable"
 	"saru/syncproto/peer/peertest"
-	"saru/test/fixture/kerneltest"
+	"saru/test/fixture/sourcetest"
 )
 
 // A restartScene has two directors. The syncd of a restarts, and its kernel keeps serving.
@@ -35,7 +35,7 @@ func (s *restartScene) stop() {
 // startWith starts a's syncd on a kernel that has one entry, and lets it sync.
 func (s *restartScene) startWith(found conntable.Connection) {
 	s.t.Helper()
-	k := kerneltest.New()
+	k := sourcetest.New()
 	k.Found = []conntable.Connection{found}
 	s.a = start(s.t, s.network, 1, k)
 	time.Sleep(5 * time.Second)

@@ -8,8 +8,8 @@ import (
 
 	"saru/conntable"
 	"saru/internal/ownership"
-	"saru/internal/syncd/kernel"
-	"saru/test/fixture/kerneltest"
+	"saru/internal/syncd/source"
+	"saru/test/fixture/sourcetest"
 )
 
 // A director that lost power gets its connections back from its peers. Its
@@ -33,7 +33,7 @@ func TestReturnedDirectorDeletesNoLivingConnection(t *testing.T) {
 				if _, err := b.Reconcile(fakeTable{}, true); err != nil {
 					t.Error(err)
 				}
-				b.kernel.With(func(k *kerneltest.Kernel) { k.Fail = nil })
+				b.kernel.With(func(k *sourcetest.Kernel) { k.Fail = nil })
 			},
 		},
 	} {
@@ -44,7 +44,7 @@ func TestReturnedDirectorDeletesNoLivingConnection(t *testing.T) {
 				b.capture(c)
 				time.Sleep(time.Second)
 				b.stop()
-				b.kernel = kerneltest.New()
+				b.kernel = sourcetest.New()
 				tc.begin(b)
 				b = start(t, network, 2, b.kernel)
 				if tc.served {
@@ -74,7 +74,7 @@ func TestReturnedDirectorAnnouncesWhatEnded(t *testing.T) {
 				time.Sleep(time.Second)
 				b.stop()
 				if powerCut {
-					b.kernel = kerneltest.New()
+					b.kernel = sourcetest.New()
 				}
 				b = start(t, network, 2, b.kernel)
 				time.Sleep(5 * time.Second)
@@ -101,13 +101,13 @@ func TestReturnedDirectorSeesAServersReset(t *testing.T) {
 		b.capture(c)
 		time.Sleep(time.Second)
 		b.stop()
-		b = start(t, network, 2, kerneltest.New())
+		b = start(t, network, 2, sourcetest.New())
 		time.Sleep(2 * ownership.SettleTime)
-		c.State, c.Timeout, c.Flags = kernel.TCPClose, closedLife, c.Flags|conntable.FlagInactive
+		c.State, c.Timeout, c.Flags = source.TCPClose, closedLife, c.Flags|conntable.FlagInactive
 		b.kernel.Serve(c)
 		time.Sleep(auditEvery + time.Second)
 		for _, n := range []*node{a, b} {
-			if e, ok := n.kernel.Entry(c.Key); ok && e.State != kernel.TCPClose {
+			if e, ok := n.kernel.Entry(c.Key); ok && e.State != source.TCPClose {
 				t.Errorf("%s: the kernel has state %d of a closed connection", n.node, e.State)
 			}
 		}

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/source"
 )
 
 // foundAtOnce is how long the start waits for the scan of the kernel's table.
@@ -84,10 +84,10 @@ func (e *Engine) scanKernel(ctx context.Context) error {
 }
 
 // foundOne merges one entry of the startup scan.
-func (e *Engine) foundOne(k *kernel.Entry) {
+func (e *Engine) foundOne(k *source.Entry) {
 	f := e.scan
 	f.entries.Add(1)
-	kernel.KeyCall(&k.Connection)
+	source.KeyCall(&k.Connection)
 	f.add(&k.Key)
 	var mirrored conntable.Record
 	if e.table.Lookup(k.Key, &mirrored) {

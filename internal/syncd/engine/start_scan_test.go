@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/source"
 	"saru/syncproto/peer/peertest"
-	"saru/test/fixture/kerneltest"
+	"saru/test/fixture/sourcetest"
 )
 
 // A director mirrors during a long startup scan, and is synced after it. Until then it
@@ -17,7 +17,7 @@ import (
 func TestLongTableIsReadMeanwhile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(6)
-		a, b := start(t, network, 1, kerneltest.New()), start(t, network, 2, kerneltest.New())
+		a, b := start(t, network, 1, sourcetest.New()), start(t, network, 2, sourcetest.New())
 		time.Sleep(3 * time.Second)
 		const n, reads = 60 * 20, 19
 		var kept [n]conntable.Connection
@@ -31,7 +31,7 @@ func TestLongTableIsReadMeanwhile(t *testing.T) {
 		a.stop()
 
 		// While a's syncd is away, every other one of its connections closes.
-		k := kerneltest.New()
+		k := sourcetest.New()
 		k.Slow = 2 * time.Second
 		for i, c := range kept {
 			if i%2 == 0 {
@@ -85,7 +85,7 @@ func TestLongTableIsReadMeanwhile(t *testing.T) {
 // A long startup scan does not delay the exit.
 func TestEndWhileALongTableIsRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		k := kerneltest.New()
+		k := sourcetest.New()
 		k.Slow = time.Second
 		for i := range 60 * 1000 {
 			k.Found = append(k.Found, tcp(i, established, 900*time.Second))
@@ -127,7 +127,7 @@ func TestConnectionsGoOnWhileSyncdIsAway(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				a, b, network := twoNodes(t, 64)
-				conns := make([]conntable.Connection, 4*kerneltest.Slice)
+				conns := make([]conntable.Connection, 4*sourcetest.Slice)
 				for i := range conns {
 					conns[i] = tcp(2*i, established, 900*time.Second) // to realA
 					a.capture(conns[i])
@@ -183,9 +183,9 @@ func TestAllSyncdsRestartAtOnce(t *testing.T) {
 		c := tcp(2, established, 900*time.Second)
 		ended := c
 		closes(&ended)
-		ka, kb := kerneltest.New(), kerneltest.New()
-		ka.Table[c.Key] = &kerneltest.Entry{Connection: ended, Until: time.Now().Add(100 * time.Second), Synced: false}
-		kb.Table[c.Key] = &kerneltest.Entry{Connection: c, Until: time.Now().Add(850 * time.Second), Synced: true}
+		ka, kb := sourcetest.New(), sourcetest.New()
+		ka.Table[c.Key] = &sourcetest.Entry{Connection: ended, Until: time.Now().Add(100 * time.Second), Synced: false}
+		kb.Table[c.Key] = &sourcetest.Entry{Connection: c, Until: time.Now().Add(850 * time.Second), Synced: true}
 		a, b := start(t, network, 1, ka), start(t, network, 2, kb)
 		time.Sleep(30 * time.Second)
 		for _, n := range []*node{a, b} {
@@ -204,7 +204,7 @@ func TestFoundLaterIsNewer(t *testing.T) {
 		c := tcp(2, established, 900*time.Second)
 		ended := c
 		closes(&ended)
-		ka, kb := kerneltest.New(), kerneltest.New()
+		ka, kb := sourcetest.New(), sourcetest.New()
 		ka.Serve(ended)
 		a := start(t, network, 1, ka)
 		time.Sleep(50 * time.Second)
@@ -287,7 +287,7 @@ func TestTemplateIsReplacedWhileSyncdIsAway(t *testing.T) {
 					teller = b
 				}
 				teller.capture(c)
-				for i := range 4 * kerneltest.Slice {
+				for i := range 4 * sourcetest.Slice {
 					b.capture(tcp(i, established, 900*time.Second))
 				}
 				time.Sleep(time.Minute)
@@ -317,9 +317,9 @@ func TestKernelIsToldWhatSyncdMissed(t *testing.T) {
 		change   func(*conntable.Connection)
 		slow     time.Duration
 	}{
-		"datagram flows move":             {kernel.UDP, reused, 0},
-		"datagram flows move, long table": {kernel.UDP, reused, 2 * time.Second},
-		"connections close, long table":   {kernel.TCP, closes, 2 * time.Second},
+		"datagram flows move":             {source.UDP, reused, 0},
+		"datagram flows move, long table": {source.UDP, reused, 2 * time.Second},
+		"connections close, long table":   {source.TCP, closes, 2 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -328,11 +328,11 @@ func TestKernelIsToldWhatSyncdMissed(t *testing.T) {
 					n.kernel.Learn(datagramTarget(realA), datagramTarget(realB))
 				}
 				time.Sleep(servicesEvery + time.Second)
-				conns := make([]conntable.Connection, 4*kerneltest.Slice)
+				conns := make([]conntable.Connection, 4*sourcetest.Slice)
 				for i := range conns {
 					conns[i] = tcp(2*i, established, 300*time.Second) // to realA
 					conns[i].Protocol = tc.protocol
-					if tc.protocol == kernel.UDP {
+					if tc.protocol == source.UDP {
 						conns[i].State, conns[i].Flags = 0, conns[i].Flags|conntable.FlagInactive
 					}
 					a.capture(conns[i])
@@ -365,7 +365,7 @@ func TestEndOfAnOldConnectionSparesTheFoundOne(t *testing.T) {
 		a, b, network := twoNodes(t, 72)
 		c := tcp(2, established, 900*time.Second) // to realA
 		a.capture(c)
-		for i := range 4 * kerneltest.Slice {
+		for i := range 4 * sourcetest.Slice {
 			a.capture(tcp(2*i+4, established, 900*time.Second))
 		}
 		time.Sleep(time.Second)
@@ -391,7 +391,7 @@ func TestKernelIsToldOfALongerLife(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, network := twoNodes(t, 75)
 		capture := func() {
-			for i := range 4 * kerneltest.Slice {
+			for i := range 4 * sourcetest.Slice {
 				a.capture(tcp(i, established, 120*time.Second))
 			}
 		}
@@ -404,7 +404,7 @@ func TestKernelIsToldOfALongerLife(t *testing.T) {
 		b.kernel.Slow = 2 * time.Second
 		b = start(t, network, 2, b.kernel)
 		time.Sleep(4*b.kernel.Slow + time.Second)
-		for i := range 4 * kerneltest.Slice {
+		for i := range 4 * sourcetest.Slice {
 			if e, ok := b.kernel.Entry(tcp(i, 0, 0).Key); !ok || time.Until(e.Until) < 100*time.Second {
 				t.Fatalf("the kernel has connection %d: %v, for %v; want 110 s", i, ok, time.Until(e.Until))
 			}
@@ -419,7 +419,7 @@ func TestFoundAgainLivesLonger(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				a, b, network := twoNodes(t, 76)
 				serve := func() {
-					for i := range 4 * kerneltest.Slice {
+					for i := range 4 * sourcetest.Slice {
 						b.kernel.Serve(tcp(i, established, 120*time.Second))
 					}
 				}
@@ -435,7 +435,7 @@ func TestFoundAgainLivesLonger(t *testing.T) {
 				b.kernel.Slow = slow
 				b = start(t, network, 2, b.kernel)
 				time.Sleep(60 * time.Second)
-				for i := range 4 * kerneltest.Slice {
+				for i := range 4 * sourcetest.Slice {
 					if _, ok := a.kernel.Entry(tcp(i, 0, 0).Key); !ok {
 						t.Fatalf("the peer's kernel let connection %d die", i)
 					}

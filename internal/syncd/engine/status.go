@@ -8,24 +8,24 @@ import (
 
 	"saru/conntable"
 	"saru/internal/metrics"
-	"saru/internal/syncd/kernel"
-	"saru/internal/syncd/view"
+	"saru/internal/syncd/api"
+	"saru/internal/syncd/source"
 )
 
 // Status returns the present status. It does not look at all connections.
-func (e *Engine) Status() view.Status {
+func (e *Engine) Status() api.Status {
 	k := e.kernel.Stats()
 	waiting, _ := e.toKernel.Progress()
-	st := view.Status{
-		Node: e.node, Synced: e.Synced(), Source: k.Source, NotCovered: slices.Concat(k.NotCovered, kernel.NoSourceCovers),
+	st := api.Status{
+		Node: e.node, Synced: e.Synced(), Source: k.Source, NotCovered: slices.Concat(k.NotCovered, source.NoSourceCovers),
 		Degraded: cmp.Or(e.session.NameConflict(), e.session.Trouble(), k.Degraded, e.deferral.Trouble()),
 		Filter:   e.filter.Load().String(), Filtered: e.filtered.Load(),
 		UptimeS: time.Since(e.started).Round(time.Millisecond).Seconds(),
-		Connections: view.ConnectionCounts{
+		Connections: api.ConnectionCounts{
 			Mirror: e.table.Len(), Tombstones: e.table.Tombstones(), Limit: e.table.Limit(),
 		},
 		Peers: e.session.Peers(), Warnings: slices.Concat(e.scan.warnings(), k.Warnings, e.session.Warnings()),
-		Kernel: view.KernelCounts{
+		Kernel: api.KernelCounts{
 			Captured: e.captured.Load(), Found: e.found.Load(), Injected: e.injected.Load(),
 			Drops: k.Drops + e.refused.Load(), Reinjected: e.reinjected.Load(), Shed: e.shed.Load() + e.table.Evictions(), Waiting: waiting,
 		},
@@ -53,7 +53,7 @@ func (e *Engine) Status() view.Status {
 		}
 	}
 	shares := e.owner.ShareCount(time.Now())
-	st.Ownership = view.OwnershipStatus{Known: shares > 0, Shares: shares, Contested: e.contests.Load()}
+	st.Ownership = api.OwnershipStatus{Known: shares > 0, Shares: shares, Contested: e.contests.Load()}
 	st.Kernel.HeldBack, st.Audit = e.heldBack.Load(), e.audit.Counts()
 	st.Templates.Conflicts, st.Templates.Left = e.templates.counts()
 	st.Sent.Datagrams, st.Sent.Records = e.session.Sent()

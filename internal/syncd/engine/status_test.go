@@ -13,14 +13,14 @@ import (
 
 	"saru/internal/metrics"
 	"saru/syncproto/peer/peertest"
-	"saru/test/fixture/kerneltest"
+	"saru/test/fixture/sourcetest"
 )
 
 // Status counts the connections that a full mirror sheds, and warns.
 func TestSheddingIsTold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := New(Config{Node: "d1", Keys: testKeys, Transport: peertest.New(1).Node(1), Log: slog.New(slog.DiscardHandler), Limit: 20})
-		e.SetKernel(kerneltest.New())
+		e.SetKernel(sourcetest.New())
 		for i := range 30 {
 			c := tcp(i, established, 900*time.Second)
 			e.Captured(&c)
@@ -43,7 +43,7 @@ func TestSheddingIsTold(t *testing.T) {
 // FTP through LVS-NAT is conntrack's, with whatever source.
 func TestWhatNoSourceCoversIsTold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		st := start(t, peertest.New(1), 1, kerneltest.New()).Status()
+		st := start(t, peertest.New(1), 1, sourcetest.New()).Status()
 		if !slices.ContainsFunc(st.NotCovered, func(s string) bool { return strings.HasPrefix(s, "FTP through LVS-NAT") }) {
 			t.Errorf("%q", st.NotCovered)
 		}
@@ -55,8 +55,8 @@ func TestWhatNoSourceCoversIsTold(t *testing.T) {
 func TestMetricsLint(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(1)
-		a, _, _ := startBridged(t, network, 1, kerneltest.New())
-		start(t, network, 2, kerneltest.New())
+		a, _, _ := startBridged(t, network, 1, sourcetest.New())
+		start(t, network, 2, sourcetest.New())
 		time.Sleep(20 * time.Second)
 		w := httptest.NewRecorder()
 		metrics.Handler("syncd", a.Scrape).ServeHTTP(w, httptest.NewRequest("GET", "/metrics", nil))

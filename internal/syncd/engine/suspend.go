@@ -3,7 +3,7 @@ package engine
 import (
 	"time"
 
-	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/source"
 )
 
 // noteSleep ages the mirror by the time for which this machine was suspended. Its
@@ -20,7 +20,7 @@ func (e *Engine) noteSleep() {
 // sleptThrough reports whether the kernel's entry k may have been idle since before
 // this machine was suspended. Its deadline is then too late by the length of the
 // suspension, and must not be announced.
-func (e *Engine) sleptThrough(k *kernel.Entry) bool {
+func (e *Engine) sleptThrough(k *source.Entry) bool {
 	woke := e.woke.Load()
 	return woke != nil && k.Timeout-k.Remaining >= time.Since(*woke)
 }

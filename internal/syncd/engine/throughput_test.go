@@ -12,12 +12,12 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/source"
 	"saru/ipvs/usersync"
 	"saru/syncproto/kernelsync"
 	"saru/syncproto/peer"
 	"saru/syncproto/peer/peertest"
-	"saru/test/fixture/kerneltest"
+	"saru/test/fixture/sourcetest"
 )
 
 // Benchmarks of the way from the kernel's datagrams to sealed ones, and back,
@@ -72,7 +72,7 @@ func (n *stillNet) Receive(ctx context.Context, deliver func([]byte, netip.AddrP
 // An encodingKernel takes what is injected as the tap does: it makes the
 // kernel's datagrams of it.
 type encodingKernel struct {
-	kerneltest.Kernel
+	sourcetest.Kernel
 	buf []byte
 }
 
@@ -317,10 +317,10 @@ func startStill(b *testing.B) *stillEngine {
 	n := newStillNet(func([][]byte) {})
 	s := &stillEngine{Engine: benchEngine("d1", 2*benchConns, n), conns: make([]conntable.Connection, 0, injectChunk)}
 	k := &encodingKernel{}
-	k.Targets = map[kernel.Target]struct{}{}
+	k.Targets = map[source.Target]struct{}{}
 	for i := range 200 {
 		c := benchConn(i)
-		k.Targets[kernel.Target{Virtual: c.Virtual, Protocol: c.Protocol, Dest: c.Dest}] = struct{}{}
+		k.Targets[source.Target{Virtual: c.Virtual, Protocol: c.Protocol, Dest: c.Dest}] = struct{}{}
 	}
 	s.SetKernel(k)
 	s.readServices()

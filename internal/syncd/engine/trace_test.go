@@ -15,9 +15,9 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/syncd/trace"
+	"saru/internal/syncd/api"
 	"saru/syncproto/peer/peertest"
-	"saru/test/fixture/kerneltest"
+	"saru/test/fixture/sourcetest"
 )
 
 // A streamed is the answer to one who traces.
@@ -44,13 +44,13 @@ func (s *streamed) Write(p []byte) (int, error) {
 	return s.body.Write(p)
 }
 
-func (s *streamed) events(t *testing.T) (out []trace.Event) {
+func (s *streamed) events(t *testing.T) (out []api.TraceEvent) {
 	t.Helper()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	dec := json.NewDecoder(bytes.NewReader(s.body.Bytes()))
 	for {
-		var ev trace.Event
+		var ev api.TraceEvent
 		if err := dec.Decode(&ev); errors.Is(err, io.EOF) {
 			return out
 		} else if err != nil {
@@ -76,7 +76,7 @@ func startTrace(n *node, query string, s *streamed) (stop func()) {
 func TestTrace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(1)
-		a, b := start(t, network, 1, kerneltest.New()), start(t, network, 2, kerneltest.New())
+		a, b := start(t, network, 1, sourcetest.New()), start(t, network, 2, sourcetest.New())
 		time.Sleep(3 * time.Second)
 		var at, bt, only streamed
 		stops := []func(){startTrace(a, "", &at), startTrace(b, "", &bt), startTrace(b, "path=injected&state=fin_wait", &only)}
@@ -131,11 +131,11 @@ func TestTrace(t *testing.T) {
 // A slow client loses events and learns how many. The engine does not wait for it.
 func TestSlowTracerIsTold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a := start(t, peertest.New(2), 1, kerneltest.New())
+		a := start(t, peertest.New(2), 1, sourcetest.New())
 		time.Sleep(3 * time.Second)
 		slow := streamed{stuck: make(chan struct{})}
 		stop := startTrace(a, "path=captured", &slow)
-		const many = 3 * trace.Buffer
+		const many = 3 * api.TraceBufferLen
 		for i := range many {
 			a.capture(tcp(i, established, 900*time.Second))
 			if i == 0 {
@@ -153,12 +153,12 @@ func TestSlowTracerIsTold(t *testing.T) {
 				seen++
 			}
 		}
-		if seen < trace.Buffer || dropped == 0 || uint64(seen)+dropped != many+1 {
+		if seen < api.TraceBufferLen || dropped == 0 || uint64(seen)+dropped != many+1 {
 			t.Errorf("%d seen and %d told to be dropped of %d", seen, dropped, many+1)
 		}
 		stop()
 		var all []func()
-		for range trace.MaxClients {
+		for range api.MaxTraceClients {
 			all = append(all, startTrace(a, "", &streamed{}))
 		}
 		var more streamed

@@ -7,7 +7,7 @@ import (
 
 	"saru/conntable"
 	"saru/ipvs/usersync"
-	"saru/test/fixture/kerneltest"
+	"saru/test/fixture/sourcetest"
 )
 
 // Clients move between two directors that do not hear each other. The old owner's late
@@ -17,8 +17,8 @@ func TestLateAnnouncementIsNoNews(t *testing.T) {
 	// closed has it close before it went to the other director.
 	closed := func(a *node, c conntable.Connection) conntable.Connection {
 		closes(&c)
-		a.kernel.With(func(k *kerneltest.Kernel) {
-			k.Table[c.Key] = &kerneltest.Entry{Connection: c, Until: time.Now().Add(remaining), Synced: false}
+		a.kernel.With(func(k *sourcetest.Kernel) {
+			k.Table[c.Key] = &sourcetest.Entry{Connection: c, Until: time.Now().Add(remaining), Synced: false}
 		})
 		return c
 	}

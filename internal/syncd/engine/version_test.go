@@ -7,7 +7,7 @@ import (
 
 	"saru/conntable"
 	"saru/syncproto/peer/peertest"
-	"saru/test/fixture/kerneltest"
+	"saru/test/fixture/sourcetest"
 )
 
 // A director's wall clock jumps hours ahead under load. No entry expires early or is
@@ -51,7 +51,7 @@ func TestClockJumpsHours(t *testing.T) {
 		// And one that comes back with a clock that is hours behind: it
 		// follows before it tells anything of its own.
 		nodes[2].stop()
-		nodes[2] = start(t, network, 3, kerneltest.New())
+		nodes[2] = start(t, network, 3, sourcetest.New())
 		time.Sleep(8 * time.Second)
 		if n := nodes[2].kernel.Len(); n != conns {
 			t.Errorf("its kernel was told %d of %d connections", n, conns)

@@ -14,8 +14,7 @@ import (
 	"saru/internal/config"
 	"saru/internal/metrics"
 	"saru/internal/seal"
-	"saru/internal/syncd/filter"
-	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/source"
 	"saru/syncproto/legacy"
 	"saru/syncproto/peer"
 )
@@ -178,12 +177,12 @@ func interfaceName(key, name string) error {
 
 func (f *File) checkKernel(s *Settings) error {
 	switch f.Kernel.Source {
-	case kernel.SourceAuto, kernel.SourceBPF, kernel.SourceModule, kernel.SourceDaemon:
+	case source.SourceAuto, source.SourceBPF, source.SourceModule, source.SourceDaemon:
 		s.Source = f.Kernel.Source
 	default:
 		return config.Invalidf("kernel.source = %q: must be \"auto\", \"bpf\", \"module\" or \"daemon\"", f.Kernel.Source)
 	}
-	if d := f.Kernel.Defer.Std(); d != 0 && (d < time.Millisecond || d > maxDefer || f.Kernel.Source == kernel.SourceDaemon) {
+	if d := f.Kernel.Defer.Std(); d != 0 && (d < time.Millisecond || d > maxDefer || f.Kernel.Source == source.SourceDaemon) {
 		return config.Invalidf("kernel.defer = %q: must be 1ms to %v, or \"0s\" for off, and needs kernel.source \"auto\", \"bpf\" or \"module\"", d, maxDefer)
 	}
 	s.Defer = f.Kernel.Defer.Std()
@@ -220,7 +219,7 @@ func (f *File) checkLegacy(s *Settings) error {
 }
 
 func (f *File) checkFilter(s *Settings) (err error) {
-	s.Filter, err = filter.Parse(f.Filter.Services, f.Filter.Except)
+	s.Filter, err = ParseFilter(f.Filter.Services, f.Filter.Except)
 	return err
 }
 

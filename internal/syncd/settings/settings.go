@@ -10,8 +10,7 @@ import (
 	"saru/internal/config"
 	"saru/internal/netif"
 	"saru/internal/seal"
-	"saru/internal/syncd/filter"
-	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/source"
 	"saru/syncproto/peer"
 )
 
@@ -24,8 +23,8 @@ type Settings struct {
 	Source  string        // SourceAuto and so on
 	Defer   time.Duration // 0: first packets are not held back
 	Limit   int
-	Filter  *filter.Filter // nil: all
-	Legacy  *Legacy        // nil: off
+	Filter  *Filter // nil: all
+	Legacy  *Legacy // nil: off
 	Socket  string
 	Saru    string     // saru's control socket; empty: it is not asked
 	Metrics string     // empty: none
@@ -59,7 +58,7 @@ func (s *Settings) Locate() (netif.Location, error) {
 			return place, err
 		}
 	}
-	if err == nil && s.Source != kernel.SourceModule {
+	if err == nil && s.Source != source.SourceModule {
 		_, err = netif.Locate(netif.Spec{Key: "interface", Name: "lo"}) // the tap injects there
 	}
 	return place, err

@@ -18,7 +18,7 @@ import (
 	"saru/internal/control"
 	"saru/internal/seal"
 	"saru/internal/syncd/engine"
-	"saru/internal/syncd/kernel"
+	"saru/internal/syncd/source"
 	"saru/syncproto/kernelsync"
 	"saru/syncproto/peer"
 )
@@ -56,7 +56,7 @@ func (k *paperKernel) Lost() uint64 { return 0 }
 
 // Entries has none at start, and afterwards cannot be read, so that nothing is
 // audited.
-func (k *paperKernel) Entries(func() error, func(*kernel.Entry)) error {
+func (k *paperKernel) Entries(func() error, func(*source.Entry)) error {
 	if k.looked.Swap(true) {
 		return errors.New("a kernel of paper has no table to read")
 	}
@@ -64,17 +64,17 @@ func (k *paperKernel) Entries(func() error, func(*kernel.Entry)) error {
 }
 
 // Services are those of flow.
-func (k *paperKernel) Services() (kernel.Services, error) {
-	s := kernel.Services{Targets: map[kernel.Target]struct{}{}}
+func (k *paperKernel) Services() (source.Services, error) {
+	s := source.Services{Targets: map[source.Target]struct{}{}}
 	for i := range services * servers {
 		c := flow(i)
-		s.Targets[kernel.Target{Virtual: c.Virtual, Protocol: c.Protocol, Dest: c.Dest}] = struct{}{}
+		s.Targets[source.Target{Virtual: c.Virtual, Protocol: c.Protocol, Dest: c.Dest}] = struct{}{}
 	}
 	return s, nil
 }
 
-func (k *paperKernel) Stats() kernel.Stats {
-	return kernel.Stats{Source: "paper", Injected: k.injected.Load()}
+func (k *paperKernel) Stats() source.Stats {
+	return source.Stats{Source: "paper", Injected: k.injected.Load()}
 }
 
 const (

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/control"
-	"saru/internal/syncd/view"
+	"saru/internal/syncd/api"
 	"saru/test/lab"
 )
 
@@ -104,12 +104,12 @@ func syncdPair(ctx context.Context, self string, a, b *lab.Node, flows, rate int
 	d.owner, d.peer = procs[0].Pid(), procs[1].Pid()
 	d.begin = func() error { return procs[0].Signal(unix.SIGUSR1) }
 	d.held = func() (int, error) {
-		var st view.Status
+		var st api.Status
 		err := clients[1].Get(ctx, "/status", &st)
 		return min(st.Connections.Mirror, int(st.Kernel.Injected)), err
 	}
 	return d, until(ctx, time.Minute, func() bool {
-		var st [2]view.Status
+		var st [2]api.Status
 		for i, c := range clients {
 			if c.Get(ctx, "/status", &st[i]) != nil || !st[i].Synced || len(st[i].Peers) != 1 {
 				return false

@@ -1,0 +1,70 @@
+package api
+
+import (
+	"fmt"
+	"io"
+	"time"
+
+	"saru/conntable"
+	"saru/internal/printable"
+	"saru/internal/syncd/source"
+	"saru/ipvs"
+)
+
+// A Conn is a connection in the output of GET /conns, one JSON object per line.
+type Conn struct {
+	Protocol string  `json:"proto"`
+	State    string  `json:"state"`
+	ExpireS  float64 `json:"expire_s"`
+	Client   string  `json:"client"`
+	Virtual  string  `json:"virtual"`
+	Dest     string  `json:"dest"`
+	FWMark   uint32  `json:"fwmark,omitempty"`
+	Forward  string  `json:"forward"` // masq, gate, ipip, local, bypass
+	Template bool    `json:"template,omitempty"`
+	Deleted  bool    `json:"deleted,omitempty"`
+	Owned    bool    `json:"owned"`             // this node announced it last
+	Clock    uint64  `json:"clock"`             // of its version, microseconds since 1970
+	PEName   string  `json:"pe_name,omitempty"` // its persistence engine
+	PEData   string  `json:"pe_data,omitempty"` // of that engine, for sip a call id; see printable
+}
+
+// ConnOf returns r as the node self shows it.
+func ConnOf(r *conntable.Record, self conntable.NodeID) Conn {
+	return Conn{
+		Protocol: source.ProtocolName(r.Protocol), State: ipvs.StateName(r.Protocol, r.Template, r.State), ExpireS: r.Remaining.Seconds(),
+		Client: source.ClientOf(&r.Key).String(), Virtual: r.Virtual.String(), Dest: r.Dest.String(), FWMark: r.FWMark,
+		Forward: source.ForwardName(r.Flags), Template: r.Template, Deleted: r.Deleted,
+		Owned: owns(r, self), Clock: r.Version.Clock, PEName: printable.Escape(r.PEName), PEData: printable.Escape(r.PEData),
+	}
+}
+
+const connFormat = "%-3s %-6s %-11s %-18s %-18s %s\n"
+
+// PrintConnsHead writes the header of ipvsadm -Lnc.
+func PrintConnsHead(w io.Writer) error {
+	if _, err := fmt.Fprintln(w, "IPVS connection entries"); err != nil {
+		return err
+	}
+	_, err := fmt.Fprintf(w, connFormat, "pro", "expire", "state", "source", "virtual", "destination")
+	return err
+}
+
+// Print writes c as ipvsadm -Lnc does, and one of a persistence engine as it does
+// with --persistent-conn.
+func (c *Conn) Print(w io.Writer) error {
+	left := time.Duration(c.ExpireS * float64(time.Second)).Round(time.Second)
+	expire := fmt.Sprintf("%02d:%02d", int(left/time.Minute), int(left%time.Minute/time.Second))
+	dest := c.Dest
+	if c.PEData != "" {
+		dest = fmt.Sprintf("%-16s %-18s %s", dest, c.PEName, c.PEData)
+	}
+	_, err := fmt.Fprintf(w, connFormat, c.Protocol, expire, c.State, c.Client, c.Virtual, dest)
+	return err
+}
+
+// owns reports whether the node self announced r last, or found it in its kernel as
+// an entry that a packet created. Each connection has one owner in the cluster.
+func owns(r *conntable.Record, self conntable.NodeID) bool {
+	return r.Version.Node == self && r.Flags&conntable.FlagSync == 0
+}

@@ -1,0 +1,123 @@
+package api
+
+import (
+	"cmp"
+	"errors"
+	"net/netip"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+
+	"saru/conntable"
+	"saru/internal/config"
+	"saru/internal/syncd/source"
+	"saru/ipvs"
+)
+
+// A Query picks connections. The zero Filter picks all.
+type Query struct {
+	Protocol              string // tcp, udp, sctp, or a number
+	Client, Virtual, Dest string // an address, address:port, or prefix
+	State                 string // as ipvsadm names it
+	Owner                 string // owned: last announced by this node; foreign: by another
+}
+
+// Values returns f as the query of GET /conns.
+func (f Query) Values() url.Values {
+	v := url.Values{}
+	for k, s := range map[string]string{
+		"proto": f.Protocol, "client": f.Client, "virtual": f.Virtual, "dest": f.Dest, "state": f.State, "owner": f.Owner,
+	} {
+		if s != "" {
+			v.Set(k, s)
+		}
+	}
+	return v
+}
+
+// A Picker is a validated Filter.
+type Picker struct {
+	proto                 int // -1: any
+	client, virtual, dest func(netip.AddrPort) bool
+	state                 string
+	owned, foreign        bool
+}
+
+// stateAliases are the names that the first release had for states of SCTP.
+var stateAliases = map[string]string{
+	"COOKIE_SENT": "C-SENT", "COOKIE_REPLIED": "C-REPLIED", "COOKIE_WAIT": "C-WAIT", "COOKIE_ECHOED": "C-ECHOED",
+	"SHUTDOWN_SENT": "S-SENT", "SHUTDOWN_RECEIVED": "S-RECEIVED", "SHUTDOWN_ACK_SENT": "S-ACK-SENT",
+}
+
+// ParseQuery checks a query of GET /conns.
+func ParseQuery(v url.Values) (*Picker, error) {
+	p := &Picker{state: v.Get("state")}
+	p.state = cmp.Or(stateAliases[strings.ToUpper(p.state)], p.state)
+	var errs [6]error
+	p.proto, errs[0] = parseProtocol(v.Get("proto"))
+	p.client, errs[1] = parseEnd("client", v.Get("client"))
+	p.virtual, errs[2] = parseEnd("virtual", v.Get("virtual"))
+	p.dest, errs[3] = parseEnd("dest", v.Get("dest"))
+	if names := ipvs.StateNames(); p.state != "" && !slices.ContainsFunc(names, func(n string) bool { return strings.EqualFold(n, p.state) }) {
+		errs[5] = config.Invalidf("--state %q is no state; use one of %s", p.state, strings.Join(names, ", "))
+	}
+	switch owner := v.Get("owner"); owner {
+	case "":
+	case "owned":
+		p.owned = true
+	case "foreign":
+		p.foreign = true
+	default:
+		errs[4] = config.Invalidf("--owner %q: use owned, for connections that this node announced last, or foreign", owner)
+	}
+	return p, errors.Join(errs[:]...)
+}
+
+// Matches reports whether p picks r, on the node self.
+func (p *Picker) Matches(r *conntable.Record, self conntable.NodeID) bool {
+	return (p.proto < 0 || p.proto == int(r.Protocol)) && p.client(r.Client) && p.virtual(r.Virtual) && p.dest(r.Dest) &&
+		(p.state == "" || strings.EqualFold(p.state, ipvs.StateName(r.Protocol, r.Template, r.State))) &&
+		(!p.owned || owns(r, self)) && (!p.foreign || !owns(r, self))
+}
+
+func parseProtocol(s string) (int, error) {
+	if s == "" {
+		return -1, nil
+	}
+	if n, ok := source.ProtocolNamed(s); ok {
+		return int(n), nil
+	}
+	if n, err := strconv.ParseUint(s, 10, 8); err == nil {
+		return int(n), nil
+	}
+	return 0, config.Invalidf("--proto %q is no protocol; use tcp, udp, sctp or a number", s)
+}
+
+func parseEnd(flag, s string) (func(netip.AddrPort) bool, error) {
+	if s == "" {
+		return func(netip.AddrPort) bool { return true }, nil
+	}
+	if ap, err := netip.ParseAddrPort(s); err == nil {
+		return func(x netip.AddrPort) bool { return x == ap }, nil
+	}
+	if a, err := netip.ParseAddr(s); err == nil {
+		return func(x netip.AddrPort) bool { return x.Addr() == a }, nil
+	}
+	if p, err := netip.ParsePrefix(s); err == nil {
+		return func(x netip.AddrPort) bool { return p.Contains(x.Addr()) }, nil
+	}
+	return nil, config.Invalidf("--%s %q is no address; use 10.0.0.1, 10.0.0.1:80 or 10.0.0.0/24", flag, s)
+}
+
+// ParseLimit parses the greatest number of results; 0 means all.
+func ParseLimit(s string) (int, error) {
+	if s == "" {
+		return 0, nil
+	}
+	n, err := strconv.ParseUint(s, 10, 32)
+	if err != nil {
+		return 0, config.Invalidf("--limit %q: must be a number up to 4294967295, 0 for all", s)
+	}
+	return int(n), nil
+}

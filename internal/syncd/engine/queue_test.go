@@ -1,0 +1,225 @@
+package engine
+
+import (
+	"net/netip"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"pgregory.net/rapid"
+
+	"saru/conntable"
+)
+
+// The queue hands out as many entries as two plain lists do, and is idle when all are
+// finished.
+func TestQueueAgainstLists(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		q := newRefQueue(nil, 0)
+		var first, later, taken []conntable.Ref
+		n := 0
+		ref := func() conntable.Ref { n++; return conntable.Ref{} }
+		finished := 0
+		t.Repeat(map[string]func(*rapid.T){
+			"push":      func(*rapid.T) { r := ref(); first = append(first, r); q.Push(r) },
+			"pushLater": func(*rapid.T) { r := ref(); later = append(later, r); q.PushLater(r) },
+			"swap": func(t *rapid.T) {
+				if len(taken) > 0 {
+					return
+				}
+				got := q.Swap(nil)
+				want := len(first) + min(len(later), maxRefreshesPerTake)
+				if len(got) != want {
+					t.Fatalf("took %d, want %d", len(got), want)
+				}
+				taken = got
+				first, later = nil, later[min(len(later), maxRefreshesPerTake):]
+			},
+			"finish": func(t *rapid.T) {
+				if len(taken) == 0 {
+					return
+				}
+				k := rapid.IntRange(1, len(taken)).Draw(t, "n")
+				q.Finish(k)
+				taken = taken[k:]
+				finished += k
+			},
+			"": func(t *rapid.T) {
+				if q.Idle() != (finished == n) || q.Len() != len(first)+len(later) {
+					t.Fatalf("idle %v with %d of %d done, %d wait", q.Idle(), finished, n, q.Len())
+				}
+			},
+		})
+	})
+}
+
+// However many wait, taking them all moves each at most once.
+func TestTakingFromALongLane(t *testing.T) {
+	const n = 100 * maxRefreshesPerTake
+	l := lane{refs: make([]conntable.Ref, n)}
+	moved := 0
+	for len(l.refs) > maxRefreshesPerTake {
+		next := &l.refs[maxRefreshesPerTake]
+		l.take(nil, maxRefreshesPerTake)
+		if &l.refs[0] != next {
+			moved += len(l.refs)
+		}
+	}
+	if l.take(nil, maxRefreshesPerTake); moved > n || l.taken != n || len(l.refs) > 0 {
+		t.Errorf("%d were moved of %d that waited; %d were taken, and %d are left", moved, n, l.taken, len(l.refs))
+	}
+}
+
+// Pruning drops no live entry, and releases a waiter exactly when its remaining
+// entries are done.
+func TestPrunedQueueAgainstLists(t *testing.T) {
+	type item struct {
+		ref  conntable.Ref
+		dead bool // its entry waits for nothing
+		done bool
+	}
+	table := conntable.New(1 << 20)
+	fresh := 0
+	rapid.Check(t, func(t *rapid.T) {
+		q := newRefQueue(table, conntable.ToKernel)
+		var lanes [2][]*item
+		var all, taken []*item
+		var waiters []waiter
+		var before [][]*item // what each of them waits for
+		put := func(lane int) conntable.Ref {
+			fresh++
+			r := conntable.Record{Connection: tcp(fresh, established, time.Hour), Remaining: time.Hour}
+			r.Version = conntable.Version{Clock: conntable.LiveClock, Node: 1}
+			x := &item{ref: table.Apply(&r, conntable.ToKernel).Ref}
+			all, lanes[lane] = append(all, x), append(lanes[lane], x)
+			return x.ref
+		}
+		t.Repeat(map[string]func(*rapid.T){
+			"push":      func(*rapid.T) { q.Push(put(0)) },
+			"pushLater": func(*rapid.T) { q.PushLater(put(1)) },
+			"die": func(t *rapid.T) {
+				lane := rapid.IntRange(0, 1).Draw(t, "lane")
+				if n := len(lanes[lane]); n > 0 {
+					x := lanes[lane][rapid.IntRange(0, n-1).Draw(t, "i")]
+					x.dead = true
+					var r conntable.Record
+					table.Take(x.ref, conntable.ToKernel, &r)
+				}
+			},
+			"prune": func(t *rapid.T) {
+				q.mu.Lock()
+				q.many = 0
+				q.prune()
+				q.mu.Unlock()
+				for i := range lanes {
+					lanes[i] = slices.DeleteFunc(lanes[i], func(x *item) bool { x.done = x.done || x.dead; return x.dead })
+				}
+			},
+			"wait": func(*rapid.T) {
+				if q.Idle() {
+					return
+				}
+				w := waiter{q.first.pushed, q.later.pushed, make(chan struct{})}
+				q.waiters, waiters = append(q.waiters, w), append(waiters, w)
+				before = append(before, slices.Clone(all))
+			},
+			"swap": func(t *rapid.T) {
+				if len(taken) > 0 {
+					return
+				}
+				n := min(len(lanes[1]), maxRefreshesPerTake)
+				taken = append(lanes[0], lanes[1][:n]...)
+				lanes[0], lanes[1] = nil, lanes[1][n:]
+				got := q.Swap(nil)
+				if !slices.EqualFunc(got, taken, func(r conntable.Ref, x *item) bool { return r == x.ref }) {
+					t.Fatalf("took %v, want %v", got, taken)
+				}
+			},
+			"finish": func(t *rapid.T) {
+				k := rapid.IntRange(0, len(taken)).Draw(t, "n")
+				for _, x := range taken[:k] {
+					x.done = true
+				}
+				taken = taken[k:]
+				q.Finish(k)
+			},
+			"": func(t *rapid.T) {
+				open := slices.ContainsFunc(all, func(x *item) bool { return !x.done })
+				if q.Idle() == open || q.Len() != len(lanes[0])+len(lanes[1]) {
+					t.Fatalf("idle %v, size %d; want %v, %v", q.Idle(), q.Len(), !open, lanes)
+				}
+				for i, w := range waiters {
+					open := slices.ContainsFunc(before[i], func(x *item) bool { return !x.done })
+					if goes := !slices.ContainsFunc(q.waiters, func(x waiter) bool { return x.done == w.done }); goes == open {
+						t.Fatalf("let go: %v, while what it waits for is done: %v", goes, !open)
+					}
+				}
+			},
+		})
+	})
+}
+
+// While the reader stands still and connections come and go, no more wait than
+// are in the table, but for manyWait.
+func TestQueueForgetsTheDead(t *testing.T) {
+	table := conntable.New(1000)
+	q := newRefQueue(table, conntable.ToKernel)
+	r := conntable.Record{Connection: tcp(0, established, time.Hour)}
+	r.Version.Node = 1
+	const n = manyWait + manyWait/8
+	for i := range n {
+		r.Client = netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, byte(i >> 16), byte(i >> 8), byte(i)}), 5000)
+		r.Version.Clock = conntable.LiveClock + uint64(i)
+		r.Remaining = time.Hour + time.Duration(i)*time.Second // the first to die makes room
+		if res := table.Apply(&r, conntable.ToKernel); res.Queued != 0 {
+			q.Push(res.Ref)
+		}
+	}
+	if table.Evictions() < n/10*9 || q.Len() > manyWait {
+		t.Errorf("%d wait of a table of %d, of which %d were shed", q.Len(), table.Len()+table.Tombstones(), table.Evictions())
+	}
+	live := table.Len() + table.Tombstones()
+	if got := len(table.TakeAll(q.Swap(nil), conntable.ToKernel, nil)); got != live {
+		t.Errorf("took %d of %d", got, live)
+	}
+}
+
+// Flushed waits for both lanes.
+func TestFlushedWaitsForRefreshes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := newRefQueue(nil, 0)
+		q.PushLater(conntable.Ref{})
+		done := make(chan error, 1)
+		go func() { done <- q.Flushed(t.Context()) }()
+		synctest.Wait()
+		refs := q.Swap(nil)
+		q.Push(conntable.Ref{}) // comes after, and is not waited for
+		synctest.Wait()
+		select {
+		case <-done:
+			t.Fatal("let go before it was done")
+		default:
+		}
+		q.Finish(len(refs))
+		synctest.Wait()
+		if err := <-done; err != nil {
+			t.Fatal(err)
+		}
+	})
+}
+
+// An entry that overtakes itself again and again takes no more room than it
+// has.
+func TestOvertakingIsBounded(t *testing.T) {
+	q := newRefQueue(nil, 0)
+	for range 10 {
+		q.PushLater(conntable.Ref{})
+	}
+	for range 1000 {
+		q.overtake(conntable.Ref{})
+	}
+	if n := q.Len(); n != 20 {
+		t.Errorf("%d entries wait, want 20 at most", n)
+	}
+}

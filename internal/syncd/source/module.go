@@ -1,0 +1,110 @@
+package source
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync/atomic"
+
+	"golang.org/x/sync/errgroup"
+
+	"saru/ipvs"
+	"saru/ipvs/usersync"
+)
+
+// A moduleKernel is the Kernel behind the module ip_vs_user_sync.
+//
+// Its injections are conditional. An injected entry has a packet count of 0, and
+// the module refuses to change an entry with any other count. The engine then
+// decides by the time of the last packet which state is newer.
+type moduleKernel struct {
+	*feed
+	client   *usersync.Client
+	listener *usersync.Listener
+	lister
+
+	injected, yielded, contested, refused atomic.Uint64
+}
+
+// openModule connects to the module. Events are queued for Run from then on. The
+// error is usersync.ErrNotLoaded if the module is missing, and usersync.ErrVersion
+// if it is incompatible.
+func openModule(log *slog.Logger, mirror Mirror) (*moduleKernel, error) {
+	k := &moduleKernel{feed: newFeed(log, mirror)}
+	var err error
+	if k.client, err = usersync.Dial(); err != nil {
+		return nil, err
+	}
+	if k.lister.client, err = ipvs.Dial(); err != nil {
+		return nil, errors.Join(err, k.client.Close())
+	}
+	k.listener, err = k.client.Listen(usersync.Handler{Event: k.event, Lost: k.lose})
+	if err != nil {
+		return nil, errors.Join(err, k.lister.client.Close(), k.client.Close())
+	}
+	return k, nil
+}
+
+// close ends the connection to the module. Run must have returned.
+func (k *moduleKernel) close() error {
+	return errors.Join(k.listener.Close(), k.lister.client.Close(), k.client.Close())
+}
+
+// Run receives events until ctx ends. It returns usersync.ErrNotLoaded if the
+// module is unloaded. With mark it starts with Mirror.Reconcile.
+func (k *moduleKernel) Run(ctx context.Context, mark bool) error {
+	g, ctx := errgroup.WithContext(ctx)
+	g.Go(func() error { return k.listener.Run(ctx) })
+	g.Go(func() error {
+		table := moduleTable{k.client}
+		if mark {
+			k.wanted.Add(1)
+			k.reconcile(ctx, table, true, errors.New("the module was loaded"))
+		}
+		k.repair(ctx, table)
+		return nil
+	})
+	return g.Wait()
+}
+
+// moduleTable is the module's Dumper and Finder.
+type moduleTable struct{ *usersync.Client }
+
+func (t moduleTable) Dump(fn func(*usersync.Record) error) error {
+	return t.Client.Dump(usersync.Filter{}, fn)
+}
+
+// Entries dumps the kernel's table. The dump costs little, so pace is asked
+// before every few thousand entries.
+func (k *moduleKernel) Entries(pace func() error, fn func(*Entry)) error {
+	const slice = 4096
+	timeouts, err := k.lister.client.Timeouts()
+	if err != nil {
+		return err
+	}
+	n := 0
+	var out Entry
+	return k.client.Dump(usersync.Filter{}, func(r *usersync.Record) error {
+		if n%slice == 0 && pace != nil {
+			if err := pace(); err != nil {
+				return err
+			}
+		}
+		n++
+		if out.set(r, timeouts) {
+			fn(&out)
+		}
+		return nil
+	})
+}
+
+// Stats returns the counters.
+func (k *moduleKernel) Stats() Stats {
+	st := Stats{
+		Source: "module", Captured: k.captured.Load(), Injected: k.injected.Load(), Drops: k.refused.Load() + k.losses.Load(),
+	}
+	if !k.repaired() {
+		st.Degraded = "events of the kernel module were lost; the table is being compared"
+	}
+	return st
+}

@@ -1,0 +1,136 @@
+package source
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"os/exec"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"saru/conntable"
+	"saru/internal/task"
+	"saru/ipvs"
+	"saru/ipvs/usersync"
+	"saru/test/fixture/syncdtest"
+	"saru/test/need"
+	"saru/test/testnet"
+)
+
+// An injection is retried after ENOMEM, but not after a permanent refusal.
+func TestModuleWithoutMemory(t *testing.T) {
+	k := &moduleKernel{feed: newFeed(slog.New(slog.DiscardHandler), nil)}
+	answer := func(errno unix.Errno) error {
+		conns := []usersync.Change{{Connection: new(tcp(1, established, time.Minute))}, {Connection: new(tcp(2, established, time.Minute))}}
+		return k.apply("inject", conns, func(dst []usersync.Result, _ []usersync.Change) ([]usersync.Result, error) {
+			return append(dst, 0, usersync.Result(-int32(errno))), nil
+		})
+	}
+	if err := answer(unix.EPROTONOSUPPORT); err != nil {
+		t.Errorf("refused for good: %v, want it counted only", err)
+	}
+	if err := answer(unix.ENOMEM); !errors.Is(err, unix.ENOMEM) {
+		t.Errorf("no memory: %v, want an error, so that the engine tries again", err)
+	}
+	if k.refused.Load() != 1 {
+		t.Errorf("%d refused, want 1", k.refused.Load())
+	}
+}
+
+// A slowMirror takes a second for each comparison.
+type slowMirror struct {
+	Mirror
+	dumps int
+}
+
+func (m *slowMirror) Reconcile(Dumper, bool) (Reconciled, error) {
+	m.dumps++
+	time.Sleep(time.Second)
+	return Reconciled{}, nil
+}
+
+// A machine that is too busy to hear all events is not kept busy by comparing
+// its table all the time.
+func TestComparisonsRest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := &slowMirror{}
+		k := newFeed(slog.New(slog.DiscardHandler), m)
+		ctx, cancel := context.WithTimeout(t.Context(), 55*time.Second)
+		defer cancel()
+		go func() {
+			for task.Pause(ctx, 10*time.Millisecond) {
+				k.lose(errors.New("busy"))
+			}
+		}()
+		k.repair(ctx, nil)
+		if m.dumps != 6 {
+			t.Errorf("%d comparisons of a second within 55 s of losses, want 6: one in 10 s, and none after the end", m.dumps)
+		}
+	})
+}
+
+// realModule loads the module, and opens it in a new namespace.
+func realModule(t *testing.T, m Mirror) (k *moduleKernel) {
+	t.Helper()
+	need.Guest(t, need.SingleCPU)
+	c, err := ipvs.Dial() // loads ip_vs, which the module needs
+	if err != nil {
+		t.Skipf("needs IPVS: %v", err)
+	}
+	c.Close()
+	ns := testnet.NewLAN(t, 1).Nodes[0]
+	syncdtest.LoadModule(t)
+	t.Cleanup(func() { syncdtest.UnloadModule(t) })
+	must(t, testnet.Within(ns, func() (err error) { k, err = openModule(slog.New(slog.DiscardHandler), m); return err }))
+	t.Cleanup(func() { k.close() })
+	return k
+}
+
+// A newerMirror has newer state than the kernel for one key.
+type newerMirror struct {
+	Mirror
+	key conntable.Key
+}
+
+func (m newerMirror) Yields(r *usersync.Record) bool { return r.Key == m.key }
+
+// If the module is unloaded during a change, the error lets the next source retry it.
+func TestModuleGoesInTheMiddleOfAChange(t *testing.T) {
+	need.Long(t)
+	k := realModule(t, nil)
+	for _, refusal := range []unix.Errno{unix.EBUSY, unix.ESTALE} {
+		conn := tcp(1, established, 900*time.Second)
+		refuse := func([]usersync.Result, []usersync.Change) ([]usersync.Result, error) {
+			syncdtest.UnloadModule(t)
+			return []usersync.Result{usersync.Result(-int32(refusal))}, nil
+		}
+		if err := k.apply("inject", []usersync.Change{{Connection: &conn}}, refuse); !errors.Is(err, usersync.ErrNotLoaded) {
+			t.Errorf("%v, then unloaded: %v, want ErrNotLoaded", refusal, err)
+		}
+	}
+}
+
+// A SIP template that packets have touched yields to newer state with another real
+// server. The mirror is asked by the call's key.
+func TestModuleTakesAPeersNewsOfACall(t *testing.T) {
+	need.Long(t)
+	call := template("10.97.1.9", realA)
+	call.PEName, call.PEData, call.State = "sip", []byte("call 1"), 0
+	k := realModule(t, newerMirror{key: KeyOf(&call)})
+	if err := exec.Command("modprobe", "ip_vs_pe_sip").Run(); err != nil {
+		t.Skipf("no SIP engine: %v", err)
+	}
+
+	res, err := k.client.Create(nil, []usersync.Change{{Connection: &call, Packets: new(uint32(1))}})
+	must(t, errors.Join(err, res[0].Err()))
+	moved := call
+	moved.Dest = realB
+	must(t, k.Inject([]conntable.Connection{moved}))
+	got, there, err := k.client.Find(&call)
+	if err != nil || !there || got.Dest != realB || k.injected.Load() != 1 {
+		t.Errorf("the kernel has %+v, %v, %v; yielded %d", got, there, err, k.yielded.Load())
+	}
+}

@@ -1,0 +1,44 @@
+package source
+
+import (
+	"net/netip"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"saru/conntable"
+	"saru/ipvs"
+)
+
+func TestTemplateFor(t *testing.T) {
+	addr := netip.MustParseAddrPort
+	var all Services
+	for _, s := range []ipvs.Service{
+		{Family: unix.AF_INET, Addr: addr("10.9.0.1:80"), Protocol: TCP, Netmask: 0x00ffffff},
+		{Family: unix.AF_INET, Addr: addr("10.9.0.2:21"), Protocol: TCP, Netmask: 0xffffffff},
+		{Family: unix.AF_INET6, FWMark: 7, Netmask: 64},
+		{Family: unix.AF_INET, Addr: addr("10.9.0.3:80"), Protocol: TCP, Netmask: 0xffffffff, PEName: "sip"},
+	} {
+		s.Flags, s.Timeout = ipvs.ServicePersistent, 300
+		all.addPersistence(&s)
+	}
+	for _, tt := range []struct {
+		client, virtual string
+		mark            uint32
+		want            conntable.Key
+	}{
+		{"10.1.2.3:4", "10.9.0.1:80", 0, conntable.Key{Client: addr("10.1.2.0:0"), Virtual: addr("10.9.0.1:80"), Protocol: TCP, Template: true}},
+		{"10.1.2.3:4", "10.9.0.2:21", 0, conntable.Key{Client: addr("10.1.2.3:0"), Virtual: addr("10.9.0.2:0"), Protocol: TCP, Template: true}},
+		{"10.1.2.3:4", "10.9.0.2:30000", 7, conntable.Key{Client: addr("10.1.2.3:0"), Virtual: addr("10.9.0.2:0"), Protocol: TCP, Template: true}},
+		{"[fd00::3]:4", "[fd09::1]:443", 7, conntable.Key{Client: addr("[fd00::]:0"), Virtual: addr("[0:7::]:0"), Template: true}},
+		{"10.1.2.3:4", "10.9.0.1:443", 0, conntable.Key{}},
+		{"10.1.2.3:4", "10.9.0.3:80", 0, conntable.Key{}},
+	} {
+		c := conntable.Connection{Key: conntable.Key{Client: addr(tt.client), Virtual: addr(tt.virtual), Protocol: TCP}, FWMark: tt.mark}
+		got, timeout, ok := all.TemplateFor(&c)
+		if got != tt.want || ok != tt.want.Template || ok && timeout != 300*time.Second {
+			t.Errorf("%s to %s: %+v, %v, %v; want %+v", tt.client, tt.virtual, got, timeout, ok, tt.want)
+		}
+	}
+}

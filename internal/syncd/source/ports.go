@@ -1,0 +1,170 @@
+package source
+
+import (
+	"net/netip"
+
+	"golang.org/x/sys/unix"
+
+	"saru/conntable"
+	"saru/ipvs"
+)
+
+// Three kinds of persistent service take connections to many ports: a firewall mark,
+// port 0, and FTP. Their templates have port 0 as the real server's port, and their
+// connections have the port that the client chose (net/netfilter/ipvs/ip_vs_core.c,
+// ip_vs_sched_persist). The backup thread looks for a real server with that port or
+// with port 0 (ip_vs_ctl.c, ip_vs_find_dest), so it leaves the entry unbound if the
+// server is configured with another one. The kernel discards an unbound template at
+// its first use (ip_vs_conn.c, ip_vs_check_template), and drops the packets of an
+// unbound tunnelled connection (ip_vs_xmit.c, __ip_vs_get_out_rt).
+//
+// Neither kind of entry uses the real server's port for anything else. So syncd gives
+// the backup thread the configured port, and restores the kernel's own form in what it
+// reads back. The mirror and the peers see only that form. The module needs none of
+// this, because it finds the real server by its address.
+
+// These are FTPPORT and FTPDATA of include/net/ip_vs.h.
+const (
+	PortFTP     = 21
+	portFTPData = 20
+)
+
+// firstUnprivilegedPort is the default of net.ipv4.ip_unprivileged_port_start. From
+// there on, a port without a service belongs to FTP (ip_vs_ctl.c, ip_vs_service_find).
+const firstUnprivilegedPort = 1024
+
+// MayBelongToFTP reports whether c has the port of an FTP template or data connection.
+func MayBelongToFTP(c *conntable.Connection) bool {
+	port := c.Virtual.Port()
+	return c.Protocol == TCP && (port == 0 || port == portFTPData || port >= firstUnprivilegedPort)
+}
+
+// A serviceID identifies a virtual service, by its address or by its mark.
+type serviceID struct {
+	virtual  netip.AddrPort
+	protocol uint8
+	mark     uint32
+	ipv6     bool
+}
+
+func serviceIDOf(s *ipvs.Service) serviceID {
+	if s.FWMark != 0 {
+		return serviceID{mark: s.FWMark, ipv6: s.Family == unix.AF_INET6}
+	}
+	return serviceID{virtual: s.Addr, protocol: s.Protocol}
+}
+
+// withPort returns the ID of the service on another port of the same address.
+func (id serviceID) withPort(port uint16) serviceID {
+	id.virtual = netip.AddrPortFrom(id.virtual.Addr(), port)
+	return id
+}
+
+// A multiportServer is a real server of a persistent service on many ports.
+type multiportServer struct {
+	port    uint16
+	forward uint32
+}
+
+// A portIndex finds the real servers of persistent services on many ports.
+type portIndex struct {
+	// services has every service. The real servers are nil unless it is of that kind.
+	services  map[serviceID]map[netip.Addr]multiportServer
+	multiport bool        // At least one service is of that kind.
+	ftp       []serviceID // These FTP services depend on their templates.
+}
+
+// add records a service. Of several real servers with one address the first counts,
+// because the entries do not tell them apart.
+func (x *portIndex) add(s *ipvs.Service, dests []ipvs.Dest) {
+	if x.services == nil {
+		x.services = map[serviceID]map[netip.Addr]multiportServer{}
+	}
+	id := serviceIDOf(s)
+	ftp := s.FWMark == 0 && s.Protocol == TCP && s.Addr.Port() == PortFTP
+	if s.Flags&ipvs.ServicePersistent == 0 || s.FWMark == 0 && s.Addr.Port() != 0 && !ftp {
+		x.services[id] = nil
+		return
+	}
+	servers := make(map[netip.Addr]multiportServer, len(dests))
+	for _, d := range dests {
+		if _, has := servers[d.Addr.Addr()]; !has {
+			servers[d.Addr.Addr()] = multiportServer{d.Addr.Port(), d.Forward}
+		}
+	}
+	x.services[id], x.multiport = servers, true
+	if ftp && len(servers) > 1 && !hashesClientAddress(s) {
+		x.ftp = append(x.ftp, id)
+	}
+}
+
+// find returns c's real server, if c belongs to a persistent service on many ports. It
+// tries the services in the order of ip_vs_service_find.
+func (x *portIndex) find(c *conntable.Connection) (server multiportServer, ok bool) {
+	var (
+		servers map[netip.Addr]multiportServer
+		found   bool
+	)
+	id, port := serviceID{virtual: c.Virtual, protocol: c.Protocol}, c.Virtual.Port()
+	if c.FWMark != 0 {
+		servers, found = x.services[serviceID{mark: c.FWMark, ipv6: c.Client.Addr().Is6()}]
+	}
+	if !found {
+		if servers, found = x.services[id]; found && port != 0 {
+			return server, false // A connection to its service's port has the server's port.
+		}
+	}
+	// The kernel takes this step for port 0 only if no port is privileged.
+	if !found && MayBelongToFTP(c) {
+		servers, found = x.services[id.withPort(PortFTP)]
+	}
+	if !found {
+		servers = x.services[id.withPort(0)]
+	}
+	server, ok = servers[c.Dest.Addr()]
+	return server, ok
+}
+
+func isTunnelled(c *conntable.Connection) bool {
+	return !c.Template && c.Flags&conntable.FlagFwdMask == conntable.FlagFwdTunnel
+}
+
+// bindingPort returns the real server's port with which the backup thread binds c, if
+// c needs another one than its own.
+func (x *portIndex) bindingPort(c *conntable.Connection) (port uint16, needed bool) {
+	if !x.multiport || !isTunnelled(c) && (!c.Template || c.Virtual.Port() != 0) {
+		return 0, false
+	}
+	server, ok := x.find(c)
+	return server.port, ok && server.port != 0 && server.port != c.Dest.Port()
+}
+
+// appendForBackupThread appends the one or two records that inject c.
+//
+// This director may have made the entry itself, with the client's port. The kernel
+// replaces that entry for an active record, but ignores an inactive one whose port
+// differs (ip_vs_sync.c, ip_vs_proc_conn). So an inactive connection is sent in both
+// forms, and the kernel ignores one of them.
+func (x *portIndex) appendForBackupThread(out []conntable.Connection, c *conntable.Connection) []conntable.Connection {
+	out = append(out, *c)
+	port, needed := x.bindingPort(c)
+	if !needed {
+		return out
+	}
+	out[len(out)-1].Dest = netip.AddrPortFrom(c.Dest.Addr(), port)
+	if !c.Template && c.Flags&conntable.FlagInactive != 0 {
+		out = append(out, *c)
+	}
+	return out
+}
+
+// restorePort undoes appendForBackupThread in a connection that was read from the
+// kernel. KeyCall does the same for templates.
+func (x *portIndex) restorePort(c *conntable.Connection) {
+	if !x.multiport || !isTunnelled(c) || c.Dest.Port() == c.Virtual.Port() {
+		return
+	}
+	if _, ok := x.find(c); ok {
+		c.Dest = netip.AddrPortFrom(c.Dest.Addr(), c.Virtual.Port())
+	}
+}

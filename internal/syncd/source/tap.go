@@ -1,0 +1,134 @@
+package source
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+
+	"saru/conntable"
+	"saru/ipvs"
+	"saru/syncproto/kernelsync"
+)
+
+// A tapKernel is the Kernel behind the kernel's own sync threads.
+type tapKernel struct {
+	tap *ipvs.Tap
+	lister
+	ports   atomic.Pointer[portIndex] // It is as new as the last result of Services.
+	buffers sync.Pool                 // It holds Inject's *[]conntable.Connection.
+}
+
+// openTap starts the sync threads.
+func openTap(log *slog.Logger, cfg ipvs.Config) (*tapKernel, error) {
+	k := &tapKernel{buffers: sync.Pool{New: func() any { return new([]conntable.Connection) }}}
+	k.ports.Store(new(portIndex))
+	if captured := cfg.OnRecord; captured != nil {
+		cfg.OnRecord = func(c *conntable.Connection) {
+			k.restorePort(c)
+			captured(c)
+		}
+	}
+	tap, err := ipvs.OpenTap(log, cfg)
+	if err != nil {
+		return nil, err
+	}
+	client, err := ipvs.Dial()
+	if err != nil {
+		return nil, errors.Join(err, tap.Close())
+	}
+	k.tap, k.lister = tap, lister{client}
+	// After a change of source, injections may come before the engine's next reading.
+	if _, err := k.Services(); err != nil {
+		log.Debug("list services", "err", err)
+	}
+	return k, nil
+}
+
+// Services also renews the index of the real servers' ports.
+func (k *tapKernel) Services() (Services, error) {
+	s, err := k.lister.Services()
+	if err == nil {
+		k.ports.Store(s.ports)
+	}
+	return s, err
+}
+
+func (k *tapKernel) restorePort(c *conntable.Connection) { k.ports.Load().restorePort(c) }
+
+func (k *tapKernel) close() error { return errors.Join(k.client.Close(), k.tap.Close()) }
+
+func (k *tapKernel) Inject(conns []conntable.Connection) error {
+	ports := k.ports.Load()
+	if !ports.multiport {
+		return k.tap.Inject(conns)
+	}
+	records := k.buffers.Get().(*[]conntable.Connection)
+	defer k.buffers.Put(records)
+	*records = (*records)[:0]
+	for i := range conns {
+		*records = ports.appendForBackupThread(*records, &conns[i])
+	}
+	return k.tap.Inject(*records)
+}
+
+func (k *tapKernel) Delete(c conntable.Connection) error {
+	if c.Protocol == TCP && !c.Template {
+		c.Flags |= conntable.FlagInactive // The tap closes the connection.
+	}
+	var records [2]conntable.Connection
+	for _, r := range k.ports.Load().appendForBackupThread(records[:0], &c) {
+		if err := k.tap.Delete(r); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (k *tapKernel) Settle(ctx context.Context) error { return k.tap.Settle(ctx) }
+
+func (k *tapKernel) Lost() uint64 { return k.tap.Lost() }
+
+func (k *tapKernel) Stats() Stats {
+	s := k.tap.Stats()
+	st := Stats{
+		Source: "daemon", NotCovered: notCovered, Captured: s.Captured.Records, Injected: s.Injected, Beats: s.Captured.Beats,
+		Drops: s.CaptureDrops + s.InjectDrops + s.Unencodable, Malformed: malformed(&s.Decoded),
+	}
+	if !s.Guarded {
+		st.Warnings = append(st.Warnings, "other local processes can reach the tap: nftables cannot guard it here (see the log)")
+	}
+	st.Warnings = append(st.Warnings, k.ports.Load().ftpWarnings()...)
+	if ok, why := k.tap.Healthy(); !ok {
+		st.Degraded = "capture: " + why
+	}
+	return st
+}
+
+// malformed returns a decoder's drop counts by reason.
+func malformed(c *kernelsync.Counts) map[string]uint64 {
+	return map[string]uint64{
+		"kernel_short": c.Short, "kernel_size": c.Size, "kernel_sync_id": c.SyncID, "kernel_record": c.Record,
+		"kernel_version": c.Version, "kernel_type": c.Type, "kernel_option": c.Option, "kernel_unknown_option": c.UnknownOption,
+		"kernel_protocol": c.Protocol, "kernel_state": c.State, "kernel_one_packet": c.OnePacket,
+		"kernel_template": c.Template, "kernel_pe": c.PE,
+	}
+}
+
+const mixedFamilies = "services with real servers of both address families: the kernel allows none beside its sync threads; " +
+	"they need the kernel module"
+
+// notCovered lists the limits of the sync threads and /proc.
+var notCovered = []string{
+	"half-open connections (except TCP while saru moves buckets) and one-packet UDP: the kernel does not report them",
+	"overflows of the kernel's sync queue (net.ipv4.vs.sync_qlen_max): they have no counter, and only the audit finds them",
+	"a server's resets, and connections on which only the server sends: only the audit finds them",
+	mixedFamilies,
+	"data missing from /proc: sequence numbers (FTP) and SIP call ids of connections that are older than syncd; " +
+		"a SIP call that was lost on the way from the kernel",
+}
+
+func (k *tapKernel) Entries(pace func() error, fn func(*Entry)) error {
+	return ReadProc(k.client, pace, fn)
+}

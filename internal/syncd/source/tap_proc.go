@@ -1,0 +1,171 @@
+package source
+
+import (
+	"cmp"
+	"encoding/binary"
+	"net/netip"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"saru/conntable"
+	"saru/ipvs"
+)
+
+// ReadProc implements Kernel.Entries by /proc. It derives the forwarding method,
+// timeout and mark from the services, because /proc omits them.
+func ReadProc(client *ipvs.Client, pace func() error, fn func(*Entry)) error {
+	known, err := lister{client}.indexServices()
+	if err != nil {
+		return err
+	}
+	var out Entry
+	return ipvs.ReadConns(pace, func(e *ipvs.Entry) error {
+		if e.Expires > 0 && !ipvs.IsBeat(&e.Connection) && !isSupersededTemplate(&e.Connection) && !known.isCall(&e.Connection) {
+			out = Entry{e.Connection, e.Expires, e.Synced, e.Torn}
+			known.complete(&out.Connection)
+			known.ports.restorePort(&out.Connection)
+			fn(&out)
+		}
+		return nil
+	})
+}
+
+// A serviceIndex holds the service settings that complete the entries from /proc.
+type serviceIndex struct {
+	forward map[Target]uint32
+	marks   map[netip.AddrPort]uint32       // of fwmark services, by real server; its port may be 0
+	byDest  map[netip.Addr]uint32           // for templates and fwmark services
+	persist map[conntable.Key]time.Duration // by templateOf
+	engines map[conntable.Key]bool          // services with a persistence engine, by templateOf
+
+	// persistentMarks has the marks of persistent services, by real server. Their
+	// connections keep the client's port, whichever port the server has.
+	persistentMarks map[netip.Addr]uint32
+	ports           portIndex
+	timeouts        ipvs.Timeouts
+}
+
+func (k lister) indexServices() (*serviceIndex, error) {
+	out := &serviceIndex{
+		forward: map[Target]uint32{}, marks: map[netip.AddrPort]uint32{}, byDest: map[netip.Addr]uint32{},
+		persist: map[conntable.Key]time.Duration{}, engines: map[conntable.Key]bool{},
+		persistentMarks: map[netip.Addr]uint32{},
+	}
+	var err error
+	if out.timeouts, err = k.client.Timeouts(); err != nil {
+		return nil, err
+	}
+	err = k.each(func(s *ipvs.Service, dests []ipvs.Dest) {
+		out.learn(s)
+		out.ports.add(s, dests)
+		for i := range dests {
+			d := &dests[i]
+			out.forward[target(s, d)] = d.Forward
+			out.byDest[d.Addr.Addr()] = d.Forward
+			if s.FWMark != 0 {
+				out.marks[d.Addr] = s.FWMark
+			}
+			if s.FWMark != 0 && s.Flags&ipvs.ServicePersistent != 0 {
+				out.persistentMarks[d.Addr.Addr()] = s.FWMark
+			}
+		}
+	})
+	return out, err
+}
+
+// learn records a service's persistence settings.
+func (k *serviceIndex) learn(s *ipvs.Service) {
+	if s.PEName != "" {
+		k.engines[templateOf(s)] = true
+	}
+	if s.Flags&ipvs.ServicePersistent != 0 {
+		// FTP and port 0 of one address share their templates. A template has the
+		// timeout of the service that the client used first. Take the longer one, so
+		// that no client loses its real server.
+		key := templateOf(s)
+		k.persist[key] = max(k.persist[key], time.Duration(s.Timeout)*time.Second)
+	}
+}
+
+// templateOf returns the part of the key that a service's templates share:
+// protocol, address and port. The port is 0 for FTP and for services on all ports.
+// A fwmark service has no protocol, and its mark in the first four bytes of the
+// address (net/netfilter/ipvs/ip_vs_core.c, ip_vs_sched_persist).
+func templateOf(s *ipvs.Service) conntable.Key {
+	if s.FWMark == 0 {
+		virtual := s.Addr
+		if virtual.Port() == PortFTP {
+			virtual = netip.AddrPortFrom(virtual.Addr(), 0)
+		}
+		return conntable.Key{Virtual: virtual, Protocol: s.Protocol, Template: true}
+	}
+	var mark [16]byte
+	binary.BigEndian.PutUint32(mark[:], s.FWMark)
+	if s.Family == unix.AF_INET6 {
+		return conntable.Key{Virtual: netip.AddrPortFrom(netip.AddrFrom16(mark), 0), Template: true}
+	}
+	return conntable.Key{Virtual: netip.AddrPortFrom(netip.AddrFrom4([4]byte(mark[:])), 0), Template: true}
+}
+
+// isCall reports whether c is a persistence engine's template. /proc shows either
+// its data or its origin, never both.
+func (k *serviceIndex) isCall(c *conntable.Connection) bool {
+	return k.engines[withoutClient(&c.Key)]
+}
+
+// withoutClient returns a template's key as templateOf does.
+func withoutClient(k *conntable.Key) conntable.Key {
+	return conntable.Key{Virtual: k.Virtual, Protocol: k.Protocol, Template: k.Template}
+}
+
+// complete sets c's forwarding method, timeout and mark.
+func (k *serviceIndex) complete(c *conntable.Connection) {
+	fwd, ok := k.forward[Target{Virtual: c.Virtual, Protocol: c.Protocol, Dest: c.Dest}]
+	if !ok {
+		c.FWMark = k.markOf(c)
+		fwd, ok = k.byDest[c.Dest.Addr()]
+	}
+	if a := c.Virtual.Addr(); c.Template && c.Protocol == 0 { // its address is the mark
+		b := a.As16()
+		if a.Is4() {
+			c.FWMark = binary.BigEndian.Uint32(b[12:])
+		} else {
+			c.FWMark = binary.BigEndian.Uint32(b[:])
+		}
+	}
+	if server, multiport := k.ports.find(c); multiport {
+		fwd, ok = server.forward, true
+	}
+	if !ok {
+		fwd = conntable.FlagFwdGate // harmless: packets go to Dest unchanged
+	}
+	c.Flags |= fwd
+	switch {
+	case c.Template:
+		c.Flags |= conntable.FlagTemplate
+		c.Timeout = k.persist[withoutClient(&c.Key)]
+	default:
+		c.Timeout = stateTimeout(k.timeouts, c.Protocol, c.State)
+	}
+	if !CountsActive(c) {
+		c.Flags |= conntable.FlagInactive
+	}
+}
+
+// markOf returns the mark of the fwmark service that has c's real server. It
+// returns 0 if there is none, or if c may belong to a service on all ports or to FTP.
+// A real server's port 0 stands for the port that the client used.
+func (k *serviceIndex) markOf(c *conntable.Connection) uint32 {
+	if _, multiport := k.ports.find(c); multiport || c.Template {
+		return 0
+	}
+	if mark := k.marks[c.Dest]; mark != 0 {
+		return mark
+	}
+	anyPort := netip.AddrPortFrom(c.Dest.Addr(), 0)
+	if _, ok := k.forward[Target{Virtual: netip.AddrPortFrom(c.Virtual.Addr(), 0), Protocol: c.Protocol, Dest: anyPort}]; ok || c.Dest.Port() != c.Virtual.Port() {
+		return 0
+	}
+	return cmp.Or(k.marks[anyPort], k.persistentMarks[c.Dest.Addr()])
+}
