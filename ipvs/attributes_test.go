@@ -14,8 +14,8 @@ func FuzzDest(f *testing.F) {
 	if n := testing.AllocsPerRun(10, func() { got, _ = decodeDest(whole, unix.AF_INET) }); n > 0 || got != want {
 		f.Errorf("got %+v with %v allocations", got, n)
 	}
-	f.Add([]byte(whole))
-	f.Add([]byte(whole[:len(whole)-5]))
+	f.Add(whole)
+	f.Add(whole[:len(whole)-5])
 	f.Fuzz(func(t *testing.T, message []byte) {
 		d, err := decodeDest(message, unix.AF_INET)
 		if err != nil || !d.Addr.IsValid() {

@@ -5,10 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"net/netip"
 	"slices"
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"saru/internal/nl"
 )
 
 // An Op is a kind of Change.
@@ -82,7 +85,7 @@ func (c *Client) Apply(changes []Change) (refused map[int]error, err error) {
 	}
 	refused = map[int]error{}
 	const usualSize = 160 // of a message
-	batch := make(attributes, 0, usualSize*min(len(changes), changesAtOnce))
+	batch := make([]byte, 0, usualSize*min(len(changes), changesAtOnce))
 	closed := socket.Control(func(fd uintptr) {
 		for first := 0; first < len(changes) && err == nil; first += changesAtOnce {
 			batch = batch[:0]
@@ -132,63 +135,62 @@ func (c *Change) explain(errno unix.Errno) error {
 }
 
 // append appends c as a message: struct nlmsghdr, struct genlmsghdr, attributes.
-func (c *Change) append(b attributes, family uint16, seq uint32) attributes {
-	start := len(b)
-	b = append(b, make([]byte, unix.NLMSG_HDRLEN)...)
+func (c *Change) append(b []byte, family uint16, seq uint32) []byte {
+	b, start := nl.BeginMessage(b, nl.Header{Type: family, Flags: unix.NLM_F_REQUEST, Seq: seq})
 	b = append(b, byte(c.Op), familyVersion, 0, 0)
 	b = c.Service.append(b, c.Op == AddService || c.Op == SetService)
 	if c.Op.OnDest() {
 		b = c.Dest.append(b)
 	}
-	header := b[start:]
-	binary.NativeEndian.PutUint32(header, uint32(len(header)))
-	binary.NativeEndian.PutUint16(header[4:], family)
-	binary.NativeEndian.PutUint16(header[6:], unix.NLM_F_REQUEST)
-	binary.NativeEndian.PutUint32(header[8:], seq)
-	return b
+	return nl.EndMessage(b, start)
 }
 
-func (s *Service) append(b attributes, withSettings bool) attributes {
-	start := b.begin(attrService | unix.NLA_F_NESTED)
-	b.uint16(svcAF, s.Family)
+func (s *Service) append(b []byte, withSettings bool) []byte {
+	b, start := nl.BeginNested(b, attrService)
+	b = nl.AppendUint16(b, svcAF, s.Family)
 	if s.FWMark != 0 {
-		b.uint32(svcFWMark, s.FWMark)
+		b = nl.AppendUint32(b, svcFWMark, s.FWMark)
 	} else {
-		b.uint16(svcProtocol, uint16(s.Protocol))
-		b.address(svcAddr, s.Addr.Addr())
-		b.port(svcPort, s.Addr.Port())
+		b = nl.AppendUint16(b, svcProtocol, uint16(s.Protocol))
+		b = appendInetAddr(b, svcAddr, s.Addr.Addr())
+		b = nl.AppendPort(b, svcPort, s.Addr.Port())
 	}
 	if withSettings {
-		b.string(svcScheduler, s.Scheduler)
-		b.uint32(svcFlags, s.Flags&^ServiceHashed, math.MaxUint32) // the kernel sets that flag
-		b.uint32(svcTimeout, s.Timeout)
-		b.uint32(svcNetmask, s.Netmask)
+		b = nl.AppendString(b, svcScheduler, s.Scheduler)
+		b = nl.AppendUint32(b, svcFlags, s.Flags&^ServiceHashed, math.MaxUint32) // the kernel sets that flag
+		b = nl.AppendUint32(b, svcTimeout, s.Timeout)
+		b = nl.AppendUint32(b, svcNetmask, s.Netmask)
 		if s.PEName != "" {
-			b.string(svcPEName, s.PEName)
+			b = nl.AppendString(b, svcPEName, s.PEName)
 		}
 	}
-	b.end(start)
-	return b
+	return nl.EndAttr(b, start)
 }
 
-func (d *Dest) append(b attributes) attributes {
+func (d *Dest) append(b []byte) []byte {
 	family := uint16(unix.AF_INET)
 	if d.Addr.Addr().Is6() {
 		family = unix.AF_INET6
 	}
-	start := b.begin(attrDest | unix.NLA_F_NESTED)
-	b.uint16(destAF, family)
-	b.address(destAddr, d.Addr.Addr())
-	b.port(destPort, d.Addr.Port())
-	b.uint32(destFwd, d.Forward)
-	b.uint32(destWeight, d.Weight)
-	b.uint32(destUThresh, d.Upper)
-	b.uint32(destLThresh, d.Lower)
+	b, start := nl.BeginNested(b, attrDest)
+	b = nl.AppendUint16(b, destAF, family)
+	b = appendInetAddr(b, destAddr, d.Addr.Addr())
+	b = nl.AppendPort(b, destPort, d.Addr.Port())
+	b = nl.AppendUint32(b, destFwd, d.Forward)
+	b = nl.AppendUint32(b, destWeight, d.Weight)
+	b = nl.AppendUint32(b, destUThresh, d.Upper)
+	b = nl.AppendUint32(b, destLThresh, d.Lower)
 	if d.Tunnel != (Tunnel{}) {
-		b.bytes(destTunType, d.Tunnel.Type)
-		b.port(destTunPort, d.Tunnel.Port)
-		b.uint16(destTunFlags, d.Tunnel.Flags)
+		b = nl.AppendAttr(b, destTunType, d.Tunnel.Type)
+		b = nl.AppendPort(b, destTunPort, d.Tunnel.Port)
+		b = nl.AppendUint16(b, destTunFlags, d.Tunnel.Flags)
 	}
-	b.end(start)
-	return b
+	return nl.EndAttr(b, start)
+}
+
+// appendInetAddr appends an attribute that holds a union nf_inet_addr.
+func appendInetAddr(b []byte, typ uint16, a netip.Addr) []byte {
+	var union [16]byte
+	copy(union[:], a.AsSlice())
+	return nl.AppendAttr(b, typ, union[:]...)
 }

@@ -14,6 +14,8 @@ import (
 	"github.com/mdlayher/genetlink"
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
+
+	"saru/internal/nl"
 )
 
 // A Client talks to the kernel's IPVS over generic netlink, in the network
@@ -141,7 +143,7 @@ func (c *Client) Services() ([]Service, error) {
 			case svcAddr:
 				addr = ad.Bytes()
 			case svcPort:
-				port = bigEndian16(ad.Bytes())
+				port = nl.Value(ad.Bytes()).Port()
 			case svcFWMark:
 				s.FWMark = ad.Uint32()
 			case svcScheduler:
@@ -220,22 +222,22 @@ func (c *Client) Dests(s Service) ([]Dest, error) {
 
 // decodeDest returns the zero Dest for a message without one. It does not allocate:
 // all three daemons read the real servers again and again.
-func decodeDest(message attributes, family uint16) (Dest, error) {
-	var outer [attrDest + 1]value
-	var a [destTunFlags + 1]value
-	if !message.split(outer[:]) || !attributes(outer[attrDest]).split(a[:]) {
+func decodeDest(message []byte, family uint16) (Dest, error) {
+	var outer [attrDest + 1]nl.Value
+	var a [destTunFlags + 1]nl.Value
+	if !nl.IndexAttrs(message, outer[:]) || !nl.IndexAttrs(outer[attrDest], a[:]) {
 		return Dest{}, errors.New("malformed attributes")
 	}
 	if outer[attrDest] == nil {
 		return Dest{}, nil
 	}
-	addr, err := address(cmp.Or(a[destAF].uint16(), family), a[destAddr])
+	addr, err := address(cmp.Or(a[destAF].Uint16(), family), a[destAddr])
 	return Dest{
-		Addr:    netip.AddrPortFrom(addr, bigEndian16(a[destPort])),
-		Forward: a[destFwd].uint32(), Weight: a[destWeight].uint32(),
-		Upper: a[destUThresh].uint32(), Lower: a[destLThresh].uint32(),
-		Active: a[destActive].uint32(), Inactive: a[destInactive].uint32(), Persisted: a[destPersist].uint32(),
-		Tunnel: Tunnel{Type: a[destTunType].padded()[0], Port: bigEndian16(a[destTunPort]), Flags: a[destTunFlags].uint16()},
+		Addr:    netip.AddrPortFrom(addr, a[destPort].Port()),
+		Forward: a[destFwd].Uint32(), Weight: a[destWeight].Uint32(),
+		Upper: a[destUThresh].Uint32(), Lower: a[destLThresh].Uint32(),
+		Active: a[destActive].Uint32(), Inactive: a[destInactive].Uint32(), Persisted: a[destPersist].Uint32(),
+		Tunnel: Tunnel{Type: a[destTunType].Uint8(), Port: a[destTunPort].Port(), Flags: a[destTunFlags].Uint16()},
 	}, err
 }
 
@@ -443,11 +445,4 @@ func address(family uint16, b []byte) (netip.Addr, error) {
 	}
 	a, _ := netip.AddrFromSlice(b[:n])
 	return a, nil
-}
-
-func bigEndian16(b []byte) uint16 {
-	if len(b) < 2 {
-		return 0
-	}
-	return binary.BigEndian.Uint16(b)
 }

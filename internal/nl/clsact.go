@@ -1,11 +1,3 @@
-// Package clsact attaches saru's BPF programs to an interface's ingress, as filters of
-// the clsact qdisc. They outlive the process.
-//
-// What must hold:
-//
-//   - other people's filters stay as they are;
-//   - the qdisc is removed with the last filter if saru added it, even in an earlier
-//     run. The filters' names record that.
 package nl
 
 import (
@@ -18,41 +10,54 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// This file attaches saru's BPF programs to an interface's ingress, as filters of the
+// clsact qdisc. The filters outlive the process.
+//
+// What must hold:
+//
+//   - Other programs' filters stay as they are.
+//   - The qdisc is removed with the last filter if saru added it, even in an earlier
+//     run. The filters' names record that.
+
 // A filter is named "saru-fence", or "saru-fence-hook" if saru added the qdisc.
 const (
 	namePrefix = "saru-"
 	hookSuffix = "-hook"
 )
 
-// A IngressKind is a program of which each share can have one on an interface.
+// An IngressKind is a program of which each share can have one on an interface.
 type IngressKind struct {
-	Name     string // "fence"
-	Priority uint16 // of share 0; lower ones run first
+	// Name is a part of the filter's name, such as "fence".
+	Name string
+	// Priority is the filter's priority for share 0. Lower priorities run first.
+	Priority uint16
 }
 
-// A IngressFilter is the place of one share's program on one interface.
+// An IngressFilter is the place of one share's program on one interface.
 type IngressFilter struct {
 	handle   *netlink.Handle
 	link     netlink.Link
 	name     string
 	priority uint16
-	number   uint32 // its handle within the priority, which others may share; 0 lets the kernel choose
-	ourQdisc bool
+	// filterHandle identifies the filter within its priority, which other filters may
+	// share. With 0 the kernel chooses a handle.
+	filterHandle uint32
+	ownsQdisc    bool
 }
 
-// On returns the place of a share's program. The Filter uses h, and does not close it.
+// On returns the place of a share's program. The filter uses h, and does not close it.
 func (k IngressKind) On(h *netlink.Handle, link netlink.Link, share int) *IngressFilter {
 	return &IngressFilter{handle: h, link: link, name: namePrefix + k.Name, priority: k.Priority + uint16(share)}
 }
 
 // Attach puts the program with descriptor fd in place, and replaces an earlier one.
 func (f *IngressFilter) Attach(fd int) error {
-	if _, err := f.Program(); err != nil { // learns whose qdisc it is
+	if _, err := f.Program(); err != nil { // This call also sets ownsQdisc.
 		return err
 	}
 	switch err := f.handle.QdiscAdd(f.qdisc()); {
 	case err == nil:
-		f.ourQdisc = true
+		f.ownsQdisc = true
 	case !errors.Is(err, unix.EEXIST):
 		return fmt.Errorf("traffic control on %s: %w; the kernel needs CONFIG_NET_SCH_INGRESS", f.device(), err)
 	}
@@ -65,12 +70,12 @@ func (f *IngressFilter) Attach(fd int) error {
 // Program returns the kernel's ID of the attached program, or 0 if there is none.
 func (f *IngressFilter) Program() (id int, err error) {
 	all, err := f.list(netlink.HANDLE_MIN_INGRESS)
-	f.number = 0
+	f.filterHandle = 0
 	for _, other := range all {
 		if bpf, ok := other.(*netlink.BpfFilter); ok && strings.HasPrefix(bpf.Name, namePrefix) {
-			f.ourQdisc = f.ourQdisc || strings.HasSuffix(bpf.Name, hookSuffix)
+			f.ownsQdisc = f.ownsQdisc || strings.HasSuffix(bpf.Name, hookSuffix)
 			if bpf.Priority == f.priority {
-				id, f.number = bpf.Id, bpf.Handle
+				id, f.filterHandle = bpf.Id, bpf.Handle
 			}
 		}
 	}
@@ -93,11 +98,11 @@ func (f *IngressFilter) Detach() error {
 		return err
 	}
 	if id != 0 {
-		if err := f.handle.FilterDel(f.filter(0)); err != nil && !absent(err) {
+		if err := f.handle.FilterDel(f.filter(0)); err != nil && !isGoneError(err) {
 			return fmt.Errorf("remove the filter from %s: %w", f.device(), err)
 		}
 	}
-	if !f.ourQdisc {
+	if !f.ownsQdisc {
 		return nil
 	}
 	for _, parent := range []uint32{netlink.HANDLE_MIN_INGRESS, netlink.HANDLE_MIN_EGRESS} {
@@ -105,7 +110,7 @@ func (f *IngressFilter) Detach() error {
 			return err
 		}
 	}
-	if err := f.handle.QdiscDel(f.qdisc()); err != nil && !absent(err) {
+	if err := f.handle.QdiscDel(f.qdisc()); err != nil && !isGoneError(err) {
 		return fmt.Errorf("remove traffic control from %s: %w", f.device(), err)
 	}
 	return nil
@@ -127,7 +132,7 @@ func (k IngressKind) Tidy(needed func(device string, share int) bool) (removed [
 	for _, link := range links {
 		all, err := k.On(h, link, 0).list(netlink.HANDLE_MIN_INGRESS)
 		errs = append(errs, err)
-		for _, f := range slices.DeleteFunc(all, k.foreign) {
+		for _, f := range slices.DeleteFunc(all, k.isForeign) {
 			device, share := link.Attrs().Name, int(f.Attrs().Priority-k.Priority)
 			if needed(device, share) {
 				continue
@@ -142,7 +147,7 @@ func (k IngressKind) Tidy(needed func(device string, share int) bool) (removed [
 	return removed, errors.Join(errs...)
 }
 
-func (k IngressKind) foreign(f netlink.Filter) bool {
+func (k IngressKind) isForeign(f netlink.Filter) bool {
 	bpf, ok := f.(*netlink.BpfFilter)
 	return !ok || strings.TrimSuffix(bpf.Name, hookSuffix) != namePrefix+k.Name
 }
@@ -158,12 +163,12 @@ func (f *IngressFilter) qdisc() netlink.Qdisc {
 
 func (f *IngressFilter) filter(fd int) *netlink.BpfFilter {
 	name := f.name
-	if f.ourQdisc {
+	if f.ownsQdisc {
 		name += hookSuffix
 	}
 	return &netlink.BpfFilter{
 		FilterAttrs: netlink.FilterAttrs{
-			LinkIndex: f.link.Attrs().Index, Parent: netlink.HANDLE_MIN_INGRESS, Handle: f.number, Protocol: unix.ETH_P_ALL, Priority: f.priority,
+			LinkIndex: f.link.Attrs().Index, Parent: netlink.HANDLE_MIN_INGRESS, Handle: f.filterHandle, Protocol: unix.ETH_P_ALL, Priority: f.priority,
 		},
 		Fd: fd, Name: name, DirectAction: true,
 	}
@@ -171,13 +176,13 @@ func (f *IngressFilter) filter(fd int) *netlink.BpfFilter {
 
 func (f *IngressFilter) list(parent uint32) ([]netlink.Filter, error) {
 	all, err := ListConsistently(func() ([]netlink.Filter, error) { return f.handle.FilterList(f.link, parent) })
-	if err != nil && !absent(err) {
+	if err != nil && !isGoneError(err) {
 		return nil, fmt.Errorf("list the filters of %s: %w", f.device(), err)
 	}
 	return all, nil
 }
 
-// absent reports whether err says that the filter, the qdisc or the interface is gone.
-func absent(err error) bool {
+// isGoneError reports whether err says that the filter, the qdisc or the interface is gone.
+func isGoneError(err error) bool {
 	return errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENODEV)
 }

@@ -1,9 +1,3 @@
-// Package listing reads the kernel's lists of links, addresses and routes while
-// others change them.
-//
-// The kernel sends a long list in parts. After a change between two parts it marks the
-// list as interrupted: an entry may be missing or repeated. That is common on hosts of
-// containers, and no reason to fail.
 package nl
 
 import (
@@ -12,13 +6,17 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// readings is how often an interrupted list is read.
-const readings = 10
+// maxListAttempts is how often an interrupted list is read.
+const maxListAttempts = 10
 
-// ListConsistently reads a list until it is not interrupted. After a few attempts it returns the
-// last reading, which nearly always has the unchanged entries.
+// ListConsistently calls list until the kernel does not interrupt it. After a few
+// attempts it returns the last result, which nearly always has the unchanged entries.
+//
+// The kernel sends a long list of links, addresses or routes in parts. After a change
+// between two parts it marks the list as interrupted: an entry may be missing or
+// repeated. That is common on hosts of containers, and no reason to fail.
 func ListConsistently[T any](list func() ([]T, error)) (all []T, err error) {
-	for range readings {
+	for range maxListAttempts {
 		if all, err = list(); !errors.Is(err, netlink.ErrDumpInterrupted) {
 			return all, err
 		}

@@ -8,17 +8,17 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-func TestWhole(t *testing.T) {
+func TestInterruptedListIsReadAgain(t *testing.T) {
 	refused := errors.New("refused")
 	for what, c := range map[string]struct {
-		answers []error // of the readings; then the list is always interrupted
+		answers []error // Each call returns one. Later calls are always interrupted.
 		want    []int
 		err     error
 	}{
 		"at once":           {[]error{nil}, []int{1}, nil},
 		"interrupted twice": {[]error{netlink.ErrDumpInterrupted, netlink.ErrDumpInterrupted, nil}, []int{3}, nil},
 		"refused":           {[]error{netlink.ErrDumpInterrupted, refused}, []int{2}, refused},
-		"always":            {nil, []int{readings}, nil},
+		"always":            {nil, []int{maxListAttempts}, nil},
 	} {
 		n := 0
 		got, err := ListConsistently(func() ([]int, error) {

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/conntable"
+	"saru/internal/nl"
 )
 
 // ErrNotLoaded is wrapped by errors that mean that the module is not loaded.
@@ -69,7 +70,7 @@ func (f family) present() error {
 		return err
 	}
 	defer s.close()
-	err = s.send(ctrlID, unix.NLM_F_ACK, ctrlGetFamily, appendU16(nil, ctrlAttrFamilyID, f.id))
+	err = s.send(ctrlID, unix.NLM_F_ACK, ctrlGetFamily, nl.AppendUint16(nil, ctrlAttrFamilyID, f.id))
 	if err == nil {
 		err = s.answers(func([]byte) error { return nil })
 	}
@@ -204,19 +205,19 @@ func (f Filter) attrs() []byte {
 	}
 	return nested(nil, attrConn, func(b []byte) []byte {
 		if f.Protocol != 0 {
-			b = appendAttr(b, connProtocol, f.Protocol)
+			b = nl.AppendAttr(b, connProtocol, f.Protocol)
 		}
 		if f.Virtual.Addr().IsValid() {
-			b = appendAttr(b, connVAddr, f.Virtual.Addr().AsSlice()...)
+			b = nl.AppendAttr(b, connVAddr, f.Virtual.Addr().AsSlice()...)
 		}
 		if f.Virtual.Port() != 0 {
-			b = appendPort(b, connVPort, f.Virtual.Port())
+			b = nl.AppendPort(b, connVPort, f.Virtual.Port())
 		}
 		if f.Dest.Addr().IsValid() {
-			b = appendAttr(b, connDAddr, f.Dest.Addr().AsSlice()...)
+			b = nl.AppendAttr(b, connDAddr, f.Dest.Addr().AsSlice()...)
 		}
 		if f.Dest.Port() != 0 {
-			b = appendPort(b, connDPort, f.Dest.Port())
+			b = nl.AppendPort(b, connDPort, f.Dest.Port())
 		}
 		return b
 	})
@@ -301,7 +302,7 @@ func appendExpect(b []byte, ch *Change) []byte {
 	if ch.Expect == nil {
 		return b
 	}
-	return appendU32(b, connExpectPkts, *ch.Expect)
+	return nl.AppendUint32(b, connExpectPkts, *ch.Expect)
 }
 
 // each sends changes in batches, and collects the results.
@@ -346,9 +347,9 @@ func check(c *conntable.Connection) error {
 func appendResults(dst []Result, attrs []byte) ([]Result, int, error) {
 	n := 0
 	for len(attrs) > 0 {
-		kind, v, rest, err := nextAttr(attrs)
-		if err != nil {
-			return dst, n, err
+		kind, v, rest, ok := nl.CutAttr(attrs)
+		if !ok {
+			return dst, n, malformed("attribute list", len(attrs))
 		}
 		attrs = rest
 		if kind != attrResults {
@@ -396,21 +397,21 @@ func (s *Stats) decode(attrs []byte) error {
 		&s.Connections, &s.TableSize,
 	}
 	for len(attrs) > 0 {
-		kind, v, rest, err := nextAttr(attrs)
-		if err != nil {
-			return err
+		kind, v, rest, ok := nl.CutAttr(attrs)
+		if !ok {
+			return malformed("attribute list", len(attrs))
 		}
 		attrs = rest
 		if kind != attrStats {
 			continue
 		}
 		for len(v) > 0 {
-			kind, value, more, err := nextAttr(v)
-			if err != nil {
-				return err
+			kind, value, more, ok := nl.CutAttr(v)
+			if !ok {
+				return malformed("attribute list", len(v))
 			}
 			v = more
-			if kind < 2 || kind >= 2+len(fields) {
+			if kind < 2 || int(kind) >= 2+len(fields) {
 				continue
 			}
 			if len(value) != 8 {

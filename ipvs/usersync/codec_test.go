@@ -14,28 +14,29 @@ import (
 	"pgregory.net/rapid"
 
 	"saru/conntable"
+	"saru/internal/nl"
 )
 
 // put is a CONN as the module writes it, for the connection of a Change.
-func put(ch *Change, kind Kind, stamp, cookie uint64, flag ...int) []byte {
+func put(ch *Change, kind Kind, stamp, cookie uint64, flag ...uint16) []byte {
 	return nested(nil, attrConn, func(b []byte) []byte {
 		if kind != KindNone {
-			b = appendAttr(b, connKind, byte(kind))
+			b = nl.AppendAttr(b, connKind, byte(kind))
 		}
-		b = appendAttr(b, connStamp, native.AppendUint64(nil, stamp)...)
-		b = appendAttr(b, connCookie, native.AppendUint64(nil, cookie)...)
+		b = nl.AppendAttr(b, connStamp, native.AppendUint64(nil, stamp)...)
+		b = nl.AppendAttr(b, connCookie, native.AppendUint64(nil, cookie)...)
 		b = appendState(appendDest(appendKey(b, ch.Connection), ch.Dest), ch)
 		for _, f := range flag {
-			b = appendAttr(b, f)
+			b = nl.AppendAttr(b, f)
 		}
 		return b
 	})
 }
 
 func head(cpu uint32, seq, dropped uint64) []byte {
-	b := appendU32(nil, attrCPU, cpu)
-	b = appendAttr(b, attrSeq, native.AppendUint64(nil, seq)...)
-	return appendAttr(b, attrDropped, native.AppendUint64(nil, dropped)...)
+	b := nl.AppendUint32(nil, attrCPU, cpu)
+	b = nl.AppendAttr(b, attrSeq, native.AppendUint64(nil, seq)...)
+	return nl.AppendAttr(b, attrDropped, native.AppendUint64(nil, dropped)...)
 }
 
 func sample() *Change {
@@ -134,24 +135,24 @@ func TestRoundTrip(t *testing.T) {
 
 func TestMalformedEvents(t *testing.T) {
 	good := func() []byte { return put(sample(), KindNew, 10, 11) }
-	without := func(skip int) []byte {
-		_, v, _, _ := nextAttr(good())
+	without := func(skip uint16) []byte {
+		_, v, _, _ := nl.CutAttr(good())
 		return nested(nil, attrConn, func(b []byte) []byte {
 			for len(v) > 0 {
-				kind, value, rest, err := nextAttr(v)
-				if err != nil {
-					t.Fatal(err)
+				kind, value, rest, ok := nl.CutAttr(v)
+				if !ok {
+					t.Fatalf("malformed attributes %x", v)
 				}
 				if kind != skip {
-					b = appendAttr(b, kind, value...)
+					b = nl.AppendAttr(b, kind, value...)
 				}
 				v = rest
 			}
 			return b
 		})
 	}
-	with := func(kind int, value ...byte) []byte {
-		return AppendNested(good(), appendAttr(nil, kind, value...))
+	with := func(kind uint16, value ...byte) []byte {
+		return AppendNested(good(), nl.AppendAttr(nil, kind, value...))
 	}
 	for name, body := range map[string][]byte{
 		"no head":                 {},
@@ -214,13 +215,13 @@ func TestLost(t *testing.T) {
 		{message(40, cmdEvents, append(head(0, 8, 0), one...)), 1, 1}, // 7 is missing
 		{message(40, cmdEvents, head(0, 9, 3)), 0, 1},                 // three dropped
 		{message(40, cmdEvents, append(head(0, 10, 3), one...)), 1, 0},
-		{message(40, cmdEvents, append(head(2, 1, 9), one...)), 1, 1},                   // dropped, perhaps before us
-		{message(40, cmdEvents, one), 1, 1},                                             // no head
-		{append(message(40, cmdEvents, head(0, 11, 3)), 1, 2, 3), 0, 1},                 // rubbish behind
-		{message(ctrlID, ctrlDelFamily, appendU16(nil, ctrlAttrFamilyID, 41)), 0, 0},    // another's end
-		{message(ctrlID, 1 /* new */, appendU16(nil, ctrlAttrFamilyID, 40)), 0, 0},      // not the end
-		{message(40, cmdEvents, append(append(head(0, 12, 3), one...), one...)), 2, 0},  // two at once
-		{append(message(40, cmdEvents, head(0, 13, 3)), message(40, 99, nil)...), 0, 0}, // unknown command
+		{message(40, cmdEvents, append(head(2, 1, 9), one...)), 1, 1},                      // dropped, perhaps before us
+		{message(40, cmdEvents, one), 1, 1},                                                // no head
+		{append(message(40, cmdEvents, head(0, 11, 3)), 1, 2, 3), 0, 1},                    // rubbish behind
+		{message(ctrlID, ctrlDelFamily, nl.AppendUint16(nil, ctrlAttrFamilyID, 41)), 0, 0}, // another's end
+		{message(ctrlID, 1 /* new */, nl.AppendUint16(nil, ctrlAttrFamilyID, 40)), 0, 0},   // not the end
+		{message(40, cmdEvents, append(append(head(0, 12, 3), one...), one...)), 2, 0},     // two at once
+		{append(message(40, cmdEvents, head(0, 13, 3)), message(40, 99, nil)...), 0, 0},    // unknown command
 	} {
 		events, lost = 0, 0
 		if err := l.messages(step.msg); err != nil {
@@ -230,7 +231,7 @@ func TestLost(t *testing.T) {
 			t.Errorf("step %d: %d events, %d losses, want %d and %d", i, events, lost, step.events, step.lost)
 		}
 	}
-	err := l.messages(message(ctrlID, ctrlDelFamily, appendU16(nil, ctrlAttrFamilyID, 40)))
+	err := l.messages(message(ctrlID, ctrlDelFamily, nl.AppendUint16(nil, ctrlAttrFamilyID, 40)))
 	if !errors.Is(err, ErrNotLoaded) {
 		t.Errorf("the family's end: %v", err)
 	}
@@ -242,7 +243,7 @@ func TestResults(t *testing.T) {
 	for _, r := range []int32{3, 2, 0, -int32(busy)} {
 		v = native.AppendUint32(v, uint32(r))
 	}
-	got, n, err := appendResults(nil, appendAttr(nil, attrResults, v...))
+	got, n, err := appendResults(nil, nl.AppendAttr(nil, attrResults, v...))
 	if err != nil || n != 4 {
 		t.Fatalf("%d results, %v", n, err)
 	}
@@ -251,7 +252,7 @@ func TestResults(t *testing.T) {
 			t.Errorf("result %d: %s, want %s", i, s, want)
 		}
 	}
-	if _, _, err := appendResults(nil, appendAttr(nil, attrResults, 1, 2, 3)); !errors.Is(err, ErrMalformed) {
+	if _, _, err := appendResults(nil, nl.AppendAttr(nil, attrResults, 1, 2, 3)); !errors.Is(err, ErrMalformed) {
 		t.Errorf("three bytes: %v", err)
 	}
 }
@@ -263,15 +264,15 @@ func FuzzNetlink(f *testing.F) {
 		b = native.AppendUint16(native.AppendUint16(b, kind), 0)
 		return append(append(b, make([]byte, 8)...), body...)
 	}
-	name := appendAttr([]byte{ctrlNewFamily, 1, 0, 0}, ctrlAttrFamilyName, append([]byte(Family), 0)...)
-	counters := nested([]byte{0, 0, 0, 0}, attrStats, func(b []byte) []byte { return appendAttr(b, 2, 1, 2, 3, 4, 5, 6, 7, 8) })
+	name := nl.AppendAttr([]byte{ctrlNewFamily, 1, 0, 0}, ctrlAttrFamilyName, append([]byte(Family), 0)...)
+	counters := nested([]byte{0, 0, 0, 0}, attrStats, func(b []byte) []byte { return nl.AppendAttr(b, 2, 1, 2, 3, 4, 5, 6, 7, 8) })
 	f.Add(append(message(ctrlID, name...), message(ctrlID, counters...)...))
-	f.Add(message(ctrlID, appendAttr([]byte{0, 0, 0, 0}, attrResults, 1, 0, 0, 0)...))
+	f.Add(message(ctrlID, nl.AppendAttr([]byte{0, 0, 0, 0}, attrResults, 1, 0, 0, 0)...))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		present(b, false)
 		for len(b) > 0 {
-			_, body, rest, err := nextMessage(b)
-			if err != nil {
+			_, body, rest, ok := nl.CutMessage(b)
+			if !ok {
 				return
 			}
 			if len(rest) >= len(b) || len(body)+unix.SizeofNlMsghdr > len(b) {
@@ -316,7 +317,7 @@ func FuzzEvents(f *testing.F) {
 		_, _, _ = appendResults(nil, msg)
 		l := Listener{streams: map[uint32]stream{}, handler: Handler{Event: func(*Record) {}, Lost: func(error) {}}}
 		_ = l.messages(msg)
-		if h, body, _, err := nextMessage(msg); err == nil {
+		if h, body, _, ok := nl.CutMessage(msg); ok {
 			_ = status(h, body)
 		}
 	})
@@ -372,8 +373,8 @@ func controlMessage(came bool, name string) []byte {
 	if came {
 		cmd = ctrlNewFamily
 	}
-	attrs := appendU16(nil, ctrlAttrFamilyID, 30)
-	attrs = appendAttr(attrs, ctrlAttrFamilyName, append([]byte(name), 0)...)
+	attrs := nl.AppendUint16(nil, ctrlAttrFamilyID, 30)
+	attrs = nl.AppendAttr(attrs, ctrlAttrFamilyName, append([]byte(name), 0)...)
 	const head = 16
 	b := native.AppendUint32(nil, uint32(head+genlHeader+len(attrs)))
 	b = native.AppendUint16(b, ctrlID)

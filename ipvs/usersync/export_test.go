@@ -1,6 +1,10 @@
 package usersync
 
-import "golang.org/x/sys/unix"
+import (
+	"golang.org/x/sys/unix"
+
+	"saru/internal/nl"
+)
 
 // Send sends any request and returns its error, for tests of the module's
 // checks.
@@ -22,7 +26,7 @@ func ChangeAttrs(ch *Change) []byte {
 
 // AppendRaw appends an attribute to attrs.
 func AppendRaw(attrs []byte, kind int, value ...byte) []byte {
-	return appendAttr(attrs, kind, value...)
+	return nl.AppendAttr(attrs, uint16(kind), value...)
 }
 
 // AppendNested puts more into the nest that is all of attrs.

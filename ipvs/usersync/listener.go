@@ -7,6 +7,8 @@ import (
 	"os"
 
 	"golang.org/x/sys/unix"
+
+	"saru/internal/nl"
 )
 
 // A Handler receives a Listener's events, on the goroutine of its Run.
@@ -135,9 +137,9 @@ func (l *Listener) overran(err error) {
 
 func (l *Listener) messages(b []byte) error {
 	for len(b) > 0 {
-		h, body, rest, err := nextMessage(b)
-		if err != nil {
-			l.handler.Lost(err)
+		h, body, rest, ok := nl.CutMessage(b)
+		if !ok {
+			l.handler.Lost(malformed("netlink message list", len(b)))
 			return nil
 		}
 		b = rest
@@ -146,9 +148,9 @@ func (l *Listener) messages(b []byte) error {
 		}
 		cmd, attrs := body[0], body[genlHeader:]
 		switch {
-		case h.kind == ctrlID && cmd == ctrlDelFamily && l.ours(attrs):
+		case h.Type == ctrlID && cmd == ctrlDelFamily && l.ours(attrs):
 			return fmt.Errorf("listen for events: %w", ErrNotLoaded)
-		case h.kind == l.family.id && cmd == cmdEvents:
+		case h.Type == l.family.id && cmd == cmdEvents:
 			l.batch(attrs)
 		}
 	}
@@ -157,7 +159,7 @@ func (l *Listener) messages(b []byte) error {
 
 // ours says whether a message of the controller is about our family.
 func (l *Listener) ours(attrs []byte) bool {
-	id := attrOf(attrs, ctrlAttrFamilyID)
+	id := nl.FindAttr(attrs, ctrlAttrFamilyID)
 	return len(id) == 2 && native.Uint16(id) == l.family.id
 }
 

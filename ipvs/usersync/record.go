@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"saru/conntable"
+	"saru/internal/nl"
 )
 
 // A Kind classifies an event.
@@ -61,41 +62,8 @@ func malformed(what string, n int) error {
 
 var native = binary.NativeEndian
 
-const (
-	attrHeader  = 4
-	genlHeader  = 4
-	attrTypeMax = 0x3fff // without the flags for nests and byte order
-)
-
-func align(n int) int { return (n + 3) &^ 3 }
-
-// attrOf returns the first attribute of a kind, or nil.
-func attrOf(attrs []byte, want int) []byte {
-	for len(attrs) > 0 {
-		kind, v, rest, err := nextAttr(attrs)
-		if err != nil {
-			return nil
-		}
-		if kind == want {
-			return v
-		}
-		attrs = rest
-	}
-	return nil
-}
-
-// nextAttr cuts the first attribute off b.
-func nextAttr(b []byte) (kind int, value, rest []byte, err error) {
-	if len(b) < attrHeader {
-		return 0, nil, nil, malformed("attribute", len(b))
-	}
-	n := int(native.Uint16(b))
-	if n < attrHeader || n > len(b) {
-		return 0, nil, nil, malformed("attribute", n)
-	}
-	kind = int(native.Uint16(b[2:])) & attrTypeMax
-	return kind, b[attrHeader:n], b[min(align(n), len(b)):], nil
-}
+// genlHeader is the size of struct genlmsghdr.
+const genlHeader = 4
 
 // A decoder decodes messages without allocating. It is not safe for
 // concurrent use.
@@ -110,9 +78,9 @@ func (d *decoder) events(b []byte, fn func(*Record)) (Batch, error) {
 	var batch Batch
 	seen := 0
 	for len(b) > 0 {
-		kind, v, rest, err := nextAttr(b)
-		if err != nil {
-			return batch, err
+		kind, v, rest, ok := nl.CutAttr(b)
+		if !ok {
+			return batch, malformed("attribute list", len(b))
 		}
 		b = rest
 		switch kind {
@@ -152,9 +120,9 @@ func (d *decoder) events(b []byte, fn func(*Record)) (Batch, error) {
 // conn decodes a message that describes one entry.
 func (d *decoder) conn(b []byte) (*Record, error) {
 	for len(b) > 0 {
-		kind, v, rest, err := nextAttr(b)
-		if err != nil {
-			return nil, err
+		kind, v, rest, ok := nl.CutAttr(b)
+		if !ok {
+			return nil, malformed("attribute list", len(b))
 		}
 		b = rest
 		if kind == attrConn {
@@ -183,9 +151,9 @@ func (d *decoder) record(b []byte) error {
 	d.rec = Record{}
 	var p parts
 	for len(b) > 0 {
-		kind, v, rest, err := nextAttr(b)
-		if err != nil {
-			return err
+		kind, v, rest, ok := nl.CutAttr(b)
+		if !ok {
+			return malformed("attribute list", len(b))
 		}
 		b = rest
 		if want := connSize(kind); want >= 0 && len(v) != want {
@@ -202,7 +170,7 @@ func (d *decoder) record(b []byte) error {
 }
 
 // connSize is how long an attribute must be, or -1.
-func connSize(kind int) int {
+func connSize(kind uint16) int {
 	switch kind {
 	case connProtocol, connKind:
 		return 1
@@ -220,7 +188,7 @@ func connSize(kind int) int {
 	return -1
 }
 
-func (d *decoder) attr(p *parts, kind int, v []byte) (err error) {
+func (d *decoder) attr(p *parts, kind uint16, v []byte) (err error) {
 	r := &d.rec
 	switch kind {
 	case connProtocol:
@@ -310,77 +278,51 @@ func (d *decoder) finish(p *parts) error {
 	return nil
 }
 
-// appendAttr appends the head of an attribute and the value, padded.
-func appendAttr(b []byte, kind int, value ...byte) []byte {
-	b = native.AppendUint16(b, uint16(attrHeader+len(value)))
-	b = native.AppendUint16(b, uint16(kind))
-	b = append(b, value...)
-	return append(b, make([]byte, align(len(value))-len(value))...)
-}
-
-func appendU16(b []byte, kind int, v uint16) []byte {
-	return appendAttr(b, kind, native.AppendUint16(nil, v)...)
-}
-
-func appendU32(b []byte, kind int, v uint32) []byte {
-	return appendAttr(b, kind, native.AppendUint32(nil, v)...)
-}
-
-func appendPort(b []byte, kind int, v uint16) []byte {
-	return appendAttr(b, kind, binary.BigEndian.AppendUint16(nil, v)...)
-}
-
 // nested appends a nest that fn fills.
-func nested(b []byte, kind int, fn func([]byte) []byte) []byte {
-	at := len(b)
-	b = fn(appendAttr(b, kind|0x8000)) // NLA_F_NESTED
-	native.PutUint16(b[at:], uint16(len(b)-at))
-	return b
+func nested(b []byte, kind uint16, fn func([]byte) []byte) []byte {
+	b, start := nl.BeginNested(b, kind)
+	return nl.EndAttr(fn(b), start)
 }
 
 // appendKey appends the attributes that identify c.
 func appendKey(b []byte, c *conntable.Connection) []byte {
-	b = appendAttr(b, connProtocol, c.Protocol)
-	b = appendAttr(b, connCAddr, c.Client.Addr().AsSlice()...)
-	b = appendPort(b, connCPort, c.Client.Port())
-	b = appendAttr(b, connVAddr, c.Virtual.Addr().AsSlice()...)
-	b = appendPort(b, connVPort, c.Virtual.Port())
+	b = nl.AppendAttr(b, connProtocol, c.Protocol)
+	b = nl.AppendAttr(b, connCAddr, c.Client.Addr().AsSlice()...)
+	b = nl.AppendPort(b, connCPort, c.Client.Port())
+	b = nl.AppendAttr(b, connVAddr, c.Virtual.Addr().AsSlice()...)
+	b = nl.AppendPort(b, connVPort, c.Virtual.Port())
 	flags := c.Flags &^ conntable.FlagTemplate
 	if c.Template {
 		flags |= conntable.FlagTemplate
 	}
-	b = appendU32(b, connFlags, flags)
+	b = nl.AppendUint32(b, connFlags, flags)
 	if len(c.PEData) > 0 {
-		b = appendAttr(b, connPEName, append([]byte(c.PEName), 0)...)
-		b = appendAttr(b, connPEData, c.PEData...)
+		b = nl.AppendString(b, connPEName, c.PEName)
+		b = nl.AppendAttr(b, connPEData, c.PEData...)
 	}
 	return b
 }
 
 func appendDest(b []byte, dest netip.AddrPort) []byte {
-	b = appendAttr(b, connDAddr, dest.Addr().AsSlice()...)
-	return appendPort(b, connDPort, dest.Port())
+	b = nl.AppendAttr(b, connDAddr, dest.Addr().AsSlice()...)
+	return nl.AppendPort(b, connDPort, dest.Port())
 }
 
 // appendState appends a Change's other attributes.
 func appendState(b []byte, ch *Change) []byte {
-	b = appendU16(b, connState, ch.State)
-	b = appendU32(b, connTimeout, inMilliseconds(ch.Timeout))
+	b = nl.AppendUint16(b, connState, ch.State)
+	b = nl.AppendUint32(b, connTimeout, inMilliseconds(ch.Timeout))
 	if ch.FWMark != 0 {
-		b = appendU32(b, connFWMark, ch.FWMark)
+		b = nl.AppendUint32(b, connFWMark, ch.FWMark)
 	}
 	if ch.Remaining > 0 {
-		b = appendU32(b, connRemaining, inMilliseconds(ch.Remaining))
+		b = nl.AppendUint32(b, connRemaining, inMilliseconds(ch.Remaining))
 	}
 	if ch.Packets != nil {
-		b = appendU32(b, connPkts, *ch.Packets)
+		b = nl.AppendUint32(b, connPkts, *ch.Packets)
 	}
 	if s := ch.Seq; s != nil {
-		var v []byte
-		for _, w := range []uint32{s.In.Init, s.In.Delta, s.In.Prev, s.Out.Init, s.Out.Delta, s.Out.Prev} {
-			v = native.AppendUint32(v, w)
-		}
-		b = appendAttr(b, connSeq, v...)
+		b = nl.AppendUint32(b, connSeq, s.In.Init, s.In.Delta, s.In.Prev, s.Out.Init, s.Out.Delta, s.Out.Prev)
 	}
 	return b
 }

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"saru/internal/nl"
 )
 
 // bufSize holds the largest message that the kernel sends at once: 32 KiB of
@@ -110,37 +112,13 @@ func (s *socket) next(wait bool) (b []byte, more bool, err error) {
 	return s.buf[:s.n], true, nil
 }
 
-// header is the head of one netlink message.
-type header struct {
-	kind, flags uint16
-	seq         uint32
-}
-
-// nextMessage cuts the first message off b.
-func nextMessage(b []byte) (h header, body, rest []byte, err error) {
-	if len(b) < unix.SizeofNlMsghdr {
-		return h, nil, nil, malformed("netlink message", len(b))
-	}
-	n := int(native.Uint32(b))
-	if n < unix.SizeofNlMsghdr || n > len(b) {
-		return h, nil, nil, malformed("netlink message", n)
-	}
-	h = header{native.Uint16(b[4:]), native.Uint16(b[6:]), native.Uint32(b[8:])}
-	return h, b[unix.SizeofNlMsghdr:n], b[min(align(n), len(b)):], nil
-}
-
 // send sends one request.
 func (s *socket) send(family uint16, flags uint16, cmd uint8, attrs []byte) error {
 	s.seq++
-	n := unix.SizeofNlMsghdr + genlHeader + len(attrs)
-	b := make([]byte, 0, n)
-	b = native.AppendUint32(b, uint32(n))
-	b = native.AppendUint16(b, family)
-	b = native.AppendUint16(b, unix.NLM_F_REQUEST|flags)
-	b = native.AppendUint32(b, s.seq)
-	b = native.AppendUint32(b, 0)
+	b := make([]byte, 0, unix.SizeofNlMsghdr+genlHeader+len(attrs))
+	b, start := nl.BeginMessage(b, nl.Header{Type: family, Flags: unix.NLM_F_REQUEST | flags, Seq: s.seq})
 	b = append(b, cmd, Version, 0, 0)
-	b = append(b, attrs...)
+	b = nl.EndMessage(append(b, attrs...), start)
 	return s.control(func(fd int) error {
 		return unix.Sendto(fd, b, 0, &unix.SockaddrNetlink{Family: unix.AF_NETLINK})
 	})
@@ -163,15 +141,15 @@ func (s *socket) answers(fn func(attrs []byte) error) error {
 			return err
 		}
 		for len(b) > 0 {
-			h, body, rest, err := nextMessage(b)
-			if err != nil {
-				return err
+			h, body, rest, ok := nl.CutMessage(b)
+			if !ok {
+				return malformed("netlink message list", len(b))
 			}
 			b = rest
-			if h.seq != s.seq {
+			if h.Seq != s.seq {
 				continue // of a request that was given up
 			}
-			switch h.kind {
+			switch h.Type {
 			case unix.NLMSG_ERROR, unix.NLMSG_DONE:
 				if failed == nil {
 					failed = status(h, body)
@@ -205,9 +183,9 @@ func (e *KernelError) Error() string {
 func (e *KernelError) Unwrap() error { return e.Errno }
 
 // status is the error in an NLMSG_ERROR or NLMSG_DONE, nil if there is none.
-func status(h header, body []byte) error {
+func status(h nl.Header, body []byte) error {
 	if len(body) < 4 {
-		if h.kind == unix.NLMSG_DONE {
+		if h.Type == unix.NLMSG_DONE {
 			return nil
 		}
 		return malformed("acknowledgement", len(body))
@@ -223,16 +201,16 @@ func status(h header, body []byte) error {
 }
 
 // ackText finds the extended acknowledgement's message, or returns "".
-func ackText(h header, body []byte) string {
+func ackText(h nl.Header, body []byte) string {
 	const ackMsg = 1 // NLMSGERR_ATTR_MSG
 	skip := 4        // of NLMSG_DONE
-	if h.kind == unix.NLMSG_ERROR {
+	if h.Type == unix.NLMSG_ERROR {
 		skip += unix.SizeofNlMsghdr // the request's head, capped
 	}
-	if h.flags&unix.NLM_F_ACK_TLVS == 0 || len(body) < skip {
+	if h.Flags&unix.NLM_F_ACK_TLVS == 0 || len(body) < skip {
 		return ""
 	}
-	if v := attrOf(body[skip:], ackMsg); len(v) > 0 && len(v) < 256 {
+	if v := nl.FindAttr(body[skip:], ackMsg); len(v) > 0 && len(v) < 256 {
 		return string(v[:len(v)-1])
 	}
 	return ""

@@ -8,6 +8,8 @@ import (
 
 	"github.com/mdlayher/genetlink"
 	"golang.org/x/sys/unix"
+
+	"saru/internal/nl"
 )
 
 // A Watcher notices when the module is loaded or unloaded. Open it before Dial, so
@@ -74,12 +76,12 @@ func (w *Watcher) Close() error { return w.sock.close() }
 // whether it existed before.
 func present(b []byte, was bool) bool {
 	for len(b) > 0 {
-		h, body, rest, err := nextMessage(b)
-		if err != nil {
+		h, body, rest, ok := nl.CutMessage(b)
+		if !ok {
 			break
 		}
 		b = rest
-		if h.kind != ctrlID || len(body) < genlHeader {
+		if h.Type != ctrlID || len(body) < genlHeader {
 			continue
 		}
 		if cmd := body[0]; (cmd == ctrlNewFamily || cmd == ctrlDelFamily) && tellsOfUs(body[genlHeader:]) {
@@ -90,5 +92,5 @@ func present(b []byte, was bool) bool {
 }
 
 func tellsOfUs(attrs []byte) bool {
-	return string(attrOf(attrs, ctrlAttrFamilyName)) == Family+"\x00"
+	return string(nl.FindAttr(attrs, ctrlAttrFamilyName)) == Family+"\x00"
 }

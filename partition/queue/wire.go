@@ -6,6 +6,8 @@ import (
 	"fmt"
 
 	"golang.org/x/sys/unix"
+
+	"saru/internal/nl"
 )
 
 // The messages of nfnetlink_queue (linux/netfilter/nfnetlink.h and nfnetlink_queue.h).
@@ -17,8 +19,8 @@ import (
 //	16 family 1   17 version 1, 0                   18 queue 2
 //	20 attributes: length 2, type 2 (host order), value, padded to 4
 const (
-	headerLen = 20
-	attrLen   = 4
+	// nfgenmsgLen is the size of the header that follows the netlink header.
+	nfgenmsgLen = 4
 
 	subsystem      = unix.NFNL_SUBSYS_QUEUE << 8
 	msgPacket      = subsystem
@@ -68,25 +70,21 @@ var errMessage = errors.New("queue: not a message of nfnetlink_queue")
 // parse reads the first message of b and returns the rest of b. It does not
 // allocate for packets.
 func parse(b []byte) (m message, rest []byte, err error) {
-	if len(b) < headerLen {
+	h, body, rest, ok := nl.CutMessage(b)
+	if !ok || len(body) < nfgenmsgLen {
 		return m, nil, errMessage
 	}
-	size := int(binary.NativeEndian.Uint32(b))
-	if size < headerLen || size > len(b) {
-		return m, nil, errMessage
-	}
-	msg, rest := b[:size], b[min(align(size), len(b)):]
-	switch binary.NativeEndian.Uint16(b[4:]) {
+	switch h.Type {
 	case msgPacket:
-		m.queued, err = parseQueued(msg[headerLen:])
+		m.queued, err = parseQueued(body[nfgenmsgLen:])
 		return m, rest, err
 	case unix.NLMSG_ERROR:
-		m.answer, m.sequence = true, binary.NativeEndian.Uint32(msg[8:])
-		if errno := -int32(binary.NativeEndian.Uint32(msg[16:])); errno != 0 {
+		m.answer, m.sequence = true, h.Seq
+		if errno := -int32(binary.NativeEndian.Uint32(body)); errno != 0 {
 			m.err = unix.Errno(errno)
 		}
-		// struct nlmsgerr repeats the header of our message.
-		m.verdict = len(msg) >= headerLen+6 && binary.NativeEndian.Uint16(msg[headerLen+4:]) == msgVerdict
+		// struct nlmsgerr repeats the header of our message after the errno. Its type is at 8.
+		m.verdict = len(body) >= 10 && binary.NativeEndian.Uint16(body[8:]) == msgVerdict
 		return m, rest, nil
 	}
 	return m, nil, errMessage
@@ -94,12 +92,12 @@ func parse(b []byte) (m message, rest []byte, err error) {
 
 func parseQueued(b []byte) (q queued, err error) {
 	numbered := false
-	for len(b) >= attrLen {
-		size := int(binary.NativeEndian.Uint16(b))
-		if size < attrLen || size > len(b) {
+	for len(b) >= unix.NLA_HDRLEN {
+		typ, v, rest, ok := nl.CutAttr(b)
+		if !ok {
 			return q, errMessage
 		}
-		switch v := b[attrLen:size]; binary.NativeEndian.Uint16(b[2:]) &^ unix.NLA_F_NESTED {
+		switch typ {
 		case attrPacketHeader:
 			if len(v) < 7 {
 				return q, errMessage
@@ -113,7 +111,7 @@ func parseQueued(b []byte) (q queued, err error) {
 			}
 			q.whole = int(binary.BigEndian.Uint32(v))
 		}
-		b = b[min(align(size), len(b)):]
+		b = rest
 	}
 	if !numbered {
 		return q, errMessage
@@ -122,57 +120,34 @@ func parseQueued(b []byte) (q queued, err error) {
 	return q, nil
 }
 
-func align(n int) int { return (n + 3) &^ 3 }
-
-// begin appends a message's header; end sets its length.
-func begin(b []byte, msg, flags uint16, sequence uint32, queue uint16) []byte {
-	b = binary.NativeEndian.AppendUint32(b, 0)
-	b = binary.NativeEndian.AppendUint16(b, msg)
-	b = binary.NativeEndian.AppendUint16(b, unix.NLM_F_REQUEST|flags)
-	b = binary.NativeEndian.AppendUint32(b, sequence)
-	b = append(b, 0, 0, 0, 0, unix.AF_UNSPEC, 0)
-	return binary.BigEndian.AppendUint16(b, queue)
-}
-
-func end(b []byte, start int) []byte {
-	binary.NativeEndian.PutUint32(b[start:], uint32(len(b)-start))
-	return b
-}
-
-func appendAttr(b []byte, kind uint16, value ...byte) []byte {
-	b = binary.NativeEndian.AppendUint16(b, uint16(attrLen+len(value)))
-	b = binary.NativeEndian.AppendUint16(b, kind)
-	b = append(b, value...)
-	return append(b, make([]byte, align(len(value))-len(value))...)
+// beginRequest appends the headers of a request. The caller appends the attributes, and
+// then passes start to nl.EndMessage.
+func beginRequest(b []byte, msg, flags uint16, sequence uint32, queue uint16) (_ []byte, start int) {
+	b, start = nl.BeginMessage(b, nl.Header{Type: msg, Flags: unix.NLM_F_REQUEST | flags, Seq: sequence})
+	return append(b, unix.AF_UNSPEC, 0, byte(queue>>8), byte(queue)), start
 }
 
 // appendVerdict appends a verdict for one packet, or, with msgVerdictMany, for
 // all up to it.
 func appendVerdict(b []byte, msg, queue uint16, verdict, id uint32) []byte {
-	start := len(b)
-	b = begin(b, msg, 0, 0, queue)
-	b = binary.NativeEndian.AppendUint16(b, attrLen+8)
-	b = binary.NativeEndian.AppendUint16(b, attrVerdict)
-	b = binary.BigEndian.AppendUint32(b, verdict)
-	return end(binary.BigEndian.AppendUint32(b, id), start)
+	b, start := beginRequest(b, msg, 0, 0, queue)
+	return nl.EndMessage(nl.AppendBigEndian32(b, attrVerdict, verdict, id), start)
 }
 
 // appendBind appends the request that binds a queue. The kernel drops packets until a
 // copy mode is set.
 func appendBind(b []byte, sequence uint32, queue uint16, maxLen uint32) []byte {
-	start := len(b)
-	b = begin(b, msgConfig, unix.NLM_F_ACK, sequence, queue)
-	b = appendAttr(b, attrCommand, commandBind, 0, 0, 0)
-	b = appendAttr(b, attrMaxLen, binary.BigEndian.AppendUint32(nil, maxLen)...)
-	b = appendAttr(b, attrMask, binary.BigEndian.AppendUint32(nil, flagFailOpen|flagGSO)...)
-	return end(appendAttr(b, attrFlags, binary.BigEndian.AppendUint32(nil, flagGSO)...), start)
+	b, start := beginRequest(b, msgConfig, unix.NLM_F_ACK, sequence, queue)
+	b = nl.AppendAttr(b, attrCommand, commandBind, 0, 0, 0)
+	b = nl.AppendBigEndian32(b, attrMaxLen, maxLen)
+	b = nl.AppendBigEndian32(b, attrMask, flagFailOpen|flagGSO)
+	return nl.EndMessage(nl.AppendBigEndian32(b, attrFlags, flagGSO), start)
 }
 
 // appendListen appends the request that sets the copy mode, and so starts delivery.
 func appendListen(b []byte, sequence uint32, queue uint16, copied uint32) []byte {
-	start := len(b)
-	b = begin(b, msgConfig, unix.NLM_F_ACK, sequence, queue)
-	return end(appendAttr(b, attrParams, append(binary.BigEndian.AppendUint32(nil, copied), copyPacket)...), start)
+	b, start := beginRequest(b, msgConfig, unix.NLM_F_ACK, sequence, queue)
+	return nl.EndMessage(nl.AppendAttr(b, attrParams, append(binary.BigEndian.AppendUint32(nil, copied), copyPacket)...), start)
 }
 
 // bindError explains why a queue could not be bound. The kernel returns EPERM both for

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 
 	"github.com/mdlayher/netlink"
 	route "github.com/vishvananda/netlink"
@@ -46,14 +47,16 @@ func (c *Conn) Close() error { return c.conn.Close() }
 // An Addr is an address of an interface, with the length of its subnet.
 type Addr struct {
 	netip.Prefix
-	Label string // IPv4 only
-	Flags uint8  // unix.IFA_F_...
+	// Label is set for IPv4 addresses only.
+	Label string
+	// Flags holds the bits unix.IFA_F_*.
+	Flags uint8
 }
 
 // Addrs returns the addresses of an interface, of both families.
 func (c *Conn) Addrs(index int) (all []Addr, err error) {
 	err = c.list(unix.RTM_GETADDR, unix.SizeofIfAddrmsg, unix.AF_UNSPEC, index, func(header []byte, attrs map[uint16][]byte) {
-		own := attrs[unix.IFA_LOCAL] // where there is one, IFA_ADDRESS may be a peer's
+		own := attrs[unix.IFA_LOCAL] // If IFA_LOCAL is present, IFA_ADDRESS may be the far end's.
 		if own == nil {
 			own = attrs[unix.IFA_ADDRESS]
 		}
@@ -91,16 +94,16 @@ func (c *Conn) list(kind netlink.HeaderType, size int, family byte, index int, e
 	request := make([]byte, size)
 	request[0] = family
 	binary.NativeEndian.PutUint32(request[4:], uint32(index))
-	return c.ask(kind, netlink.Dump, request, func(header []byte, attrs map[uint16][]byte) {
-		if number(header[4:]) == index {
+	return c.query(kind, netlink.Dump, request, func(header []byte, attrs map[uint16][]byte) {
+		if readInt(header[4:]) == index {
 			each(header, attrs)
 		}
 	})
 }
 
-// ask sends a request and calls each for every answer. Answers have the same kind of
+// query sends a request and calls each for every answer. Answers have the same kind of
 // header as the request.
-func (c *Conn) ask(kind netlink.HeaderType, flags netlink.HeaderFlags, header []byte, each func(header []byte, attrs map[uint16][]byte), with ...netlink.Attribute) error {
+func (c *Conn) query(kind netlink.HeaderType, flags netlink.HeaderFlags, header []byte, each func(header []byte, attrs map[uint16][]byte), with ...netlink.Attribute) error {
 	size := len(header)
 	tail, err := netlink.MarshalAttributes(with)
 	if err != nil {
@@ -126,3 +129,59 @@ func (c *Conn) ask(kind netlink.HeaderType, flags netlink.HeaderFlags, header []
 	}
 	return nil
 }
+
+// A Link is the state of an interface.
+type Link struct {
+	Index, MTU int
+	// Queue is the length of the transmit queue (txqueuelen), in packets.
+	Queue       int
+	Up, Carrier bool
+}
+
+// Link returns the named interface. The error is unix.ENODEV if there is none.
+func (c *Conn) Link(name string) (l Link, err error) {
+	named := netlink.Attribute{Type: unix.IFLA_IFNAME, Data: append([]byte(name), 0)}
+	err = c.query(unix.RTM_GETLINK, 0, make([]byte, unix.SizeofIfInfomsg), func(header []byte, attrs map[uint16][]byte) {
+		flags := readInt(header[8:])
+		l = Link{
+			Index: readInt(header[4:]), MTU: readInt(attrs[unix.IFLA_MTU]), Queue: readInt(attrs[unix.IFLA_TXQLEN]),
+			Up: flags&unix.IFF_UP != 0, Carrier: flags&unix.IFF_LOWER_UP != 0,
+		}
+	}, named)
+	return l, err
+}
+
+// Source returns the source address of the route to an address.
+func (c *Conn) Source(to netip.Addr) (from netip.Addr, err error) {
+	request := make([]byte, unix.SizeofRtMsg)
+	request[0], request[1] = unix.AF_INET6, byte(to.BitLen())
+	if to.Is4() {
+		request[0] = unix.AF_INET
+	}
+	err = c.query(unix.RTM_GETROUTE, 0, request, func(_ []byte, attrs map[uint16][]byte) {
+		from, _ = netip.AddrFromSlice(attrs[unix.RTA_PREFSRC])
+	}, netlink.Attribute{Type: unix.RTA_DST, Data: to.AsSlice()})
+	return from, err
+}
+
+// Member reports whether an interface that is up has joined a multicast group. Older
+// kernels list no IPv4 groups, but mark the route to a joined one as local
+// (__mkroute_output in net/ipv4/route.c).
+func (c *Conn) Member(index int, group netip.Addr) (member bool, err error) {
+	if group.Is6() {
+		all, err := c.Groups6(index)
+		return slices.Contains(all, group.WithZone("")), err
+	}
+	const local = 1 << 31 // RTCF_LOCAL of linux/in_route.h
+	request := make([]byte, unix.SizeofRtMsg)
+	request[0], request[1] = unix.AF_INET, byte(group.BitLen())
+	to := netlink.Attribute{Type: unix.RTA_DST, Data: group.AsSlice()}
+	by := netlink.Attribute{Type: unix.RTA_OIF, Data: binary.NativeEndian.AppendUint32(nil, uint32(index))}
+	err = c.query(unix.RTM_GETROUTE, 0, request, func(header []byte, _ map[uint16][]byte) {
+		member = binary.NativeEndian.Uint32(header[8:])&local != 0
+	}, to, by)
+	return member, err
+}
+
+// readInt reads 32 bits in host byte order. A missing attribute reads as 0.
+func readInt(b []byte) int { return int(Value(b).Uint32()) }
