@@ -5,28 +5,29 @@ import (
 	"slices"
 )
 
-// A Member is a director that takes a share.
+// A Member is a director among which Assign divides the buckets.
 type Member struct {
-	Name   string // unique, not empty
-	Weight int    // its part of the whole, 1 to 1000; out of range is clamped
+	// Name is unique among the members, and not empty.
+	Name string
+	// Weight is the member's relative part of the buckets. It is clamped to the range from 1
+	// to MaxWeight.
+	Weight int
 }
 
 // MaxWeight is the largest weight of a Member.
 const MaxWeight = 1000
 
-func (m Member) weight() int { return min(max(m.Weight, 1), MaxWeight) }
+func (m Member) clampedWeight() int { return min(max(m.Weight, 1), MaxWeight) }
 
-// Assign returns the owner of each of the buckets by name.
+// Assign returns the name of each bucket's owner.
 //
-// A member's share is its exact proportion buckets*weight/total rounded down
-// or up, and among all such divisions it is one that takes the fewest buckets
-// away from the owners in prev. So it is stable: its own result, given back
-// with the same members, returns unchanged. The order of the members does not
-// matter.
+// Each member gets buckets*weight/total buckets, rounded down or up. Among all such
+// assignments, Assign returns one that takes the fewest buckets from their owners in prev. So
+// it is stable: if prev is its own result for the same members, nothing moves. The order of
+// the members does not matter.
 //
-// prev may be nil, may name members that are gone, and is ignored if it is not
-// for this number of buckets. Without members nobody owns anything, and every
-// owner is "".
+// prev may be nil, and may name members that have left. It is ignored if its length differs
+// from buckets. Without members every owner is "".
 func Assign(prev []string, members []Member, buckets int) []string {
 	owners := make([]string, buckets)
 	if len(members) == 0 {
@@ -35,13 +36,13 @@ func Assign(prev []string, members []Member, buckets int) []string {
 	if len(prev) != buckets {
 		prev = nil
 	}
-	shares := divide(prev, members, buckets)
+	quotas := computeQuotas(prev, members, buckets)
 
-	// Everybody keeps what it had, up to its share; what is left over goes to
-	// those who lack some, in the order of their names.
-	index := make(map[string]*share, len(shares))
-	for i := range shares {
-		index[shares[i].name] = &shares[i]
+	// Each member keeps its buckets, up to its quota. The other buckets go to the members that
+	// are below their quota, in the order of their names.
+	index := make(map[string]*quota, len(quotas))
+	for i := range quotas {
+		index[quotas[i].name] = &quotas[i]
 	}
 	for b, name := range prev {
 		if s := index[name]; s != nil && s.want > 0 {
@@ -54,66 +55,70 @@ func Assign(prev []string, members []Member, buckets int) []string {
 		if owners[b] != "" {
 			continue
 		}
-		for shares[taker].want == 0 {
+		for quotas[taker].want == 0 {
 			taker++
 		}
-		owners[b] = shares[taker].name
-		shares[taker].want--
+		owners[b] = quotas[taker].name
+		quotas[taker].want--
 	}
 	return owners
 }
 
-type share struct {
-	name  string
-	want  int // buckets it is to get
-	held  int // buckets it has in prev
-	fract int // what rounding down cut off, in units of 1/total weight
+// A quota is the number of buckets that one member gets.
+type quota struct {
+	name string
+	// want is how many buckets the member gets. Assign counts it down.
+	want int
+	// previous is how many buckets the member has in the previous assignment.
+	previous int
+	// remainder is the fraction that rounding down cut off, in units of 1/total weight.
+	remainder int
 }
 
-// divide returns how many buckets each member gets, sorted by name. The
-// buckets that rounding down leaves over go, one each, first to those that
-// already hold one more than their rounded share, then by the size of what
-// was cut off (Hamilton's method). The first criterion saves moves; a member
-// whose proportion is a whole number never gets more.
-func divide(prev []string, members []Member, buckets int) []share {
+// computeQuotas returns each member's quota, sorted by name. Rounding down leaves some buckets
+// over, and no member gets more than one of them. They go first to members that already have
+// more than their rounded quota, which saves moves, and then to those with the largest
+// remainders (Hamilton's method). A member without a remainder gets none.
+func computeQuotas(prev []string, members []Member, buckets int) []quota {
 	total := 0
 	for _, m := range members {
-		total += m.weight()
+		total += m.clampedWeight()
 	}
-	shares := make([]share, len(members))
-	index := make(map[string]*share, len(members))
+	quotas := make([]quota, len(members))
+	index := make(map[string]*quota, len(members))
 	left := buckets
 	for i, m := range members {
-		exact := buckets * m.weight()
-		shares[i] = share{name: m.Name, want: exact / total, fract: exact % total}
-		index[m.Name] = &shares[i]
+		exact := buckets * m.clampedWeight()
+		quotas[i] = quota{name: m.Name, want: exact / total, remainder: exact % total}
+		index[m.Name] = &quotas[i]
 		left -= exact / total
 	}
 	for _, name := range prev {
 		if s := index[name]; s != nil {
-			s.held++
+			s.previous++
 		}
 	}
-	slices.SortFunc(shares, func(a, b share) int {
+	slices.SortFunc(quotas, func(a, b quota) int {
 		return cmp.Or(
-			-cmp.Compare(rank(a), rank(b)),
-			-cmp.Compare(a.fract, b.fract),
+			-cmp.Compare(leftoverPriority(a), leftoverPriority(b)),
+			-cmp.Compare(a.remainder, b.remainder),
 			cmp.Compare(a.name, b.name),
 		)
 	})
 	for i := range left {
-		shares[i].want++
+		quotas[i].want++
 	}
-	slices.SortFunc(shares, func(a, b share) int { return cmp.Compare(a.name, b.name) })
-	return shares
+	slices.SortFunc(quotas, func(a, b quota) int { return cmp.Compare(a.name, b.name) })
+	return quotas
 }
 
-// rank orders the members for a bucket that rounding left over.
-func rank(s share) int {
+// leftoverPriority ranks a member's claim to a bucket that rounding left over. The highest
+// wins.
+func leftoverPriority(s quota) int {
 	switch {
-	case s.fract == 0:
+	case s.remainder == 0:
 		return 0
-	case s.held > s.want:
+	case s.previous > s.want:
 		return 2
 	}
 	return 1

@@ -22,7 +22,7 @@ var drawBuckets = rapid.Custom(func(t *rapid.T) int {
 	return 1 << rapid.IntRange(0, 12).Draw(t, "log2 buckets")
 })
 
-func counts(owners []string) map[string]int {
+func countByOwner(owners []string) map[string]int {
 	n := make(map[string]int)
 	for _, o := range owners {
 		n[o]++
@@ -30,8 +30,8 @@ func counts(owners []string) map[string]int {
 	return n
 }
 
-// moved counts the buckets that a living member lost.
-func moved(prev, owners []string, members []Member) int {
+// countMoved counts the buckets that a remaining member lost.
+func countMoved(prev, owners []string, members []Member) int {
 	n := 0
 	for b, o := range prev {
 		alive := slices.ContainsFunc(members, func(m Member) bool { return m.Name == o })
@@ -42,7 +42,7 @@ func moved(prev, owners []string, members []Member) int {
 	return n
 }
 
-func TestAssign(t *testing.T) {
+func TestAssignIsProportionalStableAndMovesFewest(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		buckets := drawBuckets.Draw(t, "buckets")
 		prev := Assign(nil, drawMembers.Draw(t, "before"), buckets)
@@ -63,8 +63,8 @@ func TestAssign(t *testing.T) {
 		for _, m := range members {
 			total += m.Weight
 		}
-		have, least, spare, up := counts(owners), 0, buckets, 0
-		held := counts(prev)
+		have, least, spare, up := countByOwner(owners), 0, buckets, 0
+		held := countByOwner(prev)
 		for _, m := range members {
 			exact := float64(buckets) * float64(m.Weight) / float64(total)
 			if d := float64(have[m.Name]) - exact; d <= -1 || d >= 1 {
@@ -83,10 +83,10 @@ func TestAssign(t *testing.T) {
 		if len(have) != 0 {
 			t.Fatalf("owners that are no members: %v", have)
 		}
-		// A member that holds more than its share rounded down keeps one more
-		// if there is one to spare.
+		// A member with more than its rounded-down quota keeps one extra bucket, if rounding
+		// left one over.
 		least -= min(spare, up)
-		if got := moved(prev, owners, members); got != least {
+		if got := countMoved(prev, owners, members); got != least {
 			t.Fatalf("moved %d buckets, %d would do", got, least)
 		}
 		if again := Assign(owners, members, buckets); !slices.Equal(again, owners) {
@@ -99,7 +99,7 @@ func TestAssign(t *testing.T) {
 	})
 }
 
-func TestAssignNobody(t *testing.T) {
+func TestAssignWithoutMembersLeavesBucketsUnowned(t *testing.T) {
 	for _, o := range Assign([]string{"a", "b"}, nil, 2) {
 		if o != "" {
 			t.Errorf("owner %q without members", o)
@@ -107,17 +107,18 @@ func TestAssignNobody(t *testing.T) {
 	}
 }
 
-// A director that goes and returns finds the others' buckets where they were.
-func TestAssignFailover(t *testing.T) {
+// A director's failure takes no bucket from the survivors, and its return moves only the
+// buckets that it gets.
+func TestFailoverAndReturnMoveOnlyNecessaryBuckets(t *testing.T) {
 	three := []Member{{"d1", 100}, {"d2", 100}, {"d3", 100}}
 	before := Assign(nil, three, 256)
 	during := Assign(before, three[:2], 256)
-	if n := moved(before, during, three[:2]); n != 0 {
+	if n := countMoved(before, during, three[:2]); n != 0 {
 		t.Errorf("a failover took %d buckets from survivors", n)
 	}
 	after := Assign(during, three, 256)
-	if n := moved(during, after, three); n != counts(after)["d3"] {
-		t.Errorf("a return of %d buckets moved %d", counts(after)["d3"], n)
+	if n := countMoved(during, after, three); n != countByOwner(after)["d3"] {
+		t.Errorf("a return of %d buckets moved %d", countByOwner(after)["d3"], n)
 	}
 }
 

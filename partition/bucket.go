@@ -6,12 +6,13 @@ import (
 	"net/netip"
 )
 
-// The bucket of a packet, exactly as the rules of partition/nft compute it.
-// By hash that is nft_jhash_eval in net/netfilter/nft_hash.c: Bob Jenkins'
-// lookup3 (include/linux/jhash.h) over the fields in the order of their
-// constants, scaled by hash*buckets>>32. An address enters as in the packet,
-// the client's masked; a port as its two bytes in the packet followed by two
-// zero bytes.
+// This file computes a packet's bucket exactly as the rules of partition/nft do.
+//
+// For ByHash the model is nft_jhash_eval in net/netfilter/nft_hash.c. It applies Bob Jenkins'
+// lookup3 (include/linux/jhash.h) to the fields in the order of the Sense constants, and
+// scales the result by hash*buckets>>32. An address is hashed as it is in the packet, except
+// that the client's address is masked. A port is hashed as its two bytes in network order,
+// followed by two zero bytes.
 
 // Bucket returns the bucket of a flow from client to vip under a division. It
 // does not allocate. A flow to an IPv4-mapped address counts as IPv4.
@@ -19,18 +20,19 @@ func (p *Plan) Bucket(d Division, client, vip netip.AddrPort) int {
 	if v := vip.Addr().Unmap(); v.Is4() {
 		client, vip = netip.AddrPortFrom(client.Addr().Unmap(), client.Port()), netip.AddrPortFrom(v, vip.Port())
 	}
-	return p.bucket(d, client, vip)
+	return p.packetBucket(d, client, vip)
 }
 
-// bucket takes addresses as a packet has them. There an IPv4-mapped one has 16 bytes.
-func (p *Plan) bucket(d Division, client, vip netip.AddrPort) int {
+// packetBucket is like Bucket, but does not unmap the addresses: in a packet, an IPv4-mapped
+// address has 16 bytes.
+func (p *Plan) packetBucket(d Division, client, vip netip.AddrPort) int {
 	if d.Method == ByBlock {
-		return p.block(d, client, vip)
+		return p.bucketByBlock(d, client, vip)
 	}
 	var buf [40]byte
 	key := buf[:0]
 	if d.Sense&SrcAddr != 0 {
-		key = appendAddr(key, d.mask(client.Addr()))
+		key = appendAddr(key, d.maskClient(client.Addr()))
 	}
 	if d.Sense&DstAddr != 0 {
 		key = appendAddr(key, vip.Addr())
@@ -41,21 +43,21 @@ func (p *Plan) bucket(d Division, client, vip netip.AddrPort) int {
 	if d.Sense&DstPort != 0 {
 		key = append(key, byte(vip.Port()>>8), byte(vip.Port()), 0, 0)
 	}
-	return p.scale(key)
+	return p.hashToBucket(key)
 }
 
-// AddrBucket returns the bucket of a packet without ports, such as an ICMP
-// echo request: whatever the divisions, its source address picks it. An IPv4-mapped
-// address counts as IPv4.
-func (p *Plan) AddrBucket(src netip.Addr) int { return p.addrBucket(src.Unmap()) }
+// AddrBucket returns the bucket of a packet without ports, such as an ICMP echo request. Only
+// the source address is hashed, regardless of the plan's divisions. An IPv4-mapped address
+// counts as IPv4.
+func (p *Plan) AddrBucket(src netip.Addr) int { return p.packetAddrBucket(src.Unmap()) }
 
-func (p *Plan) addrBucket(src netip.Addr) int {
+func (p *Plan) packetAddrBucket(src netip.Addr) int {
 	var buf [16]byte
-	return p.scale(appendAddr(buf[:0], src))
+	return p.hashToBucket(appendAddr(buf[:0], src))
 }
 
-// mask clears the bits of a client's address that do not count.
-func (d Division) mask(a netip.Addr) netip.Addr {
+// maskClient applies the division's netmask to a client's address.
+func (d Division) maskClient(a netip.Addr) netip.Addr {
 	if n := d.Bits(a.Is4()); n < a.BitLen() {
 		if masked, err := a.Prefix(n); err == nil {
 			return masked.Addr()
@@ -64,35 +66,35 @@ func (d Division) mask(a netip.Addr) netip.Addr {
 	return a
 }
 
-func (p *Plan) block(d Division, client, vip netip.AddrPort) int {
+func (p *Plan) bucketByBlock(d Division, client, vip netip.AddrPort) int {
 	switch d.Sense {
 	case SrcAddr:
-		return p.blockOf(leading32(d.mask(client.Addr())), 32)
+		return p.blockIndex(first32Bits(d.maskClient(client.Addr())), 32)
 	case DstAddr:
-		return p.blockOf(leading32(vip.Addr()), 32)
+		return p.blockIndex(first32Bits(vip.Addr()), 32)
 	case SrcPort:
-		return p.blockOf(uint32(client.Port()), 16)
+		return p.blockIndex(uint32(client.Port()), 16)
 	}
-	return p.blockOf(uint32(vip.Port()), 16)
+	return p.blockIndex(uint32(vip.Port()), 16)
 }
 
-// blockOf returns the block of a value of so many bits.
-func (p *Plan) blockOf(value uint32, width int) int {
+// blockIndex returns the block that contains value, for a field that is width bits wide.
+func (p *Plan) blockIndex(value uint32, width int) int {
 	return int(uint64(value) * uint64(p.Buckets) >> width)
 }
 
-// BlockStart returns the first value of a block of a field of so many bits: a
-// block ends where the next one starts.
+// BlockStart returns the first value of a bucket's block, for a field that is width bits wide.
+// A block ends where the next one starts.
 func (p *Plan) BlockStart(bucket, width int) uint64 {
 	return uint64(bucket) << width / uint64(p.Buckets)
 }
 
-func leading32(a netip.Addr) uint32 {
+func first32Bits(a netip.Addr) uint32 {
 	var buf [16]byte
 	return binary.BigEndian.Uint32(appendAddr(buf[:0], a))
 }
 
-func (p *Plan) scale(key []byte) int {
+func (p *Plan) hashToBucket(key []byte) int {
 	return int(uint64(jhash(key, p.Seed)) * uint64(p.Buckets) >> 32)
 }
 
@@ -105,8 +107,8 @@ func appendAddr(key []byte, a netip.Addr) []byte {
 	return append(key, b[:]...)
 }
 
-// jhash is the function of that name in include/linux/jhash.h: blocks of
-// twelve bytes are read as words of the host, the tail byte by byte.
+// jhash is the function of the same name in include/linux/jhash.h. It reads blocks of twelve
+// bytes as words in host order, and the tail byte by byte.
 func jhash(key []byte, seed uint32) uint32 {
 	a := 0xdeadbeef + uint32(len(key)) + seed
 	b, c := a, a
@@ -114,7 +116,7 @@ func jhash(key []byte, seed uint32) uint32 {
 		a += binary.NativeEndian.Uint32(key)
 		b += binary.NativeEndian.Uint32(key[4:])
 		c += binary.NativeEndian.Uint32(key[8:])
-		a, b, c = mix(a, b, c)
+		a, b, c = jhashMix(a, b, c)
 	}
 	if len(key) == 0 {
 		return c
@@ -124,10 +126,10 @@ func jhash(key []byte, seed uint32) uint32 {
 	a += binary.LittleEndian.Uint32(tail[0:])
 	b += binary.LittleEndian.Uint32(tail[4:])
 	c += binary.LittleEndian.Uint32(tail[8:])
-	return final(a, b, c)
+	return jhashFinal(a, b, c)
 }
 
-func mix(a, b, c uint32) (uint32, uint32, uint32) {
+func jhashMix(a, b, c uint32) (uint32, uint32, uint32) {
 	a -= c
 	a ^= bits.RotateLeft32(c, 4)
 	c += b
@@ -149,7 +151,7 @@ func mix(a, b, c uint32) (uint32, uint32, uint32) {
 	return a, b, c
 }
 
-func final(a, b, c uint32) uint32 {
+func jhashFinal(a, b, c uint32) uint32 {
 	c ^= b
 	c -= bits.RotateLeft32(b, 14)
 	a ^= c

@@ -7,9 +7,9 @@ import (
 	"testing"
 )
 
-// Values of lookup3's hashlittle for these keys and seeds, from Bob Jenkins'
-// own driver; jhash is the same function with the length added to the seed.
-func TestJhash(t *testing.T) {
+// The expected values are those of hashlittle in Bob Jenkins' own test driver for lookup3. The
+// kernel's jhash is the same function.
+func TestJhashMatchesReferenceValues(t *testing.T) {
 	for _, c := range []struct {
 		key  string
 		seed uint32
@@ -26,9 +26,9 @@ func TestJhash(t *testing.T) {
 	}
 }
 
-// Every bucket is reached, and none beyond the last, by both methods; a block
-// holds what BlockStart says.
-func TestBucketSpread(t *testing.T) {
+// Both methods reach every bucket and none beyond the last. Blocks begin where BlockStart
+// reports.
+func TestPortsReachEveryBucket(t *testing.T) {
 	for _, m := range []Method{ByHash, ByBlock} {
 		p := Plan{Buckets: 256, Seed: rand.Uint32()}
 		d := Division{Sense: SrcPort, Method: m}
@@ -50,8 +50,8 @@ func TestBucketSpread(t *testing.T) {
 	}
 }
 
-// Clients of one network fall into one bucket where the netmask says so.
-func TestNetmask(t *testing.T) {
+// Clients within one netmask fall into one bucket.
+func TestClientsWithinNetmaskShareBucket(t *testing.T) {
 	vip := netip.MustParseAddrPort("10.9.0.100:80")
 	vip6 := netip.MustParseAddrPort("[2001:db8::100]:80")
 	for _, m := range []Method{ByHash, ByBlock} {

@@ -2,6 +2,6 @@
 
 package partition
 
-// MaxBuckets is the most buckets that a flow space can have. Their number is
-// a power of two from 1 to MaxBuckets.
+// MaxBuckets is the largest number of buckets that a share can have. The number must be a
+// power of two.
 const MaxBuckets = 4096

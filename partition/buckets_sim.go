@@ -2,6 +2,6 @@
 
 package partition
 
-// MaxBuckets is small in builds for long simulations. Their worlds have 64
-// buckets at most, and sets of 4,096 are most of what a world costs.
+// MaxBuckets is small in builds for long simulations. Simulated clusters have at most 64
+// buckets, and sets of 4,096 buckets would take most of a simulation's time.
 const MaxBuckets = 64

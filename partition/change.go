@@ -8,31 +8,35 @@ import (
 	"slices"
 )
 
-// A Change takes a share from one plan to another while it serves; see Stage. It lays the
-// plans over each other, so that one lookup finds a flow's division by both. A service on
-// which they agree is thus judged once, as without a change.
+// A Change moves a share from one plan to another while the share serves clients; see Stage.
+// It merges the lookup tables of both plans, so that one lookup finds a flow's division under
+// each. A service on which the plans agree therefore needs only one decision, as it does
+// without a change.
 //
-// The filters build their rules from the fields, which are not to be changed.
+// The filters build their rules from the fields, which must not be modified.
 type Change struct {
 	From, To *Divider
 
-	// Pairs are all that occur, each once. The first has the defaults.
+	// Pairs lists each pair of divisions that occurs, once. Pairs[0] has the two defaults.
 	Pairs []Pair
 
-	// These are searched like their namesakes in a Divider, and give a number in Pairs.
+	// These tables are searched like the Divider's fields of the same names. Their values are
+	// indexes into Pairs.
 	Exact, AnyPort map[Endpoint]int
 	Networks       []Network
 	Replies        map[ReplyPort]int
 }
 
-// A Pair is the division of some flows by each plan. A division is zero for a real
-// server's port that its plan does not name: the remote address decides there.
+// A Pair holds the division of some flows under the old plan and under the new one. If a plan
+// does not list a real server's port, its division is zero, and the remote address decides the
+// bucket.
 type Pair struct{ From, To Division }
 
-// Differs reports whether the change concerns these flows.
+// Differs reports whether the two plans divide these flows differently.
 func (p Pair) Differs() bool { return p.From != p.To }
 
-// IdentityChange returns the change from d to itself.
+// IdentityChange returns the change from d to itself, which a filter uses while no change is
+// under way.
 func (d *Divider) IdentityChange() *Change {
 	c := &Change{From: d, To: d, Exact: d.Exact, AnyPort: d.AnyPort, Networks: d.Networks, Replies: d.Replies}
 	for _, division := range d.Divisions {
@@ -44,34 +48,35 @@ func (d *Divider) IdentityChange() *Change {
 // NewChange returns the change between two plans. They may differ only in Default,
 // Services and Inside.Replies.
 func NewChange(from, to *Divider) (*Change, error) {
-	if from.base() != to.base() {
+	if from.fixedShape() != to.fixedShape() {
 		return nil, errors.New("addresses, buckets and seed cannot change while the share is open")
 	}
 	if from.Shape() == to.Shape() {
 		return to.IdentityChange(), nil
 	}
 	c := &Change{From: from, To: to, Exact: map[Endpoint]int{}, AnyPort: map[Endpoint]int{}, Replies: map[ReplyPort]int{}}
-	c.index(0, 0)
+	c.internPair(0, 0)
 	for _, d := range []*Divider{from, to} {
 		for e := range d.Exact {
-			c.placeEndpoint(c.Exact, e)
+			c.addEndpoint(c.Exact, e)
 		}
 		for e := range d.AnyPort {
-			c.placeEndpoint(c.AnyPort, e)
-			for _, e.Port = range c.portsAround(Hosts(e.Addr)[0]) {
-				c.placeEndpoint(c.Exact, e)
+			c.addEndpoint(c.AnyPort, e)
+			for _, e.Port = range c.portsOfEnclosingNetworks(Hosts(e.Addr)[0]) {
+				c.addEndpoint(c.Exact, e)
 			}
 		}
 		for r := range d.Replies {
-			c.Replies[r] = c.index(from.replyDivision(r), to.replyDivision(r))
+			c.Replies[r] = c.internPair(from.replyDivisionIndex(r), to.replyDivisionIndex(r))
 		}
 	}
-	c.placeNetworks()
+	c.addNetworks()
 	return c, nil
 }
 
-// Next returns the change that follows c, which is at stage s. The plan from must rule
-// alone there, so that a filter opens the same flows when it has prepared the result.
+// Next returns the change that follows c, which is at stage s. The plan from must be the only
+// ruling plan at that stage, so that preparing the new change does not alter which flows a
+// filter admits.
 func (c *Change) Next(s Stage, from, to Plan) (*Change, error) {
 	next, err := NewChangeFromPlans(from, to)
 	if err != nil {
@@ -84,7 +89,7 @@ func (c *Change) Next(s Stage, from, to Plan) (*Change, error) {
 	return next, nil
 }
 
-// NewChangeFromPlans is NewChange for plans that are not checked yet.
+// NewChangeFromPlans checks two plans, and returns the change between them. See NewChange.
 func NewChangeFromPlans(from, to Plan) (*Change, error) {
 	a, errFrom := NewDivider(from)
 	b, errTo := NewDivider(to)
@@ -94,83 +99,87 @@ func NewChangeFromPlans(from, to Plan) (*Change, error) {
 	return NewChange(a, b)
 }
 
-// Differs reports whether the change concerns any flow.
+// Differs reports whether the two plans divide any flow differently.
 func (c *Change) Differs() bool { return slices.ContainsFunc(c.Pairs, Pair.Differs) }
 
-// index returns the number of a pair, given the numbers of its divisions.
-func (c *Change) index(from, to int) int {
-	p := Pair{c.From.numbered(from), c.To.numbered(to)}
+// internPair returns the index in c.Pairs of the pair with the given division indexes. It adds
+// the pair if it is new.
+func (c *Change) internPair(from, to int) int {
+	p := Pair{c.From.divisionAt(from), c.To.divisionAt(to)}
 	if !slices.Contains(c.Pairs, p) {
 		c.Pairs = append(c.Pairs, p)
 	}
 	return slices.Index(c.Pairs, p)
 }
 
-func (c *Change) placeEndpoint(level map[Endpoint]int, e Endpoint) {
+func (c *Change) addEndpoint(table map[Endpoint]int, e Endpoint) {
 	dst := netip.AddrPortFrom(e.Addr, e.Port)
-	level[e] = c.index(c.From.division(e.Proto, dst), c.To.division(e.Proto, dst))
+	table[e] = c.internPair(c.From.divisionIndex(e.Proto, dst), c.To.divisionIndex(e.Proto, dst))
 }
 
-// placeNetworks gives each network of either plan entries for all its flows. The longest
-// prefix comes first, since it implies all other networks that contain an address.
-func (c *Change) placeNetworks() {
+// addNetworks gives each network of either plan entries for all its protocols and ports. The
+// longest prefix comes first, because the longest match determines which other networks
+// contain an address.
+func (c *Change) addNetworks() {
 	prefixes := map[netip.Prefix]bool{}
 	for _, n := range slices.Concat(c.From.Networks, c.To.Networks) {
 		prefixes[n.VIP] = true
 	}
 	longestFirst := func(a, b netip.Prefix) int { return cmp.Or(b.Bits()-a.Bits(), comparePrefixes(a, b)) }
 	for _, vip := range slices.SortedFunc(maps.Keys(prefixes), longestFirst) {
-		for _, port := range append(c.portsAround(vip), 0) {
+		for _, port := range append(c.portsOfEnclosingNetworks(vip), 0) {
 			for _, proto := range ProtosWithPorts {
 				s := Service{Proto: proto, VIP: vip, Port: port}
-				c.Networks = append(c.Networks, Network{s, c.index(c.From.networkDivision(s), c.To.networkDivision(s))})
+				c.Networks = append(c.Networks, Network{s, c.internPair(c.From.networkDivisionIndex(s), c.To.networkDivisionIndex(s))})
 			}
 		}
 	}
 }
 
-// portsAround returns the ports of the services on networks that contain p. One plan's
-// entry for all ports of p must not hide them in the other plan.
-func (c *Change) portsAround(p netip.Prefix) (ports []uint16) {
+// portsOfEnclosingNetworks returns the ports of the services on networks that contain p. These
+// ports need entries of their own, or one plan's entry for all ports of p would hide the other
+// plan's services.
+func (c *Change) portsOfEnclosingNetworks(p netip.Prefix) (ports []uint16) {
 	for _, n := range slices.Concat(c.From.Networks, c.To.Networks) {
-		if n.Port != 0 && covers(n.VIP, p) && !slices.Contains(ports, n.Port) {
+		if n.Port != 0 && containsPrefix(n.VIP, p) && !slices.Contains(ports, n.Port) {
 			ports = append(ports, n.Port)
 		}
 	}
 	return ports
 }
 
-func covers(outer, inner netip.Prefix) bool {
+func containsPrefix(outer, inner netip.Prefix) bool {
 	return outer.Bits() <= inner.Bits() && outer.Contains(inner.Addr())
 }
 
-// networkDivision returns the number of the division of the first network that covers s.
-func (d *Divider) networkDivision(s Service) int {
+// networkDivisionIndex returns the division index of the first network that covers s, or that
+// of the default.
+func (d *Divider) networkDivisionIndex(s Service) int {
 	for _, n := range d.Networks {
-		if (n.Proto == 0 || n.Proto == s.Proto) && (n.Port == 0 || n.Port == s.Port) && covers(n.VIP, s.VIP) {
+		if (n.Proto == 0 || n.Proto == s.Proto) && (n.Port == 0 || n.Port == s.Port) && containsPrefix(n.VIP, s.VIP) {
 			return n.Index
 		}
 	}
 	return 0
 }
 
-func (d *Divider) replyDivision(r ReplyPort) int {
+func (d *Divider) replyDivisionIndex(r ReplyPort) int {
 	if i, ok := d.Replies[r]; ok {
 		return i
 	}
 	return ByAddress
 }
 
-// numbered returns the division of a number, or zero for ByAddress.
-func (d *Divider) numbered(i int) Division {
+// divisionAt returns d.Divisions[i], or the zero Division for ByAddress.
+func (d *Divider) divisionAt(i int) Division {
 	if i == ByAddress {
 		return Division{}
 	}
 	return d.Divisions[i]
 }
 
-// base is the shape without all that a Change may alter.
-func (d *Divider) base() string {
+// fixedShape returns the part of the shape that no Change may alter.
+func (d *Divider) fixedShape() string {
 	bare := Divider{Plan: d.Plan, Divisions: []Division{OutboundDivision}}
 	if d.Inside != nil {
 		bare.Inside = &Inside{Networks: d.Inside.Networks}

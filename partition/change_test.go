@@ -6,20 +6,21 @@ import (
 	"testing"
 )
 
-// dice draw plans and packets from few addresses and ports, so that services overlap.
-type dice struct{ *rand.Rand }
+// A generator draws plans and packets from a few addresses and ports, so that services
+// overlap.
+type generator struct{ *rand.Rand }
 
-func (g dice) addr(subnet byte) netip.Addr {
+func (g generator) addr(subnet byte) netip.Addr {
 	return netip.AddrFrom4([4]byte{10, 9, subnet, byte(g.IntN(8))})
 }
-func (g dice) port() uint16 { return uint16(g.IntN(4)) }
+func (g generator) port() uint16 { return uint16(g.IntN(4)) }
 
-func (g dice) division() Division {
+func (g generator) division() Division {
 	return []Division{OutboundDivision, {Sense: SrcPort}, {Sense: SrcPort, Method: ByBlock}, {Sense: SrcAddr, Bits4: 24}}[g.IntN(4)]
 }
 
-func (g dice) plan() Plan {
-	p := Plan{VIPs: vips("10.9.0.0/29"), Buckets: 8, Default: g.division(), Inside: &Inside{Networks: vips("10.9.1.0/29")}}
+func (g generator) plan() Plan {
+	p := Plan{VIPs: parsePrefixes("10.9.0.0/29"), Buckets: 8, Default: g.division(), Inside: &Inside{Networks: parsePrefixes("10.9.1.0/29")}}
 	named := map[Service]bool{}
 	for range g.IntN(12) {
 		s := Service{Proto: []uint8{0, TCP, UDP}[g.IntN(3)], VIP: netip.PrefixFrom(g.addr(0), 29+g.IntN(4)).Masked(), Port: g.port()}
@@ -34,7 +35,7 @@ func (g dice) plan() Plan {
 	return p
 }
 
-func (g dice) packet() *Packet {
+func (g generator) packet() *Packet {
 	p := &Packet{
 		Src: g.addr(byte(2 + g.IntN(200))), SrcPort: uint16(g.Uint32()), Dst: g.addr(0), DstPort: g.port(),
 		Proto: ProtosWithPorts[g.IntN(3)], Opens: g.IntN(2) == 0,
@@ -45,13 +46,14 @@ func (g dice) packet() *Packet {
 	return p
 }
 
-// Three directors are at any stages of a random change.
+// Three directors are at random stages of a random change. Two directors with a ruling plan in
+// common must never both admit a new flow.
 func FuzzChange(f *testing.F) {
 	for seed := range uint64(200) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, seed uint64) {
-		g := dice{rand.New(rand.NewPCG(seed, 0))}
+		g := generator{rand.New(rand.NewPCG(seed, 0))}
 		c, err := NewChangeFromPlans(g.plan(), g.plan())
 		if err != nil {
 			t.Fatal(err)
@@ -69,7 +71,7 @@ func FuzzChange(f *testing.F) {
 		for range 200 {
 			p := g.packet()
 			from, to := c.From.Decide(p), c.To.Decide(p)
-			pair := Pair{c.From.numbered(from.Division), c.To.numbered(to.Division)}
+			pair := Pair{c.From.divisionAt(from.Division), c.To.divisionAt(to.Division)}
 			var found Pair
 			if i := overlay.Decide(p).Division; i != ByAddress {
 				found = c.Pairs[i]
@@ -77,7 +79,8 @@ func FuzzChange(f *testing.F) {
 			if found != pair {
 				t.Fatalf("%+v: one lookup finds %v, two find %v", p, found, pair)
 			}
-			openers := map[*Divider]int{} // by ruling plan
+			// openers counts the directors that admit the new flow, for each ruling plan.
+			openers := map[*Divider]int{}
 			for i := range open {
 				s := Stage(g.IntN(4))
 				v := c.Decide(p, s, &open[i], &rest[i])
@@ -106,8 +109,8 @@ func FuzzChange(f *testing.F) {
 	})
 }
 
-func TestNextChange(t *testing.T) {
-	g := dice{rand.New(rand.NewPCG(1, 0))}
+func TestChangeMustStartFromRulingPlanAndKeepFixedFields(t *testing.T) {
+	g := generator{rand.New(rand.NewPCG(1, 0))}
 	plans := []Plan{g.plan(), g.plan(), g.plan()}
 	c, err := NewChangeFromPlans(plans[0], plans[1])
 	if err != nil {
@@ -123,8 +126,8 @@ func TestNextChange(t *testing.T) {
 	for what, alter := range map[string]func(*Plan){
 		"seed":         func(p *Plan) { p.Seed++ },
 		"buckets":      func(p *Plan) { p.Buckets *= 2 },
-		"addresses":    func(p *Plan) { p.VIPs = vips("10.9.0.0/28") },
-		"real servers": func(p *Plan) { p.Inside.Networks = vips("10.9.2.0/29") },
+		"addresses":    func(p *Plan) { p.VIPs = parsePrefixes("10.9.0.0/28") },
+		"real servers": func(p *Plan) { p.Inside.Networks = parsePrefixes("10.9.2.0/29") },
 	} {
 		to := g.plan()
 		alter(&to)

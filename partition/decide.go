@@ -5,31 +5,32 @@ import (
 	"net/netip"
 )
 
-// A Class says by which of a director's sets of buckets a packet is judged.
+// A Class is a kind of packet. It determines which of a director's sets of buckets applies to
+// the packet.
 type Class uint8
 
 const (
-	// NotOurs: for no virtual address. The filters leave it alone.
+	// NotOurs is a packet that is not for a virtual address. The filters leave it alone.
 	NotOurs Class = iota
 
-	// Open packets may open a flow, and exactly one director takes them: TCP
-	// SYN without ACK, SCTP INIT, and everything that is not TCP or SCTP.
+	// Open is a packet that may open a flow: a TCP SYN without ACK, an SCTP INIT, or any
+	// packet of another protocol. Exactly one director admits it.
 	Open
 
-	// Rest is all other TCP and SCTP. While a bucket changes hands both
-	// directors may take it.
+	// Rest is a TCP or SCTP packet of an established flow. While its bucket moves, both
+	// directors may admit it.
 	Rest
 
-	// Fragment: a fragment. Every director with a lease takes it; the datagram is
-	// decided by its ports when it is whole.
+	// Fragment is an IP fragment. Every director with a lease admits it, and the ports of the
+	// reassembled datagram decide the bucket.
 	Fragment
 
-	// Neighbour discovery belongs to no flow. The filters leave it untouched, so
-	// packet sockets see it and the IP layer does not.
+	// Neighbour is an IPv6 neighbour discovery message, which belongs to no flow. The filters
+	// leave it untouched, so packet sockets see it and the IP layer does not.
 	Neighbour
 
-	// Malformed packets end before the fields that decide them. Nobody takes
-	// them.
+	// Malformed is a packet that ends before the fields that decide its bucket. No director
+	// admits it.
 	Malformed
 )
 
@@ -42,31 +43,35 @@ func (c Class) String() string {
 	return names[c]
 }
 
-// ByAddress is the Decision.Division of packets that only the client's address
-// decides.
+// ByAddress is the Decision.Division of packets whose bucket depends only on the client's
+// address.
 const ByAddress = -1
 
-// A Decision names a packet's owner: the director that has Bucket in its set for
-// Class.
+// A Decision is a packet's class and bucket. The packet belongs to the director that has
+// Bucket in its set for Class.
 type Decision struct {
-	Class    Class
-	Bucket   int  // of Open and Rest; else -1
-	Division int  // number in Divider.Divisions, or ByAddress
-	Quoted   bool // decided by what an ICMP error quotes
+	Class Class
+	// Bucket is -1 unless Class is Open or Rest.
+	Bucket int
+	// Division is an index into Divider.Divisions, or ByAddress.
+	Division int
+	// Quoted is set if the packet is an ICMP error, and the packet that it quotes decided the
+	// bucket.
+	Quoted bool
 }
 
-// Decide judges a packet to the shared MAC, or to the inside MAC of LVS-NAT. It is the
-// specification of the filters, which are tested against it packet by packet. It does
-// not allocate.
+// Decide returns the class and bucket of a packet to the shared MAC, or to the inside MAC of
+// LVS-NAT. It is the specification of the filters, which are tested against it packet by
+// packet. It does not allocate.
 func (d *Divider) Decide(p *Packet) Decision {
 	outside := d.IsVIP(p.Dst)
 	switch {
-	case !outside && !d.isInside(p.Src):
+	case !outside && !d.isRealServerAddr(p.Src):
 		return Decision{Class: NotOurs, Bucket: -1, Division: ByAddress}
 	case p.Fragment:
 		return Decision{Class: Fragment, Bucket: -1, Division: ByAddress}
 	case !outside:
-		return d.fromInside(p)
+		return d.decideInside(p)
 	}
 	switch p.Proto {
 	case TCP, SCTP:
@@ -74,44 +79,44 @@ func (d *Divider) Decide(p *Packet) Decision {
 		if p.Opens {
 			class = Open
 		}
-		return d.ported(p, class)
+		return d.decideByPorts(p, class)
 	case UDP:
-		return d.ported(p, Open)
+		return d.decideByPorts(p, Open)
 	case protoICMP, protoICMPv6:
-		return d.icmp(p)
+		return d.decideICMP(p)
 	}
-	return d.byAddress(p)
+	return d.decideBySource(p)
 }
 
-func (d *Divider) ported(p *Packet, class Class) Decision {
+func (d *Divider) decideByPorts(p *Packet, class Class) Decision {
 	if p.Short {
 		return Decision{Class: Malformed, Bucket: -1, Division: ByAddress}
 	}
 	client, vip := netip.AddrPortFrom(p.Src, p.SrcPort), netip.AddrPortFrom(p.Dst, p.DstPort)
-	i := d.division(p.Proto, vip)
-	return Decision{Class: class, Bucket: d.bucket(d.Divisions[i], client, vip), Division: i}
+	i := d.divisionIndex(p.Proto, vip)
+	return Decision{Class: class, Bucket: d.packetBucket(d.Divisions[i], client, vip), Division: i}
 }
 
-// icmp judges an error by the flow that it quotes, so that the director that
-// has the flow learns the path's MTU. If that has no ports, or they cannot be
-// read, the quoted client decides: the error's own source is some router. All
-// else is judged by the source address.
-func (d *Divider) icmp(p *Packet) Decision {
+// decideICMP gives an ICMP error the bucket of the flow that it quotes, so that the flow's
+// director learns the path MTU. If the quoted packet has no readable ports, the quoted
+// client's address decides, because the error's own source is some router. All other ICMP
+// messages are divided by their source address.
+func (d *Divider) decideICMP(p *Packet) Decision {
 	if p.Proto == protoICMPv6 && p.Src.Is6() && !p.Short && p.ICMP >= NeighbourDiscoveryTypes[0] && p.ICMP <= NeighbourDiscoveryTypes[1] {
 		return Decision{Class: Neighbour, Bucket: -1, Division: ByAddress}
 	}
 	q := p.Quote
 	switch {
 	case !q.Dst.IsValid():
-		return d.byAddress(p)
+		return d.decideBySource(p)
 	case !q.Readable:
-		return Decision{Class: Open, Bucket: d.addrBucket(q.Dst), Division: ByAddress, Quoted: true}
+		return Decision{Class: Open, Bucket: d.packetAddrBucket(q.Dst), Division: ByAddress, Quoted: true}
 	}
 	client, vip := netip.AddrPortFrom(q.Dst, q.DstPort), netip.AddrPortFrom(q.Src, q.SrcPort)
-	i := d.division(q.Proto, vip)
-	return Decision{Class: Open, Bucket: d.bucket(d.Divisions[i], client, vip), Division: i, Quoted: true}
+	i := d.divisionIndex(q.Proto, vip)
+	return Decision{Class: Open, Bucket: d.packetBucket(d.Divisions[i], client, vip), Division: i, Quoted: true}
 }
 
-func (d *Divider) byAddress(p *Packet) Decision {
-	return Decision{Class: Open, Bucket: d.addrBucket(p.Src), Division: ByAddress}
+func (d *Divider) decideBySource(p *Packet) Decision {
+	return Decision{Class: Open, Bucket: d.packetAddrBucket(p.Src), Division: ByAddress}
 }

@@ -6,21 +6,26 @@ import (
 	"strings"
 )
 
-// An Explanation says which bucket a flow falls into, and why. It is the same
-// on every director that has the plan.
+// An Explanation states which bucket a flow falls into, and why. All directors with the same
+// plan give the same explanation.
 type Explanation struct {
-	Flow    string `json:"flow"`
-	Service string `json:"service"` // whose rule decides: "tcp 10.9.0.100:80"; "default"; "none" without ports
-	Sense   string `json:"sense"`   // with the netmask, if any: "src-addr/24"
-	Method  string `json:"method"`
-	Bucket  int    `json:"bucket"`
-	Rule    string `json:"rule"`
-	Why     string `json:"why"`
-	Capture string `json:"capture"` // pcap-filter(7)
+	Flow string `json:"flow"`
+	// Service names the service whose division applies, such as "tcp 10.9.0.100:80". It is
+	// "default" if no service matches, and "none" for a protocol without ports.
+	Service string `json:"service"`
+	// Sense includes the netmask, if there is one: "src-addr/24".
+	Sense  string `json:"sense"`
+	Method string `json:"method"`
+	Bucket int    `json:"bucket"`
+	Rule   string `json:"rule"`
+	Why    string `json:"why"`
+	// Capture is a pcap-filter(7) expression that matches the flow.
+	Capture string `json:"capture"`
 }
 
-// addresses are the virtual addresses and networks as people write them.
-func (d *Divider) addresses() string {
+// formatVIPs lists the virtual addresses and networks for a message. Single addresses have no
+// prefix length.
+func (d *Divider) formatVIPs() string {
 	var all []string
 	for _, v := range d.VIPs {
 		if v.IsSingleIP() {
@@ -32,11 +37,11 @@ func (d *Divider) addresses() string {
 	return strings.Join(all, ", ")
 }
 
-// Explain says how the first packet of a flow is judged. The error says that
-// it is none for this plan.
+// Explain describes how the bucket of a flow's first packet is decided. It fails if the flow
+// is not for a virtual address of the plan.
 func (d *Divider) Explain(f Flow) (Explanation, error) {
 	if !d.IsVIP(f.VIP.Addr()) {
-		return Explanation{}, fmt.Errorf("%v is no virtual address of this share, which has %s", f.VIP.Addr(), d.addresses())
+		return Explanation{}, fmt.Errorf("%v is no virtual address of this share, which has %s", f.VIP.Addr(), d.formatVIPs())
 	}
 	p := Packet{
 		Src: f.Client.Addr(), Dst: f.VIP.Addr(), Proto: f.Proto,
@@ -52,8 +57,8 @@ func (d *Divider) Explain(f Flow) (Explanation, error) {
 		return e, nil
 	}
 	division := d.Divisions[decision.Division]
-	e.Sense, e.Method = division.Sense.String()+division.netmask(f.VIP.Addr().Is4()), division.Method.String()
-	if s, ok := d.service(f); ok {
+	e.Sense, e.Method = division.Sense.String()+division.netmaskSuffix(f.VIP.Addr().Is4()), division.Method.String()
+	if s, ok := d.findService(f); ok {
 		e.Service = s.String()
 		e.Why = "its share is configured so"
 		if s.Why != "" {
@@ -67,8 +72,9 @@ func (d *Divider) Explain(f Flow) (Explanation, error) {
 	return e, nil
 }
 
-// netmask returns "/24" where a division does not count all of an address.
-func (d Division) netmask(is4 bool) string {
+// netmaskSuffix returns a suffix such as "/24" if the division masks the client's address, and
+// "" otherwise.
+func (d Division) netmaskSuffix(is4 bool) string {
 	full := 128
 	if is4 {
 		full = 32
@@ -79,12 +85,12 @@ func (d Division) netmask(is4 bool) string {
 	return ""
 }
 
-// service returns the service whose division a flow has. It is asked for each of
-// them, so it does not look at all.
-func (d *Divider) service(f Flow) (Service, bool) {
+// findService returns the service whose division applies to a flow. Callers ask once for every
+// service, so it uses a map instead of scanning all services.
+func (d *Divider) findService(f Flow) (Service, bool) {
 	a, port := f.VIP.Addr(), f.VIP.Port()
 	for _, e := range [...]Endpoint{{f.Proto, a, port}, {0, a, port}, {f.Proto, a, 0}, {0, a, 0}} {
-		if i, is := d.named[e]; is {
+		if i, is := d.serviceByEndpoint[e]; is {
 			return d.Services[i], true
 		}
 	}
@@ -98,13 +104,13 @@ func (d *Divider) service(f Flow) (Service, bool) {
 
 // DivisionOf returns how flows to a service are divided.
 func (d *Divider) DivisionOf(proto uint8, vip netip.AddrPort) Division {
-	return d.Divisions[d.division(proto, vip)]
+	return d.Divisions[d.divisionIndex(proto, vip)]
 }
 
-// ReasonForDivision returns what Explain says of a service that has a division, which need
-// not be this plan's.
+// ReasonForDivision returns the text for Service.Why of a service that is given the division
+// has. That division may differ from the service's division in this plan.
 func (d *Divider) ReasonForDivision(proto uint8, vip netip.AddrPort, has Division) string {
-	if s, ok := d.service(Flow{Proto: proto, VIP: vip}); ok && s.Division == has {
+	if s, ok := d.findService(Flow{Proto: proto, VIP: vip}); ok && s.Division == has {
 		return s.Why
 	}
 	if has == d.Default {

@@ -12,13 +12,13 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestExplain(t *testing.T) {
+func TestExplainNamesServiceSenseAndReason(t *testing.T) {
 	d, err := NewDivider(Plan{
-		VIPs: append(vips("10.9.0.100", "2001:db8::100"), netip.MustParsePrefix("10.9.7.0/24")), Buckets: 256, Seed: 0x5a17,
+		VIPs: append(parsePrefixes("10.9.0.100", "2001:db8::100"), netip.MustParsePrefix("10.9.7.0/24")), Buckets: 256, Seed: 0x5a17,
 		Default: Division{Sense: SrcPort},
 		Services: []Service{
-			{VIP: vips("10.9.0.100")[0], Division: Division{Sense: SrcAddr}},
-			{Proto: TCP, VIP: vips("10.9.0.100")[0], Port: 80, Why: "persistent", Division: Division{Sense: SrcAddr, Bits4: 24}},
+			{VIP: parsePrefixes("10.9.0.100")[0], Division: Division{Sense: SrcAddr}},
+			{Proto: TCP, VIP: parsePrefixes("10.9.0.100")[0], Port: 80, Why: "persistent", Division: Division{Sense: SrcAddr, Bits4: 24}},
 			{VIP: netip.MustParsePrefix("10.9.7.0/24"), Port: 53, Division: Division{Sense: DstAddr | SrcPort}},
 		},
 	})
@@ -55,10 +55,10 @@ func TestExplain(t *testing.T) {
 	}
 }
 
-// The service that decides is the first in their order that has the flow. It is
-// found without a look at those of other addresses.
-func TestServiceOfAFlow(t *testing.T) {
-	addresses := []netip.Prefix{netip.MustParsePrefix("10.9.0.0/24"), netip.MustParsePrefix("10.9.0.0/25"), vips("10.9.0.1")[0], vips("10.9.0.200")[0]}
+// findService returns the first matching service, and does not scan the services of other
+// addresses.
+func TestFindServiceReturnsFirstMatchWithoutScanning(t *testing.T) {
+	addresses := []netip.Prefix{netip.MustParsePrefix("10.9.0.0/24"), netip.MustParsePrefix("10.9.0.0/25"), parsePrefixes("10.9.0.1")[0], parsePrefixes("10.9.0.200")[0]}
 	rapid.Check(t, func(t *rapid.T) {
 		p := Plan{VIPs: addresses[:1], Buckets: 256, Default: Division{Sense: SrcPort}}
 		for range rapid.IntRange(0, 12).Draw(t, "services") {
@@ -76,23 +76,23 @@ func TestServiceOfAFlow(t *testing.T) {
 		want := slices.IndexFunc(d.Services, func(s Service) bool {
 			return (s.Proto == 0 || s.Proto == f.Proto) && (s.Port == 0 || s.Port == at.Port()) && s.VIP.Contains(at.Addr())
 		})
-		got, found := d.service(f)
+		got, found := d.findService(f)
 		if found != (want >= 0) || found && got != d.Services[want] {
 			t.Fatalf("%v: %v, %v; want number %d of %v", f, got, found, want, d.Services)
 		}
-		// Whoever looked at the others would find one of these now.
+		// Make the other addresses' services match, so that a scan would find one of them.
 		for i := range d.Services {
 			if d.Services[i].VIP.Addr() != at.Addr() {
 				d.Services[i] = Service{VIP: addresses[0], Why: "looked at"}
 			}
 		}
-		if again, _ := d.service(f); again.Why != "" {
+		if again, _ := d.findService(f); again.Why != "" {
 			t.Fatalf("%v: the services of other addresses were looked at", f)
 		}
 	})
 }
 
-func TestParseFlowRefuses(t *testing.T) {
+func TestParseFlowRejectsInvalidInput(t *testing.T) {
 	for _, c := range [][3]string{
 		{"tpc", "192.0.2.1:1", "10.9.0.100:80"},
 		{"0", "192.0.2.1", "10.9.0.100"},
@@ -110,7 +110,7 @@ func TestParseFlowRefuses(t *testing.T) {
 	}
 }
 
-// The filter shows the flow's packets, both ways, and no other's.
+// A parsed flow survives a round trip through String and ParseFlow.
 func FuzzParseFlow(f *testing.F) {
 	f.Add("tcp", "198.51.100.7:40312", "10.9.0.100:80")
 	f.Add("icmp", "2001:db8::7", "2001:db8::100")
@@ -130,7 +130,7 @@ func FuzzParseFlow(f *testing.F) {
 	})
 }
 
-func TestCapture(t *testing.T) {
+func TestCaptureFilterMatchesOnlyItsFlow(t *testing.T) {
 	tcpdump, err := exec.LookPath("tcpdump")
 	if err != nil {
 		t.Skip("needs tcpdump: ", err)
@@ -145,10 +145,12 @@ func TestCapture(t *testing.T) {
 		rest  = "00000000 00000000 5010 0000 0000 0000"
 	)
 	packets := []string{
-		tcp4 + to4 + ports + rest, tcp4 + from4 + back + rest, // the flow, and its answer
-		tcp4 + to4 + back + rest, tcp4 + from4 + ports + rest, // other ports, or the ports the other way round
+		// These two are the flow and its answer.
+		tcp4 + to4 + ports + rest, tcp4 + from4 + reversedPorts + rest,
+		// These two have the ports exchanged.
+		tcp4 + to4 + reversedPorts + rest, tcp4 + from4 + ports + rest,
 		udp4 + to4 + ports + "0008 0000",
-		tcp6 + to6 + ports + rest, tcp6 + from6 + back + rest,
+		tcp6 + to6 + ports + rest, tcp6 + from6 + reversedPorts + rest,
 		echo4 + to4 + "0800 0000 0000 0000", echo4 + from4 + "0000 0000 0000 0000",
 		echo6 + to6 + "8000 0000 0000 0000",
 		gre4 + to4 + "00000800",
@@ -170,7 +172,7 @@ func TestCapture(t *testing.T) {
 		}
 		var shown []int
 		for i, p := range packets {
-			if captured(t, tcpdump, f.Capture(), unhex(t, p)) {
+			if isCaptured(t, tcpdump, f.Capture(), unhex(t, p)) {
 				shown = append(shown, i)
 			}
 		}
@@ -180,8 +182,8 @@ func TestCapture(t *testing.T) {
 	}
 }
 
-// captured reports whether tcpdump shows an IP packet under a filter.
-func captured(t *testing.T, tcpdump, filter string, packet []byte) bool {
+// isCaptured reports whether a tcpdump filter matches an IP packet.
+func isCaptured(t *testing.T, tcpdump, filter string, packet []byte) bool {
 	t.Helper()
 	ether := uint16(0x0800)
 	if packet[0]>>4 == 6 {

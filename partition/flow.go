@@ -8,22 +8,22 @@ import (
 	"strings"
 )
 
-// A Flow is what a client sends to a virtual address. The ports are 0 where
-// the protocol has none.
+// A Flow identifies the packets between a client and a virtual address. The ports are 0 if the
+// protocol has none.
 type Flow struct {
 	Proto       uint8
 	Client, VIP netip.AddrPort
 }
 
-// protoNumbers are the names that ParseFlow takes besides numbers.
-var protoNumbers = map[string]uint8{
+// protoByName holds the protocol names that ParseFlow accepts besides numbers.
+var protoByName = map[string]uint8{
 	"tcp": TCP, "udp": UDP, "sctp": SCTP, "icmp": protoICMP, "icmp6": protoICMPv6, "icmpv6": protoICMPv6,
 	"ipv6-icmp": protoICMPv6, "gre": 47, "esp": 50, "ah": 51, "ipip": 4,
 }
 
-// ParseFlow reads a flow: a protocol by name or IANA number, and two ends,
-// with ports where the protocol has them ("198.51.100.7:40312",
-// "[2001:db8::7]:40312"), else without. "icmp" is that of the ends' family.
+// ParseFlow parses a protocol, by name or IANA number, and two endpoints. The endpoints must
+// have ports if the protocol has ports ("198.51.100.7:40312", "[2001:db8::7]:40312"), and must
+// have none otherwise. Between IPv6 addresses "icmp" means ICMPv6.
 func ParseFlow(proto, client, vip string) (f Flow, err error) {
 	if f.Proto, err = parseProto(proto); err != nil {
 		return f, err
@@ -32,7 +32,7 @@ func ParseFlow(proto, client, vip string) (f Flow, err error) {
 		text string
 		to   *netip.AddrPort
 	}{{client, &f.Client}, {vip, &f.VIP}} {
-		if *end.to, err = parseEnd(proto, end.text, slices.Contains(ProtosWithPorts, f.Proto)); err != nil {
+		if *end.to, err = parseEndpoint(proto, end.text, slices.Contains(ProtosWithPorts, f.Proto)); err != nil {
 			return f, err
 		}
 	}
@@ -48,7 +48,7 @@ func ParseFlow(proto, client, vip string) (f Flow, err error) {
 }
 
 func parseProto(text string) (uint8, error) {
-	if p, ok := protoNumbers[strings.ToLower(text)]; ok {
+	if p, ok := protoByName[strings.ToLower(text)]; ok {
 		return p, nil
 	}
 	n, err := strconv.ParseUint(text, 10, 8)
@@ -58,8 +58,8 @@ func parseProto(text string) (uint8, error) {
 	return uint8(n), nil
 }
 
-func parseEnd(proto, text string, ported bool) (netip.AddrPort, error) {
-	if ported {
+func parseEndpoint(proto, text string, hasPorts bool) (netip.AddrPort, error) {
+	if hasPorts {
 		end, err := netip.ParseAddrPort(text)
 		if err != nil || end.Addr().Zone() != "" {
 			return end, fmt.Errorf("%q: use an address and a port, such as 198.51.100.7:40312 or [2001:db8::7]:40312", text)
@@ -73,9 +73,9 @@ func parseEnd(proto, text string, ported bool) (netip.AddrPort, error) {
 	return netip.AddrPortFrom(a.Unmap(), 0), nil
 }
 
-// Flow returns the flow that a packet belongs to: of an ICMP error, the one
-// that it quotes, or if that has no ports an ICMP flow between its ends. Of a
-// fragment, or of a packet that is cut short, only the addresses are right.
+// Flow returns the flow that a packet belongs to. For an ICMP error that is the quoted flow,
+// or an ICMP flow between the quoted addresses if the quote has no ports. For a fragment or a
+// truncated packet only the addresses are right.
 func (p *Packet) Flow() Flow {
 	switch q := &p.Quote; {
 	case q.Readable:
@@ -89,12 +89,12 @@ func (p *Packet) Flow() Flow {
 // String returns "tcp 198.51.100.7:40312 10.9.0.100:80", as ParseFlow reads it.
 func (f Flow) String() string {
 	if slices.Contains(ProtosWithPorts, f.Proto) {
-		return fmt.Sprintf("%s %v %v", f.protocol(), f.Client, f.VIP)
+		return fmt.Sprintf("%s %v %v", f.protoName(), f.Client, f.VIP)
 	}
-	return fmt.Sprintf("%s %v %v", f.protocol(), f.Client.Addr(), f.VIP.Addr())
+	return fmt.Sprintf("%s %v %v", f.protoName(), f.Client.Addr(), f.VIP.Addr())
 }
 
-func (f Flow) protocol() string {
+func (f Flow) protoName() string {
 	switch f.Proto {
 	case protoICMP, protoICMPv6:
 		return "icmp"
@@ -102,10 +102,9 @@ func (f Flow) protocol() string {
 	return ProtoName(f.Proto)
 }
 
-// Capture returns the filter, in the language of pcap-filter(7), that shows
-// the flow and what answers it.
+// Capture returns a pcap-filter(7) expression that matches both directions of the flow.
 func (f Flow) Capture() string {
-	return fmt.Sprintf("%s and (%s or %s)", f.captureProto(), oneWay(f.Client, f.VIP), oneWay(f.VIP, f.Client))
+	return fmt.Sprintf("%s and (%s or %s)", f.captureProto(), captureDirection(f.Client, f.VIP), captureDirection(f.VIP, f.Client))
 }
 
 func (f Flow) captureProto() string {
@@ -123,7 +122,7 @@ func (f Flow) captureProto() string {
 	return fmt.Sprintf("ip6 proto %d", f.Proto)
 }
 
-func oneWay(from, to netip.AddrPort) string {
+func captureDirection(from, to netip.AddrPort) string {
 	hosts := fmt.Sprintf("src host %v and dst host %v", from.Addr(), to.Addr())
 	if from.Port() == 0 && to.Port() == 0 {
 		return "(" + hosts + ")"

@@ -9,38 +9,40 @@ import (
 	"strings"
 )
 
-// LVS-NAT: what the real servers send passes a director, too. It must be the
-// one that has the flow, since the others do not know the connection and would
-// send it on with the real server's own address, which resets it.
+// Under LVS-NAT the real servers' packets pass a director, too. That must be the director that
+// has the flow. Any other director does not know the connection, and would forward the packet
+// with the real server's own address, which gets the connection reset.
 //
-// A packet from a real server is a reply if its source port is one that a
-// virtual service forwards to, and is then judged in the mirrored sense: its
-// destination is the client. All else is a real server's own business, and is
-// judged by the remote address alone. So is what comes back to the address that
-// it is masqueraded to, which needs a Service for that.
+// A packet from a real server is a reply if a virtual service forwards to its source port. A
+// reply is divided in the mirrored sense, since its destination is the client. Any other
+// packet belongs to a flow that the real server opened, and only the remote address decides
+// its bucket. The answers to such flows come to the masquerading address, which needs a
+// Service with OutboundDivision so that they fall into the same bucket.
 
 // An Inside is the real servers' side of a share.
 type Inside struct {
-	Networks []netip.Prefix // of real servers
+	// Networks contain the real servers' addresses.
+	Networks []netip.Prefix
 	Replies  []Reply
 }
 
-// A Reply says how what real servers send from a port is divided: as what
-// clients send to its service.
+// A Reply gives the division of the packets that real servers send from one port. It is the
+// division of the service that forwards to this port.
 type Reply struct {
-	Proto uint8 // one of ProtosWithPorts
+	// Proto is one of ProtosWithPorts.
+	Proto uint8
 	Port  uint16
 	Division
 }
 
-// A ReplyPort is what names a Reply.
+// A ReplyPort is the key of a Reply.
 type ReplyPort struct {
 	Proto uint8
 	Port  uint16
 }
 
-// OutboundDivision is how a real server's own flows are divided, where the remote side
-// is the client: AddrBucket says the same.
+// OutboundDivision divides the flows that real servers open themselves, with the remote host
+// in the role of the client. It yields the same bucket as AddrBucket.
 var OutboundDivision = Division{Sense: SrcAddr, Method: ByHash}
 
 var errNoNetworks = errors.New("inside: no networks of real servers given")
@@ -65,11 +67,11 @@ func (p *Plan) checkInside() error {
 			}
 		}
 	}
-	if err := clientOnly(p.Default); err != nil {
+	if err := checkClientFieldsOnly(p.Default); err != nil {
 		return err
 	}
 	for _, s := range p.Services {
-		if err := clientOnly(s.Division); err != nil {
+		if err := checkClientFieldsOnly(s.Division); err != nil {
 			return fmt.Errorf("service %v: %w", s, err)
 		}
 	}
@@ -83,15 +85,16 @@ func (p *Plan) checkInside() error {
 		if i > 0 && in.Replies[i-1].Proto == r.Proto && in.Replies[i-1].Port == r.Port {
 			return fmt.Errorf("inside: replies from %s port %d are named twice", ProtoName(r.Proto), r.Port)
 		}
-		if err := errors.Join(r.Division.check(), clientOnly(r.Division)); err != nil {
+		if err := errors.Join(r.Division.check(), checkClientFieldsOnly(r.Division)); err != nil {
 			return fmt.Errorf("inside: replies from %s port %d: %w", ProtoName(r.Proto), r.Port, err)
 		}
 	}
 	return nil
 }
 
-// clientOnly refuses a division that a real server's reply does not show.
-func clientOnly(d Division) error {
+// checkClientFieldsOnly rejects a division that hashes the virtual address or port, because a
+// real server's reply contains neither.
+func checkClientFieldsOnly(d Division) error {
 	if d.Sense&(DstAddr|DstPort) != 0 {
 		return fmt.Errorf("sense %v: a real server's reply does not show which virtual address and port it belongs to; "+
 			"under LVS-NAT use src-port, src-addr or both", d.Sense)
@@ -99,13 +102,13 @@ func clientOnly(d Division) error {
 	return nil
 }
 
-// isInside reports whether a is an address of the real servers' networks.
-func (p *Plan) isInside(a netip.Addr) bool {
+// isRealServerAddr reports whether a is an address of the real servers' networks.
+func (p *Plan) isRealServerAddr(a netip.Addr) bool {
 	return p.Inside != nil && slices.ContainsFunc(p.Inside.Networks, func(n netip.Prefix) bool { return n.Contains(a) })
 }
 
-// fromInside judges what a real server sends.
-func (d *Divider) fromInside(p *Packet) Decision {
+// decideInside is Decide for a packet from a real server.
+func (d *Divider) decideInside(p *Packet) Decision {
 	class := Open
 	switch p.Proto {
 	case TCP, SCTP:
@@ -118,25 +121,25 @@ func (d *Divider) fromInside(p *Packet) Decision {
 			return Decision{Class: Malformed, Bucket: -1, Division: ByAddress}
 		}
 		if i, ok := d.Replies[ReplyPort{p.Proto, p.SrcPort}]; ok {
-			return d.reply(i, class, netip.AddrPortFrom(p.Dst, p.DstPort), netip.AddrPortFrom(p.Src, p.SrcPort))
+			return d.decideReply(i, class, netip.AddrPortFrom(p.Dst, p.DstPort), netip.AddrPortFrom(p.Src, p.SrcPort))
 		}
 	case protoICMP, protoICMPv6:
-		// It complains of what a client had sent.
+		// An ICMP error from a real server quotes a packet that a client sent.
 		q := &p.Quote
 		if i, ok := d.Replies[ReplyPort{q.Proto, q.DstPort}]; ok && q.Readable {
-			decision := d.reply(i, Open, netip.AddrPortFrom(q.Src, q.SrcPort), netip.AddrPortFrom(q.Dst, q.DstPort))
+			decision := d.decideReply(i, Open, netip.AddrPortFrom(q.Src, q.SrcPort), netip.AddrPortFrom(q.Dst, q.DstPort))
 			decision.Quoted = true
 			return decision
 		}
 	}
-	return Decision{Class: class, Bucket: d.addrBucket(p.Dst), Division: ByAddress}
+	return Decision{Class: class, Bucket: d.packetAddrBucket(p.Dst), Division: ByAddress}
 }
 
-func (d *Divider) reply(division int, class Class, client, server netip.AddrPort) Decision {
-	return Decision{Class: class, Bucket: d.bucket(d.Divisions[division], client, server), Division: division}
+func (d *Divider) decideReply(division int, class Class, client, server netip.AddrPort) Decision {
+	return Decision{Class: class, Bucket: d.packetBucket(d.Divisions[division], client, server), Division: division}
 }
 
-// shape is the part of Shape that says how replies are divided.
+// shape returns the part of Divider.Shape that describes the real servers' side.
 func (in *Inside) shape() string {
 	if in == nil {
 		return ""

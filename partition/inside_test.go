@@ -7,11 +7,11 @@ import (
 
 func natPlan() Plan {
 	return Plan{
-		VIPs: vips("10.9.0.100", "192.168.6.1"), Buckets: 256, Seed: 0x5a17, Default: Division{Sense: SrcPort},
+		VIPs: parsePrefixes("10.9.0.100", "192.168.6.1"), Buckets: 256, Seed: 0x5a17, Default: Division{Sense: SrcPort},
 		Services: []Service{
-			{VIP: vips("10.9.0.100")[0], Division: OutboundDivision},
-			{Proto: TCP, VIP: vips("10.9.0.100")[0], Port: 80, Division: Division{Sense: SrcPort}},
-			{Proto: UDP, VIP: vips("10.9.0.100")[0], Port: 53, Division: Division{Sense: SrcAddr, Bits4: 24}},
+			{VIP: parsePrefixes("10.9.0.100")[0], Division: OutboundDivision},
+			{Proto: TCP, VIP: parsePrefixes("10.9.0.100")[0], Port: 80, Division: Division{Sense: SrcPort}},
+			{Proto: UDP, VIP: parsePrefixes("10.9.0.100")[0], Port: 53, Division: Division{Sense: SrcAddr, Bits4: 24}},
 		},
 		Inside: &Inside{
 			Networks: []netip.Prefix{netip.MustParsePrefix("192.168.6.0/24")},
@@ -23,9 +23,9 @@ func natPlan() Plan {
 	}
 }
 
-// Both directions of a flow fall into one bucket: of a service's flows, and of
-// what a real server opens by itself.
-func TestBothDirections(t *testing.T) {
+// Both directions of a flow fall into one bucket, whether a client or a real server opened the
+// flow.
+func TestNATFlowHasOneBucketInBothDirections(t *testing.T) {
 	d, err := NewDivider(natPlan())
 	if err != nil {
 		t.Fatal(err)
@@ -81,7 +81,7 @@ func TestBothDirections(t *testing.T) {
 	}
 }
 
-func TestInsideRefuses(t *testing.T) {
+func TestInvalidNATPlanIsRejected(t *testing.T) {
 	for what, change := range map[string]func(p *Plan){
 		"sense of the virtual address": func(p *Plan) { p.Default.Sense = SrcPort | DstPort },
 		"no networks":                  func(p *Plan) { p.Inside.Networks = nil },

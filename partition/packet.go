@@ -7,39 +7,46 @@ import (
 	"slices"
 )
 
-// Protocol numbers and types that decide how a packet is judged.
+// These protocol numbers and types affect a packet's class or bucket.
 const (
 	protoICMP     = 1
 	protoICMPv6   = 58
 	protoFragment = 44 // IPv6 fragment header (RFC 8200 section 4.5)
 
-	sctpInit = 1 // chunk type; INIT is always alone (RFC 9260 section 3.2)
+	// sctpInit is the type of the INIT chunk, which is always alone in its packet (RFC 9260
+	// section 3.2).
+	sctpInit = 1
 )
 
-// A Packet is what of an IP packet decides who takes it.
+// A Packet holds the fields of an IP packet that decide its class and bucket.
 type Packet struct {
 	Src, Dst netip.Addr
-	Proto    uint8 // of what follows the last extension header
+	// Proto is the protocol that follows the last extension header.
+	Proto uint8
 
-	// Fragment is set for an IPv4 fragment, the first one too, and for all
-	// with an IPv6 fragment header. The fields below are not filled then.
+	// Fragment is set for every IPv4 fragment, including the first, and for every packet with
+	// an IPv6 fragment header. The fields below are then zero.
 	Fragment bool
 
-	// Short is set where the transport header is cut off before the fields
-	// below.
+	// Short is set if the transport header ends before the fields below.
 	Short bool
 
-	SrcPort, DstPort uint16 // of the protocols in ProtosWithPorts
-	Opens            bool   // TCP SYN without ACK; SCTP INIT
-	ICMP             uint8  // type of an ICMP or ICMPv6 message
-	Quote            Quote  // what an ICMP error quotes
+	// SrcPort and DstPort are set for the ProtosWithPorts.
+	SrcPort, DstPort uint16
+	// Opens is set for a TCP SYN without ACK, and for an SCTP INIT.
+	Opens bool
+	// ICMP is the type of an ICMP or ICMPv6 message.
+	ICMP uint8
+	// Quote is set for an ICMP error.
+	Quote Quote
 }
 
-// A Quote is the start of a packet that an ICMP error speaks of. It went from
-// a service to its client, so its source is the virtual address. The addresses
-// are valid if the IP header is there, the other fields if it is Readable.
+// A Quote is the start of the packet that caused an ICMP error. That packet went from a
+// service to its client, so its source is the virtual address. The addresses are valid if the
+// quote contains an IP header. The other fields are valid if Readable is set.
 type Quote struct {
-	Readable         bool // up to the ports, and of a protocol with ports
+	// Readable is set if the quoted protocol has ports, and the quote includes them.
+	Readable         bool
 	Proto            uint8
 	Src, Dst         netip.Addr
 	SrcPort, DstPort uint16
@@ -51,41 +58,39 @@ var (
 	ErrBadHeader = errors.New("IP header cut off or in contradiction to itself")
 )
 
-// ParsePacket reads an IP packet, from its IP header on; what follows the
-// length that the header gives is ignored. What ParsePacket refuses the kernel
-// drops before any rule (nft_set_pktinfo_ipv4_ingress and
-// nft_set_pktinfo_ipv6_ingress in include/net/netfilter). It does not
-// allocate.
+// ParsePacket parses a packet that starts with its IP header. It ignores bytes beyond the
+// length in that header. It rejects only packets that the kernel drops before any rule
+// (nft_set_pktinfo_ipv4_ingress and nft_set_pktinfo_ipv6_ingress in include/net/netfilter). It
+// does not allocate.
 func ParsePacket(b []byte) (Packet, error) { return ParseHead(b, len(b)) }
 
-// ParseHead is ParsePacket for a packet of which only the head is at hand;
-// whole is its length. Fields that lie beyond the head count as cut off.
+// ParseHead is like ParsePacket, but b may hold only the start of a packet whose length is
+// whole. Fields beyond the end of b count as cut off.
 //
-// The kernel merges segments of a TCP flow to packets of more than 64 KiB, if it
-// is told to (gro_max_size of ip-link(8)). Their length field is 0: the length of
-// such a packet is whole.
+// The kernel can be configured to merge TCP segments into packets of more than 64 KiB
+// (gro_max_size in ip-link(8)). Their length field is 0, so ParseHead uses whole instead.
 func ParseHead(b []byte, whole int) (Packet, error) {
 	if len(b) == 0 {
 		return Packet{}, ErrNotIP
 	}
 	switch b[0] >> 4 {
 	case 4:
-		return parse4(b, whole)
+		return parseIPv4(b, whole)
 	case 6:
-		return parse6(b, whole)
+		return parseIPv6(b, whole)
 	}
 	return Packet{}, ErrNotIP
 }
 
-// maxLength is the most that the length field of an IP header can say.
-const maxLength = 65535
+// maxIPLength is the largest value of an IP header's length field.
+const maxIPLength = 65535
 
-func parse4(b []byte, whole int) (Packet, error) {
+func parseIPv4(b []byte, whole int) (Packet, error) {
 	if len(b) < 20 {
 		return Packet{}, ErrBadHeader
 	}
 	header, total := int(b[0]&15)*4, int(binary.BigEndian.Uint16(b[2:]))
-	if total == 0 && whole > maxLength {
+	if total == 0 && whole > maxIPLength {
 		total = whole
 	}
 	if header < 20 || header > len(b) || total < header || total > whole {
@@ -96,17 +101,17 @@ func parse4(b []byte, whole int) (Packet, error) {
 		Src:   netip.AddrFrom4([4]byte(b[12:])), Dst: netip.AddrFrom4([4]byte(b[16:])),
 		Fragment: binary.BigEndian.Uint16(b[6:])&0x3fff != 0,
 	}
-	p.transport(b[header:min(total, len(b))])
+	p.parseTransport(b[header:min(total, len(b))])
 	return p, nil
 }
 
-func parse6(b []byte, whole int) (Packet, error) {
+func parseIPv6(b []byte, whole int) (Packet, error) {
 	const header = 40
 	if len(b) < header {
 		return Packet{}, ErrBadHeader
 	}
 	total := header + int(binary.BigEndian.Uint16(b[4:]))
-	if total == header && whole > maxLength {
+	if total == header && whole > maxIPLength {
 		total = whole
 	}
 	if total > whole {
@@ -118,13 +123,13 @@ func parse6(b []byte, whole int) (Packet, error) {
 		return Packet{}, ErrBadHeader
 	}
 	p.Proto, p.Fragment = proto, fragment
-	p.transport(rest)
+	p.parseTransport(rest)
 	return p, nil
 }
 
-// skipExtensions is ipv6_find_hdr in net/ipv6/exthdrs_core.c, looking for the
-// last header as the rules of nftables do: an authentication header ends the
-// search (IP6_FH_F_AUTH).
+// skipExtensions finds the header that follows the IPv6 extension headers. It matches
+// ipv6_find_hdr in net/ipv6/exthdrs_core.c as nftables calls it, so an authentication header
+// ends the search (IP6_FH_F_AUTH).
 func skipExtensions(next uint8, b []byte) (proto uint8, rest []byte, fragment, ok bool) {
 	const (
 		hopByHop, routing, authentication, destination = 0, 43, 51, 60 // RFC 8200, RFC 4302
@@ -145,8 +150,8 @@ func skipExtensions(next uint8, b []byte) (proto uint8, rest []byte, fragment, o
 			}
 			fragment, size = true, 8
 			if binary.BigEndian.Uint16(b[2:])&0xfff8 != 0 {
-				// What follows is from the middle. The kernel cannot know
-				// where the extension headers end, and refuses.
+				// This is not the first fragment. If another extension header follows, the
+				// kernel cannot know where the headers end, and rejects the packet.
 				last := !slices.Contains([]uint8{hopByHop, routing, protoFragment, authentication, destination}, b[0])
 				return b[0], nil, true, last
 			}
@@ -158,49 +163,51 @@ func skipExtensions(next uint8, b []byte) (proto uint8, rest []byte, fragment, o
 	}
 }
 
-// transport reads the transport header from b.
-func (p *Packet) transport(b []byte) {
+// parseTransport reads the transport header from b.
+func (p *Packet) parseTransport(b []byte) {
 	if p.Fragment {
 		return
 	}
 	switch p.Proto {
 	case TCP:
 		const flags, syn, ack = 13, 0x02, 0x10
-		if p.Short = len(b) < 16; !p.Short { // the rules read the flags in the midst of four bytes
-			p.ports(b)
+		// The nftables rules load the flags as part of four bytes, so 16 bytes are needed.
+		if p.Short = len(b) < 16; !p.Short {
+			p.parsePorts(b)
 			p.Opens = b[flags]&(syn|ack) == syn
 		}
 	case UDP:
 		if p.Short = len(b) < 4; !p.Short {
-			p.ports(b)
+			p.parsePorts(b)
 		}
 	case SCTP:
 		const chunk = 12
 		if p.Short = len(b) <= chunk; !p.Short {
-			p.ports(b)
+			p.parsePorts(b)
 			p.Opens = b[chunk] == sctpInit
 		}
 	case protoICMP, protoICMPv6:
-		const message = 8 // its header, which the quotation follows
+		// The quote follows an ICMP header of this length.
+		const icmpHeaderLen = 8
 		if p.Short = len(b) < 1; p.Short {
 			return
 		}
 		p.ICMP = b[0]
 		switch {
-		case len(b) < message:
+		case len(b) < icmpHeaderLen:
 		case p.Proto == protoICMP && p.Src.Is4() && slices.Contains(icmpErrors, p.ICMP):
-			p.Quote = quote4(b[message:])
+			p.Quote = parseQuoteIPv4(b[icmpHeaderLen:])
 		case p.Proto == protoICMPv6 && p.Src.Is6() && slices.Contains(icmpv6Errors, p.ICMP):
-			p.Quote = quote6(b[message:])
+			p.Quote = parseQuoteIPv6(b[icmpHeaderLen:])
 		}
 	}
 }
 
-func (p *Packet) ports(b []byte) {
+func (p *Packet) parsePorts(b []byte) {
 	p.SrcPort, p.DstPort = binary.BigEndian.Uint16(b), binary.BigEndian.Uint16(b[2:])
 }
 
-// The messages that quote a packet.
+// These are the types of the messages that quote a packet.
 var (
 	icmpErrors   = []uint8{3, 4, 11, 12} // RFC 792: unreachable, quench, time exceeded, parameter
 	icmpv6Errors = []uint8{1, 2, 3, 4}   // RFC 4443: unreachable, too big, time exceeded, parameter
@@ -215,13 +222,13 @@ func ICMPErrors(is4 bool) []uint8 {
 	return slices.Clone(icmpv6Errors)
 }
 
-// NeighbourDiscoveryTypes are the types of the ICMPv6 messages that find routers and
-// neighbours (RFC 4861 section 4), the first and the last.
+// NeighbourDiscoveryTypes holds the first and the last ICMPv6 type of router and neighbour
+// discovery (RFC 4861 section 4).
 var NeighbourDiscoveryTypes = [2]uint8{133, 137}
 
-// quote4 reads a quoted IPv4 packet. The rules of nftables read fields at
-// fixed places only, so one with options counts as not readable.
-func quote4(b []byte) Quote {
+// parseQuoteIPv4 parses a quoted IPv4 packet. The nftables rules read fields only at fixed
+// offsets, so a packet with options is not Readable.
+func parseQuoteIPv4(b []byte) Quote {
 	if len(b) < 20 || b[0]>>4 != 4 {
 		return Quote{}
 	}
@@ -234,9 +241,9 @@ func quote4(b []byte) Quote {
 	return q
 }
 
-// quote6 reads a quoted IPv6 packet without extension headers, or with that
-// of a first fragment.
-func quote6(b []byte) Quote {
+// parseQuoteIPv6 parses a quoted IPv6 packet. It is Readable only if it has no extension
+// header, or just the fragment header of a first fragment.
+func parseQuoteIPv6(b []byte) Quote {
 	if len(b) < 40 || b[0]>>4 != 6 {
 		return Quote{}
 	}

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func vips(text ...string) []netip.Prefix {
+func parsePrefixes(text ...string) []netip.Prefix {
 	var all []netip.Prefix
 	for _, s := range text {
 		if a, err := netip.ParseAddr(s); err == nil {
@@ -19,21 +19,20 @@ func vips(text ...string) []netip.Prefix {
 	return all
 }
 
-// The service that says most about a packet decides, in whatever order they
-// are given.
-func TestServices(t *testing.T) {
+// The most specific service decides, in whatever order the services are listed.
+func TestMostSpecificServiceWins(t *testing.T) {
 	division := func(n int) Division { return Division{Sense: SrcAddr, Bits4: n} }
 	plan := Plan{
-		VIPs: vips("10.9.0.100", "10.9.1.0/24"), Buckets: 256, Default: Division{Sense: SrcPort},
+		VIPs: parsePrefixes("10.9.0.100", "10.9.1.0/24"), Buckets: 256, Default: Division{Sense: SrcPort},
 		Services: []Service{
-			{VIP: vips("10.9.1.0/24")[0], Division: division(1)},
-			{VIP: vips("10.9.1.0/24")[0], Port: 80, Division: division(2)},
-			{VIP: vips("10.9.1.7")[0], Division: division(3)},
-			{VIP: vips("10.9.0.100")[0], Division: division(4)},
-			{VIP: vips("10.9.0.100")[0], Proto: UDP, Division: division(5)},
-			{VIP: vips("10.9.0.100")[0], Port: 80, Division: division(6)},
-			{VIP: vips("10.9.0.100")[0], Port: 80, Proto: TCP, Division: division(7)},
-			{VIP: vips("10.9.1.128/25")[0], Division: division(8)},
+			{VIP: parsePrefixes("10.9.1.0/24")[0], Division: division(1)},
+			{VIP: parsePrefixes("10.9.1.0/24")[0], Port: 80, Division: division(2)},
+			{VIP: parsePrefixes("10.9.1.7")[0], Division: division(3)},
+			{VIP: parsePrefixes("10.9.0.100")[0], Division: division(4)},
+			{VIP: parsePrefixes("10.9.0.100")[0], Proto: UDP, Division: division(5)},
+			{VIP: parsePrefixes("10.9.0.100")[0], Port: 80, Division: division(6)},
+			{VIP: parsePrefixes("10.9.0.100")[0], Port: 80, Proto: TCP, Division: division(7)},
+			{VIP: parsePrefixes("10.9.1.128/25")[0], Division: division(8)},
 		},
 	}
 	for range len(plan.Services) {
@@ -56,7 +55,7 @@ func TestServices(t *testing.T) {
 			{TCP, "10.9.1.7:80", 3},
 			{TCP, "10.9.1.200:80", 8},
 		} {
-			if got := d.Divisions[d.division(c.proto, netip.MustParseAddrPort(c.to))]; got != division(c.want) {
+			if got := d.Divisions[d.divisionIndex(c.proto, netip.MustParseAddrPort(c.to))]; got != division(c.want) {
 				t.Errorf("%s %s: %v, want %v", ProtoName(c.proto), c.to, got, division(c.want))
 			}
 		}
@@ -64,12 +63,12 @@ func TestServices(t *testing.T) {
 	}
 }
 
-// A plan that cannot be is refused, and the error names what is wrong.
-func TestBadPlan(t *testing.T) {
+// NewDivider rejects an invalid plan with an error that names the mistake.
+func TestInvalidPlanErrorNamesTheMistake(t *testing.T) {
 	for want, change := range map[string]func(*Plan){
 		"no virtual address": func(p *Plan) { p.VIPs = nil },
-		"overlap":            func(p *Plan) { p.VIPs = vips("10.9.0.100", "10.9.0.0/24") },
-		"::ffff:10.9.0.1":    func(p *Plan) { p.VIPs = vips("::ffff:10.9.0.1/128") },
+		"overlap":            func(p *Plan) { p.VIPs = parsePrefixes("10.9.0.100", "10.9.0.0/24") },
+		"::ffff:10.9.0.1":    func(p *Plan) { p.VIPs = parsePrefixes("::ffff:10.9.0.1/128") },
 		"100 buckets":        func(p *Plan) { p.Buckets = 100 },
 		"sense 0":            func(p *Plan) { p.Default = Division{} },
 		"one field":          func(p *Plan) { p.Default = Division{Sense: SrcPort | SrcAddr, Method: ByBlock} },
@@ -77,22 +76,22 @@ func TestBadPlan(t *testing.T) {
 		"netmask of 33":      func(p *Plan) { p.Default.Bits4 = 33 },
 		"netmask of 129":     func(p *Plan) { p.Default.Bits6 = 129 },
 		"no virtual address of this share": func(p *Plan) {
-			p.Services = []Service{{VIP: vips("10.9.0.101")[0], Division: p.Default}}
+			p.Services = []Service{{VIP: parsePrefixes("10.9.0.101")[0], Division: p.Default}}
 		},
 		"protocol 1": func(p *Plan) {
-			p.Services = []Service{{Proto: 1, VIP: vips("10.9.0.100")[0], Division: p.Default}}
+			p.Services = []Service{{Proto: 1, VIP: parsePrefixes("10.9.0.100")[0], Division: p.Default}}
 		},
 		"name it once": func(p *Plan) {
-			s := Service{VIP: vips("10.9.0.100")[0], Division: p.Default}
+			s := Service{VIP: parsePrefixes("10.9.0.100")[0], Division: p.Default}
 			other := s
 			other.Sense = DstPort
 			p.Services = []Service{s, other}
 		},
 		"service tcp 10.9.0.100:80: sense": func(p *Plan) {
-			p.Services = []Service{{Proto: TCP, VIP: vips("10.9.0.100")[0], Port: 80}}
+			p.Services = []Service{{Proto: TCP, VIP: parsePrefixes("10.9.0.100")[0], Port: 80}}
 		},
 	} {
-		p := Plan{VIPs: vips("10.9.0.100"), Buckets: 256, Default: Division{Sense: SrcPort}}
+		p := Plan{VIPs: parsePrefixes("10.9.0.100"), Buckets: 256, Default: Division{Sense: SrcPort}}
 		change(&p)
 		if _, err := NewDivider(p); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v does not say %q", err, want)
@@ -100,14 +99,14 @@ func TestBadPlan(t *testing.T) {
 	}
 }
 
-// The shape tells plans apart that decide a packet differently, and no others.
-func TestShape(t *testing.T) {
+// Two plans have different shapes exactly if they decide some packet differently.
+func TestShapeDiffersOnlyIfDecisionsDiffer(t *testing.T) {
 	service := func(vip string, port uint16, bits int) Service {
-		return Service{VIP: vips(vip)[0], Port: port, Division: Division{Sense: SrcAddr, Bits4: bits}}
+		return Service{VIP: parsePrefixes(vip)[0], Port: port, Division: Division{Sense: SrcAddr, Bits4: bits}}
 	}
 	plan := func() Plan {
 		return Plan{
-			VIPs: vips("10.9.0.100", "10.9.1.0/24", "2001:db8::100"), Buckets: 256, Seed: 7, Default: Division{Sense: SrcPort},
+			VIPs: parsePrefixes("10.9.0.100", "10.9.1.0/24", "2001:db8::100"), Buckets: 256, Seed: 7, Default: Division{Sense: SrcPort},
 			Services: []Service{service("10.9.0.100", 80, 24), service("10.9.0.100", 81, 24), service("10.9.1.0/24", 0, 16)},
 		}
 	}
@@ -143,7 +142,7 @@ func TestShape(t *testing.T) {
 		}
 	}
 	other := map[string]func(*Plan){
-		"address": func(p *Plan) { p.VIPs = append(p.VIPs, vips("10.9.0.101")...) },
+		"address": func(p *Plan) { p.VIPs = append(p.VIPs, parsePrefixes("10.9.0.101")...) },
 		"buckets": func(p *Plan) { p.Buckets = 128 },
 		"seed":    func(p *Plan) { p.Seed++ },
 		"default": func(p *Plan) { p.Default.Sense = DstPort },
@@ -151,7 +150,7 @@ func TestShape(t *testing.T) {
 		"service": func(p *Plan) { p.Services = p.Services[1:] },
 		"port":    func(p *Plan) { p.Services[1].Port = 82 },
 		"netmask": func(p *Plan) { p.Services[2].Bits4 = 17 },
-		"network": func(p *Plan) { p.Services[2].VIP = vips("10.9.1.0/25")[0] },
+		"network": func(p *Plan) { p.Services[2].VIP = parsePrefixes("10.9.1.0/25")[0] },
 	}
 	for what, change := range other {
 		p := plan()

@@ -5,9 +5,8 @@ import (
 	"strings"
 )
 
-// A Sense is the set of packet fields that pick the bucket, seen from the
-// client: its own address and port are the source. Replies of real servers
-// are judged in the mirrored sense.
+// A Sense is the set of packet fields that decide the bucket. The source is the client's
+// address and port. Real servers' replies are divided in the mirrored sense.
 type Sense uint8
 
 // The fields, in the order in which they enter the hash.
@@ -42,10 +41,10 @@ fields:
 // Valid reports whether s names at least one field and nothing else.
 func (s Sense) Valid() bool { return s != 0 && s&^(SrcAddr|DstAddr|SrcPort|DstPort) == 0 }
 
-// single reports whether s is one field.
-func (s Sense) single() bool { return s.Valid() && s&(s-1) == 0 }
+// isSingleField reports whether s names exactly one field.
+func (s Sense) isSingleField() bool { return s.Valid() && s&(s-1) == 0 }
 
-// String returns what ParseSense reads.
+// String returns the sense in the syntax of ParseSense.
 func (s Sense) String() string {
 	var names []string
 	for _, n := range senseNames {
@@ -62,17 +61,16 @@ func (s Sense) Mirror() Sense {
 	return s&src<<1 | s&dst>>1
 }
 
-// A Method is how the fields of a sense pick the bucket.
+// A Method maps the fields of a sense to a bucket.
 type Method uint8
 
 const (
-	// ByHash spreads the fields' values evenly: a seeded hash.
+	// ByHash spreads the fields' values evenly with a seeded hash.
 	ByHash Method = iota
 
-	// ByBlock cuts the values of one field into equal contiguous blocks: with
-	// 256 buckets, source ports 0 to 255 are bucket 0. Of an address the first
-	// 32 bits count, so IPv6 clients, all within 2000::/3, fall into an eighth
-	// of the buckets.
+	// ByBlock cuts the range of one field into equal contiguous blocks. With 256 buckets,
+	// source ports 0 to 255 are bucket 0. Only the first 32 bits of an address count, so IPv6
+	// clients, which are all within 2000::/3, fall into an eighth of the buckets.
 	ByBlock
 )
 
@@ -86,7 +84,7 @@ func ParseMethod(text string) (Method, error) {
 	return 0, fmt.Errorf("%q is not a method: use hash or block", text)
 }
 
-// String returns what ParseMethod reads.
+// String returns the method in the syntax of ParseMethod.
 func (m Method) String() string {
 	if m == ByBlock {
 		return "block"

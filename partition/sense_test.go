@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestSense(t *testing.T) {
+func TestSenseIsParsedPrintedAndMirrored(t *testing.T) {
 	for text, want := range map[string]Sense{
 		"src-port":                            SrcPort,
 		"dst-port, src-addr":                  SrcAddr | DstPort,
@@ -29,9 +29,8 @@ func TestSense(t *testing.T) {
 	}
 }
 
-// The mirrored sense puts both directions of a flow into one bucket, where
-// one field decides.
-func TestMirrorBucket(t *testing.T) {
+// For a sense of one field, the mirrored sense puts both directions of a flow into one bucket.
+func TestMirroredSenseGivesReplyTheSameBucket(t *testing.T) {
 	client, server := netip.MustParseAddrPort("192.0.2.7:40001"), netip.MustParseAddrPort("198.51.100.1:80")
 	for _, s := range []Sense{SrcAddr, DstAddr, SrcPort, DstPort} {
 		p := Plan{Buckets: 256, Seed: 7}

@@ -38,7 +38,7 @@ func FullSet(n int) Set {
 	return s
 }
 
-// Owned returns the buckets that owners, an assignment, gives to name.
+// Owned returns the buckets that an assignment gives to name. owners is a result of Assign.
 func Owned(owners []string, name string) Set {
 	var s Set
 	for b, o := range owners {
@@ -55,7 +55,7 @@ func (s *Set) Add(b int) { s.words[b/64] |= 1 << (b % 64) }
 // Remove takes bucket b out of s. It panics unless 0 <= b < MaxBuckets.
 func (s *Set) Remove(b int) { s.words[b/64] &^= 1 << (b % 64) }
 
-// Has reports whether bucket b is in s; a number that is no bucket is not.
+// Has reports whether bucket b is in s. It returns false if b is out of range.
 func (s *Set) Has(b int) bool {
 	return b >= 0 && b < MaxBuckets && s.words[b/64]&(1<<(b%64)) != 0
 }
@@ -128,8 +128,8 @@ func (s Set) AppendBits(dst []byte, n int) []byte {
 	return append(dst, all[:(n+7)/8]...)
 }
 
-// ParseBits is the inverse of AppendBits. It refuses a bitmap of any other
-// length and one with a bucket from n on.
+// ParseBits is the inverse of AppendBits. It rejects a bitmap of the wrong length, or with a
+// bucket beyond n-1.
 func ParseBits(src []byte, n int) (Set, error) {
 	var s Set
 	if n < 0 || n > MaxBuckets || len(src) != (n+7)/8 {

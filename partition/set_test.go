@@ -7,7 +7,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestSet(t *testing.T) {
+func TestSetOperationsAgreeWithMap(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		n := drawBuckets.Draw(t, "buckets")
 		draw := func(name string) (Set, map[int]bool) {
@@ -51,7 +51,7 @@ func TestSet(t *testing.T) {
 	})
 }
 
-func TestSetText(t *testing.T) {
+func TestSetIsFormattedAsRangesAndBitmap(t *testing.T) {
 	for want, s := range map[string]Set{
 		"":               {},
 		"0":              SetOf(0),

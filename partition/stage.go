@@ -2,17 +2,21 @@ package partition
 
 import "fmt"
 
-// A Holding is how much of a bucket, or of a flow, a director accepts.
+// A Holding states which packets of a bucket, or of a flow, a director admits.
 type Holding uint8
 
 // The holdings, from least to most.
 const (
-	Foreign  Holding = iota // nothing
-	InMotion                // class Rest, unless another director has opened the flow
-	Ours                    // everything
+	// Foreign admits no packets.
+	Foreign Holding = iota
+	// InMotion admits packets of class Rest, unless another director has opened their flow.
+	InMotion
+	// Ours admits all packets.
+	Ours
 )
 
-// HoldingOf returns the holding of a bucket by a director's two sets.
+// HoldingOf returns a director's holding of a bucket, given its open set and its established
+// set.
 func HoldingOf(bucket int, open, rest *Set) Holding {
 	switch {
 	case open.Has(bucket):
@@ -23,11 +27,12 @@ func HoldingOf(bucket int, open, rest *Set) Holding {
 	return Foreign
 }
 
-// A Stage says which plans of a Change rule on one director. The director opens a flow
-// only if it owns the flow's bucket by each ruling plan. A bucket has one owner, so two
-// directors with a ruling plan in common never both open a flow.
+// A Stage is one director's step in a Change. It determines which of the two plans rule. The
+// director admits a new flow only if it owns the flow's bucket under each ruling plan. A
+// bucket has one owner, so two directors with a ruling plan in common never both admit a new
+// flow.
 //
-// A plan that has ruled lingers: it still admits established flows.
+// A plan that has stopped ruling lingers: it still admits established flows.
 //
 //	                  ┌──► Switched
 //	Prepared ──► Both ◄
@@ -36,10 +41,14 @@ type Stage uint8
 
 // The stages.
 const (
-	Prepared Stage = iota // From rules, and To has no effect
-	Both                  // both rule
-	Switched              // To rules, and From lingers
-	Reverted              // From rules, and To lingers
+	// In Prepared, From rules and To has no effect.
+	Prepared Stage = iota
+	// In Both, both plans rule.
+	Both
+	// In Switched, To rules and From lingers.
+	Switched
+	// In Reverted, From rules and To lingers.
+	Reverted
 )
 
 // String returns the stage's name.
@@ -50,7 +59,8 @@ func (s Stage) String() string {
 	return [...]string{"prepared", "both", "switched", "reverted"}[s]
 }
 
-// Holding returns the holding of a flow, given that of its bucket by each plan.
+// Holding returns the holding of a flow, given the holdings of its bucket under the old plan
+// and under the new one.
 func (s Stage) Holding(from, to Holding) Holding {
 	ruling := min(from, to)
 	switch s {
@@ -67,23 +77,25 @@ func (s Stage) Holding(from, to Holding) Holding {
 	return ruling
 }
 
-// A Verdict is one director's judgement of a packet.
+// A Verdict is a Decision together with one director's holding of the packet's flow.
 type Verdict struct {
-	Decision // by the plan in whose bucket the packet is counted
-	Holding  Holding
+	// Decision comes from the plan in whose bucket the packet is counted.
+	Decision
+	Holding Holding
 
-	// Concerned is set if two plans judged the packet, and divide its service differently.
-	// Its connection may then be another director's, and must not be reset.
+	// Concerned is set if both plans apply to the packet, and divide its service differently.
+	// The connection may then be another director's, and must not be reset.
 	Concerned bool
 }
 
-// Admits reports whether the director accepts the packet, unless its flow is superseded.
-func (v Verdict) Admits() bool { return v.Holding.admits(v.Class) }
+// Admits reports whether the director admits the packet. It does not know of superseded flows,
+// which another director has opened and a filter still drops.
+func (v Verdict) Admits() bool { return v.Holding.admitsClass(v.Class) }
 
-func (h Holding) admits(c Class) bool { return h == Ours || h == InMotion && c == Rest }
+func (h Holding) admitsClass(c Class) bool { return h == Ours || h == InMotion && c == Rest }
 
-// Decide is Divider.Decide for a director in the middle of a change, whose buckets are open
-// and rest. The filters are tested against it. It does not allocate.
+// Decide is Divider.Decide for a director at stage s of the change, with the open set open and
+// the established set rest. The filters are tested against it. It does not allocate.
 func (c *Change) Decide(p *Packet, s Stage, open, rest *Set) Verdict {
 	first := Verdict{Decision: c.From.Decide(p)}
 	if first.Bucket < 0 {
@@ -96,13 +108,14 @@ func (c *Change) Decide(p *Packet, s Stage, open, rest *Set) Verdict {
 	second := Verdict{Decision: c.To.Decide(p)}
 	second.Holding = HoldingOf(second.Bucket, open, rest)
 	holding := s.Holding(first.Holding, second.Holding)
-	concerned := c.From.numbered(first.Division) != c.To.numbered(second.Division)
+	concerned := c.From.divisionAt(first.Division) != c.To.divisionAt(second.Division)
 
-	// The packet counts in a bucket that explains its fate, by the ruling plan if possible.
+	// Count the packet in a bucket whose holding explains the verdict, and prefer the ruling
+	// plan's bucket.
 	if s == Switched || s == Both && second.Holding != Ours {
 		first, second = second, first
 	}
-	if !first.Admits() && holding.admits(first.Class) {
+	if !first.Admits() && holding.admitsClass(first.Class) {
 		first = second
 	}
 	return Verdict{first.Decision, holding, concerned}

@@ -1,4 +1,4 @@
-// Package prefix finds networks by an address in them.
+// Package prefix implements longest prefix matching on IP addresses.
 package prefix
 
 import (
@@ -6,54 +6,55 @@ import (
 	"slices"
 )
 
-// A Map has a value for each of its networks. A look-up costs the same however
-// many networks there are: it grows only with the number of different prefix
-// lengths. The zero Map is empty. Reading is safe for concurrent use.
+// A Map maps networks to values. The cost of a lookup grows with the number of distinct prefix
+// lengths, and not with the number of networks. The zero Map is empty. Concurrent lookups are
+// safe.
 type Map[T any] struct {
-	v4, v6 []length[T] // the longest prefixes first
+	// v4 and v6 are sorted by prefix length, longest first.
+	v4, v6 []lengthGroup[T]
 }
 
-// A length has the networks whose prefixes are bits long, by their address.
-type length[T any] struct {
+// A lengthGroup holds the networks that have one prefix length, keyed by network address.
+type lengthGroup[T any] struct {
 	bits   int
 	values map[netip.Addr]T
 }
 
-func (m *Map[T]) family(a netip.Addr) *[]length[T] {
+func (m *Map[T]) groupsFor(a netip.Addr) *[]lengthGroup[T] {
 	if a.Is4() {
 		return &m.v4
 	}
 	return &m.v6
 }
 
-// Set gives the network p the value v. A p that is not valid is ignored.
+// Set maps the network p to v. It ignores an invalid p.
 func (m *Map[T]) Set(p netip.Prefix, v T) {
 	if !p.IsValid() {
 		return
 	}
-	all := m.family(p.Addr())
-	i, found := slices.BinarySearchFunc(*all, p.Bits(), func(l length[T], bits int) int { return bits - l.bits })
+	all := m.groupsFor(p.Addr())
+	i, found := slices.BinarySearchFunc(*all, p.Bits(), func(l lengthGroup[T], bits int) int { return bits - l.bits })
 	if !found {
-		*all = slices.Insert(*all, i, length[T]{p.Bits(), map[netip.Addr]T{}})
+		*all = slices.Insert(*all, i, lengthGroup[T]{p.Bits(), map[netip.Addr]T{}})
 	}
 	(*all)[i].values[p.Masked().Addr()] = v
 }
 
-// Get returns the value of the smallest network that a is in, as
-// netip.Prefix.Contains has it: an address with a zone is in none, and an
-// IPv4-mapped one is an IPv6 address. It does not allocate.
+// Get returns the value of the longest prefix that contains a. As in netip.Prefix.Contains, an
+// address with a zone is in no network, and an IPv4-mapped address counts as IPv6. Get does
+// not allocate.
 func (m *Map[T]) Get(a netip.Addr) (v T, ok bool) {
 	m.ContainsFunc(a, func(found T) bool { v, ok = found, true; return true })
 	return v, ok
 }
 
-// ContainsFunc reports whether is holds for the value of one of the networks that a is in.
-// It asks for the smallest first.
-func (m *Map[T]) ContainsFunc(a netip.Addr, is func(T) bool) bool {
+// ContainsFunc reports whether a is in a network whose value satisfies match. It tries the
+// longest prefix first.
+func (m *Map[T]) ContainsFunc(a netip.Addr, match func(T) bool) bool {
 	if a.Zone() != "" {
 		return false
 	}
-	for _, l := range *m.family(a) {
+	for _, l := range *m.groupsFor(a) {
 		network := a
 		if l.bits < a.BitLen() {
 			p, err := a.Prefix(l.bits)
@@ -62,7 +63,7 @@ func (m *Map[T]) ContainsFunc(a netip.Addr, is func(T) bool) bool {
 			}
 			network = p.Addr()
 		}
-		if v, there := l.values[network]; there && is(v) {
+		if v, there := l.values[network]; there && match(v) {
 			return true
 		}
 	}

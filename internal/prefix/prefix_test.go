@@ -8,8 +8,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// The smallest network with the address is found, as a walk over all would.
-func TestGet(t *testing.T) {
+// Get agrees with a linear search over all networks.
+func TestGetFindsLongestPrefix(t *testing.T) {
 	addr := rapid.Custom(func(t *rapid.T) netip.Addr {
 		if rapid.Bool().Draw(t, "IPv4") {
 			return netip.AddrFrom4([4]byte{10, 9, byte(rapid.IntRange(0, 3).Draw(t, "network")), byte(rapid.IntRange(0, 255).Draw(t, "host"))})
@@ -40,8 +40,8 @@ func TestGet(t *testing.T) {
 	})
 }
 
-// A look-up asks one map for each length of prefix, however many networks there are.
-func TestManyNetworksOfOneLength(t *testing.T) {
+// A lookup needs one map for each prefix length, however many networks there are.
+func TestNetworksOfOneLengthShareOneMap(t *testing.T) {
 	var m Map[int]
 	for i := range 4096 {
 		m.Set(netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 9, byte(i >> 8), byte(i)}), 32), i)
@@ -51,7 +51,7 @@ func TestManyNetworksOfOneLength(t *testing.T) {
 	}
 }
 
-func TestGetFindsNothing(t *testing.T) {
+func TestInvalidMappedAndZonedAddressesMatchNothing(t *testing.T) {
 	var m Map[int]
 	if m.Contains(netip.MustParseAddr("10.9.0.1")) {
 		t.Error("an empty map contains an address")
