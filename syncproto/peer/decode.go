@@ -22,22 +22,22 @@ type decoder struct{ r conntable.Record }
 // records calls deliver for each record in b. deliver may retain only the record's
 // Seq and PEData.
 func (d *decoder) records(b []byte, m *origin, deliver func(*conntable.Record)) error {
-	c := cursor{b: b}
+	c := newCursor(b)
 	r := &d.r
 	*r = conntable.Record{}
 	var what uint8
-	for first := true; len(c.b) > 0; first = false {
-		changes, count := c.u8(), 1
+	for first := true; c.Len() > 0; first = false {
+		changes, count := c.Uint8(), 1
 		if changes&changeMany != 0 {
-			count = int(c.u8())
+			count = int(c.Uint8())
 		}
 		if count == 0 || first && changes&changeKind == 0 {
 			return errGroups
 		}
-		decodeHead(&c, changes, &what, r)
+		decodeHead(c, changes, &what, r)
 		for dest := r.Dest; count > 0; count-- {
-			m.decodeOne(&c, what, r)
-			if c.bad {
+			m.decodeOne(c, what, r)
+			if c.Failed() {
 				return errGroups
 			}
 			deliver(r)
@@ -61,28 +61,28 @@ func decodeHead(c *cursor, changes uint8, what *uint8, r *conntable.Record) {
 	}
 	vaddr, vport := c.tail(r.Virtual.Addr(), changes&changeVirtual), r.Virtual.Port()
 	if changes&changeVirtualPort != 0 {
-		vport = c.u16()
+		vport = c.Uint16()
 	}
 	daddr, dport := c.tail(r.Dest.Addr(), changes&changeDest>>destShift), destPort(r.Virtual.Port(), r.Dest.Port(), vport)
 	if changes&changeDestPort != 0 {
-		dport = c.u16()
+		dport = c.Uint16()
 	}
 	r.Virtual, r.Dest = netip.AddrPortFrom(vaddr, vport), netip.AddrPortFrom(daddr, dport)
 }
 
 func decodeKind(c *cursor, r *conntable.Record) (what uint8) {
-	what = c.u8()
+	what = c.Uint8()
 	if what&^whatKnown != 0 {
-		c.bad = true
+		c.Fail()
 	}
 	r.Deleted = what&whatGone != 0
-	r.Protocol = c.u8()
-	r.State = uint16(c.u8())
-	setFlags(r, c.u16())
-	r.Timeout = time.Duration(c.uvarint(maxTimeout)) * time.Second
+	r.Protocol = c.Uint8()
+	r.State = uint16(c.Uint8())
+	setFlags(r, c.Uint16())
+	r.Timeout = time.Duration(c.Uvarint(maxTimeout)) * time.Second
 	r.FWMark = 0
 	if what&whatMark != 0 {
-		r.FWMark = uint32(c.uvarint(math.MaxUint32))
+		r.FWMark = uint32(c.Uvarint(math.MaxUint32))
 	}
 	return what
 }
@@ -114,24 +114,24 @@ func (c *cursor) fill(a []byte, shared uint8) {
 	case sharedBut2:
 		a = a[len(a)-2:]
 	}
-	copy(a, c.take(len(a)))
+	copy(a, c.Bytes(len(a)))
 }
 
 func (m *origin) decodeOne(c *cursor, what uint8, r *conntable.Record) {
 	r.Seq, r.PEName, r.PEData = nil, "", nil
 	r.Remaining = max(0, r.Timeout-m.age)
 	a := c.addr(what&what6 != 0)
-	r.Client = netip.AddrPortFrom(a, c.u16())
+	r.Client = netip.AddrPortFrom(a, c.Uint16())
 	r.Version = conntable.Version{Clock: m.clock, Node: m.sender}
 	if what&whatOld != 0 {
 		r.Version.Clock = c.near(m.clock)
 	}
 	if what&whatNode != 0 {
-		r.Version.Node = conntable.NodeID(c.u32())
+		r.Version.Node = conntable.NodeID(c.Uint32())
 	}
 	if what&whatRemaining != 0 {
 		// The remaining time cannot exceed the timeout.
-		left := time.Duration(c.uvarint(maxRemaining)) * time.Millisecond
+		left := time.Duration(c.Uvarint(maxRemaining)) * time.Millisecond
 		r.Remaining = max(0, min(left, r.Timeout)-m.age)
 	}
 	if what&whatExtras != 0 {
@@ -140,25 +140,25 @@ func (m *origin) decodeOne(c *cursor, what uint8, r *conntable.Record) {
 }
 
 func decodeExtras(c *cursor, r *conntable.Record) {
-	which := c.u8()
+	which := c.Uint8()
 	if which&^uint8(extraKnown) != 0 {
-		c.bad = true
+		c.Fail()
 		return
 	}
 	if which&extraSeq != 0 {
 		r.Seq = &conntable.SeqPair{
-			In:  conntable.Seq{Init: c.u32(), Delta: c.u32(), Prev: c.u32()},
-			Out: conntable.Seq{Init: c.u32(), Delta: c.u32(), Prev: c.u32()},
+			In:  conntable.Seq{Init: c.Uint32(), Delta: c.Uint32(), Prev: c.Uint32()},
+			Out: conntable.Seq{Init: c.Uint32(), Delta: c.Uint32(), Prev: c.Uint32()},
 		}
 	}
 	if which&extraPE != 0 {
-		n := int(c.u8())
+		n := int(c.Uint8())
 		if n == 0 || n > maxPEName {
-			c.bad = true
+			c.Fail()
 			return
 		}
-		r.PEName = string(c.take(n))
-		r.PEData = slices.Clone(c.take(int(c.u8())))
+		r.PEName = string(c.Bytes(n))
+		r.PEData = slices.Clone(c.Prefixed())
 	}
 	if which&extraDest != 0 {
 		r.Dest = netip.AddrPortFrom(c.addr(r.Client.Addr().Is4()), r.Dest.Port())

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"saru/conntable"
+	"saru/internal/bytereader"
 )
 
 const (
@@ -74,10 +75,10 @@ func appendHead(b []byte, typ uint8, node conntable.NodeID) []byte {
 
 // parse reads a message's head, and returns a cursor behind it.
 func (h *head) parse(b []byte) (c cursor, err error) {
-	c.b = b
-	*h = head{c.u8(), c.u8(), c.u16(), conntable.NodeID(c.u32())}
+	c.Reader = bytereader.New(b)
+	*h = head{c.Uint8(), c.Uint8(), c.Uint16(), conntable.NodeID(c.Uint32())}
 	switch {
-	case c.bad || h.node == 0:
+	case c.Failed() || h.node == 0:
 		return c, errMalformed
 	case h.version < versionOf(h.typ) || h.version > protocolVersion:
 		return c, errVersion
@@ -101,8 +102,8 @@ func (h *recordsHead) append(b []byte, node conntable.NodeID) []byte {
 }
 
 func (h *recordsHead) parse(m *head, c *cursor) error {
-	h.clock, h.sequence, h.age = c.u64(), c.uvarint(conntable.MaxClock), time.Duration(m.age)*ageUnit
-	if c.bad || h.sequence == 0 || h.clock > conntable.MaxClock {
+	h.clock, h.sequence, h.age = c.Uint64(), c.Uvarint(conntable.MaxClock), time.Duration(m.age)*ageUnit
+	if c.Failed() || h.sequence == 0 || h.clock > conntable.MaxClock {
 		return errMalformed
 	}
 	return nil
@@ -186,15 +187,15 @@ func boolByte(v bool) byte {
 func (h *heartbeat) parse(c *cursor) (name []byte, err error) {
 	*h = heartbeat{
 		answers: h.answers[:0], paths: h.paths[:0],
-		incarnation: c.u64(), highest: c.u64(), lowest: c.u64(), clock: c.u64(), horizon: c.u64(), digest: c.u64(),
-		connections: c.u32(), flags: c.u16(), port: c.u16(),
+		incarnation: c.Uint64(), highest: c.Uint64(), lowest: c.Uint64(), clock: c.Uint64(), horizon: c.Uint64(), digest: c.Uint64(),
+		connections: c.Uint32(), flags: c.Uint16(), port: c.Uint16(),
 	}
 	name = parseName(c)
-	if c.bad || h.clock > conntable.MaxClock || h.incarnation > conntable.MaxClock || h.port == 0 ||
+	if c.Failed() || h.clock > conntable.MaxClock || h.incarnation > conntable.MaxClock || h.port == 0 ||
 		h.highest > conntable.MaxClock || h.lowest > h.highest+1 {
 		return nil, errMalformed
 	}
-	if h.parseTail(c); c.bad {
+	if h.parseTail(c); c.Failed() {
 		return nil, errMalformed
 	}
 	return name, nil
@@ -202,20 +203,20 @@ func (h *heartbeat) parse(c *cursor) (name []byte, err error) {
 
 // parseTail reads the fields after the name.
 func (h *heartbeat) parseTail(c *cursor) {
-	h.version, h.streams = c.u8(), c.u8()
-	answers, paths := int(c.u8()), int(c.u8())
-	h.rate, h.ask = c.u32(), c.u64()
+	h.version, h.streams = c.Uint8(), c.Uint8()
+	answers, paths := int(c.Uint8()), int(c.Uint8())
+	h.rate, h.ask = c.Uint32(), c.Uint64()
 	if answers > maxAnswers || paths > maxPeers {
-		c.bad = true
+		c.Fail()
 	}
 	for range answers {
-		if a := (answer{conntable.NodeID(c.u32()), c.u64()}); !c.bad {
+		if a := (answer{conntable.NodeID(c.Uint32()), c.Uint64()}); !c.Failed() {
 			h.answers = append(h.answers, a)
 		}
 	}
 	for range paths {
-		p := path{node: conntable.NodeID(c.u32()), size: c.u16(), alone: c.u8()&pathAlone != 0}
-		if c.u8(); !c.bad {
+		p := path{node: conntable.NodeID(c.Uint32()), size: c.Uint16(), alone: c.Uint8()&pathAlone != 0}
+		if c.Uint8(); !c.Failed() {
 			h.paths = append(h.paths, p)
 		}
 	}
@@ -224,15 +225,10 @@ func (h *heartbeat) parseTail(c *cursor) {
 // parseName reads a name: 1 to MaxName printable ASCII bytes, since it goes
 // to logs and terminals.
 func parseName(c *cursor) []byte {
-	n := int(c.u8())
-	name := c.take(n)
-	if n == 0 || n > MaxName {
-		c.bad = true
-	}
+	name := c.Prefixed()
+	c.Require(len(name) > 0 && len(name) <= MaxName)
 	for _, ch := range name {
-		if ch <= ' ' || ch > '~' {
-			c.bad = true
-		}
+		c.Require(ch > ' ' && ch <= '~')
 	}
 	return name
 }
@@ -256,16 +252,16 @@ func (m *missing) append(b []byte, node conntable.NodeID) []byte {
 
 // parse reads the message; ranges reuse m's.
 func (m *missing) parse(c *cursor) error {
-	copy(m.boot[:], c.take(8))
-	n := int(c.u16())
-	c.u16()
+	copy(m.boot[:], c.Bytes(8))
+	n := int(c.Uint16())
+	c.Uint16()
 	m.ranges = m.ranges[:0]
-	if c.bad || n == 0 || n > maxRanges {
+	if c.Failed() || n == 0 || n > maxRanges {
 		return errMalformed
 	}
 	for range n {
-		from, many := c.u64(), c.u32()
-		if c.bad || from == 0 || many == 0 || from > conntable.MaxClock {
+		from, many := c.Uint64(), c.Uint32()
+		if c.Failed() || from == 0 || many == 0 || from > conntable.MaxClock {
 			return errMalformed
 		}
 		m.ranges = append(m.ranges, span{from, from + uint64(many) - 1})

@@ -40,7 +40,7 @@ func TestWhoIsPulledFrom(t *testing.T) {
 					flags: flags, port: 8849, name: "d2", version: protocolVersion,
 				}
 				b := hb.append(nil, node)
-				s.onHeartbeat(node, boot, from, &cursor{b: b[headSize:]})
+				s.onHeartbeat(node, boot, from, newCursor(b[headSize:]))
 			}
 			p := s.peers[node]
 			if got := p.status(time.Now()); p.pull.due() != c.want || got.Missing != c.missing {

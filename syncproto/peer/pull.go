@@ -140,7 +140,7 @@ func (r *bulkReader) read(stream *seal.Stream) error {
 			return err
 		}
 		if h.typ == typeEnd && r.begun {
-			if sent := c.u64(); c.bad || sent != r.came {
+			if sent := c.Uint64(); c.Failed() || sent != r.came {
 				return fmt.Errorf("the peer says it sent %d records, %d came", sent, r.came)
 			}
 			return nil
@@ -161,13 +161,13 @@ func (r *bulkReader) frame(h *head, c *cursor) error {
 			return err
 		}
 	case h.typ == typeMark && r.begun:
-		if mark := c.take(conntable.CursorSize); !c.bad {
+		if mark := c.Bytes(conntable.CursorSize); !c.Failed() {
 			r.st.mark, r.st.marked = append(r.st.mark[:0], mark...), r.st.records
 		}
 	default:
 		return errMalformed
 	}
-	if c.bad {
+	if c.Failed() {
 		return errMalformed
 	}
 	r.s.notePull(r.t, r.st)
@@ -177,7 +177,7 @@ func (r *bulkReader) frame(h *head, c *cursor) error {
 // begin reads the reply's first frame. A resumed pull keeps the sequence number and
 // total of its first attempt.
 func (r *bulkReader) begin(c *cursor) {
-	highest, clock, total := c.u64(), c.u64(), c.u32()
+	highest, clock, total := c.Uint64(), c.Uint64(), c.Uint32()
 	r.s.cfg.Clock.Observe(clock)
 	if r.st.mark == nil {
 		r.st.highest, r.st.total = highest, total
@@ -185,14 +185,14 @@ func (r *bulkReader) begin(c *cursor) {
 }
 
 func (r *bulkReader) records(h *head, c *cursor) error {
-	clock := c.u64()
-	if c.bad || clock > conntable.MaxClock {
+	clock := c.Uint64()
+	if c.Failed() || clock > conntable.MaxClock {
 		return errMalformed
 	}
 	r.s.cfg.Clock.Observe(clock)
 	m := origin{clock: clock, sender: h.node}
 	defer r.merge.flush()
-	return r.decoder.records(c.b, &m, func(rec *conntable.Record) {
+	return r.decoder.records(c.Rest(), &m, func(rec *conntable.Record) {
 		r.came++
 		r.st.records++
 		r.merge.add(rec)

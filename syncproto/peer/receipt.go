@@ -32,9 +32,9 @@ func appendReceipt(b []byte, typ uint8, node conntable.NodeID, boot seal.BootID,
 }
 
 func parseReceipt(c *cursor) (boot seal.BootID, sequence uint64, err error) {
-	copy(boot[:], c.take(8))
-	sequence = c.u64()
-	if c.bad || sequence == 0 || sequence > conntable.MaxClock {
+	copy(boot[:], c.Bytes(8))
+	sequence = c.Uint64()
+	if c.Failed() || sequence == 0 || sequence > conntable.MaxClock {
 		return boot, 0, errMalformed
 	}
 	return boot, sequence, nil

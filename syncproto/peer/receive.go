@@ -67,7 +67,7 @@ func (s *Session) onRecords(h *head, boot seal.BootID, c *cursor) {
 	s.now = s.cfg.Clock.Now()
 	s.came = 0
 	m := origin{clock: head.clock, sender: h.node, age: head.age}
-	if err := s.decoder.records(c.b, &m, s.deliverLive); err != nil {
+	if err := s.decoder.records(c.Rest(), &m, s.deliverLive); err != nil {
 		s.drops.count(DropBadRecords)
 	}
 	s.live.flush()

@@ -223,12 +223,12 @@ func appendRepair(b []byte, self conntable.NodeID, name string, horizon uint64, 
 // parseRepair reads the rest of a repair request, and returns the slices in which
 // this node differs.
 func (s *Session) parseRepair(c *cursor) (*conntable.Slices, error) {
-	horizon := c.u64()
+	horizon := c.Uint64()
 	var theirs conntable.Digests
 	for i := range theirs {
-		theirs[i] = c.u64()
+		theirs[i] = c.Uint64()
 	}
-	if c.bad {
+	if c.Failed() {
 		return nil, errMalformed
 	}
 	s.mu.Lock()

@@ -195,14 +195,14 @@ func (s *Session) serveStream(st *seal.Stream, first []byte) error {
 		return errors.Join(errMalformed, err)
 	}
 	name := parseName(&c)
-	if c.bad {
+	if c.Failed() {
 		return errMalformed
 	}
 	if h.typ == typeGetServices {
 		return s.sendServices(st)
 	}
 	if h.typ == typePull {
-		at, ok := conntable.ParseCursor(c.b)
+		at, ok := conntable.ParseCursor(c.Rest())
 		if !ok {
 			at = s.cfg.Ranked()
 		}

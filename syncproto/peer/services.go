@@ -176,8 +176,8 @@ func appendServices(b []byte, self conntable.NodeID, digest uint64) []byte {
 
 // onServices takes a peer's digest.
 func (s *Session) onServices(node conntable.NodeID, boot seal.BootID, c *cursor) {
-	digest := c.u64()
-	if c.bad || digest == 0 {
+	digest := c.Uint64()
+	if c.Failed() || digest == 0 {
 		s.drops.count(DropMalformed)
 		return
 	}
@@ -364,10 +364,10 @@ func (s *Session) getServices(ctx context.Context, t pullTarget) (serviceList, e
 
 // parseItems reads a frame of the list, and appends to items.
 func parseItems(c *cursor, items []ServiceItem) ([]ServiceItem, error) {
-	for len(c.b) > 0 {
-		name := c.take(int(c.u8()))
-		value := c.take(int(c.u8()))
-		if c.bad || len(items) >= maxServiceItems {
+	for c.Len() > 0 {
+		name := c.Prefixed()
+		value := c.Prefixed()
+		if c.Failed() || len(items) >= maxServiceItems {
 			return nil, errMalformed
 		}
 		items = append(items, ServiceItem{string(name), string(value)})

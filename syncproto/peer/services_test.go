@@ -304,7 +304,7 @@ func FuzzServices(f *testing.F) {
 	}
 	s, _ := session(f, kr, "d1", peertest.New(1).Node(1)) // to make one takes long
 	f.Fuzz(func(t *testing.T, list []byte, digest uint64) {
-		items, err := parseItems(&cursor{b: list}, nil)
+		items, err := parseItems(newCursor(list), nil)
 		if err == nil {
 			var again []byte
 			for _, it := range items {
@@ -322,6 +322,6 @@ func FuzzServices(f *testing.F) {
 				}
 			}
 		}
-		s.onServices(conntable.NodeIDOf("d2"), seal.BootID{}, &cursor{b: list})
+		s.onServices(conntable.NodeIDOf("d2"), seal.BootID{}, newCursor(list))
 	})
 }

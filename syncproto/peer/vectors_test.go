@@ -74,7 +74,7 @@ func vectorDecode(t *testing.T, message []byte) (out []conntable.Record) {
 		t.Fatal(err)
 	}
 	m := origin{clock: rh.clock, sender: h.node, age: rh.age}
-	if err := new(decoder).records(c.b, &m, func(r *conntable.Record) { out = append(out, *r) }); err != nil {
+	if err := new(decoder).records(c.Rest(), &m, func(r *conntable.Record) { out = append(out, *r) }); err != nil {
 		t.Fatal(err)
 	}
 	return out

@@ -396,7 +396,7 @@ func FuzzMessages(f *testing.F) {
 				again = appendReceipt(nil, m.typ, node, boot, sequence)
 			}
 		case typePull:
-			if name := parseName(&rest); !rest.bad {
+			if name := parseName(&rest); !rest.Failed() {
 				again = appendPull(nil, node, string(name), nil)
 			}
 		}
@@ -420,8 +420,8 @@ func heartbeatSurvives(t *testing.T, h *heartbeat) {
 	}
 	var again heartbeat
 	name, err := again.parse(&rest)
-	if again.name = string(name); err != nil || len(rest.b) != 0 || !reflect.DeepEqual(&again, h) {
-		t.Fatalf("%+v\nis read again as %+v, %v, with %d bytes left", *h, again, err, len(rest.b))
+	if again.name = string(name); err != nil || len(rest.Rest()) != 0 || !reflect.DeepEqual(&again, h) {
+		t.Fatalf("%+v\nis read again as %+v, %v, with %d bytes left", *h, again, err, len(rest.Rest()))
 	}
 }
 
@@ -513,7 +513,7 @@ func FuzzRepair(f *testing.F) {
 	f.Add(request(0, &own))
 	f.Add([]byte{})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		diff, err := s.parseRepair(&cursor{b: b})
+		diff, err := s.parseRepair(newCursor(b))
 		switch {
 		case err != nil && diff != nil:
 			t.Errorf("slices %v with error %v", diff, err)

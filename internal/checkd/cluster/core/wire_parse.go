@@ -3,6 +3,8 @@ package core
 import (
 	"errors"
 	"time"
+
+	"saru/internal/bytereader"
 )
 
 // The errors of Parse.
@@ -30,92 +32,73 @@ func (m *Message) Parse(datagram []byte) error {
 	if len(datagram) > 0 && datagram[0] != ProtocolVersion {
 		return errVersion
 	}
-	r := reader{rest: datagram}
-	r.take(1)
-	m.Header = Header{Stamp{r.uint(8), r.duration()}, Stamp{r.uint(8), r.duration()}}
-	r.require(m.Sent.Run != 0 && len(datagram) <= MaxDatagram)
-	for len(r.rest) > 0 && !r.bad {
-		itemType := r.uint(1)
-		body := reader{rest: r.take(r.uint(2))}
+	r := reader{bytereader.New(datagram)}
+	r.Bytes(1)
+	m.Header = Header{Stamp{r.Uint64(), r.duration()}, Stamp{r.Uint64(), r.duration()}}
+	r.Require(m.Sent.Run != 0 && len(datagram) <= MaxDatagram)
+	for r.Len() > 0 && !r.Failed() {
+		itemType := r.Uint8()
+		body := reader{bytereader.New(r.Bytes(int(r.Uint16())))}
 		m.parseItem(itemType, &body)
-		r.require(!body.bad)
+		r.Require(!body.Failed())
 	}
-	if r.bad {
+	if r.Failed() {
 		return errMalformed
 	}
 	return nil
 }
 
-func (m *Message) parseItem(itemType uint64, r *reader) {
+func (m *Message) parseItem(itemType uint8, r *reader) {
 	switch itemType {
 	case typeHeartbeat:
-		flags := r.uint(1)
-		h := Heartbeat{Settled: flags&1 != 0, Blind: flags&2 != 0, ChecksAll: flags&4 != 0, Config: r.uint(8), Next: r.uint(8)}
+		flags := r.Uint8()
+		h := Heartbeat{Settled: flags&1 != 0, Blind: flags&2 != 0, ChecksAll: flags&4 != 0, Config: r.Uint64(), Next: r.Uint64()}
 		r.sums(h.Sums[:])
 		h.Name = r.text()
 		m.Heartbeats = append(m.Heartbeats, h)
 	case typeRecord:
-		record := RecordItem{Key{uint8(r.uint(1)), r.id()}, uint8(r.uint(1)), r.uint(8), r.duration(), r.text()}
-		r.require(record.Serial <= maxSerial)
+		record := RecordItem{Key{r.Uint8(), r.id()}, r.Uint8(), r.Uint64(), r.duration(), r.text()}
+		r.Require(record.Serial <= maxSerial)
 		m.Records = append(m.Records, record)
 	case typeQuestion:
 		m.Questions = append(m.Questions, r.ballot())
 	case typeAnswer:
 		m.Answers = append(m.Answers, r.ballot())
 	case typePull:
-		p := Pull{Page: uint8(r.uint(1))}
-		r.require(p.Page < pageCount)
+		p := Pull{Page: r.Uint8()}
+		r.Require(p.Page < pageCount)
 		r.sums(p.Sums[:])
 		m.Pulls = append(m.Pulls, p)
 	case typeCountRequest:
-		m.CountRequests = append(m.CountRequests, CountRequestItem{uint32(r.uint(4)), r.text()})
+		m.CountRequests = append(m.CountRequests, CountRequestItem{r.Uint32(), r.text()})
 	case typeCount:
-		m.Counts = append(m.Counts, CountItem{uint32(r.uint(4)), uint32(r.uint(4)), r.uint(1)&1 != 0})
+		m.Counts = append(m.Counts, CountItem{r.Uint32(), r.Uint32(), r.Uint8()&1 != 0})
 	}
 }
 
-// A reader remembers its first error, and returns zeros from then on.
-type reader struct {
-	rest []byte
-	bad  bool
-}
-
-func (r *reader) require(ok bool) { r.bad = r.bad || !ok }
-
-func (r *reader) take(n uint64) (b []byte) {
-	if r.require(n <= uint64(len(r.rest))); !r.bad {
-		b, r.rest = r.rest[:n], r.rest[n:]
-	}
-	return b
-}
-
-func (r *reader) uint(size uint64) (n uint64) {
-	for _, b := range r.take(size) {
-		n = n<<8 | uint64(b)
-	}
-	return n
-}
+// A reader adds the field types of this protocol to a bytereader.Reader.
+type reader struct{ bytereader.Reader }
 
 func (r *reader) duration() time.Duration {
-	ms := r.uint(8)
-	r.require(ms <= uint64(maxDuration.Milliseconds()))
+	ms := r.Uint64()
+	r.Require(ms <= uint64(maxDuration.Milliseconds()))
 	return time.Duration(ms) * time.Millisecond
 }
 
 func (r *reader) id() (id [16]byte) {
-	copy(id[:], r.take(16))
+	copy(id[:], r.Bytes(16))
 	return id
 }
 
-func (r *reader) text() string { return string(r.take(r.uint(1))) }
+func (r *reader) text() string { return string(r.Prefixed()) }
 
 func (r *reader) ballot() Ballot {
-	id, round, flags := r.id(), r.uint(4), r.uint(1)
-	return Ballot{id, uint32(round), flags&1 != 0, flags&2 != 0}
+	id, round, flags := r.id(), r.Uint32(), r.Uint8()
+	return Ballot{id, round, flags&1 != 0, flags&2 != 0}
 }
 
 func (r *reader) sums(into []uint32) {
 	for i := range into {
-		into[i] = uint32(r.uint(4))
+		into[i] = r.Uint32()
 	}
 }
