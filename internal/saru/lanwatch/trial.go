@@ -13,7 +13,6 @@ import (
 	"saru/internal/nl"
 	"saru/internal/saru/settings"
 	"saru/internal/saru/transport"
-	"saru/internal/seal"
 	"saru/internal/task"
 	"saru/membership"
 )
@@ -76,12 +75,12 @@ func (t *FloodTrial) Result() (mode, why string) {
 // receive the clients' frames to the shared MAC.
 func (t *FloodTrial) Run(ctx context.Context) (err error) {
 	s := t.Settings
-	path, err := openBallotPath(s)
+	conn, err := openBallotConn(s)
 	if err != nil { // the interface was there a moment ago
 		return fmt.Errorf("%w: %w", transport.ErrRecreated, err)
 	}
-	defer func() { err = errors.Join(err, path.Close()) }()
-	box := ballotBox{path, seal.NewOpener(s.Keys, ballotPurpose), make([]byte, transport.MaxDatagram), s.ID}
+	defer func() { err = errors.Join(err, conn.Close()) }()
+	conn.FloodedOnly = true // A frame to the own MAC proves no flooding.
 	p := poll{lasts: 3*sendEvery + s.Lease, ballots: map[string]ballot{}}
 	for start := time.Now(); ; {
 		snap, err := t.Engine.Snapshot(ctx)
@@ -89,12 +88,12 @@ func (t *FloodTrial) Run(ctx context.Context) (err error) {
 			return nil // only when ctx ended
 		}
 		now := time.Since(start)
-		if n := box.empty(now, &p); n > 0 {
+		if n := receiveBallots(conn, s.ID, now, &p); n > 0 {
 			t.Engine.CountDrops(ctx, errBallot, n)
 		}
 		yes, whyNot := p.count(now, otherDirectors(&snap), t.ClientsFail())
 		plain, _ := json.Marshal(ballot{Share: s.ID, From: s.Node, Yes: yes}) // of plain fields
-		path.Send(plain, nil)
+		conn.Send(plain, nil)
 		t.publish(whyNot)
 		if !task.Pause(ctx, sendEvery) {
 			return nil
@@ -102,12 +101,12 @@ func (t *FloodTrial) Run(ctx context.Context) (err error) {
 	}
 }
 
-func openBallotPath(s *settings.Share) (*transport.Path, error) {
+func openBallotConn(s *settings.Share) (*transport.FrameConn, error) {
 	ifi, err := nl.Interface(s.Interface)
 	if err != nil {
 		return nil, err
 	}
-	return transport.OpenFramesOf(transport.OtherType, ifi, s.SharedMAC, seal.NewSealer(s.Keys, ballotPurpose))
+	return transport.OpenFrameConn(ifi, s.SharedMAC, s.Keys, ballotPurpose)
 }
 
 // otherDirectors names the other directors that are heard.
@@ -135,30 +134,17 @@ func (t *FloodTrial) publish(whyNot string) {
 	t.Events.Note(eventlog.LAN, "%s", text)
 }
 
-// A ballotBox is the socket that receives one share's ballots.
-type ballotBox struct {
-	path   *transport.Path
-	opener *seal.Opener
-	buf    []byte
-	share  int
-}
-
-// empty adds the waiting ballots to p, and returns how many frames were no ballots.
-func (x *ballotBox) empty(now time.Duration, p *poll) (refused uint64) {
-	for range transport.DrainLimit {
-		sealed, _ := x.path.Receive(x.buf)
-		if sealed == nil {
-			break
-		}
-		if [6]byte(x.buf) != [6]byte(x.path.Header) {
-			continue // to the own MAC, which proves no flooding
-		}
+// receiveBallots adds the waiting ballots of a share to p. It returns how many frames were no
+// ballots.
+func receiveBallots(conn *transport.FrameConn, share int, now time.Duration, p *poll) (refused uint64) {
+	var malformed uint64
+	refused = conn.Drain(func(plain []byte) {
 		var b ballot
-		if plain, _, _, err := x.opener.Open(nil, sealed); err != nil || json.Unmarshal(plain, &b) != nil {
-			refused++
-		} else if b.Share == x.share {
+		if json.Unmarshal(plain, &b) != nil {
+			malformed++
+		} else if b.Share == share {
 			p.add(now, b)
 		}
-	}
-	return refused
+	})
+	return refused + malformed
 }

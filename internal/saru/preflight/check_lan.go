@@ -60,18 +60,16 @@ func listenLAN(s *settings.Share) (h heard, err error) {
 	if s.Mode.UsesOwnMAC() {
 		to = transport.Broadcast
 	}
-	beats, err := transport.OpenFrames(ifi, to, s.Keys)
+	beats, err := transport.OpenFrameConn(ifi, to, s.Keys, transport.Purpose)
 	if err != nil {
 		return h, err
 	}
 	defer func() { err = errors.Join(err, beats.Close()) }()
-	checks, err := transport.OpenFramesOf(transport.OtherType, ifi, to, seal.NewSealer(s.Keys, checkPurpose))
+	checks, err := transport.OpenFrameConn(ifi, to, s.Keys, checkPurpose)
 	if err != nil {
 		return h, err
 	}
 	defer func() { err = errors.Join(err, checks.Close()) }()
-	opens := map[*transport.Path]*seal.Opener{beats: seal.NewOpener(s.Keys, transport.Purpose), checks: seal.NewOpener(s.Keys, checkPurpose)}
-	buf := make([]byte, transport.MaxDatagram)
 	var decoder membership.Decoder
 	for end := time.Now().Add(checkFor); time.Now().Before(end); {
 		checks.Send(greeting(s.Node), nil)
@@ -79,24 +77,13 @@ func listenLAN(s *settings.Share) (h heard, err error) {
 		if _, err := unix.Poll(fds, int(checkEvery.Milliseconds())); err != nil && !errors.Is(err, unix.EINTR) {
 			return h, err
 		}
-		for p, opener := range opens {
-			for range transport.DrainLimit {
-				b, _ := p.Receive(buf)
-				if b == nil {
-					break
-				}
-				plain, _, _, err := opener.Open(nil, b)
-				if err != nil {
-					h.sealed++
-				} else if p == checks {
-					h.checking[greeter(plain)] = true
-				} else if m, err := decoder.Decode(plain); err == nil {
-					if hb, is := m.(*membership.Heartbeat); is && hb.Name != s.Node {
-						h.serving[hb.Name] = true
-					}
-				}
+		h.sealed += int(checks.Drain(func(plain []byte) { h.checking[greeter(plain)] = true }))
+		h.sealed += int(beats.Drain(func(plain []byte) {
+			m, err := decoder.Decode(plain)
+			if hb, is := m.(*membership.Heartbeat); err == nil && is && hb.Name != s.Node {
+				h.serving[hb.Name] = true
 			}
-		}
+		}))
 	}
 	return h, nil
 }

@@ -12,7 +12,6 @@ import (
 	"saru/internal/saru/probe"
 	"saru/internal/saru/settings"
 	"saru/internal/saru/transport"
-	"saru/internal/seal"
 )
 
 const (
@@ -28,9 +27,7 @@ var errLetter = errors.New("frame is no report on probes")
 // heartbeats and no gossip. A firewall that keeps clients out may keep gossip out as well,
 // and the director behind it must still learn of its fault. While gossip works it sends nothing.
 type courier struct {
-	path     *transport.Path
-	opener   *seal.Opener
-	buf      []byte
+	conn     *transport.FrameConn
 	patience time.Duration // of the probes
 	mailbox
 }
@@ -85,33 +82,23 @@ func openCourier(s *settings.Share) (*courier, error) {
 	if err != nil {
 		return nil, err
 	}
-	p, err := transport.OpenFramesOf(transport.OtherType, ifi, transport.Broadcast, seal.NewSealer(s.Keys, courierPurpose))
+	conn, err := transport.OpenFrameConn(ifi, transport.Broadcast, s.Keys, courierPurpose)
 	if err != nil {
 		return nil, err
 	}
 	box := mailbox{s.ID, s.Node, rand.Text(), map[string]letter{}}
-	return &courier{p, seal.NewOpener(s.Keys, courierPurpose), make([]byte, transport.MaxDatagram), probe.Patience(s.Lease), box}, nil
+	return &courier{conn, probe.Patience(s.Lease), box}, nil
 }
 
 // exchange reads the letters that have come, and sends those that are due. It returns how
 // many frames did not open.
 func (c *courier) exchange(now time.Duration, heard map[string]*held, peers map[string]gossip.Peer, own string) (refused uint64) {
 	maps.DeleteFunc(c.last, func(_ string, l letter) bool { return now-l.came > letterLasts+c.patience })
-	for range transport.DrainLimit {
-		b, _ := c.path.Receive(c.buf)
-		if b == nil {
-			break
-		}
-		if plain, _, _, err := c.opener.Open(nil, b); err == nil {
-			c.take(now, plain, heard)
-		} else {
-			refused++
-		}
-	}
+	refused = c.conn.Drain(func(plain []byte) { c.take(now, plain, heard) })
 	for name, h := range heard {
 		_, gossips := peers[name]
 		if b := c.write(name, gossips, own); b != nil && h.mac != [6]byte{} {
-			c.path.SendFrame(b, h.mac)
+			c.conn.SendFrame(b, h.mac)
 		}
 	}
 	return refused

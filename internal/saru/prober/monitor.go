@@ -95,7 +95,7 @@ func (c *Monitor) Run(ctx context.Context) (err error) {
 	if c.courier, err = openCourier(c.cfg.Settings()); err != nil { // the interface was there a moment ago
 		return fmt.Errorf("%w: %w", transport.ErrRecreated, err)
 	}
-	defer func() { err = errors.Join(err, c.courier.path.Close()) }()
+	defer func() { err = errors.Join(err, c.courier.conn.Close()) }()
 	var beside sync.WaitGroup
 	defer beside.Wait()
 	beside.Go(func() { c.neighbours.watch(ctx) })
