@@ -54,7 +54,7 @@ type daemon struct {
 	paths    []*transport.Path
 	engine   *engine.Engine
 	gossip   *gossip.Node
-	filter   engine.Filter // nil without a share
+	filter   backend // nil without a share
 	lan      *lan.LAN
 	forward  *forwarding // nil but in mode forward
 	inside   *lan.LAN    // LVS-NAT only

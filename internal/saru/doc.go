@@ -27,10 +27,11 @@
 //	   remote     carries an operator's request to another director
 //
 //	1  settings   the configuration file, validated
-//	   probe      the rules of probes; no I/O
 //	   api        status, health, explain and metrics, as types and as text; their client
 //
 //	0  journal    the recent events
+//	   fault      the table of faults, and the fitness that follows from it; no I/O
+//	   probe      the rules of probes; no I/O
 //
 // # A share from start to stop
 //

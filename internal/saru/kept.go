@@ -7,27 +7,21 @@ import (
 	"saru/internal/desired"
 	"saru/internal/eventlog"
 	"saru/internal/saru/engine"
+	"saru/internal/saru/fault"
 	"saru/internal/saru/transport"
 	"saru/partition"
-)
-
-// An effect is what happens to the share while something cannot be restored.
-type effect int
-
-const (
-	logged   effect = iota // nothing: saru has other ways
-	shown                  // nothing, but status names it
-	degrades               // some clients are still served: a healthy director takes the share, if there is one
-	closes                 // no client is served: the share closes at once
-	// closesIfRefused is closes if the kernel refused to restore it. A table that differs
-	// again right after it was replaced has only met a second reload of the firewall.
-	closesIfRefused
 )
 
 // A kept is something that the share needs in the kernel.
 type kept struct {
 	desired.Object
-	effect effect
+	// effect is what happens to the share while the object cannot be restored.
+	effect fault.Effect
+	// unlisted keeps the fault out of the status, because saru works without the object.
+	unlisted bool
+	// onlyIfRefused makes it a fault only if the kernel refused the repair. A table that
+	// differs again right after it was replaced has only met a second reload of the firewall.
+	onlyIfRefused bool
 }
 
 // inventory lists all that the share needs in the kernel. Sockets that are bound to an
@@ -35,29 +29,29 @@ type kept struct {
 // belong to their sockets, and no other program can unbind them.
 func (d *daemon) inventory(ctx context.Context) (all []kept) {
 	for _, l := range d.lans() {
-		all = append(all, kept{&link{l.Device(), l, d.reread, d.again}, closes}, kept{l, degrades})
+		all = append(all, kept{Object: &link{l.Device(), l, d.reread, d.again}, effect: fault.Close}, kept{Object: l, effect: fault.Degrade})
 	}
 	if d.lan != nil {
 		all = append(all,
-			kept{d.engine.Table(ctx, d.settings.TableName()), closesIfRefused},
-			kept{&misplaced{d.lan, d.settings.VIPs}, shown},
-			kept{requiredBy(d.settings), degrades})
+			kept{Object: d.engine.Table(ctx, d.settings.TableName()), effect: fault.Close, onlyIfRefused: true},
+			kept{Object: &misplaced{d.lan, d.settings.VIPs}, effect: fault.Warn},
+			kept{Object: requiredBy(d.settings), effect: fault.Degrade})
 	}
 	if d.inside != nil {
-		all = append(all, kept{&misplaced{d.inside, partition.Hosts(d.settings.Inside.Address)}, shown})
+		all = append(all, kept{Object: &misplaced{d.inside, partition.Hosts(d.settings.Inside.Address)}, effect: fault.Warn})
 	}
 	if r, is := d.filter.(renewer); is {
-		all = append(all, kept{keptLease{r}, closes})
+		all = append(all, kept{Object: keptLease{r}, effect: fault.Close})
 	}
 	if d.forward != nil {
-		all = append(all, kept{d.forward.rules, closesIfRefused})
+		all = append(all, kept{Object: d.forward.rules, effect: fault.Close, onlyIfRefused: true})
 	}
 	for _, r := range d.relabelers {
-		all = append(all, kept{r, closesIfRefused})
+		all = append(all, kept{Object: r, effect: fault.Close, onlyIfRefused: true})
 	}
 	for _, p := range d.paths {
 		if p.Group {
-			all = append(all, kept{transport.KeepGroup(p, d.settings.Bind.Addr()), logged})
+			all = append(all, kept{Object: transport.KeepGroup(p, d.settings.Bind.Addr()), effect: fault.Warn, unlisted: true})
 		}
 	}
 	return all
@@ -66,14 +60,14 @@ func (d *daemon) inventory(ctx context.Context) (all []kept) {
 // keeper returns the task that compares the inventory with the kernel and restores it.
 func (d *daemon) keeper(ctx context.Context) *desired.Reconciler {
 	var things []desired.Object
-	effects := map[string]effect{}
+	byName := map[string]kept{}
 	for _, k := range d.inventory(ctx) {
-		things, effects[k.String()] = append(things, k.Object), k.effect
+		things, byName[k.String()] = append(things, k.Object), k
 	}
-	return desired.NewReconciler(func(t desired.Object, f desired.Outcome) { d.found(ctx, kept{t, effects[t.String()]}, f) }, things...)
+	return desired.NewReconciler(func(t desired.Object, f desired.Outcome) { d.found(ctx, byName[t.String()], f) }, things...)
 }
 
-// found reports a Finding, and applies its effect to the share.
+// found logs the repairs of an object, and reports what stays broken as a fault.
 func (d *daemon) found(ctx context.Context, k kept, f desired.Outcome) {
 	if _, is := k.Object.(*engine.Table); !is { // applier.reset has reported it
 		for _, what := range f.Restored {
@@ -81,23 +75,11 @@ func (d *daemon) found(ctx context.Context, k kept, f desired.Outcome) {
 			d.events.Note(eventlog.Kernel, "restored kernel state that another program changed: %s", what)
 		}
 	}
-	name, says := k.String(), strings.ReplaceAll(strings.Join(f.Broken, "; "), "\n", "; ")
-	if k.effect == closesIfRefused && f.Err == nil {
-		says = ""
+	message := strings.ReplaceAll(strings.Join(f.Broken, "; "), "\n", "; ")
+	if k.onlyIfRefused && f.Err == nil {
+		message = ""
 	}
-	if says != "" {
-		d.log.Warn("cannot restore kernel state", "fault", says)
-		d.events.Note(eventlog.Kernel, "cannot restore kernel state: %s", says)
-	}
-	switch k.effect {
-	case shown:
-		d.watcher.Faults.Set(name, says)
-	case degrades:
-		d.engine.SetBroken(ctx, name, says)
-	case closes, closesIfRefused:
-		d.watcher.Faults.Set(name, says)
-		d.engine.SetLink(ctx, name, says == "")
-	}
+	d.engine.SetFault(ctx, fault.Fault{Source: fault.Kernel, Subject: k.String(), Effect: k.effect, Unlisted: k.unlisted, Message: message})
 }
 
 // watchInterfaces returns ErrRecreated when saru has to start again.

@@ -6,7 +6,6 @@ import (
 	"net/netip"
 	"time"
 
-	"saru/internal/saru/lanwatch"
 	"saru/internal/saru/prober"
 	"saru/internal/saru/settings"
 	"saru/internal/task"
@@ -117,18 +116,16 @@ func (d *daemon) warnOfObstacles() {
 }
 
 // diagnose looks for known causes of failed probes.
-func (d *daemon) diagnose() prober.Diagnosis {
+func (d *daemon) diagnose(ctx context.Context) prober.Diagnosis {
 	drops, err := nft.PolicyObstacles(settings.TablePrefix, d.settings.Inside != nil)
 	claims, _ := d.watcher.Claims.Recent(time.Now())
 	own, _ := d.lan.VIPsOnInterface() // the keeper reports the error
 	program, byProgram := d.filter.(*bpf.Filter)
-	faults := &d.watcher.Faults
+	faults, _ := d.engine.Faults(ctx) // It fails only when ctx has ended.
 	return prober.Diagnosis{
-		Firewall:     err == nil && len(drops) > 0,
-		NoFlooding:   faults.Has(lanwatch.NoFlooding),
-		StormControl: faults.Has(lanwatch.StormControl),
-		NoAnswers:    faults.Has(lanwatch.NoAnswers),
-		StaleVIP:     len(claims)+len(own) > 0,
-		Preceded:     byProgram && program.Preceded(len(d.settings.ShareIDs)),
+		Firewall: err == nil && len(drops) > 0,
+		Faults:   faults,
+		StaleVIP: len(claims)+len(own) > 0,
+		Preceded: byProgram && program.Preceded(len(d.settings.ShareIDs)),
 	}
 }

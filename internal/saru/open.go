@@ -64,7 +64,7 @@ func (d *daemon) open(ctx context.Context, changes *lan.Changes) (err error) {
 	if err := d.openEngine(ctx); err != nil {
 		return err
 	}
-	d.gate = local.NewSyncdGate(d.log, &d.events, s.Syncd, s.Delay, d.engine.SetSyncd)
+	d.gate = local.NewSyncdGate(d.log, &d.events, s.Syncd, s.Delay, d.engine.SetFault)
 	if d.pinger, err = lanwatch.OpenPinger(d.log, s, d.engine); err != nil {
 		return err
 	}
@@ -88,7 +88,7 @@ func (d *daemon) open(ctx context.Context, changes *lan.Changes) (err error) {
 }
 
 func (d *daemon) openEngine(leave context.Context) (err error) {
-	c := engine.Config{Log: d.log, Events: &d.events, Settings: d.current(), Filter: d.filter, Paths: d.paths, Realtime: true}
+	c := engine.Config{Log: d.log, Events: &d.events, Settings: d.current(), Filter: adaptBackend(d.filter, d.settings.Backend), Paths: d.paths, Realtime: true}
 	c.OnLead = d.announceSoon
 	if d.settings.Mode.HasSingleOwner() { // a director that returns from a split or a stall may have drawn hosts to itself
 		c.OnHoldings = func([]membership.Holding) { d.announceSoon() }
@@ -148,9 +148,9 @@ func (d *daemon) openShare(changes *lan.Changes) (err error) {
 }
 
 // openFilter puts the closed table in place (H1), by the backend that s names.
-func openFilter(s *settings.Share) (engine.Filter, error) {
+func openFilter(s *settings.Share) (backend, error) {
 	cfg := s.FilterConfig()
-	var f engine.Filter
+	var f backend
 	var err error
 	switch s.Backend {
 	case settings.BackendNfqueue:

@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"saru/internal/saru/fault"
 	"saru/internal/saru/remote"
 	"saru/membership"
 )
@@ -43,7 +44,9 @@ type resourceCluster struct {
 
 func (c resourceCluster) SetResources(running bool) { c.gossip.SetResources(running) }
 
-func (c resourceCluster) SetBroken(why string) { c.engine.SetBroken(c.leave, "resources", why) }
+func (c resourceCluster) SetBroken(why string) {
+	c.engine.SetFault(c.leave, fault.Fault{Source: fault.Resources, Effect: fault.Degrade, Message: why})
+}
 
 // Claimants asks the directors that send heartbeats, because gossip may be late. Gossip
 // speaks for those that do not answer, such as one that stops.

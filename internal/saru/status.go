@@ -61,7 +61,7 @@ func (d *daemon) status(ctx context.Context) (*api.Status, error) {
 	}
 	d.filterStatus(st)
 	st.Strangers, st.StrangerClaims = d.watcher.Claims.Recent(time.Now())
-	st.LAN = d.watcher.Faults.All()
+	st.Syncd = d.gate.Status()
 	if d.metrics != nil {
 		st.MetricsWhy = d.metrics.ListenFailure()
 	}

@@ -5,12 +5,11 @@ import (
 
 	"saru/internal/saru/api"
 	"saru/partition/nft"
-	"saru/test/fixture/sarutest"
 )
 
 // counting is a Filter that has counted something.
 type counting struct {
-	sarutest.NoKernel
+	backend
 	stats nft.Stats
 }
 

@@ -74,7 +74,7 @@ func (d *daemon) shareTasks() []task.Task {
 		add("services", d.followServices)
 	}
 	if s.IPVS {
-		add("IPVS readiness", func(ctx context.Context) error { return services.WatchFilling(ctx, d.log, s.VIPs, d.engine.SetFilling) })
+		add("IPVS readiness", func(ctx context.Context) error { return services.WatchFilling(ctx, d.log, s.VIPs, d.engine.SetFault) })
 	}
 	add("checkd", d.watchCheckd)
 	add("interfaces", d.watchInterfaces)
@@ -106,7 +106,7 @@ func (d *daemon) followServices(ctx context.Context) error {
 
 // watchCheckd degrades this director while it alone cannot reach the real servers.
 func (d *daemon) watchCheckd(ctx context.Context) error {
-	return local.WatchCheckd(ctx, d.settings.File.Control.Checkd, func(fault string) { d.engine.SetBroken(ctx, "checkd", fault) })
+	return local.WatchCheckd(ctx, d.settings.File.Control.Checkd, d.engine.SetFault)
 }
 
 // stopping is a task that ends all others when it ends.

@@ -12,7 +12,6 @@ import (
 	"saru/internal/task"
 	"saru/membership"
 	"saru/partition"
-	"saru/partition/nft"
 )
 
 const (
@@ -28,13 +27,12 @@ const (
 type applier struct {
 	log      *slog.Logger
 	filter   Filter
-	what     string // names the filter in messages
 	backstop bool
 	feedback
 	requests chan applyRequest
 	calls    chan func()
 	verify   chan struct{}   // the alarm of Table
-	was      nft.Desired     // as last read back
+	was      admittedBuckets // as last read back
 	given    partition.Set   // buckets given away, whose unknown connections are silenced
 	said     map[string]bool // errors logged since the last successful change
 	up       chan struct{}
@@ -53,7 +51,7 @@ type applyRequest struct{ open, rest, gained partition.Set }
 
 func newApplier(log *slog.Logger, f Filter, backstop bool, to feedback) *applier {
 	return &applier{
-		log: log, filter: f, what: "the nftables table", backstop: backstop, feedback: to,
+		log: log, filter: f, backstop: backstop, feedback: to,
 		requests: make(chan applyRequest, 1), verify: make(chan struct{}, 1), up: make(chan struct{}),
 		calls: make(chan func()), said: map[string]bool{},
 	}
@@ -97,8 +95,8 @@ func (a *applier) Run(ctx context.Context) error {
 				// Pause, because the core retries as soon as it has the answer.
 				task.Pause(ctx, a.interval)
 			}
-			known := !errors.Is(err, nft.ErrUnknown)
-			a.post(ctx, func(c *membership.Core, now time.Duration) { c.Applied(now, is.Open, is.Rest, known) })
+			known := !errors.Is(err, ErrFilterUnknown)
+			a.post(ctx, func(c *membership.Core, now time.Duration) { c.Applied(now, is.open, is.established, known) })
 			a.unsettle()
 		case f := <-a.calls:
 			f()
@@ -115,24 +113,24 @@ func (a *applier) complain(log func(string, ...any), what string, err error) {
 }
 
 // change applies one request, and returns the buckets that the kernel admits
-// afterwards. After nft.ErrUnknown they are unknown. After any other error nothing
+// afterwards. After ErrFilterUnknown they are unknown. After any other error nothing
 // has changed.
-func (a *applier) change(r applyRequest) (is nft.Desired, err error) {
+func (a *applier) change(r applyRequest) (is admittedBuckets, err error) {
 	a.settle(r)
 	start := time.Now()
-	want := nft.Desired{Open: r.open, Rest: r.rest}
-	err = a.filter.Apply(want)
+	want := admittedBuckets{r.open, r.rest}
+	err = a.filter.Apply(want.open, want.established)
 	a.log.Debug("share", "open", r.open, "rest", r.rest, "took", time.Since(start), "err", err)
 	switch {
 	case err == nil:
 		a.was = want
 		clear(a.said)
 		return a.was, nil
-	case errors.Is(err, nft.ErrGone):
+	case errors.Is(err, ErrFilterGone):
 		return a.reset(err)
-	case errors.Is(err, nft.ErrUnknown):
+	case errors.Is(err, ErrFilterUnknown):
 		a.complain(a.log.Error, "cannot read the share back from the kernel; the lease is not renewed meanwhile", err)
-		return nft.Desired{}, err
+		return admittedBuckets{}, err
 	}
 	a.complain(a.log.Error, "the kernel refused a change of the share; retrying", err)
 	return a.was, err
@@ -148,10 +146,10 @@ func (a *applier) change(r applyRequest) (is nft.Desired, err error) {
 func (a *applier) settle(r applyRequest) {
 	var moved, lapsed partition.Set
 	if a.backstop {
-		moved = r.rest.Minus(a.was.Rest).Minus(r.gained).Union(r.gained.Intersect(a.was.Rest))
-		lapsed = r.gained.Minus(a.was.Rest)
+		moved = r.rest.Minus(a.was.established).Minus(r.gained).Union(r.gained.Intersect(a.was.established))
+		lapsed = r.gained.Minus(a.was.established)
 	}
-	given := a.was.Open.Minus(r.open).Intersect(r.rest)
+	given := a.was.open.Minus(r.open).Intersect(r.rest)
 	a.given = a.given.Minus(r.open).Union(given)
 	for _, f := range []struct {
 		buckets partition.Set
@@ -160,7 +158,7 @@ func (a *applier) settle(r applyRequest) {
 		if f.buckets.Empty() {
 			continue
 		}
-		if err := a.filter.Settle(&f.buckets, f.d); err != nil {
+		if err := a.filter.SuppressResets(&f.buckets, f.d); err != nil {
 			a.complain(a.log.Warn, "cannot suppress resets while buckets move", err)
 		}
 	}
@@ -169,41 +167,25 @@ func (a *applier) settle(r applyRequest) {
 // unsettle allows resets again in buckets that have left completely. Packets that
 // still arrive for them are for this host itself, which may be a real server.
 func (a *applier) unsettle() {
-	gone := a.given.Minus(a.was.Rest)
+	gone := a.given.Minus(a.was.established)
 	if gone.Empty() {
 		return
 	}
 	a.given = a.given.Minus(gone)
-	if err := a.filter.Settle(&gone, 0); err != nil {
+	if err := a.filter.SuppressResets(&gone, 0); err != nil {
 		a.log.Warn("cannot allow resets again after a move; the suppression will expire", "err", err)
 	}
 }
 
 // reset replaces a table that another program changed with a closed one. Its error
-// wraps nft.ErrUnknown.
-func (a *applier) reset(why error) (is nft.Desired, err error) {
+// wraps ErrFilterUnknown.
+func (a *applier) reset(why error) (is admittedBuckets, err error) {
 	if err := a.filter.Reset(); err != nil {
-		a.complain(a.log.Error, "cannot replace "+a.what+" that another program changed", err)
-		return nft.Desired{}, fmt.Errorf("%w: %w", nft.ErrUnknown, err)
+		a.complain(a.log.Error, "cannot replace "+a.filter.Description()+" that another program changed", err)
+		return admittedBuckets{}, fmt.Errorf("%w: %w", ErrFilterUnknown, err)
 	}
-	a.log.Warn("replaced "+a.what+" that another program changed; the share reopens with the next lease", "why", why)
-	a.events.Note(eventlog.Filter, "another program changed %s (%v); the share is closed until the next lease", a.what, why)
-	a.was = nft.Desired{}
+	a.log.Warn("replaced "+a.filter.Description()+" that another program changed; the share reopens with the next lease", "why", why)
+	a.events.Note(eventlog.Filter, "another program changed %s (%v); the share is closed until the next lease", a.filter.Description(), why)
+	a.was = admittedBuckets{}
 	return a.was, nil
-}
-
-// A Filter is the kernel's side of a share; *nft.Filter is one.
-type Filter interface {
-	Arm(n uint64) error
-	Confirm(n uint64) error
-	Apply(d nft.Desired) error
-	Settle(b *partition.Set, d time.Duration) error
-	Verify() (bool, error)
-	Reset() error
-	Replan(p partition.Plan) error
-	Prepare(from, to partition.Plan) error
-	Enter(s partition.Stage) error
-	Stats() (nft.Stats, error)
-	Buckets() ([]nft.BucketStats, error)
-	Close() error
 }

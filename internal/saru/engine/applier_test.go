@@ -12,7 +12,6 @@ import (
 	"saru/internal/desired"
 	"saru/internal/saru/settings"
 	"saru/partition"
-	"saru/partition/nft"
 	"saru/test/fixture/sarutest"
 )
 
@@ -22,9 +21,9 @@ type settling struct {
 	at map[time.Duration]partition.Set
 }
 
-func (s *settling) Apply(nft.Desired) error { return nil }
+func (s *settling) Apply(_, _ partition.Set) error { return nil }
 
-func (s *settling) Settle(b *partition.Set, d time.Duration) error {
+func (s *settling) SuppressResets(b *partition.Set, d time.Duration) error {
 	s.at[d] = *b
 	return nil
 }
@@ -73,7 +72,7 @@ type refusing struct {
 
 var errNoMemory = errors.New("cannot allocate memory")
 
-func (r *refusing) Apply(nft.Desired) error { r.applied++; return errNoMemory }
+func (r *refusing) Apply(_, _ partition.Set) error { r.applied++; return errNoMemory }
 
 func (r *refusing) Verify() (bool, error) { r.verified++; return false, errNoMemory }
 
@@ -110,15 +109,15 @@ func TestKernelRefuses(t *testing.T) {
 // busy is a Filter whose Prepare and Verify last until done is closed.
 type busy struct {
 	sarutest.NoKernel
-	done    <-chan struct{}
-	applied nft.Desired
+	done <-chan struct{}
+	open partition.Set
 }
 
 func (b *busy) Prepare(_, _ partition.Plan) error { <-b.done; return nil }
 
 func (b *busy) Verify() (bool, error) { <-b.done; return true, nil }
 
-func (b *busy) Apply(d nft.Desired) error { b.applied = d; return nil }
+func (b *busy) Apply(open, _ partition.Set) error { b.open = open; return nil }
 
 // A director takes buckets while it loads a division and verifies its table.
 func TestTakeoverBesideSlowWork(t *testing.T) {
@@ -132,7 +131,7 @@ func TestTakeoverBesideSlowWork(t *testing.T) {
 		running(t, e)
 		time.Sleep(10 * time.Second)
 		synctest.Wait()
-		if b.applied.Open.Empty() {
+		if b.open.Empty() {
 			t.Error("no bucket was opened")
 		}
 	})

@@ -59,7 +59,7 @@
 // ends, except Hold and Drain.
 //
 //	inputs.go      findings of gossip, ping and the LAN
-//	conditions.go  faults and limits of this director; rating.go and fitness.go weigh them
+//	faults.go      faults of this director, and their effects; selfcheck.go detects some
 //	drain.go       'saru drain'
 //	single.go      'saru move', and who answers ARP
 //	restart.go     closes the share and rejoins with another division

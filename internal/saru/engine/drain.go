@@ -106,7 +106,7 @@ func lastToServe(members []membership.MemberInfo, probed map[string]api.ClientsS
 		if !isTaker(m) {
 			continue
 		}
-		// A director without services is not probed, but asks for the least: see rating.asks.
+		// A director without services is not probed, but asks for the least: see fault.Fitness.Advertise.
 		out := m.State == membership.Degraded.String() && m.Weight == 1 && self.Weight > 1
 		if !out && !probed[m.Name].Fails {
 			return false

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"saru/membership"
-	"saru/partition/nft"
+	"saru/partition"
 	"saru/test/fixture/sarutest"
 )
 
@@ -18,7 +18,7 @@ type slowly struct {
 	meanwhile func()
 }
 
-func (s *slowly) Apply(nft.Desired) error {
+func (s *slowly) Apply(_, _ partition.Set) error {
 	s.meanwhile()
 	time.Sleep(300 * time.Millisecond)
 	return nil

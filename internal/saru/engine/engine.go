@@ -12,6 +12,7 @@ import (
 
 	"saru/internal/eventlog"
 	"saru/internal/rawsys"
+	"saru/internal/saru/fault"
 	"saru/internal/saru/local"
 	"saru/internal/saru/transport"
 	"saru/internal/seal"
@@ -41,9 +42,8 @@ type Engine struct {
 	onPunctual    func(peers int)                // may be nil
 
 	// The kernel and syncd, also fixed.
-	filter   Filter      // nil without a share
-	short    shortFilter // the same filter, or nil
-	queued   bool        // the filter is of backend nfqueue
+	filter   Filter           // nil without a share
+	short    ShortLeaseFilter // the same filter, or nil
 	applier  *applier
 	barriers *local.Barriers // nil where there are no connections to wait for
 
@@ -73,11 +73,10 @@ type Engine struct {
 	punctual               int // as last passed to onPunctual
 
 	// This director's condition.
-	rating
-	syncd  local.SyncdState
-	noLink map[string]bool   // faults that close the share, such as a lost carrier
-	broken map[string]string // faults that degrade the share: name to description
-	held   bool              // the share is kept closed while its division changes
+	faults fault.Table
+	// weight is the operator's choice. trialWeight replaces it while the director is on trial.
+	weight, trialWeight uint16
+	held                bool // the share is kept closed while its division changes
 
 	// The network, and buffers for it.
 	paths          []*transport.Path

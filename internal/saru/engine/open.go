@@ -48,18 +48,15 @@ func New(leave context.Context, c Config) (*Engine, error) {
 	}
 	e.events, e.onLead, e.onHoldings = c.Events, c.OnLead, c.OnHoldings
 	e.onPing, e.onPunctual = c.OnPing, c.OnPunctual
-	e.wantsRealtime, e.queued = c.Realtime, s.Backend == settings.BackendNfqueue
+	e.wantsRealtime = c.Realtime
 	if c.Filter != nil {
 		e.applier = newApplier(c.Log, c.Filter, s.IPVS, e.feedback())
-		if s.Backend == settings.BackendBPF {
-			e.applier.what = "the BPF program or the nftables table"
-		}
 	}
 	if s.IPVS && len(s.VIPs) > 0 {
 		e.barriers = local.NewBarriers(c.Log, s.Syncd, func(ctx context.Context, token uint64) {
 			e.post(ctx, func(now time.Duration) { e.core.BarrierDone(now, token) })
 		})
-		e.filling = services.NoServices // until IPVS was read
+		e.faults.Set(e.start, services.NoServices.Fault()) // This holds until IPVS was read.
 	}
 	return e, nil
 }
@@ -107,7 +104,7 @@ func newEngine(log *slog.Logger, s *settings.Share, leave context.Context, filte
 		log: log, filter: filter, paths: paths, opener: seal.NewOpener(s.Keys, transport.Purpose),
 		interval: s.Interval(), start: time.Now(), calls: make(chan func(time.Duration), 64), wakeFD: fd, poller: w,
 		up: make(chan struct{}), leave: leave, peers: map[membership.NodeID]peerAddr{},
-		events: &eventlog.Log{}, noLink: map[string]bool{}, broken: map[string]string{}, in: make([]byte, transport.MaxDatagram), drops: map[error]uint64{},
+		events: &eventlog.Log{}, in: make([]byte, transport.MaxDatagram), drops: map[error]uint64{},
 		rejected: newRejections(), switched: make(chan struct{}, 1),
 	}
 	for _, id := range s.ShareIDs {
@@ -126,14 +123,14 @@ func newEngine(log *slog.Logger, s *settings.Share, leave context.Context, filte
 		Node: s.Node, Incarnation: newIncarnation(), Cluster: s.Cluster, Share: uint16(s.ID),
 		Shape: shape, Buckets: s.Buckets, Lease: s.Lease, Interval: s.Interval(), Arm: s.KernelLease() / 3,
 		Settle: 10 * time.Millisecond, Weight: uint16(s.Weight), Witness: s.Witness, Voters: s.Voters, Host: hostID(), Frames: len(s.VIPs) > 0,
-		Hysteresis: s.Interval(), // minimal: fitness and probe.Standing decide what is degraded
+		Hysteresis: s.Interval(), // It is minimal, because package fault has the real hysteresis.
 	}
 	if s.FollowsServices() && !s.Witness {
 		e.config.Base = s.BaseShape()
 	}
 	e.single = s.Mode.HasSingleOwner() && !s.Witness
 	e.config.Single, e.config.Preference = e.single, s.Preference
-	e.short, _ = filter.(shortFilter)
+	e.short, _ = filter.(ShortLeaseFilter)
 	e.config.Adaptive = len(s.ShortLeases) > 0 && (filter == nil || e.short != nil)
 	e.config.TrustPing = s.TrustPing
 	e.weight = e.config.Weight

@@ -49,7 +49,7 @@ func (e *Engine) Hold(ctx context.Context) error {
 // release ends hold.
 func (e *Engine) release(now time.Duration) {
 	e.held = false
-	e.core.SetLink(now, len(e.noLink) == 0)
+	e.updateClosed(now)
 }
 
 // restart replaces the core with one of another shape and incarnation. No bucket is

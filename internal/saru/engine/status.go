@@ -28,12 +28,13 @@ func (e *Engine) Status(ctx context.Context, st *api.Status) (*Report, error) {
 			}
 		}
 		e.counters(st, &snap)
+		fit := e.faults.Fitness()
 		if snap.State == membership.Joining {
-			snap.Why = cmp.Or(e.filling.WaitsFor(), snap.Why)
+			snap.Why = cmp.Or(fit.JoinReason, snap.Why)
 			snap.Members[0].Why = snap.Why
 		}
 		if snap.Why == selfDegradedReason {
-			snap.Why = cmp.Or(e.whyLess(), snap.Why)
+			snap.Why = cmp.Or(fit.Reason, snap.Why)
 		}
 		st.Foreigners = e.rejected.recent(now)
 		return &Report{snap, addrs, Limited{e.lateConflicts, e.drops[seal.ErrTooManySenders], e.rejected.unnamed}}
@@ -51,7 +52,7 @@ func (e *Engine) counters(st *api.Status, snap *membership.Snapshot) {
 	for _, p := range e.paths {
 		st.Paths = append(st.Paths, api.PathStatus{Name: p.Name, Sent: p.Sent, Unsent: p.Unsent, Received: p.Received, Refused: p.Refused})
 	}
-	st.Protocol, st.Syncd = snap.Stats, e.syncd.Text
+	st.Protocol, st.LAN = snap.Stats, e.faults.Warnings()
 	if e.applier != nil {
 		st.Filter.Resets = e.applier.resets
 	}

@@ -11,7 +11,6 @@ import (
 	"saru/internal/saru/local"
 	"saru/internal/saru/transport"
 	"saru/membership"
-	"saru/partition/nft"
 )
 
 // leaveWithin bounds how long a stop may take to give the share away: the core's
@@ -139,7 +138,7 @@ func (e *Engine) perform() {
 			}
 			if err := e.arm(&a); err != nil {
 				e.armErrors++
-				if errors.Is(err, nft.ErrGone) {
+				if errors.Is(err, ErrFilterGone) {
 					e.applier.verifySoon()
 				}
 			}
@@ -223,7 +222,7 @@ func (e *Engine) follow() {
 	}
 	happened := e.core.Events()
 	for i := range happened {
-		event := toLogEvent(&happened[i], e.whyLess())
+		event := toLogEvent(&happened[i], e.faults.Fitness().Reason)
 		level := slog.LevelInfo
 		if happened[i].Trouble() {
 			level = slog.LevelWarn

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"saru/internal/saru/services"
+	"saru/internal/saru/fault"
 	"saru/internal/saru/settings"
 	"saru/internal/task"
 )
@@ -18,7 +18,7 @@ const muteEvery = time.Second
 func (e *Engine) muteWithoutServices(ctx context.Context) error {
 	for task.NextRound(ctx, muteEvery) {
 		mute, err := query(ctx, e, func(now time.Duration) bool {
-			return e.filling == services.NoServices && e.anotherIsHealthy(now)
+			return e.faults.Get(fault.IPVS, "").Kind == fault.Outage && e.hasHealthyPeer(now)
 		})
 		if err == nil && mute {
 			_ = e.applier.between(ctx, e.applier.muteOpenBuckets) // It fails only when ctx has ended.
@@ -30,10 +30,10 @@ func (e *Engine) muteWithoutServices(ctx context.Context) error {
 // muteOpenBuckets suppresses resets in the open buckets. No open bucket is settling for longer
 // than MovedFor, so this shortens nothing.
 func (a *applier) muteOpenBuckets() error {
-	if a.was.Open.Empty() {
+	if a.was.open.Empty() {
 		return nil
 	}
-	if err := a.filter.Settle(&a.was.Open, settings.ResetDelayAfterMove); err != nil {
+	if err := a.filter.SuppressResets(&a.was.open, settings.ResetDelayAfterMove); err != nil {
 		a.complain(a.log.Warn, "cannot suppress resets while IPVS has no services", err)
 	}
 	return nil

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"saru/internal/saru/fault"
 	"saru/internal/task"
 	"saru/membership"
 	"saru/partition/lan"
@@ -59,20 +60,20 @@ func (q *arpCheck) answered(a netip.Addr, was bool) {
 	}
 }
 
-// fault describes the first unanswered address, or returns "".
-func (q *arpCheck) fault(speaker string) string {
-	for _, a := range q.addrs {
-		switch {
-		case q.missed[a] < unansweredN:
-		case a.Is6():
-			return fmt.Sprintf("no reply to neighbour solicitations for %v from %s: "+
-				"does a switch snoop MLD, with no querier on the LAN?", a, speaker)
-		default:
-			return fmt.Sprintf("no reply to ARP requests for %v from %s: "+
-				"does a switch drop them (ARP inspection)? Let it trust the directors' ports", a, speaker)
-		}
+// findFault describes the first unanswered address. The fault has no message if there is none.
+func (q *arpCheck) findFault(speaker string) fault.Fault {
+	f := fault.Fault{Source: fault.ARP, Effect: fault.Warn}
+	i := slices.IndexFunc(q.addrs, func(a netip.Addr) bool { return q.missed[a] >= unansweredN })
+	switch {
+	case i < 0:
+	case q.addrs[i].Is6():
+		f.Message = fmt.Sprintf("no reply to neighbour solicitations for %v from %s: "+
+			"does a switch snoop MLD, with no querier on the LAN?", q.addrs[i], speaker)
+	default:
+		f.Message = fmt.Sprintf("no reply to ARP requests for %v from %s: does a switch drop them (ARP inspection)?", q.addrs[i], speaker)
+		f.Remedy = "Let it trust the directors' ports"
 	}
-	return ""
+	return f
 }
 
 // speaker describes the other director that should answer, or returns "".
@@ -103,7 +104,7 @@ func (w *Watcher) WatchARP(ctx context.Context, device string, vips []netip.Pref
 		speaker := w.speaker(&snap)
 		if speaker == "" {
 			clear(q.missed)
-			w.report(NoAnswers, "")
+			w.Engine.SetFault(ctx, fault.Fault{Source: fault.ARP})
 			continue
 		}
 		ask := q.turn()
@@ -117,7 +118,7 @@ func (w *Watcher) WatchARP(ctx context.Context, device string, vips []netip.Pref
 		for _, a := range ask {
 			q.answered(a, found[a] != nil)
 		}
-		w.report(NoAnswers, q.fault(speaker))
+		w.Engine.SetFault(ctx, q.findFault(speaker))
 	}
 	return nil
 }

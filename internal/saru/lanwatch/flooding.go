@@ -4,14 +4,18 @@ import (
 	"context"
 	"time"
 
+	"saru/internal/saru/fault"
 	"saru/internal/task"
 )
 
 // unfloodedFor is how long flooded frames may be missing before it counts as a fault.
 const unfloodedFor = 5 * time.Second
 
-const unflooded = "other directors' UDP heartbeats arrive, but their frames to the shared MAC do not: " +
-	"the switch does not flood them or clients' packets. Enable unknown unicast flooding, or use share.mode = \"forward\""
+const (
+	noFloodingMessage = "other directors' UDP heartbeats arrive, but their frames to the shared MAC do not: " +
+		"the switch does not flood them or clients' packets."
+	noFloodingRemedy = `Enable unknown unicast flooding, or use share.mode = "forward"`
+)
 
 // WatchFlooding detects a switch that floods to no director, until ctx ends. The
 // protocol notices missing frames only if another director receives them.
@@ -22,14 +26,14 @@ func (w *Watcher) WatchFlooding(ctx context.Context) error {
 		if err != nil {
 			return nil // only when ctx ended
 		}
-		says := ""
+		f := fault.Fault{Source: fault.Flooding, Effect: fault.Warn}
 		switch {
 		case !deaf:
 			since = time.Now()
 		case time.Since(since) >= unfloodedFor:
-			says = unflooded
+			f.Message, f.Remedy = noFloodingMessage, noFloodingRemedy
 		}
-		w.report(NoFlooding, says)
+		w.Engine.SetFault(ctx, f)
 	}
 	return nil
 }

@@ -20,6 +20,7 @@ import (
 	"golang.org/x/net/ipv4"
 	"golang.org/x/sync/errgroup"
 
+	"saru/internal/saru/fault"
 	"saru/internal/saru/settings"
 )
 
@@ -28,6 +29,7 @@ type PingListener interface {
 	PingOK(ctx context.Context)              // a node has answered
 	Pinged(ctx context.Context, n uint64)    // a node has answered AskNow(n)
 	SetReach(ctx context.Context, nodes int) // so many nodes answer
+	SetFault(ctx context.Context, f fault.Fault)
 }
 
 // A Pinger pings the ping nodes. A director whose only peer is deaf learns from a reply
@@ -39,17 +41,19 @@ type PingListener interface {
 //   - Only a reply with the random token of one of the last two requests counts.
 //   - A newly configured node counts as reached at first, so a reload moves no share.
 type Pinger struct {
-	log      *slog.Logger
-	nodes    []netip.Addr
-	missed   []int // per node: rounds since it last answered
-	every    time.Duration
-	listener PingListener
-	conn     *icmp.PacketConn // nil while nobody is to be asked
-	next     chan []netip.Addr
-	up       chan struct{}
-	asked    [2]echoRound // the last two
-	urgent   chan uint64
-	mu       sync.Mutex // held to change nodes, conn and asked, which send reads
+	log    *slog.Logger
+	nodes  []netip.Addr
+	missed []int // per node: rounds since it last answered
+	// unreached is the number of silent nodes in the last report of a fault.
+	unreached int
+	every     time.Duration
+	listener  PingListener
+	conn      *icmp.PacketConn // nil while nobody is to be asked
+	next      chan []netip.Addr
+	up        chan struct{}
+	asked     [2]echoRound // the last two
+	urgent    chan uint64
+	mu        sync.Mutex // held to change nodes, conn and asked, which send reads
 }
 
 const icmpHeaderSize = 8 // RFC 792: type, code, checksum, identifier, sequence number
@@ -190,7 +194,7 @@ func (p *Pinger) retake(ctx context.Context, nodes []netip.Addr) {
 		return
 	}
 	if len(nodes) == 0 {
-		p.listener.SetReach(ctx, 0)
+		p.reportReach(ctx)
 	}
 }
 
@@ -208,6 +212,15 @@ func (p *Pinger) reportReach(ctx context.Context) {
 		}
 	}
 	p.listener.SetReach(ctx, reached)
+	// The fault itself moves no share. The protocol compares the directors' counts.
+	if unreached := len(p.nodes) - reached; unreached != p.unreached {
+		p.unreached = unreached
+		f := fault.Fault{Source: fault.Ping, Effect: fault.Warn, Unlisted: true}
+		if unreached > 0 {
+			f.Message = fmt.Sprintf("%d of %d ping nodes do not reply", unreached, len(p.nodes))
+		}
+		p.listener.SetFault(ctx, f)
+	}
 }
 
 // listen hears answers until the next question is due.

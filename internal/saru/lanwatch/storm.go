@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"saru/internal/gossip"
+	"saru/internal/saru/fault"
 	"saru/internal/task"
 	"saru/partition/nft"
 )
@@ -77,6 +78,6 @@ func (w *Watcher) WatchStormControl(ctx context.Context, stats func() (nft.Stats
 		if !task.Pause(ctx, floodWindow/2) {
 			return nil
 		}
-		w.report(StormControl, judge.judge(own, w.Gossip.Members()))
+		w.Engine.SetFault(ctx, fault.Fault{Source: fault.StormControl, Effect: fault.Warn, Message: judge.judge(own, w.Gossip.Members())})
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"saru/internal/eventlog"
 	"saru/internal/gossip"
 	"saru/internal/saru/api"
+	"saru/internal/saru/fault"
 	"saru/membership"
 )
 
@@ -17,6 +18,7 @@ import (
 type Engine interface {
 	Snapshot(ctx context.Context) (membership.Snapshot, error)
 	Unflooded(ctx context.Context) (bool, error)
+	SetFault(ctx context.Context, f fault.Fault)
 	AddressConflict()
 	DirectorAt(mac net.HardwareAddr, f func(name string, found bool))
 }
@@ -29,16 +31,7 @@ type Watcher struct {
 	Gossip *gossip.Node
 	Single bool // the owner answers for the virtual addresses, not the master
 
-	Faults Faults
 	Claims Claims
-}
-
-// report records a detector's result, and logs a new fault.
-func (w *Watcher) report(watcher, says string) {
-	if w.Faults.Set(watcher, says) {
-		w.Log.Warn("detected a LAN fault", "fault", says)
-		w.Events.Note(eventlog.LAN, "%s", says)
-	}
 }
 
 // Claimed reports to the protocol that another host claims a virtual address, and logs

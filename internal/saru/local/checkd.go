@@ -5,25 +5,28 @@ import (
 	"time"
 
 	"saru/internal/control"
+	"saru/internal/saru/fault"
 	"saru/internal/task"
 )
 
 const checkdPollInterval = time.Second
 
-// WatchCheckd asks the checkd at socket until ctx ends. It calls report with each new fault, and
-// with "" when the fault is over.
-func WatchCheckd(ctx context.Context, socket string, report func(fault string)) error {
+// WatchCheckd polls the checkd at socket until ctx ends. It reports a fault while checkd
+// finds that only this director cannot reach the real servers.
+func WatchCheckd(ctx context.Context, socket string, setFault func(context.Context, fault.Fault)) error {
 	client, last := control.NewClient(socket), ""
 	for task.NextRound(ctx, checkdPollInterval) {
-		if fault := fetchCheckdFault(ctx, client); fault != last {
-			last = fault
-			report(fault)
+		if message := fetchCheckdFault(ctx, client); message != last {
+			last = message
+			setFault(ctx, fault.Fault{Source: fault.Checkd, Effect: fault.Degrade, Message: message})
 		}
 	}
 	return nil
 }
 
-func fetchCheckdFault(ctx context.Context, client *control.Client) (fault string) {
+// fetchCheckdFault returns the message of checkd's fault. It returns "" if checkd has none,
+// or does not answer.
+func fetchCheckdFault(ctx context.Context, client *control.Client) string {
 	ctx, cancel := context.WithTimeout(ctx, checkdPollInterval)
 	defer cancel()
 	var status struct {

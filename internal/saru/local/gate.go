@@ -3,120 +3,164 @@ package local
 import (
 	"context"
 	"log/slog"
+	"sync/atomic"
 	"time"
 
 	"saru/internal/control"
 	"saru/internal/eventlog"
 	"saru/internal/limit"
 	"saru/internal/saru/api"
+	"saru/internal/saru/fault"
 	"saru/internal/task"
 )
 
 const (
-	askSyncdEvery = 200 * time.Millisecond
-	// askSyncedEvery is for a syncd that holds all: the question costs both
-	// more than a heartbeat.
-	askSyncedEvery = time.Second
-	// coldWait is how long a syncd may take to read its kernel when nobody
+	// unsyncedPollInterval is the time between two polls while the director waits for syncd.
+	unsyncedPollInterval = 200 * time.Millisecond
+	// syncedPollInterval applies afterwards. A poll costs each daemon more than a heartbeat.
+	syncedPollInterval = time.Second
+	// coldStartWait is how long syncd may take to read the kernel's table while no director
 	// serves.
-	coldWait = 2 * time.Second
+	coldStartWait = 2 * time.Second
 	// syncdGoneAfter is longer than a syncd takes to restart.
 	syncdGoneAfter = 5 * time.Second
 )
 
-// A SyncdState says whether syncd allows this director to serve.
-type SyncdState struct {
-	Full     bool   // the director may have a share
-	Cold     bool   // it may if no other director serves
-	Text     string // for the status
-	Degraded string // syncd's fault, or ""
-}
-
-// A SyncdGate polls the local syncd, and reports whether this node has the cluster's
-// connections. It is a task.
+// A SyncdGate polls the local syncd, and keeps this director from joining until it has the
+// cluster's connections. It is a task.
 type SyncdGate struct {
-	log    *slog.Logger
-	events *eventlog.Log
-	report func(context.Context, SyncdState)
-	client *control.Client
-	delay  time.Duration
-	up     chan struct{}
+	log      *slog.Logger
+	events   *eventlog.Log
+	setFault func(context.Context, fault.Fault)
+	client   *control.Client
+	// joinDelay is how long the director waits for a syncd that does not answer.
+	joinDelay time.Duration
+	ready     chan struct{}
+	status    atomic.Pointer[string]
 
-	heard time.Time // when syncd answered last; Run's own
-	gone  bool      // Run's own, too
+	// Only Run uses these fields.
+	lastAnswerAt time.Time
+	isGone       bool
 }
 
-// NewSyncdGate returns a Gate that calls report after each poll. If no syncd answers, the
-// director may serve after delay.
-func NewSyncdGate(log *slog.Logger, j *eventlog.Log, socket string, delay time.Duration, report func(context.Context, SyncdState)) *SyncdGate {
-	return &SyncdGate{log: log, events: j, report: report, client: control.NewClient(socket), delay: delay, up: make(chan struct{})}
+// syncdState is the result of one poll.
+type syncdState struct {
+	join fault.JoinRule
+	// status is the text for 'saru status'.
+	status string
+	// degradedReason is syncd's own fault, or "".
+	degradedReason string
 }
 
-// Ready is closed when syncd is asked.
-func (g *SyncdGate) Ready() <-chan struct{} { return g.up }
+// NewSyncdGate returns a SyncdGate that reports to setFault after each poll. If no syncd
+// answers, the director may serve after joinDelay.
+func NewSyncdGate(log *slog.Logger, events *eventlog.Log, socket string, joinDelay time.Duration, setFault func(context.Context, fault.Fault)) *SyncdGate {
+	return &SyncdGate{log: log, events: events, setFault: setFault, client: control.NewClient(socket), joinDelay: joinDelay, ready: make(chan struct{})}
+}
+
+// Ready is closed when polling starts.
+func (g *SyncdGate) Ready() <-chan struct{} { return g.ready }
 
 func (g *SyncdGate) String() string { return "state gate" }
 
-// Run asks until ctx ends.
+// Status describes syncd's state to the operator. It returns "" before the first poll.
+func (g *SyncdGate) Status() string {
+	if text := g.status.Load(); text != nil {
+		return *text
+	}
+	return ""
+}
+
+// Run polls until ctx ends.
 func (g *SyncdGate) Run(ctx context.Context) error {
-	close(g.up)
+	close(g.ready)
+	var previous syncdState
 	for start := time.Now(); ; {
-		full, cold, text, degraded, err := g.judge(ctx, time.Since(start))
-		if limit.IsExhausted(err) { // syncd's last answer still holds
-			if !task.Pause(ctx, askSyncdEvery) {
+		state, err := g.poll(ctx, time.Since(start))
+		if limit.IsExhausted(err) { // The error is this process's, so syncd's last answer holds.
+			if !task.Pause(ctx, unsyncedPollInterval) {
 				return nil
 			}
 			continue
 		}
-		if g.lost(time.Now(), err) {
-			text = api.SyncdGone
+		if g.updateGone(time.Now(), err) {
+			state.status = api.SyncdGone
 		}
-		g.report(ctx, SyncdState{full, cold, text, degraded})
-		wait := askSyncdEvery
-		if full {
-			wait = askSyncedEvery
+		g.report(ctx, previous, state)
+		previous = state
+		interval := unsyncedPollInterval
+		if state.join == fault.JoinAlways {
+			interval = syncedPollInterval
 		}
-		if !task.NextRound(ctx, wait) {
+		if !task.NextRound(ctx, interval) {
 			return nil
 		}
 	}
 }
 
-// lost reports whether a syncd that answered before has stopped answering, and logs
-// changes. err is the result of the last request.
-func (g *SyncdGate) lost(now time.Time, err error) bool {
-	if err == nil {
-		g.heard = now
+// report publishes the result of a poll. It reports fault.SyncdState even if nothing has
+// changed, because the engine decides on joining at that moment.
+func (g *SyncdGate) report(ctx context.Context, previous, state syncdState) {
+	g.status.Store(&state.status)
+	if state.degradedReason != previous.degradedReason {
+		health := fault.Fault{Source: fault.SyncdHealth, Effect: fault.Degrade, Kind: fault.Transient}
+		if state.degradedReason != "" {
+			health.Message = "syncd: " + state.degradedReason
+		}
+		g.setFault(ctx, health)
 	}
-	gone := !g.heard.IsZero() && now.Sub(g.heard) > syncdGoneAfter
+	f := fault.Fault{Source: fault.SyncdState, Effect: fault.Warn, Join: state.join, Unlisted: true}
+	if state.join != fault.JoinAlways || g.isGone {
+		f.Message = state.status
+	}
+	g.setFault(ctx, f)
+}
+
+// updateGone reports whether a syncd that answered before has stopped answering, and logs
+// changes. err is the result of the last poll.
+func (g *SyncdGate) updateGone(now time.Time, err error) bool {
+	if err == nil {
+		g.lastAnswerAt = now
+	}
+	gone := !g.lastAnswerAt.IsZero() && now.Sub(g.lastAnswerAt) > syncdGoneAfter
 	switch {
-	case gone && !g.gone:
+	case gone && !g.isGone:
 		g.log.Warn(api.SyncdGone, "err", err)
 		g.events.Note(eventlog.Syncd, "%s", api.SyncdGone)
-	case !gone && g.gone:
+	case !gone && g.isGone:
 		g.log.Info("syncd answers again")
 		g.events.Note(eventlog.Syncd, "syncd answers again")
 	}
-	g.gone = gone
+	g.isGone = gone
 	return gone
 }
 
-// judge asks syncd, and returns the fields of a State. They are valid even with an
-// error.
-func (g *SyncdGate) judge(ctx context.Context, up time.Duration) (full, cold bool, text, degraded string, err error) {
+// poll asks syncd for its state. The state is valid even with an error.
+func (g *SyncdGate) poll(ctx context.Context, uptime time.Duration) (state syncdState, err error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	var st struct {
+	var answer struct {
 		Synced   bool   `json:"synced"`
 		Degraded string `json:"degraded"`
 	}
-	switch err := g.client.Get(ctx, "/status", &st); {
-	case err != nil:
-		return up >= g.delay, true, "no syncd answers", "", err
-	case st.Synced && st.Degraded != "":
-		return true, true, "synced, and degraded: " + st.Degraded, st.Degraded, nil
-	case st.Synced:
-		return true, true, "synced", "", nil
+	if err := g.client.Get(ctx, "/status", &answer); err != nil {
+		state.status = "no syncd answers"
+		if uptime < g.joinDelay {
+			state.join = fault.JoinIfAlone
+		}
+		return state, err
 	}
-	return false, up >= coldWait, "syncd is not synced yet" + api.Because(st.Degraded), st.Degraded, nil
+	state.degradedReason = answer.Degraded
+	switch {
+	case !answer.Synced:
+		state.join, state.status = fault.JoinIfAlone, "syncd is not synced yet"+api.Because(answer.Degraded)
+		if uptime < coldStartWait {
+			state.join = fault.JoinNever
+		}
+	case answer.Degraded != "":
+		state.status = "synced, and degraded: " + answer.Degraded
+	default:
+		state.status = "synced"
+	}
+	return state, nil
 }

@@ -30,7 +30,7 @@ func TestSyncdIsMissed(t *testing.T) {
 		{time.Second, nil, false},
 	} {
 		now = now.Add(c.after)
-		if got := g.lost(now, c.err); got != c.lost {
+		if got := g.updateGone(now, c.err); got != c.lost {
 			t.Errorf("step %d: lost %v, want %v", i, got, c.lost)
 		}
 	}
@@ -43,11 +43,11 @@ func TestSyncdIsMissed(t *testing.T) {
 func TestNoDescriptorsAreNoNews(t *testing.T) {
 	g := NewSyncdGate(nil, nil, filepath.Join(t.TempDir(), "syncd.sock"), 0, nil)
 	sarutest.WithoutDescriptors(t, func() {
-		if _, _, _, _, err := g.judge(t.Context(), 0); !limit.IsExhausted(err) {
+		if _, err := g.poll(t.Context(), 0); !limit.IsExhausted(err) {
 			t.Errorf("syncd: %v, want an error that says nothing of it", err)
 		}
 	})
-	if _, _, _, _, err := g.judge(t.Context(), 0); err == nil || limit.IsExhausted(err) {
+	if _, err := g.poll(t.Context(), 0); err == nil || limit.IsExhausted(err) {
 		t.Errorf("syncd is not there: %v, want an error that says so", err)
 	}
 }

@@ -6,7 +6,7 @@ import (
 
 	"saru/internal/eventlog"
 	"saru/internal/gossip"
-	"saru/internal/saru/probe"
+	"saru/internal/saru/fault"
 	"saru/internal/saru/services"
 	"saru/internal/saru/settings"
 	"saru/membership"
@@ -16,7 +16,8 @@ import (
 // A Engine is a Monitor's view of the cluster. *engine.Engine is one.
 type Engine interface {
 	Holdings(ctx context.Context) (all []membership.Holding, macs map[string][6]byte, unflooded bool, err error)
-	SetPart(ctx context.Context, part probe.Part) (costly bool, err error)
+	SetFault(ctx context.Context, f fault.Fault)
+	IsTrialCostly(ctx context.Context) (bool, error)
 	CountDrops(ctx context.Context, why error, n uint64)
 }
 
@@ -29,6 +30,6 @@ type Config struct {
 	Settings func() *settings.Share             // with the share's current division
 	Services func() ([]services.Virtual, error) // in IPVS
 	Stats    func() (nft.Stats, error)          // of the share's filter
-	Diagnose func() Diagnosis                   // called only while probes fail
+	Diagnose func(context.Context) Diagnosis    // called only while probes fail
 	PinOwner func(context.Context) error        // in mode single, prevents a failback to this director
 }

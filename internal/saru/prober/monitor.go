@@ -16,6 +16,7 @@ import (
 
 	"saru/internal/eventlog"
 	"saru/internal/saru/api"
+	"saru/internal/saru/fault"
 	"saru/internal/saru/probe"
 	"saru/internal/saru/settings"
 	"saru/internal/saru/transport"
@@ -151,7 +152,7 @@ func (c *Monitor) look(ctx context.Context) (again time.Duration, err error) {
 	case !failing:
 		c.causes = ""
 	case c.now()-c.diagnosed >= diagnoseEvery:
-		c.causes, c.diagnosed = c.cfg.Diagnose().letters(), c.now()
+		c.causes, c.diagnosed = c.cfg.Diagnose(ctx).letters(), c.now()
 	}
 	if c.settings.Mode.HasSingleOwner() {
 		return lookEvery, c.judgeOwner(ctx)
@@ -290,11 +291,24 @@ func (c *Monitor) give(ctx context.Context, part probe.Part) error {
 	}
 	c.log.Log(ctx, level, "this director "+text)
 	c.cfg.Events.Note(eventlog.Clients, "%s %s", c.node, text)
-	costly, err := c.cfg.Engine.SetPart(ctx, part)
+	c.cfg.Engine.SetFault(ctx, faultFor(part))
+	costly, err := c.cfg.Engine.IsTrialCostly(ctx)
 	if err == nil {
 		c.standing.Costly = costly
 	}
 	return err
+}
+
+// faultFor returns the fault that limits this director to a part of its share.
+func faultFor(part probe.Part) fault.Fault {
+	f := fault.Fault{Source: fault.Probes, Effect: fault.Degrade}
+	switch part {
+	case probe.None:
+		f.Kind, f.Message = fault.Outage, "clients get nothing through it"
+	case probe.Trial:
+		f.Kind, f.Message = fault.OnTrial, "clients got nothing through it, and it is on trial"
+	}
+	return f
 }
 
 // holdings records the open buckets of each director that is heard.

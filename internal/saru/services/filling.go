@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"saru/internal/saru/fault"
 	"saru/internal/task"
 	"saru/ipvs"
 )
@@ -23,13 +24,23 @@ const (
 	NoServices                // it does not join, and gives away the share that it has
 )
 
-// WaitsFor names what is missing, or returns "".
-func (f Filling) WaitsFor() string {
-	return [...]string{
-		NoServers: "waiting for a real server in IPVS: no virtual service of the share has one with a weight above 0",
-		NoServices: "waiting for virtual services in IPVS: it has none for share.addresses; " +
-			`start keepalived or ldirectord, or use share.target = "local" if this machine answers clients itself`,
-	}[f]
+// Fault returns the fault of a director whose IPVS is in this state. It has no message if
+// IPVS is ready.
+func (f Filling) Fault() fault.Fault {
+	switch f {
+	case NoServers:
+		return fault.Fault{
+			Source: fault.IPVS, Effect: fault.Warn, Join: fault.JoinIfAlone,
+			Message: "waiting for a real server in IPVS: no virtual service of the share has one with a weight above 0",
+		}
+	case NoServices:
+		return fault.Fault{
+			Source: fault.IPVS, Effect: fault.Degrade, Kind: fault.Outage, Join: fault.JoinNever,
+			Message: "waiting for virtual services in IPVS: it has none for share.addresses",
+			Remedy:  `start keepalived or ldirectord, or use share.target = "local" if this machine answers clients itself`,
+		}
+	}
+	return fault.Fault{Source: fault.IPVS}
 }
 
 // fillingEvery is the time between two questions to IPVS, which reports no changes.
@@ -85,8 +96,8 @@ func (r *fillingReader) hasServer(s ipvs.Service) (bool, error) {
 	return slices.ContainsFunc(all, func(d ipvs.Dest) bool { return d.Weight > 0 }), err
 }
 
-// WatchFilling reports the filling of a share at each change, until ctx ends.
-func WatchFilling(ctx context.Context, log *slog.Logger, vips []netip.Prefix, report func(context.Context, Filling)) (err error) {
+// WatchFilling reports the fault of a share's IPVS at each change, until ctx ends.
+func WatchFilling(ctx context.Context, log *slog.Logger, vips []netip.Prefix, report func(context.Context, fault.Fault)) (err error) {
 	r := fillingReader{vips: vips, lister: lister{dial: dialIPVS}, is: NoServices}
 	defer func() { err = errors.Join(err, r.close()) }()
 	for first := true; ; first = false {
@@ -96,9 +107,9 @@ func WatchFilling(ctx context.Context, log *slog.Logger, vips []netip.Prefix, re
 		}
 		if is := r.is; is != was || first && r.count == 0 {
 			if is != Filled {
-				log.Warn(is.WaitsFor())
+				log.Warn(is.Fault().Text())
 			}
-			report(ctx, is)
+			report(ctx, is.Fault())
 		}
 		wait := fillingEvery
 		if r.is != Filled {

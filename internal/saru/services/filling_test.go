@@ -45,7 +45,7 @@ func TestFillingAfterModuleReload(t *testing.T) {
 		err = r.read()
 	}
 	if err != nil || r.is != Filled {
-		t.Errorf("%s: %v", r.is.WaitsFor(), err)
+		t.Errorf("%s: %v", r.is.Fault().Text(), err)
 	}
 }
 

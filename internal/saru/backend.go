@@ -1,0 +1,101 @@
+package saru
+
+import (
+	"errors"
+	"time"
+
+	"saru/internal/saru/engine"
+	"saru/internal/saru/settings"
+	"saru/partition"
+	"saru/partition/nft"
+)
+
+// A backend is an open filter of package nft, bpf or queue.
+type backend interface {
+	Arm(n uint64) error
+	Confirm(n uint64) error
+	Apply(d nft.Desired) error
+	Settle(b *partition.Set, d time.Duration) error
+	Verify() (bool, error)
+	Reset() error
+	Replan(p partition.Plan) error
+	Prepare(from, to partition.Plan) error
+	Enter(s partition.Stage) error
+	Stats() (nft.Stats, error)
+	Buckets() ([]nft.BucketStats, error)
+	Close() error
+}
+
+// adaptBackend returns b as the engine needs it, or nil if b is nil. name is the value of
+// share.backend.
+func adaptBackend(b backend, name string) engine.Filter {
+	if b == nil {
+		return nil
+	}
+	adapter := backendAdapter{b, name}
+	if short, ok := b.(engine.ShortLeaseFilter); ok {
+		return shortLeaseAdapter{adapter, short}
+	}
+	return adapter
+}
+
+// A backendAdapter implements engine.Filter.
+type backendAdapter struct {
+	backend
+	name string
+}
+
+func (a backendAdapter) Arm(n uint64) error { return toEngineError(a.backend.Arm(n)) }
+
+func (a backendAdapter) Apply(open, established partition.Set) error {
+	return toEngineError(a.backend.Apply(nft.Desired{Open: open, Rest: established}))
+}
+
+func (a backendAdapter) SuppressResets(buckets *partition.Set, d time.Duration) error {
+	return a.Settle(buckets, d)
+}
+
+func (a backendAdapter) Overruns() uint64 {
+	if a.name != settings.BackendNfqueue {
+		return 0 // Filters in the kernel have none, and reading their counters costs time.
+	}
+	stats, err := a.Stats()
+	if err != nil {
+		return 0
+	}
+	return stats.Overruns
+}
+
+func (a backendAdapter) Description() string {
+	if a.name == settings.BackendBPF {
+		return "the BPF program or the nftables table"
+	}
+	return "the nftables table"
+}
+
+// A shortLeaseAdapter also implements engine.ShortLeaseFilter.
+type shortLeaseAdapter struct {
+	backendAdapter
+	engine.ShortLeaseFilter
+}
+
+func (a shortLeaseAdapter) ArmShort(n uint64, lease time.Duration) error {
+	return toEngineError(a.ShortLeaseFilter.ArmShort(n, lease))
+}
+
+// toEngineError makes a backend's error match the engine's counterpart of it.
+func toEngineError(err error) error {
+	if err == nil {
+		return nil
+	}
+	return backendError{err}
+}
+
+type backendError struct{ error }
+
+func (e backendError) Unwrap() error { return e.error }
+
+func (e backendError) Is(target error) bool {
+	return target == engine.ErrFilterGone && errors.Is(e.error, nft.ErrGone) ||
+		target == engine.ErrFilterUnknown && errors.Is(e.error, nft.ErrUnknown)
+}

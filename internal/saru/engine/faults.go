@@ -1,0 +1,109 @@
+package engine
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"saru/internal/eventlog"
+	"saru/internal/saru/fault"
+	"saru/membership"
+)
+
+// trialBuckets is about how many buckets a director has on trial. Clients' connections in
+// these buckets may fail.
+const trialBuckets = 2
+
+// SetFault records a fault of this director, or clears it if f has no message. The effect
+// on the share, the status and the events follow from f: see package fault.
+func (e *Engine) SetFault(ctx context.Context, f fault.Fault) {
+	e.post(ctx, func(now time.Duration) { e.setFault(now, f) })
+}
+
+func (e *Engine) setFault(now time.Duration, f fault.Fault) {
+	previous := e.faults.Set(e.start.Add(now), f)
+	e.logFault(previous, f)
+	if f.Kind == fault.OnTrial {
+		e.trialWeight = e.weightForTrial(now)
+	}
+	if f.Effect == fault.Close || previous.Effect == fault.Close {
+		e.updateClosed(now)
+	}
+	if f.Effect == fault.Degrade || previous.Effect == fault.Degrade {
+		e.advertiseFitness(now)
+	}
+	// The core does not join before syncd was first polled. Each poll ends in a report, so
+	// the join rules of other sources take effect within a second.
+	if f.Source == fault.SyncdState {
+		rule := e.faults.Fitness().Join
+		e.core.SetGate(now, rule == fault.JoinAlways, rule != fault.JoinNever)
+	}
+}
+
+// logFault writes the log line and the event of a fault that begins. Other faults than
+// warnings and those of the kernel are named in the event of the director's change of state.
+func (e *Engine) logFault(previous, f fault.Fault) {
+	switch text := f.Text(); {
+	case f.Source == fault.Kernel:
+		if f.IsActive() && text != previous.Text() {
+			e.log.Warn("cannot restore kernel state", "fault", text)
+			e.events.Note(eventlog.Kernel, "cannot restore kernel state: %s", text)
+		}
+	case f.IsWarning() && !previous.IsActive():
+		e.log.Warn("detected a LAN fault", "fault", text)
+		e.events.Note(eventlog.LAN, "%s", text)
+	}
+}
+
+// Faults returns this director's active faults.
+func (e *Engine) Faults(ctx context.Context) ([]fault.Fault, error) {
+	return query(ctx, e, func(time.Duration) []fault.Fault { return e.faults.All() })
+}
+
+// SetWeight sets the weight that the operator asks for.
+func (e *Engine) SetWeight(ctx context.Context, weight int) error {
+	return e.ask(ctx, func(now time.Duration) {
+		e.weight = uint16(weight)
+		e.advertiseFitness(now)
+	})
+}
+
+// updateClosed keeps the share closed while a fault closes it, or while Hold is in force.
+func (e *Engine) updateClosed(now time.Duration) {
+	if !e.held {
+		e.core.SetLink(now, !e.faults.Fitness().Closed)
+	}
+}
+
+// advertiseFitness sets the weight and the degraded flag of this director's heartbeats.
+func (e *Engine) advertiseFitness(now time.Duration) {
+	fit := e.faults.Fitness()
+	weight, degraded := fit.Advertise(e.weight, e.trialWeight, fit.OnTrial && e.hasHealthyPeer(now))
+	e.core.SetWeight(now, weight)
+	e.core.SetDegraded(now, degraded)
+}
+
+func (e *Engine) hasHealthyPeer(now time.Duration) bool {
+	return slices.ContainsFunc(e.core.Snapshot(now).Members[1:], func(m membership.MemberInfo) bool {
+		return m.Role == "director" && m.State == membership.Ready.String()
+	})
+}
+
+// weightForTrial returns the weight that gives this director about trialBuckets buckets.
+func (e *Engine) weightForTrial(now time.Duration) uint16 {
+	peersWeight := 0
+	for _, m := range e.core.Snapshot(now).Members[1:] {
+		if m.Role == "director" && m.State != membership.Left.String() {
+			peersWeight += m.Weight
+		}
+	}
+	return uint16(min(int(e.weight), (trialBuckets*peersWeight+e.config.Buckets-1)/e.config.Buckets))
+}
+
+// IsTrialCostly reports whether the last trial took more than a quarter of this director's
+// weight. That happens with small weights, which cannot be divided any further.
+func (e *Engine) IsTrialCostly(ctx context.Context) (bool, error) {
+	return query(ctx, e, func(time.Duration) bool { return e.isTrialCostly() })
+}
+
+func (e *Engine) isTrialCostly() bool { return 4*e.trialWeight > e.weight }

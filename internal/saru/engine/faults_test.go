@@ -1,0 +1,104 @@
+package engine
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"saru/internal/eventlog"
+	"saru/internal/saru/api"
+	"saru/internal/saru/fault"
+	"saru/internal/saru/probe"
+)
+
+func TestSelfCheckReportsRecentIncidents(t *testing.T) {
+	self := selfCheck{tickInterval: 50 * time.Millisecond}
+	var table fault.Table
+	expect := func(second int, c selfCheckCounters, want string) {
+		t.Helper()
+		for _, f := range self.check(time.Duration(second)*time.Second, c) {
+			table.Set(time.Time{}, f)
+		}
+		table.Tick(time.Time{})
+		if got := table.Fitness().Reason; !strings.HasPrefix(got, want) || want == "" && got != "" {
+			t.Errorf("at %d s %+v: %q, want %q", second, c, got, want)
+		}
+	}
+	expect(1, selfCheckCounters{}, "")
+	expect(2, selfCheckCounters{lateTicks: 24}, "")
+	expect(3, selfCheckCounters{lateTicks: 25}, "too little processor time: 25 of 100 ticks")
+	expect(4, selfCheckCounters{lateTicks: 25}, "too little processor time")
+	expect(5, selfCheckCounters{lateTicks: 25}, "too little processor time")
+	expect(6, selfCheckCounters{lateTicks: 25}, "too little processor time")
+	expect(7, selfCheckCounters{lateTicks: 25}, "") // The late ticks have left the window.
+	expect(8, selfCheckCounters{lateTicks: 25, resets: 1}, "another program keeps changing")
+	table.Set(time.Time{}, fault.Fault{Source: fault.SyncdHealth, Effect: fault.Degrade, Kind: fault.Transient, Message: "syncd: capture"})
+	expect(9, selfCheckCounters{lateTicks: 25, resets: 1}, "syncd: capture")
+	table.Set(time.Time{}, fault.Fault{Source: fault.SyncdHealth})
+	expect(12, selfCheckCounters{lateTicks: 25, resets: 1}, "another program keeps changing")
+	expect(13, selfCheckCounters{lateTicks: 25, resets: 1}, "")
+	expect(20, selfCheckCounters{lateTicks: 25, resets: 1, overruns: 9}, "packets arrive faster")
+	expect(25, selfCheckCounters{lateTicks: 25, resets: 1, overruns: 9}, "")
+	expect(26, selfCheckCounters{lateTicks: 2, resets: 1, overruns: 9}, "") // A new core counts from 0.
+	expect(27, selfCheckCounters{lateTicks: 24, resets: 1, overruns: 9}, "")
+	expect(28, selfCheckCounters{lateTicks: 25, resets: 1, overruns: 9}, "too little processor time: 25 of 100 ticks")
+}
+
+// With a weight of 1 a trial is the whole share. A dead director gets that once a minute.
+func TestCostlyTrialsAreRare(t *testing.T) {
+	for weight, want := range map[uint16]int{1: 1, 3: 1, 100: 8} {
+		e, trials := &Engine{weight: weight, trialWeight: 1}, 0
+		s := probe.Standing{Costly: e.isTrialCostly()}
+		for now := time.Second; now <= time.Minute; now += time.Second {
+			if s.Update(now, probe.Finding{Fault: true, View: probe.Silent}) == probe.Trial {
+				trials++
+			}
+		}
+		if trials != want {
+			t.Errorf("weight %d: %d trials in a minute, want %d", weight, trials, want)
+		}
+	}
+}
+
+// A source that the engine knows nothing about has its effect, and shows in the status and in
+// one event.
+func TestNewFaultSourceNeedsOnlyOneCall(t *testing.T) {
+	const text = "the disk is full; delete files"
+	for name, c := range map[string]struct {
+		effect     fault.Effect
+		keepsShare bool
+	}{"warn": {fault.Warn, true}, "degrade": {fault.Degrade, false}, "close": {fault.Close, false}} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				p := newPair(t)
+				e := p.engines[0]
+				running(t, e)
+				running(t, p.engines[1])
+				statusLater := func() (st api.Status, r *Report) {
+					time.Sleep(10 * time.Second)
+					r, err := e.Status(t.Context(), &st)
+					if err != nil {
+						t.Fatal(err)
+					}
+					return st, r
+				}
+				if _, r := statusLater(); r.Open.Empty() {
+					t.Fatalf("it serves nothing without a fault: %+v", r)
+				}
+				for range 2 {
+					e.SetFault(t.Context(), fault.Fault{Source: 200, Effect: c.effect, Message: "the disk is full", Remedy: "delete files"})
+				}
+				st, r := statusLater()
+				if r.Open.Empty() == c.keepsShare || (r.Why == text) == slices.Contains(st.LAN, text) {
+					t.Errorf("%d buckets, reason %q, warnings %q", r.Open.Len(), r.Why, st.LAN)
+				}
+				events, _ := e.events.After(0, 100)
+				if events = slices.DeleteFunc(events, func(e eventlog.Event) bool { return !strings.Contains(e.Text, text) }); len(events) != 1 {
+					t.Errorf("events that name the fault: %+v", events)
+				}
+			})
+		})
+	}
+}

@@ -1,0 +1,76 @@
+package engine
+
+import (
+	"errors"
+	"time"
+
+	"saru/membership"
+	"saru/partition"
+)
+
+// A Filter is the kernel's side of a share, as the engine needs it. The caller adapts a
+// backend to it. Arm, Confirm and Enter run in the engine's turn: they must not block, and
+// must not allocate when they succeed.
+type Filter interface {
+	// Arm notes that heartbeat n is about to be sent. Its lease counts from now.
+	Arm(n uint64) error
+	// Confirm renews the lease of heartbeat n, if that is still armed.
+	Confirm(n uint64) error
+
+	// Apply admits new flows in the buckets of open, and other packets in those of
+	// established, which includes open. After an error that is neither ErrFilterGone nor
+	// ErrFilterUnknown, nothing has changed.
+	Apply(open, established partition.Set) error
+	// SuppressResets drops this host's resets of unknown connections in some buckets for d.
+	// A d of 0 ends that.
+	SuppressResets(buckets *partition.Set, d time.Duration) error
+
+	// Verify reports whether the kernel still has the filter as it was written.
+	Verify() (intact bool, err error)
+	// Reset replaces whatever the kernel has with a closed filter.
+	Reset() error
+
+	// Prepare loads a new plan beside the current one.
+	Prepare(from, to partition.Plan) error
+	// Enter takes the filter to a stage of the change to the prepared plan.
+	Enter(s partition.Stage) error
+
+	// Overruns returns how many packets were dropped because the filter could not keep up,
+	// or 0 if that is unknown.
+	Overruns() uint64
+	// Description names the filter in messages, as in "the nftables table".
+	Description() string
+}
+
+// A ShortLeaseFilter is a Filter that also enforces the short leases of timing.lease =
+// "auto". With any other Filter the lease stays long.
+type ShortLeaseFilter interface {
+	ArmShort(n uint64, lease time.Duration) error
+	ConfirmShort(n uint64, lease time.Duration) error
+}
+
+// The errors of a Filter that the engine acts on. It tests for them with errors.Is.
+var (
+	// ErrFilterGone means that another program removed the filter, so nothing is admitted.
+	ErrFilterGone = errors.New("the filter's table is gone")
+	// ErrFilterUnknown means that the result of a change could not be read back. The kernel
+	// may admit the old buckets, the new ones, or none.
+	ErrFilterUnknown = errors.New("the state of the filter is unknown")
+)
+
+// admittedBuckets holds the two sets of Filter.Apply.
+type admittedBuckets struct{ open, established partition.Set }
+
+func (e *Engine) arm(a *membership.Action) error {
+	if a.Lease < e.config.Lease {
+		return e.short.ArmShort(e.earlierBeats+a.N, a.Lease)
+	}
+	return e.filter.Arm(e.earlierBeats + a.N)
+}
+
+func (e *Engine) confirm(a *membership.Action) error {
+	if a.Lease < e.config.Lease {
+		return e.short.ConfirmShort(e.earlierBeats+a.N, a.Lease)
+	}
+	return e.filter.Confirm(e.earlierBeats + a.N)
+}

@@ -1,0 +1,204 @@
+package fault
+
+import (
+	"slices"
+	"testing"
+	"time"
+)
+
+// second returns the time of the nth tick.
+func second(n int) time.Time { return time.Unix(1000+int64(n), 0) }
+
+// tableOf returns a table in which the faults were set, and which has ticked once.
+func tableOf(faults ...Fault) *Table {
+	var table Table
+	for _, f := range faults {
+		table.Set(second(0), f)
+	}
+	table.Tick(second(0))
+	return &table
+}
+
+var (
+	noCarrier  = Fault{Source: Kernel, Subject: "interface eth0", Effect: Close, Message: "no carrier"}
+	badSysctl  = Fault{Source: Kernel, Subject: "sysctls", Effect: Degrade, Message: "sloppy_tcp is 1"}
+	noResource = Fault{Source: Resources, Effect: Degrade, Message: "resource did not start"}
+	lateTicks  = Fault{Source: LateTicks, Effect: Degrade, Kind: Transient, Message: "late ticks"}
+	badSyncd   = Fault{Source: SyncdHealth, Effect: Degrade, Kind: Transient, Message: "syncd: capture"}
+	notSynced  = Fault{Source: SyncdState, Join: JoinNever, Unlisted: true, Message: "not synced"}
+	noServers  = Fault{Source: IPVS, Join: JoinIfAlone, Message: "no servers"}
+	noServices = Fault{Source: IPVS, Effect: Degrade, Kind: Outage, Join: JoinNever, Message: "no services"}
+	noAnswers  = Fault{Source: Probes, Effect: Degrade, Kind: Outage, Message: "probes fail"}
+	onTrial    = Fault{Source: Probes, Effect: Degrade, Kind: OnTrial, Message: "on trial"}
+	noFlooding = Fault{Source: Flooding, Message: "no flooding"}
+)
+
+// cleared returns the report that f is over.
+func cleared(f Fault) Fault {
+	f.Message = ""
+	return f
+}
+
+func TestTableKeepsOneFaultPerSourceAndSubject(t *testing.T) {
+	table := tableOf(badSysctl, noCarrier)
+	changed := noCarrier
+	changed.Message = "down"
+	if previous := table.Set(second(5), changed); previous.Message != noCarrier.Message {
+		t.Errorf("previous fault: %+v", previous)
+	}
+	if all := table.All(); len(all) != 2 || all[0].Message != "down" || !all[0].Since.Equal(second(0)) {
+		t.Errorf("after a change of the message: %+v", all)
+	}
+	table.Set(second(6), cleared(noCarrier))
+	if table.Get(Kernel, noCarrier.Subject).IsActive() || !table.Get(Kernel, badSysctl.Subject).IsActive() {
+		t.Errorf("after one fault was cleared: %+v", table.All())
+	}
+	previous := table.Set(second(7), noCarrier)
+	if f := table.Get(Kernel, noCarrier.Subject); previous.IsActive() || !f.Since.Equal(second(7)) {
+		t.Errorf("after the fault came back: %+v, previous %+v", f, previous)
+	}
+}
+
+func TestFitnessFollowsFromFaults(t *testing.T) {
+	for name, c := range map[string]struct {
+		faults []Fault
+		want   Fitness
+	}{
+		"no fault":      {nil, Fitness{}},
+		"cleared fault": {[]Fault{noCarrier, cleared(noCarrier), cleared(badSysctl)}, Fitness{}},
+		"warning":       {[]Fault{noFlooding}, Fitness{}},
+		"closed":        {[]Fault{noCarrier, noFlooding}, Fitness{Closed: true}},
+		"all definite faults are named": {
+			[]Fault{lateTicks, badSysctl, noResource}, Fitness{Degraded: true, Reason: "resource did not start; sloppy_tcp is 1"},
+		},
+		"the first transient fault is named": {[]Fault{lateTicks, badSyncd}, Fitness{Reason: "syncd: capture"}},
+		"an outage is named first":           {[]Fault{badSysctl, noAnswers}, Fitness{Degraded: true, Outage: true, Reason: "probes fail"}},
+		"empty IPVS explains failed probes": {
+			[]Fault{noAnswers, noServices}, Fitness{Outage: true, Reason: "no services", Join: JoinNever, JoinReason: "no services"},
+		},
+		"trial":                        {[]Fault{onTrial}, Fitness{OnTrial: true}},
+		"unlisted join rule":           {[]Fault{notSynced}, Fitness{Join: JoinNever}},
+		"the strictest join rule wins": {[]Fault{noServers, notSynced}, Fitness{Join: JoinNever, JoinReason: "no servers"}},
+	} {
+		if got := tableOf(c.faults...).Fitness(); got != c.want {
+			t.Errorf("%s: %+v, want %+v", name, got, c.want)
+		}
+	}
+}
+
+// A director that may serve nobody never advertises its full weight.
+func TestAdvertisedWeight(t *testing.T) {
+	for _, c := range []struct {
+		faults         []Fault
+		hasHealthyPeer bool
+		weight         uint16
+		degraded       bool
+	}{
+		{nil, true, 100, false},
+		{[]Fault{noServers}, true, 100, false},
+		{[]Fault{badSysctl}, true, 100, true},
+		{[]Fault{noServices}, true, 1, true},
+		{[]Fault{noAnswers}, true, 1, true},
+		{[]Fault{onTrial}, true, 2, false},
+		{[]Fault{onTrial}, false, 1, true},
+		{[]Fault{onTrial, badSysctl}, true, 2, true},
+		{[]Fault{onTrial, noServices}, true, 1, true},
+	} {
+		if weight, degraded := tableOf(c.faults...).Fitness().Advertise(100, 2, c.hasHealthyPeer); weight != c.weight || degraded != c.degraded {
+			t.Errorf("%+v: weight %d, degraded %v", c, weight, degraded)
+		}
+	}
+}
+
+// A transient fault moves a share only if it lasts, and the share returns only when the fault
+// has been gone for as long.
+func TestTransientFaultCountsAfterHysteresis(t *testing.T) {
+	var table Table
+	want := false
+	for s := range 60 {
+		table.Set(second(s), cleared(lateTicks))
+		if s == 2 || s >= 10 && s < 40 && s != 30 {
+			table.Set(second(s), lateTicks)
+		}
+		table.Tick(second(s))
+		if s == 20 || s == 50 {
+			want = !want
+		}
+		if got := table.Fitness().Degraded; got != want {
+			t.Errorf("after %d s: degraded %v, want %v", s, got, want)
+		}
+	}
+	table.Set(second(200), lateTicks)
+	if table.Tick(second(200)); table.Fitness().Degraded {
+		t.Error("a fault that is seen once after a stall degrades the director")
+	}
+}
+
+func TestTransientFaultsShareOneHysteresis(t *testing.T) {
+	table := tableOf(lateTicks)
+	table.Set(second(5), cleared(lateTicks))
+	table.Set(second(5), badSyncd)
+	if table.Tick(second(10)); !table.Fitness().Degraded {
+		t.Error("two faults that last 10 s together do not degrade the director")
+	}
+}
+
+func TestDefiniteFaultCountsAtOnceAndEndsAfterHysteresis(t *testing.T) {
+	var table Table
+	table.Set(second(0), badSysctl)
+	if fit := table.Fitness(); !fit.Degraded || fit.Reason != badSysctl.Message {
+		t.Errorf("before the first tick: %+v", fit)
+	}
+	table.Tick(second(0))
+	table.Set(second(1), cleared(badSysctl))
+	for _, s := range []int{5, 14, 15} {
+		if table.Tick(second(s)); table.Fitness().Degraded != (s < 15) {
+			t.Errorf("after %d s: %+v", s, table.Fitness())
+		}
+	}
+}
+
+func TestDefiniteFaultBetweenTwoTicksEndsAtNextTick(t *testing.T) {
+	var table Table
+	table.Set(second(0), badSysctl)
+	table.Set(second(0), cleared(badSysctl))
+	before := table.Fitness()
+	table.Tick(second(1))
+	if after := table.Fitness(); !before.Degraded || after != (Fitness{}) {
+		t.Errorf("before the tick: %+v; after it: %+v", before, after)
+	}
+}
+
+func TestOutageEndsWithoutHysteresis(t *testing.T) {
+	table := tableOf(noAnswers)
+	table.Tick(second(30))
+	table.Set(second(30), cleared(noAnswers))
+	if fit := table.Fitness(); fit != (Fitness{}) {
+		t.Errorf("%+v", fit)
+	}
+}
+
+func TestWarningsOmitFaultsThatAreShownElsewhere(t *testing.T) {
+	unlisted := Fault{Source: Ping, Unlisted: true, Message: "no reply"}
+	got := tableOf(noCarrier, badSysctl, noServers, unlisted, noFlooding).Warnings()
+	if want := []string{"no flooding", "no carrier"}; !slices.Equal(got, want) {
+		t.Errorf("%q, want %q", got, want)
+	}
+	if tableOf().Warnings() == nil {
+		t.Error("an empty list would be null in the JSON status")
+	}
+}
+
+func TestTextJoinsMessageAndRemedy(t *testing.T) {
+	for want, f := range map[string]Fault{
+		"it fails":             {Message: "it fails"},
+		"it fails; repair it":  {Message: "it fails", Remedy: "repair it"},
+		"it fails. Repair it":  {Message: "it fails.", Remedy: "Repair it"},
+		"is it off? Switch on": {Message: "is it off?", Remedy: "Switch on"},
+		"":                     {Remedy: "repair it"},
+	} {
+		if got := f.Text(); got != want {
+			t.Errorf("%q, want %q", got, want)
+		}
+	}
+}
