@@ -8,7 +8,7 @@
 //
 // The functions of nft do not see packets. Each builds the rules for its step.
 //
-//	the router asks for the VIP's MAC        lan/lan.go        answerARP, answerND
+//	the router asks for the VIP's MAC        lan/answer.go     answerARP, answerND
 //	  │ the master answers with the shared MAC
 //	the switch floods the frame to all       lan/arp.go        openARP joins the MAC
 //	  │ the kernel marks it "for another host"

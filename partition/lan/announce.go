@@ -7,24 +7,25 @@ import (
 	"slices"
 )
 
-// maxAnnounced is how many addresses of virtual networks are announced. Every
-// announcement is a broadcast, and switches limit the rate of those.
-const maxAnnounced = 1024
+// maxAnnouncedAddrs limits how many addresses of virtual networks are announced. Every
+// announcement is a broadcast, and switches limit the rate of broadcasts.
+const maxAnnouncedAddrs = 1024
 
-// Announce sends the LAN the MAC of the virtual addresses (an ARP announcement,
-// RFC 5227 section 2.3; an unsolicited advertisement, RFC 4861 section 7.2.6),
-// so that caches replace a director's own MAC.
+// Announce broadcasts the MAC of the virtual addresses, so that hosts replace a stale MAC in
+// their caches. It sends ARP announcements (RFC 5227 section 2.3) and unsolicited neighbour
+// advertisements (RFC 4861 section 7.2.6).
 //
-// Addresses of a network are announced only with Own, where their MAC changes
-// with the master, and only if the network is on the LAN: others are routed here.
+// The addresses of a virtual network are announced only with Config.Own, because only then
+// does their MAC change with the master. The network must also be on the LAN: other networks
+// are routed to the directors.
 func (l *LAN) Announce() error {
-	own, err := l.source()
+	own, err := l.sourceMAC()
 	if err != nil {
 		return err
 	}
-	networks, _, first := l.onLink()
+	networks, _, firstErr := l.onLinkNetworks()
 	// A lost frame affects only one address, so continue with the others.
-	announce := func(a netip.Addr) { first = cmp.Or(first, l.announce(a, own)) }
+	announce := func(a netip.Addr) { firstErr = cmp.Or(firstErr, l.announceAddr(a, own)) }
 	for _, v := range l.cfg.VIPs {
 		if v.IsSingleIP() {
 			announce(v.Addr())
@@ -35,20 +36,20 @@ func (l *LAN) Announce() error {
 			announce(a)
 		}
 	}
-	return first
+	return firstErr
 }
 
 // UnannouncedNetworks returns the virtual networks on the LAN that are too large to be
 // announced. After a change of the master, hosts send these networks' packets to the
 // old one until their ARP entries expire.
 func (l *LAN) UnannouncedNetworks() ([]netip.Prefix, error) {
-	_, tooLarge, err := l.onLink()
+	_, tooLarge, err := l.onLinkNetworks()
 	return tooLarge, err
 }
 
-// onLink returns the virtual IPv4 networks that hosts resolve by ARP to the
-// interface's own MAC. It separates those that are too large to be announced.
-func (l *LAN) onLink() (announced, tooLarge []netip.Prefix, err error) {
+// onLinkNetworks returns the virtual IPv4 networks whose addresses hosts resolve by ARP to the
+// interface's own MAC. The networks that are too large to announce are returned separately.
+func (l *LAN) onLinkNetworks() (announced, tooLarge []netip.Prefix, err error) {
 	if !l.cfg.Own {
 		return nil, nil, nil
 	}
@@ -56,7 +57,7 @@ func (l *LAN) onLink() (announced, tooLarge []netip.Prefix, err error) {
 	if err != nil {
 		return nil, nil, fmt.Errorf("lan: list addresses of %s: %w", l.cfg.Interface, err)
 	}
-	left := maxAnnounced
+	left := maxAnnouncedAddrs
 	for _, v := range l.cfg.VIPs {
 		if v.IsSingleIP() || !v.Addr().Is4() || !slices.ContainsFunc(have, v.Overlaps) {
 			continue
@@ -70,12 +71,12 @@ func (l *LAN) onLink() (announced, tooLarge []netip.Prefix, err error) {
 	return announced, tooLarge, nil
 }
 
-func (l *LAN) announce(vip netip.Addr, own [6]byte) error {
+func (l *LAN) announceAddr(vip netip.Addr, own [6]byte) error {
 	var buf [ndLen]byte
 	if vip.Is4() {
-		p := arpPacket{op: opRequest, senderMAC: l.advertised(), sender: vip, target: vip}
-		return l.write(l.arp, p.appendFrame(buf[:0], broadcast, own))
+		p := arpPacket{op: opRequest, senderMAC: l.advertisedMAC(), sender: vip, target: vip}
+		return l.writeFrame(l.arp, p.appendFrame(buf[:0], broadcast, own))
 	}
-	p := ndPacket{kind: advertisement, flags: l.ndFlags(), src: vip, dst: allNodes, target: vip, mac: l.advertised()}
-	return l.write(l.nd, p.appendFrame(buf[:0], multicastMAC(allNodes), own))
+	p := ndPacket{kind: advertisement, flags: l.ndFlags(), src: vip, dst: allNodes, target: vip, mac: l.advertisedMAC()}
+	return l.writeFrame(l.nd, p.appendFrame(buf[:0], multicastMAC(allNodes), own))
 }

@@ -8,17 +8,16 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// Where the virtual addresses have the interface's own MAC, all addresses of a
-// network on the LAN are announced: hosts there have ARP entries for them. Not
-// announced are networks that are routed here, and too large ones.
-func TestAnnounceNetworks(t *testing.T) {
+// With Config.Own, all addresses of a virtual network on the LAN are announced, because hosts
+// have ARP entries for them. Routed networks and very large networks are not announced.
+func TestOnLinkNetworksAreAnnouncedWithOwnMAC(t *testing.T) {
 	inNamespace(t, func(t *testing.T) {
 		eth0, err := netlink.LinkByName("eth0")
 		must(t, err)
 		must(t, netlink.AddrAdd(eth0, &netlink.Addr{IPNet: ipNet(netip.PrefixFrom(netip.MustParseAddr("10.9.0.2"), 16))}))
 		onLAN, routed, large := netip.MustParsePrefix("10.9.0.96/30"), netip.MustParsePrefix("192.0.2.0/30"), netip.MustParsePrefix("10.9.16.0/20")
 		for _, own := range []bool{true, false} {
-			cfg := config()
+			cfg := testConfig()
 			cfg.VIPs, cfg.Own = append(cfg.VIPs, onLAN, routed, large), own
 			want := []string{"10.9.0.100"}
 			if own {
@@ -35,7 +34,9 @@ func TestAnnounceNetworks(t *testing.T) {
 					t.Errorf("own MAC %v: announced %+v, want %s", own, p, vip)
 				}
 			}
-			must(t, l.Announce()) // begins with the first again
+			// A second announcement starts with the first address, so nothing else was sent in
+			// between.
+			must(t, l.Announce())
 			if p, _ := w.next(t); p.sender != vip {
 				t.Errorf("own MAC %v: announced %v, too", own, p.sender)
 			}
@@ -49,11 +50,11 @@ func TestAnnounceNetworks(t *testing.T) {
 	})
 }
 
-// An address that cannot be announced keeps no other from it.
-func TestAnnounceTheOthers(t *testing.T) {
+// A failure to announce one address does not stop the others.
+func TestAnnounceContinuesAfterFailedAddress(t *testing.T) {
 	inNamespace(t, func(t *testing.T) {
-		cfg := config()
-		cfg.VIPs = append(hosts(netip.MustParseAddr("2001:db8::100")), cfg.VIPs...)
+		cfg := testConfig()
+		cfg.VIPs = append(hostPrefixes(netip.MustParseAddr("2001:db8::100")), cfg.VIPs...)
 		l, err := Open(cfg)
 		must(t, err)
 		defer l.Close()

@@ -14,7 +14,8 @@ import (
 	"saru/internal/sock"
 )
 
-// An ARP frame as on Ethernet (RFC 826), offsets from the frame's start:
+// arpLen is the length of an ARP frame on Ethernet (RFC 826). The offsets below count from the
+// start of the frame:
 //
 //	 0 destination   6 source        12 ethertype 0x0806
 //	14 hardware 1   16 protocol 0x0800   18 sizes 6, 4   20 operation
@@ -33,12 +34,12 @@ type arpPacket struct {
 	sender, target       netip.Addr
 }
 
-var errARP = errors.New("not an ARP packet for IPv4 on Ethernet")
+var errNotARP = errors.New("not an ARP packet for IPv4 on Ethernet")
 
 // parseARP reads a frame, and ignores its padding.
 func parseARP(b []byte) (p arpPacket, err error) {
 	if len(b) < arpLen || string(b[12:20]) != "\x08\x06\x00\x01\x08\x00\x06\x04" {
-		return p, errARP
+		return p, errNotARP
 	}
 	p.op = binary.BigEndian.Uint16(b[20:])
 	p.senderMAC, p.targetMAC = [6]byte(b[22:]), [6]byte(b[32:])
@@ -60,22 +61,22 @@ func (p *arpPacket) appendFrame(b []byte, dst, src [6]byte) []byte {
 
 var broadcast = [6]byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}
 
-func unicast(mac [6]byte) bool { return mac[0]&1 == 0 && mac != [6]byte{} }
+func isUnicast(mac [6]byte) bool { return mac[0]&1 == 0 && mac != [6]byte{} }
 
-// openARP opens a socket for ARP frames on one interface, which also holds the
-// membership of the shared MAC. If addresses are given, it receives only packets that
-// name one of them.
-func openARP(ifi *net.Interface, mac [6]byte, about ...netip.Prefix) (*os.File, error) {
+// openARP opens a socket for ARP frames on one interface. The socket also makes the interface
+// receive frames for mac. If addresses are given, it receives only packets whose sender or
+// target is one of them.
+func openARP(ifi *net.Interface, mac [6]byte, addrs ...netip.Prefix) (*os.File, error) {
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
 		return nil, err
 	}
 	// Attach the filter before bind, so that no frame bypasses it.
 	err = errors.Join(
-		keepMany(fd),
-		sock.AttachFilter(fd, append(sock.DropOtherVLANs(ifi.Index), naming(about, true, 28, 38)...)...),
+		growReceiveBuffer(fd),
+		sock.AttachFilter(fd, append(sock.DropOtherVLANs(ifi.Index), addressFilter(addrs, true, 28, 38)...)...),
 		unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: sock.NetworkOrder(unix.ETH_P_ARP), Ifindex: ifi.Index}),
-		unix.SetsockoptPacketMreq(fd, unix.SOL_PACKET, unix.PACKET_ADD_MEMBERSHIP, macRequest(ifi.Index, mac)))
+		unix.SetsockoptPacketMreq(fd, unix.SOL_PACKET, unix.PACKET_ADD_MEMBERSHIP, macMembershipRequest(ifi.Index, mac)))
 	if err != nil {
 		unix.Close(fd)
 		return nil, err
@@ -83,21 +84,21 @@ func openARP(ifi *net.Interface, mac [6]byte, about ...netip.Prefix) (*os.File, 
 	return os.NewFile(uintptr(fd), "arp "+ifi.Name), nil
 }
 
-// maxNamed bounds the networks that a socket filter names. Linux 6.1 has room for 22
-// of IPv6 (net.core.optmem_max).
-const maxNamed = 16
+// maxFilterPrefixes limits the networks in one socket filter. Linux 6.1 has room for 22 IPv6
+// networks (net.core.optmem_max).
+const maxFilterPrefixes = 16
 
-// naming returns a filter for packets that have one of the addresses at one of the
-// offsets. Without addresses it accepts all. Unfiltered, each share would read all
-// requests of a large LAN.
-func naming(some []netip.Prefix, is4 bool, offsets ...uint32) (program []bpf.Instruction) {
-	const all = 1 << 16
-	if len(some) == 0 {
-		return []bpf.Instruction{bpf.RetConstant{Val: all}}
+// addressFilter returns a socket filter that accepts a packet if one of the offsets holds one
+// of the addresses. Without addresses it accepts every packet. Without a filter, each share
+// would read all requests on a large LAN.
+func addressFilter(prefixes []netip.Prefix, is4 bool, offsets ...uint32) (program []bpf.Instruction) {
+	const wholePacket = 1 << 16
+	if len(prefixes) == 0 {
+		return []bpf.Instruction{bpf.RetConstant{Val: wholePacket}}
 	}
-	some = cover(slices.DeleteFunc(slices.Clone(some), func(v netip.Prefix) bool { return v.Addr().Is4() != is4 }))
+	prefixes = aggregatePrefixes(slices.DeleteFunc(slices.Clone(prefixes), func(v netip.Prefix) bool { return v.Addr().Is4() != is4 }))
 	for _, offset := range offsets {
-		for _, v := range some {
+		for _, v := range prefixes {
 			address, words := v.Addr().AsSlice(), (v.Bits()+31)/32
 			for i := range words {
 				program = append(program,
@@ -105,21 +106,21 @@ func naming(some []netip.Prefix, is4 bool, offsets ...uint32) (program []bpf.Ins
 					bpf.ALUOpConstant{Op: bpf.ALUOpAnd, Val: ^uint32(0) << max(0, 32*(i+1)-v.Bits())},
 					bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: binary.BigEndian.Uint32(address[4*i:]), SkipTrue: uint8(3*(words-1-i) + 1)})
 			}
-			program = append(program, bpf.RetConstant{Val: all})
+			program = append(program, bpf.RetConstant{Val: wholePacket})
 		}
 	}
 	return append(program, bpf.RetConstant{Val: 0})
 }
 
-// cover returns at most maxNamed networks that contain all of some, with the longest
-// prefixes that allow that. It modifies some.
-func cover(some []netip.Prefix) []netip.Prefix {
-	slices.SortFunc(some, netip.Prefix.Compare)
-	for bits := 128; len(some) > maxNamed; bits-- {
-		for i, v := range some {
-			some[i] = netip.PrefixFrom(v.Addr(), min(bits, v.Bits())).Masked()
+// aggregatePrefixes returns at most maxFilterPrefixes networks that contain all of prefixes,
+// and are as small as possible. It modifies prefixes.
+func aggregatePrefixes(prefixes []netip.Prefix) []netip.Prefix {
+	slices.SortFunc(prefixes, netip.Prefix.Compare)
+	for bits := 128; len(prefixes) > maxFilterPrefixes; bits-- {
+		for i, v := range prefixes {
+			prefixes[i] = netip.PrefixFrom(v.Addr(), min(bits, v.Bits())).Masked()
 		}
-		some = slices.Compact(some)
+		prefixes = slices.Compact(prefixes)
 	}
-	return some
+	return prefixes
 }

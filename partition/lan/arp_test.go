@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// The request of RFC 5227 section 2.3 for 10.9.0.100, byte for byte.
-func TestAppendFrame(t *testing.T) {
+// The expected bytes are the ARP announcement of RFC 5227 section 2.3 for 10.9.0.100.
+func TestARPAnnouncementMatchesGoldenBytes(t *testing.T) {
 	p := arpPacket{
 		op: opRequest, senderMAC: [6]byte{0x02, 0, 0x5e, 0, 1, 0xc9},
 		sender: netip.MustParseAddr("10.9.0.100"), target: netip.MustParseAddr("10.9.0.100"),

@@ -19,23 +19,26 @@ import (
 // it after a crash.
 type Changes struct {
 	mu    sync.Mutex
-	state state
-	lans  []*LAN // that are open
+	state undoState
+	// lans are the open LANs.
+	lans []*LAN
 
-	// Damaged describes the files that could not be parsed. Of their changes only
-	// addresses and routes can be undone, by their marks.
+	// Damaged has an error for each state file that could not be parsed. Of the changes in
+	// such a file, only addresses and routes can be undone, because they carry our label or
+	// protocol number.
 	Damaged []error
 }
 
-// OpenChanges reads the changes that a crash left. From now on file has them all;
-// others are files of earlier configurations, which are merged into it and
-// removed. No file needs to exist. An empty name keeps the changes in memory.
+// OpenChanges reads the changes that a crash left in file, and records all later changes
+// there. others are the state files of earlier configurations. They are merged into file and
+// then removed. None of the files needs to exist. If file is empty, the changes are kept only
+// in memory.
 func OpenChanges(file string, others ...string) (*Changes, error) {
 	s, bad, err := openState(file)
 	if err != nil {
 		return nil, err
 	}
-	var merged []state
+	var merged []undoState
 	damaged := []error{bad}
 	for _, name := range others {
 		o, bad, err := openState(name)
@@ -56,12 +59,13 @@ func OpenChanges(file string, others ...string) (*Changes, error) {
 		merged = append(merged, o)
 	}
 	if len(s.Sysctls)+len(s.Local) > 0 && len(merged) > 0 {
-		if s.note(); s.unnoted != nil {
-			merged = nil // the others stay
+		if s.save(); s.saveErr != nil {
+			// Keep the other files, since their content could not be saved.
+			merged = nil
 		}
 	}
 	for _, o := range merged {
-		if err := o.remove(); err != nil {
+		if err := o.removeFile(); err != nil {
 			return nil, err
 		}
 	}
@@ -69,37 +73,37 @@ func OpenChanges(file string, others ...string) (*Changes, error) {
 	return &Changes{state: s, Damaged: damaged}, nil
 }
 
-// SaveError returns why the file lacks some changes, or nil. These could not be undone
-// after a crash.
+// SaveError returns the error of the last attempt to write the state file, or nil. Changes
+// that the file lacks cannot be undone after a crash.
 func (c *Changes) SaveError() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.state.unnoted
+	return c.state.saveErr
 }
 
-// add makes the changes that a LAN needs.
-func (c *Changes) add(l *LAN) error {
+// addLAN registers a LAN, and makes the changes that it needs.
+func (c *Changes) addLAN(l *LAN) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.lans = append(c.lans, l)
-	return c.makeLocked(l)
+	return c.applyLocked(l)
 }
 
-// makeAgain repeats the changes that another program has undone.
-func (c *Changes) makeAgain(l *LAN) error {
+// reapply makes a LAN's changes again, after another program has undone them.
+func (c *Changes) reapply(l *LAN) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.makeLocked(l)
+	return c.applyLocked(l)
 }
 
-func (c *Changes) makeLocked(l *LAN) error {
+func (c *Changes) applyLocked(l *LAN) error {
 	// The sysctls come first: the kernel must never answer for the addresses.
 	var errs []error
-	for _, s := range l.settings() {
-		errs = append(errs, c.state.set(s.key, s.value))
+	for _, s := range l.requiredSysctls() {
+		errs = append(errs, c.state.setSysctl(s.key, s.value))
 	}
-	if l.has4() {
-		errs = append(errs, c.state.loosen(l.cfg.Interface))
+	if l.hasIPv4() {
+		errs = append(errs, c.state.loosenRPFilter(l.cfg.Interface))
 	}
 	if err := errors.Join(errs...); err != nil {
 		return err
@@ -107,8 +111,9 @@ func (c *Changes) makeLocked(l *LAN) error {
 	return c.addLocal(l)
 }
 
-// drop undoes the changes that no other LAN needs. It may be called twice.
-func (c *Changes) drop(l *LAN) error {
+// removeLAN unregisters a LAN, and undoes the changes that no other LAN needs. It may be
+// called twice.
+func (c *Changes) removeLAN(l *LAN) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	i := slices.Index(c.lans, l)
@@ -120,8 +125,9 @@ func (c *Changes) drop(l *LAN) error {
 	return err
 }
 
-// undo undoes the changes that a crash left and that l, the only LAN, does not need.
-func (c *Changes) undo(l *LAN) error {
+// undoLeftovers undoes the changes that a crash left and that l does not need. l must be the
+// only LAN.
+func (c *Changes) undoLeftovers(l *LAN) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	_, err := c.undoLocked(l.handle)
@@ -129,15 +135,15 @@ func (c *Changes) undo(l *LAN) error {
 }
 
 // Tidy undoes the changes that no open LAN needs, and describes them. Call it when all
-// configured LANs are open. If the file is lost, it finds addresses and routes of lo
-// by their marks.
+// configured LANs are open. Even if the state file is lost, it finds our addresses and routes
+// on lo by their label and protocol number.
 func (c *Changes) Tidy() (undone []string, err error) {
 	h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 	if err != nil {
 		return nil, fmt.Errorf("lan: open a netlink socket: %w", err)
 	}
 	defer h.Close()
-	marked, err := markedLocal(h)
+	marked, err := listMarkedLocal(h)
 	if err != nil {
 		return nil, err
 	}
@@ -157,9 +163,9 @@ func (c *Changes) undoLocked(h *netlink.Handle) (undone []string, err error) {
 	removed, err := c.removeLocal(h)
 	restored, serr := c.state.restoreSysctls(c.needsSysctl)
 	if err = errors.Join(err, serr); len(c.state.Local)+len(c.state.Sysctls) == 0 {
-		err = errors.Join(err, c.state.remove())
+		err = errors.Join(err, c.state.removeFile())
 	} else if len(removed)+len(restored) > 0 {
-		c.state.note()
+		c.state.save()
 	}
 	return append(removed, restored...), err
 }
@@ -170,7 +176,7 @@ func (c *Changes) needsLocal(vip netip.Prefix) bool {
 
 func (c *Changes) needsSysctl(key string) bool {
 	return slices.ContainsFunc(c.lans, func(l *LAN) bool {
-		return l.has4() && key == conf(l.cfg.Interface, "rp_filter") ||
-			slices.ContainsFunc(l.settings(), func(s setting) bool { return s.key == key })
+		return l.hasIPv4() && key == ipv4ConfKey(l.cfg.Interface, "rp_filter") ||
+			slices.ContainsFunc(l.requiredSysctls(), func(s sysctlSetting) bool { return s.key == key })
 	})
 }

@@ -3,6 +3,7 @@ package lan
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"net/netip"
 	"os"
@@ -18,8 +19,8 @@ import (
 	"saru/internal/sysctl"
 )
 
-// onLo returns all virtual addresses and networks of lo.
-func onLo(t *testing.T) (all []string) {
+// vipsOnLo returns all virtual addresses and networks on lo.
+func vipsOnLo(t *testing.T) (all []string) {
 	lo, err := netlink.LinkByName("lo")
 	must(t, err)
 	addrs, err := netlink.AddrList(lo, unix.AF_UNSPEC)
@@ -32,7 +33,7 @@ func onLo(t *testing.T) (all []string) {
 	h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 	must(t, err)
 	defer h.Close()
-	marked, err := markedLocal(h)
+	marked, err := listMarkedLocal(h)
 	must(t, err)
 	for _, v := range marked {
 		if !v.IsSingleIP() {
@@ -43,7 +44,7 @@ func onLo(t *testing.T) (all []string) {
 	return all
 }
 
-// crash ends a LAN as the end of its process does.
+// crash closes a LAN's sockets without undoing its changes, as the death of its process would.
 func (l *LAN) crash() {
 	for _, f := range []*os.File{l.arp, l.nd, l.groups} {
 		if f != nil {
@@ -53,18 +54,18 @@ func (l *LAN) crash() {
 	l.handle.Close()
 }
 
-// Of two LANs that need the same sysctls one closes: the kernel must go on
-// leaving ARP requests for the other's address alone.
-func TestOneOfTwoLANsCloses(t *testing.T) {
+// When one of two LANs closes, the sysctls that both need must stay. Otherwise the kernel
+// would answer ARP requests for the other LAN's address.
+func TestSharedSysctlsStayUntilLastLANCloses(t *testing.T) {
 	inNamespace(t, func(t *testing.T) {
 		eth0, err := netlink.LinkByName("eth0")
 		must(t, err)
 		must(t, netlink.AddrAdd(eth0, &netlink.Addr{IPNet: ipNet(netip.MustParsePrefix("10.9.0.2/24"))}))
-		before := values(t)
+		before := readARPSysctls(t)
 		changes, err := OpenChanges("")
 		must(t, err)
-		cfg, other := config(), config()
-		other.VIPs, other.MAC = hosts(netip.MustParseAddr("10.9.0.107")), net.HardwareAddr{2, 0, 0x5e, 0, 1, 7}
+		cfg, other := testConfig(), testConfig()
+		other.VIPs, other.MAC = hostPrefixes(netip.MustParseAddr("10.9.0.107")), net.HardwareAddr{2, 0, 0x5e, 0, 1, 7}
 		cfg.Changes, other.Changes = changes, changes
 		first, err := Open(cfg)
 		must(t, err)
@@ -73,28 +74,27 @@ func TestOneOfTwoLANsCloses(t *testing.T) {
 		must(t, first.Close())
 		found, err := Probe(context.Background(), "wire", []netip.Addr{vip, other.VIPs[0].Addr()}, 300*time.Millisecond)
 		if must(t, err); len(found) > 0 {
-			t.Errorf("the kernel answers for %v; sysctls %v", found, values(t))
+			t.Errorf("the kernel answers for %v; sysctls %v", found, readARPSysctls(t))
 		}
-		if got := onLo(t); !slices.Equal(got, []string{"10.9.0.107/32"}) {
+		if got := vipsOnLo(t); !slices.Equal(got, []string{"10.9.0.107/32"}) {
 			t.Errorf("on lo: %v", got)
 		}
 		must(t, second.Close())
-		if got := values(t); got != before || len(onLo(t)) > 0 {
-			t.Errorf("sysctls %v, before %v; on lo: %v", got, before, onLo(t))
+		if got := readARPSysctls(t); got != before || len(vipsOnLo(t)) > 0 {
+			t.Errorf("sysctls %v, before %v; on lo: %v", got, before, vipsOnLo(t))
 		}
 	})
 }
 
-// After a crash the LANs of another configuration keep what they need of what is
-// there, whichever file has it, and the rest goes at once. What the operator has
-// put there stays.
-func TestAfterCrashOtherLANs(t *testing.T) {
+// After a crash and a new configuration, the changes that are still needed stay, whichever
+// state file lists them. Tidy undoes the rest, and leaves the operator's addresses.
+func TestTidyUndoesOnlyUnneededChangesAfterCrash(t *testing.T) {
 	inNamespace(t, func(t *testing.T) {
 		dir := t.TempDir()
 		first, second := filepath.Join(dir, "saru.lan.json"), filepath.Join(dir, "saru.sock.7.lan.json")
-		redirects := conf("eth0", "send_redirects")
+		redirects := ipv4ConfKey("eth0", "send_redirects")
 		must(t, sysctl.Write(redirects, "1"))
-		before := values(t)
+		before := readARPSysctls(t)
 		lo, err := netlink.LinkByName("lo")
 		must(t, err)
 		must(t, netlink.AddrAdd(lo, &netlink.Addr{IPNet: ipNet(netip.MustParsePrefix("192.0.2.1/32"))}))
@@ -106,7 +106,7 @@ func TestAfterCrashOtherLANs(t *testing.T) {
 			}
 			return all
 		}
-		a, b := config(), config()
+		a, b := testConfig(), testConfig()
 		a.State, a.VIPs, a.NoRedirects = first, prefixes("10.9.0.99/32", "10.9.7.0/24", "2001:db8:9::99/128"), true
 		b.State, b.VIPs, b.MAC = second, prefixes("10.9.0.100/32", "2001:db8:9::100/128", "2001:db8:7::/64"), net.HardwareAddr{2, 0, 0x5e, 0, 1, 7}
 		for _, cfg := range []Config{a, b} {
@@ -125,14 +125,14 @@ func TestAfterCrashOtherLANs(t *testing.T) {
 		if len(undone) != 6 || !slices.Contains(undone, "10.9.7.0/24 on lo") || !slices.Contains(undone, "net.ipv4.conf.all.send_redirects") {
 			t.Errorf("undone: %v", undone)
 		}
-		if got := onLo(t); !slices.Equal(got, []string{"10.9.0.100/32", "192.0.2.1/32", "2001:db8:9::100/128"}) {
+		if got := vipsOnLo(t); !slices.Equal(got, []string{"10.9.0.100/32", "192.0.2.1/32", "2001:db8:9::100/128"}) {
 			t.Errorf("on lo: %v", got)
 		}
-		if v, err := sysctl.Read(redirects); err != nil || v != "1" || values(t) != [4]string{"1", "2", "1", "2"} {
-			t.Errorf("send_redirects %s, %v; the others %v", v, err, values(t))
+		if v, err := sysctl.Read(redirects); err != nil || v != "1" || readARPSysctls(t) != [4]string{"1", "2", "1", "2"} {
+			t.Errorf("send_redirects %s, %v; the others %v", v, err, readARPSysctls(t))
 		}
 
-		// The file is lost: what has a mark is found.
+		// Without the state file, Tidy still finds the addresses that have our label.
 		l.crash()
 		must(t, os.Remove(first))
 		changes, err = OpenChanges(first)
@@ -148,14 +148,16 @@ func TestAfterCrashOtherLANs(t *testing.T) {
 		if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
 			t.Errorf("files left: %v, %v", left, err)
 		}
-		must(t, sysctl.Write(watched[0], before[0])) // lost with the file
+		// The original value was lost with the file.
+		must(t, sysctl.Write(arpSysctlKeys[0], before[0]))
 	})
 }
 
-// What cannot be undone stays in the file, for the next start.
-func TestUndoneLater(t *testing.T) {
+// A change that cannot be undone stays in the file for the next start.
+func TestFailedUndoStaysInStateFile(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "lan.json")
-	must(t, os.WriteFile(file, []byte(`{"Sysctls":{"net/ipv4/conf/all":{"Old":"0","New":"1"}},"Local":[]}`), 0o600)) // a directory
+	// The key names a directory, so reading it fails.
+	must(t, os.WriteFile(file, []byte(`{"Sysctls":{"net/ipv4/conf/all":{"Old":"0","New":"1"}},"Local":[]}`), 0o600))
 	changes, err := OpenChanges(file)
 	must(t, err)
 	if _, err := changes.undoLocked(nil); err == nil || !strings.Contains(err.Error(), "net/ipv4/conf/all") {
@@ -166,10 +168,11 @@ func TestUndoneLater(t *testing.T) {
 	}
 }
 
-// A state file that cannot be read keeps nobody from starting. It is kept for
-// people, and others are read all the same.
-func TestDamagedStateFile(t *testing.T) {
-	const good = `{"Sysctls":{"net/ipv4/conf/eth0/arp_ignore":{"Old":"0","New":"1"}},"Local":["10.9.0.100/32"],"Routes":[]}` // of a later version
+// A corrupt state file does not prevent the start. It is kept for the operator, and the other
+// files are still read.
+func TestCorruptStateFileIsSetAside(t *testing.T) {
+	// The field Routes stands for one that a later version added.
+	const good = `{"Sysctls":{"net/ipv4/conf/eth0/arp_ignore":{"Old":"0","New":"1"}},"Local":["10.9.0.100/32"],"Routes":[]}`
 	for name, text := range map[string]string{
 		"empty": "", "cut off": good[:40], "no address": `{"Local":["x"]}`, "an empty address": `{"Local":[""]}`, "not a sysctl": `{"Sysctls":{"../../etc/passwd":{"Old":"x","New":"y"}}}`,
 		"another sysctl": `{"Sysctls":{"net/ipv4/conf/../../../kernel/core_pattern":{"Old":"0","New":"1"}}}`,
@@ -186,15 +189,15 @@ func TestDamagedStateFile(t *testing.T) {
 		if len(changes.Damaged) != 1 || len(changes.state.Sysctls) != 1 || len(changes.state.Local) != 1 {
 			t.Errorf("%s: damaged %v, %+v", name, changes.Damaged, changes.state)
 		}
-		if kept, err := os.ReadFile(file + unreadable); err != nil || string(kept) != text {
+		if kept, err := os.ReadFile(file + corruptSuffix); err != nil || string(kept) != text {
 			t.Errorf("%s: kept %q, %v", name, kept, err)
 		}
 	}
 }
 
-// Whatever is in the file, nothing but an interface's sysctls is written, and
-// nothing but addresses removed.
-func FuzzState(f *testing.F) {
+// No content of the state file can make us write to anything but an interface's sysctls, or
+// remove an invalid address.
+func FuzzParseState(f *testing.F) {
 	f.Add([]byte(`{"Sysctls":{"net/ipv4/conf/eth0/arp_ignore":{"Old":"0","New":"1"}},"Local":["10.9.0.100/32","2001:db8::/64"]}`))
 	f.Add([]byte(`{"Sysctls":{"net/ipv4/conf/../../../kernel/core_pattern":{"Old":"0","New":"1"}},"Local":["",null]}`))
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -212,26 +215,113 @@ func FuzzState(f *testing.F) {
 				t.Errorf("%v would be removed as %v", vip, n)
 			}
 		}
-		if s.Sysctls["net/ipv4/conf/all/x"] = (change{"0", "1"}); len(s.Sysctls) == 0 {
+		if s.Sysctls["net/ipv4/conf/all/x"] = (sysctlChange{"0", "1"}); len(s.Sysctls) == 0 {
 			t.Error("no change can be noted")
 		}
 	})
 }
 
-// A director serves though its changes cannot be noted, for instance on a full disk.
-func TestStateFileCannotBeWritten(t *testing.T) {
+// A LAN opens and closes correctly even if its state file cannot be written, as on a full
+// disk.
+func TestOpenSucceedsWithUnwritableStateFile(t *testing.T) {
 	inNamespace(t, func(t *testing.T) {
-		cfg, before := config(), values(t)
+		cfg, before := testConfig(), readARPSysctls(t)
 		cfg.State = filepath.Join(t.TempDir(), "lan.json")
-		must(t, os.Mkdir(cfg.State+".new", 0o700)) // where it is written first
+		// This directory blocks the temporary file.
+		must(t, os.Mkdir(cfg.State+".new", 0o700))
 		l, err := Open(cfg)
 		must(t, err)
 		if l.changes.SaveError() == nil {
 			t.Error("nothing is said of it")
 		}
 		must(t, l.Close())
-		if got := values(t); got != before || len(onLo(t)) > 0 {
-			t.Errorf("after the end: sysctls %v, before %v; on lo %v", got, before, onLo(t))
+		if got := readARPSysctls(t); got != before || len(vipsOnLo(t)) > 0 {
+			t.Errorf("after the end: sysctls %v, before %v; on lo %v", got, before, vipsOnLo(t))
+		}
+	})
+}
+
+// saru 0.2.0 left this file when it was killed. Every address and every sysctl in it must be
+// read.
+func TestReleasedState(t *testing.T) {
+	text, err := os.ReadFile("testdata/released/0.2.0/saru.lan.json")
+	if err != nil {
+		t.Fatal(err)
+	}
+	s, err := parseState(text)
+	if err != nil {
+		t.Fatal(err)
+	}
+	got := []string{fmt.Sprint(s.Local)}
+	for key, c := range s.Sysctls {
+		got = append(got, key[len("net/ipv4/conf/"):]+" "+c.Old+" "+c.New)
+	}
+	slices.Sort(got)
+	want := []string{
+		"[10.9.0.100/32 10.9.7.0/24 192.168.6.100/32]", "all/arp_announce 0 2", "all/arp_ignore 0 1",
+		"eth0/arp_announce 0 2", "eth0/arp_ignore 0 1", "eth0/rp_filter 1 2", "eth1/arp_announce 0 2", "eth1/arp_ignore 0 1",
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+// Other programs add and remove addresses constantly, as on a container host. The kernel sends
+// an address list in parts, and marks the dump as interrupted if the list changes in between.
+func TestOpenSucceedsWhileOtherAddressesChange(t *testing.T) {
+	inNamespace(t, func(t *testing.T) {
+		h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
+		must(t, err)
+		defer h.Close()
+		wire, err := h.LinkByName("wire")
+		must(t, err)
+		at := func(i int) *netlink.Addr {
+			return &netlink.Addr{IPNet: ipNet(netip.PrefixFrom(netip.AddrFrom4([4]byte{192, 0, byte(i >> 8), byte(i)}), 32))}
+		}
+		// So many addresses make the dump longer than one part.
+		for i := range 1000 {
+			must(t, h.AddrAdd(wire, at(i)))
+		}
+		stop, done := make(chan struct{}), make(chan error)
+		go func() {
+			var err error
+			defer func() { done <- err }()
+			for err == nil {
+				select {
+				case <-stop:
+					return
+				default:
+				}
+				if err = h.AddrAdd(wire, at(1000)); err == nil {
+					err = h.AddrDel(wire, at(1000))
+				}
+			}
+		}()
+		before := readARPSysctls(t)
+		n := 0
+		for end := time.Now().Add(2 * time.Second); time.Now().Before(end) && !t.Failed(); n++ {
+			changes, err := OpenChanges("")
+			must(t, err)
+			cfg := testConfig()
+			cfg.Changes = changes
+			l, err := Open(cfg)
+			if err != nil {
+				t.Errorf("open, try %d: %v", n, err)
+				break
+			}
+			if _, err := changes.Tidy(); err != nil {
+				t.Errorf("tidy, try %d: %v", n, err)
+			}
+			if _, err := HostAddrs(); err != nil {
+				t.Errorf("addresses, try %d: %v", n, err)
+			}
+			must(t, l.Close())
+		}
+		t.Log(n, "tries")
+		close(stop)
+		must(t, <-done)
+		if got := readARPSysctls(t); got != before || len(vipsOnLo(t)) > 0 {
+			t.Errorf("sysctls %v, before %v; on lo: %v", got, before, vipsOnLo(t))
 		}
 	})
 }

@@ -6,7 +6,7 @@
 //   - no frame ever leaves with the shared MAC as its Ethernet source, so no
 //     switch learns where it is and all switches flood it;
 //   - the kernel never answers ARP or a neighbour solicitation for a virtual
-//     address; the LAN does, on the one director for which Config.Answer says so;
+//     address; the LAN does, on the one director whose Config.Answer returns true;
 //   - receiving is not accepting: such frames are PACKET_OTHERHOST until
 //     partition/nft admits them, and the membership ends with the process;
 //   - Close leaves addresses and sysctls as Open found them. An address that
@@ -36,4 +36,17 @@
 // A virtual network is a local route. The LAN answers for its addresses too, but a
 // solicitation reaches only the group of its low 24 bits. So give the router a route
 // to the network through a single virtual address.
+//
+// # Where things are
+//
+//	lan.go          Config, Open, Run, Close and Stats
+//	answer.go       answers to ARP requests and solicitations; ratelimit.go limits them
+//	announce.go     unsolicited announcements
+//	probe.go        the search for other hosts that use an address
+//	arp.go, ndp.go  the wire formats, the sockets and their filters
+//	link.go         the interface's state and addresses
+//	changes.go      the kernel changes that Close undoes; state.go has their file
+//	local.go        addresses and routes on lo; sysctl.go has the sysctls
+//	repair.go       repairs of what other programs changed
+//	memberships.go  repairs of the shared MAC's and the groups' memberships
 package lan

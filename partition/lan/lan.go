@@ -10,48 +10,50 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/limit"
 	"saru/internal/nl"
 	"saru/internal/sysctl"
 )
 
-// A Config names the interface, and the addresses shared on it.
+// A Config names an interface and the virtual addresses that the directors share on it.
 type Config struct {
 	Interface string
-	VIPs      []netip.Prefix   // masked
-	MAC       net.HardwareAddr // the shared MAC, or with Own the interface's
+	// VIPs are the virtual addresses and networks. Their host bits must be zero.
+	VIPs []netip.Prefix
+	// MAC is the shared MAC, or the interface's own MAC if Own is set.
+	MAC net.HardwareAddr
 
-	// Answer reports whether this director answers a request for a virtual address.
-	// sender is 0.0.0.0 or :: in a probe (RFC 5227, RFC 4862). Run's goroutines call
-	// it. Nil answers none.
+	// Answer reports whether this director answers a request for a virtual address. sender is
+	// 0.0.0.0 or :: in a probe (RFC 5227, RFC 4862). Run's goroutines call Answer. If it is
+	// nil, no request is answered.
 	Answer func(sender netip.Addr) bool
 
-	// Own puts the virtual addresses behind the interface's own MAC. The director that
-	// answers gets the frames (package forward).
+	// Own makes answers carry the interface's own MAC instead of a shared one. The director
+	// that answers then receives all frames, and package forward passes them on.
 	Own bool
 
-	// Flooded, with Own, is a shared MAC that answers and announcements name instead
-	// while Floods returns true. The caller joins that MAC.
+	// Flooded is an optional shared MAC for use with Own. While Floods returns true, answers
+	// and announcements carry Flooded instead of MAC. The caller must make the interface
+	// receive frames for it.
 	Flooded net.HardwareAddr
 	Floods  func() bool
 
-	// Speaks, unless nil, is asked right before each answer or announcement is sent, and
-	// withholds it. Preparing a frame asks the kernel, which may take longer than a lease.
+	// Speaks, unless nil, is called right before each answer or announcement is sent. If it
+	// returns false, the frame is dropped. The late check is needed because preparing a frame
+	// queries the kernel, which may take longer than a lease.
 	Speaks func() bool
 
 	// NoRedirects turns off ICMP redirects, for an interface that forwards packets to
 	// hosts on the same LAN.
 	NoRedirects bool
 
-	// Router says that hosts use the addresses as their gateway. Advertisements then
-	// carry the router flag: without it a host removes the gateway from its default
-	// routers (RFC 4861 section 7.2.5).
+	// Router is set if hosts use the addresses as their gateway. Advertisements then carry the
+	// router flag, without which a host removes the gateway from its default routers (RFC 4861
+	// section 7.2.5).
 	Router bool
 
 	// Claimed, unless nil, is called whenever another host claims a virtual address.
@@ -63,50 +65,59 @@ type Config struct {
 	// has failed to. One of Run's goroutines calls it.
 	Changed func(what string)
 
-	// Kept means that the caller maintains the LAN as a desired.Object, so Run does not.
+	// Kept is set if the caller repairs the LAN's kernel state, as a desired.Object. Otherwise
+	// Run repairs it.
 	Kept bool
 
-	// Changes records the changes that Close undoes. LANs that are open at the same
-	// time must share it. If it is nil, this LAN is the only one, and records its
-	// changes in the file State. Without that file some changes outlast a crash.
+	// Changes records the kernel changes that Close undoes. LANs that are open at the same
+	// time must share one Changes. If it is nil, this LAN must be the only one, and records
+	// its changes in the file named by State. If State is empty too, some changes cannot be
+	// undone after a crash.
 	Changes *Changes
 	State   string
 }
 
-// maxFrame is more than an Ethernet frame has. Neighbour messages can be long: a
-// signature alone takes more than 256 bytes (RFC 3971 section 5.2).
+// maxFrame is the size of the read buffer, and exceeds an Ethernet frame. Neighbour discovery
+// messages can be long: a signature alone takes more than 256 bytes (RFC 3971 section 5.2).
 const maxFrame = 2048
 
 // A LAN attaches a director to the shared network. It is a task: Run answers ARP
 // requests and neighbour solicitations.
 type LAN struct {
-	cfg      Config
-	mac      [6]byte
-	ifindex  int
-	ownMAC   net.HardwareAddr // of the interface at Open
-	listsMAC bool             // the driver lists the shared MAC, so its loss can be seen
-	handle   *netlink.Handle
-	lists    *nl.Conn
-	changes  *Changes
-	home     string   // the network namespace that Open was called in
-	arp      *os.File // also holds the membership of the shared MAC
-	nd       *os.File // nil without an IPv6 address
-	groups   *os.File // likewise
-	ready    chan struct{}
-	once     sync.Once
+	cfg     Config
+	mac     [6]byte
+	ifindex int
+	// ownMAC is the interface's MAC at the time of Open.
+	ownMAC net.HardwareAddr
+	// driverListsMAC is set if the driver lists the shared MAC, so that its loss can be
+	// detected.
+	driverListsMAC bool
+	handle         *netlink.Handle
+	listConn       *nl.Conn
+	changes        *Changes
+	// netns identifies the network namespace in which Open was called.
+	netns string
+	// arp is the ARP socket. It also holds the interface's membership of the shared MAC.
+	arp *os.File
+	// nd receives neighbour discovery messages, and groups holds the multicast memberships.
+	// Both are nil if there is no virtual IPv6 address.
+	nd        *os.File
+	groups    *os.File
+	ready     chan struct{}
+	readyOnce sync.Once
 
-	arpCrowd, ndCrowd                                 *crowd
+	arpLimiter, ndLimiter                             *senderLimiter
 	requests, answers, conflicts, malformed, restored atomic.Uint64
 }
 
-// Open makes the addresses this host's, sets the sysctls and joins the shared
-// MAC and the groups, in the network namespace of the calling thread. Nothing
-// is changed if it fails.
+// Open adds the virtual addresses to lo, sets the sysctls, and joins the shared MAC and the
+// multicast groups. It works in the network namespace of the calling thread, and changes
+// nothing if it fails.
 func Open(cfg Config) (_ *LAN, err error) {
 	if len(cfg.MAC) != 6 || cfg.MAC[0]&1 != 0 {
 		return nil, fmt.Errorf("lan: shared MAC %q: use a unicast Ethernet address such as 02:00:5e:00:01:c9", cfg.MAC)
 	}
-	l := &LAN{cfg: cfg, mac: [6]byte(cfg.MAC), ready: make(chan struct{}), arpCrowd: newCrowd(), ndCrowd: newCrowd()}
+	l := &LAN{cfg: cfg, mac: [6]byte(cfg.MAC), ready: make(chan struct{}), arpLimiter: newSenderLimiter(), ndLimiter: newSenderLimiter()}
 	for _, v := range cfg.VIPs {
 		if !v.IsValid() || v != v.Masked() || v.Addr().Is4In6() {
 			return nil, fmt.Errorf("lan: virtual address %v: use an address or a network", v)
@@ -120,7 +131,7 @@ func Open(cfg Config) (_ *LAN, err error) {
 		return nil, fmt.Errorf("lan: interface %q is not Ethernet", cfg.Interface)
 	}
 	l.ifindex, l.ownMAC = ifi.Index, ifi.HardwareAddr
-	if l.home, err = sysctl.Namespace(); err != nil {
+	if l.netns, err = sysctl.Namespace(); err != nil {
 		return nil, fmt.Errorf("lan: %w", err)
 	}
 	defer func() {
@@ -134,8 +145,8 @@ func Open(cfg Config) (_ *LAN, err error) {
 	if l.arp, err = openARP(ifi, l.mac, cfg.VIPs...); err != nil {
 		return nil, fmt.Errorf("lan: join %v on %s: %w", cfg.MAC, cfg.Interface, err)
 	}
-	if l.lists, err = nl.Dial(); err == nil {
-		l.listsMAC, err = l.hasMAC()
+	if l.listConn, err = nl.Dial(); err == nil {
+		l.driverListsMAC, err = l.hasSharedMAC()
 	}
 	if err != nil {
 		return nil, fmt.Errorf("lan: %w", err)
@@ -144,26 +155,26 @@ func Open(cfg Config) (_ *LAN, err error) {
 		return nil, fmt.Errorf("lan: IPv6 on %s: %w", cfg.Interface, err)
 	}
 	if l.changes = cfg.Changes; l.changes != nil {
-		return l, l.changes.add(l)
+		return l, l.changes.addLAN(l)
 	}
 	if l.changes, err = OpenChanges(cfg.State); err != nil {
 		return nil, err
 	}
-	if err = l.changes.add(l); err == nil {
-		err = l.changes.undo(l)
+	if err = l.changes.addLAN(l); err == nil {
+		err = l.changes.undoLeftovers(l)
 	}
 	return l, err
 }
 
-// settings are the sysctls that the addresses need.
-func (l *LAN) settings() []setting {
-	if !l.has4() {
+// requiredSysctls returns the sysctls that the virtual addresses need.
+func (l *LAN) requiredSysctls() []sysctlSetting {
+	if !l.hasIPv4() {
 		return nil
 	}
-	return settings(l.cfg.Interface, l.cfg.NoRedirects)
+	return ipv4Sysctls(l.cfg.Interface, l.cfg.NoRedirects)
 }
 
-func (l *LAN) has4() bool {
+func (l *LAN) hasIPv4() bool {
 	return slices.ContainsFunc(l.cfg.VIPs, func(v netip.Prefix) bool { return v.Addr().Is4() })
 }
 
@@ -174,7 +185,7 @@ func (l *LAN) openND(ifi *net.Interface) (err error) {
 	if l.nd, err = openND(ifi, l.cfg.VIPs...); err != nil {
 		return err
 	}
-	l.groups, err = joinGroups(ifi, l.hosts6())
+	l.groups, err = joinGroups(ifi, l.singleIPv6VIPs())
 	return err
 }
 
@@ -183,7 +194,7 @@ func (l *LAN) openND(ifi *net.Interface) (err error) {
 func (l *LAN) Close() error {
 	var errs []error
 	if l.changes != nil {
-		errs = append(errs, l.changes.drop(l))
+		errs = append(errs, l.changes.removeLAN(l))
 	}
 	for _, f := range []**os.File{&l.arp, &l.nd, &l.groups} {
 		if *f != nil {
@@ -191,9 +202,9 @@ func (l *LAN) Close() error {
 			*f = nil
 		}
 	}
-	if l.lists != nil {
-		errs = append(errs, l.lists.Close())
-		l.lists = nil
+	if l.listConn != nil {
+		errs = append(errs, l.listConn.Close())
+		l.listConn = nil
 	}
 	if l.handle != nil {
 		l.handle.Close()
@@ -214,200 +225,36 @@ func (l *LAN) Device() string { return l.cfg.Interface }
 // sysctls, until ctx ends.
 func (l *LAN) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
-	group.Go(func() error { return l.serve(ctx, l.arp, l.arpCrowd, l.answerARP) })
+	group.Go(func() error { return l.serve(ctx, l.arp, l.arpLimiter, l.answerARP) })
 	if l.nd != nil {
-		group.Go(func() error { return l.serve(ctx, l.nd, l.ndCrowd, l.answerND) })
+		group.Go(func() error { return l.serve(ctx, l.nd, l.ndLimiter, l.answerND) })
 	}
 	if !l.cfg.Kept {
-		group.Go(func() error { return l.keeper().Run(ctx) })
+		group.Go(func() error { return l.reconciler().Run(ctx) })
 	}
-	l.once.Do(func() { close(l.ready) })
+	l.readyOnce.Do(func() { close(l.ready) })
 	return group.Wait()
-}
-
-// serve answers the requests on one socket until ctx ends.
-func (l *LAN) serve(ctx context.Context, from *os.File, hosts *crowd, answer func(frame []byte) error) error {
-	stop := context.AfterFunc(ctx, func() { from.SetReadDeadline(time.Unix(1, 0)) })
-	defer stop()
-	buf := make([]byte, maxFrame)
-	for ctx.Err() == nil {
-		n, err := from.Read(buf)
-		switch {
-		case ctx.Err() != nil:
-			return nil
-		case errors.Is(err, unix.ENETDOWN):
-			continue // reported once when the link goes down; the socket stays usable
-		case err != nil:
-			return fmt.Errorf("lan: read from %s: %w", l.cfg.Interface, err)
-		}
-		if !hosts.admits(ctx, buf[:n]) {
-			continue
-		}
-		if err := answer(buf[:n]); err != nil && !lost(err) {
-			return err
-		}
-	}
-	return nil
-}
-
-// lost reports whether a send error is temporary. A missing interface counts as such:
-// the link's watcher handles it.
-func lost(err error) bool {
-	var gone netlink.LinkNotFoundError
-	return limit.IsExhausted(err) || errors.As(err, &gone) || slices.ContainsFunc([]error{unix.ENETDOWN, unix.EAGAIN, unix.ENXIO, unix.ENODEV},
-		func(e error) bool { return errors.Is(err, e) })
-}
-
-func (l *LAN) isVIP(a netip.Addr) bool {
-	for _, v := range l.cfg.VIPs {
-		if v.Contains(a) {
-			return true
-		}
-	}
-	return false
-}
-
-// advertised returns the MAC that hosts shall send to.
-func (l *LAN) advertised() [6]byte {
-	if len(l.cfg.Flooded) == 6 && l.cfg.Floods() {
-		return [6]byte(l.cfg.Flooded)
-	}
-	return l.mac
-}
-
-// isOurs reports whether advertised may return mac.
-func (l *LAN) isOurs(mac [6]byte) bool { return mac == l.mac || slices.Equal(mac[:], l.cfg.Flooded) }
-
-// conflict counts somebody else's claim to a virtual address.
-func (l *LAN) conflict(addr netip.Addr, mac [6]byte) {
-	l.conflicts.Add(1)
-	if l.cfg.Claimed != nil {
-		l.cfg.Claimed(addr, mac[:])
-	}
-}
-
-// asked counts a request for a virtual address, and reports whether this
-// director is the one to answer it.
-func (l *LAN) asked(sender netip.Addr) bool {
-	l.requests.Add(1)
-	return l.cfg.Answer != nil && l.cfg.Answer(sender)
-}
-
-func (l *LAN) answerARP(frame []byte) error {
-	p, err := parseARP(frame)
-	if err != nil {
-		l.malformed.Add(1)
-		return nil
-	}
-	if l.isVIP(p.sender) && !l.isOurs(p.senderMAC) {
-		l.conflict(p.sender, p.senderMAC)
-		return nil
-	}
-	if p.op != opRequest || p.sender == p.target || !l.isVIP(p.target) || !unicast(p.senderMAC) || !l.asked(p.sender) {
-		return nil
-	}
-	reply := arpPacket{op: opReply, senderMAC: l.advertised(), sender: p.target, targetMAC: p.senderMAC, target: p.sender}
-	if err := l.send(l.arp, reply.appendFrame, p.senderMAC); err != nil {
-		return err
-	}
-	l.answers.Add(1)
-	return nil
-}
-
-// answerND answers a solicitation as RFC 4861 section 7.2.4 says.
-func (l *LAN) answerND(frame []byte) error {
-	p, err := parseND(frame)
-	if err != nil {
-		l.malformed.Add(1)
-		return nil
-	}
-	claims := p.kind == advertisement && l.isVIP(p.target) || p.kind == solicitation && l.isVIP(p.src)
-	if claims && !l.isOurs(p.mac) {
-		claimed := p.target
-		if p.kind == solicitation {
-			claimed = p.src
-		}
-		l.conflict(claimed, p.mac)
-		return nil
-	}
-	if p.kind != solicitation || !l.isVIP(p.target) || p.src == p.target || !l.asked(p.src) {
-		return nil
-	}
-	reply := ndPacket{kind: advertisement, flags: flagSolicited | l.ndFlags(), src: p.target, dst: p.src, target: p.target, mac: l.advertised()}
-	to := p.mac
-	switch {
-	case p.src == unspecified: // duplicate address detection (RFC 4862 section 5.4.3)
-		reply.flags, reply.dst, to = l.ndFlags(), allNodes, multicastMAC(allNodes)
-	case !unicast(to):
-		to = [6]byte(frame[6:])
-	}
-	if !unicast(to) && reply.dst != allNodes {
-		l.malformed.Add(1)
-		return nil
-	}
-	if err := l.send(l.nd, reply.appendFrame, to); err != nil {
-		return err
-	}
-	l.answers.Add(1)
-	return nil
-}
-
-// ndFlags returns the flags that all advertisements carry.
-func (l *LAN) ndFlags() byte {
-	if l.cfg.Router {
-		return flagRouter | flagOverride
-	}
-	return flagOverride
-}
-
-// source returns the MAC that frames are sent from: the interface's own,
-// never the shared one.
-func (l *LAN) source() (own [6]byte, err error) {
-	link, err := l.handle.LinkByIndex(l.ifindex)
-	if err != nil {
-		return own, fmt.Errorf("lan: interface %s: %w", l.cfg.Interface, err)
-	}
-	mac := link.Attrs().HardwareAddr
-	if len(mac) != 6 || [6]byte(mac) == l.mac && !l.cfg.Own {
-		return own, fmt.Errorf("lan: interface %s has the address %v: nothing may be sent from the shared MAC", l.cfg.Interface, mac)
-	}
-	return [6]byte(mac), nil
-}
-
-// send sends a frame from the interface's own MAC.
-func (l *LAN) send(on *os.File, appendFrame func(b []byte, dst, src [6]byte) []byte, dst [6]byte) error {
-	own, err := l.source()
-	if err != nil {
-		return err
-	}
-	var buf [ndLen]byte
-	return l.write(on, appendFrame(buf[:0], dst, own))
-}
-
-func (l *LAN) write(on *os.File, frame []byte) error {
-	if l.cfg.Speaks != nil && !l.cfg.Speaks() {
-		return nil
-	}
-	if _, err := on.Write(frame); err != nil {
-		return fmt.Errorf("lan: send on %s: %w", l.cfg.Interface, err)
-	}
-	return nil
 }
 
 // Stats counts ARP packets and neighbour messages.
 type Stats struct {
-	Requests  uint64 // for a virtual address
-	Answers   uint64 // of which this director answered
-	Conflicts uint64 // other hosts' claims to a virtual address; see Config.Claimed
+	// Requests counts the requests for a virtual address.
+	Requests uint64
+	// Answers counts the requests that this director answered.
+	Answers uint64
+	// Conflicts counts other hosts' claims to a virtual address; see Config.Claimed.
+	Conflicts uint64
 	Malformed uint64
-	Restored  uint64 // repairs of addresses or sysctls
-	Delayed   uint64 // messages delayed or refused by the rate limit
+	// Restored counts the repairs of addresses or sysctls.
+	Restored uint64
+	// Delayed counts the messages that the rate limit delayed or refused.
+	Delayed uint64
 }
 
 // Stats returns the counts since Open.
 func (l *LAN) Stats() Stats {
 	return Stats{
 		l.requests.Load(), l.answers.Load(), l.conflicts.Load(), l.malformed.Load(), l.restored.Load(),
-		l.arpCrowd.delayed() + l.ndCrowd.delayed(),
+		l.arpLimiter.delayedCount() + l.ndLimiter.delayedCount(),
 	}
 }

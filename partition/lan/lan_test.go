@@ -21,10 +21,10 @@ import (
 )
 
 var (
-	vip    = netip.MustParseAddr("10.9.0.100")
-	shared = net.HardwareAddr{0x02, 0x00, 0x5e, 0x00, 0x01, 0xc9}
-	own    = net.HardwareAddr{0x02, 0, 0, 0, 0, 1}
-	asker  = [6]byte{0x02, 0, 0, 0, 0, 2}
+	vip          = netip.MustParseAddr("10.9.0.100")
+	sharedMAC    = net.HardwareAddr{0x02, 0x00, 0x5e, 0x00, 0x01, 0xc9}
+	interfaceMAC = net.HardwareAddr{0x02, 0, 0, 0, 0, 1}
+	askerMAC     = [6]byte{0x02, 0, 0, 0, 0, 2}
 )
 
 // inNamespace runs f on a thread of its own in a new network namespace that
@@ -49,7 +49,7 @@ func inNamespace(t *testing.T, f func(t *testing.T)) {
 		}
 		defer ns.Close()
 		eth0 := &netlink.Veth{LinkAttrs: netlink.NewLinkAttrs(), PeerName: "wire"}
-		eth0.Name, eth0.HardwareAddr = "eth0", own
+		eth0.Name, eth0.HardwareAddr = "eth0", interfaceMAC
 		if err := netlink.LinkAdd(eth0); err != nil {
 			t.Error(err)
 			return
@@ -91,13 +91,13 @@ func loAddrs(t *testing.T) (addrs []string) {
 	return addrs
 }
 
-var watched = []string{
+var arpSysctlKeys = []string{
 	"net/ipv4/conf/all/arp_ignore", "net/ipv4/conf/all/arp_announce",
 	"net/ipv4/conf/eth0/arp_ignore", "net/ipv4/conf/eth0/arp_announce",
 }
 
-func values(t *testing.T) (v [4]string) {
-	for i, key := range watched {
+func readARPSysctls(t *testing.T) (v [4]string) {
+	for i, key := range arpSysctlKeys {
 		s, err := sysctl.Read(key)
 		must(t, err)
 		v[i] = s
@@ -105,27 +105,27 @@ func values(t *testing.T) (v [4]string) {
 	return v
 }
 
-func hosts(addrs ...netip.Addr) (all []netip.Prefix) {
+func hostPrefixes(addrs ...netip.Addr) (all []netip.Prefix) {
 	for _, a := range addrs {
 		all = append(all, netip.PrefixFrom(a, a.BitLen()))
 	}
 	return all
 }
 
-func config() Config {
-	return Config{Interface: "eth0", VIPs: hosts(vip), MAC: shared}
+func testConfig() Config {
+	return Config{Interface: "eth0", VIPs: hostPrefixes(vip), MAC: sharedMAC}
 }
 
-func TestOpenClose(t *testing.T) {
+func TestCloseRestoresAddressesAndSysctls(t *testing.T) {
 	inNamespace(t, func(t *testing.T) {
-		must(t, sysctl.Write(watched[2], "2"))
-		addrs, before := loAddrs(t), values(t)
-		l, err := Open(config())
+		must(t, sysctl.Write(arpSysctlKeys[2], "2"))
+		addrs, before := loAddrs(t), readARPSysctls(t)
+		l, err := Open(testConfig())
 		must(t, err)
 		if got := loAddrs(t); len(got) != len(addrs)+1 || got[len(got)-1] != "10.9.0.100/32 lo:saru" {
 			t.Errorf("addresses %v", got)
 		}
-		if got := values(t); got != [4]string{"1", "2", "1", "2"} {
+		if got := readARPSysctls(t); got != [4]string{"1", "2", "1", "2"} {
 			t.Errorf("sysctls %v", got)
 		}
 		for range 2 {
@@ -134,32 +134,32 @@ func TestOpenClose(t *testing.T) {
 		if got := loAddrs(t); len(got) != len(addrs) {
 			t.Errorf("addresses %v, before %v", got, addrs)
 		}
-		if got := values(t); got != before {
+		if got := readARPSysctls(t); got != before {
 			t.Errorf("sysctls %v, before %v", got, before)
 		}
 	})
 }
 
-// An address that the operator had put on lo stays; and so does a sysctl that
-// somebody changed meanwhile.
-func TestOperatorsOwn(t *testing.T) {
+// Close leaves an address that the operator had added to lo, and a sysctl that another program
+// changed in the meantime.
+func TestCloseLeavesOperatorsAddressAndSysctl(t *testing.T) {
 	inNamespace(t, func(t *testing.T) {
 		lo, err := netlink.LinkByName("lo")
 		must(t, err)
-		mine := loAddr(hosts(vip)[0])
+		mine := loAddr(hostPrefixes(vip)[0])
 		mine.Label = ""
 		must(t, netlink.AddrAdd(lo, mine))
 		before := loAddrs(t)
-		want := values(t)
+		want := readARPSysctls(t)
 		want[1] = "1"
-		l, err := Open(config())
+		l, err := Open(testConfig())
 		must(t, err)
-		must(t, sysctl.Write(watched[1], "1"))
+		must(t, sysctl.Write(arpSysctlKeys[1], "1"))
 		must(t, l.Close())
 		if got := loAddrs(t); len(got) != len(before) {
 			t.Errorf("addresses %v, before %v", got, before)
 		}
-		if got := values(t); got != want {
+		if got := readARPSysctls(t); got != want {
 			t.Errorf("sysctls %v, want %v", got, want)
 		}
 	})
@@ -167,11 +167,11 @@ func TestOperatorsOwn(t *testing.T) {
 
 // After a crash the next clean stop restores what was there before the first
 // start.
-func TestAfterCrash(t *testing.T) {
+func TestCleanStopAfterCrashRestoresOriginalState(t *testing.T) {
 	inNamespace(t, func(t *testing.T) {
-		cfg := config()
+		cfg := testConfig()
 		cfg.State = filepath.Join(t.TempDir(), "run", "lan.json")
-		addrs, before := loAddrs(t), values(t)
+		addrs, before := loAddrs(t), readARPSysctls(t)
 		crashed, err := Open(cfg)
 		must(t, err)
 		must(t, crashed.arp.Close())
@@ -179,7 +179,7 @@ func TestAfterCrash(t *testing.T) {
 		l, err := Open(cfg)
 		must(t, err)
 		must(t, l.Close())
-		if got := values(t); got != before {
+		if got := readARPSysctls(t); got != before {
 			t.Errorf("sysctls %v, before %v", got, before)
 		}
 		if got := loAddrs(t); len(got) != len(addrs) {
@@ -191,20 +191,20 @@ func TestAfterCrash(t *testing.T) {
 	})
 }
 
-// A wire is the far end of eth0, seen raw.
+// A wire is a raw ARP socket on the far end of eth0.
 type wire struct{ *os.File }
 
 func openWire(t *testing.T) wire {
 	ifi, err := net.InterfaceByName("wire")
 	must(t, err)
-	f, err := openARP(ifi, asker)
+	f, err := openARP(ifi, askerMAC)
 	must(t, err)
 	must(t, f.SetReadDeadline(time.Now().Add(5*time.Second)))
 	return wire{f}
 }
 
 func (w wire) send(t *testing.T, p arpPacket) {
-	_, err := w.Write(p.appendFrame(nil, broadcast, asker))
+	_, err := w.Write(p.appendFrame(nil, broadcast, askerMAC))
 	must(t, err)
 }
 
@@ -219,17 +219,17 @@ func (w wire) next(t *testing.T) (arpPacket, net.HardwareAddr) {
 	return p, net.HardwareAddr(buf[6:12])
 }
 
-// What other hosts of the LAN ask each other does not come to a share, however many
-// addresses that has.
-func TestOthersARPStaysOutside(t *testing.T) {
+// The socket filter drops ARP packets between other hosts, even for a share with many
+// addresses.
+func TestSocketFilterDropsUnrelatedARP(t *testing.T) {
 	inNamespace(t, func(t *testing.T) {
 		about := []netip.Prefix{netip.MustParsePrefix("10.9.8.0/21"), netip.MustParsePrefix("2001:db8::/64")}
 		for i := range 62 {
-			about = append(about, hosts(netip.AddrFrom4([4]byte{10, 9, 0, byte(100 + i)}))...)
+			about = append(about, hostPrefixes(netip.AddrFrom4([4]byte{10, 9, 0, byte(100 + i)}))...)
 		}
 		eth0, err := net.InterfaceByName("eth0")
 		must(t, err)
-		f, err := openARP(eth0, [6]byte(shared), about...)
+		f, err := openARP(eth0, [6]byte(sharedMAC), about...)
 		must(t, err)
 		defer f.Close()
 		must(t, f.SetReadDeadline(time.Now().Add(5*time.Second)))
@@ -238,13 +238,13 @@ func TestOthersARPStaysOutside(t *testing.T) {
 		at := netip.MustParseAddr
 		friend := at("10.9.0.1")
 		for range 100 {
-			w.send(t, arpPacket{op: opRequest, senderMAC: asker, sender: friend, target: at("10.9.0.90")})
-			w.send(t, arpPacket{op: opReply, senderMAC: asker, sender: at("10.9.16.0"), target: friend})
+			w.send(t, arpPacket{op: opRequest, senderMAC: askerMAC, sender: friend, target: at("10.9.0.90")})
+			w.send(t, arpPacket{op: opReply, senderMAC: askerMAC, sender: at("10.9.16.0"), target: friend})
 		}
 		for _, p := range []arpPacket{
-			{op: opRequest, senderMAC: asker, sender: friend, target: at("10.9.0.161")},
-			{op: opReply, senderMAC: asker, sender: at("10.9.0.100"), target: friend},
-			{op: opRequest, senderMAC: asker, sender: friend, target: at("10.9.15.255")},
+			{op: opRequest, senderMAC: askerMAC, sender: friend, target: at("10.9.0.161")},
+			{op: opReply, senderMAC: askerMAC, sender: at("10.9.0.100"), target: friend},
+			{op: opRequest, senderMAC: askerMAC, sender: friend, target: at("10.9.15.255")},
 		} {
 			w.send(t, p)
 			if got, _ := (wire{f}).next(t); got != p {
@@ -254,13 +254,13 @@ func TestOthersARPStaysOutside(t *testing.T) {
 	})
 }
 
-// The answer carries the shared MAC inside and the interface's own outside;
-// nobody answers for others, nor to those that the predicate refuses; the
-// kernel never answers itself.
-func TestResponder(t *testing.T) {
+// An ARP reply carries the shared MAC in its payload, and the interface's own MAC as its
+// Ethernet source. Requests for other addresses, and from senders that Config.Answer refuses,
+// get no reply. The kernel never replies itself.
+func TestARPReplyCarriesSharedMAC(t *testing.T) {
 	inNamespace(t, func(t *testing.T) {
 		friend, stranger := netip.MustParseAddr("10.9.0.1"), netip.MustParseAddr("10.9.0.66")
-		cfg := config()
+		cfg := testConfig()
 		cfg.Answer = func(sender netip.Addr) bool { return sender == friend }
 		l, err := Open(cfg)
 		must(t, err)
@@ -271,29 +271,30 @@ func TestResponder(t *testing.T) {
 		go func() { done <- l.Run(ctx) }()
 		<-l.Ready()
 
-		request := arpPacket{op: opRequest, senderMAC: asker, sender: friend, target: vip}
+		request := arpPacket{op: opRequest, senderMAC: askerMAC, sender: friend, target: vip}
 		for _, change := range []func(*arpPacket){
 			func(p *arpPacket) { p.target = netip.MustParseAddr("10.9.0.101") },
 			func(p *arpPacket) { p.sender = stranger },
 			func(p *arpPacket) { p.op = opReply },
 			func(p *arpPacket) { p.senderMAC = broadcast },
-			func(p *arpPacket) { p.sender = vip }, // says that the VIP is its own
+			// This sender claims the VIP.
+			func(p *arpPacket) { p.sender = vip },
 		} {
 			p := request
 			change(&p)
 			w.send(t, p)
 		}
 		w.send(t, request)
-		// What was refused would have come first.
+		// A reply to one of the refused requests would arrive first.
 		p, from := w.next(t)
-		want := arpPacket{op: opReply, senderMAC: [6]byte(shared), sender: vip, targetMAC: asker, target: friend}
-		if p != want || from.String() != own.String() {
+		want := arpPacket{op: opReply, senderMAC: [6]byte(sharedMAC), sender: vip, targetMAC: askerMAC, target: friend}
+		if p != want || from.String() != interfaceMAC.String() {
 			t.Errorf("got %+v from %v", p, from)
 		}
 		must(t, l.Announce())
 		p, from = w.next(t)
-		want = arpPacket{op: opRequest, senderMAC: [6]byte(shared), sender: vip, target: vip}
-		if p != want || from.String() != own.String() {
+		want = arpPacket{op: opRequest, senderMAC: [6]byte(sharedMAC), sender: vip, target: vip}
+		if p != want || from.String() != interfaceMAC.String() {
 			t.Errorf("announcement %+v from %v", p, from)
 		}
 		if got := l.Stats(); got != (Stats{Requests: 2, Answers: 1, Conflicts: 1}) {
@@ -306,13 +307,13 @@ func TestResponder(t *testing.T) {
 }
 
 // Nothing may be sent from the shared MAC: a switch would learn it.
-func TestNeverFromSharedMAC(t *testing.T) {
+func TestNoFrameIsSentFromSharedMAC(t *testing.T) {
 	inNamespace(t, func(t *testing.T) {
-		l, err := Open(config())
+		l, err := Open(testConfig())
 		must(t, err)
 		eth0, err := netlink.LinkByName("eth0")
 		must(t, err)
-		must(t, netlink.LinkSetHardwareAddr(eth0, shared))
+		must(t, netlink.LinkSetHardwareAddr(eth0, sharedMAC))
 		if err := l.Announce(); err == nil {
 			t.Error("announced from the shared MAC")
 		}
@@ -320,11 +321,10 @@ func TestNeverFromSharedMAC(t *testing.T) {
 	})
 }
 
-// A host that asks without an end takes a bounded part of a processor, and others
-// are answered all the same.
-func TestFloodOfQuestions(t *testing.T) {
+// A flood of requests from one host is rate-limited, and some of them are still answered.
+func TestARPFloodIsRateLimited(t *testing.T) {
 	inNamespace(t, func(t *testing.T) {
-		cfg := config()
+		cfg := testConfig()
 		cfg.Answer = func(netip.Addr) bool { return true }
 		l, err := Open(cfg)
 		must(t, err)
@@ -336,9 +336,9 @@ func TestFloodOfQuestions(t *testing.T) {
 		<-l.Ready()
 		start, sent := time.Now(), uint64(0)
 		for ; time.Since(start) < 2*time.Second; sent++ {
-			w.send(t, arpPacket{op: opRequest, senderMAC: asker, sender: netip.MustParseAddr("10.9.0.66"), target: vip})
+			w.send(t, arpPacket{op: opRequest, senderMAC: askerMAC, sender: netip.MustParseAddr("10.9.0.66"), target: vip})
 		}
-		got, most := l.Stats(), messagesAtOnce+uint64(messagesPerSecond*time.Since(start).Seconds())
+		got, most := l.Stats(), messageBurst+uint64(messagesPerSecond*time.Since(start).Seconds())
 		limited := sent > most && got.Requests > most*19/20 // a slow machine does not reach the limit
 		if got.Requests > most || got.Answers == 0 || limited && got.Delayed == 0 {
 			t.Errorf("%+v of %d questions, want at most %d requests", got, sent, most)
@@ -349,16 +349,17 @@ func TestFloodOfQuestions(t *testing.T) {
 	})
 }
 
-// A share may have 64 addresses, also where the kernel gives a socket little room
-// for its filter: by default, before Linux 6.9.
-func TestManyAddresses(t *testing.T) {
+// A share may have 64 addresses even if the kernel gives a socket little memory for its
+// filter, as it does by default before Linux 6.9.
+func TestSocketFilterFits64Addresses(t *testing.T) {
 	inNamespace(t, func(t *testing.T) {
-		_ = os.WriteFile("/proc/sys/net/core/optmem_max", []byte("20480"), 0) // older kernels have one for the machine
+		// On older kernels this setting applies to the whole machine.
+		_ = os.WriteFile("/proc/sys/net/core/optmem_max", []byte("20480"), 0)
 		for _, first := range []string{"10.9.0.100", "2001:db8::100"} {
-			cfg := config()
-			cfg.VIPs = hosts(netip.MustParseAddr(first))
+			cfg := testConfig()
+			cfg.VIPs = hostPrefixes(netip.MustParseAddr(first))
 			for len(cfg.VIPs) < 64 {
-				cfg.VIPs = append(cfg.VIPs, hosts(cfg.VIPs[len(cfg.VIPs)-1].Addr().Next())...)
+				cfg.VIPs = append(cfg.VIPs, hostPrefixes(cfg.VIPs[len(cfg.VIPs)-1].Addr().Next())...)
 			}
 			l, err := Open(cfg)
 			must(t, err)

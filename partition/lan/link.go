@@ -5,10 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"slices"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"saru/internal/limit"
 )
 
 // LinkUp is the state of a working interface.
@@ -22,32 +25,33 @@ const LinkReplaced = "deleted and made again"
 // bridges change theirs with their ports. The LAN has to be opened again.
 const LinkNewMAC = "using a new MAC"
 
-// Link returns the interface's state: LinkUp, LinkReplaced, LinkNewMAC, or its fault.
-// After an error the state is unknown. Link opens no descriptor.
-func (l *LAN) Link() (is string, err error) {
+// Link returns the interface's state: LinkUp, LinkReplaced, LinkNewMAC, or a description of
+// what is wrong. After an error the state is unknown. Link opens no file descriptor, so it
+// works when the process has none left.
+func (l *LAN) Link() (status string, err error) {
 	raw, err := l.arp.SyscallConn()
 	if err != nil {
 		return "", err
 	}
-	if cerr := raw.Control(func(fd uintptr) { is, err = linkOf(int(fd), l.cfg.Interface) }); cerr != nil {
+	if cerr := raw.Control(func(fd uintptr) { status, err = linkStateOfSocket(int(fd), l.cfg.Interface) }); cerr != nil {
 		return "", cerr
 	}
-	if err != nil || is != LinkUp {
-		return is, err
+	if err != nil || status != LinkUp {
+		return status, err
 	}
 	link, err := l.handle.LinkByIndex(l.ifindex)
 	if err != nil {
-		return "gone", unlessGone(err)
+		return "gone", ignoreLinkNotFound(err)
 	}
 	switch master, err := masterOf(l.handle, link); {
 	case err != nil:
 		return "", err
 	case master != nil:
-		return portOf(master), nil
+		return describePortOf(master), nil
 	case !bytes.Equal(link.Attrs().HardwareAddr, l.ownMAC):
 		return LinkNewMAC, nil
 	}
-	switch vlan, err := vlanKeepingTag(l.handle, link); {
+	switch vlan, err := findVLANWithoutReorderHdr(l.handle, link); {
 	case err != nil:
 		return "", err
 	case vlan != "":
@@ -56,8 +60,8 @@ func (l *LAN) Link() (is string, err error) {
 	return LinkUp, nil
 }
 
-// WhyUnusable returns why a LAN on an interface would receive nothing, with the cure, or "".
-// shared says that frames come to a shared MAC.
+// WhyUnusable returns why a LAN on an interface would receive nothing, with the remedy. It
+// returns "" if the interface is usable. shared is set if frames are sent to a shared MAC.
 func WhyUnusable(ifi *net.Interface, shared bool) (string, error) {
 	h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 	if err != nil {
@@ -66,28 +70,28 @@ func WhyUnusable(ifi *net.Interface, shared bool) (string, error) {
 	defer h.Close()
 	link, err := h.LinkByIndex(ifi.Index)
 	if err != nil {
-		return "", unlessGone(err)
+		return "", ignoreLinkNotFound(err)
 	}
 	master, err := masterOf(h, link)
 	switch {
 	case master != nil:
-		return fmt.Sprintf("is %s, which takes all its frames; name %s", portOf(master), master.Attrs().Name), nil
-	case shared && ownMACOnly(link):
+		return fmt.Sprintf("is %s, which takes all its frames; name %s", describePortOf(master), master.Attrs().Name), nil
+	case shared && receivesOnlyOwnMAC(link):
 		return `is a macvlan, which receives no frames for a shared MAC; name its parent, or set share.mode = "forward"`, nil
 	case err != nil:
 		return "", err
 	}
-	vlan, err := vlanKeepingTag(h, link)
+	vlan, err := findVLANWithoutReorderHdr(h, link)
 	if vlan != "" {
 		return fmt.Sprintf("leaves VLAN tags in its frames, which saru cannot read; run 'ip link set %s type vlan reorder_hdr on'", vlan), nil
 	}
 	return "", err
 }
 
-// vlanKeepingTag returns the name of link, or of a VLAN interface below it, if that has
+// findVLANWithoutReorderHdr returns the name of link, or of a VLAN interface below it, if that has
 // reorder_hdr off. The kernel then puts the tag back into each frame (vlan_do_receive in
 // net/8021q/vlan_core.c). Our packet sockets and the BPF program expect none.
-func vlanKeepingTag(h *netlink.Handle, link netlink.Link) (name string, err error) {
+func findVLANWithoutReorderHdr(h *netlink.Handle, link netlink.Link) (name string, err error) {
 	for {
 		vlan, is := link.(*netlink.Vlan)
 		switch {
@@ -99,47 +103,48 @@ func vlanKeepingTag(h *netlink.Handle, link netlink.Link) (name string, err erro
 			return "", nil
 		}
 		if link, err = h.LinkByIndex(vlan.ParentIndex); err != nil {
-			return "", unlessGone(err)
+			return "", ignoreLinkNotFound(err)
 		}
 	}
 }
 
-// ownMACOnly reports whether an interface ignores memberships of other unicast addresses
-// (macvlan_handle_frame in drivers/net/macvlan.c).
-func ownMACOnly(link netlink.Link) bool {
+// receivesOnlyOwnMAC reports whether an interface ignores memberships of other unicast
+// addresses (macvlan_handle_frame in drivers/net/macvlan.c).
+func receivesOnlyOwnMAC(link netlink.Link) bool {
 	m, is := link.(*netlink.Macvlan)
 	return is && m.Mode != netlink.MACVLAN_MODE_PASSTHRU && m.Mode != netlink.MACVLAN_MODE_SOURCE
 }
 
-// masterOf returns the interface that takes all frames of link, or nil. A VRF takes none.
+// masterOf returns the bridge or bond that takes all frames of link, or nil. A VRF is a master
+// too, but takes no frames.
 func masterOf(h *netlink.Handle, link netlink.Link) (netlink.Link, error) {
 	if link.Attrs().MasterIndex == 0 {
 		return nil, nil
 	}
 	master, err := h.LinkByIndex(link.Attrs().MasterIndex)
 	if err != nil || !slices.Contains([]string{"bridge", "openvswitch", "bond", "team"}, master.Type()) {
-		return nil, unlessGone(err)
+		return nil, ignoreLinkNotFound(err)
 	}
 	return master, nil
 }
 
-func portOf(master netlink.Link) string {
+func describePortOf(master netlink.Link) string {
 	return "a port of the " + master.Type() + " " + master.Attrs().Name
 }
 
-// unlessGone returns err unless it says that there is no such interface any more.
-func unlessGone(err error) error {
+// ignoreLinkNotFound returns nil if err reports a deleted interface, and err otherwise.
+func ignoreLinkNotFound(err error) error {
 	if errors.As(err, &netlink.LinkNotFoundError{}) {
 		return nil
 	}
 	return err
 }
 
-// linkOf asks a packet socket, which knows the interface that it is bound to. When that
-// one is deleted the socket forgets it (packet_notifier in net/packet/af_packet.c). An
-// index would not do: an interface that returns from another network namespace has the
-// same one again.
-func linkOf(fd int, device string) (string, error) {
+// linkStateOfSocket returns the state of the interface that a packet socket is bound to. The
+// kernel unbinds the socket when the interface is deleted (packet_notifier in
+// net/packet/af_packet.c), which reveals a replaced interface. Comparing indexes would not
+// suffice: an interface that returns from another network namespace has its old index.
+func linkStateOfSocket(fd int, device string) (string, error) {
 	ifr, err := unix.NewIfreq(device)
 	if err != nil {
 		return "", err
@@ -171,4 +176,43 @@ func linkOf(fd int, device string) (string, error) {
 		return "without a carrier", nil
 	}
 	return LinkUp, nil
+}
+
+// VIPsOnInterface returns the virtual addresses that are assigned to the interface itself.
+// That is a mistake: the kernel answers ARP requests and solicitations for them, so clients
+// send all packets to this director.
+func (l *LAN) VIPsOnInterface() ([]netip.Addr, error) {
+	return findVIPsOnInterface(l.handle.RouteGetWithOptions, l.ifindex, l.cfg.VIPs)
+}
+
+// Addrs returns the addresses of the interface, each with the length of its subnet.
+func (l *LAN) Addrs() (all []netip.Prefix, err error) {
+	addrs, err := l.listConn.Addrs(l.ifindex)
+	for _, a := range addrs {
+		all = append(all, a.Prefix)
+	}
+	return all, err
+}
+
+// VIPsOnInterface is like [LAN.VIPsOnInterface], but needs no open LAN.
+func VIPsOnInterface(device string, vips []netip.Prefix) ([]netip.Addr, error) {
+	ifi, err := net.InterfaceByName(device)
+	if err != nil {
+		return nil, fmt.Errorf("lan: interface %q: %w", device, err)
+	}
+	return findVIPsOnInterface(netlink.RouteGetWithOptions, ifi.Index, vips)
+}
+
+func findVIPsOnInterface(get func(net.IP, *netlink.RouteGetOptions) ([]netlink.Route, error), index int, vips []netip.Prefix) (all []netip.Addr, err error) {
+	for _, v := range vips {
+		// Ask for the route through this interface, which ignores the addresses of lo.
+		routes, err := get(v.Addr().AsSlice(), &netlink.RouteGetOptions{FIBMatch: true, OifIndex: index})
+		if limit.IsExhausted(err) {
+			return nil, fmt.Errorf("lan: ask for %v: %w", v, err)
+		}
+		if err == nil && len(routes) > 0 && routes[0].Type == unix.RTN_LOCAL && v.IsSingleIP() {
+			all = append(all, v.Addr())
+		}
+	}
+	return all, nil
 }

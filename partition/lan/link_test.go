@@ -8,11 +8,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The link of the interface that the LAN was opened on, and of no other of its name. A
-// process that can open nothing can tell all the same.
-func TestLink(t *testing.T) {
+// Link reports on the interface that the LAN was opened on, and not on a later one with the
+// same name. It works even if the process cannot open a file descriptor.
+func TestLinkReportsEachInterfaceState(t *testing.T) {
 	inNamespace(t, func(t *testing.T) {
-		l, err := Open(config())
+		l, err := Open(testConfig())
 		must(t, err)
 		defer l.Close()
 		var was unix.Rlimit
@@ -37,7 +37,7 @@ func TestLink(t *testing.T) {
 			}
 			must(t, unix.Setrlimit(unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: 0, Max: was.Max}))
 			is, err := l.Link()
-			// The kernel tells of a carrier up to a second after it has changed.
+			// The kernel reports a change of the carrier up to a second late.
 			for end := time.Now().Add(5 * time.Second); err == nil && is != c.want && time.Now().Before(end); is, err = l.Link() {
 				time.Sleep(time.Millisecond)
 			}
@@ -49,11 +49,11 @@ func TestLink(t *testing.T) {
 	})
 }
 
-// An interface that was in another network namespace for a while has its index again,
-// and none of what was bound to it.
-func TestLinkWithTheSameIndex(t *testing.T) {
+// An interface that returns from another network namespace has its old index, but no socket is
+// bound to it any more.
+func TestLinkDetectsReplacementWithSameIndex(t *testing.T) {
 	inNamespace(t, func(t *testing.T) {
-		l, err := Open(config())
+		l, err := Open(testConfig())
 		must(t, err)
 		defer l.Close()
 		const away = "index=$(ip -o link show eth0 | cut -d: -f1); ip link del eth0; " +

@@ -14,9 +14,9 @@ import (
 	"saru/internal/nl"
 )
 
-// label marks the IPv4 addresses on lo that are ours. IPv6 ones have no label:
-// the state file knows them.
-const label = "lo:saru"
+// addrLabel marks the IPv4 addresses that we added to lo. IPv6 addresses cannot have a label,
+// so only the state file identifies them.
+const addrLabel = "lo:saru"
 
 // routeProto marks our routes (proto in ip-route(8)). The number is unassigned in
 // /etc/iproute2/rt_protos.
@@ -29,50 +29,52 @@ func (c *Changes) addLocal(l *LAN) error {
 	if err != nil {
 		return fmt.Errorf("lan: interface lo: %w", err)
 	}
-	have, err := l.lists.Addrs(lo.Attrs().Index)
+	have, err := l.listConn.Addrs(lo.Attrs().Index)
 	if err != nil {
 		return fmt.Errorf("lan: list addresses of lo: %w", err)
 	}
 	var errs []error // one failure does not stop the others
 	for _, vip := range l.cfg.VIPs {
 		i := slices.IndexFunc(have, func(a nl.Addr) bool { return vip.IsSingleIP() && a.Addr() == vip.Addr() })
-		if i >= 0 && have[i].Label != label && !slices.Contains(c.state.Local, vip) {
+		if i >= 0 && have[i].Label != addrLabel && !slices.Contains(c.state.Local, vip) {
 			continue
 		}
-		c.state.own(vip)
+		c.state.recordLocal(vip)
 		if i >= 0 {
 			continue
 		}
 		if !vip.IsSingleIP() {
 			err = l.handle.RouteAdd(localRoute(lo, vip))
 			if errors.Is(err, unix.EEXIST) {
-				err = c.adopt(l.handle, lo, vip)
+				err = c.keepOnlyIfOurs(l.handle, lo, vip)
 			}
 		} else {
 			err = l.handle.AddrAdd(lo, loAddr(vip))
 		}
 		if err != nil {
-			errs = append(errs, fmt.Errorf("lan: add %v to lo: %w%s", vip, err, hintFor(vip)))
+			errs = append(errs, fmt.Errorf("lan: add %v to lo: %w%s", vip, err, addFailureHint(vip)))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// hintFor returns the likely cure if lo refuses a virtual address.
-func hintFor(vip netip.Prefix) string {
+// addFailureHint returns the likely cause when lo refuses a virtual address, as a suffix for
+// the error.
+func addFailureHint(vip netip.Prefix) string {
 	if vip.Addr().Is4() {
 		return ""
 	}
 	return "; is IPv6 switched off there?"
 }
 
-// adopt leaves an existing local route to the operator unless it has our mark.
-func (c *Changes) adopt(h *netlink.Handle, lo netlink.Link, vip netip.Prefix) error {
+// keepOnlyIfOurs handles a local route that already exists. Unless the route has our protocol
+// number, it is the operator's, and is removed from the state so that Close leaves it.
+func (c *Changes) keepOnlyIfOurs(h *netlink.Handle, lo netlink.Link, vip netip.Prefix) error {
 	have, err := nl.ListConsistently(func() ([]netlink.Route, error) {
 		return h.RouteListFiltered(familyOf(vip), localRoute(lo, vip), netlink.RT_FILTER_TABLE|netlink.RT_FILTER_DST)
 	})
 	if err == nil && !slices.ContainsFunc(have, func(r netlink.Route) bool { return r.Protocol == routeProto }) {
-		c.state.disown(vip)
+		c.state.forgetLocal(vip)
 	}
 	return err
 }
@@ -88,13 +90,13 @@ func ipNet(p netip.Prefix) *net.IPNet {
 	return &net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}
 }
 
-// loAddr is a virtual address as it is on lo. An IPv6 one is deprecated, which
-// keeps the kernel from choosing it as the source of this host's own
-// connections (RFC 6724 section 5, rule 3), and is never tentative: all
-// directors have it.
+// loAddr returns a virtual address in the form in which it is added to lo. An IPv6 address is
+// marked deprecated, so that the kernel does not choose it as the source of this host's own
+// connections (RFC 6724 section 5, rule 3). It also skips duplicate address detection, since
+// all directors have it.
 func loAddr(vip netip.Prefix) *netlink.Addr {
 	if vip.Addr().Is4() {
-		return &netlink.Addr{IPNet: ipNet(vip), Label: label, Scope: unix.RT_SCOPE_UNIVERSE}
+		return &netlink.Addr{IPNet: ipNet(vip), Label: addrLabel, Scope: unix.RT_SCOPE_UNIVERSE}
 	}
 	return &netlink.Addr{IPNet: ipNet(vip), Flags: unix.IFA_F_NODAD, ValidLft: math.MaxUint32, PreferedLft: 0}
 }
@@ -130,15 +132,15 @@ func (c *Changes) removeLocal(h *netlink.Handle) (removed []string, err error) {
 			errs = append(errs, fmt.Errorf("lan: remove %v from lo: %w", vip, err))
 			continue
 		}
-		c.state.disown(vip)
+		c.state.forgetLocal(vip)
 		removed = append(removed, fmt.Sprintf("%v on lo", vip))
 	}
 	return removed, errors.Join(errs...)
 }
 
-// markedLocal returns the virtual addresses and networks on lo that have a mark
-// of ours. IPv6 addresses have none.
-func markedLocal(h *netlink.Handle) (vips []netip.Prefix, err error) {
+// listMarkedLocal returns the addresses on lo that have our label, and the local routes that
+// have our protocol number. It cannot find IPv6 addresses, which have no label.
+func listMarkedLocal(h *netlink.Handle) (vips []netip.Prefix, err error) {
 	lo, err := h.LinkByName("lo")
 	if err != nil {
 		return nil, fmt.Errorf("lan: interface lo: %w", err)
@@ -148,7 +150,7 @@ func markedLocal(h *netlink.Handle) (vips []netip.Prefix, err error) {
 		return nil, fmt.Errorf("lan: list addresses of lo: %w", err)
 	}
 	for _, a := range addrs {
-		if a.Label == label {
+		if a.Label == addrLabel {
 			vips = append(vips, prefixOf(a.IPNet))
 		}
 	}
@@ -178,9 +180,10 @@ func HostAddrs() (hosts []netip.Addr, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("lan: list addresses: %w", err)
 	}
-	const ours6 = unix.IFA_F_NODAD | unix.IFA_F_DEPRECATED // as loAddr makes them
+	// loAddr gives these flags to our IPv6 addresses.
+	const ourIPv6Flags = unix.IFA_F_NODAD | unix.IFA_F_DEPRECATED
 	for _, a := range all {
-		virtual := a.LinkIndex == lo.Attrs().Index && (a.Label == label || a.IP.To4() == nil && a.Flags&ours6 == ours6)
+		virtual := a.LinkIndex == lo.Attrs().Index && (a.Label == addrLabel || a.IP.To4() == nil && a.Flags&ourIPv6Flags == ourIPv6Flags)
 		if !virtual {
 			hosts = append(hosts, prefixOf(a.IPNet).Addr())
 		}

@@ -15,16 +15,19 @@ import (
 	"saru/internal/sysctl"
 )
 
-// The sockets of a LAN hold memberships of the interface: the shared MAC, and the groups
-// in which IPv6 addresses are solicited. The interface can lose them while the sockets
-// stay open: the MAC by "bridge fdb del", the groups by an MTU below IPv6's minimum.
+// A LAN's sockets hold two kinds of membership for the interface: the shared MAC, and the
+// solicited-node groups of the IPv6 addresses. The interface can lose them while the sockets
+// stay open. "bridge fdb del" removes the MAC, and an MTU below IPv6's minimum removes the
+// groups.
 
-const joined = "joined"
+const stateJoined = "joined"
 
-func (l *LAN) membership(of fmt.Stringer) string { return fmt.Sprintf("%v on %s", of, l.cfg.Interface) }
+func (l *LAN) membershipKey(of fmt.Stringer) string {
+	return fmt.Sprintf("%v on %s", of, l.cfg.Interface)
+}
 
-// hosts6 returns the single virtual IPv6 addresses.
-func (l *LAN) hosts6() (all []netip.Addr) {
+// singleIPv6VIPs returns the single virtual IPv6 addresses.
+func (l *LAN) singleIPv6VIPs() (all []netip.Addr) {
 	for _, v := range l.cfg.VIPs {
 		if v.Addr().Is6() && v.IsSingleIP() {
 			all = append(all, v.Addr())
@@ -33,32 +36,34 @@ func (l *LAN) hosts6() (all []netip.Addr) {
 	return all
 }
 
-// wantedMemberships also wants IPv6 enabled on the interface, which is left to the operator.
+// wantedMemberships returns the desired state of the memberships. It includes that IPv6 is
+// enabled on the interface, which only the operator can repair.
 func (l *LAN) wantedMemberships() desired.State {
 	want := desired.State{}
-	if l.listsMAC {
-		want[l.membership(l.cfg.MAC)] = joined
+	if l.driverListsMAC {
+		want[l.membershipKey(l.cfg.MAC)] = stateJoined
 	}
-	for _, a := range l.hosts6() {
-		want[l.membership(solicitedNode(a))] = joined
+	for _, a := range l.singleIPv6VIPs() {
+		want[l.membershipKey(solicitedNode(a))] = stateJoined
 	}
 	if l.nd != nil {
-		want[dotted(l.disable6())] = "0"
+		want[dottedKey(l.disableIPv6Key())] = "0"
 	}
 	return want
 }
 
-func (l *LAN) disable6() string { return "net/ipv6/conf/" + l.cfg.Interface + "/disable_ipv6" }
+func (l *LAN) disableIPv6Key() string { return "net/ipv6/conf/" + l.cfg.Interface + "/disable_ipv6" }
 
-// foundMemberships finds no fault while the link has one: Link reports the cause.
+// foundMemberships returns the actual state of the memberships. While the link is not up it
+// returns the desired state instead, because Link already reports the cause.
 func (l *LAN) foundMemberships() (desired.State, error) {
 	found := desired.State{}
-	has, err := l.hasMAC()
+	has, err := l.hasSharedMAC()
 	if has {
-		found[l.membership(l.cfg.MAC)] = joined
+		found[l.membershipKey(l.cfg.MAC)] = stateJoined
 	}
 	if l.nd != nil {
-		err = cmp.Or(err, l.findGroups(found))
+		err = cmp.Or(err, l.addFoundGroups(found))
 	}
 	if err != nil || len(desired.Differences(l.wantedMemberships(), found)) > 0 {
 		if is, err := l.Link(); err != nil || is != LinkUp {
@@ -68,50 +73,51 @@ func (l *LAN) foundMemberships() (desired.State, error) {
 	return found, err
 }
 
-func (l *LAN) findGroups(found desired.State) error {
-	groups, err := l.lists.Groups6(l.ifindex)
+func (l *LAN) addFoundGroups(found desired.State) error {
+	groups, err := l.listConn.Groups6(l.ifindex)
 	if err != nil {
 		return fmt.Errorf("list the groups of %s: %w", l.cfg.Interface, err)
 	}
 	for _, g := range groups {
-		found[l.membership(g)] = joined
+		found[l.membershipKey(g)] = stateJoined
 	}
-	found[dotted(l.disable6())], err = sysctl.Read(l.disable6())
+	found[dottedKey(l.disableIPv6Key())], err = sysctl.Read(l.disableIPv6Key())
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	return err
 }
 
-// hasMAC reports whether the interface lists the shared MAC. With Own there is none.
-func (l *LAN) hasMAC() (bool, error) {
+// hasSharedMAC reports whether the interface lists the shared MAC. With Config.Own there is no
+// shared MAC.
+func (l *LAN) hasSharedMAC() (bool, error) {
 	if l.cfg.Own {
 		return false, nil
 	}
-	macs, err := l.lists.MACs(l.ifindex)
+	macs, err := l.listConn.MACs(l.ifindex)
 	if err != nil {
 		return false, fmt.Errorf("list the MACs of %s: %w", l.cfg.Interface, err)
 	}
 	return slices.Contains(macs, l.mac), nil
 }
 
-// rejoin renews the memberships that the interface has lost. A socket must leave first,
-// since it still counts itself a member.
+// rejoin renews the memberships that the interface has lost. The socket must drop a membership
+// first, because the kernel still counts the socket as a member.
 func (l *LAN) rejoin() error {
 	found, err := l.foundMemberships()
 	if err != nil {
 		return err
 	}
-	if l.listsMAC && found[l.membership(l.cfg.MAC)] != joined {
+	if l.driverListsMAC && found[l.membershipKey(l.cfg.MAC)] != stateJoined {
 		if err := l.rejoinMAC(); err != nil {
-			return fmt.Errorf("join %s: %w", l.membership(l.cfg.MAC), err)
+			return fmt.Errorf("join %s: %w", l.membershipKey(l.cfg.MAC), err)
 		}
 	}
-	if slices.ContainsFunc(l.hosts6(), func(a netip.Addr) bool { return found[l.membership(solicitedNode(a))] != joined }) {
+	if slices.ContainsFunc(l.singleIPv6VIPs(), func(a netip.Addr) bool { return found[l.membershipKey(solicitedNode(a))] != stateJoined }) {
 		if l.groups != nil {
 			l.groups.Close()
 		}
-		l.groups, err = joinGroups(&net.Interface{Index: l.ifindex, Name: l.cfg.Interface}, l.hosts6())
+		l.groups, err = joinGroups(&net.Interface{Index: l.ifindex, Name: l.cfg.Interface}, l.singleIPv6VIPs())
 	}
 	return err
 }
@@ -123,12 +129,12 @@ func (l *LAN) rejoinMAC() error {
 	}
 	closed := raw.Control(func(fd uintptr) {
 		err = cmp.Or(
-			unix.SetsockoptPacketMreq(int(fd), unix.SOL_PACKET, unix.PACKET_DROP_MEMBERSHIP, macRequest(l.ifindex, l.mac)),
-			unix.SetsockoptPacketMreq(int(fd), unix.SOL_PACKET, unix.PACKET_ADD_MEMBERSHIP, macRequest(l.ifindex, l.mac)))
+			unix.SetsockoptPacketMreq(int(fd), unix.SOL_PACKET, unix.PACKET_DROP_MEMBERSHIP, macMembershipRequest(l.ifindex, l.mac)),
+			unix.SetsockoptPacketMreq(int(fd), unix.SOL_PACKET, unix.PACKET_ADD_MEMBERSHIP, macMembershipRequest(l.ifindex, l.mac)))
 	})
 	return cmp.Or(closed, err)
 }
 
-func macRequest(ifindex int, mac [6]byte) *unix.PacketMreq {
+func macMembershipRequest(ifindex int, mac [6]byte) *unix.PacketMreq {
 	return &unix.PacketMreq{Ifindex: int32(ifindex), Type: unix.PACKET_MR_UNICAST, Alen: 6, Address: [8]byte(append(mac[:], 0, 0))}
 }

@@ -14,8 +14,8 @@ import (
 	"saru/internal/sock"
 )
 
-// A neighbour message on Ethernet (RFC 4861 sections 4.3 and 4.4), offsets from
-// the frame's start:
+// This is the layout of a neighbour discovery message on Ethernet (RFC 4861 sections 4.3 and
+// 4.4). The offsets count from the start of the frame:
 //
 //	 0 destination   6 source        12 ethertype 0x86dd
 //	14 IPv6 header: 18 payload length, 20 next header 58, 21 hop limit 255, 22 source, 38 destination
@@ -23,16 +23,18 @@ import (
 //
 // An option is its type, its length in units of eight bytes, and its data.
 const (
-	ndHeader  = 54
-	ndTarget  = 62
-	ndOptions = 78
-	ndLen     = ndOptions + 8 // with one address of six bytes
+	ndHeaderOffset  = 54
+	ndTargetOffset  = 62
+	ndOptionsOffset = 78
+	// ndLen is the length of a frame with one link-layer address option.
+	ndLen = ndOptionsOffset + 8
 
 	solicitation  = 135
 	advertisement = 136
 
-	optionSource = 1 // link-layer address of a solicitation's sender
-	optionTarget = 2 // of an advertisement's target
+	// These options hold the MAC of a solicitation's sender, and of an advertisement's target.
+	optionSource = 1
+	optionTarget = 2
 
 	flagRouter    = 0x80
 	flagSolicited = 0x40
@@ -41,16 +43,18 @@ const (
 
 // An ndPacket is the content of a neighbour message.
 type ndPacket struct {
-	kind     byte
-	flags    byte // of an advertisement
+	kind byte
+	// flags is used only in advertisements.
+	flags    byte
 	src, dst netip.Addr
 	target   netip.Addr
-	mac      [6]byte // from the link-layer address option, or zero
+	// mac comes from the link-layer address option, and is zero without one.
+	mac [6]byte
 }
 
 var (
-	errND    = errors.New("not a neighbour solicitation or advertisement")
-	errNDSum = errors.New("neighbour message with a wrong checksum")
+	errNotND      = errors.New("not a neighbour solicitation or advertisement")
+	errNDChecksum = errors.New("neighbour message with a wrong checksum")
 
 	allNodes    = netip.MustParseAddr("ff02::1")
 	unspecified = netip.IPv6Unspecified()
@@ -59,31 +63,31 @@ var (
 // parseND reads a frame, and validates it by RFC 4861 sections 7.1.1 and 7.1.2. It
 // ignores padding.
 func parseND(b []byte) (p ndPacket, err error) {
-	if len(b) < ndOptions || string(b[12:14]) != "\x86\xdd" || b[14]>>4 != 6 || b[20] != unix.IPPROTO_ICMPV6 || b[21] != 255 {
-		return p, errND
+	if len(b) < ndOptionsOffset || string(b[12:14]) != "\x86\xdd" || b[14]>>4 != 6 || b[20] != unix.IPPROTO_ICMPV6 || b[21] != 255 {
+		return p, errNotND
 	}
-	end := ndHeader + int(binary.BigEndian.Uint16(b[18:]))
-	if end < ndOptions || end > len(b) || b[55] != 0 || b[ndHeader] != solicitation && b[ndHeader] != advertisement {
-		return p, errND
+	end := ndHeaderOffset + int(binary.BigEndian.Uint16(b[18:]))
+	if end < ndOptionsOffset || end > len(b) || b[55] != 0 || b[ndHeaderOffset] != solicitation && b[ndHeaderOffset] != advertisement {
+		return p, errNotND
 	}
 	b = b[:end]
-	if icmpSum(b) != 0 {
-		return p, errNDSum
+	if icmpChecksum(b) != 0 {
+		return p, errNDChecksum
 	}
 	p = ndPacket{
-		kind: b[ndHeader], flags: b[58], src: netip.AddrFrom16([16]byte(b[22:])), dst: netip.AddrFrom16([16]byte(b[38:])),
-		target: netip.AddrFrom16([16]byte(b[ndTarget:])),
+		kind: b[ndHeaderOffset], flags: b[58], src: netip.AddrFrom16([16]byte(b[22:])), dst: netip.AddrFrom16([16]byte(b[38:])),
+		target: netip.AddrFrom16([16]byte(b[ndTargetOffset:])),
 	}
 	if p.target.IsMulticast() {
-		return p, errND
+		return p, errNotND
 	}
-	for o := b[ndOptions:]; len(o) > 0; {
+	for o := b[ndOptionsOffset:]; len(o) > 0; {
 		size := 0
 		if len(o) >= 2 {
 			size = int(o[1]) * 8
 		}
 		if size == 0 || size > len(o) {
-			return p, errND
+			return p, errNotND
 		}
 		if size == 8 && (o[0] == optionSource && p.kind == solicitation || o[0] == optionTarget && p.kind == advertisement) {
 			p.mac = [6]byte(o[2:])
@@ -109,14 +113,14 @@ func (p *ndPacket) appendFrame(b []byte, dst, src [6]byte) []byte {
 	}
 	b = append(b, option, 1)
 	b = append(b, p.mac[:]...)
-	binary.BigEndian.PutUint16(b[start+56:], icmpSum(b[start:]))
+	binary.BigEndian.PutUint16(b[start+56:], icmpChecksum(b[start:]))
 	return b
 }
 
-// icmpSum returns the checksum of a frame's ICMPv6 message, including its checksum
+// icmpChecksum returns the checksum of a frame's ICMPv6 message, including its checksum
 // field. It is 0 for a valid message (RFC 4443 section 2.3).
-func icmpSum(frame []byte) uint16 {
-	sum := uint32(len(frame)-ndHeader) + unix.IPPROTO_ICMPV6
+func icmpChecksum(frame []byte) uint16 {
+	sum := uint32(len(frame)-ndHeaderOffset) + unix.IPPROTO_ICMPV6
 	for i := 22; i < len(frame); i += 2 {
 		sum += uint32(frame[i]) << 8
 		if i+1 < len(frame) {
@@ -145,15 +149,15 @@ func multicastMAC(group netip.Addr) [6]byte {
 	return [6]byte{0x33, 0x33, g[12], g[13], g[14], g[15]}
 }
 
-// openND opens a socket for neighbour messages on one interface. If addresses are
-// given, it receives only messages that name one of them.
-func openND(ifi *net.Interface, about ...netip.Prefix) (*os.File, error) {
+// openND opens a socket for neighbour discovery messages on one interface. If addresses are
+// given, it receives only messages whose source or target is one of them.
+func openND(ifi *net.Interface, addrs ...netip.Prefix) (*os.File, error) {
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
 		return nil, err
 	}
 	// Attach the filter before bind, so that no frame bypasses it.
-	err = errors.Join(keepMany(fd), onlyND(fd, ifi.Index, about), unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: sock.NetworkOrder(unix.ETH_P_IPV6), Ifindex: ifi.Index}))
+	err = errors.Join(growReceiveBuffer(fd), attachNDFilter(fd, ifi.Index, addrs), unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: sock.NetworkOrder(unix.ETH_P_IPV6), Ifindex: ifi.Index}))
 	if err != nil {
 		unix.Close(fd)
 		return nil, err
@@ -161,17 +165,18 @@ func openND(ifi *net.Interface, about ...netip.Prefix) (*os.File, error) {
 	return os.NewFile(uintptr(fd), "neighbours "+ifi.Name), nil
 }
 
-// onlyND restricts a packet socket to neighbour messages.
-func onlyND(fd, ifindex int, about []netip.Prefix) error {
+// attachNDFilter restricts a packet socket to neighbour discovery messages about the
+// addresses.
+func attachNDFilter(fd, ifindex int, addrs []netip.Prefix) error {
 	program := append(sock.DropOtherVLANs(ifindex),
 		bpf.LoadAbsolute{Off: 20, Size: 1},
 		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: unix.IPPROTO_ICMPV6, SkipTrue: 3},
-		bpf.LoadAbsolute{Off: ndHeader, Size: 1},
+		bpf.LoadAbsolute{Off: ndHeaderOffset, Size: 1},
 		bpf.JumpIf{Cond: bpf.JumpEqual, Val: solicitation, SkipTrue: 2},
 		bpf.JumpIf{Cond: bpf.JumpEqual, Val: advertisement, SkipTrue: 1},
 		bpf.RetConstant{Val: 0},
 	)
-	return sock.AttachFilter(fd, append(program, naming(about, false, 22, ndTarget)...)...)
+	return sock.AttachFilter(fd, append(program, addressFilter(addrs, false, 22, ndTargetOffset)...)...)
 }
 
 // joinGroups returns a socket that keeps the interface in the addresses'

@@ -24,12 +24,13 @@ var (
 	asker6 = netip.MustParseAddr("2001:db8:9::1")
 )
 
-// A solicitation (RFC 4861 section 4.3): 2001:db8:9::1 asks for 2001:db8:9::100.
+// goldenSolicitation is a frame in which 2001:db8:9::1 asks for 2001:db8:9::100 (RFC 4861
+// section 4.3).
 const goldenSolicitation = "3333ff000100" + "020000000002" + "86dd" +
 	"6000000000203aff" + "20010db8000900000000000000000001" + "ff0200000000000000000001ff000100" +
 	"8700" + "1a18" + "00000000" + "20010db8000900000000000000000100" + "0101020000000002"
 
-func golden(t testing.TB, text string) []byte {
+func mustDecodeHex(t testing.TB, text string) []byte {
 	b, err := hex.DecodeString(text)
 	if err != nil {
 		t.Fatal(err)
@@ -37,10 +38,10 @@ func golden(t testing.TB, text string) []byte {
 	return b
 }
 
-func TestNDWire(t *testing.T) {
-	frame := golden(t, goldenSolicitation)
-	want := ndPacket{kind: solicitation, src: asker6, dst: solicitedNode(vip6), target: vip6, mac: asker}
-	if got := want.appendFrame(nil, multicastMAC(solicitedNode(vip6)), asker); !bytes.Equal(got, frame) {
+func TestNDFrameMatchesGoldenBytesAndIsValidated(t *testing.T) {
+	frame := mustDecodeHex(t, goldenSolicitation)
+	want := ndPacket{kind: solicitation, src: asker6, dst: solicitedNode(vip6), target: vip6, mac: askerMAC}
+	if got := want.appendFrame(nil, multicastMAC(solicitedNode(vip6)), askerMAC); !bytes.Equal(got, frame) {
 		t.Errorf("got\n%x\nwant\n%x", got, frame)
 	}
 	if got, err := parseND(append(bytes.Clone(frame), 0, 0)); err != nil || got != want {
@@ -65,8 +66,8 @@ func TestNDWire(t *testing.T) {
 }
 
 func FuzzParseND(f *testing.F) {
-	f.Add(golden(f, goldenSolicitation))
-	f.Add((&ndPacket{kind: advertisement, src: vip6, dst: allNodes, target: vip6, mac: asker}).appendFrame(nil, broadcast, asker))
+	f.Add(mustDecodeHex(f, goldenSolicitation))
+	f.Add((&ndPacket{kind: advertisement, src: vip6, dst: allNodes, target: vip6, mac: askerMAC}).appendFrame(nil, broadcast, askerMAC))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		p, err := parseND(b)
 		if err != nil || len(b) < ndLen {
@@ -79,18 +80,18 @@ func FuzzParseND(f *testing.F) {
 	})
 }
 
-// The advertisement names the shared MAC and comes from the interface's own;
-// the kernel says nothing of its own.
-func TestAnswersSolicitations(t *testing.T) {
-	t.Run("virtual address", func(t *testing.T) { answersSolicitations(t, false, 0x20) })
-	t.Run("gateway", func(t *testing.T) { answersSolicitations(t, true, 0xa0) })
+// An advertisement carries the shared MAC, and is sent from the interface's own MAC. The
+// kernel sends no advertisement itself.
+func TestAdvertisementCarriesSharedMAC(t *testing.T) {
+	t.Run("virtual address", func(t *testing.T) { testSolicitationIsAnswered(t, false, 0x20) })
+	t.Run("gateway", func(t *testing.T) { testSolicitationIsAnswered(t, true, 0xa0) })
 }
 
-func answersSolicitations(t *testing.T, router bool, flags byte) {
+func testSolicitationIsAnswered(t *testing.T, router bool, flags byte) {
 	inNamespace(t, func(t *testing.T) {
 		stranger := netip.MustParseAddr("2001:db8:9::66")
-		cfg := config()
-		cfg.VIPs, cfg.Router = hosts(vip, vip6), router
+		cfg := testConfig()
+		cfg.VIPs, cfg.Router = hostPrefixes(vip, vip6), router
 		cfg.Answer = func(sender netip.Addr) bool { return sender != stranger }
 		l, err := Open(cfg)
 		must(t, err)
@@ -106,24 +107,26 @@ func answersSolicitations(t *testing.T, router bool, flags byte) {
 
 		solicit := func(src, target netip.Addr, mac [6]byte) {
 			p := ndPacket{kind: solicitation, src: src, dst: solicitedNode(target), target: target, mac: mac}
-			_, err := w.Write(p.appendFrame(nil, multicastMAC(p.dst), asker))
+			_, err := w.Write(p.appendFrame(nil, multicastMAC(p.dst), askerMAC))
 			must(t, err)
 		}
-		solicit(asker6, netip.MustParseAddr("2001:db8:9::101"), asker)
-		solicit(stranger, vip6, asker)
-		solicit(vip6, netip.MustParseAddr("2001:db8:9::7"), asker) // says that the VIP is its own
-		solicit(asker6, vip6, asker)
-		_, err = w.Write(signed(t, asker6, vip6))
+		solicit(asker6, netip.MustParseAddr("2001:db8:9::101"), askerMAC)
+		solicit(stranger, vip6, askerMAC)
+		// This sender claims the VIP.
+		solicit(vip6, netip.MustParseAddr("2001:db8:9::7"), askerMAC)
+		solicit(asker6, vip6, askerMAC)
+		_, err = w.Write(signedSolicitation(t, asker6, vip6))
 		must(t, err)
-		solicit(unspecified, vip6, [6]byte{}) // wants the address
-		own6 := [6]byte(own)
+		// This is duplicate address detection.
+		solicit(unspecified, vip6, [6]byte{})
+		own6 := [6]byte(interfaceMAC)
 		for _, want := range []struct {
 			dst [6]byte
 			ndPacket
 		}{
-			{asker, ndPacket{advertisement, flagSolicited | flags, vip6, asker6, vip6, [6]byte(shared)}},
-			{asker, ndPacket{advertisement, flagSolicited | flags, vip6, asker6, vip6, [6]byte(shared)}},
-			{multicastMAC(allNodes), ndPacket{advertisement, flags, vip6, allNodes, vip6, [6]byte(shared)}},
+			{askerMAC, ndPacket{advertisement, flagSolicited | flags, vip6, asker6, vip6, [6]byte(sharedMAC)}},
+			{askerMAC, ndPacket{advertisement, flagSolicited | flags, vip6, asker6, vip6, [6]byte(sharedMAC)}},
+			{multicastMAC(allNodes), ndPacket{advertisement, flags, vip6, allNodes, vip6, [6]byte(sharedMAC)}},
 		} {
 			frame := nextAdvertisement(t, w)
 			p, err := parseND(frame)
@@ -133,7 +136,7 @@ func answersSolicitations(t *testing.T, router bool, flags byte) {
 			}
 		}
 		must(t, l.Announce())
-		if p, err := parseND(nextAdvertisement(t, w)); err != nil || p.target != vip6 || p.flags != flags || p.mac != [6]byte(shared) {
+		if p, err := parseND(nextAdvertisement(t, w)); err != nil || p.target != vip6 || p.flags != flags || p.mac != [6]byte(sharedMAC) {
 			t.Errorf("announced %+v, %v", p, err)
 		}
 		cancel()
@@ -145,14 +148,14 @@ func answersSolicitations(t *testing.T, router bool, flags byte) {
 	})
 }
 
-// What other hosts of the LAN ask each other does not come to a share, however many
-// addresses that has.
-func TestOthersNeighboursStayOutside(t *testing.T) {
+// The socket filter drops neighbour discovery between other hosts, even for a share with many
+// addresses.
+func TestSocketFilterDropsUnrelatedND(t *testing.T) {
 	inNamespace(t, func(t *testing.T) {
 		at := netip.MustParseAddr
 		about := []netip.Prefix{netip.MustParsePrefix("2001:db8:7:8000::/52"), netip.MustParsePrefix("10.9.8.0/21")}
 		for i := range 62 {
-			about = append(about, hosts(netip.AddrFrom16([16]byte{0x20, 1, 0xd, 0xb8, 15: byte(100 + i)}))...)
+			about = append(about, hostPrefixes(netip.AddrFrom16([16]byte{0x20, 1, 0xd, 0xb8, 15: byte(100 + i)}))...)
 		}
 		open := func(name string, about ...netip.Prefix) *os.File {
 			ifi, err := net.InterfaceByName(name)
@@ -166,18 +169,18 @@ func TestOthersNeighboursStayOutside(t *testing.T) {
 		defer f.Close()
 		defer w.Close()
 		send := func(p ndPacket) {
-			_, err := w.Write(p.appendFrame(nil, multicastMAC(allNodes), asker))
+			_, err := w.Write(p.appendFrame(nil, multicastMAC(allNodes), askerMAC))
 			must(t, err)
 		}
 		friend, buf := at("2001:db8::1"), make([]byte, maxFrame)
 		for range 100 {
-			send(ndPacket{kind: solicitation, src: friend, dst: allNodes, target: at("2001:db8::5a"), mac: asker})
-			send(ndPacket{kind: advertisement, src: friend, dst: allNodes, target: at("2001:db8:7:9000::"), mac: asker})
+			send(ndPacket{kind: solicitation, src: friend, dst: allNodes, target: at("2001:db8::5a"), mac: askerMAC})
+			send(ndPacket{kind: advertisement, src: friend, dst: allNodes, target: at("2001:db8:7:9000::"), mac: askerMAC})
 		}
 		for _, p := range []ndPacket{
-			{kind: solicitation, src: friend, dst: allNodes, target: at("2001:db8::a1"), mac: asker},
-			{kind: advertisement, src: friend, dst: allNodes, target: at("2001:db8:7:8fff::1"), mac: asker},
-			{kind: solicitation, src: at("2001:db8::64"), dst: allNodes, target: friend, mac: asker},
+			{kind: solicitation, src: friend, dst: allNodes, target: at("2001:db8::a1"), mac: askerMAC},
+			{kind: advertisement, src: friend, dst: allNodes, target: at("2001:db8:7:8fff::1"), mac: askerMAC},
+			{kind: solicitation, src: at("2001:db8::64"), dst: allNodes, target: friend, mac: askerMAC},
 		} {
 			send(p)
 			n, err := f.Read(buf)
@@ -189,24 +192,24 @@ func TestOthersNeighboursStayOutside(t *testing.T) {
 	})
 }
 
-// signed returns a solicitation as large as a signature makes it (RFC 3971
-// section 5.1): who does not check signatures must ignore the option.
-func signed(t *testing.T, src, target netip.Addr) []byte {
+// signedSolicitation returns a solicitation with an option as large as a signature (RFC 3971
+// section 5.1). A receiver that does not check signatures must ignore the option.
+func signedSolicitation(t *testing.T, src, target netip.Addr) []byte {
 	const units, optionCGA = 24, 11
-	p := ndPacket{kind: solicitation, src: src, dst: solicitedNode(target), target: target, mac: asker}
-	frame := append(p.appendFrame(nil, multicastMAC(p.dst), asker), optionCGA, units)
+	p := ndPacket{kind: solicitation, src: src, dst: solicitedNode(target), target: target, mac: askerMAC}
+	frame := append(p.appendFrame(nil, multicastMAC(p.dst), askerMAC), optionCGA, units)
 	frame = append(frame, make([]byte, units*8-2)...)
-	binary.BigEndian.PutUint16(frame[18:], uint16(len(frame)-ndHeader))
+	binary.BigEndian.PutUint16(frame[18:], uint16(len(frame)-ndHeaderOffset))
 	frame[56], frame[57] = 0, 0
-	binary.BigEndian.PutUint16(frame[56:], icmpSum(frame))
+	binary.BigEndian.PutUint16(frame[56:], icmpChecksum(frame))
 	if _, err := parseND(frame); err != nil {
 		t.Error(err)
 	}
 	return frame
 }
 
-// nextAdvertisement returns the next neighbour advertisement of a virtual
-// address: the kernels speak of their own, too.
+// nextAdvertisement returns the next neighbour advertisement for the virtual address. It skips
+// those that the kernel sends for its own addresses.
 func nextAdvertisement(t *testing.T, w *os.File) []byte {
 	must(t, w.SetReadDeadline(time.Now().Add(5*time.Second)))
 	buf := make([]byte, 256)
@@ -219,9 +222,9 @@ func nextAdvertisement(t *testing.T, w *os.File) []byte {
 	}
 }
 
-// An IPv6 address, a network of each family, and the group: there while the LAN
-// is open, and gone after it, or after the clean stop that follows a crash.
-func TestLocalAddressesAndNetworks(t *testing.T) {
+// An IPv6 address, its multicast group and a network of each family are present while the LAN
+// is open. A clean stop removes them, even after a crash in between.
+func TestIPv6AddressesAndNetworksAreRemovedAfterCrash(t *testing.T) {
 	inNamespace(t, func(t *testing.T) {
 		show := func() string {
 			var all []string
@@ -234,8 +237,8 @@ func TestLocalAddressesAndNetworks(t *testing.T) {
 			}
 			return strings.Join(all, "\n")
 		}
-		cfg := config()
-		cfg.VIPs = append(hosts(vip, vip6), netip.MustParsePrefix("10.9.7.0/24"), netip.MustParsePrefix("2001:db8:7::/64"))
+		cfg := testConfig()
+		cfg.VIPs = append(hostPrefixes(vip, vip6), netip.MustParsePrefix("10.9.7.0/24"), netip.MustParsePrefix("2001:db8:7::/64"))
 		cfg.State = filepath.Join(t.TempDir(), "lan.json")
 		crashed, err := Open(cfg)
 		must(t, err)
@@ -265,8 +268,8 @@ func TestLocalAddressesAndNetworks(t *testing.T) {
 	})
 }
 
-// Where the operator has the network's route already, it stays.
-func TestOperatorsRoute(t *testing.T) {
+// Close leaves a network's local route if the operator had added it.
+func TestCloseLeavesOperatorsRoute(t *testing.T) {
 	inNamespace(t, func(t *testing.T) {
 		lo, err := netlink.LinkByName("lo")
 		must(t, err)
@@ -274,7 +277,7 @@ func TestOperatorsRoute(t *testing.T) {
 		mine := localRoute(lo, network)
 		mine.Protocol = unix.RTPROT_STATIC
 		must(t, netlink.RouteAdd(mine))
-		cfg := config()
+		cfg := testConfig()
 		cfg.VIPs = []netip.Prefix{network}
 		l, err := Open(cfg)
 		must(t, err)

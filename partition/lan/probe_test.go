@@ -12,15 +12,15 @@ import (
 	"github.com/vishvananda/netns"
 )
 
-// Who has an address answers, and nobody else does.
-func TestProbe(t *testing.T) {
+// Probe finds the host that has an address, and no host for an unused address.
+func TestProbeFindsHostThatUsesAddress(t *testing.T) {
 	inNamespace(t, func(t *testing.T) {
 		far, err := netns.New()
 		must(t, err)
 		defer far.Close()
 		// This thread is in the new namespace now: the neighbour's.
 		link := &netlink.Veth{LinkAttrs: netlink.NewLinkAttrs(), PeerName: "eth0"}
-		link.Name, link.HardwareAddr = "probe", net.HardwareAddr(asker[:])
+		link.Name, link.HardwareAddr = "probe", net.HardwareAddr(askerMAC[:])
 		near, err := netns.New()
 		must(t, err)
 		defer near.Close()
@@ -45,10 +45,11 @@ func TestProbe(t *testing.T) {
 			if found[other] != nil {
 				t.Errorf("%v answers for %v, which nobody has", found[other], other)
 			}
-			if found[vip].String() == net.HardwareAddr(asker[:]).String() && found[vip6].String() == found[vip].String() {
+			if found[vip].String() == net.HardwareAddr(askerMAC[:]).String() && found[vip6].String() == found[vip].String() {
 				return
 			}
-			if time.Now().After(end) { // the link comes up in its own time
+			// The link may take a while to come up.
+			if time.Now().After(end) {
 				t.Errorf("found %v", found)
 				return
 			}
@@ -56,12 +57,12 @@ func TestProbe(t *testing.T) {
 	})
 }
 
-// On a LAN where others talk much, an answer is heard all the same.
-func TestProbeOnABusyLAN(t *testing.T) {
+// Probe finds an answer among thousands of unrelated advertisements.
+func TestProbeFindsAnswerOnBusyLAN(t *testing.T) {
 	inNamespace(t, func(t *testing.T) {
 		ifi, err := net.InterfaceByName("wire")
 		must(t, err)
-		w, err := openND(ifi, hosts(vip6)...)
+		w, err := openND(ifi, hostPrefixes(vip6)...)
 		must(t, err)
 		defer w.Close()
 		answered := make(chan error)
@@ -73,18 +74,19 @@ func TestProbeOnABusyLAN(t *testing.T) {
 					return
 				}
 				for i := range 2001 {
-					a := ndPacket{kind: advertisement, src: vip6, dst: allNodes, target: vip6, mac: asker}
-					if i < 2000 { // others, before the one that is asked for
+					a := ndPacket{kind: advertisement, src: vip6, dst: allNodes, target: vip6, mac: askerMAC}
+					// Advertisements for other addresses come first.
+					if i < 2000 {
 						a.src = netip.AddrFrom16([16]byte{0x20, 1, 0xd, 0xb8, 13: 1, 14: byte(i >> 8), 15: byte(i)})
 						a.target = a.src
 					}
-					_, _ = w.Write(a.appendFrame(nil, multicastMAC(allNodes), asker))
+					_, _ = w.Write(a.appendFrame(nil, multicastMAC(allNodes), askerMAC))
 				}
 			}
 		}()
 		found, err := Probe(t.Context(), "eth0", []netip.Addr{vip6}, 4*time.Second)
 		must(t, err)
-		if found[vip6].String() != net.HardwareAddr(asker[:]).String() {
+		if found[vip6].String() != net.HardwareAddr(askerMAC[:]).String() {
 			t.Errorf("found %v, and %d others", found[vip6], len(found))
 		}
 		must(t, w.SetReadDeadline(time.Now()))

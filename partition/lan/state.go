@@ -13,30 +13,35 @@ import (
 	"saru/internal/sysctl"
 )
 
-// A state lists the changes that Close undoes. Each is written to a file first, so
+// A undoState lists the changes that Close undoes. Each is written to a file first, so
 // that a start after a crash can undo it too.
-type state struct {
-	file    string // "" for memory only
-	unnoted error  // why the file does not have all of it
+type undoState struct {
+	// file is the path of the state file. If it is empty, the state is kept only in memory.
+	file string
+	// saveErr is the error of the last attempt to write the file.
+	saveErr error
 
-	Sysctls map[string]change // below /proc/sys
-	Local   []netip.Prefix    // on lo, ours
+	// Sysctls is keyed by the path below /proc/sys.
+	Sysctls map[string]sysctlChange
+	// Local lists the addresses and networks that we added to lo.
+	Local []netip.Prefix
 }
 
-type change struct{ Old, New string }
+// A sysctlChange holds the original value of a sysctl, and the value that we wrote.
+type sysctlChange struct{ Old, New string }
 
 // openState reads the state that a crash left in file, with the original values. A
 // corrupt file does not prevent the start. It is renamed with the suffix unreadable,
 // and damaged has the reason.
-func openState(file string) (s state, damaged, err error) {
-	s = state{file: file, Sysctls: make(map[string]change)}
+func openState(file string) (s undoState, damaged, err error) {
+	s = undoState{file: file, Sysctls: make(map[string]sysctlChange)}
 	if file == "" {
 		return s, nil, nil
 	}
-	had, found, err := sysctl.Load(sysctl.UndoFile(file), parseState)
+	loaded, found, err := sysctl.Load(sysctl.UndoFile(file), parseState)
 	var corrupt *sysctl.CorruptError
 	if errors.As(err, &corrupt) {
-		damaged, err = fmt.Errorf("%s%s: %w", file, unreadable, corrupt.Err), os.Rename(file, file+unreadable)
+		damaged, err = fmt.Errorf("%s%s: %w", file, corruptSuffix, corrupt.Err), os.Rename(file, file+corruptSuffix)
 	}
 	if err != nil {
 		return s, nil, fmt.Errorf("lan: state file: %w", err)
@@ -44,15 +49,16 @@ func openState(file string) (s state, damaged, err error) {
 	if !found {
 		return s, damaged, nil
 	}
-	had.file = file
-	return had, nil, nil
+	loaded.file = file
+	return loaded, nil, nil
 }
 
-// unreadable is the suffix for a corrupt file.
-const unreadable = ".unreadable"
+// corruptSuffix is the suffix for a corrupt file.
+const corruptSuffix = ".unreadable"
 
-// parseState ignores fields that it does not know, which a later version wrote.
-func parseState(b []byte) (s state, err error) {
+// parseState decodes a state file. It ignores unknown fields, which a later version may have
+// written, and rejects sysctls that this package never changes.
+func parseState(b []byte) (s undoState, err error) {
 	if err := json.Unmarshal(b, &s); err != nil {
 		return s, err
 	}
@@ -67,27 +73,28 @@ func parseState(b []byte) (s state, err error) {
 		}
 	}
 	if s.Sysctls == nil {
-		s.Sysctls = make(map[string]change)
+		s.Sysctls = make(map[string]sysctlChange)
 	}
 	return s, nil
 }
 
-// own notes that an address is about to be ours.
-func (s *state) own(vip netip.Prefix) {
+// recordLocal records an address in the file before it is added to lo.
+func (s *undoState) recordLocal(vip netip.Prefix) {
 	if !slices.Contains(s.Local, vip) {
 		s.Local = append(s.Local, vip)
-		s.note()
+		s.save()
 	}
 }
 
-func (s *state) disown(vip netip.Prefix) {
+func (s *undoState) forgetLocal(vip netip.Prefix) {
 	s.Local = slices.DeleteFunc(s.Local, func(p netip.Prefix) bool { return p == vip })
 }
 
-// note writes the file. A failure, as on a full disk, does not stop the service.
-func (s *state) note() { s.unnoted = s.store() }
+// save writes the state file. A failure, as on a full disk, is kept in saveErr and does not
+// stop the service.
+func (s *undoState) save() { s.saveErr = s.writeFile() }
 
-func (s *state) store() error {
+func (s *undoState) writeFile() error {
 	if s.file == "" {
 		return nil
 	}
@@ -101,7 +108,7 @@ func (s *state) store() error {
 	return nil
 }
 
-func (s *state) remove() error {
+func (s *undoState) removeFile() error {
 	if s.file == "" {
 		return nil
 	}

@@ -9,36 +9,38 @@ import (
 	"saru/internal/sysctl"
 )
 
-// A setting is a sysctl and the value that it must have.
-type setting struct{ key, value string }
+// A sysctlSetting is a sysctl and the value that it must have.
+type sysctlSetting struct{ key, value string }
 
-// settings returns the sysctls for an interface with virtual IPv4 addresses. The
-// kernel must neither answer ARP for them nor use them in its own requests
-// (Documentation/networking/ip-sysctl.rst; the larger of "all" and the interface's
-// value counts). noRedirects also turns off ICMP redirects.
-func settings(device string, noRedirects bool) (all []setting) {
+// ipv4Sysctls returns the sysctls for an interface with virtual IPv4 addresses. The kernel
+// must neither answer ARP requests for these addresses nor use them in its own requests
+// (Documentation/networking/ip-sysctl.rst). Both "all" and the interface are set, since the
+// larger value counts. noRedirects also turns off ICMP redirects.
+func ipv4Sysctls(device string, noRedirects bool) (all []sysctlSetting) {
 	for _, where := range []string{"all", device} {
-		all = append(all, setting{conf(where, "arp_ignore"), "1"}, setting{conf(where, "arp_announce"), "2"})
+		all = append(all, sysctlSetting{ipv4ConfKey(where, "arp_ignore"), "1"}, sysctlSetting{ipv4ConfKey(where, "arp_announce"), "2"})
 		if noRedirects {
-			all = append(all, setting{conf(where, "send_redirects"), "0"})
+			all = append(all, sysctlSetting{ipv4ConfKey(where, "send_redirects"), "0"})
 		}
 	}
 	return all
 }
 
-func conf(where, name string) string { return "net/ipv4/conf/" + where + "/" + name }
+func ipv4ConfKey(where, name string) string { return "net/ipv4/conf/" + where + "/" + name }
 
 // The values of rp_filter (RFC 3704).
 const (
-	strictReverse = 1 // the route to the source must use the incoming interface
-	looseReverse  = 2 // there must be some route to the source
+	// In strict mode the route to the source must use the incoming interface.
+	rpFilterStrict = 1
+	// In loose mode any route to the source suffices.
+	rpFilterLoose = 2
 )
 
-// strict reports whether an interface has a strict reverse path filter.
-func strict(device string) (bool, error) {
+// hasStrictRPFilter reports whether an interface has a strict reverse path filter.
+func hasStrictRPFilter(device string) (bool, error) {
 	effective := 0
 	for _, where := range []string{device, "all"} {
-		text, err := sysctl.Read(conf(where, "rp_filter"))
+		text, err := sysctl.Read(ipv4ConfKey(where, "rp_filter"))
 		if errors.Is(err, fs.ErrNotExist) {
 			return false, nil // the interface is gone for now
 		}
@@ -48,33 +50,33 @@ func strict(device string) (bool, error) {
 		}
 		effective = max(effective, n)
 	}
-	return effective == strictReverse, nil
+	return effective == rpFilterStrict, nil
 }
 
-// loosen makes an interface's strict reverse path filter loose, since a director's
+// loosenRPFilter makes an interface's strict reverse path filter loose, since a director's
 // routes may be asymmetric. A disabled filter stays disabled.
-func (s *state) loosen(device string) error {
-	if is, err := strict(device); err != nil || !is {
+func (s *undoState) loosenRPFilter(device string) error {
+	if is, err := hasStrictRPFilter(device); err != nil || !is {
 		return err
 	}
-	return s.set(conf(device, "rp_filter"), strconv.Itoa(looseReverse))
+	return s.setSysctl(ipv4ConfKey(device, "rp_filter"), strconv.Itoa(rpFilterLoose))
 }
 
-// LogsMartians reports whether the kernel logs each packet to an interface whose
-// source is an address of this host (log_martians; the larger of all and the
-// interface's counts).
+// LogsMartians reports whether the kernel logs every packet that arrives on an interface with
+// one of this host's addresses as its source. It does so if log_martians is set for "all" or
+// for the interface.
 func LogsMartians(device string) bool {
 	for _, where := range []string{"all", device} {
-		if v, err := sysctl.Read(conf(where, "log_martians")); err == nil && v != "0" {
+		if v, err := sysctl.Read(ipv4ConfKey(where, "log_martians")); err == nil && v != "0" {
 			return true
 		}
 	}
 	return false
 }
 
-// set records a sysctl's old value in the file, and then writes value. A sysctl that
+// setSysctl records a sysctl's old value in the file, and then writes value. A sysctl that
 // already has the value is the operator's, and is never restored.
-func (s *state) set(key, value string) error {
+func (s *undoState) setSysctl(key, value string) error {
 	old, err := sysctl.Read(key)
 	if err != nil {
 		return fmt.Errorf("lan: sysctl: %w", err)
@@ -83,18 +85,18 @@ func (s *state) set(key, value string) error {
 		return nil
 	}
 	if _, known := s.Sysctls[key]; !known {
-		s.Sysctls[key] = change{old, value}
-		s.note()
+		s.Sysctls[key] = sysctlChange{old, value}
+		s.save()
 	}
 	if err := sysctl.Write(key, value); err != nil {
-		return fmt.Errorf("lan: sysctl %s is %s and must be %s: %w", dotted(key), old, value, err)
+		return fmt.Errorf("lan: sysctl %s is %s and must be %s: %w", dottedKey(key), old, value, err)
 	}
 	return nil
 }
 
 // restoreSysctls restores the sysctls that are no longer needed, and returns them. It
 // skips those that another program has changed since, or whose interface is gone.
-func (s *state) restoreSysctls(needed func(key string) bool) (restored []string, err error) {
+func (s *undoState) restoreSysctls(needed func(key string) bool) (restored []string, err error) {
 	var errs []error
 	for key, c := range s.Sysctls {
 		if needed(key) {
@@ -109,7 +111,7 @@ func (s *state) restoreSysctls(needed func(key string) bool) (restored []string,
 			continue
 		}
 		delete(s.Sysctls, key)
-		restored = append(restored, dotted(key))
+		restored = append(restored, dottedKey(key))
 	}
 	return restored, errors.Join(errs...)
 }

@@ -9,17 +9,17 @@ import (
 	"saru/internal/sysctl"
 )
 
-// A strict reverse path filter is loose while the LAN is open, also when the
-// host makes it strict again; one that is off, or loose, is not touched.
-func TestReversePathFilter(t *testing.T) {
+// A strict reverse path filter is loose while the LAN is open, even if another program makes
+// it strict again. A disabled or loose filter is not touched.
+func TestStrictRPFilterIsLooseWhileOpen(t *testing.T) {
 	inNamespace(t, func(t *testing.T) {
 		for _, c := range []struct{ all, in, open string }{
 			{"0", "1", "2"}, {"1", "0", "2"}, {"1", "1", "2"}, {"0", "0", "0"}, {"2", "1", "1"}, {"1", "2", "2"},
 		} {
-			all, in := conf("all", "rp_filter"), conf("eth0", "rp_filter")
+			all, in := ipv4ConfKey("all", "rp_filter"), ipv4ConfKey("eth0", "rp_filter")
 			must(t, sysctl.Write(all, c.all))
 			must(t, sysctl.Write(in, c.in))
-			cfg := config()
+			cfg := testConfig()
 			cfg.State = filepath.Join(t.TempDir(), "lan.json")
 			l, err := Open(cfg)
 			must(t, err)
@@ -45,11 +45,11 @@ func TestReversePathFilter(t *testing.T) {
 	})
 }
 
-// Where real servers and clients are on one LAN nobody is told of a shorter way
-// past the director.
-func TestNoRedirects(t *testing.T) {
+// If real servers and clients are on one LAN, the director must not redirect either to the
+// other.
+func TestNoRedirectsDisablesSendRedirects(t *testing.T) {
 	inNamespace(t, func(t *testing.T) {
-		keys := []string{conf("all", "send_redirects"), conf("eth0", "send_redirects")}
+		keys := []string{ipv4ConfKey("all", "send_redirects"), ipv4ConfKey("eth0", "send_redirects")}
 		for _, key := range keys {
 			must(t, sysctl.Write(key, "1"))
 		}
@@ -61,7 +61,7 @@ func TestNoRedirects(t *testing.T) {
 				}
 			}
 		}
-		cfg := config()
+		cfg := testConfig()
 		for _, cfg.NoRedirects = range []bool{false, true} {
 			l, err := Open(cfg)
 			must(t, err)
@@ -72,15 +72,15 @@ func TestNoRedirects(t *testing.T) {
 	})
 }
 
-// The larger of two values counts, as with most of an interface's.
-func TestLogsMartians(t *testing.T) {
+// log_martians is on if it is set for "all" or for the interface.
+func TestLogsMartiansReadsAllAndInterface(t *testing.T) {
 	inNamespace(t, func(t *testing.T) {
 		for _, c := range []struct {
 			all, in string
 			want    bool
 		}{{"0", "0", false}, {"1", "0", true}, {"0", "1", true}} {
-			must(t, sysctl.Write(conf("all", "log_martians"), c.all))
-			must(t, sysctl.Write(conf("eth0", "log_martians"), c.in))
+			must(t, sysctl.Write(ipv4ConfKey("all", "log_martians"), c.all))
+			must(t, sysctl.Write(ipv4ConfKey("eth0", "log_martians"), c.in))
 			if got := LogsMartians("eth0"); got != c.want {
 				t.Errorf("all %s, eth0 %s: %v", c.all, c.in, got)
 			}

@@ -5,19 +5,23 @@ import (
 	"errors"
 	"net"
 	"net/netip"
+	"os/exec"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"saru/test/need"
 )
 
-// tagged returns a frame with the tag of a VLAN (IEEE 802.1Q).
-func tagged(frame []byte, vlan byte) []byte { return slices.Insert(frame, 12, 0x81, 0, 0, vlan) }
+// withVLANTag returns a frame with an IEEE 802.1Q tag.
+func withVLANTag(frame []byte, vlan byte) []byte { return slices.Insert(frame, 12, 0x81, 0, 0, vlan) }
 
-// Somebody in another VLAN on the same cable asks for a virtual address, and has
-// it: that is another LAN. A tag with a priority alone changes nothing.
-func TestOtherVLAN(t *testing.T) {
+// Requests and claims for a virtual address from another VLAN on the same cable are ignored. A
+// tag that carries only a priority does not make a frame foreign.
+func TestFramesOfOtherVLANAreIgnored(t *testing.T) {
 	for what, device := range map[string]bool{"without an interface": false, "with one": true} {
 		t.Run(what, func(t *testing.T) {
 			inNamespace(t, func(t *testing.T) { testOtherVLAN(t, device) })
@@ -38,8 +42,8 @@ func testOtherVLAN(t *testing.T, device bool) {
 			must(t, errors.Join(err, netlink.LinkSetUp(v)))
 		}
 	}
-	cfg := config()
-	cfg.VIPs = hosts(vip, vip6)
+	cfg := testConfig()
+	cfg.VIPs = hostPrefixes(vip, vip6)
 	cfg.Answer = func(netip.Addr) bool { return true }
 	l, err := Open(cfg)
 	must(t, err)
@@ -56,17 +60,17 @@ func testOtherVLAN(t *testing.T, device bool) {
 	<-l.Ready()
 
 	friend := netip.MustParseAddr("10.9.0.1")
-	ask := arpPacket{op: opRequest, senderMAC: asker, sender: friend, target: vip}
-	claim := arpPacket{op: opRequest, senderMAC: asker, sender: vip, target: vip}
-	solicit := ndPacket{kind: solicitation, src: asker6, dst: solicitedNode(vip6), target: vip6, mac: asker}
-	advertise := ndPacket{kind: advertisement, flags: flagOverride, src: vip6, dst: allNodes, target: vip6, mac: asker}
+	ask := arpPacket{op: opRequest, senderMAC: askerMAC, sender: friend, target: vip}
+	claim := arpPacket{op: opRequest, senderMAC: askerMAC, sender: vip, target: vip}
+	solicit := ndPacket{kind: solicitation, src: asker6, dst: solicitedNode(vip6), target: vip6, mac: askerMAC}
+	advertise := ndPacket{kind: advertisement, flags: flagOverride, src: vip6, dst: allNodes, target: vip6, mac: askerMAC}
 	for _, frame := range [][]byte{
-		tagged(ask.appendFrame(nil, broadcast, asker), other),
-		tagged(claim.appendFrame(nil, broadcast, asker), other),
-		tagged(solicit.appendFrame(nil, multicastMAC(solicit.dst), asker), other),
-		tagged(advertise.appendFrame(nil, multicastMAC(allNodes), asker), other),
-		tagged(solicit.appendFrame(nil, multicastMAC(solicit.dst), asker), 0),
-		tagged(ask.appendFrame(nil, broadcast, asker), 0),
+		withVLANTag(ask.appendFrame(nil, broadcast, askerMAC), other),
+		withVLANTag(claim.appendFrame(nil, broadcast, askerMAC), other),
+		withVLANTag(solicit.appendFrame(nil, multicastMAC(solicit.dst), askerMAC), other),
+		withVLANTag(advertise.appendFrame(nil, multicastMAC(allNodes), askerMAC), other),
+		withVLANTag(solicit.appendFrame(nil, multicastMAC(solicit.dst), askerMAC), 0),
+		withVLANTag(ask.appendFrame(nil, broadcast, askerMAC), 0),
 	} {
 		_, err := w.Write(frame)
 		must(t, err)
@@ -81,4 +85,40 @@ func testOtherVLAN(t *testing.T, device bool) {
 		t.Errorf("%+v", got)
 	}
 	must(t, l.Close())
+}
+
+// With reorder_hdr off a VLAN interface leaves its tag in each frame. Neither the packet
+// sockets nor the BPF program find their headers then.
+func TestVLANThatKeepsItsTagIsRefused(t *testing.T) {
+	need.Long(t)
+	need.Guest(t, need.Plain) // Not every machine's kernel has VLAN interfaces.
+	inNamespace(t, func(t *testing.T) {
+		run := func(script string) {
+			if out, err := exec.Command("sh", "-ec", script).CombinedOutput(); err != nil {
+				t.Errorf("%s: %v: %s", script, err, out)
+			}
+		}
+		run("ip link add outer up link eth0 type vlan id 7; ip link add inner up link outer type vlan id 8")
+		ifi, err := net.InterfaceByName("inner")
+		must(t, err)
+		cfg := testConfig()
+		cfg.Interface = ifi.Name
+		l, err := Open(cfg)
+		must(t, err)
+		defer l.Close()
+		if why, err := WhyUnusable(ifi, true); why != "" || err != nil {
+			t.Errorf("an ordinary VLAN %s, %v", why, err)
+		}
+		for _, name := range []string{"inner", "outer"} {
+			run("ip link set " + name + " type vlan reorder_hdr off")
+			cure := "ip link set " + name + " type vlan reorder_hdr on"
+			if why, err := WhyUnusable(ifi, false); !strings.Contains(why, cure) || err != nil {
+				t.Errorf("%s keeps its tag, and the reason is %q, %v", name, why, err)
+			}
+			if is, err := l.Link(); !strings.Contains(is, "reorder_hdr") || err != nil {
+				t.Errorf("%s keeps its tag, and the link is %q, %v", name, is, err)
+			}
+			run(cure)
+		}
+	})
 }

@@ -11,16 +11,16 @@ import (
 	"saru/internal/desired"
 )
 
-// Others change what the LAN has put into the kernel. All of it is put back, and what
-// cannot be is named.
-func TestKeepsSettings(t *testing.T) {
+// When other programs undo the LAN's addresses or sysctls, Reconcile repairs them, and reports
+// those that it cannot repair.
+func TestReconcileRepairsAddressesAndSysctls(t *testing.T) {
 	inNamespace(t, func(t *testing.T) {
-		cfg := config()
+		cfg := testConfig()
 		cfg.VIPs = append(cfg.VIPs, netip.MustParsePrefix("10.9.7.0/24"), netip.MustParsePrefix("2001:db8:9::100/128"), netip.MustParsePrefix("2001:db8:7::/64"))
-		before := values(t)
+		before := readARPSysctls(t)
 		l, err := Open(cfg)
 		must(t, err)
-		all := onLo(t)
+		all := vipsOnLo(t)
 		run := func(command string) {
 			t.Helper()
 			if out, err := exec.Command("sh", "-c", command).CombinedOutput(); err != nil {
@@ -43,8 +43,8 @@ func TestKeepsSettings(t *testing.T) {
 			if len(look.Broken) > 0 || (c.named == "") != (len(look.Restored) == 0) || !strings.Contains(strings.Join(look.Restored, "; "), c.named) {
 				t.Errorf("%s: %+v, want %q restored", c.done, look, c.named)
 			}
-			if now := onLo(t); !slices.Equal(now, all) || values(t) != [4]string{"1", "2", "1", "2"} {
-				t.Errorf("%s: on lo %v, want %v; sysctls %v", c.done, now, all, values(t))
+			if now := vipsOnLo(t); !slices.Equal(now, all) || readARPSysctls(t) != [4]string{"1", "2", "1", "2"} {
+				t.Errorf("%s: on lo %v, want %v; sysctls %v", c.done, now, all, readARPSysctls(t))
 			}
 		}
 
@@ -65,8 +65,8 @@ func TestKeepsSettings(t *testing.T) {
 		}
 		must(t, os.WriteFile("/proc/sys/net/ipv6/conf/lo/disable_ipv6", []byte("0"), 0))
 		must(t, l.Close())
-		if got := values(t); got != before || len(onLo(t)) > 0 {
-			t.Errorf("after the end: sysctls %v, before %v; on lo %v", got, before, onLo(t))
+		if got := readARPSysctls(t); got != before || len(vipsOnLo(t)) > 0 {
+			t.Errorf("after the end: sysctls %v, before %v; on lo %v", got, before, vipsOnLo(t))
 		}
 	})
 }

@@ -14,12 +14,12 @@ import (
 	"saru/test/need"
 )
 
-// Beside a host that asks ten times as often as all hosts may, others are answered.
-// They ask up to three times, as Linux does (ucast_solicit in arp(7)).
-func TestOneHostKeepsNobodyFromAnAnswer(t *testing.T) {
+// While one host sends requests at ten times the total limit, other hosts still get answers.
+// They try up to three times, as Linux does (ucast_solicit in arp(7)).
+func TestFloodingHostDoesNotStarveOthers(t *testing.T) {
 	need.Kernel(t, need.CountedClock) // In real time an emulated guest cannot answer at this rate.
 	inNamespace(t, func(t *testing.T) {
-		cfg := config()
+		cfg := testConfig()
 		cfg.Answer = func(netip.Addr) bool { return true }
 		l, err := Open(cfg)
 		must(t, err)
@@ -31,12 +31,12 @@ func TestOneHostKeepsNobodyFromAnAnswer(t *testing.T) {
 		w, flood := openWire(t), openWire(t)
 		defer w.Close()
 		defer flood.Close()
-		question := arpPacket{op: opRequest, senderMAC: asker, sender: netip.MustParseAddr("10.9.0.66"), target: vip}
-		frame := question.appendFrame(nil, broadcast, asker)
+		question := arpPacket{op: opRequest, senderMAC: askerMAC, sender: netip.MustParseAddr("10.9.0.66"), target: vip}
+		frame := question.appendFrame(nil, broadcast, askerMAC)
 		var flooding sync.WaitGroup
 		flooding.Go(func() {
 			for start, sent := time.Now(), 0; task.Pause(ctx, time.Millisecond); {
-				// A slow machine never gets there, and must end all the same.
+				// A slow machine never catches up, so the loop must also end with ctx.
 				for due := int(10 * messagesPerSecond * time.Since(start).Seconds()); sent < due && ctx.Err() == nil; sent++ {
 					_, _ = flood.Write(frame)
 				}
@@ -79,18 +79,18 @@ func TestOneHostKeepsNobodyFromAnAnswer(t *testing.T) {
 	})
 }
 
-// An interface that is deleted while questions wait ends nothing: the daemon finds that
-// out by itself, and waits for the next one.
-func TestDeletedWhileQuestionsWait(t *testing.T) {
+// Run survives the deletion of its interface while requests are queued. The daemon detects the
+// deletion by other means, and waits for a new interface.
+func TestRunSurvivesInterfaceDeletion(t *testing.T) {
 	inNamespace(t, func(t *testing.T) {
-		cfg := config()
+		cfg := testConfig()
 		cfg.Kept, cfg.Answer = true, func(netip.Addr) bool { return true }
 		l, err := Open(cfg)
 		must(t, err)
 		w := openWire(t)
 		defer w.Close()
 		for range 10 {
-			w.send(t, arpPacket{op: opRequest, senderMAC: asker, sender: netip.MustParseAddr("10.9.0.66"), target: vip})
+			w.send(t, arpPacket{op: opRequest, senderMAC: askerMAC, sender: netip.MustParseAddr("10.9.0.66"), target: vip})
 		}
 		eth0, err := netlink.LinkByName("eth0")
 		must(t, err)
@@ -108,12 +108,12 @@ func TestDeletedWhileQuestionsWait(t *testing.T) {
 	})
 }
 
-// After a failure of a switch all hosts of the LAN ask at once. All are answered.
-func TestManyHostsAskAtOnce(t *testing.T) {
+// After a switch failure all hosts on the LAN send requests at once. All must be answered.
+func TestBurstFromManyHostsIsFullyAnswered(t *testing.T) {
 	need.Kernel(t, need.CountedClock) // In real time an emulated guest cannot answer at this rate.
 	inNamespace(t, func(t *testing.T) {
-		cfg := config()
-		cfg.VIPs = hosts(vip, vip6)
+		cfg := testConfig()
+		cfg.VIPs = hostPrefixes(vip, vip6)
 		cfg.Kept, cfg.Answer = true, func(netip.Addr) bool { return true }
 		l, err := Open(cfg)
 		must(t, err)
@@ -124,7 +124,7 @@ func TestManyHostsAskAtOnce(t *testing.T) {
 		w6, err := openND(ifi)
 		must(t, err)
 		defer w6.Close()
-		for i := range messagesAtOnce {
+		for i := range messageBurst {
 			mac := [6]byte{2, 0, 0, 1, byte(i >> 8), byte(i)}
 			q := arpPacket{op: opRequest, senderMAC: mac, sender: netip.AddrFrom4([4]byte{10, 9, byte(1 + i>>8), byte(i)}), target: vip}
 			_, err := w.Write(q.appendFrame(nil, broadcast, mac))
@@ -137,11 +137,11 @@ func TestManyHostsAskAtOnce(t *testing.T) {
 		done := make(chan error, 1)
 		go func() { done <- l.Run(ctx) }()
 		start := time.Now()
-		for l.Stats().Answers < 2*messagesAtOnce && time.Since(start) < 5*time.Second {
+		for l.Stats().Answers < 2*messageBurst && time.Since(start) < 5*time.Second {
 			time.Sleep(time.Millisecond)
 		}
-		if got := l.Stats(); got.Answers != 2*messagesAtOnce {
-			t.Errorf("%d of %d hosts were answered", got.Answers, 2*messagesAtOnce)
+		if got := l.Stats(); got.Answers != 2*messageBurst {
+			t.Errorf("%d of %d hosts were answered", got.Answers, 2*messageBurst)
 		}
 		cancel()
 		must(t, <-done)

@@ -1,0 +1,185 @@
+package lan
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"saru/internal/limit"
+)
+
+// serve answers the requests on one socket until ctx ends.
+func (l *LAN) serve(ctx context.Context, socket *os.File, limiter *senderLimiter, answer func(frame []byte) error) error {
+	stop := context.AfterFunc(ctx, func() { socket.SetReadDeadline(time.Unix(1, 0)) })
+	defer stop()
+	buf := make([]byte, maxFrame)
+	for ctx.Err() == nil {
+		n, err := socket.Read(buf)
+		switch {
+		case ctx.Err() != nil:
+			return nil
+		case errors.Is(err, unix.ENETDOWN):
+			continue // reported once when the link goes down; the socket stays usable
+		case err != nil:
+			return fmt.Errorf("lan: read from %s: %w", l.cfg.Interface, err)
+		}
+		if !limiter.allow(ctx, buf[:n]) {
+			continue
+		}
+		if err := answer(buf[:n]); err != nil && !isTemporarySendError(err) {
+			return err
+		}
+	}
+	return nil
+}
+
+// isTemporarySendError reports whether a failed send merely lost one frame. A missing
+// interface counts as temporary, because the caller that watches Link handles it.
+func isTemporarySendError(err error) bool {
+	var gone netlink.LinkNotFoundError
+	return limit.IsExhausted(err) || errors.As(err, &gone) || slices.ContainsFunc([]error{unix.ENETDOWN, unix.EAGAIN, unix.ENXIO, unix.ENODEV},
+		func(e error) bool { return errors.Is(err, e) })
+}
+
+func (l *LAN) isVIP(a netip.Addr) bool {
+	for _, v := range l.cfg.VIPs {
+		if v.Contains(a) {
+			return true
+		}
+	}
+	return false
+}
+
+// advertisedMAC returns the MAC that hosts should send to.
+func (l *LAN) advertisedMAC() [6]byte {
+	if len(l.cfg.Flooded) == 6 && l.cfg.Floods() {
+		return [6]byte(l.cfg.Flooded)
+	}
+	return l.mac
+}
+
+// isOurMAC reports whether advertisedMAC can ever return mac.
+func (l *LAN) isOurMAC(mac [6]byte) bool { return mac == l.mac || slices.Equal(mac[:], l.cfg.Flooded) }
+
+// reportConflict counts and reports another host's claim to a virtual address.
+func (l *LAN) reportConflict(addr netip.Addr, mac [6]byte) {
+	l.conflicts.Add(1)
+	if l.cfg.Claimed != nil {
+		l.cfg.Claimed(addr, mac[:])
+	}
+}
+
+// shouldAnswer counts a request for a virtual address, and reports whether this director
+// answers it.
+func (l *LAN) shouldAnswer(sender netip.Addr) bool {
+	l.requests.Add(1)
+	return l.cfg.Answer != nil && l.cfg.Answer(sender)
+}
+
+func (l *LAN) answerARP(frame []byte) error {
+	p, err := parseARP(frame)
+	if err != nil {
+		l.malformed.Add(1)
+		return nil
+	}
+	if l.isVIP(p.sender) && !l.isOurMAC(p.senderMAC) {
+		l.reportConflict(p.sender, p.senderMAC)
+		return nil
+	}
+	if p.op != opRequest || p.sender == p.target || !l.isVIP(p.target) || !isUnicast(p.senderMAC) || !l.shouldAnswer(p.sender) {
+		return nil
+	}
+	reply := arpPacket{op: opReply, senderMAC: l.advertisedMAC(), sender: p.target, targetMAC: p.senderMAC, target: p.sender}
+	if err := l.send(l.arp, reply.appendFrame, p.senderMAC); err != nil {
+		return err
+	}
+	l.answers.Add(1)
+	return nil
+}
+
+// answerND answers a neighbour solicitation (RFC 4861 section 7.2.4).
+func (l *LAN) answerND(frame []byte) error {
+	p, err := parseND(frame)
+	if err != nil {
+		l.malformed.Add(1)
+		return nil
+	}
+	claims := p.kind == advertisement && l.isVIP(p.target) || p.kind == solicitation && l.isVIP(p.src)
+	if claims && !l.isOurMAC(p.mac) {
+		claimed := p.target
+		if p.kind == solicitation {
+			claimed = p.src
+		}
+		l.reportConflict(claimed, p.mac)
+		return nil
+	}
+	if p.kind != solicitation || !l.isVIP(p.target) || p.src == p.target || !l.shouldAnswer(p.src) {
+		return nil
+	}
+	reply := ndPacket{kind: advertisement, flags: flagSolicited | l.ndFlags(), src: p.target, dst: p.src, target: p.target, mac: l.advertisedMAC()}
+	to := p.mac
+	switch {
+	case p.src == unspecified: // duplicate address detection (RFC 4862 section 5.4.3)
+		reply.flags, reply.dst, to = l.ndFlags(), allNodes, multicastMAC(allNodes)
+	case !isUnicast(to):
+		to = [6]byte(frame[6:])
+	}
+	if !isUnicast(to) && reply.dst != allNodes {
+		l.malformed.Add(1)
+		return nil
+	}
+	if err := l.send(l.nd, reply.appendFrame, to); err != nil {
+		return err
+	}
+	l.answers.Add(1)
+	return nil
+}
+
+// ndFlags returns the flags that all advertisements carry.
+func (l *LAN) ndFlags() byte {
+	if l.cfg.Router {
+		return flagRouter | flagOverride
+	}
+	return flagOverride
+}
+
+// sourceMAC returns the Ethernet source for outgoing frames. That is the interface's current
+// MAC, and must never be the shared MAC.
+func (l *LAN) sourceMAC() (own [6]byte, err error) {
+	link, err := l.handle.LinkByIndex(l.ifindex)
+	if err != nil {
+		return own, fmt.Errorf("lan: interface %s: %w", l.cfg.Interface, err)
+	}
+	mac := link.Attrs().HardwareAddr
+	if len(mac) != 6 || [6]byte(mac) == l.mac && !l.cfg.Own {
+		return own, fmt.Errorf("lan: interface %s has the address %v: nothing may be sent from the shared MAC", l.cfg.Interface, mac)
+	}
+	return [6]byte(mac), nil
+}
+
+// send sends a frame from the interface's own MAC.
+func (l *LAN) send(socket *os.File, appendFrame func(b []byte, dst, src [6]byte) []byte, dst [6]byte) error {
+	own, err := l.sourceMAC()
+	if err != nil {
+		return err
+	}
+	var buf [ndLen]byte
+	return l.writeFrame(socket, appendFrame(buf[:0], dst, own))
+}
+
+func (l *LAN) writeFrame(socket *os.File, frame []byte) error {
+	if l.cfg.Speaks != nil && !l.cfg.Speaks() {
+		return nil
+	}
+	if _, err := socket.Write(frame); err != nil {
+		return fmt.Errorf("lan: send on %s: %w", l.cfg.Interface, err)
+	}
+	return nil
+}

@@ -1,0 +1,69 @@
+package lan
+
+import (
+	"context"
+	"net/netip"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"saru/internal/limit"
+)
+
+// Any host can send requests, and an answer costs some 40 µs in the real-time class.
+// So ARP and neighbour discovery are each rate-limited, in total and per host: one
+// host's flood must not starve the others. Refused messages are still read, to find
+// the other hosts' messages among them. The kernel drops messages that overflow the
+// socket.
+const (
+	messagesPerSecond = 2500
+	messageBurst      = 1000
+	// The limit for one host is generous, since a router asks for many addresses at once.
+	messagesPerHostPerSecond = 250
+	// Reading and refusing a message costs about 2 µs.
+	refusedPerSecond = 50000
+)
+
+// growReceiveBuffer makes room for a burst in a socket's buffer. The kernel charges 1 to 2 KiB
+// for each message, so the default buffer holds about 250.
+func growReceiveBuffer(fd int) error {
+	// The kernel doubles this value.
+	return unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, messageBurst<<10)
+}
+
+// A senderLimiter rate-limits one kind of message, for each sender and in total.
+type senderLimiter struct {
+	perSender      limit.SenderLimiter
+	total, refused limit.RateLimiter
+}
+
+func newSenderLimiter() *senderLimiter {
+	return &senderLimiter{
+		perSender: limit.SenderLimiter{Interval: time.Second / messagesPerHostPerSecond, Burst: messageBurst},
+		total:     limit.RateLimiter{Interval: time.Second / messagesPerSecond, Burst: messageBurst},
+		refused:   limit.RateLimiter{Interval: time.Second / refusedPerSecond, Burst: messageBurst},
+	}
+}
+
+// allow waits until the rate limit permits the next message, and reports whether to answer
+// this frame.
+func (c *senderLimiter) allow(ctx context.Context, frame []byte) bool {
+	if c.perSender.Allow(senderKey(frame), time.Now()) {
+		return c.total.Wait(ctx)
+	}
+	c.refused.Wait(ctx)
+	return false
+}
+
+// delayedCount returns how many messages had to wait or were refused.
+func (c *senderLimiter) delayedCount() uint64 { return c.total.Delayed() + c.perSender.Refused() }
+
+// senderKey returns a frame's source MAC, encoded as an IP address because limit.SenderLimiter
+// uses those as keys.
+func senderKey(frame []byte) netip.Addr {
+	var a [16]byte
+	if len(frame) >= 12 {
+		copy(a[:], frame[6:12])
+	}
+	return netip.AddrFrom16(a)
+}

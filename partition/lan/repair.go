@@ -1,0 +1,134 @@
+package lan
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/netip"
+	"runtime"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"saru/internal/desired"
+	"saru/internal/limit"
+	"saru/internal/sysctl"
+)
+
+// This file makes a LAN a desired.Object, whose state is its addresses, sysctls and
+// memberships. An address counts as present if the kernel routes it to this host.
+
+// The wanted states of an address and of a reverse path filter.
+const (
+	stateOnLo      = "on lo"
+	stateNotStrict = "loose, or off"
+)
+
+// A new IPv6 address becomes usable some milliseconds later, after a kernel worker has
+// run (addrconf_dad_work in net/ipv6/addrconf.c).
+const (
+	addrReadyInterval = 5 * time.Millisecond
+	addrReadyAttempts = 20
+)
+
+// Wanted implements desired.Object.
+func (l *LAN) Wanted() desired.State {
+	want := l.wantedMemberships()
+	for _, s := range l.requiredSysctls() {
+		want[dottedKey(s.key)] = s.value
+	}
+	if l.hasIPv4() {
+		want[dottedKey(ipv4ConfKey(l.cfg.Interface, "rp_filter"))] = stateNotStrict
+	}
+	for _, v := range l.cfg.VIPs {
+		want[vipName(v)] = stateOnLo
+	}
+	return want
+}
+
+// Found implements desired.Object. The sysctls of a missing interface count as correct.
+func (l *LAN) Found() (desired.State, error) {
+	var found desired.State
+	err := l.inOwnNamespace(func() (err error) {
+		if found, err = l.foundMemberships(); err != nil {
+			return err
+		}
+		for _, s := range l.requiredSysctls() {
+			is, err := sysctl.Read(s.key)
+			if errors.Is(err, fs.ErrNotExist) {
+				is, err = s.value, nil
+			}
+			if err != nil {
+				return fmt.Errorf("sysctl: %w", err)
+			}
+			found[dottedKey(s.key)] = is
+		}
+		is, err := hasStrictRPFilter(l.cfg.Interface)
+		found[dottedKey(ipv4ConfKey(l.cfg.Interface, "rp_filter"))] = map[bool]string{true: "strict", false: stateNotStrict}[is]
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	for _, v := range l.cfg.VIPs {
+		routes, err := l.handle.RouteGet(v.Addr().AsSlice())
+		if limit.IsExhausted(err) {
+			return nil, fmt.Errorf("ask for %v: %w", v, err)
+		}
+		if err == nil && len(routes) > 0 && routes[0].Type == unix.RTN_LOCAL {
+			found[vipName(v)] = stateOnLo
+		}
+	}
+	return found, nil
+}
+
+// Restore implements desired.Object.
+func (l *LAN) Restore() error {
+	l.restored.Add(1)
+	if err := l.inOwnNamespace(func() error { return errors.Join(l.changes.reapply(l), l.rejoin()) }); err != nil {
+		return err
+	}
+	for range addrReadyAttempts {
+		if found, err := l.Found(); err != nil || len(desired.Differences(l.Wanted(), found)) == 0 {
+			return err
+		}
+		time.Sleep(addrReadyInterval)
+	}
+	return nil
+}
+
+// inOwnNamespace calls f on a locked thread, and fails if that thread is not in the network
+// namespace of Open. Sysctls belong to the thread's namespace.
+func (l *LAN) inOwnNamespace(f func() error) error {
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	here, err := sysctl.Namespace()
+	if err != nil {
+		return err
+	}
+	if here != l.netns {
+		return fmt.Errorf("this thread is in the network namespace %s, not in %s", here, l.netns)
+	}
+	return f()
+}
+
+// reconciler returns the task that repairs the LAN's kernel state unless Config.Kept is set.
+func (l *LAN) reconciler() *desired.Reconciler {
+	return desired.NewReconciler(func(_ desired.Object, f desired.Outcome) {
+		for _, what := range append(f.Restored, f.Broken...) {
+			if l.cfg.Changed != nil {
+				l.cfg.Changed(what)
+			}
+		}
+	}, l)
+}
+
+func vipName(v netip.Prefix) string {
+	if v.IsSingleIP() {
+		return v.Addr().String()
+	}
+	return v.String()
+}
+
+func dottedKey(key string) string { return strings.ReplaceAll(key, "/", ".") }
