@@ -10,7 +10,7 @@ import (
 )
 
 // countForPeer counts in this director's kernel, for a peer that waits for a drain to end.
-func (d *daemon) countForPeer(ctx context.Context, s health.Selector) (n cluster.Count) {
+func (d *daemon) countForPeer(ctx context.Context, s health.Selector) (n cluster.ConnCount) {
 	if !task.Await(ctx, d.keeper.Ready()) {
 		return n
 	}

@@ -87,7 +87,7 @@ func Run(ctx context.Context, log *slog.Logger, o Options) error {
 	})
 	d.node, err = cluster.Open(ctx, cluster.Options{
 		Log: log, Settings: conf.Cluster, Version: o.Version, Checker: d.scheduler,
-		Orders: d.state.get().Orders, Words: d.state.get().Words, Count: d.countForPeer,
+		Orders: d.state.get().Orders, AgentFlags: d.state.get().Words, CountConns: d.countForPeer,
 	})
 	if err != nil {
 		return err

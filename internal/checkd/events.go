@@ -45,7 +45,7 @@ func (e *events) verdict(v cluster.Event) {
 	}
 	level, event := slog.LevelInfo, eventlog.Event{
 		Time: v.At, Kind: kindCheck, Is: v.Status.String(), Why: v.Cause,
-		Text: fmt.Sprintf("%s is %v by check %s", host(v.Probe.Target), v.Status, v.Probe.Check.Name),
+		Text: fmt.Sprintf("%s is %v by check %s", host(v.TargetCheck.Target), v.Status, v.TargetCheck.Check.Name),
 	}
 	if v.Status == health.Down {
 		level, event.Text = slog.LevelWarn, event.Text+": "+v.Cause

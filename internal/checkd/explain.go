@@ -81,7 +81,7 @@ func (s *service) server(r health.Real, state, reason string) api.Server {
 
 func (e *explainer) addChecks(r *api.Server, probes []*health.TargetCheck) {
 	for _, p := range probes {
-		v := e.node.Probe(p.ID)
+		v := e.node.CheckStatus(p.ID)
 		if v.Since.After(r.Since) {
 			r.Since = v.Since
 		}

@@ -153,7 +153,7 @@ func (k *keeper) followLocked() {
 	k.retireLocked()
 
 	// The kernel came first. The rest is for people.
-	for _, v := range k.node.Events() {
+	for _, v := range k.node.TakeEvents() {
 		k.events.verdict(v)
 	}
 	for _, i := range changed {
@@ -162,7 +162,7 @@ func (k *keeper) followLocked() {
 	if orders := k.node.Orders(); !slices.Equal(orders, k.state.get().Orders) {
 		k.state.update(func(s *state) { s.Orders = orders })
 	}
-	if words := k.node.Words(); !maps.Equal(words, k.state.get().Words) {
+	if words := k.node.AgentFlags(); !maps.Equal(words, k.state.get().Words) {
 		k.state.update(func(s *state) { s.Words = words })
 	}
 	k.changed()

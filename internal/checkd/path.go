@@ -24,7 +24,7 @@ func (e *explainer) addRemedy(r *api.Server, probes []*health.TargetCheck) {
 	var cause string
 	otherFails := false
 	for _, p := range probes {
-		switch v := e.node.Probe(p.ID); {
+		switch v := e.node.CheckStatus(p.ID); {
 		case v.Status != health.Down:
 		case !isPathProbe(p):
 			otherFails = true

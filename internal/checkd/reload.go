@@ -66,7 +66,7 @@ func (r *reloader) run(ctx context.Context) error {
 			if r.source.stale() {
 				r.record(r.followFile(ctx))
 			}
-		case <-r.d.node.Reread():
+		case <-r.d.node.RereadRequests():
 			r.followPeer(ctx)
 		case <-r.reread:
 			r.followPeer(ctx)
@@ -144,7 +144,7 @@ func (r *reloader) followPeer(ctx context.Context) {
 	shown := r.current.Load().view.Errors
 	ownsErrors := shown == nil || r.reread != nil
 	if err == nil {
-		if !r.d.node.Proposed(&conf.Config) {
+		if !r.d.node.IsProposedByPeer(&conf.Config) {
 			if r.reread != nil {
 				r.showErrors(nil)
 			}
@@ -170,7 +170,7 @@ func (r *reloader) replace(ctx context.Context, conf *loader.Result) error {
 		return err
 	}
 	r.d.follower.prefetch(ctx, conf.Settings)
-	r.d.node.Agree(ctx, &conf.Config)
+	r.d.node.AgreeOnReload(ctx, &conf.Config)
 	if err := ctx.Err(); err != nil {
 		return err
 	}

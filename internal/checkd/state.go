@@ -21,7 +21,7 @@ type state struct {
 	Resolved map[string][]health.Selector `json:"resolved"` // Maintenance, by the name of the file
 	Marked   bool                         `json:"marked"`   // The drains of Maintenance have marks, which version 0.2.0 did not write.
 
-	Words cluster.Words       `json:"words,omitempty"` // These are the agents' words that keep servers out.
+	Words cluster.AgentFlags  `json:"words,omitempty"` // These are the agents' words that keep servers out.
 	Names map[string][]string `json:"names,omitempty"` // Names has the last endpoints of each name with resolve=.
 }
 

@@ -53,7 +53,7 @@ func (d *daemon) status(withServices bool) *api.Status {
 	st := &api.Status{
 		Node: shared.Node, PID: os.Getpid(), Started: d.started, Blind: shared.Blind,
 		Configuration: d.reloader.current.Load().view, Counters: snap.counters,
-		Totals: api.Totals{Foreign: snap.foreign, Checks: shared.Probes, ChecksHere: shared.Checked},
+		Totals: api.Totals{Foreign: snap.foreign, Checks: shared.Checks, ChecksHere: shared.ChecksHere},
 	}
 	st.Configuration.Digest, st.Orders = shared.Config, d.orders()
 	d.results.count(&st.Counters)

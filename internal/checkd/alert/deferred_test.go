@@ -17,7 +17,7 @@ import (
 // noCauses is a cluster that knows no cause of any failure.
 type noCauses struct{ Cluster }
 
-func (noCauses) Probe(health.TargetCheckID) core.ProbeStatus { return core.ProbeStatus{} }
+func (noCauses) CheckStatus(health.TargetCheckID) core.CheckStatus { return core.CheckStatus{} }
 
 // acceptMail plays a mail server that gives the reply to the recipient "pager". It returns
 // the recipients of the mails that it took.

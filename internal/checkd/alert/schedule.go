@@ -23,7 +23,7 @@ const (
 type Notes interface {
 	Note(subject string) core.Note
 	SetNote(subject string, count uint32) bool
-	Rank(job string) int
+	JobRank(job string) int
 }
 
 // A rule is a settings.AlertRule with a name that all directors derive alike.
@@ -182,7 +182,7 @@ func (s *schedule) turn(a *alert, at time.Time) time.Time {
 	}
 	// If an alert is overdue from the start, all turns would come at once.
 	at = slices.MaxFunc([]time.Time{at, a.since, a.lane.created}, time.Time.Compare)
-	rank := s.notes.Rank(a.name)
+	rank := s.notes.JobRank(a.name)
 	if claim := s.notes.Note(a.name); claim.At.After(at) && int(claim.Count) != rank {
 		at, rank = claim.At, max(rank, 1)
 	}
@@ -194,7 +194,7 @@ func (s *schedule) claim(now time.Time) {
 	for _, l := range s.lanes {
 		if l.busy && l.name != "" && now.Sub(l.claimed) >= renewEvery {
 			l.claimed = now
-			s.notes.SetNote(l.name, uint32(s.notes.Rank(l.name)))
+			s.notes.SetNote(l.name, uint32(s.notes.JobRank(l.name)))
 		}
 	}
 }

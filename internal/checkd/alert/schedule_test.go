@@ -34,7 +34,7 @@ type notebook struct {
 }
 
 func (n notebook) Note(subject string) core.Note { return n.notes[subject] }
-func (n notebook) Rank(string) int               { return n.rank }
+func (n notebook) JobRank(string) int            { return n.rank }
 
 func (n notebook) SetNote(subject string, count uint32) bool {
 	n.notes[subject] = core.Note{Count: count, At: *n.now}

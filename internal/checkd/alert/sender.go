@@ -27,8 +27,8 @@ type Cluster interface {
 	Notes
 	Ready() <-chan struct{}
 	Table() health.Table
-	Probe(health.TargetCheckID) core.ProbeStatus
-	Trouble() string
+	CheckStatus(health.TargetCheckID) core.CheckStatus
+	CheckingProblem() string
 }
 
 // Stats count mails and runs of programs.
@@ -131,7 +131,7 @@ func (s *Sender) plan(set *settings.Settings, isNew bool) map[*lane][]alert {
 		return nil
 	}
 	s.schedule.observe(s.cluster.Table(), time.Now())
-	s.schedule.observeTrouble(s.cluster.Trouble(), time.Now())
+	s.schedule.observeTrouble(s.cluster.CheckingProblem(), time.Now())
 	return s.schedule.due(time.Now())
 }
 
@@ -214,7 +214,7 @@ func (s *Sender) deliver(ctx context.Context, alerts []alert) (done bool) {
 
 func (s *Sender) causeOf(a *alert) string {
 	for _, p := range a.probes {
-		if st := s.cluster.Probe(p.ID); st.Status == health.Down {
+		if st := s.cluster.CheckStatus(p.ID); st.Status == health.Down {
 			return p.Check.Name + ": " + st.Cause
 		}
 	}

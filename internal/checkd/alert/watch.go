@@ -99,7 +99,7 @@ func (w *watch) observe(table health.Table, now time.Time) {
 	}
 }
 
-// observeTrouble takes the answer of Cluster.Trouble.
+// observeTrouble takes the answer of Cluster.CheckingProblem.
 func (w *watch) observeTrouble(trouble string, now time.Time) {
 	status := health.Up
 	if trouble != "" {

@@ -1,66 +1,70 @@
 package cluster
 
 import (
+	"context"
 	"net/netip"
 	"time"
 
 	"saru/health"
 	"saru/health/checker"
 	"saru/internal/checkd/cluster/core"
+	"saru/internal/checkd/names"
+	"saru/internal/task"
 )
 
 // Package core describes these types.
 type (
-	Event       = core.Event
-	Order       = core.Order
-	Status      = core.Status
-	PeerStatus  = core.PeerStatus
-	ProbeStatus = core.ProbeStatus
-	Words       = core.Words
-	Count       = core.Count
-	PeerCount   = core.PeerCount
+	Event         = core.Event
+	Order         = core.Order
+	Status        = core.Status
+	PeerStatus    = core.PeerStatus
+	CheckStatus   = core.CheckStatus
+	AgentFlags    = core.AgentFlags
+	ConnCount     = core.ConnCount
+	PeerConnCount = core.PeerConnCount
 )
 
-// Report handles a result of the Checker. One that changes nothing wakes nobody.
+// Report handles a result of the Checker. A result that changes nothing wakes no goroutine.
 func (n *Node) Report(r checker.Result) {
 	status := [...]health.Status{checker.Passed: health.Up, checker.Failed: health.Down}[r.Outcome]
 	now := n.lock()
 	defer n.unlock()
 	n.core.Report(&core.Result{
-		Probe: r.Probe.ID, Status: status, Start: r.Start, Requested: r.Requested, Answered: r.Answered,
+		CheckID: r.Probe.ID, Status: status, Start: r.Start, Requested: r.Requested, Answered: r.Answered,
 		Cause: r.Cause, Output: r.Output, ExitStatus: r.Status,
 	}, now)
 }
 
-// Changed signals one receiver when Table, Events or Orders have news.
+// Changed signals one receiver when Table, TakeEvents or Orders would return something new.
 func (n *Node) Changed() <-chan struct{} { return n.changed }
 
 // Table returns the current table. An unchanged entry keeps its slice of rows, which
 // nobody may modify.
 func (n *Node) Table() health.Table {
-	return get(n, func(c *core.Core) health.Table { return c.Table(time.Now()) })
+	return withCore(n, func(c *core.Core) health.Table { return c.Table(time.Now()) })
 }
 
-// Events returns the changes of verdicts since the last call.
-func (n *Node) Events() []Event { return get(n, (*core.Core).Events) }
+// TakeEvents returns the changes of verdicts since the last call.
+func (n *Node) TakeEvents() []Event { return withCore(n, (*core.Core).TakeEvents) }
 
 // Orders returns the drains and forced verdicts, for Options.Orders of the next run.
-func (n *Node) Orders() []Order { return get(n, (*core.Core).Orders) }
+func (n *Node) Orders() []Order { return withCore(n, (*core.Core).Orders) }
 
-// Words returns what agents said to keep their servers out, for Options.Words of the next run.
-func (n *Node) Words() Words { return get(n, (*core.Core).Words) }
+// AgentFlags returns the flags by which agents keep their servers out, for Options.AgentFlags
+// of the next run.
+func (n *Node) AgentFlags() AgentFlags { return withCore(n, (*core.Core).AgentFlags) }
 
 // OrdersInForce returns the drains, their exceptions and the forced verdicts that hold now.
-func (n *Node) OrdersInForce() []Order { return get(n, (*core.Core).OrdersInForce) }
+func (n *Node) OrdersInForce() []Order { return withCore(n, (*core.Core).OrdersInForce) }
 
 // OrdersFor returns the orders that hold for one real server of one service.
 func (n *Node) OrdersFor(m health.Member) core.MemberOrders {
-	return get(n, func(c *core.Core) core.MemberOrders { return c.OrdersFor(m) })
+	return withCore(n, func(c *core.Core) core.MemberOrders { return c.OrdersFor(m) })
 }
 
 // Status describes this director and its peers.
 func (n *Node) Status() Status {
-	st := get(n, (*core.Core).Status)
+	st := withCore(n, (*core.Core).Status)
 	if n.link != nil {
 		connections, datagrams := n.link.gossip.Limited()
 		st.Dropped["gossip_limit"] = connections + datagrams
@@ -68,34 +72,36 @@ func (n *Node) Status() Status {
 	return st
 }
 
-// Trouble says why this director may send clients to servers that do not answer, or returns "".
-func (n *Node) Trouble() string {
-	return get(n, func(c *core.Core) string { return c.Trouble(time.Now()) })
+// CheckingProblem returns why this director may send clients to servers that do not answer, or
+// "".
+func (n *Node) CheckingProblem() string {
+	return withCore(n, func(c *core.Core) string { return c.CheckingProblem(time.Now()) })
 }
 
-// Probe explains a verdict.
-func (n *Node) Probe(id health.TargetCheckID) ProbeStatus {
-	return get(n, func(c *core.Core) ProbeStatus { return c.Probe(id) })
+// CheckStatus explains a check's verdict.
+func (n *Node) CheckStatus(id health.TargetCheckID) CheckStatus {
+	return withCore(n, func(c *core.Core) CheckStatus { return c.CheckStatus(id) })
 }
 
 // Drain gives the selected servers weight 0 on all directors.
 func (n *Node) Drain(s health.Selector) error {
-	return get(n, func(c *core.Core) error { return c.Drain(s, time.Now()) })
+	return withCore(n, func(c *core.Core) error { return c.Drain(s, time.Now()) })
 }
 
-// Enable ends the drains and the agents' words on the selected servers on all directors.
+// Enable ends the drains and clears the agents' flags of the selected servers on all
+// directors.
 func (n *Node) Enable(s health.Selector) error {
-	return get(n, func(c *core.Core) error { return c.Enable(s, time.Now()) })
+	return withCore(n, func(c *core.Core) error { return c.Enable(s, time.Now()) })
 }
 
 // BeginMaintenance drains a server on all directors, for a file in maintenance_dir.
 func (n *Node) BeginMaintenance(server netip.AddrPort) error {
-	return get(n, func(c *core.Core) error { return c.BeginMaintenance(server, time.Now()) })
+	return withCore(n, func(c *core.Core) error { return c.BeginMaintenance(server, time.Now()) })
 }
 
 // AdoptMaintenance lets EndMaintenance end a drain that version 0.2.0 gave for a file.
 func (n *Node) AdoptMaintenance(server netip.AddrPort) error {
-	return get(n, func(c *core.Core) error { return c.AdoptMaintenance(server, time.Now()) })
+	return withCore(n, func(c *core.Core) error { return c.AdoptMaintenance(server, time.Now()) })
 }
 
 // EndMaintenance undoes BeginMaintenance. The operator's drains stay.
@@ -105,22 +111,105 @@ func (n *Node) EndMaintenance(server netip.AddrPort) {
 	n.core.EndMaintenance(server, now)
 }
 
-// Force overrules the probes of the selected servers on all directors. Unknown ends that.
+// Force overrules the checks of the selected servers on all directors. The status Unknown ends
+// that.
 func (n *Node) Force(s health.Selector, status health.Status) error {
-	return get(n, func(c *core.Core) error { return c.Force(s, status, time.Now()) })
+	return withCore(n, func(c *core.Core) error { return c.Force(s, status, time.Now()) })
 }
 
 // Note returns the cluster's note on a subject.
 func (n *Node) Note(subject string) core.Note {
-	return get(n, func(c *core.Core) core.Note { return c.Note(subject) })
+	return withCore(n, func(c *core.Core) core.Note { return c.Note(subject) })
 }
 
 // SetNote writes a note on all directors. It reports false if there are too many.
 func (n *Node) SetNote(subject string, count uint32) bool {
-	return get(n, func(c *core.Core) bool { return c.SetNote(subject, count, time.Now()) })
+	return withCore(n, func(c *core.Core) bool { return c.SetNote(subject, count, time.Now()) })
 }
 
-// Rank returns the number of directors whose turn for a job comes before this one's.
-func (n *Node) Rank(job string) int {
-	return get(n, func(c *core.Core) int { return c.Rank(job) })
+// JobRank returns the number of directors whose turn for a job comes before this one's.
+func (n *Node) JobRank(job string) int {
+	return withCore(n, func(c *core.Core) int { return c.JobRank(job) })
+}
+
+// SetNames sets the DNS names whose endpoints the directors share. changed is called when an
+// endpoint comes or goes. It must neither block nor call the Node.
+func (n *Node) SetNames(queries []names.Query, changed func()) {
+	n.lock()
+	defer n.unlock()
+	n.core.SetNames(names.Strings(queries), changed)
+}
+
+// Endpoints returns the shared endpoints of a name, and when each was last confirmed.
+func (n *Node) Endpoints(q names.Query) map[names.Endpoint]time.Time {
+	n.lock()
+	texts := n.core.Endpoints(q.String())
+	n.unlock()
+	all := make(map[names.Endpoint]time.Time, len(texts))
+	for text, confirmed := range texts {
+		if e, valid := q.Parse(text); valid {
+			all[e] = confirmed
+		}
+	}
+	return all
+}
+
+// WriteEndpoints confirms and withdraws endpoints of a name on all directors.
+func (n *Node) WriteEndpoints(q names.Query, confirm, withdraw []names.Endpoint) {
+	now := n.lock()
+	defer n.unlock()
+	n.core.WriteEndpoints(q.String(), names.Strings(confirm), names.Strings(withdraw), now)
+}
+
+// RestoreEndpoints shares endpoints that were known earlier, unless a director has withdrawn them.
+func (n *Node) RestoreEndpoints(q names.Query, endpoints []names.Endpoint) {
+	now := n.lock()
+	defer n.unlock()
+	n.core.RestoreEndpoints(q.String(), names.Strings(endpoints), now)
+}
+
+const (
+	// surveyTimeout is how long a peer may take to count before it is reported as silent.
+	surveyTimeout      = 5 * time.Second
+	surveyPollInterval = 10 * time.Millisecond
+)
+
+// CountOnPeers asks all other directors how much the selected servers are in use there.
+func (n *Node) CountOnPeers(ctx context.Context, selectors []health.Selector) []PeerConnCount {
+	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
+	defer cancel()
+	survey := withCore(n, func(c *core.Core) *core.Survey { return c.OpenSurvey(selectors, time.Now()) })
+	for {
+		n.lock()
+		counts, waiting := n.core.SurveyResult(survey)
+		done := !waiting || ctx.Err() != nil
+		if done {
+			n.core.CloseSurvey(survey)
+		}
+		n.unlock()
+		if done {
+			return counts
+		}
+		task.Pause(ctx, surveyPollInterval)
+	}
+}
+
+// answerCountRequests has its own goroutine, because counting waits for the kernel.
+func (n *Node) answerCountRequests(ctx context.Context) error {
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-n.countRequested:
+		}
+		for _, request := range withCore(n, (*core.Core).TakeCountRequests) {
+			count := n.options.CountConns(ctx, request.Selector)
+			if ctx.Err() != nil {
+				return nil
+			}
+			now := n.lock()
+			n.core.AnswerCount(request, count, now)
+			n.unlock()
+		}
+	}
 }

@@ -21,11 +21,12 @@ const (
 	datagramPurpose = "checkd datagram"
 	gossipPurpose   = "checkd gossip"
 
-	socketBuffer = 4 << 20 // bytes: room for a burst of repairs from every peer
+	// socketBufferSize, in bytes, leaves room for a burst of repairs from every peer.
+	socketBufferSize = 4 << 20
 )
 
-// sealReasons names the counters of datagrams that do not open.
-var sealReasons = map[error]string{
+// dropReasons names the counters of datagrams that do not open.
+var dropReasons = map[error]string{
 	seal.ErrShort: "malformed", seal.ErrVersion: "version", seal.ErrKey: "unknown_key",
 	seal.ErrForged: "forged", seal.ErrReplay: "replay", seal.ErrTooManySenders: "sender_limit",
 }
@@ -39,11 +40,12 @@ type link struct {
 	raw    syscall.RawConn
 	sealer *seal.Sealer
 	opener *seal.Opener
-	sealed []byte // under the Node's lock
+	// sendBuffer is guarded by the Node's lock.
+	sendBuffer []byte
 }
 
-func openLink(n *Node, at *place) (*link, error) {
-	conn, err := net.ListenUDP("udp4", net.UDPAddrFromAddrPort(datagramPort(at.bind)))
+func openLink(n *Node, at *resolvedSettings) (*link, error) {
+	conn, err := net.ListenUDP("udp4", net.UDPAddrFromAddrPort(datagramAddress(at.bind)))
 	if errors.Is(err, unix.EADDRNOTAVAIL) {
 		return nil, config.NotReadyf("cluster.listen = %q: no interface of this machine has this address", at.bind)
 	} else if err != nil {
@@ -69,44 +71,46 @@ func openLink(n *Node, at *place) (*link, error) {
 func (l *link) growBuffers() {
 	_ = l.raw.Control(func(fd uintptr) {
 		for _, option := range []int{unix.SO_RCVBUF, unix.SO_RCVBUFFORCE, unix.SO_SNDBUF, unix.SO_SNDBUFFORCE} {
-			_ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, option, socketBuffer)
+			_ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, option, socketBufferSize)
 		}
 	})
 }
 
 func (l *link) close() error { return errors.Join(l.gossip.Close(), l.conn.Close()) }
 
-func (l *link) reload(at *place) error {
+func (l *link) reload(at *resolvedSettings) error {
 	l.opener.SetKeys(at.keys)
 	l.sealer.SetKeys(at.keys)
 	l.gossip.SetSeeds(at.seeds)
 	return l.gossip.SetKeys(at.keys)
 }
 
-// send runs under the Node's lock. Package net would wait for room in the socket's buffer.
+// send runs under the Node's lock. It uses the system call directly, because package net would
+// wait for room in the socket's buffer.
 func (l *link) send(to netip.AddrPort, datagram []byte) {
-	l.sealed, _ = l.sealer.Seal(l.sealed[:0], datagram)
+	l.sendBuffer, _ = l.sealer.Seal(l.sendBuffer[:0], datagram)
 	var sendErr error
 	err := l.raw.Control(func(fd uintptr) {
-		sendErr = unix.Sendto(int(fd), l.sealed, 0, &unix.SockaddrInet4{Addr: to.Addr().As4(), Port: int(to.Port())})
+		sendErr = unix.Sendto(int(fd), l.sendBuffer, 0, &unix.SockaddrInet4{Addr: to.Addr().As4(), Port: int(to.Port())})
 	})
 	if err != nil || sendErr != nil {
-		l.node.core.Drop("send_failed")
+		l.node.core.CountDrop("send_failed")
 	}
 }
 
-func (l *link) receive(ctx context.Context) error {
+func (l *link) receiveDatagrams(ctx context.Context) error {
 	defer context.AfterFunc(ctx, func() { _ = l.conn.SetReadDeadline(time.Unix(1, 0)) })()
 	sealed, plain := make([]byte, core.MaxDatagram+seal.Overhead), make([]byte, 0, core.MaxDatagram)
 	for ctx.Err() == nil {
 		size, from, err := l.conn.ReadFromUDPAddrPort(sealed)
-		if err != nil { // the end, or no memory for a moment
+		// Reading fails when ctx has ended, or when memory is short for a moment.
+		if err != nil {
 			task.Pause(ctx, 10*time.Millisecond)
 			continue
 		}
 		datagram, _, _, err := l.opener.OpenFrom(plain, sealed[:size], from.Addr())
 		if now := l.node.lock(); err != nil {
-			l.node.core.Drop(sealReasons[err])
+			l.node.core.CountDrop(dropReasons[err])
 		} else {
 			l.node.core.Receive(from, datagram, now)
 		}

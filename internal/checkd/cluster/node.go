@@ -19,7 +19,7 @@ import (
 	"saru/internal/task"
 )
 
-// A Checker runs probes and passes the results to Node.Report. *checker.Scheduler is one.
+// A Checker runs checks and passes the results to Node.Report. *checker.Scheduler is one.
 type Checker interface {
 	Set([]checker.Job)
 	RunNow(*health.TargetCheck)
@@ -31,57 +31,57 @@ type Options struct {
 	Settings settings.Cluster
 	Version  string
 	Checker  Checker
-	Orders   []Order // of the previous run
-	Words    Words   // These are the agents' words that the previous run saved.
+	// Orders and AgentFlags are those that the previous run saved.
+	Orders     []Order
+	AgentFlags AgentFlags
 
-	// Count answers a peer that waits for the end of a drain. It may call the Node.
-	Count func(context.Context, health.Selector) Count
+	// CountConns answers a peer that waits for the end of a drain. It may call the Node.
+	CountConns func(context.Context, health.Selector) ConnCount
 }
 
 // A Node is this director's part of the cluster. It is a task, and safe for concurrent use.
 type Node struct {
 	options Options
-	link    *link // nil without a cluster
+	// link is nil without a cluster.
+	link *link
 
-	ready                                 chan struct{}
-	wake, changed, reread, ticked, counts signal
-	logged                                Status // Run's alone
+	ready chan struct{}
+	// Each of these channels wakes one goroutine. See task.Wake.
+	wake, changed, rereadRequested, ticked, countRequested chan struct{}
+	// lastLogged is the status whose peers were last logged. Only Run's goroutine uses it.
+	lastLogged Status
 
-	mu       sync.Mutex
-	core     *core.Core
-	contacts []netip.AddrPort // from the settings and from gossip
+	mu   sync.Mutex
+	core *core.Core
+	// contacts has the directors' addresses from the settings and from gossip.
+	contacts []netip.AddrPort
 }
 
-// A signal wakes one goroutine. Raising it never blocks.
-type signal chan struct{}
-
-func (s signal) raise() {
-	task.Wake(s)
-}
-
-// Open binds the cluster's ports, if there is a cluster. An error may be a config.NotReadyf.
+// Open binds the cluster's ports, if there is a cluster. An error may be one of config.NotReadyf.
 func Open(ctx context.Context, o Options) (*Node, error) {
 	n := &Node{
 		options: o, ready: make(chan struct{}),
-		wake: make(signal, 1), changed: make(signal, 1), reread: make(signal, 1), ticked: make(signal, 1), counts: make(signal, 1),
+		wake: make(chan struct{}, 1), changed: make(chan struct{}, 1),
+		rereadRequested: make(chan struct{}, 1), ticked: make(chan struct{}, 1), countRequested: make(chan struct{}, 1),
 	}
-	at, err := locate(ctx, o.Settings)
+	at, err := resolveSettings(ctx, o.Settings)
 	if err != nil {
 		return nil, err
 	}
-	host, _ := os.Hostname() // the name is only a label
+	// The name is only a label, so an error does not matter.
+	host, _ := os.Hostname()
 	self := core.Options{Name: cmp.Or(o.Settings.Node, host), Run: rand.Uint64() | 1, RunNow: o.Checker.RunNow}
 	if at.bind.IsValid() {
 		if n.link, err = openLink(n, at); err != nil {
 			return nil, err
 		}
 		self.Name = cmp.Or(o.Settings.Node, config.DefaultNodeName(host, at.bind.Addr()))
-		self.Addr, self.Send = datagramPort(at.bind), n.link.send
+		self.Addr, self.Send = datagramAddress(at.bind), n.link.send
 	}
 	n.core = core.New(self, time.Now())
-	n.core.Restore(o.Orders)
-	n.core.RestoreWords(o.Words)
-	n.move(at)
+	n.core.RestoreOrders(o.Orders)
+	n.core.RestoreAgentFlags(o.AgentFlags)
+	n.applySettings(at)
 	return n, nil
 }
 
@@ -101,15 +101,15 @@ func (n *Node) Ready() <-chan struct{} { return n.ready }
 
 // Run works until ctx ends.
 func (n *Node) Run(ctx context.Context) error {
-	tasks := []task.Task{task.Func{Name: "verdicts", Do: n.loop}}
+	tasks := []task.Task{task.Func{Name: "verdicts", Do: n.runTicks}}
 	if n.link != nil {
-		tasks = append(tasks, n.link.gossip, task.Func{Name: "datagrams", Do: n.link.receive}, task.Func{Name: "counts", Do: n.answerCounts})
+		tasks = append(tasks, n.link.gossip, task.Func{Name: "datagrams", Do: n.link.receiveDatagrams}, task.Func{Name: "counts", Do: n.answerCountRequests})
 	}
 	return task.Run(ctx, nil, tasks...)
 }
 
-func (n *Node) loop(ctx context.Context) error {
-	settle := sync.OnceFunc(func() { close(n.ready) })
+func (n *Node) runTicks(ctx context.Context) error {
+	markReady := sync.OnceFunc(func() { close(n.ready) })
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
@@ -120,49 +120,51 @@ func (n *Node) loop(ctx context.Context) error {
 		case <-timer.C:
 		}
 		n.mu.Lock()
-		news, wait := n.core.Tick(time.Now())
-		settled := n.core.Settled()
+		changes, wait := n.core.Tick(time.Now())
+		settled := n.core.IsStartupDone()
 		n.mu.Unlock()
 		timer.Reset(wait)
 		if settled {
-			settle()
+			markReady()
 		}
-		news.Table = news.Table && settled
-		n.spread(news)
+		changes.Table = changes.Table && settled
+		n.dispatchChanges(changes)
 	}
 }
 
-func (n *Node) spread(news core.News) {
-	n.ticked.raise()
-	if news.Table {
-		n.changed.raise()
+// dispatchChanges passes the result of a tick on to the goroutines that wait for it, to the
+// Checker and to the log.
+func (n *Node) dispatchChanges(changes core.Changes) {
+	task.Wake(n.ticked)
+	if changes.Table {
+		task.Wake(n.changed)
 	}
-	if news.Reread {
-		n.reread.raise()
+	if changes.Reread {
+		task.Wake(n.rereadRequested)
 	}
-	if news.Counts {
-		n.counts.raise()
+	if changes.CountRequests {
+		task.Wake(n.countRequested)
 	}
-	if news.Duties {
+	if changes.Schedule {
 		var jobs []checker.Job
-		for _, d := range get(n, (*core.Core).Duties) {
-			jobs = append(jobs, checker.Job{Probe: d.Probe, Phase: d.Phase})
+		for _, d := range withCore(n, (*core.Core).ScheduledChecks) {
+			jobs = append(jobs, checker.Job{Probe: d.TargetCheck, Phase: d.Phase})
 		}
 		n.options.Checker.Set(jobs)
 	}
-	if news.Trouble {
-		if trouble := n.Trouble(); trouble != "" {
+	if changes.CheckingProblem {
+		if trouble := n.CheckingProblem(); trouble != "" {
 			n.options.Log.Warn(trouble)
 		}
 	}
-	if news.Peers {
-		n.logChanges()
+	if changes.Peers {
+		n.logPeerChanges()
 	}
 }
 
-func (n *Node) logChanges() {
-	log, old, st := n.options.Log, n.logged, n.Status()
-	n.logged = st
+func (n *Node) logPeerChanges() {
+	log, old, st := n.options.Log, n.lastLogged, n.Status()
+	n.lastLogged = st
 	for _, p := range st.Peers {
 		switch {
 		case slices.Contains(old.Peers, p):
@@ -193,13 +195,14 @@ func (n *Node) lock() time.Time {
 }
 
 func (n *Node) unlock() {
-	if n.core.Urgent() {
-		n.wake.raise()
+	if n.core.NeedsTick() {
+		task.Wake(n.wake)
 	}
 	n.mu.Unlock()
 }
 
-func get[T any](n *Node, f func(*core.Core) T) T {
+// withCore calls f under the Node's lock.
+func withCore[T any](n *Node, f func(*core.Core) T) T {
 	n.mu.Lock()
 	defer n.unlock()
 	return f(n.core)

@@ -118,8 +118,8 @@ func (s *site) start(c settings.Cluster) (n *Node) {
 		}
 		n.Report(r)
 	})
-	count := func(context.Context, health.Selector) Count { return Count{Connections: 7} }
-	n, err := Open(s.Context(), Options{Log: slog.New(slog.DiscardHandler), Settings: c, Checker: onLoopback{checks}, Count: count})
+	count := func(context.Context, health.Selector) ConnCount { return ConnCount{Connections: 7} }
+	n, err := Open(s.Context(), Options{Log: slog.New(slog.DiscardHandler), Settings: c, Checker: onLoopback{checks}, CountConns: count})
 	must(s, err)
 	n.Configure(&s.config, nil)
 	ended := make(chan error, 1)
@@ -167,7 +167,7 @@ func TestDirectorsShareVerdictsAndReloads(t *testing.T) {
 	s.servers[0].Close()
 	s.expect(0, 1)
 	for _, n := range s.nodes {
-		if st := n.Probe(s.config.Probes[0].ID); len(st.Voters) != 3 || !strings.Contains(st.Cause, "refused") {
+		if st := n.CheckStatus(s.config.Probes[0].ID); len(st.Voters) != 3 || !strings.Contains(st.Cause, "refused") {
 			t.Errorf("%+v", st)
 		}
 	}
@@ -180,9 +180,9 @@ func TestDirectorsShareVerdictsAndReloads(t *testing.T) {
 	defer all.Wait()
 	for i, n := range s.nodes {
 		if i > 0 {
-			s.await(n.Reread(), "the proposal", func() bool { return n.Proposed(&next) })
+			s.await(n.RereadRequests(), "the proposal", func() bool { return n.IsProposedByPeer(&next) })
 		}
-		all.Go(func() { n.Agree(t.Context(), &next); n.Configure(&next, nil) })
+		all.Go(func() { n.AgreeOnReload(t.Context(), &next); n.Configure(&next, nil) })
 	}
 	s.expect(0, 5)
 }
@@ -214,7 +214,7 @@ func TestDropsAreCountedByReason(t *testing.T) {
 	s.writeKeys(key)
 	s.join(1)
 	n := s.nodes[0]
-	conn, err := net.Dial("udp", datagramPort(n.link.bind).String())
+	conn, err := net.Dial("udp", datagramAddress(n.link.bind).String())
 	must(t, err)
 	defer conn.Close()
 	sealed := func(key, purpose string, plain []byte) []byte {
@@ -245,11 +245,11 @@ func TestOneFileServesAllDirectors(t *testing.T) {
 	s := newSite(t)
 	s.writeKeys(seal.NewKey())
 	c := settings.Cluster{Peers: []string{"127.0.9.1", "127.0.0.1"}, KeyFile: s.keyFile}
-	if at, err := locate(context.Background(), c); err != nil || at.bind.String() != "127.0.0.1:7944" {
+	if at, err := resolveSettings(context.Background(), c); err != nil || at.bind.String() != "127.0.0.1:7944" {
 		t.Errorf("%+v, %v", at, err)
 	}
 	c.Peers = c.Peers[:1]
-	if _, err := locate(context.Background(), c); !config.IsNotReady(err) {
+	if _, err := resolveSettings(context.Background(), c); !config.IsNotReady(err) {
 		t.Errorf("without an address of this machine: %v", err)
 	}
 }

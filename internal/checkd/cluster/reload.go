@@ -20,14 +20,14 @@ func (n *Node) Configure(c *health.Config, adopted map[health.Member]uint32) {
 	n.core.Configure(c, id, adopted, now)
 }
 
-// Agree asks the peers to read their files. It returns when all of them are ready for
+// AgreeOnReload asks the peers to read their files. It returns when all of them are ready for
 // next, after 5 s, or when ctx ends. Configure must follow. Calls must not overlap.
-func (n *Node) Agree(ctx context.Context, next *health.Config) {
+func (n *Node) AgreeOnReload(ctx context.Context, next *health.Config) {
 	id := core.Identify(next)
 	now := n.lock()
-	n.core.Prepare(id, now)
+	n.core.PrepareReload(id, now)
 	n.unlock()
-	for !get(n, func(c *core.Core) bool { return c.Agreed(time.Now()) }) {
+	for !withCore(n, func(c *core.Core) bool { return c.IsReloadAgreed(time.Now()) }) {
 		select {
 		case <-ctx.Done():
 			return
@@ -36,19 +36,20 @@ func (n *Node) Agree(ctx context.Context, next *health.Config) {
 	}
 }
 
-// Reread signals that a peer reloads, and each 10 s that one has another configuration.
-// The daemon then reads its own file, and reloads too if Proposed accepts it.
-func (n *Node) Reread() <-chan struct{} { return n.reread }
+// RereadRequests signals that a peer reloads, and each 10 s that a peer has another
+// configuration. The daemon then reads its own file, and reloads too if IsProposedByPeer
+// accepts it.
+func (n *Node) RereadRequests() <-chan struct{} { return n.rereadRequested }
 
-// Proposed reports whether next is new to this director, and a peer uses or prepares it.
-func (n *Node) Proposed(next *health.Config) bool {
+// IsProposedByPeer reports whether next is new to this director, and a peer uses or prepares it.
+func (n *Node) IsProposedByPeer(next *health.Config) bool {
 	id := core.Identify(next)
-	return get(n, func(c *core.Core) bool { return c.Proposed(id) })
+	return withCore(n, func(c *core.Core) bool { return c.IsProposedByPeer(id) })
 }
 
 // Reload reads the key file again, and switches to the peers and the gateway of s.
 func (n *Node) Reload(ctx context.Context, s settings.Cluster) error {
-	at, err := locate(ctx, s)
+	at, err := resolveSettings(ctx, s)
 	if err != nil {
 		return err
 	}
@@ -64,17 +65,18 @@ func (n *Node) Reload(ctx context.Context, s settings.Cluster) error {
 			return err
 		}
 	}
-	n.move(at)
+	n.applySettings(at)
 	return nil
 }
 
-// move passes a place to the core. It forgets the directors that gossip has lost.
-func (n *Node) move(at *place) {
+// applySettings passes the contacts and the gateway to the core. It forgets the directors that
+// gossip has lost.
+func (n *Node) applySettings(at *resolvedSettings) {
 	n.lock()
 	defer n.unlock()
 	n.contacts = nil
 	for _, seed := range at.seeds {
-		n.contacts = append(n.contacts, datagramPort(seed))
+		n.contacts = append(n.contacts, datagramAddress(seed))
 	}
 	if n.link != nil {
 		for _, member := range n.link.gossip.Members() {
@@ -91,7 +93,7 @@ func (n *Node) addContact(addr netip.AddrPort) {
 	switch {
 	case slices.Contains(n.contacts, addr):
 	case len(n.contacts) >= core.MaxContacts:
-		n.core.Drop("peers_full")
+		n.core.CountDrop("peers_full")
 	default:
 		n.contacts = append(n.contacts, addr)
 		n.core.SetContacts(n.contacts)

@@ -11,35 +11,38 @@ import (
 // maxCountRequests bounds the peers' requests that wait for the daemon.
 const maxCountRequests = 1024
 
-// A Count says how much some real servers are in use on one director.
-type Count struct {
+// A ConnCount tells how much some real servers are in use on one director.
+type ConnCount struct {
 	Connections uint32
-	Serving     bool // One of the servers has a weight above 0 in the kernel.
+	// Serving is true if one of the servers has a weight above 0 in the kernel.
+	Serving bool
 }
 
-// A PeerCount is a peer's Count, or the reason why there is none.
-type PeerCount struct {
+// A PeerConnCount is a peer's ConnCount, or the reason why there is none.
+type PeerConnCount struct {
 	Node string
-	Count
+	ConnCount
+	// Unknown is the reason why the peer has not reported, or "" if it has.
 	Unknown string
 }
 
-// A Survey asks all peers for their Count of some real servers.
+// A Survey asks all peers for their ConnCount of some real servers.
 type Survey struct {
-	selectors  []health.Selector
-	firstRound uint32 // Each selector has a round of its own.
-	answers    map[surveyAnswer]Count
+	selectors []health.Selector
+	// firstRound is the round of the first selector. Each further selector has the next round.
+	firstRound uint32
+	answers    map[surveyAnswerKey]ConnCount
 }
 
-type surveyAnswer struct {
+type surveyAnswerKey struct {
 	from     netip.AddrPort
 	selector int
 }
 
 // OpenSurvey begins a survey. Its requests are repeated until CloseSurvey.
 func (c *Core) OpenSurvey(selectors []health.Selector, now time.Time) *Survey {
-	s := &Survey{selectors, c.round + 1, map[surveyAnswer]Count{}}
-	c.round += uint32(len(selectors))
+	s := &Survey{selectors, c.lastRound + 1, map[surveyAnswerKey]ConnCount{}}
+	c.lastRound += uint32(len(selectors))
 	c.surveys = append(c.surveys, s)
 	c.requestCounts(s, now)
 	return s
@@ -50,13 +53,14 @@ func (c *Core) CloseSurvey(s *Survey) {
 	c.surveys = slices.DeleteFunc(c.surveys, func(open *Survey) bool { return open == s })
 }
 
-// SurveyResult returns a PeerCount for each other director, and whether more answers may come.
-func (c *Core) SurveyResult(s *Survey) (counts []PeerCount, waiting bool) {
+// SurveyResult returns a PeerConnCount for each other director, and whether more answers may
+// come.
+func (c *Core) SurveyResult(s *Survey) (counts []PeerConnCount, waiting bool) {
 	const silent = "its checkd does not answer"
 	for _, p := range c.peers {
-		sum := PeerCount{Node: p.Name}
+		sum := PeerConnCount{Node: p.Name}
 		for i := range s.selectors {
-			switch n, answered := s.answers[surveyAnswer{p.addr, i}]; {
+			switch n, answered := s.answers[surveyAnswerKey{p.addr, i}]; {
 			case !p.ChecksAll:
 				sum.Unknown = "its checkd is version 0.2.0"
 			case !answered:
@@ -67,8 +71,8 @@ func (c *Core) SurveyResult(s *Survey) (counts []PeerCount, waiting bool) {
 		}
 		counts = append(counts, sum)
 	}
-	for _, addr := range c.missing() {
-		counts = append(counts, PeerCount{Node: addr.Addr().String(), Unknown: silent})
+	for _, addr := range c.silentContacts() {
+		counts = append(counts, PeerConnCount{Node: addr.Addr().String(), Unknown: silent})
 	}
 	return counts, waiting
 }
@@ -76,22 +80,23 @@ func (c *Core) SurveyResult(s *Survey) (counts []PeerCount, waiting bool) {
 func (c *Core) requestCounts(s *Survey, now time.Time) {
 	for _, p := range c.peers {
 		for i, selector := range s.selectors {
-			if _, answered := s.answers[surveyAnswer{p.addr, i}]; !answered && p.ChecksAll {
-				c.post(p, CountRequestItem{Round: s.firstRound + uint32(i), Selector: formatSelector(selector)}.Append(c.item[:0]), now)
+			if _, answered := s.answers[surveyAnswerKey{p.addr, i}]; !answered && p.ChecksAll {
+				c.queueItem(p, CountRequestItem{Round: s.firstRound + uint32(i), Selector: formatSelector(selector)}.Append(c.itemBuffer[:0]), now)
 			}
 		}
 	}
 }
 
-func (c *Core) noteCount(from *peer, n CountItem) {
+func (c *Core) handleCount(from *peer, n CountItem) {
 	for _, s := range c.surveys {
 		if i := n.Round - s.firstRound; i < uint32(len(s.selectors)) {
-			s.answers[surveyAnswer{from.addr, int(i)}] = Count{n.Connections, n.Serving}
+			s.answers[surveyAnswerKey{from.addr, int(i)}] = ConnCount{n.Connections, n.Serving}
 		}
 	}
 }
 
-// A CountRequest is a peer's request, which only the daemon can answer.
+// A CountRequest is a peer's request for a ConnCount. Only the daemon can answer it, because
+// that takes a look at the kernel.
 type CountRequest struct {
 	Selector health.Selector
 	from     netip.AddrPort
@@ -102,24 +107,24 @@ func (c *Core) queueCountRequest(from *peer, w CountRequestItem) {
 	selector, valid := parseSelector(w.Selector)
 	switch r := (CountRequest{selector, from.addr, w.Round}); {
 	case !valid:
-		c.Drop("malformed")
+		c.CountDrop("malformed")
 	case slices.Contains(c.countRequests, r):
 	case len(c.countRequests) == maxCountRequests:
-		c.Drop("requests_full")
+		c.CountDrop("requests_full")
 	default:
-		c.countRequests, c.news.Counts, c.urgent = append(c.countRequests, r), true, true
+		c.countRequests, c.changes.CountRequests, c.needsTick = append(c.countRequests, r), true, true
 	}
 }
 
-// CountRequests returns the requests since the last call.
-func (c *Core) CountRequests() (requests []CountRequest) {
+// TakeCountRequests returns the requests that have arrived since the last call.
+func (c *Core) TakeCountRequests() (requests []CountRequest) {
 	requests, c.countRequests = c.countRequests, nil
 	return requests
 }
 
 // AnswerCount answers a request.
-func (c *Core) AnswerCount(r CountRequest, n Count, now time.Time) {
-	if p := c.peer(r.from); p != nil {
-		c.post(p, CountItem{Round: r.round, Connections: n.Connections, Serving: n.Serving}.Append(c.item[:0]), now)
+func (c *Core) AnswerCount(r CountRequest, n ConnCount, now time.Time) {
+	if p := c.findPeer(r.from); p != nil {
+		c.queueItem(p, CountItem{Round: r.round, Connections: n.Connections, Serving: n.Serving}.Append(c.itemBuffer[:0]), now)
 	}
 }

@@ -9,94 +9,125 @@ import (
 )
 
 const (
-	beatEvery   = 200 * time.Millisecond
-	peerTimeout = 6 * beatEvery
+	heartbeatInterval = 200 * time.Millisecond
+	peerTimeout       = 6 * heartbeatInterval
 
-	// A starting director waits so long for a peer that has verdicts, and for all of them.
-	searchTime = 1500 * time.Millisecond
-	fetchTime  = 5 * time.Second
+	// A starting director waits peerSearchTimeout for a peer that has verdicts. Once it has
+	// found one, it waits up to recordFetchTimeout for all records.
+	peerSearchTimeout  = 1500 * time.Millisecond
+	recordFetchTimeout = 5 * time.Second
 )
 
 // Options describe this director.
 type Options struct {
 	Name string
-	Addr netip.AddrPort // as the peers see it
-	Run  uint64         // random, and not 0
+	// Addr is this director's datagram address, as the peers see it.
+	Addr netip.AddrPort
+	// Run identifies this run of the daemon. It is random, and not 0.
+	Run uint64
 
-	// Neither function may call the Core. Send must not keep the datagram.
+	// Send sends a datagram, and RunNow runs a check at once. Neither function may call the
+	// Core. Send must not keep the datagram.
 	Send   func(to netip.AddrPort, datagram []byte)
 	RunNow func(*health.TargetCheck)
 }
 
-// A Core is one director. Call Tick after any call that makes Urgent true, and when the
-// last Tick asks for it. A Core is not safe for concurrent use.
+// A Core is one director's state in the protocol. Call Tick after any call that makes
+// NeedsTick true, and when the wait that the last Tick returned is over. A Core is not safe
+// for concurrent use.
 type Core struct {
 	Options
-	random                    *rand.Rand
-	started, lastBeat, expiry time.Time
-	settled, urgent           bool
+	random                                   *rand.Rand
+	startedAt, lastHeartbeatAt, nextExpiryAt time.Time
+	isStartupDone, needsTick                 bool
 
+	// contacts are the addresses at which other directors may run, and peers are the directors
+	// that answer there.
 	contacts []netip.AddrPort
 	peers    []*peer
-	voters   []*peer // the group without its blind members
-	self     *peer
-	inbox    Message
-	item     []byte // room to encode one item
+	// voters is the group without its blind members. It may include self.
+	voters []*peer
+	self   *peer
+	// inbox is the last parsed datagram. Its memory is reused.
+	inbox Message
+	// itemBuffer is reused to encode one item.
+	itemBuffer []byte
 
-	store  store
-	pulled [pageCount]pulledPage
-	serial uint64 // the highest so far
+	store        store
+	pullAttempts [pageCount]pullAttempts
+	// highestSerial is the highest serial of any record so far.
+	highestSerial uint64
 
 	endpoints endpointSets
 
-	identity   Identity
-	exactNames bool // A peer is of version 0.2.0; see Identity.
-	reload     reload
-	rereadAt   time.Time // This is the earliest time to follow a peer that has reloaded already.
+	identity Identity
+	// usesExactIDs is true while a peer of version 0.2.0 is heard. See Identity.
+	usesExactIDs bool
+	reload       pendingReload
+	// nextRereadAt is the earliest time to read the file again for a peer that has reloaded
+	// already.
+	nextRereadAt time.Time
 
-	probes           []*probe
-	byID, bySharedID map[health.TargetCheckID]*probe // bySharedID has only the probes with a source or an interface.
-	gauges           map[Key]*gauge
-	restoredWords    Words // They wait for the first configuration.
-	rejudge          bool  // Blindness may have changed.
+	checks []*checkState
+	// checksByID has all checks. checksBySharedID has only those with a source or an
+	// interface.
+	checksByID, checksBySharedID map[health.TargetCheckID]*checkState
+	gauges                       map[Key]*loadGauge
+	// restoredAgentFlags come from the last run, and wait for the first configuration.
+	restoredAgentFlags AgentFlags
+	// isBlindnessStale is true if updateBlindness must run at the next heartbeat.
+	isBlindnessStale bool
 
 	surveys       []*Survey
 	countRequests []CountRequest
 
-	polls    []*poll
-	round    uint32
-	gateway  *health.TargetCheck
-	answered time.Time // the start of the latest check that another machine answered
-	warned   time.Time // of News.Trouble
-	blind    string
+	polls []*poll
+	// lastRound is the last number that was given to a poll or a survey.
+	lastRound uint32
+	// gateway is the ping of cluster.gateway, or nil.
+	gateway *health.TargetCheck
+	// lastAnswerAt is the start of the latest check that another machine answered.
+	lastAnswerAt time.Time
+	// lastWarningAt is when Changes.CheckingProblem was last set.
+	lastWarningAt time.Time
+	blindReason   string
 
-	state        health.State
-	lone         health.LoneVerdicts
-	services     []*service
-	quorums      map[Key]*service
-	outdated     []*service
-	slowServices map[string][]*service // They have a slow start; the key is releaseValue.
-	table        health.Table
+	state               health.State
+	loneVerdicts        health.LoneVerdicts
+	services            []*service
+	servicesByQuorumKey map[Key]*service
+	// staleServices are the services whose entries in table must be computed again.
+	staleServices []*service
+	// slowStartServices has the services with a slow start, by their readmissionNoteValue.
+	slowStartServices map[string][]*service
+	table             health.Table
 
-	news     News
+	changes  Changes
 	events   []Event
 	counters Counters
 }
 
-// News says what has changed since the last Tick.
-type News struct {
-	Table   bool // or the orders
-	Duties  bool
-	Peers   bool // or Blind
-	Trouble bool // see Core.Trouble; repeats each minute
-	Reread  bool // a peer wants to reload, or has another configuration
-	Counts  bool // see Core.CountRequests
+// Changes reports what has changed since the last Tick.
+type Changes struct {
+	// Table is true if the table or the orders have changed.
+	Table bool
+	// Schedule is true if the result of Core.ScheduledChecks has changed.
+	Schedule bool
+	// Peers is true if the peers or this director's blindness have changed.
+	Peers bool
+	// CheckingProblem asks the daemon to log Core.CheckingProblem. It repeats each minute.
+	CheckingProblem bool
+	// Reread asks the daemon to read its file, because a peer wants to reload or has another
+	// configuration.
+	Reread bool
+	// TakeCountRequests is true if Core.TakeCountRequests has requests to return.
+	CountRequests bool
 }
 
 // New returns a director without services and peers.
 func New(o Options, now time.Time) *Core {
 	c := &Core{
-		Options: o, random: rand.New(rand.NewPCG(o.Run, 0)), started: now,
+		Options: o, random: rand.New(rand.NewPCG(o.Run, 0)), startedAt: now,
 		self:     newPeer(o.Addr),
 		store:    store{records: map[Key]*record{}},
 		state:    health.State{Drains: map[health.Selector]bool{}, Forced: map[health.Selector]health.Status{}},
@@ -107,84 +138,90 @@ func New(o Options, now time.Time) *Core {
 	return c
 }
 
-// Urgent reports whether work waits for Tick.
-func (c *Core) Urgent() bool { return c.urgent }
+// NeedsTick reports whether work waits for Tick.
+func (c *Core) NeedsTick() bool { return c.needsTick }
 
 // Tick does the work that is due, sends datagrams and updates the table. It returns the
 // longest time until the next call.
-func (c *Core) Tick(now time.Time) (news News, wait time.Duration) {
-	if now.Sub(c.lastBeat) >= beatEvery {
-		c.beat(now)
+func (c *Core) Tick(now time.Time) (changes Changes, wait time.Duration) {
+	if now.Sub(c.lastHeartbeatAt) >= heartbeatInterval {
+		c.runPeriodicWork(now)
 	}
-	c.refresh(now)
-	wait = c.lastBeat.Add(beatEvery).Sub(now)
+	c.recomputeEntries(now)
+	wait = c.lastHeartbeatAt.Add(heartbeatInterval).Sub(now)
 	for _, p := range c.peers {
-		if c.push(p, now); len(p.wanted) > 0 {
-			wait = min(wait, pushEvery)
+		if c.pushBuckets(p, now); len(p.requestedBuckets) > 0 {
+			wait = min(wait, pushInterval)
 		}
-		c.flush(p, now)
+		c.flushOutbox(p, now)
 	}
-	news, c.news, c.urgent = c.news, News{}, false
-	return news, wait
+	changes, c.changes, c.needsTick = c.changes, Changes{}, false
+	return changes, wait
 }
 
-func (c *Core) beat(now time.Time) {
+// runPeriodicWork sends the heartbeat, and does everything else that is due once in each
+// heartbeatInterval.
+func (c *Core) runPeriodicWork(now time.Time) {
 	switch {
-	case c.lastBeat.IsZero():
-		c.started = now // reading the configuration may have taken long
-	case now.Sub(c.lastBeat) > peerTimeout && len(c.peers) > 0:
-		for _, p := range c.probes { // this process stalled, and the peers went on without it
-			c.doubt(p)
+	case c.lastHeartbeatAt.IsZero():
+		// Reading the configuration may have taken long, so the start counts from here.
+		c.startedAt = now
+	case now.Sub(c.lastHeartbeatAt) > peerTimeout && len(c.peers) > 0:
+		// This process stalled, and the peers went on without it.
+		for _, p := range c.checks {
+			c.markVerdictStale(p)
 		}
 	}
-	c.lastBeat = now
+	c.lastHeartbeatAt = now
 	c.expirePeers(now)
 	c.expireRecords(now)
 	c.expireReload(now)
-	c.settle(now)
-	c.catchUp(now)
-	if c.rejudge {
-		c.judgeBlindness()
+	c.finishStartupIfDue(now)
+	c.requestRereadIfPeerDiffers(now)
+	if c.isBlindnessStale {
+		c.updateBlindness()
 	}
-	c.greet(now)
-	c.announce(now)
-	c.pull(now)
-	c.pursuePolls(now)
+	c.sendHellos(now)
+	c.sendHeartbeats(now)
+	c.pullDifferingPages(now)
+	c.advancePolls(now)
 	for _, s := range c.surveys {
 		c.requestCounts(s, now)
 	}
 	for _, s := range c.services {
-		if s.timed {
-			c.touch(s)
+		if s.isTimeDependent {
+			c.invalidateEntry(s)
 		}
 	}
 }
 
-// Settled reports whether the start is over: this director has its peers' records, or has
-// given up on them. Before that it decides nothing, and its table must not be used.
-func (c *Core) Settled() bool { return c.settled }
+// IsStartupDone reports whether this director has its peers' records, or has given up on them.
+// Before that it decides nothing, and its table must not be used.
+func (c *Core) IsStartupDone() bool { return c.isStartupDone }
 
-func (c *Core) settle(now time.Time) {
-	if c.settled {
+// finishStartupIfDue ends the startup when the peers' records have arrived, or the wait for
+// them has timed out.
+func (c *Core) finishStartupIfDue(now time.Time) {
+	if c.isStartupDone {
 		return
 	}
-	patience := searchTime
+	timeout := peerSearchTimeout
 	for _, p := range c.peers {
 		if p.Settled {
-			patience = fetchTime
+			timeout = recordFetchTimeout
 		}
 	}
-	fetched := len(c.peers) >= len(c.contacts) || patience == fetchTime && !c.isolated()
+	fetched := len(c.peers) >= len(c.contacts) || timeout == recordFetchTimeout && !c.isAlone()
 	for _, p := range c.peers {
 		for page := range pageCount {
-			fetched = fetched && (p.matched[page] || page < groupPages && !c.hasSameConfig(p))
+			fetched = fetched && (p.syncedPages[page] || page < groupPages && !c.hasSameConfig(p))
 		}
 	}
-	if c.settled = fetched || now.Sub(c.started) >= patience; c.settled {
-		c.news.Table = true
-		c.touchQuorums()
-		for _, p := range c.probes {
-			c.propose(p, now)
+	if c.isStartupDone = fetched || now.Sub(c.startedAt) >= timeout; c.isStartupDone {
+		c.changes.Table = true
+		c.invalidateHysteresisEntries()
+		for _, p := range c.checks {
+			c.openPollIfNeeded(p, now)
 		}
 	}
 }

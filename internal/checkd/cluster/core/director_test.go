@@ -74,7 +74,7 @@ func TestEachDirectorJudgesItsOwnLoopbackServer(t *testing.T) {
 		w.call(first, func(time.Time) { w.configure(first) })
 		w.run(30 * second)
 		w.expectEach(0, want...)
-		if st := first.Status(); st.Blind+st.Missed != "" || first.Probe(first.file.Probes[1].ID).Cause != "timeout" {
+		if st := first.Status(); st.Blind+st.Missed != "" || first.CheckStatus(first.file.Probes[1].ID).Cause != "timeout" {
 			t.Errorf("%+v", st)
 		}
 		first.misses = nil
@@ -87,7 +87,7 @@ func TestEachDirectorReadsItsOwnLoopbackAgent(t *testing.T) {
 	for _, d := range w.directors {
 		say := func(line string) {
 			w.call(d, func(now time.Time) {
-				d.Report(&Result{Probe: d.file.Probes[3].ID, Status: health.Up, Output: line}, now)
+				d.Report(&Result{CheckID: d.file.Probes[3].ID, Status: health.Up, Output: line}, now)
 			})
 			w.run(second)
 		}
@@ -105,16 +105,16 @@ func TestMissedServerIsReportedAndAvoided(t *testing.T) {
 		w.hold("[1 1 1]", w.directors[1:]...)
 		w.within(7*second, "avoided", func() bool { return d.weights() == "[0 1 1]" })
 		for range 30 {
-			if w.run(second); d.weights() != "[0 1 1]" || d.kernel[0].Rows[0].Absent || d.Blind() != "" {
-				w.Fatalf("at %v the rows are %v; blind: %q", w.now, d.kernel[0].Rows, d.Blind())
+			if w.run(second); d.weights() != "[0 1 1]" || d.kernel[0].Rows[0].Absent || d.BlindReason() != "" {
+				w.Fatalf("at %v the rows are %v; blind: %q", w.now, d.kernel[0].Rows, d.BlindReason())
 			}
 		}
-		if trouble := d.Trouble(w.clock(d)); !strings.Contains(trouble, "10.0.0.1: timeout") || d.Status().Missed != trouble {
+		if trouble := d.CheckingProblem(w.clock(d)); !strings.Contains(trouble, "10.0.0.1: timeout") || d.Status().Missed != trouble {
 			w.Errorf("the trouble is %q, and the status %+v", trouble, d.Status())
 		}
 		d.misses = nil
 		w.expect(3500*time.Millisecond, "[1 1 1]")
-		if trouble := d.Trouble(w.clock(d)); trouble != "" {
+		if trouble := d.CheckingProblem(w.clock(d)); trouble != "" {
 			w.Error(trouble)
 		}
 	})
@@ -190,7 +190,7 @@ func TestVerdictsOutlastTheChangeOfNames(t *testing.T) {
 		}
 	}
 	for _, d := range w.directors[:2] {
-		header := Header{Sent: Stamp{Run: 2}, Echo: d.header(Stamp{}, w.clock(d)).Sent}
+		header := Header{Sent: Stamp{Run: 2}, Echo: d.buildHeader(Stamp{}, w.clock(d)).Sent}
 		w.call(d, func(now time.Time) {
 			d.Receive(old.addr, (&Heartbeat{Config: Digest(file)}).Append(header.Append(nil)), now)
 		})

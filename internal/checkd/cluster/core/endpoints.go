@@ -4,8 +4,8 @@ import (
 	"time"
 )
 
-// An endpoint's record says that a DNS name has, or no longer has, an address. Its value
-// is the name's ID, a byte that is 1 while the endpoint is present, and the endpoint's text.
+// An endpoint's record states that a DNS name has, or no longer has, an address. Its value is
+// the name's ID, a byte that is 1 while the endpoint is present, and the endpoint's text.
 // Package names has the rules for writing these records.
 const (
 	// kindEndpoint is below kindOrder, so these records stay within a group. A director
@@ -22,22 +22,22 @@ const (
 	withdrawnRetention = time.Hour
 )
 
-// endpointSets has the names of the configuration, by their IDs.
+// endpointSets has the endpoints of each DNS name of the configuration, by the name's ID.
 type endpointSets struct {
-	byID    map[string]endpointSet
-	changed func()
+	byID     map[string]endpointSet
+	onChange func()
 }
 
 // An endpointSet has the keys of one name's records, and whether each endpoint is present.
 type endpointSet map[Key]bool
 
 func nameID(name string) string {
-	id := keyOf(kindEndpoint, name).ID
+	id := recordKey(kindEndpoint, name).ID
 	return string(id[:nameIDSize])
 }
 
 func endpointRecord(id, endpoint string, present bool, now time.Time) record {
-	return record{Key: keyOf(kindEndpoint, id+endpoint), value: id + string([]byte{packFlags(present)}) + endpoint, since: now}
+	return record{Key: recordKey(kindEndpoint, id+endpoint), value: id + string([]byte{packFlags(present)}) + endpoint, since: now}
 }
 
 func (r *record) isWithdrawn() bool {
@@ -71,11 +71,11 @@ func (c *Core) applyEndpoint(r *record) bool {
 	id, present := r.value[:nameIDSize], !r.isWithdrawn()
 	set := c.endpoints.byID[id]
 	was, known := set[r.Key]
-	if set == nil || !known && len(set) >= maxEndpoints || r.Key != keyOf(kindEndpoint, id+r.value[nameIDSize+1:]) {
+	if set == nil || !known && len(set) >= maxEndpoints || r.Key != recordKey(kindEndpoint, id+r.value[nameIDSize+1:]) {
 		return false
 	}
 	if set[r.Key] = present; present != was {
-		c.endpoints.changed()
+		c.endpoints.onChange()
 	}
 	return true
 }
@@ -84,7 +84,8 @@ func (c *Core) applyEndpoint(r *record) bool {
 func (c *Core) Endpoints(name string) map[string]time.Time {
 	set, all := c.endpoints.byID[nameID(name)], map[string]time.Time{}
 	for key, present := range set {
-		if r := c.store.records[key]; r == nil { // The record has expired.
+		// The record may have expired.
+		if r := c.store.records[key]; r == nil {
 			delete(set, key)
 		} else if present {
 			all[r.value[nameIDSize+1:]] = r.since
@@ -99,14 +100,14 @@ func (c *Core) WriteEndpoints(name string, confirm, withdraw []string, now time.
 	id, isFull := nameID(name), false
 	for _, endpoint := range confirm {
 		r := endpointRecord(id, endpoint, true, now)
-		isFull = !c.write(r.Key, r.value, now) || isFull
+		isFull = !c.writeRecord(r.Key, r.value, now) || isFull
 	}
 	if isFull {
 		return
 	}
 	for _, endpoint := range withdraw {
 		r := endpointRecord(id, endpoint, false, now)
-		c.write(r.Key, r.value, now)
+		c.writeRecord(r.Key, r.value, now)
 	}
 }
 
@@ -115,7 +116,7 @@ func (c *Core) WriteEndpoints(name string, confirm, withdraw []string, now time.
 func (c *Core) RestoreEndpoints(name string, endpoints []string, now time.Time) {
 	for _, endpoint := range endpoints {
 		if r := endpointRecord(nameID(name), endpoint, true, now); c.store.records[r.Key] == nil {
-			c.keep(r)
+			c.storeRecord(r)
 		}
 	}
 }

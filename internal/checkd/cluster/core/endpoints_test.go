@@ -65,10 +65,10 @@ func TestNewEndpointsDoNotEndAWaitingReload(t *testing.T) {
 	now, file, next := time.Unix(2e9, 0), farm(1, 1), Identify(farm(2, 1))
 	c := New(Options{Run: 1}, now)
 	c.Configure(file, Identify(file), nil, now)
-	c.Prepare(next, now)
+	c.PrepareReload(next, now)
 	grown := farm(1, 2)
 	grown.Template = file
-	if c.Configure(grown, Identify(grown), nil, now); c.self.Next != next.shared {
+	if c.Configure(grown, Identify(grown), nil, now); c.self.Next != next.sharedDigest {
 		t.Error("the reload is withdrawn")
 	}
 }

@@ -20,7 +20,7 @@ func TestNewServerDoesNotEndFailOpen(t *testing.T) {
 		for _, d := range w.directors {
 			d.file = next
 		}
-		w.call(w.directors[0], func(now time.Time) { w.directors[0].Prepare(Identify(next), now) })
+		w.call(w.directors[0], func(now time.Time) { w.directors[0].PrepareReload(Identify(next), now) })
 		for range 1000 {
 			if w.run(10 * time.Millisecond); !strings.Contains(w.directors[0].weights(), "1") {
 				w.Fatal("no server has a weight")

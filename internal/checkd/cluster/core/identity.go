@@ -12,31 +12,36 @@ import (
 	"saru/health"
 )
 
-// An Identity is how directors name a configuration and its probes to each other.
+// An Identity is how directors name a configuration and its checks to each other.
 //
-// A check's source and interface belong to one director, so they do not count. They do count
-// for version 0.2.0, and while a director of that version is heard, all use its exact names.
+// A check's source and interface belong to one director, so they are not a part of the shared
+// names. They are for version 0.2.0, so while a director of that version is heard, all
+// directors use the exact names.
 type Identity struct {
-	exact, shared uint64                                        // These digests are equal unless a check has a source or an interface.
-	sharedIDs     map[health.TargetCheckID]health.TargetCheckID // These probes have a source or an interface.
+	// exactDigest covers the checks' sources and interfaces, and sharedDigest leaves them out.
+	// The two are equal unless a check has a source or an interface.
+	exactDigest, sharedDigest uint64
+	// sharedIDs maps the ID of each check with a source or an interface to its shared ID.
+	sharedIDs map[health.TargetCheckID]health.TargetCheckID
 }
 
 // Identify returns the identity of a configuration.
 func Identify(config *health.Config) Identity {
-	id := Identity{exact: Digest(config), sharedIDs: shareIDs(config.Probes)}
+	id := Identity{exactDigest: Digest(config), sharedIDs: computeSharedIDs(config.Probes)}
 	ids := id.sharedIDs
 	if config.Template != nil {
-		ids = shareIDs(config.Template.Probes)
+		ids = computeSharedIDs(config.Template.Probes)
 	}
-	if id.shared = id.exact; len(ids) > 0 {
-		id.shared = digest(config, ids)
+	if id.sharedDigest = id.exactDigest; len(ids) > 0 {
+		id.sharedDigest = computeDigest(config, ids)
 	}
 	return id
 }
 
-// shareIDs returns the IDs that probes would have without their source and interface.
-// Probes that differ in nothing else, such as those over two links, are numbered in their order.
-func shareIDs(probes []*health.TargetCheck) map[health.TargetCheckID]health.TargetCheckID {
+// computeSharedIDs returns the IDs that checks would have without their source and interface.
+// Checks that differ in nothing else, such as those over two links, are numbered in their
+// order.
+func computeSharedIDs(probes []*health.TargetCheck) map[health.TargetCheckID]health.TargetCheckID {
 	isBound := func(p *health.TargetCheck) bool { return p.Check.Source.IsValid() || p.Check.Interface != "" }
 	if !slices.ContainsFunc(probes, isBound) {
 		return nil
@@ -45,25 +50,26 @@ func shareIDs(probes []*health.TargetCheck) map[health.TargetCheckID]health.Targ
 	for _, p := range probes {
 		taken[p.ID] = true
 	}
-	probers := map[*health.Check]*health.TargetCheckBuilder{}
+	builders := map[*health.Check]*health.TargetCheckBuilder{}
 	for _, p := range probes {
 		if !isBound(p) {
 			continue
 		}
-		if probers[p.Check] == nil {
+		if builders[p.Check] == nil {
 			unbound := *p.Check
 			unbound.Source, unbound.Interface = netip.Addr{}, ""
-			probers[p.Check] = &health.TargetCheckBuilder{Check: &unbound}
+			builders[p.Check] = &health.TargetCheckBuilder{Check: &unbound}
 		}
-		same, err := probers[p.Check].ForTarget(p.Target, p.Service)
+		same, err := builders[p.Check].ForTarget(p.Target, p.Service)
 		if p.Tunnel != nil {
-			same, err = probers[p.Check].ForPath(health.Real{Addr: p.Target, Forward: health.Tunneling, Tunnel: *p.Tunnel}, p.Service)
+			same, err = builders[p.Check].ForPath(health.Real{Addr: p.Target, Forward: health.Tunneling, Tunnel: *p.Tunnel}, p.Service)
 		}
-		if err != nil { // the probe keeps its own ID
+		// After an error the check keeps its own ID.
+		if err != nil {
 			continue
 		}
 		for taken[same.ID] {
-			same.ID = keyOf(kindVerdict, string(same.ID[:])).ID
+			same.ID = recordKey(kindVerdict, string(same.ID[:])).ID
 		}
 		ids[p.ID], taken[same.ID] = same.ID, true
 	}
@@ -72,10 +78,10 @@ func shareIDs(probes []*health.TargetCheck) map[health.TargetCheckID]health.Targ
 
 // Digest identifies all of a configuration that the table depends on, as version 0.2.0 does.
 // Names and the order of the services do not count. It is never 0.
-func Digest(config *health.Config) uint64 { return digest(config, nil) }
+func Digest(config *health.Config) uint64 { return computeDigest(config, nil) }
 
-// digest lists the fields one by one, since directors of different versions must agree.
-func digest(config *health.Config, sharedIDs map[health.TargetCheckID]health.TargetCheckID) (sum uint64) {
+// computeDigest lists the fields one by one, since directors of different versions must agree.
+func computeDigest(config *health.Config, sharedIDs map[health.TargetCheckID]health.TargetCheckID) (sum uint64) {
 	if config.Template != nil {
 		config = config.Template
 	}
@@ -110,49 +116,52 @@ func appendReal(b []byte, r *health.Real) []byte {
 	return b
 }
 
-func (c *Core) digestOf(id Identity) uint64 {
-	if c.exactNames {
-		return id.exact
+// currentDigest returns the digest of id that the present peers understand.
+func (c *Core) currentDigest(id Identity) uint64 {
+	if c.usesExactIDs {
+		return id.exactDigest
 	}
-	return id.shared
+	return id.sharedDigest
 }
 
 // nextDigest returns the digest that announces a reload. If only sources or interfaces change, it is
 // the current one with a bit flipped, so that the peers still read their files.
 func (c *Core) nextDigest(id Identity) uint64 {
-	if c.digestOf(id) == c.self.Config && id.exact != c.identity.exact {
+	if c.currentDigest(id) == c.self.Config && id.exactDigest != c.identity.exactDigest {
 		return c.self.Config ^ 2
 	}
-	return c.digestOf(id)
+	return c.currentDigest(id)
 }
 
 func (c *Core) sharedID(id health.TargetCheckID) health.TargetCheckID {
-	if shared, isBound := c.identity.sharedIDs[id]; isBound && !c.exactNames {
+	if shared, isBound := c.identity.sharedIDs[id]; isBound && !c.usesExactIDs {
 		return shared
 	}
 	return id
 }
 
-// findProbe returns the probe that a peer means by either of its IDs, or nil.
-func (c *Core) findProbe(id health.TargetCheckID) *probe { return cmp.Or(c.byID[id], c.bySharedID[id]) }
-
-// followVersions changes the names when the first director of version 0.2.0 comes, or the last
-// one goes.
-func (c *Core) followVersions() {
-	exact := slices.ContainsFunc(c.peers, func(p *peer) bool { return !p.ChecksAll })
-	if exact == c.exactNames {
-		return
-	}
-	c.exactNames = exact
-	if c.self.Config = c.digestOf(c.identity); c.self.Next != 0 {
-		c.self.Next = c.nextDigest(c.reload.next)
-	}
-	c.renameProbes()
+// findCheck returns the check that a peer means by either of its IDs, or nil.
+func (c *Core) findCheck(id health.TargetCheckID) *checkState {
+	return cmp.Or(c.checksByID[id], c.checksBySharedID[id])
 }
 
-// renameProbes gives each probe its current shared ID, and moves its verdict and its loads to the
-// new keys. One probe may take the ID that another has just had.
-func (c *Core) renameProbes() {
+// adaptToPeerVersions switches to the exact IDs when the first director of version 0.2.0
+// comes, and back to the shared IDs when the last one goes.
+func (c *Core) adaptToPeerVersions() {
+	exact := slices.ContainsFunc(c.peers, func(p *peer) bool { return !p.ChecksAll })
+	if exact == c.usesExactIDs {
+		return
+	}
+	c.usesExactIDs = exact
+	if c.self.Config = c.currentDigest(c.identity); c.self.Next != 0 {
+		c.self.Next = c.nextDigest(c.reload.next)
+	}
+	c.rekeyChecks()
+}
+
+// rekeyChecks gives each check its current shared ID, and moves its verdict and its loads to
+// the new keys. One check may take the ID that another has just had.
+func (c *Core) rekeyChecks() {
 	var moved []record
 	move := func(from, to Key) {
 		if r := c.store.records[from]; r != nil {
@@ -161,10 +170,10 @@ func (c *Core) renameProbes() {
 			moved = append(moved, *r)
 		}
 	}
-	gauges := make(map[Key]*gauge, len(c.gauges))
-	for _, p := range c.probes {
+	gauges := make(map[Key]*loadGauge, len(c.gauges))
+	for _, p := range c.checks {
 		if id := c.sharedID(p.ID); id != p.sharedID {
-			move(p.key(), Key{Kind: kindVerdict, ID: id})
+			move(p.verdictKey(), Key{Kind: kindVerdict, ID: id})
 			for _, g := range p.gauges {
 				move(g.key, gaugeKey(id, g.weight))
 				g.key = gaugeKey(id, g.weight)

@@ -12,22 +12,25 @@ import (
 	"saru/health"
 )
 
-const loadSize = 6 // percent, flags, and four bytes of maxconn
+// loadSize is the length of a load record's value: percent, flags, and four bytes of maxconn.
+const loadSize = 6
 
-// A gauge is the load that a probe reports. The leading director among those that can read it
-// runs the Damper, and the others keep theirs ready to take over.
-type gauge struct {
-	key    Key
-	probe  *probe
-	weight uint32 // the servers' configured weight, which keepalived's exit status refers to
+// A loadGauge holds the load that a check reports. One of the directors that can read the load
+// runs the Damper, and the others keep their Dampers ready to take over.
+type loadGauge struct {
+	key   Key
+	check *checkState
+	// weight is the servers' configured weight, to which keepalived's exit status refers.
+	weight uint32
 	damper health.Damper
 }
 
 func gaugeKey(id health.TargetCheckID, weight uint32) Key {
-	return keyOf(kindLoad, string(binary.BigEndian.AppendUint32(id[:], weight)))
+	return recordKey(kindLoad, string(binary.BigEndian.AppendUint32(id[:], weight)))
 }
 
-func (g *gauge) value() (b [loadSize]byte) {
+// encode returns the value of the gauge's record.
+func (g *loadGauge) encode() (b [loadSize]byte) {
 	load := g.damper.Load()
 	byPercent, byWord := g.damper.DrainCauses()
 	b[0], b[1] = byte(load.Percent), packFlags(load.Down, byPercent, byWord)
@@ -35,18 +38,20 @@ func (g *gauge) value() (b [loadSize]byte) {
 	return b
 }
 
-func (c *Core) addGauge(p *probe, weight uint32, old map[Key]*gauge) {
-	if slices.ContainsFunc(p.gauges, func(g *gauge) bool { return g.weight == weight }) {
+func (c *Core) addGauge(p *checkState, weight uint32, old map[Key]*loadGauge) {
+	if slices.ContainsFunc(p.gauges, func(g *loadGauge) bool { return g.weight == weight }) {
 		return
 	}
-	g := &gauge{key: gaugeKey(p.sharedID, weight), probe: p, weight: weight}
+	g := &loadGauge{key: gaugeKey(p.sharedID, weight), check: p, weight: weight}
 	if was := old[g.key]; was != nil {
 		g.damper = was.damper
 	}
 	c.gauges[g.key], p.gauges = g, append(p.gauges, g)
 }
 
-func (p *probe) noteAbsentReader(from *peer, now time.Time) {
+// markAbsentReader records that a peer cannot read the load of p, so that the peer is skipped
+// when the writer of the load is chosen.
+func (p *checkState) markAbsentReader(from *peer, now time.Time) {
 	if len(p.gauges) == 0 {
 		return
 	}
@@ -54,17 +59,17 @@ func (p *probe) noteAbsentReader(from *peer, now time.Time) {
 	if p.absentReaders == nil {
 		p.absentReaders = map[netip.AddrPort]time.Time{}
 	}
-	p.absentReaders[from.addr] = now.Add(p.Check.Interval + p.answerTime())
+	p.absentReaders[from.addr] = now.Add(p.Check.Interval + p.pollTimeout())
 }
 
-// measure takes the load from a result that passed.
-func (c *Core) measure(p *probe, r *Result, now time.Time) {
+// measureLoad takes the load from a result that passed, if this director is the load's writer.
+func (c *Core) measureLoad(p *checkState, r *Result, now time.Time) {
 	isAbsent := func(other *peer) bool { return now.Before(p.absentReaders[other.addr]) }
-	if len(p.gauges) == 0 || !p.local && !c.leads(p.sharedID, isAbsent) {
+	if len(p.gauges) == 0 || !p.isLocal && !c.isWriterOf(p.sharedID, isAbsent) {
 		return
 	}
 	for _, g := range p.gauges {
-		before := g.value()
+		before := g.encode()
 		switch program, is := p.Check.Protocol.(*health.Program); {
 		case !is:
 			g.damper.RecordAgentLine(r.Output, now)
@@ -73,17 +78,17 @@ func (c *Core) measure(p *probe, r *Result, now time.Time) {
 		default:
 			g.damper.RecordSummary(r.Output, now)
 		}
-		if after := g.value(); after != before {
+		if after := g.encode(); after != before {
 			c.recordLoad(g, after, now)
 		}
 	}
 }
 
-func (c *Core) recordLoad(g *gauge, value [loadSize]byte, now time.Time) {
-	if g.probe.local {
+func (c *Core) recordLoad(g *loadGauge, value [loadSize]byte, now time.Time) {
+	if g.check.isLocal {
 		c.adoptLoad(g, value, now)
 	} else {
-		c.write(g.key, string(value[:]), now)
+		c.writeRecord(g.key, string(value[:]), now)
 	}
 }
 
@@ -92,80 +97,84 @@ func (c *Core) applyLoad(r *record) bool {
 	if g == nil || len(b) != loadSize || b[0] > 100 {
 		return false
 	}
-	if !g.probe.local {
+	if !g.check.isLocal {
 		c.adoptLoad(g, [loadSize]byte(b), r.since)
 	}
 	return true
 }
 
-func (c *Core) adoptLoad(g *gauge, b [loadSize]byte, since time.Time) {
-	wordChanged := g.value()[1] != b[1]
-	if g.value() != b {
+func (c *Core) adoptLoad(g *loadGauge, b [loadSize]byte, since time.Time) {
+	flagsChanged := g.encode()[1] != b[1]
+	if g.encode() != b {
 		load := health.Load{Percent: uint32(b[0]), Down: b[1]&1 != 0, MaxConn: binary.BigEndian.Uint32(b[2:])}
 		g.damper.Resume(load, b[1]&2 != 0, b[1]&4 != 0, since)
 	}
-	for _, u := range g.probe.uses {
-		c.state.Loads[u.member()] = c.loadOf(u.server)
-		if c.touch(u.service); wordChanged {
-			u.service.noteCause(since)
+	for _, u := range g.check.dependents {
+		c.state.Loads[u.member()] = c.combinedLoad(u.server)
+		if c.invalidateEntry(u.service); flagsChanged {
+			u.service.recordReadmissionCause(since)
 		}
 	}
-	c.news.Table = true // the daemon saves the Words, even if no weight changes
+	// The daemon must save the AgentFlags, even if no weight changes.
+	c.changes.Table = true
 }
 
-// Words has the flags of the loads that keep servers out: an agent's "down", "drain" and "0%".
-// An agent may say such a word once and then stop, so it must outlast reloads and restarts.
-type Words map[string]byte
+// AgentFlags has, for each agent, the flags that keep its servers out: "down", "drain" and
+// "0%". An agent may send such a word once and then stop, so the flags must outlast reloads
+// and restarts.
+type AgentFlags map[string]byte
 
-// wordKey names an agent by its address and its question, so that its word also outlasts a change
-// of the check's other keys. The question is hashed, because it may hold a password.
-func (p *probe) wordKey() string {
+// agentKey names an agent by its address and its question, so that its flags also outlast a
+// change of the check's other keys. The question is hashed, because it may hold a password.
+func (p *checkState) agentKey() string {
 	if agent, is := p.Check.Protocol.(*health.Agent); is {
-		return fmt.Sprintf("%v %x", p.Target, hash([]byte(agent.Send)))
+		return fmt.Sprintf("%v %x", p.Target, hash64([]byte(agent.Send)))
 	}
 	return hex.EncodeToString(p.ID[:])
 }
 
-// Words returns the words in force.
-func (c *Core) Words() Words {
-	words := maps.Clone(c.restoredWords)
+// AgentFlags returns the flags that are in force.
+func (c *Core) AgentFlags() AgentFlags {
+	all := maps.Clone(c.restoredAgentFlags)
 	for _, g := range c.gauges {
-		if flags := g.value()[1]; flags != 0 {
-			if words == nil {
-				words = Words{}
+		if flags := g.encode()[1]; flags != 0 {
+			if all == nil {
+				all = AgentFlags{}
 			}
-			words[g.probe.wordKey()] |= flags
+			all[g.check.agentKey()] |= flags
 		}
 	}
-	return words
+	return all
 }
 
-// RestoreWords gives the next Configure the words of an earlier run.
-func (c *Core) RestoreWords(words Words) { c.restoredWords = words }
+// RestoreAgentFlags gives the next Configure the flags of an earlier run.
+func (c *Core) RestoreAgentFlags(flags AgentFlags) { c.restoredAgentFlags = flags }
 
-// resumeLoads gives the words to the gauges that have no record. Any peer's record replaces them.
-func (c *Core) resumeLoads(words Words, now time.Time) {
-	c.restoredWords = nil
+// resumeLoads gives the agents' flags to the gauges that have no record. Any peer's record
+// replaces them.
+func (c *Core) resumeLoads(agentFlags AgentFlags, now time.Time) {
+	c.restoredAgentFlags = nil
 	for _, g := range c.gauges {
-		value := g.value()
-		if len(words) > 0 && value == [loadSize]byte{} {
-			value[1] = words[g.probe.wordKey()] & 7
+		value := g.encode()
+		if len(agentFlags) > 0 && value == [loadSize]byte{} {
+			value[1] = agentFlags[g.check.agentKey()] & 7
 		}
 		switch {
 		case value == [loadSize]byte{}:
-		case g.probe.local:
+		case g.check.isLocal:
 			c.adoptLoad(g, value, now)
 		case c.store.records[g.key] == nil:
-			c.keep(record{Key: g.key, standing: doubted, value: string(value[:]), since: now})
+			c.storeRecord(record{Key: g.key, precedence: precedenceStale, value: string(value[:]), since: now})
 		}
 	}
 }
 
-// clearWords ends the words on the selected servers. An agent that still runs may repeat them.
-func (c *Core) clearWords(s health.Selector, now time.Time) {
-	for _, p := range c.probes {
+// clearAgentFlags clears the agents' flags of the selected servers. An agent that still runs
+// may set them again.
+func (c *Core) clearAgentFlags(s health.Selector, now time.Time) {
+	for _, p := range c.checks {
 		for _, g := range p.gauges {
-			if value := g.value(); value[1] != 0 && slices.ContainsFunc(p.uses, func(u use) bool { return covers(s, u.member()) }) {
+			if value := g.encode(); value[1] != 0 && slices.ContainsFunc(p.dependents, func(u dependent) bool { return coversMember(s, u.member()) }) {
 				value[1] = 0
 				c.recordLoad(g, value, now)
 			}
@@ -173,20 +182,20 @@ func (c *Core) clearWords(s health.Selector, now time.Time) {
 	}
 }
 
-// loadOf combines a server's gauges. The most cautious one counts.
-func (c *Core) loadOf(server *health.Server) (all health.Load) {
+// combinedLoad combines a server's gauges. The most restrictive values count.
+func (c *Core) combinedLoad(server *health.Server) (all health.Load) {
 	for _, p := range server.Probes {
 		if g := c.gauges[gaugeKey(c.sharedID(p.ID), server.Weight)]; g != nil {
 			l := g.damper.Load()
-			all.Percent, all.MaxConn = tighter(all.Percent, l.Percent), tighter(all.MaxConn, l.MaxConn)
+			all.Percent, all.MaxConn = tighterLimit(all.Percent, l.Percent), tighterLimit(all.MaxConn, l.MaxConn)
 			all.Drain, all.Down = all.Drain || l.Drain, all.Down || l.Down
 		}
 	}
 	return all
 }
 
-// tighter returns the lower of two limits, where 0 stands for none.
-func tighter(a, b uint32) uint32 {
+// tighterLimit returns the lower of two limits, where 0 stands for none.
+func tighterLimit(a, b uint32) uint32 {
 	if a == 0 || b == 0 {
 		return a + b
 	}

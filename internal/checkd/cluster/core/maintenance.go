@@ -8,40 +8,41 @@ import (
 	"saru/health"
 )
 
-// A file in maintenance_dir drains its server by ordinary orders, which directors of all versions
-// obey. Each such order has a mark: a later order on the same selector, but with markPrefix before
-// the protocol, so that it matches no service. When the file goes, the orders that nobody has
-// written since their marks are undone. The operator's drains therefore stay.
+// A file in maintenance_dir drains its server by ordinary orders, which directors of all
+// versions obey. Each such order has a mark. A mark is a later order on the same selector, but
+// with markPrefix before the protocol, so that it matches no service. When the file goes, the
+// orders that nobody has written since their marks are undone. The operator's drains therefore
+// stay.
 //
 // A mark's value is "no" if the order replaced an exception, and "yes" if it replaced nothing.
 const markPrefix = "file-"
 
-func markOf(s health.Selector) health.Selector {
+func markSelector(s health.Selector) health.Selector {
 	s.Service.Protocol = markPrefix + s.Service.Protocol
 	return s
 }
 
 func (o *Order) isMark() bool { return strings.HasPrefix(o.Selector.Service.Protocol, markPrefix) }
 
-// drainOrder returns the drain or the mark with exactly this selector, or a zero Order.
-func (c *Core) drainOrder(s health.Selector) (o Order) {
-	if r := c.store.records[newOrder(topicDrain, s, "", time.Time{}).Key]; r != nil {
-		o, _ = r.order()
+// findDrainOrder returns the drain or the mark with exactly this selector, or a zero Order.
+func (c *Core) findDrainOrder(s health.Selector) (o Order) {
+	if r := c.store.records[newOrderRecord(topicDrain, s, "", time.Time{}).Key]; r != nil {
+		o, _ = r.parseOrder()
 	}
 	return o
 }
 
 // isFromFile reports whether a file wrote the drain with exactly this selector.
 func (c *Core) isFromFile(s health.Selector) bool {
-	mark := c.drainOrder(markOf(s))
-	return mark.Value != "" && mark.Serial > c.drainOrder(s).Serial
+	mark := c.findDrainOrder(markSelector(s))
+	return mark.Value != "" && mark.Serial > c.findDrainOrder(s).Serial
 }
 
 // BeginMaintenance drains a server for a file in maintenance_dir.
 func (c *Core) BeginMaintenance(server netip.AddrPort, now time.Time) error {
 	var records []record
 	replace := func(s health.Selector, markValue string) {
-		records = append(records, newOrder(topicDrain, s, "yes", now), newOrder(topicDrain, markOf(s), markValue, now))
+		records = append(records, newOrderRecord(topicDrain, s, "yes", now), newOrderRecord(topicDrain, markSelector(s), markValue, now))
 	}
 	whole := health.Selector{Server: server}
 	if _, exists := c.state.Drains[whole]; !exists {
@@ -58,7 +59,7 @@ func (c *Core) BeginMaintenance(server netip.AddrPort, now time.Time) error {
 // AdoptMaintenance marks a drain that version 0.2.0 gave for a file.
 func (c *Core) AdoptMaintenance(server netip.AddrPort, now time.Time) error {
 	if whole := (health.Selector{Server: server}); c.state.Drains[whole] && !c.isFromFile(whole) {
-		return c.publishOrders([]record{newOrder(topicDrain, markOf(whole), "yes", now)}, now)
+		return c.publishOrders([]record{newOrderRecord(topicDrain, markSelector(whole), "yes", now)}, now)
 	}
 	return nil
 }
@@ -77,8 +78,8 @@ func (c *Core) EndMaintenance(server netip.AddrPort, now time.Time) {
 			former = "no"
 		}
 		if c.isFromFile(s) {
-			c.publish(newOrder(topicDrain, s, former, now), now)
+			c.publishRecord(newOrderRecord(topicDrain, s, former, now), now)
 		}
-		c.publish(newOrder(topicDrain, mark.Selector, "", now), now)
+		c.publishRecord(newOrderRecord(topicDrain, mark.Selector, "", now), now)
 	}
 }

@@ -1,8 +1,12 @@
 package core
 
 import (
+	"cmp"
 	"encoding/binary"
+	"fmt"
 	"time"
+
+	"saru/health"
 )
 
 const (
@@ -13,12 +17,13 @@ const (
 // A Note records on all directors how often something was done, such as sending an alert.
 type Note struct {
 	Count uint32
-	At    time.Time // when it was written; zero if there is no note
+	// At is when the note was written. It is zero if there is no note.
+	At time.Time
 }
 
 // Note returns the note on a subject.
 func (c *Core) Note(subject string) Note {
-	r := c.store.records[keyOf(kindNote, subject)]
+	r := c.store.records[recordKey(kindNote, subject)]
 	if r == nil {
 		return Note{}
 	}
@@ -27,17 +32,74 @@ func (c *Core) Note(subject string) Note {
 
 // SetNote writes a note. It reports false if there are too many.
 func (c *Core) SetNote(subject string, count uint32, now time.Time) bool {
-	return c.write(keyOf(kindNote, subject), string(binary.BigEndian.AppendUint32(nil, count)), now)
+	return c.writeRecord(recordKey(kindNote, subject), string(binary.BigEndian.AppendUint32(nil, count)), now)
 }
 
-// Rank returns the number of directors whose turn for a job comes before this one's.
+// JobRank returns the number of directors whose turn for a job comes before this one's.
 // Directors with another configuration count too.
-func (c *Core) Rank(job string) (rank int) {
-	id := keyOf(kindNote, job).ID
+func (c *Core) JobRank(job string) (rank int) {
+	id := recordKey(kindNote, job).ID
 	for _, p := range c.peers {
-		if p.score(id) > c.self.score(id) {
+		if p.rendezvousScore(id) > c.self.rendezvousScore(id) {
 			rank++
 		}
 	}
 	return rank
+}
+
+// A server is readmitted when a drain, a forced verdict or an agent's flag ends, and its slow
+// start begins then. A director may learn of that late, or not at all, so the time is shared
+// as a note on the server. The note's value is a hash of the service, which identifies the
+// entry that the note changes.
+
+// readmissionTolerance is how much the directors' times of one readmission may differ.
+const readmissionTolerance = time.Second
+
+func readmissionNoteValue(id health.ServiceID) string {
+	key := recordKey(kindNote, id.String())
+	return string(key.ID[:noteSize])
+}
+
+func (c *Core) applyNote(r *record) bool {
+	for _, s := range c.slowStartServices[r.value] {
+		s.hasNewReadmissionNote = true
+		c.invalidateEntry(s)
+	}
+	return len(r.value) == noteSize
+}
+
+// recordReadmissionCause records the time of an order or an agent's flag that may readmit a
+// server.
+func (s *service) recordReadmissionCause(at time.Time) {
+	if at.After(s.readmissionCauseAt) {
+		s.readmissionCauseAt = at
+	}
+}
+
+// shareReadmissions updates health.State.Readmitted for the servers of s, and exchanges the
+// times with the peers.
+func (c *Core) shareReadmissions(s *service, now time.Time) {
+	at, changed := cmp.Or(s.readmissionCauseAt, now), s.hasNewReadmissionNote
+	s.readmissionCauseAt, s.hasNewReadmissionNote = time.Time{}, false
+	if s.UpdateReadmissions(&c.state, now); s.SlowStart == 0 || s.hasLocalCheck {
+		return
+	}
+	for i := range s.Servers {
+		m := dependent{s, &s.Servers[i]}.member()
+		readmittedAt, noted := c.state.Readmitted[m]
+		isNew := readmittedAt.Equal(now)
+		if keptOut := noted && readmittedAt.IsZero(); keptOut || !isNew && !changed {
+			continue
+		}
+		key := recordKey(kindNote, fmt.Sprint("released ", m.Service, " ", m.Server))
+		if r := c.store.records[key]; isNew && c.isStartupDone && (r == nil || at.Sub(r.since) > readmissionTolerance) {
+			c.publishRecord(record{Key: key, precedence: precedenceNormal, value: readmissionNoteValue(s.ID), since: at}, now)
+		}
+		if r := c.store.records[key]; r != nil {
+			c.state.Readmitted[m] = r.since
+			// During the startup, the peers have a note if the server was really readmitted.
+		} else if !c.isStartupDone {
+			delete(c.state.Readmitted, m)
+		}
+	}
 }

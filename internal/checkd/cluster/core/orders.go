@@ -13,14 +13,17 @@ import (
 	"saru/internal/printable"
 )
 
-const maxOrders = 1 << 14 // cancelled ones included
+// maxOrders bounds the stored orders, including the cancelled ones.
+const maxOrders = 1 << 14
 
 var errTooManyOrders = fmt.Errorf("the cluster remembers %d drains and forced verdicts already; cancelled ones expire after 35 days", maxOrders)
 
 // The two topics of orders, and their values. The empty value cancels an order.
 const (
-	topicDrain = "drain" // "yes", or "no" as an exception from a wider drain
-	topicForce = "force" // "up" or "down"
+	// topicDrain has the value "yes", or "no" as an exception from a wider drain.
+	topicDrain = "drain"
+	// topicForce has the value "up" or "down".
+	topicForce = "force"
 )
 
 // An Order is an operator's command that holds on all directors.
@@ -51,35 +54,36 @@ func parseSelector(text string) (s health.Selector, valid bool) {
 	return s, formatSelector(s) == text
 }
 
-// record encodes o as its topic, selector and value, with commas between them.
-func (o *Order) record() record {
+// toRecord encodes o as its topic, selector and value, with commas between them.
+func (o *Order) toRecord() record {
 	subject := o.Topic + "," + formatSelector(o.Selector) + ","
-	return record{keyOf(kindOrder, subject), firm, o.Serial, subject + o.Value, o.Since}
+	return record{recordKey(kindOrder, subject), precedenceNormal, o.Serial, subject + o.Value, o.Since}
 }
 
-func newOrder(topic string, s health.Selector, value string, now time.Time) record {
-	return (&Order{Topic: topic, Selector: s, Value: value, Since: now}).record()
+func newOrderRecord(topic string, s health.Selector, value string, now time.Time) record {
+	return (&Order{Topic: topic, Selector: s, Value: value, Since: now}).toRecord()
 }
 
 func (r *record) isCancelled() bool { return strings.HasSuffix(r.value, ",") }
 
-func (r *record) order() (o Order, valid bool) {
+func (r *record) parseOrder() (o Order, valid bool) {
 	first, last := strings.Index(r.value, ","), strings.LastIndex(r.value, ",")
 	if first == last || len(r.value) > maxTextSize || r.value != printable.Line(r.value, '?') {
 		return o, false
 	}
-	s, _ := parseSelector(r.value[first+1 : last]) // a bad one fails the comparison
+	// A bad selector fails the comparison below.
+	s, _ := parseSelector(r.value[first+1 : last])
 	o = Order{r.value[:first], s, r.value[last+1:], r.serial, r.since}
-	return o, o.record() == *r
+	return o, o.toRecord() == *r
 }
 
 func (c *Core) applyOrder(r *record) bool {
-	o, valid := r.order()
+	o, valid := r.parseOrder()
 	if !valid {
 		return false
 	}
 	if o.isMark() {
-		c.news.Table, c.urgent = true, true
+		c.changes.Table, c.needsTick = true, true
 		return true
 	}
 	switch o.Topic + "=" + o.Value {
@@ -98,18 +102,19 @@ func (c *Core) applyOrder(r *record) bool {
 	}
 	for _, s := range c.services {
 		if coversService(o.Selector.Service, s.ID) {
-			s.noteCause(r.since)
-			c.touch(s)
+			s.recordReadmissionCause(r.since)
+			c.invalidateEntry(s)
 		}
 	}
-	c.news.Table, c.urgent = true, true
+	c.changes.Table, c.needsTick = true, true
 	return true
 }
 
 // Orders returns all orders, with the cancelled ones.
 func (c *Core) Orders() (all []Order) {
-	for _, r := range c.store.global(kindOrder) {
-		o, _ := r.order() // applyOrder has validated it
+	for _, r := range c.store.clusterWideRecords(kindOrder) {
+		// applyOrder has validated the record.
+		o, _ := r.parseOrder()
 		all = append(all, o)
 	}
 	return all
@@ -123,8 +128,9 @@ func (c *Core) OrdersInForce() []Order {
 // MemberOrders are the orders that hold for one real server of one service.
 type MemberOrders struct {
 	Drained bool
-	ByFile  bool // A file in some director's maintenance_dir drains it.
-	Forced  health.Status
+	// ByFile is true if a file in some director's maintenance_dir drains the server.
+	ByFile bool
+	Forced health.Status
 }
 
 // OrdersFor returns the orders that hold for m.
@@ -134,100 +140,104 @@ func (c *Core) OrdersFor(m health.Member) (o MemberOrders) {
 	return o
 }
 
-// Restore adds the orders of an earlier run. The peers' newer ones will replace them.
-func (c *Core) Restore(orders []Order) {
+// RestoreOrders adds the orders of an earlier run. The peers' newer ones will replace them.
+func (c *Core) RestoreOrders(orders []Order) {
 	for _, o := range orders {
-		if r := o.record(); r.serial <= maxSerial && r.supersedes(c.store.records[r.Key]) {
-			c.keep(r)
+		if r := o.toRecord(); r.serial <= maxSerial && r.supersedes(c.store.records[r.Key]) {
+			c.storeRecord(r)
 		}
 	}
 }
 
 // Drain gives the selected servers weight 0.
 func (c *Core) Drain(s health.Selector, now time.Time) error {
-	return c.command(topicDrain, s, "yes", now)
+	return c.issueOrder(topicDrain, s, "yes", now)
 }
 
-// Enable ends every drain of the selected servers, and the words of their agents.
+// Enable ends every drain of the selected servers, and clears the flags of their agents.
 func (c *Core) Enable(s health.Selector, now time.Time) error {
-	c.clearWords(s, now)
-	if c.cutsIntoDrain(s) {
-		return c.command(topicDrain, s, "no", now)
+	c.clearAgentFlags(s, now)
+	if c.splitsDrain(s) {
+		return c.issueOrder(topicDrain, s, "no", now)
 	}
-	err := c.command(topicDrain, s, "", now)
+	err := c.issueOrder(topicDrain, s, "", now)
 	for _, o := range c.OrdersInForce() {
-		if o.Value == "no" && !c.cutsIntoDrain(o.Selector) { // the exception has lost its drain
-			c.publish(newOrder(topicDrain, o.Selector, "", now), now)
+		// An exception whose drain has ended is cancelled too.
+		if o.Value == "no" && !c.splitsDrain(o.Selector) {
+			c.publishRecord(newOrderRecord(topicDrain, o.Selector, "", now), now)
 		}
 	}
 	return err
 }
 
-// cutsIntoDrain reports whether s selects a part of some drain, but not all of it.
-func (c *Core) cutsIntoDrain(s health.Selector) bool {
+// splitsDrain reports whether s selects a part of some drain, but not all of it.
+func (c *Core) splitsDrain(s health.Selector) bool {
 	for other, drained := range c.state.Drains {
-		if both, overlap := intersect(s, other); drained && overlap && both != other {
+		if both, overlap := intersectSelectors(s, other); drained && overlap && both != other {
 			return true
 		}
 	}
 	return false
 }
 
-// Force overrules the probes of the selected servers. Unknown ends that.
+// Force overrules the checks of the selected servers. The status Unknown ends that.
 func (c *Core) Force(s health.Selector, status health.Status, now time.Time) error {
 	if status == health.Unknown {
 		return c.endForce(s, now)
 	}
-	return c.command(topicForce, s, status.String(), now)
+	return c.issueOrder(topicForce, s, status.String(), now)
 }
 
-// endForce cancels the forced verdicts that touch s. Version 0.2.0 knows no exceptions from
-// them, so a wider one is replaced by an order for each of its members outside s.
+// endForce cancels the forced verdicts that overlap s. Version 0.2.0 knows no exceptions from
+// forced verdicts, so a wider one is replaced by an order for each of its members outside s.
 func (c *Core) endForce(s health.Selector, now time.Time) error {
 	var wider []health.Selector
 	for _, o := range c.OrdersInForce() {
-		if both, overlap := intersect(s, o.Selector); o.Topic == topicForce && overlap && both != o.Selector {
+		if both, overlap := intersectSelectors(s, o.Selector); o.Topic == topicForce && overlap && both != o.Selector {
 			wider = append(wider, o.Selector)
 		}
 	}
 	var records []record
 	for _, service := range c.services {
 		for i := 0; i < len(service.Servers) && len(wider) > 0; i++ {
-			m := use{service, &service.Servers[i]}.member()
-			if !covers(s, m) && slices.ContainsFunc(wider, func(w health.Selector) bool { return covers(w, m) }) {
-				records = append(records, newOrder(topicForce, health.Selector(m), c.OrdersFor(m).Forced.String(), now))
+			m := dependent{service, &service.Servers[i]}.member()
+			if !coversMember(s, m) && slices.ContainsFunc(wider, func(w health.Selector) bool { return coversMember(w, m) }) {
+				records = append(records, newOrderRecord(topicForce, health.Selector(m), c.OrdersFor(m).Forced.String(), now))
 			}
 		}
 	}
 	// Under direct routing to a mark, a member has port 0, and its selector may be a wider one.
 	for _, w := range wider {
-		if cancel := newOrder(topicForce, w, "", now); !slices.ContainsFunc(records, func(r record) bool { return r.Key == cancel.Key }) {
+		if cancel := newOrderRecord(topicForce, w, "", now); !slices.ContainsFunc(records, func(r record) bool { return r.Key == cancel.Key }) {
 			records = append(records, cancel)
 		}
 	}
 	if err := c.publishOrders(records, now); err != nil {
 		return err
 	}
-	return c.command(topicForce, s, "", now)
+	return c.issueOrder(topicForce, s, "", now)
 }
 
-// command makes an order hold for all of s. In the table the narrowest order holds, so
-// those within s are cancelled, and those that cut across s get an exception.
-func (c *Core) command(topic string, s health.Selector, value string, now time.Time) error {
-	order := func(s health.Selector, value string) record { return newOrder(topic, s, value, now) }
-	if _, valid := new(order(s, value)).order(); !valid {
+// issueOrder makes an order hold for all of s. In the table the narrowest order holds, so the
+// orders within s are cancelled, and those that partly overlap s get an exception.
+func (c *Core) issueOrder(topic string, s health.Selector, value string, now time.Time) error {
+	order := func(s health.Selector, value string) record { return newOrderRecord(topic, s, value, now) }
+	if _, valid := new(order(s, value)).parseOrder(); !valid {
 		return errors.New("the address of the service or server is not valid")
 	}
 	var cancelled, added []record
-	if value != "" || len(c.peers) < len(c.contacts) { // an absent director may hold the order
+	// A cancellation is recorded too while a director is absent, because that one may hold the
+	// order.
+	if value != "" || len(c.peers) < len(c.contacts) {
 		added = append(added, order(s, value))
 	}
 	for _, old := range c.OrdersInForce() {
-		switch both, overlap := intersect(s, old.Selector); {
+		switch both, overlap := intersectSelectors(s, old.Selector); {
 		case old.Topic != topic || !overlap:
 		case both == old.Selector && (both != s || value == ""):
 			cancelled = append(cancelled, order(both, ""))
-		case both != s && value != "" && (old.Value != value || c.isFromFile(old.Selector)): // a file may hide an exception
+		// The old order may be a file's drain that hides an exception.
+		case both != s && value != "" && (old.Value != value || c.isFromFile(old.Selector)):
 			added = append(added, order(both, value))
 		}
 	}
@@ -242,17 +252,17 @@ func (c *Core) publishOrders(records []record, now time.Time) error {
 			added++
 		}
 	}
-	if added > 0 && c.store.count[kindOrder]+added > maxOrders {
+	if added > 0 && c.store.countByKind[kindOrder]+added > maxOrders {
 		return errTooManyOrders
 	}
 	for _, r := range records {
-		c.publish(r, now)
+		c.publishRecord(r, now)
 	}
 	return nil
 }
 
-// intersect returns the selector of the members that a and b both match.
-func intersect(a, b health.Selector) (both health.Selector, overlap bool) {
+// intersectSelectors returns the selector of the members that a and b both match.
+func intersectSelectors(a, b health.Selector) (both health.Selector, overlap bool) {
 	both = a
 	if coversService(a.Service, b.Service) {
 		both.Service = b.Service
@@ -263,7 +273,7 @@ func intersect(a, b health.Selector) (both health.Selector, overlap bool) {
 	return both, coversService(b.Service, both.Service) && coversServer(b.Server, both.Server)
 }
 
-func covers(s health.Selector, m health.Member) bool {
+func coversMember(s health.Selector, m health.Member) bool {
 	return coversService(s.Service, m.Service) && coversServer(s.Server, m.Server)
 }
 

@@ -48,7 +48,7 @@ func (w *world) command(give func(*Core, health.Selector, time.Time) error, s he
 func (w *world) members() (all []health.Member) {
 	for _, s := range w.directors[0].services {
 		for i := range s.Servers {
-			all = append(all, use{s, &s.Servers[i]}.member())
+			all = append(all, dependent{s, &s.Servers[i]}.member())
 		}
 	}
 	return all
@@ -62,7 +62,7 @@ func TestLatestForcedVerdictHolds(t *testing.T) {
 			s, status := w.anySelector(), health.Status(w.IntN(3))
 			w.command(func(c *Core, s health.Selector, now time.Time) error { return c.Force(s, status, now) }, s)
 			for _, m := range w.members() {
-				if covers(s, m) {
+				if coversMember(s, m) {
 					forced[m] = status
 				}
 				if got := w.directors[0].OrdersFor(m).Forced; got != forced[m] {
@@ -86,7 +86,7 @@ func TestMaintenanceFileLeavesTheOperatorsOrders(t *testing.T) {
 				w.command((*Core).Enable, s)
 			}
 			for _, m := range w.members() {
-				if covers(s, m) {
+				if coversMember(s, m) {
 					drained[m] = drain
 				}
 			}
@@ -101,7 +101,7 @@ func TestMaintenanceFileLeavesTheOperatorsOrders(t *testing.T) {
 			w.command(addFile, file)
 			w.command(addFile, file) // another director may have the file too
 			for _, m := range w.members() {
-				if got := w.directors[0].OrdersFor(m).Drained; got != (drained[m] || covers(file, m)) {
+				if got := w.directors[0].OrdersFor(m).Drained; got != (drained[m] || coversMember(file, m)) {
 					t.Fatalf("seed %d: with a file for %v, the drain of %v is %t", seed, file.Server, m, got)
 				}
 			}
@@ -150,7 +150,7 @@ func TestAgentsWordOutlastsReloadsAndRestarts(t *testing.T) {
 			for _, d := range w.directors {
 				d.file = next
 			}
-			w.call(w.directors[0], func(now time.Time) { w.directors[0].Prepare(Identify(next), now) })
+			w.call(w.directors[0], func(now time.Time) { w.directors[0].PrepareReload(Identify(next), now) })
 			w.run(5 * second)
 		}
 		for _, d := range w.directors {
@@ -197,10 +197,10 @@ func TestDirectorThatMissedAReloadFollows(t *testing.T) {
 			late.side, late.file = 1, next
 		}
 		w.run(2 * second)
-		w.call(w.directors[0], func(now time.Time) { w.directors[0].Prepare(Identify(next), now) })
+		w.call(w.directors[0], func(now time.Time) { w.directors[0].PrepareReload(Identify(next), now) })
 		w.run(8 * second)
 		late.side, late.file = 0, next
-		w.expect(rereadEvery+second, "[1 1 1]")
+		w.expect(rereadInterval+second, "[1 1 1]")
 	}
 }
 

@@ -13,25 +13,32 @@ const (
 	// MaxContacts bounds the addresses of other directors.
 	MaxContacts = 64
 
-	freshFor = 2 * time.Second // how long an echoed stamp proves that a datagram is recent
+	// maxEchoAge is how long an echoed stamp proves that a datagram is recent.
+	maxEchoAge = 2 * time.Second
 )
 
 // A peer is a director that this one hears, and that hears this one.
 type peer struct {
 	Heartbeat
-	addr  netip.AddrPort
-	seed  uint64 // for rendezvous hashing
-	stamp Stamp  // its latest
-	heard time.Time
+	addr netip.AddrPort
+	// hashSeed is the peer's input to rendezvousScore.
+	hashSeed uint64
+	// lastStamp is the latest stamp that the peer has sent.
+	lastStamp   Stamp
+	lastHeardAt time.Time
 
-	outbox  []byte          // the datagram that is being filled
-	matched [pageCount]bool // the page's sums have been equal once
-	wanted  []int           // buckets that it has pulled
-	pushed  time.Time
+	// outbox is the datagram that is being filled.
+	outbox []byte
+	// syncedPages marks the pages whose checksums have been equal on both directors at least
+	// once.
+	syncedPages [pageCount]bool
+	// requestedBuckets are the buckets that the peer has pulled and not yet received.
+	requestedBuckets []int
+	lastPushAt       time.Time
 }
 
 func newPeer(addr netip.AddrPort) *peer {
-	return &peer{addr: addr, seed: hash([]byte(addr.String()))}
+	return &peer{addr: addr, hashSeed: hash64([]byte(addr.String()))}
 }
 
 // SetContacts sets the addresses at which other directors may run.
@@ -44,7 +51,7 @@ func (c *Core) SetContacts(addrs []netip.AddrPort) {
 	}
 }
 
-func (c *Core) peer(addr netip.AddrPort) *peer {
+func (c *Core) findPeer(addr netip.AddrPort) *peer {
 	for _, p := range c.peers {
 		if p.addr == addr {
 			return p
@@ -58,136 +65,139 @@ func (c *Core) Receive(from netip.AddrPort, datagram []byte, now time.Time) {
 	c.counters.Received++
 	m := &c.inbox
 	err := m.Parse(datagram)
-	switch age := now.Sub(c.started) - m.Echo.Uptime; {
+	switch age := now.Sub(c.startedAt) - m.Echo.Uptime; {
 	case errors.Is(err, errVersion):
-		c.Drop("version")
+		c.CountDrop("version")
 	case err != nil:
-		c.Drop("malformed")
+		c.CountDrop("malformed")
 	case !slices.Contains(c.contacts, from) || m.Sent.Run == c.Run:
-		c.Drop("stranger")
-	case m.Echo.Run == 0: // a hello may be a replay, so it leaves no state
-		c.send(from, c.heartbeat().Append(c.header(m.Sent, now).Append(nil)))
-	case m.Echo.Run != c.Run || age < 0 || age > freshFor:
-		c.Drop("stale")
+		c.CountDrop("stranger")
+	// A hello may be a replay, so it leaves no state.
+	case m.Echo.Run == 0:
+		c.sendDatagram(from, c.buildHeartbeat().Append(c.buildHeader(m.Sent, now).Append(nil)))
+	case m.Echo.Run != c.Run || age < 0 || age > maxEchoAge:
+		c.CountDrop("stale")
 	default:
-		c.accept(from, m, now)
+		c.handleMessage(from, m, now)
 	}
 }
 
-func (c *Core) accept(from netip.AddrPort, m *Message, now time.Time) {
-	p := c.peer(from)
-	if p == nil || p.stamp.Run != m.Sent.Run {
+// handleMessage handles the items of a message that is known to be recent.
+func (c *Core) handleMessage(from netip.AddrPort, m *Message, now time.Time) {
+	p := c.findPeer(from)
+	if p == nil || p.lastStamp.Run != m.Sent.Run {
 		if len(m.Heartbeats) == 0 {
-			c.Drop("stale")
+			c.CountDrop("stale")
 			return
 		}
-		p = c.meet(from, m.Sent, now)
+		p = c.addPeer(from, m.Sent, now)
 	}
-	if m.Sent.Uptime >= p.stamp.Uptime {
-		p.stamp, p.heard = m.Sent, now
+	if m.Sent.Uptime >= p.lastStamp.Uptime {
+		p.lastStamp, p.lastHeardAt = m.Sent, now
 		for i := range m.Heartbeats {
-			c.hear(p, &m.Heartbeats[i])
+			c.handleHeartbeat(p, &m.Heartbeats[i])
 		}
 	}
 	for _, r := range m.Records {
-		c.merge(p, r, now)
+		c.mergeRecord(p, r, now)
 	}
 	for _, b := range m.Questions {
-		c.answer(p, b, now)
+		c.answerQuestion(p, b, now)
 	}
 	for _, b := range m.Answers {
-		c.count(p, b, now)
+		c.handleAnswer(p, b, now)
 	}
 	for _, r := range m.CountRequests {
 		c.queueCountRequest(p, r)
 	}
 	for _, n := range m.Counts {
-		c.noteCount(p, n)
+		c.handleCount(p, n)
 	}
 	for i := range m.Pulls {
-		c.compare(p, &m.Pulls[i])
+		c.handlePull(p, &m.Pulls[i])
 	}
 }
 
-// meet adds a peer, or begins its next run.
-func (c *Core) meet(addr netip.AddrPort, stamp Stamp, now time.Time) *peer {
-	p := c.peer(addr)
+// addPeer adds a peer, or resets it when it has begun another run.
+func (c *Core) addPeer(addr netip.AddrPort, stamp Stamp, now time.Time) *peer {
+	p := c.findPeer(addr)
 	if p == nil {
 		p = new(peer)
 		c.peers = append(c.peers, p)
 	}
 	*p = *newPeer(addr)
-	p.stamp = stamp
+	p.lastStamp = stamp
 	slices.SortFunc(c.peers, func(a, b *peer) int { return a.addr.Compare(b.addr) })
-	c.post(p, c.heartbeat().Append(c.item[:0]), now)
+	c.queueItem(p, c.buildHeartbeat().Append(c.itemBuffer[:0]), now)
 	return p
 }
 
-func (c *Core) hear(p *peer, h *Heartbeat) {
+func (c *Core) handleHeartbeat(p *peer, h *Heartbeat) {
 	old := p.Heartbeat
 	p.Heartbeat = *h
 	p.Name = printable.Line(h.Name, '?')
 	for page, sum := range h.Sums {
-		p.matched[page] = p.matched[page] || c.shares(p, page) && sum == c.store.pageSums[page]
+		p.syncedPages[page] = p.syncedPages[page] || c.sharesPage(p, page) && sum == c.store.pageSums[page]
 	}
 	if old.Config != h.Config || old.Next != h.Next || old.Blind != h.Blind {
-		c.followReload(&old, h)
-		c.regroup()
+		c.trackPeerReload(&old, h)
+		c.updateGroup()
 	}
 }
 
 func (c *Core) expirePeers(now time.Time) {
 	before := len(c.peers)
-	c.peers = slices.DeleteFunc(c.peers, func(p *peer) bool { return now.Sub(p.heard) > peerTimeout })
+	c.peers = slices.DeleteFunc(c.peers, func(p *peer) bool { return now.Sub(p.lastHeardAt) > peerTimeout })
 	if len(c.peers) < before {
-		c.regroup()
+		c.updateGroup()
 	}
 }
 
-// greet sends a hello to each contact that is silent.
-func (c *Core) greet(now time.Time) {
+// sendHellos sends a hello to each contact that is silent.
+func (c *Core) sendHellos(now time.Time) {
 	for _, addr := range c.contacts {
-		if p := c.peer(addr); p == nil || now.Sub(p.heard) > peerTimeout/2 {
-			c.send(addr, c.header(Stamp{}, now).Append(c.item[:0]))
+		if p := c.findPeer(addr); p == nil || now.Sub(p.lastHeardAt) > peerTimeout/2 {
+			c.sendDatagram(addr, c.buildHeader(Stamp{}, now).Append(c.itemBuffer[:0]))
 		}
 	}
 }
 
-func (c *Core) announce(now time.Time) {
+func (c *Core) sendHeartbeats(now time.Time) {
 	for _, p := range c.peers {
-		c.post(p, c.heartbeat().Append(c.item[:0]), now)
+		c.queueItem(p, c.buildHeartbeat().Append(c.itemBuffer[:0]), now)
 	}
 }
 
-func (c *Core) heartbeat() *Heartbeat {
-	c.self.Settled, c.self.Sums = c.settled, c.store.pageSums
+func (c *Core) buildHeartbeat() *Heartbeat {
+	c.self.Settled, c.self.Sums = c.isStartupDone, c.store.pageSums
 	return &c.self.Heartbeat
 }
 
-func (c *Core) header(echo Stamp, now time.Time) Header {
-	return Header{Sent: Stamp{Run: c.Run, Uptime: now.Sub(c.started)}, Echo: echo}
+func (c *Core) buildHeader(echo Stamp, now time.Time) Header {
+	return Header{Sent: Stamp{Run: c.Run, Uptime: now.Sub(c.startedAt)}, Echo: echo}
 }
 
-// post adds an item to the next datagram for p. It takes over the item's memory.
-func (c *Core) post(p *peer, item []byte, now time.Time) {
+// queueItem adds an item to the next datagram for p. It takes over the item's memory.
+func (c *Core) queueItem(p *peer, item []byte, now time.Time) {
 	if len(p.outbox)+len(item) > MaxDatagram {
-		c.flush(p, now)
+		c.flushOutbox(p, now)
 	}
 	if len(p.outbox) == 0 {
-		p.outbox = Header{}.Append(p.outbox) // flush fills it in
+		// This only reserves room for the header, which flushOutbox fills in.
+		p.outbox = Header{}.Append(p.outbox)
 	}
-	p.outbox, c.item, c.urgent = append(p.outbox, item...), item, true
+	p.outbox, c.itemBuffer, c.needsTick = append(p.outbox, item...), item, true
 }
 
-func (c *Core) flush(p *peer, now time.Time) {
+func (c *Core) flushOutbox(p *peer, now time.Time) {
 	if len(p.outbox) > 0 {
-		c.header(p.stamp, now).Append(p.outbox[:0])
-		c.send(p.addr, p.outbox)
+		c.buildHeader(p.lastStamp, now).Append(p.outbox[:0])
+		c.sendDatagram(p.addr, p.outbox)
 		p.outbox = p.outbox[:0]
 	}
 }
 
-func (c *Core) send(to netip.AddrPort, datagram []byte) {
+func (c *Core) sendDatagram(to netip.AddrPort, datagram []byte) {
 	c.counters.Sent++
 	c.Send(to, datagram)
 }

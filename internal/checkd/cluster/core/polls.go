@@ -10,107 +10,114 @@ import (
 )
 
 const (
-	// After losing maxDissent polls in a row, a director pauses between further ones.
-	maxDissent   = 3
-	dissentPause = 10 * time.Second
+	// After losing maxLostPolls polls in a row, a director waits lostPollBackoff between
+	// further ones.
+	maxLostPolls    = 3
+	lostPollBackoff = 10 * time.Second
 
-	// maxReminders bounds the polls that repeat their questions in one beat.
-	maxReminders = 2048
+	// maxRepeatedQuestions bounds the polls that repeat their questions in one heartbeat
+	// interval.
+	maxRepeatedQuestions = 2048
 )
 
-// A poll compares this director's finding with the latest results of all voters. A probe has
-// at most one open poll.
+// A poll compares this director's finding with the latest results of all voters. A check has
+// at most one open poll. The method tally has the rules for the outcome.
 //
-//	most agree ──▶ verdict      nobody answers ──▶ lone verdict      otherwise ──▶ dissent
+//	most agree ──▶ verdict      nobody answers ──▶ lone verdict      otherwise ──▶ lost poll
 type poll struct {
-	probe    *probe
-	round    uint32
+	check *checkState
+	round uint32
+	// passed is the finding that is put to the vote.
 	passed   bool
 	deadline time.Time
 	answers  map[netip.AddrPort]Ballot
 }
 
-func (v *poll) open() bool { return v.probe.poll == v }
+func (v *poll) isOpen() bool { return v.check.poll == v }
 
-// answerTime allows for a run that is under way, one more, and lost datagrams.
-func (p *probe) answerTime() time.Duration { return 2*p.Check.Timeout + peerTimeout }
+// pollTimeout allows for a run that is under way, one more, and lost datagrams.
+func (p *checkState) pollTimeout() time.Duration { return 2*p.Check.Timeout + peerTimeout }
 
-// propose opens a poll if this director's finding would change or confirm the verdict.
-func (c *Core) propose(p *probe, now time.Time) {
-	confirms := c.isLone(p) && len(c.voters) > 1 && !p.local
-	if p.finding == health.Unknown || p.finding == p.status() && !confirms || p.poll != nil || now.Before(p.nextPoll) || !c.settled {
+// openPollIfNeeded opens a poll if this director's finding would change the verdict, or would
+// confirm a lone one.
+func (c *Core) openPollIfNeeded(p *checkState, now time.Time) {
+	confirms := c.hasLoneVerdict(p) && len(c.voters) > 1 && !p.isLocal
+	if p.finding == health.Unknown || p.finding == p.verdictStatus() && !confirms || p.poll != nil || now.Before(p.nextPollAt) || !c.isStartupDone {
 		return
 	}
-	if p.local {
-		c.decide(p, 1, 0, now)
+	if p.isLocal {
+		c.decideVerdict(p, 1, 0, now)
 		return
 	}
-	c.round++
-	v := &poll{p, c.round, p.finding == health.Up, now.Add(p.answerTime()), map[netip.AddrPort]Ballot{}}
+	c.lastRound++
+	v := &poll{p, c.lastRound, p.finding == health.Up, now.Add(p.pollTimeout()), map[netip.AddrPort]Ballot{}}
 	if p.poll = v; len(c.voters) > 1 {
 		c.counters.Votes++
 	}
-	if c.tally(v, now); v.open() {
+	if c.tally(v, now); v.isOpen() {
 		c.polls = append(c.polls, v)
-		c.ask(v, now)
+		c.sendQuestions(v, now)
 	}
 }
 
-func (c *Core) ask(v *poll, now time.Time) {
+// sendQuestions asks the voters that have not answered yet.
+func (c *Core) sendQuestions(v *poll, now time.Time) {
 	for _, p := range c.voters {
 		if _, answered := v.answers[p.addr]; !answered && p != c.self {
-			c.post(p, Ballot{Probe: v.probe.sharedID, Round: v.round, Passed: v.passed}.AppendQuestion(c.item[:0]), now)
+			c.queueItem(p, Ballot{Probe: v.check.sharedID, Round: v.round, Passed: v.passed}.AppendQuestion(c.itemBuffer[:0]), now)
 		}
 	}
 }
 
-// pursuePolls follows deadlines and changes of the group, and repeats questions.
-func (c *Core) pursuePolls(now time.Time) {
-	c.polls = slices.DeleteFunc(c.polls, func(v *poll) bool { return !v.open() })
+// advancePolls applies deadlines and changes of the group to the open polls, and repeats their
+// questions.
+func (c *Core) advancePolls(now time.Time) {
+	c.polls = slices.DeleteFunc(c.polls, func(v *poll) bool { return !v.isOpen() })
 	for _, v := range c.polls {
-		if c.tally(v, now); v.open() && c.random.IntN(len(c.polls)) < maxReminders {
-			c.ask(v, now)
+		if c.tally(v, now); v.isOpen() && c.random.IntN(len(c.polls)) < maxRepeatedQuestions {
+			c.sendQuestions(v, now)
 		}
 	}
 }
 
-// answer replies with this director's latest result. If that contradicts the question, the
-// server may just have changed, so the probe runs at once. The asker repeats a question that
-// gets no reply.
-func (c *Core) answer(from *peer, b Ballot, now time.Time) {
-	switch p := c.findProbe(b.Probe); {
+// answerQuestion replies with this director's latest result. If that result contradicts the
+// question, the server may just have changed, so the check runs at once. The asker repeats a
+// question that gets no reply.
+func (c *Core) answerQuestion(from *peer, b Ballot, now time.Time) {
+	switch p := c.findCheck(b.Probe); {
 	case p == nil:
-		c.Drop("other_config")
+		c.CountDrop("other_config")
 	case b.Unable:
-		p.noteAbsentReader(from, now)
-	case p.unable() || p.local || p.isAgent():
+		p.markAbsentReader(from, now)
+	case p.isUnrunnable() || p.isLocal || p.isAgent():
 		b.Unable = true
-		c.post(from, b.AppendAnswer(c.item[:0]), now)
+		c.queueItem(from, b.AppendAnswer(c.itemBuffer[:0]), now)
 	default:
 		// A run that has just begun to hang leaves an old pass, which must not outvote a failure.
-		agrees, validFor := (p.last == health.Up) == b.Passed, p.Check.Interval
+		agrees, validFor := (p.lastResult == health.Up) == b.Passed, p.Check.Interval
 		if agrees {
 			validFor = max(validFor, p.Check.Timeout)
 		}
-		recent := now.Sub(p.lastAt) <= validFor+2*beatEvery
+		recent := now.Sub(p.lastResultAt) <= validFor+2*heartbeatInterval
 		if !agrees || !recent {
 			c.RunNow(p.TargetCheck)
 		}
-		if b.Passed = p.last == health.Up; recent {
-			c.post(from, b.AppendAnswer(c.item[:0]), now)
+		if b.Passed = p.lastResult == health.Up; recent {
+			c.queueItem(from, b.AppendAnswer(c.itemBuffer[:0]), now)
 		}
 	}
 }
 
-func (c *Core) count(from *peer, b Ballot, now time.Time) {
-	if p := c.findProbe(b.Probe); p != nil && p.poll != nil && p.poll.round == b.Round {
+func (c *Core) handleAnswer(from *peer, b Ballot, now time.Time) {
+	if p := c.findCheck(b.Probe); p != nil && p.poll != nil && p.poll.round == b.Round {
 		p.poll.answers[from.addr] = b
 		c.tally(p.poll, now)
 	}
 }
 
-// votes counts the answers. This director's own vote is a yes.
-func (c *Core) votes(v *poll, now time.Time) (yes, no, awaited int) {
+// countVotes counts the answers to a poll. This director's own vote is a yes. Voters that
+// cannot run the check abstain, and so do those that are silent after the deadline.
+func (c *Core) countVotes(v *poll, now time.Time) (yes, no, awaited int) {
 	for _, p := range c.voters {
 		switch answer, answered := v.answers[p.addr]; {
 		case p == c.self, answer.Unable:
@@ -128,60 +135,68 @@ func (c *Core) votes(v *poll, now time.Time) (yes, no, awaited int) {
 // tally closes a poll once its outcome is certain. A blind director polls only to learn
 // whether it is still blind.
 func (c *Core) tally(v *poll, now time.Time) {
-	p, isVoter := v.probe, slices.Contains(c.voters, c.self)
-	yes, no, awaited := c.votes(v, now)
-	vetoed := !v.passed && c.releasedOwnersMayPass(v, now)
+	p, isVoter := v.check, slices.Contains(c.voters, c.self)
+	yes, no, awaited := c.countVotes(v, now)
+	vetoed := !v.passed && c.mayOldOwnersUndoFailure(v, now)
 	switch {
 	case awaited > 0 && (vetoed || yes <= no+awaited && no <= yes+awaited):
-	case vetoed, yes < no, yes == no && !(isVoter && v.passed && c.passWinsTie(p)):
+		// The missing answers could still change the outcome, so the poll stays open.
+	case vetoed, yes < no, yes == no && !(isVoter && v.passed && c.doesPassWinTie(p)):
+		// The poll is lost, and the verdict stays. A director whose failures keep losing
+		// misses the server.
 		p.poll = nil
-		if p.dissent++; p.dissent >= maxDissent {
-			p.nextPoll = now.Add(dissentPause)
-			c.setMissed(p, !v.passed && p.status() == health.Up)
+		if p.lostPolls++; p.lostPolls >= maxLostPolls {
+			p.nextPollAt = now.Add(lostPollBackoff)
+			c.setMissed(p, !v.passed && p.verdictStatus() == health.Up)
 		}
-	case !isVoter, p.finding == p.status() && (yes == 1 || !c.isLone(p)):
-		p.endDissent()
-	case !v.passed && c.mayBeCutOff(p, now):
-		c.holdBack(p, now)
+	case !isVoter, p.finding == p.verdictStatus() && (yes == 1 || !c.hasLoneVerdict(p)):
+		// The poll is won, but there is nothing to write: a blind director decides nothing,
+		// and an unchanged verdict is written again only to confirm a lone one.
+		p.resetPolls()
+	case !v.passed && c.advanceIsolationGuard(p, now):
+		// The failure may be this director's own, so the poll stays open until its network
+		// is seen to work.
+		c.holdBackFailure(p, now)
 	default:
+		// The poll is won, and the finding becomes the verdict.
 		p.poll = nil
-		c.decide(p, yes, no, now)
+		c.decideVerdict(p, yes, no, now)
 	}
 }
 
-// releasedOwnersMayPass reports whether a director of version 0.2.0 may undo a failure. That version
-// takes a server back when the two voters with the highest scores pass it. The server would flap
-// if the majority insisted, so the majority misses it instead.
-func (c *Core) releasedOwnersMayPass(v *poll, now time.Time) (released bool) {
-	if !c.exactNames {
+// mayOldOwnersUndoFailure reports whether a director of version 0.2.0 may undo a failure. That
+// version takes a server back when the two voters with the highest scores pass it. The server
+// would flap if the majority insisted, so the majority misses it instead.
+func (c *Core) mayOldOwnersUndoFailure(v *poll, now time.Time) (hasOldOwner bool) {
+	if !c.usesExactIDs {
 		return false
 	}
-	id := v.probe.sharedID
-	byScore := slices.SortedFunc(slices.Values(c.voters), func(a, b *peer) int { return cmp.Compare(b.score(id), a.score(id)) })
+	id := v.check.sharedID
+	byScore := slices.SortedFunc(slices.Values(c.voters), func(a, b *peer) int { return cmp.Compare(b.rendezvousScore(id), a.rendezvousScore(id)) })
 	for _, owner := range byScore[:min(2, len(byScore))] {
 		answer, answered := v.answers[owner.addr]
 		if passes := answer.Passed && !answer.Unable; owner == c.self || !passes && (answered || !now.Before(v.deadline)) {
 			return false
 		}
-		released = released || !owner.ChecksAll
+		hasOldOwner = hasOldOwner || !owner.ChecksAll
 	}
-	return released
+	return hasOldOwner
 }
 
-// passWinsTie reports whether a server is up if half of the voters reach it. A tie usually
-// keeps the verdict. But a lasting one must not keep a whole service down: its servers
-// enter, and the directors that miss them become blind.
-func (c *Core) passWinsTie(p *probe) bool {
-	needed := func(u use) bool { return !c.hasUndisputedServer(u.service) }
-	return p.status() == health.Unknown || c.isLone(p) || p.dissent >= maxDissent-1 && slices.ContainsFunc(p.uses, needed)
+// doesPassWinTie reports whether a server is up if half of the voters reach it. A tie usually
+// keeps the verdict. But a lasting tie must not keep a whole service down, so its servers then
+// enter the table, and the directors that miss them become blind.
+func (c *Core) doesPassWinTie(p *checkState) bool {
+	needed := func(u dependent) bool { return !c.hasUndisputedServer(u.service) }
+	return p.verdictStatus() == health.Unknown || c.hasLoneVerdict(p) || p.lostPolls >= maxLostPolls-1 && slices.ContainsFunc(p.dependents, needed)
 }
 
 func (c *Core) hasUndisputedServer(s *service) bool {
 	return slices.ContainsFunc(s.Servers, func(server health.Server) bool {
 		row, _ := s.entry.Row(server.Addr)
-		return row.Weight > 0 && !c.anyProbe(&server, func(p *probe) bool { return p.status() == health.Down || p.disputed })
+		return row.Weight > 0 && !c.hasCheckWhere(&server, func(p *checkState) bool { return p.verdictStatus() == health.Down || p.isDisputed })
 	})
 }
 
-// endDissent closes p's poll and forgets the lost ones.
-func (p *probe) endDissent() { p.poll, p.dissent, p.nextPoll = nil, 0, time.Time{} }
+// resetPolls closes p's poll and forgets the lost ones.
+func (p *checkState) resetPolls() { p.poll, p.lostPolls, p.nextPollAt = nil, 0, time.Time{} }

@@ -11,7 +11,9 @@ import (
 )
 
 func allBlind(directors ...*director) func() bool {
-	return func() bool { return !slices.ContainsFunc(directors, func(d *director) bool { return d.Blind() == "" }) }
+	return func() bool {
+		return !slices.ContainsFunc(directors, func(d *director) bool { return d.BlindReason() == "" })
+	}
 }
 
 // A rack loses its path to the servers. Its directors must not confirm each other.
@@ -123,7 +125,7 @@ func TestAFailedReloadLeavesTheGroup(t *testing.T) {
 		d.file = next
 	}
 	odd.stuck = true
-	w.call(odd, func(now time.Time) { odd.Prepare(Identify(next), now) })
+	w.call(odd, func(now time.Time) { odd.PrepareReload(Identify(next), now) })
 	w.run(15 * second)
 	for i := range 6 {
 		w.dead[server(0, i)] = true
@@ -144,8 +146,8 @@ func TestOneAbleDirectorThatMissesAllLeavesTheLastServer(t *testing.T) {
 		w.directors[0].misses = everything
 		w.run(time.Minute)
 		for _, d := range w.directors {
-			if strings.Count(d.weights(), "1") != 1 || d.unable && d.Trouble(w.clock(d)) == "" {
-				w.Fatalf("%s has the weights %s and the trouble %q", d.Name, d.weights(), d.Trouble(w.clock(d)))
+			if strings.Count(d.weights(), "1") != 1 || d.unable && d.CheckingProblem(w.clock(d)) == "" {
+				w.Fatalf("%s has the weights %s and the trouble %q", d.Name, d.weights(), d.CheckingProblem(w.clock(d)))
 			}
 			d.unable = false
 		}

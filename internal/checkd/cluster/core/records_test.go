@@ -69,7 +69,7 @@ func TestOrdersSurviveRestartsAndStayCancelled(t *testing.T) {
 	w.hold("[1 0 1]", a, b)
 	w.start(a)
 	w.expect(second, "[1 0 1]")
-	if a.expireRecords(w.clock(a).Add(retention + time.Hour)); len(a.Orders()) != 1 {
+	if a.expireRecords(w.clock(a).Add(recordRetention + time.Hour)); len(a.Orders()) != 1 {
 		t.Errorf("only the cancelled order must expire: %v", a.Orders())
 	}
 }
@@ -78,7 +78,7 @@ func TestOrdersAreBounded(t *testing.T) {
 	w := newWorld(t, 1, 1, farm(1, 1))
 	d := w.directors[0]
 	for i := range maxOrders + 1 {
-		d.Restore([]Order{{Topic: topicDrain, Selector: health.Selector{Server: server(i, 0)}, Value: "yes"}})
+		d.RestoreOrders([]Order{{Topic: topicDrain, Selector: health.Selector{Server: server(i, 0)}, Value: "yes"}})
 	}
 	if err := d.Drain(health.Selector{Server: server(0, 7)}, w.clock(d)); err == nil || d.Status().Dropped["store_full"] != 1 {
 		t.Errorf("error %v, dropped %v", err, d.Status().Dropped)
@@ -125,7 +125,7 @@ func TestLoadsContinueWhenTheirReaderDies(t *testing.T) {
 	}
 	killReader := func() {
 		all := w.running()
-		all[slices.IndexFunc(all, func(d *director) bool { return d.leads(file.Probes[1].ID, nil) })].stop()
+		all[slices.IndexFunc(all, func(d *director) bool { return d.isWriterOf(file.Probes[1].ID, nil) })].stop()
 	}
 	for range 2 {
 		w.run(45 * second)
@@ -166,7 +166,7 @@ func TestReloadSwitchesAllTogether(t *testing.T) {
 			d.file = next
 		}
 		w.hold("[1 1]", w.directors...)
-		w.call(w.directors[0], func(now time.Time) { w.directors[0].Prepare(Identify(next), now) })
+		w.call(w.directors[0], func(now time.Time) { w.directors[0].PrepareReload(Identify(next), now) })
 		w.within(100*time.Millisecond, "switched", func() bool { return len(w.directors[0].kernel) == 2 && w.alike() })
 	})
 }
@@ -175,8 +175,8 @@ func TestADirectorWithAnotherFileKeepsIt(t *testing.T) {
 	w := newWorld(t, 1, 3, farm(1, 3))
 	a, b, odd := w.directors[0], w.directors[1], w.directors[2]
 	a.file, b.file = farm(2, 3), farm(2, 3)
-	w.call(a, func(now time.Time) { a.Prepare(Identify(a.file), now) })
-	if took := w.within(6*second, "switched", func() bool { return len(a.kernel) == 2 }); took < reloadTime {
+	w.call(a, func(now time.Time) { a.PrepareReload(Identify(a.file), now) })
+	if took := w.within(6*second, "switched", func() bool { return len(a.kernel) == 2 }); took < reloadTimeout {
 		t.Errorf("the reload waited only %v", took)
 	}
 	w.run(20 * time.Millisecond)
@@ -226,15 +226,15 @@ func FuzzReceive(f *testing.F) {
 	w.run(2 * second)
 	for _, r := range d.store.records {
 		r.serial = maxSerial
-		f.Add(r.append(nil, r.since))
+		f.Add(r.appendItem(nil, r.since))
 	}
 	ballot := Ballot{Probe: file.Probes[0].ID}
-	f.Add(new(Pull).Append(ballot.AppendAnswer(ballot.AppendQuestion(d.heartbeat().Append(nil)))))
+	f.Add(new(Pull).Append(ballot.AppendAnswer(ballot.AppendQuestion(d.buildHeartbeat().Append(nil)))))
 	f.Add(CountItem{Round: 1}.Append(CountRequestItem{Selector: formatSelector(health.Selector{})}.Append(nil)))
 	f.Fuzz(func(t *testing.T, items []byte) {
 		w := newWorld(t, 1, 2, file)
 		a, b := w.directors[0], w.directors[1]
-		b.Receive(a.addr, append(a.header(a.peers[0].stamp, w.clock(a)).Append(nil), items...), w.clock(b))
+		b.Receive(a.addr, append(a.buildHeader(a.peers[0].lastStamp, w.clock(a)).Append(nil), items...), w.clock(b))
 		w.run(second)
 		w.within(2*second, "alike", w.alike)
 	})

@@ -15,7 +15,7 @@ func (w *world) reload(next func(*director) *health.Config) {
 		d.file = next(d)
 	}
 	first := w.directors[0]
-	w.call(first, func(now time.Time) { first.Prepare(Identify(first.file), now) })
+	w.call(first, func(now time.Time) { first.PrepareReload(Identify(first.file), now) })
 }
 
 // sameServer returns one service for each check. All have the same server, and no other check.
@@ -43,7 +43,7 @@ func TestReloadOfAnInterfaceReachesAllDirectors(t *testing.T) {
 				})
 			})
 			w.within(second, "all check through "+name, func() bool {
-				return !slices.ContainsFunc(w.directors, func(d *director) bool { return d.probes[0].Check.Interface != name || d.self.Next != 0 })
+				return !slices.ContainsFunc(w.directors, func(d *director) bool { return d.checks[0].Check.Interface != name || d.self.Next != 0 })
 			})
 			w.run(second)
 		}
@@ -75,7 +75,7 @@ func TestAgentsWordStaysWithItsService(t *testing.T) {
 	shop.Protocol, blog.Protocol = &health.Agent{Send: "shop\n"}, &health.Agent{Send: "blog\n"}
 	w := newWorld(t, 1, 1, sameServer(&shop, &blog))
 	d := w.directors[0]
-	d.Report(&Result{Probe: d.file.Probes[0].ID, Status: health.Up, Output: "drain"}, w.clock(d))
+	d.Report(&Result{CheckID: d.file.Probes[0].ID, Status: health.Up, Output: "drain"}, w.clock(d))
 	expect := func(when string) {
 		w.run(2 * second)
 		if a, b := d.kernel[0].Rows[0], d.kernel[1].Rows[0]; a.Reason != health.Drained || b.Reason == health.Drained {

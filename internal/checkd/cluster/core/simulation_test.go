@@ -60,8 +60,8 @@ func (w *world) heal() {
 // right reports whether all verdicts are true.
 func (w *world) right() bool {
 	return !slices.ContainsFunc(w.running(), func(d *director) bool {
-		return d.Blind() != "" || slices.ContainsFunc(d.probes, func(p *probe) bool {
-			return !p.isAgent() && (p.missed || p.status() == health.Unknown || (p.status() == health.Down) != w.dead[p.Target])
+		return d.BlindReason() != "" || slices.ContainsFunc(d.checks, func(p *checkState) bool {
+			return !p.isAgent() && (p.missed || p.verdictStatus() == health.Unknown || (p.verdictStatus() == health.Down) != w.dead[p.Target])
 		})
 	})
 }

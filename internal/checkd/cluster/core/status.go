@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -13,118 +14,185 @@ import (
 
 const maxEvents = 1 << 16
 
-// An Event is a change of a probe's status.
+// An Event is a change of a check's verdict.
 type Event struct {
-	Probe  *health.TargetCheck
-	Status health.Status
-	Cause  string
-	At     time.Time
-	First  bool // this director had no verdict before
+	TargetCheck *health.TargetCheck
+	Status      health.Status
+	Cause       string
+	At          time.Time
+	// First is true if this director had no verdict before.
+	First bool
 }
 
 func (c *Core) addEvent(e Event) {
 	if len(c.events) == maxEvents {
-		c.Drop("events_full")
+		c.CountDrop("events_full")
 		return
 	}
-	c.events, c.news.Table = append(c.events, e), true
+	c.events, c.changes.Table = append(c.events, e), true
 }
 
-// Events returns the events since the last call.
-func (c *Core) Events() (events []Event) {
+// TakeEvents returns the events since the last call.
+func (c *Core) TakeEvents() (events []Event) {
 	events, c.events = c.events, nil
 	return events
 }
 
 // Counters count from the daemon's start.
 type Counters struct {
-	Sent      uint64            `json:"sent"` // datagrams, like Received
-	Received  uint64            `json:"received"`
-	Decisions uint64            `json:"decisions"` // verdicts that this director wrote
-	Votes     uint64            `json:"votes"`     // polls that asked peers
-	Repairs   uint64            `json:"repairs"`   // records sent because checksums differed
-	Dropped   map[string]uint64 `json:"dropped"`   // by reason
+	// Sent and Received count datagrams.
+	Sent     uint64 `json:"sent"`
+	Received uint64 `json:"received"`
+	// Decisions counts the verdicts that this director wrote.
+	Decisions uint64 `json:"decisions"`
+	// Votes counts the polls that asked peers.
+	Votes uint64 `json:"votes"`
+	// Repairs counts the records that were sent because checksums differed.
+	Repairs uint64 `json:"repairs"`
+	// Dropped counts discarded datagrams, records and events by reason.
+	Dropped map[string]uint64 `json:"dropped"`
 }
 
-// Drop counts something that was discarded.
-func (c *Core) Drop(reason string) { c.counters.Dropped[reason]++ }
+// CountDrop counts something that was discarded.
+func (c *Core) CountDrop(reason string) { c.counters.Dropped[reason]++ }
 
 // Status describes this director and its peers.
 type Status struct {
-	Node    string           `json:"node"`
-	Config  string           `json:"config"`          // the digest
-	Blind   string           `json:"blind,omitempty"` // see Core.Blind; saru reads it
-	Probes  int              `json:"probes"`
-	Checked int              `json:"checked"`          // by this director
-	Held    int              `json:"held"`             // see ProbeStatus.Held
-	Unable  string           `json:"unable,omitempty"` // why checks cannot run here
-	Missed  string           `json:"missed,omitempty"` // which checks fail here alone
-	Peers   []PeerStatus     `json:"peers"`
-	Missing []netip.AddrPort `json:"missing,omitempty"` // directors that do not answer
+	Node string `json:"node"`
+	// Config is the configuration's digest.
+	Config string `json:"config"`
+	// Blind is Core.BlindReason. saru reads this field.
+	Blind string `json:"blind,omitempty"`
+	// Checks counts the checks of the configuration, and ChecksHere those that this director
+	// runs.
+	Checks     int `json:"probes"`
+	ChecksHere int `json:"checked"`
+	// Held counts the checks whose CheckStatus.Held is true.
+	Held int `json:"held"`
+	// Unable explains why checks cannot run on this director.
+	Unable string `json:"unable,omitempty"`
+	// Missed describes the checks that fail on this director alone.
+	Missed string       `json:"missed,omitempty"`
+	Peers  []PeerStatus `json:"peers"`
+	// Missing lists the directors that do not answer.
+	Missing []netip.AddrPort `json:"missing,omitempty"`
 	Counters
 }
 
 // PeerStatus describes another director.
 type PeerStatus struct {
-	Name        string         `json:"name"`
-	Addr        netip.AddrPort `json:"address"`
-	Config      string         `json:"config"`
-	OtherConfig bool           `json:"other_config"` // it checks by itself, and its table may differ
-	Blind       bool           `json:"blind"`
+	Name   string         `json:"name"`
+	Addr   netip.AddrPort `json:"address"`
+	Config string         `json:"config"`
+	// OtherConfig is true if the peer has another configuration. It then decides by itself,
+	// and its table may differ.
+	OtherConfig bool `json:"other_config"`
+	Blind       bool `json:"blind"`
 }
 
 // Status returns a snapshot.
 func (c *Core) Status() Status {
 	digest := func(p *peer) string { return fmt.Sprintf("%016x", p.Config) }
-	st := Status{Node: c.Name, Config: digest(c.self), Blind: c.blind, Probes: len(c.probes), Peers: []PeerStatus{}, Counters: c.counters}
-	st.Dropped, st.Unable, st.Missed = maps.Clone(st.Dropped), c.inability(), c.misses()
-	st.Checked, st.Missing = len(c.probes), c.missing()
-	st.Held, _ = c.countProbes((*probe).held)
+	st := Status{Node: c.Name, Config: digest(c.self), Blind: c.blindReason, Checks: len(c.checks), Peers: []PeerStatus{}, Counters: c.counters}
+	st.Dropped, st.Unable, st.Missed = maps.Clone(st.Dropped), c.describeUnrunnableChecks(), c.describeMissedChecks()
+	st.ChecksHere, st.Missing = len(c.checks), c.silentContacts()
+	st.Held, _ = c.countChecks((*checkState).isHeld)
 	for _, p := range c.peers {
-		st.Peers = append(st.Peers, PeerStatus{p.Name, p.addr, digest(p), !c.inGroup(p), p.Blind})
+		st.Peers = append(st.Peers, PeerStatus{p.Name, p.addr, digest(p), !c.isInGroup(p), p.Blind})
 	}
 	return st
 }
 
-// missing returns the contacts that do not answer.
-func (c *Core) missing() (all []netip.AddrPort) {
+// silentContacts returns the contacts that do not answer.
+func (c *Core) silentContacts() (all []netip.AddrPort) {
 	for _, addr := range c.contacts {
-		if c.peer(addr) == nil {
+		if c.findPeer(addr) == nil {
 			all = append(all, addr)
 		}
 	}
 	return all
 }
 
-// ProbeStatus explains a verdict.
-type ProbeStatus struct {
+// CheckStatus explains a check's verdict.
+type CheckStatus struct {
 	Status health.Status
 	Since  time.Time
 	Cause  string
-	Voters []string // These directors' results count.
-	Missed string   // This is the cause, if the probe fails on this director alone.
-	Lone   bool     // no second director has confirmed the failure
-	Held   bool     // the probe fails, but this director may be cut off from the network
+	// Voters names the directors whose results count.
+	Voters []string
+	// Missed is the cause of the failure if the check fails on this director alone.
+	Missed string
+	// Lone is true if no second director has confirmed the failure.
+	Lone bool
+	// Held is true if the check fails but the verdict stays, because this director may be cut
+	// off from the network.
+	Held bool
 }
 
-// Probe returns the status of a probe.
-func (c *Core) Probe(id health.TargetCheckID) ProbeStatus {
-	p := c.byID[id]
+// CheckStatus returns the status of a check.
+func (c *Core) CheckStatus(id health.TargetCheckID) CheckStatus {
+	p := c.checksByID[id]
 	if p == nil {
-		return ProbeStatus{}
+		return CheckStatus{}
 	}
-	st := ProbeStatus{Status: p.status(), Lone: c.isLone(p), Held: p.held()}
+	st := CheckStatus{Status: p.verdictStatus(), Lone: c.hasLoneVerdict(p), Held: p.isHeld()}
 	for _, voter := range c.voters {
 		st.Voters = append(st.Voters, voter.Name)
 	}
-	if slices.Sort(st.Voters); p.local {
+	if slices.Sort(st.Voters); p.isLocal {
 		st.Voters = []string{c.Name}
 	}
 	if p.missed {
-		st.Missed = p.cause
+		st.Missed = p.lastCause
 	}
 	if r := p.verdict; r.value != "" {
 		st.Since, st.Cause = r.since, printable.Line(r.value[1:], '?')
 	}
 	return st
+}
+
+// CheckingProblem returns why this director may send clients to servers that do not answer, or
+// "". No verdict changes in that state, so the operator must learn of it in another way.
+func (c *Core) CheckingProblem(now time.Time) string {
+	for _, p := range c.checks {
+		if p.isHeldTooLong(now) {
+			return "failing servers stay in use: no peer, server or cluster.gateway answers, so this director may be cut off"
+		}
+	}
+	return cmp.Or(c.describeUnrunnableChecks(), c.describeMissedChecks())
+}
+
+// countChecks returns the number of checks that satisfy a condition, and the first of them.
+func (c *Core) countChecks(holds func(*checkState) bool) (count int, first *checkState) {
+	for _, p := range c.checks {
+		if holds(p) {
+			count, first = count+1, cmp.Or(first, p)
+		}
+	}
+	return count, first
+}
+
+// describeUnrunnableChecks describes the checks that this director is unable to run, or
+// returns "".
+func (c *Core) describeUnrunnableChecks() string {
+	if count, first := c.countChecks((*checkState).isUnrunnable); count > 0 {
+		return fmt.Sprintf("%d checks cannot run on this director, so dead servers may stay in use; check %s: %s", count, first.Check.Name, first.inconclusiveCause)
+	}
+	return ""
+}
+
+// describeMissedChecks describes the checks that fail on this director alone, or returns "".
+func (c *Core) describeMissedChecks() string {
+	if count, first := c.countChecks((*checkState).isMissed); count > 0 {
+		return fmt.Sprintf("%d checks fail on this director and pass on others, so look at its path to these servers; check %s of %v: %s",
+			count, first.Check.Name, first.Target.Addr(), first.lastCause)
+	}
+	return ""
+}
+
+// requestWarning asks the daemon to log the CheckingProblem, at most once a minute.
+func (c *Core) requestWarning(now time.Time) {
+	if now.Sub(c.lastWarningAt) >= time.Minute {
+		c.lastWarningAt, c.changes.CheckingProblem = now, true
+	}
 }

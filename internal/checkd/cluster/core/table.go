@@ -10,80 +10,91 @@ import (
 // A service is a health.Service and the state of its entry in the table.
 type service struct {
 	*health.Service
-	entry    *health.Entry
-	quorum   Key // of its record; zero without hysteresis
-	outdated bool
-	timed    bool // the entry may change as time passes
-	hasMiss  bool // This director misses one of its probes.
-	local    bool // It has a local probe, so each director keeps its own hysteresis.
+	entry *health.Entry
+	// quorumKey is the key of the record that shares whether the service has its quorum. It is
+	// zero without hysteresis.
+	quorumKey Key
+	isStale   bool
+	// isTimeDependent is true if the entry may change merely because time passes.
+	isTimeDependent bool
+	// hasMissedCheck is true if this director misses one of the service's checks.
+	hasMissedCheck bool
+	// hasLocalCheck is true if one of the checks is local. Each director then keeps its own
+	// hysteresis.
+	hasLocalCheck bool
 
-	releasesChanged bool      // A note has come; see shareReleases.
-	causedAt        time.Time // This is the time of the latest order or word since the last refresh.
+	// hasNewReadmissionNote is true if a note has arrived since the last call of
+	// shareReadmissions.
+	hasNewReadmissionNote bool
+	// readmissionCauseAt is the time of the latest order or agent's flag since the entry was
+	// last computed.
+	readmissionCauseAt time.Time
 }
 
 // Table returns the current table. An unchanged entry keeps its slice of
 // rows, which nobody may modify.
 func (c *Core) Table(now time.Time) health.Table {
-	c.refresh(now)
+	c.recomputeEntries(now)
 	return slices.Clone(c.table)
 }
 
-func (c *Core) touch(s *service) {
-	if !s.outdated {
-		s.outdated, c.outdated, c.urgent = true, append(c.outdated, s), true
+func (c *Core) invalidateEntry(s *service) {
+	if !s.isStale {
+		s.isStale, c.staleServices, c.needsTick = true, append(c.staleServices, s), true
 	}
 }
 
-// refresh computes the outdated entries.
-func (c *Core) refresh(now time.Time) {
-	for i := 0; i < len(c.outdated); i++ { // a record that is written here may add a service
-		s := c.outdated[i]
-		c.shareReleases(s, now)
-		e := s.GuardedEntry(&c.state, c.lone, now)
-		if s.hasMiss {
-			c.avoidMissed(s, &e)
+// recomputeEntries computes the entries of the stale services.
+func (c *Core) recomputeEntries(now time.Time) {
+	// A record that is written in this loop may add a service to the list.
+	for i := 0; i < len(c.staleServices); i++ {
+		s := c.staleServices[i]
+		c.shareReadmissions(s, now)
+		e := s.GuardedEntry(&c.state, c.loneVerdicts, now)
+		if s.hasMissedCheck {
+			c.avoidMissedServers(s, &e)
 		}
 		if e.Quorate != s.entry.Quorate || !slices.Equal(e.Rows, s.entry.Rows) {
-			*s.entry, c.news.Table = e, true
+			*s.entry, c.changes.Table = e, true
 		}
 		// Hysteresis depends on the past, which each director saw in its own order.
-		unrecorded := e.Quorate != c.state.Quorate[s.ID] || c.store.records[s.quorum] == nil
+		unrecorded := e.Quorate != c.state.Quorate[s.ID] || c.store.records[s.quorumKey] == nil
 		switch {
-		case s.Hysteresis == 0 || !c.settled:
-		case s.local:
+		case s.Hysteresis == 0 || !c.isStartupDone:
+		case s.hasLocalCheck:
 			c.state.Quorate[s.ID] = e.Quorate
-		case unrecorded && c.leads(s.quorum.ID, nil):
-			c.write(s.quorum, string([]byte{packFlags(e.Quorate)}), now)
+		case unrecorded && c.isWriterOf(s.quorumKey.ID, nil):
+			c.writeRecord(s.quorumKey, string([]byte{packFlags(e.Quorate)}), now)
 		}
-		s.timed = s.hasMiss || slices.ContainsFunc(e.Rows, func(r health.Row) bool { return r.Reason == health.Starting || r.Reason == health.Spared })
-		s.outdated = false
+		s.isTimeDependent = s.hasMissedCheck || slices.ContainsFunc(e.Rows, func(r health.Row) bool { return r.Reason == health.Starting || r.Reason == health.Spared })
+		s.isStale = false
 	}
-	c.outdated = c.outdated[:0]
+	c.staleServices = c.staleServices[:0]
 }
 
 // wasServing reports whether the kernel gave traffic to a server of s other than the fallback.
 func (c *Core) wasServing(s *service) bool {
 	return slices.ContainsFunc(s.Servers, func(server health.Server) bool {
-		return c.state.Adopted[use{s, &server}.member()] > 0 && (s.Fallback == nil || s.Fallback.Addr != server.Addr)
+		return c.state.Adopted[dependent{s, &server}.member()] > 0 && (s.Fallback == nil || s.Fallback.Addr != server.Addr)
 	})
 }
 
-func (c *Core) touchQuorums() {
+func (c *Core) invalidateHysteresisEntries() {
 	for _, s := range c.services {
 		if s.Hysteresis > 0 {
-			c.touch(s)
+			c.invalidateEntry(s)
 		}
 	}
 }
 
 func (c *Core) applyQuorum(r *record) bool {
-	s := c.quorums[r.Key]
+	s := c.servicesByQuorumKey[r.Key]
 	if s == nil || len(r.value) != 1 {
 		return false
 	}
-	if !s.local {
+	if !s.hasLocalCheck {
 		c.state.Quorate[s.ID] = r.value[0]&1 != 0
-		c.touch(s)
+		c.invalidateEntry(s)
 	}
 	return true
 }

@@ -12,217 +12,242 @@ import (
 
 // A verdict's value is a byte of these flags, then the cause.
 const (
-	flagUp    = 1 << iota
-	flagFirst // the probe had no verdict before
-	flagInUse // its server had traffic before
+	flagUp = 1 << iota
+	// flagFirst is set if the check had no verdict before.
+	flagFirst
+	// flagInUse is set if the server had traffic before.
+	flagInUse
+	// flagLone is set on a failure of a server in use that no second director has confirmed.
 	flagLone
-	flagDisputed // it won a tie
+	// flagDisputed is set if the verdict won a tie.
+	flagDisputed
 
-	maxCause = 120 // bytes
+	maxCauseSize = 120 // bytes
 
-	// unableAfter is a number of inconclusive runs in a row. A single one may be a stall.
-	unableAfter = 2
+	// maxInconclusiveRuns is the number of inconclusive runs in a row after which a director
+	// counts as unable to run a check. A single one may be a stall.
+	maxInconclusiveRuns = 2
 )
 
-// A Result is one run of a probe.
+// A Result is the outcome of one run of a check.
 type Result struct {
-	Probe         health.TargetCheckID
-	Status        health.Status // Unknown if this machine could not run the check
-	Start         time.Time
-	Requested     bool // through Options.RunNow
-	Answered      bool // the server sent something
+	CheckID health.TargetCheckID
+	// Status is Unknown if this machine could not run the check.
+	Status health.Status
+	Start  time.Time
+	// Requested is true if the run answers a call of Options.RunNow.
+	Requested bool
+	// Answered is true if the server sent something.
+	Answered      bool
 	Cause, Output string
 	ExitStatus    int
 }
 
-// A probe is this director's knowledge of one health.TargetCheck.
-type probe struct {
+// A checkState is this director's knowledge of one health.TargetCheck.
+type checkState struct {
 	*health.TargetCheck
-	sharedID health.TargetCheckID // This is the ID in datagrams; see Identity.
-	local    bool                 // See IsLocal.
-	uses     []use
-	gauges   []*gauge
+	// sharedID is the check's ID in datagrams. See Identity.
+	sharedID health.TargetCheckID
+	// isLocal caches the result of IsLocal.
+	isLocal    bool
+	dependents []dependent
+	gauges     []*loadGauge
 
-	verdict record // This version is in effect.
+	// verdict is the version of the verdict's record that is in effect.
+	verdict record
 	tracker health.Tracker
-	finding health.Status // what this director's results call for; Unknown if they are mixed
-	last    health.Status // the latest result
-	cause   string
-	lastAt  time.Time
-	caution caution
+	// finding is the status that this director's results call for. It is Unknown if they are
+	// mixed.
+	finding        health.Status
+	lastResult     health.Status
+	lastCause      string
+	lastResultAt   time.Time
+	isolationGuard isolationGuard
 
-	inconclusive int    // runs in a row
-	obstacle     string // the cause of the latest one
-	passes       int    // This counts consecutive passes.
+	// inconclusiveRuns counts the latest consecutive inconclusive runs.
+	inconclusiveRuns int
+	// inconclusiveCause is the cause of the latest inconclusive run.
+	inconclusiveCause string
+	consecutivePasses int
 
-	absentReaders map[netip.AddrPort]time.Time // Until these times, peers cannot read the load.
+	// absentReaders has the peers that cannot read the check's load, each with the time until
+	// which that holds.
+	absentReaders map[netip.AddrPort]time.Time
 
-	poll     *poll
-	dissent  int  // polls lost in a row
-	disputed bool // see flagDisputed
-	nextPoll time.Time
-	missed   bool // Its runs fail on this director alone.
+	poll *poll
+	// lostPolls counts the polls that this director has lost in a row.
+	lostPolls int
+	// isDisputed is the verdict's flagDisputed.
+	isDisputed bool
+	nextPollAt time.Time
+	// missed is true if the check's runs fail on this director alone.
+	missed bool
 }
 
-// A use is a real server that depends on a probe.
-type use struct {
+// A dependent is a real server whose health depends on a check.
+type dependent struct {
 	service *service
 	server  *health.Server
 }
 
-func (u use) member() health.Member {
+func (u dependent) member() health.Member {
 	return health.Member{Service: u.service.ID, Server: u.server.Addr}
 }
 
-func (p *probe) key() Key { return Key{Kind: kindVerdict, ID: p.sharedID} }
+func (p *checkState) verdictKey() Key { return Key{Kind: kindVerdict, ID: p.sharedID} }
 
-// IsLocal reports whether a probe tests another machine on each director, as one of 127.0.0.1
-// does. Each director then has its own verdict and load.
+// IsLocal reports whether a check tests a different machine on each director, as a check of
+// 127.0.0.1 does. Each director then has its own verdict and load.
 func IsLocal(p *health.TargetCheck) bool { return p.Target.Addr().IsLoopback() }
 
-// unable reports whether this director cannot run p, for lack of a program, a file or
-// descriptors. It then abstains from polls.
-func (p *probe) unable() bool { return p.inconclusive >= unableAfter }
+// isUnrunnable reports whether this director cannot run p, for lack of a program, a file or
+// descriptors. The director then abstains from polls on p.
+func (p *checkState) isUnrunnable() bool { return p.inconclusiveRuns >= maxInconclusiveRuns }
 
-func (p *probe) status() health.Status { return p.tracker.Verdict().Status }
+func (p *checkState) verdictStatus() health.Status { return p.tracker.Verdict().Status }
 
-func (c *Core) isLone(p *probe) bool { return c.lone[p.ID] > 0 }
+func (c *Core) hasLoneVerdict(p *checkState) bool { return c.loneVerdicts[p.ID] > 0 }
 
-func (p *probe) isAgent() bool {
+func (p *checkState) isAgent() bool {
 	_, is := p.Check.Protocol.(*health.Agent)
 	return is
 }
 
-// Report handles a result.
+// Report handles the result of a run.
 func (c *Core) Report(r *Result, now time.Time) {
-	p, passed := c.byID[r.Probe], r.Status == health.Up
+	p, passed := c.checksByID[r.CheckID], r.Status == health.Up
 	if r.Answered && p != nil {
-		c.noteAnswer(p.TargetCheck, r.Start)
-	} else if passed && c.gateway != nil && r.Probe == c.gateway.ID {
-		c.noteAnswer(c.gateway, r.Start)
+		c.recordNetworkAnswer(p.TargetCheck, r.Start)
+	} else if passed && c.gateway != nil && r.CheckID == c.gateway.ID {
+		c.recordNetworkAnswer(c.gateway, r.Start)
 	}
 	if p == nil {
 		return
 	}
 	if r.Status != health.Unknown {
-		p.inconclusive = 0
-	} else if p.inconclusive, p.obstacle = p.inconclusive+1, r.Cause; p.unable() {
-		c.warn(now)
+		p.inconclusiveRuns = 0
+	} else if p.inconclusiveRuns, p.inconclusiveCause = p.inconclusiveRuns+1, r.Cause; p.isUnrunnable() {
+		c.requestWarning(now)
 	}
-	if !r.Requested && (p.unable() || p.local || r.Status == health.Down && len(p.gauges) > 0) {
-		c.announceAbsence(p, now)
+	if !r.Requested && (p.isUnrunnable() || p.isLocal || r.Status == health.Down && len(p.gauges) > 0) {
+		c.announceNoResult(p, now)
 	}
-	if passed && c.settled {
-		c.measure(p, r, now)
+	if passed && c.isStartupDone {
+		c.measureLoad(p, r, now)
 	}
 	if r.Status != health.Unknown && !p.isAgent() {
-		c.observe(p, r, now)
+		c.updateFinding(p, r, now)
 	}
 }
 
-// announceAbsence says that this director has no result of p for the others. The next
-// director then records the load. One of version 0.2.0 leaves most probes to two owners, and
-// acts as an owner on this notice. So it gets none for agents, or for a run that merely failed.
-func (c *Core) announceAbsence(p *probe, now time.Time) {
-	needsReader, needsOwner := len(p.gauges) > 0 && !p.local, !p.isAgent() && (p.unable() || p.local)
+// announceNoResult informs the voters that this director has no result of p for them. The next
+// director then records the load. A director of version 0.2.0 leaves most checks to two
+// owners, and acts as an owner on this notice. So it gets no notice for agents, or for a run
+// that merely failed.
+func (c *Core) announceNoResult(p *checkState, now time.Time) {
+	needsReader, needsOwner := len(p.gauges) > 0 && !p.isLocal, !p.isAgent() && (p.isUnrunnable() || p.isLocal)
 	for _, to := range c.voters {
 		if to != c.self && (to.ChecksAll && needsReader || !to.ChecksAll && needsOwner) {
-			c.post(to, Ballot{Probe: p.sharedID, Unable: true}.AppendQuestion(c.item[:0]), now)
+			c.queueItem(to, Ballot{Probe: p.sharedID, Unable: true}.AppendQuestion(c.itemBuffer[:0]), now)
 		}
 	}
 }
 
-// observe turns a pass or a failure into this director's finding.
-func (c *Core) observe(p *probe, r *Result, now time.Time) {
+// updateFinding turns a pass or a failure into this director's finding.
+func (c *Core) updateFinding(p *checkState, r *Result, now time.Time) {
 	passed := r.Status == health.Up
-	if r.Status != p.last {
-		p.caution, p.passes = caution{}, 0
-		p.endDissent()
+	if r.Status != p.lastResult {
+		p.isolationGuard, p.consecutivePasses = isolationGuard{}, 0
+		p.resetPolls()
 	}
-	if p.last, p.lastAt = r.Status, now; !passed || !p.missed {
-		p.cause = r.Cause
+	if p.lastResult, p.lastResultAt = r.Status, now; !passed || !p.missed {
+		p.lastCause = r.Cause
 	}
 	if passed {
-		p.passes++
-		c.setMissed(p, p.missed && p.passes < p.Check.Rise)
+		p.consecutivePasses++
+		c.setMissed(p, p.missed && p.consecutivePasses < p.Check.Rise)
 	} else if p.missed {
-		c.warn(now)
+		c.requestWarning(now)
 	}
 	if !passed {
-		c.noteFailure(p, r.Start, now)
+		c.recordFailureInGuard(p, r.Start, now)
 	}
 	if p.finding = p.tracker.Observe(p.Check, passed, now); p.finding != r.Status {
 		p.finding = health.Unknown
 	}
-	c.propose(p, now)
+	c.openPollIfNeeded(p, now)
 }
 
-// decide makes this director's finding the verdict, with the given votes.
-func (c *Core) decide(p *probe, yes, no int, now time.Time) {
+// decideVerdict makes this director's finding the verdict, with the given votes.
+func (c *Core) decideVerdict(p *checkState, yes, no int, now time.Time) {
 	old, up := p.tracker.Verdict(), p.finding == health.Up
 	first := old.Status == health.Unknown
-	inUse := old.Status == health.Up || first && slices.ContainsFunc(p.uses, func(u use) bool { return c.state.Adopted[u.member()] > 0 })
+	inUse := old.Status == health.Up || first && slices.ContainsFunc(p.dependents, func(u dependent) bool { return c.state.Adopted[u.member()] > 0 })
 	flags := packFlags(up, first, inUse, yes == 1 && inUse && !up, yes == no)
-	cause := strings.ToValidUTF8(p.cause[:min(len(p.cause), maxCause)], "")
+	cause := strings.ToValidUTF8(p.lastCause[:min(len(p.lastCause), maxCauseSize)], "")
 
-	r := record{Key: p.key(), standing: firm, value: string([]byte{flags}) + cause, since: now}
-	if old.Status == p.finding { // a lone verdict is confirmed
+	r := record{Key: p.verdictKey(), precedence: precedenceNormal, value: string([]byte{flags}) + cause, since: now}
+	// A confirmed lone verdict keeps its time.
+	if old.Status == p.finding {
 		r.since = old.Since
 	}
-	if !up && c.isolated() {
-		r.standing = isolated
+	if !up && c.isAlone() {
+		r.precedence = precedenceIsolated
 	}
 	c.counters.Decisions++
-	if p.local {
+	if p.isLocal {
 		r.serial = c.counters.Decisions
 		c.adoptVerdict(p, r)
 	} else {
-		c.publish(r, now)
+		c.publishRecord(r, now)
 	}
 }
 
-// doubt lets any peer's verdict on p replace this director's.
-func (c *Core) doubt(p *probe) {
-	if r := c.store.records[p.key()]; r != nil && r.standing != doubted {
-		c.store.put(record{r.Key, doubted, r.serial, r.value, r.since})
+// markVerdictStale lets any peer's verdict on p replace this director's.
+func (c *Core) markVerdictStale(p *checkState) {
+	if r := c.store.records[p.verdictKey()]; r != nil && r.precedence != precedenceStale {
+		c.store.put(record{r.Key, precedenceStale, r.serial, r.value, r.since})
 	}
 }
 
 func (c *Core) applyVerdict(r *record) bool {
-	p := c.findProbe(r.ID)
-	if p == nil || p.key() != r.Key || r.value == "" {
+	p := c.findCheck(r.ID)
+	if p == nil || p.verdictKey() != r.Key || r.value == "" {
 		return false
 	}
-	if !p.local { // otherwise the record is one of version 0.2.0, and only keeps the sums equal
+	// The record of a local check comes from version 0.2.0, and is only stored to keep the
+	// checksums equal.
+	if !p.isLocal {
 		c.adoptVerdict(p, *r)
 	}
 	return true
 }
 
-func (c *Core) adoptVerdict(p *probe, r record) {
+func (c *Core) adoptVerdict(p *checkState, r record) {
 	p.verdict = r
 	flags := r.value[0]
 	v := health.Verdict{Status: health.Down, Since: r.since, First: flags&flagFirst != 0}
-	p.disputed = flags&flagDisputed != 0
-	delete(c.lone, p.ID)
+	p.isDisputed = flags&flagDisputed != 0
+	delete(c.loneVerdicts, p.ID)
 	if flags&flagUp != 0 {
 		v.Status = health.Up
 	} else if flags&flagLone != 0 {
-		c.lone[p.ID] = r.serial
+		c.loneVerdicts[p.ID] = r.serial
 	}
-	if v.Status != p.status() {
-		c.addEvent(Event{p.TargetCheck, v.Status, printable.Line(r.value[1:], '?'), r.since, p.status() == health.Unknown})
-		p.endDissent()
-		p.finding, p.missed, c.rejudge = health.Unknown, false, true
+	if v.Status != p.verdictStatus() {
+		c.addEvent(Event{p.TargetCheck, v.Status, printable.Line(r.value[1:], '?'), r.since, p.verdictStatus() == health.Unknown})
+		p.resetPolls()
+		p.finding, p.missed, c.isBlindnessStale = health.Unknown, false, true
 	}
 	p.tracker.Adopt(p.Check, v)
 
-	// The directors' kernels had different tables, so the decider says who starts slowly.
+	// The directors' kernels had different tables, so the deciding director's flag determines
+	// whether the server starts slowly.
 	if v.First = false; v.Status == health.Up && flags&flagInUse != 0 {
 		v.Since = time.Time{}
 	}
 	c.state.Verdicts[p.ID] = v
-	for _, u := range p.uses {
-		c.touch(u.service)
+	for _, u := range p.dependents {
+		c.invalidateEntry(u.service)
 	}
 }

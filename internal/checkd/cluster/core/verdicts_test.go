@@ -38,7 +38,7 @@ func TestEachDirectorRunsEachProbeInItsTurn(t *testing.T) {
 		w.checks = 0
 		phases := map[float64]bool{}
 		for _, d := range w.running() {
-			phases[d.Duties()[0].Phase] = true
+			phases[d.ScheduledChecks()[0].Phase] = true
 		}
 		if w.run(second); w.checks != len(w.running())*200 || len(phases) != len(w.running()) {
 			t.Errorf("%d directors ran %d checks in a second, in the phases %v", len(w.running()), w.checks, phases)
@@ -53,12 +53,12 @@ func TestABlindDirectorBlamesItself(t *testing.T) {
 		blind := w.directors[0]
 		blind.misses = everything
 		w.hold("[1 1 1]", w.directors...)
-		w.Log("blind after", w.within(12*second, "blind", func() bool { return blind.Blind() != "" }))
+		w.Log("blind after", w.within(12*second, "blind", func() bool { return blind.BlindReason() != "" }))
 		for range 25 {
 			w.run(second)
 			for _, d := range w.directors {
-				if (d.Blind() != "") != (d == blind) {
-					w.Fatalf("at %v, %s says %q", w.now, d.Name, d.Blind())
+				if (d.BlindReason() != "") != (d == blind) {
+					w.Fatalf("at %v, %s says %q", w.now, d.Name, d.BlindReason())
 				}
 			}
 		}
@@ -67,7 +67,7 @@ func TestABlindDirectorBlamesItself(t *testing.T) {
 		clear(w.dead)
 		w.expect(3*second, "[1 1 1]")
 		blind.misses = nil
-		w.within(3*second, "not blind", func() bool { return blind.Blind() == "" })
+		w.within(3*second, "not blind", func() bool { return blind.BlindReason() == "" })
 	})
 }
 
@@ -76,18 +76,18 @@ func TestOneLostServiceMakesBlindButOneServerDoesNot(t *testing.T) {
 	d := w.directors[0]
 	w.hold("[1 1 1 1 1 1]", w.directors[1:]...)
 	d.misses = only(server(0, 0))
-	if w.run(30 * second); d.Blind() != "" || d.Status().Votes == 0 {
+	if w.run(30 * second); d.BlindReason() != "" || d.Status().Votes == 0 {
 		t.Fatalf("with one missed server: %+v", d.Status())
 	}
 	d.misses = func(a netip.AddrPort) bool { return a.Compare(server(1, 0)) < 0 }
-	w.within(12*second, "blind", func() bool { return strings.Contains(d.Blind(), "6 of the 6") })
+	w.within(12*second, "blind", func() bool { return strings.Contains(d.BlindReason(), "6 of the 6") })
 }
 
 func TestAnErraticServerMakesNobodyBlind(t *testing.T) {
 	w := newWorld(t, 1, 2, farm(2, 1))
 	for range 3000 {
 		w.dead[server(0, 0)] = w.IntN(3) > 0
-		if w.run(100 * time.Millisecond); w.directors[0].Blind()+w.directors[1].Blind() != "" {
+		if w.run(100 * time.Millisecond); w.directors[0].BlindReason()+w.directors[1].BlindReason() != "" {
 			t.Fatal("blind at", w.now)
 		}
 	}
@@ -127,7 +127,7 @@ func TestACutOffDirectorChangesNothing(t *testing.T) {
 		d := w.directors[0]
 		d.side, d.misses, w.dead[server(0, 0)] = 1, everything, true
 		w.hold("[1 1 1 1]", d)
-		if w.run(30 * second); d.Status().Held != 8 || !strings.Contains(d.Trouble(w.clock(d)), "cut off") {
+		if w.run(30 * second); d.Status().Held != 8 || !strings.Contains(d.CheckingProblem(w.clock(d)), "cut off") {
 			w.Errorf("%+v", d.Status())
 		}
 		d.side, d.misses = 0, nil
@@ -186,9 +186,9 @@ func TestAResultWithoutNewsIsFree(t *testing.T) {
 	w := newWorld(t, 1, 2, farm(1, 3))
 	d := w.directors[0]
 	w.tick(d)
-	r := Result{Probe: d.probes[0].ID, Status: health.Up}
-	if n := testing.AllocsPerRun(100, func() { d.Report(&r, w.clock(d)) }); n > 0 || d.Urgent() {
-		t.Errorf("%v allocations, urgent: %t", n, d.Urgent())
+	r := Result{CheckID: d.checks[0].ID, Status: health.Up}
+	if n := testing.AllocsPerRun(100, func() { d.Report(&r, w.clock(d)) }); n > 0 || d.NeedsTick() {
+		t.Errorf("%v allocations, urgent: %t", n, d.NeedsTick())
 	}
 }
 

@@ -18,10 +18,13 @@ import (
 const (
 	ProtocolVersion = 1
 	headerSize      = 33
-	MaxDatagram     = 1200 // before sealing
-	maxTextSize     = 255  // of a name or a record's value
+	// MaxDatagram is the largest datagram before sealing.
+	MaxDatagram = 1200
+	// maxTextSize is the longest name or record value.
+	maxTextSize = 255
 
-	pageCount      = 32 // of the store
+	// The store has pageCount pages of bucketsPerPage buckets.
+	pageCount      = 32
 	bucketsPerPage = 64
 
 	// maxSerial leaves room to count on from any serial that was received.
@@ -42,14 +45,17 @@ var be = binary.BigEndian
 
 // A Stamp is a moment in one run of a daemon.
 type Stamp struct {
-	Run    uint64 // random, and never 0
+	// Run is random, and never 0.
+	Run    uint64
 	Uptime time.Duration
 }
 
 // A Header proves that a datagram is recent.
 type Header struct {
 	Sent Stamp
-	Echo Stamp // the receiver's latest stamp that the sender has; zero in a hello
+	// Echo is the latest stamp that the sender has received from the receiver. It is zero in a
+	// hello.
+	Echo Stamp
 }
 
 // Append appends the header to b.
@@ -61,11 +67,18 @@ func (h Header) Append(b []byte) []byte {
 
 // A Heartbeat describes its sender.
 type Heartbeat struct {
+	// Settled is true once the sender's startup is done. Blind is true if the sender misses
+	// most servers of a service.
 	Settled, Blind bool
-	ChecksAll      bool   // The sender runs every probe and answers a CountRequestItem, unlike version 0.2.0.
-	Config, Next   uint64 // digests of the configuration in use, and of one that waits (or 0)
-	Sums           [pageCount]uint32
-	Name           string
+	// ChecksAll is true if the sender runs every check and answers a CountRequestItem, unlike
+	// version 0.2.0.
+	ChecksAll bool
+	// Config is the digest of the configuration in use. Next is the digest of one that waits
+	// for a reload, or 0.
+	Config, Next uint64
+	// Sums has the checksum of each page of the sender's store.
+	Sums [pageCount]uint32
+	Name string
 }
 
 // Append appends the item to b.
@@ -82,9 +95,10 @@ type Key struct {
 	ID   [16]byte
 }
 
-// A RecordItem is one version of a shared value.
+// A RecordItem is one version of a shared value, as a datagram carries it.
 type RecordItem struct {
 	Key
+	// Standing is the record's precedence.
 	Standing uint8
 	Serial   uint64
 	Age      time.Duration
@@ -99,12 +113,16 @@ func (r RecordItem) Append(b []byte) []byte {
 	return endItem(appendText(appendDuration(b, r.Age), r.Value), body)
 }
 
-// A Ballot carries its sender's result of a probe. A question asks for the receiver's.
+// A Ballot carries its sender's result of a check. Sent as a question, it asks for the
+// receiver's result.
 type Ballot struct {
-	Probe  [16]byte
-	Round  uint32 // an answer repeats the question's
+	// Probe is the check's shared ID.
+	Probe [16]byte
+	// Round identifies the poll. An answer repeats the Round of its question.
+	Round  uint32
 	Passed bool
-	Unable bool // the sender cannot run the probe, and Passed means nothing
+	// Unable is true if the sender cannot run the check. Passed then means nothing.
+	Unable bool
 }
 
 // AppendQuestion appends the ballot to b as a question.
@@ -146,7 +164,8 @@ func (r CountRequestItem) Append(b []byte) []byte {
 // A CountItem answers the CountRequestItem with the same Round.
 type CountItem struct {
 	Round, Connections uint32
-	Serving            bool // One of the servers has a weight above 0.
+	// Serving is true if one of the servers has a weight above 0.
+	Serving bool
 }
 
 // Append appends the item to b.

@@ -40,13 +40,13 @@ type director struct {
 	file   *health.Config
 	kernel health.Table
 	saved  []Order
-	words  Words
+	words  AgentFlags
 	side   int // of a split
 	frozen bool
 	unable bool // to run checks
 	stuck  bool // its reloads fail at the last step
 	misses func(netip.AddrPort) bool
-	duties map[*health.TargetCheck]*Duty
+	duties map[*health.TargetCheck]*ScheduledCheck
 	wakeAt time.Duration
 }
 
@@ -96,7 +96,7 @@ func newWorld(t testing.TB, seed uint64, directors int, file *health.Config) *wo
 		w.directors = append(w.directors, &director{addr: addr, file: file, epoch: time.Unix(2e9, 0).Add(w.upTo(24 * time.Hour))})
 	}
 	for _, d := range w.directors {
-		w.after(w.upTo(beatEvery), func() { w.start(d) })
+		w.after(w.upTo(heartbeatInterval), func() { w.start(d) })
 	}
 	w.run(3 * time.Second)
 	return w
@@ -144,13 +144,13 @@ func (w *world) start(d *director) {
 	}
 	d.duties = nil
 	d.SetContacts(all)
-	d.Restore(d.saved)
-	d.RestoreWords(d.words)
+	d.RestoreOrders(d.saved)
+	d.RestoreAgentFlags(d.words)
 	w.configure(d)
 	w.tick(d)
 }
 
-func (d *director) stop() { d.saved, d.words, d.Core, d.duties = d.Orders(), d.Words(), nil, nil }
+func (d *director) stop() { d.saved, d.words, d.Core, d.duties = d.Orders(), d.AgentFlags(), nil, nil }
 
 func (w *world) configure(d *director) {
 	adopted := map[health.Member]uint32{}
@@ -167,7 +167,7 @@ func (w *world) call(d *director, input func(now time.Time)) {
 	if d.Core == nil || d.frozen {
 		return
 	}
-	if input(w.clock(d)); d.Urgent() && d.wakeAt > w.now+time.Millisecond {
+	if input(w.clock(d)); d.NeedsTick() && d.wakeAt > w.now+time.Millisecond {
 		w.wake(d, time.Millisecond)
 	}
 }
@@ -185,20 +185,20 @@ func (w *world) tick(d *director) {
 	w.call(d, func(now time.Time) {
 		news, wait := d.Tick(now)
 		w.wake(d, wait)
-		d.Events()
-		if news.Duties {
+		d.TakeEvents()
+		if news.Schedule {
 			w.schedule(d)
 		}
-		if news.Table && d.Settled() {
+		if news.Table && d.IsStartupDone() {
 			d.kernel = append(d.kernel[:0], d.table...)
 			if w.onTable != nil {
 				w.onTable(d)
 			}
 		}
-		if news.Reread && d.Proposed(Identify(d.file)) {
-			d.Prepare(Identify(d.file), now)
+		if news.Reread && d.IsProposedByPeer(Identify(d.file)) {
+			d.PrepareReload(Identify(d.file), now)
 		}
-		if d.self.Next != 0 && d.Agreed(now) && !d.stuck {
+		if d.self.Next != 0 && d.IsReloadAgreed(now) && !d.stuck {
 			w.configure(d)
 		}
 	})
@@ -206,9 +206,9 @@ func (w *world) tick(d *director) {
 
 func (w *world) schedule(d *director) {
 	old := d.duties
-	d.duties = map[*health.TargetCheck]*Duty{}
-	for _, duty := range d.Duties() {
-		p := duty.Probe
+	d.duties = map[*health.TargetCheck]*ScheduledCheck{}
+	for _, duty := range d.ScheduledChecks() {
+		p := duty.TargetCheck
 		if d.duties[p] = old[p]; old[p] != nil {
 			continue
 		}
@@ -227,7 +227,7 @@ func (w *world) schedule(d *director) {
 // check runs a probe. A dead server refuses at once, and a missed one times out.
 func (w *world) check(d *director, p *health.TargetCheck, requested bool) {
 	w.checks++
-	r := Result{Probe: p.ID, Status: health.Up, Start: w.clock(d), Requested: requested, Output: w.output}
+	r := Result{CheckID: p.ID, Status: health.Up, Start: w.clock(d), Requested: requested, Output: w.output}
 	takes := time.Millisecond
 	if d.unable {
 		r.Status, r.Cause = health.Unknown, "no such file"

@@ -15,20 +15,22 @@ import (
 	"saru/internal/seal"
 )
 
-// A place is the section [cluster] with its names resolved and its key file read.
-type place struct {
-	bind    netip.AddrPort // invalid without a cluster
-	seeds   []netip.AddrPort
-	keys    *seal.Keyring
-	gateway *health.TargetCheck // or nil
+// A resolvedSettings is the section [cluster] with its names resolved and its key file read.
+type resolvedSettings struct {
+	// bind is the gossip address. It is invalid without a cluster.
+	bind  netip.AddrPort
+	seeds []netip.AddrPort
+	keys  *seal.Keyring
+	// gateway is the ping of cluster.gateway, or nil.
+	gateway *health.TargetCheck
 }
 
-func datagramPort(gossip netip.AddrPort) netip.AddrPort {
+func datagramAddress(gossip netip.AddrPort) netip.AddrPort {
 	return netip.AddrPortFrom(gossip.Addr(), gossip.Port()+1)
 }
 
-func locate(ctx context.Context, s settings.Cluster) (at *place, err error) {
-	at = new(place)
+func resolveSettings(ctx context.Context, s settings.Cluster) (at *resolvedSettings, err error) {
+	at = new(resolvedSettings)
 	if gateway, _ := netip.ParseAddr(s.Gateway); gateway.IsValid() {
 		ping := health.Check{Name: "gateway", Kind: "ping", Protocol: &health.Ping{}, Interval: time.Second, Timeout: time.Second}
 		if at.gateway, err = ping.ForTarget(netip.AddrPortFrom(gateway, 0), health.ServiceID{}); err != nil {
@@ -42,24 +44,24 @@ func locate(ctx context.Context, s settings.Cluster) (at *place, err error) {
 		return nil, err
 	}
 	if s.Listen != "" {
-		if at.bind, err = resolve(ctx, "cluster.listen", s.Listen, settings.ClusterPort); err != nil {
+		if at.bind, err = resolveAddress(ctx, "cluster.listen", s.Listen, settings.ClusterPort); err != nil {
 			return nil, err
 		}
 	}
 	for _, peer := range s.Peers {
-		seed, err := resolve(ctx, "cluster.peers", peer, cmp.Or(at.bind.Port(), settings.ClusterPort))
+		seed, err := resolveAddress(ctx, "cluster.peers", peer, cmp.Or(at.bind.Port(), settings.ClusterPort))
 		if err != nil {
 			return nil, err
 		}
 		at.seeds = append(at.seeds, seed)
 	}
 	if !at.bind.IsValid() {
-		at.bind, err = ownAmong(at.seeds)
+		at.bind, err = findOwnAddress(at.seeds)
 	}
 	return at, err
 }
 
-func resolve(ctx context.Context, key, text string, defaultPort uint16) (netip.AddrPort, error) {
+func resolveAddress(ctx context.Context, key, text string, defaultPort uint16) (netip.AddrPort, error) {
 	host, port, err := settings.SplitPort(text)
 	if err != nil {
 		return netip.AddrPort{}, config.Invalidf("%s = %q: %v", key, text, err)
@@ -71,8 +73,9 @@ func resolve(ctx context.Context, key, text string, defaultPort uint16) (netip.A
 	return netip.AddrPortFrom(slices.MinFunc(addrs, netip.Addr.Compare).Unmap(), cmp.Or(port, defaultPort)), nil
 }
 
-// ownAmong returns the peer that is this machine, so that all directors can use one file.
-func ownAmong(peers []netip.AddrPort) (netip.AddrPort, error) {
+// findOwnAddress returns the peer that is this machine, so that all directors can use one
+// file.
+func findOwnAddress(peers []netip.AddrPort) (netip.AddrPort, error) {
 	local, err := net.InterfaceAddrs()
 	if err != nil {
 		return netip.AddrPort{}, fmt.Errorf("list this machine's addresses: %w", err)

@@ -1,0 +1,81 @@
+package core
+
+import (
+	"time"
+
+	"saru/health"
+)
+
+// An isolationGuard keeps a director that has lost its network from failing all servers. It
+// belongs to one series of consecutive failures of one check.
+//
+//	no peer is heard ──▶ held ── a peer, the gateway or a server answers ──▶ held
+//	                                       cleared ◀── a later run fails too ──┘
+//
+// The last step matters when the network returns: most results are then out of date.
+type isolationGuard struct {
+	// aloneSince is when the check failed while no peer was heard. It is zero if there always
+	// was a peer.
+	aloneSince time.Time
+	// networkSeenAt is when this director learned, after aloneSince, that its network works.
+	networkSeenAt time.Time
+	// isCleared is true once a run that began after networkSeenAt has failed too.
+	isCleared bool
+}
+
+func (c *isolationGuard) isHolding() bool { return !c.aloneSince.IsZero() && !c.isCleared }
+
+// isHeld reports whether the isolation guard keeps a failure of p from becoming the verdict.
+func (p *checkState) isHeld() bool { return p.poll != nil && p.isolationGuard.isHolding() }
+
+// isHeldTooLong reports whether a working network would have cleared the isolation guard by
+// now.
+func (p *checkState) isHeldTooLong(now time.Time) bool {
+	return p.isHeld() && now.Sub(p.isolationGuard.aloneSince) > p.pollTimeout()+p.Check.Interval
+}
+
+// SetGateway sets a check whose passing shows that this director's network works, or nil.
+func (c *Core) SetGateway(p *health.TargetCheck) {
+	c.gateway, c.changes.Schedule, c.needsTick = p, true, true
+}
+
+// advanceIsolationGuard updates the guard of a failing check, and reports whether this
+// director may be cut off. A director that is configured with neither peers nor a gateway has
+// nobody to ask, so its guard never holds.
+func (c *Core) advanceIsolationGuard(p *checkState, now time.Time) bool {
+	switch guard := &p.isolationGuard; {
+	case guard.aloneSince.IsZero() && len(c.peers) == 0 && (len(c.contacts) > 0 || c.gateway != nil):
+		guard.aloneSince = now
+	case guard.isHolding() && guard.networkSeenAt.IsZero() && (len(c.peers) > 0 || c.lastAnswerAt.After(guard.aloneSince)):
+		if guard.networkSeenAt = now; p.poll != nil {
+			c.RunNow(p.TargetCheck)
+		}
+	}
+	return p.isolationGuard.isHolding()
+}
+
+// holdBackFailure keeps a verdict against this director's own finding. If that lasts, the
+// operator gets a warning each minute.
+func (c *Core) holdBackFailure(p *checkState, now time.Time) {
+	if c.isAlone() {
+		c.markVerdictStale(p)
+	}
+	if p.isHeldTooLong(now) {
+		c.requestWarning(now)
+	}
+}
+
+// recordFailureInGuard clears the isolation guard if the failed run began after the network
+// was seen to work.
+func (c *Core) recordFailureInGuard(p *checkState, started, now time.Time) {
+	if guard := &p.isolationGuard; c.advanceIsolationGuard(p, now) && !guard.networkSeenAt.IsZero() && !started.Before(guard.networkSeenAt) {
+		guard.isCleared = true
+	}
+}
+
+// recordNetworkAnswer records that another machine answered a check, even if with a refusal.
+func (c *Core) recordNetworkAnswer(p *health.TargetCheck, started time.Time) {
+	if !IsLocal(p) && started.After(c.lastAnswerAt) {
+		c.lastAnswerAt = started
+	}
+}

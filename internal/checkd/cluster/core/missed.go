@@ -1,0 +1,123 @@
+package core
+
+import (
+	"fmt"
+	"slices"
+
+	"saru/health"
+)
+
+// A director misses a check if its own runs fail while the group's verdict stays up. It
+// reports that, and gives the server no new clients where that is safe. A director is blind if
+// it misses most servers of a service.
+//
+// A server that answers at random must not make a director blind. So a miss has to last for
+// maxLostPolls polls, and one missed check is not enough where there are more.
+
+// BlindReason returns why this director should give its clients away, or "" if it is not
+// blind.
+func (c *Core) BlindReason() string { return c.blindReason }
+
+func (c *Core) setMissed(p *checkState, missed bool) {
+	if missed != p.missed {
+		p.missed, c.isBlindnessStale = missed, true
+	}
+}
+
+func (p *checkState) isMissed() bool { return p.missed }
+
+func (c *Core) hasCheckWhere(server *health.Server, holds func(*checkState) bool) bool {
+	return slices.ContainsFunc(server.Probes, func(p *health.TargetCheck) bool { return holds(c.checksByID[p.ID]) })
+}
+
+// updateBlindness finds the services that have missed checks, and decides whether this
+// director is blind.
+func (c *Core) updateBlindness() {
+	for _, s := range c.services {
+		if s.hasMissedCheck {
+			c.invalidateEntry(s)
+		}
+		s.hasMissedCheck = false
+	}
+	up, missed, alone := 0, 0, c.isAlone()
+	for _, p := range c.checks {
+		// Without a group, no peer contradicts this director any more.
+		if alone && (p.lostPolls > 0 || p.missed) {
+			p.resetPolls()
+			p.missed = false
+		}
+		if p.verdictStatus() == health.Up && !p.isLocal {
+			up++
+		}
+		if p.missed {
+			missed++
+			for _, u := range p.dependents {
+				u.service.hasMissedCheck = true
+				c.invalidateEntry(u.service)
+			}
+		}
+	}
+	c.blindReason, c.isBlindnessStale = "", false
+	for _, s := range c.services {
+		if s.hasMissedCheck && missed >= min(2, up) && c.blindReason == "" {
+			c.blindReason = c.blindReasonFor(s)
+		}
+	}
+	if blind := c.blindReason != ""; blind != c.self.Blind {
+		c.self.Blind = blind
+		c.updateGroup()
+	}
+}
+
+// blindReasonFor describes the problem if this director misses most of the healthy servers of
+// s. Otherwise it returns "".
+func (c *Core) blindReasonFor(s *service) string {
+	up, missed := 0, 0
+	for i := range s.Servers {
+		if c.hasCheckWhere(&s.Servers[i], func(p *checkState) bool { return p.verdictStatus() == health.Down }) {
+			continue
+		}
+		if up++; c.hasCheckWhere(&s.Servers[i], (*checkState).isMissed) {
+			missed++
+		}
+	}
+	if 2*missed <= up {
+		return ""
+	}
+	return fmt.Sprintf("this director cannot reach %d of the %d healthy real servers of %s", missed, up, s.ID.Label())
+}
+
+// interchangeableSchedulers lists the schedulers with which it does not matter which server a new
+// client gets. With sh, dh and mh all directors must choose the same one, and with fo a
+// director must not start to use the standby by itself.
+var interchangeableSchedulers = []string{"rr", "wrr", "lc", "wlc", "sed", "nq", "twos", "ovf", "lblc", "lblcr"}
+
+// avoidMissedServers gives the missed servers of an entry weight 0, provided that the servers
+// which pass here have at least half of the weight. The rows stay in the kernel, because they
+// have the copies of other directors' connections.
+func (c *Core) avoidMissedServers(s *service, e *health.Entry) {
+	if !slices.Contains(interchangeableSchedulers, s.Scheduler) {
+		return
+	}
+	var missed []*health.Row
+	var total, passing uint64
+	for i := range e.Rows {
+		row := &e.Rows[i]
+		at, isServer := slices.BinarySearchFunc(s.Servers, row, func(r health.Server, row *health.Row) int { return r.Addr.Compare(row.Addr) })
+		if !isServer || row.Weight == 0 || row.Reason == health.FallenBack {
+			continue
+		}
+		_, forced := c.state.Orders(health.Member{Service: s.ID, Server: row.Addr})
+		switch total += uint64(row.Weight); {
+		case forced != health.Up && c.hasCheckWhere(&s.Servers[at], (*checkState).isMissed):
+			missed = append(missed, row)
+		case !c.hasCheckWhere(&s.Servers[at], func(p *checkState) bool { return p.lastResult == health.Down }):
+			passing += uint64(row.Weight)
+		}
+	}
+	if 2*passing >= total {
+		for _, row := range missed {
+			row.Weight, row.Reason = 0, health.Missed
+		}
+	}
+}
