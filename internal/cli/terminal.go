@@ -1,17 +1,23 @@
 package cli
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"os"
 	"slices"
 	"strings"
+	"sync"
+	"time"
 
 	"golang.org/x/sys/unix"
+
+	"saru/internal/printable"
+	"saru/internal/task"
 )
 
-// Escapes of ECMA-48: CUP, EL and ED.
-const home, restOfLine, restOfScreen = "\x1b[H", "\x1b[K", "\x1b[J"
+// These are the escape sequences CUP, EL and ED of ECMA-48.
+const cursorHome, eraseLineEnd, eraseScreenEnd = "\x1b[H", "\x1b[K", "\x1b[J"
 
 // A screen is the size of a terminal.
 type screen struct{ columns, rows int }
@@ -23,14 +29,16 @@ func screenOf(w io.Writer) (_ screen, terminal bool) {
 		return screen{}, false
 	}
 	size, err := unix.IoctlGetWinsize(int(f.Fd()), unix.TIOCGWINSZ)
-	if err != nil || size.Col < 2 || size.Row < 3 { // a serial line reports 0
+	// A serial line reports a size of 0.
+	if err != nil || size.Col < 2 || size.Row < 3 {
 		return screen{80, 24}, err == nil
 	}
 	return screen{int(size.Col), int(size.Row)}, true
 }
 
-// cut shortens a line to the screen. The last column stays free, as restOfLine would erase it.
-func (s screen) cut(line string) string {
+// truncate shortens a line to the screen's width. The last column stays free, because
+// eraseLineEnd would erase it.
+func (s screen) truncate(line string) string {
 	runes := []rune(strings.TrimRight(line, " \n"))
 	if len(runes) >= s.columns {
 		runes = append(runes[:s.columns-2], '>')
@@ -38,15 +46,15 @@ func (s screen) cut(line string) string {
 	return string(runes)
 }
 
-// frame returns the top of text, with the escapes that overwrite the screen without flicker
-// or scrolling. The first paragraph has the summary and the faults, and is wrapped. Later
-// lines are tables, and are cut.
-func (s screen) frame(text string) string {
+// renderFrame returns as much of text as fits, with the escapes that overwrite the screen
+// without flicker or scrolling. The first paragraph has the summary and the faults, and is
+// wrapped. Later lines are tables, and are truncated.
+func (s screen) renderFrame(text string) string {
 	var lines []string
 	wrap := true
 	for line := range strings.Lines(text) {
 		if wrap = wrap && line != "\n"; !wrap {
-			lines = append(lines, s.cut(line))
+			lines = append(lines, s.truncate(line))
 			continue
 		}
 		for part := range slices.Chunk([]rune(strings.TrimSuffix(line, "\n")), s.columns-1) {
@@ -54,7 +62,29 @@ func (s screen) frame(text string) string {
 		}
 	}
 	if room := s.rows - 2; len(lines) >= s.rows {
-		lines = append(lines[:room], s.cut(fmt.Sprintf("(%d more lines)", len(lines)-room)))
+		lines = append(lines[:room], s.truncate(fmt.Sprintf("(%d more lines)", len(lines)-room)))
 	}
-	return home + strings.Join(append(lines, restOfScreen), restOfLine+"\n")
+	return cursorHome + strings.Join(append(lines, eraseScreenEnd), eraseLineEnd+"\n")
+}
+
+// ShowProgress shows a long command's elapsed time and state on one line of w, if w is a
+// terminal. The returned function erases the line.
+func ShowProgress(ctx context.Context, w io.Writer, state func(context.Context) string) (done func()) {
+	if _, terminal := screenOf(w); !terminal {
+		return func() {}
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	var showing sync.WaitGroup
+	showing.Go(func() {
+		defer fmt.Fprint(w, "\r"+eraseLineEnd)
+		for start := time.Now(); task.Pause(ctx, 500*time.Millisecond); {
+			line := fmt.Sprintf("%2d s  %s", time.Since(start)/time.Second, state(ctx))
+			s, _ := screenOf(w)
+			fmt.Fprint(w, "\r"+s.truncate(printable.Text(line))+eraseLineEnd)
+		}
+	})
+	return func() {
+		cancel()
+		showing.Wait()
+	}
 }

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestFrame(t *testing.T) {
+func TestFrameFitsTheScreen(t *testing.T) {
 	for text, want := range map[string]string{
 		"a\nb\n":                    "a\nb\n",
 		"1\n2\n3\n4\n":              "1\n2\n3\n4\n",
@@ -20,15 +20,15 @@ func TestFrame(t *testing.T) {
 		"a fault is never cut\n":    "a fault is neve\nr cut\n",
 		"a\n\nµ row of the table\n": "a\n\nµ row of the t>\n",
 	} {
-		want = home + strings.ReplaceAll(want, "\n", restOfLine+"\n") + restOfScreen
-		if got := (screen{16, 5}).frame(text); got != want {
+		want = cursorHome + strings.ReplaceAll(want, "\n", eraseLineEnd+"\n") + eraseScreenEnd
+		if got := (screen{16, 5}).renderFrame(text); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
 }
 
-// pseudoTerminal returns a terminal of 20 columns, and its output.
-func pseudoTerminal(t *testing.T) (*os.File, *bufio.Reader) {
+// openPseudoTerminal returns a terminal of 20 columns, and its output.
+func openPseudoTerminal(t *testing.T) (*os.File, *bufio.Reader) {
 	t.Setenv("TERM", "xterm")
 	must := func(err error) {
 		if err != nil {
@@ -48,15 +48,15 @@ func pseudoTerminal(t *testing.T) (*os.File, *bufio.Reader) {
 	return inside, bufio.NewReader(outside)
 }
 
-func TestProgress(t *testing.T) {
+func TestProgressIsShownOnlyOnTerminal(t *testing.T) {
 	state := func(context.Context) string { return "\x1b[2J 85 buckets are left" }
 	var pipe bytes.Buffer
 	if ShowProgress(t.Context(), &pipe, state)(); pipe.Len() > 0 {
 		t.Errorf("a pipe got %q", &pipe)
 	}
-	terminal, output := pseudoTerminal(t)
+	terminal, output := openPseudoTerminal(t)
 	defer ShowProgress(t.Context(), terminal, state)()
-	if got, err := output.ReadString('K'); !strings.HasSuffix(got, " s  ?[2J 85 buck>"+restOfLine) {
+	if got, err := output.ReadString('K'); !strings.HasSuffix(got, " s  ?[2J 85 buck>"+eraseLineEnd) {
 		t.Errorf("the terminal got %q, %v", got, err)
 	}
 }

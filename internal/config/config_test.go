@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-type sample struct {
+type sampleConfig struct {
 	Timing struct {
 		Lease Duration `toml:"lease"`
 	} `toml:"timing"`
@@ -24,10 +24,10 @@ type sample struct {
 	} `toml:"share"`
 }
 
-func TestLoad(t *testing.T) {
+func TestLoadErrorsNameFileLineAndKey(t *testing.T) {
 	for _, tc := range []struct {
 		name, text string
-		want       []string // parts of the error, none for success
+		want       []string // want has parts of the error, or is empty for success.
 	}{
 		{"good", "[timing]\nlease = \"150ms\"\n", nil},
 		{"unknown key", "[timing]\nlease = \"1s\"\nleese = \"1s\"\n", []string{":3:", `"timing.leese"`, "unknown key"}},
@@ -48,7 +48,7 @@ func TestLoad(t *testing.T) {
 			if err := os.WriteFile(path, []byte(tc.text), 0o644); err != nil {
 				t.Fatal(err)
 			}
-			c := sample{}
+			c := sampleConfig{}
 			c.Timing.Lease = Duration(time.Second)
 			err := Load(path, &c)
 			if len(tc.want) == 0 {
@@ -75,7 +75,7 @@ func TestLoad(t *testing.T) {
 	}
 }
 
-// Whatever a file holds, its error is one line that a person can mend it by.
+// Whatever a file holds, its error is one printable line that begins with the file's name.
 func FuzzParse(f *testing.F) {
 	for _, text := range []string{
 		"[timing]\nlease = \"150ms\"\n[share]\nbuckets = 256\naddresses = [\"10.9.0.100\"]\n",
@@ -84,7 +84,7 @@ func FuzzParse(f *testing.F) {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		var s sample
+		var s sampleConfig
 		err := Parse("test.toml", text, &s)
 		if err == nil {
 			return
@@ -96,17 +96,17 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
-func TestNoFile(t *testing.T) {
+func TestUnreadableFileIsBadInput(t *testing.T) {
 	dir := t.TempDir()
 	for _, path := range []string{dir, filepath.Join(dir, "none.toml")} {
-		err := Load(path, new(sample))
+		err := Load(path, new(sampleConfig))
 		if err == nil || !strings.Contains(err.Error(), path) || strings.Contains(err.Error(), " toml: ") || ExitStatus(err) != BadInputStatus {
 			t.Errorf("Load(%s): %v", path, err)
 		}
 	}
 }
 
-func TestName(t *testing.T) {
+func TestCheckNameAcceptsOnlyShortPrintableASCII(t *testing.T) {
 	for name, good := range map[string]bool{"d1": true, "director-1.example.org": true, "": false, "a b": false, "a\nb": false, "é": false, "12345678": true, "123456789012345678901234567890123": false} {
 		if err := CheckName("cluster.node", name, 32); err == nil != good {
 			t.Errorf("Name(%q): %v", name, err)
@@ -114,7 +114,7 @@ func TestName(t *testing.T) {
 	}
 }
 
-func TestSocketPath(t *testing.T) {
+func TestSocketPathMustBeAbsoluteAndShort(t *testing.T) {
 	for path, good := range map[string]bool{"/run/saru/saru.sock": true, "": false, "saru.sock": false, "/" + strings.Repeat("x", 120): false} {
 		if err := CheckSocketPath("control.socket", path); err == nil != good {
 			t.Errorf("SocketPath(%q): %v", path, err)
@@ -122,7 +122,7 @@ func TestSocketPath(t *testing.T) {
 	}
 }
 
-func TestExitStatus(t *testing.T) {
+func TestExitStatusDependsOnKindOfError(t *testing.T) {
 	for want, err := range map[int]error{0: nil, 1: os.ErrClosed, 2: Invalidf("x")} {
 		if got := ExitStatus(err); got != want {
 			t.Errorf("ExitStatus(%v) = %d, want %d", err, got, want)
@@ -130,15 +130,14 @@ func TestExitStatus(t *testing.T) {
 	}
 }
 
-func TestInterfaceNamesTheOthers(t *testing.T) {
+func TestUnknownInterfaceErrorListsExistingOnes(t *testing.T) {
 	_, err := LookupInterface("share.interface", "eth77")
 	if err == nil || !strings.Contains(err.Error(), "lo") || !strings.Contains(err.Error(), `share.interface = "eth77"`) {
 		t.Errorf("Interface: %v, want the key, the value and the names there are", err)
 	}
 }
 
-// The socket is found whatever is wrong with the rest of the file.
-func TestSocket(t *testing.T) {
+func TestSocketPathIsFoundInBrokenFile(t *testing.T) {
 	const otherwise = "/run/saru/saru.sock"
 	for text, want := range map[string]string{
 		"":                                  otherwise,
@@ -167,7 +166,7 @@ func TestSocket(t *testing.T) {
 }
 
 // An address or interface can go away between validation and use. The daemon must be restarted then.
-func TestAddressGoesAwayAtTheStart(t *testing.T) {
+func TestTemporaryListenErrorIsNotBadInput(t *testing.T) {
 	for cause, want := range map[syscall.Errno]int{syscall.EADDRNOTAVAIL: 1, syscall.ENODEV: 1, syscall.ENETDOWN: 1, syscall.EADDRINUSE: 1, syscall.EACCES: 2} {
 		if got := ExitStatus(ListenErrorf(cause, "listen: %w", cause)); got != want {
 			t.Errorf("%v: exit status %d, want %d", cause, got, want)

@@ -1,30 +1,36 @@
 package config
 
 import (
+	"fmt"
+	"io"
+	"os"
 	"regexp"
 	"strings"
+	"syscall"
+	"unicode"
 
 	"github.com/pelletier/go-toml/v2"
 )
 
-// secretSigns matches the beginning of a statement whose value may hold a secret, or a value
-// that looks so under any key. Errors reach the log, the status and alert mails.
-var secretSigns = regexp.MustCompile(`(?im)` + strings.Join([]string{
+// secretPattern matches the beginning of a statement whose value may hold a secret, or a value
+// that looks like a secret under any key. Errors must not quote such lines, because errors
+// reach the log, the status and alert mails.
+var secretPattern = regexp.MustCompile(`(?im)` + strings.Join([]string{
 	`^\W*([\w"'. -]+\.\W*)?(send|send_hex|payload|env|run|headers|body|query|steps)\b`, // requests and commands
 	`passw|passphrase|secret|token|bearer|authorization|api[_-]?key|community`,
 	`://.*@|/.*\?`,                 // a URL with a login or a query
 	`^[^#/]*/[^\s,#]*\s+[^\s,#\]]`, // a program with arguments
 }, "|"))
 
-// maxStatement bounds the search for the first line of a statement, since each step parses
+// maxStatementLines bounds the search for the first line of a statement, since each step parses
 // the file again.
-const maxStatement = 50 // lines
+const maxStatementLines = 50
 
 // mayHoldSecret reports whether an error must not quote the last of the lines. That line may
 // continue a list or a string whose key stands above it.
 func mayHoldSecret(lines []string) bool {
-	for first := len(lines) - 1; first >= max(len(lines)-maxStatement, 0); first-- {
-		if line, _, _ := strings.Cut(lines[first], " #"); secretSigns.MatchString(line) {
+	for first := len(lines) - 1; first >= max(len(lines)-maxStatementLines, 0); first-- {
+		if line, _, _ := strings.Cut(lines[first], " #"); secretPattern.MatchString(line) {
 			return true
 		}
 		if toml.Unmarshal([]byte(strings.Join(lines[:first], "\n")), new(map[string]any)) == nil {
@@ -32,4 +38,32 @@ func mayHoldSecret(lines []string) bool {
 		}
 	}
 	return false
+}
+
+const maxSecretFileSize = 64 << 10 // bytes
+
+// ReadSecret returns the one line of a file, without the blanks around it. An empty file
+// is an error, because editors and scripts empty a file before they write it.
+func ReadSecret(path string) (string, error) {
+	// O_NONBLOCK keeps a named pipe from blocking the open.
+	file, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
+	if err != nil {
+		return "", err
+	}
+	defer file.Close()
+	if info, err := file.Stat(); err != nil || !info.Mode().IsRegular() || info.Size() > maxSecretFileSize {
+		return "", fmt.Errorf("%s is not a regular file of at most %d KiB", path, maxSecretFileSize>>10)
+	}
+	text, err := io.ReadAll(io.LimitReader(file, maxSecretFileSize))
+	if err != nil {
+		return "", err
+	}
+	secret := strings.TrimSpace(string(NormalizeText(text)))
+	switch {
+	case secret == "":
+		return "", fmt.Errorf("%s is empty; write the secret into it", path)
+	case strings.ContainsFunc(secret, unicode.IsControl):
+		return "", fmt.Errorf("%s has several lines or a control character; leave only the secret in it", path)
+	}
+	return secret, nil
 }

@@ -7,14 +7,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A Deadline is a watchdog's time: one thread keeps postponing it, and others sleep until
-// it is missed. The zero value has passed.
+// A Deadline is the timer of a watchdog: one thread keeps postponing it, and other threads
+// sleep until it passes. The zero value has already passed.
 type Deadline struct {
-	_  [0]atomic.Int64 // for its alignment
-	at int64           // by CLOCK_MONOTONIC; no atomic.Int64, whose methods may grow the stack
+	// This field aligns the next one for atomic access.
+	_ [0]atomic.Int64
+	// at is in nanoseconds of CLOCK_MONOTONIC. It is not an atomic.Int64, whose methods may
+	// grow the stack.
+	at int64
 }
 
-// Set moves the deadline to d from now. Sleepers notice that at the old one.
-func (l *Deadline) Set(d time.Duration) {
-	atomic.StoreInt64(&l.at, int64(Clock(unix.CLOCK_MONOTONIC)+d))
+// Set moves the deadline to timeout from now. Sleeping threads notice the change when they wake at
+// the old deadline.
+func (d *Deadline) Set(timeout time.Duration) {
+	atomic.StoreInt64(&d.at, int64(Clock(unix.CLOCK_MONOTONIC)+timeout))
 }

@@ -18,10 +18,12 @@ func TestDeadlineIsPostponed(t *testing.T) {
 	d.Set(after)
 	woke := make(chan time.Time)
 	go func() { d.Wait(); woke <- time.Now() }()
-	runtime.GC() // scans the sleeper's stack
+	// This scans the sleeping goroutine's stack.
+	runtime.GC()
 	d.Set(3 * after)
 	want := 3 * after
-	if time.Since(first) >= after { // too late to postpone it
+	// The test was too slow to postpone the deadline.
+	if time.Since(first) >= after {
 		want = after
 	}
 	if got := (<-woke).Sub(first); got < want {
@@ -31,7 +33,7 @@ func TestDeadlineIsPostponed(t *testing.T) {
 
 // Wait relies on the runtime's internals. A sleeper must survive signals, collections and
 // stack dumps, and must not return early.
-func TestDisturbedSleeper(t *testing.T) {
+func TestDeadlineWaitSurvivesSignalsAndGC(t *testing.T) {
 	const after = 50 * time.Millisecond
 	var d Deadline
 	start := time.Now()

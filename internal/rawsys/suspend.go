@@ -1,4 +1,3 @@
-// Package suspend measures how long this machine was suspended.
 package rawsys
 
 import (
@@ -7,36 +6,41 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// short is the largest difference to ignore: the two clocks are not read at once.
-const short = 20 * time.Millisecond
+// clockReadTolerance is the largest difference to ignore, since the two clocks are not read at
+// the same instant.
+const clockReadTolerance = 20 * time.Millisecond
 
 // A SuspendClock measures how long this machine was suspended. Monotonic clocks and kernel
 // timers stop during a suspension, while those of other machines run. The zero value
 // is ready.
 type SuspendClock struct {
-	Read func(clock int32) time.Duration // nil: the kernel's
+	// Read reads a clock. If it is nil, the kernel's clocks are used.
+	Read func(clock int32) time.Duration
 
-	slept time.Duration // since the machine's start, as last seen
-	known bool
+	// lastTotal is the highest result of totalSuspended so far. It is valid if initialized is
+	// true.
+	lastTotal   time.Duration
+	initialized bool
 }
 
 // SinceLastCall returns for how long the machine was suspended since the last call.
 func (c *SuspendClock) SinceLastCall() time.Duration {
-	slept := c.total()
-	if !c.known {
-		c.slept, c.known = max(slept, c.total()), true // either reading may be delayed
+	slept := c.totalSuspended()
+	if !c.initialized {
+		// Either reading may be delayed, so take the larger one.
+		c.lastTotal, c.initialized = max(slept, c.totalSuspended()), true
 	}
-	more := slept - c.slept
-	c.slept = max(slept, c.slept)
-	if more <= short {
+	more := slept - c.lastTotal
+	c.lastTotal = max(slept, c.lastTotal)
+	if more <= clockReadTolerance {
 		return 0
 	}
 	return more
 }
 
-// total returns the sum of all suspensions. A time namespace adds a constant of either sign
+// totalSuspended returns the sum of all suspensions. A time namespace adds a constant of either sign
 // (time_namespaces(7)).
-func (c *SuspendClock) total() time.Duration {
+func (c *SuspendClock) totalSuspended() time.Duration {
 	read := c.Read
 	if read == nil {
 		read = Clock

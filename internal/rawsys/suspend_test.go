@@ -7,9 +7,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Only a suspension is one: no start on a machine that has slept before, and no
-// thread that waits between reading the two clocks.
-func TestClock(t *testing.T) {
+// Neither a suspension before the first call nor a delay between reading the two clocks counts
+// as a suspension.
+func TestSuspendClockCountsOnlySuspensions(t *testing.T) {
 	var boot, monotonic time.Duration = time.Hour, time.Minute
 	c := SuspendClock{Read: func(clock int32) time.Duration {
 		if clock == unix.CLOCK_BOOTTIME {
@@ -44,9 +44,9 @@ func TestClock(t *testing.T) {
 	}
 }
 
-// The clocks may begin any distance apart: in a time namespace each has its own offset.
-// And the first reading may be held up, like any other.
-func TestFirstReading(t *testing.T) {
+// The clocks may begin any distance apart: in a time namespace each has its own offset. The
+// first reading may also be delayed, like any other.
+func TestSuspendClockIgnoresInitialOffset(t *testing.T) {
 	for _, apart := range []time.Duration{-time.Hour, 0, time.Hour} {
 		for _, delay := range []time.Duration{0, time.Second} {
 			now, slept, held := 24*time.Hour, apart, delay

@@ -1,7 +1,5 @@
-// Package multicast opens UDP sockets for a group of nodes on one link, over
-// IPv4 or IPv6, that are read and written in batches.
+// Package sock opens and configures the sockets that package net cannot.
 //
-// What must hold: a socket receives only datagrams for its own address or its own
-// group, on its own interface. Its multicast leaves by that interface, and stays on
-// the link.
+//	multicast.go  UDP sockets for a group on one link, read and written in batches
+//	packet.go     filters and byte order for AF_PACKET sockets (packet(7))
 package sock

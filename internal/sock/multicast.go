@@ -14,16 +14,22 @@ import (
 
 // MulticastConfig has a socket's options. The zero value is valid.
 type MulticastConfig struct {
-	Device       string // the interface to bind to; "": any
-	Buffer       int    // for receiving, in bytes, 0: the system's; the kernel doubles it
-	DontFragment bool   // datagrams larger than the path takes are refused
+	// Device is the interface to bind to, or "" for any.
+	Device string
+	// Buffer is the size of the receive buffer in bytes, which the kernel doubles. 0 keeps the
+	// system's default.
+	Buffer int
+	// DontFragment makes the kernel refuse datagrams that exceed the path's MTU.
+	DontFragment bool
 }
 
-// ListenMulticast binds to exactly at, even if that is a group; net.ListenPacket would bind to
-// all addresses. A buffer above net.core.rmem_max needs CAP_NET_ADMIN. A port in use
+// ListenMulticast opens a UDP socket for a group of nodes on one link, over IPv4 or IPv6. The
+// socket receives only datagrams for its own address or its own group, and only on cfg.Device
+// if that is set. It is bound to exactly addr, even if that is a group; net.ListenPacket would
+// bind to all addresses. A buffer above net.core.rmem_max needs CAP_NET_ADMIN. A port in use
 // gives unix.EADDRINUSE.
-func ListenMulticast(at netip.AddrPort, cfg MulticastConfig) (*net.UDPConn, error) {
-	v6 := at.Addr().Is6()
+func ListenMulticast(addr netip.AddrPort, cfg MulticastConfig) (*net.UDPConn, error) {
+	v6 := addr.Addr().Is6()
 	family := unix.AF_INET
 	if v6 {
 		family = unix.AF_INET6
@@ -33,9 +39,10 @@ func ListenMulticast(at netip.AddrPort, cfg MulticastConfig) (*net.UDPConn, erro
 		return nil, fmt.Errorf("UDP socket: %w", err)
 	}
 	f := os.NewFile(uintptr(fd), "udp")
-	defer f.Close() // FilePacketConn has its own
-	for _, o := range cfg.options(v6) {
-		if err := unix.SetsockoptInt(fd, o.level, o.opt, o.with); err != nil {
+	// FilePacketConn duplicates the descriptor.
+	defer f.Close()
+	for _, o := range cfg.socketOptions(v6) {
+		if err := unix.SetsockoptInt(fd, o.level, o.opt, o.value); err != nil {
 			return nil, fmt.Errorf("UDP socket: %s: %w", o.name, err)
 		}
 	}
@@ -49,12 +56,12 @@ func ListenMulticast(at netip.AddrPort, cfg MulticastConfig) (*net.UDPConn, erro
 			return nil, fmt.Errorf("UDP socket: bind to interface %s: %w", cfg.Device, err)
 		}
 	}
-	sa, err := sockaddr(at)
+	sa, err := sockaddr(addr)
 	if err != nil {
 		return nil, err
 	}
 	if err := unix.Bind(fd, sa); err != nil {
-		return nil, fmt.Errorf("listen on UDP %v: %w", at, err)
+		return nil, fmt.Errorf("listen on UDP %v: %w", addr, err)
 	}
 	c, err := net.FilePacketConn(f)
 	if err != nil {
@@ -63,25 +70,26 @@ func ListenMulticast(at netip.AddrPort, cfg MulticastConfig) (*net.UDPConn, erro
 	return c.(*net.UDPConn), nil
 }
 
-type option struct {
-	name             string
-	level, opt, with int
+type socketOption struct {
+	name              string
+	level, opt, value int
 }
 
-// options restricts the socket to the groups that it joined itself. By default it
-// receives every group joined on this machine (IP_MULTICAST_ALL in ip(7)).
-func (cfg *MulticastConfig) options(v6 bool) []option {
-	out := []option{{"IP_MULTICAST_ALL", unix.IPPROTO_IP, unix.IP_MULTICAST_ALL, 0}}
-	whole := option{"IP_MTU_DISCOVER", unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_DO}
+// socketOptions returns the options to set. They restrict the socket to the groups that it
+// joined itself. By default a socket receives every group joined on this machine
+// (IP_MULTICAST_ALL in ip(7)).
+func (cfg *MulticastConfig) socketOptions(v6 bool) []socketOption {
+	out := []socketOption{{"IP_MULTICAST_ALL", unix.IPPROTO_IP, unix.IP_MULTICAST_ALL, 0}}
+	dontFragment := socketOption{"IP_MTU_DISCOVER", unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_DO}
 	if v6 {
-		out = []option{
+		out = []socketOption{
 			{"IPV6_V6ONLY", unix.IPPROTO_IPV6, unix.IPV6_V6ONLY, 1},
 			{"IPV6_MULTICAST_ALL", unix.IPPROTO_IPV6, unix.IPV6_MULTICAST_ALL, 0},
 		}
-		whole = option{"IPV6_MTU_DISCOVER", unix.IPPROTO_IPV6, unix.IPV6_MTU_DISCOVER, unix.IPV6_PMTUDISC_DO}
+		dontFragment = socketOption{"IPV6_MTU_DISCOVER", unix.IPPROTO_IPV6, unix.IPV6_MTU_DISCOVER, unix.IPV6_PMTUDISC_DO}
 	}
 	if cfg.DontFragment {
-		out = append(out, whole)
+		out = append(out, dontFragment)
 	}
 	return out
 }
@@ -111,7 +119,7 @@ type BatchConn interface {
 	SetMulticastLoopback(on bool) error
 }
 
-// NewBatchConn returns c, which Listen made for an address of the family, as a Conn.
+// NewBatchConn wraps a socket of ListenMulticast. v6 is true if the socket's address is IPv6.
 func NewBatchConn(c *net.UDPConn, v6 bool) BatchConn {
 	if v6 {
 		return ipv6.NewPacketConn(c)
@@ -119,7 +127,8 @@ func NewBatchConn(c *net.UDPConn, v6 bool) BatchConn {
 	return ipv4.NewPacketConn(c)
 }
 
-// SendOnLink sends c's multicast through ifi, with a hop limit of 1 and without loopback.
+// SendOnLink makes c's multicast leave by ifi and stay on that link: the hop limit is 1, and
+// loopback is off.
 func SendOnLink(c BatchConn, ifi *net.Interface) error {
 	var hops error
 	switch c := c.(type) {

@@ -13,9 +13,9 @@ import (
 	"saru/test/testnet"
 )
 
-// open returns a socket of a node's eth0, at an address and port; one that is
-// at group has joined it, and one that is not sends to it on the link.
-func open(t *testing.T, ns testnet.Namespace, at, group netip.AddrPort) (c *net.UDPConn) {
+// openSocket returns a socket on a node's eth0, bound to at. If at is the group, the socket
+// joins the group. Otherwise it is set up to send on the link.
+func openSocket(t *testing.T, ns testnet.Namespace, at, group netip.AddrPort) (c *net.UDPConn) {
 	t.Helper()
 	err := testnet.Within(ns, func() (err error) {
 		if c, err = ListenMulticast(at, MulticastConfig{Device: "eth0", Buffer: 1 << 20, DontFragment: true}); err != nil {
@@ -38,9 +38,9 @@ func open(t *testing.T, ns testnet.Namespace, at, group netip.AddrPort) (c *net.
 	return c
 }
 
-// What one node tells the group comes to another in batches, not back to
-// itself, and not to those who listen to another group.
-func TestGroup(t *testing.T) {
+// Datagrams to the group reach another node in batches. They reach neither the sender's node
+// nor sockets of another group.
+func TestMulticastReachesOnlyOtherGroupMembers(t *testing.T) {
 	for name, f := range map[string]struct{ group, other, from string }{
 		"IPv4": {"239.192.0.81:8849", "239.192.0.82:8849", "10.97.0.2:8849"},
 		"IPv6": {"[ff12::81]:8849", "[ff12::82]:8849", "[2001:db8:97::2]:8849"},
@@ -48,8 +48,8 @@ func TestGroup(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			l := testnet.NewLAN(t, 2)
 			group, other, from := netip.MustParseAddrPort(f.group), netip.MustParseAddrPort(f.other), netip.MustParseAddrPort(f.from)
-			hears, deaf := open(t, l.Nodes[0], group, group), open(t, l.Nodes[0], other, other)
-			own, speaks := open(t, l.Nodes[1], group, group), open(t, l.Nodes[1], from, group)
+			hears, deaf := openSocket(t, l.Nodes[0], group, group), openSocket(t, l.Nodes[0], other, other)
+			own, speaks := openSocket(t, l.Nodes[1], group, group), openSocket(t, l.Nodes[1], from, group)
 			v6 := group.Addr().Is6()
 			ms := make([]ipv4.Message, 3)
 			for i := range ms {

@@ -1,4 +1,3 @@
-// Package packet has helpers for AF_PACKET sockets (packet(7)).
 package sock
 
 import (
@@ -25,8 +24,30 @@ func AttachFilter(fd int, program ...bpf.Instruction) error {
 		&unix.SockFprog{Len: uint16(len(filter)), Filter: unsafe.SliceData(filter)})
 }
 
-// NetworkOrder returns v as the kernel's __be16 reads in this host's order, and
-// the other way round.
+// NetworkOrder converts v between host and network byte order, like htons(3) and ntohs(3).
 func NetworkOrder(v uint16) uint16 {
 	return binary.NativeEndian.Uint16(binary.BigEndian.AppendUint16(nil, v))
+}
+
+// DropOtherVLANs returns the start of a program for AttachFilter. It drops frames that came
+// with a VLAN tag. They belong to another LAN, but the parent interface's sockets get them
+// too, untagged.
+//
+// If the VLAN has an interface here, the frame carries its index. Otherwise the kernel
+// marks the frame as PACKET_OTHERHOST (__netif_receive_skb_core in net/core/dev.c).
+// That mark identifies only broadcast and multicast frames: unicast to the shared MAC
+// has it too.
+func DropOtherVLANs(ifindex int) []bpf.Instruction {
+	// groupBit is set in the first byte of a broadcast or multicast MAC address.
+	const groupBit = 0x01
+	return []bpf.Instruction{
+		bpf.LoadExtension{Num: bpf.ExtInterfaceIndex},
+		bpf.JumpIf{Cond: bpf.JumpEqual, Val: uint32(ifindex), SkipTrue: 1},
+		bpf.RetConstant{Val: 0},
+		bpf.LoadExtension{Num: bpf.ExtType},
+		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: unix.PACKET_OTHERHOST, SkipTrue: 3},
+		bpf.LoadAbsolute{Off: 0, Size: 1},
+		bpf.JumpIf{Cond: bpf.JumpBitsNotSet, Val: groupBit, SkipTrue: 1},
+		bpf.RetConstant{Val: 0},
+	}
 }

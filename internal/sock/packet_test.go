@@ -8,8 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A socket with a filter hears what the program picks, and nothing else.
-func TestOnly(t *testing.T) {
+func TestAttachedFilterDropsOtherPackets(t *testing.T) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
 		t.Fatal(err)
@@ -23,7 +22,8 @@ func TestOnly(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, s := range []string{"no", "yes", "never"} {
-		_ = unix.Send(pair[1], []byte(s), 0) // EPERM for what is filtered
+		// A filtered datagram gives EPERM.
+		_ = unix.Send(pair[1], []byte(s), 0)
 	}
 	var buf [16]byte
 	if n, err := unix.Read(pair[0], buf[:]); err != nil || string(buf[:n]) != "yes" {
@@ -37,7 +37,7 @@ func TestOnly(t *testing.T) {
 	}
 }
 
-func TestNetworkOrder(t *testing.T) {
+func TestNetworkOrderIsBigEndianInMemory(t *testing.T) {
 	if got := binary.NativeEndian.AppendUint16(nil, NetworkOrder(0x88b5)); got[0] != 0x88 || got[1] != 0xb5 {
 		t.Errorf("in memory it is % x", got)
 	}

@@ -14,21 +14,22 @@ import (
 	"saru/test/need"
 )
 
-const inside = "PRIVILEGE_TEST_INSIDE"
+const childEnv = "PRIVILEGE_TEST_INSIDE"
 
-// The test is about a whole process, so it has one of its own.
+// Dropping capabilities affects the whole process, so that test runs in a child process.
 func TestMain(m *testing.M) {
-	if os.Getenv(inside) == "" {
+	if os.Getenv(childEnv) == "" {
 		os.Exit(m.Run())
 	}
-	if err := report(); err != nil {
+	if err := dropAndPrintCapabilities(); err != nil {
 		fmt.Println(err)
 		os.Exit(1)
 	}
 }
 
-func report() error {
-	go func() { select {} }() // another thread or two
+func dropAndPrintCapabilities() error {
+	// This makes the runtime start more threads.
+	go func() { select {} }()
 	if err := KeepCapabilities(unix.CAP_NET_ADMIN, unix.CAP_NET_RAW); err != nil {
 		return err
 	}
@@ -52,10 +53,10 @@ func report() error {
 	return err
 }
 
-func TestKeep(t *testing.T) {
+func TestKeepCapabilitiesAppliesToAllThreadsAndChildren(t *testing.T) {
 	need.Root(t)
 	cmd := exec.Command("/proc/self/exe")
-	cmd.Env = append(os.Environ(), inside+"=1")
+	cmd.Env = append(os.Environ(), childEnv+"=1")
 	out, err := cmd.CombinedOutput()
 	if strings.Contains(string(out), ErrCgoKeepsCapabilities.Error()) {
 		t.Skip(ErrCgoKeepsCapabilities)
@@ -77,6 +78,6 @@ func TestKeep(t *testing.T) {
 		seen[name]++
 	}
 	if seen["CapEff"] < 2 || seen["child CapEff"] != 1 {
-		t.Errorf("not told of several threads and a child: %s", out)
+		t.Errorf("no report of several threads and a child: %s", out)
 	}
 }

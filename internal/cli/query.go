@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"time"
@@ -14,15 +15,15 @@ import (
 	"saru/internal/printable"
 )
 
-// RequestTimeout is how long a daemon may take for a short answer.
+// RequestTimeout is how long a daemon may take for a short response.
 const RequestTimeout = 5 * time.Second
 
-// An Response is a daemon's JSON answer that can also be printed as text.
+// A Response is a daemon's JSON response that can also be printed as text.
 type Response interface {
 	Print(w io.Writer) error
 }
 
-// PrintResponse writes an answer as JSON or as text.
+// PrintResponse writes a response as JSON or as text.
 func PrintResponse(w io.Writer, a Response, asJSON bool) error {
 	if !asJSON {
 		var b bytes.Buffer
@@ -38,23 +39,23 @@ func PrintResponse(w io.Writer, a Response, asJSON bool) error {
 	return enc.Encode(a)
 }
 
-// StatusCommand returns the command "status", which asks the daemon that
-// client finds. empty returns a new Answer to decode into.
-func StatusCommand(short string, client func() (*control.Client, error), empty func() Response) *cobra.Command {
+// StatusCommand returns the command "status", which asks the daemon that client finds.
+// newStatus returns an empty Response to decode into.
+func StatusCommand(short string, client func() (*control.Client, error), newStatus func() Response) *cobra.Command {
 	return MakeWatchable(&cobra.Command{Use: "status", Short: short, Args: NoArgs}, func([]string) (Query, error) {
 		c, err := client()
 		return func(ctx context.Context) (Response, error) {
-			st := empty()
+			st := newStatus()
 			return st, c.Get(ctx, "/status", st)
 		}, err
 	})
 }
 
-// A Query asks a daemon once.
+// A Query sends one request to a daemon.
 type Query func(context.Context) (Response, error)
 
-// MakeWatchable makes cmd print the answer to a question, with the flags --json and --watch.
-// prepare returns the question for cmd's arguments.
+// MakeWatchable makes cmd print the response to a query, and adds the flags --json and
+// --watch. prepare returns the query for cmd's arguments.
 func MakeWatchable(cmd *cobra.Command, prepare func(args []string) (Query, error)) *cobra.Command {
 	var asJSON, watch bool
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -82,8 +83,8 @@ func (q Query) print(ctx context.Context, w io.Writer, asJSON bool) error {
 	return PrintResponse(w, st, asJSON)
 }
 
-// watch prints the status every second until ctx ends, over the last one on a
-// terminal.
+// watch prints the response every second until ctx ends. On a terminal each one overwrites the
+// one before.
 func (q Query) watch(ctx context.Context, w io.Writer, asJSON bool) error {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
@@ -97,7 +98,7 @@ func (q Query) watch(ctx context.Context, w io.Writer, asJSON bool) error {
 		}
 		text := b.String()
 		if s, terminal := screenOf(w); terminal && !asJSON {
-			text = s.frame(text)
+			text = s.renderFrame(text)
 		}
 		if _, err := io.WriteString(w, text); err != nil {
 			return err
@@ -106,6 +107,52 @@ func (q Query) watch(ctx context.Context, w io.Writer, asJSON bool) error {
 		case <-ctx.Done():
 			return nil
 		case <-tick.C:
+		}
+	}
+}
+
+// PrintEvents prints a daemon's events, and with follow also future ones. newEvent returns an
+// empty event to decode into.
+func PrintEvents(cmd *cobra.Command, c *control.Client, follow, asJSON bool, newEvent func() Response) error {
+	ctx, resource := cmd.Context(), "/events"
+	if follow {
+		resource += "?follow=1"
+	} else {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, RequestTimeout)
+		defer cancel()
+	}
+	body, err := c.Do(ctx, "GET", resource, nil)
+	if err != nil {
+		return err
+	}
+	defer body.Close()
+	err = copyEvents(cmd.OutOrStdout(), body, asJSON, newEvent)
+	if cmd.Context().Err() != nil {
+		// The user has interrupted the command.
+		return nil
+	}
+	if follow && err == nil {
+		return errors.New("the daemon has stopped")
+	}
+	return err
+}
+
+func copyEvents(w io.Writer, body io.Reader, asJSON bool, newEvent func() Response) error {
+	if asJSON {
+		_, err := io.Copy(w, body)
+		return err
+	}
+	for dec := json.NewDecoder(body); ; {
+		e := newEvent()
+		switch err := dec.Decode(e); {
+		case errors.Is(err, io.EOF):
+			return nil
+		case err != nil:
+			return fmt.Errorf("events: %w", err)
+		}
+		if err := PrintResponse(w, e, false); err != nil {
+			return err
 		}
 	}
 }

@@ -1,7 +1,3 @@
-// Package privilege drops the capabilities that a daemon no longer needs.
-//
-// What must hold: after Keep no thread of the process, and no program that it
-// executes, has or can get a capability that was not kept.
 package cli
 
 import (
@@ -22,10 +18,12 @@ const lastCap = 63
 // its threads: it was built with cgo.
 var ErrCgoKeepsCapabilities = errors.New("cannot give up capabilities: built with cgo")
 
-// KeepCapabilities gives up all capabilities but those named (unix.CAP_...), for good. A
-// capability that the process does not have is not gained.
+// KeepCapabilities permanently drops all capabilities but the given ones (unix.CAP_...).
+// Afterwards no thread of the process, and no program that it executes, has or can get another
+// capability. A capability that the process does not have is not gained.
 func KeepCapabilities(caps ...int) error {
-	var keep [2]uint32 // two words of capability sets, as capset(2) has them
+	// A capability set has two words in capset(2).
+	var keep [2]uint32
 	for _, c := range caps {
 		keep[c/32] |= 1 << (c % 32)
 	}
@@ -56,20 +54,21 @@ func KeepCapabilities(caps ...int) error {
 		data[i].Effective = data[i].Permitted
 		data[i].Inheritable = 0
 	}
-	hdr.Pid = 0 // each thread's own
+	// With 0, each thread changes its own capabilities.
+	hdr.Pid = 0
 	_, _, errno := syscall.AllThreadsSyscall(unix.SYS_CAPSET, uintptr(unsafe.Pointer(&hdr)), uintptr(unsafe.Pointer(&data[0])), 0)
 	runtime.KeepAlive(&hdr)
 	runtime.KeepAlive(&data)
-	return explain("capset", errno)
+	return wrapErrno("capset", errno)
 }
 
 // prctl calls prctl(2) on all threads.
 func prctl(option int, a, b uintptr) error {
 	_, _, errno := syscall.AllThreadsSyscall6(unix.SYS_PRCTL, uintptr(option), a, b, 0, 0, 0)
-	return explain("prctl", errno)
+	return wrapErrno("prctl", errno)
 }
 
-func explain(what string, errno syscall.Errno) error {
+func wrapErrno(what string, errno syscall.Errno) error {
 	switch errno {
 	case 0:
 		return nil

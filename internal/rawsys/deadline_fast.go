@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The runtime keeps these two for packages such as gVisor (see runtime/proc.go).
-// Between them a goroutine has no P, and must not grow its stack.
+// The runtime keeps these two functions linkable for packages such as gVisor (see
+// runtime/proc.go). Between the two calls a goroutine has no P, and must not grow its stack.
 
 //go:linkname entersyscallblock runtime.entersyscallblock
 func entersyscallblock()
@@ -24,10 +24,10 @@ func exitsyscall()
 //go:nosplit
 //go:norace
 //go:nocheckptr
-func (l *Deadline) Wait() {
+func (d *Deadline) Wait() {
 	entersyscallblock()
-	for passed := int64(0); l.at > passed; {
-		at := l.at
+	for passed := int64(0); d.at > passed; {
+		at := d.at
 		t := unix.Timespec{Sec: at / 1e9, Nsec: at % 1e9}
 		_, _, errno := syscall.RawSyscall6(unix.SYS_CLOCK_NANOSLEEP, unix.CLOCK_MONOTONIC, unix.TIMER_ABSTIME, uintptr(unsafe.Pointer(&t)), 0, 0, 0)
 		if errno != unix.EINTR {

@@ -9,12 +9,12 @@ import (
 
 func TestLongHostNameKeepsTheAddress(t *testing.T) {
 	const addr = "fe80:1111:2222:3333:4444:5555:6666:7777"
-	if got := DefaultNodeName(strings.Repeat("h", 64), netip.MustParseAddr(addr+"%eth0")); len(got) != maxName || !strings.HasSuffix(got, "h@"+addr) {
+	if got := DefaultNodeName(strings.Repeat("h", 64), netip.MustParseAddr(addr+"%eth0")); len(got) != maxNodeName || !strings.HasSuffix(got, "h@"+addr) {
 		t.Errorf("got %q", got)
 	}
 }
 
-func TestMatch(t *testing.T) {
+func TestMatchNodeNamePrefersClosestName(t *testing.T) {
 	for _, c := range []struct{ name, among, want string }{
 		{"a@10.0.0.2", "a@10.0.0.2 a@10.0.0.3", "a@10.0.0.2"},
 		{"a@10.0.0.2", "a b@10.0.0.3", "a"},
@@ -41,7 +41,7 @@ func TestMatchKeepsTheRightSyncd(t *testing.T) {
 			}
 		}
 		// No rule pairs a saru's default name with a syncd's configured one.
-		return slices.DeleteFunc(all, func(d director) bool { return fitOf(d.saru, d.syncd) == none })
+		return slices.DeleteFunc(all, func(d director) bool { return rankMatch(d.saru, d.syncd) == matchNone })
 	}
 	for _, b := range namings("2") {
 		for _, c := range namings("3") {
@@ -54,7 +54,8 @@ func TestMatchKeepsTheRightSyncd(t *testing.T) {
 	}
 }
 
-// The wanted director's syncd may be unknown yet. A third director's must not stand in.
+// The wanted director's syncd may be unknown yet. A third director's syncd must not be taken
+// for it.
 func TestMatchSkipsOtherDirectors(t *testing.T) {
 	for _, c := range []struct{ name, third, among, want string }{
 		{"b@10.0.0.3", "c@10.0.0.4", "c@10.0.0.4", ""},

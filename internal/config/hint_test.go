@@ -1,45 +1,13 @@
 package config
 
 import (
-	"encoding/binary"
 	"strings"
 	"testing"
 	"time"
-	"unicode/utf16"
 )
 
-// asUTF16 is text as editors save it under the name Unicode.
-func asUTF16(text string, order binary.AppendByteOrder) string {
-	var b []byte
-	for _, u := range utf16.Encode([]rune(text)) {
-		b = order.AppendUint16(b, u)
-	}
-	return string(b)
-}
-
-// However an editor saves a file, it says the same.
-func TestEncodings(t *testing.T) {
-	const text = "# für alle\n[timing]\nlease = \"150ms\"\n[share]\nbuckets = 256\n"
-	for name, saved := range map[string]string{
-		"UTF-8":                   text,
-		"byte order mark":         "\ufeff" + text,
-		"UTF-16, little":          asUTF16("\ufeff"+text, binary.LittleEndian),
-		"UTF-16, big":             asUTF16("\ufeff"+text, binary.BigEndian),
-		"UTF-16, little, no mark": asUTF16(text, binary.LittleEndian),
-		"UTF-16, big, no mark":    asUTF16(text, binary.BigEndian),
-		"Windows":                 strings.ReplaceAll(text, "\n", "\r\n"),
-		"old Macintosh":           strings.ReplaceAll(text, "\n", "\r"),
-		"no last line end":        strings.TrimSpace(text),
-	} {
-		var s sample
-		if err := Parse("saru.toml", saved, &s); err != nil || s.Timing.Lease.Std() != 150*time.Millisecond || s.Share.Buckets != 256 {
-			t.Errorf("%s: %+v, %v", name, s, err)
-		}
-	}
-}
-
-// What people type has one line with the cause and the cure.
-func TestCures(t *testing.T) {
+// Each common mistake gets one line with the cause and the remedy.
+func TestCommonMistakesGetCauseAndRemedy(t *testing.T) {
 	for text, want := range map[string]string{
 		"[share]\nmac = eth0":                        `:2: text must be in quotes; write mac = "eth0"`,
 		"[share]\nmac = 10.9.0.2 # own":              `:2: text must be in quotes; write mac = "10.9.0.2"`,
@@ -75,17 +43,17 @@ func TestCures(t *testing.T) {
 		"[timing]\ncolour = 1":                       `:2: unknown key "timing.colour"; [timing] has lease`,
 		"# f\xfcr alle\n[share]\nbuckets = 8\n":      `:1: a character of this line is not UTF-8; save the file in that encoding`,
 	} {
-		err := Parse("saru.toml", text, new(sample))
+		err := Parse("saru.toml", text, new(sampleConfig))
 		if err == nil || err.Error() != "saru.toml"+want || ExitStatus(err) != BadInputStatus {
 			t.Errorf("%q: %v, want %s", text, err, want)
 		}
 	}
 }
 
-// A mere number is nanoseconds, as it always was, where that makes sense.
-func TestNumbersForDurations(t *testing.T) {
+// A number without a unit means nanoseconds, if it is 0 or large enough.
+func TestBareNumberDurationIsNanoseconds(t *testing.T) {
 	for text, want := range map[string]time.Duration{"0": 0, "300000000": 300 * time.Millisecond} {
-		var s sample
+		var s sampleConfig
 		if err := Parse("saru.toml", "[timing]\nlease = "+text, &s); err != nil || s.Timing.Lease.Std() != want {
 			t.Errorf("%s: %v, %v", text, s.Timing.Lease, err)
 		}
@@ -101,6 +69,26 @@ func TestWrongDurationsNameTheirLine(t *testing.T) {
 		err := Parse("f", "# lease = "+value+"\nlease = "+value, &v)
 		if err == nil || !strings.HasPrefix(err.Error(), "f:2:") || !strings.Contains(err.Error(), "lease") {
 			t.Errorf("lease = %s: %v", value, err)
+		}
+	}
+}
+
+func TestErrorsInUserNamedSectionsHaveHints(t *testing.T) {
+	type check struct {
+		Hidden   int      `toml:"-"`
+		Interval Duration `toml:"interval,omitempty"`
+	}
+	for text, want := range map[string]string{
+		"[check.web]\nintervl = 1":  `did you mean "check.web.interval"?`,
+		"[check.web]\nx = 1":        "[check.web] has interval",
+		"[check.web]\ninterval = 5": "check.web.interval = 5 has no unit",
+		"interval = 5":              "it belongs below [check.NAME]",
+	} {
+		var f struct {
+			Checks map[string]*check `toml:"check,omitempty"`
+		}
+		if err := Parse("f", text, &f); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: got %v, want %q", text, err, want)
 		}
 	}
 }

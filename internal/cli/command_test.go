@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"bufio"
 	"bytes"
 	"context"
 	"fmt"
@@ -12,14 +13,18 @@ import (
 	"net/http/httptrace"
 	"os"
 	"os/exec"
+	"os/signal"
 	"strings"
+	"syscall"
 	"testing"
+	"time"
+
+	"github.com/spf13/cobra"
 
 	"saru/internal/program"
 )
 
-// A daemon goes on when who reads its log goes away.
-func TestReaderOfTheLogGoesAway(t *testing.T) {
+func TestDaemonSurvivesClosedLogPipe(t *testing.T) {
 	const child = "SARU_TEST_LOG_READER"
 	if os.Getenv(child) != "" {
 		var f Flags
@@ -39,7 +44,7 @@ func TestReaderOfTheLogGoesAway(t *testing.T) {
 	}
 	r.Close()
 	defer w.Close()
-	cmd := exec.Command("/proc/self/exe", "-test.run=^TestReaderOfTheLogGoesAway$", "-test.count=1")
+	cmd := exec.Command("/proc/self/exe", "-test.run=^"+t.Name()+"$", "-test.count=1")
 	cmd.Env = append(os.Environ(), child+"=1", "NOTIFY_SOCKET=")
 	cmd.Stderr = w
 	out, err := cmd.Output()
@@ -116,5 +121,65 @@ func TestBrokenHTTP2StaysOutOfTheLog(t *testing.T) {
 	})
 	if strings.Count(got, "\n") != 1 || !strings.Contains(got, `level=INFO msg="another library"`) {
 		t.Errorf("the log has:\n%s", got)
+	}
+}
+
+func TestFlagNamesAcceptHyphensAndUnderscores(t *testing.T) {
+	for _, args := range [][]string{{"--log-facility", "-"}, {"run", "--log-facility=-"}, {"run", "--log_facility=-"}} {
+		var f Flags
+		p := &Program{Name: "daemon", Run: func(context.Context, *slog.Logger, *Flags, func()) error { return nil }}
+		root := p.Command(&f)
+		root.SetArgs(args)
+		if err := root.Execute(); err != nil || f.facility != "-" {
+			t.Errorf("%q: %v, facility %q", args, err, f.facility)
+		}
+	}
+}
+
+// A second Ctrl-C ends a program that is slow to stop. A second SIGTERM does not.
+func TestSecondSIGINTKillsButSecondSIGTERMDoesNot(t *testing.T) {
+	const child = "SARU_TEST_SLOW_STOP"
+	if os.Getenv(child) != "" {
+		root := &cobra.Command{RunE: func(cmd *cobra.Command, _ []string) error {
+			fmt.Println("running")
+			<-cmd.Context().Done()
+			fmt.Println("stopping")
+			_, err := io.ReadAll(os.Stdin)
+			return err
+		}}
+		root.SetArgs([]string{})
+		Main(root)
+		return
+	}
+	// A background job ignores SIGINT, and its children inherit that unless it has a handler.
+	ctx, stop := signal.NotifyContext(t.Context(), syscall.SIGINT)
+	defer stop()
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	for sig, want := range map[syscall.Signal]string{syscall.SIGINT: "signal: interrupt", syscall.SIGTERM: "exit status 0"} {
+		cmd := exec.CommandContext(ctx, "/proc/self/exe", "-test.run=^"+t.Name()+"$")
+		cmd.Env = append(os.Environ(), child+"=1")
+		in, err := cmd.StdinPipe()
+		must(err)
+		out, err := cmd.StdoutPipe()
+		must(err)
+		must(cmd.Start())
+		lines := bufio.NewScanner(out)
+		for range 2 {
+			lines.Scan()
+			must(cmd.Process.Signal(sig))
+		}
+		if sig == syscall.SIGTERM {
+			must(in.Close())
+		}
+		if err := cmd.Wait(); cmd.ProcessState.String() != want {
+			t.Errorf("%v twice: %v, want %s", sig, err, want)
+		}
 	}
 }

@@ -23,8 +23,10 @@ import (
 // A Program is one of the daemons.
 type Program struct {
 	Name, Short, Version string
-	ConfigPath           string // where the configuration is unless --config says otherwise
-	KeepHelp             string // help text of --keep; "" for no such flag
+	// ConfigPath is the default of --config.
+	ConfigPath string
+	// KeepHelp is the help text of --keep. If it is empty, there is no such flag.
+	KeepHelp string
 
 	// Run is the daemon: it reads f's configuration, works until ctx ends and
 	// calls ready once everything works.
@@ -34,10 +36,13 @@ type Program struct {
 // Flags are the flags that all daemons have.
 type Flags struct {
 	Config string
-	Socket string // of the daemon to ask; "": the configuration names it
+	// Socket is the control socket of the daemon to ask. If it is empty, the configuration
+	// names the socket.
+	Socket string
 	Keep   bool
 	Debug  bool
-	Level  slog.LevelVar // of the log; Debug's when the daemon starts
+	// Level is the log's current level. At the start it follows Debug.
+	Level slog.LevelVar
 
 	facility string
 }
@@ -50,12 +55,12 @@ func (e ExitError) Error() string { return fmt.Sprintf("exit status %d", int(e))
 // Main runs the command line until it is done or a signal ends it, and returns the
 // exit status.
 func Main(root *cobra.Command) int {
-	ctx, stop := untilSignal()
+	ctx, stop := signalContext()
 	defer stop()
 	err := root.ExecuteContext(ctx)
-	var said ExitError
-	if errors.As(err, &said) {
-		return int(said)
+	var exit ExitError
+	if errors.As(err, &exit) {
+		return int(exit)
 	}
 	if err != nil {
 		fmt.Fprintf(os.Stderr, "%s%s: %s\n", JournalPrefix(os.Stderr, slog.LevelError), root.Name(), oneLine(err))
@@ -63,9 +68,9 @@ func Main(root *cobra.Command) int {
 	return config.ExitStatus(err)
 }
 
-// untilSignal returns a context that ends at SIGTERM or SIGINT. From then on Ctrl-C kills the
+// signalContext returns a context that ends at SIGTERM or SIGINT. From then on Ctrl-C kills the
 // process. A second SIGTERM does not: a supervisor may signal both the process and its group.
-func untilSignal() (context.Context, context.CancelFunc) {
+func signalContext() (context.Context, context.CancelFunc) {
 	signaled, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
 	ctx, cancel := context.WithCancel(context.Background())
 	detach := context.AfterFunc(signaled, func() {
@@ -90,12 +95,13 @@ func (p *Program) Root() *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
-		return config.Invalidf("%s; see '%s --help'", flagError(err), cmd.CommandPath())
+		return config.Invalidf("%s; see '%s --help'", explainFlagError(err), cmd.CommandPath())
 	})
 	root.SetGlobalNormalizationFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
-		return pflag.NormalizedName(strings.ReplaceAll(name, "-", "_")) // people expect either
+		// People expect both "-" and "_" to work.
+		return pflag.NormalizedName(strings.ReplaceAll(name, "-", "_"))
 	})
-	root.AddCommand(p.version())
+	root.AddCommand(p.versionCommand())
 	return root
 }
 
@@ -103,7 +109,7 @@ func (p *Program) Root() *cobra.Command {
 // filled in when a command runs.
 func (p *Program) Command(f *Flags) *cobra.Command {
 	root := p.Root()
-	root.RunE = func(cmd *cobra.Command, _ []string) error { return p.run(cmd.Context(), f) }
+	root.RunE = func(cmd *cobra.Command, _ []string) error { return p.runDaemon(cmd.Context(), f) }
 	root.PersistentFlags().StringVar(&f.Config, "config", p.ConfigPath, "configuration file")
 	run := &cobra.Command{Use: "run", Short: "Run the daemon (the default)", Args: NoArgs, RunE: root.RunE}
 	for _, c := range []*cobra.Command{root, run} {
@@ -117,32 +123,33 @@ func (p *Program) Command(f *Flags) *cobra.Command {
 	return root
 }
 
-// flagError explains a bad flag value without the jargon of package strconv.
-func flagError(err error) string {
+// explainFlagError explains a bad flag value without the jargon of package strconv.
+func explainFlagError(err error) string {
 	var num *strconv.NumError
 	if !errors.As(err, &num) {
 		return err.Error()
 	}
-	cure := "use a whole number from 0 on"
+	remedy := "use a whole number from 0 on"
 	switch {
 	case num.Func == "ParseBool":
-		cure = "use true or false"
+		remedy = "use true or false"
 	case errors.Is(num, strconv.ErrRange):
-		cure = "use a smaller number"
+		remedy = "use a smaller number"
 	}
-	return strings.TrimSuffix(err.Error(), num.Error()) + cure
+	return strings.TrimSuffix(err.Error(), num.Error()) + remedy
 }
 
-func (p *Program) run(ctx context.Context, f *Flags) error {
+func (p *Program) runDaemon(ctx context.Context, f *Flags) error {
 	if f.Debug {
 		f.Level.Set(slog.LevelDebug)
 	}
-	log, end, err := NewLogger(p.Name, f.facility, &f.Level)
+	log, flush, err := NewLogger(p.Name, f.facility, &f.Level)
 	if err != nil {
 		return err
 	}
-	defer end()
-	// Libraries log there, net/http for one, and must not wait for a reader either.
+	defer flush()
+	// Libraries such as net/http use the default logger, and must not block on the log's
+	// reader either.
 	SetDefaultLogger(log)
 	// The log's reader may go away, and Go would then exit on SIGPIPE. Unlike a signal that
 	// is ignored, one that is caught has its usual effect on the programs that the daemon runs.
@@ -157,7 +164,7 @@ func (p *Program) run(ctx context.Context, f *Flags) error {
 	})
 }
 
-func (p *Program) version() *cobra.Command {
+func (p *Program) versionCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "version", Short: "Print the version", Args: NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -167,8 +174,8 @@ func (p *Program) version() *cobra.Command {
 	}
 }
 
-// defaultFacility is the terminal where no syslog listens, so that an error is
-// one line there.
+// defaultFacility returns "daemon", or "-" for the terminal if there is no syslog socket,
+// so that an error is one line on the terminal.
 func defaultFacility() string {
 	if _, err := os.Stat("/dev/log"); errors.Is(err, os.ErrNotExist) {
 		return "-"
@@ -176,7 +183,7 @@ func defaultFacility() string {
 	return "daemon"
 }
 
-// NoArgs refuses arguments, as bad input.
+// NoArgs is like cobra.NoArgs, but its error counts as bad input.
 func NoArgs(cmd *cobra.Command, args []string) error {
 	if len(args) > 0 {
 		return config.Invalidf("%q is not a command or argument of '%s'; see '%s --help'", args[0], cmd.CommandPath(), cmd.CommandPath())

@@ -15,19 +15,19 @@ import (
 	"saru/internal/control"
 )
 
-// count is a status that says how often it was asked for.
-type count struct{ Asked int }
+// A countStatus is a status that says how often it was requested.
+type countStatus struct{ Asked int }
 
-func (c *count) Print(w io.Writer) error {
+func (c *countStatus) Print(w io.Writer) error {
 	_, err := fmt.Fprintf(w, "asked %d times\n", c.Asked)
 	return err
 }
 
-// answers serves a status on a socket until the test ends.
-func answers(t *testing.T, before func(asked int)) (socket string) {
+// serveStatus serves a status on a socket until the test ends.
+func serveStatus(t *testing.T, before func(asked int)) (socket string) {
 	t.Helper()
 	socket = filepath.Join(t.TempDir(), "sock")
-	var c count
+	var c countStatus
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) {
 		c.Asked++
@@ -55,9 +55,8 @@ func answers(t *testing.T, before func(asked int)) (socket string) {
 	return socket
 }
 
-// The status is asked for again until somebody has seen enough, and a daemon
-// that does not answer once is no reason to stop.
-func TestWatch(t *testing.T) {
+// --watch requests the status until it is interrupted, and does not stop at a failed request.
+func TestWatchRepeatsAndSurvivesErrors(t *testing.T) {
 	for _, form := range []struct {
 		args []string
 		want string
@@ -68,12 +67,12 @@ func TestWatch(t *testing.T) {
 		t.Run(strings.Join(form.args, " "), func(t *testing.T) {
 			t.Parallel()
 			ctx, stop := context.WithCancel(t.Context())
-			socket := answers(t, func(asked int) {
+			socket := serveStatus(t, func(asked int) {
 				if asked == 4 {
 					stop()
 				}
 			})
-			cmd := StatusCommand("", func() (*control.Client, error) { return control.NewClient(socket), nil }, func() Response { return new(count) })
+			cmd := StatusCommand("", func() (*control.Client, error) { return control.NewClient(socket), nil }, func() Response { return new(countStatus) })
 			var out bytes.Buffer
 			cmd.SetOut(&out)
 			cmd.SetArgs(form.args)

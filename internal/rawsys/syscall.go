@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func result(n, _ uintptr, errno unix.Errno) (int, error) {
+func syscallResult(n, _ uintptr, errno unix.Errno) (int, error) {
 	if errno != 0 {
 		return 0, errno
 	}
@@ -16,7 +16,7 @@ func result(n, _ uintptr, errno unix.Errno) (int, error) {
 
 // Read is read(2).
 func Read(fd int, b []byte) (int, error) {
-	return result(unix.RawSyscall(unix.SYS_READ, uintptr(fd), uintptr(unsafe.Pointer(unsafe.SliceData(b))), uintptr(len(b))))
+	return syscallResult(unix.RawSyscall(unix.SYS_READ, uintptr(fd), uintptr(unsafe.Pointer(unsafe.SliceData(b))), uintptr(len(b))))
 }
 
 // Send is send(2).
@@ -28,7 +28,7 @@ func SendTo[A unix.RawSockaddrInet4 | unix.RawSockaddrLinklayer](fd int, b []byt
 }
 
 func sendTo(fd int, b []byte, to unsafe.Pointer, size uintptr) error {
-	_, err := result(unix.RawSyscall6(unix.SYS_SENDTO, uintptr(fd), uintptr(unsafe.Pointer(unsafe.SliceData(b))), uintptr(len(b)),
+	_, err := syscallResult(unix.RawSyscall6(unix.SYS_SENDTO, uintptr(fd), uintptr(unsafe.Pointer(unsafe.SliceData(b))), uintptr(len(b)),
 		unix.MSG_DONTWAIT, uintptr(to), size))
 	return err
 }
@@ -36,7 +36,7 @@ func sendTo(fd int, b []byte, to unsafe.Pointer, size uintptr) error {
 // HasEpollEvent reports whether an epoll descriptor has an event.
 func HasEpollEvent(epoll int) (bool, error) {
 	var event unix.EpollEvent
-	n, err := result(unix.RawSyscall6(unix.SYS_EPOLL_PWAIT, uintptr(epoll), uintptr(unsafe.Pointer(&event)), 1, 0, 0, 0))
+	n, err := syscallResult(unix.RawSyscall6(unix.SYS_EPOLL_PWAIT, uintptr(epoll), uintptr(unsafe.Pointer(&event)), 1, 0, 0, 0))
 	return n > 0, err
 }
 
@@ -45,4 +45,13 @@ func Clock(id int32) time.Duration {
 	var t unix.Timespec
 	_, _, _ = unix.RawSyscall(unix.SYS_CLOCK_GETTIME, uintptr(id), uintptr(unsafe.Pointer(&t)), 0)
 	return time.Duration(t.Nano())
+}
+
+// KernelRelease returns what "uname -r" prints, for messages. It makes an ordinary system call.
+func KernelRelease() string {
+	var u unix.Utsname
+	if err := unix.Uname(&u); err != nil {
+		return "(unknown release)"
+	}
+	return unix.ByteSliceToString(u.Release[:])
 }

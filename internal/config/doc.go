@@ -1,0 +1,17 @@
+// Package config reads configuration files strictly, in any editor's encoding, and
+// explains each error in one line. It also has the kinds of error that decide a program's
+// exit status, and the default names of nodes.
+//
+// What must hold: an unknown key, a value of the wrong type and a value out of
+// range are all errors that name the file, the place, the value and the remedy.
+// Such errors end a program with exit status 2 before it has changed anything.
+//
+//	errors.go       bad input, "not ready", and the exit status
+//	load.go         reading and decoding a file
+//	encoding.go     UTF-16, byte order marks and line ends
+//	values.go       durations, names, socket paths and interfaces
+//	syntax_hint.go  remedies for lines that are not TOML
+//	key_hint.go     remedies for unknown, repeated and mistyped keys
+//	secret.go       files with secrets, and lines that errors must not quote
+//	nodename.go     default names, and which syncd belongs to which saru
+package config

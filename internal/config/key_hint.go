@@ -1,0 +1,293 @@
+package config
+
+import (
+	"fmt"
+	"maps"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// listKeys returns the dotted names of all keys and sections of the struct type t. The user
+// chooses the names of a map's sections; entry is used in their place.
+func listKeys(t reflect.Type, entry string) (all []string) {
+	for t.Kind() == reflect.Pointer || t.Kind() == reflect.Slice {
+		t = t.Elem()
+	}
+	if t.Kind() != reflect.Struct {
+		return nil
+	}
+	for f := range t.Fields() {
+		name := keyOf(f)
+		if name == "" {
+			continue
+		}
+		all = append(all, name)
+		if f.Type.Kind() == reflect.Map {
+			name, f.Type = name+"."+entry, f.Type.Elem()
+			all = append(all, name)
+		}
+		for _, k := range listKeys(f.Type, entry) {
+			all = append(all, name+"."+k)
+		}
+	}
+	return all
+}
+
+// nestingToken matches strings and comments, the keys of assignments, and brackets and braces.
+var nestingToken = regexp.MustCompile(`(?s)"""(?:[^\\]|\\.)*?"""|'''.*?'''|"(?:[^"\\]|\\.)*"|'[^']*'|#[^\n]*|([\w.-]+)[ \t]*=|[][{},\n]`)
+
+// assignmentsAt returns the keys of the assignments whose values contain a position,
+// outermost first. The decoder leaves some of them out of its errors.
+func assignmentsAt(text string, row, col int) []string {
+	lines := strings.SplitAfter(text, "\n")
+	row = min(max(row, 1), len(lines))
+	before := strings.Join(lines[:row-1], "") + lines[row-1][:min(max(col-1, 0), len(lines[row-1]))]
+	open := []string{""} // The current key at each depth.
+	for _, m := range nestingToken.FindAllStringSubmatch(before, -1) {
+		switch last := len(open) - 1; {
+		case m[1] != "":
+			open[last] = m[1]
+		case m[0] == "{" || m[0] == "[":
+			open = append(open, "")
+		case m[0] == "}" || m[0] == "]":
+			open = open[:max(last, 1)]
+		case m[0] == "," || m[0] == "\n":
+			open[last] = ""
+		}
+	}
+	return slices.DeleteFunc(open, func(key string) bool { return key == "" })
+}
+
+// listKeysFor returns the keys of v. If key is in a section that the user named, the keys use
+// that name.
+func listKeysFor(key string, v any) []string {
+	all := listKeys(reflect.TypeOf(v), "NAME")
+	if parts := strings.Split(key, "."); len(parts) > 2 && slices.Contains(all, parts[0]+".NAME") {
+		return listKeys(reflect.TypeOf(v), parts[1])
+	}
+	return all
+}
+
+// keysAfter returns the names that directly follow a prefix such as "timing.".
+func keysAfter(all []string, prefix string) (names []string) {
+	for _, k := range all {
+		if rest, is := strings.CutPrefix(k, prefix); is && !strings.Contains(rest, ".") {
+			names = append(names, rest)
+		}
+	}
+	return names
+}
+
+// describeTable says what to write for a key of v that takes a table.
+func describeTable(key string, v any) string {
+	all := listKeysFor(key, v)
+	if strings.Count(key, ".") < 2 || !slices.Contains(all, key) {
+		return "a section of its own, as in the reference configuration"
+	}
+	hint := "a table in braces: {}"
+	if names := keysAfter(all, key+"."); len(names) > 0 {
+		hint = "a table in braces, which may have " + strings.Join(names, ", ")
+	}
+	// The user may have meant a key of the same name in a table of this section.
+	dot := strings.LastIndexByte(key, '.')
+	for _, k := range all {
+		if in, is := strings.CutSuffix(k, key[dot:]); is && strings.HasPrefix(in, key[:dot+1]) {
+			return fmt.Sprintf("%s, or move the key below [%s]", hint, in)
+		}
+	}
+	return hint
+}
+
+// locateAssignment returns the file's name with the first line that assigns n to key, if it finds one.
+func locateAssignment(name string, text []byte, key string, n int64) string {
+	last := regexp.QuoteMeta(key[strings.LastIndexByte(key, '.')+1:])
+	found := regexp.MustCompile(fmt.Sprintf(`(?mi)^[^#\n]*\b%s\s*=\s*%d\b`, last, n)).FindIndex(text)
+	if found == nil {
+		return name
+	}
+	return fmt.Sprintf("%s:%d", name, 1+strings.Count(string(text[:found[0]]), "\n"))
+}
+
+// keyOf returns the key of a field, or "" if the file cannot set it.
+func keyOf(f reflect.StructField) string {
+	name, _, _ := strings.Cut(f.Tag.Get("toml"), ",")
+	if name == "-" {
+		return ""
+	}
+	return name
+}
+
+// unknownKeyHint suggests a correction for a key that v does not have.
+func unknownKeyHint(key string, v any) string {
+	all := listKeysFor(key, v)
+	section, name := "", key
+	if i := strings.LastIndexByte(key, '.'); i >= 0 {
+		section, name = key[:i], key[i+1:]
+	}
+	best, bestDistance := "", 1000
+	for _, k := range all {
+		in, last := "", k
+		if i := strings.LastIndexByte(k, '.'); i >= 0 {
+			in, last = k[:i], k[i+1:]
+		}
+		d := editDistance(name, last)
+		if in != section {
+			// Keys of the same section are preferred.
+			d += 100
+		}
+		if isMisspelling(name, last) && d < bestDistance {
+			best, bestDistance = k, d
+		}
+	}
+	if in, is := strings.CutSuffix(best, "."+name); is {
+		return fmt.Sprintf("it belongs below [%s]", in)
+	} else if best != "" {
+		return fmt.Sprintf("did you mean %q?", best)
+	}
+	in := ""
+	if slices.Contains(all, section) {
+		in = section + "."
+	}
+	siblings := keysAfter(all, in)
+	if in == "" {
+		return "the sections are " + strings.Join(siblings, ", ")
+	}
+	return fmt.Sprintf("[%s] has %s", section, strings.Join(siblings, ", "))
+}
+
+// isMisspelling reports whether a user who wrote a may have meant b: a has a typo or two, has
+// an extra suffix, or is an abbreviation.
+func isMisspelling(a, b string) bool {
+	short := strings.ToLower(a)
+	if editDistance(a, b) <= min(2, len(b)/3) || strings.HasPrefix(short, b) {
+		return true
+	}
+	for _, c := range b {
+		short = strings.TrimPrefix(short, string(c))
+	}
+	return short == "" && len(a) >= 3 && a[0]|0x20 == b[0]
+}
+
+// editDistance returns how many letters must be changed, added or removed to turn a into b
+// (Levenshtein).
+func editDistance(a, b string) int {
+	a = strings.ToLower(a)
+	row := make([]int, len(b)+1)
+	for j := range row {
+		row[j] = j
+	}
+	for i := range len(a) {
+		diagonal := row[0]
+		row[0] = i + 1
+		for j := range len(b) {
+			change := diagonal
+			if a[i] != b[j] {
+				change++
+			}
+			diagonal = row[j+1]
+			row[j+1] = min(change, row[j]+1, row[j+1]+1)
+		}
+	}
+	return row[len(b)]
+}
+
+// findDuplicateKey returns two keys of the file that differ only in case. The decoder would
+// ignore one of them.
+func findDuplicateKey(v any) (a, b string) {
+	switch v := v.(type) {
+	case []any:
+		for _, one := range v {
+			if a, b = findDuplicateKey(one); a != "" {
+				return a, b
+			}
+		}
+	case map[string]any:
+		seen := map[string]string{}
+		for _, k := range slices.Sorted(maps.Keys(v)) {
+			if had, is := seen[strings.ToLower(k)]; is {
+				return had, k
+			}
+			seen[strings.ToLower(k)] = k
+			if a, b = findDuplicateKey(v[k]); a != "" {
+				return a, b
+			}
+		}
+	}
+	return "", ""
+}
+
+// findUnitlessDuration returns the first duration key of v whose value is a small number
+// without a unit, and that number. The number would count nanoseconds, and no key accepts 1 to
+// 999,999 nanoseconds.
+func findUnitlessDuration(v reflect.Value, at string) (key string, n int64) {
+	switch v.Kind() {
+	case reflect.Pointer:
+		if !v.IsNil() {
+			return findUnitlessDuration(v.Elem(), at)
+		}
+	case reflect.Slice:
+		if v.Type().Elem().Kind() == reflect.String {
+			break
+		}
+		for i := range v.Len() {
+			if key, n = findUnitlessDuration(v.Index(i), at); key != "" {
+				return key, n
+			}
+		}
+	case reflect.Map:
+		for name, entry := range v.Seq2() {
+			if key, n = findUnitlessDuration(entry, at+"."+name.String()); key != "" {
+				return key, n
+			}
+		}
+	case reflect.Struct:
+		for i := range v.NumField() {
+			if v.Field(i).IsZero() {
+				continue
+			}
+			name := keyOf(v.Type().Field(i))
+			if name == "" {
+				continue
+			}
+			if key, n = findUnitlessDuration(v.Field(i), strings.TrimPrefix(at+"."+name, ".")); key != "" {
+				return key, n
+			}
+		}
+	case reflect.Int64:
+		if d, is := v.Interface().(Duration); is && d != 0 && d.Std().Abs() < minDuration {
+			return at, int64(d)
+		}
+	}
+	return "", 0
+}
+
+// typeMismatch matches the decoder's type errors, which name Go types.
+var typeMismatch = regexp.MustCompile(`^cannot (?:decode TOML (.+?) into .* type|store an? (.+) in an?) (.+)$`)
+
+// rewordTypeError rewrites a decoder's message about Go types in the terms of TOML.
+func rewordTypeError(msg, key string, v any) string {
+	m := typeMismatch.FindStringSubmatch(msg)
+	if m == nil {
+		return msg
+	}
+	return fmt.Sprintf("the value has the type %s; write %s", m[1]+m[2], describeType(m[3], key, v))
+}
+
+// describeType says what to write for a key of v that has the given Go type.
+func describeType(goType, key string, v any) string {
+	switch {
+	case goType == "string":
+		return "a string, in quotes"
+	case goType == "bool":
+		return "true or false"
+	case strings.HasSuffix(goType, "Duration"):
+		return "a duration, such as \"300ms\""
+	case strings.HasPrefix(goType, "int"), strings.HasPrefix(goType, "uint"):
+		return "a whole number"
+	case strings.HasPrefix(goType, "[]"), goType == "slice":
+		return "a list, in brackets"
+	}
+	return describeTable(key, v)
+}
