@@ -1,6 +1,6 @@
-// Package limit bounds the resources that strangers can use: connections, descriptors
-// and processor time.
+// Package limit bounds the resources that unauthenticated hosts can use: connections,
+// descriptors and processor time.
 //
-// What must hold: a limit refuses or delays only strangers' own requests, and
-// each refusal is counted. docs/reference.md lists all limits.
+// What must hold: a limit refuses or delays only the requests of those hosts, and each refusal
+// is counted. docs/reference.md lists all limits.
 package limit

@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// A burst goes through at once, then one call after each interval; time that
-// nobody used gives back a burst and no more.
-func TestPace(t *testing.T) {
+// A burst goes through at once, then one call after each interval. An idle time restores one
+// burst and no more. Cancelled callers give their turns back.
+func TestRateLimiterWaitAllowsBurstThenSteadyRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := RateLimiter{Interval: 100 * time.Millisecond, Burst: 5}
 		took := func(calls int) time.Duration {
@@ -54,8 +54,8 @@ func TestPace(t *testing.T) {
 	})
 }
 
-// Who may not wait is refused; that costs those who come later nothing.
-func TestAllow(t *testing.T) {
+// A call that Allow refuses takes no turn from later callers.
+func TestRateLimiterAllowRefusesWithoutTakingTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := RateLimiter{Interval: 100 * time.Millisecond, Burst: 5}
 		allowed := func(calls int) (n int) {
@@ -76,7 +76,7 @@ func TestAllow(t *testing.T) {
 	})
 }
 
-func TestNoPace(t *testing.T) {
+func TestZeroRateLimiterDelaysNobody(t *testing.T) {
 	var p RateLimiter
 	for range 1000 {
 		if !p.Wait(t.Context()) || p.Delayed() != 0 {
@@ -85,28 +85,28 @@ func TestNoPace(t *testing.T) {
 	}
 }
 
-// Strangers are bounded by address and in all; a known host is bounded by its
-// address alone.
-func TestGuests(t *testing.T) {
+// Unknown hosts are bounded by address and in total. A known host is bounded by its address
+// alone.
+func TestConnLimiterKeepsRoomForKnownHosts(t *testing.T) {
 	g := ConnLimiter{MaxUnknown: 4, MaxPerAddr: 2}
 	at := func(i byte) netip.Addr { return netip.AddrFrom4([4]byte{10, 9, 0, i}) }
-	enter := func(i byte, stranger, want bool) {
+	acquire := func(i byte, unknown, want bool) {
 		t.Helper()
-		if got := g.Acquire(Conn{at(i), stranger}); got != want {
-			t.Errorf("a connection of 10.9.0.%d, stranger %v: entered %v", i, stranger, got)
+		if got := g.Acquire(Conn{at(i), unknown}); got != want {
+			t.Errorf("a connection of 10.9.0.%d, unknown %v: acquired %v", i, unknown, got)
 		}
 	}
-	enter(1, true, true)
-	enter(1, true, true)
-	enter(1, true, false)
-	enter(2, true, true)
-	enter(3, true, true)
-	enter(4, true, false)
-	enter(5, false, true)
-	enter(5, false, true)
-	enter(5, false, false)
+	acquire(1, true, true)
+	acquire(1, true, true)
+	acquire(1, true, false)
+	acquire(2, true, true)
+	acquire(3, true, true)
+	acquire(4, true, false)
+	acquire(5, false, true)
+	acquire(5, false, true)
+	acquire(5, false, false)
 	g.Release(Conn{at(1), true})
-	enter(4, true, true)
+	acquire(4, true, true)
 	if n := g.Refused(); n != 3 {
 		t.Errorf("%d refused, want 3", n)
 	}

@@ -7,12 +7,13 @@ import (
 	"time"
 )
 
-const sendersBuckets = 128
+// bucketsPerRow is the number of token buckets in each of a SenderLimiter's two rows.
+const bucketsPerRow = 128
 
-// SenderLimiter allows each address Burst messages at once, and one more after each Every. A
-// secret hash maps addresses to 256 token buckets, which bounds the total too. Each
-// address has two buckets and needs room in one, so a flood from one address rarely
-// blocks another. Both fields must be set. It is safe for concurrent use.
+// A SenderLimiter allows each address Burst messages at once, and one more after each
+// Interval. A secret hash maps addresses to 256 token buckets, which bounds the total too.
+// Each address has two buckets and needs a token from one, so a flood from one address rarely
+// blocks another. Both fields must be set. A SenderLimiter is safe for concurrent use.
 type SenderLimiter struct {
 	Interval time.Duration
 	Burst    int
@@ -20,15 +21,15 @@ type SenderLimiter struct {
 	mu      sync.Mutex
 	seed    maphash.Seed
 	refused uint64
-	buckets [2][sendersBuckets]bucket
+	buckets [2][bucketsPerRow]tokenBucket
 }
 
-type bucket struct {
-	used int
-	at   time.Time
+type tokenBucket struct {
+	used       int
+	refilledAt time.Time
 }
 
-// Allow reports whether a message from an address may be looked at now.
+// Allow reports whether a message from an address may be processed now.
 func (l *SenderLimiter) Allow(from netip.Addr, now time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -37,21 +38,21 @@ func (l *SenderLimiter) Allow(from netip.Addr, now time.Time) bool {
 	}
 	a := from.As16()
 	hash := maphash.Bytes(l.seed, a[:])
-	first := l.take(&l.buckets[0][hash%sendersBuckets], now)
-	second := l.take(&l.buckets[1][hash/sendersBuckets%sendersBuckets], now)
+	first := l.takeToken(&l.buckets[0][hash%bucketsPerRow], now)
+	second := l.takeToken(&l.buckets[1][hash/bucketsPerRow%bucketsPerRow], now)
 	if !first && !second {
 		l.refused++
 	}
 	return first || second
 }
 
-// take takes a token from a bucket, if it has one.
-func (l *SenderLimiter) take(b *bucket, now time.Time) bool {
-	if back := int(now.Sub(b.at) / l.Interval); back >= b.used {
-		b.used, b.at = 0, now
-	} else if back > 0 {
-		// The remainder of a step counts for the next one.
-		b.used, b.at = b.used-back, b.at.Add(time.Duration(back)*l.Interval)
+// takeToken takes a token from a bucket, if it has one.
+func (l *SenderLimiter) takeToken(b *tokenBucket, now time.Time) bool {
+	if refill := int(now.Sub(b.refilledAt) / l.Interval); refill >= b.used {
+		b.used, b.refilledAt = 0, now
+	} else if refill > 0 {
+		// The remainder of an interval counts towards the next token.
+		b.used, b.refilledAt = b.used-refill, b.refilledAt.Add(time.Duration(refill)*l.Interval)
 	}
 	if b.used >= l.Burst {
 		return false

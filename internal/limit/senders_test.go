@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// Whoever sends too fast is let through as often as was said, whatever the
-// steps are in which it sends.
-func TestSendersKeepTheirRate(t *testing.T) {
+// A sender that is too fast gets exactly the configured rate, whatever the gaps between its
+// messages.
+func TestSenderLimiterAllowsConfiguredRate(t *testing.T) {
 	from := netip.MustParseAddr("10.0.0.9")
 	const step, burst = time.Second / 32, 64
 	for _, every := range []time.Duration{time.Millisecond, step * 2 / 3, step * 99 / 100} {
@@ -25,7 +25,7 @@ func TestSendersKeepTheirRate(t *testing.T) {
 		if got < want-1 || got > want+1 {
 			t.Errorf("one each %v for %v: %d let through, want %d", every, long, got, want)
 		}
-		// And after a rest a burst, no more.
+		// After an idle time the sender gets one burst, and no more.
 		now, got = now.Add(time.Hour), 0
 		for range 2 * burst {
 			if l.Allow(from, now) {
@@ -38,9 +38,9 @@ func TestSendersKeepTheirRate(t *testing.T) {
 	}
 }
 
-// One that sends without an end takes no other's place, though there are fewer places
+// A flood from one address does not block other addresses, although there are fewer buckets
 // than addresses.
-func TestSendersLeaveRoomForOthers(t *testing.T) {
+func TestFloodingSenderDoesNotBlockOthers(t *testing.T) {
 	l, now := SenderLimiter{Interval: time.Second, Burst: 1000}, time.Now()
 	at := func(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 0, byte(i >> 8), byte(i)}) }
 	for range 2 * l.Burst {
@@ -52,7 +52,8 @@ func TestSendersLeaveRoomForOthers(t *testing.T) {
 			refused++
 		}
 	}
-	if refused > 10 { // one of 16,384 has both places of the first
+	// One address in 16,384 shares both buckets with the flooding one.
+	if refused > 10 {
 		t.Errorf("%d of 10000 others were refused", refused)
 	}
 }
