@@ -13,28 +13,30 @@ import (
 	"saru/internal/saru/api"
 )
 
-// The most rows that the page gets.
+// These bound the rows that the page gets.
 const maxEvents, maxConnections, maxServers = 200, 50, 200
 
-func (c *Console) cluster(r *http.Request) (any, error) { return c.Saru.Cluster(r.Context()) }
+func (c *Console) getCluster(r *http.Request) (any, error) { return c.Saru.Cluster(r.Context()) }
 
-// events returns the latest events of all directors. Those of a dead director stay.
-func (c *Console) events(r *http.Request) (any, error) {
+// getEvents returns the latest events of all directors. The events of a dead director are
+// kept.
+func (c *Console) getEvents(r *http.Request) (any, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	news, _, err := c.feed.Next(r.Context()) // the cluster's panel names missing directors
-	all := slices.Concat(c.recent, news)
+	// The cluster's panel already names the directors that do not answer.
+	fresh, _, err := c.feed.Next(r.Context())
+	all := slices.Concat(c.recentEvents, fresh)
 	slices.SortStableFunc(all, func(a, b api.Event) int { return a.Time.Compare(b.Time) })
-	c.recent = all[max(0, len(all)-maxEvents):]
-	return c.recent, err
+	c.recentEvents = all[max(0, len(all)-maxEvents):]
+	return c.recentEvents, err
 }
 
-func (c *Console) mirror(r *http.Request) (any, error) {
+func (c *Console) getMirror(r *http.Request) (any, error) {
 	var st json.RawMessage
 	return &st, c.Syncd.Get(r.Context(), "/status", &st)
 }
 
-func (c *Console) connections(r *http.Request) (any, error) {
+func (c *Console) getConnections(r *http.Request) (any, error) {
 	query := url.Values{"limit": {strconv.Itoa(maxConnections)}, "client": {r.FormValue("find")}}
 	body, err := c.Syncd.Do(r.Context(), http.MethodGet, "/conns?"+query.Encode(), nil)
 	if err != nil {
@@ -50,30 +52,31 @@ func (c *Console) connections(r *http.Request) (any, error) {
 	return all, err
 }
 
-func (c *Console) services(r *http.Request) (any, error) {
+func (c *Console) getServices(r *http.Request) (any, error) {
 	var st struct {
 		checkd.Status
-		Omitted int `json:"omitted"` // rows
+		// Omitted is the number of rows that were left out.
+		Omitted int `json:"omitted"`
 	}
 	err := c.Checkd.Get(r.Context(), "/status", &st.Status)
-	st.Services, st.Omitted = excerpt(st.Services, r.FormValue("find"), maxServers)
+	st.Services, st.Omitted = selectRows(st.Services, r.FormValue("find"), maxServers)
 	return st, err
 }
 
-// excerpt returns the services and servers that contain find, in at most room rows. The
-// failures of all services get their rows before any healthy server. It changes all.
-func excerpt(all []checkd.Service, find string, room int) (shown []checkd.Service, omitted int) {
-	all = toFront(matching(all, find), func(s checkd.Service) bool { return failures(s) > 0 })
+// selectRows returns the services and servers that contain find, in at most room rows. The
+// failures of all services get their rows before any healthy server. It modifies its argument.
+func selectRows(all []checkd.Service, find string, room int) (shown []checkd.Service, omitted int) {
+	all = moveToFront(filterServices(all, find), func(s checkd.Service) bool { return countFailureRows(s) > 0 })
 	spare := room
 	for _, s := range all {
-		spare = max(0, spare-failures(s))
+		spare = max(0, spare-countFailureRows(s))
 	}
 	for _, s := range all {
-		wanted, urgent := max(1, len(s.Servers)), failures(s)
+		wanted, urgent := max(1, len(s.Servers)), countFailureRows(s)
 		healthy := min(spare, wanted-urgent)
 		rows := min(room, urgent+healthy)
 		if rows > 0 {
-			s.Servers = toFront(s.Servers, isDown)[:min(rows, len(s.Servers))]
+			s.Servers = moveToFront(s.Servers, isDown)[:min(rows, len(s.Servers))]
 			shown = append(shown, s)
 		}
 		spare -= healthy
@@ -83,8 +86,8 @@ func excerpt(all []checkd.Service, find string, room int) (shown []checkd.Servic
 	return shown, omitted
 }
 
-// matching returns the services and servers that contain find. It changes all.
-func matching(all []checkd.Service, find string) (found []checkd.Service) {
+// filterServices returns the services and servers that contain find. It modifies its argument.
+func filterServices(all []checkd.Service, find string) (found []checkd.Service) {
 	matches := func(text string) bool { return strings.Contains(strings.ToLower(text), strings.ToLower(find)) }
 	for _, s := range all {
 		if !matches(s.ID + " " + s.Name) {
@@ -98,8 +101,8 @@ func matching(all []checkd.Service, find string) (found []checkd.Service) {
 	return found
 }
 
-// failures returns the number of rows that show what is down in s.
-func failures(s checkd.Service) (rows int) {
+// countFailureRows returns the number of rows that show what is down in s.
+func countFailureRows(s checkd.Service) (rows int) {
 	for _, r := range s.Servers {
 		if isDown(r) {
 			rows++
@@ -113,8 +116,8 @@ func failures(s checkd.Service) (rows int) {
 
 func isDown(s checkd.Server) bool { return s.State == checkd.Down }
 
-// toFront returns all in its order, but with the urgent elements first.
-func toFront[T any](all []T, urgent func(T) bool) []T {
+// moveToFront returns the elements in their order, but with the urgent ones first.
+func moveToFront[T any](all []T, urgent func(T) bool) []T {
 	var front, back []T
 	for _, v := range all {
 		if urgent(v) {
@@ -126,7 +129,7 @@ func toFront[T any](all []T, urgent func(T) bool) []T {
 	return append(front, back...)
 }
 
-func (c *Console) command(r *http.Request) (any, error) {
+func (c *Console) postCommand(r *http.Request) (any, error) {
 	var body struct {
 		Command, Director string
 		Share             int

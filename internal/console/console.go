@@ -4,12 +4,15 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"crypto/subtle"
 	"embed"
 	"fmt"
 	"io"
 	"io/fs"
 	"net"
 	"net/http"
+	"net/netip"
+	"net/url"
 	"strings"
 	"sync"
 	"time"
@@ -21,8 +24,9 @@ import (
 )
 
 const (
-	questionWithin = 10 * time.Second
-	commandWithin  = 2 * time.Minute // longer than any drain
+	queryTimeout = 10 * time.Second
+	// commandTimeout is longer than any drain.
+	commandTimeout = 2 * time.Minute
 )
 
 //go:embed page
@@ -33,15 +37,16 @@ type Console struct {
 	Saru          api.Client
 	Syncd, Checkd *control.Client
 
-	mu     sync.Mutex
-	feed   api.Feed
-	recent []api.Event // oldest first
+	mu   sync.Mutex
+	feed api.Feed
+	// recentEvents is sorted with the oldest first.
+	recentEvents []api.Event
 }
 
 // Run serves the page until ctx ends, and prints its address to out. listen is a port, or
 // a loopback address with a port.
 func (c *Console) Run(ctx context.Context, listen string, out io.Writer) error {
-	at, err := listenAddress(listen)
+	at, err := parseListenAddress(listen)
 	if err != nil {
 		return err
 	}
@@ -56,10 +61,10 @@ func (c *Console) Run(ctx context.Context, listen string, out io.Writer) error {
 	token := rand.Text()
 	fmt.Fprintf(out, "The console of cluster %s runs until Ctrl-C. Its address is its password:\n\n  http://%v/#%s\n\n", st.Cluster, ln.Addr(), token)
 	fmt.Fprintf(out, "From another machine, first run: ssh -NL %d:%v %s\n", ln.Addr().(*net.TCPAddr).Port, ln.Addr(), st.Members[0].Addr)
-	return web.NewServer("console", ln, c.handler(token), web.Limits{MaxConns: 64, AcceptsPerSecond: 200, RequestsPerSecond: 100, Timeout: commandWithin}).Run(ctx)
+	return web.NewServer("console", ln, c.handler(token), web.Limits{MaxConns: 64, AcceptsPerSecond: 200, RequestsPerSecond: 100, Timeout: commandTimeout}).Run(ctx)
 }
 
-func listenAddress(typed string) (string, error) {
+func parseListenAddress(typed string) (string, error) {
 	at := typed
 	if !strings.Contains(at, ":") {
 		at = ":" + at
@@ -74,23 +79,24 @@ func listenAddress(typed string) (string, error) {
 func (c *Console) handler(token string) http.Handler {
 	c.feed.Client = c.Saru
 	api := http.NewServeMux()
-	api.Handle("GET /api/cluster", answer(questionWithin, c.cluster))
-	api.Handle("GET /api/events", answer(questionWithin, c.events))
-	api.Handle("GET /api/mirror", answer(questionWithin, c.mirror))
-	api.Handle("GET /api/connections", answer(questionWithin, c.connections))
-	api.Handle("GET /api/services", answer(questionWithin, c.services))
-	api.Handle("POST /api/command", http.MaxBytesHandler(answer(commandWithin, c.command), 1<<10))
-	files, _ := fs.Sub(page, "page") // fails only for a malformed name
+	api.Handle("GET /api/cluster", jsonHandler(queryTimeout, c.getCluster))
+	api.Handle("GET /api/events", jsonHandler(queryTimeout, c.getEvents))
+	api.Handle("GET /api/mirror", jsonHandler(queryTimeout, c.getMirror))
+	api.Handle("GET /api/connections", jsonHandler(queryTimeout, c.getConnections))
+	api.Handle("GET /api/services", jsonHandler(queryTimeout, c.getServices))
+	api.Handle("POST /api/command", http.MaxBytesHandler(jsonHandler(commandTimeout, c.postCommand), 1<<10))
+	// Sub fails only for a malformed name.
+	files, _ := fs.Sub(page, "page")
 	mux := http.NewServeMux()
-	mux.Handle("/api/", withToken(token, api))
+	mux.Handle("/api/", requireToken(token, api))
 	mux.Handle("/", http.FileServerFS(files))
-	return sameSite(mux)
+	return requireSameSite(mux)
 }
 
-// answer serves f's result as JSON, or its error as text.
-func answer(within time.Duration, f func(*http.Request) (any, error)) http.HandlerFunc {
+// jsonHandler serves f's result as JSON, or its error as text.
+func jsonHandler(timeout time.Duration, f func(*http.Request) (any, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		ctx, cancel := context.WithTimeout(r.Context(), within)
+		ctx, cancel := context.WithTimeout(r.Context(), timeout)
 		defer cancel()
 		switch v, err := f(r.WithContext(ctx)); {
 		case err == nil:
@@ -101,4 +107,46 @@ func answer(within time.Duration, f func(*http.Request) (any, error)) http.Handl
 			http.Error(w, err.Error(), http.StatusBadGateway)
 		}
 	}
+}
+
+// contentSecurityPolicy allows only the page's own files. Trusted Types without a policy make
+// innerHTML and its like throw.
+const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
+	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
+
+// requireSameSite refuses requests from other sites. It accepts any port, because 'ssh -L' may
+// change the port.
+func requireSameSite(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		h := w.Header()
+		h.Set("Content-Security-Policy", contentSecurityPolicy)
+		h.Set("X-Content-Type-Options", "nosniff")
+		h.Set("Cross-Origin-Resource-Policy", "same-origin")
+		h.Set("Cross-Origin-Opener-Policy", "same-origin")
+		h.Set("Cache-Control", "no-store")
+		switch origin := r.Header.Get("Origin"); {
+		case !isLoopback((&url.URL{Host: r.Host}).Hostname()):
+			http.Error(w, "open the console as localhost or 127.0.0.1", http.StatusForbidden)
+		case origin != "http://"+r.Host && (origin != "" || r.Method == http.MethodPost):
+			http.Error(w, "the request does not come from the console's page", http.StatusForbidden)
+		default:
+			next.ServeHTTP(w, r)
+		}
+	})
+}
+
+func isLoopback(host string) bool {
+	addr, _ := netip.ParseAddr(host)
+	return host == "localhost" || addr.IsLoopback()
+}
+
+func requireToken(token string, next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if subtle.ConstantTimeCompare([]byte(r.Header.Get("Authorization")), []byte("Bearer "+token)) != 1 {
+			w.Header().Set("WWW-Authenticate", "Bearer")
+			http.Error(w, "the token is missing or old; open the whole address that 'saru web' printed", http.StatusUnauthorized)
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
 }

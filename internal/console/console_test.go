@@ -13,7 +13,7 @@ import (
 )
 
 // No daemon runs, so a request that passes the guards gets 502.
-func TestGuards(t *testing.T) {
+func TestForeignHostOriginOrTokenIsRefused(t *testing.T) {
 	none := control.NewClient(t.TempDir() + "/none")
 	h := (&Console{Saru: api.Client{Local: none}, Syncd: none, Checkd: none}).handler("secret")
 	for _, c := range []struct {
@@ -37,7 +37,7 @@ func TestGuards(t *testing.T) {
 			w, r := httptest.NewRecorder(), httptest.NewRequest(method, "http://"+c.host+path, strings.NewReader(`{"command":"freeze"}`))
 			r.Header.Set("Origin", c.origin)
 			r.Header.Set("Authorization", "Bearer "+c.token)
-			if h.ServeHTTP(w, r); w.Code != want || w.Header().Get("Content-Security-Policy") != policy {
+			if h.ServeHTTP(w, r); w.Code != want || w.Header().Get("Content-Security-Policy") != contentSecurityPolicy {
 				t.Errorf("%s with %+v: %d, %v", route, c, w.Code, w.Header())
 			}
 		}
@@ -49,18 +49,18 @@ func TestListensOnLoopbackOnly(t *testing.T) {
 		"80": "127.0.0.1:80", ":0": "127.0.0.1:0", "[::1]:80": "[::1]:80", "localhost:80": "localhost:80",
 		"0.0.0.0:80": "", "[::]:80": "", "10.9.0.2:80": "", "d1:80": "", "10.9.0.2": "",
 	} {
-		if got, err := listenAddress(typed); got != want || (err == nil) != (want != "") {
+		if got, err := parseListenAddress(typed); got != want || (err == nil) != (want != "") {
 			t.Errorf("%q: %q, %v", typed, got, err)
 		}
 	}
 }
 
-func TestExcerpt(t *testing.T) {
+func TestSelectRowsFiltersAndPutsFailuresFirst(t *testing.T) {
 	server := func(port uint16, state string) checkd.Server {
 		return checkd.Server{Address: netip.AddrPortFrom(netip.MustParseAddr("10.9.0.21"), port), State: state}
 	}
 	for find, want := range map[string]string{"": "mail 4 3 web 1 +1", "WEB": "web 1 2 +0", "down": "mail 4 +0", "21:2": "web 2 +0", "x": "+0"} {
-		shown, omitted := excerpt([]checkd.Service{
+		shown, omitted := selectRows([]checkd.Service{
 			{Name: "web", Up: true, Servers: []checkd.Server{server(1, checkd.Up), server(2, checkd.Up)}},
 			{Name: "mail", Up: true, Servers: []checkd.Server{server(3, checkd.Up), server(4, checkd.Down)}},
 		}, find, 3)
@@ -78,7 +78,7 @@ func TestExcerpt(t *testing.T) {
 }
 
 // Healthy servers of one large service must not crowd out the failed ones of the next.
-func TestExcerptShowsFailuresOfAllServices(t *testing.T) {
+func TestSelectRowsShowsFailuresOfAllServices(t *testing.T) {
 	const services, each = 37, 1000
 	for _, failed := range []int{0, 1, 5, 6, each} {
 		all := make([]checkd.Service, services)
@@ -88,7 +88,7 @@ func TestExcerptShowsFailuresOfAllServices(t *testing.T) {
 				all[i].Servers[each-1-j].State = checkd.Down
 			}
 		}
-		shown, omitted := excerpt(all, "", maxServers)
+		shown, omitted := selectRows(all, "", maxServers)
 		rows, down := 0, 0
 		for _, s := range shown {
 			for _, r := range s.Servers {

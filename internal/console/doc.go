@@ -1,5 +1,5 @@
-// Package console is 'saru web': one page that shows the cluster and steers it. It is a
-// client of the control sockets of saru, syncd and checkd, and no part of a daemon.
+// Package console is 'saru web': one page that shows and controls the cluster. It is a client
+// of the control sockets of saru, syncd and checkd, and no part of a daemon.
 //
 // What must hold:
 //

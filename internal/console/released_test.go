@@ -13,8 +13,9 @@ import (
 	"saru/test/released"
 )
 
-// authorized returns the console's handler, as its own page meets it.
-func authorized(c *Console) http.Handler {
+// authorizedHandler returns the console's handler, and gives each request the headers of the
+// console's own page.
+func authorizedHandler(c *Console) http.Handler {
 	h := c.handler("secret")
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		r.Host = "localhost:1"
@@ -24,16 +25,17 @@ func authorized(c *Console) http.Handler {
 	})
 }
 
-func TestReleasedRoutes(t *testing.T) { released.Routes(t, "routes", authorized(new(Console))) }
+func TestReleasedRoutes(t *testing.T) { released.Routes(t, "routes", authorizedHandler(new(Console))) }
 
 // The other routes pass on answers whose fields the daemons' packages list.
 func TestReleasedFields(t *testing.T) {
 	c := &Console{Checkd: control.NewClient(t.TempDir() + "/none")}
-	services, _ := c.services(httptest.NewRequest(http.MethodGet, "/", nil)) // without a daemon it still has the type
+	// Without a daemon the result still has its type.
+	services, _ := c.getServices(httptest.NewRequest(http.MethodGet, "/", nil))
 	released.Keep(t, "fields", released.Fields(t, "services", services))
 }
 
-// Each command of the page becomes the request to saru that it became in a release.
+// Each command of the page sends saru the same request as in the releases.
 func TestReleasedCommands(t *testing.T) {
 	socket, requests := t.TempDir()+"/s", make(chan string, 1)
 	saru, err := control.Listen("saru", socket, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -51,7 +53,7 @@ func TestReleasedCommands(t *testing.T) {
 	t.Cleanup(func() { <-ended })
 
 	var all []string
-	h := authorized(&Console{Saru: api.Client{Local: control.NewClient(socket)}})
+	h := authorizedHandler(&Console{Saru: api.Client{Local: control.NewClient(socket)}})
 	for _, body := range []string{
 		`{"command":"drain","director":"d2"}`, `{"command":"undrain","director":"d1"}`,
 		`{"command":"freeze"}`, `{"command":"unfreeze"}`, `{"command":"move","share":2,"director":"d2"}`,

@@ -20,7 +20,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func start(t *testing.T, path string) (stop func() error) {
+func startDaemon(t *testing.T, path string) (stop func() error) {
 	t.Helper()
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) { WriteJSON(w, map[string]int{"epoch": 7}) })
@@ -38,9 +38,9 @@ func start(t *testing.T, path string) (stop func() error) {
 	return func() error { cancel(); return <-done }
 }
 
-func TestAskAndTell(t *testing.T) {
+func TestClientGetsResponsesAndErrorsUntilDaemonStops(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "run", "saru.sock")
-	stop := start(t, path)
+	stop := startDaemon(t, path)
 	st, err := os.Stat(path)
 	if err != nil || st.Mode().Perm() != 0o600 {
 		t.Errorf("socket mode %v, %v; want 0600", st.Mode(), err)
@@ -66,7 +66,7 @@ func TestAskAndTell(t *testing.T) {
 
 func TestSecondDaemonIsRefused(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "saru.sock")
-	stop := start(t, path)
+	stop := startDaemon(t, path)
 	_, err := Listen("saru", path, nil)
 	if config.ExitStatus(err) != 2 || !strings.Contains(err.Error(), "another saru") {
 		t.Errorf("second Listen: %v", err)
@@ -79,8 +79,8 @@ func TestSecondDaemonIsRefused(t *testing.T) {
 	}
 }
 
-// A path that is somebody's file, by a slip in the configuration, is refused.
-func TestAnotherFileStays(t *testing.T) {
+// A mistake in the configuration may name an existing file. Listen must refuse it.
+func TestListenDoesNotReplaceRegularFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "saru.toml")
 	if err := os.WriteFile(path, []byte("[cluster]\n"), 0o600); err != nil {
 		t.Fatal(err)
@@ -94,7 +94,7 @@ func TestAnotherFileStays(t *testing.T) {
 	}
 }
 
-// Whatever the umask, the socket is root's from the moment that it is there.
+// Whatever the umask, only the owner can use the socket from the moment it exists.
 func TestSocketIsPrivate(t *testing.T) {
 	defer syscall.Umask(syscall.Umask(0))
 	path := filepath.Join(t.TempDir(), "saru.sock")
@@ -115,15 +115,16 @@ func TestStaleSocketIsReplaced(t *testing.T) {
 		t.Fatal(err)
 	}
 	ln.SetUnlinkOnClose(false)
-	ln.Close() // as a SIGKILL leaves it
-	if err := start(t, path)(); err != nil {
+	// This leaves the file behind, as a SIGKILL does.
+	ln.Close()
+	if err := startDaemon(t, path)(); err != nil {
 		t.Error(err)
 	}
 }
 
-// Of two daemons that start at the same moment one has the socket, and the end of
-// the other leaves it alone.
-func TestTwoStartAtOnce(t *testing.T) {
+// Of two daemons that start at the same moment, exactly one gets the socket. The other one
+// does not remove it.
+func TestOnlyOneOfTwoConcurrentListensSucceeds(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "saru.sock")
 	for range 500 {
 		var got [2]*web.Server

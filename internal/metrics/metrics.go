@@ -1,8 +1,8 @@
-// Package metrics serves a daemon's numbers to Prometheus.
+// Package metrics serves a daemon's metrics to Prometheus.
 //
-// What must hold: the numbers are those of "status", taken when they are asked
-// for; nothing is counted twice for their sake. Any user of the machine may ask,
-// so all questions together take a small part of one processor.
+// What must hold: the metrics are the numbers of "status", read at each scrape; nothing is
+// counted a second time for them. Any user of the machine may scrape, so all scrapes together
+// take only a small part of one processor.
 package metrics
 
 import (
@@ -14,7 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 )
 
-// A Sink takes the numbers of one scrape.
+// A Sink collects the samples of one scrape.
 type Sink struct {
 	ctx    context.Context
 	prefix string
@@ -24,31 +24,30 @@ type Sink struct {
 // Context ends when the scrape is cancelled.
 func (s *Sink) Context() context.Context { return s.ctx }
 
-// Gauge takes a number that goes up and down. label is empty or pairs of a
-// label's name and its value; all samples of one name have the same labels.
-func (s *Sink) Gauge(name, help string, v float64, label ...string) {
-	s.take(prometheus.GaugeValue, name, help, v, label)
+// Gauge adds a sample that can go up and down. labels alternates between the name of a label
+// and its value. All samples of one metric must have the same label names.
+func (s *Sink) Gauge(name, help string, v float64, labels ...string) {
+	s.addSample(prometheus.GaugeValue, name, help, v, labels)
 }
 
-// Counter takes a number that only grows while the daemon runs. Its name ends
-// with _total.
-func (s *Sink) Counter(name, help string, v uint64, label ...string) {
-	s.take(prometheus.CounterValue, name, help, float64(v), label)
+// Counter adds a sample that only grows while the daemon runs. Its name ends with _total.
+func (s *Sink) Counter(name, help string, v uint64, labels ...string) {
+	s.addSample(prometheus.CounterValue, name, help, float64(v), labels)
 }
 
-// Flag takes 1 for yes, 0 for no.
-func (s *Sink) Flag(name, help string, yes bool, label ...string) {
+// Flag adds a gauge that is 1 for true and 0 for false.
+func (s *Sink) Flag(name, help string, yes bool, labels ...string) {
 	v := 0.0
 	if yes {
 		v = 1
 	}
-	s.Gauge(name, help, v, label...)
+	s.Gauge(name, help, v, labels...)
 }
 
-func (s *Sink) take(kind prometheus.ValueType, name, help string, v float64, label []string) {
+func (s *Sink) addSample(kind prometheus.ValueType, name, help string, v float64, labels []string) {
 	var names, values []string
-	for i := 0; i+1 < len(label); i += 2 {
-		names, values = append(names, label[i]), append(values, strings.ToValidUTF8(label[i+1], "?"))
+	for i := 0; i+1 < len(labels); i += 2 {
+		names, values = append(names, labels[i]), append(values, strings.ToValidUTF8(labels[i+1], "?"))
 	}
 	desc := prometheus.NewDesc(s.prefix+"_"+name, help, names, nil)
 	m, err := prometheus.NewConstMetric(desc, kind, v, values...)
@@ -58,15 +57,14 @@ func (s *Sink) take(kind prometheus.ValueType, name, help string, v float64, lab
 	s.out <- m
 }
 
-// A collector asks for all numbers, at one scrape.
+// A collector is the prometheus.Collector of one scrape. It gets all samples from write.
 type collector struct {
 	ctx    context.Context
 	prefix string
 	write  func(*Sink) error
 }
 
-// Describe names nothing in advance: which labels there are depends on the
-// cluster.
+// Describe declares no metrics in advance, because the labels depend on the cluster.
 func (c collector) Describe(chan<- *prometheus.Desc) {}
 
 func (c collector) Collect(out chan<- prometheus.Metric) {

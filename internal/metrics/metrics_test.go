@@ -26,7 +26,7 @@ func scrape(t *testing.T, write func(*metrics.Sink) error) (int, string) {
 	return w.Code, w.Body.String()
 }
 
-func TestScrape(t *testing.T) {
+func TestScrapeReturnsSamplesInTextFormat(t *testing.T) {
 	code, body := scrape(t, func(s *metrics.Sink) error {
 		s.Flag("synced", "1 if so.", true)
 		s.Gauge("lag_seconds", "How late.", 0.25, "peer", "d2")
@@ -50,8 +50,8 @@ lb_synced 1
 	}
 }
 
-// A scraper must not take half the numbers for all of them.
-func TestScrapeFails(t *testing.T) {
+// A scraper must not mistake a part of the metrics for all of them.
+func TestWholeScrapeFailsOnError(t *testing.T) {
 	code, body := scrape(t, func(s *metrics.Sink) error {
 		s.Flag("synced", "1 if so.", true)
 		return errors.New("the engine is gone")
@@ -61,7 +61,7 @@ func TestScrapeFails(t *testing.T) {
 	}
 }
 
-func TestServer(t *testing.T) {
+func TestServerStopsWithoutError(t *testing.T) {
 	s, err := metrics.Listen(slog.New(slog.DiscardHandler), "127.0.0.1:0", http.NotFoundHandler())
 	if err != nil {
 		t.Fatal(err)
@@ -76,15 +76,15 @@ func TestServer(t *testing.T) {
 	}
 }
 
-func TestListenSaysWhatIsWrong(t *testing.T) {
+func TestInvalidListenAddressIsBadInput(t *testing.T) {
 	_, err := metrics.Listen(slog.New(slog.DiscardHandler), "127.0.0.1:99999", http.NotFoundHandler())
 	if config.ExitStatus(err) != 2 || !strings.Contains(err.Error(), `control.metrics = "127.0.0.1:99999"`) {
 		t.Errorf("got %v, want bad input that names the key and the value", err)
 	}
 }
 
-// An address that comes late, as at boot, keeps no daemon from its work either.
-func TestAddressIsNotThereYet(t *testing.T) {
+// An address that comes late, as at boot, does not keep a daemon from its work.
+func TestMissingListenAddressIsNotAnError(t *testing.T) {
 	s, err := metrics.Listen(slog.New(slog.DiscardHandler), "192.0.2.1:9646", http.NotFoundHandler())
 	if err != nil {
 		t.Fatal(err)
@@ -96,7 +96,7 @@ func TestAddressIsNotThereYet(t *testing.T) {
 	}
 }
 
-func TestCheckAddress(t *testing.T) {
+func TestCheckAddressRequiresOneUnicastAddressAndPort(t *testing.T) {
 	for at, good := range map[string]bool{
 		"": true, "127.0.0.1:9646": true, "10.9.0.2:9646": true, "[2001:db8::2]:9646": true,
 		"0.0.0.0:9646": false, "[::]:9646": false, ":9646": false, "10.9.0.2": false, "224.0.0.1:9646": false, "10.9.0.2:0": false,
@@ -107,9 +107,9 @@ func TestCheckAddress(t *testing.T) {
 	}
 }
 
-// A port that another program holds keeps no daemon from its work. The metrics
-// are there when it is free.
-func TestPortIsTaken(t *testing.T) {
+// A port that another program holds does not keep a daemon from its work. The metrics are
+// served once the port is free.
+func TestServerRetriesPortInUse(t *testing.T) {
 	other, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -13,117 +13,122 @@ import (
 )
 
 const (
-	headerWithin = 5 * time.Second
-	idleFor      = time.Minute
-	maxHeader    = 16 << 10 // bytes
+	readHeaderTimeout = 5 * time.Second
+	idleTimeout       = time.Minute
+	maxHeaderBytes    = 16 << 10 // bytes
 )
 
 // Limits bound the resources that clients can use. 0 means no limit.
 type Limits struct {
-	// MaxConns limits open connections. A further one evicts the longest idle one,
-	// or is refused if none is idle.
+	// MaxConns limits the open connections. A further connection evicts the one that has been
+	// idle longest, or is refused if none is idle.
 	MaxConns int
-	// AcceptsPerSecond is how many connections are accepted in a second. More wait in the
-	// kernel, and take no descriptors there.
+	// AcceptsPerSecond limits the rate of new connections. Further ones wait in the kernel,
+	// where they take no descriptors.
 	AcceptsPerSecond int
-	// RequestsPerSecond is how many are answered in a second. More wait.
+	// RequestsPerSecond limits the rate of requests. Further ones wait.
 	RequestsPerSecond int
-	// Timeout bounds the time to read a request, and that to answer it.
+	// Timeout bounds the time to read a request, and also the time to write the response.
 	Timeout time.Duration
 }
 
-// acceptPause is the pause after a failed accept.
-const acceptPause = 100 * time.Millisecond
+// acceptRetryDelay is the pause after a failed accept.
+const acceptRetryDelay = 100 * time.Millisecond
 
-// A patientListener rate-limits accepts, and retries after errors. An error of
+// A retryingListener rate-limits accepts, and retries after errors. An error of
 // accept(2) concerns one connection or a temporary shortage, and must not end the
 // daemon.
-type patientListener struct {
+type retryingListener struct {
 	net.Listener
-	pace limit.RateLimiter
+	acceptLimiter limit.RateLimiter
 }
 
-func (l *Limits) patient(ln net.Listener) net.Listener {
-	p := &patientListener{Listener: ln}
+func (l *Limits) wrapListener(ln net.Listener) net.Listener {
+	p := &retryingListener{Listener: ln}
 	if l.AcceptsPerSecond > 0 {
-		p.pace.Interval, p.pace.Burst = time.Second/time.Duration(l.AcceptsPerSecond), l.AcceptsPerSecond
+		p.acceptLimiter.Interval, p.acceptLimiter.Burst = time.Second/time.Duration(l.AcceptsPerSecond), l.AcceptsPerSecond
 	}
 	return p
 }
 
-func (l *patientListener) Accept() (net.Conn, error) {
+func (l *retryingListener) Accept() (net.Conn, error) {
 	for {
 		c, err := l.Listener.Accept()
 		if err == nil {
-			l.pace.Wait(context.Background()) // for one interval at most: nobody else accepts
+			// This waits for one interval at most, since no other goroutine accepts.
+			l.acceptLimiter.Wait(context.Background())
 			return c, nil
 		}
 		if errors.Is(err, net.ErrClosed) {
 			return nil, err
 		}
-		time.Sleep(acceptPause)
+		time.Sleep(acceptRetryDelay)
 	}
 }
 
-// LimitCounts returns how many connections were ended or refused because there were
-// too many, and how many requests had to wait.
+// LimitCounts returns how many connections were closed or refused because there were too many,
+// and how many requests had to wait.
 func (s *Server) LimitCounts() (connections, requests uint64) {
-	return s.door.count(), s.pace.Delayed()
+	return s.connLimiter.refusedCount(), s.requestLimiter.Delayed()
 }
 
-// A door bounds the connections of a server.
-type door struct {
-	most int
+// A connLimiter bounds the number of a server's connections.
+type connLimiter struct {
+	maxConns int
 
-	mu      sync.Mutex
-	visits  []visit // in the order in which they began to wait for a request
+	mu sync.Mutex
+	// conns is in the order in which the connections began to wait for a request.
+	conns   []trackedConn
 	refused uint64
 }
 
-type visit struct {
+type trackedConn struct {
 	conn net.Conn
-	busy bool // a request is being answered
+	// busy is true while a request is being answered.
+	busy bool
 }
 
-// changed is called with every new state of a connection.
-func (d *door) changed(c net.Conn, to http.ConnState) {
-	if d.most == 0 {
+// trackState is the server's http.Server.ConnState hook. It evicts a connection if there are
+// too many.
+func (l *connLimiter) trackState(c net.Conn, to http.ConnState) {
+	if l.maxConns == 0 {
 		return
 	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	switch to {
 	case http.StateNew:
-		d.visits = append(d.visits, visit{conn: c})
-		if len(d.visits) > d.most {
-			i := slices.IndexFunc(d.visits, func(v visit) bool { return !v.busy }) // c, if nothing else
-			d.visits[i].conn.Close()
-			d.visits = slices.Delete(d.visits, i, i+1)
-			d.refused++
+		l.conns = append(l.conns, trackedConn{conn: c})
+		if len(l.conns) > l.maxConns {
+			// If all older connections are busy, this finds c itself.
+			i := slices.IndexFunc(l.conns, func(v trackedConn) bool { return !v.busy })
+			l.conns[i].conn.Close()
+			l.conns = slices.Delete(l.conns, i, i+1)
+			l.refused++
 		}
 	case http.StateClosed, http.StateHijacked:
-		d.visits = slices.DeleteFunc(d.visits, func(v visit) bool { return v.conn == c })
+		l.conns = slices.DeleteFunc(l.conns, func(v trackedConn) bool { return v.conn == c })
 	}
 }
 
-// answering marks r's connection as busy until the returned function is called.
-func (d *door) answering(r *http.Request) (done func()) {
+// markBusy marks r's connection as busy until the returned function is called.
+func (l *connLimiter) markBusy(r *http.Request) (done func()) {
 	c, _ := r.Context().Value(connKey{}).(net.Conn)
 	mark := func(busy bool) {
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		if i := slices.IndexFunc(d.visits, func(v visit) bool { return v.conn == c }); i >= 0 {
-			d.visits = append(slices.Delete(d.visits, i, i+1), visit{c, busy})
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		if i := slices.IndexFunc(l.conns, func(v trackedConn) bool { return v.conn == c }); i >= 0 {
+			l.conns = append(slices.Delete(l.conns, i, i+1), trackedConn{c, busy})
 		}
 	}
 	mark(true)
 	return func() { mark(false) }
 }
 
-func (d *door) count() uint64 {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return d.refused
+func (l *connLimiter) refusedCount() uint64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.refused
 }
 
 type connKey struct{}

@@ -16,17 +16,17 @@ import (
 	"saru/test/testnet"
 )
 
-// limited serves with limits until the test ends.
-func limited(t *testing.T, h http.HandlerFunc, l web.Limits) (s *web.Server, at string) {
+// startServer runs a server with the given limits until the test ends.
+func startServer(t *testing.T, h http.HandlerFunc, l web.Limits) (s *web.Server, at string) {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	return limitedOn(t, ln, h, l)
+	return startServerOn(t, ln, h, l)
 }
 
-func limitedOn(t *testing.T, ln net.Listener, h http.HandlerFunc, l web.Limits) (s *web.Server, at string) {
+func startServerOn(t *testing.T, ln net.Listener, h http.HandlerFunc, l web.Limits) (s *web.Server, at string) {
 	t.Helper()
 	need.RealTime(t, "timeouts of real connections")
 	s = web.NewServer("test", ln, h, l)
@@ -42,8 +42,8 @@ func limitedOn(t *testing.T, ln net.Listener, h http.HandlerFunc, l web.Limits) 
 	return s, ln.Addr().String()
 }
 
-// ask sends one request on a connection of its own, which stays open.
-func ask(t *testing.T, at string) (net.Conn, error) {
+// sendRequest sends one request on a new connection, which stays open.
+func sendRequest(t *testing.T, at string) (net.Conn, error) {
 	t.Helper()
 	c, err := net.Dial("tcp", at)
 	if err != nil {
@@ -58,13 +58,13 @@ func ask(t *testing.T, at string) (net.Conn, error) {
 	return c, a.Body.Close()
 }
 
-// However many connections stay open, the next client is served, and the server
-// keeps no more than it may.
-func TestIdleConnectionsMakeRoom(t *testing.T) {
-	s, at := limited(t, func(http.ResponseWriter, *http.Request) {}, web.Limits{MaxConns: 4})
+// However many connections stay open, the next client is served, and the server keeps no more
+// than MaxConns.
+func TestIdleConnectionsAreEvictedAtLimit(t *testing.T) {
+	s, at := startServer(t, func(http.ResponseWriter, *http.Request) {}, web.Limits{MaxConns: 4})
 	var all []net.Conn
 	for i := range 40 {
-		c, err := ask(t, at)
+		c, err := sendRequest(t, at)
 		if err != nil {
 			t.Fatalf("client %d: %v", i, err)
 		}
@@ -80,16 +80,16 @@ func TestIdleConnectionsMakeRoom(t *testing.T) {
 	}
 }
 
-// A connection that waits for its answer is not ended for another one.
-func TestAnswersAreNotCutOff(t *testing.T) {
+// A connection that waits for its response is not closed to make room for another one.
+func TestBusyConnectionsAreNotEvicted(t *testing.T) {
 	asked, answer := make(chan struct{}), make(chan struct{})
-	s, at := limited(t, func(http.ResponseWriter, *http.Request) { asked <- struct{}{}; <-answer }, web.Limits{MaxConns: 2})
+	s, at := startServer(t, func(http.ResponseWriter, *http.Request) { asked <- struct{}{}; <-answer }, web.Limits{MaxConns: 2})
 	results := make(chan error)
 	for range 2 {
-		go func() { _, err := ask(t, at); results <- err }()
+		go func() { _, err := sendRequest(t, at); results <- err }()
 		<-asked
 	}
-	if _, err := ask(t, at); err == nil {
+	if _, err := sendRequest(t, at); err == nil {
 		t.Error("a third client was answered while there was room for two")
 	}
 	close(answer)
@@ -104,11 +104,11 @@ func TestAnswersAreNotCutOff(t *testing.T) {
 }
 
 // Requests beyond the limit wait, whether they come on one connection or many.
-func TestRequestsWait(t *testing.T) {
-	s, at := limited(t, func(http.ResponseWriter, *http.Request) {}, web.Limits{RequestsPerSecond: 50, AcceptsPerSecond: 1000})
+func TestRequestsOverRateLimitAreDelayed(t *testing.T) {
+	s, at := startServer(t, func(http.ResponseWriter, *http.Request) {}, web.Limits{RequestsPerSecond: 50, AcceptsPerSecond: 1000})
 	start := time.Now()
 	for range 75 {
-		if _, err := ask(t, at); err != nil {
+		if _, err := sendRequest(t, at); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -120,10 +120,10 @@ func TestRequestsWait(t *testing.T) {
 	}
 }
 
-// Clients that ask and go away leave no queue behind: the next one is answered
-// as soon as if they had not been there.
-func TestWhoGoesAwayHoldsNobodyUp(t *testing.T) {
-	s, at := limited(t, func(http.ResponseWriter, *http.Request) {}, web.Limits{RequestsPerSecond: 5})
+// Clients that send a request and hang up leave no queue behind. The next client is answered
+// as soon as if they had never come.
+func TestAbandonedRequestsDoNotDelayLaterOnes(t *testing.T) {
+	s, at := startServer(t, func(http.ResponseWriter, *http.Request) {}, web.Limits{RequestsPerSecond: 5})
 	for range 200 {
 		c, err := net.Dial("tcp", at)
 		if err != nil {
@@ -134,7 +134,7 @@ func TestWhoGoesAwayHoldsNobodyUp(t *testing.T) {
 	}
 	testnet.Await(t, "requests were delayed", func() bool { _, n := s.LimitCounts(); return n > 100 })
 	start := time.Now()
-	if _, err := ask(t, at); err != nil {
+	if _, err := sendRequest(t, at); err != nil {
 		t.Fatal(err)
 	}
 	if d := time.Since(start); d > 10*time.Second {
@@ -142,21 +142,21 @@ func TestWhoGoesAwayHoldsNobodyUp(t *testing.T) {
 	}
 }
 
-// A system that cannot accept a connection now (accept(2) names the reasons) may
-// be able to later: the server, and with it the daemon, goes on.
-func TestAcceptFailsForAMoment(t *testing.T) {
+// accept(2) can fail for temporary reasons. The server, and with it the daemon, must keep
+// running.
+func TestServerSurvivesAcceptErrors(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, at := limitedOn(t, &failingListener{Listener: ln, errs: []error{syscall.ENOBUFS, syscall.ENOMEM, syscall.EMFILE, syscall.EPERM, syscall.ENETDOWN}},
+	_, at := startServerOn(t, &failingListener{Listener: ln, errs: []error{syscall.ENOBUFS, syscall.ENOMEM, syscall.EMFILE, syscall.EPERM, syscall.ENETDOWN}},
 		func(http.ResponseWriter, *http.Request) {}, web.Limits{})
-	if _, err := ask(t, at); err != nil {
+	if _, err := sendRequest(t, at); err != nil {
 		t.Error(err)
 	}
 }
 
-// A failingListener fails to accept with some errors first.
+// A failingListener returns each of errs from Accept before it accepts a connection.
 type failingListener struct {
 	net.Listener
 	errs []error

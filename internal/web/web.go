@@ -18,28 +18,28 @@ import (
 
 // A Server serves one listener. It is a task.
 type Server struct {
-	name    string
-	ln      net.Listener
-	handler http.Handler
-	limits  Limits
-	door    door
-	pace    limit.RateLimiter // of requests
-	busy    sync.RWMutex      // held for reading by each request
-	up      chan struct{}
+	name           string
+	ln             net.Listener
+	handler        http.Handler
+	limits         Limits
+	connLimiter    connLimiter
+	requestLimiter limit.RateLimiter
+	// handlers is read-locked by each running handler, so that Run can wait for all of them.
+	handlers sync.RWMutex
+	ready    chan struct{}
 }
 
 // NewServer returns a Server called name, which takes ownership of ln. A handler must
 // return soon after its request's context ends.
 func NewServer(name string, ln net.Listener, h http.Handler, l Limits) *Server {
-	s := &Server{name: name, ln: ln, handler: h, limits: l, door: door{most: l.MaxConns}, up: make(chan struct{})}
+	s := &Server{name: name, ln: ln, handler: h, limits: l, connLimiter: connLimiter{maxConns: l.MaxConns}, ready: make(chan struct{})}
 	if l.RequestsPerSecond > 0 {
-		s.pace.Interval, s.pace.Burst = time.Second/time.Duration(l.RequestsPerSecond), l.RequestsPerSecond
+		s.requestLimiter.Interval, s.requestLimiter.Burst = time.Second/time.Duration(l.RequestsPerSecond), l.RequestsPerSecond
 	}
 	return s
 }
 
-// Close gives the listener back. It is for a Server that does not run, and does
-// no harm after Run.
+// Close releases the listener of a Server that is not running. It does no harm after Run.
 func (s *Server) Close() error {
 	if err := s.ln.Close(); !errors.Is(err, net.ErrClosed) {
 		return err
@@ -50,36 +50,37 @@ func (s *Server) Close() error {
 // Run serves until ctx ends.
 func (s *Server) Run(ctx context.Context) error {
 	srv := &http.Server{
-		Handler: http.HandlerFunc(s.serve), ReadHeaderTimeout: headerWithin, IdleTimeout: idleFor, MaxHeaderBytes: maxHeader,
+		Handler: http.HandlerFunc(s.serve), ReadHeaderTimeout: readHeaderTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeaderBytes,
 		ReadTimeout: s.limits.Timeout, WriteTimeout: s.limits.Timeout,
 		BaseContext: func(net.Listener) context.Context { return ctx },
-		ConnContext: withConn, ConnState: s.door.changed,
+		ConnContext: withConn, ConnState: s.connLimiter.trackState,
 	}
 	stop := context.AfterFunc(ctx, func() { srv.Close() })
 	defer stop()
-	close(s.up)
-	if err := srv.Serve(s.limits.patient(s.ln)); ctx.Err() == nil {
+	close(s.ready)
+	if err := srv.Serve(s.limits.wrapListener(s.ln)); ctx.Err() == nil {
 		return fmt.Errorf("%s: %w", s.name, err)
 	}
-	s.busy.Lock() // when the last request is answered
-	defer s.busy.Unlock()
+	// Wait until the last handler has returned.
+	s.handlers.Lock()
+	defer s.handlers.Unlock()
 	return nil
 }
 
 func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
-	s.busy.RLock()
-	defer s.busy.RUnlock()
-	defer s.door.answering(r)()
-	if s.pace.Wait(r.Context()) {
+	s.handlers.RLock()
+	defer s.handlers.RUnlock()
+	defer s.connLimiter.markBusy(r)()
+	if s.requestLimiter.Wait(r.Context()) {
 		s.handler.ServeHTTP(w, r)
 	}
 }
 
 // Ready is closed when requests are served.
-func (s *Server) Ready() <-chan struct{} { return s.up }
+func (s *Server) Ready() <-chan struct{} { return s.ready }
 
 func (s *Server) String() string { return s.name }
 
-// A DeferredHandler is a handler whose Handler is set later, but before the first request. A
-// daemon takes its listener first, as that excludes a second daemon.
+// A DeferredHandler lets a server be created before its Handler, which must be set before the
+// first request. A daemon opens its listener first, because that excludes a second daemon.
 type DeferredHandler struct{ http.Handler }

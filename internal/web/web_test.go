@@ -14,8 +14,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// The end ends requests under way, and waits for their handlers.
-func TestEnd(t *testing.T) {
+func TestStopCancelsRequestsAndWaitsForHandlers(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -38,14 +37,15 @@ func TestEnd(t *testing.T) {
 	if err := <-ended; err != nil || !returned {
 		t.Errorf("Run: %v; the handler has returned: %v", err, returned)
 	}
-	<-asked // with an answer or without
+	// The client may or may not get a response.
+	<-asked
 	if err := s.Close(); err != nil {
 		t.Errorf("Close after Run: %v", err)
 	}
 }
 
-// A listener that fails ends the daemon, and says whose it was.
-func TestFailure(t *testing.T) {
+// A listener that fails makes Run return its error, which ends the daemon.
+func TestRunFailsOnClosedListener(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -1,0 +1,107 @@
+package control
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"strings"
+	"syscall"
+
+	"saru/internal/config"
+)
+
+// maxResponseSize bounds the size of a response, in bytes.
+const maxResponseSize = 1 << 30
+
+// A Client sends requests to the daemon behind one control socket.
+type Client struct {
+	socket string
+	http   *http.Client
+}
+
+// NewClient returns a Client of the daemon whose socket is at path.
+func NewClient(path string) *Client {
+	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
+		var d net.Dialer
+		return d.DialContext(ctx, "unix", path)
+	}
+	return &Client{path, &http.Client{Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}}}
+}
+
+// ErrNotRunning says that no daemon answers on the socket.
+var ErrNotRunning = errors.New("no daemon answers")
+
+// Get requests a path such as "/status", and decodes the JSON response into v.
+func (c *Client) Get(ctx context.Context, path string, v any) error {
+	body, err := c.Do(ctx, http.MethodGet, path, nil)
+	if err != nil {
+		return err
+	}
+	defer body.Close()
+	return json.NewDecoder(io.LimitReader(body, maxResponseSize)).Decode(v)
+}
+
+// Post sends v as JSON to a path, and decodes the response into out unless out is nil.
+func (c *Client) Post(ctx context.Context, path string, v, out any) error {
+	b, err := json.Marshal(v)
+	if err != nil {
+		return err
+	}
+	body, err := c.Do(ctx, http.MethodPost, path, bytes.NewReader(b))
+	if err != nil {
+		return err
+	}
+	defer body.Close()
+	if out == nil {
+		return nil
+	}
+	return json.NewDecoder(io.LimitReader(body, maxResponseSize)).Decode(out)
+}
+
+// Do makes one request and returns the response's body, which the caller closes. A status
+// other than 2xx gives an error whose text is the body.
+func (c *Client) Do(ctx context.Context, method, path string, in io.Reader) (io.ReadCloser, error) {
+	req, err := http.NewRequestWithContext(ctx, method, "http://control"+path, in)
+	if err != nil {
+		return nil, err
+	}
+	resp, err := c.http.Do(req)
+	switch {
+	case errors.Is(err, syscall.ECONNREFUSED), errors.Is(err, os.ErrNotExist):
+		return nil, fmt.Errorf("%w on %s: is it running, and with this control.socket?", ErrNotRunning, c.socket)
+	case errors.Is(err, os.ErrPermission):
+		return nil, fmt.Errorf("%s: only root may ask the daemon: %w", c.socket, os.ErrPermission)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", c.socket, err)
+	}
+	if resp.StatusCode/100 != 2 {
+		defer resp.Body.Close()
+		b, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<16))
+		return nil, &statusError{resp.StatusCode, strings.TrimSpace(string(b))}
+	}
+	return resp.Body, nil
+}
+
+// A statusError is a daemon's response with an HTTP status other than 2xx.
+type statusError struct {
+	status int
+	text   string
+}
+
+func (r *statusError) Error() string { return r.text }
+
+// AsInvalid marks err as bad input (see config.Invalidf) if the daemon answered with status
+// 400. It returns other errors unchanged.
+func AsInvalid(err error) error {
+	if r, is := errors.AsType[*statusError](err); is && r.status == http.StatusBadRequest {
+		return config.Invalidf("%w", err)
+	}
+	return err
+}
