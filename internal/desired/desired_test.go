@@ -12,7 +12,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func TestDifferences(t *testing.T) {
+func TestDifferencesListsWantedEntriesSorted(t *testing.T) {
 	wanted := State{"b": "1", "a": "up", "c": "x"}
 	found := State{"a": "down", "b": "1", "d": "y"}
 	if got := Differences(wanted, found); !slices.Equal(got, []string{"a is down, must be up", "c is not there, must be x"}) {
@@ -20,42 +20,42 @@ func TestDifferences(t *testing.T) {
 	}
 }
 
-// A thing is what others change, and what can be restored, or not.
-type thing struct {
-	is      string
-	stuck   bool
-	unasked error
-	looks   int
+// A fakeObject is an Object whose state the test changes. Restore fails while readOnly is set.
+type fakeObject struct {
+	state    string
+	readOnly bool
+	readErr  error
+	reads    int
 }
 
-func (f *thing) Wanted() State { return State{"it": "right"} }
+func (f *fakeObject) Wanted() State { return State{"it": "right"} }
 
-func (f *thing) Found() (State, error) {
-	f.looks++
-	return State{"it": f.is}, f.unasked
+func (f *fakeObject) Found() (State, error) {
+	f.reads++
+	return State{"it": f.state}, f.readErr
 }
 
-func (f *thing) Restore() error {
-	if f.stuck {
+func (f *fakeObject) Restore() error {
+	if f.readOnly {
 		return errors.New("read-only")
 	}
-	f.is = "right"
+	f.state = "right"
 	return nil
 }
 
-func (f *thing) String() string { return "thing" }
+func (f *fakeObject) String() string { return "thing" }
 
-func TestLook(t *testing.T) {
+func TestReconcileRepairsOrReportsDifferences(t *testing.T) {
 	for _, c := range []struct {
 		name  string
-		thing thing
+		thing fakeObject
 		want  Outcome
 		fails bool
 	}{
-		{"right", thing{is: "right"}, Outcome{}, false},
-		{"changed", thing{is: "wrong"}, Outcome{Restored: []string{"it is wrong, must be right"}}, false},
-		{"stuck", thing{is: "wrong", stuck: true}, Outcome{Broken: []string{"it is wrong, must be right", "read-only"}}, false},
-		{"the kernel does not answer", thing{is: "wrong", unasked: errors.New("no memory")}, Outcome{}, true},
+		{"right", fakeObject{state: "right"}, Outcome{}, false},
+		{"changed", fakeObject{state: "wrong"}, Outcome{Restored: []string{"it is wrong, must be right"}}, false},
+		{"stuck", fakeObject{state: "wrong", readOnly: true}, Outcome{Broken: []string{"it is wrong, must be right", "read-only"}}, false},
+		{"the kernel does not answer", fakeObject{state: "wrong", readErr: errors.New("no memory")}, Outcome{}, true},
 	} {
 		got, err := Reconcile(&c.thing)
 		if (err != nil) != c.fails || !slices.Equal(got.Restored, c.want.Restored) || !slices.Equal(got.Broken, c.want.Broken) {
@@ -64,16 +64,16 @@ func TestLook(t *testing.T) {
 	}
 }
 
-// A Thing is looked at when something changes, and each second. However much
-// changes, there are few looks; and each news is told once.
-func TestKeep(t *testing.T) {
+// An Object is compared at each change in the kernel, and once a second. However much changes,
+// the number of comparisons is bounded. Each new outcome is reported once.
+func TestReconcilerRepairsPromptlyAtBoundedRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := &thing{is: "right"}
-		var told []Outcome
-		k := NewReconciler(func(_ Object, f Outcome) { told = append(told, f) }, f)
-		go k.keep(t.Context(), f, k.wake[0])
+		f := &fakeObject{state: "right"}
+		var reports []Outcome
+		k := NewReconciler(func(_ Object, f Outcome) { reports = append(reports, f) }, f)
+		go k.maintain(t.Context(), f, k.wake[0])
 		change := func(to func(), wake bool, after time.Duration) {
-			time.Sleep(2 * rest)
+			time.Sleep(2 * pauseAfterRestore)
 			synctest.Wait()
 			to()
 			if wake {
@@ -82,50 +82,50 @@ func TestKeep(t *testing.T) {
 			time.Sleep(after)
 			synctest.Wait()
 		}
-		change(func() { f.is = "wrong" }, true, apart)
-		if len(told) != 1 || len(told[0].Restored) != 1 {
-			t.Fatalf("at a change: %+v", told)
+		change(func() { f.state = "wrong" }, true, minPause)
+		if len(reports) != 1 || len(reports[0].Restored) != 1 {
+			t.Fatalf("at a change: %+v", reports)
 		}
-		change(func() { f.is = "wrong" }, false, every+rest)
-		if len(told) != 2 {
-			t.Fatalf("without one: %+v", told)
+		change(func() { f.state = "wrong" }, false, compareInterval+pauseAfterRestore)
+		if len(reports) != 2 {
+			t.Fatalf("without one: %+v", reports)
 		}
-		change(func() { f.is, f.stuck = "wrong", true }, true, 3*every)
-		change(func() { f.stuck = false; f.is = "right" }, true, 3*every)
-		if len(told) != 4 || len(told[2].Broken) == 0 || len(told[3].Broken)+len(told[3].Restored) != 0 {
-			t.Fatalf("broken, and right again: %+v", told)
+		change(func() { f.state, f.readOnly = "wrong", true }, true, 3*compareInterval)
+		change(func() { f.readOnly = false; f.state = "right" }, true, 3*compareInterval)
+		if len(reports) != 4 || len(reports[2].Broken) == 0 || len(reports[3].Broken)+len(reports[3].Restored) != 0 {
+			t.Fatalf("broken, and right again: %+v", reports)
 		}
-		before := f.looks
+		before := f.reads
 		for end := time.Now().Add(time.Second); time.Now().Before(end); time.Sleep(time.Millisecond) {
 			select {
 			case k.wake[0] <- struct{}{}:
 			default:
 			}
 		}
-		if n := f.looks - before; n > int(time.Second/apart)+2 {
+		if n := f.reads - before; n > int(time.Second/minPause)+2 {
 			t.Errorf("%d looks in a second of changes", n)
 		}
 	})
 }
 
-type alarmed struct {
-	thing
+type fakeAlarmingObject struct {
+	fakeObject
 	alarm chan struct{}
 }
 
-func (a *alarmed) Alarm() <-chan struct{} { return a.alarm }
+func (a *fakeAlarmingObject) Alarm() <-chan struct{} { return a.alarm }
 
-// An alarm has a Thing restored at once, also right after it was restored before.
-func TestAlarm(t *testing.T) {
+// An alarm makes the Reconciler restore an Object at once, even right after an earlier repair.
+func TestAlarmTriggersImmediateRepair(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a := &alarmed{thing{is: "wrong"}, make(chan struct{}, 1)}
-		go NewReconciler(func(Object, Outcome) {}, a).keep(t.Context(), a, nil)
+		a := &fakeAlarmingObject{fakeObject{state: "wrong"}, make(chan struct{}, 1)}
+		go NewReconciler(func(Object, Outcome) {}, a).maintain(t.Context(), a, nil)
 		for range 3 {
 			synctest.Wait()
-			if a.is != "right" {
+			if a.state != "right" {
 				t.Fatal("not restored")
 			}
-			a.is = "wrong"
+			a.state = "wrong"
 			a.alarm <- struct{}{}
 		}
 	})

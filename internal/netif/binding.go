@@ -14,31 +14,34 @@ import (
 	"saru/internal/task"
 )
 
-// A Binding keeps a set of sockets S at the Place of a Want. It is a desired.Object,
-// and safe for concurrent use.
+// A Binding keeps a set of sockets S open at the Location that a Spec asks for. It is a
+// desired.Object, and safe for concurrent use.
 type Binding[S io.Closer] struct {
-	want   Spec
+	spec   Spec
 	kernel *nl.Conn
 	open   func(Location) (S, error)
 
 	mu      sync.Mutex
 	sockets S
 	isOpen  bool
-	place   Location      // of the sockets
-	trouble error         // why they do not work
-	changed chan struct{} // closed when they are replaced
+	// location is where the sockets were opened.
+	location Location
+	// problem is why the sockets do not work, or nil.
+	problem error
+	// replaced is closed when the sockets are replaced.
+	replaced chan struct{}
 }
 
 // Bind opens the sockets. open must leave nothing behind if it fails.
-func Bind[S io.Closer](w Spec, open func(Location) (S, error)) (*Binding[S], error) {
+func Bind[S io.Closer](spec Spec, open func(Location) (S, error)) (*Binding[S], error) {
 	k, err := nl.Dial()
 	if err != nil {
 		return nil, err
 	}
-	b := &Binding[S]{want: w, kernel: k, open: open, changed: make(chan struct{})}
+	b := &Binding[S]{spec: spec, kernel: k, open: open, replaced: make(chan struct{})}
 	err = b.Restore()
-	later := w.Optional && config.IsNotReady(err) && !errors.Is(err, ErrNoInterface)
-	if !b.isOpen && !later {
+	canWait := spec.Optional && config.IsNotReady(err) && !errors.Is(err, ErrNoInterface)
+	if !b.isOpen && !canWait {
 		return nil, errors.Join(err, k.Close())
 	}
 	return b, nil
@@ -51,22 +54,22 @@ func (b *Binding[S]) Sockets() (s S, ok bool) {
 	return b.sockets, b.isOpen
 }
 
-// Problem says why the sockets did not work at the last look, or is empty.
+// Problem returns why the sockets did not work at the last comparison, or "".
 func (b *Binding[S]) Problem() string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.trouble == nil {
+	if b.problem == nil {
 		return ""
 	}
-	return b.trouble.Error()
+	return b.problem.Error()
 }
 
-// Use calls f with the present sockets, and again with their successors if f fails with
+// Use calls f with the current sockets, and again with their replacements if f fails with
 // net.ErrClosed. It returns any other result of f, or ctx's error.
 func (b *Binding[S]) Use(ctx context.Context, f func(S) error) error {
 	for ctx.Err() == nil {
 		b.mu.Lock()
-		s, ok, changed := b.sockets, b.isOpen, b.changed
+		s, ok, changed := b.sockets, b.isOpen, b.replaced
 		b.mu.Unlock()
 		if ok {
 			if err := f(s); !errors.Is(err, net.ErrClosed) {
@@ -84,7 +87,7 @@ func (b *Binding[S]) Use(ctx context.Context, f func(S) error) error {
 // Run keeps the sockets in place and logs outages until ctx ends. It calls read with each
 // set of sockets; read must return when they are closed or its context ends.
 func (b *Binding[S]) Run(ctx context.Context, log *slog.Logger, read func(context.Context, S) error) error {
-	return task.Run(ctx, nil, b.keeper(log), task.Func{Name: b.String(), Do: func(ctx context.Context) error {
+	return task.Run(ctx, nil, b.newReconciler(log), task.Func{Name: b.String(), Do: func(ctx context.Context) error {
 		if err := b.Use(ctx, func(s S) error { return read(ctx, s) }); ctx.Err() == nil {
 			return err
 		}
@@ -92,20 +95,20 @@ func (b *Binding[S]) Run(ctx context.Context, log *slog.Logger, read func(contex
 	}})
 }
 
-func (b *Binding[S]) keeper(log *slog.Logger) *desired.Reconciler {
+func (b *Binding[S]) newReconciler(log *slog.Logger) *desired.Reconciler {
 	return desired.NewReconciler(func(_ desired.Object, f desired.Outcome) {
 		if len(f.Broken) > 0 {
 			log.Warn("network lost; waiting for it", "why", b.Problem())
 		} else {
-			log.Info("sockets reopened after a change of the network", "for", b.want.Key)
+			log.Info("sockets reopened after a change of the network", "for", b.spec.Key)
 		}
 	}, b)
 }
 
-func (b *Binding[S]) String() string { return b.want.Key }
+func (b *Binding[S]) String() string { return b.spec.Key }
 
 // Wanted implements desired.Object.
-func (b *Binding[S]) Wanted() desired.State { return desired.State{b.want.Key: "bound"} }
+func (b *Binding[S]) Wanted() desired.State { return desired.State{b.spec.Key: "bound"} }
 
 // Found implements desired.Object.
 func (b *Binding[S]) Found() (desired.State, error) {
@@ -113,35 +116,36 @@ func (b *Binding[S]) Found() (desired.State, error) {
 	if err != nil && !config.IsNotReady(err) {
 		return nil, err
 	}
-	left := err == nil && b.leftGroup(place)
+	left := err == nil && b.hasLeftGroup(place)
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if err != nil {
-		b.trouble = err
+		b.problem = err
 	}
-	if b.trouble != nil || place != b.place || left {
-		return desired.State{b.want.Key: "stale"}, nil
+	if b.problem != nil || place != b.location || left {
+		return desired.State{b.spec.Key: "stale"}, nil
 	}
 	return b.Wanted(), nil
 }
 
-// leftGroup reports whether the interface is known not to be in the sockets' group. That
-// is the only trace of an interface that was recreated with its index between two looks.
-func (b *Binding[S]) leftGroup(at Location) bool {
-	if !b.want.Group.IsMulticast() {
+// hasLeftGroup reports whether the interface is known not to be in the sockets' multicast
+// group. That is the only trace of an interface that was recreated with the same index between
+// two comparisons.
+func (b *Binding[S]) hasLeftGroup(at Location) bool {
+	if !b.spec.Group.IsMulticast() {
 		return false
 	}
-	member, err := b.kernel.Member(at.Index, b.want.Group)
+	member, err := b.kernel.Member(at.Index, b.spec.Group)
 	return err == nil && !member
 }
 
-// locate does not hold the lock while it asks: the kernel may take long, and senders
-// must not wait.
+// locate returns where the sockets belong now. It does not hold the lock while it asks the
+// kernel, because the kernel may take long and senders must not wait.
 func (b *Binding[S]) locate() (Location, error) {
 	b.mu.Lock()
-	inUse := b.place.Addr
+	inUse := b.location.Addr
 	b.mu.Unlock()
-	return locate(b.kernel, b.want, inUse)
+	return locate(b.kernel, b.spec, inUse)
 }
 
 // Restore implements desired.Object: it opens the sockets again if that is possible.
@@ -149,22 +153,23 @@ func (b *Binding[S]) Restore() error {
 	place, err := b.locate()
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.trouble = err
+	b.problem = err
 	if errors.Is(err, errNoCarrier) && b.isOpen {
 		return err
 	}
-	_ = b.closeLocked() // frees the ports, whatever it returns
+	// Closing frees the ports even if it returns an error.
+	_ = b.closeLocked()
 	if err != nil && !errors.Is(err, errNoCarrier) {
 		return err
 	}
 	s, err := b.open(place)
 	if err != nil {
-		b.trouble = err
+		b.problem = err
 		return err
 	}
-	close(b.changed)
-	b.sockets, b.isOpen, b.place, b.changed = s, true, place, make(chan struct{})
-	return b.trouble
+	close(b.replaced)
+	b.sockets, b.isOpen, b.location, b.replaced = s, true, place, make(chan struct{})
+	return b.problem
 }
 
 // Close closes the sockets. Run must have returned.

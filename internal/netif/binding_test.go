@@ -13,8 +13,9 @@ import (
 	"saru/test/testnet"
 )
 
-// An interface that is recreated between two looks has its old index and no memberships.
-func TestLostMembershipIsFound(t *testing.T) {
+// An interface that is recreated between two comparisons can have its old index, but has no
+// group memberships.
+func TestBindingDetectsLostGroupMembership(t *testing.T) {
 	need.Kernel(t, need.Plain)
 	const create = "ip link add link eth0 mv0 index 77 up type macvlan"
 	for _, name := range []string{"239.192.0.81:8849", "224.0.0.81:8848", "[ff12::81]:8849"} {

@@ -13,34 +13,35 @@ import (
 )
 
 const (
-	// ownerPause is the wait for the owner of an ended child to reap it.
-	ownerPause = 5 * time.Millisecond
-	// ownerGrace is how long an ended child in the daemon's own session is left to os/exec.
-	// Such a child is one that the daemon started without this package, like modprobe, or
-	// one that a container's entry script left behind.
-	ownerGrace = 10 * time.Second
+	// zombieRetryInterval is how long ReapOrphans waits for other code to reap its own child.
+	zombieRetryInterval = 5 * time.Millisecond
+	// ownSessionGrace is how long a zombie in the daemon's own session is left to os/exec.
+	// Such a child is one that the daemon started without this package, like modprobe, or one
+	// that a container's entry script left behind.
+	ownSessionGrace = 10 * time.Second
 )
 
 var (
-	// awaited has the exec.Cmd of each process whose exit status Run is waiting for.
-	awaited sync.Map
-	// starting is read-locked from a fork until the child is in awaited.
-	starting sync.RWMutex
+	// trackedCmds maps the ID of each process that Run is waiting for to its exec.Cmd.
+	trackedCmds sync.Map
+	// forkMu is read-locked from a fork until the child is in trackedCmds.
+	forkMu sync.RWMutex
 )
 
-// startAwaited starts cmd, and keeps ReapOrphans away from it until reap is called.
-func startAwaited(cmd *exec.Cmd) error {
-	starting.RLock()
-	defer starting.RUnlock()
-	err := startOrdinary(cmd)
+// startTracked starts cmd, and keeps ReapOrphans away from it until reap is called.
+func startTracked(cmd *exec.Cmd) error {
+	forkMu.RLock()
+	defer forkMu.RUnlock()
+	err := startWithoutRealTime(cmd)
 	if err == nil {
-		awaited.Store(cmd.Process.Pid, cmd)
+		trackedCmds.Store(cmd.Process.Pid, cmd)
 	}
 	return err
 }
 
-func reap(cmd *exec.Cmd) error {
-	defer awaited.CompareAndDelete(cmd.Process.Pid, cmd) // the ID may have been used again by then
+func waitTracked(cmd *exec.Cmd) error {
+	// By then another command may have the same process ID.
+	defer trackedCmds.CompareAndDelete(cmd.Process.Pid, cmd)
 	return cmd.Wait()
 }
 
@@ -67,18 +68,21 @@ func ReapOrphans(ctx context.Context) {
 			case <-childEnded:
 			}
 		} else if !reapOrphan(pid, time.Since(since)) {
-			time.Sleep(ownerPause) // the kernel shows no other zombie until this one is gone
+			// The kernel shows no other zombie until this one is gone.
+			time.Sleep(zombieRetryInterval)
 		}
 	}
 }
 
-// reapOrphan reaps a child that ended some time ago, unless it may have an owner.
+// reapOrphan reaps a zombie of the given age, unless other code may still wait for it. It
+// reports whether it did.
 func reapOrphan(pid int, age time.Duration) bool {
-	starting.Lock()
-	defer starting.Unlock()
-	session, _ := unix.Getsid(pid) // after an error Wait4 fails too
+	forkMu.Lock()
+	defer forkMu.Unlock()
+	// If this fails, Wait4 fails too.
+	session, _ := unix.Getsid(pid)
 	own, _ := unix.Getsid(0)
-	if _, is := awaited.Load(pid); is || session == own && age < ownerGrace {
+	if _, is := trackedCmds.Load(pid); is || session == own && age < ownSessionGrace {
 		return false
 	}
 	reaped, _ := unix.Wait4(pid, nil, unix.WNOHANG, nil)
@@ -94,6 +98,7 @@ func peekZombie() int {
 		pid int32
 		_   unix.Siginfo
 	}
-	_ = unix.Waitid(unix.P_ALL, 0, (*unix.Siginfo)(unsafe.Pointer(&info)), unix.WEXITED|unix.WNOHANG|unix.WNOWAIT, nil) // fails without children
+	// This fails if there are no children, and leaves pid at 0.
+	_ = unix.Waitid(unix.P_ALL, 0, (*unix.Siginfo)(unsafe.Pointer(&info)), unix.WEXITED|unix.WNOHANG|unix.WNOWAIT, nil)
 	return int(info.pid)
 }

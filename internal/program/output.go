@@ -22,25 +22,30 @@ func (r Result) FirstLine() string {
 	return strings.TrimSpace(printable.Line(string(runes), ' '))
 }
 
-// An output keeps the first bytes written to it, and discards the rest.
-type output struct {
-	pipe  *os.File      // the end that the program writes to
-	ended chan struct{} // closed after the last Write
+// An outputBuffer keeps the first MaxOutput bytes that a program writes to a pipe, and
+// discards the rest.
+type outputBuffer struct {
+	// writeEnd is the end of the pipe that the program writes to.
+	writeEnd *os.File
+	// eof is closed after the last Write.
+	eof chan struct{}
 
 	mu   sync.Mutex
-	kept []byte
+	data []byte
 }
 
-// newOutput returns an output that reads its pipe. The caller closes the pipe.
-func newOutput() (*output, error) {
+// newOutputBuffer returns an outputBuffer that reads from a new pipe. The caller closes
+// writeEnd.
+func newOutputBuffer() (*outputBuffer, error) {
 	r, w, err := os.Pipe()
 	if err != nil {
 		return nil, err
 	}
-	o := &output{pipe: w, ended: make(chan struct{})}
-	// This outlives Run while a child holds the pipe: SIGPIPE would kill the child.
+	o := &outputBuffer{writeEnd: w, eof: make(chan struct{})}
+	// This goroutine outlives Run while a child holds the pipe. Otherwise SIGPIPE would kill
+	// the child.
 	go func() {
-		defer close(o.ended)
+		defer close(o.eof)
 		defer r.Close()
 		_, _ = io.Copy(o, r)
 	}()
@@ -48,20 +53,20 @@ func newOutput() (*output, error) {
 }
 
 // Write implements io.Writer.
-func (o *output) Write(b []byte) (int, error) {
+func (o *outputBuffer) Write(b []byte) (int, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.kept = append(o.kept, b[:min(len(b), MaxOutput-len(o.kept))]...)
+	o.data = append(o.data, b[:min(len(b), MaxOutput-len(o.data))]...)
 	return len(b), nil
 }
 
-// await returns the output when it has ended, or as it is at the deadline.
-func (o *output) await(deadline time.Time) []byte {
+// awaitEOF returns the output when it has ended, or as it is at the deadline.
+func (o *outputBuffer) awaitEOF(deadline time.Time) []byte {
 	select {
-	case <-o.ended:
+	case <-o.eof:
 	case <-time.After(time.Until(deadline)):
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return bytes.Clone(o.kept)
+	return bytes.Clone(o.data)
 }

@@ -15,19 +15,24 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// lingering bounds the wait for pipes that a child of an ended program holds open.
-const lingering = 250 * time.Millisecond
+// pipeWait bounds the wait for pipes that a child of an ended program holds open.
+const pipeWait = 250 * time.Millisecond
 
 // ErrTimeout says that a program was killed at its timeout.
 var ErrTimeout = errors.New("timed out")
 
-// A Command is a program and its bounds.
+// A Command is a program to run, with its input and its limits.
 type Command struct {
-	Args    []string      // the program, then its arguments
-	Env     []string      // "NAME=value", besides PATH, LANG and TZ
-	User    string        // "user" or "user:group"; "" for the daemon's own
-	Stdin   []byte        // nil for none
-	Timeout time.Duration // 0: only the context bounds it
+	// Args is the program, followed by its arguments.
+	Args []string
+	// Env has "NAME=value" pairs. PATH, LANG and TZ are passed on anyway.
+	Env []string
+	// User is "user" or "user:group", or "" for the daemon's own user.
+	User string
+	// Stdin is the program's input, or nil for none.
+	Stdin []byte
+	// Timeout bounds the run. If it is 0, only the context does.
+	Timeout time.Duration
 
 	// KeepChildren spares the processes that the program leaves behind when it ends
 	// in time, as an init script does. At the timeout it spares those that have a session of
@@ -44,11 +49,14 @@ type Command struct {
 	ThroughShell bool
 }
 
-// A Result is the end of a program.
+// A Result describes how a program ended.
 type Result struct {
-	Status int    // the exit status; -1 if Run returned an error
-	Output []byte // the first MaxOutput bytes of standard output and error
-	Stderr []byte // the same of standard error alone, with SeparateStderr
+	// Status is the exit status, or -1 if Run returned an error.
+	Status int
+	// Output has the first MaxOutput bytes of standard output and standard error.
+	Output []byte
+	// Stderr has the first MaxOutput bytes of standard error if SeparateStderr is set.
+	Stderr []byte
 
 	// RunQueueWait is how long the program's processes had waited for a processor when they were
 	// killed at the timeout. It is 0 for a program that ended in time.
@@ -76,10 +84,10 @@ func (c Command) Run(ctx context.Context) (Result, error) {
 		return Result{Status: -1}, err
 	}
 	err = p.wait(ctx, c.KeepChildren)
-	deadline := time.Now().Add(lingering)
-	r := Result{Status: p.ProcessState.ExitCode(), Output: p.output.await(deadline), RunQueueWait: p.starved}
+	deadline := time.Now().Add(pipeWait)
+	r := Result{Status: p.ProcessState.ExitCode(), Output: p.output.awaitEOF(deadline), RunQueueWait: p.runQueueWait}
 	if p.stderr != nil {
-		r.Stderr = p.stderr.await(deadline)
+		r.Stderr = p.stderr.awaitEOF(deadline)
 	}
 	switch {
 	case r.Status >= 0:
@@ -94,8 +102,8 @@ func (c Command) Run(ctx context.Context) (Result, error) {
 type process struct {
 	*exec.Cmd
 	// stderr is nil if standard error goes to output.
-	output, stderr *output
-	starved        time.Duration
+	output, stderr *outputBuffer
+	runQueueWait   time.Duration
 }
 
 func (c Command) start() (*process, error) {
@@ -108,30 +116,30 @@ func (c Command) start() (*process, error) {
 	}
 	args := c.Args
 	if c.ThroughShell && c.KeepChildren {
-		args = slices.Concat(daemonShell, args)
+		args = slices.Concat(daemonShellPrefix, args)
 	} else if c.ThroughShell {
-		args = slices.Concat(shell, args)
+		args = slices.Concat(shellPrefix, args)
 	}
 	p := &process{Cmd: exec.Command(args[0], args[1:]...)}
-	if p.output, err = newOutput(); err != nil {
+	if p.output, err = newOutputBuffer(); err != nil {
 		return nil, err
 	}
-	defer p.output.pipe.Close()
-	p.Env, p.Stdout, p.Stderr, p.WaitDelay = c.environment(), p.output.pipe, p.output.pipe, lingering
+	defer p.output.writeEnd.Close()
+	p.Env, p.Stdout, p.Stderr, p.WaitDelay = c.environment(), p.output.writeEnd, p.output.writeEnd, pipeWait
 	if c.SeparateStderr {
-		if p.stderr, err = newOutput(); err != nil {
+		if p.stderr, err = newOutputBuffer(); err != nil {
 			return nil, err
 		}
-		defer p.stderr.pipe.Close()
-		p.Stderr = p.stderr.pipe
+		defer p.stderr.writeEnd.Close()
+		p.Stderr = p.stderr.writeEnd
 	}
 	if c.Stdin != nil {
 		p.Stdin = bytes.NewReader(c.Stdin)
 	}
 	// A session leader cannot leave its process group, and has no terminal to wait for.
 	p.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Credential: user}
-	if err := startAwaited(p.Cmd); err != nil {
-		return nil, explainStart(p.Path, err)
+	if err := startTracked(p.Cmd); err != nil {
+		return nil, explainStartError(p.Path, err)
 	}
 	return p, nil
 }
@@ -139,23 +147,24 @@ func (c Command) start() (*process, error) {
 // wait reaps the process when it has ended. It kills the process when ctx ends first.
 func (p *process) wait(ctx context.Context, keepChildren bool) error {
 	pid, killed := p.Process.Pid, make(chan struct{})
-	spare := context.AfterFunc(ctx, func() {
+	cancelKill := context.AfterFunc(ctx, func() {
 		defer close(killed)
-		p.starved = timeInRunQueue(pid)
+		p.runQueueWait = timeInRunQueue(pid)
 		killSession(pid, !keepChildren)
 	})
 	awaitExit(pid)
-	if !spare() {
+	if !cancelKill() {
 		<-killed
 	} else if !keepChildren {
 		// A search for the rest of the session would read all of /proc at every run.
-		_ = unix.Kill(-pid, unix.SIGKILL) // it fails if nothing is left
+		// This fails if no process is left.
+		_ = unix.Kill(-pid, unix.SIGKILL)
 	}
-	return reap(p.Cmd)
+	return waitTracked(p.Cmd)
 }
 
-// awaitExit waits for a process without reaping it, so that its number, which is also
-// its session's, is not reused yet.
+// awaitExit waits for a process without reaping it, so that its ID, which is also its
+// session's ID, cannot be reused yet.
 func awaitExit(pid int) {
 	for {
 		if err := unix.Waitid(unix.P_PID, pid, new(unix.Siginfo), unix.WEXITED|unix.WNOWAIT, nil); !errors.Is(err, unix.EINTR) {
@@ -164,7 +173,7 @@ func awaitExit(pid int) {
 	}
 }
 
-// environment returns the program's variables. The last one of a name counts.
+// environment returns the program's variables. If a name repeats, the last value counts.
 func (c Command) environment() []string {
 	env := []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
 	for _, name := range []string{"PATH", "LANG", "TZ"} {
@@ -173,7 +182,8 @@ func (c Command) environment() []string {
 		}
 	}
 	for _, v := range c.Env {
-		env = append(env, strings.ReplaceAll(v, "\x00", " ")) // a NUL from the network would prevent the start
+		// A NUL in text from the network would prevent the start.
+		env = append(env, strings.ReplaceAll(v, "\x00", " "))
 	}
 	return env
 }

@@ -19,7 +19,7 @@ func sh(script string, args ...string) []string {
 	return append([]string{"sh", "-c", script, "sh"}, args...)
 }
 
-func TestRun(t *testing.T) {
+func TestRunReportsStatusOutputAndErrors(t *testing.T) {
 	t.Setenv("NOTIFY_SOCKET", "secret")
 	for name, c := range map[string]struct {
 		Command
@@ -42,7 +42,7 @@ func TestRun(t *testing.T) {
 	}
 }
 
-func TestUser(t *testing.T) {
+func TestProgramRunsAsGivenUserAndGroup(t *testing.T) {
 	need.Root(t)
 	if r, err := (Command{Args: sh("echo $(id -un) $(id -G)"), User: "nobody:1"}).Run(t.Context()); r.FirstLine() != "nobody 1" {
 		t.Errorf("runs as %q, %v", r.FirstLine(), err)
@@ -50,12 +50,13 @@ func TestUser(t *testing.T) {
 }
 
 // The child holds a named pipe open, so the pipe ends when the child does.
-func TestChildren(t *testing.T) {
+func TestChildrenAreKilledUnlessKept(t *testing.T) {
 	const outlast = `until [ -e "$0.go" ]; do sleep .05; done; echo output; printf alive >&3`
 	for name, c := range map[string]struct {
 		script       string
 		keep, cancel bool
-		first, want  string // what the child writes before and after the context ends
+		// first and want are what the child writes before and after the context ends.
+		first, want string
 	}{
 		"die at the end":                          {script: "sleep 600 &"},
 		"die with the context":                    {script: "sleep 600 & wait", keep: true, cancel: true},

@@ -38,8 +38,8 @@ func LookupCredential(name string) (*syscall.Credential, error) {
 	groups, err := u.GroupIds()
 	var ids []uint32
 	for _, text := range append([]string{u.Uid, u.Gid}, groups...) {
-		id, bad := strconv.ParseUint(text, 10, 32)
-		ids, err = append(ids, uint32(id)), errors.Join(err, bad)
+		id, parseErr := strconv.ParseUint(text, 10, 32)
+		ids, err = append(ids, uint32(id)), errors.Join(err, parseErr)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("user %q: %w", name, err)

@@ -16,7 +16,7 @@ import (
 const (
 	// HeaderSize is the size of a sealed datagram's clear header in bytes.
 	HeaderSize = 24
-	// BootIDOffset is the offset of the sender's boot in the header.
+	// BootIDOffset is the offset of the sender's boot ID in the header.
 	BootIDOffset = 8
 	// Overhead is the number of bytes that sealing adds.
 	Overhead = HeaderSize + tagSize
@@ -25,18 +25,18 @@ const (
 	tagSize   = 16
 	nonceSize = 12
 
-	// maxSenders bounds the replay windows that an Opener keeps. A cluster
-	// has at most 128 nodes; the rest is room for their earlier boots.
+	// maxSenders bounds the replay windows that an Opener keeps. A cluster has at most 128
+	// nodes; the rest is room for their earlier runs.
 	maxSenders = 512
 
-	// Each address may send unknownBurst datagrams of unknown senders at once, and one
-	// more each unknownEvery.
-	unknownBurst = 64
-	unknownEvery = time.Second / 32
+	// Each address may send newSenderBurst datagrams with unknown boot IDs at once, and one
+	// more after each newSenderInterval.
+	newSenderBurst    = 64
+	newSenderInterval = time.Second / 32
 )
 
-// Why a datagram did not open. Each is one counter of the receiver. Do not reword them:
-// they are keys in saru's JSON status.
+// These errors say why a datagram did not open. The receiver has a counter for each. Do not
+// reword them: they are keys in saru's JSON status.
 var (
 	ErrShort          = errors.New("shorter than a sealed datagram")
 	ErrVersion        = errors.New("unknown seal version")
@@ -46,44 +46,44 @@ var (
 	ErrTooManySenders = errors.New("too many unknown senders at this address")
 )
 
-// BootID identifies one run of a sender. Each Sealer draws a random one.
+// A BootID identifies one run of a sender. Each Sealer draws a random one.
 type BootID [8]byte
 
 // A Sealer seals one sender's datagrams for one purpose. It is safe for
 // concurrent use.
 type Sealer struct {
-	mu    sync.Mutex
-	aead  cipher.AEAD
-	head  [HeaderSize]byte
-	nonce [nonceSize]byte
-	seq   uint64
+	mu     sync.Mutex
+	aead   cipher.AEAD
+	header [HeaderSize]byte
+	nonce  [nonceSize]byte
+	seq    uint64
 
 	purpose string
 }
 
-// NewSealer returns a Sealer with a new random boot.
+// NewSealer returns a Sealer with a new random boot ID.
 func NewSealer(kr *Keyring, purpose string) *Sealer {
 	s := &Sealer{purpose: purpose}
 	k := &kr.keys[0]
-	s.head[0] = version
-	binary.BigEndian.PutUint32(s.head[4:], k.id)
-	rand.Read(s.head[8:16])
-	s.aead = newAEAD(derive(k, s.head[8:16], purpose, 32))
+	s.header[0] = version
+	binary.BigEndian.PutUint32(s.header[4:], k.id)
+	rand.Read(s.header[8:16])
+	s.aead = newAEAD(deriveKey(k, s.header[8:16], purpose, 32))
 	return s
 }
 
-// SetKeys switches to the first key of kr, and keeps the boot. Receivers that have the
-// key are not disturbed.
+// SetKeys switches to the first key of kr, and keeps the boot ID. Receivers that have the key
+// are not disturbed.
 func (s *Sealer) SetKeys(kr *Keyring) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	k := &kr.keys[0]
-	binary.BigEndian.PutUint32(s.head[4:], k.id)
-	s.aead = newAEAD(derive(k, s.head[8:16], s.purpose, 32))
+	binary.BigEndian.PutUint32(s.header[4:], k.id)
+	s.aead = newAEAD(deriveKey(k, s.header[8:16], s.purpose, 32))
 }
 
-// BootID returns the sender's boot, as receivers see it.
-func (s *Sealer) BootID() BootID { return BootID(s.head[8:16]) }
+// BootID returns the sender's boot ID, as receivers see it.
+func (s *Sealer) BootID() BootID { return BootID(s.header[8:16]) }
 
 // Seal appends the sealed plaintext to dst and returns the result and the
 // datagram's sequence number. dst must not overlap plaintext. With capacity
@@ -92,56 +92,56 @@ func (s *Sealer) Seal(dst, plaintext []byte) ([]byte, uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.seq++
-	binary.BigEndian.PutUint64(s.head[16:], s.seq)
+	binary.BigEndian.PutUint64(s.header[16:], s.seq)
 	binary.BigEndian.PutUint64(s.nonce[nonceSize-8:], s.seq)
-	dst = append(dst, s.head[:]...)
-	return s.aead.Seal(dst, s.nonce[:], plaintext, s.head[:]), s.seq
+	dst = append(dst, s.header[:]...)
+	return s.aead.Seal(dst, s.nonce[:], plaintext, s.header[:]), s.seq
 }
 
 // An Opener opens the datagrams of all senders for one purpose. It is safe
 // for concurrent use; calls wait for each other.
 type Opener struct {
-	mu      sync.Mutex
-	kr      *Keyring
-	purpose string
-	senders map[senderKey]*sender
-	unknown limit.SenderLimiter
-	tick    uint64
-	nonce   [nonceSize]byte
+	mu               sync.Mutex
+	keyring          *Keyring
+	purpose          string
+	senders          map[senderKey]*sender
+	newSenderLimiter limit.SenderLimiter
+	// openCount counts the datagrams that opened. It serves as the clock for sender.lastUsed.
+	openCount uint64
+	nonce     [nonceSize]byte
 }
 
 type senderKey struct {
-	id   uint32
-	boot BootID
+	keyID uint32
+	boot  BootID
 }
 
 type sender struct {
-	aead   cipher.AEAD
-	window window
-	used   uint64
+	aead     cipher.AEAD
+	window   replayWindow
+	lastUsed uint64
 }
 
 // NewOpener returns an Opener for datagrams of one purpose.
 func NewOpener(kr *Keyring, purpose string) *Opener {
-	return &Opener{kr: kr, purpose: purpose, senders: map[senderKey]*sender{}, unknown: limit.SenderLimiter{Interval: unknownEvery, Burst: unknownBurst}}
+	return &Opener{keyring: kr, purpose: purpose, senders: map[senderKey]*sender{}, newSenderLimiter: limit.SenderLimiter{Interval: newSenderInterval, Burst: newSenderBurst}}
 }
 
 // SetKeys switches to the keys of kr, and forgets the senders of other keys.
 func (o *Opener) SetKeys(kr *Keyring) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.kr = kr
+	o.keyring = kr
 	for k := range o.senders {
-		if kr.byID(k.id) == nil {
+		if kr.keyByID(k.keyID) == nil {
 			delete(o.senders, k)
 		}
 	}
 }
 
-// Open appends the plaintext of datagram to dst and returns the result with
-// the sender's boot and sequence number. Its error is one of this package's
-// Err values; then nothing is appended. For known senders, and with capacity
-// in dst, it does not allocate.
+// Open appends the plaintext of datagram to dst, and returns the result with the sender's boot
+// ID and sequence number. An error is one of this package's Err values; then nothing is
+// appended. For known senders, and with capacity in dst, Open does not allocate.
 func (o *Opener) Open(dst, datagram []byte) ([]byte, BootID, uint64, error) {
 	return o.OpenFrom(dst, datagram, netip.Addr{})
 }
@@ -164,15 +164,15 @@ func (o *Opener) OpenFrom(dst, datagram []byte, from netip.Addr) ([]byte, BootID
 	s := o.senders[sk]
 	known := s != nil
 	if !known {
-		k := o.kr.byID(sk.id)
+		k := o.keyring.keyByID(sk.keyID)
 		if k == nil {
 			return dst, BootID{}, 0, ErrKey
 		}
-		if from.IsValid() && !o.unknown.Allow(from, time.Now()) {
+		if from.IsValid() && !o.newSenderLimiter.Allow(from, time.Now()) {
 			return dst, BootID{}, 0, ErrTooManySenders
 		}
 		s = newSender(k, sk.boot, o.purpose)
-	} else if !s.window.fresh(seq) {
+	} else if !s.window.isFresh(seq) {
 		return dst, BootID{}, 0, ErrReplay
 	}
 	binary.BigEndian.PutUint64(o.nonce[nonceSize-8:], seq)
@@ -183,28 +183,28 @@ func (o *Opener) OpenFrom(dst, datagram []byte, from netip.Addr) ([]byte, BootID
 	if !s.window.accept(seq) {
 		return dst, BootID{}, 0, ErrReplay
 	}
-	o.tick++
-	s.used = o.tick
+	o.openCount++
+	s.lastUsed = o.openCount
 	if !known {
-		o.admit(sk, s)
+		o.addSender(sk, s)
 	}
 	return plain, sk.boot, seq, nil
 }
 
-// newSender takes boot by value: the caller's copy then stays off the heap.
+// newSender takes boot by value, so that the caller's copy stays off the heap.
 func newSender(k *key, boot BootID, purpose string) *sender {
-	return &sender{aead: newAEAD(derive(k, boot[:], purpose, 32))}
+	return &sender{aead: newAEAD(deriveKey(k, boot[:], purpose, 32))}
 }
 
-// admit remembers a sender whose first datagram opened, in place of the one
-// that was silent longest when there are too many.
-func (o *Opener) admit(sk senderKey, s *sender) {
+// addSender remembers a sender whose first datagram opened. If there are too many senders, it
+// forgets the one that has been silent longest.
+func (o *Opener) addSender(sk senderKey, s *sender) {
 	if len(o.senders) >= maxSenders {
 		var oldest senderKey
 		least := uint64(1<<64 - 1)
 		for k, v := range o.senders {
-			if v.used < least {
-				oldest, least = k, v.used
+			if v.lastUsed < least {
+				oldest, least = k, v.lastUsed
 			}
 		}
 		delete(o.senders, oldest)
@@ -215,11 +215,13 @@ func (o *Opener) admit(sk senderKey, s *sender) {
 func newAEAD(k []byte) cipher.AEAD {
 	block, err := aes.NewCipher(k)
 	if err != nil {
-		panic("seal: " + err.Error()) // only for key sizes that AES has not
+		// This fails only for a key size that AES does not have.
+		panic("seal: " + err.Error())
 	}
 	aead, err := cipher.NewGCM(block)
 	if err != nil {
-		panic("seal: " + err.Error()) // only for ciphers without 16-byte blocks
+		// This fails only for a cipher without 16-byte blocks.
+		panic("seal: " + err.Error())
 	}
 	return aead
 }

@@ -1,18 +1,16 @@
 // Package seal authenticates and encrypts everything that the daemons send
 // each other.
 //
-// What must hold: nothing is acted on that did not open with a key of the
-// cluster's keyring, nothing opens twice, and a sealed message of one purpose
-// (heartbeats, sync datagrams, ...) never opens as another.
+// What must hold: no message is acted on unless it opens with a key of the cluster's keyring,
+// no message opens twice, and a sealed message of one purpose (heartbeats, sync datagrams,
+// ...) never opens as one of another purpose.
 //
-// docs/formats.md, section 1, draws the sealed datagrams and streams, and says
-// what is derived from a key and what a receiver refuses. No two Sealers ever
-// share an AES key, since each has a random boot; so the sequence can be the
-// nonce.
+// docs/formats.md, section 1, draws the sealed datagrams and streams, and says what is derived
+// from a key and what a receiver refuses. No two Sealers ever share an AES key, since each has
+// a random boot ID. So the sequence number can be the nonce.
 //
-// A keyring opens with every key and seals with the first, so keys can rotate without
-// a gap. A Sealer keeps its boot when its key changes, so a running daemon can reload
-// the file.
+// A keyring opens with every key and seals with the first, so keys can rotate without a gap. A
+// Sealer keeps its boot ID when its key changes, so a running daemon can reload the key file.
 //
 // Limits: anyone with the key file is a member, and there is no forward secrecy. A
 // restart loses the replay windows, so each protocol must check freshness itself.

@@ -19,7 +19,7 @@ import (
 const (
 	// KeySize is the size of a cluster key in bytes.
 	KeySize = 32
-	// MaxKeys bounds a keyring: rotation needs two.
+	// MaxKeys bounds the keys of a keyring. A rotation needs two.
 	MaxKeys = 8
 )
 
@@ -28,9 +28,9 @@ type key struct {
 	id     uint32
 }
 
-// A Keyring has the cluster's keys: the first seals, and all open. Values that must
-// survive a rotation derive from the seed. That is the first key, unless the file has
-// a seed line.
+// A Keyring has the cluster's keys: the first seals, and all open. Values that must survive a
+// rotation derive from the seed. The seed is the first key, unless the file has a seed line.
+// Exported packages take a Keyring, so the names of its methods must not change.
 type Keyring struct {
 	keys []key
 	seed *key
@@ -39,21 +39,22 @@ type Keyring struct {
 // NewKey returns a fresh random key as one line of a key file.
 func NewKey() string {
 	var b [KeySize]byte
-	rand.Read(b[:]) // never fails (crypto/rand)
+	// crypto/rand never fails.
+	rand.Read(b[:])
 	return base64.StdEncoding.EncodeToString(b[:])
 }
 
-// LoadKeyring reads a key file: one base64 key of 32 bytes a line, first the
-// one that seals; empty lines and lines that begin with # do not count. One line
-// may be the word "seed" and a key: it neither seals nor opens. The file must
-// be root's or this process's own user's, and nobody else may read or write it.
+// LoadKeyring reads a key file. Each line has one key of 32 bytes in base64, and the first key
+// seals. Empty lines and lines that begin with # are ignored. One line may have the word
+// "seed" before its key; that key neither seals nor opens. The file must belong to root or to
+// this process's user, and nobody else may read or write it.
 func LoadKeyring(path string) (*Keyring, error) {
 	if path == "" {
 		return nil, config.Invalidf("key_file is not set; name the file that 'saru keygen' wrote")
 	}
 	st, err := os.Stat(path)
 	if err != nil {
-		return nil, config.Invalidf("key_file %q: %v; make one with 'saru keygen > %s' under umask 077 and copy it to every node", path, unwrapPath(err), path)
+		return nil, config.Invalidf("key_file %q: %v; make one with 'saru keygen > %s' under umask 077 and copy it to every node", path, unwrapPathError(err), path)
 	}
 	if !st.Mode().IsRegular() {
 		return nil, config.Invalidf("key_file %q is not a regular file; name the file that 'saru keygen' wrote", path)
@@ -66,7 +67,7 @@ func LoadKeyring(path string) (*Keyring, error) {
 	}
 	b, err := os.ReadFile(path)
 	if err != nil {
-		return nil, config.Invalidf("key_file %q: %v; the daemon must be able to read it", path, unwrapPath(err))
+		return nil, config.Invalidf("key_file %q: %v; the daemon must be able to read it", path, unwrapPathError(err))
 	}
 	kr, err := ParseKeyring(b)
 	if err != nil {
@@ -102,7 +103,7 @@ func ParseKeyring(b []byte) (*Keyring, error) {
 			return nil, fmt.Errorf("more than %d keys; drop old ones", MaxKeys)
 		}
 		k := newKey(raw)
-		if kr.byID(k.id) != nil {
+		if kr.keyByID(k.id) != nil {
 			return nil, fmt.Errorf("line %d repeats a key; drop it", n)
 		}
 		kr.keys = append(kr.keys, k)
@@ -124,7 +125,7 @@ func newKey(raw []byte) key {
 	return k
 }
 
-func (kr *Keyring) byID(id uint32) *key {
+func (kr *Keyring) keyByID(id uint32) *key {
 	for i := range kr.keys {
 		if kr.keys[i].id == id {
 			return &kr.keys[i]
@@ -133,35 +134,36 @@ func (kr *Keyring) byID(id uint32) *key {
 	return nil
 }
 
-// Derive returns one key of size bytes for a purpose from each cluster key,
-// first the one that seals. It is for libraries that do their own sealing.
+// Derive returns one key of size bytes for a purpose from each cluster key, beginning with the
+// key that seals. It is for libraries that do their own sealing.
 func (kr *Keyring) Derive(purpose string, size int) [][]byte {
 	out := make([][]byte, len(kr.keys))
 	for i := range kr.keys {
-		out[i] = derive(&kr.keys[i], nil, purpose, size)
+		out[i] = deriveKey(&kr.keys[i], nil, purpose, size)
 	}
 	return out
 }
 
-// DeriveSeed returns size bytes for a purpose from the seed: the same as long as
-// the seed is, whatever keys come and go.
+// DeriveSeed returns size bytes for a purpose from the seed. The result stays the same as long
+// as the seed does, whatever keys come and go.
 func (kr *Keyring) DeriveSeed(purpose string, size int) []byte {
 	k := kr.seed
 	if k == nil {
 		k = &kr.keys[0]
 	}
-	return derive(k, nil, purpose, size)
+	return deriveKey(k, nil, purpose, size)
 }
 
-func derive(k *key, salt []byte, info string, size int) []byte {
+func deriveKey(k *key, salt []byte, info string, size int) []byte {
 	b, err := hkdf.Key(sha256.New, k.secret[:], salt, "saru v1 "+info, size)
 	if err != nil {
-		panic("seal: hkdf: " + err.Error()) // only for sizes over 8,160 bytes
+		// This fails only for sizes over 8,160 bytes.
+		panic("seal: hkdf: " + err.Error())
 	}
 	return b
 }
 
-func unwrapPath(err error) error {
+func unwrapPathError(err error) error {
 	if pe, ok := err.(*os.PathError); ok {
 		return pe.Err
 	}

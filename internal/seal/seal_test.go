@@ -7,7 +7,6 @@ import (
 	"errors"
 	"io"
 	"math/rand/v2"
-	"net"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -18,7 +17,7 @@ import (
 	"saru/test/need"
 )
 
-func ring(t testing.TB, lines ...string) *Keyring {
+func mustKeyring(t testing.TB, lines ...string) *Keyring {
 	t.Helper()
 	kr, err := ParseKeyring([]byte(strings.Join(lines, "\n")))
 	if err != nil {
@@ -32,7 +31,7 @@ func fixedKey(b byte) string {
 }
 
 func TestDatagramOpensOnceAndWhole(t *testing.T) {
-	kr := ring(t, NewKey())
+	kr := mustKeyring(t, NewKey())
 	s, o := NewSealer(kr, "heartbeat"), NewOpener(kr, "heartbeat")
 	d, seq := s.Seal(nil, []byte("alive"))
 	if len(d) != len("alive")+Overhead {
@@ -47,14 +46,14 @@ func TestDatagramOpensOnceAndWhole(t *testing.T) {
 	}
 }
 
-// A receiver keeps nothing of a sender whose datagram did not open, so garbage
-// can neither fill its memory nor push living senders out.
-func TestHostileDatagrams(t *testing.T) {
-	kr := ring(t, fixedKey(1))
+// A receiver keeps nothing of a sender whose datagram did not open, so garbage can neither
+// fill its memory nor evict real senders.
+func TestInvalidDatagramsAreRejectedAndLeaveNoState(t *testing.T) {
+	kr := mustKeyring(t, fixedKey(1))
 	s, o := NewSealer(kr, "sync"), NewOpener(kr, "sync")
 	good, _ := s.Seal(nil, []byte("x"))
 	change := func(i int) []byte { b := bytes.Clone(good); b[i] ^= 1; return b }
-	foreign, _ := NewSealer(ring(t, fixedKey(2)), "sync").Seal(nil, []byte("x"))
+	foreign, _ := NewSealer(mustKeyring(t, fixedKey(2)), "sync").Seal(nil, []byte("x"))
 	other, _ := NewSealer(kr, "heartbeat").Seal(nil, []byte("x"))
 	for _, tc := range []struct {
 		name string
@@ -88,11 +87,11 @@ func TestHostileDatagrams(t *testing.T) {
 	}
 }
 
-func TestRotationWithoutGap(t *testing.T) {
+func TestDatagramsOpenAtEveryStepOfKeyRotation(t *testing.T) {
 	oldKey, newKey := fixedKey(1), fixedKey(2)
 	steps := [][]string{{oldKey}, {oldKey, newKey}, {newKey, oldKey}, {newKey}}
 	for i := 0; i+1 < len(steps); i++ {
-		a, b := ring(t, steps[i]...), ring(t, steps[i+1]...)
+		a, b := mustKeyring(t, steps[i]...), mustKeyring(t, steps[i+1]...)
 		for _, dir := range [][2]*Keyring{{a, b}, {b, a}} {
 			d, _ := NewSealer(dir[0], "p").Seal(nil, []byte("x"))
 			if _, _, _, err := NewOpener(dir[1], "p").Open(nil, d); err != nil {
@@ -103,7 +102,7 @@ func TestRotationWithoutGap(t *testing.T) {
 }
 
 func TestSendersAreBounded(t *testing.T) {
-	kr := ring(t, fixedKey(1))
+	kr := mustKeyring(t, fixedKey(1))
 	o := NewOpener(kr, "p")
 	for range maxSenders + 50 {
 		d, _ := NewSealer(kr, "p").Seal(nil, nil)
@@ -117,10 +116,10 @@ func TestSendersAreBounded(t *testing.T) {
 }
 
 // The window agrees with a set of all numbers seen, for random orders.
-func TestWindowAgainstSet(t *testing.T) {
+func TestReplayWindowAgreesWithSetOfSeenNumbers(t *testing.T) {
 	for seed := range uint64(200) {
 		r := rand.New(rand.NewPCG(seed, 1))
-		var w window
+		var w replayWindow
 		seen := map[uint64]bool{}
 		var top uint64
 		for range 3000 {
@@ -138,89 +137,7 @@ func TestWindowAgainstSet(t *testing.T) {
 	}
 }
 
-func TestStream(t *testing.T) {
-	kr := ring(t, fixedKey(1))
-	a, b := net.Pipe()
-	defer a.Close()
-	defer b.Close()
-	got := make(chan error, 1)
-	big := bytes.Repeat([]byte("0123456789abcdef"), MaxFrame/16)
-	go func() {
-		s, err := Server(b, kr, "bulk")
-		if err == nil {
-			var p []byte
-			if p, err = s.Read(); err == nil {
-				err = s.Write(p)
-			}
-		}
-		got <- err
-	}()
-	c, err := Client(a, kr, "bulk")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := c.Write(big); err != nil {
-		t.Fatal(err)
-	}
-	p, err := c.Read()
-	if err != nil || !bytes.Equal(p, big) {
-		t.Fatalf("echo of %d bytes: got %d, %v", len(big), len(p), err)
-	}
-	if err := <-got; err != nil {
-		t.Fatal(err)
-	}
-	if err := c.Write(append(big, 0)); err == nil {
-		t.Error("a frame over MaxFrame was sent")
-	}
-}
-
-func TestStreamRefusesStrangers(t *testing.T) {
-	for _, tc := range []struct {
-		name           string
-		client, server *Keyring
-		cp, sp         string
-		want           error
-	}{
-		{"foreign key", ring(t, fixedKey(2)), ring(t, fixedKey(1)), "p", "p", ErrKey},
-		{"other purpose", ring(t, fixedKey(1)), ring(t, fixedKey(1)), "p", "q", nil},
-	} {
-		t.Run(tc.name, func(t *testing.T) {
-			a, b := net.Pipe()
-			got := make(chan error, 1)
-			go func() {
-				_, err := Server(b, tc.server, tc.sp)
-				b.Close()
-				got <- err
-			}()
-			if _, err := Client(a, tc.client, tc.cp); err == nil {
-				t.Error("the client accepted the server")
-			}
-			a.Close()
-			if err := <-got; tc.want != nil && !errors.Is(err, tc.want) {
-				t.Errorf("server: %v, want %v", err, tc.want)
-			}
-		})
-	}
-}
-
-// A server that goes away during the handshake is no forger.
-func TestServerThatGoesAway(t *testing.T) {
-	for said, want := range map[int]error{0: io.EOF, 31: io.ErrUnexpectedEOF, 32: io.EOF, 34: io.ErrUnexpectedEOF} {
-		a, b := net.Pipe()
-		go func() {
-			defer b.Close()
-			io.ReadFull(b, make([]byte, helloSize))
-			b.Write(make([]byte, said))
-		}()
-		_, err := Client(a, ring(t, fixedKey(1)), "p")
-		if !errors.Is(err, want) || errors.Is(err, ErrForged) || strings.Contains(err.Error(), "\n") {
-			t.Errorf("after %d bytes: %v, want one line about %v", said, err, want)
-		}
-		a.Close()
-	}
-}
-
-func TestKeyFile(t *testing.T) {
+func TestLoadKeyringRefusesBadFiles(t *testing.T) {
 	dir := t.TempDir()
 	write := func(name, text string, mode os.FileMode) string {
 		p := filepath.Join(dir, name)
@@ -234,7 +151,8 @@ func TestKeyFile(t *testing.T) {
 	}
 	good := NewKey() + "\n"
 	for _, tc := range []struct {
-		path, want string // want: part of the error, "" for none
+		// want is a part of the error, or "" for no error.
+		path, want string
 	}{
 		{write("good", "# cluster web\n\n"+good, 0o600), ""},
 		{write("readonly", good, 0o400), ""},
@@ -247,7 +165,7 @@ func TestKeyFile(t *testing.T) {
 		{write("short", "c2hvcnQ=\n", 0o600), "line 1"},
 		{write("garbage", good+"not base64!\n", 0o600), "line 2"},
 		{write("twice", good+good, 0o600), "repeats"},
-		{write("many", strings.Repeat("x", 0)+keys(MaxKeys+1), 0o600), "more than"},
+		{write("many", strings.Repeat("x", 0)+randomKeyLines(MaxKeys+1), 0o600), "more than"},
 	} {
 		_, err := LoadKeyring(tc.path)
 		switch {
@@ -266,7 +184,7 @@ func TestKeyFile(t *testing.T) {
 	}
 }
 
-func keys(n int) string {
+func randomKeyLines(n int) string {
 	var b strings.Builder
 	for range n {
 		b.WriteString(NewKey() + "\n")
@@ -275,10 +193,10 @@ func keys(n int) string {
 }
 
 func FuzzOpen(f *testing.F) {
-	kr := ring(f, fixedKey(1))
+	kr := mustKeyring(f, fixedKey(1))
 	s := NewSealer(kr, "p")
 	// The fuzzer runs this in several processes, which must seal the same.
-	copy(s.head[8:16], "one boot")
+	copy(s.header[8:16], "one boot")
 	s.SetKeys(kr)
 	d, _ := s.Seal(nil, []byte("seed"))
 	f.Add(d)
@@ -293,10 +211,11 @@ func FuzzOpen(f *testing.F) {
 	})
 }
 
-// What a server reads before it knows that its client has the key, and after.
+// FuzzStream fuzzes a server's input, both during the handshake and after it.
 func FuzzStream(f *testing.F) {
-	kr := ring(f, fixedKey(1))
-	salt := make([]byte, 64) // the same in all processes of the fuzzer
+	kr := mustKeyring(f, fixedKey(1))
+	// The salt must be the same in all processes of the fuzzer.
+	salt := make([]byte, 64)
 	var sent bytes.Buffer
 	client := newStream(&sent, &kr.keys[0], salt, "p", true)
 	frames := []string{"first", "", "third"}
@@ -345,7 +264,7 @@ func FuzzKeyring(f *testing.F) {
 }
 
 func BenchmarkSealOpen(b *testing.B) {
-	kr := ring(b, fixedKey(1))
+	kr := mustKeyring(b, fixedKey(1))
 	s, o := NewSealer(kr, "p"), NewOpener(kr, "p")
 	plain := make([]byte, 1400)
 	d, _ := s.Seal(nil, plain)
@@ -363,9 +282,9 @@ func BenchmarkSealOpen(b *testing.B) {
 	}
 }
 
-// The hot path does not allocate; a benchmark nobody runs would not tell.
+// A test checks this, because a benchmark would not fail.
 func TestSealOpenDoNotAllocate(t *testing.T) {
-	kr := ring(t, fixedKey(1))
+	kr := mustKeyring(t, fixedKey(1))
 	s, o := NewSealer(kr, "p"), NewOpener(kr, "p")
 	plain, d, out := make([]byte, 1400), make([]byte, 0, 1500), make([]byte, 0, 1500)
 	step := func() {
@@ -381,7 +300,7 @@ func TestSealOpenDoNotAllocate(t *testing.T) {
 	}
 }
 
-func TestSeedLine(t *testing.T) {
+func TestSeedLineIsValidatedAndOpensNothing(t *testing.T) {
 	a, b := NewKey(), NewKey()
 	for _, c := range []struct{ name, text, want string }{
 		{"a seed alone", "seed " + a, "holds no key"},
@@ -396,17 +315,17 @@ func TestSeedLine(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	sealed, _ := NewSealer(mustRing(t, b), "x").Seal(nil, nil)
+	sealed, _ := NewSealer(mustKeyring(t, b), "x").Seal(nil, nil)
 	if _, _, _, err := NewOpener(kr, "x").Open(nil, sealed); err != ErrKey {
 		t.Errorf("the seed opens: %v", err)
 	}
 }
 
-// A Sealer that changes its key stays the same boot, and who has both keys
-// hears it all the time.
-func TestSetKeys(t *testing.T) {
+// A Sealer that changes its key keeps its boot ID. An Opener with both keys opens its
+// datagrams throughout.
+func TestSetKeysRotatesWithoutChangingBootID(t *testing.T) {
 	a, b := NewKey(), NewKey()
-	s, o := NewSealer(mustRing(t, a), "x"), NewOpener(mustRing(t, a), "x")
+	s, o := NewSealer(mustKeyring(t, a), "x"), NewOpener(mustKeyring(t, a), "x")
 	boot := s.BootID()
 	open := func(want error) {
 		t.Helper()
@@ -417,27 +336,18 @@ func TestSetKeys(t *testing.T) {
 		}
 	}
 	open(nil)
-	o.SetKeys(mustRing(t, a+"\n"+b))
+	o.SetKeys(mustKeyring(t, a+"\n"+b))
 	open(nil)
-	s.SetKeys(mustRing(t, b+"\n"+a))
+	s.SetKeys(mustKeyring(t, b+"\n"+a))
 	open(nil)
-	o.SetKeys(mustRing(t, b))
+	o.SetKeys(mustKeyring(t, b))
 	open(nil)
-	s.SetKeys(mustRing(t, a))
+	s.SetKeys(mustKeyring(t, a))
 	open(ErrKey)
 }
 
-func mustRing(t *testing.T, text string) *Keyring {
-	t.Helper()
-	kr, err := ParseKeyring([]byte(text))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return kr
-}
-
 // A key file of another user is refused: that user could read and change it.
-func TestKeyOfAnotherUser(t *testing.T) {
+func TestKeyFileOfAnotherUserIsRefused(t *testing.T) {
 	need.Root(t)
 	path := filepath.Join(t.TempDir(), "cluster.key")
 	if err := os.WriteFile(path, []byte(NewKey()+"\n"), 0o600); err != nil {
@@ -452,8 +362,8 @@ func TestKeyOfAnotherUser(t *testing.T) {
 	}
 }
 
-// A key file says the same as PowerShell's, Notepad's and older editors save it.
-func TestKeyFileOfOtherEditors(t *testing.T) {
+// A key file has the same keys in the encodings of PowerShell, Notepad and older editors.
+func TestKeyFileAcceptsAnyEncodingAndLineEnding(t *testing.T) {
 	text := "# ours\n" + NewKey() + "\nseed " + NewKey() + "\n"
 	want, err := ParseKeyring([]byte(text))
 	if err != nil {

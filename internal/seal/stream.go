@@ -11,6 +11,8 @@ import (
 // MaxFrame is the largest plaintext of one frame of a Stream, in bytes.
 const MaxFrame = 64 << 10
 
+// helloSize is the size of the client's first message: the version with padding, the key's ID
+// and a salt.
 const helloSize = 4 + 4 + 32
 
 // A Stream is a sealed connection of frames over a byte stream such as TCP.
@@ -19,19 +21,20 @@ const helloSize = 4 + 4 + 32
 // may read while another writes.
 type Stream struct {
 	rw       io.ReadWriter
-	in, out  half
+	in, out  halfConn
 	inBuf    []byte
 	outBuf   []byte
 	plainBuf []byte
 }
 
-type half struct {
+// A halfConn is the cipher state of one direction of a Stream.
+type halfConn struct {
 	aead  cipher.AEAD
 	nonce [nonceSize]byte
 	seq   uint64
 }
 
-func (h *half) next() []byte {
+func (h *halfConn) nextNonce() []byte {
 	h.seq++
 	binary.BigEndian.PutUint64(h.nonce[nonceSize-8:], h.seq)
 	return h.nonce[:]
@@ -72,7 +75,7 @@ func Server(rw io.ReadWriter, kr *Keyring, purpose string) (*Stream, error) {
 	if hello[0] != version {
 		return nil, ErrVersion
 	}
-	k := kr.byID(binary.BigEndian.Uint32(hello[4:]))
+	k := kr.keyByID(binary.BigEndian.Uint32(hello[4:]))
 	if k == nil {
 		return nil, ErrKey
 	}
@@ -88,8 +91,8 @@ func Server(rw io.ReadWriter, kr *Keyring, purpose string) (*Stream, error) {
 
 func newStream(rw io.ReadWriter, k *key, salt []byte, purpose string, client bool) *Stream {
 	s := &Stream{rw: rw}
-	c2s := newAEAD(derive(k, salt, purpose+" client to server", 32))
-	s2c := newAEAD(derive(k, salt, purpose+" server to client", 32))
+	c2s := newAEAD(deriveKey(k, salt, purpose+" client to server", 32))
+	s2c := newAEAD(deriveKey(k, salt, purpose+" server to client", 32))
 	if client {
 		s.out.aead, s.in.aead = c2s, s2c
 	} else {
@@ -105,7 +108,7 @@ func (s *Stream) Write(p []byte) error {
 	}
 	b := append(s.outBuf[:0], 0, 0, 0, 0)
 	binary.BigEndian.PutUint32(b, uint32(len(p)+tagSize))
-	b = s.out.aead.Seal(b, s.out.next(), p, b[:4])
+	b = s.out.aead.Seal(b, s.out.nextNonce(), p, b[:4])
 	s.outBuf = b
 	_, err := s.rw.Write(b)
 	return err
@@ -128,7 +131,7 @@ func (s *Stream) Read() ([]byte, error) {
 	if _, err := io.ReadFull(s.rw, s.inBuf); err != nil {
 		return nil, err
 	}
-	p, err := s.in.aead.Open(s.plainBuf[:0], s.in.next(), s.inBuf, head[:])
+	p, err := s.in.aead.Open(s.plainBuf[:0], s.in.nextNonce(), s.inBuf, head[:])
 	if err != nil {
 		return nil, ErrForged
 	}

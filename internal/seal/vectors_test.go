@@ -19,34 +19,35 @@ func vectorKeys(t *testing.T, v *vectors.Vectors) *Keyring {
 	return kr
 }
 
-func equal(t *testing.T, what string, got, want []byte) {
+func checkVector(t *testing.T, what string, got, want []byte) {
 	t.Helper()
 	if !bytes.Equal(got, want) {
 		t.Errorf("%s is %x, the document says %x", what, got, want)
 	}
 }
 
-// What docs/vectors.md says of keys, of a datagram and of a stream.
-func TestVectors(t *testing.T) {
+// The keys, the datagram and the stream match the examples in docs/vectors.md.
+func TestSealingMatchesDocumentedVectors(t *testing.T) {
 	v := vectors.Load(t, "../../docs/vectors.md", vectors.Sealed)
 	kr := vectorKeys(t, v)
 	k := &kr.keys[0]
-	equal(t, "the key id", binary.BigEndian.AppendUint32(nil, k.id), v.Bytes("key id"))
-	equal(t, "the gossip's key", kr.Derive("gossip", 32)[0], v.Bytes("gossip key"))
-	equal(t, "the hash seed", kr.DeriveSeed("hash seed", 4), v.Bytes("hash seed"))
+	checkVector(t, "the key id", binary.BigEndian.AppendUint32(nil, k.id), v.Bytes("key id"))
+	checkVector(t, "the gossip's key", kr.Derive("gossip", 32)[0], v.Bytes("gossip key"))
+	checkVector(t, "the hash seed", kr.DeriveSeed("hash seed", 4), v.Bytes("hash seed"))
 
 	purpose, boot := v.Text("datagram purpose"), v.Bytes("boot")
-	equal(t, "the datagrams' key", derive(k, boot, purpose, 32), v.Bytes("datagram key"))
+	checkVector(t, "the datagrams' key", deriveKey(k, boot, purpose, 32), v.Bytes("datagram key"))
 	s := NewSealer(kr, purpose)
-	copy(s.head[8:16], boot)
-	s.SetKeys(kr) // of this boot
+	copy(s.header[8:16], boot)
+	// This derives the key for the new boot ID.
+	s.SetKeys(kr)
 	datagram, _ := s.Seal(nil, v.Bytes("records"))
-	equal(t, "the datagram", datagram, v.Bytes("datagram"))
+	checkVector(t, "the datagram", datagram, v.Bytes("datagram"))
 	plain, from, seq, err := NewOpener(kr, purpose).Open(nil, v.Bytes("datagram"))
 	if err != nil || from != BootID(boot) || seq != 1 {
 		t.Errorf("the datagram opens as %d of %x: %v", seq, from, err)
 	}
-	equal(t, "what the datagram says", plain, v.Bytes("records"))
+	checkVector(t, "what the datagram says", plain, v.Bytes("records"))
 
 	testStreamVectors(t, v, kr)
 }
@@ -63,28 +64,28 @@ func testStreamVectors(t *testing.T, v *vectors.Vectors, kr *Keyring) {
 	if err := client.Write(v.Bytes("pull")); err != nil {
 		t.Fatal(err)
 	}
-	equal(t, "the server's frame", s2c.Bytes(), v.Bytes("server's frame"))
-	equal(t, "the client's frame", c2s.Bytes(), v.Bytes("client's frame"))
-	for name, h := range map[string]half{"client's key": client.out, "server's key": server.out} {
+	checkVector(t, "the server's frame", s2c.Bytes(), v.Bytes("server's frame"))
+	checkVector(t, "the client's frame", c2s.Bytes(), v.Bytes("client's frame"))
+	for name, h := range map[string]halfConn{"client's key": client.out, "server's key": server.out} {
 		text := []byte("what both seal")
 		want := newAEAD(v.Bytes(name)).Seal(nil, make([]byte, nonceSize), text, nil)
-		equal(t, "what the "+name+" seals", h.aead.Seal(nil, make([]byte, nonceSize), text, nil), want)
+		checkVector(t, "what the "+name+" seals", h.aead.Seal(nil, make([]byte, nonceSize), text, nil), want)
 	}
 	testHelloVector(t, v, kr)
 }
 
-// The handshake's own random is not ours to choose: the server is asked with the
-// document's hello, and the client's hello has another random.
+// The test cannot choose the handshake's random bytes. So it sends the document's hello to the
+// server, and compares the client's hello without its random bytes.
 func testHelloVector(t *testing.T, v *vectors.Vectors, kr *Keyring) {
 	hello, random, purpose := v.Bytes("hello"), v.Bytes("client's random"), v.Text("stream purpose")
-	equal(t, "the hello's random", hello[len(hello)-len(random):], random)
-	var told bytes.Buffer
-	if _, err := Client(duplex{&bytes.Buffer{}, &told}, kr, purpose); err == nil {
+	checkVector(t, "the hello's random", hello[len(hello)-len(random):], random)
+	var sent bytes.Buffer
+	if _, err := Client(duplex{&bytes.Buffer{}, &sent}, kr, purpose); err == nil {
 		t.Error("a client that was not answered has a stream")
 	}
-	equal(t, "the hello's head", told.Bytes()[:8], hello[:8])
-	if told.Len() != len(hello) {
-		t.Errorf("a hello has %d bytes, the document's %d", told.Len(), len(hello))
+	checkVector(t, "the hello's head", sent.Bytes()[:8], hello[:8])
+	if sent.Len() != len(hello) {
+		t.Errorf("a hello has %d bytes, the document's %d", sent.Len(), len(hello))
 	}
 
 	var answer bytes.Buffer

@@ -1,8 +1,8 @@
-// Package task runs a daemon's parts: each is a task, all live under one
-// errgroup, and the daemon is ready when every one of them is.
+// Package task runs a daemon's parts. Each part is a task, all tasks run in one errgroup,
+// and the daemon is ready when every task is. The package also has the helpers with which
+// tasks wait, and systemd's watchdog.
 //
-// What must hold: when Run returns, every task has returned; the first error
-// ends them all.
+// What must hold: when Run returns, every task has returned. The first error ends them all.
 package task
 
 import (
@@ -14,10 +14,9 @@ import (
 
 // A Task is one goroutine's work.
 type Task interface {
-	// Run works until ctx ends, then returns nil; any other return ends the
-	// daemon.
+	// Run works until ctx ends, then returns nil. An error ends the daemon.
 	Run(ctx context.Context) error
-	// Ready is closed once the task does its work.
+	// Ready is closed once the task has started to do its work.
 	Ready() <-chan struct{}
 	// String names the task in errors.
 	String() string
@@ -57,12 +56,12 @@ type Func struct {
 	Do   func(ctx context.Context) error
 }
 
-var always = func() chan struct{} { c := make(chan struct{}); close(c); return c }()
+var alwaysReady = func() chan struct{} { c := make(chan struct{}); close(c); return c }()
 
 // Run calls f.Do.
 func (f Func) Run(ctx context.Context) error { return f.Do(ctx) }
 
 // Ready is always closed.
-func (f Func) Ready() <-chan struct{} { return always }
+func (f Func) Ready() <-chan struct{} { return alwaysReady }
 
 func (f Func) String() string { return f.Name }

@@ -25,16 +25,16 @@ func TestFirstErrorEndsAllAndNamesTheTask(t *testing.T) {
 	}
 }
 
-type gated struct {
+type gatedTask struct {
 	Func
 	up chan struct{}
 }
 
-func (g gated) Ready() <-chan struct{} { return g.up }
+func (g gatedTask) Ready() <-chan struct{} { return g.up }
 
 func TestReadyWaitsForEveryTask(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
-	g := gated{Func{"gated", func(ctx context.Context) error { <-ctx.Done(); return nil }}, make(chan struct{})}
+	g := gatedTask{Func{"gated", func(ctx context.Context) error { <-ctx.Done(); return nil }}, make(chan struct{})}
 	opened, called := false, make(chan bool, 1)
 	opener := Func{"opener", func(context.Context) error { opened = true; close(g.up); return nil }}
 	done := make(chan error, 1)

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestRoundsAreShared(t *testing.T) {
+func TestRoundsStayAlignedAfterWork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		NextRound(t.Context(), time.Second)
 		for _, work := range []time.Duration{0, 1, 300 * time.Millisecond, 2500 * time.Millisecond} {

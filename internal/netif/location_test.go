@@ -12,7 +12,7 @@ import (
 	"saru/test/testnet"
 )
 
-func TestChoose(t *testing.T) {
+func TestBestUsableSourceAddressIsChosen(t *testing.T) {
 	addr := func(s string, flags uint8) nl.Addr {
 		return nl.Addr{Prefix: netip.MustParsePrefix(s + "/64"), Flags: flags}
 	}
@@ -33,14 +33,14 @@ func TestChoose(t *testing.T) {
 		{[]nl.Addr{tentative, local}, local, local},
 		{[]nl.Addr{duplicate, local}, none, local},
 	} {
-		if got := choose(c.all, c.inUse.Addr()); got != c.want.Addr() {
+		if got := chooseSourceAddr(c.all, c.inUse.Addr()); got != c.want.Addr() {
 			t.Errorf("%v with %v in use: %v, want %v", c.all, c.inUse, got, c.want)
 		}
 	}
 }
 
-// Each message from the kernel is allocated, so allocations show how much a look reads.
-func TestLookDoesNotGrowWithOtherInterfaces(t *testing.T) {
+// Each message from the kernel is allocated, so allocations show how much locate reads.
+func TestLocateCostDoesNotGrowWithOtherInterfaces(t *testing.T) {
 	need.Kernel(t, need.Plain)
 	ns := testnet.NewLAN(t, 1).Nodes[0]
 	var k *nl.Conn
@@ -63,6 +63,6 @@ func TestLookDoesNotGrowWithOtherInterfaces(t *testing.T) {
 	crowded := testing.AllocsPerRun(20, look)
 	t.Logf("%v allocations alone, %v beside 200 interfaces", alone, crowded)
 	if crowded > alone+10 {
-		t.Error("a look reads other interfaces")
+		t.Error("locate reads other interfaces")
 	}
 }

@@ -2,14 +2,17 @@ package program
 
 import (
 	"bytes"
+	"fmt"
 	"os"
 	"strconv"
+	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
 
-// maxSearches bounds the search for processes that multiply and cannot be stopped.
-const maxSearches = 20
+// maxScans bounds the scans of /proc, in case processes keep forking and cannot be stopped.
+const maxScans = 20
 
 // killSession kills the processes in the session of a program that has not been reaped. The
 // program's process group is not enough: timeout(1), for one, makes a group of its own.
@@ -19,8 +22,9 @@ const maxSearches = 20
 func killSession(leader int, descendants bool) {
 	sessions, stopped := map[int]bool{leader: true}, map[int]bool{leader: true}
 	// All are stopped before any is killed, so that none forks or loses its parent unseen.
-	_ = unix.Kill(-leader, unix.SIGSTOP) // signals fail only for processes that are gone or out of reach
-	for range maxSearches {
+	// Signals fail only for processes that are gone or that we may not signal.
+	_ = unix.Kill(-leader, unix.SIGSTOP)
+	for range maxScans {
 		known := len(stopped)
 		for _, pid := range listProcesses() {
 			session, err := unix.Getsid(pid)
@@ -53,7 +57,8 @@ func listProcesses() (pids []int) {
 		return nil
 	}
 	defer proc.Close()
-	names, _ := proc.Readdirnames(-1) // a part is better than none
+	// After an error, a partial list is better than none.
+	names, _ := proc.Readdirnames(-1)
 	for _, name := range names {
 		if pid, err := strconv.Atoi(name); err == nil {
 			pids = append(pids, pid)
@@ -72,4 +77,27 @@ func parentOf(pid int) int {
 	}
 	parent, _ := strconv.Atoi(string(fields[1]))
 	return parent
+}
+
+// timeInRunQueue returns how long a process and its descendants have waited for a processor
+// (Documentation/scheduler/sched-stats.rst). Children may run side by side, so only the one
+// that waited longest counts. Those that have ended are not known any more.
+func timeInRunQueue(pid int) time.Duration {
+	// The budget bounds the visited processes, in case the program forks without end.
+	budget := 256
+	var visit func(pid string) time.Duration
+	visit = func(pid string) time.Duration {
+		var running, waiting, children time.Duration
+		text, _ := os.ReadFile("/proc/" + pid + "/schedstat")
+		// A process that is gone counts as 0.
+		_, _ = fmt.Sscan(string(text), &running, &waiting)
+		text, _ = os.ReadFile("/proc/" + pid + "/task/" + pid + "/children")
+		for child := range strings.FieldsSeq(string(text)) {
+			if budget--; budget > 0 {
+				children = max(children, visit(child))
+			}
+		}
+		return waiting + children
+	}
+	return visit(fmt.Sprint(pid))
 }

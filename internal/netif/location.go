@@ -1,0 +1,163 @@
+package netif
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"saru/internal/config"
+	"saru/internal/limit"
+	"saru/internal/nl"
+)
+
+// A Spec says where sockets belong.
+type Spec struct {
+	// Key is the configuration key that messages name.
+	Key string
+	// Name is the interface's name. If it is empty, the route to Peer decides.
+	Name string
+	// Peer is a destination. If it is set, the sockets need a source address of its family.
+	Peer netip.Addr
+	// OtherPeers are further destinations. Their routes count if the route to Peer is
+	// withdrawn.
+	OtherPeers []netip.Addr
+	// Group is the multicast group that the sockets join, if any.
+	Group netip.Addr
+	// Optional lets Bind succeed while the interface is down. Run opens the sockets later.
+	Optional bool
+}
+
+// A Location is the interface and address where the sockets of a Spec belong at present. An
+// exported package returns it, so the names of its fields and methods must not change.
+type Location struct {
+	// Name is empty if the Spec names no interface.
+	Name       string
+	Index, MTU int
+	// Addr is the source address, without a zone.
+	Addr netip.Addr
+}
+
+// Interface returns the interface in the form that socket options take.
+func (p Location) Interface() *net.Interface {
+	return &net.Interface{Index: p.Index, MTU: p.MTU, Name: p.Name}
+}
+
+// ErrNoInterface says that no interface has the wanted name.
+var ErrNoInterface = errors.New("does not exist; 'ip link' lists the interfaces")
+
+// errNoCarrier is returned together with a valid Location, because sockets can be opened
+// without a carrier.
+var errNoCarrier = errors.New("has no carrier; check the cable and the switch")
+
+// Locate returns the Location that spec asks for. If something is missing, the error is one of
+// config.NotReadyf and names it.
+func Locate(spec Spec) (Location, error) {
+	k, err := nl.Dial()
+	if err != nil {
+		return Location{}, err
+	}
+	defer k.Close()
+	return locate(k, spec, netip.Addr{})
+}
+
+// locate keeps the source address inUse unless there is a better one.
+func locate(k *nl.Conn, spec Spec, inUse netip.Addr) (Location, error) {
+	if spec.Name == "" {
+		return locateByRoute(k, spec, inUse)
+	}
+	p, err := locateOnInterface(k, spec, inUse)
+	if errors.Is(err, unix.ENODEV) {
+		err = config.NotReadyf("%w", ErrNoInterface)
+	}
+	if err != nil {
+		return p, fmt.Errorf("%s %q %w", spec.Key, spec.Name, err)
+	}
+	return p, nil
+}
+
+// locateByRoute keeps the source address inUse while the route to any destination has that
+// source. Otherwise it takes the source of the first route.
+func locateByRoute(k *nl.Conn, spec Spec, inUse netip.Addr) (p Location, err error) {
+	for i, to := range append([]netip.Addr{spec.Peer}, spec.OtherPeers...) {
+		switch from, err := k.Source(to); {
+		case limit.IsExhausted(err):
+			return Location{}, err
+		// OtherPeers may include this machine.
+		case !from.IsValid(), i > 0 && from == to:
+		case from == inUse:
+			return Location{Addr: from}, nil
+		case !p.Addr.IsValid():
+			p.Addr = from
+		}
+	}
+	if !p.Addr.IsValid() {
+		err = config.NotReadyf("%s: no route to %v; check the addresses and routes of this machine", spec.Key, spec.Peer)
+	}
+	return p, err
+}
+
+func locateOnInterface(k *nl.Conn, spec Spec, inUse netip.Addr) (Location, error) {
+	link, err := k.Link(spec.Name)
+	var addrs []nl.Addr
+	if err == nil && spec.Peer.IsValid() {
+		addrs, err = k.Addrs(link.Index)
+		addrs = slices.DeleteFunc(addrs, func(a nl.Addr) bool { return a.Addr().Is4() != spec.Peer.Is4() })
+	}
+	p := Location{spec.Name, link.Index, link.MTU, chooseSourceAddr(addrs, inUse)}
+	switch lacksAddress := spec.Peer.IsValid() && !p.Addr.IsValid(); {
+	case err != nil:
+		return Location{}, fmt.Errorf("cannot be read: %w", err)
+	case !link.Up:
+		return Location{}, config.NotReadyf("is down; bring it up ('ip link set %s up')", spec.Name)
+	// Network managers add the address only when there is a carrier.
+	case !link.Carrier && lacksAddress:
+		return Location{}, config.NotReadyf("has no carrier and no address; check the cable and the switch")
+	case !link.Carrier:
+		return p, config.NotReadyf("%w", errNoCarrier)
+	case lacksAddress && spec.Peer.Is4():
+		return Location{}, config.NotReadyf("has no IPv4 address; give it one")
+	case lacksAddress:
+		return Location{}, config.NotReadyf("has no IPv6 address, or only a tentative one; give it one")
+	}
+	return p, nil
+}
+
+// chooseSourceAddr returns the best source address. Among equally good ones it prefers inUse,
+// and then the first. A tentative address cannot be bound yet; while the best one is
+// tentative, the result is inUse if that is still usable, and otherwise the zero address.
+func chooseSourceAddr(addrs []nl.Addr, inUse netip.Addr) netip.Addr {
+	var best, current nl.Addr
+	for _, a := range addrs {
+		if a.Addr() == inUse && !isTentative(a) {
+			current = a
+		}
+		if rankAddr(a) > rankAddr(best) {
+			best = a
+		}
+	}
+	if isTentative(best) || rankAddr(current) == rankAddr(best) {
+		return current.Addr()
+	}
+	return best.Addr()
+}
+
+func isTentative(a nl.Addr) bool { return a.Flags&unix.IFA_F_TENTATIVE != 0 }
+
+// rankAddr is higher for an address that reaches further or stays longer, and 0 for an
+// unusable one.
+func rankAddr(a nl.Addr) int {
+	switch {
+	case !a.IsValid() || a.Flags&unix.IFA_F_DADFAILED != 0:
+		return 0
+	case a.Addr().Is6() && a.Addr().IsLinkLocalUnicast():
+		return 1
+	// For IPv4, IFA_F_TEMPORARY marks a secondary address.
+	case a.Flags&(unix.IFA_F_TEMPORARY|unix.IFA_F_DEPRECATED) != 0:
+		return 2
+	}
+	return 3
+}
