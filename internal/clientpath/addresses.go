@@ -11,24 +11,24 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// An address is one of this director's, with the network that it belongs to.
-type address struct {
+// A localAddr is an address of this director, with its network and the index of its interface.
+type localAddr struct {
 	netip.Prefix
-	link int
+	linkIndex int
 }
 
-// addresses are those from which this director may send.
-type addresses []address
+// localAddrs are the addresses from which this director may send.
+type localAddrs []localAddr
 
 // An addressCache keeps the kernel's list for a second, because a director may have thousands
 // of addresses and of failing servers. The zero value is ready.
 type addressCache struct {
 	mu     sync.Mutex
-	list   addresses
+	list   localAddrs
 	readAt time.Time
 }
 
-func (c *addressCache) get() (addresses, error) {
+func (c *addressCache) get() (localAddrs, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if time.Since(c.readAt) < time.Second {
@@ -41,10 +41,12 @@ func (c *addressCache) get() (addresses, error) {
 	c.list, c.readAt = nil, time.Now()
 	for _, a := range all {
 		const unusable = unix.IFA_F_TENTATIVE | unix.IFA_F_DEPRECATED
-		const loopback = 1 // This is LOOPBACK_IFINDEX. Its addresses are virtual, and have no LAN.
+		// loopback is LOOPBACK_IFINDEX. The addresses of that interface are virtual, and have
+		// no LAN.
+		const loopback = 1
 		if addr := addrOf(a.IP); addr.IsGlobalUnicast() && a.Flags&unusable == 0 && a.LinkIndex != loopback {
 			bits, _ := a.Mask.Size()
-			c.list = append(c.list, address{netip.PrefixFrom(addr, bits), a.LinkIndex})
+			c.list = append(c.list, localAddr{netip.PrefixFrom(addr, bits), a.LinkIndex})
 		}
 	}
 	return c.list, nil
@@ -52,17 +54,18 @@ func (c *addressCache) get() (addresses, error) {
 
 // sourceFor returns the address that a server behind a link can best answer from the virtual
 // address. It returns the zero address if there is none of that family.
-func (all addresses) sourceFor(virtual netip.Addr, link int) (best netip.Addr) {
+func (all localAddrs) sourceFor(virtual netip.Addr, link int) (best netip.Addr) {
 	bestRank := 0
 	for _, a := range all {
 		rank := 0
 		switch {
 		case a.Addr().Is4() != virtual.Is4() || a.Addr() == virtual:
-		case a.IsSingleIP(): // It may be another virtual address, which the server has too.
-			if a.link == link {
+		// Such an address may be another virtual address, which the server has too.
+		case a.IsSingleIP():
+			if a.linkIndex == link {
 				rank = 1
 			}
-		case a.link == link:
+		case a.linkIndex == link:
 			rank = 3
 		case a.Contains(virtual): // Other networks, such as those of containers, may be unknown to the server.
 			rank = 2
@@ -74,13 +77,13 @@ func (all addresses) sourceFor(virtual netip.Addr, link int) (best netip.Addr) {
 	return best
 }
 
-// onOtherLAN returns this director's address in the network of the virtual address, if that
+// addrOnOtherLAN returns this director's address in the network of the virtual address, if that
 // network is not on the given link. Otherwise it returns the zero address.
-func (all addresses) onOtherLAN(virtual netip.Addr, link int) (found netip.Addr) {
+func (all localAddrs) addrOnOtherLAN(virtual netip.Addr, link int) (found netip.Addr) {
 	for _, a := range all {
 		switch {
 		case !a.Contains(virtual):
-		case a.link == link:
+		case a.linkIndex == link:
 			return netip.Addr{}
 		case a.Addr() != virtual && !found.IsValid():
 			found = a.Addr()

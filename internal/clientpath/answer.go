@@ -6,46 +6,59 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A kind is the meaning of a received packet.
-type kind uint8
+// An answerKind is the meaning of a received packet.
+type answerKind uint8
 
 const (
-	accepted       kind = iota + 1 // It is a SYN-ACK.
-	reset                          // It is a reset in answer to a SYN.
-	echoed                         // It is an echo reply.
-	udpRejected                    // It is an ICMP error about an empty datagram.
-	tunnelRejected                 // It is a server's ICMP error about a packet in a tunnel.
-	claimed                        // It is an ARP reply or a neighbour advertisement.
-	defended                       // It is an ARP reply to a probe of RFC 5227.
-	announced                      // It is an ARP request.
+	// kindSYNACK is a SYN-ACK.
+	kindSYNACK answerKind = iota + 1
+	// kindReset is a reset in answer to a SYN.
+	kindReset
+	// kindEchoReply is an ICMP echo reply.
+	kindEchoReply
+	// kindUDPError is an ICMP error about an empty datagram.
+	kindUDPError
+	// kindTunnelError is a server's ICMP error about a packet in a tunnel.
+	kindTunnelError
+	// kindNeighbourReply is an ARP reply or a neighbour advertisement.
+	kindNeighbourReply
+	// kindARPProbeReply is an ARP reply to a probe of RFC 5227.
+	kindARPProbeReply
+	// kindARPRequest is an ARP request.
+	kindARPRequest
 )
 
-// A topic selects the answers that a subscriber gets. Unused fields are zero.
-type topic struct {
-	port uint16     // This is the director's port, or the identifier of an echo request.
-	addr netip.Addr // This is the server that rejects a tunnel, or the address that mac claims.
+// An answerKey selects the answers that a subscriber gets. Unused fields are zero.
+type answerKey struct {
+	// port is the director's port, or the identifier of an echo request.
+	port uint16
+	// addr is the server that rejects a tunnel, or the address that the host with mac claims.
+	addr netip.Addr
 	mac  mac
 }
 
-// An answer is a received packet that may concern a run.
+// An answer is a received packet that may concern a running check.
 type answer struct {
-	topic
-	kind  kind
-	about netip.Addr // This is the address that the question went to.
-	token uint32     // This is the sequence number of the SYN, or the data of the echo request.
+	answerKey
+	kind answerKind
+	// target is the address that the check's packet went to.
+	target netip.Addr
+	// token is the sequence number of the SYN, or the data of the echo request.
+	token uint32
 }
 
-// parseAnswer reads a packet that came from a MAC. It reports false for all other packets.
+// parseAnswer parses a packet from the MAC address sender. It returns false if the packet
+// cannot be an answer to a check.
 func parseAnswer(etherType uint16, sender mac, b []byte) (answer, bool) {
 	if etherType == unix.ETH_P_ARP {
 		if len(b) < arpSize || be.Uint16(b[2:]) != unix.ETH_P_IP || b[4] != 6 || b[5] != 4 {
 			return answer{}, false
 		}
-		a := answer{topic: topic{addr: netip.AddrFrom4([4]byte(b[14:])), mac: sender}, kind: claimed}
+		a := answer{answerKey: answerKey{addr: netip.AddrFrom4([4]byte(b[14:])), mac: sender}, kind: kindNeighbourReply}
 		if be.Uint16(b[6:]) == arpRequest {
-			a.kind = announced
+			a.kind = kindARPRequest
 		} else if be.Uint32(b[24:]) == 0 {
-			a.kind = defended
+			a.kind = kindARPProbeReply
 		}
 		return a, true
 	}
@@ -53,9 +66,9 @@ func parseAnswer(etherType uint16, sender mac, b []byte) (answer, bool) {
 	switch b = p.payload; {
 	case !ok:
 	case p.protocol == unix.IPPROTO_TCP && len(b) >= tcpSize:
-		a := answer{topic: topic{port: be.Uint16(b[2:])}, kind: accepted, about: p.from, token: be.Uint32(b[8:]) - 1}
+		a := answer{answerKey: answerKey{port: be.Uint16(b[2:])}, kind: kindSYNACK, target: p.from, token: be.Uint32(b[8:]) - 1}
 		if b[13]&flagRST != 0 {
-			a.kind = reset
+			a.kind = kindReset
 		}
 		return a, b[13]&flagACK != 0 && b[13]&(flagSYN|flagRST) != 0
 	case p.protocol == unix.IPPROTO_ICMP && len(b) >= icmpSize:
@@ -63,17 +76,17 @@ func parseAnswer(etherType uint16, sender mac, b []byte) (answer, bool) {
 		case icmp4EchoReply:
 			return parseEchoReply(p)
 		case icmp4Unreachable:
-			return parseError(p)
+			return parseICMPError(p)
 		}
 	case p.protocol == unix.IPPROTO_ICMPV6 && len(b) >= icmpSize:
 		switch b[0] {
 		case icmp6EchoReply:
 			return parseEchoReply(p)
 		case icmp6Unreachable, icmp6BadParameter:
-			return parseError(p)
+			return parseICMPError(p)
 		case icmp6Advertisement:
 			if len(b) >= icmpSize+16 {
-				return answer{topic: topic{addr: netip.AddrFrom16([16]byte(b[icmpSize:])), mac: sender}, kind: claimed}, true
+				return answer{answerKey: answerKey{addr: netip.AddrFrom16([16]byte(b[icmpSize:])), mac: sender}, kind: kindNeighbourReply}, true
 			}
 		}
 	}
@@ -84,10 +97,10 @@ func parseEchoReply(p ipPacket) (answer, bool) {
 	if len(p.payload) < icmpSize+4 {
 		return answer{}, false
 	}
-	return answer{topic: topic{port: be.Uint16(p.payload[4:])}, kind: echoed, about: p.from, token: be.Uint32(p.payload[icmpSize:])}, true
+	return answer{answerKey: answerKey{port: be.Uint16(p.payload[4:])}, kind: kindEchoReply, target: p.from, token: be.Uint32(p.payload[icmpSize:])}, true
 }
 
-func parseError(p ipPacket) (answer, bool) {
+func parseICMPError(p ipPacket) (answer, bool) {
 	quoted, ok := parseIP(p.payload[icmpSize:])
 	if !ok || len(quoted.payload) < udpSize {
 		return answer{}, false
@@ -96,11 +109,11 @@ func parseError(p ipPacket) (answer, bool) {
 	case unix.IPPROTO_UDP:
 		port := be.Uint16(quoted.payload)
 		if be.Uint16(quoted.payload[4:]) == udpSize {
-			return answer{topic: topic{port: port}, kind: udpRejected, about: quoted.to}, true
+			return answer{answerKey: answerKey{port: port}, kind: kindUDPError, target: quoted.to}, true
 		}
-		return answer{topic: topic{port: port}, kind: tunnelRejected, about: quoted.to}, quoted.to == p.from
+		return answer{answerKey: answerKey{port: port}, kind: kindTunnelError, target: quoted.to}, quoted.to == p.from
 	case unix.IPPROTO_IPIP, unix.IPPROTO_IPV6, unix.IPPROTO_GRE:
-		return answer{topic: topic{addr: quoted.to}, kind: tunnelRejected, about: quoted.to}, quoted.to == p.from
+		return answer{answerKey: answerKey{addr: quoted.to}, kind: kindTunnelError, target: quoted.to}, quoted.to == p.from
 	}
 	return answer{}, false
 }

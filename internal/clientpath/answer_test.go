@@ -11,23 +11,23 @@ import (
 
 func FuzzParseAnswer(f *testing.F) {
 	for _, family := range families {
-		out := flow{netip.AddrPortFrom(family.director, firstPort), netip.AddrPortFrom(family.virtual, 80), usualHops}
+		out := flow{netip.AddrPortFrom(family.director, firstPort), netip.AddrPortFrom(family.virtual, 80), defaultHopLimit}
 		icmp, unreachable := uint8(unix.IPPROTO_ICMP), byte(icmp4Unreachable)
 		if family == ip6 {
 			icmp, unreachable = unix.IPPROTO_ICMPV6, icmp6Unreachable
 		}
-		for _, packet := range [][]byte{out.tcp(flagSYN|flagACK, 1), out.echo(1), out.udp(nil, true), out.encapsulate(new(health.Tunnel), out.echo(1))} {
+		for _, packet := range [][]byte{out.tcpPacket(flagSYN|flagACK, 1), out.echoRequest(1), out.udpPacket(nil, true), out.encapsulate(new(health.Tunnel), out.echoRequest(1))} {
 			f.Add(false, packet)
-			f.Add(false, out.ip(icmp, append([]byte{unreachable, 0, 0, 0, 0, 0, 0, 0}, packet...)))
+			f.Add(false, out.ipPacket(icmp, append([]byte{unreachable, 0, 0, 0, 0, 0, 0, 0}, packet...)))
 		}
 	}
-	f.Add(true, arpQuestion(mac{2}, ip4.virtual, ip4.director))
+	f.Add(true, arpRequestPacket(mac{2}, ip4.virtual, ip4.director))
 	f.Fuzz(func(t *testing.T, isARP bool, packet []byte) {
 		etherType := uint16(unix.ETH_P_IP)
 		if isARP {
 			etherType = unix.ETH_P_ARP
 		}
-		if a, ok := parseAnswer(etherType, mac{2}, packet); ok && (a.kind == 0 || !a.about.IsValid() && !a.addr.IsValid()) {
+		if a, ok := parseAnswer(etherType, mac{2}, packet); ok && (a.kind == 0 || !a.target.IsValid() && !a.addr.IsValid()) {
 			t.Errorf("the answer %+v is about nothing", a)
 		}
 	})

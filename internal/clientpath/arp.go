@@ -6,97 +6,109 @@ import (
 	"time"
 )
 
-// A switch with ARP inspection shuts a port that sends more than 15 ARP frames in a second. A
-// question takes two frames, and a third one if it is answered. These limits leave room for
+// A switch with ARP inspection shuts a port that sends more than 15 ARP frames in a second. An
+// ARP query takes two frames, and a third one if it is answered. These limits leave room for
 // the kernel's own frames.
 const (
-	questionGap = 400 * time.Millisecond
+	// minQueryGap is the least time between two regular queries.
+	minQueryGap = 400 * time.Millisecond
 
-	// Servers that have lately answered share one more question in each recheckGap, so that a
-	// repair shows soon. Each of them gets several, since a frame may be lost.
-	recheckGap = 2 * time.Second
-	rechecks   = 3
+	// Servers that have recently answered for a virtual address share one more query in each
+	// recheckGap, so that a fix shows soon. Each of them gets maxRechecks such queries, since
+	// a frame may be lost.
+	recheckGap  = 2 * time.Second
+	maxRechecks = 3
 
-	restIntervals = 5 // A server is not asked again for this many intervals of its check.
+	// cooldownIntervals is for how many intervals of its check a server is not queried again.
+	cooldownIntervals = 5
 )
 
-// An arpSchedule decides which runs may ask by ARP, and keeps the answers for the other runs.
-// Each pair of a server and a virtual address gets one question in a cycle. The zero value is ready.
+// An arpSchedule decides which checks may send an ARP query, and keeps the answers for the
+// other checks. Each pair of a server and a virtual address gets one query in a cycle. The
+// zero value is ready.
 type arpSchedule struct {
-	mu                         sync.Mutex
-	pairs                      map[topic]*arpPair
-	asked, rechecked, reviewed time.Time
+	mu    sync.Mutex
+	pairs map[answerKey]*arpPair
+	// These are the times of the last regular query, the last recheck and the last
+	// reviewCycle.
+	lastQueryAt, lastRecheckAt, lastReviewAt time.Time
 }
 
+// An arpPair is the state of the queries to one server about one virtual address.
 type arpPair struct {
-	answered, expires time.Time
-	interval          time.Duration // It is that of the latest run.
-	asking            bool          // A run has the turn.
-	done              bool          // It has had its question in this cycle.
-	claims            bool
-	rechecks          int
+	answeredAt, expiresAt time.Time
+	// interval is that of the check that ran last.
+	interval time.Duration
+	// querying is true while a check has the turn.
+	querying bool
+	// doneInCycle is true if the pair has had its query in this cycle.
+	doneInCycle bool
+	// claimed is true if the server answered the last query for the virtual address.
+	claimed      bool
+	rechecksLeft int
 }
 
-func (p *arpPair) rests(now time.Time) bool {
-	return now.Sub(p.answered) < restIntervals*p.interval
+func (p *arpPair) isCoolingDown(now time.Time) bool {
+	return now.Sub(p.answeredAt) < cooldownIntervals*p.interval
 }
 
-// tryTurn reports whether a run may ask now. Such a run must call finish. If it may not, known
-// reports whether there is a recent answer.
-func (s *arpSchedule) tryTurn(claim topic, interval time.Duration, now time.Time) (granted, known bool) {
+// tryTurn reports whether a check may send a query now. Such a check must call finishTurn. If
+// it may not, known reports whether there is a recent answer.
+func (s *arpSchedule) tryTurn(claim answerKey, interval time.Duration, now time.Time) (granted, known bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p := s.pairs[claim]
 	if p == nil {
 		if p = new(arpPair); s.pairs == nil {
-			s.pairs = map[topic]*arpPair{}
+			s.pairs = map[answerKey]*arpPair{}
 		}
 		s.pairs[claim] = p
 	}
-	if expires := now.Add(watchIntervals*interval + recheckGap); expires.After(p.expires) {
-		p.expires = expires
+	if expires := now.Add(watchIntervals*interval + recheckGap); expires.After(p.expiresAt) {
+		p.expiresAt = expires
 	}
 	p.interval = interval
 	s.reviewCycle(now)
 	switch {
-	case p.asking:
+	case p.querying:
 		return false, false
-	case !p.done && !p.rests(now) && now.Sub(s.asked) >= questionGap:
-		s.asked, p.done = now, true
-	case p.rechecks > 0 && now.Sub(s.rechecked) >= recheckGap:
-		s.rechecked = now
+	case !p.doneInCycle && !p.isCoolingDown(now) && now.Sub(s.lastQueryAt) >= minQueryGap:
+		s.lastQueryAt, p.doneInCycle = now, true
+	case p.rechecksLeft > 0 && now.Sub(s.lastRecheckAt) >= recheckGap:
+		s.lastRecheckAt = now
 	default:
-		return false, p.rests(now)
+		return false, p.isCoolingDown(now)
 	}
-	p.asking, p.rechecks = true, max(p.rechecks-1, 0)
+	p.querying, p.rechecksLeft = true, max(p.rechecksLeft-1, 0)
 	return true, false
 }
 
-// reviewCycle forgets the pairs that no run asks for any more, and begins the next cycle when
-// all others have had their question. A claim is kept for longer, since slow runs must not end it.
+// reviewCycle forgets the pairs that no check asks for any more, and begins the next cycle
+// when all other pairs have had their query. A pair whose server claims the address is kept
+// for longer, so that slow checks do not clear the fault.
 func (s *arpSchedule) reviewCycle(now time.Time) {
-	if now.Sub(s.reviewed) < questionGap {
+	if now.Sub(s.lastReviewAt) < minQueryGap {
 		return
 	}
-	s.reviewed = now
+	s.lastReviewAt = now
 	complete := true
 	for claim, p := range s.pairs {
-		if overdue := now.Sub(p.expires); overdue <= 0 {
-			complete = complete && (p.done || p.rests(now))
-		} else if !p.asking && (!p.claims || overdue > time.Hour) {
+		if overdue := now.Sub(p.expiresAt); overdue <= 0 {
+			complete = complete && (p.doneInCycle || p.isCoolingDown(now))
+		} else if !p.querying && (!p.claimed || overdue > time.Hour) {
 			delete(s.pairs, claim)
 		}
 	}
 	if complete {
 		for _, p := range s.pairs {
-			p.done = false
+			p.doneInCycle = false
 		}
 	}
 }
 
-// awaitTurn is for a run that will not be repeated. It waits until the run may ask, or until
-// another run has the answer.
-func (s *arpSchedule) awaitTurn(ctx context.Context, claim topic, interval time.Duration) (granted bool) {
+// awaitTurn is for a check that will not be repeated. It waits until the check may send its
+// query, or until another check has the answer.
+func (s *arpSchedule) awaitTurn(ctx context.Context, claim answerKey, interval time.Duration) (granted bool) {
 	for {
 		if granted, known := s.tryTurn(claim, interval, time.Now()); granted || known {
 			return granted
@@ -104,34 +116,35 @@ func (s *arpSchedule) awaitTurn(ctx context.Context, claim topic, interval time.
 		select {
 		case <-ctx.Done():
 			return false
-		case <-time.After(questionGap / 4):
+		case <-time.After(minQueryGap / 4):
 		}
 	}
 }
 
-// finish ends a turn. A run that could not complete its question leaves the last answer.
-func (s *arpSchedule) finish(claim topic, completed, claims bool, now time.Time) {
+// finishTurn ends a turn. If the query was not completed, the last answer stays in force.
+func (s *arpSchedule) finishTurn(claim answerKey, completed, claims bool, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p := s.pairs[claim]
-	if p.asking = false; completed {
-		p.answered, p.claims = now, claims
+	if p.querying = false; completed {
+		p.answeredAt, p.claimed = now, claims
 	}
 }
 
-// suspect notes an answer for the virtual address, even one that came too late for its run.
-func (s *arpSchedule) suspect(claim topic) {
+// scheduleRechecks is called when a server answers for the virtual address, even if the answer
+// came too late for its check.
+func (s *arpSchedule) scheduleRechecks(claim answerKey) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if p := s.pairs[claim]; p != nil {
-		p.rechecks = rechecks
+		p.rechecksLeft = maxRechecks
 	}
 }
 
-// claims reports whether the server claimed the address at its last question.
-func (s *arpSchedule) claims(claim topic) bool {
+// isClaimed reports whether the server claimed the address at its last query.
+func (s *arpSchedule) isClaimed(claim answerKey) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p := s.pairs[claim]
-	return p != nil && p.claims
+	return p != nil && p.claimed
 }

@@ -11,7 +11,8 @@ import (
 	"saru/test/testnet"
 )
 
-// The runs come in a fixed order and partly at the same moment, which must leave nobody out.
+// The checks come in a fixed order and partly at the same moment. Every pair must still get
+// its turns.
 func TestARPTurnsAreRareAndReachEveryPair(t *testing.T) {
 	for seed := range uint64(20) {
 		random := rand.New(rand.NewPCG(seed, 0))
@@ -23,27 +24,27 @@ func TestARPTurnsAreRareAndReachEveryPair(t *testing.T) {
 		}
 		var s arpSchedule
 		var times []time.Time
-		for step := range 3 * (pairs + restIntervals + 2) * (ticksPerRun + 4) {
+		for step := range 3 * (pairs + cooldownIntervals + 2) * (ticksPerRun + 4) {
 			now := time.Unix(0, 0).Add(time.Duration(step) * tick)
 			for i, phase := range phases {
-				claim := topic{port: uint16(i)}
+				claim := answerKey{port: uint16(i)}
 				if step%ticksPerRun != phase {
 					continue
 				}
 				if granted, _ := s.tryTurn(claim, time.Duration(ticksPerRun)*tick, now); granted {
 					if i%3 == 0 {
-						s.suspect(claim)
+						s.scheduleRechecks(claim)
 					}
-					s.finish(claim, true, i%3 == 0, now)
+					s.finishTurn(claim, true, i%3 == 0, now)
 					turns[i]++
 					if times = append(times, now); len(times) > 4 && now.Sub(times[len(times)-5]) <= time.Second {
-						t.Fatalf("seed %d: five questions in a second", seed)
+						t.Fatalf("seed %d: five queries in a second", seed)
 					}
 				}
 			}
 		}
 		for i, n := range turns {
-			if n < 2 || s.claims(topic{port: uint16(i)}) != (i%3 == 0) {
+			if n < 2 || s.isClaimed(answerKey{port: uint16(i)}) != (i%3 == 0) {
 				t.Errorf("seed %d: pair %d of %d had %d turns", seed, i, pairs, n)
 			}
 		}
@@ -53,11 +54,11 @@ func TestARPTurnsAreRareAndReachEveryPair(t *testing.T) {
 func TestARPFramesDoNotGrowWithTheServices(t *testing.T) {
 	l := newLAN(t)
 	l.prober.arp = new(arpSchedule)
-	l.prepare(l.server, ip4)
+	l.setUpServer(l.server, ip4)
 	l.sysctl(l.server, "ipv4/conf/all/arp_announce=0") // Runs without a turn must not provoke a request.
 	l.shell(l.server, "for i in $(seq 101 130); do echo address add 10.97.0.$i/32 dev lo; done | ip -batch -")
 	l.listen(l.server, "tcp", "")
-	frames, start := l.count("arp", "arp operation request"), time.Now()
+	frames, start := l.countPackets("arp", "arp operation request"), time.Now()
 	for i := 101; i <= 130; i++ {
 		p := l.probe("tcp", addr(fmt.Sprint("10.97.0.", i)), ip4.server, nil)
 		l.shell(l.director, fmt.Sprintf("ip route add blackhole %v", p.Service.Addr.Addr()))
@@ -71,12 +72,12 @@ func TestARPFramesDoNotGrowWithTheServices(t *testing.T) {
 		}
 	}
 	const ofKernel = 3
-	if n, most := frames(), 2*(1+int(time.Since(start)/questionGap))+ofKernel; n > most {
+	if n, most := frames(), 2*(1+int(time.Since(start)/minQueryGap))+ofKernel; n > most {
 		t.Errorf("the server got %d requests in %v", n, time.Since(start))
 	}
 }
 
-func TestClaimCountsForAllServicesUntilItsRepair(t *testing.T) {
+func TestARPFaultAppliesToAllServicesUntilFixed(t *testing.T) {
 	l := newLAN(t)
 	l.prober.arp = new(arpSchedule)
 	l.shell(l.server, "ip address add 10.97.0.100/32 dev lo")
@@ -103,7 +104,7 @@ func TestClaimCountsForAllServicesUntilItsRepair(t *testing.T) {
 }
 
 // The claim arrives before the ICMP error, and must not end the wait for it.
-func TestHarmlessClaimHidesNoClosedUDPPort(t *testing.T) {
+func TestHarmlessNeighbourReplyDoesNotHideClosedUDPPort(t *testing.T) {
 	l := newLAN(t)
 	front := l.addClientsLAN(ip6)
 	testnet.Up(t, testnet.Handle(t, l.server), "eth0", front.virtual.String()+"/128")

@@ -11,13 +11,29 @@
 //
 // What must hold:
 //
-//   - A run changes no sysctl, route, rule or IPVS table, and nothing outlives the process.
+//   - A check changes no sysctl, route, rule or IPVS table, and nothing outlives the process.
 //     Like any connection, it makes the kernel resolve the next hop.
-//   - Only the server under test can pass a run. A server that routes the packets back to a
+//
+//   - Only the server under test can pass a check. A server that routes the packets back to a
 //     director gets no answer for them, because their hop limit ends there.
+//
 //   - No handshake is completed, and a reset follows each SYN.
-//   - Questions by ARP and neighbour discovery go to the server's MAC alone, and only answers
+//
+//   - Queries by ARP and neighbour discovery go to the server's MAC alone, and only answers
 //     from that MAC count. They give no other host a reason to change its neighbour cache.
+//
 //   - The number of ARP frames in a second does not grow with the number of servers or services.
-//   - Sockets for IP are open only during runs, so clients' packets do not pay for them in between.
+//
+//   - Sockets for IP are open only during checks, so clients' packets do not pay for them in between.
+//
+//     run.go        one run of a check: which packets it sends, and when
+//     evidence.go   what the answers show, and the fault that follows
+//     fault.go      the faults and their remedies
+//     prober.go     the sockets and ports that checks share
+//     arp.go        the limit on ARP queries
+//     route.go      the route and the next hop's MAC
+//     addresses.go  the choice of a source address
+//     socket.go     the packet socket and its filter
+//     packet.go     building packets
+//     answer.go     parsing answers
 package clientpath

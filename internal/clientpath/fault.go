@@ -37,10 +37,11 @@ func (f Fault) DivertsClients() bool {
 	return f == AnswersARP || f == AnswersSolicitations || f == AnnouncesByARP
 }
 
-const setARP = "sysctl -w net.ipv4.conf.all.arp_ignore=1 net.ipv4.conf.all.arp_announce=2"
+const arpSysctlCommand = "sysctl -w net.ipv4.conf.all.arp_ignore=1 net.ipv4.conf.all.arp_announce=2"
 
-// Remedy returns the lines for a shell on the real server that repair the cause of a probe's
-// failure. What no command can do is a comment. Other causes and kinds of checks have no remedy.
+// Remedy returns shell commands for the real server that fix the cause of a failed path check.
+// A step that no command can do is a shell comment. Other causes and other kinds of checks
+// have no remedy.
 func Remedy(p *health.TargetCheck, cause string) []string {
 	if _, is := p.Check.Protocol.(*health.Path); !is {
 		return nil
@@ -48,12 +49,12 @@ func Remedy(p *health.TargetCheck, cause string) []string {
 	virtual, server := p.Service.Addr.Addr(), p.Target.Addr()
 	switch Fault(cause) {
 	case NoAddress, NoTunnel, TunnelSilent4, TunnelSilent6:
-		return setUp(virtual, server, p.Tunnel)
+		return serverSetupCommands(virtual, server, p.Tunnel)
 	case AnswersARP, AnswersSolicitations:
 		// No sysctl hides an address of the LAN's own interface.
-		return append(setUp(virtual, server, nil), fmt.Sprintf(`ip address flush to %v dev "$(ip -o address show to %v | cut -d' ' -f2)"`, virtual, server))
+		return append(serverSetupCommands(virtual, server, nil), fmt.Sprintf(`ip address flush to %v dev "$(ip -o address show to %v | cut -d' ' -f2)"`, virtual, server))
 	case AnnouncesByARP:
-		return []string{setARP}
+		return []string{arpSysctlCommand}
 	case NotListening:
 		return []string{
 			fmt.Sprintf("# make the program listen on %v, or on all addresses; this shows where it listens:", p.Service.Addr),
@@ -67,27 +68,29 @@ func Remedy(p *health.TargetCheck, cause string) []string {
 	return nil
 }
 
-// setUp returns all that a server needs, since one missing part hides the others. The address
-// comes last, so that the server never answers ARP for it.
-func setUp(virtual, server netip.Addr, t *health.Tunnel) (commands []string) {
-	holder := "lo"
+// serverSetupCommands returns all the commands that a real server needs, since one missing
+// part hides the others. The address comes last, so that the server never answers ARP for it.
+func serverSetupCommands(virtual, server netip.Addr, t *health.Tunnel) (commands []string) {
+	addressDevice := "lo"
 	if t != nil {
 		var device string
-		commands, device = setUpTunnel(virtual, server, t)
+		commands, device = tunnelSetupCommands(virtual, server, t)
 		if virtual.Is4() {
 			// The higher of this value and that of "all" counts, so other interfaces stay strict.
 			// The loose filter still drops all on a device without an address (__fib_validate_source).
-			commands, holder = append(commands, fmt.Sprintf("sysctl -w net.ipv4.conf.%s.rp_filter=2", device)), device
+			commands, addressDevice = append(commands, fmt.Sprintf("sysctl -w net.ipv4.conf.%s.rp_filter=2", device)), device
 		}
 	}
 	if virtual.Is4() {
-		commands = append(commands, setARP)
+		commands = append(commands, arpSysctlCommand)
 	}
-	return append(commands, fmt.Sprintf("ip address replace %v/%d dev %s", virtual, virtual.BitLen(), holder))
+	return append(commands, fmt.Sprintf("ip address replace %v/%d dev %s", virtual, virtual.BitLen(), addressDevice))
 }
 
-// setUpTunnel prefers the device that comes with a module, which takes packets from any director.
-func setUpTunnel(virtual, server netip.Addr, t *health.Tunnel) (commands []string, device string) {
+// tunnelSetupCommands returns the commands that create a tunnel's device, and the device's
+// name. It prefers the device that comes with a module, which accepts packets from any
+// director.
+func tunnelSetupCommands(virtual, server netip.Addr, t *health.Tunnel) (commands []string, device string) {
 	switch {
 	case t.Type == "gre" && t.Checksum != "":
 		// A device takes either packets with a checksum or packets without one (ip_tunnel_rcv).

@@ -124,9 +124,9 @@ func (l *lan) repair(p *health.TargetCheck, fault Fault) {
 	l.shell(l.server, Remedy(p, string(fault))...)
 }
 
-// prepare sets a host up as a real server under direct routing.
-func (l *lan) prepare(ns testnet.Namespace, f family) {
-	l.shell(ns, setUp(f.virtual, f.server, nil)...)
+// setUpServer sets a host up as a real server under direct routing.
+func (l *lan) setUpServer(ns testnet.Namespace, f family) {
+	l.shell(ns, serverSetupCommands(f.virtual, f.server, nil)...)
 }
 
 func inBothFamilies(t *testing.T, test func(l *lan, f family)) {

@@ -32,7 +32,7 @@ func (l *lan) addClientsLAN(f family) family {
 }
 
 // Nobody asks for the virtual address on the servers' LAN, so they need no ARP settings there.
-func TestClaimAwayFromTheClientsLANIsHarmless(t *testing.T) {
+func TestARPReplyOutsideClientLANIsHarmless(t *testing.T) {
 	l := newLAN(t)
 	front := l.addClientsLAN(ip4)
 	l.shell(l.server, "ip address add 10.96.0.100/32 dev lo")
@@ -66,7 +66,7 @@ func TestServerWithAPolicyRoutePasses(t *testing.T) {
 
 // The next hop answers ARP for all addresses, as the router of a private VLAN does. Here it also
 // passes the port on, which stands for a tunnel to a server behind it.
-func TestProxyARPIsNoClaim(t *testing.T) {
+func TestProxyARPIsNotAFault(t *testing.T) {
 	l := newLAN(t)
 	l.sysctl(l.server, "ipv4/ip_forward=1", "ipv4/conf/eth0/proxy_arp_pvlan=1", "ipv4/conf/all/send_redirects=0", "ipv4/conf/eth0/send_redirects=0",
 		"ipv4/conf/all/arp_announce=2")
@@ -83,8 +83,8 @@ func TestSourceMayBelongToAnotherInterface(t *testing.T) {
 	l.must(err)
 }
 
-// count makes the server count the packets that match a rule, and returns a function that reads the number.
-func (l *lan) count(family, rule string) func() (packets int) {
+// countPackets makes the server count the packets that match a rule, and returns a function that reads the number.
+func (l *lan) countPackets(family, rule string) func() (packets int) {
 	l.shell(l.server, fmt.Sprintf("nft 'add table %s c; add chain %[1]s c i { type filter hook input priority 0; }; add rule %[1]s c i %s counter'", family, rule))
 	return func() (packets int) {
 		_, counter, _ := strings.Cut(l.shell(l.server, "nft list table "+family+" c"), "counter packets")
@@ -97,9 +97,9 @@ func (l *lan) count(family, rule string) func() (packets int) {
 // A firewall would log each SYN, or reject it and use up the ICMP errors that udp checks rely on.
 func TestUDPServerThatAnswersPingsGetsNoTCP(t *testing.T) {
 	l := newLAN(t)
-	l.prepare(l.server, ip4)
+	l.setUpServer(l.server, ip4)
 	l.listen(l.server, "udp", "")
-	segments := l.count("ip", "ip protocol tcp")
+	segments := l.countPackets("ip", "ip protocol tcp")
 	p := l.probe("udp", ip4.virtual, ip4.server, nil)
 	p.Check.Timeout = time.Minute
 	l.expect(p, "")
@@ -111,10 +111,10 @@ func TestUDPServerThatAnswersPingsGetsNoTCP(t *testing.T) {
 	l.expect(p, "")
 }
 
-// openBlockedTap returns the director's tap for IPv4. Nothing reads it until resume is called.
-func (l *lan) openBlockedTap() (t *tap, resume func()) {
+// openBlockedSocket returns the director's packet socket for IPv4. Nothing reads it until resume is called.
+func (l *lan) openBlockedSocket() (t *packetSocket, resume func()) {
 	l.must(testnet.Within(l.director, func() error {
-		opened, release, err := l.prober.acquireTap(unix.ETH_P_IP)
+		opened, release, err := l.prober.acquireSocket(unix.ETH_P_IP)
 		if t = opened; err == nil {
 			l.Cleanup(release)
 		}
@@ -127,7 +127,7 @@ func (l *lan) openBlockedTap() (t *tap, resume func()) {
 
 // flood sends the director segments for a port that runs may use.
 func (l *lan) flood(flags uint8) {
-	segment := flow{netip.AddrPortFrom(ip4.another, 80), netip.AddrPortFrom(ip4.director, firstPort), usualHops}.tcp(flags, 1)
+	segment := flow{netip.AddrPortFrom(ip4.another, 80), netip.AddrPortFrom(ip4.director, firstPort), defaultHopLimit}.tcpPacket(flags, 1)
 	l.must(testnet.Within(l.another, func() error {
 		// The refusals show that the director's MAC is known, and that the segments have arrived.
 		refused := func() bool {
@@ -148,7 +148,7 @@ func (l *lan) flood(flags uint8) {
 // Under NAT the servers' data passes the director, and many clients have ports above 61000.
 func TestClientsDataDoesNotFillTheSocket(t *testing.T) {
 	l := newLAN(t)
-	tap, resume := l.openBlockedTap()
+	tap, resume := l.openBlockedSocket()
 	l.flood(flagACK)
 	resume()
 	l.must(tap.conn.Control(func(fd uintptr) {
@@ -158,9 +158,9 @@ func TestClientsDataDoesNotFillTheSocket(t *testing.T) {
 	}))
 }
 
-func TestSilenceAfterAnOverflowIsNoFault(t *testing.T) {
+func TestNoAnswerAfterSocketOverflowIsNotAFault(t *testing.T) {
 	l := newLAN(t)
-	_, resume := l.openBlockedTap()
+	_, resume := l.openBlockedSocket()
 	l.flood(flagSYN | flagACK)
 	resume()
 	p := l.probe("tcp", ip4.virtual, ip4.server, nil)

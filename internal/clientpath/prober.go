@@ -7,45 +7,47 @@ import (
 	"time"
 )
 
-// Runs take their source ports from above Linux's usual range for connections. So a tap's
-// filter can recognize the answers, and the ports need no socket.
+// Checks take their source ports from above Linux's usual range for connections. So a packet
+// socket's filter can recognize the answers, and the ports need not be bound.
 const (
 	firstPort = 61000
 	portCount = 1<<16 - firstPort
 )
 
-// directorsARP is shared by all probers, because a switch counts all frames from a port.
-var directorsARP arpSchedule
+// processARPSchedule is shared by all probers, because a switch counts all frames from a port.
+var processARPSchedule arpSchedule
 
 // NewProber returns a Prober that keeps to this process's limit on ARP frames.
-func NewProber() *Prober { return &Prober{arp: &directorsARP} }
+func NewProber() *Prober { return &Prober{arp: &processARPSchedule} }
 
-// A Prober runs path checks, any number at once. The zero value asks by ARP in every run.
+// A Prober runs path checks, any number at once. The zero value sends ARP queries in every
+// check, without a limit.
 type Prober struct {
 	arp *arpSchedule
 
-	mu    sync.Mutex
-	taps  map[uint16]*tap
-	ports map[uint16]bool // These are in use.
+	mu         sync.Mutex
+	sockets    map[uint16]*packetSocket
+	portsInUse map[uint16]bool
 
 	addresses addressCache
 
-	// announced has the time of each server's latest ARP request from a virtual address.
-	announced sync.Map
+	// lastARPRequests has the time of each server's latest ARP request from a virtual address.
+	lastARPRequests sync.Map
 }
 
-// acquireTap returns the tap of an EtherType. It is closed when its last user releases it.
-func (p *Prober) acquireTap(etherType uint16) (t *tap, release func(), err error) {
+// acquireSocket returns the packet socket for an EtherType. The socket is closed when its last
+// user releases it.
+func (p *Prober) acquireSocket(etherType uint16) (t *packetSocket, release func(), err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if t = p.taps[etherType]; t == nil {
-		if t, err = openTap(etherType); err != nil {
+	if t = p.sockets[etherType]; t == nil {
+		if t, err = openPacketSocket(etherType); err != nil {
 			return nil, nil, err
 		}
-		if p.taps == nil {
-			p.taps = map[uint16]*tap{}
+		if p.sockets == nil {
+			p.sockets = map[uint16]*packetSocket{}
 		}
-		p.taps[etherType] = t
+		p.sockets[etherType] = t
 	}
 	t.users++
 	return t, func() {
@@ -53,7 +55,7 @@ func (p *Prober) acquireTap(etherType uint16) (t *tap, release func(), err error
 		t.users--
 		last := t.users == 0
 		if last {
-			delete(p.taps, etherType)
+			delete(p.sockets, etherType)
 		}
 		p.mu.Unlock()
 		if last {
@@ -65,28 +67,29 @@ func (p *Prober) acquireTap(etherType uint16) (t *tap, release func(), err error
 func (p *Prober) acquirePort() (port uint16, release func(), err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if len(p.ports) == portCount {
+	if len(p.portsInUse) == portCount {
 		return 0, nil, errors.New("too many path checks wait for an answer; give them a longer interval")
 	}
-	if p.ports == nil {
-		p.ports = map[uint16]bool{}
+	if p.portsInUse == nil {
+		p.portsInUse = map[uint16]bool{}
 	}
-	for port == 0 || p.ports[port] {
+	for port == 0 || p.portsInUse[port] {
 		port = firstPort + rand.N[uint16](portCount)
 	}
-	p.ports[port] = true
+	p.portsInUse[port] = true
 	return port, func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		delete(p.ports, port)
+		delete(p.portsInUse, port)
 	}, nil
 }
 
-// announcedWithin reports whether a server has lately asked by ARP from a virtual address.
-func (p *Prober) announcedWithin(claim topic, d time.Duration) bool {
-	at, is := p.announced.Load(claim)
+// hasRecentARPRequest reports whether a server has sent an ARP request from a virtual address
+// within the last d.
+func (p *Prober) hasRecentARPRequest(claim answerKey, d time.Duration) bool {
+	at, is := p.lastARPRequests.Load(claim)
 	if is && time.Since(at.(time.Time)) > d {
-		p.announced.CompareAndDelete(claim, at)
+		p.lastARPRequests.CompareAndDelete(claim, at)
 		return false
 	}
 	return is

@@ -13,13 +13,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A route is the way that IPVS sends packets to a server.
+// A route is the path on which IPVS sends packets to a server.
 type route struct {
-	link    *netlink.LinkAttrs
-	local   bool       // The server is this director.
-	source  netip.Addr // It has the server's family.
-	next    netip.Addr // It is the server or a gateway.
-	nextMAC mac        // It is set by resolve.
+	link *netlink.LinkAttrs
+	// local is true if the server is this director.
+	local bool
+	// source is the route's source address, in the server's family.
+	source netip.Addr
+	// nextHop is the server or a gateway.
+	nextHop netip.Addr
+	// nextMAC is the next hop's MAC address, which resolve sets.
+	nextMAC mac
 }
 
 func findRoute(server netip.Addr) (*route, error) {
@@ -31,11 +35,11 @@ func findRoute(server netip.Addr) (*route, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the interface to %v: %w", server, err)
 	}
-	r := &route{link: link.Attrs(), local: found[0].Type == unix.RTN_LOCAL, source: addrOf(found[0].Src), next: server}
+	r := &route{link: link.Attrs(), local: found[0].Type == unix.RTN_LOCAL, source: addrOf(found[0].Src), nextHop: server}
 	if via, is := found[0].Via.(*netlink.Via); is {
-		r.next = addrOf(via.Addr)
+		r.nextHop = addrOf(via.Addr)
 	} else if found[0].Gw != nil {
-		r.next = addrOf(found[0].Gw)
+		r.nextHop = addrOf(found[0].Gw)
 	}
 	return r, nil
 }
@@ -63,22 +67,22 @@ var errUnresolved = errors.New("no answer to ARP or neighbour discovery")
 // Only the pauses count against the limit, so a late process does not shorten the neighbour's time.
 func (r *route) resolve(ctx context.Context, limit time.Duration) error {
 	for pause := time.Millisecond; r.hasNeighbours(); pause *= 2 {
-		n, err := r.neighbour(r.next)
+		n, err := r.readNeighbour(r.nextHop)
 		if err != nil {
 			return err
 		}
 		known := len(n.HardwareAddr) == len(mac{})
 		if n.State == unix.NUD_NONE || n.State&(unix.NUD_STALE|unix.NUD_FAILED) != 0 {
 			// NTF_USE acts like a packet to the neighbour: the kernel finds or confirms its MAC.
-			err := netlink.NeighSet(&netlink.Neigh{LinkIndex: r.link.Index, IP: r.next.AsSlice(), Flags: unix.NTF_USE})
+			err := netlink.NeighSet(&netlink.Neigh{LinkIndex: r.link.Index, IP: r.nextHop.AsSlice(), Flags: unix.NTF_USE})
 			switch {
 			case err == nil || known:
 			case errors.Is(err, unix.EPERM):
 				return ErrNoCapability
 			case errors.Is(err, unix.ENOBUFS):
-				return fmt.Errorf("the neighbour table is full; raise the sysctl net.%s.neigh.default.gc_thresh3", sysctlFamily(r.next))
+				return fmt.Errorf("the neighbour table is full; raise the sysctl net.%s.neigh.default.gc_thresh3", sysctlFamily(r.nextHop))
 			default:
-				return fmt.Errorf("resolve %v: %w", r.next, err)
+				return fmt.Errorf("resolve %v: %w", r.nextHop, err)
 			}
 		}
 		if known {
@@ -106,9 +110,9 @@ func sysctlFamily(addr netip.Addr) string {
 	return "ipv6"
 }
 
-// neighbour returns an entry of the neighbour table, or an empty one. The library could only
+// readNeighbour returns an entry of the neighbour table, or an empty one. The library could only
 // list the whole table.
-func (r *route) neighbour(addr netip.Addr) (*netlink.Neigh, error) {
+func (r *route) readNeighbour(addr netip.Addr) (*netlink.Neigh, error) {
 	request := nl.NewNetlinkRequest(unix.RTM_GETNEIGH, 0)
 	request.AddData(&netlink.Ndmsg{Family: uint8(familyOf(addr)), Index: uint32(r.link.Index)})
 	request.AddData(nl.NewRtAttr(unix.NDA_DST, addr.AsSlice()))
@@ -122,12 +126,13 @@ func (r *route) neighbour(addr netip.Addr) (*netlink.Neigh, error) {
 	return netlink.NeighDeserialize(messages[0])
 }
 
-// forgetClaim undoes what a server's answer for the virtual address did to this director's
-// neighbour table. Only a director that lacks the address has such an entry.
-func (r *route) forgetClaim(virtual netip.Addr) {
-	n, err := r.neighbour(virtual)
+// deleteClaimedNeighbour undoes what a server's answer for the virtual address did to this
+// director's neighbour table. Only a director that lacks the address has such an entry.
+func (r *route) deleteClaimedNeighbour(virtual netip.Addr) {
+	n, err := r.readNeighbour(virtual)
 	if err == nil && n.State&unix.NUD_PERMANENT == 0 && string(n.HardwareAddr) == string(r.nextMAC[:]) {
-		_ = netlink.NeighDel(n) // Otherwise the entry ages.
+		// If this fails, the entry expires by itself.
+		_ = netlink.NeighDel(n)
 	}
 }
 

@@ -14,68 +14,57 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/health"
-	"saru/internal/task"
 )
 
 const (
-	rounds      = 4 // A run repeats its packets, in equal parts of its timeout.
-	discardPort = 9 // A SYN goes there if the service has no port (RFC 863).
+	// rounds is how often a check sends its packets, at equal parts of its timeout.
+	rounds = 4
+	// discardPort gets the SYN if the service has no port (RFC 863).
+	discardPort = 9
 
-	// A run that expects silence waits for two round trips and this long. The first answer shows
-	// that the server is there, but its queues may have reordered the packets.
+	// A check that expects no answer waits for two round trips and this long. The first answer
+	// shows that the server is there, but its queues may have reordered the packets.
 	arpGrace = 2 * time.Millisecond
 	udpGrace = 20 * time.Millisecond
 
-	// A run goes on listening for ARP requests from the virtual address for watchIntervals.
-	// A request fails the server for holdIntervals, because no question shows the repair.
+	// After a check, the prober listens for ARP requests from the virtual address for
+	// watchIntervals intervals. Such a request fails the server for holdIntervals intervals,
+	// because no query can show that the server was fixed.
 	watchIntervals = 3
 	holdIntervals  = 30
 )
 
-// Evidence is a set of things that a run has seen.
-type evidence uint32
-
-const (
-	portAccepts evidence = 1 << iota // These four are answers for the virtual address.
-	portResets
-	addressEchoes
-	datagramRejected
-
-	serverAnswers // The server answers at its own address.
-	tunnelWorks   // It does so through the tunnel.
-	tunnelRefused
-	addressClaimed  // The server answers ARP or a solicitation for the virtual address.
-	addressDefended // It also answers an ARP probe for that address, which a proxy does not.
-
-	portAnswers    = portAccepts | portResets
-	addressAnswers = portAnswers | addressEchoes
-)
-
-// A run is one test of one server.
-type run struct {
+// A checkRun is one run of a path check on one server.
+type checkRun struct {
 	*health.TargetCheck
-	prober   *Prober
-	route    *route
-	virtual  flow // It leads to the virtual service.
-	own      flow // It leads to the server's own address.
-	token    uint32
-	sentSYN  bool // The flow to the virtual service may have a half-open connection.
-	asks     bool // The run asks by ARP or neighbour discovery.
-	taps     map[uint16]*tap
-	cleanups []func()
+	prober *Prober
+	route  *route
+	// virtualFlow leads to the virtual service.
+	virtualFlow flow
+	// serverFlow leads to the server's own address.
+	serverFlow flow
+	// token is a random number by which the answers are recognized.
+	token uint32
+	// sentSYN is true if virtualFlow may have a half-open connection.
+	sentSYN bool
+	// queriesNeighbour is true if this run sends an ARP request or a neighbour solicitation.
+	queriesNeighbour bool
+	sockets          map[uint16]*packetSocket
+	cleanups         []func()
 
-	seen atomic.Uint32 // It holds evidence.
+	// seen holds the evidence so far.
+	seen atomic.Uint32
 	wake chan struct{}
 }
 
-// Run tests a probe of health.Path once. It returns the server's fault, or none. An error is
-// trouble of this director, and says nothing about the server.
+// Run runs a path check (health.Path) once. It returns the server's fault, or "". An error is
+// a problem of this director, and says nothing about the server.
 //
-// With watch, the prober listens for the server's ARP requests until the probe's next runs
-// are due, or until ctx ends. Without it no later run is expected, so this one waits until the
-// limit on ARP frames allows its question.
+// With watch, the prober listens for the server's ARP requests until the check's next runs are
+// due, or until ctx ends. Without watch no later run is expected, so this run waits until the
+// limit on ARP frames allows its query.
 func (p *Prober) Run(ctx context.Context, probe *health.TargetCheck, watch bool) (_ Fault, err error) {
-	r := &run{TargetCheck: probe, prober: p, token: rand.Uint32(), taps: map[uint16]*tap{}, wake: make(chan struct{}, 1)}
+	r := &checkRun{TargetCheck: probe, prober: p, token: rand.Uint32(), sockets: map[uint16]*packetSocket{}, wake: make(chan struct{}, 1)}
 	defer func() {
 		for _, cleanup := range slices.Backward(r.cleanups) {
 			cleanup()
@@ -89,62 +78,63 @@ func (p *Prober) Run(ctx context.Context, probe *health.TargetCheck, watch bool)
 		return "", err
 	}
 	if err := r.route.resolve(ctx, probe.Check.Timeout/2); errors.Is(err, errUnresolved) {
-		if r.onLink() {
+		if r.isServerOnLink() {
 			return Unreachable, nil
 		}
-		return "", fmt.Errorf("gateway %v: %w", r.route.next, err)
+		return "", fmt.Errorf("gateway %v: %w", r.route.nextHop, err)
 	} else if err != nil {
 		return "", err
 	}
-	if r.asks = r.testsClaim(); r.asks {
+	if r.queriesNeighbour = r.canQueryNeighbour(); r.queriesNeighbour {
 		if err := r.listenForClaims(ctx, watch); err != nil {
 			return "", err
 		}
 	}
-	if r.sharesARP() {
+	if r.usesARPSchedule() {
 		start := time.Now()
 		if watch {
-			r.asks, _ = p.arp.tryTurn(r.claim(), probe.Check.Interval, start)
+			r.queriesNeighbour, _ = p.arp.tryTurn(r.claimKey(), probe.Check.Interval, start)
 		} else {
-			r.asks = p.arp.awaitTurn(ctx, r.claim(), probe.Check.Interval)
+			r.queriesNeighbour = p.arp.awaitTurn(ctx, r.claimKey(), probe.Check.Interval)
 		}
-		if deadline = deadline.Add(time.Since(start)); r.asks {
-			defer func() { p.arp.finish(r.claim(), err == nil, r.has(addressDefended), time.Now()) }()
+		if deadline = deadline.Add(time.Since(start)); r.queriesNeighbour {
+			defer func() { p.arp.finishTurn(r.claimKey(), err == nil, r.hasSeen(addressDefended), time.Now()) }()
 		}
 	}
-	if err := cmp.Or(r.exchange(ctx, deadline), ctx.Err()); err != nil {
+	if err := cmp.Or(r.exchangePackets(ctx, deadline), ctx.Err()); err != nil {
 		return "", err
 	}
-	if r.has(addressClaimed) {
-		r.route.forgetClaim(r.Service.Addr.Addr())
+	if r.hasSeen(addressClaimed) {
+		r.route.deleteClaimedNeighbour(r.Service.Addr.Addr())
 	}
-	return r.fault(), nil
+	return r.diagnose(), nil
 }
 
-func (r *run) server() netip.Addr { return r.Target.Addr().WithZone("") }
+func (r *checkRun) server() netip.Addr { return r.Target.Addr().WithZone("") }
 
-func (r *run) onLink() bool { return r.route.next == r.server() }
+func (r *checkRun) isServerOnLink() bool { return r.route.nextHop == r.server() }
 
-func (r *run) sameFamily() bool { return r.server().Is4() == r.Service.Addr.Addr().Is4() }
+func (r *checkRun) isSameFamily() bool { return r.server().Is4() == r.Service.Addr.Addr().Is4() }
 
-// sharesARP reports whether the run takes turns with others to ask by ARP.
-func (r *run) sharesARP() bool {
-	return r.prober.arp != nil && r.Service.Addr.Addr().Is4() && r.testsClaim()
+// usesARPSchedule reports whether the run takes turns with others to send ARP queries.
+func (r *checkRun) usesARPSchedule() bool {
+	return r.prober.arp != nil && r.Service.Addr.Addr().Is4() && r.canQueryNeighbour()
 }
 
-// testsClaim reports whether the server can hear a question by ARP or neighbour discovery.
-func (r *run) testsClaim() bool {
+// canQueryNeighbour reports whether the server can receive ARP or neighbour discovery from
+// this director, and the check is configured to test that.
+func (r *checkRun) canQueryNeighbour() bool {
 	path, _ := r.Check.Protocol.(*health.Path)
-	return r.onLink() && r.route.hasNeighbours() && (path.ARP == nil || *path.ARP)
+	return r.isServerOnLink() && r.route.hasNeighbours() && (path.ARP == nil || *path.ARP)
 }
 
-// tests reports whether the run tests a port of this protocol, and not only the address.
-func (r *run) tests(protocol string) bool {
+// testsPort reports whether the run tests a port of this protocol, and not only the address.
+func (r *checkRun) testsPort(protocol string) bool {
 	return r.Service.Protocol == protocol && r.Service.Addr.Port() != 0
 }
 
 // prepare chooses the addresses, and begins to listen for answers.
-func (r *run) prepare() error {
+func (r *checkRun) prepare() error {
 	port, release, err := r.prober.acquirePort()
 	if err != nil {
 		return err
@@ -163,22 +153,22 @@ func (r *run) prepare() error {
 		return fmt.Errorf("this director has no address from which to reach %v", r.server())
 	}
 	servicePort := cmp.Or(r.Service.Addr.Port(), discardPort)
-	r.virtual = flow{netip.AddrPortFrom(source, port), netip.AddrPortFrom(virtual, servicePort), 1}
-	r.own = flow{netip.AddrPortFrom(ownSource, port), netip.AddrPortFrom(r.server(), servicePort), usualHops}
+	r.virtualFlow = flow{netip.AddrPortFrom(source, port), netip.AddrPortFrom(virtual, servicePort), 1}
+	r.serverFlow = flow{netip.AddrPortFrom(ownSource, port), netip.AddrPortFrom(r.server(), servicePort), defaultHopLimit}
 
 	for _, etherType := range slices.Compact([]uint16{etherTypeOf(virtual), etherTypeOf(r.server())}) {
-		t, release, err := r.prober.acquireTap(etherType)
+		t, release, err := r.prober.acquireSocket(etherType)
 		if err != nil {
 			return err
 		}
-		r.taps[etherType] = t
-		r.cleanups = append(r.cleanups, release, t.subscribe(topic{port: port}, r.note), t.subscribe(topic{addr: r.server()}, r.note))
+		r.sockets[etherType] = t
+		r.cleanups = append(r.cleanups, release, t.subscribe(answerKey{port: port}, r.recordAnswer), t.subscribe(answerKey{addr: r.server()}, r.recordAnswer))
 	}
 	return nil
 }
 
 // chooseSource returns an address of this director that the server can answer from the virtual address.
-func (r *run) chooseSource() (netip.Addr, error) {
+func (r *checkRun) chooseSource() (netip.Addr, error) {
 	virtual, source := r.Service.Addr.Addr(), r.route.source
 	if source.BitLen() == virtual.BitLen() && source != virtual {
 		return source, nil
@@ -192,24 +182,27 @@ func (r *run) chooseSource() (netip.Addr, error) {
 
 // addressOnClientsLAN returns this director's address on the LAN of the virtual address, if that
 // is known to be another LAN than the server's. Otherwise it returns the zero address.
-func (r *run) addressOnClientsLAN() netip.Addr {
+func (r *checkRun) addressOnClientsLAN() netip.Addr {
 	all, _ := r.prober.addresses.get() // Without the list the LAN is unknown.
-	return all.onOtherLAN(r.Service.Addr.Addr(), r.route.link.Index)
+	return all.addrOnOtherLAN(r.Service.Addr.Addr(), r.route.link.Index)
 }
 
-func (r *run) claim() topic { return topic{addr: r.Service.Addr.Addr(), mac: r.route.nextMAC} }
+// claimKey selects the packets in which the server claims the virtual address.
+func (r *checkRun) claimKey() answerKey {
+	return answerKey{addr: r.Service.Addr.Addr(), mac: r.route.nextMAC}
+}
 
-func (r *run) listenForClaims(ctx context.Context, watch bool) error {
+func (r *checkRun) listenForClaims(ctx context.Context, watch bool) error {
 	if r.Service.Addr.Addr().Is6() {
-		r.cleanups = append(r.cleanups, r.taps[unix.ETH_P_IPV6].subscribe(r.claim(), r.note))
+		r.cleanups = append(r.cleanups, r.sockets[unix.ETH_P_IPV6].subscribe(r.claimKey(), r.recordAnswer))
 		return nil
 	}
-	t, release, err := r.prober.acquireTap(unix.ETH_P_ARP)
+	t, release, err := r.prober.acquireSocket(unix.ETH_P_ARP)
 	if err != nil {
 		return err
 	}
-	r.taps[unix.ETH_P_ARP] = t
-	unsubscribe := t.subscribe(r.claim(), r.note)
+	r.sockets[unix.ETH_P_ARP] = t
+	unsubscribe := t.subscribe(r.claimKey(), r.recordAnswer)
 	r.cleanups = append(r.cleanups, func() {
 		if !watch {
 			unsubscribe()
@@ -226,260 +219,164 @@ func (r *run) listenForClaims(ctx context.Context, watch bool) error {
 	return nil
 }
 
-// note turns an answer into evidence. A tap calls it.
-func (r *run) note(a answer) {
-	var e evidence
-	switch toVirtual := a.about == r.Service.Addr.Addr(); {
-	case a.kind == announced:
-		r.prober.announced.Store(a.topic, time.Now())
-	case a.kind == claimed:
-		if e = addressClaimed; r.sharesARP() {
-			r.prober.arp.suspect(a.topic)
-		}
-	case a.kind == defended:
-		e = addressClaimed | addressDefended
-	case a.kind == udpRejected && toVirtual:
-		e = datagramRejected
-	case a.kind == tunnelRejected && a.about == r.server() && r.Tunnel != nil:
-		e = tunnelRefused
-	case a.kind == echoed && a.token == ^r.token:
-		e = tunnelWorks | serverAnswers
-	case a.token != r.token:
-	case !toVirtual:
-		e = serverAnswers
-	case a.kind == accepted:
-		e = portAccepts
-	case a.kind == reset:
-		e = portResets
-	case a.kind == echoed:
-		e = addressEchoes
-	}
-	r.seen.Or(uint32(e))
-	task.Wake(r.wake)
-}
-
-// has reports whether the run has seen any part of e.
-func (r *run) has(e evidence) bool { return evidence(r.seen.Load())&e != 0 }
-
-// await waits for any part of e, and reports whether it came.
-func (r *run) await(ctx context.Context, e evidence, limit time.Duration) bool {
-	timer := time.NewTimer(limit)
-	defer timer.Stop()
-	for !r.has(e) {
-		select {
-		case <-r.wake:
-		case <-ctx.Done():
-			return false
-		case <-timer.C:
-			for _, t := range r.taps {
-				t.flush()
-			}
-			return r.has(e)
-		}
-	}
-	return true
-}
-
-// exchange sends the run's packets, and collects the evidence.
-func (r *run) exchange(ctx context.Context, deadline time.Time) error {
+// exchangePackets sends the run's packets, and collects the evidence.
+func (r *checkRun) exchangePackets(ctx context.Context, deadline time.Time) error {
 	enough := addressAnswers
-	if r.tests("tcp") {
+	if r.testsPort("tcp") {
 		enough = portAnswers
 	}
 	defer r.abortHandshakes()
 	start := time.Now()
 	step := max(deadline.Sub(start), r.Check.Timeout/2) / rounds
-	if err := r.askNeighbour(); err != nil {
+	if err := r.queryNeighbour(); err != nil {
 		return err
 	}
 	for round := 0; round < rounds && ctx.Err() == nil; round++ {
 		if round == rounds/2 {
-			r.changeSource()
+			r.switchToClientLANSource()
 		}
 		sent := time.Now()
 		if err := r.sendRound(round); err != nil {
 			return err
 		}
-		if r.await(ctx, enough, step) {
-			return cmp.Or(r.awaitObjections(ctx, time.Since(sent), step), r.confirmClaim(ctx, step))
+		if r.awaitEvidence(ctx, enough, step) {
+			return cmp.Or(r.awaitFaultyAnswers(ctx, time.Since(sent), step), r.confirmClaim(ctx, step))
 		}
 	}
-	if r.taps[etherTypeOf(r.Service.Addr.Addr())].overflowedSince(start) {
+	if r.sockets[etherTypeOf(r.Service.Addr.Addr())].overflowedSince(start) {
 		return errors.New("a flood of ICMP, SYN or RST packets has overflowed this director's packet socket")
 	}
 	return r.confirmClaim(ctx, step)
 }
 
-// changeSource moves the run to this director's address on the clients' LAN. A server may route
-// all that it sends from the virtual address to the clients' router, which need not know the
-// servers' network.
-func (r *run) changeSource() {
-	if r.Check.Source.IsValid() || r.has(addressAnswers) {
+// switchToClientLANSource makes the run send from this director's address on the clients' LAN.
+// A server may route all that it sends from the virtual address to the clients' router, which
+// need not know the servers' network.
+func (r *checkRun) switchToClientLANSource() {
+	if r.Check.Source.IsValid() || r.hasSeen(addressAnswers) {
 		return
 	}
-	if source := r.addressOnClientsLAN(); source.IsValid() && source != r.virtual.from.Addr() {
-		r.resetVirtual()
-		r.virtual.from = netip.AddrPortFrom(source, r.virtual.from.Port())
+	if source := r.addressOnClientsLAN(); source.IsValid() && source != r.virtualFlow.from.Addr() {
+		r.resetVirtualFlow()
+		r.virtualFlow.from = netip.AddrPortFrom(source, r.virtualFlow.from.Port())
 	}
 }
 
 // sendRound sends the packets of one round. A healthy server sees only those of the first.
-func (r *run) sendRound(round int) error {
+func (r *checkRun) sendRound(round int) error {
 	// A server that lacks the address may route a packet back to a director, and another server
 	// would answer it. A hop limit of 1 prevents that. But a server may also pass its port on to a
 	// container. So later rounds allow one hop, which IPVS would not forward again, or any number
 	// once the server has shown that it has the address.
-	echo := r.virtual
-	echo.hops = 1
-	if round > 0 && r.tests("tcp") {
-		if r.virtual.hops = 2; r.has(addressEchoes) {
-			r.virtual.hops = usualHops
+	echo := r.virtualFlow
+	echo.hopLimit = 1
+	if round > 0 && r.testsPort("tcp") {
+		if r.virtualFlow.hopLimit = 2; r.hasSeen(addressEchoes) {
+			r.virtualFlow.hopLimit = defaultHopLimit
 		}
 	}
-	// Outside TCP a ping comes first. A firewall would log a SYN, or spend an ICMP error on it that
-	// a closed UDP port then lacks.
+	// For other protocols than TCP a ping comes first. A firewall would log a SYN, or answer
+	// it with an ICMP error; the rate limit could then suppress the error for a closed UDP
+	// port.
 	var err error
-	if round > 0 || r.tests("tcp") {
-		r.sentSYN, err = true, r.forward(r.virtual.tcp(flagSYN, r.token))
+	if round > 0 || r.testsPort("tcp") {
+		r.sentSYN, err = true, r.forwardToServer(r.virtualFlow.tcpPacket(flagSYN, r.token))
 	}
-	if round > 0 || !r.tests("tcp") {
-		err = cmp.Or(err, r.forward(echo.echo(r.token)))
+	if round > 0 || !r.testsPort("tcp") {
+		err = cmp.Or(err, r.forwardToServer(echo.echoRequest(r.token)))
 	}
-	if round > 0 && !r.has(serverAnswers) {
+	if round > 0 && !r.hasSeen(serverAnswers) {
 		// These packets only sharpen the diagnosis, so the director's firewall may drop them.
-		_ = sendRouted(r.server(), r.own.tcp(flagSYN, r.token))
-		_ = sendRouted(r.server(), r.own.echo(r.token))
-		if r.Tunnel != nil && r.sameFamily() {
-			_ = r.forward(r.own.echo(^r.token))
+		_ = sendRouted(r.server(), r.serverFlow.tcpPacket(flagSYN, r.token))
+		_ = sendRouted(r.server(), r.serverFlow.echoRequest(r.token))
+		if r.Tunnel != nil && r.isSameFamily() {
+			_ = r.forwardToServer(r.serverFlow.echoRequest(^r.token))
 		}
 	}
 	return err
 }
 
-// forward sends a packet to the server as IPVS would.
-func (r *run) forward(packet []byte) error {
+// forwardToServer sends a packet to the server as IPVS would.
+func (r *checkRun) forwardToServer(packet []byte) error {
 	if r.Tunnel != nil {
-		return sendRouted(r.server(), r.own.encapsulate(r.Tunnel, packet))
+		return sendRouted(r.server(), r.serverFlow.encapsulate(r.Tunnel, packet))
 	}
-	return r.taps[etherType(packet)].send(r.route, packet)
+	return r.sockets[etherType(packet)].send(r.route, packet)
 }
 
-// askNeighbour asks the server whether it has the virtual address on the LAN.
-func (r *run) askNeighbour() error {
+// queryNeighbour asks the server by ARP or neighbour discovery whether it has the virtual
+// address on the LAN.
+func (r *checkRun) queryNeighbour() error {
 	virtual := r.Service.Addr.Addr()
 	switch {
-	case !r.asks && r.sharesARP() && r.sameFamily():
-		// This ping does the job of the second question below: a server that has forgotten this
-		// director asks for it from its own address. Its token is no evidence.
-		return r.taps[unix.ETH_P_IP].send(r.route, r.own.echo(r.token^1))
-	case !r.asks:
+	case !r.queriesNeighbour && r.usesARPSchedule() && r.isSameFamily():
+		// This ping does the job of the second request below: a server that has forgotten this
+		// director asks for it from its own address. The token differs, so the reply counts as
+		// no evidence.
+		return r.sockets[unix.ETH_P_IP].send(r.route, r.serverFlow.echoRequest(r.token^1))
+	case !r.queriesNeighbour:
 		return nil
 	case virtual.Is6():
-		return r.taps[unix.ETH_P_IPV6].send(r.route, r.virtual.solicitation())
+		return r.sockets[unix.ETH_P_IPV6].send(r.route, r.virtualFlow.solicitation())
 	}
-	t, own := r.taps[unix.ETH_P_ARP], mac(r.route.link.HardwareAddr)
-	if !r.sameFamily() { // The source may belong to another interface.
+	t, own := r.sockets[unix.ETH_P_ARP], mac(r.route.link.HardwareAddr)
+	if !r.isSameFamily() { // The source may belong to another interface.
 		return r.sendARPProbe()
 	}
-	// The second question teaches the server this director's MAC. Otherwise a server without
-	// arp_announce would ask for it by a broadcast from the virtual address, which routers believe.
-	source := r.own.from.Addr()
-	return cmp.Or(t.send(r.route, arpQuestion(own, source, virtual)), t.send(r.route, arpQuestion(own, source, r.server())))
+	// The second request teaches the server this director's MAC. Otherwise a server without
+	// arp_announce would ask for it by a broadcast from the virtual address, which routers
+	// believe.
+	source := r.serverFlow.from.Addr()
+	return cmp.Or(t.send(r.route, arpRequestPacket(own, source, virtual)), t.send(r.route, arpRequestPacket(own, source, r.server())))
 }
 
 // sendARPProbe asks for the virtual address without a sender's address (RFC 5227).
-func (r *run) sendARPProbe() error {
-	return r.taps[unix.ETH_P_ARP].send(r.route, arpQuestion(mac(r.route.link.HardwareAddr), netip.IPv4Unspecified(), r.Service.Addr.Addr()))
+func (r *checkRun) sendARPProbe() error {
+	return r.sockets[unix.ETH_P_ARP].send(r.route, arpRequestPacket(mac(r.route.link.HardwareAddr), netip.IPv4Unspecified(), r.Service.Addr.Addr()))
 }
 
-// confirmClaim separates a host that has the address from a router with proxy ARP, whose MAC
-// stands for the server's. Only the first answers a probe (arp_process in net/ipv4/arp.c). The
-// probe cannot be the only question, since it gets past arp_filter and arp_ignore = 2.
-func (r *run) confirmClaim(ctx context.Context, limit time.Duration) error {
-	if !r.asks || !r.has(addressClaimed) || r.has(addressDefended) || r.Service.Addr.Addr().Is6() {
+// confirmClaim distinguishes a host that has the address from a router with proxy ARP, whose
+// MAC stands for the server's. Only the host answers an ARP probe (arp_process in
+// net/ipv4/arp.c). The ARP probe cannot be the only query, since it gets past arp_filter and
+// arp_ignore = 2.
+func (r *checkRun) confirmClaim(ctx context.Context, limit time.Duration) error {
+	if !r.queriesNeighbour || !r.hasSeen(addressClaimed) || r.hasSeen(addressDefended) || r.Service.Addr.Addr().Is6() {
 		return nil
 	}
 	if err := r.sendARPProbe(); err != nil {
 		return err
 	}
-	r.await(ctx, addressDefended, limit)
+	r.awaitEvidence(ctx, addressDefended, limit)
 	return nil
 }
 
-// awaitObjections waits for the answers that only a faulty server sends.
-func (r *run) awaitObjections(ctx context.Context, roundTrip, limit time.Duration) error {
-	objection, grace := addressClaimed, arpGrace
-	if r.tests("udp") {
-		datagram := r.virtual
+// awaitFaultyAnswers waits for the answers that only a faulty server sends.
+func (r *checkRun) awaitFaultyAnswers(ctx context.Context, roundTrip, limit time.Duration) error {
+	faulty, grace := addressClaimed, arpGrace
+	if r.testsPort("udp") {
+		datagram := r.virtualFlow
 		// A claim may be harmless, so it does not end this wait.
-		datagram.hops, objection, grace = usualHops, datagramRejected, udpGrace
-		if err := r.forward(datagram.udp(nil, true)); err != nil {
+		datagram.hopLimit, faulty, grace = defaultHopLimit, datagramRejected, udpGrace
+		if err := r.forwardToServer(datagram.udpPacket(nil, true)); err != nil {
 			return err
 		}
-	} else if !r.asks {
+	} else if !r.queriesNeighbour {
 		return nil
 	}
-	r.await(ctx, objection, min(2*roundTrip+grace, limit))
+	r.awaitEvidence(ctx, faulty, min(2*roundTrip+grace, limit))
 	return nil
 }
 
 // abortHandshakes frees the server's half-open connections. If a reset is lost, they time out.
-func (r *run) abortHandshakes() {
-	r.resetVirtual()
-	if r.has(serverAnswers) {
-		_ = sendRouted(r.server(), r.own.tcp(flagRST, r.token+1))
+func (r *checkRun) abortHandshakes() {
+	r.resetVirtualFlow()
+	if r.hasSeen(serverAnswers) {
+		_ = sendRouted(r.server(), r.serverFlow.tcpPacket(flagRST, r.token+1))
 	}
 }
 
-func (r *run) resetVirtual() {
-	if r.sentSYN && !r.has(portResets) {
-		_ = r.forward(r.virtual.tcp(flagRST, r.token+1))
+func (r *checkRun) resetVirtualFlow() {
+	if r.sentSYN && !r.hasSeen(portResets) {
+		_ = r.forwardToServer(r.virtualFlow.tcpPacket(flagRST, r.token+1))
 	}
-}
-
-// claimFault returns the way in which the server claims the virtual address, if it does.
-func (r *run) claimFault() Fault {
-	switch {
-	case r.has(addressDefended), !r.asks && r.sharesARP() && r.prober.arp.claims(r.claim()):
-		return AnswersARP
-	case r.has(addressClaimed) && r.Service.Addr.Addr().Is6():
-		return AnswersSolicitations
-	case r.prober.announcedWithin(r.claim(), holdIntervals*r.Check.Interval):
-		return AnnouncesByARP
-	}
-	return ""
-}
-
-// fault concludes from the evidence. A claim comes first, since it harms the other servers' clients.
-// But no client asks for the address on a LAN that only leads to the servers.
-func (r *run) fault() Fault {
-	if fault := r.claimFault(); fault != "" && !r.addressOnClientsLAN().IsValid() {
-		return fault
-	}
-	is4 := r.Service.Addr.Addr().Is4()
-	switch {
-	case r.has(portAccepts) && r.tests("tcp"):
-		return ""
-	case r.has(portResets) && r.tests("tcp"), r.has(datagramRejected):
-		return NotListening
-	case r.has(addressAnswers) && r.tests("tcp"):
-		return PortFiltered
-	case r.has(addressAnswers):
-		return ""
-	case r.has(tunnelWorks):
-		return NoAddress
-	case r.has(tunnelRefused):
-		return NoTunnel
-	case !r.has(serverAnswers) && r.tests("tcp"):
-		return NoAnswer
-	case !r.has(serverAnswers):
-		return "" // Its firewall may admit nothing but the service, and UDP need not answer.
-	case r.Tunnel != nil && is4:
-		return TunnelSilent4
-	case r.Tunnel != nil:
-		return TunnelSilent6
-	case !r.onLink():
-		return BehindRouter
-	}
-	return NoAddress
 }

@@ -23,7 +23,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func TestServerWithoutTheAddressIsRepaired(t *testing.T) {
+func TestRemedyFixesServerWithoutVirtualAddress(t *testing.T) {
 	need.Kernel(t, need.CountedClock)
 	inBothFamilies(t, func(l *lan, f family) {
 		tcp, udp := l.probe("tcp", f.virtual, f.server, nil), l.probe("udp", f.virtual, f.server, nil)
@@ -42,9 +42,9 @@ func TestServerWithoutTheAddressIsRepaired(t *testing.T) {
 	})
 }
 
-func TestProgramOnTheServersOwnAddressFails(t *testing.T) {
+func TestServerListeningOnlyOnOwnAddressFails(t *testing.T) {
 	inBothFamilies(t, func(l *lan, f family) {
-		l.prepare(l.server, f)
+		l.setUpServer(l.server, f)
 		for _, protocol := range []string{"tcp", "udp"} {
 			p := l.probe(protocol, f.virtual, f.server, nil)
 			l.listen(l.server, protocol, f.server.String())
@@ -58,7 +58,7 @@ func TestProgramOnTheServersOwnAddressFails(t *testing.T) {
 	})
 }
 
-func TestServerThatClaimsTheAddressIsRepaired(t *testing.T) {
+func TestRemedyFixesServerThatAnswersForVirtualAddress(t *testing.T) {
 	need.Kernel(t, need.CountedClock)
 	inBothFamilies(t, func(l *lan, f family) {
 		p, fault := l.probe("tcp", f.virtual, f.server, nil), AnswersSolicitations
@@ -80,9 +80,9 @@ func TestServerThatClaimsTheAddressIsRepaired(t *testing.T) {
 }
 
 // Another director answers for the address, as saru does, and it gets each frame.
-func TestClaimOfAnotherHostIsNotTheServers(t *testing.T) {
+func TestARPReplyOfAnotherHostDoesNotFailServer(t *testing.T) {
 	l := newLAN(t)
-	l.prepare(l.server, ip4)
+	l.setUpServer(l.server, ip4)
 	l.listen(l.server, "tcp", "")
 	l.shell(l.another, "ip address add 10.97.0.100/32 dev lo")
 	l.sysctl(l.another, "ipv4/conf/all/arp_ignore=0")
@@ -100,7 +100,7 @@ func TestClaimOfAnotherHostIsNotTheServers(t *testing.T) {
 }
 
 // The director lacks the virtual address here, like the standby of another program.
-func TestQuestionPoisonsNoNeighbourCache(t *testing.T) {
+func TestNeighbourQueryPoisonsNoCache(t *testing.T) {
 	const rightMAC = "02:00:00:00:00:01"
 	inBothFamilies(t, func(l *lan, f family) {
 		l.shell(l.director, fmt.Sprintf("ip address flush to %v dev lo", f.virtual))
@@ -132,9 +132,9 @@ func TestQuestionPoisonsNoNeighbourCache(t *testing.T) {
 	})
 }
 
-func TestServerThatAsksFromTheAddressIsRepaired(t *testing.T) {
+func TestRemedyFixesServerThatSendsARPFromVirtualAddress(t *testing.T) {
 	l := newLAN(t)
-	l.prepare(l.server, ip4)
+	l.setUpServer(l.server, ip4)
 	l.sysctl(l.server, "ipv4/conf/all/arp_announce=0")
 	l.listen(l.server, "tcp", "")
 	p := l.probe("tcp", ip4.virtual, ip4.server, nil)
@@ -171,7 +171,7 @@ func TestAnotherHostCannotPassForTheServer(t *testing.T) {
 		testnet.Up(l.T, testnet.Handle(l.T, behind), "eth0", "10.98.0.2/24", "2001:db8:98::2/64")
 		testnet.Up(l.T, testnet.Handle(l.T, behind), "lo")
 		gateway, far := map[family]string{ip4: "10.98.0.1", ip6: "2001:db8:98::1"}[f], map[family]string{ip4: "10.98.0.2", ip6: "2001:db8:98::2"}[f]
-		l.prepare(behind, f)
+		l.setUpServer(behind, f)
 		l.listen(behind, "tcp", "")
 		l.shell(behind, "ip route add default via "+gateway)
 		for ns, next := range map[testnet.Namespace]string{l.server: f.another.String(), l.another: far} {
@@ -188,13 +188,13 @@ func TestAnotherHostCannotPassForTheServer(t *testing.T) {
 	})
 }
 
-func TestFirewalls(t *testing.T) {
+func TestFirewallsOnDirectorAndServerAreDiagnosed(t *testing.T) {
 	firewall := func(hook, rules string) string {
 		return fmt.Sprintf("nft 'add table inet f; add chain inet f %s { type filter hook %[1]s priority 0; policy drop; }; "+
 			"flush chain inet f %[1]s; add rule inet f %[1]s icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } accept; %s'", hook, rules)
 	}
 	inBothFamilies(t, func(l *lan, f family) {
-		l.prepare(l.server, f)
+		l.setUpServer(l.server, f)
 		l.listen(l.server, "tcp", "")
 		l.shell(l.director, firewall("input", ""), firewall("output", ""))
 		tcp, udp := l.probe("tcp", f.virtual, f.server, nil), l.probe("udp", f.virtual, f.server, nil)
@@ -217,7 +217,7 @@ func TestAbsentServerFailsAndLocalServerPasses(t *testing.T) {
 	})
 }
 
-func TestTroubleOfTheDirectorIsNoFault(t *testing.T) {
+func TestDirectorProblemIsErrorNotServerFault(t *testing.T) {
 	l := newLAN(t)
 	inconclusive := func(p *health.TargetCheck, want string) {
 		t.Helper()
@@ -262,9 +262,9 @@ func TestFullNeighbourTableIsNoFault(t *testing.T) {
 	}
 }
 
-func TestRunsAtOnceGetTheirOwnAnswers(t *testing.T) {
+func TestConcurrentChecksGetTheirOwnAnswers(t *testing.T) {
 	l := newLAN(t)
-	l.prepare(l.server, ip4)
+	l.setUpServer(l.server, ip4)
 	l.listen(l.server, "tcp", "")
 	var wg sync.WaitGroup
 	for i := range 100 {
@@ -328,7 +328,7 @@ func repairTunnel(t *testing.T, tunnel health.Tunnel, otherChecksums ...string) 
 // cope with the parts that exist.
 func (l *lan) breakTunnel(p *health.TargetCheck) {
 	virtual := p.Service.Addr.Addr()
-	_, device := setUpTunnel(virtual, p.Target.Addr(), p.Tunnel)
+	_, device := tunnelSetupCommands(virtual, p.Target.Addr(), p.Tunnel)
 	if virtual.Is4() {
 		l.sysctl(l.server, "ipv4/conf/"+device+"/rp_filter=1")
 		l.repair(p, TunnelSilent4)

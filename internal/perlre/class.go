@@ -8,9 +8,9 @@ import (
 	"unicode/utf8"
 )
 
-// highBytes is added to the bytes from 0x80 on, in patterns and in texts. The sums are
-// private-use characters, which the engines take neither for letters nor for spaces.
-const highBytes = 0xe000
+// highByteOffset is added to the bytes from 0x80 on, in patterns and in texts. The sums are
+// private-use characters, which the engines treat neither as letters nor as spaces.
+const highByteOffset = 0xe000
 
 // These are the first and last characters of the ranges in \h and \v: see perlrecharclass(1).
 var (
@@ -47,26 +47,26 @@ func complement(ranges [][2]rune) (others [][2]rune) {
 	return append(others, [2]rune{next, unicode.MaxRune})
 }
 
-// spell returns a character in a form that is valid both inside and outside brackets.
-func (p *parser) spell(c rune) string {
+// formatRune returns a character in a form that is valid both inside and outside brackets.
+func (p *parser) formatRune(c rune) string {
 	if isAlphanumeric(c) {
 		return string(c)
 	}
 	if c >= utf8.RuneSelf && !p.unicode {
-		c += highBytes
+		c += highByteOffset
 	}
 	return fmt.Sprintf(`\x{%x}`, c)
 }
 
-// spellRanges returns ranges as the members of a class.
-func (p *parser) spellRanges(ranges [][2]rune) string {
+// formatRanges returns ranges as the members of a class.
+func (p *parser) formatRanges(ranges [][2]rune) string {
 	var members strings.Builder
 	for _, r := range ranges {
 		// The range is split, because the characters between ASCII and the high bytes
 		// include the Kelvin sign, which (?i) would turn into a k.
-		for _, part := range [][2]rune{{0, 0x7f}, {0x80, choose(p.unicode, unicode.MaxRune, 0xff)}} {
+		for _, part := range [][2]rune{{0, 0x7f}, {0x80, ifElse(p.unicode, unicode.MaxRune, 0xff)}} {
 			if first, last := max(r[0], part[0]), min(r[1], part[1]); first <= last {
-				members.WriteString(p.spell(first) + "-" + p.spell(last))
+				members.WriteString(p.formatRune(first) + "-" + p.formatRune(last))
 			}
 		}
 	}
@@ -74,35 +74,35 @@ func (p *parser) spellRanges(ranges [][2]rune) string {
 }
 
 var (
-	shorthand  = token(`[dDwWsShHvV]`)
-	property   = token(`([pP])(?:([A-Z])|\{(\^?)([^}]+)\})`)
-	posixClass = token(`\[:(\^?)(\w+):\]`)
+	shorthandToken = lazyToken(`[dDwWsShHvV]`)
+	propertyToken  = lazyToken(`([pP])(?:([A-Z])|\{(\^?)([^}]+)\})`)
+	posixClass     = lazyToken(`\[:(\^?)(\w+):\]`)
 )
 
 // parseClassEscape reads an escape that stands for a class, and returns the members. It
 // returns "" for other escapes.
 func (p *parser) parseClassEscape() string {
-	if m := p.scan(property); m != nil {
+	if m := p.scan(propertyToken); m != nil {
 		p.needsUnicode = true
-		return choose((m[1] == "P") != (m[3] == "^"), `\P{`, `\p{`) + m[2] + m[4] + "}"
+		return ifElse((m[1] == "P") != (m[3] == "^"), `\P{`, `\p{`) + m[2] + m[4] + "}"
 	}
-	m := p.scan(shorthand)
+	m := p.scan(shorthandToken)
 	if m == nil {
 		return ""
 	}
 	negated := m[0] < "a"
 	switch letter := strings.ToLower(m[0]); letter {
 	case "h", "v":
-		ranges := choose(letter == "h", horizontalSpace, verticalSpace)
-		return p.spellRanges(choose(negated, complement(ranges), ranges))
+		ranges := ifElse(letter == "h", horizontalSpace, verticalSpace)
+		return p.formatRanges(ifElse(negated, complement(ranges), ranges))
 	default:
-		return p.spellPosix(map[string]string{"d": "digit", "w": "word", "s": "space"}[letter], negated)
+		return p.formatPosixClass(map[string]string{"d": "digit", "w": "word", "s": "space"}[letter], negated)
 	}
 }
 
-// spellPosix returns the members of a class such as [:alpha:].
-func (p *parser) spellPosix(name string, negated bool) string {
-	if p.has("i") && (name == "upper" || name == "lower") {
+// formatPosixClass returns the members of a class such as [:alpha:].
+func (p *parser) formatPosixClass(name string, negated bool) string {
+	if p.hasFlag("i") && (name == "upper" || name == "lower") {
 		name = "alpha"
 	}
 	var ranges [][2]rune
@@ -112,17 +112,17 @@ func (p *parser) spellPosix(name string, negated bool) string {
 	if ranges == nil {
 		p.fail("there is no class [:%s:]", name)
 	}
-	if negated && p.has("i") && slices.ContainsFunc(ranges, func(r [2]rune) bool { return r[0] <= 'k' && 'k' <= r[1] }) {
+	if negated && p.hasFlag("i") && slices.ContainsFunc(ranges, func(r [2]rune) bool { return r[0] <= 'k' && 'k' <= r[1] }) {
 		ranges = append(ranges, [2]rune{longS, longS}, [2]rune{kelvin, kelvin})
 	}
-	return p.spellRanges(choose(negated, complement(ranges), ranges))
+	return p.formatRanges(ifElse(negated, complement(ranges), ranges))
 }
 
 // parseClass reads what follows an opening bracket.
 func (p *parser) parseClass() *node {
 	var class strings.Builder
 	p.skipClassBlanks()
-	class.WriteString(choose(p.skip("^"), "[^", "["))
+	class.WriteString(ifElse(p.skip("^"), "[^", "["))
 	p.skipClassBlanks()
 	for first := true; first || !p.skip("]"); first = false {
 		if p.rest == "" {
@@ -131,7 +131,7 @@ func (p *parser) parseClass() *node {
 		}
 		class.WriteString(p.parseRange())
 	}
-	return &node{kind: set, text: p.foldCase(class.String() + "]")}
+	return &node{kind: kindSet, text: p.foldCase(class.String() + "]")}
 }
 
 func (p *parser) skipClassBlanks() {
@@ -148,23 +148,23 @@ func (p *parser) parseRange() string {
 		return members
 	}
 	if p.skipClassBlanks(); first < 0 || strings.HasPrefix(p.rest, "]") {
-		return members + p.spell('-')
+		return members + p.formatRune('-')
 	}
 	last, more := p.parseMember()
 	if last < 0 {
-		return members + p.spell('-') + more
+		return members + p.formatRune('-') + more
 	}
 	if first > last {
 		p.fail("the range %q-%q runs backwards", first, last)
 	}
-	return p.spellRanges([][2]rune{{first, last}})
+	return p.formatRanges([][2]rune{{first, last}})
 }
 
 // parseMember reads a character, or a named class, for which it returns -1.
 func (p *parser) parseMember() (c rune, members string) {
 	defer p.skipClassBlanks()
 	if m := p.scan(posixClass); m != nil {
-		return -1, p.spellPosix(m[2], m[1] != "")
+		return -1, p.formatPosixClass(m[2], m[1] != "")
 	}
 	if !p.skip(`\`) {
 		c = p.nextRune()
@@ -173,5 +173,5 @@ func (p *parser) parseMember() (c rune, members string) {
 	} else {
 		c = p.parseCharacterEscape()
 	}
-	return c, p.spell(c)
+	return c, p.formatRune(c)
 }

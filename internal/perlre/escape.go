@@ -8,13 +8,13 @@ import (
 	"unicode"
 )
 
-// token returns an expression that matches at the beginning of a text. It is compiled at
+// lazyToken returns an expression that matches at the beginning of a text. It is compiled at
 // its first use, so that commands without patterns start no slower.
-func token(expression string) func() *regexp.Regexp {
+func lazyToken(expression string) func() *regexp.Regexp {
 	return sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^(?:` + expression + `)`) })
 }
 
-func choose[T any](condition bool, yes, no T) T {
+func ifElse[T any](condition bool, yes, no T) T {
 	if condition {
 		return yes
 	}
@@ -22,22 +22,22 @@ func choose[T any](condition bool, yes, no T) T {
 }
 
 // anchors holds the escapes that match a position. \K only changes the matched text, which
-// nobody asks for.
+// this package never returns.
 var anchors = map[byte]node{
-	'A': {kind: assertion, text: `\A`},
-	'G': {kind: assertion, text: `\A`},
-	'z': {kind: assertion, text: `\z`},
-	'K': {kind: assertion, text: `(?:)`},
-	'Z': {kind: textEnd, text: `\n?\z`},
-	'b': {kind: boundary, text: `\b`},
-	'B': {kind: boundary, text: `\B`},
+	'A': {kind: kindAssertion, text: `\A`},
+	'G': {kind: kindAssertion, text: `\A`},
+	'z': {kind: kindAssertion, text: `\z`},
+	'K': {kind: kindAssertion, text: `(?:)`},
+	'Z': {kind: kindTextEnd, text: `\n?\z`},
+	'b': {kind: kindBoundary, text: `\b`},
+	'B': {kind: kindBoundary, text: `\B`},
 }
 
 var (
-	numberedReference = token(`[1-9]\d*`)
-	relativeReference = token(`g-(\d+)|g\{ *-(\d+) *\}`)
-	otherReference    = token(`g(\d+)|[gk]\{ *(\w+) *\}|k<(` + groupName + `)>|k'(` + groupName + `)'`)
-	unicodeBoundary   = token(`[bB]\{`)
+	numberedReference = lazyToken(`[1-9]\d*`)
+	relativeReference = lazyToken(`g-(\d+)|g\{ *-(\d+) *\}`)
+	otherReference    = lazyToken(`g(\d+)|[gk]\{ *(\w+) *\}|k<(` + groupName + `)>|k'(` + groupName + `)'`)
+	unicodeBoundary   = lazyToken(`[bB]\{`)
 )
 
 // parseEscape reads what follows a backslash outside brackets.
@@ -54,14 +54,15 @@ func (p *parser) parseEscape() *node {
 		return p.newReference(target)
 	}
 	if members := p.parseClassEscape(); members != "" {
-		return &node{kind: set, text: p.foldCase("[" + members + "]")}
+		return &node{kind: kindSet, text: p.foldCase("[" + members + "]")}
 	}
 	switch {
 	case p.skip("R"):
-		return &node{kind: lineBreak, text: "[" + p.spellRanges(verticalSpace) + "]"}
-	case strings.HasPrefix(p.rest, "N{") && !quantifier().MatchString(p.rest[1:]): // a character
+		return &node{kind: kindLineBreak, text: "[" + p.formatRanges(verticalSpace) + "]"}
+	// \N{...} is a character, which is parsed below.
+	case strings.HasPrefix(p.rest, "N{") && !quantifierToken().MatchString(p.rest[1:]):
 	case p.skip("N"):
-		return &node{kind: set, text: "."}
+		return &node{kind: kindSet, text: "."}
 	}
 	return p.newLiteral(p.parseCharacterEscape())
 }
@@ -69,24 +70,26 @@ func (p *parser) parseEscape() *node {
 // parseReferenceTarget reads a back reference after its backslash, or returns "".
 func (p *parser) parseReferenceTarget() string {
 	if m := p.scan(relativeReference); m != nil {
-		back, _ := strconv.Atoi(m[1] + m[2]) // an overflow names no group either
-		return strconv.Itoa(len(p.names) + 1 - back)
+		// A number that overflows names no group either.
+		back, _ := strconv.Atoi(m[1] + m[2])
+		return strconv.Itoa(len(p.groupNames) + 1 - back)
 	}
 	if m := p.scan(otherReference); m != nil {
 		return strings.Join(m[1:], "")
 	}
 	digits := numberedReference().FindString(p.rest)
-	if number, _ := strconv.Atoi(digits); number > 9 && number > len(p.names) && digits[0] < '8' {
-		return "" // an octal code
+	if number, _ := strconv.Atoi(digits); number > 9 && number > len(p.groupNames) && digits[0] < '8' {
+		// The digits are an octal character code.
+		return ""
 	}
 	p.rest = p.rest[len(digits):]
 	return digits
 }
 
 var (
-	hexadecimalCode = token(`x\{ *([[:xdigit:]]+) *\}|N\{ *U\+([[:xdigit:]]+) *\}|x([[:xdigit:]]{1,2})`)
-	octalCode       = token(`o\{ *([0-7]+) *\}|([0-7]{1,3})`)
-	controlCode     = token(`c([?-_a-z])`)
+	hexadecimalCode = lazyToken(`x\{ *([[:xdigit:]]+) *\}|N\{ *U\+([[:xdigit:]]+) *\}|x([[:xdigit:]]{1,2})`)
+	octalCode       = lazyToken(`o\{ *([0-7]+) *\}|([0-7]{1,3})`)
+	controlCode     = lazyToken(`c([?-_a-z])`)
 )
 
 // parseCharacterEscape reads an escape that stands for one character.
@@ -102,7 +105,8 @@ func (p *parser) parseCharacterEscape() rune {
 		return unicode.ToUpper(rune(m[1][0])) ^ 0x40
 	}
 	c := p.nextRune()
-	if i := strings.IndexRune("abefnrt", c); i >= 0 { // \b comes here only between brackets
+	// \b gets here only between brackets.
+	if i := strings.IndexRune("abefnrt", c); i >= 0 {
 		return rune("\a\b\x1b\f\n\r\t"[i])
 	}
 	if isAlphanumeric(c) {

@@ -22,8 +22,8 @@ type parser struct {
 
 	// flags holds the letters of the modifiers that are in force.
 	flags string
-	// names has the name of each capture group so far, or "" for a group without a name.
-	names      []string
+	// groupNames has the name of each capture group so far, or "" for a group without a name.
+	groupNames []string
 	references []*node
 
 	// unicode says that characters are code points instead of bytes.
@@ -46,14 +46,14 @@ func parse(source string, unicode bool) (*tree, error) {
 	for _, n := range p.references {
 		p.resolveReference(n)
 	}
-	return &tree{branches: branches, unicode: p.unicode, captures: len(p.references) > 0}, p.err
+	return &tree{branches: branches, unicode: p.unicode, needsCaptures: len(p.references) > 0}, p.err
 }
 
 func (p *parser) fail(format string, args ...any) {
 	p.err, p.rest = cmp.Or(p.err, fmt.Errorf(format, args...)), ""
 }
 
-func (p *parser) has(flag string) bool { return strings.Contains(p.flags, flag) }
+func (p *parser) hasFlag(flag string) bool { return strings.Contains(p.flags, flag) }
 
 // skip consumes the prefix if it comes next.
 func (p *parser) skip(prefix string) (found bool) {
@@ -91,16 +91,16 @@ func (p *parser) parseBranches() (branches [][]*node) {
 }
 
 var (
-	comment         = token(`\(\?#[^)]*\)`)
-	extendedComment = token(`[ \t-\r]+|#[^\n]*`)
+	commentToken         = lazyToken(`\(\?#[^)]*\)`)
+	extendedCommentToken = lazyToken(`[ \t-\r]+|#[^\n]*`)
 )
 
 func (p *parser) skipComments() {
-	for p.scan(comment) != nil || p.has("x") && p.scan(extendedComment) != nil {
+	for p.scan(commentToken) != nil || p.hasFlag("x") && p.scan(extendedCommentToken) != nil {
 	}
 }
 
-// parseItem reads what a quantifier can follow. Only \Q gives several nodes.
+// parseItem reads one item, which a quantifier may follow. Only \Q gives several nodes.
 func (p *parser) parseItem() []*node {
 	var n *node
 	switch {
@@ -114,12 +114,12 @@ func (p *parser) parseItem() []*node {
 	case p.skip("["):
 		n = p.parseClass()
 	case p.skip("."):
-		n = &node{kind: set, text: choose(p.has("s"), `(?s:.)`, `.`)}
+		n = &node{kind: kindSet, text: ifElse(p.hasFlag("s"), `(?s:.)`, `.`)}
 	case p.skip("^"):
-		n = &node{kind: choose(p.has("m"), lineStart, assertion), text: `\A`}
+		n = &node{kind: ifElse(p.hasFlag("m"), kindLineStart, kindAssertion), text: `\A`}
 	case p.skip("$"):
-		n = &node{kind: choose(p.has("m"), lineEnd, textEnd), text: `(?:\r?\n)?\z`}
-	case p.scan(quantifier) != nil:
+		n = &node{kind: ifElse(p.hasFlag("m"), kindLineEnd, kindTextEnd), text: `(?:\r?\n)?\z`}
+	case p.scan(quantifierToken) != nil:
 		p.fail("a quantifier has nothing to repeat")
 	default:
 		n = p.newLiteral(p.nextRune())
@@ -138,51 +138,52 @@ func (p *parser) parseQuoted() (nodes []*node) {
 }
 
 func (p *parser) newLiteral(c rune) *node {
-	return &node{kind: choose(c < utf8.RuneSelf && !p.has("i"), ascii, set), text: p.foldCase(p.spell(c))}
+	return &node{kind: ifElse(c < utf8.RuneSelf && !p.hasFlag("i"), kindASCII, kindSet), text: p.foldCase(p.formatRune(c))}
 }
 
 // foldCase applies the flag i to a piece of the translation.
-func (p *parser) foldCase(text string) string { return choose(p.has("i"), "(?i:"+text+")", text) }
+func (p *parser) foldCase(text string) string { return ifElse(p.hasFlag("i"), "(?i:"+text+")", text) }
 
 // Perl allows {,n} and blanks between the braces since version 5.34.
-var quantifier = token(`[*+?]|\{[ \t]*(?:(\d+)[ \t]*(?:(,)[ \t]*(\d*))?|(,)[ \t]*(\d+))[ \t]*\}`)
+var quantifierToken = lazyToken(`[*+?]|\{[ \t]*(?:(\d+)[ \t]*(?:(,)[ \t]*(\d*))?|(,)[ \t]*(\d+))[ \t]*\}`)
 
 func (p *parser) parseQuantifier(n *node) {
 	p.skipComments()
-	m := p.scan(quantifier)
+	m := p.scan(quantifierToken)
 	if m == nil {
 		return
 	}
 	least := cmp.Or(strings.TrimLeft(m[1], "0"), "0")
-	n.repeat = choose(len(m[0]) == 1, m[0], "{"+least+m[2]+m[3]+m[4]+m[5]+"}")
+	n.repeat = ifElse(len(m[0]) == 1, m[0], "{"+least+m[2]+m[3]+m[4]+m[5]+"}")
 	n.optional = m[0] != "+" && least == "0"
 	if len(m[3]+m[5]) > 1 && (m[3] + m[5])[0] == '0' {
 		p.fail("the quantifier %s has a leading zero", m[0])
 	}
 	p.skipComments()
 	if n.possessive = p.skip("+"); !n.possessive {
-		n.lazy = p.skip("?") != p.has("U") // U is PCRE's flag, for keepalived's "ungreedy"
+		// U is PCRE's flag, which keepalived's option "ungreedy" sets.
+		n.lazy = p.skip("?") != p.hasFlag("U")
 	}
 }
 
 const groupName = `[A-Za-z_]\w*`
 
 var (
-	plainOpening     = token(`\?(?:[=!>]|<[=!])`)
-	namedOpening     = token(`\?(?:P?<(` + groupName + `)>|'(` + groupName + `)')`)
-	pythonReference  = token(`\?P=(` + groupName + `)\)`)
-	groupCondition   = token(`\?\((?:([1-9]\d*)|<(` + groupName + `)>|'(` + groupName + `)')\)`)
-	assertsCondition = token(`\?\((\?<?[=!])`)
-	modifiers        = token(`\?(\^?)([imsxnadpU]*)(?:-([imsxnU]*))?([:)])`)
+	plainOpening        = lazyToken(`\?(?:[=!>]|<[=!])`)
+	namedOpening        = lazyToken(`\?(?:P?<(` + groupName + `)>|'(` + groupName + `)')`)
+	pythonReference     = lazyToken(`\?P=(` + groupName + `)\)`)
+	groupCondition      = lazyToken(`\?\((?:([1-9]\d*)|<(` + groupName + `)>|'(` + groupName + `)')\)`)
+	lookaroundCondition = lazyToken(`\?\((\?<?[=!])`)
+	modifiersToken      = lazyToken(`\?(\^?)([imsxnadpU]*)(?:-([imsxnU]*))?([:)])`)
 )
 
 // parseGroup reads what follows an opening parenthesis. It returns nil for bare modifiers,
 // which last until the end of the enclosing group.
 func (p *parser) parseGroup() *node {
-	n, outerFlags := &node{kind: group, text: "(?:"}, p.flags
+	n, outerFlags := &node{kind: kindGroup, text: "(?:"}, p.flags
 	if m := p.scan(pythonReference); m != nil {
 		return p.newReference(m[1])
-	} else if m := p.scan(modifiers); m != nil {
+	} else if m := p.scan(modifiersToken); m != nil {
 		p.setFlags(m[1] != "", m[2], m[3])
 		if m[4] == ")" {
 			return nil
@@ -190,19 +191,21 @@ func (p *parser) parseGroup() *node {
 	} else {
 		p.parseOpening(n)
 	}
-	if p.parseGroupBody(n); n.kind != conditional { // Perl lets modifiers outlast a conditional
+	// In Perl, modifiers outlast a conditional.
+	if p.parseGroupBody(n); n.kind != kindConditional {
 		p.flags = outerFlags
 	}
 	return n
 }
 
 func (p *parser) setFlags(reset bool, on, off string) {
-	if strings.Contains(on, "x") { // a single x ends xx
+	// A single x ends xx.
+	if strings.Contains(on, "x") {
 		p.flags = strings.ReplaceAll(p.flags, "x", "")
 	}
 	p.flags = strings.Map(func(c rune) rune {
-		return choose(strings.ContainsRune(off, c), -1, c)
-	}, choose(reset, "", p.flags)+on)
+		return ifElse(strings.ContainsRune(off, c), -1, c)
+	}, ifElse(reset, "", p.flags)+on)
 }
 
 // parseOpening reads the part of a group that says what kind of group it is.
@@ -210,18 +213,18 @@ func (p *parser) parseOpening(n *node) {
 	if m := p.scan(plainOpening); m != nil {
 		n.text = "(" + m[0]
 	} else if m := p.scan(namedOpening); m != nil {
-		n.kind, p.names = capture, append(p.names, m[1]+m[2])
+		n.kind, p.groupNames = kindCapture, append(p.groupNames, m[1]+m[2])
 	} else if m := p.scan(groupCondition); m != nil {
-		n.kind, n.target, p.references = conditional, m[1]+m[2]+m[3], append(p.references, n)
-	} else if m := p.scan(assertsCondition); m != nil {
-		n.kind, n.condition = conditional, &node{kind: group, text: "(" + m[1]}
+		n.kind, n.target, p.references = kindConditional, m[1]+m[2]+m[3], append(p.references, n)
+	} else if m := p.scan(lookaroundCondition); m != nil {
+		n.kind, n.condition = kindConditional, &node{kind: kindGroup, text: "(" + m[1]}
 		outerFlags := p.flags
 		p.parseGroupBody(n.condition)
 		p.flags = outerFlags
 	} else if strings.HasPrefix(p.rest, "?") || strings.HasPrefix(p.rest, "*") {
 		p.fail("a group that begins with %q is not supported", "("+p.rest[:min(len(p.rest), 2)])
-	} else if !p.has("n") {
-		n.kind, p.names = capture, append(p.names, "")
+	} else if !p.hasFlag("n") {
+		n.kind, p.groupNames = kindCapture, append(p.groupNames, "")
 	}
 }
 
@@ -237,7 +240,7 @@ func (p *parser) parseGroupBody(n *node) {
 
 // newReference returns a back reference to the group with the given name or number.
 func (p *parser) newReference(target string) *node {
-	n := &node{kind: reference, target: target, text: p.foldCase(`\k<%s>`)}
+	n := &node{kind: kindReference, target: target, text: p.foldCase(`\k<%s>`)}
 	p.references = append(p.references, n)
 	return n
 }
@@ -247,11 +250,11 @@ func (p *parser) newReference(target string) *node {
 func (p *parser) resolveReference(n *node) {
 	number, err := strconv.Atoi(n.target)
 	if errors.Is(err, strconv.ErrSyntax) {
-		if number = slices.Index(p.names, n.target) + 1; slices.Contains(p.names[number:], n.target) {
+		if number = slices.Index(p.groupNames, n.target) + 1; slices.Contains(p.groupNames[number:], n.target) {
 			p.fail("several groups are named %s", n.target)
 		}
 	}
-	if number < 1 || number > len(p.names) {
+	if number < 1 || number > len(p.groupNames) {
 		p.fail("there is no group %s", n.target)
 	}
 	n.target = strconv.Itoa(number)

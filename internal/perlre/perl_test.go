@@ -11,7 +11,7 @@ import (
 	"github.com/dlclark/regexp2/v2"
 )
 
-var seed = flag.Uint64("seed", 1, "of the random patterns")
+var seed = flag.Uint64("seed", 1, "seed of the random patterns")
 
 // perlScript reads lines with a mode, a pattern and texts in hexadecimal. It answers each
 // with a 0 or 1 for every text, or with "refused". The alternative (?!) turns off the
@@ -28,20 +28,20 @@ while (<STDIN>) {
 	} // 'refused';
 }`
 
-type trial struct {
+type perlCase struct {
 	source string
 	texts  []string
 }
 
 // compareWithPerl returns how many of the patterns both Perl and this package understood.
-func compareWithPerl(t *testing.T, trials []trial) (compared int) {
+func compareWithPerl(t *testing.T, trials []perlCase) (compared int) {
 	if err := exec.Command("perl", "-e", "use 5.034").Run(); err != nil {
 		t.Skipf("needs Perl 5.34 or later: %v", err)
 	}
 	var input strings.Builder
 	for _, c := range trials {
 		parsed, _ := parse(c.source, false)
-		fmt.Fprintf(&input, "%d,%x", choose(parsed.unicode, 1, 0), c.source)
+		fmt.Fprintf(&input, "%d,%x", ifElse(parsed.unicode, 1, 0), c.source)
 		for _, text := range c.texts {
 			fmt.Fprintf(&input, ",%x", text)
 		}
@@ -73,9 +73,9 @@ func compareWithPerl(t *testing.T, trials []trial) (compared int) {
 }
 
 func TestExamplesAgreeWithPerl(t *testing.T) {
-	var trials []trial
+	var trials []perlCase
 	for _, c := range examples {
-		trials = append(trials, trial{c.source, []string{c.matches, c.differs}})
+		trials = append(trials, perlCase{c.source, []string{c.matches, c.differs}})
 	}
 	if compared := compareWithPerl(t, trials); compared != len(trials) {
 		t.Errorf("only %d of %d examples were compared", compared, len(trials))
@@ -84,7 +84,7 @@ func TestExamplesAgreeWithPerl(t *testing.T) {
 
 func TestRandomPatternsAgreeWithPerl(t *testing.T) {
 	g := generator{Rand: rand.New(rand.NewPCG(*seed, 0))}
-	trials := make([]trial, 2000)
+	trials := make([]perlCase, 2000)
 	for i := range trials {
 		g.unicode = i%5 == 0
 		trials[i].source = g.pattern()
@@ -111,12 +111,12 @@ func (g generator) pick(words string) string {
 
 func (g generator) text() string {
 	characters := []string{"a", "a", "b", "A", "k", "1", "_", "-", "]", " ", "\t", "\n", "\n", "\r", "\v", "\x00", "ä", "Ä", "\u00a0"}
-	characters = append(characters, choose(g.unicode, []string{"€", "\u2028"}, []string{"\x85", "\xe4", "\xc4", "\xff"})...)
+	characters = append(characters, ifElse(g.unicode, []string{"€", "\u2028"}, []string{"\x85", "\xe4", "\xc4", "\xff"})...)
 	var text string
 	for range g.IntN(6) {
 		text += characters[g.IntN(len(characters))]
 	}
-	return text + choose(strings.HasSuffix(text, "\r\n"), "\n", "") // $ differs on purpose there
+	return text + ifElse(strings.HasSuffix(text, "\r\n"), "\n", "") // $ differs on purpose there
 }
 
 // pattern puts capture groups only at the beginning. Perl keeps the captures of failed
@@ -138,7 +138,7 @@ func (g generator) pattern() string {
 func (g generator) branches(depth int) string {
 	var source string
 	for range 1 + g.IntN(3) {
-		source += g.item(depth) + choose(g.IntN(8) == 0, "|", "")
+		source += g.item(depth) + ifElse(g.IntN(8) == 0, "|", "")
 	}
 	return source
 }
@@ -166,7 +166,7 @@ func (g generator) item(depth int) string {
 		item = g.pick(`a a a b A k 1 _ - ] \␣ . . \n \r \t \0 \x61 \141 \o{101} \cJ \xe4 \xC4 \xc3\xa4 \xff \d \D \w \W \s \S \h \H \v \V \N`)
 	}
 	if g.IntN(3) == 0 {
-		item += g.pick(`* + ? {2} {1,} {0,2} {,2} {␣1,␣2␣}`) + choose(g.IntN(3) == 0, g.pick(`? +`), "")
+		item += g.pick(`* + ? {2} {1,} {0,2} {,2} {␣1,␣2␣}`) + ifElse(g.IntN(3) == 0, g.pick(`? +`), "")
 	}
 	return item
 }

@@ -1,9 +1,13 @@
 package perlre
 
 import (
+	"bytes"
+	"errors"
 	"regexp"
 	"strings"
+	"sync"
 	"testing"
+	"time"
 
 	"github.com/dlclark/regexp2/v2"
 )
@@ -64,7 +68,7 @@ func TestExamplesMatchOnTheExpectedEngine(t *testing.T) {
 	}
 }
 
-func TestExtensionsOfPerlsMeaning(t *testing.T) {
+func TestIntendedExtensionsOfPerlMatch(t *testing.T) {
 	for source, text := range map[string]string{
 		`^OK$`: "OK\r\n", `(?m)^OK$`: "a\nOK\r\n", `^(?=OK$)`: "OK\r\n",
 		`größe`:           "gr\xf6\xdfe",
@@ -77,12 +81,12 @@ func TestExtensionsOfPerlsMeaning(t *testing.T) {
 	}
 }
 
-func TestOnlySomePatternsAreMatchedTwice(t *testing.T) {
+func TestOnlyEncodingSensitivePatternsGetUTF8Variant(t *testing.T) {
 	for source, want := range map[string]bool{
 		`error`: false, `(?i)error.*\d`: false, `<b>[^<]+</b>\S*`: false, `ä.`: false,
 		`a.b`: true, `(a|[^b]{2})`: true, `a\W?b`: true, `\xe9+`: true, `a\hb`: true,
 	} {
-		if twice := mustCompile(t, source).decoding != nil; twice != want {
+		if twice := mustCompile(t, source).utf8Variant != nil; twice != want {
 			t.Errorf("/%s/: %t", source, twice)
 		}
 	}
@@ -110,7 +114,7 @@ func TestUntranslatablePatternsAreRefusedOrRemarkedOn(t *testing.T) {
 func TestLookAheadCoversAWholePage(t *testing.T) {
 	re := mustCompile(t, `(?s)^((?!error).)*$`)
 	re.short.MatchTimeout, re.long().MatchTimeout = regexp2.DefaultMatchTimeout, regexp2.DefaultMatchTimeout // the machine may be busy
-	for _, size := range []int{longText, 1 << 20} {
+	for _, size := range []int{longTextSize, 1 << 20} {
 		page := []byte(strings.Repeat("all is working.\n", size/16))
 		if found, err := re.Match(page); !found {
 			t.Errorf("a good page of %d bytes fails: %v", size, err)
@@ -153,5 +157,24 @@ func BenchmarkMatch(b *testing.B) {
 				}
 			}
 		})
+	}
+}
+
+// Each of these matches takes its whole time limit, so the last one would wait for ten seconds.
+func TestSlowPatternGetsErrBusyAndDoesNotBlockOthers(t *testing.T) {
+	slow, other := mustCompile(t, `^(?=a)(a|aa)+\1b`), mustCompile(t, `^(?!b)`)
+	other.long().MatchTimeout = time.Hour // The machine may be busy.
+	page := bytes.Repeat([]byte("a"), longTextSize+1)
+	errs := make([]error, 6)
+	var wg sync.WaitGroup
+	for i := range errs {
+		wg.Go(func() { _, errs[i] = slow.Match(page) })
+	}
+	time.Sleep(longTimeout / 10)
+	if found, err := other.Match(page); !found {
+		t.Errorf("another pattern gets no match, and the error %v", err)
+	}
+	if wg.Wait(); !errors.Is(errors.Join(errs...), ErrBusy) {
+		t.Error("all matches waited for their turn")
 	}
 }

@@ -11,31 +11,43 @@ type tree struct {
 	branches [][]*node
 	// unicode says that the pattern reads UTF-8 instead of bytes.
 	unicode bool
-	// captures says that something refers to a group. If nothing does, groups need not
+	// needsCaptures says that something refers to a group. If nothing does, groups need not
 	// capture, which saves the backtracking engine time and memory.
-	captures bool
+	needsCaptures bool
 }
 
-type kind uint8
+type nodeKind uint8
 
 const (
-	ascii       kind = iota // one character below 0x80
-	set                     // one character of any other set
-	lineBreak               // \R; the text is \v
-	assertion               // a position that the engines define as Perl does
-	boundary                // \b or \B
-	lineStart               // ^ with the flag m
-	lineEnd                 // $ with the flag m
-	textEnd                 // $ or \Z; the text matches what may follow
-	reference               // the text is a format for the target
-	group                   // the text opens it
-	capture                 // a group with a number
-	conditional             // a group with a target or a condition
+	// kindASCII is one character below 0x80.
+	kindASCII nodeKind = iota
+	// kindSet is one character of any other set.
+	kindSet
+	// kindLineBreak is \R. The node's text is the class \v.
+	kindLineBreak
+	// kindAssertion is a position that the engines define as Perl does.
+	kindAssertion
+	// kindBoundary is \b or \B.
+	kindBoundary
+	// kindLineStart is ^ with the flag m.
+	kindLineStart
+	// kindLineEnd is $ with the flag m.
+	kindLineEnd
+	// kindTextEnd is $ or \Z. The node's text matches the line end that may follow.
+	kindTextEnd
+	// kindReference is a back reference. The node's text is a format for its target.
+	kindReference
+	// kindGroup is a group that does not capture. The node's text is its opening.
+	kindGroup
+	// kindCapture is a group with a number.
+	kindCapture
+	// kindConditional is a group with a target or a condition.
+	kindConditional
 )
 
 // A node is an item of a pattern with its quantifier.
 type node struct {
-	kind kind
+	kind nodeKind
 	// text is in the syntax of the engines.
 	text     string
 	branches [][]*node
@@ -48,28 +60,28 @@ type node struct {
 	optional, lazy, possessive bool
 }
 
-// consumes reports whether every match of the node has at least one character.
-func (n *node) consumes() bool {
-	if n.kind == capture || n.kind == group && n.text == "(?:" {
+// alwaysConsumes reports whether every match of the node has at least one character.
+func (n *node) alwaysConsumes() bool {
+	if n.kind == kindCapture || n.kind == kindGroup && n.text == "(?:" {
 		return !n.optional && !slices.ContainsFunc(n.branches, func(branch []*node) bool {
-			return !slices.ContainsFunc(branch, (*node).consumes)
+			return !slices.ContainsFunc(branch, (*node).alwaysConsumes)
 		})
 	}
-	return !n.optional && (n.kind == ascii || n.kind == set || n.kind == lineBreak)
+	return !n.optional && (n.kind == kindASCII || n.kind == kindSet || n.kind == kindLineBreak)
 }
 
 // ignoresEncoding reports whether the branches give the same answer for bytes and for UTF-8.
 func ignoresEncoding(branches [][]*node) bool {
 	return !slices.ContainsFunc(slices.Concat(branches...), func(n *node) bool {
-		return n.kind == set || n.kind == lineBreak || n.text == `\B` || !ignoresEncoding(n.branches)
+		return n.kind == kindSet || n.kind == kindLineBreak || n.text == `\B` || !ignoresEncoding(n.branches)
 	})
 }
 
-// gainsByDecoding reports whether the branches may match a text as UTF-8 that they do not match
-// as bytes. They must count characters outside ASCII, or name some of them. Common patterns
-// such as (?i)error.*\d do neither, so a page is searched for them only once.
-// Such nodes inside a negative look-around have the opposite effect, and are reported apart.
-func gainsByDecoding(branches [][]*node) (gains, negated bool) {
+// decodingEffects reports in gains whether the branches may match a text as UTF-8 that they do
+// not match as bytes. For that they must count characters outside ASCII, or name some of them.
+// Common patterns such as (?i)error.*\d do neither, so a page is searched for them only once.
+// Inside a negative look-around such nodes have the opposite effect, which loses reports.
+func decodingEffects(branches [][]*node) (gains, loses bool) {
 	const allHighBytes = `\x{e080}-\x{e0ff}`
 	for _, n := range slices.Concat(branches...) {
 		text := strings.ReplaceAll(n.text, allHighBytes, ".")
@@ -78,28 +90,32 @@ func gainsByDecoding(branches [][]*node) (gains, negated bool) {
 		if n.condition != nil {
 			inner = append(slices.Clip(inner), []*node{n.condition})
 		}
-		innerGains, innerNegated := gainsByDecoding(inner)
+		innerGains, innerLoses := decodingEffects(inner)
 		if n.text == "(?!" || n.text == "(?<!" {
-			innerGains, innerNegated = innerNegated, innerGains
+			innerGains, innerLoses = innerLoses, innerGains
 		}
 		gains = gains || innerGains || takesSome || takesAll && n.repeat != "*" && n.repeat != "+"
-		negated = negated || innerNegated
+		loses = loses || innerLoses
 	}
-	return gains, negated
+	return gains, loses
 }
 
-// A sequel says what the pattern demands after a node. Perl's anchors look ahead, which
-// Go's engine cannot do, but in nearly all patterns the sequel makes it needless.
-type sequel uint8
+// A continuation says what the pattern requires after a node. Perl's anchors look ahead, which
+// Go's engine cannot do. In nearly all patterns the continuation makes the look-ahead
+// unnecessary.
+type continuation uint8
 
 const (
-	anything   sequel = iota
-	nothing           // the match is complete
-	characters        // at least one more character
+	// thenUnknown means that nothing is known about what follows.
+	thenUnknown continuation = iota
+	// thenEnd means that the match is complete.
+	thenEnd
+	// thenCharacter means that at least one more character must match.
+	thenCharacter
 )
 
-// A writer translates a tree for one of the engines.
-type writer struct {
+// A translator writes a tree in the syntax of one of the engines.
+type translator struct {
 	strings.Builder
 	*tree
 	backtracking bool
@@ -108,24 +124,24 @@ type writer struct {
 // translate returns the pattern in the syntax of an engine. A translation for Go's engine
 // does not compile if that engine cannot express the pattern.
 func (t *tree) translate(backtracking bool) string {
-	w := writer{tree: t, backtracking: backtracking}
-	w.writeBranches(t.branches, nothing)
+	w := translator{tree: t, backtracking: backtracking}
+	w.writeBranches(t.branches, thenEnd)
 	return w.String()
 }
 
-func (w *writer) writeBranches(branches [][]*node, after sequel) {
+func (w *translator) writeBranches(branches [][]*node, after continuation) {
 	for i, branch := range branches {
-		w.WriteString(choose(i > 0, "|", ""))
+		w.WriteString(ifElse(i > 0, "|", ""))
 		for j, n := range branch {
 			switch rest := branch[j+1:]; {
 			case w.backtracking:
-				w.writeRepeated(n, anything)
-			case after == characters || slices.ContainsFunc(rest, (*node).consumes):
-				w.writeRepeated(n, characters)
+				w.writeRepeated(n, thenUnknown)
+			case after == thenCharacter || slices.ContainsFunc(rest, (*node).alwaysConsumes):
+				w.writeRepeated(n, thenCharacter)
 			case len(rest) == 0 && (n.repeat == "" || n.repeat == "?"):
 				w.writeRepeated(n, after)
 			default:
-				w.writeRepeated(n, anything)
+				w.writeRepeated(n, thenUnknown)
 			}
 		}
 	}
@@ -135,54 +151,55 @@ func (w *writer) writeBranches(branches [][]*node, after sequel) {
 // regexp2 would otherwise merge (?>a+){2} into a{2,}, and let it backtrack.
 const atomicOpening = "(?<atomic>(?>"
 
-func (w *writer) writeRepeated(n *node, after sequel) {
+func (w *translator) writeRepeated(n *node, after continuation) {
 	if n.repeat == "" {
 		w.writeNode(n, after)
 		return
 	}
-	w.WriteString(choose(n.possessive, atomicOpening+"(?:", "(?:"))
+	w.WriteString(ifElse(n.possessive, atomicOpening+"(?:", "(?:"))
 	w.writeNode(n, after)
-	w.WriteString(")" + n.repeat + choose(n.lazy, "?", "") + choose(n.possessive, "))", ""))
+	w.WriteString(")" + n.repeat + ifElse(n.lazy, "?", "") + ifElse(n.possessive, "))", ""))
 }
 
 const asciiBoundary = `(?<=\w)(?!\w)|(?<!\w)(?=\w)`
 
-func (w *writer) writeNode(n *node, after sequel) {
+func (w *translator) writeNode(n *node, after continuation) {
 	text := n.text
 	switch n.kind {
-	case ascii, set, assertion:
-	case lineBreak:
-		text = choose(after == nothing, text, `(?>\r\n|`+text+`)`)
-	case boundary:
+	case kindASCII, kindSet, kindAssertion:
+	case kindLineBreak:
+		text = ifElse(after == thenEnd, text, `(?>\r\n|`+text+`)`)
+	case kindBoundary:
 		if w.backtracking && w.unicode { // regexp2's own \b counts all letters of Unicode
-			text = choose(text == `\b`, "(?=", "(?!") + asciiBoundary + ")"
+			text = ifElse(text == `\b`, "(?=", "(?!") + asciiBoundary + ")"
 		}
-	case lineStart: // in Perl no line starts after a final line end
-		text = choose(after == characters, `(?m:^)`, `(?:\A|(?m:^)(?!\z))`)
-	case lineEnd:
-		text = [...]string{anything: `(?=\n|(?:\r\n)?\z)`, nothing: `(?:(?m:$)|\r\n\z)`, characters: `(?m:$)`}[after]
-	case textEnd:
-		text = choose(after == nothing, text, "(?="+text+")")
-	case reference:
+	// In Perl no line starts after a final line end.
+	case kindLineStart:
+		text = ifElse(after == thenCharacter, `(?m:^)`, `(?:\A|(?m:^)(?!\z))`)
+	case kindLineEnd:
+		text = [...]string{thenUnknown: `(?=\n|(?:\r\n)?\z)`, thenEnd: `(?:(?m:$)|\r\n\z)`, thenCharacter: `(?m:$)`}[after]
+	case kindTextEnd:
+		text = ifElse(after == thenEnd, text, "(?="+text+")")
+	case kindReference:
 		text = fmt.Sprintf(text, n.target)
-	case group, capture, conditional:
+	case kindGroup, kindCapture, kindConditional:
 		w.writeOpening(n)
 		w.writeBranches(n.branches, after)
-		text = choose(n.kind == conditional && len(n.branches) == 1, "|)", choose(n.text == "(?>", "))", ")"))
+		text = ifElse(n.kind == kindConditional && len(n.branches) == 1, "|)", ifElse(n.text == "(?>", "))", ")"))
 	}
 	w.WriteString(text)
 }
 
-func (w *writer) writeOpening(n *node) {
+func (w *translator) writeOpening(n *node) {
 	switch {
 	case n.condition != nil:
 		w.WriteString("(?")
-		w.writeNode(n.condition, anything)
-	case n.kind == conditional:
+		w.writeNode(n.condition, thenUnknown)
+	case n.kind == kindConditional:
 		w.WriteString("(?(" + n.target + ")")
 	case n.text == "(?>":
 		w.WriteString(atomicOpening)
 	default:
-		w.WriteString(choose(n.kind == capture && w.captures, "(", n.text))
+		w.WriteString(ifElse(n.kind == kindCapture && w.needsCaptures, "(", n.text))
 	}
 }

@@ -19,7 +19,7 @@ func ConntrackIsFull() bool {
 }
 
 // IsTracked reports whether connection tracking has an entry for a TCP socket that is
-// connecting. If it has, a full table did not stop the SYN. See getorigdst in Linux's
+// connecting. If so, a full table did not stop the SYN. See getorigdst in Linux's
 // net/netfilter/nf_conntrack_proto.c; the option has the same number for IPv6.
 func IsTracked(fd int, ipv6 bool) bool {
 	level := unix.SOL_IP

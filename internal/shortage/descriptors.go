@@ -7,11 +7,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// reservedDescriptors are kept from the checks, so that the daemon can still answer
-// "status", write its state and send alerts.
+// reservedDescriptors is how many descriptors checks may not use, so that the daemon can still
+// answer "status", write its state and send alerts.
 const reservedDescriptors = 32
 
-// firstReserved is the lowest reserved descriptor, as of the last look at the limit. It is
+// firstReserved is the lowest reserved descriptor, as of the last reading of the limit. It is
 // global because the limit belongs to the process.
 var firstReserved atomic.Int64
 
@@ -21,11 +21,13 @@ func IsReservedDescriptor(fd int) bool {
 	if int64(fd) < firstReserved.Load() {
 		return false
 	}
-	readDescriptorLimit() // the operator may have raised it
+	// The operator may have raised the limit.
+	readDescriptorLimit()
 	return int64(fd) >= firstReserved.Load()
 }
 
-// ForgetDescriptorLimit makes IsReservedDescriptor notice a limit that was lowered.
+// ForgetDescriptorLimit makes IsReservedDescriptor read the limit again. Call it when no
+// descriptor could be opened, since the limit may have been lowered.
 func ForgetDescriptorLimit() { firstReserved.Store(0) }
 
 func readDescriptorLimit() int {

@@ -16,8 +16,10 @@ import (
 
 // A neighbourTable describes the table of one family, which all network namespaces share.
 type neighbourTable struct {
-	entries, limit int // the limit is gc_thresh3
-	overflows      int // the statistic table_fulls
+	// limit is the sysctl gc_thresh3.
+	entries, limit int
+	// overflows is the kernel's counter table_fulls.
+	overflows int
 }
 
 // These are from Linux's include/uapi/linux/neighbour.h.
@@ -32,19 +34,21 @@ const (
 	tableFullsOffset = 80 // in struct ndt_stats
 )
 
-func family(ipv6 bool) uint8 {
+func addressFamily(ipv6 bool) uint8 {
 	if ipv6 {
 		return unix.AF_INET6
 	}
 	return unix.AF_INET
 }
 
-// readNeighbourTable uses netlink, because only the first namespace has the files in /proc.
+// readNeighbourTable reads the size and the counters of a family's table. It uses netlink,
+// because only the first network namespace has the files in /proc.
 func readNeighbourTable(ipv6 bool) (t neighbourTable, _ error) {
 	request := nl.NewNetlinkRequest(unix.RTM_GETNEIGHTBL, unix.NLM_F_DUMP)
-	request.AddRawData([]byte{family(ipv6), 0, 0, 0})
+	request.AddRawData([]byte{addressFamily(ipv6), 0, 0, 0})
 	messages, err := request.Execute(unix.NETLINK_ROUTE, unix.RTM_NEWNEIGHTBL)
-	if len(messages) == 0 || len(messages[0]) < sizeofNdtmsg { // the others are about single interfaces
+	// Only the first message describes the table. The others are about single interfaces.
+	if len(messages) == 0 || len(messages[0]) < sizeofNdtmsg {
 		return t, errors.Join(errors.New("the kernel lists no neighbour table"), err)
 	}
 	attributes, err := nl.ParseRouteAttr(messages[0][sizeofNdtmsg:])
@@ -61,8 +65,9 @@ func readNeighbourTable(ipv6 bool) (t neighbourTable, _ error) {
 	return t, err
 }
 
-// nearLimit leaves a quarter of the table to clients, routers and other directors.
-func (t neighbourTable) nearLimit(entries int) bool {
+// isNearLimit reports whether so many entries leave less than a quarter of the table to
+// clients, routers and other directors.
+func (t neighbourTable) isNearLimit(entries int) bool {
 	return t.limit > 0 && entries > t.limit-t.limit/4
 }
 
@@ -73,11 +78,11 @@ func (w *Monitor) overflowedSince(ipv6 bool, t time.Time) bool {
 	}
 	return overflows.grewSince(t, func() (int, bool) {
 		table, _ := readNeighbourTable(ipv6)
-		return table.overflows, table.nearLimit(table.entries)
+		return table.overflows, table.isNearLimit(table.entries)
 	})
 }
 
-// A Flow has what decides the route of a check's packets. Only Target is required.
+// A Flow has the fields that decide the route of a check's packets. Only Target is required.
 type Flow struct {
 	Target, Source netip.Addr
 	Interface      string
@@ -97,15 +102,16 @@ func (w *Monitor) NeighbourShortage(f Flow, start time.Time) string {
 		return ""
 	}
 	entry, err := readNeighbour(link, hop)
-	if errors.Is(err, unix.ENOENT) && hop.Is4() { // loopback and point-to-point links have one entry for all
+	// Loopback and point-to-point links have one entry for all addresses.
+	if errors.Is(err, unix.ENOENT) && hop.Is4() {
 		entry, err = readNeighbour(link, netip.IPv4Unspecified())
 	}
 	switch {
 	case err != nil && !errors.Is(err, unix.ENOENT):
 		return ""
-	case hop.Is4() && (err != nil || !existedSince(entry, time.Since(start))):
+	case hop.Is4() && (err != nil || !hasExistedFor(entry, time.Since(start))):
 		return Neighbours4
-	case hop.Is6() && (err != nil || !existedSince(entry, time.Since(start)) || !couldSolicit(entry, hop)):
+	case hop.Is6() && (err != nil || !hasExistedFor(entry, time.Since(start)) || !couldSolicit(entry, hop)):
 		return Neighbours6
 	}
 	return ""
@@ -123,10 +129,10 @@ func couldSolicit(entry *netlink.Neigh, addr netip.Addr) bool {
 	return err == nil
 }
 
-// existedSince reports whether an entry has been there for a time, or has failed. A younger
-// one may have been made for a repeated SYN, too late for the answer. The kernel only keeps
+// hasExistedFor reports whether an entry has existed for about d, or has failed. A younger
+// entry may have been made for a repeated SYN, too late for the answer. The kernel only keeps
 // the time of the last change of state, which the first packet of a check can cause.
-func existedSince(entry *netlink.Neigh, d time.Duration) bool {
+func hasExistedFor(entry *netlink.Neigh, d time.Duration) bool {
 	const tick = 10 * time.Millisecond // USER_HZ
 	return entry.State&unix.NUD_FAILED != 0 || time.Duration(entry.Updated+1)*tick >= d-d/4
 }
@@ -148,7 +154,8 @@ func nextHop(f Flow) (link int, hop netip.Addr, _ error) {
 
 func gatewayOf(r *netlink.Route) (netip.Addr, bool) {
 	gateway := r.Gw
-	if via, is := r.Via.(*netlink.Via); is { // an IPv4 route through an IPv6 router
+	// This is an IPv4 route through an IPv6 router.
+	if via, is := r.Via.(*netlink.Via); is {
 		gateway = via.Addr
 	}
 	addr, is := netip.AddrFromSlice(gateway)
@@ -157,7 +164,7 @@ func gatewayOf(r *netlink.Route) (netip.Addr, bool) {
 
 func readNeighbour(link int, addr netip.Addr) (*netlink.Neigh, error) {
 	request := nl.NewNetlinkRequest(unix.RTM_GETNEIGH, 0)
-	request.AddData(&netlink.Ndmsg{Family: family(addr.Is6()), Index: uint32(link)})
+	request.AddData(&netlink.Ndmsg{Family: addressFamily(addr.Is6()), Index: uint32(link)})
 	request.AddData(nl.NewRtAttr(netlink.NDA_DST, addr.AsSlice()))
 	messages, err := request.Execute(unix.NETLINK_ROUTE, unix.RTM_NEWNEIGH)
 	if err != nil || len(messages) == 0 {
@@ -166,8 +173,8 @@ func readNeighbour(link int, addr netip.Addr) (*netlink.Neigh, error) {
 	return netlink.NeighDeserialize(messages[0])
 }
 
-// neighbourRemedy also raises gc_thresh2, above which the kernel discards entries every
-// five seconds.
+// neighbourRemedy says how to enlarge a neighbour table. It also raises gc_thresh2, above
+// which the kernel discards entries every five seconds.
 func neighbourRemedy(ipv6 bool, entries int) string {
 	prefix, limit := "net.ipv4.neigh.default.", 4<<bits.Len(uint(max(entries, 1)-1))
 	if ipv6 {
@@ -181,10 +188,10 @@ func neighbourRemedy(ipv6 bool, entries int) string {
 func NeighbourWarnings(servers []netip.Addr) (warnings []string) {
 	for _, ipv6 := range []bool{false, true} {
 		table, _ := readNeighbourTable(ipv6)
-		if !table.nearLimit(len(servers)) {
+		if !table.isNearLimit(len(servers)) {
 			continue
 		}
-		if n := countOnLink(servers, ipv6); table.nearLimit(n) {
+		if n := countOnLink(servers, ipv6); table.isNearLimit(n) {
 			warnings = append(warnings, fmt.Sprintf("%d real servers are on this director's links, and its neighbour table holds %d entries; "+
 				"neither checks nor clients reach a server without an entry; %s", n, table.limit, neighbourRemedy(ipv6, n)))
 		}
@@ -195,16 +202,17 @@ func NeighbourWarnings(servers []netip.Addr) (warnings []string) {
 // countOnLink counts the servers whose longest route in the main table has no gateway. It
 // leaves out those with a permanent entry, to which the limit does not apply.
 func countOnLink(servers []netip.Addr, ipv6 bool) (n int) {
-	routes, _ := netlink.RouteList(nil, int(family(ipv6)))
+	routes, _ := netlink.RouteList(nil, int(addressFamily(ipv6)))
 	direct := map[netip.Prefix]bool{}
 	for _, r := range routes {
 		_, indirect := gatewayOf(&r)
 		prefix := prefixOf(r.Dst, ipv6)
-		if _, known := direct[prefix]; !known { // the lowest metric comes first
+		// The route with the lowest metric is listed first.
+		if _, known := direct[prefix]; !known {
 			direct[prefix] = !indirect && len(r.MultiPath) == 0 && r.Type == unix.RTN_UNICAST
 		}
 	}
-	neighbours, _ := netlink.NeighList(0, int(family(ipv6)))
+	neighbours, _ := netlink.NeighList(0, int(addressFamily(ipv6)))
 	for _, entry := range neighbours {
 		if addr, is := netip.AddrFromSlice(entry.IP); is && (entry.State&unix.NUD_PERMANENT != 0 || entry.Flags&unix.NTF_EXT_LEARNED != 0) {
 			direct[netip.PrefixFrom(addr.Unmap(), addr.Unmap().BitLen())] = false
@@ -231,7 +239,7 @@ func countOnLink(servers []netip.Addr, ipv6 bool) (n int) {
 	return n
 }
 
-// prefixOf takes a missing destination for the default route.
+// prefixOf converts a route's destination. nil stands for the default route.
 func prefixOf(network *net.IPNet, ipv6 bool) netip.Prefix {
 	if network != nil {
 		addr, _ := netip.AddrFromSlice(network.IP)

@@ -35,7 +35,7 @@ func TestWarningsCountOnlyServersThatNeedAnEntry(t *testing.T) {
 			addr := netip.MustParseAddr(first)
 			table, err := readNeighbourTable(addr.Is6())
 			var servers []netip.Addr
-			for ; err == nil && !table.nearLimit(len(servers)); addr = addr.Next() {
+			for ; err == nil && !table.isNearLimit(len(servers)); addr = addr.Next() {
 				servers = append(servers, addr)
 			}
 			if got := NeighbourWarnings(servers); len(got) != min(len(want), 1) || !strings.Contains(strings.Join(got, ""), want) {

@@ -10,7 +10,7 @@ import (
 // A Monitor follows the kernel's counters of failures. The zero value is ready, and safe for
 // concurrent use.
 type Monitor struct {
-	overflows4, overflows6, refusedForks, kills counter
+	overflows4, overflows6, refusedForks, oomKills lazyCounter
 }
 
 // ReadBaseline reads the counters, so that earlier failures are not taken for new ones.
@@ -38,28 +38,31 @@ func (w *Monitor) ForkFailedSince(t time.Time) bool {
 
 // KilledForMemorySince reports whether the kernel has killed a process for lack of memory.
 func (w *Monitor) KilledForMemorySince(t time.Time) bool {
-	return w.kills.grewSince(t, func() (int, bool) { return readNumber("/proc/vmstat", "oom_kill "), false })
+	return w.oomKills.grewSince(t, func() (int, bool) { return readNumber("/proc/vmstat", "oom_kill "), false })
 }
 
-// A counter is a number of the kernel that is read only when somebody asks.
-type counter struct {
-	mu         sync.Mutex
-	value      int
-	read, grew time.Time // grew is the first reading that had the value
+// A lazyCounter follows a counter of the kernel, which it reads only on demand.
+type lazyCounter struct {
+	mu    sync.Mutex
+	value int
+	// readAt is the time of the last reading, and grewAt that of the first reading with this
+	// value.
+	readAt, grewAt time.Time
 }
 
 // grewSince reports whether the number may have grown after t. At the first reading there
 // is nothing to compare with, so read also says whether the number probably grew just now.
 // Checks that time out together share one reading.
-func (c *counter) grewSince(t time.Time, read func() (value int, recent bool)) bool {
+func (c *lazyCounter) grewSince(t time.Time, read func() (value int, recent bool)) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if now := time.Now(); now.Sub(c.read) >= now.Sub(t)/10 {
+	if now := time.Now(); now.Sub(c.readAt) >= now.Sub(t)/10 {
 		value, recent := read()
-		if value > c.value && (recent || !c.read.IsZero()) {
-			c.grew = now
+		if value > c.value && (recent || !c.readAt.IsZero()) {
+			c.grewAt = now
 		}
-		c.value, c.read = max(c.value, value), now // a reading that failed gives 0
+		// A failed reading gives 0, which must not lower the value.
+		c.value, c.readAt = max(c.value, value), now
 	}
-	return c.grew.After(t)
+	return c.grewAt.After(t)
 }

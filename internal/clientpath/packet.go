@@ -37,7 +37,7 @@ const (
 
 	arpRequest = 1
 
-	usualHops = 64
+	defaultHopLimit = 64
 )
 
 var be = binary.BigEndian
@@ -48,17 +48,17 @@ type mac [6]byte
 // A flow has the addresses and ports of the packets that its methods build.
 type flow struct {
 	from, to netip.AddrPort
-	hops     uint8
+	hopLimit uint8
 }
 
-func (f flow) ip(protocol uint8, payload []byte) []byte {
+func (f flow) ipPacket(protocol uint8, payload []byte) []byte {
 	from, to := f.from.Addr().AsSlice(), f.to.Addr().AsSlice()
 	if f.to.Addr().Is6() {
-		header := []byte{0x60, 0, 0, 0, 0, 0, protocol, f.hops}
+		header := []byte{0x60, 0, 0, 0, 0, 0, protocol, f.hopLimit}
 		be.PutUint16(header[4:], uint16(len(payload)))
 		return slices.Concat(header, from, to, payload)
 	}
-	b := slices.Concat([]byte{0x45, 0, 0, 0, 0, 0, 0x40, 0, f.hops, protocol, 0, 0}, from, to, payload)
+	b := slices.Concat([]byte{0x45, 0, 0, 0, 0, 0, 0x40, 0, f.hopLimit, protocol, 0, 0}, from, to, payload)
 	be.PutUint16(b[2:], uint16(len(b)))
 	be.PutUint16(b[10:], checksum(b[:ip4Size]))
 	return b
@@ -76,10 +76,11 @@ func (f flow) withChecksum(protocol uint8, payload []byte, offset int) []byte {
 		sum = 0xffff // Zero means that there is no checksum.
 	}
 	be.PutUint16(payload[offset:], sum)
-	return f.ip(protocol, payload)
+	return f.ipPacket(protocol, payload)
 }
 
-// checksum is that of RFC 1071. All packets of this package have an even length.
+// checksum returns the Internet checksum (RFC 1071). All packets of this package have an even
+// length.
 func checksum(b []byte) uint16 {
 	var sum uint32
 	for word := range slices.Chunk(b, 2) {
@@ -95,7 +96,7 @@ func (f flow) ports() []byte {
 	return be.AppendUint16(be.AppendUint16(nil, f.from.Port()), f.to.Port())
 }
 
-func (f flow) tcp(flags uint8, seq uint32) []byte {
+func (f flow) tcpPacket(flags uint8, seq uint32) []byte {
 	b := append(be.AppendUint32(f.ports(), seq), 0, 0, 0, 0, 0, flags, 0xfa, 0xf0, 0, 0, 0, 0)
 	if flags == flagSYN {
 		b = append(b, 2, 4, 0x04, 0xc4) // Some firewalls drop a SYN without a maximum segment size.
@@ -104,16 +105,16 @@ func (f flow) tcp(flags uint8, seq uint32) []byte {
 	return f.withChecksum(unix.IPPROTO_TCP, b, 16)
 }
 
-func (f flow) udp(payload []byte, withChecksum bool) []byte {
+func (f flow) udpPacket(payload []byte, withChecksum bool) []byte {
 	b := slices.Concat(be.AppendUint16(f.ports(), uint16(udpSize+len(payload))), []byte{0, 0}, payload)
 	if withChecksum {
 		return f.withChecksum(unix.IPPROTO_UDP, b, 6)
 	}
-	return f.ip(unix.IPPROTO_UDP, b)
+	return f.ipPacket(unix.IPPROTO_UDP, b)
 }
 
-// echo returns an echo request whose identifier is the flow's source port.
-func (f flow) echo(token uint32) []byte {
+// echoRequest returns an echo request whose identifier is the flow's source port.
+func (f flow) echoRequest(token uint32) []byte {
 	b := be.AppendUint32(append(be.AppendUint16([]byte{icmp4Echo, 0, 0, 0}, f.from.Port()), 0, 1), token)
 	if f.to.Addr().Is4() {
 		return f.withChecksum(unix.IPPROTO_ICMP, b, 2)
@@ -125,11 +126,11 @@ func (f flow) echo(token uint32) []byte {
 // solicitation asks for the flow's destination, in the unicast form of RFC 4861, section 7.2.2.
 // It names no link-layer address, and Linux answers it without the flag that overrides one.
 func (f flow) solicitation() []byte {
-	f.hops = 255
+	f.hopLimit = 255
 	return f.withChecksum(unix.IPPROTO_ICMPV6, append([]byte{icmp6Solicitation, 0, 0, 0, 0, 0, 0, 0}, f.to.Addr().AsSlice()...), 2)
 }
 
-func arpQuestion(own mac, sender, target netip.Addr) []byte {
+func arpRequestPacket(own mac, sender, target netip.Addr) []byte {
 	return slices.Concat([]byte{0, 1, 8, 0, 6, 4, 0, arpRequest}, own[:], sender.AsSlice(), make([]byte, len(own)), target.AsSlice())
 }
 
@@ -143,7 +144,7 @@ func (f flow) encapsulate(t *health.Tunnel, inner []byte) []byte {
 	switch t.Type {
 	case "gue":
 		f.to = netip.AddrPortFrom(f.to.Addr(), t.Port)
-		return f.udp(append([]byte{0, protocol, 0, 0}, inner...), t.Checksum != "")
+		return f.udpPacket(append([]byte{0, protocol, 0, 0}, inner...), t.Checksum != "")
 	case "gre":
 		header := be.AppendUint16([]byte{0, 0}, etherType(inner))
 		if t.Checksum != "" {
@@ -151,9 +152,9 @@ func (f flow) encapsulate(t *health.Tunnel, inner []byte) []byte {
 			header[0] = 0x80
 			be.PutUint16(header[4:], checksum(slices.Concat(header, inner)))
 		}
-		return f.ip(unix.IPPROTO_GRE, append(header, inner...))
+		return f.ipPacket(unix.IPPROTO_GRE, append(header, inner...))
 	}
-	return f.ip(protocol, inner)
+	return f.ipPacket(protocol, inner)
 }
 
 func etherType(packet []byte) uint16 {
