@@ -24,7 +24,8 @@ import (
 // A Command is one call of 'saru init'.
 type Command struct {
 	Request
-	Config                        string // the path of saru.toml
+	// Config is the path of saru.toml.
+	Config                        string
 	Export, Import, DryRun, Start bool
 
 	In  io.Reader
@@ -53,12 +54,12 @@ func (c *Command) Run(ctx context.Context) (err error) {
 func (c *Command) dir() string { return filepath.Dir(c.Config) }
 
 func (c *Command) checkFlags() error {
-	switch describes := !reflect.ValueOf(c.Request).IsZero(); {
+	switch hasRequest := !reflect.ValueOf(c.Request).IsZero(); {
 	case filepath.Base(c.Config) != saruFile:
 		return config.Invalidf("--config %q: name a file %s; the other files go beside it", c.Config, saruFile)
-	case c.Export && (describes || c.Import || c.DryRun || c.Start):
+	case c.Export && (hasRequest || c.Import || c.DryRun || c.Start):
 		return config.Invalidf("--export copies the existing files; leave the other flags out")
-	case c.Import && describes:
+	case c.Import && hasRequest:
 		return config.Invalidf("--import takes the files as they are; leave out all flags but --start or --dry_run")
 	case c.Export && isTerminal(c.Out), c.Import && isTerminal(c.In):
 		return config.Invalidf("the files include the key, so use a pipe: saru init --export | ssh DIRECTOR saru init --import")
@@ -73,7 +74,7 @@ func (c *Command) configure(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	files, remarks, err := c.files(ctx, m)
+	files, remarks, err := c.makeFiles(ctx, m)
 	if err != nil {
 		return err
 	}
@@ -89,26 +90,26 @@ func (c *Command) configure(ctx context.Context) error {
 	for _, name := range files.Names() {
 		switch path := filepath.Join(c.dir(), name); {
 		case slices.Contains(written, name):
-			c.say("wrote", path)
+			c.printLabelled("wrote", path)
 		case !c.DryRun:
-			c.say("kept", path)
+			c.printLabelled("kept", path)
 		case name != keyFile:
 			fmt.Fprintf(c.Out, "==> %s <==\n%s\n", path, files[name])
 		}
 	}
-	c.say("note", remarks...)
+	c.printLabelled("note", remarks...)
 	for _, name := range []string{checkdFile, syncdFile} {
-		if path := filepath.Join(c.dir(), name); files[name] == nil && m.has(path) {
-			c.say("note", path+" is not part of this setup, but --export would copy it; remove it unless you need it")
+		if path := filepath.Join(c.dir(), name); files[name] == nil && m.hasFile(path) {
+			c.printLabelled("note", path+" is not part of this setup, but --export would copy it; remove it unless you need it")
 		}
 	}
 	if c.DryRun {
 		return nil
 	}
-	return c.finish(ctx, files.Daemons())
+	return c.checkAndStart(ctx, files.Daemons())
 }
 
-func (c *Command) files(ctx context.Context, m *Machine) (Files, []string, error) {
+func (c *Command) makeFiles(ctx context.Context, m *Machine) (Files, []string, error) {
 	if c.Import {
 		files, err := Import(c.In)
 		return files, nil, err
@@ -120,9 +121,9 @@ func (c *Command) files(ctx context.Context, m *Machine) (Files, []string, error
 	return Make(ctx, m, c.Request, d, c.dir())
 }
 
-// finish runs 'saru check', starts the daemons if asked to, and prints the next steps.
+// checkAndStart runs 'saru check', starts the daemons if asked to, and prints the next steps.
 // Without --start a failed check is no error: the old software may still have the address.
-func (c *Command) finish(ctx context.Context, daemons []string) error {
+func (c *Command) checkAndStart(ctx context.Context, daemons []string) error {
 	s, err := settings.Load(c.Config)
 	if err != nil {
 		return err
@@ -131,18 +132,19 @@ func (c *Command) finish(ctx context.Context, daemons []string) error {
 		if c.Start {
 			return fmt.Errorf("nothing was started: %w", err)
 		}
-		c.say("BEFORE A START", strings.Split(err.Error(), "\n")...)
+		c.printLabelled("BEFORE A START", strings.Split(err.Error(), "\n")...)
 	}
-	if c.converts() && c.Start && slices.Contains(daemons, "checkd") {
-		if err := c.tryPaths(ctx); err != nil {
+	if c.isConversion() && c.Start && slices.Contains(daemons, "checkd") {
+		if err := c.runPathChecks(ctx); err != nil {
 			return fmt.Errorf("nothing was started: %w", err)
 		}
 	}
 	if c.From != "" && !c.Start {
-		c.say("note", "leave the virtual addresses where keepalived or heartbeat serves them; stopping it removes them")
+		c.printLabelled("note", "leave the virtual addresses where keepalived or heartbeat serves them; stopping it removes them")
 	}
 	if c.Config != settings.DefaultPath {
-		return nil // the commands below would use other files
+		// The commands below would use the files in the default folder.
+		return nil
 	}
 	start := exec.CommandContext(ctx, "systemctl", append([]string{"enable", "--now"}, daemons...)...)
 	line, flags := strings.Join(start.Args, " "), "--import"
@@ -150,7 +152,7 @@ func (c *Command) finish(ctx context.Context, daemons []string) error {
 		if out, err := start.CombinedOutput(); err != nil {
 			return fmt.Errorf("%s: %w: %s", line, err, strings.TrimSpace(string(out)))
 		}
-		c.say("started", strings.Join(daemons, ", "))
+		c.printLabelled("started", strings.Join(daemons, ", "))
 		flags += " --start"
 	} else {
 		fmt.Fprintf(c.Out, "\nTo start a director, run there:\n\n  %s\n", line)
@@ -175,8 +177,8 @@ func isTerminal(stream any) bool {
 	return err == nil
 }
 
-// say prints lines in the columns of 'saru check'.
-func (c *Command) say(label string, lines ...string) {
+// printLabelled prints lines with a label, in the columns of 'saru check'.
+func (c *Command) printLabelled(label string, lines ...string) {
 	for _, line := range lines {
 		fmt.Fprintf(c.Out, "%-14s %s\n", label, line)
 	}

@@ -50,8 +50,9 @@ func (s *site) contents() map[string]string {
 	return all
 }
 
-// refuses requires an error with the given text, and an unchanged folder.
-func (s *site) refuses(node int, c Command, want string) {
+// expectRefusal runs a command, and requires an error with the given text and an unchanged
+// folder.
+func (s *site) expectRefusal(node int, c Command, want string) {
 	s.Helper()
 	before := s.contents()
 	if _, err := s.run(node, c); config.ExitStatus(err) != config.BadInputStatus || !strings.Contains(err.Error(), want) {
@@ -89,17 +90,17 @@ func TestOneSetOfFilesFitsAllDirectors(t *testing.T) {
 	must(t, err)
 	must(t, os.RemoveAll(s.dir))
 	imports := func(text string) Command { return Command{Import: true, In: strings.NewReader(text)} }
-	s.refuses(2, imports(export), "no address of cluster.join")
+	s.expectRefusal(2, imports(export), "no address of cluster.join")
 	for _, damaged := range []string{"", "null", export[:len(export)-2], strings.Replace(export, syncdFile, "../other", 1)} {
-		s.refuses(1, imports(damaged), "whole output")
+		s.expectRefusal(1, imports(damaged), "whole output")
 	}
 	if out, err = s.run(1, imports(export)); err != nil || !reflect.DeepEqual(s.contents(), first) || !strings.Contains(out, "gossip 10.97.0.2:") {
 		t.Errorf("import: %v, files %q, output\n%s", err, s.contents(), out)
 	}
 	must(t, os.WriteFile(filepath.Join(s.dir, keyFile), []byte("another"), 0o600))
-	s.refuses(1, imports(export), "another cluster.key")
+	s.expectRefusal(1, imports(export), "another cluster.key")
 	must(t, os.WriteFile(filepath.Join(s.dir, saruFile), []byte(`cluster.bind = "10.97.0.2"`), 0o600))
-	s.refuses(1, Command{Export: true}, "this director alone")
+	s.expectRefusal(1, Command{Export: true}, "this director alone")
 }
 
 func TestRefusalsWriteNothing(t *testing.T) {
@@ -107,7 +108,7 @@ func TestRefusalsWriteNothing(t *testing.T) {
 	for _, name := range allFiles {
 		for _, text := range []string{"", "# mine\n"} {
 			must(t, os.WriteFile(filepath.Join(s.dir, name), []byte(text), 0o600))
-			s.refuses(0, Command{Request: request}, name)
+			s.expectRefusal(0, Command{Request: request}, name)
 			must(t, os.Remove(filepath.Join(s.dir, name)))
 		}
 	}
@@ -121,9 +122,9 @@ func TestRefusalsWriteNothing(t *testing.T) {
 	} {
 		c := Command{Request: request}
 		change(&c)
-		s.refuses(0, c, want)
+		s.expectRefusal(0, c, want)
 		c.DryRun = true
-		s.refuses(0, c, want)
+		s.expectRefusal(0, c, want)
 	}
 	if out, err := s.run(0, Command{Request: request, DryRun: true}); err != nil || len(s.contents()) > 0 || !strings.Contains(out, "[share]") {
 		t.Errorf("dry run: %v, files %q, output\n%s", err, s.contents(), out)
@@ -131,11 +132,11 @@ func TestRefusalsWriteNothing(t *testing.T) {
 	terminal, err := os.OpenFile("/dev/ptmx", os.O_RDWR, 0)
 	must(t, err)
 	defer terminal.Close()
-	s.refuses(0, Command{Export: true, Out: terminal}, "use a pipe")
+	s.expectRefusal(0, Command{Export: true, Out: terminal}, "use a pipe")
 }
 
-func TestCheckdFindsFilesBesideItsOwn(t *testing.T) {
-	m, dir := walter(nil), t.TempDir()
+func TestValidationResolvesPathsRelativeToCheckdFile(t *testing.T) {
+	m, dir := newMachine(nil), t.TempDir()
 	m.Files = loader.Disk{}
 	must(t, os.WriteFile(filepath.Join(dir, "www.cf"), []byte(natServers), 0o600))
 	if _, err := (Files{checkdFile: []byte(`ldirectord = "gone.cf"`)}).Write(t.Context(), m, dir); err == nil {
@@ -145,8 +146,9 @@ func TestCheckdFindsFilesBesideItsOwn(t *testing.T) {
 	must(t, err)
 }
 
-// A file of an earlier run would be exported, and its daemon started on the others alone.
-func TestLeftoversOfAnotherPlanAreNamed(t *testing.T) {
+// A leftover file would be exported, and its daemon would be started on the other directors
+// only.
+func TestLeftoverFilesOfEarlierRunAreReported(t *testing.T) {
 	s := newSite(t)
 	for _, name := range []string{checkdFile, syncdFile} {
 		must(t, os.WriteFile(filepath.Join(s.dir, name), []byte("# old"), 0o600))
@@ -157,7 +159,7 @@ func TestLeftoversOfAnotherPlanAreNamed(t *testing.T) {
 	}
 }
 
-func TestFileThatAppearsMeanwhileStays(t *testing.T) {
+func TestConcurrentlyCreatedFileIsNotOverwritten(t *testing.T) {
 	path := filepath.Join(t.TempDir(), saruFile)
 	must(t, os.WriteFile(path, []byte("mine"), 0o600))
 	err := Files{saruFile: []byte("new")}.publish([]string{saruFile}, filepath.Dir(path), t.TempDir())

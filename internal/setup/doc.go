@@ -1,16 +1,16 @@
 // Package setup is 'saru init'. It makes the files of /etc/saru from a few answers, or
 // from the configuration of the programs that saru replaces.
 //
-//	keepalived.conf, ha.cf, IPVS ──> source ─┐
-//	flags and answers ────────────> Request ─┼─> plan ──> Files ──> this director
-//	addresses, names, files ──────> Machine ─┘              └─ Export, Import ──> the others
+//	keepalived.conf, ha.cf, IPVS ──> sourceConfig ─┐
+//	flags and answers ─────────────> Request ──────┼─> clusterSpec ──> Files ──> this director
+//	addresses, names, files ───────> Machine ──────┘                    └─ Export, Import ──> the others
 //
 // What must hold:
 //
 //   - All directors get the same files, and a second run makes the same files again.
 //   - No existing file is changed. If one is in the way, nothing is written.
 //   - A file appears whole, and only after its daemon's own loader has accepted it.
-//   - The key is in no command's arguments, and on no terminal.
-//   - A setting that has an effect and is left out gets a remark.
-//   - All that a plan knows of the machine comes through Machine.
+//   - The key never appears in a command's arguments or on a terminal.
+//   - An old setting that has an effect and is not converted gets a remark.
+//   - Make learns about the machine only through Machine.
 package setup

@@ -3,14 +3,18 @@ package setup
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/pelletier/go-toml/v2"
 
 	"saru/internal/checkd/loader/keepalived"
 	"saru/internal/config"
@@ -51,7 +55,8 @@ func readFiles(dir string) (Files, error) {
 	f := Files{}
 	for _, name := range allFiles {
 		path := filepath.Join(dir, name)
-		_, err := os.Lstat(path) // a dangling link is an error, not a free name
+		// Lstat makes a dangling link an error instead of a free name.
+		_, err := os.Lstat(path)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
@@ -122,11 +127,13 @@ func (f Files) validate(ctx context.Context, m *Machine, dir, stage string) erro
 		}
 		switch name {
 		case checkdFile:
-			l, final := m.Loader, filepath.Join(dir, name) // it may name files beside itself
-			l.Files = overlay{l.Files, final, text}
+			// The file may name other files relative to its final path.
+			l, final := m.Loader, filepath.Join(dir, name)
+			l.Files = overlayFiles{l.Files, final, text}
 			_, err = l.Load(ctx, final)
 		case syncdFile:
-			if bytes.Contains(text, []byte(stage)) { // the default key file may not exist yet
+			// Another key file, such as the default one, may not exist yet.
+			if bytes.Contains(text, []byte(stage)) {
 				_, err = mirror.Load(path)
 			}
 		case saruFile:
@@ -139,14 +146,14 @@ func (f Files) validate(ctx context.Context, m *Machine, dir, stage string) erro
 	return nil
 }
 
-// An overlay adds a file that is not written yet.
-type overlay struct {
+// An overlayFiles adds one file that is not written yet to the real files.
+type overlayFiles struct {
 	keepalived.Files
 	path string
 	text []byte
 }
 
-func (o overlay) ReadFile(path string) ([]byte, error) {
+func (o overlayFiles) ReadFile(path string) ([]byte, error) {
 	if path == o.path {
 		return o.text, nil
 	}
@@ -158,7 +165,8 @@ func (o overlay) ReadFile(path string) ([]byte, error) {
 func (f Files) publish(names []string, dir, stage string) error {
 	for _, name := range names {
 		mode := fs.FileMode(0o644)
-		if name == keyFile || name == checkdFile || bytes.Contains(f[name], []byte(notifyHeader)) { // checks and commands may have passwords
+		// Checks and commands may contain passwords.
+		if name == keyFile || name == checkdFile || bytes.Contains(f[name], []byte(notifyHeader)) {
 			mode = 0o600
 		}
 		file, err := os.Create(filepath.Join(stage, name))
@@ -176,4 +184,46 @@ func (f Files) publish(names []string, dir, stage string) error {
 		}
 	}
 	return nil
+}
+
+// maxExportSize has room for the largest checkd.toml, in base64.
+const maxExportSize = 64 << 20
+
+// Export writes the files in dir for Import. The key is among them.
+func Export(w io.Writer, dir string) error {
+	f, err := readFiles(dir)
+	if err != nil {
+		return err
+	}
+	if !f.hasRequiredFiles() {
+		return config.Invalidf("%s lacks %s or %s; run 'saru init' here first", dir, saruFile, keyFile)
+	}
+	for _, daemon := range f.Daemons() {
+		if name := daemon + ".toml"; isDirectorSpecific(f[name]) {
+			return config.Invalidf("%s fits this director alone; remove node and listen, and use bind = %q", filepath.Join(dir, name), settings.BindAuto)
+		}
+	}
+	return json.NewEncoder(w).Encode(f)
+}
+
+// Import reads the output of Export. It refuses one that was cut short.
+func Import(r io.Reader) (f Files, err error) {
+	err = json.NewDecoder(io.LimitReader(r, maxExportSize)).Decode(&f)
+	if err != nil || !f.hasRequiredFiles() || len(f) != len(f.Names()) {
+		return nil, config.Invalidf("the input is not the whole output of 'saru init --export'")
+	}
+	return f, nil
+}
+
+func (f Files) hasRequiredFiles() bool { return f[saruFile] != nil && f[keyFile] != nil }
+
+// isDirectorSpecific reports whether a configuration has settings that fit only one director.
+func isDirectorSpecific(text []byte) bool {
+	var f struct {
+		Cluster, Sync struct{ Node, Bind, Listen string }
+	}
+	// The importing director reports syntax errors.
+	_ = toml.Unmarshal(config.NormalizeText(text), &f)
+	c := f.Cluster
+	return f.Sync.Node+c.Node+c.Listen != "" || c.Bind != "" && c.Bind != settings.BindAuto
 }

@@ -17,53 +17,56 @@ import (
 	"saru/internal/config"
 )
 
-// A heartbeat reads ha.cf, haresources and the files that these name. The syntax is that
+// A heartbeatReader reads ha.cf, haresources and the files that these name. The syntax is that
 // of ha.cf(5), and of ipres and resource2arg in ResourceManager of heartbeat 3.0.6.
-type heartbeat struct {
-	*source
+type heartbeatReader struct {
+	*sourceConfig
 	machine *Machine
 	dir     string
-	unicast string        // the first interface with ucast; others lead to the same peers
-	report  checks.Report // on the services
+	// ucastInterface is the first interface with a ucast line. Other interfaces lead to the
+	// same peers.
+	ucastInterface string
+	// serviceReport collects the errors and remarks about the services.
+	serviceReport checks.Report
 }
 
-func (s *source) readHeartbeat(ctx context.Context, m *Machine, name string) error {
-	h := &heartbeat{source: s, machine: m, dir: filepath.Dir(name)}
+func (s *sourceConfig) readHeartbeat(ctx context.Context, m *Machine, name string) error {
+	h := &heartbeatReader{sourceConfig: s, machine: m, dir: filepath.Dir(name)}
 	text, err := m.Files.ReadFile(name)
 	if err != nil {
 		return config.Invalidf("--from: %w", err)
 	}
-	if h.directives(name, text); s.Err() != nil {
+	if h.readDirectives(name, text); s.Err() != nil {
 		return s.Err()
 	}
 	name = filepath.Join(h.dir, "haresources")
 	if text, err = m.Files.ReadFile(name); err != nil {
 		return config.Invalidf("%w; without it use --from with ldirectord.cf or %q", err, fromKernel)
 	}
-	for at, words := range statements(name, text) {
+	for at, words := range splitStatements(name, text) {
 		if !slices.Contains(s.prefer, words[0]) {
 			s.prefer = append(s.prefer, words[0])
 		}
-		g, known := resourceGroup{at: at}, len(s.virtuals)
+		g, known := resourceGroup{at: at}, len(s.virtualAddrs)
 		for _, resource := range words[1:] {
-			if !h.replace(at, resource) {
+			if !h.convertResource(at, resource) {
 				g.scripts = append(g.scripts, resource)
 			}
 		}
-		if g.addresses = s.virtuals[known:]; len(g.scripts) > 0 {
-			s.groups = append(s.groups, g)
+		if g.addresses = s.virtualAddrs[known:]; len(g.scripts) > 0 {
+			s.resourceGroups = append(s.resourceGroups, g)
 		}
 	}
 	// ldirectord often runs on both directors, and is no resource then.
-	if name = filepath.Join(h.dir, "ldirectord.cf"); len(s.checkd.Services) == 0 && m.has(name) {
-		h.include(checks.Place{File: name}, ldirectord.Read, name)
+	if name = filepath.Join(h.dir, "ldirectord.cf"); len(s.checkd.Services) == 0 && m.hasFile(name) {
+		h.includeServices(checks.Place{File: name}, ldirectord.Read, name)
 	}
-	return s.build(ctx, m, &h.report)
+	return s.buildServices(ctx, m, &h.serviceReport)
 }
 
-func (h *heartbeat) directives(name string, text []byte) {
+func (h *heartbeatReader) readDirectives(name string, text []byte) {
 	var nodes []string
-	for at, words := range statements(name, text) {
+	for at, words := range splitStatements(name, text) {
 		directive, args := strings.ToLower(words[0]), words[1:]
 		if len(args) == 0 {
 			continue
@@ -73,13 +76,13 @@ func (h *heartbeat) directives(name string, text []byte) {
 		case "node":
 			nodes = append(nodes, args...)
 		case "ucast":
-			if len(h.peers) == 0 || args[0] == h.unicast {
-				h.unicast, h.peers = args[0], append(h.peers, args[1:]...)
+			if len(h.peers) == 0 || args[0] == h.ucastInterface {
+				h.ucastInterface, h.peers = args[0], append(h.peers, args[1:]...)
 			}
 		case "ping":
-			h.ping = append(h.ping, args...)
+			h.pingHosts = append(h.pingHosts, args...)
 		case "ping_group":
-			h.ping = append(h.ping, args[1:]...)
+			h.pingHosts = append(h.pingHosts, args[1:]...)
 		case "auto_failback":
 			h.noFailback = off
 		case "nice_failback":
@@ -93,7 +96,8 @@ func (h *heartbeat) directives(name string, text []byte) {
 		case "include":
 			h.Remarkf(at, "include is not taken: if that file has node, ucast or ping lines, copy them here")
 		case "respawn":
-			if !strings.HasSuffix(args[len(args)-1], "/ipfail") { // cluster.ping does its job
+			// cluster.ping replaces ipfail.
+			if !strings.HasSuffix(args[len(args)-1], "/ipfail") {
 				h.Remarkf(at, "respawn is not taken: start that program by a service of its own")
 			}
 		}
@@ -103,8 +107,9 @@ func (h *heartbeat) directives(name string, text []byte) {
 	}
 }
 
-// replace reads a resource whose work the daemons do, and reports whether it is one.
-func (h *heartbeat) replace(at checks.Place, resource string) bool {
+// convertResource converts a resource whose work the daemons take over, such as an address or
+// ldirectord. It reports false for any other resource.
+func (h *heartbeatReader) convertResource(at checks.Place, resource string) bool {
 	script, arg, _ := strings.Cut(resource, "::")
 	host, _, _ := strings.Cut(resource, "/")
 	if _, err := netip.ParseAddr(host); err == nil || unicode.IsDigit(rune(resource[0])) {
@@ -123,31 +128,31 @@ func (h *heartbeat) replace(at checks.Place, resource string) bool {
 	case "ldirectord":
 		// ld_init of ldirectord 4.12.0 looks in these places. Early versions added ".cf".
 		arg = cmp.Or(arg, "ldirectord.cf")
-		h.include(at, ldirectord.Read, filepath.Join(h.dir, arg), filepath.Join(h.dir, "conf", arg), filepath.Join(h.dir, arg+".cf"), arg)
+		h.includeServices(at, ldirectord.Read, filepath.Join(h.dir, arg), filepath.Join(h.dir, "conf", arg), filepath.Join(h.dir, arg+".cf"), arg)
 	case "mon":
-		h.include(at, mon.Read, "/etc/mon.cf", "/etc/mon/mon.cf")
+		h.includeServices(at, mon.Read, "/etc/mon.cf", "/etc/mon/mon.cf")
 	case "LVSSyncDaemonSwap":
 		_, device, _ := strings.Cut(arg, "::")
-		h.sync = keepalived.SyncDaemon{Interface: cmp.Or(device, "eth0")}
+		h.syncDaemon = keepalived.SyncDaemon{Interface: cmp.Or(device, "eth0")}
 	default:
 		return false
 	}
 	return true
 }
 
-// include adds the services of the first file that can be read.
-func (h *heartbeat) include(at checks.Place, read func(*checks.File, string, []byte, *checks.Report), names ...string) {
+// includeServices adds the services of the first file that can be read.
+func (h *heartbeatReader) includeServices(at checks.Place, read func(*checks.File, string, []byte, *checks.Report), names ...string) {
 	for _, name := range names {
 		if text, err := h.machine.Files.ReadFile(name); err == nil {
-			read(h.checkd, name, text, &h.report)
+			read(h.checkd, name, text, &h.serviceReport)
 			return
 		}
 	}
 	h.Errorf(at, "cannot read any of %s", strings.Join(names, ", "))
 }
 
-// statements iterates over the words of each statement. A backslash continues a line.
-func statements(name string, text []byte) iter.Seq2[checks.Place, []string] {
+// splitStatements iterates over the words of each statement. A backslash continues a line.
+func splitStatements(name string, text []byte) iter.Seq2[checks.Place, []string] {
 	return func(yield func(checks.Place, []string) bool) {
 		var start checks.Place
 		var words []string

@@ -13,22 +13,24 @@ import (
 
 // A Machine is the director on which the files are made.
 type Machine struct {
-	loader.Loader // its files, its resolver and its short host name
+	// Loader has the machine's files, its resolver and its short host name.
+	loader.Loader
 
-	addresses []address
-	table     func() ([]*checks.Service, error)
+	addresses     []interfaceAddr
+	readIPVSTable func() ([]*checks.Service, error)
 }
 
-// An address belongs to an interface with neighbours.
-type address struct {
+// An interfaceAddr is an address of this machine on an interface other than loopback.
+type interfaceAddr struct {
 	netip.Prefix
 	device string
 }
 
-// Inspect looks at this machine.
+// Inspect reads this machine's host name and addresses.
 func Inspect() (*Machine, error) {
-	host, _ := os.Hostname() // without one, no name is this machine's
-	m := &Machine{Loader: loader.Loader{Files: loader.Disk{}, Resolver: net.DefaultResolver, ID: shortName(host), Converting: true}, table: readTable}
+	// Without a host name, no name matches this machine.
+	host, _ := os.Hostname()
+	m := &Machine{Loader: loader.Loader{Files: loader.Disk{}, Resolver: net.DefaultResolver, ID: shortName(host), Converting: true}, readIPVSTable: readTable}
 	interfaces, err := net.Interfaces()
 	if err != nil {
 		return nil, fmt.Errorf("list interfaces: %w", err)
@@ -40,7 +42,7 @@ func Inspect() (*Machine, error) {
 		}
 		for _, a := range addrs {
 			if p, err := netip.ParsePrefix(a.String()); err == nil && p.Addr().IsGlobalUnicast() && ifi.Flags&net.FlagLoopback == 0 {
-				m.addresses = append(m.addresses, address{p, ifi.Name})
+				m.addresses = append(m.addresses, interfaceAddr{p, ifi.Name})
 			}
 		}
 	}
@@ -52,8 +54,8 @@ func shortName(host string) string {
 	return name
 }
 
-// nearest returns the address with the smallest network that contains a.
-func nearest(addresses []address, a netip.Addr) (best address, found bool) {
+// longestMatch returns the address with the smallest network that contains a.
+func longestMatch(addresses []interfaceAddr, a netip.Addr) (best interfaceAddr, found bool) {
 	for _, own := range addresses {
 		if own.Contains(a) && own.Bits() > best.Bits() {
 			best = own
@@ -62,20 +64,21 @@ func nearest(addresses []address, a netip.Addr) (best address, found bool) {
 	return best, best.IsValid()
 }
 
-// likelySource returns a value for --from that this machine has, or "".
-func (m *Machine) likelySource() string {
+// suggestSource returns a value for --from that exists on this machine, or "".
+func (m *Machine) suggestSource() string {
 	for _, name := range []string{"/etc/keepalived/keepalived.conf", "/etc/ha.d/ha.cf", "/etc/ha.d/ldirectord.cf"} {
-		if m.has(name) {
+		if m.hasFile(name) {
 			return name
 		}
 	}
-	if services, _ := m.table(); len(services) > 0 { // a kernel without IPVS has none
+	// A kernel without IPVS gives an error, and no services.
+	if services, _ := m.readIPVSTable(); len(services) > 0 {
 		return fromKernel
 	}
 	return ""
 }
 
-func (m *Machine) has(file string) bool {
+func (m *Machine) hasFile(file string) bool {
 	_, err := m.Files.ReadFile(file)
 	return err == nil
 }

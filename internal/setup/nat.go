@@ -8,8 +8,8 @@ import (
 	"saru/internal/config"
 )
 
-// behindNAT returns the real servers whose replies must pass a director.
-func behindNAT(services ...health.Service) (all []netip.Addr) {
+// serversBehindNAT returns the real servers whose replies must pass a director.
+func serversBehindNAT(services ...health.Service) (all []netip.Addr) {
 	for _, service := range services {
 		for _, s := range service.Servers {
 			if s.Forward == health.NAT && !s.Addr.Addr().IsLoopback() {
@@ -21,10 +21,10 @@ func behindNAT(services ...health.Service) (all []netip.Addr) {
 }
 
 // findInside returns the real servers' gateway and networks, or nil without LVS-NAT.
-func (p *plan) findInside(d *Dialog) (*inside, error) {
-	servers := behindNAT(p.services...)
+func (p *clusterSpec) findInside(d *Dialog) (*insideSpec, error) {
+	servers := serversBehindNAT(p.services...)
 	if p.Gateway == "" && len(servers) > 0 {
-		if p.Gateway = p.likelyGateway(servers); p.Gateway == "" {
+		if p.Gateway = p.guessGateway(servers); p.Gateway == "" {
 			p.Gateway = d.ask(`Default gateway of the real servers, which the directors will share, or "none"`, "")
 		}
 		if p.Gateway == "" {
@@ -34,34 +34,36 @@ func (p *plan) findInside(d *Dialog) (*inside, error) {
 	if p.Gateway == "" || p.Gateway == none {
 		return nil, nil
 	}
-	gateway, _ := netip.ParseAddr(p.Gateway) // no network contains an invalid address
-	p.own = slices.DeleteFunc(p.own, func(a address) bool { return a.Addr() == gateway })
-	lan, found := nearest(p.own, gateway)
+	// An invalid address is in no network, and is refused below.
+	gateway, _ := netip.ParseAddr(p.Gateway)
+	p.ownAddrs = slices.DeleteFunc(p.ownAddrs, func(a interfaceAddr) bool { return a.Addr() == gateway })
+	lan, found := longestMatch(p.ownAddrs, gateway)
 	if !found {
 		return nil, config.Invalidf("--gateway %q: use an IP address on a LAN where this director has another address of its own", p.Gateway)
 	}
-	in := &inside{virtual: virtual{Addr: gateway, device: lan.device}}
+	in := &insideSpec{virtualAddr: virtualAddr{Addr: gateway, device: lan.device}}
 	// On a LAN with clients, only the real servers themselves are inside.
-	whole := !slices.ContainsFunc(p.virtuals, func(v virtual) bool { return v.Addr != gateway && lan.Contains(v.Addr) })
+	whole := !slices.ContainsFunc(p.virtualAddrs, func(v virtualAddr) bool { return v.Addr != gateway && lan.Contains(v.Addr) })
 	if whole {
 		in.networks = append(in.networks, lan.Masked())
 	}
 	for _, a := range servers {
 		if !whole || !lan.Contains(a) {
-			in.networks = appendNew(in.networks, netip.PrefixFrom(a, a.BitLen()))
+			in.networks = appendUnique(in.networks, netip.PrefixFrom(a, a.BitLen()))
 		}
 	}
 	return in, nil
 }
 
-// likelyGateway returns the only virtual address beside the servers that has no service, or "".
-func (p *plan) likelyGateway(servers []netip.Addr) string {
+// guessGateway returns the virtual address on the servers' LAN that has no service. It returns
+// "" unless there is exactly one.
+func (p *clusterSpec) guessGateway(servers []netip.Addr) string {
 	var candidates []netip.Addr
-	for _, v := range p.virtuals {
-		lan, _ := nearest(p.own, v.Addr)
+	for _, v := range p.virtualAddrs {
+		lan, _ := longestMatch(p.ownAddrs, v.Addr)
 		serves := func(s health.Service) bool { return s.ID.Addr.Addr() == v.Addr }
 		if slices.ContainsFunc(servers, lan.Contains) && !slices.ContainsFunc(p.services, serves) {
-			candidates = appendNew(candidates, v.Addr)
+			candidates = appendUnique(candidates, v.Addr)
 		}
 	}
 	if len(candidates) != 1 {
@@ -70,21 +72,22 @@ func (p *plan) likelyGateway(servers []netip.Addr) string {
 	return candidates[0].String()
 }
 
-// attach gives the inside to the share whose services need it.
-func (p *plan) attach(in *inside) error {
+// attachInside gives the real servers' side to the share whose services use NAT.
+func (p *clusterSpec) attachInside(in *insideSpec) error {
 	if in == nil {
 		return nil
 	}
-	var users []*share
+	var users []*shareSpec
 	for _, service := range p.services {
 		for _, s := range p.shares {
-			if slices.Contains(s.addresses, service.ID.Addr.Addr()) && len(behindNAT(service)) > 0 {
-				users = appendNew(users, s)
+			if slices.Contains(s.addresses, service.ID.Addr.Addr()) && len(serversBehindNAT(service)) > 0 {
+				users = appendUnique(users, s)
 			}
 		}
 	}
 	switch len(users) {
-	case 0: // firewall marks have no address
+	// Services with a firewall mark have no address.
+	case 0:
 		p.shares[0].inside = in
 	case 1:
 		users[0].inside = in

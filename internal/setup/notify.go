@@ -15,13 +15,13 @@ const notifyHeader = "[share.notify]"
 // A resourceGroup is one line of haresources, without the resources that the daemons replace.
 type resourceGroup struct {
 	at        checks.Place
-	addresses []virtual
+	addresses []virtualAddr
 	scripts   []string
 }
 
 // assignPrograms gives resources and notify scripts to the shares that have their addresses.
-func (p *plan) assignPrograms() {
-	for _, g := range p.groups {
+func (p *clusterSpec) assignPrograms() {
+	for _, g := range p.resourceGroups {
 		s := p.shareWith(g.addresses)
 		if len(s.resources) > 0 {
 			p.Remarkf(g.at, "this line's resources now follow an earlier line's; to run them on another director, give them a [[share]] of their own")
@@ -30,19 +30,20 @@ func (p *plan) assignPrograms() {
 		p.Remarkf(g.at, "the resources are a comment in %s, so that they never run twice; when heartbeat has stopped on all directors, remove the # and reload saru", saruFile)
 	}
 	for _, scripts := range p.scripts {
-		var addresses []virtual
+		var addresses []virtualAddr
 		for _, a := range scripts.Addresses {
 			host, _, _ := strings.Cut(a.Text, "/")
 			if ip, err := netip.ParseAddr(host); err == nil {
-				addresses = append(addresses, virtual{Addr: ip})
+				addresses = append(addresses, virtualAddr{Addr: ip})
 			}
 		}
-		p.takeScripts(&p.shareWith(addresses).scripts, scripts)
+		p.mergeScripts(&p.shareWith(addresses).scripts, scripts)
 	}
 }
 
-// shareWith returns the first share that has one of the addresses, or else the first of all.
-func (p *plan) shareWith(addresses []virtual) *share {
+// shareWith returns the first share that has one of the addresses. If none has, it returns the
+// first share.
+func (p *clusterSpec) shareWith(addresses []virtualAddr) *shareSpec {
 	for _, s := range p.shares {
 		for _, v := range addresses {
 			if slices.Contains(s.addresses, v.Addr) || s.inside != nil && s.inside.Addr == v.Addr {
@@ -53,11 +54,13 @@ func (p *plan) shareWith(addresses []virtual) *share {
 	return p.shares[0]
 }
 
-// takeScripts adds the calls that fit. A share has one script of each kind, and one user.
-func (p *plan) takeScripts(to *keepalived.Scripts, from keepalived.Scripts) {
+// mergeScripts adds the scripts of from that fit into to, and makes a remark for each other
+// one. A share has one script of each kind, and one user.
+func (p *clusterSpec) mergeScripts(to *keepalived.Scripts, from keepalived.Scripts) {
 	for _, c := range from.Calls {
 		if c.User == "root" || c.User == "root:root" {
-			c.User = "" // saru's own, which needs no drop-in
+			// root is saru's own user, which needs no systemd drop-in.
+			c.User = ""
 		}
 		switch _, err := settings.CommandLine(c.Command); {
 		case err != nil:
@@ -73,12 +76,12 @@ func (p *plan) takeScripts(to *keepalived.Scripts, from keepalived.Scripts) {
 			if p.Mode != settings.ModeSingle.String() {
 				p.Remarkf(c.At, "%s is a comment in %s: a BACKUP serves clients too; remove the # if the script allows that, or use --mode single", c.Keyword, saruFile)
 			}
-			p.remark(saruFile, "scripts run in the sandbox of saru.service, as root unless share.notify.user is set; that key needs the drop-in saru-notify.conf")
+			p.remarkf(saruFile, "scripts run in the sandbox of saru.service, as root unless share.notify.user is set; that key needs the drop-in saru-notify.conf")
 		}
 	}
 }
 
-func (p *plan) notifyTOML(t *text, s *share) {
+func (p *clusterSpec) renderNotify(t *tomlWriter, s *shareSpec) {
 	if len(s.resources) > 0 {
 		t.section(notifyHeader)
 		t.WriteString("# When heartbeat has stopped on all directors, remove the next # and reload saru.\n")

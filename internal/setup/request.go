@@ -12,10 +12,11 @@ import (
 	"saru/internal/config"
 )
 
-// none is the value of From or Gateway that turns down the default.
+// none is the value of From or Gateway that declines the default.
 const none = "none"
 
-// A Request has the flags of 'saru init'. They overrule what From says.
+// A Request has the flags of 'saru init' that describe the cluster. They override the
+// configuration that From names.
 type Request struct {
 	From                      string
 	Addresses, Peers, Servers List
@@ -42,14 +43,15 @@ type Dialog struct {
 	In  *bufio.Reader
 	Out io.Writer
 
-	ended bool // the input ended at a question
+	// eof is true if the input ended at a question.
+	eof bool
 }
 
-func (d *Dialog) silent() bool { return d == nil || d.ended }
+func (d *Dialog) cannotAsk() bool { return d == nil || d.eof }
 
 // ask returns a line of input, or the suggestion for an empty line.
 func (d *Dialog) ask(question, suggestion string) string {
-	if d.silent() {
+	if d.cannotAsk() {
 		return ""
 	}
 	if suggestion != "" {
@@ -59,31 +61,34 @@ func (d *Dialog) ask(question, suggestion string) string {
 	line, err := d.In.ReadString('\n')
 	if err != nil {
 		fmt.Fprintln(d.Out)
-		d.ended = true
-		return "" // the missing answer is reported as a missing flag
+		d.eof = true
+		// The missing answer is reported as a missing flag.
+		return ""
 	}
 	return cmp.Or(strings.TrimSpace(line), suggestion)
 }
 
 func (d *Dialog) askList(l *List, question string) {
 	if len(*l) == 0 {
-		_ = l.Set(d.ask(question, "")) // it never fails
+		// Set never fails.
+		_ = l.Set(d.ask(question, ""))
 	}
 }
 
-// complete fills the gaps in r from its source and from the dialog, and returns the source.
-func (r *Request) complete(ctx context.Context, m *Machine, d *Dialog) (*source, error) {
+// complete fills the gaps in r from the old configuration and from the dialog, and returns the
+// old configuration with the flags applied.
+func (r *Request) complete(ctx context.Context, m *Machine, d *Dialog) (*sourceConfig, error) {
 	likely := ""
 	if r.From == "" && len(r.Addresses) == 0 {
-		if likely = m.likelySource(); likely != "" {
+		if likely = m.suggestSource(); likely != "" {
 			r.From = d.ask(`Configuration to take over, or "none"`, likely)
 		}
 	}
-	s, err := m.read(ctx, r.From)
+	s, err := m.readSource(ctx, r.From)
 	if err != nil {
 		return nil, err
 	}
-	if len(s.virtuals)+len(r.Addresses) == 0 {
+	if len(s.virtualAddrs)+len(r.Addresses) == 0 {
 		if d.askList(&r.Addresses, "Virtual addresses with ports, such as 10.9.0.100:80"); len(r.Addresses) == 0 {
 			if r.From != "" && r.From != none {
 				return nil, config.Invalidf("%s has no virtual address; name it with --address", r.From)
@@ -92,7 +97,7 @@ func (r *Request) complete(ctx context.Context, m *Machine, d *Dialog) (*source,
 		}
 		if len(s.services) == 0 && r.Target != targetLocal {
 			if d.askList(&r.Servers, "Real servers; leave empty if the directors answer clients themselves"); len(r.Servers) == 0 {
-				if d.silent() {
+				if d.cannotAsk() {
 					return nil, config.Invalidf("name the real servers with --servers, or use --target local")
 				}
 				r.Target = cmp.Or(r.Target, targetLocal)
@@ -105,5 +110,5 @@ func (r *Request) complete(ctx context.Context, m *Machine, d *Dialog) (*source,
 	if d.askList(&r.Peers, "Addresses of the other directors"); len(r.Peers) == 0 {
 		return nil, config.Invalidf("name the other directors, as in --peers 10.9.0.3,10.9.0.4; a director without others names its own address")
 	}
-	return s, s.overrule(ctx, m, r)
+	return s, s.applyFlags(ctx, m, r)
 }

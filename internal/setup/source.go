@@ -18,33 +18,39 @@ import (
 // fromKernel is the value of From for the kernel's IPVS table.
 const fromKernel = "ipvs"
 
-// A source is what the old configuration and the flags say of the cluster.
-type source struct {
+// A sourceConfig is what the old configuration and the flags say about the cluster.
+type sourceConfig struct {
 	checks.Report
 
-	virtuals    []virtual
-	peers, ping []string // addresses or names
-	prefer      []string
-	noFailback  bool
-	sync        keepalived.SyncDaemon
-	scripts     []keepalived.Scripts
-	groups      []resourceGroup
+	virtualAddrs []virtualAddr
+	// peers and pingHosts are addresses or host names.
+	peers, pingHosts []string
+	prefer           []string
+	noFailback       bool
+	syncDaemon       keepalived.SyncDaemon
+	scripts          []keepalived.Scripts
+	resourceGroups   []resourceGroup
 
-	checkd   *checks.File
-	services []health.Service // those of checkd, validated
-	comments []string         // remarks on checkd
+	checkd *checks.File
+	// services are the validated services of the field checkd.
+	services []health.Service
+	// checkdRemarks become the comments at the top of checkd.toml.
+	checkdRemarks []string
 }
 
-// A virtual is an address that the directors share.
-type virtual struct {
+// A virtualAddr is an address that the directors share.
+type virtualAddr struct {
 	netip.Addr
-	device string // "" if the source does not say
-	port   uint16 // from --address, or 0
-	bits   int    // the prefix length of its LAN, or 0
+	// device is the address's interface, or "" if the source names none.
+	device string
+	// port is the port given with --address, or 0.
+	port uint16
+	// bits is the prefix length of the address's LAN, or 0.
+	bits int
 }
 
-func (m *Machine) read(ctx context.Context, from string) (*source, error) {
-	s := &source{checkd: new(checks.File)}
+func (m *Machine) readSource(ctx context.Context, from string) (*sourceConfig, error) {
+	s := &sourceConfig{checkd: new(checks.File)}
 	var err error
 	switch base := filepath.Base(from); {
 	case from == "" || from == none:
@@ -60,10 +66,10 @@ func (m *Machine) read(ctx context.Context, from string) (*source, error) {
 	if err != nil {
 		return nil, err
 	}
-	if len(s.virtuals) == 0 {
+	if len(s.virtualAddrs) == 0 {
 		for _, service := range s.services {
 			if a := service.ID.Addr.Addr(); a.IsValid() {
-				s.virtuals = append(s.virtuals, virtual{Addr: a})
+				s.virtualAddrs = append(s.virtualAddrs, virtualAddr{Addr: a})
 			}
 		}
 	}
@@ -71,7 +77,7 @@ func (m *Machine) read(ctx context.Context, from string) (*source, error) {
 }
 
 // readFile reads any file that checkd reads. Only keepalived's have VRRP instances.
-func (s *source) readFile(ctx context.Context, m *Machine, name string) error {
+func (s *sourceConfig) readFile(ctx context.Context, m *Machine, name string) error {
 	text, err := m.Files.ReadFile(name)
 	if err != nil {
 		return config.Invalidf("--from: %w; name a keepalived.conf, ha.cf, ldirectord.cf or mon.cf, or %q", err, fromKernel)
@@ -80,12 +86,13 @@ func (s *source) readFile(ctx context.Context, m *Machine, name string) error {
 	if err != nil {
 		return err
 	}
-	s.checkd, s.services, s.comments = r.File, r.Services, r.Remarks
+	s.checkd, s.services, s.checkdRemarks = r.File, r.Services, r.Remarks
 	vrrp := keepalived.ReadVRRP(name, text, m.ID, m.Files, &s.Report)
-	s.peers, s.noFailback, s.sync, s.scripts = vrrp.Peers, vrrp.NoPreempt, vrrp.Sync, vrrp.Scripts
+	s.peers, s.noFailback, s.syncDaemon, s.scripts = vrrp.Peers, vrrp.NoPreempt, vrrp.Sync, vrrp.Scripts
 	for _, a := range vrrp.Addresses {
 		host, _, _ := strings.Cut(a.Text, "/")
-		if ip, _ := netip.ParseAddr(host); ip.IsLinkLocalUnicast() { // VRRP for IPv6 lists one first
+		// VRRP for IPv6 lists a link-local address first.
+		if ip, _ := netip.ParseAddr(host); ip.IsLinkLocalUnicast() {
 			s.Remarkf(a.At, "%v is not taken: saru shares no link-local address, so point routes at another one", ip)
 			continue
 		}
@@ -94,24 +101,25 @@ func (s *source) readFile(ctx context.Context, m *Machine, name string) error {
 	return nil
 }
 
-// addVirtual takes an address with a port, with its LAN's prefix length, or alone.
-func (s *source) addVirtual(at checks.Place, text, device string) {
+// addVirtual adds a virtual address. The text may end with a port or with a prefix length.
+func (s *sourceConfig) addVirtual(at checks.Place, text, device string) {
 	host, rest, _ := strings.Cut(text, "/")
 	length, _, _ := strings.Cut(rest, "/")
-	bits, _ := strconv.Atoi(length) // haresources may have an interface here
+	// haresources may have an interface in place of the length.
+	bits, _ := strconv.Atoi(length)
 	if a, err := netip.ParseAddrPort(text); err == nil {
-		s.virtuals = append(s.virtuals, virtual{Addr: a.Addr(), device: device, port: a.Port()})
+		s.virtualAddrs = append(s.virtualAddrs, virtualAddr{Addr: a.Addr(), device: device, port: a.Port()})
 	} else if a, err := netip.ParseAddr(host); err == nil {
-		s.virtuals = append(s.virtuals, virtual{Addr: a, device: device, bits: bits})
+		s.virtualAddrs = append(s.virtualAddrs, virtualAddr{Addr: a, device: device, bits: bits})
 	} else {
 		s.Errorf(at, "%q is not an IP address such as 10.9.0.100", text)
 	}
 }
 
-// overrule applies --address and --servers.
-func (s *source) overrule(ctx context.Context, m *Machine, r *Request) error {
+// applyFlags applies --address and --servers.
+func (s *sourceConfig) applyFlags(ctx context.Context, m *Machine, r *Request) error {
 	if len(r.Addresses) > 0 {
-		s.virtuals = nil
+		s.virtualAddrs = nil
 	}
 	for _, text := range r.Addresses {
 		s.addVirtual(checks.Place{File: "--address"}, text, "")
@@ -122,43 +130,44 @@ func (s *source) overrule(ctx context.Context, m *Machine, r *Request) error {
 	if len(s.services) > 0 || r.Target == targetLocal {
 		return config.Invalidf("--servers goes neither with --target local nor with the services of --from; leave one out")
 	}
-	if i := slices.IndexFunc(s.virtuals, func(v virtual) bool { return v.port == 0 }); i >= 0 {
-		return config.Invalidf("--servers needs the service's port, as in --address %v", netip.AddrPortFrom(s.virtuals[i].Addr, 80))
+	if i := slices.IndexFunc(s.virtualAddrs, func(v virtualAddr) bool { return v.port == 0 }); i >= 0 {
+		return config.Invalidf("--servers needs the service's port, as in --address %v", netip.AddrPortFrom(s.virtualAddrs[i].Addr, 80))
 	}
-	service := &checks.Service{Origin: checks.Origin{Start: checks.Place{File: "--servers"}}, Servers: checks.List(r.Servers), Check: s.connectCheck()}
-	for _, v := range s.virtuals {
+	service := &checks.Service{Origin: checks.Origin{Start: checks.Place{File: "--servers"}}, Servers: checks.List(r.Servers), Check: s.addConnectCheck()}
+	for _, v := range s.virtualAddrs {
 		service.Listen = append(service.Listen, netip.AddrPortFrom(v.Addr, v.port).String())
 	}
 	if r.Gateway != "" && r.Gateway != none {
 		service.Forward = "nat"
 	}
 	s.checkd.Services = []*checks.Service{service}
-	return s.build(ctx, m, new(checks.Report))
+	return s.buildServices(ctx, m, new(checks.Report))
 }
 
-func (s *source) readKernel(ctx context.Context, m *Machine) (err error) {
-	if s.checkd.Services, err = m.table(); err != nil {
+func (s *sourceConfig) readKernel(ctx context.Context, m *Machine) (err error) {
+	if s.checkd.Services, err = m.readIPVSTable(); err != nil {
 		return fmt.Errorf("read the IPVS table: %w", err)
 	}
 	for _, service := range s.checkd.Services {
 		if service.Protocol == "tcp" && !strings.HasSuffix(service.Listen[0], ":0") {
-			service.Check = s.connectCheck()
+			service.Check = s.addConnectCheck()
 		}
 	}
-	s.Remarkf(inKernel, "a table has no health checks: TCP servers get a connect check, others none")
-	s.Remarkf(inKernel, "a server that is down now may be missing or have weight 0; look at %s", checkdFile)
-	return s.build(ctx, m, new(checks.Report))
+	s.Remarkf(kernelPlace, "a table has no health checks: TCP servers get a connect check, others none")
+	s.Remarkf(kernelPlace, "a server that is down now may be missing or have weight 0; look at %s", checkdFile)
+	return s.buildServices(ctx, m, new(checks.Report))
 }
 
-func (s *source) connectCheck() checks.List {
+func (s *sourceConfig) addConnectCheck() checks.List {
 	return checks.List{s.checkd.AddCheck(&checks.Check{Connect: new(health.Plain)})}
 }
 
-// build validates s.checkd. report has the errors and remarks of its readers.
-func (s *source) build(ctx context.Context, m *Machine, report *checks.Report) error {
+// buildServices validates s.checkd, and sets s.services. report has the errors and remarks
+// from reading the files.
+func (s *sourceConfig) buildServices(ctx context.Context, m *Machine, report *checks.Report) error {
 	built, err := s.checkd.Build(ctx, m.Resolver, report)
 	if err == nil {
-		s.services, s.comments = built.Services, report.Remarks()
+		s.services, s.checkdRemarks = built.Services, report.Remarks()
 	}
 	return err
 }

@@ -20,32 +20,33 @@ import (
 	"saru/test/fixture/writertest"
 )
 
-// A disk has files by path. As a resolver it knows the host wendy.
-type disk map[string]string
+// A fakeDisk has files by path. As a resolver it knows the host wendy.
+type fakeDisk map[string]string
 
-func (d disk) ReadFile(name string) ([]byte, error) {
+func (d fakeDisk) ReadFile(name string) ([]byte, error) {
 	if text, ok := d[name]; ok {
 		return []byte(text), nil
 	}
 	return nil, &fs.PathError{Op: "open", Path: name, Err: fs.ErrNotExist}
 }
 
-func (disk) Glob(pattern string) ([]string, error) { return []string{pattern}, nil }
+func (fakeDisk) Glob(pattern string) ([]string, error) { return []string{pattern}, nil }
 
-func (disk) LookupNetIP(_ context.Context, _, name string) ([]netip.Addr, error) {
+func (fakeDisk) LookupNetIP(_ context.Context, _, name string) ([]netip.Addr, error) {
 	if name != "wendy" {
 		return nil, fs.ErrNotExist
 	}
 	return []netip.Addr{netip.MustParseAddr("10.9.0.3")}, nil
 }
 
-// walter is the active director of an old pair: it has the virtual addresses.
-func walter(d disk) *Machine {
+// newMachine returns the host walter. It is the active director of an old pair, so it has the
+// virtual addresses.
+func newMachine(d fakeDisk) *Machine {
 	p := netip.MustParsePrefix
 	return &Machine{
-		Loader:    loader.Loader{Files: d, Resolver: d, ID: "walter"},
-		addresses: []address{{p("10.9.0.100/32"), "eth0"}, {p("10.9.0.2/24"), "eth0"}, {p("192.168.6.2/24"), "eth1"}, {p("192.168.6.1/24"), "eth1"}},
-		table:     func() ([]*checks.Service, error) { return nil, nil },
+		Loader:        loader.Loader{Files: d, Resolver: d, ID: "walter"},
+		addresses:     []interfaceAddr{{p("10.9.0.100/32"), "eth0"}, {p("10.9.0.2/24"), "eth0"}, {p("192.168.6.2/24"), "eth1"}, {p("192.168.6.1/24"), "eth1"}},
+		readIPVSTable: func() ([]*checks.Service, error) { return nil, nil },
 	}
 }
 
@@ -92,8 +93,8 @@ vrrp_instance B {
 	resources     = "walter 10.9.0.100/24/eth0:0/10.9.0.255 \\\n IPaddr2::192.168.6.1 ldirectord::www MailTo::root::secret # x\n"
 )
 
-func pair(cf, resources string) disk {
-	return disk{"ha.cf": "node walter.example.com\nnode wendy\n" + cf, "haresources": resources, "www.cf": natServers}
+func heartbeatFiles(cf, resources string) fakeDisk {
+	return fakeDisk{"ha.cf": "node walter.example.com\nnode wendy\n" + cf, "haresources": resources, "www.cf": natServers}
 }
 
 func must(t testing.TB, err error) {
@@ -103,13 +104,15 @@ func must(t testing.TB, err error) {
 	}
 }
 
-func TestMake(t *testing.T) {
+func TestMakeRendersFlagsAndOldConfigurations(t *testing.T) {
 	vip, peer, k := List{"10.9.0.100:80"}, List{"wendy"}, Request{From: "k"}
 	for name, c := range map[string]struct {
-		disk    disk
+		disk    fakeDisk
 		r       Request
 		answers string
-		want    []string // with "!": must be absent
+		// want lists texts that the output must contain, or with a leading "!" must not
+		// contain.
+		want []string
 	}{
 		"flags": {r: Request{Addresses: vip, Peers: peer, Servers: List{"10.9.0.21-22"}}, want: []string{
 			`join = ["10.9.0.2", "10.9.0.3"]`, `interface = "eth0" mac = "02:73:0a:09:00:64"`, "10.9.0.21-22", "connect", "[sync]", "!target", "!inside",
@@ -120,7 +123,7 @@ func TestMake(t *testing.T) {
 		"own among peers":  {r: Request{Addresses: vip, Peers: List{"10.9.0.3", "192.168.6.2", "wendy"}}, want: []string{`join = ["10.9.0.3", "192.168.6.2"]`}},
 		"text stays text":  {r: Request{Addresses: vip, Peers: peer, Name: "a\",\nb"}, want: []string{`name = "a\",\nb"`}},
 		"answers":          {answers: "10.9.0.100:80\n10.9.0.21, 10.9.0.22\n 10.9.0.4\u00a0wendy\r\n", want: []string{`"10.9.0.2", "10.9.0.3", "10.9.0.4"`, "10.9.0.22"}},
-		"suggested source": {disk: disk{"/etc/keepalived/keepalived.conf": vrrp}, answers: "\n", want: []string{"203.0.113.7", `target = "local"`}},
+		"suggested source": {disk: fakeDisk{"/etc/keepalived/keepalived.conf": vrrp}, answers: "\n", want: []string{"203.0.113.7", `target = "local"`}},
 		"NAT on one LAN": {r: Request{Addresses: vip, Peers: peer, Servers: List{"10.9.0.21"}, Gateway: "10.9.0.101"}, want: []string{
 			`networks = ["10.9.0.21/32"]`, "'nat'", "!path",
 		}},
@@ -130,52 +133,52 @@ func TestMake(t *testing.T) {
 		"director as real server on another LAN": {r: Request{Addresses: vip, Peers: peer, Servers: List{"192.168.6.2-3"}}, want: []string{
 			"192.168.6.2 is both a director and a real server", "!path = {}",
 		}},
-		"converted servers get a path check": {disk: disk{"k": vrrp + virtualServer}, r: k, want: []string{"check = ['path']", "the path check is new"}},
-		"keepalived": {disk: disk{"k": vrrp + "include more", "more": virtualServer}, r: Request{From: "k"}, want: []string{
+		"converted servers get a path check": {disk: fakeDisk{"k": vrrp + virtualServer}, r: k, want: []string{"check = ['path']", "the path check is new"}},
+		"keepalived": {disk: fakeDisk{"k": vrrp + "include more", "more": virtualServer}, r: Request{From: "k"}, want: []string{
 			`join = ["192.168.6.2", "192.168.6.3"]`, `id = 2 addresses = ["203.0.113.7"] interface = "eth2"`,
 			`[legacy] interface = "eth1" group = "224.0.0.81:8848" syncid = 51`, "k:19: notify_master is a comment", `#master = "/bin/master"`, "10.9.0.21", "!secret",
 		}},
-		"one at a time": {disk: pair("auto_failback off", resources), r: Request{From: "ha.cf", Mode: "single"}, want: []string{
+		"one at a time": {disk: heartbeatFiles("auto_failback off", resources), r: Request{From: "ha.cf", Mode: "single"}, want: []string{
 			`prefer = ["walter"] failback = false`, "!mac =",
 		}},
-		"heartbeat": {disk: pair("ping 10.9.0.254", resources), r: Request{From: "haresources"}, want: []string{
+		"heartbeat": {disk: heartbeatFiles("ping 10.9.0.254", resources), r: Request{From: "haresources"}, want: []string{
 			`join = ["10.9.0.2", "10.9.0.3"]`, `ping = ["10.9.0.254"]`, `addresses = ["10.9.0.100"] interface = "eth0"`,
 			`[share.inside] interface = "eth1" address = "192.168.6.1"`, `["192.168.6.0/24", "192.168.7.5/32"]`, "haresources:1: the resources are a comment",
 			`#resources = ["MailTo::root::secret"]`,
 		}},
-		"resources follow their address": {disk: pair("", "walter 10.9.0.100 a\nwendy 203.0.113.7/24/eth2 web::1 c\nwendy 10.9.0.101 d"), r: Request{From: "ha.cf"}, want: []string{
+		"resources follow their address": {disk: heartbeatFiles("", "walter 10.9.0.100 a\nwendy 203.0.113.7/24/eth2 web::1 c\nwendy 10.9.0.101 d"), r: Request{From: "ha.cf"}, want: []string{
 			`#resources = ["a", "d"] [[share]] id = 2`, `#resources = ["web::1", "c"]`, "haresources:3: this line's resources now follow",
 		}},
-		"script_user": {disk: disk{"k": "global_defs {\nscript_user nobody\n}\n" + vrrp}, r: k, want: []string{`user = "nobody"`}},
-		"notify scripts": {disk: disk{"k": vrrp + scripts}, r: Request{From: "k", Mode: "single"}, want: []string{
+		"script_user": {disk: fakeDisk{"k": "global_defs {\nscript_user nobody\n}\n" + vrrp}, r: k, want: []string{`user = "nobody"`}},
+		"notify scripts": {disk: fakeDisk{"k": vrrp + scripts}, r: Request{From: "k", Mode: "single"}, want: []string{
 			`[share.notify] master = "/bin/master" [[share]]`, `keepalived = "/bin/all 'a b'" backup = "/bin/b" instance = "G" group = true`, "!user =",
 			"notify is not taken: its share has one", "notify_fault is not taken: its share's scripts run as another", "notify_stop is not taken: > needs a shell",
 		}},
-		"two paths to one peer": {disk: pair("ucast eth1 192.168.6.3\nucast eth0 10.9.0.3", resources), r: Request{From: "ha.cf"}, want: []string{
+		"two paths to one peer": {disk: heartbeatFiles("ucast eth1 192.168.6.3\nucast eth0 10.9.0.3", resources), r: Request{From: "ha.cf"}, want: []string{
 			`join = ["192.168.6.2", "192.168.6.3"]`,
 		}},
-		"VRRP on two LANs": {disk: disk{"k": vrrp + "vrrp_instance B {\ninterface eth1\nunicast_peer {\n10.9.0.3\n}\n}"}, r: k, want: []string{
+		"VRRP on two LANs": {disk: fakeDisk{"k": vrrp + "vrrp_instance B {\ninterface eth1\nunicast_peer {\n10.9.0.3\n}\n}"}, r: k, want: []string{
 			`join = ["192.168.6.2", "192.168.6.3"]`, "k:23: unicast_peer is not taken",
 		}},
-		"link-local address": {disk: disk{"k": strings.Replace(vrrp, "203.0.113.7 dev eth2", "fe80::1/64\n2001:db8::1", 1)}, r: k, want: []string{
+		"link-local address": {disk: fakeDisk{"k": strings.Replace(vrrp, "203.0.113.7 dev eth2", "fe80::1/64\n2001:db8::1", 1)}, r: k, want: []string{
 			`["10.9.0.100", "2001:db8::1"]`, "k:17: fe80::1 is not taken",
 		}},
-		"network of the virtual address alone": {disk: disk{"k": strings.Replace(vrrp, "113.7", "113.7/28", 1)}, r: k, want: []string{
+		"network of the virtual address alone": {disk: fakeDisk{"k": strings.Replace(vrrp, "113.7", "113.7/28", 1)}, r: k, want: []string{
 			"route to 203.0.113.0/28", "!route to 10.9",
 		}},
-		"check from this director": {disk: disk{"k": vrrp + strings.Replace(virtualServer, "}", "TCP_CHECK {\nbindto 10.9.0.2\n}\n}", 1)}, r: k, want: []string{
+		"check from this director": {disk: fakeDisk{"k": vrrp + strings.Replace(virtualServer, "}", "TCP_CHECK {\nbindto 10.9.0.2\n}\n}", 1)}, r: k, want: []string{
 			"!source =", "source 10.9.0.2 is not taken",
 		}},
-		"global effects": {disk: disk{"k": "net_namespace a\nglobal_defs {\nvrrp_notify_fifo /f\nstartup_script /s\n}\n" + vrrp}, r: k, want: []string{
+		"global effects": {disk: fakeDisk{"k": "net_namespace a\nglobal_defs {\nvrrp_notify_fifo /f\nstartup_script /s\n}\n" + vrrp}, r: k, want: []string{
 			"k:1: net_namespace", "k:3: vrrp_notify_fifo", "k:4: startup_script",
 		}},
-		"priorities":            {disk: disk{"k": vrrp}, r: Request{From: "k", Mode: "single"}, want: []string{"set share.prefer"}},
-		"services without IPVS": {disk: disk{"k": vrrp + virtualServer}, r: Request{From: "k", Target: targetLocal}, want: []string{"services are not taken"}},
-		"include in ha.cf":      {disk: pair("include more", resources), r: Request{From: "ha.cf"}, want: []string{"ha.cf:3: include is not"}},
-		"masquerade":            {disk: pair("", ""), r: Request{From: "www.cf", Peers: peer, Gateway: none}, want: []string{`["10.9.0.100"]`, "!inside"}},
+		"priorities":            {disk: fakeDisk{"k": vrrp}, r: Request{From: "k", Mode: "single"}, want: []string{"set share.prefer"}},
+		"services without IPVS": {disk: fakeDisk{"k": vrrp + virtualServer}, r: Request{From: "k", Target: targetLocal}, want: []string{"services are not taken"}},
+		"include in ha.cf":      {disk: heartbeatFiles("include more", resources), r: Request{From: "ha.cf"}, want: []string{"ha.cf:3: include is not"}},
+		"masquerade":            {disk: heartbeatFiles("", ""), r: Request{From: "www.cf", Peers: peer, Gateway: none}, want: []string{`["10.9.0.100"]`, "!inside"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			files, all, err := Make(t.Context(), walter(c.disk), c.r, answering(c.answers), "/etc/saru")
+			files, all, err := Make(t.Context(), newMachine(c.disk), c.r, dialogWithAnswers(c.answers), "/etc/saru")
 			must(t, err)
 			for _, name := range files.Names() {
 				all = append(all, strings.Fields(string(files[name]))...)
@@ -190,7 +193,7 @@ func TestMake(t *testing.T) {
 	}
 }
 
-func answering(text string) *Dialog {
+func dialogWithAnswers(text string) *Dialog {
 	return &Dialog{In: bufio.NewReader(strings.NewReader(text)), Out: io.Discard}
 }
 
@@ -198,18 +201,18 @@ func answering(text string) *Dialog {
 func TestDialogThatEndsEarlyMakesNothing(t *testing.T) {
 	const answers = "none\n10.9.0.100:80\n10.9.0.21\n"
 	for n := range len(answers) + 1 {
-		m := walter(disk{"/etc/keepalived/keepalived.conf": vrrp})
-		_, _, err := Make(t.Context(), m, Request{Peers: List{"wendy"}}, answering(answers[:n]), "/")
+		m := newMachine(fakeDisk{"/etc/keepalived/keepalived.conf": vrrp})
+		_, _, err := Make(t.Context(), m, Request{Peers: List{"wendy"}}, dialogWithAnswers(answers[:n]), "/")
 		if (err == nil) != (n == len(answers)) {
 			t.Errorf("%q: %v", answers[:n], err)
 		}
 	}
 }
 
-func TestGatewayAsAnswerOrFlag(t *testing.T) {
-	m, r := walter(pair("", "")), Request{From: "www.cf", Peers: List{"wendy"}}
-	m.addresses = append(m.addresses, address{netip.MustParsePrefix("192.168.6.254/32"), "eth1"})
-	got, _, err := Make(t.Context(), m, r, answering("192.168.6.254\n"), "/")
+func TestGatewayAnswerAndFlagGiveSameFiles(t *testing.T) {
+	m, r := newMachine(heartbeatFiles("", "")), Request{From: "www.cf", Peers: List{"wendy"}}
+	m.addresses = append(m.addresses, interfaceAddr{netip.MustParsePrefix("192.168.6.254/32"), "eth1"})
+	got, _, err := Make(t.Context(), m, r, dialogWithAnswers("192.168.6.254\n"), "/")
 	must(t, err)
 	r.Gateway = "192.168.6.254"
 	want, _, err := Make(t.Context(), m, r, nil, "/")
@@ -218,14 +221,14 @@ func TestGatewayAsAnswerOrFlag(t *testing.T) {
 	}
 }
 
-func TestMakeNamesTheCure(t *testing.T) {
+func TestMakeErrorsNameTheRemedy(t *testing.T) {
 	vip, peer, ha := List{"10.9.0.100"}, List{"wendy"}, Request{From: "ha.cf"}
 	for _, c := range []struct {
-		disk disk
+		disk fakeDisk
 		r    Request
 		want string
 	}{
-		{disk{"/etc/ha.d/ha.cf": ""}, Request{}, "--from /etc/ha.d/ha.cf"},
+		{fakeDisk{"/etc/ha.d/ha.cf": ""}, Request{}, "--from /etc/ha.d/ha.cf"},
 		{nil, Request{From: "nothing"}, "name a keepalived.conf"},
 		{nil, Request{From: fromKernel}, "has no virtual address"},
 		{nil, Request{Addresses: vip}, "--peers"},
@@ -234,22 +237,22 @@ func TestMakeNamesTheCure(t *testing.T) {
 		{nil, Request{Addresses: List{"10.8.0.100"}, Peers: peer}, "--interface"},
 		{nil, Request{Addresses: vip, Peers: peer, Servers: peer}, "--address 10.9.0.100:80"},
 		{nil, Request{Addresses: vip, Peers: peer, Gateway: "x"}, "--gateway"},
-		{pair("crm respawn", resources), ha, "ha.cf:3: Pacemaker"},
-		{pair("", "walter 10.9.0.100 ldirectord::www"), ha, "--gateway"},
-		{pair("", "walter 10.9.0.100 ldirectord::gone"), ha, "haresources:1: cannot read"},
-		{pair("", "\nwalter 10.9.0.1000"), ha, "haresources:2:"},
+		{heartbeatFiles("crm respawn", resources), ha, "ha.cf:3: Pacemaker"},
+		{heartbeatFiles("", "walter 10.9.0.100 ldirectord::www"), ha, "--gateway"},
+		{heartbeatFiles("", "walter 10.9.0.100 ldirectord::gone"), ha, "haresources:1: cannot read"},
+		{heartbeatFiles("", "\nwalter 10.9.0.1000"), ha, "haresources:2:"},
 	} {
-		_, _, err := Make(t.Context(), walter(c.disk), c.r, nil, "/etc/saru")
+		_, _, err := Make(t.Context(), newMachine(c.disk), c.r, nil, "/etc/saru")
 		if config.ExitStatus(err) != config.BadInputStatus || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%+v: %v, want %s", c.r, err, c.want)
 		}
 	}
 }
 
-// The checkd.toml that is made from a kernel's table asks for that same table.
-func TestTableSurvives(t *testing.T) {
+// The checkd.toml that is made from a kernel's table describes that same table.
+func TestIPVSTableRoundTripsThroughCheckdFile(t *testing.T) {
 	table := func(text string) health.Table {
-		r, err := walter(disk{checkdFile: text}).Load(t.Context(), checkdFile)
+		r, err := newMachine(fakeDisk{checkdFile: text}).Load(t.Context(), checkdFile)
 		must(t, err)
 		return r.Table(health.Assume(health.Up), time.Time{})
 	}
@@ -260,10 +263,10 @@ func TestTableSurvives(t *testing.T) {
 		`mark = 7; ipv6 = true; persistent = "1m"; netmask = "64"; servers = "2001:db8::21"`,
 	} {
 		want := table("[[service]]\n" + strings.ReplaceAll(keys, ";", "\n"))
-		k, m := new(writertest.Kernel), walter(nil)
+		k, m := new(writertest.Kernel), newMachine(nil)
 		_, err := writer.New(k).Set(&want[0], time.Time{})
 		must(t, err)
-		m.table = func() ([]*checks.Service, error) { return servicesOf(k) }
+		m.readIPVSTable = func() ([]*checks.Service, error) { return servicesOf(k) }
 		files, _, err := Make(t.Context(), m, Request{From: fromKernel, Addresses: List{"10.9.0.100"}, Peers: List{"walter"}, Gateway: none}, nil, "/")
 		must(t, err)
 		if got := table(string(files[checkdFile])); !reflect.DeepEqual(got, want) {
@@ -277,10 +280,10 @@ func FuzzMake(f *testing.F) {
 	f.Add(vrrp+scripts+virtualServer, resources)
 	f.Add("ucast eth0\nping_group a\nrespawn", "walter 10.9.0.100/\"x LVSSyncDaemonSwap::master \\")
 	f.Fuzz(func(t *testing.T, text, resources string) {
-		d := pair(text, resources)
+		d := heartbeatFiles(text, resources)
 		d["keepalived.conf"] = text
 		for from := range d {
-			files, _, err := Make(t.Context(), walter(d), Request{From: from, Interface: "eth0", Mode: "single"}, nil, "/")
+			files, _, err := Make(t.Context(), newMachine(d), Request{From: from, Interface: "eth0", Mode: "single"}, nil, "/")
 			if err == nil && !strings.Contains(resources, "\x7f") { // TOML forbids DEL, and Write refuses it
 				must(t, config.Parse(saruFile, string(files[saruFile]), new(settings.File)))
 			}

@@ -15,35 +15,36 @@ import (
 )
 
 // addPathCheck makes checkd test that the real servers answer for the virtual addresses.
-func (p *plan) addPathCheck() {
+func (p *clusterSpec) addPathCheck() {
 	if p.Target == targetLocal {
 		return
 	}
 	for _, service := range p.services {
 		for _, server := range service.Servers {
-			// Its IPVS would take the check's packets, and its saru may answer ARP.
+			// The server's IPVS would take the check's packets, and its saru may answer ARP.
 			if server.Forward != health.NAT && len(p.directors) > 1 && p.isDirector(server.Addr.Addr()) {
-				p.remark(checkdFile, "there is no path check, because %v is both a director and a real server; see checks-path.md", server.Addr.Addr())
+				p.remarkf(checkdFile, "there is no path check, because %v is both a director and a real server; see checks-path.md", server.Addr.Addr())
 				return
 			}
 		}
 	}
-	if p.checkd.AddPathCheck() && p.converts() {
-		p.remark(checkdFile, "the path check is new: it takes out servers that lack the virtual address or answer ARP for it; "+
+	if p.checkd.AddPathCheck() && p.isConversion() {
+		p.remarkf(checkdFile, "the path check is new: it takes out servers that lack the virtual address or answer ARP for it; "+
 			"run 'checkd check --probe' before a start")
 	}
 }
 
-// isDirector knows all addresses of this director, and of the others those by which they join.
-func (p *plan) isDirector(a netip.Addr) bool {
-	return slices.Contains(p.directors, a) || slices.ContainsFunc(p.own, func(own address) bool { return own.Addr() == a })
+// isDirector reports whether a is any address of this director, or the address by which
+// another director joins.
+func (p *clusterSpec) isDirector(a netip.Addr) bool {
+	return slices.Contains(p.directors, a) || slices.ContainsFunc(p.ownAddrs, func(own interfaceAddr) bool { return own.Addr() == a })
 }
 
-func (r *Request) converts() bool { return r.From != "" && r.From != none }
+func (r *Request) isConversion() bool { return r.From != "" && r.From != none }
 
-// tryPaths returns an error if the path check would take out all servers of a service. The
-// servers of a converted file have served clients so far, and a start must not end that.
-func (c *Command) tryPaths(ctx context.Context) error {
+// runPathChecks returns an error if the path check would take out all servers of a service.
+// The servers of a converted file have served clients so far, and a start must not end that.
+func (c *Command) runPathChecks(ctx context.Context) error {
 	m, err := Inspect()
 	if err != nil {
 		return err
@@ -59,8 +60,9 @@ func (c *Command) tryPaths(ctx context.Context) error {
 	for _, p := range conf.Probes {
 		if _, is := p.Check.Protocol.(*health.Path); is {
 			g.Go(func() error {
-				// A check that cannot run takes no server out, but after a reboot it lets none in.
-				// A server that is down serves nobody now.
+				// A check that cannot run takes no server out, but after a reboot it lets none
+				// in. A fault without a remedy means that the server is down, so it serves no
+				// clients now either.
 				if fault, err := prober.Run(ctx, p, false); err != nil {
 					faults.Store(p, fmt.Errorf("the path check cannot run for %s: %w", p.Service.Label(), err))
 				} else if clientpath.Remedy(p, string(fault)) != nil {

@@ -25,7 +25,7 @@ func readTable() (_ []*checks.Service, err error) {
 	return servicesOf(c)
 }
 
-// servicesOf returns the sections of checkd.toml that ask for the kernel's table.
+// servicesOf returns the sections of checkd.toml that describe the kernel's IPVS table.
 func servicesOf(k writer.Kernel) (all []*checks.Service, _ error) {
 	w := writer.New(k)
 	if err := w.List(); err != nil {
@@ -38,10 +38,10 @@ func servicesOf(k writer.Kernel) (all []*checks.Service, _ error) {
 			return nil, err
 		}
 		service, _ := w.Service(id)
-		s := section(service.Virtual)
+		s := serviceSection(service.Virtual)
 		for _, r := range service.Servers {
 			s.AddServer(s.Start, checks.Server{
-				Address: r.Addr.String(), Forward: forward(r.Real), Weight: r.Weight, Upper: r.Upper, Lower: r.Lower, Quiesce: true,
+				Address: r.Addr.String(), Forward: forwardMethod(r.Real), Weight: r.Weight, Upper: r.Upper, Lower: r.Lower, Quiesce: true,
 			})
 		}
 		all = append(all, s)
@@ -49,11 +49,11 @@ func servicesOf(k writer.Kernel) (all []*checks.Service, _ error) {
 	return all, nil
 }
 
-var inKernel = checks.Place{File: "IPVS"}
+var kernelPlace = checks.Place{File: "IPVS"}
 
-func section(v health.Virtual) *checks.Service {
+func serviceSection(v health.Virtual) *checks.Service {
 	s := &checks.Service{
-		Origin: checks.Origin{Start: inKernel}, Protocol: v.ID.Protocol, Scheduler: v.Scheduler,
+		Origin: checks.Origin{Start: kernelPlace}, Protocol: v.ID.Protocol, Scheduler: v.Scheduler,
 		OnePacket: v.OnePacket, Persistent: config.Duration(v.Persistent), Engine: v.Engine,
 	}
 	if v.ID.Mark != 0 {
@@ -75,7 +75,7 @@ func section(v health.Virtual) *checks.Service {
 	return s
 }
 
-func forward(r health.Real) string {
+func forwardMethod(r health.Real) string {
 	switch r.Forward {
 	case health.DirectRouting:
 		return "dr"

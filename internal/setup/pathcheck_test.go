@@ -33,7 +33,7 @@ func TestStartIsRefusedIfThePathCheckWouldEmptyAService(t *testing.T) {
 	} {
 		text := "check.p.path = {}\n[[service]]\nlisten = '10.97.0.100:80'\ncheck = 'p'\nservers = " + servers
 		must(t, os.WriteFile(filepath.Join(c.dir(), checkdFile), []byte(text), 0o600))
-		if err := c.tryPaths(t.Context()); !strings.HasPrefix(fmt.Sprint(err), want) {
+		if err := c.runPathChecks(t.Context()); !strings.HasPrefix(fmt.Sprint(err), want) {
 			t.Errorf("%s: the error is %v, want %s", servers, err, want)
 		}
 	}

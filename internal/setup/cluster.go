@@ -1,0 +1,212 @@
+package setup
+
+import (
+	"cmp"
+	"context"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"saru/internal/checkd/loader/keepalived"
+	checks "saru/internal/checkd/settings"
+	"saru/internal/config"
+	"saru/internal/saru/settings"
+)
+
+const targetLocal = "local"
+
+// A clusterSpec describes the cluster that the files configure.
+type clusterSpec struct {
+	*sourceConfig
+	Request
+	// ownAddrs are the machine's addresses that are not virtual.
+	ownAddrs []interfaceAddr
+
+	directors, pingNodes []netip.Addr
+	shares               []*shareSpec
+}
+
+// A shareSpec has the virtual addresses of one interface.
+type shareSpec struct {
+	device    string
+	addresses []netip.Addr
+	ports     []int
+	inside    *insideSpec
+	resources []string
+	scripts   keepalived.Scripts
+}
+
+// An insideSpec is the real servers' side of a share under LVS-NAT. The virtual address is
+// their gateway.
+type insideSpec struct {
+	virtualAddr
+	networks []netip.Prefix
+}
+
+// Make returns the configurations for the folder dir, and remarks on them.
+func Make(ctx context.Context, m *Machine, r Request, d *Dialog, dir string) (Files, []string, error) {
+	s, err := r.complete(ctx, m, d)
+	if err != nil {
+		return nil, nil, err
+	}
+	p := &clusterSpec{sourceConfig: s, Request: r}
+	// The active director of the old pair has the virtual addresses too.
+	p.ownAddrs = slices.DeleteFunc(slices.Clone(m.addresses), func(a interfaceAddr) bool { return p.isVirtual(a.Addr()) })
+	if err := p.buildShares(d); err != nil {
+		return nil, nil, err
+	}
+	if err := p.findDirectors(ctx, m); err != nil {
+		return nil, nil, err
+	}
+	if p.pingNodes, err = resolveHosts(ctx, m, s.pingHosts); err != nil {
+		return nil, nil, config.Invalidf("ping node: %w", err)
+	}
+	p.chooseTarget()
+	p.removeCheckSources()
+	p.addPathCheck()
+	p.assignPrograms()
+	if p.Mode == settings.ModeSingle.String() && len(p.prefer) == 0 {
+		p.remarkf(saruFile, "no director has priority; set share.prefer if one should")
+	}
+	files, err := p.render(dir)
+	return files, p.Remarks(), err
+}
+
+func (p *clusterSpec) remarkf(file, format string, args ...any) {
+	p.Remarkf(checks.Place{File: file}, format, args...)
+}
+
+func (p *clusterSpec) isVirtual(a netip.Addr) bool {
+	return slices.ContainsFunc(p.virtualAddrs, func(v virtualAddr) bool { return v.Addr == a })
+}
+
+// buildShares makes a share for each interface with virtual addresses.
+func (p *clusterSpec) buildShares(d *Dialog) error {
+	in, err := p.findInside(d)
+	if err != nil {
+		return err
+	}
+	for _, v := range p.virtualAddrs {
+		if in != nil && v.Addr == in.Addr {
+			continue
+		}
+		near, found := longestMatch(p.ownAddrs, v.Addr)
+		if !found && v.bits > 0 && v.bits < v.BitLen() {
+			p.remarkf(saruFile, "a virtual address brings no route to %v; give each director that route, or an address of its own there", netip.PrefixFrom(v.Addr, v.bits).Masked())
+		}
+		device := cmp.Or(p.Interface, v.device, near.device)
+		if device == "" {
+			if device = d.ask("Interface on which clients reach "+v.String(), ""); device == "" {
+				return config.Invalidf("this machine has no other address in the network of %v; check the address, or name its --interface", v.Addr)
+			}
+		}
+		s := p.findOrAddShare(device)
+		if s.addresses = appendUnique(s.addresses, v.Addr); v.port != 0 {
+			s.ports = appendUnique(s.ports, int(v.port))
+		}
+	}
+	if len(p.shares) == 0 {
+		return config.Invalidf("the real servers' gateway is the only virtual address; name the clients' with --address")
+	}
+	for _, service := range p.services {
+		if a := service.ID.Addr.Addr(); a.IsValid() && !p.isVirtual(a) {
+			p.remarkf(saruFile, "%v has a service but is no virtual address; add it if the directors share it", a)
+		}
+	}
+	return p.attachInside(in)
+}
+
+func (p *clusterSpec) findOrAddShare(device string) *shareSpec {
+	for _, s := range p.shares {
+		if s.device == device {
+			return s
+		}
+	}
+	p.shares = append(p.shares, &shareSpec{device: device})
+	return p.shares[len(p.shares)-1]
+}
+
+// findDirectors resolves the peers, and adds this director unless it is among them.
+func (p *clusterSpec) findDirectors(ctx context.Context, m *Machine) (err error) {
+	if p.directors, err = resolveHosts(ctx, m, p.Peers); err != nil {
+		return config.Invalidf("%w; name the directors' IPv4 addresses with --peers", err)
+	}
+	if !slices.ContainsFunc(p.ownAddrs, func(a interfaceAddr) bool { return slices.Contains(p.directors, a.Addr()) }) {
+		own, found := p.chooseOwnAddress()
+		if !found {
+			return config.Invalidf("this director has no IPv4 address of its own on %s; name all directors with --peers, this one too", p.shares[0].device)
+		}
+		p.directors = append(p.directors, own)
+	}
+	slices.SortFunc(p.directors, netip.Addr.Compare)
+	return nil
+}
+
+// chooseOwnAddress returns the address at which the peers reach this director. It prefers the
+// peers' network to the clients'.
+func (p *clusterSpec) chooseOwnAddress() (netip.Addr, bool) {
+	for _, peer := range p.directors {
+		if a, found := longestMatch(p.ownAddrs, peer); found {
+			return a.Addr(), true
+		}
+	}
+	for _, a := range p.ownAddrs {
+		if a.device == p.shares[0].device && a.Addr().Is4() {
+			return a.Addr(), true
+		}
+	}
+	return netip.Addr{}, false
+}
+
+// resolveHosts returns the hosts' IPv4 addresses. It skips the machine's own name, which
+// Debian resolves to 127.0.1.1.
+func resolveHosts(ctx context.Context, m *Machine, hosts []string) (all []netip.Addr, err error) {
+	for _, host := range hosts {
+		a, err := netip.ParseAddr(host)
+		if err != nil {
+			if strings.EqualFold(shortName(host), m.ID) {
+				continue
+			}
+			if found, _ := m.Resolver.LookupNetIP(ctx, "ip4", host); len(found) > 0 {
+				a = found[0].Unmap()
+			}
+		}
+		if !a.Is4() || !a.IsGlobalUnicast() {
+			return nil, config.Invalidf("%q is not the IPv4 address or the name of a host", host)
+		}
+		all = appendUnique(all, a)
+	}
+	return all, nil
+}
+
+// removeCheckSources removes the source addresses with which checks would fail on all other directors.
+func (p *clusterSpec) removeCheckSources() {
+	for _, c := range p.checkd.Checks {
+		// A list or a network works on all directors, and does not parse here.
+		source, _ := netip.ParseAddr(strings.Join(c.Source, ","))
+		if len(p.directors) > 1 && slices.ContainsFunc(p.ownAddrs, func(a interfaceAddr) bool { return a.Addr() == source }) {
+			c.Source = nil
+			p.Remarkf(c.At("source"), "the check's source %v is not taken: only this director has it, so each uses the source of its route", source)
+		}
+	}
+}
+
+func (p *clusterSpec) chooseTarget() {
+	if len(p.services) > 0 && p.Target == targetLocal {
+		p.remarkf(p.From, "its services are not taken: with --target local the directors answer clients themselves")
+	}
+	if len(p.services) == 0 && p.Target == "" {
+		p.Target = targetLocal
+		p.remarkf(saruFile, "there are no real servers, so the directors answer clients themselves; if another program fills IPVS, use --target ipvs")
+	}
+	if p.Target == targetLocal && len(p.shares[0].ports) == 0 {
+		p.remarkf(saruFile, "set share.probe_ports, so that a director whose server fails gives its share away")
+	}
+}
+
+func appendUnique[T comparable](list []T, v T) []T {
+	if slices.Contains(list, v) {
+		return list
+	}
+	return append(list, v)
+}
