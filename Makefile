@@ -87,7 +87,9 @@ check: ## unit and simulation tests; needs no root, packages or emulator (TESTS=
 lint: bpf-check ## formatting (gofumpt), go vet, staticcheck, bpf-check
 	@bad=$$($(GO) run $(GOFUMPT) -l .); test -z "$$bad" || { echo "gofumpt would change:"; echo "$$bad"; exit 1; }
 	$(GO) vet ./...
+	$(GO) vet -tags mutants ./membership
 	$(GO) run $(STATICCHECK) ./...
+	$(GO) run $(STATICCHECK) -tags mutants ./membership
 
 .PHONY: test
 test: ## those, tests in namespaces, the module's build, and the shorter tests on Linux 6.1, as root (TESTS, ONLY)

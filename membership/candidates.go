@@ -39,7 +39,7 @@ func (c *Core) rankOf(s State, flags uint16) rank {
 	switch {
 	case flags&(FlagWitness|FlagGoing|FlagLeave) != 0, !s.active():
 		return unfit
-	case c.majority() && flags&outvoted == outvoted && c.cfg.mutant&ranksOutvoted == 0:
+	case c.majority() && flags&outvoted == outvoted && !c.hasBug(ranksOutvoted):
 		return voteless
 	case s == Draining:
 		return drained
@@ -76,7 +76,7 @@ func (c *Core) fit() []candidate {
 		}
 	}
 	for i := range cs {
-		if cs[i].rank == drained && !c.owns(&cs[i].Seat) && c.cfg.mutant&refillsDrained == 0 {
+		if cs[i].rank == drained && !c.owns(&cs[i].Seat) && !c.hasBug(refillsDrained) {
 			cs[i].rank = emptied
 		}
 	}
@@ -167,7 +167,7 @@ func (c *Core) lastResortEnds(cs []candidate) bool {
 	for _, p := range c.peers {
 		if p.emptied && c.meets(p) && c.plan.current.find(p.id, p.inc) != nil && !p.hb.Open.Empty() &&
 			!slices.ContainsFunc(cs, func(s candidate) bool { return s.Node == p.id }) {
-			return c.cfg.mutant&freezesLastResort == 0
+			return !c.hasBug(freezesLastResort)
 		}
 	}
 	return false

@@ -60,7 +60,7 @@ type Config struct {
 	CalmAfter  time.Duration // see DefaultCalmAfter
 	TrustAfter time.Duration // see DefaultTrustAfter
 
-	mutant mutant // deliberate errors, for tests
+	bugs injectedBugs // empty without the build tag "mutants"
 }
 
 func (c *Config) defaults() {

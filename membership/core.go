@@ -148,7 +148,7 @@ func (c *Core) majority() bool { return len(c.cfg.Voters) > 0 }
 // left to announce the release. Under lan an early release would only turn a short
 // stall into a loss of the share.
 func (c *Core) holdFor() time.Duration {
-	if c.majority() || c.cfg.mutant&closeEarly != 0 {
+	if c.majority() || c.hasBug(closeEarly) {
 		return c.cfg.Lease / 2
 	}
 	return c.cfg.Lease - c.cfg.Interval
@@ -164,7 +164,7 @@ func (c *Core) deafAfter() time.Duration { return c.cfg.Lease * 5 / 12 }
 func (c *Core) begin(now time.Duration) {
 	c.now, c.clock.drained = now, false
 	c.delayed(now - c.clock.lastTick - c.Interval())
-	if now-max(c.clock.lastTick, c.clock.onTimeSince) > c.cfg.Lease && c.cfg.mutant&countStalledSilence == 0 {
+	if now-max(c.clock.lastTick, c.clock.onTimeSince) > c.cfg.Lease && !c.hasBug(countStalledSilence) {
 		c.resetSilence()
 		c.fence(whyLate)
 	}
@@ -216,7 +216,7 @@ func (c *Core) countSilence() {
 func (c *Core) silentFor(p *peer) time.Duration { return c.listened() - p.listened.rx }
 
 func (c *Core) silence(p *peer) time.Duration {
-	if c.cfg.mutant&takerDoesNotWait != 0 {
+	if c.hasBug(takerDoesNotWait) {
 		return 3 * c.cfg.Interval
 	}
 	if p.heard && c.shortSilenceCounts(p) {

@@ -56,7 +56,7 @@ func (c *Core) othersHear(s *Seat) bool {
 // to open them.
 func (c *Core) doubtApart() {
 	c.leader.doubted = partition.Set{}
-	if !c.majority() || c.plan.current == nil || c.now-c.plan.adopted <= c.maxLw || c.cfg.mutant&trustsApart != 0 {
+	if !c.majority() || c.plan.current == nil || c.now-c.plan.adopted <= c.maxLw || c.hasBug(trustsApart) {
 		return
 	}
 	var owned partition.Set

@@ -171,7 +171,7 @@ func (c *Core) widen() {
 	}
 	if d.step == StepAble && least == StepAble && (punctual || begun) {
 		c.enter(partition.Both, "")
-		if c.cfg.mutant&saysBothEarly != 0 {
+		if c.hasBug(saysBothEarly) {
 			c.takeStep(StepBoth)
 		}
 	}
@@ -231,7 +231,7 @@ func (c *Core) synced(back bool) bool {
 	}
 	for _, p := range c.peers {
 		switch {
-		case !c.present(p) || p.hb.Open.Empty() || c.cfg.mutant&dividesUnsynced != 0:
+		case !c.present(p) || p.hb.Open.Empty() || c.hasBug(dividesUnsynced):
 			p.dividing = barrier{}
 		case !d.syncing:
 			c.wait(p, &p.dividing, partition.Set{}, back)
@@ -263,7 +263,7 @@ func (c *Core) narrow() {
 	}
 	c.takeStep(c.direction())
 	switch {
-	case c.cfg.mutant&switchesUnasked != 0:
+	case c.hasBug(switchesUnasked):
 		c.switchOver()
 	case !c.maySwitch():
 	case d.step == StepAsksNext:

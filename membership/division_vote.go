@@ -89,12 +89,12 @@ func (c *Core) pledge(hb *Heartbeat, claims bool) (fits bool, answer Consent) {
 	case asks == 0:
 	case c.silent() || !c.fits(hb, only(asks)):
 		answer = Objects
-	case c.cfg.mutant&forgetsConsent != 0:
+	case c.hasBug(forgetsConsent):
 		answer = Consents
 	default:
 		answer, has = Consents, only(asks)
 	}
-	if claims && !c.fits(hb, has) && c.cfg.mutant&ignoresDivisions == 0 {
+	if claims && !c.fits(hb, has) && !c.hasBug(ignoresDivisions) {
 		return false, answer // its last pledge stands, as its lease may
 	}
 	c.voter.pledges = slices.DeleteFunc(c.voter.pledges, func(p pledge) bool { return !c.binds(&p, hb) })
@@ -153,7 +153,7 @@ func (c *Core) maySwitch() bool {
 	if d.switchAt == 0 {
 		d.switchAt = c.now + c.cfg.Settle
 	}
-	if c.now < d.switchAt && c.cfg.mutant&switchesUnsettled == 0 {
+	if c.now < d.switchAt && !c.hasBug(switchesUnsettled) {
 		c.later(d.switchAt + time.Microsecond)
 		return false
 	}
@@ -164,7 +164,7 @@ func (c *Core) maySwitch() bool {
 // heartbeat or a newer one. A grant is void once a later heartbeat asked for anything else.
 func (c *Core) switchGranted() bool {
 	for s := range c.recent {
-		if s.n < c.lease.confirmed || s.n < c.division.askedFrom && c.cfg.mutant&keepsOldConsent == 0 {
+		if s.n < c.lease.confirmed || s.n < c.division.askedFrom && !c.hasBug(keepsOldConsent) {
 			break
 		}
 		if s.asks != 0 && c.decidable(s) && c.granted(s).switches {

@@ -49,21 +49,21 @@ func (c *Core) judgeSelf() {
 	c.health.degraded.update(c.now, c.health.degrade, c.cfg.Hysteresis, c.cfg.Hysteresis)
 	c.health.impaired.update(c.now, c.outreached(), c.impairedRises(), impairedFalls)
 	// A director without a quorum can open nothing, and must not block others.
-	c.health.outvoted.update(c.now, c.state != Joining && !c.hasQuorum() && c.cfg.mutant&keepsWithoutQuorum == 0, c.cfg.Lease/2, c.maxLw)
+	c.health.outvoted.update(c.now, c.state != Joining && !c.hasQuorum() && !c.hasBug(keepsWithoutQuorum), c.cfg.Lease/2, c.maxLw)
 	// A death looks like a cut until all have noticed it. A lone director need not wait
 	// for anybody.
 	noticed := Watch(c.cfg.Lease)
 	for _, p := range c.peers {
 		noticed = max(noticed, Watch(p.lease))
 	}
-	if c.cfg.mutant&remembersOldLeases != 0 {
+	if c.hasBug(remembersOldLeases) {
 		noticed = c.maxLw
 	}
 	heals := noticed
 	if c.countHeard() == 0 {
 		heals = 0
 	}
-	c.health.cut.update(c.now, c.join.spokeAt != 0 && !c.hearsAll() && c.cfg.mutant&anyTaker == 0, noticed, heals)
+	c.health.cut.update(c.now, c.join.spokeAt != 0 && !c.hearsAll() && !c.hasBug(anyTaker), noticed, heals)
 	if c.health.noFrames = c.framesLost(); c.health.noFrames {
 		if c.state.active() {
 			c.stats.FramesLost++
@@ -77,7 +77,7 @@ func (c *Core) judgeSelf() {
 // that counts. Each pings every third of a lease, so they notice a failure at
 // different times.
 func (c *Core) impairedRises() time.Duration {
-	if c.cfg.mutant&judgesReachAtOnce != 0 {
+	if c.hasBug(judgesReachAtOnce) {
 		return impairedRises
 	}
 	return max(impairedRises, c.cfg.Lease)

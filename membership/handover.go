@@ -73,7 +73,7 @@ func (c *Core) prepare() {
 			if need.Empty() || !c.present(p) || !c.hasQuorum() || !c.majority() && !c.hearsAll() {
 				continue
 			}
-			if c.cfg.mutant&noBarrier != 0 {
+			if c.hasBug(noBarrier) {
 				c.handover.taking, missing = c.handover.taking.Union(need), missing.Minus(need)
 				continue
 			}
@@ -131,7 +131,7 @@ func (c *Core) caughtBack(p *peer) {
 // ready returns the buckets in rest for which this node has all connections. It omits
 // lingering buckets, whose newer connections are unknown here (S2).
 func (c *Core) ready() partition.Set {
-	if c.cfg.mutant&lingeringIsReady != 0 {
+	if c.hasBug(lingeringIsReady) {
 		return c.kernel.rest
 	}
 	return c.kernel.rest.Intersect(c.kernel.open.Union(c.handover.taking))
@@ -144,7 +144,7 @@ func (c *Core) releases() (s partition.Set) {
 		return s
 	}
 	surplus := c.kernel.open.Minus(c.plan.mine)
-	if c.cfg.mutant&noTaker != 0 {
+	if c.hasBug(noTaker) {
 		return surplus
 	}
 	for _, p := range c.peers {

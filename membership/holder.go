@@ -190,15 +190,15 @@ func (c *Core) gains() partition.Set {
 			continue
 		}
 		for b := range v.gain.Minus(all).All() {
-			void := c.claims.omitted[b] > s.n && c.cfg.mutant&noVoid == 0
+			void := c.claims.omitted[b] > s.n && !c.hasBug(noVoid)
 			if void || c.kernel.open.Has(b) || !c.plan.mine.Has(b) && !c.handover.taking.Has(b) {
 				continue
 			}
-			if c.majority() && c.claims.settled[b] != c.claims.omitted[b] && c.cfg.mutant&settlesOnlyHeard == 0 {
+			if c.majority() && c.claims.settled[b] != c.claims.omitted[b] && !c.hasBug(settlesOnlyHeard) {
 				// A director that this node does not hear may have just released it (S4).
 				c.claims.settled[b], c.claims.releasedAt[b] = c.claims.omitted[b], c.now
 			}
-			if at := c.claims.releasedAt[b] + c.cfg.Settle; c.now < at && c.cfg.mutant&noSettle == 0 {
+			if at := c.claims.releasedAt[b] + c.cfg.Settle; c.now < at && !c.hasBug(noSettle) {
 				c.later(at)
 				continue
 			}
@@ -226,7 +226,7 @@ func (c *Core) steer() {
 		c.stats.Handovers++
 		c.report.closeWhy = whyTaken
 	}
-	if c.cfg.mutant&noLinger == 0 {
+	if !c.hasBug(noLinger) {
 		c.handover.lingering = c.handover.lingering.Union(release)
 	}
 	rest := open.Union(c.handover.lingering).Union(c.handover.taking)
@@ -240,7 +240,7 @@ func (c *Core) steer() {
 	}
 	c.kernel.applying, c.kernel.asked, c.kernel.askedRest = true, open, rest
 	c.do(Action{Kind: Apply, Open: open, Rest: rest, Gained: gained})
-	if c.cfg.mutant&releaseBeforeCommit != 0 {
+	if c.hasBug(releaseBeforeCommit) {
 		c.setHeld(open, c.kernel.rest)
 		return
 	}
@@ -283,7 +283,7 @@ func (c *Core) wants() partition.Set {
 		return partition.Set{} // a hopeless claim would only block others
 	}
 	for _, p := range c.peers {
-		if c.present(p) && (p.hb.State == Ready || c.cfg.mutant&ineligibleIsFree == 0) {
+		if c.present(p) && (p.hb.State == Ready || !c.hasBug(ineligibleIsFree)) {
 			want = want.Minus(p.hb.Open)
 			// Leave the peer the buckets whose connections it has fetched.
 			if soon := p.hb.Want.Intersect(p.hb.Rest); !soon.Empty() {
@@ -307,7 +307,7 @@ func (c *Core) wants() partition.Set {
 func (c *Core) yield() {
 	c.claims.yielding = partition.Set{}
 	s := &c.lease.sent[c.lease.n%ringSize]
-	if !c.majority() || !s.refused || c.cfg.mutant&neverYields != 0 || c.cfg.Incarnation>>(c.lease.n%64)&1 == 0 {
+	if !c.majority() || !s.refused || c.hasBug(neverYields) || c.cfg.Incarnation>>(c.lease.n%64)&1 == 0 {
 		return
 	}
 	var granted, refused partition.Set
@@ -333,7 +333,7 @@ func (c *Core) compose(hb *Heartbeat) {
 	}
 	hb.Epoch, hb.Hash = c.epoch()
 	for _, p := range c.peers {
-		if p.lease > c.cfg.Lease && c.cfg.mutant&forgetsLongLeases == 0 {
+		if p.lease > c.cfg.Lease && !c.hasBug(forgetsLongLeases) {
 			hb.Longer = max(hb.Longer, uint8(min(255, (p.lease+leaseUnit-1)/leaseUnit)))
 		}
 	}
@@ -512,7 +512,7 @@ func (c *Core) ackFrom(a *Ack) bool {
 		for b := range a.Refused.Intersect(c.out.last.Want).Minus(c.claims.yielded).All() {
 			// The claim may have overtaken the release on the way to this voter (S3).
 			// That does not explain repeated refusals.
-			if a.N-c.claims.omitted[b] <= maxExtra || c.cfg.mutant&repeatsRefused != 0 {
+			if a.N-c.claims.omitted[b] <= maxExtra || c.hasBug(repeatsRefused) {
 				c.claims.retryAt = c.now + c.cfg.Settle/2
 				break
 			}

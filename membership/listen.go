@@ -26,7 +26,7 @@ func (c *Core) listened() time.Duration {
 // late reports whether a tick at time now comes so late that others may have
 // waited for it.
 func (c *Core) late(now time.Duration) bool {
-	return now-c.clock.lastTick >= 2*c.Interval() && c.cfg.mutant&countStalledSilence == 0
+	return now-c.clock.lastTick >= 2*c.Interval() && !c.hasBug(countStalledSilence)
 }
 
 // slept updates the listening clock at the start of a tick, and reports whether the
@@ -39,7 +39,7 @@ func (c *Core) slept() (late bool) {
 		c.clock.onTimeSince = c.now
 	}
 	c.clock.lastTick = c.now
-	if late && c.cfg.mutant&lateResets != 0 {
+	if late && c.hasBug(lateResets) {
 		c.resetSilence()
 		c.join.began = c.listened()
 	}

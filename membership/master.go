@@ -198,7 +198,7 @@ func (c *Core) lead() {
 	if !mine {
 		next = Epoch{own.Term + 1, 1, c.cfg.Incarnation}
 	}
-	if c.cfg.mutant&sameEpoch != 0 && mine {
+	if c.hasBug(sameEpoch) && mine {
 		next = own
 	}
 	c.issue(next, cs, owners)
@@ -293,7 +293,7 @@ func (c *Core) issue(e Epoch, cs []candidate, owners []string) {
 	a.Gone = c.gone(c.plan.current, a.Seats)
 	a.Hash = a.contentHash()
 	c.stats.AssignmentsMade++
-	if c.cfg.mutant&sameEpoch != 0 && c.plan.current != nil && c.plan.current.Epoch == e {
+	if c.hasBug(sameEpoch) && c.plan.current != nil && c.plan.current.Epoch == e {
 		c.plan.current = nil
 	}
 	c.adopt(a)

@@ -1,7 +1,7 @@
 package membership
 
-// A mutant is a deliberate error in the protocol. The simulation must catch
-// each; outside tests it is 0.
+// A mutant is a deliberate bug in the protocol, which the simulation must catch. Each is
+// behind a call of Core.hasBug, and is compiled only with the build tag "mutants".
 type mutant uint64
 
 const (

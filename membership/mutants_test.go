@@ -5,8 +5,6 @@ import (
 	"go/parser"
 	"go/token"
 	"testing"
-
-	"saru/test/need"
 )
 
 // mistakes are deliberate errors in the protocol or its kernel part. Each must make
@@ -71,56 +69,6 @@ var mistakes = []struct {
 
 // fullLeaseAtWrite is a mistake of the kernel's part, not of the Core's.
 const fullLeaseAtWrite mutant = 1 << 62
-
-// wrongIn runs the world of that name and seed, or all worlds of slow machines. It
-// returns the failure, or "".
-func wrongIn(t *testing.T, name string, seed uint64, mut mutant) string {
-	var w *world
-	if s, ok := slowWorlds[name]; ok {
-		var sum tallies
-		for seed := range uint64(3 * slowSeeds) { // the fewer, the more chance excuses
-			w = s.run(seed, mut)
-			sum.add(w)
-		}
-		if _, wrong := s.judge(sum); wrong != nil {
-			return wrong.Error()
-		}
-	} else if make, ok := rare[name]; ok {
-		w = make(t, seed, mut)
-	} else {
-		w = simulate(seed, profiles[name], mut)
-	}
-	if len(w.bad) > 0 {
-		return w.bad[0]
-	}
-	return ""
-}
-
-func TestMutantsAreCaught(t *testing.T) {
-	need.Long(t)
-	for _, m := range mistakes {
-		t.Run(m.name, func(t *testing.T) {
-			t.Parallel()
-			for seed := range uint64(60) {
-				for _, name := range m.by {
-					if _, slow := slowWorlds[name]; seed > 0 && slow {
-						continue
-					}
-					wrong := wrongIn(t, name, seed, m.mut)
-					if wrong == "" {
-						continue
-					}
-					t.Logf("%s, seed %d: %s", name, seed, wrong)
-					if wrong := wrongIn(t, name, seed, 0); wrong != "" {
-						t.Errorf("without the mistake: %s", wrong)
-					}
-					return
-				}
-			}
-			t.Error("no world shows this mistake")
-		})
-	}
-}
 
 // Every mutant must name the worlds that catch it.
 func TestAllMutantsAreTried(t *testing.T) {

@@ -164,7 +164,7 @@ func (c *Core) adapt() {
 // saidLease returns the lease that a heartbeat announces now. It ends no earlier than any
 // lease under which the kernel may still accept (B1).
 func (c *Core) saidLease() time.Duration {
-	if c.now >= c.pace.saidUntil || c.cfg.mutant&shortensAtOnce != 0 {
+	if c.now >= c.pace.saidUntil || c.hasBug(shortensAtOnce) {
 		return c.pace.lease
 	}
 	return max(c.pace.lease, c.pace.said)

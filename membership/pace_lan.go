@@ -33,10 +33,10 @@ func (c *Core) underShortLease() bool { return c.now-c.pace.shortAt <= c.maxLw }
 // renewsShort reports whether s has enough answers while underShortLease holds (B4).
 func (c *Core) renewsShort(s *sentHB) bool {
 	missing := slices.IndexFunc(c.peers, func(p *peer) bool { return p.director() && c.proven(p) && !s.answered(p.id) })
-	if missing < 0 || c.cfg.mutant&renewsShortAlone != 0 {
+	if missing < 0 || c.hasBug(renewsShortAlone) {
 		return true
 	}
-	if c.paused() && c.cfg.mutant&resumesWithOne == 0 {
+	if c.paused() && !c.hasBug(resumesWithOne) {
 		return false
 	}
 	for i := range s.acks {
@@ -71,7 +71,7 @@ func (c *Core) silentAlone(p *peer) bool {
 			break
 		}
 	}
-	return alone && !c.hearsMore(p) || c.cfg.mutant&trustsShortSilence != 0
+	return alone && !c.hearsMore(p) || c.hasBug(trustsShortSilence)
 }
 
 // hearsMore reports whether p lists a node that this node does not hear.
@@ -103,7 +103,7 @@ func (c *Core) askPingNodes(n uint64) {
 func (c *Core) Pinged(now time.Duration, n uint64) {
 	c.begin(now)
 	k, s := &c.pace.contact, &c.lease.sent[n%ringSize]
-	if s.n == n && (k.lasts(now) || c.cfg.mutant&anyPingCounts != 0) {
+	if s.n == n && (k.lasts(now) || c.hasBug(anyPingCounts)) {
 		k.until = max(k.until, s.at)
 	}
 	c.finish()

@@ -186,7 +186,7 @@ func (c *Core) othersHearUs(p *peer) bool {
 	}
 	for _, q := range c.peers {
 		other := q != p || q.proof.inc != q.hb.Inc // or another run of p than the one in its heartbeats
-		if p != nil && c.cfg.mutant&oldVouchers == 0 && c.proven(p) && q != p &&
+		if p != nil && !c.hasBug(oldVouchers) && c.proven(p) && q != p &&
 			(q.left || c.listened()-max(q.listened.echo, q.listened.ack) > c.deafAfter()) {
 			continue // it heard this node no later than p did: perhaps nobody hears it now
 		}
@@ -201,7 +201,7 @@ func (c *Core) othersHearUs(p *peer) bool {
 // p. If they answer both, only the path between the two is broken.
 func (c *Core) pinged(p *peer) bool {
 	return c.health.pingAt > 0 && c.now-c.health.pingAt <= c.deafAfter() &&
-		(p == nil || !c.proven(p) || p.hb.Reach == 0 || c.cfg.mutant&pingProvesDeafness != 0)
+		(p == nil || !c.proven(p) || p.hb.Reach == 0 || c.hasBug(pingProvesDeafness))
 }
 
 // hearsNobody reports whether p receives nothing at all. Then it serves no clients
@@ -438,7 +438,7 @@ func (c *Core) noteReleases(p *peer, hb *Heartbeat) {
 		return
 	}
 	gone := p.hb.Open
-	if !p.heard && c.cfg.mutant&settlesOnlyHeard == 0 { // it may have had any bucket meanwhile
+	if !p.heard && !c.hasBug(settlesOnlyHeard) { // it may have had any bucket meanwhile
 		gone = partition.FullSet(c.cfg.Buckets).Minus(hb.Open)
 	}
 	if p.inc == hb.Inc {

@@ -28,7 +28,7 @@ type probationState struct {
 
 // onProbation reports whether this node must still prove that it is fast enough.
 func (c *Core) onProbation() bool {
-	return c.served() && c.now-c.clock.onTimeSince < max(c.probation.length, c.maxLw) && c.cfg.mutant&noProof == 0
+	return c.served() && c.now-c.clock.onTimeSince < max(c.probation.length, c.maxLw) && !c.hasBug(noProof)
 }
 
 // extendProbation doubles the probation of a node that is fenced soon after it became

@@ -23,12 +23,12 @@ type proofState struct {
 
 // proven reports whether p has shown that it is alive.
 func (c *Core) proven(p *peer) bool {
-	return p.proof.inc != 0 && p.proof.inc == p.hb.Inc || c.cfg.mutant&believesRecordings != 0
+	return p.proof.inc != 0 && p.proof.inc == p.hb.Inc || c.hasBug(believesRecordings)
 }
 
 // proves notes that p's incarnation inc has named ours.
 func (c *Core) proves(p *peer, inc uint64) {
-	if p.proof.at = c.now; c.now-p.cloneAt < foreignFor && c.proven(p) && c.cfg.mutant&twinsTakeTurns == 0 {
+	if p.proof.at = c.now; c.now-p.cloneAt < foreignFor && c.proven(p) && !c.hasBug(twinsTakeTurns) {
 		return // two machines of that name answer: the one that was heard first counts
 	}
 	p.proof.inc = inc
@@ -153,7 +153,7 @@ type namesake struct {
 // not, it sends a Probe.
 func (c *Core) namesakeLives(inc uint64) bool {
 	k := &c.namesake
-	if k.alive == inc || c.cfg.mutant&believesRecordings != 0 {
+	if k.alive == inc || c.hasBug(believesRecordings) {
 		return true
 	}
 	if k.inc == 0 {

@@ -27,7 +27,7 @@ func (c *Core) granted(s *sentHB) verdict {
 	if c.blocked() {
 		v.gain = partition.Set{}
 	}
-	if c.cfg.mutant&refusedIsAbsent != 0 {
+	if c.hasBug(refusedIsAbsent) {
 		v.refused = partition.Set{}
 	}
 	return v
@@ -49,7 +49,7 @@ func (c *Core) grantedByMajority(s *sentHB) verdict {
 		}
 		count++
 		granted := a.granted
-		if c.cfg.mutant&refusedIsAbsent != 0 {
+		if c.hasBug(refusedIsAbsent) {
 			granted = granted.Union(a.refused)
 		}
 		yes.add(granted, need)
@@ -92,19 +92,19 @@ func (c *Core) grantedByAll(s *sentHB) verdict {
 		if !gaining && !s.refused {
 			break // the usual case; operations on sets are expensive
 		}
-		if p := c.peer(a.from); p != nil && (p.left || p.has(FlagWitness) || c.cfg.mutant&ineligibleIsFree != 0 && p.heard && p.hb.State != Ready) {
+		if p := c.peer(a.from); p != nil && (p.left || p.has(FlagWitness) || c.hasBug(ineligibleIsFree) && p.heard && p.hb.State != Ready) {
 			continue
 		}
 		v.refused = v.refused.Union(a.refused)
 		yes := a.granted
-		if c.cfg.mutant&refusedIsAbsent != 0 {
+		if c.hasBug(refusedIsAbsent) {
 			yes = yes.Union(a.refused)
 		}
 		v.gain = v.gain.Intersect(yes)
 	}
 	for _, p := range c.peers {
 		parting := c.parting(p)
-		if !p.director() && !parting || p.hb.State != Ready && c.cfg.mutant&ineligibleIsFree != 0 {
+		if !p.director() && !parting || p.hb.State != Ready && c.hasBug(ineligibleIsFree) {
 			continue
 		}
 		if !v.heard && !gaining {
@@ -147,13 +147,13 @@ func (c *Core) grantedByAll(s *sentHB) verdict {
 // node for L_w (H6). A director that served alone lists nobody either, and may have stalled
 // with a live lease before it could answer a newcomer.
 func (c *Core) staysDeaf(p *peer) bool {
-	return c.hearsNobody(p) && (p.lastRx-max(c.join.spokeAt, p.since) > c.silence(p) || c.cfg.mutant&aloneIsDeaf != 0)
+	return c.hearsNobody(p) && (p.lastRx-max(c.join.spokeAt, p.since) > c.silence(p) || c.hasBug(aloneIsDeaf))
 }
 
 // parting reports whether p is a director that left or stepped aside within L_w. The
 // nodes on its list may still have a lease (H6).
 func (c *Core) parting(p *peer) bool {
-	return p.left && c.cfg.mutant&forgetsTheParted == 0 && !p.has(FlagWitness) && c.silentFor(p) <= c.silence(p)
+	return p.left && !c.hasBug(forgetsTheParted) && !p.has(FlagWitness) && c.silentFor(p) <= c.silence(p)
 }
 
 // heardToo reports whether this node has heard the heartbeat that e names, or a newer
@@ -170,14 +170,14 @@ func (c *Core) deafTo(p *peer, s *sentHB) bool {
 	if !c.deaf(p) || !c.othersHearUs(p) {
 		return false
 	}
-	return !c.lostUs(p) || c.cfg.mutant&oldVouchers != 0 || c.pinged(p) || len(s.acks) > 0
+	return !c.lostUs(p) || c.hasBug(oldVouchers) || c.pinged(p) || len(s.acks) > 0
 }
 
 // needless reports whether quorum lan can do without the vote of a node that a peer
 // lists. That node has left, is a witness, or hears nobody.
 func (c *Core) needless(e Echo) bool {
 	p := c.peer(e.Node)
-	return p != nil && p.known && p.inc == e.Inc && (p.left || p.has(FlagWitness) || c.hearsNobody(p) && c.cfg.mutant&waitsForTheDeaf == 0)
+	return p != nil && p.known && p.inc == e.Inc && (p.left || p.has(FlagWitness) || c.hearsNobody(p) && !c.hasBug(waitsForTheDeaf))
 }
 
 func (s *sentHB) answered(id NodeID) bool {
@@ -248,7 +248,7 @@ func (c *Core) countConflict(both partition.Set) {
 // winning returns the buckets of both that this node keeps. Both sides decide by the
 // same facts: their newest heartbeats.
 func (c *Core) winning(p *peer, both partition.Set) partition.Set {
-	if p.hb.State == Fenced || c.cfg.mutant&bothKeep != 0 {
+	if p.hb.State == Fenced || c.hasBug(bothKeep) {
 		return both
 	}
 	var win, lose partition.Set

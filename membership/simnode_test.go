@@ -95,7 +95,7 @@ func (n *simNode) start() {
 		Node: n.name, Incarnation: n.w.Uint64() | 1, Host: uint64(n.i) + 1, Cluster: "c", Share: 1, Shape: 7, Buckets: n.w.buckets,
 		Lease: n.lease, Interval: n.interval, Arm: n.arm, Settle: 10 * time.Millisecond, Weight: 100, Frames: true,
 		BarrierWait: 2 * time.Second, LeaveWithin: 10 * time.Second, // so that both expire within a simulation
-		Voters: n.w.voters(), mutant: n.w.mut,
+		Voters: n.w.voters(), bugs: inject(n.w.mut),
 	}
 	if n.w.f.moves {
 		cfg.Hysteresis = 400 * time.Millisecond

@@ -180,7 +180,7 @@ func (c *Core) OwnsUntil() time.Duration {
 	if !c.cfg.Single || !k.readBack.Has(0) || closing || c.lease.confirmed == 0 {
 		return 0
 	}
-	if c.cfg.mutant&ownsWithoutLease != 0 {
+	if c.hasBug(ownsWithoutLease) {
 		return never
 	}
 	return c.lease.confirmAt + c.lease.length

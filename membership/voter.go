@@ -21,7 +21,7 @@ type voterState struct {
 }
 
 func (c *Core) watch(lease time.Duration) time.Duration {
-	if c.cfg.mutant&takerDoesNotWait != 0 {
+	if c.hasBug(takerDoesNotWait) {
 		return 3 * c.cfg.Interval
 	}
 	return Watch(lease)
@@ -52,7 +52,7 @@ func (c *Core) promise(hb *Heartbeat, claims partition.Set) (granted partition.S
 		return granted, answer
 	}
 	until := c.now + c.watch(hb.Lease)
-	if s := c.echo(hb); s != nil && c.cfg.mutant&watchFromSending != 0 {
+	if s := c.echo(hb); s != nil && c.hasBug(watchFromSending) {
 		until = s.at + hb.Lease
 	}
 	for b := range claims.All() {
@@ -78,7 +78,7 @@ func (c *Core) free(id NodeID, inc, host uint64, claims partition.Set) {
 // silent reports whether this voter may still owe promises that it made
 // before it was restarted (V3).
 func (c *Core) silent() bool {
-	return c.now-c.started <= c.maxLw && c.cfg.mutant&noSilence == 0
+	return c.now-c.started <= c.maxLw && !c.hasBug(noSilence)
 }
 
 // vote answers the newest heartbeat of a peer.
@@ -94,7 +94,7 @@ func (c *Core) vote(hb *Heartbeat) {
 		_, ack.Consent = c.promise(hb, hb.Open)
 	} else {
 		claims := hb.Claims()
-		if c.cfg.mutant&ineligibleIsFree != 0 && hb.State != Ready {
+		if c.hasBug(ineligibleIsFree) && hb.State != Ready {
 			claims = partition.Set{}
 		}
 		ack.Granted, ack.Consent = c.promise(hb, claims)

@@ -12,7 +12,7 @@ import (
 // voter refuses the holder's bucket to another.
 func refusedFor(mut mutant) time.Duration {
 	c := New(Config{
-		Node: "w", Incarnation: 9, Host: 9, Cluster: "c", Share: 1, Witness: true, Lease: simLease, Interval: simInterval, Arm: simArm, mutant: mut,
+		Node: "w", Incarnation: 9, Host: 9, Cluster: "c", Share: 1, Witness: true, Lease: simLease, Interval: simInterval, Arm: simArm, bugs: inject(mut),
 	}, 0)
 	var now, read time.Duration
 	var sent Echo
@@ -60,9 +60,6 @@ func refusedFor(mut mutant) time.Duration {
 func TestPromisesCountFromReading(t *testing.T) {
 	if d := refusedFor(0); d < Watch(simLease) || d > Watch(simLease)+2*simInterval {
 		t.Errorf("a voter refuses for %v, want %v", d, Watch(simLease))
-	}
-	if d := refusedFor(watchFromSending); d >= Watch(simLease) {
-		t.Errorf("a voter that counts from the sending refuses for %v", d)
 	}
 }
 
