@@ -19,51 +19,80 @@ const (
 	DefaultHysteresis  = 10 * time.Second
 )
 
-// Watch returns L_w: how long others must wait until a claimed lease has surely ended.
+// LeaseWait returns L_w: how long others must wait until a claimed lease has surely ended.
 // Each clock may be off by 1 %.
-func Watch(lease time.Duration) time.Duration { return (lease + lateness) * 103 / 100 }
+func LeaseWait(lease time.Duration) time.Duration { return (lease + maxTimerLateness) * 103 / 100 }
 
 // A Config describes a Core's node and share.
 type Config struct {
-	Node        string // at most MaxName bytes
-	Incarnation uint64 // random, new at every start
-	Host        uint64 // identifies the kernel table that a start closes: machine boot and network namespace
-	Cluster     string
-	Share       uint16
-	Shape       uint64        // hash of the settings that decide a packet, without the voters; may be 0 for a witness
-	Buckets     int           // a power of two, 2 to MaxBuckets
-	Lease       time.Duration // L
-	Interval    time.Duration // I, between ticks
-	Arm         time.Duration // a: how long after arming a heartbeat it can be confirmed
-	Settle      time.Duration // between another's release of a bucket and its opening here
-	Weight      uint16
-	Witness     bool     // votes, never takes a share
-	Voters      []NodeID // at most MaxNodes; none: quorum lan, else a majority of them
-	Frames      bool     // heartbeats come as frames to the shared MAC too
+	// Node is this node's name, of at most MaxName bytes.
+	Node string
+	// Incarnation identifies this run. It is random, and new at every start.
+	Incarnation uint64
+	// Host identifies the kernel table that a start closes, by the machine's boot and the
+	// network namespace.
+	Host    uint64
+	Cluster string
+	Share   uint16
+	// Shape is the hash of the settings that decide a packet's bucket, without the voters. It
+	// may be 0 for a witness.
+	Shape uint64
+	// Buckets is the number of buckets, a power of two from 2 to MaxBuckets.
+	Buckets int
+	// Lease is L: for how long this node may admit packets after it sent a heartbeat that was
+	// granted.
+	Lease time.Duration
+	// Interval is the time between two ticks.
+	Interval time.Duration
+	// Arm is for how long a heartbeat can be confirmed after it was armed.
+	Arm time.Duration
+	// Settle is the time between another director's release of a bucket and its opening here.
+	Settle time.Duration
+	Weight uint16
+	// Witness is set for a node that votes and never gets buckets.
+	Witness bool
+	// Voters lists at most MaxNodes nodes, of which a majority must grant. An empty list
+	// selects quorum lan.
+	Voters []NodeID
+	// Frames is set if heartbeats also arrive as frames to the shared MAC.
+	Frames bool
 
 	// Base is Shape without the part that follows from the services. Directors with the same
-	// Base can change their Shape while they serve. 0: this director cannot.
+	// Base can change their Shape while they serve. If Base is 0, this director cannot.
 	Base uint64
 
-	Single     bool       // one director owns all buckets; Shape must cover this
-	Preference Preference // which one
+	// Single gives all buckets to one director. Shape must depend on this setting.
+	Single bool
+	// Preference chooses the owner if Single is set.
+	Preference Preference
 
-	Linger      time.Duration // shortest time that a released bucket stays in rest
-	LingerMax   time.Duration // longest such time
-	BarrierWait time.Duration // timeout of a Barrier
-	Hysteresis  time.Duration // for how long a degradation must last, and be gone, to count
-	LeaveWithin time.Duration // timeout of the hand-over before leaving
+	// Linger is the shortest time that a released bucket stays in the established set.
+	Linger time.Duration
+	// LingerMax is the longest time that a released bucket stays in the established set.
+	LingerMax time.Duration
+	// BarrierWait is the timeout of a Barrier.
+	BarrierWait time.Duration
+	// Hysteresis is how long a degradation must have lasted, or been over, before it is
+	// announced.
+	Hysteresis time.Duration
+	// LeaveWithin is the timeout for the hand-over of all buckets after Leave.
+	LeaveWithin time.Duration
 
 	// Adaptive allows the ShortLeases of Lease while this node is punctual.
-	Adaptive   bool
-	TrustPing  bool          // under lan: ping nodes stand in for a third director (B5)
-	CalmAfter  time.Duration // see DefaultCalmAfter
-	TrustAfter time.Duration // see DefaultTrustAfter
+	Adaptive bool
+	// TrustPing lets ping nodes stand in for a third director under quorum lan (B5).
+	TrustPing bool
+	// CalmAfter is for how long a small delay rules out a short lease: see DefaultCalmAfter.
+	CalmAfter time.Duration
+	// TrustAfter is for how long a delay longer than a short lease rules that lease out.
+	TrustAfter time.Duration
 
-	bugs injectedBugs // empty without the build tag "mutants"
+	// bugs are the mutants that a test has switched on. There are none without the build tag
+	// "mutants".
+	bugs injectedBugs
 }
 
-func (c *Config) defaults() {
+func (c *Config) applyDefaults() {
 	set := func(d *time.Duration, v time.Duration) {
 		if *d == 0 {
 			*d = v
@@ -84,63 +113,102 @@ func (c *Config) defaults() {
 	c.Voters = slices.Compact(c.Voters)
 }
 
-// A Kind says what an Action is.
+// A Kind is the type of an Action.
 type Kind uint8
 
 // The actions.
 const (
-	Arm     Kind = iota // arm N, before heartbeat N is sent
-	Send                // send Message to the node To, or to all when To is 0
-	Confirm             // renew the lease if N is still armed
-	Apply               // make Open and Rest the kernel's sets; answer with Applied
-	Barrier             // wait for connections; answer with BarrierDone(N)
-	Give                // announce half-open connections: buckets are about to move, or just did
-	Enter               // make Stage the kernel's stage; on success answer with Entered(N)
-	Ping                // ask the ping nodes now; answer each reply with Pinged(N)
+	// Arm asks the caller to arm the lease for heartbeat N, before that heartbeat is sent.
+	Arm Kind = iota
+	// Send asks the caller to send Message to the node To, or to all nodes if To is 0.
+	Send
+	// Confirm asks the caller to renew the lease if heartbeat N is still armed.
+	Confirm
+	// Apply asks the caller to make Open and Rest the kernel's sets, and to answer with
+	// Applied.
+	Apply
+	// Barrier asks the caller to wait until connections are mirrored, and to answer with
+	// BarrierDone(N).
+	Barrier
+	// AnnounceHalfOpen asks the caller to announce the half-open connections, because buckets
+	// are about to move or have just moved.
+	AnnounceHalfOpen
+	// Enter asks the caller to make Stage the kernel's stage, and to answer with Entered(N) if
+	// that succeeds.
+	Enter
+	// Ping asks the caller to ping the ping nodes now, and to report each reply with
+	// Pinged(N).
+	Ping
 )
 
-// An Action is a step for the caller to perform. Its Message is valid until the next
-// event.
+// An Action is a step for the caller to perform. Its Message is valid until the next input.
 type Action struct {
-	Kind    Kind
+	Kind Kind
+	// N is the number of a heartbeat, or the token that the caller's answer must repeat.
 	N       uint64
 	To      NodeID
 	Message Message
 	Open    partition.Set
-	Rest    partition.Set   // includes Open
-	Gained  partition.Set   // of Open: the buckets that were not open before
-	Back    bool            // of a Barrier: To has caught up with this node, rather than this node with To
-	Lease   time.Duration   // of Arm and Confirm: Config.Lease, or one of its ShortLeases
-	Stage   partition.Stage // of Enter
+	// Rest is the established set of an Apply. It includes Open.
+	Rest partition.Set
+	// Gained are the buckets of Open that were not open before.
+	Gained partition.Set
+	// Back reverses a Barrier: it waits until To has this node's connections. Otherwise it
+	// waits until this node has those of To.
+	Back bool
+	// Lease is the length for an Arm or a Confirm: Config.Lease, or one of its ShortLeases.
+	Lease time.Duration
+	// Stage is the stage for an Enter.
+	Stage partition.Stage
 }
 
-// Stats has a Core's counters, among them one for each reason to refuse a message.
+// Stats holds a Core's counters, among them one for each reason to refuse a message. The names
+// of the fields become labels of metrics.
 type Stats struct {
-	Heartbeats      uint64 // acted on
-	Acks            uint64
-	OldHeartbeats   uint64 // older than or equal to one seen (V2)
-	UnknownInc      uint64 // of another incarnation, without a fresh echo of ours
-	ForeignCluster  uint64
-	ForeignShape    uint64 // another share configuration, or voters that differ in more than one
-	ForeignVersion  uint64
-	OwnName         uint64 // another machine uses our name
-	Clones          uint64 // two machines use one peer's name
-	TooManyNodes    uint64
-	StaleAcks       uint64
-	BadAssignments  uint64
-	EpochConflicts  uint64 // one epoch with two contents
-	Refused         uint64 // buckets refused to others
-	LostGrants      uint64 // buckets open here and refused by others
-	Conflicts       uint64 // buckets that two directors had open after a split healed
-	ConflictMicros  uint64 // total duration of the conflicts
-	Fences          uint64 // H7
-	Mutes           uint64 // H6: closed because a peer does not hear us
-	FramesLost      uint64 // closed because others hear frames and we do not
+	// Heartbeats counts the peers' heartbeats that were acted on.
+	Heartbeats uint64
+	Acks       uint64
+	// OldHeartbeats counts heartbeats that were no newer than one already seen (V2).
+	OldHeartbeats uint64
+	// UnknownInc counts heartbeats of a peer's other incarnation that lacked a fresh echo of
+	// this node.
+	UnknownInc     uint64
+	ForeignCluster uint64
+	// ForeignShape counts heartbeats with another share configuration, or with voters that
+	// differ in more than one node.
+	ForeignShape   uint64
+	ForeignVersion uint64
+	// OwnName counts heartbeats of another machine that uses this node's name.
+	OwnName uint64
+	// Clones counts heartbeats of a second machine that uses a peer's name.
+	Clones         uint64
+	TooManyNodes   uint64
+	StaleAcks      uint64
+	BadAssignments uint64
+	// EpochConflicts counts assignments that had the current epoch but another content.
+	EpochConflicts uint64
+	// Refused counts the buckets that this node refused to others.
+	Refused uint64
+	// LostGrants counts the buckets that were open here when a voter refused them.
+	LostGrants uint64
+	// Conflicts counts the buckets that two directors had open after a split healed.
+	Conflicts uint64
+	// ConflictMicros is the total duration of the conflicts, in microseconds.
+	ConflictMicros uint64
+	// Fences counts how often this node closed everything and joined again (H7).
+	Fences uint64
+	// Mutes counts how often this node closed its buckets because a peer did not hear it (H6).
+	Mutes uint64
+	// FramesLost counts how often this node closed its buckets because only other directors
+	// received frames.
+	FramesLost      uint64
 	LateTicks       uint64
 	Confirms        uint64
 	ApplyFailures   uint64
 	AssignmentsMade uint64
-	Handovers       uint64 // buckets released to a taker that was ready
+	// Handovers counts the buckets that were released to a taker that was ready.
+	Handovers       uint64
 	BarrierTimeouts uint64
-	EventsLost      uint64 // events dropped from a full queue
+	// EventsLost counts the events that were dropped from a full queue.
+	EventsLost uint64
 }

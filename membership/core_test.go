@@ -79,7 +79,7 @@ func TestFailoverTime(t *testing.T) {
 			worst, sum = max(worst, w.now-start), sum+w.now-start
 		}
 		t.Logf("lease %v, power cut to the last bucket served: mean %v, worst of %d %v", w.lease, sum/time.Duration(runs), runs, worst)
-		if bound := Watch(w.lease) + 25*time.Millisecond; worst > bound {
+		if bound := LeaseWait(w.lease) + 25*time.Millisecond; worst > bound {
 			t.Errorf("worst %v, want less than %v", worst, bound)
 		}
 	}
@@ -123,8 +123,8 @@ func TestFewAndManyBuckets(t *testing.T) {
 
 func TestWatchOutlastsTheLease(t *testing.T) {
 	for _, lease := range []time.Duration{60 * time.Millisecond, simLease, 3 * time.Second} {
-		slow := time.Duration(float64(lease)/0.99) + lateness
-		if fast := time.Duration(float64(Watch(lease)) / 1.01); fast <= slow {
+		slow := time.Duration(float64(lease)/0.99) + maxTimerLateness
+		if fast := time.Duration(float64(LeaseWait(lease)) / 1.01); fast <= slow {
 			t.Errorf("lease %v may last %v, and a watcher waits %v", lease, slow, fast)
 		}
 	}

@@ -7,16 +7,17 @@ import (
 	"saru/partition"
 )
 
-// A reader takes fields from a message; after the first failure all are zero.
+// A reader takes fields from a message. After the first failure all further fields are zero.
 type reader struct {
-	b         []byte
-	bad       bool // it ended too soon
+	b []byte
+	// truncated is set if the message ended too soon.
+	truncated bool
 	malformed bool
 }
 
 func (r *reader) take(n int) []byte {
-	if r.bad || len(r.b) < n {
-		r.bad = true
+	if r.truncated || len(r.b) < n {
+		r.truncated = true
 		return make([]byte, n)
 	}
 	p := r.b[:n]
@@ -34,23 +35,23 @@ func (r *reader) u64() uint64 { return binary.BigEndian.Uint64(r.take(8)) }
 
 func (r *reader) epoch() Epoch { return Epoch{r.u32(), r.u32(), r.u64()} }
 
-// words reads the size of the sets that follow.
+// words reads the size of the sets that follow, and reports whether it is in range.
 func (r *reader) words() (int, bool) {
 	w := int(r.u8())
-	return w, r.bad || w >= 1 && w <= MaxBuckets/64
+	return w, r.truncated || w >= 1 && w <= MaxBuckets/64
 }
 
 // A Decoder parses messages. A message is valid until the next call, except for an
 // assignment, which stays valid. The zero value is ready.
 type Decoder struct {
-	hb     Heartbeat
-	ack    Ack
-	fetch  Fetch
-	probe  Probe
-	proof  Proof
-	heard  [MaxNodes]Echo
-	voters [MaxNodes]NodeID
-	names  map[NodeID]string
+	hb        Heartbeat
+	ack       Ack
+	fetch     Fetch
+	challenge Challenge
+	proof     Proof
+	heard     [MaxNodes]Echo
+	voters    [MaxNodes]NodeID
+	names     map[NodeID]string
 }
 
 // Decode parses one message into new memory.
@@ -65,13 +66,13 @@ func (d *Decoder) Decode(b []byte) (Message, error) {
 	r := reader{b: b[2:]}
 	h := Header{Share: r.u16(), Cluster: r.u32(), From: NodeID(r.u64()), Inc: r.u64()}
 	switch Type(b[0]) {
-	case TypeProbe:
-		if d.probe = (Probe{h, NodeID(r.u64())}); r.bad {
+	case TypeChallenge:
+		if d.challenge = (Challenge{h, NodeID(r.u64())}); r.truncated {
 			return nil, ErrTruncated
 		}
-		return &d.probe, nil
+		return &d.challenge, nil
 	case TypeProof:
-		if d.proof = (Proof{h, NodeID(r.u64()), r.u64()}); r.bad {
+		if d.proof = (Proof{h, NodeID(r.u64()), r.u64()}); r.truncated {
 			return nil, ErrTruncated
 		}
 		return &d.proof, nil
@@ -84,7 +85,7 @@ func (d *Decoder) Decode(b []byte) (Message, error) {
 	ok := false
 	switch Type(b[0]) {
 	case TypeHeartbeat:
-		m, ok = &d.hb, d.heartbeat(h, &r)
+		m, ok = &d.hb, d.decodeHeartbeat(h, &r)
 	case TypeAck:
 		m, ok = &d.ack, d.decodeAck(h, &r)
 	case TypeAssign:
@@ -94,7 +95,7 @@ func (d *Decoder) Decode(b []byte) (Message, error) {
 		m, ok = &d.fetch, true
 	}
 	switch {
-	case r.bad:
+	case r.truncated:
 		return nil, ErrTruncated
 	case !ok || r.malformed:
 		return nil, ErrMalformed
@@ -102,7 +103,7 @@ func (d *Decoder) Decode(b []byte) (Message, error) {
 	return m, nil
 }
 
-func (d *Decoder) heartbeat(h Header, r *reader) (ok bool) {
+func (d *Decoder) decodeHeartbeat(h Header, r *reader) (ok bool) {
 	d.hb = Heartbeat{
 		Header: h, N: r.u64(), Lease: time.Duration(r.u32()) * time.Microsecond, Shape: r.u64(), Host: r.u64(),
 		Epoch: r.epoch(), Hash: r.u64(), Since: Epoch{Term: r.u32(), Counter: r.u32()},
@@ -117,14 +118,14 @@ func (d *Decoder) heartbeat(h Header, r *reader) (ok bool) {
 	hb.Open = r.set(hb.Words, &partition.Set{})
 	hb.Want, hb.Rest = r.set(hb.Words, &hb.Open), r.set(hb.Words, &hb.Open)
 	n := int(r.u8())
-	if !r.bad && (n < 1 || n > MaxName) {
+	if !r.truncated && (n < 1 || n > MaxName) {
 		return false
 	}
 	name := r.take(n)
-	if r.bad {
+	if r.truncated {
 		return false
 	}
-	if hb.Name, ok = d.name(h.From, name); !ok {
+	if hb.Name, ok = d.internName(h.From, name); !ok {
 		return false
 	}
 	if n = int(r.u8()); n > MaxNodes {
@@ -150,8 +151,9 @@ func (d *Decoder) heartbeat(h Header, r *reader) (ok bool) {
 	return hb.Change.Step <= StepAsksBack
 }
 
-// name returns name as a string, and reports whether it hashes to id.
-func (d *Decoder) name(id NodeID, name []byte) (string, bool) {
+// internName returns name as a string, and reports whether it hashes to id. It allocates only
+// for a new name.
+func (d *Decoder) internName(id NodeID, name []byte) (string, bool) {
 	if s, ok := d.names[id]; ok {
 		return s, s == string(name)
 	}
@@ -193,11 +195,11 @@ func decodeAssignment(h Header, r *reader) (*Assignment, bool) {
 		return nil, false
 	}
 	for range gone {
-		a.Gone = append(a.Gone, Gone{NodeID(r.u64()), Cause(r.u8())})
+		a.Gone = append(a.Gone, LostSeat{NodeID(r.u64()), Cause(r.u8())})
 	}
 	a.First = int(r.u16())
 	owners := int(r.u16())
-	if owners < 2 || owners%2 != 0 || owners > partOwners || a.First+owners > a.Buckets {
+	if owners < 2 || owners%2 != 0 || owners > bucketsPerPart || a.First+owners > a.Buckets {
 		return nil, false
 	}
 	a.Owner = make([]uint8, owners)
@@ -207,5 +209,5 @@ func decodeAssignment(h Header, r *reader) (*Assignment, bool) {
 			return nil, false
 		}
 	}
-	return a, r.bad || !a.whole() || a.Hash == a.contentHash()
+	return a, r.truncated || !a.isWhole() || a.Hash == a.contentHash()
 }

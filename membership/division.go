@@ -7,8 +7,8 @@ import (
 	"saru/partition"
 )
 
-// A division says which packets belong to which bucket, and a shape is its hash. New
-// services may need another division. It changes while all buckets stay open (rules R):
+// A division maps packets to buckets, and a shape is its hash. New services may need another
+// division. The division changes while all buckets stay open (rules R):
 //
 //	         Prepared           all are prepared,       all are able:
 //	                            barriers with all       Enter Both
@@ -17,175 +17,200 @@ import (
 //	   │ linger, barriers back          granted, settle:                ▼ one cannot follow
 //	   └─────────────────────── Enter Switched or Reverted ◄─── AsksNext or AsksBack
 //
-// A kernel with both divisions admits a new flow only if each puts it into an open bucket.
-// So two directors with one division in common never accept the same flow. Safety rests on
-// the voters, which keep that true (division_vote.go). This file only steers.
+// A kernel with both divisions admits a new flow only if each division puts it into an open
+// bucket. So two directors with one division in common never admit the same flow. Safety rests
+// on the voters, which keep a division in common (division_vote.go). This file only decides
+// what to request.
 
-// A Step says how far a director is in a change of division.
+// A Step is a director's progress in a change of division.
 type Step uint8
 
-// The steps. From StepBoth on the kernel judges by both divisions.
+// The steps, in order. From StepBoth on, the kernel admits packets by both divisions.
 const (
-	StepSettled  Step = iota // has no next division
-	StepPrepared             // the kernel knows the next division, but does not judge by it
-	StepAble                 // and this director has the others' connections
+	// StepSettled means that the director has no next division.
+	StepSettled Step = iota
+	// StepPrepared means that the kernel has loaded the next division, but does not use it.
+	StepPrepared
+	// StepAble means that the director also has the other directors' connections.
+	StepAble
+	// StepBoth means that the kernel uses both divisions.
 	StepBoth
-	StepAsksNext // asks to keep only the next division
-	StepAsksBack // asks to keep only the current one
+	// StepAsksNext means that the director asks to keep only the next division.
+	StepAsksNext
+	// StepAsksBack means that the director asks to keep only the current division.
+	StepAsksBack
 )
 
-// A Change is a heartbeat's account of a change of division. Heartbeat.Shape is the
-// current division.
+// A Change is the part of a heartbeat that describes a change of division. Heartbeat.Shape is
+// the current division.
 type Change struct {
-	Base uint64 // see Config.Base
-	Next uint64 // the shape of the next division, or 0
+	// Base is the sender's Config.Base.
+	Base uint64
+	// Next is the shape of the next division, or 0.
+	Next uint64
 	Step Step
 }
 
-// divisionState is this node's side of a change. Core.cfg has the current shape.
+// divisionState is this node's progress in a change of division. The current shape is
+// Core.cfg.Shape.
 type divisionState struct {
-	next      uint64
-	step      Step
-	stage     partition.Stage // as last requested from the kernel
-	since     time.Duration   // when it was first requested
-	entering  uint64          // the token of an unanswered Enter, or 0
-	syncing   bool            // this step's barriers were requested
-	askedFrom uint64          // the first heartbeat of this step (R6)
-	switchAt  time.Duration   // when the grant has settled, or 0
-	askAgain  bool            // a refused request is due again
+	next uint64
+	step Step
+	// stage is the stage that was last requested from the kernel.
+	stage partition.Stage
+	// stageRequestedAt is when stage was first requested.
+	stageRequestedAt time.Duration
+	// enterToken is the token of an unanswered Enter, or 0.
+	enterToken uint64
+	// barriersStarted is set once the barriers of this step were requested.
+	barriersStarted bool
+	// firstHeartbeat is the number of the first heartbeat of this step (R6).
+	firstHeartbeat uint64
+	// switchAt is when Config.Settle will have passed since the grant, or 0.
+	switchAt time.Duration
+	// repeatRequest is set if a refused request must be repeated at once.
+	repeatRequest bool
 }
 
-// underWay reports whether the kernel uses two divisions, if only for established flows.
-func (d *divisionState) underWay() bool { return d.stage != partition.Prepared }
+// isUnderWay reports whether the kernel uses two divisions, if only for established flows.
+func (d *divisionState) isUnderWay() bool { return d.stage != partition.Prepared }
 
-// Prepared notes that the kernel knows the division that this node's services require
-// besides the current one. The change begins once all directors have prepared the same.
+// Prepared records that the kernel has loaded the division that this node's services require,
+// besides the current one. The change begins once all directors have prepared the same
+// division.
 func (c *Core) Prepared(now time.Duration, shape uint64) {
-	c.begin(now)
-	if !c.division.underWay() && shape != c.cfg.Shape {
+	c.beginInput(now)
+	if !c.division.isUnderWay() && shape != c.cfg.Shape {
 		c.division = divisionState{next: shape, step: StepPrepared}
 	}
-	c.finish()
+	c.finishInput()
 }
 
 // Withdraw undoes Prepared, so that the caller may change the kernel's divisions. It returns
 // false while a change is under way. Read Division afterwards: a change may just have ended.
 func (c *Core) Withdraw(now time.Duration) bool {
-	c.begin(now)
-	idle := !c.division.underWay()
+	c.beginInput(now)
+	idle := !c.division.isUnderWay()
 	if idle {
 		c.division = divisionState{}
 	}
-	c.finish()
+	c.finishInput()
 	return idle
 }
 
 // Entered answers the Enter with that token, if it succeeded. An unanswered Enter is
 // repeated at each tick.
 func (c *Core) Entered(now time.Duration, token uint64) {
-	c.begin(now)
-	if d := &c.division; token != 0 && token == d.entering {
-		if d.entering = 0; d.step == StepAble {
+	c.beginInput(now)
+	if d := &c.division; token != 0 && token == d.enterToken {
+		if d.enterToken = 0; d.step == StepAble {
 			c.takeStep(StepBoth)
 		}
 	}
-	c.finish()
+	c.finishInput()
 }
 
 // A Division is the state of a Core's division.
 type Division struct {
-	Shape    uint64 // current
-	Next     uint64 // prepared, or 0
-	UnderWay bool   // the kernel uses two divisions
-	Rigid    string // a node that cannot change without closing the share, or ""
-	Cut      bool   // a change would wait, since not all nodes hear each other
+	// Shape is the current division.
+	Shape uint64
+	// Next is the prepared division, or 0.
+	Next uint64
+	// UnderWay is set while the kernel uses two divisions.
+	UnderWay bool
+	// Rigid names a node that cannot change its division without closing the share, or is
+	// empty.
+	Rigid string
+	// Cut is set if a change would have to wait because not all nodes hear each other.
+	Cut bool
 }
 
 // Division returns the state of this node's division.
 func (c *Core) Division() Division {
-	d := Division{Shape: c.cfg.Shape, Next: c.division.next, UnderWay: c.division.underWay(), Cut: !c.reachesAll()}
-	if p := c.rigid(); p != nil {
+	d := Division{Shape: c.cfg.Shape, Next: c.division.next, UnderWay: c.division.isUnderWay(), Cut: !c.canCompleteChange()}
+	if p := c.firstReleasePeer(); p != nil {
 		d.Rigid = c.nameOf(p.id)
 	}
 	return d
 }
 
-// redivide takes the steps of a change that are due.
-func (c *Core) redivide() {
+// advanceDivision takes the steps of a change of division that are due.
+func (c *Core) advanceDivision() {
 	if c.cfg.Base == 0 {
 		return
 	}
-	c.keepOut()
+	c.stayOutIfOtherDivision()
 	d := &c.division
 	switch {
 	case d.step == StepSettled:
-		c.endChange()
-	case c.state == Joining && c.knownClosed():
-		c.followClosed()
-	case d.underWay():
-		c.narrow()
+		c.finishChange()
+	case c.state == Joining && c.isKnownClosed():
+		c.changeWhileClosed()
+	case d.isUnderWay():
+		c.keepOneDivision()
 	default:
-		c.widen()
+		c.addNextDivision()
 	}
 }
 
 func (c *Core) takeStep(to Step) {
 	if d := &c.division; d.step != to {
-		d.step, d.askedFrom, d.switchAt, d.syncing = to, c.lease.n+1, 0, false
+		d.step, d.firstHeartbeat, d.switchAt, d.barriersStarted = to, c.lease.lastSent+1, 0, false
 	}
 }
 
-// enter requests a stage from the kernel.
-func (c *Core) enter(stage partition.Stage, why string) {
+// requestStage requests a stage from the kernel.
+func (c *Core) requestStage(stage partition.Stage, why string) {
 	d := &c.division
-	c.handover.token++
-	d.stage, d.since, d.entering = stage, c.now, c.handover.token
-	c.repeatEnter()
-	c.do(Action{Kind: Give})
-	c.note(Event{Kind: Divided, Is: stage.String(), Why: why})
+	c.handover.lastToken++
+	d.stage, d.stageRequestedAt, d.enterToken = stage, c.now, c.handover.lastToken
+	c.sendPendingEnter()
+	c.addAction(Action{Kind: AnnounceHalfOpen})
+	c.addEvent(Event{Kind: Divided, Is: stage.String(), Why: why})
 }
 
-func (c *Core) repeatEnter() {
-	if d := &c.division; d.entering != 0 {
-		c.do(Action{Kind: Enter, N: d.entering, Stage: d.stage})
+func (c *Core) sendPendingEnter() {
+	if d := &c.division; d.enterToken != 0 {
+		c.addAction(Action{Kind: Enter, N: d.enterToken, Stage: d.stage})
 	}
 }
 
-// widen adds the next division to the kernel once all directors are able (R1, R2).
-func (c *Core) widen() {
+// addNextDivision adds the next division to the kernel once all directors are able (R1, R2).
+func (c *Core) addNextDivision() {
 	d := &c.division
 	least, most, punctual := StepAble, StepSettled, true
 	for _, p := range c.peers {
-		if c.concerned(p) {
+		if c.takesPartInChange(p) {
 			step := c.stepOf(p)
-			least, most, punctual = min(least, step), max(most, step), punctual && p.missed < suspectAfter
+			least, most, punctual = min(least, step), max(most, step), punctual && p.missedTicks < suspectAfterTicks
 		}
 	}
-	begun := d.step == StepAble && most >= StepBoth // others refuse flows until this node follows
-	if least == StepSettled || c.rigid() != nil || !begun && (c.Frozen() || !c.reachesAll()) {
-		d.step, d.syncing = StepPrepared, false
+	// Once others use both divisions, they refuse some flows until this node follows.
+	begun := d.step == StepAble && most >= StepBoth
+	if least == StepSettled || c.firstReleasePeer() != nil || !begun && (c.Frozen() || !c.canCompleteChange()) {
+		d.step, d.barriersStarted = StepPrepared, false
 		return
 	}
-	if d.step == StepPrepared && c.synced(false) {
+	if d.step == StepPrepared && c.awaitDivisionBarriers(false) {
 		c.takeStep(StepAble)
 	}
 	if d.step == StepAble && least == StepAble && (punctual || begun) {
-		c.enter(partition.Both, "")
-		if c.hasBug(saysBothEarly) {
+		c.requestStage(partition.Both, "")
+		if c.hasBug(bugAnnouncesBothEarly) {
 			c.takeStep(StepBoth)
 		}
 	}
 }
 
-// concerned reports whether p is a director that has one of this node's divisions, and so
-// takes part in its change. A newcomer that has only the next one just waits.
-func (c *Core) concerned(p *peer) bool {
+// takesPartInChange reports whether p is a director that has one of this node's divisions, and
+// so takes part in the change. A newcomer that has only the next division just waits.
+func (c *Core) takesPartInChange(p *peer) bool {
 	has := p.hb.shapes()
-	return c.present(p) && (has.has(c.cfg.Shape) || p.mayAccept() && has.meets(c.shapes()))
+	return c.isLiveDirector(p) && (has.has(c.cfg.Shape) || p.mayAdmit() && has.intersects(c.shapes()))
 }
 
-// mayAccept reports whether p has open buckets, or may claim some.
-func (p *peer) mayAccept() bool { return p.hb.State.active() || !p.hb.Open.Empty() }
+// mayAdmit reports whether p has open buckets, or may claim some.
+func (p *peer) mayAdmit() bool { return p.hb.State.isActive() || !p.hb.Open.Empty() }
 
 // stepOf returns p's step towards this node's next division, and StepSettled if p is not
 // on the way there.
@@ -196,25 +221,26 @@ func (c *Core) stepOf(p *peer) Step {
 	return p.hb.Change.Step
 }
 
-// rigid returns a peer that knows only one division at a time, or nil (R8).
-func (c *Core) rigid() *peer {
+// firstReleasePeer returns a peer that knows only one division at a time, as the first release
+// does, or nil (R8).
+func (c *Core) firstReleasePeer() *peer {
 	for _, p := range c.peers {
-		if (p.heard || p.foreign() && c.now-p.lastRx < foreignFor) && !p.has(FlagChange) && !c.replayed(p) {
+		if (p.heard || p.isForeign() && c.now-p.lastHeardAt < foreignTimeout) && !p.hasFlag(FlagChange) && !c.isReplay(p) {
 			return p
 		}
 	}
 	return nil
 }
 
-// reachesAll reports whether this node has a quorum, and meets all directors that any peer
-// lists. Otherwise a change could begin, but not end.
-func (c *Core) reachesAll() bool {
+// canCompleteChange reports whether this node has a quorum, and is in contact with all
+// directors that any peer lists. Otherwise a change could begin, but not end.
+func (c *Core) canCompleteChange() bool {
 	for _, p := range c.peers {
-		if !p.heard || !p.has(FlagWitness) || c.replayed(p) {
+		if !p.heard || !p.hasFlag(FlagWitness) || c.isReplay(p) {
 			continue
 		}
 		for _, e := range p.hb.Heard {
-			if q := c.peer(e.Node); e.Node != c.id && !c.needless(e) && (q == nil || !q.heard && !q.foreign()) {
+			if q := c.peer(e.Node); e.Node != c.id && !c.isVoteUnneeded(e) && (q == nil || !q.heard && !q.isForeign()) {
 				return false
 			}
 		}
@@ -222,165 +248,173 @@ func (c *Core) reachesAll() bool {
 	return c.hearsAll() && c.hasQuorum()
 }
 
-// synced requests a barrier with each serving director once a step, and reports whether all
-// have passed (R7). back is as in Action.
-func (c *Core) synced(back bool) bool {
+// awaitDivisionBarriers requests a barrier with each serving director, once in each step, and
+// reports whether all barriers have ended (R7). back is as in Action.
+func (c *Core) awaitDivisionBarriers(back bool) bool {
 	d, all := &c.division, true
-	if !d.syncing {
-		c.do(Action{Kind: Give})
+	if !d.barriersStarted {
+		c.addAction(Action{Kind: AnnounceHalfOpen})
 	}
 	for _, p := range c.peers {
 		switch {
-		case !c.present(p) || p.hb.Open.Empty() || c.hasBug(dividesUnsynced):
-			p.dividing = barrier{}
-		case !d.syncing:
-			c.wait(p, &p.dividing, partition.Set{}, back)
-		case p.dividing.token != 0 && c.now-p.dividing.at >= c.cfg.BarrierWait:
-			c.lateBarrier(p)
-			p.dividing = barrier{}
+		case !c.isLiveDirector(p) || p.hb.Open.Empty() || c.hasBug(bugDividesUnsynced):
+			p.divisionBarrier = barrier{}
+		case !d.barriersStarted:
+			c.startBarrier(p, &p.divisionBarrier, partition.Set{}, back)
+		case p.divisionBarrier.token != 0 && c.now-p.divisionBarrier.startedAt >= c.cfg.BarrierWait:
+			c.reportBarrierTimeout(p)
+			p.divisionBarrier = barrier{}
 		}
-		all = all && p.dividing.token == 0
+		all = all && p.divisionBarrier.token == 0
 	}
-	d.syncing = true
+	d.barriersStarted = true
 	return all
 }
 
-// Why a change was given up.
+// The reasons for giving a change up.
 const (
-	whyNotFollowed = "another director did not follow"
-	whyNotEntered  = "the kernel did not take the new division"
+	reasonNotFollowed     = "another director did not follow"
+	reasonStageNotEntered = "the kernel did not take the new division"
 )
 
-// narrow asks to keep one of the kernel's two divisions, and does so once that is granted
+// keepOneDivision asks to keep one of the kernel's two divisions, and does so once that is granted
 // (R4, R6).
-func (c *Core) narrow() {
+func (c *Core) keepOneDivision() {
 	d := &c.division
-	if d.step == StepAble { // no heartbeat has announced both, so no grant is needed
-		if c.overdue() > 0 {
-			c.revert(whyNotEntered)
+	// No heartbeat has announced both divisions yet, so going back needs no grant.
+	if d.step == StepAble {
+		if c.overduePeriods() > 0 {
+			c.revertDivision(reasonStageNotEntered)
 		}
 		return
 	}
-	c.takeStep(c.direction())
+	c.takeStep(c.chooseDivisionToKeep())
 	switch {
-	case c.hasBug(switchesUnasked):
-		c.switchOver()
+	case c.hasBug(bugSwitchesWithoutGrant):
+		c.switchDivision()
 	case !c.maySwitch():
 	case d.step == StepAsksNext:
-		c.switchOver()
+		c.switchDivision()
 	default:
-		c.revert(whyNotFollowed)
+		c.revertDivision(reasonNotFollowed)
 	}
 }
 
-// overdue counts the periods for which the kernel has had both divisions. One period
-// outlasts the promises to a director that died meanwhile.
-func (c *Core) overdue() int { return int((c.now - c.division.since) / (2 * c.maxLw)) }
+// overduePeriods counts the periods of 2 L_w for which the kernel has had both divisions. One
+// period outlasts the promises to a director that died meanwhile.
+func (c *Core) overduePeriods() int {
+	return int((c.now - c.division.stageRequestedAt) / (2 * c.maxLeaseWait))
+}
 
-// direction returns which division to ask for, or StepBoth to wait (R4).
-func (c *Core) direction() Step {
-	lacking, unwilling := false, false
+// chooseDivisionToKeep returns which division to ask for, or StepBoth to wait (R4).
+func (c *Core) chooseDivisionToKeep() Step {
+	peerLacksNext, goBack := false, false
 	for _, p := range c.peers {
-		if !c.concerned(p) || !p.mayAccept() {
+		if !c.takesPartInChange(p) || !p.mayAdmit() {
 			continue
 		}
 		has := p.hb.shapes()
 		if !has.has(c.cfg.Shape) {
-			return StepAsksNext // p has switched
+			// p has switched already.
+			return StepAsksNext
 		}
-		lacking = lacking || !has.has(c.division.next)
-		unwilling = unwilling || c.stepOf(p) < StepAble
+		peerLacksNext = peerLacksNext || !has.has(c.division.next)
+		goBack = goBack || c.stepOf(p) < StepAble
 	}
-	if late := c.overdue(); late > 0 {
+	if late := c.overduePeriods(); late > 0 {
 		// The voters know of a director that this node does not hear, or their votes are
 		// split. Try both directions, at random.
-		unwilling = lacking || c.cfg.Incarnation>>(late%64)&1 == 0
+		goBack = peerLacksNext || c.cfg.Incarnation>>(late%64)&1 == 0
 	}
 	switch {
-	case unwilling:
+	case goBack:
 		return StepAsksBack
-	case lacking:
+	case peerLacksNext:
 		return StepBoth
 	}
 	return StepAsksNext
 }
 
-// switchOver keeps only the next division. Heartbeats say so at once: the kernel has that
-// one whether or not the Enter succeeds.
-func (c *Core) switchOver() {
+// switchDivision keeps only the next division. Heartbeats announce that at once, because the
+// kernel has the next division whether or not the Enter succeeds.
+func (c *Core) switchDivision() {
 	c.cfg.Shape, c.division = c.division.next, divisionState{}
-	c.enter(partition.Switched, "")
+	c.requestStage(partition.Switched, "")
 }
 
-// revert keeps only the current division.
-func (c *Core) revert(why string) {
+// revertDivision keeps only the current division.
+func (c *Core) revertDivision(why string) {
 	c.division = divisionState{}
-	c.enter(partition.Reverted, why)
+	c.requestStage(partition.Reverted, why)
 }
 
-// endChange ends the time in which established flows are also served by the division that
+// finishChange ends the period in which established flows are also served by the division that
 // was given up (R7).
-func (c *Core) endChange() {
+func (c *Core) finishChange() {
 	d := &c.division
-	if !d.underWay() || d.entering != 0 {
+	if !d.isUnderWay() || d.enterToken != 0 {
 		return
 	}
-	if c.state == Joining || c.now-d.since >= c.cfg.Linger && c.synced(true) {
+	if c.state == Joining || c.now-d.stageRequestedAt >= c.cfg.Linger && c.awaitDivisionBarriers(true) {
 		*d = divisionState{}
 	}
 }
 
-// followClosed changes the division of a director that accepts nothing, and so needs no
-// grant (R3). It follows those that serve. If none does, all must want the same.
-func (c *Core) followClosed() {
+// changeWhileClosed changes the division of a director that admits nothing, and so needs no
+// grant (R3). The director follows the directors that serve. If none serves, all must want the
+// same division.
+func (c *Core) changeWhileClosed() {
 	d := &c.division
-	served, taken, wanted := false, true, c.hasQuorum()
+	anyServes, serversHaveNext, allWantNext := false, true, c.hasQuorum()
 	for _, p := range c.peers {
-		if !c.present(p) {
+		if !c.isLiveDirector(p) {
 			continue
 		}
 		has := p.hb.shapes().has(d.next)
-		if wanted = wanted && (has || p.hb.Change.Next == d.next); p.mayAccept() {
-			served, taken = true, taken && has
+		if allWantNext = allWantNext && (has || p.hb.Change.Next == d.next); p.mayAdmit() {
+			anyServes, serversHaveNext = true, serversHaveNext && has
 		}
 	}
 	switch {
-	case (served && taken || !served && wanted) && c.rigid() == nil:
-		c.switchOver()
-	case d.underWay():
-		c.revert(whyNotFollowed)
+	case (anyServes && serversHaveNext || !anyServes && allWantNext) && c.firstReleasePeer() == nil:
+		c.switchDivision()
+	case d.isUnderWay():
+		c.revertDivision(reasonNotFollowed)
 	default:
-		c.takeStep(StepAble) // the state gate stands in for the barriers
+		// No barriers are needed, because SetGate makes a joining node wait for the
+		// connections.
+		c.takeStep(StepAble)
 		return
 	}
-	c.join.began = c.listened()
+	c.join.beganAt = c.listeningTime()
 }
 
-// estranged reports whether p may accept by divisions that this node does not have.
-func (c *Core) estranged(p *peer) bool {
-	return !p.hb.shapes().meets(c.shapes()) && c.present(p) && p.mayAccept()
+// hasOtherDivision reports whether p may admit packets, and has no division in common with
+// this node.
+func (c *Core) hasOtherDivision(p *peer) bool {
+	return !p.hb.shapes().intersects(c.shapes()) && c.isLiveDirector(p) && p.mayAdmit()
 }
 
-// keepOut keeps a director without buckets in the state Joining while others serve by another
-// division (R3). The voters would refuse the buckets that it was assigned.
-func (c *Core) keepOut() {
+// stayOutIfOtherDivision keeps a director without buckets in the state Joining while others
+// serve by another division (R3). The voters would refuse the buckets that it was assigned.
+func (c *Core) stayOutIfOtherDivision() {
 	for _, p := range c.peers {
 		switch {
-		case !c.estranged(p):
+		case !c.hasOtherDivision(p):
 		case c.state == Joining:
-			c.join.began = c.listened()
-		case c.state.active() && c.yieldsTo(p):
-			c.fence(whyEstranged)
+			c.join.beganAt = c.listeningTime()
+		case c.state.isActive() && c.mustYieldTo(p):
+			c.fence(reasonOtherDivision)
 		}
 	}
 }
 
-// yieldsTo reports whether the division of an estranged peer prevails over this node's. It
-// does not while any director still serves by this node's: the holders settle that (R9).
-func (c *Core) yieldsTo(p *peer) bool {
-	ally := func(q *peer) bool { return c.present(q) && !c.estranged(q) && !q.hb.Open.Empty() }
+// mustYieldTo reports whether p's other division prevails over this node's. It does not while
+// any director still serves by this node's division: the holders resolve that conflict (R9).
+func (c *Core) mustYieldTo(p *peer) bool {
+	ally := func(q *peer) bool { return c.isLiveDirector(q) && !c.hasOtherDivision(q) && !q.hb.Open.Empty() }
 	if !c.kernel.open.Empty() || slices.ContainsFunc(c.peers, ally) {
 		return false
 	}
-	return p.hb.State.active() && !p.has(FlagPaused) && c.mutual(p) && (!p.hb.Open.Empty() || !c.outranks(p))
+	return p.hb.State.isActive() && !p.hasFlag(FlagPaused) && c.hasFreshEcho(p) && (!p.hb.Open.Empty() || !c.outranks(p))
 }

@@ -6,7 +6,7 @@ import "testing"
 func TestVoterKeepsADivisionInCommon(t *testing.T) {
 	const old, next = 1, 2
 	voter := calm(t, 2, faults{}).nodes[0].core
-	voter.voter.pledges = nil
+	voter.voter.divisionPromises = nil
 	for _, c := range []struct {
 		what   string
 		from   NodeID
@@ -25,7 +25,7 @@ func TestVoterKeepsADivisionInCommon(t *testing.T) {
 	} {
 		var hb Heartbeat
 		hb.From, hb.Lease, hb.Shape, hb.Change = c.from, simLease, c.shape, Change{Next: next, Step: c.step}
-		if fits, answer := voter.pledge(&hb, true); fits != c.fits || answer != c.answer {
+		if fits, answer := voter.promiseDivisions(&hb, true); fits != c.fits || answer != c.answer {
 			t.Errorf("%s: got %v and %v, want %v and %v", c.what, fits, answer, c.fits, c.answer)
 		}
 	}

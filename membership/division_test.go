@@ -66,7 +66,7 @@ func TestDeathInAChange(t *testing.T) {
 				w.wishAll(1)
 				w.reach(w.nodes[0], step)
 				w.nodes[victim].kill()
-				if w.wantDivided(t, 5*time.Second); w.worstFlow > Watch(w.lease)+w.interval+gapBound {
+				if w.wantDivided(t, 5*time.Second); w.worstFlow > LeaseWait(w.lease)+w.interval+gapBound {
 					t.Errorf("%s, d%d dies at step %d: flows were refused for %v", name, victim, step, w.worstFlow)
 				}
 			}
@@ -106,7 +106,7 @@ func TestNewcomerWithOtherServices(t *testing.T) {
 			w.wish[n.i] = 1
 			n.start()
 			w.settle(t, 2*time.Second)
-			if w.want(t, name, 8, 8, 0); n.core.Why() != whyEstranged {
+			if w.want(t, name, 8, 8, 0); n.core.Why() != reasonOtherDivision {
 				t.Errorf("%s: it stays out because %q", name, n.core.Why())
 			}
 			w.wishAll(wish)
@@ -173,13 +173,13 @@ func fickle(_ *testing.T, seed uint64, mut mutant) *world {
 	w.reach(b, StepAsksNext)
 	w.lose = func(from, to *simNode, _ []byte) bool { return !from.witness && !to.witness }
 	for _, n := range []*simNode{a, b} { // as if the other's pledge had lapsed here
-		n.core.voter.pledges = nil
+		n.core.voter.divisionPromises = nil
 	}
 	w.f.slow = 0.3
 	for range 40 {
 		w.nodes[w.IntN(2)].does(func(c *Core, now time.Duration) {
 			if c.division.stage == partition.Both {
-				c.division.since -= 2 * c.maxLw
+				c.division.stageRequestedAt -= 2 * c.maxLeaseWait
 				c.Wake(now)
 			}
 		})

@@ -1,26 +1,26 @@
-// Package membership decides which director may accept which bucket. It is the
-// protocol of claims and grants, without sockets, clocks or a kernel.
+// Package membership decides which director may admit the packets of which bucket. It is
+// the protocol of claims and grants, without sockets, clocks or a kernel.
 //
 // Directors claim buckets in their heartbeats. A voter promises a bucket to one
 // director at a time. A director opens a bucket only when its quorum has granted it.
 // The kernel closes the bucket by itself when the lease ends. docs/protocol.md has the
 // rules that comments cite (H1, V3, ...), their reasons and their limits.
-// docs/formats.md, section 2, draws the messages.
+// docs/glossary.md defines the terms, and section 2 of docs/formats.md draws the messages.
 //
 // What must hold:
 //
-//   - No error or race in master, epochs or assignments opens a bucket twice. They
-//     only steer the claims.
-//   - Nothing is stored across a restart. A restarted voter is silent until its
-//     promises have ended.
+//   - No error or race in the choice of the master, in epochs or in assignments opens a
+//     bucket twice. These only decide what the directors claim.
+//   - Nothing is stored across a restart. A restarted voter grants nothing until its
+//     earlier promises have ended.
 //   - A Core claims every bucket that the kernel may have open.
-//   - Any two directors that may accept have a division in common.
-//   - A Core handles an event completely before the next. In steady state no event
+//   - Any two directors that may admit packets have a division in common.
+//   - A Core handles an input completely before the next. In steady state no input
 //     allocates.
 //
 // # Use
 //
-// A [Core] takes events (Tick, Receive, Applied, ...) with the caller's monotonic
+// A [Core] takes inputs (Tick, Receive, Applied, ...) with the caller's monotonic
 // time, and returns [Core.Actions]. The caller performs Arm, Send, Confirm and Enter at
 // once and in order. Apply and Barrier may take any time; Applied and BarrierDone answer
 // them. The caller drains all sockets before Tick and Wake. [Core.Events] is for
@@ -31,31 +31,34 @@
 //
 // # A heartbeat and its lease
 //
-//	holder                                   voter
-//	Tick, heartbeat, compose
-//	Arm n, Send             ── Heartbeat ──► Receive, heartbeatFrom
-//	                                         vote, promise
-//	Receive, ackFrom        ◄───── Ack ───── Send
-//	granted: has the quorum answered?
-//	steer: Apply opens the gained buckets
-//	confirm: Confirm n renews the lease
+//	the holder claims buckets in heartbeat n  heartbeat.go  composeHeartbeat
+//	it arms the lease for n, and sends n      heartbeat.go  sendHeartbeat
+//	a voter receives n                        receive.go    Receive, handleHeartbeat
+//	it promises the buckets, and acks n       voter.go      answerHeartbeat, grantClaims
+//	the holder records the ack                heartbeat.go  handleAck
+//	it finds that the quorum has granted n    quorum.go     countVotes
+//	an Apply opens the gained buckets         holder.go     reconcileFilter
+//	a Confirm of n renews the lease           holder.go     renewLease
 //
 // # Files
 //
-//	core.go, inputs.go, config.go  the Core, its events and actions
-//	state.go, eligible.go          this node's states, drawn; its fitness
-//	holder.go, quorum.go           claiming, opening and closing (H)
-//	listen.go, probation.go        stalls and slow machines (H7, H8)
-//	pace.go, pace_lan.go           a lease that fits the machines (B)
-//	voter.go                       promises (V)
-//	master.go, candidates.go       assignments (M)
-//	single.go                      one director at a time (M7)
-//	cut.go, cut_majority.go        directors that do not hear each other (M5, M6)
-//	handover.go                    planned moves, drawn (S)
-//	division.go, division_vote.go  new services without a gap, drawn (R)
-//	peer.go, proof.go              the other nodes; replays
-//	wire.go, decode.go, sets.go    the messages
-//	snapshot.go, bucket.go         status
-//	event.go, overlap.go           events for the log
-//	mutant.go                      deliberate errors that the tests must catch
+//	core.go, inputs.go, config.go   the Core, its inputs and its actions
+//	state.go, fitness.go            this node's states, with a diagram, and its fitness
+//	heartbeat.go, quorum.go         claiming buckets, and counting the votes (rules H)
+//	holder.go, conflict.go          opening and closing buckets, also after a split (H)
+//	clock.go, probation.go          stalls and slow machines (H7, H8)
+//	adaptive.go, adaptive_lan.go    short leases for punctual machines (B)
+//	receive.go, peer.go, proof.go   the other nodes, and the defence against replays
+//	voter.go                        promises (V)
+//	master.go, candidates.go        assignments (M)
+//	single.go                       one director at a time (M7)
+//	cut.go, cut_majority.go         directors that do not hear each other (M5, M6)
+//	handover.go                     planned moves, with a diagram (S)
+//	division.go, division_vote.go   changing the division without a gap, with a diagram (R)
+//	wire.go, decode.go, sets.go     the messages
+//	snapshot.go                     the status
+//	event.go, cause.go, overlap.go  events for the log
+//	mutant.go                       deliberate bugs that the tests must catch
+//
+// The simulation that tests the protocol begins in world_test.go.
 package membership

@@ -15,19 +15,37 @@ type EventKind uint8
 
 // The kinds of events, and which fields each has besides Kind and Epoch.
 const (
-	StateChanged  EventKind = iota // Node is Is, and was Was ("" at first), because Why
-	MasterChanged                  // Node leads; From did
-	Assigned                       // Node issued the current assignment
-	Moved                          // that assignment gives Buckets of From ("": of nobody) to To, because Why
-	Opened                         // this node took Buckets
-	Closed                         // this node released Buckets, because Why
-	Conflicted                     // Node has Buckets open, and so has this node
-	Frozen                         // planned moves are stopped
-	Thawed                         // planned moves resume
-	BarrierLate                    // connections did not come from (or reach) Node in time
-	Overlapped                     // several directors have had Buckets open for longer than two leases; Why names them
-	LeaseChanged                   // this node's lease is Is, and was Was
-	Divided                        // this node enters the partition.Stage Is of a change of division; Why, if it gives up
+	// StateChanged reports that Node went from the state Was to the state Is, for the reason
+	// Why. Was is empty in the first event.
+	StateChanged EventKind = iota
+	// MasterChanged reports that Node has replaced From as the master.
+	MasterChanged
+	// Assigned reports that Node issued the current assignment.
+	Assigned
+	// Moved reports that the current assignment moves Buckets from From to To, for the reason
+	// Why. From is empty if they had no owner.
+	Moved
+	// Opened reports that this node opened Buckets.
+	Opened
+	// Closed reports that this node closed Buckets, for the reason Why.
+	Closed
+	// Conflicted reports that both Node and this node have Buckets open.
+	Conflicted
+	// Frozen reports that planned moves are stopped.
+	Frozen
+	// Thawed reports that planned moves resume.
+	Thawed
+	// BarrierLate reports that connections did not come from Node, or did not reach it, in
+	// time.
+	BarrierLate
+	// Overlapped reports that several directors have had Buckets open for longer than two
+	// leases. Why names the directors.
+	Overlapped
+	// LeaseChanged reports that this node's lease went from the length Was to the length Is.
+	LeaseChanged
+	// Divided reports that this node enters the partition.Stage Is of a change of division.
+	// Why is set if the node gives the change up.
+	Divided
 )
 
 func (k EventKind) String() string {
@@ -65,12 +83,15 @@ func (k EventKind) String() string {
 // An Event is a change worth logging. It names a node by its id in hexadecimal until
 // the name is known.
 type Event struct {
-	Kind    EventKind
-	Epoch   Epoch // of this node's assignment at the time
-	Node    string
-	From    string
-	To      string
-	Was, Is string // states, as Snapshot has them
+	Kind EventKind
+	// Epoch is the epoch of this node's assignment at the time of the event.
+	Epoch Epoch
+	Node  string
+	From  string
+	To    string
+	// Was and Is are the old and the new value, such as states with the names that Snapshot
+	// uses.
+	Was, Is string
 	Why     string
 	Buckets partition.Set
 }
@@ -131,14 +152,15 @@ var stageTexts = map[string]string{
 	partition.Reverted.String(): "dividing by the old virtual services again",
 }
 
-// Trouble reports whether the event is a failure or its consequence, and no planned change: a
-// director that is dead, fenced or degraded, buckets that this node lost.
+// Trouble reports whether the event is a failure or its consequence, as opposed to a planned
+// change. Examples are a director that is dead, fenced or degraded, and buckets that this node
+// lost.
 func (e Event) Trouble() bool {
 	switch e.Kind {
 	case StateChanged:
 		return slices.Contains([]string{"unreachable", "foreign", Fenced.String(), Degraded.String()}, e.Is)
 	case Closed:
-		return !slices.Contains([]string{whyTaken, whyLeaving, whyAsked}, e.Why)
+		return !slices.Contains([]string{reasonHandedOver, reasonLeaving, reasonRequested}, e.Why)
 	case Divided:
 		return e.Why != ""
 	case Conflicted, BarrierLate, Overlapped:
@@ -147,22 +169,26 @@ func (e Event) Trouble() bool {
 	return false
 }
 
-// reportState is for events and status. The protocol does not depend on it.
+// reportState holds what only events and the status need. The protocol does not depend on it.
 type reportState struct {
-	events   []Event
-	spare    []Event // swapped with events, to avoid allocations
-	shown    shown
-	overlap  overlapWatch
-	closeWhy string // why buckets are being closed
-	fenceWhy string // why this node was last fenced
+	events []Event
+	// spare is the buffer that Events returned last. The two buffers take turns, to avoid
+	// allocations.
+	spare    []Event
+	reported reportedState
+	overlap  overlapTracker
+	// closeReason is why buckets are being closed.
+	closeReason string
+	// fenceReason is why this node was last fenced.
+	fenceReason string
 }
 
-// shown is this node's state as of the last events. Only a change makes a new event.
-type shown struct {
-	state  State
-	any    bool
-	master string
-	freeze uint32
+// reportedState is this node's state as of the last events. Only a change makes a new event.
+type reportedState struct {
+	state       State
+	hasState    bool
+	master      string
+	freezeCount uint32
 }
 
 // Events returns the events since the last call, oldest first. The queue holds 256;
@@ -173,81 +199,82 @@ func (c *Core) Events() []Event {
 	return out
 }
 
-func (c *Core) note(e Event) {
+func (c *Core) addEvent(e Event) {
 	if len(c.report.events) >= maxEvents {
 		c.stats.EventsLost++
 		return
 	}
-	e.Epoch, _ = c.epoch()
+	e.Epoch, _ = c.currentEpoch()
 	c.report.events = append(c.report.events, e)
 }
 
-// observe makes events for the changed states of this node and its peers.
-func (c *Core) observe() {
-	if s := c.State(); s != c.report.shown.state || !c.report.shown.any {
+// reportStateChanges makes events for the changed states of this node and its peers.
+func (c *Core) reportStateChanges() {
+	if s := c.State(); s != c.report.reported.state || !c.report.reported.hasState {
 		was := ""
-		if c.report.shown.any {
-			was = c.report.shown.state.String()
+		if c.report.reported.hasState {
+			was = c.report.reported.state.String()
 		}
-		c.report.shown.state, c.report.shown.any = s, true
-		c.note(Event{Kind: StateChanged, Node: c.cfg.Node, Was: was, Is: s.String(), Why: c.why()})
+		c.report.reported.state, c.report.reported.hasState = s, true
+		c.addEvent(Event{Kind: StateChanged, Node: c.cfg.Node, Was: was, Is: s.String(), Why: c.stateReason()})
 	}
 	for _, p := range c.peers {
-		is, why := c.standing(p)
-		if is == p.shown {
+		is, why := c.describePeer(p)
+		if is == p.reportedState {
 			continue
 		}
-		if p.inc != p.shownInc && p.shownInc != 0 {
+		if p.inc != p.reportedInc && p.reportedInc != 0 {
 			why = "restarted"
 		}
-		c.note(Event{Kind: StateChanged, Node: c.nameOf(p.id), Was: p.shown, Is: is, Why: why})
-		p.shown, p.shownInc = is, p.inc
+		c.addEvent(Event{Kind: StateChanged, Node: c.nameOf(p.id), Was: p.reportedState, Is: is, Why: why})
+		p.reportedState, p.reportedInc = is, p.inc
 	}
-	if c.operator.freeze != c.report.shown.freeze {
-		was := c.report.shown.freeze%2 == 1
-		c.report.shown.freeze = c.operator.freeze
+	if c.operator.freezeCount != c.report.reported.freezeCount {
+		was := c.report.reported.freezeCount%2 == 1
+		c.report.reported.freezeCount = c.operator.freezeCount
 		switch {
 		case c.Frozen() && !was:
-			c.note(Event{Kind: Frozen})
+			c.addEvent(Event{Kind: Frozen})
 		case !c.Frozen() && was:
-			c.note(Event{Kind: Thawed})
+			c.addEvent(Event{Kind: Thawed})
 		}
 	}
 }
 
-// observeMaster notes a change of the master.
-func (c *Core) observeMaster() {
-	if m := c.Master(); m != c.report.shown.master {
-		c.note(Event{Kind: MasterChanged, Node: m, From: c.report.shown.master})
-		c.report.shown.master = m
+// reportMasterChange notes a change of the master.
+func (c *Core) reportMasterChange() {
+	if m := c.Master(); m != c.report.reported.master {
+		c.addEvent(Event{Kind: MasterChanged, Node: m, From: c.report.reported.master})
+		c.report.reported.master = m
 	}
 }
 
-// observeShare makes events for the buckets that the kernel has opened or closed.
-func (c *Core) observeShare(was, is partition.Set) {
+// reportOpenedAndClosed makes events for the buckets that the kernel has opened or closed.
+func (c *Core) reportOpenedAndClosed(was, is partition.Set) {
 	if gone := was.Minus(is); !gone.Empty() {
-		c.note(Event{Kind: Closed, Buckets: gone, Why: c.report.closeWhy})
+		c.addEvent(Event{Kind: Closed, Buckets: gone, Why: c.report.closeReason})
 	}
 	if taken := is.Minus(was); !taken.Empty() {
-		c.note(Event{Kind: Opened, Buckets: taken})
+		c.addEvent(Event{Kind: Opened, Buckets: taken})
 	}
-	c.report.closeWhy = ""
+	c.report.closeReason = ""
 }
 
-// observeMoves makes events for the buckets that have another owner than in before.
-func (c *Core) observeMoves(before *Assignment) {
-	now := c.plan.current
-	c.note(Event{Kind: Assigned, Node: c.issuer(now)})
-	if before == nil && now.Epoch.Issuer != c.cfg.Incarnation {
-		return // a newcomer does not know the previous owners
+// reportMoves makes events for the buckets that have another owner than in before.
+func (c *Core) reportMoves(before *Assignment) {
+	current := c.assignment.current
+	c.addEvent(Event{Kind: Assigned, Node: c.issuerName(current)})
+	if before == nil && current.Epoch.Issuer != c.cfg.Incarnation {
+		// A newcomer does not know the previous owners.
+		return
 	}
 	moves := map[[2]int]*partition.Set{}
 	var order [][2]int
-	for b, to := range now.Owner {
+	for b, to := range current.Owner {
 		move := [2]int{-1, int(to)}
 		if before != nil {
 			move[0] = int(before.Owner[b])
-			from, to := &before.Seats[move[0]], &now.Seats[move[1]]
+			from, to := &before.Seats[move[0]], &current.Seats[move[1]]
 			if from.Node == to.Node && from.Inc == to.Inc {
 				continue
 			}
@@ -259,48 +286,48 @@ func (c *Core) observeMoves(before *Assignment) {
 		moves[move].Add(b)
 	}
 	for _, move := range order {
-		e := Event{Kind: Moved, To: c.nameOf(now.Seats[move[1]].Node), Buckets: *moves[move], Why: "nobody had it"}
+		e := Event{Kind: Moved, To: c.nameOf(current.Seats[move[1]].Node), Buckets: *moves[move], Why: "nobody had it"}
 		if before != nil {
 			from := &before.Seats[move[0]]
-			e.From, e.Why = c.nameOf(from.Node), c.moveWhy(before, from, &now.Seats[move[1]], *moves[move])
+			e.From, e.Why = c.nameOf(from.Node), c.moveReason(before, from, &current.Seats[move[1]], *moves[move])
 		}
-		c.note(e)
+		c.addEvent(e)
 	}
 }
 
-func (c *Core) issuer(a *Assignment) string {
+func (c *Core) issuerName(a *Assignment) string {
 	for i := range a.Seats {
 		if s := &a.Seats[i]; s.Inc == a.Epoch.Issuer {
 			return c.nameOf(s.Node)
 		}
 	}
 	for _, p := range c.peers {
-		if p.known && p.inc == a.Epoch.Issuer {
+		if p.hasHeartbeat && p.inc == a.Epoch.Issuer {
 			return p.hb.Name
 		}
 	}
 	return "an earlier master"
 }
 
-// moveWhy returns the reason why the current assignment moves buckets between two
+// moveReason returns the reason why the current assignment moves buckets between two
 // seats.
-func (c *Core) moveWhy(before *Assignment, from, to *Seat, moved partition.Set) string {
-	kept := c.plan.current.find(from.Node, from.Inc)
+func (c *Core) moveReason(before *Assignment, from, to *Seat, moved partition.Set) string {
+	kept := c.assignment.current.findSeat(from.Node, from.Inc)
 	switch {
 	case kept == nil:
-		why := c.plan.current.why(from.Node)
+		why := c.assignment.current.causeFor(from.Node)
 		if why == Unknown {
-			why = c.cause(from)
+			why = c.causeOfLostSeat(from)
 		}
 		return c.nameOf(from.Node) + " " + why.String()
 	case c.cfg.Single:
-		return c.electedWhy(from.Node, to.Node)
-	case before.find(to.Node, to.Inc) == nil:
+		return c.electionReason(from.Node, to.Node)
+	case before.findSeat(to.Node, to.Inc) == nil:
 		return c.nameOf(to.Node) + " takes part"
 	case kept.Weight != from.Weight:
 		return fmt.Sprintf("the weight of %s is %d, was %d", c.nameOf(from.Node), kept.Weight, from.Weight)
 	}
-	if had := before.find(to.Node, to.Inc); had.Weight != to.Weight {
+	if had := before.findSeat(to.Node, to.Inc); had.Weight != to.Weight {
 		return fmt.Sprintf("the weight of %s is %d, was %d", c.nameOf(to.Node), to.Weight, had.Weight)
 	}
 	open := c.kernel.open
@@ -311,104 +338,6 @@ func (c *Core) moveWhy(before *Assignment, from, to *Seat, moved partition.Set) 
 		return c.nameOf(from.Node) + " had not opened it"
 	}
 	return "to even the shares"
-}
-
-// A Cause is why a director has no share any more.
-type Cause uint8
-
-// The causes, as they go over the wire.
-const (
-	Unknown Cause = iota
-	HasLeft
-	IsUnreachable
-	IsDeaf
-	WasRestarted
-	IsLeaving
-	Drains
-	HadToClose
-	ReachesLess
-	IsDegraded
-	WasSlow
-	causes
-)
-
-var causeText = [causes]string{
-	"has no share by the master's view", "has left", "is unreachable", "does not hear the master", "was restarted", "is leaving", "drains",
-	"had to close its share", "reaches fewer ping nodes or voters than others", "is degraded", "was too slow",
-}
-
-func (w Cause) String() string { return causeText[min(w, causes)%causes] }
-
-// cause says why s has no share any more, as this node sees it.
-func (c *Core) cause(s *Seat) Cause {
-	state, flags, inc := c.state, c.flags(), c.cfg.Incarnation
-	if s.Node != c.id {
-		p := c.peer(s.Node)
-		switch {
-		case p == nil || !p.known:
-			return Unknown
-		case p.inc != s.Inc:
-			return WasRestarted
-		case p.left && p.has(FlagAside):
-			return WasSlow
-		case p.left:
-			return HasLeft
-		case !p.heard || p.missed >= suspectAfter:
-			return IsUnreachable
-		case c.lostUs(p):
-			return IsDeaf
-		}
-		state, flags, inc = p.hb.State, p.hb.Flags, p.inc
-	}
-	switch {
-	case inc != s.Inc:
-		return WasRestarted
-	case flags&(FlagGoing|FlagLeave) != 0:
-		return IsLeaving
-	case state == Draining:
-		return Drains
-	case state == Joining || state == Fenced:
-		return HadToClose
-	case flags&FlagIneligible != 0:
-		return ReachesLess
-	case flags&FlagDegraded != 0:
-		return IsDegraded
-	}
-	return Unknown
-}
-
-// gone returns the members of before that are missing from seats, with the causes.
-func (c *Core) gone(before *Assignment, seats []Seat) (gone []Gone) {
-	if before == nil {
-		return nil
-	}
-	now := Assignment{Seats: seats}
-	for i := range before.Seats {
-		if s := &before.Seats[i]; now.find(s.Node, s.Inc) == nil {
-			gone = append(gone, Gone{s.Node, c.cause(s)})
-		}
-	}
-	return gone
-}
-
-// why returns the cause that the assignment gives for a node's lost seat.
-func (a *Assignment) why(id NodeID) Cause {
-	for _, g := range a.Gone {
-		if g.Node == id {
-			return g.Why
-		}
-	}
-	return Unknown
-}
-
-// find returns the seat of one incarnation of a node, or nil.
-func (a *Assignment) find(id NodeID, inc uint64) *Seat {
-	for i := range a.Seats {
-		if s := &a.Seats[i]; s.Node == id && s.Inc == inc {
-			return s
-		}
-	}
-	return nil
 }
 
 // nameOf returns the name of a node, or its id when none was heard.

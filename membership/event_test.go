@@ -77,7 +77,7 @@ func TestEventsOfAJoinAndAFence(t *testing.T) {
 	}
 	text := strings.Join(lines, "\n")
 	for _, want := range []string{
-		"d0 is fenced, was ready: " + whyLink, "released 8-15: " + whyLink, "d0 is joining, was fenced: " + whyLink,
+		"d0 is fenced, was ready: " + reasonLinkDown, "released 8-15: " + reasonLinkDown, "d0 is joining, was fenced: " + reasonLinkDown,
 		"d0 is ready, was joining", "took ", "planned moves are stopped", "planned moves resume", "d0 takes part",
 	} {
 		if !strings.Contains(text, want) {

@@ -6,149 +6,170 @@ import (
 	"saru/partition"
 )
 
-// Hand-over of a bucket from a living director to another, make before break:
+// This file moves a bucket b from a living giver to a taker (rules S). The taker serves b's
+// established flows before the giver stops admitting new ones:
 //
-//	taker                                  giver
-//	prepare: the assignment says mine,     give: Give, the handshakes so far, until
-//	  the giver has it open: Barrier         the taker is ready
-//	caughtUp: rest += b, read back
-//	heartbeat: rest(b)            ──────►  releases: open -= b, read back; rest stays
-//	wants, granted, settle        ◄──────  heartbeat without b; Give, those begun since
-//	open += b                     ──────►  endLinger: after a while, when the taker
-//	                                       serves and has caught up: rest -= b
+//	taker                                      giver
+//	prepareTakeovers: b is assigned here       announceHalfOpenConns, repeatedly,
+//	  and open at the giver, so Barrier          until the taker is ready
+//	endTakeBarrier: b joins the
+//	  established set, which is read back
+//	heartbeat with b in Rest         ──────►   bucketsToRelease: close b and read back;
+//	                                             b stays in the established set
+//	wantedBuckets: claim b           ◄──────   heartbeat without b; announce the half-open
+//	  and wait for grant and Config.Settle       connections that began meanwhile
+//	open b                           ──────►   endLingering: b leaves the established set
+//	                                             once the taker serves and has caught up
 
 // handoverState tracks this node's planned moves.
 type handoverState struct {
-	taking    partition.Set             // in rest before the giver releases them
-	lingering partition.Set             // in rest after this node released them
-	lingerAt  [MaxBuckets]time.Duration // when it did
-	gaveAt    time.Duration             // of the last Give before a release
-	token     uint64                    // of the newest Barrier
+	// taking are the buckets in the established set that their giver has not released yet.
+	taking partition.Set
+	// lingering are the buckets that stay in the established set after this node released
+	// them.
+	lingering partition.Set
+	// releasedAt is when this node released each lingering bucket.
+	releasedAt [MaxBuckets]time.Duration
+	// halfOpenAnnouncedAt is the time of the last AnnounceHalfOpen before a release.
+	halfOpenAnnouncedAt time.Duration
+	// lastToken is the token of the newest Barrier or Enter.
+	lastToken uint64
 }
 
-// prepare requests the connections of buckets that are assigned to this node and still
-// open at a peer (S1).
-func (c *Core) prepare() {
+// prepareTakeovers requests the connections of buckets that are assigned to this node and
+// still open at a peer (S1).
+func (c *Core) prepareTakeovers() {
 	c.handover.taking = c.handover.taking.Minus(c.kernel.open)
-	if c.now-c.plan.adopted > c.cfg.Lease {
-		// For one lease a move continues despite a newer assignment (S3). The giver may
-		// have released the bucket, and no other node is ready.
-		c.handover.taking = c.handover.taking.Intersect(c.plan.mine)
-	} else if old := c.handover.taking.Minus(c.plan.mine); !old.Empty() {
-		for _, p := range c.peers { // stop if the next owner is ready
-			if p.director() && !c.lostUs(p) {
-				c.handover.taking = c.handover.taking.Minus(old.Intersect(p.hb.Rest).Intersect(c.plan.current.Owned(p.id, p.inc)))
+	if c.now-c.assignment.adoptedAt > c.cfg.Lease {
+		// A move continues despite a newer assignment, but only for one lease (S3). The giver
+		// may have released the bucket, and no other node is ready for it.
+		c.handover.taking = c.handover.taking.Intersect(c.assignment.owned)
+	} else if old := c.handover.taking.Minus(c.assignment.owned); !old.Empty() {
+		// The move ends at once if the bucket's next owner is ready.
+		for _, p := range c.peers {
+			if p.isHeardDirector() && !c.isLongDeaf(p) {
+				c.handover.taking = c.handover.taking.Minus(old.Intersect(p.hb.Rest).Intersect(c.assignment.current.Owned(p.id, p.inc)))
 			}
 		}
 	}
-	stops := !c.state.active() || c.kernel.closeAll || c.kernel.unknown
+	stops := !c.state.isActive() || c.kernel.closeAll || c.kernel.readBackFailed
 	if stops {
 		c.handover.taking = partition.Set{}
 	}
-	if stops || c.operator.leaving { // a leaving node begins no move
+	// A node that is leaving begins no move.
+	if stops || c.operator.leaving {
 		for _, p := range c.peers {
-			p.in = barrier{}
+			p.takeBarrier = barrier{}
 		}
 		return
 	}
-	for _, p := range c.peers { // a bucket may have a new holder by now
-		if !c.handover.taking.Empty() && c.present(p) {
-			c.handover.taking = c.handover.taking.Minus(p.hb.Open.Minus(p.gave))
+	// A bucket may have a new holder by now, whose connections this node lacks.
+	for _, p := range c.peers {
+		if !c.handover.taking.Empty() && c.isLiveDirector(p) {
+			c.handover.taking = c.handover.taking.Minus(p.hb.Open.Minus(p.syncedBuckets))
 		}
 	}
-	missing := c.plan.mine.Minus(c.kernel.open).Minus(c.handover.taking)
+	c.advanceTakeBarriers()
+}
+
+// advanceTakeBarriers starts a barrier with each peer that has buckets open which are assigned
+// to this node. It ends the barriers that have timed out, or whose peer is no longer heard.
+func (c *Core) advanceTakeBarriers() {
+	missing := c.assignment.owned.Minus(c.kernel.open).Minus(c.handover.taking)
 	for _, p := range c.peers {
-		if p.in.token != 0 && (!p.heard || c.now-p.in.at >= c.cfg.BarrierWait) {
+		if p.takeBarrier.token != 0 && (!p.heard || c.now-p.takeBarrier.startedAt >= c.cfg.BarrierWait) {
 			if p.heard {
-				c.lateBarrier(p)
+				c.reportBarrierTimeout(p)
 			}
-			c.caughtUp(p)
-			missing = c.plan.mine.Minus(c.kernel.open).Minus(c.handover.taking)
+			c.endTakeBarrier(p)
+			missing = c.assignment.owned.Minus(c.kernel.open).Minus(c.handover.taking)
 		}
 		if !p.heard {
 			continue
 		}
-		if p.in.token == 0 && !missing.Empty() {
+		if p.takeBarrier.token == 0 && !missing.Empty() {
 			need := missing.Intersect(p.hb.Open)
-			if need.Empty() || !c.present(p) || !c.hasQuorum() || !c.majority() && !c.hearsAll() {
+			if need.Empty() || !c.isLiveDirector(p) || !c.hasQuorum() || !c.usesMajority() && !c.hearsAll() {
 				continue
 			}
-			if c.hasBug(noBarrier) {
+			if c.hasBug(bugSkipsBarrier) {
 				c.handover.taking, missing = c.handover.taking.Union(need), missing.Minus(need)
 				continue
 			}
-			c.wait(p, &p.in, need, false)
+			c.startBarrier(p, &p.takeBarrier, need, false)
 		}
-		if p.in.token != 0 {
-			c.later(p.in.at + c.cfg.BarrierWait)
+		if p.takeBarrier.token != 0 {
+			c.requestWake(p.takeBarrier.startedAt + c.cfg.BarrierWait)
 		}
 	}
 }
 
-// giveEvery is shorter than the second after which a client repeats a SYN.
-const giveEvery = 500 * time.Millisecond
+// halfOpenInterval is shorter than the second after which a client repeats a SYN.
+const halfOpenInterval = 500 * time.Millisecond
 
-// give has half-open connections announced while the taker of a bucket may be waiting
-// for them.
-func (c *Core) give() {
-	if c.kernel.open.Empty() || c.plan.mine.Contains(c.kernel.open) || c.now-c.plan.adopted >= c.cfg.BarrierWait {
+// announceHalfOpenConns has the half-open connections announced for as long as the taker of a
+// bucket may be waiting for them.
+func (c *Core) announceHalfOpenConns() {
+	if c.kernel.open.Empty() || c.assignment.owned.Contains(c.kernel.open) || c.now-c.assignment.adoptedAt >= c.cfg.BarrierWait {
 		return
 	}
-	if c.handover.gaveAt < c.plan.adopted || c.now-c.handover.gaveAt >= giveEvery {
-		c.handover.gaveAt = c.now
-		c.do(Action{Kind: Give})
+	if c.handover.halfOpenAnnouncedAt < c.assignment.adoptedAt || c.now-c.handover.halfOpenAnnouncedAt >= halfOpenInterval {
+		c.handover.halfOpenAnnouncedAt = c.now
+		c.addAction(Action{Kind: AnnounceHalfOpen})
 	}
 }
 
-// wait starts waiting for a barrier with p on behalf of set.
-func (c *Core) wait(p *peer, b *barrier, set partition.Set, back bool) {
-	c.handover.token++
-	*b = barrier{c.handover.token, c.now, set}
-	c.do(Action{Kind: Barrier, N: c.handover.token, To: p.id, Back: back})
+// startBarrier requests a Barrier with p for the buckets in set, and records it in b. back is
+// as in Action.
+func (c *Core) startBarrier(p *peer, b *barrier, set partition.Set, back bool) {
+	c.handover.lastToken++
+	*b = barrier{c.handover.lastToken, c.now, set}
+	c.addAction(Action{Kind: Barrier, N: c.handover.lastToken, To: p.id, Back: back})
 }
 
-func (c *Core) lateBarrier(p *peer) {
+func (c *Core) reportBarrierTimeout(p *peer) {
 	c.stats.BarrierTimeouts++
-	c.note(Event{Kind: BarrierLate, Node: p.hb.Name})
+	c.addEvent(Event{Kind: BarrierLate, Node: p.hb.Name})
 }
 
-// caughtUp ends the barrier with p, and adds its buckets to rest. After a timeout some
-// connections are still missing; the backstop drops their packets without a reset.
-func (c *Core) caughtUp(p *peer) {
-	c.handover.taking = c.handover.taking.Union(p.in.set.Intersect(c.plan.mine).Minus(c.kernel.open))
-	p.gave = p.gave.Union(p.in.set.Intersect(p.hb.Open))
-	p.in = barrier{}
+// endTakeBarrier ends the wait for p's connections, and adds the buckets to the established
+// set. After a timeout some connections are still missing. The filter then drops their packets
+// without a reset.
+func (c *Core) endTakeBarrier(p *peer) {
+	c.handover.taking = c.handover.taking.Union(p.takeBarrier.buckets.Intersect(c.assignment.owned).Minus(c.kernel.open))
+	p.syncedBuckets = p.syncedBuckets.Union(p.takeBarrier.buckets.Intersect(p.hb.Open))
+	p.takeBarrier = barrier{}
 }
 
-// caughtBack ends the lingering on the buckets that p has taken over.
-func (c *Core) caughtBack(p *peer) {
+// endLingerBarrier ends the lingering on the buckets that p has taken over.
+func (c *Core) endLingerBarrier(p *peer) {
 	if p.heard {
-		c.handover.lingering = c.handover.lingering.Minus(p.back.set.Intersect(p.hb.Open))
+		c.handover.lingering = c.handover.lingering.Minus(p.lingerBarrier.buckets.Intersect(p.hb.Open))
 	}
-	p.back = barrier{}
+	p.lingerBarrier = barrier{}
 }
 
-// ready returns the buckets in rest for which this node has all connections. It omits
-// lingering buckets, whose newer connections are unknown here (S2).
-func (c *Core) ready() partition.Set {
-	if c.hasBug(lingeringIsReady) {
-		return c.kernel.rest
+// readyBuckets returns the buckets in the established set for which this node has all
+// connections. It omits lingering buckets, whose newer connections are unknown here (S2).
+func (c *Core) readyBuckets() partition.Set {
+	if c.hasBug(bugLingeringIsReady) {
+		return c.kernel.established
 	}
-	return c.kernel.rest.Intersect(c.kernel.open.Union(c.handover.taking))
+	return c.kernel.established.Intersect(c.kernel.open.Union(c.handover.taking))
 }
 
-// releases returns the open buckets that their next owner is ready for (S2). A bucket
+// bucketsToRelease returns the open buckets that their next owner is ready for (S2). A bucket
 // without a taker stays open.
-func (c *Core) releases() (s partition.Set) {
-	if c.plan.current == nil || c.plan.mine.Contains(c.kernel.open) {
+func (c *Core) bucketsToRelease() (s partition.Set) {
+	if c.assignment.current == nil || c.assignment.owned.Contains(c.kernel.open) {
 		return s
 	}
-	surplus := c.kernel.open.Minus(c.plan.mine)
-	if c.hasBug(noTaker) {
+	surplus := c.kernel.open.Minus(c.assignment.owned)
+	if c.hasBug(bugReleaseWithoutTaker) {
 		return surplus
 	}
 	for _, p := range c.peers {
-		if !p.director() || c.deaf(p) || !p.hb.State.active() {
+		if !p.isHeardDirector() || c.isDeaf(p) || !p.hb.State.isActive() {
 			continue
 		}
 		ready := surplus.Intersect(p.hb.Rest)
@@ -156,19 +177,20 @@ func (c *Core) releases() (s partition.Set) {
 			continue
 		}
 		// A bucket opened after p became ready has connections that p lacks.
-		if heard := c.echo(&p.hb); heard != nil {
-			s = s.Union(ready.Intersect(heard.open).Intersect(c.plan.current.Owned(p.id, p.inc)))
+		if heard := c.echoedHeartbeat(&p.hb); heard != nil {
+			s = s.Union(ready.Intersect(heard.open).Intersect(c.assignment.current.Owned(p.id, p.inc)))
 		}
 	}
 	return s
 }
 
-// endLinger removes released buckets from rest (S5). That happens after Config.Linger
-// if the taker serves and has caught up, and after LingerMax in any case.
-func (c *Core) endLinger() {
+// endLingering removes released buckets from the established set (S5). That happens after
+// Config.Linger if the taker serves and has caught up, and after Config.LingerMax in any case.
+func (c *Core) endLingering() {
 	open := c.kernel.open
-	if c.kernel.applying {
-		open = c.kernel.asked // kernel.open has a released bucket until the read-back
+	if c.kernel.applyPending {
+		// kernel.open still has a released bucket until the read-back.
+		open = c.kernel.pendingOpen
 	}
 	c.handover.lingering = c.handover.lingering.Minus(open)
 	if c.handover.lingering.Empty() {
@@ -176,7 +198,7 @@ func (c *Core) endLinger() {
 	}
 	var due partition.Set
 	for b := range c.handover.lingering.All() {
-		switch age := c.now - c.handover.lingerAt[b]; {
+		switch age := c.now - c.handover.releasedAt[b]; {
 		case age >= c.cfg.LingerMax:
 			c.handover.lingering.Remove(b)
 		case age >= c.cfg.Linger:
@@ -184,38 +206,38 @@ func (c *Core) endLinger() {
 		}
 	}
 	for _, p := range c.peers {
-		if p.back.token != 0 && (!p.heard || c.now-p.back.at >= c.cfg.BarrierWait) {
+		if p.lingerBarrier.token != 0 && (!p.heard || c.now-p.lingerBarrier.startedAt >= c.cfg.BarrierWait) {
 			if p.heard {
-				c.lateBarrier(p)
+				c.reportBarrierTimeout(p)
 			}
-			c.caughtBack(p)
+			c.endLingerBarrier(p)
 		}
-		if !p.director() || p.back.token != 0 {
+		if !p.isHeardDirector() || p.lingerBarrier.token != 0 {
 			continue
 		}
 		if served := due.Intersect(p.hb.Open).Intersect(c.handover.lingering); !served.Empty() {
-			c.wait(p, &p.back, served, true)
+			c.startBarrier(p, &p.lingerBarrier, served, true)
 		}
 	}
 }
 
-// depart ends a leave by closing everything. It does so once all buckets are handed
-// over, no taker exists, or Config.LeaveWithin has passed.
-func (c *Core) depart() {
+// finishLeaving ends a leave by closing everything. It does so once all buckets are handed
+// over, or if no taker exists, or when Config.LeaveWithin has passed.
+func (c *Core) finishLeaving() {
 	if !c.operator.leaving || c.kernel.closeAll {
 		return
 	}
-	idle := c.kernel.open.Empty() && c.handover.lingering.Empty() && c.handover.taking.Empty() && !c.kernel.applying
-	if idle || !c.hasTaker() || c.now-c.operator.leaveAt > c.cfg.LeaveWithin {
+	idle := c.kernel.open.Empty() && c.handover.lingering.Empty() && c.handover.taking.Empty() && !c.kernel.applyPending
+	if idle || !c.hasTaker() || c.now-c.operator.leaveRequestedAt > c.cfg.LeaveWithin {
 		c.handover.taking, c.handover.lingering = partition.Set{}, partition.Set{}
-		c.kernel.closeAll, c.report.closeWhy = true, whyLeaving
+		c.kernel.closeAll, c.report.closeReason = true, reasonLeaving
 	}
 }
 
 // hasTaker reports whether some director could take the share.
 func (c *Core) hasTaker() bool {
 	for _, p := range c.peers {
-		if p.director() && !c.lostUs(p) && !p.has(FlagGoing) && p.hb.State.active() {
+		if p.isHeardDirector() && !c.isLongDeaf(p) && !p.hasFlag(FlagGoing) && p.hb.State.isActive() {
 			return true
 		}
 	}

@@ -91,9 +91,9 @@ func TestRefusedClaimsAreFew(t *testing.T) {
 			w := calm(t, 3-f.witnesses, f)
 			w.cutOff(0, 1)
 			w.settle(t, time.Second)
-			before := w.nodes[0].core.lease.n
+			before := w.nodes[0].core.lease.lastSent
 			w.settle(t, 10*time.Second)
-			if perSecond := (w.nodes[0].core.lease.n - before) / 10; perSecond > 25 {
+			if perSecond := (w.nodes[0].core.lease.lastSent - before) / 10; perSecond > 25 {
 				t.Errorf("%d heartbeats a second, with 20 ticks", perSecond)
 			}
 		})
@@ -163,7 +163,7 @@ func TestWhoeverCanTakesOver(t *testing.T) {
 // hears d1. d3 leaves: d2 cannot know that, and waits until d1's lease has ended.
 func TestFarewellThatOnlyOneHears(t *testing.T) {
 	for seed := range uint64(4) {
-		for wait := Watch(simLease) / 2; wait < 2*Watch(simLease); wait += Watch(simLease) / 2 {
+		for wait := LeaseWait(simLease) / 2; wait < 2*LeaseWait(simLease); wait += LeaseWait(simLease) / 2 {
 			w := newWorld(seed, 4, faults{cuts: true}, 0)
 			w.after(0, w.watch)
 			w.settle(t, 6*time.Second)
@@ -211,7 +211,7 @@ func TestDeathOfWhoWasDeaf(t *testing.T) {
 		w.loseFrom(0, 1)
 		w.settle(t, 3*time.Second)
 		w.nodes[1].kill()
-		if w.settle(t, Watch(simLease)+2*simInterval); w.shares()[0] != w.buckets {
+		if w.settle(t, LeaseWait(simLease)+2*simInterval); w.shares()[0] != w.buckets {
 			t.Errorf("seed %d: d0 has %d of %d buckets", seed, w.shares()[0], w.buckets)
 		}
 	}

@@ -16,12 +16,12 @@ func TestEndOfLingeringIsNoReadiness(t *testing.T) {
 	n.does(func(c *Core, now time.Duration) { c.Drain(now, true) })
 	w.settle(t, DefaultLinger/2)
 	c := n.core
-	if !c.kernel.open.Empty() || c.kernel.rest.Empty() {
-		t.Fatalf("%s has %s open and serves the flows of %s", n.name, c.kernel.open, c.kernel.rest)
+	if !c.kernel.open.Empty() || c.kernel.established.Empty() {
+		t.Fatalf("%s has %s open and serves the flows of %s", n.name, c.kernel.open, c.kernel.established)
 	}
-	c.kernel.applying, c.kernel.askedRest, c.handover.lingering = true, c.kernel.rest, partition.Set{}
+	c.kernel.applyPending, c.kernel.pendingEstablished, c.handover.lingering = true, c.kernel.established, partition.Set{}
 	var hb Heartbeat
-	if c.compose(&hb); !hb.Rest.Empty() {
+	if c.composeHeartbeat(&hb); !hb.Rest.Empty() {
 		t.Errorf("%s says that it is ready for %s", n.name, hb.Rest)
 	}
 }

@@ -8,102 +8,117 @@ import (
 	"saru/partition"
 )
 
-// planState has the assignment that this node follows.
-type planState struct {
-	current  *Assignment   // nil before the first
-	adopted  time.Duration // when it became current
-	mine     partition.Set // its buckets for this node
-	since    Epoch         // this node's seniority
-	parts    *Assignment   // a higher one, still incomplete
-	gathered partition.Set // the buckets that parts has so far
+// assignmentState holds the assignment that this node follows.
+type assignmentState struct {
+	// current is nil before the first assignment.
+	current *Assignment
+	// adoptedAt is when this node adopted current.
+	adoptedAt time.Duration
+	// owned are the buckets that current gives to this node.
+	owned partition.Set
+	// seniority is the epoch in which this node got its seat, or noSeat.
+	seniority Epoch
+	// partial is a higher assignment of which some parts are still missing.
+	partial *Assignment
+	// partialBuckets are the buckets whose owners partial has so far.
+	partialBuckets partition.Set
 }
 
-// leaderState is for choosing the master, and for the master's work.
-type leaderState struct {
-	cands    []candidate   // buffer of fit
-	senior   candidate     // the most senior director that hears all, if any
-	doubted  partition.Set // claimed only to see whether their owners serve (M6)
-	skewed   bool          // our assignment is uneven because of a cut (M5)
-	skewedAt time.Duration // when that was last necessary
+// masterState holds what the choice of the master and the master's work need.
+type masterState struct {
+	// candidateBuf is the buffer that rankDirectors reuses.
+	candidateBuf []candidate
+	// seniorUncut is the most senior director that hears all others, if there is one.
+	seniorUncut candidate
+	// testClaims are the buckets that this node claims only to learn whether their owners
+	// serve them (M6).
+	testClaims partition.Set
+	// skewed is set if this node's last assignment is uneven because of a cut (M5).
+	skewed bool
+	// skewNeededAt is when the uneven assignment was last necessary.
+	skewNeededAt time.Duration
 }
 
-func (c *Core) epoch() (Epoch, uint64) {
-	if c.plan.current == nil {
+// currentEpoch returns the epoch and the hash of the current assignment, or zeros.
+func (c *Core) currentEpoch() (Epoch, uint64) {
+	if c.assignment.current == nil {
 		return Epoch{}, 0
 	}
-	return c.plan.current.Epoch, c.plan.current.Hash
+	return c.assignment.current.Epoch, c.assignment.current.Hash
 }
 
-// wantEpoch asks p for the assignment of an epoch above ours (M3).
-func (c *Core) wantEpoch(p *peer, e Epoch) {
-	own, _ := c.epoch()
-	if e.Compare(own) <= 0 || c.now-p.fetched < c.cfg.Interval/2 {
+// fetchIfNewer asks p for its assignment if the epoch e is above this node's (M3).
+func (c *Core) fetchIfNewer(p *peer, e Epoch) {
+	own, _ := c.currentEpoch()
+	if e.Compare(own) <= 0 || c.now-p.fetchSentAt < c.cfg.Interval/2 {
 		return
 	}
-	p.fetched = c.now
-	c.send(p.id, &Fetch{c.head(), e})
+	p.fetchSentAt = c.now
+	c.send(p.id, &Fetch{c.newHeader(), e})
 }
 
-func (c *Core) fetchFrom(f *Fetch) {
+// handleFetch sends a peer the current assignment, at most four times in an interval.
+func (c *Core) handleFetch(f *Fetch) {
 	p := c.peer(f.From)
-	if p == nil || c.plan.current == nil || c.now-p.answered < c.cfg.Interval/4 {
+	if p == nil || c.assignment.current == nil || c.now-p.fetchAnsweredAt < c.cfg.Interval/4 {
 		return
 	}
-	p.answered = c.now
+	p.fetchAnsweredAt = c.now
 	c.sendAssignment(p.id)
 }
 
 // sendAssignment sends the current assignment, in as many parts as it needs.
 func (c *Core) sendAssignment(to NodeID) {
-	for first := 0; first < c.plan.current.Buckets; first += partOwners {
-		part := *c.plan.current
-		part.Header, part.First = c.head(), first
-		part.Owner = c.plan.current.Owner[first:min(first+partOwners, part.Buckets)]
+	for first := 0; first < c.assignment.current.Buckets; first += bucketsPerPart {
+		part := *c.assignment.current
+		part.Header, part.First = c.newHeader(), first
+		part.Owner = c.assignment.current.Owner[first:min(first+bucketsPerPart, part.Buckets)]
 		c.send(to, &part)
 	}
 }
 
-// applies reports whether a is for this share. Its buckets stay when the division changes.
-func (c *Core) applies(a *Assignment) bool {
+// isForThisShare reports whether the assignment a is for this share. An assignment stays valid
+// when the division changes.
+func (c *Core) isForThisShare(a *Assignment) bool {
 	p := c.peer(a.From)
-	return a.Shape == c.cfg.Shape || p != nil && p.inc == a.Inc && !p.foreign() && c.sameBase(&p.hb)
+	return a.Shape == c.cfg.Shape || p != nil && p.inc == a.Inc && !p.isForeign() && c.hasSameBase(&p.hb)
 }
 
-// gather collects the parts of the highest assignment. It returns the whole assignment
-// once a completes it, and nil before.
-func (c *Core) gather(a *Assignment) *Assignment {
-	if a.whole() || !c.applies(a) || a.Buckets != c.cfg.Buckets {
+// collectParts collects the parts of the highest assignment. It returns the whole assignment
+// once the part a completes it, and nil before.
+func (c *Core) collectParts(a *Assignment) *Assignment {
+	if a.isWhole() || !c.isForThisShare(a) || a.Buckets != c.cfg.Buckets {
 		return a
 	}
-	own, _ := c.epoch()
-	g := c.plan.parts
+	own, _ := c.currentEpoch()
+	partial := c.assignment.partial
 	switch {
-	case a.Epoch.Compare(own) <= 0, g != nil && a.Epoch.Compare(g.Epoch) < 0:
+	case a.Epoch.Compare(own) <= 0, partial != nil && a.Epoch.Compare(partial.Epoch) < 0:
 		return nil
-	case g == nil || g.Epoch != a.Epoch || g.Hash != a.Hash:
+	case partial == nil || partial.Epoch != a.Epoch || partial.Hash != a.Hash:
 		whole := *a
 		whole.First, whole.Owner = 0, make([]uint8, a.Buckets)
-		g, c.plan.parts, c.plan.gathered = &whole, &whole, partition.Set{}
+		partial, c.assignment.partial, c.assignment.partialBuckets = &whole, &whole, partition.Set{}
 	}
-	copy(g.Owner[a.First:], a.Owner)
+	copy(partial.Owner[a.First:], a.Owner)
 	for i := range a.Owner {
-		c.plan.gathered.Add(a.First + i)
+		c.assignment.partialBuckets.Add(a.First + i)
 	}
-	if c.plan.gathered.Len() < g.Buckets {
+	if c.assignment.partialBuckets.Len() < partial.Buckets {
 		return nil
 	}
-	c.plan.parts = nil
-	return g
+	c.assignment.partial = nil
+	return partial
 }
 
-// adopt makes a higher assignment the current one (M3).
-func (c *Core) adopt(a *Assignment) {
-	if a = c.gather(a); a == nil {
+// adoptAssignment makes a the current assignment if its epoch is higher (M3).
+func (c *Core) adoptAssignment(a *Assignment) {
+	if a = c.collectParts(a); a == nil {
 		return
 	}
-	own, hash := c.epoch()
+	own, hash := c.currentEpoch()
 	switch d := a.Epoch.Compare(own); {
-	case !c.applies(a) || len(a.Owner) != c.cfg.Buckets || a.Hash != a.contentHash():
+	case !c.isForThisShare(a) || len(a.Owner) != c.cfg.Buckets || a.Hash != a.contentHash():
 		c.stats.BadAssignments++
 		return
 	case d == 0 && a.Hash != hash:
@@ -112,12 +127,12 @@ func (c *Core) adopt(a *Assignment) {
 	case d <= 0:
 		return
 	}
-	before := c.plan.current
-	c.plan.current, c.plan.adopted, c.leader.doubted = a, c.now, partition.Set{}
-	c.plan.mine = a.Owned(c.id, c.cfg.Incarnation)
-	c.plan.since = c.seat(c.id, c.cfg.Incarnation, c.cfg.Weight).Since
-	c.observeMoves(before)
-	c.give()
+	before := c.assignment.current
+	c.assignment.current, c.assignment.adoptedAt, c.master.testClaims = a, c.now, partition.Set{}
+	c.assignment.owned = a.Owned(c.id, c.cfg.Incarnation)
+	c.assignment.seniority = c.seatFor(c.id, c.cfg.Incarnation, c.cfg.Weight).Since
+	c.reportMoves(before)
+	c.announceHalfOpenConns()
 }
 
 // Owned returns the buckets that a gives to one incarnation of a node.
@@ -131,124 +146,146 @@ func (a *Assignment) Owned(id NodeID, inc uint64) partition.Set {
 	return s
 }
 
+// findSeat returns the seat of one incarnation of a node, or nil.
+func (a *Assignment) findSeat(id NodeID, inc uint64) *Seat {
+	for i := range a.Seats {
+		if s := &a.Seats[i]; s.Node == id && s.Inc == inc {
+			return s
+		}
+	}
+	return nil
+}
+
 // Master returns the name of the master as this node sees it, or "".
 func (c *Core) Master() string {
-	if m := c.master(c.candidates()); m != nil {
+	if m := c.chooseMaster(c.candidates()); m != nil {
 		return m.name
 	}
 	return ""
 }
 
-// lead does the master's work, if this node is the master. It issues an assignment
-// when the eligible members or their weights have changed. It first waits for its
-// peers' highest assignment (M2).
-func (c *Core) lead() {
-	if !c.state.active() || c.operator.leaving {
+// assignIfMaster does the master's work, if this node is the master. It issues an assignment
+// when the candidates or their weights have changed. It first waits for its peers' highest
+// assignment (M2).
+func (c *Core) assignIfMaster() {
+	if !c.state.isActive() || c.operator.leaving {
 		return
 	}
-	own, _ := c.epoch()
-	for _, p := range c.peers {
-		if !p.director() || p.hb.Epoch.Compare(own) <= 0 {
-			continue
-		}
-		if !c.lostUs(p) && !c.replayed(p) {
-			return
-		}
-		own = p.hb.Epoch // it cannot be asked; go above it
-	}
-	if c.follows() {
+	highest, ok := c.epochToExceed()
+	// Without a quorum this node could not have any bucket opened.
+	if !ok || c.followsSeniorDirector() || !c.hasQuorum() {
 		return
-	}
-	if !c.hasQuorum() {
-		return // it could not have a bucket opened
 	}
 	cs := c.candidates()
-	mine := c.plan.current != nil && c.plan.current.Epoch.Issuer == c.cfg.Incarnation && c.plan.current.Epoch == own
-	// A master beside a cut goes on until another has made an assignment: a director of a
-	// version without FlagCut never will.
-	stays := mine && c.majority() && len(cs) > 0 && cs[0].Node == c.id
-	if m := c.master(cs); !stays && (m == nil || m.Node != c.id) {
+	current := c.assignment.current
+	issuedHere := current != nil && current.Epoch.Issuer == c.cfg.Incarnation && current.Epoch == highest
+	// A master beside a cut stays the master until another director has made an assignment.
+	// A director of a version without FlagCut would never take over.
+	staysMaster := issuedHere && c.usesMajority() && len(cs) > 0 && cs[0].Node == c.id
+	if m := c.chooseMaster(cs); !staysMaster && (m == nil || m.Node != c.id) {
 		return
 	}
-	if next := c.plan.adopted + 2*c.cfg.Interval; c.plan.current != nil && !mine && c.now < next {
-		c.later(next) // two rival masters must not answer each other at once
+	if next := c.assignment.adoptedAt + 2*c.cfg.Interval; current != nil && !issuedHere && c.now < next {
+		// Two rival masters must not answer each other at once.
+		c.requestWake(next)
 		return
 	}
-	if c.Frozen() && c.plan.current != nil && !c.lastResortEnds(cs) {
-		if left := c.remaining(); len(left) > 0 {
-			if len(left) == len(c.plan.current.Seats) && !c.stuck(left) {
+	if c.Frozen() && current != nil && !c.canEndLastResort(cs) {
+		if survivors := c.frozenCandidates(); len(survivors) > 0 {
+			if len(survivors) == len(current.Seats) && !c.hasStrandedBuckets(survivors) {
 				return
 			}
-			cs = left
+			cs = survivors
 		} else {
 			cs = c.candidates()
 		}
 	}
 	c.expirePin(cs)
 	// A director without FlagChange adopts only assignments of its own shape (R8).
-	same := mine && c.plan.current.Shape == c.cfg.Shape && c.sameSeats(cs) && !c.misplaced(cs)
-	if uneven := c.uneven(cs); same && !uneven && !c.stuck(cs) {
+	unchanged := issuedHere && current.Shape == c.cfg.Shape && c.hasSameSeats(cs) && !c.hasWrongOwner(cs)
+	if rebalance := c.isRebalanceDue(cs); unchanged && !rebalance && !c.hasStrandedBuckets(cs) {
 		return
 	}
-	if !c.hearsAll() && (!c.majority() || !c.health.cut.on) {
-		return // this node lacks the others' holdings, or they do not know the master yet
+	if !c.hearsAll() && (!c.usesMajority() || !c.health.cut.on) {
+		// This node does not know which buckets the others hold, or they do not know the
+		// master yet.
+		return
 	}
-	owners := c.divide(cs, mine)
-	next := Epoch{own.Term, own.Counter + 1, c.cfg.Incarnation}
-	if !mine {
-		next = Epoch{own.Term + 1, 1, c.cfg.Incarnation}
+	owners := c.chooseOwners(cs, issuedHere)
+	next := Epoch{highest.Term, highest.Counter + 1, c.cfg.Incarnation}
+	if !issuedHere {
+		next = Epoch{highest.Term + 1, 1, c.cfg.Incarnation}
 	}
-	if c.hasBug(sameEpoch) && mine {
-		next = own
+	if c.hasBug(bugReusesEpoch) && issuedHere {
+		next = highest
 	}
-	c.issue(next, cs, owners)
+	c.issueAssignment(next, cs, owners)
 }
 
-// follows reports whether a healthy, more senior director hears all, so that this node
-// is not the master (M1). That is the usual case, and saves ranking all directors at
-// every message. If it returns false, the ranking decides.
-func (c *Core) follows() bool {
-	if c.plan.current == nil || len(c.plan.current.Seats) == 0 {
+// epochToExceed returns the highest epoch that this node has heard of. ok is false if this node
+// must first fetch that assignment from a peer (M2).
+func (c *Core) epochToExceed() (highest Epoch, ok bool) {
+	highest, _ = c.currentEpoch()
+	for _, p := range c.peers {
+		if !p.isHeardDirector() || p.hb.Epoch.Compare(highest) <= 0 {
+			continue
+		}
+		if !c.isLongDeaf(p) && !c.isReplay(p) {
+			return highest, false
+		}
+		// p cannot be asked for its assignment, so the next epoch just goes above it.
+		highest = p.hb.Epoch
+	}
+	return highest, true
+}
+
+// followsSeniorDirector reports whether a healthy, more senior director hears all others, so
+// that this node is not the master (M1). That is the usual case, and this shortcut saves
+// ranking all directors at every message. If it returns false, the ranking decides.
+func (c *Core) followsSeniorDirector() bool {
+	if c.assignment.current == nil || len(c.assignment.current.Seats) == 0 {
 		return false
 	}
-	first := &c.plan.current.Seats[0]
+	first := &c.assignment.current.Seats[0]
 	p := c.peer(first.Node)
-	if p == nil || p.inc != first.Inc || !c.meets(p) || p.has(FlagCut) || c.rankOf(p.hb.State, p.hb.Flags) != healthy {
+	if p == nil || p.inc != first.Inc || !c.isInContact(p) || p.hasFlag(FlagCut) || c.rankOf(p.hb.State, p.hb.Flags) != rankHealthy {
 		return false
 	}
-	return cmp.Or(first.Since.Compare(c.plan.since), cmp.Compare(p.hb.Name, c.cfg.Node)) < 0
+	return cmp.Or(first.Since.Compare(c.assignment.seniority), cmp.Compare(p.hb.Name, c.cfg.Node)) < 0
 }
 
-func (c *Core) sameSeats(cs []candidate) bool {
-	if len(cs) != len(c.plan.current.Seats) {
+// hasSameSeats reports whether the candidates are exactly the seats of the current assignment.
+func (c *Core) hasSameSeats(cs []candidate) bool {
+	if len(cs) != len(c.assignment.current.Seats) {
 		return false
 	}
 	for i := range cs {
-		if cs[i].Seat != c.plan.current.Seats[i] {
+		if cs[i].Seat != c.assignment.current.Seats[i] {
 			return false
 		}
 	}
 	return true
 }
 
-// owners returns each bucket's owner by the assignment. If another master issued it,
-// the actual holders take precedence, so that few buckets move after a split.
-func (c *Core) owners(mine bool) []string {
+// currentOwners returns each bucket's owner by the current assignment. If another master
+// issued the assignment, the actual holders take precedence, so that few buckets move after a
+// split.
+func (c *Core) currentOwners(issuedHere bool) []string {
 	var prev []string
-	if c.plan.current != nil {
-		names := make([]string, len(c.plan.current.Seats))
+	if c.assignment.current != nil {
+		names := make([]string, len(c.assignment.current.Seats))
 		for i := range names {
-			names[i] = c.plan.current.Seats[i].Node.String()
+			names[i] = c.assignment.current.Seats[i].Node.String()
 		}
-		for _, i := range c.plan.current.Owner {
+		for _, i := range c.assignment.current.Owner {
 			prev = append(prev, names[i])
 		}
 	}
-	if mine || len(prev) == 0 {
+	if issuedHere || len(prev) == 0 {
 		return prev
 	}
 	for _, p := range c.peers {
-		if c.present(p) {
+		if c.isLiveDirector(p) {
 			name := p.id.String()
 			for b := range p.hb.Open.All() {
 				prev[min(b, len(prev)-1)] = name
@@ -262,26 +299,27 @@ func (c *Core) owners(mine bool) []string {
 	return prev
 }
 
-// divide returns each bucket's next owner. It moves as few buckets as possible.
-func (c *Core) divide(cs []candidate, mine bool) []string {
+// chooseOwners returns each bucket's next owner. It moves as few buckets as possible.
+func (c *Core) chooseOwners(cs []candidate, issuedHere bool) []string {
 	if c.cfg.Single {
-		return slices.Repeat([]string{c.elect(cs, mine).String()}, c.cfg.Buckets)
+		return slices.Repeat([]string{c.electOwner(cs, issuedHere).String()}, c.cfg.Buckets)
 	}
 	var members []partition.Member
 	for _, s := range cs {
-		if !s.spare {
+		if !s.isSpare {
 			members = append(members, partition.Member{Name: s.Node.String(), Weight: int(s.Weight)})
 		}
 	}
-	prev := c.owners(mine)
-	return c.toAble(partition.Assign(prev, members, c.cfg.Buckets), prev, cs)
+	prev := c.currentOwners(issuedHere)
+	return c.reassignToGainers(partition.Assign(prev, members, c.cfg.Buckets), prev, cs)
 }
 
-func (c *Core) issue(e Epoch, cs []candidate, owners []string) {
-	a := &Assignment{Header: c.head(), Epoch: e, Shape: c.cfg.Shape, Buckets: c.cfg.Buckets, Owner: make([]uint8, c.cfg.Buckets)}
+// issueAssignment builds the assignment of epoch e, adopts it, and sends it to all nodes.
+func (c *Core) issueAssignment(e Epoch, cs []candidate, owners []string) {
+	a := &Assignment{Header: c.newHeader(), Epoch: e, Shape: c.cfg.Shape, Buckets: c.cfg.Buckets, Owner: make([]uint8, c.cfg.Buckets)}
 	index := map[string]uint8{}
 	for i, s := range cs {
-		if s.Since == unlisted {
+		if s.Since == noSeat {
 			s.Since = Epoch{Term: e.Term, Counter: e.Counter}
 		}
 		a.Seats = append(a.Seats, s.Seat)
@@ -290,12 +328,12 @@ func (c *Core) issue(e Epoch, cs []candidate, owners []string) {
 	for b, owner := range owners {
 		a.Owner[b] = index[owner]
 	}
-	a.Gone = c.gone(c.plan.current, a.Seats)
+	a.Gone = c.lostSeats(c.assignment.current, a.Seats)
 	a.Hash = a.contentHash()
 	c.stats.AssignmentsMade++
-	if c.hasBug(sameEpoch) && c.plan.current != nil && c.plan.current.Epoch == e {
-		c.plan.current = nil
+	if c.hasBug(bugReusesEpoch) && c.assignment.current != nil && c.assignment.current.Epoch == e {
+		c.assignment.current = nil
 	}
-	c.adopt(a)
+	c.adoptAssignment(a)
 	c.sendAssignment(0)
 }

@@ -31,7 +31,7 @@ func TestDrainWeightFreezeAndLeave(t *testing.T) {
 	d2.does(func(c *Core, now time.Duration) { c.Leave(now) })
 	w.settle(t, 5*time.Second)
 	w.want(t, "left", 8, 8, 0)
-	if !d2.core.Gone() {
+	if !d2.core.HasLeft() {
 		t.Error("it has not gone")
 	}
 	if w.worstGap > gapBound {
@@ -73,7 +73,7 @@ func TestDegradedIsARank(t *testing.T) {
 		look = func() {
 			moving := 0
 			for _, n := range w.nodes[:2] {
-				if n.core.health.degraded.on && n.core.plan.since == unlisted && !n.core.kernel.open.Empty() {
+				if n.core.health.degraded.on && n.core.assignment.seniority == noSeat && !n.core.kernel.open.Empty() {
 					moving++
 				}
 			}

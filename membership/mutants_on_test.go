@@ -31,7 +31,7 @@ func wrongIn(t *testing.T, name string, seed uint64, mut mutant) string {
 }
 
 func TestMutantsAreCaught(t *testing.T) {
-	if d := refusedFor(watchFromSending); d >= Watch(simLease) {
+	if d := refusedFor(bugPromiseFromEcho); d >= LeaseWait(simLease) {
 		t.Errorf("a voter that counts from the sending refuses for %v", d)
 	}
 	for _, m := range mistakes {

@@ -9,76 +9,80 @@ import (
 	"saru/partition"
 )
 
-// An Overlap is a set of buckets that several directors have open at once, as their
-// heartbeats say. Quorum lan cannot rule that out while these directors do not hear
-// each other ("Known limits" in docs/protocol.md). The zero value is no overlap.
+// An Overlap is a set of buckets that several directors have open at once, according to their
+// heartbeats. Quorum lan cannot rule that out while these directors do not hear each other
+// ("Known limits" in docs/protocol.md). The zero value is no overlap.
 type Overlap struct {
-	Buckets   partition.Set
-	Directors []string // sorted
+	Buckets partition.Set
+	// Directors are the names of these directors, sorted.
+	Directors []string
 }
 
 func (o Overlap) String() string {
 	return fmt.Sprintf("%d buckets are open on more than one of %s", o.Buckets.Len(), strings.Join(o.Directors, ", "))
 }
 
-// holders yields the newest heartbeat of this node and of each director that it still
+// holderHeartbeats yields the newest heartbeat of this node and of each director that it still
 // hears. A possible replay counts too: mistaking a director for a replay is one cause
 // of overlaps.
-func (c *Core) holders(yield func(*Heartbeat) bool) {
+func (c *Core) holderHeartbeats(yield func(*Heartbeat) bool) {
 	for _, p := range c.peers {
-		if p.director() && c.now-p.lastRx <= p.hb.Lease/2 && !yield(&p.hb) {
+		if p.isHeardDirector() && c.now-p.lastHeardAt <= p.hb.Lease/2 && !yield(&p.hb) {
 			return
 		}
 	}
 	yield(&c.out.last)
 }
 
-// openTwice returns the buckets that more than one of the holders has open.
-func (c *Core) openTwice() (twice partition.Set) {
+// bucketsOpenTwice returns the buckets that more than one director has open.
+func (c *Core) bucketsOpenTwice() (twice partition.Set) {
 	var once partition.Set
-	for hb := range c.holders {
+	for hb := range c.holderHeartbeats {
 		twice = twice.Union(once.Intersect(hb.Open))
 		once = once.Union(hb.Open)
 	}
 	return twice
 }
 
-// An overlapWatch follows the buckets that are open twice, from tick to tick.
-type overlapWatch struct {
-	buckets  partition.Set // at every tick since the count began
-	lasted   time.Duration // counted in ticks: a stall of this node shows nothing (H8)
+// An overlapTracker follows the buckets that are open twice, from tick to tick.
+type overlapTracker struct {
+	// buckets have been open twice at every tick since the count began.
+	buckets partition.Set
+	// duration grows by an interval at each tick, so that a stall of this node does not count
+	// (H8).
+	duration time.Duration
 	reported bool
 }
 
-// observeOverlap reports an overlap once it has lasted for longer than 2 L_w. A shorter
-// one may be only an old heartbeat: of a giver whose next one was lost, or of a dead
-// director.
-func (c *Core) observeOverlap() {
-	w, twice := &c.report.overlap, c.openTwice()
+// reportOverlap reports an overlap once it has lasted for longer than 2 L_w. A shorter overlap
+// may come only from an old heartbeat, such as that of a dead director, or of a giver whose
+// next heartbeat was lost.
+func (c *Core) reportOverlap() {
+	w, twice := &c.report.overlap, c.bucketsOpenTwice()
 	if w.reported && !twice.Empty() {
 		return
 	}
 	if w.buckets = w.buckets.Intersect(twice); w.buckets.Empty() {
-		*w = overlapWatch{buckets: twice}
+		*w = overlapTracker{buckets: twice}
 		return
 	}
 	var lease time.Duration
-	for hb := range c.holders {
+	for hb := range c.holderHeartbeats {
 		lease = max(lease, hb.Lease)
 	}
-	if w.lasted += c.Interval(); w.lasted > 2*Watch(lease) {
+	if w.duration += c.Interval(); w.duration > 2*LeaseWait(lease) {
 		w.reported = true
-		c.note(Event{Kind: Overlapped, Buckets: twice, Why: c.overlap().String()})
+		c.addEvent(Event{Kind: Overlapped, Buckets: twice, Why: c.reportedOverlap().String()})
 	}
 }
 
-// overlap returns the overlap that observeOverlap has reported, if it still lasts.
-func (c *Core) overlap() Overlap {
+// reportedOverlap returns the overlap that reportOverlap has reported, if it still lasts.
+func (c *Core) reportedOverlap() Overlap {
 	if !c.report.overlap.reported {
 		return Overlap{}
 	}
-	o := Overlap{Buckets: c.openTwice()}
-	for hb := range c.holders {
+	o := Overlap{Buckets: c.bucketsOpenTwice()}
+	for hb := range c.holderHeartbeats {
 		if part := hb.Open.Intersect(o.Buckets); !part.Empty() {
 			o.Directors = append(o.Directors, hb.Name)
 		}

@@ -38,7 +38,7 @@ func (w *world) wantSharesKept(t *testing.T, when string, but *simNode) {
 	t.Helper()
 	for _, n := range w.nodes {
 		if s := n.core.stats; n != but && s.Fences+s.Mutes+s.LostGrants > 0 {
-			t.Fatalf("%s: %s has closed buckets: %s\n%s", when, n.name, n.core.report.closeWhy, w.latest(20))
+			t.Fatalf("%s: %s has closed buckets: %s\n%s", when, n.name, n.core.report.closeReason, w.latest(20))
 		}
 	}
 }
@@ -115,7 +115,7 @@ func TestRestartedVoterHearsOfTheLongLease(t *testing.T) {
 	voter.kill()
 	voter.start()
 	w.run(w.now + simLease)
-	if got := voter.core.maxLw; got < Watch(long.lease) {
+	if got := voter.core.maxLeaseWait; got < LeaseWait(long.lease) {
 		t.Errorf("the voter is silent for %v, and may have promised a lease of %v", got, long.lease)
 	}
 }
@@ -131,7 +131,7 @@ func TestNewcomerHearsTheLongLease(t *testing.T) {
 		w.settle(t, time.Second)
 		n.start()
 		w.settle(t, 2*time.Second)
-		if got := n.core.peer(long.id()).lease; got != long.lease {
+		if got := n.core.peer(long.id()).verifiedLease; got != long.lease {
 			t.Errorf("%s knows of a lease of %v, want %v", n.name, got, long.lease)
 		}
 	}

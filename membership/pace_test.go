@@ -30,8 +30,8 @@ func (n *simNode) pingNow(life int, beat uint64) {
 func (w *world) wantLease(t *testing.T, when string, want time.Duration) {
 	t.Helper()
 	for _, n := range w.nodes {
-		if n.up && n.core.pace.lease != want {
-			t.Fatalf("%s: %s has a lease of %v, want %v\n%s", when, n.name, n.core.pace.lease, want, w.latest(20))
+		if n.up && n.core.adaptive.lease != want {
+			t.Fatalf("%s: %s has a lease of %v, want %v\n%s", when, n.name, n.core.adaptive.lease, want, w.latest(20))
 		}
 	}
 }
@@ -53,9 +53,9 @@ func TestLeaseFollowsLateness(t *testing.T) {
 		w.run(n.nextDue - ms)
 		n.stalled = n.nextDue + c.late
 		w.run(n.stalled + ms)
-		atOnce := n.core.pace.lease
+		atOnce := n.core.adaptive.lease
 		w.settle(t, 2*time.Second)
-		if later := n.core.pace.lease; atOnce != c.atOnce || later != c.later {
+		if later := n.core.adaptive.lease; atOnce != c.atOnce || later != c.later {
 			t.Errorf("%v late: a lease of %v, later %v; want %v and %v", c.late, atOnce, later, c.atOnce, c.later)
 		}
 	}
@@ -68,7 +68,7 @@ func TestLeaseDoesNotFlap(t *testing.T) {
 	n.core.cfg.TrustAfter = time.Hour
 	for range 10 {
 		n.stalled = n.nextDue + 25*time.Millisecond
-		if w.settle(t, 600*time.Millisecond); n.core.pace.lease == shortLease(simLease, 0) {
+		if w.settle(t, 600*time.Millisecond); n.core.adaptive.lease == shortLease(simLease, 0) {
 			returns++
 		}
 	}
@@ -95,7 +95,7 @@ func TestAFixedLeaseKeepsAllLong(t *testing.T) {
 func diesShortening(_ *testing.T, seed uint64, mut mutant) *world {
 	w := newWorld(seed, 3, faults{adaptive: true}, mut)
 	n := w.nodes[0]
-	for w.run(time.Second); n.core.pace.lease == simLease && len(w.bad) == 0; w.run(w.now + 20*time.Microsecond) {
+	for w.run(time.Second); n.core.adaptive.lease == simLease && len(w.bad) == 0; w.run(w.now + 20*time.Microsecond) {
 		if w.now > 10*time.Second {
 			w.fail("the lease stays long")
 		}

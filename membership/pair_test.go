@@ -41,8 +41,8 @@ func (p *pair) act(i int) {
 			p.cores[i].Applied(p.now, a.Open, a.Rest, true)
 			p.act(i)
 			return
-		case Give:
-			p.gives[i] = append(p.gives[i], p.cores[i].kernel.readBack.Len())
+		case AnnounceHalfOpen:
+			p.gives[i] = append(p.gives[i], p.cores[i].kernel.readBackOpen.Len())
 		case Barrier:
 			p.cores[i].BarrierDone(p.now, a.N)
 			p.act(i)
@@ -62,7 +62,7 @@ func (p *pair) interval() {
 				panic(err)
 			}
 			c := p.cores[p.to[k]]
-			c.Frame(p.now, m)
+			c.NoteFrame(p.now, m)
 			c.Receive(p.now, m)
 			p.act(p.to[k])
 		}
@@ -84,7 +84,7 @@ func heartbeatsDoNotAllocate(t *testing.T, buckets int) {
 		p.interval()
 	}
 	for _, c := range p.cores {
-		if c.kernel.open.Len() != buckets/2 || c.lease.confirmed+1 < c.lease.n {
+		if c.kernel.open.Len() != buckets/2 || c.lease.lastConfirmed+1 < c.lease.lastSent {
 			t.Fatalf("not in steady state: %+v", c.Snapshot(p.now))
 		}
 	}
@@ -117,8 +117,8 @@ func TestApplyAsksForRestWithOpen(t *testing.T) {
 		p.interval()
 	}
 	for _, c := range p.cores {
-		if c.handover.lingering.Empty() && c.kernel.open != c.kernel.rest {
-			t.Errorf("open %v, rest %v", c.kernel.open, c.kernel.rest)
+		if c.handover.lingering.Empty() && c.kernel.open != c.kernel.established {
+			t.Errorf("open %v, rest %v", c.kernel.open, c.kernel.established)
 		}
 	}
 	var none partition.Set

@@ -9,12 +9,13 @@ import (
 )
 
 const (
-	// suspectAfter is the number of ticks without a heartbeat after which renewals no
-	// longer wait for a peer. After a third tick the rest of the kernel's lease would
-	// be too short for a stall of our own.
-	suspectAfter = 2
-	// foreignFor is for how long a foreign heartbeat blocks newcomers.
-	foreignFor = 5 * time.Second
+	// suspectAfterTicks is the number of ticks without a heartbeat after which renewals no
+	// longer wait for a peer. After a third tick the remainder of the kernel's lease would be
+	// too short to survive a stall of this node.
+	suspectAfterTicks = 2
+	// foreignTimeout is for how long a foreign node, a clone or an address conflict keeps this
+	// node from joining.
+	foreignTimeout = 5 * time.Second
 )
 
 // leaseUnit is the unit of Heartbeat.Longer.
@@ -22,90 +23,129 @@ const leaseUnit = 40 * time.Millisecond
 
 // A peer is another node, as its heartbeats show it.
 type peer struct {
-	id       NodeID
-	inc      uint64
-	hb       Heartbeat // the newest, if known
-	known    bool
-	heard    bool
-	left     bool // or has stepped aside
-	emptied  bool // it drains, and has been without buckets since it began to
-	mismatch mismatch
-	holds    bool          // it is foreign, and may have buckets open
-	lease    time.Duration // longest, as of its last proven heartbeat
-	longest  time.Duration // lease of this run; an adaptive one may return to it at any time
-	proof    proofState
+	id  NodeID
+	inc uint64
+	// hb is the peer's newest heartbeat, if hasHeartbeat is set.
+	hb           Heartbeat
+	hasHeartbeat bool
+	// heard is set while the peer is a member: it is compatible, has not left, and has not
+	// been silent for too long.
+	heard bool
+	// left is set if the peer has left or stepped aside.
+	left bool
+	// drainedEmpty is set if the peer drains, and has been without open buckets at some time
+	// since it began to.
+	drainedEmpty bool
+	mismatch     mismatch
+	// foreignMayHold is set if the peer is foreign and may have buckets open.
+	foreignMayHold bool
+	// verifiedLease is the value of longestLease at the peer's last heartbeat while it was
+	// verified.
+	verifiedLease time.Duration
+	// longestLease is the longest lease that this run of the peer has announced. An adaptive
+	// lease may return to that length at any time.
+	longestLease time.Duration
+	proof        proofState
 
-	since    time.Duration // it has been heard without a break since then
-	lastRx   time.Duration
-	echoAt   time.Duration // when we sent the newest heartbeat that it echoed
-	cloneAt  time.Duration // when another machine was last heard under its name
-	missed   int           // ticks since its last heartbeat
-	listened peerTimes
+	// heardSince is since when the peer has been heard without a break.
+	heardSince  time.Duration
+	lastHeardAt time.Duration
+	// echoedSentAt is when this node sent the newest heartbeat that the peer has echoed.
+	echoedSentAt time.Duration
+	// cloneHeardAt is when another machine was last heard under the peer's name.
+	cloneHeardAt time.Duration
+	// missedTicks counts the ticks since the peer's last heartbeat.
+	missedTicks int
+	listening   listeningTimes
 
-	fetched  time.Duration // when we last requested its assignment
-	answered time.Duration // when we last sent it ours
+	// fetchSentAt is when this node last requested the peer's assignment.
+	fetchSentAt time.Duration
+	// fetchAnsweredAt is when this node last sent its assignment to the peer.
+	fetchAnsweredAt time.Duration
 
-	in   barrier       // we catch up with it
-	back barrier       // it catches up with us
-	gave partition.Set // its open buckets whose connections we have
+	// takeBarrier waits until this node has the peer's connections (S1).
+	takeBarrier barrier
+	// lingerBarrier waits until the peer has this node's connections (S5).
+	lingerBarrier barrier
+	// syncedBuckets are the peer's open buckets whose connections this node has.
+	syncedBuckets partition.Set
 
-	dividing barrier // for a change of division
+	// divisionBarrier waits for connections before or after a change of division (R1, R7).
+	divisionBarrier barrier
 
-	shown    string // its state in the last event
-	shownInc uint64
+	// reportedState and reportedInc are the peer's state and incarnation in the last event
+	// about it.
+	reportedState string
+	reportedInc   uint64
 
+	// heardBuf and votersBuf back the slices of hb, so that storing a heartbeat does not
+	// allocate.
 	heardBuf  [MaxNodes]Echo
 	votersBuf [MaxNodes]NodeID
 }
 
-// peerTimes are a peer's times by the listening clock.
-type peerTimes struct {
-	rx     time.Duration // its last heartbeat
-	echo   time.Duration // our newest heartbeat that it echoed, or when it was first heard
-	ack    time.Duration // our newest that it acked; only if its longer lease makes echoes rare
-	list   time.Duration // when it last listed any node, or was first heard
-	unsure time.Duration // when it was last heard while nothing showed that we can send
-	doubt  time.Duration // when it was first heard without proof, or -1
+// listeningTimes are the times of a peer by the listening clock.
+type listeningTimes struct {
+	// heardAt is when the peer's last heartbeat arrived.
+	heardAt time.Duration
+	// echoedSentAt is when this node sent the newest heartbeat that the peer has echoed, or
+	// when the peer was first heard.
+	echoedSentAt time.Duration
+	// ackedSentAt is when this node sent the newest heartbeat that the peer has acked. It is
+	// recorded only if the peer has a longer lease, which makes its echoes rare.
+	ackedSentAt time.Duration
+	// listedAnyAt is when the peer last listed any node as heard, or was first heard.
+	listedAnyAt time.Duration
+	// sendingUnprovenAt is when the peer was last heard while nothing showed that this node
+	// can send.
+	sendingUnprovenAt time.Duration
+	// unverifiedSince is when the peer was first heard without being verified, or -1.
+	unverifiedSince time.Duration
 }
 
-// A mismatch is the reason why a peer is foreign.
+// A mismatch is the reason why a peer is foreign, so that this node cannot divide the share
+// with it.
 type mismatch uint8
 
 const (
-	noMismatch      mismatch = iota
-	shapeMismatch            // another share configuration, or other voters
-	versionMismatch          // its messages are unreadable
+	noMismatch mismatch = iota
+	// shapeMismatch means that the peer has another share configuration, or other voters.
+	shapeMismatch
+	// versionMismatch means that this node cannot decode the peer's messages.
+	versionMismatch
 )
 
-// foreign reports whether this node cannot divide the share with p.
-func (p *peer) foreign() bool { return p.mismatch != noMismatch }
+// isForeign reports whether this node cannot divide the share with p.
+func (p *peer) isForeign() bool { return p.mismatch != noMismatch }
 
 // A barrier is a wait for the connections of some buckets. Its token is 0 if nothing
 // is awaited.
 type barrier struct {
-	token uint64
-	at    time.Duration
-	set   partition.Set
+	token     uint64
+	startedAt time.Duration
+	buckets   partition.Set
 }
 
-// keep makes hb the newest heartbeat of p.
-func (p *peer) keep(hb *Heartbeat) {
+// storeHeartbeat makes hb the newest heartbeat of p.
+func (p *peer) storeHeartbeat(hb *Heartbeat) {
 	if hb.Inc != p.hb.Inc {
-		p.longest = 0
+		p.longestLease = 0
 	}
-	p.hb, p.known, p.longest = *hb, true, max(p.longest, hb.Lease)
+	p.hb, p.hasHeartbeat, p.longestLease = *hb, true, max(p.longestLease, hb.Lease)
 	p.hb.Heard = append(p.heardBuf[:0], hb.Heard...)
-	p.emptied = hb.State == Draining && (p.emptied || hb.Open.Empty())
+	p.drainedEmpty = hb.State == Draining && (p.drainedEmpty || hb.Open.Empty())
 	p.hb.Voters = append(p.votersBuf[:0], hb.Voters...)
 }
 
-func (p *peer) has(flag uint16) bool { return p.hb.Flags&flag != 0 }
+func (p *peer) hasFlag(flag uint16) bool { return p.hb.Flags&flag != 0 }
 
-// director reports whether p is heard and may have or take a share.
-func (p *peer) director() bool { return p.heard && !p.has(FlagWitness) }
+// isHeardDirector reports whether p is heard and is no witness.
+func (p *peer) isHeardDirector() bool { return p.heard && !p.hasFlag(FlagWitness) }
 
+// peer returns the peer with that id, or nil.
 func (c *Core) peer(id NodeID) *peer {
-	for _, p := range c.peers { // too few for a binary search to pay
+	// There are too few peers for a binary search to pay.
+	for _, p := range c.peers {
 		if p.id == id {
 			return p
 		}
@@ -122,7 +162,7 @@ func (c *Core) addPeer(id NodeID) *peer {
 	if len(c.peers) >= maxPeers {
 		oldest := -1
 		for i, p := range c.peers {
-			if !p.heard && (oldest < 0 || p.lastRx < c.peers[oldest].lastRx) {
+			if !p.heard && (oldest < 0 || p.lastHeardAt < c.peers[oldest].lastHeardAt) {
 				oldest = i
 			}
 		}
@@ -132,321 +172,171 @@ func (c *Core) addPeer(id NodeID) *peer {
 		c.peers = slices.Delete(c.peers, oldest, oldest+1)
 	}
 	p := &peer{
-		id: id, echoAt: longAgo, fetched: longAgo, answered: longAgo, cloneAt: longAgo,
-		proof:    proofState{at: longAgo, probedAt: longAgo, unreadableAt: longAgo},
-		listened: peerTimes{unsure: c.listened(), doubt: -1},
+		id: id, echoedSentAt: longAgo, fetchSentAt: longAgo, fetchAnsweredAt: longAgo, cloneHeardAt: longAgo,
+		proof:     proofState{lastProofAt: longAgo, challengedAt: longAgo, unknownVersionAt: longAgo},
+		listening: listeningTimes{sendingUnprovenAt: c.listeningTime(), unverifiedSince: -1},
 	}
 	i, _ := slices.BinarySearchFunc(c.peers, id, func(p *peer, id NodeID) int { return cmp.Compare(p.id, id) })
 	c.peers = slices.Insert(c.peers, i, p)
 	return p
 }
 
-func (c *Core) countHeard() int {
+// countVerifiedPeers returns the number of peers that are heard and verified.
+func (c *Core) countVerifiedPeers() int {
 	n := 0
 	for _, p := range c.peers {
-		if p.heard && c.proven(p) {
+		if p.heard && c.isVerified(p) {
 			n++
 		}
 	}
 	return n
 }
 
-// deaf reports whether p has echoed none of our recent heartbeats.
-func (c *Core) deaf(p *peer) bool {
-	return c.now-max(p.echoAt, p.since) > c.deafAfter()
+// isDeaf reports whether p has echoed none of this node's recent heartbeats.
+func (c *Core) isDeaf(p *peer) bool {
+	return c.now-max(p.echoedSentAt, p.heardSince) > c.deafTimeout()
 }
 
-// lostUs reports whether p has been deaf for too long to be a taker. Our own stalls do
-// not count, as we sent nothing to echo.
-func (c *Core) lostUs(p *peer) bool { return c.listened()-p.listened.echo > c.cfg.Lease }
-
-// mutual reports whether p and we hear each other now.
-func (c *Core) mutual(p *peer) bool {
-	return p.heard && c.now-p.echoAt <= c.deafAfter()
+// isLongDeaf reports whether p has been deaf for a whole lease, which is too long for a taker.
+// Stalls of this node do not count, as it sent nothing to echo.
+func (c *Core) isLongDeaf(p *peer) bool {
+	return c.listeningTime()-p.listening.echoedSentAt > c.cfg.Lease
 }
 
-// watchDeaf asks for a Wake when a peer becomes deaf. The lease can then be renewed
+// hasFreshEcho reports whether p is heard and has echoed a recent heartbeat, so that the two
+// nodes hear each other now.
+func (c *Core) hasFreshEcho(p *peer) bool {
+	return p.heard && c.now-p.echoedSentAt <= c.deafTimeout()
+}
+
+// wakeWhenPeerTurnsDeaf asks for a Wake when a peer becomes deaf. The lease can then be renewed
 // without its ack; the next tick would be too late.
-func (c *Core) watchDeaf() {
-	if c.kernel.open.Empty() || c.majority() {
+func (c *Core) wakeWhenPeerTurnsDeaf() {
+	if c.kernel.open.Empty() || c.usesMajority() {
 		return
 	}
 	for _, p := range c.peers {
-		if p.director() && !c.deaf(p) {
-			c.later(max(p.echoAt, p.since) + c.deafAfter() + time.Microsecond)
+		if p.isHeardDirector() && !c.isDeaf(p) {
+			c.requestWake(max(p.echoedSentAt, p.heardSince) + c.deafTimeout() + time.Microsecond)
 		}
 	}
 }
 
-// othersHearUs reports whether a node other than p hears us. If p does not, the fault
-// is then p's.
-func (c *Core) othersHearUs(p *peer) bool {
-	if c.pinged(p) {
+// isHeardByOthers reports whether a node other than p hears this node. If so, and p does not
+// hear this node, then the fault is p's. p may be nil.
+func (c *Core) isHeardByOthers(p *peer) bool {
+	if c.pingsShowDeaf(p) {
 		return true
 	}
 	for _, q := range c.peers {
-		other := q != p || q.proof.inc != q.hb.Inc // or another run of p than the one in its heartbeats
-		if p != nil && !c.hasBug(oldVouchers) && c.proven(p) && q != p &&
-			(q.left || c.listened()-max(q.listened.echo, q.listened.ack) > c.deafAfter()) {
-			continue // it heard this node no later than p did: perhaps nobody hears it now
+		// Another run of p than the one that sends its heartbeats counts as another node.
+		other := q != p || q.proof.verifiedInc != q.hb.Inc
+		if p != nil && !c.hasBug(bugTrustsOldEchoes) && c.isVerified(p) && q != p &&
+			(q.left || c.listeningTime()-max(q.listening.echoedSentAt, q.listening.ackedSentAt) > c.deafTimeout()) {
+			// q heard this node no later than p did, so perhaps nobody hears this node now.
+			continue
 		}
-		if q != p && c.mutual(q) || other && c.now-q.proof.at < c.cfg.Lease {
+		if q != p && c.hasFreshEcho(q) || other && c.now-q.proof.lastProofAt < c.cfg.Lease {
 			return true
 		}
 	}
 	return false
 }
 
-// pinged reports whether the ping nodes show that p is deaf: they answer us, but not
-// p. If they answer both, only the path between the two is broken.
-func (c *Core) pinged(p *peer) bool {
-	return c.health.pingAt > 0 && c.now-c.health.pingAt <= c.deafAfter() &&
-		(p == nil || !c.proven(p) || p.hb.Reach == 0 || c.hasBug(pingProvesDeafness))
+// pingsShowDeaf reports whether the ping nodes show that p is deaf: they answer this node, but
+// not p. If they answer both, only the path between the two is broken.
+func (c *Core) pingsShowDeaf(p *peer) bool {
+	return c.health.lastPingAt > 0 && c.now-c.health.lastPingAt <= c.deafTimeout() &&
+		(p == nil || !c.isVerified(p) || p.hb.Reach == 0 || c.hasBug(bugPingProvesDeafness))
 }
 
 // hearsNobody reports whether p receives nothing at all. Then it serves no clients
 // either, as their frames take the same path as heartbeats.
 func (c *Core) hearsNobody(p *peer) bool {
-	return p.heard && len(p.hb.Heard) == 0 && c.deaf(p) && c.othersHearUs(p) &&
-		c.listened()-p.listened.unsure > c.deafAfter() && !c.parted(p)
+	return p.heard && len(p.hb.Heard) == 0 && c.isDeaf(p) && c.isHeardByOthers(p) &&
+		c.listeningTime()-p.listening.sendingUnprovenAt > c.deafTimeout() && !c.leaveExplainsEmptyList(p)
 }
 
-// present reports whether p is a director whose open buckets serve clients. It is
-// heard, hears some node, and is no replay.
-func (c *Core) present(p *peer) bool { return p.director() && !c.replayed(p) && !c.hearsNobody(p) }
+// isLiveDirector reports whether p is a director whose open buckets serve clients. Such a
+// director is heard, hears some node, and is no replay.
+func (c *Core) isLiveDirector(p *peer) bool {
+	return p.isHeardDirector() && !c.isReplay(p) && !c.hearsNobody(p)
+}
 
-// parted reports whether another node's recent leave may explain p's empty list of
-// heard peers. An empty list then shows deafness only after the silence timeout (H6).
-func (c *Core) parted(p *peer) bool {
-	if c.listened()-p.listened.list > c.maxLw+c.silence(p) {
-		return false // the list was empty before
+// leaveExplainsEmptyList reports whether another node's recent leave may be why p lists nobody
+// as heard. The empty list then shows deafness only after the silence timeout (H6).
+func (c *Core) leaveExplainsEmptyList(p *peer) bool {
+	if c.listeningTime()-p.listening.listedAnyAt > c.maxLeaseWait+c.silenceTimeout(p) {
+		// The list was already empty before any such leave.
+		return false
 	}
 	for _, q := range c.peers {
-		if q != p && q.left && c.silentFor(q) <= c.silence(q) {
+		if q != p && q.left && c.silentFor(q) <= c.silenceTimeout(q) {
 			return true
 		}
 	}
 	return false
 }
 
-// suspected reports whether renewals treat p as dead. A peer that was deaf when last
+// isSuspected reports whether renewals treat p as dead. A peer that was deaf when last
 // heard is never suspected: it may be taking over.
-func (c *Core) suspected(p *peer) bool {
-	return c.tardy(p) && p.lastRx-p.echoAt <= c.deafAfter()
+func (c *Core) isSuspected(p *peer) bool {
+	return c.isOverdue(p) && p.lastHeardAt-p.echoedSentAt <= c.deafTimeout()
 }
 
-// tardy reports whether a heartbeat of p is missing.
-func (c *Core) tardy(p *peer) bool {
-	return p.missed >= suspectAfter && c.now-p.lastRx > c.cfg.Interval*5/4
+// isOverdue reports whether a heartbeat of p is missing.
+func (c *Core) isOverdue(p *peer) bool {
+	return p.missedTicks >= suspectAfterTicks && c.now-p.lastHeardAt > c.cfg.Interval*5/4
 }
 
-// Punctual returns the number of peers whose heartbeats arrive on time. It falls within
+// PunctualPeers returns the number of peers whose heartbeats arrive on time. It falls within
 // three ticks of a peer's death.
-func (c *Core) Punctual() (peers int) {
+func (c *Core) PunctualPeers() (peers int) {
 	for _, p := range c.peers {
-		if p.heard && !c.tardy(p) {
+		if p.heard && !c.isOverdue(p) {
 			peers++
 		}
 	}
 	return peers
 }
 
-// served reports whether any heard peer holds a bucket. A taker counts: when a whole share
-// moves, nothing is open for a moment, and a newcomer must not take that for a cold start.
-func (c *Core) served() bool {
+// anyPeerServes reports whether any heard peer holds a bucket. A taker counts too: when a
+// whole share moves, nothing is open for a moment, and a newcomer must not mistake that for a
+// cold start.
+func (c *Core) anyPeerServes() bool {
 	for _, p := range c.peers {
-		if p.heard && (!p.hb.Open.Empty() || !p.hb.Rest.Empty()) && !c.replayed(p) {
+		if p.heard && (!p.hb.Open.Empty() || !p.hb.Rest.Empty()) && !c.isReplay(p) {
 			return true
 		}
 	}
 	return false
 }
 
-// strange reports whether a foreign node, a namesake or a stranger is present. A
-// newcomer then stays out.
-func (c *Core) strange() bool {
+// hasConflictingNode reports whether a foreign node, a clone or an address conflict was seen
+// recently. A newcomer does not join meanwhile.
+func (c *Core) hasConflictingNode() bool {
 	for _, p := range c.peers {
-		if p.foreign() && c.now-p.lastRx < foreignFor && !c.replayed(p) {
+		if p.isForeign() && c.now-p.lastHeardAt < foreignTimeout && !c.isReplay(p) {
 			return true
 		}
 	}
-	return c.cloned() || c.now-c.join.strangerAt < foreignFor
+	return c.hasClone() || c.now-c.join.addressConflictAt < foreignTimeout
 }
 
-// cloned reports whether another machine uses this node's name.
-func (c *Core) cloned() bool { return c.now-c.join.cloneAt < foreignFor }
+// hasClone reports whether another machine uses this node's name.
+func (c *Core) hasClone() bool { return c.now-c.join.cloneHeardAt < foreignTimeout }
 
-// displaced reports whether another machine serves under this node's name, or soon
+// isDisplacedByClone reports whether another machine serves under this node's name, or soon
 // may. This node then sends no heartbeats and does not vote.
-func (c *Core) displaced() bool { return c.cloned() && c.state == Joining }
+func (c *Core) isDisplacedByClone() bool { return c.hasClone() && c.state == Joining }
 
-// blocked reports whether a foreign node may have buckets open. This node then gains
+// isBlockedByForeignNode reports whether a foreign node may have buckets open. This node then gains
 // none.
-func (c *Core) blocked() bool {
+func (c *Core) isBlockedByForeignNode() bool {
 	for _, p := range c.peers {
-		if p.foreign() && p.holds && c.now-p.lastRx < foreignFor && !c.replayed(p) {
+		if p.isForeign() && p.foreignMayHold && c.now-p.lastHeardAt < foreignTimeout && !c.isReplay(p) {
 			return true
 		}
 	}
 	return false
-}
-
-// compatible reports whether hb's sender divides the same share by the same
-// rules.
-func (c *Core) compatible(hb *Heartbeat) bool {
-	if c.cfg.Witness || hb.Flags&FlagWitness != 0 {
-		return true
-	}
-	if hb.Shape != c.cfg.Shape && !c.sameBase(hb) || hb.Words != c.words || (len(hb.Voters) > 0) != c.majority() {
-		return false
-	}
-	// Any majorities of two lists that differ in one voter share a voter.
-	missing, extra := 0, 0
-	for _, v := range c.cfg.Voters {
-		if !slices.Contains(hb.Voters, v) {
-			missing++
-		}
-	}
-	for _, v := range hb.Voters {
-		if !slices.Contains(c.cfg.Voters, v) {
-			extra++
-		}
-	}
-	return missing+extra <= 1
-}
-
-// sameBase reports whether hb's sender differs from this node at most in its services.
-func (c *Core) sameBase(hb *Heartbeat) bool { return c.cfg.Base != 0 && hb.Change.Base == c.cfg.Base }
-
-// heartbeatFrom acts on a peer's heartbeat, and reports whether it was new.
-func (c *Core) heartbeatFrom(hb *Heartbeat) bool {
-	p := c.addPeer(hb.From)
-	if p == nil {
-		c.stats.TooManyNodes++
-		return true
-	}
-	if !c.compatible(hb) {
-		c.stats.ForeignShape++
-		if c.livesOn(p, hb.Inc) {
-			return true
-		}
-		p.keep(hb)
-		p.mismatch, p.lastRx, p.heard = shapeMismatch, c.now, false
-		p.holds = hb.State != Joining || !hb.Open.Empty()
-		c.doubt(p)
-		return true
-	}
-	echoed := c.echo(hb)
-	fresh := echoed != nil && c.now-echoed.at <= c.maxLw
-	if fresh {
-		c.proves(p, hb.Inc)
-	}
-	switch {
-	case !p.known || p.foreign():
-	case p.inc != hb.Inc && p.heard && !c.proven(p):
-		// Of two runs of one node, the one that answers is no replay.
-		if hb.Inc != p.proof.inc {
-			c.stats.UnknownInc++
-			c.doubt(p)
-			return true
-		}
-		if p.hb.Host != hb.Host {
-			p.cloneAt = c.now
-		}
-	case p.inc == hb.Inc && hb.N <= p.hb.N:
-		c.stats.OldHeartbeats++
-		return false
-	case p.inc != hb.Inc && p.heard && p.hb.Host != hb.Host:
-		// A restart closes the old run's table (H1); a start on another machine does
-		// not.
-		c.stats.Clones++
-		p.cloneAt = c.now
-		return true
-	case p.inc != hb.Inc && p.heard && !fresh:
-		// This may be a delayed heartbeat of an earlier run. Only a fresh echo shows a
-		// newer run.
-		c.stats.UnknownInc++
-		return true
-	}
-	if !p.heard && c.countHeard() >= MaxNodes-1 {
-		c.stats.TooManyNodes++
-		return true
-	}
-	c.stats.Heartbeats++
-	c.noteReleases(p, hb)
-	if !p.heard || p.inc != hb.Inc || len(hb.Heard) > 0 {
-		p.listened.list = c.listened()
-	}
-	if !p.heard || p.inc != hb.Inc {
-		p.since, p.echoAt, p.listened.echo = c.now, longAgo, c.listened()
-		p.in, p.back = barrier{}, barrier{}
-	}
-	if echoed != nil {
-		p.echoAt, p.listened.echo = max(p.echoAt, echoed.at), max(p.listened.echo, echoed.listened)
-	}
-	p.keep(hb)
-	p.inc, p.mismatch = hb.Inc, noMismatch
-	p.lastRx, p.listened.rx, p.missed = c.now, c.listened(), 0
-	p.left = p.has(FlagLeave) || p.has(FlagAside)
-	p.heard = !p.left
-	if fresh {
-		c.proves(p, hb.Inc) // again, as p.hb is of this run now
-	}
-	if !c.proven(p) && c.dated(hb) {
-		p.proof.inc = hb.Inc
-	}
-	if !c.othersHearUs(p) {
-		p.listened.unsure = c.listened()
-	}
-	if c.doubt(p); c.proven(p) {
-		p.lease = p.longest
-		c.maxLw = max(c.maxLw, Watch(hb.Lease), Watch(time.Duration(hb.Longer)*leaseUnit))
-	}
-	if fresh { // a replay must neither freeze moves nor vouch for others
-		c.operator.freeze = max(c.operator.freeze, hb.Freeze)
-		c.hearPin(hb.Pin)
-		c.confirmListed(hb)
-	}
-	if p.left {
-		c.promise(hb, partition.Set{})
-	} else if echoed != nil && c.now-echoed.at <= c.cfg.Lease/2 {
-		// A node that does not hear us gets no promise: it would not learn of it,
-		// and a deaf node's claims must not keep a bucket from the others.
-		c.vote(hb)
-	}
-	p.gave = p.gave.Intersect(hb.Open)
-	c.wantEpoch(p, hb.Epoch)
-	return true
-}
-
-// echo returns our heartbeat that hb lists as heard, or nil.
-func (c *Core) echo(hb *Heartbeat) *sentHB {
-	for _, e := range hb.Heard {
-		if e.Node == c.id && e.Inc == c.cfg.Incarnation {
-			if s := &c.lease.sent[e.N%ringSize]; s.n == e.N && e.N != 0 {
-				return s
-			}
-			return nil
-		}
-	}
-	return nil
-}
-
-// noteReleases notes when a peer released buckets, for Config.Settle (S4).
-func (c *Core) noteReleases(p *peer, hb *Heartbeat) {
-	if !p.known {
-		return
-	}
-	gone := p.hb.Open
-	if !p.heard && !c.hasBug(settlesOnlyHeard) { // it may have had any bucket meanwhile
-		gone = partition.FullSet(c.cfg.Buckets).Minus(hb.Open)
-	}
-	if p.inc == hb.Inc {
-		gone = gone.Minus(hb.Open)
-	}
-	for b := range gone.All() {
-		if b < MaxBuckets {
-			c.claims.releasedAt[b] = c.now
-		}
-	}
 }

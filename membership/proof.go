@@ -2,172 +2,219 @@ package membership
 
 import "time"
 
-// Replays. A restarted node has lost its replay windows, so recorded messages pass as
-// authentic. A peer therefore counts only once it has proved that it is alive. Any
-// message that names our random incarnation is a proof, and a Probe asks for one.
+// This file defends against replays. A restarted node has lost its replay windows, so replayed
+// messages pass as authentic. A peer therefore counts only once it is verified, which means
+// that it has proved to be alive. Any message that names this node's random incarnation is a
+// proof, and a Challenge asks for one.
 //
-// An unproven peer does not stop a holder from renewing. It does keep a newcomer out,
-// as it may be a director behind a one-way link. It is ignored as a replay once it has
-// not answered for L_w, while another node or a ping node shows that this node can
-// send.
+// An unverified peer does not stop a holder from renewing its lease. It does keep a newcomer
+// out, as it may be a director behind a one-way link. It is ignored as a replay once it has
+// not answered for L_w, while another node or a ping node shows that this node can send.
 
-// proofState says whether a peer has proved that it is alive.
+// proofState records whether a peer has proved that it is alive.
 type proofState struct {
-	inc      uint64        // the incarnation that has
-	at       time.Duration // of the last proof
-	probedAt time.Duration // of our last Probe
-	replayed bool          // only replays of it are heard
+	// verifiedInc is the peer's incarnation that has proved to be alive, or 0.
+	verifiedInc uint64
+	// lastProofAt is when the peer's last proof arrived.
+	lastProofAt time.Duration
+	// challengedAt is when this node last sent the peer a Challenge.
+	challengedAt time.Duration
+	// onlyReplays is set once this node has concluded that it hears only replays of the peer.
+	onlyReplays bool
 
-	unreadableAt time.Duration // of its last message of an unknown version
+	// unknownVersionAt is when the peer's last message of an unknown version arrived.
+	unknownVersionAt time.Duration
 }
 
-// proven reports whether p has shown that it is alive.
-func (c *Core) proven(p *peer) bool {
-	return p.proof.inc != 0 && p.proof.inc == p.hb.Inc || c.hasBug(believesRecordings)
+// isVerified reports whether p has shown that it is alive.
+func (c *Core) isVerified(p *peer) bool {
+	return p.proof.verifiedInc != 0 && p.proof.verifiedInc == p.hb.Inc || c.hasBug(bugTrustsReplays)
 }
 
-// proves notes that p's incarnation inc has named ours.
-func (c *Core) proves(p *peer, inc uint64) {
-	if p.proof.at = c.now; c.now-p.cloneAt < foreignFor && c.proven(p) && !c.hasBug(twinsTakeTurns) {
-		return // two machines of that name answer: the one that was heard first counts
+// recordProof records that p's incarnation inc has named this node's incarnation.
+func (c *Core) recordProof(p *peer, inc uint64) {
+	if p.proof.lastProofAt = c.now; c.now-p.cloneHeardAt < foreignTimeout && c.isVerified(p) && !c.hasBug(bugLastCloneWins) {
+		// Two machines answer under p's name. The one that was heard first counts.
+		return
 	}
-	p.proof.inc = inc
+	p.proof.verifiedInc = inc
 	if inc == p.hb.Inc {
-		p.listened.doubt, p.proof.replayed = -1, false
+		p.listening.unverifiedSince, p.proof.onlyReplays = -1, false
 	}
 }
 
-// confirmListed marks the peers that the fresh heartbeat hb lists as proven. Such a
-// peer may be alive and yet unable to hear us. Its heartbeat must be at least as new
-// as the listed one: older ones of the same run may be replays.
-func (c *Core) confirmListed(hb *Heartbeat) {
+// verifyListedPeers marks the peers as verified that the fresh heartbeat hb lists. Such a peer
+// may be alive and yet unable to hear this node. The peer's stored heartbeat must be at least
+// as new as the listed one: older heartbeats of the same run may be replays.
+func (c *Core) verifyListedPeers(hb *Heartbeat) {
 	for _, e := range hb.Heard {
 		p := c.peer(e.Node)
-		if p != nil && p.heard && !c.proven(p) && p.hb.Inc == e.Inc && p.hb.N >= e.N {
-			p.proof.inc, p.listened.doubt, p.proof.replayed = e.Inc, -1, false
+		if p != nil && p.heard && !c.isVerified(p) && p.hb.Inc == e.Inc && p.hb.N >= e.N {
+			p.proof.verifiedInc, p.listening.unverifiedSince, p.proof.onlyReplays = e.Inc, -1, false
 		}
 	}
 }
 
-// dated reports whether hb is provably recent: it echoes one of the newest heartbeats
-// of a proven third node. So a peer that hears others, but not us, is no replay.
-func (c *Core) dated(hb *Heartbeat) bool {
+// isFreshByThirdNode reports whether hb is provably recent because it echoes one of the newest
+// heartbeats of a verified third node. So a peer that hears other nodes, but not this one, is
+// not mistaken for a replay.
+func (c *Core) isFreshByThirdNode(hb *Heartbeat) bool {
 	for _, e := range hb.Heard {
-		if q := c.peer(e.Node); q != nil && q.hb.Inc == e.Inc && e.N+2 >= q.hb.N && c.proven(q) {
+		if q := c.peer(e.Node); q != nil && q.hb.Inc == e.Inc && e.N+2 >= q.hb.N && c.isVerified(q) {
 			return true
 		}
 	}
 	return false
 }
 
-// livesOn reports whether p is heard and proven in another run than inc. A message of
-// inc may then be a replay, and must not make p foreign. livesOn probes p to find out.
-func (c *Core) livesOn(p *peer, inc uint64) bool {
-	if !p.heard || !c.proven(p) || inc == p.hb.Inc {
+// challengeIfOtherRun reports whether p is heard and verified in another run than inc. A
+// message of inc may then be a replay, and must not make p foreign. In that case it sends p a
+// Challenge to find out.
+func (c *Core) challengeIfOtherRun(p *peer, inc uint64) bool {
+	if !p.heard || !c.isVerified(p) || inc == p.hb.Inc {
 		return false
 	}
-	c.probe(p)
+	c.challenge(p)
 	return true
 }
 
-// doubt notes when an unproven peer was first heard, and probes it.
-func (c *Core) doubt(p *peer) {
-	if c.proven(p) {
-		p.listened.doubt, p.proof.replayed = -1, false
+// challengeIfUnverified sends an unverified peer a Challenge, and records since when the peer
+// has been unverified.
+func (c *Core) challengeIfUnverified(p *peer) {
+	if c.isVerified(p) {
+		p.listening.unverifiedSince, p.proof.onlyReplays = -1, false
 		return
 	}
-	if p.listened.doubt < 0 {
-		p.listened.doubt = c.listened()
+	if p.listening.unverifiedSince < 0 {
+		p.listening.unverifiedSince = c.listeningTime()
 	}
-	c.probe(p)
+	c.challenge(p)
 }
 
-func (c *Core) probe(p *peer) {
-	if c.now-p.proof.probedAt >= c.cfg.Interval/2 {
-		p.proof.probedAt = c.now
-		c.send(p.id, &Probe{c.head(), p.id})
+// challenge sends p a Challenge, at most twice in an interval.
+func (c *Core) challenge(p *peer) {
+	if c.now-p.proof.challengedAt >= c.cfg.Interval/2 {
+		p.proof.challengedAt = c.now
+		c.send(p.id, &Challenge{c.newHeader(), p.id})
 	}
 }
 
-// replayed reports whether only replays of p are heard. The verdict stands until p
-// proves itself.
-func (c *Core) replayed(p *peer) bool {
-	p.proof.replayed = p.proof.replayed || c.unanswering(p) && c.othersHearUs(p) && c.listened()-p.listened.unsure > c.maxLw
-	return p.proof.replayed
+// isReplay reports whether only replays of p are heard. That conclusion stands until p is
+// verified.
+func (c *Core) isReplay(p *peer) bool {
+	p.proof.onlyReplays = p.proof.onlyReplays ||
+		c.isProofOverdue(p) && c.isHeardByOthers(p) && c.listeningTime()-p.listening.sendingUnprovenAt > c.maxLeaseWait
+	return p.proof.onlyReplays
 }
 
-// unanswering reports whether p has had the time to prove itself, and did not. That
-// cannot be judged while its heartbeats are unreadable. p.mismatch does not show that:
-// a replay from before an upgrade clears it.
-func (c *Core) unanswering(p *peer) bool {
-	return !c.proven(p) && c.now-p.proof.unreadableAt >= foreignFor &&
-		p.listened.doubt >= 0 && c.listened()-p.listened.doubt > c.maxLw
+// isProofOverdue reports whether p has had the time to prove that it is alive, and has not.
+// Nothing is concluded while p sends messages of an unknown version. p.mismatch does not show
+// whether it does, because a replay from before an upgrade clears that field.
+func (c *Core) isProofOverdue(p *peer) bool {
+	return !c.isVerified(p) && c.now-p.proof.unknownVersionAt >= foreignTimeout &&
+		p.listening.unverifiedSince >= 0 && c.listeningTime()-p.listening.unverifiedSince > c.maxLeaseWait
 }
 
-// maybeReplayed reports whether some peer is either a replay or out of our reach.
-func (c *Core) maybeReplayed() bool {
+// hasPossibleReplay reports whether some peer is either a replay or does not hear this node.
+func (c *Core) hasPossibleReplay() bool {
 	for _, p := range c.peers {
-		if p.heard && c.unanswering(p) && !c.replayed(p) {
+		if p.heard && c.isProofOverdue(p) && !c.isReplay(p) {
 			return true
 		}
 	}
 	return false
 }
 
-// probeAll probes the unproven peers at each tick. A node that sends no heartbeats yet
-// probes all peers, to learn whether it can send.
-func (c *Core) probeAll() {
-	c.out.proofs = 0
+// challengePeers challenges the unverified peers, at each tick. A node that sends no
+// heartbeats yet challenges all peers, to learn whether it can send.
+func (c *Core) challengePeers() {
 	for _, p := range c.peers {
-		recent := p.heard || p.foreign() && c.now-p.lastRx < foreignFor
-		if recent && (c.join.spokeAt == 0 || !c.proven(p)) {
-			c.probe(p)
+		recent := p.heard || p.isForeign() && c.now-p.lastHeardAt < foreignTimeout
+		if recent && (c.join.firstSentAt == 0 || !c.isVerified(p)) {
+			c.challenge(p)
 		}
 	}
 }
 
-// prove answers a Probe.
-func (c *Core) prove(m *Probe) {
-	if m.To == c.id && m.Inc != c.cfg.Incarnation && c.out.proofs < maxPeers {
-		c.out.proofs++
-		c.send(m.From, &Proof{c.head(), m.From, m.Inc})
+// handleChallenge answers a Challenge with a Proof.
+func (c *Core) handleChallenge(m *Challenge) {
+	if m.To == c.id && m.Inc != c.cfg.Incarnation && c.out.proofsSent < maxPeers {
+		c.out.proofsSent++
+		c.send(m.From, &Proof{c.newHeader(), m.From, m.Inc})
 	}
 }
 
-// proofFrom acts on the answer to a Probe.
-func (c *Core) proofFrom(m *Proof) {
+// handleProof acts on the answer to a Challenge.
+func (c *Core) handleProof(m *Proof) {
 	if p := c.peer(m.From); p != nil && m.To == c.id && m.ToInc == c.cfg.Incarnation {
-		c.proves(p, m.Inc)
+		c.recordProof(p, m.Inc)
 	}
 }
 
-// A namesake is another machine that uses this node's name.
-type namesake struct {
-	inc    uint64 // of its newest heartbeat
-	alive  uint64 // the incarnation that has proved itself
-	first  time.Duration
-	probed time.Duration
+// cloneState tracks a clone: another machine that uses this node's name.
+type cloneState struct {
+	// inc is the incarnation in the clone's newest heartbeat.
+	inc uint64
+	// verifiedInc is the clone's incarnation that has proved to be alive.
+	verifiedInc uint64
+	// firstHeardAt is when the clone was first heard, by the listening clock.
+	firstHeardAt time.Duration
+	challengedAt time.Duration
 }
 
-// namesakeLives reports whether the namesake's incarnation inc has proved itself. If
-// not, it sends a Probe.
-func (c *Core) namesakeLives(inc uint64) bool {
-	k := &c.namesake
-	if k.alive == inc || c.hasBug(believesRecordings) {
+// handleOwnName acts on a message that carries this node's name, and so may come from a clone.
+// If both machines are newcomers, or both serve, the one with the lower Host wins.
+func (c *Core) handleOwnName(m Message) {
+	switch m := m.(type) {
+	case *Challenge:
+		c.handleChallenge(m)
+		return
+	case *Proof:
+		if m.Inc != c.cfg.Incarnation && m.To == c.id && m.ToInc == c.cfg.Incarnation {
+			c.clone.verifiedInc = m.Inc
+		}
+		return
+	}
+	hb, ok := m.(*Heartbeat)
+	if !ok || hb.Inc == c.cfg.Incarnation || hb.Host == c.cfg.Host {
+		return
+	}
+	c.stats.OwnName++
+	cloneWins, verified := hb.Host < c.cfg.Host, c.verifyClone(hb.Inc)
+	switch {
+	case c.state == Joining:
+		switch {
+		case !verified && c.isCloneReplay():
+			c.join.cloneHeardAt = longAgo
+		case cloneWins || hb.State != Joining:
+			c.join.cloneHeardAt = c.now
+		}
+	case cloneWins && hb.State != Joining && verified:
+		c.join.cloneHeardAt = c.now
+		c.fence(reasonClone)
+		c.finishInput()
+	}
+}
+
+// verifyClone reports whether the clone's incarnation inc has proved to be alive. If it has
+// not, verifyClone sends it a Challenge.
+func (c *Core) verifyClone(inc uint64) bool {
+	clone := &c.clone
+	if clone.verifiedInc == inc || c.hasBug(bugTrustsReplays) {
 		return true
 	}
-	if k.inc == 0 {
-		k.first = c.listened()
+	if clone.inc == 0 {
+		clone.firstHeardAt = c.listeningTime()
 	}
-	k.inc = inc
-	if c.now-k.probed >= c.cfg.Interval/2 {
-		k.probed = c.now
-		c.send(c.id, &Probe{c.head(), c.id})
+	clone.inc = inc
+	if c.now-clone.challengedAt >= c.cfg.Interval/2 {
+		clone.challengedAt = c.now
+		c.send(c.id, &Challenge{c.newHeader(), c.id})
 	}
 	return false
 }
 
-// namesakeReplayed reports whether only replays of the namesake are heard.
-func (c *Core) namesakeReplayed() bool {
-	return c.namesake.inc != 0 && c.listened()-c.namesake.first > c.maxLw && c.othersHearUs(nil)
+// isCloneReplay reports whether only replays of the clone are heard.
+func (c *Core) isCloneReplay() bool {
+	return c.clone.inc != 0 && c.listeningTime()-c.clone.firstHeardAt > c.maxLeaseWait && c.isHeardByOthers(nil)
 }

@@ -126,9 +126,9 @@ func TestRecordingsAndNobodyElse(t *testing.T) {
 func TestRecordingsBesideAnUnknownVersion(t *testing.T) {
 	w := calm(t, 2, faults{recorded: true})
 	upgraded, n := w.nodes[0], w.nodes[1]
-	w.run(w.now + 5*foreignFor) // a recording that lasts through both phases
+	w.run(w.now + 5*foreignTimeout) // a recording that lasts through both phases
 	r := w.record(upgraded)
-	unreadable := &Fetch{Header: upgraded.core.head()}
+	unreadable := &Fetch{Header: upgraded.core.newHeader()}
 	unreadable.Inc++
 	upgraded.kill()
 	n.kill()
@@ -141,16 +141,16 @@ func TestRecordingsBesideAnUnknownVersion(t *testing.T) {
 		n.does(func(c *Core, now time.Duration) {
 			c.PingOK(now)
 			if serves {
-				c.Foreign(now, unreadable)
+				c.NoteUnknownVersion(now, unreadable)
 			}
 		})
 		w.after(w.interval, beat)
 	}
 	w.after(w.interval/2, beat)
-	w.run(w.now + foreignFor + 2*time.Second)
+	w.run(w.now + foreignTimeout + 2*time.Second)
 	w.want(t, "the other version serves", 0, 0)
 	serves = false
-	w.run(w.now + foreignFor + 2*time.Second)
+	w.run(w.now + foreignTimeout + 2*time.Second)
 	w.want(t, "only replays are left", 0, 16)
 }
 
@@ -200,7 +200,7 @@ func TestRecordingsMakeNobodyForeign(t *testing.T) {
 	}
 	c, other := p.cores[0], p.cores[1]
 	b := c.peer(other.id)
-	if !b.heard || !c.proven(b) || other.kernel.open.Len() != 8 {
+	if !b.heard || !c.isVerified(b) || other.kernel.open.Len() != 8 {
 		t.Fatalf("not in steady state: %+v", c.Snapshot(p.now))
 	}
 	old := Heartbeat{
@@ -210,10 +210,10 @@ func TestRecordingsMakeNobodyForeign(t *testing.T) {
 	shape.Shape = 6
 	for what, recorded := range map[string]func(){
 		"of another share configuration": func() { c.Receive(p.now, &shape) },
-		"of another version":             func() { c.Foreign(p.now, &Fetch{Header: old.Header}) },
+		"of another version":             func() { c.NoteUnknownVersion(p.now, &Fetch{Header: old.Header}) },
 	} {
 		recorded()
-		if !b.heard || b.foreign() {
+		if !b.heard || b.isForeign() {
 			t.Errorf("a recording %s makes a living director a foreigner", what)
 		}
 		farewell := old
@@ -223,7 +223,7 @@ func TestRecordingsMakeNobodyForeign(t *testing.T) {
 			t.Errorf("a recording of its farewell, after one %s, is believed", what)
 		}
 		for bucket := range other.kernel.open.All() {
-			if c.freeFor(bucket, c.id, c.cfg.Incarnation) {
+			if c.isFreeFor(bucket, c.id, c.cfg.Incarnation) {
 				t.Fatalf("and sets its bucket %d free", bucket)
 			}
 		}
@@ -231,7 +231,7 @@ func TestRecordingsMakeNobodyForeign(t *testing.T) {
 	// A run that proves itself counts.
 	c.Receive(p.now, &Proof{Header: old.Header, To: c.id, ToInc: c.cfg.Incarnation})
 	c.Receive(p.now, &shape)
-	if !b.foreign() || b.heard {
+	if !b.isForeign() || b.heard {
 		t.Error("a director that was started again with another share configuration is not taken for a foreigner")
 	}
 }
@@ -241,8 +241,8 @@ func TestBarriersOfAnEarlierLife(t *testing.T) {
 	first := func(inc uint64) uint64 {
 		c := New(Config{Node: "a", Incarnation: inc, Host: 1, Cluster: "c", Share: 1, Buckets: 16, Lease: simLease, Interval: simInterval, Arm: simArm}, 0)
 		p := c.addPeer(ID("b"))
-		c.wait(p, &p.in, partition.FullSet(16), false)
-		return p.in.token
+		c.startBarrier(p, &p.takeBarrier, partition.FullSet(16), false)
+		return p.takeBarrier.token
 	}
 	if one, two := first(rand.Uint64()|1), first(rand.Uint64()|1); one == two || one == 0 || two == 0 {
 		t.Errorf("two lives call their first Barrier %d and %d", one, two)
@@ -260,8 +260,8 @@ func TestRecordedLeaseIsNotPassedOn(t *testing.T) {
 	w.settle(t, time.Second)
 	w.alive()
 	for _, n := range w.nodes {
-		if n.core.maxLw > Watch(simLease) {
-			t.Errorf("%s waits for %v", n.name, n.core.maxLw)
+		if n.core.maxLeaseWait > LeaseWait(simLease) {
+			t.Errorf("%s waits for %v", n.name, n.core.maxLeaseWait)
 		}
 	}
 }

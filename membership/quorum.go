@@ -1,276 +1,185 @@
 package membership
 
-import (
-	"time"
+import "saru/partition"
 
-	"saru/partition"
-)
+// A voteResult is the outcome of the acks of one sent heartbeat.
+type voteResult struct {
+	// quorumAnswered is set if enough voters have answered to renew the lease.
+	quorumAnswered bool
+	// keep are the open buckets that may stay open.
+	keep partition.Set
+	// gain are the wanted buckets that may be opened.
+	gain partition.Set
+	// refused are the buckets that the quorum refused.
+	refused partition.Set
 
-// A verdict is the result of the answers to one sent heartbeat.
-type verdict struct {
-	heard   bool          // the quorum has answered
-	keep    partition.Set // open buckets that may stay open
-	gain    partition.Set // wanted buckets that may be opened
-	refused partition.Set // buckets that the quorum refused
-
-	switches bool // the division that was asked for may be kept alone
+	// isSwitchGranted is set if the requested division may be kept alone.
+	switchGranted bool
 }
 
-// granted judges the answers to one sent heartbeat.
-func (c *Core) granted(s *sentHB) verdict {
-	var v verdict
-	if c.majority() {
-		v = c.grantedByMajority(s)
+// countVotes evaluates the acks of one sent heartbeat.
+func (c *Core) countVotes(s *sentHeartbeat) voteResult {
+	var v voteResult
+	if c.usesMajority() {
+		v = c.countMajorityVotes(s)
 	} else {
-		v = c.grantedByAll(s)
+		v = c.countLANVotes(s)
 	}
-	if c.blocked() {
+	if c.isBlockedByForeignNode() {
 		v.gain = partition.Set{}
 	}
-	if c.hasBug(refusedIsAbsent) {
+	if c.hasBug(bugIgnoresRefusals) {
 		v.refused = partition.Set{}
 	}
 	return v
 }
 
-// grantedByMajority judges by H5: the grants of a majority of the voters, of
-// which this node may be one.
-func (c *Core) grantedByMajority(s *sentHB) verdict {
-	var yes, no tally
-	count, need := 0, c.quorum()
-	if s.own && c.votes(c.id) {
+// countMajorityVotes applies rule H5: a bucket needs the grants of a majority of the voters,
+// of which this node may be one.
+func (c *Core) countMajorityVotes(s *sentHeartbeat) voteResult {
+	var yes, no bucketTally
+	count, need := 0, c.majoritySize()
+	if s.selfVoted && c.isVoter(c.id) {
 		count++
 		yes.add(s.open.Union(s.want), need)
 	}
 	for i := range s.acks {
 		a := &s.acks[i]
-		if !c.votes(a.from) {
+		if !c.isVoter(a.from) {
 			continue
 		}
 		count++
 		granted := a.granted
-		if c.hasBug(refusedIsAbsent) {
+		if c.hasBug(bugIgnoresRefusals) {
 			granted = granted.Union(a.refused)
 		}
 		yes.add(granted, need)
-		if s.refused {
+		if s.hasRefusal {
 			no.add(a.refused, need)
 		}
 	}
-	by := yes.atLeast(need)
-	return verdict{
-		heard: count >= need, keep: s.open.Intersect(by), gain: s.want.Intersect(by),
-		refused: no.atLeast(len(c.cfg.Voters) - need + 1), switches: c.consented(s),
+	grantedByMajority := yes.atLeast(need)
+	return voteResult{
+		quorumAnswered: count >= need, keep: s.open.Intersect(grantedByMajority), gain: s.want.Intersect(grantedByMajority),
+		refused: no.atLeast(len(c.cfg.Voters) - need + 1), switchGranted: c.hasConsent(s),
 	}
 }
 
-// A tally counts, for each bucket, the sets that have it.
-type tally struct {
-	n    int
-	sets [MaxNodes/2 + 1]partition.Set // sets[i] has the buckets counted more than i times
+// A bucketTally counts, for each bucket, the sets that contain it.
+type bucketTally struct {
+	n int
+	// sets[i] holds the buckets that were counted more than i times.
+	sets [MaxNodes/2 + 1]partition.Set
 }
 
-// add counts one more set. Counts saturate at most.
-func (t *tally) add(s partition.Set, most int) {
+// add counts the buckets of one more set. No count rises above limit.
+func (t *bucketTally) add(s partition.Set, limit int) {
 	t.n++
-	for i := min(t.n, most) - 1; i > 0; i-- {
+	for i := min(t.n, limit) - 1; i > 0; i-- {
 		t.sets[i] = t.sets[i].Union(t.sets[i-1].Intersect(s))
 	}
 	t.sets[0] = t.sets[0].Union(s)
 }
 
-func (t *tally) atLeast(n int) partition.Set { return t.sets[n-1] }
+func (t *bucketTally) atLeast(n int) partition.Set { return t.sets[n-1] }
 
-// grantedByAll judges by H6. Keeping needs the answer of every peer that is heard and
-// not suspected. Gaining needs the grant of every peer, and of every node that they
-// list.
-func (c *Core) grantedByAll(s *sentHB) verdict {
-	v := verdict{heard: true, keep: s.open, gain: s.want}
-	gaining := !s.want.Empty() || s.asks != 0
+// countLANVotes applies rule H6. Keeping a bucket needs the ack of every peer that is heard
+// and not suspected. Gaining one needs the grant of every peer, and of every node that a peer
+// lists.
+func (c *Core) countLANVotes(s *sentHeartbeat) voteResult {
+	v := voteResult{quorumAnswered: true, keep: s.open, gain: s.want}
+	mayGain := !s.want.Empty() || s.requestedShape != 0
 	for i := range s.acks {
 		a := &s.acks[i]
-		if !gaining && !s.refused {
-			break // the usual case; operations on sets are expensive
+		if !mayGain && !s.hasRefusal {
+			// This is the usual case, and operations on sets are expensive.
+			break
 		}
-		if p := c.peer(a.from); p != nil && (p.left || p.has(FlagWitness) || c.hasBug(ineligibleIsFree) && p.heard && p.hb.State != Ready) {
+		if p := c.peer(a.from); p != nil && (p.left || p.hasFlag(FlagWitness) || c.hasBug(bugIgnoresUnreadyClaims) && p.heard && p.hb.State != Ready) {
 			continue
 		}
 		v.refused = v.refused.Union(a.refused)
 		yes := a.granted
-		if c.hasBug(refusedIsAbsent) {
+		if c.hasBug(bugIgnoresRefusals) {
 			yes = yes.Union(a.refused)
 		}
 		v.gain = v.gain.Intersect(yes)
 	}
 	for _, p := range c.peers {
-		parting := c.parting(p)
-		if !p.director() && !parting || p.hb.State != Ready && c.hasBug(ineligibleIsFree) {
+		justLeft := c.hasJustLeft(p)
+		if !p.isHeardDirector() && !justLeft || p.hb.State != Ready && c.hasBug(bugIgnoresUnreadyClaims) {
 			continue
 		}
-		if !v.heard && !gaining {
+		if !v.quorumAnswered && !mayGain {
 			break
 		}
-		replayed := c.replayed(p)
-		if !parting && !s.answered(p.id) {
-			if !c.deafTo(p, s) && !c.suspected(p) && c.proven(p) {
-				v.heard = false
+		replayed := c.isReplay(p)
+		if !justLeft && !s.isAckedBy(p.id) {
+			if !c.isExcusedAsDeaf(p, s) && !c.isSuspected(p) && c.isVerified(p) {
+				v.quorumAnswered = false
 			}
-			if gaining && !c.staysDeaf(p) && !replayed {
-				gaining = false
+			if mayGain && !c.isConfirmedDeaf(p) && !replayed {
+				mayGain = false
 			}
 		}
 		for _, e := range p.hb.Heard {
-			if !gaining {
+			if !mayGain {
 				break
 			}
-			if e.Node != c.id && !replayed && !s.answered(e.Node) && !c.needless(e) && !(parting && c.heardToo(e)) {
-				gaining = false
+			if e.Node != c.id && !replayed && !s.isAckedBy(e.Node) && !c.isVoteUnneeded(e) && !(justLeft && c.hasHeard(e)) {
+				mayGain = false
 			}
 		}
 	}
-	if !gaining {
+	if !mayGain {
 		v.gain = partition.Set{}
 	}
-	v.switches = gaining && c.consented(s)
+	v.switchGranted = mayGain && c.hasConsent(s)
 	v.refused = v.refused.Minus(c.conflict.won)
-	if c.underShortLease() {
-		v.heard = c.renewsShort(s)
+	if c.wasLeaseShort() {
+		v.quorumAnswered = c.canRenewShortLease(s)
 	}
-	if !v.heard {
+	if !v.quorumAnswered {
 		v.keep = partition.Set{}
 	}
 	v.keep = v.keep.Minus(v.refused)
 	return v
 }
 
-// staysDeaf reports whether p hears nobody, and still said so when it could have heard this
-// node for L_w (H6). A director that served alone lists nobody either, and may have stalled
-// with a live lease before it could answer a newcomer.
-func (c *Core) staysDeaf(p *peer) bool {
-	return c.hearsNobody(p) && (p.lastRx-max(c.join.spokeAt, p.since) > c.silence(p) || c.hasBug(aloneIsDeaf))
+// isConfirmedDeaf reports whether p hears nobody, and still listed nobody when it could have
+// heard this node for L_w (H6). The wait is necessary because a director that served alone
+// lists nobody either. It may have stalled with a live lease before it could answer a
+// newcomer.
+func (c *Core) isConfirmedDeaf(p *peer) bool {
+	return c.hearsNobody(p) && (p.lastHeardAt-max(c.join.firstSentAt, p.heardSince) > c.silenceTimeout(p) || c.hasBug(bugLoneDirectorIsDeaf))
 }
 
-// parting reports whether p is a director that left or stepped aside within L_w. The
-// nodes on its list may still have a lease (H6).
-func (c *Core) parting(p *peer) bool {
-	return p.left && !c.hasBug(forgetsTheParted) && !p.has(FlagWitness) && c.silentFor(p) <= c.silence(p)
+// hasJustLeft reports whether p is a director that left or stepped aside within the last L_w.
+// The nodes that it listed may still have a lease (H6).
+func (c *Core) hasJustLeft(p *peer) bool {
+	return p.left && !c.hasBug(bugForgetsListOfLeaver) && !p.hasFlag(FlagWitness) && c.silentFor(p) <= c.silenceTimeout(p)
 }
 
-// heardToo reports whether this node has heard the heartbeat that e names, or a newer
-// one. It can then rely on its own count of that node's silence.
-func (c *Core) heardToo(e Echo) bool {
+// hasHeard reports whether this node has heard the heartbeat that e names, or a newer one.
+// This node can then rely on its own count of the sender's silence.
+func (c *Core) hasHeard(e Echo) bool {
 	p := c.peer(e.Node)
-	return p != nil && p.known && p.inc == e.Inc && p.hb.N >= e.N
+	return p != nil && p.hasHeartbeat && p.inc == e.Inc && p.hb.N >= e.N
 }
 
-// deafTo reports whether deafness excuses p's missing answer to s. Some other node
-// must hear us. After a lease of deafness p may be taking over, so that node must have
-// answered s itself (H6).
-func (c *Core) deafTo(p *peer, s *sentHB) bool {
-	if !c.deaf(p) || !c.othersHearUs(p) {
+// isExcusedAsDeaf reports whether p's deafness excuses its missing ack of s. Some third node
+// must hear this node. After a lease of deafness p may be taking over, so the third node must
+// then have answered s itself (H6).
+func (c *Core) isExcusedAsDeaf(p *peer, s *sentHeartbeat) bool {
+	if !c.isDeaf(p) || !c.isHeardByOthers(p) {
 		return false
 	}
-	return !c.lostUs(p) || c.hasBug(oldVouchers) || c.pinged(p) || len(s.acks) > 0
+	return !c.isLongDeaf(p) || c.hasBug(bugTrustsOldEchoes) || c.pingsShowDeaf(p) || len(s.acks) > 0
 }
 
-// needless reports whether quorum lan can do without the vote of a node that a peer
-// lists. That node has left, is a witness, or hears nobody.
-func (c *Core) needless(e Echo) bool {
+// isVoteUnneeded reports whether quorum lan can do without the vote of a node that a peer
+// lists. It can if the node has left, is a witness, or hears nobody.
+func (c *Core) isVoteUnneeded(e Echo) bool {
 	p := c.peer(e.Node)
-	return p != nil && p.known && p.inc == e.Inc && (p.left || p.has(FlagWitness) || c.hearsNobody(p) && !c.hasBug(waitsForTheDeaf))
-}
-
-func (s *sentHB) answered(id NodeID) bool {
-	for i := range s.acks {
-		if s.acks[i].from == id {
-			return true
-		}
-	}
-	return false
-}
-
-// conflictState tracks the buckets that were open twice after a split.
-type conflictState struct {
-	since    time.Duration // 0: there is no conflict
-	won      partition.Set // kept by this node; their refusals are ignored
-	wonUntil time.Duration
-}
-
-// settleConflicts decides the buckets that both this node and a peer have open, as
-// after a healed split. The loser closes them. Voters that promised them to the loser
-// refuse them for a while; the winner ignores that.
-func (c *Core) settleConflicts() {
-	if c.now > c.conflict.wonUntil {
-		c.conflict.won = partition.Set{}
-	}
-	if c.majority() || c.kernel.open.Empty() || c.kernel.closeAll || c.paused() {
-		return
-	}
-	var won, lost partition.Set
-	for _, p := range c.peers {
-		if !p.director() || !c.mutual(p) || p.has(FlagPaused) {
-			continue
-		}
-		both := c.kernel.open.Intersect(p.hb.Open)
-		if c.estranged(p) && !p.hb.Open.Empty() {
-			both = c.kernel.open // any of them may have the same flows as p's (R9)
-		}
-		if both.Empty() {
-			continue
-		}
-		w := c.winning(p, both)
-		won, lost = won.Union(w), lost.Union(both.Minus(w))
-		if c.conflict.since == 0 {
-			c.note(Event{Kind: Conflicted, Node: p.hb.Name, Buckets: both})
-		}
-	}
-	c.countConflict(won.Union(lost))
-	won = won.Minus(lost)
-	if !won.Empty() && c.now-c.lease.confirmAt <= c.cfg.Lease/2 {
-		c.conflict.won = c.conflict.won.Union(won)
-		c.conflict.wonUntil = c.now + 2*c.cfg.Interval
-	}
-	c.conflict.won = c.conflict.won.Minus(lost)
-	c.giveUp(lost, whySplit)
-}
-
-func (c *Core) countConflict(both partition.Set) {
-	switch {
-	case both.Empty() && c.conflict.since != 0:
-		c.stats.ConflictMicros += uint64((c.now - c.conflict.since).Microseconds())
-		c.conflict.since = 0
-	case !both.Empty() && c.conflict.since == 0:
-		c.stats.Conflicts += uint64(both.Len())
-		c.conflict.since = c.now
-	}
-}
-
-// winning returns the buckets of both that this node keeps. Both sides decide by the
-// same facts: their newest heartbeats.
-func (c *Core) winning(p *peer, both partition.Set) partition.Set {
-	if p.hb.State == Fenced || c.hasBug(bothKeep) {
-		return both
-	}
-	var win, lose partition.Set
-	if own, hash := c.epoch(); own == p.hb.Epoch && hash == p.hb.Hash && c.plan.current != nil && !c.estranged(p) {
-		win, lose = both.Intersect(c.plan.mine), both.Intersect(c.plan.current.Owned(p.id, p.inc))
-	}
-	if c.outranks(p) {
-		return both.Minus(lose)
-	}
-	return win
-}
-
-func (c *Core) outranks(p *peer) bool {
-	seats := 0
-	if c.plan.current != nil {
-		seats = len(c.plan.current.Seats)
-	}
-	if s := int(p.hb.Seats); seats != s {
-		return seats > s
-	}
-	if d := c.plan.since.Compare(p.hb.Since); d != 0 {
-		return d < 0
-	}
-	return c.cfg.Node < p.hb.Name
+	return p != nil && p.hasHeartbeat && p.inc == e.Inc && (p.left || p.hasFlag(FlagWitness) || c.hearsNobody(p) && !c.hasBug(bugWaitsForDeafVoter))
 }

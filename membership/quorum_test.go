@@ -53,8 +53,8 @@ func TestVotersDiffer(t *testing.T) {
 		{[]string{"a"}, []string{"a", "b", "c"}, false},
 	} {
 		var hb Heartbeat
-		core(c.b...).compose(&hb)
-		if got := core(c.a...).compatible(&hb); got != c.ok {
+		core(c.b...).composeHeartbeat(&hb)
+		if got := core(c.a...).isCompatible(&hb); got != c.ok {
 			t.Errorf("voters %v beside %v: %v, want %v", c.a, c.b, got, c.ok)
 		}
 	}
@@ -124,7 +124,7 @@ func TestHealsWithinFiveSeconds(t *testing.T) {
 				sum := 0
 				for i, n := range w.shares() {
 					sum += n
-					if e, _ := w.nodes[i].core.epoch(); e != w.nodes[0].core.plan.current.Epoch {
+					if e, _ := w.nodes[i].core.currentEpoch(); e != w.nodes[0].core.assignment.current.Epoch {
 						t.Errorf("%d nodes split %b for %v: d%d follows %v", nodes, side, long, i, e)
 					}
 				}
@@ -142,11 +142,11 @@ func TestClosesAtHalfTheLease(t *testing.T) {
 	w := calm(t, 2, faults{majority: true}) // no majority of two without both
 	n := w.nodes[0]
 	w.nodes[1].kill()
-	since := n.core.lease.confirmAt
-	for !n.core.kernel.readBack.Empty() && n.local() < since+simLease {
+	since := n.core.lease.startedAt
+	for !n.core.kernel.readBackOpen.Empty() && n.local() < since+simLease {
 		w.run(w.now + time.Millisecond)
-		if n.core.lease.confirmAt != since {
-			since = n.core.lease.confirmAt
+		if n.core.lease.startedAt != since {
+			since = n.core.lease.startedAt
 		}
 	}
 	if held := n.local() - since; held < simLease/2 || held > simLease/2+10*time.Millisecond {

@@ -39,6 +39,10 @@ func (c *core010) Actions() (as []Action) {
 	return as
 }
 
+func (c *core010) NextWake() time.Duration { return c.Next() }
+
+func (c *core010) HasLeft() bool { return c.Gone() }
+
 func (c *core010) hear(now time.Duration, frame bool, b []byte) {
 	m, err := c.decoder.Decode(b)
 	if err != nil {
@@ -82,6 +86,10 @@ func (c *core020) Actions() (as []Action) {
 	}
 	return as
 }
+
+func (c *core020) NextWake() time.Duration { return c.Next() }
+
+func (c *core020) HasLeft() bool { return c.Gone() }
 
 func (c *core020) hear(now time.Duration, frame bool, b []byte) {
 	m, err := c.decoder.Decode(b)

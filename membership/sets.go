@@ -11,14 +11,19 @@ import (
 // The gaps between them are about geometrically distributed. Rice codes (Golomb 1966,
 // with a power of two) encode those within a few percent of the entropy.
 const (
-	maxRice  = 12   // 0 to 12: Rice codes with this parameter
-	bitmap   = 0x0f // a bit for each bucket
-	relative = 0x80 // flag: the difference to the message's first set follows
+	// maxRiceParam is the highest Rice parameter. An encoding from 0 to this value means Rice
+	// codes with that parameter.
+	maxRiceParam = 12
+	// encodingBitmap means that one bit for each bucket follows.
+	encodingBitmap = 0x0f
+	// encodingRelative is a flag. It means that the difference to the message's first set
+	// follows.
+	encodingRelative = 0x80
 )
 
-// rice returns a good Rice parameter for the gaps of s, their number, and their
-// encoded size in bits.
-func rice(s *partition.Set) (k, count, size int) {
+// chooseRice returns a good Rice parameter k for the gaps between the buckets of s. It also
+// returns the number of gaps, and their encoded size in bits.
+func chooseRice(s *partition.Set) (k, count, size int) {
 	last := -1
 	for b := range s.All() {
 		last = b
@@ -27,7 +32,7 @@ func rice(s *partition.Set) (k, count, size int) {
 	if count == 0 {
 		return 0, 0, 0
 	}
-	k = min(maxRice, max(0, bits.Len(uint((last+1)/count))-1))
+	k = min(maxRiceParam, max(0, bits.Len(uint((last+1)/count))-1))
 	size, last = count*(k+1), -1
 	for b := range s.All() {
 		size += (b - last - 1) >> k
@@ -38,23 +43,24 @@ func rice(s *partition.Set) (k, count, size int) {
 
 // setSize returns how many bytes appendSet appends.
 func setSize(s *partition.Set, words int) int {
-	_, _, size := rice(s)
+	_, _, size := chooseRice(s)
 	return 1 + min(2+(size+7)/8, words*8)
 }
 
 // appendSet appends s in the shorter of the two encodings.
 func appendSet(dst []byte, s *partition.Set, words int, flag byte) []byte {
-	k, count, size := rice(s)
+	k, count, size := chooseRice(s)
 	if 2+(size+7)/8 >= words*8 {
-		return s.AppendBits(append(dst, bitmap|flag), words*64)
+		return s.AppendBits(append(dst, encodingBitmap|flag), words*64)
 	}
 	dst = append(dst, byte(k)|flag, byte(count>>8), byte(count))
-	var acc uint64 // its low held bits are not written yet
-	held, last := 0, -1
+	// The lowest pendingBits bits of acc are not written yet.
+	var acc uint64
+	pendingBits, last := 0, -1
 	put := func(v uint64, n int) {
 		acc = acc<<n | v
-		for held += n; held >= 8; held -= 8 {
-			dst = append(dst, byte(acc>>(held-8)))
+		for pendingBits += n; pendingBits >= 8; pendingBits -= 8 {
+			dst = append(dst, byte(acc>>(pendingBits-8)))
 		}
 	}
 	for b := range s.All() {
@@ -63,39 +69,42 @@ func appendSet(dst []byte, s *partition.Set, words int, flag byte) []byte {
 		for range gap >> k {
 			put(1, 1)
 		}
-		put(uint64(gap&(1<<k-1)), k+1) // the zero, and the low bits
+		// A zero ends the unary part, and the k low bits follow.
+		put(uint64(gap&(1<<k-1)), k+1)
 	}
-	if held > 0 {
-		put(0, 8-held)
+	if pendingBits > 0 {
+		put(0, 8-pendingBits)
 	}
 	return dst
 }
 
-// set reads a set; first is the message's first one.
+// set reads a set of buckets. first is the message's first set, to which this one may be
+// relative.
 func (r *reader) set(words int, first *partition.Set) (s partition.Set) {
-	how := r.u8()
-	switch k := how &^ relative; {
-	case r.bad:
+	encoding := r.u8()
+	switch k := encoding &^ encodingRelative; {
+	case r.truncated:
 		return s
-	case k == bitmap:
-		s, _ = partition.ParseBits(r.take(words*8), words*64) // every bit is a bucket
-	case k <= maxRice:
-		s = r.rice(words, int(k))
+	case k == encodingBitmap:
+		// ParseBits cannot fail, as every bit is a bucket.
+		s, _ = partition.ParseBits(r.take(words*8), words*64)
+	case k <= maxRiceParam:
+		s = r.riceSet(words, int(k))
 	default:
 		r.malformed = true
 	}
-	if how&relative != 0 {
+	if encoding&encodingRelative != 0 {
 		s = s.Minus(*first).Union(first.Minus(s))
 	}
 	return s
 }
 
-func (r *reader) rice(words, k int) (s partition.Set) {
+func (r *reader) riceSet(words, k int) (s partition.Set) {
 	count := int(r.u16())
 	b, at := -1, 0
 	bit := func() int {
 		if at/8 >= len(r.b) {
-			r.bad = true
+			r.truncated = true
 			return 0
 		}
 		v := r.b[at/8] >> (7 - at%8) & 1
@@ -113,7 +122,7 @@ func (r *reader) rice(words, k int) (s partition.Set) {
 		for range k {
 			low = low<<1 | bit()
 		}
-		if b += 1 + gap<<k + low; r.bad || b >= words*64 {
+		if b += 1 + gap<<k + low; r.truncated || b >= words*64 {
 			r.malformed = true
 			return partition.Set{}
 		}
@@ -123,8 +132,8 @@ func (r *reader) rice(words, k int) (s partition.Set) {
 	return s
 }
 
-// lowest returns the n lowest buckets of s.
-func lowest(s *partition.Set, n int) (l partition.Set) {
+// lowestBuckets returns the n lowest buckets of s.
+func lowestBuckets(s *partition.Set, n int) (l partition.Set) {
 	for b := range s.All() {
 		if n--; n < 0 {
 			break

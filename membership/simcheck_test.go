@@ -81,7 +81,7 @@ func (w *world) deafBeside(a, b *simNode) bool {
 	for _, o := range w.nodes {
 		deaf = deaf && (o == a || w.cut[0][o.i][a.i] && w.cut[1][o.i][a.i])
 	}
-	if p := b.core.peer(a.id()); a.deaf || deaf || p == nil || !b.core.proven(p) {
+	if p := b.core.peer(a.id()); a.deaf || deaf || p == nil || !b.core.isVerified(p) {
 		return true
 	}
 	if e := w.arrived[a.i][b.i]; w.now-e.last > w.interval*5/4 || e.missed > w.arrived[b.i][a.i].last || w.now-w.arrived[b.i][a.i].last > a.local()-a.core.probation.readyAt {
@@ -233,14 +233,14 @@ func (w *world) dump() string {
 		if c == nil {
 			continue
 		}
-		e, _ := c.epoch()
+		e, _ := c.currentEpoch()
 		fmt.Fprintf(&b, "%s up %v %v (%s) master %s epoch %v kernel open %s rest %s lease %v; core open %s sure %s rest %s mine %s want %s taking %s lingering %s closeReq %s closeAll %v unsure %v applying %v confirmed %d of %d frozen %v\n",
-			n.name, n.up, c.state, c.why(), c.Master(), e, n.kernel.open, n.kernel.rest, n.kernel.lease > w.now,
-			c.kernel.open, c.kernel.readBack, c.kernel.rest, c.plan.mine, c.wants(), c.handover.taking, c.handover.lingering, c.kernel.toClose, c.kernel.closeAll, c.kernel.unknown, c.kernel.applying, c.lease.confirmed, c.lease.n, c.Frozen())
+			n.name, n.up, c.state, c.stateReason(), c.Master(), e, n.kernel.open, n.kernel.rest, n.kernel.lease > w.now,
+			c.kernel.open, c.kernel.readBackOpen, c.kernel.established, c.assignment.owned, c.wantedBuckets(), c.handover.taking, c.handover.lingering, c.kernel.toClose, c.kernel.closeAll, c.kernel.readBackFailed, c.kernel.applyPending, c.lease.lastConfirmed, c.lease.lastSent, c.Frozen())
 		fmt.Fprintf(&b, "   shape %d %+v\n", c.cfg.Shape, c.division)
 		fmt.Fprintf(&b, "   able %v deaf %v cut to %v pings %d\n", n.able(), n.deaf, w.cut[0][n.i][:len(w.nodes)], n.pinged())
 		for _, p := range c.peers {
-			fmt.Fprintf(&b, "   %s inc %x heard %v missed %d deaf %v epoch %v state %v open %s rest %s lists %d proven %v ghost %v\n", p.hb.Name, p.inc, p.heard, p.missed, c.deaf(p), p.hb.Epoch, p.hb.State, p.hb.Open, p.hb.Rest, len(p.hb.Heard), c.proven(p), p.proof.replayed)
+			fmt.Fprintf(&b, "   %s inc %x heard %v missed %d deaf %v epoch %v state %v open %s rest %s lists %d proven %v ghost %v\n", p.hb.Name, p.inc, p.heard, p.missedTicks, c.isDeaf(p), p.hb.Epoch, p.hb.State, p.hb.Open, p.hb.Rest, len(p.hb.Heard), c.isVerified(p), p.proof.onlyReplays)
 		}
 		fmt.Fprintf(&b, "   %+v\n", c.stats)
 	}

@@ -136,7 +136,7 @@ func (w *world) divided() {
 		if n.up && !n.witness && n.kernel.admits(n.kernel.open) != flowsIn(want, n.kernel.open) {
 			w.fail("%s does not divide by shape %d", n.name, want)
 		}
-		if n.up && !n.witness && n.core.shapes() != only(want) {
+		if n.up && !n.witness && n.core.shapes() != onlyShape(want) {
 			w.fail("%s has the shapes %v, want %d", n.name, n.core.shapes(), want)
 		}
 	}

@@ -44,7 +44,7 @@ func (h *behaviourHash) addActions(n *simNode, actions []Action) {
 	if h == nil {
 		return
 	}
-	h.addNumbers(uint64(n.w.now), uint64(n.i), uint64(n.runs().Next()), uint64(len(actions)))
+	h.addNumbers(uint64(n.w.now), uint64(n.i), uint64(n.runs().NextWake()), uint64(len(actions)))
 	for i := range actions {
 		a := &actions[i]
 		h.addNumbers(uint64(a.Kind), a.N, uint64(a.To), uint64(a.Lease), uint64(a.Stage))

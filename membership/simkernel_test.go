@@ -65,14 +65,14 @@ func (n *simNode) freeze(d time.Duration) {
 		for m := range k.armed {
 			k.armed[m] += d
 		}
-		k.thawed = w.now + n.w.lease + lateness
+		k.thawed = w.now + n.w.lease + maxTimerLateness
 		w.check(n, partition.Set{})
 	})
 }
 
 func (n *simNode) perform(life int, a simAction) {
 	w, k := n.w, &n.kernel
-	jiffies := func() time.Duration { return w.between(0, lateness/2) }
+	jiffies := func() time.Duration { return w.between(0, maxTimerLateness/2) }
 	armed, confirmed := n.kernelLease(a)
 	switch a.kind {
 	case Arm:
@@ -87,7 +87,7 @@ func (n *simNode) perform(life int, a simAction) {
 	case Confirm:
 		k.account(w.now)
 		was := k.accepts(w.now)
-		if w.mut&fullLeaseAtWrite != 0 {
+		if w.mut&bugFullLeaseAtWrite != 0 {
 			k.lease = w.now + span(n.lease, k.rate) + jiffies()
 		} else if k.armed[a.n] >= w.now {
 			k.lease = w.now + span(confirmed, k.rate) + jiffies()
@@ -153,10 +153,10 @@ func (w *world) flush(n *simNode) {
 	clear(k.armed)
 	life := n.life
 	w.after(w.between(0, time.Second), func() {
-		if life == n.life && !n.core.kernel.applying {
+		if life == n.life && !n.core.kernel.applyPending {
 			k.account(w.now)
 			k.open, k.rest = partition.Set{}, partition.Set{}
-			n.input(life, func() { n.core.Lost(n.local()) })
+			n.input(life, func() { n.core.NoteTableReplaced(n.local()) })
 		}
 	})
 }

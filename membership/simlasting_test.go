@@ -10,7 +10,7 @@ import "time"
 // director is there that can have it: a silent director is noticed after L_w, and
 // the buckets of one that does not answer are promised to it for L_w more. The rest
 // is for a tick and for the claims.
-func (w *world) outage() time.Duration { return 2*Watch(w.lease) + w.interval + gapBound }
+func (w *world) outage() time.Duration { return 2*LeaseWait(w.lease) + w.interval + gapBound }
 
 // hardships makes a fault that lasts, lets the cluster find its order, and goes on
 // until end.
@@ -109,8 +109,8 @@ func (w *world) strange() {
 	w.logf(w.nodes[0], "and all others see a stranger")
 	for _, n := range w.nodes {
 		if n.up && !n.witness && !n.unlinked && w.now-n.born < strangersDelay {
-			n.barred = w.now + foreignFor*102/100
-			n.does(func(c *Core, now time.Duration) { c.Stranger(now) })
+			n.barred = w.now + foreignTimeout*102/100
+			n.does(func(c *Core, now time.Duration) { c.NoteAddressConflict(now) })
 		}
 	}
 }

@@ -62,9 +62,9 @@ func (w *world) carry(path int, from, to *simNode, b []byte) {
 // lease than its own from these.
 func (n *simNode) patience(o *simNode) time.Duration {
 	if n.w.arrived[o.i][n.i].last <= n.born {
-		return Watch(n.lease) - n.interval
+		return LeaseWait(n.lease) - n.interval
 	}
-	return Watch(max(n.lease, o.lease)) - max(n.interval, o.interval)
+	return LeaseWait(max(n.lease, o.lease)) - max(n.interval, o.interval)
 }
 
 // hears reports whether heartbeats of b, since its start, led to a without a detour,
@@ -88,7 +88,7 @@ func (w *world) connected(a, b int, long time.Duration) bool {
 		u := todo[0]
 		for v := range w.nodes {
 			p := w.nodes[v].core.peer(w.nodes[u].id())
-			if seen>>v&1 == 0 && w.hears(v, u, long) && (p == nil || w.nodes[v].core.proven(p)) {
+			if seen>>v&1 == 0 && w.hears(v, u, long) && (p == nil || w.nodes[v].core.isVerified(p)) {
 				seen |= 1 << v
 				todo = append(todo, v)
 			}

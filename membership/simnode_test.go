@@ -166,7 +166,7 @@ func (n *simNode) tick(life int) {
 		n.w.at(max(n.stalled, n.w.now+100*time.Microsecond), func() { n.tick(life) })
 		return
 	}
-	if n.w.mut&countStalledSilence == 0 {
+	if n.w.mut&bugCountsOwnStall == 0 {
 		n.drain()
 	}
 	if n.busy() {
@@ -266,8 +266,8 @@ func (n *simNode) note() {
 			*n.record = append(*n.record, e)
 		}
 	}
-	if n.reported != n.core.kernel.readBack {
-		n.w.fail("%s has %s open, and its events report %s", n.name, n.core.kernel.readBack, n.reported)
+	if n.reported != n.core.kernel.readBackOpen {
+		n.w.fail("%s has %s open, and its events report %s", n.name, n.core.kernel.readBackOpen, n.reported)
 	}
 	if n.core.stats.EventsLost > 0 {
 		n.w.fail("%s lost events", n.name)
@@ -327,21 +327,21 @@ func (n *simNode) work(life int) {
 		n.perform(life, a)
 	}
 	n.todo = nil
-	if n.w.mut&countStalledSilence != 0 && n.runs().Next() <= n.local() {
+	if n.w.mut&bugCountsOwnStall != 0 && n.runs().NextWake() <= n.local() {
 		n.runs().Wake(n.local()) // the timer before the socket
 		n.act()
 		return
 	}
-	if at := n.runs().Next(); at != never && at != n.wakeAt {
+	if at := n.runs().NextWake(); at != never && at != n.wakeAt {
 		n.wakeAt = at
 		n.w.at(time.Duration(float64(at+n.offset)/n.rate)+time.Microsecond, func() {
 			n.wakeAt = never
-			if life == n.life && n.runs().Next() <= n.local() {
+			if life == n.life && n.runs().NextWake() <= n.local() {
 				n.input(life, func() { n.runs().Wake(n.local()) })
 			}
 		})
 	}
-	if n.leaving && n.runs().Gone() {
+	if n.leaving && n.runs().HasLeft() {
 		n.w.logf(n, "left")
 		n.kill()
 		n.w.after(n.w.between(10*time.Millisecond, time.Second), n.start)
@@ -381,7 +381,7 @@ func (n *simNode) hear(path int, b []byte) {
 			return
 		}
 		if path == 1 {
-			n.core.Frame(n.local(), m)
+			n.core.NoteFrame(n.local(), m)
 		}
 		n.core.Receive(n.local(), m)
 		n.pay()

@@ -194,11 +194,11 @@ func (n *simNode) able() bool {
 func (n *simNode) hasMajority() bool {
 	count := 0
 	for _, o := range n.w.nodes {
-		if n.core.votes(o.id()) && !o.owes() && (o == n || n.linked(o)) {
+		if n.core.isVoter(o.id()) && !o.owes() && (o == n || n.linked(o)) {
 			count++
 		}
 	}
-	return count >= n.core.quorum()
+	return count >= n.core.majoritySize()
 }
 
 // hearsEverybody reports whether n has two-way contact with every director that it or
@@ -241,7 +241,7 @@ func (n *simNode) starting() bool {
 }
 
 // owes reports whether n may have promised something before it was started.
-func (n *simNode) owes() bool { return n.w.now-n.born <= Watch(n.w.lease)*102/100 }
+func (n *simNode) owes() bool { return n.w.now-n.born <= LeaseWait(n.w.lease)*102/100 }
 
 // awake reports whether n runs at all.
 func (n *simNode) awake() bool { return n.up && !n.kernel.frozen }

@@ -10,7 +10,7 @@ import (
 type engine interface {
 	Tick(now time.Duration)
 	Wake(now time.Duration)
-	Next() time.Duration
+	NextWake() time.Duration
 	Actions() []Action
 	Applied(now time.Duration, open, rest partition.Set, known bool)
 	BarrierDone(now time.Duration, token uint64)
@@ -18,7 +18,7 @@ type engine interface {
 	SetReach(now time.Duration, nodes int)
 	Drain(now time.Duration, on bool)
 	Leave(now time.Duration)
-	Gone() bool
+	HasLeft() bool
 	hear(now time.Duration, frame bool, b []byte)
 }
 
@@ -58,7 +58,7 @@ func (c *Core) hear(now time.Duration, frame bool, b []byte) {
 		panic(err)
 	}
 	if frame {
-		c.Frame(now, m)
+		c.NoteFrame(now, m)
 	}
 	c.Receive(now, m)
 }

@@ -97,11 +97,11 @@ func TestNames(t *testing.T) {
 	for name, want := range map[string]bool{
 		"lb1": true, "LB1.example": true, "lb1.example@10.9.0.2": true, "lb": false, "lb1.other": false, "lb1.example@10.9.0.3": false, "": false,
 	} {
-		if got := Names(name, "lb1.example@10.9.0.2"); got != want {
+		if got := MatchesName(name, "lb1.example@10.9.0.2"); got != want {
 			t.Errorf("Names(%q) = %v", name, got)
 		}
 	}
-	if p := (Preference{Order: []string{"d1", "d1.old"}}); p.place("d1.old") != 1 {
+	if p := (Preference{Order: []string{"d1", "d1.old"}}); p.position("d1.old") != 1 {
 		t.Error("a short name hides the full one")
 	}
 }

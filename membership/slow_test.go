@@ -141,7 +141,7 @@ func (s slowWorld) run(seed uint64, mut mutant) *world {
 	w.run(slowFrom + slowFor)
 	for i, tape := range tapes {
 		for _, e := range ofKind(*tape, Closed) {
-			if e.Why != whyTaken && (!s.last || !w.nodes[i].burdened()) {
+			if e.Why != reasonHandedOver && (!s.last || !w.nodes[i].burdened()) {
 				w.tally.closed++
 			}
 		}

@@ -9,162 +9,183 @@ import (
 
 // A Snapshot is a Core's state, for status output.
 type Snapshot struct {
-	State      State  // as Core.State returns it
-	Why        string // why it is not ready, or ""
-	Master     string
-	Epoch      Epoch
-	Open       partition.Set
-	Rest       partition.Set // buckets whose established flows are served; includes Open
-	Assigned   partition.Set
-	Policy     string        // lan or majority
-	Have       int           // voters heard, this node included
-	Need       int           // voters needed
-	Frozen     bool          // planned moves are stopped
-	N          uint64        // the last heartbeat sent
-	LeaseLeft  time.Duration // by this node's own clock
-	Members    []MemberInfo  // this node first
-	Stats      Stats
-	Overlap    Overlap // that has lasted for longer than two leases
-	Pinned     string  // the director of the Pin, or ""
+	// State is what Core.State returns.
+	State State
+	// Why is the reason why this node is not ready, or is empty.
+	Why    string
+	Master string
+	Epoch  Epoch
+	Open   partition.Set
+	// Rest is the established set: the buckets whose established flows are served. It includes
+	// Open.
+	Rest     partition.Set
+	Assigned partition.Set
+	// Policy is the kind of quorum, "lan" or "majority".
+	Policy string
+	// Have is the number of voters that are heard, including this node.
+	Have int
+	// Need is the number of voters that are needed.
+	Need int
+	// Frozen is set while planned moves are stopped.
+	Frozen bool
+	// N is the number of the last heartbeat that was sent.
+	N uint64
+	// LeaseLeft is the remainder of the lease, by this node's own clock.
+	LeaseLeft time.Duration
+	// Members lists this node first, and then its peers.
+	Members []MemberInfo
+	Stats   Stats
+	// Overlap is set once an overlap has lasted for longer than two leases.
+	Overlap Overlap
+	// Pinned is the name of the pinned director, or is empty.
+	Pinned     string
 	Preference Preference
-	Lease      time.Duration // in force
+	// Lease is the length of the lease in force.
+	Lease time.Duration
 }
 
 // A MemberInfo is one node as this one sees it.
 type MemberInfo struct {
-	Node   NodeID
-	Name   string
-	Role   string // director or witness
-	State  string // a State, or "unreachable", "foreign"
+	Node NodeID
+	Name string
+	// Role is "director" or "witness".
+	Role string
+	// State is the name of a State, or "unreachable", or "foreign".
+	State  string
 	Why    string
 	Weight int
-	Open   int // buckets that it may have open
-	Rest   int // buckets in which it serves established flows
-	Heard  bool
-	Voter  bool
-	Silent time.Duration // since its last heartbeat
+	// Open is the number of buckets that the node may have open.
+	Open int
+	// Rest is the number of buckets in which the node serves established flows.
+	Rest  int
+	Heard bool
+	Voter bool
+	// Silent is the time since the node's last heartbeat.
+	Silent time.Duration
 }
 
 // Snapshot returns the Core's state at time now.
 func (c *Core) Snapshot(now time.Duration) Snapshot {
 	c.now = now
 	s := Snapshot{
-		State: c.State(), Why: c.why(), Master: c.Master(), Open: c.kernel.open, Rest: c.kernel.rest, Assigned: c.plan.mine,
-		Policy: "lan", Have: 1, Need: 1, Frozen: c.Frozen(), N: c.lease.n, Stats: c.stats, Overlap: c.overlap(),
+		State: c.State(), Why: c.stateReason(), Master: c.Master(), Open: c.kernel.open, Rest: c.kernel.established, Assigned: c.assignment.owned,
+		Policy: "lan", Have: 1, Need: 1, Frozen: c.Frozen(), N: c.lease.lastSent, Stats: c.stats, Overlap: c.reportedOverlap(),
 	}
-	s.Epoch, _ = c.epoch()
-	s.Lease = c.pace.lease
-	s.Pinned, s.Preference = c.pinned(), c.cfg.Preference
-	if c.lease.confirmed > 0 && c.holds() {
-		s.LeaseLeft = max(0, c.lease.confirmAt+c.lease.length-now)
+	s.Epoch, _ = c.currentEpoch()
+	s.Lease = c.adaptive.lease
+	s.Pinned, s.Preference = c.pinnedName(), c.cfg.Preference
+	if c.lease.lastConfirmed > 0 && c.holdsBuckets() {
+		s.LeaseLeft = max(0, c.lease.startedAt+c.lease.length-now)
 	}
 	s.Members = append(s.Members, MemberInfo{
-		Node: c.id, Name: c.cfg.Node, Role: role(c.cfg.Witness), State: s.State.String(), Why: s.Why,
-		Weight: int(c.cfg.Weight), Open: c.kernel.open.Len(), Rest: c.kernel.rest.Len(), Heard: true, Voter: c.votes(c.id),
+		Node: c.id, Name: c.cfg.Node, Role: roleName(c.cfg.Witness), State: s.State.String(), Why: s.Why,
+		Weight: int(c.cfg.Weight), Open: c.kernel.open.Len(), Rest: c.kernel.established.Len(), Heard: true, Voter: c.isVoter(c.id),
 	})
 	for _, p := range c.peers {
-		s.Members = append(s.Members, c.info(p))
-		if p.director() && c.proven(p) {
+		s.Members = append(s.Members, c.memberInfo(p))
+		if p.isHeardDirector() && c.isVerified(p) {
 			s.Have++
 		}
 	}
-	if c.majority() {
-		s.Policy, s.Have, s.Need = "majority", c.votersHeard(), c.quorum()
+	if c.usesMajority() {
+		s.Policy, s.Have, s.Need = "majority", c.countVotersInContact(), c.majoritySize()
 	}
 	return s
 }
 
-func role(witness bool) string {
+func roleName(witness bool) string {
 	if witness {
 		return "witness"
 	}
 	return "director"
 }
 
-func (c *Core) info(p *peer) MemberInfo {
-	m := MemberInfo{Node: p.id, Heard: p.heard, Voter: c.votes(p.id), Silent: c.now - p.lastRx}
-	if p.known {
-		m.Name, m.Role, m.Weight = p.hb.Name, role(p.has(FlagWitness)), int(p.hb.Weight)
+func (c *Core) memberInfo(p *peer) MemberInfo {
+	m := MemberInfo{Node: p.id, Heard: p.heard, Voter: c.isVoter(p.id), Silent: c.now - p.lastHeardAt}
+	if p.hasHeartbeat {
+		m.Name, m.Role, m.Weight = p.hb.Name, roleName(p.hasFlag(FlagWitness)), int(p.hb.Weight)
 		m.Open, m.Rest = p.hb.Open.Len(), p.hb.Rest.Len()
 	}
-	m.State, m.Why = c.standing(p)
-	if !p.heard && !p.foreign() {
+	m.State, m.Why = c.describePeer(p)
+	if !p.heard && !p.isForeign() {
 		m.Open, m.Rest = 0, 0
 	}
 	return m
 }
 
-// standing returns p's state as this node sees it, and why, or "".
-func (c *Core) standing(p *peer) (state, why string) {
+// describePeer returns p's state as this node sees it, and the reason for that state if there
+// is one.
+func (c *Core) describePeer(p *peer) (state, why string) {
 	switch {
 	case p.mismatch == versionMismatch:
 		return "foreign", "speaks another version of the protocol; one of the two must be upgraded"
-	case p.foreign():
+	case p.isForeign():
 		return "foreign", "has another share configuration, or other voters; compare [share], quorum and voters"
-	case p.left && p.has(FlagAside):
+	case p.left && p.hasFlag(FlagAside):
 		return p.hb.State.String(), "was too slow and is on probation, or its interface is unusable"
 	case p.left:
 		return Left.String(), ""
 	case !p.heard:
 		return "unreachable", "no heartbeat for longer than its lease"
-	case c.replayed(p):
+	case c.isReplay(p):
 		return "unreachable", "its heartbeats are replayed, or it cannot hear this node"
-	case p.hb.State == Ready && p.has(FlagIneligible):
+	case p.hb.State == Ready && p.hasFlag(FlagIneligible):
 		state, why = Degraded.String(), ReachesLess.String()
-	case p.hb.State == Ready && p.has(FlagDegraded):
+	case p.hb.State == Ready && p.hasFlag(FlagDegraded):
 		state, why = Degraded.String(), "says that it is degraded"
 	default:
 		state = p.hb.State.String()
 	}
 	switch {
-	case c.deaf(p):
+	case c.isDeaf(p):
 		why = "does not hear this node"
-	case p.has(FlagCut) && why == "":
+	case p.hasFlag(FlagCut) && why == "":
 		why = "does not hear all directors, or is not heard by all"
-	case c.now-p.cloneAt < foreignFor:
+	case c.now-p.cloneHeardAt < foreignTimeout:
 		why = "another machine uses its name too"
 	}
 	return state, why
 }
 
-// why returns the reason why this node is not ready or lacks a full share.
-func (c *Core) why() string {
+// stateReason returns the reason why this node is not ready or lacks its full part of the
+// buckets, or "".
+func (c *Core) stateReason() string {
 	switch {
 	case c.operator.leaving:
 		return "leaving"
 	case c.health.linkDown:
-		return whyLink
-	case c.health.noFrames:
+		return reasonLinkDown
+	case c.health.missesFrames:
 		return "hears no frames to the shared MAC while others do: has a switch learned it at another port?"
 	case c.state == Fenced:
-		return "closing its buckets: " + c.report.fenceWhy
-	case c.state == Ready && c.health.outvoted.on:
+		return "closing its buckets: " + c.report.fenceReason
+	case c.state == Ready && c.health.noQuorum.on:
 		return "hears no majority of the voters, or is not heard by one"
-	case c.state == Ready && c.health.cut.on && !c.majority():
+	case c.state == Ready && c.health.cut.on && !c.usesMajority():
 		return "does not hear all directors, or is not heard by all: it keeps its share and can take nothing more"
 	case c.state == Ready && c.health.impaired.on:
 		return "reaches fewer ping nodes than others"
 	case c.state == Ready && c.health.degraded.on:
 		return "degraded"
-	case !c.cfg.Witness && c.kernel.open.Empty() && c.maybeReplayed():
+	case !c.cfg.Witness && c.kernel.open.Empty() && c.hasPossibleReplay():
 		return "a director is heard but does not answer: the path to it is broken, or its heartbeats are replayed; set cluster.ping to detect replays"
 	case c.state != Joining || c.cfg.Witness:
 		return ""
-	case c.cloned():
+	case c.hasClone():
 		return "another machine uses this node's name; change cluster.node on one of them"
-	case c.now-c.join.strangerAt < foreignFor:
+	case c.now-c.join.addressConflictAt < foreignTimeout:
 		return "a host that sends no heartbeats serves the share's addresses"
-	case c.strange():
+	case c.hasConflictingNode():
 		return "a node with another version or share configuration is heard; make the configurations equal"
-	case slices.ContainsFunc(c.peers, c.estranged):
-		return whyEstranged
-	case c.kernel.unknown || c.kernel.closeAll || c.holds():
+	case slices.ContainsFunc(c.peers, c.hasOtherDivision):
+		return reasonOtherDivision
+	case c.kernel.readBackFailed || c.kernel.closeAll || c.holdsBuckets():
 		return "the kernel's table is not known to be closed"
-	case c.listened()-c.join.began <= c.maxLw:
+	case c.listeningTime()-c.join.beganAt <= c.maxLeaseWait:
 		return "listening for others"
-	case c.onProbation():
+	case c.isOnProbation():
 		return "was too slow, and is on probation while others serve"
-	case !c.join.gateFull:
+	case !c.join.hasConnections:
 		return "waiting for the cluster's connections (syncd, or timing.delay without one)"
 	}
 	return ""
@@ -172,24 +193,24 @@ func (c *Core) why() string {
 
 // State returns this node's state.
 func (c *Core) State() State {
-	if c.state == Ready && (c.health.degraded.on || c.health.impaired.on || c.health.outvoted.on) {
+	if c.state == Ready && (c.health.degraded.on || c.health.impaired.on || c.health.noQuorum.on) {
 		return Degraded
 	}
 	return c.state
 }
 
 // Why returns the reason why this node is not ready, or "".
-func (c *Core) Why() string { return c.why() }
+func (c *Core) Why() string { return c.stateReason() }
 
-// Leads reports whether this node is the master.
-func (c *Core) Leads() bool {
-	m := c.master(c.candidates())
+// IsMaster reports whether this node is the master.
+func (c *Core) IsMaster() bool {
+	m := c.chooseMaster(c.candidates())
 	return m != nil && m.Node == c.id
 }
 
 // Name returns the name of a node that was heard, or "".
 func (c *Core) Name(id NodeID) string {
-	if p := c.peer(id); p != nil && p.known {
+	if p := c.peer(id); p != nil && p.hasHeartbeat {
 		return p.hb.Name
 	}
 	return ""
@@ -198,8 +219,70 @@ func (c *Core) Name(id NodeID) string {
 // Closed reports whether the kernel's table was read back as closed, and no change is
 // under way.
 func (c *Core) Closed() bool {
-	return c.knownClosed() && !c.kernel.closeAll
+	return c.isKnownClosed() && !c.kernel.closeAll
 }
 
 // Draining reports whether this node gives its share away, as Drain asked.
 func (c *Core) Draining() bool { return c.operator.drain }
+
+// A BucketInfo is a Core's view of one bucket.
+type BucketInfo struct {
+	// Epoch is the epoch of the current assignment.
+	Epoch Epoch
+	// Owner is the bucket's owner by the assignment, or is empty.
+	Owner string
+	// Open lists the directors that admit new flows: one, or none while the bucket moves.
+	Open []string
+	// Rest lists the directors that serve all established flows: two while the bucket moves.
+	Rest []string
+}
+
+// Bucket returns the Core's view of bucket b at time now. Buckets count from 0.
+func (c *Core) Bucket(now time.Duration, b int) BucketInfo {
+	c.now = now
+	var info BucketInfo
+	info.Epoch, _ = c.currentEpoch()
+	if c.assignment.current != nil && b < len(c.assignment.current.Owner) {
+		if i := int(c.assignment.current.Owner[b]); i < len(c.assignment.current.Seats) {
+			info.Owner = c.nameOf(c.assignment.current.Seats[i].Node)
+		}
+	}
+	if c.kernel.open.Has(b) {
+		info.Open = append(info.Open, c.cfg.Node)
+	}
+	if c.kernel.established.Has(b) {
+		info.Rest = append(info.Rest, c.cfg.Node)
+	}
+	for _, p := range c.peers {
+		if !p.heard || !p.hasHeartbeat {
+			continue
+		}
+		if p.hb.Open.Has(b) {
+			info.Open = append(info.Open, c.nameOf(p.id))
+		}
+		if p.hb.Rest.Has(b) {
+			info.Rest = append(info.Rest, c.nameOf(p.id))
+		}
+	}
+	return info
+}
+
+// A Holding lists the buckets that a director serves, as its own heartbeat states them.
+type Holding struct {
+	Name string
+	// Open are the buckets in which the director may admit new flows.
+	Open partition.Set
+	// Rest are the buckets in which the director serves established flows.
+	Rest partition.Set
+}
+
+// AppendHoldings appends this node's Holding, and then that of each heard director.
+func (c *Core) AppendHoldings(all []Holding) []Holding {
+	all = append(all, Holding{c.cfg.Node, c.kernel.open, c.kernel.established})
+	for _, p := range c.peers {
+		if p.isHeardDirector() && p.hasHeartbeat {
+			all = append(all, Holding{p.hb.Name, p.hb.Open, p.hb.Rest})
+		}
+	}
+	return all
+}

@@ -85,7 +85,7 @@ func (w *world) roll(t *testing.T, before func(n *simNode)) {
 	t.Helper()
 	for _, n := range w.nodes {
 		n.does(func(c *Core, now time.Duration) { c.Leave(now) })
-		for end := w.now + 10*time.Second; !n.core.Gone(); w.run(w.now + time.Millisecond) {
+		for end := w.now + 10*time.Second; !n.core.HasLeft(); w.run(w.now + time.Millisecond) {
 			if w.now > end {
 				t.Fatalf("%s does not leave\n%s", n.name, w.dump())
 			}

@@ -6,14 +6,20 @@ import (
 	"saru/partition"
 )
 
-// joinState has the conditions for leaving the state Joining.
+// joinState holds the conditions for leaving the state Joining.
 type joinState struct {
-	began      time.Duration // by the listening clock
-	spokeAt    time.Duration // when the first heartbeat was sent, or 0
-	gateFull   bool          // see SetGate
-	gateCold   bool
-	cloneAt    time.Duration // when another machine was last heard under our name
-	strangerAt time.Duration // see Stranger
+	// beganAt is when the wait for other nodes began, by the listening clock.
+	beganAt time.Duration
+	// firstSentAt is when this node began to send heartbeats. It is 0 while the node sends
+	// none.
+	firstSentAt time.Duration
+	// hasConnections and mayStartCold are the arguments of the last SetGate.
+	hasConnections bool
+	mayStartCold   bool
+	// cloneHeardAt is when another machine was last heard under this node's name.
+	cloneHeardAt time.Duration
+	// addressConflictAt is the time of the last NoteAddressConflict.
+	addressConflictAt time.Duration
 }
 
 // changeState is the only function that changes this node's state.
@@ -24,38 +30,40 @@ type joinState struct {
 //	 │   │                      │      Drain(false)      │
 //	 │   │ fence                ▼ fence                  │ fence
 //	 │   └──────────────────► Fenced ◄───────────────────┘
-//	 │          closed          │
+//	 │      finishCloseAll      │
 //	 └──────────────────────────┘
 //
-// A node whose table is known to be closed skips Fenced. Left and Degraded are never
-// stored: compose and State derive them.
+// A node whose table is known to be closed skips Fenced. Left and Degraded are never stored:
+// composeHeartbeat and State derive them.
 func (c *Core) changeState(to State) {
 	from := c.state
 	c.state = to
 	switch {
 	case to == Joining:
-		c.join.began = c.listened()
+		c.join.beganAt = c.listeningTime()
 		c.stepAside()
 	case to == Ready && from == Joining:
 		c.probation.readyAt = c.now
 	}
 }
 
-// active reports whether a director in this state may claim buckets.
-func (s State) active() bool { return s == Ready || s == Draining }
+// isActive reports whether a director in this state may claim buckets.
+func (s State) isActive() bool { return s == Ready || s == Draining }
 
-// finishJoining ends the state Joining once all conditions are met (H7, state gate).
+// finishJoining ends the state Joining once all conditions are met (H7, SetGate).
 func (c *Core) finishJoining() {
-	if c.state != Joining || c.operator.leaving || c.health.linkDown || c.kernel.closeAll || !c.knownClosed() {
+	if c.state != Joining || c.operator.leaving || c.health.linkDown || c.kernel.closeAll || !c.isKnownClosed() {
 		return
 	}
-	if c.listened()-c.join.began <= c.maxLw || c.join.spokeAt == 0 || c.now-c.join.spokeAt <= 3*c.cfg.Interval || c.framesLost() {
+	hasListened := c.listeningTime()-c.join.beganAt > c.maxLeaseWait
+	hasAnnounced := c.join.firstSentAt != 0 && c.now-c.join.firstSentAt > 3*c.cfg.Interval
+	if !hasListened || !hasAnnounced || c.areFramesLost() {
 		return
 	}
-	if !c.cfg.Witness && (c.strange() || !c.join.gateFull && (!c.join.gateCold || c.served())) {
+	if !c.cfg.Witness && (c.hasConflictingNode() || c.mustWaitForConnections()) {
 		return
 	}
-	if c.onProbation() || !c.cfg.Witness && !c.hasQuorum() {
+	if c.isOnProbation() || !c.cfg.Witness && !c.hasQuorum() {
 		return
 	}
 	c.changeState(Ready)
@@ -64,18 +72,25 @@ func (c *Core) finishJoining() {
 	}
 }
 
+// mustWaitForConnections reports whether this node lacks the cluster's connections, and may
+// not serve without them.
+func (c *Core) mustWaitForConnections() bool {
+	return !c.join.hasConnections && (!c.join.mayStartCold || c.anyPeerServes())
+}
+
 // fence closes everything and joins again (H7).
-func (c *Core) fence(why string) {
+func (c *Core) fence(reason string) {
 	c.stats.Fences++
-	if why == whyLapsed && c.paused() {
-		c.delayed(c.now - c.lease.confirmAt) // answers that never came
+	if reason == reasonLeaseLapsed && c.isPaused() {
+		// The answers that never came count as a delay.
+		c.recordDelay(c.now - c.lease.startedAt)
 	}
 	c.extendProbation()
-	c.report.fenceWhy, c.report.closeWhy = why, why
-	c.join.began = c.listened()
-	c.lease.minConfirm = c.lease.n + 1
+	c.report.fenceReason, c.report.closeReason = reason, reason
+	c.join.beganAt = c.listeningTime()
+	c.lease.minConfirmable = c.lease.lastSent + 1
 	c.handover.taking, c.handover.lingering = partition.Set{}, partition.Set{}
-	if c.knownClosed() {
+	if c.isKnownClosed() {
 		c.changeState(Joining)
 		return
 	}
@@ -83,9 +98,9 @@ func (c *Core) fence(why string) {
 	c.kernel.closeAll = true
 }
 
-// closed ends closeAll once the kernel is known to be closed.
-func (c *Core) closed() {
-	if !c.kernel.closeAll || !c.knownClosed() || c.operator.leaving {
+// finishCloseAll clears closeAll once the kernel's table is known to be closed.
+func (c *Core) finishCloseAll() {
+	if !c.kernel.closeAll || !c.isKnownClosed() || c.operator.leaving {
 		return
 	}
 	c.kernel.closeAll = false

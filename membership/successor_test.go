@@ -28,7 +28,7 @@ func TestSuccessorKnowsItsSurroundings(t *testing.T) {
 	if s := c.Snapshot(now); s.State != Joining || !s.Open.Empty() {
 		t.Errorf("a new life begins as %+v", s)
 	}
-	for end := now + Watch(cfg.Lease) + 2*cfg.Interval; now < end; {
+	for end := now + LeaseWait(cfg.Lease) + 2*cfg.Interval; now < end; {
 		tick()
 	}
 	if s := c.Snapshot(now); s.State != Draining || s.State != was.State || !s.Frozen || !c.health.degraded.on || c.out.last.Reach != 3 {

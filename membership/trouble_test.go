@@ -126,7 +126,7 @@ func (w *world) move(n *simNode) {
 // spares reports whether all others are there, so that n may go in peace.
 func (w *world) spares(n *simNode) bool {
 	for _, o := range w.nodes {
-		if s := o.core.state; o != n && (!o.up || o.leaving || !s.active()) {
+		if s := o.core.state; o != n && (!o.up || o.leaving || !s.isActive()) {
 			return false
 		}
 	}
@@ -140,7 +140,7 @@ func (w *world) adversary(end time.Duration, e Epoch) {
 	}
 	e.Term += w.Uint32N(2)
 	for _, n := range w.nodes {
-		own, _ := n.core.epoch()
+		own, _ := n.core.currentEpoch()
 		e.Term = max(e.Term, own.Term)
 	}
 	e.Counter, e.Issuer = e.Counter+1, 99
@@ -148,7 +148,7 @@ func (w *world) adversary(end time.Duration, e Epoch) {
 		if !n.up || !w.chance(0.8) {
 			continue
 		}
-		a := &Assignment{Header: w.nodes[0].core.head(), Epoch: e, Shape: n.core.cfg.Shape, Buckets: w.buckets, Owner: make([]uint8, w.buckets)}
+		a := &Assignment{Header: w.nodes[0].core.newHeader(), Epoch: e, Shape: n.core.cfg.Shape, Buckets: w.buckets, Owner: make([]uint8, w.buckets)}
 		a.From = 1
 		for _, n := range w.nodes {
 			a.Seats = append(a.Seats, Seat{ID(n.name), n.core.cfg.Incarnation, Epoch{Term: 1}, 100})

@@ -14,17 +14,20 @@ type promise struct {
 	until  time.Duration
 }
 
-// voterState has this node's promises.
+// voterState holds this node's promises.
 type voterState struct {
-	ledger  [MaxBuckets]promise
-	pledges []pledge // at most maxPeers
+	// ledger has the promise for each bucket.
+	ledger [MaxBuckets]promise
+	// divisionPromises has at most maxPeers elements.
+	divisionPromises []divisionPromise
 }
 
-func (c *Core) watch(lease time.Duration) time.Duration {
-	if c.hasBug(takerDoesNotWait) {
+// promiseLength returns how long a promise lasts if its holder has the given lease.
+func (c *Core) promiseLength(lease time.Duration) time.Duration {
+	if c.hasBug(bugShortPromises) {
 		return 3 * c.cfg.Interval
 	}
-	return Watch(lease)
+	return LeaseWait(lease)
 }
 
 // ledgerSize is how many buckets may be promised. A witness does not know the share's
@@ -36,27 +39,27 @@ func (c *Core) ledgerSize() int {
 	return c.cfg.Buckets
 }
 
-// freeFor reports whether b may be promised to the incarnation inc of id.
-func (c *Core) freeFor(b int, id NodeID, inc uint64) bool {
+// isFreeFor reports whether b may be promised to the incarnation inc of id.
+func (c *Core) isFreeFor(b int, id NodeID, inc uint64) bool {
 	p := &c.voter.ledger[b]
 	return p.holder == 0 || c.now > p.until || p.holder == id && p.inc == inc
 }
 
-// promise records the claims of one incarnation's newest heartbeat (V1). It frees the
-// buckets that are no longer claimed, and grants the claimed ones that are free. It
-// grants none if the sender's divisions do not fit (R5).
-func (c *Core) promise(hb *Heartbeat, claims partition.Set) (granted partition.Set, answer Consent) {
-	c.free(hb.From, hb.Inc, hb.Host, claims)
-	fits, answer := c.pledge(hb, !claims.Empty())
+// grantClaims records the claims of one incarnation's newest heartbeat (V1). It frees the
+// buckets that are no longer claimed, and grants the claimed ones that are free. It grants
+// none if the sender has no division in common with some other holder (R5).
+func (c *Core) grantClaims(hb *Heartbeat, claims partition.Set) (granted partition.Set, answer Consent) {
+	c.freeUnclaimed(hb.From, hb.Inc, hb.Host, claims)
+	fits, answer := c.promiseDivisions(hb, !claims.Empty())
 	if !fits {
 		return granted, answer
 	}
-	until := c.now + c.watch(hb.Lease)
-	if s := c.echo(hb); s != nil && c.hasBug(watchFromSending) {
-		until = s.at + hb.Lease
+	until := c.now + c.promiseLength(hb.Lease)
+	if s := c.echoedHeartbeat(hb); s != nil && c.hasBug(bugPromiseFromEcho) {
+		until = s.sentAt + hb.Lease
 	}
 	for b := range claims.All() {
-		if b < c.ledgerSize() && c.freeFor(b, hb.From, hb.Inc) {
+		if b < c.ledgerSize() && c.isFreeFor(b, hb.From, hb.Inc) {
 			c.voter.ledger[b] = promise{hb.From, hb.Inc, hb.Host, until}
 			granted.Add(b)
 		}
@@ -64,9 +67,10 @@ func (c *Core) promise(hb *Heartbeat, claims partition.Set) (granted partition.S
 	return granted, answer
 }
 
-// free ends the promises to id that its incarnation inc does not claim. Promises to
-// another run end only if it had the same host, whose table the new run has closed.
-func (c *Core) free(id NodeID, inc, host uint64, claims partition.Set) {
+// freeUnclaimed ends the promises to id that its incarnation inc does not claim. Promises to
+// another run end only if that run had the same host, because the new run has then closed its
+// table.
+func (c *Core) freeUnclaimed(id NodeID, inc, host uint64, claims partition.Set) {
 	for b := range c.ledgerSize() {
 		p := &c.voter.ledger[b]
 		if p.holder == id && (p.inc == inc && !claims.Has(b) || p.inc != inc && p.host == host) {
@@ -75,31 +79,31 @@ func (c *Core) free(id NodeID, inc, host uint64, claims partition.Set) {
 	}
 }
 
-// silent reports whether this voter may still owe promises that it made
-// before it was restarted (V3).
-func (c *Core) silent() bool {
-	return c.now-c.started <= c.maxLw && !c.hasBug(noSilence)
+// mayOwePromises reports whether this voter may still be bound by promises that it made before
+// its restart. It grants nothing meanwhile (V3).
+func (c *Core) mayOwePromises() bool {
+	return c.now-c.startedAt <= c.maxLeaseWait && !c.hasBug(bugVotesAfterRestart)
 }
 
-// vote answers the newest heartbeat of a peer.
-func (c *Core) vote(hb *Heartbeat) {
-	if c.displaced() {
+// answerHeartbeat votes on the claims in a peer's newest heartbeat, and sends the ack.
+func (c *Core) answerHeartbeat(hb *Heartbeat) {
+	if c.isDisplacedByClone() {
 		return
 	}
-	c.out.ackN++
-	ack := &c.out.acks[c.out.ackN%scratch]
-	*ack = Ack{Header: c.head(), To: hb.From, ToInc: hb.Inc, N: hb.N, Words: hb.Words}
-	ack.Epoch, ack.Hash = c.epoch()
-	if c.silent() {
-		_, ack.Consent = c.promise(hb, hb.Open)
+	c.out.acksSent++
+	ack := &c.out.acks[c.out.acksSent%messageBuffers]
+	*ack = Ack{Header: c.newHeader(), To: hb.From, ToInc: hb.Inc, N: hb.N, Words: hb.Words}
+	ack.Epoch, ack.Hash = c.currentEpoch()
+	if c.mayOwePromises() {
+		_, ack.Consent = c.grantClaims(hb, hb.Open)
 	} else {
 		claims := hb.Claims()
-		if c.hasBug(ineligibleIsFree) && hb.State != Ready {
+		if c.hasBug(bugIgnoresUnreadyClaims) && hb.State != Ready {
 			claims = partition.Set{}
 		}
-		ack.Granted, ack.Consent = c.promise(hb, claims)
-		ack.Refused = claims.Minus(ack.Granted).Minus(c.conceded(hb))
-		if c.missedSwitch(hb) {
+		ack.Granted, ack.Consent = c.grantClaims(hb, claims)
+		ack.Refused = claims.Minus(ack.Granted).Minus(c.bucketsLostInPause(hb))
+		if c.mayHaveMissedSwitch(hb) {
 			ack.Refused = ack.Refused.Minus(hb.Open)
 		}
 		c.stats.Refused += uint64(ack.Refused.Len())
@@ -107,11 +111,11 @@ func (c *Core) vote(hb *Heartbeat) {
 	c.send(hb.From, ack)
 }
 
-// quorum is how many voters are a majority.
-func (c *Core) quorum() int { return len(c.cfg.Voters)/2 + 1 }
+// majoritySize returns how many voters are a majority.
+func (c *Core) majoritySize() int { return len(c.cfg.Voters)/2 + 1 }
 
-// votes reports whether id is a voter.
-func (c *Core) votes(id NodeID) bool {
+// isVoter reports whether id is a voter.
+func (c *Core) isVoter(id NodeID) bool {
 	for _, v := range c.cfg.Voters {
 		if v == id {
 			return true
@@ -120,18 +124,21 @@ func (c *Core) votes(id NodeID) bool {
 	return false
 }
 
-// votersHeard returns how many voters hear this node and are heard, itself
-// included.
-func (c *Core) votersHeard() int {
+// countVotersInContact returns how many voters hear this node and are heard by it. This node
+// counts too if it is a voter.
+func (c *Core) countVotersInContact() int {
 	n := 0
 	for _, v := range c.cfg.Voters {
 		p := c.peer(v)
-		if v == c.id || p != nil && p.heard && c.now-p.echoAt <= max(c.cfg.Lease, p.hb.Lease)*5/12 {
+		if v == c.id || p != nil && p.heard && c.now-p.echoedSentAt <= max(c.cfg.Lease, p.hb.Lease)*5/12 {
 			n++
 		}
 	}
 	return n
 }
 
-// hasQuorum reports whether this node and a majority hear each other, if it needs one.
-func (c *Core) hasQuorum() bool { return !c.majority() || c.votersHeard() >= c.quorum() }
+// hasQuorum reports whether this node and a majority of the voters hear each other. It is
+// always true under quorum lan.
+func (c *Core) hasQuorum() bool {
+	return !c.usesMajority() || c.countVotersInContact() >= c.majoritySize()
+}

@@ -58,8 +58,8 @@ func refusedFor(mut mutant) time.Duration {
 // A promise outlasts the lease of a holder whose heartbeat was read late: it
 // counts from the reading (V2).
 func TestPromisesCountFromReading(t *testing.T) {
-	if d := refusedFor(0); d < Watch(simLease) || d > Watch(simLease)+2*simInterval {
-		t.Errorf("a voter refuses for %v, want %v", d, Watch(simLease))
+	if d := refusedFor(0); d < LeaseWait(simLease) || d > LeaseWait(simLease)+2*simInterval {
+		t.Errorf("a voter refuses for %v, want %v", d, LeaseWait(simLease))
 	}
 }
 
@@ -76,7 +76,7 @@ func (w *world) until(t *testing.T, what string, f func() bool) {
 // takeAll gives n an assignment by which all is its own, and which nobody else knows.
 func (n *simNode) takeAll() {
 	n.does(func(c *Core, now time.Duration) {
-		a := *c.plan.current
+		a := *c.assignment.current
 		a.Header.From, a.Epoch = 1, Epoch{a.Epoch.Term + 1, 1, c.cfg.Incarnation}
 		i := slices.IndexFunc(a.Seats, func(s Seat) bool { return s.Node == c.id })
 		a.Owner = slices.Repeat([]uint8{uint8(i)}, len(a.Owner))
@@ -98,8 +98,8 @@ func grantedLate(t *testing.T, seed uint64, mut mutant) *world {
 	w.settle(t, time.Second)
 	taker.takeAll()
 	sends := func(n *simNode) func() bool {
-		last := n.core.lease.n
-		return func() bool { return n.core.lease.n > last }
+		last := n.core.lease.lastSent
+		return func() bool { return n.core.lease.lastSent > last }
 	}
 	w.until(t, "heard by the holder", sends(voter))
 	w.run(w.now + time.Millisecond)
@@ -111,8 +111,8 @@ func grantedLate(t *testing.T, seed uint64, mut mutant) *world {
 	holder.stalled = w.now + simArm*88/100
 	w.run(w.now + 3*time.Millisecond) // the answer waits in its socket
 	w.isolate(holder, voter, true)
-	confirmed := holder.core.lease.confirmed
-	for end := w.now + simArm; holder.core.lease.confirmed == confirmed && w.now < end; { // with some clocks it never is
+	confirmed := holder.core.lease.lastConfirmed
+	for end := w.now + simArm; holder.core.lease.lastConfirmed == confirmed && w.now < end; { // with some clocks it never is
 		w.run(w.now + time.Millisecond)
 	}
 	holder.stalled = w.now + time.Second // it does not close by itself

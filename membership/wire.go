@@ -12,30 +12,32 @@ import (
 )
 
 const (
-	// wireVersion is the version that this node sends, and the first released one.
-	// Layouts only grow at their end, so the next version is understood too.
-	// Other bytes need a new version, and version 3 must stay readable.
+	// wireVersion is the version that this node sends, and the first released one. Layouts
+	// only grow at their end, so the next version is understood too. Any other change of a
+	// layout needs a new version, and version 3 must stay readable.
 	wireVersion   = 3
 	newestVersion = wireVersion + 1
 	headerSize    = 24
-	// heartbeatFixed is the size of a heartbeat's fields between header and sets.
-	heartbeatFixed = 73
-	pinSize        = 12
-	changeSize     = 17
+	// heartbeatFixedSize is the size of a heartbeat's fields between header and sets.
+	heartbeatFixedSize = 73
+	pinSize            = 12
+	changeSize         = 17
 
 	// MaxBuckets is the most buckets that a share can have.
 	MaxBuckets = partition.MaxBuckets
-	// partOwners is how many buckets one part of an assignment has.
-	partOwners = 1024
+	// bucketsPerPart is how many buckets one part of an assignment has.
+	bucketsPerPart = 1024
 
-	// MaxMessage bounds an encoded message, in bytes: sealed, it passes any
-	// Ethernet in one frame.
+	// MaxMessage bounds an encoded message, in bytes. A sealed message then fits into one
+	// frame on any Ethernet.
 	MaxMessage = 1400
-	// MaxName bounds a node's name, in bytes (that of a host name's label).
+	// MaxName bounds a node's name, in bytes. It is the limit for one label of a host name.
 	MaxName = 63
-	// MaxLease bounds a lease: a node that hears of one may have to wait for it.
+	// MaxLease bounds a lease, because a node that hears of a lease may have to wait until it
+	// has ended.
 	MaxLease = 10 * time.Second
-	// MaxNodes bounds a share's members; an owner's index is half a byte.
+	// MaxNodes bounds the members of a share, because an owner's index takes half a byte on
+	// the wire.
 	MaxNodes = 16
 )
 
@@ -48,11 +50,11 @@ const (
 	TypeAck
 	TypeAssign
 	TypeFetch
-	TypeProbe
+	TypeChallenge
 	TypeProof
 )
 
-// Why a message was not understood. Each is one counter of the receiver.
+// The errors of Decode. The receiver has a counter for each.
 var (
 	ErrTruncated = errors.New("truncated message")
 	ErrVersion   = errors.New("message of another version")
@@ -96,7 +98,8 @@ type Header struct {
 	Share   uint16
 	Cluster uint32
 	From    NodeID
-	Inc     uint64
+	// Inc is the sender's incarnation.
+	Inc uint64
 }
 
 // State is a director's state, as its heartbeats announce it.
@@ -104,14 +107,21 @@ type State uint8
 
 // The states of a director.
 const (
-	Joining  State = iota // listens, waits for state; claims nothing new
-	Ready                 // eligible for a share
-	Draining              // gives its share away, stays a member
-	Fenced                // its lease lapsed: closes everything, then joins again
-	Left                  // has closed everything and gone
+	// Joining means that the director listens for other nodes and waits for connections. It
+	// claims nothing new.
+	Joining State = iota
+	// Ready means that the director may get buckets.
+	Ready
+	// Draining means that the director gives its share away, but stays a member.
+	Draining
+	// Fenced means that the director closes everything, as after a lapsed lease. It then joins
+	// again.
+	Fenced
+	// Left means that the director has closed everything and has gone.
+	Left
 
-	// Degraded is Ready, but last to get a share. It appears only in status and events;
-	// on the wire it is a flag.
+	// Degraded is Ready, but the director is among the last to get buckets. This state appears
+	// only in the status and in events. On the wire it is a flag.
 	Degraded
 )
 
@@ -133,7 +143,7 @@ func (s State) String() string {
 	return fmt.Sprintf("State(%d)", uint8(s))
 }
 
-// A Message is one of *Heartbeat, *Ack, *Assignment, *Fetch, *Probe, *Proof.
+// A Message is one of *Heartbeat, *Ack, *Assignment, *Fetch, *Challenge and *Proof.
 type Message interface {
 	// Append appends the message as it goes over the wire.
 	Append(b []byte) []byte
@@ -142,18 +152,35 @@ type Message interface {
 
 // The flags of a heartbeat.
 const (
-	FlagLeave      = 1 << iota // has closed everything and sends nothing more
-	FlagGoing                  // gives its share away to leave
-	FlagWitness                // votes, never takes a share
-	FlagDegraded               // serves worse than others could
-	FlagIneligible             // reaches fewer ping nodes or voters than others
-	FlagFrames                 // hears frames to the shared MAC
-	FlagAside                  // has closed everything and is not to be waited for
-	FlagCut                    // lacks two-way contact with some director: can gain nothing
-	FlagPin                    // a Pin follows the echoes
-	FlagAdaptive               // follows rules B
-	FlagPaused                 // its short lease has run out: it serves none of its open buckets
-	FlagChange                 // takes part in changes of division; a Change follows echoes and Pin
+	// FlagLeave means that the sender has closed everything and sends nothing more.
+	FlagLeave = 1 << iota
+	// FlagGoing means that the sender gives its share away in order to leave.
+	FlagGoing
+	// FlagWitness means that the sender votes and never gets buckets.
+	FlagWitness
+	// FlagDegraded means that the sender serves worse than other directors could.
+	FlagDegraded
+	// FlagIneligible means that the sender reaches fewer ping nodes or voters than other
+	// directors.
+	FlagIneligible
+	// FlagFrames means that the sender receives frames to the shared MAC.
+	FlagFrames
+	// FlagAside means that the sender has closed everything, and that nobody need wait for its
+	// acks.
+	FlagAside
+	// FlagCut means that the sender lacks two-way contact with some director, and so can gain
+	// nothing.
+	FlagCut
+	// FlagPin means that a Pin follows the echoes.
+	FlagPin
+	// FlagAdaptive means that the sender follows the rules B for short leases.
+	FlagAdaptive
+	// FlagPaused means that the sender's short lease has run out, so that it serves none of
+	// its open buckets.
+	FlagPaused
+	// FlagChange means that the sender takes part in changes of division. A Change follows the
+	// echoes and the Pin.
+	FlagChange
 )
 
 // An Echo names the newest heartbeat heard from a peer.
@@ -163,32 +190,51 @@ type Echo struct {
 	N    uint64
 }
 
-// A Heartbeat claims buckets: those that may be open and those wanted.
+// A Heartbeat claims the buckets that its sender may have open, and the buckets that it wants.
 type Heartbeat struct {
 	Header
-	N      uint64
-	Lease  time.Duration // whole microseconds on the wire
-	Shape  uint64        // 0: a witness, which knows none
-	Host   uint64        // distinguishes two machines with one name
-	Epoch  Epoch
-	Hash   uint64
-	Since  Epoch // when this incarnation was first listed; Issuer is zero
-	Seats  uint8 // members of the assignment that it follows
+	// N is the heartbeat's number. It rises by one with each heartbeat of a run.
+	N uint64
+	// Lease is the sender's lease. The wire carries whole microseconds.
+	Lease time.Duration
+	// Shape is the sender's Config.Shape. It is 0 for a witness, which knows none.
+	Shape uint64
+	// Host distinguishes two machines with one name.
+	Host uint64
+	// Epoch and Hash identify the assignment that the sender follows.
+	Epoch Epoch
+	Hash  uint64
+	// Since is the sender's seniority: the epoch in which this incarnation got its seat. Its
+	// Issuer is zero.
+	Since Epoch
+	// Seats is the number of seats in the assignment that the sender follows.
+	Seats  uint8
 	State  State
 	Flags  uint16
 	Weight uint16
-	Reach  uint8  // ping nodes that answer it
-	Longer uint8  // the longest lease that it has heard of, if above its own, in units of 40 ms
-	Freeze uint32 // how often planned moves were frozen and thawed; odd: frozen
-	Words  int    // size of the sets in 8-byte words, 1 to 64
-	Open   partition.Set
-	Want   partition.Set
-	Rest   partition.Set
-	Name   string
-	Voters []NodeID // ascending; none: quorum lan
-	Heard  []Echo
-	Pin    Pin    // with FlagPin
-	Change Change // with FlagChange
+	// Reach is the number of ping nodes that answer the sender.
+	Reach uint8
+	// Longer is the longest lease that the sender has heard of, in units of 40 ms. It is 0
+	// unless that lease is longer than the sender's own.
+	Longer uint8
+	// Freeze counts how often planned moves were frozen and thawed. They are frozen while it
+	// is odd.
+	Freeze uint32
+	// Words is the size of the sets in 8-byte words, from 1 to 64.
+	Words int
+	Open  partition.Set
+	Want  partition.Set
+	// Rest are the buckets of the established set for which the sender has all connections.
+	Rest partition.Set
+	Name string
+	// Voters is in ascending order. It is empty under quorum lan.
+	Voters []NodeID
+	// Heard names the newest heartbeat of each peer that the sender hears.
+	Heard []Echo
+	// Pin is sent only with FlagPin.
+	Pin Pin
+	// Change is sent only with FlagChange.
+	Change Change
 }
 
 // Claims returns what the heartbeat claims.
@@ -205,7 +251,8 @@ type Ack struct {
 	Words   int
 	Granted partition.Set
 	Refused partition.Set
-	Consent Consent // a last byte, omitted if it is NoAnswer
+	// Consent is the last byte on the wire, and is omitted if it is NoAnswer.
+	Consent Consent
 }
 
 // A Fetch asks for the assignment of an epoch seen in a heartbeat or ack.
@@ -216,14 +263,16 @@ type Fetch struct {
 
 // A Seat is one member of an assignment.
 type Seat struct {
-	Node   NodeID
-	Inc    uint64
-	Since  Epoch // when this incarnation was first listed; Issuer is zero
+	Node NodeID
+	Inc  uint64
+	// Since is the director's seniority: the epoch in which this incarnation got its seat. Its
+	// Issuer is zero.
+	Since  Epoch
 	Weight uint16
 }
 
-// A Gone is a director that has lost its seat.
-type Gone struct {
+// A LostSeat names a director that has lost its seat, and the cause.
+type LostSeat struct {
 	Node NodeID
 	Why  Cause
 }
@@ -232,27 +281,32 @@ type Gone struct {
 // large one is sent in parts.
 type Assignment struct {
 	Header
-	Epoch   Epoch
-	Hash    uint64
-	Shape   uint64
-	Buckets int // of the whole share
+	Epoch Epoch
+	Hash  uint64
+	Shape uint64
+	// Buckets is the number of buckets of the whole share, also in a part.
+	Buckets int
 	Seats   []Seat
-	Gone    []Gone  // directors that lost their seat, for events
-	First   int     // the first bucket of Owner; 0 except in a part
-	Owner   []uint8 // index into Seats, per bucket
+	// Gone lists the directors that lost their seats with this assignment. It serves only for
+	// events.
+	Gone []LostSeat
+	// First is the bucket that Owner begins with. It is 0 except in a part.
+	First int
+	// Owner has an index into Seats for each bucket.
+	Owner []uint8
 }
 
-// whole reports whether a has the owners of all buckets.
-func (a *Assignment) whole() bool { return len(a.Owner) == a.Buckets }
+// isWhole reports whether a has the owners of all buckets.
+func (a *Assignment) isWhole() bool { return len(a.Owner) == a.Buckets }
 
-// A Probe asks To for a Proof. Both are the same in all versions.
-type Probe struct {
+// A Challenge asks the node To for a Proof. The layouts of both are the same in all versions.
+type Challenge struct {
 	Header
 	To NodeID
 }
 
-// A Proof shows that its sender is alive. ToInc is the incarnation that sent the
-// Probe, which no replay can name.
+// A Proof shows that its sender is alive. ToInc is the incarnation that sent the Challenge,
+// which no replay can name.
 type Proof struct {
 	Header
 	To    NodeID
@@ -319,11 +373,12 @@ func (h *Heartbeat) Append(b []byte) []byte {
 	return b
 }
 
-// appendRest appends the set rest, which mostly differs little from open.
+// appendRest appends the established set. It usually differs little from the open set, so the
+// difference is sent if that is shorter.
 func (h *Heartbeat) appendRest(b []byte) []byte {
 	diff := h.Rest.Minus(h.Open).Union(h.Open.Minus(h.Rest))
 	if setSize(&diff, h.Words) < setSize(&h.Rest, h.Words) {
-		return appendSet(b, &diff, h.Words, relative)
+		return appendSet(b, &diff, h.Words, encodingRelative)
 	}
 	return appendSet(b, &h.Rest, h.Words, 0)
 }
@@ -331,12 +386,12 @@ func (h *Heartbeat) appendRest(b []byte) []byte {
 // size returns how many bytes Append appends.
 func (h *Heartbeat) size() int {
 	diff := h.Rest.Minus(h.Open).Union(h.Open.Minus(h.Rest))
-	return h.besides() + setSize(&h.Open, h.Words) + setSize(&h.Want, h.Words) + min(setSize(&diff, h.Words), setSize(&h.Rest, h.Words))
+	return h.sizeWithoutSets() + setSize(&h.Open, h.Words) + setSize(&h.Want, h.Words) + min(setSize(&diff, h.Words), setSize(&h.Rest, h.Words))
 }
 
-// besides returns the heartbeat's size without the sets.
-func (h *Heartbeat) besides() int {
-	size := headerSize + heartbeatFixed + 3 + len(h.Name) + 8*len(h.Voters) + 24*len(h.Heard)
+// sizeWithoutSets returns the heartbeat's size without the sets.
+func (h *Heartbeat) sizeWithoutSets() int {
+	size := headerSize + heartbeatFixedSize + 3 + len(h.Name) + 8*len(h.Voters) + 24*len(h.Heard)
 	if h.Flags&FlagPin != 0 {
 		size += pinSize
 	}
@@ -346,19 +401,19 @@ func (h *Heartbeat) besides() int {
 	return size
 }
 
-// fit shrinks the heartbeat to MaxMessage. It always keeps Open whole; later
+// shrinkToFit shrinks the heartbeat to MaxMessage. It always keeps Open whole; later
 // heartbeats carry the remainder of Want and Rest.
-func (h *Heartbeat) fit() {
-	if h.besides()+3*(1+h.Words*8) <= MaxMessage {
+func (h *Heartbeat) shrinkToFit() {
+	if h.sizeWithoutSets()+3*(1+h.Words*8) <= MaxMessage {
 		return
 	}
 	for h.size() > MaxMessage {
 		more := h.Rest.Minus(h.Open)
 		switch {
 		case !h.Want.Empty():
-			h.Want = lowest(&h.Want, h.Want.Len()/2)
+			h.Want = lowestBuckets(&h.Want, h.Want.Len()/2)
 		case !more.Empty():
-			h.Rest = h.Rest.Intersect(h.Open).Union(lowest(&more, more.Len()/2))
+			h.Rest = h.Rest.Intersect(h.Open).Union(lowestBuckets(&more, more.Len()/2))
 		default:
 			h.Rest = partition.Set{}
 		}
@@ -388,8 +443,8 @@ func (f *Fetch) Append(b []byte) []byte {
 }
 
 // Append implements Message.
-func (p *Probe) Append(b []byte) []byte {
-	return binary.BigEndian.AppendUint64(p.append(b, TypeProbe), uint64(p.To))
+func (p *Challenge) Append(b []byte) []byte {
+	return binary.BigEndian.AppendUint64(p.append(b, TypeChallenge), uint64(p.To))
 }
 
 // Append implements Message.
@@ -437,8 +492,8 @@ func (a *Assignment) contentHash() uint64 {
 	return binary.BigEndian.Uint64(sum[:])
 }
 
-// From returns the sender of m.
-func From(m Message) NodeID { return m.header().From }
+// SenderOf returns the sender of m.
+func SenderOf(m Message) NodeID { return m.header().From }
 
 // ShareOf returns which share of which cluster m is about.
 func ShareOf(m Message) (cluster uint32, share uint16) {

@@ -20,7 +20,7 @@ func samples() map[string]Message {
 	a := &Assignment{
 		Header: h, Epoch: Epoch{2, 3, 4}, Shape: 7, Buckets: 4,
 		Seats: []Seat{{ID("d1"), 5, Epoch{Term: 1, Counter: 1}, 100}, {ID("d2"), 6, Epoch{Term: 2, Counter: 3}, 50}},
-		Gone:  []Gone{{ID("d3"), Drains}},
+		Gone:  []LostSeat{{ID("d3"), Drains}},
 		Owner: []uint8{0, 1, 1, 0},
 	}
 	a.Hash = a.contentHash()
@@ -39,7 +39,7 @@ func samples() map[string]Message {
 		"assign": a,
 		"part":   part,
 		"fetch":  &Fetch{Header: h, Epoch: Epoch{2, 3, 4}},
-		"probe":  &Probe{Header: h, To: ID("d2")},
+		"probe":  &Challenge{Header: h, To: ID("d2")},
 		"proof":  &Proof{Header: h, To: ID("d2"), ToInc: 6},
 		"many": &Heartbeat{
 			Header: h, N: 9, Words: 16, Open: partition.SetOf(0, 100, 1000), Want: partition.SetOf(101), Rest: partition.SetOf(0, 100, 999, 1000),
@@ -111,7 +111,7 @@ func TestUnknownVersionIsForeign(t *testing.T) {
 			if !errors.Is(err, ErrVersion) || m.header().From != ID("d1") || m.header().Inc != 0x1122334455667788 {
 				t.Fatalf("version %d: %+v, %v", version, m, err)
 			}
-			c.Foreign(now, m)
+			c.NoteUnknownVersion(now, m)
 		}
 		c.Tick(now)
 		c.Actions()
@@ -154,10 +154,10 @@ func TestLargestMessagesFit(t *testing.T) {
 	} {
 		open := scattered(r, c.open, MaxBuckets)
 		want := partition.FullSet(MaxBuckets).Minus(open)
-		want = lowest(&want, c.want)
+		want = lowestBuckets(&want, c.want)
 		hb := heartbeat(c.nodes, open, want, open.Union(scattered(r, c.extra, MaxBuckets)))
 		all := *hb
-		hb.fit()
+		hb.shrinkToFit()
 		if n := len(hb.Append(nil)); n > MaxMessage || n != hb.size() {
 			t.Errorf("%s: %d bytes, at most %d; size says %d", c.name, n, MaxMessage, hb.size())
 		}
@@ -169,12 +169,12 @@ func TestLargestMessagesFit(t *testing.T) {
 		}
 	}
 	hb := heartbeat(16, scattered(r, 2048, MaxBuckets), partition.Set{}, partition.Set{})
-	if hb.fit(); len(hb.Append(nil)) > MaxMessage {
+	if hb.shrinkToFit(); len(hb.Append(nil)) > MaxMessage {
 		t.Errorf("a heartbeat without rest is %d bytes", len(hb.Append(nil)))
 	}
 	ack := &Ack{Words: MaxBuckets / 64, Granted: scattered(r, 2048, MaxBuckets)}
 	ack.Refused = partition.FullSet(MaxBuckets).Minus(ack.Granted)
-	as := &Assignment{Buckets: MaxBuckets, Seats: make([]Seat, MaxNodes), Gone: make([]Gone, MaxNodes), Owner: make([]uint8, partOwners)}
+	as := &Assignment{Buckets: MaxBuckets, Seats: make([]Seat, MaxNodes), Gone: make([]LostSeat, MaxNodes), Owner: make([]uint8, bucketsPerPart)}
 	for _, m := range []Message{ack, as} {
 		if n := len(m.Append(nil)); n > MaxMessage {
 			t.Errorf("%T is %d bytes, more than %d", m, n, MaxMessage)
@@ -195,10 +195,10 @@ func TestSetsOnTheWire(t *testing.T) {
 			t.Fatalf("%d buckets take %d bytes, of %d at most, and setSize says %d", s.Len(), len(b), 1+words*8, setSize(&s, words))
 		}
 		rd := reader{b: append(b, "more"...)}
-		if back := rd.set(words, &first); back != s || rd.bad || rd.malformed || string(rd.b) != "more" {
-			t.Fatalf("%v came back as %v (%v %v), leaving %q", s, back, rd.bad, rd.malformed, rd.b)
+		if back := rd.set(words, &first); back != s || rd.truncated || rd.malformed || string(rd.b) != "more" {
+			t.Fatalf("%v came back as %v (%v %v), leaving %q", s, back, rd.truncated, rd.malformed, rd.b)
 		}
-		rd = reader{b: appendSet(nil, &s, words, relative)}
+		rd = reader{b: appendSet(nil, &s, words, encodingRelative)}
 		if back := rd.set(words, &first); back != s.Minus(first).Union(first.Minus(s)) {
 			t.Fatalf("relative to %v, %v came back as %v", first, s, back)
 		}

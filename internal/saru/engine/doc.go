@@ -20,7 +20,7 @@
 //	  │                                     membership/core.go     Tick
 //	claim buckets in heartbeat n            membership/holder.go   heartbeat, compose
 //	  │
-//	vote for these claims                   membership/voter.go    promise
+//	vote for these claims                   membership/voter.go    grantClaims
 //	  │
 //	arm n: its lease counts from now        turn.go                perform
 //	  │                                     nft/filter.go          Arm
@@ -29,19 +29,19 @@
 //	══╪══ to every peer
 //	  │
 //	open and decode it                      receive.go             receive
-//	  │                                     membership/core.go     Receive
-//	seen before?               yes: stop    membership/peer.go     heartbeatFrom
+//	  │                                     membership/receive.go  Receive
+//	seen before?               yes: stop    membership/receive.go  handleHeartbeat
 //	  │
-//	grant or refuse each claim (V1)         membership/voter.go    vote, promise
+//	grant or refuse each claim (V1)         membership/voter.go    answerHeartbeat, grantClaims
 //	  │
 //	send the ack                            turn.go                perform
 //	  │                                     send.go                send, sendOne
 //	══╪══ back to the sender
 //	  │                                     receive.go             receive
-//	  │                                     membership/core.go     Receive
+//	  │                                     membership/receive.go  Receive
 //	record the vote                         membership/holder.go   ackFrom
 //	  │
-//	all open buckets granted? (H3)          membership/holder.go   confirm
+//	all open buckets granted? (H3)          membership/holder.go   renewLease
 //	  │
 //	renew the lease, if n is still armed    turn.go                perform
 //	  │                                     nft/filter.go          Confirm

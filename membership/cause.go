@@ -1,0 +1,90 @@
+package membership
+
+// A Cause is the reason why a director has lost its seat.
+type Cause uint8
+
+// The numCauses, as they go over the wire.
+const (
+	Unknown Cause = iota
+	HasLeft
+	IsUnreachable
+	IsDeaf
+	WasRestarted
+	IsLeaving
+	Drains
+	HadToClose
+	ReachesLess
+	IsDegraded
+	WasSlow
+	numCauses
+)
+
+var causeText = [numCauses]string{
+	"has no share by the master's view", "has left", "is unreachable", "does not hear the master", "was restarted", "is leaving", "drains",
+	"had to close its share", "reaches fewer ping nodes or voters than others", "is degraded", "was too slow",
+}
+
+func (w Cause) String() string { return causeText[min(w, numCauses)%numCauses] }
+
+// causeOfLostSeat returns why the director s has lost its seat, as this node sees it.
+func (c *Core) causeOfLostSeat(s *Seat) Cause {
+	state, flags, inc := c.state, c.heartbeatFlags(), c.cfg.Incarnation
+	if s.Node != c.id {
+		p := c.peer(s.Node)
+		switch {
+		case p == nil || !p.hasHeartbeat:
+			return Unknown
+		case p.inc != s.Inc:
+			return WasRestarted
+		case p.left && p.hasFlag(FlagAside):
+			return WasSlow
+		case p.left:
+			return HasLeft
+		case !p.heard || p.missedTicks >= suspectAfterTicks:
+			return IsUnreachable
+		case c.isLongDeaf(p):
+			return IsDeaf
+		}
+		state, flags, inc = p.hb.State, p.hb.Flags, p.inc
+	}
+	switch {
+	case inc != s.Inc:
+		return WasRestarted
+	case flags&(FlagGoing|FlagLeave) != 0:
+		return IsLeaving
+	case state == Draining:
+		return Drains
+	case state == Joining || state == Fenced:
+		return HadToClose
+	case flags&FlagIneligible != 0:
+		return ReachesLess
+	case flags&FlagDegraded != 0:
+		return IsDegraded
+	}
+	return Unknown
+}
+
+// lostSeats returns the directors of the assignment before that are missing from seats, with
+// the causes.
+func (c *Core) lostSeats(before *Assignment, seats []Seat) (gone []LostSeat) {
+	if before == nil {
+		return nil
+	}
+	now := Assignment{Seats: seats}
+	for i := range before.Seats {
+		if s := &before.Seats[i]; now.findSeat(s.Node, s.Inc) == nil {
+			gone = append(gone, LostSeat{s.Node, c.causeOfLostSeat(s)})
+		}
+	}
+	return gone
+}
+
+// causeFor returns the cause that the assignment gives for a node's lost seat.
+func (a *Assignment) causeFor(id NodeID) Cause {
+	for _, g := range a.Gone {
+		if g.Node == id {
+			return g.Why
+		}
+	}
+	return Unknown
+}
