@@ -16,13 +16,13 @@ import (
 	"saru/internal/eventlog"
 )
 
-// answerWithin allows for a name server that is slow.
-const answerWithin = time.Minute
+// requestTimeout allows for a name server that is slow.
+const requestTimeout = time.Minute
 
-// A daemon is the running checkd that the flags name.
-type daemon struct{ *cli.Flags }
+// A remoteDaemon is the running checkd that the flags name.
+type remoteDaemon struct{ *cli.Flags }
 
-func (d daemon) commands() []*cobra.Command {
+func (d remoteDaemon) commands() []*cobra.Command {
 	force := &cobra.Command{
 		Use: "force", Short: "Overrule the checks of a real server on all directors, until 'enable'",
 		RunE: func(*cobra.Command, []string) error {
@@ -30,18 +30,19 @@ func (d daemon) commands() []*cobra.Command {
 		},
 	}
 	force.AddCommand(
-		d.selecting("up", "Count a real server as healthy", d.order("/force/up")),
-		d.selecting("down", "Count a real server as failed", d.order("/force/down")))
+		d.selectionCommand("up", "Count a real server as healthy", d.orderAction("/force/up")),
+		d.selectionCommand("down", "Count a real server as failed", d.orderAction("/force/down")))
 	return []*cobra.Command{
 		cli.StatusCommand("Show the services, their real servers and the peers", d.client, func() cli.Response { return new(api.Status) }),
-		d.selecting("explain", "Show why a real server has its weight, with the last results of its checks", d.explain),
-		d.selecting("enable", "End a drain, a forced verdict or an agent's word on all directors", d.order("/enable")),
+		d.selectionCommand("explain", "Show why a real server has its weight, with the last results of its checks", d.explain),
+		d.selectionCommand("enable", "End a drain, a forced verdict or an agent's word on all directors", d.orderAction("/enable")),
 		d.drainCommand(), d.eventsCommand(), d.reloadCommand(), force,
 	}
 }
 
-// client works while the configuration is broken, and without one at the default place.
-func (d daemon) client() (*control.Client, error) {
+// client returns a client of the daemon's control socket. It works while the configuration is
+// broken, and if there is none at the default path.
+func (d remoteDaemon) client() (*control.Client, error) {
 	if d.Socket != "" {
 		return control.NewClient(d.Socket), nil
 	}
@@ -52,13 +53,13 @@ func (d daemon) client() (*control.Client, error) {
 	return control.NewClient(socket), err
 }
 
-// ask posts in, or gets the resource if in is nil.
-func (d daemon) ask(ctx context.Context, resource string, in, out any) error {
+// call posts in, or gets the resource if in is nil, and decodes the answer into out.
+func (d remoteDaemon) call(ctx context.Context, resource string, in, out any) error {
 	c, err := d.client()
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, answerWithin)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	if in == nil {
 		return control.AsInvalid(c.Get(ctx, resource, out))
@@ -66,22 +67,24 @@ func (d daemon) ask(ctx context.Context, resource string, in, out any) error {
 	return control.AsInvalid(c.Post(ctx, resource, in, out))
 }
 
-// An action does something to real servers, and returns their state.
-type action func(context.Context, api.Selection) (api.Explanation, error)
+// A serverAction does something to real servers, and returns their state.
+type serverAction func(context.Context, api.Selection) (api.Explanation, error)
 
-func (d daemon) explain(ctx context.Context, s api.Selection) (e api.Explanation, err error) {
-	err = d.ask(ctx, s.Explain(), nil, &e)
+func (d remoteDaemon) explain(ctx context.Context, s api.Selection) (e api.Explanation, err error) {
+	err = d.call(ctx, s.ExplainPath(), nil, &e)
 	return e, err
 }
 
-func (d daemon) order(resource string) action {
+func (d remoteDaemon) orderAction(resource string) serverAction {
 	return func(ctx context.Context, s api.Selection) (e api.Explanation, err error) {
-		err = d.ask(ctx, resource, s, &e)
+		err = d.call(ctx, resource, s, &e)
 		return e, err
 	}
 }
 
-func (d daemon) selecting(name, short string, act action) *cobra.Command {
+// selectionCommand returns a command that applies act to the servers that its arguments
+// select.
+func (d remoteDaemon) selectionCommand(name, short string, act serverAction) *cobra.Command {
 	var s api.Selection
 	c := &cobra.Command{Use: name + " [SERVER[:PORT]]", Short: short}
 	c.Flags().StringVar(&s.Service, "service", "", "only in this service: ADDRESS:PORT, mark or name")
@@ -103,12 +106,12 @@ func (d daemon) selecting(name, short string, act action) *cobra.Command {
 	return c
 }
 
-func (d daemon) reloadCommand() *cobra.Command {
+func (d remoteDaemon) reloadCommand() *cobra.Command {
 	c := &cobra.Command{Use: "reload", Short: "Read the configuration again, on all directors that have the same one", Args: cli.NoArgs}
 	asJSON := c.Flags().Bool("json", false, "print JSON")
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		var now api.Configuration
-		if err := d.ask(c.Context(), "/reload", struct{}{}, &now); err != nil {
+		if err := d.call(c.Context(), "/reload", struct{}{}, &now); err != nil {
 			return err
 		}
 		return cli.PrintResponse(c.OutOrStdout(), &now, *asJSON)
@@ -116,7 +119,7 @@ func (d daemon) reloadCommand() *cobra.Command {
 	return c
 }
 
-func (d daemon) eventsCommand() *cobra.Command {
+func (d remoteDaemon) eventsCommand() *cobra.Command {
 	c := &cobra.Command{Use: "events", Short: "List the last 1,000 verdicts, drains, reloads and repairs", Args: cli.NoArgs}
 	asJSON := c.Flags().Bool("json", false, "print one JSON object a line")
 	follow := c.Flags().Bool("follow", false, "keep printing new events")

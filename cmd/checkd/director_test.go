@@ -137,7 +137,7 @@ func (d *director) start() error {
 func (d *director) run(line string, status int, parts ...string) string {
 	d.Helper()
 	var out strings.Builder
-	root, args := command(d.options()), []string{"--config", d.path("c.toml")}
+	root, args := rootCommand(d.options()), []string{"--config", d.path("c.toml")}
 	for word := range strings.FieldsSeq(line) {
 		args = append(args, strings.ReplaceAll(word, "~", " "))
 	}

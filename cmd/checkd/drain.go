@@ -15,15 +15,15 @@ import (
 	"saru/internal/task"
 )
 
-func (d daemon) drainCommand() (c *cobra.Command) {
+func (d remoteDaemon) drainCommand() (c *cobra.Command) {
 	var wait time.Duration
 	var strict bool
-	c = d.selecting("drain", "Give a real server no new connections on any director, until 'enable'",
+	c = d.selectionCommand("drain", "Give a real server no new connections on any director, until 'enable'",
 		func(ctx context.Context, s api.Selection) (api.Explanation, error) {
 			if strict && wait <= 0 {
 				return api.Explanation{}, config.Invalidf("--strict needs --wait, such as --wait 10m")
 			}
-			e, err := d.order("/drain")(ctx, s)
+			e, err := d.orderAction("/drain")(ctx, s)
 			if err != nil || wait <= 0 {
 				return e, err
 			}
@@ -38,13 +38,14 @@ func (d daemon) drainCommand() (c *cobra.Command) {
 	return c
 }
 
-// awaitDrain waits until no director is known to use the selected servers, and describes those that
-// cannot report. They count only with strict, because a drain must work while a director is down.
-func (d daemon) awaitDrain(ctx context.Context, s api.Selection, wait time.Duration, strict bool) (api.Explanation, []string, error) {
-	users := drainUsers{}
+// awaitDrain waits until no director is known to use the selected servers, and describes the
+// directors that cannot report. Those are waited for only with strict, because a drain must
+// work while a director is down.
+func (d remoteDaemon) awaitDrain(ctx context.Context, s api.Selection, wait time.Duration, strict bool) (api.Explanation, []string, error) {
+	users := busyPeers{}
 	for end := time.Now().Add(wait); ; {
 		var e api.Explanation
-		if err := d.ask(ctx, s.ExplainWithPeers(), nil, &e); err != nil {
+		if err := d.call(ctx, s.ExplainWithPeersPath(), nil, &e); err != nil {
 			return e, nil, err
 		}
 		busy, unknown := users.update(&e)
@@ -57,12 +58,12 @@ func (d daemon) awaitDrain(ctx context.Context, s api.Selection, wait time.Durat
 	}
 }
 
-// drainUsers describes the peers that used the servers at their latest report, by their names.
-// One that falls silent stays, because connections outlast a checkd.
-type drainUsers map[string]string
+// busyPeers describes, by their names, the peers that used the servers at their latest report.
+// A peer that falls silent stays in the map, because connections outlast a checkd.
+type busyPeers map[string]string
 
 // update adds an answer. It describes the directors that use the servers, and those that do not report.
-func (u drainUsers) update(e *api.Explanation) (busy, unknown []string) {
+func (u busyPeers) update(e *api.Explanation) (busy, unknown []string) {
 	for _, p := range e.Peers {
 		switch {
 		case p.Unknown != "":

@@ -24,13 +24,13 @@ func checkCommand(l *loader.Loader, f *cli.Flags) *cobra.Command {
 		if len(args) == 0 {
 			args = []string{f.Config}
 		}
-		r, err := load(c, l, args)
+		r, err := loadConfig(c, l, args)
 		if err != nil {
 			return err
 		}
-		warn(c, r.Remarks...)
-		if err = checkd.Check(c.OutOrStdout(), r.Settings); *probe {
-			err = errors.Join(err, checkd.Probe(c.Context(), c.OutOrStdout(), r.Settings))
+		printWarnings(c, r.Remarks...)
+		if err = checkd.CompareWithKernel(c.OutOrStdout(), r.Settings); *probe {
+			err = errors.Join(err, checkd.RunChecksOnce(c.Context(), c.OutOrStdout(), r.Settings))
 		}
 		return err
 	}
@@ -41,7 +41,7 @@ func tableCommand(l *loader.Loader) *cobra.Command {
 	c := &cobra.Command{Use: "table FILE", Short: "Validate a configuration and print the IPVS table that it asks for"}
 	down := c.Flags().Bool("down", false, "assume that no real server is healthy, instead of all")
 	c.RunE = func(c *cobra.Command, args []string) error {
-		r, err := load(c, l, args)
+		r, err := loadConfig(c, l, args)
 		if err != nil {
 			return err
 		}
@@ -53,9 +53,9 @@ func tableCommand(l *loader.Loader) *cobra.Command {
 		for i := range table {
 			table[i] = writer.Preview(&table[i])
 		}
-		warn(c, r.Remarks...)
-		if slices.ContainsFunc(table, failedOpen) {
-			warn(c, "services without a fallback keep their servers when all of them fail; see fail_open")
+		printWarnings(c, r.Remarks...)
+		if slices.ContainsFunc(table, hasFailedOpen) {
+			printWarnings(c, "services without a fallback keep their servers when all of them fail; see fail_open")
 		}
 		_, err = fmt.Fprint(c.OutOrStdout(), table)
 		return err
@@ -63,7 +63,7 @@ func tableCommand(l *loader.Loader) *cobra.Command {
 	return c
 }
 
-func failedOpen(e health.Entry) bool {
+func hasFailedOpen(e health.Entry) bool {
 	return slices.ContainsFunc(e.Rows, func(r health.Row) bool { return r.Reason == health.FailedOpen })
 }
 
@@ -73,7 +73,7 @@ func importCommand(l *loader.Loader) *cobra.Command {
 		RunE: func(c *cobra.Command, args []string) error {
 			converter := *l
 			converter.Converting = true
-			r, err := load(c, &converter, args)
+			r, err := loadConfig(c, &converter, args)
 			if err != nil {
 				return err
 			}
@@ -87,20 +87,21 @@ func importCommand(l *loader.Loader) *cobra.Command {
 	}
 }
 
-// load prints a file's errors itself, so that each has a line of its own.
-func load(c *cobra.Command, l *loader.Loader, args []string) (*loader.Result, error) {
+// loadConfig loads the one file that args names. It prints the file's errors itself, so that
+// each has a line of its own.
+func loadConfig(c *cobra.Command, l *loader.Loader, args []string) (*loader.Result, error) {
 	if len(args) != 1 {
 		return nil, config.Invalidf("name one file; see '%s --help'", c.CommandPath())
 	}
 	r, err := l.Load(c.Context(), args[0])
 	if err != nil {
-		warn(c, strings.Split(err.Error(), "\n")...)
+		printWarnings(c, strings.Split(err.Error(), "\n")...)
 		return nil, cli.ExitError(config.ExitStatus(err))
 	}
 	return r, nil
 }
 
-func warn(c *cobra.Command, lines ...string) {
+func printWarnings(c *cobra.Command, lines ...string) {
 	for _, line := range lines {
 		c.PrintErrln("checkd:", line)
 	}

@@ -53,7 +53,8 @@ func findInstance(name string) *instance {
 }
 
 func isDaemonProcess(pid int) bool {
-	argv, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid)) // a zombie's is empty
+	// The command line of a zombie is empty.
+	argv, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
 	name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid))
 	return pid != os.Getpid() && len(argv) > 0 && (bytes.HasPrefix(argv, []byte("checkd\x00run\x00")) || string(name) == "ldirectord\n")
 }
@@ -92,7 +93,8 @@ func (i *instance) start(ctx context.Context, program string, argv []string, soc
 			return nil
 		}
 	}
-	cmd.Process.Kill() // unless it has ended
+	// The process may have ended already.
+	cmd.Process.Kill()
 	err = cmp.Or(err, <-ended, ctx.Err())
 	return fmt.Errorf("the daemon did not start: %w: %s", err, strings.TrimSpace(stderr.String()))
 }

@@ -34,7 +34,7 @@ func ldirectordCommand(l *loader.Loader) *cobra.Command {
 		i := findInstance(args[0])
 		switch action, running := args[1], i.PID != 0; {
 		case action == "status":
-			return ldirectordStatus(c, i)
+			return printLdirectordStatus(c, i)
 		case action == "stop":
 			return i.stop(c.Context())
 		case strings.HasSuffix(action, "reload"):
@@ -45,12 +45,12 @@ func ldirectordCommand(l *loader.Loader) *cobra.Command {
 		case action == "start" && running, action == "try-restart" && !running:
 			return nil
 		}
-		return ldirectordRestart(c, l, i, *debug)
+		return restartLdirectord(c, l, i, *debug)
 	}
 	return c
 }
 
-func ldirectordStatus(c *cobra.Command, i *instance) error {
+func printLdirectordStatus(c *cobra.Command, i *instance) error {
 	if i.PID != 0 {
 		c.PrintErrf("ldirectord for %s is running with pid: %d\n", i.Config, i.PID)
 		return nil
@@ -63,9 +63,10 @@ func ldirectordStatus(c *cobra.Command, i *instance) error {
 	return cli.ExitError(3)
 }
 
-// ldirectordRestart leaves a running daemon alone if the file has an error.
-func ldirectordRestart(c *cobra.Command, l *loader.Loader, i *instance, debug bool) error {
-	r, err := load(c, l, []string{i.Config})
+// restartLdirectord starts or restarts the daemon. It leaves a running daemon alone if the
+// file has an error.
+func restartLdirectord(c *cobra.Command, l *loader.Loader, i *instance, debug bool) error {
+	r, err := loadConfig(c, l, []string{i.Config})
 	if err != nil {
 		return err
 	}

@@ -27,14 +27,14 @@ var version = "devel"
 const defaultConfig = "/etc/saru/checkd.toml"
 
 func main() {
-	root := command(&checkd.Options{Loader: loader.Loader{Files: loader.Disk{}, Resolver: net.DefaultResolver}})
+	root := rootCommand(&checkd.Options{Loader: loader.Loader{Files: loader.Disk{}, Resolver: net.DefaultResolver}})
 	if filepath.Base(os.Args[0]) == "ldirectord" {
 		root.SetArgs(append([]string{"ldirectord"}, os.Args[1:]...))
 	}
 	os.Exit(cli.Main(root))
 }
 
-func command(o *checkd.Options) *cobra.Command {
+func rootCommand(o *checkd.Options) *cobra.Command {
 	p := &cli.Program{
 		Name: "checkd", Short: "Keep virtual services and their healthy real servers in IPVS",
 		Version: version, ConfigPath: defaultConfig,
@@ -54,12 +54,13 @@ func command(o *checkd.Options) *cobra.Command {
 	}
 	f, l := new(cli.Flags), &o.Loader
 	root := p.Command(f)
-	host, _ := os.Hostname() // without one, no condition matches
+	// Without a host name, no @ condition of keepalived.conf matches.
+	host, _ := os.Hostname()
 	host, _, _ = strings.Cut(host, ".")
 	root.PersistentFlags().StringVar(&f.Socket, "socket", "", "control socket (default: control.socket of the configuration)")
 	root.PersistentFlags().StringVar(&l.Format, "format", "", "toml, ldirectord, keepalived or mon (default: by the file's content)")
 	root.PersistentFlags().StringVar(&l.ID, "id", host, "configuration id for the @ conditions of keepalived.conf")
 	root.AddCommand(checkCommand(l, f), tableCommand(l), importCommand(l), ldirectordCommand(l))
-	root.AddCommand(daemon{f}.commands()...)
+	root.AddCommand(remoteDaemon{f}.commands()...)
 	return root
 }

@@ -15,7 +15,7 @@ import (
 )
 
 func TestManual(t *testing.T) {
-	clitest.CheckManual(t, "../../packaging/man/checkd.8", command(new(checkd.Options)))
+	clitest.CheckManual(t, "../../packaging/man/checkd.8", rootCommand(new(checkd.Options)))
 }
 
 func TestCommands(t *testing.T) {
@@ -27,7 +27,7 @@ func TestCommands(t *testing.T) {
 	}
 	run := func(line string) (status int, stdout, stderr string) {
 		var out, errs strings.Builder
-		root := command(&checkd.Options{Loader: loader.Loader{Files: loader.Disk{}}}) // no file here has a name to resolve
+		root := rootCommand(&checkd.Options{Loader: loader.Loader{Files: loader.Disk{}}}) // no file here has a name to resolve
 		root.SetArgs(strings.Fields(line))
 		root.SetOut(&out)
 		root.SetErr(&errs)

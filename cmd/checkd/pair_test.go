@@ -57,7 +57,7 @@ func TestDrainWaitsForTheConnectionsOfAllDirectors(t *testing.T) {
 
 // A checkd that restarts leaves its director's connections open.
 func TestDrainWaitsForADirectorThatFallsSilentWithConnections(t *testing.T) {
-	users := drainUsers{}
+	users := busyPeers{}
 	for _, step := range []struct {
 		peer api.PeerConnections
 		busy int

@@ -113,7 +113,7 @@ func TestProbeWarnsOfServersWithoutAPathCheck(t *testing.T) {
 	s.must(err)
 	probe := func(want string) string {
 		var out strings.Builder
-		if err := checkd.Probe(t.Context(), &out, conf.Settings); err != nil || !strings.Contains(out.String(), want) {
+		if err := checkd.RunChecksOnce(t.Context(), &out, conf.Settings); err != nil || !strings.Contains(out.String(), want) {
 			t.Fatalf("want %q and no error, got %v:\n%s", want, err, &out)
 		}
 		return out.String()

@@ -21,12 +21,12 @@ import (
 func TestReleasedCommands(t *testing.T) {
 	// The default of --id is the host's name.
 	isHostName := func(line string) bool { return strings.Contains(line, " --id = ") }
-	released.Keep(t, "commands", slices.DeleteFunc(clitest.ListCommands(command(new(checkd.Options))), isHostName))
+	released.Keep(t, "commands", slices.DeleteFunc(clitest.ListCommands(rootCommand(new(checkd.Options))), isHostName))
 }
 
 func TestReleasedExitStatuses(t *testing.T) {
 	clitest.CheckReleasedExitStatuses(t, func() *cobra.Command {
-		return command(&checkd.Options{Loader: loader.Loader{Files: loader.Disk{}}})
+		return rootCommand(&checkd.Options{Loader: loader.Loader{Files: loader.Disk{}}})
 	})
 }
 

@@ -15,9 +15,9 @@ func TestAuditReadsEachServiceOnceInARound(t *testing.T) {
 		for i := range table {
 			table[i].Rows = rows
 		}
-		var r rota
+		var r auditRotation
 		for range 100 {
-			first, count := r.take(table)
+			first, count := r.nextBatch(table)
 			for n := range count {
 				turns[(first+n)%len(table)]++
 			}

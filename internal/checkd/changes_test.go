@@ -26,7 +26,7 @@ func TestCheckAnnouncesEveryChange(t *testing.T) {
 	} {
 		have := writer.Service{Servers: []writer.Server{{Real: real}}}
 		inKernel(&have.Servers[0].Real)
-		got := strings.Join(changes(&have, &health.Entry{Rows: []health.Row{{Real: real}}}), "; ")
+		got := strings.Join(describeChanges(&have, &health.Entry{Rows: []health.Row{{Real: real}}}), "; ")
 		if !strings.Contains(got, want) || want == "" && got != "" {
 			t.Errorf("got %q, want %q", got, want)
 		}
@@ -47,7 +47,7 @@ func TestCheckAnnouncesANewOrderButNotItsOwnFlag(t *testing.T) {
 	w := writer.New(kernel)
 	err = errors.Join(err, w.List(), w.Read(want.ID, time.Now()))
 	have, _ := w.Service(want.ID)
-	if got := changes(&have, &want); err != nil || len(got) != 1 || !strings.Contains(got[0], "order") {
+	if got := describeChanges(&have, &want); err != nil || len(got) != 1 || !strings.Contains(got[0], "order") {
 		t.Errorf("got %q, %v", got, err)
 	}
 }

@@ -16,7 +16,7 @@ import (
 	"saru/ipvs"
 )
 
-func dial() (*ipvs.Client, error) {
+func dialIPVS() (*ipvs.Client, error) {
 	c, err := ipvs.Dial()
 	if err != nil {
 		return nil, config.NotReadyf("this kernel has no IPVS: %v; load the module ip_vs", err)
@@ -24,12 +24,12 @@ func dial() (*ipvs.Client, error) {
 	return c, nil
 }
 
-// Check prints how a configuration fits the kernel. Its error says why checkd could not
-// run. It changes nothing.
-func Check(out io.Writer, s *settings.Settings) error {
+// CompareWithKernel prints how a configuration fits the kernel, for "checkd check". An error
+// means that checkd could not run. It changes nothing.
+func CompareWithKernel(out io.Writer, s *settings.Settings) error {
 	fmt.Fprintf(out, "configuration  good: %d services, %d checks\n", len(s.Services), len(s.Probes))
 	warnOfSecretFiles(out, s.Probes)
-	c, err := dial()
+	c, err := dialIPVS()
 	if err != nil {
 		return err
 	}
@@ -48,12 +48,12 @@ func Check(out io.Writer, s *settings.Settings) error {
 			continue
 		}
 		adopted++
-		for _, change := range changes(&have, &want) {
+		for _, change := range describeChanges(&have, &want) {
 			fmt.Fprintf(out, "change         %s %s\n", want.ID.Label(), change)
 		}
 	}
 	fmt.Fprintf(out, "IPVS           yes: %d services to adopt, %d to add, %d others\n", adopted, len(s.Services)-adopted, w.Len()-adopted)
-	for _, advice := range append(advise(&s.Config, sysctlIsOff), shortage.NeighbourWarnings(serverAddresses(&s.Config))...) {
+	for _, advice := range append(sysctlAdvice(&s.Config, isSysctlOff), shortage.NeighbourWarnings(serverAddresses(&s.Config))...) {
 		fmt.Fprintf(out, "warning        %s\n", advice)
 	}
 	return nil
@@ -61,9 +61,9 @@ func Check(out io.Writer, s *settings.Settings) error {
 
 // warnOfSecretFiles names the checks that could not run for lack of a secret. That is no
 // error: the file may come later, or the daemon may have more rights than this command.
-func warnOfSecretFiles(out io.Writer, probes []*health.TargetCheck) {
+func warnOfSecretFiles(out io.Writer, checks []*health.TargetCheck) {
 	seen := map[string]bool{}
-	for _, p := range probes {
+	for _, p := range checks {
 		if seen[p.Check.Name] {
 			continue
 		}
@@ -74,11 +74,13 @@ func warnOfSecretFiles(out io.Writer, probes []*health.TargetCheck) {
 	}
 }
 
-// changes describes what a start does to a service in the kernel. Servers that are missing
-// there or have weight 0 may simply have failed.
-func changes(have *writer.Service, want *health.Entry) (all []string) {
+// describeChanges describes what a start of checkd would do to a service in the kernel.
+// Servers that are missing there or have weight 0 may simply have failed.
+func describeChanges(have *writer.Service, want *health.Entry) (all []string) {
 	add := func(format string, args ...any) { all = append(all, fmt.Sprintf(format, args...)) }
-	flagged := want.Virtual // During an outage checkd gives sh and mh their fallback flag.
+	// During an outage checkd gives sh and mh their fallback flag, so that difference is no
+	// change.
+	flagged := want.Virtual
 	if want.RefusesAtWeightZero() && slices.ContainsFunc(have.Servers, func(s writer.Server) bool { return s.Weight == 0 }) {
 		flagged.Flags |= health.Flag1
 	}
@@ -104,10 +106,12 @@ func changes(have *writer.Service, want *health.Entry) (all []string) {
 	return all
 }
 
-// hazards are the ways in which a failure harms TCP connections more than it must. checkd
-// leaves these settings to the operator, because they act on the services of other programs too.
-var hazards = []struct {
-	sysctl  string // that ends the hazard
+// sysctlHazards are the ways in which a failure harms TCP connections more than it must.
+// checkd leaves these sysctls to the operator, because they act on the services of other
+// programs too.
+var sysctlHazards = []struct {
+	// sysctl ends the hazard when it is on.
+	sysctl  string
 	applies func(s *health.Service, removable bool) bool
 	text    string
 }{
@@ -124,9 +128,9 @@ var hazards = []struct {
 	},
 }
 
-// advise names each hazard of c once, with the first service that has it.
-func advise(c *health.Config, isOff func(sysctl string) bool) (advice []string) {
-	for _, h := range hazards {
+// sysctlAdvice names each hazard of c once, with the first service that has it.
+func sysctlAdvice(c *health.Config, isOff func(sysctl string) bool) (advice []string) {
+	for _, h := range sysctlHazards {
 		for i := range c.Services {
 			s := &c.Services[i]
 			applies := func(r health.Server) bool {
@@ -144,7 +148,8 @@ func advise(c *health.Config, isOff func(sysctl string) bool) (advice []string) 
 	return advice
 }
 
-func sysctlIsOff(name string) bool {
-	value, _ := os.ReadFile("/proc/sys/net/ipv4/vs/" + name) // without IPVS there is nothing to advise
+func isSysctlOff(name string) bool {
+	// Without IPVS the file is missing, and there is nothing to advise.
+	value, _ := os.ReadFile("/proc/sys/net/ipv4/vs/" + name)
 	return string(value) == "0\n"
 }

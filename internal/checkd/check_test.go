@@ -26,7 +26,7 @@ func TestAdvice(t *testing.T) {
 		{health.Virtual{ID: health.ServiceID{Protocol: "udp"}}, false, true, ""},
 	} {
 		s := health.Service{Virtual: c.virtual, Servers: []health.Server{{Quiesce: c.quiesce, Probes: []*health.TargetCheck{{}}}}}
-		got := advise(&health.Config{Services: []health.Service{s, s}}, func(string) bool { return c.sysctlOff })
+		got := sysctlAdvice(&health.Config{Services: []health.Service{s, s}}, func(string) bool { return c.sysctlOff })
 		if len(got) != min(len(c.want), 1) || !strings.Contains(strings.Join(got, ""), c.want) {
 			t.Errorf("%+v: %q", c, got)
 		}
@@ -44,7 +44,7 @@ func TestCheckNamesUnusableSecretFiles(t *testing.T) {
 		s.Probes = append(s.Probes, &health.TargetCheck{Check: c}, &health.TargetCheck{Check: c})
 	}
 	var out strings.Builder
-	_ = Check(&out, s) // it fails without IPVS
+	_ = CompareWithKernel(&out, s) // it fails without IPVS
 	if got := out.String(); strings.Count(got, "cannot run") != 1 || !strings.Contains(got, "check missing cannot run: password_file: open "+missing) {
 		t.Error(got)
 	}

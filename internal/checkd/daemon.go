@@ -22,38 +22,43 @@ import (
 
 // Options configure Run.
 type Options struct {
-	Config  string // the file, in any format
+	// Config is the path of the configuration file, in any format.
+	Config  string
 	Loader  loader.Loader
 	Version string
 
-	// The rest is optional.
-	Socket string           // overrules control.socket
-	Kernel writer.Kernel    // replaces this machine's IPVS
-	Hangup <-chan os.Signal // requests a reload
-	Ready  func()           // called once the table is in the kernel
+	// The remaining fields are optional.
+	Socket string
+	// Kernel replaces this machine's IPVS.
+	Kernel writer.Kernel
+	// Hangup requests a reload.
+	Hangup <-chan os.Signal
+	// Ready is called once the table is in the kernel.
+	Ready func()
 }
 
+// A daemon holds the parts of a running checkd.
 type daemon struct {
 	Options
-	started   time.Time
-	events    *events
+	startedAt time.Time
+	events    *eventLogger
 	state     *stateFile
-	results   results
-	shortages shortages
+	results   resultLog
+	shortages shortageTracker
 
 	scheduler   *checker.Scheduler
 	node        *cluster.Node
 	alerts      *alert.Sender
-	keeper      *keeper
+	keeper      *tableKeeper
 	reloader    *reloader
-	maintenance *maintenance
-	follower    *follower
-	hosts       *hostWatch
+	maintenance *maintenanceWatcher
+	dns         *dnsFollower
+	hosts       *hostWatcher
 }
 
 // Run is the daemon. It refuses bad input before it changes the kernel.
 func Run(ctx context.Context, log *slog.Logger, o Options) error {
-	d := &daemon{Options: o, started: time.Now(), events: &events{log: log}}
+	d := &daemon{Options: o, startedAt: time.Now(), events: &eventLogger{log: log}}
 	d.reloader = newReloader(d)
 	conf, err := d.reloader.source.load(ctx)
 	if err != nil {
@@ -67,9 +72,9 @@ func Run(ctx context.Context, log *slog.Logger, o Options) error {
 		return err
 	}
 	defer server.Close()
-	d.state = openState(strings.TrimSuffix(socket, ".sock")+".state.json", d.events)
+	d.state = openStateFile(strings.TrimSuffix(socket, ".sock")+".state.json", d.events)
 	if d.Kernel == nil {
-		client, err := dial()
+		client, err := dialIPVS()
 		if err != nil {
 			return err
 		}
@@ -80,23 +85,23 @@ func Run(ctx context.Context, log *slog.Logger, o Options) error {
 		d.node.Report(r)
 		d.results.add(&r)
 		if r.Shortage != "" {
-			if line := d.shortages.add(&r, time.Now()); line != "" {
+			if line := d.shortages.recordRun(&r, time.Now()); line != "" {
 				d.events.warn(kindCheck, "%s", line)
 			}
 		}
 	})
 	d.node, err = cluster.Open(ctx, cluster.Options{
 		Log: log, Settings: conf.Cluster, Version: o.Version, Checker: d.scheduler,
-		Orders: d.state.get().Orders, AgentFlags: d.state.get().Words, CountConns: d.countForPeer,
+		Orders: d.state.get().Orders, AgentFlags: d.state.get().AgentFlags, CountConns: d.countConnsForPeer,
 	})
 	if err != nil {
 		return err
 	}
 	defer d.node.Close()
 	d.alerts = alert.New(log, d.node)
-	d.maintenance = &maintenance{d: d}
-	d.follower, d.hosts = newFollower(d), &hostWatch{d: d}
-	d.keeper = newKeeper(d.Kernel, d.node, d.state, d.events, d.prepareTable, d.alerts.Wake)
+	d.maintenance = &maintenanceWatcher{d: d}
+	d.dns, d.hosts = newDNSFollower(d), &hostWatcher{d: d}
+	d.keeper = newTableKeeper(d.Kernel, d.node, d.state, d.events, d.prepareFirstTable, d.alerts.Wake)
 	if o.Kernel == nil {
 		d.keeper.portsFile = natports.File(natports.Dir, socket)
 	}
@@ -105,24 +110,24 @@ func Run(ctx context.Context, log *slog.Logger, o Options) error {
 }
 
 func (d *daemon) run(ctx context.Context, conf *loader.Result, server task.Task) error {
-	d.follower.prefetch(ctx, conf.Settings)
+	d.dns.prefetch(ctx, conf.Settings)
 	if err := d.reloader.apply(conf); err != nil {
 		return err
 	}
 	tasks := []task.Task{
 		server, d.node, d.keeper,
-		task.Func{Name: "endpoints", Do: d.follower.follow},
-		d.afterTable("lookups", d.follower.ask),
-		d.afterTable("hosts", d.hosts.run),
-		d.afterTable("alerts", d.alerts.Run),
-		d.afterTable("checks", d.scheduler.Run),
-		d.afterTable("audit", d.keeper.auditEverySecond),
-		d.afterTable("reload", d.reloader.run),
-		d.afterTable("maintenance", d.maintenance.run),
-		d.afterTable("watchdog", d.feedWatchdog),
+		task.Func{Name: "endpoints", Do: d.dns.runUpdates},
+		d.taskAfterFirstTable("lookups", d.dns.runLookups),
+		d.taskAfterFirstTable("hosts", d.hosts.run),
+		d.taskAfterFirstTable("alerts", d.alerts.Run),
+		d.taskAfterFirstTable("checks", d.scheduler.Run),
+		d.taskAfterFirstTable("audit", d.keeper.auditEverySecond),
+		d.taskAfterFirstTable("reload", d.reloader.run),
+		d.taskAfterFirstTable("maintenance", d.maintenance.run),
+		d.taskAfterFirstTable("watchdog", d.feedWatchdog),
 	}
 	if at := conf.Metrics; at != "" {
-		m, err := metrics.Listen(d.events.log, at, metrics.Handler("checkd", d.scrape))
+		m, err := metrics.Listen(d.events.log, at, metrics.Handler("checkd", d.collectMetrics))
 		if err != nil {
 			return err
 		}
@@ -134,18 +139,26 @@ func (d *daemon) run(ctx context.Context, conf *loader.Result, server task.Task)
 	return err
 }
 
-// prepareTable runs when the peers' records are here, and before the first table is written.
-func (d *daemon) prepareTable(ctx context.Context) {
-	d.follower.update()
-	d.maintenance.begin(ctx)
+// prepareFirstTable runs when the peers' records have arrived, and before the first table is
+// written.
+func (d *daemon) prepareFirstTable(ctx context.Context) {
+	d.dns.applySharedEndpoints()
+	d.maintenance.start(ctx)
 }
 
-// afterTable returns a task that begins when the first table is in the kernel.
-func (d *daemon) afterTable(name string, run func(context.Context) error) task.Task {
+// taskAfterFirstTable returns a task that begins when the first table is in the kernel.
+func (d *daemon) taskAfterFirstTable(name string, run func(context.Context) error) task.Task {
 	return task.Func{Name: name, Do: func(ctx context.Context) error {
 		if !task.Await(ctx, d.keeper.Ready()) {
 			return nil
 		}
 		return run(ctx)
 	}}
+}
+
+// feedWatchdog sends systemd the status and keep-alives. The status takes every lock
+// that a verdict needs, so a stuck daemon falls silent and is restarted.
+func (d *daemon) feedWatchdog(ctx context.Context) error {
+	watchdog, _ := task.NewWatchdog(d.events.log) // Malformed settings leave the watchdog off.
+	return watchdog.FeedWithStatus(ctx, func() (string, bool) { return d.status(false).Totals.Summary(), true })
 }

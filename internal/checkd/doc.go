@@ -1,7 +1,7 @@
 // Package checkd is the daemon that keeps virtual services and their healthy real
-// servers in IPVS. Each director runs every check. This is a verdict's way:
+// servers in IPVS. Each director runs every check. This is the way of a verdict:
 //
-//	checker.Scheduler      runs the probe once in each interval
+//	checker.Scheduler      runs the check once in each interval
 //	  │ result             passed, failed, or inconclusive, which never counts
 //	health.Tracker         counts fall or rise results in a row
 //	  │ finding
@@ -9,16 +9,71 @@
 //	  │ verdict            if most agree; a director that is outvoted misses the server
 //	core: record ◀──────▶  all directors keep the same version, as of drains and loads
 //	  │ health.State
-//	health.Service.GuardedEntry applies orders, weights, quorum and fallback, and limits lone verdicts
+//	health.Service         applies orders, weights, quorum and fallback; limits lone verdicts
 //	  │ table ──────────▶  alerts, status
-//	keeper, writer         send the differences to the kernel, and audit it
+//	tableKeeper, writer    send the differences to the kernel, and audit it
 //	  ▼
 //	IPVS
 //
-// Package cluster holds the core and its sockets. The reloader gives it the configuration,
-// and the control socket and maintenance_dir give it orders.
+// A result enters in the callback that Run gives to the Scheduler. The comment of package
+// cluster/core names the functions from there to the table, and tableKeeper.writeChanges
+// takes the table to the kernel.
 //
-// What must hold:
+// # Parts
+//
+// A package imports only those in lower rows.
+//
+//	checkd                      start, reload, stop; the control socket; "checkd check"
+//	alert    cluster  loader    mail and programs; sockets and lock of the core; file formats
+//	settings          writer    checkd.toml, validated; the table into IPVS
+//	cluster/core  names  api    votes and shared records; DNS; JSON and text of the socket
+//	health    health/checker    exported: the table from verdicts; running the checks
+//
+// Package loader has a reader for each of ldirectord, keepalived and mon below it. The
+// files of this package:
+//
+//	daemon.go       opens the parts, and runs them as tasks
+//	keeper.go       writes each new table; audit.go repairs it
+//	reload.go       replaces the configuration; source.go reads and watches its file
+//	dns.go          follows the servers with resolve=; hosts.go watches the other names
+//	maintenance.go  drains by files in maintenance_dir
+//	state.go        what a run leaves for the next
+//	routes.go       the control socket; selection.go resolves its arguments
+//	status.go       "checkd status"; metrics.go, orders.go and shortages.go add to it
+//	explain.go      "checkd explain"; results.go and pathcheck.go add to it
+//	events.go       "checkd events"
+//	check.go        "checkd check"; runonce.go is its --probe
+//
+// # Where to add
+//
+//	a configuration key         settings/file.go; validate it in settings/build.go,
+//	                            service.go or check.go; use it in reloader.apply
+//	a key that changes a table  also health/config.go, and computeDigest in
+//	                            cluster/core/identity.go, but only where the key is set
+//	a key of one check type     its struct in health/protocols.go, with json:",omitzero"
+//	a field of the status       api/status.go and api/text.go; fill it in status.go
+//	a metric                    metrics.go, from the status
+//	a route                     routes.go and api/doc.go; its command in cmd/checkd
+//
+// A check type needs three places:
+//
+//	its parameters and Validate  a struct in health/protocols.go
+//	its key in [check.NAME]      a field of Check in settings/file.go
+//	its dialogue                 a method of session in a file of health/checker, and a
+//	                             case in plan.prepare there
+//
+// Four more places switch on the type. Their defaults suit a dialogue over TCP without
+// secret files:
+//
+//	it does not use TCP             UsesTCP in internal/checkspec
+//	it takes secrets from files     fillProtocol in internal/checkspec
+//	it has a usual port             standardPorts in settings/check.go
+//	some of its keys need others    reportIneffectiveKeys in settings/effect.go
+//
+// If the client sends first, a case in clientSpeaksFirst in health/checker/plan.go saves a
+// packet. docs/checks.md describes every key and check type.
+//
+// # What must hold
 //
 //   - A start adopts the kernel's table, and a stop leaves it.
 //   - Only configured services change. A service is deleted only if this daemon, or an

@@ -2,58 +2,63 @@ package checkd
 
 import (
 	"cmp"
+	"context"
 	"net/netip"
 	"slices"
 
 	"saru/health"
 	"saru/internal/checkd/api"
+	"saru/internal/checkd/cluster"
+	"saru/internal/task"
 )
 
-// explain audits the selected services first, for current connection counts.
+// explain describes the selected servers. It audits their services first, to get current
+// connection counts.
 func (d *daemon) explain(sel selection, withChecks bool) *api.Explanation {
 	for i, s := range d.keeper.snapshot().services {
-		if sel.touches(s.Service) {
-			d.keeper.audit(i)
+		if sel.selectsPartOf(s.Service) {
+			d.keeper.auditService(i)
 		}
 	}
-	out, e := new(api.Explanation), explainer{d, withChecks}
+	out, e := new(api.Explanation), serviceDescriber{d, withChecks}
 	for _, s := range d.keeper.snapshot().services {
-		if sel.touches(s.Service) {
-			v := e.service(&s)
-			v.Servers = slices.DeleteFunc(v.Servers, func(r api.Server) bool { return !sel.has(r.Address) })
+		if sel.selectsPartOf(s.Service) {
+			v := e.describeService(&s)
+			v.Servers = slices.DeleteFunc(v.Servers, func(r api.Server) bool { return !sel.selectsServer(r.Address) })
 			out.Services = append(out.Services, v)
 		}
 	}
 	return out
 }
 
-// An explainer describes services for one answer.
-type explainer struct {
+// A serviceDescriber describes services for one answer of the control socket.
+type serviceDescriber struct {
 	*daemon
 	withChecks bool
 }
 
-// states has the state of a server by the reason for its weight. Other reasons mean view.Up.
-var states = map[health.Reason]string{
+// stateByReason has the state of a server by the reason for its weight. Other reasons mean
+// api.Up.
+var stateByReason = map[health.Reason]string{
 	health.Failed: api.Down, health.FailedOpen: api.Down, health.Spared: api.Down, health.Withdrawn: api.Down,
 	health.Unchecked: api.Unchecked, health.Adopted: api.Unchecked,
 	health.FallenBack: api.Fallback, health.Standby: api.Fallback,
 	health.Drained: api.Drained,
 }
 
-func (e *explainer) service(s *service) api.Service {
+func (e *serviceDescriber) describeService(s *serviceSnapshot) api.Service {
 	v := api.Service{
 		ID: s.ID.Label(), Name: s.Name, Scheduler: s.Scheduler, Up: s.want.Up(), Error: s.failure,
 		Servers: make([]api.Server, 0, len(s.want.Rows)),
 	}
 	for _, row := range s.want.Rows {
-		r := s.server(row.Real, cmp.Or(states[row.Reason], api.Up), string(row.Reason))
+		r := s.describeServer(row.Real, cmp.Or(stateByReason[row.Reason], api.Up), string(row.Reason))
 		if i, ok := slices.BinarySearchFunc(s.Servers, row.Addr, func(r health.Server, a netip.AddrPort) int { return r.Addr.Compare(a) }); ok {
 			r.Configured = s.Servers[i].Weight * s.Scale()
-			r.Name = nameOf(e.reloader.current.Load().Found[health.Member{Service: s.ID, Server: row.Addr}])
+			r.Name = firstDNSName(e.reloader.current.Load().Found[health.Member{Service: s.ID, Server: row.Addr}])
 			e.addChecks(&r, s.Servers[i].Probes)
 			e.addRemedy(&r, s.Servers[i].Probes)
-			r.Cause = cmp.Or(e.overruled(s.ID, &r), r.Cause) + s.drainNote(&r)
+			r.Cause = cmp.Or(e.overrideCause(s.ID, &r), r.Cause) + s.drainCaveat(&r)
 		} else {
 			r.Configured = s.Fallback.Weight
 		}
@@ -61,17 +66,20 @@ func (e *explainer) service(s *service) api.Service {
 	}
 	for _, r := range s.have.Servers {
 		if _, listed := s.want.Row(r.Addr); !listed {
-			v.Servers = append(v.Servers, s.server(r.Real, api.Leaving, "not configured"))
+			v.Servers = append(v.Servers, s.describeServer(r.Real, api.Leaving, "not configured"))
 		}
 	}
 	return v
 }
 
-// server reports the kernel's weight, which is the wanted one unless the kernel refused it.
-func (s *service) server(r health.Real, state, reason string) api.Server {
+// describeServer reports the kernel's weight, which is the wanted one unless the kernel
+// refused it.
+func (s *serviceSnapshot) describeServer(r health.Real, state, reason string) api.Server {
 	have, exists := s.have.Server(r.Addr)
 	if exists {
-		r.Forward = have.Forward // A loopback server under NAT gets direct routing.
+		// The kernel's method may differ, because a loopback server under NAT gets direct
+		// routing.
+		r.Forward = have.Forward
 	}
 	return api.Server{
 		Address: r.Addr, Forward: r.Forward.String(), State: state, Reason: reason,
@@ -79,8 +87,8 @@ func (s *service) server(r health.Real, state, reason string) api.Server {
 	}
 }
 
-func (e *explainer) addChecks(r *api.Server, probes []*health.TargetCheck) {
-	for _, p := range probes {
+func (e *serviceDescriber) addChecks(r *api.Server, checks []*health.TargetCheck) {
+	for _, p := range checks {
 		v := e.node.CheckStatus(p.ID)
 		if v.Since.After(r.Since) {
 			r.Since = v.Since
@@ -93,28 +101,28 @@ func (e *explainer) addChecks(r *api.Server, probes []*health.TargetCheck) {
 		if e.withChecks {
 			r.Checks = append(r.Checks, api.Check{
 				Name: p.Check.Name, Kind: p.Check.Kind, Target: p.Target, Verdict: v.Status.String(),
-				Since: v.Since, Cause: v.Cause, Owners: v.Voters, Results: e.results.of(p.ID),
+				Since: v.Since, Cause: v.Cause, Owners: v.Voters, Results: e.results.lastResults(p.ID),
 			})
 		}
 	}
 }
 
-// drainNote says so if a drained server does not simply finish its connections. The cause
-// in r must still be that of its checks.
-func (s *service) drainNote(r *api.Server) string {
+// drainCaveat returns a text to append to the cause if a drained server does not simply finish
+// its connections. The cause in r must still be that of its checks.
+func (s *serviceSnapshot) drainCaveat(r *api.Server) string {
 	switch {
 	case r.State != api.Drained:
 		return ""
 	case !r.InKernel && r.Cause != "":
 		return "; it has also failed: " + r.Cause
-	case r.InKernel && s.sticky:
+	case r.InKernel && s.keepsPersistentClients:
 		return "; its persistent clients can still connect"
 	}
 	return ""
 }
 
-// overruled names the cause of a server's state if that is not its checks.
-func (e *explainer) overruled(id health.ServiceID, r *api.Server) string {
+// overrideCause names the cause of a server's state if that is not its checks, or returns "".
+func (e *serviceDescriber) overrideCause(id health.ServiceID, r *api.Server) string {
 	switch orders := e.node.OrdersFor(health.Member{Service: id, Server: r.Address}); {
 	case orders.ByFile:
 		return "by a file in maintenance_dir"
@@ -128,4 +136,27 @@ func (e *explainer) overruled(id health.ServiceID, r *api.Server) string {
 		return "forced by the operator"
 	}
 	return ""
+}
+
+// countConnsForPeer counts connections in this director's kernel, for a peer that waits for a
+// drain to end.
+func (d *daemon) countConnsForPeer(ctx context.Context, s health.Selector) (n cluster.ConnCount) {
+	if !task.Await(ctx, d.keeper.Ready()) {
+		return n
+	}
+	// The drain may have arrived just before the request.
+	d.keeper.writeChanges()
+	for _, service := range d.explain(selection{s}, false).Services {
+		for _, server := range service.Servers {
+			n.Connections, n.Serving = n.Connections+server.Connections, n.Serving || server.Weight > 0
+		}
+	}
+	return n
+}
+
+func (d *daemon) countConnsOnPeers(ctx context.Context, s selection) (all []api.PeerConnections) {
+	for _, n := range d.node.CountOnPeers(ctx, s) {
+		all = append(all, api.PeerConnections{Node: n.Node, Connections: n.Connections, Serving: n.Serving, Unknown: n.Unknown})
+	}
+	return all
 }

@@ -16,59 +16,68 @@ import (
 	"saru/internal/task"
 )
 
-// A keeper keeps the cluster's table in the kernel. It is a task.
-type keeper struct {
-	node    *cluster.Node
-	state   *stateFile
-	events  *events
-	prepare func(context.Context) // called before the first table
-	changed func()                // called after each new table
-	ready   chan struct{}
+// A tableKeeper keeps the cluster's table in the kernel. It is a task.
+type tableKeeper struct {
+	node   *cluster.Node
+	state  *stateFile
+	events *eventLogger
+	// beforeFirstTable is called once, before the first table is written.
+	beforeFirstTable func(context.Context)
+	// afterWrite is called after each new table.
+	afterWrite func()
+	ready      chan struct{}
 
 	// portsFile is where saru finds the ports of the servers under NAT. It is empty for a
 	// table that is not this machine's.
 	portsFile string
 
-	mu       sync.Mutex
-	writer   *writer.Writer
-	config   *health.Config
-	table    health.Table       // as written, in the order of config; nil before that
-	retired  []health.ServiceID // ours, no longer configured, and not yet deleted
+	mu     sync.Mutex
+	writer *writer.Writer
+	config *health.Config
+	// table is the table as it was last written, in the order of config. It is nil before
+	// that.
+	table health.Table
+	// retired lists the services that this daemon created, that are no longer configured, and
+	// that are not deleted yet.
+	retired []health.ServiceID
+	// failures has the kernel's last error for each service that has one.
 	failures map[health.ServiceID]string
-	counters api.Counters // those of the kernel
+	// counters has only the counters that concern the kernel.
+	counters api.Counters
 }
 
-// wholeTable is the key in keeper.failures for an error that concerns all services.
-var wholeTable health.ServiceID
+// allServices is the zero ServiceID. In selectors it matches every service, and in
+// tableKeeper.failures it is the key for an error that concerns the whole table.
+var allServices health.ServiceID
 
-func newKeeper(kernel writer.Kernel, node *cluster.Node, state *stateFile, e *events, prepare func(context.Context), changed func()) *keeper {
-	return &keeper{node: node, state: state, events: e, prepare: prepare, changed: changed, ready: make(chan struct{}), writer: writer.New(kernel)}
+func newTableKeeper(kernel writer.Kernel, node *cluster.Node, state *stateFile, e *eventLogger, prepare func(context.Context), changed func()) *tableKeeper {
+	return &tableKeeper{node: node, state: state, events: e, beforeFirstTable: prepare, afterWrite: changed, ready: make(chan struct{}), writer: writer.New(kernel)}
 }
 
 // Run writes every new table. It waits for the peers' verdicts first.
-func (k *keeper) Run(ctx context.Context) error {
+func (k *tableKeeper) Run(ctx context.Context) error {
 	if !task.Await(ctx, k.node.Ready()) {
 		return nil
 	}
-	k.prepare(ctx)
-	k.follow()
+	k.beforeFirstTable(ctx)
+	k.writeChanges()
 	close(k.ready)
 	for task.Await(ctx, k.node.Changed()) {
-		k.follow()
+		k.writeChanges()
 	}
 	return nil
 }
 
 // Ready is closed when the first table is in the kernel.
-func (k *keeper) Ready() <-chan struct{} { return k.ready }
+func (k *tableKeeper) Ready() <-chan struct{} { return k.ready }
 
-func (k *keeper) String() string { return "table" }
+func (k *tableKeeper) String() string { return "table" }
 
 // configure replaces the configuration. After an error nothing has changed.
-func (k *keeper) configure(c *health.Config) error {
+func (k *tableKeeper) configure(c *health.Config) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	adopted, err := k.adoptLocked(c)
+	adopted, err := k.readKernelWeightsLocked(c)
 	if err != nil {
 		return err
 	}
@@ -79,24 +88,25 @@ func (k *keeper) configure(c *health.Config) error {
 		configured[c.Services[i].ID] = true
 	}
 	k.retired = slices.DeleteFunc(slices.Clone(k.state.get().Services), func(id health.ServiceID) bool { return configured[id] })
-	k.claimLocked()
+	k.saveOwnedServicesLocked()
 	k.publishPortsLocked()
 	k.node.Configure(c, adopted)
 	if running {
-		k.followLocked()
+		k.writeChangesLocked()
 	}
 	return nil
 }
 
-// adoptLocked returns the kernel's weights in the services of c.
-func (k *keeper) adoptLocked(c *health.Config) (map[health.Member]uint32, error) {
+// readKernelWeightsLocked returns the kernel's weights in the services of c.
+func (k *tableKeeper) readKernelWeightsLocked(c *health.Config) (map[health.Member]uint32, error) {
 	if err := k.writer.List(); err != nil {
 		return nil, err
 	}
 	adopted := map[health.Member]uint32{}
 	for i := range c.Services {
 		id := c.Services[i].ID
-		if s, _ := k.writer.Service(id); s.Servers == nil { // the audit keeps the others current
+		// The audit keeps the servers of the other services current.
+		if s, _ := k.writer.Service(id); s.Servers == nil {
 			if err := k.writer.Read(id, time.Now()); err != nil {
 				return nil, err
 			}
@@ -109,18 +119,18 @@ func (k *keeper) adoptLocked(c *health.Config) (map[health.Member]uint32, error)
 	return adopted, nil
 }
 
-// claimLocked records which services are ours.
-func (k *keeper) claimLocked() {
+// saveOwnedServicesLocked writes to the state file which services belong to this daemon.
+func (k *tableKeeper) saveOwnedServicesLocked() {
 	ours := slices.Clone(k.retired)
 	for i := range k.config.Services {
 		ours = append(ours, k.config.Services[i].ID)
 	}
-	k.state.update(func(s *state) { s.Services = ours })
+	k.state.update(func(s *savedState) { s.Services = ours })
 }
 
 // publishPortsLocked lets saru know the ports of all configured servers under NAT, before
 // any of them can be missing from the kernel.
-func (k *keeper) publishPortsLocked() {
+func (k *tableKeeper) publishPortsLocked() {
 	if k.portsFile == "" {
 		return
 	}
@@ -129,14 +139,14 @@ func (k *keeper) publishPortsLocked() {
 	}
 }
 
-// follow writes the services that differ from the last table.
-func (k *keeper) follow() {
+// writeChanges writes the services that differ from the last table.
+func (k *tableKeeper) writeChanges() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.followLocked()
+	k.writeChangesLocked()
 }
 
-func (k *keeper) followLocked() {
+func (k *tableKeeper) writeChangesLocked() {
 	old := k.table
 	if k.table = k.node.Table(); k.table == nil {
 		k.table = health.Table{}
@@ -144,46 +154,47 @@ func (k *keeper) followLocked() {
 	var changed []int
 	for i := range k.table {
 		if old == nil {
-			k.writeLocked(&k.table[i])
-		} else if !unchanged(&old[i], &k.table[i]) {
-			k.writeLocked(&k.table[i])
+			k.writeEntryLocked(&k.table[i])
+		} else if !hasSameRows(&old[i], &k.table[i]) {
+			k.writeEntryLocked(&k.table[i])
 			changed = append(changed, i)
 		}
 	}
-	k.retireLocked()
+	k.deleteRetiredLocked()
 
-	// The kernel came first. The rest is for people.
+	// The kernel is up to date. Only now is there time for the log and the state file.
 	for _, v := range k.node.TakeEvents() {
-		k.events.verdict(v)
+		k.events.logVerdict(v)
 	}
 	for _, i := range changed {
-		k.events.entry(&old[i], &k.table[i])
+		k.events.logEntryChange(&old[i], &k.table[i])
 	}
 	if orders := k.node.Orders(); !slices.Equal(orders, k.state.get().Orders) {
-		k.state.update(func(s *state) { s.Orders = orders })
+		k.state.update(func(s *savedState) { s.Orders = orders })
 	}
-	if words := k.node.AgentFlags(); !maps.Equal(words, k.state.get().Words) {
-		k.state.update(func(s *state) { s.Words = words })
+	if flags := k.node.AgentFlags(); !maps.Equal(flags, k.state.get().AgentFlags) {
+		k.state.update(func(s *savedState) { s.AgentFlags = flags })
 	}
-	k.changed()
+	k.afterWrite()
 }
 
-// unchanged relies on cluster.Node.Table: an entry keeps its rows until it changes.
-func unchanged(a, b *health.Entry) bool {
+// hasSameRows compares by identity. It relies on cluster.Node.Table, where an entry keeps its
+// slice of rows until it changes.
+func hasSameRows(a, b *health.Entry) bool {
 	return len(a.Rows) == len(b.Rows) && (len(a.Rows) == 0 || &a.Rows[0] == &b.Rows[0])
 }
 
-func (k *keeper) writeLocked(e *health.Entry) (changes int) {
+func (k *tableKeeper) writeEntryLocked(e *health.Entry) (changes int) {
 	changes, err := k.writer.Set(e, time.Now())
 	k.counters.Changes += uint64(changes)
-	k.recordLocked(e.ID, err)
+	k.recordResultLocked(e.ID, err)
 	return changes
 }
 
-func (k *keeper) retireLocked() {
+func (k *tableKeeper) deleteRetiredLocked() {
 	before := len(k.retired)
 	k.retired = slices.DeleteFunc(k.retired, func(id health.ServiceID) bool {
-		if !k.recordLocked(id, k.writer.Delete(id)) {
+		if !k.recordResultLocked(id, k.writer.Delete(id)) {
 			return false
 		}
 		k.counters.Changes++
@@ -191,13 +202,13 @@ func (k *keeper) retireLocked() {
 		return true
 	})
 	if len(k.retired) < before {
-		k.claimLocked()
+		k.saveOwnedServicesLocked()
 	}
 }
 
-// recordLocked keeps the kernel's last answer on a service, and reports whether it is
-// good. An error that repeats is logged once.
-func (k *keeper) recordLocked(id health.ServiceID, err error) bool {
+// recordResultLocked keeps the kernel's last answer on a service, and reports whether it was a
+// success. An error that repeats is logged once.
+func (k *tableKeeper) recordResultLocked(id health.ServiceID, err error) bool {
 	if err == nil {
 		delete(k.failures, id)
 		return true
@@ -205,13 +216,13 @@ func (k *keeper) recordLocked(id health.ServiceID, err error) bool {
 	k.counters.KernelErrors++
 	if text := err.Error(); text != k.failures[id] {
 		k.failures[id] = text
-		k.events.warn(eventlog.Kernel, "%s", failure(id, text))
+		k.events.warn(eventlog.Kernel, "%s", formatFailure(id, text))
 	}
 	return false
 }
 
-func failure(id health.ServiceID, text string) string {
-	if id == wholeTable {
+func formatFailure(id health.ServiceID, text string) string {
+	if id == allServices {
 		return text
 	}
 	return id.Label() + ": " + text

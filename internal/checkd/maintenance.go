@@ -13,51 +13,53 @@ import (
 	"saru/internal/task"
 )
 
-// maintenance drains a server while a file in maintenance_dir is named after it.
-type maintenance struct {
-	d       *daemon
-	files   map[string]maintenanceFile
-	failure string // the last one, to log it once
+// A maintenanceWatcher drains a server while a file in maintenance_dir is named after it.
+type maintenanceWatcher struct {
+	d     *daemon
+	files map[string]maintenanceFile
+	// lastError is kept so that an error is logged only once.
+	lastError string
 }
 
 type maintenanceFile struct {
 	servers []health.Selector
-	retry   time.Time // if its name did not resolve
+	// retryAt is when to try again if the file's name did not resolve.
+	retryAt time.Time
 }
 
-// firstLookWithin is how long a name server may delay the first table.
-const firstLookWithin = 2 * time.Second
+// firstLookupTimeout is how long a name server may delay the first table.
+const firstLookupTimeout = 2 * time.Second
 
-// begin runs before the first table is written, so that a server in maintenance never gets
+// start runs before the first table is written, so that a server in maintenance never gets
 // traffic. The names of the last run need no name server.
-func (m *maintenance) begin(ctx context.Context) {
+func (m *maintenanceWatcher) start(ctx context.Context) {
 	m.files = map[string]maintenanceFile{}
-	for name, servers := range m.d.state.get().Resolved {
+	for name, servers := range m.d.state.get().MaintenanceByFile {
 		m.files[name] = maintenanceFile{servers: servers}
 	}
-	ctx, cancel := context.WithTimeout(ctx, firstLookWithin)
+	ctx, cancel := context.WithTimeout(ctx, firstLookupTimeout)
 	defer cancel()
-	m.look(ctx)
+	m.syncWithDirectory(ctx)
 }
 
-func (m *maintenance) run(ctx context.Context) error {
-	return task.Every(ctx, watchEvery, func() { m.look(ctx) })
+func (m *maintenanceWatcher) run(ctx context.Context) error {
+	return task.Every(ctx, fileWatchInterval, func() { m.syncWithDirectory(ctx) })
 }
 
-func (m *maintenance) look(ctx context.Context) {
-	wanted, err := m.scan(ctx, m.d.reloader.current.Load().Maintenance)
+func (m *maintenanceWatcher) syncWithDirectory(ctx context.Context) {
+	wanted, err := m.readDirectory(ctx, m.d.reloader.current.Load().Maintenance)
 	if err == nil {
-		err = m.drain(wanted)
+		err = m.updateDrains(wanted)
 	}
 	if err == nil {
-		m.failure = ""
-	} else if err.Error() != m.failure {
-		m.failure = err.Error()
+		m.lastError = ""
+	} else if err.Error() != m.lastError {
+		m.lastError = err.Error()
 		m.d.events.warn(kindOperator, "maintenance_dir: %v", err)
 	}
 }
 
-func (m *maintenance) scan(ctx context.Context, dir string) (wanted []health.Selector, _ error) {
+func (m *maintenanceWatcher) readDirectory(ctx context.Context, dir string) (wanted []health.Selector, _ error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
@@ -65,7 +67,7 @@ func (m *maintenance) scan(ctx context.Context, dir string) (wanted []health.Sel
 	files := map[string]maintenanceFile{}
 	for _, e := range entries {
 		if name := e.Name(); !e.IsDir() && !strings.HasPrefix(name, ".") {
-			files[name] = m.resolve(ctx, name)
+			files[name] = m.resolveFile(ctx, name)
 			wanted = append(wanted, files[name].servers...)
 		}
 	}
@@ -73,34 +75,36 @@ func (m *maintenance) scan(ctx context.Context, dir string) (wanted []health.Sel
 	return wanted, nil
 }
 
-func (m *maintenance) resolve(ctx context.Context, name string) maintenanceFile {
+func (m *maintenanceWatcher) resolveFile(ctx context.Context, name string) maintenanceFile {
 	f, known := m.files[name]
 	if isFollowed(m.d.reloader.current.Load().Settings, name) {
-		f = maintenanceFile{} // The drain moves with the name.
+		// The servers of a followed name change, and the drain moves with them.
+		f = maintenanceFile{}
 	}
-	if f.servers != nil || time.Now().Before(f.retry) {
+	if f.servers != nil || time.Now().Before(f.retryAt) {
 		return f
 	}
-	addrs, err := m.d.resolve(ctx, name)
+	addrs, err := m.d.resolveServer(ctx, name)
 	if err != nil && !known {
 		m.d.events.warn(kindOperator, "ignoring a file in maintenance_dir: %v", err)
 	}
 	for _, a := range addrs {
 		f.servers = append(f.servers, health.Selector{Server: a})
 	}
-	f.retry = time.Now().Add(resolveAgain)
+	f.retryAt = time.Now().Add(resolveRetryInterval)
 	return f
 }
 
-// drain acts only when a file comes or goes, so directors whose directories differ do not fight.
-func (m *maintenance) drain(wanted []health.Selector) (err error) {
+// updateDrains acts only when a file comes or goes, so directors whose directories differ do
+// not undo each other's drains.
+func (m *maintenanceWatcher) updateDrains(wanted []health.Selector) (err error) {
 	saved := m.d.state.get()
 	had := saved.Maintenance
-	if slices.Equal(had, wanted) && (saved.Marked || len(had) == 0) {
+	if slices.Equal(had, wanted) && (saved.HasMarks || len(had) == 0) {
 		return nil
 	}
 	for _, s := range had {
-		if !saved.Marked {
+		if !saved.HasMarks {
 			err = errors.Join(err, m.d.node.AdoptMaintenance(s.Server))
 		}
 		if !slices.Contains(wanted, s) {
@@ -120,8 +124,8 @@ func (m *maintenance) drain(wanted []health.Selector) (err error) {
 		for name, f := range m.files {
 			resolved[name] = f.servers
 		}
-		m.d.state.update(func(s *state) {
-			s.Maintenance, s.Resolved, s.Marked, s.Orders = wanted, resolved, true, m.d.node.Orders()
+		m.d.state.update(func(s *savedState) {
+			s.Maintenance, s.MaintenanceByFile, s.HasMarks, s.Orders = wanted, resolved, true, m.d.node.Orders()
 		})
 	}
 	return err

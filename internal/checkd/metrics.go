@@ -13,7 +13,7 @@ import (
 // Any local user may scrape, and a scrape must stay cheap.
 const maxServerSeries = 5000
 
-func (d *daemon) scrape(s *metrics.Sink) error {
+func (d *daemon) collectMetrics(s *metrics.Sink) error {
 	if !task.Await(s.Context(), d.keeper.Ready()) {
 		return s.Context().Err()
 	}
@@ -35,7 +35,7 @@ func (d *daemon) scrape(s *metrics.Sink) error {
 	}
 	counters("check_runs_total", "Runs of health checks.", "result", map[string]uint64{"passed": c.Passed, "failed": c.Failed, "inconclusive": c.Inconclusive})
 	for _, kind := range shortage.Kinds {
-		runs, present := d.shortages.of(kind, time.Now())
+		runs, present := d.shortages.stats(kind, time.Now())
 		s.Flag("shortage", "Whether this director lacks something that its checks need.", present, "of", kind)
 		s.Counter("shortage_runs_total", "Runs of health checks that met a shortage of this director.", runs, "of", kind)
 	}

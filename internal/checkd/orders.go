@@ -8,8 +8,8 @@ import (
 	"saru/internal/checkd/api"
 )
 
-// orders lists the drains and forced verdicts in force, the oldest first.
-func (d *daemon) orders() (all []api.Order) {
+// listOrders lists the drains and forced verdicts in force, the oldest first.
+func (d *daemon) listOrders() (all []api.Order) {
 	services := d.reloader.current.Load().Services
 	for _, o := range d.node.OrdersInForce() {
 		v := api.Order{Command: o.Topic + " " + o.Value, Since: o.Since}
@@ -20,14 +20,14 @@ func (d *daemon) orders() (all []api.Order) {
 			v.Command = "enable"
 		}
 		if o.Selector.Server.IsValid() {
-			v.Server = host(o.Selector.Server)
+			v.Server = formatAddress(o.Selector.Server)
 		}
-		if o.Selector.Service != wholeTable {
+		if o.Selector.Service != allServices {
 			v.Service = o.Selector.Service.Label()
 		}
 		v.Unused = true
 		for i := 0; i < len(services) && v.Unused; i++ {
-			v.Unused = !selection{o.Selector}.touches(&services[i])
+			v.Unused = !selection{o.Selector}.selectsPartOf(&services[i])
 		}
 		if !v.Unused || o.Value != "no" {
 			all = append(all, v)
@@ -39,9 +39,9 @@ func (d *daemon) orders() (all []api.Order) {
 	return all
 }
 
-// withOrders returns the services, and one more for each order. An order may outlast its server
-// or its service, and "enable" must still find it.
-func (d *daemon) withOrders(services []health.Service) []health.Service {
+// addOrderedServers returns the services, and one more for each order. An order may outlast
+// its server or its service, and "enable" must still find it.
+func (d *daemon) addOrderedServers(services []health.Service) []health.Service {
 	all := slices.Clone(services)
 	for _, o := range d.node.OrdersInForce() {
 		if o.Value == "no" {

@@ -13,7 +13,7 @@ func TestReleasedFields(t *testing.T) {
 	var all []string
 	for name, v := range map[string]any{
 		"status": api.Status{}, "explain": api.Explanation{}, "reload": api.Configuration{}, "selection": api.Selection{},
-		"event": eventlog.Event{}, "cluster": cluster.Status{}, "state file": state{},
+		"event": eventlog.Event{}, "cluster": cluster.Status{}, "state file": savedState{},
 	} {
 		all = append(all, released.Fields(t, name, v)...)
 	}
@@ -27,5 +27,5 @@ func TestReleasedFields(t *testing.T) {
 }
 
 func TestReleasedRoutes(t *testing.T) {
-	released.Routes(t, "routes", (&daemon{events: new(events)}).routes())
+	released.Routes(t, "routes", (&daemon{events: new(eventLogger)}).routes())
 }

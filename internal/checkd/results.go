@@ -8,49 +8,51 @@ import (
 	"saru/internal/checkd/api"
 )
 
-// results keeps the last results of each probe, for "checkd explain".
-type results struct {
-	mu       sync.Mutex
-	probes   map[health.TargetCheckID]*history // nil for a probe that never ran here
-	outcomes [checker.Failed + 1]uint64
+// A resultLog keeps the last results of each check, for "checkd explain".
+type resultLog struct {
+	mu sync.Mutex
+	// histories has an entry for each configured check. The entry is nil until the check has
+	// run here.
+	histories map[health.TargetCheckID]*resultHistory
+	outcomes  [checker.Failed + 1]uint64
 }
 
-type history struct {
+type resultHistory struct {
 	ring  [10]api.Result
 	added int
 }
 
-// keep forgets all other probes.
-func (r *results) keep(probes []*health.TargetCheck) {
+// retainOnly forgets the results of all checks but the given ones.
+func (r *resultLog) retainOnly(checks []*health.TargetCheck) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	kept := make(map[health.TargetCheckID]*history, len(probes))
-	for _, p := range probes {
-		kept[p.ID] = r.probes[p.ID]
+	kept := make(map[health.TargetCheckID]*resultHistory, len(checks))
+	for _, p := range checks {
+		kept[p.ID] = r.histories[p.ID]
 	}
-	r.probes = kept
+	r.histories = kept
 }
 
-func (r *results) add(result *checker.Result) {
+func (r *resultLog) add(result *checker.Result) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.outcomes[result.Outcome]++
-	h, configured := r.probes[result.Probe.ID]
+	h, configured := r.histories[result.Probe.ID]
 	if !configured {
 		return
 	}
 	if h == nil {
-		h = new(history)
-		r.probes[result.Probe.ID] = h
+		h = new(resultHistory)
+		r.histories[result.Probe.ID] = h
 	}
 	h.ring[h.added%len(h.ring)] = api.Result{Time: result.Start, Seconds: result.Duration.Seconds(), Error: result.Cause}
 	h.added++
 }
 
-func (r *results) of(id health.TargetCheckID) (last []api.Result) {
+func (r *resultLog) lastResults(id health.TargetCheckID) (last []api.Result) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if h := r.probes[id]; h != nil {
+	if h := r.histories[id]; h != nil {
 		for i := max(h.added-len(h.ring), 0); i < h.added; i++ {
 			last = append(last, h.ring[i%len(h.ring)])
 		}
@@ -58,7 +60,7 @@ func (r *results) of(id health.TargetCheckID) (last []api.Result) {
 	return last
 }
 
-func (r *results) count(c *api.Counters) {
+func (r *resultLog) fillCounters(c *api.Counters) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	c.Passed, c.Failed, c.Inconclusive = r.outcomes[checker.Passed], r.outcomes[checker.Failed], r.outcomes[checker.Inconclusive]

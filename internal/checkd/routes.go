@@ -12,23 +12,23 @@ import (
 	"saru/internal/task"
 )
 
-// routes returns the control socket's handler, which package view describes.
+// routes returns the control socket's handler, which package api describes.
 func (d *daemon) routes() http.Handler {
 	force := func(status health.Status) func(health.Selector) error {
 		return func(s health.Selector) error { return d.node.Force(s, status) }
 	}
 	enable := func(s health.Selector) error { return errors.Join(d.node.Force(s, health.Unknown), d.node.Enable(s)) }
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /events", d.events.journal.Serve)
+	mux.HandleFunc("GET /events", d.events.recent.Serve)
 	mux.HandleFunc("GET /cluster", func(w http.ResponseWriter, _ *http.Request) { control.WriteJSON(w, d.node.Status()) })
-	for pattern, answer := range map[string]question{
+	for pattern, answer := range map[string]answerFunc{
 		"GET /status":      func(r *http.Request) (any, error) { return d.status(r.FormValue("brief") == ""), nil },
 		"GET /explain":     d.answerExplain,
 		"POST /reload":     d.answerReload,
-		"POST /drain":      d.order("drain", d.node.Drain),
-		"POST /enable":     d.order("enable", enable),
-		"POST /force/up":   d.order("force up", force(health.Up)),
-		"POST /force/down": d.order("force down", force(health.Down)),
+		"POST /drain":      d.orderHandler("drain", d.node.Drain),
+		"POST /enable":     d.orderHandler("enable", enable),
+		"POST /force/up":   d.orderHandler("force up", force(health.Up)),
+		"POST /force/down": d.orderHandler("force down", force(health.Down)),
 	} {
 		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
 			r.Body = http.MaxBytesReader(w, r.Body, 4096)
@@ -44,17 +44,17 @@ func (d *daemon) routes() http.Handler {
 	return mux
 }
 
-// A question is answered once the table is in the kernel. Its errors are bad input.
-type question func(*http.Request) (any, error)
+// An answerFunc answers a request once the table is in the kernel. Its errors are bad input.
+type answerFunc func(*http.Request) (any, error)
 
 func (d *daemon) answerExplain(r *http.Request) (any, error) {
-	s, err := d.selection(r.Context(), api.Selection{Server: r.FormValue("server"), Service: r.FormValue("service")}, d.reloader.current.Load().Services)
+	s, err := d.resolveSelection(r.Context(), api.Selection{Server: r.FormValue("server"), Service: r.FormValue("service")}, d.reloader.current.Load().Services)
 	if err != nil {
 		return nil, err
 	}
 	var peers []api.PeerConnections
 	if r.FormValue("peers") != "" {
-		peers = d.countOnPeers(r.Context(), s)
+		peers = d.countConnsOnPeers(r.Context(), s)
 	}
 	e := d.explain(s, true)
 	e.Peers = peers
@@ -62,34 +62,36 @@ func (d *daemon) answerExplain(r *http.Request) (any, error) {
 }
 
 func (d *daemon) answerReload(r *http.Request) (any, error) {
-	err := d.reloader.request(r.Context())
-	return d.reloader.current.Load().view, err
+	err := d.reloader.requestReload(r.Context())
+	return d.reloader.current.Load().status, err
 }
 
-// order answers when this director's kernel follows the order.
-func (d *daemon) order(name string, give func(health.Selector) error) question {
+// orderHandler returns the handler of an order. The handler answers when this director's
+// kernel follows the order.
+func (d *daemon) orderHandler(name string, give func(health.Selector) error) answerFunc {
 	return func(r *http.Request) (any, error) {
-		var asked api.Selection
+		var requested api.Selection
 		body := json.NewDecoder(r.Body)
-		body.DisallowUnknownFields() // a misspelt "server" would select the whole service
-		if err := body.Decode(&asked); err != nil {
+		// A misspelt "server" would otherwise select the whole service.
+		body.DisallowUnknownFields()
+		if err := body.Decode(&requested); err != nil {
 			return nil, err
 		}
 		services := d.reloader.current.Load().Services
 		if name == "enable" {
-			services = d.withOrders(services)
+			services = d.addOrderedServers(services)
 		}
-		s, err := d.selection(r.Context(), asked, services)
+		s, err := d.resolveSelection(r.Context(), requested, services)
 		if err != nil {
 			return nil, err
 		}
-		d.events.info(kindOperator, "%s %s in %s", name, cmp.Or(asked.Server, "all servers"), cmp.Or(asked.Service, "all services"))
+		d.events.info(kindOperator, "%s %s in %s", name, cmp.Or(requested.Server, "all servers"), cmp.Or(requested.Service, "all services"))
 		for _, one := range s {
 			if err := give(one); err != nil {
 				return nil, err
 			}
 		}
-		d.keeper.follow()
+		d.keeper.writeChanges()
 		return d.explain(s, false), nil
 	}
 }

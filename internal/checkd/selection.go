@@ -14,19 +14,19 @@ import (
 	"saru/internal/checkd/settings"
 )
 
-// A selection is a view.Selection with its names resolved.
+// A selection is an api.Selection with its names resolved.
 type selection []health.Selector
 
-// selection fails unless s matches something in the services: a typing error must not pass
-// for a drain.
-func (d *daemon) selection(ctx context.Context, s api.Selection, services []health.Service) (found selection, err error) {
+// resolveSelection fails unless s matches something in the services, because a typing error
+// must not pass for a drain.
+func (d *daemon) resolveSelection(ctx context.Context, s api.Selection, services []health.Service) (found selection, err error) {
 	s.Server, s.Service = strings.TrimSpace(s.Server), strings.TrimSpace(s.Service)
 	if s == (api.Selection{}) {
 		return nil, errors.New("name a real server, or a service with --service")
 	}
 	servers := []netip.AddrPort{{}}
 	if s.Server != "" {
-		if servers, err = d.resolve(ctx, s.Server); err != nil {
+		if servers, err = d.resolveServer(ctx, s.Server); err != nil {
 			return nil, err
 		}
 	}
@@ -34,7 +34,7 @@ func (d *daemon) selection(ctx context.Context, s api.Selection, services []heal
 	for _, service := range services {
 		var id health.ServiceID
 		if s.Service != "" {
-			if service.ID == wholeTable || !isCalled(&service, s.Service) {
+			if service.ID == allServices || !hasName(&service, s.Service) {
 				continue
 			}
 			id, named = service.ID, true
@@ -54,8 +54,8 @@ func (d *daemon) selection(ctx context.Context, s api.Selection, services []heal
 	return found, nil
 }
 
-// resolve returns the addresses of HOST or HOST:PORT.
-func (d *daemon) resolve(ctx context.Context, server string) (all []netip.AddrPort, _ error) {
+// resolveServer returns the addresses of HOST or HOST:PORT.
+func (d *daemon) resolveServer(ctx context.Context, server string) (all []netip.AddrPort, _ error) {
 	name, port, err := settings.SplitPort(server)
 	if err != nil {
 		return nil, err
@@ -63,10 +63,10 @@ func (d *daemon) resolve(ctx context.Context, server string) (all []netip.AddrPo
 	if addr, err := netip.ParseAddr(name); err == nil {
 		return []netip.AddrPort{netip.AddrPortFrom(addr.Unmap(), port)}, nil
 	}
-	if all, followed := serversCalled(d.reloader.current.Load().Settings, name, port); followed {
+	if all, followed := serversForName(d.reloader.current.Load().Settings, name, port); followed {
 		return all, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, resolveWithin)
+	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
 	defer cancel()
 	addrs, err := d.Loader.Resolver.LookupNetIP(ctx, "ip", name)
 	if err != nil {
@@ -78,9 +78,9 @@ func (d *daemon) resolve(ctx context.Context, server string) (all []netip.AddrPo
 	return all, nil
 }
 
-// isCalled accepts a service's name, its label with or without the first word, and its
-// ID as ipvsadm prints it.
-func isCalled(s *health.Service, name string) bool {
+// hasName reports whether name stands for the service. It accepts the service's name, its
+// label with or without the first word, and its ID as ipvsadm prints it.
+func hasName(s *health.Service, name string) bool {
 	_, short, _ := strings.Cut(s.ID.Label(), " ")
 	return slices.ContainsFunc([]string{s.Name, s.ID.Label(), short, s.ID.String()}, func(n string) bool {
 		return slices.EqualFunc(strings.Fields(n), strings.Fields(name), strings.EqualFold)
@@ -88,28 +88,29 @@ func isCalled(s *health.Service, name string) bool {
 }
 
 func hasServer(s *health.Service, pattern netip.AddrPort) bool {
-	return !pattern.IsValid() || s.Fallback != nil && matches(pattern, s.Fallback.Addr) ||
-		slices.ContainsFunc(s.Servers, func(r health.Server) bool { return matches(pattern, r.Addr) })
+	return !pattern.IsValid() || s.Fallback != nil && matchesServer(pattern, s.Fallback.Addr) ||
+		slices.ContainsFunc(s.Servers, func(r health.Server) bool { return matchesServer(pattern, r.Addr) })
 }
 
-func matches(pattern, server netip.AddrPort) bool {
+func matchesServer(pattern, server netip.AddrPort) bool {
 	return !pattern.IsValid() || pattern == server || pattern == netip.AddrPortFrom(server.Addr(), 0)
 }
 
-// touches reports whether s selects any part of a service.
-func (s selection) touches(service *health.Service) bool {
+// selectsPartOf reports whether s selects any part of a service.
+func (s selection) selectsPartOf(service *health.Service) bool {
 	return slices.ContainsFunc(s, func(one health.Selector) bool {
-		return (one.Service == wholeTable || one.Service == service.ID) && hasServer(service, one.Server)
+		return (one.Service == allServices || one.Service == service.ID) && hasServer(service, one.Server)
 	})
 }
 
-// has reports whether s selects a server of a service that it touches.
-func (s selection) has(server netip.AddrPort) bool {
-	return slices.ContainsFunc(s, func(one health.Selector) bool { return matches(one.Server, server) })
+// selectsServer reports whether s selects a server. The caller has made sure that s selects a
+// part of the server's service.
+func (s selection) selectsServer(server netip.AddrPort) bool {
+	return slices.ContainsFunc(s, func(one health.Selector) bool { return matchesServer(one.Server, server) })
 }
 
-// host leaves out port 0.
-func host(a netip.AddrPort) string {
+// formatAddress formats an address with its port, but leaves out port 0.
+func formatAddress(a netip.AddrPort) string {
 	if a.Port() == 0 {
 		return a.Addr().String()
 	}

@@ -13,21 +13,23 @@ import (
 	"saru/internal/shortage"
 )
 
-// shortages sums up the runs for which this director lacked something, so that the operator
-// gets one problem for each cause and not one for each server.
-type shortages struct {
+// A shortageTracker sums up the runs for which this director lacked something, so that the
+// operator gets one problem for each cause and not one for each server.
+type shortageTracker struct {
 	mu      sync.Mutex
 	kinds   map[string]*shortageRecord
 	servers []netip.Addr
 
-	warnings     []string // about the neighbour table
-	warningsEnds time.Time
+	// warnings caches the warnings about the neighbour table until warningsExpireAt.
+	warnings         []string
+	warningsExpireAt time.Time
 }
 
 type shortageRecord struct {
-	runs   uint64
-	ends   time.Time // unless another run meets it
-	logged time.Time
+	runs uint64
+	// expiresAt is when the shortage counts as over, unless another run meets it.
+	expiresAt    time.Time
+	lastLoggedAt time.Time
 }
 
 // serverAddresses returns the distinct addresses to which the director sends clients or checks.
@@ -45,16 +47,16 @@ func serverAddresses(c *health.Config) []netip.Addr {
 	return slices.Clone(slices.Compact(all))
 }
 
-func (s *shortages) configure(c *health.Config) {
+func (s *shortageTracker) configure(c *health.Config) {
 	servers := serverAddresses(c)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.servers, s.warningsEnds = servers, time.Time{}
+	s.servers, s.warningsExpireAt = servers, time.Time{}
 }
 
-// add counts a result that has a Shortage. It returns a line for the log when the shortage
+// recordRun counts a result that has a Shortage. It returns a line for the log when the shortage
 // begins, and once a minute while it lasts.
-func (s *shortages) add(r *checker.Result, now time.Time) (line string) {
+func (s *shortageTracker) recordRun(r *checker.Result, now time.Time) (line string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.kinds == nil {
@@ -66,29 +68,30 @@ func (s *shortages) add(r *checker.Result, now time.Time) (line string) {
 		s.kinds[r.Shortage] = record
 	}
 	record.runs++
-	// The problem stays until the check has run again, if with an extended timeout.
+	// The problem stays until the check has run again, even if that run has an extended
+	// timeout.
 	const margin = 5 * time.Second
-	if ends := now.Add(r.Probe.Check.Interval + 2*r.Duration + margin); ends.After(record.ends) {
-		record.ends = ends
+	if ends := now.Add(r.Probe.Check.Interval + 2*r.Duration + margin); ends.After(record.expiresAt) {
+		record.expiresAt = ends
 	}
-	if now.Sub(record.logged) < time.Minute {
+	if now.Sub(record.lastLoggedAt) < time.Minute {
 		return ""
 	}
-	record.logged = now
+	record.lastLoggedAt = now
 	return s.describeLocked(r.Shortage)
 }
 
-func (s *shortages) describeLocked(kind string) string {
+func (s *shortageTracker) describeLocked(kind string) string {
 	return fmt.Sprintf("%s, so checks are inconclusive and dead servers may stay in use: %s", shortage.Cause(kind), shortage.Remedy(kind, len(s.servers)))
 }
 
-// explain adds a problem for each present shortage. It replaces the cluster's problem about
-// checks that cannot run, if that has the same cause.
-func (s *shortages) explain(problems []string, now time.Time) []string {
+// addProblems adds a problem for each present shortage. It replaces the cluster's problem
+// about checks that cannot run, if that has the same cause.
+func (s *shortageTracker) addProblems(problems []string, now time.Time) []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, kind := range shortage.Kinds {
-		if record := s.kinds[kind]; record != nil && now.Before(record.ends) {
+		if record := s.kinds[kind]; record != nil && now.Before(record.expiresAt) {
 			problems = slices.DeleteFunc(problems, func(p string) bool { return strings.HasSuffix(p, shortage.Cause(kind)) })
 			problems = append(problems, s.describeLocked(kind))
 		}
@@ -96,22 +99,22 @@ func (s *shortages) explain(problems []string, now time.Time) []string {
 	return problems
 }
 
-// of returns how many runs have met a shortage, and whether it is present.
-func (s *shortages) of(kind string, now time.Time) (runs uint64, present bool) {
+// stats returns how many runs have met a shortage, and whether it is present.
+func (s *shortageTracker) stats(kind string, now time.Time) (runs uint64, present bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if record := s.kinds[kind]; record != nil {
-		return record.runs, now.Before(record.ends)
+		return record.runs, now.Before(record.expiresAt)
 	}
 	return 0, false
 }
 
-// warn returns warnings about a neighbour table that is too small. Listing the routes is
-// slow on a router, so the answer is kept for twenty times as long as it took.
-func (s *shortages) warn() []string {
+// neighbourWarnings returns warnings about a neighbour table that is too small. Listing the
+// routes is slow on a router, so the answer is cached for twenty times as long as it took.
+func (s *shortageTracker) neighbourWarnings() []string {
 	s.mu.Lock()
 	warnings, servers, start := s.warnings, s.servers, time.Now()
-	current := start.Before(s.warningsEnds)
+	current := start.Before(s.warningsExpireAt)
 	s.mu.Unlock()
 	if current {
 		return warnings
@@ -119,6 +122,6 @@ func (s *shortages) warn() []string {
 	warnings = shortage.NeighbourWarnings(servers)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.warnings, s.warningsEnds = warnings, time.Now().Add(20*time.Since(start))
+	s.warnings, s.warningsExpireAt = warnings, time.Now().Add(20*time.Since(start))
 	return warnings
 }

@@ -17,92 +17,101 @@ import (
 )
 
 const (
-	resolveWithin = 30 * time.Second // for all names of a configuration
-	resolveAgain  = 10 * time.Second // after the name server failed
+	// resolveTimeout bounds the lookups of all names of a configuration.
+	resolveTimeout = 30 * time.Second
+	// resolveRetryInterval is the pause after a name server has failed.
+	resolveRetryInterval = 10 * time.Second
 )
 
-// A source loads the configuration, and knows when to load it again.
-type source struct {
+// A configSource loads the configuration, and knows when to load it again.
+type configSource struct {
 	path   string
 	loader loader.Loader
 
-	watched    string // the ldirectord.cf, if there is one
-	read, seen stamp  // of watched: at the last load, and at the last call of stale
-	content    digest // of watched, at the last load
-	retry      time.Time
+	// watchedPath is the ldirectord.cf, if there is one.
+	watchedPath string
+	// loadedStamp is the watched file's stamp at the last load, and lastSeenStamp its stamp at
+	// the last call of needsReload.
+	loadedStamp, lastSeenStamp fileStamp
+	// loadedDigest is the watched file's checksum at the last load.
+	loadedDigest fileDigest
+	retryAt      time.Time
 }
 
-// load returns a config.NotReadyf error if a name server failed: the file may be right.
-func (s *source) load(ctx context.Context) (*loader.Result, error) {
-	ctx, cancel := context.WithTimeout(ctx, resolveWithin)
+// load loads the configuration. If a name server failed, the error is one of config.NotReadyf,
+// because the file may be right.
+func (s *configSource) load(ctx context.Context) (*loader.Result, error) {
+	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
 	defer cancel()
 	l := s.loader
-	w := &witness{Files: l.Files, resolver: l.Resolver, stamps: map[string]stamp{s.watched: stampOf(s.watched)}, contents: map[string]digest{}}
+	w := &loadObserver{Files: l.Files, resolver: l.Resolver, stamps: map[string]fileStamp{s.watchedPath: stampOf(s.watchedPath)}, digests: map[string]fileDigest{}}
 	l.Files, l.Resolver, l.DeferNames = w, w, true
 	conf, err := l.Load(ctx, s.path)
 	if err == nil {
-		s.watched = conf.Ldirectord
+		s.watchedPath = conf.Ldirectord
 	}
-	s.read, s.content, s.retry = w.stamps[s.watched], w.contents[s.watched], time.Time{}
-	if err != nil && w.unanswered {
-		s.retry = time.Now().Add(resolveAgain)
+	s.loadedStamp, s.loadedDigest, s.retryAt = w.stamps[s.watchedPath], w.digests[s.watchedPath], time.Time{}
+	if err != nil && w.hasResolverFailed {
+		s.retryAt = time.Now().Add(resolveRetryInterval)
 		return nil, config.NotReadyf("%v", err)
 	}
 	return conf, err
 }
 
-// stale reports whether it is time to load again. A changed file must look the same at
+// needsReload reports whether it is time to load again. A changed file must look the same at
 // two calls in a row, because half of an ldirectord.cf is a valid one too. A copy
 // with the same content is no change: ldirectord's callback makes one at each reload.
-func (s *source) stale() bool {
-	before := s.seen
-	s.seen = stampOf(s.watched)
-	if s.seen == before && s.seen != s.read {
-		if text, err := s.loader.Files.ReadFile(s.watched); err == nil && sha256.Sum256(text) == s.content {
-			s.read = s.seen
+func (s *configSource) needsReload() bool {
+	before := s.lastSeenStamp
+	s.lastSeenStamp = stampOf(s.watchedPath)
+	if s.lastSeenStamp == before && s.lastSeenStamp != s.loadedStamp {
+		if text, err := s.loader.Files.ReadFile(s.watchedPath); err == nil && sha256.Sum256(text) == s.loadedDigest {
+			s.loadedStamp = s.lastSeenStamp
 		}
 	}
-	return s.seen == before && (s.seen != s.read || !s.retry.IsZero() && time.Now().After(s.retry))
+	return s.lastSeenStamp == before && (s.lastSeenStamp != s.loadedStamp || !s.retryAt.IsZero() && time.Now().After(s.retryAt))
 }
 
-type digest = [sha256.Size]byte
+type fileDigest = [sha256.Size]byte
 
-// A stamp changes whenever its file does. It is zero for a missing file.
-type stamp struct {
+// A fileStamp changes whenever its file does. It is zero for a missing file.
+type fileStamp struct {
 	inode   uint64
 	size    int64
 	changed unix.Timespec
 }
 
-func stampOf(path string) stamp {
+func stampOf(path string) fileStamp {
 	var st unix.Stat_t
 	if unix.Stat(path, &st) != nil {
-		return stamp{}
+		return fileStamp{}
 	}
-	return stamp{st.Ino, st.Size, st.Ctim}
+	return fileStamp{st.Ino, st.Size, st.Ctim}
 }
 
-// A witness watches the I/O of one load.
-type witness struct {
+// A loadObserver passes on the I/O of one load, and records which files it read and whether a
+// name server failed.
+type loadObserver struct {
 	keepalived.Files
 	resolver settings.Resolver
 
-	stamps     map[string]stamp // taken before reading, so that no change is missed
-	contents   map[string]digest
-	unanswered bool
+	// stamps are taken before reading, so that no change is missed.
+	stamps            map[string]fileStamp
+	digests           map[string]fileDigest
+	hasResolverFailed bool
 }
 
-func (w *witness) ReadFile(name string) ([]byte, error) {
+func (w *loadObserver) ReadFile(name string) ([]byte, error) {
 	w.stamps[name] = stampOf(name)
 	text, err := w.Files.ReadFile(name)
-	w.contents[name] = sha256.Sum256(text)
+	w.digests[name] = sha256.Sum256(text)
 	return text, err
 }
 
-func (w *witness) LookupNetIP(ctx context.Context, network, name string) ([]netip.Addr, error) {
+func (w *loadObserver) LookupNetIP(ctx context.Context, network, name string) ([]netip.Addr, error) {
 	addrs, err := w.resolver.LookupNetIP(ctx, network, name)
 	if dns, is := errors.AsType[*net.DNSError](err); is && !dns.IsNotFound {
-		w.unanswered = true
+		w.hasResolverFailed = true
 	}
 	return addrs, err
 }

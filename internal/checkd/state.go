@@ -12,17 +12,25 @@ import (
 	"saru/internal/eventlog"
 )
 
-// state is what one run leaves for the next. Its slices are replaced, never modified.
-type state struct {
-	Services    []health.ServiceID `json:"services"` // ours; listed before they enter the kernel
-	Orders      []cluster.Order    `json:"orders"`
-	Maintenance []health.Selector  `json:"maintenance"` // drained by a file
+// A savedState is what one run leaves for the next. Its slices are replaced, never modified.
+type savedState struct {
+	// Services lists the services that belong to this daemon. They are listed before they
+	// enter the kernel.
+	Services []health.ServiceID `json:"services"`
+	Orders   []cluster.Order    `json:"orders"`
+	// Maintenance lists the servers that files in maintenance_dir drain.
+	Maintenance []health.Selector `json:"maintenance"`
 
-	Resolved map[string][]health.Selector `json:"resolved"` // Maintenance, by the name of the file
-	Marked   bool                         `json:"marked"`   // The drains of Maintenance have marks, which version 0.2.0 did not write.
+	// MaintenanceByFile has the servers of Maintenance by the name of their file.
+	MaintenanceByFile map[string][]health.Selector `json:"resolved"`
+	// HasMarks is true if the drains of Maintenance have marks, which version 0.2.0 did not
+	// write.
+	HasMarks bool `json:"marked"`
 
-	Words cluster.AgentFlags  `json:"words,omitempty"` // These are the agents' words that keep servers out.
-	Names map[string][]string `json:"names,omitempty"` // Names has the last endpoints of each name with resolve=.
+	// AgentFlags has the flags by which agents keep servers out.
+	AgentFlags cluster.AgentFlags `json:"words,omitempty"`
+	// Names has the last endpoints of each name with resolve=.
+	Names map[string][]string `json:"names,omitempty"`
 }
 
 // A stateFile lies beside the control socket, so a reboot removes it together with the
@@ -30,32 +38,32 @@ type state struct {
 // drains return from the peers. Its errors therefore never stop the daemon.
 type stateFile struct {
 	path   string
-	events *events
+	events *eventLogger
 
 	mu    sync.Mutex
-	state state
+	state savedState
 }
 
-func openState(path string, e *events) *stateFile {
+func openStateFile(path string, e *eventLogger) *stateFile {
 	f := &stateFile{path: path, events: e}
 	text, err := os.ReadFile(path)
 	if err == nil {
 		err = json.Unmarshal(text, &f.state)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		f.state = state{}
+		f.state = savedState{}
 		e.warn(eventlog.Settings, "ignoring the state file %s: %v", path, err)
 	}
 	return f
 }
 
-func (f *stateFile) get() state {
+func (f *stateFile) get() savedState {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.state
 }
 
-func (f *stateFile) update(change func(*state)) {
+func (f *stateFile) update(change func(*savedState)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	change(&f.state)

@@ -12,37 +12,41 @@ import (
 	"saru/internal/checkd/writer"
 )
 
-// A snapshot is the keeper's state at one moment. It is read without the keeper's lock.
-type snapshot struct {
-	services []service
+// A tableSnapshot is the tableKeeper's state at one moment. It is read without the keeper's
+// lock.
+type tableSnapshot struct {
+	services []serviceSnapshot
 	failures []string
-	foreign  int
-	counters api.Counters
+	// foreignServices counts the services of other programs.
+	foreignServices int
+	counters        api.Counters
 }
 
-// A service is one virtual service as configured, as wanted, and as it is.
-type service struct {
+// A serviceSnapshot is one virtual service as it is configured, as it is wanted, and as the
+// kernel has it.
+type serviceSnapshot struct {
 	*health.Service
 	want    health.Entry
 	have    writer.Service
 	failure string
-	sticky  bool // Known clients keep coming to a server of weight 0.
+	// keepsPersistentClients is true if known clients keep coming to a server of weight 0.
+	keepsPersistentClients bool
 }
 
-func (k *keeper) snapshot() snapshot {
+func (k *tableKeeper) snapshot() tableSnapshot {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	snap := snapshot{services: make([]service, len(k.table)), foreign: k.writer.Len(), counters: k.counters}
+	snap := tableSnapshot{services: make([]serviceSnapshot, len(k.table)), foreignServices: k.writer.Len(), counters: k.counters}
 	for i, want := range k.table {
 		have, exists := k.writer.Service(want.ID)
 		if exists {
-			snap.foreign--
+			snap.foreignServices--
 		}
 		sticky := want.Persistent > 0 && !k.writer.ExpiresTemplates()
-		snap.services[i] = service{&k.config.Services[i], want, have, k.failures[want.ID], sticky}
+		snap.services[i] = serviceSnapshot{&k.config.Services[i], want, have, k.failures[want.ID], sticky}
 	}
 	for id, text := range k.failures {
-		snap.failures = append(snap.failures, failure(id, text))
+		snap.failures = append(snap.failures, formatFailure(id, text))
 	}
 	slices.Sort(snap.failures)
 	return snap
@@ -51,13 +55,13 @@ func (k *keeper) snapshot() snapshot {
 func (d *daemon) status(withServices bool) *api.Status {
 	snap, shared, alerts := d.keeper.snapshot(), d.node.Status(), d.alerts.Stats()
 	st := &api.Status{
-		Node: shared.Node, PID: os.Getpid(), Started: d.started, Blind: shared.Blind,
-		Configuration: d.reloader.current.Load().view, Counters: snap.counters,
-		Totals: api.Totals{Foreign: snap.foreign, Checks: shared.Checks, ChecksHere: shared.ChecksHere},
+		Node: shared.Node, PID: os.Getpid(), Started: d.startedAt, Blind: shared.Blind,
+		Configuration: d.reloader.current.Load().status, Counters: snap.counters,
+		Totals: api.Totals{Foreign: snap.foreignServices, Checks: shared.Checks, ChecksHere: shared.ChecksHere},
 	}
-	st.Configuration.Digest, st.Orders = shared.Config, d.orders()
-	d.results.count(&st.Counters)
-	st.Counters.Reloads, st.Counters.RefusedReloads = d.reloader.taken.Load(), d.reloader.refused.Load()
+	st.Configuration.Digest, st.Orders = shared.Config, d.listOrders()
+	d.results.fillCounters(&st.Counters)
+	st.Counters.Reloads, st.Counters.RefusedReloads = d.reloader.accepted.Load(), d.reloader.refused.Load()
 	st.Counters.Alerts, st.Counters.FailedAlerts = alerts.Sent, alerts.Failed
 	for _, p := range shared.Peers {
 		st.Peers = append(st.Peers, api.Peer{Node: p.Name, Address: p.Addr.String(), Digest: p.Config, Blind: p.Blind})
@@ -65,16 +69,17 @@ func (d *daemon) status(withServices bool) *api.Status {
 	for _, line := range st.Configuration.Errors {
 		st.Problems = append(st.Problems, "reload refused: "+line)
 	}
-	const mostFailures = 20 // each service names its own too
-	st.Problems = slices.Concat(st.Problems, clusterProblems(&shared), snap.spared(), snap.failures[:min(len(snap.failures), mostFailures)])
-	d.follower.report(st)
-	d.hosts.report(st)
-	st.Configuration.Remarks = slices.Concat(st.Configuration.Remarks, advise(&d.reloader.current.Load().Config, sysctlIsOff), d.shortages.warn())
-	st.Problems = d.shortages.explain(st.Problems, time.Now())
-	e := explainer{daemon: d}
+	// The list is cut short, because each service names its own failure too.
+	const maxFailures = 20
+	st.Problems = slices.Concat(st.Problems, clusterProblems(&shared), snap.sparedServerProblem(), snap.failures[:min(len(snap.failures), maxFailures)])
+	d.dns.addToStatus(st)
+	d.hosts.addToStatus(st)
+	st.Configuration.Remarks = slices.Concat(st.Configuration.Remarks, sysctlAdvice(&d.reloader.current.Load().Config, isSysctlOff), d.shortages.neighbourWarnings())
+	st.Problems = d.shortages.addProblems(st.Problems, time.Now())
+	e := serviceDescriber{daemon: d}
 	var paths pathProblems
 	for _, s := range snap.services {
-		v := e.service(&s)
+		v := e.describeService(&s)
 		paths.add(&v)
 		if st.Totals.Add(&v); withServices {
 			st.Services = append(st.Services, v)
@@ -84,12 +89,13 @@ func (d *daemon) status(withServices bool) *api.Status {
 	return st
 }
 
-// spared returns a problem if failed servers get traffic although no setting asks for that.
-func (snap *snapshot) spared() []string {
+// sparedServerProblem returns a problem if failed servers get traffic although no setting asks
+// for that.
+func (snap *tableSnapshot) sparedServerProblem() []string {
 	for _, s := range snap.services {
 		if i := slices.IndexFunc(s.want.Rows, func(r health.Row) bool { return r.Reason == health.Spared }); i >= 0 {
 			return []string{fmt.Sprintf("%s: %s has failed but stays in use: one director alone takes out at most half of a service in %v, "+
-				"and never its last server; set a fallback, or use 'checkd force down'", s.ID.Label(), host(s.want.Rows[i].Addr), health.GuardWindow)}
+				"and never its last server; set a fallback, or use 'checkd force down'", s.ID.Label(), formatAddress(s.want.Rows[i].Addr), health.GuardWindow)}
 		}
 	}
 	return nil

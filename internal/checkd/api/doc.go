@@ -2,15 +2,15 @@
 //
 //	GET  /status    Status; with ?brief=1 without its Services
 //	GET  /cluster   cluster.Status, which saru polls
-//	GET  /events    one journal.Event a line; ?after=SEQ, ?follow=1
+//	GET  /events    one eventlog.Event a line; ?after=SEQ, ?follow=1
 //	GET  /explain   Explanation of the Selection in the query; with ?peers=1 also its Peers
 //	POST /drain     Selection → Explanation, like the next three
-//	POST /enable    ends a drain, a forced verdict and an agent's word
+//	POST /enable    ends a drain, a forced verdict and the flags of an agent
 //	POST /force/up
 //	POST /force/down
 //	POST /reload    → Configuration
 //
-// A POST acts on all directors. Bad input gets status 400, with cause and cure as text.
+// A POST acts on all directors. Bad input gets status 400, with cause and remedy as text.
 //
 // What must hold: fields are added, never renamed. No answer contains a password.
 package api

@@ -11,13 +11,15 @@ import (
 	"saru/internal/printable"
 )
 
-// A page aligns columns. Its arguments cannot break a line or steer a terminal,
-// although real servers wrote some of them.
-type page struct{ *tabwriter.Writer }
+// A textWriter aligns columns. Its arguments cannot break a line or steer a terminal, although
+// real servers wrote some of them.
+type textWriter struct{ *tabwriter.Writer }
 
-func newPage(w io.Writer) page { return page{tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)} }
+func newTextWriter(w io.Writer) textWriter {
+	return textWriter{tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)}
+}
 
-func (p page) line(format string, args ...any) {
+func (p textWriter) printLine(format string, args ...any) {
 	for i, a := range args {
 		if text, is := a.(string); is {
 			args[i] = printable.Line(text, '?')
@@ -26,7 +28,7 @@ func (p page) line(format string, args ...any) {
 	fmt.Fprintf(p, format+"\n", args...)
 }
 
-func clock(t time.Time) string { return t.Local().Format(time.DateTime) }
+func formatTime(t time.Time) string { return t.Local().Format(time.DateTime) }
 
 // Summary returns the totals as one line.
 func (t *Totals) Summary() string {
@@ -36,18 +38,18 @@ func (t *Totals) Summary() string {
 
 // Print writes the status as text.
 func (st *Status) Print(w io.Writer) error {
-	p := newPage(w)
-	p.line("node\t%s, running since %s", st.Node, clock(st.Started))
-	p.line("health\t%s", st.Totals.Summary())
+	p := newTextWriter(w)
+	p.printLine("node\t%s, running since %s", st.Node, formatTime(st.Started))
+	p.printLine("health\t%s", st.Totals.Summary())
 	for _, problem := range st.Problems {
-		p.line("PROBLEM\t%s", problem)
+		p.printLine("PROBLEM\t%s", problem)
 	}
 	st.Configuration.print(p)
-	p.line("checks\t%d; runs: %d passed, %d failed", st.Totals.Checks, st.Counters.Passed, st.Counters.Failed)
-	p.line("kernel\t%d changes, %d repairs, %d errors; %d services of other programs",
+	p.printLine("checks\t%d; runs: %d passed, %d failed", st.Totals.Checks, st.Counters.Passed, st.Counters.Failed)
+	p.printLine("kernel\t%d changes, %d repairs, %d errors; %d services of other programs",
 		st.Counters.Changes, st.Counters.Repairs, st.Counters.KernelErrors, st.Totals.Foreign)
 	for _, peer := range st.Peers {
-		p.line("peer\t%s at %s, configuration %s", peer.Node, peer.Address, peer.Digest)
+		p.printLine("peer\t%s at %s, configuration %s", peer.Node, peer.Address, peer.Digest)
 	}
 	for _, n := range st.Names {
 		n.print(p)
@@ -57,10 +59,10 @@ func (st *Status) Print(w io.Writer) error {
 		if o.Unused {
 			unused = "; no server matches it now, and 'checkd enable' ends it"
 		}
-		p.line("order\t%s %s in %s, since %s%s", o.Command, cmp.Or(o.Server, "all servers"), cmp.Or(o.Service, "all services"), clock(o.Since), unused)
+		p.printLine("order\t%s %s in %s, since %s%s", o.Command, cmp.Or(o.Server, "all servers"), cmp.Or(o.Service, "all services"), formatTime(o.Since), unused)
 	}
 	for _, s := range st.Services {
-		p.line("")
+		p.printLine("")
 		s.print(p)
 	}
 	return p.Flush()
@@ -68,48 +70,48 @@ func (st *Status) Print(w io.Writer) error {
 
 // Print writes the configuration's state as text.
 func (c *Configuration) Print(w io.Writer) error {
-	p := newPage(w)
+	p := newTextWriter(w)
 	c.print(p)
 	return p.Flush()
 }
 
-func (c *Configuration) print(p page) {
-	p.line("configuration\t%s (%s), loaded %s", c.File, c.Digest, clock(c.Loaded))
+func (c *Configuration) print(p textWriter) {
+	p.printLine("configuration\t%s (%s), loaded %s", c.File, c.Digest, formatTime(c.Loaded))
 	for _, remark := range c.Remarks {
-		p.line("remark\t%s", remark)
+		p.printLine("remark\t%s", remark)
 	}
 }
 
 // Print writes the explanation as text.
 func (e *Explanation) Print(w io.Writer) error {
-	p := newPage(w)
+	p := newTextWriter(w)
 	for _, s := range e.Services {
 		s.print(p)
 	}
 	for _, peer := range e.Peers {
-		p.line("on %s: %s", peer.Node, cmp.Or(peer.Unknown, fmt.Sprint(peer.Connections, " connections")))
+		p.printLine("on %s: %s", peer.Node, cmp.Or(peer.Unknown, fmt.Sprint(peer.Connections, " connections")))
 	}
 	return p.Flush()
 }
 
-func (s *Service) print(p page) {
+func (s *Service) print(p textWriter) {
 	state := Down
 	if s.Up {
 		state = Up
 	}
-	p.line("%s %s%s: %s%s", s.ID, s.Scheduler, ifSet(" (%s)", s.Name), state, ifSet("; %s", s.Error))
+	p.printLine("%s %s%s: %s%s", s.ID, s.Scheduler, formatIfSet(" (%s)", s.Name), state, formatIfSet("; %s", s.Error))
 	for _, r := range s.Servers {
 		weight, connections := "not in IPVS", "-"
 		if r.InKernel {
 			weight, connections = fmt.Sprintf("weight %d of %d", r.Weight, r.Configured), fmt.Sprint(r.Connections, " connections")
 		}
-		p.line("  -> %v%s\t%s\t%s\t%s\t%s\t%s%s",
-			r.Address, ifSet(" (%s)", r.Name), r.Forward, r.State, weight, connections, r.Reason, ifSet(": %s", r.Cause))
+		p.printLine("  -> %v%s\t%s\t%s\t%s\t%s\t%s%s",
+			r.Address, formatIfSet(" (%s)", r.Name), r.Forward, r.State, weight, connections, r.Reason, formatIfSet(": %s", r.Cause))
 		for i, line := range r.Remedy {
 			if i == 0 {
-				p.line("       # on %v", r.Address.Addr())
+				p.printLine("       # on %v", r.Address.Addr())
 			}
-			p.line("       %s", line)
+			p.printLine("       %s", line)
 		}
 		for _, c := range r.Checks {
 			c.print(p)
@@ -117,18 +119,18 @@ func (s *Service) print(p page) {
 	}
 }
 
-func (c *Check) print(p page) {
+func (c *Check) print(p textWriter) {
 	verdict := c.Verdict
 	if !c.Since.IsZero() {
-		verdict += " since " + clock(c.Since)
+		verdict += " since " + formatTime(c.Since)
 	}
-	p.line("     check %s (%s %v): %s, run by %s", c.Name, c.Kind, c.Target, verdict, strings.Join(c.Owners, ", "))
+	p.printLine("     check %s (%s %v): %s, run by %s", c.Name, c.Kind, c.Target, verdict, strings.Join(c.Owners, ", "))
 	for _, r := range c.Results {
-		p.line("       %s %8.1f ms  %s", clock(r.Time), 1000*r.Seconds, cmp.Or(r.Error, "passed"))
+		p.printLine("       %s %8.1f ms  %s", formatTime(r.Time), 1000*r.Seconds, cmp.Or(r.Error, "passed"))
 	}
 }
 
-func ifSet(format, value string) string {
+func formatIfSet(format, value string) string {
 	if value == "" {
 		return ""
 	}

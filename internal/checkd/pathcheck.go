@@ -9,29 +9,30 @@ import (
 	"saru/internal/clientpath"
 )
 
-func isPathProbe(p *health.TargetCheck) bool {
+func isPathCheck(p *health.TargetCheck) bool {
 	_, is := p.Check.Protocol.(*health.Path)
 	return is
 }
 
 // addRemedy names the fault and the remedy of a server that fails a path check. While another
-// check fails too the server is probably just down, so only a claim on the address is named.
-func (e *explainer) addRemedy(r *api.Server, probes []*health.TargetCheck) {
-	if !slices.ContainsFunc(probes, isPathProbe) {
+// check fails too, the server is probably just down, so it is named only if it claims the
+// virtual address on the LAN.
+func (e *serviceDescriber) addRemedy(r *api.Server, checks []*health.TargetCheck) {
+	if !slices.ContainsFunc(checks, isPathCheck) {
 		return
 	}
 	var failed *health.TargetCheck
 	var cause string
 	otherFails := false
-	for _, p := range probes {
+	for _, p := range checks {
 		switch v := e.node.CheckStatus(p.ID); {
 		case v.Status != health.Down:
-		case !isPathProbe(p):
+		case !isPathCheck(p):
 			otherFails = true
 		case failed == nil:
 			failed, cause = p, v.Cause
 			// A verdict keeps its first cause, but a server may have rebooted or been half repaired since.
-			if last := e.results.of(p.ID); len(last) > 0 {
+			if last := e.results.lastResults(p.ID); len(last) > 0 {
 				if latest := last[len(last)-1]; latest.Time.After(v.Since) && clientpath.Remedy(p, latest.Error) != nil {
 					cause = latest.Error
 				}

@@ -16,14 +16,15 @@ import (
 	"saru/internal/clientpath"
 )
 
-// Probe runs each check once and prints the results. It fails if any check does. It also tries
-// the path to the servers that have no path check, but only warns of what it finds there.
-func Probe(ctx context.Context, out io.Writer, s *settings.Settings) error {
-	probes := slices.Concat(s.Probes, uncheckedPaths(&s.Config))
-	results := make([]checker.Result, len(probes))
+// RunChecksOnce runs each check once and prints the results, for "checkd check --probe". It
+// fails if any check does. It also tries the path to the servers that have no path check, but
+// only warns of what it finds there.
+func RunChecksOnce(ctx context.Context, out io.Writer, s *settings.Settings) error {
+	checks := slices.Concat(s.Probes, missingPathChecks(&s.Config))
+	results := make([]checker.Result, len(checks))
 	var g errgroup.Group
 	g.SetLimit(s.MaxPrograms)
-	for i, p := range probes {
+	for i, p := range checks {
 		g.Go(func() error {
 			results[i] = checker.Run(ctx, p)
 			return ctx.Err()
@@ -48,17 +49,17 @@ func Probe(ctx context.Context, out io.Writer, s *settings.Settings) error {
 	return nil
 }
 
-// uncheckedPaths returns a path probe for each server that could have one, and has none.
-func uncheckedPaths(c *health.Config) (probes []*health.TargetCheck) {
-	prober := health.TargetCheckBuilder{Check: &health.Check{Name: "path", Kind: "path", Protocol: new(health.Path), Interval: time.Second, Timeout: time.Second}}
+// missingPathChecks returns a path check for each server that could have one, and has none.
+func missingPathChecks(c *health.Config) (checks []*health.TargetCheck) {
+	builder := health.TargetCheckBuilder{Check: &health.Check{Name: "path", Kind: "path", Protocol: new(health.Path), Interval: time.Second, Timeout: time.Second}}
 	for _, service := range c.Services {
 		for _, server := range service.Servers {
-			if p, err := prober.ForPath(server.Real, service.ID); err == nil && !slices.ContainsFunc(server.Probes, isPathProbe) {
-				probes = append(probes, p)
+			if p, err := builder.ForPath(server.Real, service.ID); err == nil && !slices.ContainsFunc(server.Probes, isPathCheck) {
+				checks = append(checks, p)
 			}
 		}
 	}
-	return probes
+	return checks
 }
 
 func printUncheckedPaths(out io.Writer, results []checker.Result) {
@@ -82,10 +83,10 @@ func printUncheckedPaths(out io.Writer, results []checker.Result) {
 }
 
 func describeTarget(p *health.TargetCheck) string {
-	if isPathProbe(p) {
+	if isPathCheck(p) {
 		return fmt.Sprintf("%v for %s", p.Target.Addr(), p.Service.Label())
 	}
-	return host(p.Target)
+	return formatAddress(p.Target)
 }
 
 func printRemedy(out io.Writer, r *checker.Result) {

@@ -26,10 +26,10 @@ func (a fixedAnswer) LookupNetIP(context.Context, string, string) (all []netip.A
 }
 
 func TestPlainNameThatMovedIsAProblem(t *testing.T) {
-	d := &daemon{events: &events{log: slog.New(slog.DiscardHandler)}, reloader: new(reloader)}
+	d := &daemon{events: &eventLogger{log: slog.New(slog.DiscardHandler)}, reloader: new(reloader)}
 	hosts := []settings.Host{{Name: "web", Addr: netip.MustParseAddr("10.0.0.2")}}
-	d.reloader.current.Store(&loaded{Settings: &settings.Settings{Hosts: hosts}})
-	w := hostWatch{d: d}
+	d.reloader.current.Store(&activeConfig{Settings: &settings.Settings{Hosts: hosts}})
+	w := hostWatcher{d: d}
 	for i, step := range []struct {
 		answer fixedAnswer
 		moved  bool
@@ -44,9 +44,9 @@ func TestPlainNameThatMovedIsAProblem(t *testing.T) {
 		{"10.0.0.2", false},
 	} {
 		d.Loader.Resolver = step.answer
-		w.look(t.Context(), hosts)
+		w.lookUpHosts(t.Context(), hosts)
 		var st api.Status
-		if w.report(&st); strings.Contains(strings.Join(st.Problems, ""), "the address 10.0.0.3 since") != step.moved {
+		if w.addToStatus(&st); strings.Contains(strings.Join(st.Problems, ""), "the address 10.0.0.3 since") != step.moved {
 			t.Errorf("step %d: %q", i, st.Problems)
 		}
 	}

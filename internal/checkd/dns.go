@@ -1,0 +1,307 @@
+package checkd
+
+import (
+	"context"
+	"maps"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"saru/health"
+	"saru/internal/checkd/loader"
+	"saru/internal/checkd/names"
+	"saru/internal/checkd/settings"
+	"saru/internal/eventlog"
+	"saru/internal/task"
+)
+
+const (
+	// endpointBatchDelay is the pause that lets the records of one answer arrive together.
+	endpointBatchDelay = 20 * time.Millisecond
+
+	// An update rebuilds the whole table, and verdicts wait meanwhile. So the next update
+	// follows only after updatePauseFactor times as long as the last one took, or after
+	// maxUpdatePause.
+	updatePauseFactor = 4
+	maxUpdatePause    = 2 * time.Second
+)
+
+// A dnsFollower keeps the servers of the lines with resolve= up to date. Its lookups only
+// change the endpoints that the directors share, and the configuration follows the shared
+// endpoints. So a director whose resolver fails or lags has the same table as the others.
+type dnsFollower struct {
+	d                 *daemon
+	changed, reloaded chan struct{}
+
+	// mu is taken after reloader.mu, and is never held during a lookup.
+	mu    sync.Mutex
+	names map[names.Query]*followedName
+	// settings is the configuration that has these names.
+	settings *settings.Settings
+	// prefetched has the first answers for a configuration that is being loaded.
+	prefetched map[names.Query]names.Answer
+}
+
+// A followedName is the state of one name with resolve=.
+type followedName struct {
+	// endpoints are those that the configuration has now. They are sorted.
+	endpoints       []names.Endpoint
+	tracker         names.Tracker
+	isLookupRunning bool
+
+	// failingSince is the time of the first of the latest consecutive failures, or zero.
+	lastAnswerAt, failingSince time.Time
+	lastError                  string
+	// leftOut explains which endpoints of the last answer cannot be used.
+	leftOut []string
+}
+
+func newDNSFollower(d *daemon) *dnsFollower {
+	return &dnsFollower{d: d, changed: make(chan struct{}, 1), reloaded: make(chan struct{}, 1)}
+}
+
+// prefetch looks up the names that are new in a configuration. A server that is in use
+// and now comes from a name then keeps its verdict and its weight.
+func (f *dnsFollower) prefetch(ctx context.Context, s *settings.Settings) {
+	saved := f.d.state.get().Names
+	unknown := slices.DeleteFunc(slices.Clone(s.Queries), func(q names.Query) bool { return len(saved[q.String()]) > 0 })
+	ctx, cancel := context.WithTimeout(ctx, firstLookupTimeout)
+	defer cancel()
+	answers := names.NewResolver(f.d.Loader.Resolver, s.DNS.Servers).LookupAll(ctx, unknown)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.prefetched = answers
+}
+
+// configure fills in the servers of a loaded configuration, and hands it to the tableKeeper.
+// After an error nothing has changed. The caller holds reloader.mu.
+func (f *dnsFollower) configure(conf *loader.Result) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	next, endpoints := map[names.Query]*followedName{}, map[names.Query][]names.Endpoint{}
+	for _, q := range conf.Queries {
+		if next[q] = f.names[q]; next[q] == nil {
+			next[q] = f.newNameLocked(conf.Settings, q)
+		}
+		endpoints[q] = next[q].endpoints
+	}
+	conf.Settings = conf.Expand(endpoints, f.d.keeper.serversInUse())
+	if err := f.d.keeper.configure(&conf.Config); err != nil {
+		return err
+	}
+	f.names, f.settings, f.prefetched = next, conf.Settings, nil
+	f.d.node.SetNames(conf.Queries, func() { task.Wake(f.changed) })
+	f.saveEndpointsLocked()
+	task.Wake(f.changed)
+	task.Wake(f.reloaded)
+	return nil
+}
+
+// newNameLocked begins with the endpoints of the last run, or else with the first answer.
+func (f *dnsFollower) newNameLocked(s *settings.Settings, q names.Query) *followedName {
+	n := new(followedName)
+	if a, asked := f.prefetched[q]; asked {
+		n.endpoints = slices.Clone(f.filterAnswerLocked(s, q, n, a).Endpoints)
+	}
+	for _, text := range f.d.state.get().Names[q.String()] {
+		if e, valid := q.Parse(text); valid {
+			n.endpoints = append(n.endpoints, e)
+		}
+	}
+	slices.SortFunc(n.endpoints, names.Endpoint.Compare)
+	n.tracker.Remember(n.endpoints)
+	return n
+}
+
+func (f *dnsFollower) saveEndpointsLocked() {
+	saved := map[string][]string{}
+	for q, n := range f.names {
+		saved[q.String()] = names.Strings(n.endpoints)
+	}
+	if !maps.EqualFunc(saved, f.d.state.get().Names, slices.Equal) {
+		f.d.state.update(func(s *savedState) { s.Names = saved })
+	}
+}
+
+// runUpdates applies the shared endpoints whenever they change. It runs before the first table
+// too, because a starting director accepts verdicts only on servers that it has.
+func (f *dnsFollower) runUpdates(ctx context.Context) error {
+	for task.Await(ctx, f.changed) && task.Pause(ctx, endpointBatchDelay) {
+		start := time.Now()
+		if !f.applySharedEndpoints() && task.Pause(ctx, time.Second) {
+			task.Wake(f.changed)
+			continue
+		}
+		task.Pause(ctx, min(updatePauseFactor*time.Since(start), maxUpdatePause))
+	}
+	return nil
+}
+
+// applySharedEndpoints brings the configuration to the shared endpoints. It is not a reload:
+// it reads no file, and the digest stays. It reports false if the kernel could not be read.
+func (f *dnsFollower) applySharedEndpoints() bool {
+	d := f.d
+	d.reloader.mu.Lock()
+	defer d.reloader.mu.Unlock()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	endpoints, differs := map[names.Query][]names.Endpoint{}, false
+	for q, n := range f.names {
+		endpoints[q] = f.sharedEndpointsLocked(q, n)
+		differs = differs || !slices.Equal(endpoints[q], n.endpoints)
+	}
+	if !differs {
+		return true
+	}
+	next := *d.reloader.current.Load()
+	next.Settings = next.Expand(endpoints, next.serversOf)
+	if err := d.keeper.configure(&next.Config); err != nil {
+		d.events.warn(eventlog.Kernel, "cannot apply the servers from DNS: %v", err)
+		return false
+	}
+	d.results.retainOnly(next.Probes)
+	d.shortages.configure(&next.Config)
+	d.alerts.Update(next.Settings)
+	d.reloader.current.Store(&next)
+	for _, q := range next.Queries {
+		f.logChange(q, "now has", endpoints[q], f.names[q].endpoints)
+		f.logChange(q, "no longer has", f.names[q].endpoints, endpoints[q])
+		f.names[q].endpoints = endpoints[q]
+	}
+	f.saveEndpointsLocked()
+	return true
+}
+
+// sharedEndpointsLocked returns the shared endpoints of a name. If the directors turn out to
+// have none, this director's last endpoints stay, and become the shared ones.
+func (f *dnsFollower) sharedEndpointsLocked(q names.Query, n *followedName) []names.Endpoint {
+	if shared := f.d.node.Endpoints(q); len(shared) > 0 {
+		return slices.SortedFunc(maps.Keys(shared), names.Endpoint.Compare)
+	}
+	select {
+	case <-f.d.node.Ready():
+		f.d.node.RestoreEndpoints(q, n.endpoints)
+	default:
+	}
+	return n.endpoints
+}
+
+// logChange names the endpoints that are in a but not in b.
+func (f *dnsFollower) logChange(q names.Query, verb string, a, b []names.Endpoint) {
+	var list []string
+	for _, e := range a {
+		if _, inBoth := slices.BinarySearchFunc(b, e, names.Endpoint.Compare); !inBoth {
+			list = append(list, describeEndpoint(q, e))
+		}
+	}
+	if list != nil {
+		f.d.events.info(kindService, "%v %s %s", q, verb, abridgeList(list))
+	}
+}
+
+// runLookups looks up each name once in each interval. A slow name delays only itself.
+func (f *dnsFollower) runLookups(ctx context.Context) error {
+	var lookups sync.WaitGroup
+	defer lookups.Wait()
+	slots := make(chan struct{}, names.MaxLookups)
+	for {
+		idle, o, hasNames := f.takeIdleNames()
+		resolver := names.NewResolver(f.d.Loader.Resolver, o.Servers)
+		for q, n := range idle {
+			lookups.Go(func() {
+				slots <- struct{}{}
+				a := resolver.Lookup(ctx, q)
+				if <-slots; ctx.Err() == nil {
+					f.handleAnswer(q, n, a, o)
+				}
+			})
+		}
+		var next <-chan time.Time
+		if hasNames {
+			next = time.After(o.Interval)
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-next:
+		case <-f.reloaded:
+			// The first answer for a new name must be shared before the second arrives.
+			f.applySharedEndpoints()
+		}
+	}
+}
+
+// takeIdleNames returns the names that are not being looked up, and marks them as being looked
+// up. hasNames is false if the configuration has no names at all.
+func (f *dnsFollower) takeIdleNames() (idle map[names.Query]*followedName, o names.Options, hasNames bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	idle = map[names.Query]*followedName{}
+	for q, n := range f.names {
+		if !n.isLookupRunning {
+			n.isLookupRunning, idle[q] = true, n
+		}
+	}
+	return idle, f.settings.DNS, len(f.names) > 0
+}
+
+func (f *dnsFollower) handleAnswer(q names.Query, n *followedName, a names.Answer, o names.Options) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if n.isLookupRunning = false; f.names[q] != n {
+		return // A reload has removed the name.
+	}
+	a = f.filterAnswerLocked(f.settings, q, n, a)
+	confirm, withdraw := n.tracker.Observe(a, f.d.node.Endpoints(q), o, time.Now())
+	f.d.node.WriteEndpoints(q, confirm, withdraw)
+}
+
+// filterAnswerLocked returns the usable part of an answer, and records its problems for the
+// status.
+func (f *dnsFollower) filterAnswerLocked(s *settings.Settings, q names.Query, n *followedName, a names.Answer) names.Answer {
+	a, n.leftOut = s.Screen(q, a)
+	switch {
+	case a.Err != nil && n.failingSince.IsZero():
+		n.failingSince = time.Now()
+		f.d.events.warn(eventlog.Settings, "cannot resolve %v: %v", q, a.Err)
+	case a.Err == nil && !n.failingSince.IsZero():
+		f.d.events.info(eventlog.Settings, "%v resolves again", q)
+	}
+	if a.Err != nil {
+		n.lastError = a.Err.Error()
+	} else {
+		n.lastAnswerAt, n.failingSince, n.lastError = time.Now(), time.Time{}, ""
+	}
+	return a
+}
+
+// serversOf lists the servers of a service. A service that took its servers from the kernel
+// thus keeps those that have lost their weight since.
+func (l *activeConfig) serversOf(id health.ServiceID) (all []netip.AddrPort) {
+	i := slices.IndexFunc(l.Services, func(s health.Service) bool { return s.ID == id })
+	for _, server := range l.Services[i].Servers {
+		all = append(all, server.Addr)
+	}
+	return all
+}
+
+// serversInUse returns a function that lists the servers with a weight in the kernel. The
+// function lists none if the kernel cannot be read, and configure then fails too.
+func (k *tableKeeper) serversInUse() func(health.ServiceID) []netip.AddrPort {
+	list := sync.OnceValue(k.writer.List)
+	return func(id health.ServiceID) (all []netip.AddrPort) {
+		k.mu.Lock()
+		defer k.mu.Unlock()
+		if list() != nil || k.writer.Read(id, time.Now()) != nil {
+			return nil
+		}
+		s, _ := k.writer.Service(id)
+		for _, server := range s.Servers {
+			if server.Weight > 0 {
+				all = append(all, server.Addr)
+			}
+		}
+		return all
+	}
+}

@@ -1,0 +1,93 @@
+package checkd
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"saru/internal/checkd/api"
+	"saru/internal/checkd/names"
+	"saru/internal/checkd/settings"
+	"saru/internal/eventlog"
+	"saru/internal/task"
+)
+
+const (
+	// hostRoundInterval is the pause between two rounds over the names without resolve=, and
+	// hostLookupPause the pause between two names. A file may have thousands.
+	hostRoundInterval = 10 * time.Second
+	hostLookupPause   = 20 * time.Millisecond
+
+	// answersUntilMoved is the number of answers in a row that must lack the address in use.
+	answersUntilMoved = 2
+)
+
+// A hostWatcher reports names without resolve= that no longer have the address in use. It does
+// not follow them: such a name stands for one address until the next reload.
+type hostWatcher struct {
+	d *daemon
+
+	mu      sync.Mutex
+	changes map[settings.Host]addressChange
+}
+
+// An addressChange records that the answers for a name lack the address in use.
+type addressChange struct {
+	answerCount int
+	since       time.Time
+	newAddr     netip.Addr
+}
+
+func (w *hostWatcher) run(ctx context.Context) error {
+	for task.Pause(ctx, hostRoundInterval) {
+		w.lookUpHosts(ctx, w.d.reloader.current.Load().Hosts)
+	}
+	return nil
+}
+
+func (w *hostWatcher) lookUpHosts(ctx context.Context, hosts []settings.Host) {
+	moves := map[settings.Host]addressChange{}
+	for _, h := range hosts {
+		if !task.Pause(ctx, hostLookupPause) {
+			return
+		}
+		// Reading needs no lock, because only this goroutine writes the field.
+		m := w.changes[h]
+		a := names.NewResolver(w.d.Loader.Resolver, nil).Lookup(ctx, names.Query{Name: h.Name, IPv6: h.Addr.Is6()})
+		if slices.ContainsFunc(a.Endpoints, func(e names.Endpoint) bool { return e.Addr.Addr() == h.Addr }) {
+			continue
+		}
+		if a.Err == nil {
+			if m.answerCount++; m.answerCount == 1 {
+				m.since = time.Now()
+			}
+			if m.newAddr = a.Endpoints[0].Addr.Addr(); m.answerCount == answersUntilMoved {
+				w.d.events.warn(eventlog.Settings, "%s", m.describe(h))
+			}
+		}
+		moves[h] = m
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.changes = moves
+}
+
+func (m addressChange) describe(h settings.Host) string {
+	return fmt.Sprintf("%v is still in use for %s, which has had the address %v since %s; run 'checkd reload', or give a real server resolve=all",
+		h.Addr, h.Name, m.newAddr, m.since.Local().Format(time.DateTime))
+}
+
+// addToStatus adds the names that have moved to the problems of a status.
+func (w *hostWatcher) addToStatus(st *api.Status) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	reported := 0
+	for _, h := range w.d.reloader.current.Load().Hosts {
+		if m := w.changes[h]; m.answerCount >= answersUntilMoved && reported < maxNameProblems {
+			st.Problems, reported = append(st.Problems, m.describe(h)), reported+1
+		}
+	}
+}
