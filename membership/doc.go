@@ -60,5 +60,5 @@
 //	event.go, cause.go, overlap.go  events for the log
 //	mutant.go                       deliberate bugs that the tests must catch
 //
-// The simulation that tests the protocol begins in world_test.go.
+// The simulation that tests the protocol begins in sim_world_test.go.
 package membership

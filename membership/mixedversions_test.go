@@ -9,59 +9,61 @@ import (
 
 func TestMixedVersions(t *testing.T) {
 	for name, r := range map[string]*release{"0.1.0": release010, "0.2.0": release020} {
-		t.Run("drains and deaths beside "+name, func(t *testing.T) { drainsAndDeaths(t, r) })
-		t.Run("a death beside a cut and "+name, func(t *testing.T) { deathBesideACut(t, r) })
+		t.Run("drains and deaths beside "+name, func(t *testing.T) { testDrainsAndDeaths(t, r) })
+		t.Run("a death beside a cut and "+name, func(t *testing.T) { testDeathBesideACut(t, r) })
 	}
-	t.Run("short leases beside 0.1.0", releasedJoinsShortLeases)
-	t.Run("a change of division beside 0.1.0", changeBeside010)
-	t.Run("a change of division beside 0.2.0", changeBeside020)
+	t.Run("short leases beside 0.1.0", testReleaseJoinsShortLeases)
+	t.Run("a change of division beside 0.1.0", testChangeBeside010)
+	t.Run("a change of division beside 0.2.0", testChangeBeside020)
 }
 
-// Half of the nodes are of a release. They share evenly under one master,
-// each can drain without a gap and come back, and the others take over when one dies.
-func drainsAndDeaths(t *testing.T, r *release) {
+// testDrainsAndDeaths runs clusters in which half of the nodes are of a release. The directors
+// share the buckets evenly under one master. Each can drain without a gap and come back, and
+// the others take over when one dies.
+func testDrainsAndDeaths(t *testing.T, r *release) {
 	for _, f := range []faults{{}, {majority: true, witnesses: 1}, {adaptive: true}} {
 		for seed := range uint64(2) {
 			directors := 2 + int(seed)
 			w := newWorld(seed, directors, f, 0)
 			for i, n := range w.nodes {
 				if i%2 == int(seed) {
-					n.older = r
+					n.release = r
 				}
 			}
-			w.after(0, w.watch)
+			w.after(0, w.monitor)
 			w.settle(t, 6*time.Second)
-			w.even(t, "at the start")
-			w.f.steady = true
+			w.wantEvenShares(t, "at the start")
+			w.faults.plannedOnly = true
 			for _, n := range w.nodes[:directors] {
 				drain := func(on bool) {
-					n.input(n.life, func() { n.runs().Drain(n.local(), on) })
+					n.input(n.run, func() { n.activeCore().Drain(n.localTime(), on) })
 					w.settle(t, 5*time.Second)
 				}
-				if drain(true); w.shares()[n.i] != 0 {
-					t.Errorf("%s drains: %v", n.name, w.shares())
+				if drain(true); w.bucketCounts()[n.index] != 0 {
+					t.Errorf("%s drains: %v", n.name, w.bucketCounts())
 				}
 				drain(false)
-				w.even(t, "when it is back")
+				w.wantEvenShares(t, "when it is back")
 			}
-			if w.worstGap > gapBound {
-				t.Errorf("a move left a bucket without an acceptor for %v", w.worstGap)
+			if w.longestGap > gapBound {
+				t.Errorf("a move left a bucket without an acceptor for %v", w.longestGap)
 			}
-			w.f.steady = false
+			w.faults.plannedOnly = false
 			for _, n := range w.nodes[:directors] {
 				n.kill()
-				w.settle(t, w.outage())
-				w.alive()
+				w.settle(t, w.maxOutage())
+				w.checkAllServed()
 				n.start()
 				w.settle(t, 5*time.Second)
-				w.even(t, "after a death")
+				w.wantEvenShares(t, "after a death")
 			}
 		}
 	}
 }
 
-// A director of 0.1.0 joins three whose lease is short, as one of them dies.
-func releasedJoinsShortLeases(t *testing.T) {
+// testReleaseJoinsShortLeases lets a director of 0.1.0 join three directors with short leases,
+// while one of these dies.
+func testReleaseJoinsShortLeases(t *testing.T) {
 	for seed := range uint64(4) {
 		w := newWorld(seed, 4, faults{adaptive: true, majority: seed%2 == 1}, 0)
 		w.run(time.Second)
@@ -69,37 +71,38 @@ func releasedJoinsShortLeases(t *testing.T) {
 		old.kill()
 		w.settle(t, 2*time.Second)
 		w.wantLease(t, "among themselves", shortLease(simLease, 0))
-		old.older = release010
+		old.release = release010
 		old.start()
-		w.after(w.between(0, 2*simLease), w.nodes[0].kill)
+		w.after(w.randomDuration(0, 2*simLease), w.nodes[0].kill)
 		w.settle(t, 2*time.Second)
 		w.wantLease(t, "beside the released version", simLease)
 	}
 }
 
-// even sees that all directors have their part.
-func (w *world) even(t *testing.T, when string) {
+// wantEvenShares checks that each director has its part of the buckets.
+func (w *world) wantEvenShares(t *testing.T, when string) {
 	t.Helper()
-	directors := len(w.nodes) - w.f.witnesses
-	for i, n := range w.shares()[:directors] {
+	directors := len(w.nodes) - w.faults.witnesses
+	for i, n := range w.bucketCounts()[:directors] {
 		if n < w.buckets/directors {
 			t.Fatalf("%s d%d has %d of %d buckets\n%s", when, i, n, w.buckets, w.dump())
 		}
 	}
 }
 
-// Under majority d0 and d1 do not hear each other, and d3 dies. Somebody leads, whichever of
-// them are of the release (o) and of this one (n).
-func deathBesideACut(t *testing.T, r *release) {
+// testDeathBesideACut kills d3 while d0 and d1 do not hear each other, under majority. Some
+// director must be the master, whichever of them run the release (o) or this version (n).
+func testDeathBesideACut(t *testing.T, r *release) {
 	for _, versions := range []string{"nnon", "onnn", "nooo"} {
 		w := newWorld(7, 4, faults{majority: true, witnesses: 1}, 0)
 		for i, v := range versions {
 			if v == 'o' {
-				w.nodes[i].older = r
+				w.nodes[i].release = r
 			}
 		}
 		w.settle(t, 4*time.Second)
-		for _, n := range w.nodes[1:4] { // the lower the number, the more senior
+		// Restarts in this order make the lower numbers the more senior directors.
+		for _, n := range w.nodes[1:4] {
 			n.kill()
 			n.start()
 			w.settle(t, 3*time.Second)
@@ -107,61 +110,63 @@ func deathBesideACut(t *testing.T, r *release) {
 		w.cutOff(0, 1)
 		w.settle(t, 3*time.Second)
 		w.nodes[3].kill()
-		if d := w.dark(5 * time.Second); d > w.outage() || len(w.bad) > 0 {
-			t.Errorf("%s: buckets are unserved for %v %v", versions, d, w.bad)
+		if d := w.runMeasuringGaps(5 * time.Second); d > w.maxOutage() || len(w.failures) > 0 {
+			t.Errorf("%s: buckets are unserved for %v %v", versions, d, w.failures)
 		}
 	}
 }
 
-// No change begins beside a director or witness of 0.1.0. If such a director comes up in the
-// middle of one, the others end it one way or the other. Later it joins with the new division.
-func changeBeside010(t *testing.T) {
-	restart := func(n *simNode) { n.kill(); n.older = release010; n.start() }
+// testChangeBeside010 checks that no change of division begins beside a director or witness of
+// 0.1.0. If such a director starts in the middle of a change, the others finish it or revert
+// it. Later it joins with the new division.
+func testChangeBeside010(t *testing.T) {
+	restart := func(n *simNode) { n.kill(); n.release = release010; n.start() }
 	for _, older := range []int{1, 2} {
-		w := calm(t, 2, faults{services: true, majority: true, witnesses: 1})
+		w := settledWorld(t, 2, faults{changingServices: true, majority: true, witnesses: 1})
 		restart(w.nodes[older])
 		w.settle(t, 3*time.Second)
-		w.worstFlow = 0
-		w.wishAll(1)
-		if w.settle(t, 2*time.Second); w.worstFlow > 0 || w.nodes[0].core.Division().Rigid != w.nodes[older].name {
-			t.Errorf("beside d%d flows were refused for %v: %+v", older, w.worstFlow, w.nodes[0].core.Division())
+		w.longestFlowGap = 0
+		w.setAllServices(1)
+		if w.settle(t, 2*time.Second); w.longestFlowGap > 0 || w.nodes[0].core.Division().Rigid != w.nodes[older].name {
+			t.Errorf("beside d%d flows were refused for %v: %+v", older, w.longestFlowGap, w.nodes[0].core.Division())
 		}
 	}
 	for name, f := range quorums {
 		for step := StepAble; step <= StepAsksNext; step++ {
-			w := calm(t, 3, f)
-			w.wishAll(1)
-			w.reach(w.nodes[0], step)
-			w.wish[2] = 0
+			w := settledWorld(t, 3, f)
+			w.setAllServices(1)
+			w.runUntilStep(w.nodes[0], step)
+			w.services[2] = 0
 			restart(w.nodes[2])
-			if w.settle(t, 3*time.Second); w.worstFlow > w.outage() {
-				t.Errorf("%s, step %d: flows were refused for %v", name, step, w.worstFlow)
+			if w.settle(t, 3*time.Second); w.longestFlowGap > w.maxOutage() {
+				t.Errorf("%s, step %d: flows were refused for %v", name, step, w.longestFlowGap)
 			}
-			w.wish[2] = w.nodes[0].core.cfg.Shape - firstShape
+			w.services[2] = w.nodes[0].core.cfg.Shape - firstShape
 			restart(w.nodes[2])
 			w.settle(t, 3*time.Second)
-			w.even(t, "after the change")
+			w.wantEvenShares(t, "after the change")
 		}
 	}
 }
 
-// A node of 0.2.0 takes part in a change of division, so no flow is refused.
-func changeBeside020(t *testing.T) {
+// testChangeBeside020 checks that a node of 0.2.0 takes part in a change of division, so that
+// no flow is refused.
+func testChangeBeside020(t *testing.T) {
 	for name, f := range quorums {
 		for _, older := range []int{0, 2} {
-			w := calm(t, 3, f)
+			w := settledWorld(t, 3, f)
 			n := w.nodes[older]
 			n.kill()
-			n.older = release020
+			n.release = release020
 			n.start()
 			w.settle(t, 3*time.Second)
-			w.worstFlow = 0
-			w.wishAll(1)
-			if w.settle(t, 10*time.Second); w.worstFlow > gapBound {
-				t.Errorf("%s, beside d%d: flows were refused for %v", name, older, w.worstFlow)
+			w.longestFlowGap = 0
+			w.setAllServices(1)
+			if w.settle(t, 10*time.Second); w.longestFlowGap > gapBound {
+				t.Errorf("%s, beside d%d: flows were refused for %v", name, older, w.longestFlowGap)
 			}
 			for _, n := range w.nodes[:3] {
-				if d := n.divider().Division(); d.Shape != firstShape+1 || d.UnderWay {
+				if d := n.dividingCore().Division(); d.Shape != firstShape+1 || d.UnderWay {
 					t.Errorf("%s, beside d%d: %s has the division %+v", name, older, n.name, d)
 				}
 			}

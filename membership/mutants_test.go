@@ -7,14 +7,15 @@ import (
 	"testing"
 )
 
-// mistakes are deliberate errors in the protocol or its kernel part. Each must make
-// some worlds fail: random ones, those of slow machines, or a scenario of its own.
-var mistakes = []struct {
+// mutantCases lists the mutants of the protocol and of the simulated kernel. Each must make
+// some world fail: a random one, one of slow machines, or a scenario of its own.
+var mutantCases = []struct {
 	name string
 	mut  mutant
-	by   []string // any of these shows it
+	// caughtBy names the worlds, of which at least one must fail.
+	by []string
 }{
-	{"no VOID", bugOldGrantOpens, []string{"late"}},
+	{"an old grant opens a bucket that was given up", bugOldGrantOpens, []string{"late"}},
 	{"no silence after a restart", bugVotesAfterRestart, []string{"amnesia"}},
 	{"a taker does not wait", bugShortPromises, []string{"lossy", "hung"}},
 	{"a voter counts from its sending", bugPromiseFromEcho, []string{"granted late"}},
@@ -30,22 +31,22 @@ var mistakes = []struct {
 	{"both sides of a split keep", bugBothWinConflict, []string{"halves"}},
 	{"no settling", bugSkipsSettle, []string{"planned"}},
 	{"a short stall closes the share", bugClosesEarly, []string{"late ticks"}},
-	{"who is too slow takes part again at once", bugSkipsProbation, []string{"one slow"}},
+	{"a slow director skips its probation", bugSkipsProbation, []string{"one slow"}},
 	{"a late tick begins all counts anew", bugLateTickResetsSilence, []string{"crawl"}},
-	{"recordings count", bugTrustsReplays, []string{"under replay"}},
-	{"who left takes its word along", bugForgetsListOfLeaver, []string{"third goes"}},
-	{"an old word keeps a share", bugTrustsOldEchoes, []string{"lasting"}},
+	{"replays count", bugTrustsReplays, []string{"under replay"}},
+	{"the list of a director that left is forgotten", bugForgetsListOfLeaver, []string{"third goes"}},
+	{"an old echo renews a lease", bugTrustsOldEchoes, []string{"lasting"}},
 	{"a ping proves deafness", bugPingProvesDeafness, []string{"both reach"}},
-	{"ping nodes are judged by the second", bugImpairedTooSoon, []string{"pinged late"}},
+	{"a failed ping node counts too soon", bugImpairedTooSoon, []string{"pinged late"}},
 	{"a share without a quorum", bugSeatWithoutQuorum, []string{"few", "mlasting"}},
 	{"split votes last", bugKeepsSplitClaims, []string{"two claim"}},
-	{"buckets are given to who cannot gain them", bugIgnoresCuts, []string{"lasting"}},
+	{"buckets go to directors that cannot gain them", bugIgnoresCuts, []string{"lasting"}},
 	{"a long lease is forgotten", bugForgetsLongLeases, []string{"long lease"}},
-	{"no settling after who is not heard", bugSettlesOnlyHeard, []string{"unheard"}},
+	{"no settling after an unheard giver", bugSettlesOnlyHeard, []string{"unheard"}},
 	{"refused claims are repeated for ever", bugRetriesForever, []string{"apart"}},
-	{"whom a majority hears has its share", bugSkipsTestClaims, []string{"only heard"}},
+	{"a director that a majority hears keeps an unserved seat", bugSkipsTestClaims, []string{"only heard"}},
 	{"of two machines with one name the last counts", bugLastCloneWins, []string{"twins"}},
-	{"who has no quorum is only impaired", bugRanksWithoutQuorum, []string{"last resort"}},
+	{"a director without a quorum ranks as impaired", bugRanksWithoutQuorum, []string{"last resort"}},
 	{"drained directors get buckets back", bugRefillsDrained, []string{"all drain"}},
 	{"lingering counts as being ready", bugLingeringIsReady, []string{"planned", "chosen"}},
 	{"a deaf director's grant is awaited", bugWaitsForDeafVoter, []string{"lasting"}},
@@ -67,24 +68,25 @@ var mistakes = []struct {
 	{"a new division without the connections", bugDividesUnsynced, []string{"services"}},
 }
 
-// bugFullLeaseAtWrite is a mistake of the kernel's part, not of the Core's.
+// bugFullLeaseAtWrite is a mutant of the simulated kernel, and not of the Core. The lease
+// counts from the confirmation instead of the arming.
 const bugFullLeaseAtWrite mutant = 1 << 62
 
 // Every mutant must name the worlds that catch it.
-func TestAllMutantsAreTried(t *testing.T) {
+func TestEveryMutantHasACase(t *testing.T) {
 	file, err := parser.ParseFile(token.NewFileSet(), "mutant.go", nil, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
 	var tried mutant
-	for _, m := range mistakes {
+	for _, m := range mutantCases {
 		tried |= m.mut
 	}
 	for _, d := range file.Decls {
 		if d, ok := d.(*ast.GenDecl); ok && d.Tok == token.CONST {
 			for i, s := range d.Specs {
 				if name := s.(*ast.ValueSpec).Names[0].Name; tried>>i&1 == 0 {
-					t.Errorf("mutant %s is not among the mistakes", name)
+					t.Errorf("mutant %s is not in mutantCases", name)
 				}
 			}
 		}

@@ -8,19 +8,22 @@ import (
 	"saru/partition"
 )
 
-// pair is two Cores that talk to each other over the wire format.
-type pair struct {
+// A corePair is two Cores that talk to each other in the wire format, without delays or
+// faults.
+type corePair struct {
 	cores [2]*Core
 	dec   [2]Decoder
 	now   time.Duration
 	queue [64][]byte
 	to    [64]int
 	n     int
-	gives [2][]int // how many buckets each had open at its Gives
+	// openAtAnnounce lists how many buckets each Core had open at each of its actions
+	// AnnounceHalfOpen.
+	openAtAnnounce [2][]int
 }
 
-func newPair(buckets int) *pair {
-	p := &pair{}
+func newCorePair(buckets int) *corePair {
+	p := &corePair{}
 	for i := range p.cores {
 		p.cores[i] = New(Config{
 			Node: string(rune('a' + i)), Incarnation: uint64(i) + 1, Host: uint64(i) + 1, Cluster: "c", Share: 1, Shape: 7, Buckets: buckets,
@@ -31,7 +34,7 @@ func newPair(buckets int) *pair {
 	return p
 }
 
-func (p *pair) act(i int) {
+func (p *corePair) performActions(i int) {
 	for _, a := range p.cores[i].Actions() {
 		switch a.Kind {
 		case Send:
@@ -39,23 +42,23 @@ func (p *pair) act(i int) {
 			p.n++
 		case Apply:
 			p.cores[i].Applied(p.now, a.Open, a.Rest, true)
-			p.act(i)
+			p.performActions(i)
 			return
 		case AnnounceHalfOpen:
-			p.gives[i] = append(p.gives[i], p.cores[i].kernel.readBackOpen.Len())
+			p.openAtAnnounce[i] = append(p.openAtAnnounce[i], p.cores[i].kernel.readBackOpen.Len())
 		case Barrier:
 			p.cores[i].BarrierDone(p.now, a.N)
-			p.act(i)
+			p.performActions(i)
 			return
 		}
 	}
 }
 
-func (p *pair) interval() {
+func (p *corePair) runInterval() {
 	p.now += simInterval
 	for i := range p.cores {
 		p.cores[i].Tick(p.now)
-		p.act(i)
+		p.performActions(i)
 		for k := 0; k < p.n; k++ {
 			m, err := p.dec[p.to[k]].Decode(p.queue[k])
 			if err != nil {
@@ -64,14 +67,14 @@ func (p *pair) interval() {
 			c := p.cores[p.to[k]]
 			c.NoteFrame(p.now, m)
 			c.Receive(p.now, m)
-			p.act(p.to[k])
+			p.performActions(p.to[k])
 		}
 		p.n = 0
 	}
 }
 
-// The path of a heartbeat, from the tick to the confirmed lease, must not
-// allocate: the collector would stop it.
+// The path of a heartbeat, from the tick to the confirmed lease, must not allocate. The
+// garbage collector could otherwise delay it.
 func TestHeartbeatsDoNotAllocate(t *testing.T) {
 	for _, buckets := range []int{2, 256, MaxBuckets} {
 		heartbeatsDoNotAllocate(t, buckets)
@@ -79,16 +82,16 @@ func TestHeartbeatsDoNotAllocate(t *testing.T) {
 }
 
 func heartbeatsDoNotAllocate(t *testing.T, buckets int) {
-	p := newPair(buckets)
+	p := newCorePair(buckets)
 	for range 400 {
-		p.interval()
+		p.runInterval()
 	}
 	for _, c := range p.cores {
 		if c.kernel.open.Len() != buckets/2 || c.lease.lastConfirmed+1 < c.lease.lastSent {
 			t.Fatalf("not in steady state: %+v", c.Snapshot(p.now))
 		}
 	}
-	if n := testing.AllocsPerRun(200, p.interval); n > 0 {
+	if n := testing.AllocsPerRun(200, p.runInterval); n > 0 {
 		t.Errorf("an interval of two directors allocates %v times", n)
 	}
 }
@@ -100,21 +103,21 @@ func BenchmarkInterval(b *testing.B) {
 }
 
 func benchmarkInterval(b *testing.B, buckets int) {
-	p := newPair(buckets)
+	p := newCorePair(buckets)
 	for range 400 {
-		p.interval()
+		p.runInterval()
 	}
 	b.ReportAllocs()
 	for b.Loop() {
-		p.interval()
+		p.runInterval()
 	}
 }
 
-// The set rest always includes open, and is closed with it.
-func TestApplyAsksForRestWithOpen(t *testing.T) {
-	p := newPair(256)
+// The established set always includes the open buckets, and a fence closes both.
+func TestEstablishedSetOpensAndClosesWithBuckets(t *testing.T) {
+	p := newCorePair(256)
 	for range 40 {
-		p.interval()
+		p.runInterval()
 	}
 	for _, c := range p.cores {
 		if c.handover.lingering.Empty() && c.kernel.open != c.kernel.established {
@@ -133,15 +136,16 @@ func TestApplyAsksForRestWithOpen(t *testing.T) {
 
 // Only a giver announces half-open connections. It does so at the assignment, and
 // again after the release.
-func TestGiversTellHandshakes(t *testing.T) {
-	p := newPair(256)
-	var gives [2][]int // open buckets of a core at each Give
+func TestOnlyGiverAnnouncesHalfOpenConns(t *testing.T) {
+	p := newCorePair(256)
+	// gives lists each Core's number of open buckets at each AnnounceHalfOpen.
+	var gives [2][]int
 	run := func(intervals int) {
 		for range intervals {
-			p.interval()
-			for i := range p.gives {
-				gives[i] = append(gives[i], p.gives[i]...)
-				p.gives[i] = nil
+			p.runInterval()
+			for i := range p.openAtAnnounce {
+				gives[i] = append(gives[i], p.openAtAnnounce[i]...)
+				p.openAtAnnounce[i] = nil
 			}
 		}
 	}
@@ -152,15 +156,15 @@ func TestGiversTellHandshakes(t *testing.T) {
 	}
 	gives = [2][]int{}
 	p.cores[giver].Drain(p.now, true)
-	p.act(giver)
+	p.performActions(giver)
 	run(400)
 	if p.cores[taker].kernel.open.Len() != 256 {
 		t.Fatalf("the taker has %d of 256 buckets", p.cores[taker].kernel.open.Len())
 	}
 	if g := gives[giver]; len(g) < 2 || g[0] != 128 || g[len(g)-1] != 0 {
-		t.Errorf("the giver had %v buckets open when it had handshakes told; want 128 first and 0 at last", g)
+		t.Errorf("the giver had %v buckets open when it announced half-open connections; want 128 first and 0 at last", g)
 	}
 	if len(gives[taker]) != 0 {
-		t.Errorf("the taker had handshakes told, %v", gives[taker])
+		t.Errorf("the taker announced half-open connections, %v", gives[taker])
 	}
 }

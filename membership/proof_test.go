@@ -8,28 +8,28 @@ import (
 	"saru/partition"
 )
 
-// recordOf starts recording n's heartbeats.
-func (w *world) recordOf(n *simNode, a simAction) {
-	if w.f.recorded && a.to == 0 {
+// captureHeartbeat keeps a message that n sends to all nodes, for a later replay.
+func (w *world) captureHeartbeat(n *simNode, a simAction) {
+	if w.faults.replays && a.to == 0 {
 		n.sent = append(n.sent, a.wire)
 	}
 }
 
-// A recording has a node's past heartbeats. It is replayed only to nodes that started
-// later, as the others' replay windows would refuse it.
-type recording struct {
+// A capture holds a node's past heartbeats. It is replayed only to nodes that started later,
+// as the replay windows of the others would refuse it.
+type capture struct {
 	sent  [][]byte
 	until time.Duration
 	stop  bool
 }
 
-// record returns n's heartbeats so far.
-func (w *world) record(n *simNode) *recording {
-	return &recording{sent: n.sent[max(0, len(n.sent)-400):], until: w.now}
+// captureOf returns n's heartbeats so far.
+func (w *world) captureOf(n *simNode) *capture {
+	return &capture{sent: n.sent[max(0, len(n.sent)-400):], until: w.now}
 }
 
-// replay plays r, at the pace of a living node and over and over.
-func (w *world) replay(r *recording) {
+// replay sends the captured heartbeats in a loop, at the pace of a living node.
+func (w *world) replay(r *capture) {
 	i := 0
 	var next func()
 	next = func() {
@@ -37,8 +37,8 @@ func (w *world) replay(r *recording) {
 			return
 		}
 		for _, to := range w.nodes {
-			if to.up && to.born > r.until {
-				to.hear(w.IntN(2), r.sent[i%len(r.sent)])
+			if to.up && to.startedAt > r.until {
+				to.receive(w.IntN(2), r.sent[i%len(r.sent)])
 			}
 		}
 		i++
@@ -49,9 +49,9 @@ func (w *world) replay(r *recording) {
 
 // Replays of a dead director do not affect nodes that started later, whether these
 // join, serve, or are the last one left.
-func TestRecordingsChangeNothing(t *testing.T) {
-	w := calm(t, 3, faults{recorded: true})
-	r := w.record(w.nodes[0])
+func TestReplaysOfDeadDirectorChangeNothing(t *testing.T) {
+	w := settledWorld(t, 3, faults{replays: true})
+	r := w.captureOf(w.nodes[0])
 	w.nodes[0].kill()
 	w.settle(t, time.Second)
 	w.nodes[1].kill()
@@ -59,47 +59,47 @@ func TestRecordingsChangeNothing(t *testing.T) {
 	w.replay(r)
 	w.nodes[1].start()
 	w.settle(t, 4*time.Second)
-	w.want(t, "a newcomer hears recordings", 0, 8, 8)
+	w.wantBucketCounts(t, "a newcomer hears replays", 0, 8, 8)
 	w.nodes[2].kill()
 	w.settle(t, time.Second)
 	w.nodes[2].start()
 	w.settle(t, 4*time.Second)
-	w.want(t, "both hear recordings", 0, 8, 8)
-	if s := w.nodes[2].core.Snapshot(w.nodes[2].local()); s.Have != 2 {
+	w.wantBucketCounts(t, "both hear replays", 0, 8, 8)
+	if s := w.nodes[2].core.Snapshot(w.nodes[2].localTime()); s.Have != 2 {
 		t.Errorf("%d directors are counted", s.Have)
 	}
 	w.nodes[1].kill()
 	w.settle(t, time.Second)
-	w.want(t, "the last hears recordings", 0, 0, 16)
+	w.wantBucketCounts(t, "the last hears replays", 0, 0, 16)
 	w.nodes[0].start()
 	w.settle(t, 4*time.Second)
-	w.want(t, "the recorded one is back", 8, 0, 8)
+	w.wantBucketCounts(t, "the replayed director is back", 8, 0, 8)
 }
 
-// underReplay makes a world in which a newcomer hears recordings of a director that is
-// gone. If they counted they would keep it from its share. Random worlds show that too
+// newcomerHearsReplays runs a world in which a newcomer hears replays of a dead director. If
+// they counted, they would keep the newcomer from getting buckets. Random worlds show that too
 // seldom.
-func underReplay(t *testing.T, _ uint64, mut mutant) *world {
-	w := calm(t, 3, faults{recorded: true})
-	r := w.record(w.nodes[0])
+func newcomerHearsReplays(t *testing.T, _ uint64, mut mutant) *world {
+	w := settledWorld(t, 3, faults{replays: true})
+	r := w.captureOf(w.nodes[0])
 	w.nodes[0].kill()
 	w.nodes[1].kill()
 	w.settle(t, time.Second)
-	w.mut = mut
+	w.mutant = mut
 	w.replay(r)
 	w.nodes[1].start()
 	w.run(w.now + 4*time.Second)
-	if n := w.shares(); n[1] != 8 || n[2] != 8 {
-		w.fail("a newcomer that hears recordings, and a director, have shares of %v", n)
+	if n := w.bucketCounts(); n[1] != 8 || n[2] != 8 {
+		w.fail("a newcomer that hears replays, and a director, have shares of %v", n)
 	}
 	return w
 }
 
 // A newcomer that hears only replays needs a ping node to distinguish them from a
 // director that it cannot reach.
-func TestRecordingsAndNobodyElse(t *testing.T) {
-	w := calm(t, 2, faults{recorded: true})
-	r := w.record(w.nodes[0])
+func TestLoneNewcomerNeedsPingNodeToIgnoreReplays(t *testing.T) {
+	w := settledWorld(t, 2, faults{replays: true})
+	r := w.captureOf(w.nodes[0])
 	w.nodes[0].kill()
 	w.nodes[1].kill()
 	w.run(w.now + time.Second)
@@ -107,27 +107,28 @@ func TestRecordingsAndNobodyElse(t *testing.T) {
 	n := w.nodes[1]
 	n.start()
 	w.run(w.now + 3*time.Second)
-	w.want(t, "nothing tells", 0, 0)
-	if s := n.core.Snapshot(n.local()); s.Why == "" {
+	w.wantBucketCounts(t, "without a ping node", 0, 0)
+	if s := n.core.Snapshot(n.localTime()); s.Why == "" {
 		t.Errorf("it is %v because %q", s.State, s.Why)
 	}
 	var ping func()
 	ping = func() {
-		n.does(func(c *Core, now time.Duration) { c.PingOK(now) })
+		n.call(func(c *Core, now time.Duration) { c.PingOK(now) })
 		w.after(100*time.Millisecond, ping)
 	}
 	ping()
 	w.settle(t, 2*time.Second)
-	w.want(t, "a ping node answers", 0, 16)
+	w.wantBucketCounts(t, "a ping node answers", 0, 16)
 }
 
 // A director of an unknown version may serve, and cannot prove itself. Replays of its
 // readable heartbeats must not let a newcomer in beside it, nor keep one out after it.
-func TestRecordingsBesideAnUnknownVersion(t *testing.T) {
-	w := calm(t, 2, faults{recorded: true})
+func TestReplaysDoNotHideAnUnknownVersion(t *testing.T) {
+	w := settledWorld(t, 2, faults{replays: true})
 	upgraded, n := w.nodes[0], w.nodes[1]
-	w.run(w.now + 5*foreignTimeout) // a recording that lasts through both phases
-	r := w.record(upgraded)
+	// The capture must last through both phases.
+	w.run(w.now + 5*foreignTimeout)
+	r := w.captureOf(upgraded)
 	unreadable := &Fetch{Header: upgraded.core.newHeader()}
 	unreadable.Inc++
 	upgraded.kill()
@@ -138,7 +139,7 @@ func TestRecordingsBesideAnUnknownVersion(t *testing.T) {
 	serves := true
 	var beat func()
 	beat = func() {
-		n.does(func(c *Core, now time.Duration) {
+		n.call(func(c *Core, now time.Duration) {
 			c.PingOK(now)
 			if serves {
 				c.NoteUnknownVersion(now, unreadable)
@@ -148,18 +149,17 @@ func TestRecordingsBesideAnUnknownVersion(t *testing.T) {
 	}
 	w.after(w.interval/2, beat)
 	w.run(w.now + foreignTimeout + 2*time.Second)
-	w.want(t, "the other version serves", 0, 0)
+	w.wantBucketCounts(t, "the other version serves", 0, 0)
 	serves = false
 	w.run(w.now + foreignTimeout + 2*time.Second)
-	w.want(t, "only replays are left", 0, 16)
+	w.wantBucketCounts(t, "only replays are left", 0, 16)
 }
 
-// A recording of another machine with a node's name fences nobody and keeps
-// nobody out.
-func TestRecordingOfANamesake(t *testing.T) {
-	w := calm(t, 3, faults{recorded: true})
+// Replays of another machine with a node's name fence nobody, and keep nobody from joining.
+func TestReplayedCloneFencesNobody(t *testing.T) {
+	w := settledWorld(t, 3, faults{replays: true})
 	old, other, now := w.nodes[0], w.nodes[1], w.nodes[2]
-	r := w.record(old)
+	r := w.captureOf(old)
 	old.kill()
 	now.kill()
 	w.run(w.now + time.Second)
@@ -170,33 +170,33 @@ func TestRecordingOfANamesake(t *testing.T) {
 	now.start()
 	other.start()
 	w.settle(t, 5*time.Second)
-	w.want(t, "the name has moved to another machine", 0, 8, 8)
+	w.wantBucketCounts(t, "the name has moved to another machine", 0, 8, 8)
 	if now.core.stats.OwnName == 0 || now.core.stats.Fences != 0 {
 		t.Errorf("%+v", now.core.stats)
 	}
 }
 
-// The same, with everything else that can go wrong.
+// replayAll keeps replaying the heartbeats of all nodes, each for a random time.
 func (w *world) replayAll(until time.Duration) {
 	for _, n := range w.nodes {
 		if len(n.sent) > 0 {
-			r := w.record(n)
+			r := w.captureOf(n)
 			w.replay(r)
-			w.after(w.between(0, 4*time.Second), func() { r.stop = true })
+			w.after(w.randomDuration(0, 4*time.Second), func() { r.stop = true })
 		}
 	}
 	if w.now < until {
-		w.after(w.between(0, 2*time.Second), func() { w.replayAll(until) })
+		w.after(w.randomDuration(0, 2*time.Second), func() { w.replayAll(until) })
 	}
 }
 
 // Replays of an earlier run with another share configuration do not make a director
 // foreign. Otherwise no node would wait for it, and a replay of its leave would free
 // its buckets.
-func TestRecordingsMakeNobodyForeign(t *testing.T) {
-	p := newPair(16)
+func TestReplaysMakeNobodyForeign(t *testing.T) {
+	p := newCorePair(16)
 	for range 40 {
-		p.interval()
+		p.runInterval()
 	}
 	c, other := p.cores[0], p.cores[1]
 	b := c.peer(other.id)
@@ -214,13 +214,13 @@ func TestRecordingsMakeNobodyForeign(t *testing.T) {
 	} {
 		recorded()
 		if !b.heard || b.isForeign() {
-			t.Errorf("a recording %s makes a living director a foreigner", what)
+			t.Errorf("a replay %s makes a living director a foreigner", what)
 		}
 		farewell := old
 		farewell.Shape, farewell.N, farewell.State, farewell.Flags = c.cfg.Shape, 6, Left, FlagLeave
 		c.Receive(p.now, &farewell)
 		if !b.heard || b.inc != other.cfg.Incarnation {
-			t.Errorf("a recording of its farewell, after one %s, is believed", what)
+			t.Errorf("a replay of its farewell, after one %s, is believed", what)
 		}
 		for bucket := range other.kernel.open.All() {
 			if c.isFreeFor(bucket, c.id, c.cfg.Incarnation) {
@@ -237,7 +237,7 @@ func TestRecordingsMakeNobodyForeign(t *testing.T) {
 }
 
 // The answer to an earlier run's Barrier matches no Barrier of this run.
-func TestBarriersOfAnEarlierLife(t *testing.T) {
+func TestBarrierTokensDifferBetweenRuns(t *testing.T) {
 	first := func(inc uint64) uint64 {
 		c := New(Config{Node: "a", Incarnation: inc, Host: 1, Cluster: "c", Share: 1, Buckets: 16, Lease: simLease, Interval: simInterval, Arm: simArm}, 0)
 		p := c.addPeer(ID("b"))
@@ -245,20 +245,20 @@ func TestBarriersOfAnEarlierLife(t *testing.T) {
 		return p.takeBarrier.token
 	}
 	if one, two := first(rand.Uint64()|1), first(rand.Uint64()|1); one == two || one == 0 || two == 0 {
-		t.Errorf("two lives call their first Barrier %d and %d", one, two)
+		t.Errorf("two runs call their first Barrier %d and %d", one, two)
 	}
 }
 
-// A recording of a heartbeat with a long lease does not make the others wait for it:
-// voters that are young would be silent again, and nobody could serve.
-func TestRecordedLeaseIsNotPassedOn(t *testing.T) {
-	w := calm(t, 3, faults{majority: true})
+// A replayed heartbeat with a long lease must not make the other nodes wait for that lease.
+// Voters that started recently would stop voting again, and nobody could serve.
+func TestReplayedLongLeaseIsIgnored(t *testing.T) {
+	w := settledWorld(t, 3, faults{majority: true})
 	long := w.nodes[2].core.out.last
 	long.Header.From, long.Header.Inc, long.Name = ID("gone"), 5, "gone"
 	long.Lease, long.Heard = MaxLease, nil
-	w.nodes[0].does(func(c *Core, now time.Duration) { c.Receive(now, &long) })
+	w.nodes[0].call(func(c *Core, now time.Duration) { c.Receive(now, &long) })
 	w.settle(t, time.Second)
-	w.alive()
+	w.checkAllServed()
 	for _, n := range w.nodes {
 		if n.core.maxLeaseWait > LeaseWait(simLease) {
 			t.Errorf("%s waits for %v", n.name, n.core.maxLeaseWait)

@@ -7,10 +7,10 @@ import (
 
 // Of two directors each has a majority only with the witness. The witness knows only
 // the cluster and the share.
-func TestMajorityWithWitness(t *testing.T) {
-	w := calm(t, 2, faults{majority: true, witnesses: 1})
-	w.want(t, "cold start", 8, 8, 0)
-	s := w.nodes[1].core.Snapshot(w.nodes[1].local())
+func TestWitnessGivesOneOfTwoDirectorsAMajority(t *testing.T) {
+	w := settledWorld(t, 2, faults{majority: true, witnesses: 1})
+	w.wantBucketCounts(t, "cold start", 8, 8, 0)
+	s := w.nodes[1].core.Snapshot(w.nodes[1].localTime())
 	if s.Policy != "majority" || s.Have != 3 || s.Need != 2 {
 		t.Errorf("quorum %s, %d of %d", s.Policy, s.Have, s.Need)
 	}
@@ -19,20 +19,20 @@ func TestMajorityWithWitness(t *testing.T) {
 		w.cut[0][b][0], w.cut[1][b][0] = b != 0, b != 0
 	}
 	w.settle(t, 2*time.Second)
-	w.want(t, "one cut off", 0, 16, 0)
-	w.cut = [2][maxSim][maxSim]bool{}
+	w.wantBucketCounts(t, "one cut off", 0, 16, 0)
+	w.cut = [2][maxSimNodes][maxSimNodes]bool{}
 	w.settle(t, 6*time.Second)
-	w.want(t, "healed", 8, 8, 0)
+	w.wantBucketCounts(t, "healed", 8, 8, 0)
 	w.nodes[2].kill()
 	w.settle(t, 2*time.Second)
-	w.want(t, "without the witness", 8, 8, 0)
+	w.wantBucketCounts(t, "without the witness", 8, 8, 0)
 	w.nodes[0].kill()
 	w.run(w.now + 2*time.Second)
-	w.want(t, "one of three voters", 0, 0, 0)
+	w.wantBucketCounts(t, "one of three voters", 0, 0, 0)
 }
 
-// Lists of voters that differ in one get on; those that differ in two do not.
-func TestVotersDiffer(t *testing.T) {
+// Lists of voters that differ in one node are compatible. Lists that differ in two are not.
+func TestVoterListsMayDifferInOneNode(t *testing.T) {
 	core := func(voters ...string) *Core {
 		var ids []NodeID
 		for _, v := range voters {
@@ -60,8 +60,8 @@ func TestVotersDiffer(t *testing.T) {
 	}
 }
 
-// Any two majorities of lists that differ in one voter share a voter: the
-// arithmetic on which compatible rests.
+// Any two majorities of lists that differ in one voter share a voter. isCompatible relies on
+// that.
 func TestMajoritiesIntersect(t *testing.T) {
 	for n := 1; n < MaxNodes; n++ {
 		if need, more := n/2+1, (n+1)/2+1; need+more <= n+1 {
@@ -70,49 +70,49 @@ func TestMajoritiesIntersect(t *testing.T) {
 	}
 }
 
-// After an even split the senior side keeps and the other closes; afterwards
-// both share.
-func TestHealedSplit(t *testing.T) {
-	w := calm(t, 2, faults{cuts: true})
-	w.isolate(w.nodes[0], w.nodes[1], true)
+// When an even split heals, the senior side keeps its buckets and the other side closes.
+// Afterwards both have buckets again.
+func TestSeniorSideKeepsBucketsAfterSplitHeals(t *testing.T) {
+	w := settledWorld(t, 2, faults{cuts: true})
+	w.setCut(w.nodes[0], w.nodes[1], true)
 	w.settle(t, time.Minute)
-	w.want(t, "split", 16, 16)
+	w.wantBucketCounts(t, "split", 16, 16)
 	senior := 0
 	if w.nodes[1].core.outranks(w.nodes[1].core.peer(ID("d0"))) {
 		senior = 1
 	}
-	w.isolate(w.nodes[0], w.nodes[1], false)
+	w.setCut(w.nodes[0], w.nodes[1], false)
 	for range 100 {
 		w.run(w.now + time.Millisecond)
-		if n := w.shares()[senior]; n < 8 {
-			t.Fatalf("the senior side keeps %d buckets: %v", n, w.shares())
+		if n := w.bucketCounts()[senior]; n < 8 {
+			t.Fatalf("the senior side keeps %d buckets: %v", n, w.bucketCounts())
 		}
 	}
 	w.settle(t, 5*time.Second)
-	w.want(t, "healed", 8, 8)
+	w.wantBucketCounts(t, "healed", 8, 8)
 	if n := w.nodes[0].core.stats; n.Conflicts == 0 || n.ConflictMicros == 0 {
 		t.Errorf("the conflict is not counted: %+v", n)
 	}
-	if w.worst > overlapBound {
-		t.Errorf("both accepted for %v", w.worst)
+	if w.longestOverlap > overlapBound {
+		t.Errorf("both accepted for %v", w.longestOverlap)
 	}
 }
 
 // However long the LAN was split and wherever, within 5 s of its return every
 // bucket has one acceptor again, and all follow one assignment.
-func TestHealsWithinFiveSeconds(t *testing.T) {
+func TestClusterRecoversWithinFiveSecondsOfHealing(t *testing.T) {
 	for _, nodes := range []int{2, 3, 5} {
 		for side := 1; side < 1<<(nodes-1); side++ {
 			for _, long := range []time.Duration{100 * time.Millisecond, 400 * time.Millisecond, 3 * time.Second, 2 * time.Minute} {
 				if nodes == 5 && side%5 != 0 || long > time.Minute && nodes > 2 {
 					continue
 				}
-				w := calm(t, nodes, faults{cuts: true})
+				w := settledWorld(t, nodes, faults{cuts: true})
 				split := func(on bool) {
 					for a := range w.nodes {
 						for b := range w.nodes {
 							if side>>a&1 != side>>b&1 {
-								w.isolate(w.nodes[a], w.nodes[b], on)
+								w.setCut(w.nodes[a], w.nodes[b], on)
 							}
 						}
 					}
@@ -122,34 +122,34 @@ func TestHealsWithinFiveSeconds(t *testing.T) {
 				split(false)
 				w.settle(t, 5*time.Second)
 				sum := 0
-				for i, n := range w.shares() {
+				for i, n := range w.bucketCounts() {
 					sum += n
 					if e, _ := w.nodes[i].core.currentEpoch(); e != w.nodes[0].core.assignment.current.Epoch {
 						t.Errorf("%d nodes split %b for %v: d%d follows %v", nodes, side, long, i, e)
 					}
 				}
-				if sum != w.buckets || w.worst > overlapBound {
-					t.Errorf("%d nodes split %b for %v: shares %v, both accepted for %v", nodes, side, long, w.shares(), w.worst)
+				if sum != w.buckets || w.longestOverlap > overlapBound {
+					t.Errorf("%d nodes split %b for %v: shares %v, both accepted for %v", nodes, side, long, w.bucketCounts(), w.longestOverlap)
 				}
 			}
 		}
 	}
 }
 
-// H4: a director that is not granted anything closes by itself at half its
-// lease, and says so.
-func TestClosesAtHalfTheLease(t *testing.T) {
-	w := calm(t, 2, faults{majority: true}) // no majority of two without both
+// Under majority a director that gets no grants closes its buckets after half its lease (H4).
+func TestHolderWithoutGrantsClosesAtHalfTheLease(t *testing.T) {
+	// A majority of two voters needs both.
+	w := settledWorld(t, 2, faults{majority: true})
 	n := w.nodes[0]
 	w.nodes[1].kill()
 	since := n.core.lease.startedAt
-	for !n.core.kernel.readBackOpen.Empty() && n.local() < since+simLease {
+	for !n.core.kernel.readBackOpen.Empty() && n.localTime() < since+simLease {
 		w.run(w.now + time.Millisecond)
 		if n.core.lease.startedAt != since {
 			since = n.core.lease.startedAt
 		}
 	}
-	if held := n.local() - since; held < simLease/2 || held > simLease/2+10*time.Millisecond {
+	if held := n.localTime() - since; held < simLease/2 || held > simLease/2+10*time.Millisecond {
 		t.Errorf("closed %v after the last granted heartbeat, want %v", held, simLease/2)
 	}
 }

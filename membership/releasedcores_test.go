@@ -16,7 +16,7 @@ type core010 struct {
 }
 
 var release010 = &release{
-	newCore: func(cfg Config, now time.Duration) engine {
+	newCore: func(cfg Config, now time.Duration) simCore {
 		old := v010.Config{
 			Node: cfg.Node, Incarnation: cfg.Incarnation, Host: cfg.Host, Cluster: cfg.Cluster, Share: cfg.Share, Shape: cfg.Shape,
 			Buckets: cfg.Buckets, Lease: cfg.Lease, Interval: cfg.Interval, Arm: cfg.Arm, Settle: cfg.Settle, Weight: cfg.Weight,
@@ -43,7 +43,7 @@ func (c *core010) NextWake() time.Duration { return c.Next() }
 
 func (c *core010) HasLeft() bool { return c.Gone() }
 
-func (c *core010) hear(now time.Duration, frame bool, b []byte) {
+func (c *core010) receiveBytes(now time.Duration, frame bool, b []byte) {
 	m, err := c.decoder.Decode(b)
 	if err != nil {
 		panic(err)
@@ -61,8 +61,8 @@ type core020 struct {
 }
 
 var release020 = &release{
-	divides: true,
-	newCore: func(cfg Config, now time.Duration) engine {
+	changesDivision: true,
+	newCore: func(cfg Config, now time.Duration) simCore {
 		old := v020.Config{
 			Node: cfg.Node, Incarnation: cfg.Incarnation, Host: cfg.Host, Cluster: cfg.Cluster, Share: cfg.Share, Shape: cfg.Shape,
 			Buckets: cfg.Buckets, Lease: cfg.Lease, Interval: cfg.Interval, Arm: cfg.Arm, Settle: cfg.Settle, Weight: cfg.Weight,
@@ -91,7 +91,7 @@ func (c *core020) NextWake() time.Duration { return c.Next() }
 
 func (c *core020) HasLeft() bool { return c.Gone() }
 
-func (c *core020) hear(now time.Duration, frame bool, b []byte) {
+func (c *core020) receiveBytes(now time.Duration, frame bool, b []byte) {
 	m, err := c.decoder.Decode(b)
 	if err != nil {
 		panic(err)

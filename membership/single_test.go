@@ -10,8 +10,8 @@ import (
 // preference returns the Preference of a node that starts. In random worlds the nodes
 // disagree, as they do while an operator edits their files.
 func (w *world) preference() Preference {
-	if w.f.prefer != nil {
-		return *w.f.prefer
+	if w.faults.preference != nil {
+		return *w.faults.preference
 	}
 	p := Preference{Failback: w.chance(0.7)}
 	for _, i := range w.Perm(len(w.nodes))[:w.IntN(len(w.nodes)+1)] {
@@ -20,18 +20,18 @@ func (w *world) preference() Preference {
 	return p
 }
 
-// checkOwner checks that no node answers ARP while another accepts the clients. A
-// daemon that hangs is asked too: the threads that answer may still run.
+// checkOwner checks that no node answers ARP while another admits the clients. It checks a
+// stalled daemon too, because the threads that answer ARP may still run.
 func (w *world) checkOwner() {
 	for _, n := range w.nodes {
-		if open := n.kernel.open; !open.Empty() && open != w.all && !w.f.adversary {
+		if open := n.kernel.open; !open.Empty() && open != w.allBuckets && !w.faults.rogueMaster {
 			w.fail("%s has only %v", n.name, open)
 		}
-		if !n.awake() || n.local() >= n.core.OwnsUntil() {
+		if !n.isRunning() || n.localTime() >= n.core.OwnsUntil() {
 			continue
 		}
 		for _, o := range w.nodes {
-			if accepts := o.kernel.accepts(w.now); o != n && accepts.Has(0) && !w.lasts(n, o) {
+			if accepts := o.kernel.admittedBuckets(w.now); o != n && accepts.Has(0) && !w.mayOverlapContinue(n, o) {
 				w.fail("%s answers ARP while %s accepts", n.name, o.name)
 			}
 		}
@@ -39,8 +39,8 @@ func (w *world) checkOwner() {
 }
 
 // The steps of each scenario name an action, its director, and the owner afterwards.
-func TestOwnerIsElected(t *testing.T) {
-	core := func(f func(c *Core, now time.Duration)) func(*simNode) { return func(n *simNode) { n.does(f) } }
+func TestOwnerFollowsPreferencePinAndFitness(t *testing.T) {
+	core := func(f func(c *Core, now time.Duration)) func(*simNode) { return func(n *simNode) { n.call(f) } }
 	actions := map[string]func(*simNode){
 		"kill":    (*simNode).kill,
 		"start":   (*simNode).start,
@@ -67,19 +67,19 @@ func TestOwnerIsElected(t *testing.T) {
 		{"all drained", true, "drain d2 d1, drain d1 d0, drain d0 d0"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			w := calm(t, 3, faults{single: true, moves: true, prefer: &Preference{[]string{"d2", "d1"}, c.failback}})
+			w := settledWorld(t, 3, faults{single: true, moves: true, preference: &Preference{[]string{"d2", "d1"}, c.failback}})
 			for step := range strings.SplitSeq(c.steps, ", ") {
 				words, want := strings.Fields(step), make([]int, 3)
 				actions[words[0]](w.nodes[words[1][1]-'0'])
 				w.settle(t, 4*time.Second)
 				want[words[2][1]-'0'] = simBuckets
-				w.want(t, step, want...)
+				w.wantBucketCounts(t, step, want...)
 			}
 		})
 	}
 }
 
-func TestPinOnTheWire(t *testing.T) {
+func TestPinSurvivesEncoding(t *testing.T) {
 	hb := Heartbeat{Header: Header{From: ID("d1")}, Name: "d1", Words: 1, Flags: FlagPin, Pin: Pin{2, 0x1122334455667788}}
 	b := hb.Append(nil)
 	if text := hex.EncodeToString(b); !strings.HasSuffix(text, "000000021122334455667788") || len(b) != hb.size() {
@@ -93,7 +93,7 @@ func TestPinOnTheWire(t *testing.T) {
 	}
 }
 
-func TestNames(t *testing.T) {
+func TestMatchesNameAcceptsShortForms(t *testing.T) {
 	for name, want := range map[string]bool{
 		"lb1": true, "LB1.example": true, "lb1.example@10.9.0.2": true, "lb": false, "lb1.other": false, "lb1.example@10.9.0.3": false, "": false,
 	} {

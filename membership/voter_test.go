@@ -8,9 +8,9 @@ import (
 	"saru/partition"
 )
 
-// refusedFor returns for how long after it read a holder's last heartbeat a
-// voter refuses the holder's bucket to another.
-func refusedFor(mut mutant) time.Duration {
+// measurePromise returns for how long a voter refuses a holder's bucket to another director,
+// counted from when it read the holder's last heartbeat.
+func measurePromise(mut mutant) time.Duration {
 	c := New(Config{
 		Node: "w", Incarnation: 9, Host: 9, Cluster: "c", Share: 1, Witness: true, Lease: simLease, Interval: simInterval, Arm: simArm, bugs: inject(mut),
 	}, 0)
@@ -27,7 +27,8 @@ func refusedFor(mut mutant) time.Duration {
 	}
 	claim := func(name string, inc, n uint64, late time.Duration) (granted bool) {
 		heard := sent
-		now += late // it took so long, and the voter has stalled
+		// The heartbeat was delayed for this long, and the voter did not tick meanwhile.
+		now += late
 		c.Receive(now, &Heartbeat{
 			Header: Header{1, ClusterID("c"), ID(name), inc}, N: n, Lease: simLease, Shape: 7, State: Ready, Words: 1,
 			Open: partition.SetOf(3), Name: name, Heard: []Echo{heard},
@@ -39,7 +40,8 @@ func refusedFor(mut mutant) time.Duration {
 		}
 		return granted
 	}
-	for range 10 { // past the silence of its start
+	// Pass the time after the start in which the voter grants nothing.
+	for range 10 {
 		tick()
 	}
 	if !claim("holder", 1, 1, simInterval*9/10) {
@@ -58,13 +60,13 @@ func refusedFor(mut mutant) time.Duration {
 // A promise outlasts the lease of a holder whose heartbeat was read late: it
 // counts from the reading (V2).
 func TestPromisesCountFromReading(t *testing.T) {
-	if d := refusedFor(0); d < LeaseWait(simLease) || d > LeaseWait(simLease)+2*simInterval {
+	if d := measurePromise(0); d < LeaseWait(simLease) || d > LeaseWait(simLease)+2*simInterval {
 		t.Errorf("a voter refuses for %v, want %v", d, LeaseWait(simLease))
 	}
 }
 
-// until lets time pass until f holds, which it soon must.
-func (w *world) until(t *testing.T, what string, f func() bool) {
+// runUntil lets time pass until f returns true, and fails the test after five seconds.
+func (w *world) runUntil(t *testing.T, what string, f func() bool) {
 	t.Helper()
 	for end := w.now + 5*time.Second; !f(); w.run(w.now + time.Millisecond) {
 		if w.now > end {
@@ -73,9 +75,10 @@ func (w *world) until(t *testing.T, what string, f func() bool) {
 	}
 }
 
-// takeAll gives n an assignment by which all is its own, and which nobody else knows.
-func (n *simNode) takeAll() {
-	n.does(func(c *Core, now time.Duration) {
+// assignAllToSelf gives n an assignment by which it owns all buckets, and which no other node
+// knows.
+func (n *simNode) assignAllToSelf() {
+	n.call(func(c *Core, now time.Duration) {
 		a := *c.assignment.current
 		a.Header.From, a.Epoch = 1, Epoch{a.Epoch.Term + 1, 1, c.cfg.Incarnation}
 		i := slices.IndexFunc(a.Seats, func(s Seat) bool { return s.Node == c.id })
@@ -85,37 +88,40 @@ func (n *simNode) takeAll() {
 	})
 }
 
-// grantedLate makes a world in which a holder's last heartbeat has an old echo of the
+// grantIsConfirmedLate makes a world in which a holder's last heartbeat has an old echo of the
 // voter. Its grant is confirmed as late as possible, while another director claims the
 // same buckets. Random worlds do that too seldom.
-func grantedLate(t *testing.T, seed uint64, mut mutant) *world {
+func grantIsConfirmedLate(t *testing.T, seed uint64, mut mutant) *world {
 	t.Helper()
 	w := newWorld(seed, 2, faults{majority: true, witnesses: 1}, mut)
-	w.after(0, w.watch)
+	w.after(0, w.monitor)
 	w.settle(t, 5*time.Second)
 	holder, taker, voter := w.nodes[0], w.nodes[1], w.nodes[2]
-	w.isolate(holder, taker, true)
+	w.setCut(holder, taker, true)
 	w.settle(t, time.Second)
-	taker.takeAll()
+	taker.assignAllToSelf()
 	sends := func(n *simNode) func() bool {
 		last := n.core.lease.lastSent
 		return func() bool { return n.core.lease.lastSent > last }
 	}
-	w.until(t, "heard by the holder", sends(voter))
+	w.runUntil(t, "heard by the holder", sends(voter))
 	w.run(w.now + time.Millisecond)
 	w.lose = func(from, to *simNode, b []byte) bool {
 		return from == voter && to == holder && Type(b[0]) == TypeHeartbeat
 	}
 	w.run(w.now + simInterval*18/10)
-	w.until(t, "claimed by the holder", sends(holder))
-	holder.stalled = w.now + simArm*88/100
-	w.run(w.now + 3*time.Millisecond) // the answer waits in its socket
-	w.isolate(holder, voter, true)
+	w.runUntil(t, "claimed by the holder", sends(holder))
+	holder.stalledUntil = w.now + simArm*88/100
+	// The ack arrives, and waits in the holder's socket.
+	w.run(w.now + 3*time.Millisecond)
+	w.setCut(holder, voter, true)
 	confirmed := holder.core.lease.lastConfirmed
-	for end := w.now + simArm; holder.core.lease.lastConfirmed == confirmed && w.now < end; { // with some clocks it never is
+	// With some clock rates the heartbeat is never confirmed.
+	for end := w.now + simArm; holder.core.lease.lastConfirmed == confirmed && w.now < end; {
 		w.run(w.now + time.Millisecond)
 	}
-	holder.stalled = w.now + time.Second // it does not close by itself
+	// The stall keeps the holder from closing its buckets itself.
+	holder.stalledUntil = w.now + time.Second
 	w.run(w.now + 2*time.Second)
 	return w
 }

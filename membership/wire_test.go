@@ -15,7 +15,7 @@ import (
 	"saru/partition"
 )
 
-func samples() map[string]Message {
+func sampleMessages() map[string]Message {
 	h := Header{Share: 1, Cluster: ClusterID("web"), From: ID("d1"), Inc: 0x1122334455667788}
 	a := &Assignment{
 		Header: h, Epoch: Epoch{2, 3, 4}, Shape: 7, Buckets: 4,
@@ -61,8 +61,8 @@ var golden = map[string]string{
 	"proof":     "06030001f4edeaf78b53639f152c8fc61122334455667788e788103ee15318fc0000000000000006",
 }
 
-func TestWireGolden(t *testing.T) {
-	for name, m := range samples() {
+func TestMessagesMatchGoldenBytes(t *testing.T) {
+	for name, m := range sampleMessages() {
 		b := m.Append(nil)
 		if got := hex.EncodeToString(b); got != golden[name] {
 			t.Errorf("%s is %q on the wire, want %q", name, got, golden[name])
@@ -81,8 +81,8 @@ func TestWireGolden(t *testing.T) {
 
 // The next version is understood, since layouts only grow at their end; of
 // others only the sender is.
-func TestOtherVersions(t *testing.T) {
-	want := samples()["ack"]
+func TestOnlyOwnAndNextVersionDecode(t *testing.T) {
+	want := sampleMessages()["ack"]
 	for version, fits := range map[byte]bool{wireVersion - 1: false, wireVersion: true, wireVersion + 1: true, wireVersion + 2: false} {
 		b := append(want.Append(nil), "a later version's fields"...)
 		b[1] = version
@@ -122,8 +122,8 @@ func TestUnknownVersionIsForeign(t *testing.T) {
 	}
 }
 
-// scattered returns n of the buckets that there are, anywhere.
-func scattered(r *rand.Rand, n, buckets int) (s partition.Set) {
+// randomBuckets returns n of the buckets that there are, anywhere.
+func randomBuckets(r *rand.Rand, n, buckets int) (s partition.Set) {
 	for _, b := range r.Perm(buckets)[:n] {
 		s.Add(b)
 	}
@@ -152,27 +152,27 @@ func TestLargestMessagesFit(t *testing.T) {
 		{"sixteen, fifteen die", 16, 256, 3840, 0, false},
 		{"everything everywhere", 16, 2048, 2048, 2048, false},
 	} {
-		open := scattered(r, c.open, MaxBuckets)
+		open := randomBuckets(r, c.open, MaxBuckets)
 		want := partition.FullSet(MaxBuckets).Minus(open)
 		want = lowestBuckets(&want, c.want)
-		hb := heartbeat(c.nodes, open, want, open.Union(scattered(r, c.extra, MaxBuckets)))
+		hb := heartbeat(c.nodes, open, want, open.Union(randomBuckets(r, c.extra, MaxBuckets)))
 		all := *hb
 		hb.shrinkToFit()
 		if n := len(hb.Append(nil)); n > MaxMessage || n != hb.size() {
 			t.Errorf("%s: %d bytes, at most %d; size says %d", c.name, n, MaxMessage, hb.size())
 		}
 		if hb.Open != all.Open || c.whole && (hb.Want != all.Want || hb.Rest != all.Rest) {
-			t.Errorf("%s: not all is told", c.name)
+			t.Errorf("%s: some buckets are missing", c.name)
 		}
 		if !c.whole && hb.Want.Empty() && hb.Rest.Len() <= hb.Open.Len() && c.extra > 0 {
-			t.Errorf("%s: nothing is told besides what is open", c.name)
+			t.Errorf("%s: only the open buckets are sent", c.name)
 		}
 	}
-	hb := heartbeat(16, scattered(r, 2048, MaxBuckets), partition.Set{}, partition.Set{})
+	hb := heartbeat(16, randomBuckets(r, 2048, MaxBuckets), partition.Set{}, partition.Set{})
 	if hb.shrinkToFit(); len(hb.Append(nil)) > MaxMessage {
 		t.Errorf("a heartbeat without rest is %d bytes", len(hb.Append(nil)))
 	}
-	ack := &Ack{Words: MaxBuckets / 64, Granted: scattered(r, 2048, MaxBuckets)}
+	ack := &Ack{Words: MaxBuckets / 64, Granted: randomBuckets(r, 2048, MaxBuckets)}
 	ack.Refused = partition.FullSet(MaxBuckets).Minus(ack.Granted)
 	as := &Assignment{Buckets: MaxBuckets, Seats: make([]Seat, MaxNodes), Gone: make([]LostSeat, MaxNodes), Owner: make([]uint8, bucketsPerPart)}
 	for _, m := range []Message{ack, as} {
@@ -182,12 +182,12 @@ func TestLargestMessagesFit(t *testing.T) {
 	}
 }
 
-func TestSetsOnTheWire(t *testing.T) {
+func TestBucketSetsSurviveEncoding(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		words := 1 << rapid.IntRange(0, 6).Draw(t, "log2 words")
 		r := rand.New(rand.NewPCG(rapid.Uint64().Draw(t, "seed"), 0))
 		draw := func(what string) partition.Set {
-			return scattered(r, rapid.IntRange(0, words*64).Draw(t, what), words*64)
+			return randomBuckets(r, rapid.IntRange(0, words*64).Draw(t, what), words*64)
 		}
 		first, s := draw("first"), draw("set")
 		b := appendSet(nil, &s, words, 0)
@@ -209,7 +209,7 @@ func TestSetsOnTheWire(t *testing.T) {
 func TestScatteredSetsAreShort(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for _, n := range []int{1, 16, 64, 256, 512, 1024, 2048, 4096} {
-		s := scattered(r, n, MaxBuckets)
+		s := randomBuckets(r, n, MaxBuckets)
 		p := float64(n) / MaxBuckets
 		entropy := 0.0
 		if p < 1 {
@@ -222,10 +222,10 @@ func TestScatteredSetsAreShort(t *testing.T) {
 }
 
 func FuzzDecode(f *testing.F) {
-	for _, m := range samples() {
+	for _, m := range sampleMessages() {
 		f.Add(m.Append(nil))
 	}
-	changing := samples()["heartbeat"].(*Heartbeat)
+	changing := sampleMessages()["heartbeat"].(*Heartbeat)
 	changing.Flags, changing.Change = FlagChange, Change{1, 8, StepAsksNext}
 	f.Add(changing.Append(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {

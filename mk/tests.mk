@@ -31,7 +31,7 @@ e2e: deps build released fetch-$(KERNEL) ## the end-to-end tests, in guests (KER
 
 .PHONY: sim
 sim: ## the protocol attacked in virtual time: SEEDS worlds of each profile, and in the end a table of all that failed
-	GOGC=2000 $(GO) test -tags sim -v ./membership -run '^(TestSimulation|TestSlowMachines|TestStallInAChange)$$' -sim.seeds $(SEEDS) -timeout 0
+	GOGC=2000 $(GO) test -tags sim -v ./membership -run '^(TestSimulation|TestSlowMachines|TestStallDuringDivisionChangeCostsOthersNoBucket)$$' -sim.seeds $(SEEDS) -timeout 0
 
 .PHONY: fuzz
 fuzz: ## every fuzz target for FUZZTIME=10s, one after another; ends with what failed and its input

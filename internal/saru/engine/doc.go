@@ -18,7 +18,7 @@
 //	  │
 //	drain the sockets, then tick (H2)       turn.go                turn
 //	  │                                     membership/core.go     Tick
-//	claim buckets in heartbeat n            membership/holder.go   heartbeat, compose
+//	claim buckets in heartbeat n            membership/heartbeat.go  sendHeartbeat
 //	  │
 //	vote for these claims                   membership/voter.go    grantClaims
 //	  │
@@ -39,7 +39,7 @@
 //	══╪══ back to the sender
 //	  │                                     receive.go             receive
 //	  │                                     membership/receive.go  Receive
-//	record the vote                         membership/holder.go   ackFrom
+//	record the vote                         membership/heartbeat.go  handleAck
 //	  │
 //	all open buckets granted? (H3)          membership/holder.go   renewLease
 //	  │

@@ -44,7 +44,7 @@ func (h *behaviourHash) addActions(n *simNode, actions []Action) {
 	if h == nil {
 		return
 	}
-	h.addNumbers(uint64(n.w.now), uint64(n.i), uint64(n.runs().NextWake()), uint64(len(actions)))
+	h.addNumbers(uint64(n.w.now), uint64(n.index), uint64(n.activeCore().NextWake()), uint64(len(actions)))
 	for i := range actions {
 		a := &actions[i]
 		h.addNumbers(uint64(a.Kind), a.N, uint64(a.To), uint64(a.Lease), uint64(a.Stage))
@@ -60,7 +60,7 @@ func (h *behaviourHash) addActions(n *simNode, actions []Action) {
 
 func (h *behaviourHash) addEvent(n *simNode, e *Event) {
 	if h != nil {
-		fmt.Fprintln(h.hash, n.w.now, n.i, e.String(), e.Trouble())
+		fmt.Fprintln(h.hash, n.w.now, n.index, e.String(), e.Trouble())
 	}
 }
 
@@ -72,7 +72,7 @@ func (h *behaviourHash) addStats(n *simNode) {
 }
 
 // printHash prints the hash of a world that has ended, if hashes were requested.
-func (w *world) printHash(j job) {
+func (w *world) printHash(j simJob) {
 	if w.hash == nil {
 		return
 	}

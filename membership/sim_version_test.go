@@ -6,8 +6,8 @@ import (
 	"saru/partition"
 )
 
-// An engine is a simulated node's Core, of this version or of another.
-type engine interface {
+// A simCore is a simulated node's Core, of this version or of a released one.
+type simCore interface {
 	Tick(now time.Duration)
 	Wake(now time.Duration)
 	NextWake() time.Duration
@@ -19,17 +19,17 @@ type engine interface {
 	Drain(now time.Duration, on bool)
 	Leave(now time.Duration)
 	HasLeft() bool
-	hear(now time.Duration, frame bool, b []byte)
+	receiveBytes(now time.Duration, frame bool, b []byte)
 }
 
-// An adaptiveEngine is an engine that can shorten its lease.
-type adaptiveEngine interface {
+// An adaptiveCore is a simCore that can shorten its lease.
+type adaptiveCore interface {
 	Interval() time.Duration
 	Pinged(now time.Duration, beat uint64)
 }
 
-// A divider is an engine that takes part in changes of division.
-type divider interface {
+// A dividingCore is a simCore that takes part in changes of division.
+type dividingCore interface {
 	Division() Division
 	Withdraw(now time.Duration) bool
 	Prepared(now time.Duration, shape uint64)
@@ -38,21 +38,23 @@ type divider interface {
 
 // A release is a released version that a node can run, see TestBesideTheReleasedVersion.
 type release struct {
-	newCore func(cfg Config, now time.Duration) engine
-	divides bool // its engine is a divider
+	newCore func(cfg Config, now time.Duration) simCore
+	// changesDivision is set if the release's Core is a dividingCore.
+	changesDivision bool
 }
 
-func (n *simNode) divider() divider { return n.runs().(divider) }
+func (n *simNode) dividingCore() dividingCore { return n.activeCore().(dividingCore) }
 
-func (n *simNode) runs() engine {
-	if n.other != nil {
-		return n.other
+func (n *simNode) activeCore() simCore {
+	if n.releasedCore != nil {
+		return n.releasedCore
 	}
 	return n.core
 }
 
-// hear acts on a message that came as a datagram or as a frame to the shared MAC.
-func (c *Core) hear(now time.Duration, frame bool, b []byte) {
+// receiveBytes decodes and handles a message that came as a datagram, or as a frame to the
+// shared MAC.
+func (c *Core) receiveBytes(now time.Duration, frame bool, b []byte) {
 	m, err := Decode(b)
 	if err != nil {
 		panic(err)

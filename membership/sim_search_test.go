@@ -15,9 +15,9 @@ import (
 	"time"
 )
 
-// go test ./membership -run TestSimulation -sim.profile lossy -sim.seed 17
-// runs one world again exactly; -sim.seeds 1000, or SEEDS=1000 in the
-// environment, runs many.
+// These flags choose the worlds. "go test ./membership -run TestSimulation -sim.profile lossy
+// -sim.seed 17" repeats one world exactly. -sim.seeds 1000, or SEEDS=1000 in the environment,
+// runs many.
 var (
 	simSeed    = flag.Int64("sim.seed", -1, "run only the world of this seed")
 	simSeeds   = flag.Int("sim.seeds", 0, "worlds per profile")
@@ -31,11 +31,12 @@ var (
 // progressEvery is how often a long search logs how far it is.
 const progressEvery = 30 * time.Second
 
-// many reports whether the caller asks for certain seeds, or a number of them.
-func many() bool { return *simSeed >= 0 || *simSeeds > 0 || os.Getenv("SEEDS") != "" }
+// seedsRequested reports whether the user asked for a certain seed, or for a number of seeds.
+func seedsRequested() bool { return *simSeed >= 0 || *simSeeds > 0 || os.Getenv("SEEDS") != "" }
 
-// seeds returns the seeds to run: short of them if the caller asks for none.
-func seeds(t *testing.T, short int) (first, n uint64) {
+// seedRange returns the seeds to run. If the user asked for none, these are the first
+// defaultCount.
+func seedRange(t *testing.T, defaultCount int) (first, n uint64) {
 	t.Helper()
 	if *simSeed >= 0 {
 		return uint64(*simSeed), 1
@@ -50,11 +51,11 @@ func seeds(t *testing.T, short int) (first, n uint64) {
 		}
 		return 0, n
 	}
-	return 0, uint64(short)
+	return 0, uint64(defaultCount)
 }
 
-// chosen returns the names of the profiles to run, sorted.
-func chosen[P any](profiles map[string]P) []string {
+// selectedProfiles returns the names of the profiles to run, sorted.
+func selectedProfiles[P any](profiles map[string]P) []string {
 	if *simProfile == "" {
 		return slices.Sorted(maps.Keys(profiles))
 	}
@@ -64,24 +65,26 @@ func chosen[P any](profiles map[string]P) []string {
 	return nil
 }
 
-// A job is one world to run.
-type job struct {
+// A simJob is one world to run.
+type simJob struct {
 	profile string
 	seed    uint64
 }
 
 // A search runs many worlds, on all processors, and goes on after a failure.
 type search struct {
-	test string // the test's name, to replay a world
-	jobs []job  // in this order
+	// test is the name of the test, for the command that repeats a world.
+	test string
+	// jobs are started in this order.
+	jobs []simJob
 	run  func(profile string, seed uint64) *world
-	seen func(j job, w *world) // nil, or called for each world, one at a time
+	// onDone, if not nil, is called for each finished world, one at a time.
+	onDone func(j simJob, w *world)
 }
 
-// all runs all jobs. A failure takes one line; the first one of a profile is
-// followed by the end of its trace, and a world that was asked for by its seed
-// is dumped whole.
-func (s search) all(t *testing.T) {
+// runAll runs all jobs. Each failure is logged in one line. The first failure of a profile is
+// followed by the end of its trace. A world that was requested by its seed is dumped in full.
+func (s search) runAll(t *testing.T) {
 	t.Helper()
 	var (
 		mu     sync.Mutex
@@ -92,7 +95,7 @@ func (s search) all(t *testing.T) {
 		start  = time.Now()
 		logged = start
 	)
-	take := func() (j job, ok bool) {
+	take := func() (j simJob, ok bool) {
 		mu.Lock()
 		defer mu.Unlock()
 		if next == len(s.jobs) {
@@ -101,25 +104,25 @@ func (s search) all(t *testing.T) {
 		next++
 		return s.jobs[next-1], true
 	}
-	report := func(j job, w *world) {
+	report := func(j simJob, w *world) {
 		mu.Lock()
 		defer mu.Unlock()
 		w.printHash(j)
-		if s.seen != nil {
-			s.seen(j, w)
+		if s.onDone != nil {
+			s.onDone(j, w)
 		}
-		searched.Lock()
-		defer searched.Unlock()
+		searchResults.Lock()
+		defer searchResults.Unlock()
 		sum := summaryOf(j.profile)
 		sum.add(j.seed, w)
-		if done++; len(w.bad) > 0 {
+		if done++; len(w.failures) > 0 {
 			failed++
-			t.Errorf("%s, seed %d: %s; %s", j.profile, j.seed, strings.Join(w.bad, "; "), s.replay(j))
+			t.Errorf("%s, seed %d: %s; %s", j.profile, j.seed, strings.Join(w.failures, "; "), s.replayCommand(j))
 			switch {
 			case *simSeed >= 0:
 				t.Log("\n" + w.dump())
-			case len(sum.failed) == 1:
-				t.Log("\n" + w.latest(12))
+			case len(sum.failedSeeds) == 1:
+				t.Log("\n" + w.traceTail(12))
 			}
 		}
 		if now := time.Now(); testing.Verbose() && now.Sub(logged) >= progressEvery {
@@ -130,7 +133,7 @@ func (s search) all(t *testing.T) {
 	for range min(len(s.jobs), runtime.GOMAXPROCS(0)) {
 		wg.Go(func() {
 			for j, ok := take(); ok; j, ok = take() {
-				report(j, s.world(j))
+				report(j, s.runJob(j))
 			}
 		})
 	}
@@ -138,20 +141,21 @@ func (s search) all(t *testing.T) {
 	t.Logf("%d worlds in %v, %d failed", done, time.Since(start).Round(time.Second), failed)
 }
 
-// world runs one job. A panic is a failure of that world alone.
-func (s search) world(j job) (w *world) {
+// runJob runs one job. A panic is a failure of that world alone.
+func (s search) runJob(j simJob) (w *world) {
 	defer func() {
 		if r := recover(); r != nil {
 			stack := strings.Split(string(debug.Stack()), "\n")
-			w = &world{trace: stack[min(9, len(stack)):min(21, len(stack))]} // from where it panicked
+			// The trace is the stack from the place of the panic.
+			w = &world{trace: stack[min(9, len(stack)):min(21, len(stack))]}
 			w.fail("panic: %v", r)
 		}
 	}()
 	return s.run(j.profile, j.seed)
 }
 
-// replay returns the command that runs a job's world again.
-func (s search) replay(j job) string {
+// replayCommand returns the command that runs a job's world again.
+func (s search) replayCommand(j simJob) string {
 	flags := ""
 	if *simNodes > 0 {
 		flags = fmt.Sprintf(" -sim.nodes %d", *simNodes)
