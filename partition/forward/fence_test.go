@@ -5,41 +5,29 @@ import (
 	"fmt"
 	"net/netip"
 	"os/exec"
-	"runtime"
 	"strings"
 	"testing"
 
-	"github.com/vishvananda/netlink"
-	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
 	"saru/test/need"
+	"saru/test/testnet"
 )
 
 // A pair is two hosts on a link: a client and a director with eth0 each.
 type pair struct {
 	*testing.T
-	client, director netns.NsHandle
+	client, director testnet.Namespace
 }
 
 func newPair(t *testing.T) *pair {
 	t.Helper()
 	need.Kernel(t, need.Plain)
-	need.RealTime(t, "packets and timers of a real kernel")
 	if err := Probe(); errors.Is(err, unix.ENOSYS) || errors.Is(err, unix.EPERM) {
 		t.Skip(err)
 	}
-	p := &pair{T: t}
-	for _, ns := range []*netns.NsHandle{&p.client, &p.director} {
-		must(t, onThread(func() (err error) {
-			*ns, err = netns.New()
-			return err
-		}))
-		t.Cleanup(func() { ns.Close() })
-	}
-	must(t, p.in(p.client, func() error {
-		return netlink.LinkAdd(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "eth0"}, PeerName: "eth0", PeerNamespace: netlink.NsFd(p.director)})
-	}))
+	p := &pair{t, testnet.NewNamespace(t), testnet.NewNamespace(t)}
+	testnet.Cable(t, testnet.Handle(t, p.client), "eth0", p.director, "eth0")
 	for _, c := range []string{"ip link set lo up", "ip link set eth0 up"} {
 		p.run(p.client, c)
 		p.run(p.director, c)
@@ -62,28 +50,10 @@ func must(t *testing.T, err error) {
 	}
 }
 
-func onThread(f func() error) error {
-	done := make(chan error)
-	go func() {
-		runtime.LockOSThread() // never unlocked: the thread ends with us
-		done <- f()
-	}()
-	return <-done
-}
-
-func (p *pair) in(ns netns.NsHandle, f func() error) error {
-	return onThread(func() error {
-		if err := netns.Set(ns); err != nil {
-			return err
-		}
-		return f()
-	})
-}
-
-func (p *pair) run(ns netns.NsHandle, command string) string {
+func (p *pair) run(ns testnet.Namespace, command string) string {
 	p.Helper()
 	var out []byte
-	must(p.T, p.in(ns, func() (err error) {
+	must(p.T, testnet.Within(ns, func() (err error) {
 		args := strings.Fields(command)
 		if out, err = exec.Command(args[0], args[1:]...).CombinedOutput(); err != nil {
 			return fmt.Errorf("%s: %w: %s", command, err, out)
@@ -101,7 +71,7 @@ func (p *pair) answers(address string, should bool) bool {
 		tries = 5
 	}
 	for range tries {
-		if p.in(p.client, func() error { return exec.Command("ping", "-c", "1", "-W", "1", address).Run() }) == nil {
+		if testnet.Within(p.client, func() error { return exec.Command("ping", "-c", "1", "-W", "1", address).Run() }) == nil {
 			return true
 		}
 	}
@@ -117,7 +87,7 @@ func TestFence(t *testing.T) {
 		netip.MustParsePrefix("2001:db8::100/128"), netip.MustParsePrefix("2001:db8:7::/48"),
 	}
 	var f *Fence
-	must(t, p.in(p.director, func() (err error) {
+	must(t, testnet.Within(p.director, func() (err error) {
 		f, err = OpenFence("eth0", 1, vips)
 		return err
 	}))
@@ -140,14 +110,14 @@ func TestFence(t *testing.T) {
 	}
 	// A second one is what follows a crash.
 	var after *Fence
-	must(t, p.in(p.director, func() (err error) {
+	must(t, testnet.Within(p.director, func() (err error) {
 		after, err = OpenFence("eth0", 1, vips[:1])
 		return err
 	}))
 	if p.answers("10.9.0.100", false) || !p.answers("10.9.7.9", true) {
 		t.Error("the fence of a crash was not replaced")
 	}
-	must(t, p.in(p.director, after.Close))
+	must(t, testnet.Within(p.director, after.Close))
 	check("after", true)
 	if out := p.run(p.director, "tc qdisc show dev eth0"); strings.Contains(out, "clsact") {
 		t.Errorf("left behind: %s", out)
@@ -155,9 +125,9 @@ func TestFence(t *testing.T) {
 	if is, err := f.Intact(); is || err != nil {
 		t.Errorf("removed by another, intact: %v, %v", is, err)
 	}
-	must(t, p.in(p.director, f.Restore))
+	must(t, testnet.Within(p.director, f.Restore))
 	check("restored", false)
-	must(t, p.in(p.director, func() error { return errors.Join(f.Close(), f.Close()) }))
+	must(t, testnet.Within(p.director, func() error { return errors.Join(f.Close(), f.Close()) }))
 }
 
 // The filters of others stay, and so does the hook that they use.
@@ -166,14 +136,14 @@ func TestFenceBesideOthers(t *testing.T) {
 	p.run(p.director, "tc qdisc add dev eth0 clsact")
 	p.run(p.director, "tc filter add dev eth0 ingress protocol ip pref 7 u32 match ip dst 10.9.0.77/32 flowid 1:1")
 	var f *Fence
-	must(t, p.in(p.director, func() (err error) {
+	must(t, testnet.Within(p.director, func() (err error) {
 		f, err = OpenFence("eth0", 1, []netip.Prefix{netip.MustParsePrefix("10.9.0.100/32")})
 		return err
 	}))
 	if p.answers("10.9.0.100", false) {
 		t.Error("not fenced")
 	}
-	must(t, p.in(p.director, f.Close))
+	must(t, testnet.Within(p.director, f.Close))
 	if out := p.run(p.director, "tc filter show dev eth0 ingress"); !strings.Contains(out, "u32") || strings.Contains(out, "saru-fence") {
 		t.Errorf("filters: %s", out)
 	}
@@ -185,7 +155,7 @@ func TestFencesOfShares(t *testing.T) {
 	p := newPair(t)
 	var fences []*Fence
 	for i, vip := range []string{"10.9.0.100/32", "10.9.7.9/32"} {
-		must(t, p.in(p.director, func() error {
+		must(t, testnet.Within(p.director, func() error {
 			f, err := OpenFence("eth0", i+1, []netip.Prefix{netip.MustParsePrefix(vip)})
 			fences = append(fences, f)
 			return err
@@ -194,11 +164,11 @@ func TestFencesOfShares(t *testing.T) {
 	if p.answers("10.9.0.100", false) || p.answers("10.9.7.9", false) {
 		t.Error("one of two is not fenced")
 	}
-	must(t, p.in(p.director, fences[0].Close))
+	must(t, testnet.Within(p.director, fences[0].Close))
 	if !p.answers("10.9.0.100", true) || p.answers("10.9.7.9", false) {
 		t.Error("the other's fence is not as it was")
 	}
-	must(t, p.in(p.director, fences[1].Close))
+	must(t, testnet.Within(p.director, fences[1].Close))
 	if out := p.run(p.director, "tc qdisc show dev eth0"); strings.Contains(out, "clsact") {
 		t.Errorf("left behind: %s", out)
 	}
@@ -209,7 +179,7 @@ func TestFencesOfShares(t *testing.T) {
 func TestTidy(t *testing.T) {
 	p := newPair(t)
 	p.run(p.director, "ip link add spare type veth peer name far")
-	must(t, p.in(p.director, func() error {
+	must(t, testnet.Within(p.director, func() error {
 		for _, left := range []struct {
 			device string
 			share  int
@@ -224,7 +194,7 @@ func TestTidy(t *testing.T) {
 	}))
 	tidy := func(share, want int) {
 		t.Helper()
-		must(t, p.in(p.director, func() error {
+		must(t, testnet.Within(p.director, func() error {
 			removed, err := Tidy(func(device string, s int) bool { return device == "eth0" && s == share })
 			if len(removed) != want {
 				t.Errorf("removed %q", removed)

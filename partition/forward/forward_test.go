@@ -12,13 +12,14 @@ import (
 	"saru/internal/desired"
 	"saru/partition"
 	"saru/partition/nft"
+	"saru/test/testnet"
 )
 
 // Whatever somebody takes away of what hands frames on, it is seen and put back.
 func TestForwarderIsKept(t *testing.T) {
 	p := newPair(t)
 	var f *Forwarder
-	must(t, p.in(p.director, func() error {
+	must(t, testnet.Within(p.director, func() error {
 		eth0, err := netlink.LinkByName("eth0")
 		if err != nil {
 			return err
@@ -46,5 +47,5 @@ func TestForwarderIsKept(t *testing.T) {
 			t.Errorf("%s: frames are not handed on as before: %s", c.done, out)
 		}
 	}
-	must(t, p.in(p.director, func() error { return errors.Join(f.Close(), f.Close()) }))
+	must(t, testnet.Within(p.director, func() error { return errors.Join(f.Close(), f.Close()) }))
 }

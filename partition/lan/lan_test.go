@@ -7,17 +7,16 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
-	"runtime"
 	"testing"
 	"time"
 
 	"github.com/vishvananda/netlink"
-	"github.com/vishvananda/netns"
 	"go.uber.org/goleak"
 	"golang.org/x/sys/unix"
 
 	"saru/internal/sysctl"
 	"saru/test/need"
+	"saru/test/testnet"
 )
 
 var (
@@ -27,56 +26,26 @@ var (
 	askerMAC     = [6]byte{0x02, 0, 0, 0, 0, 2}
 )
 
-// inNamespace runs f on a thread of its own in a new network namespace that
-// has eth0, with its far end wire.
+// inNamespace runs f in a new network namespace, which has a veth pair of eth0 and wire.
 func inNamespace(t *testing.T, f func(t *testing.T)) {
 	t.Helper()
 	need.Kernel(t, need.Plain)
-	need.RealTime(t, "packets and timers of a real kernel")
 	goleak.VerifyNone(t, goleak.IgnoreCurrent())
-	done, skip := make(chan struct{}), false
-	go func() {
-		defer close(done)
-		runtime.LockOSThread()
-		ns, err := netns.New()
-		if errors.Is(err, unix.EPERM) {
-			skip = true
-			return
-		}
-		if err != nil {
-			t.Error(err)
-			return
-		}
-		defer ns.Close()
-		eth0 := &netlink.Veth{LinkAttrs: netlink.NewLinkAttrs(), PeerName: "wire"}
-		eth0.Name, eth0.HardwareAddr = "eth0", interfaceMAC
-		if err := netlink.LinkAdd(eth0); err != nil {
-			t.Error(err)
-			return
-		}
-		for _, name := range []string{"lo", "eth0", "wire"} {
-			link, err := netlink.LinkByName(name)
-			if err == nil {
-				err = netlink.LinkSetUp(link)
-			}
-			if err != nil {
-				t.Error(err)
-				return
-			}
-		}
-		f(t)
-	}()
-	<-done
-	if skip {
-		t.Skip("needs root for network namespaces")
+	ns := testnet.NewNamespace(t)
+	h := testnet.Handle(t, ns)
+	eth0 := &netlink.Veth{LinkAttrs: netlink.NewLinkAttrs(), PeerName: "wire"}
+	eth0.Name, eth0.HardwareAddr = "eth0", interfaceMAC
+	must(t, h.LinkAdd(eth0))
+	for _, name := range []string{"lo", "eth0", "wire"} {
+		testnet.Up(t, h, name)
 	}
+	must(t, testnet.Within(ns, func() error { f(t); return nil }))
 }
 
 func must(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
-		t.Error(err)
-		runtime.Goexit()
+		t.Fatal(err)
 	}
 }
 

@@ -9,35 +9,22 @@ import (
 	"time"
 
 	"github.com/vishvananda/netlink"
-	"github.com/vishvananda/netns"
+
+	"saru/test/need"
+	"saru/test/testnet"
 )
 
 // Probe finds the host that has an address, and no host for an unused address.
 func TestProbeFindsHostThatUsesAddress(t *testing.T) {
-	inNamespace(t, func(t *testing.T) {
-		far, err := netns.New()
-		must(t, err)
-		defer far.Close()
-		// This thread is in the new namespace now: the neighbour's.
-		link := &netlink.Veth{LinkAttrs: netlink.NewLinkAttrs(), PeerName: "eth0"}
-		link.Name, link.HardwareAddr = "probe", net.HardwareAddr(askerMAC[:])
-		near, err := netns.New()
-		must(t, err)
-		defer near.Close()
-		must(t, netlink.LinkAdd(link))
-		must(t, netlink.LinkSetNsFd(link, int(far)))
-		must(t, netns.Set(far))
-		for _, a := range []string{"10.9.0.100/24", "2001:db8:9::100/64"} {
-			addr, err := netlink.ParseAddr(a)
-			must(t, err)
-			addr.Flags = 0x02 // IFA_F_NODAD
-			must(t, netlink.AddrAdd(link, addr))
-		}
-		must(t, netlink.LinkSetUp(link))
-		must(t, netns.Set(near))
-		eth0, err := netlink.LinkByName("eth0")
-		must(t, err)
-		must(t, netlink.LinkSetUp(eth0))
+	need.Kernel(t, need.Plain)
+	director, neighbour := testnet.NewNamespace(t), testnet.Handle(t, testnet.NewNamespace(t))
+	must(t, neighbour.LinkAdd(&netlink.Veth{
+		LinkAttrs: netlink.LinkAttrs{Name: "probe", HardwareAddr: askerMAC[:]},
+		PeerName:  "eth0", PeerNamespace: netlink.NsFd(director),
+	}))
+	testnet.Up(t, neighbour, "probe", "10.9.0.100/24", "2001:db8:9::100/64")
+	testnet.Up(t, testnet.Handle(t, director), "eth0")
+	must(t, testnet.Within(director, func() error {
 		other := netip.MustParseAddr("10.9.0.101")
 		for end := time.Now().Add(10 * time.Second); ; {
 			found, err := Probe(t.Context(), "eth0", []netip.Addr{vip, vip6, other}, 300*time.Millisecond)
@@ -46,15 +33,15 @@ func TestProbeFindsHostThatUsesAddress(t *testing.T) {
 				t.Errorf("%v answers for %v, which nobody has", found[other], other)
 			}
 			if found[vip].String() == net.HardwareAddr(askerMAC[:]).String() && found[vip6].String() == found[vip].String() {
-				return
+				return nil
 			}
 			// The link may take a while to come up.
 			if time.Now().After(end) {
 				t.Errorf("found %v", found)
-				return
+				return nil
 			}
 		}
-	})
+	}))
 }
 
 // Probe finds an answer among thousands of unrelated advertisements.

@@ -18,13 +18,13 @@ import (
 
 	"github.com/google/nftables"
 	"github.com/vishvananda/netlink"
-	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
 	"saru/partition"
 	"saru/partition/lan"
 	"saru/partition/nft"
 	"saru/test/need"
+	"saru/test/testnet"
 )
 
 // A LAN of namespaces: a switch, a client, and directors which answer clients
@@ -40,7 +40,7 @@ var (
 type host struct {
 	t      testing.TB
 	name   string
-	handle netns.NsHandle
+	handle testnet.Namespace
 }
 
 // newHost makes a namespace with lo up, or skips the test.
@@ -48,37 +48,9 @@ func newHost(t testing.TB, name string) *host {
 	t.Helper()
 	need.Kernel(t, need.Cluster)
 	need.RealTime(t, "leases in a real kernel")
-	h := &host{t: t, name: name, handle: netns.None()}
-	err := onThread(func() (err error) {
-		h.handle, err = netns.New()
-		if err != nil {
-			return err
-		}
-		lo, err := netlink.LinkByName("lo")
-		if err != nil {
-			return err
-		}
-		return netlink.LinkSetUp(lo)
-	})
-	if errors.Is(err, unix.EPERM) {
-		t.Skip("needs root for network namespaces")
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { h.handle.Close() })
+	h := &host{t: t, name: name, handle: testnet.NewNamespace(t)}
+	testnet.Up(t, testnet.Handle(t, h.handle), "lo")
 	return h
-}
-
-// onThread runs f on a thread of its own, which ends with it, so f may change
-// the thread's namespace.
-func onThread(f func() error) error {
-	done := make(chan error, 1)
-	go func() {
-		runtime.LockOSThread()
-		done <- f()
-	}()
-	return <-done
 }
 
 // do runs f inside the namespace.
@@ -89,14 +61,7 @@ func (h *host) do(f func() error) {
 	}
 }
 
-func (h *host) try(f func() error) error {
-	return onThread(func() error {
-		if err := netns.Set(h.handle); err != nil {
-			return err
-		}
-		return f()
-	})
-}
+func (h *host) try(f func() error) error { return testnet.Within(h.handle, f) }
 
 func (h *host) run(command string) string {
 	h.t.Helper()

@@ -7,18 +7,17 @@ import (
 	"net"
 	"net/netip"
 	"os/exec"
-	"runtime"
 	"testing"
 	"time"
 
 	"github.com/vishvananda/netlink"
-	"github.com/vishvananda/netns"
 	"go.uber.org/goleak"
 	"golang.org/x/sys/unix"
 
 	"saru/partition"
 	"saru/partition/nft"
 	"saru/test/need"
+	"saru/test/testnet"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -28,60 +27,26 @@ var (
 	sharedMAC = net.HardwareAddr{0x02, 0x00, 0x5e, 0x00, 0x01, 0xc9}
 )
 
-// inNamespace runs f in a network namespace of its own, where what is sent on
-// eth1 comes in on eth0.
+// inNamespace runs f in a new network namespace, in which frames sent on eth1 arrive on eth0.
 func inNamespace(t testing.TB, f func() error) {
 	t.Helper()
 	need.Kernel(t, need.Plain)
 	need.RealTime(t, "leases in a real kernel")
-	done := make(chan error)
-	go func() {
-		runtime.LockOSThread() // never unlocked: the thread ends with us
-		done <- func() error {
-			ns, err := netns.New()
-			if err != nil {
-				return err
-			}
-			defer ns.Close()
-			veth := &netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "eth0"}, PeerName: "eth1"}
-			if err := netlink.LinkAdd(veth); err != nil {
-				return err
-			}
-			for _, name := range []string{"lo", "eth0", "eth1"} {
-				link, err := netlink.LinkByName(name)
-				if err == nil {
-					err = netlink.LinkSetUp(link)
-				}
-				if err != nil {
-					return err
-				}
-			}
-			lo, err := netlink.LinkByName("lo")
-			if err != nil {
-				return err
-			}
-			for _, a := range []string{"10.9.0.100/32", "10.9.0.2/32"} {
-				addr, err := netlink.ParseAddr(a)
-				if err == nil {
-					err = netlink.AddrAdd(lo, addr)
-				}
-				if err != nil {
-					return err
-				}
-			}
-			eth0, err := netlink.LinkByName("eth0")
-			if err != nil {
-				return err
-			}
-			// Or the client's address, which is nowhere, is a martian.
-			err = netlink.RouteAdd(&netlink.Route{LinkIndex: eth0.Attrs().Index, Dst: &net.IPNet{IP: net.IPv4(192, 0, 2, 0), Mask: net.CIDRMask(24, 32)}})
-			if err != nil {
-				return err
-			}
-			return f()
-		}()
-	}()
-	if err := <-done; errors.Is(err, nft.ErrNotSupported) {
+	ns := testnet.NewNamespace(t)
+	h := testnet.Handle(t, ns)
+	testnet.Cable(t, h, "eth0", ns, "eth1")
+	testnet.Up(t, h, "lo", "10.9.0.100/32", "10.9.0.2/32")
+	testnet.Up(t, h, "eth0")
+	testnet.Up(t, h, "eth1")
+	eth0, err := h.LinkByName("eth0")
+	if err == nil {
+		// Without a route to the client's network, its packets would be martians.
+		err = h.RouteAdd(&netlink.Route{LinkIndex: eth0.Attrs().Index, Dst: &net.IPNet{IP: net.IPv4(192, 0, 2, 0), Mask: net.CIDRMask(24, 32)}})
+	}
+	if err == nil {
+		err = testnet.Within(ns, f)
+	}
+	if errors.Is(err, nft.ErrNotSupported) {
 		t.Skip(err)
 	} else if err != nil {
 		t.Fatal(err)

@@ -58,7 +58,7 @@ func carries(t *testing.T, h *netlink.Handle, name string) bool {
 }
 
 // Cable makes a link between h's namespace and another. Both ends are down.
-func Cable(t *testing.T, h *netlink.Handle, here string, there Namespace, name string) {
+func Cable(t testing.TB, h *netlink.Handle, here string, there Namespace, name string) {
 	t.Helper()
 	must(t, h.LinkAdd(&netlink.Veth{
 		LinkAttrs: netlink.LinkAttrs{Name: here}, PeerName: name, PeerNamespace: netlink.NsFd(int(there)),

@@ -16,7 +16,7 @@ import (
 type Namespace = netns.NsHandle
 
 // NewNamespace makes one, without links but a loopback that is down.
-func NewNamespace(t *testing.T) Namespace {
+func NewNamespace(t testing.TB) Namespace {
 	t.Helper()
 	need.Root(t)
 	need.RealTime(t, "packets and timers of a real kernel")
@@ -51,7 +51,7 @@ func Within(ns Namespace, do func() error) error {
 }
 
 // Handle returns a netlink handle for the namespace, usable from any thread.
-func Handle(t *testing.T, ns Namespace) *netlink.Handle {
+func Handle(t testing.TB, ns Namespace) *netlink.Handle {
 	t.Helper()
 	h, err := netlink.NewHandleAt(ns, unix.NETLINK_ROUTE) // others a kernel may lack
 	must(t, err)
@@ -61,7 +61,7 @@ func Handle(t *testing.T, ns Namespace) *netlink.Handle {
 
 // Up gives a link addresses, such as "10.97.0.1/24", and brings it up. IPv6
 // addresses are usable at once.
-func Up(t *testing.T, h *netlink.Handle, name string, addrs ...string) {
+func Up(t testing.TB, h *netlink.Handle, name string, addrs ...string) {
 	t.Helper()
 	link, err := h.LinkByName(name)
 	must(t, err)
@@ -97,7 +97,7 @@ func pollInterval(waited time.Duration) time.Duration {
 	return min(max(waited/4, shortest), longest)
 }
 
-func must(t *testing.T, err error) {
+func must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
