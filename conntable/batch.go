@@ -10,12 +10,17 @@ import "time"
 //
 // The zero Batch is ready for use. It is not safe for concurrent use.
 type Batch struct {
-	hashes  []uint64
-	order   []int32  // indices of the records, stably sorted by shard
-	probes  []probe  // of the current shard's records
-	places  []uint32 // likewise: their buckets, then the buckets' first entries
-	results []Result
-	touched uint64 // keeps the prefetches from being optimised away
+	hashes []uint64
+	// order holds the indices of the records, stably sorted by shard.
+	order []int32
+	// keys holds the lookup keys of the current shard's records.
+	keys []lookupKey
+	// prefetchIDs is scratch space for prefetch. It holds first the buckets of the keys, then
+	// the first entry of each bucket.
+	prefetchIDs []uint32
+	results     []Result
+	// prefetchSink keeps the compiler from optimising the prefetches away.
+	prefetchSink uint64
 }
 
 // ApplyAll is Apply for each of recs. Records of one key are merged in order. The
@@ -24,32 +29,32 @@ func (t *Table) ApplyAll(b *Batch, recs []Record, q Queue) []Result {
 	return t.applyAll(b, recs, q, 0)
 }
 
-// ApplyAllLocal is like ApplyAll, but uses Hear.
-func (t *Table) ApplyAllLocal(b *Batch, recs []Record, q Queue, least time.Duration) []Result {
-	return t.applyAll(b, recs, q, least)
+// ApplyAllLocal is like ApplyAll, but uses ApplyLocal.
+func (t *Table) ApplyAllLocal(b *Batch, recs []Record, q Queue, minTimeout time.Duration) []Result {
+	return t.applyAll(b, recs, q, minTimeout)
 }
 
-func (t *Table) applyAll(b *Batch, recs []Record, q Queue, least time.Duration) []Result {
-	from := b.sort(recs)
-	now := t.moment()
+func (t *Table) applyAll(b *Batch, recs []Record, q Queue, minTimeout time.Duration) []Result {
+	from := b.groupByShard(recs)
+	now := t.readClocks()
 	for at := range t.shards {
 		if own := b.order[from[at]:from[at+1]]; len(own) > 0 {
-			b.applyIn(t, int32(at), recs, own, q, least, &now)
+			b.applyInShard(t, int32(at), recs, own, q, minTimeout, &now)
 		}
 	}
 	return b.results
 }
 
-// sort hashes recs and groups them by shard. Shard n has
+// groupByShard hashes recs and groups them by shard. The records of shard n are
 // b.order[from[n]:from[n+1]].
-func (b *Batch) sort(recs []Record) (from [shardCount + 1]int32) {
+func (b *Batch) groupByShard(recs []Record) (from [shardCount + 1]int32) {
 	if cap(b.hashes) < len(recs) {
 		b.hashes, b.order = make([]uint64, len(recs)), make([]int32, len(recs))
-		b.probes, b.places = make([]probe, len(recs)), make([]uint32, len(recs))
+		b.keys, b.prefetchIDs = make([]lookupKey, len(recs)), make([]uint32, len(recs))
 		b.results = make([]Result, len(recs))
 	}
 	b.hashes, b.order = b.hashes[:len(recs)], b.order[:len(recs)]
-	b.probes, b.places, b.results = b.probes[:len(recs)], b.places[:len(recs)], b.results[:len(recs)]
+	b.keys, b.prefetchIDs, b.results = b.keys[:len(recs)], b.prefetchIDs[:len(recs)], b.results[:len(recs)]
 	var next [shardCount]int32
 	for i := range recs {
 		b.hashes[i] = keyHash(&recs[i].Key)
@@ -69,33 +74,34 @@ func (b *Batch) sort(recs []Record) (from [shardCount + 1]int32) {
 	return from
 }
 
-// applyIn merges the records with the indices own, which all belong to shard at.
-func (b *Batch) applyIn(t *Table, at int32, recs []Record, own []int32, q Queue, least time.Duration, now *moment) {
-	s := &t.shards[at]
+// applyInShard merges the records with the given indices, which all belong to one shard.
+func (b *Batch) applyInShard(t *Table, shardIndex int32, recs []Record, indices []int32, q Queue, minTimeout time.Duration, now *clockReading) {
+	s := &t.shards[shardIndex]
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for n, i := range own {
-		b.probes[n] = s.probe(&recs[i].Key)
+	for n, i := range indices {
+		b.keys[n] = s.lookupKeyOf(&recs[i].Key)
 	}
-	turns := s.services.turns
-	if len(own) > 1 {
-		b.touch(s, len(own))
+	generation := s.services.generation
+	if len(indices) > 1 {
+		b.prefetch(s, len(indices))
 	}
-	for n, i := range own {
-		if turns != s.services.turns {
-			b.probes[n] = s.probe(&recs[i].Key)
+	for n, i := range indices {
+		// A key contains its service's id, which an earlier record may have assigned or freed.
+		if generation != s.services.generation {
+			b.keys[n] = s.lookupKeyOf(&recs[i].Key)
 		}
-		b.results[i] = s.apply(t, at, b.hashes[i], &b.probes[n], &recs[i], q, least, now)
+		b.results[i] = s.apply(t, shardIndex, b.hashes[i], &b.keys[n], &recs[i], q, minTimeout, now)
 	}
 }
 
-// touch prefetches the memory that merging n probed records will read. It does not
-// change the table. Its loops are short, so the processor can run far ahead.
-func (b *Batch) touch(s *shard, n int) {
+// prefetch reads the memory that merging the first n of b.keys will need. It does not change
+// the table. Its loops are short, so the processor can run far ahead.
+func (b *Batch) prefetch(s *shard, n int) {
 	x := &s.index
-	places := b.places[:n]
+	places := b.prefetchIDs[:n]
 	for i := range places {
-		places[i] = x.place(b.probes[i].hash(s.seed))
+		places[i] = x.bucketOf(b.keys[i].hash(s.seed))
 	}
 	misses := uint32(0)
 	for i, at := range places {
@@ -103,26 +109,26 @@ func (b *Batch) touch(s *shard, n int) {
 	}
 	for _, id := range places {
 		if id != 0 {
-			b.touched += s.entries.at(id).read()
+			b.prefetchSink += s.entries.at(id).prefetch()
 		} else {
 			misses++
 		}
 	}
 	// New entries make the index split these buckets.
-	for at := x.buckets; at < min(x.buckets+spread*misses, 2*x.round); at++ {
-		if id := *x.bucket(at - x.round); id != 0 {
-			b.touched += s.entries.at(id).read()
+	for at := x.buckets; at < min(x.buckets+bucketsPerEntry*misses, 2*x.roundSize); at++ {
+		if id := *x.bucket(at - x.roundSize); id != 0 {
+			b.prefetchSink += s.entries.at(id).prefetch()
 		}
 	}
 }
 
-// read reads both ends of e, which may span two cache lines.
-func (e *entry) read() uint64 { return e.clock + uint64(e.bits) }
+// prefetch reads both ends of e, which may span two cache lines.
+func (e *entry) prefetch() uint64 { return e.clock + uint64(e.bits) }
 
 // TakeAll is Take for each of refs. It appends the records that Take yields to
 // recs.
 func (t *Table) TakeAll(refs []Ref, q Queue, recs []Record) []Record {
-	now := t.now()
+	now := t.elapsed()
 	for len(refs) > 0 {
 		n := 1
 		for n < len(refs) && refs[n].shard == refs[0].shard {

@@ -5,14 +5,13 @@ import (
 	"net/netip"
 	"reflect"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"pgregory.net/rapid"
 )
 
-// crowded are keys of one shard, of a few services each.
-var crowded = func() (keys []Key) {
+// oneShardKeys are keys of one shard, spread over a few services.
+var oneShardKeys = func() (keys []Key) {
 	for port := uint16(1); len(keys) < 12; port++ {
 		k := testKey(int(port))
 		k.Virtual = netip.AddrPortFrom(k.Virtual.Addr(), 80+port%4)
@@ -23,20 +22,20 @@ var crowded = func() (keys []Key) {
 	return keys
 }()
 
-// Many at a time are merged as one by one, also where the table is full and
-// services come and go with their last connections in the midst.
-func TestBatchIsOneByOne(t *testing.T) {
+// A batch has the same results as single calls. That holds even if the table is full, so that
+// evictions add and remove services in the middle of the batch.
+func TestBatchEqualsSingleCalls(t *testing.T) {
 	for name, c := range map[string]struct {
 		keys  []Key
 		limit int
-	}{"room": {modelKeys, 1000}, "full": {crowded, 3}} {
+	}{"room": {modelKeys, 1000}, "full": {oneShardKeys, 3}} {
 		t.Run(name, func(t *testing.T) {
-			check(t, func(t *rapid.T) error { return batchIsOneByOne(t, c.keys, c.limit) })
+			checkInVirtualTime(t, func(t *rapid.T) error { return compareBatchWithSingleCalls(t, c.keys, c.limit) })
 		})
 	}
 }
 
-func batchIsOneByOne(t *rapid.T, keys []Key, limit int) error {
+func compareBatchWithSingleCalls(t *rapid.T, keys []Key, limit int) error {
 	one, many, clock := New(limit), New(limit), NewClock(1)
 	for _, tab := range []*Table{one, many} {
 		tab.RefuseLate(clock, time.Hour)
@@ -88,52 +87,4 @@ func batchIsOneByOne(t *rapid.T, keys []Key, limit int) error {
 		return fmt.Errorf("the tables differ")
 	}
 	return nil
-}
-
-// A refresh of which the peers need not hear lets a connection live on, and
-// changes no version and no digest.
-func TestHear(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		tab, clock := New(10), NewClock(1)
-		tab.RefuseLate(clock, time.Hour)
-		hear := func(change func(*Record)) Outcome {
-			r := record(1, clock.Next(), 1, 100*time.Second)
-			change(r)
-			return tab.ApplyLocal(r, ToPeers, time.Minute).Outcome
-		}
-		same := func(*Record) {}
-		if got := hear(same); got != Added {
-			t.Fatal(got)
-		}
-		var told, r Record
-		tab.Lookup(testKey(1), &told)
-		time.Sleep(50 * time.Second)
-		if got := hear(same); got != Extended || !tab.Lookup(testKey(1), &r) || r.Remaining != 100*time.Second || r.Version != told.Version {
-			t.Errorf("%v, %+v", got, r)
-		}
-		time.Sleep(time.Second) // the peers know of less than half
-		if got := hear(same); got != Updated {
-			t.Errorf("in the second half: %v", got)
-		}
-		for name, change := range map[string]func(*Record){
-			"state":        func(r *Record) { r.State = 2 },
-			"real server":  func(r *Record) { r.Dest = netip.MustParseAddrPort("10.0.0.2:80") },
-			"flags":        func(r *Record) { r.Flags = FlagInactive },
-			"mark":         func(r *Record) { r.FWMark = 7 },
-			"shorter":      func(r *Record) { r.Timeout = 90 * time.Second },
-			"sequence":     func(r *Record) { r.Seq = &SeqPair{} },
-			"data":         func(r *Record) { r.PEName, r.PEData = "sip", []byte("x") },
-			"end":          func(r *Record) { r.Deleted = true },
-			"another node": func(r *Record) { r.Version.Node = 2 },
-			"below least":  func(r *Record) { r.Timeout = 59 * time.Second },
-		} {
-			hear(func(r *Record) { r.Deleted = true }) // so that the next one is told
-			if got := hear(same); got != Updated {
-				t.Fatal(got)
-			}
-			if got := hear(change); got != Updated {
-				t.Errorf("another %s: %v", name, got)
-			}
-		}
-	})
 }

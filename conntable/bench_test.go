@@ -8,18 +8,19 @@ import (
 
 const million = 1 << 20
 
-// A filled table is shared by benchmarks that leave it as large as it is.
+// filled is a table of a million entries, shared by the benchmarks that do not change its
+// size.
 var filled struct {
 	tab   *Table
 	clock *Clock
 }
 
-func fill(b *testing.B) (*Table, *Clock) {
+func filledTable(b *testing.B) (*Table, *Clock) {
 	if filled.tab == nil {
 		filled.tab, filled.clock = New(2*million), NewClock(1)
 		filled.tab.RefuseLate(filled.clock, time.Hour)
 		for i := range million {
-			r := sample(i)
+			r := sampleRecord(i)
 			r.Version = filled.clock.Next()
 			filled.tab.Apply(&r, 0)
 		}
@@ -29,12 +30,12 @@ func fill(b *testing.B) (*Table, *Clock) {
 	return filled.tab, filled.clock
 }
 
-// scatter walks over all numbers below a million in no order.
+// scatter maps i to a permutation of the numbers below a million.
 func scatter(i int) int { return i * 7919 % million }
 
-// cpu reports the processor's time for each of n things, which a machine that
-// others use does not blur as it does the time that passes.
-func cpu(b *testing.B, n int, body func()) {
+// reportCPU runs body, and reports the processor time for each of n entries. Unlike elapsed
+// time, that is hardly affected by other load.
+func reportCPU(b *testing.B, n int, body func()) {
 	before := cpuTime(b)
 	body()
 	b.ReportMetric(float64(cpuTime(b)-before)/float64(n), "cpu-ns/entry")
@@ -53,9 +54,9 @@ func BenchmarkInsert(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		tab := New(million)
-		cpu(b, million, func() {
+		reportCPU(b, million, func() {
 			for i := range million {
-				r := sample(i)
+				r := sampleRecord(i)
 				r.Version = clock.Next()
 				tab.Apply(&r, 0)
 			}
@@ -69,10 +70,10 @@ func BenchmarkUpdate(b *testing.B) {
 		state uint16
 	}{{"refresh", 1}, {"state", 5}} {
 		b.Run(c.name, func(b *testing.B) {
-			tab, clock := fill(b)
-			cpu(b, b.N, func() {
+			tab, clock := filledTable(b)
+			reportCPU(b, b.N, func() {
 				for i := range b.N {
-					r := sample(scatter(i))
+					r := sampleRecord(scatter(i))
 					r.Version, r.State = clock.Next(), c.state+uint16(i&1)*(c.state-1)
 					if tab.Apply(&r, 0).Outcome != Updated {
 						b.Fatal("not updated")
@@ -84,11 +85,11 @@ func BenchmarkUpdate(b *testing.B) {
 }
 
 func BenchmarkUpdateAndTake(b *testing.B) {
-	tab, clock := fill(b)
+	tab, clock := filledTable(b)
 	var out Record
-	cpu(b, b.N, func() {
+	reportCPU(b, b.N, func() {
 		for i := range b.N {
-			r := sample(scatter(i))
+			r := sampleRecord(scatter(i))
 			r.Version = clock.Next()
 			if !tab.Take(tab.Apply(&r, ToPeers).Ref, ToPeers, &out) {
 				b.Fatal("not taken")
@@ -98,11 +99,11 @@ func BenchmarkUpdateAndTake(b *testing.B) {
 }
 
 func BenchmarkLookup(b *testing.B) {
-	tab, _ := fill(b)
+	tab, _ := filledTable(b)
 	var out Record
-	cpu(b, b.N, func() {
+	reportCPU(b, b.N, func() {
 		for i := range b.N {
-			r := sample(scatter(i))
+			r := sampleRecord(scatter(i))
 			if !tab.Lookup(r.Key, &out) {
 				b.Fatal("not there")
 			}
@@ -111,10 +112,10 @@ func BenchmarkLookup(b *testing.B) {
 }
 
 func BenchmarkStale(b *testing.B) {
-	tab, _ := fill(b)
-	cpu(b, b.N, func() {
+	tab, _ := filledTable(b)
+	reportCPU(b, b.N, func() {
 		for i := range b.N {
-			r := sample(scatter(i))
+			r := sampleRecord(scatter(i))
 			r.Version = Version{LiveClock, 1}
 			if tab.Apply(&r, 0).Outcome != Stale {
 				b.Fatal("not stale")
@@ -125,10 +126,10 @@ func BenchmarkStale(b *testing.B) {
 
 // BenchmarkDelete makes a tombstone and brings the connection back.
 func BenchmarkDelete(b *testing.B) {
-	tab, clock := fill(b)
-	cpu(b, b.N, func() {
+	tab, clock := filledTable(b)
+	reportCPU(b, b.N, func() {
 		for i := range b.N {
-			r := sample(scatter(i))
+			r := sampleRecord(scatter(i))
 			if tab.Delete(r.Key, clock.Next(), 0).Outcome != Updated {
 				b.Fatal("not deleted")
 			}
@@ -138,13 +139,13 @@ func BenchmarkDelete(b *testing.B) {
 	})
 }
 
-// BenchmarkExpire puts entries in and lets them die, in a table that has held
-// as many before.
+// BenchmarkExpire measures the expiry of a million entries, in a table that has held as many
+// before.
 func BenchmarkExpire(b *testing.B) {
 	tab, clock := New(million), NewClock(1)
 	round := func() {
 		for i := range million {
-			r := sample(i)
+			r := sampleRecord(i)
 			r.Version = clock.Next()
 			tab.Apply(&r, 0)
 		}
@@ -158,7 +159,7 @@ func BenchmarkExpire(b *testing.B) {
 		b.StopTimer()
 		round()
 		b.StartTimer()
-		cpu(b, million, func() {
+		reportCPU(b, million, func() {
 			if n := tab.Expire(); n != million {
 				b.Fatalf("%d expired", n)
 			}
@@ -167,10 +168,10 @@ func BenchmarkExpire(b *testing.B) {
 }
 
 func BenchmarkWalk(b *testing.B) {
-	tab, _ := fill(b)
+	tab, _ := filledTable(b)
 	recs := make([]Record, 256)
 	n := 0
-	cpu(b, b.N*million, func() {
+	reportCPU(b, b.N*million, func() {
 		for range b.N {
 			var c Cursor
 			for m := tab.Walk(&c, nil, recs); m > 0; m = tab.Walk(&c, nil, recs) {
@@ -179,12 +180,12 @@ func BenchmarkWalk(b *testing.B) {
 		}
 	})
 	if n != b.N*million {
-		b.Fatalf("%d told", n)
+		b.Fatalf("%d returned", n)
 	}
 }
 
 func BenchmarkWalkSlice(b *testing.B) {
-	tab, _ := fill(b)
+	tab, _ := filledTable(b)
 	recs := make([]Record, 256)
 	for i := range b.N {
 		var in Slices
@@ -195,10 +196,10 @@ func BenchmarkWalkSlice(b *testing.B) {
 	}
 }
 
-// BenchmarkDigests asks for the digests of a million entries once a tick, of
-// which some change between.
+// BenchmarkDigests requests the digests of a million entries once a tick, with a thousand
+// updates between two requests.
 func BenchmarkDigests(b *testing.B) {
-	tab, clock := fill(b)
+	tab, clock := filledTable(b)
 	var d Digests
 	base := clock.Now() + HorizonTick
 	for i := range b.N {
@@ -206,7 +207,7 @@ func BenchmarkDigests(b *testing.B) {
 		now := base + uint64(i)*HorizonTick
 		clock.Observe(now + 1000)
 		for j := range 1000 {
-			r := sample(scatter(i*1000 + j))
+			r := sampleRecord(scatter(i*1000 + j))
 			r.Version = Version{now + uint64(j), 1}
 			if tab.Apply(&r, 0).Outcome != Updated {
 				b.Fatal("not updated")

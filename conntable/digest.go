@@ -74,49 +74,51 @@ func (s *Slices) Len() int {
 func (t *Table) Digests(horizon uint64, d *Digests) bool {
 	tick := int64(min(horizon, MaxClock)>>horizonBits) - 1
 	for i := range t.shards {
-		if !t.shards[i].digests(i, tick, d) {
+		if !t.shards[i].copyDigests(i, tick, d) {
 			return false
 		}
 	}
 	return true
 }
 
-func (s *shard) digests(n int, tick int64, d *Digests) bool {
+func (s *shard) copyDigests(n int, tick int64, d *Digests) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.calendar.folded > tick {
+	if s.calendar.currentTick > tick {
 		return false
 	}
-	s.calendar.fold(tick)
+	s.calendar.advance(tick)
 	for j, sum := range s.calendar.sums {
 		d[j*shardCount+n] = sum
 	}
 	return true
 }
 
-// A term is one record's contribution to its slice's digest, from tick enter until
+// A digestTerm is one record's contribution to its slice's digest, from tick enter until
 // tick leave.
 //
 // leave is the quantised deadline. It depends only on version and timeout, never on
 // a node's own clock. So all nodes drop the term between the same two horizons,
 // shortly before any of them expires the entry.
-type term struct {
-	sum          uint64
-	enter, leave int64 // ticks of Version.Clock
-	level        uint8 // of the calendar, for leave
+type digestTerm struct {
+	sum uint64
+	// enter and leave are ticks of Version.Clock.
+	enter, leave int64
+	// level is the calendar level on which leave is scheduled.
+	level uint8
 }
 
 const (
 	calendarLevels = 7
 	calendarSlots  = 64
 
-	// forever is the leave tick for timeouts beyond the calendar's reach of 101 days.
-	forever = 1<<63 - 1
+	// neverTick is the leave tick for timeouts beyond the calendar's reach of 101 days.
+	neverTick = 1<<63 - 1
 
 	// A term leaves early by two ticks, for the record's transit to the peers, and by
 	// 1/1024 of the timeout, for clock drift.
-	leaveTicks = 2
-	leaveShare = 1024
+	transitTicks = 2
+	driftDivisor = 1024
 )
 
 // LegacyNode is the node in the versions of records from legacy directors, which
@@ -131,10 +133,10 @@ const LegacyLag = 3 * time.Second
 // legacyTicks is LegacyLag, rounded up.
 const legacyTicks = (int64(LegacyLag/time.Microsecond) + HorizonTick - 1) >> horizonBits
 
-// enterOf returns the tick at which a record with version v enters the digests.
+// enterTickOf returns the tick at which a record with version v enters the digests.
 // That is the version's tick, plus LegacyLag for a legacy record. Otherwise a
 // legacy record would miss its horizon on all nodes but the one that received it.
-func enterOf(v Version) int64 {
+func enterTickOf(v Version) int64 {
 	tick := int64(v.Clock >> horizonBits)
 	if v.Node == LegacyNode {
 		tick += legacyTicks
@@ -144,28 +146,28 @@ func enterOf(v Version) int64 {
 
 // termOf returns the term of a record whose key has this hash. A found entry has an
 // empty term, because its version is not a time.
-func termOf(hash uint64, v Version, timeout time.Duration) term {
+func termOf(hash uint64, v Version, timeout time.Duration) digestTerm {
 	if v.Clock < LiveClock {
-		return term{}
+		return digestTerm{}
 	}
 	life := uint64(max(0, timeout) / time.Microsecond)
-	tm := term{sum: mix(mix(hash, v.Clock), uint64(v.Node)), enter: enterOf(v), leave: forever}
+	tm := digestTerm{sum: mix(mix(hash, v.Clock), uint64(v.Node)), enter: enterTickOf(v), leave: neverTick}
 	ticks := int64(life >> horizonBits)
 	for level := range uint8(calendarLevels) {
 		if ticks < calendarSlots/2<<(3*level) {
-			last := int64((v.Clock+life-life/leaveShare)>>horizonBits) - leaveTicks
+			last := int64((v.Clock+life-life/driftDivisor)>>horizonBits) - transitTicks
 			tm.level, tm.leave = level, last&^(1<<(3*level)-1)
 			break
 		}
 	}
 	if tm.leave <= tm.enter {
-		return term{}
+		return digestTerm{}
 	}
 	return tm
 }
 
-// A calendar holds the digests of a shard's slices at tick folded, and their
-// scheduled changes.
+// A calendar holds the digests of a shard's slices at currentTick, and their scheduled
+// changes.
 //
 // Sums are XORs, so adding and removing a term are the same operation. All changes
 // to a slice in one tick combine into one number. A table change thus costs a few
@@ -174,18 +176,17 @@ func termOf(hash uint64, v Version, timeout time.Duration) term {
 // Level l has 64 slots of 8^l ticks. Ticks within HorizonReach are exact. A later
 // deadline has the precision of its level, between 1/4 and 1/32 of the timeout.
 type calendar struct {
-	folded int64
-	sums   [shardSlices]uint64
-	levels [calendarLevels]*[calendarSlots][shardSlices]uint64
+	currentTick int64
+	sums        [shardSlices]uint64
+	levels      [calendarLevels]*[calendarSlots][shardSlices]uint64
 }
 
-// flip XORs sum into the slice at tick, or at once if tick has passed. tick must be
-// a multiple of 8^level, and within the level's reach. A second flip undoes the
-// first.
-func (c *calendar) flip(slice int, sum uint64, tick int64, level uint8) {
+// toggle XORs sum into the slice at tick, or at once if tick has passed. tick must be a
+// multiple of 8^level, and within the level's reach. A second toggle undoes the first.
+func (c *calendar) toggle(slice int, sum uint64, tick int64, level uint8) {
 	switch {
-	case tick == forever:
-	case tick <= c.folded:
+	case tick == neverTick:
+	case tick <= c.currentTick:
 		c.sums[slice] ^= sum
 	default:
 		if c.levels[level] == nil {
@@ -195,45 +196,44 @@ func (c *calendar) flip(slice int, sum uint64, tick int64, level uint8) {
 	}
 }
 
-// replace swaps the term old for now. The old term leaves at enter, the new
-// record's tick, and not at its time of arrival. So each horizon's sum has the
-// record that was newest at that horizon, despite delays, duplicates and skipped
-// records.
+// replace swaps the term old for next. The old term leaves at enter, the new record's tick,
+// and not at the new record's time of arrival. So each horizon's sum has the record that was
+// newest at that horizon, despite delays, duplicates and skipped records.
 //
 // One exception: if a node's own record closely follows a legacy record, two tables
 // may differ until the legacy record's enter tick.
-func (c *calendar) replace(slice int, old, now *term, enter int64) {
-	c.fold(enter - reachTicks)
+func (c *calendar) replace(slice int, old, next *digestTerm, enter int64) {
+	c.advance(enter - reachTicks)
 	enter = max(enter, old.enter)
 	if old.sum != 0 && old.leave > enter {
-		c.flip(slice, old.sum, old.leave, old.level)
-		c.flip(slice, old.sum, enter, 0)
+		c.toggle(slice, old.sum, old.leave, old.level)
+		c.toggle(slice, old.sum, enter, 0)
 	}
-	if now.sum != 0 {
-		c.flip(slice, now.sum, now.enter, 0)
-		c.flip(slice, now.sum, now.leave, now.level)
+	if next.sum != 0 {
+		c.toggle(slice, next.sum, next.enter, 0)
+		c.toggle(slice, next.sum, next.leave, next.level)
 	}
 }
 
 // drop removes a term from all horizons.
-func (c *calendar) drop(slice int, tm *term) {
+func (c *calendar) drop(slice int, tm *digestTerm) {
 	if tm.sum != 0 {
-		c.flip(slice, tm.sum, tm.enter, 0)
-		c.flip(slice, tm.sum, tm.leave, tm.level)
+		c.toggle(slice, tm.sum, tm.enter, 0)
+		c.toggle(slice, tm.sum, tm.leave, tm.level)
 	}
 }
 
-// fold advances the sums to tick. It costs at most one turn of each level, whatever
+// advance moves the sums forward to tick. It costs at most one turn of each level, whatever
 // the distance.
-func (c *calendar) fold(tick int64) {
-	if tick <= c.folded {
+func (c *calendar) advance(tick int64) {
+	if tick <= c.currentTick {
 		return
 	}
 	for l, slots := range c.levels {
 		if slots == nil {
 			continue
 		}
-		from, to := c.folded>>(3*l), tick>>(3*l)
+		from, to := c.currentTick>>(3*l), tick>>(3*l)
 		for n := max(from, to-calendarSlots) + 1; n <= to; n++ {
 			slot := &slots[n%calendarSlots]
 			for i := range slot {
@@ -242,7 +242,7 @@ func (c *calendar) fold(tick int64) {
 			*slot = [shardSlices]uint64{}
 		}
 	}
-	c.folded = tick
+	c.currentTick = tick
 }
 
 // keyHash is the hash of k that all nodes agree on.

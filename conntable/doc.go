@@ -34,17 +34,19 @@
 // index grows one bucket at a time (index.go). So growth never needs a second copy.
 // Each shard interns the values that many connections share: services, real
 // servers, and states with their flags and timeouts (intern.go). Rare data is
-// stored outside the entries (side.go). Memory is kept for the next peak.
+// stored outside the entries. Memory is kept for the next peak.
 //
 //	Batch   batch.go    many records at a time
-//	shard   table.go    16 of them, by the key's slice; a lock each;
-//	                    eviction and expiry: room.go
+//	shard   table.go    16 of them, by the key's slice; a lock each
 //	 ├ index       index.go    key hash -> chain of entries
 //	 ├ entries     arena.go    id -> entry (entry.go)
-//	 ├ services, dests, modes  id -> value (intern.go)
-//	 ├ clients, extras         IPv6, sequence numbers, engine data (side.go)
-//	 ├ wheel       wheel.go    second -> entries to look at
+//	 ├ services, dests, attrs  id -> value (intern.go)
+//	 ├ clients, extras         IPv6, sequence numbers, engine data
+//	 ├ wheel       wheel.go    second -> entries to check (expire.go, endmarker.go)
 //	 └ calendar    digest.go   digests of 64 slices, and their changes to come
+//
+// record.go and version.go define what is stored. queue.go hands changed entries to
+// their readers, and walk.go lists all entries.
 //
 // # Digests at a horizon
 //
@@ -59,9 +61,9 @@
 //     the real deadline, computed from version and timeout. So it does not matter
 //     when each node's wheel drops the entry, even at thousands of expiries a
 //     second. A lost refresh is detected, because every announced refresh has its
-//     own version. A suppressed refresh gets none (Hear, Extend).
+//     own version. A suppressed refresh gets none (ApplyLocal, Extend).
 //   - A state that was replaced before it was announced is in no digest
-//     (keepVersion in table.go).
+//     (inheritsVersion in table.go).
 //
 // The table computes past digests without keeping past records. Digests are XOR
 // sums, and horizons fall on ticks of about one second of the version clock. The

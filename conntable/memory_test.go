@@ -13,11 +13,11 @@ import (
 	"time"
 )
 
-// What the table may take for each IPv4 TCP connection, in bytes resident.
+// bytesPerEntry is the limit on resident memory for each IPv4 TCP connection.
 const bytesPerEntry = 64
 
-// entriesVar says to a child process how many entries to measure with, and to
-// TestMemory how many million besides the usual one: 10 takes a minute.
+// entriesVar names the variable with the table's size, in millions of entries. TestMemory
+// measures that size in addition to one million; 10 takes a minute.
 const entriesVar = "CONNTABLE_MILLIONS"
 
 func TestMemory(t *testing.T) {
@@ -47,8 +47,8 @@ func TestMemory(t *testing.T) {
 	}
 }
 
-// TestMemoryChild fills a table in a process of its own, under what happens to
-// a mirror in life, and looks at the process's resident memory all the while.
+// TestMemoryChild fills a table in a process of its own, with a realistic mix of updates, and
+// samples the resident memory meanwhile.
 func TestMemoryChild(t *testing.T) {
 	if os.Getenv("CONNTABLE_CHILD") == "" {
 		t.Skip("is run by TestMemory, in a process of its own")
@@ -59,23 +59,25 @@ func TestMemoryChild(t *testing.T) {
 	}
 	many := millions * 1_000_000
 	debug.FreeOSMemory()
-	before := resident(t)
+	before := residentBytes(t)
 
 	tab, clock := New(many), NewClock(1)
 	var d Digests
 	worst, worstAt := 0.0, 0
 	for i := range many {
-		r := sample(i)
+		r := sampleRecord(i)
 		r.Version = clock.Next()
 		if got := tab.Apply(&r, 0).Outcome; got != Added {
 			t.Fatalf("entry %d: %v", i, got)
 		}
 		switch i % 10 {
-		case 3: // it closes
+		// The connection closes.
+		case 3:
 			r.State, r.Timeout, r.Remaining = 5, 120*time.Second, 120*time.Second
 			r.Version = clock.Next()
 			tab.Apply(&r, 0)
-		case 7: // it is gone, and leaves a tombstone
+		// The connection is deleted, and leaves a tombstone.
+		case 7:
 			tab.Delete(r.Key, clock.Next(), 0)
 		}
 		if i%1000 == 0 {
@@ -83,12 +85,12 @@ func TestMemoryChild(t *testing.T) {
 			tab.Digests(clock.Now(), &d)
 		}
 		if n := i + 1; n >= 1_000_000*9/10 && n%(many/200) == 0 {
-			if b := float64(resident(t)-before) / float64(n); b > worst {
+			if b := float64(residentBytes(t)-before) / float64(n); b > worst {
 				worst, worstAt = b, n
 			}
 		}
 	}
-	end := float64(resident(t)-before) / float64(many)
+	end := float64(residentBytes(t)-before) / float64(many)
 	t.Logf("memory: %d entries, %d of them tombstones: %.1f bytes resident for each; %.1f at the worst point of growth, at %d entries",
 		tab.Len()+tab.Tombstones(), tab.Tombstones(), end, worst, worstAt)
 	if worst > bytesPerEntry {
@@ -96,9 +98,10 @@ func TestMemoryChild(t *testing.T) {
 	}
 }
 
-// sample is connection i of ten services with twenty real servers each.
-func sample(i int) Record {
-	n := uint32(i) * 2654435761 // all different, in no order
+// sampleRecord is connection i of ten services with twenty real servers each.
+func sampleRecord(i int) Record {
+	// The multiplication gives distinct clients in a scattered order.
+	n := uint32(i) * 2654435761
 	client := netip.AddrFrom4([4]byte{100 + byte(n>>30), byte(n >> 22), byte(n >> 14), byte(n >> 6)})
 	return Record{
 		Connection: Connection{
@@ -114,8 +117,8 @@ func sample(i int) Record {
 	}
 }
 
-// resident is the process's resident memory that is not files', in bytes.
-func resident(t *testing.T) int64 {
+// residentBytes returns the process's anonymous resident memory.
+func residentBytes(t *testing.T) int64 {
 	f, err := os.Open("/proc/self/status")
 	if err != nil {
 		t.Skip(err)
@@ -129,4 +132,63 @@ func resident(t *testing.T) int64 {
 	}
 	t.Skip("/proc/self/status has no RssAnon")
 	return 0
+}
+
+func TestTableOperationsDoNotAllocate(t *testing.T) {
+	const many = 2000
+	tab, clock := New(2*many), NewClock(1)
+	recs := make([]*Record, many)
+	for i := range recs {
+		recs[i] = newRecord(i, clock.Next(), 1, 900*time.Second)
+		if i%2 == 0 {
+			recs[i].Client = netip.AddrPortFrom(netip.AddrFrom16([16]byte{0xfd, 15: byte(i)}), uint16(i))
+		}
+		tab.Apply(recs[i], 0)
+	}
+	var out Record
+	var d Digests
+	var c Cursor
+	buf := make([]Record, 16)
+	next := 0
+	turn := func() *Record {
+		next++
+		r := recs[next%many]
+		r.Version = clock.Next()
+		return r
+	}
+	for _, op := range []struct {
+		name string
+		do   func()
+	}{
+		{"refresh", func() { tab.Apply(turn(), 0) }},
+		{"another state and real server", func() {
+			r := turn()
+			r.State, r.Timeout, r.Dest = r.State^5, 960*time.Second-r.Timeout, netip.AddrPortFrom(r.Dest.Addr(), r.Dest.Port()^1)
+			tab.Apply(r, 0)
+		}},
+		{"news", func() { tab.Take(tab.Apply(turn(), ToPeers).Ref, ToPeers, &out) }},
+		{"lookup", func() { tab.Lookup(turn().Key, &out) }},
+		{"extension", func() { tab.Extend(turn().Key, time.Hour) }},
+		{"deletion", func() { tab.Delete(turn().Key, clock.Next(), 0) }},
+		{"walk", func() {
+			if tab.Walk(&c, nil, buf) == 0 {
+				c = Cursor{}
+			}
+		}},
+		{"digests", func() { tab.Digests(clock.Now(), &d) }},
+		{"expiry and insertion", func() {
+			tab.start = tab.start.Add(-2 * time.Hour) // time passes
+			tab.Expire()
+			for range 100 {
+				tab.Apply(turn(), 0)
+			}
+		}},
+	} {
+		if n := testing.AllocsPerRun(500, op.do); n > 0 {
+			t.Errorf("%s: %v allocations", op.name, n)
+		}
+	}
+	if tab.Len()+tab.Tombstones() != 100 {
+		t.Errorf("%d connections and %d tombstones, want the last 100", tab.Len(), tab.Tombstones())
+	}
 }

@@ -7,7 +7,7 @@ import (
 	"saru/test/fixture/vectors"
 )
 
-// vectorRecord returns the record whose vectors begin with name, as node told it.
+// vectorRecord returns the record whose vectors begin with name, with a version of node.
 func vectorRecord(v *vectors.Vectors, name string, node NodeID) *Record {
 	var r Record
 	r.Client, r.Virtual = v.AddrPort(name+" client"), v.AddrPort(name+" virtual")
@@ -18,8 +18,8 @@ func vectorRecord(v *vectors.Vectors, name string, node NodeID) *Record {
 	return &r
 }
 
-// What docs/vectors.md says of nodes, of connections' terms and of digests.
-func TestVectors(t *testing.T) {
+// The node IDs, terms and digests must equal those in docs/vectors.md.
+func TestDigestsMatchDocumentedVectors(t *testing.T) {
 	v := vectors.Load(t, "../docs/vectors.md", vectors.Digests)
 	node := NodeIDOf(v.Text("name"))
 	if want := v.Hex("node"); uint64(node) != want {
@@ -45,7 +45,7 @@ func TestVectors(t *testing.T) {
 	for _, c := range []struct {
 		timeout string
 		leave   int64
-	}{{"UDP without a term", 0}, {"UDP lasting", int64(v.Number("UDP lasting leave"))}, {"UDP without an end", forever}} {
+	}{{"UDP without a term", 0}, {"UDP lasting", int64(v.Number("UDP lasting leave"))}, {"UDP without an end", neverTick}} {
 		r := recs["UDP"]
 		tm := termOf(keyHash(&r.Key), r.Version, time.Duration(v.Number(c.timeout))*time.Second)
 		if tm.leave != c.leave || (tm.sum == 0) != (c.leave == 0) {

@@ -21,8 +21,10 @@ func NodeIDOf(name string) NodeID {
 // A Version orders all records of one connection. The zero Version is older
 // than any other.
 type Version struct {
-	Clock uint64 // hybrid logical clock, microseconds since 1970
-	Node  NodeID // the node that made it
+	// Clock is a reading of the hybrid logical clock, in microseconds since 1970.
+	Clock uint64
+	// Node is the node that made the version.
+	Node NodeID
 }
 
 // Compare returns -1, 0 or 1 as v is older than, the same as or newer than w.
@@ -71,9 +73,12 @@ func IdleVersion(node NodeID, idle time.Duration) Version {
 type Clock struct {
 	node  NodeID
 	start time.Time
-	ahead atomic.Uint64 // highest reading so far, projected back to start
-	last  atomic.Uint64
-	share atomic.Uint64 // the version that Shared gave last
+	// base is the highest reading so far, minus the time between start and that reading.
+	base atomic.Uint64
+	// last is the highest clock value that was issued or observed.
+	last atomic.Uint64
+	// shared is the clock value that Shared returns, or 0 after ResetShared.
+	shared atomic.Uint64
 }
 
 // NewClock returns the Clock of node.
@@ -86,34 +91,34 @@ func (c *Clock) Node() NodeID { return c.node }
 func (c *Clock) Next() Version {
 	for {
 		last := c.last.Load()
-		t := max(c.paced(time.Now()), last+1)
+		t := max(c.physicalTime(time.Now()), last+1)
 		if c.last.CompareAndSwap(last, t) {
 			return Version{t, c.node}
 		}
 	}
 }
 
-// Shared returns the same version until Turn is called. Updates that are announced
-// together then encode it only once. The caller must call Turn at every
-// announcement, and soon after the first update.
+// Shared returns the same version until ResetShared is called. Updates that are announced
+// together then encode it only once. The caller must call ResetShared at every announcement,
+// and soon after the first update.
 //
 // Sharing is safe because versions only order the records of one connection. Use
 // Next for a connection that was already announced with the shared version or a
 // higher one.
 func (c *Clock) Shared() Version {
-	v := c.share.Load()
+	v := c.shared.Load()
 	if v == 0 {
 		v = c.Next().Clock
-		c.share.Store(v)
+		c.shared.Store(v)
 	}
 	return Version{v, c.node}
 }
 
 // ResetShared makes Shared return a new version.
-func (c *Clock) ResetShared() { c.share.Store(0) }
+func (c *Clock) ResetShared() { c.shared.Store(0) }
 
 // Now returns the clock's reading without making a version.
-func (c *Clock) Now() uint64 { return c.at(time.Now()) }
+func (c *Clock) Now() uint64 { return c.readingAt(time.Now()) }
 
 // At returns what the clock read at then, going by the monotonic clock. For a future
 // time it returns the current reading.
@@ -121,11 +126,11 @@ func (c *Clock) At(then time.Time) uint64 {
 	now := time.Now()
 	// Both times are rounded from one origin, so that rounding never reverses two results.
 	age := now.Sub(c.start).Microseconds() - then.Sub(c.start).Microseconds()
-	reading := c.at(now)
+	reading := c.readingAt(now)
 	return reading - min(reading, uint64(max(0, age)))
 }
 
-func (c *Clock) at(now time.Time) uint64 { return max(c.paced(now), c.last.Load()) }
+func (c *Clock) readingAt(now time.Time) uint64 { return max(c.physicalTime(now), c.last.Load()) }
 
 // Observe makes all future versions higher than clock. It ignores readings above
 // MaxClock.
@@ -135,29 +140,30 @@ func (c *Clock) observe(clock uint64, now time.Time) {
 	if clock <= c.last.Load() || clock > MaxClock {
 		return
 	}
-	raise(&c.last, clock)
-	if clock > wall(now) {
-		raise(&c.ahead, clock-min(clock, c.since(now)))
+	storeMax(&c.last, clock)
+	if clock > wallMicros(now) {
+		storeMax(&c.base, clock-min(clock, c.microsSinceStart(now)))
 	}
 }
 
-// paced returns the physical part of the clock: the wall clock, or the highest
+// physicalTime returns the physical part of the clock: the wall clock, or the highest
 // reading advanced to now, whichever is later.
-func (c *Clock) paced(now time.Time) uint64 {
-	w, ahead := wall(now), c.ahead.Load()
-	if paced := ahead + c.since(now); w <= paced {
+func (c *Clock) physicalTime(now time.Time) uint64 {
+	w, ahead := wallMicros(now), c.base.Load()
+	if paced := ahead + c.microsSinceStart(now); w <= paced {
 		return paced
 	}
 	// Remember this reading, in case the wall clock is set back.
-	raise(&c.ahead, w-min(w, c.since(now)))
+	storeMax(&c.base, w-min(w, c.microsSinceStart(now)))
 	return w
 }
 
-func (c *Clock) since(now time.Time) uint64 {
+func (c *Clock) microsSinceStart(now time.Time) uint64 {
 	return uint64(max(0, now.Sub(c.start)) / time.Microsecond)
 }
 
-func raise(v *atomic.Uint64, to uint64) {
+// storeMax sets v to the maximum of v and to.
+func storeMax(v *atomic.Uint64, to uint64) {
 	for {
 		old := v.Load()
 		if to <= old || v.CompareAndSwap(old, to) {
@@ -166,4 +172,5 @@ func raise(v *atomic.Uint64, to uint64) {
 	}
 }
 
-func wall(now time.Time) uint64 { return max(LiveClock, uint64(max(0, now.UnixMicro()))) }
+// wallMicros returns the wall clock in microseconds, but at least LiveClock.
+func wallMicros(now time.Time) uint64 { return max(LiveClock, uint64(max(0, now.UnixMicro()))) }

@@ -15,24 +15,32 @@ const (
 // A Cursor is the position of a walk. The zero Cursor starts an unordered walk.
 type Cursor struct {
 	shard int
-	id    uint32 // the last slot visited
+	// id is the last slot visited.
+	id uint32
 
 	ranked bool
 	rank   uint8
-	since  uint64 // entries from this Version.Clock on are lively
+	// recentSince is the lowest Version.Clock that counts as recently announced.
+	recentSince uint64
 }
 
 // Ranks, in the order of a ranked walk.
 const (
-	rankLively  = iota // lasting and recently announced: the client is active
-	rankLasting        // lasting: long timeouts, as of established connections
-	rankPassing        // closing connections, short UDP, tombstones
-	ranks
+	// rankActive is for entries with a long timeout that were announced recently.
+	rankActive = iota
+	// rankIdle is for the other entries with a long timeout, such as idle established
+	// connections.
+	rankIdle
+	// rankShortLived is for closing connections, short UDP flows and tombstones.
+	rankShortLived
+	numRanks
 )
 
 const (
-	livelyFor = time.Minute // greatest age of a lively entry's version
-	lastingAt = time.Minute // shortest timeout of a lasting entry
+	// maxActiveAge is the greatest age of a version in rankActive.
+	maxActiveAge = time.Minute
+	// minLongTimeout is the shortest timeout that counts as long.
+	minLongTimeout = time.Minute
 )
 
 // RankedCursor starts a walk that returns the most important entries first: recently
@@ -40,7 +48,7 @@ const (
 // It makes three passes over the table.
 func (t *Table) RankedCursor() Cursor {
 	now := t.clock.Now()
-	return Cursor{ranked: true, since: now - min(now, uint64(livelyFor/time.Microsecond))}
+	return Cursor{ranked: true, recentSince: now - min(now, uint64(maxActiveAge/time.Microsecond))}
 }
 
 // CursorSize is the size of a Cursor's binary form in bytes.
@@ -49,18 +57,18 @@ const CursorSize = 14
 // AppendTo appends the binary form of a ranked walk's cursor: since (64), rank
 // (8), shard (8), id (32), big-endian.
 func (c *Cursor) AppendTo(b []byte) []byte {
-	b = binary.BigEndian.AppendUint64(b, c.since)
+	b = binary.BigEndian.AppendUint64(b, c.recentSince)
 	return binary.BigEndian.AppendUint32(append(b, c.rank, uint8(c.shard)), c.id)
 }
 
 // ParseCursor reads the output of AppendTo, for the same table. It reports false
 // for malformed input. Every cursor that it accepts is safe to use.
 func ParseCursor(b []byte) (Cursor, bool) {
-	if len(b) < CursorSize || b[8] >= ranks || b[9] > shardCount {
+	if len(b) < CursorSize || b[8] >= numRanks || b[9] > shardCount {
 		return Cursor{}, false
 	}
 	return Cursor{
-		ranked: true, since: binary.BigEndian.Uint64(b), rank: b[8], shard: int(b[9]), id: binary.BigEndian.Uint32(b[10:]),
+		ranked: true, recentSince: binary.BigEndian.Uint64(b), rank: b[8], shard: int(b[9]), id: binary.BigEndian.Uint32(b[10:]),
 	}, true
 }
 
@@ -74,13 +82,13 @@ func ParseCursor(b []byte) (Cursor, bool) {
 // abandoned or resumed at any time.
 func (t *Table) Walk(c *Cursor, in *Slices, recs []Record) int {
 	n := 0
-	for n < len(recs) && !c.done() {
-		if in != nil && !shardHas(in, c.shard) {
+	for n < len(recs) && !c.isDone() {
+		if in != nil && !shardHasAnySlice(in, c.shard) {
 			c.nextShard()
 			continue
 		}
 		var end bool
-		n, end = t.shards[c.shard].walk(c, in, recs, n, t.now())
+		n, end = t.shards[c.shard].walk(c, in, recs, n, t.elapsed())
 		if end {
 			c.nextShard()
 		}
@@ -88,33 +96,33 @@ func (t *Table) Walk(c *Cursor, in *Slices, recs []Record) int {
 	return n
 }
 
-func (c *Cursor) done() bool { return c.shard >= shardCount }
+func (c *Cursor) isDone() bool { return c.shard >= shardCount }
 
 func (c *Cursor) nextShard() {
 	c.shard, c.id = c.shard+1, 0
-	if c.shard == shardCount && c.ranked && c.rank < ranks-1 {
+	if c.shard == shardCount && c.ranked && c.rank < numRanks-1 {
 		c.shard, c.rank = 0, c.rank+1
 	}
 }
 
-// wants reports whether e belongs to this pass of the walk. The rank depends only
+// isInCurrentPass reports whether e belongs to this pass of the walk. The rank depends only
 // on the record, so an unchanged entry is returned once.
-func (c *Cursor) wants(s *shard, e *entry) bool {
+func (c *Cursor) isInCurrentPass(s *shard, e *entry) bool {
 	if !c.ranked {
 		return true
 	}
-	rank := uint8(rankPassing)
-	if !e.deleted() && s.modes.at(e.mode).timeout >= lastingAt {
-		rank = rankLasting
-		if e.clock >= c.since {
-			rank = rankLively
+	rank := uint8(rankShortLived)
+	if !e.isDeleted() && s.attrs.at(e.attrs).timeout >= minLongTimeout {
+		rank = rankIdle
+		if e.clock >= c.recentSince {
+			rank = rankActive
 		}
 	}
 	return rank == c.rank
 }
 
-// walk looks at some entries, and puts them into recs from n on. It returns
-// the new n, and whether the shard has no more.
+// walk visits up to walkStep slots, and stores their records in recs from index n on. It
+// returns the new n, and whether the shard has no more entries.
 func (s *shard) walk(c *Cursor, in *Slices, recs []Record, n int, now time.Duration) (int, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -127,28 +135,28 @@ func (s *shard) walk(c *Cursor, in *Slices, recs []Record, n int, now time.Durat
 		}
 		c.id++
 		e := s.entries.at(c.id)
-		if e.bits&bitLive == 0 || !c.wants(s, e) || !s.in(in, e) || !s.read(c.id, &recs[n], now) {
+		if e.bits&bitInUse == 0 || !c.isInCurrentPass(s, e) || !s.isInSlices(in, e) || !s.readRecord(c.id, &recs[n], now) {
 			continue
 		}
 		if e.queues&ToPeers != 0 {
-			e.bits |= bitShown
+			e.bits |= bitWalked
 		}
 		n++
 	}
 	return n, c.id >= s.entries.used
 }
 
-// in reports whether e is in one of the slices.
-func (s *shard) in(slices *Slices, e *entry) bool {
+// isInSlices reports whether e is in one of the slices. A nil set stands for all.
+func (s *shard) isInSlices(slices *Slices, e *entry) bool {
 	if slices == nil {
 		return true
 	}
-	k := s.key(e)
+	k := s.keyOf(e)
 	return slices.Has(SliceOf(&k))
 }
 
-// shardHas reports whether any slice of shard n is in in.
-func shardHas(in *Slices, n int) bool {
+// shardHasAnySlice reports whether shard n holds any slice of the set in.
+func shardHasAnySlice(in *Slices, n int) bool {
 	for i := n; i < SliceCount; i += shardCount {
 		if in.Has(i) {
 			return true

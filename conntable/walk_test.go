@@ -7,20 +7,20 @@ import (
 	"pgregory.net/rapid"
 )
 
-// rankOf is what Ranked's comment says: 0 lasts and was told of lately, 1 lasts.
+// rankOf computes the rank that the comment of RankedCursor describes.
 func rankOf(r *Record, now uint64) int {
 	switch {
-	case r.Deleted || r.Timeout < lastingAt:
+	case r.Deleted || r.Timeout < minLongTimeout:
 		return 2
-	case r.Version.Clock < now-uint64(livelyFor/time.Microsecond):
+	case r.Version.Clock < now-uint64(maxActiveAge/time.Microsecond):
 		return 1
 	}
 	return 0
 }
 
-// A ranked walk tells everything once, what a joiner misses most first, however
-// often it is broken off and gone on with from what a stream carries of it.
-func TestRankedWalk(t *testing.T) {
+// A ranked walk returns every entry once, in the order of the ranks. That holds however often
+// it is interrupted and resumed from the cursor's binary form.
+func TestRankedWalkReturnsEachEntryOnceInRankOrder(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		clock := NewClock(1)
 		tab := New(1 << 12)
@@ -31,13 +31,13 @@ func TestRankedWalk(t *testing.T) {
 			// Neither age is near a minute, so that the test's own time does not matter.
 			age := []time.Duration{time.Second, 10 * time.Minute}[i%2]
 			timeout := []time.Duration{10 * time.Second, 15 * time.Minute, time.Hour}[i%3]
-			r := record(i, Version{now - uint64(age/time.Microsecond), 2}, uint16(i%5), timeout)
+			r := newRecord(i, Version{now - uint64(age/time.Microsecond), 2}, uint16(i%5), timeout)
 			r.Deleted = i%7 == 0
 			if got := tab.Apply(r, 0).Outcome; got != Added {
 				rt.Fatalf("entry %d: %v", i, got)
 			}
 		}
-		told := map[Key]bool{}
+		seen := map[Key]bool{}
 		last := 0
 		c := tab.RankedCursor()
 		for {
@@ -48,10 +48,10 @@ func TestRankedWalk(t *testing.T) {
 			}
 			for i := range recs[:k] {
 				r := &recs[i]
-				if told[r.Key] {
-					rt.Fatalf("%v is told twice", r.Key)
+				if seen[r.Key] {
+					rt.Fatalf("%v is returned twice", r.Key)
 				}
-				told[r.Key] = true
+				seen[r.Key] = true
 				if rank := rankOf(r, now); rank < last {
 					rt.Fatalf("%+v, of rank %d, comes after one of rank %d", r, rank, last)
 				} else {
@@ -63,20 +63,20 @@ func TestRankedWalk(t *testing.T) {
 				rt.Fatalf("the walk's own cursor is not read")
 			}
 		}
-		if len(told) != n {
-			rt.Fatalf("%d of %d are told", len(told), n)
+		if len(seen) != n {
+			rt.Fatalf("%d of %d are returned", len(seen), n)
 		}
 	})
 }
 
-// Whatever a puller says that its cursor is, the walk ends and tells nothing
-// that is not there.
+// With any cursor that a peer sends, the walk ends and returns no more entries than the table
+// has.
 func FuzzParseCursor(f *testing.F) {
 	tab := New(1 << 10)
 	clock := NewClock(1)
 	tab.RefuseLate(clock, 12*time.Hour)
 	for i := range 300 {
-		tab.Apply(record(i, clock.Next(), 1, time.Hour), 0)
+		tab.Apply(newRecord(i, clock.Next(), 1, time.Hour), 0)
 	}
 	c := tab.RankedCursor()
 	f.Add(c.AppendTo(nil))
@@ -90,16 +90,38 @@ func FuzzParseCursor(f *testing.F) {
 			return
 		}
 		recs := make([]Record, 64)
-		told := 0
-		for range ranks * (300/64 + shardCount + 1) {
+		returned := 0
+		for range numRanks * (300/64 + shardCount + 1) {
 			n := tab.Walk(&c, nil, recs)
 			if n == 0 {
 				return
 			}
-			if told += n; told > 300 {
-				t.Fatalf("%d told of 300", told)
+			if returned += n; returned > 300 {
+				t.Fatalf("%d returned of 300", returned)
 			}
 		}
 		t.Fatal("the walk does not end")
 	})
+}
+
+func TestEachVisitsAllOldEntriesDuringInserts(t *testing.T) {
+	tab := New(20000)
+	for i := range 10000 {
+		tab.Apply(newRecord(i, Version{1, 1}, 1, time.Hour), 0)
+	}
+	seen := map[Key]bool{}
+	added := 10000
+	tab.Each(func(r *Record) bool {
+		seen[r.Key] = true
+		if added < 20000 { // yield may use the table
+			tab.Apply(newRecord(added, Version{1, 1}, 1, time.Hour), 0)
+			added++
+		}
+		return true
+	})
+	for i := range 10000 {
+		if !seen[testKey(i)] {
+			t.Fatalf("entry %d, there from the start, was not returned", i)
+		}
+	}
 }

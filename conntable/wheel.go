@@ -10,31 +10,31 @@ const (
 	wheelTick  = time.Second
 )
 
-// A wheel finds expired entries (G. Varghese and T. Lauck, "Hashed and Hierarchical
-// Timing Wheels"). Slot n lists the entries to check in the next second s with s %
-// wheelSlots == n. entry.later and entry.sooner are the links, and entry.wake is
-// the slot.
+// A wheel finds expired entries (G. Varghese and T. Lauck, "Hashed and Hierarchical Timing
+// Wheels"). Slot n lists the entries to check in the next second s with s % wheelSlots == n.
 //
 // An extended entry stays in its slot until that is due. So a refresh, by far the
 // most frequent change, touches no neighbour. Only an earlier deadline moves an
 // entry at once. A deadline more than one turn away waits in the turn's last slot,
 // and moves on from there.
 type wheel struct {
-	heads    [wheelSlots]uint32
-	occupied [wheelSlots / 64]uint64 // bit n: slot n is not empty
-	done     int64                   // the last second that was processed
+	heads [wheelSlots]uint32
+	// occupied has bit n set if slot n is not empty.
+	occupied [wheelSlots / 64]uint64
+	// doneSecond is the last second that was processed.
+	doneSecond int64
 }
 
-// second returns the first second by which deadline has passed.
-func second(deadline time.Duration) int64 {
+// wheelSecond returns the first second by which deadline has passed.
+func wheelSecond(deadline time.Duration) int64 {
 	return int64((deadline + wheelTick - 1) / wheelTick)
 }
 
-// set ensures that entry id, which is on the wheel, is checked no later than the
+// ensureDueBy ensures that entry id, which is on the wheel, is checked no later than the
 // second of deadline.
-func (w *wheel) set(entries *arena[entry], id uint32, deadline time.Duration) {
-	wake := w.done + 1 + (int64(entries.at(id).wake)-(w.done+1))&(wheelSlots-1)
-	if second(deadline) < wake {
+func (w *wheel) ensureDueBy(entries *arena[entry], id uint32, deadline time.Duration) {
+	wake := w.doneSecond + 1 + (int64(entries.at(id).wheelSlot)-(w.doneSecond+1))&(wheelSlots-1)
+	if wheelSecond(deadline) < wake {
 		w.remove(entries, id)
 		w.add(entries, id, deadline)
 	}
@@ -42,11 +42,11 @@ func (w *wheel) set(entries *arena[entry], id uint32, deadline time.Duration) {
 
 // add puts entry id on the wheel.
 func (w *wheel) add(entries *arena[entry], id uint32, deadline time.Duration) {
-	slot := min(max(second(deadline), w.done+1), w.done+wheelSlots) & (wheelSlots - 1)
+	slot := min(max(wheelSecond(deadline), w.doneSecond+1), w.doneSecond+wheelSlots) & (wheelSlots - 1)
 	e := entries.at(id)
-	e.wake, e.sooner, e.later = uint16(slot), 0, w.heads[slot]
-	if e.later != 0 {
-		entries.at(e.later).sooner = id
+	e.wheelSlot, e.wheelPrev, e.wheelNext = uint16(slot), 0, w.heads[slot]
+	if e.wheelNext != 0 {
+		entries.at(e.wheelNext).wheelPrev = id
 	}
 	w.heads[slot] = id
 	w.occupied[slot/64] |= 1 << (slot % 64)
@@ -55,36 +55,36 @@ func (w *wheel) add(entries *arena[entry], id uint32, deadline time.Duration) {
 // remove takes entry id off the wheel.
 func (w *wheel) remove(entries *arena[entry], id uint32) {
 	e := entries.at(id)
-	if e.later != 0 {
-		entries.at(e.later).sooner = e.sooner
+	if e.wheelNext != 0 {
+		entries.at(e.wheelNext).wheelPrev = e.wheelPrev
 	}
-	if e.sooner != 0 {
-		entries.at(e.sooner).later = e.later
+	if e.wheelPrev != 0 {
+		entries.at(e.wheelPrev).wheelNext = e.wheelNext
 		return
 	}
-	w.heads[e.wake] = e.later
-	if e.later == 0 {
-		w.occupied[e.wake/64] &^= 1 << (e.wake % 64)
+	w.heads[e.wheelSlot] = e.wheelNext
+	if e.wheelNext == 0 {
+		w.occupied[e.wheelSlot/64] &^= 1 << (e.wheelSlot % 64)
 	}
 }
 
-// due returns an entry whose slot is due, or 0. The entry stays on the wheel.
-func (w *wheel) due(now time.Duration) uint32 {
+// firstDue returns an entry whose slot is due, or 0. The entry stays on the wheel.
+func (w *wheel) firstDue(now time.Duration) uint32 {
 	last := int64(now / wheelTick)
-	w.done = max(w.done, last-wheelSlots) // a turn visits every slot
-	for w.done < last {
-		if id := w.heads[(w.done+1)&(wheelSlots-1)]; id != 0 {
+	w.doneSecond = max(w.doneSecond, last-wheelSlots) // a turn visits every slot
+	for w.doneSecond < last {
+		if id := w.heads[(w.doneSecond+1)&(wheelSlots-1)]; id != 0 {
 			return id
 		}
-		w.done++
+		w.doneSecond++
 	}
 	return 0
 }
 
-// next returns an entry of the slot that comes first, or 0 if the wheel is
+// earliest returns an entry of the slot that comes first, or 0 if the wheel is
 // empty.
-func (w *wheel) next() uint32 {
-	from := int(w.done+1) & (wheelSlots - 1)
+func (w *wheel) earliest() uint32 {
+	from := int(w.doneSecond+1) & (wheelSlots - 1)
 	for i := range len(w.occupied) + 1 {
 		n := (from/64 + i) % len(w.occupied)
 		set := w.occupied[n]

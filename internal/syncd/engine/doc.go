@@ -34,7 +34,7 @@
 //	  │                                     kernel/switch.go         captured
 //	filter it, give it a version            out_capture.go           Captured, CapturedAll, mergeCaptured
 //	  │
-//	merge it         early refresh: stop    conntable/batch.go       HearAll
+//	merge it         early refresh: stop    conntable/batch.go       ApplyAllLocal
 //	  │                                     conntable/table.go       apply
 //	queue it for the peers                  queue/queue.go           OfferAll
 //	  │
