@@ -7,7 +7,9 @@ import (
 	"saru/internal/saru/engine"
 	"saru/internal/saru/settings"
 	"saru/partition"
+	"saru/partition/bpf"
 	"saru/partition/nft"
+	"saru/partition/queue"
 )
 
 // A backend is an open filter of package nft, bpf or queue.
@@ -24,6 +26,26 @@ type backend interface {
 	Stats() (nft.Stats, error)
 	Buckets() ([]nft.BucketStats, error)
 	Close() error
+}
+
+// openFilter installs a closed filter of the backend that s names.
+func openFilter(s *settings.Share) (backend, error) {
+	cfg := s.FilterConfig()
+	var f backend
+	var err error
+	switch s.Backend {
+	case settings.BackendNfqueue:
+		f, err = queue.Open(cfg)
+	case settings.BackendBPF:
+		f, err = bpf.Open(cfg, bpf.Options{XDP: s.XDP, Late: s.Mode.Relabels()})
+	default:
+		f, err = nft.Open(cfg)
+	}
+	if err != nil {
+		// f holds a nil pointer now, and would not compare equal to nil.
+		return nil, err
+	}
+	return f, nil
 }
 
 // adaptBackend returns b as the engine needs it, or nil if b is nil. name is the value of
@@ -91,6 +113,7 @@ func toEngineError(err error) error {
 	return backendError{err}
 }
 
+// A backendError wraps a backend's error, and also matches the engine's name for it.
 type backendError struct{ error }
 
 func (e backendError) Unwrap() error { return e.error }

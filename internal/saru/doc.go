@@ -1,18 +1,28 @@
 // Package saru is the saru daemon of one director. It opens the parts below,
-// connects them, runs them, and serves the control socket.
+// connects them, runs them, and serves the control sockets.
 //
 // What must hold:
 //
 //   - Bad input is refused before the kernel is touched.
 //   - A clean stop leaves nothing in the kernel, unless Options.Keep is set.
-//   - A part imports only parts from lower floors. Only this package imports the
+//   - A part imports only parts from lower layers. Only this package imports the
 //     engine: other parts name the few methods that they need in an interface.
+//
+// # Who owns what
+//
+//	process             SIGHUP, systemd, the log level, the IPVS reader, the state file
+//	  share             one for each configured share: its accepted configuration and socket
+//	    waitingShare    while the machine lacks an interface, an address or IPVS
+//	    runningShare    the open parts, from a start to the next stop or restart
+//	      mode          flood, forward, auto or single
+//
+// Each share has a control socket, and a port for metrics while it runs. A router serves
+// both. The first share has the configured ones, so its router answers for all shares.
 //
 // # Parts
 //
-// Start with package engine, which follows a heartbeat from the tick to the lease.
-//
-//	4  director   one daemon for each share
+// Start with package engine, which follows a heartbeat from the tick to the lease. The
+// numbers are the layers.
 //
 //	3  engine     drives membership.Core: heartbeats, the lease, the bucket sets
 //	   prober     probes the other directors as a client would
@@ -20,7 +30,6 @@
 //	   preflight  checks the kernel and the machine before a start; 'saru check'
 //
 //	2  transport  the sockets of heartbeats: UDP, multicast, Ethernet frames
-//	   gossip     finds members, and carries their metadata
 //	   services   reads IPVS, and changes the share's division as it requires
 //	   local      asks the syncd and the checkd of this director
 //	   notify     runs the operator's programs at changes
@@ -29,29 +38,44 @@
 //	1  settings   the configuration file, validated
 //	   api        status, health, explain and metrics, as types and as text; their client
 //
-//	0  journal    the recent events
-//	   fault      the table of faults, and the fitness that follows from it; no I/O
+//	0  fault      the table of faults, and the fitness that follows from it; no I/O
 //	   probe      the rules of probes; no I/O
 //
-// # A share from start to stop
+// The packages gossip and eventlog, which checkd uses too, are in internal.
 //
-//	check the machine, take the control sockets   run.go        Run, openAll
-//	open the sockets, a closed table, the VIPs    open.go       open
+// # From start to stop
+//
+//	check the machine, take the control sockets   process.go    Run, openShares
+//	open the sockets, a closed filter, the VIPs   running.go    open
 //	remove the leftovers of a crashed run         leftovers.go  removeLeftovers
-//	or wait for an interface, an address, IPVS    waiting.go    await
-//	run the parts                                 tasks.go      run
-//	give the share away, then close everything    open.go       close
-//	start again if an interface was recreated     restart.go    supervise
+//	or wait for an interface, an address, IPVS    waiting.go    waitAndOpen
+//	run the parts until the share is given away   tasks.go      run
+//	close everything                              running.go    close
+//	start again if an interface was recreated     share.go      restart
 //
 // While a share runs:
 //
-//	lan.go       announces the VIPs while this director is the master, or the owner
-//	forward.go   in mode forward, routes frames to their buckets' owners
-//	single.go    in mode single, fences the own MAC and moves the share
-//	kept*.go     restore kernel state that another program changed
-//	reload.go    applies a changed configuration
-//	systemd.go   feeds the watchdog
-//	control.go   routes requests to status.go, explain.go and ownership.go
-//	directors.go passes requests on to other directors, and answers theirs
-//	siblings.go  passes requests on to the other shares of the process
+//	backend.go    adapts the filters of nftables, BPF and nfqueue to the engine
+//	lan.go        announces the VIPs while this director is the master, or the owner
+//	mode*.go      bring the clients' frames to the directors that serve them
+//	repair*.go    restore kernel state that another program changed
+//	reload.go     applies a changed configuration
+//	notify.go     runs the programs of [notify]
+//	systemd.go    feeds the watchdog, and shows the health in 'systemctl status'
+//	router.go     passes a request to the shares that it is for
+//	control.go    serves commands; status.go, explain.go and ownership.go serve queries
+//	directors.go  passes requests on to other directors, and answers theirs
+//
+// # Where to add
+//
+//	a mode                       a constant and its properties in settings/mode.go;
+//	                             mode_NAME.go, which newMode in mode.go selects
+//	a fault                      see package fault; start its detector in tasks.go
+//	kernel state to repair       requiredObjects in repair.go
+//	a process-wide status field  api/status.go; fill it in process.addStatus
+//	a share's status field       api/status.go; fill it in status.go
+//	a metric                     api/metrics.go, from a field of the status
+//	a route                      addRoutes in control.go; router.go if a waiting share has it too
+//	a configuration key          see package settings; use it in running.go, and in
+//	                             applyChange in reload.go if a reload can change it
 package saru

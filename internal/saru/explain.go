@@ -15,8 +15,8 @@ import (
 )
 
 // explain returns which director accepts a flow, and why.
-func (d *daemon) explain(ctx context.Context, f partition.Flow) (*api.Explanation, error) {
-	s := d.current()
+func (rs *runningShare) explain(ctx context.Context, f partition.Flow) (*api.Explanation, error) {
+	s := rs.current()
 	if len(s.VIPs) == 0 {
 		return nil, errNoShare
 	}
@@ -24,22 +24,22 @@ func (d *daemon) explain(ctx context.Context, f partition.Flow) (*api.Explanatio
 	if err != nil {
 		return nil, err
 	}
-	pure, err := divider.Explain(f)
+	division, err := divider.Explain(f)
 	if err != nil {
 		return nil, err
 	}
-	e := &api.Explanation{Explanation: pure, Tcpdump: fmt.Sprintf("tcpdump -eni %s '%s'", s.Interface, pure.Capture)}
+	e := &api.Explanation{Explanation: division, Tcpdump: fmt.Sprintf("tcpdump -eni %s '%s'", s.Interface, division.Capture)}
 	e.Here.Node = s.Node
 	var bucket membership.BucketInfo
-	err = d.engine.Do(ctx, func(c *membership.Core, now time.Duration) {
+	err = rs.engine.Do(ctx, func(c *membership.Core, now time.Duration) {
 		bucket = c.Bucket(now, e.Bucket)
 		e.Here.Lease = c.Snapshot(now).LeaseLeft > 0
 	})
 	if err != nil {
 		return nil, fmt.Errorf("the engine does not answer: %w", err)
 	}
-	if counts, err := d.filter.Buckets(); err == nil && e.Bucket < len(counts) {
-		e.Here.Packets = packetsOf(counts[e.Bucket])
+	if counts, err := rs.filter.Buckets(); err == nil && e.Bucket < len(counts) {
+		e.Here.Packets = bucketPackets(counts[e.Bucket])
 	}
 	slices.Sort(bucket.Open)
 	slices.Sort(bucket.Rest)
@@ -50,16 +50,16 @@ func (d *daemon) explain(ctx context.Context, f partition.Flow) (*api.Explanatio
 }
 
 // serveExplain answers GET /explain.
-func (d *daemon) serveExplain(w http.ResponseWriter, r *http.Request) {
+func (rs *runningShare) serveExplain(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	f, err := partition.ParseFlow(q.Get("proto"), q.Get("client"), q.Get("vip"))
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), 3*time.Second)
+	ctx, cancel := context.WithTimeout(r.Context(), queryTimeout)
 	defer cancel()
-	e, err := d.explain(ctx, f)
+	e, err := rs.explain(ctx, f)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
@@ -67,37 +67,33 @@ func (d *daemon) serveExplain(w http.ResponseWriter, r *http.Request) {
 	control.WriteJSON(w, e)
 }
 
-// buckets collects Buckets.
-func (d *daemon) buckets(ctx context.Context) (*api.Buckets, error) {
-	if d.filter == nil {
+// bucketStatus returns each bucket's owner and packet counts.
+func (rs *runningShare) bucketStatus(ctx context.Context) (*api.Buckets, error) {
+	if rs.filter == nil {
 		return nil, errNoShare
 	}
-	counts, err := d.filter.Buckets()
+	counts, err := rs.filter.Buckets()
 	if err != nil {
 		return nil, err
 	}
-	b := &api.Buckets{Node: d.settings.Node, Buckets: make([]api.BucketStatus, len(counts))}
-	err = d.engine.Do(ctx, func(c *membership.Core, now time.Duration) {
+	b := &api.Buckets{Node: rs.settings.Node, Buckets: make([]api.BucketStatus, len(counts))}
+	err = rs.engine.Do(ctx, func(c *membership.Core, now time.Duration) {
 		s := c.Snapshot(now)
 		for i := range b.Buckets {
-			b.Buckets[i] = api.BucketStatus{Bucket: i, Owner: c.Bucket(now, i).Owner, Open: s.Open.Has(i), Rest: s.Rest.Has(i), Count: packetsOf(counts[i])}
+			b.Buckets[i] = api.BucketStatus{Bucket: i, Owner: c.Bucket(now, i).Owner, Open: s.Open.Has(i), Rest: s.Rest.Has(i), Count: bucketPackets(counts[i])}
 		}
 	})
 	return b, err
 }
 
 // serveBuckets answers GET /buckets.
-func (d *daemon) serveBuckets(w http.ResponseWriter, r *http.Request) {
-	ctx, cancel := context.WithTimeout(r.Context(), 3*time.Second)
+func (rs *runningShare) serveBuckets(w http.ResponseWriter, r *http.Request) {
+	ctx, cancel := context.WithTimeout(r.Context(), queryTimeout)
 	defer cancel()
-	b, err := d.buckets(ctx)
-	if err != nil {
-		http.Error(w, err.Error(), http.StatusServiceUnavailable)
-		return
-	}
-	control.WriteJSON(w, b)
+	b, err := rs.bucketStatus(ctx)
+	writeResult(w, b, err)
 }
 
-func packetsOf(s nft.BucketStats) api.BucketPackets {
+func bucketPackets(s nft.BucketStats) api.BucketPackets {
 	return api.BucketPackets{OpenAdmitted: s.OpenOurs, OpenRefused: s.OpenForeign, RestAdmitted: s.RestOurs, RestRefused: s.RestForeign}
 }

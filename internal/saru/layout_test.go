@@ -10,17 +10,17 @@ import (
 )
 
 // The picture in doc.go is true: it has every part, and imports point down.
-func TestPartsImportOnlyLowerFloors(t *testing.T) {
+func TestPartsImportOnlyLowerLayers(t *testing.T) {
 	doc, err := os.ReadFile("doc.go")
 	if err != nil {
 		t.Fatal(err)
 	}
-	floors, floor := map[string]string{}, ""
+	layers, layer := map[string]string{}, ""
 	for _, m := range regexp.MustCompile(`(?m)^//\t([\d ])  (\w+)  `).FindAllStringSubmatch(string(doc), -1) {
 		if m[1] != " " {
-			floor = m[1]
+			layer = m[1]
 		}
-		floors[m[2]] = floor
+		layers[m[2]] = layer
 	}
 	parts, err := filepath.Glob("*/doc.go")
 	if err != nil || len(parts) == 0 {
@@ -31,11 +31,11 @@ func TestPartsImportOnlyLowerFloors(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if floors[p.Name] == "" {
+		if layers[p.Name] == "" {
 			t.Errorf("doc.go does not show %s", p.Name)
 		}
 		for _, path := range p.Imports {
-			if other, ours := strings.CutPrefix(path, "saru/internal/saru/"); ours && floors[other] >= floors[p.Name] {
+			if other, ours := strings.CutPrefix(path, "saru/internal/saru/"); ours && layers[other] >= layers[p.Name] {
 				t.Errorf("%s imports %s, which is not below it", p.Name, other)
 			}
 		}

@@ -71,9 +71,9 @@ const (
 	insideStateSuffix = ".inside.json"
 )
 
-// openChanges reads the record of an earlier run's changes to this machine. The files
+// openStateFiles reads the record of an earlier run's changes to this machine. The files
 // are beside the control socket, and named after it.
-func openChanges(socket string) (*lan.Changes, error) {
+func openStateFiles(socket string) (*lan.Changes, error) {
 	name := strings.TrimSuffix(socket, ".sock")
 	others := []string{filepath.Clean(name + insideStateSuffix)}
 	beside, err := os.ReadDir(filepath.Dir(socket))

@@ -7,118 +7,101 @@ import (
 	"sync"
 	"time"
 
-	"saru/internal/control"
 	"saru/internal/ownership"
 	"saru/internal/saru/settings"
 	"saru/membership"
 	"saru/partition"
 )
 
-// ownership says which established flows this director serves now: none when
-// its lease has lapsed.
-func (d *daemon) ownership(ctx context.Context) (*ownership.Report, error) {
-	s := d.current()
+// otherOwnershipTimeout bounds the wait for another share's report. syncd ignores a stale
+// answer, so one share must not delay the others.
+const otherOwnershipTimeout = ownership.MaxReportAge / 8
+
+// serveOwnership answers GET /ownership, which the local syncd requests four times a second.
+func (rt *router) serveOwnership(w http.ResponseWriter, r *http.Request) {
+	ctx, cancel := context.WithTimeout(r.Context(), queryTimeout)
+	defer cancel()
+	report, err := rt.ownershipReport(ctx, r.URL.Query().Get("known"))
+	writeResult(w, report, err)
+}
+
+// ownershipReport returns the report of the router's own share, with those of the other
+// shares that answer in time. It leaves out the plans whose ids are in knownPlans.
+func (rt *router) ownershipReport(ctx context.Context, knownPlans string) (*ownership.Report, error) {
+	report, err := rt.state.ownershipReport(ctx)
+	if err != nil {
+		return nil, err
+	}
+	report.OmitKnownPlan(knownPlans)
+	ctx, cancel := context.WithTimeout(ctx, otherOwnershipTimeout)
+	defer cancel()
+	others := make([]*ownership.Report, len(rt.others))
+	var wg sync.WaitGroup
+	for i, sh := range rt.others {
+		wg.Go(func() { others[i] = sh.ownershipIfRunning(ctx) })
+	}
+	wg.Wait()
+	for _, other := range others {
+		if other != nil {
+			other.OmitKnownPlan(knownPlans)
+			report.Others = append(report.Others, *other)
+		}
+	}
+	return report, nil
+}
+
+// ownershipIfRunning returns the share's report, or nil if the share does not run or does not
+// answer. It bypasses the control socket, which would cost too much at syncd's rate.
+func (sh *share) ownershipIfRunning(ctx context.Context) *ownership.Report {
+	sh.runningMu.RLock()
+	defer sh.runningMu.RUnlock()
+	if sh.running == nil || sh.runningCtx.Err() != nil {
+		return nil
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(sh.runningCtx, cancel)()
+	report, err := sh.running.ownershipReport(ctx)
+	if err != nil {
+		return nil
+	}
+	return report
+}
+
+// ownershipReport lists the buckets whose established flows this director serves now. It
+// lists none if the lease has expired.
+func (rs *runningShare) ownershipReport(ctx context.Context) (*ownership.Report, error) {
+	s := rs.current()
 	if len(s.VIPs) == 0 {
 		return nil, errNoShare
 	}
-	var serves partition.Set
-	err := d.engine.Do(ctx, func(c *membership.Core, now time.Duration) {
+	var served partition.Set
+	err := rs.engine.Do(ctx, func(c *membership.Core, now time.Duration) {
 		if snap := c.Snapshot(now); snap.LeaseLeft > 0 {
-			serves = snap.Rest
+			served = snap.Rest
 		}
 	})
 	if err != nil {
 		return nil, fmt.Errorf("the engine does not answer: %w", err)
 	}
-	told := ownership.NewReport(s.Plan(), serves)
-	told.ID, told.Probers = d.planID(s), d.clients.Probers()
-	return told, nil
+	report := ownership.NewReport(s.Plan(), served)
+	report.ID, report.Probers = rs.share.planID(s), rs.prober.Probers()
+	return report, nil
 }
 
-func (d *daemon) planID(s *settings.Share) string {
-	p := d.lastPlan.Load()
-	if p == nil || p.of != s {
-		p = &planID{s, settings.ShapeText(s.Shape())}
-		d.lastPlan.Store(p)
-	}
-	return p.id
+// A cachedPlanID is the id of the plan of some settings.
+type cachedPlanID struct {
+	settings *settings.Share
+	id       string
 }
 
-// siblingWithin bounds the wait for another share's ownership. syncd ignores a stale
-// answer, so one share must not delay the others.
-const siblingWithin = ownership.MaxReportAge / 8
-
-// siblingOwnership is ownership for another share of this process, without the plan if
-// it is known; nil while this one does not run. It is asked four times a second, so
-// not by its socket.
-func (d *daemon) siblingOwnership(ctx context.Context, known string) *ownership.Report {
-	d.running.RLock()
-	defer d.running.RUnlock()
-	if d.inner == nil || d.inner.Err() != nil {
-		return nil
+// planID returns the id by which syncd knows the plan of s. It caches the last id, since
+// computing one is slow with thousands of services.
+func (sh *share) planID(s *settings.Share) string {
+	cached := sh.lastPlanID.Load()
+	if cached == nil || cached.settings != s {
+		cached = &cachedPlanID{s, settings.ShapeText(s.Shape())}
+		sh.lastPlanID.Store(cached)
 	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	defer context.AfterFunc(d.inner, cancel)()
-	told, err := d.ownership(ctx)
-	if err != nil {
-		return nil
-	}
-	told.OmitKnownPlan(known)
-	return told
-}
-
-// runs lets siblings ask until the engine's context ends.
-func (d *daemon) runs(inner context.Context) {
-	d.running.Lock()
-	defer d.running.Unlock()
-	d.inner = inner
-}
-
-// ended returns when no sibling asks any more, nor will.
-func (d *daemon) ended() {
-	d.running.Lock()
-	defer d.running.Unlock()
-	d.inner = nil
-}
-
-// allOwnership adds the other shares of this process, as many as answer, to the
-// first's. It leaves out the plans that are known.
-func (d *daemon) allOwnership(ctx context.Context, known string) (*ownership.Report, error) {
-	told, err := d.ownership(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return d.withSiblings(ctx, told, known), nil
-}
-
-// withSiblings adds the other shares to told, which is the first share's.
-func (d *daemon) withSiblings(ctx context.Context, told *ownership.Report, known string) *ownership.Report {
-	told.OmitKnownPlan(known)
-	ctx, cancel := context.WithTimeout(ctx, siblingWithin)
-	defer cancel()
-	others := make([]*ownership.Report, len(d.siblings))
-	var wg sync.WaitGroup
-	for i := range d.siblings {
-		wg.Go(func() { others[i] = d.siblings[i].Load().siblingOwnership(ctx, known) })
-	}
-	wg.Wait()
-	for _, t := range others {
-		if t != nil {
-			told.Others = append(told.Others, *t)
-		}
-	}
-	return told
-}
-
-// serveOwnership answers GET /ownership, for the syncd beside us.
-func (d *daemon) serveOwnership(w http.ResponseWriter, r *http.Request) {
-	ctx, cancel := context.WithTimeout(r.Context(), 3*time.Second)
-	defer cancel()
-	told, err := d.allOwnership(ctx, r.URL.Query().Get("known"))
-	if err != nil {
-		http.Error(w, err.Error(), http.StatusServiceUnavailable)
-		return
-	}
-	control.WriteJSON(w, told)
+	return cached.id
 }

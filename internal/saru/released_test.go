@@ -49,11 +49,12 @@ func TestReleasedMetrics(t *testing.T) {
 
 func TestReleasedRoutes(t *testing.T) {
 	f := settings.DefaultFile()
-	s, err := f.Settings()
+	cfg, err := f.Validate()
 	if err != nil {
 		t.Fatal(err)
 	}
-	h := (&daemon{settings: s}).handler()
+	p := newProcess(cfg, testOptions())
+	h := p.newRouter(p.shares[0], newRunningShare(p.shares[0])).handler()
 	released.Routes(t, "routes", h)
 
 	// These two do not refuse a wrong method, but they refuse a bad body before they act.
@@ -76,9 +77,9 @@ func TestReleasedHealthLevels(t *testing.T) {
 	released.Keep(t, "levels", all)
 }
 
-// What a released saru with two shares had changed on the machine when it crashed is
-// undone. The files that it left beside the control socket are found, and become one that
-// has all their addresses and settings.
+// A released saru with two shares has crashed, and its changes to the machine must be undone.
+// The state files that it left beside the control socket are found and merged into one, which
+// has all their addresses and sysctls.
 func TestReleasedState(t *testing.T) {
 	released.Run(t, func(t *testing.T, r released.Release) {
 		dir := t.TempDir()
@@ -86,7 +87,7 @@ func TestReleasedState(t *testing.T) {
 			t.Fatal(err)
 		}
 		want, _ := recordedChanges(t, dir)
-		changes, err := openChanges(filepath.Join(dir, "saru.sock"))
+		changes, err := openStateFiles(filepath.Join(dir, "saru.sock"))
 		if err != nil || len(changes.Damaged) > 0 || changes.SaveError() != nil {
 			t.Fatalf("%v, %+v", err, changes)
 		}
@@ -100,7 +101,7 @@ func TestReleasedState(t *testing.T) {
 // recordedChanges returns the addresses and the original settings in a folder's state files.
 func recordedChanges(t *testing.T, dir string) (all []string, files int) {
 	t.Helper()
-	paths, _ := filepath.Glob(filepath.Join(dir, "*")) // the pattern is well-formed
+	paths, _ := filepath.Glob(filepath.Join(dir, "*")) // The pattern is well-formed.
 	for _, path := range paths {
 		var state struct {
 			Sysctls map[string]struct{ Old string }
@@ -119,7 +120,7 @@ func recordedChanges(t *testing.T, dir string) (all []string, files int) {
 	return slices.Compact(all), len(paths)
 }
 
-// A heartbeat of 0.1.0 opens.
+// A sealed heartbeat of 0.1.0 can still be opened and decoded.
 func TestReleasedHeartbeat(t *testing.T) {
 	for _, plain := range released.Opened(t, "0.1.0/heartbeats", transport.Purpose) {
 		m, err := membership.Decode(plain)
@@ -129,7 +130,7 @@ func TestReleasedHeartbeat(t *testing.T) {
 	}
 }
 
-// The recording has one datagram of each size that a director of 0.2.0 sent to another: in
+// The test data has one datagram of each size that a director of 0.2.0 sent to another: in
 // mode auto with an automatic lease and a drain, and then in mode single with a move.
 func TestReleasedMessages(t *testing.T) {
 	var all []string
@@ -145,8 +146,8 @@ func TestReleasedMessages(t *testing.T) {
 
 func TestReleasedGossip(t *testing.T) {
 	from, to := netip.MustParseAddrPort("10.9.0.2:7946"), netip.MustParseAddrPort("10.9.0.3:7946")
-	d := &daemon{settings: &settings.Share{Cluster: "web", Node: "d2", Bind: to, Keys: released.Keyring(t), Lease: time.Second}}
+	rs := newRunningShare(newTestProcess(&settings.Share{Cluster: "web", Node: "d2", Bind: to, Keys: released.Keyring(t), Lease: time.Second}).shares[0])
 	released.AnswersPing(t, "0.2.0/ping", from, to, func() (io.Closer, error) {
-		return gossip.Open(slog.New(slog.DiscardHandler), d.gossipConfig(), nil)
+		return gossip.Open(slog.New(slog.DiscardHandler), rs.gossipConfig(), nil)
 	})
 }

@@ -3,122 +3,156 @@ package saru
 import (
 	"context"
 	"fmt"
+	"os"
+	"slices"
 	"strings"
 
 	"saru/internal/config"
 	"saru/internal/eventlog"
 	"saru/internal/saru/settings"
-	"saru/partition"
 )
 
-// watchReload reloads the configuration at each SIGHUP until ctx ends.
-func (d *daemon) watchReload(ctx context.Context) error {
+// A reloadRequest is the result of reading the configuration after a SIGHUP. Each share
+// accepts or refuses it on its own, and must not modify it.
+type reloadRequest struct {
+	config *settings.Config
+	err    error
+}
+
+// reloadOnHangup reads the configuration at each SIGHUP and passes it to all shares, until
+// ctx ends.
+func (p *process) reloadOnHangup(ctx context.Context, hangups <-chan os.Signal) error {
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-d.hangup:
+		case <-hangups:
 		}
-		d.reloaded(d.reload(ctx))
+		cfg, err := settings.Read(p.Path)
+		for _, sh := range p.shares {
+			sh.requestReload(reloadRequest{cfg, err})
+		}
 	}
 }
 
-// reloaded reports a refused reload as an event, too.
-func (d *daemon) reloaded(err error) {
-	d.recordReload(err)
-	if err != nil {
-		d.events.Note(eventlog.Settings, "the configuration was not reloaded: %v", err)
+// requestReload queues req in place of any request that the share has not handled yet. It
+// never blocks, since only one goroutine calls it.
+func (sh *share) requestReload(req reloadRequest) {
+	select {
+	case <-sh.reloads:
+	default:
 	}
+	sh.reloads <- req
 }
 
-// recordReload logs a refused reload. Status shows it until a reload succeeds.
-func (d *daemon) recordReload(err error) {
+// recordReload logs a refused reload. The status shows the error until a reload succeeds.
+func (sh *share) recordReload(err error) {
 	if err == nil {
-		d.reloadError.Store(nil)
+		sh.reloadError.Store(nil)
 		return
 	}
-	says := err.Error()
-	d.reloadError.Store(&says)
-	d.log.Error("the configuration was not reloaded; the old one stays in force", "err", err)
+	sh.reloadError.Store(new(err.Error()))
+	sh.log.Error("the configuration was not reloaded; the old one stays in force", "err", err)
 }
 
-// reload applies the keys that can change at run time, and logs those that need a
-// restart.
-func (d *daemon) reload(ctx context.Context) error {
-	next, err := settings.Read(d.Path)
-	if err != nil {
-		return err
-	}
-	if next = next.Pick(d.settings.ID); next == nil {
-		return config.Invalidf("share %d is not in the configuration any more; restart saru to apply the change", d.settings.ID)
-	}
-	all := settings.Changes(&d.file, &next.File)
-	d.file = next.File
-	d.accepted.Store(next.Whole)
-	d.notifier.Reload(next)
-	for _, c := range all {
-		if strings.Contains(c.Key, "notify") {
-			d.logSetting("%s has changed", c.Key)
-			continue
+// addedShares returns the ids of the shares in cfg that the process does not have.
+func (p *process) addedShares(cfg *settings.Config) (ids []int) {
+	for _, s := range cfg.Shares {
+		if !slices.ContainsFunc(p.shares, func(sh *share) bool { return sh.id == s.ID }) {
+			ids = append(ids, s.ID)
 		}
-		switch c.Key {
-		case "cluster.weight":
-			if err := d.setWeight(ctx, next.Weight); err != nil {
+	}
+	return ids
+}
+
+// handleReloads applies the share's reload requests until ctx ends.
+func (rs *runningShare) handleReloads(ctx context.Context) error {
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case req := <-rs.share.reloads:
+			err := rs.reload(ctx, req)
+			rs.share.recordReload(err)
+			if err != nil {
+				rs.events.Note(eventlog.Settings, "the configuration was not reloaded: %v", err)
+			}
+		}
+	}
+}
+
+// reload applies the keys that can change at run time, and logs those that need a restart.
+func (rs *runningShare) reload(ctx context.Context, req reloadRequest) error {
+	if req.err != nil {
+		return req.err
+	}
+	sh := rs.share
+	next := req.config.Share(sh.id)
+	if next == nil {
+		return config.Invalidf("share %d is not in the configuration any more; restart saru to apply the change", sh.id)
+	}
+	previous := sh.accepted.Swap(req.config).Share(sh.id)
+	changes := settings.Changes(&previous.File, &next.File)
+	rs.notifier.Reload(next)
+	for _, c := range changes {
+		if err := rs.applyChange(ctx, c, req.config); err != nil {
+			return err
+		}
+	}
+	// Only the first share reports new shares, so that each is logged once.
+	var added []int
+	if sh == rs.process.shares[0] {
+		added = rs.process.addedShares(req.config)
+	}
+	for _, id := range added {
+		rs.logSetting("share %d is new; restart saru to apply the change", id)
+	}
+	if len(changes)+len(added) == 0 {
+		rs.logSetting("the configuration was reloaded; nothing has changed")
+	}
+	return nil
+}
+
+// applyChange applies and logs one changed key of cfg. A key that can change at run time needs
+// a case here.
+func (rs *runningShare) applyChange(ctx context.Context, c settings.Change, cfg *settings.Config) error {
+	if strings.Contains(c.Key, "notify") {
+		// The notifier has the new values already. They may hold secrets, and are not logged.
+		rs.logSetting("%s has changed", c.Key)
+		return nil
+	}
+	switch next := cfg.Share(rs.share.id); c.Key {
+	case "cluster.weight":
+		return rs.setWeight(ctx, next.Weight)
+	case "cluster.ping":
+		rs.pinger.Change(next.Ping)
+	case "share.probe":
+		if rs.prober != nil {
+			rs.prober.SetMode(next.Probe)
+		}
+	case "share.gather":
+		if rs.planFollower != nil {
+			rs.planFollower.SetGather(next.Gather)
+		}
+	case "share.prefer", "share.failback":
+		// In any other mode these keys can only change along with the mode, which takes a restart.
+		if next.Mode.HasSingleOwner() {
+			if err := rs.engine.SetPreference(ctx, next.Preference); err != nil {
 				return err
 			}
-		case "cluster.ping":
-			d.pinger.Change(next.Ping)
-			d.logSetting("%s is %v, was %v", c.Key, c.New, c.Old)
-		case "share.probe":
-			if d.clients != nil {
-				d.clients.SetMode(next.Probe)
-			}
-			d.logSetting("%s is %v, was %v", c.Key, c.New, c.Old)
-		case "share.gather":
-			if d.division != nil {
-				d.division.SetGather(next.Gather)
-			}
-			d.logSetting("%s is %v, was %v", c.Key, c.New, c.Old)
-		case "share.prefer", "share.failback":
-			if next.Mode.HasSingleOwner() { // else the mode changes too, which takes a restart
-				if err := d.engine.SetPreference(ctx, next.Preference); err != nil {
-					return err
-				}
-			}
-			d.logSetting("%s is %v, was %v", c.Key, c.New, c.Old)
-		case "control.debug":
-			d.Level.Set(d.level(next.Debug))
-			d.logSetting("%s is %v, was %v", c.Key, c.New, c.Old)
-		default:
-			d.logSetting("%s has changed from %v to %v; restart saru to apply the change", c.Key, c.Old, c.New)
 		}
+	case "control.debug":
+		rs.process.setLogLevel(cfg.Debug)
+	default:
+		rs.logSetting("%s has changed from %v to %v; restart saru to apply the change", c.Key, c.Old, c.New)
+		return nil
 	}
-	added := d.settings.Unserved(next)
-	for _, id := range added {
-		d.logSetting("share %d is new; restart saru to apply the change", id)
-	}
-	if len(all)+len(added) == 0 {
-		d.logSetting("the configuration was reloaded; nothing has changed")
-	}
+	rs.logSetting("%s is %v, was %v", c.Key, c.New, c.Old)
 	return nil
 }
 
 // logSetting logs a change of settings, and keeps it as an event.
-func (d *daemon) logSetting(format string, args ...any) {
-	d.log.Info(fmt.Sprintf(format, args...))
-	d.events.Note(eventlog.Settings, format, args...)
-}
-
-// setWeight changes this node's weight until the next start, or reload of
-// another one.
-func (d *daemon) setWeight(ctx context.Context, weight int) error {
-	if weight < 1 || weight > partition.MaxWeight {
-		return config.Invalidf("weight %d: use 1 to %d; 'saru drain' gives the share away", weight, partition.MaxWeight)
-	}
-	if err := d.engine.SetWeight(ctx, weight); err != nil {
-		return err
-	}
-	d.gossip.SetWeight(weight)
-	d.logSetting("the weight of this node is %d", weight)
-	return nil
+func (rs *runningShare) logSetting(format string, args ...any) {
+	rs.log.Info(fmt.Sprintf(format, args...))
+	rs.events.Note(eventlog.Settings, format, args...)
 }

@@ -1,7 +1,6 @@
 package saru
 
 import (
-	"log/slog"
 	"os"
 	"path/filepath"
 	"testing"
@@ -10,8 +9,8 @@ import (
 	"saru/internal/saru/settings"
 )
 
-// A share that is added is spoken of: nothing else says that it is not served.
-func TestReloadTellsOfNewShares(t *testing.T) {
+// A reload reports an added share, since nothing else shows that the share is not served.
+func TestReloadReportsChangesAndNewShares(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "saru.toml")
 	write := func(text string) {
 		t.Helper()
@@ -20,28 +19,41 @@ func TestReloadTellsOfNewShares(t *testing.T) {
 		}
 	}
 	write("[share]\nid = 1\n")
-	s, err := settings.Load(path)
+	cfg, err := settings.Load(path)
 	if err != nil {
 		t.Fatal(err)
 	}
-	d := &daemon{settings: s, file: s.File, log: slog.New(slog.DiscardHandler), clients: &prober.Monitor{}}
-	d.clients.SetMode(settings.ProbeAct)
-	d.Path = path
-	for _, step := range []struct{ text, says string }{
+	rs := newRunningShare(newProcess(cfg, testOptions()).shares[0])
+	rs.prober = &prober.Monitor{}
+	rs.prober.SetMode(settings.ProbeAct)
+	for _, step := range []struct{ text, wantEvent string }{
 		{"[share]\nid = 1\n", "the configuration was reloaded; nothing has changed"},
 		{"[[share]]\nid = 1\n[[share]]\nid = 2\n", "share 2 is new; restart saru to apply the change"},
 		{"[share]\nid = 1\nprobe = \"off\"\n", "share.probe is off, was act"},
 	} {
 		write(step.text)
-		if err := d.reload(t.Context()); err != nil {
+		next, err := settings.Read(path)
+		if err := rs.reload(t.Context(), reloadRequest{next, err}); err != nil {
 			t.Fatal(err)
 		}
-		last, _ := d.events.After(0, 1)
-		if len(last) != 1 || last[0].Text != step.says {
-			t.Errorf("it says %+v, want %q", last, step.says)
+		last, _ := rs.events.After(0, 1)
+		if len(last) != 1 || last[0].Text != step.wantEvent {
+			t.Errorf("the last event is %+v, want %q", last, step.wantEvent)
 		}
 	}
-	if d.clients.Probing() {
-		t.Error("other directors are still tried")
+	if rs.prober.Probing() {
+		t.Error("other directors are still probed")
+	}
+}
+
+// A share that is restarting handles no reload. It must not hold up the other shares, and
+// must get the newest configuration afterwards.
+func TestBusyShareKeepsOnlyLatestReload(t *testing.T) {
+	sh := newTestProcess(&settings.Share{ID: 1}).shares[0]
+	latest := &settings.Config{}
+	sh.requestReload(reloadRequest{err: os.ErrNotExist})
+	sh.requestReload(reloadRequest{config: latest})
+	if req := <-sh.reloads; req.config != latest || len(sh.reloads) > 0 {
+		t.Errorf("got %+v, and %d more requests", req, len(sh.reloads))
 	}
 }

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"saru/internal/gossip"
-	"saru/internal/metrics"
 	"saru/internal/saru/api"
 	"saru/internal/saru/engine"
 	"saru/internal/saru/settings"
@@ -16,14 +15,14 @@ import (
 	"saru/partition"
 )
 
-// changesShown is how many of the last events a Status has.
-const changesShown = 8
+// eventsInStatus is how many of the latest events the status includes.
+const eventsInStatus = 8
 
 // configuredStatus returns the part of the status that needs no running share.
-func (d *daemon) configuredStatus() *api.Status {
-	s := d.settings
+func (sh *share) configuredStatus() *api.Status {
+	s := sh.settings()
 	st := &api.Status{
-		Cluster: s.Cluster, Node: s.Node, Role: s.Role(), Version: d.Version, Paths: []api.PathStatus{},
+		Cluster: s.Cluster, Node: s.Node, Role: s.Role(), Paths: []api.PathStatus{},
 		Share:  api.ShareStatus{ID: s.ID, Addresses: []string{}, Interface: s.Interface, MAC: s.MAC.String(), Target: "local", Sense: s.Sense.String(), Total: s.Buckets},
 		Filter: api.FilterStatus{Backend: s.Backend, XDP: s.XDP},
 	}
@@ -32,18 +31,18 @@ func (d *daemon) configuredStatus() *api.Status {
 	}
 	st.Share.Mode = s.Mode.String()
 	st.Share.Addresses = settings.VIPTexts(s.VIPs)
-	if why := d.reloadError.Load(); why != nil {
+	if why := sh.reloadError.Load(); why != nil {
 		st.ReloadRefused = *why
 	}
 	return st
 }
 
-// status collects a Status.
-func (d *daemon) status(ctx context.Context) (*api.Status, error) {
-	s, st := d.settings, d.configuredStatus()
-	st.Share.Services, st.Share.ServicesWhy = serviceStatus(d.current()), d.division.Why()
-	st.Share.Changing = d.division.Changing()
-	snap, err := d.engine.Status(ctx, st)
+// status collects the status from all parts of the share.
+func (rs *runningShare) status(ctx context.Context) (*api.Status, error) {
+	s, st := rs.settings, rs.share.configuredStatus()
+	st.Share.Services, st.Share.ServicesWhy = serviceStatus(rs.current()), rs.planFollower.Why()
+	st.Share.Changing = rs.planFollower.Changing()
+	snap, err := rs.engine.Status(ctx, st)
 	if err != nil {
 		return nil, fmt.Errorf("the engine does not answer: %w", err)
 	}
@@ -53,33 +52,34 @@ func (d *daemon) status(ctx context.Context) (*api.Status, error) {
 	st.Share.Buckets, st.Share.Assigned = snap.Open.Len(), snap.Assigned.Len()
 	st.Share.Fraction = float64(st.Share.Buckets) / float64(s.Buckets)
 	st.Share.LeaseMS, st.Share.LeaseLeftMS = api.Milliseconds(snap.Lease), api.Milliseconds(snap.LeaseLeft)
-	d.memberStatus(st, snap)
+	rs.addMemberStatus(st, snap)
 	if s.Mode.HasSingleOwner() {
-		ownerStatus(st, &snap.Snapshot)
-	} else if d.trial != nil {
-		st.Share.Using, st.Share.UsingWhy = d.trial.Result()
+		addOwnerStatus(st, &snap.Snapshot)
 	}
-	d.filterStatus(st)
-	st.Strangers, st.StrangerClaims = d.watcher.Claims.Recent(time.Now())
-	st.Syncd = d.gate.Status()
-	if d.metrics != nil {
-		st.MetricsWhy = d.metrics.ListenFailure()
+	rs.addFilterStatus(st)
+	if rs.mode != nil {
+		rs.mode.addStatus(st)
 	}
-	st.Notify, st.RequestsRefused = d.notifier.Status(), d.remote.Refused()
-	st.Limited = d.limited(snap.Limited)
-	st.Changes, _ = d.events.After(0, changesShown)
+	st.Strangers, st.StrangerClaims = rs.lanWatcher.Claims.Recent(time.Now())
+	st.Syncd = rs.syncdGate.Status()
+	if rs.metrics != nil {
+		st.MetricsWhy = rs.metrics.ListenFailure()
+	}
+	st.Notify, st.RequestsRefused = rs.notifier.Status(), rs.remoteServer.Refused()
+	st.Limited = rs.limitCounts(snap.Limited)
+	st.Changes, _ = rs.events.After(0, eventsInStatus)
 	return st, nil
 }
 
-// memberStatus lists the members: this node first, then the others by name.
-func (d *daemon) memberStatus(st *api.Status, snap *engine.Report) {
-	gossiped := d.gossip.Members()
-	found, probes := d.clients.Status()
+// addMemberStatus lists the members: this node first, then the others by name.
+func (rs *runningShare) addMemberStatus(st *api.Status, snap *engine.Report) {
+	gossiped := rs.gossip.Members()
+	found, probes := rs.prober.Status()
 	st.Probes = probes
 	st.Quorum = api.QuorumStatus{Policy: snap.Policy, Have: snap.Have, Need: snap.Need}
 	for i, m := range snap.Members {
-		if m.Name == "" { // of another version's message only the id can be read
-			m.Name = gossipName(gossiped, m.Node)
+		if m.Name == "" { // Only the id can be read from a message of another version.
+			m.Name = nameInGossip(gossiped, m.Node)
 		}
 		g := gossiped[m.Name]
 		ms := api.MemberStatus{
@@ -90,7 +90,7 @@ func (d *daemon) memberStatus(st *api.Status, snap *engine.Report) {
 			ms.Name = m.Node.String()
 		}
 		if i == 0 {
-			ms.Addr, ms.Version = d.settings.Bind.Addr().String(), d.Version
+			ms.Addr, ms.Version = rs.settings.Bind.Addr().String(), rs.process.Version
 		}
 		delete(gossiped, m.Name)
 		st.Members = append(st.Members, ms)
@@ -104,8 +104,8 @@ func (d *daemon) memberStatus(st *api.Status, snap *engine.Report) {
 	slices.SortFunc(st.Members[1:], func(a, b api.MemberStatus) int { return cmp.Compare(a.Name, b.Name) })
 }
 
-// gossipName returns the name of a node that gossip knows, or "".
-func gossipName(gossiped map[string]gossip.Peer, id membership.NodeID) string {
+// nameInGossip returns the name of a node that gossip knows, or "".
+func nameInGossip(gossiped map[string]gossip.Peer, id membership.NodeID) string {
 	for name := range gossiped {
 		if membership.ID(name) == id {
 			return name
@@ -114,25 +114,18 @@ func gossipName(gossiped map[string]gossip.Peer, id membership.NodeID) string {
 	return ""
 }
 
-func (d *daemon) filterStatus(st *api.Status) {
-	if d.filter == nil {
+func (rs *runningShare) addFilterStatus(st *api.Status) {
+	if rs.filter == nil {
 		st.Filter.Backend = "none"
 		return
 	}
-	f, err := d.filter.Stats()
+	f, err := rs.filter.Stats()
 	if err != nil {
 		st.Filter.Why = err.Error()
 		return
 	}
 	o := &st.Filter
 	o.Accepted, o.Dropped, o.Lapsed, o.Own, o.Silenced = f.Accepted, f.Dropped(), f.Lapsed, f.Own, f.Silenced
-	if d.forward != nil {
-		if to, err := d.forward.rules.Stats(); err != nil {
-			o.Why = err.Error()
-		} else {
-			o.Forwarded, o.Copied = to.Forwarded, to.Copied
-		}
-	}
 	o.Waiting, o.Overruns, o.Flushed, o.Bytes = f.Waiting, f.Overruns, f.Flushed, f.Bytes
 	o.Leaks, o.Excess = f.Leaks, f.Flood
 	o.Settling, o.Intact = f.Settling.Len(), f.Intact
@@ -141,7 +134,7 @@ func (d *daemon) filterStatus(st *api.Status) {
 	}
 }
 
-// serviceStatus lists the services that are not divided as the share is.
+// serviceStatus lists the services that are divided differently from the share's default.
 func serviceStatus(s *settings.Share) []api.ServiceStatus {
 	own := partition.Division{Sense: s.Sense, Method: s.Method}
 	list := []api.ServiceStatus{}
@@ -153,18 +146,35 @@ func serviceStatus(s *settings.Share) []api.ServiceStatus {
 	return list
 }
 
-// scrapeWithin bounds how long a scrape waits for the engine.
-const scrapeWithin = 3 * time.Second
-
-// scrape serves the status as metrics.
-func (d *daemon) scrape(s *metrics.Sink) error {
-	ctx, cancel := context.WithTimeout(s.Context(), scrapeWithin)
-	defer cancel()
-	st, err := d.status(ctx)
-	if err != nil {
-		return err
+// addOwnerStatus adds the single owner, and the reasons for choosing it. st must have its members.
+func addOwnerStatus(st *api.Status, snap *membership.Snapshot) {
+	st.Share.Prefer, st.Share.Failback, st.Share.Pinned = snap.Preference.Order, &snap.Preference.Failback, snap.Pinned
+	for _, m := range st.Members {
+		if m.Buckets > 0 && m.State != "foreign" {
+			st.Share.Owner = m.Name
+		}
 	}
-	d.addOthers(ctx, st)
-	st.Scrape(s)
-	return nil
+}
+
+// limitCounts returns how often unauthenticated traffic hit each of saru's limits. Each limit
+// also has a line in docs/reference.md and one in cmd/saru/limits_test.go, which compares the
+// three lists.
+func (rs *runningShare) limitCounts(e engine.Limited) map[string]uint64 {
+	connections, requests := rs.metrics.LimitCounts()
+	streams, datagrams := rs.gossip.Limited()
+	var messages uint64
+	for _, l := range rs.lans() {
+		messages += l.Stats().Delayed
+	}
+	return map[string]uint64{
+		"metrics_connections": connections,
+		"metrics_requests":    requests,
+		"gossip_connections":  streams,
+		"gossip_datagrams":    datagrams,
+		"claimants":           rs.lanWatcher.Claims.Refused(),
+		"lan_messages":        messages,
+		"start_delay":         e.StartDelay,
+		"unknown_senders":     e.UnknownSenders,
+		"foreigners":          e.Rejections,
+	}
 }

@@ -7,21 +7,21 @@ import (
 	"saru/partition/nft"
 )
 
-// counting is a Filter that has counted something.
-type counting struct {
+// fixedStatsFilter is a Filter whose counters have given values.
+type fixedStatsFilter struct {
 	backend
 	stats nft.Stats
 }
 
-func (c *counting) Stats() (nft.Stats, error) { return c.stats, nil }
+func (c *fixedStatsFilter) Stats() (nft.Stats, error) { return c.stats, nil }
 
 // Every way to drop a packet shows in the status.
 func TestAllDropsAreCounted(t *testing.T) {
-	d := &daemon{filter: &counting{stats: nft.Stats{
+	rs := &runningShare{filter: &fixedStatsFilter{stats: nft.Stats{
 		Foreign: 1, Superseded: 2, Lapsed: 4, Flood: 8, Pieces: 16, Malformed: 32, Broadcast: 64, Overruns: 128, Silenced: 256, Leaks: 512, Flushed: 1024,
 	}}}
 	var st api.Status
-	d.filterStatus(&st)
+	rs.addFilterStatus(&st)
 	if f := st.Filter; f.Dropped != 255+1024 || f.Flushed != 1024 || f.Excess != 8 || f.Overruns != 128 || f.Silenced != 256 || f.Leaks != 512 {
 		t.Errorf("%+v", f)
 	}

@@ -14,13 +14,13 @@ import (
 	"saru/membership"
 )
 
-// showHealthEvery is how often the line in 'systemctl status' is brought up to date.
-const showHealthEvery = 3 * time.Second
+// healthLineInterval is how often the line in 'systemctl status' is brought up to date.
+const healthLineInterval = 3 * time.Second
 
-// watchdog reports to systemd for as long as the engine answers. A daemon that hangs holds
+// feedWatchdog reports to systemd for as long as the engine answers. A daemon that hangs holds
 // no lease, and is better restarted.
-func (d *daemon) watchdog(ctx context.Context) error {
-	return feedWatchdog(ctx, d.log, func() error { return d.engine.Do(ctx, func(*membership.Core, time.Duration) {}) })
+func (rs *runningShare) feedWatchdog(ctx context.Context) error {
+	return feedWatchdog(ctx, rs.log, func() error { return rs.engine.Do(ctx, func(*membership.Core, time.Duration) {}) })
 }
 
 // feedWatchdog notifies systemd's watchdog, if there is one, three times in each of its
@@ -32,24 +32,24 @@ func feedWatchdog(ctx context.Context, log *slog.Logger, alive func() error) err
 	return err
 }
 
-// pauseAlive waits for d, and feeds the watchdog meanwhile. It is for the time between two
+// pauseFeedingWatchdog waits for d, and feeds the watchdog meanwhile. It is for the time between two
 // engines. Work between two pauses feeds nothing, so systemd still notices if that hangs.
-func pauseAlive(ctx context.Context, log *slog.Logger, d time.Duration) {
+func pauseFeedingWatchdog(ctx context.Context, log *slog.Logger, d time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
 	_ = feedWatchdog(ctx, log, ctx.Err) // a malformed WATCHDOG_USEC has already failed the first start
 	<-ctx.Done()
 }
 
-// showHealth keeps the line of 'saru health' in 'systemctl status' until ctx ends. It asks
+// reportHealthToSystemd keeps the line of 'saru health' in 'systemctl status' until ctx ends. It asks
 // the control socket, which answers for all shares, whether they run or wait.
-func showHealth(ctx context.Context, log *slog.Logger, socket string) {
+func reportHealthToSystemd(ctx context.Context, log *slog.Logger, socket string) {
 	if os.Getenv("NOTIFY_SOCKET") == "" {
 		return
 	}
 	const most = 1000 // characters; systemd drops a notification of more than PIPE_BUF bytes
 	client := control.NewClient(socket)
-	for pause := time.Duration(0); task.Pause(ctx, pause); pause = showHealthEvery {
+	for pause := time.Duration(0); task.Pause(ctx, pause); pause = healthLineInterval {
 		var st api.Status
 		if client.Get(ctx, "/status", &st) == nil {
 			h := st.Health()

@@ -11,123 +11,113 @@ import (
 	"saru/internal/saru/settings"
 	"saru/internal/task"
 	"saru/membership"
-	"saru/partition"
 )
 
-// run serves an open share until ctx ends, and closes it.
-func (d *daemon) run(ctx context.Context) (err error) {
-	s, log := d.settings, d.log
-	defer func() { d.ended(); err = errors.Join(err, d.close(d.Keep)) }()
-	d.listening = time.Now()
-	log.Info("start", "node", s.Node, "cluster", s.Cluster, "version", d.Version, "share", settings.VIPList(s.VIPs), "lease", s.Lease)
-	d.warnOfObstacles()
-	for _, says := range s.Warnings() {
-		log.Warn(says)
+// run runs the share's tasks until ctx ends or one fails, and then closes the share. ready is
+// called when all tasks work.
+func (rs *runningShare) run(ctx context.Context, ready func()) (err error) {
+	s, log := rs.settings, rs.log
+	defer func() {
+		rs.share.clearRunning()
+		err = errors.Join(err, rs.close())
+	}()
+	rs.startedAt = time.Now()
+	log.Info("start", "node", s.Node, "cluster", s.Cluster, "version", rs.process.Version, "share", settings.VIPList(s.VIPs), "lease", s.Lease)
+	rs.warnOfObstacles()
+	for _, warning := range s.Warnings() {
+		log.Warn(warning)
 	}
-	d.events.Note(eventlog.Start, "saru %s starts", d.Version)
+	rs.events.Note(eventlog.Start, "saru %s starts", rs.process.Version)
 	if len(s.VIPs) == 0 && !s.Witness {
 		log.Warn("share.addresses is not set: this director is a member of the cluster, but serves no clients")
 	}
 	// The other tasks live on until the engine has given the share away.
-	inner, stop := context.WithCancel(context.WithoutCancel(ctx))
+	tasksCtx, stop := context.WithCancel(context.WithoutCancel(ctx))
 	defer stop()
-	d.runs(inner)
-	err = task.Run(inner, d.Ready, append(d.memberTasks(inner, stop), d.shareTasks()...)...)
+	rs.share.setRunning(tasksCtx, rs)
+	err = task.Run(tasksCtx, ready, append(rs.memberTasks(tasksCtx, stop), rs.servingTasks()...)...)
 	log.Info("stop", "err", err)
 	return err
 }
 
-// memberTasks returns the tasks of every member. stop is called when the engine has ended.
-func (d *daemon) memberTasks(ctx context.Context, stop context.CancelFunc) []task.Task {
+// memberTasks returns the tasks that every node runs. stop is called when the engine has ended.
+func (rs *runningShare) memberTasks(ctx context.Context, stop context.CancelFunc) []task.Task {
 	all := []task.Task{
-		stopping{d.engine, stop},
-		d.gossip, d.gate, d.pinger, d.control, d.keeper(ctx),
-		task.Func{Name: "state to gossip", Do: d.announceState},
-		task.Func{Name: "other directors' requests", Do: d.answerDirectors},
-		task.Func{Name: "reload", Do: d.watchReload},
-		task.Func{Name: "watchdog", Do: d.watchdog},
-		task.Func{Name: "notify", Do: d.runPrograms},
+		stopOnExit{rs.engine, stop},
+		rs.gossip, rs.syncdGate, rs.pinger, rs.share.controlServer, rs.newReconciler(ctx),
+		task.Func{Name: "state to gossip", Do: rs.gossipState},
+		task.Func{Name: "other directors' requests", Do: rs.serveRemoteRequests},
+		task.Func{Name: "reload", Do: rs.handleReloads},
+		task.Func{Name: "watchdog", Do: rs.feedWatchdog},
+		task.Func{Name: "notify", Do: rs.runNotifyPrograms},
 	}
-	if d.metrics != nil {
-		all = append(all, d.metrics)
+	if rs.metrics != nil {
+		all = append(all, rs.metrics)
 	}
-	return append(all, d.engine.Helpers()...)
+	return append(all, rs.engine.Helpers()...)
 }
 
-// shareTasks returns the further tasks of a member that has a share.
-func (d *daemon) shareTasks() []task.Task {
-	if d.filter == nil {
+// servingTasks returns the additional tasks of a node that has virtual addresses.
+func (rs *runningShare) servingTasks() []task.Task {
+	if rs.filter == nil {
 		return nil
 	}
-	s, all := d.settings, []task.Task{d.clients}
+	s, all := rs.settings, []task.Task{rs.prober}
 	add := func(name string, do func(context.Context) error) { all = append(all, task.Func{Name: name, Do: do}) }
-	if queues, is := d.filter.(task.Task); is {
+	if queues, is := rs.filter.(task.Task); is {
 		all = append(all, queues)
 	}
-	if d.forward != nil {
-		all = append(all, d.forward)
-	}
-	for _, l := range d.lans() {
+	for _, l := range rs.lans() {
 		all = append(all, l)
 	}
-	if d.division != nil {
-		add("services", d.followServices)
+	if rs.planFollower != nil {
+		add("services", rs.followServices)
 	}
 	if s.IPVS {
-		add("IPVS readiness", func(ctx context.Context) error { return services.WatchFilling(ctx, d.log, s.VIPs, d.engine.SetFault) })
+		add("IPVS readiness", func(ctx context.Context) error {
+			return services.WatchFilling(ctx, rs.log, s.VIPs, rs.engine.SetFault)
+		})
 	}
-	add("checkd", d.watchCheckd)
-	add("interfaces", d.watchInterfaces)
-	add("announcements", d.announce)
-	add("ARP check", func(ctx context.Context) error { return d.watcher.WatchARP(ctx, s.Interface, s.VIPs) })
-	if d.trial != nil {
-		add("flooding trial", d.trial.Run)
-	}
-	if !s.Mode.UsesOwnMAC() {
-		add("flooding check", d.watcher.WatchFlooding)
-	}
-	if !s.Mode.UsesOwnMAC() && s.Backend != settings.BackendNfqueue {
-		add("storm control check", func(ctx context.Context) error { return d.watcher.WatchStormControl(ctx, d.filter.Stats) })
-	}
-	return all
+	add("checkd", rs.watchCheckd)
+	add("interfaces", rs.awaitRestartRequest)
+	add("announcements", rs.announceVIPs)
+	add("ARP check", func(ctx context.Context) error { return rs.lanWatcher.WatchARP(ctx, s.Interface, s.VIPs) })
+	return append(all, rs.mode.tasks()...)
 }
 
-// followServices keeps the filter and the forwarding rules divided as IPVS requires.
-func (d *daemon) followServices(ctx context.Context) error {
-	k := services.Kernel{Prepare: d.engine.Prepare, Replan: d.filter.Replan}
-	if f := d.forward; f != nil {
-		k.Replan = replanBoth(d.filter.Replan, f.rules.Replan)
-		k.Prepare = func(ctx context.Context, from, to partition.Plan) error {
-			return errors.Join(d.engine.Prepare(ctx, from, to), f.rules.Prepare(from, to))
-		}
+// followServices keeps the filter and the mode's rules divided as IPVS requires.
+func (rs *runningShare) followServices(ctx context.Context) error {
+	k := services.Kernel{Prepare: rs.engine.Prepare, Replan: rs.filter.Replan}
+	if wrap := rs.modeHooks.wrapReplan; wrap != nil {
+		k = wrap(k)
 	}
-	return d.division.Run(ctx, d.engine, d.gossip, k, d.ipvs.Changed)
+	return rs.planFollower.Run(ctx, rs.engine, rs.gossip, k, rs.process.ipvs.Changed)
 }
 
 // watchCheckd degrades this director while it alone cannot reach the real servers.
-func (d *daemon) watchCheckd(ctx context.Context) error {
-	return local.WatchCheckd(ctx, d.settings.File.Control.Checkd, d.engine.SetFault)
+func (rs *runningShare) watchCheckd(ctx context.Context) error {
+	return local.WatchCheckd(ctx, rs.settings.File.Control.Checkd, rs.engine.SetFault)
 }
 
-// stopping is a task that ends all others when it ends.
-type stopping struct {
+// stopOnExit wraps a task, and stops all other tasks when it returns.
+type stopOnExit struct {
 	task.Task
 	stop context.CancelFunc
 }
 
-func (s stopping) Run(ctx context.Context) error {
+func (s stopOnExit) Run(ctx context.Context) error {
 	defer s.stop()
 	return s.Task.Run(ctx)
 }
 
-// announceState gossips this node's state, for the other members' status.
-func (d *daemon) announceState(ctx context.Context) error {
+// gossipState gossips this node's state, for the other members' status.
+func (rs *runningShare) gossipState(ctx context.Context) error {
 	for {
 		state := ""
-		if err := d.engine.Do(ctx, func(c *membership.Core, _ time.Duration) { state = c.State().String() }); err != nil {
-			return nil // only when ctx ended
+		if err := rs.engine.Do(ctx, func(c *membership.Core, _ time.Duration) { state = c.State().String() }); err != nil {
+			return nil // Do fails only when ctx has ended.
 		}
-		d.gossip.SetState(state)
+		rs.gossip.SetState(state)
 		if !task.NextRound(ctx, time.Second) {
 			return nil
 		}

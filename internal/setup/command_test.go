@@ -79,9 +79,9 @@ func TestOneSetOfFilesFitsAllDirectors(t *testing.T) {
 		t.Errorf("a second run: %v, %q", err, s.contents())
 	}
 	must(t, testnet.Within(s.lan.Nodes[2], func() error {
-		share, err := settings.Read(filepath.Join(s.dir, saruFile))
-		if err == nil && len(share.Missing) != 1 {
-			t.Errorf("a director without its address waits for %v", share.Missing)
+		cfg, err := settings.Read(filepath.Join(s.dir, saruFile))
+		if err == nil && len(cfg.Shares[0].Missing) != 1 {
+			t.Errorf("a director without its address waits for %v", cfg.Shares[0].Missing)
 		}
 		return err
 	}))

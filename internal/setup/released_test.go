@@ -45,10 +45,11 @@ func TestReleasedConfigurations(t *testing.T) {
 		}
 		note := func(what string, v any) { all = append(all, released.Values(name+": "+what, v)...) }
 		must(t, testnet.Within(ns, func() error {
-			s, err := settings.Load(filepath.Join(dir, saruFile))
+			cfg, err := settings.Load(filepath.Join(dir, saruFile))
 			if err != nil {
 				return err
 			}
+			s := cfg.Shares[0]
 			note("saru", struct{ Shape, Cluster, Bind, Join, MAC, Lease, Delay, Ports, Preference, Instance any }{
 				settings.ShapeText(s.Shape()), s.Cluster, s.Bind, s.Join, s.SharedMAC.String(), s.Lease.String(), s.Delay.String(), s.ProbePorts, s.Preference, s.Notify.Instance,
 			})

@@ -21,12 +21,13 @@ import (
 // Check prints the configuration, and the abilities of the kernel and the LAN. It fails
 // if saru would refuse to start, would have to wait, or would get all clients by a stray
 // address.
-func Check(w io.Writer, s *settings.Share) error {
+func Check(w io.Writer, cfg *settings.Config) error {
+	s := cfg.Shares[0]
 	fmt.Fprintf(w, "configuration  good: node %s of cluster %s, gossip %v, heartbeats UDP port %d\n", s.Node, s.Cluster, s.Bind, s.Bind.Port()+1)
-	if s.File.IsBlank() {
+	if cfg.File.IsBlank() {
 		fmt.Fprintf(w, "WARNING        saru will not start: %s\n", settings.SetupAdvice)
 	}
-	for _, share := range s.All() {
+	for _, share := range cfg.Shares {
 		for _, says := range share.Warnings() {
 			fmt.Fprintf(w, "WARNING        %s\n", says)
 		}
@@ -39,19 +40,19 @@ func Check(w io.Writer, s *settings.Share) error {
 	if in := s.Inside; in != nil {
 		fmt.Fprintf(w, "inside         %v on %s, MAC %v, real servers in %s\n", in.Address, in.Interface, in.MAC, settings.VIPList(in.Networks))
 	}
-	printKeyLife(w, s)
+	printKeyLife(w, cfg)
 	fmt.Fprintf(w, "nftables       %s\n", verdict("yes", nft.Probe()))
 	fmt.Fprintf(w, "nfqueue        %s\n", verdict("yes", nft.ProbeQueues()))
-	printBPF(w, s)
+	printBPF(w, cfg)
 	fmt.Fprintf(w, "IPVS           %s\n", verdict(probeIPVS()))
 	if len(s.VIPs) > 0 {
 		printObstacles(w, s)
 		printFlooding(w, s, printAnswers(w, s))
 	}
-	for _, o := range s.Others {
+	for _, o := range cfg.Shares[1:] {
 		fmt.Fprintf(w, "share %-8d %s on %s, MAC %v, %d buckets by %v\n", o.ID, settings.VIPList(o.VIPs), o.Interface, o.MAC, o.Buckets, o.Sense)
 	}
-	for _, share := range s.All() {
+	for _, share := range cfg.Shares {
 		if err := checkMachine(share); err != nil {
 			return err
 		}
@@ -60,13 +61,13 @@ func Check(w io.Writer, s *settings.Share) error {
 }
 
 // printBPF says whether backend bpf works here.
-func printBPF(w io.Writer, s *settings.Share) {
+func printBPF(w io.Writer, cfg *settings.Config) {
 	err := bpf.Probe(bpf.Options{})
 	if errors.Is(err, nft.ErrNotSupported) {
 		err = fmt.Errorf("%w; it needs %s", err, bpfNeeds)
 	}
 	fmt.Fprintf(w, "bpf            %s\n", verdict("yes", err))
-	for _, share := range s.All() {
+	for _, share := range cfg.Shares {
 		if share.XDP {
 			fmt.Fprintf(w, "XDP            not tried on %s: attaching a program may take the link down\n", share.Interface)
 		}
@@ -95,13 +96,14 @@ func checkMachine(s *settings.Share) error {
 }
 
 // printKeyLife says how often to change the key, for the nodes that the configuration names.
-func printKeyLife(w io.Writer, s *settings.Share) {
+func printKeyLife(w io.Writer, cfg *settings.Config) {
+	s := cfg.Shares[0]
 	nodes := len(s.Join)
 	if !slices.Contains(s.Join, s.Bind) {
 		nodes++
 	}
 	if nodes = max(nodes, len(s.Voters)); nodes > 1 {
-		fmt.Fprintf(w, "key            change it within %d days of use by %d nodes; see \"Keys\" in operating.md\n", s.GossipKeyDays(nodes), nodes)
+		fmt.Fprintf(w, "key            change it within %d days of use by %d nodes; see \"Keys\" in operating.md\n", cfg.GossipKeyDays(nodes), nodes)
 	}
 }
 

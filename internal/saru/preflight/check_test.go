@@ -73,7 +73,7 @@ func TestCheckSaysWhenToChangeTheKey(t *testing.T) {
 			t.Fatal(err)
 		}
 		for i := range byte(16) {
-			s.Join = append(s.Join, netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1 + i}), settings.DefaultPort))
+			s.Shares[0].Join = append(s.Shares[0].Join, netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1 + i}), settings.DefaultPort))
 		}
 		var out strings.Builder
 		if err := Check(&out, s); err != nil || !strings.Contains(out.String(), want) {

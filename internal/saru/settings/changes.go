@@ -3,7 +3,6 @@ package settings
 import (
 	"fmt"
 	"reflect"
-	"slices"
 	"strings"
 )
 
@@ -49,17 +48,6 @@ func formatValue(v reflect.Value) any {
 		return "none"
 	}
 	return fmt.Sprintf("%+v", v.Elem().Interface())
-}
-
-// Unserved returns the shares that next adds. Only the first share returns them, so they
-// are logged once.
-func (s *Share) Unserved(next *Share) (ids []int) {
-	for _, id := range next.ShareIDs {
-		if s.index == 0 && id != s.ID && !slices.Contains(s.ShareIDs, id) {
-			ids = append(ids, id)
-		}
-	}
-	return ids
 }
 
 // SetupAdvice is the advice for a configuration that sets nothing.

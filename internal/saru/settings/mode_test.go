@@ -26,7 +26,7 @@ func TestKeyThatDoesNotFitModeIsRefused(t *testing.T) {
 		if err := config.Parse("saru.toml", "[share]\n"+strings.ReplaceAll(keys, "; ", "\n"), &f); err != nil {
 			t.Fatal(err)
 		}
-		_, err := f.Settings()
+		_, err := f.Validate()
 		if (err == nil) != (want == "") || err != nil && (config.ExitStatus(err) != 2 || !strings.Contains(err.Error(), want)) {
 			t.Errorf("%s: %v, want %q", keys, err, want)
 		}

@@ -31,10 +31,10 @@ func TestNotifySectionIsValidated(t *testing.T) {
 		if err := os.WriteFile(path, []byte("[notify]\n"+text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		s, err := Read(path)
+		cfg, err := Read(path)
 		got := fmt.Sprintf("status %d: %v", config.ExitStatus(err), err)
 		if err == nil {
-			n := s.All()[len(s.Others)].Notify
+			n := cfg.Shares[len(cfg.Shares)-1].Notify
 			got = fmt.Sprintf("%q %q %s %v %s", n.Programs, n.Resources, n.Instance, n.Timeout, n.warnings())
 		}
 		if !strings.Contains(got, want) {

@@ -28,12 +28,12 @@ func TestReleasedValues(t *testing.T) {
 			text += "\ncluster.key_file = 'KEY'" // a share has always needed one
 		}
 		text = strings.ReplaceAll(text, "KEY", key) // the shape depends on the key
-		s, err := load(t, text)
+		s, err := loadFirstShare(t, text)
 		if err == nil && reflect.DeepEqual(s.File, DefaultFile()) || err != nil && !config.IsNotReady(err) {
 			t.Errorf("%s: %v", line, err)
 		}
-		if s, err := Read(sarutest.ConfigFile(t, text)); err == nil && len(s.VIPs) > 0 {
-			shapes = append(shapes, line+" has the shape "+ShapeText(s.Shape()))
+		if cfg, err := Read(sarutest.ConfigFile(t, text)); err == nil && len(cfg.Shares[0].VIPs) > 0 {
+			shapes = append(shapes, line+" has the shape "+ShapeText(cfg.Shares[0].Shape()))
 		}
 	}
 	released.Keep(t, "shapes", shapes)

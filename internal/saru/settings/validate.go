@@ -14,16 +14,18 @@ import (
 	"saru/partition"
 )
 
-// first validates f without its other shares.
-func (f *File) first() (*Share, error) {
+// validateOneShare validates f.Share and the common sections. It ignores f.laterShares.
+func (f *File) validateOneShare() (*Share, error) {
 	s := &Share{
 		File:    *f,
-		Debug:   f.Control.Debug,
 		Cluster: f.Cluster.Name, Weight: f.Cluster.Weight, ID: f.Share.ID, Buckets: f.Share.Buckets,
 		Delay: f.Timing.Delay.Std(), ResetDelay: f.Timing.ResetDelay.Std(),
 		Socket: f.Control.Socket, Metrics: f.Control.Metrics, Syncd: f.Control.Syncd,
 	}
-	for _, check := range []func(*Share) error{f.validateBackend, f.validateMode, f.validateCluster, f.validateQuorum, f.validateShare, f.validateInside, f.validateLease, f.validateTiming, f.validateControl, f.validateNotify, f.loadKeys} {
+	for _, check := range []func(*Share) error{
+		f.validateBackend, f.validateMode, f.validateCluster, f.validateQuorum, f.validateShare,
+		f.validateInside, f.validateLease, f.validateTiming, f.validateControl, f.validateNotify, f.loadKeys,
+	} {
 		if err := check(s); err != nil {
 			return nil, err
 		}
@@ -218,7 +220,7 @@ func (f *File) validateControl(s *Share) error {
 			return err
 		}
 	}
-	if at, err := netip.ParseAddrPort(s.Metrics); err == nil && (&partition.Plan{VIPs: s.VIPs}).IsVIP(at.Addr()) {
+	if at, err := netip.ParseAddrPort(s.Metrics); err == nil && s.IsVIP(at.Addr()) {
 		return config.Invalidf("control.metrics = %q: is a virtual address, which clients reach on any director; use this node's own", s.Metrics)
 	}
 	return metrics.CheckAddress(s.Metrics, DefaultFile().Control.Metrics)
@@ -238,5 +240,63 @@ func (f *File) loadKeys(s *Share) (err error) {
 	// The seed is secret, so that clients cannot pick their director. It changes with the
 	// sealing key, so a rotation that replaces that key needs a restart of all directors.
 	s.Seed = binary.BigEndian.Uint32(s.Keys.DeriveSeed("hash seed", 4))
+	return nil
+}
+
+// BindAuto as cluster.bind selects this machine's entry of cluster.join, so that all
+// directors can have the same file.
+const BindAuto = "auto"
+
+// ownJoinEntry returns the first entry of cluster.join that is an address of this machine. If
+// there is none yet, the share must wait, and the loopback address is a placeholder.
+func (f *File) ownJoinEntry(s *Share) (string, error) {
+	if len(f.Cluster.Join) == 0 {
+		return "", config.Invalidf("cluster.bind = %q: list all directors in cluster.join, this one too", BindAuto)
+	}
+	for _, entry := range f.Cluster.Join {
+		at, err := parseEndpoint("cluster.join", entry)
+		if err == nil {
+			err = checkLocalAddress("cluster.join", at.Addr())
+		}
+		if !config.IsNotReady(err) {
+			return entry, err
+		}
+	}
+	return "127.0.0.1", s.RecordIfMissing(config.NotReadyf("cluster.bind = %q: this machine has no address of cluster.join = %q; list all directors there", BindAuto, f.Cluster.Join))
+}
+
+// nodeName returns this node's name. s.Bind must be set, and s.Node must hold cluster.node or
+// the host name. The bare host name is enough for a cluster of one. It is also kept if
+// cluster.voters lists it, since the others count this node's vote by that name.
+func (f *File) nodeName(s *Share) string {
+	if c := &f.Cluster; c.Node != "" || c.Bind == "" || slices.Contains(c.Voters, s.Node) {
+		return s.Node
+	}
+	return config.DefaultNodeName(s.Node, s.Bind.Addr())
+}
+
+// maxProbePorts is how many ports share.probe_ports can name.
+const maxProbePorts = 16
+
+// validateProbe validates share.probe and share.probe_ports.
+func (f *File) validateProbe(s *Share) error {
+	switch f.Share.Probe {
+	case ProbeAct, ProbeShow, ProbeOff:
+		s.Probe = f.Share.Probe
+	default:
+		return config.Invalidf("share.probe = %q: no such value; use %q, %q or %q", f.Share.Probe, ProbeAct, ProbeShow, ProbeOff)
+	}
+	switch all := f.Share.ProbePorts; {
+	case len(all) > maxProbePorts:
+		return config.Invalidf("share.probe_ports names %d ports; use at most %d", len(all), maxProbePorts)
+	case len(all) > 0 && s.IPVS:
+		return config.Invalidf("share.probe_ports = %v: with share.target = \"ipvs\" saru probes the services in IPVS; remove the key", all)
+	}
+	for _, port := range f.Share.ProbePorts {
+		if port < 1 || port > 65535 {
+			return config.Invalidf("share.probe_ports = %v: %d is not a TCP port; use 1 to 65535", f.Share.ProbePorts, port)
+		}
+		s.ProbePorts = append(s.ProbePorts, uint16(port))
+	}
 	return nil
 }

@@ -57,25 +57,30 @@ func FuzzSettings(f *testing.F) {
 	f.Add(fullConfig + "[[share]]\nid = 2\n")
 	f.Add("[cluster]\nkey_file = \"KEY\"\n[[share]]\nid = 1\n[[share]]\nid = 2\naddresses = [\"10.9.0.100\"]\n")
 	f.Fuzz(func(t *testing.T, text string) {
-		s, err := load(t, text)
+		s, err := loadFirstShare(t, text)
 		switch {
 		case err != nil:
 			if config.ExitStatus(err) != config.BadInputStatus && !config.IsNotReady(err) || strings.Contains(err.Error(), "\n") {
 				t.Errorf("%q: %q, exit status %d", text, err, config.ExitStatus(err))
 			}
-		case s.Node == "" || s.Lease <= 0 || s.Lease > membership.MaxLease || !partition.ValidBuckets(s.Buckets) || len(s.Others) >= MaxShares:
+		case s.Node == "" || s.Lease <= 0 || s.Lease > membership.MaxLease || !partition.ValidBuckets(s.Buckets) || len(s.ShareIDs) > MaxShares:
 			t.Errorf("%q was taken: %+v", text, s)
 		}
 	})
 }
 
-func load(t *testing.T, text string) (*Share, error) {
+// loadFirstShare loads a configuration with the given text, and returns its first share.
+func loadFirstShare(t *testing.T, text string) (*Share, error) {
 	t.Helper()
-	return Load(sarutest.ConfigFile(t, text))
+	cfg, err := Load(sarutest.ConfigFile(t, text))
+	if err != nil {
+		return nil, err
+	}
+	return cfg.Shares[0], nil
 }
 
 func TestFullConfigurationIsLoaded(t *testing.T) {
-	s, err := load(t, fullConfig)
+	s, err := loadFirstShare(t, fullConfig)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -95,10 +100,10 @@ func TestMissingInterfaceOrAddressIsNotInvalid(t *testing.T) {
 		`bind     = "127.0.0.2:7946"`:          `bind = "192.0.2.1"`,
 		"addresses = []\ninterface = \"eth0\"": "addresses = [\"10.9.0.100\"]\ninterface = \"nope0\"",
 	} {
-		if _, err := load(t, strings.Replace(fullConfig, old, text, 1)); !config.IsNotReady(err) || config.ExitStatus(err) != 1 {
+		if _, err := loadFirstShare(t, strings.Replace(fullConfig, old, text, 1)); !config.IsNotReady(err) || config.ExitStatus(err) != 1 {
 			t.Errorf("%s: %v, exit status %d, want 1", text, err, config.ExitStatus(err))
 		}
-		if _, err := load(t, strings.NewReplacer(old, text, `"5s"`, `"5h"`).Replace(fullConfig)); config.ExitStatus(err) != config.BadInputStatus {
+		if _, err := loadFirstShare(t, strings.NewReplacer(old, text, `"5s"`, `"5h"`).Replace(fullConfig)); config.ExitStatus(err) != config.BadInputStatus {
 			t.Errorf("%s and a delay of 5 h: %v, want exit status 2", text, err)
 		}
 	}
@@ -111,7 +116,7 @@ func TestDirectorsOwnAddressIsRefusedAsVIP(t *testing.T) {
 		{"10.9.0.3", "10.9.0.0/28", "cluster.join"},
 	} {
 		text := strings.NewReplacer(`"127.0.0.3"`, fmt.Sprintf("%q", c.join), "addresses = []", fmt.Sprintf("addresses = [%q]", c.vip)).Replace(fullConfig)
-		if _, err := load(t, text); config.ExitStatus(err) != config.BadInputStatus || !strings.Contains(err.Error(), c.wantText) {
+		if _, err := loadFirstShare(t, text); config.ExitStatus(err) != config.BadInputStatus || !strings.Contains(err.Error(), c.wantText) {
 			t.Errorf("%v: %v", c, err)
 		}
 	}
@@ -167,7 +172,7 @@ func TestInvalidValueIsRefusedWithItsKey(t *testing.T) {
 		{`weight   = 50`, `wieght = 50`, `wieght`},
 	} {
 		t.Run(tc.new, func(t *testing.T) {
-			_, err := load(t, strings.Replace(fullConfig, tc.old, tc.new, 1))
+			_, err := loadFirstShare(t, strings.Replace(fullConfig, tc.old, tc.new, 1))
 			if err == nil {
 				t.Fatal("accepted")
 			}
@@ -181,11 +186,11 @@ func TestInvalidValueIsRefusedWithItsKey(t *testing.T) {
 // share.buckets is validated on a witness too, since its votes count buckets.
 func TestWitnessValidatesBucketCount(t *testing.T) {
 	text := strings.NewReplacer(`"director"`, `"witness"`, `"lan"`, `"majority"`, "voters   = []", `voters = ["d1"]`).Replace(fullConfig)
-	if _, err := load(t, text); err != nil {
+	if _, err := loadFirstShare(t, text); err != nil {
 		t.Fatal(err)
 	}
 	for _, n := range []string{"0", "-1", "100", "8192"} {
-		_, err := load(t, strings.Replace(text, "buckets   = 256", "buckets = "+n, 1))
+		_, err := loadFirstShare(t, strings.Replace(text, "buckets   = 256", "buckets = "+n, 1))
 		if config.ExitStatus(err) != config.BadInputStatus || !strings.Contains(err.Error(), "share.buckets = "+n) {
 			t.Errorf("%s buckets: %v", n, err)
 		}
@@ -196,10 +201,11 @@ func TestNoConfigurationIsAClusterOfOne(t *testing.T) {
 	if fileExists(DefaultPath) {
 		t.Skip("this machine has a configuration")
 	}
-	s, err := Load(DefaultPath)
+	cfg, err := Load(DefaultPath)
 	if err != nil {
 		t.Fatal(err)
 	}
+	s := cfg.Shares[0]
 	if len(s.VIPs) != 0 || len(s.Join) != 0 || !s.Bind.Addr().IsLoopback() {
 		t.Errorf("got %+v", s)
 	}
@@ -238,7 +244,7 @@ func TestHashSeedDerivesFromKey(t *testing.T) {
 // Directors that would admit different packets must have different shapes.
 func TestShapeCoversAllThatDecidesAdmission(t *testing.T) {
 	base := func() *Share {
-		s, err := load(t, fullConfig)
+		s, err := loadFirstShare(t, fullConfig)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -290,6 +296,75 @@ func TestMetricsAreNotAtAVirtualAddress(t *testing.T) {
 		s := &Share{Socket: f.Control.Socket, Syncd: f.Control.Syncd, Metrics: at, VIPs: partition.Hosts(netip.MustParseAddr("10.9.0.100"))}
 		if err := f.validateControl(s); (err == nil) != good || !good && config.ExitStatus(err) != config.BadInputStatus {
 			t.Errorf("%s: %v", at, err)
+		}
+	}
+}
+
+func TestParseGather(t *testing.T) {
+	for text, want := range map[string]Gather{DefaultFile().Share.Gather: GatherAll, "marks": GatherMarks, " None": GatherNone} {
+		if got, err := parseGather(text); got != want || err != nil {
+			t.Errorf("%q: %v, %v", text, got, err)
+		}
+	}
+	for _, text := range []string{"", "sip"} {
+		if _, err := parseGather(text); config.ExitStatus(err) != config.BadInputStatus || !strings.Contains(err.Error(), `use "all", "marks" or "none"`) {
+			t.Errorf("%q: %v", text, err)
+		}
+	}
+}
+
+func TestNodeNameDefaultsToHostAndAddress(t *testing.T) {
+	host, err := os.Hostname()
+	if err != nil {
+		t.Fatal(err)
+	}
+	const bind = "127.0.0.2"
+	long := config.DefaultNodeName(host, netip.MustParseAddr(bind))
+	for _, c := range []struct{ node, bind, voter, want string }{
+		{"", bind, "other", long},
+		{"", bind, host, host},
+		{"", bind, long, long},
+		{"", "", "other", host},
+		{"d1", bind, host, "d1"},
+	} {
+		var f File
+		f.Cluster.Node, f.Cluster.Bind, f.Cluster.Voters = c.node, c.bind, []string{c.voter}
+		s := &Share{Cluster: "c", Weight: 1}
+		if err := f.validateCluster(s); err != nil || s.Node != c.want {
+			t.Errorf("%+v: %q, %v", c, s.Node, err)
+		}
+	}
+}
+
+// saru must not wait for an interface whose name is a typing error that it can see.
+func TestImpossibleInterfaceNameIsRefused(t *testing.T) {
+	for _, name := range []string{"eth0:1", "eth0 ", "eth0\u00a0", "\u200beth0", "/dev/eth0"} {
+		_, err := loadFirstShare(t, fmt.Sprintf("cluster.key_file = 'KEY'\nshare = {addresses = ['10.9.0.100'], interface = %q}", name))
+		if config.ExitStatus(err) != config.BadInputStatus {
+			t.Errorf("%q: %v, want exit status 2", name, err)
+		}
+	}
+}
+
+func TestProbePortsAreValidated(t *testing.T) {
+	for _, c := range []struct {
+		ports    []int
+		ipvs     bool
+		wantText string
+	}{
+		{nil, true, ""},
+		{[]int{80, 65535}, false, ""},
+		{[]int{80}, true, "probes the services in IPVS"},
+		{[]int{80, 0}, false, "0 is not a TCP port"},
+		{[]int{65536}, false, "65536 is not a TCP port"},
+		{make([]int, 17), false, "at most 16"},
+	} {
+		f, s := &File{Share: ShareSection{Probe: ProbeAct, ProbePorts: c.ports}}, &Share{IPVS: c.ipvs}
+		switch err := f.validateProbe(s); {
+		case c.wantText == "" && (err != nil || len(s.ProbePorts) != len(c.ports)):
+			t.Errorf("%v: %v, %v", c.ports, s.ProbePorts, err)
+		case c.wantText != "" && (config.ExitStatus(err) != config.BadInputStatus || !strings.Contains(err.Error(), c.wantText)):
+			t.Errorf("%v: %v", c.ports, err)
 		}
 	}
 }

@@ -1,7 +1,6 @@
 package saru
 
 import (
-	"log/slog"
 	"net"
 	"path/filepath"
 	"sync"
@@ -23,16 +22,15 @@ func TestWatchdogIsFedBetweenTwoStarts(t *testing.T) {
 	defer socket.Close()
 	t.Setenv("NOTIFY_SOCKET", path)
 	t.Setenv("WATCHDOG_USEC", "2700000")
-	s, err := settings.Read(sarutest.ConfigFile(t, "cluster.key_file = 'KEY'\nshare = {addresses = ['10.9.0.100'], interface = 'gone0'}"))
+	cfg, err := settings.Read(sarutest.ConfigFile(t, "cluster.key_file = 'KEY'\nshare = {addresses = ['10.9.0.100'], interface = 'gone0'}"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	d := &daemon{settings: s, log: slog.New(slog.DiscardHandler)}
-	d.accepted.Store(s.Whole)
+	sh := newProcess(cfg, testOptions()).shares[0]
 	var wg sync.WaitGroup
 	t.Cleanup(wg.Wait)
 	wg.Go(func() {
-		if d.openAgain(t.Context(), nil) != nil {
+		if sh.restart(t.Context(), nil) != nil {
 			t.Error("the share started without its interface")
 		}
 	})
@@ -40,7 +38,8 @@ func TestWatchdogIsFedBetweenTwoStarts(t *testing.T) {
 		t.Fatal(err)
 	}
 	buf := make([]byte, 64)
-	for i := range 3 { // more than fit between two attempts
+	// Three notifications take longer than the pause between two attempts.
+	for i := range 3 {
 		if n, _, err := socket.ReadFrom(buf); err != nil || string(buf[:n]) != "WATCHDOG=1" {
 			t.Fatalf("notification %d: %q, %v", i+1, buf[:n], err)
 		}

@@ -8,8 +8,8 @@ import (
 	"saru/partition/nft"
 )
 
-// A filter that divides again behind rules that do not keeps the share closed.
-func TestReplanBoth(t *testing.T) {
+// If the filter takes a new plan and the forwarding rules do not, the share stays closed.
+func TestFailedReplanOfForwardingKeepsShareClosed(t *testing.T) {
 	broken := errors.New("broken")
 	to := func(err error) func(partition.Plan) error { return func(partition.Plan) error { return err } }
 	for _, c := range []struct{ filter, forward, want error }{
@@ -20,6 +20,6 @@ func TestReplanBoth(t *testing.T) {
 		}
 	}
 	if err := replanBoth(to(broken), to(nil))(partition.Plan{}); errors.Is(err, nft.ErrUnknown) {
-		t.Error("what the filter refused is known")
+		t.Error("the kernel's plan counts as unknown, although the filter refused the change")
 	}
 }

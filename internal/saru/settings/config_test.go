@@ -10,6 +10,7 @@ import (
 
 	"saru/internal/config"
 	"saru/partition"
+	"saru/test/fixture/sarutest"
 )
 
 const twoShares = `
@@ -25,14 +26,15 @@ id = 4
 `
 
 func TestLaterShareGetsOwnPortsSocketAndTable(t *testing.T) {
-	s, err := load(t, twoShares)
+	cfg, err := Load(sarutest.ConfigFile(t, twoShares))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if s.ID != 4 || s.Sense.String() != "src-port" || s.Bind.String() != "127.0.0.2:7946" || s.TableName() != "saru" || len(s.Others) != 1 {
+	s := cfg.Shares[0]
+	if s.ID != 4 || s.Sense.String() != "src-port" || s.Bind.String() != "127.0.0.2:7946" || s.TableName() != "saru" || len(cfg.Shares) != 2 {
 		t.Fatalf("the first is %+v", s)
 	}
-	o := s.Others[0]
+	o := cfg.Shares[1]
 	if o.ID != 9 || o.Sense.String() != "src-addr" || o.Buckets != 256 || o.TableName() != "saru-9" {
 		t.Errorf("the second is %+v", o)
 	}
@@ -42,13 +44,13 @@ func TestLaterShareGetsOwnPortsSocketAndTable(t *testing.T) {
 	if o.Seed != s.Seed || o.Shape() == s.Shape() {
 		t.Error("the seeds differ, or the shapes do not")
 	}
-	if s.Pick(9) != o || s.Pick(4) != s || s.Pick(1) != nil {
+	if cfg.Share(9) != o || cfg.Share(4) != s || cfg.Share(1) != nil {
 		t.Error("picked the wrong share")
 	}
 }
 
 func TestEmptyShareListIsRefused(t *testing.T) {
-	if _, err := load(t, "share = []\n"); config.ExitStatus(err) != config.BadInputStatus || !strings.Contains(err.Error(), "share = []") {
+	if _, err := loadFirstShare(t, "share = []\n"); config.ExitStatus(err) != config.BadInputStatus || !strings.Contains(err.Error(), "share = []") {
 		t.Errorf("an empty list: %v", err)
 	}
 }
@@ -91,7 +93,7 @@ func TestInvalidShareListIsRefused(t *testing.T) {
 		"id = 4":                       "idd = 4",
 		"bind = \"127.0.0.2:7946\"":    "bind = \"127.0.0.2:65534\"",
 	} {
-		_, err := load(t, strings.Replace(twoShares, change, wantText, 1))
+		_, err := loadFirstShare(t, strings.Replace(twoShares, change, wantText, 1))
 		if err == nil || config.ExitStatus(err) != config.BadInputStatus || strings.Contains(err.Error(), "\n") {
 			t.Errorf("%s: %v", wantText, err)
 		}
@@ -107,8 +109,8 @@ func TestInvalidShareListIsRefused(t *testing.T) {
 
 // Several shares are found in a file of any encoding.
 func TestSharesAfterAByteOrderMark(t *testing.T) {
-	s, err := load(t, "\ufeff"+twoShares)
-	if err != nil || len(s.Others) != 1 {
-		t.Errorf("%+v, %v", s, err)
+	cfg, err := Load(sarutest.ConfigFile(t, "\ufeff"+twoShares))
+	if err != nil || len(cfg.Shares) != 2 {
+		t.Errorf("%+v, %v", cfg, err)
 	}
 }

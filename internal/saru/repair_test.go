@@ -3,7 +3,6 @@ package saru
 import (
 	"errors"
 	"fmt"
-	"log/slog"
 	"net"
 	"net/netip"
 	"os/exec"
@@ -21,9 +20,9 @@ import (
 	"saru/test/testnet"
 )
 
-// allocations returns the fewest allocations of some calls of f. Each entry that the
+// countAllocations returns the fewest allocations of some calls of f. Each entry that the
 // kernel lists costs at least one.
-func allocations(t *testing.T, f func() error) uint64 {
+func countAllocations(t *testing.T, f func() error) uint64 {
 	fewest := ^uint64(0)
 	for range 5 {
 		var before, after runtime.MemStats
@@ -37,8 +36,8 @@ func allocations(t *testing.T, f func() error) uint64 {
 	return fewest
 }
 
-// What a running share asks the kernel again and again costs the same beside 200 other
-// interfaces with their addresses.
+// A running share's regular queries to the kernel cost the same beside 200 other interfaces
+// with their addresses.
 func TestCostIgnoresOtherInterfaces(t *testing.T) {
 	const others = 200
 	ip := func(commands string) error {
@@ -46,9 +45,9 @@ func TestCostIgnoresOtherInterfaces(t *testing.T) {
 		cmd.Stdin = strings.NewReader(commands)
 		return cmd.Run()
 	}
-	var crowd strings.Builder
+	var addOthers strings.Builder
 	for i := range others / 2 {
-		fmt.Fprintf(&crowd, "link add v%d type veth peer name w%[1]d\naddr add 10.1.%[1]d.1/24 dev v%[1]d\naddr add fd00:%[1]d::1/64 dev w%[1]d\n", i)
+		fmt.Fprintf(&addOthers, "link add v%d type veth peer name w%[1]d\naddr add 10.1.%[1]d.1/24 dev v%[1]d\naddr add fd00:%[1]d::1/64 dev w%[1]d\n", i)
 	}
 	for _, mode := range []settings.Mode{settings.ModeFlood, settings.ModeForward} {
 		err := testnet.Within(testnet.NewNamespace(t), func() error {
@@ -56,27 +55,27 @@ func TestCostIgnoresOtherInterfaces(t *testing.T) {
 				"link set wire up\nlink set eth0 up\naddr add 10.9.0.2/24 dev eth0\n"); err != nil {
 				return err
 			}
-			d, err := openKept(t, mode)
-			defer d.close(false)
+			rs, err := openKernelState(t, mode)
+			defer rs.close()
 			if err != nil {
 				return err
 			}
 			jobs := map[string]func() error{
-				"announcement": d.lan.Announce,
-				"repair":       d.lan.Restore,
+				"announcement": rs.lan.Announce,
+				"repair":       rs.lan.Restore,
 				"ARP probe":    func() error { _, err := lan.Probe(t.Context(), "eth0", nil, 0); return err },
 			}
-			for _, k := range d.inventory(t.Context()) {
+			for _, k := range rs.requiredObjects(t.Context()) {
 				jobs[k.String()] = func() error { _, err := desired.Reconcile(k); return err }
 			}
-			testnet.Await(t, "a carrier", func() bool { is, _ := d.lan.Link(); return is == lan.LinkUp })
+			testnet.Await(t, "a carrier", func() bool { is, _ := rs.lan.Link(); return is == lan.LinkUp })
 			alone := map[string]uint64{}
 			for name, job := range jobs {
-				alone[name] = allocations(t, job)
+				alone[name] = countAllocations(t, job)
 			}
-			err = ip(crowd.String())
+			err = ip(addOthers.String())
 			for name, job := range jobs {
-				n := allocations(t, job)
+				n := countAllocations(t, job)
 				t.Logf("%s, %s: %d allocations alone, %d beside others", mode, name, alone[name], n)
 				if n > alone[name]+others/4 {
 					t.Errorf("%s, %s: the cost grows", mode, name)
@@ -90,8 +89,8 @@ func TestCostIgnoresOtherInterfaces(t *testing.T) {
 	}
 }
 
-// openKept opens the kernel's side of a share on eth0.
-func openKept(t *testing.T, mode settings.Mode) (*daemon, error) {
+// openKernelState installs the kernel state of a share on eth0.
+func openKernelState(t *testing.T, mode settings.Mode) (*runningShare, error) {
 	keys := sarutest.Keys(t)
 	s := &settings.Share{
 		Cluster: "test", Node: "a", Weight: 100,
@@ -103,18 +102,17 @@ func openKept(t *testing.T, mode settings.Mode) (*daemon, error) {
 	if s.Mode.Forwards() {
 		s.MAC = net.HardwareAddr{2, 0, 0, 0, 0, 2}
 	}
-	d := &daemon{settings: s, log: slog.New(slog.DiscardHandler)}
-	d.shape.Store(s)
+	rs := newRunningShare(newTestProcess(s).shares[0])
 	group, err := transport.OpenGroup(s.Bind, transport.GroupOf(1), keys)
-	d.paths = append(d.paths, group)
-	err = errors.Join(err, d.openShare(nil))
-	if err = errors.Join(err, d.openEngine(t.Context())); err != nil {
-		return d, err
+	rs.paths = append(rs.paths, group)
+	err = errors.Join(err, rs.openFilterAndLANs())
+	if err = errors.Join(err, rs.openEngine(t.Context())); err != nil {
+		return rs, err
 	}
-	for _, h := range d.engine.Helpers() {
+	for _, h := range rs.engine.Helpers() {
 		if h.String() == "filter" {
 			go h.Run(t.Context())
 		}
 	}
-	return d, nil
+	return rs, nil
 }

@@ -12,8 +12,9 @@ import (
 	"saru/test/testnet"
 )
 
-// Somebody switches off what LVS-NAT needs after saru's start.
-func TestForwardingIsSwitchedOff(t *testing.T) {
+// LVS-NAT needs IP forwarding. If it is switched off after the start, saru reports a fault, and
+// leaves the sysctl alone.
+func TestDisabledIPForwardingIsReported(t *testing.T) {
 	for gateway, key := range map[string]string{"192.168.6.1": "net/ipv4/ip_forward", "fd00::1": "net/ipv6/conf/all/forwarding"} {
 		s := &settings.Share{Inside: &settings.Inside{Address: netip.MustParseAddr(gateway)}}
 		if err := testnet.Within(testnet.NewNamespace(t), func() error {
@@ -21,7 +22,7 @@ func TestForwardingIsSwitchedOff(t *testing.T) {
 				if err := os.WriteFile("/proc/sys/"+key, []byte(value), 0); err != nil {
 					return err
 				}
-				f, err := desired.Reconcile(requiredBy(s))
+				f, err := desired.Reconcile(sysctlsRequiredBy(s))
 				if err != nil {
 					return err
 				}

@@ -2,16 +2,12 @@ package settings
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"net/netip"
 
 	"saru/internal/config"
 )
-
-// Several shares have only their process in common. Each has its own heartbeats, gossip,
-// ports, master, table, lease and control socket. So a fault in one never opens
-// another's bucket. The share with the lowest id uses the configured ports and socket,
-// and answers for all.
 
 const (
 	// MaxShares is how many shares a cluster can have.
@@ -20,6 +16,112 @@ const (
 	// for heartbeats. The same step makes the metrics skip syncd's port.
 	portsPerShare = 2
 )
+
+// A Config is the validated configuration of a saru process.
+//
+// The shares have only their process in common. Each has its own heartbeats, gossip, ports,
+// master, table, lease and control socket, so a fault in one never opens another's bucket.
+// The first share uses the configured ports and socket, and the others' are derived from those.
+type Config struct {
+	// File is the whole configuration as it was read.
+	File File
+	// Socket is control.socket. It belongs to the first share, and answers for all.
+	Socket string
+	// Debug is control.debug, which makes the process log more.
+	Debug bool
+	// Shares has at least one entry, and is ordered by id.
+	Shares []*Share
+}
+
+// Load is Read, but also fails if an interface or address of any share is missing.
+func Load(path string) (*Config, error) {
+	c, err := Read(path)
+	if err != nil {
+		return nil, err
+	}
+	for _, s := range c.Shares {
+		if len(s.Missing) > 0 {
+			return nil, errors.Join(s.Missing...)
+		}
+	}
+	return c, nil
+}
+
+// Read reads and validates the configuration at path. Without a file at DefaultPath it
+// returns the defaults. A missing interface or address is no error: the share waits for it.
+func Read(path string) (*Config, error) {
+	f, err := readFile(path)
+	if err != nil {
+		return nil, err
+	}
+	return f.Validate()
+}
+
+// Validate validates f against the machine as it is now. It reads the interfaces and the key
+// file, and changes nothing.
+func (f *File) Validate() (*Config, error) {
+	first, err := f.validateOneShare()
+	if err != nil {
+		return nil, err
+	}
+	c := &Config{File: *f, Socket: first.Socket, Debug: f.Control.Debug, Shares: []*Share{first}}
+	if len(f.laterShares) >= MaxShares {
+		return nil, config.Invalidf("%d shares: use at most %d", len(f.laterShares)+1, MaxShares)
+	}
+	for _, section := range f.laterShares {
+		if err := c.addShare(section); err != nil {
+			return nil, err
+		}
+	}
+	if len(c.Shares) > 1 {
+		for _, s := range c.Shares {
+			for _, other := range c.Shares {
+				s.ShareIDs = append(s.ShareIDs, other.ID)
+			}
+		}
+	}
+	return c, nil
+}
+
+// addShare validates a share after the first, and refuses a conflict with the earlier ones.
+func (c *Config) addShare(section ShareSection) error {
+	f := c.File
+	f.Share, f.laterShares = section, nil
+	s, err := f.validateOneShare()
+	if err != nil {
+		return fmt.Errorf("share %d: %w", section.ID, err)
+	}
+	s.index, s.Keys, s.Seed = len(c.Shares), c.Shares[0].Keys, c.Shares[0].Seed
+	if err := s.assignOwnEndpoints(); err != nil {
+		return err
+	}
+	for _, earlier := range c.Shares {
+		if err := checkNoConflict(earlier, s); err != nil {
+			return err
+		}
+	}
+	c.Shares = append(c.Shares, s)
+	return nil
+}
+
+// Share returns the share with the given id, or nil.
+func (c *Config) Share(id int) *Share {
+	for _, s := range c.Shares {
+		if s.ID == id {
+			return s
+		}
+	}
+	return nil
+}
+
+// GossipKeyDays estimates after how many days a cluster of that size has used up its key.
+// memberlist seals the gossip of all nodes and shares with one AES-GCM key and random nonces,
+// which is safe for 2^32 messages (crypto/cipher, NewGCMWithRandomNonce).
+func (c *Config) GossipKeyDays(nodes int) int {
+	const pingAndAck = 2
+	perDay := float64(pingAndAck*nodes*len(c.Shares)) * 24 / c.Shares[0].GossipInterval().Hours()
+	return int((1 << 32) / perDay)
+}
 
 // assignOwnEndpoints gives a share after the first its own ports and control socket.
 func (s *Share) assignOwnEndpoints() error {

@@ -1,0 +1,58 @@
+package saru
+
+import (
+	"saru/internal/desired"
+	"saru/internal/saru/api"
+	"saru/internal/saru/services"
+	"saru/internal/saru/settings"
+	"saru/internal/task"
+	"saru/membership"
+	"saru/partition/lan"
+)
+
+// A mode implements one value of share.mode: it brings the clients' frames to the director
+// that serves them. Each implementation has a file mode_NAME.go. Only a share with virtual
+// addresses has a mode.
+type mode interface {
+	// open installs the mode's rules in the kernel. It is called after the closed filter is in
+	// place, and before the virtual addresses, the engine and gossip exist.
+	open() (modeHooks, error)
+	// tasks returns the mode's tasks. It is called once, when all parts of the share are open.
+	tasks() []task.Task
+	// addStatus fills in the mode's own fields, after the filter's counters.
+	addStatus(st *api.Status)
+	// close removes the mode's rules. It is called after the filter is gone, even if open failed.
+	close() error
+}
+
+// modeHooks connects a mode to the other parts of its share. Every field is optional.
+type modeHooks struct {
+	// rules lists the mode's kernel state. saru repairs it, and closes the share if the kernel
+	// refuses the repair.
+	rules []desired.Object
+	// configureLAN adjusts the configuration of each LAN before it is opened.
+	configureLAN func(*lan.Config)
+	// onHoldings is called by the engine when a director's buckets change. It must not block.
+	onHoldings func([]membership.Holding)
+	// wrapReplan extends a change of the plan from the filter to the mode's rules.
+	wrapReplan func(services.Kernel) services.Kernel
+	// announceWithBackoff makes repeated announcements of the virtual addresses thin out
+	// gradually, instead of ending after announceRepeats.
+	announceWithBackoff bool
+}
+
+// newMode returns the implementation of rs's mode, with nothing open.
+func newMode(rs *runningShare) mode {
+	switch m := rs.settings.Mode; m {
+	case settings.ModeFlood:
+		return &floodMode{share: rs}
+	case settings.ModeForward:
+		return newForwardMode(rs)
+	case settings.ModeAuto:
+		return &autoMode{forwardMode: newForwardMode(rs)}
+	case settings.ModeSingle:
+		return &singleMode{share: rs}
+	default:
+		panic("mode " + m.String() + " has no implementation")
+	}
+}

@@ -1,0 +1,30 @@
+package saru
+
+import (
+	"context"
+
+	"saru/internal/saru/api"
+	"saru/internal/saru/settings"
+	"saru/internal/task"
+)
+
+// floodMode implements mode flood. The switches deliver every frame to all directors, so the
+// mode needs no rules of its own. It only watches that the switches keep doing so.
+type floodMode struct{ share *runningShare }
+
+func (*floodMode) open() (modeHooks, error) { return modeHooks{}, nil }
+
+func (m *floodMode) tasks() []task.Task {
+	rs := m.share
+	tasks := []task.Task{task.Func{Name: "flooding check", Do: rs.lanWatcher.WatchFlooding}}
+	if rs.settings.Backend != settings.BackendNfqueue {
+		tasks = append(tasks, task.Func{Name: "storm control check", Do: func(ctx context.Context) error {
+			return rs.lanWatcher.WatchStormControl(ctx, rs.filter.Stats)
+		}})
+	}
+	return tasks
+}
+
+func (*floodMode) addStatus(*api.Status) {}
+
+func (*floodMode) close() error { return nil }

@@ -1,0 +1,179 @@
+package saru
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"saru/internal/config"
+	"saru/internal/desired"
+	"saru/internal/saru/api"
+	"saru/internal/saru/services"
+	"saru/internal/saru/settings"
+	"saru/internal/task"
+	"saru/membership"
+	"saru/partition"
+	"saru/partition/forward"
+	"saru/partition/nft"
+)
+
+// macRefreshInterval is how often the other directors' MACs are read from gossip.
+const macRefreshInterval = time.Second
+
+// forwardMode implements mode forward. Its rules pass each frame on to the director that
+// serves the frame's bucket.
+type forwardMode struct {
+	share *runningShare
+	rules *forward.Forwarder
+	// holdingsChanged wakes updateRoutes.
+	holdingsChanged chan struct{}
+	// macs holds each director's last known MAC. Gossip may lose a member that still sends
+	// heartbeats.
+	macs map[string]nft.MAC
+
+	mu sync.Mutex
+	// holdings lists each director's buckets, beginning with this director's.
+	holdings []membership.Holding
+}
+
+func newForwardMode(rs *runningShare) *forwardMode {
+	return &forwardMode{share: rs, holdingsChanged: make(chan struct{}, 1), macs: map[string]nft.MAC{}}
+}
+
+func (m *forwardMode) open() (modeHooks, error) {
+	rules, err := forward.Open(m.share.current().FilterConfig())
+	if err != nil {
+		return modeHooks{}, config.ListenErrorf(err, "share.mode = %q: %w", settings.ModeForward, err)
+	}
+	m.rules = rules
+	return modeHooks{rules: []desired.Object{rules}, onHoldings: m.setHoldings, wrapReplan: m.wrapReplan}, nil
+}
+
+func (m *forwardMode) tasks() []task.Task {
+	return []task.Task{task.Func{Name: "forwarding", Do: m.updateRoutes}}
+}
+
+func (m *forwardMode) addStatus(st *api.Status) {
+	if st.Filter.Why != "" {
+		return // The filter's own error is the one to show.
+	}
+	if stats, err := m.rules.Stats(); err != nil {
+		st.Filter.Why = err.Error()
+	} else {
+		st.Filter.Forwarded, st.Filter.Copied = stats.Forwarded, stats.Copied
+	}
+}
+
+// close forwards all frames to the other directors for one more lease, and then removes the
+// rules. Hosts on the LAN send to this director until they have heard of the next master.
+func (m *forwardMode) close() error {
+	if m.rules == nil {
+		return nil
+	}
+	var err error
+	if all := m.copyHoldings(); len(all) > 1 {
+		err = m.rules.Set(m.routesFor(membership.Holding{}, all[1:]))
+		time.Sleep(m.share.settings.Lease)
+	}
+	return errors.Join(err, m.rules.Close())
+}
+
+// setHoldings records each director's buckets. It never blocks.
+func (m *forwardMode) setHoldings(all []membership.Holding) {
+	m.mu.Lock()
+	m.holdings = append(m.holdings[:0], all...)
+	m.mu.Unlock()
+	task.Wake(m.holdingsChanged)
+}
+
+func (m *forwardMode) copyHoldings() []membership.Holding {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.Clone(m.holdings)
+}
+
+// updateRoutes keeps the rules' routes current, and renews them before they expire, until
+// ctx ends. It logs an error once, not at each retry.
+func (m *forwardMode) updateRoutes(ctx context.Context) error {
+	refresh, renew := time.NewTicker(macRefreshInterval), time.NewTicker(nft.RoutesTTL/3)
+	defer refresh.Stop()
+	defer renew.Stop()
+	lastError := ""
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-m.holdingsChanged:
+		case <-renew.C:
+		case <-refresh.C:
+		}
+		switch err := m.rules.Set(m.currentRoutes()); {
+		case err == nil:
+			lastError = ""
+		case err.Error() != lastError:
+			lastError = err.Error()
+			m.share.log.Error("cannot update the rules that forward packets to other directors", "err", err)
+		}
+	}
+}
+
+// currentRoutes refreshes m.macs from gossip, and returns the routes for the present holdings.
+func (m *forwardMode) currentRoutes() nft.Routes {
+	members := m.share.gossip.Members()
+	for name, p := range members {
+		if mac, err := net.ParseMAC(p.MAC); err == nil && len(mac) == 6 {
+			m.macs[name] = nft.MAC(mac)
+		}
+	}
+	all := m.copyHoldings()
+	maps.DeleteFunc(m.macs, func(name string, _ nft.MAC) bool {
+		_, inGossip := members[name]
+		return !inGossip && !slices.ContainsFunc(all, func(h membership.Holding) bool { return h.Name == name })
+	})
+	if len(all) == 0 {
+		return nft.Routes{}
+	}
+	return m.routesFor(all[0], all[1:])
+}
+
+// routesFor returns routes that keep the buckets of own here, and forward the others' buckets.
+// A director whose MAC is unknown is left out.
+func (m *forwardMode) routesFor(own membership.Holding, others []membership.Holding) nft.Routes {
+	var directors []forward.Director
+	for _, h := range others {
+		if mac, known := m.macs[h.Name]; known {
+			directors = append(directors, forward.Director{MAC: mac, Open: h.Open, Rest: h.Rest})
+		}
+	}
+	return forward.RoutesOf(own.Open, own.Rest, directors)
+}
+
+// wrapReplan makes each step of a change of the plan reach the forwarding rules, too.
+func (m *forwardMode) wrapReplan(filter services.Kernel) services.Kernel {
+	return services.Kernel{
+		Prepare: func(ctx context.Context, from, to partition.Plan) error {
+			return errors.Join(filter.Prepare(ctx, from, to), m.rules.Prepare(from, to))
+		},
+		Replan: replanBoth(filter.Replan, m.rules.Replan),
+	}
+}
+
+// replanBoth applies a plan to the filter, then to the forwarding rules. If only the
+// filter changes, it returns nft.ErrUnknown so that the share stays closed. The other
+// directors still assume the old division.
+func replanBoth(filter, forward func(partition.Plan) error) func(partition.Plan) error {
+	return func(p partition.Plan) error {
+		if err := filter(p); err != nil {
+			return err
+		}
+		if err := forward(p); err != nil {
+			return fmt.Errorf("%w: %w", nft.ErrUnknown, err)
+		}
+		return nil
+	}
+}

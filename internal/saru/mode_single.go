@@ -1,0 +1,60 @@
+package saru
+
+import (
+	"errors"
+	"net"
+
+	"saru/internal/config"
+	"saru/internal/saru/api"
+	"saru/internal/task"
+	"saru/membership"
+	"saru/partition/forward"
+	"saru/partition/lan"
+)
+
+// singleMode implements mode single. The owner announces its own MAC. A relabeler gives the
+// frames for that MAC the shared MAC, which puts them under the filter's lease.
+//
+// Real servers' packets to other hosts stay outside the lease. Each reaches one director
+// only, and a former owner can still translate the replies of connections that it knows.
+type singleMode struct {
+	share *runningShare
+	// relabelers has one entry for each interface of the share.
+	relabelers []forward.Relabeler
+}
+
+func (m *singleMode) open() (modeHooks, error) {
+	rs, s := m.share, m.share.settings
+	hooks := modeHooks{
+		configureLAN: func(c *lan.Config) { c.Speaks = func() bool { return rs.engine.Speaks() } },
+		// A director that returns from a split or a stall may have drawn hosts to itself.
+		onHoldings: func([]membership.Holding) { rs.announceSoon() },
+		// Nobody forwards the packets of a host that has missed an announcement.
+		announceWithBackoff: true,
+	}
+	sharedMACs := map[string]net.HardwareAddr{s.Interface: s.SharedMAC}
+	if in := s.Inside; in != nil && in.Interface != s.Interface {
+		sharedMACs[in.Interface] = in.MAC
+	}
+	for device, mac := range sharedMACs {
+		r, err := forward.OpenRelabeler(device, s.ID, s.Plan().VIPs, mac)
+		if err != nil {
+			return hooks, config.ListenErrorf(err, "share.mode = %q: %w", s.Mode, err)
+		}
+		m.relabelers, hooks.rules = append(m.relabelers, r), append(hooks.rules, r)
+	}
+	return hooks, nil
+}
+
+func (*singleMode) tasks() []task.Task { return nil }
+
+// addStatus adds nothing. A witness shows the owner too, so addOwnerStatus is not called here.
+func (*singleMode) addStatus(*api.Status) {}
+
+func (m *singleMode) close() error {
+	var errs []error
+	for _, r := range m.relabelers {
+		errs = append(errs, r.Close())
+	}
+	return errors.Join(errs...)
+}

@@ -1,0 +1,165 @@
+package saru
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"os"
+	"os/signal"
+	"sync"
+	"syscall"
+
+	systemd "github.com/coreos/go-systemd/v22/daemon"
+	"golang.org/x/sync/errgroup"
+
+	"saru/internal/config"
+	"saru/internal/saru/api"
+	"saru/internal/saru/preflight"
+	"saru/internal/saru/services"
+	"saru/internal/saru/settings"
+	"saru/partition/lan"
+)
+
+// Options holds Run's parameters besides the configuration.
+type Options struct {
+	Log *slog.Logger
+	// Level is the level of Log. Run sets it from Debug and control.debug.
+	Level *slog.LevelVar
+	// Debug makes saru log more, whatever control.debug is.
+	Debug bool
+	// Path is the configuration file that a reload reads.
+	Path    string
+	Version string
+	// Keep leaves saru's tables, addresses and sysctls in the kernel at the end.
+	Keep bool
+	// Ready, unless nil, is called once when every share runs or waits.
+	Ready func()
+}
+
+// A process owns the shares, and everything that exists once for all of them.
+type process struct {
+	Options
+	// shares is ordered by id. The list is fixed: adding a share takes a restart of saru.
+	shares []*share
+	// ipvs reads the virtual services once for all shares.
+	ipvs *services.Reader
+	// lanChanges records the addresses and sysctls that the shares have changed on this machine.
+	lanChanges *lan.Changes
+}
+
+// Run serves all shares until ctx ends. Then it gives them away and restores the kernel,
+// unless o.Keep is set. It refuses bad input before it touches the kernel.
+//
+// A share waits while the machine lacks something that it needs, and restarts when its
+// interface is recreated. The other shares serve meanwhile.
+func Run(ctx context.Context, cfg *settings.Config, o Options) error {
+	defer context.AfterFunc(ctx, func() { notifySystemd(o.Log, systemd.SdNotifyStopping) })()
+	// A SIGHUP during the start stays in the channel until the shares are open.
+	hangups := make(chan os.Signal, 1)
+	signal.Notify(hangups, syscall.SIGHUP)
+	defer signal.Stop(hangups)
+	if cfg.File.IsBlank() {
+		return config.Invalidf("%s: %s", o.Path, settings.SetupAdvice)
+	}
+	for _, s := range cfg.Shares {
+		if err := preflight.Possible(s); err != nil {
+			return err
+		}
+		if err := preflight.Inspect(s); err != nil {
+			return err
+		}
+	}
+	return newProcess(cfg, o).run(ctx, cfg, hangups)
+}
+
+// newProcess returns a process with a share for each one in cfg. It opens nothing.
+func newProcess(cfg *settings.Config, o Options) *process {
+	p := &process{Options: o, ipvs: services.NewReader()}
+	for _, s := range cfg.Shares {
+		p.shares = append(p.shares, newShare(p, cfg, s))
+	}
+	return p
+}
+
+// run opens the shares and runs them until ctx ends. If one share fails, the others are
+// given away too.
+func (p *process) run(ctx context.Context, cfg *settings.Config, hangups <-chan os.Signal) error {
+	p.setLogLevel(cfg.Debug)
+	g, ctx := errgroup.WithContext(ctx)
+	opened, err := p.openShares(ctx, cfg)
+	if err != nil {
+		for _, sh := range p.shares {
+			if rs := opened[sh]; rs != nil {
+				err = errors.Join(err, rs.close())
+			}
+			err = errors.Join(err, sh.closeControlSocket())
+		}
+		return err
+	}
+	var starting sync.WaitGroup
+	starting.Add(len(p.shares))
+	for _, sh := range p.shares {
+		g.Go(func() error {
+			ready := sync.OnceFunc(starting.Done)
+			defer ready() // Nobody must wait for a share that has failed.
+			return sh.run(ctx, opened[sh], ready)
+		})
+	}
+	g.Go(func() error { return p.ipvs.Watch(ctx) })
+	g.Go(func() error { return p.reloadOnHangup(ctx, hangups) })
+	g.Go(func() error {
+		starting.Wait()
+		if ctx.Err() == nil && p.Ready != nil {
+			p.Ready()
+		}
+		reportHealthToSystemd(ctx, p.Log, cfg.Socket)
+		return nil
+	})
+	return g.Wait()
+}
+
+// openShares opens the shares that need not wait, with all buckets closed. It takes all
+// control sockets first, since they are the lock against a second saru. After an error it
+// returns the shares that are already open.
+func (p *process) openShares(ctx context.Context, cfg *settings.Config) (opened map[*share]*runningShare, err error) {
+	for _, sh := range p.shares {
+		if err := sh.openControlSocket(); err != nil {
+			return nil, err
+		}
+	}
+	if p.lanChanges, err = openStateFiles(cfg.Socket); err != nil {
+		return nil, err
+	}
+	for _, err := range p.lanChanges.Damaged {
+		p.Log.Warn("cannot read a state file; sysctls changed by an earlier run will not be restored", "err", err)
+	}
+	opened = map[*share]*runningShare{}
+	for _, sh := range p.shares {
+		if len(sh.settings().Missing) > 0 {
+			continue
+		}
+		if opened[sh], err = sh.open(ctx); err != nil {
+			return opened, err
+		}
+	}
+	removeLeftovers(p.Log, p.lanChanges, cfg.Shares)
+	if err := p.lanChanges.SaveError(); err != nil {
+		p.Log.Warn("cannot write the state file; saru's changes to this machine would remain after a crash", "err", err)
+	}
+	return opened, nil
+}
+
+// addStatus fills in the fields of st that describe the whole process. Every answer to
+// GET /status and every scrape of the metrics passes here, whether its share runs or waits.
+func (p *process) addStatus(st *api.Status) {
+	st.Version = p.Version
+}
+
+// setLogLevel applies the value of control.debug.
+func (p *process) setLogLevel(debug bool) {
+	if debug || p.Debug {
+		p.Level.Set(slog.LevelDebug)
+	} else {
+		p.Level.Set(slog.LevelInfo)
+	}
+}

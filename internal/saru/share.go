@@ -1,0 +1,185 @@
+package saru
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"saru/internal/control"
+	"saru/internal/saru/settings"
+	"saru/internal/saru/transport"
+	"saru/internal/web"
+)
+
+// restartRetryInterval is the time between two attempts to restart a share.
+const restartRetryInterval = time.Second
+
+// A share is one configured share, for the whole life of the process. It holds what survives
+// a restart of the share. The open sockets and kernel state belong to a runningShare.
+//
+//	        something is missing
+//	start ------------------------> waitingShare
+//	  |                                  | nothing is missing any more
+//	  +--------> runningShare <----------+
+//	               |      ^
+//	               +------+ an interface was recreated
+type share struct {
+	process *process
+	id      int
+	log     *slog.Logger
+
+	// accepted is the configuration of the start, or of the last reload that this share accepted.
+	accepted atomic.Pointer[settings.Config]
+	// startSettings holds the settings with which the share last began to wait or to run.
+	startSettings atomic.Pointer[settings.Share]
+	// reloads holds the latest reload that the share has not handled yet.
+	reloads chan reloadRequest
+	// reloadError is the reason why the last reload was refused, or nil.
+	reloadError atomic.Pointer[string]
+	lastPlanID  atomic.Pointer[cachedPlanID]
+
+	// controlServer serves the control socket. It is opened anew for each waitingShare and
+	// runningShare, which sets controlHandler.
+	controlServer  *web.Server
+	controlHandler *web.DeferredHandler
+
+	// runningMu guards the next two fields. A caller from another share holds it for reading,
+	// which keeps the runningShare from being closed during the call.
+	runningMu sync.RWMutex
+	// running is nil while the share waits or restarts.
+	running *runningShare
+	// runningCtx ends when the engine of running does.
+	runningCtx context.Context
+}
+
+// newShare returns the share for s, which is one of cfg.Shares. It opens nothing.
+func newShare(p *process, cfg *settings.Config, s *settings.Share) *share {
+	sh := &share{process: p, id: s.ID, log: p.Log, reloads: make(chan reloadRequest, 1)}
+	if len(cfg.Shares) > 1 {
+		sh.log = p.Log.With("share", s.ID)
+	}
+	sh.accepted.Store(cfg)
+	sh.startSettings.Store(s)
+	return sh
+}
+
+// settings returns the settings with which the share last began to wait or to run.
+func (sh *share) settings() *settings.Share { return sh.startSettings.Load() }
+
+// run runs the share until ctx ends, and restarts it whenever one of its interfaces is
+// recreated. If rs is nil, the share must wait first. ready is called whenever the share has
+// begun to wait or to run.
+func (sh *share) run(ctx context.Context, rs *runningShare, ready func()) (err error) {
+	if rs == nil {
+		if rs, err = sh.waitAndOpen(ctx, ready); err != nil {
+			return err
+		}
+	}
+	for rs != nil {
+		err := rs.run(ctx, ready)
+		if !errors.Is(err, transport.ErrRecreated) {
+			return err
+		}
+		sh.log.Warn("restarting the share", "why", err)
+		rs = sh.restart(ctx, rs)
+	}
+	return nil
+}
+
+// restart opens a successor to ended as soon as the configuration fits the machine. It may
+// have to retry, since the new interface can be gone again. It returns nil when ctx ends.
+func (sh *share) restart(ctx context.Context, ended *runningShare) *runningShare {
+	for logged := false; ctx.Err() == nil; logged = true {
+		next, err := sh.openSuccessor(ctx, ended)
+		if err == nil {
+			return next
+		}
+		if !logged {
+			sh.log.Warn("cannot restart the share yet", "why", err)
+		}
+		pauseFeedingWatchdog(ctx, sh.log, restartRetryInterval)
+	}
+	return nil
+}
+
+// openSuccessor makes one attempt to restart the share. The effects of 'saru weight' and
+// 'saru drain' are carried over from ended.
+func (sh *share) openSuccessor(ctx context.Context, ended *runningShare) (*runningShare, error) {
+	s, err := sh.revalidate()
+	if err != nil {
+		return nil, err
+	}
+	weight, drained := ended.engine.Overrides()
+	s.Weight = weight
+	return sh.reopen(ctx, s, drained)
+}
+
+// revalidate returns the share's settings for the machine as it is now, or the reason why
+// the share cannot start. Other shares may still lack their interfaces. It validates the
+// accepted configuration, since the file on disk may be broken or half edited.
+func (sh *share) revalidate() (*settings.Share, error) {
+	cfg, err := sh.accepted.Load().File.Validate()
+	if err != nil {
+		return nil, err
+	}
+	s := cfg.Share(sh.id)
+	return s, errors.Join(s.Missing...)
+}
+
+// reopen opens the control socket and the share with new settings, after a wait or for a
+// restart.
+func (sh *share) reopen(ctx context.Context, s *settings.Share, drained bool) (*runningShare, error) {
+	sh.startSettings.Store(s)
+	sh.process.setLogLevel(sh.accepted.Load().Debug)
+	if err := sh.openControlSocket(); err != nil {
+		return nil, err
+	}
+	rs, err := sh.open(ctx)
+	if err == nil && drained {
+		rs.engine.StartDrained()
+	}
+	return rs, err
+}
+
+// open opens the share's parts. The control socket must be open. After an error everything
+// is closed again, the control socket too.
+func (sh *share) open(ctx context.Context) (*runningShare, error) {
+	rs := newRunningShare(sh)
+	if err := rs.open(ctx); err != nil {
+		return nil, errors.Join(err, rs.close())
+	}
+	return rs, nil
+}
+
+func (sh *share) openControlSocket() (err error) {
+	sh.controlHandler = &web.DeferredHandler{}
+	sh.controlServer, err = control.Listen("saru", sh.settings().Socket, sh.controlHandler)
+	return err
+}
+
+// closeControlSocket closes the control socket, if it is open.
+func (sh *share) closeControlSocket() error {
+	server := sh.controlServer
+	if server == nil {
+		return nil
+	}
+	sh.controlServer = nil
+	return server.Close()
+}
+
+// setRunning lets other shares call rs until ctx ends.
+func (sh *share) setRunning(ctx context.Context, rs *runningShare) {
+	sh.runningMu.Lock()
+	defer sh.runningMu.Unlock()
+	sh.running, sh.runningCtx = rs, ctx
+}
+
+// clearRunning waits until the calls from other shares have returned, and refuses new ones.
+func (sh *share) clearRunning() {
+	sh.runningMu.Lock()
+	defer sh.runningMu.Unlock()
+	sh.running, sh.runningCtx = nil, nil
+}
