@@ -123,7 +123,7 @@ func (d *daemon) open(log *slog.Logger, s *settings.Settings, place netif.Locati
 	}
 	d.engine.SetKernel(d.kernel)
 	if s.Defer > 0 {
-		d.deferral, err = d.engine.DeferFirst(s.Defer, d.kernel.Early)
+		d.deferral, err = d.engine.DeferFirstPackets(s.Defer, d.kernel.Early)
 		return err
 	}
 	if err := firstpacket.Clean(); err != nil {

@@ -15,11 +15,11 @@ import (
 func TestPacerKeepsToItsShare(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var used time.Duration
-		p := newPacer(0.02, time.Second, func() time.Duration { return used })
+		p := newCPULimiter(0.02, time.Second, func() time.Duration { return used })
 		p.start()
 		start := time.Now()
 		for range 10_000 {
-			if !p.afford(t.Context(), 0) {
+			if !p.waitForBudget(t.Context(), 0) {
 				t.Fatal("ended")
 			}
 			used += 7 * time.Millisecond
@@ -33,7 +33,7 @@ func TestPacerKeepsToItsShare(t *testing.T) {
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		if p.afford(ctx, time.Second) {
+		if p.waitForBudget(ctx, time.Second) {
 			t.Error("afford goes on without its context")
 		}
 	})
@@ -49,7 +49,7 @@ type timedTable struct {
 func (k timedTable) Stats() source.Stats { return source.Stats{Source: k.source} }
 
 func (k timedTable) Entries(_ func() error, fn func(*source.Entry)) error {
-	for range 10 * auditStretch {
+	for range 10 * auditEntriesPerPause {
 		k.read[time.Now()]++
 		fn(&source.Entry{Connection: syncdtest.TCP(1, 1, time.Minute)})
 	}
@@ -63,7 +63,7 @@ func TestAuditRests(t *testing.T) {
 			k := timedTable{sourcetest.New(), source, map[time.Time]int{}}
 			e := benchEngine("d1", 100, newStillNet(nil))
 			e.SetKernel(k)
-			newAudit(e, func() time.Duration { return 0 }).pass(t.Context())
+			newAudit(e, func() time.Duration { return 0 }).runPass(t.Context())
 			if len(k.read) != stretches {
 				t.Errorf("%s: the table was read in %d stretches, want %d", source, len(k.read), stretches)
 			}

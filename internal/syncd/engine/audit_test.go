@@ -47,7 +47,7 @@ func TestAuditTellsWhatTheKernelDidNot(t *testing.T) {
 			},
 		},
 		"it goes at once": {
-			func(a *node, c conntable.Connection) { a.kernel.Vanish(c.Key) }, (missedOften + 1) * auditEvery,
+			func(a *node, c conntable.Connection) { a.kernel.Vanish(c.Key) }, (missesBeforeEnd + 1) * auditInterval,
 			func(t *testing.T, _ conntable.Connection, e sourcetest.Entry, there bool) {
 				if there {
 					t.Errorf("the peer's kernel still has %+v", e)
@@ -116,14 +116,14 @@ func TestAuditPassesOverTornEntries(t *testing.T) {
 		a.kernel.Unlock()
 		c := tcp(1, established, 900*time.Second)
 		a.kernel.Serve(c) // without a word
-		time.Sleep(10 * auditEvery)
+		time.Sleep(10 * auditInterval)
 		if got := a.Status().Audit; got.Told != 0 || got.Gone != 0 {
 			t.Errorf("told of torn entries: %+v", got)
 		}
 		a.kernel.Lock()
 		a.kernel.Torn = false
 		a.kernel.Unlock()
-		time.Sleep(4 * auditEvery)
+		time.Sleep(4 * auditInterval)
 		if got := a.Status().Audit; got.Told != 1 {
 			t.Errorf("did not tell of a whole one: %+v", got)
 		}
@@ -146,7 +146,7 @@ func TestAuditReplacesWhatIsOver(t *testing.T) {
 		if e, ok := b.kernel.Entry(c.Key); !ok || e.Dest != realA {
 			t.Errorf("the peer's kernel has %+v, %v; want what it had", e, ok)
 		}
-		time.Sleep(4 * auditEvery)
+		time.Sleep(4 * auditInterval)
 		if e, ok := b.kernel.Entry(c.Key); !ok || e.Dest != realB || e.State != finWait || e.Flags&conntable.FlagInactive == 0 {
 			t.Errorf("the peer's kernel has %+v, %v; want the one to %v", e, ok, realB)
 		}
@@ -178,7 +178,7 @@ func TestAuditMendsTheKernel(t *testing.T) {
 		time.Sleep(time.Second)
 		stale.Flags |= conntable.FlagSync
 		b.kernel.Serve(stale)
-		time.Sleep(3 * auditEvery)
+		time.Sleep(3 * auditInterval)
 		for i := range many {
 			e, ok := b.kernel.Entry(tcp(i, 0, 0).Key)
 			if want := map[bool]uint16{true: finWait, false: established}[i == 5]; !ok || e.State != want {
@@ -230,12 +230,12 @@ func TestAuditDoesNotBelieveWhatItMissed(t *testing.T) {
 		c := tcp(1, established, 900*time.Second)
 		a.capture(c)
 		for range 5 {
-			time.Sleep(auditEvery + time.Second)
+			time.Sleep(auditInterval + time.Second)
 			a.kernel.Lock()
 			kept := a.kernel.Table[c.Key]
 			delete(a.kernel.Table, c.Key)
 			a.kernel.Unlock()
-			time.Sleep(missedOften/2*auditEvery + time.Second)
+			time.Sleep(missesBeforeEnd/2*auditInterval + time.Second)
 			a.kernel.Lock()
 			a.kernel.Table[c.Key] = kept
 			a.kernel.Unlock()
@@ -254,7 +254,7 @@ func TestAuditDeletesAgain(t *testing.T) {
 		a.capture(c)
 		time.Sleep(5 * time.Second)
 		a.kernel.Vanish(c.Key)
-		time.Sleep((missedOften + 1) * auditEvery)
+		time.Sleep((missesBeforeEnd + 1) * auditInterval)
 		kept := c
 		kept.Flags |= conntable.FlagSync
 		b.kernel.Lock()
@@ -277,7 +277,7 @@ func TestAuditDoesNotDeleteWhatIsUsed(t *testing.T) {
 				a.capture(c)
 				time.Sleep(5 * time.Second)
 				a.kernel.Vanish(c.Key)
-				time.Sleep((missedOften + 1) * auditEvery)
+				time.Sleep((missesBeforeEnd + 1) * auditInterval)
 				if _, ok := b.kernel.Entry(c.Key); ok {
 					t.Fatal("it was not deleted, so this test shows nothing")
 				}
@@ -289,7 +289,7 @@ func TestAuditDoesNotDeleteWhatIsUsed(t *testing.T) {
 				again := c
 				again.Dest = realA
 				b.kernel.Serve(again)
-				time.Sleep(2*auditEvery + time.Second)
+				time.Sleep(2*auditInterval + time.Second)
 				if e, ok := b.kernel.Entry(c.Key); !ok || b.Status().Audit.Deleted != 0 {
 					t.Errorf("the kernel has %+v, %v; %+v", e, ok, b.Status().Audit)
 				}
@@ -357,5 +357,64 @@ func TestUnreadableLine(t *testing.T) {
 				t.Errorf("%s: %+v", line, st)
 			}
 		})
+	}
+}
+
+// The director that scheduled a long connection dies. The client's template lives for as
+// long as the connection is open, even if that is idle, and then expires.
+func TestOpenConnectionKeepsItsTemplateAfterAFailover(t *testing.T) {
+	for name, withSaru := range map[string]bool{"with saru": true, "without saru": false} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				const timeout = time.Minute
+				nodes := make([]*node, 3)
+				network := peertest.New(501)
+				for i := range nodes {
+					k := sourcetest.New()
+					k.Persistent = map[conntable.Key]source.Persistence{{Virtual: vip, Protocol: source.TCP, Template: true}: {Timeout: timeout, MaskBits: 32}}
+					nodes[i] = start(t, network, i+1, k)
+				}
+				time.Sleep(3 * time.Second)
+				c := tcp(2, established, 900*time.Second)
+				sticky := template(c.Client.Addr().String(), c.Dest)
+				sticky.Timeout = timeout
+				nodes[0].capture(sticky)
+				nodes[0].capture(c)
+				time.Sleep(time.Second)
+				nodes[0].stop()
+				if withSaru {
+					defer nodes[1].serves(t, true)()
+					defer nodes[2].serves(t, false)()
+				}
+				time.Sleep(4 * timeout)
+				wantEntry(t, "while the connection is open", sticky, nodes[1:]...)
+				closes(&c)
+				nodes[1].capture(c)
+				time.Sleep(timeout + time.Second)
+				wantNoEntry(t, "a timeout after its close", sticky, nodes[1:]...)
+			})
+		})
+	}
+}
+
+func TestSeenForgetsNothing(t *testing.T) {
+	const n = 20000
+	s := newBloomFilter(n)
+	for i := range n {
+		k := tcp(i, 0, 0).Key
+		s.add(&k)
+	}
+	wrong := 0
+	for i := range n {
+		k, other := tcp(i, 0, 0).Key, tcp(n+i, 0, 0).Key
+		if !s.has(&k) {
+			t.Fatalf("%v was added", k)
+		}
+		if s.has(&other) {
+			wrong++
+		}
+	}
+	if wrong > n/50 {
+		t.Errorf("%d of %d keys that were never added are claimed", wrong, n)
 	}
 }

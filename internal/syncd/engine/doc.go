@@ -20,7 +20,9 @@
 //	handover_*            saru's requests while buckets move
 //	legacy*               directors that use the kernel's own sync protocol
 //	http, status          the control socket's answers
-//	version*, owner, ...  rules that all of these share
+//	queue, enqueue        the entries that wait for the peers, the kernel or legacy directors
+//	services, servers     the kernel's services, and the real server of a connection
+//	version, owner, ...   rules that all of these share
 //
 // # A connection from kernel to kernel
 //
@@ -31,14 +33,14 @@
 //	  │
 //	the master sync thread reports it       ipvs/tap.go              read
 //	  │                                     kernelsync/decode.go     Decode
-//	  │                                     kernel/switch.go         captured
+//	  │                                     source/switch.go         onTapRecord
 //	filter it, give it a version            out_capture.go           Captured, CapturedAll, mergeCaptured
 //	  │
 //	merge it         early refresh: stop    conntable/batch.go       ApplyAllLocal
 //	  │                                     conntable/table.go       apply
-//	queue it for the peers                  queue/queue.go           OfferAll
+//	queue it for the peers                  queue/queue.go           pushResults
 //	  │
-//	* take its newest state                 out_send.go              flush, sendQueued, send
+//	* take its newest state                 out_send.go              runSender, sendQueued, send
 //	  │
 //	encode, keep for retransmission, seal   peer/session.go          Send, sendOne
 //	  │                                     peer/paths.go            broadcast
@@ -51,14 +53,14 @@
 //	  │
 //	merge it             not newer: stop    conntable/batch.go       ApplyAll
 //	  │                                     conntable/table.go       apply
-//	queue it for the kernel                 queue/queue.go           OfferAll
+//	queue it for the kernel                 queue/queue.go           pushResults
 //	  │
-//	* take its newest state                 in_inject.go             inject, injectSome
+//	* take its newest state                 in_inject.go             inject, injectRefs
 //	  │        unknown real server: wait    services.go              lacksServer
 //	  │                                     in_newserver.go          appendForKernel
 //	inject it, retry on error               in_inject.go             injectOrRetry
-//	  │                                     kernel/switch.go         Inject
-//	  │                                     kernel/tap.go            Inject
+//	  │                                     source/switch.go         Inject
+//	  │                                     source/tap.go            Inject
 //	send it to the backup sync thread       ipvs/tap.go              Inject
 //	  │                                     ipvs/inject.go           inject, one
 //	the peer's IPVS has the entry
@@ -66,15 +68,33 @@
 // The variants change one part each:
 //
 //	the kernel module reports               usersync/listener.go     Run
-//	                                        kernel/feed.go           event
+//	                                        source/feed.go           forwardEvent
 //	                                        out_events.go            Event, mergeEvent
-//	the kernel module injects               kernel/module_inject.go  Inject
+//	the kernel module injects               source/module_inject.go  Inject
 //	                                        usersync/client.go       Create
 //	a template, or a possible conflict      in_merge.go              deliverOne
 //	the network lost a datagram             peer/receive.go          noteRecords, onMissing
 //	the kernel lost a datagram              in_resend.go             requeueLost
-//	the kernel did not report a change      audit.go                 pass
+//	the kernel did not report a change      audit.go                 runPass
 //	the entry is older than this run        start_scan.go            scanKernel, announceScanned
+//
+// # Three comparisons of kernel and mirror
+//
+// The three look alike, but have different evidence, so they share only the small rules
+// in kernel.go, version.go and lost.go.
+//
+// The startup scan (start_scan.go) runs once, while the mirror is still filling. It
+// infers an entry's last packet from its remaining time, and the mirror's record may be
+// from an earlier run. It never ends a connection: a missing entry means a reboot.
+//
+// Reconcile (reconcile.go) runs when the module or BPF has lost events, or has just
+// become the source. Their dumps have packet counts and timestamps, so it knows whether
+// local packets touched an entry, and acts at once. A lookup or a second dump confirms
+// that an entry is missing.
+//
+// The audit (audit.go) runs constantly on every source, within a CPU budget. It has no
+// packet counts, so ownership decides whether kernel or mirror is right. A reading may
+// skip entries, so an entry is missing or unknown only if several passes agree.
 //
 // # What must hold
 //
@@ -84,7 +104,8 @@
 //     newer than every local update, and a local update only if the kernel lost it.
 //   - A change of this director's table ends no connection on another (lost.go).
 //   - Each direction queues a connection once, however often it changes. So the
-//     table bounds the queues, and they always yield the newest state.
+//     table bounds the queues, and they always yield the newest state. A writer
+//     never waits for a queue's reader, and urgent updates go before refreshes.
 //   - The kernel is right about connections that are active here, and the mirror
 //     about all others. saru knows the owner (owner.go); without saru, the last
 //     announcer counts as owner.

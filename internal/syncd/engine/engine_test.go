@@ -257,7 +257,7 @@ func TestCaughtUpWhenTheKernelLostNothing(t *testing.T) {
 		}
 		caughtUp := make(chan int, 1)
 		go func() {
-			if err := b.inKernel(t.Context()); err != nil {
+			if err := b.awaitInjected(t.Context()); err != nil {
 				t.Error(err)
 			}
 			caughtUp <- k.Len()

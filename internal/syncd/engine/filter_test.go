@@ -113,7 +113,7 @@ func TestEntriesWithoutAClient(t *testing.T) {
 		template.Virtual, template.Dest = netip.AddrPortFrom(vip.Addr(), 65535), netip.AddrPortFrom(template.Dest.Addr(), 65535)
 		told := ownership.NewReport(sharePlan, partition.FullSet(sharePlan.Buckets))
 		told.Probers = []netip.Addr{probe.Client.Addr()}
-		must(t, a.owner.Update(time.Now(), told))
+		must(t, a.owners.Update(time.Now(), told))
 		for _, c := range []conntable.Connection{probe, template, tcp(3, established, time.Hour)} {
 			a.capture(c)
 		}

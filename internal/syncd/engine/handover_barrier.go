@@ -18,13 +18,14 @@ import (
 // heartbeats that push records out of the sync threads, and a flush window.
 const captureLag = 110 * time.Millisecond
 
-// CatchUp waits until the local kernel has the connections that the named peer's
-// kernel had at the call, as far as its sync threads report them. Only the peer can
-// see their lag, so CatchUp allows a fixed time for it.
+// CatchUp waits until the local kernel has the connections that the named peer's kernel had at
+// the call, as far as the peer's sync threads report them. Only the peer can see how far those
+// threads lag, so CatchUp allows a fixed time for the lag.
 func (e *Engine) CatchUp(ctx context.Context, peer string, others ...string) error {
 	var err error
 	if source.ReportsFirstPackets(e.kernel.Stats().Source) {
-		err = e.capturedAll(ctx) // Pending events may say that the local kernel has lost entries.
+		// Pending events may show that the local kernel has lost entries.
+		err = e.awaitPendingReports(ctx)
 	} else if !task.Pause(ctx, captureLag) {
 		err = ctx.Err()
 	}
@@ -34,10 +35,10 @@ func (e *Engine) CatchUp(ctx context.Context, peer string, others ...string) err
 	if err := e.restoreLostNow(); err != nil {
 		return err
 	}
-	if err := e.withDirector(ctx, peer, others, e.session.CatchUp); err != nil {
+	if err := e.forDirector(ctx, peer, others, e.session.CatchUp); err != nil {
 		return err
 	}
-	return e.inKernel(ctx)
+	return e.awaitInjected(ctx)
 }
 
 // awaitRepair waits until the mirror has the changes whose events were lost so far.
@@ -51,25 +52,25 @@ func (e *Engine) awaitRepair(ctx context.Context) error {
 // CatchUpBack waits until the connections that the local kernel had at the call are
 // announced, and delivered to the named peer.
 //
-// That includes handshakes, which the scan at the release may have missed. In saru's mode
-// single they never complete here, so the sync threads would never report them.
+// That includes half-open connections, which the scan at the buckets' release may have missed.
+// In saru's mode single they never complete here, so the sync threads would never report them.
 func (e *Engine) CatchUpBack(ctx context.Context, peer string, others ...string) error {
-	if e.scansForHandshakes() {
+	if e.needsHandshakeScan() {
 		if _, err := e.scanHandshakes(ctx); err != nil {
 			e.log.Debug("the barrier omits some half-open connections", "err", err)
 		}
 	}
-	if err := e.capturedAll(ctx); err != nil {
+	if err := e.awaitPendingReports(ctx); err != nil {
 		return err
 	}
-	if err := e.toPeers.Flushed(ctx); err != nil {
+	if err := e.toPeers.waitFlushed(ctx); err != nil {
 		return err
 	}
-	return e.withDirector(ctx, peer, others, e.session.WaitDelivered)
+	return e.forDirector(ctx, peer, others, e.session.WaitDelivered)
 }
 
-// capturedAll waits until the kernel's pending reports are in the mirror.
-func (e *Engine) capturedAll(ctx context.Context) error {
+// awaitPendingReports waits until the kernel's pending reports are in the mirror.
+func (e *Engine) awaitPendingReports(ctx context.Context) error {
 	before := e.kernel.Stats()
 	for {
 		if !task.Pause(ctx, captureLag) {
@@ -81,10 +82,10 @@ func (e *Engine) capturedAll(ctx context.Context) error {
 	}
 }
 
-// withDirector calls do for the syncd of the director that saru calls name. If several
-// peers may be that one, it does so for all that are up: a barrier too many does no harm.
+// forDirector calls do for the syncd of the director that saru calls name. If the name matches
+// several peers, it calls do for all of them that are up: an extra barrier does no harm.
 // others are saru's names of the remaining directors.
-func (e *Engine) withDirector(ctx context.Context, name string, others []string, do func(context.Context, string) error) error {
+func (e *Engine) forDirector(ctx context.Context, name string, others []string, do func(context.Context, string) error) error {
 	var all []string
 	silent := map[string]bool{}
 	for _, p := range e.session.Peers() {

@@ -15,32 +15,37 @@ import (
 )
 
 const (
-	// handshakesAmong bounds the entries scanned for handshakes, because the scan
-	// takes quadratic time. handshakesAtOnce bounds the announcements, so that a SYN
-	// flood does not spread to the peers.
-	handshakesAmong  = 1 << 15
-	handshakesAtOnce = 1 << 12
-	handshakesWithin = 5 * time.Second
+	// maxHandshakeScanEntries bounds the entries scanned for handshakes, because the scan
+	// takes quadratic time. maxHandshakesPerScan bounds the announcements, so that a SYN flood
+	// does not spread to the peers.
+	maxHandshakeScanEntries = 1 << 15
+	maxHandshakesPerScan    = 1 << 12
+	handshakeScanTimeout    = 5 * time.Second
 
-	// pinEvery renews a pin, which lasts a second, with time left for saru's next request.
-	pinEvery = 400 * time.Millisecond
+	// pinRenewInterval is how often source.Pinner's setting is renewed. The setting lasts a
+	// second, which leaves time for saru's next request.
+	pinRenewInterval = 400 * time.Millisecond
 	// synRecvTimeout is fixed: tcp_timeouts in net/netfilter/ipvs/ip_vs_proto_tcp.c.
 	synRecvTimeout = time.Minute
 )
 
 var (
-	errLongTable      = fmt.Errorf("the kernel's table has more than %d connections: too many to look for handshakes among them", handshakesAmong)
-	errManyHandshakes = fmt.Errorf("more than %d handshakes are under way: the others are not announced", handshakesAtOnce)
+	errTableTooLarge     = fmt.Errorf("the kernel's table has more than %d connections: too many to look for handshakes among them", maxHandshakeScanEntries)
+	errTooManyHandshakes = fmt.Errorf("more than %d handshakes are under way: the others are not announced", maxHandshakesPerScan)
 )
 
-// A handshakes lets concurrent callers share one scan of the kernel's table. All
-// shares of a draining director call at once.
-type handshakes struct {
-	turn      chan struct{} // holds a token while the table is read
-	begun     atomic.Uint64 // scans started
-	announced int           // announced by the last scan that was not cancelled
+// A handshakeScan lets concurrent callers share one scan of the kernel's table. All shares of
+// a draining director call at once.
+type handshakeScan struct {
+	// lock holds a token while the table is read.
+	lock chan struct{}
+	// scansStarted counts the scans, and so numbers them.
+	scansStarted atomic.Uint64
+	// announced and err are the results of the last scan that was not cancelled, and lastScan
+	// is its number.
+	announced int
 	err       error
-	last      uint64 // number of that scan
+	lastScan  uint64
 }
 
 // AnnounceHandshakes announces the kernel's half-open TCP connections (SYN_RECV), and
@@ -49,29 +54,30 @@ type handshakes struct {
 // a slow handshake does not depend on how long the giver lingers. An error says why
 // some were not announced.
 func (e *Engine) AnnounceHandshakes(ctx context.Context) (announced int, err error) {
-	if !e.scansForHandshakes() {
+	if !e.needsHandshakeScan() {
 		return 0, nil
 	}
-	// A handshake that begins after the scan is announced too late for a taker that
-	// still has the port's last connection. So it must go where that one went.
-	if k, ok := e.kernel.(source.Pinner); ok && e.pin(ctx, k) {
+	// A handshake that begins after the scan is announced too late for a taker that still has
+	// the last connection from the same client port. So the handshake must go to that
+	// connection's real server.
+	if k, ok := e.kernel.(source.Pinner); ok && e.pinServers(ctx, k) {
 		var renewal sync.WaitGroup
 		defer renewal.Wait()
 		scanning, done := context.WithCancel(ctx)
 		defer done()
 		renewal.Go(func() {
-			for task.Pause(scanning, pinEvery) && e.pin(scanning, k) {
+			for task.Pause(scanning, pinRenewInterval) && e.pinServers(scanning, k) {
 			}
 		})
 	}
 	return e.scanHandshakes(ctx)
 }
 
-func (e *Engine) scansForHandshakes() bool {
+func (e *Engine) needsHandshakeScan() bool {
 	return !source.ReportsFirstPackets(e.kernel.Stats().Source)
 }
 
-func (e *Engine) pin(ctx context.Context, k source.Pinner) (ok bool) {
+func (e *Engine) pinServers(ctx context.Context, k source.Pinner) (ok bool) {
 	err := k.PinServers(ctx)
 	if err != nil && ctx.Err() == nil {
 		e.log.Warn("a client that reuses a port may be reset while buckets move", "err", err)
@@ -81,43 +87,45 @@ func (e *Engine) pin(ctx context.Context, k source.Pinner) (ok bool) {
 
 // scanHandshakes returns the result of a scan that starts after the call.
 func (e *Engine) scanHandshakes(ctx context.Context) (announced int, err error) {
-	h := &e.halfOpen
-	before := h.begun.Load()
+	h := &e.handshakeScan
+	before := h.scansStarted.Load()
 	select {
-	case h.turn <- struct{}{}:
-		defer func() { <-h.turn }()
+	case h.lock <- struct{}{}:
+		defer func() { <-h.lock }()
 	case <-ctx.Done():
 		return 0, ctx.Err()
 	}
-	if h.last > before { // that scan started after this call
+	// The last scan started after this call, so its result is fresh enough.
+	if h.lastScan > before {
 		return h.announced, h.err
 	}
-	number := h.begun.Add(1)
+	number := h.scansStarted.Add(1)
 	announced, err = e.readHandshakes(ctx)
 	if ctx.Err() == nil {
-		h.announced, h.err, h.last = announced, err, number
+		h.announced, h.err, h.lastScan = announced, err, number
 	}
 	return announced, err
 }
 
 func (e *Engine) readHandshakes(ctx context.Context) (announced int, err error) {
-	ctx, cancel := context.WithTimeout(ctx, handshakesWithin)
+	ctx, cancel := context.WithTimeout(ctx, handshakeScanTimeout)
 	defer cancel()
 	var at conntable.Version
 	read := 0
 	_, err = e.readTable(func() error {
 		switch {
-		case read > handshakesAmong:
-			return errLongTable
-		case announced >= handshakesAtOnce:
-			return errManyHandshakes
+		case read > maxHandshakeScanEntries:
+			return errTableTooLarge
+		case announced >= maxHandshakesPerScan:
+			return errTooManyHandshakes
 		}
 		e.clock.ResetShared()
-		at = e.clock.Next() // reports captured from now on are newer
+		// Reports captured from now on are newer than this version.
+		at = e.clock.Next()
 		return ctx.Err()
 	}, func(k *source.Entry) {
 		read++
-		if k.Protocol == kernelsync.ProtoTCP && k.State == source.TCPSynRecv && !k.Synced && e.announces(&k.Connection) && e.announceHandshake(k, at) {
+		if k.Protocol == kernelsync.ProtoTCP && k.State == source.TCPSynRecv && !k.Synced && e.shouldAnnounce(&k.Connection) && e.announceHandshake(k, at) {
 			announced++
 		}
 	})
@@ -129,33 +137,33 @@ func (e *Engine) readHandshakes(ctx context.Context) (announced int, err error) 
 // director owns it. The new owner has itself scheduled any SYN that was
 // retransmitted after the move.
 func (e *Engine) announceHandshake(k *source.Entry, at conntable.Version) bool {
-	if whose, _ := e.owner.OwnerOf(time.Now(), &k.Key); whose == ownership.Elsewhere {
+	if owner, _ := e.owners.OwnerOf(time.Now(), &k.Key); owner == ownership.Elsewhere {
 		return false
 	}
 	var known conntable.Record
-	there := e.table.Lookup(k.Key, &known)
-	again := there && (known.Dest != k.Dest || !known.Deleted && ended(&known.Connection))
-	if there && !known.Deleted && (!again || e.overtook(&known, k)) {
+	inMirror := e.table.Lookup(k.Key, &known)
+	portReused := inMirror && (known.Dest != k.Dest || !known.Deleted && hasEnded(&known.Connection))
+	if inMirror && !known.Deleted && (!portReused || e.wasRetriedAtPeer(&known, k)) {
 		return false
 	}
 	r := conntable.Record{Connection: k.Connection, Version: at, Remaining: k.Remaining}
 	r.Timeout = max(r.Timeout, k.Remaining)
-	// If a kernel has the key with another real server, an inactive record leaves its
-	// entry alone and an active one replaces it (net/netfilter/ipvs/ip_vs_sync.c,
-	// ip_vs_proc_conn). Announce it as inactive, so that the taker's own choice
-	// stays. But if the client has reused its port, the old connection must go: its
-	// real server's reset would end the new one.
+	// If a kernel has the key with another real server, an inactive record leaves its entry
+	// alone and an active one replaces it (net/netfilter/ipvs/ip_vs_sync.c, ip_vs_proc_conn).
+	// Announce the handshake as inactive, so that the taker's own choice stays. But if the
+	// client has reused its port, the old connection must go: the old real server's reset
+	// would end the new connection.
 	r.Flags |= conntable.FlagInactive
-	if again {
+	if portReused {
 		r.Flags &^= conntable.FlagInactive
 	}
 	e.enqueue(e.table.Apply(&r, e.outQueues()))
 	return true
 }
 
-// overtook reports whether a peer announced the live connection r after the last packet of
+// wasRetriedAtPeer reports whether a peer announced the live connection r after the last packet of
 // the local handshake k. The client has then repeated its SYN at that peer.
-func (e *Engine) overtook(r *conntable.Record, k *source.Entry) bool {
+func (e *Engine) wasRetriedAtPeer(r *conntable.Record, k *source.Entry) bool {
 	lastPacket := time.Now().Add(k.Remaining - synRecvTimeout)
-	return r.Version.Node != e.self && !ended(&r.Connection) && r.Version.Clock > e.clock.At(lastPacket)
+	return r.Version.Node != e.self && !hasEnded(&r.Connection) && r.Version.Clock > e.clock.At(lastPacket)
 }

@@ -35,7 +35,7 @@ func TestHandshakesAreTold(t *testing.T) {
 		again := reused
 		again.State, again.Dest = source.TCPSynRecv, realB
 		a.kernel.Serve(again)
-		time.Sleep(2 * auditEvery)
+		time.Sleep(2 * auditInterval)
 		if _, there := b.kernel.Get(half.Key); there {
 			t.Fatal("the peer's kernel has a connection that is half open; nobody should have told it")
 		}
@@ -112,8 +112,8 @@ func TestHandshakesOfALongTable(t *testing.T) {
 		told    int
 		because error
 	}{
-		"long":    {established, 2 * handshakesAmong, 0, errLongTable},
-		"a flood": {source.TCPSynRecv, 2 * handshakesAtOnce, handshakesAtOnce, errManyHandshakes},
+		"long":    {established, 2 * maxHandshakeScanEntries, 0, errTableTooLarge},
+		"a flood": {source.TCPSynRecv, 2 * maxHandshakesPerScan, maxHandshakesPerScan, errTooManyHandshakes},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -159,7 +159,7 @@ func TestBarrierWaitsForHeartbeats(t *testing.T) {
 				a, _ := pair(t, 53)
 				began := time.Now()
 				a.kernel.OnStats = func() source.Stats { return tc.stats(time.Since(began)) }
-				if err := a.capturedAll(t.Context()); err != nil {
+				if err := a.awaitPendingReports(t.Context()); err != nil {
 					t.Error(err)
 				}
 				if took := time.Since(began); took < tc.after || took > tc.after+captureLag {
@@ -167,7 +167,7 @@ func TestBarrierWaitsForHeartbeats(t *testing.T) {
 				}
 				ctx, cancel := context.WithCancel(t.Context())
 				cancel()
-				if err := a.capturedAll(ctx); !errors.Is(err, context.Canceled) {
+				if err := a.awaitPendingReports(ctx); !errors.Is(err, context.Canceled) {
 					t.Errorf("after the caller's end: %v", err)
 				}
 			})

@@ -93,7 +93,7 @@ func (e *Engine) serveConns(w http.ResponseWriter, r *http.Request) {
 }
 
 func (e *Engine) serveTrace(w http.ResponseWriter, r *http.Request) {
-	e.trace.Serve(w, r, e.self, func() map[conntable.NodeID]string {
+	e.tracer.Serve(w, r, e.self, func() map[conntable.NodeID]string {
 		names := map[conntable.NodeID]string{e.self: e.node, conntable.LegacyNode: "legacy"}
 		for _, p := range e.session.Peers() {
 			names[conntable.NodeIDOf(p.Name)] = p.Name
@@ -102,8 +102,8 @@ func (e *Engine) serveTrace(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
-// Conns calls yield with each living connection that pick picks, until it
-// returns false.
+// Conns calls yield with each live connection that matches the query, until yield returns
+// false.
 func (e *Engine) Conns(pick *api.Picker, yield func(api.Conn) bool) {
 	e.table.Each(func(r *conntable.Record) bool {
 		return r.Deleted || !pick.Matches(r, e.self) || yield(api.ConnOf(r, e.self))

@@ -12,60 +12,62 @@ import (
 const (
 	// injectChunk is how many entries are taken off the kernel's queue at once.
 	injectChunk = 255
-	// injectAgain is the pause after a failed injection.
-	injectAgain = time.Second
+	// injectRetryInterval is the pause after a failed injection.
+	injectRetryInterval = time.Second
 )
 
-// inject moves queued records into the kernel until ctx ends.
-func (e *Engine) inject(ctx context.Context) error {
+// runInjector moves queued records into the kernel until ctx ends.
+func (e *Engine) runInjector(ctx context.Context) error {
 	var refs []conntable.Ref
 	conns := make([]conntable.Connection, 0, injectChunk)
-	look := time.NewTicker(lostEvery)
-	defer look.Stop()
+	lossCheck := time.NewTicker(lossCheckInterval)
+	defer lossCheck.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-look.C:
+		case <-lossCheck.C:
 			e.requeueLost()
 			e.requeueDeletions()
-		case <-e.toKernel.Readable():
+		case <-e.toKernel.readableChan():
 		}
-		refs = e.toKernel.Swap(refs)
+		refs = e.toKernel.take(refs)
 		for rest := refs; len(rest) > 0 && ctx.Err() == nil; {
 			n := min(len(rest), injectChunk)
-			conns = e.injectSome(ctx, rest[:n], conns[:0])
+			conns = e.injectRefs(ctx, rest[:n], conns[:0])
 			e.requeueLost()
-			e.toKernel.Finish(n)
+			e.toKernel.finish(n)
 			rest = rest[n:]
 		}
 	}
 }
 
-// injectSome gives the kernel the newest state of each entry in refs, unless that state is
-// our own or must wait. It returns the buffer conns.
-func (e *Engine) injectSome(ctx context.Context, refs []conntable.Ref, conns []conntable.Connection) []conntable.Connection {
-	e.taken = e.table.TakeAll(refs, conntable.ToKernel, e.taken[:0])
-	for i := range e.taken {
-		r := &e.taken[i]
+// injectRefs gives the kernel the newest state of each entry in refs, unless that state came
+// from the local kernel or must wait. It returns the buffer conns.
+func (e *Engine) injectRefs(ctx context.Context, refs []conntable.Ref, conns []conntable.Connection) []conntable.Connection {
+	e.injectBuf = e.table.TakeAll(refs, conntable.ToKernel, e.injectBuf[:0])
+	for i := range e.injectBuf {
+		r := &e.injectBuf[i]
 		switch {
-		case e.kernelIsNewer(r):
-			e.outrun.Add(1)
-		case !e.takes(&r.Connection):
-		case e.waitsForScan(r):
+		case e.isCurrentInKernel(r):
+			e.superseded.Add(1)
+		case !e.isMirrored(&r.Connection):
+		case e.mustWaitForScan(r):
 		case r.Deleted:
 			e.traceInjected(r)
-			e.recent.add(r.Key, false)
-			if err := e.delete(r.Connection); err != nil {
-				e.refused.Add(1)
-				e.undeleted = append(e.undeleted, r.Key)
+			e.recentInjections.add(r.Key, false)
+			if err := e.deleteFromKernel(r.Connection); err != nil {
+				e.kernelErrors.Add(1)
+				e.failedDeletions = append(e.failedDeletions, r.Key)
 			}
 		case e.lacksServer(r):
 			e.heldBack.Add(1)
 			if r.Moved {
-				e.table.NoteMove(r.Key) // keep the mark until r is injected
+				// Keep the mark until r is injected.
+				e.table.NoteMove(r.Key)
 			}
-		case e.replacingTemplate(&r.Key): // injected when the old one is gone
+		// The new template is injected when the old one is gone.
+		case e.isReplacingTemplate(&r.Key):
 		default:
 			e.traceInjected(r)
 			conns = appendForKernel(conns, r, r.Moved)
@@ -75,11 +77,12 @@ func (e *Engine) injectSome(ctx context.Context, refs []conntable.Ref, conns []c
 	return conns
 }
 
-// injectOrRetry injects conns, and retries until the kernel takes them. It may block: the
-// queue behind it is bounded, and we are not synced without them.
+// injectOrRetry injects conns, and retries until the kernel takes them. Blocking is safe here:
+// the queue behind it is bounded, and the node is not synced without these connections.
 func (e *Engine) injectOrRetry(ctx context.Context, conns []conntable.Connection) {
 	for k, moved := range injectionsOf(conns) {
-		e.recent.add(k, moved) // before the kernel can lose it
+		// Record the injection before the kernel can lose it.
+		e.recentInjections.add(k, moved)
 	}
 	for len(conns) > 0 {
 		err := e.kernel.Inject(conns)
@@ -87,21 +90,21 @@ func (e *Engine) injectOrRetry(ctx context.Context, conns []conntable.Connection
 			e.injected.Add(uint64(len(conns)))
 			return
 		}
-		e.refused.Add(uint64(len(conns)))
+		e.kernelErrors.Add(uint64(len(conns)))
 		e.log.Warn("cannot inject connections into the kernel", "records", len(conns), "err", err)
-		if !task.Pause(ctx, injectAgain) {
+		if !task.Pause(ctx, injectRetryInterval) {
 			return
 		}
-		conns = e.renew(conns)
+		conns = e.reloadFromMirror(conns)
 	}
 }
 
-// inKernel waits until the kernel has processed everything that is queued for it
+// awaitInjected waits until the kernel has processed everything that is queued for it
 // now. That includes injecting lost records again.
-func (e *Engine) inKernel(ctx context.Context) error {
+func (e *Engine) awaitInjected(ctx context.Context) error {
 	for {
-		mended := e.recent.handled()
-		if err := e.toKernel.Flushed(ctx); err != nil {
+		lossesBefore := e.recentInjections.lossCount()
+		if err := e.toKernel.waitFlushed(ctx); err != nil {
 			return err
 		}
 		err := e.kernel.Settle(ctx)
@@ -109,25 +112,26 @@ func (e *Engine) inKernel(ctx context.Context) error {
 		switch {
 		case ctx.Err() != nil:
 			return ctx.Err()
-		case err == nil && e.recent.handled() == mended:
+		case err == nil && e.recentInjections.lossCount() == lossesBefore:
 			return nil
 		case err == nil:
-			continue // lost records were queued again
+			// Lost records were queued again, so wait for those too.
+			continue
 		}
 		e.log.Warn("the kernel has not taken the injected connections", "err", err)
-		if !task.Pause(ctx, injectAgain) {
+		if !task.Pause(ctx, injectRetryInterval) {
 			return err
 		}
 	}
 }
 
-// renew updates conns from the mirror for a retry. It drops connections that are
+// reloadFromMirror updates conns from the mirror for a retry. It drops connections that are
 // gone or were updated locally.
-func (e *Engine) renew(conns []conntable.Connection) []conntable.Connection {
+func (e *Engine) reloadFromMirror(conns []conntable.Connection) []conntable.Connection {
 	keep := conns[:0]
 	var r conntable.Record
 	for k, moved := range injectionsOf(conns) {
-		if e.table.Lookup(k, &r) && !e.kernelIsNewer(&r) && !r.Deleted {
+		if e.table.Lookup(k, &r) && !e.isCurrentInKernel(&r) && !r.Deleted {
 			keep = appendForKernel(keep, &r, moved)
 		}
 	}
@@ -135,7 +139,7 @@ func (e *Engine) renew(conns []conntable.Connection) []conntable.Connection {
 }
 
 func (e *Engine) traceInjected(r *conntable.Record) {
-	if e.trace.On() {
-		e.trace.Outgoing(api.PathInjected, r)
+	if e.tracer.On() {
+		e.tracer.Outgoing(api.PathInjected, r)
 	}
 }

@@ -7,35 +7,35 @@ import (
 	"saru/internal/syncd/source"
 )
 
-// A connection's real server may change after it was injected. The kernel ignores
-// such a record if it is inactive, as all UDP records are: it takes it for the last
-// update of a replaced connection (net/netfilter/ipvs/ip_vs_sync.c,
-// ip_vs_proc_conn). So syncd first injects an active copy, which replaces the
-// entry, and then the true state. The mark is kept in the mirror's entry
-// (conntable.Table.NoteMove), so any number of connections may move.
+// A connection's real server may change after it was injected. The kernel ignores such a
+// record if it is inactive, as all UDP records are: the kernel takes the record for the last
+// update of a replaced connection (net/netfilter/ipvs/ip_vs_sync.c, ip_vs_proc_conn). So syncd
+// first injects an active copy, which replaces the entry, and then the true state. The
+// mirror's entry is marked for this (conntable.Table.NoteMove), so any number of connections
+// may change their server.
 
-// noteMove marks the entry if a peer's record changed its real server. The kernel
+// noteServerChange marks the entry if a peer's record changed its real server. The kernel
 // may still have a deleted entry, because the sync threads delete by a timeout of
 // a second.
-func (e *Engine) noteMove(r *conntable.Record, res *conntable.Result) {
+func (e *Engine) noteServerChange(r *conntable.Record, res *conntable.Result) {
 	if res.Outcome != conntable.Updated || res.Prev.SameTo || r.Deleted || r.Template {
 		return
 	}
-	if moves(&r.Key) || res.Prev.Deleted || closing(r.Protocol, res.Prev.State) {
+	if canChangeServer(&r.Key) || res.Prev.Deleted || isClosingState(r.Protocol, res.Prev.State) {
 		e.table.NoteMove(r.Key)
 	}
 }
 
-// moves reports whether an inactive record of k should replace an entry with
-// another real server. For TCP and SCTP it may really be a late update of the
-// replaced connection. So the audit decides, unless the entry was closing, and the
-// client has evidently used its port again.
-func moves(k *conntable.Key) bool {
+// canChangeServer reports whether an inactive record of k should replace an entry with another
+// real server. For TCP and SCTP the record may really be a late update of the replaced
+// connection. So for those the audit decides, unless the entry was closing and the client has
+// evidently used its port again.
+func canChangeServer(k *conntable.Key) bool {
 	return !k.Template && k.Protocol != source.TCP && k.Protocol != source.SCTP
 }
 
-// injectionsOf yields the mirror's key of each connection in conns, and whether it moved.
-// A moved connection is in conns twice.
+// injectionsOf yields the mirror's key of each connection in conns, and whether its real
+// server changed. Such a connection is in conns twice.
 func injectionsOf(conns []conntable.Connection) iter.Seq2[conntable.Key, bool] {
 	return func(yield func(conntable.Key, bool) bool) {
 		for i := 0; i < len(conns); i++ {
@@ -53,7 +53,7 @@ func injectionsOf(conns []conntable.Connection) iter.Seq2[conntable.Key, bool] {
 
 // appendForKernel appends the one or two records that inject r.
 func appendForKernel(conns []conntable.Connection, r *conntable.Record, moved bool) []conntable.Connection {
-	c := forKernel(r)
+	c := connForKernel(r)
 	if moved && c.Flags&conntable.FlagInactive != 0 {
 		first := c
 		first.Flags &^= conntable.FlagInactive

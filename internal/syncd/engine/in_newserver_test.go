@@ -20,7 +20,7 @@ func datagramPair(t *testing.T, seed uint64) (a, b *node, flow conntable.Connect
 	for _, n := range []*node{a, b} {
 		n.kernel.Learn(datagramTarget(realA), datagramTarget(realB))
 	}
-	time.Sleep(servicesEvery + time.Second)
+	time.Sleep(servicesPollInterval + time.Second)
 	flow = tcp(1, 0, 300*time.Second)
 	flow.Protocol, flow.Dest, flow.Flags = source.UDP, realA, flow.Flags|conntable.FlagInactive
 	return a, b, flow
@@ -61,8 +61,8 @@ func TestNewerNewsStaysQueued(t *testing.T) {
 		newer := same
 		newer.Version, newer.State = clock.Next(), finWait
 		e.table.Apply(&newer, conntable.ToKernel)
-		if !e.nothingNew(&same, &res) || e.toKernel.Len() != 1 {
-			t.Errorf("%d wait for the kernel, want the newer one", e.toKernel.Len())
+		if !e.dequeueIfRedundant(&same, &res) || e.toKernel.len() != 1 {
+			t.Errorf("%d wait for the kernel, want the newer one", e.toKernel.len())
 		}
 	})
 }
@@ -100,7 +100,7 @@ func TestDatagramFlowMovesWhenTheKernelTakesIt(t *testing.T) {
 				a.capture(c)
 				time.Sleep(500 * time.Millisecond)
 				b.kernel.With(x.end)
-				time.Sleep(lostEvery + injectAgain)
+				time.Sleep(lossCheckInterval + injectRetryInterval)
 				if e, ok := b.kernel.Entry(c.Key); !ok || e.Dest != realB || e.Flags&conntable.FlagInactive == 0 {
 					t.Errorf("the peer's kernel has %+v, %v; want an inactive one to %v", e, ok, realB)
 				}
@@ -114,7 +114,7 @@ func TestDatagramFlowMovesOnceItsServerIsKnown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, c := datagramPair(t, 29)
 		b.kernel.Forget(datagramTarget(realB))
-		time.Sleep(servicesEvery + time.Second)
+		time.Sleep(servicesPollInterval + time.Second)
 		for _, c.Dest = range []netip.AddrPort{realA, realB} {
 			a.capture(c)
 			time.Sleep(time.Second)
@@ -123,7 +123,7 @@ func TestDatagramFlowMovesOnceItsServerIsKnown(t *testing.T) {
 			t.Errorf("the peer's kernel has %+v, %v; want what it had", e, ok)
 		}
 		b.kernel.Learn(datagramTarget(realB))
-		time.Sleep(servicesEvery + 500*time.Millisecond) // before two passes of the audit
+		time.Sleep(servicesPollInterval + 500*time.Millisecond) // before two passes of the audit
 		if e, ok := b.kernel.Entry(c.Key); !ok || e.Dest != realB || e.Flags&conntable.FlagInactive == 0 {
 			t.Errorf("the peer's kernel has %+v, %v; want an inactive one to %v", e, ok, realB)
 		}
@@ -137,7 +137,7 @@ func TestManyDatagramFlowsMove(t *testing.T) {
 		for _, n := range []*node{a, b} {
 			n.kernel.Learn(datagramTarget(realA), datagramTarget(realB))
 		}
-		time.Sleep(servicesEvery + time.Second)
+		time.Sleep(servicesPollInterval + time.Second)
 		const flows = 20_000
 		flow := func(i int) conntable.Connection {
 			c := tcp(i, 0, 300*time.Second)

@@ -25,7 +25,7 @@ func TestLostByTheKernel(t *testing.T) {
 		if b.kernel.LostDatagrams.Add(1); b.kernel.Injections() != n {
 			t.Fatalf("%d injections, want %d", b.kernel.Injections(), n)
 		}
-		time.Sleep(lostEvery + 100*time.Millisecond)
+		time.Sleep(lossCheckInterval + 100*time.Millisecond)
 		for i := range n {
 			if _, ok := b.kernel.Entry(tcp(2*i, established, 0).Key); !ok {
 				t.Errorf("connection %d is not in the peer's kernel", i)
@@ -34,7 +34,7 @@ func TestLostByTheKernel(t *testing.T) {
 		if got := b.Status(); got.Kernel.Reinjected != n || got.Audit.Reinjected != 0 {
 			t.Errorf("%d told again, %d of them by the audit; want %d and none", got.Kernel.Reinjected, got.Audit.Reinjected, n)
 		}
-		time.Sleep(10 * lostEvery)
+		time.Sleep(10 * lossCheckInterval)
 		if got := b.kernel.Injections(); got != 2*n {
 			t.Errorf("%d injections, want %d", got, 2*n)
 		}
@@ -81,7 +81,7 @@ func TestDeletionsAreToldAgain(t *testing.T) {
 			t.Fatal("deleted by a kernel that takes nothing")
 		}
 		b.kernel.With(troubles["not taken"].end)
-		time.Sleep(lostEvery + 100*time.Millisecond)
+		time.Sleep(lossCheckInterval + 100*time.Millisecond)
 		if e, there := b.kernel.Entry(c.Key); there && time.Until(e.Until) > time.Second {
 			t.Error("not deleted when the kernel took it")
 		}

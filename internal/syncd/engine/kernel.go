@@ -11,24 +11,24 @@ import (
 )
 
 const (
-	// exact is the tolerance between the mirror's and the kernel's deadlines. The
-	// kernel reports whole seconds, and forKernel rounds up.
-	exact = 3 * time.Second
-	// dying is the remaining time up to which an entry is not worth repairing.
-	dying = 3 * time.Second
+	// deadlineTolerance is by how much the mirror's and the kernel's deadlines may differ. The
+	// kernel reports whole seconds, and connForKernel rounds up.
+	deadlineTolerance = 3 * time.Second
+	// nearExpiry is the remaining time up to which an entry is not worth repairing.
+	nearExpiry = 3 * time.Second
 )
 
 // refreshSlack is how much later than the kernel's a peer's deadline must be to
 // justify an injection.
 const refreshSlack = 15 * time.Second
 
-// readTable is like Kernel.Entries, but unreadable lines are not an error. It
-// returns them, and status warns until a scan has none.
+// readTable is like Kernel.Entries, but unreadable lines are not an error. It returns those
+// lines, and the status warns of them until a reading has none.
 func (e *Engine) readTable(pace func() error, fn func(*source.Entry)) (skipped *ipvs.UnreadableError, err error) {
 	if err := e.kernel.Entries(pace, fn); err != nil && !errors.As(err, &skipped) {
 		return nil, err
 	}
-	e.skipped.Store(skipped)
+	e.unreadable.Store(skipped)
 	return skipped, nil
 }
 
@@ -43,10 +43,10 @@ func recordOfEntry(k *source.Entry) conntable.Record {
 	return r
 }
 
-// forKernel converts r for injection. A connection gets its remaining time; the
+// connForKernel converts r for injection. A connection gets its remaining time; the
 // kernel restores the full timeout at the next packet. A template gets the full
 // timeout, because it keeps the injected value for ever.
-func forKernel(r *conntable.Record) conntable.Connection {
+func connForKernel(r *conntable.Record) conntable.Connection {
 	c := r.Connection
 	c.Client = source.ClientOf(&c.Key)
 	c.Flags &= conntable.FlagBackupMask
@@ -54,17 +54,17 @@ func forKernel(r *conntable.Record) conntable.Connection {
 		// Round up to whole seconds: 0 would select the kernel's default.
 		c.Timeout = min(r.Remaining+time.Second-1, max(c.Timeout, time.Second)).Truncate(time.Second)
 	}
-	if !c.Template && ended(&c) {
-		// The copy must not outlive the original. Once that is gone its director may
-		// choose another real server for the port, even during a move.
+	if !c.Template && hasEnded(&c) {
+		// The copy must not outlive the original. Once the original is gone, its director may
+		// choose another real server for the client's port, even during a move.
 		c.Timeout = max(c.Timeout-time.Second, time.Second)
 	}
 	return c
 }
 
-// reportable reports whether the kernel's sync threads report entries in k's state
+// isReportedState reports whether the kernel's sync threads report entries in k's state
 // (net/netfilter/ipvs/ip_vs_sync.c, ip_vs_sync_conn_needed).
-func reportable(k *source.Entry) bool {
+func isReportedState(k *source.Entry) bool {
 	if k.Template {
 		return true
 	}
@@ -77,13 +77,14 @@ func reportable(k *source.Entry) bool {
 	return true
 }
 
-// ended reports whether only a SYN can revive c.
-func ended(c *conntable.Connection) bool {
+// hasEnded reports whether c is a TCP connection that is over, so that only a new SYN can
+// revive its entry.
+func hasEnded(c *conntable.Connection) bool {
 	return c.Protocol == kernelsync.ProtoTCP && (c.State == source.TCPTimeWait || c.State == source.TCPClose || c.State == source.TCPLastAck)
 }
 
-// closing reports whether a client has begun to close a connection in this state.
-func closing(protocol uint8, state uint16) bool {
+// isClosingState reports whether a client has begun to close a connection in this state.
+func isClosingState(protocol uint8, state uint16) bool {
 	switch protocol {
 	case source.TCP:
 		return state >= source.TCPFinWait && state <= source.TCPLastAck

@@ -25,30 +25,33 @@ type LegacyLink interface {
 // A Bridge connects the mirror to legacy directors, which use the kernel's own sync
 // protocol. It is a task.
 //
-// Their records go to our kernel and to the peers. They get a version of
-// conntable.LegacyNode, backdated by legacyLag, so they never overwrite newer state of this
-// director or a peer.
+// The legacy directors' records go to the local kernel and to the peers. The records get a
+// version of conntable.LegacyNode, backdated by legacyLag, so they never overwrite newer state
+// of this director or a peer.
 //
-// Local updates go to them at once, and are repeated periodically because their
-// protocol does not repair losses. Each director sends only its own connections.
-// Legacy records are never sent back.
+// Local updates go to the legacy directors at once, and are repeated periodically because the
+// legacy protocol does not repair losses. Each director sends only its own connections. Legacy
+// records are never sent back.
 type Bridge struct {
 	settings.Legacy
-	e     *Engine
-	log   *slog.Logger
-	link  LegacyLink
-	known legacyServices
-	up    chan struct{}
+	e             *Engine
+	log           *slog.Logger
+	link          LegacyLink
+	localServices legacyServices
+	ready         chan struct{}
 
-	taken, old, same, stranger, strange, full, served atomic.Uint64
-	refreshed, passes                                 atomic.Uint64
+	// These counters count the received records that were merged, and those that were dropped.
+	merged, droppedOlder, droppedKnown, droppedUnknownService, droppedInvalid, droppedFull, droppedServedHere atomic.Uint64
+	// resent counts the connections sent again, and resendPasses the complete walks of the
+	// mirror.
+	resent, resendPasses atomic.Uint64
 }
 
-// NewBridge makes e speak with legacy directors. It must be called before e
-// runs. The link delivers to Heard.
+// NewBridge connects e to legacy directors. It must be called before e runs. The link delivers
+// records to Receive.
 func NewBridge(e *Engine, s settings.Legacy) *Bridge {
 	e.toLegacy = newRefQueue(e.table, conntable.ToLegacy)
-	b := &Bridge{Legacy: s, e: e, log: e.log, up: make(chan struct{})}
+	b := &Bridge{Legacy: s, e: e, log: e.log, ready: make(chan struct{})}
 	e.bridge = b
 	return b
 }
@@ -59,24 +62,24 @@ func (b *Bridge) SetLink(l LegacyLink) { b.link = l }
 // Run receives and sends until ctx ends.
 func (b *Bridge) Run(ctx context.Context) error {
 	f := b.e.scan
-	if !task.Await(ctx, f.first) {
+	if !task.Await(ctx, f.mayMirror) {
 		return nil
 	}
-	late := !f.read.Load()
+	late := !f.tableRead.Load()
 	if late {
 		b.log.Info("legacy sync starts after the kernel's table has been read")
-		close(b.up)
+		close(b.ready)
 	}
-	if !task.Await(ctx, f.all) {
+	if !task.Await(ctx, f.done) {
 		return nil
 	}
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return b.link.Run(ctx) })
-	g.Go(func() error { return b.send(ctx) })
+	g.Go(func() error { return b.runSender(ctx) })
 	if !late {
 		g.Go(func() error {
 			if task.Await(ctx, b.link.Ready()) {
-				close(b.up)
+				close(b.ready)
 			}
 			return nil
 		})
@@ -86,13 +89,13 @@ func (b *Bridge) Run(ctx context.Context) error {
 
 // Ready is closed when the link receives. If the startup scan is slow it is closed
 // earlier, because a service manager does not wait for minutes.
-func (b *Bridge) Ready() <-chan struct{} { return b.up }
+func (b *Bridge) Ready() <-chan struct{} { return b.ready }
 
 func (b *Bridge) String() string { return "legacy bridge" }
 
-// legacyDrops calls yield with each drop reason and its count. Reasons that begin
+// forEachDropReason calls yield with each drop reason and its count. Reasons that begin
 // with "datagram" count datagrams, the others records.
-func (b *Bridge) legacyDrops(yield func(why string, n uint64)) {
+func (b *Bridge) forEachDropReason(yield func(why string, n uint64)) {
 	st := b.link.Stats()
 	d := &st.Decoded
 	for _, x := range [...]struct {
@@ -100,12 +103,12 @@ func (b *Bridge) legacyDrops(yield func(why string, n uint64)) {
 		n   uint64
 	}{
 		{"syncd", st.Syncd},
-		{"known", b.same.Load()},
-		{"older", b.old.Load()},
-		{"unknown_service", b.stranger.Load()},
-		{"served_here", b.served.Load()},
-		{"unsound", b.strange.Load()},
-		{"full", b.full.Load()},
+		{"known", b.droppedKnown.Load()},
+		{"older", b.droppedOlder.Load()},
+		{"unknown_service", b.droppedUnknownService.Load()},
+		{"served_here", b.droppedServedHere.Load()},
+		{"unsound", b.droppedInvalid.Load()},
+		{"full", b.droppedFull.Load()},
 		{"flood", st.Flood},
 		{"unsayable", st.Untold},
 		{"record", d.UnknownOption + d.Protocol + d.State + d.OnePacket + d.Template + d.PE},
@@ -121,10 +124,10 @@ func (b *Bridge) legacyDrops(yield func(why string, n uint64)) {
 func (b *Bridge) Status() *api.LegacyStatus {
 	st := b.link.Stats()
 	out := &api.LegacyStatus{
-		Interface: b.Interface, SyncID: b.SyncID, Down: st.Down, Heard: st.Heard, Taken: b.taken.Load(), Told: st.Told,
-		Again: b.refreshed.Load(), Passes: b.passes.Load(), Drops: map[string]uint64{},
+		Interface: b.Interface, SyncID: b.SyncID, Down: st.Down, Heard: st.Heard, Taken: b.merged.Load(), Told: st.Told,
+		Again: b.resent.Load(), Passes: b.resendPasses.Load(), Drops: map[string]uint64{},
 	}
-	b.legacyDrops(func(why string, n uint64) {
+	b.forEachDropReason(func(why string, n uint64) {
 		if n > 0 {
 			out.Drops[why] = n
 		}
@@ -137,7 +140,7 @@ func (b *Bridge) scrape(s *metrics.Sink) {
 		return
 	}
 	b.Status().Scrape(s)
-	b.legacyDrops(func(why string, n uint64) {
+	b.forEachDropReason(func(why string, n uint64) {
 		s.Counter("legacy_drops_total", "Legacy records and datagrams dropped, by reason.", n, "reason", why)
 	})
 }

@@ -15,13 +15,13 @@ const (
 	legacyLag = conntable.LegacyLag
 
 	// A legacy director reports a busy connection many times a second. A refresh is
-	// passed on only if it extends the deadline by legacyRefresh, or by half the
+	// passed on only if it extends the deadline by legacyMinExtension, or by half the
 	// timeout.
-	legacyRefresh = 30 * time.Second
+	legacyMinExtension = 30 * time.Second
 
 	// Legacy directors can send any timeout. Longer ones are cut to these.
-	legacyLongest         = 24 * time.Hour
-	legacyLongestTemplate = 31 * 24 * time.Hour
+	legacyMaxTimeout         = 24 * time.Hour
+	legacyMaxTemplateTimeout = 31 * 24 * time.Hour
 )
 
 // legacyTemplateTimeout is the kernel's default for a template that arrives without
@@ -31,25 +31,26 @@ const legacyTemplateTimeout = 3 * time.Minute
 // Receive checks and merges a legacy director's record. It does not retain c.
 func (b *Bridge) Receive(c *conntable.Connection) {
 	r := conntable.Record{Connection: *c}
-	if !legacySound(&r) {
-		b.strange.Add(1)
+	if !normalizeLegacyRecord(&r) {
+		b.droppedInvalid.Add(1)
 		return
 	}
 	source.KeyCall(&r.Connection)
-	if !b.e.wants(c) {
+	if !b.e.checkFilter(c) {
 		return
 	}
-	if !b.known.has(b.e.services.Load(), c) {
-		b.stranger.Add(1)
+	if !b.localServices.has(b.e.services.Load(), c) {
+		b.droppedUnknownService.Add(1)
 		return
 	}
 	var have conntable.Record
 	switch found := b.e.table.Lookup(r.Key, &have); {
-	case found && repeats(&have, &r):
-		b.same.Add(1)
+	case found && isRepetition(&have, &r):
+		b.droppedKnown.Add(1)
 		return
-	case !found && b.e.entries() >= b.e.table.Limit()/10*9:
-		b.full.Add(1) // the last tenth is reserved for authenticated records
+	case !found && b.e.mirrorSize() >= b.e.table.Limit()/10*9:
+		// The last tenth of the mirror is reserved for authenticated records.
+		b.droppedFull.Add(1)
 		return
 	}
 	b.merge(&r, &have)
@@ -63,80 +64,82 @@ func (b *Bridge) merge(r, have *conntable.Record) {
 	r.PEData = slices.Clone(r.PEData)
 	r.Version = conntable.Version{Clock: b.e.clock.Next().Clock - uint64(legacyLag/time.Microsecond), Node: conntable.LegacyNode}
 	var old conntable.Record
-	if b.e.contested(r, &old) {
-		b.served.Add(1)
+	if b.e.isContested(r, &old) {
+		b.droppedServedHere.Add(1)
 		return
 	}
 	res := b.e.table.Apply(r, conntable.ToKernel|conntable.ToPeers)
-	if b.e.trace.On() {
-		b.e.trace.Merged(api.PathFromLegacy, r, &res)
+	if b.e.tracer.On() {
+		b.e.tracer.Merged(api.PathFromLegacy, r, &res)
 	}
 	switch res.Outcome {
 	case conntable.Added, conntable.Updated:
-		b.taken.Add(1)
+		b.merged.Add(1)
 	case conntable.Stale, conntable.Same:
-		b.old.Add(1)
+		b.droppedOlder.Add(1)
 	case conntable.Full:
-		b.full.Add(1)
+		b.droppedFull.Add(1)
 	}
-	if r.Template && res.Outcome == conntable.Updated && have.Dest != r.Dest && !b.e.servedHere(r) {
+	if r.Template && res.Outcome == conntable.Updated && have.Dest != r.Dest && !b.e.isServedHere(r) {
 		b.e.replaceTemplate(have.Connection)
 	}
-	b.e.noteMove(r, &res)
-	if b.e.nothingNew(r, &res) {
+	b.e.noteServerChange(r, &res)
+	if b.e.dequeueIfRedundant(r, &res) {
 		res.Queued &^= conntable.ToKernel
 	}
 	b.e.enqueue(res)
 }
 
-// legacySound normalises a legacy record's flags and timeout, and reports whether
+// normalizeLegacyRecord normalises a legacy record's flags and timeout, and reports whether
 // the record is valid.
-func legacySound(r *conntable.Record) bool {
+func normalizeLegacyRecord(r *conntable.Record) bool {
 	r.Flags &= conntable.FlagBackupMask
 	if r.Flags&conntable.FlagFwdMask > conntable.FlagFwdBypass {
-		return false // unknown forwarding method
-	}
-	if hidesSuccessor(&r.Connection) {
+		// The forwarding method is unknown.
 		return false
 	}
-	longest := legacyLongest
+	if shadowsValidTemplate(&r.Connection) {
+		return false
+	}
+	longest := legacyMaxTimeout
 	if r.Template {
-		longest = legacyLongestTemplate
+		longest = legacyMaxTemplateTimeout
 	}
 	if r.Timeout == 0 {
-		r.Timeout = legacyTimeout(r)
+		r.Timeout = legacyDefaultTimeout(r)
 	}
 	r.Timeout = min(r.Timeout, longest)
 	r.Remaining = r.Timeout
 	return true
 }
 
-// legacyTimeout returns the kernel's default for a record without a timeout.
-func legacyTimeout(r *conntable.Record) time.Duration {
+// legacyDefaultTimeout returns the kernel's default for a record without a timeout.
+func legacyDefaultTimeout(r *conntable.Record) time.Duration {
 	if r.Template {
 		return legacyTemplateTimeout
 	}
 	if t := source.DefaultTimeout(r.Protocol, r.State); t > 0 {
 		return t
 	}
-	return silentTimeout
+	return fallbackTimeout
 }
 
-// repeats reports whether r only repeats have (see legacyRefresh).
-func repeats(have, r *conntable.Record) bool {
+// isRepetition reports whether r adds nothing to the mirror's record have (see
+// legacyMinExtension).
+func isRepetition(have, r *conntable.Record) bool {
 	return !have.Deleted && have.Version.Node == conntable.LegacyNode && have.Dest == r.Dest && have.State == r.State &&
 		have.Flags&conntable.FlagBackupMask == r.Flags && have.Seq == nil && r.Seq == nil &&
-		have.Remaining > r.Remaining-min(legacyRefresh, r.Remaining/2)
+		have.Remaining > r.Remaining-min(legacyMinExtension, r.Remaining/2)
 }
 
 // legacyServices caches the addresses and marks of the local services. Legacy
 // records are not authenticated, so they must not make this director forward to
 // destinations outside its configuration.
 type legacyServices struct {
-	of     *source.Services
-	vips   map[netip.Addr]struct{}
-	dests  map[netip.Addr]struct{}
-	fwmark map[uint32]struct{}
+	builtFrom *source.Services
+	vips      map[netip.Addr]struct{}
+	dests     map[netip.Addr]struct{}
+	fwmarks   map[uint32]struct{}
 }
 
 // has reports whether c's service and real server are configured here. Ports are
@@ -146,8 +149,8 @@ func (k *legacyServices) has(now *source.Services, c *conntable.Connection) bool
 	if now == nil {
 		return false
 	}
-	if now != k.of {
-		k.read(now)
+	if now != k.builtFrom {
+		k.rebuild(now)
 	}
 	if _, ok := k.dests[c.Dest.Addr()]; !ok {
 		return false
@@ -156,16 +159,16 @@ func (k *legacyServices) has(now *source.Services, c *conntable.Connection) bool
 		return true
 	}
 	mark := source.MarkOf(c)
-	_, ok := k.fwmark[mark]
+	_, ok := k.fwmarks[mark]
 	return ok && mark != 0
 }
 
-func (k *legacyServices) read(now *source.Services) {
+func (k *legacyServices) rebuild(now *source.Services) {
 	*k = legacyServices{now, map[netip.Addr]struct{}{}, map[netip.Addr]struct{}{}, map[uint32]struct{}{}}
 	for t := range now.Targets {
 		k.dests[t.Dest.Addr()] = struct{}{}
 		if t.FWMark != 0 {
-			k.fwmark[t.FWMark] = struct{}{}
+			k.fwmarks[t.FWMark] = struct{}{}
 		} else {
 			k.vips[t.Virtual.Addr()] = struct{}{}
 		}

@@ -99,7 +99,7 @@ func TestLegacyIsReady(t *testing.T) {
 					k.Found = append(k.Found, tcp(i, established, 900*time.Second))
 				}
 				_, bridge, link := startBridged(t, peertest.New(1), 1, k)
-				time.Sleep(foundAtOnce + time.Second/2)
+				time.Sleep(maxStartupWait + time.Second/2)
 				if long := slices > 1; !closed(bridge.Ready()) || closed(link.up) == long {
 					t.Errorf("ready %v, heard %v; want true, %v", closed(bridge.Ready()), closed(link.up), !long)
 				}
@@ -285,7 +285,7 @@ func TestLegacyStrangersAreRefused(t *testing.T) {
 		long := tcp(4, established, 1<<31*time.Second)
 		bridge.Receive(&long)
 		var r conntable.Record
-		if !a.table.Lookup(long.Key, &r) || r.Remaining > legacyLongest {
+		if !a.table.Lookup(long.Key, &r) || r.Remaining > legacyMaxTimeout {
 			t.Errorf("a life of %v was believed", r.Remaining)
 		}
 		untold := tcp(6, finWait, 0)

@@ -23,31 +23,35 @@ import (
 //
 // lost_servers.go handles the losses that only the services show.
 
-// A fate says what the absence of an entry means.
-type fate uint8
+// An absenceCause is the reason why the kernel lacks a mirrored entry.
+type absenceCause uint8
 
 const (
-	fateEnded  fate = iota // The connection is over.
-	fateLost               // The kernel must get the entry again.
-	fateUnsure             // The connection has ended unseen, or its real server was deleted and added again.
+	// causeEnded means that the connection is over.
+	causeEnded absenceCause = iota
+	// causeLost means that the kernel must get the entry again.
+	causeLost
+	// causeUnknown means that either the connection has ended unseen, or its real server was
+	// deleted and added again.
+	causeUnknown
 )
 
-// fateOf judges the absence of r from the kernel's table. Except for a closed connection,
-// the result is valid only if the services were read after the entry was missed.
-func (e *Engine) fateOf(r *conntable.Record) fate {
-	// The owner is unknown, with a time, while the bucket moves.
-	whose, since := e.owner.OwnerOf(time.Now(), &r.Key)
+// causeOfAbsence decides why the kernel's table lacks r. Except for a closed connection, the
+// result is valid only if the services were read after the entry was missed.
+func (e *Engine) causeOfAbsence(r *conntable.Record) absenceCause {
+	// While the bucket moves, the owner is unknown and since is not zero.
+	owner, since := e.owners.OwnerOf(time.Now(), &r.Key)
 	switch {
-	case !e.passedHere(r), whose == ownership.Elsewhere, whose == ownership.Unknown && !since.IsZero():
-		return fateLost
-	case ended(&r.Connection):
-		return fateEnded
+	case !e.isFromLocalKernel(r), owner == ownership.Elsewhere, owner == ownership.Unknown && !since.IsZero():
+		return causeLost
+	case hasEnded(&r.Connection):
+		return causeEnded
 	case e.lacksServer(r):
-		return fateLost
+		return causeLost
 	case e.watch.everFlushed.Load():
-		return fateUnsure
+		return causeUnknown
 	}
-	return fateEnded
+	return causeEnded
 }
 
 // restore queues r for the kernel, which lacks it, even if this node announced r. It
@@ -59,25 +63,25 @@ func (e *Engine) restore(r *conntable.Record) bool {
 	return e.queueForKernel(&r.Key)
 }
 
-// kernelIsNewer reports whether r is a local update that the kernel still has. The
+// isCurrentInKernel reports whether r is a local update that the kernel still has. The
 // kernel's entry is then at least as new as r, and r must not be injected.
-func (e *Engine) kernelIsNewer(r *conntable.Record) bool {
-	return e.isOurs(r.Version) && e.passedHere(r)
+func (e *Engine) isCurrentInKernel(r *conntable.Record) bool {
+	return e.isFromThisRun(r.Version) && e.isFromLocalKernel(r)
 }
 
-// maxExpiries bounds the early expiries that wait for a reading of the services. Of
-// further ones only the real server is noted.
-const maxExpiries = 1 << 16
+// maxPendingExpiries bounds the early expiries that wait for a reading of the services. Beyond
+// that number, only an expiry's real server is noted.
+const maxPendingExpiries = 1 << 16
 
-// expiries are the open connections whose entries a source has reported as gone. They wait
-// for the next reading of the services, because an entry that is injected without its real
-// server would keep sending clients there.
-type expiries struct {
+// pendingExpiries holds the open connections whose entries a source has reported as gone. They
+// wait for the next reading of the services, because an entry that is injected without its
+// real server would keep sending clients there.
+type pendingExpiries struct {
 	mu      sync.Mutex
 	waiting []expiry
 	// overflow has the real servers of the expiries that found no room.
-	overflow map[source.Target]bool
-	last     time.Time
+	overflow    map[source.Target]bool
+	lastAddedAt time.Time
 }
 
 type expiry struct {
@@ -87,8 +91,8 @@ type expiry struct {
 
 // noteExpiry handles a source's report that r's entry has left the kernel's table.
 func (e *Engine) noteExpiry(r *conntable.Record) {
-	if ended(&r.Connection) {
-		if e.fateOf(r) == fateEnded {
+	if hasEnded(&r.Connection) {
+		if e.causeOfAbsence(r) == causeEnded {
 			e.announceEnd(r)
 		}
 		return
@@ -96,7 +100,7 @@ func (e *Engine) noteExpiry(r *conntable.Record) {
 	x := &e.expiries
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if x.last = time.Now(); len(x.waiting) < maxExpiries {
+	if x.lastAddedAt = time.Now(); len(x.waiting) < maxPendingExpiries {
 		x.waiting = append(x.waiting, expiry{r.Key, r.Version})
 	} else if s := e.servers.Load(); s != nil {
 		if t, _, ok := s.present.targetOf(r); ok {
@@ -107,14 +111,14 @@ func (e *Engine) noteExpiry(r *conntable.Record) {
 }
 
 // state returns how many expiries wait, and when the last one came.
-func (x *expiries) state() (waiting int, last time.Time) {
+func (x *pendingExpiries) state() (waiting int, last time.Time) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	return len(x.waiting), x.last
+	return len(x.waiting), x.lastAddedAt
 }
 
 // take removes and returns the first n expiries, and the overflow.
-func (x *expiries) take(n int) (first []expiry, overflow map[source.Target]bool) {
+func (x *pendingExpiries) take(n int) (first []expiry, overflow map[source.Target]bool) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	first, overflow = x.waiting[:n:n], x.overflow
@@ -125,20 +129,21 @@ func (x *expiries) take(n int) (first []expiry, overflow map[source.Target]bool)
 }
 
 // resolveExpiries ends or restores the first n waiting connections, unless they have changed.
-// While the kernel drops entries to survive a flood, it does not get them back.
-func (e *Engine) resolveExpiries(n int, now *source.Services) {
+// Nothing is restored while the kernel drops entries to survive a flood.
+func (e *Engine) resolveExpiries(n int, services *source.Services) {
 	var r conntable.Record
 	first, overflow := e.expiries.take(n)
 	for _, x := range first {
 		switch {
 		case !e.table.Lookup(x.key, &r) || r.Deleted || r.Version != x.version:
-		case e.fateOf(&r) == fateEnded:
+		case e.causeOfAbsence(&r) == causeEnded:
 			e.announceEnd(&r)
-		case !now.Drops: // The source would have reported a close, so even an unsure entry is lost.
+		// The source would have reported a close, so even an entry with causeUnknown is lost.
+		case !services.Drops:
 			e.restore(&r)
 		}
 	}
-	if len(overflow) > 0 && now.Flushes && !now.Drops {
-		e.restoreAll(func(t source.Target, _ *conntable.Record) bool { return overflow[t] })
+	if len(overflow) > 0 && services.Flushes && !services.Drops {
+		e.restoreMatching(func(t source.Target, _ *conntable.Record) bool { return overflow[t] })
 	}
 }

@@ -12,72 +12,78 @@ import (
 // The functions of this file run during a reading of the services, with e.watch.mu held,
 // and only on a kernel that flushes the entries of deleted real servers.
 
-// A deletion is a real server whose connections may still be served elsewhere.
-type deletion struct {
-	item     string    // Peers list the real server under this name.
-	lastSeen time.Time // when some director last may have had it
+// A deletedServer is a deleted real server whose connections may still be served elsewhere.
+type deletedServer struct {
+	// itemName is the name under which peers list the real server.
+	itemName string
+	// lastSeenAt is the last time at which some director may have had the real server.
+	lastSeenAt time.Time
 }
 
-// shrunken holds the real servers whose number of entries has halved. They may have been
-// deleted and added again between two readings.
-type shrunken struct {
-	// servers is true for those that lost half of their active connections too. When a server
-	// resets its connections, they become inactive some readings before they go.
+// shrunkenServers holds the real servers whose number of entries has halved. They may have
+// been deleted and added again between two readings.
+type shrunkenServers struct {
+	// servers maps each of them to whether it lost half of its active connections too. When a
+	// server resets its connections, they become inactive some readings before they leave the
+	// table.
 	servers map[source.Target]bool
-	missing int       // the entries that they have lost
-	checked time.Time // when the mirror was last searched for them
+	// lostEntries is how many entries the servers have lost.
+	lostEntries int
+	// checkedAt is when the mirror was last searched for their entries.
+	checkedAt time.Time
 }
 
 // noteFlushes looks for signs that the kernel has flushed entries since the last reading.
-func (e *Engine) noteFlushes(before, now *source.Services) {
+func (e *Engine) noteFlushes(before, current *source.Services) {
 	w := e.watch
 	for t := range before.Targets {
-		_, there := now.Targets[t]
-		switch had, has := before.Entries[t], now.Entries[t]; {
-		case !there && len(w.deletions) < maxDeleted:
-			w.deletions[t] = deletion{t.ItemName(), time.Now()}
+		_, there := current.Targets[t]
+		switch had, has := before.Entries[t], current.Entries[t]; {
+		case !there && len(w.deletions) < maxDeletedServers:
+			w.deletions[t] = deletedServer{t.ItemName(), time.Now()}
 			delete(w.shrunken.servers, t)
-		case there && 2*has.All < had.All && len(w.shrunken.servers) < maxDeleted:
+		case there && 2*has.All < had.All && len(w.shrunken.servers) < maxDeletedServers:
 			w.shrunken.servers[t] = w.shrunken.servers[t] || 2*has.Active < had.Active
-			w.shrunken.missing += had.All - has.All
+			w.shrunken.lostEntries += had.All - has.All
 		}
 	}
 }
 
-// restoreShrunken restores the entries of each shrunken real server that has less than half
+// restoreShrunkenServers restores the entries of each shrunken real server that has less than half
 // of what the mirror has for it. When connections simply end, the mirror shrinks too.
 //
 // That takes a walk of the whole mirror, and little-used servers shrink all the time. So
-// unless it is urgent, a loss of few entries waits for as long as a refresh round takes.
-func (e *Engine) restoreShrunken(now *source.Services, urgent bool) {
-	const fewEntries = 64 // one in so many
-	s, entries := e.watch.shrunken, e.entries()
-	if len(s.servers) == 0 || !urgent && s.missing < entries/fewEntries && time.Since(s.checked) < roundTime(entries) {
+// unless urgent is set, a loss of few entries waits for as long as a refresh round takes.
+func (e *Engine) restoreShrunkenServers(services *source.Services, urgent bool) {
+	// A loss of less than one entry in so many counts as small.
+	const fewEntries = 64
+	s, entries := e.watch.shrunken, e.mirrorSize()
+	if len(s.servers) == 0 || !urgent && s.lostEntries < entries/fewEntries && time.Since(s.checkedAt) < refreshRoundTime(entries) {
 		return
 	}
-	e.watch.shrunken = shrunken{servers: map[source.Target]bool{}, checked: time.Now()}
+	e.watch.shrunken = shrunkenServers{servers: map[source.Target]bool{}, checkedAt: time.Now()}
 	suspect := func(t source.Target, r *conntable.Record) bool {
 		lostActive, ok := s.servers[t]
 		return ok && (lostActive || !source.CountsActive(&r.Connection)) && !isHandshake(r)
 	}
 	mirrored := map[source.Target]int{}
-	e.eachWithServer(func(t source.Target, r *conntable.Record) {
+	e.forEachRecordWithServer(func(t source.Target, r *conntable.Record) {
 		if suspect(t, r) {
 			mirrored[t]++
 		}
 	})
-	maps.DeleteFunc(s.servers, func(t source.Target, _ bool) bool { return 2*now.Entries[t].All >= mirrored[t] })
+	maps.DeleteFunc(s.servers, func(t source.Target, _ bool) bool { return 2*services.Entries[t].All >= mirrored[t] })
 	if len(s.servers) > 0 {
-		e.restoreAll(suspect)
+		e.restoreMatching(suspect)
 	}
 }
 
-// eachWithServer calls fn for each live record that is older than the last reading of the
+// forEachRecordWithServer calls fn for each live record that is older than the last reading of the
 // services, and whose real server the kernel has.
-func (e *Engine) eachWithServer(fn func(source.Target, *conntable.Record)) {
+func (e *Engine) forEachRecordWithServer(fn func(source.Target, *conntable.Record)) {
 	present, read := &e.servers.Load().present, e.clock.At(e.watch.readAt)
 	e.table.Each(func(r *conntable.Record) bool {
-		if r.Deleted || r.Remaining <= dying || r.Version.Clock > read || !e.takes(&r.Connection) {
+		if r.Deleted || r.Remaining <= nearExpiry || r.Version.Clock > read || !e.isMirrored(&r.Connection) {
 			return true
 		}
 		if t, _, ok := present.targetOf(r); ok {
@@ -87,10 +93,10 @@ func (e *Engine) eachWithServer(fn func(source.Target, *conntable.Record)) {
 	})
 }
 
-// restoreAll restores the records that lost selects.
-func (e *Engine) restoreAll(lost func(source.Target, *conntable.Record) bool) {
+// restoreMatching restores the records that lost selects.
+func (e *Engine) restoreMatching(lost func(source.Target, *conntable.Record) bool) {
 	n := uint64(0)
-	e.eachWithServer(func(t source.Target, r *conntable.Record) {
+	e.forEachRecordWithServer(func(t source.Target, r *conntable.Record) {
 		if lost(t, r) && e.restore(r) {
 			n++
 		}
@@ -107,25 +113,25 @@ func isHandshake(r *conntable.Record) bool {
 	return r.Protocol == source.TCP && r.State == source.TCPSynRecv && !r.Template
 }
 
-// abandonAfter is how long all directors must lack a real server before its lost
-// connections end. By then a peer that has added the server again has said so.
-const abandonAfter = 3 * servicesEvery
+// abandonAfter is how long all directors must lack a real server before its lost connections
+// end. By then, a peer that has added the server again has published that.
+const abandonAfter = 3 * servicesPollInterval
 
-// endAbandoned ends the connections of real servers that no director has any more.
+// endAbandonedConns ends the connections of real servers that no director has any more.
 // They would otherwise return with their server, and count as its load until their
 // timeout.
-func (e *Engine) endAbandoned() {
+func (e *Engine) endAbandonedConns() {
 	if len(e.watch.deletions) == 0 {
 		return
 	}
 	// Legacy directors do not publish their services.
-	now, unsure := time.Now(), e.bridge != nil || e.missesPeer()
+	now, unsure := time.Now(), e.bridge != nil || e.mayLackPeer()
 	abandoned := map[source.Target]bool{}
 	for t, d := range e.watch.deletions {
 		switch {
-		case unsure || e.session.PeerMayHaveService(d.item):
-			e.watch.deletions[t] = deletion{d.item, now}
-		case now.Sub(d.lastSeen) >= abandonAfter:
+		case unsure || e.session.PeerMayHaveService(d.itemName):
+			e.watch.deletions[t] = deletedServer{d.itemName, now}
+		case now.Sub(d.lastSeenAt) >= abandonAfter:
 			abandoned[t] = true
 			delete(e.watch.deletions, t)
 		}
@@ -135,7 +141,7 @@ func (e *Engine) endAbandoned() {
 	}
 	all, ends := e.servers.Load(), 0
 	e.table.Each(func(r *conntable.Record) bool {
-		if t, ok := all.deletedTargetOf(r); ok && abandoned[t] && !r.Deleted && e.speaksFor(r) {
+		if t, ok := all.deletedTargetOf(r); ok && abandoned[t] && !r.Deleted && e.isResponsibleFor(r) {
 			e.announceEnd(r)
 			ends++
 		}
@@ -146,11 +152,12 @@ func (e *Engine) endAbandoned() {
 	}
 }
 
-// speaksFor reports whether it is this node's task to announce what follows from r. That is the owner's,
-// or else the last announcer's, or everybody's if that one has gone or restarted.
-func (e *Engine) speaksFor(r *conntable.Record) bool {
-	if whose, _ := e.owner.OwnerOf(time.Now(), &r.Key); whose != ownership.Unknown {
-		return whose == ownership.Here
+// isResponsibleFor reports whether this node must announce the changes that follow from r.
+// That is the task of the connection's owner. If the owner is unknown, it is the last
+// announcer's task, or every node's if the last announcer has gone or restarted.
+func (e *Engine) isResponsibleFor(r *conntable.Record) bool {
+	if owner, _ := e.owners.OwnerOf(time.Now(), &r.Key); owner != ownership.Unknown {
+		return owner == ownership.Here
 	}
 	return r.Version.Node == e.self || !e.session.IsAuthorStillUp(r.Version)
 }

@@ -24,7 +24,7 @@ func TestClearedTableEndsNothingOnLegacyDirectors(t *testing.T) {
 		k := sourcetest.New()
 		k.Flushes = true
 		a, _, link := startBridged(t, peertest.New(401), 1, k)
-		time.Sleep(aloneFor + time.Minute)
+		time.Sleep(assumeMissingPeerFor + time.Minute)
 		c := tcp(2, established, 900*time.Second)
 		a.packet(usersync.KindNew, c)
 		time.Sleep(5 * time.Second)
@@ -106,7 +106,7 @@ func TestLostEntryDoesNotReturnToADeletedServer(t *testing.T) {
 // The sync threads are the source, and a drained director's table is loaded again at once.
 func TestBarrierRestoresALargeReloadedTable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const n = maxSuspects + 5000
+		const n = maxStreaks + 5000
 		a, b := flushingPair(t, 408)
 		conns := make([]conntable.Connection, n)
 		for i := range conns {
@@ -297,7 +297,7 @@ func TestPartialFlushOfALargeServerIsRestored(t *testing.T) {
 		k.Flushes = true
 		a := start(t, peertest.New(608), 1, k)
 		time.Sleep(5 * time.Second)
-		const lost = maxExpiries + 2000
+		const lost = maxPendingExpiries + 2000
 		conn := func(i int) conntable.Connection {
 			c := tcp(2, established, 900*time.Second)
 			c.Client = netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 64 + byte(i>>16), byte(i >> 8), byte(i)}), 40000)
@@ -346,7 +346,7 @@ func TestIdleConnectionReturnsAmongReconnectingClients(t *testing.T) {
 				a.kernel.DeleteServers(targetOf(idle))
 				a.kernel.Learn(targetOf(idle))
 				connect(200)
-				time.Sleep(3 * auditEvery)
+				time.Sleep(3 * auditInterval)
 				wantEntry(t, "after two passes of the audit", idle, a, b)
 			})
 		})

@@ -237,7 +237,7 @@ func TestFoundEntriesAreRestoredAfterAReboot(t *testing.T) {
 					must(t, err)
 				}
 				k.Learn(targetOf(c))
-				time.Sleep(servicesEvery + 100*time.Millisecond)
+				time.Sleep(servicesPollInterval + 100*time.Millisecond)
 				wantEntry(t, "with its real server", c, a, b)
 				time.Sleep(2 * time.Minute)
 				wantEntry(t, "after many audits", c, a, b)
@@ -353,7 +353,7 @@ func TestEarlyExpiriesShareAReadingOfTheServices(t *testing.T) {
 					a.kernel.Vanish(c.Key)
 					a.report(usersync.KindExpired, c)
 				}
-				if n := k.readings.Load() - before; n > int64(2*time.Second/servicesSoonest) {
+				if n := k.readings.Load() - before; n > int64(2*time.Second/minServicesPollInterval) {
 					t.Errorf("the services were read %d times in a second", n)
 				}
 			})

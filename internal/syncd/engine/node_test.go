@@ -64,7 +64,7 @@ func startOn(t *testing.T, tr peer.Transport, i int, k source.Kernel, keys *seal
 	}
 	n.Engine = New(Config{Node: fmt.Sprintf("d%d", i), Keys: keys, Transport: tr, Log: slog.New(slog.DiscardHandler)})
 	n.SetKernel(k)
-	n.sleep.Read = func(clock int32) time.Duration {
+	n.suspendClock.Read = func(clock int32) time.Duration {
 		if clock == unix.CLOCK_BOOTTIME {
 			return time.Duration(n.suspended.Load())
 		}
@@ -84,7 +84,7 @@ func (n *node) capture(c conntable.Connection) {
 // event is what the module tells of c now.
 func (n *node) event(kind usersync.Kind, c conntable.Connection) *usersync.Record {
 	return &usersync.Record{
-		Connection: c, Kind: kind, Stamp: n.mono.now(), Cookie: 1, Packets: 1, Remaining: c.Timeout, Bound: true,
+		Connection: c, Kind: kind, Stamp: n.kernelClock.now(), Cookie: 1, Packets: 1, Remaining: c.Timeout, Bound: true,
 	}
 }
 

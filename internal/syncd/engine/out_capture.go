@@ -10,16 +10,16 @@ import (
 	"saru/syncproto/kernelsync"
 )
 
-// silentTimeout is used for entries that the kernel reports without a timeout (sync
+// fallbackTimeout is used for entries that the kernel reports without a timeout (sync
 // version 0).
-const silentTimeout = time.Minute
+const fallbackTimeout = time.Minute
 
 // captureChunk is how many captured records are merged at once: one full kernel
 // sync datagram.
 const captureChunk = kernelsync.MaxRecords
 
-// A capture holds the buffers for merging captured records.
-type capture struct {
+// A captureBuffer holds the buffers for merging captured records.
+type captureBuffer struct {
 	mu    sync.Mutex
 	recs  []conntable.Record
 	batch conntable.Batch
@@ -39,7 +39,7 @@ func (e *Engine) Captured(c *conntable.Connection) {
 // has the sync flag, this director has taken the connection over.
 func (e *Engine) CapturedAll(conns []conntable.Connection) {
 	e.captured.Add(uint64(len(conns)))
-	c := &e.capture
+	c := &e.captureBuf
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for len(conns) > 0 {
@@ -47,9 +47,9 @@ func (e *Engine) CapturedAll(conns []conntable.Connection) {
 		c.recs = slices.Grow(c.recs[:0], n)
 		v := e.clock.Shared()
 		for i := range conns[:n] {
-			if e.announces(&conns[i]) {
+			if e.shouldAnnounce(&conns[i]) {
 				c.recs = c.recs[:len(c.recs)+1]
-				recordOf(&conns[i], v, &c.recs[len(c.recs)-1])
+				fillRecord(&conns[i], v, &c.recs[len(c.recs)-1])
 			}
 		}
 		e.mergeCaptured(c)
@@ -57,8 +57,8 @@ func (e *Engine) CapturedAll(conns []conntable.Connection) {
 	}
 }
 
-// recordOf fills r with a deep copy of the kernel's report c, at version v.
-func recordOf(c *conntable.Connection, v conntable.Version, r *conntable.Record) {
+// fillRecord fills r with a deep copy of the kernel's report c, at version v.
+func fillRecord(c *conntable.Connection, v conntable.Version, r *conntable.Record) {
 	r.Connection, r.Version, r.Remaining, r.Deleted = *c, v, c.Timeout, false
 	r.Flags &= conntable.FlagBackupMask
 	if r.Seq != nil {
@@ -67,13 +67,13 @@ func recordOf(c *conntable.Connection, v conntable.Version, r *conntable.Record)
 	r.PEData = slices.Clone(c.PEData)
 	source.KeyCall(&r.Connection)
 	if r.Timeout <= 0 {
-		r.Timeout, r.Remaining = silentTimeout, silentTimeout
+		r.Timeout, r.Remaining = fallbackTimeout, fallbackTimeout
 	}
 }
 
 // mergeCaptured merges c's records as local updates, and queues them for the peers.
-func (e *Engine) mergeCaptured(c *capture) {
-	results := e.table.ApplyAllLocal(&c.batch, c.recs, e.outQueues(), suppressFrom(e.entries()))
+func (e *Engine) mergeCaptured(c *captureBuffer) {
+	results := e.table.ApplyAllLocal(&c.batch, c.recs, e.outQueues(), minSuppressedTimeout(e.mirrorSize()))
 	for i := range results {
 		switch res := &results[i]; res.Outcome {
 		case conntable.Same, conntable.Stale:
@@ -82,11 +82,11 @@ func (e *Engine) mergeCaptured(c *capture) {
 		case conntable.Full:
 			e.shed.Add(1)
 		}
-		e.merged(&c.recs[i], &results[i])
+		e.noteLocalOutcome(&c.recs[i], &results[i])
 	}
-	e.toPeers.OfferAll(results)
+	e.toPeers.pushResults(results)
 	if e.toLegacy != nil {
-		e.toLegacy.PushAll(results)
+		e.toLegacy.pushAllUrgent(results)
 	}
 }
 
@@ -98,7 +98,7 @@ func (e *Engine) mergeLocal(r *conntable.Record) {
 		r.Version = e.clock.Next()
 		res = e.table.Apply(r, e.outQueues())
 	}
-	e.merged(r, &res)
+	e.noteLocalOutcome(r, &res)
 	e.enqueue(res)
 }
 

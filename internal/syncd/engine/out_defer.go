@@ -10,41 +10,43 @@ import (
 	"saru/internal/syncd/source"
 )
 
-// DeferFirst holds first packets back, for at most limit, while early says that the
-// source reports a connection at its first packet. Call it before Run. The caller
-// runs the result's tasks, and closes it.
-func (e *Engine) DeferFirst(limit time.Duration, early func() bool) (_ *deferral.Deferral, err error) {
-	usable := func() bool { return early() && e.session.HasLivePeer() }
-	known := func(k deferral.Opening) bool { return e.knows(k, limit) }
+// DeferFirstPackets holds first packets back, for at most limit, while reportsEarly returns
+// true. That must mean that the source reports a connection at its first packet. Call
+// DeferFirstPackets before Run. The caller runs the result's tasks, and closes it.
+func (e *Engine) DeferFirstPackets(limit time.Duration, reportsEarly func() bool) (_ *deferral.Deferral, err error) {
+	usable := func() bool { return reportsEarly() && e.session.HasLivePeer() }
+	known := func(k deferral.Opening) bool { return e.needsNoDeferral(k, limit) }
 	e.deferral, err = deferral.Open(e.log, limit, usable, known)
 	return e.deferral, err
 }
 
-// knows reports whether the mirror has had the connection for longer than limit. In
-// any state but these three a SYN starts a new connection, which the kernel reports
-// (net/netfilter/ipvs/ip_vs_proto_tcp.c, tcp_states). Under direct routing the
-// target is the virtual address.
-func (e *Engine) knows(k deferral.Opening, limit time.Duration) bool {
+// needsNoDeferral reports whether a SYN may pass at once, because the mirror has had its
+// connection for longer than limit. In any state but the three below, a SYN starts a new
+// connection, which the kernel reports (net/netfilter/ipvs/ip_vs_proto_tcp.c, tcp_states).
+// Under direct routing the target is the virtual address.
+func (e *Engine) needsNoDeferral(k deferral.Opening, limit time.Duration) bool {
 	var r conntable.Record
 	key := conntable.Key{Client: k.Client, Virtual: k.Target, Protocol: source.TCP}
-	if e.owner.IsProbe(&key) {
-		return true // it is never announced, so no receipt would come
+	if e.owners.IsProbe(&key) {
+		// A probe is never announced, so no receipt would come.
+		return true
 	}
 	return e.table.Lookup(key, &r) && !r.Deleted && slices.Contains([]uint16{source.TCPEstablished, source.TCPSynSent, source.TCPSynRecv}, r.State) &&
 		time.Duration(e.clock.Now()-min(r.Version.Clock, e.clock.Now()))*time.Microsecond > limit
 }
 
-// giveReceipts confirms to peers that their records were injected, until ctx ends.
+// sendReceipts confirms to peers that their records were injected, until ctx ends.
 // It does not call Kernel.Settle: peers ask at every flush, and Settle would delay
 // later injections.
-func (e *Engine) giveReceipts(ctx context.Context) error {
+func (e *Engine) sendReceipts(ctx context.Context) error {
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case r := <-e.session.ReceiptRequests():
-			if e.toKernel.Flushed(ctx) != nil {
-				return nil // ctx ended
+			if e.toKernel.waitFlushed(ctx) != nil {
+				// The context has ended.
+				return nil
 			}
 			e.session.SendReceipt(r)
 		}

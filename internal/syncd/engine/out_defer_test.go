@@ -17,7 +17,7 @@ import (
 func (n *node) deferring(t *testing.T) *syncdtest.Gate {
 	t.Helper()
 	g := syncdtest.NewGate()
-	d := deferral.New(slog.New(slog.DiscardHandler), g, deferTest, n.session.HasLivePeer, func(k deferral.Opening) bool { return n.knows(k, deferTest) })
+	d := deferral.New(slog.New(slog.DiscardHandler), g, deferTest, n.session.HasLivePeer, func(k deferral.Opening) bool { return n.needsNoDeferral(k, deferTest) })
 	synctest.Wait() // the engine runs already, and looks at it when it does something
 	n.deferral = d
 	syncdtest.Background(t, d)

@@ -186,9 +186,9 @@ func TestSuspendedBringsNothingBack(t *testing.T) {
 		b.kernel.Serve(c)
 		synctest.Wait()
 		b.suspended.Add(int64(10000 * time.Hour))
-		time.Sleep(refreshStep)
+		time.Sleep(refreshStepInterval)
 		network.SetCut(a.net, b.net, false)
-		time.Sleep(10 * auditEvery)
+		time.Sleep(10 * auditInterval)
 		if e, ok := a.kernel.Entry(c.Key); ok {
 			t.Errorf("the peer's kernel has it again, in state %d for %v", e.State, time.Until(e.Until))
 		}
@@ -208,13 +208,13 @@ func TestAuditMendsAfterASuspension(t *testing.T) {
 		time.Sleep(30 * time.Second)
 		b.suspended.Add(int64(10 * time.Second))
 		time.Sleep(time.Second)
-		if b.woke.Load() == nil {
+		if b.resumedAt.Load() == nil {
 			t.Fatal("it was not suspended, so this test shows nothing")
 		}
 		b.kernel.With(func(k *sourcetest.Kernel) { k.Lose = 1 })
 		closes(&c)
 		a.capture(c)
-		time.Sleep(3 * auditEvery)
+		time.Sleep(3 * auditInterval)
 		if e, ok := b.kernel.Entry(c.Key); !ok || e.State != finWait {
 			t.Errorf("the kernel has %+v, %v; want the closed connection", e, ok)
 		}

@@ -10,23 +10,24 @@ import (
 	"saru/ipvs/usersync"
 )
 
-// expiringAnyway is the remaining time up to which an expiry is not announced: the
+// negligibleRemaining is the remaining time up to which an expiry is not announced: the
 // peers' entries are about to expire too.
-const expiringAnyway = 2 * time.Second
+const negligibleRemaining = 2 * time.Second
 
 // Event merges an event from the module or BPF. It does not retain k. Both report
 // local packets and expiries, never injections, so every event is a local update.
 func (e *Engine) Event(k *usersync.Record) {
 	if ipvs.IsBeat(&k.Connection) {
-		return // of a tap that is being closed
+		// This is a heartbeat of a tap that is being closed.
+		return
 	}
 	e.captured.Add(1)
 	source.KeyCall(&k.Connection)
 	switch {
-	case !e.announces(&k.Connection):
+	case !e.shouldAnnounce(&k.Connection):
 	case k.Kind == usersync.KindExpired:
 		e.mergeExpiry(k)
-	case k.Template && k.Remaining < k.Timeout-exact:
+	case k.Template && k.Remaining < k.Timeout-deadlineTolerance:
 		e.mergeEvent(k, e.templateVersion(k))
 	default:
 		e.mergeEvent(k, e.versionAt(k.Stamp))
@@ -53,14 +54,14 @@ func (e *Engine) mergeEvent(k *usersync.Record, v conntable.Version) {
 		r.Seq = &conntable.SeqPair{In: k.Seq.In, Out: k.Seq.Out}
 	}
 	r.PEData = slices.Clone(k.PEData)
-	least := time.Duration(0)
+	minSuppressed := time.Duration(0)
 	if k.Kind == usersync.KindUpdate {
-		least = suppressFrom(e.entries())
+		minSuppressed = minSuppressedTimeout(e.mirrorSize())
 	}
 	// Of two events in the same microsecond, the later arrival wins.
 	for range 4 {
-		res := e.table.ApplyLocal(&r, e.outQueues(), least)
-		e.merged(&r, &res)
+		res := e.table.ApplyLocal(&r, e.outQueues(), minSuppressed)
+		e.noteLocalOutcome(&r, &res)
 		e.enqueue(res)
 		if res.Outcome != conntable.Same {
 			return
@@ -73,43 +74,42 @@ func (e *Engine) mergeEvent(k *usersync.Record, v conntable.Version) {
 // never returns 0.
 func cookieOf(k *usersync.Record) uint16 { return max(uint16(k.Cookie), 1) }
 
-// mergeExpiry handles an entry that left the kernel's table before its time, if the
-// mirror has this very entry. A client may have used its port again: then the kernel
-// ends the old entry after it made the new one, which has the same key and often the
-// same real server.
+// mergeExpiry handles an entry that left the kernel's table before its deadline, if the mirror
+// has this very entry. A client may have used its port again: then the kernel ends the old
+// entry after it made the new one, which has the same key and often the same real server.
 func (e *Engine) mergeExpiry(k *usersync.Record) {
 	var r conntable.Record
-	if k.Commanded || !e.table.Lookup(k.Key, &r) || r.Deleted || r.Dest != k.Dest || r.Remaining <= expiringAnyway {
+	if k.Commanded || !e.table.Lookup(k.Key, &r) || r.Deleted || r.Dest != k.Dest || r.Remaining <= negligibleRemaining {
 		return
 	}
 	if r.Cookie != 0 && r.Cookie != cookieOf(k) || e.versionAt(k.Stamp).Compare(r.Version) < 0 {
 		return
 	}
-	if ended(&k.Connection) {
+	if hasEnded(&k.Connection) {
 		r.State = k.State // The event of the last state may come later, or be lost.
 	}
 	e.noteExpiry(&r)
 }
 
-// activeSince returns when the last packet restarted k's timer. Packets must have
+// lastPacketStamp returns when the last packet restarted k's timer. Packets must have
 // touched k.
-func activeSince(k *usersync.Record) uint64 {
+func lastPacketStamp(k *usersync.Record) uint64 {
 	return k.Stamp - min(k.Stamp, uint64(max(0, k.Timeout-k.Remaining)))
 }
 
-// tick is the coarsest resolution of kernel timers (HZ = 100).
-const tick = 10 * time.Millisecond
+// maxJiffy is the coarsest resolution of kernel timers (HZ = 100).
+const maxJiffy = 10 * time.Millisecond
 
-// Yields reports whether the mirror's state may overwrite the kernel's entry k,
-// which packets have touched. It may if a peer announced the connection after the
-// last local packet. If that packet is newer, yields merges k as a local update.
+// MayOverwrite reports whether the mirror's state may overwrite the kernel's entry k, which
+// packets have touched. That is so if a peer announced the connection after the last local
+// packet. If the packet is newer, MayOverwrite merges k as a local update.
 func (e *Engine) Yields(k *usersync.Record) bool {
 	var r conntable.Record
 	if !e.table.Lookup(k.Key, &r) || r.Version.Node == e.self {
 		return false
 	}
-	active := e.versionAt(activeSince(k))
-	if active.Clock <= r.Version.Clock+uint64(tick/time.Microsecond) {
+	active := e.versionAt(lastPacketStamp(k))
+	if active.Clock <= r.Version.Clock+uint64(maxJiffy/time.Microsecond) {
 		return true
 	}
 	e.mergeEvent(k, active)

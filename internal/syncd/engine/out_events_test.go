@@ -176,7 +176,7 @@ func TestNewerPacketKeepsTheKernelsEntry(t *testing.T) {
 		b.report(usersync.KindState, conn)
 		time.Sleep(time.Second)
 		// Its last packet came 2 s ago, before what b told.
-		quiet.Stamp, quiet.Remaining = a.mono.now(), conn.Timeout-2*time.Second
+		quiet.Stamp, quiet.Remaining = a.kernelClock.now(), conn.Timeout-2*time.Second
 		if !a.Yields(quiet) {
 			t.Error("an entry without a packet since must yield to the peer")
 		}
@@ -199,15 +199,15 @@ func BenchmarkHeard(b *testing.B) {
 	for i := range recs {
 		recs[i] = usersync.Record{Connection: tcp(i, established, 900*time.Second), Kind: usersync.KindNew, Remaining: 900 * time.Second}
 	}
-	refs := e.toPeers.Swap(nil)
+	refs := e.toPeers.take(nil)
 	var r conntable.Record
 	b.ReportAllocs()
 	for i := range b.N {
 		rec := &recs[i%len(recs)]
-		rec.Stamp = e.mono.now()
+		rec.Stamp = e.kernelClock.now()
 		e.Event(rec)
 		if i%len(recs) == 0 {
-			refs = e.toPeers.Swap(refs)
+			refs = e.toPeers.take(refs)
 			for _, ref := range refs {
 				e.table.Take(ref, conntable.ToPeers, &r)
 			}

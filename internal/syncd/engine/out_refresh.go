@@ -15,54 +15,56 @@ import (
 //
 //   - A refresh, which changes only the deadline, is announced only if the peers'
 //     copy has less than half of the timeout left. Otherwise it only extends the
-//     mirror's entry (conntable.Table.Hear).
+//     mirror's entry (conntable.Table.ApplyLocal).
 //   - An extended entry is announced when the peers' copy falls below half, even if
 //     no further packet arrives.
 //
 // If the owner fails, peers may therefore expire an active connection up to half
 // its timeout early. A connection that was idle for half its timeout expires on the
-// peers when it does on the owner, to within the constant exact.
+// peers when it does on the owner, to within deadlineTolerance.
 //
 // The peers' deadline is not stored: it is version plus timeout.
 
 const (
-	// refreshRound is the shortest duration of one scan for due refreshes. A scan
-	// covers at most refreshRate entries a second.
-	refreshRound = api.ShortestRound
-	refreshRate  = 100_000
-	refreshStep  = 100 * time.Millisecond
-	// refreshLeast is the shortest timeout whose refreshes may be suppressed.
-	refreshLeast = 4 * refreshRound
+	// minRefreshRound is the shortest duration of one scan for due refreshes. A scan covers at
+	// most refreshScanRate entries a second, in one step per refreshStepInterval.
+	minRefreshRound     = api.ShortestRound
+	refreshScanRate     = 100_000
+	refreshStepInterval = 100 * time.Millisecond
+	// minRefreshTimeout is the shortest timeout whose refreshes may be suppressed.
+	minRefreshTimeout = 4 * minRefreshRound
 )
 
-// roundTime returns the duration of a scan over entries, tombstones included.
-func roundTime(entries int) time.Duration {
-	return max(refreshRound, time.Duration(entries)*time.Second/refreshRate)
+// refreshRoundTime returns the duration of a scan over entries, tombstones included.
+func refreshRoundTime(entries int) time.Duration {
+	return max(minRefreshRound, time.Duration(entries)*time.Second/refreshScanRate)
 }
 
-// suppressFrom returns the shortest timeout whose refreshes are suppressed in a mirror
+// minSuppressedTimeout returns the shortest timeout whose refreshes are suppressed in a mirror
 // of this size. A scan must fit into half of it.
-func suppressFrom(entries int) time.Duration { return max(refreshLeast, 2*roundTime(entries)) }
+func minSuppressedTimeout(entries int) time.Duration {
+	return max(minRefreshTimeout, 2*refreshRoundTime(entries))
+}
 
-// leftOnPeers returns the time left on the peers' copy of our entry r.
-func (e *Engine) leftOnPeers(r *conntable.Record) time.Duration {
+// remainingOnPeers returns the time left on the peers' copy of our entry r.
+func (e *Engine) remainingOnPeers(r *conntable.Record) time.Duration {
 	age := int64(e.clock.Now() - r.Version.Clock)
 	return r.Timeout - time.Duration(age)*time.Microsecond
 }
 
-// refresh scans the mirror until ctx ends, and refreshes entries before peers
+// runRefresher scans the mirror until ctx ends, and refreshes entries before peers
 // would expire them.
-func (e *Engine) refresh(ctx context.Context) error {
+func (e *Engine) runRefresher(ctx context.Context) error {
 	recs := make([]conntable.Record, 512)
 	var c conntable.Cursor
 	steps := 0
-	for task.Pause(ctx, refreshStep) {
+	for task.Pause(ctx, refreshStepInterval) {
 		steps++
-		e.noteSleep()
-		if digestsNear(e.clock.Now()) {
+		e.noteSuspend()
+		if isNearDigest(e.clock.Now()) {
 			continue
 		}
-		left := steps * e.refreshShare()
+		left := steps * e.entriesPerRefreshStep()
 		for steps = 0; left > 0; {
 			n := e.table.Walk(&c, nil, recs[:min(left, len(recs))])
 			if n == 0 {
@@ -78,34 +80,34 @@ func (e *Engine) refresh(ctx context.Context) error {
 	return nil
 }
 
-// refreshShare returns how many entries to scan in one step.
-func (e *Engine) refreshShare() int {
-	const perSecond = int(time.Second / refreshStep)
-	return min(e.entries()/int(refreshRound/refreshStep)+1, refreshRate/perSecond)
+// entriesPerRefreshStep returns how many entries to scan in one step.
+func (e *Engine) entriesPerRefreshStep() int {
+	const perSecond = int(time.Second / refreshStepInterval)
+	return min(e.mirrorSize()/int(minRefreshRound/refreshStepInterval)+1, refreshScanRate/perSecond)
 }
 
 // refreshIfDue announces r if its refresh is due. The version is the time of its last
-// packet (version_late.go).
+// packet (version.go).
 func (e *Engine) refreshIfDue(r *conntable.Record) {
-	if r.Deleted || !e.announcedHere(r) || r.Timeout < refreshLeast {
+	if r.Deleted || !e.isOwnUpdate(r.Version) || r.Timeout < minRefreshTimeout {
 		return
 	}
-	left := e.leftOnPeers(r)
-	if left >= r.Timeout/2 || r.Remaining <= max(left, 0)+exact {
+	left := e.remainingOnPeers(r)
+	if left >= r.Timeout/2 || r.Remaining <= max(left, 0)+deadlineTolerance {
 		return
 	}
 	seen := r.Version
-	r.Timeout = max(r.Timeout, wholeSeconds(r.Remaining))
+	r.Timeout = max(r.Timeout, ceilToSeconds(r.Remaining))
 	r.Version = e.lateVersion(seen, e.clock.Now(), r.Timeout, r.Remaining)
 	if e.announceAgain(seen, r) {
 		e.refreshed.Add(1)
 	}
 }
 
-// digestsNear reports whether all nodes make digests at about this moment. A
-// delayed refresh has a past version and so changes past digests at once. It must
-// not be in flight while they are made.
-func digestsNear(now uint64) bool {
+// isNearDigest reports whether all nodes make digests at about this moment. A delayed refresh
+// has a past version, and so changes past digests at once. Such a refresh must not be in
+// flight while digests are made.
+func isNearDigest(now uint64) bool {
 	_, in := nextDigest(now)
-	return in < refreshStep/2 || in > digestEvery-refreshStep/2
+	return in < refreshStepInterval/2 || in > digestInterval-refreshStepInterval/2
 }

@@ -34,7 +34,7 @@ func TestRefreshesAreHeldBack(t *testing.T) {
 		if sent := after - before; sent > hours*8+1 {
 			t.Errorf("%d records in %d hours; want 8 an hour", sent, hours)
 		}
-		if least < c.Timeout/2-refreshRound {
+		if least < c.Timeout/2-minRefreshRound {
 			t.Errorf("%v remained at the peer at the least; want half of %v", least, c.Timeout)
 		}
 		if p := b.Status().Peers[0]; p.DigestEqual == nil || !*p.DigestEqual || a.Status().Sent.Suppressed < 600 {
@@ -61,17 +61,17 @@ func TestSilentConnectionsDieEverywhereAtOnce(t *testing.T) {
 					t.Fatal("no refresh was held back, so this test shows nothing")
 				}
 				last := time.Now()
-				time.Sleep(c.Timeout/2 + 2*refreshRound)
+				time.Sleep(c.Timeout/2 + 2*minRefreshRound)
 				e, ok := b.kernel.Entry(c.Key)
 				want := c.Timeout
-				if early := last.Add(want).Sub(e.Until); !ok || early > exact || !c.Template && early < -exact {
+				if early := last.Add(want).Sub(e.Until); !ok || early > deadlineTolerance || !c.Template && early < -deadlineTolerance {
 					t.Errorf("the peer's kernel lets it die %v before its owner's, %v", early, ok)
 				}
 				var ra, rb conntable.Record
 				if !a.table.Lookup(c.Key, &ra) || !b.table.Lookup(c.Key, &rb) || (ra.Remaining-rb.Remaining).Abs() > time.Second {
 					t.Errorf("in the mirrors %v and %v remain", ra.Remaining, rb.Remaining)
 				}
-				time.Sleep(time.Until(last.Add(want + exact)))
+				time.Sleep(time.Until(last.Add(want + deadlineTolerance)))
 				if a.table.Len() != 0 || b.table.Len() != 0 {
 					t.Errorf("%d and %d connections outlived their timeout", a.table.Len(), b.table.Len())
 				}
@@ -153,7 +153,7 @@ func TestNothingIsToldInTimeBesideDigests(t *testing.T) {
 		for range 3000 {
 			time.Sleep(look)
 			now := a.refreshed.Load()
-			if _, in := nextDigest(a.clock.Now()); now != last && (in < 4*look || in > digestEvery-4*look) {
+			if _, in := nextDigest(a.clock.Now()); now != last && (in < 4*look || in > digestInterval-4*look) {
 				beside++
 			}
 			last = now
@@ -212,7 +212,7 @@ func TestRoundsOfLargeTables(t *testing.T) {
 		{4_000_000, 40 * time.Second, 80 * time.Second},
 		{1 << 30, 10737418240 * time.Microsecond, 2 * 10737418240 * time.Microsecond},
 	} {
-		if round, from := roundTime(c.entries), suppressFrom(c.entries); round != c.round || from != c.from {
+		if round, from := refreshRoundTime(c.entries), minSuppressedTimeout(c.entries); round != c.round || from != c.from {
 			t.Errorf("%d entries: a round of %v, refreshes held back from a timeout of %v on; want %v and %v", c.entries, round, from, c.round, c.from)
 		}
 	}

@@ -13,26 +13,26 @@ import (
 	"saru/internal/task"
 )
 
-// ownerEvery is how often saru is asked what it serves.
-const ownerEvery = 250 * time.Millisecond
+// ownershipPollInterval is how often syncd asks saru which buckets it serves.
+const ownershipPollInterval = 250 * time.Millisecond
 
 const (
-	// insistEvery is the period in which insist announces a connection at most once.
-	// Otherwise two directors that both serve it, as in a split of the clients'
+	// reassertPeriod is the period in which reassertLocal announces a connection at most once.
+	// Otherwise two directors that both serve the connection, as in a split of the clients'
 	// network, would answer each other for ever.
-	insistEvery = 10 * time.Second
-	// insistMost bounds the connections announced in that period. Digests find the
-	// others.
-	insistMost = 1 << 16
+	reassertPeriod = 10 * time.Second
+	// maxReassertions bounds the connections announced in one reassertPeriod. The comparison
+	// of digests finds the others.
+	maxReassertions = 1 << 16
 )
 
-// activeHere reports whether this director gets the packets of r's connection, so
-// that the local kernel knows it best. saru's answer decides; without one, the last
-// announcer counts as owner. known is false if saru names another owner that has
-// not announced the connection yet.
-func (e *Engine) activeHere(r *conntable.Record) (here, known bool) {
-	own := e.passedHere(r)
-	switch whose, _ := e.owner.OwnerOf(time.Now(), &r.Key); whose {
+// isActiveHere reports whether this director gets the packets of r's connection, so that the
+// local kernel knows the connection best. saru's report decides; without one, the last
+// announcer counts as owner. known is false if saru names another owner that has not announced
+// the connection yet.
+func (e *Engine) isActiveHere(r *conntable.Record) (here, known bool) {
+	own := e.isFromLocalKernel(r)
+	switch owner, _ := e.owners.OwnerOf(time.Now(), &r.Key); owner {
 	case ownership.Here:
 		return true, true
 	case ownership.Elsewhere:
@@ -41,78 +41,77 @@ func (e *Engine) activeHere(r *conntable.Record) (here, known bool) {
 	return own, true
 }
 
-// passedHere reports whether the mirror shows that packets of r's connection passed
-// this director: this node announced it last, and learnt it from its own kernel.
-// Only then can a missing kernel entry mean that the connection ended. A record
-// that peers restored after a restart may never have reached the kernel, and a lost
-// one has left it (lost.go).
-func (e *Engine) passedHere(r *conntable.Record) bool {
+// isFromLocalKernel reports whether this node announced r last, and learnt it from its own
+// kernel. Only then can a missing kernel entry mean that the connection ended. A record that
+// peers restored after a restart may never have reached the kernel, and a lost one has left
+// the kernel (lost.go).
+func (e *Engine) isFromLocalKernel(r *conntable.Record) bool {
 	return r.Version.Node == e.self && r.Flags&conntable.FlagRestored == 0
 }
 
-// servedHere reports whether saru names this director as the owner of r's
+// isServedHere reports whether saru names this director as the owner of r's
 // connection.
-func (e *Engine) servedHere(r *conntable.Record) bool {
-	whose, _ := e.owner.OwnerOf(time.Now(), &r.Key)
-	return whose == ownership.Here
+func (e *Engine) isServedHere(r *conntable.Record) bool {
+	owner, _ := e.owners.OwnerOf(time.Now(), &r.Key)
+	return owner == ownership.Here
 }
 
-// contested reports whether a peer's record r would delete a connection or
-// overwrite a local update, although this director owned the connection when r was
-// made. Then our record, copied to old, wins whatever the versions.
-func (e *Engine) contested(r, old *conntable.Record) bool {
-	whose, since := e.owner.OwnerOf(time.Now(), &r.Key)
-	if whose != ownership.Here || !e.table.Lookup(r.Key, old) || old.Deleted || r.Version.Compare(old.Version) <= 0 {
+// isContested reports whether a peer's record r would delete a connection or overwrite a local
+// update, although this director owned the connection when r was made. In that case the
+// mirror's record, which is copied to old, wins whatever the versions.
+func (e *Engine) isContested(r, old *conntable.Record) bool {
+	owner, since := e.owners.OwnerOf(time.Now(), &r.Key)
+	if owner != ownership.Here || !e.table.Lookup(r.Key, old) || old.Deleted || r.Version.Compare(old.Version) <= 0 {
 		return false
 	}
-	if !e.isOurs(old.Version) && !r.Deleted {
+	if !e.isFromThisRun(old.Version) && !r.Deleted {
 		return false
 	}
 	// While the bucket was moving here, both directors' updates were valid.
-	alone := time.Since(since) - ownership.SettleTime
-	return e.clock.Now()-min(r.Version.Clock, e.clock.Now()) < uint64(alone/time.Microsecond)
+	soleOwnerFor := time.Since(since) - ownership.SettleTime
+	return e.clock.Now()-min(r.Version.Clock, e.clock.Now()) < uint64(soleOwnerFor/time.Microsecond)
 }
 
-// insisted holds the connections that insist announced in the current period of
-// insistEvery.
-type insisted struct {
-	mu    sync.Mutex
-	since time.Time
-	keys  map[conntable.Key]struct{}
+// A reassertLimiter holds the connections that reassertLocal has announced in the current
+// reassertPeriod.
+type reassertLimiter struct {
+	mu          sync.Mutex
+	periodStart time.Time
+	keys        map[conntable.Key]struct{}
 }
 
-// first records k, and reports whether insist may announce it now.
-func (i *insisted) first(k *conntable.Key) bool {
+// allow records k, and reports whether reassertLocal may announce it now.
+func (i *reassertLimiter) allow(k *conntable.Key) bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if now := time.Now(); now.Sub(i.since) >= insistEvery {
-		i.since, i.keys = now, map[conntable.Key]struct{}{}
+	if now := time.Now(); now.Sub(i.periodStart) >= reassertPeriod {
+		i.periodStart, i.keys = now, map[conntable.Key]struct{}{}
 	}
-	if _, had := i.keys[*k]; had || len(i.keys) >= insistMost {
+	if _, had := i.keys[*k]; had || len(i.keys) >= maxReassertions {
 		return false
 	}
 	i.keys[*k] = struct{}{}
 	return true
 }
 
-// followOwner polls saru for this director's buckets until ctx ends. Without an
+// pollOwnership polls saru for this director's buckets until ctx ends. Without an
 // answer ownership is unknown, and versions decide.
-func (e *Engine) followOwner(ctx context.Context) error {
-	client := control.NewClient(e.saru)
-	var last error
+func (e *Engine) pollOwnership(ctx context.Context) error {
+	client := control.NewClient(e.saruSocket)
+	var lastErr error
 	for {
-		var shares ownership.Report
+		var report ownership.Report
 		limited, cancel := context.WithTimeout(ctx, ownership.MaxReportAge/2)
-		err := client.Get(limited, "/ownership?"+url.Values{"known": {e.owner.KnownPlans()}}.Encode(), &shares)
+		err := client.Get(limited, "/ownership?"+url.Values{"known": {e.owners.KnownPlans()}}.Encode(), &report)
 		cancel()
 		if err == nil {
-			err = e.owner.Update(time.Now(), &shares)
+			err = e.owners.Update(time.Now(), &report)
 		}
-		if (err == nil) != (last == nil) && !errors.Is(err, control.ErrNotRunning) {
+		if (err == nil) != (lastErr == nil) && !errors.Is(err, control.ErrNotRunning) {
 			e.log.Debug("cannot read saru's shares", "known", err == nil, "err", err)
 		}
-		last = err
-		if !task.Pause(ctx, ownerEvery) {
+		lastErr = err
+		if !task.Pause(ctx, ownershipPollInterval) {
 			return nil
 		}
 	}

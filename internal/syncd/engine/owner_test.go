@@ -40,10 +40,10 @@ func (n *node) servesOf(t *testing.T, plan partition.Plan, all bool) (stop func(
 	go func() {
 		defer close(done)
 		for ctx.Err() == nil {
-			if err := n.owner.Update(time.Now(), ownership.NewReport(plan, set)); err != nil {
+			if err := n.owners.Update(time.Now(), ownership.NewReport(plan, set)); err != nil {
 				t.Error(err)
 			}
-			task.Pause(ctx, ownerEvery)
+			task.Pause(ctx, ownershipPollInterval)
 		}
 	}()
 	return func() { cancel(); <-done }
@@ -56,7 +56,7 @@ func TestTheOwnerIsRight(t *testing.T) {
 		// b deletes, with a newer version, what a serves.
 		"a peer deletes": func(t *testing.T, a, b *node) {
 			res := b.table.Delete(c.Key, b.clock.Next(), conntable.ToPeers)
-			b.toPeers.Push(res.Ref)
+			b.toPeers.push(res.Ref)
 			time.Sleep(2 * time.Second)
 			if e, ok := a.kernel.Entry(c.Key); !ok || e.Synced {
 				t.Errorf("the owner's kernel has %+v, %v", e, ok)
@@ -86,11 +86,11 @@ func TestTheOwnerIsRight(t *testing.T) {
 		// b told of it last, but a serves it and its kernel went on silently.
 		"the owner's kernel went on": func(t *testing.T, a, b *node) {
 			b.capture(c)
-			time.Sleep(maxInFlight + time.Second)
+			time.Sleep(maxInFlightTime + time.Second)
 			closed := c
 			closed.State, closed.Timeout = source.TCPClose, closedLife
 			a.kernel.Serve(closed)
-			time.Sleep(auditEvery + time.Second)
+			time.Sleep(auditInterval + time.Second)
 			if e, ok := b.kernel.Entry(c.Key); !ok || e.State != source.TCPClose {
 				t.Errorf("the peer's kernel has %+v, %v; want it closed", e, ok)
 			}
@@ -100,7 +100,7 @@ func TestTheOwnerIsRight(t *testing.T) {
 			b.capture(c)
 			time.Sleep(time.Second)
 			b.kernel.Vanish(c.Key)
-			time.Sleep(5 * auditEvery)
+			time.Sleep(5 * auditInterval)
 			var r conntable.Record
 			if !a.table.Lookup(c.Key, &r) || r.Deleted {
 				t.Errorf("the owner's mirror lost it: %+v", r)
@@ -117,7 +117,7 @@ func TestTheOwnerIsRight(t *testing.T) {
 				defer b.serves(t, false)()
 				time.Sleep(ownership.SettleTime + time.Second)
 				a.capture(c)
-				time.Sleep(2*ownership.SettleTime + maxInFlight)
+				time.Sleep(2*ownership.SettleTime + maxInFlightTime)
 				run(t, a, b)
 			})
 		})
@@ -144,7 +144,7 @@ func TestTwoOwnersDoNotInsistWithoutEnd(t *testing.T) {
 		}
 		_, before := a.session.Sent()
 		time.Sleep(time.Minute)
-		if _, after := a.session.Sent(); after-before > 2*n*uint64(time.Minute/insistEvery) {
+		if _, after := a.session.Sent(); after-before > 2*n*uint64(time.Minute/reassertPeriod) {
 			t.Errorf("%d records in a minute of %d connections", after-before, n)
 		}
 		for node, want := range map[*node]netip.AddrPort{a: realA, b: realB} {
@@ -158,21 +158,21 @@ func TestTwoOwnersDoNotInsistWithoutEnd(t *testing.T) {
 // However many connections are contested, a bounded number is insisted on.
 func TestInsistingIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var i insisted
+		var i reassertLimiter
 		count := func() (n int) {
-			for j := range 2 * insistMost {
-				if c := tcp(j, established, 0); i.first(&c.Key) {
+			for j := range 2 * maxReassertions {
+				if c := tcp(j, established, 0); i.allow(&c.Key) {
 					n++
 				}
 			}
 			return n
 		}
-		if got := []int{count(), count()}; got[0] != insistMost || got[1] != 0 {
-			t.Errorf("%d at once; want %d, and no more", got, insistMost)
+		if got := []int{count(), count()}; got[0] != maxReassertions || got[1] != 0 {
+			t.Errorf("%d at once; want %d, and no more", got, maxReassertions)
 		}
-		time.Sleep(insistEvery)
-		if got := count(); got != insistMost {
-			t.Errorf("%d after %v, want %d again", got, insistEvery, insistMost)
+		time.Sleep(reassertPeriod)
+		if got := count(); got != maxReassertions {
+			t.Errorf("%d after %v, want %d again", got, reassertPeriod, maxReassertions)
 		}
 	})
 }
@@ -200,11 +200,11 @@ func TestAskingSaru(t *testing.T) {
 	done := make(chan error, 2)
 	go func() { done <- srv.Run(ctx) }()
 	e := New(Config{Node: "d1", Keys: testKeys, Transport: peertest.New(1).Node(1), Log: slog.New(slog.DiscardHandler), Saru: socket})
-	go func() { done <- e.followOwner(ctx) }()
-	testnet.Await(t, "saru was heard", func() bool { return e.owner.ShareCount(time.Now()) == 2 })
+	go func() { done <- e.pollOwnership(ctx) }()
+	testnet.Await(t, "saru was heard", func() bool { return e.owners.ShareCount(time.Now()) == 2 })
 	// The plans are told once. What is served is believed on all the same.
 	testnet.Await(t, "the plans were not told again", func() bool { return omitted.Load() > 2 })
-	if n := e.owner.ShareCount(time.Now()); n != 2 {
+	if n := e.owners.ShareCount(time.Now()); n != 2 {
 		t.Errorf("%d shares are known of 2", n)
 	}
 	cancel()

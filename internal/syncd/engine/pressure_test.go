@@ -109,7 +109,7 @@ func TestSlowKernel(t *testing.T) {
 		}
 		fresh, closing := a.freshAndClosing()
 		time.Sleep(time.Second)
-		if n := b.toKernel.Len(); n > 2*pressed {
+		if n := b.toKernel.len(); n > 2*pressed {
 			t.Errorf("%d wait for the kernel, of %d connections", n, pressed)
 		}
 		k.gate.open()
@@ -148,7 +148,7 @@ func TestFullLink(t *testing.T) {
 		}
 		fresh, closing := a.freshAndClosing()
 		time.Sleep(time.Second)
-		if n := a.toPeers.Len(); n > 2*pressed {
+		if n := a.toPeers.len(); n > 2*pressed {
 			t.Errorf("%d wait for the link, of %d connections", n, pressed)
 		}
 		link.gate.open()

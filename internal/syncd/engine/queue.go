@@ -12,13 +12,13 @@ import (
 // updates.
 const maxRefreshesPerTake = 2048
 
-// manyWait is the length above which a queue is pruned.
-const manyWait = 1 << 20
+// minPruneLen is the length above which a queue is pruned.
+const minPruneLen = 1 << 20
 
 // A refQueue holds references to entries for one reader. The table ensures that no
 // entry is queued twice. An entry that expires leaves a stale reference, and these
 // pile up while the reader is blocked. So a long queue is pruned whenever it has
-// doubled. It never exceeds manyWait or twice the table's size, whichever is more.
+// doubled. It never exceeds minPruneLen or twice the table's size, whichever is more.
 //
 // A queue has two lanes. New connections and state changes are urgent and go first.
 // Refreshes only extend a deadline, and go after them. If an entry in the second
@@ -27,58 +27,64 @@ type refQueue struct {
 	table *conntable.Table
 	kind  conntable.Queue
 
-	mu        sync.Mutex
-	many      int // length above which to prune
-	first     lane
-	later     lane
-	overtaken int // entries also pushed to first; at most the length of later
-	waiters   []waiter
-	readable  chan struct{} // has a token while there may be something to read
+	mu sync.Mutex
+	// pruneLen is the length above which the queue is pruned.
+	pruneLen  int
+	urgent    lane
+	refreshes lane
+	// promoted counts the entries that were pushed to urgent although they may wait in
+	// refreshes. It is at most the length of refreshes.
+	promoted int
+	waiters  []flushWaiter
+	// readable holds a token while there may be something to read.
+	readable chan struct{}
 }
 
-type waiter struct {
-	first, later uint64
-	done         chan struct{}
+// A flushWaiter is a call of waitFlushed. It waits until each lane has finished the given
+// number of entries.
+type flushWaiter struct {
+	urgent, refreshes uint64
+	done              chan struct{}
 }
 
 // newRefQueue returns an empty queue for the entries that table marks with kind.
 func newRefQueue(table *conntable.Table, kind conntable.Queue) *refQueue {
-	return &refQueue{table: table, kind: kind, many: manyWait, readable: make(chan struct{}, 1)}
+	return &refQueue{table: table, kind: kind, pruneLen: minPruneLen, readable: make(chan struct{}, 1)}
 }
 
-// Readable delivers a token when there may be entries to read.
-func (q *refQueue) Readable() <-chan struct{} { return q.readable }
+// readableChan delivers a token when there may be entries to read.
+func (q *refQueue) readableChan() <-chan struct{} { return q.readable }
 
-// Push adds an urgent entry.
-func (q *refQueue) Push(ref conntable.Ref) {
+// push adds an urgent entry.
+func (q *refQueue) push(ref conntable.Ref) {
 	q.mu.Lock()
-	q.first.push(ref)
-	q.prune()
+	q.urgent.push(ref)
+	q.pruneLocked()
 	q.mu.Unlock()
 	q.signal()
 }
 
-// PushLater pushes an entry that is not urgent.
-func (q *refQueue) PushLater(ref conntable.Ref) {
+// pushRefresh adds an entry that is not urgent.
+func (q *refQueue) pushRefresh(ref conntable.Ref) {
 	q.mu.Lock()
-	q.later.push(ref)
-	q.prune()
+	q.refreshes.push(ref)
+	q.pruneLocked()
 	q.mu.Unlock()
 	q.signal()
 }
 
-// overtake adds a queued entry to the urgent lane, in case it waits among the
+// promote adds a queued entry to the urgent lane, in case it waits among the
 // refreshes.
-func (q *refQueue) overtake(ref conntable.Ref) {
+func (q *refQueue) promote(ref conntable.Ref) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.overtakeLocked(ref)
+	q.promoteLocked(ref)
 }
 
-func (q *refQueue) overtakeLocked(ref conntable.Ref) {
-	if q.overtaken < len(q.later.refs) {
-		q.overtaken++
-		q.first.push(ref)
+func (q *refQueue) promoteLocked(ref conntable.Ref) {
+	if q.promoted < len(q.refreshes.refs) {
+		q.promoted++
+		q.urgent.push(ref)
 	}
 }
 
@@ -86,61 +92,61 @@ func (q *refQueue) signal() {
 	task.Wake(q.readable)
 }
 
-// Idle reports whether no entry is waiting or in progress.
-func (q *refQueue) Idle() bool {
+// isIdle reports whether no entry is waiting or in progress.
+func (q *refQueue) isIdle() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.idleLocked()
+	return q.isIdleLocked()
 }
 
-func (q *refQueue) idleLocked() bool {
-	return q.first.done == q.first.pushed && q.later.done == q.later.pushed
+func (q *refQueue) isIdleLocked() bool {
+	return q.urgent.done == q.urgent.pushed && q.refreshes.done == q.refreshes.pushed
 }
 
-// Len is how many entries wait.
-func (q *refQueue) Len() int {
+// len is how many entries wait.
+func (q *refQueue) len() int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return len(q.first.refs) + len(q.later.refs)
+	return len(q.urgent.refs) + len(q.refreshes.refs)
 }
 
-// Swap returns all urgent entries in order, then up to maxRefreshesPerTake others. The queue
-// keeps buf for reuse. The caller must finish all entries before the next swap.
-func (q *refQueue) Swap(buf []conntable.Ref) []conntable.Ref {
+// take returns all urgent entries in order, then up to maxRefreshesPerTake others. The queue
+// keeps buf for reuse. The caller must finish all entries before the next take.
+func (q *refQueue) take(buf []conntable.Ref) []conntable.Ref {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	refs := q.first.refs
-	q.first.taken += uint64(len(refs))
-	q.first.refs = buf[:0]
-	refs = q.later.take(refs, maxRefreshesPerTake)
-	q.overtaken = min(q.overtaken, len(q.later.refs))
-	if len(q.later.refs) > 0 {
+	refs := q.urgent.refs
+	q.urgent.taken += uint64(len(refs))
+	q.urgent.refs = buf[:0]
+	refs = q.refreshes.take(refs, maxRefreshesPerTake)
+	q.promoted = min(q.promoted, len(q.refreshes.refs))
+	if len(q.refreshes.refs) > 0 {
 		q.signal()
 	}
 	return refs
 }
 
-// Urgent returns how many of the unfinished entries from swap are urgent. They come
-// first in its result.
-func (q *refQueue) Urgent() int {
+// urgentCount returns how many of the unfinished entries from take are urgent. They come first
+// in its result.
+func (q *refQueue) urgentCount() int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return int(q.first.taken - q.first.done)
+	return int(q.urgent.taken - q.urgent.done)
 }
 
-// Finish marks the next n entries from swap as done.
-func (q *refQueue) Finish(n int) {
+// finish marks the next n entries from take as done.
+func (q *refQueue) finish(n int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.later.finish(uint64(n) - q.first.finish(uint64(n)))
-	q.wake()
+	q.refreshes.finish(uint64(n) - q.urgent.finish(uint64(n)))
+	q.wakeWaitersLocked()
 }
 
-// wake releases the waiters whose entries are all done. q.mu must be held.
-func (q *refQueue) wake() {
+// wakeWaitersLocked releases the waiters whose entries are all done. q.mu must be held.
+func (q *refQueue) wakeWaitersLocked() {
 	keep := q.waiters[:0]
 	for _, w := range q.waiters {
-		if w.first <= q.first.done && w.later <= q.later.done {
+		if w.urgent <= q.urgent.done && w.refreshes <= q.refreshes.done {
 			close(w.done)
 		} else {
 			keep = append(keep, w)
@@ -149,37 +155,38 @@ func (q *refQueue) wake() {
 	q.waiters = keep
 }
 
-// prune drops stale and duplicate references if the queue is long. q.mu must be
+// pruneLocked drops stale and duplicate references if the queue is long. q.mu must be
 // held.
-func (q *refQueue) prune() {
-	if len(q.first.refs)+len(q.later.refs) <= q.many {
+func (q *refQueue) pruneLocked() {
+	if len(q.urgent.refs)+len(q.refreshes.refs) <= q.pruneLen {
 		return
 	}
 	first, later := make([]*uint64, len(q.waiters)), make([]*uint64, len(q.waiters))
 	for i := range q.waiters {
-		first[i], later[i] = &q.waiters[i].first, &q.waiters[i].later
+		first[i], later[i] = &q.waiters[i].urgent, &q.waiters[i].refreshes
 	}
 	waits := func(ref conntable.Ref) bool { return q.table.Mark(ref, q.kind) }
-	q.first.prune(waits, first)
-	q.later.prune(waits, later)
-	for _, l := range []*lane{&q.first, &q.later} {
+	q.urgent.prune(waits, first)
+	q.refreshes.prune(waits, later)
+	for _, l := range []*lane{&q.urgent, &q.refreshes} {
 		for _, ref := range l.refs {
 			q.table.Unmark(ref, q.kind)
 		}
 	}
-	q.overtaken = 0 // the duplicates were dropped from later
-	q.many = max(manyWait, 2*(len(q.first.refs)+len(q.later.refs)))
-	q.wake()
+	// The duplicates were dropped from the lane of refreshes.
+	q.promoted = 0
+	q.pruneLen = max(minPruneLen, 2*(len(q.urgent.refs)+len(q.refreshes.refs)))
+	q.wakeWaitersLocked()
 }
 
-// Flushed waits until all entries pushed so far are done.
-func (q *refQueue) Flushed(ctx context.Context) error {
+// waitFlushed waits until all entries pushed so far are done.
+func (q *refQueue) waitFlushed(ctx context.Context) error {
 	q.mu.Lock()
-	if q.idleLocked() {
+	if q.isIdleLocked() {
 		q.mu.Unlock()
 		return nil
 	}
-	w := waiter{q.first.pushed, q.later.pushed, make(chan struct{})}
+	w := flushWaiter{q.urgent.pushed, q.refreshes.pushed, make(chan struct{})}
 	q.waiters = append(q.waiters, w)
 	q.mu.Unlock()
 	select {
@@ -190,54 +197,110 @@ func (q *refQueue) Flushed(ctx context.Context) error {
 	}
 }
 
-// Progress returns how many entries are pending, and how many are done.
-func (q *refQueue) Progress() (waiting int, done uint64) {
+// progress returns how many entries are pending, and how many are done.
+func (q *refQueue) progress() (waiting int, done uint64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	done = q.first.done + q.later.done
-	return int(q.first.pushed + q.later.pushed - done), done
+	done = q.urgent.done + q.refreshes.done
+	return int(q.urgent.pushed + q.refreshes.pushed - done), done
 }
 
-// Offer pushes a merged entry onto the lane that fits res. queued means that the
+// pushResult pushes a merged entry onto the lane that fits res. queued means that the
 // table has just marked it for this queue; otherwise it may be waiting already.
-func (q *refQueue) Offer(res *conntable.Result, queued bool) {
+func (q *refQueue) pushResult(res *conntable.Result, queued bool) {
 	switch {
 	case queued && res.Refresh:
-		q.PushLater(res.Ref)
+		q.pushRefresh(res.Ref)
 	case queued:
-		q.Push(res.Ref)
+		q.push(res.Ref)
 	case !res.Refresh && res.Outcome == conntable.Updated:
-		q.overtake(res.Ref)
+		q.promote(res.Ref)
 	}
 }
 
-// OfferAll is Offer for many results, under one lock.
-func (q *refQueue) OfferAll(results []conntable.Result) {
+// pushResults is Offer for many results, under one lock.
+func (q *refQueue) pushResults(results []conntable.Result) {
 	q.mu.Lock()
-	before := len(q.first.refs) + len(q.later.refs)
+	before := len(q.urgent.refs) + len(q.refreshes.refs)
 	for i := range results {
 		switch res := &results[i]; {
 		case res.Queued&q.kind != 0 && res.Refresh:
-			q.later.push(res.Ref)
+			q.refreshes.push(res.Ref)
 		case res.Queued&q.kind != 0:
-			q.first.push(res.Ref)
+			q.urgent.push(res.Ref)
 		case !res.Refresh && res.Outcome == conntable.Updated:
-			q.overtakeLocked(res.Ref)
+			q.promoteLocked(res.Ref)
 		}
 	}
-	more := len(q.first.refs)+len(q.later.refs) > before
-	q.prune()
+	more := len(q.urgent.refs)+len(q.refreshes.refs) > before
+	q.pruneLocked()
 	q.mu.Unlock()
 	if more {
 		q.signal()
 	}
 }
 
-// PushAll pushes the results that the table has just marked for this queue.
-func (q *refQueue) PushAll(results []conntable.Result) {
+// pushAllUrgent pushes the results that the table has just marked for this queue.
+func (q *refQueue) pushAllUrgent(results []conntable.Result) {
 	for i := range results {
 		if results[i].Queued&q.kind != 0 {
-			q.Push(results[i].Ref)
+			q.push(results[i].Ref)
 		}
+	}
+}
+
+// A lane is a first-in, first-out list. It counts the entries that were pushed, taken by the
+// reader, and done.
+type lane struct {
+	refs   []conntable.Ref
+	pushed uint64
+	taken  uint64
+	done   uint64
+}
+
+func (l *lane) push(ref conntable.Ref) {
+	l.refs = append(l.refs, ref)
+	l.pushed++
+}
+
+// take moves up to n references to the end of buf.
+func (l *lane) take(buf []conntable.Ref, n int) []conntable.Ref {
+	n = min(n, len(l.refs))
+	buf = append(buf, l.refs[:n]...)
+	l.taken += uint64(n)
+	rest := l.refs[n:]
+	if len(rest) <= n {
+		// Move a short rest to the front, to reuse the buffer. Moving a long one every
+		// time would take quadratic time.
+		rest = l.refs[:copy(l.refs, rest)]
+	}
+	l.refs = rest
+	return buf
+}
+
+// finish marks up to n of the taken entries as done, and returns how many.
+func (l *lane) finish(n uint64) uint64 {
+	n = min(n, l.taken-l.done)
+	l.done += n
+	return n
+}
+
+// prune drops entries that no longer wait. upTo holds positions in the lane,
+// ascending, and is adjusted to match.
+func (l *lane) prune(waits func(conntable.Ref) bool, upTo []*uint64) {
+	refs := l.refs
+	l.refs = refs[:0]
+	for i, ref := range refs {
+		for len(upTo) > 0 && *upTo[0] <= l.taken+uint64(i) {
+			*upTo[0] = min(*upTo[0], l.taken+uint64(len(l.refs)))
+			upTo = upTo[1:]
+		}
+		if waits(ref) {
+			l.refs = append(l.refs, ref)
+		}
+	}
+	l.pushed = l.taken + uint64(len(l.refs))
+	for _, p := range upTo {
+		*p = min(*p, l.pushed)
 	}
 }

@@ -22,13 +22,13 @@ func TestQueueAgainstLists(t *testing.T) {
 		ref := func() conntable.Ref { n++; return conntable.Ref{} }
 		finished := 0
 		t.Repeat(map[string]func(*rapid.T){
-			"push":      func(*rapid.T) { r := ref(); first = append(first, r); q.Push(r) },
-			"pushLater": func(*rapid.T) { r := ref(); later = append(later, r); q.PushLater(r) },
+			"push":      func(*rapid.T) { r := ref(); first = append(first, r); q.push(r) },
+			"pushLater": func(*rapid.T) { r := ref(); later = append(later, r); q.pushRefresh(r) },
 			"swap": func(t *rapid.T) {
 				if len(taken) > 0 {
 					return
 				}
-				got := q.Swap(nil)
+				got := q.take(nil)
 				want := len(first) + min(len(later), maxRefreshesPerTake)
 				if len(got) != want {
 					t.Fatalf("took %d, want %d", len(got), want)
@@ -41,13 +41,13 @@ func TestQueueAgainstLists(t *testing.T) {
 					return
 				}
 				k := rapid.IntRange(1, len(taken)).Draw(t, "n")
-				q.Finish(k)
+				q.finish(k)
 				taken = taken[k:]
 				finished += k
 			},
 			"": func(t *rapid.T) {
-				if q.Idle() != (finished == n) || q.Len() != len(first)+len(later) {
-					t.Fatalf("idle %v with %d of %d done, %d wait", q.Idle(), finished, n, q.Len())
+				if q.isIdle() != (finished == n) || q.len() != len(first)+len(later) {
+					t.Fatalf("idle %v with %d of %d done, %d wait", q.isIdle(), finished, n, q.len())
 				}
 			},
 		})
@@ -85,7 +85,7 @@ func TestPrunedQueueAgainstLists(t *testing.T) {
 		q := newRefQueue(table, conntable.ToKernel)
 		var lanes [2][]*item
 		var all, taken []*item
-		var waiters []waiter
+		var waiters []flushWaiter
 		var before [][]*item // what each of them waits for
 		put := func(lane int) conntable.Ref {
 			fresh++
@@ -96,8 +96,8 @@ func TestPrunedQueueAgainstLists(t *testing.T) {
 			return x.ref
 		}
 		t.Repeat(map[string]func(*rapid.T){
-			"push":      func(*rapid.T) { q.Push(put(0)) },
-			"pushLater": func(*rapid.T) { q.PushLater(put(1)) },
+			"push":      func(*rapid.T) { q.push(put(0)) },
+			"pushLater": func(*rapid.T) { q.pushRefresh(put(1)) },
 			"die": func(t *rapid.T) {
 				lane := rapid.IntRange(0, 1).Draw(t, "lane")
 				if n := len(lanes[lane]); n > 0 {
@@ -109,18 +109,18 @@ func TestPrunedQueueAgainstLists(t *testing.T) {
 			},
 			"prune": func(t *rapid.T) {
 				q.mu.Lock()
-				q.many = 0
-				q.prune()
+				q.pruneLen = 0
+				q.pruneLocked()
 				q.mu.Unlock()
 				for i := range lanes {
 					lanes[i] = slices.DeleteFunc(lanes[i], func(x *item) bool { x.done = x.done || x.dead; return x.dead })
 				}
 			},
 			"wait": func(*rapid.T) {
-				if q.Idle() {
+				if q.isIdle() {
 					return
 				}
-				w := waiter{q.first.pushed, q.later.pushed, make(chan struct{})}
+				w := flushWaiter{q.urgent.pushed, q.refreshes.pushed, make(chan struct{})}
 				q.waiters, waiters = append(q.waiters, w), append(waiters, w)
 				before = append(before, slices.Clone(all))
 			},
@@ -131,7 +131,7 @@ func TestPrunedQueueAgainstLists(t *testing.T) {
 				n := min(len(lanes[1]), maxRefreshesPerTake)
 				taken = append(lanes[0], lanes[1][:n]...)
 				lanes[0], lanes[1] = nil, lanes[1][n:]
-				got := q.Swap(nil)
+				got := q.take(nil)
 				if !slices.EqualFunc(got, taken, func(r conntable.Ref, x *item) bool { return r == x.ref }) {
 					t.Fatalf("took %v, want %v", got, taken)
 				}
@@ -142,16 +142,16 @@ func TestPrunedQueueAgainstLists(t *testing.T) {
 					x.done = true
 				}
 				taken = taken[k:]
-				q.Finish(k)
+				q.finish(k)
 			},
 			"": func(t *rapid.T) {
 				open := slices.ContainsFunc(all, func(x *item) bool { return !x.done })
-				if q.Idle() == open || q.Len() != len(lanes[0])+len(lanes[1]) {
-					t.Fatalf("idle %v, size %d; want %v, %v", q.Idle(), q.Len(), !open, lanes)
+				if q.isIdle() == open || q.len() != len(lanes[0])+len(lanes[1]) {
+					t.Fatalf("idle %v, size %d; want %v, %v", q.isIdle(), q.len(), !open, lanes)
 				}
 				for i, w := range waiters {
 					open := slices.ContainsFunc(before[i], func(x *item) bool { return !x.done })
-					if goes := !slices.ContainsFunc(q.waiters, func(x waiter) bool { return x.done == w.done }); goes == open {
+					if goes := !slices.ContainsFunc(q.waiters, func(x flushWaiter) bool { return x.done == w.done }); goes == open {
 						t.Fatalf("let go: %v, while what it waits for is done: %v", goes, !open)
 					}
 				}
@@ -161,26 +161,26 @@ func TestPrunedQueueAgainstLists(t *testing.T) {
 }
 
 // While the reader stands still and connections come and go, no more wait than
-// are in the table, but for manyWait.
+// are in the table, but for minPruneLen.
 func TestQueueForgetsTheDead(t *testing.T) {
 	table := conntable.New(1000)
 	q := newRefQueue(table, conntable.ToKernel)
 	r := conntable.Record{Connection: tcp(0, established, time.Hour)}
 	r.Version.Node = 1
-	const n = manyWait + manyWait/8
+	const n = minPruneLen + minPruneLen/8
 	for i := range n {
 		r.Client = netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, byte(i >> 16), byte(i >> 8), byte(i)}), 5000)
 		r.Version.Clock = conntable.LiveClock + uint64(i)
 		r.Remaining = time.Hour + time.Duration(i)*time.Second // the first to die makes room
 		if res := table.Apply(&r, conntable.ToKernel); res.Queued != 0 {
-			q.Push(res.Ref)
+			q.push(res.Ref)
 		}
 	}
-	if table.Evictions() < n/10*9 || q.Len() > manyWait {
-		t.Errorf("%d wait of a table of %d, of which %d were shed", q.Len(), table.Len()+table.Tombstones(), table.Evictions())
+	if table.Evictions() < n/10*9 || q.len() > minPruneLen {
+		t.Errorf("%d wait of a table of %d, of which %d were shed", q.len(), table.Len()+table.Tombstones(), table.Evictions())
 	}
 	live := table.Len() + table.Tombstones()
-	if got := len(table.TakeAll(q.Swap(nil), conntable.ToKernel, nil)); got != live {
+	if got := len(table.TakeAll(q.take(nil), conntable.ToKernel, nil)); got != live {
 		t.Errorf("took %d of %d", got, live)
 	}
 }
@@ -189,19 +189,19 @@ func TestQueueForgetsTheDead(t *testing.T) {
 func TestFlushedWaitsForRefreshes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := newRefQueue(nil, 0)
-		q.PushLater(conntable.Ref{})
+		q.pushRefresh(conntable.Ref{})
 		done := make(chan error, 1)
-		go func() { done <- q.Flushed(t.Context()) }()
+		go func() { done <- q.waitFlushed(t.Context()) }()
 		synctest.Wait()
-		refs := q.Swap(nil)
-		q.Push(conntable.Ref{}) // comes after, and is not waited for
+		refs := q.take(nil)
+		q.push(conntable.Ref{}) // comes after, and is not waited for
 		synctest.Wait()
 		select {
 		case <-done:
 			t.Fatal("let go before it was done")
 		default:
 		}
-		q.Finish(len(refs))
+		q.finish(len(refs))
 		synctest.Wait()
 		if err := <-done; err != nil {
 			t.Fatal(err)
@@ -214,12 +214,12 @@ func TestFlushedWaitsForRefreshes(t *testing.T) {
 func TestOvertakingIsBounded(t *testing.T) {
 	q := newRefQueue(nil, 0)
 	for range 10 {
-		q.PushLater(conntable.Ref{})
+		q.pushRefresh(conntable.Ref{})
 	}
 	for range 1000 {
-		q.overtake(conntable.Ref{})
+		q.promote(conntable.Ref{})
 	}
-	if n := q.Len(); n != 20 {
+	if n := q.len(); n != 20 {
 		t.Errorf("%d entries wait, want 20 at most", n)
 	}
 }

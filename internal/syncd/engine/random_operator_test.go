@@ -54,7 +54,7 @@ type operatedClient struct {
 
 // recoveryTime is how long a director may need after an action until it can take over
 // without a barrier. On the sync threads two passes of the audit take that long.
-const recoveryTime = 3 * auditEvery
+const recoveryTime = 3 * auditInterval
 
 // No action on one director ends a connection that another can serve. The director that
 // gets the packets always has an entry for each client, with the client's real server.
@@ -102,7 +102,7 @@ func (o *operation) run() {
 		o.repair(i)
 	}
 	o.talk()
-	time.Sleep((missedOften + 3) * auditEvery)
+	time.Sleep((missesBeforeEnd + 3) * auditInterval)
 	for i := range o.directors {
 		o.check(i, "at the end")
 	}
@@ -138,7 +138,7 @@ func (o *operation) open(i int) {
 func (o *operation) talk() {
 	for i := range o.clients {
 		c := &o.clients[i]
-		if idle := time.Since(c.last); idle > 2*exact && o.rng.IntN(40) == 0 || c.Protocol == source.UDP && idle > 30*time.Second {
+		if idle := time.Since(c.last); idle > 2*deadlineTolerance && o.rng.IntN(40) == 0 || c.Protocol == source.UDP && idle > 30*time.Second {
 			o.send(c, usersync.KindUpdate)
 		}
 	}

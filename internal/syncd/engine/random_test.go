@@ -48,7 +48,7 @@ func TestLivingConnectionsOutliveRandomTrouble(t *testing.T) {
 				for _, n := range tr.nodes {
 					n.kernel.Learn(datagramTarget(realA), datagramTarget(realB))
 				}
-				time.Sleep(servicesEvery + time.Second)
+				time.Sleep(servicesPollInterval + time.Second)
 				for i := range tr.clients {
 					tr.open(i)
 				}
@@ -84,7 +84,7 @@ func (tr *trial) open(i int) {
 func (tr *trial) packet(i int) {
 	c := &tr.clients[i]
 	switch what := tr.rng.IntN(8); {
-	case time.Since(c.last) < 2*exact: // kernels tell whole seconds, so which packet was later is not known
+	case time.Since(c.last) < 2*deadlineTolerance: // kernels tell whole seconds, so which packet was later is not known
 	case what == 0 && c.State == established && c.Protocol == source.TCP:
 		closes(&c.Connection)
 		tr.pass(c)

@@ -13,24 +13,24 @@ import (
 // Reconcile repairs mirror and kernel after events may have been lost. The source's
 // listener must already run, so that concurrent changes are not lost too.
 //
-// An entry that packets touched is announced if it is newer than the mirror's. An
-// entry that was only injected yields to the mirror. With mark, the peers'
-// untouched connections are all injected again: entries that the sync threads
-// created do not report their first local packet.
-func (e *Engine) Reconcile(k source.Dumper, mark bool) (source.Reconciled, error) {
+// An entry that packets touched is announced if it is newer than the mirror's. An entry that
+// was only injected is overwritten from the mirror. With reinjectAll, the peers' untouched
+// connections are all injected again, because entries that the sync threads created do not
+// report their first local packet.
+func (e *Engine) Reconcile(k source.Dumper, reinjectAll bool) (source.Reconciled, error) {
 	var out source.Reconciled
-	before := e.versionAt(e.mono.now())
+	before := e.versionAt(e.kernelClock.now())
 	seed := maphash.MakeSeed()
-	// Of two keys with one hash the second may be missed, once in 2^64.
+	// If two keys have the same hash, the second may be missed. The chance is one in 2^64.
 	seen := map[uint64]struct{}{}
 	err := k.Dump(func(r *usersync.Record) error {
-		if ipvs.IsBeat(&r.Connection) || e.clientless(&r.Connection) || !e.takes(&r.Connection) {
+		if ipvs.IsBeat(&r.Connection) || e.hasNoClient(&r.Connection) || !e.isMirrored(&r.Connection) {
 			return nil
 		}
 		source.KeyCall(&r.Connection)
 		seen[maphash.Comparable(seed, r.Key)] = struct{}{}
 		out.Entries++
-		e.compare(r, mark, &out)
+		e.reconcileEntry(r, reinjectAll, &out)
 		return nil
 	})
 	if err != nil {
@@ -45,16 +45,16 @@ func (e *Engine) Reconcile(k source.Dumper, mark bool) (source.Reconciled, error
 		return true
 	})
 	if finder, ok := k.(source.Finder); ok {
-		err = e.confirmGone(finder, missing, &out)
+		err = e.confirmMissingByLookup(finder, missing, &out)
 	} else if len(missing) > 0 {
-		err = e.confirmByDump(k, missing, before, &out)
+		err = e.confirmMissingByDump(k, missing, before, &out)
 	}
 	return out, err
 }
 
-// confirmByDump is confirmGone for a source without lookups. A connection is absent if a
-// second dump lacks it too, and no update of it arrived after the version before.
-func (e *Engine) confirmByDump(k source.Dumper, missing []conntable.Key, before conntable.Version, out *source.Reconciled) error {
+// confirmMissingByDump is confirmMissingByLookup for a source without lookups. A connection is
+// absent if a second dump lacks it too, and its version is still older than before.
+func (e *Engine) confirmMissingByDump(k source.Dumper, missing []conntable.Key, before conntable.Version, out *source.Reconciled) error {
 	gone := make(map[conntable.Key]bool, len(missing))
 	for _, key := range missing {
 		gone[key] = true
@@ -62,7 +62,7 @@ func (e *Engine) confirmByDump(k source.Dumper, missing []conntable.Key, before 
 	err := k.Dump(func(r *usersync.Record) error {
 		if source.KeyCall(&r.Connection); gone[r.Key] {
 			delete(gone, r.Key)
-			e.compare(r, false, out)
+			e.reconcileEntry(r, false, out)
 		}
 		return nil
 	})
@@ -81,41 +81,42 @@ func (e *Engine) confirmByDump(k source.Dumper, missing []conntable.Key, before 
 
 // belongsInKernel reports whether the kernel should have an entry for r.
 func (e *Engine) belongsInKernel(r *conntable.Record) bool {
-	return !r.Deleted && r.Remaining > expiringAnyway && e.takes(&r.Connection) && (e.passedHere(r) || !e.lacksServer(r) && !ended(&r.Connection))
+	return !r.Deleted && r.Remaining > negligibleRemaining && e.isMirrored(&r.Connection) && (e.isFromLocalKernel(r) || !e.lacksServer(r) && !hasEnded(&r.Connection))
 }
 
 // reconcileAbsence ends or restores r, which the kernel lacked at the given time.
 func (e *Engine) reconcileAbsence(r *conntable.Record, at time.Time, out *source.Reconciled) {
 	if !e.readServicesSince(at) {
-		return // The audit finds the entry.
+		// The next audit pass will handle the entry.
+		return
 	}
-	switch fate := e.fateOf(r); {
-	case fate == fateEnded:
+	switch cause := e.causeOfAbsence(r); {
+	case cause == causeEnded:
 		out.Gone++
 		e.announceEnd(r)
-	case fate == fateLost && e.restore(r):
+	case cause == causeLost && e.restore(r):
 		out.Reinjected++
 	}
 }
 
-// confirmGone looks up each missing connection, and ends or restores it if the kernel
+// confirmMissingByLookup looks up each missing connection, and ends or restores it if the kernel
 // really lacks it.
-func (e *Engine) confirmGone(k source.Finder, missing []conntable.Key, out *source.Reconciled) error {
+func (e *Engine) confirmMissingByLookup(k source.Finder, missing []conntable.Key, out *source.Reconciled) error {
 	var mirrored conntable.Record
 	dumped := time.Now()
 	for _, key := range missing {
 		if !e.table.Lookup(key, &mirrored) || mirrored.Deleted {
 			continue
 		}
-		asked := mirrored.Connection
-		asked.Client = source.ClientOf(&key)
-		r, there, err := k.Find(&asked)
+		query := mirrored.Connection
+		query.Client = source.ClientOf(&key)
+		r, there, err := k.Find(&query)
 		switch {
 		case err != nil:
 			return err
 		case there:
 			source.KeyCall(&r.Connection)
-			e.compare(&r, false, out)
+			e.reconcileEntry(&r, false, out)
 			continue
 		}
 		e.reconcileAbsence(&mirrored, dumped, out)
@@ -123,26 +124,26 @@ func (e *Engine) confirmGone(k source.Finder, missing []conntable.Key, out *sour
 	return nil
 }
 
-// compare reconciles one kernel entry with the mirror.
-func (e *Engine) compare(k *usersync.Record, mark bool, out *source.Reconciled) {
+// reconcileEntry reconciles one kernel entry with the mirror.
+func (e *Engine) reconcileEntry(k *usersync.Record, reinjectAll bool, out *source.Reconciled) {
 	var m conntable.Record
 	known := e.table.Lookup(k.Key, &m)
 	touched := k.Packets > 0
-	own := known && m.Version.Node == e.self && (touched || e.passedHere(&m))
+	own := known && m.Version.Node == e.self && (touched || e.isFromLocalKernel(&m))
 	switch {
-	case !known && (touched || k.Flags&conntable.FlagSync == 0), own && missed(k, &m):
+	case !known && (touched || k.Flags&conntable.FlagSync == 0), own && hasUnmirroredChange(k, &m):
 		out.Updates++
 		e.mergeEvent(k, e.lateVersion(m.Version, e.versionAt(k.Stamp).Clock, k.Timeout, k.Remaining))
 	case !known || own:
 	case touched && !e.Yields(k):
 		out.Updates++
-	case mark && !touched || m.Deleted || m.State != k.State || m.Dest != k.Dest:
+	case reinjectAll && !touched || m.Deleted || m.State != k.State || m.Dest != k.Dest:
 		out.Reinjected++
 		e.queueForKernel(&k.Key)
 	}
 }
 
-// missed reports whether k has a change that the mirror's record m lacks.
-func missed(k *usersync.Record, m *conntable.Record) bool {
+// hasUnmirroredChange reports whether k has a change that the mirror's record m lacks.
+func hasUnmirroredChange(k *usersync.Record, m *conntable.Record) bool {
 	return m.Deleted || m.State != k.State || m.Dest != k.Dest || k.Remaining > m.Remaining+refreshSlack
 }

@@ -15,7 +15,7 @@ import (
 	"saru/syncproto/peer"
 )
 
-const expireEvery = time.Second
+const expireInterval = time.Second
 
 // maxClockSkew is by how much directors' wall clocks may differ
 // (conntable.Table.RefuseLate).
@@ -23,14 +23,17 @@ const maxClockSkew = 12 * time.Hour
 
 // Config configures an Engine. Limit, Saru, StartPeriod and Datagram are optional.
 type Config struct {
-	Node        string
-	Keys        *seal.Keyring
-	Transport   peer.Transport
-	Log         *slog.Logger
-	Limit       int           // of connections mirrored; 0: DefaultLimit
-	Saru        string        // saru's control socket, for ownership; "": none
-	StartPeriod time.Duration // see peer.Config
-	Datagram    int           // see peer.Config
+	Node      string
+	Keys      *seal.Keyring
+	Transport peer.Transport
+	Log       *slog.Logger
+	// Limit is the most connections to mirror. 0 means settings.DefaultLimit.
+	Limit int
+	// Saru is the path of saru's control socket, which reports ownership. It may be empty.
+	Saru string
+	// StartPeriod and Datagram are passed on to peer.Config.
+	StartPeriod time.Duration
+	Datagram    int
 }
 
 // New returns an Engine. Call SetKernel before Run. The two steps are separate
@@ -42,15 +45,15 @@ func New(cfg Config) *Engine {
 	self := conntable.NodeIDOf(cfg.Node)
 	table := conntable.New(cfg.Limit)
 	e := &Engine{
-		log: cfg.Log, node: cfg.Node, saru: cfg.Saru, self: self, clock: conntable.NewClock(self), mono: newMonotonic(),
+		log: cfg.Log, node: cfg.Node, saruSocket: cfg.Saru, self: self, clock: conntable.NewClock(self), kernelClock: newMonotonicClock(),
 		table: table, toPeers: newRefQueue(table, conntable.ToPeers), toKernel: newRefQueue(table, conntable.ToKernel),
-		scan: newStartupScan(), up: make(chan struct{}), started: time.Now(), halfOpen: handshakes{turn: make(chan struct{}, 1)},
-		watch: newServiceWatch(), expiries: expiries{overflow: map[source.Target]bool{}},
+		scan: newStartupScan(), ready: make(chan struct{}), startedAt: time.Now(), handshakeScan: handshakeScan{lock: make(chan struct{}, 1)},
+		watch: newServiceWatch(), expiries: pendingExpiries{overflow: map[source.Target]bool{}},
 	}
-	e.deliveries.New = func() any { return new(delivery) }
+	e.mergeBuffers.New = func() any { return new(mergeBuffer) }
 	e.table.RefuseLate(e.clock, maxClockSkew)
 	e.runStart.Store(e.clock.Now())
-	e.audit = newAudit(e, threadCPU)
+	e.audit = newAudit(e, threadCPUTime)
 	e.session = peer.NewSession(peer.Config{
 		Node: cfg.Node, Keys: cfg.Keys, Clock: e.clock, Transport: cfg.Transport, Log: cfg.Log,
 		StartPeriod: cfg.StartPeriod, Datagram: cfg.Datagram, TellsFound: true,
@@ -69,28 +72,28 @@ func New(cfg Config) *Engine {
 func (e *Engine) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return e.scanKernel(ctx) })
-	if !task.Await(ctx, e.scan.first) {
+	if !task.Await(ctx, e.scan.mayMirror) {
 		return g.Wait()
 	}
 	e.readServices()
 	g.Go(func() error { return e.session.Run(ctx) })
-	g.Go(func() error { return e.flush(ctx) })
-	g.Go(func() error { return e.inject(ctx) })
-	g.Go(func() error { return e.giveReceipts(ctx) })
+	g.Go(func() error { return e.runSender(ctx) })
+	g.Go(func() error { return e.runInjector(ctx) })
+	g.Go(func() error { return e.sendReceipts(ctx) })
 	g.Go(func() error { return e.join(ctx) })
-	g.Go(func() error { return task.Every(ctx, expireEvery, e.expire) })
+	g.Go(func() error { return task.Every(ctx, expireInterval, e.expire) })
 	g.Go(func() error { return e.watchServices(ctx) })
-	g.Go(func() error { return task.Every(ctx, templatesEvery, e.replaceTemplates) })
+	g.Go(func() error { return task.Every(ctx, replaceStepInterval, e.advanceReplacements) })
 	g.Go(func() error { return e.audit.run(ctx) })
-	g.Go(func() error { return e.refresh(ctx) })
-	if e.saru != "" {
-		g.Go(func() error { return e.followOwner(ctx) })
+	g.Go(func() error { return e.runRefresher(ctx) })
+	if e.saruSocket != "" {
+		g.Go(func() error { return e.pollOwnership(ctx) })
 	}
-	g.Go(func() error { return e.makeDigests(ctx) })
+	g.Go(func() error { return e.runDigests(ctx) })
 	g.Go(func() error {
 		select {
 		case <-e.session.Ready():
-			close(e.up)
+			close(e.ready)
 		case <-ctx.Done():
 		}
 		return nil
@@ -99,15 +102,16 @@ func (e *Engine) Run(ctx context.Context) error {
 }
 
 // Ready is closed when the engine mirrors; it may not be synced yet.
-func (e *Engine) Ready() <-chan struct{} { return e.up }
+func (e *Engine) Ready() <-chan struct{} { return e.ready }
 
 func (e *Engine) String() string { return "engine" }
 
-// expire drops expired entries. It also renews the shared version, which then is
-// never older than a second, even while flush is blocked.
+// expire drops expired entries, and does the other work that is due once a second. It renews
+// the clock's shared version, which then is never older than a second, even while runSender is
+// blocked.
 func (e *Engine) expire() {
 	e.clock.ResetShared()
-	e.becomeSure()
-	e.keepEnds()
+	e.setCertainRunStart()
+	e.updateEndRetention()
 	e.expired.Add(uint64(e.table.Expire()))
 }

@@ -76,53 +76,54 @@ func (x *targetIndex) targetOf(r *conntable.Record) (t source.Target, exact, ok 
 	return source.Target{}, false, false
 }
 
-// A served pairs a real server's address with a virtual address or a firewall mark.
-type served struct {
+// A serverAddr pairs a real server's address with a virtual address or a firewall mark.
+type serverAddr struct {
 	dest, virtual netip.Addr
 	protocol      uint8
 	mark          uint32
 }
 
-// addresses is a set of real servers without any port.
-type addresses map[served]struct{}
+// A serverAddrSet is a set of real servers that ignores all ports.
+type serverAddrSet map[serverAddr]struct{}
 
-func addressesOf(targets map[source.Target]struct{}) addresses {
-	s := addresses{}
+func newServerAddrSet(targets map[source.Target]struct{}) serverAddrSet {
+	s := serverAddrSet{}
 	for t := range targets {
-		s[served{t.Dest.Addr(), t.Virtual.Addr(), t.Protocol, t.FWMark}] = struct{}{}
+		s[serverAddr{t.Dest.Addr(), t.Virtual.Addr(), t.Protocol, t.FWMark}] = struct{}{}
 	}
 	return s
 }
 
 // has reports whether r's real server belongs to r's mark or virtual address.
-func (s addresses) has(r *conntable.Record) bool {
-	_, has := s[served{dest: r.Dest.Addr(), virtual: r.Virtual.Addr(), protocol: r.Protocol}]
+func (s serverAddrSet) has(r *conntable.Record) bool {
+	_, has := s[serverAddr{dest: r.Dest.Addr(), virtual: r.Virtual.Addr(), protocol: r.Protocol}]
 	if !has && r.FWMark != 0 {
-		_, has = s[served{dest: r.Dest.Addr(), mark: r.FWMark}]
+		_, has = s[serverAddr{dest: r.Dest.Addr(), mark: r.FWMark}]
 	}
 	return has
 }
 
-// servers holds the real servers that the kernel has, and those that it had earlier in this
-// run. It does not change once the engine has published it.
-type servers struct {
+// realServers holds the real servers that the kernel has, and those that it had earlier in
+// this run. It does not change once the engine has published it.
+type realServers struct {
 	present, deleted targetIndex
-	addresses        addresses
+	addresses        serverAddrSet
 }
 
-// maxDeleted bounds the deleted real servers that are remembered.
-const maxDeleted = 1 << 16
+// maxDeletedServers bounds the deleted real servers that are remembered.
+const maxDeletedServers = 1 << 16
 
-func serversOf(targets map[source.Target]struct{}) *servers {
-	return &servers{present: newTargetIndex(targets), addresses: addressesOf(targets)}
+func newRealServers(targets map[source.Target]struct{}) *realServers {
+	return &realServers{present: newTargetIndex(targets), addresses: newServerAddrSet(targets)}
 }
 
-// noteDeletions remembers the real servers that earlier had or remembered, and s lacks.
-func (s *servers) noteDeletions(earlier *servers) {
+// noteDeletions remembers the real servers that s lacks, but that were present or deleted in
+// earlier.
+func (s *realServers) noteDeletions(earlier *realServers) {
 	deleted := map[source.Target]struct{}{}
 	for _, x := range []*targetIndex{&earlier.present, &earlier.deleted} {
 		for t := range x.targets {
-			if _, there := s.present.targets[t]; !there && len(deleted) < maxDeleted {
+			if _, there := s.present.targets[t]; !there && len(deleted) < maxDeletedServers {
 				deleted[t] = struct{}{}
 			}
 		}
@@ -131,13 +132,15 @@ func (s *servers) noteDeletions(earlier *servers) {
 }
 
 // has reports whether the kernel has r's real server.
-func (s *servers) has(r *conntable.Record) bool {
+func (s *realServers) has(r *conntable.Record) bool {
 	if service, ok := s.present.serviceOf(r); ok {
 		_, exact, ok := s.present.find(service, r)
 		switch {
 		case exact:
 			return true
-		case ok: // A deleted server with r's very port is a better match than one with its address.
+		// A deleted server with r's exact port is a better match than a present one with only
+		// its address.
+		case ok:
 			_, wasExact, _ := s.deleted.targetOf(r)
 			return !wasExact
 		case service.FWMark == 0:
@@ -151,7 +154,7 @@ func (s *servers) has(r *conntable.Record) bool {
 }
 
 // deletedTargetOf returns r's real server if the kernel had it and lacks it now.
-func (s *servers) deletedTargetOf(r *conntable.Record) (source.Target, bool) {
+func (s *realServers) deletedTargetOf(r *conntable.Record) (source.Target, bool) {
 	t, exact, ok := s.deleted.targetOf(r)
 	if service, there := s.present.serviceOf(r); there && !exact && service != withDest(t, netip.AddrPort{}) {
 		return t, false

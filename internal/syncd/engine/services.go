@@ -14,37 +14,40 @@ import (
 )
 
 const (
-	// servicesEvery is the usual pause between two readings of the services. After
-	// entries were lost it starts at servicesSoonest, because a table that was cleared
+	// servicesPollInterval is the usual pause between two readings of the services. After
+	// entries were lost it starts at minServicesPollInterval, because a table that was cleared
 	// is usually loaded again at once.
-	servicesEvery   = 2 * time.Second
-	servicesSoonest = 50 * time.Millisecond
+	servicesPollInterval    = 2 * time.Second
+	minServicesPollInterval = 50 * time.Millisecond
 )
 
 // A serviceWatch is the state between two readings of the services. IPVS does not
 // report changes of its configuration.
 type serviceWatch struct {
-	wake chan struct{} // asks for a reading, and for more frequent ones
-	// everFlushed is set for good once expire_nodest_conn was seen switched on. The audit
-	// may notice a flush long after the setting was taken back.
+	// wake asks for a reading now, and for more frequent readings afterwards.
+	wake chan struct{}
+	// everFlushed is set for good once expire_nodest_conn was seen switched on. The audit may
+	// notice a flush long after the setting was switched off again.
 	everFlushed atomic.Bool
 
-	mu        sync.Mutex // is held during a reading
-	readAt    time.Time  // when the last successful reading began
-	deletions map[source.Target]deletion
-	shrunken  shrunken
+	// mu is held during a reading, and guards the fields below.
+	mu sync.Mutex
+	// readAt is when the last successful reading began.
+	readAt    time.Time
+	deletions map[source.Target]deletedServer
+	shrunken  shrunkenServers
 }
 
 func newServiceWatch() *serviceWatch {
 	return &serviceWatch{
-		wake: make(chan struct{}, 1), deletions: map[source.Target]deletion{},
-		shrunken: shrunken{servers: map[source.Target]bool{}},
+		wake: make(chan struct{}, 1), deletions: map[source.Target]deletedServer{},
+		shrunken: shrunkenServers{servers: map[source.Target]bool{}},
 	}
 }
 
 // watchServices reads the services regularly until ctx ends.
 func (e *Engine) watchServices(ctx context.Context) error {
-	regular := time.NewTicker(servicesEvery)
+	regular := time.NewTicker(servicesPollInterval)
 	defer regular.Stop()
 	for {
 		select {
@@ -63,17 +66,18 @@ func (e *Engine) watchServices(ctx context.Context) error {
 func (e *Engine) readServicesOften(ctx context.Context) {
 	for {
 		select {
-		case <-e.watch.wake: // This reading answers it.
+		// The reading below answers this request.
+		case <-e.watch.wake:
 		default:
 		}
 		start := time.Now()
 		e.readServices()
-		if !task.Pause(ctx, min(max(servicesSoonest, 9*time.Since(start)), servicesEvery)) {
+		if !task.Pause(ctx, min(max(minServicesPollInterval, 9*time.Since(start)), servicesPollInterval)) {
 			return
 		}
 		_, last := e.expiries.state()
 		pause := time.Since(last) / 4
-		if pause >= servicesEvery {
+		if pause >= servicesPollInterval {
 			return
 		}
 		select {
@@ -107,8 +111,8 @@ func (e *Engine) readServicesSince(at time.Time) bool {
 	e.applyServices(&now)
 	w.readAt = began
 	e.resolveExpiries(expired, &now)
-	e.restoreShrunken(&now, false)
-	e.endAbandoned()
+	e.restoreShrunkenServers(&now, false)
+	e.endAbandonedConns()
 	return true
 }
 
@@ -121,61 +125,61 @@ func (e *Engine) restoreLostNow() error {
 	if !source.ReportsFirstPackets(e.kernel.Stats().Source) {
 		e.watch.mu.Lock()
 		defer e.watch.mu.Unlock()
-		e.restoreShrunken(e.services.Load(), true)
+		e.restoreShrunkenServers(e.services.Load(), true)
 	}
 	return nil
 }
 
 // applyServices acts on the changes since the last reading. The caller holds e.watch.mu.
-func (e *Engine) applyServices(now *source.Services) {
-	if now.Flushes {
+func (e *Engine) applyServices(current *source.Services) {
+	if current.Flushes {
 		e.watch.everFlushed.Store(true)
 	}
-	all, had := serversOf(now.Targets), e.servers.Load()
-	if had != nil {
-		all.noteDeletions(had)
+	all, previous := newRealServers(current.Targets), e.servers.Load()
+	if previous != nil {
+		all.noteDeletions(previous)
 	}
 	e.servers.Store(all)
-	e.publishServices(now)
+	e.publishServices(current)
 	if e.deferral != nil {
-		if err := e.deferral.SetTargets(now); err != nil {
+		if err := e.deferral.SetTargets(current); err != nil {
 			e.log.Warn("cannot update the services whose first packets are deferred", "err", err)
 		}
 	}
-	before := e.services.Swap(now)
+	before := e.services.Swap(current)
 	if before == nil {
 		before = &source.Services{}
 	}
 	appeared := map[source.Target]struct{}{}
-	for t := range now.Targets {
+	for t := range current.Targets {
 		if _, ok := before.Targets[t]; !ok {
 			appeared[t] = struct{}{}
 			delete(e.watch.deletions, t)
 		}
 	}
 	if !before.Flushes {
-		had = nil // The entries of a missing real server may have stayed.
+		previous = nil // The entries of a missing real server may have stayed.
 	}
 	if len(appeared) > 0 {
-		e.reinject(addressesOf(appeared), had)
+		e.reinjectForNewServers(newServerAddrSet(appeared), previous)
 	}
-	if now.Flushes {
-		e.noteFlushes(before, now)
+	if current.Flushes {
+		e.noteFlushes(before, current)
 	}
 }
 
-// reinject injects the connections of new real servers again. An entry that the
-// kernel could not bind stays unbound until then (net/netfilter/ipvs/ip_vs_sync.c,
-// ip_vs_proc_conn). If had is not nil, then at the last reading the kernel had
-// flushed the entries of all real servers that are not in it.
-func (e *Engine) reinject(appeared addresses, had *servers) {
+// reinjectForNewServers injects the connections of new real servers again. An entry that the
+// kernel could not bind to its real server stays unbound until it is injected again
+// (net/netfilter/ipvs/ip_vs_sync.c, ip_vs_proc_conn). If previous is not nil, then at the last
+// reading the kernel had flushed the entries of all real servers that previous lacks.
+func (e *Engine) reinjectForNewServers(appeared serverAddrSet, previous *realServers) {
 	n, lastReading := uint64(0), e.clock.At(e.watch.readAt)
 	e.table.Each(func(r *conntable.Record) bool {
 		if r.Deleted || !appeared.has(r) {
 			return true
 		}
-		inKernel := e.passedHere(r) && (e.isOurs(r.Version) || r.Version.Clock < conntable.LiveClock)
-		flushed := had != nil && !had.has(r) && r.Version.Clock < lastReading
+		inKernel := e.isFromLocalKernel(r) && (e.isFromThisRun(r.Version) || isFoundVersion(r.Version))
+		flushed := previous != nil && !previous.has(r) && r.Version.Clock < lastReading
 		if flushed && e.restore(r) || !inKernel && e.queueForKernel(&r.Key) {
 			n++
 		}

@@ -29,7 +29,7 @@ func TestHeldOfAnEarlierLifeIsNotGone(t *testing.T) {
 		k := sourcetest.New()
 		k.Forget(target)
 		b = start(t, network, 2, k)
-		time.Sleep((missedOften + 3) * auditEvery)
+		time.Sleep((missesBeforeEnd + 3) * auditInterval)
 		if st := b.Status(); !b.Synced() || st.Connections.Mirror != 1 || st.Audit.Held != 1 {
 			t.Fatalf("%+v %+v, so this test shows nothing", st.Connections, st.Audit)
 		}
@@ -41,7 +41,7 @@ func TestHeldOfAnEarlierLifeIsNotGone(t *testing.T) {
 			t.Errorf("deleted at the peer: %v, %+v", !ok, b.Status().Audit)
 		}
 		k.Learn(target)
-		time.Sleep(servicesEvery + time.Second)
+		time.Sleep(servicesPollInterval + time.Second)
 		if _, ok := k.Entry(c.Key); !ok {
 			t.Error("not injected when the real server appeared")
 		}
@@ -54,7 +54,7 @@ func TestHeldUntilTheRealServerAppears(t *testing.T) {
 		a, b := pair(t, 26)
 		target := source.Target{Virtual: vip, Protocol: 6, Dest: realB}
 		b.kernel.Forget(target)
-		time.Sleep(servicesEvery + time.Second)
+		time.Sleep(servicesPollInterval + time.Second)
 		toA, toB := tcp(2, established, 900*time.Second), tcp(3, established, 900*time.Second)
 		a.capture(toA)
 		a.capture(toB)
@@ -70,7 +70,7 @@ func TestHeldUntilTheRealServerAppears(t *testing.T) {
 		}
 		before := b.kernel.Injections()
 		b.kernel.Learn(target)
-		time.Sleep(servicesEvery + 100*time.Millisecond)
+		time.Sleep(servicesPollInterval + 100*time.Millisecond)
 		if _, ok := b.kernel.Entry(toB.Key); !ok {
 			t.Error("not injected when the real server appeared")
 		}
@@ -98,7 +98,7 @@ func TestHeldOfAPeersFoundUntilTheRealServerAppears(t *testing.T) {
 			t.Fatal("a connection to an unknown real server was injected")
 		}
 		kb.Learn(target)
-		time.Sleep(servicesEvery + 100*time.Millisecond)
+		time.Sleep(servicesPollInterval + 100*time.Millisecond)
 		if _, ok := kb.Entry(c.Key); !ok {
 			t.Error("not injected when the real server appeared")
 		}
@@ -107,7 +107,7 @@ func TestHeldOfAPeersFoundUntilTheRealServerAppears(t *testing.T) {
 
 // sharedServers are 20 real servers that each of so many services has, and a
 // connection to each service.
-func sharedServers(services int) (*servers, []conntable.Record) {
+func sharedServers(services int) (*realServers, []conntable.Record) {
 	targets := map[source.Target]struct{}{}
 	var recs []conntable.Record
 	for i := range services {
@@ -119,7 +119,7 @@ func sharedServers(services int) (*servers, []conntable.Record) {
 		r.Virtual, r.Dest = virtual, netip.AddrPortFrom(netip.AddrFrom4([4]byte{192, 168, 6, byte(i % 20)}), 80)
 		recs = append(recs, r)
 	}
-	return serversOf(targets), recs
+	return newRealServers(targets), recs
 }
 
 func TestServersThatManyServicesShare(t *testing.T) {
@@ -138,7 +138,7 @@ func TestServersThatManyServicesShare(t *testing.T) {
 }
 
 func TestServersOfAMark(t *testing.T) {
-	s := serversOf(map[source.Target]struct{}{
+	s := newRealServers(map[source.Target]struct{}{
 		{FWMark: 5, Dest: realA}:                 {},
 		{Virtual: vip, Protocol: 6, Dest: realB}: {},
 	})

@@ -38,7 +38,7 @@ func TestNewServerJustAfterADeletion(t *testing.T) {
 				for _, n := range []*node{a, b} {
 					n.kernel.Learn(datagramTarget(realA), datagramTarget(realB))
 				}
-				time.Sleep(servicesEvery)
+				time.Sleep(servicesPollInterval)
 				b.suspendAudit(true)
 				a.packet(usersync.KindNew, c)
 				time.Sleep(10 * time.Second)
@@ -52,7 +52,7 @@ func TestNewServerJustAfterADeletion(t *testing.T) {
 				a.packet(usersync.KindNew, c)
 				time.Sleep(100 * time.Millisecond)
 				if c.Template {
-					time.Sleep(templateGone + 2*templatesEvery)
+					time.Sleep(templateDeleteWait + 2*replaceStepInterval)
 				}
 				wantEntry(t, "after the new choice", c, b)
 			})
@@ -130,9 +130,9 @@ func TestInvalidatedTemplateDoesNotReplaceItsSuccessor(t *testing.T) {
 		"from the sync threads": func(a, _ *node) { a.Captured(&dead) },
 		"in an event":           func(a, _ *node) { a.report(usersync.KindUpdate, dead) },
 		"in the kernel's table": func(a, _ *node) {
-			a.audit.at = a.clock.Next()
-			a.audit.seen = newBloom(1)
-			a.audit.entry(&source.Entry{Connection: dead, Remaining: dead.Timeout})
+			a.audit.sliceVersion = a.clock.Next()
+			a.audit.seen = newBloomFilter(1)
+			a.audit.compareEntry(&source.Entry{Connection: dead, Remaining: dead.Timeout})
 		},
 		"from an older release": func(a, b *node) {
 			b.deliver([]conntable.Record{{Connection: dead, Version: a.clock.Next(), Remaining: dead.Timeout}})
@@ -142,7 +142,7 @@ func TestInvalidatedTemplateDoesNotReplaceItsSuccessor(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				a, b := pair(t, 1)
 				a.capture(valid)
-				time.Sleep(maxInFlight + 1500*time.Millisecond)
+				time.Sleep(maxInFlightTime + 1500*time.Millisecond)
 				synctest.Wait()
 				appear(a, b)
 				time.Sleep(time.Second)

@@ -8,7 +8,7 @@ import (
 // addFound adds a kernel entry that the mirror lacks, and puts it on the queues q. Its
 // version is older than that of any reported update.
 func (e *Engine) addFound(k *source.Entry, q conntable.Queue) {
-	if !e.announces(&k.Connection) {
+	if !e.shouldAnnounce(&k.Connection) {
 		return
 	}
 	r := recordOfEntry(k)
@@ -20,32 +20,33 @@ func (e *Engine) addFound(k *source.Entry, q conntable.Queue) {
 	e.enqueue(res)
 }
 
-// foundHere copies the mirror's entry of k to found. It reports whether that entry
-// is known only from a scan of the local kernel.
-func (e *Engine) foundHere(k *conntable.Key, found *conntable.Record) bool {
-	return e.table.Lookup(*k, found) && e.passedHere(found) && found.Version.Clock < conntable.LiveClock
+// lookupFound copies the mirror's entry of k to found. It reports whether that entry is known
+// only from a scan of the local kernel.
+func (e *Engine) lookupFound(k *conntable.Key, found *conntable.Record) bool {
+	return e.table.Lookup(*k, found) && e.isFromLocalKernel(found) && isFoundVersion(found.Version)
 }
 
-// keepFound handles an earlier run's record r of an entry that was found at start.
-// The kernel kept working meanwhile, so its entry wins, even if the ports were
-// reused. An injected entry that no packet has touched since does not win against a
-// deletion or another real server. keepFound reports false in that case, and if
-// nothing was found, as after a power cut.
-func (e *Engine) keepFound(r *conntable.Record) bool {
+// preferFoundEntry handles an earlier run's record r of an entry that was found at start. The
+// kernel kept working meanwhile, so the found entry wins, even if the ports were reused. But
+// an injected entry that no packet has touched since does not win against a deletion or
+// another real server. preferFoundEntry reports false in that case, and if nothing was found,
+// as after a power cut.
+func (e *Engine) preferFoundEntry(r *conntable.Record) bool {
 	var found conntable.Record
-	if !e.foundHere(&r.Key, &found) {
+	if !e.lookupFound(&r.Key, &found) {
 		return false
 	}
-	other, continues := found.Dest != r.Dest || r.Deleted, e.continues(&found, r)
-	if other && !continues {
+	conflicts, isCurrent := found.Dest != r.Dest || r.Deleted, e.isFoundCurrent(&found, r)
+	if conflicts && !isCurrent {
 		return false
 	}
-	// refresh does not refresh entries that an earlier run only found.
-	longer := continues && r.Version.Clock < conntable.LiveClock && found.Remaining > r.Remaining+refreshSlack
-	if !other && found.State == r.State && !longer {
+	// runRefresher does not refresh entries that an earlier run only found.
+	longer := isCurrent && isFoundVersion(r.Version) && found.Remaining > r.Remaining+refreshSlack
+	if !conflicts && found.State == r.State && !longer {
 		e.outcomes[e.table.Apply(r, 0).Outcome].Add(1)
-		if continues {
-			e.table.Extend(r.Key, found.Remaining) // refresh announces it
+		if isCurrent {
+			// runRefresher announces the new deadline.
+			e.table.Extend(r.Key, found.Remaining)
 		}
 		return true
 	}
@@ -53,26 +54,27 @@ func (e *Engine) keepFound(r *conntable.Record) bool {
 	return true
 }
 
-// kernelWentOn reports whether a peer's record r outranks a found entry by version,
-// but is really older. That happens if local packets changed or extended the entry
-// while syncd was down. It copies the entry to found.
-func (e *Engine) kernelWentOn(r, found *conntable.Record) bool {
-	return r.Version.Node != e.self && e.foundHere(&r.Key, found) && r.Version.Compare(found.Version) > 0 &&
+// hasNewerFoundEntry reports whether a peer's record r outranks a found entry by version, but
+// is really older. That happens if local packets changed or extended the entry while syncd was
+// down. The found entry is copied to found.
+func (e *Engine) hasNewerFoundEntry(r, found *conntable.Record) bool {
+	return r.Version.Node != e.self && e.lookupFound(&r.Key, found) && r.Version.Compare(found.Version) > 0 &&
 		(r.Deleted || r.Dest != found.Dest || r.State != found.State || found.Remaining > r.Remaining+refreshSlack) &&
-		e.usedAfter(found, r)
+		e.wasFoundUsedAfter(found, r)
 }
 
-// usedAfter reports whether a found entry saw a packet later than r did. An
-// injected template cannot show that, because it got its full timeout (forKernel).
-func (e *Engine) usedAfter(found, r *conntable.Record) bool {
+// wasFoundUsedAfter reports whether a found entry saw a packet later than r did. An
+// injected template cannot show that, because it got its full timeout (connForKernel).
+func (e *Engine) wasFoundUsedAfter(found, r *conntable.Record) bool {
 	now := e.clock.Now()
-	return (!found.Template || found.Flags&conntable.FlagSync == 0) && usedSince(now, &found.Connection, found.Remaining, usedAt(now, r))
+	return (!found.Template || found.Flags&conntable.FlagSync == 0) && sawPacketAfter(now, &found.Connection, found.Remaining, lastUseClock(now, r))
 }
 
-// continues reports whether an entry found in the kernel is at least as new as r, which
-// an earlier run of this syncd announced: packets made the entry, or came to it since.
-func (e *Engine) continues(found, r *conntable.Record) bool {
-	return found.Flags&conntable.FlagSync == 0 || e.usedAfter(found, r)
+// isFoundCurrent reports whether a found entry is at least as new as r, which an earlier run
+// of this syncd announced. That is so if local packets created the entry, or have touched it
+// since r.
+func (e *Engine) isFoundCurrent(found, r *conntable.Record) bool {
+	return found.Flags&conntable.FlagSync == 0 || e.wasFoundUsedAfter(found, r)
 }
 
 // announceFound announces a found entry, superseding the peers' version old.
@@ -82,31 +84,31 @@ func (e *Engine) announceFound(old conntable.Version, found *conntable.Record) {
 	e.announceAgain(seen, found)
 }
 
-// updateFromScan merges the kernel's changes to k since an earlier run announced it. It
-// is keepFound for a record that arrived before the scan reached the entry.
+// updateFromScan merges the kernel's changes to k since an earlier run announced it. It does
+// the work of preferFoundEntry for a record that arrived before the scan reached the entry.
 func (e *Engine) updateFromScan(k *source.Entry, found, mirrored *conntable.Record) {
-	if mirrored.State == k.State && e.continues(found, mirrored) {
+	if mirrored.State == k.State && e.isFoundCurrent(found, mirrored) {
 		e.table.Extend(k.Key, k.Remaining)
 	}
-	if mirrored.State == k.State || !e.takes(&k.Connection) {
+	if mirrored.State == k.State || !e.isMirrored(&k.Connection) {
 		return
 	}
 	mirrored.State, mirrored.Remaining, mirrored.Timeout = k.State, k.Remaining, max(k.Timeout, k.Remaining)
-	e.announceInstead(mirrored.Version, mirrored)
+	e.announceSuperseding(mirrored.Version, mirrored)
 }
 
-// announceInstead announces r as of its last packet, superseding the mirror's
+// announceSuperseding announces r as of its last packet, superseding the mirror's
 // version old.
-func (e *Engine) announceInstead(old conntable.Version, r *conntable.Record) {
+func (e *Engine) announceSuperseding(old conntable.Version, r *conntable.Record) {
 	r.Version = e.lateVersion(old, e.clock.Now(), r.Timeout, r.Remaining)
 	res := e.table.Apply(r, e.outQueues())
-	e.merged(r, &res)
+	e.noteLocalOutcome(r, &res)
 	e.enqueue(res)
 }
 
-// kernelKnows reports whether r adds nothing to an entry that was found in the
+// matchesFoundEntry reports whether r adds nothing to an entry that was found in the
 // kernel at start.
-func (e *Engine) kernelKnows(r *conntable.Record, prev *conntable.Prev) bool {
-	return prev.Version.Clock < conntable.LiveClock && prev.Version.Node == e.self && prev.SameTo && !r.Deleted &&
+func (e *Engine) matchesFoundEntry(r *conntable.Record, prev *conntable.Prev) bool {
+	return isFoundVersion(prev.Version) && prev.Version.Node == e.self && prev.SameTo && !r.Deleted &&
 		prev.State == r.State && r.Remaining <= prev.Remaining+refreshSlack
 }

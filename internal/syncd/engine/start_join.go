@@ -7,12 +7,12 @@ import (
 	"saru/internal/task"
 )
 
-// agreePatience is how long a joining node waits, after its pulls, for its
+// digestMatchTimeout is how long a joining node waits, after its pulls, for its
 // digests to match the peers'.
-const agreePatience = 30 * time.Second
+const digestMatchTimeout = 30 * time.Second
 
-// join marks this node as synced once the peers' connections are in the mirror and
-// the kernel, and the digests match (see agree).
+// join marks this node as synced once the peers' connections are in the mirror and the kernel,
+// and the digests match.
 func (e *Engine) join(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
@@ -20,7 +20,7 @@ func (e *Engine) join(ctx context.Context) error {
 	case <-e.session.Joined():
 	}
 	e.announceScanned()
-	if !task.Await(ctx, e.scan.all) {
+	if !task.Await(ctx, e.scan.done) {
 		return nil
 	}
 	for e.session.NameConflict() != "" {
@@ -28,25 +28,26 @@ func (e *Engine) join(ctx context.Context) error {
 			return nil
 		}
 	}
-	if e.toKernel.Flushed(ctx) != nil || !e.agree(ctx) || e.inKernel(ctx) != nil {
+	if e.toKernel.waitFlushed(ctx) != nil || !e.awaitMatchingDigests(ctx) || e.awaitInjected(ctx) != nil {
 		return nil
 	}
 	e.synced.Store(true)
 	e.session.SetSynced(true)
 	e.log.Info("synced", "connections", e.table.Len(), "peers", len(e.session.Peers()),
-		"after", time.Since(e.started).Round(time.Millisecond))
+		"after", time.Since(e.startedAt).Round(time.Millisecond))
 	return nil
 }
 
-// agree waits until our digests match those of the synced peers. It gives up after
-// agreePatience, unless a peer's table could not be pulled. It returns false if ctx
+// awaitMatchingDigests waits until our digests match those of the synced peers. It gives up after
+// digestMatchTimeout, unless a peer's table could not be pulled. It returns false if ctx
 // ended.
-func (e *Engine) agree(ctx context.Context) bool {
-	patience := time.NewTimer(agreePatience)
-	defer patience.Stop()
+func (e *Engine) awaitMatchingDigests(ctx context.Context) bool {
+	timeout := time.NewTimer(digestMatchTimeout)
+	defer timeout.Stop()
 	for {
 		compared := e.session.NextComparison()
-		e.digest(e.horizon.Load()) // again: pulled records change past digests
+		// Publish the digests again, because pulled records change past digests.
+		e.publishDigests(e.digestHorizon.Load())
 		differ := e.session.DifferingPeers()
 		if len(differ) == 0 {
 			return true
@@ -55,10 +56,10 @@ func (e *Engine) agree(ctx context.Context) bool {
 		case <-ctx.Done():
 			return false
 		case <-compared:
-		case <-patience.C:
+		case <-timeout.C:
 			if unread := e.session.UnpulledPeers(); len(unread) > 0 {
 				e.log.Warn("not synced: peers hold connections that cannot be pulled from them; is their TCP port open to us?", "peers", unread)
-				patience.Reset(agreePatience)
+				timeout.Reset(digestMatchTimeout)
 				continue
 			}
 			if differ = e.session.DifferingPeers(); len(differ) > 0 {
@@ -76,5 +77,5 @@ func (e *Engine) Resync(ctx context.Context) (int, error) {
 	if err != nil {
 		return n, err
 	}
-	return n, e.inKernel(ctx)
+	return n, e.awaitInjected(ctx)
 }

@@ -330,7 +330,7 @@ func TestSyncedOnlyWhenTablesAgree(t *testing.T) {
 		if p := joiner.peerOf(t, "d1"); p.Pulled != 100 {
 			t.Errorf("%d records pulled from d1, want it to be the source", p.Pulled)
 		}
-		if d := time.Since(joiner.started); d > agreePatience {
+		if d := time.Since(joiner.startedAt); d > digestMatchTimeout {
 			t.Errorf("it took %v", d)
 		}
 	})
@@ -343,7 +343,7 @@ func TestNotSyncedWithoutWhatPeersHold(t *testing.T) {
 		synced(t, network, 2, 100)
 		network.SetNoStreams(true)
 		joiner := start(t, network, 3, sourcetest.New())
-		time.Sleep(5 * agreePatience)
+		time.Sleep(5 * digestMatchTimeout)
 		if joiner.Synced() {
 			t.Errorf("synced with %d of 100 connections", joiner.table.Len())
 		}
@@ -355,7 +355,7 @@ func TestNotSyncedWithoutWhatPeersHold(t *testing.T) {
 				time.Sleep(20 * time.Second)
 			}
 			if joiner.Synced() {
-				t.Fatalf("synced with %d of 100 connections, %v after its start", joiner.table.Len(), time.Since(joiner.started))
+				t.Fatalf("synced with %d of 100 connections, %v after its start", joiner.table.Len(), time.Since(joiner.startedAt))
 			}
 		}
 		network.SetNoStreams(false)
@@ -718,13 +718,13 @@ func TestRecordingsDelayAJoiner(t *testing.T) {
 			}
 			network.Inject(2, tape[i], netip.MustParseAddrPort("10.0.0.66:8849"))
 			time.Sleep(time.Second)
-			if time.Since(d2.started) > time.Minute {
+			if time.Since(d2.startedAt) > time.Minute {
 				t.Fatalf("not synced after a minute: it waits for %q", d2.session.UnpulledPeers())
 			}
 		}
 		if n := d2.table.Len(); n != 100 {
 			t.Errorf("synced with %d of 100 connections", n)
 		}
-		t.Logf("synced after %v", time.Since(d2.started))
+		t.Logf("synced after %v", time.Since(d2.startedAt))
 	})
 }

@@ -21,10 +21,10 @@ func TestReturnedDirectorDeletesNoLivingConnection(t *testing.T) {
 		served         bool        // saru says that it serves the connection
 	}{
 		"the kernel lost it": {
-			begin: func(b *node) { b.kernel.Lose = 1 }, trouble: func(*node) { time.Sleep((missedOften + 3) * auditEvery) },
+			begin: func(b *node) { b.kernel.Lose = 1 }, trouble: func(*node) { time.Sleep((missesBeforeEnd + 3) * auditInterval) },
 		},
 		"the kernel lost it, and the director serves it": {
-			begin: func(b *node) { b.kernel.Lose = 1 }, trouble: func(*node) { time.Sleep((missedOften + 3) * auditEvery) },
+			begin: func(b *node) { b.kernel.Lose = 1 }, trouble: func(*node) { time.Sleep((missesBeforeEnd + 3) * auditInterval) },
 			served: true,
 		},
 		"the module is loaded before it is injected": {
@@ -83,7 +83,7 @@ func TestReturnedDirectorAnnouncesWhatEnded(t *testing.T) {
 				}
 				time.Sleep(5 * time.Second)
 				b.kernel.Vanish(c.Key)
-				time.Sleep((missedOften + 2) * auditEvery)
+				time.Sleep((missesBeforeEnd + 2) * auditInterval)
 				if e, ok := a.kernel.Entry(c.Key); ok {
 					t.Errorf("the peer's kernel still has %+v", e)
 				}
@@ -105,7 +105,7 @@ func TestReturnedDirectorSeesAServersReset(t *testing.T) {
 		time.Sleep(2 * ownership.SettleTime)
 		c.State, c.Timeout, c.Flags = source.TCPClose, closedLife, c.Flags|conntable.FlagInactive
 		b.kernel.Serve(c)
-		time.Sleep(auditEvery + time.Second)
+		time.Sleep(auditInterval + time.Second)
 		for _, n := range []*node{a, b} {
 			if e, ok := n.kernel.Entry(c.Key); ok && e.State != source.TCPClose {
 				t.Errorf("%s: the kernel has state %d of a closed connection", n.node, e.State)

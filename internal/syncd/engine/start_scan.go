@@ -12,8 +12,8 @@ import (
 	"saru/internal/syncd/source"
 )
 
-// foundAtOnce is how long the start waits for the scan of the kernel's table.
-const foundAtOnce = 2 * time.Second
+// maxStartupWait is how long the start waits for the scan of the kernel's table.
+const maxStartupWait = 2 * time.Second
 
 // startupScan is the state of the startup scan, which reads the kernel's existing
 // entries. Some ten thousand entries are read before the peer session starts.
@@ -25,26 +25,34 @@ const foundAtOnce = 2 * time.Second
 // announced before this start. Such records wait until the scan ends. They are then
 // injected if the kernel lacks the entry or has an older one.
 type startupScan struct {
-	entries    atomic.Int64
-	first      chan struct{} // closed after foundAtOnce, or at the end
-	all        chan struct{} // closed when the scan has ended and the waiting records are queued
-	seed       maphash.Seed
-	passed     bool        // foundAtOnce has passed
-	announcing atomic.Bool // found entries are announced from now on
+	entries atomic.Int64
+	// mayMirror is closed after maxStartupWait, or when the scan ends if that is sooner.
+	mayMirror chan struct{}
+	// done is closed when the scan has ended and the waiting records are queued.
+	done chan struct{}
+	seed maphash.Seed
+	// inBackground is true if the scan has outlasted maxStartupWait.
+	inBackground bool
+	// announcing is true once found entries are announced at once.
+	announcing atomic.Bool
 
-	mu   sync.Mutex          // guards late, old, and the change of read
-	read atomic.Bool         // the scan has ended
-	late map[uint64]struct{} // hashes of the found keys, for a scan that outlasts foundAtOnce
-	old  []conntable.Key     // found, but the mirror has newer state
+	// mu guards foundKeys, outdatedKeys, and the change of tableRead.
+	mu sync.Mutex
+	// tableRead is true once the whole table has been read.
+	tableRead atomic.Bool
+	// foundKeys holds hashes of the found keys, for a scan that outlasts maxStartupWait.
+	foundKeys map[uint64]struct{}
+	// outdatedKeys lists the found entries for which the mirror has newer state.
+	outdatedKeys []conntable.Key
 }
 
 func newStartupScan() *startupScan {
-	return &startupScan{first: make(chan struct{}), all: make(chan struct{}), seed: maphash.MakeSeed()}
+	return &startupScan{mayMirror: make(chan struct{}), done: make(chan struct{}), seed: maphash.MakeSeed()}
 }
 
-// warnings says that the table is still being read.
+// warnings returns a warning while the table is still being read.
 func (f *startupScan) warnings() []string {
-	if f.read.Load() {
+	if f.tableRead.Load() {
 		return nil
 	}
 	return []string{fmt.Sprintf("the kernel's table is still being read, as long as it is: %d entries so far; not synced before that is done", f.entries.Load())}
@@ -56,13 +64,13 @@ func (e *Engine) scanKernel(ctx context.Context) error {
 	f := e.scan
 	start := time.Now()
 	_, err := e.readTable(func() error {
-		if !f.passed && time.Since(start) >= foundAtOnce {
-			f.passed = true
+		if !f.inBackground && time.Since(start) >= maxStartupWait {
+			f.inBackground = true
 			e.log.Info("the kernel's table is large; mirroring starts while it is read", "entries", f.entries.Load())
-			close(f.first)
+			close(f.mayMirror)
 		}
 		return ctx.Err()
-	}, e.foundOne)
+	}, e.mergeScannedEntry)
 	if ctx.Err() != nil {
 		return nil
 	}
@@ -70,98 +78,101 @@ func (e *Engine) scanKernel(ctx context.Context) error {
 		return fmt.Errorf("read the kernel's connections at start: %w", err)
 	}
 	f.mu.Lock()
-	f.read.Store(true)
+	f.tableRead.Store(true)
 	f.mu.Unlock()
-	if f.passed {
+	if f.inBackground {
 		e.injectPostponed()
 		e.log.Info("the kernel's table was read", "entries", f.entries.Load(), "after", time.Since(start).Round(time.Millisecond))
 	} else {
-		close(f.first)
+		close(f.mayMirror)
 	}
-	f.late, f.old = nil, nil
-	close(f.all)
+	f.foundKeys, f.outdatedKeys = nil, nil
+	close(f.done)
 	return nil
 }
 
-// foundOne merges one entry of the startup scan.
-func (e *Engine) foundOne(k *source.Entry) {
+// mergeScannedEntry merges one entry of the startup scan.
+func (e *Engine) mergeScannedEntry(k *source.Entry) {
 	f := e.scan
 	f.entries.Add(1)
 	source.KeyCall(&k.Connection)
-	f.add(&k.Key)
+	f.noteFound(&k.Key)
 	var mirrored conntable.Record
 	if e.table.Lookup(k.Key, &mirrored) {
-		earlier, other, found := e.ofEarlierRun(&mirrored), mirrored.Dest != k.Dest || mirrored.Deleted, recordOfEntry(k)
+		earlier := e.isOwnUpdate(mirrored.Version) && !e.isFromThisRun(mirrored.Version)
+		conflicts, found := mirrored.Dest != k.Dest || mirrored.Deleted, recordOfEntry(k)
 		switch {
-		case earlier && !other:
+		case earlier && !conflicts:
 			e.updateFromScan(k, &found, &mirrored)
 			return
-		case e.isOurs(mirrored.Version):
-		case !other && mirrored.State == k.State && (mirrored.Remaining-k.Remaining).Abs() <= refreshSlack:
-		case earlier && e.continues(&found, &mirrored), e.usedAfter(&found, &mirrored):
-			if e.announces(&k.Connection) {
-				e.announceInstead(mirrored.Version, &found)
+		case e.isFromThisRun(mirrored.Version):
+		case !conflicts && mirrored.State == k.State && (mirrored.Remaining-k.Remaining).Abs() <= refreshSlack:
+		case earlier && e.isFoundCurrent(&found, &mirrored), e.wasFoundUsedAfter(&found, &mirrored):
+			if e.shouldAnnounce(&k.Connection) {
+				e.announceSuperseding(mirrored.Version, &found)
 			}
 			return
 		default:
-			f.addOld(&k.Key)
+			f.noteOutdated(&k.Key)
 		}
 	}
 	q := conntable.Queue(0)
-	if f.passed {
+	if f.inBackground {
 		q = e.outQueues()
 	}
 	if !f.announcing.Load() {
-		q &^= conntable.ToPeers // see announceScanned
+		// announceScanned announces these entries later.
+		q &^= conntable.ToPeers
 	}
 	e.addFound(k, q)
 }
 
-func (f *startupScan) add(k *conntable.Key) {
+func (f *startupScan) noteFound(k *conntable.Key) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.late == nil {
-		f.late = map[uint64]struct{}{}
+	if f.foundKeys == nil {
+		f.foundKeys = map[uint64]struct{}{}
 	}
-	// Of two keys with one hash the second may be missed, once in 2^64.
-	f.late[maphash.Comparable(f.seed, *k)] = struct{}{}
+	// If two keys have the same hash, the second may be missed. The chance is one in 2^64.
+	f.foundKeys[maphash.Comparable(f.seed, *k)] = struct{}{}
 }
 
-func (f *startupScan) addOld(k *conntable.Key) {
+func (f *startupScan) noteOutdated(k *conntable.Key) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.old = append(f.old, *k)
+	f.outdatedKeys = append(f.outdatedKeys, *k)
 }
 
-// waitsForScan reports whether r's injection must wait for the end of the startup scan,
+// mustWaitForScan reports whether r's injection must wait for the end of the startup scan,
 // because the kernel may have newer state.
-func (e *Engine) waitsForScan(r *conntable.Record) bool {
+func (e *Engine) mustWaitForScan(r *conntable.Record) bool {
 	f := e.scan
-	if f.read.Load() || r.Version.Node != e.self && !e.predatesRun(r) {
+	if f.tableRead.Load() || r.Version.Node != e.self && !e.wasAnnouncedBeforeStart(r) {
 		return false
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.read.Load() {
+	if f.tableRead.Load() {
 		return false
 	}
-	if _, found := f.late[maphash.Comparable(f.seed, r.Key)]; found {
-		f.old = append(f.old, r.Key) // r arrived after the scan passed its entry
+	if _, found := f.foundKeys[maphash.Comparable(f.seed, r.Key)]; found {
+		// r arrived after the scan had passed its entry.
+		f.outdatedKeys = append(f.outdatedKeys, r.Key)
 	}
 	return true
 }
 
 // announceScanned announces the found entries that no peer has. It runs after the peers'
-// tables were pulled. Their versions are newer, so an entry that still has its
-// found version is unknown to them.
+// mirrors were pulled. The peers' versions are newer, so an entry that still has its found
+// version is unknown to them.
 func (e *Engine) announceScanned() {
 	e.scan.announcing.Store(true)
 	e.table.Each(func(r *conntable.Record) bool {
-		if r.Version.Node != e.self || r.Version.Clock >= conntable.LiveClock || r.Deleted {
+		if r.Version.Node != e.self || !isFoundVersion(r.Version) || r.Deleted {
 			return true
 		}
 		if ref, queued := e.table.Enqueue(r.Key, conntable.ToPeers); queued != 0 {
-			e.toPeers.PushLater(ref)
+			e.toPeers.pushRefresh(ref)
 		}
 		return true
 	})
@@ -172,17 +183,24 @@ func (e *Engine) announceScanned() {
 // has the same or newer state.
 func (e *Engine) injectPostponed() {
 	e.table.Each(func(r *conntable.Record) bool {
-		_, found := e.scan.late[maphash.Comparable(e.scan.seed, r.Key)]
-		if !found && !r.Deleted && e.predatesRun(r) {
+		_, found := e.scan.foundKeys[maphash.Comparable(e.scan.seed, r.Key)]
+		if !found && !r.Deleted && e.wasAnnouncedBeforeStart(r) {
 			e.queueForKernel(&r.Key)
 		}
 		return true
 	})
-	for i := range e.scan.old {
-		k := &e.scan.old[i]
-		if moves(k) { // the kernel may have another real server
+	for i := range e.scan.outdatedKeys {
+		k := &e.scan.outdatedKeys[i]
+		// The kernel may have another real server.
+		if canChangeServer(k) {
 			e.table.NoteMove(*k)
 		}
 		e.queueForKernel(k)
 	}
+}
+
+// wasAnnouncedBeforeStart reports whether r was announced before this run started. Entries
+// found in the local kernel do not count, unless a peer returned them.
+func (e *Engine) wasAnnouncedBeforeStart(r *conntable.Record) bool {
+	return r.Version.Clock < e.runStart.Load() && (!e.isFromLocalKernel(r) || !isFoundVersion(r.Version))
 }

@@ -258,7 +258,7 @@ func TestFoundLivesLongerThanWasTold(t *testing.T) {
 		time.Sleep(6 * time.Minute)
 		b.kernel.Serve(c)
 		b = start(t, network, 2, b.kernel)
-		time.Sleep(auditEvery - time.Second) // an audit would find it, too, but of a long table late
+		time.Sleep(auditInterval - time.Second) // an audit would find it, too, but of a long table late
 		var r conntable.Record
 		if !b.table.Lookup(c.Key, &r) || r.Remaining < 890*time.Second {
 			t.Errorf("%v remain, want about %v", r.Remaining, c.Timeout)
@@ -327,7 +327,7 @@ func TestKernelIsToldWhatSyncdMissed(t *testing.T) {
 				for _, n := range []*node{a, b} {
 					n.kernel.Learn(datagramTarget(realA), datagramTarget(realB))
 				}
-				time.Sleep(servicesEvery + time.Second)
+				time.Sleep(servicesPollInterval + time.Second)
 				conns := make([]conntable.Connection, 4*sourcetest.Slice)
 				for i := range conns {
 					conns[i] = tcp(2*i, established, 300*time.Second) // to realA
@@ -379,7 +379,7 @@ func TestEndOfAnOldConnectionSparesTheFoundOne(t *testing.T) {
 		b.kernel.Slow = 2 * time.Second
 		b = start(t, network, 2, b.kernel)
 		time.Sleep(4*b.kernel.Slow + time.Second)
-		if e, ok := b.kernel.Entry(c.Key); !b.scan.read.Load() || !ok || e.Dest != realB {
+		if e, ok := b.kernel.Entry(c.Key); !b.scan.tableRead.Load() || !ok || e.Dest != realB {
 			t.Errorf("the kernel has %+v, %v; want the connection to %v", e, ok, realB)
 		}
 	})

@@ -15,19 +15,19 @@ import (
 // Status returns the present status. It does not look at all connections.
 func (e *Engine) Status() api.Status {
 	k := e.kernel.Stats()
-	waiting, _ := e.toKernel.Progress()
+	waiting, _ := e.toKernel.progress()
 	st := api.Status{
 		Node: e.node, Synced: e.Synced(), Source: k.Source, NotCovered: slices.Concat(k.NotCovered, source.NoSourceCovers),
 		Degraded: cmp.Or(e.session.NameConflict(), e.session.Trouble(), k.Degraded, e.deferral.Trouble()),
 		Filter:   e.filter.Load().String(), Filtered: e.filtered.Load(),
-		UptimeS: time.Since(e.started).Round(time.Millisecond).Seconds(),
+		UptimeS: time.Since(e.startedAt).Round(time.Millisecond).Seconds(),
 		Connections: api.ConnectionCounts{
 			Mirror: e.table.Len(), Tombstones: e.table.Tombstones(), Limit: e.table.Limit(),
 		},
 		Peers: e.session.Peers(), Warnings: slices.Concat(e.scan.warnings(), k.Warnings, e.session.Warnings()),
 		Kernel: api.KernelCounts{
 			Captured: e.captured.Load(), Found: e.found.Load(), Injected: e.injected.Load(),
-			Drops: k.Drops + e.refused.Load(), Reinjected: e.reinjected.Load(), Shed: e.shed.Load() + e.table.Evictions(), Waiting: waiting,
+			Drops: k.Drops + e.kernelErrors.Load(), Reinjected: e.reinjected.Load(), Shed: e.shed.Load() + e.table.Evictions(), Waiting: waiting,
 		},
 		Records: map[string]uint64{}, Drops: map[string]uint64{},
 	}
@@ -40,7 +40,7 @@ func (e *Engine) Status() api.Status {
 	if w := st.Connections.FullWarning(); w != "" {
 		st.Warnings = append(st.Warnings, w)
 	}
-	if skipped := e.skipped.Load(); skipped != nil {
+	if skipped := e.unreadable.Load(); skipped != nil {
 		st.Warnings = append(st.Warnings, "the kernel's connection table: "+skipped.Error())
 	}
 	if w := e.warning.Load(); w != nil && *w != "" {
@@ -52,13 +52,13 @@ func (e *Engine) Status() api.Status {
 			st.Warnings = append(st.Warnings, w)
 		}
 	}
-	shares := e.owner.ShareCount(time.Now())
-	st.Ownership = api.OwnershipStatus{Known: shares > 0, Shares: shares, Contested: e.contests.Load()}
+	shares := e.owners.ShareCount(time.Now())
+	st.Ownership = api.OwnershipStatus{Known: shares > 0, Shares: shares, Contested: e.contested.Load()}
 	st.Kernel.HeldBack, st.Audit = e.heldBack.Load(), e.audit.Counts()
 	st.Templates.Conflicts, st.Templates.Left = e.templates.counts()
 	st.Sent.Datagrams, st.Sent.Records = e.session.Sent()
 	st.Sent.Suppressed, st.Sent.Retold, st.Sent.Handshakes = e.suppressed.Load(), e.refreshed.Load(), e.handshakes.Load()
-	st.Sent.RoundS = roundTime(e.entries()).Seconds()
+	st.Sent.RoundS = refreshRoundTime(e.mirrorSize()).Seconds()
 	for o := range e.outcomes {
 		st.Records[conntable.Outcome(o).String()] = e.outcomes[o].Load()
 	}
@@ -80,7 +80,7 @@ func (e *Engine) Scrape(s *metrics.Sink) error {
 	st := e.Status()
 	st.Scrape(s)
 	s.Counter("mirror_expired_total", "Connections that left the mirror at their deadline.", e.expired.Load())
-	s.Counter("kernel_outrun_total", "Peers' records not injected since newer state was here.", e.outrun.Load())
+	s.Counter("kernel_outrun_total", "Peers' records not injected since newer state was here.", e.superseded.Load())
 	e.session.Drops(func(why string, n uint64) {
 		s.Counter("drops_total", "Datagrams, records and streams dropped, by reason.", n, "reason", why)
 	})
@@ -112,7 +112,7 @@ func (e *Engine) Summary() string {
 }
 
 // Backlog returns how many updates wait for the peers, and how many have gone out.
-func (e *Engine) Backlog() (waiting int, done uint64) { return e.toPeers.Progress() }
+func (e *Engine) Backlog() (waiting int, done uint64) { return e.toPeers.progress() }
 
 // DelayedStarts returns how many peers this node joined without, as they never answered.
 func (e *Engine) DelayedStarts() uint64 { return e.session.UnverifiedPeerCount() }

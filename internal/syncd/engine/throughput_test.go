@@ -128,10 +128,10 @@ func benchEngine(node string, limit int, n *stillNet) *Engine {
 
 // flushNow is what flush does when enough waits.
 func (e *Engine) flushNow(refs []conntable.Ref, recs []conntable.Record) ([]conntable.Ref, []conntable.Record) {
-	refs = e.toPeers.Swap(refs)
+	refs = e.toPeers.take(refs)
 	e.clock.ResetShared()
 	recs = e.sendQueued(refs, recs)
-	e.toPeers.Finish(len(refs))
+	e.toPeers.finish(len(refs))
 	return refs, recs
 }
 
@@ -177,7 +177,7 @@ func BenchmarkKernelToPeers(b *testing.B) {
 				}
 				n += len(conns)
 				e.CapturedAll(conns)
-				if e.toPeers.Len() >= flushChunk {
+				if e.toPeers.len() >= flushChunk {
 					refs, recs = e.flushNow(refs, recs)
 				}
 			}
@@ -217,7 +217,7 @@ func BenchmarkKernelToPeers(b *testing.B) {
 func BenchmarkEventsToPeers(b *testing.B) {
 	e := benchEngine("d1", 2*benchConns, newStillNet(func([][]byte) {}))
 	refs, recs := make([]conntable.Ref, 0, flushChunk), make([]conntable.Record, 0, flushChunk)
-	r := usersync.Record{Kind: usersync.KindNew, Remaining: 900 * time.Second, Stamp: e.mono.now()}
+	r := usersync.Record{Kind: usersync.KindNew, Remaining: 900 * time.Second, Stamp: e.kernelClock.now()}
 	b.ReportAllocs()
 	before := cpuUsed(b)
 	for i := 0; b.Loop(); i++ {
@@ -255,7 +255,7 @@ func BenchmarkPeersToKernel(b *testing.B) {
 						c.State = finWait
 					}
 					sender.Captured(&c)
-					if sender.toPeers.Len() >= flushChunk || i == n-1 {
+					if sender.toPeers.len() >= flushChunk || i == n-1 {
 						refs, recs = sender.flushNow(refs, recs)
 					}
 				}
@@ -285,7 +285,7 @@ func BenchmarkPeersToKernel(b *testing.B) {
 				at := cpuUsed(b)
 				for _, d := range datagrams {
 					s.deliver(d, from, true)
-					if s.toKernel.Len() >= flushChunk {
+					if s.toKernel.len() >= flushChunk {
 						s.inject(b.Context())
 					}
 				}
@@ -339,11 +339,11 @@ func startStill(b *testing.B) *stillEngine {
 
 // inject is what the task of that name does when something waits.
 func (s *stillEngine) inject(ctx context.Context) {
-	s.refs = s.toKernel.Swap(s.refs)
+	s.refs = s.toKernel.take(s.refs)
 	for rest := s.refs; len(rest) > 0; {
 		n := min(len(rest), injectChunk)
-		s.conns = s.injectSome(ctx, rest[:n], s.conns[:0])
-		s.toKernel.Finish(n)
+		s.conns = s.injectRefs(ctx, rest[:n], s.conns[:0])
+		s.toKernel.finish(n)
 		rest = rest[n:]
 	}
 }

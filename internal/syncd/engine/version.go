@@ -1,62 +1,80 @@
 package engine
 
-import "saru/conntable"
+import (
+	"time"
 
-// isOurs reports whether v is the version of a local update of this run.
-func (e *Engine) isOurs(v conntable.Version) bool {
+	"saru/conntable"
+)
+
+// A version names the node that made it, and its clock shows in which way. This node's
+// versions lie on the clock as follows:
+//
+//	0               conntable.LiveClock           runStart
+//	├─ found entries ─┼─ updates of earlier runs ─┼─ updates of this run ─>
+//	  isFoundVersion  ├───────────────── isOwnUpdate ─────────────────────>
+//	                                              ├──── isFromThisRun ────>
+//
+// These three predicates look at the version alone. isFromLocalKernel (owner.go) asks
+// whether the kernel has the entry, and in_returned.go handles wrong wall clocks.
+
+// isFoundVersion reports whether v belongs to an entry that some node found in its
+// kernel's table. Such a version is not a time.
+func isFoundVersion(v conntable.Version) bool { return v.Clock < conntable.LiveClock }
+
+// isOwnUpdate reports whether v belongs to a local update, of this or an earlier run.
+func (e *Engine) isOwnUpdate(v conntable.Version) bool {
+	return v.Node == e.self && !isFoundVersion(v)
+}
+
+// isFromThisRun reports whether v belongs to a local update of this run.
+func (e *Engine) isFromThisRun(v conntable.Version) bool {
 	return v.Node == e.self && v.Clock >= e.runStart.Load()
 }
 
-// announcedHere reports whether r has a version of this node, other than that of a found
-// entry.
-func (e *Engine) announcedHere(r *conntable.Record) bool {
-	return r.Version.Node == e.self && r.Version.Clock >= conntable.LiveClock
+// Some announcements are late: a suppressed refresh, or a change that only a scan
+// of the kernel's table showed. Meanwhile another director may have taken the
+// connection over, unnoticed. So the version of such a record is the time of the
+// last local packet, not the present. Any announcement after that packet is then
+// newer. Version plus timeout is still the deadline.
+
+// lastPacketClock derives the time of a connection's last packet from its remaining
+// time. now and the result are readings of Version.Clock.
+func lastPacketClock(now uint64, timeout, remaining time.Duration) uint64 {
+	return now - min(now, uint64(max(0, timeout-remaining)/time.Microsecond))
 }
 
-// surelyOurs reports whether this run certainly made v. Unlike isOurs it rules out
-// another director with our name, and an earlier run that looks later because of
-// wrong wall clocks.
-func (e *Engine) surelyOurs(v conntable.Version) bool {
-	since := e.surelyOursFrom.Load()
-	return v.Node == e.self && since != 0 && v.Clock >= since && !e.session.HasSeenOwnName()
-}
-
-// becomeSure records the clock from which on all versions with our name are from
-// this run. Once our table matches the peers', we have seen the versions of all
-// earlier runs.
-func (e *Engine) becomeSure() {
-	if e.surelyOursFrom.Load() == 0 && e.Synced() && e.session.MatchesSyncedPeers() {
-		e.surelyOursFrom.Store(e.clock.Now())
+// lastUseClock returns when r's connection was last used, as far as r shows. That is r's
+// version, or a later time if refreshes were suppressed since. A found entry's version is not
+// a time, and is ignored.
+func lastUseClock(now uint64, r *conntable.Record) uint64 {
+	at := lastPacketClock(now, r.Timeout, r.Remaining)
+	if !isFoundVersion(r.Version) {
+		at = max(at, r.Version.Clock)
 	}
+	return at
 }
 
-// ofThisRun reports whether this run made r, a record with our name that a peer sent.
-//
-// The start time alone cannot decide: an earlier run may have followed a peer's
-// clock that is ahead of ours. So a version that we do not know is from an earlier
-// run, as are all below it, and born moves past it. Once we are synced, our clock
-// follows the peers' too.
-func (e *Engine) ofThisRun(r *conntable.Record) bool {
-	var have conntable.Record
-	switch {
-	case !e.isOurs(r.Version):
-		return false
-	case e.synced.Load() || e.table.Lookup(r.Key, &have) && have.Version.Compare(r.Version) >= 0:
-		return true
-	}
-	for born := e.runStart.Load(); born <= r.Version.Clock && r.Version.Clock <= conntable.MaxClock; born = e.runStart.Load() {
-		e.runStart.CompareAndSwap(born, r.Version.Clock+1)
-	}
-	return false
+// sawPacketAfter reports whether the kernel's entry c saw a packet after the time since.
+// An injection does not count as use: the entry starts with its remaining time, as
+// if it had been idle for the rest of its timeout.
+func sawPacketAfter(now uint64, c *conntable.Connection, remaining time.Duration, since uint64) bool {
+	return remaining <= c.Timeout && lastPacketClock(now, c.Timeout, remaining) > since+uint64(deadlineTolerance/time.Microsecond)
 }
 
-// ofEarlierRun reports whether an earlier run of this node announced r.
-func (e *Engine) ofEarlierRun(r *conntable.Record) bool {
-	return r.Version.Node == e.self && r.Version.Clock >= conntable.LiveClock && !e.isOurs(r.Version)
+// lateVersion returns the version for a late announcement. The result is newer than seen,
+// which is the mirror's version.
+func (e *Engine) lateVersion(seen conntable.Version, now uint64, timeout, remaining time.Duration) conntable.Version {
+	return conntable.Version{Clock: max(seen.Clock+1, lastPacketClock(now, timeout, remaining)), Node: e.self}
 }
 
-// predatesRun reports whether r was announced before this run started. Entries found
-// in the local kernel do not count, unless a peer gave them back.
-func (e *Engine) predatesRun(r *conntable.Record) bool {
-	return r.Version.Clock < e.runStart.Load() && (!e.passedHere(r) || r.Version.Clock >= conntable.LiveClock)
+// ceilToSeconds rounds d up to seconds, the unit of timeouts on the wire.
+func ceilToSeconds(d time.Duration) time.Duration {
+	return (d + time.Second - 1).Truncate(time.Second)
+}
+
+// versionAt converts an event's timestamp to a version: the cluster's clock at that
+// time. So events from two CPUs may arrive in any order, and a delayed event does
+// not outrank a peer's later update.
+func (e *Engine) versionAt(stamp uint64) conntable.Version {
+	return conntable.Version{Clock: max(e.runStart.Load(), e.clock.At(e.kernelClock.toTime(stamp))), Node: e.self}
 }

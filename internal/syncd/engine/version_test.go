@@ -1,11 +1,16 @@
 package engine
 
 import (
+	"fmt"
+	"os"
+	"os/exec"
+	"strconv"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"saru/conntable"
+	"saru/ipvs/usersync"
 	"saru/syncproto/peer/peertest"
 	"saru/test/fixture/sourcetest"
 )
@@ -64,4 +69,109 @@ func TestClockJumpsHours(t *testing.T) {
 			t.Errorf("what it told lost against what was told before: %+v", r)
 		}
 	})
+}
+
+// Clients move between two directors that do not hear each other. The old owner's late
+// announcements must not replace the new owner's state.
+func TestLateAnnouncementIsNoNews(t *testing.T) {
+	const remaining = 100 * time.Second
+	// closed has it close before it went to the other director.
+	closed := func(a *node, c conntable.Connection) conntable.Connection {
+		closes(&c)
+		a.kernel.With(func(k *sourcetest.Kernel) {
+			k.Table[c.Key] = &sourcetest.Entry{Connection: c, Until: time.Now().Add(remaining), Synced: false}
+		})
+		return c
+	}
+	for name, tc := range map[string]struct {
+		talks time.Duration // at the first one
+		late  func(t *testing.T, a *node, c conntable.Connection)
+	}{
+		"a refresh that was held back":                {440 * time.Second, func(*testing.T, *node, conntable.Connection) {}},
+		"a state that only the kernel's table showed": {0, func(_ *testing.T, a *node, c conntable.Connection) { closed(a, c) }},
+		"an end that nothing reported":                {0, func(_ *testing.T, a *node, c conntable.Connection) { a.kernel.Vanish(c.Key) }},
+		"an end that the module reported": {0, func(_ *testing.T, a *node, c conntable.Connection) {
+			a.kernel.Vanish(c.Key)
+			a.report(usersync.KindExpired, c)
+		}},
+		"a state that the module did not report": {0, func(t *testing.T, a *node, c conntable.Connection) {
+			r := a.event(usersync.KindNone, closed(a, c))
+			r.Remaining = remaining
+			_, err := a.Reconcile(fakeTable{c.Key: *r}, false)
+			must(t, err)
+		}},
+		"an end that the module did not report": {0, func(t *testing.T, a *node, c conntable.Connection) {
+			a.kernel.Vanish(c.Key)
+			_, err := a.Reconcile(fakeTable{}, false)
+			must(t, err)
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				a, b, network := twoNodes(t, 51)
+				c := tcp(2, established, 900*time.Second) // to realA
+				a.capture(c)
+				for until := time.Now().Add(tc.talks); time.Now().Before(until); a.capture(c) {
+					time.Sleep(10 * time.Second)
+				}
+				time.Sleep(maxInFlightTime + time.Second)
+				network.SetCut(a.net, b.net, true)
+				was := c
+				c.Dest = realB // the client uses its port again
+				b.capture(c)
+				time.Sleep(10 * time.Second)
+				tc.late(t, a, was)
+				for range 6 {
+					time.Sleep(10 * time.Second)
+					b.capture(c)
+				}
+				network.SetCut(a.net, b.net, false)
+				time.Sleep(10 * time.Second)
+				for _, n := range []*node{a, b} {
+					if e, ok := n.kernel.Entry(c.Key); !ok || e.Dest != realB || e.State != established {
+						t.Errorf("%s: the kernel has %+v, %v; want a living connection to %v", n.node, e, ok, realB)
+					}
+				}
+			})
+		})
+	}
+}
+
+// The kernel stamps events by its own clock, whatever a container's shows.
+func TestStampsInATimeNamespace(t *testing.T) {
+	const env = "SYNCD_TEST_STAMP"
+	mono := newMonotonicClock()
+	if stamp, err := strconv.ParseUint(os.Getenv(env), 10, 64); err == nil {
+		if age := time.Since(mono.toTime(stamp)); age.Abs() > time.Hour {
+			t.Errorf("a fresh event seems %v old", age)
+		}
+		return
+	}
+	if err := exec.Command("unshare", "--time", "--fork", "--monotonic=1", "true").Run(); err != nil {
+		t.Skipf("cannot make a time namespace: %v", err)
+	}
+	child := exec.Command("unshare", "--time", "--fork", "--monotonic=86400", os.Args[0], "-test.run=^"+t.Name()+"$")
+	child.Env = append(os.Environ(), fmt.Sprint(env, "=", mono.now()))
+	if out, err := child.CombinedOutput(); err != nil {
+		t.Errorf("%v\n%s", err, out)
+	}
+}
+
+// A later event must never get an older version, or the mirror keeps the earlier state.
+// This runs by the real clock, which moves between any two readings.
+func TestVersionsFollowStamps(t *testing.T) {
+	e := &Engine{clock: conntable.NewClock(1), kernelClock: newMonotonicClock()}
+	stamp := e.kernelClock.now()
+	last, reversed, worst := e.versionAt(stamp).Clock, 0, uint64(0)
+	for range 200_000 {
+		stamp++
+		v := e.versionAt(stamp).Clock
+		if v < last {
+			reversed, worst = reversed+1, max(worst, last-v)
+		}
+		last = v
+	}
+	if reversed > 0 {
+		t.Errorf("%d later stamps got older versions, by up to %v", reversed, time.Duration(worst)*time.Microsecond)
+	}
 }

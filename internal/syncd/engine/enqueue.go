@@ -18,12 +18,12 @@ func (e *Engine) enqueue(res conntable.Result) {
 	if res.Outcome == conntable.Full {
 		e.shed.Add(1)
 	}
-	e.toPeers.Offer(&res, res.Queued&conntable.ToPeers != 0)
+	e.toPeers.pushResult(&res, res.Queued&conntable.ToPeers != 0)
 	if res.Queued&conntable.ToKernel != 0 {
-		e.toKernel.Push(res.Ref)
+		e.toKernel.push(res.Ref)
 	}
 	if res.Queued&conntable.ToLegacy != 0 {
-		e.toLegacy.Push(res.Ref)
+		e.toLegacy.push(res.Ref)
 	}
 }
 
@@ -34,18 +34,19 @@ func (e *Engine) queueForKernel(k *conntable.Key) bool {
 	if queued == 0 {
 		return false
 	}
-	e.toKernel.Push(ref)
+	e.toKernel.push(ref)
 	return true
 }
 
-// merged counts and traces the outcome of the local update r.
-func (e *Engine) merged(r *conntable.Record, res *conntable.Result) {
+// noteLocalOutcome counts and traces the outcome of merging the local update r.
+func (e *Engine) noteLocalOutcome(r *conntable.Record, res *conntable.Result) {
 	if res.Outcome == conntable.Extended {
 		e.suppressed.Add(1)
 	}
-	if e.trace.On() {
-		seen, what := *r, *res // so that r stays off the heap
-		e.trace.Merged(api.PathCaptured, &seen, &what)
+	if e.tracer.On() {
+		// The copies keep r and res off the heap.
+		record, result := *r, *res
+		e.tracer.Merged(api.PathCaptured, &record, &result)
 	}
 }
 
@@ -56,7 +57,7 @@ func (e *Engine) announceAgain(seen conntable.Version, r *conntable.Record) bool
 	if res.Outcome == conntable.Stale {
 		return false
 	}
-	e.merged(r, &res)
+	e.noteLocalOutcome(r, &res)
 	e.enqueue(res)
 	return true
 }

@@ -1,0 +1,62 @@
+package engine
+
+import (
+	"fmt"
+	"os"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"saru/internal/syncd/source"
+)
+
+// A monotonicClock reads the kernel's CLOCK_MONOTONIC, the clock of events' timestamps. It
+// holds one moment both as a time and as a reading of that clock.
+type monotonicClock struct {
+	baseTime  time.Time
+	baseNanos uint64
+}
+
+func newMonotonicClock() monotonicClock {
+	offset := timeNamespaceOffset()
+	var ts unix.Timespec
+	// The call cannot fail for this clock.
+	_ = unix.ClockGettime(unix.CLOCK_MONOTONIC, &ts)
+	return monotonicClock{time.Now(), uint64(ts.Nano() - offset)}
+}
+
+// timeNamespaceOffset returns the nanoseconds that a container's clock is ahead of the kernel's
+// (time_namespaces(7)). A kernel without the file has no offsets.
+func timeNamespaceOffset() int64 {
+	var s, ns int64
+	text, _ := os.ReadFile("/proc/self/timens_offsets")
+	fmt.Sscanf(string(text), "monotonic %d %d", &s, &ns)
+	return s*1e9 + ns
+}
+
+// toTime converts a reading of the clock to a time.
+func (m *monotonicClock) toTime(ns uint64) time.Time {
+	return m.baseTime.Add(time.Duration(ns - m.baseNanos))
+}
+
+// now returns the clock's reading.
+func (m *monotonicClock) now() uint64 { return m.baseNanos + uint64(time.Since(m.baseTime)) }
+
+// noteSuspend ages the mirror by the time for which this machine was suspended. The machine's
+// timers stood still, while other directors went on serving.
+func (e *Engine) noteSuspend() {
+	if slept := e.suspendClock.SinceLastCall(); slept > 0 {
+		now := time.Now()
+		e.table.NoteSuspend(slept)
+		e.resumedAt.Store(&now)
+		e.log.Warn("this machine was suspended: connections have that much less time left", "for", slept)
+	}
+}
+
+// isIdleSinceSuspend reports whether the kernel's entry k may have been idle since before
+// this machine was suspended. Its deadline is then too late by the length of the
+// suspension, and must not be announced.
+func (e *Engine) isIdleSinceSuspend(k *source.Entry) bool {
+	woke := e.resumedAt.Load()
+	return woke != nil && k.Timeout-k.Remaining >= time.Since(*woke)
+}
