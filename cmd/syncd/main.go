@@ -50,7 +50,8 @@ func run(ctx context.Context, log *slog.Logger, f *cli.Flags, ready func()) erro
 		Keep: f.Keep, Level: &f.Level, Debug: f.Debug, Hangup: hangup, Config: f.Config,
 		Ready: ready,
 		Opened: func() {
-			// Modules and BPF programs are loaded, and files are open; what is left needs no more.
+			// Modules and BPF programs are loaded and files are open, so only these
+			// capabilities are still needed.
 			if err := cli.KeepCapabilities(unix.CAP_NET_ADMIN, unix.CAP_NET_RAW); err != nil {
 				log.Warn("cannot drop unneeded capabilities", "err", err)
 			}
@@ -58,8 +59,8 @@ func run(ctx context.Context, log *slog.Logger, f *cli.Flags, ready func()) erro
 	})
 }
 
-// client asks at the control socket that the configuration names; without a
-// configuration at the default place, at the default one.
+// newClient returns a client of the control socket that the configuration names. If the
+// default configuration file does not exist, it uses the default socket.
 func client(f *cli.Flags) (*control.Client, error) {
 	socket := settings.DefaultFile().Control.Socket
 	if _, err := os.Stat(f.Config); f.Config != settings.DefaultConfigPath || !errors.Is(err, os.ErrNotExist) {

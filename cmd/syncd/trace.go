@@ -39,7 +39,8 @@ func traceCommand(f *cli.Flags) *cobra.Command {
 			defer body.Close()
 			err = printTrace(cmd.OutOrStdout(), body, asJSON, count)
 			if cmd.Context().Err() != nil {
-				return nil // interrupted, as it should
+				// An interrupt is the normal way to end a trace.
+				return nil
 			}
 			return err
 		},

@@ -16,27 +16,31 @@ import (
 )
 
 const (
-	// SettleTime is how long a bucket's owner is unknown after it moved. It is longer than
-	// two directors serve the bucket.
+	// SettleTime is how long a bucket's owner is unknown after the bucket moved. It exceeds
+	// the time for which two directors serve a moving bucket.
 	SettleTime = 5 * time.Second
-	// MaxReportAge is when saru's report expires: saru may have lost its lease since.
+	// MaxReportAge is the age at which a report expires, because saru may have lost its lease
+	// since.
 	MaxReportAge = 2 * time.Second
 )
 
-// A Report is saru's report, the answer to GET /ownership: the buckets that a director
-// serves of a share. The first share's report includes those of the other shares that
-// answer.
+// A Report is saru's answer to GET /ownership: the buckets of a share that a director serves.
+// The first share's report includes the reports of the other shares that answer.
 //
-// syncd asks several times a second, and a plan may have thousands of services.
-// So the question GET /ownership?known=1f2e,3d4c names the plans that syncd has, and
-// their places in the answer are empty.
+// syncd asks several times a second, and a plan may have thousands of services. So the request
+// GET /ownership?known=1f2e,3d4c names the plans that syncd has, and the answer leaves those
+// plans empty.
 type Report struct {
-	ID     string         `json:"id,omitempty"` // plans of one ID decide alike
-	Plan   partition.Plan `json:"plan"`
-	Serves string         `json:"serves"` // buckets whose established flows are served under a valid lease; hex, bucket b is bit b%8 of byte b/8
-	Others []Report       `json:"others,omitempty"`
+	// ID identifies Plan. Plans with the same ID divide packets alike.
+	ID   string         `json:"id,omitempty"`
+	Plan partition.Plan `json:"plan"`
+	// Serves is a bitmap in hex of the buckets whose established flows are served under a
+	// valid lease. Bucket b is bit b%8 of byte b/8.
+	Serves string   `json:"serves"`
+	Others []Report `json:"others,omitempty"`
 
-	Probers []netip.Addr `json:"probers,omitempty"` // the addresses that directors probe the share from
+	// Probers are the addresses from which directors probe the share.
+	Probers []netip.Addr `json:"probers,omitempty"`
 }
 
 // NewReport returns the report of a director that serves set under p.
@@ -44,17 +48,17 @@ func NewReport(p partition.Plan, set partition.Set) *Report {
 	return &Report{Plan: p, Serves: hex.EncodeToString(set.AppendBits(nil, p.Buckets))}
 }
 
-// OmitKnownPlan leaves out the plan if it is one of those that are known.
+// OmitKnownPlan leaves out the plan if its ID is in the comma-separated list known.
 func (t *Report) OmitKnownPlan(known string) {
 	if t.ID != "" && slices.Contains(strings.Split(known, ","), t.ID) {
 		t.Plan = partition.Plan{}
 	}
 }
 
-// A Owner says where a connection's packets go.
+// An Owner is the director that gets a connection's packets, as seen from this one.
 type Owner uint8
 
-// Here, to another director, or not known.
+// The owner is unknown, this director, or another director.
 const (
 	Unknown Owner = iota
 	Here
@@ -64,26 +68,35 @@ const (
 // A Feed keeps saru's last report. The zero Feed knows nothing. It is safe for
 // concurrent use.
 type Feed struct {
-	update sync.Mutex // held by Update, and before mu
+	// updateMu is held throughout Update, and is taken before mu.
+	update sync.Mutex
 
 	mu     sync.Mutex
 	shares []*share
-	byVIP  prefix.Map[*share] // of shares, by their virtual addresses
-	at     time.Time          // of the last report
+	// byVIP finds a share by one of its virtual addresses.
+	byVIP prefix.Map[*share]
+	// reportedAt is the time of the last report.
+	at time.Time
 }
 
 // A share is one share of the last report.
 type share struct {
-	id      string         // of plan, or ""
-	plan    partition.Plan // as reported
-	shape   string         // no two shares have one: their addresses do not overlap
+	// planID is the ID of plan, or "".
+	id   string
+	plan partition.Plan
+	// shape identifies the share, because the addresses of two shares never overlap.
+	shape   string
 	divider *partition.Divider
 	serves  partition.Set
 	probers []netip.Addr
-	changed []time.Time // when each bucket came or went, as far as was seen
+	// changedAt is when this director last gained or lost each bucket, as far as the reports
+	// show.
+	changed []time.Time
 
-	earlier   *partition.Divider // before the services last changed, or nil
-	redivided time.Time          // when they did
+	// prevDivider is the divider from before the services last changed, or nil.
+	earlier *partition.Divider
+	// planChangedAt is when the services last changed.
+	redivided time.Time
 }
 
 // maxShares bounds the shares in a report; saru has at most 16.
@@ -98,7 +111,8 @@ func (f *Feed) Update(now time.Time, t *Report) error {
 	}
 	f.update.Lock()
 	defer f.update.Unlock()
-	last := f.shares // which only Update changes
+	// Only Update changes f.shares, so it may read them without f.mu.
+	last := f.shares
 	reported := make([]*share, 0, 1+len(t.Others))
 	for i := range 1 + len(t.Others) {
 		one := t
@@ -111,7 +125,7 @@ func (f *Feed) Update(now time.Time, t *Report) error {
 		}
 		reported = append(reported, s)
 	}
-	// Mostly only the buckets differ from the last time, four times a second.
+	// Reports come four times a second, and usually only their buckets differ.
 	same := slices.EqualFunc(reported, last, func(a, b *share) bool { return a.divider == b.divider })
 	var byVIP prefix.Map[*share]
 	if !same {
@@ -194,8 +208,8 @@ func sameButServices(a, b *partition.Plan) bool {
 	return slices.Equal(a.VIPs, b.VIPs) && a.Buckets == b.Buckets && a.Seed == b.Seed && a.Default == b.Default
 }
 
-// before returns the share as last reported, or nil if it is new or that report is
-// stale.
+// previousShare returns next as it was last reported, or nil if the share is new or that
+// report has expired.
 func (f *Feed) before(now time.Time, next *share) *share {
 	for _, s := range f.shares {
 		if (s.shape == next.shape || sameButServices(&s.plan, &next.plan)) && now.Sub(f.at) <= MaxReportAge {
@@ -205,10 +219,11 @@ func (f *Feed) before(now time.Time, next *share) *share {
 	return nil
 }
 
-// follow notes which buckets came or went since before.
+// noteBucketChanges notes which buckets this director has gained or lost since before.
 func (s *share) follow(before *share, now time.Time) {
 	if before != nil {
-		s.changed = before.changed // which before needs no more
+		// The slice can be reused, because before is discarded.
+		s.changed = before.changed
 		s.followDivision(before, now)
 	} else {
 		s.changed = make([]time.Time, s.divider.Buckets)
@@ -223,8 +238,8 @@ func (s *share) follow(before *share, now time.Time) {
 	}
 }
 
-// followDivision notes a change of the services. Only one earlier division is kept, so the
-// change before that counts for all flows.
+// notePlanChange notes a change of the services. Only one earlier divider is kept, so any
+// change before the last one counts for all flows.
 func (s *share) followDivision(before *share, now time.Time) {
 	if s.earlier, s.redivided = before.earlier, before.redivided; s.shape == before.shape {
 		return
@@ -274,7 +289,7 @@ func (f *Feed) IsProbe(k *conntable.Key) bool {
 	return s != nil && k.Protocol == partition.TCP && !k.Template && slices.Contains(s.probers, k.Client.Addr())
 }
 
-// of returns the share that has the virtual address, nil if none is known to.
+// shareOf returns the share that has the virtual address, or nil if no current report has one.
 func (f *Feed) of(now time.Time, virtual netip.Addr) *share {
 	if now.Sub(f.at) > MaxReportAge {
 		return nil

@@ -12,9 +12,9 @@ import (
 	"saru/ipvs/usersync"
 )
 
-// Check prints the settings and the kernel's capabilities. Its error says why syncd
-// could not mirror. It changes nothing, but its query may make the kernel load a
-// module, and it may attach the BPF programs for a moment.
+// Check prints the settings and the kernel's capabilities. It returns an error if syncd could
+// not mirror. It changes nothing, but its query may make the kernel load a module, and it may
+// attach the BPF programs for a moment.
 func Check(w io.Writer, s *settings.Settings) error {
 	place, err := s.Locate()
 	if err != nil {
@@ -45,15 +45,15 @@ func Check(w io.Writer, s *settings.Settings) error {
 	for _, d := range daemons {
 		fmt.Fprintf(w, "sync threads   %v on %s, sync ID %d: syncd's own if it runs, else in its way\n", d.Role, d.Interface, d.SyncID)
 	}
-	if s.Source == source.SourceBPF || s.Source == source.SourceAuto {
+	if s.Source == source.BPF || s.Source == source.Auto {
 		err := source.CheckBPF(s.Source)
 		fmt.Fprintf(w, "BPF            %s\n", orYes(err))
-		if s.Source == source.SourceBPF {
-			return source.WithoutBPF(err)
+		if s.Source == source.BPF {
+			return source.ExplainBPFError(err)
 		}
 	}
-	if s.Source == source.SourceModule && module != nil {
-		return config.NotReadyf("kernel.source = %q: %v; load ip_vs_user_sync, or use %q", s.Source, module, source.SourceAuto)
+	if s.Source == source.Module && module != nil {
+		return config.NotReadyf("kernel.source = %q: %v; load ip_vs_user_sync, or use %q", s.Source, module, source.Auto)
 	}
 	return nil
 }
@@ -73,7 +73,7 @@ func checkModule() error {
 	return c.Close()
 }
 
-// tableVerdict says whether the kernel's table can be large enough to be of use.
+// describeTableSize returns the size of the kernel's table, with a remedy if it is too small.
 func tableVerdict(maxBuckets int, grows bool) string {
 	size := fmt.Sprintf("%d buckets", maxBuckets)
 	switch {

@@ -3,6 +3,7 @@ package syncd
 import (
 	"bytes"
 	"net"
+	"os"
 	"strings"
 	"testing"
 
@@ -30,7 +31,7 @@ func TestTableVerdict(t *testing.T) {
 func TestCheck(t *testing.T) {
 	need.Kernel(t, need.CountedClock)
 	var out bytes.Buffer
-	err := Check(&out, &settings.Settings{Node: "d1", Source: source.SourceDaemon, Limit: 5, UDP: peer.UDPConfig{Interface: &net.Interface{Name: "lo"}, Group: peer.DefaultGroup}})
+	err := Check(&out, &settings.Settings{Node: "d1", Source: source.Daemon, Limit: 5, UDP: peer.UDPConfig{Interface: &net.Interface{Name: "lo"}, Group: peer.DefaultGroup}})
 	if c, dialErr := ipvs.Dial(); dialErr == nil {
 		c.Close()
 		if err != nil || !strings.Contains(out.String(), "buckets") || !strings.Contains(out.String(), "sync threads") {
@@ -46,4 +47,20 @@ func TestCheck(t *testing.T) {
 func TestCheckNamesAMissingInterface(t *testing.T) {
 	s := &settings.Settings{UDP: peer.UDPConfig{Interface: &net.Interface{Name: "nope0"}, Group: peer.DefaultGroup}}
 	syncdtest.WantLate(t, Check(t.Output(), s), `sync.interface "nope0" does not exist`)
+}
+
+// Whether the table has a fixed size or grows, it never exceeds 2^conn_tab_bits buckets.
+func TestCheckAdvisesALargerTable(t *testing.T) {
+	need.IPVS(t, need.CountedClock)
+	need.Core(t)
+	var out bytes.Buffer
+	must(t, Check(&out, &settings.Settings{
+		Node: "d1", Source: source.Daemon, Limit: 5,
+		UDP: peer.UDPConfig{Interface: &net.Interface{Name: "lo"}, Group: peer.DefaultGroup},
+	}))
+	bits, err := os.ReadFile("/sys/module/ip_vs/parameters/conn_tab_bits")
+	must(t, err)
+	if small := string(bits) == "12\n"; strings.Contains(out.String(), "conn_tab_bits=20") != small {
+		t.Errorf("conn_tab_bits is %s, and check says:\n%s", bytes.TrimSpace(bits), &out)
+	}
 }

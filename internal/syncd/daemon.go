@@ -26,14 +26,21 @@ import (
 
 // Options configure Run. The zero value is valid.
 type Options struct {
-	Keep   bool   // leave the kernel's sync threads and settings in place at the end
-	Opened func() // called once the kernel is open, before input from the network is read
-	Ready  func() // called once everything works
+	// Keep leaves the kernel's sync threads and settings in place at the end.
+	Keep bool
+	// Opened is called once the kernel is open, before any input from the network is read.
+	Opened func()
+	// Ready is called once everything works.
+	Ready func()
 
-	Hangup <-chan os.Signal // requests a reload
-	Config string           // path of the configuration, for reloads
-	Level  *slog.LevelVar   // of the log
-	Debug  bool             // the configuration does not change Level
+	// Hangup delivers the requests for a reload.
+	Hangup <-chan os.Signal
+	// Config is the path of the configuration, for reloads.
+	Config string
+	// Level is the log's level, which the configuration sets.
+	Level *slog.LevelVar
+	// Debug keeps the configuration from changing Level.
+	Debug bool
 }
 
 // Run is the daemon. It mirrors until ctx ends, and then restores the kernel unless
@@ -123,7 +130,7 @@ func (d *daemon) open(log *slog.Logger, s *settings.Settings, place netif.Locati
 	}
 	d.engine.SetKernel(d.kernel)
 	if s.Defer > 0 {
-		d.deferral, err = d.engine.DeferFirstPackets(s.Defer, d.kernel.Early)
+		d.deferral, err = d.engine.DeferFirstPackets(s.Defer, d.kernel.ReportsFirstPackets)
 		return err
 	}
 	if err := firstpacket.Clean(); err != nil {
@@ -178,9 +185,9 @@ func datagramFor(mtu, headers int) int {
 	return max(peer.MinDatagram, min(mtu-headers, peer.MaxDatagram))
 }
 
-// scrape exports the status as metrics, and how often strangers hit a limit.
-// docs/reference.md ("Limits for strangers") lists each limit, and TestLimits
-// compares the two. Discards are already counted in drops_total.
+// scrape exports the status as metrics, and how often unauthenticated senders hit a limit.
+// docs/reference.md lists each limit, and TestLimits compares the two. Discards are already
+// counted in drops_total.
 func (d *daemon) scrape(s *metrics.Sink) error {
 	connections, requests := d.metrics.LimitCounts()
 	for limit, n := range map[string]uint64{

@@ -6,23 +6,24 @@
 //
 // A package imports only those in lower rows.
 //
-//	syncd                      start, reload, stop; "syncd check"
-//	engine                     decides what to announce and what to inject
-//	settings  deferral  trace  syncd.toml; holding first packets back; "syncd trace"
-//	filter    view             the services to mirror; status, conns and metrics
-//	kernel    queue            the sources of IPVS; entries that wait for a reader
+//	syncd     start, reload, stop; "syncd check"
+//	engine    decides what to announce and what to inject
+//	settings  syncd.toml, and the filter of the services to mirror
+//	deferral  holds first packets back until a peer has their connection
+//	api       status, conns, trace and metrics, as JSON and as text
+//	source    reads and writes IPVS through the module, BPF or the tap
 //
-// Only the tests of syncd and kernel need IPVS. The packages syncdtest and
-// kernel/kerneltest hold fixtures.
+// Only the tests of syncd and source need IPVS. The fixtures are in
+// test/fixture/syncdtest and test/fixture/sourcetest.
 //
 // # Where to add
 //
-//	a column of "syncd conns"         view/conns.go
-//	a drop reason of the tap          kernel/tap.go, malformed
+//	a column of "syncd conns"         api/conns.go
+//	a drop reason of the tap          source/tap.go, dropsByReason
 //	a drop reason of legacy records   engine/legacy.go; count it in legacy_in.go
-//	a figure in status and metrics    view; fill it in engine/status.go
+//	a figure in status and metrics    api; fill it in engine/status.go
 //	a configuration key               settings; use it in daemon.go
-//	a source                          see package kernel
+//	a source                          see package source
 //
 // The drop reasons of syncproto/peer appear in status and metrics by themselves.
 //
@@ -30,6 +31,6 @@
 //
 //   - The control socket is opened first: its owner is the only syncd here.
 //   - The kernel is opened last, so bad input never changes it.
-//   - Mirroring starts only when the network is there (waiting.go).
+//   - Mirroring starts only when the network is there (startup.go).
 //   - An invalid configuration changes nothing at a reload.
 package syncd

@@ -42,7 +42,7 @@ func newTracedLAN(t *testing.T, keys string) *realLAN {
 // newBPFLAN is such a LAN whose daemons run on BPF.
 func newBPFLAN(t *testing.T, keys string) *realLAN {
 	l := newTracedLAN(t, keys)
-	l.startOn(source.SourceBPF)
+	l.startOn(source.BPF)
 	t.Cleanup(func() { setFtrace(t, "1") })
 	return l
 }
@@ -130,7 +130,7 @@ func TestBPFAcrossAReloadOfIPVS(t *testing.T) {
 	}
 	testnet.Await(t, "the programs report and list all connections", func() bool {
 		st := l.status(0)
-		return st.Source == source.SourceBPF && st.Kernel.Captured >= many && st.Audit.Entries == many
+		return st.Source == source.BPF && st.Kernel.Captured >= many && st.Audit.Entries == many
 	})
 }
 
@@ -152,12 +152,12 @@ func TestBPFStopsAndReturnsUnderTraffic(t *testing.T) {
 		testnet.Await(t, "status says "+why, func() bool { return strings.Contains(l.status(0).Degraded, why) })
 	}
 	stop := func() { setFtrace(t, "0"); degraded("ftrace_enabled") }
-	start := func() { setFtrace(t, "1"); l.awaitSource(source.SourceBPF) }
+	start := func() { setFtrace(t, "1"); l.awaitSource(source.BPF) }
 	l.keepsConnections(t, []func(){stop, start}, func() {
 		l.run(0, "nft", "add table ip wall { chain in { type filter hook input priority 0; iif lo udp dport 8848 drop; }; }")
 		degraded("injection")
 		l.run(0, "nft", "delete table ip wall")
-		l.awaitSource(source.SourceBPF)
+		l.awaitSource(source.BPF)
 	})
 
 	if out, err := l.check(); err != nil || !strings.Contains(out, "BPF            yes") {
@@ -184,8 +184,8 @@ func TestBPFGivesWayToTheNextSource(t *testing.T) {
 	need.Core(t)
 	needFtraceSwitch(t)
 	l := newBPFLAN(t, "")
-	leave := func() { setFtrace(t, "0"); l.gaveWay(source.SourceDaemon, "ftrace_enabled") }
-	back := func() { setFtrace(t, "1"); l.awaitSource(source.SourceBPF); l.warns(0, "") }
+	leave := func() { setFtrace(t, "0"); l.gaveWay(source.Daemon, "ftrace_enabled") }
+	back := func() { setFtrace(t, "1"); l.awaitSource(source.BPF); l.warns(0, "") }
 	l.keepsConnections(t, []func(){leave, back}, func() {
 		l.via(0)
 		l.mirrorsHalfOpen(t) // only the programs report that
@@ -193,7 +193,7 @@ func TestBPFGivesWayToTheNextSource(t *testing.T) {
 		_ = l.procs[0].Wait() // it was killed
 		l.start(0)
 		l.synced(0)
-		l.awaitSource(source.SourceBPF)
+		l.awaitSource(source.BPF)
 	})
 }
 
@@ -202,8 +202,8 @@ func TestBPFAndTheModuleTakeTurns(t *testing.T) {
 	need.Long(t)
 	l := newBPFLAN(t, "")
 	t.Cleanup(func() { syncdtest.UnloadModule(t) })
-	load := func() { syncdtest.LoadModule(t); l.awaitSource(source.SourceModule); l.warns(0, "") }
-	unload := func() { syncdtest.UnloadModule(t); l.awaitSource(source.SourceBPF) }
+	load := func() { syncdtest.LoadModule(t); l.awaitSource(source.Module); l.warns(0, "") }
+	unload := func() { syncdtest.UnloadModule(t); l.awaitSource(source.BPF) }
 	detached := func() {
 		testnet.Await(t, "no program sees packets", func() bool {
 			traced, err := os.ReadFile("/sys/kernel/tracing/enabled_functions")
@@ -219,7 +219,7 @@ func TestBPFAndTheModuleTakeTurns(t *testing.T) {
 		syncdtest.UnloadModule(t)
 		testnet.Await(t, "status names the obstacle", func() bool { return strings.Contains(l.status(0).Degraded, "both address families") })
 		l.run(0, "ipvsadm", "-d", "-t", testVIP+":81", "-r", "[fd97::4]:81")
-		l.awaitSource(source.SourceBPF)
+		l.awaitSource(source.BPF)
 		l.via(0)
 		l.mirrorsHalfOpen(t)
 	})
@@ -255,11 +255,11 @@ func TestBPFAmongTheSources(t *testing.T) {
 		l.asBefore(0)
 	}
 	must(t, unix.Mount("none", "/sys/kernel/btf", "tmpfs", 0, ""))
-	startsWith(source.SourceDaemon, "CONFIG_DEBUG_INFO_BTF_MODULES")
+	startsWith(source.Daemon, "CONFIG_DEBUG_INFO_BTF_MODULES")
 	must(t, unix.Unmount("/sys/kernel/btf", 0))
 
 	t.Setenv(envNoBPF, "1")
-	startsWith(source.SourceDaemon, "needs CAP_SYS_ADMIN")
+	startsWith(source.Daemon, "needs CAP_SYS_ADMIN")
 	l.kernel = "source = 'bpf'"
 	l.refuses("needs CAP_SYS_ADMIN")
 	l.kernel = ""
@@ -268,15 +268,15 @@ func TestBPFAmongTheSources(t *testing.T) {
 	// The programs are attached later, without the capabilities that loaded them.
 	if trySetFtrace(t, "0") {
 		l.start(0)
-		l.gaveWay(source.SourceDaemon, "ftrace_enabled")
+		l.gaveWay(source.Daemon, "ftrace_enabled")
 		setFtrace(t, "1")
-		testnet.Await(t, "d1 changes to BPF", func() bool { return l.status(0).Source == source.SourceBPF })
+		testnet.Await(t, "d1 changes to BPF", func() bool { return l.status(0).Source == source.BPF })
 		l.stop(0)
 	}
 
 	syncdtest.LoadModule(t)
 	l.start(0)
-	if l.synced(0); l.status(0).Source != source.SourceModule {
+	if l.synced(0); l.status(0).Source != source.Module {
 		t.Errorf("beside the module: %+v", l.status(0))
 	}
 	// The first release allowed this while syncd ran with the module.
@@ -290,5 +290,5 @@ func TestBPFAmongTheSources(t *testing.T) {
 	must(t, unix.Mount("none", security, "securityfs", 0, ""))
 	defer unix.Unmount(security, 0)
 	must(t, os.WriteFile(security+"/lockdown", []byte("confidentiality"), 0))
-	startsWith(source.SourceDaemon, "lockdown=confidentiality")
+	startsWith(source.Daemon, "lockdown=confidentiality")
 }

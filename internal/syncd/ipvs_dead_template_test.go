@@ -35,10 +35,10 @@ func TestPersistentClientKeepsItsSecondServer(t *testing.T) {
 	need.IPVS(t, need.CountedClock)
 	need.Core(t)
 	need.Long(t)
-	t.Run("table read from proc", func(t *testing.T) { testSecondServer(t, source.SourceDaemon) })
+	t.Run("table read from proc", func(t *testing.T) { testSecondServer(t, source.Daemon) })
 	t.Run("table read by BPF", func(t *testing.T) {
 		need.BPF(t)
-		testSecondServer(t, source.SourceBPF)
+		testSecondServer(t, source.BPF)
 	})
 }
 

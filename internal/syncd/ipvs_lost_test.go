@@ -66,7 +66,7 @@ func (l *realLAN) openIdle(n int) (conns []net.Conn) {
 // stay with the director that serves, and return to it.
 func TestDrainedDirectorClearsItsTable(t *testing.T) {
 	need.Core(t)
-	for _, source := range []string{source.SourceAuto, source.SourceDaemon} {
+	for _, source := range []string{source.Auto, source.Daemon} {
 		t.Run(source, func(t *testing.T) {
 			l := newRealLAN(t)
 			l.kernel = fmt.Sprintf("source = %q", source)

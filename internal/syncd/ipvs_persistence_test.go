@@ -325,13 +325,13 @@ func (l *persistenceLAN) returnTo(director int, visits []*visit, unbound func(*v
 func TestPersistentClientsKeepTheirServerWithBPF(t *testing.T) {
 	need.Long(t)
 	need.Guest(t, need.CountedClock)
-	testPersistentClients(t, source.SourceBPF)
+	testPersistentClients(t, source.BPF)
 }
 
 func TestPersistentClientsKeepTheirServerWithSyncThreads(t *testing.T) {
 	need.Guest(t, need.CountedClock)
 	need.Long(t)
-	testPersistentClients(t, source.SourceDaemon)
+	testPersistentClients(t, source.Daemon)
 }
 
 func TestPersistentClientsKeepTheirServerWithTheModule(t *testing.T) {
@@ -339,7 +339,7 @@ func TestPersistentClientsKeepTheirServerWithTheModule(t *testing.T) {
 	need.Long(t)
 	syncdtest.LoadModule(t)
 	t.Cleanup(func() { syncdtest.UnloadModule(t) })
-	testPersistentClients(t, source.SourceModule)
+	testPersistentClients(t, source.Module)
 }
 
 // testPersistentClients checks that persistent clients keep their connections through a
@@ -347,7 +347,7 @@ func TestPersistentClientsKeepTheirServerWithTheModule(t *testing.T) {
 // the module FTP's templates are the exception, which the status names.
 func testPersistentClients(t *testing.T, sourceName string) {
 	l := newPersistenceLAN(t, sourceName)
-	limited := func(s *persistentService) bool { return s.needsModule && sourceName != source.SourceModule }
+	limited := func(s *persistentService) bool { return s.needsModule && sourceName != source.Module }
 	none := func(*visit) bool { return false }
 	l.via(0)
 	visits := l.visitAll(1) // syncd finds these in the kernel's table.
@@ -370,7 +370,7 @@ func testPersistentClients(t *testing.T, sourceName string) {
 	l.awaitEntries(0, "ESTABLISHED", len(opened))
 	opened = slices.DeleteFunc(opened, func(v *visit) bool { return limited(v.persistentService) })
 	l.returnTo(0, opened, none)
-	if sourceName == source.SourceModule {
+	if sourceName == source.Module {
 		return
 	}
 

@@ -44,9 +44,9 @@ func TestMeasureRate(t *testing.T) {
 		}
 	})
 	t.Logf("the kernel's sync threads: %.0f updates a second, %v each", threads.perSecond(), threads.cost(&alone))
-	for _, sourceName := range []string{source.SourceDaemon, source.SourceBPF, source.SourceModule} {
+	for _, sourceName := range []string{source.Daemon, source.BPF, source.Module} {
 		syncd := measureRate(t, "source "+sourceName, func(l *realLAN) {
-			if sourceName == source.SourceModule {
+			if sourceName == source.Module {
 				syncdtest.LoadModule(l.t)
 			}
 			l.kernel = fmt.Sprintf("source = %q", sourceName)

@@ -16,7 +16,8 @@ type reloader struct {
 	Options
 	log    *slog.Logger
 	engine *engine.Engine
-	now    *settings.Settings // in force
+	// current holds the settings in force.
+	now *settings.Settings
 }
 
 // Run reloads until ctx ends.

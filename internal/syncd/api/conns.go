@@ -20,20 +20,25 @@ type Conn struct {
 	Virtual  string  `json:"virtual"`
 	Dest     string  `json:"dest"`
 	FWMark   uint32  `json:"fwmark,omitempty"`
-	Forward  string  `json:"forward"` // masq, gate, ipip, local, bypass
-	Template bool    `json:"template,omitempty"`
-	Deleted  bool    `json:"deleted,omitempty"`
-	Owned    bool    `json:"owned"`             // this node announced it last
-	Clock    uint64  `json:"clock"`             // of its version, microseconds since 1970
-	PEName   string  `json:"pe_name,omitempty"` // its persistence engine
-	PEData   string  `json:"pe_data,omitempty"` // of that engine, for sip a call id; see printable
+	// Forward is the forwarding method: masq, gate, ipip, local or bypass.
+	Forward  string `json:"forward"`
+	Template bool   `json:"template,omitempty"`
+	Deleted  bool   `json:"deleted,omitempty"`
+	// Owned is true if this node announced the connection last.
+	Owned bool `json:"owned"`
+	// Clock is the clock of the connection's version, in microseconds since 1970.
+	Clock uint64 `json:"clock"`
+	// PEName names the persistence engine, and PEData is its data, such as a SIP call ID. Both
+	// are escaped for printing.
+	PEName string `json:"pe_name,omitempty"`
+	PEData string `json:"pe_data,omitempty"`
 }
 
 // ConnOf returns r as the node self shows it.
 func ConnOf(r *conntable.Record, self conntable.NodeID) Conn {
 	return Conn{
 		Protocol: source.ProtocolName(r.Protocol), State: ipvs.StateName(r.Protocol, r.Template, r.State), ExpireS: r.Remaining.Seconds(),
-		Client: source.ClientOf(&r.Key).String(), Virtual: r.Virtual.String(), Dest: r.Dest.String(), FWMark: r.FWMark,
+		Client: source.KernelClient(&r.Key).String(), Virtual: r.Virtual.String(), Dest: r.Dest.String(), FWMark: r.FWMark,
 		Forward: source.ForwardName(r.Flags), Template: r.Template, Deleted: r.Deleted,
 		Owned: owns(r, self), Clock: r.Version.Clock, PEName: printable.Escape(r.PEName), PEData: printable.Escape(r.PEData),
 	}
@@ -50,8 +55,8 @@ func PrintConnsHead(w io.Writer) error {
 	return err
 }
 
-// Print writes c as ipvsadm -Lnc does, and one of a persistence engine as it does
-// with --persistent-conn.
+// Print writes c as ipvsadm -Lnc does. A persistence engine's data is added as with ipvsadm's
+// --persistent-conn.
 func (c *Conn) Print(w io.Writer) error {
 	left := time.Duration(c.ExpireS * float64(time.Second)).Round(time.Second)
 	expire := fmt.Sprintf("%02d:%02d", int(left/time.Minute), int(left%time.Minute/time.Second))

@@ -6,4 +6,7 @@
 //   - Released JSON fields and metrics keep their names and meanings.
 //   - Every number in [Status] is also a metric.
 //   - Connections print as in ipvsadm -Lnc. Bytes that a client chose are escaped.
+//   - Without clients, tracing costs one atomic read.
+//   - A slow trace client never delays the engine. It loses events, and learns how many.
+//   - The number of trace clients and their buffers are bounded.
 package api

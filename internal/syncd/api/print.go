@@ -149,7 +149,7 @@ func (st *Status) printDrops(w io.Writer) {
 	}
 }
 
-// listCounts writes counts in a line, by name.
+// formatCounts formats counts on one line, sorted by name.
 func listCounts(counts map[string]uint64) string {
 	var s []string
 	for name, n := range counts {
@@ -174,7 +174,7 @@ func (e *errWriter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// drift counts the differences to all peers' services.
+// serviceDifferences counts the differences between the local services and those of all peers.
 func (st *Status) drift() int {
 	n := 0
 	for i := range st.Peers {

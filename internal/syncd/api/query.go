@@ -15,12 +15,17 @@ import (
 	"saru/ipvs"
 )
 
-// A Query picks connections. The zero Filter picks all.
+// A Query selects connections. The zero Query selects all.
 type Query struct {
-	Protocol              string // tcp, udp, sctp, or a number
-	Client, Virtual, Dest string // an address, address:port, or prefix
-	State                 string // as ipvsadm names it
-	Owner                 string // owned: last announced by this node; foreign: by another
+	// Protocol is tcp, udp, sctp, or a number.
+	Protocol string
+	// Client, Virtual and Dest are each an address, an address with a port, or a prefix.
+	Client, Virtual, Dest string
+	// State is a state's name as ipvsadm prints it.
+	State string
+	// Owner is "owned" for connections that this node announced last, or "foreign" for the
+	// others.
+	Owner string
 }
 
 // Values returns f as the query of GET /conns.
@@ -36,9 +41,10 @@ func (f Query) Values() url.Values {
 	return v
 }
 
-// A Picker is a validated Filter.
+// A Matcher is a parsed Query.
 type Picker struct {
-	proto                 int // -1: any
+	// proto is -1 for any protocol.
+	proto                 int
 	client, virtual, dest func(netip.AddrPort) bool
 	state                 string
 	owned, foreign        bool
@@ -74,7 +80,7 @@ func ParseQuery(v url.Values) (*Picker, error) {
 	return p, errors.Join(errs[:]...)
 }
 
-// Matches reports whether p picks r, on the node self.
+// Matches reports whether the query selects r, on the node self.
 func (p *Picker) Matches(r *conntable.Record, self conntable.NodeID) bool {
 	return (p.proto < 0 || p.proto == int(r.Protocol)) && p.client(r.Client) && p.virtual(r.Virtual) && p.dest(r.Dest) &&
 		(p.state == "" || strings.EqualFold(p.state, ipvs.StateName(r.Protocol, r.Template, r.State))) &&
@@ -85,7 +91,7 @@ func parseProtocol(s string) (int, error) {
 	if s == "" {
 		return -1, nil
 	}
-	if n, ok := source.ProtocolNamed(s); ok {
+	if n, ok := source.ParseProtocol(s); ok {
 		return int(n), nil
 	}
 	if n, err := strconv.ParseUint(s, 10, 8); err == nil {

@@ -9,49 +9,61 @@ import (
 
 // Status is what GET /status answers and `syncd status --json` prints.
 type Status struct {
-	Node        string            `json:"node"`
-	Synced      bool              `json:"synced"`
-	Source      string            `json:"source"`             // how the kernel is read: daemon, bpf or module
-	Degraded    string            `json:"degraded,omitempty"` // why mirroring does not work; saru acts on it
-	Waiting     string            `json:"waiting,omitempty"`  // what the network lacks for syncd to start
-	NotCovered  []string          `json:"not_covered"`        // limits of this source
-	Warnings    []string          `json:"warnings,omitempty"` // for the operator
-	Filter      string            `json:"filter,omitempty"`   // services that are mirrored; empty: all
-	Filtered    uint64            `json:"filtered"`           // records of other services
+	Node   string `json:"node"`
+	Synced bool   `json:"synced"`
+	// Source is how the kernel is read: daemon, bpf or module.
+	Source string `json:"source"`
+	// Degraded is why mirroring does not work. saru acts on it.
+	Degraded string `json:"degraded,omitempty"`
+	// Waiting is what the network lacks for syncd to start.
+	Waiting string `json:"waiting,omitempty"`
+	// NotCovered lists the limits of the source.
+	NotCovered []string `json:"not_covered"`
+	Warnings   []string `json:"warnings,omitempty"`
+	// Filter lists the mirrored services. It is empty if all are mirrored.
+	Filter string `json:"filter,omitempty"`
+	// Filtered counts the records of services that are not mirrored.
+	Filtered    uint64            `json:"filtered"`
 	UptimeS     float64           `json:"uptime_s"`
 	Connections ConnectionCounts  `json:"connections"`
 	Peers       []peer.PeerStatus `json:"peers"`
 	Kernel      KernelCounts      `json:"kernel"`
-	Audit       AuditCounts       `json:"audit"`     // of the kernel's table against the mirror
-	Ownership   OwnershipStatus   `json:"ownership"` // of connections
-	Templates   TemplateCounts    `json:"templates"` // that directors disagreed on
+	Audit       AuditCounts       `json:"audit"`
+	Ownership   OwnershipStatus   `json:"ownership"`
+	Templates   TemplateCounts    `json:"templates"`
 	Sent        SentCounts        `json:"sent"`
-	Defer       *DeferCounts      `json:"defer,omitempty"`  // null: off
-	Legacy      *LegacyStatus     `json:"legacy,omitempty"` // null: off
-	Records     map[string]uint64 `json:"records"`          // the peers' records, by outcome
-	Drops       map[string]uint64 `json:"drops,omitempty"`  // discards, by reason
+	// Defer and Legacy are nil if the feature is off.
+	Defer  *DeferCounts  `json:"defer,omitempty"`
+	Legacy *LegacyStatus `json:"legacy,omitempty"`
+	// Records counts the peers' records by the outcome of their merge.
+	Records map[string]uint64 `json:"records"`
+	// Drops counts discarded input by reason.
+	Drops map[string]uint64 `json:"drops,omitempty"`
 }
 
-// ConnectionCounts says how many connections are where.
+// ConnectionCounts holds the numbers of connections in the mirror and in the kernel.
 type ConnectionCounts struct {
-	Mirror     int `json:"mirror"`
-	Kernel     int `json:"kernel"` // counted at real servers, so without unbound entries
+	Mirror int `json:"mirror"`
+	// Kernel is the sum over the real servers, so it omits entries that are bound to none.
+	Kernel     int `json:"kernel"`
 	Tombstones int `json:"tombstones"`
-	Limit      int `json:"limit"`   // of the mirror
-	Buckets    int `json:"buckets"` // of the kernel's table
-	// Connections that this node announced last. Each counts once in the cluster.
-	Owned     int `json:"owned"`           // sum of Active, Inactive and Templates
-	Active    int `json:"owned_active"`    // as real servers count them
-	Inactive  int `json:"owned_inactive"`  // likewise
-	Templates int `json:"owned_templates"` // of persistence
+	// Limit is the mirror's capacity.
+	Limit int `json:"limit"`
+	// Buckets is the size of the kernel's hash table.
+	Buckets int `json:"buckets"`
+	Owned   int `json:"owned"`
+	// Active and Inactive divide the owned connections as real servers count them.
+	Active    int `json:"owned_active"`
+	Inactive  int `json:"owned_inactive"`
+	Templates int `json:"owned_templates"`
 }
 
 // crowdedAt is how many entries a bucket of the kernel's table may have on
 // average.
 const crowdedAt = 2
 
-// CrowdedWarning returns a warning if the kernel's table has too few buckets for its own
-// or the mirror's connections. A table that can still grow is judged by maxBuckets.
+// CrowdedWarning returns a warning if the kernel's table has too few buckets for its own or
+// the mirror's connections. For a table that can still grow, maxBuckets counts.
 func (c *ConnectionCounts) CrowdedWarning(maxBuckets int) string {
 	n, buckets := max(c.Mirror, c.Kernel), max(c.Buckets, maxBuckets)
 	if buckets == 0 || n <= crowdedAt*buckets {
@@ -76,26 +88,33 @@ func (c *ConnectionCounts) FullWarning() string {
 
 // KernelCounts counts the records exchanged with the kernel.
 type KernelCounts struct {
-	Captured   uint64 `json:"captured"`
-	Found      uint64 `json:"found"` // unreported entries, found at start or by the audit
-	Injected   uint64 `json:"injected"`
-	Drops      uint64 `json:"drops"` // the kernel lost them or did not take them
+	Captured uint64 `json:"captured"`
+	// Found counts unreported entries that the startup scan or the audit found.
+	Found    uint64 `json:"found"`
+	Injected uint64 `json:"injected"`
+	// Drops counts records that the kernel lost or refused.
+	Drops      uint64 `json:"drops"`
 	Reinjected uint64 `json:"reinjected"`
-	HeldBack   uint64 `json:"held_back"` // records not injected since their real server was unknown here
-	Shed       uint64 `json:"shed"`      // local connections that a full mirror refused, plus all evictions
-	Waiting    int    `json:"waiting"`
+	// HeldBack counts records that were not injected because the kernel lacks their real
+	// server.
+	HeldBack uint64 `json:"held_back"`
+	// Shed counts local connections that a full mirror refused, plus all evictions.
+	Shed    uint64 `json:"shed"`
+	Waiting int    `json:"waiting"`
 }
 
-// OwnershipStatus says how syncd knows which connections are active here.
+// OwnershipStatus shows how syncd knows which connections are active here.
 type OwnershipStatus struct {
-	Known     bool   `json:"known"`     // saru reports it; else versions decide
-	Shares    int    `json:"shares"`    // shares that saru reports
-	Contested uint64 `json:"contested"` // peers' records refused, of connections that are served here
+	// Known is true if saru reports the owners. Otherwise versions decide.
+	Known bool `json:"known"`
+	// Shares is the number of shares in saru's report.
+	Shares int `json:"shares"`
+	// Contested counts peers' records that were refused because the connection is served here.
+	Contested uint64 `json:"contested"`
 }
 
-// TemplateCounts says how often two directors chose different real servers for one
-// client, and how many of these conflicts were skipped because too many were
-// pending.
+// TemplateCounts counts how often two directors chose different real servers for one client,
+// and how many of these conflicts were skipped because too many were pending.
 type TemplateCounts struct {
 	Conflicts uint64 `json:"conflicts"`
 	Left      uint64 `json:"left"`
@@ -103,11 +122,15 @@ type TemplateCounts struct {
 
 // SentCounts counts announcements to the peers.
 type SentCounts struct {
-	Datagrams  uint64 `json:"datagrams"`
-	Records    uint64 `json:"records"`
-	Suppressed uint64 `json:"suppressed"` // refreshes that were not announced
-	Retold     uint64 `json:"retold"`     // connections refreshed before peers would expire them
-	Handshakes uint64 `json:"handshakes"` // half-open connections announced because saru gave buckets away
+	Datagrams uint64 `json:"datagrams"`
+	Records   uint64 `json:"records"`
+	// Suppressed counts refreshes that were not announced.
+	Suppressed uint64 `json:"suppressed"`
+	// Refreshed counts connections that were announced again before the peers would expire
+	// them.
+	Retold uint64 `json:"retold"`
+	// Handshakes counts half-open connections that were announced for a planned move.
+	Handshakes uint64 `json:"handshakes"`
 	// RoundS is the duration of one scan for due refreshes. A refresh may be late by
 	// as much.
 	RoundS float64 `json:"refresh_round_s"`
@@ -118,41 +141,87 @@ const ShortestRound = 15 * time.Second
 
 // AuditCounts holds the audit's results.
 type AuditCounts struct {
-	Passes     uint64  `json:"passes"`
-	PassS      float64 `json:"pass_s"`     // how long the last pass took
-	CPUShare   float64 `json:"cpu_share"`  // of one core since the start; at most 0.02 in the long run
-	Entries    int     `json:"entries"`    // of the kernel's table in the last pass
-	Held       int     `json:"held"`       // not injected, because the kernel lacks their real server
-	Told       uint64  `json:"told"`       // unreported states that were announced
-	Gone       uint64  `json:"gone"`       // connections that ended without a report
-	Reinjected uint64  `json:"reinjected"` // entries that were missing or outdated in the kernel
-	Deleted    uint64  `json:"deleted"`    // leftover entries deleted from the kernel
-	CutShort   uint64  `json:"cut_short"`  // passes that ended with an error
-	LastError  string  `json:"last_error,omitempty"`
+	Passes uint64 `json:"passes"`
+	// PassS is how many seconds the last pass took.
+	PassS float64 `json:"pass_s"`
+	// CPUShare is the fraction of one core used since the start. It is at most 0.02 in the
+	// long run.
+	CPUShare float64 `json:"cpu_share"`
+	// Entries is the size of the kernel's table in the last pass.
+	Entries int `json:"entries"`
+	// HeldBack counts entries that are not injected because the kernel lacks their real
+	// server.
+	Held int `json:"held"`
+	// Announced counts unreported changes that the audit announced.
+	Told uint64 `json:"told"`
+	// Ended counts connections that ended without a report.
+	Gone uint64 `json:"gone"`
+	// Reinjected counts entries that were missing or outdated in the kernel.
+	Reinjected uint64 `json:"reinjected"`
+	// Deleted counts leftover entries that were deleted from the kernel.
+	Deleted uint64 `json:"deleted"`
+	// FailedPasses counts passes that ended with an error.
+	CutShort  uint64 `json:"cut_short"`
+	LastError string `json:"last_error,omitempty"`
 }
 
 // DeferCounts counts first packets by outcome.
 type DeferCounts struct {
-	Held     uint64 `json:"held"`         // held back
-	Acked    uint64 `json:"acknowledged"` // released because a peer has the connection
-	Late     uint64 `json:"late"`         // released at the timeout
-	Passed   uint64 `json:"passed"`       // never held: known before, no peer, source daemon, or too many
-	Dropped  uint64 `json:"dropped"`      // by the kernel while held; also counted as released
-	MaxMS    int64  `json:"max_ms"`
-	Waiting  int    `json:"waiting"`
-	InEffect bool   `json:"in_effect"` // a peer is heard, and BPF or the module captures
+	// Held counts all packets that were held back.
+	Held uint64 `json:"held"`
+	// Acked counts packets that were released because a peer has the connection.
+	Acked uint64 `json:"acknowledged"`
+	// TimedOut counts packets that were released at the time limit.
+	Late uint64 `json:"late"`
+	// Passed counts packets that were never held: the connection was known, no peer was heard,
+	// the source is "daemon", or too many packets waited.
+	Passed uint64 `json:"passed"`
+	// Dropped counts held packets that the kernel dropped. They also count as released.
+	Dropped uint64 `json:"dropped"`
+	MaxMS   int64  `json:"max_ms"`
+	Waiting int    `json:"waiting"`
+	// InEffect is true while a peer is heard, and BPF or the module captures.
+	InEffect bool `json:"in_effect"`
 }
 
 // LegacyStatus counts the records exchanged with legacy directors.
 type LegacyStatus struct {
 	Interface string `json:"interface"`
 	SyncID    uint8  `json:"syncid"`
-	Down      string `json:"down,omitempty"` // why the link is down, if it is
-	Heard     uint64 `json:"heard"`          // from legacy directors
-	Taken     uint64 `json:"taken"`          // of those, the ones that changed the mirror
-	Told      uint64 `json:"told"`           // sent to legacy directors
-	Again     uint64 `json:"again"`          // of those, repetitions in case of loss
-	Passes    uint64 `json:"passes"`         // complete repetitions of the table
+	// Down is why the link is down, or empty.
+	Down string `json:"down,omitempty"`
+	// Received counts the records from legacy directors, and Merged those of them that changed
+	// the mirror.
+	Heard uint64 `json:"heard"`
+	Taken uint64 `json:"taken"`
+	// Sent counts the records to legacy directors, and Resent those of them that were
+	// repetitions in case of loss.
+	Told  uint64 `json:"told"`
+	Again uint64 `json:"again"`
+	// Passes counts the complete repetitions of the mirror.
+	Passes uint64 `json:"passes"`
 	// Drops counts discards by reason.
 	Drops map[string]uint64 `json:"drops,omitempty"`
+}
+
+// A Barrier is saru's request to wait for a peer, before and after a bucket move.
+type Barrier struct {
+	// Peer is the director's name in saru (see config.MatchNodeName).
+	Peer string `json:"peer"`
+	// Back selects Engine.CatchUpBack instead of Engine.CatchUp.
+	Back bool `json:"back"`
+
+	// Others names the remaining directors, so that none of their syncds is taken for Peer's.
+	Others []string `json:"others,omitempty"`
+}
+
+// Handshakes is the answer of POST /handshakes.
+type Handshakes struct {
+	Told int `json:"told"`
+}
+
+// Resynced is the answer of POST /resync.
+type Resynced struct {
+	Peers       int `json:"peers"`
+	Connections int `json:"connections"`
 }

@@ -1,12 +1,21 @@
 package api
 
 import (
+	"bufio"
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"saru/conntable"
+	"saru/internal/config"
 )
 
 const (
@@ -26,8 +35,9 @@ type Tracer struct {
 }
 
 type traceClient struct {
-	pick    func(*conntable.Record) bool
-	paths   []TracePath // all if empty
+	pick func(*conntable.Record) bool
+	// paths are the paths that the client wants. Empty means all.
+	paths   []TracePath
 	events  chan tracedUpdate
 	dropped atomic.Uint64
 }
@@ -103,4 +113,136 @@ func (t *Tracer) remove(l *traceClient) {
 	defer t.mu.Unlock()
 	t.all = slices.DeleteFunc(t.all, func(x *traceClient) bool { return x == l })
 	t.clients.Add(-1)
+}
+
+// A TracePath is the direction in which an update passes.
+type TracePath string
+
+// An update is captured from the kernel and sent to the peers, or received from a peer and
+// injected into the kernel. The last two paths are those of legacy directors.
+const (
+	PathCaptured   TracePath = "captured"
+	PathSent       TracePath = "sent"
+	PathReceived   TracePath = "received"
+	PathInjected   TracePath = "injected"
+	PathFromLegacy TracePath = "legacy_heard"
+	PathToLegacy   TracePath = "legacy_told"
+)
+
+var tracePaths = []TracePath{PathCaptured, PathSent, PathReceived, PathInjected, PathFromLegacy, PathToLegacy}
+
+// ParseTracePaths checks the list of paths of GET /trace.
+func ParseTracePaths(v url.Values) (out []TracePath, err error) {
+	for _, s := range strings.FieldsFunc(v.Get("path"), func(c rune) bool { return c == ',' }) {
+		if !slices.Contains(tracePaths, TracePath(s)) {
+			return nil, config.Invalidf("--path %q: use some of %v, with commas between", s, tracePaths)
+		}
+		out = append(out, TracePath(s))
+	}
+	return out, nil
+}
+
+// A TraceEvent is one update, or the number of updates dropped since the previous event
+// because the client is too slow.
+type TraceEvent struct {
+	At   time.Time `json:"at"`
+	Path TracePath `json:"path,omitempty"`
+	// What is the kind of update (new, change, refresh, close, state), or why it changed
+	// nothing (same, stale, late, full, absurd).
+	What string `json:"what,omitempty"`
+	// Node is the node that made the update's version.
+	Node    string `json:"node,omitempty"`
+	Dropped uint64 `json:"dropped,omitempty"`
+	*Conn
+}
+
+// Print writes ev on one line.
+func (ev *TraceEvent) Print(w io.Writer) error {
+	at := ev.At.Format("15:04:05.000000")
+	if ev.Dropped > 0 {
+		_, err := fmt.Fprintf(w, "%s ... %d updates dropped: this terminal is too slow; use filters\n", at, ev.Dropped)
+		return err
+	}
+	if _, err := fmt.Fprintf(w, "%s %-12s %-7s %-10s ", at, ev.Path, ev.What, ev.Node); err != nil {
+		return err
+	}
+	return ev.Conn.Print(w)
+}
+
+// Serve answers GET /trace on the node self. It writes one event per line until the
+// client disconnects. names returns the names of the known nodes.
+func (t *Tracer) Serve(w http.ResponseWriter, r *http.Request, self conntable.NodeID, names func() map[conntable.NodeID]string) {
+	pick, err := ParseQuery(r.URL.Query())
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	only, err := ParseTracePaths(r.URL.Query())
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	l := &traceClient{pick: func(r *conntable.Record) bool { return pick.Matches(r, self) }, paths: only, events: make(chan tracedUpdate, TraceBufferLen)}
+	if !t.add(l) {
+		http.Error(w, fmt.Sprintf("%d others trace already; end one of them", MaxTraceClients), http.StatusTooManyRequests)
+		return
+	}
+	defer t.remove(l)
+	w.Header().Set("Content-Type", "application/jsonl")
+	flush := http.NewResponseController(w)
+	// The header shows the client that the trace has started.
+	flush.Flush()
+	bw := bufio.NewWriterSize(w, 64<<10)
+	out := eventWriter{enc: json.NewEncoder(bw), self: self, names: nodeNames{list: names}}
+	for {
+		select {
+		case <-r.Context().Done():
+			return
+		case ev := <-l.events:
+			err := out.write(&ev, l.dropped.Swap(0))
+			if len(l.events) == 0 {
+				err = cmp.Or(err, bw.Flush(), flush.Flush())
+			}
+			if err != nil {
+				return
+			}
+		}
+	}
+}
+
+type eventWriter struct {
+	enc   *json.Encoder
+	self  conntable.NodeID
+	names nodeNames
+}
+
+func (w *eventWriter) write(ev *tracedUpdate, dropped uint64) error {
+	if dropped > 0 {
+		if err := w.enc.Encode(TraceEvent{At: ev.at, Dropped: dropped}); err != nil {
+			return err
+		}
+	}
+	c := ConnOf(&ev.r, w.self)
+	return w.enc.Encode(TraceEvent{At: ev.at, Path: ev.path, What: ev.what, Node: w.names.of(ev.r.Version.Node, ev.at), Conn: &c})
+}
+
+// namesFor is how long node names are cached.
+const namesFor = time.Second
+
+// nodeNames caches the names of NodeIDs.
+type nodeNames struct {
+	list  func() map[conntable.NodeID]string
+	at    time.Time
+	names map[conntable.NodeID]string
+}
+
+// lookup returns the name of a node, or its number if the node is unknown.
+func (n *nodeNames) of(id conntable.NodeID, now time.Time) string {
+	if n.names == nil || now.Sub(n.at) > namesFor {
+		n.at, n.names = now, n.list()
+	}
+	if name, ok := n.names[id]; ok {
+		return name
+	}
+	return fmt.Sprintf("%08x", uint32(id))
 }

@@ -40,33 +40,46 @@ type Deferral struct {
 	max  time.Duration
 	gate Gate
 
-	keeper *desired.Reconciler // of the gate's table; a task of its own
+	// reconciler repairs the gate's nftables table. It runs as a task of its own.
+	keeper *desired.Reconciler
+	// trouble describes what the reconciler could not repair.
 	broken atomic.Pointer[string]
 
+	// canDefer and isKnown are the callbacks that New describes.
 	usable func() bool
 	known  func(Opening) bool
 
 	mu      sync.Mutex
 	waiting map[Opening]*packet
-	order   []*packet          // by arrival, thus by deadline; released ones are marked gone
-	awaited []*packet          // those that wait for a receipt, by sequence
-	recent  map[Opening]uint64 // sequences of announced connections whose packet has not arrived
-	aged    []Opening          // recent by age
-	given   uint64             // highest sequence with a receipt
-	wake    chan struct{}
-	up      chan struct{} // closed
+	// byDeadline holds the packets in order of arrival, and thus of deadline. Released packets
+	// stay until their turn.
+	order []*packet
+	// bySequence holds the packets that wait for a receipt, in order of sequence.
+	awaited []*packet
+	// recent has the sequences of announced connections whose packet has not arrived yet.
+	recent map[Opening]uint64
+	// recentOrder lists the keys of recent, oldest first.
+	aged []Opening
+	// lastReceipt is the highest sequence that has a receipt.
+	given uint64
+	wake  chan struct{}
+	// ready is always closed.
+	up chan struct{}
 
 	deferred, acked, late, passed atomic.Uint64
 }
 
-// An Opening identifies a connection by its first packet's source and destination.
+// A Flow identifies a connection by its first packet's source and destination.
 type Opening struct{ Client, Target netip.AddrPort }
 
-// packet is a packet at the gate.
+// A heldPacket is a first packet that waits at the gate.
 type packet struct {
 	Opening
-	ids      []uint32 // the packet and its retransmissions
-	sequence uint64   // its receipt releases the packet; 0: not announced yet
+	// ids are the gate's numbers of the packet and its retransmissions.
+	ids []uint32
+	// sequence is the number whose receipt releases the packet, or 0 until the connection is
+	// announced.
+	sequence uint64
 	deadline time.Time
 	gone     bool
 }
@@ -82,7 +95,7 @@ func Open(log *slog.Logger, limit time.Duration, usable func() bool, known func(
 	return d, nil
 }
 
-// found takes the keeper's findings about the gate's table.
+// onRepair records and logs the outcome of a repair of the gate's table.
 func (d *Deferral) found(table desired.Object, f desired.Outcome) {
 	why := strings.Join(f.Broken, "; ")
 	d.broken.Store(&why)
@@ -102,11 +115,11 @@ func (d *Deferral) Trouble() string {
 	return *d.broken.Load()
 }
 
-// Tasks returns the tasks of a deferral from Open: itself, and the keeper of its table.
+// Tasks returns the tasks of a Deferral from Open: itself, and the reconciler of its table.
 func (d *Deferral) Tasks() []task.Task { return []task.Task{d, d.keeper} }
 
-// New holds g's packets for at most limit. usable reports whether a peer could
-// confirm in time, and known whether the mirror already had the connection.
+// New returns a Deferral that holds g's packets for at most limit. usable reports whether a
+// peer could confirm in time, and known whether the mirror already had the connection.
 func New(log *slog.Logger, g Gate, limit time.Duration, usable func() bool, known func(Opening) bool) *Deferral {
 	up := make(chan struct{})
 	close(up)
@@ -118,7 +131,8 @@ func New(log *slog.Logger, g Gate, limit time.Duration, usable func() bool, know
 
 // Run holds packets until ctx ends, and then releases them all.
 func (d *Deferral) Run(ctx context.Context) error {
-	defer d.expired(time.Now().Add(2 * d.max)) // all of them
+	// The time lies beyond every deadline, so this releases all packets.
+	defer d.expired(time.Now().Add(2 * d.max))
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return d.gate.Run(ctx) })
 	g.Go(func() error { d.watchDeadlines(ctx); return nil })
@@ -148,7 +162,8 @@ func (d *Deferral) hold(k Opening, id uint32) bool {
 		return true
 	}
 	sequence, announced := d.recent[k]
-	delete(d.recent, k) // the client may use its port again
+	// The client may use its port again.
+	delete(d.recent, k)
 	if announced && sequence <= d.given || !announced && d.known(k) || len(d.waiting) >= firstpacket.MaxHeld {
 		return false
 	}
@@ -160,20 +175,16 @@ func (d *Deferral) hold(k Opening, id uint32) bool {
 	}
 	d.deferred.Add(1)
 	if len(d.waiting) == 1 {
-		d.kick()
+		task.Wake(d.wake)
 	}
 	return true
 }
 
-// awaitLocked arranges for the receipt for h.sequence to release h. That is usually
-// the highest sequence so far.
+// awaitReceiptLocked arranges for the receipt for h.sequence to release h. h.sequence is
+// usually the highest sequence so far.
 func (d *Deferral) awaitLocked(h *packet) {
 	i, _ := slices.BinarySearchFunc(d.awaited, h.sequence+1, func(o *packet, sequence uint64) int { return cmp.Compare(o.sequence, sequence) })
 	d.awaited = slices.Insert(d.awaited, i, h)
-}
-
-func (d *Deferral) kick() {
-	task.Wake(d.wake)
 }
 
 // Announced records that recs were announced, and that a receipt for sequence covers
@@ -241,7 +252,8 @@ func (d *Deferral) expired(now time.Time) {
 	}
 	ids := d.releaseLocked(d.order[:n], &d.late)
 	d.order = d.order[n:]
-	if len(d.awaited) > 2*len(d.waiting) { // receipts for released packets may never arrive
+	// Receipts for released packets may never arrive, so drop those packets.
+	if len(d.awaited) > 2*len(d.waiting) {
 		d.awaited = slices.DeleteFunc(d.awaited, func(h *packet) bool { return h.gone })
 	}
 	d.mu.Unlock()

@@ -2,7 +2,7 @@
 // injected its entry, or until the limit has passed (pfsync's defer). The connection then
 // survives this director from the moment that the real server first sees it.
 //
-//	IPVS creates the entry ── event ──► announced up to sequence n ── ask
+//	IPVS creates the entry ── event ──► announced up to sequence n ── receipt requested
 //	the packet reaches the gate ── held ──► receipt for n, or the limit ── accepted
 //
 // What must hold: no packet waits longer than the limit, and at most firstpacket.MaxHeld

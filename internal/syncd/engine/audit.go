@@ -172,7 +172,7 @@ func (a *audit) compareEntry(k *source.Entry) {
 	if a.entries++; a.entries%auditEntriesPerPause == 0 {
 		a.pause()
 	}
-	source.KeyCall(&k.Connection)
+	source.ToMirrorForm(&k.Connection)
 	if !a.e.isMirrored(&k.Connection) || shadowsValidTemplate(&k.Connection) {
 		return
 	}
@@ -374,7 +374,7 @@ func (a *audit) findMissingEntries(ctx context.Context) {
 			return
 		}
 		for i := range n {
-			if r := &recs[i]; !r.Deleted && !source.IsCall(&r.Key) && a.e.isMirrored(&r.Connection) && r.Remaining > nearExpiry && a.isSettled(r, a.startClock) && !a.seen.has(&r.Key) {
+			if r := &recs[i]; !r.Deleted && !source.IsPETemplate(&r.Key) && a.e.isMirrored(&r.Connection) && r.Remaining > nearExpiry && a.isSettled(r, a.startClock) && !a.seen.has(&r.Key) {
 				a.handleMissingEntry(r)
 			}
 		}
@@ -415,7 +415,7 @@ func (a *audit) handleMissingEntry(r *conntable.Record) {
 // frequent audit sees the closed entry.
 func (a *audit) causeOfAbsence(r *conntable.Record) absenceCause {
 	cause := a.e.causeOfAbsence(r)
-	if s := a.e.services.Load(); cause != causeUnknown || a.reportsExpiries || s == nil || s.Drops {
+	if s := a.e.services.Load(); cause != causeUnknown || a.reportsExpiries || s == nil || s.DropsEntries {
 		return cause
 	}
 	masqueraded := r.Flags&conntable.FlagFwdMask == conntable.FlagFwdMasq && !canChangeServer(&r.Key) && !r.Template

@@ -58,7 +58,7 @@ func (k timedTable) Entries(_ func() error, fn func(*source.Entry)) error {
 
 // Virtual time passes only while the audit leaves the processor to others.
 func TestAuditRests(t *testing.T) {
-	for source, stretches := range map[string]int{source.SourceBPF: 10, source.SourceModule: 10, source.SourceDaemon: 1} {
+	for source, stretches := range map[string]int{source.BPF: 10, source.Module: 10, source.Daemon: 1} {
 		synctest.Test(t, func(t *testing.T) {
 			k := timedTable{sourcetest.New(), source, map[time.Time]int{}}
 			e := benchEngine("d1", 100, newStillNet(nil))

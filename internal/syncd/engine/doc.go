@@ -38,7 +38,7 @@
 //	  │
 //	merge it         early refresh: stop    conntable/batch.go       ApplyAllLocal
 //	  │                                     conntable/table.go       apply
-//	queue it for the peers                  queue/queue.go           pushResults
+//	queue it for the peers                  queue.go                 pushResults
 //	  │
 //	* take its newest state                 out_send.go              runSender, sendQueued, send
 //	  │
@@ -53,7 +53,7 @@
 //	  │
 //	merge it             not newer: stop    conntable/batch.go       ApplyAll
 //	  │                                     conntable/table.go       apply
-//	queue it for the kernel                 queue/queue.go           pushResults
+//	queue it for the kernel                 queue.go                 pushResults
 //	  │
 //	* take its newest state                 in_inject.go             inject, injectRefs
 //	  │        unknown real server: wait    services.go              lacksServer

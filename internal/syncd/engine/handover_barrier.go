@@ -76,7 +76,7 @@ func (e *Engine) awaitPendingReports(ctx context.Context) error {
 		if !task.Pause(ctx, captureLag) {
 			return ctx.Err()
 		}
-		if e.kernel.Stats().CaughtUp(before) {
+		if e.kernel.Stats().HasCaughtUp(before) {
 			return e.awaitRepair(ctx)
 		}
 	}

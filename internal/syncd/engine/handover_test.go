@@ -139,19 +139,19 @@ func TestBarrierWaitsForHeartbeats(t *testing.T) {
 		after time.Duration
 	}{
 		"quiet": {func(d time.Duration) source.Stats {
-			return source.Stats{Source: source.SourceDaemon, Beats: uint64(d / (50 * time.Millisecond))}
+			return source.Stats{Source: source.Daemon, Beats: uint64(d / (50 * time.Millisecond))}
 		}, captureLag},
 		"late": {func(d time.Duration) source.Stats {
-			return source.Stats{Source: source.SourceDaemon, Beats: uint64(d / time.Second)}
+			return source.Stats{Source: source.Daemon, Beats: uint64(d / time.Second)}
 		}, 2 * time.Second},
 		"not heard": {func(time.Duration) source.Stats {
-			return source.Stats{Source: source.SourceDaemon, Degraded: "capture: no heartbeat"}
+			return source.Stats{Source: source.Daemon, Degraded: "capture: no heartbeat"}
 		}, captureLag},
 		"a full ring": {func(d time.Duration) source.Stats {
-			return source.Stats{Source: source.SourceBPF, Written: uint64(time.Second + d), Merged: uint64(d)}
+			return source.Stats{Source: source.BPF, EventBytesWritten: uint64(time.Second + d), EventBytesMerged: uint64(d)}
 		}, time.Second},
 		"the module": {func(time.Duration) source.Stats {
-			return source.Stats{Source: source.SourceModule}
+			return source.Stats{Source: source.Module}
 		}, captureLag},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -39,8 +39,8 @@ func canChangeServer(k *conntable.Key) bool {
 func injectionsOf(conns []conntable.Connection) iter.Seq2[conntable.Key, bool] {
 	return func(yield func(conntable.Key, bool) bool) {
 		for i := 0; i < len(conns); i++ {
-			k := source.KeyOf(&conns[i])
-			moved := i+1 < len(conns) && source.KeyOf(&conns[i+1]) == k
+			k := source.MirrorKey(&conns[i])
+			moved := i+1 < len(conns) && source.MirrorKey(&conns[i+1]) == k
 			if moved {
 				i++
 			}

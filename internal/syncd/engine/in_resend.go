@@ -89,13 +89,13 @@ var errDeletionsPaused = errors.New("the kernel does not take deletions")
 // A stuck kernel blocks every attempt. So after one failure all deletions fail at
 // once, until shortly before requeueDeletions runs again.
 func (e *Engine) deleteFromKernel(c conntable.Connection) error {
-	if source.IsCall(&c.Key) && len(c.PEData) == 0 {
+	if source.IsPETemplate(&c.Key) && len(c.PEData) == 0 {
 		return nil
 	}
 	if at := e.deleteFailedAt.Load(); at != nil && time.Since(*at) < lossCheckInterval/2 {
 		return errDeletionsPaused
 	}
-	c.Client = source.ClientOf(&c.Key)
+	c.Client = source.KernelClient(&c.Key)
 	c.Flags &= conntable.FlagBackupMask
 	err := e.kernel.Delete(c)
 	if err != nil {

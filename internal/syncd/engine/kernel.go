@@ -36,7 +36,7 @@ func (e *Engine) readTable(pace func() error, fn func(*source.Entry)) (skipped *
 func recordOfEntry(k *source.Entry) conntable.Record {
 	r := conntable.Record{Connection: k.Connection, Remaining: k.Remaining}
 	r.Timeout = max(r.Timeout, k.Remaining)
-	source.KeyCall(&r.Connection)
+	source.ToMirrorForm(&r.Connection)
 	if k.Synced {
 		r.Flags |= conntable.FlagSync
 	}
@@ -48,7 +48,7 @@ func recordOfEntry(k *source.Entry) conntable.Record {
 // timeout, because it keeps the injected value for ever.
 func connForKernel(r *conntable.Record) conntable.Connection {
 	c := r.Connection
-	c.Client = source.ClientOf(&c.Key)
+	c.Client = source.KernelClient(&c.Key)
 	c.Flags &= conntable.FlagBackupMask
 	if !c.Template {
 		// Round up to whole seconds: 0 would select the kernel's default.

@@ -35,7 +35,7 @@ func (b *Bridge) Receive(c *conntable.Connection) {
 		b.droppedInvalid.Add(1)
 		return
 	}
-	source.KeyCall(&r.Connection)
+	source.ToMirrorForm(&r.Connection)
 	if !b.e.checkFilter(c) {
 		return
 	}

@@ -139,11 +139,11 @@ func (e *Engine) resolveExpiries(n int, services *source.Services) {
 		case e.causeOfAbsence(&r) == causeEnded:
 			e.announceEnd(&r)
 		// The source would have reported a close, so even an entry with causeUnknown is lost.
-		case !services.Drops:
+		case !services.DropsEntries:
 			e.restore(&r)
 		}
 	}
-	if len(overflow) > 0 && services.Flushes && !services.Drops {
+	if len(overflow) > 0 && services.FlushesOnDelete && !services.DropsEntries {
 		e.restoreMatching(func(t source.Target, _ *conntable.Record) bool { return overflow[t] })
 	}
 }

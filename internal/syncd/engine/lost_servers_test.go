@@ -159,7 +159,7 @@ func TestBarrierWaitsForTheTakersOwnEvents(t *testing.T) {
 		network, k := peertest.New(410), sourcetest.New()
 		k.Flushes = true
 		k.OnStats = func() source.Stats {
-			return source.Stats{Source: source.SourceBPF, Written: written.Load(), Merged: merged.Load()}
+			return source.Stats{Source: source.BPF, EventBytesWritten: written.Load(), EventBytesMerged: merged.Load()}
 		}
 		a, b := start(t, network, 1, k), start(t, network, 2, sourcetest.New())
 		time.Sleep(3 * time.Second)

@@ -256,7 +256,7 @@ func TestResetConnectionDoesNotReturnToItsOwner(t *testing.T) {
 		},
 		"lost events": func(t *testing.T, a *node) {
 			a.kernel.With(func(k *sourcetest.Kernel) {
-				k.OnStats = func() source.Stats { return source.Stats{Source: source.SourceBPF} }
+				k.OnStats = func() source.Stats { return source.Stats{Source: source.BPF} }
 			})
 			_, err := a.Reconcile(fakeTable{}, false)
 			must(t, err)

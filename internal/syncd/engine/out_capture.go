@@ -65,7 +65,7 @@ func fillRecord(c *conntable.Connection, v conntable.Version, r *conntable.Recor
 		r.Seq = &conntable.SeqPair{In: c.Seq.In, Out: c.Seq.Out}
 	}
 	r.PEData = slices.Clone(c.PEData)
-	source.KeyCall(&r.Connection)
+	source.ToMirrorForm(&r.Connection)
 	if r.Timeout <= 0 {
 		r.Timeout, r.Remaining = fallbackTimeout, fallbackTimeout
 	}

@@ -22,7 +22,7 @@ func (e *Engine) Event(k *usersync.Record) {
 		return
 	}
 	e.captured.Add(1)
-	source.KeyCall(&k.Connection)
+	source.ToMirrorForm(&k.Connection)
 	switch {
 	case !e.shouldAnnounce(&k.Connection):
 	case k.Kind == usersync.KindExpired:
@@ -103,7 +103,7 @@ const maxJiffy = 10 * time.Millisecond
 // MayOverwrite reports whether the mirror's state may overwrite the kernel's entry k, which
 // packets have touched. That is so if a peer announced the connection after the last local
 // packet. If the packet is newer, MayOverwrite merges k as a local update.
-func (e *Engine) Yields(k *usersync.Record) bool {
+func (e *Engine) MayOverwrite(k *usersync.Record) bool {
 	var r conntable.Record
 	if !e.table.Lookup(k.Key, &r) || r.Version.Node == e.self {
 		return false

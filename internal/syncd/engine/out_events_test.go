@@ -177,13 +177,13 @@ func TestNewerPacketKeepsTheKernelsEntry(t *testing.T) {
 		time.Sleep(time.Second)
 		// Its last packet came 2 s ago, before what b told.
 		quiet.Stamp, quiet.Remaining = a.kernelClock.now(), conn.Timeout-2*time.Second
-		if !a.Yields(quiet) {
+		if !a.MayOverwrite(quiet) {
 			t.Error("an entry without a packet since must yield to the peer")
 		}
 		active := a.event(usersync.KindNone, conn)
 		active.State = finWait
 		active.Remaining -= 500 * time.Millisecond
-		if a.Yields(active) {
+		if a.MayOverwrite(active) {
 			t.Error("an entry with a packet since must not yield")
 		}
 		time.Sleep(100 * time.Millisecond)

@@ -63,7 +63,7 @@ func TestNoOperatorActionEndsAConnection(t *testing.T) {
 	if seeds == 0 {
 		seeds = map[bool]uint64{false: 96, true: 12}[testing.Short()]
 	}
-	sources := []string{source.SourceDaemon, source.SourceBPF, source.SourceModule}
+	sources := []string{source.Daemon, source.BPF, source.Module}
 	for seed := range seeds {
 		source, withSaru, flushes := sources[seed%3], seed/3%2 == 0, seed/6%4 != 3
 		t.Run(fmt.Sprintf("%d %s saru=%v flushes=%v", seed, source, withSaru, flushes), func(t *testing.T) {
@@ -146,7 +146,7 @@ func (o *operation) talk() {
 
 func (o *operation) send(c *operatedClient, kind usersync.Kind) {
 	c.last = time.Now()
-	if o.source == source.SourceDaemon {
+	if o.source == source.Daemon {
 		o.directors[o.active].capture(c.Connection)
 	} else {
 		o.directors[o.active].packet(kind, c.Connection)
@@ -232,7 +232,7 @@ func (o *operation) deleteServers(i int, what string, targets []source.Target) {
 		o.addServers(i)
 	}
 	switch time.Sleep(10 * time.Millisecond); {
-	case d.stopped || o.source == source.SourceDaemon:
+	case d.stopped || o.source == source.Daemon:
 	case eventsLost:
 		o.reconcile(d.node)
 	default:
@@ -255,7 +255,7 @@ func (o *operation) reconcile(n *node) {
 		}
 	})
 	var dumper source.Dumper = table
-	if o.source == source.SourceBPF {
+	if o.source == source.BPF {
 		dumper = dumpFunc(table.Dump)
 	}
 	_, err := n.Reconcile(dumper, false)

@@ -17,8 +17,8 @@ import (
 // was only injected is overwritten from the mirror. With reinjectAll, the peers' untouched
 // connections are all injected again, because entries that the sync threads created do not
 // report their first local packet.
-func (e *Engine) Reconcile(k source.Dumper, reinjectAll bool) (source.Reconciled, error) {
-	var out source.Reconciled
+func (e *Engine) Reconcile(k source.Dumper, reinjectAll bool) (source.ReconcileResult, error) {
+	var out source.ReconcileResult
 	before := e.versionAt(e.kernelClock.now())
 	seed := maphash.MakeSeed()
 	// If two keys have the same hash, the second may be missed. The chance is one in 2^64.
@@ -27,7 +27,7 @@ func (e *Engine) Reconcile(k source.Dumper, reinjectAll bool) (source.Reconciled
 		if ipvs.IsBeat(&r.Connection) || e.hasNoClient(&r.Connection) || !e.isMirrored(&r.Connection) {
 			return nil
 		}
-		source.KeyCall(&r.Connection)
+		source.ToMirrorForm(&r.Connection)
 		seen[maphash.Comparable(seed, r.Key)] = struct{}{}
 		out.Entries++
 		e.reconcileEntry(r, reinjectAll, &out)
@@ -54,13 +54,13 @@ func (e *Engine) Reconcile(k source.Dumper, reinjectAll bool) (source.Reconciled
 
 // confirmMissingByDump is confirmMissingByLookup for a source without lookups. A connection is
 // absent if a second dump lacks it too, and its version is still older than before.
-func (e *Engine) confirmMissingByDump(k source.Dumper, missing []conntable.Key, before conntable.Version, out *source.Reconciled) error {
+func (e *Engine) confirmMissingByDump(k source.Dumper, missing []conntable.Key, before conntable.Version, out *source.ReconcileResult) error {
 	gone := make(map[conntable.Key]bool, len(missing))
 	for _, key := range missing {
 		gone[key] = true
 	}
 	err := k.Dump(func(r *usersync.Record) error {
-		if source.KeyCall(&r.Connection); gone[r.Key] {
+		if source.ToMirrorForm(&r.Connection); gone[r.Key] {
 			delete(gone, r.Key)
 			e.reconcileEntry(r, false, out)
 		}
@@ -85,14 +85,14 @@ func (e *Engine) belongsInKernel(r *conntable.Record) bool {
 }
 
 // reconcileAbsence ends or restores r, which the kernel lacked at the given time.
-func (e *Engine) reconcileAbsence(r *conntable.Record, at time.Time, out *source.Reconciled) {
+func (e *Engine) reconcileAbsence(r *conntable.Record, at time.Time, out *source.ReconcileResult) {
 	if !e.readServicesSince(at) {
 		// The next audit pass will handle the entry.
 		return
 	}
 	switch cause := e.causeOfAbsence(r); {
 	case cause == causeEnded:
-		out.Gone++
+		out.Ended++
 		e.announceEnd(r)
 	case cause == causeLost && e.restore(r):
 		out.Reinjected++
@@ -101,7 +101,7 @@ func (e *Engine) reconcileAbsence(r *conntable.Record, at time.Time, out *source
 
 // confirmMissingByLookup looks up each missing connection, and ends or restores it if the kernel
 // really lacks it.
-func (e *Engine) confirmMissingByLookup(k source.Finder, missing []conntable.Key, out *source.Reconciled) error {
+func (e *Engine) confirmMissingByLookup(k source.Finder, missing []conntable.Key, out *source.ReconcileResult) error {
 	var mirrored conntable.Record
 	dumped := time.Now()
 	for _, key := range missing {
@@ -109,13 +109,13 @@ func (e *Engine) confirmMissingByLookup(k source.Finder, missing []conntable.Key
 			continue
 		}
 		query := mirrored.Connection
-		query.Client = source.ClientOf(&key)
+		query.Client = source.KernelClient(&key)
 		r, there, err := k.Find(&query)
 		switch {
 		case err != nil:
 			return err
 		case there:
-			source.KeyCall(&r.Connection)
+			source.ToMirrorForm(&r.Connection)
 			e.reconcileEntry(&r, false, out)
 			continue
 		}
@@ -125,7 +125,7 @@ func (e *Engine) confirmMissingByLookup(k source.Finder, missing []conntable.Key
 }
 
 // reconcileEntry reconciles one kernel entry with the mirror.
-func (e *Engine) reconcileEntry(k *usersync.Record, reinjectAll bool, out *source.Reconciled) {
+func (e *Engine) reconcileEntry(k *usersync.Record, reinjectAll bool, out *source.ReconcileResult) {
 	var m conntable.Record
 	known := e.table.Lookup(k.Key, &m)
 	touched := k.Packets > 0
@@ -135,7 +135,7 @@ func (e *Engine) reconcileEntry(k *usersync.Record, reinjectAll bool, out *sourc
 		out.Updates++
 		e.mergeEvent(k, e.lateVersion(m.Version, e.versionAt(k.Stamp).Clock, k.Timeout, k.Remaining))
 	case !known || own:
-	case touched && !e.Yields(k):
+	case touched && !e.MayOverwrite(k):
 		out.Updates++
 	case reinjectAll && !touched || m.Deleted || m.State != k.State || m.Dest != k.Dest:
 		out.Reinjected++

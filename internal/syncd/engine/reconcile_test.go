@@ -65,7 +65,7 @@ func TestReconcile(t *testing.T) {
 
 		out, err := a.Reconcile(k, false)
 		must(t, err)
-		if want := (source.Reconciled{Entries: 6, Updates: 3, Gone: 1, Reinjected: 1}); out != want {
+		if want := (source.ReconcileResult{Entries: 6, Updates: 3, Ended: 1, Reinjected: 1}); out != want {
 			t.Errorf("found %+v, want %+v", out, want)
 		}
 		time.Sleep(100 * time.Millisecond)
@@ -109,11 +109,11 @@ func TestWhatADumpMissedIsNotGone(t *testing.T) {
 			k.put(a.event(usersync.KindNone, c))
 		}
 		time.Sleep(time.Second)
-		if out, err := a.Reconcile(k, false); err != nil || out.Gone != 0 || out.Updates != 0 {
+		if out, err := a.Reconcile(k, false); err != nil || out.Ended != 0 || out.Updates != 0 {
 			t.Errorf("%+v, %v", out, err)
 		}
 		clear(k.fakeTable)
-		if out, err := a.Reconcile(k, false); err != nil || out.Gone != 2 {
+		if out, err := a.Reconcile(k, false); err != nil || out.Ended != 2 {
 			t.Errorf("both are gone now: %+v, %v", out, err)
 		}
 	})

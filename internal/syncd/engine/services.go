@@ -132,7 +132,7 @@ func (e *Engine) restoreLostNow() error {
 
 // applyServices acts on the changes since the last reading. The caller holds e.watch.mu.
 func (e *Engine) applyServices(current *source.Services) {
-	if current.Flushes {
+	if current.FlushesOnDelete {
 		e.watch.everFlushed.Store(true)
 	}
 	all, previous := newRealServers(current.Targets), e.servers.Load()
@@ -157,13 +157,13 @@ func (e *Engine) applyServices(current *source.Services) {
 			delete(e.watch.deletions, t)
 		}
 	}
-	if !before.Flushes {
+	if !before.FlushesOnDelete {
 		previous = nil // The entries of a missing real server may have stayed.
 	}
 	if len(appeared) > 0 {
 		e.reinjectForNewServers(newServerAddrSet(appeared), previous)
 	}
-	if current.Flushes {
+	if current.FlushesOnDelete {
 		e.noteFlushes(before, current)
 	}
 }

@@ -33,7 +33,7 @@ func TestHeldOfAnEarlierLifeIsNotGone(t *testing.T) {
 		if st := b.Status(); !b.Synced() || st.Connections.Mirror != 1 || st.Audit.Held != 1 {
 			t.Fatalf("%+v %+v, so this test shows nothing", st.Connections, st.Audit)
 		}
-		if found, err := b.Reconcile(fakeTable{}, false); err != nil || found.Gone != 0 {
+		if found, err := b.Reconcile(fakeTable{}, false); err != nil || found.Ended != 0 {
 			t.Errorf("compared with the module's table: %+v, %v", found, err)
 		}
 		time.Sleep(time.Second)

@@ -95,7 +95,7 @@ func (e *Engine) scanKernel(ctx context.Context) error {
 func (e *Engine) mergeScannedEntry(k *source.Entry) {
 	f := e.scan
 	f.entries.Add(1)
-	source.KeyCall(&k.Connection)
+	source.ToMirrorForm(&k.Connection)
 	f.noteFound(&k.Key)
 	var mirrored conntable.Record
 	if e.table.Lookup(k.Key, &mirrored) {

@@ -17,7 +17,7 @@ func (e *Engine) Status() api.Status {
 	k := e.kernel.Stats()
 	waiting, _ := e.toKernel.progress()
 	st := api.Status{
-		Node: e.node, Synced: e.Synced(), Source: k.Source, NotCovered: slices.Concat(k.NotCovered, source.NoSourceCovers),
+		Node: e.node, Synced: e.Synced(), Source: k.Source, NotCovered: slices.Concat(k.NotCovered, source.CommonLimits),
 		Degraded: cmp.Or(e.session.NameConflict(), e.session.Trouble(), k.Degraded, e.deferral.Trouble()),
 		Filter:   e.filter.Load().String(), Filtered: e.filtered.Load(),
 		UptimeS: time.Since(e.startedAt).Round(time.Millisecond).Seconds(),

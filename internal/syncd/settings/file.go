@@ -25,8 +25,7 @@ const DefaultConfigPath = "/etc/saru/syncd.toml"
 // DefaultLimit is the mirror's default capacity, in connections.
 const DefaultLimit = 4 << 20
 
-// A File is syncd.toml as it is written. The reference file of the package
-// explains the keys.
+// A File is syncd.toml as it is written. packaging/syncd.toml explains the keys.
 type File struct {
 	Sync struct {
 		Node      string   `toml:"node"`
@@ -77,8 +76,8 @@ func DefaultFile() File {
 	return f
 }
 
-// maxDefer bounds the delay of a client's first packet. It is far below the second
-// after which the client retransmits.
+// maxDefer bounds the delay of a client's first packet. It is far below one second, after
+// which the client retransmits.
 const maxDefer = 200 * time.Millisecond
 
 // maxLimit is the most entries that the table can address.
@@ -137,7 +136,7 @@ func (f *File) checkPeers(s *Settings) error {
 	return nil
 }
 
-// isGroup reports whether a can be a group's address, and port.
+// isMulticastGroup reports whether a is usable as a multicast address with a port.
 func isGroup(a netip.AddrPort) bool {
 	return a.Addr().IsMulticast() && !a.Addr().Is4In6() && a.Addr().Zone() == "" && a.Port() != 0
 }
@@ -177,12 +176,12 @@ func interfaceName(key, name string) error {
 
 func (f *File) checkKernel(s *Settings) error {
 	switch f.Kernel.Source {
-	case source.SourceAuto, source.SourceBPF, source.SourceModule, source.SourceDaemon:
+	case source.Auto, source.BPF, source.Module, source.Daemon:
 		s.Source = f.Kernel.Source
 	default:
 		return config.Invalidf("kernel.source = %q: must be \"auto\", \"bpf\", \"module\" or \"daemon\"", f.Kernel.Source)
 	}
-	if d := f.Kernel.Defer.Std(); d != 0 && (d < time.Millisecond || d > maxDefer || f.Kernel.Source == source.SourceDaemon) {
+	if d := f.Kernel.Defer.Std(); d != 0 && (d < time.Millisecond || d > maxDefer || f.Kernel.Source == source.Daemon) {
 		return config.Invalidf("kernel.defer = %q: must be 1ms to %v, or \"0s\" for off, and needs kernel.source \"auto\", \"bpf\" or \"module\"", d, maxDefer)
 	}
 	s.Defer = f.Kernel.Defer.Std()
@@ -192,7 +191,7 @@ func (f *File) checkKernel(s *Settings) error {
 	return nil
 }
 
-// leastResend keeps the network of legacy directors from being flooded.
+// minResendInterval keeps the network of legacy directors from being flooded.
 const leastResend = 10 * time.Second
 
 func (f *File) checkLegacy(s *Settings) error {

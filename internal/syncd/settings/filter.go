@@ -21,10 +21,12 @@ type Filter struct {
 
 // A serviceMatch is a mark, or a prefix with an optional port and protocol.
 type serviceMatch struct {
-	prefix   netip.Prefix
-	port     uint16 // 0: any
-	protocol int    // -1: any
-	mark     uint32 // if not 0, the other fields are unused
+	prefix netip.Prefix
+	// port is 0 for any port, and protocol is -1 for any protocol.
+	port     uint16
+	protocol int
+	// mark is a firewall mark. If it is not 0, the other fields are unused.
+	mark uint32
 }
 
 // ParseFilter parses the lists filter.services and filter.except. Each
@@ -65,7 +67,7 @@ func parseService(s string) (m serviceMatch, ok bool) {
 		return m, err == nil && n != 0
 	}
 	if at := strings.LastIndexByte(s, '/'); at >= 0 {
-		if p, named := source.ProtocolNamed(s[at+1:]); named {
+		if p, named := source.ParseProtocol(s[at+1:]); named {
 			m.protocol, s = int(p), s[:at]
 		}
 	}
@@ -94,14 +96,17 @@ type serviceMatches struct {
 	all      []serviceMatch
 	marks    map[uint32]bool
 	networks map[netip.Prefix]map[endpoint]bool
-	at       prefix.Map[map[endpoint]bool] // networks, by an address in them
+	// byAddr finds the values of networks by an address in the network.
+	at prefix.Map[map[endpoint]bool]
 }
 
 // An endpoint is the port and protocol of a serviceMatch.
 type endpoint struct {
-	port     uint16 // 0: any
-	protocol int    // -1: any
-	portless bool   // matches templates without a port
+	// port is 0 for any port, and protocol is -1 for any protocol.
+	port     uint16
+	protocol int
+	// portless marks the endpoint that matches templates without a port.
+	portless bool
 }
 
 func (s *serviceMatches) add(m serviceMatch) {
@@ -137,7 +142,7 @@ func (s *serviceMatches) have(c *conntable.Connection) bool {
 	})
 }
 
-// String returns the filter as the configuration has it; "" takes all.
+// String returns the filter in the configuration's notation, or "" if it selects all services.
 func (f *Filter) String() string {
 	if f == nil {
 		return ""

@@ -16,22 +16,31 @@ import (
 
 // Settings are a validated File.
 type Settings struct {
-	Node    string
-	unnamed bool // Node is only the host name; see name
+	Node string
+	// nodeIsDefault is true if sync.node is not set, so that Node is only the host name. See
+	// Name.
+	unnamed bool
 	UDP     peer.UDPConfig
 	Keys    *seal.Keyring
-	Source  string        // SourceAuto and so on
-	Defer   time.Duration // 0: first packets are not held back
-	Limit   int
-	Filter  *Filter // nil: all
-	Legacy  *Legacy // nil: off
-	Socket  string
-	Saru    string     // saru's control socket; empty: it is not asked
-	Metrics string     // empty: none
-	Level   slog.Level // info or debug
+	// Source is source.Auto or the name of one source.
+	Source string
+	// Defer is how long a first packet may be held back, or 0 if none is.
+	Defer time.Duration
+	Limit int
+	// Filter is nil if all services are mirrored.
+	Filter *Filter
+	// Legacy is nil without legacy directors.
+	Legacy *Legacy
+	Socket string
+	// Saru is the path of saru's control socket, or "" if syncd does not ask saru.
+	Saru string
+	// Metrics is the address of the metrics server, or "" for none.
+	Metrics string
+	// Level is slog.LevelInfo or slog.LevelDebug.
+	Level slog.Level
 }
 
-// Legacy say where legacy directors are.
+// Legacy holds the settings of the link to legacy directors.
 type Legacy struct {
 	Interface string
 	Group     netip.AddrPort
@@ -49,17 +58,20 @@ func (s *Settings) Name(addr netip.Addr) string {
 	return s.Node
 }
 
-// Locate returns where the peers are reached, or says what the network still lacks.
+// Locate returns the interface and address by which the peers are reached. Its error names
+// what the network still lacks.
 func (s *Settings) Locate() (netif.Location, error) {
 	place, err := s.UDP.Locate()
 	if err == nil && s.Legacy != nil {
-		// It only has to exist: the legacy director at the other end may be off for good.
+		// The interface only has to exist: the legacy director at the other end may be off for
+		// good.
 		if _, err := netif.Locate(netif.Spec{Key: "legacy.interface", Name: s.Legacy.Interface}); errors.Is(err, netif.ErrNoInterface) {
 			return place, err
 		}
 	}
-	if err == nil && s.Source != source.SourceModule {
-		_, err = netif.Locate(netif.Spec{Key: "interface", Name: "lo"}) // the tap injects there
+	if err == nil && s.Source != source.Module {
+		// The tap injects through the loopback interface.
+		_, err = netif.Locate(netif.Spec{Key: "interface", Name: "lo"})
 	}
 	return place, err
 }

@@ -18,17 +18,18 @@ import (
 // cannot write to IPVS, so it injects through a tap.
 type bpfKernel struct {
 	*tapKernel
-	*feed
+	*eventFeed
 	observer *observer.Observer
 	listener *observer.Listener
-	stopped  atomic.Pointer[error] // why the programs do not run
+	// stopErr is why the kernel has stopped the programs, or nil while they run.
+	stopErr atomic.Pointer[error]
 
-	// proofRecords is how many of the tap's injections were those of proveCapture.
-	proofRecords uint64
+	// selfTestRecords is how many of the tap's injections were made by testCapture.
+	selfTestRecords uint64
 }
 
-func openBPF(log *slog.Logger, p *programs, cfg ipvs.Config, mirror Mirror) (*bpfKernel, error) {
-	if err := p.usable(); err != nil {
+func openBPF(log *slog.Logger, p *bpfPrograms, cfg ipvs.Config, mirror Mirror) (*bpfKernel, error) {
+	if err := p.checkUsable(); err != nil {
 		return nil, err
 	}
 	cfg.InjectOnly = true
@@ -37,48 +38,49 @@ func openBPF(log *slog.Logger, p *programs, cfg ipvs.Config, mirror Mirror) (*bp
 		return nil, err
 	}
 	if err = p.attach(); err == nil {
-		err = proveCapture(log, tap.tap, p.listener)
+		err = testCapture(log, tap.tap, p.listener)
 	}
 	if err != nil {
 		return nil, errors.Join(err, tap.close())
 	}
 	return &bpfKernel{
-		tapKernel: tap, feed: newFeed(log, mirror), observer: p.observer, listener: p.listener,
-		proofRecords: tap.tap.Stats().Injected,
+		tapKernel: tap, eventFeed: newEventFeed(log, mirror), observer: p.observer, listener: p.listener,
+		selfTestRecords: tap.tap.Stats().Injected,
 	}, nil
 }
 
-// eventOfClients passes on an event, unless it belongs to the proof or to an earlier tap's
-// heartbeat.
-func (k *bpfKernel) eventOfClients(r *usersync.Record) {
+// forwardClientEvent passes on an event, unless it belongs to the self-test or to an earlier
+// tap's heartbeat.
+func (k *bpfKernel) forwardClientEvent(r *usersync.Record) {
 	if !ipvs.IsBeat(&r.Connection) {
-		k.event(r)
+		k.forwardEvent(r)
 	}
 }
 
 // run captures until ctx ends. If the kernel stops the programs, run returns
-// observer.ErrStopped. With insist it goes on injecting instead, and waits for them.
-func (k *bpfKernel) run(ctx context.Context, insist bool) error {
+// observer.ErrStopped. With keepRunning it goes on injecting instead, and waits until the
+// programs run again.
+func (k *bpfKernel) run(ctx context.Context, keepRunning bool) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return k.tap.Run(ctx) })
-	g.Go(func() error { k.repair(ctx, bpfTable{k.observer, ctx.Err, k.restorePort}); return nil })
+	g.Go(func() error { k.runRepair(ctx, bpfTable{k.observer, ctx.Err, k.restorePort}); return nil })
 	g.Go(func() error {
 		for {
-			err := k.listener.Run(ctx, usersync.Handler{Event: k.eventOfClients, Lost: k.lose})
-			if !insist || !errors.Is(err, observer.ErrStopped) {
+			err := k.listener.Run(ctx, usersync.Handler{Event: k.forwardClientEvent, Lost: k.noteLoss})
+			if !keepRunning || !errors.Is(err, observer.ErrStopped) {
 				return err
 			}
 			k.log.Error("local connections are not captured", "err", err)
-			k.stopped.Store(&err)
-			awaitTracing(ctx)
-			k.lose(err)
-			k.stopped.Store(nil)
+			k.stopErr.Store(&err)
+			awaitFtrace(ctx)
+			k.noteLoss(err)
+			k.stopErr.Store(nil)
 		}
 	})
 	return g.Wait()
 }
 
-// bpfTable is the programs' Dumper. A dump ends when interrupted returns an error.
+// bpfTable is the Dumper of the BPF programs. A dump ends when interrupted returns an error.
 type bpfTable struct {
 	*observer.Observer
 	interrupted func() error
@@ -92,9 +94,9 @@ func (t bpfTable) Dump(fn func(*usersync.Record) error) error {
 	})
 }
 
-func (k *bpfKernel) event(r *usersync.Record) {
+func (k *bpfKernel) forwardEvent(r *usersync.Record) {
 	k.restorePort(&r.Connection)
-	k.feed.event(r)
+	k.eventFeed.forwardEvent(r)
 }
 
 func (k *bpfKernel) Entries(pace func() error, fn func(*Entry)) error {
@@ -105,7 +107,7 @@ func (k *bpfKernel) Entries(pace func() error, fn func(*Entry)) error {
 	var out Entry
 	return k.observer.Dump(pace, func(r *usersync.Record) error {
 		k.restorePort(&r.Connection)
-		if out.set(r, timeouts) {
+		if out.fillFromRecord(r, timeouts) {
 			fn(&out)
 		}
 		return nil
@@ -114,18 +116,18 @@ func (k *bpfKernel) Entries(pace func() error, fn func(*Entry)) error {
 
 func (k *bpfKernel) Stats() Stats {
 	st := k.tapKernel.Stats()
-	st.Source, st.NotCovered = SourceBPF, []string{mixedFamilies}
+	st.Source, st.NotCovered = BPF, []string{mixedFamiliesLimit}
 	st.Captured = k.captured.Load()
-	st.Injected -= k.proofRecords
-	st.Written, st.Merged = k.listener.Progress()
+	st.Injected -= k.selfTestRecords
+	st.EventBytesWritten, st.EventBytesMerged = k.listener.Progress()
 	st.Drops += k.losses.Load()
 	injects, whyNot := k.tap.Healthy()
-	switch stopped := k.stopped.Load(); {
+	switch stopped := k.stopErr.Load(); {
 	case stopped != nil:
 		st.Degraded = "capture: " + (*stopped).Error()
 	case !injects:
 		st.Degraded = "injection: " + whyNot
-	case !k.repaired():
+	case !k.isRepaired():
 		st.Degraded = "events of the BPF programs were lost; the table is being compared"
 	}
 	return st

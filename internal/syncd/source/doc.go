@@ -1,21 +1,18 @@
 // Package source gives syncd one view of IPVS, whatever the source. A source is a
 // [Kernel] that takes injections, and it reports connections to a [Mirror].
 //
-//	switch*.go    picks the source, and changes it as sources come and go
+//	kernel.go     the interfaces between a source and the engine
+//	switch.go     picks the source, and changes it as sources come and go
 //	tap*.go       the kernel's own sync threads, and /proc
 //	module*.go    the module ip_vs_user_sync
 //	bpf*.go       BPF programs, beside a tap that only injects
-//	container.go  where "auto" avoids BPF
-//	feed.go       events and their loss, for the module and BPF
-//	repair.go     waiting until lost events are made good
+//	feed.go       events of the module and BPF, and the repair after their loss
 //	services.go   the IPVS configuration, for all sources
-//	persistence.go  the template of a connection
-//	templates.go  templates' keys in the kernel and in the mirror
+//	templates.go  templates' keys in the kernel and in the mirror; a connection's template
 //	ports.go      the real server's port by which the backup thread binds an entry
-//	ftp.go        the FTP services whose templates the backup thread cannot bind
 //	protocols.go  the kernel's states, timeouts and names
 //
-// A new source needs a file that implements Kernel, a name beside [SourceAuto] that
+// A new source needs a file that implements Kernel, a name beside [Auto] that
 // package settings accepts, and its cases in switch.go.
 //
 // # What must hold

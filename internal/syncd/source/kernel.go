@@ -8,16 +8,22 @@ import (
 	"saru/ipvs/usersync"
 )
 
-// Values of kernel.source.
+// These are the values of the key kernel.source.
 const (
-	SourceAuto   = "auto"   // the module if installed, else BPF where it works, else the sync threads
-	SourceBPF    = "bpf"    // BPF programs report, and the backup sync thread injects
-	SourceModule = "module" // the module alone
-	SourceDaemon = "daemon" // the kernel's sync threads alone
+	// Auto selects the module if it is installed, else BPF where it works, else the sync
+	// threads.
+	Auto = "auto"
+	// BPF selects BPF programs for reports, and the backup sync thread for injections.
+	BPF = "bpf"
+	// Module selects the kernel module for both.
+	Module = "module"
+	// Daemon selects the kernel's sync threads for both.
+	Daemon = "daemon"
 )
 
-// ReportsFirstPackets says whether a source reports a connection before its handshake ends.
-func ReportsFirstPackets(source string) bool { return source == SourceBPF || source == SourceModule }
+// ReportsFirstPackets reports whether a source passes on a connection before its handshake
+// ends.
+func ReportsFirstPackets(source string) bool { return source == BPF || source == Module }
 
 // A Kernel is the engine's view of IPVS. It reports connections to a Mirror.
 type Kernel interface {
@@ -30,8 +36,8 @@ type Kernel interface {
 	// Settle waits until the kernel has processed all earlier calls of Inject and
 	// Delete, or ctx ends. It may block Inject, so do not call it for each record.
 	Settle(ctx context.Context) error
-	// Lost returns how many datagrams of Inject and Delete were lost before the
-	// kernel read them, from the start to the last check.
+	// Lost returns how many datagrams of Inject and Delete were lost before the kernel read
+	// them, counted from the start to the last check.
 	Lost() uint64
 	// Entries calls fn for each entry of the kernel's table; fn must not retain it.
 	// This is no snapshot: while the table changes, entries may be missed or
@@ -49,45 +55,59 @@ type Kernel interface {
 // Other missing fields stay zero.
 type Entry struct {
 	conntable.Connection
-	Remaining time.Duration // until it expires, whole seconds
-	Synced    bool          // made by a sync message, else by a packet here
-	Torn      bool          // partly read before the last call of pace
+	// Remaining is the time until the entry expires, in whole seconds.
+	Remaining time.Duration
+	// Synced is true if a sync message created the entry, and false if a local packet did.
+	Synced bool
+	// Torn is true if a part of the entry was read before the last call of pace.
+	Torn bool
 }
 
-// NoSourceCovers lists state that is kept outside IPVS, so that no source can
-// report it.
-var NoSourceCovers = []string{
+// CommonLimits lists state that is kept outside IPVS, so that no source can report it.
+var CommonLimits = []string{
 	"FTP through LVS-NAT: conntrack holds a control connection's sequence offsets, so it outlives its director only " +
 		"if the virtual address has as many digits as the real server's",
 }
 
 // Stats holds a Kernel's health and counters.
 type Stats struct {
-	Source     string            // "daemon" (the kernel's sync threads), "bpf", "module" or "none"
-	Degraded   string            // what is wrong with capture or injection, if anything
-	NotCovered []string          // limits of this source, for the operator
-	Warnings   []string          // risks to this source
-	Malformed  map[string]uint64 // undecodable input, by reason
-	Captured   uint64            // records from the kernel
-	Injected   uint64            // records to the kernel
-	Drops      uint64            // losses and refusals, in both directions
-	Beats      uint64            // round trips of the probe through the kernel
+	// Source is "daemon" (the kernel's sync threads), "bpf", "module" or "none".
+	Source string
+	// Degraded describes what is wrong with capture or injection, or is empty.
+	Degraded string
+	// NotCovered lists the limits of this source, for the operator.
+	NotCovered []string
+	// Warnings lists the risks to this source, for the operator.
+	Warnings []string
+	// Malformed counts undecodable input, by reason.
+	Malformed map[string]uint64
+	// Captured counts the records from the kernel, and Injected those to the kernel.
+	Captured uint64
+	Injected uint64
+	// Drops counts lost and refused records, in both directions.
+	Drops uint64
+	// Beats counts the tap's heartbeats that came back through the kernel.
+	Beats uint64
 
-	Written, Merged uint64 // bytes of BPF events: from the kernel, and in the mirror
+	// EventBytesWritten is how many bytes of events the BPF programs have written, and
+	// EventBytesMerged how many of these have reached the mirror.
+	EventBytesWritten, EventBytesMerged uint64
 }
 
-// captureBeats is how many heartbeats must return to prove, on a busy machine, that earlier
-// reports have arrived. One may have been in flight; the next pushes.
-const captureBeats = 2
+// beatsToCatchUp is how many heartbeats must return to prove, on a busy machine, that earlier
+// reports have arrived. The first may have been in flight already; the second pushes the
+// reports out of the kernel.
+const beatsToCatchUp = 2
 
-// CaughtUp reports whether the mirror has the reports that were pending at before. It is
-// also true if the source cannot tell, or is broken so that waiting does not help.
-func (s Stats) CaughtUp(before Stats) bool {
+// HasCaughtUp reports whether the mirror has the reports that were pending when before was
+// taken. It is also true if the source cannot know, or is broken so that waiting does not
+// help.
+func (s Stats) HasCaughtUp(before Stats) bool {
 	switch s.Source {
-	case SourceDaemon:
-		return s.Degraded != "" || s.Beats-before.Beats >= captureBeats
-	case SourceBPF:
-		return s.Merged >= before.Written
+	case Daemon:
+		return s.Degraded != "" || s.Beats-before.Beats >= beatsToCatchUp
+	case BPF:
+		return s.EventBytesMerged >= before.EventBytesWritten
 	}
 	return true
 }
@@ -101,11 +121,11 @@ type Mirror interface {
 	Event(r *usersync.Record)
 	// Has reports whether the mirror knows the connection, alive or deleted.
 	Has(k conntable.Key) bool
-	// Yields reports whether an injection may overwrite r, which packets have touched.
-	Yields(r *usersync.Record) bool
+	// MayOverwrite reports whether an injection may overwrite r, which packets have touched.
+	MayOverwrite(r *usersync.Record) bool
 	// Reconcile compares table with the mirror after events may have been lost. With
-	// mark it also injects the peers' untouched connections again.
-	Reconcile(table Dumper, mark bool) (Reconciled, error)
+	// reinjectAll it also injects the peers' untouched connections again.
+	Reconcile(table Dumper, mark bool) (ReconcileResult, error)
 }
 
 // A Dumper reads the kernel's table.
@@ -119,10 +139,14 @@ type Finder interface {
 	Find(c *conntable.Connection) (usersync.Record, bool, error)
 }
 
-// Reconciled holds the results of Mirror.Reconcile.
-type Reconciled struct {
-	Entries    int // in the kernel
-	Updates    int // missed updates, now announced
-	Gone       int // missed expiries
-	Reinjected int // peers' connections injected again
+// ReconcileResult holds the results of Mirror.Reconcile.
+type ReconcileResult struct {
+	// Entries counts the entries in the kernel.
+	Entries int
+	// Updates counts the missed updates that were now announced.
+	Updates int
+	// Ended counts the missed expiries.
+	Ended int
+	// Reinjected counts the connections that were injected again.
+	Reinjected int
 }

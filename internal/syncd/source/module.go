@@ -18,50 +18,50 @@ import (
 // the module refuses to change an entry with any other count. The engine then
 // decides by the time of the last packet which state is newer.
 type moduleKernel struct {
-	*feed
+	*eventFeed
 	client   *usersync.Client
 	listener *usersync.Listener
-	lister
+	serviceLister
 
-	injected, yielded, contested, refused atomic.Uint64
+	injected, skippedNewer, contested, refused atomic.Uint64
 }
 
 // openModule connects to the module. Events are queued for Run from then on. The
 // error is usersync.ErrNotLoaded if the module is missing, and usersync.ErrVersion
 // if it is incompatible.
 func openModule(log *slog.Logger, mirror Mirror) (*moduleKernel, error) {
-	k := &moduleKernel{feed: newFeed(log, mirror)}
+	k := &moduleKernel{eventFeed: newEventFeed(log, mirror)}
 	var err error
 	if k.client, err = usersync.Dial(); err != nil {
 		return nil, err
 	}
-	if k.lister.client, err = ipvs.Dial(); err != nil {
+	if k.serviceLister.client, err = ipvs.Dial(); err != nil {
 		return nil, errors.Join(err, k.client.Close())
 	}
-	k.listener, err = k.client.Listen(usersync.Handler{Event: k.event, Lost: k.lose})
+	k.listener, err = k.client.Listen(usersync.Handler{Event: k.forwardEvent, Lost: k.noteLoss})
 	if err != nil {
-		return nil, errors.Join(err, k.lister.client.Close(), k.client.Close())
+		return nil, errors.Join(err, k.serviceLister.client.Close(), k.client.Close())
 	}
 	return k, nil
 }
 
 // close ends the connection to the module. Run must have returned.
 func (k *moduleKernel) close() error {
-	return errors.Join(k.listener.Close(), k.lister.client.Close(), k.client.Close())
+	return errors.Join(k.listener.Close(), k.serviceLister.client.Close(), k.client.Close())
 }
 
-// Run receives events until ctx ends. It returns usersync.ErrNotLoaded if the
-// module is unloaded. With mark it starts with Mirror.Reconcile.
-func (k *moduleKernel) Run(ctx context.Context, mark bool) error {
+// Run receives events until ctx ends. It returns usersync.ErrNotLoaded if the module is
+// unloaded. With afterSwitch it starts with Mirror.Reconcile.
+func (k *moduleKernel) Run(ctx context.Context, afterSwitch bool) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return k.listener.Run(ctx) })
 	g.Go(func() error {
 		table := moduleTable{k.client}
-		if mark {
-			k.wanted.Add(1)
+		if afterSwitch {
+			k.requested.Add(1)
 			k.reconcile(ctx, table, true, errors.New("the module was loaded"))
 		}
-		k.repair(ctx, table)
+		k.runRepair(ctx, table)
 		return nil
 	})
 	return g.Wait()
@@ -74,11 +74,11 @@ func (t moduleTable) Dump(fn func(*usersync.Record) error) error {
 	return t.Client.Dump(usersync.Filter{}, fn)
 }
 
-// Entries dumps the kernel's table. The dump costs little, so pace is asked
-// before every few thousand entries.
+// Entries dumps the kernel's table. The dump costs little, so pace is called only every few
+// thousand entries.
 func (k *moduleKernel) Entries(pace func() error, fn func(*Entry)) error {
 	const slice = 4096
-	timeouts, err := k.lister.client.Timeouts()
+	timeouts, err := k.serviceLister.client.Timeouts()
 	if err != nil {
 		return err
 	}
@@ -91,7 +91,7 @@ func (k *moduleKernel) Entries(pace func() error, fn func(*Entry)) error {
 			}
 		}
 		n++
-		if out.set(r, timeouts) {
+		if out.fillFromRecord(r, timeouts) {
 			fn(&out)
 		}
 		return nil
@@ -103,7 +103,7 @@ func (k *moduleKernel) Stats() Stats {
 	st := Stats{
 		Source: "module", Captured: k.captured.Load(), Injected: k.injected.Load(), Drops: k.refused.Load() + k.losses.Load(),
 	}
-	if !k.repaired() {
+	if !k.isRepaired() {
 		st.Degraded = "events of the kernel module were lost; the table is being compared"
 	}
 	return st

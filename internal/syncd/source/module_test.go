@@ -22,10 +22,10 @@ import (
 
 // An injection is retried after ENOMEM, but not after a permanent refusal.
 func TestModuleWithoutMemory(t *testing.T) {
-	k := &moduleKernel{feed: newFeed(slog.New(slog.DiscardHandler), nil)}
+	k := &moduleKernel{eventFeed: newEventFeed(slog.New(slog.DiscardHandler), nil)}
 	answer := func(errno unix.Errno) error {
 		conns := []usersync.Change{{Connection: new(tcp(1, established, time.Minute))}, {Connection: new(tcp(2, established, time.Minute))}}
-		return k.apply("inject", conns, func(dst []usersync.Result, _ []usersync.Change) ([]usersync.Result, error) {
+		return k.applyChanges("inject", conns, func(dst []usersync.Result, _ []usersync.Change) ([]usersync.Result, error) {
 			return append(dst, 0, usersync.Result(-int32(errno))), nil
 		})
 	}
@@ -46,10 +46,10 @@ type slowMirror struct {
 	dumps int
 }
 
-func (m *slowMirror) Reconcile(Dumper, bool) (Reconciled, error) {
+func (m *slowMirror) Reconcile(Dumper, bool) (ReconcileResult, error) {
 	m.dumps++
 	time.Sleep(time.Second)
-	return Reconciled{}, nil
+	return ReconcileResult{}, nil
 }
 
 // A machine that is too busy to hear all events is not kept busy by comparing
@@ -57,15 +57,15 @@ func (m *slowMirror) Reconcile(Dumper, bool) (Reconciled, error) {
 func TestComparisonsRest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &slowMirror{}
-		k := newFeed(slog.New(slog.DiscardHandler), m)
+		k := newEventFeed(slog.New(slog.DiscardHandler), m)
 		ctx, cancel := context.WithTimeout(t.Context(), 55*time.Second)
 		defer cancel()
 		go func() {
 			for task.Pause(ctx, 10*time.Millisecond) {
-				k.lose(errors.New("busy"))
+				k.noteLoss(errors.New("busy"))
 			}
 		}()
-		k.repair(ctx, nil)
+		k.runRepair(ctx, nil)
 		if m.dumps != 6 {
 			t.Errorf("%d comparisons of a second within 55 s of losses, want 6: one in 10 s, and none after the end", m.dumps)
 		}
@@ -95,7 +95,7 @@ type newerMirror struct {
 	key conntable.Key
 }
 
-func (m newerMirror) Yields(r *usersync.Record) bool { return r.Key == m.key }
+func (m newerMirror) MayOverwrite(r *usersync.Record) bool { return r.Key == m.key }
 
 // If the module is unloaded during a change, the error lets the next source retry it.
 func TestModuleGoesInTheMiddleOfAChange(t *testing.T) {
@@ -107,7 +107,7 @@ func TestModuleGoesInTheMiddleOfAChange(t *testing.T) {
 			syncdtest.UnloadModule(t)
 			return []usersync.Result{usersync.Result(-int32(refusal))}, nil
 		}
-		if err := k.apply("inject", []usersync.Change{{Connection: &conn}}, refuse); !errors.Is(err, usersync.ErrNotLoaded) {
+		if err := k.applyChanges("inject", []usersync.Change{{Connection: &conn}}, refuse); !errors.Is(err, usersync.ErrNotLoaded) {
 			t.Errorf("%v, then unloaded: %v, want ErrNotLoaded", refusal, err)
 		}
 	}
@@ -119,7 +119,7 @@ func TestModuleTakesAPeersNewsOfACall(t *testing.T) {
 	need.Long(t)
 	call := template("10.97.1.9", realA)
 	call.PEName, call.PEData, call.State = "sip", []byte("call 1"), 0
-	k := realModule(t, newerMirror{key: KeyOf(&call)})
+	k := realModule(t, newerMirror{key: MirrorKey(&call)})
 	if err := exec.Command("modprobe", "ip_vs_pe_sip").Run(); err != nil {
 		t.Skipf("no SIP engine: %v", err)
 	}
@@ -131,6 +131,6 @@ func TestModuleTakesAPeersNewsOfACall(t *testing.T) {
 	must(t, k.Inject([]conntable.Connection{moved}))
 	got, there, err := k.client.Find(&call)
 	if err != nil || !there || got.Dest != realB || k.injected.Load() != 1 {
-		t.Errorf("the kernel has %+v, %v, %v; yielded %d", got, there, err, k.yielded.Load())
+		t.Errorf("the kernel has %+v, %v, %v; yielded %d", got, there, err, k.skippedNewer.Load())
 	}
 }

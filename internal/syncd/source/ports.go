@@ -1,7 +1,10 @@
 package source
 
 import (
+	"fmt"
 	"net/netip"
+	"os"
+	"strings"
 
 	"golang.org/x/sys/unix"
 
@@ -68,14 +71,17 @@ type multiportServer struct {
 
 // A portIndex finds the real servers of persistent services on many ports.
 type portIndex struct {
-	// services has every service. The real servers are nil unless it is of that kind.
-	services  map[serviceID]map[netip.Addr]multiportServer
-	multiport bool        // At least one service is of that kind.
-	ftp       []serviceID // These FTP services depend on their templates.
+	// services has every service. Its map of real servers is nil unless the service is
+	// persistent and on many ports.
+	services map[serviceID]map[netip.Addr]multiportServer
+	// hasMultiport is true if at least one service is persistent and on many ports.
+	hasMultiport bool
+	// ftpServices lists the FTP services that depend on their templates.
+	ftpServices []serviceID
 }
 
-// add records a service. Of several real servers with one address the first counts,
-// because the entries do not tell them apart.
+// add records a service. Of several real servers with one address only the first counts,
+// because the entries do not distinguish them.
 func (x *portIndex) add(s *ipvs.Service, dests []ipvs.Dest) {
 	if x.services == nil {
 		x.services = map[serviceID]map[netip.Addr]multiportServer{}
@@ -92,9 +98,9 @@ func (x *portIndex) add(s *ipvs.Service, dests []ipvs.Dest) {
 			servers[d.Addr.Addr()] = multiportServer{d.Addr.Port(), d.Forward}
 		}
 	}
-	x.services[id], x.multiport = servers, true
+	x.services[id], x.hasMultiport = servers, true
 	if ftp && len(servers) > 1 && !hashesClientAddress(s) {
-		x.ftp = append(x.ftp, id)
+		x.ftpServices = append(x.ftpServices, id)
 	}
 }
 
@@ -129,10 +135,10 @@ func isTunnelled(c *conntable.Connection) bool {
 	return !c.Template && c.Flags&conntable.FlagFwdMask == conntable.FlagFwdTunnel
 }
 
-// bindingPort returns the real server's port with which the backup thread binds c, if
-// c needs another one than its own.
+// bindingPort returns the real server's port with which the backup thread binds c, and whether
+// c needs that port instead of its own.
 func (x *portIndex) bindingPort(c *conntable.Connection) (port uint16, needed bool) {
-	if !x.multiport || !isTunnelled(c) && (!c.Template || c.Virtual.Port() != 0) {
+	if !x.hasMultiport || !isTunnelled(c) && (!c.Template || c.Virtual.Port() != 0) {
 		return 0, false
 	}
 	server, ok := x.find(c)
@@ -159,12 +165,60 @@ func (x *portIndex) appendForBackupThread(out []conntable.Connection, c *conntab
 }
 
 // restorePort undoes appendForBackupThread in a connection that was read from the
-// kernel. KeyCall does the same for templates.
+// kernel. ToMirrorForm does the same for templates.
 func (x *portIndex) restorePort(c *conntable.Connection) {
-	if !x.multiport || !isTunnelled(c) || c.Dest.Port() == c.Virtual.Port() {
+	if !x.hasMultiport || !isTunnelled(c) || c.Dest.Port() == c.Virtual.Port() {
 		return
 	}
 	if _, ok := x.find(c); ok {
 		c.Dest = netip.AddrPortFrom(c.Dest.Addr(), c.Virtual.Port())
 	}
+}
+
+// The backup thread cannot bind the template of a persistent FTP service. The template
+// has the virtual port 0, under which the thread finds no service on port 21
+// (net/netfilter/ipvs/ip_vs_ctl.c, ip_vs_service_find). No field of a sync message
+// changes that, so syncd can only name the services that are affected.
+
+// schedulerHashesPort is IP_VS_SVC_F_SCHED2: sh-port for sh, and mh-port for mh.
+const schedulerHashesPort = 0x10
+
+// hashesClientAddress reports whether every director gives a client the same real
+// server, even without a template.
+func hashesClientAddress(s *ipvs.Service) bool {
+	return (s.Scheduler == "sh" || s.Scheduler == "mh") && s.Flags&schedulerHashesPort == 0
+}
+
+// unboundFTPServices returns the addresses of the FTP services that depend on their templates,
+// and have a real server that no service on port 0 of the same address has.
+func (x *portIndex) unboundFTPServices() (addresses []string) {
+	for _, id := range x.ftpServices {
+		beside := x.services[id.withPort(0)]
+		for server := range x.services[id] {
+			if _, ok := beside[server]; !ok {
+				addresses = append(addresses, id.virtual.String())
+				break
+			}
+		}
+	}
+	return addresses
+}
+
+// ftpWarnings returns the operator's warning about unboundFTPServices, if there are any.
+func (x *portIndex) ftpWarnings() []string {
+	addresses := x.unboundFTPServices()
+	if len(addresses) == 0 || noPortIsPrivileged() {
+		return nil
+	}
+	return []string{fmt.Sprintf("FTP clients of %s can meet another real server after a failover, and then cannot open data connections: "+
+		"the kernel's sync thread cannot bind the persistence templates of port 21; "+
+		"use a persistent firewall mark for port 21 and the passive ports, the scheduler mh, or the kernel module",
+		strings.Join(addresses, ", "))}
+}
+
+// noPortIsPrivileged reports whether the kernel takes every port for an FTP data port,
+// and so port 0 as well. Container runtimes often set it up that way.
+func noPortIsPrivileged() bool {
+	text, err := os.ReadFile("/proc/sys/net/ipv4/ip_unprivileged_port_start")
+	return err == nil && strings.TrimSpace(string(text)) == "0"
 }

@@ -66,7 +66,7 @@ func TestBackupThreadGetsThePortThatBinds(t *testing.T) {
 		for _, r := range x.appendForBackupThread(nil, &c) {
 			got = append(got, r.Dest.Port())
 			x.restorePort(&r)
-			if KeyCall(&r); r.Dest != c.Dest {
+			if ToMirrorForm(&r); r.Dest != c.Dest {
 				t.Errorf("%s is read back with %v, want %v", tt.name, r.Dest, c.Dest)
 			}
 		}

@@ -16,7 +16,7 @@ const (
 	SCTP = 132
 )
 
-// IP_VS_TCP_S_... of include/net/ip_vs.h.
+// These are the TCP states IP_VS_TCP_S_... of include/net/ip_vs.h.
 const (
 	TCPEstablished = 1
 	TCPSynSent     = 2
@@ -40,20 +40,20 @@ func CountsActive(c *conntable.Connection) bool {
 	case c.Template:
 		return false
 	case c.Protocol == TCP:
-		return tcpActive(c.State)
+		return isActiveTCPState(c.State)
 	}
 	return c.Protocol == SCTP && c.State == SCTPEstablished
 }
 
-func tcpActive(state uint16) bool {
+func isActiveTCPState(state uint16) bool {
 	return state == TCPEstablished || state == TCPSynSent || state == TCPSynRecv || state == TCPSynAck
 }
 
-// tcpTimeouts are the kernel's, in seconds by state
+// tcpTimeouts are the kernel's default timeouts, in seconds by state
 // (net/netfilter/ipvs/ip_vs_proto_tcp.c, tcp_timeouts).
 var tcpTimeouts = [...]time.Duration{2, 15 * 60, 2 * 60, 60, 2 * 60, 2 * 60, 10, 60, 30, 2 * 60, 2 * 60}
 
-// sctpTimeouts are the kernel's, in seconds by state
+// sctpTimeouts are the kernel's default timeouts, in seconds by state
 // (net/netfilter/ipvs/ip_vs_proto_sctp.c, sctp_timeouts).
 var sctpTimeouts = [...]time.Duration{2, 60, 60, 60, 60, 60, 60, 60, 15 * 60, 60, 60, 60, 10, 10}
 
@@ -85,8 +85,8 @@ func stateTimeout(set ipvs.Timeouts, protocol uint8, state uint16) time.Duration
 
 var protocolNames = map[uint8]string{0: "IP", 6: "TCP", 17: "UDP", 50: "ESP", 51: "AH", 132: "SCTP"}
 
-// ProtocolNamed returns the number of the protocol with that name, in either case.
-func ProtocolNamed(s string) (uint8, bool) {
+// ParseProtocol returns the number of the protocol with that name, in either case.
+func ParseProtocol(s string) (uint8, bool) {
 	for n, name := range protocolNames {
 		if strings.EqualFold(name, s) {
 			return n, true

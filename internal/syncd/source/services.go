@@ -17,7 +17,8 @@ import (
 
 // A Target is a real server of a virtual service.
 type Target struct {
-	Virtual  netip.AddrPort // invalid with FWMark
+	// Virtual is the zero value for a fwmark service.
+	Virtual  netip.AddrPort
 	FWMark   uint32
 	Protocol uint8
 	Dest     netip.AddrPort
@@ -35,39 +36,48 @@ func (t Target) serviceName() string {
 
 // Services is the IPVS configuration.
 type Services struct {
-	Targets     map[Target]struct{}
-	Entries     map[Target]Entries // Real servers without entries are left out.
-	Connections int                // active and inactive, at all real servers
-	Buckets     int                // of the kernel's connection table; 0: not known
-	MaxBuckets  int                // the most that this table can have; 0: not known
-	Flushes     bool               // deleting a real server removes its entries (expire_nodest_conn)
-	Drops       bool               // the kernel drops entries at random, to survive a flood (drop_entry)
-	Items       []peer.ServiceItem
+	Targets map[Target]struct{}
+	// Entries has the counts of each real server that has any entries.
+	Entries map[Target]EntryCounts
+	// Connections counts the active and inactive connections of all real servers.
+	Connections int
+	// Buckets is the size of the kernel's connection table, or 0 if it is unknown.
+	Buckets int
+	// MaxBuckets is the size to which that table can grow, or 0 if it is unknown.
+	MaxBuckets int
+	// FlushesOnDelete is true if deleting a real server removes its entries
+	// (expire_nodest_conn).
+	FlushesOnDelete bool
+	// DropsEntries is true while the kernel drops entries at random, to survive a flood
+	// (drop_entry).
+	DropsEntries bool
+	// Items describes the configuration for comparison with the peers'.
+	Items []peer.ServiceItem
 	// Persistent has the persistent services, by the key of their templates without a client.
 	Persistent map[conntable.Key]Persistence
 
 	ports *portIndex
 }
 
-// Entries counts the connections and templates of a real server, and the active ones among them.
-type Entries struct{ All, Active int }
+// EntryCounts counts the connections and templates of a real server, and the active ones among them.
+type EntryCounts struct{ All, Active int }
 
-// A lister reads the IPVS configuration.
-type lister struct {
+// A serviceLister reads the IPVS configuration.
+type serviceLister struct {
 	client *ipvs.Client
 }
 
-func (k lister) Services() (Services, error) {
-	out := Services{Targets: map[Target]struct{}{}, Entries: map[Target]Entries{}, ports: new(portIndex)}
-	err := k.each(func(s *ipvs.Service, dests []ipvs.Dest) {
+func (k serviceLister) Services() (Services, error) {
+	out := Services{Targets: map[Target]struct{}{}, Entries: map[Target]EntryCounts{}, ports: new(portIndex)}
+	err := k.forEachService(func(s *ipvs.Service, dests []ipvs.Dest) {
 		out.ports.add(s, dests)
 		out.addPersistence(s)
 		out.Items = appendItems(out.Items, s, dests)
 		for i := range dests {
-			out.Targets[target(s, &dests[i])] = struct{}{}
+			out.Targets[newTarget(s, &dests[i])] = struct{}{}
 			out.Connections += int(dests[i].Active + dests[i].Inactive)
 			if n := int(dests[i].Active + dests[i].Inactive + dests[i].Persisted); n > 0 {
-				out.Entries[target(s, &dests[i])] = Entries{n, int(dests[i].Active)}
+				out.Entries[newTarget(s, &dests[i])] = EntryCounts{n, int(dests[i].Active)}
 			}
 		}
 	})
@@ -77,7 +87,7 @@ func (k lister) Services() (Services, error) {
 	// An unreadable setting counts as the one that keeps more connections. drop_entry is 2
 	// while the defence is at work, and 3 if it always is (ip_vs_ctl.c, update_defense_level).
 	drops := readSysctl("drop_entry")
-	out.Flushes, out.Drops = readSysctl("expire_nodest_conn") != "0", drops == "2" || drops == "3"
+	out.FlushesOnDelete, out.DropsEntries = readSysctl("expire_nodest_conn") != "0", drops == "2" || drops == "3"
 	info, err := k.client.Info()
 	out.Buckets, out.MaxBuckets = int(info.TableSize), tablesize.Max(info)
 	return out, err
@@ -89,7 +99,7 @@ func readSysctl(name string) string {
 	return strings.TrimSpace(string(text))
 }
 
-func (k lister) each(fn func(*ipvs.Service, []ipvs.Dest)) error {
+func (k serviceLister) forEachService(fn func(*ipvs.Service, []ipvs.Dest)) error {
 	services, err := k.client.Services()
 	if err != nil {
 		return err
@@ -104,7 +114,7 @@ func (k lister) each(fn func(*ipvs.Service, []ipvs.Dest)) error {
 	return nil
 }
 
-func target(s *ipvs.Service, d *ipvs.Dest) Target {
+func newTarget(s *ipvs.Service, d *ipvs.Dest) Target {
 	if s.FWMark != 0 {
 		return Target{FWMark: s.FWMark, Dest: d.Addr}
 	}
@@ -115,20 +125,20 @@ func target(s *ipvs.Service, d *ipvs.Dest) Target {
 // ipvsadm's terms. Directors need equal items to send a client to the same real
 // server, and to take over each other's connections.
 func appendItems(items []peer.ServiceItem, s *ipvs.Service, dests []ipvs.Dest) []peer.ServiceItem {
-	name := target(s, &ipvs.Dest{}).serviceName()
-	items = append(items, peer.ServiceItem{Name: name, Value: serviceValue(s)})
+	name := newTarget(s, &ipvs.Dest{}).serviceName()
+	items = append(items, peer.ServiceItem{Name: name, Value: describeService(s)})
 	for i := range dests {
 		d := &dests[i]
 		value := fmt.Sprintf("weight %d, %s", d.Weight, ForwardName(d.Forward))
 		if d.Upper != 0 || d.Lower != 0 {
 			value += fmt.Sprintf(", thresholds %d and %d", d.Upper, d.Lower)
 		}
-		items = append(items, peer.ServiceItem{Name: target(s, d).ItemName(), Value: value})
+		items = append(items, peer.ServiceItem{Name: newTarget(s, d).ItemName(), Value: value})
 	}
 	return items
 }
 
-func serviceValue(s *ipvs.Service) string {
+func describeService(s *ipvs.Service) string {
 	value := s.Scheduler
 	if s.Flags&ipvs.ServicePersistent != 0 {
 		value += fmt.Sprintf(", persistent %d s", s.Timeout)

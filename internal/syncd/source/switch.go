@@ -8,19 +8,21 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/cilium/ebpf"
 	"golang.org/x/sync/errgroup"
 
 	"saru/conntable"
 	"saru/internal/config"
 	"saru/ipvs"
+	"saru/ipvs/observer"
 	"saru/ipvs/usersync"
 )
 
 const (
-	// switchLimit is how long Inject waits for the next Kernel during a switch.
-	switchLimit = 5 * time.Second
-	// tapAgain is the pause after a failure to open the tap.
-	tapAgain = 5 * time.Second
+	// switchTimeout is how long Inject waits for the next Kernel during a switch.
+	switchTimeout = 5 * time.Second
+	// tapRetryInterval is the pause after a failure to open the tap.
+	tapRetryInterval = 5 * time.Second
 )
 
 // A Switch is the Kernel that the daemon uses. Under "auto" it changes to the best source
@@ -37,53 +39,59 @@ type Switch struct {
 	mode      string
 	mirror    Mirror
 	tapConfig ipvs.Config
-	watcher   *usersync.Watcher // nil if the module is not wanted
-	programs  programs
+	// watcher waits for the module to be loaded. It is nil if the mode excludes the module.
+	watcher  *usersync.Watcher
+	programs bpfPrograms
 
-	now atomic.Pointer[active]
-	up  chan struct{}
+	active atomic.Pointer[activeSource]
+	ready  chan struct{}
 }
 
-// active is the kernel in use: bpf, module, tap, or none (absent).
-type active struct {
+// An activeSource is the source in use. At most one of bpf, module and tap is set; if none is,
+// Kernel is a noSource.
+type activeSource struct {
 	Kernel
 	bpf    *bpfKernel
 	module *moduleKernel
 	tap    *tapKernel
-	noBPF  error         // why "auto" uses the tap
-	brief  bool          // its successor is being opened
-	before Stats         // totals of its predecessors
-	over   chan struct{} // closed when it is replaced
+	// bpfErr is why "auto" uses the tap instead of BPF.
+	bpfErr error
+	// transitional is true if this source only stands in while its successor is being opened.
+	transitional bool
+	// earlierStats holds the totals of the sources before this one.
+	earlierStats Stats
+	// replaced is closed when another source takes over.
+	replaced chan struct{}
 }
 
-// Open opens the kernel that mode names; stateFile and keep are for the
-// tap.
+// Open opens the source that mode names. stateFile and keep are passed to the tap
+// (ipvs.Config).
 func Open(log *slog.Logger, mode, stateFile string, keep bool, mirror Mirror) (*Switch, error) {
-	s := &Switch{log: log, mode: mode, mirror: mirror, up: make(chan struct{})}
-	s.tapConfig = ipvs.Config{OnRecord: s.captured, StateFile: stateFile, Keep: keep}
+	s := &Switch{log: log, mode: mode, mirror: mirror, ready: make(chan struct{})}
+	s.tapConfig = ipvs.Config{OnRecord: s.onTapRecord, StateFile: stateFile, Keep: keep}
 	switch mode {
-	case SourceDaemon:
+	case Daemon:
 		return s, s.useTap(nil)
-	case SourceBPF:
+	case BPF:
 		s.programs = loadPrograms(mode)
-		return s, WithoutBPF(s.useBPF())
+		return s, ExplainBPFError(s.useBPF())
 	}
 	var err error
 	if s.watcher, err = usersync.OpenWatcher(); err != nil {
 		return nil, err
 	}
-	// An installed module comes first. Beside BPF's backup thread the kernel would refuse
-	// its users' real servers of the other address family.
+	// An installed module comes first. With BPF the backup thread runs, and the kernel then
+	// refuses real servers of the other address family, which the module's users may have.
 	err = s.useModule()
 	switch {
 	case err == nil:
-		s.programs.missing = errStartedOnModule
-	case mode == SourceModule:
-		err = unavailable(err)
+		s.programs.loadErr = errStartedOnModule
+	case mode == Module:
+		err = explainModuleError(err)
 	default:
 		log.Info("the kernel module is not the source", "why", err)
 		s.programs = loadPrograms(mode)
-		err = s.useStock()
+		err = s.useStockSource()
 	}
 	if err != nil {
 		return nil, errors.Join(err, s.Close())
@@ -91,39 +99,39 @@ func Open(log *slog.Logger, mode, stateFile string, keep bool, mirror Mirror) (*
 	return s, nil
 }
 
-// unavailable explains why source = "module" cannot be used.
-func unavailable(err error) error {
+// explainModuleError explains why source = "module" cannot be used.
+func explainModuleError(err error) error {
 	if errors.Is(err, usersync.ErrNotLoaded) || errors.Is(err, usersync.ErrVersion) {
-		// DKMS may still be building it for a new kernel.
+		// DKMS may still be building the module for a new kernel.
 		return config.NotReadyf("kernel.source = \"module\": %v; or use \"auto\"", err)
 	}
 	return err
 }
 
-// change replaces the kernel in use with k. Only one goroutine calls it.
-func (s *Switch) change(k *active) {
-	k.over = make(chan struct{})
-	old := s.now.Load()
+// setActive replaces the source in use with k. Only one goroutine calls it.
+func (s *Switch) setActive(k *activeSource) {
+	k.replaced = make(chan struct{})
+	old := s.active.Load()
 	if old != nil {
-		k.before = old.sum()
+		k.earlierStats = old.totalStats()
 	}
-	s.now.Store(k)
+	s.active.Store(k)
 	if old != nil {
-		close(old.over)
+		close(old.replaced)
 	}
 }
 
-// sum returns the counters of this kernel and those before it.
-func (a *active) sum() Stats {
+// totalStats returns the counters of this source plus those of its predecessors.
+func (a *activeSource) totalStats() Stats {
 	st := a.Stats()
-	st.Captured += a.before.Captured
-	st.Injected += a.before.Injected
-	st.Drops += a.before.Drops
-	st.Beats += a.before.Beats
+	st.Captured += a.earlierStats.Captured
+	st.Injected += a.earlierStats.Injected
+	st.Drops += a.earlierStats.Drops
+	st.Beats += a.earlierStats.Beats
 	if st.Malformed == nil {
 		st.Malformed = map[string]uint64{}
 	}
-	for why, n := range a.before.Malformed {
+	for why, n := range a.earlierStats.Malformed {
 		st.Malformed[why] += n
 	}
 	return st
@@ -132,32 +140,32 @@ func (a *active) sum() Stats {
 func (s *Switch) useModule() error {
 	m, err := openModule(s.log, s.mirror)
 	if err == nil {
-		s.change(&active{Kernel: m, module: m})
+		s.setActive(&activeSource{Kernel: m, module: m})
 	}
 	return err
 }
 
-func (s *Switch) useTap(noBPF error) error {
+func (s *Switch) useTap(bpfErr error) error {
 	t, err := openTap(s.log, s.tapConfig)
 	if err == nil {
-		s.change(&active{Kernel: t, tap: t, noBPF: noBPF})
+		s.setActive(&activeSource{Kernel: t, tap: t, bpfErr: bpfErr})
 	}
 	return err
 }
 
-func (s *Switch) useNothing(why string) { s.change(&active{Kernel: absent{why}}) }
+func (s *Switch) useNoSource(why string) { s.setActive(&activeSource{Kernel: noSource{why}}) }
 
-// captured passes the tap's reports to the engine, unless the module is in use.
-func (s *Switch) captured(c *conntable.Connection) {
-	if a := s.now.Load(); a == nil || a.module == nil {
+// onTapRecord passes the tap's reports to the engine, unless the module is in use.
+func (s *Switch) onTapRecord(c *conntable.Connection) {
+	if a := s.active.Load(); a == nil || a.module == nil {
 		s.mirror.Captured(c)
 	}
 }
 
-// Early reports whether connections are now captured at their first packet.
-func (s *Switch) Early() bool {
-	a := s.now.Load()
-	return a.module != nil || a.bpf != nil && a.bpf.stopped.Load() == nil
+// ReportsFirstPackets reports whether connections are now captured at their first packet.
+func (s *Switch) ReportsFirstPackets() bool {
+	a := s.active.Load()
+	return a.module != nil || a.bpf != nil && a.bpf.stopErr.Load() == nil
 }
 
 // Run captures until ctx ends.
@@ -170,86 +178,88 @@ func (s *Switch) Run(ctx context.Context) error {
 	return nil
 }
 
-// runActive runs the kernel in use until ctx ends or another replaces it. gap says that it
-// has a predecessor.
-func (s *Switch) runActive(ctx context.Context, gap bool) error {
-	switch a := s.now.Load(); {
+// runActive runs the source in use until ctx ends or another source replaces it. afterSwitch
+// is true if it has a predecessor.
+func (s *Switch) runActive(ctx context.Context, afterSwitch bool) error {
+	switch a := s.active.Load(); {
 	case a.bpf != nil:
-		return s.runBPF(ctx, a.bpf, gap)
+		return s.runBPF(ctx, a.bpf, afterSwitch)
 	case a.module != nil:
-		return s.runModule(ctx, a.module, gap)
+		return s.runModule(ctx, a.module, afterSwitch)
 	case a.tap != nil:
-		return s.runTap(ctx, a.tap, gap)
+		return s.runTap(ctx, a.tap, afterSwitch)
 	}
-	return s.wait(ctx)
+	return s.awaitAnySource(ctx)
 }
 
-// Ready is closed when the first kernel works.
-func (s *Switch) Ready() <-chan struct{} { return s.up }
+// Ready is closed when the first source works.
+func (s *Switch) Ready() <-chan struct{} { return s.ready }
 
 func (s *Switch) String() string { return "kernel" }
 
-func (s *Switch) ready() {
+func (s *Switch) markReady() {
 	select {
-	case <-s.up:
+	case <-s.ready:
 	default:
-		close(s.up)
+		close(s.ready)
 	}
 }
 
 // runModule captures from the module until ctx ends or the module is unloaded.
 // After an unload it switches to the next Kernel.
-func (s *Switch) runModule(ctx context.Context, m *moduleKernel, mark bool) error {
+func (s *Switch) runModule(ctx context.Context, m *moduleKernel, afterSwitch bool) error {
 	s.log.Info("the kernel module is the source")
-	s.ready()
+	s.markReady()
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return m.Run(ctx, mark) })
-	g.Go(s.programs.detach) // they would slow packets, and fill their ring
+	g.Go(func() error { return m.Run(ctx, afterSwitch) })
+	// Attached programs would slow packets down, and fill their ring buffer.
+	g.Go(s.programs.detach)
 	err := g.Wait()
 	if errors.Is(err, usersync.ErrNotLoaded) {
 		s.log.Warn("the kernel module was unloaded", "source", s.mode)
-		s.withoutModule()
+		s.useFallback()
 		return m.close()
 	}
 	return err
 }
 
-func (s *Switch) withoutModule() {
-	if s.mode == SourceModule {
-		s.useNothing("the kernel module ip_vs_user_sync is not loaded; \"modprobe ip_vs_user_sync\" loads it")
-	} else if err := s.useStock(); err != nil {
+// useFallback opens the best source other than the module, if the mode allows one.
+func (s *Switch) useFallback() {
+	if s.mode == Module {
+		s.useNoSource("the kernel module ip_vs_user_sync is not loaded; \"modprobe ip_vs_user_sync\" loads it")
+	} else if err := s.useStockSource(); err != nil {
 		s.log.Error("the kernel's sync threads cannot be used", "err", err)
-		s.useNothing(fmt.Sprintf("the kernel module is not loaded, and the sync threads cannot be used: %v", err))
+		s.useNoSource(fmt.Sprintf("the kernel module is not loaded, and the sync threads cannot be used: %v", err))
 	}
 }
 
 // runTap captures from the tap until ctx ends, the tap fails, or a better source takes over.
-func (s *Switch) runTap(ctx context.Context, t *tapKernel, gap bool) error {
+func (s *Switch) runTap(ctx context.Context, t *tapKernel, afterSwitch bool) error {
 	s.log.Info("the kernel's sync threads are the source")
 	ready := func(ctx context.Context) error {
 		select {
 		case <-t.tap.Ready():
-			s.ready()
+			s.markReady()
 		case <-ctx.Done():
 		}
 		return nil
 	}
 	fill := func(ctx context.Context) error {
-		if gap {
-			s.fillGap(ctx, t)
+		if afterSwitch {
+			s.captureMissedConns(ctx, t)
 		}
 		return nil
 	}
-	return s.runStock(ctx, t.tap.Run, ready, fill, s.awaitBPF)
+	return s.runStockSource(ctx, t.tap.Run, ready, fill, s.awaitBPF)
 }
 
-// errChooseAgain asks runStock for a new choice between BPF and the tap.
+// errChooseAgain asks runStockSource for a new choice between BPF and the tap.
 var errChooseAgain = errors.New("the source is changing")
 
-// runStock runs the jobs of BPF or the tap, until ctx ends, one of them returns an error, or
-// the module is loaded and takes over.
-func (s *Switch) runStock(ctx context.Context, jobs ...func(context.Context) error) error {
-	a := s.now.Load()
+// runStockSource runs the jobs of BPF or the tap, the two sources of a stock kernel. It
+// returns when ctx ends, a job returns an error, or the module is loaded and takes over.
+func (s *Switch) runStockSource(ctx context.Context, jobs ...func(context.Context) error) error {
+	a := s.active.Load()
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	g, ctx := errgroup.WithContext(ctx)
@@ -265,12 +275,13 @@ func (s *Switch) runStock(ctx context.Context, jobs ...func(context.Context) err
 		err = nil
 	}
 	switch {
-	case s.now.Load() != a:
+	case s.active.Load() != a:
 		err = errors.Join(err, a.close())
-	case again: // close first: both need the backup thread
-		s.change(&active{Kernel: absent{errChooseAgain.Error()}, brief: true})
+	// Close the old source first, because both sources need the backup thread.
+	case again:
+		s.setActive(&activeSource{Kernel: noSource{errChooseAgain.Error()}, transitional: true})
 		if err = a.close(); err == nil {
-			s.withoutModule()
+			s.useFallback()
 		}
 	}
 	return err
@@ -293,23 +304,23 @@ func (s *Switch) awaitModule(ctx context.Context) error {
 	}
 }
 
-// wait waits for the module, and under "auto" tries the other sources again.
-func (s *Switch) wait(ctx context.Context) error {
-	ctx, stop := context.WithTimeout(ctx, tapAgain)
+// awaitAnySource waits for the module, and under "auto" tries the other sources again.
+func (s *Switch) awaitAnySource(ctx context.Context) error {
+	ctx, stop := context.WithTimeout(ctx, tapRetryInterval)
 	defer stop()
 	if err := s.awaitModule(ctx); err != nil {
 		return err
 	}
-	if errors.Is(ctx.Err(), context.DeadlineExceeded) && s.mode == SourceAuto && s.now.Load().module == nil {
-		if err := s.useStock(); err != nil {
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) && s.mode == Auto && s.active.Load().module == nil {
+		if err := s.useStockSource(); err != nil {
 			s.log.Debug("the kernel's sync threads cannot be used", "err", err)
 		}
 	}
 	return nil
 }
 
-// fillGap announces connections that were made while no source captured.
-func (s *Switch) fillGap(ctx context.Context, t *tapKernel) {
+// captureMissedConns announces connections that were made while no source captured.
+func (s *Switch) captureMissedConns(ctx context.Context, t *tapKernel) {
 	found := 0
 	err := t.Entries(func() error { return ctx.Err() }, func(k *Entry) {
 		if k.Synced || s.mirror.Has(k.Key) {
@@ -325,7 +336,7 @@ func (s *Switch) fillGap(ctx context.Context, t *tapKernel) {
 	s.log.Info("read the kernel's table after a change of source", "updates", found)
 }
 
-func (a *active) close() error {
+func (a *activeSource) close() error {
 	switch {
 	case a == nil:
 	case a.bpf != nil:
@@ -338,82 +349,172 @@ func (a *active) close() error {
 	return nil
 }
 
-// Close closes the kernel in use, the programs and the watcher. Run must have returned.
+// Close closes the source in use, the programs and the watcher. Run must have returned.
 func (s *Switch) Close() error {
-	errs := []error{s.now.Load().close(), s.programs.unload()}
+	errs := []error{s.active.Load().close(), s.programs.unload()}
 	if s.watcher != nil {
 		errs = append(errs, s.watcher.Close())
 	}
 	return errors.Join(errs...)
 }
 
-// Inject gives conns to the kernel in use. If that is replaced meanwhile, Inject
+// Inject gives conns to the source in use. If that source is replaced meanwhile, Inject
 // retries with its successor.
 func (s *Switch) Inject(conns []conntable.Connection) error {
-	return s.do(func(k Kernel) error { return k.Inject(conns) })
+	return s.retryAcrossSwitch(func(k Kernel) error { return k.Inject(conns) })
 }
 
-// Delete is Inject for a deletion.
+// Delete removes an entry through the source in use, and retries as Inject does.
 func (s *Switch) Delete(c conntable.Connection) error {
-	return s.do(func(k Kernel) error { return k.Delete(c) })
+	return s.retryAcrossSwitch(func(k Kernel) error { return k.Delete(c) })
 }
 
-// Settle waits for the kernel in use. A replaced one finishes its pending
-// injections when it closes (ipvs.Tap.Close).
-func (s *Switch) Settle(ctx context.Context) error { return s.now.Load().Settle(ctx) }
+// Settle waits for the source in use. A replaced source finishes its pending injections when
+// it closes (ipvs.Tap.Close).
+func (s *Switch) Settle(ctx context.Context) error { return s.active.Load().Settle(ctx) }
 
-// Lost returns the losses of the kernel in use.
-func (s *Switch) Lost() uint64 { return s.now.Load().Lost() }
+// Lost returns the losses of the source in use.
+func (s *Switch) Lost() uint64 { return s.active.Load().Lost() }
 
-func (s *Switch) do(what func(Kernel) error) error {
+func (s *Switch) retryAcrossSwitch(op func(Kernel) error) error {
 	for {
-		a := s.now.Load()
-		err := what(a)
-		replaced := a.brief || s.now.Load() != a || errors.Is(err, usersync.ErrNotLoaded)
+		a := s.active.Load()
+		err := op(a)
+		replaced := a.transitional || s.active.Load() != a || errors.Is(err, usersync.ErrNotLoaded)
 		if err == nil || !replaced {
 			return err
 		}
 		select {
-		case <-a.over:
-		case <-time.After(switchLimit):
+		case <-a.replaced:
+		case <-time.After(switchTimeout):
 			return err
 		}
 	}
 }
 
-// Entries reads the table of the kernel in use.
+// Entries reads the kernel's table through the source in use.
 func (s *Switch) Entries(pace func() error, fn func(*Entry)) error {
-	return s.now.Load().Entries(pace, fn)
+	return s.active.Load().Entries(pace, fn)
 }
 
 // Services returns the IPVS configuration.
-func (s *Switch) Services() (Services, error) { return s.now.Load().Services() }
+func (s *Switch) Services() (Services, error) { return s.active.Load().Services() }
 
-// Stats returns the state of the kernel in use, and the counters of all so far.
+// Stats returns the state of the source in use, and the counters of all sources so far.
 func (s *Switch) Stats() Stats {
-	a := s.now.Load()
-	st := a.sum()
-	if a.noBPF != nil {
-		st.Warnings = append(st.Warnings, "source \"bpf\" is not used: "+a.noBPF.Error())
+	a := s.active.Load()
+	st := a.totalStats()
+	if a.bpfErr != nil {
+		st.Warnings = append(st.Warnings, "source \"bpf\" is not used: "+a.bpfErr.Error())
 	}
 	return st
 }
 
-// absent is the Kernel while there is none.
-type absent struct{ why string }
+// noSource is the Kernel while no source is open.
+type noSource struct{ reason string }
 
-var errAbsent = errors.New("no source of connections is open")
+var errNoSource = errors.New("no source of connections is open")
 
-func (a absent) Inject([]conntable.Connection) error { return errAbsent }
+func (a noSource) Inject([]conntable.Connection) error { return errNoSource }
 
-func (a absent) Delete(conntable.Connection) error { return errAbsent }
+func (a noSource) Delete(conntable.Connection) error { return errNoSource }
 
-func (a absent) Settle(context.Context) error { return nil } // nothing is on its way
+// Settle returns at once, because nothing is in flight.
+func (a noSource) Settle(context.Context) error { return nil }
 
-func (a absent) Lost() uint64 { return 0 }
+func (a noSource) Lost() uint64 { return 0 }
 
-func (a absent) Entries(func() error, func(*Entry)) error { return errAbsent }
+func (a noSource) Entries(func() error, func(*Entry)) error { return errNoSource }
 
-func (a absent) Services() (Services, error) { return Services{}, errAbsent }
+func (a noSource) Services() (Services, error) { return Services{}, errNoSource }
 
-func (a absent) Stats() Stats { return Stats{Source: "none", Degraded: a.why} }
+func (a noSource) Stats() Stats { return Stats{Source: "none", Degraded: a.reason} }
+
+// ExplainBPFError adds a remedy to an error that keeps syncd from using source = "bpf".
+func ExplainBPFError(err error) error {
+	if errors.Is(err, observer.ErrUnavailable) {
+		return config.NotReadyf("kernel.source = %q: %v; or use %q", BPF, err, Auto)
+	}
+	return err
+}
+
+// errStartedOnModule is why the tap follows a module that syncd started with. The module's
+// users get no tracing programs into their kernel.
+var errStartedOnModule = errors.New("syncd started with the kernel module, and loads BPF programs only at its start; load the module, or restart syncd")
+
+func (s *Switch) useBPF() error {
+	b, err := openBPF(s.log, &s.programs, s.tapConfig, s.mirror)
+	if err == nil {
+		s.setActive(&activeSource{Kernel: b, bpf: b})
+	}
+	return err
+}
+
+// useStockSource opens the best source of a stock kernel: BPF, or else the tap. If that is the
+// tap, the BPF programs stay loaded only while they wait for ftrace.
+func (s *Switch) useStockSource() error {
+	why := s.useBPF()
+	if why == nil {
+		return nil
+	}
+	if err := s.useTap(why); err != nil {
+		return err
+	}
+	s.log.Warn("BPF is not the source", "why", why)
+	if verifier, ok := errors.AsType[*ebpf.VerifierError](why); ok {
+		s.log.Debug("the kernel's verifier refused the programs", "err", verifier)
+	}
+	if !errors.Is(why, observer.ErrStopped) {
+		s.programs.loadErr = why
+		if err := s.programs.unload(); err != nil {
+			s.log.Warn("cannot unload the BPF programs", "err", err)
+		}
+	}
+	return nil
+}
+
+// runBPF captures with BPF until ctx ends. Under "auto" it also ends when the module takes
+// over, or the kernel stops the programs.
+func (s *Switch) runBPF(ctx context.Context, b *bpfKernel, afterSwitch bool) error {
+	s.log.Info("BPF programs are the source")
+	s.markReady()
+	if afterSwitch {
+		b.requestReconcile(errors.New("the source changed"))
+	}
+	return s.runStockSource(ctx, func(ctx context.Context) error {
+		err := b.run(ctx, s.mode == BPF)
+		if errors.Is(err, observer.ErrStopped) {
+			return errChooseAgain
+		}
+		return err
+	})
+}
+
+// awaitBPF returns errChooseAgain when programs that waited for ftrace can run.
+func (s *Switch) awaitBPF(ctx context.Context) error {
+	if s.programs.observer != nil && awaitFtrace(ctx) {
+		return errChooseAgain
+	}
+	return nil
+}
+
+// A Pinner is a Kernel that can briefly keep a reused client port on the real server of its
+// last connection (ipvs.Tap.PinServers).
+type Pinner interface {
+	PinServers(ctx context.Context) error
+}
+
+// pinTimeout bounds the wait for a tap that is being replaced.
+const pinTimeout = time.Second
+
+// PinServers implements Pinner. Only the tap needs it: the other sources report a new
+// choice of a real server at the SYN.
+func (s *Switch) PinServers(ctx context.Context) error {
+	k := s.active.Load().tap
+	if k == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, pinTimeout)
+	defer cancel()
+	return k.tap.PinServers(ctx)
+}

@@ -15,9 +15,11 @@ import (
 // A tapKernel is the Kernel behind the kernel's own sync threads.
 type tapKernel struct {
 	tap *ipvs.Tap
-	lister
-	ports   atomic.Pointer[portIndex] // It is as new as the last result of Services.
-	buffers sync.Pool                 // It holds Inject's *[]conntable.Connection.
+	serviceLister
+	// ports is the index from the last call of Services.
+	ports atomic.Pointer[portIndex]
+	// buffers holds values of type *[]conntable.Connection for Inject.
+	buffers sync.Pool
 }
 
 // openTap starts the sync threads.
@@ -38,7 +40,7 @@ func openTap(log *slog.Logger, cfg ipvs.Config) (*tapKernel, error) {
 	if err != nil {
 		return nil, errors.Join(err, tap.Close())
 	}
-	k.tap, k.lister = tap, lister{client}
+	k.tap, k.serviceLister = tap, serviceLister{client}
 	// After a change of source, injections may come before the engine's next reading.
 	if _, err := k.Services(); err != nil {
 		log.Debug("list services", "err", err)
@@ -48,7 +50,7 @@ func openTap(log *slog.Logger, cfg ipvs.Config) (*tapKernel, error) {
 
 // Services also renews the index of the real servers' ports.
 func (k *tapKernel) Services() (Services, error) {
-	s, err := k.lister.Services()
+	s, err := k.serviceLister.Services()
 	if err == nil {
 		k.ports.Store(s.ports)
 	}
@@ -61,7 +63,7 @@ func (k *tapKernel) close() error { return errors.Join(k.client.Close(), k.tap.C
 
 func (k *tapKernel) Inject(conns []conntable.Connection) error {
 	ports := k.ports.Load()
-	if !ports.multiport {
+	if !ports.hasMultiport {
 		return k.tap.Inject(conns)
 	}
 	records := k.buffers.Get().(*[]conntable.Connection)
@@ -93,8 +95,8 @@ func (k *tapKernel) Lost() uint64 { return k.tap.Lost() }
 func (k *tapKernel) Stats() Stats {
 	s := k.tap.Stats()
 	st := Stats{
-		Source: "daemon", NotCovered: notCovered, Captured: s.Captured.Records, Injected: s.Injected, Beats: s.Captured.Beats,
-		Drops: s.CaptureDrops + s.InjectDrops + s.Unencodable, Malformed: malformed(&s.Decoded),
+		Source: "daemon", NotCovered: tapLimits, Captured: s.Captured.Records, Injected: s.Injected, Beats: s.Captured.Beats,
+		Drops: s.CaptureDrops + s.InjectDrops + s.Unencodable, Malformed: dropsByReason(&s.Decoded),
 	}
 	if !s.Guarded {
 		st.Warnings = append(st.Warnings, "other local processes can reach the tap: nftables cannot guard it here (see the log)")
@@ -106,8 +108,8 @@ func (k *tapKernel) Stats() Stats {
 	return st
 }
 
-// malformed returns a decoder's drop counts by reason.
-func malformed(c *kernelsync.Counts) map[string]uint64 {
+// dropsByReason returns a decoder's drop counts by reason.
+func dropsByReason(c *kernelsync.Counts) map[string]uint64 {
 	return map[string]uint64{
 		"kernel_short": c.Short, "kernel_size": c.Size, "kernel_sync_id": c.SyncID, "kernel_record": c.Record,
 		"kernel_version": c.Version, "kernel_type": c.Type, "kernel_option": c.Option, "kernel_unknown_option": c.UnknownOption,
@@ -116,15 +118,15 @@ func malformed(c *kernelsync.Counts) map[string]uint64 {
 	}
 }
 
-const mixedFamilies = "services with real servers of both address families: the kernel allows none beside its sync threads; " +
+const mixedFamiliesLimit = "services with real servers of both address families: the kernel allows none beside its sync threads; " +
 	"they need the kernel module"
 
-// notCovered lists the limits of the sync threads and /proc.
-var notCovered = []string{
+// tapLimits lists the limits of the sync threads and /proc.
+var tapLimits = []string{
 	"half-open connections (except TCP while saru moves buckets) and one-packet UDP: the kernel does not report them",
 	"overflows of the kernel's sync queue (net.ipv4.vs.sync_qlen_max): they have no counter, and only the audit finds them",
 	"a server's resets, and connections on which only the server sends: only the audit finds them",
-	mixedFamilies,
+	mixedFamiliesLimit,
 	"data missing from /proc: sequence numbers (FTP) and SIP call ids of connections that are older than syncd; " +
 		"a SIP call that was lost on the way from the kernel",
 }

@@ -15,15 +15,15 @@ import (
 // ReadProc implements Kernel.Entries by /proc. It derives the forwarding method,
 // timeout and mark from the services, because /proc omits them.
 func ReadProc(client *ipvs.Client, pace func() error, fn func(*Entry)) error {
-	known, err := lister{client}.indexServices()
+	known, err := serviceLister{client}.indexServices()
 	if err != nil {
 		return err
 	}
 	var out Entry
 	return ipvs.ReadConns(pace, func(e *ipvs.Entry) error {
-		if e.Expires > 0 && !ipvs.IsBeat(&e.Connection) && !isSupersededTemplate(&e.Connection) && !known.isCall(&e.Connection) {
+		if e.Expires > 0 && !ipvs.IsBeat(&e.Connection) && !isSupersededTemplate(&e.Connection) && !known.isPETemplate(&e.Connection) {
 			out = Entry{e.Connection, e.Expires, e.Synced, e.Torn}
-			known.complete(&out.Connection)
+			known.fillMissingFields(&out.Connection)
 			known.ports.restorePort(&out.Connection)
 			fn(&out)
 		}
@@ -33,11 +33,17 @@ func ReadProc(client *ipvs.Client, pace func() error, fn func(*Entry)) error {
 
 // A serviceIndex holds the service settings that complete the entries from /proc.
 type serviceIndex struct {
+	// forward has the forwarding method of each real server.
 	forward map[Target]uint32
-	marks   map[netip.AddrPort]uint32       // of fwmark services, by real server; its port may be 0
-	byDest  map[netip.Addr]uint32           // for templates and fwmark services
-	persist map[conntable.Key]time.Duration // by templateOf
-	engines map[conntable.Key]bool          // services with a persistence engine, by templateOf
+	// marks has the marks of fwmark services, by real server. The server's port may be 0.
+	marks map[netip.AddrPort]uint32
+	// forwardByAddr has the forwarding method by address alone, for templates and fwmark
+	// services.
+	forwardByAddr map[netip.Addr]uint32
+	// persistTimeouts has the timeouts of persistent services, by templateKeyOf.
+	persistTimeouts map[conntable.Key]time.Duration
+	// hasEngine marks the services with a persistence engine, by templateKeyOf.
+	hasEngine map[conntable.Key]bool
 
 	// persistentMarks has the marks of persistent services, by real server. Their
 	// connections keep the client's port, whichever port the server has.
@@ -46,23 +52,23 @@ type serviceIndex struct {
 	timeouts        ipvs.Timeouts
 }
 
-func (k lister) indexServices() (*serviceIndex, error) {
+func (k serviceLister) indexServices() (*serviceIndex, error) {
 	out := &serviceIndex{
-		forward: map[Target]uint32{}, marks: map[netip.AddrPort]uint32{}, byDest: map[netip.Addr]uint32{},
-		persist: map[conntable.Key]time.Duration{}, engines: map[conntable.Key]bool{},
+		forward: map[Target]uint32{}, marks: map[netip.AddrPort]uint32{}, forwardByAddr: map[netip.Addr]uint32{},
+		persistTimeouts: map[conntable.Key]time.Duration{}, hasEngine: map[conntable.Key]bool{},
 		persistentMarks: map[netip.Addr]uint32{},
 	}
 	var err error
 	if out.timeouts, err = k.client.Timeouts(); err != nil {
 		return nil, err
 	}
-	err = k.each(func(s *ipvs.Service, dests []ipvs.Dest) {
-		out.learn(s)
+	err = k.forEachService(func(s *ipvs.Service, dests []ipvs.Dest) {
+		out.addPersistence(s)
 		out.ports.add(s, dests)
 		for i := range dests {
 			d := &dests[i]
-			out.forward[target(s, d)] = d.Forward
-			out.byDest[d.Addr.Addr()] = d.Forward
+			out.forward[newTarget(s, d)] = d.Forward
+			out.forwardByAddr[d.Addr.Addr()] = d.Forward
 			if s.FWMark != 0 {
 				out.marks[d.Addr] = s.FWMark
 			}
@@ -74,25 +80,25 @@ func (k lister) indexServices() (*serviceIndex, error) {
 	return out, err
 }
 
-// learn records a service's persistence settings.
-func (k *serviceIndex) learn(s *ipvs.Service) {
+// addPersistence records a service's persistence settings.
+func (k *serviceIndex) addPersistence(s *ipvs.Service) {
 	if s.PEName != "" {
-		k.engines[templateOf(s)] = true
+		k.hasEngine[templateKeyOf(s)] = true
 	}
 	if s.Flags&ipvs.ServicePersistent != 0 {
 		// FTP and port 0 of one address share their templates. A template has the
 		// timeout of the service that the client used first. Take the longer one, so
 		// that no client loses its real server.
-		key := templateOf(s)
-		k.persist[key] = max(k.persist[key], time.Duration(s.Timeout)*time.Second)
+		key := templateKeyOf(s)
+		k.persistTimeouts[key] = max(k.persistTimeouts[key], time.Duration(s.Timeout)*time.Second)
 	}
 }
 
-// templateOf returns the part of the key that a service's templates share:
+// templateKeyOf returns the part of the key that a service's templates share:
 // protocol, address and port. The port is 0 for FTP and for services on all ports.
 // A fwmark service has no protocol, and its mark in the first four bytes of the
 // address (net/netfilter/ipvs/ip_vs_core.c, ip_vs_sched_persist).
-func templateOf(s *ipvs.Service) conntable.Key {
+func templateKeyOf(s *ipvs.Service) conntable.Key {
 	if s.FWMark == 0 {
 		virtual := s.Addr
 		if virtual.Port() == PortFTP {
@@ -108,25 +114,26 @@ func templateOf(s *ipvs.Service) conntable.Key {
 	return conntable.Key{Virtual: netip.AddrPortFrom(netip.AddrFrom4([4]byte(mark[:])), 0), Template: true}
 }
 
-// isCall reports whether c is a persistence engine's template. /proc shows either
-// its data or its origin, never both.
-func (k *serviceIndex) isCall(c *conntable.Connection) bool {
-	return k.engines[withoutClient(&c.Key)]
+// isPETemplate reports whether c is a persistence engine's template. For these, /proc shows
+// either the engine's data or the entry's origin, never both.
+func (k *serviceIndex) isPETemplate(c *conntable.Connection) bool {
+	return k.hasEngine[withoutClient(&c.Key)]
 }
 
-// withoutClient returns a template's key as templateOf does.
+// withoutClient returns a template's key as templateKeyOf does.
 func withoutClient(k *conntable.Key) conntable.Key {
 	return conntable.Key{Virtual: k.Virtual, Protocol: k.Protocol, Template: k.Template}
 }
 
-// complete sets c's forwarding method, timeout and mark.
-func (k *serviceIndex) complete(c *conntable.Connection) {
+// fillMissingFields sets c's forwarding method, timeout and mark.
+func (k *serviceIndex) fillMissingFields(c *conntable.Connection) {
 	fwd, ok := k.forward[Target{Virtual: c.Virtual, Protocol: c.Protocol, Dest: c.Dest}]
 	if !ok {
 		c.FWMark = k.markOf(c)
-		fwd, ok = k.byDest[c.Dest.Addr()]
+		fwd, ok = k.forwardByAddr[c.Dest.Addr()]
 	}
-	if a := c.Virtual.Addr(); c.Template && c.Protocol == 0 { // its address is the mark
+	// The virtual address of a fwmark template is the mark.
+	if a := c.Virtual.Addr(); c.Template && c.Protocol == 0 {
 		b := a.As16()
 		if a.Is4() {
 			c.FWMark = binary.BigEndian.Uint32(b[12:])
@@ -138,13 +145,14 @@ func (k *serviceIndex) complete(c *conntable.Connection) {
 		fwd, ok = server.forward, true
 	}
 	if !ok {
-		fwd = conntable.FlagFwdGate // harmless: packets go to Dest unchanged
+		// Direct routing is a harmless guess: packets go to Dest unchanged.
+		fwd = conntable.FlagFwdGate
 	}
 	c.Flags |= fwd
 	switch {
 	case c.Template:
 		c.Flags |= conntable.FlagTemplate
-		c.Timeout = k.persist[withoutClient(&c.Key)]
+		c.Timeout = k.persistTimeouts[withoutClient(&c.Key)]
 	default:
 		c.Timeout = stateTimeout(k.timeouts, c.Protocol, c.State)
 	}

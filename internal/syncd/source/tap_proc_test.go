@@ -19,12 +19,12 @@ func TestTimeoutsOfFoundEntries(t *testing.T) {
 		timeouts: ipvs.Timeouts{TCP: 800 * time.Second, TCPFin: 110 * time.Second, UDP: 200 * time.Second},
 	}
 	c := conntable.Connection{Key: conntable.Key{Virtual: vip, Protocol: 6}, Dest: realA, State: finWait}
-	k.complete(&c)
+	k.fillMissingFields(&c)
 	if c.Timeout != 110*time.Second || c.FWMark != 0 || c.Flags != conntable.FlagFwdMasq|conntable.FlagInactive {
 		t.Errorf("%+v", c)
 	}
 	unknown := conntable.Connection{Key: conntable.Key{Virtual: vip, Protocol: 17}, Dest: realB}
-	k.complete(&unknown)
+	k.fillMissingFields(&unknown)
 	if unknown.Timeout != 200*time.Second || unknown.FWMark != 5 || unknown.Flags != conntable.FlagFwdGate|conntable.FlagInactive {
 		t.Errorf("%+v", unknown)
 	}
@@ -54,7 +54,7 @@ func TestMarksOfFoundEntries(t *testing.T) {
 		{"at another port of it", "10.9.0.102:99", "192.168.6.11:99", 0},
 	} {
 		c := conntable.Connection{Key: conntable.Key{Virtual: netip.MustParseAddrPort(tt.virtual), Protocol: 6}, Dest: netip.MustParseAddrPort(tt.dest)}
-		if k.complete(&c); c.FWMark != tt.want {
+		if k.fillMissingFields(&c); c.FWMark != tt.want {
 			t.Errorf("a connection %s: mark %d, want %d", tt.name, c.FWMark, tt.want)
 		}
 	}
@@ -80,7 +80,7 @@ func TestActivityOfFoundEntries(t *testing.T) {
 		{50, 0, false, false},
 	} {
 		c := conntable.Connection{Key: conntable.Key{Virtual: vip, Protocol: tt.protocol, Template: tt.template}, Dest: realA, State: tt.state}
-		(&serviceIndex{}).complete(&c)
+		(&serviceIndex{}).fillMissingFields(&c)
 		if got := c.Flags&conntable.FlagInactive == 0; got != tt.active {
 			t.Errorf("%+v: active %t", tt, got)
 		}
@@ -91,8 +91,8 @@ func TestActivityOfFoundEntries(t *testing.T) {
 // protocol, address and port, or the mark.
 func TestTimeoutsOfFoundTemplates(t *testing.T) {
 	k := &serviceIndex{
-		byDest:  map[netip.Addr]uint32{realA.Addr(): conntable.FlagFwdMasq},
-		persist: map[conntable.Key]time.Duration{}, engines: map[conntable.Key]bool{},
+		forwardByAddr:   map[netip.Addr]uint32{realA.Addr(): conntable.FlagFwdMasq},
+		persistTimeouts: map[conntable.Key]time.Duration{}, hasEngine: map[conntable.Key]bool{},
 	}
 	const tcp, udp = 6, 17
 	service := func(addr string, protocol uint8, timeout uint32) ipvs.Service {
@@ -110,7 +110,7 @@ func TestTimeoutsOfFoundTemplates(t *testing.T) {
 		service("10.9.0.104:0", tcp, 800), service("10.9.0.104:21", tcp, 700), // in the other order
 		marked(unix.AF_INET, 7, 900), marked(unix.AF_INET6, 7, 1000), marked(unix.AF_INET, 0x0a090064, 1100),
 	} {
-		k.learn(&s)
+		k.addPersistence(&s)
 	}
 	for _, tt := range []struct {
 		protocol uint8
@@ -137,7 +137,7 @@ func TestTimeoutsOfFoundTemplates(t *testing.T) {
 			Key:  conntable.Key{Client: netip.MustParseAddrPort("10.1.0.9:0"), Virtual: netip.MustParseAddrPort(tt.virtual), Protocol: tt.protocol, Template: true},
 			Dest: netip.AddrPortFrom(realA.Addr(), 0),
 		}
-		k.complete(&c)
+		k.fillMissingFields(&c)
 		if c.Timeout != tt.want*time.Second || c.FWMark != tt.mark || c.Flags != conntable.FlagTemplate|conntable.FlagFwdMasq|conntable.FlagInactive {
 			t.Errorf("protocol %d, %s: %v, mark %#x, flags %#x; want %v, mark %#x", tt.protocol, tt.virtual, c.Timeout, c.FWMark, c.Flags, tt.want*time.Second, tt.mark)
 		}
@@ -146,12 +146,12 @@ func TestTimeoutsOfFoundTemplates(t *testing.T) {
 
 // /proc shows SIP calls without their ids, so they are left out.
 func TestCallsInTheKernelsTable(t *testing.T) {
-	k := serviceIndex{engines: map[conntable.Key]bool{}}
+	k := serviceIndex{hasEngine: map[conntable.Key]bool{}}
 	for _, s := range []ipvs.Service{
 		{Addr: vip, Protocol: 17}, {FWMark: 7, Family: unix.AF_INET}, {FWMark: 7, Family: unix.AF_INET6},
 	} {
 		s.PEName = "sip"
-		k.learn(&s)
+		k.addPersistence(&s)
 	}
 	tmpl := func(virtual string, proto uint8) *conntable.Connection {
 		return &conntable.Connection{Key: conntable.Key{
@@ -170,7 +170,7 @@ func TestCallsInTheKernelsTable(t *testing.T) {
 		"of another mark":           {tmpl("0.0.0.8:0", 0), false},
 		"a connection, no template": {&conntable.Connection{Key: conntable.Key{Virtual: vip, Protocol: 17}}, false},
 	} {
-		if got := k.isCall(x.c); got != x.want {
+		if got := k.isPETemplate(x.c); got != x.want {
 			t.Errorf("%s: %v", what, got)
 		}
 	}

@@ -5,8 +5,12 @@ import (
 	"hash/fnv"
 	"math"
 	"net/netip"
+	"time"
+
+	"golang.org/x/sys/unix"
 
 	"saru/conntable"
+	"saru/ipvs"
 )
 
 // A persistence engine creates many templates for one client and service; SIP
@@ -15,10 +19,10 @@ import (
 // of that data in the client's port, which templates do not use. Two calls of one
 // client collide once in 65,535 times; the mirror then keeps the later one.
 
-// KeyCall gives a template of a persistence engine the key that it has in the
-// mirror. It also removes the real server's port from a template for all ports, which
-// has one only if syncd injected it (ports.go).
-func KeyCall(c *conntable.Connection) {
+// ToMirrorForm converts a template from the kernel's form to the mirror's. A persistence
+// engine's template gets the hash in its key. A template for all ports loses the real server's
+// port, which it has only if syncd injected it (ports.go).
+func ToMirrorForm(c *conntable.Connection) {
 	if c.Template && c.Virtual.Port() == 0 {
 		c.Dest = netip.AddrPortFrom(c.Dest.Addr(), 0)
 	}
@@ -30,18 +34,18 @@ func KeyCall(c *conntable.Connection) {
 	c.Client = netip.AddrPortFrom(c.Client.Addr(), uint16(1+h.Sum32()%math.MaxUint16))
 }
 
-// KeyOf returns the mirror's key for a connection in the kernel's form.
-func KeyOf(c *conntable.Connection) conntable.Key {
+// MirrorKey returns the mirror's key for a connection in the kernel's form.
+func MirrorKey(c *conntable.Connection) conntable.Key {
 	k := *c
-	KeyCall(&k)
+	ToMirrorForm(&k)
 	return k.Key
 }
 
-// IsCall reports whether k is the key of a persistence engine's template.
-func IsCall(k *conntable.Key) bool { return k.Template && k.Client.Port() != 0 }
+// IsPETemplate reports whether k is the key of a persistence engine's template.
+func IsPETemplate(k *conntable.Key) bool { return k.Template && k.Client.Port() != 0 }
 
-// ClientOf returns the client as the kernel shows it.
-func ClientOf(k *conntable.Key) netip.AddrPort {
+// KernelClient returns the client as the kernel shows it.
+func KernelClient(k *conntable.Key) netip.AddrPort {
 	if k.Template {
 		return netip.AddrPortFrom(k.Client.Addr(), 0)
 	}
@@ -57,4 +61,60 @@ func MarkOf(c *conntable.Connection) uint32 {
 		return binary.BigEndian.Uint32(b[:])
 	}
 	return c.FWMark
+}
+
+// isSupersededTemplate reports whether c is a template that IPVS has invalidated, and
+// that still has the key of its successor. Entries leaves these out, since a reader would
+// find two real servers for one key.
+//
+// From Linux 7.1 on, ip_vs_check_template (ip_vs_conn.c) sets only the real server's
+// port to 65535. Older kernels set the virtual port too, which makes it another key. Such
+// templates stay listed: older peers announce them, and the audit must find the copies.
+func isSupersededTemplate(c *conntable.Connection) bool {
+	return c.Template && c.Dest.Port() == math.MaxUint16 && c.Virtual.Port() != math.MaxUint16
+}
+
+// A Persistence is the setting of a persistent service.
+type Persistence struct {
+	Timeout time.Duration
+	// MaskBits is the length of the prefix within which clients share a template.
+	MaskBits int
+}
+
+// addPersistence records s if it is persistent by the client's address.
+func (all *Services) addPersistence(s *ipvs.Service) {
+	if s.Flags&ipvs.ServicePersistent == 0 || s.PEName != "" {
+		return
+	}
+	if all.Persistent == nil {
+		all.Persistent = map[conntable.Key]Persistence{}
+	}
+	// FTP and port 0 of one address share their templates.
+	key := templateKeyOf(s)
+	bits, _ := maskBits(s)
+	all.Persistent[key] = Persistence{max(all.Persistent[key].Timeout, time.Duration(s.Timeout)*time.Second), bits}
+}
+
+// TemplateFor returns the key of the template that the connection c was scheduled by, and
+// its service's timeout. It reports false if c has no persistent service.
+func (all *Services) TemplateFor(c *conntable.Connection) (conntable.Key, time.Duration, bool) {
+	candidates := [...]ipvs.Service{
+		{FWMark: c.FWMark, Family: unix.AF_INET},
+		{Addr: c.Virtual, Protocol: c.Protocol},
+		{Addr: netip.AddrPortFrom(c.Virtual.Addr(), 0), Protocol: c.Protocol},
+	}
+	if c.Client.Addr().Is6() {
+		candidates[0].Family = unix.AF_INET6
+	}
+	for i := range candidates {
+		key := templateKeyOf(&candidates[i])
+		p, ok := all.Persistent[key]
+		if !ok {
+			continue
+		}
+		clients, err := c.Client.Addr().Prefix(p.MaskBits)
+		key.Client = netip.AddrPortFrom(clients.Addr(), 0)
+		return key, p.Timeout, err == nil
+	}
+	return conntable.Key{}, 0, false
 }

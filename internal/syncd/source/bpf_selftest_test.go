@@ -20,7 +20,7 @@ import (
 )
 
 func TestProofNeedsTheEventsOfItsEntry(t *testing.T) {
-	entry := proofEntry(1000)
+	entry := selfTestEntry(1000)
 	if !ipvs.IsBeat(&entry) {
 		t.Errorf("%+v would be mirrored", entry)
 	}
@@ -37,15 +37,15 @@ func TestProofNeedsTheEventsOfItsEntry(t *testing.T) {
 		"the packet and the end":      {[]usersync.Record{event(entry, usersync.KindAdopted, 0), event(entry, usersync.KindExpired, 1)}, true, true},
 		"the end, without a packet":   {[]usersync.Record{event(entry, usersync.KindExpired, 0)}, true, true},
 		"the end, but not the packet": {[]usersync.Record{event(entry, usersync.KindExpired, 1)}, true, false},
-		"another entry":               {[]usersync.Record{event(proofEntry(1001), usersync.KindAdopted, 0)}, false, false},
+		"another entry":               {[]usersync.Record{event(selfTestEntry(1001), usersync.KindAdopted, 0)}, false, false},
 		"a wrong real server":         {[]usersync.Record{event(misread, usersync.KindAdopted, 0)}, false, false},
 	} {
-		p, decided := proof{entry: entry}, false
+		p, decided := selfTest{entry: entry}, false
 		for _, r := range c.events {
-			decided = p.note(&r)
+			decided = p.observe(&r)
 		}
-		if decided != c.decided || p.proven != c.proven {
-			t.Errorf("%s: decided %v and proven %v, want %v and %v", name, decided, p.proven, c.decided, c.proven)
+		if decided != c.decided || p.passed != c.proven {
+			t.Errorf("%s: decided %v and proven %v, want %v and %v", name, decided, p.passed, c.decided, c.proven)
 		}
 	}
 }
@@ -60,13 +60,13 @@ func (m *countingMirror) Event(*usersync.Record)         { m.reports.Add(1) }
 func (m *countingMirror) Captured(*conntable.Connection) { m.reports.Add(1) }
 
 // newSwitch returns a Switch for "auto" without a source, and its log of warnings.
-func newSwitch(t *testing.T, p programs) (*Switch, *strings.Builder) {
+func newSwitch(t *testing.T, p bpfPrograms) (*Switch, *strings.Builder) {
 	var log strings.Builder
 	s := &Switch{
 		log:  slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn})),
-		mode: SourceAuto, mirror: new(countingMirror), programs: p, up: make(chan struct{}),
+		mode: Auto, mirror: new(countingMirror), programs: p, ready: make(chan struct{}),
 	}
-	s.tapConfig = ipvs.Config{OnRecord: s.captured, StateFile: filepath.Join(t.TempDir(), "tap.json")}
+	s.tapConfig = ipvs.Config{OnRecord: s.onTapRecord, StateFile: filepath.Join(t.TempDir(), "tap.json")}
 	t.Cleanup(func() { must(t, s.Close()) })
 	return s, &log
 }
@@ -76,8 +76,8 @@ func wantFallBack(t *testing.T, s *Switch, log *strings.Builder, reason string) 
 	t.Helper()
 	st, line := s.Stats(), strings.TrimSpace(log.String())
 	t.Log(line)
-	if st.Source != SourceDaemon || strings.Contains(line, "\n") {
-		t.Errorf("the source is %s, want %s and one warning", st.Source, SourceDaemon)
+	if st.Source != Daemon || strings.Contains(line, "\n") {
+		t.Errorf("the source is %s, want %s and one warning", st.Source, Daemon)
 	}
 	for _, want := range []string{"Linux " + rawsys.KernelRelease(), reason, "; use "} {
 		if !strings.Contains(line, want) || !strings.Contains(strings.Join(st.Warnings, "\n"), want) {
@@ -91,23 +91,23 @@ func kernelIsTooOldForBPF() bool { return strings.HasPrefix(rawsys.KernelRelease
 func TestAutoTakesBPFOrSaysWhyNot(t *testing.T) {
 	need.Guest(t, need.CountedClock)
 	need.Core(t)
-	s, log := newSwitch(t, loadPrograms(SourceAuto))
-	must(t, s.useStock())
+	s, log := newSwitch(t, loadPrograms(Auto))
+	must(t, s.useStockSource())
 	if kernelIsTooOldForBPF() {
 		wantFallBack(t, s, log, "use Linux 6.1 or newer")
 		return
 	}
-	if source := s.Stats().Source; source != SourceBPF {
+	if source := s.Stats().Source; source != BPF {
 		t.Fatalf("without a service the source is %s: %s", source, log)
 	}
 
 	// With a service IPVS sees the proof's packet.
 	must(t, exec.Command("ipvsadm", "-A", "-t", vip.String(), "-s", "rr").Run())
 	defer exec.Command("ipvsadm", "-D", "-t", vip.String()).Run()
-	b := s.now.Load().bpf
+	b := s.active.Load().bpf
 	entry, err := provokeEvents(b.tap)
 	must(t, err)
-	ctx, stop := context.WithTimeout(t.Context(), proofEventLimit)
+	ctx, stop := context.WithTimeout(t.Context(), selfTestEventTimeout)
 	defer stop()
 	var first usersync.Kind
 	must(t, b.listener.Run(ctx, usersync.Handler{Lost: func(err error) { t.Error(err) }, Event: func(r *usersync.Record) {
@@ -120,14 +120,14 @@ func TestAutoTakesBPFOrSaysWhyNot(t *testing.T) {
 		t.Errorf("the first event is %v, want that of the packet", first)
 	}
 	must(t, b.close())
-	s.now.Store(nil)
+	s.active.Store(nil)
 	must(t, s.useBPF())
 
 	// The last entry of the proof ends while the source runs.
 	defer syncdtest.Background(t, s)()
-	before := s.Stats().Merged
+	before := s.Stats().EventBytesMerged
 	time.Sleep(2 * time.Second)
-	testnet.Await(t, "the end is delivered", func() bool { return s.Stats().Merged > before })
+	testnet.Await(t, "the end is delivered", func() bool { return s.Stats().EventBytesMerged > before })
 	st, reports := s.Stats(), s.mirror.(*countingMirror).reports.Load()
 	if reports != 0 || st.Captured != 0 || st.Injected != 0 || st.Drops != 0 || st.Degraded != "" {
 		t.Errorf("the proof left %d reports in the mirror, and %+v", reports, st)
@@ -138,10 +138,10 @@ func TestAutoTakesBPFOrSaysWhyNot(t *testing.T) {
 func TestAutoLeavesSilentPrograms(t *testing.T) {
 	need.Guest(t, need.CountedClock)
 	need.BPF(t)
-	var p programs
-	must(t, testnet.Within(testnet.NewNamespace(t), func() error { p = loadPrograms(SourceAuto); return p.missing }))
+	var p bpfPrograms
+	must(t, testnet.Within(testnet.NewNamespace(t), func() error { p = loadPrograms(Auto); return p.loadErr }))
 	s, log := newSwitch(t, p)
-	must(t, s.useStock())
+	must(t, s.useStockSource())
 	wantFallBack(t, s, log, "did not report a test connection")
 	if s.programs.observer != nil {
 		t.Error("the programs stay loaded")

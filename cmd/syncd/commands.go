@@ -88,7 +88,7 @@ func filterFlags(cmd *cobra.Command, filter *api.Query) {
 	} {
 		cmd.Flags().StringVar(x.to, x.name, "", x.help)
 	}
-	// Who knows them as a VIP finds them too.
+	// Many operators know a virtual address as a VIP.
 	cmd.Flags().StringVar(&filter.Virtual, "vip", "", "the same as --virtual")
 }
 
@@ -110,7 +110,7 @@ func printConns(w io.Writer, lines io.Reader) error {
 	}
 }
 
-// printConnsJSON makes an array of the daemon's lines.
+// printConnsJSON prints the daemon's JSON lines as one array.
 func printConnsJSON(w io.Writer, lines io.Reader) error {
 	sc := bufio.NewScanner(lines)
 	between := "[\n"

@@ -21,10 +21,11 @@ import (
 // networkEvery is how often a starting syncd looks for its network.
 const networkEvery = 250 * time.Millisecond
 
-// A reception serves the control socket from the start: by itself while syncd waits for
-// its network, and then through the engine.
+// A startupHandler serves the control socket from the start. It answers by itself while syncd
+// waits for its network, and then passes requests to the engine.
 type reception struct {
-	waiting atomic.Pointer[api.Status] // nil unless syncd waits
+	// waitingStatus is the status to report while syncd waits for its network, or nil.
+	waiting atomic.Pointer[api.Status]
 	engine  atomic.Pointer[http.Handler]
 }
 
@@ -37,7 +38,8 @@ func (r *reception) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 			control.WriteJSON(w, st)
 		case st != nil:
 			http.Error(w, "syncd is "+st.Degraded, http.StatusServiceUnavailable)
-		case task.Pause(req.Context(), 10*time.Millisecond): // the engine is being opened
+		// The engine is being opened, so try again shortly.
+		case task.Pause(req.Context(), 10*time.Millisecond):
 			continue
 		default:
 			http.Error(w, "syncd is stopping", http.StatusServiceUnavailable)
@@ -46,9 +48,9 @@ func (r *reception) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	}
 }
 
-// awaitNetwork waits for the interfaces, carrier and address that s needs, and names
-// what is missing in the log, in status and to systemd. A syncd that started without
-// them would hear no peer and call itself synced.
+// awaitNetwork waits for the interfaces, carrier and address that s needs, and names what is
+// missing in the log, in the status and to systemd. A syncd that started without its network
+// would hear no peer and call itself synced.
 func (r *reception) awaitNetwork(ctx context.Context, log *slog.Logger, s *settings.Settings) (netif.Location, error) {
 	for start, last := time.Now(), ""; ; {
 		place, err := s.Locate()
@@ -64,7 +66,7 @@ func (r *reception) awaitNetwork(ctx context.Context, log *slog.Logger, s *setti
 			Node: s.Node, Source: "none", Waiting: err.Error(), Degraded: why, UptimeS: time.Since(start).Seconds(),
 			NotCovered: []string{}, Peers: []peer.PeerStatus{}, Records: map[string]uint64{},
 		})
-		// Ready, or saru and the rest of the boot would wait too.
+		// Report readiness now, or saru and the rest of the boot would wait too.
 		notify(log, sd.SdNotifyReady+"\n"+sd.SdNotifyWatchdog+"\nSTATUS="+why)
 		if !task.Pause(ctx, networkEvery) {
 			return place, ctx.Err()

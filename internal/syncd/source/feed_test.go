@@ -16,26 +16,26 @@ import (
 // the pause between two comparisons.
 func TestAwaitRepairNeedsALaterComparison(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFeed(slog.New(slog.DiscardHandler), &slowMirror{})
+		f := newEventFeed(slog.New(slog.DiscardHandler), &slowMirror{})
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		go f.repair(ctx, nil)
+		go f.runRepair(ctx, nil)
 		await := func(what string, unreported bool, want time.Duration) {
 			t.Helper()
 			start := time.Now()
 			must(t, f.awaitRepair(ctx, nil, func() bool { return unreported }))
-			if took := time.Since(start); took < want || took > want+3*repairPoll || !f.repaired() {
-				t.Errorf("%s: waited %v, want %v; repaired: %v", what, took, want, f.repaired())
+			if took := time.Since(start); took < want || took > want+3*repairPollInterval || !f.isRepaired() {
+				t.Errorf("%s: waited %v, want %v; repaired: %v", what, took, want, f.isRepaired())
 			}
 		}
 		await("no loss", false, 0)
 
-		f.lose(errors.New("first"))
+		f.noteLoss(errors.New("first"))
 		time.Sleep(500 * time.Millisecond)
-		if f.repaired() {
+		if f.isRepaired() {
 			t.Error("repaired while the comparison still runs")
 		}
-		f.lose(errors.New("second"))
+		f.noteLoss(errors.New("second"))
 		await("a loss during a comparison", false, 1500*time.Millisecond)
 
 		await("a loss that the source has yet to report", true, time.Second)
@@ -47,7 +47,7 @@ func TestInjectedEntryIsListedWithItsStatesTimeout(t *testing.T) {
 	for packets, want := range map[uint32]time.Duration{0: 2 * time.Hour, 1: 10 * time.Minute} {
 		var e Entry
 		r := usersync.Record{Connection: tcp(1, established, 10*time.Minute), Packets: packets, Remaining: time.Minute}
-		if !e.set(&r, timeouts) || e.Timeout != want {
+		if !e.fillFromRecord(&r, timeouts) || e.Timeout != want {
 			t.Errorf("after %d packets the timeout is %v, want %v", packets, e.Timeout, want)
 		}
 	}
