@@ -21,7 +21,7 @@ import (
 
 func statusCommand(f *cli.Flags) *cobra.Command {
 	return cli.StatusCommand("Show whether syncd is synced, its peers and its counters",
-		func() (*control.Client, error) { return client(f) },
+		func() (*control.Client, error) { return newClient(f) },
 		func() cli.Response { return new(api.Status) })
 }
 
@@ -48,7 +48,7 @@ func connsCommand(f *cli.Flags) *cobra.Command {
 			if _, err := api.ParseQuery(filter.Values()); err != nil {
 				return err
 			}
-			c, err := client(f)
+			c, err := newClient(f)
 			if err != nil {
 				return err
 			}
@@ -70,11 +70,11 @@ func connsCommand(f *cli.Flags) *cobra.Command {
 	}
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print a JSON array")
 	cmd.Flags().Uint32Var(&limit, "limit", 0, "print at most this many connections; 0 for all")
-	filterFlags(cmd, &filter)
+	addFilterFlags(cmd, &filter)
 	return cmd
 }
 
-func filterFlags(cmd *cobra.Command, filter *api.Query) {
+func addFilterFlags(cmd *cobra.Command, filter *api.Query) {
 	for _, x := range []struct {
 		to         *string
 		name, help string
@@ -93,7 +93,7 @@ func filterFlags(cmd *cobra.Command, filter *api.Query) {
 }
 
 func printConns(w io.Writer, lines io.Reader) error {
-	if err := api.PrintConnsHead(w); err != nil {
+	if err := api.PrintConnsHeader(w); err != nil {
 		return err
 	}
 	dec := json.NewDecoder(lines)
@@ -113,15 +113,15 @@ func printConns(w io.Writer, lines io.Reader) error {
 // printConnsJSON prints the daemon's JSON lines as one array.
 func printConnsJSON(w io.Writer, lines io.Reader) error {
 	sc := bufio.NewScanner(lines)
-	between := "[\n"
+	separator := "[\n"
 	for sc.Scan() {
-		if _, err := fmt.Fprintf(w, "%s  %s", between, sc.Bytes()); err != nil {
+		if _, err := fmt.Fprintf(w, "%s  %s", separator, sc.Bytes()); err != nil {
 			return err
 		}
-		between = ",\n"
+		separator = ",\n"
 	}
 	end := "\n]\n"
-	if between == "[\n" {
+	if separator == "[\n" {
 		end = "[]\n"
 	}
 	_, err := io.WriteString(w, end)
@@ -132,7 +132,7 @@ func resyncCommand(f *cli.Flags) *cobra.Command {
 	return &cobra.Command{
 		Use: "resync", Short: "Fetch all connections again from all peers", Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			c, err := client(f)
+			c, err := newClient(f)
 			if err != nil {
 				return err
 			}

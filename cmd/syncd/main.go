@@ -23,9 +23,9 @@ import (
 // version is set by the linker.
 var version = "devel"
 
-func main() { os.Exit(cli.Main(command())) }
+func main() { os.Exit(cli.Main(rootCommand())) }
 
-func command() *cobra.Command {
+func rootCommand() *cobra.Command {
 	var f cli.Flags
 	p := &cli.Program{
 		Name: "syncd", Short: "Mirror IPVS connections between all directors of a cluster",
@@ -61,7 +61,7 @@ func run(ctx context.Context, log *slog.Logger, f *cli.Flags, ready func()) erro
 
 // newClient returns a client of the control socket that the configuration names. If the
 // default configuration file does not exist, it uses the default socket.
-func client(f *cli.Flags) (*control.Client, error) {
+func newClient(f *cli.Flags) (*control.Client, error) {
 	socket := settings.DefaultFile().Control.Socket
 	if _, err := os.Stat(f.Config); f.Config != settings.DefaultConfigPath || !errors.Is(err, os.ErrNotExist) {
 		if socket, err = config.ReadSocketPath(f.Config, socket); err != nil {

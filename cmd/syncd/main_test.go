@@ -15,7 +15,7 @@ import (
 func runCommand(t *testing.T, args ...string) (string, error) {
 	t.Helper()
 	var out strings.Builder
-	c := command()
+	c := rootCommand()
 	c.SetArgs(args)
 	c.SetOut(&out)
 	err := c.ExecuteContext(t.Context())

@@ -6,8 +6,8 @@ import (
 	"saru/test/fixture/clitest"
 )
 
-func TestManual(t *testing.T) { clitest.CheckManual(t, "../../packaging/man/syncd.8", command()) }
+func TestManual(t *testing.T) { clitest.CheckManual(t, "../../packaging/man/syncd.8", rootCommand()) }
 
 func TestCommandsWithABrokenConfiguration(t *testing.T) {
-	clitest.CheckBrokenConfig(t, command, []string{"status"}, []string{"conns"}, []string{"trace"}, []string{"resync"})
+	clitest.CheckBrokenConfig(t, rootCommand, []string{"status"}, []string{"conns"}, []string{"trace"}, []string{"resync"})
 }

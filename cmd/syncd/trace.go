@@ -28,7 +28,7 @@ func traceCommand(f *cli.Flags) *cobra.Command {
 			if _, err := api.ParseQuery(query); err != nil || perr != nil {
 				return errors.Join(err, perr)
 			}
-			c, err := client(f)
+			c, err := newClient(f)
 			if err != nil {
 				return err
 			}
@@ -48,7 +48,7 @@ func traceCommand(f *cli.Flags) *cobra.Command {
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print one JSON object per line")
 	cmd.Flags().StringVar(&paths, "path", "", "only these paths, comma-separated: captured, sent, received, injected, legacy_heard, legacy_told")
 	cmd.Flags().Uint64Var(&count, "count", 0, "exit after this many updates; 0 for never")
-	filterFlags(cmd, &filter)
+	addFilterFlags(cmd, &filter)
 	return cmd
 }
 

@@ -69,21 +69,21 @@ const (
 // concurrent use.
 type Feed struct {
 	// updateMu is held throughout Update, and is taken before mu.
-	update sync.Mutex
+	updateMu sync.Mutex
 
 	mu     sync.Mutex
 	shares []*share
 	// byVIP finds a share by one of its virtual addresses.
 	byVIP prefix.Map[*share]
 	// reportedAt is the time of the last report.
-	at time.Time
+	reportedAt time.Time
 }
 
 // A share is one share of the last report.
 type share struct {
 	// planID is the ID of plan, or "".
-	id   string
-	plan partition.Plan
+	planID string
+	plan   partition.Plan
 	// shape identifies the share, because the addresses of two shares never overlap.
 	shape   string
 	divider *partition.Divider
@@ -91,12 +91,12 @@ type share struct {
 	probers []netip.Addr
 	// changedAt is when this director last gained or lost each bucket, as far as the reports
 	// show.
-	changed []time.Time
+	changedAt []time.Time
 
 	// prevDivider is the divider from before the services last changed, or nil.
-	earlier *partition.Divider
+	prevDivider *partition.Divider
 	// planChangedAt is when the services last changed.
-	redivided time.Time
+	planChangedAt time.Time
 }
 
 // maxShares bounds the shares in a report; saru has at most 16.
@@ -109,8 +109,8 @@ func (f *Feed) Update(now time.Time, t *Report) error {
 	if len(t.Others) >= maxShares {
 		return fmt.Errorf("ownership: %d shares are more than %d", len(t.Others)+1, maxShares)
 	}
-	f.update.Lock()
-	defer f.update.Unlock()
+	f.updateMu.Lock()
+	defer f.updateMu.Unlock()
 	// Only Update changes f.shares, so it may read them without f.mu.
 	last := f.shares
 	reported := make([]*share, 0, 1+len(t.Others))
@@ -138,7 +138,7 @@ func (f *Feed) Update(now time.Time, t *Report) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, s := range reported {
-		s.follow(f.before(now, s), now)
+		s.noteBucketChanges(f.previousShare(now, s), now)
 	}
 	if same {
 		for i, s := range reported {
@@ -147,7 +147,7 @@ func (f *Feed) Update(now time.Time, t *Report) error {
 	} else {
 		f.shares, f.byVIP = reported, byVIP
 	}
-	f.at = now
+	f.reportedAt = now
 	return nil
 }
 
@@ -157,8 +157,8 @@ func (f *Feed) KnownPlans() string {
 	defer f.mu.Unlock()
 	var ids []string
 	for _, s := range f.shares {
-		if s.id != "" {
-			ids = append(ids, s.id)
+		if s.planID != "" {
+			ids = append(ids, s.planID)
 		}
 	}
 	return strings.Join(ids, ",")
@@ -166,7 +166,7 @@ func (f *Feed) KnownPlans() string {
 
 // newShare makes a share from its report.
 func newShare(t *Report, last []*share) (*share, error) {
-	s, err := planned(t, last)
+	s, err := newShareWithPlan(t, last)
 	if err != nil {
 		return nil, fmt.Errorf("ownership: %w", err)
 	}
@@ -181,22 +181,22 @@ func newShare(t *Report, last []*share) (*share, error) {
 	return s, nil
 }
 
-// planned makes a share with the reported plan. It reuses a divider from last if it
+// newShareWithPlan makes a share with the reported plan. It reuses a divider from last if it
 // can: building one for thousands of services is slow.
-func planned(t *Report, last []*share) (*share, error) {
+func newShareWithPlan(t *Report, last []*share) (*share, error) {
 	for _, s := range last {
-		if t.ID != "" && t.ID == s.id || samePlan(s.plan, t.Plan) {
-			return &share{id: t.ID, plan: s.plan, shape: s.shape, divider: s.divider}, nil
+		if t.ID != "" && t.ID == s.planID || isSamePlan(s.plan, t.Plan) {
+			return &share{planID: t.ID, plan: s.plan, shape: s.shape, divider: s.divider}, nil
 		}
 	}
 	d, err := partition.NewDivider(t.Plan)
 	if err != nil {
 		return nil, err
 	}
-	return &share{id: t.ID, plan: t.Plan, shape: d.Shape(), divider: d}, nil
+	return &share{planID: t.ID, plan: t.Plan, shape: d.Shape(), divider: d}, nil
 }
 
-func samePlan(a, b partition.Plan) bool {
+func isSamePlan(a, b partition.Plan) bool {
 	if !slices.Equal(a.VIPs, b.VIPs) || !slices.Equal(a.Services, b.Services) {
 		return false
 	}
@@ -204,15 +204,15 @@ func samePlan(a, b partition.Plan) bool {
 	return reflect.DeepEqual(a, b)
 }
 
-func sameButServices(a, b *partition.Plan) bool {
+func isSameExceptServices(a, b *partition.Plan) bool {
 	return slices.Equal(a.VIPs, b.VIPs) && a.Buckets == b.Buckets && a.Seed == b.Seed && a.Default == b.Default
 }
 
 // previousShare returns next as it was last reported, or nil if the share is new or that
 // report has expired.
-func (f *Feed) before(now time.Time, next *share) *share {
+func (f *Feed) previousShare(now time.Time, next *share) *share {
 	for _, s := range f.shares {
-		if (s.shape == next.shape || sameButServices(&s.plan, &next.plan)) && now.Sub(f.at) <= MaxReportAge {
+		if (s.shape == next.shape || isSameExceptServices(&s.plan, &next.plan)) && now.Sub(f.reportedAt) <= MaxReportAge {
 			return s
 		}
 	}
@@ -220,36 +220,36 @@ func (f *Feed) before(now time.Time, next *share) *share {
 }
 
 // noteBucketChanges notes which buckets this director has gained or lost since before.
-func (s *share) follow(before *share, now time.Time) {
+func (s *share) noteBucketChanges(before *share, now time.Time) {
 	if before != nil {
 		// The slice can be reused, because before is discarded.
-		s.changed = before.changed
-		s.followDivision(before, now)
+		s.changedAt = before.changedAt
+		s.notePlanChange(before, now)
 	} else {
-		s.changed = make([]time.Time, s.divider.Buckets)
+		s.changedAt = make([]time.Time, s.divider.Buckets)
 	}
 	if before != nil && before.serves == s.serves {
 		return
 	}
 	for b := range s.divider.Buckets {
 		if before == nil || before.serves.Has(b) != s.serves.Has(b) {
-			s.changed[b] = now
+			s.changedAt[b] = now
 		}
 	}
 }
 
 // notePlanChange notes a change of the services. Only one earlier divider is kept, so any
 // change before the last one counts for all flows.
-func (s *share) followDivision(before *share, now time.Time) {
-	if s.earlier, s.redivided = before.earlier, before.redivided; s.shape == before.shape {
+func (s *share) notePlanChange(before *share, now time.Time) {
+	if s.prevDivider, s.planChangedAt = before.prevDivider, before.planChangedAt; s.shape == before.shape {
 		return
 	}
-	for b, at := range s.changed {
-		if at.Before(s.redivided) {
-			s.changed[b] = s.redivided
+	for b, at := range s.changedAt {
+		if at.Before(s.planChangedAt) {
+			s.changedAt[b] = s.planChangedAt
 		}
 	}
-	s.earlier, s.redivided = before.divider, now
+	s.prevDivider, s.planChangedAt = before.divider, now
 }
 
 // OwnerOf returns the owner of the connection k at time now, and a time since which it has
@@ -257,7 +257,7 @@ func (s *share) followDivision(before *share, now time.Time) {
 func (f *Feed) OwnerOf(now time.Time, k *conntable.Key) (Owner, time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	s := f.of(now, k.Virtual.Addr())
+	s := f.shareOf(now, k.Virtual.Addr())
 	if s == nil {
 		return Unknown, time.Time{}
 	}
@@ -267,9 +267,9 @@ func (f *Feed) OwnerOf(now time.Time, k *conntable.Key) (Owner, time.Time) {
 	if d.Bucket < 0 || d.Division < 0 || k.Template && s.divider.Divisions[d.Division].Sense&(partition.SrcPort|partition.DstPort) != 0 {
 		return Unknown, time.Time{}
 	}
-	since := s.changed[d.Bucket]
-	if since.Before(s.redivided) && s.earlier.DivisionOf(k.Protocol, k.Virtual) != s.divider.Divisions[d.Division] {
-		since = s.redivided
+	since := s.changedAt[d.Bucket]
+	if since.Before(s.planChangedAt) && s.prevDivider.DivisionOf(k.Protocol, k.Virtual) != s.divider.Divisions[d.Division] {
+		since = s.planChangedAt
 	}
 	switch {
 	case now.Sub(since) < SettleTime:
@@ -290,8 +290,8 @@ func (f *Feed) IsProbe(k *conntable.Key) bool {
 }
 
 // shareOf returns the share that has the virtual address, or nil if no current report has one.
-func (f *Feed) of(now time.Time, virtual netip.Addr) *share {
-	if now.Sub(f.at) > MaxReportAge {
+func (f *Feed) shareOf(now time.Time, virtual netip.Addr) *share {
+	if now.Sub(f.reportedAt) > MaxReportAge {
 		return nil
 	}
 	s, _ := f.byVIP.Get(virtual)
@@ -302,7 +302,7 @@ func (f *Feed) of(now time.Time, virtual netip.Addr) *share {
 func (f *Feed) ShareCount(now time.Time) int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if now.Sub(f.at) > MaxReportAge {
+	if now.Sub(f.reportedAt) > MaxReportAge {
 		return 0
 	}
 	return len(f.shares)

@@ -22,7 +22,7 @@ func Check(w io.Writer, s *settings.Settings) error {
 	}
 	fmt.Fprintf(w, "configuration  good: node %s, source %s, at most %d connections\n", s.Name(place.Addr), s.Source, s.Limit)
 	module := checkModule()
-	fmt.Fprintf(w, "module         %s\n", orYes(module))
+	fmt.Fprintf(w, "module         %s\n", yesOrReason(module))
 	c, err := ipvs.Dial()
 	if err != nil {
 		fmt.Fprintf(w, "IPVS           no: %v\n", err)
@@ -34,7 +34,7 @@ func Check(w io.Writer, s *settings.Settings) error {
 		return err
 	}
 	fmt.Fprintf(w, "IPVS           yes, version %d.%d.%d\n", info.Major, info.Minor, info.Patch)
-	fmt.Fprintf(w, "table          %s\n", tableVerdict(tablesize.Max(info), ipvs.TableGrows()))
+	fmt.Fprintf(w, "table          %s\n", describeTableSize(tablesize.Max(info), ipvs.TableGrows()))
 	daemons, err := c.Daemons()
 	if err != nil {
 		return err
@@ -47,7 +47,7 @@ func Check(w io.Writer, s *settings.Settings) error {
 	}
 	if s.Source == source.BPF || s.Source == source.Auto {
 		err := source.CheckBPF(s.Source)
-		fmt.Fprintf(w, "BPF            %s\n", orYes(err))
+		fmt.Fprintf(w, "BPF            %s\n", yesOrReason(err))
 		if s.Source == source.BPF {
 			return source.ExplainBPFError(err)
 		}
@@ -58,7 +58,7 @@ func Check(w io.Writer, s *settings.Settings) error {
 	return nil
 }
 
-func orYes(err error) string {
+func yesOrReason(err error) string {
 	if err != nil {
 		return "no: " + err.Error()
 	}
@@ -74,7 +74,7 @@ func checkModule() error {
 }
 
 // describeTableSize returns the size of the kernel's table, with a remedy if it is too small.
-func tableVerdict(maxBuckets int, grows bool) string {
+func describeTableSize(maxBuckets int, grows bool) string {
 	size := fmt.Sprintf("%d buckets", maxBuckets)
 	switch {
 	case maxBuckets == 0:

@@ -18,10 +18,10 @@ import (
 
 func TestTableVerdict(t *testing.T) {
 	for _, grows := range []bool{false, true} {
-		if s := tableVerdict(1<<12, grows); !strings.Contains(s, "conn_tab_bits=20") {
+		if s := describeTableSize(1<<12, grows); !strings.Contains(s, "conn_tab_bits=20") {
 			t.Errorf("the kernel's default, grows %t: %s", grows, s)
 		}
-		if s := tableVerdict(1<<20, grows); strings.Contains(s, "conn_tab_bits") {
+		if s := describeTableSize(1<<20, grows); strings.Contains(s, "conn_tab_bits") {
 			t.Errorf("a large table, grows %t: %s", grows, s)
 		}
 	}
@@ -46,7 +46,7 @@ func TestCheck(t *testing.T) {
 
 func TestCheckNamesAMissingInterface(t *testing.T) {
 	s := &settings.Settings{UDP: peer.UDPConfig{Interface: &net.Interface{Name: "nope0"}, Group: peer.DefaultGroup}}
-	syncdtest.WantLate(t, Check(t.Output(), s), `sync.interface "nope0" does not exist`)
+	syncdtest.WantNotReady(t, Check(t.Output(), s), `sync.interface "nope0" does not exist`)
 }
 
 // Whether the table has a fixed size or grows, it never exceeds 2^conn_tab_bits buckets.

@@ -49,7 +49,7 @@ func Run(ctx context.Context, log *slog.Logger, s *settings.Settings, o Options)
 	d := &daemon{}
 	defer func() { err = errors.Join(err, d.close()) }()
 	// The control socket comes first: its owner is the only syncd here.
-	if d.control, err = control.Listen("syncd", s.Socket, &d.reception); err != nil {
+	if d.control, err = control.Listen("syncd", s.Socket, &d.handler); err != nil {
 		return err
 	}
 	g, ctx := errgroup.WithContext(ctx)
@@ -60,7 +60,7 @@ func Run(ctx context.Context, log *slog.Logger, s *settings.Settings, o Options)
 
 // run waits for the network, and then mirrors until ctx ends.
 func (d *daemon) run(ctx context.Context, log *slog.Logger, s *settings.Settings, o Options) error {
-	place, err := d.reception.awaitNetwork(ctx, log, s)
+	place, err := d.handler.awaitNetwork(ctx, log, s)
 	if err != nil {
 		if errors.Is(err, ctx.Err()) {
 			return nil
@@ -73,9 +73,9 @@ func (d *daemon) run(ctx context.Context, log *slog.Logger, s *settings.Settings
 	if o.Opened != nil {
 		o.Opened()
 	}
-	d.reception.engine.Store(new(d.engine.Handler()))
+	d.handler.engine.Store(new(d.engine.Handler()))
 	log.Info("start", "node", s.Name(place.Addr), "group", s.UDP.Group, "peers", s.UDP.Peers)
-	r := &reloader{Options: o, log: log, engine: d.engine, now: s}
+	r := &reloader{Options: o, log: log, engine: d.engine, current: s}
 	r.setLevel(s.Level)
 	tasks := []task.Task{d.kernel, d.engine, r}
 	if d.deferral != nil {
@@ -96,15 +96,15 @@ func (d *daemon) run(ctx context.Context, log *slog.Logger, s *settings.Settings
 
 // A daemon holds the resources that Run opened.
 type daemon struct {
-	reception reception
-	control   *web.Server
-	udp       *peer.UDP
-	metrics   *metrics.Server
-	kernel    *source.Switch
-	engine    *engine.Engine
-	legacy    *legacy.Link
-	bridge    *engine.Bridge
-	deferral  *deferral.Deferral
+	handler  startupHandler
+	control  *web.Server
+	udp      *peer.UDP
+	metrics  *metrics.Server
+	kernel   *source.Switch
+	engine   *engine.Engine
+	legacy   *legacy.Link
+	bridge   *engine.Bridge
+	deferral *deferral.Deferral
 }
 
 // open opens everything, the kernel last.
@@ -113,7 +113,7 @@ func (d *daemon) open(log *slog.Logger, s *settings.Settings, place netif.Locati
 	if d.udp, err = peer.NewUDP(s.UDP); err != nil {
 		return err
 	}
-	d.engine = engine.New(engine.Config{Node: s.Name(place.Addr), Keys: s.Keys, Transport: d.udp, Log: log, Limit: s.Limit, Saru: s.Saru, Datagram: datagramFor(place.MTU, d.udp.Headers())})
+	d.engine = engine.New(engine.Config{Node: s.Name(place.Addr), Keys: s.Keys, Transport: d.udp, Log: log, Limit: s.Limit, Saru: s.Saru, Datagram: datagramSizeFor(place.MTU, d.udp.Headers())})
 	d.engine.SetFilter(s.Filter)
 	if err := d.openLegacy(log, s.Legacy); err != nil {
 		return err
@@ -175,10 +175,10 @@ func (d *daemon) close() error {
 	return errors.Join(errs...)
 }
 
-// datagramFor returns the largest UDP payload that fits mtu. For an mtu of 0 it
+// datagramSizeFor returns the largest UDP payload that fits mtu. For an mtu of 0 it
 // returns 0, which selects the session's default. The session sends smaller
 // datagrams if peers need them.
-func datagramFor(mtu, headers int) int {
+func datagramSizeFor(mtu, headers int) int {
 	if mtu == 0 {
 		return 0
 	}

@@ -16,7 +16,7 @@ func (l *daemons) hears(i, peers int) {
 	l.t.Helper()
 	testnet.Await(l.t, fmt.Sprintf("d%d is synced with %d peers", i+1, peers), func() bool {
 		st := l.status(i)
-		return strings.HasPrefix(st.Verdict(), fmt.Sprintf("synced with %d peer", peers))
+		return strings.HasPrefix(st.Headline(), fmt.Sprintf("synced with %d peer", peers))
 	})
 }
 
@@ -68,7 +68,7 @@ func TestTwoOfOneName(t *testing.T) {
 			if i == 1 && st.Synced {
 				t.Fatal("the second of one name is synced")
 			}
-			return st.UptimeS > 4 && strings.HasPrefix(st.Verdict(), want) // past the start period
+			return st.UptimeS > 4 && strings.HasPrefix(st.Headline(), want) // past the start period
 		})
 	}
 	for _, name := range []string{"d2", "renamed"} { // the old name does not stay as a silent peer

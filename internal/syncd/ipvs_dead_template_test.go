@@ -83,7 +83,7 @@ func testSecondServer(t *testing.T, source string) {
 	for range 8 {
 		time.Sleep(5 * time.Second)
 		if !mirrored() {
-			t.Fatalf("d2 lost the template for %s; d1 announced %d corrections", chosen[0], l.status(0).Audit.Told)
+			t.Fatalf("d2 lost the template for %s; d1 announced %d corrections", chosen[0], l.status(0).Audit.Announced)
 		}
 	}
 

@@ -182,8 +182,8 @@ func TestLegacyDirectorIsReplaced(t *testing.T) {
 			}
 			// Two syncds that hear each other there do not take it for news.
 			testnet.Await(t, "d1 hears what d2 tells legacy directors", func() bool { return l.status(0).Legacy.Drops["syncd"] > 0 })
-			if st := l.status(0).Legacy; st.Taken != 0 {
-				t.Errorf("d1 took %d records", st.Taken)
+			if st := l.status(0).Legacy; st.Merged != 0 {
+				t.Errorf("d1 took %d records", st.Merged)
 			}
 			for i := range 2 {
 				l.stop(i)

@@ -49,7 +49,7 @@ type mixFlow struct {
 
 func newMixLAN(t *testing.T, seed uint64) *mixLAN {
 	l := &mixLAN{realLAN: newRealLAN(t), rnd: rand.New(rand.NewPCG(seed, 1)), lacks: map[string]bool{}}
-	if syncdtest.ModuleBuilt() && syncdtest.Source() == "auto" {
+	if syncdtest.IsModuleBuilt() && syncdtest.Source() == "auto" {
 		// The tests load the module for a moment to read the tables, and "auto" would switch to it and back.
 		l.kernel = `source = "bpf"`
 	}
@@ -454,7 +454,7 @@ func templatesLater(what string, within func(owner, peer int) bool) func(owner, 
 // same waits until the kernels agree.
 func (l *mixLAN) same(when string, within func(owner, peer int) bool) {
 	l.t.Helper()
-	inside := syncdtest.ModuleBuilt()
+	inside := syncdtest.IsModuleBuilt()
 	if inside {
 		syncdtest.LoadModule(l.t)
 		defer syncdtest.UnloadModule(l.t)

@@ -390,7 +390,7 @@ func testPersistentClients(t *testing.T, sourceName string) {
 // the ports of injected entries for a difference.
 func (l *persistenceLAN) awaitQuietAudits() {
 	l.t.Helper()
-	repairs := func(st api.Status) uint64 { return st.Audit.Told + st.Audit.Reinjected + st.Audit.Deleted }
+	repairs := func(st api.Status) uint64 { return st.Audit.Announced + st.Audit.Reinjected + st.Audit.Deleted }
 	before := l.status(1)
 	after := before
 	for deadline := time.Now().Add(10 * time.Minute); after.Audit.Passes < before.Audit.Passes+3; after = l.status(1) {

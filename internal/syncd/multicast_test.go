@@ -131,7 +131,7 @@ func TestThreeNodesOnALAN(t *testing.T) {
 			last := tcp(2*each, established, 900*time.Second)
 			joiner.capture(last)
 			for _, n := range nodes {
-				testnet.Await(t, n.node+" told the joiner's news", func() bool { _, ok := n.kernel.Get(last.Key); return ok })
+				testnet.Await(t, n.node+" told the joiner's news", func() bool { _, ok := n.kernel.LastInjected(last.Key); return ok })
 			}
 			for _, n := range append(nodes, joiner) {
 				st := n.Status()

@@ -57,7 +57,7 @@ func runProcess(ctx context.Context, path string) error {
 		return err
 	}
 	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
-	place, err := new(reception).awaitNetwork(ctx, log, s)
+	place, err := new(startupHandler).awaitNetwork(ctx, log, s)
 	if err != nil {
 		return err
 	}
@@ -77,7 +77,7 @@ func runProcess(ctx context.Context, path string) error {
 	hangup := make(chan os.Signal, 1)
 	signal.Notify(hangup, syscall.SIGHUP)
 	defer signal.Stop(hangup)
-	r := &reloader{Options: Options{Hangup: hangup, Config: path}, log: log, engine: e, now: s}
+	r := &reloader{Options: Options{Hangup: hangup, Config: path}, log: log, engine: e, current: s}
 	n := uint32(0)
 	addr := conntable.NodeIDOf(filepath.Base(path))
 	traffic := task.Func{Name: "traffic", Do: func(ctx context.Context) error {

@@ -17,7 +17,7 @@ type reloader struct {
 	log    *slog.Logger
 	engine *engine.Engine
 	// current holds the settings in force.
-	now *settings.Settings
+	current *settings.Settings
 }
 
 // Run reloads until ctx ends.
@@ -46,24 +46,24 @@ func (r *reloader) reload() {
 		return
 	}
 	r.engine.SetWarning("")
-	done := []string{}
-	if s.Filter.String() != r.now.Filter.String() {
+	applied := []string{}
+	if s.Filter.String() != r.current.Filter.String() {
 		r.engine.SetFilter(s.Filter)
-		done = append(done, "filter")
+		applied = append(applied, "filter")
 	}
-	if s.Level != r.now.Level {
+	if s.Level != r.current.Level {
 		r.setLevel(s.Level)
-		done = append(done, "control.debug")
+		applied = append(applied, "control.debug")
 	}
-	if !reflect.DeepEqual(s.Keys, r.now.Keys) {
+	if !reflect.DeepEqual(s.Keys, r.current.Keys) {
 		r.engine.SetKeys(s.Keys)
-		done = append(done, "sync.key_file")
+		applied = append(applied, "sync.key_file")
 	}
-	r.now.Filter, r.now.Level, r.now.Keys = s.Filter, s.Level, s.Keys
-	if left := settings.NeedRestart(r.now, s); len(left) > 0 {
-		r.log.Warn("reload: these changes need a restart of syncd", "keys", left)
+	r.current.Filter, r.current.Level, r.current.Keys = s.Filter, s.Level, s.Keys
+	if pending := settings.NeedRestart(r.current, s); len(pending) > 0 {
+		r.log.Warn("reload: these changes need a restart of syncd", "keys", pending)
 	}
-	r.log.Info("reload: the configuration was read again", "changed", done)
+	r.log.Info("reload: the configuration was read again", "changed", applied)
 }
 
 func (r *reloader) setLevel(l slog.Level) {

@@ -34,7 +34,7 @@ func TestReload(t *testing.T) {
 		var out bytes.Buffer
 		var level slog.LevelVar
 		log := slog.New(slog.NewTextHandler(&out, nil))
-		r := &reloader{Options: Options{Config: path, Level: &level}, log: log, engine: a.Engine, now: s}
+		r := &reloader{Options: Options{Config: path, Level: &level}, log: log, engine: a.Engine, current: s}
 		says := func(want string) {
 			t.Helper()
 			out.Reset()
@@ -82,7 +82,7 @@ func TestReloadWithoutInterfaces(t *testing.T) {
 		must(t, err)
 		var out bytes.Buffer
 		var level slog.LevelVar
-		r := &reloader{Options: Options{Config: path, Level: &level}, log: slog.New(slog.NewTextHandler(&out, nil)), engine: a.Engine, now: s}
+		r := &reloader{Options: Options{Config: path, Level: &level}, log: slog.New(slog.NewTextHandler(&out, nil)), engine: a.Engine, current: s}
 		put("[filter]\nservices = [\"10.9.0.100:80\"]\n[control]\ndebug = true\n")
 		must(t, os.WriteFile(key, []byte("BBECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=\n"), 0o600))
 		r.reload()

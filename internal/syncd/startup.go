@@ -18,20 +18,20 @@ import (
 	"saru/syncproto/peer"
 )
 
-// networkEvery is how often a starting syncd looks for its network.
-const networkEvery = 250 * time.Millisecond
+// networkPollInterval is how often a starting syncd looks for its network.
+const networkPollInterval = 250 * time.Millisecond
 
 // A startupHandler serves the control socket from the start. It answers by itself while syncd
 // waits for its network, and then passes requests to the engine.
-type reception struct {
+type startupHandler struct {
 	// waitingStatus is the status to report while syncd waits for its network, or nil.
-	waiting atomic.Pointer[api.Status]
-	engine  atomic.Pointer[http.Handler]
+	waitingStatus atomic.Pointer[api.Status]
+	engine        atomic.Pointer[http.Handler]
 }
 
-func (r *reception) ServeHTTP(w http.ResponseWriter, req *http.Request) {
+func (r *startupHandler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	for {
-		switch engine, st := r.engine.Load(), r.waiting.Load(); {
+		switch engine, st := r.engine.Load(), r.waitingStatus.Load(); {
 		case engine != nil:
 			(*engine).ServeHTTP(w, req)
 		case st != nil && req.Method == http.MethodGet && req.URL.Path == "/status":
@@ -51,7 +51,7 @@ func (r *reception) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 // awaitNetwork waits for the interfaces, carrier and address that s needs, and names what is
 // missing in the log, in the status and to systemd. A syncd that started without its network
 // would hear no peer and call itself synced.
-func (r *reception) awaitNetwork(ctx context.Context, log *slog.Logger, s *settings.Settings) (netif.Location, error) {
+func (r *startupHandler) awaitNetwork(ctx context.Context, log *slog.Logger, s *settings.Settings) (netif.Location, error) {
 	for start, last := time.Now(), ""; ; {
 		place, err := s.Locate()
 		if !config.IsNotReady(err) {
@@ -62,13 +62,13 @@ func (r *reception) awaitNetwork(ctx context.Context, log *slog.Logger, s *setti
 			log.Warn("waiting for the network", "why", err)
 			last = why
 		}
-		r.waiting.Store(&api.Status{
+		r.waitingStatus.Store(&api.Status{
 			Node: s.Node, Source: "none", Waiting: err.Error(), Degraded: why, UptimeS: time.Since(start).Seconds(),
 			NotCovered: []string{}, Peers: []peer.PeerStatus{}, Records: map[string]uint64{},
 		})
 		// Report readiness now, or saru and the rest of the boot would wait too.
 		notify(log, sd.SdNotifyReady+"\n"+sd.SdNotifyWatchdog+"\nSTATUS="+why)
-		if !task.Pause(ctx, networkEvery) {
+		if !task.Pause(ctx, networkPollInterval) {
 			return place, ctx.Err()
 		}
 	}

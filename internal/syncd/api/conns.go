@@ -40,14 +40,14 @@ func ConnOf(r *conntable.Record, self conntable.NodeID) Conn {
 		Protocol: source.ProtocolName(r.Protocol), State: ipvs.StateName(r.Protocol, r.Template, r.State), ExpireS: r.Remaining.Seconds(),
 		Client: source.KernelClient(&r.Key).String(), Virtual: r.Virtual.String(), Dest: r.Dest.String(), FWMark: r.FWMark,
 		Forward: source.ForwardName(r.Flags), Template: r.Template, Deleted: r.Deleted,
-		Owned: owns(r, self), Clock: r.Version.Clock, PEName: printable.Escape(r.PEName), PEData: printable.Escape(r.PEData),
+		Owned: isOwnedBy(r, self), Clock: r.Version.Clock, PEName: printable.Escape(r.PEName), PEData: printable.Escape(r.PEData),
 	}
 }
 
 const connFormat = "%-3s %-6s %-11s %-18s %-18s %s\n"
 
-// PrintConnsHead writes the header of ipvsadm -Lnc.
-func PrintConnsHead(w io.Writer) error {
+// PrintConnsHeader writes the header of ipvsadm -Lnc.
+func PrintConnsHeader(w io.Writer) error {
 	if _, err := fmt.Fprintln(w, "IPVS connection entries"); err != nil {
 		return err
 	}
@@ -68,8 +68,8 @@ func (c *Conn) Print(w io.Writer) error {
 	return err
 }
 
-// owns reports whether the node self announced r last, or found it in its kernel as
+// isOwnedBy reports whether the node self announced r last, or found it in its kernel as
 // an entry that a packet created. Each connection has one owner in the cluster.
-func owns(r *conntable.Record, self conntable.NodeID) bool {
+func isOwnedBy(r *conntable.Record, self conntable.NodeID) bool {
 	return r.Version.Node == self && r.Flags&conntable.FlagSync == 0
 }

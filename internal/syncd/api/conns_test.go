@@ -47,7 +47,7 @@ func TestFilterOfBadAddresses(t *testing.T) {
 		v, err := url.ParseQuery(q)
 		must(t, err)
 		_, err = ParseQuery(v)
-		syncdtest.WantBad(t, err, strings.SplitN(q, "=", 2)[1])
+		syncdtest.WantInvalid(t, err, strings.SplitN(q, "=", 2)[1])
 	}
 }
 

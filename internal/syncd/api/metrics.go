@@ -89,19 +89,19 @@ func (st *Status) scrapeAudit(s *metrics.Sink) {
 	for _, x := range []struct {
 		what string
 		n    uint64
-	}{{"told", a.Told}, {"gone", a.Gone}, {"reinjected", a.Reinjected}, {"deleted", a.Deleted}} {
+	}{{"told", a.Announced}, {"gone", a.Ended}, {"reinjected", a.Reinjected}, {"deleted", a.Deleted}} {
 		s.Counter("audit_mended_total", "Connections in which kernel and mirror differed, by what was done.", x.n, "what", x.what)
 	}
 	s.Gauge("audit_entries", "Entries of the kernel's table in the last comparison.", float64(a.Entries))
-	s.Counter("audit_cut_short_total", "Comparisons that ended with an error.", a.CutShort)
-	s.Gauge("held_connections", "Connections of the mirror whose real server the kernel does not know.", float64(a.Held))
+	s.Counter("audit_cut_short_total", "Comparisons that ended with an error.", a.FailedPasses)
+	s.Gauge("held_connections", "Connections of the mirror whose real server the kernel does not know.", float64(a.HeldBack))
 	s.Counter("template_conflicts_total", "Persistence templates for which two directors had chosen different real servers.", st.Templates.Conflicts)
-	s.Counter("template_conflicts_left_total", "Template conflicts left unresolved because too many were being resolved.", st.Templates.Left)
+	s.Counter("template_conflicts_left_total", "Template conflicts left unresolved because too many were being resolved.", st.Templates.Skipped)
 	s.Gauge("ownership_shares", "Shares for which saru reports the buckets served here.", float64(st.Ownership.Shares))
 	s.Flag("ownership_known", "1 if saru reports which connections are active here.", st.Ownership.Known)
 	s.Counter("contested_total", "Peers' records refused because this director serves the connection.", st.Ownership.Contested)
 	s.Counter("refreshes_suppressed_total", "Refreshes not sent because the peers did not need them.", st.Sent.Suppressed)
-	s.Counter("retold_total", "Connections refreshed before peers would expire them.", st.Sent.Retold)
+	s.Counter("retold_total", "Connections refreshed before peers would expire them.", st.Sent.Refreshed)
 	s.Gauge("refresh_round_seconds", "How long it takes to look through the mirror for refreshes that are due.", st.Sent.RoundS)
 	s.Counter("handshakes_told_total", "Half-open connections announced because saru moved buckets.", st.Sent.Handshakes)
 }
@@ -115,7 +115,7 @@ func (c *DeferCounts) scrape(s *metrics.Sink) {
 	s.Gauge("defer_waiting", "First packets that are held back now.", float64(c.Waiting))
 	s.Counter("defer_held_total", "First packets that were held back.", c.Held)
 	s.Counter("defer_acknowledged_total", "First packets released because a peer has the connection.", c.Acked)
-	s.Counter("defer_late_total", "First packets released at the timeout.", c.Late)
+	s.Counter("defer_late_total", "First packets released at the timeout.", c.TimedOut)
 	s.Counter("defer_dropped_total", "Deferred packets that the kernel dropped, as it does when a firewall is reloaded.", c.Dropped)
 	s.Counter("defer_passed_total", "First packets that were not held back: known before, no peer, neither BPF nor the module, or too many.", c.Passed)
 }
@@ -123,9 +123,9 @@ func (c *DeferCounts) scrape(s *metrics.Sink) {
 // Scrape exports l as Prometheus metrics, except for Drops.
 func (l *LegacyStatus) Scrape(s *metrics.Sink) {
 	s.Flag("legacy_up", "1 if the interface to legacy directors works.", l.Down == "")
-	s.Counter("legacy_heard_total", "Records received from legacy directors.", l.Heard)
-	s.Counter("legacy_taken_total", "Records from legacy directors that changed the mirror.", l.Taken)
-	s.Counter("legacy_told_total", "Records sent to legacy directors.", l.Told)
-	s.Counter("legacy_again_total", "Records sent to legacy directors as repetitions.", l.Again)
+	s.Counter("legacy_heard_total", "Records received from legacy directors.", l.Received)
+	s.Counter("legacy_taken_total", "Records from legacy directors that changed the mirror.", l.Merged)
+	s.Counter("legacy_told_total", "Records sent to legacy directors.", l.Sent)
+	s.Counter("legacy_again_total", "Records sent to legacy directors as repetitions.", l.Resent)
 	s.Counter("legacy_passes_total", "Times that all connections were sent to legacy directors.", l.Passes)
 }

@@ -19,7 +19,7 @@ func (st *Status) Print(w io.Writer) error {
 		fmt.Fprintf(ew, "%s: NOT SYNCED: %s\n", st.Node, st.Degraded)
 		return ew.err
 	}
-	fmt.Fprintf(ew, "%s: %s\n\n", st.Node, st.Verdict())
+	fmt.Fprintf(ew, "%s: %s\n\n", st.Node, st.Headline())
 	fmt.Fprintf(ew, "  connections  %d in the mirror (limit %d), %d of them this director's own; %d at the kernel's real servers\n",
 		st.Connections.Mirror, st.Connections.Limit, st.Connections.Owned, st.Connections.Kernel)
 	if st.Filter != "" {
@@ -35,18 +35,18 @@ func (st *Status) Print(w io.Writer) error {
 	}
 	st.Defer.print(ew)
 	fmt.Fprintf(ew, "  audit        pass %d took %.1f s for %d entries; %d announced, %d gone, %d injected again, %d deleted, %d held; %.1f %% of one core\n",
-		st.Audit.Passes, st.Audit.PassS, st.Audit.Entries, st.Audit.Told, st.Audit.Gone, st.Audit.Reinjected, st.Audit.Deleted, st.Audit.Held, 100*st.Audit.CPUShare)
+		st.Audit.Passes, st.Audit.PassS, st.Audit.Entries, st.Audit.Announced, st.Audit.Ended, st.Audit.Reinjected, st.Audit.Deleted, st.Audit.HeldBack, 100*st.Audit.CPUShare)
 	if st.Ownership.Known {
 		fmt.Fprintf(ew, "  ownership    reported by saru for %s; %d peer records refused for connections served here\n",
-			number(st.Ownership.Shares, "share"), st.Ownership.Contested)
+			pluralize(st.Ownership.Shares, "share"), st.Ownership.Contested)
 	} else {
 		fmt.Fprintf(ew, "  ownership    unknown, saru is not running; the last sender counts as owner\n")
 	}
 	if st.Templates.Conflicts > 0 {
-		fmt.Fprintf(ew, "  templates    %d that directors disagreed on, %d of them left alone\n", st.Templates.Conflicts, st.Templates.Left)
+		fmt.Fprintf(ew, "  templates    %d that directors disagreed on, %d of them left alone\n", st.Templates.Conflicts, st.Templates.Skipped)
 	}
 	more := ""
-	if st.Sent.RoundS > ShortestRound.Seconds() {
+	if st.Sent.RoundS > MinRefreshRound.Seconds() {
 		more = fmt.Sprintf(", others up to %.0f s late", st.Sent.RoundS)
 	}
 	if st.Sent.Handshakes > 0 {
@@ -64,8 +64,8 @@ func (st *Status) Print(w io.Writer) error {
 	return ew.err
 }
 
-// Verdict returns the headline of Print, followed by a line for each fault and warning.
-func (st *Status) Verdict() string {
+// Headline returns the headline of Print, followed by a line for each fault and warning.
+func (st *Status) Headline() string {
 	up := 0
 	for i := range st.Peers {
 		if st.Peers[i].State != "silent" {
@@ -83,7 +83,7 @@ func (st *Status) Verdict() string {
 	case up < len(st.Peers):
 		s = fmt.Sprintf("synced; %d of %d peers up", up, len(st.Peers))
 	default:
-		s = "synced with " + number(up, "peer")
+		s = "synced with " + pluralize(up, "peer")
 	}
 	if st.Degraded != "" {
 		s += "\n  DEGRADED: " + st.Degraded
@@ -96,8 +96,8 @@ func (st *Status) Verdict() string {
 	return s
 }
 
-// number formats a count with its noun, in the plural if needed.
-func number(n int, what string) string {
+// pluralize formats a count with its noun, in the plural if needed.
+func pluralize(n int, what string) string {
 	if n == 1 {
 		return "1 " + what
 	}
@@ -120,7 +120,7 @@ func (st *Status) printPeers(w io.Writer) {
 		fmt.Fprintf(t, "  %s\t%s\t%s\t%.0f ms\t%d\t%d\t%d\t%s\n", p.Name, p.Addr, peerState(p), p.LagMS, p.Received, p.Lost, p.Repaired, same)
 	}
 	t.Flush()
-	if st.drift() > 0 {
+	if st.serviceDifferences() > 0 {
 		fmt.Fprintln(w, "\n  SERVICES DIFFER:")
 	}
 	for i := range st.Peers {
@@ -144,13 +144,13 @@ func peerState(p *peer.PeerStatus) string {
 }
 
 func (st *Status) printDrops(w io.Writer) {
-	if s := listCounts(st.Drops); s != "" {
+	if s := formatCounts(st.Drops); s != "" {
 		fmt.Fprintf(w, "\n  dropped      %s\n", s)
 	}
 }
 
 // formatCounts formats counts on one line, sorted by name.
-func listCounts(counts map[string]uint64) string {
+func formatCounts(counts map[string]uint64) string {
 	var s []string
 	for name, n := range counts {
 		s = append(s, fmt.Sprintf("%s %d", name, n))
@@ -175,7 +175,7 @@ func (e *errWriter) Write(p []byte) (int, error) {
 }
 
 // serviceDifferences counts the differences between the local services and those of all peers.
-func (st *Status) drift() int {
+func (st *Status) serviceDifferences() int {
 	n := 0
 	for i := range st.Peers {
 		n += len(st.Peers[i].Drift)
@@ -188,7 +188,7 @@ func (c *DeferCounts) print(w io.Writer) {
 		return
 	}
 	fmt.Fprintf(w, "  defer        %s held back, %d of them until a peer had the connection, %d for all of %d ms; %d passed, %d waiting\n",
-		number(int(c.Held), "first packet"), c.Acked, c.Late, c.MaxMS, c.Passed, c.Waiting)
+		pluralize(int(c.Held), "first packet"), c.Acked, c.TimedOut, c.MaxMS, c.Passed, c.Waiting)
 	if c.Dropped > 0 {
 		fmt.Fprintf(w, "               %d dropped by the kernel, as at a firewall reload; clients send them again\n", c.Dropped)
 	}
@@ -202,11 +202,11 @@ func (l *LegacyStatus) print(w io.Writer) {
 		return
 	}
 	fmt.Fprintf(w, "  legacy       on %s, syncid %d: %d records received, %d of them new; %d sent, %d of them repeated\n",
-		l.Interface, l.SyncID, l.Heard, l.Taken, l.Told, l.Again)
+		l.Interface, l.SyncID, l.Received, l.Merged, l.Sent, l.Resent)
 	if l.Down != "" {
 		fmt.Fprintf(w, "  LEGACY SYNC IS CUT: %s\n", l.Down)
 	}
-	if s := listCounts(l.Drops); s != "" {
+	if s := formatCounts(l.Drops); s != "" {
 		fmt.Fprintf(w, "               not taken: %s\n", s)
 	}
 }

@@ -42,7 +42,7 @@ func (f Query) Values() url.Values {
 }
 
 // A Matcher is a parsed Query.
-type Picker struct {
+type Matcher struct {
 	// proto is -1 for any protocol.
 	proto                 int
 	client, virtual, dest func(netip.AddrPort) bool
@@ -57,14 +57,14 @@ var stateAliases = map[string]string{
 }
 
 // ParseQuery checks a query of GET /conns.
-func ParseQuery(v url.Values) (*Picker, error) {
-	p := &Picker{state: v.Get("state")}
+func ParseQuery(v url.Values) (*Matcher, error) {
+	p := &Matcher{state: v.Get("state")}
 	p.state = cmp.Or(stateAliases[strings.ToUpper(p.state)], p.state)
 	var errs [6]error
 	p.proto, errs[0] = parseProtocol(v.Get("proto"))
-	p.client, errs[1] = parseEnd("client", v.Get("client"))
-	p.virtual, errs[2] = parseEnd("virtual", v.Get("virtual"))
-	p.dest, errs[3] = parseEnd("dest", v.Get("dest"))
+	p.client, errs[1] = parseAddrFilter("client", v.Get("client"))
+	p.virtual, errs[2] = parseAddrFilter("virtual", v.Get("virtual"))
+	p.dest, errs[3] = parseAddrFilter("dest", v.Get("dest"))
 	if names := ipvs.StateNames(); p.state != "" && !slices.ContainsFunc(names, func(n string) bool { return strings.EqualFold(n, p.state) }) {
 		errs[5] = config.Invalidf("--state %q is no state; use one of %s", p.state, strings.Join(names, ", "))
 	}
@@ -81,10 +81,10 @@ func ParseQuery(v url.Values) (*Picker, error) {
 }
 
 // Matches reports whether the query selects r, on the node self.
-func (p *Picker) Matches(r *conntable.Record, self conntable.NodeID) bool {
+func (p *Matcher) Matches(r *conntable.Record, self conntable.NodeID) bool {
 	return (p.proto < 0 || p.proto == int(r.Protocol)) && p.client(r.Client) && p.virtual(r.Virtual) && p.dest(r.Dest) &&
 		(p.state == "" || strings.EqualFold(p.state, ipvs.StateName(r.Protocol, r.Template, r.State))) &&
-		(!p.owned || owns(r, self)) && (!p.foreign || !owns(r, self))
+		(!p.owned || isOwnedBy(r, self)) && (!p.foreign || !isOwnedBy(r, self))
 }
 
 func parseProtocol(s string) (int, error) {
@@ -100,7 +100,7 @@ func parseProtocol(s string) (int, error) {
 	return 0, config.Invalidf("--proto %q is no protocol; use tcp, udp, sctp or a number", s)
 }
 
-func parseEnd(flag, s string) (func(netip.AddrPort) bool, error) {
+func parseAddrFilter(flag, s string) (func(netip.AddrPort) bool, error) {
 	if s == "" {
 		return func(netip.AddrPort) bool { return true }, nil
 	}

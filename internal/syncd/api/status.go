@@ -58,28 +58,28 @@ type ConnectionCounts struct {
 	Templates int `json:"owned_templates"`
 }
 
-// crowdedAt is how many entries a bucket of the kernel's table may have on
+// maxEntriesPerBucket is how many entries a bucket of the kernel's table may have on
 // average.
-const crowdedAt = 2
+const maxEntriesPerBucket = 2
 
 // CrowdedWarning returns a warning if the kernel's table has too few buckets for its own or
 // the mirror's connections. For a table that can still grow, maxBuckets counts.
 func (c *ConnectionCounts) CrowdedWarning(maxBuckets int) string {
 	n, buckets := max(c.Mirror, c.Kernel), max(c.Buckets, maxBuckets)
-	if buckets == 0 || n <= crowdedAt*buckets {
+	if buckets == 0 || n <= maxEntriesPerBucket*buckets {
 		return ""
 	}
 	return fmt.Sprintf("the kernel's table has %d buckets for %d connections, and each packet walks one: "+
 		"set 'options ip_vs conn_tab_bits=20' in /etc/modprobe.d/ip_vs.conf, drain, and reload the module", buckets, n)
 }
 
-// fullAt is the percentage of its limit at which the mirror is nearly full.
-const fullAt = 95
+// nearlyFullPercent is the percentage of its limit at which the mirror is nearly full.
+const nearlyFullPercent = 95
 
 // FullWarning returns a warning if the mirror is full or nearly full.
 func (c *ConnectionCounts) FullWarning() string {
 	n := c.Mirror + c.Tombstones
-	if n == 0 || int64(n)*100 < int64(c.Limit)*fullAt {
+	if n == 0 || int64(n)*100 < int64(c.Limit)*nearlyFullPercent {
 		return ""
 	}
 	return fmt.Sprintf("the mirror has %d entries, deleted ones included, and room for %d: a full mirror does not announce all "+
@@ -117,7 +117,7 @@ type OwnershipStatus struct {
 // and how many of these conflicts were skipped because too many were pending.
 type TemplateCounts struct {
 	Conflicts uint64 `json:"conflicts"`
-	Left      uint64 `json:"left"`
+	Skipped   uint64 `json:"left"`
 }
 
 // SentCounts counts announcements to the peers.
@@ -128,7 +128,7 @@ type SentCounts struct {
 	Suppressed uint64 `json:"suppressed"`
 	// Refreshed counts connections that were announced again before the peers would expire
 	// them.
-	Retold uint64 `json:"retold"`
+	Refreshed uint64 `json:"retold"`
 	// Handshakes counts half-open connections that were announced for a planned move.
 	Handshakes uint64 `json:"handshakes"`
 	// RoundS is the duration of one scan for due refreshes. A refresh may be late by
@@ -136,8 +136,8 @@ type SentCounts struct {
 	RoundS float64 `json:"refresh_round_s"`
 }
 
-// ShortestRound is SentCounts.RoundS of all but very large mirrors.
-const ShortestRound = 15 * time.Second
+// MinRefreshRound is SentCounts.RoundS of all but very large mirrors.
+const MinRefreshRound = 15 * time.Second
 
 // AuditCounts holds the audit's results.
 type AuditCounts struct {
@@ -151,18 +151,18 @@ type AuditCounts struct {
 	Entries int `json:"entries"`
 	// HeldBack counts entries that are not injected because the kernel lacks their real
 	// server.
-	Held int `json:"held"`
+	HeldBack int `json:"held"`
 	// Announced counts unreported changes that the audit announced.
-	Told uint64 `json:"told"`
+	Announced uint64 `json:"told"`
 	// Ended counts connections that ended without a report.
-	Gone uint64 `json:"gone"`
+	Ended uint64 `json:"gone"`
 	// Reinjected counts entries that were missing or outdated in the kernel.
 	Reinjected uint64 `json:"reinjected"`
 	// Deleted counts leftover entries that were deleted from the kernel.
 	Deleted uint64 `json:"deleted"`
 	// FailedPasses counts passes that ended with an error.
-	CutShort  uint64 `json:"cut_short"`
-	LastError string `json:"last_error,omitempty"`
+	FailedPasses uint64 `json:"cut_short"`
+	LastError    string `json:"last_error,omitempty"`
 }
 
 // DeferCounts counts first packets by outcome.
@@ -172,7 +172,7 @@ type DeferCounts struct {
 	// Acked counts packets that were released because a peer has the connection.
 	Acked uint64 `json:"acknowledged"`
 	// TimedOut counts packets that were released at the time limit.
-	Late uint64 `json:"late"`
+	TimedOut uint64 `json:"late"`
 	// Passed counts packets that were never held: the connection was known, no peer was heard,
 	// the source is "daemon", or too many packets waited.
 	Passed uint64 `json:"passed"`
@@ -192,12 +192,12 @@ type LegacyStatus struct {
 	Down string `json:"down,omitempty"`
 	// Received counts the records from legacy directors, and Merged those of them that changed
 	// the mirror.
-	Heard uint64 `json:"heard"`
-	Taken uint64 `json:"taken"`
+	Received uint64 `json:"heard"`
+	Merged   uint64 `json:"taken"`
 	// Sent counts the records to legacy directors, and Resent those of them that were
 	// repetitions in case of loss.
-	Told  uint64 `json:"told"`
-	Again uint64 `json:"again"`
+	Sent   uint64 `json:"told"`
+	Resent uint64 `json:"again"`
 	// Passes counts the complete repetitions of the mirror.
 	Passes uint64 `json:"passes"`
 	// Drops counts discards by reason.
@@ -217,7 +217,7 @@ type Barrier struct {
 
 // Handshakes is the answer of POST /handshakes.
 type Handshakes struct {
-	Told int `json:"told"`
+	Announced int `json:"told"`
 }
 
 // Resynced is the answer of POST /resync.

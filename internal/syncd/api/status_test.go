@@ -102,7 +102,7 @@ func TestStatusForPeople(t *testing.T) {
 		"refreshes suppressed, 7 handshakes as buckets":    func(st *Status) { st.Sent.RoundS, st.Sent.Handshakes = 15, 7 },
 		"1 first packet held back, 0 of them until a peer": func(st *Status) { st.Defer = &DeferCounts{Held: 1, InEffect: true} },
 		"9 first packets held back, 6 of them until a peer had the connection, 2 for all of 20 ms; 4 passed, 1 waiting": func(st *Status) {
-			st.Defer = &DeferCounts{Held: 9, Acked: 6, Late: 2, MaxMS: 20, Passed: 4, Waiting: 1, InEffect: true}
+			st.Defer = &DeferCounts{Held: 9, Acked: 6, TimedOut: 2, MaxMS: 20, Passed: 4, Waiting: 1, InEffect: true}
 		},
 		"DEFER IS NOT IN EFFECT": func(st *Status) { st.Defer = &DeferCounts{} },
 	} {

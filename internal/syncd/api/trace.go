@@ -29,13 +29,13 @@ const (
 // A Tracer copies updates to trace clients. Without clients it costs one atomic
 // read.
 type Tracer struct {
-	clients atomic.Int32
-	mu      sync.Mutex
-	all     []*traceClient
+	clientCount atomic.Int32
+	mu          sync.Mutex
+	clients     []*traceClient
 }
 
 type traceClient struct {
-	pick func(*conntable.Record) bool
+	matches func(*conntable.Record) bool
 	// paths are the paths that the client wants. Empty means all.
 	paths   []TracePath
 	events  chan tracedUpdate
@@ -49,16 +49,16 @@ type tracedUpdate struct {
 	r    conntable.Record
 }
 
-// On reports whether there is a client.
-func (t *Tracer) On() bool { return t.clients.Load() > 0 }
+// IsActive reports whether there is a client.
+func (t *Tracer) IsActive() bool { return t.clientCount.Load() > 0 }
 
-// passed sends r to the clients whose filters match.
-func (t *Tracer) passed(path TracePath, what string, r *conntable.Record) {
+// publish sends r to the clients whose filters match.
+func (t *Tracer) publish(path TracePath, what string, r *conntable.Record) {
 	now := time.Now()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, l := range t.all {
-		if len(l.paths) > 0 && !slices.Contains(l.paths, path) || !l.pick(r) {
+	for _, l := range t.clients {
+		if len(l.paths) > 0 && !slices.Contains(l.paths, path) || !l.matches(r) {
 			continue
 		}
 		select {
@@ -69,8 +69,8 @@ func (t *Tracer) passed(path TracePath, what string, r *conntable.Record) {
 	}
 }
 
-// Merged traces a record with the outcome of its merge.
-func (t *Tracer) Merged(path TracePath, r *conntable.Record, res *conntable.Result) {
+// TraceMerge traces a record with the outcome of its merge.
+func (t *Tracer) TraceMerge(path TracePath, r *conntable.Record, res *conntable.Result) {
 	what := res.Outcome.String()
 	switch {
 	case res.Outcome == conntable.Extended:
@@ -85,34 +85,34 @@ func (t *Tracer) Merged(path TracePath, r *conntable.Record, res *conntable.Resu
 	default:
 		what = "refresh"
 	}
-	t.passed(path, what, r)
+	t.publish(path, what, r)
 }
 
-// Outgoing traces an outgoing record, whose previous state is not needed.
-func (t *Tracer) Outgoing(path TracePath, r *conntable.Record) {
+// TraceOutgoing traces an outgoing record, whose previous state is not needed.
+func (t *Tracer) TraceOutgoing(path TracePath, r *conntable.Record) {
 	if r.Deleted {
-		t.passed(path, "close", r)
+		t.publish(path, "close", r)
 	} else {
-		t.passed(path, "state", r)
+		t.publish(path, "state", r)
 	}
 }
 
-func (t *Tracer) add(l *traceClient) bool {
+func (t *Tracer) addClient(l *traceClient) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if len(t.all) >= MaxTraceClients {
+	if len(t.clients) >= MaxTraceClients {
 		return false
 	}
-	t.all = append(t.all, l)
-	t.clients.Add(1)
+	t.clients = append(t.clients, l)
+	t.clientCount.Add(1)
 	return true
 }
 
-func (t *Tracer) remove(l *traceClient) {
+func (t *Tracer) removeClient(l *traceClient) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.all = slices.DeleteFunc(t.all, func(x *traceClient) bool { return x == l })
-	t.clients.Add(-1)
+	t.clients = slices.DeleteFunc(t.clients, func(x *traceClient) bool { return x == l })
+	t.clientCount.Add(-1)
 }
 
 // A TracePath is the direction in which an update passes.
@@ -182,18 +182,18 @@ func (t *Tracer) Serve(w http.ResponseWriter, r *http.Request, self conntable.No
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	l := &traceClient{pick: func(r *conntable.Record) bool { return pick.Matches(r, self) }, paths: only, events: make(chan tracedUpdate, TraceBufferLen)}
-	if !t.add(l) {
+	l := &traceClient{matches: func(r *conntable.Record) bool { return pick.Matches(r, self) }, paths: only, events: make(chan tracedUpdate, TraceBufferLen)}
+	if !t.addClient(l) {
 		http.Error(w, fmt.Sprintf("%d others trace already; end one of them", MaxTraceClients), http.StatusTooManyRequests)
 		return
 	}
-	defer t.remove(l)
+	defer t.removeClient(l)
 	w.Header().Set("Content-Type", "application/jsonl")
 	flush := http.NewResponseController(w)
 	// The header shows the client that the trace has started.
 	flush.Flush()
 	bw := bufio.NewWriterSize(w, 64<<10)
-	out := eventWriter{enc: json.NewEncoder(bw), self: self, names: nodeNames{list: names}}
+	out := eventWriter{enc: json.NewEncoder(bw), self: self, names: nodeNameCache{load: names}}
 	for {
 		select {
 		case <-r.Context().Done():
@@ -213,7 +213,7 @@ func (t *Tracer) Serve(w http.ResponseWriter, r *http.Request, self conntable.No
 type eventWriter struct {
 	enc   *json.Encoder
 	self  conntable.NodeID
-	names nodeNames
+	names nodeNameCache
 }
 
 func (w *eventWriter) write(ev *tracedUpdate, dropped uint64) error {
@@ -223,23 +223,23 @@ func (w *eventWriter) write(ev *tracedUpdate, dropped uint64) error {
 		}
 	}
 	c := ConnOf(&ev.r, w.self)
-	return w.enc.Encode(TraceEvent{At: ev.at, Path: ev.path, What: ev.what, Node: w.names.of(ev.r.Version.Node, ev.at), Conn: &c})
+	return w.enc.Encode(TraceEvent{At: ev.at, Path: ev.path, What: ev.what, Node: w.names.lookup(ev.r.Version.Node, ev.at), Conn: &c})
 }
 
-// namesFor is how long node names are cached.
-const namesFor = time.Second
+// nameCacheTTL is how long node names are cached.
+const nameCacheTTL = time.Second
 
-// nodeNames caches the names of NodeIDs.
-type nodeNames struct {
-	list  func() map[conntable.NodeID]string
-	at    time.Time
-	names map[conntable.NodeID]string
+// nodeNameCache caches the names of NodeIDs.
+type nodeNameCache struct {
+	load     func() map[conntable.NodeID]string
+	loadedAt time.Time
+	names    map[conntable.NodeID]string
 }
 
 // lookup returns the name of a node, or its number if the node is unknown.
-func (n *nodeNames) of(id conntable.NodeID, now time.Time) string {
-	if n.names == nil || now.Sub(n.at) > namesFor {
-		n.at, n.names = now, n.list()
+func (n *nodeNameCache) lookup(id conntable.NodeID, now time.Time) string {
+	if n.names == nil || now.Sub(n.loadedAt) > nameCacheTTL {
+		n.loadedAt, n.names = now, n.load()
 	}
 	if name, ok := n.names[id]; ok {
 		return name

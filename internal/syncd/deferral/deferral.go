@@ -36,69 +36,69 @@ type Gate interface {
 
 // A Deferral decides when its Gate releases each first packet. It is a task.
 type Deferral struct {
-	log  *slog.Logger
-	max  time.Duration
-	gate Gate
+	log   *slog.Logger
+	limit time.Duration
+	gate  Gate
 
 	// reconciler repairs the gate's nftables table. It runs as a task of its own.
-	keeper *desired.Reconciler
+	reconciler *desired.Reconciler
 	// trouble describes what the reconciler could not repair.
-	broken atomic.Pointer[string]
+	trouble atomic.Pointer[string]
 
 	// canDefer and isKnown are the callbacks that New describes.
-	usable func() bool
-	known  func(Opening) bool
+	canDefer func() bool
+	isKnown  func(Flow) bool
 
 	mu      sync.Mutex
-	waiting map[Opening]*packet
+	waiting map[Flow]*heldPacket
 	// byDeadline holds the packets in order of arrival, and thus of deadline. Released packets
 	// stay until their turn.
-	order []*packet
+	byDeadline []*heldPacket
 	// bySequence holds the packets that wait for a receipt, in order of sequence.
-	awaited []*packet
+	bySequence []*heldPacket
 	// recent has the sequences of announced connections whose packet has not arrived yet.
-	recent map[Opening]uint64
+	recent map[Flow]uint64
 	// recentOrder lists the keys of recent, oldest first.
-	aged []Opening
+	recentOrder []Flow
 	// lastReceipt is the highest sequence that has a receipt.
-	given uint64
-	wake  chan struct{}
+	lastReceipt uint64
+	wake        chan struct{}
 	// ready is always closed.
-	up chan struct{}
+	ready chan struct{}
 
-	deferred, acked, late, passed atomic.Uint64
+	deferred, acked, timedOut, passed atomic.Uint64
 }
 
 // A Flow identifies a connection by its first packet's source and destination.
-type Opening struct{ Client, Target netip.AddrPort }
+type Flow struct{ Client, Target netip.AddrPort }
 
 // A heldPacket is a first packet that waits at the gate.
-type packet struct {
-	Opening
+type heldPacket struct {
+	Flow
 	// ids are the gate's numbers of the packet and its retransmissions.
 	ids []uint32
 	// sequence is the number whose receipt releases the packet, or 0 until the connection is
 	// announced.
 	sequence uint64
 	deadline time.Time
-	gone     bool
+	released bool
 }
 
 // Open is like New, but with the kernel's gate. The caller must run Tasks.
-func Open(log *slog.Logger, limit time.Duration, usable func() bool, known func(Opening) bool) (*Deferral, error) {
+func Open(log *slog.Logger, limit time.Duration, usable func() bool, known func(Flow) bool) (*Deferral, error) {
 	d := New(log, nil, limit, usable, known)
-	gate, err := firstpacket.Open(d.Arrived)
+	gate, err := firstpacket.Open(d.HandlePacket)
 	if err != nil {
 		return nil, err
 	}
-	d.gate, d.keeper = gate, desired.NewReconciler(d.found, gate.Table())
+	d.gate, d.reconciler = gate, desired.NewReconciler(d.onRepair, gate.Table())
 	return d, nil
 }
 
 // onRepair records and logs the outcome of a repair of the gate's table.
-func (d *Deferral) found(table desired.Object, f desired.Outcome) {
+func (d *Deferral) onRepair(table desired.Object, f desired.Outcome) {
 	why := strings.Join(f.Broken, "; ")
-	d.broken.Store(&why)
+	d.trouble.Store(&why)
 	switch {
 	case why != "":
 		d.log.Warn("first packets are not deferred", "why", why)
@@ -109,30 +109,30 @@ func (d *Deferral) found(table desired.Object, f desired.Outcome) {
 
 // Trouble describes the state that cannot be restored, or returns "".
 func (d *Deferral) Trouble() string {
-	if d == nil || d.broken.Load() == nil {
+	if d == nil || d.trouble.Load() == nil {
 		return ""
 	}
-	return *d.broken.Load()
+	return *d.trouble.Load()
 }
 
 // Tasks returns the tasks of a Deferral from Open: itself, and the reconciler of its table.
-func (d *Deferral) Tasks() []task.Task { return []task.Task{d, d.keeper} }
+func (d *Deferral) Tasks() []task.Task { return []task.Task{d, d.reconciler} }
 
 // New returns a Deferral that holds g's packets for at most limit. usable reports whether a
 // peer could confirm in time, and known whether the mirror already had the connection.
-func New(log *slog.Logger, g Gate, limit time.Duration, usable func() bool, known func(Opening) bool) *Deferral {
+func New(log *slog.Logger, g Gate, limit time.Duration, usable func() bool, known func(Flow) bool) *Deferral {
 	up := make(chan struct{})
 	close(up)
 	return &Deferral{
-		log: log, gate: g, up: up, max: limit, usable: usable, known: known,
-		waiting: map[Opening]*packet{}, recent: map[Opening]uint64{}, wake: make(chan struct{}, 1),
+		log: log, gate: g, ready: up, limit: limit, canDefer: usable, isKnown: known,
+		waiting: map[Flow]*heldPacket{}, recent: map[Flow]uint64{}, wake: make(chan struct{}, 1),
 	}
 }
 
 // Run holds packets until ctx ends, and then releases them all.
 func (d *Deferral) Run(ctx context.Context) error {
 	// The time lies beyond every deadline, so this releases all packets.
-	defer d.expired(time.Now().Add(2 * d.max))
+	defer d.releaseExpired(time.Now().Add(2 * d.limit))
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return d.gate.Run(ctx) })
 	g.Go(func() error { d.watchDeadlines(ctx); return nil })
@@ -140,21 +140,21 @@ func (d *Deferral) Run(ctx context.Context) error {
 }
 
 // Ready is always closed.
-func (d *Deferral) Ready() <-chan struct{} { return d.up }
+func (d *Deferral) Ready() <-chan struct{} { return d.ready }
 
 func (d *Deferral) String() string { return "defer" }
 
-// Arrived takes a packet that the gate holds.
-func (d *Deferral) Arrived(p firstpacket.Packet) {
-	k := Opening{p.Client, p.Target}
-	if !d.usable() || !d.hold(k, p.ID) {
+// HandlePacket takes a packet that the gate holds.
+func (d *Deferral) HandlePacket(p firstpacket.Packet) {
+	k := Flow{p.Client, p.Target}
+	if !d.canDefer() || !d.hold(k, p.ID) {
 		d.passed.Add(1)
 		d.accept([]uint32{p.ID})
 	}
 }
 
 // hold registers packet id of k if it must wait, and reports whether it must.
-func (d *Deferral) hold(k Opening, id uint32) bool {
+func (d *Deferral) hold(k Flow, id uint32) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if h := d.waiting[k]; h != nil {
@@ -164,14 +164,14 @@ func (d *Deferral) hold(k Opening, id uint32) bool {
 	sequence, announced := d.recent[k]
 	// The client may use its port again.
 	delete(d.recent, k)
-	if announced && sequence <= d.given || !announced && d.known(k) || len(d.waiting) >= firstpacket.MaxHeld {
+	if announced && sequence <= d.lastReceipt || !announced && d.isKnown(k) || len(d.waiting) >= firstpacket.MaxHeld {
 		return false
 	}
-	h := &packet{Opening: k, ids: []uint32{id}, sequence: sequence, deadline: time.Now().Add(d.max)}
+	h := &heldPacket{Flow: k, ids: []uint32{id}, sequence: sequence, deadline: time.Now().Add(d.limit)}
 	d.waiting[k] = h
-	d.order = append(d.order, h)
+	d.byDeadline = append(d.byDeadline, h)
 	if announced {
-		d.awaitLocked(h)
+		d.awaitReceiptLocked(h)
 	}
 	d.deferred.Add(1)
 	if len(d.waiting) == 1 {
@@ -182,14 +182,14 @@ func (d *Deferral) hold(k Opening, id uint32) bool {
 
 // awaitReceiptLocked arranges for the receipt for h.sequence to release h. h.sequence is
 // usually the highest sequence so far.
-func (d *Deferral) awaitLocked(h *packet) {
-	i, _ := slices.BinarySearchFunc(d.awaited, h.sequence+1, func(o *packet, sequence uint64) int { return cmp.Compare(o.sequence, sequence) })
-	d.awaited = slices.Insert(d.awaited, i, h)
+func (d *Deferral) awaitReceiptLocked(h *heldPacket) {
+	i, _ := slices.BinarySearchFunc(d.bySequence, h.sequence+1, func(o *heldPacket, sequence uint64) int { return cmp.Compare(o.sequence, sequence) })
+	d.bySequence = slices.Insert(d.bySequence, i, h)
 }
 
-// Announced records that recs were announced, and that a receipt for sequence covers
+// NoteAnnounced records that recs were announced, and that a receipt for sequence covers
 // them.
-func (d *Deferral) Announced(recs []conntable.Record, sequence uint64) {
+func (d *Deferral) NoteAnnounced(recs []conntable.Record, sequence uint64) {
 	d.mu.Lock()
 	for i := range recs {
 		r := &recs[i]
@@ -198,74 +198,74 @@ func (d *Deferral) Announced(recs []conntable.Record, sequence uint64) {
 		}
 		waits := false
 		for _, target := range [...]netip.AddrPort{r.Virtual, r.Dest} {
-			if h := d.waiting[Opening{r.Client, target}]; h != nil {
+			if h := d.waiting[Flow{r.Client, target}]; h != nil {
 				waits = true
 				if h.sequence == 0 {
 					h.sequence = sequence
-					d.awaitLocked(h)
+					d.awaitReceiptLocked(h)
 				}
 			}
 		}
 		if !waits && r.State == source.TCPSynRecv {
-			d.rememberLocked(Opening{r.Client, r.Virtual}, sequence)
-			d.rememberLocked(Opening{r.Client, r.Dest}, sequence)
+			d.rememberLocked(Flow{r.Client, r.Virtual}, sequence)
+			d.rememberLocked(Flow{r.Client, r.Dest}, sequence)
 		}
 	}
-	given := d.given
+	given := d.lastReceipt
 	d.mu.Unlock()
 	if given >= sequence {
-		d.Received(given)
+		d.HandleReceipt(given)
 	}
 }
 
-func (d *Deferral) rememberLocked(k Opening, sequence uint64) {
+func (d *Deferral) rememberLocked(k Flow, sequence uint64) {
 	if _, had := d.recent[k]; !had {
-		if len(d.aged) >= maxRecent {
-			delete(d.recent, d.aged[0])
-			d.aged = d.aged[1:]
+		if len(d.recentOrder) >= maxRecent {
+			delete(d.recent, d.recentOrder[0])
+			d.recentOrder = d.recentOrder[1:]
 		}
-		d.aged = append(d.aged, k)
+		d.recentOrder = append(d.recentOrder, k)
 	}
 	d.recent[k] = sequence
 }
 
-// Received handles a receipt: a peer has injected all records up to sequence.
-func (d *Deferral) Received(sequence uint64) {
+// HandleReceipt handles a receipt: a peer has injected all records up to sequence.
+func (d *Deferral) HandleReceipt(sequence uint64) {
 	d.mu.Lock()
-	d.given = max(d.given, sequence)
+	d.lastReceipt = max(d.lastReceipt, sequence)
 	n := 0
-	for n < len(d.awaited) && d.awaited[n].sequence <= d.given {
+	for n < len(d.bySequence) && d.bySequence[n].sequence <= d.lastReceipt {
 		n++
 	}
-	ids := d.releaseLocked(d.awaited[:n], &d.acked)
-	d.awaited = d.awaited[n:]
+	ids := d.releaseLocked(d.bySequence[:n], &d.acked)
+	d.bySequence = d.bySequence[n:]
 	d.mu.Unlock()
 	d.accept(ids)
 }
 
-// expired releases the packets whose deadline is not after now.
-func (d *Deferral) expired(now time.Time) {
+// releaseExpired releases the packets whose deadline is not after now.
+func (d *Deferral) releaseExpired(now time.Time) {
 	d.mu.Lock()
 	n := 0
-	for n < len(d.order) && (d.order[n].gone || !d.order[n].deadline.After(now)) {
+	for n < len(d.byDeadline) && (d.byDeadline[n].released || !d.byDeadline[n].deadline.After(now)) {
 		n++
 	}
-	ids := d.releaseLocked(d.order[:n], &d.late)
-	d.order = d.order[n:]
+	ids := d.releaseLocked(d.byDeadline[:n], &d.timedOut)
+	d.byDeadline = d.byDeadline[n:]
 	// Receipts for released packets may never arrive, so drop those packets.
-	if len(d.awaited) > 2*len(d.waiting) {
-		d.awaited = slices.DeleteFunc(d.awaited, func(h *packet) bool { return h.gone })
+	if len(d.bySequence) > 2*len(d.waiting) {
+		d.bySequence = slices.DeleteFunc(d.bySequence, func(h *heldPacket) bool { return h.released })
 	}
 	d.mu.Unlock()
 	d.accept(ids)
 }
 
 // releaseLocked marks packets as released, and returns their ids at the gate.
-func (d *Deferral) releaseLocked(some []*packet, count *atomic.Uint64) (ids []uint32) {
-	for _, h := range some {
-		if !h.gone {
-			h.gone = true
-			delete(d.waiting, h.Opening)
+func (d *Deferral) releaseLocked(packets []*heldPacket, count *atomic.Uint64) (ids []uint32) {
+	for _, h := range packets {
+		if !h.released {
+			h.released = true
+			delete(d.waiting, h.Flow)
 			ids = append(ids, h.ids...)
 			count.Add(1)
 		}
@@ -292,10 +292,10 @@ func (d *Deferral) watchDeadlines(ctx context.Context) {
 		case <-d.wake:
 		case <-timer.C:
 		}
-		d.expired(time.Now())
+		d.releaseExpired(time.Now())
 		d.mu.Lock()
-		if len(d.order) > 0 {
-			timer.Reset(time.Until(d.order[0].deadline))
+		if len(d.byDeadline) > 0 {
+			timer.Reset(time.Until(d.byDeadline[0].deadline))
 		}
 		d.mu.Unlock()
 	}
@@ -325,8 +325,8 @@ func (d *Deferral) Counts() *api.DeferCounts {
 	waiting := len(d.waiting)
 	d.mu.Unlock()
 	return &api.DeferCounts{
-		Held: d.deferred.Load(), Acked: d.acked.Load(), Late: d.late.Load(), Passed: d.passed.Load(),
-		MaxMS: d.max.Milliseconds(), Waiting: waiting, InEffect: d.usable(), Dropped: d.gate.Dropped(),
+		Held: d.deferred.Load(), Acked: d.acked.Load(), TimedOut: d.timedOut.Load(), Passed: d.passed.Load(),
+		MaxMS: d.limit.Milliseconds(), Waiting: waiting, InEffect: d.canDefer(), Dropped: d.gate.Dropped(),
 	}
 }
 

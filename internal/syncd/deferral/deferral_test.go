@@ -20,7 +20,7 @@ const deferTest = 20 * time.Millisecond
 // running starts a deferral whose peer is up but sends no receipts.
 func running(t *testing.T) (*Deferral, *syncdtest.Gate) {
 	g := syncdtest.NewGate()
-	d := New(slog.New(slog.DiscardHandler), g, deferTest, func() bool { return true }, func(Opening) bool { return false })
+	d := New(slog.New(slog.DiscardHandler), g, deferTest, func() bool { return true }, func(Flow) bool { return false })
 	syncdtest.Background(t, d)
 	return d, g
 }
@@ -47,16 +47,16 @@ func TestDeferTargets(t *testing.T) {
 // told, and so many came and went since.
 func deferralBehind(went int) (d *Deferral, g *syncdtest.Gate, one func()) {
 	g = syncdtest.NewGate()
-	d = New(slog.New(slog.DiscardHandler), g, time.Hour, func() bool { return true }, func(Opening) bool { return false })
+	d = New(slog.New(slog.DiscardHandler), g, time.Hour, func() bool { return true }, func(Flow) bool { return false })
 	stuck := tcp(0xffff, synRecv, time.Minute)
-	d.Arrived(firstPacket(0, &stuck))
+	d.HandlePacket(firstPacket(0, &stuck))
 	i := 0
 	one = func() {
 		c := tcp(i%0xffff, synRecv, time.Minute)
 		i++
-		d.Arrived(firstPacket(1, &c))
-		d.Announced([]conntable.Record{{Connection: c}}, uint64(i))
-		d.Received(uint64(i))
+		d.HandlePacket(firstPacket(1, &c))
+		d.NoteAnnounced([]conntable.Record{{Connection: c}}, uint64(i))
+		d.HandleReceipt(uint64(i))
 	}
 	for range went {
 		one()
@@ -69,16 +69,16 @@ func deferralBehind(went int) (d *Deferral, g *syncdtest.Gate, one func()) {
 func TestOnePacketThatWaitsDoesNotSlowTheOthers(t *testing.T) {
 	const went = 1000
 	d, g, one := deferralBehind(went)
-	if len(d.order) != went+1 || len(d.awaited) != 0 {
-		t.Fatalf("%d packets are in order, %d wait for a receipt", len(d.order), len(d.awaited))
+	if len(d.byDeadline) != went+1 || len(d.bySequence) != 0 {
+		t.Fatalf("%d packets are in order, %d wait for a receipt", len(d.byDeadline), len(d.bySequence))
 	}
 	// Whoever looked at them would let them go again.
-	for i, h := range d.order {
-		h.gone, h.sequence, h.ids = false, 1, []uint32{uint32(100 + i)}
+	for i, h := range d.byDeadline {
+		h.released, h.sequence, h.ids = false, 1, []uint32{uint32(100 + i)}
 	}
 	clear(g.Accepted)
 	one()
-	d.Received(d.given) // another peer's receipt
+	d.HandleReceipt(d.lastReceipt) // another peer's receipt
 	if len(g.Accepted) != 1 || d.acked.Load() != went+1 {
 		t.Errorf("a receipt for one packet looked at %d", len(g.Accepted))
 	}
@@ -88,17 +88,17 @@ func TestOnePacketThatWaitsDoesNotSlowTheOthers(t *testing.T) {
 // an earlier receipt than its predecessors.
 func TestReceiptsInAnotherOrderThanPackets(t *testing.T) {
 	g := syncdtest.NewGate()
-	d := New(slog.New(slog.DiscardHandler), g, time.Hour, func() bool { return true }, func(Opening) bool { return false })
+	d := New(slog.New(slog.DiscardHandler), g, time.Hour, func() bool { return true }, func(Flow) bool { return false })
 	early, late := tcp(1, synRecv, time.Minute), tcp(3, synRecv, time.Minute)
-	d.Announced([]conntable.Record{{Connection: early}}, 5)
-	d.Arrived(firstPacket(1, &late))
-	d.Announced([]conntable.Record{{Connection: late}}, 6)
-	d.Arrived(firstPacket(2, &early))
+	d.NoteAnnounced([]conntable.Record{{Connection: early}}, 5)
+	d.HandlePacket(firstPacket(1, &late))
+	d.NoteAnnounced([]conntable.Record{{Connection: late}}, 6)
+	d.HandlePacket(firstPacket(2, &early))
 	for _, c := range []struct {
 		receipt  uint64
 		one, two bool
 	}{{4, false, false}, {5, false, true}, {6, true, true}} {
-		d.Received(c.receipt)
+		d.HandleReceipt(c.receipt)
 		_, one := g.Accepted[1]
 		if _, two := g.Accepted[2]; one != c.one || two != c.two {
 			t.Errorf("after a receipt for %d: %v and %v were let go, want %v and %v", c.receipt, one, two, c.one, c.two)
@@ -124,20 +124,20 @@ func TestHeldPacketsAreBounded(t *testing.T) {
 		start := time.Now()
 		for i := range firstpacket.MaxHeld + 10 {
 			c := tcp(i, synRecv, time.Minute)
-			d.Arrived(firstPacket(uint32(i), &c))
+			d.HandlePacket(firstPacket(uint32(i), &c))
 		}
 		if c := d.Counts(); c.Waiting != firstpacket.MaxHeld || c.Passed != 10 {
 			t.Errorf("%+v", c)
 		}
 		time.Sleep(time.Second)
-		if first := g.After(start, 0); first != deferTest || len(g.Accepted) != firstpacket.MaxHeld+10 || len(d.order) != 0 {
-			t.Errorf("the first after %v, %d let go, %d remembered", first, len(g.Accepted), len(d.order))
+		if first := g.ReleaseDelay(start, 0); first != deferTest || len(g.Accepted) != firstpacket.MaxHeld+10 || len(d.byDeadline) != 0 {
+			t.Errorf("the first after %v, %d let go, %d remembered", first, len(g.Accepted), len(d.byDeadline))
 		}
 		for i := range 3 * maxRecent {
-			d.Announced([]conntable.Record{{Connection: tcp(i, synRecv, time.Minute)}}, 1)
+			d.NoteAnnounced([]conntable.Record{{Connection: tcp(i, synRecv, time.Minute)}}, 1)
 		}
-		if len(d.recent) > maxRecent || len(d.aged) > maxRecent {
-			t.Errorf("%d and %d remembered", len(d.recent), len(d.aged))
+		if len(d.recent) > maxRecent || len(d.recentOrder) > maxRecent {
+			t.Errorf("%d and %d remembered", len(d.recent), len(d.recentOrder))
 		}
 	})
 }
@@ -149,13 +149,13 @@ func TestPacketsWithoutReceipts(t *testing.T) {
 		d, g := running(t)
 		for i := range 500 {
 			c := tcp(i, synRecv, time.Minute)
-			d.Arrived(firstPacket(uint32(i), &c))
-			d.Announced([]conntable.Record{{Connection: c}}, uint64(i+1))
+			d.HandlePacket(firstPacket(uint32(i), &c))
+			d.NoteAnnounced([]conntable.Record{{Connection: c}}, uint64(i+1))
 			time.Sleep(100 * time.Microsecond)
 		}
 		time.Sleep(deferTest)
-		if len(g.Accepted) != 500 || len(d.order) != 0 || len(d.awaited) != 0 || len(d.waiting) != 0 {
-			t.Errorf("%d let go; %d, %d and %d remembered", len(g.Accepted), len(d.order), len(d.awaited), len(d.waiting))
+		if len(g.Accepted) != 500 || len(d.byDeadline) != 0 || len(d.bySequence) != 0 || len(d.waiting) != 0 {
+			t.Errorf("%d let go; %d, %d and %d remembered", len(g.Accepted), len(d.byDeadline), len(d.bySequence), len(d.waiting))
 		}
 	})
 }

@@ -145,11 +145,11 @@ func (a *audit) recordPass(start time.Time, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	c := &a.counts
-	c.PassS, c.Entries, c.Held = time.Since(start).Seconds(), a.entries, a.heldBack
+	c.PassS, c.Entries, c.HeldBack = time.Since(start).Seconds(), a.entries, a.heldBack
 	c.CPUShare = a.limiter.used.Seconds() / max(1, time.Since(a.e.startedAt).Seconds())
 	c.Passes, c.LastError = c.Passes+1, ""
 	if err != nil {
-		c.CutShort, c.LastError = c.CutShort+1, err.Error()
+		c.FailedPasses, c.LastError = c.FailedPasses+1, err.Error()
 	}
 }
 
@@ -251,7 +251,7 @@ func (a *audit) handleUnknownEntry(k *source.Entry) {
 	case injected || !isReportedState(k) || a.e.hasNoClient(&k.Connection):
 	case a.notInMirror.increment(&k.Key) >= 2:
 		a.e.addFound(k, a.e.outQueues())
-		a.increment(&a.counts.Told)
+		a.increment(&a.counts.Announced)
 	}
 }
 
@@ -314,7 +314,7 @@ func (a *audit) announce(k *source.Entry, r *conntable.Record) {
 		update.Flags &^= inactive
 	}
 	a.e.enqueue(a.e.table.Apply(&update, a.e.outQueues()))
-	a.increment(&a.counts.Told)
+	a.increment(&a.counts.Announced)
 }
 
 // isServedElsewhere reports whether saru names another director as the owner of k.
@@ -403,7 +403,7 @@ func (a *audit) handleMissingEntry(r *conntable.Record) {
 	// A found entry is left to expire.
 	case cause == causeEnded && missed >= missesBeforeEnd && !isFoundVersion(r.Version):
 		e.announceEnd(r)
-		a.increment(&a.counts.Gone)
+		a.increment(&a.counts.Ended)
 	case cause == causeLost && e.restore(r):
 		a.countReinjection()
 	}

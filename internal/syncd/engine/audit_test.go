@@ -41,13 +41,13 @@ func TestAuditTellsWhatTheKernelDidNot(t *testing.T) {
 				a.kernel.Serve(c)
 			}, 6 * time.Second,
 			func(t *testing.T, _ conntable.Connection, e sourcetest.Entry, there bool) {
-				if !there || e.State != source.TCPClose || time.Until(e.Until) > closedLife || e.Flags&conntable.FlagInactive == 0 {
+				if !there || e.State != source.TCPClose || time.Until(e.ExpiresAt) > closedLife || e.Flags&conntable.FlagInactive == 0 {
 					t.Errorf("the peer's kernel has %+v, %v; want a connection that is closed", e, there)
 				}
 			},
 		},
 		"it goes at once": {
-			func(a *node, c conntable.Connection) { a.kernel.Vanish(c.Key) }, (missesBeforeEnd + 1) * auditInterval,
+			func(a *node, c conntable.Connection) { a.kernel.RemoveSilently(c.Key) }, (missesBeforeEnd + 1) * auditInterval,
 			func(t *testing.T, _ conntable.Connection, e sourcetest.Entry, there bool) {
 				if there {
 					t.Errorf("the peer's kernel still has %+v", e)
@@ -57,7 +57,7 @@ func TestAuditTellsWhatTheKernelDidNot(t *testing.T) {
 		"its life was cut": {
 			func(a *node, c conntable.Connection) { c.Timeout = 60 * time.Second; a.kernel.Serve(c) }, 10 * time.Second,
 			func(t *testing.T, _ conntable.Connection, e sourcetest.Entry, there bool) {
-				if left := time.Until(e.Until); !there || left > 53*time.Second || left < 47*time.Second {
+				if left := time.Until(e.ExpiresAt); !there || left > 53*time.Second || left < 47*time.Second {
 					t.Errorf("in the peer's kernel %v remain, %v; want 50 s", left, there)
 				}
 			},
@@ -65,7 +65,7 @@ func TestAuditTellsWhatTheKernelDidNot(t *testing.T) {
 		"nothing": {
 			func(*node, conntable.Connection) {}, 30 * time.Second,
 			func(t *testing.T, _ conntable.Connection, e sourcetest.Entry, there bool) {
-				if left := time.Until(e.Until); !there || e.State != established || left > 866*time.Second || left < 864*time.Second {
+				if left := time.Until(e.ExpiresAt); !there || e.State != established || left > 866*time.Second || left < 864*time.Second {
 					t.Errorf("the peer's kernel has %+v with %v left, %v; want what the owner has, 865 s", e, left, there)
 				}
 			},
@@ -117,14 +117,14 @@ func TestAuditPassesOverTornEntries(t *testing.T) {
 		c := tcp(1, established, 900*time.Second)
 		a.kernel.Serve(c) // without a word
 		time.Sleep(10 * auditInterval)
-		if got := a.Status().Audit; got.Told != 0 || got.Gone != 0 {
+		if got := a.Status().Audit; got.Announced != 0 || got.Ended != 0 {
 			t.Errorf("told of torn entries: %+v", got)
 		}
 		a.kernel.Lock()
 		a.kernel.Torn = false
 		a.kernel.Unlock()
 		time.Sleep(4 * auditInterval)
-		if got := a.Status().Audit; got.Told != 1 {
+		if got := a.Status().Audit; got.Announced != 1 {
 			t.Errorf("did not tell of a whole one: %+v", got)
 		}
 	})
@@ -158,7 +158,7 @@ func TestAuditMendsTheKernel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := pair(t, 23)
 		b.kernel.Lock()
-		b.kernel.Lose = 3
+		b.kernel.LoseInjections = 3
 		b.kernel.Unlock()
 		const many = 10
 		for i := range many {
@@ -188,7 +188,7 @@ func TestAuditMendsTheKernel(t *testing.T) {
 		if st := b.Status(); st.Kernel.Reinjected < 4 || st.Audit.Reinjected != st.Kernel.Reinjected {
 			t.Errorf("%+v %+v", st.Kernel, st.Audit)
 		}
-		if st := a.Status(); st.Audit.Told+st.Audit.Gone+st.Audit.Reinjected != 0 {
+		if st := a.Status(); st.Audit.Announced+st.Audit.Ended+st.Audit.Reinjected != 0 {
 			t.Errorf("the owner's audit changed something: %+v", st.Audit)
 		}
 	})
@@ -206,7 +206,7 @@ func TestAuditNeverReplacesNewerState(t *testing.T) {
 		news.State, news.Timeout = finWait, 120*time.Second
 		var read atomic.Int32
 		a.kernel.Lock()
-		a.kernel.During = func() { // the slice was read when the news come
+		a.kernel.OnSlice = func() { // the slice was read when the news come
 			if read.Add(1) == 1 {
 				a.Captured(&news)
 			}
@@ -240,7 +240,7 @@ func TestAuditDoesNotBelieveWhatItMissed(t *testing.T) {
 			a.kernel.Table[c.Key] = kept
 			a.kernel.Unlock()
 		}
-		if _, ok := b.kernel.Entry(c.Key); !ok || a.Status().Audit.Gone != 0 {
+		if _, ok := b.kernel.Entry(c.Key); !ok || a.Status().Audit.Ended != 0 {
 			t.Errorf("told to be gone: %+v", a.Status().Audit)
 		}
 	})
@@ -253,12 +253,12 @@ func TestAuditDeletesAgain(t *testing.T) {
 		c := tcp(1, established, 900*time.Second)
 		a.capture(c)
 		time.Sleep(5 * time.Second)
-		a.kernel.Vanish(c.Key)
+		a.kernel.RemoveSilently(c.Key)
 		time.Sleep((missesBeforeEnd + 1) * auditInterval)
 		kept := c
 		kept.Flags |= conntable.FlagSync
 		b.kernel.Lock()
-		b.kernel.Table[c.Key] = &sourcetest.Entry{Connection: kept, Until: time.Now().Add(700 * time.Second), Synced: true}
+		b.kernel.Table[c.Key] = &sourcetest.Entry{Connection: kept, ExpiresAt: time.Now().Add(700 * time.Second), Synced: true}
 		b.kernel.Unlock()
 		time.Sleep(6 * time.Second)
 		if _, ok := b.kernel.Entry(c.Key); ok || b.Status().Audit.Deleted != 1 {
@@ -276,7 +276,7 @@ func TestAuditDoesNotDeleteWhatIsUsed(t *testing.T) {
 				c := tcp(1, established, 900*time.Second)
 				a.capture(c)
 				time.Sleep(5 * time.Second)
-				a.kernel.Vanish(c.Key)
+				a.kernel.RemoveSilently(c.Key)
 				time.Sleep((missesBeforeEnd + 1) * auditInterval)
 				if _, ok := b.kernel.Entry(c.Key); ok {
 					t.Fatal("it was not deleted, so this test shows nothing")
@@ -352,7 +352,7 @@ func TestUnreadableLine(t *testing.T) {
 			time.Sleep(time.Minute)
 			var r conntable.Record
 			st := n.Status()
-			if !st.Synced || st.Audit.CutShort > 0 || st.Connections.Mirror != left || !strings.Contains(st.Verdict(), "unreadable") ||
+			if !st.Synced || st.Audit.FailedPasses > 0 || st.Connections.Mirror != left || !strings.Contains(st.Headline(), "unreadable") ||
 				!n.table.Lookup(garbled.Key, &r) || r.Deleted {
 				t.Errorf("%s: %+v", line, st)
 			}

@@ -28,7 +28,7 @@ func TestOneConnectionReachesAllKernelsAtOnce(t *testing.T) {
 		a.capture(conn)
 		time.Sleep(time.Millisecond)
 		for _, n := range []*node{b, c} {
-			got, ok := n.kernel.Get(conn.Key)
+			got, ok := n.kernel.LastInjected(conn.Key)
 			if !ok {
 				t.Fatalf("%s: the kernel was not told within 1 ms", n.node)
 			}
@@ -110,7 +110,7 @@ func TestNewestStateWins(t *testing.T) {
 		if got := b.kernel.Injections(); got != before {
 			t.Errorf("b's kernel was told %d times over its own news", got-before)
 		}
-		if got, _ := a.kernel.Get(conn.Key); got.State != finWait {
+		if got, _ := a.kernel.LastInjected(conn.Key); got.State != finWait {
 			t.Errorf("a's kernel has state %d, want b's newer %d", got.State, finWait)
 		}
 		var r conntable.Record
@@ -127,7 +127,7 @@ func TestLocalNewsOutrunWhatWaitsForTheKernel(t *testing.T) {
 		a, b := start(t, network, 1, sourcetest.New()), start(t, network, 2, sourcetest.New())
 		time.Sleep(3 * time.Second)
 		b.kernel.Lock()
-		b.kernel.Fail = errors.New("stuck")
+		b.kernel.Err = errors.New("stuck")
 		b.kernel.Unlock()
 		tried, waiting := tcp(1, established, 900*time.Second), tcp(2, established, 900*time.Second)
 		a.capture(tried)
@@ -138,7 +138,7 @@ func TestLocalNewsOutrunWhatWaitsForTheKernel(t *testing.T) {
 		b.capture(tried)
 		b.capture(waiting)
 		b.kernel.Lock()
-		b.kernel.Fail = nil
+		b.kernel.Err = nil
 		b.kernel.Unlock()
 		time.Sleep(3 * time.Second)
 		if n := b.kernel.Injections(); n != 0 {
@@ -170,11 +170,11 @@ func TestJoinerPullsEverything(t *testing.T) {
 		if !b.Synced() || b.table.Len() != many+1 || b.kernel.Len() != many+1 {
 			t.Fatalf("synced %v, mirror %d, kernel %d; want all %d", b.Synced(), b.table.Len(), b.kernel.Len(), many+1)
 		}
-		got, _ := b.kernel.Get(tcp(7, 0, 0).Key)
+		got, _ := b.kernel.LastInjected(tcp(7, 0, 0).Key)
 		if got.Timeout < 797*time.Second || got.Timeout > 801*time.Second {
 			t.Errorf("a TCP connection was injected with %v, want what remains of 900 s after 100 s", got.Timeout)
 		}
-		if got, _ := b.kernel.Get(template.Key); got.Timeout != 300*time.Second {
+		if got, _ := b.kernel.LastInjected(template.Key); got.Timeout != 300*time.Second {
 			t.Errorf("a template was injected with %v, want its whole timeout", got.Timeout)
 		}
 		var ra, rb conntable.Record
@@ -193,14 +193,14 @@ func TestSyncedOnlyWhenTheKernelTookIt(t *testing.T) {
 		a.capture(tcp(1, established, 900*time.Second))
 		time.Sleep(3 * time.Second)
 		k := sourcetest.New()
-		k.Fail = errors.New("stuck")
+		k.Err = errors.New("stuck")
 		b := start(t, network, 2, k)
 		time.Sleep(2200 * time.Millisecond)
 		if b.table.Len() != 1 || b.Synced() {
 			t.Fatalf("mirror %d, synced %v; want 1, and not synced while the kernel takes nothing", b.table.Len(), b.Synced())
 		}
 		k.Lock()
-		k.Fail = nil
+		k.Err = nil
 		k.Unlock()
 		time.Sleep(2 * time.Second)
 		if !b.Synced() || k.Len() != 1 {
@@ -220,7 +220,7 @@ func TestSyncedOnlyWhenTheKernelLostNothing(t *testing.T) {
 		}
 		time.Sleep(3 * time.Second)
 		k := sourcetest.New()
-		k.Lose, k.Finds, k.Lag = n, 1, 300*time.Millisecond
+		k.LoseInjections, k.UnnoticedLosses, k.SettleDelay = n, 1, 300*time.Millisecond
 		b := start(t, network, 2, k)
 		for !b.Synced() {
 			time.Sleep(time.Millisecond)
@@ -240,10 +240,10 @@ func TestCaughtUpWhenTheKernelLostNothing(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		const n = 20
 		k.gate.shut()
-		k.With(func(k *sourcetest.Kernel) {
-			k.Lose = n
+		k.WithLock(func(k *sourcetest.Kernel) {
+			k.LoseInjections = n
 			k.OnInject = func(*conntable.Connection) {
-				if k.Lose > 0 {
+				if k.LoseInjections > 0 {
 					k.LostDatagrams.Add(1)
 				}
 			}
@@ -337,7 +337,7 @@ func TestUpdatesAreCoalesced(t *testing.T) {
 		if d, r := a.session.Sent(); d != 2 || r != 2 {
 			t.Errorf("%d records in %d datagrams, want 2 in 2", r, d)
 		}
-		if got, _ := b.kernel.Get(conn.Key); got.State != finWait {
+		if got, _ := b.kernel.LastInjected(conn.Key); got.State != finWait {
 			t.Errorf("state %d, want the last", got.State)
 		}
 	})
@@ -425,7 +425,7 @@ func TestTablesThatDifferAreMended(t *testing.T) {
 			}
 		}
 		for i, key := range lost {
-			if _, ok := []*node{b, a}[i%2].kernel.Get(key); !ok {
+			if _, ok := []*node{b, a}[i%2].kernel.LastInjected(key); !ok {
 				t.Errorf("%v did not reach the other kernel", key)
 			}
 		}

@@ -43,10 +43,10 @@ func (e *Engine) noteLocalOutcome(r *conntable.Record, res *conntable.Result) {
 	if res.Outcome == conntable.Extended {
 		e.suppressed.Add(1)
 	}
-	if e.tracer.On() {
+	if e.tracer.IsActive() {
 		// The copies keep r and res off the heap.
 		record, result := *r, *res
-		e.tracer.Merged(api.PathCaptured, &record, &result)
+		e.tracer.TraceMerge(api.PathCaptured, &record, &result)
 	}
 }
 

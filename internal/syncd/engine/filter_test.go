@@ -40,8 +40,8 @@ func TestFilterThatIsNarrowedDeletesNothing(t *testing.T) {
 		if n := a.kernel.Injections() - before; n != 0 {
 			t.Errorf("the kernel was told %d times of a service that is not mirrored", n)
 		}
-		if st := a.Status(); st.Filtered != 2 || st.Audit.Gone != 0 {
-			t.Errorf("%d filtered, %d gone; want the two that were pulled again, and none", st.Filtered, st.Audit.Gone)
+		if st := a.Status(); st.Filtered != 2 || st.Audit.Ended != 0 {
+			t.Errorf("%d filtered, %d gone; want the two that were pulled again, and none", st.Filtered, st.Audit.Ended)
 		}
 	})
 }
@@ -118,7 +118,7 @@ func TestEntriesWithoutAClient(t *testing.T) {
 			a.capture(c)
 		}
 		time.Sleep(time.Minute)
-		if st := a.Status(); b.table.Len() != 1 || st.Filtered+st.Audit.Told != 0 {
+		if st := a.Status(); b.table.Len() != 1 || st.Filtered+st.Audit.Announced != 0 {
 			t.Errorf("the peer has %d entries, want the client's alone; %+v", b.table.Len(), st)
 		}
 	})

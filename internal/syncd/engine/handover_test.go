@@ -36,7 +36,7 @@ func TestHandshakesAreTold(t *testing.T) {
 		again.State, again.Dest = source.TCPSynRecv, realB
 		a.kernel.Serve(again)
 		time.Sleep(2 * auditInterval)
-		if _, there := b.kernel.Get(half.Key); there {
+		if _, there := b.kernel.LastInjected(half.Key); there {
 			t.Fatal("the peer's kernel has a connection that is half open; nobody should have told it")
 		}
 		reset := tcp(3, established, time.Hour) // its server's reset was not told, and its port is used again
@@ -53,7 +53,7 @@ func TestHandshakesAreTold(t *testing.T) {
 		if n := a.Status().Sent.Handshakes; n != 3 {
 			t.Errorf("the status counts %d handshakes told, want 3", n)
 		}
-		if c, there := b.kernel.Get(half.Key); !there || c.State != source.TCPSynRecv || c.Dest != half.Dest || c.Flags&conntable.FlagInactive == 0 {
+		if c, there := b.kernel.LastInjected(half.Key); !there || c.State != source.TCPSynRecv || c.Dest != half.Dest || c.Flags&conntable.FlagInactive == 0 {
 			t.Errorf("the peer's kernel has %+v, %v; want the connection that is half open", c, there)
 		}
 		for _, want := range []conntable.Connection{again, anew} {
@@ -61,7 +61,7 @@ func TestHandshakesAreTold(t *testing.T) {
 				t.Errorf("the peer's kernel has %+v; want the new connection from a port that was used before, to %v", e.Connection, want.Dest)
 			}
 		}
-		if c, _ := b.kernel.Get(known.Key); c.State != established {
+		if c, _ := b.kernel.LastInjected(known.Key); c.State != established {
 			t.Errorf("the peer's kernel has %+v; want it established", c)
 		}
 	})
@@ -76,7 +76,7 @@ func TestManySharesAskForHandshakes(t *testing.T) {
 		const shares = 16
 		reads := 0
 		a.kernel.Lock()
-		a.kernel.During = func() { reads++; time.Sleep(10 * time.Millisecond) }
+		a.kernel.OnSlice = func() { reads++; time.Sleep(10 * time.Millisecond) }
 		a.kernel.Unlock()
 		var wg sync.WaitGroup
 		ask := func(want int) {
@@ -184,7 +184,7 @@ func TestInTheKernelMeansDone(t *testing.T) {
 		a := start(t, network, 1, sourcetest.New())
 		time.Sleep(3 * time.Second)
 		k := sourcetest.New()
-		k.Lag, k.Stuck = 10*time.Second, 1
+		k.SettleDelay, k.SettleFailures = 10*time.Second, 1
 		b := start(t, network, 2, k)
 		time.Sleep(20 * time.Second) // it was stuck once
 		if b.Synced() {
@@ -194,7 +194,7 @@ func TestInTheKernelMeansDone(t *testing.T) {
 		if !b.Synced() {
 			t.Error("not synced although the kernel has taken all")
 		}
-		k.LagBy(lag)
+		k.SetSettleDelay(lag)
 		for what, wait := range map[string]func(context.Context) error{
 			"resync":  func(ctx context.Context) error { _, err := b.Resync(ctx); return err },
 			"barrier": func(ctx context.Context) error { return b.CatchUp(ctx, a.node) },
@@ -203,13 +203,13 @@ func TestInTheKernelMeansDone(t *testing.T) {
 			if err := wait(t.Context()); err != nil || time.Since(began) < lag {
 				t.Errorf("%s: %v after %v; want nil after %v or more", what, err, time.Since(began), lag)
 			}
-			k.LagBy(time.Hour)
+			k.SetSettleDelay(time.Hour)
 			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 			if err := wait(ctx); !errors.Is(err, context.DeadlineExceeded) {
 				t.Errorf("%s with a stuck kernel: %v", what, err)
 			}
 			cancel()
-			k.LagBy(lag)
+			k.SetSettleDelay(lag)
 		}
 	})
 }
@@ -241,7 +241,7 @@ func TestLateScanSparesTheTakersConnection(t *testing.T) {
 				}
 				b.capture(whole)
 				time.Sleep(2 * time.Second)
-				a.kernel.Vanish(whole.Key) // as before its injection
+				a.kernel.RemoveSilently(whole.Key) // as before its injection
 				a.kernel.Serve(half)
 				if _, err := a.AnnounceHandshakes(t.Context()); err != nil {
 					t.Fatal(err)
@@ -272,7 +272,7 @@ func TestPinOutlastsASlowScan(t *testing.T) {
 		a := startOn(t, peertest.New(57).Node(1), 1, k, testKeys)
 		synctest.Wait()
 		k.Lock()
-		k.During = func() { time.Sleep(3 * time.Second) }
+		k.OnSlice = func() { time.Sleep(3 * time.Second) }
 		k.Unlock()
 		_, err := a.AnnounceHandshakes(t.Context())
 		if age := time.Since(time.Unix(0, k.pinned.Load())); err != nil || age >= time.Second/2 {

@@ -68,7 +68,7 @@ func (e *Engine) serveHandshakes(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
-	control.WriteJSON(w, api.Handshakes{Told: n})
+	control.WriteJSON(w, api.Handshakes{Announced: n})
 }
 
 func (e *Engine) serveConns(w http.ResponseWriter, r *http.Request) {
@@ -104,7 +104,7 @@ func (e *Engine) serveTrace(w http.ResponseWriter, r *http.Request) {
 
 // Conns calls yield with each live connection that matches the query, until yield returns
 // false.
-func (e *Engine) Conns(pick *api.Picker, yield func(api.Conn) bool) {
+func (e *Engine) Conns(pick *api.Matcher, yield func(api.Conn) bool) {
 	e.table.Each(func(r *conntable.Record) bool {
 		return r.Deleted || !pick.Matches(r, e.self) || yield(api.ConnOf(r, e.self))
 	})

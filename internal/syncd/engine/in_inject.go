@@ -139,7 +139,7 @@ func (e *Engine) reloadFromMirror(conns []conntable.Connection) []conntable.Conn
 }
 
 func (e *Engine) traceInjected(r *conntable.Record) {
-	if e.tracer.On() {
-		e.tracer.Outgoing(api.PathInjected, r)
+	if e.tracer.IsActive() {
+		e.tracer.TraceOutgoing(api.PathInjected, r)
 	}
 }

@@ -44,8 +44,8 @@ func (e *Engine) mergeAll(d *mergeBuffer, recs []conntable.Record) {
 	for i := range results {
 		r, res := &recs[i], &results[i]
 		outcomes[res.Outcome]++
-		if e.tracer.On() {
-			e.tracer.Merged(api.PathReceived, r, res)
+		if e.tracer.IsActive() {
+			e.tracer.TraceMerge(api.PathReceived, r, res)
 		}
 		if res.Outcome == conntable.Ended {
 			e.repeatEnd(r, res.Prev.Version)
@@ -99,8 +99,8 @@ func (e *Engine) deliverOne(r *conntable.Record) {
 	hadTemplate := r.Template && e.table.Lookup(r.Key, &old)
 	res := e.table.Apply(r, conntable.ToKernel)
 	e.outcomes[res.Outcome].Add(1)
-	if e.tracer.On() {
-		e.tracer.Merged(api.PathReceived, r, &res)
+	if e.tracer.IsActive() {
+		e.tracer.TraceMerge(api.PathReceived, r, &res)
 	}
 	if res.Outcome == conntable.Ended {
 		e.repeatEnd(r, res.Prev.Version)

@@ -18,7 +18,7 @@ func datagramPair(t *testing.T, seed uint64) (a, b *node, flow conntable.Connect
 	t.Helper()
 	a, b = pair(t, seed)
 	for _, n := range []*node{a, b} {
-		n.kernel.Learn(datagramTarget(realA), datagramTarget(realB))
+		n.kernel.AddTargets(datagramTarget(realA), datagramTarget(realB))
 	}
 	time.Sleep(servicesPollInterval + time.Second)
 	flow = tcp(1, 0, 300*time.Second)
@@ -95,11 +95,11 @@ func TestDatagramFlowMovesWhenTheKernelTakesIt(t *testing.T) {
 				c.Dest = realA
 				a.capture(c)
 				time.Sleep(time.Second)
-				b.kernel.With(x.begin)
+				b.kernel.WithLock(x.begin)
 				c.Dest = realB
 				a.capture(c)
 				time.Sleep(500 * time.Millisecond)
-				b.kernel.With(x.end)
+				b.kernel.WithLock(x.end)
 				time.Sleep(lossCheckInterval + injectRetryInterval)
 				if e, ok := b.kernel.Entry(c.Key); !ok || e.Dest != realB || e.Flags&conntable.FlagInactive == 0 {
 					t.Errorf("the peer's kernel has %+v, %v; want an inactive one to %v", e, ok, realB)
@@ -113,7 +113,7 @@ func TestDatagramFlowMovesWhenTheKernelTakesIt(t *testing.T) {
 func TestDatagramFlowMovesOnceItsServerIsKnown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, c := datagramPair(t, 29)
-		b.kernel.Forget(datagramTarget(realB))
+		b.kernel.RemoveTargets(datagramTarget(realB))
 		time.Sleep(servicesPollInterval + time.Second)
 		for _, c.Dest = range []netip.AddrPort{realA, realB} {
 			a.capture(c)
@@ -122,7 +122,7 @@ func TestDatagramFlowMovesOnceItsServerIsKnown(t *testing.T) {
 		if e, ok := b.kernel.Entry(c.Key); !ok || e.Dest != realA {
 			t.Errorf("the peer's kernel has %+v, %v; want what it had", e, ok)
 		}
-		b.kernel.Learn(datagramTarget(realB))
+		b.kernel.AddTargets(datagramTarget(realB))
 		time.Sleep(servicesPollInterval + 500*time.Millisecond) // before two passes of the audit
 		if e, ok := b.kernel.Entry(c.Key); !ok || e.Dest != realB || e.Flags&conntable.FlagInactive == 0 {
 			t.Errorf("the peer's kernel has %+v, %v; want an inactive one to %v", e, ok, realB)
@@ -135,7 +135,7 @@ func TestManyDatagramFlowsMove(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, network := twoNodes(t, 56)
 		for _, n := range []*node{a, b} {
-			n.kernel.Learn(datagramTarget(realA), datagramTarget(realB))
+			n.kernel.AddTargets(datagramTarget(realA), datagramTarget(realB))
 		}
 		time.Sleep(servicesPollInterval + time.Second)
 		const flows = 20_000

@@ -16,7 +16,7 @@ func TestLostByTheKernel(t *testing.T) {
 		a, b := pair(t, 31)
 		const n = 20
 		b.kernel.Lock()
-		b.kernel.Lose = n
+		b.kernel.LoseInjections = n
 		b.kernel.Unlock()
 		for i := range n {
 			a.capture(tcp(2*i, established, 900*time.Second))
@@ -73,16 +73,16 @@ func TestDeletionsAreToldAgain(t *testing.T) {
 		c := tcp(1, established, 900*time.Second)
 		a.capture(c)
 		time.Sleep(time.Second)
-		b.kernel.With(troubles["not taken"].begin)
-		a.kernel.Vanish(c.Key)
+		b.kernel.WithLock(troubles["not taken"].begin)
+		a.kernel.RemoveSilently(c.Key)
 		a.enqueue(a.table.Delete(c.Key, a.clock.Next(), a.outQueues()))
 		time.Sleep(500 * time.Millisecond)
 		if _, there := b.kernel.Entry(c.Key); !there {
 			t.Fatal("deleted by a kernel that takes nothing")
 		}
-		b.kernel.With(troubles["not taken"].end)
+		b.kernel.WithLock(troubles["not taken"].end)
 		time.Sleep(lossCheckInterval + 100*time.Millisecond)
-		if e, there := b.kernel.Entry(c.Key); there && time.Until(e.Until) > time.Second {
+		if e, there := b.kernel.Entry(c.Key); there && time.Until(e.ExpiresAt) > time.Second {
 			t.Error("not deleted when the kernel took it")
 		}
 	})

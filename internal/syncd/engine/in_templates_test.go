@@ -22,7 +22,7 @@ func TestTemplatesThatDisagreeAreBroughtToOne(t *testing.T) {
 func testTemplatesThatDisagree(t *testing.T, keep int, within time.Duration) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := pair(t, 27)
-		a.kernel.Keep = keep
+		a.kernel.LoseDeletions = keep
 		mine, other := template("10.1.0.9", realA), template("10.1.0.9", realB)
 		a.capture(mine)
 		time.Sleep(time.Second)
@@ -33,7 +33,7 @@ func testTemplatesThatDisagree(t *testing.T, keep int, within time.Duration) {
 				t.Errorf("%s: the kernel has %+v, %v; want the later choice %v", n.node, e, ok, realB)
 			}
 		}
-		if st := a.Status().Templates; st.Conflicts != 1 || st.Left != 0 {
+		if st := a.Status().Templates; st.Conflicts != 1 || st.Skipped != 0 {
 			t.Errorf("%+v", st)
 		}
 	})

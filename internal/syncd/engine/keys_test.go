@@ -54,7 +54,7 @@ func TestKeysRotateWithoutAGap(t *testing.T) {
 						n.capture(conn)
 						time.Sleep(10 * time.Millisecond)
 						for j, to := range nodes {
-							if _, ok := to.kernel.Get(conn.Key); i != j && !ok {
+							if _, ok := to.kernel.LastInjected(conn.Key); i != j && !ok {
 								t.Fatalf("%s: %s did not get %s's news in 10 ms", when, to.node, n.node)
 							}
 						}

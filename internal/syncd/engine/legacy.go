@@ -124,8 +124,8 @@ func (b *Bridge) forEachDropReason(yield func(why string, n uint64)) {
 func (b *Bridge) Status() *api.LegacyStatus {
 	st := b.link.Stats()
 	out := &api.LegacyStatus{
-		Interface: b.Interface, SyncID: b.SyncID, Down: st.Down, Heard: st.Heard, Taken: b.merged.Load(), Told: st.Told,
-		Again: b.resent.Load(), Passes: b.resendPasses.Load(), Drops: map[string]uint64{},
+		Interface: b.Interface, SyncID: b.SyncID, Down: st.Down, Received: st.Heard, Merged: b.merged.Load(), Sent: st.Told,
+		Resent: b.resent.Load(), Passes: b.resendPasses.Load(), Drops: map[string]uint64{},
 	}
 	b.forEachDropReason(func(why string, n uint64) {
 		if n > 0 {

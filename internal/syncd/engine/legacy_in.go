@@ -69,8 +69,8 @@ func (b *Bridge) merge(r, have *conntable.Record) {
 		return
 	}
 	res := b.e.table.Apply(r, conntable.ToKernel|conntable.ToPeers)
-	if b.e.tracer.On() {
-		b.e.tracer.Merged(api.PathFromLegacy, r, &res)
+	if b.e.tracer.IsActive() {
+		b.e.tracer.TraceMerge(api.PathFromLegacy, r, &res)
 	}
 	switch res.Outcome {
 	case conntable.Added, conntable.Updated:

@@ -57,8 +57,8 @@ func (b *Bridge) appendQueued(refs []conntable.Ref, conns []conntable.Connection
 	for _, ref := range refs {
 		// Skip entries that a peer or a legacy director has updated since.
 		if b.e.table.Take(ref, conntable.ToLegacy, &r) && r.Version.Node == b.e.self {
-			if b.e.tracer.On() {
-				b.e.tracer.Outgoing(api.PathToLegacy, &r)
+			if b.e.tracer.IsActive() {
+				b.e.tracer.TraceOutgoing(api.PathToLegacy, &r)
 			}
 			conns = append(conns, connForLegacy(&r))
 		}

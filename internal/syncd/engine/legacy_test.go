@@ -94,16 +94,16 @@ func TestLegacyIsReady(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				k := sourcetest.New()
-				k.Slow = time.Second
-				for i := range slices * sourcetest.Slice {
-					k.Found = append(k.Found, tcp(i, established, 900*time.Second))
+				k.SliceDelay = time.Second
+				for i := range slices * sourcetest.SliceLen {
+					k.Preexisting = append(k.Preexisting, tcp(i, established, 900*time.Second))
 				}
 				_, bridge, link := startBridged(t, peertest.New(1), 1, k)
 				time.Sleep(maxStartupWait + time.Second/2)
 				if long := slices > 1; !closed(bridge.Ready()) || closed(link.up) == long {
 					t.Errorf("ready %v, heard %v; want true, %v", closed(bridge.Ready()), closed(link.up), !long)
 				}
-				time.Sleep(time.Duration(slices) * k.Slow)
+				time.Sleep(time.Duration(slices) * k.SliceDelay)
 				if !closed(link.up) {
 					t.Error("never heard")
 				}
@@ -133,7 +133,7 @@ func TestLegacyLeavesRoom(t *testing.T) {
 		}
 		c := tcp(9000, established, 900*time.Second)
 		bridge.Receive(&c)
-		if st := n.Status().Legacy; st.Taken != 0 || st.Drops["full"] != 1 {
+		if st := n.Status().Legacy; st.Merged != 0 || st.Drops["full"] != 1 {
 			t.Errorf("with 9,000 of 10,000 places taken: %+v", st)
 		}
 	})
@@ -151,7 +151,7 @@ func TestLegacyWordReachesAllKernels(t *testing.T) {
 		bridge.Receive(&heard)
 		time.Sleep(20 * time.Millisecond)
 		for _, n := range []*node{a, b} {
-			if got, ok := n.kernel.Get(c.Key); !ok || got.State != established || got.Dest != c.Dest || got.Timeout != 900*time.Second || got.Flags != c.Flags {
+			if got, ok := n.kernel.LastInjected(c.Key); !ok || got.State != established || got.Dest != c.Dest || got.Timeout != 900*time.Second || got.Flags != c.Flags {
 				t.Errorf("%s's kernel has %+v, %v", n.node, got, ok)
 			}
 		}
@@ -174,13 +174,13 @@ func TestLegacyWordReachesAllKernels(t *testing.T) {
 		heard.State, heard.Timeout = finWait, 120*time.Second
 		bridge.Receive(&heard)
 		time.Sleep(time.Minute + 20*time.Millisecond)
-		if got, _ := b.kernel.Get(c.Key); got.State != finWait {
+		if got, _ := b.kernel.LastInjected(c.Key); got.State != finWait {
 			t.Errorf("b's kernel has state %d, want %d", got.State, finWait)
 		}
 		if told := link.of(c); len(told) != 0 {
 			t.Errorf("legacy directors were told what they said: %+v", told)
 		}
-		if st := a.Status().Legacy; st.Taken != 3 || st.Drops["known"] != 100 {
+		if st := a.Status().Legacy; st.Merged != 3 || st.Drops["known"] != 100 {
 			t.Errorf("%+v", st)
 		}
 	})
@@ -208,7 +208,7 @@ func TestLegacyWordIsNotTakenOverNewerState(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		bridge.Receive(&old)
 		time.Sleep(20 * time.Millisecond)
-		if got, ok := a.kernel.Get(c.Key); !ok || got.State != established {
+		if got, ok := a.kernel.LastInjected(c.Key); !ok || got.State != established {
 			t.Errorf("the kernel has %+v, %v", got, ok)
 		}
 		// And back.
@@ -324,8 +324,8 @@ func TestLegacyDirectorsAreTold(t *testing.T) {
 		network := peertest.New(4)
 		k := sourcetest.New()
 		own, synced := tcp(1, established, 900*time.Second), tcp(2, established, 900*time.Second)
-		k.Found = []conntable.Connection{own, synced}
-		k.Synced = map[conntable.Key]bool{synced.Key: true}
+		k.Preexisting = []conntable.Connection{own, synced}
+		k.PreexistingSynced = map[conntable.Key]bool{synced.Key: true}
 		a, _, link := startBridged(t, network, 1, k)
 		b := start(t, network, 2, sourcetest.New())
 		time.Sleep(3 * time.Second)
@@ -340,7 +340,7 @@ func TestLegacyDirectorsAreTold(t *testing.T) {
 		if told := link.of(c); len(told) != 1 || told[0].State != established || told[0].Timeout != 900*time.Second {
 			t.Errorf("told %+v of a new connection", told)
 		}
-		k.Vanish(gone.Key)
+		k.RemoveSilently(gone.Key)
 		a.enqueue(a.table.Delete(gone.Key, a.clock.Next(), a.outQueues()))
 		time.Sleep(20 * time.Millisecond)
 		if told := link.of(gone); len(told) != 2 || told[1].State != source.TCPClose || told[1].Timeout != time.Second {

@@ -59,8 +59,8 @@ func TestFlushedEntryOfManyPortsDoesNotReturnToADeletedServer(t *testing.T) {
 				time.Sleep(1500 * time.Millisecond)
 				wantEntry(t, "before", tt.c, a, b)
 				for _, n := range []*node{a, b} {
-					n.kernel.Forget(tt.goes)
-					n.kernel.Vanish(tt.c.Key)
+					n.kernel.RemoveTargets(tt.goes)
+					n.kernel.RemoveSilently(tt.c.Key)
 					n.report(usersync.KindExpired, tt.c)
 				}
 				time.Sleep(time.Minute)
@@ -77,7 +77,7 @@ func TestNewerRecordIsHeldForADeletedServer(t *testing.T) {
 		c.Protocol, c.FWMark, c.Flags, c.Dest = source.UDP, 7, conntable.FlagInactive, withPort(realA, 5301)
 		goes := source.Target{FWMark: 7, Dest: c.Dest}
 		a, b := flushingPair(t, 605, goes, source.Target{FWMark: 7, Dest: withPort(realA, 5302)})
-		b.kernel.Forget(goes)
+		b.kernel.RemoveTargets(goes)
 		time.Sleep(3 * time.Second)
 		a.packet(usersync.KindNew, c)
 		time.Sleep(time.Second)

@@ -22,7 +22,7 @@ import (
 func TestClearedTableEndsNothingOnLegacyDirectors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := sourcetest.New()
-		k.Flushes = true
+		k.FlushesOnDelete = true
 		a, _, link := startBridged(t, peertest.New(401), 1, k)
 		time.Sleep(assumeMissingPeerFor + time.Minute)
 		c := tcp(2, established, 900*time.Second)
@@ -92,8 +92,8 @@ func TestLostEntryDoesNotReturnToADeletedServer(t *testing.T) {
 				time.Sleep(1500 * time.Millisecond)
 				wantEntry(t, "before", tt.c, a, b)
 				for _, n := range []*node{a, b} {
-					n.kernel.Forget(tt.goes)
-					n.kernel.Vanish(tt.c.Key)
+					n.kernel.RemoveTargets(tt.goes)
+					n.kernel.RemoveSilently(tt.c.Key)
 					n.report(usersync.KindExpired, tt.c)
 				}
 				time.Sleep(time.Minute)
@@ -118,9 +118,9 @@ func TestBarrierRestoresALargeReloadedTable(t *testing.T) {
 		if flushed := a.kernel.DeleteServers(targetOf(conns[0])); len(flushed) != n {
 			t.Fatalf("only %d entries were mirrored", len(flushed))
 		}
-		a.kernel.Learn(targetOf(conns[0]))
+		a.kernel.AddTargets(targetOf(conns[0]))
 		must(t, a.CatchUp(t.Context(), "d2"))
-		a.kernel.With(func(k *sourcetest.Kernel) {
+		a.kernel.WithLock(func(k *sourcetest.Kernel) {
 			if len(k.Table) != n {
 				t.Errorf("the barrier has passed, and the kernel has %d of %d entries", len(k.Table), n)
 			}
@@ -139,7 +139,7 @@ func TestBarrierDoesNotWaitForTheAuditAfterADeletion(t *testing.T) {
 		for i := range 300 {
 			b.capture(tcp(2*i+1, established, 900*time.Second))
 		}
-		a.kernel.With(func(k *sourcetest.Kernel) { k.Slow = 5 * time.Second })
+		a.kernel.WithLock(func(k *sourcetest.Kernel) { k.SliceDelay = 5 * time.Second })
 		time.Sleep(10 * time.Second)
 		for _, n := range []*node{a, b} {
 			n.kernel.DeleteServers(targetOf(tcp(2, 0, 0)))
@@ -157,7 +157,7 @@ func TestBarrierWaitsForTheTakersOwnEvents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var written, merged atomic.Uint64
 		network, k := peertest.New(410), sourcetest.New()
-		k.Flushes = true
+		k.FlushesOnDelete = true
 		k.OnStats = func() source.Stats {
 			return source.Stats{Source: source.BPF, EventBytesWritten: written.Load(), EventBytesMerged: merged.Load()}
 		}
@@ -167,7 +167,7 @@ func TestBarrierWaitsForTheTakersOwnEvents(t *testing.T) {
 		b.packet(usersync.KindNew, c)
 		time.Sleep(1500 * time.Millisecond)
 		k.DeleteServers(targetOf(c))
-		k.Learn(targetOf(c))
+		k.AddTargets(targetOf(c))
 		written.Add(1)
 		expiry := a.event(usersync.KindExpired, c)
 		time.AfterFunc(500*time.Millisecond, func() { a.Event(expiry); merged.Add(1) })
@@ -183,13 +183,13 @@ func TestBarrierWaitsForTheTakersOwnEvents(t *testing.T) {
 func TestConnectionsThatAPeerKeepsDoNotEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, _ := twoNodes(t, 412)
-		a.kernel.With(func(k *sourcetest.Kernel) { k.Flushes = true })
+		a.kernel.WithLock(func(k *sourcetest.Kernel) { k.FlushesOnDelete = true })
 		c := tcp(2, established, 900*time.Second)
 		defer drainAfter(t, a, b, time.Minute, func() { a.packet(usersync.KindNew, c) })()
 		a.deleteServers(targetOf(c))
 		b.deleteServers(targetOf(c))
 		time.Sleep(15 * time.Second)
-		b.kernel.Learn(targetOf(c))
+		b.kernel.AddTargets(targetOf(c))
 		time.Sleep(10 * time.Second)
 		wantEntry(t, "on the owner", c, b)
 	})
@@ -205,7 +205,7 @@ func TestCallReturnsAfterAReload(t *testing.T) {
 		time.Sleep(5500 * time.Millisecond)
 		wantEntry(t, "before", call, a)
 		a.kernel.DeleteServers(targetOf(call))
-		a.kernel.Learn(targetOf(call))
+		a.kernel.AddTargets(targetOf(call))
 		must(t, a.CatchUp(t.Context(), "d2"))
 		time.Sleep(time.Minute)
 		wantEntry(t, "a minute after the barrier", call, a)
@@ -217,7 +217,7 @@ func TestConnectionsEndWithoutTheirServerAfterARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(417)
 		ka, kb := sourcetest.New(), sourcetest.New()
-		ka.Flushes, kb.Flushes = true, true
+		ka.FlushesOnDelete, kb.FlushesOnDelete = true, true
 		a, b := start(t, network, 1, ka), start(t, network, 2, kb)
 		time.Sleep(3 * time.Second)
 		c := tcp(2, established, 900*time.Second)
@@ -229,8 +229,8 @@ func TestConnectionsEndWithoutTheirServerAfterARestart(t *testing.T) {
 		time.Sleep(time.Second)
 		a = start(t, network, 1, ka)
 		time.Sleep(2 * time.Minute)
-		ka.Learn(targetOf(c))
-		kb.Learn(targetOf(c))
+		ka.AddTargets(targetOf(c))
+		kb.AddTargets(targetOf(c))
 		time.Sleep(10 * time.Second)
 		wantNoEntry(t, "after the server's return", c, a, b)
 	})
@@ -240,7 +240,7 @@ func TestConnectionsEndWithoutTheirServerAfterARestart(t *testing.T) {
 func TestDroppedTemplateStaysDropped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, _ := flushingPair(t, 606)
-		a.kernel.With(func(k *sourcetest.Kernel) { k.Drops = true })
+		a.kernel.WithLock(func(k *sourcetest.Kernel) { k.DropsEntries = true })
 		for i := range 20 {
 			a.packet(usersync.KindNew, tcp(2*i, established, 900*time.Second))
 		}
@@ -248,7 +248,7 @@ func TestDroppedTemplateStaysDropped(t *testing.T) {
 		spoofed.State = 0
 		a.packet(usersync.KindNew, spoofed)
 		time.Sleep(3 * time.Second)
-		a.kernel.Vanish(spoofed.Key)
+		a.kernel.RemoveSilently(spoofed.Key)
 		a.report(usersync.KindExpired, spoofed)
 		time.Sleep(time.Second)
 		wantNoEntry(t, "after drop_entry", spoofed, a)
@@ -263,7 +263,7 @@ func TestResetConnectionsDoNotReturn(t *testing.T) {
 		defer a.serves(t, true)()
 		defer b.serves(t, false)()
 		time.Sleep(2 * ownership.SettleTime)
-		a.kernel.With(func(k *sourcetest.Kernel) { k.Slow = 30 * time.Second })
+		a.kernel.WithLock(func(k *sourcetest.Kernel) { k.SliceDelay = 30 * time.Second })
 		const n = 600
 		for i := range n {
 			c := tcp(2*i, established, 900*time.Second)
@@ -284,7 +284,7 @@ func TestResetConnectionsDoNotReturn(t *testing.T) {
 		if back > 0 {
 			t.Errorf("%d of %d reset connections are established again on their owner", back, n)
 		}
-		a.kernel.With(func(k *sourcetest.Kernel) { k.Slow = 0 })
+		a.kernel.WithLock(func(k *sourcetest.Kernel) { k.SliceDelay = 0 })
 		time.Sleep(31 * time.Second)
 	})
 }
@@ -294,7 +294,7 @@ func TestResetConnectionsDoNotReturn(t *testing.T) {
 func TestPartialFlushOfALargeServerIsRestored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := sourcetest.New()
-		k.Flushes = true
+		k.FlushesOnDelete = true
 		a := start(t, peertest.New(608), 1, k)
 		time.Sleep(5 * time.Second)
 		const lost = maxPendingExpiries + 2000
@@ -309,7 +309,7 @@ func TestPartialFlushOfALargeServerIsRestored(t *testing.T) {
 		time.Sleep(2500 * time.Millisecond)
 		a.watch.mu.Lock() // One reading, or its pause, outlasts the burst.
 		for i := range lost {
-			k.Vanish(conn(i).Key)
+			k.RemoveSilently(conn(i).Key)
 			a.report(usersync.KindExpired, conn(i))
 		}
 		a.watch.mu.Unlock()
@@ -344,7 +344,7 @@ func TestIdleConnectionReturnsAmongReconnectingClients(t *testing.T) {
 				connect(100)
 				time.Sleep(10500 * time.Millisecond)
 				a.kernel.DeleteServers(targetOf(idle))
-				a.kernel.Learn(targetOf(idle))
+				a.kernel.AddTargets(targetOf(idle))
 				connect(200)
 				time.Sleep(3 * auditInterval)
 				wantEntry(t, "after two passes of the audit", idle, a, b)

@@ -26,8 +26,8 @@ func flushingPair(t *testing.T, seed uint64, more ...source.Target) (a, b *node)
 	var nodes [2]*node
 	for i := range nodes {
 		k := sourcetest.New()
-		k.Flushes = true
-		k.Learn(more...)
+		k.FlushesOnDelete = true
+		k.AddTargets(more...)
 		nodes[i] = start(t, network, i+1, k)
 	}
 	time.Sleep(3 * time.Second)
@@ -55,7 +55,7 @@ func wantNoEntry(t *testing.T, when string, c conntable.Connection, nodes ...*no
 	t.Helper()
 	for _, n := range nodes {
 		if e, ok := n.kernel.Entry(c.Key); ok {
-			t.Errorf("%s: the kernel of %s has the entry for another %v", when, n.node, time.Until(e.Until))
+			t.Errorf("%s: the kernel of %s has the entry for another %v", when, n.node, time.Until(e.ExpiresAt))
 		}
 	}
 }
@@ -90,7 +90,7 @@ func TestDrainedDirectorEndsNoConnection(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					a, b, _ := twoNodes(t, 301)
 					defer drainAfter(t, a, b, wait, func() { a.packet(usersync.KindNew, c) })()
-					a.kernel.Vanish(c.Key)
+					a.kernel.RemoveSilently(c.Key)
 					notice(t, a)
 					time.Sleep(time.Minute)
 					wantEntry(t, "a minute later", c, a, b)
@@ -108,7 +108,7 @@ func TestStoppedMasterEndsNoConnection(t *testing.T) {
 		c := tcp(2, established, 900*time.Second)
 		a.packet(usersync.KindNew, c)
 		time.Sleep(1500 * time.Millisecond)
-		a.kernel.With(func(k *sourcetest.Kernel) { k.Flushes = true })
+		a.kernel.WithLock(func(k *sourcetest.Kernel) { k.FlushesOnDelete = true })
 		a.deleteServers(targetOf(c))
 		time.Sleep(2 * time.Minute)
 		wantEntry(t, "on the standby", c, b)
@@ -126,7 +126,7 @@ func TestOwnConnectionsReturnWithTheirServer(t *testing.T) {
 				stop := drainAfter(t, a, b, time.Minute, func() { a.capture(c) })
 				a.kernel.DeleteServers(targetOf(c))
 				time.Sleep(away)
-				a.kernel.Learn(targetOf(c))
+				a.kernel.AddTargets(targetOf(c))
 				must(t, a.CatchUp(t.Context(), "d2"))
 				wantEntry(t, "after the barrier", c, a, b)
 				stop()
@@ -150,7 +150,7 @@ func TestReloadedTableGetsItsEntriesBackAtOnce(t *testing.T) {
 			time.Sleep(10*time.Second + 100*time.Millisecond)
 			a.deleteServers(targetOf(own))
 			time.Sleep(away)
-			a.kernel.Learn(targetOf(own))
+			a.kernel.AddTargets(targetOf(own))
 			time.Sleep(100 * time.Millisecond)
 			wantEntry(t, "after "+away.String(), own, a, b)
 			wantEntry(t, "after "+away.String(), peers, a, b)
@@ -192,7 +192,7 @@ func TestConnectionsEndWhenNoDirectorHasTheirServer(t *testing.T) {
 				other := targetOf(tcp(2, 0, 0))
 				other.Protocol = source.UDP
 				a, b := flushingPair(t, 305)
-				b.kernel.Learn(other) // An unrelated difference does not matter.
+				b.kernel.AddTargets(other) // An unrelated difference does not matter.
 				c := tcp(2, established, 900*time.Second)
 				a.packet(usersync.KindNew, c)
 				time.Sleep(time.Second)
@@ -202,8 +202,8 @@ func TestConnectionsEndWhenNoDirectorHasTheirServer(t *testing.T) {
 				}
 				a.deleteServers(targetOf(c))
 				time.Sleep(30 * time.Second)
-				a.kernel.Learn(targetOf(c))
-				b.kernel.Learn(targetOf(c))
+				a.kernel.AddTargets(targetOf(c))
+				b.kernel.AddTargets(targetOf(c))
 				time.Sleep(30 * time.Second)
 				if peerRuns {
 					wantNoEntry(t, "after the server's return", c, a, b)
@@ -229,14 +229,14 @@ func TestFoundEntriesAreRestoredAfterAReboot(t *testing.T) {
 				b.stop()
 				time.Sleep(30 * time.Second)
 				k = sourcetest.New()
-				k.Forget(targetOf(c)) // Its first check has not passed yet.
+				k.RemoveTargets(targetOf(c)) // Its first check has not passed yet.
 				b = start(t, network, 2, k)
 				time.Sleep(3 * time.Second)
 				if eventsLost {
 					_, err := b.Reconcile(fakeTable{}, false)
 					must(t, err)
 				}
-				k.Learn(targetOf(c))
+				k.AddTargets(targetOf(c))
 				time.Sleep(servicesPollInterval + 100*time.Millisecond)
 				wantEntry(t, "with its real server", c, a, b)
 				time.Sleep(2 * time.Minute)
@@ -252,10 +252,10 @@ func TestResetConnectionDoesNotReturnToItsOwner(t *testing.T) {
 	c.Flags = conntable.FlagFwdMasq
 	for name, notice := range map[string]func(t *testing.T, a *node){
 		"the sync threads and a slow audit": func(_ *testing.T, a *node) {
-			a.kernel.With(func(k *sourcetest.Kernel) { k.During = func() { time.Sleep(10 * time.Second) } })
+			a.kernel.WithLock(func(k *sourcetest.Kernel) { k.OnSlice = func() { time.Sleep(10 * time.Second) } })
 		},
 		"lost events": func(t *testing.T, a *node) {
-			a.kernel.With(func(k *sourcetest.Kernel) {
+			a.kernel.WithLock(func(k *sourcetest.Kernel) {
 				k.OnStats = func() source.Stats { return source.Stats{Source: source.BPF} }
 			})
 			_, err := a.Reconcile(fakeTable{}, false)
@@ -266,7 +266,7 @@ func TestResetConnectionDoesNotReturnToItsOwner(t *testing.T) {
 			t.Run(name+", "+setting, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					a, b, _ := twoNodes(t, 403)
-					a.kernel.With(func(k *sourcetest.Kernel) { k.Flushes = flushes })
+					a.kernel.WithLock(func(k *sourcetest.Kernel) { k.FlushesOnDelete = flushes })
 					defer a.serves(t, true)()
 					defer b.serves(t, false)()
 					for i := range 10 {
@@ -274,7 +274,7 @@ func TestResetConnectionDoesNotReturnToItsOwner(t *testing.T) {
 					}
 					a.capture(c)
 					time.Sleep(time.Minute)
-					a.kernel.Vanish(c.Key)
+					a.kernel.RemoveSilently(c.Key)
 					notice(t, a)
 					time.Sleep(10 * time.Minute)
 					wantNoEntry(t, "ten minutes after its end", c, a)
@@ -291,7 +291,7 @@ func TestResetConnectionDoesNotReturnToItsOwner(t *testing.T) {
 func TestDroppedHandshakeIsNotInjectedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := flushingPair(t, 404)
-		a.kernel.With(func(k *sourcetest.Kernel) { k.Drops = true })
+		a.kernel.WithLock(func(k *sourcetest.Kernel) { k.DropsEntries = true })
 		defer a.serves(t, true)()
 		defer b.serves(t, false)()
 		time.Sleep(10 * time.Second)
@@ -301,7 +301,7 @@ func TestDroppedHandshakeIsNotInjectedAgain(t *testing.T) {
 		for range 20 {
 			time.Sleep(time.Second)
 			if _, ok := a.kernel.Entry(c.Key); ok {
-				a.kernel.Vanish(c.Key)
+				a.kernel.RemoveSilently(c.Key)
 				a.report(usersync.KindExpired, c)
 			}
 		}
@@ -329,7 +329,7 @@ func (k *listingKernel) Services() (source.Services, error) {
 func listingPair(t *testing.T, seed uint64, flushes bool) (a *node, k *listingKernel) {
 	network := peertest.New(seed)
 	k = &listingKernel{Kernel: sourcetest.New()}
-	k.Flushes = flushes
+	k.FlushesOnDelete = flushes
 	a = startOn(t, network.Node(1), 1, k, testKeys)
 	a.kernel = k.Kernel
 	start(t, network, 2, sourcetest.New())
@@ -350,7 +350,7 @@ func TestEarlyExpiriesShareAReadingOfTheServices(t *testing.T) {
 				for i := range 1000 {
 					time.Sleep(time.Millisecond)
 					c := tcp(i, synRecv, time.Minute)
-					a.kernel.Vanish(c.Key)
+					a.kernel.RemoveSilently(c.Key)
 					a.report(usersync.KindExpired, c)
 				}
 				if n := k.readings.Load() - before; n > int64(2*time.Second/minServicesPollInterval) {

@@ -118,6 +118,6 @@ func (n *node) peerOf(t *testing.T, name string) (p peer.PeerStatus) {
 
 // troubles are the ways in which an injection fails.
 var troubles = map[string]struct{ begin, end func(k *sourcetest.Kernel) }{
-	"lost":      {func(k *sourcetest.Kernel) { k.Lose = 1000 }, func(k *sourcetest.Kernel) { k.Lose = 0; k.LostDatagrams.Add(1) }},
-	"not taken": {func(k *sourcetest.Kernel) { k.Fail = errors.New("stuck") }, func(k *sourcetest.Kernel) { k.Fail = nil }},
+	"lost":      {func(k *sourcetest.Kernel) { k.LoseInjections = 1000 }, func(k *sourcetest.Kernel) { k.LoseInjections = 0; k.LostDatagrams.Add(1) }},
+	"not taken": {func(k *sourcetest.Kernel) { k.Err = errors.New("stuck") }, func(k *sourcetest.Kernel) { k.Err = nil }},
 }

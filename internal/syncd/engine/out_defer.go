@@ -15,7 +15,7 @@ import (
 // DeferFirstPackets before Run. The caller runs the result's tasks, and closes it.
 func (e *Engine) DeferFirstPackets(limit time.Duration, reportsEarly func() bool) (_ *deferral.Deferral, err error) {
 	usable := func() bool { return reportsEarly() && e.session.HasLivePeer() }
-	known := func(k deferral.Opening) bool { return e.needsNoDeferral(k, limit) }
+	known := func(k deferral.Flow) bool { return e.needsNoDeferral(k, limit) }
 	e.deferral, err = deferral.Open(e.log, limit, usable, known)
 	return e.deferral, err
 }
@@ -24,7 +24,7 @@ func (e *Engine) DeferFirstPackets(limit time.Duration, reportsEarly func() bool
 // connection for longer than limit. In any state but the three below, a SYN starts a new
 // connection, which the kernel reports (net/netfilter/ipvs/ip_vs_proto_tcp.c, tcp_states).
 // Under direct routing the target is the virtual address.
-func (e *Engine) needsNoDeferral(k deferral.Opening, limit time.Duration) bool {
+func (e *Engine) needsNoDeferral(k deferral.Flow, limit time.Duration) bool {
 	var r conntable.Record
 	key := conntable.Key{Client: k.Client, Virtual: k.Target, Protocol: source.TCP}
 	if e.owners.IsProbe(&key) {

@@ -17,7 +17,7 @@ import (
 func (n *node) deferring(t *testing.T) *syncdtest.Gate {
 	t.Helper()
 	g := syncdtest.NewGate()
-	d := deferral.New(slog.New(slog.DiscardHandler), g, deferTest, n.session.HasLivePeer, func(k deferral.Opening) bool { return n.needsNoDeferral(k, deferTest) })
+	d := deferral.New(slog.New(slog.DiscardHandler), g, deferTest, n.session.HasLivePeer, func(k deferral.Flow) bool { return n.needsNoDeferral(k, deferTest) })
 	synctest.Wait() // the engine runs already, and looks at it when it does something
 	n.deferral = d
 	syncdtest.Background(t, d)
@@ -30,17 +30,17 @@ func TestFirstPacketWaitsForThePeersKernel(t *testing.T) {
 		g := a.deferring(t)
 		conn := tcp(1, synRecv, time.Minute)
 		start := time.Now()
-		a.deferral.Arrived(firstPacket(1, &conn))
+		a.deferral.HandlePacket(firstPacket(1, &conn))
 		time.Sleep(time.Millisecond)
-		if d := g.After(start, 1); d >= 0 {
+		if d := g.ReleaseDelay(start, 1); d >= 0 {
 			t.Fatalf("let go after %v, before anybody knew", d)
 		}
 		a.report(usersync.KindNew, conn)
 		time.Sleep(2 * time.Millisecond)
-		if _, there := b.kernel.Get(conn.Key); !there {
+		if _, there := b.kernel.LastInjected(conn.Key); !there {
 			t.Fatal("b's kernel does not have it")
 		}
-		if d := g.After(start, 1); d < 0 || d > 3*time.Millisecond {
+		if d := g.ReleaseDelay(start, 1); d < 0 || d > 3*time.Millisecond {
 			t.Errorf("let go after %v, want as soon as b's kernel had the connection", d)
 		}
 		// The event may come before the packet, the other way round under NAT.
@@ -48,11 +48,11 @@ func TestFirstPacketWaitsForThePeersKernel(t *testing.T) {
 		a.report(usersync.KindNew, nat)
 		time.Sleep(10 * time.Millisecond)
 		start = time.Now()
-		a.deferral.Arrived(firstpacket.Packet{ID: 2, Client: nat.Client, Target: nat.Dest})
-		if d := g.After(start, 2); d != 0 {
+		a.deferral.HandlePacket(firstpacket.Packet{ID: 2, Client: nat.Client, Target: nat.Dest})
+		if d := g.ReleaseDelay(start, 2); d != 0 {
 			t.Errorf("let go after %v, want at once: b knew it before", d)
 		}
-		if c := a.deferral.Counts(); c.Acked != 1 || c.Late != 0 || c.Passed != 1 || c.Waiting != 0 {
+		if c := a.deferral.Counts(); c.Acked != 1 || c.TimedOut != 0 || c.Passed != 1 || c.Waiting != 0 {
 			t.Errorf("%+v", c)
 		}
 	})
@@ -65,20 +65,20 @@ func TestFirstPacketWaitsNoLongerThanTold(t *testing.T) {
 		network.SetCut(a.net, b.net, true) // b is believed to be up for a while
 		conn := tcp(1, synRecv, time.Minute)
 		start := time.Now()
-		a.deferral.Arrived(firstPacket(1, &conn))
+		a.deferral.HandlePacket(firstPacket(1, &conn))
 		a.report(usersync.KindNew, conn)
 		time.Sleep(5 * time.Millisecond)
-		a.deferral.Arrived(firstPacket(2, &conn)) // the client sends it again
+		a.deferral.HandlePacket(firstPacket(2, &conn)) // the client sends it again
 		other := tcp(3, synRecv, time.Minute)
-		a.deferral.Arrived(firstPacket(3, &other)) // nobody tells of it
+		a.deferral.HandlePacket(firstPacket(3, &other)) // nobody tells of it
 		time.Sleep(100 * time.Millisecond)
-		if one, two, three := g.After(start, 1), g.After(start, 2), g.After(start, 3); one != deferTest || two != deferTest || three != deferTest+5*time.Millisecond {
+		if one, two, three := g.ReleaseDelay(start, 1), g.ReleaseDelay(start, 2), g.ReleaseDelay(start, 3); one != deferTest || two != deferTest || three != deferTest+5*time.Millisecond {
 			t.Errorf("let go after %v, %v and %v, want 20, 20 and 25 ms", one, two, three)
 		}
 		time.Sleep(3 * time.Second) // b is silent now
 		start = time.Now()
-		a.deferral.Arrived(firstPacket(4, &conn))
-		if d := g.After(start, 4); d != 0 {
+		a.deferral.HandlePacket(firstPacket(4, &conn))
+		if d := g.ReleaseDelay(start, 4); d != 0 {
 			t.Errorf("let go after %v without a peer, want at once", d)
 		}
 	})
@@ -90,14 +90,14 @@ func TestReceiptIsTheKernels(t *testing.T) {
 		a, b, _ := twoNodes(t, 203)
 		g := a.deferring(t)
 		b.kernel.Lock()
-		b.kernel.Fail = fmt.Errorf("stuck")
+		b.kernel.Err = fmt.Errorf("stuck")
 		b.kernel.Unlock()
 		conn := tcp(1, synRecv, time.Minute)
 		start := time.Now()
-		a.deferral.Arrived(firstPacket(1, &conn))
+		a.deferral.HandlePacket(firstPacket(1, &conn))
 		a.report(usersync.KindNew, conn)
 		time.Sleep(100 * time.Millisecond)
-		if d := g.After(start, 1); d != deferTest {
+		if d := g.ReleaseDelay(start, 1); d != deferTest {
 			t.Errorf("let go after %v though b's kernel takes nothing, want after %v", d, deferTest)
 		}
 	})
@@ -116,26 +116,26 @@ func TestFirstPacketOfAPortThatIsUsedAgain(t *testing.T) {
 				time.Sleep(5 * time.Millisecond)
 			}
 			start := time.Now()
-			a.deferral.Arrived(firstPacket(id, &conn))
-			if d := g.After(start, id); d >= 0 && !eventFirst {
+			a.deferral.HandlePacket(firstPacket(id, &conn))
+			if d := g.ReleaseDelay(start, id); d >= 0 && !eventFirst {
 				t.Errorf("connection %d: the packet went before a peer knew the connection", id)
 			}
 			if !eventFirst {
 				a.report(usersync.KindNew, conn)
 				time.Sleep(5 * time.Millisecond)
 			}
-			if d := g.After(start, id); d < 0 || d > 5*time.Millisecond {
+			if d := g.ReleaseDelay(start, id); d < 0 || d > 5*time.Millisecond {
 				t.Errorf("connection %d: held for %v though the peer knows it", id, d)
 			}
-			if c, ok := b.kernel.Get(conn.Key); !ok || c.State != synRecv {
+			if c, ok := b.kernel.LastInjected(conn.Key); !ok || c.State != synRecv {
 				t.Errorf("connection %d: the peer's kernel has %+v", id, c)
 			}
 			conn.State, conn.Timeout = established, 15*time.Minute
 			a.report(usersync.KindState, conn)
 			time.Sleep(time.Second)
 			start = time.Now()
-			a.deferral.Arrived(firstPacket(100, &conn)) // sent again: its answer was lost
-			if d := g.After(start, 100); d != 0 {
+			a.deferral.HandlePacket(firstPacket(100, &conn)) // sent again: its answer was lost
+			if d := g.ReleaseDelay(start, 100); d != 0 {
 				t.Errorf("connection %d: held though the peers know it", id)
 			}
 			conn.State, conn.Timeout = finWait, 2*time.Minute

@@ -75,7 +75,7 @@ func TestWhatEndedStaysSo(t *testing.T) {
 				time.Sleep(20 * time.Second)
 				for _, n := range append(others, b) {
 					if e, ok := n.kernel.Entry(c.Key); ok {
-						t.Errorf("%s: the kernel has it in state %d for %v", n.node, e.State, time.Until(e.Until))
+						t.Errorf("%s: the kernel has it in state %d for %v", n.node, e.State, time.Until(e.ExpiresAt))
 					}
 				}
 			})
@@ -190,7 +190,7 @@ func TestSuspendedBringsNothingBack(t *testing.T) {
 		network.SetCut(a.net, b.net, false)
 		time.Sleep(10 * auditInterval)
 		if e, ok := a.kernel.Entry(c.Key); ok {
-			t.Errorf("the peer's kernel has it again, in state %d for %v", e.State, time.Until(e.Until))
+			t.Errorf("the peer's kernel has it again, in state %d for %v", e.State, time.Until(e.ExpiresAt))
 		}
 		if b.table.Len() != 0 {
 			t.Error("its mirror still has it")
@@ -211,7 +211,7 @@ func TestAuditMendsAfterASuspension(t *testing.T) {
 		if b.resumedAt.Load() == nil {
 			t.Fatal("it was not suspended, so this test shows nothing")
 		}
-		b.kernel.With(func(k *sourcetest.Kernel) { k.Lose = 1 })
+		b.kernel.WithLock(func(k *sourcetest.Kernel) { k.LoseInjections = 1 })
 		closes(&c)
 		a.capture(c)
 		time.Sleep(3 * auditInterval)

@@ -16,18 +16,18 @@ func TestModulesEventsReachThePeer(t *testing.T) {
 		conn := tcp(1, synRecv, time.Minute)
 		a.report(usersync.KindNew, conn)
 		time.Sleep(time.Millisecond)
-		if got, ok := b.kernel.Get(conn.Key); !ok || got.State != synRecv {
+		if got, ok := b.kernel.LastInjected(conn.Key); !ok || got.State != synRecv {
 			t.Fatalf("half-open: %+v, %v", got, ok)
 		}
 		conn.State, conn.Timeout = established, 900*time.Second
 		a.report(usersync.KindState, conn)
 		time.Sleep(10 * time.Millisecond)
-		if got, _ := b.kernel.Get(conn.Key); got.State != established {
+		if got, _ := b.kernel.LastInjected(conn.Key); got.State != established {
 			t.Errorf("established: %+v", got)
 		}
 		a.report(usersync.KindExpired, conn)
 		time.Sleep(10 * time.Millisecond)
-		if _, ok := b.kernel.Get(conn.Key); ok {
+		if _, ok := b.kernel.LastInjected(conn.Key); ok {
 			t.Error("expired before its time here, but the peer's kernel still has it")
 		}
 		if a.kernel.Len() != 0 || a.kernel.Deleted != 0 {
@@ -47,7 +47,7 @@ func TestStampsOrderTheModulesEvents(t *testing.T) {
 		a.report(usersync.KindState, conn)
 		a.Event(first)
 		time.Sleep(100 * time.Millisecond)
-		if got, _ := b.kernel.Get(conn.Key); got.State != established {
+		if got, _ := b.kernel.LastInjected(conn.Key); got.State != established {
 			t.Errorf("the peer has state %d, want the one with the later stamp", got.State)
 		}
 		// The end of one entry, told after the beginning of the next.
@@ -56,7 +56,7 @@ func TestStampsOrderTheModulesEvents(t *testing.T) {
 		a.report(usersync.KindNew, conn)
 		a.Event(end)
 		time.Sleep(100 * time.Millisecond)
-		if _, ok := b.kernel.Get(conn.Key); !ok {
+		if _, ok := b.kernel.LastInjected(conn.Key); !ok {
 			t.Error("the end of the entry before took the next one with it")
 		}
 		// Within a microsecond the order of coming decides.
@@ -65,7 +65,7 @@ func TestStampsOrderTheModulesEvents(t *testing.T) {
 		a.Event(one)
 		a.Event(two)
 		time.Sleep(100 * time.Millisecond)
-		if got, _ := b.kernel.Get(conn.Key); got.State != finWait {
+		if got, _ := b.kernel.LastInjected(conn.Key); got.State != finWait {
 			t.Errorf("state %d of two tellings in one microsecond, want the last", got.State)
 		}
 	})
@@ -95,19 +95,19 @@ func TestEndOfAnOldEntrySparesTheNewOne(t *testing.T) {
 		time.Sleep(2 * time.Millisecond)
 		reports(old, usersync.KindExpired, ended)
 		time.Sleep(100 * time.Millisecond)
-		if _, ok := b.kernel.Get(conn.Key); !ok {
+		if _, ok := b.kernel.LastInjected(conn.Key); !ok {
 			t.Error("the end of the old entry deleted the living connection in the peer's kernel")
 		}
 		// A refresh that the peers need not hear of is of this entry, too.
 		reports(living+1, usersync.KindUpdate, conn)
 		reports(living, usersync.KindExpired, conn)
 		time.Sleep(100 * time.Millisecond)
-		if _, ok := b.kernel.Get(conn.Key); !ok {
+		if _, ok := b.kernel.LastInjected(conn.Key); !ok {
 			t.Error("an entry that only a refresh told of was ended by another one's end")
 		}
 		reports(living+1, usersync.KindExpired, conn)
 		time.Sleep(100 * time.Millisecond)
-		if _, ok := b.kernel.Get(conn.Key); ok {
+		if _, ok := b.kernel.LastInjected(conn.Key); ok {
 			t.Error("the peer's kernel still has the connection after its own end")
 		}
 	})
@@ -187,7 +187,7 @@ func TestNewerPacketKeepsTheKernelsEntry(t *testing.T) {
 			t.Error("an entry with a packet since must not yield")
 		}
 		time.Sleep(100 * time.Millisecond)
-		if got, _ := b.kernel.Get(conn.Key); got.State != finWait {
+		if got, _ := b.kernel.LastInjected(conn.Key); got.State != finWait {
 			t.Errorf("b's kernel has state %d: the newer one must have been told", got.State)
 		}
 	})

@@ -28,7 +28,7 @@ import (
 const (
 	// minRefreshRound is the shortest duration of one scan for due refreshes. A scan covers at
 	// most refreshScanRate entries a second, in one step per refreshStepInterval.
-	minRefreshRound     = api.ShortestRound
+	minRefreshRound     = api.MinRefreshRound
 	refreshScanRate     = 100_000
 	refreshStepInterval = 100 * time.Millisecond
 	// minRefreshTimeout is the shortest timeout whose refreshes may be suppressed.

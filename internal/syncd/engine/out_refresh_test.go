@@ -28,7 +28,7 @@ func TestRefreshesAreHeldBack(t *testing.T) {
 			if !ok {
 				t.Fatal("the peer's kernel let it die")
 			}
-			least = min(least, time.Until(e.Until))
+			least = min(least, time.Until(e.ExpiresAt))
 		}
 		_, after := a.session.Sent()
 		if sent := after - before; sent > hours*8+1 {
@@ -64,7 +64,7 @@ func TestSilentConnectionsDieEverywhereAtOnce(t *testing.T) {
 				time.Sleep(c.Timeout/2 + 2*minRefreshRound)
 				e, ok := b.kernel.Entry(c.Key)
 				want := c.Timeout
-				if early := last.Add(want).Sub(e.Until); !ok || early > deadlineTolerance || !c.Template && early < -deadlineTolerance {
+				if early := last.Add(want).Sub(e.ExpiresAt); !ok || early > deadlineTolerance || !c.Template && early < -deadlineTolerance {
 					t.Errorf("the peer's kernel lets it die %v before its owner's, %v", early, ok)
 				}
 				var ra, rb conntable.Record
@@ -102,8 +102,8 @@ func TestServerAloneKeepsAlive(t *testing.T) {
 					}
 				}
 				sent := a.Status().Sent
-				if sent.Retold < tc.retold || sent.Records > tc.toldMost+1 {
-					t.Errorf("told %d times in 1000 s, %d of them by rounds; want %d at most, and %d by rounds", sent.Records, sent.Retold, tc.toldMost, tc.retold)
+				if sent.Refreshed < tc.retold || sent.Records > tc.toldMost+1 {
+					t.Errorf("told %d times in 1000 s, %d of them by rounds; want %d at most, and %d by rounds", sent.Records, sent.Refreshed, tc.toldMost, tc.retold)
 				}
 			})
 		})

@@ -76,7 +76,7 @@ func (e *Engine) sendQueued(refs []conntable.Ref, recs []conntable.Record) []con
 func (e *Engine) send(recs []conntable.Record) {
 	e.session.Send(recs)
 	if e.deferral != nil {
-		e.deferral.Announced(recs, e.session.RequestReceipts())
+		e.deferral.NoteAnnounced(recs, e.session.RequestReceipts())
 	}
 }
 
@@ -89,8 +89,8 @@ func (e *Engine) selectAnnounceable(recs []conntable.Record) []conntable.Record 
 		if r.Version.Node != e.self && r.Version.Node != conntable.LegacyNode {
 			continue
 		}
-		if e.tracer.On() {
-			e.tracer.Outgoing(api.PathSent, r)
+		if e.tracer.IsActive() {
+			e.tracer.TraceOutgoing(api.PathSent, r)
 		}
 		if n != i {
 			recs[n] = *r

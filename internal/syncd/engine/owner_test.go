@@ -99,13 +99,13 @@ func TestTheOwnerIsRight(t *testing.T) {
 		"the other's kernel lost it": func(t *testing.T, a, b *node) {
 			b.capture(c)
 			time.Sleep(time.Second)
-			b.kernel.Vanish(c.Key)
+			b.kernel.RemoveSilently(c.Key)
 			time.Sleep(5 * auditInterval)
 			var r conntable.Record
 			if !a.table.Lookup(c.Key, &r) || r.Deleted {
 				t.Errorf("the owner's mirror lost it: %+v", r)
 			}
-			if got := b.Status().Audit; got.Gone != 0 {
+			if got := b.Status().Audit; got.Ended != 0 {
 				t.Errorf("%+v", got)
 			}
 		},

@@ -199,7 +199,7 @@ func TestStuckKernelIsLeftAlone(t *testing.T) {
 		"connections": {
 			func(i int) conntable.Connection { return tcp(2*i, established, 900*time.Second) },
 			func(a *node, c conntable.Connection) {
-				a.kernel.Vanish(c.Key)
+				a.kernel.RemoveSilently(c.Key)
 				a.enqueue(a.table.Delete(c.Key, a.clock.Next(), a.outQueues()))
 			},
 		},
@@ -219,7 +219,7 @@ func TestStuckKernelIsLeftAlone(t *testing.T) {
 						a.kernel.Serve(tc.conn(i))
 					}
 					time.Sleep(time.Second)
-					b.kernel.With(func(k *sourcetest.Kernel) { k.Fail, k.Stall = errors.New("stuck"), 200*time.Millisecond })
+					b.kernel.WithLock(func(k *sourcetest.Kernel) { k.Err, k.DeleteStall = errors.New("stuck"), 200*time.Millisecond })
 					for i := range n {
 						tc.outdate(a, tc.conn(i))
 					}
@@ -232,7 +232,7 @@ func TestStuckKernelIsLeftAlone(t *testing.T) {
 						}
 						return
 					}
-					b.kernel.With(func(k *sourcetest.Kernel) { k.Fail = nil })
+					b.kernel.WithLock(func(k *sourcetest.Kernel) { k.Err = nil })
 					time.Sleep(8 * time.Second)
 					old := 0
 					for i := range n {

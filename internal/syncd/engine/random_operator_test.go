@@ -83,7 +83,7 @@ func (o *operation) run() {
 	for i := range o.directors {
 		o.directors[i].node = &node{kernel: o.newKernel()}
 		o.directors[i].missing = map[source.Target]struct{}{}
-		o.directors[i].kernel.Learn(o.targets...)
+		o.directors[i].kernel.AddTargets(o.targets...)
 		o.startSyncd(i)
 		defer o.stopSaru(i)
 	}
@@ -110,7 +110,7 @@ func (o *operation) run() {
 
 func (o *operation) newKernel() *sourcetest.Kernel {
 	k := sourcetest.New()
-	k.Flushes = o.flushes
+	k.FlushesOnDelete = o.flushes
 	k.OnStats = func() source.Stats { return source.Stats{Source: o.source, Degraded: "no heartbeat is simulated"} }
 	clear(k.Targets)
 	return k
@@ -245,10 +245,10 @@ func (o *operation) deleteServers(i int, what string, targets []source.Target) {
 // reconcile compares n's table with its mirror. Only the module can look entries up.
 func (o *operation) reconcile(n *node) {
 	table := fakeTable{}
-	n.kernel.With(func(k *sourcetest.Kernel) {
+	n.kernel.WithLock(func(k *sourcetest.Kernel) {
 		for _, e := range k.Table {
 			r := n.event(usersync.KindNone, e.Connection)
-			if r.Remaining = time.Until(e.Until); e.Untouched {
+			if r.Remaining = time.Until(e.ExpiresAt); e.Untouched {
 				r.Packets, r.Flags = 0, r.Flags|conntable.FlagSync
 			}
 			table.put(r)
@@ -265,7 +265,7 @@ func (o *operation) reconcile(n *node) {
 func (o *operation) addServers(i int) {
 	if d := &o.directors[i]; len(d.missing) > 0 {
 		o.log(i, "all real servers are added")
-		d.kernel.Learn(slices.Collect(maps.Keys(d.missing))...)
+		d.kernel.AddTargets(slices.Collect(maps.Keys(d.missing))...)
 		clear(d.missing)
 		d.wholeSince = time.Now()
 	}

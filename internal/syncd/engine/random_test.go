@@ -46,7 +46,7 @@ func TestLivingConnectionsOutliveRandomTrouble(t *testing.T) {
 				tr := &trial{t: t, rng: rand.New(rand.NewPCG(seed, 1)), network: network, nodes: synced(t, network, 3, 0), heals: map[[2]int]time.Time{}}
 				network.SetLoss(0.03)
 				for _, n := range tr.nodes {
-					n.kernel.Learn(datagramTarget(realA), datagramTarget(realB))
+					n.kernel.AddTargets(datagramTarget(realA), datagramTarget(realB))
 				}
 				time.Sleep(servicesPollInterval + time.Second)
 				for i := range tr.clients {
@@ -136,7 +136,7 @@ func (tr *trial) mend(all bool) {
 	}
 	for i, at := range tr.back {
 		if !at.IsZero() && (all || time.Now().After(at)) {
-			tr.nodes[i].kernel.With(func(k *sourcetest.Kernel) { k.Slow = time.Duration(tr.rng.IntN(2)*8) * time.Second }) // a long table
+			tr.nodes[i].kernel.WithLock(func(k *sourcetest.Kernel) { k.SliceDelay = time.Duration(tr.rng.IntN(2)*8) * time.Second }) // a long table
 			tr.nodes[i] = start(tr.t, tr.network, i+1, tr.nodes[i].kernel)
 			tr.back[i] = time.Time{}
 		}

@@ -70,17 +70,17 @@ func TestReconcile(t *testing.T) {
 		}
 		time.Sleep(100 * time.Millisecond)
 		for _, c := range []conntable.Connection{changed, adopted, missed} {
-			if got, _ := b.kernel.Get(c.Key); got.State != c.State {
+			if got, _ := b.kernel.LastInjected(c.Key); got.State != c.State {
 				t.Errorf("b's kernel has %+v, want %+v", got, c)
 			}
 		}
-		if _, there := b.kernel.Get(ended.Key); there {
+		if _, there := b.kernel.LastInjected(ended.Key); there {
 			t.Error("b's kernel still has the connection that ended")
 		}
 		if n := b.kernel.Injections() - told; n != 3 {
 			t.Errorf("b's kernel was told %d times, want 3", n)
 		}
-		if got, ok := a.kernel.Get(stale.Key); !ok || got.State != established {
+		if got, ok := a.kernel.LastInjected(stale.Key); !ok || got.State != established {
 			t.Errorf("a's kernel was told %+v, %v, want what b told", got, ok)
 		}
 		// All peers' entries once more, to hear of their first packet.
@@ -144,7 +144,7 @@ func TestSecondDumpConfirmsAnEnd(t *testing.T) {
 		must(t, err)
 		time.Sleep(time.Second)
 		for key, want := range map[conntable.Key]bool{ended.Key: false, overlooked.Key: true, reopened.Key: true} {
-			if _, there := b.kernel.Get(key); there != want {
+			if _, there := b.kernel.LastInjected(key); there != want {
 				t.Errorf("the peer has %v: %v, want %v", key, there, want)
 			}
 		}

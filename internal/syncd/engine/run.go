@@ -59,7 +59,7 @@ func New(cfg Config) *Engine {
 		StartPeriod: cfg.StartPeriod, Datagram: cfg.Datagram, TellsFound: true,
 		Received: func(sequence uint64) {
 			if e.deferral != nil {
-				e.deferral.Received(sequence)
+				e.deferral.HandleReceipt(sequence)
 			}
 		},
 		Deliver: e.deliver, Ranked: e.table.RankedCursor, Walk: e.table.Walk, Len: e.table.Len,

@@ -27,20 +27,20 @@ func TestHeldOfAnEarlierLifeIsNotGone(t *testing.T) {
 		b.stop()
 		target := source.Target{Virtual: vip, Protocol: 6, Dest: c.Dest}
 		k := sourcetest.New()
-		k.Forget(target)
+		k.RemoveTargets(target)
 		b = start(t, network, 2, k)
 		time.Sleep((missesBeforeEnd + 3) * auditInterval)
-		if st := b.Status(); !b.Synced() || st.Connections.Mirror != 1 || st.Audit.Held != 1 {
+		if st := b.Status(); !b.Synced() || st.Connections.Mirror != 1 || st.Audit.HeldBack != 1 {
 			t.Fatalf("%+v %+v, so this test shows nothing", st.Connections, st.Audit)
 		}
 		if found, err := b.Reconcile(fakeTable{}, false); err != nil || found.Ended != 0 {
 			t.Errorf("compared with the module's table: %+v, %v", found, err)
 		}
 		time.Sleep(time.Second)
-		if _, ok := a.kernel.Entry(c.Key); !ok || b.Status().Audit.Gone != 0 {
+		if _, ok := a.kernel.Entry(c.Key); !ok || b.Status().Audit.Ended != 0 {
 			t.Errorf("deleted at the peer: %v, %+v", !ok, b.Status().Audit)
 		}
-		k.Learn(target)
+		k.AddTargets(target)
 		time.Sleep(servicesPollInterval + time.Second)
 		if _, ok := k.Entry(c.Key); !ok {
 			t.Error("not injected when the real server appeared")
@@ -53,7 +53,7 @@ func TestHeldUntilTheRealServerAppears(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := pair(t, 26)
 		target := source.Target{Virtual: vip, Protocol: 6, Dest: realB}
-		b.kernel.Forget(target)
+		b.kernel.RemoveTargets(target)
 		time.Sleep(servicesPollInterval + time.Second)
 		toA, toB := tcp(2, established, 900*time.Second), tcp(3, established, 900*time.Second)
 		a.capture(toA)
@@ -65,11 +65,11 @@ func TestHeldUntilTheRealServerAppears(t *testing.T) {
 		if _, ok := b.kernel.Entry(toB.Key); ok {
 			t.Error("a connection to an unknown real server was injected")
 		}
-		if st := b.Status(); st.Kernel.HeldBack != 1 || st.Audit.Held != 1 || st.Connections.Mirror != 2 {
+		if st := b.Status(); st.Kernel.HeldBack != 1 || st.Audit.HeldBack != 1 || st.Connections.Mirror != 2 {
 			t.Errorf("%+v %+v", st.Kernel, st.Audit)
 		}
 		before := b.kernel.Injections()
-		b.kernel.Learn(target)
+		b.kernel.AddTargets(target)
 		time.Sleep(servicesPollInterval + 100*time.Millisecond)
 		if _, ok := b.kernel.Entry(toB.Key); !ok {
 			t.Error("not injected when the real server appeared")
@@ -88,16 +88,16 @@ func TestHeldOfAPeersFoundUntilTheRealServerAppears(t *testing.T) {
 		c := tcp(3, established, 900*time.Second)
 		c.Dest = realB
 		ka, kb := sourcetest.New(), sourcetest.New()
-		ka.Found = []conntable.Connection{c}
+		ka.Preexisting = []conntable.Connection{c}
 		target := source.Target{Virtual: vip, Protocol: 6, Dest: realB}
-		kb.Forget(target)
+		kb.RemoveTargets(target)
 		start(t, network, 1, ka)
 		start(t, network, 2, kb)
 		time.Sleep(4 * time.Second)
 		if _, ok := kb.Entry(c.Key); ok {
 			t.Fatal("a connection to an unknown real server was injected")
 		}
-		kb.Learn(target)
+		kb.AddTargets(target)
 		time.Sleep(servicesPollInterval + 100*time.Millisecond)
 		if _, ok := kb.Entry(c.Key); !ok {
 			t.Error("not injected when the real server appeared")

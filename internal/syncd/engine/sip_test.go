@@ -57,7 +57,7 @@ func TestCallsAreToldAgain(t *testing.T) {
 		t.Run(what, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				a, b := pair(t, 52)
-				b.kernel.With(x.begin)
+				b.kernel.WithLock(x.begin)
 				for i := range calls {
 					c := template("10.1.0.9", realA)
 					c.PEName, c.PEData = "sip", fmt.Appendf(nil, "call %d", i)
@@ -65,8 +65,8 @@ func TestCallsAreToldAgain(t *testing.T) {
 				}
 				time.Sleep(500 * time.Millisecond)
 				told := map[string]int{}
-				b.kernel.With(func(k *sourcetest.Kernel) { k.OnInject = func(c *conntable.Connection) { told[string(c.PEData)]++ } })
-				b.kernel.With(x.end)
+				b.kernel.WithLock(func(k *sourcetest.Kernel) { k.OnInject = func(c *conntable.Connection) { told[string(c.PEData)]++ } })
+				b.kernel.WithLock(x.end)
 				time.Sleep(2 * time.Second)
 				for call, n := range told {
 					if n != 1 {

@@ -22,7 +22,7 @@ import (
 // suspendAudit makes the audit ignore all entries, as if its next pass over a large table
 // were minutes away.
 func (n *node) suspendAudit(suspend bool) {
-	n.kernel.With(func(k *sourcetest.Kernel) { k.Torn = suspend })
+	n.kernel.WithLock(func(k *sourcetest.Kernel) { k.Torn = suspend })
 }
 
 // The peer's kernel keeps a deleted entry for a second. A new real server within that
@@ -36,13 +36,13 @@ func TestNewServerJustAfterADeletion(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				a, b, _ := twoNodes(t, 304)
 				for _, n := range []*node{a, b} {
-					n.kernel.Learn(datagramTarget(realA), datagramTarget(realB))
+					n.kernel.AddTargets(datagramTarget(realA), datagramTarget(realB))
 				}
 				time.Sleep(servicesPollInterval)
 				b.suspendAudit(true)
 				a.packet(usersync.KindNew, c)
 				time.Sleep(10 * time.Second)
-				a.kernel.Vanish(c.Key)
+				a.kernel.RemoveSilently(c.Key)
 				a.report(usersync.KindExpired, c)
 				time.Sleep(200 * time.Millisecond)
 				if b.table.Tombstones() != 1 {
@@ -85,7 +85,7 @@ func TestNewOwnerDoesNotTrustAnUntouchedEntry(t *testing.T) {
 				a, b, _ := twoNodes(t, 307)
 				a.packet(usersync.KindState, tt.old)
 				time.Sleep(12500 * time.Millisecond)
-				b.kernel.With(func(k *sourcetest.Kernel) { k.Lose, k.Keep = tt.lose, tt.lose })
+				b.kernel.WithLock(func(k *sourcetest.Kernel) { k.LoseInjections, k.LoseDeletions = tt.lose, tt.lose })
 				b.suspendAudit(true)
 				a.packet(usersync.KindNew, tt.next)
 				defer a.servesOf(t, byAddress, false)()
@@ -112,7 +112,7 @@ func TestInjectionDoesNotCountAsAPacket(t *testing.T) {
 		b := start(t, network, 2, sourcetest.New())
 		time.Sleep(10 * time.Second)
 		b.stop()
-		a.kernel.Vanish(c.Key)
+		a.kernel.RemoveSilently(c.Key)
 		a.report(usersync.KindExpired, c)
 		time.Sleep(time.Second)
 		b = start(t, network, 2, b.kernel)
@@ -248,7 +248,7 @@ func TestLegacyRecordsOfChangedServers(t *testing.T) {
 	t.Run("a UDP flow's new server", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			k := sourcetest.New()
-			k.Learn(datagramTarget(realA), datagramTarget(realB))
+			k.AddTargets(datagramTarget(realA), datagramTarget(realB))
 			n, bridge, _ := startBridged(t, peertest.New(415), 1, k)
 			time.Sleep(3 * time.Second)
 			n.suspendAudit(true)

@@ -233,9 +233,9 @@ func TestPullOfARestartedSource(t *testing.T) {
 		source.stop()
 		network.SetStreamDelay(100 * time.Millisecond)
 		k := sourcetest.New()
-		k.Slow = 100 * time.Millisecond // a read of the table: nothing is accepted for 2 s
+		k.SliceDelay = 100 * time.Millisecond // a read of the table: nothing is accepted for 2 s
 		for i := range conns {
-			k.Found = append(k.Found, tcp(i, established, 900*time.Second))
+			k.Preexisting = append(k.Preexisting, tcp(i, established, 900*time.Second))
 		}
 		again := start(t, network, 1, k)
 		time.Sleep(30 * time.Second)
@@ -261,7 +261,7 @@ func TestLiveNewsDuringAPull(t *testing.T) {
 			nodes[0].capture(c)
 			time.Sleep(50 * time.Millisecond)
 			for _, n := range []*node{nodes[1], joiner} {
-				if _, ok := n.kernel.Get(c.Key); !ok {
+				if _, ok := n.kernel.LastInjected(c.Key); !ok {
 					t.Fatalf("%s's kernel was not told within 50 ms", n.node)
 				}
 			}
@@ -294,7 +294,7 @@ func TestStalledPullerBlocksNobody(t *testing.T) {
 			c := tcp(20_000+i, established, 900*time.Second)
 			nodes[0].capture(c)
 			time.Sleep(20 * time.Millisecond)
-			if _, ok := nodes[1].kernel.Get(c.Key); !ok {
+			if _, ok := nodes[1].kernel.LastInjected(c.Key); !ok {
 				t.Fatal("the peer was not told within 20 ms")
 			}
 		}
@@ -324,7 +324,7 @@ func TestSyncedOnlyWhenTablesAgree(t *testing.T) {
 				break
 			}
 		}
-		if _, ok := joiner.kernel.Get(x.Key); !joiner.Synced() || !ok {
+		if _, ok := joiner.kernel.LastInjected(x.Key); !joiner.Synced() || !ok {
 			t.Errorf("synced %v, kernel has what only the other peer held: %v", joiner.Synced(), ok)
 		}
 		if p := joiner.peerOf(t, "d1"); p.Pulled != 100 {
@@ -407,9 +407,9 @@ func TestNotSyncedByAPart(t *testing.T) {
 			source.stop()
 			network.SetNoStreams(false)
 			k := sourcetest.New()
-			k.Slow = 20 * time.Millisecond // a read of the table
+			k.SliceDelay = 20 * time.Millisecond // a read of the table
 			for i := range conns {
-				k.Found = append(k.Found, tcp(i, established, 900*time.Second))
+				k.Preexisting = append(k.Preexisting, tcp(i, established, 900*time.Second))
 			}
 			again := start(t, network, 1, k)
 			network.SetCut(again.net, joiner.net, false)
@@ -445,7 +445,7 @@ func TestRestartBesideAFullKernel(t *testing.T) {
 				nodes[0].stop()
 				k := sourcetest.New()
 				for i := range conns + more {
-					k.Found = append(k.Found, tcp(i, established, 900*time.Second))
+					k.Preexisting = append(k.Preexisting, tcp(i, established, 900*time.Second))
 				}
 				again := start(t, network, 1, k)
 				time.Sleep(10 * time.Second)

@@ -36,7 +36,7 @@ func (s *restartScene) stop() {
 func (s *restartScene) startWith(found conntable.Connection) {
 	s.t.Helper()
 	k := sourcetest.New()
-	k.Found = []conntable.Connection{found}
+	k.Preexisting = []conntable.Connection{found}
 	s.a = start(s.t, s.network, 1, k)
 	time.Sleep(5 * time.Second)
 	if !s.a.Synced() {
@@ -46,7 +46,7 @@ func (s *restartScene) startWith(found conntable.Connection) {
 
 func (s *restartScene) wantNoInjection(k conntable.Key) {
 	s.t.Helper()
-	if got, injected := s.a.kernel.Get(k); injected {
+	if got, injected := s.a.kernel.LastInjected(k); injected {
 		s.t.Errorf("the kernel's entry was overwritten with %+v", got)
 	}
 }
@@ -58,7 +58,7 @@ func TestRestartKeepsTheKernelsNewerState(t *testing.T) {
 		c.State, c.Timeout = finWait, 120*time.Second
 		s.startWith(c)
 		s.wantNoInjection(c.Key)
-		if got, _ := s.b.kernel.Get(c.Key); got.State != finWait {
+		if got, _ := s.b.kernel.LastInjected(c.Key); got.State != finWait {
 			t.Errorf("the peer has state %d, want %d", got.State, finWait)
 		}
 	})
@@ -73,7 +73,7 @@ func TestRestartYieldsToAPeerThatTookOver(t *testing.T) {
 		s.b.capture(closing)
 		c.Timeout = 800 * time.Second
 		s.startWith(c)
-		if got, _ := s.a.kernel.Get(c.Key); got.State != finWait {
+		if got, _ := s.a.kernel.LastInjected(c.Key); got.State != finWait {
 			t.Errorf("injected %+v, want the peer's state %d", got, finWait)
 		}
 	})
@@ -83,7 +83,7 @@ func TestRestartAnnouncesAnEntryThatNoPeerHas(t *testing.T) {
 	withRestart(t, func(t *testing.T, s *restartScene, c conntable.Connection) {
 		s.stop()
 		s.startWith(c)
-		if _, injected := s.b.kernel.Get(c.Key); !injected {
+		if _, injected := s.b.kernel.LastInjected(c.Key); !injected {
 			t.Error("the peer lacks the connection")
 		}
 	})

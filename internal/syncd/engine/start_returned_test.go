@@ -21,19 +21,19 @@ func TestReturnedDirectorDeletesNoLivingConnection(t *testing.T) {
 		served         bool        // saru says that it serves the connection
 	}{
 		"the kernel lost it": {
-			begin: func(b *node) { b.kernel.Lose = 1 }, trouble: func(*node) { time.Sleep((missesBeforeEnd + 3) * auditInterval) },
+			begin: func(b *node) { b.kernel.LoseInjections = 1 }, trouble: func(*node) { time.Sleep((missesBeforeEnd + 3) * auditInterval) },
 		},
 		"the kernel lost it, and the director serves it": {
-			begin: func(b *node) { b.kernel.Lose = 1 }, trouble: func(*node) { time.Sleep((missesBeforeEnd + 3) * auditInterval) },
+			begin: func(b *node) { b.kernel.LoseInjections = 1 }, trouble: func(*node) { time.Sleep((missesBeforeEnd + 3) * auditInterval) },
 			served: true,
 		},
 		"the module is loaded before it is injected": {
-			begin: func(b *node) { b.kernel.Fail = errors.New("busy") },
+			begin: func(b *node) { b.kernel.Err = errors.New("busy") },
 			trouble: func(b *node) {
 				if _, err := b.Reconcile(fakeTable{}, true); err != nil {
 					t.Error(err)
 				}
-				b.kernel.With(func(k *sourcetest.Kernel) { k.Fail = nil })
+				b.kernel.WithLock(func(k *sourcetest.Kernel) { k.Err = nil })
 			},
 		},
 	} {
@@ -82,7 +82,7 @@ func TestReturnedDirectorAnnouncesWhatEnded(t *testing.T) {
 					b.capture(c)
 				}
 				time.Sleep(5 * time.Second)
-				b.kernel.Vanish(c.Key)
+				b.kernel.RemoveSilently(c.Key)
 				time.Sleep((missesBeforeEnd + 2) * auditInterval)
 				if e, ok := a.kernel.Entry(c.Key); ok {
 					t.Errorf("the peer's kernel still has %+v", e)

@@ -32,31 +32,31 @@ func TestLongTableIsReadMeanwhile(t *testing.T) {
 
 		// While a's syncd is away, every other one of its connections closes.
 		k := sourcetest.New()
-		k.Slow = 2 * time.Second
+		k.SliceDelay = 2 * time.Second
 		for i, c := range kept {
 			if i%2 == 0 {
 				c.State, c.Timeout = finWait, 300*time.Second
 			}
-			k.Found = append(k.Found, c)
+			k.Preexisting = append(k.Preexisting, c)
 		}
 		only := tcp(2*n+2, established, 900*time.Second)
-		k.Found = append(k.Found, only)
+		k.Preexisting = append(k.Preexisting, only)
 		a2 := start(t, network, 1, k)
 		time.Sleep(6 * time.Second)
 		mine, theirs := tcp(3*n, established, 900*time.Second), tcp(3*n+2, established, 900*time.Second)
 		a2.capture(mine)
 		b.capture(theirs)
 		time.Sleep(100 * time.Millisecond)
-		if _, told := b.kernel.Get(mine.Key); !told {
+		if _, told := b.kernel.LastInjected(mine.Key); !told {
 			t.Error("the peer is not told what happens while the table is read")
 		}
-		if _, told := k.Get(theirs.Key); !told {
+		if _, told := k.LastInjected(theirs.Key); !told {
 			t.Error("the kernel is not told of a peer's connection while the table is read")
 		}
 		if st := a2.Status(); st.Synced || len(st.Warnings) == 0 || !strings.Contains(st.Warnings[0], "still being read") {
 			t.Errorf("synced %v before the table was read; warnings %q", st.Synced, st.Warnings)
 		}
-		time.Sleep((reads + 3) * k.Slow)
+		time.Sleep((reads + 3) * k.SliceDelay)
 		if !a2.Synced() || len(a2.Status().Warnings) != 0 {
 			t.Fatalf("synced %v after the table was read; warnings %q", a2.Synced(), a2.Status().Warnings)
 		}
@@ -69,14 +69,14 @@ func TestLongTableIsReadMeanwhile(t *testing.T) {
 			if e, there := k.Entry(kept[i].Key); !there || e.State != want {
 				t.Fatalf("the kernel has %+v, %v of connection %d; it had state %d, and knew it best", e.Connection, there, i, want)
 			}
-			if got, _ := b.kernel.Get(kept[i].Key); got.State != want {
+			if got, _ := b.kernel.LastInjected(kept[i].Key); got.State != want {
 				t.Fatalf("the peer's kernel has state %d of connection %d, want %d", got.State, i, want)
 			}
 		}
-		if _, told := k.Get(lost.Key); !told {
+		if _, told := k.LastInjected(lost.Key); !told {
 			t.Error("the kernel is not told of what it lost")
 		}
-		if _, told := b.kernel.Get(only.Key); !told {
+		if _, told := b.kernel.LastInjected(only.Key); !told {
 			t.Error("the peer is not told of what only this kernel had")
 		}
 	})
@@ -86,9 +86,9 @@ func TestLongTableIsReadMeanwhile(t *testing.T) {
 func TestEndWhileALongTableIsRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := sourcetest.New()
-		k.Slow = time.Second
+		k.SliceDelay = time.Second
 		for i := range 60 * 1000 {
-			k.Found = append(k.Found, tcp(i, established, 900*time.Second))
+			k.Preexisting = append(k.Preexisting, tcp(i, established, 900*time.Second))
 		}
 		n := start(t, peertest.New(6), 1, k)
 		for _, wait := range []time.Duration{time.Second, 9 * time.Second} {
@@ -127,7 +127,7 @@ func TestConnectionsGoOnWhileSyncdIsAway(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				a, b, network := twoNodes(t, 64)
-				conns := make([]conntable.Connection, 4*sourcetest.Slice)
+				conns := make([]conntable.Connection, 4*sourcetest.SliceLen)
 				for i := range conns {
 					conns[i] = tcp(2*i, established, 900*time.Second) // to realA
 					a.capture(conns[i])
@@ -140,7 +140,7 @@ func TestConnectionsGoOnWhileSyncdIsAway(t *testing.T) {
 				}
 				time.Sleep(10 * time.Second)
 				b.stop()
-				b.kernel.Slow = tc.slow
+				b.kernel.SliceDelay = tc.slow
 				for i := range conns {
 					tc.change(&conns[i])
 					if tc.peer {
@@ -184,13 +184,13 @@ func TestAllSyncdsRestartAtOnce(t *testing.T) {
 		ended := c
 		closes(&ended)
 		ka, kb := sourcetest.New(), sourcetest.New()
-		ka.Table[c.Key] = &sourcetest.Entry{Connection: ended, Until: time.Now().Add(100 * time.Second), Synced: false}
-		kb.Table[c.Key] = &sourcetest.Entry{Connection: c, Until: time.Now().Add(850 * time.Second), Synced: true}
+		ka.Table[c.Key] = &sourcetest.Entry{Connection: ended, ExpiresAt: time.Now().Add(100 * time.Second), Synced: false}
+		kb.Table[c.Key] = &sourcetest.Entry{Connection: c, ExpiresAt: time.Now().Add(850 * time.Second), Synced: true}
 		a, b := start(t, network, 1, ka), start(t, network, 2, kb)
 		time.Sleep(30 * time.Second)
 		for _, n := range []*node{a, b} {
 			if e, _ := n.kernel.Entry(c.Key); e.State != finWait {
-				t.Errorf("%s: the kernel has state %d for %v, want the closed connection", n.node, e.State, time.Until(e.Until))
+				t.Errorf("%s: the kernel has state %d for %v, want the closed connection", n.node, e.State, time.Until(e.ExpiresAt))
 			}
 		}
 	})
@@ -287,15 +287,15 @@ func TestTemplateIsReplacedWhileSyncdIsAway(t *testing.T) {
 					teller = b
 				}
 				teller.capture(c)
-				for i := range 4 * sourcetest.Slice {
+				for i := range 4 * sourcetest.SliceLen {
 					b.capture(tcp(i, established, 900*time.Second))
 				}
 				time.Sleep(time.Minute)
 				b.stop()
 				c.Dest = realB
-				b.kernel.Vanish(c.Key)
+				b.kernel.RemoveSilently(c.Key)
 				b.kernel.Serve(c)
-				b.kernel.Slow = tc.slow
+				b.kernel.SliceDelay = tc.slow
 				time.Sleep(time.Second)
 				b = start(t, network, 2, b.kernel)
 				time.Sleep(30 * time.Second)
@@ -325,10 +325,10 @@ func TestKernelIsToldWhatSyncdMissed(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				a, b, network := twoNodes(t, 71)
 				for _, n := range []*node{a, b} {
-					n.kernel.Learn(datagramTarget(realA), datagramTarget(realB))
+					n.kernel.AddTargets(datagramTarget(realA), datagramTarget(realB))
 				}
 				time.Sleep(servicesPollInterval + time.Second)
-				conns := make([]conntable.Connection, 4*sourcetest.Slice)
+				conns := make([]conntable.Connection, 4*sourcetest.SliceLen)
 				for i := range conns {
 					conns[i] = tcp(2*i, established, 300*time.Second) // to realA
 					conns[i].Protocol = tc.protocol
@@ -339,7 +339,7 @@ func TestKernelIsToldWhatSyncdMissed(t *testing.T) {
 				}
 				time.Sleep(time.Second)
 				b.stop()
-				b.kernel.Slow = tc.slow
+				b.kernel.SliceDelay = tc.slow
 				for i := range conns {
 					tc.change(&conns[i])
 					a.capture(conns[i])
@@ -365,7 +365,7 @@ func TestEndOfAnOldConnectionSparesTheFoundOne(t *testing.T) {
 		a, b, network := twoNodes(t, 72)
 		c := tcp(2, established, 900*time.Second) // to realA
 		a.capture(c)
-		for i := range 4 * sourcetest.Slice {
+		for i := range 4 * sourcetest.SliceLen {
 			a.capture(tcp(2*i+4, established, 900*time.Second))
 		}
 		time.Sleep(time.Second)
@@ -376,9 +376,9 @@ func TestEndOfAnOldConnectionSparesTheFoundOne(t *testing.T) {
 		time.Sleep(time.Second)
 		c.Dest = realB
 		b.kernel.Serve(c)
-		b.kernel.Slow = 2 * time.Second
+		b.kernel.SliceDelay = 2 * time.Second
 		b = start(t, network, 2, b.kernel)
-		time.Sleep(4*b.kernel.Slow + time.Second)
+		time.Sleep(4*b.kernel.SliceDelay + time.Second)
 		if e, ok := b.kernel.Entry(c.Key); !b.scan.tableRead.Load() || !ok || e.Dest != realB {
 			t.Errorf("the kernel has %+v, %v; want the connection to %v", e, ok, realB)
 		}
@@ -391,7 +391,7 @@ func TestKernelIsToldOfALongerLife(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, network := twoNodes(t, 75)
 		capture := func() {
-			for i := range 4 * sourcetest.Slice {
+			for i := range 4 * sourcetest.SliceLen {
 				a.capture(tcp(i, established, 120*time.Second))
 			}
 		}
@@ -401,12 +401,12 @@ func TestKernelIsToldOfALongerLife(t *testing.T) {
 		time.Sleep(80 * time.Second)
 		capture()
 		time.Sleep(time.Second)
-		b.kernel.Slow = 2 * time.Second
+		b.kernel.SliceDelay = 2 * time.Second
 		b = start(t, network, 2, b.kernel)
-		time.Sleep(4*b.kernel.Slow + time.Second)
-		for i := range 4 * sourcetest.Slice {
-			if e, ok := b.kernel.Entry(tcp(i, 0, 0).Key); !ok || time.Until(e.Until) < 100*time.Second {
-				t.Fatalf("the kernel has connection %d: %v, for %v; want 110 s", i, ok, time.Until(e.Until))
+		time.Sleep(4*b.kernel.SliceDelay + time.Second)
+		for i := range 4 * sourcetest.SliceLen {
+			if e, ok := b.kernel.Entry(tcp(i, 0, 0).Key); !ok || time.Until(e.ExpiresAt) < 100*time.Second {
+				t.Fatalf("the kernel has connection %d: %v, for %v; want 110 s", i, ok, time.Until(e.ExpiresAt))
 			}
 		}
 	})
@@ -419,7 +419,7 @@ func TestFoundAgainLivesLonger(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				a, b, network := twoNodes(t, 76)
 				serve := func() {
-					for i := range 4 * sourcetest.Slice {
+					for i := range 4 * sourcetest.SliceLen {
 						b.kernel.Serve(tcp(i, established, 120*time.Second))
 					}
 				}
@@ -432,10 +432,10 @@ func TestFoundAgainLivesLonger(t *testing.T) {
 				time.Sleep(70 * time.Second)
 				serve()
 				time.Sleep(5 * time.Second)
-				b.kernel.Slow = slow
+				b.kernel.SliceDelay = slow
 				b = start(t, network, 2, b.kernel)
 				time.Sleep(60 * time.Second)
-				for i := range 4 * sourcetest.Slice {
+				for i := range 4 * sourcetest.SliceLen {
 					if _, ok := a.kernel.Entry(tcp(i, 0, 0).Key); !ok {
 						t.Fatalf("the peer's kernel let connection %d die", i)
 					}

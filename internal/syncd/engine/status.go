@@ -55,9 +55,9 @@ func (e *Engine) Status() api.Status {
 	shares := e.owners.ShareCount(time.Now())
 	st.Ownership = api.OwnershipStatus{Known: shares > 0, Shares: shares, Contested: e.contested.Load()}
 	st.Kernel.HeldBack, st.Audit = e.heldBack.Load(), e.audit.Counts()
-	st.Templates.Conflicts, st.Templates.Left = e.templates.counts()
+	st.Templates.Conflicts, st.Templates.Skipped = e.templates.counts()
 	st.Sent.Datagrams, st.Sent.Records = e.session.Sent()
-	st.Sent.Suppressed, st.Sent.Retold, st.Sent.Handshakes = e.suppressed.Load(), e.refreshed.Load(), e.handshakes.Load()
+	st.Sent.Suppressed, st.Sent.Refreshed, st.Sent.Handshakes = e.suppressed.Load(), e.refreshed.Load(), e.handshakes.Load()
 	st.Sent.RoundS = refreshRoundTime(e.mirrorSize()).Seconds()
 	for o := range e.outcomes {
 		st.Records[conntable.Outcome(o).String()] = e.outcomes[o].Load()

@@ -115,7 +115,7 @@ func TestTrace(t *testing.T) {
 		for _, stop := range stops {
 			stop()
 		}
-		if a.tracer.On() || b.tracer.On() {
+		if a.tracer.IsActive() || b.tracer.IsActive() {
 			t.Error("somebody is taken to look still")
 		}
 		var more streamed

@@ -78,8 +78,8 @@ func TestLateAnnouncementIsNoNews(t *testing.T) {
 	// closed has it close before it went to the other director.
 	closed := func(a *node, c conntable.Connection) conntable.Connection {
 		closes(&c)
-		a.kernel.With(func(k *sourcetest.Kernel) {
-			k.Table[c.Key] = &sourcetest.Entry{Connection: c, Until: time.Now().Add(remaining), Synced: false}
+		a.kernel.WithLock(func(k *sourcetest.Kernel) {
+			k.Table[c.Key] = &sourcetest.Entry{Connection: c, ExpiresAt: time.Now().Add(remaining), Synced: false}
 		})
 		return c
 	}
@@ -89,9 +89,9 @@ func TestLateAnnouncementIsNoNews(t *testing.T) {
 	}{
 		"a refresh that was held back":                {440 * time.Second, func(*testing.T, *node, conntable.Connection) {}},
 		"a state that only the kernel's table showed": {0, func(_ *testing.T, a *node, c conntable.Connection) { closed(a, c) }},
-		"an end that nothing reported":                {0, func(_ *testing.T, a *node, c conntable.Connection) { a.kernel.Vanish(c.Key) }},
+		"an end that nothing reported":                {0, func(_ *testing.T, a *node, c conntable.Connection) { a.kernel.RemoveSilently(c.Key) }},
 		"an end that the module reported": {0, func(_ *testing.T, a *node, c conntable.Connection) {
-			a.kernel.Vanish(c.Key)
+			a.kernel.RemoveSilently(c.Key)
 			a.report(usersync.KindExpired, c)
 		}},
 		"a state that the module did not report": {0, func(t *testing.T, a *node, c conntable.Connection) {
@@ -101,7 +101,7 @@ func TestLateAnnouncementIsNoNews(t *testing.T) {
 			must(t, err)
 		}},
 		"an end that the module did not report": {0, func(t *testing.T, a *node, c conntable.Connection) {
-			a.kernel.Vanish(c.Key)
+			a.kernel.RemoveSilently(c.Key)
 			_, err := a.Reconcile(fakeTable{}, false)
 			must(t, err)
 		}},

@@ -109,14 +109,14 @@ func (f *File) checkNode(s *Settings) error {
 		if err != nil {
 			return config.Invalidf("sync.node: no host name to use: %v; set it", err)
 		}
-		s.Node, s.unnamed = name, true
+		s.Node, s.nodeIsDefault = name, true
 	}
 	return config.CheckName("sync.node", s.Node, peer.MaxName)
 }
 
 func (f *File) checkPeers(s *Settings) error {
 	group, err := netip.ParseAddrPort(f.Sync.Group)
-	if err != nil || !isGroup(group) {
+	if err != nil || !isMulticastGroup(group) {
 		return config.Invalidf("sync.group = %q: must be a multicast address with a port, such as %q or %q", f.Sync.Group, peer.DefaultGroup, peer.DefaultGroup6)
 	}
 	s.UDP.Group = group
@@ -137,7 +137,7 @@ func (f *File) checkPeers(s *Settings) error {
 }
 
 // isMulticastGroup reports whether a is usable as a multicast address with a port.
-func isGroup(a netip.AddrPort) bool {
+func isMulticastGroup(a netip.AddrPort) bool {
 	return a.Addr().IsMulticast() && !a.Addr().Is4In6() && a.Addr().Zone() == "" && a.Port() != 0
 }
 
@@ -162,12 +162,12 @@ func (f *File) checkInterface(s *Settings) error {
 		return nil
 	}
 	s.UDP.Interface = &net.Interface{Name: f.Sync.Interface}
-	return interfaceName("sync.interface", f.Sync.Interface)
+	return checkInterfaceName("sync.interface", f.Sync.Interface)
 }
 
-// interfaceName refuses a name that no interface can ever have, so that syncd does not
+// checkInterfaceName refuses a name that no interface can ever have, so that syncd does not
 // wait for it (net/core/dev.c, dev_valid_name).
-func interfaceName(key, name string) error {
+func checkInterfaceName(key, name string) error {
 	if len(name) >= unix.IFNAMSIZ || strings.ContainsAny(name, "/: \t\r\n\x00") {
 		return config.Invalidf("%s = %q: not an interface name; use one that 'ip link' lists, such as \"eth0\"", key, name)
 	}
@@ -192,13 +192,13 @@ func (f *File) checkKernel(s *Settings) error {
 }
 
 // minResendInterval keeps the network of legacy directors from being flooded.
-const leastResend = 10 * time.Second
+const minResendInterval = 10 * time.Second
 
 func (f *File) checkLegacy(s *Settings) error {
 	l := &f.Legacy
 	group, err := netip.ParseAddrPort(l.Group)
 	switch {
-	case err != nil || !isGroup(group):
+	case err != nil || !isMulticastGroup(group):
 		return config.Invalidf("legacy.group = %q: must be a multicast address with a port, as the other directors' sync daemons have it: %q by default, or an IPv6 group such as %q", l.Group, legacy.DefaultGroup, legacy.ExampleGroup6)
 	case l.Ports < 1 || l.Ports > legacy.MaxPorts || int(group.Port())+l.Ports > 1<<16:
 		return config.Invalidf("legacy.ports = %d: must be 1 to %d, net.ipv4.vs.sync_ports of the other directors", l.Ports, legacy.MaxPorts)
@@ -206,15 +206,15 @@ func (f *File) checkLegacy(s *Settings) error {
 		return config.Invalidf("legacy.syncid = %d: must be 0 to 255, that of the other directors' sync daemons", l.SyncID)
 	case l.Version != 0 && l.Version != 1:
 		return config.Invalidf("legacy.version = %d: must be 1, or 0 for directors with net.ipv4.vs.sync_version=0 or a kernel before 2.6.39", l.Version)
-	case l.Resend.Std() < leastResend:
-		return config.Invalidf("legacy.resend = %q: must be at least %q", l.Resend.Std(), leastResend)
+	case l.Resend.Std() < minResendInterval:
+		return config.Invalidf("legacy.resend = %q: must be at least %q", l.Resend.Std(), minResendInterval)
 	case l.Interface == "":
 		return nil
 	case group.Addr() == s.UDP.Group.Addr() && uint(s.UDP.Group.Port()-group.Port()) < uint(l.Ports):
 		return config.Invalidf("legacy.group = %q: is sync.group too; use another group or port for one of them", l.Group)
 	}
 	s.Legacy = &Legacy{l.Interface, group, l.Ports, uint8(l.SyncID), l.Version, l.Resend.Std()}
-	return interfaceName("legacy.interface", l.Interface)
+	return checkInterfaceName("legacy.interface", l.Interface)
 }
 
 func (f *File) checkFilter(s *Settings) (err error) {

@@ -61,7 +61,7 @@ func TestSettings(t *testing.T) {
 		path := filepath.Join(dir, "syncd.toml")
 		must(t, os.WriteFile(path, []byte(c.text), 0o600))
 		_, err := Load(path)
-		t.Run(c.name, func(t *testing.T) { syncdtest.WantBad(t, err, c.want) })
+		t.Run(c.name, func(t *testing.T) { syncdtest.WantInvalid(t, err, c.want) })
 		if err != nil && strings.Contains(err.Error(), "secret") {
 			t.Errorf("%s: the error quotes the key file", c.name)
 		}
@@ -72,7 +72,7 @@ func TestSettings(t *testing.T) {
 		s, err := Load(path)
 		must(t, err)
 		_, err = s.Locate()
-		syncdtest.WantLate(t, err, key+`.interface "nope0" does not exist`)
+		syncdtest.WantNotReady(t, err, key+`.interface "nope0" does not exist`)
 	}
 
 	path := filepath.Join(dir, "syncd.toml")
@@ -94,7 +94,7 @@ func TestSettings(t *testing.T) {
 		}
 	}
 	_, err = Load(filepath.Join(dir, "nowhere.toml"))
-	syncdtest.WantBad(t, err, "--config")
+	syncdtest.WantInvalid(t, err, "--config")
 }
 
 func FuzzSettings(f *testing.F) {

@@ -16,7 +16,7 @@ import (
 // all. All directors of a cluster need the same filter, or their tables never
 // match.
 type Filter struct {
-	only, except serviceMatches
+	only, except matchIndex
 }
 
 // A serviceMatch is a mark, or a prefix with an optional port and protocol.
@@ -48,7 +48,7 @@ func ParseFilter(services, except []string) (*Filter, error) {
 	return &f, nil
 }
 
-func parseServices(key string, list []string) (out serviceMatches, err error) {
+func parseServices(key string, list []string) (out matchIndex, err error) {
 	for _, s := range list {
 		m, ok := parseService(s)
 		if !ok {
@@ -87,17 +87,17 @@ func parseService(s string) (m serviceMatch, ok bool) {
 // Selects reports whether c's service is mirrored. A template without a port matches
 // every port of its address.
 func (f *Filter) Selects(c *conntable.Connection) bool {
-	return f == nil || (len(f.only.all) == 0 || f.only.have(c)) && !f.except.have(c)
+	return f == nil || (len(f.only.all) == 0 || f.only.matches(c)) && !f.except.matches(c)
 }
 
-// serviceMatches indexes the configured matches. There may be thousands, and every
+// matchIndex indexes the configured matches. There may be thousands, and every
 // record needs a lookup.
-type serviceMatches struct {
+type matchIndex struct {
 	all      []serviceMatch
 	marks    map[uint32]bool
 	networks map[netip.Prefix]map[endpoint]bool
 	// byAddr finds the values of networks by an address in the network.
-	at prefix.Map[map[endpoint]bool]
+	byAddr prefix.Map[map[endpoint]bool]
 }
 
 // An endpoint is the port and protocol of a serviceMatch.
@@ -109,7 +109,7 @@ type endpoint struct {
 	portless bool
 }
 
-func (s *serviceMatches) add(m serviceMatch) {
+func (s *matchIndex) add(m serviceMatch) {
 	if s.marks == nil {
 		s.marks, s.networks = map[uint32]bool{}, map[netip.Prefix]map[endpoint]bool{}
 	}
@@ -120,18 +120,18 @@ func (s *serviceMatches) add(m serviceMatch) {
 	}
 	if s.networks[m.prefix] == nil {
 		s.networks[m.prefix] = map[endpoint]bool{}
-		s.at.Set(m.prefix, s.networks[m.prefix])
+		s.byAddr.Set(m.prefix, s.networks[m.prefix])
 	}
 	s.networks[m.prefix][endpoint{port: m.port, protocol: m.protocol}] = true
 	s.networks[m.prefix][endpoint{protocol: m.protocol, portless: true}] = true
 }
 
-func (s *serviceMatches) have(c *conntable.Connection) bool {
+func (s *matchIndex) matches(c *conntable.Connection) bool {
 	if s.marks[source.MarkOf(c)] {
 		return true
 	}
 	port := c.Virtual.Port()
-	return s.at.ContainsFunc(c.Virtual.Addr(), func(in map[endpoint]bool) bool {
+	return s.byAddr.ContainsFunc(c.Virtual.Addr(), func(in map[endpoint]bool) bool {
 		for _, protocol := range [...]int{-1, int(c.Protocol)} {
 			if in[endpoint{protocol: protocol}] || in[endpoint{port: port, protocol: protocol}] ||
 				c.Template && port == 0 && in[endpoint{protocol: protocol, portless: true}] {

@@ -59,7 +59,7 @@ func TestServiceFilter(t *testing.T) {
 	}
 	for _, bad := range []string{"", "web", "10.9.0.100:0", "10.9.0.100:80/ipx", "10.9.0.0/33", "fwmark", "fwmark x", "fwmark 0", "10.9.0.100:70000", "fe80::1%eth0"} {
 		_, err := ParseFilter([]string{bad}, nil)
-		syncdtest.WantBad(t, err, "filter.services: ")
+		syncdtest.WantInvalid(t, err, "filter.services: ")
 	}
 }
 

@@ -19,9 +19,9 @@ type Settings struct {
 	Node string
 	// nodeIsDefault is true if sync.node is not set, so that Node is only the host name. See
 	// Name.
-	unnamed bool
-	UDP     peer.UDPConfig
-	Keys    *seal.Keyring
+	nodeIsDefault bool
+	UDP           peer.UDPConfig
+	Keys          *seal.Keyring
 	// Source is source.Auto or the name of one source.
 	Source string
 	// Defer is how long a first packet may be held back, or 0 if none is.
@@ -52,7 +52,7 @@ type Legacy struct {
 
 // Name returns the name of a node that peers reach at addr.
 func (s *Settings) Name(addr netip.Addr) string {
-	if s.unnamed {
+	if s.nodeIsDefault {
 		return config.DefaultNodeName(s.Node, addr)
 	}
 	return s.Node
@@ -82,8 +82,8 @@ func NeedRestart(a, b *Settings) (keys []string) {
 		key string
 		of  func(*Settings) any
 	}{
-		{"sync.node", func(s *Settings) any { return [...]any{s.Node, s.unnamed} }},
-		{"sync.interface", func(s *Settings) any { return interfaceOf(s) }},
+		{"sync.node", func(s *Settings) any { return [...]any{s.Node, s.nodeIsDefault} }},
+		{"sync.interface", func(s *Settings) any { return syncInterfaceName(s) }},
 		{"sync.group", func(s *Settings) any { return s.UDP.Group }},
 		{"sync.peers", func(s *Settings) any { return s.UDP.Peers }},
 		{"kernel.source", func(s *Settings) any { return s.Source }},
@@ -101,9 +101,9 @@ func NeedRestart(a, b *Settings) (keys []string) {
 	return keys
 }
 
-// interfaceOf returns the sync interface's name. Its other attributes are not
+// syncInterfaceName returns the sync interface's name. Its other attributes are not
 // configuration.
-func interfaceOf(s *Settings) string {
+func syncInterfaceName(s *Settings) string {
 	if s.UDP.Interface == nil {
 		return ""
 	}
