@@ -15,78 +15,78 @@ import (
 	"saru/test/fixture/sarutest"
 )
 
-// settling is a Filter that takes everything and notes what settles.
-type settling struct {
+// A suppressionRecorder is a Filter that accepts every change, and records the buckets in
+// which resets are suppressed, by duration.
+type suppressionRecorder struct {
 	Filter
-	at map[time.Duration]partition.Set
+	byDuration map[time.Duration]partition.Set
 }
 
-func (s *settling) Apply(_, _ partition.Set) error { return nil }
+func (s *suppressionRecorder) Apply(_, _ partition.Set) error { return nil }
 
-func (s *settling) SuppressResets(b *partition.Set, d time.Duration) error {
-	s.at[d] = *b
+func (s *suppressionRecorder) SuppressResets(b *partition.Set, d time.Duration) error {
+	s.byDuration[d] = *b
 	return nil
 }
 
-// What a living director gives may be unknown here for as long as that one
-// lingers; of a dead one's buckets only its last news is still to come. What is
-// given away lingers here, and its new connections are unknown here until it is
-// let go.
-func TestUnknownConnectionsSettle(t *testing.T) {
+// Connections in a live director's bucket may be unknown here for as long as the bucket
+// lingers there. From a dead director, only the last records are still to come. A bucket that
+// is given away lingers here, and its new connections are unknown here until it has left.
+func TestResetsAreSuppressedWhileBucketsMove(t *testing.T) {
 	set := func(lo, hi int) partition.Set {
 		return partition.FullSet(hi + 1).Minus(partition.FullSet(lo))
 	}
-	f := &settling{}
-	a := newApplier(slog.New(slog.DiscardHandler), f, true, feedback{})
+	f := &suppressionRecorder{}
+	a := newApplier(slog.New(slog.DiscardHandler), f, true, engineLink{})
 	for _, step := range []struct {
 		what                     string
-		ask                      applyRequest
+		request                  applyRequest
 		moved, dead, given, gone partition.Set
 	}{
-		{what: "a dead director's", ask: applyRequest{set(0, 9), set(0, 9), set(0, 9)}, dead: set(0, 9)},
-		{what: "ready to take a living one's", ask: applyRequest{set(0, 9), set(0, 19), partition.Set{}}, moved: set(10, 19)},
-		{what: "taken, and a dead one's", ask: applyRequest{set(0, 29), set(0, 29), set(10, 29)}, moved: set(10, 19), dead: set(20, 29)},
-		{what: "given away", ask: applyRequest{set(0, 4), set(0, 29), partition.Set{}}, given: set(5, 29)},
-		{what: "one is taken back", ask: applyRequest{set(0, 5), set(0, 29), set(5, 5)}, moved: set(5, 5)},
-		{what: "let go", ask: applyRequest{set(0, 4), set(0, 4), partition.Set{}}, gone: set(6, 29)},
-		{what: "closed", ask: applyRequest{}},
+		{what: "taken from a dead director", request: applyRequest{set(0, 9), set(0, 9), set(0, 9)}, dead: set(0, 9)},
+		{what: "about to be taken from a live director", request: applyRequest{set(0, 9), set(0, 19), partition.Set{}}, moved: set(10, 19)},
+		{what: "taken from both", request: applyRequest{set(0, 29), set(0, 29), set(10, 29)}, moved: set(10, 19), dead: set(20, 29)},
+		{what: "given away", request: applyRequest{set(0, 4), set(0, 29), partition.Set{}}, given: set(5, 29)},
+		{what: "one is taken back", request: applyRequest{set(0, 5), set(0, 29), set(5, 5)}, moved: set(5, 5)},
+		{what: "lingering has ended", request: applyRequest{set(0, 4), set(0, 4), partition.Set{}}, gone: set(6, 29)},
+		{what: "closed", request: applyRequest{}},
 	} {
-		f.at = map[time.Duration]partition.Set{}
-		if _, err := a.change(step.ask); err != nil {
+		f.byDuration = map[time.Duration]partition.Set{}
+		if _, err := a.applyChange(step.request); err != nil {
 			t.Fatal(step.what, err)
 		}
-		a.unsettle()
-		for d, want := range map[time.Duration]partition.Set{settings.ResetDelayAfterMove: step.moved, settleFor: step.dead, givenFor: step.given, 0: step.gone} {
-			if f.at[d] != want {
-				t.Errorf("%s: %v are silenced for %v, want %v", step.what, f.at[d], d, want)
+		a.allowResets()
+		for d, want := range map[time.Duration]partition.Set{settings.ResetDelayAfterMove: step.moved, takeoverSuppression: step.dead, lingerSuppression: step.given, 0: step.gone} {
+			if f.byDuration[d] != want {
+				t.Errorf("%s: %v are silenced for %v, want %v", step.what, f.byDuration[d], d, want)
 			}
 		}
 	}
 }
 
-// refusing is a Filter that changes nothing.
-type refusing struct {
+// A refusingFilter fails every change and every verification.
+type refusingFilter struct {
 	sarutest.NoKernel
 	applied, verified, reset int
 }
 
 var errNoMemory = errors.New("cannot allocate memory")
 
-func (r *refusing) Apply(_, _ partition.Set) error { r.applied++; return errNoMemory }
+func (r *refusingFilter) Apply(_, _ partition.Set) error { r.applied++; return errNoMemory }
 
-func (r *refusing) Verify() (bool, error) { r.verified++; return false, errNoMemory }
+func (r *refusingFilter) Verify() (bool, error) { r.verified++; return false, errNoMemory }
 
-func (r *refusing) Reset() error { r.reset++; return nil }
+func (r *refusingFilter) Reset() error { r.reset++; return nil }
 
-// What the kernel refuses is tried again with each heartbeat, and logged once.
-// That the table cannot be read is no sign that somebody changed it.
-func TestKernelRefuses(t *testing.T) {
+// A refused change is retried with each heartbeat, and logged once. A filter that cannot be
+// read is not taken for one that another program changed.
+func TestRefusedChangeIsRetriedAndLoggedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
-		e, r := newPair(t).engines[0], &refusing{}
-		e.filter, e.applier = r, newApplier(slog.New(slog.NewTextHandler(&log, nil)), r, false, e.feedback())
+		e, r := newEnginePair(t).engines[0], &refusingFilter{}
+		e.filter, e.applier = r, newApplier(slog.New(slog.NewTextHandler(&log, nil)), r, false, e.linkForApplier())
 		go e.applier.Run(t.Context())
-		running(t, e)
+		runTurns(t, e)
 		time.Sleep(10*time.Second + e.interval/2)
 		synctest.Wait()
 		if beats := int(10 * time.Second / e.interval); r.applied < beats/2 || r.applied > beats {
@@ -106,29 +106,29 @@ func TestKernelRefuses(t *testing.T) {
 	})
 }
 
-// busy is a Filter whose Prepare and Verify last until done is closed.
-type busy struct {
+// A blockingFilter blocks in Prepare and Verify until done is closed.
+type blockingFilter struct {
 	sarutest.NoKernel
 	done <-chan struct{}
 	open partition.Set
 }
 
-func (b *busy) Prepare(_, _ partition.Plan) error { <-b.done; return nil }
+func (b *blockingFilter) Prepare(_, _ partition.Plan) error { <-b.done; return nil }
 
-func (b *busy) Verify() (bool, error) { <-b.done; return true, nil }
+func (b *blockingFilter) Verify() (bool, error) { <-b.done; return true, nil }
 
-func (b *busy) Apply(open, _ partition.Set) error { b.open = open; return nil }
+func (b *blockingFilter) Apply(open, _ partition.Set) error { b.open = open; return nil }
 
-// A director takes buckets while it loads a division and verifies its table.
-func TestTakeoverBesideSlowWork(t *testing.T) {
+// A director takes buckets while it loads a plan and verifies its filter.
+func TestTakeoverDoesNotWaitForPrepareOrVerify(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		e, b := newPair(t).engines[0], &busy{done: t.Context().Done()}
-		e.filter, e.applier = b, newApplier(slog.New(slog.DiscardHandler), b, false, e.feedback())
+		e, b := newEnginePair(t).engines[0], &blockingFilter{done: t.Context().Done()}
+		e.filter, e.applier = b, newApplier(slog.New(slog.DiscardHandler), b, false, e.linkForApplier())
 		go e.applier.Run(t.Context())
 		go e.Prepare(t.Context(), partition.Plan{}, partition.Plan{})
 		go e.Table(t.Context(), "saru").Found()
 		synctest.Wait()
-		running(t, e)
+		runTurns(t, e)
 		time.Sleep(10 * time.Second)
 		synctest.Wait()
 		if b.open.Empty() {

@@ -3,6 +3,7 @@ package engine
 import (
 	"context"
 	"encoding/binary"
+	"net/netip"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -19,8 +20,8 @@ func (e *Engine) post(ctx context.Context, f func(now time.Duration)) {
 	}
 }
 
-// postNow is like post, but drops f if the queue is full.
-func (e *Engine) postNow(f func(now time.Duration)) {
+// tryPost is like post, but drops f if the queue is full.
+func (e *Engine) tryPost(f func(now time.Duration)) {
 	select {
 	case e.calls <- f:
 		e.wake()
@@ -35,8 +36,8 @@ func (e *Engine) wake() {
 	_, _ = unix.Write(e.wakeFD, one[:])
 }
 
-// ask posts f and waits until the engine has called it.
-func (e *Engine) ask(ctx context.Context, f func(now time.Duration)) error {
+// postAndWait posts f, and waits until the engine has called it.
+func (e *Engine) postAndWait(ctx context.Context, f func(now time.Duration)) error {
 	done := make(chan struct{})
 	e.post(ctx, func(now time.Duration) { f(now); close(done) })
 	select {
@@ -49,14 +50,50 @@ func (e *Engine) ask(ctx context.Context, f func(now time.Duration)) error {
 
 // Do calls f in the engine's turn, and waits for it. f must not block or keep the core.
 func (e *Engine) Do(ctx context.Context, f func(c *membership.Core, now time.Duration)) error {
-	return e.ask(ctx, func(now time.Duration) { f(e.core, now) })
+	return e.postAndWait(ctx, func(now time.Duration) { f(e.core, now) })
 }
 
 // query returns the result of f, which runs in the engine's turn.
 func query[T any](ctx context.Context, e *Engine, f func(now time.Duration) T) (zero T, err error) {
 	var result T
-	if err := e.ask(ctx, func(now time.Duration) { result = f(now) }); err != nil {
-		return zero, err // f may still run
+	if err := e.postAndWait(ctx, func(now time.Duration) { result = f(now) }); err != nil {
+		// f may still run, so result must not be read.
+		return zero, err
 	}
 	return result, nil
+}
+
+// Discovered records the address of a member's heartbeat socket.
+func (e *Engine) Discovered(ctx context.Context, name string, at netip.AddrPort) {
+	e.post(ctx, func(time.Duration) { e.recordPeerAddr(membership.ID(name), at) })
+}
+
+// NameConflict records another machine with this node's name. It never blocks.
+func (e *Engine) NameConflict(at netip.AddrPort) {
+	e.tryPost(func(time.Duration) { e.rejectSender(nil, at, "", reasonDuplicateName) })
+}
+
+// AddressConflict records that another host claims a virtual address. It never blocks.
+func (e *Engine) AddressConflict() {
+	e.tryPost(e.noteAddressConflict)
+}
+
+// PingOK records that a ping node has answered.
+func (e *Engine) PingOK(ctx context.Context) {
+	e.post(ctx, func(now time.Duration) { e.core.PingOK(now) })
+}
+
+// NoteUrgentPingReply records a reply to the ping that Config.OnPing asked for.
+func (e *Engine) Pinged(ctx context.Context, n uint64) {
+	e.post(ctx, func(now time.Duration) { e.core.Pinged(now, n) })
+}
+
+// SetReach records how many ping nodes answer.
+func (e *Engine) SetReach(ctx context.Context, nodes int) {
+	e.post(ctx, func(now time.Duration) { e.core.SetReach(now, nodes) })
+}
+
+// CountDrops counts n messages that another socket dropped, for the status.
+func (e *Engine) CountDrops(ctx context.Context, why error, n uint64) {
+	e.post(ctx, func(time.Duration) { e.drops[why] += n })
 }

@@ -12,17 +12,17 @@
 //
 // The kernel accepts clients' packets only under a lease, and only a granted
 // heartbeat renews the lease. membership.Core does no I/O: it queues actions, and
-// Engine.perform executes them. docs/protocol.md defines the rules in parentheses.
+// Engine.performActions executes them. docs/protocol.md defines the rules in parentheses.
 //
 //	a tick is due                           poller.go              wait
 //	  │
-//	drain the sockets, then tick (H2)       turn.go                turn
+//	drain the sockets, then tick (H2)       turn.go                takeTurn
 //	  │                                     membership/core.go     Tick
 //	claim buckets in heartbeat n            membership/heartbeat.go  sendHeartbeat
 //	  │
 //	vote for these claims                   membership/voter.go    grantClaims
 //	  │
-//	arm n: its lease counts from now        turn.go                perform
+//	arm n: its lease counts from now        turn.go                performActions
 //	  │                                     nft/filter.go          Arm
 //	seal it, send it on every path          send.go                send
 //	  │                                     transport/path.go      Send
@@ -34,7 +34,7 @@
 //	  │
 //	grant or refuse each claim (V1)         membership/voter.go    answerHeartbeat, grantClaims
 //	  │
-//	send the ack                            turn.go                perform
+//	send the ack                            turn.go                performActions
 //	  │                                     send.go                send, sendOne
 //	══╪══ back to the sender
 //	  │                                     receive.go             receive
@@ -43,27 +43,29 @@
 //	  │
 //	all open buckets granted? (H3)          membership/holder.go   renewLease
 //	  │
-//	renew the lease, if n is still armed    turn.go                perform
+//	renew the lease, if n is still armed    turn.go                performActions
 //	  │                                     nft/filter.go          Confirm
 //	clients' packets pass                   nft/admit.go           leased
 //
 // Without a renewal the lease expires in the kernel, even if the daemon hangs or
 // is dead. Opening or closing a bucket needs an nftables transaction, which may
-// block. So it takes another goroutine: Engine.apply, applier.change,
-// nft.Filter.Apply, and back to membership.Core.Applied.
+// block. So it runs on another goroutine: Engine.requestApply, applier.applyChange,
+// Filter.Apply, and back to membership.Core.Applied. filter.go defines what the engine
+// needs of a backend, and the picture shows the default backend.
 //
 // # Calls from other goroutines
 //
 // A turn is one pass over queued calls, sockets and timers. Exported methods queue
-// a call for the next turn (calls.go). Those that take a context fail only when it
+// a call for the next turn. Those that take a context fail only when it
 // ends, except Hold and Drain.
 //
-//	inputs.go      findings of gossip, ping and the LAN
-//	faults.go      faults of this director, and their effects; selfcheck.go detects some
-//	drain.go       'saru drain'
-//	single.go      'saru move', and who answers ARP
-//	restart.go     closes the share and rejoins with another division
-//	queries.go     the state, for other parts; status.go has it for the operator
+//	calls.go    the queue, and the inputs from gossip, ping and the LAN
+//	faults.go   this director's faults and their effects; selfcheck.go detects some
+//	drain.go    'saru drain'
+//	single.go   'saru move', and who answers ARP
+//	plan.go     changes the share's plan, with the share open or closed
+//	repair.go   replaces a filter that another program changed
+//	queries.go  the state, for other parts; status.go has it for the operator
 //
 // Backup threads (backup.go) take the turns while the kernel blocks the engine's own.
 package engine

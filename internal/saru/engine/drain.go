@@ -12,18 +12,17 @@ import (
 )
 
 const (
-	// drainLook is how often a drain looks whether the share is gone.
-	drainLook = 50 * time.Millisecond
-	// DrainWithin bounds how long a drain is waited for: the longest that
-	// established flows of a bucket given away are still served here, and a
-	// little for giving it away.
+	// progressPollInterval is how often a drain or a move checks whether it has finished.
+	progressPollInterval = 50 * time.Millisecond
+	// DrainTimeout bounds the wait for a drain. It is the longest time that a bucket lingers,
+	// plus some time to give the bucket away.
 	DrainWithin = membership.DefaultLingerMax + 10*time.Second
-	// blockedFor is how long a drain may be blocked before it fails. A director that had to
-	// close is soon ready again, and news of an unfreeze may be on its way.
-	blockedFor = 2 * time.Second
+	// blockedDrainTimeout is how long a drain may be blocked before it fails. A director that
+	// had to close is soon ready again, and an unfreeze may be on its way.
+	blockedDrainTimeout = 2 * time.Second
 )
 
-// Reasons why a drain cannot go on. The director stays draining.
+// These errors explain why a drain cannot go on. The director stays draining.
 var (
 	errNoTaker = errors.New("no other director is ready to take the share; it stays here until one is, or run 'saru undrain' to cancel the drain")
 	errFrozen  = errors.New("planned moves are stopped; run 'saru unfreeze' to let the share go, or 'saru undrain' to cancel the drain")
@@ -43,7 +42,7 @@ func (e *Engine) Drain(ctx context.Context, probed map[string]api.ClientsStatus)
 		return err
 	}
 	unblocked := time.Now()
-	tick := time.NewTicker(drainLook)
+	tick := time.NewTicker(progressPollInterval)
 	defer tick.Stop()
 	for {
 		var snap membership.Snapshot
@@ -51,16 +50,17 @@ func (e *Engine) Drain(ctx context.Context, probed map[string]api.ClientsStatus)
 		if err := e.Do(ctx, func(c *membership.Core, now time.Duration) { snap, draining = c.Snapshot(now), c.Draining() }); err != nil {
 			return context.Cause(ctx)
 		}
-		blocked := drainBlocked(&snap)
+		blocked := drainObstacle(&snap)
 		if blocked == nil {
 			unblocked = time.Now()
 		}
 		switch {
 		case snap.Open.Empty() && snap.Rest.Empty():
 			return nil
-		case !draining: // the state may be another: one that had to close still drains
+		// The state would not show this: a director that had to close still drains.
+		case !draining:
 			return fmt.Errorf("the drain was cancelled: this node is %v now", snap.State)
-		case blocked != nil && time.Since(unblocked) > blockedFor:
+		case blocked != nil && time.Since(unblocked) > blockedDrainTimeout:
 			return blocked
 		}
 		select {
@@ -71,9 +71,9 @@ func (e *Engine) Drain(ctx context.Context, probed map[string]api.ClientsStatus)
 	}
 }
 
-// drainBlocked returns why the share cannot move now, or nil. A freeze does not stop a move
+// drainObstacle returns why the share cannot move now, or nil. A freeze does not stop a move
 // that has begun.
-func drainBlocked(s *membership.Snapshot) error {
+func drainObstacle(s *membership.Snapshot) error {
 	switch {
 	case s.Frozen && !s.Assigned.Empty():
 		return errFrozen
@@ -86,7 +86,7 @@ func drainBlocked(s *membership.Snapshot) error {
 func (e *Engine) beginDrain(ctx context.Context, probed map[string]api.ClientsStatus) error {
 	var refused error
 	err := e.Do(ctx, func(c *membership.Core, now time.Duration) {
-		if snap := c.Snapshot(now); !c.Draining() && lastToServe(snap.Members, probed) {
+		if snap := c.Snapshot(now); !c.Draining() && isLastToServe(snap.Members, probed) {
 			refused = errTakersFail
 			return
 		}
@@ -98,17 +98,18 @@ func (e *Engine) beginDrain(ctx context.Context, probed map[string]api.ClientsSt
 	return refused
 }
 
-// lastToServe reports whether the first of members serves clients, and its share would go to
-// directors that do not.
-func lastToServe(members []membership.MemberInfo, probed map[string]api.ClientsStatus) bool {
+// isLastToServe reports whether this director, the first of members, serves clients, and its
+// share would go to directors that do not.
+func isLastToServe(members []membership.MemberInfo, probed map[string]api.ClientsStatus) bool {
 	self, takers := members[0], 0
 	for _, m := range members[1:] {
 		if !isTaker(m) {
 			continue
 		}
-		// A director without services is not probed, but asks for the least: see fault.Fitness.Advertise.
-		out := m.State == membership.Degraded.String() && m.Weight == 1 && self.Weight > 1
-		if !out && !probed[m.Name].Fails {
+		// A director without services is not probed, but it advertises the least weight: see
+		// fault.Fitness.Advertise.
+		hasOutage := m.State == membership.Degraded.String() && m.Weight == 1 && self.Weight > 1
+		if !hasOutage && !probed[m.Name].Fails {
 			return false
 		}
 		takers++
@@ -123,5 +124,5 @@ func isTaker(m membership.MemberInfo) bool {
 
 // StartDrained makes an engine that does not run yet start without taking a share.
 func (e *Engine) StartDrained() {
-	e.postNow(func(now time.Duration) { e.core.Drain(now, true) })
+	e.tryPost(func(now time.Duration) { e.core.Drain(now, true) })
 }

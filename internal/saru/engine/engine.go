@@ -19,82 +19,113 @@ import (
 	"saru/membership"
 )
 
-// An Engine drives the protocol, one turn at a time. Its own goroutine takes the
-// turns; a backup takes over while that goroutine is blocked. It is a task.
+// An Engine drives the protocol, one turn at a time. A turn is one pass over queued calls,
+// sockets and timers. The engine's own goroutine takes the turns, and a backup thread takes
+// over while that goroutine is blocked. An Engine is a task.
 type Engine struct {
-	// Fixed by New.
-	log           *slog.Logger
-	events        *eventlog.Log
-	cluster       uint32
-	id            membership.NodeID
-	host          uint64
-	share         uint16
-	shares        []uint16 // ids of all shares of this process
-	seeds         []netip.AddrPort
-	interval      time.Duration // as configured; Core.Interval may be shorter
-	start         time.Time
-	leave         context.Context
+	// New sets these fields, and they never change.
+
+	log       *slog.Logger
+	events    *eventlog.Log
+	clusterID uint32
+	nodeID    membership.NodeID
+	hostID    uint64
+	shareID   uint16
+	// allShareIDs lists the shares of this process, including this one.
+	allShareIDs []uint16
+	seeds       []netip.AddrPort
+	// interval is the configured time between two ticks. Core.Interval may be shorter.
+	interval time.Duration
+	start    time.Time
+	// leaveCtx ends when the engine must give the share away and stop.
+	leaveCtx      context.Context
 	wantsRealtime bool
-	single        bool // mode single
-	onLead        func()
-	onPing        func(n uint64)                 // may be nil
-	onHoldings    func(all []membership.Holding) // may be nil
-	onPunctual    func(peers int)                // may be nil
+	isSingleMode  bool
+	// The callbacks are those of Config. Each may be nil.
+	onVIPsTaken func()
+	onPing      func(n uint64)
+	onHoldings  func(all []membership.Holding)
+	onPunctual  func(peers int)
 
-	// The kernel and syncd, also fixed.
-	filter   Filter           // nil without a share
-	short    ShortLeaseFilter // the same filter, or nil
-	applier  *applier
-	barriers *local.Barriers // nil where there are no connections to wait for
+	// These fields reach the kernel and syncd. They never change either.
 
-	// Shared between goroutines without a lock.
-	calls     chan func(now time.Duration)
-	wakeFD    int
-	poller    *poller
-	up        chan struct{}
-	switched  chan struct{}
-	master    atomic.Bool     // this node is the master
-	done      atomic.Uint64   // turns taken by Run
-	overdue   rawsys.Deadline // when the backups step in for the next tick
-	ownsUntil atomic.Int64    // copy of Core.OwnsUntil
+	// filter is nil on a node without a share.
+	filter Filter
+	// shortLeases is the same filter if that supports short leases, and otherwise nil.
+	shortLeases ShortLeaseFilter
+	applier     *applier
+	// barriers is nil if there are no connections to wait for.
+	barriers *local.Barriers
 
-	turns sync.Mutex // held for each turn; guards the fields below
+	// Goroutines share these fields without a lock.
 
-	// The protocol.
-	core                   *membership.Core
-	config                 membership.Config         // of core
-	earlierBeats           uint64                    // heartbeats of earlier cores: the filter's numbers must only grow
-	later                  []func(now time.Duration) // replies to the core, run after its current actions
-	failedEnter            uint64                    // the token of the last Enter whose failure was logged
-	nextTick               time.Duration
-	deadline               time.Duration // for leaving; 0: not leaving
-	sleep                  rawsys.SuspendClock
+	calls        chan func(now time.Duration)
+	wakeFD       int
+	poller       *poller
+	ready        chan struct{}
+	planSwitched chan struct{}
+	isMaster     atomic.Bool
+	// turnCount counts the turns of the engine's own goroutine.
+	turnCount atomic.Uint64
+	// backupDeadline is when the backup threads step in for the next tick.
+	backupDeadline rawsys.Deadline
+	// ownsUntil is a copy of Core.OwnsUntil.
+	ownsUntil atomic.Int64
+
+	// turnMu is held for each turn. It guards the fields below.
+	turnMu sync.Mutex
+
+	// These fields belong to the protocol.
+
+	core *membership.Core
+	// config is the configuration of core.
+	config membership.Config
+	// heartbeatOffset counts the heartbeats of earlier cores. It is added to the numbers that
+	// the filter gets, because those must only grow.
+	heartbeatOffset uint64
+	// pendingReplies are calls into the core that run after its current actions.
+	pendingReplies []func(now time.Duration)
+	// failedEnterToken identifies the last Enter whose failure was logged.
+	failedEnterToken uint64
+	nextTickAt       time.Duration
+	// leaveDeadline is when the engine stops even if it still has buckets. It is 0 until the
+	// engine begins to leave.
+	leaveDeadline          time.Duration
+	suspendClock           rawsys.SuspendClock
 	holdings, lastHoldings []membership.Holding
-	punctual               int // as last passed to onPunctual
+	// punctualPeers is the last argument of onPunctual.
+	punctualPeers int
 
-	// This director's condition.
+	// These fields determine whether, and with which weight, this director serves.
+
 	faults fault.Table
 	// weight is the operator's choice. trialWeight replaces it while the director is on trial.
 	weight, trialWeight uint16
-	held                bool // the share is kept closed while its division changes
+	// isHeld means that Hold keeps the share closed while its plan changes.
+	isHeld bool
 
-	// The network, and buffers for it.
-	paths          []*transport.Path
-	opener         *seal.Opener
-	peers          map[membership.NodeID]peerAddr
-	flooded        time.Duration // when the last frame for all directors arrived
-	rejected       rejections
-	decoder        membership.Decoder
-	plain, out, in []byte
-	to             []netip.AddrPort
+	// These fields serve to send and receive.
 
-	// For the status.
-	opened, armErrors, confirmErrors uint64
-	drops                            map[error]uint64
-	lateConflicts                    uint64 // conflicts that came too late to delay the start
-	backupTurns                      uint64 // turns taken by backups
-	worstTick                        time.Duration
-	realtime                         string // why real-time priority was refused, or ""
+	paths  []*transport.Path
+	opener *seal.Opener
+	peers  map[membership.NodeID]peerAddr
+	// lastFloodedFrameAt is when the last frame for all directors arrived.
+	lastFloodedFrameAt         time.Duration
+	rejectedPeers              rejectionList
+	decoder                    membership.Decoder
+	plainBuf, sendBuf, recvBuf []byte
+	destinations               []netip.AddrPort
+
+	// These fields are only for the status.
+
+	openedMessages, armErrors, confirmErrors uint64
+	drops                                    map[error]uint64
+	// lateConflicts counts the address conflicts that came too late to delay the start.
+	lateConflicts  uint64
+	backupTurns    uint64
+	worstTickDelay time.Duration
+	// realtimeFailure is why real-time priority was refused, or "".
+	realtimeFailure string
 }
 
 // newIncarnation returns a random, non-zero number that identifies one run of a
@@ -109,8 +140,10 @@ func (e *Engine) now() time.Duration { return time.Since(e.start) }
 
 // A peerAddr holds a node's addresses, learnt from its authenticated messages.
 type peerAddr struct {
-	addr netip.AddrPort // that its datagrams come from
-	mac  [6]byte        // that its frames come from
-	// frames is when the last one came, 0 while none has.
-	frames time.Duration
+	// addr is the source of the node's UDP datagrams.
+	addr netip.AddrPort
+	// mac is the source of the node's frames.
+	mac [6]byte
+	// lastFrameAt is when the node's last frame arrived, or 0 if none has.
+	lastFrameAt time.Duration
 }

@@ -2,6 +2,9 @@ package engine
 
 import (
 	"cmp"
+	"context"
+	"log/slog"
+	"slices"
 
 	"saru/internal/eventlog"
 	"saru/membership"
@@ -27,4 +30,32 @@ func toLogEvent(e *membership.Event, degradedReason string) eventlog.Event {
 		out.Buckets, out.Count = e.Buckets.String(), e.Buckets.Len()
 	}
 	return out
+}
+
+// publishChanges logs the core's events, and passes changes of master, holdings and peers to the
+// rest of the daemon.
+func (e *Engine) publishChanges() {
+	if e.updateVIPRole() && e.onVIPsTaken != nil {
+		e.onVIPsTaken()
+	}
+	if e.onHoldings != nil {
+		e.holdings, e.lastHoldings = e.core.AppendHoldings(e.lastHoldings[:0]), e.holdings
+		if !slices.Equal(e.holdings, e.lastHoldings) {
+			e.onHoldings(e.holdings)
+		}
+	}
+	if n := e.core.Punctual(); n != e.punctualPeers && e.onPunctual != nil {
+		e.punctualPeers = n
+		e.onPunctual(n)
+	}
+	events := e.core.Events()
+	for i := range events {
+		event := toLogEvent(&events[i], e.faults.Fitness().Reason)
+		level := slog.LevelInfo
+		if events[i].Trouble() {
+			level = slog.LevelWarn
+		}
+		e.log.Log(context.Background(), level, event.Text, "kind", event.Kind)
+		e.events.Add(event)
+	}
 }

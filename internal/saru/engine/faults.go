@@ -62,7 +62,7 @@ func (e *Engine) Faults(ctx context.Context) ([]fault.Fault, error) {
 
 // SetWeight sets the weight that the operator asks for.
 func (e *Engine) SetWeight(ctx context.Context, weight int) error {
-	return e.ask(ctx, func(now time.Duration) {
+	return e.postAndWait(ctx, func(now time.Duration) {
 		e.weight = uint16(weight)
 		e.advertiseFitness(now)
 	})
@@ -70,7 +70,7 @@ func (e *Engine) SetWeight(ctx context.Context, weight int) error {
 
 // updateClosed keeps the share closed while a fault closes it, or while Hold is in force.
 func (e *Engine) updateClosed(now time.Duration) {
-	if !e.held {
+	if !e.isHeld {
 		e.core.SetLink(now, !e.faults.Fitness().Closed)
 	}
 }

@@ -72,10 +72,10 @@ func TestNewFaultSourceNeedsOnlyOneCall(t *testing.T) {
 	}{"warn": {fault.Warn, true}, "degrade": {fault.Degrade, false}, "close": {fault.Close, false}} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				p := newPair(t)
+				p := newEnginePair(t)
 				e := p.engines[0]
-				running(t, e)
-				running(t, p.engines[1])
+				runTurns(t, e)
+				runTurns(t, p.engines[1])
 				statusLater := func() (st api.Status, r *Report) {
 					time.Sleep(10 * time.Second)
 					r, err := e.Status(t.Context(), &st)

@@ -61,16 +61,16 @@ var (
 // admittedBuckets holds the two sets of Filter.Apply.
 type admittedBuckets struct{ open, established partition.Set }
 
-func (e *Engine) arm(a *membership.Action) error {
+func (e *Engine) armLease(a *membership.Action) error {
 	if a.Lease < e.config.Lease {
-		return e.short.ArmShort(e.earlierBeats+a.N, a.Lease)
+		return e.shortLeases.ArmShort(e.heartbeatOffset+a.N, a.Lease)
 	}
-	return e.filter.Arm(e.earlierBeats + a.N)
+	return e.filter.Arm(e.heartbeatOffset + a.N)
 }
 
-func (e *Engine) confirm(a *membership.Action) error {
+func (e *Engine) confirmLease(a *membership.Action) error {
 	if a.Lease < e.config.Lease {
-		return e.short.ConfirmShort(e.earlierBeats+a.N, a.Lease)
+		return e.shortLeases.ConfirmShort(e.heartbeatOffset+a.N, a.Lease)
 	}
-	return e.filter.Confirm(e.earlierBeats + a.N)
+	return e.filter.Confirm(e.heartbeatOffset + a.N)
 }

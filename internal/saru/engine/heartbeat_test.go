@@ -14,17 +14,17 @@ import (
 	"saru/test/fixture/sarutest"
 )
 
-// A pair is two engines that hear each other over the loopback interface. The
-// test does their turns.
-type pair struct {
+// An enginePair is two engines that hear each other over the loopback interface. The test
+// takes their turns.
+type enginePair struct {
 	engines [2]*Engine
-	kernels [2]sarutest.NoKernel
+	filters [2]sarutest.NoKernel
 }
 
-func newPair(t testing.TB) *pair {
+func newEnginePair(t testing.TB) *enginePair {
 	t.Helper()
 	keys := sarutest.Keys(t)
-	p := &pair{}
+	p := &enginePair{}
 	for i := range p.engines {
 		s := &settings.Share{
 			Cluster: "test", Node: string(rune('a' + i)), Keys: keys, Weight: 100, ID: 1, Buckets: 256, Lease: time.Second,
@@ -35,7 +35,7 @@ func newPair(t testing.TB) *pair {
 		if err != nil {
 			t.Fatal(err)
 		}
-		e, err := newEngine(slog.New(slog.DiscardHandler), s, context.Background(), &p.kernels[i], []*transport.Path{udp})
+		e, err := newEngine(slog.New(slog.DiscardHandler), s, context.Background(), &p.filters[i], []*transport.Path{udp})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -46,65 +46,65 @@ func newPair(t testing.TB) *pair {
 	return p
 }
 
-// beat has both engines tick, and answer until nothing is left to say.
-func (p *pair) beat() {
+// exchangeHeartbeats makes both engines tick, and lets them answer each other.
+func (p *enginePair) exchangeHeartbeats() {
 	for _, e := range p.engines {
-		e.nextTick = 0
-		e.turn()
+		e.nextTickAt = 0
+		e.takeTurn()
 	}
 	for range 3 {
 		for _, e := range p.engines {
-			e.nextTick = time.Hour
-			e.turn()
+			e.nextTickAt = time.Hour
+			e.takeTurn()
 		}
 	}
 }
 
-// serving beats until both have granted each other's share.
-func (p *pair) serving(t testing.TB) {
+// awaitServing exchanges heartbeats until each engine has granted the other's share.
+func (p *enginePair) awaitServing(t testing.TB) {
 	t.Helper()
 	for deadline := time.Now().Add(20 * time.Second); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
-		p.beat()
-		if p.kernels[0].Confirmed > 10 && p.kernels[1].Confirmed > 10 {
+		p.exchangeHeartbeats()
+		if p.filters[0].Confirmed > 10 && p.filters[1].Confirmed > 10 {
 			return
 		}
 	}
 	t.Fatalf("two engines do not get on: %+v, %+v", p.engines[0].core.Snapshot(0), p.engines[1].core.Snapshot(0))
 }
 
-// The path of every heartbeat allocates nothing: armed, sealed, sent, received,
-// opened, granted, answered, confirmed.
+// Nothing on a heartbeat's path allocates: arming, sealing, sending, receiving, opening,
+// granting, answering and confirming.
 func TestHeartbeatsDoNotAllocate(t *testing.T) {
 	if raceDetector {
 		t.Skip("the race detector allocates")
 	}
-	p := newPair(t)
-	p.serving(t)
-	before := p.kernels
+	p := newEnginePair(t)
+	p.awaitServing(t)
+	before := p.filters
 	const beats = 100
-	allocs := testing.AllocsPerRun(beats, p.beat)
+	allocs := testing.AllocsPerRun(beats, p.exchangeHeartbeats)
 	if allocs != 0 {
 		t.Errorf("%v allocations a beat", allocs)
 	}
-	for i := range p.kernels {
-		if armed, confirmed := p.kernels[i].Armed-before[i].Armed, p.kernels[i].Confirmed-before[i].Confirmed; armed < beats || confirmed < beats/2 {
+	for i := range p.filters {
+		if armed, confirmed := p.filters[i].Armed-before[i].Armed, p.filters[i].Confirmed-before[i].Confirmed; armed < beats || confirmed < beats/2 {
 			t.Errorf("%d beats armed and %d confirmed of %d: the test proves nothing", armed, confirmed, beats)
 		}
 	}
 }
 
-// One tick of two directors and all it makes them say: 2 heartbeats, 2 answers.
+// One iteration is a tick of two directors: two heartbeats and two acks.
 func BenchmarkHeartbeat(b *testing.B) {
-	p := newPair(b)
-	p.serving(b)
+	p := newEnginePair(b)
+	p.awaitServing(b)
 	b.ReportAllocs()
 	for b.Loop() {
-		p.beat()
+		p.exchangeHeartbeats()
 	}
 }
 
-// running does an engine's turns until the test ends.
-func running(t *testing.T, e *Engine) {
+// runTurns takes an engine's turns until the test ends.
+func runTurns(t *testing.T, e *Engine) {
 	stop, done := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(done)
@@ -113,7 +113,7 @@ func running(t *testing.T, e *Engine) {
 			case <-stop:
 				return
 			case <-time.After(5 * time.Millisecond):
-				e.turn()
+				e.takeTurn()
 			}
 		}
 	}()
@@ -121,10 +121,10 @@ func running(t *testing.T, e *Engine) {
 }
 
 func TestBarriersNameTheRemainingDirectors(t *testing.T) {
-	p := newPair(t)
-	p.serving(t)
+	p := newEnginePair(t)
+	p.awaitServing(t)
 	for peer, want := range map[string][]string{"b": nil, "c": {"b"}} {
-		if got := p.engines[0].directorsBut(membership.ID(peer)); !slices.Equal(got, want) {
+		if got := p.engines[0].directorsExcept(membership.ID(peer)); !slices.Equal(got, want) {
 			t.Errorf("beside %s: %q, want %q", peer, got, want)
 		}
 	}
@@ -132,16 +132,16 @@ func TestBarriersNameTheRemainingDirectors(t *testing.T) {
 
 // Gossip learns of a silent peer while that peer still counts as heard.
 func TestSilentPeerIsNotPunctual(t *testing.T) {
-	p := newPair(t)
+	p := newEnginePair(t)
 	e, punctual := p.engines[0], 0
 	e.onPunctual = func(peers int) { punctual = peers }
-	p.serving(t)
+	p.awaitServing(t)
 	if punctual != 1 {
 		t.Fatalf("%d punctual peers, want 1", punctual)
 	}
 	for range 3 {
-		e.start, e.nextTick = e.start.Add(-e.interval/2), 0
-		e.turn()
+		e.start, e.nextTickAt = e.start.Add(-e.interval/2), 0
+		e.takeTurn()
 	}
 	if peer := e.core.Snapshot(e.now()).Members[1]; punctual != 0 || !peer.Heard {
 		t.Errorf("after three ticks: %d punctual peers, and %+v", punctual, peer)

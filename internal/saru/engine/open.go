@@ -28,15 +28,22 @@ type Config struct {
 	Log      *slog.Logger
 	Events   *eventlog.Log
 	Settings *settings.Share
-	Filter   Filter // nil without a share
-	Paths    []*transport.Path
-	Realtime bool // Run gives the whole process real-time priority
+	// Filter is nil on a node without a share.
+	Filter Filter
+	Paths  []*transport.Path
+	// Realtime makes Run give the whole process real-time priority.
+	Realtime bool
 
 	// The callbacks are optional. They run in the engine's turn, and must not block.
-	OnLead     func()                         // Speaks has become true
-	OnPing     func(n uint64)                 // the ping nodes must be asked now; Pinged takes the replies
-	OnHoldings func(all []membership.Holding) // a director has opened or closed buckets
-	OnPunctual func(peers int)                // the result of Core.Punctual has changed
+	//
+	// OnVIPsTaken is called when AnswersForVIPs becomes true.
+	OnLead func()
+	// OnPing asks for a ping of the ping nodes now. NoteUrgentPingReply takes the replies.
+	OnPing func(n uint64)
+	// OnHoldings is called when a director has opened or closed buckets.
+	OnHoldings func(all []membership.Holding)
+	// OnPunctual is called when the number of peers whose heartbeats are on time changes.
+	OnPunctual func(peers int)
 }
 
 // New returns an Engine. When leave ends, the engine gives the share away and stops.
@@ -46,11 +53,11 @@ func New(leave context.Context, c Config) (*Engine, error) {
 	if err != nil {
 		return nil, err
 	}
-	e.events, e.onLead, e.onHoldings = c.Events, c.OnLead, c.OnHoldings
+	e.events, e.onVIPsTaken, e.onHoldings = c.Events, c.OnLead, c.OnHoldings
 	e.onPing, e.onPunctual = c.OnPing, c.OnPunctual
 	e.wantsRealtime = c.Realtime
 	if c.Filter != nil {
-		e.applier = newApplier(c.Log, c.Filter, s.IPVS, e.feedback())
+		e.applier = newApplier(c.Log, c.Filter, s.IPVS, e.linkForApplier())
 	}
 	if s.IPVS && len(s.VIPs) > 0 {
 		e.barriers = local.NewBarriers(c.Log, s.Syncd, func(ctx context.Context, token uint64) {
@@ -64,7 +71,7 @@ func New(leave context.Context, c Config) (*Engine, error) {
 // Helpers returns the tasks that must run beside the engine.
 func (e *Engine) Helpers() []task.Task {
 	all := []task.Task{task.Func{Name: "fitness", Do: e.watchFitness}}
-	for _, s := range backups(e) {
+	for _, s := range newBackupThreads(e) {
 		all = append(all, s)
 	}
 	if e.barriers != nil {
@@ -73,14 +80,14 @@ func (e *Engine) Helpers() []task.Task {
 	if e.applier != nil {
 		all = append(all, e.applier)
 	}
-	if e.applier != nil && e.applier.backstop {
-		all = append(all, task.Func{Name: "resets without services", Do: e.muteWithoutServices})
+	if e.applier != nil && e.applier.suppressesResets {
+		all = append(all, task.Func{Name: "resets without services", Do: e.suppressResetsWithoutServices})
 	}
 	return all
 }
 
-func (e *Engine) feedback() feedback {
-	return feedback{e.events, e.interval, func(ctx context.Context, f func(*membership.Core, time.Duration)) {
+func (e *Engine) linkForApplier() engineLink {
+	return engineLink{e.events, e.interval, func(ctx context.Context, f func(*membership.Core, time.Duration)) {
 		e.post(ctx, func(now time.Duration) { f(e.core, now) })
 	}}
 }
@@ -100,24 +107,26 @@ func newEngine(log *slog.Logger, s *settings.Share, leave context.Context, filte
 		return nil, errors.Join(err, unix.Close(fd))
 	}
 	e := &Engine{
-		cluster: membership.ClusterID(s.Cluster), share: uint16(s.ID), id: membership.ID(s.Node), host: hostID(),
+		clusterID: membership.ClusterID(s.Cluster), shareID: uint16(s.ID), nodeID: membership.ID(s.Node), hostID: hostID(),
 		log: log, filter: filter, paths: paths, opener: seal.NewOpener(s.Keys, transport.Purpose),
 		interval: s.Interval(), start: time.Now(), calls: make(chan func(time.Duration), 64), wakeFD: fd, poller: w,
-		up: make(chan struct{}), leave: leave, peers: map[membership.NodeID]peerAddr{},
-		events: &eventlog.Log{}, in: make([]byte, transport.MaxDatagram), drops: map[error]uint64{},
-		rejected: newRejections(), switched: make(chan struct{}, 1),
+		ready: make(chan struct{}), leaveCtx: leave, peers: map[membership.NodeID]peerAddr{},
+		events: &eventlog.Log{}, recvBuf: make([]byte, transport.MaxDatagram), drops: map[error]uint64{},
+		rejectedPeers: newRejectionList(), planSwitched: make(chan struct{}, 1),
 	}
 	for _, id := range s.ShareIDs {
-		e.shares = append(e.shares, uint16(id))
+		e.allShareIDs = append(e.allShareIDs, uint16(id))
 	}
 	for _, j := range s.Join {
-		if j != s.Bind { // all nodes may use the same list
+		// All nodes may use the same list, so it may name this one.
+		if j != s.Bind {
 			e.seeds = append(e.seeds, netip.AddrPortFrom(j.Addr(), j.Port()+1))
 		}
 	}
 	shape := s.Shape()
 	if s.Witness {
-		shape = 0 // a witness has no share, and votes for any shape
+		// A witness has no share, and votes for any shape.
+		shape = 0
 	}
 	e.config = membership.Config{
 		Node: s.Node, Incarnation: newIncarnation(), Cluster: s.Cluster, Share: uint16(s.ID),
@@ -128,10 +137,10 @@ func newEngine(log *slog.Logger, s *settings.Share, leave context.Context, filte
 	if s.FollowsServices() && !s.Witness {
 		e.config.Base = s.BaseShape()
 	}
-	e.single = s.Mode.HasSingleOwner() && !s.Witness
-	e.config.Single, e.config.Preference = e.single, s.Preference
-	e.short, _ = filter.(ShortLeaseFilter)
-	e.config.Adaptive = len(s.ShortLeases) > 0 && (filter == nil || e.short != nil)
+	e.isSingleMode = s.Mode.HasSingleOwner() && !s.Witness
+	e.config.Single, e.config.Preference = e.isSingleMode, s.Preference
+	e.shortLeases, _ = filter.(ShortLeaseFilter)
+	e.config.Adaptive = len(s.ShortLeases) > 0 && (filter == nil || e.shortLeases != nil)
 	e.config.TrustPing = s.TrustPing
 	e.weight = e.config.Weight
 	e.core = membership.New(e.config, e.now())
@@ -141,7 +150,8 @@ func newEngine(log *slog.Logger, s *settings.Share, leave context.Context, filte
 // hostID identifies this boot and network namespace. A daemon that starts with the
 // same id has replaced its predecessor's table.
 func hostID() uint64 {
-	boot, _ := os.ReadFile("/proc/sys/kernel/random/boot_id") // without it, only the namespace counts
+	// Without the boot id, only the namespace counts.
+	boot, _ := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	ns, _ := os.Readlink("/proc/self/ns/net")
 	sum := sha256.Sum256(append(boot, ns...))
 	return binary.BigEndian.Uint64(sum[:])

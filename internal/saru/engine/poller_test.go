@@ -9,7 +9,7 @@ import (
 	"saru/test/need"
 )
 
-func TestWaiter(t *testing.T) {
+func TestPollerWakesOnInputOrDeadline(t *testing.T) {
 	need.RealTime(t, "timers of a real kernel")
 	var p, q [2]int
 	for _, pipe := range []*[2]int{&p, &q} {
@@ -37,7 +37,8 @@ func TestWaiter(t *testing.T) {
 		t.Errorf("nothing to read: waited %v, want %v", d, short)
 	}
 	waited(-time.Second)
-	for range 2 { // it stays readable until it is read
+	// A descriptor stays readable until it is read.
+	for range 2 {
 		unix.Write(q[1], []byte{1})
 		waited(long)
 		waited(long)
@@ -48,7 +49,7 @@ func TestWaiter(t *testing.T) {
 	waited(long)
 }
 
-func BenchmarkWaiter(b *testing.B) {
+func BenchmarkPoller(b *testing.B) {
 	fd, err := unix.Eventfd(1, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK)
 	if err != nil {
 		b.Fatal(err)

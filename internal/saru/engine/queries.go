@@ -12,12 +12,12 @@ import (
 
 // IsMaster reports whether this node is the master. It never blocks.
 func (e *Engine) IsMaster() bool {
-	return e.master.Load()
+	return e.isMaster.Load()
 }
 
 // Leaving reports whether the engine was asked to stop. It never blocks.
 func (e *Engine) Leaving() bool {
-	return e.leave.Err() != nil
+	return e.leaveCtx.Err() != nil
 }
 
 // Overrides returns the results of 'saru weight' and 'saru drain'. The engine must have stopped.
@@ -35,21 +35,22 @@ func (e *Engine) Frozen(ctx context.Context) (bool, error) {
 	return query(ctx, e, func(time.Duration) bool { return e.core.Frozen() })
 }
 
-// Unflooded reports whether other directors are heard, but none of their flooded frames.
+// MissesFloodedFrames reports whether other directors are heard, but none of their flooded
+// frames arrive.
 func (e *Engine) Unflooded(ctx context.Context) (bool, error) {
-	return query(ctx, e, e.hearsDatagramsOnly)
+	return query(ctx, e, e.missesFloodedFrames)
 }
 
-// hearsDatagramsOnly reports whether there are other directors, and no frame for all came
-// lately. Frames to this director's own MAC do not count: they need no flooding.
-func (e *Engine) hearsDatagramsOnly(now time.Duration) bool {
-	return now-e.flooded >= e.config.Lease && slices.ContainsFunc(e.core.Snapshot(now).Members[1:], func(m membership.MemberInfo) bool {
+// missesFloodedFrames reports whether there are other directors, and no flooded frame came
+// within a lease. Frames to this director's own MAC do not count: they need no flooding.
+func (e *Engine) missesFloodedFrames(now time.Duration) bool {
+	return now-e.lastFloodedFrameAt >= e.config.Lease && slices.ContainsFunc(e.core.Snapshot(now).Members[1:], func(m membership.MemberInfo) bool {
 		return m.Heard && m.Role != "witness"
 	})
 }
 
-// Holdings returns each director's open buckets, the MACs of this node (zero) and of the
-// nodes that are heard, and the result of Unflooded, all from one turn.
+// Holdings returns each director's open buckets, the MACs of the nodes that are heard, and the
+// result of MissesFloodedFrames, all from one turn. This node's own MAC is zero.
 func (e *Engine) Holdings(ctx context.Context) ([]membership.Holding, map[string][6]byte, bool, error) {
 	var all []membership.Holding
 	macs := map[string][6]byte{}
@@ -60,7 +61,7 @@ func (e *Engine) Holdings(ctx context.Context) ([]membership.Holding, map[string
 				macs[m.Name] = e.peers[m.Node].mac
 			}
 		}
-		return e.hearsDatagramsOnly(now)
+		return e.missesFloodedFrames(now)
 	})
 	if err != nil {
 		return nil, nil, false, err
@@ -71,9 +72,9 @@ func (e *Engine) Holdings(ctx context.Context) ([]membership.Holding, map[string
 // DirectorAt looks up the director whose frames come from mac, and calls f in the engine's
 // turn. It never blocks: if the engine's queue is full, f is not called.
 func (e *Engine) DirectorAt(mac net.HardwareAddr, f func(name string, found bool)) {
-	e.postNow(func(time.Duration) {
-		for id, w := range e.peers {
-			if e.framed(w) && bytes.Equal(w.mac[:], mac) {
+	e.tryPost(func(time.Duration) {
+		for id, peer := range e.peers {
+			if e.hasRecentFrame(peer) && bytes.Equal(peer.mac[:], mac) {
 				f(e.core.Name(id), true)
 				return
 			}

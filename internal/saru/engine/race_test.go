@@ -2,5 +2,5 @@
 
 package engine
 
-// raceDetector says that the race detector is on, which allocates.
+// raceDetector reports whether the race detector is on, which allocates.
 const raceDetector = true

@@ -11,30 +11,32 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// realtimePriority is the lowest: whatever else is of that class goes first.
+// realtimePriority is the lowest real-time priority, so all other real-time threads go first.
 const realtimePriority = 1
 
-// ballast makes garbage collections rare. Go's sweeper spins while another thread sweeps
+// gcBallast makes garbage collections rare. Go's sweeper spins while another thread sweeps
 // (bgsweep in runtime/mgcsweep.go). If that thread finds no free processor, it waits for the
 // spinner's SCHED_RR slice of 100 ms. The size is random, so that directors do not collect
 // at the same moments.
-var ballast = sync.OnceValue(func() []byte { return make([]byte, 8<<20+rand.N(8<<20)) })
+var gcBallast = sync.OnceValue(func() []byte { return make([]byte, 8<<20+rand.N(8<<20)) })
 
 // raisePriority locks the process's memory and puts its threads into SCHED_RR, so that
 // high load causes no failover (sched(7), mlockall(2)). Any thread may send a heartbeat,
 // and later threads inherit the class. It returns the reason for a failure, or "".
 func raisePriority() string {
-	ballast()
+	gcBallast()
 	var refused string
-	// On fault: Go reserves far more address space than it uses.
+	// Lock pages only when they are first used: Go reserves far more address space than it
+	// needs.
 	if err := unix.Mlockall(unix.MCL_CURRENT | unix.MCL_FUTURE | unix.MCL_ONFAULT); err != nil {
 		refused = fmt.Sprintf("mlockall: %v", err)
-	} else if err := lockProgram(); err != nil {
+	} else if err := lockProgramPages(); err != nil {
 		refused = err.Error()
 	}
 	attr := unix.SchedAttr{Size: unix.SizeofSchedAttr, Policy: unix.SCHED_RR, Priority: realtimePriority}
 	raised := map[string]bool{}
-	for again := true; again; { // until a pass finds no thread made meanwhile
+	// Repeat until a pass finds no thread that was created meanwhile.
+	for again := true; again; {
 		again = false
 		threads, err := os.ReadDir("/proc/self/task")
 		if err != nil {
@@ -54,9 +56,9 @@ func raisePriority() string {
 	return refused
 }
 
-// lockProgram reads the program's code and constants into locked memory. MCL_ONFAULT locks
+// lockProgramPages reads the program's code and constants into locked memory. MCL_ONFAULT locks
 // only pages that were used, and the code for a peer's death may not have been.
-func lockProgram() error {
+func lockProgramPages() error {
 	maps, err := os.ReadFile("/proc/self/maps")
 	if err != nil {
 		return fmt.Errorf("lock the program in memory: %w", err)

@@ -20,9 +20,9 @@ import (
 	"saru/test/fixture/sarutest"
 )
 
-// FuzzReceive hears a message from who has the key, as a datagram or as a frame to
-// the shared MAC. Whatever is in it, what is told of it can go to a terminal, and no
-// more ways are remembered than there is one sender.
+// FuzzReceive receives a sealed message, as a datagram or as a frame to the shared MAC.
+// Whatever it contains, the events are safe to print on a terminal, and the addresses of at
+// most one peer are remembered.
 func FuzzReceive(f *testing.F) {
 	h := membership.Header{Share: 1, Cluster: membership.ClusterID("test"), From: membership.ID("b"), Inc: 1}
 	other, clone := h, h
@@ -39,7 +39,8 @@ func FuzzReceive(f *testing.F) {
 	}
 	keys := sarutest.Keys(f)
 	sealer := seal.NewSealer(keys, transport.Purpose)
-	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0) // no address of a network can be sent to here
+	// A Unix socket cannot send to a network address, whatever the input names.
+	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -49,7 +50,8 @@ func FuzzReceive(f *testing.F) {
 		VIPs: partition.Hosts(netip.MustParseAddr("10.9.0.100")), Sense: partition.SrcPort,
 	}
 	p := &transport.Path{FD: pair[0], Sealer: sealer}
-	e, err := newEngine(slog.New(slog.DiscardHandler), s, context.Background(), &sarutest.NoKernel{}, []*transport.Path{p}) // to make one takes long
+	// All inputs share one engine, because creating one takes long.
+	e, err := newEngine(slog.New(slog.DiscardHandler), s, context.Background(), &sarutest.NoKernel{}, []*transport.Path{p})
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -58,22 +60,22 @@ func FuzzReceive(f *testing.F) {
 		if len(b) > membership.MaxMessage {
 			return
 		}
-		e.core, e.rejected, *e.events = membership.New(e.config, e.now()), rejections{}, eventlog.Log{}
+		e.core, e.rejectedPeers, *e.events = membership.New(e.config, e.now()), rejectionList{}, eventlog.Log{}
 		clear(e.peers)
 		e.core.SetGate(e.now(), true, true)
 		at := netip.MustParseAddrPort("10.9.0.2:7947")
 		if p.Header = nil; framed {
 			p.Header, at = make([]byte, transport.HeaderSize), netip.AddrPort{}
 			copy(p.Header, []byte{2, 0, 0x5e, 0, 1, 1})
-			copy(e.in, append(p.Header[:6:6], 2, 0, 0, 0, 0, 2))
+			copy(e.recvBuf, append(p.Header[:6:6], 2, 0, 0, 0, 0, 2))
 		}
 		for range 3 {
 			d, _ := sealer.Seal(nil, b)
 			e.receive(p, d, at)
-			e.perform()
+			e.performActions()
 			e.core.Tick(e.now() + s.Lease)
-			e.perform()
-			e.follow()
+			e.performActions()
+			e.publishChanges()
 		}
 		if len(e.peers) > 1 {
 			t.Errorf("%x: %d ways to one sender", b, len(e.peers))

@@ -8,7 +8,7 @@ import (
 )
 
 // The texts of these errors are keys of engine.drops in the JSON status of commit 78f6e5f.
-func TestReleasedDropReasons(t *testing.T) {
+func TestReleasedDropReasonsKeepTheirText(t *testing.T) {
 	for err, key := range map[error]string{
 		seal.ErrShort:           "shorter than a sealed datagram",
 		seal.ErrVersion:         "unknown seal version",

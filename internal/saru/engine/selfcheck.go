@@ -93,10 +93,10 @@ func (e *Engine) watchFitness(ctx context.Context) error {
 			counters.overruns = e.filter.Overruns() // This may block, so it is outside the turn.
 		}
 		// The call fails only when ctx has ended.
-		_ = e.ask(ctx, func(now time.Duration) {
+		_ = e.postAndWait(ctx, func(now time.Duration) {
 			counters.lateTicks = e.core.Snapshot(now).Stats.LateTicks
 			if e.applier != nil {
-				counters.resets = e.applier.resets
+				counters.resets = e.applier.filterResets
 			}
 			for _, f := range self.check(now, counters) {
 				e.setFault(now, f)

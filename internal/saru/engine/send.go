@@ -10,27 +10,27 @@ import (
 // maxPeers bounds the nodes that heartbeats are sent to.
 const maxPeers = 64
 
-// learn records a node's UDP address.
-func (e *Engine) learn(id membership.NodeID, at netip.AddrPort) {
-	if w, room := e.peer(id); room {
-		w.addr = at
-		e.peers[id] = w
+// recordPeerAddr records a node's UDP address.
+func (e *Engine) recordPeerAddr(id membership.NodeID, at netip.AddrPort) {
+	if peer, room := e.lookUpPeer(id); room {
+		peer.addr = at
+		e.peers[id] = peer
 	}
 }
 
-// learnFrames records a node's MAC.
-func (e *Engine) learnFrames(id membership.NodeID, mac []byte) {
-	if w, room := e.peer(id); room {
-		w.frames = e.now()
-		copy(w.mac[:], mac)
-		e.peers[id] = w
+// recordPeerMAC records a node's MAC.
+func (e *Engine) recordPeerMAC(id membership.NodeID, mac []byte) {
+	if peer, room := e.lookUpPeer(id); room {
+		peer.lastFrameAt = e.now()
+		copy(peer.mac[:], mac)
+		e.peers[id] = peer
 	}
 }
 
-// peer returns a node's addresses, and whether the table has room for them. A full table
+// lookUpPeer returns a node's addresses, and whether the table has room for them. A full table
 // evicts the nodes that are not heard, because replaced hosts have new names.
-func (e *Engine) peer(id membership.NodeID) (w peerAddr, room bool) {
-	w, known := e.peers[id]
+func (e *Engine) lookUpPeer(id membership.NodeID) (peer peerAddr, room bool) {
+	peer, known := e.peers[id]
 	if !known && len(e.peers) >= maxPeers {
 		heard := map[membership.NodeID]bool{}
 		for _, m := range e.core.Snapshot(e.now()).Members {
@@ -38,44 +38,44 @@ func (e *Engine) peer(id membership.NodeID) (w peerAddr, room bool) {
 		}
 		maps.DeleteFunc(e.peers, func(id membership.NodeID, _ peerAddr) bool { return !heard[id] })
 	}
-	return w, known || len(e.peers) < maxPeers
+	return peer, known || len(e.peers) < maxPeers
 }
 
 // send sends m to one node, or to all nodes on all paths if to is 0.
 func (e *Engine) send(to membership.NodeID, m membership.Message) {
-	e.out = m.Append(e.out[:0])
+	e.sendBuf = m.Append(e.sendBuf[:0])
 	if to != 0 {
-		e.sendOne(to, e.out)
+		e.sendOne(to, e.sendBuf)
 		return
 	}
-	at := append(e.to[:0], e.seeds...)
-	for _, w := range e.peers {
-		if w.addr.IsValid() {
-			at = append(at, w.addr)
+	at := append(e.destinations[:0], e.seeds...)
+	for _, peer := range e.peers {
+		if peer.addr.IsValid() {
+			at = append(at, peer.addr)
 		}
 	}
-	at = dedupe(at)
-	e.to = at
+	at = removeDuplicates(at)
+	e.destinations = at
 	for _, p := range e.paths {
-		p.Send(e.out, at)
+		p.Send(e.sendBuf, at)
 	}
 }
 
-// sendOne sends a message to one node: to its address, and in a frame to its MAC. It
-// uses the shared MAC and the group only while no frames arrive from that node. Every
-// node would have to decrypt every ack there.
+// sendOne sends a message to one node: to its address, and in a frame to its MAC. It uses the
+// shared MAC and the multicast group only while no frames arrive from that node, because every
+// node would have to decrypt every ack on those paths.
 func (e *Engine) sendOne(to membership.NodeID, plain []byte) {
-	w := e.peers[to]
-	at := e.to[:0]
-	if w.addr.IsValid() {
-		at = append(at, w.addr)
+	peer := e.peers[to]
+	at := e.destinations[:0]
+	if peer.addr.IsValid() {
+		at = append(at, peer.addr)
 	}
-	e.to = at
-	framed := e.framed(w)
+	e.destinations = at
+	framed := e.hasRecentFrame(peer)
 	for _, p := range e.paths {
 		switch {
 		case framed && p.Header != nil:
-			p.SendFrame(plain, w.mac)
+			p.SendFrame(plain, peer.mac)
 		case framed && p.Group:
 		default:
 			p.Send(plain, at)
@@ -83,10 +83,12 @@ func (e *Engine) sendOne(to membership.NodeID, plain []byte) {
 	}
 }
 
-// framed reports whether a frame of the node has arrived within a lease.
-func (e *Engine) framed(w peerAddr) bool { return w.frames != 0 && e.now()-w.frames < e.config.Lease }
+// hasRecentFrame reports whether a frame of the node has arrived within a lease.
+func (e *Engine) hasRecentFrame(peer peerAddr) bool {
+	return peer.lastFrameAt != 0 && e.now()-peer.lastFrameAt < e.config.Lease
+}
 
-func dedupe(all []netip.AddrPort) []netip.AddrPort {
+func removeDuplicates(all []netip.AddrPort) []netip.AddrPort {
 	out := all[:0]
 next:
 	for _, a := range all {

@@ -14,9 +14,9 @@ import (
 	"saru/test/testnet"
 )
 
-// What is for one node reaches it in a frame and nobody else, so long as frames
-// come from it; then it goes to all, on every path.
-func TestWhatIsForOneNode(t *testing.T) {
+// A message for one node reaches only that node, in a frame, as long as frames arrive from it.
+// Otherwise the message goes to all nodes, on every path.
+func TestMessageForOneNodeIsUnicastWhileItsFramesArrive(t *testing.T) {
 	l := testnet.NewLAN(t, 3)
 	keys := sarutest.Keys(t)
 	shared := net.HardwareAddr{2, 0, 0x5e, 0, 1, 0xc9}
@@ -38,7 +38,7 @@ func TestWhatIsForOneNode(t *testing.T) {
 	const peer = membership.NodeID(7)
 	e := &Engine{start: time.Now(), peers: map[membership.NodeID]peerAddr{}, paths: []*transport.Path{groups[0], frames[0]}}
 	e.config.Lease = time.Hour
-	e.learnFrames(peer, macs[1])
+	e.recordPeerMAC(peer, macs[1])
 
 	buf := make([]byte, transport.MaxDatagram)
 	came := func(p *transport.Path) bool { b, _ := p.Receive(buf); return b != nil }
@@ -49,7 +49,7 @@ func TestWhatIsForOneNode(t *testing.T) {
 				t.Fatalf("nothing came by %s", p.Name)
 			}
 			e.sendOne(peer, []byte("for one"))
-			// A pause for what is under way, not for what is to happen.
+			// Wait for a frame that is in flight.
 			_, _ = unix.Poll([]unix.PollFd{{Fd: int32(p.FD), Events: unix.POLLIN}}, 100)
 		}
 	}
@@ -61,20 +61,21 @@ func TestWhatIsForOneNode(t *testing.T) {
 			}
 		}
 	}
-	e.config.Lease = 0 // its frames are too long ago
+	// Now the peer's last frame is too old.
+	e.config.Lease = 0
 	until(frames[2])
 	until(groups[2])
 	until(frames[1])
 }
 
 // Addresses of replaced hosts make room for new ones.
-func TestManyAddresses(t *testing.T) {
-	e := newPair(t).engines[0]
+func TestFullPeerTableEvictsSilentPeers(t *testing.T) {
+	e := newEnginePair(t).engines[0]
 	for i := range 3 * maxPeers {
-		e.learn(membership.NodeID(1000+i), netip.MustParseAddrPort("10.9.0.9:7947"))
+		e.recordPeerAddr(membership.NodeID(1000+i), netip.MustParseAddrPort("10.9.0.9:7947"))
 	}
 	at := netip.MustParseAddrPort("10.9.9.2:7947")
-	e.learn(membership.ID("d2"), at)
+	e.recordPeerAddr(membership.ID("d2"), at)
 	if e.peers[membership.ID("d2")].addr != at || len(e.peers) > maxPeers {
 		t.Errorf("d2 is at %v, of %d", e.peers[membership.ID("d2")].addr, len(e.peers))
 	}

@@ -17,10 +17,10 @@ import (
 	"saru/test/testnet"
 )
 
-// What one share of a director is told in frames does not come to its other
-// shares, however many there are: neither acks, which go to the director's own MAC,
-// nor heartbeats in mode forward, which go to everybody.
-func TestFramesComeToTheirShareAlone(t *testing.T) {
+// The frames for one share of a director do not reach its other shares, however many there
+// are. That holds for acks, which go to the director's own MAC, and for heartbeats in mode
+// forward, which are broadcast.
+func TestFramesReachOnlyTheirOwnShare(t *testing.T) {
 	keys := sarutest.Keys(t)
 	for _, c := range []struct {
 		forward bool
@@ -60,7 +60,7 @@ func TestFramesComeToTheirShareAlone(t *testing.T) {
 					t.Fatal(err)
 				}
 				t.Cleanup(func() { e.Close() })
-				e.nextTick = time.Hour
+				e.nextTickAt = time.Hour
 				engines = append(engines, e)
 			}
 			// round sends a frame from each of the peer's shares, and returns how many
@@ -78,9 +78,10 @@ func TestFramesComeToTheirShareAlone(t *testing.T) {
 				}
 				for _, e := range engines {
 					was := e.paths[0].Received
-					// All is there when the sender's calls have returned, or soon.
+					// The frames are there when the sender's calls have returned, or soon
+					// after.
 					_, _ = unix.Poll([]unix.PollFd{{Fd: int32(e.paths[0].FD), Events: unix.POLLIN}}, 1000)
-					e.turn()
+					e.takeTurn()
 					came += e.paths[0].Received - was
 				}
 				return came
@@ -91,14 +92,15 @@ func TestFramesComeToTheirShareAlone(t *testing.T) {
 				if came == uint64(c.shares) {
 					break
 				}
-				came = round() // something was late
+				// A frame was late.
+				came = round()
 			}
 			if came != uint64(c.shares) {
 				t.Errorf("%d frames for %d shares came to them %d times; at first %d", c.shares, c.shares, came, first)
 			}
 			for i, e := range engines {
-				if e.opened == 0 || len(e.drops) > 0 {
-					t.Errorf("share %d: %d frames opened, dropped %v", ids[i], e.opened, e.drops)
+				if e.openedMessages == 0 || len(e.drops) > 0 {
+					t.Errorf("share %d: %d frames opened, dropped %v", ids[i], e.openedMessages, e.drops)
 				}
 			}
 		})

@@ -13,31 +13,31 @@ import (
 	"saru/membership"
 )
 
-// MoveWithin bounds the wait for a move. It has room for a move that is under way, and
-// for the connections.
+// MoveTimeout bounds the wait for a move. It allows for one barrier of a move that is under
+// way, and one of the requested move.
 const MoveWithin = 2*membership.DefaultBarrierWait + 4*time.Second
 
 // Speaks reports whether this node answers for the virtual addresses. That is the master,
 // or in mode single the owner. It never blocks. It reads the clock, so an owner falls
 // silent with its lease even if the engine hangs.
 func (e *Engine) Speaks() bool {
-	if e.single {
+	if e.isSingleMode {
 		return e.now() < time.Duration(e.ownsUntil.Load())
 	}
 	return e.IsMaster()
 }
 
-// followSpeaker updates IsMaster and Speaks, and reports whether Speaks has become true.
-func (e *Engine) followSpeaker() bool {
-	spoke := e.Speaks()
-	e.master.Store(e.core.Leads())
+// updateVIPRole updates IsMaster and Speaks, and reports whether Speaks has become true.
+func (e *Engine) updateVIPRole() bool {
+	answeredBefore := e.Speaks()
+	e.isMaster.Store(e.core.Leads())
 	e.ownsUntil.Store(int64(e.core.OwnsUntil()))
-	return !spoke && e.Speaks()
+	return !answeredBefore && e.Speaks()
 }
 
-// SetPreference follows share.prefer and share.failback.
+// SetPreference applies share.prefer and share.failback.
 func (e *Engine) SetPreference(ctx context.Context, p membership.Preference) error {
-	return e.ask(ctx, func(now time.Duration) {
+	return e.postAndWait(ctx, func(now time.Duration) {
 		e.config.Preference = p
 		e.core.SetPreference(now, p)
 	})
@@ -46,7 +46,7 @@ func (e *Engine) SetPreference(ctx context.Context, p membership.Preference) err
 // PinOwner keeps the share with its present owner, if that is another director and no pin
 // is in force.
 func (e *Engine) PinOwner(ctx context.Context) error {
-	return e.ask(ctx, func(now time.Duration) {
+	return e.postAndWait(ctx, func(now time.Duration) {
 		if owner := e.core.Bucket(now, 0).Owner; owner != "" && owner != e.config.Node && e.core.Snapshot(now).Pinned == "" {
 			e.core.Pin(now, membership.ID(owner))
 		}
@@ -62,14 +62,14 @@ func (e *Engine) Move(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	to, err := moveTarget(&snap, name)
+	to, err := findMoveTarget(&snap, name)
 	if err != nil {
 		return err
 	}
-	if err := e.ask(ctx, func(now time.Duration) { e.core.Pin(now, to.Node) }); err != nil {
+	if err := e.postAndWait(ctx, func(now time.Duration) { e.core.Pin(now, to.Node) }); err != nil {
 		return err
 	}
-	for task.Pause(ctx, drainLook) {
+	for task.Pause(ctx, progressPollInterval) {
 		if snap, err = e.Snapshot(ctx); err != nil {
 			break
 		}
@@ -83,15 +83,16 @@ func (e *Engine) Move(ctx context.Context, name string) error {
 	return context.Cause(ctx)
 }
 
-// moveTarget returns the named director, or why the share cannot move there.
-func moveTarget(s *membership.Snapshot, name string) (to membership.MemberInfo, err error) {
+// findMoveTarget returns the named director, or why the share cannot move there.
+func findMoveTarget(s *membership.Snapshot, name string) (to membership.MemberInfo, err error) {
 	var all, named []string
 	for _, m := range s.Members {
 		if m.Role != "director" {
 			continue
 		}
 		all = append(all, m.Name)
-		if name == m.Name { // it may also be another's short name
+		// An exact name wins, even if it is also another director's short name.
+		if name == m.Name {
 			to, named = m, []string{name}
 			break
 		}

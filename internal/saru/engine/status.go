@@ -10,24 +10,25 @@ import (
 	"saru/membership"
 )
 
-// A Report is the engine's state in one turn.
+// A Report is the engine's state, taken in one turn.
 type Report struct {
 	membership.Snapshot
-	Addrs   map[membership.NodeID]string // of the members
+	// Addrs has the IP address of each member.
+	Addrs   map[membership.NodeID]string
 	Limited Limited
 }
 
-// Status fills in the engine's counters in st, and returns its state. After an error st must
-// not be used.
+// Status fills in the engine's counters and warnings in st, and returns its state. After an
+// error st must not be used.
 func (e *Engine) Status(ctx context.Context, st *api.Status) (*Report, error) {
 	return query(ctx, e, func(now time.Duration) *Report {
 		snap, addrs := e.core.Snapshot(now), map[membership.NodeID]string{}
-		for id, w := range e.peers {
-			if w.addr.IsValid() {
-				addrs[id] = w.addr.Addr().String()
+		for id, peer := range e.peers {
+			if peer.addr.IsValid() {
+				addrs[id] = peer.addr.Addr().String()
 			}
 		}
-		e.counters(st, &snap)
+		e.fillCounters(st, &snap)
 		fit := e.faults.Fitness()
 		if snap.State == membership.Joining {
 			snap.Why = cmp.Or(fit.JoinReason, snap.Why)
@@ -36,14 +37,14 @@ func (e *Engine) Status(ctx context.Context, st *api.Status) (*Report, error) {
 		if snap.Why == selfDegradedReason {
 			snap.Why = cmp.Or(fit.Reason, snap.Why)
 		}
-		st.Foreigners = e.rejected.recent(now)
-		return &Report{snap, addrs, Limited{e.lateConflicts, e.drops[seal.ErrTooManySenders], e.rejected.unnamed}}
+		st.Foreigners = e.rejectedPeers.recent(now)
+		return &Report{snap, addrs, Limited{e.lateConflicts, e.drops[seal.ErrTooManySenders], e.rejectedPeers.unreported}}
 	})
 }
 
-func (e *Engine) counters(st *api.Status, snap *membership.Snapshot) {
+func (e *Engine) fillCounters(st *api.Status, snap *membership.Snapshot) {
 	st.Engine = api.EngineStatus{
-		Heartbeat: snap.N, WorstTickMS: api.Milliseconds(e.worstTick), StandInTurns: e.backupTurns, Realtime: e.realtime == "",
+		Heartbeat: snap.N, WorstTickMS: api.Milliseconds(e.worstTickDelay), StandInTurns: e.backupTurns, Realtime: e.realtimeFailure == "",
 		ArmErrors: e.armErrors, ConfirmErrors: e.confirmErrors, Drops: map[string]uint64{},
 	}
 	for err, n := range e.drops {
@@ -54,9 +55,9 @@ func (e *Engine) counters(st *api.Status, snap *membership.Snapshot) {
 	}
 	st.Protocol, st.LAN = snap.Stats, e.faults.Warnings()
 	if e.applier != nil {
-		st.Filter.Resets = e.applier.resets
+		st.Filter.Resets = e.applier.filterResets
 	}
 }
 
-// Limited counts how often other hosts have met the engine's limits.
+// LimitCounts counts how often other hosts have hit each of the engine's limits.
 type Limited struct{ StartDelay, UnknownSenders, Rejections uint64 }

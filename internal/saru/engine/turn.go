@@ -3,8 +3,6 @@ package engine
 import (
 	"context"
 	"errors"
-	"log/slog"
-	"slices"
 	"time"
 
 	"saru/internal/rawsys"
@@ -13,40 +11,40 @@ import (
 	"saru/membership"
 )
 
-// leaveWithin bounds how long a stop may take to give the share away: the core's
-// own limit, plus time to close.
-const leaveWithin = membership.DefaultLeaveWithin + 2*time.Second
+// leaveTimeout bounds how long a stop may take to give the share away. It is the core's own
+// limit, plus time to close.
+const leaveTimeout = membership.DefaultLeaveWithin + 2*time.Second
 
 // Ready is closed when the engine starts to take turns.
-func (e *Engine) Ready() <-chan struct{} { return e.up }
+func (e *Engine) Ready() <-chan struct{} { return e.ready }
 
 func (e *Engine) String() string { return "engine" }
 
-// Run drives the protocol until e.leave ends and the share is given away, or
-// ctx ends.
+// Run drives the protocol until ctx ends, or until the share is given away after the context
+// of New has ended.
 func (e *Engine) Run(ctx context.Context) error {
 	if e.wantsRealtime {
-		e.realtime = raisePriority()
+		e.realtimeFailure = raisePriority()
 	}
-	if e.realtime != "" {
-		e.log.Warn("the engine has no real-time priority, so high load can cause a false failover", "why", e.realtime)
+	if e.realtimeFailure != "" {
+		e.log.Warn("the engine has no real-time priority, so high load can cause a false failover", "why", e.realtimeFailure)
 	}
 	stop := context.AfterFunc(ctx, e.wake)
 	defer stop()
-	stopLeave := context.AfterFunc(e.leave, e.wake)
+	stopLeave := context.AfterFunc(e.leaveCtx, e.wake)
 	defer stopLeave()
-	close(e.up)
-	e.locked(func() {
-		if e.nextTick = e.now(); e.realtime != "" {
+	close(e.ready)
+	e.withTurnLock(func() {
+		if e.nextTickAt = e.now(); e.realtimeFailure != "" {
 			e.core.KeepLongLease()
 		}
 	})
 	for ctx.Err() == nil {
 		var gone bool
 		var until time.Duration
-		e.locked(func() {
-			gone = e.leaving()
-			until = min(e.nextTick, e.core.Next())
+		e.withTurnLock(func() {
+			gone = e.advanceLeave()
+			until = min(e.nextTickAt, e.core.Next())
 		})
 		if gone {
 			return nil
@@ -54,89 +52,102 @@ func (e *Engine) Run(ctx context.Context) error {
 		if err := e.poller.wait(e.now(), until); err != nil {
 			return err
 		}
-		e.locked(e.turn)
-		e.done.Add(1)
+		e.withTurnLock(e.takeTurn)
+		e.turnCount.Add(1)
 	}
 	return nil
 }
 
-func (e *Engine) locked(f func()) {
-	e.turns.Lock()
-	defer e.turns.Unlock()
+func (e *Engine) withTurnLock(f func()) {
+	e.turnMu.Lock()
+	defer e.turnMu.Unlock()
 	f()
 }
 
-// leaving starts to give the share away once e.leave has ended. It reports whether
-// the share is gone or the time for leaving is up.
-func (e *Engine) leaving() (gone bool) {
-	if e.leave.Err() != nil && e.deadline == 0 {
-		e.deadline = e.now() + leaveWithin
+// advanceLeave starts to give the share away once leaveCtx has ended. It reports whether the
+// share is gone or the time for leaving is up.
+func (e *Engine) advanceLeave() (gone bool) {
+	if e.leaveCtx.Err() != nil && e.leaveDeadline == 0 {
+		e.leaveDeadline = e.now() + leaveTimeout
 		e.core.Leave(e.now())
-		e.perform()
+		e.performActions()
 	}
-	if e.deadline == 0 || e.core.Gone() {
-		return e.deadline != 0
+	if e.leaveDeadline == 0 || e.core.Gone() {
+		return e.leaveDeadline != 0
 	}
-	if e.now() <= e.deadline {
+	if e.now() <= e.leaveDeadline {
 		return false
 	}
-	e.log.Warn("stopping before the share was confirmed closed", "waited", leaveWithin)
+	e.log.Warn("stopping before the share was confirmed closed", "waited", leaveTimeout)
 	return true
 }
 
-// turn drains the posted calls and the sockets, then runs the timers that are due
+// takeTurn drains the posted calls and the sockets, then runs the timers that are due
 // (H2).
-func (e *Engine) turn() {
+func (e *Engine) takeTurn() {
+	e.runQueuedCalls()
+	e.drainSockets()
+	e.runTimers()
+	e.publishChanges()
+}
+
+// runQueuedCalls runs at most one queueful of calls, so that callers cannot delay a tick.
+func (e *Engine) runQueuedCalls() {
 	var count [8]byte
-	_, _ = rawsys.Read(e.wakeFD, count[:]) // EAGAIN when nobody woke us
+	// The read fails with EAGAIN if nobody called wake.
+	_, _ = rawsys.Read(e.wakeFD, count[:])
 	for range cap(e.calls) {
 		select {
 		case f := <-e.calls:
 			f(e.now())
-			e.perform()
-			continue
+			e.performActions()
 		default:
+			return
 		}
-		break
 	}
+}
+
+func (e *Engine) drainSockets() {
 	for _, p := range e.paths {
 		for range transport.DrainLimit {
-			b, from := p.Receive(e.in)
+			b, from := p.Receive(e.recvBuf)
 			if b == nil {
 				break
 			}
 			p.Received++
 			e.receive(p, b, from)
-			e.perform()
+			e.performActions()
 		}
 	}
+}
+
+func (e *Engine) runTimers() {
 	clock := time.Now()
 	switch now := clock.Sub(e.start); {
-	case now >= e.nextTick:
-		e.worstTick = max(e.worstTick, now-e.nextTick)
-		if e.sleep.SinceLastCall() > 0 {
+	case now >= e.nextTickAt:
+		e.worstTickDelay = max(e.worstTickDelay, now-e.nextTickAt)
+		if e.suspendClock.SinceLastCall() > 0 {
 			e.core.Suspended(now)
-			e.perform()
+			e.performActions()
 		}
 		e.core.Tick(now)
-		e.nextTick = now + untilTick(clock, e.core.Interval())
-		e.overdue.Set(e.nextTick - now + e.core.Interval()/4)
+		e.nextTickAt = now + timeUntilNextTick(clock, e.core.Interval())
+		e.backupDeadline.Set(e.nextTickAt - now + e.core.Interval()/4)
 	case now >= e.core.Next():
 		e.core.Wake(now)
 	}
-	e.perform()
-	e.follow()
+	e.performActions()
 }
 
-// perform executes the core's pending actions, in order.
-func (e *Engine) perform() {
+// performActions executes the core's pending actions, in order.
+func (e *Engine) performActions() {
 	for _, a := range e.core.Actions() {
 		switch a.Kind {
 		case membership.Arm:
 			if e.filter == nil {
 				continue
 			}
-			if err := e.arm(&a); err != nil {
+			if err := e.armLease(&a); err != nil {
 				e.armErrors++
 				if errors.Is(err, ErrFilterGone) {
 					e.applier.verifySoon()
@@ -146,17 +157,17 @@ func (e *Engine) perform() {
 			if e.filter == nil {
 				continue
 			}
-			if err := e.confirm(&a); err != nil {
+			if err := e.confirmLease(&a); err != nil {
 				e.confirmErrors++
 			}
 		case membership.Send:
 			e.send(a.To, a.Message)
 		case membership.Apply:
-			e.apply(a)
+			e.requestApply(a)
 		case membership.Enter:
-			e.enter(a.Stage, a.N)
+			e.enterStage(a.Stage, a.N)
 		case membership.Barrier:
-			e.barrier(a)
+			e.requestBarrier(a)
 		case membership.Ping:
 			if e.onPing != nil {
 				e.onPing(a.N)
@@ -167,27 +178,27 @@ func (e *Engine) perform() {
 			}
 		}
 	}
-	for len(e.later) > 0 {
-		f := e.later[0]
-		e.later = e.later[1:]
+	for len(e.pendingReplies) > 0 {
+		f := e.pendingReplies[0]
+		e.pendingReplies = e.pendingReplies[1:]
 		f(e.now())
-		e.perform()
+		e.performActions()
 	}
 }
 
-// barrier asks syncd to catch up with a peer for a bucket move. The core gets the
+// requestBarrier asks syncd to catch up with a peer before a bucket moves. The core gets the
 // answer later, through BarrierDone.
-func (e *Engine) barrier(a membership.Action) {
+func (e *Engine) requestBarrier(a membership.Action) {
 	if e.barriers == nil {
-		e.later = append(e.later, func(now time.Duration) { e.core.BarrierDone(now, a.N) })
+		e.pendingReplies = append(e.pendingReplies, func(now time.Duration) { e.core.BarrierDone(now, a.N) })
 		return
 	}
-	e.barriers.Request(local.Barrier{Token: a.N, Peer: e.core.Name(a.To), Back: a.Back, Others: e.directorsBut(a.To)})
+	e.barriers.Request(local.Barrier{Token: a.N, Peer: e.core.Name(a.To), Back: a.Back, Others: e.directorsExcept(a.To)})
 }
 
-// directorsBut names the other running directors, except one. It omits former members,
+// directorsExcept names the other running directors, except one. It omits former members,
 // because a director that was renamed may still have its old name in syncd.
-func (e *Engine) directorsBut(id membership.NodeID) (names []string) {
+func (e *Engine) directorsExcept(id membership.NodeID) (names []string) {
 	for _, m := range e.core.Snapshot(e.now()).Members[1:] {
 		if m.Node != id && m.Heard && m.Role == "director" && m.State != membership.Left.String() {
 			names = append(names, m.Name)
@@ -196,38 +207,18 @@ func (e *Engine) directorsBut(id membership.NodeID) (names []string) {
 	return names
 }
 
-func (e *Engine) apply(a membership.Action) {
+func (e *Engine) requestApply(a membership.Action) {
 	if e.applier == nil {
-		e.later = append(e.later, func(now time.Duration) { e.core.Applied(now, a.Open, a.Rest, true) })
+		e.pendingReplies = append(e.pendingReplies, func(now time.Duration) { e.core.Applied(now, a.Open, a.Rest, true) })
 		return
 	}
-	e.applier.apply(applyRequest{a.Open, a.Rest, a.Gained})
+	e.applier.requestChange(applyRequest{a.Open, a.Rest, a.Gained})
 }
 
-// follow logs the core's events, and passes changes of master, holdings and peers to the
-// rest of the daemon.
-func (e *Engine) follow() {
-	if e.followSpeaker() && e.onLead != nil {
-		e.onLead()
-	}
-	if e.onHoldings != nil {
-		e.holdings, e.lastHoldings = e.core.AppendHoldings(e.lastHoldings[:0]), e.holdings
-		if !slices.Equal(e.holdings, e.lastHoldings) {
-			e.onHoldings(e.holdings)
-		}
-	}
-	if n := e.core.Punctual(); n != e.punctual && e.onPunctual != nil {
-		e.punctual = n
-		e.onPunctual(n)
-	}
-	happened := e.core.Events()
-	for i := range happened {
-		event := toLogEvent(&happened[i], e.faults.Fitness().Reason)
-		level := slog.LevelInfo
-		if happened[i].Trouble() {
-			level = slog.LevelWarn
-		}
-		e.log.Log(context.Background(), level, event.Text, "kind", event.Kind)
-		e.events.Add(event)
-	}
+// timeUntilNextTick returns the time from one tick to the next. Ticks fall on multiples of the
+// interval by the wall clock. Directors with synchronised clocks thus tick together, and each
+// wakes once for all heartbeats. Nothing else depends on that clock: whatever it shows, the
+// result is between half an interval and a whole one.
+func timeUntilNextTick(now time.Time, interval time.Duration) time.Duration {
+	return max(interval/2, now.Truncate(interval).Add(interval).Sub(now))
 }

@@ -1,0 +1,74 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"saru/internal/desired"
+	"saru/membership"
+)
+
+// A KernelFilter presents the share's filter as a desired.Object. Only the applier replaces
+// the filter, so that the core learns of changes and losses in the kernel's order.
+type Table struct {
+	// ctx ends when the applier does.
+	ctx     context.Context
+	applier *applier
+	name    string
+}
+
+// KernelFilter returns the share's filter for a desired.Reconciler. name is that of its
+// nftables table. ctx must end when the engine's helpers do.
+func (e *Engine) Table(ctx context.Context, name string) *Table {
+	return &Table{ctx, e.applier, name}
+}
+
+const intactState = "intact"
+
+var errForeignChange = errors.New("it differs from the table that saru wrote")
+
+func (t *Table) String() string { return "the table " + t.name }
+
+// Alarm implements desired.AlarmingObject. It fires when a heartbeat finds the filter gone.
+func (t *Table) Alarm() <-chan struct{} { return t.applier.verifyNow }
+
+// Wanted implements desired.Object.
+func (t *Table) Wanted() desired.State { return desired.State{t.String(): intactState} }
+
+// Found implements desired.Object.
+func (t *Table) Found() (desired.State, error) {
+	const unread = "cannot read the nftables table; trying again each second"
+	found := t.Wanted()
+	// This reads all rules, so it runs beside the applier: a takeover must not wait for it.
+	same, err := t.applier.filter.Verify()
+	return found, t.applier.runBetweenChanges(t.ctx, func() error {
+		// The applier may have replaced the filter meanwhile, so verify it again.
+		if !same && err == nil {
+			same, err = t.applier.filter.Verify()
+		}
+		if err != nil {
+			t.applier.logOnce(t.applier.log.Warn, unread, err)
+			return err
+		}
+		delete(t.applier.loggedErrors, unread)
+		if !same {
+			found[t.String()] = "gone or changed"
+		}
+		return nil
+	})
+}
+
+// Restore implements desired.Object. The new filter is closed until the core opens it.
+func (t *Table) Restore() error {
+	return t.applier.runBetweenChanges(t.ctx, func() error {
+		if _, err := t.applier.resetFilter(errForeignChange); err != nil {
+			return err
+		}
+		t.applier.post(t.ctx, func(c *membership.Core, now time.Duration) {
+			t.applier.filterResets++
+			c.Lost(now)
+		})
+		return nil
+	})
+}

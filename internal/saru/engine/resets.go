@@ -1,0 +1,93 @@
+package engine
+
+import (
+	"context"
+	"time"
+
+	"saru/internal/saru/fault"
+	"saru/internal/saru/settings"
+	"saru/internal/task"
+	"saru/membership"
+	"saru/partition"
+)
+
+const (
+	// takeoverSuppression is how long resets of unknown connections are suppressed in a bucket
+	// that was taken from a dead director. Their entries may still arrive from syncd.
+	takeoverSuppression = 5 * time.Second
+	// lingerSuppression is how long resets are suppressed in a bucket that was given away. It
+	// is longer than such a bucket lingers here.
+	lingerSuppression = membership.DefaultLingerMax + 5*time.Second
+	// suppressionInterval is well below timing.reset_delay, within which the suppression must
+	// begin.
+	suppressionInterval = time.Second
+)
+
+// suppressResetsWithoutServices suppresses the host's resets while IPVS has no services and a
+// healthy director can take the share, until ctx ends. The move may take longer than the
+// filter delays resets by itself. Without such a director the clients are better off with a
+// reset.
+func (e *Engine) suppressResetsWithoutServices(ctx context.Context) error {
+	for task.NextRound(ctx, suppressionInterval) {
+		mute, err := query(ctx, e, func(now time.Duration) bool {
+			return e.faults.Get(fault.IPVS, "").Kind == fault.Outage && e.hasHealthyPeer(now)
+		})
+		if err == nil && mute {
+			_ = e.applier.runBetweenChanges(ctx, e.applier.suppressResetsInOpenBuckets) // It fails only when ctx has ended.
+		}
+	}
+	return nil
+}
+
+// suppressResetsInOpenBuckets never shortens a suppression, because no open bucket has a
+// longer one than settings.ResetDelayAfterMove.
+func (a *applier) suppressResetsInOpenBuckets() error {
+	if a.applied.open.Empty() {
+		return nil
+	}
+	if err := a.filter.SuppressResets(&a.applied.open, settings.ResetDelayAfterMove); err != nil {
+		a.logOnce(a.log.Warn, "cannot suppress resets while IPVS has no services", err)
+	}
+	return nil
+}
+
+// suppressResets suppresses resets of unknown connections before a change takes effect.
+//
+// In gained buckets, syncd may still deliver a connection. That includes buckets that are
+// gained only for established flows: a handshake that began at the giver continues here.
+//
+// In buckets given away, new connections belong to the taker. The kernel remembers a
+// limited number of them, and misses those whose first packet did not arrive here.
+func (a *applier) suppressResets(r applyRequest) {
+	var moved, takenOver partition.Set
+	if a.suppressesResets {
+		moved = r.established.Minus(a.applied.established).Minus(r.gained).Union(r.gained.Intersect(a.applied.established))
+		takenOver = r.gained.Minus(a.applied.established)
+	}
+	given := a.applied.open.Minus(r.open).Intersect(r.established)
+	a.givenAway = a.givenAway.Minus(r.open).Union(given)
+	for _, f := range []struct {
+		buckets partition.Set
+		d       time.Duration
+	}{{moved, settings.ResetDelayAfterMove}, {takenOver, takeoverSuppression}, {given, lingerSuppression}} {
+		if f.buckets.Empty() {
+			continue
+		}
+		if err := a.filter.SuppressResets(&f.buckets, f.d); err != nil {
+			a.logOnce(a.log.Warn, "cannot suppress resets while buckets move", err)
+		}
+	}
+}
+
+// allowResets ends the suppression in buckets that have left completely. Packets that still
+// arrive for them are for this host itself, which may be a real server.
+func (a *applier) allowResets() {
+	gone := a.givenAway.Minus(a.applied.established)
+	if gone.Empty() {
+		return
+	}
+	a.givenAway = a.givenAway.Minus(gone)
+	if err := a.filter.SuppressResets(&gone, 0); err != nil {
+		a.log.Warn("cannot allow resets again after a move; the suppression will expire", "err", err)
+	}
+}

@@ -1,0 +1,79 @@
+package engine
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"saru/internal/rawsys"
+	"saru/membership"
+	"saru/partition"
+)
+
+// After a start, a stall or a step of the wall clock, the second tick is in phase again.
+// No gap on the way is longer than an interval: peers would count it as a delay.
+func TestTicksAlignWithWallClock(t *testing.T) {
+	for _, interval := range []time.Duration{15 * time.Millisecond, 50 * time.Millisecond, 10 * time.Second / 6} {
+		for offset := -interval; offset <= interval; offset += interval / 20 {
+			now := time.Unix(0, 0).Add(offset)
+			for range 2 {
+				gap := timeUntilNextTick(now, interval)
+				if gap < interval/2 || gap > interval {
+					t.Fatalf("interval %v, offset %v: a gap of %v", interval, offset, gap)
+				}
+				now = now.Add(gap)
+			}
+			if !now.Truncate(interval).Equal(now) {
+				t.Errorf("interval %v, offset %v: a tick at %v", interval, offset, now)
+			}
+		}
+	}
+}
+
+// A director whose machine was suspended closes its share at once, and joins again.
+func TestDirectorClosesShareAfterSuspend(t *testing.T) {
+	p := newEnginePair(t)
+	p.awaitServing(t)
+	e := p.engines[0]
+	var slept time.Duration
+	e.suspendClock = rawsys.SuspendClock{Read: func(clock int32) time.Duration {
+		if clock == unix.CLOCK_BOOTTIME {
+			return slept
+		}
+		return 0
+	}}
+	p.exchangeHeartbeats()
+	if s := e.core.Snapshot(e.now()); s.Open.Empty() {
+		t.Fatalf("it serves nothing: %+v", s)
+	}
+	slept = time.Minute
+	e.nextTickAt = 0
+	e.takeTurn()
+	if s := e.core.Snapshot(e.now()); s.Open != (partition.Set{}) || s.State == membership.Ready {
+		t.Errorf("after a suspension it is %v and has %v open", s.State, s.Open)
+	}
+}
+
+func TestRestartTakesTheShapeAndKeepsTheWeight(t *testing.T) {
+	e := newEnginePair(t).engines[0]
+	was := e.config
+	e.core.SetWeight(e.now(), 70)
+	e.restart(e.now(), was.Shape+1)
+	if is := e.config; is.Shape != was.Shape+1 || is.Incarnation == was.Incarnation || is.Weight != 70 {
+		t.Errorf("after the restart: %+v; before: %+v", is, was)
+	}
+}
+
+func TestLogEventHasTheProtocolEventsFields(t *testing.T) {
+	var moved partition.Set
+	moved.Add(3)
+	got := toLogEvent(&membership.Event{
+		Kind: membership.Moved, From: "d1", To: "d2", Why: "d1 drains", Buckets: moved, Epoch: membership.Epoch{Term: 2, Counter: 5},
+	}, "")
+	if got.Kind != "moved" || got.From != "d1" || got.To != "d2" || got.Why != "d1 drains" ||
+		got.Buckets != "3" || got.Count != 1 || got.Epoch != "2.5" || !strings.Contains(got.Text, "from d1 to d2: d1 drains") {
+		t.Errorf("%+v", got)
+	}
+}
