@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"net/netip"
 	"net/url"
 	"slices"
 	"strconv"
@@ -15,6 +16,7 @@ import (
 	"golang.org/x/net/http/httpguts"
 
 	"saru/internal/hexbytes"
+	"saru/internal/perlre"
 )
 
 // A Protocol holds the parameters of one kind of check: it is a pointer to one of the structs
@@ -465,3 +467,51 @@ func validatePattern(key, value string) error {
 	}
 	return nil
 }
+
+// Path passes if the server answers for the virtual address when it gets packets as IPVS
+// forwards them, by direct routing or through a tunnel, and does not claim that address on the LAN.
+type Path struct {
+	// ARP, if it is false, allows the server to claim the address.
+	ARP *bool `toml:"arp,omitempty" json:",omitzero"`
+	// UDP makes the check test a UDP port, whatever the service's protocol is.
+	UDP bool `toml:"udp,omitempty" json:",omitzero"`
+}
+
+func (*Path) Validate() error { return nil }
+
+// ForPath applies a check of Path to a real server. The ID of the virtual service must have an
+// address. With port 0, or a protocol other than TCP and UDP, only that address is tested.
+func (c *TargetCheckBuilder) ForPath(server Real, virtual ServiceID) (*TargetCheck, error) {
+	if _, is := c.Protocol.(*Path); !is || server.Forward == NAT || !virtual.Addr.IsValid() {
+		return nil, errors.New("a path leads to a virtual address, by direct routing or through a tunnel")
+	}
+	p := &TargetCheck{Check: c.Check, Target: netip.AddrPortFrom(server.Addr.Addr(), virtual.Addr.Port()), Service: virtual}
+	if server.Forward == Tunneling {
+		p.Tunnel = new(server.Tunnel)
+	}
+	return c.assignID(p)
+}
+
+// A Pattern is a regular expression in Perl's syntax. A text may match it as bytes or as
+// UTF-8, but only as UTF-8 if it names a Unicode character or property. It matches in
+// linear time unless it needs look-around, back references or possessive repeats.
+type Pattern struct {
+	source string
+	re     *perlre.Regexp
+}
+
+// CompilePattern compiles a Pattern. The empty one matches everything.
+func CompilePattern(source string) (*Pattern, error) {
+	re, err := perlre.Compile(source)
+	if err != nil {
+		return nil, fmt.Errorf("%q is not a regular expression: %w", source, err)
+	}
+	return &Pattern{source, re}, nil
+}
+
+func (p *Pattern) String() string { return p.source }
+
+// Match reports whether the text contains a match. As in Perl, $ also matches before a final
+// line end. An error means that the match needed too much backtracking, or waited too long for
+// other matches that backtrack.
+func (p *Pattern) Match(text []byte) (bool, error) { return p.re.MatchEitherWay(text) }

@@ -102,7 +102,7 @@ func (l *limitedServer) exchange(s *session) error {
 		return near, near.SetDeadline(s.deadline)
 	}
 	s.plan = &pl
-	return s.udp(s.Probe.Check.Protocol.(*health.UDP))
+	return s.checkUDP(s.Probe.Check.Protocol.(*health.UDP))
 }
 
 func TestClosedUDPPortsShareTheServersLimit(t *testing.T) {
@@ -150,7 +150,7 @@ func TestClosedUDPPortsShareTheServersLimit(t *testing.T) {
 				server.mu.Lock()
 				clear(server.closed)
 				server.mu.Unlock()
-				time.Sleep(max(longestRest, 2*time.Second*time.Duration(c.ports)) + 3*time.Second)
+				time.Sleep(max(maxClosedPortPause, 2*time.Second*time.Duration(c.ports)) + 3*time.Second)
 				expect(jobs[c.replying:], "p")
 			})
 		}
@@ -170,7 +170,7 @@ func TestShortRestartFailsAUDPCheckOnce(t *testing.T) {
 		if got := outcomes(r.of(j)); !strings.HasPrefix(got, "fppp") {
 			t.Errorf("got %s", got)
 		}
-		if len(r.machine.closed.hosts) > 0 {
+		if len(r.machine.closedPorts.hosts) > 0 {
 			t.Error("the port is not forgotten")
 		}
 	})

@@ -15,7 +15,7 @@ import (
 )
 
 // pipeTo returns an opener whose connections are served in memory. Each write is one datagram.
-func pipeTo(handle func(net.Conn)) opener {
+func pipeTo(handle func(net.Conn)) openFunc {
 	return func(_ context.Context, _ *health.TargetCheck, _ string, _ uint16, deadline time.Time) (net.Conn, error) {
 		client, server := net.Pipe()
 		go handle(server)
@@ -63,7 +63,7 @@ func TestLostDatagramsAreSentAgain(t *testing.T) {
 						}
 					}
 				})
-				r := pl.run(t.Context(), p, new(history))
+				r := pl.run(t.Context(), p, new(runHistory))
 				if synctest.Wait(); r.Outcome != c.want || r.Duration > c.timeout || !slices.Equal(sent, c.sent) || len(slices.Compact(requests)) != 1 {
 					t.Errorf("%s with %d lost: %v %s after %v; sent at %v", p.Check.Kind, c.lost, r.Outcome, r.Cause, r.Duration, sent)
 				}

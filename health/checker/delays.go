@@ -7,21 +7,23 @@ import (
 	"time"
 )
 
-// leastDelay is the shortest delay that is not just the work on one batch of runs.
-const leastDelay = 20 * time.Millisecond
+// minDelay is the shortest delay that is not just the work on one batch of runs.
+const minDelay = 20 * time.Millisecond
 
 // A delayMeter measures how long a goroutine that could run has to wait. That covers too
 // many checks for the processor, other programs, a cgroup's quota, swapping and a paused
 // machine. The zero value is ready.
 type delayMeter struct {
-	mu     sync.Mutex
-	due    time.Time // The next measurement is due at this time. It is zero unless the meter runs.
-	delays []delay   // each is later and shorter than the one before
+	mu sync.Mutex
+	// nextDueAt is when the next measurement is due. It is zero unless the meter runs.
+	nextDueAt time.Time
+	// delays is ordered so that each delay is later and shorter than the one before.
+	delays []delay
 }
 
 type delay struct {
-	ended  time.Time
-	length time.Duration
+	endedAt time.Time
+	length  time.Duration
 }
 
 // run measures until ctx ends. It wakes together with the batches of runs, so that a busy
@@ -34,29 +36,32 @@ func (m *delayMeter) run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-timer.C:
-			runtime.Gosched() // a timer puts its goroutine ahead of the others; an answer does not
+			// A timer puts its goroutine ahead of the others, but a server's answer does not.
+			// Yielding makes this goroutine wait as a run would.
+			runtime.Gosched()
 			timer.Reset(m.measure(time.Now()))
 		}
 	}
 }
 
-// measure notes how late it was called, and returns the time until the next call.
+// measure records how late it was called, and returns the time until the next call.
 func (m *delayMeter) measure(now time.Time) time.Duration {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if length := now.Sub(m.due); length >= leastDelay && !m.due.IsZero() {
-		const most = 64 // when there are more, the last ones merge
+	if length := now.Sub(m.nextDueAt); length >= minDelay && !m.nextDueAt.IsZero() {
+		// Beyond this number of delays, the last ones are merged.
+		const most = 64
 		n := len(m.delays)
 		for n > 0 && (m.delays[n-1].length <= length || n == most) {
 			n, length = n-1, max(length, m.delays[n-1].length)
 		}
 		m.delays = append(m.delays[:n], delay{now, length})
-		for now.Sub(m.delays[0].ended) > time.Hour {
+		for now.Sub(m.delays[0].endedAt) > time.Hour {
 			m.delays = m.delays[1:]
 		}
 	}
-	wait := batchEvery - time.Duration(now.UnixNano())%batchEvery
-	m.due = now.Add(wait)
+	wait := batchInterval - time.Duration(now.UnixNano())%batchInterval
+	m.nextDueAt = now.Add(wait)
 	return wait
 }
 
@@ -64,11 +69,11 @@ func (m *delayMeter) measure(now time.Time) time.Duration {
 func (m *delayMeter) longestSince(start, now time.Time) (longest time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if !m.due.IsZero() && now.Sub(m.due) >= leastDelay {
-		longest = now.Sub(m.due)
+	if !m.nextDueAt.IsZero() && now.Sub(m.nextDueAt) >= minDelay {
+		longest = now.Sub(m.nextDueAt)
 	}
 	for _, d := range m.delays {
-		if d.ended.After(start) {
+		if d.endedAt.After(start) {
 			return max(longest, d.length)
 		}
 	}

@@ -12,9 +12,9 @@ import (
 	"saru/health"
 )
 
-// An opener connects to a port of the probe's target by "tcp" or "udp". The connection
-// keeps the deadline.
-type opener func(ctx context.Context, p *health.TargetCheck, network string, port uint16, deadline time.Time) (net.Conn, error)
+// An openFunc connects to a port of the check's target by "tcp" or "udp". The connection keeps
+// the deadline.
+type openFunc func(ctx context.Context, p *health.TargetCheck, network string, port uint16, deadline time.Time) (net.Conn, error)
 
 func (pl *plan) openSocket(ctx context.Context, p *health.TargetCheck, network string, port uint16, deadline time.Time) (net.Conn, error) {
 	kind, protocol := unix.SOCK_STREAM, unix.IPPROTO_TCP
@@ -26,13 +26,14 @@ func (pl *plan) openSocket(ctx context.Context, p *health.TargetCheck, network s
 		return nil, err
 	}
 	if network == "tcp" {
-		sock.setTCPOption(unix.TCP_NODELAY, 1) // or the first request over TLS 1.3 may wait for a delayed ACK
-		if pl.speaksFirst {
+		// Without this option the first request over TLS 1.3 may wait for a delayed ACK.
+		sock.setTCPOption(unix.TCP_NODELAY, 1)
+		if pl.clientSpeaksFirst {
 			sock.delayLastACK()
 		}
 	}
 	if h, is := p.Check.Protocol.(*health.HTTP); is && p.Check.Kind == "http" && !h.HTTP2 {
-		return sock.establishQuickly(ctx, deadline)
+		return sock.establishLazily(ctx, deadline)
 	}
 	return sock.establish(ctx, deadline)
 }
@@ -43,18 +44,18 @@ func (s *session) dial(network string) (net.Conn, error) {
 }
 
 func (s *session) dialPort(network string, port uint16) (net.Conn, error) {
-	if network == "udp" && !s.datagrams {
-		if err := s.machine.closed.admit(s.Probe, s.Requested, s.Start); err != nil {
+	if network == "udp" && !s.sendsDatagrams {
+		if err := s.machine.closedPorts.allowSend(s.Probe, s.Requested, s.Start); err != nil {
 			return nil, err
 		}
-		s.datagrams = true
+		s.sendsDatagrams = true
 	}
 	s.step = "connect"
 	conn, err := s.open(s.ctx, s.Probe, network, port, s.deadline)
 	if err != nil {
 		return nil, err
 	}
-	s.own(conn)
+	s.closeAtEnd(conn)
 	s.step, s.connected = "", s.connected || network == "tcp"
 	return conn, nil
 }
@@ -68,9 +69,9 @@ func (s *session) dialService() (net.Conn, error) {
 	return s.handshake(conn, "")
 }
 
-// own closes a connection when the session ends or is canceled.
-func (s *session) own(conn net.Conn) {
-	if _, is := conn.(*quickConn); is {
+// closeAtEnd closes a connection when the session ends or is canceled.
+func (s *session) closeAtEnd(conn net.Conn) {
+	if _, is := conn.(*lazyConn); is {
 		s.atEnd(func() { conn.Close() })
 		return
 	}
@@ -81,8 +82,8 @@ func (s *session) own(conn net.Conn) {
 	})
 }
 
-// until returns a context that ends at the deadline or with the session.
-func (s *session) until(deadline time.Time) context.Context {
+// contextUntil returns a context that ends at the deadline or with the session.
+func (s *session) contextUntil(deadline time.Time) context.Context {
 	ctx, cancel := context.WithDeadline(s.ctx, deadline)
 	s.atEnd(cancel)
 	return ctx
@@ -95,17 +96,17 @@ type dialFunc func(ctx context.Context, network, address string) (net.Conn, erro
 // deadlines of their own, so its connections are closed at the deadline. Drivers also
 // dial from goroutines of their own, so it does not change the session.
 func (s *session) dialerUntil(deadline time.Time) dialFunc {
-	ctx, probe, open := s.until(deadline), s.Probe, s.open
+	ctx, tc, open := s.contextUntil(deadline), s.Probe, s.open
 	return func(_ context.Context, _, address string) (net.Conn, error) {
 		var port uint16
 		if _, err := fmt.Sscan(address[strings.LastIndex(address, ":")+1:], &port); err != nil {
 			return nil, fmt.Errorf("redirected to %s, which has no port", address)
 		}
-		conn, err := open(ctx, probe, "tcp", port, deadline)
+		conn, err := open(ctx, tc, "tcp", port, deadline)
 		if err != nil {
 			return nil, err
 		}
 		context.AfterFunc(ctx, func() { conn.Close() })
-		return &boundedConn{conn, maxAnswer}, nil
+		return &boundedConn{conn, maxConnBytes}, nil
 	}
 }

@@ -14,15 +14,15 @@ import (
 	"saru/health"
 )
 
-func (s *session) dns(p *health.DNS) error {
+func (s *session) checkDNS(p *health.DNS) error {
 	name, kind := dns.Fqdn(p.Name), cmp.Or(p.Type, "A")
 	if reverse, err := dns.ReverseAddr(p.Name); err == nil {
 		name, kind = reverse, cmp.Or(p.Type, "PTR")
 	}
 	query := new(dns.Msg).SetQuestion(name, dns.StringToType[kind])
-	answer, err := s.resolve(transport(p.TCP), query)
+	answer, err := s.exchangeDNS(networkName(p.TCP), query)
 	if answer != nil && answer.Truncated && !p.TCP && s.expect != nil {
-		answer, err = s.resolve("tcp", query)
+		answer, err = s.exchangeDNS("tcp", query)
 	}
 	if err != nil {
 		return err
@@ -37,20 +37,20 @@ func (s *session) dns(p *health.DNS) error {
 			values = append(values, []byte(value), []byte(strings.TrimSuffix(value, ".")))
 		}
 	}
-	return s.expected(values...)
+	return s.matchExpected(values...)
 }
 
-func (s *session) resolve(network string, query *dns.Msg) (*dns.Msg, error) {
+func (s *session) exchangeDNS(network string, query *dns.Msg) (*dns.Msg, error) {
 	packet, err := query.Pack()
 	if err != nil {
 		return nil, localError{fmt.Errorf("name: %w", err)}
 	}
-	read := receive
+	read := readDatagram
 	if network == "tcp" { // RFC 1035, section 4.2.2
 		packet = append(binary.BigEndian.AppendUint16(nil, uint16(len(packet))), packet...)
 		read = func(conn net.Conn) ([]byte, error) { return (&dns.Conn{Conn: conn}).ReadMsgHeader(nil) }
 	}
-	conn, err := s.request(network, packet)
+	conn, err := s.sendRequest(network, packet)
 	if err == nil {
 		packet, err = read(conn)
 	}
@@ -73,7 +73,7 @@ func recordValue(record dns.RR) string {
 	return strings.TrimPrefix(record.String(), record.Header().String())
 }
 
-func transport(tcp bool) string {
+func networkName(tcp bool) string {
 	if tcp {
 		return "tcp"
 	}

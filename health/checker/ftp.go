@@ -11,28 +11,29 @@ import (
 	"saru/health"
 )
 
-// ftp follows RFC 959, section 5.4.
-func (s *session) ftp(p *health.FTP) error {
-	st, err := s.greeted()
+// checkFTP follows RFC 959, section 5.4.
+func (s *session) checkFTP(p *health.FTP) error {
+	st, err := s.dialForGreeting()
 	if err != nil {
 		return err
 	}
-	if err := st.require("", "220"); err != nil {
+	if err := st.requireReply("", "220"); err != nil {
 		return err
 	}
-	var config *tls.Config // nil without TLS
+	// config stays nil without TLS.
+	var config *tls.Config
 	if p.StartTLS {
 		if st, config, err = s.ftpStartTLS(st); err != nil {
 			return err
 		}
 	}
 	s.step = "login"
-	reply, err := st.ask("USER "+cmp.Or(p.User, "anonymous"), "2")
+	reply, err := st.command("USER "+cmp.Or(p.User, "anonymous"), "2")
 	if isRefusal(err) && strings.HasPrefix(reply, "331") {
-		err = st.require("PASS "+cmp.Or(p.Password, "checkd@"), "2")
+		err = st.requireReply("PASS "+cmp.Or(p.Password, "checkd@"), "2")
 	}
 	if err == nil && p.Path != "" {
-		err = s.retrieve(st, p.Path, config)
+		err = s.retrieveFile(st, p.Path, config)
 	}
 	if err == nil {
 		st.quit()
@@ -41,40 +42,42 @@ func (s *session) ftp(p *health.FTP) error {
 }
 
 // ftpStartTLS follows RFC 4217, section 4. It also returns the configuration for the data
-// connection: servers require that one to resume the session of the control connection.
+// connection, because servers require that connection to resume the control connection's TLS
+// session.
 func (s *session) ftpStartTLS(plain *stream) (*stream, *tls.Config, error) {
 	s.step = "AUTH TLS"
 	config, err := s.tlsConfig("")
 	if err == nil {
-		err = plain.require("AUTH TLS", "234")
+		err = plain.requireReply("AUTH TLS", "234")
 	}
 	if err != nil {
 		return nil, nil, err
 	}
 	config.ClientSessionCache = tls.NewLRUClientSessionCache(1)
-	if config.InsecureSkipVerify { // even then, package tls resumes no session with an expired certificate
+	// Even without verification, package tls resumes no session with an expired certificate.
+	if config.InsecureSkipVerify {
 		config.Time = func() time.Time { return time.Unix(1, 0) }
 	}
 	st, err := s.startTLS(plain, config)
 	return st, config, err
 }
 
-func (s *session) retrieve(control *stream, path string, config *tls.Config) error {
+func (s *session) retrieveFile(control *stream, path string, config *tls.Config) error {
 	if config != nil { // RFC 4217, section 9
 		s.step = "PROT"
 		for _, command := range []string{"PBSZ 0", "PROT P"} {
-			if err := control.require(command, "2"); err != nil {
+			if err := control.requireReply(command, "2"); err != nil {
 				return err
 			}
 		}
 	}
 	s.step = "passive mode"
-	if err := control.require("TYPE I", "2"); err != nil {
+	if err := control.requireReply("TYPE I", "2"); err != nil {
 		return err
 	}
-	reply, err := control.ask("EPSV", "229")
+	reply, err := control.command("EPSV", "229")
 	if isRefusal(err) {
-		reply, err = control.ask("PASV", "227")
+		reply, err = control.command("PASV", "227")
 	}
 	if err != nil {
 		return err
@@ -87,7 +90,7 @@ func (s *session) retrieve(control *stream, path string, config *tls.Config) err
 	if s.step = "RETR"; err != nil {
 		return err
 	}
-	if err := control.require("RETR "+path, "1"); err != nil {
+	if err := control.requireReply("RETR "+path, "1"); err != nil {
 		return err
 	}
 	if config != nil {
@@ -96,15 +99,15 @@ func (s *session) retrieve(control *stream, path string, config *tls.Config) err
 		}
 		s.step = "RETR"
 	}
-	content, err := s.content(data)
+	content, err := s.readContent(data)
 	data.Close()
 	if err == nil && len(content) < maxContent {
-		err = control.require("", "2")
+		err = control.requireReply("", "2")
 	}
 	if err != nil {
 		return err
 	}
-	return s.expected(content)
+	return s.matchExpected(content)
 }
 
 var (

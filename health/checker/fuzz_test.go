@@ -56,11 +56,11 @@ func FuzzAnswers(f *testing.F) {
 		pl.open = func(context.Context, *health.TargetCheck, string, uint16, time.Time) (net.Conn, error) {
 			return recording{bytes.NewReader(answer)}, nil
 		}
-		r := pl.run(t.Context(), p, new(history))
+		r := pl.run(t.Context(), p, new(runHistory))
 		_, isDriver := p.Check.Protocol.(*health.SQL)
 		switch {
 		case r.Outcome == Inconclusive, (r.Outcome == Passed) != (r.Cause == ""),
-			len(r.Cause) > maxCause, !utf8.ValidString(r.Cause), strings.ContainsFunc(r.Cause, unicode.IsControl),
+			len(r.Cause) > maxCauseSize, !utf8.ValidString(r.Cause), strings.ContainsFunc(r.Cause, unicode.IsControl),
 			len(pl.secrets) > 0 && strings.Contains(r.Cause, password),
 			!isDriver && strings.Contains(r.Cause, "unreadable answer"):
 			t.Errorf("%s %v: %q", p.Check.Kind, r.Outcome, r.Cause)
@@ -72,7 +72,7 @@ func FuzzGRPCMessages(f *testing.F) {
 	f.Add([]byte("\x00\x00\x00\x00\x02\x08\x01"))
 	f.Add([]byte("\x00\x00\x00\x00\x05\x12\x01a\x08\x02"))
 	f.Fuzz(func(t *testing.T, body []byte) {
-		if grpcHealth(body) == nil && (len(body) < 7 || !bytes.ContainsAny(body[grpcPrefixSize:], "\x01\x81")) {
+		if grpcHealthError(body) == nil && (len(body) < 7 || !bytes.ContainsAny(body[grpcPrefixSize:], "\x01\x81")) {
 			t.Error("passed without the status SERVING")
 		}
 	})
@@ -102,7 +102,7 @@ func FuzzForgedPackets(f *testing.F) {
 	f.Add(append([]byte{accessAccept, 0, 0, radiusAttributes}, make([]byte, 16)...))
 	f.Add([]byte("\x00token"))
 	f.Fuzz(func(t *testing.T, packet []byte) {
-		if radiusAccepted(request, packet, []byte(password)) == nil {
+		if verifyRADIUSAnswer(request, packet, []byte(password)) == nil {
 			t.Error("accepted without the secret")
 		}
 		if isEchoReply(packet, 0, []byte("token")) && len(packet) < 8+len("token") {

@@ -34,7 +34,7 @@ var (
 )
 
 type grpcCheck struct {
-	page    page
+	url     pageURL
 	request *httpRequest
 }
 
@@ -47,15 +47,15 @@ func newGRPCCheck(p *health.GRPC) *grpcCheck {
 	headers := parseHeaders(p.Headers)
 	headers.Set("Content-Type", cmp.Or(headers.Get("Content-Type"), grpcContentType))
 	headers.Set("Te", "trailers")
-	c := &grpcCheck{page{scheme: "http", host: p.Host, path: "/grpc.health.v1.Health/Check"}, newHTTPRequest(http.MethodPost, headers, string(body))}
+	c := &grpcCheck{pageURL{scheme: "http", host: p.Host, path: "/grpc.health.v1.Health/Check"}, newHTTPRequest(http.MethodPost, headers, string(body))}
 	if p.TLS != nil {
-		c.page.scheme = "https"
+		c.url.scheme = "https"
 	}
 	return c
 }
 
-func (s *session) grpc(c *grpcCheck) error {
-	at := s.atTarget(c.page)
+func (s *session) checkGRPC(c *grpcCheck) error {
+	at := s.urlAtTarget(c.url)
 	conn, err := s.dialTCP(at.scheme == "https", at.hostname())
 	if err != nil {
 		return err
@@ -69,22 +69,24 @@ func (s *session) grpc(c *grpcCheck) error {
 	case !strings.HasPrefix(response.Header.Get("Content-Type"), grpcContentType):
 		return errNotGRPC
 	}
-	body, err := s.content(response.Body)
+	body, err := s.readContent(response.Body)
 	if err != nil {
 		return err
 	}
-	if len(body) == maxContent { // the trailers may still be arriving
+	// The trailers may still be arriving after so long a body.
+	if len(body) == maxContent {
 		return errTooLong
 	}
 	trailers := response.Trailer
-	if trailers.Get("Grpc-Status") == "" { // an error without a message comes in the headers
+	// An error without a message comes in the headers.
+	if trailers.Get("Grpc-Status") == "" {
 		trailers = response.Header
 	}
-	return cmp.Or(grpcOutcome(trailers), grpcHealth(body))
+	return cmp.Or(grpcCallError(trailers), grpcHealthError(body))
 }
 
-// grpcOutcome returns nil if the call succeeded.
-func grpcOutcome(trailers http.Header) error {
+// grpcCallError returns nil if the call succeeded.
+func grpcCallError(trailers http.Header) error {
 	code, err := strconv.ParseUint(trailers.Get("Grpc-Status"), 10, 32)
 	if err != nil {
 		return errNotGRPC
@@ -96,11 +98,11 @@ func grpcOutcome(trailers http.Header) error {
 	if decoded, err := url.PathUnescape(message); err == nil {
 		message = decoded
 	}
-	return refusal(strings.TrimSuffix(nameOf(code, grpcCodes)+": "+message, ": "))
+	return refusal(strings.TrimSuffix(enumName(code, grpcCodes)+": "+message, ": "))
 }
 
-// grpcHealth returns nil if the body is one message with the status SERVING.
-func grpcHealth(body []byte) error {
+// grpcHealthError returns nil if the body is one message with the status SERVING.
+func grpcHealthError(body []byte) error {
 	if len(body) < grpcPrefixSize || body[0] != 0 || binary.BigEndian.Uint32(body[1:]) != uint32(len(body)-grpcPrefixSize) {
 		return errNotGRPC
 	}
@@ -117,12 +119,12 @@ func grpcHealth(body []byte) error {
 		message = message[size:]
 	}
 	if status != grpcServing {
-		return refusal(nameOf(status, grpcStatuses))
+		return refusal(enumName(status, grpcStatuses))
 	}
 	return nil
 }
 
-func nameOf(number uint64, names []string) string {
+func enumName(number uint64, names []string) string {
 	if number < uint64(len(names)) {
 		return names[number]
 	}

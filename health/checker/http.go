@@ -27,37 +27,40 @@ const (
 // An httpCheck writes its own requests and has net/http read all but the usual responses.
 // An http.Transport would add three goroutines to every run.
 type httpCheck struct {
-	first    page // without port, and perhaps without host
+	// firstURL is the URL to request first. It has no port, and may have no host.
+	firstURL pageURL
 	request  *httpRequest
-	connect  *httpRequest // to a proxy
-	http2    bool
-	proxy    bool
-	follow   bool
-	statuses [][2]int
-	reject   *health.Pattern
-	md5      string
+	// connectRequest opens a tunnel through a proxy.
+	connectRequest *httpRequest
+	http2          bool
+	proxy          bool
+	follow         bool
+	statuses       [][2]int
+	reject         *health.Pattern
+	md5            string
 }
 
-// A page is a URL, and the target's port that serves it.
-type page struct {
+// A pageURL is a URL, and the target's port that serves it.
+type pageURL struct {
 	scheme, host, path string
 	port               uint16
 }
 
-func (p page) String() string { return p.scheme + "://" + p.host + p.path }
+func (p pageURL) String() string { return p.scheme + "://" + p.host + p.path }
 
-func (p page) hostname() string { return (&url.URL{Host: p.host}).Hostname() }
+func (p pageURL) hostname() string { return (&url.URL{Host: p.host}).Hostname() }
 
 func newHTTPCheck(kind string, p *health.HTTP) *httpCheck {
 	c := &httpCheck{
-		first: page{scheme: strings.TrimSuffix(kind, "_proxy"), host: p.Host, path: cmp.Or(p.Path, "/")},
-		http2: p.HTTP2, proxy: kind == "http_proxy", follow: p.Follow, reject: compile(p.Reject), md5: p.MD5,
+		firstURL: pageURL{scheme: strings.TrimSuffix(kind, "_proxy"), host: p.Host, path: cmp.Or(p.Path, "/")},
+		http2:    p.HTTP2, proxy: kind == "http_proxy", follow: p.Follow, reject: compilePattern(p.Reject), md5: p.MD5,
 	}
-	c.statuses, _ = p.Statuses() // validated
+	// The configuration was validated, so this cannot fail.
+	c.statuses, _ = p.Statuses()
 	if u, err := url.Parse(p.Path); err == nil && u.IsAbs() {
-		c.first.host, c.first.path = cmp.Or(p.Host, u.Host), u.RequestURI()
+		c.firstURL.host, c.firstURL.path = cmp.Or(p.Host, u.Host), u.RequestURI()
 		if c.proxy {
-			c.first.scheme, c.first.host = u.Scheme, u.Host
+			c.firstURL.scheme, c.firstURL.host = u.Scheme, u.Host
 		}
 	}
 	headers := parseHeaders(p.Headers)
@@ -74,27 +77,27 @@ func newHTTPCheck(kind string, p *health.HTTP) *httpCheck {
 		method = http.MethodPost
 	}
 	c.request = newHTTPRequest(cmp.Or(p.Method, method), headers, p.Body)
-	c.connect = newHTTPRequest(http.MethodConnect, http.Header{proxyAuthorization: headers[proxyAuthorization]}, "")
+	c.connectRequest = newHTTPRequest(http.MethodConnect, http.Header{proxyAuthorization: headers[proxyAuthorization]}, "")
 	return c
 }
 
-// atTarget returns the page at the probe's target. A default host has the port unless
-// that is the usual one (RFC 9110, section 7.2), or the server is known to want none.
-func (s *session) atTarget(at page) page {
+// urlAtTarget completes a URL for the check's target. A default host has the port unless that
+// is the usual one (RFC 9110, section 7.2), or the server is known to want none.
+func (s *session) urlAtTarget(at pageURL) pageURL {
 	if at.port = s.Probe.Target.Port(); at.host == "" {
-		at.host = bracketed(s.Probe.Target.Addr())
-		if s.hostNeedsPort(at) && s.history.host != hostWithoutPort {
+		at.host = urlHost(s.Probe.Target.Addr())
+		if s.hostNeedsPort(at) && s.history.hostForm != hostWithoutPort {
 			at.host += ":" + strconv.Itoa(int(at.port))
 		}
 	}
 	return at
 }
 
-func (s *session) hostNeedsPort(at page) bool {
-	return s.Probe.Target.Port() != usualPort(at.scheme) && s.Probe.Check.Kind != "http_proxy"
+func (s *session) hostNeedsPort(at pageURL) bool {
+	return s.Probe.Target.Port() != defaultPort(at.scheme) && s.Probe.Check.Kind != "http_proxy"
 }
 
-func usualPort(scheme string) uint16 {
+func defaultPort(scheme string) uint16 {
 	switch scheme {
 	case "http":
 		return 80
@@ -117,28 +120,28 @@ const (
 	hostWithoutPort
 )
 
-// http finds out which default Host header the server wants. Some need the port. Others pass
-// only without it, as version 0.2.0 sent it: they compare the whole header, or redirect to
-// "https://" and the header. The first pass settles the form, so that a server that fails
-// later gets no second chance.
-func (s *session) http(c *httpCheck) error {
+// checkHTTP gets the page, and finds out which default Host header the server wants. Some
+// servers need the port. Others pass only without it, as version 0.2.0 sent it: they compare
+// the whole header, or redirect to "https://" and the header. The first pass settles the form,
+// so that a server that fails later gets no second chance.
+func (s *session) checkHTTP(c *httpCheck) error {
 	err := s.getPage(c)
-	if s.history.host != hostUnknown || c.first.host != "" || !s.hostNeedsPort(c.first) {
+	if s.history.hostForm != hostUnknown || c.firstURL.host != "" || !s.hostNeedsPort(c.firstURL) {
 		return err
 	}
 	if err == nil {
-		s.history.host = hostWithPort
+		s.history.hostForm = hostWithPort
 		return nil
 	}
 	mayRepeat := c.request.Method == http.MethodGet || c.request.Method == http.MethodHead
-	if !mayRepeat || !s.connected || s.overdue() || isLocal(err) {
+	if !mayRepeat || !s.connected || s.isOverdue() || isLocalError(err) {
 		return err
 	}
 	step := s.step
-	if s.history.host = hostWithoutPort; s.getPage(c) == nil {
+	if s.history.hostForm = hostWithoutPort; s.getPage(c) == nil {
 		return nil
 	}
-	s.history.host, s.step = hostUnknown, step
+	s.history.hostForm, s.step = hostUnknown, step
 	return err
 }
 
@@ -154,7 +157,7 @@ func (s *session) getPage(c *httpCheck) error {
 type handshaker func(s *session, conn net.Conn, host string) (net.Conn, error)
 
 func (s *session) followRedirects(c *httpCheck, handshake handshaker) error {
-	at, request := s.atTarget(c.first), c.request
+	at, request := s.urlAtTarget(c.firstURL), c.request
 	for range 1 + maxRedirects {
 		response, conn, err := s.fetch(c, request, at, handshake)
 		if err != nil {
@@ -162,23 +165,24 @@ func (s *session) followRedirects(c *httpCheck, handshake handshaker) error {
 		}
 		code := response.StatusCode
 		if inRanges(code, c.statuses) {
-			return s.inspect(c, response, conn)
+			return s.verifyBody(c, response, conn)
 		}
 		location := response.Header.Get("Location")
 		if !c.follow || code/100 != 3 || location == "" {
 			return refusal(response.Status)
 		}
-		next, err := s.redirect(at, location)
+		next, err := s.resolveRedirect(at, location)
 		if err != nil {
 			return err
 		}
-		at, request = next, request.redirected(code, at.scheme == "https" && next.scheme != "https")
+		at, request = next, request.afterRedirect(code, at.scheme == "https" && next.scheme != "https")
 	}
 	return errors.New("too many redirects")
 }
 
-// fetch also returns the connection, if nothing but the response's body reads from it.
-func (s *session) fetch(c *httpCheck, request *httpRequest, at page, handshake handshaker) (*http.Response, net.Conn, error) {
+// fetch connects and sends one request. It also returns the connection, if nothing but the
+// response's body reads from it.
+func (s *session) fetch(c *httpCheck, request *httpRequest, at pageURL, handshake handshaker) (*http.Response, net.Conn, error) {
 	secure, target := at.scheme == "https", at.path
 	if c.proxy {
 		if at.port = s.Probe.Target.Port(); !secure {
@@ -187,7 +191,7 @@ func (s *session) fetch(c *httpCheck, request *httpRequest, at page, handshake h
 	}
 	conn, err := s.dialPort("tcp", at.port)
 	if err == nil && secure && c.proxy {
-		err, request = s.tunnel(conn, c.connect, at), request.tunneled()
+		err, request = s.openTunnel(conn, c.connectRequest, at), request.withoutProxyLogin()
 	}
 	if err == nil && secure {
 		conn, err = handshake(s, conn, at.hostname())
@@ -203,7 +207,7 @@ func (s *session) fetch(c *httpCheck, request *httpRequest, at page, handshake h
 	return response, conn, err
 }
 
-func (s *session) tunnel(proxy net.Conn, connect *httpRequest, to page) error {
+func (s *session) openTunnel(proxy net.Conn, connect *httpRequest, to pageURL) error {
 	authority := net.JoinHostPort(to.hostname(), cmp.Or((&url.URL{Host: to.host}).Port(), "443"))
 	response, err := s.roundTrip(proxy, connect, authority, authority)
 	if err == nil && response.StatusCode/100 != 2 {
@@ -216,55 +220,55 @@ func (s *session) tunnel(proxy net.Conn, connect *httpRequest, to page) error {
 func (s *session) roundTrip(conn net.Conn, request *httpRequest, target, host string) (*http.Response, error) {
 	s.step = request.Method
 	st := s.newStream(conn)
-	if err := st.writeAll(request.Method, " ", strings.ReplaceAll(target, " ", "%20"), " HTTP/1.1\r\nHost: ", host, "\r\n", request.rest); err != nil {
+	if err := st.writeAll(request.Method, " ", strings.ReplaceAll(target, " ", "%20"), " HTTP/1.1\r\nHost: ", host, "\r\n", request.afterHost); err != nil {
 		return nil, err
 	}
-	st.conn.left = maxHeader
+	st.conn.bytesLeft = maxHeader
 	for {
 		response, err := st.readResponse(&request.Request)
-		if err != nil && st.conn.left <= 0 {
+		if err != nil && st.conn.bytesLeft <= 0 {
 			return nil, errTooLong
 		}
 		if err != nil || response.StatusCode >= http.StatusOK || response.StatusCode == http.StatusSwitchingProtocols {
-			st.conn.left = math.MaxInt
+			st.conn.bytesLeft = math.MaxInt
 			return response, err
 		}
 	}
 }
 
-// redirect returns the page that a Location header names, if the target serves it. A
-// server behind LVS-NAT names the service's port and not its own, so the port changes
-// only with the scheme or with another explicit port.
-func (s *session) redirect(from page, location string) (page, error) {
+// resolveRedirect returns the URL that a Location header names, if the target serves it. A
+// server behind LVS-NAT names the service's port and not its own, so the port changes only
+// with the scheme or with another explicit port.
+func (s *session) resolveRedirect(from pageURL, location string) (pageURL, error) {
 	base, err := url.Parse(from.String())
 	if err != nil {
-		return page{}, err
+		return pageURL{}, err
 	}
 	u, err := base.Parse(location)
 	if err != nil {
-		return page{}, err
+		return pageURL{}, err
 	}
 	sameHost := strings.EqualFold(u.Hostname(), base.Hostname()) || u.Hostname() == s.Probe.Target.Addr().String()
-	if usualPort(u.Scheme) == 0 || !sameHost {
-		return page{}, fmt.Errorf("redirect to another host, %s; set host to that name, or accept the status", u.Redacted())
+	if defaultPort(u.Scheme) == 0 || !sameHost {
+		return pageURL{}, fmt.Errorf("redirect to another host, %s; set host to that name, or accept the status", u.Redacted())
 	}
-	to := page{scheme: u.Scheme, host: u.Host, path: u.RequestURI(), port: from.port}
+	to := pageURL{scheme: u.Scheme, host: u.Host, path: u.RequestURI(), port: from.port}
 	if u.Scheme != base.Scheme || u.Port() != "" && u.Port() != base.Port() {
-		port, err := strconv.ParseUint(cmp.Or(u.Port(), fmt.Sprint(usualPort(u.Scheme))), 10, 16)
+		port, err := strconv.ParseUint(cmp.Or(u.Port(), fmt.Sprint(defaultPort(u.Scheme))), 10, 16)
 		if err != nil {
-			return page{}, fmt.Errorf("redirect to the invalid port %s", u.Port())
+			return pageURL{}, fmt.Errorf("redirect to the invalid port %s", u.Port())
 		}
 		to.port = uint16(port)
 	}
 	return to, nil
 }
 
-// inspect reads the body even if nothing is expected of it: a half-dead server still
-// sends headers.
-func (s *session) inspect(c *httpCheck, response *http.Response, conn net.Conn) error {
+// verifyBody reads the body even if nothing is expected of it, because a half-dead server
+// still sends headers.
+func (s *session) verifyBody(c *httpCheck, response *http.Response, conn net.Conn) error {
 	s.step = "body"
-	content, err := s.content(response.Body)
-	if err != nil && !endsLikeAScript(response, len(content), err) {
+	content, err := s.readContent(response.Body)
+	if err != nil && !isAbruptScriptEnd(response, len(content), err) {
 		return err
 	}
 	if len(content) < maxContent {
@@ -287,7 +291,7 @@ func (s *session) inspect(c *httpCheck, response *http.Response, conn net.Conn) 
 			return cmp.Or(err, fmt.Errorf("found the rejected /%v/", c.reject))
 		}
 	}
-	return s.expected(content)
+	return s.matchExpected(content)
 }
 
 // endWithReset makes the close of a connection send a reset, which saves a packet and
@@ -295,16 +299,17 @@ func (s *session) inspect(c *httpCheck, response *http.Response, conn net.Conn) 
 // connection with TLS still ends in order, so that its close_notify arrives.
 func endWithReset(conn net.Conn) {
 	switch conn := conn.(type) {
-	case *quickConn:
+	case *lazyConn:
 		conn.resetOnClose()
 	case fileConn:
 		_ = conn.raw().Control(func(fd uintptr) { (&socket{fd: int(fd)}).resetOnClose() })
 	}
 }
 
-// endsLikeAScript excuses the abrupt end of a short body. Health scripts under inetd
-// miscount their text, and the request that they never read turns their close into a reset.
-func endsLikeAScript(r *http.Response, received int, err error) bool {
+// isAbruptScriptEnd reports whether an error is the harmless abrupt end of a short body.
+// Health scripts under inetd miscount their text, and the request that they never read turns
+// their close into a reset.
+func isAbruptScriptEnd(r *http.Response, received int, err error) bool {
 	const short = 1 << 10
 	ended := errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET)
 	begun := received > 0 || r.ContentLength < 0

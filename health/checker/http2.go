@@ -15,7 +15,7 @@ const alpnHTTP2 = "h2"
 
 // roundTripHTTP2 is like roundTrip. The connection has its TLS already, so for the
 // transport it is always one with prior knowledge (RFC 9113, section 3.3).
-func (s *session) roundTripHTTP2(conn net.Conn, request *httpRequest, at page) (*http.Response, error) {
+func (s *session) roundTripHTTP2(conn net.Conn, request *httpRequest, at pageURL) (*http.Response, error) {
 	s.step = request.Method
 	filter := &frameFilter{Conn: conn}
 	transport := &http.Transport{
@@ -24,7 +24,7 @@ func (s *session) roundTripHTTP2(conn net.Conn, request *httpRequest, at page) (
 		HTTP2: &http.HTTP2Config{MaxReadFrameSize: 16 << 10, MaxReceiveBufferPerStream: maxContent},
 	}
 	transport.Protocols.SetUnencryptedHTTP2(true)
-	ctx := s.until(s.deadline)
+	ctx := s.contextUntil(s.deadline)
 	client, err := transport.NewClientConn(ctx, "http", s.Probe.Target.String())
 	if err != nil {
 		return nil, err
@@ -32,7 +32,8 @@ func (s *session) roundTripHTTP2(conn net.Conn, request *httpRequest, at page) (
 	s.atEnd(func() { client.Close() })
 	r := request.WithContext(ctx)
 	r.URL = &url.URL{Scheme: at.scheme, Host: at.host}
-	if path := strings.ReplaceAll(at.path, " ", "%20"); strings.HasPrefix(path, "//") { // Opaque would take that for a host
+	// URL.Opaque would take a path that begins with "//" for a host.
+	if path := strings.ReplaceAll(at.path, " ", "%20"); strings.HasPrefix(path, "//") {
 		r.URL.Path, r.URL.RawQuery, _ = strings.Cut(path, "?")
 		r.URL.RawPath = r.URL.Path
 		r.URL.Path, _ = url.PathUnescape(r.URL.Path)
@@ -44,7 +45,7 @@ func (s *session) roundTripHTTP2(conn net.Conn, request *httpRequest, at page) (
 	}
 	response, err := client.RoundTrip(r)
 	// If reading fails before the request is sent, net/http reports only that it has no connection.
-	if cause := filter.earlyErr.Load(); err != nil && cause != nil && !errors.Is(*cause, net.ErrClosed) {
+	if cause := filter.firstFrameErr.Load(); err != nil && cause != nil && !errors.Is(*cause, net.ErrClosed) {
 		return nil, *cause
 	}
 	return response, err
@@ -65,29 +66,32 @@ var errNotHTTP2 = errors.New("the server does not speak HTTP/2")
 // net/http writes a line to the log for each of them, so a server could fill the log.
 type frameFilter struct {
 	net.Conn
-	earlyErr atomic.Pointer[error] // why the first frame could not be read
-	begun    bool
-	buffer   [frameHeaderSize]byte
-	header   []byte // the part of the buffer that the reader has yet to get
-	payload  int    // the bytes of the frame that follow
+	// firstFrameErr is why the first frame could not be read.
+	firstFrameErr   atomic.Pointer[error]
+	hasSeenSettings bool
+	buffer          [frameHeaderSize]byte
+	// unreadHeader is the part of buffer that the reader has yet to get.
+	unreadHeader []byte
+	// unreadPayload is the number of bytes of the current frame that follow its header.
+	unreadPayload int
 }
 
 func (f *frameFilter) Read(b []byte) (n int, err error) {
-	for len(f.header) == 0 && f.payload == 0 {
+	for len(f.unreadHeader) == 0 && f.unreadPayload == 0 {
 		if err := f.nextFrame(); err != nil {
-			if !f.begun {
-				f.earlyErr.CompareAndSwap(nil, new(err))
+			if !f.hasSeenSettings {
+				f.firstFrameErr.CompareAndSwap(nil, new(err))
 			}
 			return 0, err
 		}
 	}
-	if len(f.header) > 0 {
-		n = copy(b, f.header)
-		f.header = f.header[n:]
+	if len(f.unreadHeader) > 0 {
+		n = copy(b, f.unreadHeader)
+		f.unreadHeader = f.unreadHeader[n:]
 		return n, nil
 	}
-	n, err = f.Conn.Read(b[:min(len(b), f.payload)])
-	f.payload -= n
+	n, err = f.Conn.Read(b[:min(len(b), f.unreadPayload)])
+	f.unreadPayload -= n
 	return n, err
 }
 
@@ -98,12 +102,12 @@ func (f *frameFilter) nextFrame() error {
 	}
 	length, kind := int(h[0])<<16|int(h[1])<<8|int(h[2]), h[3]
 	switch {
-	case !f.begun && kind != frameSettings:
+	case !f.hasSeenSettings && kind != frameSettings:
 		return errNotHTTP2
 	case kind == framePriority || kind > frameContinuation:
 		_, err := io.CopyN(io.Discard, f.Conn, int64(length))
 		return err
 	}
-	f.begun, f.header, f.payload = true, h, length
+	f.hasSeenSettings, f.unreadHeader, f.unreadPayload = true, h, length
 	return nil
 }

@@ -13,7 +13,7 @@ import (
 // BenchmarkPlainHTTP measures checkd's own part of the most common check, without the kernel's.
 func BenchmarkPlainHTTP(b *testing.B) {
 	p := probe("http", ":80", &health.HTTP{})
-	pl, h := newPlan(p.Check), &history{machine: new(machine)}
+	pl, h := newPlan(p.Check), &runHistory{machine: new(machineState)}
 	pl.open = func(context.Context, *health.TargetCheck, string, uint16, time.Time) (net.Conn, error) {
 		return recording{strings.NewReader(nginxResponse)}, nil
 	}

@@ -12,12 +12,14 @@ const proxyAuthorization = "Proxy-Authorization"
 
 // An httpRequest is a request without its URL. All runs of a check share it.
 type httpRequest struct {
-	http.Request // only Method and Header are set
-	body         string
-	rest         string // all that follows the Host header in HTTP/1.1
+	// Only Method and Header of the Request are set.
+	http.Request
+	body string
+	// afterHost is all that follows the Host header in HTTP/1.1.
+	afterHost string
 }
 
-// parseHeaders takes validated lines.
+// parseHeaders parses lines that have been validated.
 func parseHeaders(lines *[]string) http.Header {
 	headers := http.Header{}
 	for _, line := range checkspec.List(lines) {
@@ -35,7 +37,8 @@ func newHTTPRequest(method string, headers http.Header, body string) *httpReques
 		}
 	}
 	var rest strings.Builder
-	_ = headers.Write(&rest) // a Builder cannot fail
+	// Writing to a Builder cannot fail.
+	_ = headers.Write(&rest)
 	if body != "" || method == http.MethodPost || method == http.MethodPut || method == http.MethodPatch {
 		fmt.Fprintf(&rest, "Content-Length: %d\r\n", len(body)) // RFC 9110, section 8.6
 	}
@@ -45,9 +48,9 @@ func newHTTPRequest(method string, headers http.Header, body string) *httpReques
 	return &httpRequest{http.Request{Method: method, Header: headers}, body, rest.String() + "\r\n" + body}
 }
 
-// redirected returns the request that follows a redirect (RFC 9110, section 15.4). A
+// afterRedirect returns the request that follows a redirect (RFC 9110, section 15.4). A
 // request that leaves TLS loses the operator's headers and body, since they may be secret.
-func (r *httpRequest) redirected(code int, leavesTLS bool) *httpRequest {
+func (r *httpRequest) afterRedirect(code int, leavesTLS bool) *httpRequest {
 	method, headers, body := r.Method, r.Header.Clone(), r.body
 	if code == http.StatusSeeOther && method != http.MethodHead || code <= http.StatusFound && method == http.MethodPost {
 		method, body = http.MethodGet, ""
@@ -59,8 +62,9 @@ func (r *httpRequest) redirected(code int, leavesTLS bool) *httpRequest {
 	return newHTTPRequest(method, headers, body)
 }
 
-// tunneled returns the request without the proxy's login, which the origin must not see.
-func (r *httpRequest) tunneled() *httpRequest {
+// withoutProxyLogin returns the request without the proxy's login, which the origin must not
+// see.
+func (r *httpRequest) withoutProxyLogin() *httpRequest {
 	if r.Header[proxyAuthorization] == nil {
 		return r
 	}

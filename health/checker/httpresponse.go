@@ -9,7 +9,7 @@ import (
 	"golang.org/x/net/http/httpguts"
 )
 
-// readResponse is like http.ReadResponse, but a usual response has no Header. The result is
+// readResponse is like http.ReadResponse, but a simpleResponse has no Header. The result is
 // valid until the next call.
 func (st *stream) readResponse(request *http.Request) (*http.Response, error) {
 	if _, err := st.Peek(1); err == io.EOF {
@@ -18,27 +18,27 @@ func (st *stream) readResponse(request *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 	received, _ := st.Peek(st.Buffered())
-	if request.Method != http.MethodHead && st.usual.parse(received) {
-		return &st.usual.Response, nil
+	if request.Method != http.MethodHead && st.simple.parse(received) {
+		return &st.simple.Response, nil
 	}
 	return http.ReadResponse(st.Reader, request)
 }
 
-// A usualResponse is what nearly every run gets from a healthy server: the status 200, plain
-// header lines, a Content-Length and the whole body, all in the first read. For such a response
-// net/http would build a map of headers that the check never looks at.
-type usualResponse struct {
+// A simpleResponse is what nearly every run gets from a healthy server: the status 200, plain
+// header lines, a Content-Length and the whole body, all in the first read. For such a
+// response net/http would build a map of headers that the check never looks at.
+type simpleResponse struct {
 	http.Response
-	body usualBody
+	body simpleBody
 }
 
-type usualBody struct{ bytes.Reader }
+type simpleBody struct{ bytes.Reader }
 
-func (*usualBody) Close() error { return nil }
+func (*simpleBody) Close() error { return nil }
 
-// parse reports whether text is a usual response. It refuses all that is doubtful, so that
+// parse reports whether text is a simpleResponse. It refuses all that is doubtful, so that
 // net/http alone decides what is malformed. The body refers to text.
-func (r *usualResponse) parse(text []byte) bool {
+func (r *simpleResponse) parse(text []byte) bool {
 	line, text, ok := cutPlainLine(text)
 	proto, status, _ := bytes.Cut(line, []byte(" "))
 	if !ok || string(proto) != "HTTP/1.1" && string(proto) != "HTTP/1.0" || !bytes.HasPrefix(status, []byte("200 ")) {

@@ -81,7 +81,7 @@ func TestResponseWithOneChangedByteIsReadAsByNetHTTP(t *testing.T) {
 }
 
 func TestResponseOfNginxIsUsual(t *testing.T) {
-	if !new(usualResponse).parse([]byte(nginxResponse)) {
+	if !new(simpleResponse).parse([]byte(nginxResponse)) {
 		t.Error("it is left to net/http")
 	}
 }
@@ -89,7 +89,7 @@ func TestResponseOfNginxIsUsual(t *testing.T) {
 // The second form of the Host header is tried only after a failure.
 func TestPassingHTTPCheckConnectsOnce(t *testing.T) {
 	p := probe("http", ":8080", &health.HTTP{})
-	pl, h, connections := newPlan(p.Check), new(history), 0
+	pl, h, connections := newPlan(p.Check), new(runHistory), 0
 	pl.open = func(context.Context, *health.TargetCheck, string, uint16, time.Time) (net.Conn, error) {
 		connections++
 		return recording{strings.NewReader(nginxResponse)}, nil

@@ -12,7 +12,7 @@ import (
 	"saru/health"
 )
 
-func (s *session) ldap(p *health.LDAP) error {
+func (s *session) checkLDAP(p *health.LDAP) error {
 	conn, err := s.dialService()
 	if err == nil && p.StartTLS {
 		conn, err = s.ldapStartTLS(conn)
@@ -20,13 +20,15 @@ func (s *session) ldap(p *health.LDAP) error {
 	if err != nil {
 		return err
 	}
-	client := ldap.NewConn(&boundedConn{conn, maxHeader}, false) // the answers are two short messages
+	// The limit is low, because the answers are two short messages.
+	client := ldap.NewConn(&boundedConn{conn, maxHeader}, false)
 	client.Start()
 	defer client.Close()
 
 	s.step = "bind"
 	bind := &ldap.SimpleBindRequest{AllowEmptyPassword: true}
-	if p.Password != "" { // a name without a password is anonymous at best (RFC 4513, section 5.1.2)
+	// A name without a password is anonymous at best (RFC 4513, section 5.1.2).
+	if p.Password != "" {
 		bind.Username, bind.Password = p.User, p.Password
 	}
 	if _, err := client.SimpleBind(bind); err != nil {
@@ -45,7 +47,7 @@ func (s *session) ldap(p *health.LDAP) error {
 	if len(found.Entries) != 1 {
 		return fmt.Errorf("found %d entries, not one", len(found.Entries))
 	}
-	return s.expected([]byte(found.Entries[0].DN))
+	return s.matchExpected([]byte(found.Entries[0].DN))
 }
 
 // startTLSRequest is message 1 with the extended operation of RFC 4511, section 4.14.1.

@@ -9,27 +9,27 @@ import (
 	"saru/health"
 )
 
-// smtp follows RFC 5321, section 3.2.
-func (s *session) smtp(p *health.SMTP) error {
-	st, err := s.greeted()
+// checkSMTP follows RFC 5321, section 3.2.
+func (s *session) checkSMTP(p *health.SMTP) error {
+	st, err := s.dialForGreeting()
 	if err != nil {
 		return err
 	}
-	if err := st.require("", "220"); err != nil {
+	if err := st.requireReply("", "220"); err != nil {
 		return err
 	}
 	name := cmp.Or(p.Helo, addressLiteral(st.conn.LocalAddr()))
 	s.step = "EHLO"
-	reply, err := st.ask("EHLO "+name, "250")
+	reply, err := st.command("EHLO "+name, "250")
 	switch {
 	case p.StartTLS && err == nil: // RFC 3207, section 4
 		if st, err = s.askForTLS(st, "STARTTLS", "220"); err == nil {
 			s.step = "EHLO over TLS"
-			err = st.require("EHLO "+name, "250")
+			err = st.requireReply("EHLO "+name, "250")
 		}
 	case !p.StartTLS && isRefusal(err) && strings.HasPrefix(reply, "5"):
 		s.step = "HELO"
-		err = st.require("HELO "+name, "250")
+		err = st.requireReply("HELO "+name, "250")
 	}
 	if err == nil {
 		st.quit()
@@ -46,14 +46,14 @@ func addressLiteral(local net.Addr) string {
 	return "[" + host + "]"
 }
 
-// pop follows RFC 1939, sections 4 and 7. Like imap, it sends a command after the login:
-// Dovecot accepts a login before it finds that its storage is broken.
-func (s *session) pop(p *health.Mailbox) error {
-	st, err := s.greeted()
+// checkPOP follows RFC 1939, sections 4 and 7. Like checkIMAP, it sends a command after the
+// login, because Dovecot accepts a login before it finds that its storage is broken.
+func (s *session) checkPOP(p *health.Mailbox) error {
+	st, err := s.dialForGreeting()
 	if err != nil {
 		return err
 	}
-	if err := st.require("", "+OK"); err != nil {
+	if err := st.requireReply("", "+OK"); err != nil {
 		return err
 	}
 	if p.StartTLS { // RFC 2595, section 4
@@ -64,7 +64,7 @@ func (s *session) pop(p *health.Mailbox) error {
 	if p.User != "" {
 		s.step = "login"
 		for _, command := range []string{"USER " + p.User, "PASS " + p.Password, "STAT"} {
-			if err := st.require(command, "+OK"); err != nil {
+			if err := st.requireReply(command, "+OK"); err != nil {
 				return err
 			}
 		}
@@ -75,15 +75,16 @@ func (s *session) pop(p *health.Mailbox) error {
 
 var imapEscaper = strings.NewReplacer(`\`, `\\`, `"`, `\"`)
 
-// imap follows RFC 9051, sections 6.2.3 and 7.1.
-func (s *session) imap(p *health.Mailbox) error {
-	st, err := s.greeted()
+// checkIMAP follows RFC 9051, sections 6.2.3 and 7.1.
+func (s *session) checkIMAP(p *health.Mailbox) error {
+	st, err := s.dialForGreeting()
 	if err != nil {
 		return err
 	}
-	greeting, err := st.line()
+	greeting, err := st.readLine()
 	upper := strings.ToUpper(greeting)
-	loggedIn := strings.HasPrefix(upper, "* PREAUTH") // that state has no STARTTLS
+	// STARTTLS is not allowed after PREAUTH.
+	loggedIn := strings.HasPrefix(upper, "* PREAUTH")
 	switch {
 	case err != nil:
 		return err
@@ -97,14 +98,15 @@ func (s *session) imap(p *health.Mailbox) error {
 	if p.User != "" && !loggedIn {
 		s.step = "login"
 		login := fmt.Sprintf(`LOGIN "%s" "%s"`, imapEscaper.Replace(p.User), imapEscaper.Replace(p.Password))
-		if err := st.tagged("A", login); err != nil {
+		if err := st.imapCommand("A", login); err != nil {
 			return err
 		}
-		if err := st.tagged("B", "NOOP"); err != nil {
+		if err := st.imapCommand("B", "NOOP"); err != nil {
 			return err
 		}
 	}
-	_ = st.tagged("C", "LOGOUT") // as for quit
+	// As in stream.quit, a failed logout does not fail the check.
+	_ = st.imapCommand("C", "LOGOUT")
 	return nil
 }
 
@@ -113,7 +115,7 @@ func (s *session) imapStartTLS(plain *stream) (*stream, error) {
 	s.step = "STARTTLS"
 	config, err := s.tlsConfig("")
 	if err == nil {
-		err = plain.tagged("S", "STARTTLS")
+		err = plain.imapCommand("S", "STARTTLS")
 	}
 	if err != nil {
 		return nil, err
@@ -121,13 +123,13 @@ func (s *session) imapStartTLS(plain *stream) (*stream, error) {
 	return s.startTLS(plain, config)
 }
 
-// tagged sends an IMAP command and waits for its OK.
-func (st *stream) tagged(tag, command string) error {
+// imapCommand sends an IMAP command and waits for its OK.
+func (st *stream) imapCommand(tag, command string) error {
 	if err := st.send(tag + " " + command); err != nil {
 		return err
 	}
 	for {
-		line, err := st.line()
+		line, err := st.readLine()
 		switch {
 		case err != nil || strings.HasPrefix(strings.ToUpper(line), tag+" OK"):
 			return err
@@ -137,13 +139,13 @@ func (st *stream) tagged(tag, command string) error {
 	}
 }
 
-// nntp follows RFC 3977, section 5.1.
-func (s *session) nntp() error {
-	st, err := s.greeted()
+// checkNNTP follows RFC 3977, section 5.1.
+func (s *session) checkNNTP() error {
+	st, err := s.dialForGreeting()
 	if err != nil {
 		return err
 	}
-	if err = st.require("", "20"); err == nil {
+	if err = st.requireReply("", "20"); err == nil {
 		st.quit()
 	}
 	return err

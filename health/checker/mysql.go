@@ -16,10 +16,10 @@ import (
 	"saru/health"
 )
 
-func (s *session) mysql(p *health.SQL) (err error) {
+func (s *session) checkMySQL(p *health.SQL) (err error) {
 	transport := &databaseConn{greeting: make([]byte, 0, maxMySQLGreeting)}
 	c := mysql.NewConfig()
-	c.Net, c.Addr, c.DialFunc = "tcp", s.Probe.Target.String(), transport.through(s.dialerUntil(s.deadline))
+	c.Net, c.Addr, c.DialFunc = "tcp", s.Probe.Target.String(), transport.wrapDialer(s.dialerUntil(s.deadline))
 	c.User, c.Passwd, c.DBName = p.User, p.Password, p.Database
 	c.Logger, c.AllowFallbackToPlaintext = &mysql.NopLogger{}, p.TLS == nil
 	if c.TLS, err = s.tlsConfig(""); err != nil {
@@ -29,7 +29,7 @@ func (s *session) mysql(p *health.SQL) (err error) {
 	if err != nil {
 		return localError{err}
 	}
-	conn, err := s.login(connector)
+	conn, err := s.loginSQL(connector)
 	if err != nil {
 		return err
 	}
@@ -43,7 +43,7 @@ func (s *session) mysql(p *health.SQL) (err error) {
 		return err
 	}
 	local := transport.LocalAddr() // A closed connection no longer has this address.
-	if err = s.query(conn, transport, p.Query); err != nil && (s.overdue() || s.ctx.Err() != nil) {
+	if err = s.runQuery(conn, transport, p.Query); err != nil && (s.isOverdue() || s.ctx.Err() != nil) {
 		c.DialFunc = s.dialToCancel
 		s.atEnd(func() { killMySQLQuery(c, id, local, p.Query) })
 	}
@@ -69,12 +69,14 @@ func parseMySQLGreeting(greeting []byte) (version string, id uint32) {
 // A server that does not call itself MariaDB may be a proxy, for which an unknown variable can
 // change the routing of the session. So it is asked only after a run that timed out.
 func (s *session) limitMySQLQuery(conn driver.Conn, version string) error {
-	left := max(time.Until(s.deadline).Milliseconds(), 0) + 1 // 0 would mean no limit
+	// One millisecond is added, because 0 would mean no limit.
+	left := max(time.Until(s.deadline).Milliseconds(), 0) + 1
 	var set string
 	switch {
 	case strings.Contains(version, "MariaDB"):
 		set = fmt.Sprintf("SET SESSION max_statement_time = %.3f", float64(left)/1000)
-	case s.history.hung: // max_execution_time came with MySQL 5.7.8, and applies only to SELECT
+	// max_execution_time came with MySQL 5.7.8, and applies only to SELECT.
+	case s.history.timedOut:
 		set = fmt.Sprintf("SET SESSION lock_wait_timeout = %d, innodb_lock_wait_timeout = %[1]d /*!50708 , max_execution_time = %d */", left/1000+1, left)
 	default:
 		return nil
@@ -92,7 +94,8 @@ func (s *session) limitMySQLQuery(conn driver.Conn, version string) error {
 //
 // Errors are dropped: the check has failed already, and nothing else is left to try.
 func killMySQLQuery(c *mysql.Config, id uint32, local net.Addr, query string) {
-	defer func() { _ = recover() }() // as in perform
+	// As in runExchange, a driver's panic must not end the daemon.
+	defer func() { _ = recover() }()
 	connector, err := mysql.NewConnector(c)
 	if err != nil {
 		return

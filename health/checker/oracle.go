@@ -16,8 +16,8 @@ import (
 
 const hasOracle = true
 
-// oracle takes the database as a SID, as ldirectord does, and "/name" as a service name.
-func (s *session) oracle(p *health.SQL) error {
+// checkOracle takes the database as a SID, as ldirectord does, and "/name" as a service name.
+func (s *session) checkOracle(p *health.SQL) error {
 	options := map[string]string{}
 	service, isService := strings.CutPrefix(p.Database, "/")
 	if !isService {
@@ -32,14 +32,15 @@ func (s *session) oracle(p *health.SQL) error {
 	}
 	// The driver checks the certificate against the URL's host. The dialer ignores it.
 	url := ora.BuildUrl(config.ServerName, int(s.Probe.Target.Port()), service, p.User, p.Password, options)
-	if _, err := ora.ParseConfig(url); err != nil { // its text may quote the URL
+	// The driver's error is dropped, because it may quote the URL with the password.
+	if _, err := ora.ParseConfig(url); err != nil {
 		return localError{errors.New(`the Oracle driver refuses the parameters; set user, password and database = "SID" or "/service"`)}
 	}
 	connector := ora.NewConnector(url).(*ora.OracleConnector)
 	transport := new(databaseConn)
-	connector.Dialer(transport.through(limitRedirects(s.dialerUntil(s.deadline))))
+	connector.Dialer(transport.wrapDialer(limitRedirects(s.dialerUntil(s.deadline))))
 	connector.WithTLSConfig(config)
-	conn, err := s.login(connector)
+	conn, err := s.loginSQL(connector)
 	if err != nil {
 		return err
 	}
@@ -47,7 +48,7 @@ func (s *session) oracle(p *health.SQL) error {
 	if p.Query == "" {
 		return nil
 	}
-	return s.query(conn, transport, p.Query)
+	return s.runQuery(conn, transport, p.Query)
 }
 
 // maxOracleRedirects is enough for a listener that hands over to a dispatcher.

@@ -11,6 +11,6 @@ import (
 // The driver's character tables are too large for every checkd to carry.
 const hasOracle = false
 
-func (*session) oracle(*health.SQL) error {
+func (*session) checkOracle(*health.SQL) error {
 	return localError{errors.New(`this checkd lacks the Oracle driver; build it with "GOFLAGS=-tags=oracle make build"`)}
 }

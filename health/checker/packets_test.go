@@ -46,7 +46,7 @@ func TestOnlyChecksThatSpeakFirstDelayTheLastACK(t *testing.T) {
 			conn, err := newPlan(p.Check).open(t.Context(), p, "tcp", p.Target.Port(), time.Now().Add(patient))
 			must(t, err)
 			defer conn.Close()
-			if quick, is := conn.(*quickConn); is {
+			if quick, is := conn.(*lazyConn); is {
 				conn = quick.file()
 			}
 			var info *unix.TCPInfo

@@ -16,8 +16,8 @@ import (
 	"saru/health"
 )
 
-// ping spreads its tries over the timeout. A late answer to an earlier try counts.
-func (s *session) ping(p *health.Ping) error {
+// checkPing spreads its tries over the timeout. A late answer to an earlier try counts.
+func (s *session) checkPing(p *health.Ping) error {
 	request, reply := icmp.Type(ipv4.ICMPTypeEcho), byte(ipv4.ICMPTypeEchoReply)
 	if s.Probe.Target.Addr().Is6() {
 		request, reply = ipv6.ICMPTypeEchoRequest, byte(ipv6.ICMPTypeEchoReply)
@@ -29,14 +29,15 @@ func (s *session) ping(p *health.Ping) error {
 	token, tries := []byte(rand.Text()), max(int(p.Tries), 1)
 	for try := 1; try <= tries; try++ {
 		message := icmp.Message{Type: request, Body: &icmp.Echo{Seq: try, Data: token}}
-		echo, _ := message.Marshal(nil) // fails only for an unknown type
+		// Marshal fails only for an unknown type.
+		echo, _ := message.Marshal(nil)
 		until := s.Start.Add(s.timeout * time.Duration(try) / time.Duration(tries))
 		if err = conn.SetDeadline(until); err == nil {
 			_, err = conn.Write(echo)
 		}
 		for err == nil {
 			var packet []byte
-			if packet, err = receive(conn); isEchoReply(packet, reply, token) {
+			if packet, err = readDatagram(conn); isEchoReply(packet, reply, token) {
 				return nil
 			}
 		}
@@ -65,7 +66,7 @@ func (s *session) dialICMP(protocol int) (net.Conn, error) {
 	}
 	conn, err := sock.establish(s.ctx, s.deadline)
 	if err == nil {
-		s.own(conn)
+		s.closeAtEnd(conn)
 	}
 	return conn, err
 }

@@ -13,18 +13,21 @@ import (
 // An exchange is the dialogue of one protocol. It returns nil if the server is healthy.
 type exchange func(*session) error
 
-// A plan is a check that is ready to run. The check's probes share it.
+// A plan is a check that is ready to run. All targets of the check share it.
 type plan struct {
 	exchange exchange
-	open     opener
-	connects int             // see health.Check; 0 unless the check uses TCP
-	expect   *health.Pattern // nil for none
-	tls      *tlsSettings
-	secrets  []string
+	open     openFunc
+	// plainConnects is health.Check.Connects, or 0 unless the check uses TCP.
+	plainConnects int
+	// expect is nil if the check expects nothing.
+	expect *health.Pattern
+	tls    *tlsSettings
+	// secrets are the texts that must not appear in a cause.
+	secrets []string
 
-	// speaksFirst is true if checkd sends data on each of the check's TCP connections
+	// clientSpeaksFirst is true if checkd sends data on each of the check's TCP connections
 	// before it waits for any. It is false if the server greets.
-	speaksFirst bool
+	clientSpeaksFirst bool
 }
 
 func newPlan(c *health.Check) *plan {
@@ -39,86 +42,88 @@ func newPlan(c *health.Check) *plan {
 	if err != nil {
 		return &plan{exchange: func(*session) error { return localError{err} }}
 	}
-	if pl.speaksFirst = speaksFirst(c); checkspec.AllowsPlainConnects(c) {
-		pl.connects = c.Connects
+	if pl.clientSpeaksFirst = clientSpeaksFirst(c); checkspec.AllowsPlainConnects(c) {
+		pl.plainConnects = c.Connects
 	}
 	if c.ProxyProtocol != "" {
 		pl.open = withProxyHeader(pl.open)
 	}
-	if pl.secrets = longestFirst(pl.secrets); hasSecretFiles {
-		pl.secrets = nil // hiding the stand-ins would garble the name of a file that is missing
+	if pl.secrets = sortLongestFirst(pl.secrets); hasSecretFiles {
+		// Hiding the dummy secrets would garble the name of a file that is missing.
+		pl.secrets = nil
 		pl.exchange = withSecretFiles(pl, c)
 	}
 	return pl
 }
 
-// prepare takes the parameters of a valid check, and returns its exchange.
+// prepare takes the parameters of a valid check, and returns its exchange, or nil for an
+// unknown kind. Each type of check has its case here.
 func (pl *plan) prepare(c *health.Check) exchange {
 	switch p := c.Protocol.(type) {
 	case *health.Plain:
-		return map[string]exchange{"connect": (*session).connect, "nntp": (*session).nntp}[c.Kind]
+		return map[string]exchange{"connect": (*session).checkConnect, "nntp": (*session).checkNNTP}[c.Kind]
 	case *health.Path:
-		return with(clientpath.NewProber(), (*session).path)
+		return bindExchange(clientpath.NewProber(), (*session).checkPath)
 	case *health.Ping:
-		return with(p, (*session).ping)
+		return bindExchange(p, (*session).checkPing)
 	case *health.TCP:
-		pl.expect, pl.tls, pl.secrets = compile(p.Expect), newTLSSettings(p.TLS), stepSecrets([]health.Step{{Send: p.Send}})
+		pl.expect, pl.tls, pl.secrets = compilePattern(p.Expect), newTLSSettings(p.TLS), stepSecrets([]health.Step{{Send: p.Send}})
 		if p.Steps == nil {
-			return with(p, (*session).tcp)
+			return bindExchange(p, (*session).checkTCP)
 		}
 		pl.secrets = stepSecrets(*p.Steps)
-		return with(newStepsCheck(p), (*session).steps)
+		return bindExchange(newStepsCheck(p), (*session).checkSteps)
 	case *health.UDP:
-		pl.expect = compile(p.Expect)
-		return with(p, (*session).udp)
+		pl.expect = compilePattern(p.Expect)
+		return bindExchange(p, (*session).checkUDP)
 	case *health.HTTP:
-		pl.expect, pl.tls, pl.secrets = compile(p.Expect), newTLSSettings(p.TLS), httpSecrets(p)
+		pl.expect, pl.tls, pl.secrets = compilePattern(p.Expect), newTLSSettings(p.TLS), httpSecrets(p)
 		if p.HTTP2 {
 			pl.tls.ALPN = alpnHTTP2
 		}
-		return with(newHTTPCheck(c.Kind, p), (*session).http)
+		return bindExchange(newHTTPCheck(c.Kind, p), (*session).checkHTTP)
 	case *health.GRPC:
 		pl.tls, pl.secrets = newTLSSettings(p.TLS), headerSecrets(p.Headers)
 		pl.tls.ALPN = alpnHTTP2
-		return with(newGRPCCheck(p), (*session).grpc)
+		return bindExchange(newGRPCCheck(p), (*session).checkGRPC)
 	case *health.SMTP:
 		pl.tls = newTLSSettings(p.TLS)
-		return with(p, (*session).smtp)
+		return bindExchange(p, (*session).checkSMTP)
 	case *health.Mailbox:
-		pl.tls, pl.secrets = newTLSSettings(p.TLS), spellings(p.Password)
+		pl.tls, pl.secrets = newTLSSettings(p.TLS), secretForms(p.Password)
 		if strings.HasPrefix(c.Kind, "pop") {
-			return with(p, (*session).pop)
+			return bindExchange(p, (*session).checkPOP)
 		}
-		return with(p, (*session).imap)
+		return bindExchange(p, (*session).checkIMAP)
 	case *health.FTP:
-		pl.expect, pl.tls, pl.secrets = compile(p.Expect), newTLSSettings(p.TLS), spellings(p.Password)
-		return with(p, (*session).ftp)
+		pl.expect, pl.tls, pl.secrets = compilePattern(p.Expect), newTLSSettings(p.TLS), secretForms(p.Password)
+		return bindExchange(p, (*session).checkFTP)
 	case *health.LDAP:
-		pl.expect, pl.tls, pl.secrets = compile(p.Expect), newTLSSettings(p.TLS), spellings(p.Password)
-		return with(p, (*session).ldap)
+		pl.expect, pl.tls, pl.secrets = compilePattern(p.Expect), newTLSSettings(p.TLS), secretForms(p.Password)
+		return bindExchange(p, (*session).checkLDAP)
 	case *health.DNS:
-		pl.expect = compile(p.Expect)
-		return with(p, (*session).dns)
+		pl.expect = compilePattern(p.Expect)
+		return bindExchange(p, (*session).checkDNS)
 	case *health.SQL:
-		pl.tls, pl.secrets = newTLSSettings(p.TLS), spellings(p.Password)
+		pl.tls, pl.secrets = newTLSSettings(p.TLS), secretForms(p.Password)
 		return map[string]exchange{
-			"mysql": with(p, (*session).mysql), "pgsql": with(p, (*session).postgres), "oracle": with(p, (*session).oracle),
+			"mysql": bindExchange(p, (*session).checkMySQL), "pgsql": bindExchange(p, (*session).checkPostgres), "oracle": bindExchange(p, (*session).checkOracle),
 		}[c.Kind]
 	case *health.RADIUS:
-		return with(p, (*session).radius)
+		return bindExchange(p, (*session).checkRADIUS)
 	case *health.SIP:
-		return with(p, (*session).sip)
+		return bindExchange(p, (*session).checkSIP)
 	case *health.Agent:
 		pl.secrets = secretWords(p.Send)
-		return with(p, (*session).agent)
+		return bindExchange(p, (*session).checkAgent)
 	case *health.Program:
 		pl.secrets = append(secretValues(p.Env), secretWords(p.Run)...)
-		return with(p, (*session).program)
+		return bindExchange(p, (*session).checkProgram)
 	}
 	return nil
 }
 
-func speaksFirst(c *health.Check) bool {
+func clientSpeaksFirst(c *health.Check) bool {
 	switch p := c.Protocol.(type) {
 	case *health.HTTP, *health.GRPC, *health.LDAP, *health.DNS, *health.SIP:
 		return true
@@ -128,19 +133,20 @@ func speaksFirst(c *health.Check) bool {
 	case *health.Agent:
 		return p.Send != ""
 	case *health.Mailbox:
-		return strings.HasSuffix(c.Kind, "s") // the client begins a TLS handshake
+		// With pops and imaps the client begins a TLS handshake.
+		return strings.HasSuffix(c.Kind, "s")
 	case *health.SQL:
 		return c.Kind != "mysql"
 	}
 	return false
 }
 
-func with[P any](parameters P, method func(*session, P) error) exchange {
+func bindExchange[P any](parameters P, method func(*session, P) error) exchange {
 	return func(s *session) error { return method(s, parameters) }
 }
 
-// compile returns a validated pattern, or nil for the empty one.
-func compile(source string) *health.Pattern {
+// compilePattern returns a validated pattern, or nil for the empty one.
+func compilePattern(source string) *health.Pattern {
 	if source == "" {
 		return nil
 	}
@@ -148,8 +154,8 @@ func compile(source string) *health.Pattern {
 	return p
 }
 
-// expected returns nil if the check expects nothing, or if one of the texts matches.
-func (pl *plan) expected(texts ...[]byte) error {
+// matchExpected returns nil if the check expects nothing, or if one of the texts matches.
+func (pl *plan) matchExpected(texts ...[]byte) error {
 	if pl.expect == nil {
 		return nil
 	}
@@ -158,10 +164,10 @@ func (pl *plan) expected(texts ...[]byte) error {
 			return err
 		}
 	}
-	return pl.mismatch(texts...)
+	return pl.mismatchError(texts...)
 }
 
-func (pl *plan) mismatch(texts ...[]byte) error {
+func (pl *plan) mismatchError(texts ...[]byte) error {
 	var sample string
 	if len(texts) > 0 {
 		sample = string(texts[0])

@@ -17,16 +17,16 @@ import (
 	"saru/health"
 )
 
-// postgres sets no statement_timeout: PgBouncer refuses it at the login, and would pass a
+// checkPostgres sets no statement_timeout: PgBouncer refuses it at the login, and would pass a
 // SET on to other clients. Instead the driver cancels a query that is cut short.
-func (s *session) postgres(p *health.SQL) error {
+func (s *session) checkPostgres(p *health.SQL) error {
 	config, err := s.postgresConfig(p)
 	if err != nil {
 		return err
 	}
 	// The driver cancels from a goroutine of its own, and then reads its first connection to the end.
 	var loggedIn atomic.Bool
-	dial := s.dialerUntil(s.deadline.Add(cancelWithin))
+	dial := s.dialerUntil(s.deadline.Add(cancelTimeout))
 	config.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
 		if loggedIn.Load() {
 			return s.dialToCancel(ctx, network, address)
@@ -34,19 +34,20 @@ func (s *session) postgres(p *health.SQL) error {
 		return dial(ctx, network, address)
 	}
 	s.step = "login"
-	ctx := s.until(s.deadline)
+	ctx := s.contextUntil(s.deadline)
 	conn, err := pgconn.ConnectConfig(ctx, config)
 	if reply, is := errors.AsType[*pgconn.PgError](err); is {
 		return reply
 	} else if err != nil {
-		return cmp.Or(errors.Unwrap(err), err) // without user and database
+		// The inner error lacks the names of user and database.
+		return cmp.Or(errors.Unwrap(err), err)
 	}
 	loggedIn.Store(true)
 	s.atEnd(func() {
 		conn.Close(ctx)
 		select {
 		case <-conn.CleanupDone():
-		case <-time.After(cancelWithin):
+		case <-time.After(cancelTimeout):
 		}
 	})
 	if p.Query == "" {
@@ -57,9 +58,10 @@ func (s *session) postgres(p *health.SQL) error {
 	for !hasRow && results.NextResult() {
 		hasRow = results.ResultReader().NextRow()
 	}
-	err = results.Close() // it reads the rest, where a later statement or the commit may fail
+	// Close reads the rest, where a later statement or the commit may fail.
+	err = results.Close()
 	_, hugeRow := errors.AsType[*pgproto3.ExceededMaxBodyLenErr](err)
-	return judgeResult(hasRow, hugeRow || errors.Is(err, errTooLong), err)
+	return queryResultError(hasRow, hugeRow || errors.Is(err, errTooLong), err)
 }
 
 // postgresConfig prefers TLS as libpq does, unless the check requires it.
@@ -71,7 +73,7 @@ func (s *session) postgresConfig(p *health.SQL) (*pgconn.Config, error) {
 	c := defaults.Copy()
 	c.Host, c.Port = s.Probe.Target.Addr().String(), s.Probe.Target.Port()
 	c.User, c.Password, c.Database = p.User, p.Password, p.Database
-	c.RuntimeParams, c.MaxProtocolMessageBodyLen = map[string]string{"application_name": "checkd"}, maxAnswer
+	c.RuntimeParams, c.MaxProtocolMessageBodyLen = map[string]string{"application_name": "checkd"}, maxConnBytes
 	if p.TLS == nil {
 		c.Fallbacks = []*pgconn.FallbackConfig{{Host: c.Host, Port: c.Port}}
 	}

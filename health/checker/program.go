@@ -12,10 +12,12 @@ import (
 	"saru/internal/program"
 )
 
-func (s *session) program(p *health.Program) error {
+func (s *session) checkProgram(p *health.Program) error {
 	command := program.Command{Env: p.Env, User: p.User, Timeout: s.timeout}
-	command.SeparateStderr = p.Load && p.Convention != health.Keepalived // a warning is not a load
-	command.Args, _ = health.SplitCommand(p.Run)                         // validated
+	// A warning on standard error must not be read as a load.
+	command.SeparateStderr = p.Load && p.Convention != health.Keepalived
+	// The configuration was validated, so this cannot fail.
+	command.Args, _ = health.SplitCommand(p.Run)
 	switch p.Convention {
 	case health.Keepalived:
 	case health.Ldirectord:
@@ -26,23 +28,24 @@ func (s *session) program(p *health.Program) error {
 	}
 	end, err := command.Run(s.ctx)
 	s.Status, s.Output = end.Status, string(end.Output)
-	s.starved = end.RunQueueWait
-	said := cmp.Or(summary(string(end.Stderr)), summary(s.Output))
+	s.runQueueWait = end.RunQueueWait
+	message := cmp.Or(firstLine(string(end.Stderr)), firstLine(s.Output))
 	_, killed := errors.AsType[*exec.ExitError](err)
 	switch {
 	case killed || errors.Is(err, program.ErrTimeout):
 		return err
 	case err != nil:
 		return localError{err}
-	case s.Status == 0, s.Status >= 2 && p.Load && p.Convention == health.Keepalived: // misc_dynamic
+	// With keepalived's misc_dynamic, a status of 2 or more is a weight and not a failure.
+	case s.Status == 0, s.Status >= 2 && p.Load && p.Convention == health.Keepalived:
 		return nil
-	case said == "":
+	case message == "":
 		return fmt.Errorf("exit status %d", s.Status)
 	}
-	return fmt.Errorf("exit status %d: %s", s.Status, said)
+	return fmt.Errorf("exit status %d: %s", s.Status, message)
 }
 
-func summary(output string) string {
+func firstLine(output string) string {
 	line, _, _ := strings.Cut(strings.TrimSpace(output), "\n")
 	return line
 }
@@ -51,9 +54,9 @@ func summary(output string) string {
 func ldirectordArguments(p *health.TargetCheck) []string {
 	virtual := fmt.Sprint(p.Service.Mark)
 	if p.Service.Addr.IsValid() {
-		virtual = bracketed(p.Service.Addr.Addr())
+		virtual = urlHost(p.Service.Addr.Addr())
 	}
-	return []string{virtual, fmt.Sprint(p.Service.Addr.Port()), bracketed(p.Target.Addr()), fmt.Sprint(p.Target.Port())}
+	return []string{virtual, fmt.Sprint(p.Service.Addr.Port()), urlHost(p.Target.Addr()), fmt.Sprint(p.Target.Port())}
 }
 
 // monEnvironment follows run_monitor of mon 1.3.6. Each server is a group of its own.
@@ -64,7 +67,7 @@ func (s *session) monEnvironment() []string {
 		"MON_GROUP=" + s.Probe.Target.Addr().String(),
 		"MON_SERVICE=" + s.Probe.Check.Name,
 		"MON_DEPEND_STATUS=1",
-		"MON_LAST_SUMMARY=" + summary(h.last.Output),
+		"MON_LAST_SUMMARY=" + firstLine(h.last.Output),
 		"MON_LAST_OUTPUT=" + h.last.Output,
 		"MON_FIRST_SUCCESS=" + unix(h.passes.first),
 		"MON_LAST_SUCCESS=" + unix(h.passes.last),

@@ -68,7 +68,7 @@ func TestProgramRunsAsItsUserAndLeavesNoChild(t *testing.T) {
 
 func TestMonitorsLearnTheirLastResult(t *testing.T) {
 	p := script("echo $MON_SERVICE $MON_FIRST_FAILURE $MON_LAST_SUCCESS, $MON_LAST_SUMMARY; false", health.Program{})
-	pl, h := newPlan(p.Check), new(history)
+	pl, h := newPlan(p.Check), new(runHistory)
 	want := fmt.Sprintf("test %d 0, test 0 0,\n", pl.run(t.Context(), p, h).Start.Unix())
 	if got := pl.run(t.Context(), p, h).Output; got != want {
 		t.Errorf("the second run printed %q, want %q", got, want)

@@ -12,15 +12,15 @@ import (
 	"saru/health"
 )
 
-// withProxyHeader returns an opener that begins each TCP connection with the header of
-// the PROXY protocol. FTP's data connections get none, since servers expect none there.
-func withProxyHeader(open opener) opener {
+// withProxyHeader returns an openFunc that begins each TCP connection with the header of the
+// PROXY protocol. FTP's data connections get none, since servers expect none there.
+func withProxyHeader(open openFunc) openFunc {
 	return func(ctx context.Context, p *health.TargetCheck, network string, port uint16, deadline time.Time) (net.Conn, error) {
 		conn, err := open(ctx, p, network, port, deadline)
 		if err != nil || network != "tcp" || p.Check.Kind == "ftp" && port != p.Target.Port() {
 			return conn, err
 		}
-		if _, err := conn.Write(proxyHeader(p.Check.ProxyProtocol, endpoint(conn.LocalAddr()), endpoint(conn.RemoteAddr()))); err != nil {
+		if _, err := conn.Write(proxyHeader(p.Check.ProxyProtocol, addrPortOf(conn.LocalAddr()), addrPortOf(conn.RemoteAddr()))); err != nil {
 			conn.Close()
 			return nil, err
 		}
@@ -28,7 +28,7 @@ func withProxyHeader(open opener) opener {
 	}
 }
 
-func endpoint(a net.Addr) netip.AddrPort {
+func addrPortOf(a net.Addr) netip.AddrPort {
 	tcp, _ := a.(*net.TCPAddr)
 	return netip.AddrPortFrom(tcp.AddrPort().Addr().Unmap(), tcp.AddrPort().Port())
 }
@@ -38,8 +38,9 @@ func endpoint(a net.Addr) netip.AddrPort {
 // only if the server has already reset the connection.
 func proxyHeader(version string, from, to netip.AddrPort) []byte {
 	const (
-		signature    = "\r\n\r\n\x00\r\nQUIT\n"
-		proxyCommand = 0x21 // of version 2
+		signature = "\r\n\r\n\x00\r\nQUIT\n"
+		// proxyCommand is the command PROXY of version 2.
+		proxyCommand = 0x21
 	)
 	name, family := "TCP4", byte(0x11)
 	if to.Addr().Is6() {

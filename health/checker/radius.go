@@ -19,30 +19,33 @@ import (
 //
 // An attribute is its type (1), its whole length (1) and its value.
 const (
-	radiusAuthenticator = 4 // offsets
+	// These are offsets in a packet.
+	radiusAuthenticator = 4
 	radiusAttributes    = 20
 
-	accessRequest = 1 // codes
+	// These are the codes of packets.
+	accessRequest = 1
 	accessAccept  = 2
 	accessReject  = 3
 
-	userName             = 1 // types of attributes
+	// These are the types of attributes.
+	userName             = 1
 	userPassword         = 2
 	nasIdentifier        = 32
 	messageAuthenticator = 80 // RFC 3579, section 3.2
 )
 
-func (s *session) radius(p *health.RADIUS) error {
+func (s *session) checkRADIUS(p *health.RADIUS) error {
 	request := radiusRequest(p)
-	conn, err := s.request("udp", request)
+	conn, err := s.sendRequest("udp", request)
 	if err != nil {
 		return err
 	}
-	answer, err := receive(conn)
+	answer, err := readDatagram(conn)
 	if err != nil {
 		return err
 	}
-	return radiusAccepted(request, answer, []byte(p.Secret))
+	return verifyRADIUSAnswer(request, answer, []byte(p.Secret))
 }
 
 // radiusRequest signs the request: servers that are hardened against CVE-2024-3596 drop
@@ -78,7 +81,7 @@ func hidePassword(p *health.RADIUS, authenticator []byte) []byte {
 	return hidden
 }
 
-func radiusAccepted(request, answer, secret []byte) error {
+func verifyRADIUSAnswer(request, answer, secret []byte) error {
 	var length int
 	if len(answer) >= radiusAttributes {
 		length = int(binary.BigEndian.Uint16(answer[2:]))

@@ -20,25 +20,34 @@ type Outcome uint8
 
 // The outcomes.
 const (
-	Inconclusive Outcome = iota // this machine could not run the check; it must not count
+	// Inconclusive means that this machine could not run the check. Such a run must not count.
+	Inconclusive Outcome = iota
 	Passed
 	Failed
 )
 
 func (o Outcome) String() string { return [...]string{"inconclusive", "passed", "failed"}[o] }
 
-// A Result describes one run of a probe.
+// A Result describes one run of a check.
 type Result struct {
+	// Probe is the check that ran, with its target.
 	Probe    *health.TargetCheck
 	Outcome  Outcome
 	Start    time.Time
 	Duration time.Duration
 
-	Cause     string // why the run did not pass: one printable line
-	Output    string // an agent's line, or the beginning of a program's output, unfiltered
-	Status    int    // a program's exit status; -1 after a signal
-	Answered  bool   // the target sent something, if only a refusal; for a program: it passed
-	Requested bool   // the run answers a call of Scheduler.RunNow, and began after it
+	// Cause is one printable line that explains why the run did not pass.
+	Cause string
+	// Output is an agent's line, or the beginning of a program's output. It is not filtered.
+	Output string
+	// Status is a program's exit status, or -1 after a signal.
+	Status int
+	// Answered is true if the target sent something, if only a refusal. For a program it is
+	// true if the program passed.
+	Answered bool
+	// Requested is true if the run answers a call of Scheduler.RunNow, and began after that
+	// call.
+	Requested bool
 
 	// Shortage names what this machine lacked: "neighbours_ipv4", "neighbours_ipv6",
 	// "conntrack", "processor", "descriptors", "ports", "memory" or "processes". The run is then
@@ -51,9 +60,9 @@ type localError struct{ error }
 
 func (e localError) Unwrap() error { return e.error }
 
-// isLocal reports whether err says nothing about the server. A missing route is not
-// local in this sense: clients cannot reach the server through this director either.
-func isLocal(err error) bool {
+// isLocalError reports whether err is no evidence about the server. A missing route is not
+// local in this sense, because clients cannot reach the server through this director either.
+func isLocalError(err error) bool {
 	switch errno, _ := errors.AsType[syscall.Errno](err); errno {
 	case syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.ENOBUFS, syscall.ENOSPC,
 		syscall.EAGAIN, syscall.EADDRINUSE, syscall.EADDRNOTAVAIL, syscall.EAFNOSUPPORT:
@@ -67,8 +76,8 @@ func isTimeout(err error) bool {
 	return errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, context.DeadlineExceeded)
 }
 
-// describe returns the core of err, without the layers that libraries put around it.
-func describe(err error) string {
+// describeError returns the core of err, without the layers that libraries put around it.
+func describeError(err error) string {
 	if local, is := errors.AsType[localError](err); is {
 		return local.Error()
 	}
@@ -84,20 +93,20 @@ func describe(err error) string {
 	return err.Error()
 }
 
-const maxCause = 200 // bytes
+const maxCauseSize = 200 // bytes
 
-// sanitize makes text from a server fit for a log line. Servers do echo passwords,
+// sanitizeCause makes text from a server fit for a log line. Servers do echo passwords,
 // as in "unknown command PASS secret", so nothing may quote or cut the text earlier.
-func sanitize(text string, secrets []string) string {
+func sanitizeCause(text string, secrets []string) string {
 	for _, secret := range secrets {
 		if secret != "" {
 			text = strings.ReplaceAll(text, secret, "***")
 		}
 	}
-	text = text[:min(len(text), 2*maxCause)]
+	text = text[:min(len(text), 2*maxCauseSize)]
 	text = strings.Trim(printable.Line(text, ' '), " :")
-	if len(text) > maxCause {
-		text = strings.ToValidUTF8(text[:maxCause-len("...")], "") + "..."
+	if len(text) > maxCauseSize {
+		text = strings.ToValidUTF8(text[:maxCauseSize-len("...")], "") + "..."
 	}
 	return text
 }

@@ -12,30 +12,40 @@ import (
 	"saru/internal/shortage"
 )
 
-// Run runs a probe once. If ctx ends first, the result is Inconclusive.
+// Run runs a check of one target once. If ctx ends first, the result is Inconclusive.
 func Run(ctx context.Context, p *health.TargetCheck) Result {
-	return newPlan(p.Check).run(ctx, p, new(history))
+	return newPlan(p.Check).run(ctx, p, new(runHistory))
 }
 
-// A history is what one run of a probe leaves for the next.
-type history struct {
-	last     Result
-	connects int  // plain connects that remain before the next full check
-	hung     bool // the last run used up its time
+// A runHistory is what one run of a check leaves for the next.
+type runHistory struct {
+	last Result
+	// connectsLeft is the number of plain connects that remain before the next full check.
+	connectsLeft int
+	// timedOut is true if the last run used up its time.
+	timedOut bool
 
-	machine    *machine      // nil without a Scheduler
-	requested  bool          // the next run answers RunNow
-	extension  time.Duration // The next run's timeout is longer by this much; see excuseLateness.
-	unanswered bool          // the last run got no answer to its SYN
+	// machine is nil without a Scheduler.
+	machine *machineState
+	// requested is true if the next run answers RunNow.
+	requested bool
+	// timeoutExtension is added to the next run's timeout. See isExcusedByLateness.
+	timeoutExtension time.Duration
+	// synUnanswered is true if the last run got no answer to its SYN.
+	synUnanswered bool
 
-	host hostForm // An HTTP check remembers here which Host header to send.
+	// hostForm is the form of the Host header that an HTTP check has found to work.
+	hostForm hostForm
 
-	passes, failures streak // the latest of each
+	// passes and failures are the latest streak of each kind.
+	passes, failures streak
 }
 
+// A streak has the start times of the first and the last of consecutive runs with the same
+// outcome.
 type streak struct{ first, last time.Time }
 
-func (h *history) add(r Result) {
+func (h *runHistory) add(r Result) {
 	if r.Outcome != Inconclusive {
 		s, other := &h.passes, &h.failures
 		if r.Outcome == Failed {
@@ -46,27 +56,35 @@ func (h *history) add(r Result) {
 		}
 		s.last = r.Start
 	}
-	h.last, h.hung = r, r.Duration >= r.Probe.Check.Timeout
+	h.last, h.timedOut = r, r.Duration >= r.Probe.Check.Timeout
 }
 
 // A session is one run in progress.
 type session struct {
 	*plan
 	Result
-	ctx       context.Context // without the deadline, which is cheaper on the socket
-	timeout   time.Duration   // the check's, and its extension
-	deadline  time.Time
-	history   *history
-	machine   *machine
-	step      string // what the session is waiting for; it begins the cause
-	connected bool   // by TCP
+	// ctx does not have the deadline, which is cheaper to set on the socket.
+	ctx context.Context
+	// timeout is the check's timeout plus its extension.
+	timeout  time.Duration
+	deadline time.Time
+	history  *runHistory
+	machine  *machineState
+	// step names what the session is waiting for. The cause of a failure begins with it.
+	step string
+	// connected is true once a TCP connection has been made.
+	connected bool
 	cleanups  []func()
 
-	datagrams  bool          // closedPorts has admitted the run
-	silent     bool          // the run has passed because no ICMP error came
-	starved    time.Duration // how long a program waited for a processor before its timeout
-	extension  time.Duration // This field and the next are copied to the history.
-	unanswered bool
+	// sendsDatagrams is true once closedPorts has allowed the run to send.
+	sendsDatagrams bool
+	// passedBySilence is true if the run has passed because no ICMP error came.
+	passedBySilence bool
+	// runQueueWait is how long a program waited for a processor before its timeout.
+	runQueueWait time.Duration
+	// timeoutExtension and synUnanswered are copied to the history when the run ends.
+	timeoutExtension time.Duration
+	synUnanswered    bool
 }
 
 func (s *session) atEnd(cleanup func()) {
@@ -77,54 +95,56 @@ func (s *session) atEnd(cleanup func()) {
 	s.cleanups = append(s.cleanups, cleanup)
 }
 
-func (s *session) overdue() bool { return time.Until(s.deadline) <= 0 }
+func (s *session) isOverdue() bool { return time.Until(s.deadline) <= 0 }
 
-func (pl *plan) run(ctx context.Context, p *health.TargetCheck, h *history) Result {
+func (pl *plan) run(ctx context.Context, p *health.TargetCheck, h *runHistory) Result {
 	s := &session{plan: pl, Result: Result{Probe: p, Start: time.Now(), Requested: h.requested}, ctx: ctx, history: h, machine: h.machine}
 	if s.machine == nil {
-		s.machine = new(machine)
+		s.machine = new(machineState)
 	}
-	s.timeout = p.Check.Timeout + h.extension
+	s.timeout = p.Check.Timeout + h.timeoutExtension
 	s.deadline = s.Start.Add(s.timeout)
-	err := s.perform()
+	err := s.runExchange()
 	s.Duration = time.Since(s.Start)
 	for _, cleanup := range slices.Backward(s.cleanups) {
 		cleanup()
 	}
-	if s.datagrams {
-		err = s.machine.closed.record(p, err, s.silent, s.Start, s.Start.Add(s.Duration))
+	if s.sendsDatagrams {
+		err = s.machine.closedPorts.recordRun(p, err, s.passedBySilence, s.Start, s.Start.Add(s.Duration))
 	}
-	if err == nil && h.extension > 0 {
-		err = s.reviewExtension()
+	if err == nil && h.timeoutExtension > 0 {
+		err = s.reviewExtendedRun()
 	}
-	s.Outcome, s.Cause = s.judge(err)
-	s.Answered = s.answered(err)
+	s.Outcome, s.Cause = s.classify(err)
+	s.Answered = s.hasTargetAnswered(err)
 	h.add(s.Result)
-	h.extension, h.unanswered = s.extension, s.unanswered
+	h.timeoutExtension, h.synUnanswered = s.timeoutExtension, s.synUnanswered
 	return s.Result
 }
 
-// perform runs the full check, or one of the plain connects that follow its success.
-func (s *session) perform() (err error) {
-	defer func() { // a server's answer must not end the daemon through a driver's bug
+// runExchange runs the full check, or one of the plain connects that follow its success.
+func (s *session) runExchange() (err error) {
+	// A server's answer must not end the daemon through a driver's bug.
+	defer func() {
 		if v := recover(); v != nil {
 			err = fmt.Errorf("unreadable answer: %v", v)
 		}
 	}()
-	exchange, next := s.exchange, s.connects
-	if s.history.connects > 0 {
-		exchange, next = (*session).connect, s.history.connects-1
+	exchange, next := s.exchange, s.plainConnects
+	if s.history.connectsLeft > 0 {
+		exchange, next = (*session).checkConnect, s.history.connectsLeft-1
 	}
-	s.history.connects = 0
+	s.history.connectsLeft = 0
 	if err = exchange(s); err == nil {
-		s.history.connects = next
+		s.history.connectsLeft = next
 	}
 	return err
 }
 
-func (s *session) judge(err error) (Outcome, string) {
-	if err == nil && s.silent { // Silence proves nothing if the datagram never left.
-		if kind := s.lackedNeighbour(); kind != "" {
+// classify turns the error of a run into its outcome and its cause.
+func (s *session) classify(err error) (Outcome, string) {
+	if err == nil && s.passedBySilence { // Silence proves nothing if the datagram never left.
+		if kind := s.neighbourShortage(); kind != "" {
 			s.Shortage = kind
 			return Inconclusive, shortage.Cause(kind)
 		}
@@ -138,13 +158,13 @@ func (s *session) judge(err error) (Outcome, string) {
 	// Some drivers hide that they timed out. A refusal is an answer, however late it is read.
 	_, remembered := errors.AsType[rememberedError](err)
 	refused := remembered || isRefusal(err) || isPathError(err) || errors.Is(err, syscall.ECONNREFUSED)
-	timedOut := isTimeout(err) || s.Duration >= s.timeout && !refused && !isLocal(err)
+	timedOut := isTimeout(err) || s.Duration >= s.timeout && !refused && !isLocalError(err)
 	if s.Shortage = s.findShortage(err, timedOut); s.Shortage != "" {
 		return Inconclusive, shortage.Cause(s.Shortage)
 	}
-	outcome, cause := Failed, describe(err)
+	outcome, cause := Failed, describeError(err)
 	switch {
-	case isLocal(err):
+	case isLocalError(err):
 		outcome = Inconclusive
 	case timedOut:
 		cause = "no answer within " + s.Probe.Check.Timeout.String()
@@ -152,17 +172,19 @@ func (s *session) judge(err error) (Outcome, string) {
 	if s.step != "" {
 		cause = s.step + ": " + cause
 	}
-	return outcome, sanitize(cause, s.secrets)
+	return outcome, sanitizeCause(cause, s.secrets)
 }
 
-func (s *session) answered(err error) bool {
+// hasTargetAnswered computes Result.Answered.
+func (s *session) hasTargetAnswered(err error) bool {
 	if _, is := s.Probe.Check.Protocol.(*health.Program); is {
 		return err == nil
 	}
 	if s.connected || errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) {
 		return true
 	}
-	_, fromKernel := errors.AsType[syscall.Errno](err) // such as a missing route
+	// An error of the kernel, such as a missing route, is no answer.
+	_, fromKernel := errors.AsType[syscall.Errno](err)
 	_, remembered := errors.AsType[rememberedError](err)
-	return s.Duration < s.timeout && !s.silent && !fromKernel && !remembered && s.Outcome != Inconclusive
+	return s.Duration < s.timeout && !s.passedBySilence && !fromKernel && !remembered && s.Outcome != Inconclusive
 }

@@ -209,7 +209,7 @@ func TestConnectsBetweenFullChecks(t *testing.T) {
 	var greeting atomic.Value
 	p := probe("nntp", listen(t, func(conn net.Conn) { io.WriteString(conn, greeting.Load().(string)) }), &health.Plain{})
 	p.Check.Connects = 2
-	pl, h := newPlan(p.Check), new(history)
+	pl, h := newPlan(p.Check), new(runHistory)
 	for i, want := range []Outcome{Passed, Passed, Passed, Failed, Failed} {
 		greeting.Store(map[bool]string{true: "200\n", false: "400\n"}[i == 0])
 		if got := pl.run(t.Context(), p, h).Outcome; got != want {

@@ -2,6 +2,7 @@ package checker
 
 import (
 	"context"
+	"encoding/binary"
 	"slices"
 	"sync"
 	"time"
@@ -9,49 +10,54 @@ import (
 	"saru/health"
 )
 
-// New jobs do not wait for their first turn, which may be a minute away. They start
-// one after another at this pace.
-const newcomerPace = time.Millisecond
+// New jobs do not wait for their first turn, which may be a minute away. They start one after
+// another, newJobSpacing apart.
+const newJobSpacing = time.Millisecond
 
-// A Scheduler runs a changing set of probes. Its methods are safe for concurrent use,
-// and only Run blocks. An idle probe costs a timer, a running one a goroutine.
+// A Scheduler runs a changing set of checks. Its methods are safe for concurrent use, and only
+// Run blocks. An idle check costs a timer, a running one a goroutine.
 //
-// Runs of one probe never overlap. If a turn comes during a run, the next run follows
-// at once, so a hanging server fails once in each timeout.
+// Runs of one check never overlap. If a turn comes during a run, the next run follows at once,
+// so a hanging server fails once in each timeout.
 type Scheduler struct {
 	report   func(Result)
-	prepare  func(*health.Check) *plan
-	programs places
-	machine  machine
+	newPlan  func(*health.Check) *plan
+	programs programSlots
+	machine  machineState
 	ready    chan struct{}
 	workers  sync.WaitGroup
 
-	mu      sync.Mutex
-	ctx     context.Context // nil before Run
-	waiting []Job           // These jobs get their timers in Run, so that they do not delay a start.
-	entries map[health.TargetCheckID]*entry
+	mu sync.Mutex
+	// ctx is nil before Run.
+	ctx context.Context
+	// initialJobs are the jobs that were set before Run. They get their timers in Run, so that
+	// they do not delay the daemon's start.
+	initialJobs []Job
+	jobs        map[health.TargetCheckID]*jobState
 }
 
-// An entry exists while its probe is in the set, is requested, or runs.
-type entry struct {
+// A jobState exists while its check is in the set, is requested, or runs.
+type jobState struct {
 	Job
-	plan    *plan
-	timer   *time.Timer // nil unless the probe is in the set
-	history history     // belongs to the worker
+	plan *plan
+	// timer is nil unless the check is in the set.
+	timer *time.Timer
+	// history belongs to the worker.
+	history runHistory
 
 	due, requested, running bool
 }
 
-// NewScheduler returns a Scheduler without jobs. It calls report with every result:
-// in order for one probe, concurrently for different ones. report may call the Scheduler.
+// NewScheduler returns a Scheduler without jobs. It calls report with every result: in order
+// for one check, concurrently for different ones. report may call the Scheduler.
 func NewScheduler(report func(Result)) *Scheduler {
-	s := &Scheduler{report: report, prepare: newPlan, ready: make(chan struct{}), entries: map[health.TargetCheckID]*entry{}}
-	s.LimitPrograms(defaultPrograms)
+	s := &Scheduler{report: report, newPlan: newPlan, ready: make(chan struct{}), jobs: map[health.TargetCheckID]*jobState{}}
+	s.LimitPrograms(defaultMaxPrograms)
 	return s
 }
 
-// LimitPrograms sets how many external programs may run at once; the default is 32.
-// A program's timeout begins when it gets its place.
+// LimitPrograms sets how many external programs may run at once; the default is 32. A
+// program's timeout begins when it may start.
 func (s *Scheduler) LimitPrograms(n int) { s.programs.resize(n) }
 
 // Set replaces the jobs. Those that stay keep their rhythm. A run that is under way
@@ -60,7 +66,7 @@ func (s *Scheduler) Set(jobs []Job) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.ctx == nil {
-		s.waiting = slices.Clone(jobs)
+		s.initialJobs = slices.Clone(jobs)
 	} else {
 		s.setLocked(jobs)
 	}
@@ -72,15 +78,15 @@ func (s *Scheduler) setLocked(jobs []Job) {
 	var queue time.Duration
 	for _, job := range jobs {
 		wanted[job.Probe.ID] = true
-		e := s.entryLocked(job.Probe, plans)
+		e := s.jobStateLocked(job.Probe, plans)
 		e.Job = job
 		if e.timer == nil {
-			first := min(queue.Truncate(batchEvery), job.wait(time.Now()))
-			e.timer = time.AfterFunc(first, func() { s.turn(e) })
-			queue += newcomerPace
+			first := min(queue.Truncate(batchInterval), job.untilNextTurn(time.Now()))
+			e.timer = time.AfterFunc(first, func() { s.onTimer(e) })
+			queue += newJobSpacing
 		}
 	}
-	for id, e := range s.entries {
+	for id, e := range s.jobs {
 		if !wanted[id] && e.timer != nil {
 			e.timer.Stop()
 			e.timer, e.due = nil, false
@@ -89,30 +95,30 @@ func (s *Scheduler) setLocked(jobs []Job) {
 	}
 }
 
-// RunNow runs a probe once, whether it is in the set or not. If the probe is running,
-// the run follows that one. Calls that wait for the same run share its result.
+// RunNow runs a check once, whether it is in the set or not. If the check is running, the new
+// run follows that one. Calls that wait for the same run share its result.
 func (s *Scheduler) RunNow(p *health.TargetCheck) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	e := s.entryLocked(p, map[*health.Check]*plan{})
+	e := s.jobStateLocked(p, map[*health.Check]*plan{})
 	e.requested = true
 	if s.claimLocked(e) {
-		go s.work(e)
+		go s.runPending(e)
 	}
 }
 
-// Run runs the probes until ctx ends. It then cancels the runs, waits for them and
-// returns nil. It may be called once.
+// Run runs the checks until ctx ends. It then cancels the runs, waits for them and returns
+// nil. It may be called once.
 func (s *Scheduler) Run(ctx context.Context) error {
 	s.machine.kernel.ReadBaseline()
 	s.machine.delays.measure(time.Now())
 	s.mu.Lock()
 	s.ctx = ctx
-	s.setLocked(s.waiting)
-	s.waiting = nil
-	for _, e := range s.entries {
+	s.setLocked(s.initialJobs)
+	s.initialJobs = nil
+	for _, e := range s.jobs {
 		if s.claimLocked(e) {
-			go s.work(e)
+			go s.runPending(e)
 		}
 	}
 	s.mu.Unlock()
@@ -129,34 +135,34 @@ func (s *Scheduler) Ready() <-chan struct{} { return s.ready }
 
 func (s *Scheduler) String() string { return "checks" }
 
-func (s *Scheduler) entryLocked(p *health.TargetCheck, plans map[*health.Check]*plan) *entry {
-	if s.entries[p.ID] == nil {
+func (s *Scheduler) jobStateLocked(p *health.TargetCheck, plans map[*health.Check]*plan) *jobState {
+	if s.jobs[p.ID] == nil {
 		if plans[p.Check] == nil {
-			plans[p.Check] = s.prepare(p.Check)
+			plans[p.Check] = s.newPlan(p.Check)
 		}
-		s.entries[p.ID] = &entry{Job: Job{Probe: p}, plan: plans[p.Check], history: history{machine: &s.machine}}
+		s.jobs[p.ID] = &jobState{Job: Job{Probe: p}, plan: plans[p.Check], history: runHistory{machine: &s.machine}}
 	}
-	return s.entries[p.ID]
+	return s.jobs[p.ID]
 }
 
-func (s *Scheduler) pruneLocked(e *entry) {
+func (s *Scheduler) pruneLocked(e *jobState) {
 	if e.timer == nil && !e.requested && !e.running {
-		delete(s.entries, e.Probe.ID)
+		delete(s.jobs, e.Probe.ID)
 	}
 }
 
-// turn runs in the goroutine of the entry's timer.
-func (s *Scheduler) turn(e *entry) {
+// onTimer starts a job's turn. It runs in the goroutine of the job's timer.
+func (s *Scheduler) onTimer(e *jobState) {
 	growStack(0)
 	s.mu.Lock()
 	if e.timer != nil && s.ctx.Err() == nil {
-		e.timer.Reset(e.waitAfterRun(time.Now()))
+		e.timer.Reset(e.untilTurnAfterRun(time.Now()))
 		e.due = true
 	}
 	claimed := s.claimLocked(e)
 	s.mu.Unlock()
 	if claimed {
-		s.work(e)
+		s.runPending(e)
 	}
 }
 
@@ -169,13 +175,13 @@ func growStack(i int) byte {
 	return room[i]
 }
 
-func (s *Scheduler) pendingLocked(e *entry) bool {
+func (s *Scheduler) isPendingLocked(e *jobState) bool {
 	return (e.due || e.requested) && s.ctx != nil && s.ctx.Err() == nil
 }
 
-// claimLocked reports whether the entry needs a worker. The caller must then call work.
-func (s *Scheduler) claimLocked(e *entry) bool {
-	if e.running || !s.pendingLocked(e) {
+// claimLocked reports whether the job needs a worker. The caller must then call runPending.
+func (s *Scheduler) claimLocked(e *jobState) bool {
+	if e.running || !s.isPendingLocked(e) {
 		return false
 	}
 	e.running = true
@@ -183,14 +189,14 @@ func (s *Scheduler) claimLocked(e *entry) bool {
 	return true
 }
 
-func (s *Scheduler) work(e *entry) {
+func (s *Scheduler) runPending(e *jobState) {
 	defer s.workers.Done()
 	s.mu.Lock()
-	for s.pendingLocked(e) {
-		probe, requested := e.Probe, e.requested
+	for s.isPendingLocked(e) {
+		tc, requested := e.Probe, e.requested
 		e.due, e.requested = false, false
 		s.mu.Unlock()
-		if result := s.run(e, probe, requested); s.ctx.Err() == nil {
+		if result := s.runOnce(e, tc, requested); s.ctx.Err() == nil {
 			s.report(result)
 		}
 		s.mu.Lock()
@@ -200,14 +206,86 @@ func (s *Scheduler) work(e *entry) {
 	s.mu.Unlock()
 }
 
-func (s *Scheduler) run(e *entry, p *health.TargetCheck, requested bool) Result {
+func (s *Scheduler) runOnce(e *jobState, p *health.TargetCheck, requested bool) Result {
 	if _, is := p.Check.Protocol.(*health.Program); is {
-		release := s.programs.take(e.history.hung)
+		release := s.programs.acquire(e.history.timedOut)
 		defer release()
 	}
-	if requested { // a plain connect would contradict a peer's full check
-		e.history.connects = 0
+	// A requested run is always a full one, because a plain connect could contradict a peer's
+	// full check.
+	if requested {
+		e.history.connectsLeft = 0
 	}
 	e.history.requested = requested
 	return e.plan.run(s.ctx, p, &e.history)
+}
+
+// A Job is a check of one target that runs once in each of its intervals.
+type Job struct {
+	Probe *health.TargetCheck
+
+	// Phase shifts the runs by this part of the interval, from 0 to below 1. The times follow
+	// from the check's ID and the wall clock, so two directors with phases 0 and 0.5 take
+	// turns. If their clocks differ, only that spacing suffers.
+	Phase float64
+}
+
+// Runs start in batches, because waking the process costs more than a check does.
+const (
+	batchInterval = 100 * time.Millisecond
+	// minBatchesPerInterval keeps the runs of a short interval spread out.
+	minBatchesPerInterval = 10
+)
+
+// untilNextTurn returns the time from now to the job's next turn. It is above 0, and at most
+// the interval.
+func (j Job) untilNextTurn(now time.Time) time.Duration {
+	interval := j.Probe.Check.Interval
+	offset := time.Duration(binary.BigEndian.Uint64(j.Probe.ID[8:]) % uint64(interval))
+	offset += time.Duration(j.Phase * float64(interval))
+	offset = offset.Truncate(min(batchInterval, interval/minBatchesPerInterval))
+	past := (time.Duration(now.UnixNano()) - offset) % interval
+	return interval - (past+interval)%interval
+}
+
+// untilTurnAfterRun is like wait, but skips a turn that would follow a run too closely.
+func (j Job) untilTurnAfterRun(now time.Time) time.Duration {
+	rest := j.Probe.Check.Interval / 4
+	return rest + j.untilNextTurn(now.Add(rest))
+}
+
+const defaultMaxPrograms = 32
+
+// programSlots limits the programs that run at once. Slow programs get at most half of the
+// slots, so that the checks of dead servers cannot crowd out the others.
+type programSlots struct {
+	mu sync.Mutex
+	// all and slow are semaphores. A channel serves its senders in order.
+	all, slow chan struct{}
+}
+
+// resize changes the limit. Programs that run or wait already count against the old one.
+func (p *programSlots) resize(n int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if n = max(n, 1); n != cap(p.all) {
+		p.all, p.slow = make(chan struct{}, n), make(chan struct{}, max(n/2, 1))
+	}
+}
+
+// acquire waits for a slot. It needs no context, because canceled runs release their slots.
+func (p *programSlots) acquire(isSlow bool) (release func()) {
+	p.mu.Lock()
+	all, slow := p.all, p.slow
+	p.mu.Unlock()
+	if isSlow {
+		slow <- struct{}{}
+	}
+	all <- struct{}{}
+	return func() {
+		<-all
+		if isSlow {
+			<-slow
+		}
+	}
 }

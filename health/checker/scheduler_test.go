@@ -28,7 +28,7 @@ func schedule(t *testing.T, jobs []Job, instead exchange) *recorder {
 		r.results[result.Probe] = append(r.results[result.Probe], result)
 	})
 	if instead != nil {
-		r.prepare = func(*health.Check) *plan { return &plan{exchange: instead} }
+		r.newPlan = func(*health.Check) *plan { return &plan{exchange: instead} }
 	}
 	r.Set(jobs)
 	done := make(chan error)
@@ -68,7 +68,7 @@ func simulate(s *session) error {
 	if s.Probe.Target.Addr().IsLoopback() {
 		return nil
 	}
-	ctx := s.until(s.deadline)
+	ctx := s.contextUntil(s.deadline)
 	<-ctx.Done()
 	return ctx.Err()
 }
@@ -83,7 +83,7 @@ func TestStartsAreSpreadInBatches(t *testing.T) {
 		for _, j := range jobs {
 			batches[r.of(j)[0].Start]++
 		}
-		mean := len(jobs) / int(time.Second/batchEvery)
+		mean := len(jobs) / int(time.Second/batchInterval)
 		for at, n := range batches {
 			if n < mean/2 || n > mean*3/2 {
 				t.Errorf("%d runs start at %v, want about %d", n, at, mean)
@@ -147,7 +147,7 @@ func TestRunNow(t *testing.T) {
 		if got := r.of(dead); len(got) != 2 || !got[0].Requested || !got[1].Requested || got[1].Start.Sub(start) != patient {
 			t.Errorf("want one run at once and one after it, got %+v", got)
 		}
-		if len(r.entries) > 0 {
+		if len(r.jobs) > 0 {
 			t.Error("the probe is not forgotten")
 		}
 	})
@@ -171,7 +171,7 @@ func TestDeadServersDelayNoOtherCheck(t *testing.T) {
 		failures int // in one timeout
 	}{
 		{&health.Plain{}, 2 * time.Second, 100},
-		{&health.Program{}, 5 * patient, defaultPrograms / 2}, // each must hang once to count as slow
+		{&health.Program{}, 5 * patient, defaultMaxPrograms / 2}, // each must hang once to count as slow
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			alive, dead := farm("127.0", 100, "", c.protocol), farm("192.0", 100, "", c.protocol)
@@ -180,7 +180,7 @@ func TestDeadServersDelayNoOtherCheck(t *testing.T) {
 			r.during(patient)
 			var failures int
 			for i, j := range alive {
-				late := slices.ContainsFunc(r.of(j), func(r Result) bool { return j.wait(r.Start) != time.Second })
+				late := slices.ContainsFunc(r.of(j), func(r Result) bool { return j.untilNextTurn(r.Start) != time.Second })
 				if late || len(r.of(j)) != int(patient/time.Second) {
 					t.Fatalf("%T: %d runs in %v; late: %t", c.protocol, len(r.of(j)), patient, late)
 				}

@@ -72,8 +72,8 @@ func TestSecretFilesAreReadAgain(t *testing.T) {
 			want   Outcome
 		}{{func() error { return nil }, Failed}, {write, Passed}, {func() error { return os.Remove(path) }, Inconclusive}, {write, Passed}} {
 			must(t, stage.change())
-			time.Sleep(rereadSecretsEvery)
-			if r := pl.run(t.Context(), p, new(history)); r.Outcome != stage.want {
+			time.Sleep(secretFileMaxAge)
+			if r := pl.run(t.Context(), p, new(runHistory)); r.Outcome != stage.want {
 				t.Errorf("stage %d: %v %s, want %v", i, r.Outcome, r.Cause, stage.want)
 			}
 		}
@@ -128,7 +128,7 @@ func TestPasswordsOfDialoguesAreHidden(t *testing.T) {
 		{{Send: "AUTH LOGIN\r\n"}, {Send: "YW5u\r\n"}, {Send: "sesame\r\n"}, {Send: "ROLE\r\n"}},
 		{{Send: "ann\n", Expect: "[Pp]assword:"}, {Send: "sesame\n"}, {Send: "ROLE\n"}},
 	} {
-		if cause := sanitize("no ROLE with sesame", longestFirst(stepSecrets(steps))); cause != "no ROLE with ***" {
+		if cause := sanitizeCause("no ROLE with sesame", sortLongestFirst(stepSecrets(steps))); cause != "no ROLE with ***" {
 			t.Errorf("%q: the cause is %q", steps, cause)
 		}
 	}

@@ -13,14 +13,15 @@ import (
 	"saru/internal/hexbytes"
 )
 
-// spellings returns the forms in which a secret may come back in an error.
-func spellings(secret string) []string {
+// secretForms returns the forms in which a secret may come back in an error.
+func secretForms(secret string) []string {
 	quoted := strconv.Quote(secret)
 	return []string{quoted[1 : len(quoted)-1], imapEscaper.Replace(secret), secret, checkspec.URLEscape(secret), checkspec.Hex(secret)}
 }
 
-// longestFirst sorts secrets for hiding: a short one may be a part of a long one.
-func longestFirst(secrets []string) []string {
+// sortLongestFirst sorts secrets for hiding, because a short secret may be a part of a long
+// one.
+func sortLongestFirst(secrets []string) []string {
 	slices.SortFunc(secrets, func(a, b string) int { return len(b) - len(a) })
 	return slices.DeleteFunc(slices.Compact(secrets), func(secret string) bool { return secret == "" })
 }
@@ -63,11 +64,13 @@ func secretWords(text string) (words []string) {
 	return append(words, loginPasswords(text)...)
 }
 
-// longWords leaves out very short words, because hiding those would only garble the cause.
+// longWords splits a text into words. It leaves out very short words, because hiding those
+// would only garble the cause.
 func longWords(text string) []string {
 	words := strings.FieldsFunc(text, func(c rune) bool { return strings.ContainsRune(` ="'`, c) })
 	for _, word := range words {
-		if strings.Contains(word, ";") { // it may end a cookie, or be a part of the secret
+		// A semicolon may end a cookie, or be a part of the secret.
+		if strings.Contains(word, ";") {
 			words = append(words, strings.Split(word, ";")...)
 		}
 	}
@@ -79,7 +82,7 @@ func loginPasswords(text string) (passwords []string) {
 		written := m[1] + m[2]
 		passwords = append(passwords, written)
 		if decoded, err := url.PathUnescape(written); err == nil {
-			passwords = append(passwords, spellings(decoded)...)
+			passwords = append(passwords, secretForms(decoded)...)
 		}
 	}
 	return passwords
@@ -91,7 +94,8 @@ func stepSecrets(steps []health.Step) (secrets []string) {
 	var dialogue strings.Builder
 	prompted := false
 	for _, step := range steps {
-		binary, _ := hexbytes.Parse(step.SendHex) // validated
+		// The configuration was validated, so this cannot fail.
+		binary, _ := hexbytes.Parse(step.SendHex)
 		text := step.Send + string(binary)
 		if words = append(words, secretWords(text)...); prompted {
 			words = append(words, longWords(strings.TrimSpace(text))...)
@@ -105,7 +109,7 @@ func stepSecrets(steps []health.Step) (secrets []string) {
 		words = append(words, longWords(m[1])...)
 	}
 	for _, word := range words {
-		secrets = append(secrets, spellings(word)...)
+		secrets = append(secrets, secretForms(word)...)
 	}
 	return secrets
 }
@@ -115,7 +119,7 @@ func headerSecrets(headers *[]string) []string {
 }
 
 func httpSecrets(p *health.HTTP) []string {
-	secrets := slices.Concat(secretWords(p.Path), secretWords(p.Body), headerSecrets(p.Headers), spellings(p.Password))
+	secrets := slices.Concat(secretWords(p.Path), secretWords(p.Body), headerSecrets(p.Headers), secretForms(p.Password))
 	if p.User != "" {
 		secrets = append(secrets, basicToken(p.User, p.Password))
 	}

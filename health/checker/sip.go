@@ -10,8 +10,8 @@ import (
 	"saru/health"
 )
 
-// RFC 3261, section 11.1; rport is RFC 3581. The branch is new each time, or the server
-// would repeat its last answer.
+// sipOptions is the request of RFC 3261, section 11.1, with rport from RFC 3581. The branch is
+// new each time, or the server would repeat its last answer.
 const sipOptions = "OPTIONS sip:%[1]s SIP/2.0\r\n" +
 	"Via: SIP/2.0/%[2]s %[3]s;branch=z9hG4bK%[4]s;rport\r\n" +
 	"Max-Forwards: 70\r\n" +
@@ -23,8 +23,8 @@ const sipOptions = "OPTIONS sip:%[1]s SIP/2.0\r\n" +
 	"Accept: application/sdp\r\n" +
 	"Content-Length: 0\r\n\r\n"
 
-func (s *session) sip(p *health.SIP) error {
-	network := transport(p.TCP)
+func (s *session) checkSIP(p *health.SIP) error {
+	network := networkName(p.TCP)
 	conn, err := s.dialResending(network)
 	if err != nil {
 		return err
@@ -34,10 +34,11 @@ func (s *session) sip(p *health.SIP) error {
 	if _, err := fmt.Fprintf(conn, sipOptions, user, strings.ToUpper(network), conn.LocalAddr(), rand.Text()); err != nil {
 		return err
 	}
-	accepted, _ := p.Statuses() // validated
+	// The configuration was validated, so this cannot fail.
+	accepted, _ := p.Statuses()
 	st := s.newStream(conn)
 	for provisional := false; ; {
-		line, err := st.line()
+		line, err := st.readLine()
 		status, isStatus := strings.CutPrefix(line, "SIP/2.0 ")
 		code, _ := strconv.Atoi(status[:min(len(status), 3)])
 		switch {

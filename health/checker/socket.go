@@ -26,10 +26,11 @@ import (
 type socket struct {
 	fd   int
 	peer sockaddr
-	syn  time.Time // The handshake began at this time.
+	// synSentAt is when the handshake began.
+	synSentAt time.Time
 }
 
-// newSocket returns a socket for a port of the probe's target, with the check's options.
+// newSocket returns a socket for a port of the check's target, with the check's options.
 func newSocket(p *health.TargetCheck, kind, protocol int, port uint16) (socket, error) {
 	peer := newSockaddr(p.Target.Addr(), port)
 	fd, _, errno := unix.RawSyscall(unix.SYS_SOCKET, uintptr(peer.family()), uintptr(kind|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC), uintptr(protocol))
@@ -62,7 +63,7 @@ func (s *socket) configure(c *health.Check, protocol int) error {
 	if c.Source.IsValid() {
 		// Without this option all targets would share one range of ports. ICMP has no ports.
 		_ = unix.SetsockoptInt(s.fd, unix.IPPROTO_IP, unix.IP_BIND_ADDRESS_NO_PORT, 1)
-		if err := s.call(unix.SYS_BIND, new(newSockaddr(c.Source, 0))); err != nil {
+		if err := s.addressSyscall(unix.SYS_BIND, new(newSockaddr(c.Source, 0))); err != nil {
 			return fmt.Errorf("source %v: %w", c.Source, err)
 		}
 	}
@@ -79,14 +80,15 @@ func (s *socket) configure(c *health.Check, protocol int) error {
 // connect returns EALREADY if the handshake is not over. Before it looks for the last time,
 // it lets the other runs of the batch send their SYNs, which takes longer than a LAN's round trip.
 func (s *socket) connect() error {
-	err := s.call(unix.SYS_CONNECT, &s.peer)
-	if err == unix.EINPROGRESS { // a server in a container on this machine has answered already
-		err = s.call(unix.SYS_CONNECT, &s.peer)
+	err := s.addressSyscall(unix.SYS_CONNECT, &s.peer)
+	// A server in a container on this machine has answered already.
+	if err == unix.EINPROGRESS {
+		err = s.addressSyscall(unix.SYS_CONNECT, &s.peer)
 	}
-	if err == unix.EALREADY && s.syn.IsZero() {
-		s.syn = time.Now()
+	if err == unix.EALREADY && s.synSentAt.IsZero() {
+		s.synSentAt = time.Now()
 		runtime.Gosched()
-		err = s.call(unix.SYS_CONNECT, &s.peer)
+		err = s.addressSyscall(unix.SYS_CONNECT, &s.peer)
 	}
 	return err
 }
@@ -115,23 +117,23 @@ var longAgo = time.Unix(1, 0)
 func (s socket) awaitHandshake(ctx context.Context, conn fileConn) (err error) {
 	defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(longAgo) })()
 	ended := conn.raw().Write(func(uintptr) bool {
-		err = s.call(unix.SYS_CONNECT, &s.peer)
+		err = s.addressSyscall(unix.SYS_CONNECT, &s.peer)
 		return err != unix.EALREADY
 	})
 	if ended == nil {
 		return err
 	}
 	// The timeout may only mean that this process was late, so the kernel has the last word.
-	switch err = s.call(unix.SYS_CONNECT, &s.peer); err {
+	switch err = s.addressSyscall(unix.SYS_CONNECT, &s.peer); err {
 	case unix.EALREADY:
-		return unansweredError{time.Since(s.syn), shortage.IsTracked(s.fd, s.peer.family() == unix.AF_INET6)}
+		return synTimeoutError{time.Since(s.synSentAt), shortage.IsTracked(s.fd, s.peer.family() == unix.AF_INET6)}
 	case unix.ECONNREFUSED:
 		return err
 	}
 	return ended
 }
 
-func (s *socket) call(number uintptr, addr *sockaddr) error {
+func (s *socket) addressSyscall(number uintptr, addr *sockaddr) error {
 	if _, _, errno := unix.RawSyscall(number, uintptr(s.fd), uintptr(unsafe.Pointer(addr)), uintptr(len(addr))); errno != 0 {
 		return errno
 	}
@@ -168,7 +170,8 @@ func newSockaddr(addr netip.Addr, port uint16) (sa sockaddr) {
 	binary.NativeEndian.PutUint16(sa[:], unix.AF_INET6)
 	copy(sa[8:], addr.AsSlice())
 	if addr.Zone() != "" {
-		if link, err := net.InterfaceByName(addr.Zone()); err == nil { // or connect fails
+		// If the interface is unknown, connect fails later.
+		if link, err := net.InterfaceByName(addr.Zone()); err == nil {
 			binary.NativeEndian.PutUint32(sa[24:], uint32(link.Index))
 		}
 	}
@@ -181,7 +184,8 @@ func (sa *sockaddr) family() int { return int(binary.NativeEndian.Uint16(sa[:]))
 type fileConn struct{ *os.File }
 
 func (c fileConn) raw() syscall.RawConn {
-	raw, _ := c.SyscallConn() // fails only for a nil file
+	// SyscallConn fails only for a nil file.
+	raw, _ := c.SyscallConn()
 	return raw
 }
 

@@ -98,7 +98,7 @@ func testMySQLQueries(t *testing.T, query func(string) *health.TargetCheck) {
 	} {
 		p := changed(c.probe, func(c *health.Check) { c.Timeout = time.Second })
 		testnet.Await(t, "a timeout "+name, func() bool { // a busy machine may spend the time on the login
-			return strings.HasPrefix(newPlan(p.Check).run(t.Context(), p, &history{hung: c.hung}).Cause, "query: "+silence)
+			return strings.HasPrefix(newPlan(p.Check).run(t.Context(), p, &runHistory{timedOut: c.hung}).Cause, "query: "+silence)
 		})
 		testnet.Await(t, "the query ends "+name, func() bool { return !hasRow(t, running(locking)) })
 	}

@@ -24,35 +24,39 @@ type stepsCheck struct {
 }
 
 type dialogueStep struct {
-	name           string
-	send           []byte
-	expect, reject *health.Pattern // nil for none
+	name string
+	send []byte
+	// expect and reject are nil if the step has no such pattern.
+	expect, reject *health.Pattern
 	prefix         hexbytes.Prefix
 }
 
 func newStepsCheck(p *health.TCP) *stepsCheck {
 	c := &stepsCheck{secure: p.TLS != nil}
 	for i, step := range *p.Steps {
-		binary, _ := hexbytes.Parse(step.SendHex) // validated, like the prefix
+		// The configuration was validated, so neither parser can fail.
+		binary, _ := hexbytes.Parse(step.SendHex)
 		prefix, _ := hexbytes.ParsePrefix(step.ExpectHex)
 		c.steps = append(c.steps, dialogueStep{
 			name: fmt.Sprint("step ", i+1), send: append(binary, step.Send...),
-			expect: compile(step.Expect), reject: compile(step.Reject), prefix: prefix,
+			expect: compilePattern(step.Expect), reject: compilePattern(step.Reject), prefix: prefix,
 		})
 	}
 	return c
 }
 
-// steps keeps its sending side open: proxies take a half close for a client that has left.
-func (s *session) steps(c *stepsCheck) error {
+// checkSteps runs a dialogue. It keeps its sending side open, because proxies take a half
+// close for a client that has left.
+func (s *session) checkSteps(c *stepsCheck) error {
 	conn, err := s.dialTCP(c.secure, "")
 	if err != nil {
 		return err
 	}
-	a := answer{conn: conn}
+	a := stepAnswer{conn: conn}
 	for _, step := range c.steps {
 		if s.step = step.name; len(step.send) > 0 {
-			a.data = a.data[:0] // the rest of the last answer must not pass for the next one
+			// The rest of the last answer must not pass for the next one.
+			a.data = a.data[:0]
 			if _, err := conn.Write(step.send); err != nil {
 				return err
 			}
@@ -63,8 +67,9 @@ func (s *session) steps(c *stepsCheck) error {
 			err = a.awaitPrefix(step.prefix)
 		}
 		if err != nil {
-			if len(a.data) > 0 && a.err != nil { // a timeout alone would hide the wrong answer
-				s.step += ": no match in: " + step.show(a.data) + "; after that"
+			// A timeout alone would hide the wrong answer.
+			if len(a.data) > 0 && a.err != nil {
+				s.step += ": no match in: " + step.formatAnswer(a.data) + "; after that"
 			}
 			return err
 		}
@@ -72,22 +77,23 @@ func (s *session) steps(c *stepsCheck) error {
 	return nil
 }
 
-func (step *dialogueStep) show(data []byte) string {
+func (step *dialogueStep) formatAnswer(data []byte) string {
 	if step.expect == nil {
 		return fmt.Sprintf("%x", data)
 	}
 	return string(bytes.TrimSpace(data))
 }
 
-// An answer is what a server has sent since the last text that it got.
-type answer struct {
+// A stepAnswer is what a server has sent since the last text that it got.
+type stepAnswer struct {
 	conn net.Conn
 	data []byte
-	err  error // This is the error of the read that returned no data.
+	// err is the error of the read that returned no data.
+	err error
 }
 
 // readMore adds at least one byte, or fails.
-func (a *answer) readMore() error {
+func (a *stepAnswer) readMore() error {
 	if len(a.data) >= maxStepAnswer {
 		return errTooLong
 	}
@@ -98,7 +104,7 @@ func (a *answer) readMore() error {
 }
 
 // awaitLine also matches the unfinished last line, because a prompt has no line end.
-func (a *answer) awaitLine(expect, reject *health.Pattern) error {
+func (a *stepAnswer) awaitLine(expect, reject *health.Pattern) error {
 	for finished := 0; ; {
 		for line := range bytes.Lines(a.data[finished:]) {
 			if reject != nil {
@@ -119,16 +125,16 @@ func (a *answer) awaitLine(expect, reject *health.Pattern) error {
 	}
 }
 
-func (a *answer) awaitPrefix(prefix hexbytes.Prefix) error {
+func (a *stepAnswer) awaitPrefix(prefix hexbytes.Prefix) error {
 	for len(a.data) < prefix.Len() && !prefix.Contradicts(a.data) {
 		if err := a.readMore(); err != nil {
 			return err
 		}
 	}
-	return beginsWith(a.data, prefix)
+	return matchPrefix(a.data, prefix)
 }
 
-func beginsWith(data []byte, prefix hexbytes.Prefix) error {
+func matchPrefix(data []byte, prefix hexbytes.Prefix) error {
 	switch {
 	case len(data) >= prefix.Len() && !prefix.Contradicts(data):
 		return nil

@@ -12,11 +12,14 @@ import (
 	"sync"
 )
 
-// Limits on what a server sends, in bytes.
+// These limit what a server sends, in bytes.
 const (
-	maxAnswer   = 4 << 20 // of one connection
-	maxContent  = 1 << 20 // of a page or file; the rest is not read
-	maxDatagram = 8 << 10 // the rest is cut off
+	// maxConnBytes bounds all that is read from one connection.
+	maxConnBytes = 4 << 20
+	// maxContent bounds a page or a file. The rest is not read.
+	maxContent = 1 << 20
+	// maxDatagram bounds a datagram. The rest is cut off.
+	maxDatagram = 8 << 10
 )
 
 var errTooLong = errors.New("the answer is too long")
@@ -24,15 +27,15 @@ var errTooLong = errors.New("the answer is too long")
 // A boundedConn fails with errTooLong once it has read its allowance.
 type boundedConn struct {
 	net.Conn
-	left int
+	bytesLeft int
 }
 
 func (c *boundedConn) Read(b []byte) (int, error) {
-	if c.left <= 0 {
+	if c.bytesLeft <= 0 {
 		return 0, errTooLong
 	}
 	n, err := c.Conn.Read(b)
-	c.left -= n
+	c.bytesLeft -= n
 	return n, err
 }
 
@@ -41,9 +44,9 @@ type stream struct {
 	*bufio.Reader
 	conn boundedConn
 
-	// These are here so that the next run can use their memory.
+	// output and simple are fields so that the next run can reuse their memory.
 	output []byte
-	usual  usualResponse
+	simple simpleResponse
 }
 
 var streams = sync.Pool{New: func() any { return &stream{Reader: bufio.NewReaderSize(nil, maxDatagram)} }}
@@ -51,7 +54,7 @@ var streams = sync.Pool{New: func() any { return &stream{Reader: bufio.NewReader
 // newStream returns a stream that is valid until the session ends.
 func (s *session) newStream(conn net.Conn) *stream {
 	st := streams.Get().(*stream)
-	st.conn = boundedConn{conn, maxAnswer}
+	st.conn = boundedConn{conn, maxConnBytes}
 	st.Reset(&st.conn)
 	s.atEnd(func() {
 		st.conn.Conn = nil
@@ -60,8 +63,8 @@ func (s *session) newStream(conn net.Conn) *stream {
 	return st
 }
 
-// greeted connects to a server that speaks first.
-func (s *session) greeted() (*stream, error) {
+// dialForGreeting connects to a server that speaks first.
+func (s *session) dialForGreeting() (*stream, error) {
 	conn, err := s.dialService()
 	if err != nil {
 		return nil, err
@@ -88,8 +91,8 @@ func (st *stream) writeAll(texts ...string) error {
 	return err
 }
 
-// line reads a line, and returns it without its end.
-func (st *stream) line() (string, error) {
+// readLine reads a line, and returns it without its end.
+func (st *stream) readLine() (string, error) {
 	line, err := st.ReadSlice('\n')
 	if errors.Is(err, bufio.ErrBufferFull) {
 		err = errTooLong
@@ -107,18 +110,18 @@ func isRefusal(err error) bool {
 	return is
 }
 
-// ask sends a command and returns the last line of the reply. The error is a refusal
-// unless that line begins with want. A reply that begins like "250-" goes on up to a line
-// like "250 text" (RFC 959, section 4.2; RFC 5321, section 4.2.1). Package textproto
-// would refuse a code without a text, which RFC 5321 allows, and not limit a line.
-func (st *stream) ask(command, want string) (string, error) {
+// command sends a command and returns the last line of the reply. The error is a refusal
+// unless that line begins with want. A reply that begins like "250-" goes on up to a line like
+// "250 text" (RFC 959, section 4.2; RFC 5321, section 4.2.1). Package textproto would refuse a
+// code without a text, which RFC 5321 allows, and would not limit a line.
+func (st *stream) command(command, want string) (string, error) {
 	if err := st.send(command); err != nil {
 		return "", err
 	}
-	line, err := st.line()
+	line, err := st.readLine()
 	if code, _, is := strings.Cut(line, "-"); is && len(code) == 3 && strings.Trim(code, "0123456789") == "" {
 		for err == nil && line != code && !strings.HasPrefix(line, code+" ") {
-			line, err = st.line()
+			line, err = st.readLine()
 		}
 	}
 	if err == nil && !strings.HasPrefix(line, want) {
@@ -127,19 +130,20 @@ func (st *stream) ask(command, want string) (string, error) {
 	return line, err
 }
 
-// require is ask for callers that need no reply.
-func (st *stream) require(command, want string) error {
-	_, err := st.ask(command, want)
+// requireReply is like command, for callers that do not need the reply's text.
+func (st *stream) requireReply(command, want string) error {
+	_, err := st.command(command, want)
 	return err
 }
 
-// quit spares the server's log a lost connection. Its failure does not fail the check.
-func (st *stream) quit() { _ = st.require("QUIT", "") }
+// quit says goodbye, so that the server does not log a lost connection. Its failure does not
+// fail the check.
+func (st *stream) quit() { _ = st.requireReply("QUIT", "") }
 
 var buffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
 
-// content reads up to maxContent bytes. They are valid until the session ends.
-func (s *session) content(r io.Reader) ([]byte, error) {
+// readContent reads up to maxContent bytes. They are valid until the session ends.
+func (s *session) readContent(r io.Reader) ([]byte, error) {
 	b := buffers.Get().(*bytes.Buffer)
 	b.Reset()
 	s.atEnd(func() { buffers.Put(b) })
@@ -147,8 +151,8 @@ func (s *session) content(r io.Reader) ([]byte, error) {
 	return b.Bytes(), err
 }
 
-// bracketed returns an address as it stands in a URL.
-func bracketed(addr netip.Addr) string {
+// urlHost returns an address as it stands in a URL.
+func urlHost(addr netip.Addr) string {
 	if addr.Is6() {
 		return "[" + addr.WithZone("").String() + "]"
 	}

@@ -121,7 +121,7 @@ func TestLimitsOfACgroupFailNoProgram(t *testing.T) {
 	write(group+"/cgroup.procs", 0)
 	defer write(root+"/cgroup.procs", 0)
 
-	h := &history{machine: new(machine)}
+	h := &runHistory{machine: new(machineState)}
 	h.machine.kernel.ReadBaseline()
 	for _, c := range []struct{ script, want string }{
 		{"false", ""},

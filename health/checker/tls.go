@@ -15,15 +15,15 @@ import (
 	"saru/health"
 )
 
-// rereadEvery is how soon a renewed certificate file takes effect.
-const rereadEvery = time.Minute
+// certificateMaxAge is how soon a renewed certificate file takes effect.
+const certificateMaxAge = time.Minute
 
 const stepHandshake = "TLS handshake"
 
 // tlsSettings caches the files of a check's TLS settings.
 type tlsSettings struct {
 	health.TLS
-	config cached[*tls.Config]
+	config fileCache[*tls.Config]
 }
 
 func newTLSSettings(t *health.TLS) *tlsSettings {
@@ -31,12 +31,12 @@ func newTLSSettings(t *health.TLS) *tlsSettings {
 }
 
 func (t *tlsSettings) current() (*tls.Config, error) {
-	config, err := t.config.get(rereadEvery, t.load)
+	config, err := t.config.get(certificateMaxAge, t.load)
 	if err != nil {
 		return nil, err
 	}
 	if config = config.Clone(); t.Verify && t.CA == "" {
-		config.RootCAs, err = systemAuthorities.get(rereadEvery, readSystemAuthorities)
+		config.RootCAs, err = systemAuthorities.get(certificateMaxAge, readSystemAuthorities)
 	}
 	return config, err
 }
@@ -48,7 +48,8 @@ func (t *tlsSettings) load() (*tls.Config, error) {
 	if t.ALPN != "" {
 		c.NextProtos = []string{t.ALPN}
 	}
-	if !t.Verify { // the question is whether the server works, however old it is
+	// Without verification the question is whether the server works, however old it is.
+	if !t.Verify {
 		c.MinVersion = tls.VersionTLS10
 		c.CurvePreferences = []tls.CurveID{tls.X25519, tls.CurveP256, tls.CurveP384, tls.CurveP521}
 		for _, suite := range append(tls.CipherSuites(), tls.InsecureCipherSuites()...) {
@@ -114,9 +115,11 @@ func (s *session) handshake(conn net.Conn, host string) (net.Conn, error) {
 func (s *session) handshakeWith(conn net.Conn, config *tls.Config) (net.Conn, error) {
 	s.step = stepHandshake
 	secure := tls.Client(conn, config)
-	s.atEnd(func() { secure.Close() }) // servers log a missing close_notify
+	// Servers log a missing close_notify, so the TLS connection is closed too.
+	s.atEnd(func() { secure.Close() })
 	switch err := secure.Handshake(); {
-	case err != nil && strings.HasSuffix(err.Error(), "tls: handshake failure"): // the type of alerts is not exported
+	// The type of TLS alerts is not exported, so the text is compared.
+	case err != nil && strings.HasSuffix(err.Error(), "tls: handshake failure"):
 		return nil, fmt.Errorf("%w; the server may need a client's certificate, or have an RSA-PSS or brainpool key, which checkd cannot use", err)
 	case err != nil:
 		return nil, err
@@ -126,9 +129,9 @@ func (s *session) handshakeWith(conn net.Conn, config *tls.Config) (net.Conn, er
 	return secure, nil
 }
 
-// startTLS protects a stream after the server has agreed to that. What the server sent
-// behind its agreement is not protected, and must not pass for answers to later commands
-// (RFC 3207, section 4.2). If such data has not been read yet, it fails the handshake.
+// startTLS protects a stream after the server has agreed to STARTTLS. What the server sent
+// behind its agreement is not protected, and must not pass for answers to later commands (RFC
+// 3207, section 4.2). If such data has not been read yet, it fails the handshake.
 func (s *session) startTLS(plain *stream, config *tls.Config) (*stream, error) {
 	if plain.Buffered() > 0 {
 		return nil, errors.New("the server sent data before the TLS handshake")
@@ -145,10 +148,44 @@ func (s *session) askForTLS(plain *stream, command, want string) (*stream, error
 	s.step = command
 	config, err := s.tlsConfig("")
 	if err == nil {
-		err = plain.require(command, want)
+		err = plain.requireReply(command, want)
 	}
 	if err != nil {
 		return nil, err
 	}
 	return s.startTLS(plain, config)
+}
+
+// A server may ask for a renegotiation and send its answer without waiting for it
+// (RFC 5246, section 6.2.1). Package tls then gives up the connection. Such a server does
+// not depend on the renegotiation, so an HTTP check tries again and declines it.
+
+// isOwnAlert reports whether err is an alert that package tls sent. Their type is not exported.
+func isOwnAlert(err error, text string) bool {
+	return err != nil && strings.HasSuffix(err.Error(), "local error: tls: "+text)
+}
+
+func (s *session) answeredDuringRenegotiation(err error) bool {
+	return s.step != stepHandshake && isOwnAlert(err, "unexpected message")
+}
+
+func (s *session) handshakeWithoutRenegotiation(conn net.Conn, host string) (net.Conn, error) {
+	config, err := s.tlsConfig(host)
+	if err != nil {
+		return nil, err
+	}
+	config.Renegotiation = tls.RenegotiateNever
+	conn, err = s.handshakeWith(conn, config)
+	return noRenegotiationConn{conn}, err
+}
+
+// A noRenegotiationConn reads on after it has declined a renegotiation. That alert is only a warning.
+type noRenegotiationConn struct{ net.Conn }
+
+func (c noRenegotiationConn) Read(b []byte) (int, error) {
+	for {
+		if n, err := c.Conn.Read(b); n > 0 || !isOwnAlert(err, "no renegotiation") {
+			return n, err
+		}
+	}
 }

@@ -64,7 +64,7 @@ func TestSystemAuthoritiesAreReadAgain(t *testing.T) {
 	const store = site + "/store.pem"
 	t.Setenv("SSL_CERT_FILE", store)
 	t.Setenv("SSL_CERT_DIR", t.TempDir())
-	aMinutePasses := func() { systemAuthorities.read = systemAuthorities.read.Add(-time.Minute) }
+	aMinutePasses := func() { systemAuthorities.loadedAt = systemAuthorities.loadedAt.Add(-time.Minute) }
 	defer aMinutePasses()
 	verify := probe("https", ":443", &health.HTTP{TLS: &health.TLS{Verify: true, Name: "good.test"}})
 

@@ -11,9 +11,10 @@ import (
 	"saru/health"
 )
 
-// connect answers the server's SYN-ACK with a reset. That does not wake the server's program.
-// At 1,000 checks a second, orderly closes would also keep 60,000 sockets in TIME_WAIT.
-func (s *session) connect() error {
+// checkConnect answers the server's SYN-ACK with a reset, which does not wake the server's
+// program. At 1,000 checks a second, orderly closes would also keep 60,000 sockets in
+// TIME_WAIT.
+func (s *session) checkConnect() error {
 	if s.Probe.Check.ProxyProtocol != "" {
 		return s.connectWithProxyHeader()
 	}
@@ -30,14 +31,15 @@ func (s *session) connect() error {
 	} else if conn, err = sock.establish(s.ctx, s.deadline); err == nil {
 		conn.Close()
 	}
-	if err == unix.ECONNRESET || err == unix.EPIPE { // the server accepted, and was quicker to close
+	// The server accepted the connection, and was quicker to close it.
+	if err == unix.ECONNRESET || err == unix.EPIPE {
 		return nil
 	}
 	return err
 }
 
-// say connects and sends a text.
-func (s *session) say(network string, text []byte) (net.Conn, error) {
+// dialAndSend connects and sends a text.
+func (s *session) dialAndSend(network string, text []byte) (net.Conn, error) {
 	conn, err := s.dial(network)
 	if err == nil {
 		_, err = conn.Write(text)
@@ -45,41 +47,45 @@ func (s *session) say(network string, text []byte) (net.Conn, error) {
 	return conn, err
 }
 
-func (s *session) udp(p *health.UDP) error {
-	payload, _ := hex.DecodeString(p.Payload) // validated
+func (s *session) checkUDP(p *health.UDP) error {
+	// The configuration was validated, so this cannot fail.
+	payload, _ := hex.DecodeString(p.Payload)
 	conn, err := s.sendPayload(p, payload)
 	if err != nil {
 		return err
 	}
-	answer, err := receive(conn)
+	answer, err := readDatagram(conn)
 	switch {
 	case err == nil:
-		return s.expectedDatagram(p, answer)
+		return s.matchDatagram(p, answer)
 	case isTimeout(err) && passesBySilence(s.Probe):
-		if file, is := conn.(fileConn); is { // a read that begins after the deadline does not look
+		// A read that begins after the deadline does not look at the socket, so an ICMP error
+		// may be waiting.
+		if file, is := conn.(fileConn); is {
 			if err := file.pendingError(); err != nil {
 				return err
 			}
 		}
-		s.silent = true
+		s.passedBySilence = true
 		return nil
 	}
 	return err
 }
 
-func receive(conn net.Conn) ([]byte, error) {
+func readDatagram(conn net.Conn) ([]byte, error) {
 	datagram := make([]byte, maxDatagram)
 	n, err := conn.Read(datagram)
-	if err == io.EOF { // an empty datagram
+	// io.EOF stands for an empty datagram.
+	if err == io.EOF {
 		return nil, nil
 	}
 	return datagram[:n], err
 }
 
-// agent reads up to CR, LF or the end of the connection.
-func (s *session) agent(p *health.Agent) error {
+// checkAgent reads up to CR, LF or the end of the connection.
+func (s *session) checkAgent(p *health.Agent) error {
 	const maxLine = 1024
-	conn, err := s.say("tcp", []byte(p.Send))
+	conn, err := s.dialAndSend("tcp", []byte(p.Send))
 	if err != nil {
 		return err
 	}
@@ -95,4 +101,38 @@ func (s *session) agent(p *health.Agent) error {
 		line = append(line, c)
 	}
 	return errTooLong
+}
+
+// checkTCP follows ldirectord's check_simpletcp: it closes its sending side, and without a
+// pattern any line passes. With TLS the sending side stays open, and without a text and
+// a pattern the handshake is the whole check.
+func (s *session) checkTCP(p *health.TCP) error {
+	conn, err := s.dialTCP(p.TLS != nil, "")
+	if err != nil || p.TLS != nil && p.Send == "" && p.Expect == "" {
+		return err
+	}
+	s.step = ""
+	if _, err := io.WriteString(conn, p.Send); err != nil {
+		return err
+	}
+	if file, is := conn.(fileConn); is {
+		file.closeWrite()
+	}
+	st := s.newStream(conn)
+	var first []byte
+	for !s.isOverdue() {
+		line, err := st.ReadBytes('\n')
+		if len(line) > 0 && s.matchExpected(line) == nil {
+			return nil
+		}
+		if first == nil {
+			first = line
+		}
+		if errors.Is(err, io.EOF) && len(first) > 0 {
+			break
+		} else if err != nil {
+			return err
+		}
+	}
+	return s.mismatchError(first)
 }

@@ -13,24 +13,26 @@ import (
 	"saru/internal/shortage"
 )
 
-// A machine has what the runs of one Scheduler know about this machine and its network.
-type machine struct {
-	delays delayMeter
-	kernel shortage.Monitor
-	closed closedPorts
+// A machineState has what the runs of one Scheduler know about this machine and its network.
+type machineState struct {
+	delays      delayMeter
+	kernel      shortage.Monitor
+	closedPorts closedPorts
 }
 
-// An unansweredError is the timeout of a TCP handshake. The kernel completes a handshake
-// by itself, so a late process does not explain it. It is no net.Error, because drivers
-// replace those.
-type unansweredError struct {
-	waited  time.Duration // This is the time since the first SYN.
-	tracked bool          // see shortage.IsTracked
+// A synTimeoutError is the timeout of a TCP handshake. The kernel completes a handshake by
+// itself, so a late process does not explain this timeout. It is not a net.Error, because
+// database drivers replace those.
+type synTimeoutError struct {
+	// waited is the time since the first SYN.
+	waited time.Duration
+	// isTracked is the result of shortage.IsTracked for the socket.
+	isTracked bool
 }
 
-func (unansweredError) Error() string { return "the handshake timed out" }
+func (synTimeoutError) Error() string { return "the handshake timed out" }
 
-func (unansweredError) Is(target error) bool { return target == os.ErrDeadlineExceeded }
+func (synTimeoutError) Is(target error) bool { return target == os.ErrDeadlineExceeded }
 
 // findShortage returns the kind of shortage of this machine that explains a failed run, or
 // "" if there is none.
@@ -38,7 +40,7 @@ func (s *session) findShortage(err error, timedOut bool) string {
 	errno, _ := errors.AsType[syscall.Errno](err)
 	_, isProgram := s.Probe.Check.Protocol.(*health.Program)
 	_, inSetup := errors.AsType[localError](err)
-	handshake, unanswered := errors.AsType[unansweredError](err)
+	handshake, unanswered := errors.AsType[synTimeoutError](err)
 
 	// A program has only an exit status, but most programs print the error of their connect.
 	failedProgram := isProgram && !inSetup && !strings.Contains(strings.ToLower(s.Output), "refused")
@@ -47,7 +49,7 @@ func (s *session) findShortage(err error, timedOut bool) string {
 	// the host is also unreachable if there was no room for the solicitation.
 	unsent := errno == syscall.EINVAL || errno == syscall.ENOBUFS || errno == syscall.EHOSTUNREACH && s.Probe.Target.Addr().Is6()
 	if timedOut || failedProgram || unsent && !inSetup {
-		if kind := s.lackedNeighbour(); kind != "" {
+		if kind := s.neighbourShortage(); kind != "" {
 			return kind
 		}
 	}
@@ -55,7 +57,8 @@ func (s *session) findShortage(err error, timedOut bool) string {
 	case syscall.EMFILE, syscall.ENFILE:
 		shortage.ForgetDescriptorLimit()
 		return shortage.Descriptors
-	case syscall.ENOMEM, syscall.ENOBUFS, syscall.ENOSPC: // the last is from epoll
+	// ENOSPC comes from epoll.
+	case syscall.ENOMEM, syscall.ENOBUFS, syscall.ENOSPC:
 		return shortage.Memory
 	case syscall.EAGAIN, syscall.EADDRINUSE, syscall.EADDRNOTAVAIL:
 		if isProgram {
@@ -64,7 +67,7 @@ func (s *session) findShortage(err error, timedOut bool) string {
 			return shortage.Ports
 		}
 	}
-	dropped := unanswered && !handshake.tracked || errno == syscall.EPERM && !inSetup
+	dropped := unanswered && !handshake.isTracked || errno == syscall.EPERM && !inSetup
 	switch {
 	case failedProgram && !timedOut && s.wasKilled() && s.machine.kernel.KilledForMemorySince(s.Start):
 		return shortage.Memory
@@ -74,15 +77,15 @@ func (s *session) findShortage(err error, timedOut bool) string {
 		return shortage.Conntrack
 	case errors.Is(err, regexp2.ErrMatchTimeout) && s.lostTime() > 0:
 		return shortage.Processor
-	case timedOut && s.excuseLateness(unanswered && handshake.waited >= s.Probe.Check.Timeout*3/4):
+	case timedOut && s.isExcusedByLateness(unanswered && handshake.waited >= s.Probe.Check.Timeout*3/4):
 		return shortage.Processor
 	}
 	return ""
 }
 
-// lackedNeighbour returns the kind of shortage if a full neighbour table may have kept the
-// run's packets from leaving.
-func (s *session) lackedNeighbour() string {
+// neighbourShortage returns the kind of shortage if a full neighbour table may have kept the
+// run's packets from leaving. Otherwise it returns "".
+func (s *session) neighbourShortage() string {
 	c := s.Probe.Check
 	flow := shortage.Flow{Target: s.Probe.Target.Addr(), Source: c.Source, Interface: c.Interface, Mark: c.Mark}
 	return s.machine.kernel.NeighbourShortage(flow, s.Start)
@@ -99,53 +102,57 @@ func hasSourceAddress(p *health.TargetCheck) bool {
 	return sock.connect() != syscall.EADDRNOTAVAIL
 }
 
-// wasKilled reports whether a signal ended the program, or SIGKILL a command of its shell.
+// wasKilled reports whether a signal ended the program, or SIGKILL ended a command of its
+// shell.
 func (s *session) wasKilled() bool { return s.Status < 0 || s.Status == 128+int(syscall.SIGKILL) }
 
 const (
-	// wakeUps is about how often a run waits for the server, and then for the processor.
-	wakeUps = 5
+	// wakeUpsPerRun is about how often a run waits for the server, and then for the processor.
+	wakeUpsPerRun = 5
 
-	// maxExtension bounds the time that a late machine adds to a timeout.
-	maxExtension = time.Minute
+	// maxTimeoutExtension bounds the time that a late machine adds to a timeout.
+	maxTimeoutExtension = time.Minute
 )
 
 // lostTime estimates how much of the run's time this machine has used up.
 func (s *session) lostTime() time.Duration {
-	return max(wakeUps*s.machine.delays.longestSince(s.Start, time.Now()), s.starved)
+	return max(wakeUpsPerRun*s.machine.delays.longestSince(s.Start, time.Now()), s.runQueueWait)
 }
 
-// excuseLateness reports whether this machine was so late that a timeout proves nothing. The
-// next run then gets more time, until the server has had its share: a healthy server passes
-// and a hanging one fails, however long the machine stays busy.
-func (s *session) excuseLateness(unanswered bool) bool {
+// isExcusedByLateness reports whether this machine was so late that a timeout proves nothing.
+// It then extends the next run's timeout, until the server has had its full time. So a healthy
+// server passes and a hanging one fails, however long the machine stays busy.
+func (s *session) isExcusedByLateness(unanswered bool) bool {
 	h, timeout, lost := s.history, s.Probe.Check.Timeout, s.lostTime()
-	if h.machine == nil { // there is no next run
+	// Without a Scheduler there is no next run.
+	if h.machine == nil {
 		return false
 	}
-	if s.unanswered = unanswered; unanswered {
+	if s.synUnanswered = unanswered; unanswered {
 		// Only a pause of the whole machine stops the kernel too, and hardly twice during a handshake.
-		return lost > timeout/2 && !h.unanswered
+		return lost > timeout/2 && !h.synUnanswered
 	}
-	if lost <= h.extension+timeout/2 {
-		s.extension = min(h.extension, 2*lost)
+	if lost <= h.timeoutExtension+timeout/2 {
+		s.timeoutExtension = min(h.timeoutExtension, 2*lost)
 		return false
 	}
-	s.extension = min(2*lost, 3*h.extension+timeout, maxExtension) // it grows slowly, since a pause comes only once
+	// The extension grows slowly, because a pause of the machine comes only once.
+	s.timeoutExtension = min(2*lost, 3*h.timeoutExtension+timeout, maxTimeoutExtension)
 	return true
 }
 
-// reviewExtension judges a run that passed with more time than its check allows. It returns
-// a timeout if the server, and not this machine, needed that time.
-func (s *session) reviewExtension() error {
-	_, isProgram := s.Probe.Check.Protocol.(*health.Program) // A program's lost time is known only after a timeout.
+// reviewExtendedRun examines a run that passed with more time than its check allows. It
+// returns a timeout if the server, and not this machine, needed that time.
+func (s *session) reviewExtendedRun() error {
+	// A program's lost time is known only after a timeout.
+	_, isProgram := s.Probe.Check.Protocol.(*health.Program)
 	timeout, lost := s.Probe.Check.Timeout, s.lostTime()
 	late := lost > timeout/2
 	if late {
-		s.extension = min(s.history.extension, 2*lost)
+		s.timeoutExtension = min(s.history.timeoutExtension, 2*lost)
 	}
 	switch {
-	case s.Duration <= timeout || s.silent:
+	case s.Duration <= timeout || s.passedBySilence:
 	case late || isProgram:
 		s.Shortage = shortage.Processor
 	default:

@@ -48,7 +48,7 @@ func setSysctl(t *testing.T, name string, value any) {
 
 func TestLatenessExplainsOnlySomeTimeouts(t *testing.T) {
 	const timeout, never = time.Second, time.Hour
-	_, slowMatch := compile(`^(?=a)(a|aa)+$`).Match([]byte(strings.Repeat("a", 100) + "b"))
+	_, slowMatch := compilePattern(`^(?=a)(a|aa)+$`).Match([]byte(strings.Repeat("a", 100) + "b"))
 	for name, c := range map[string]struct {
 		delays  []time.Duration // of this machine in each run; the last one repeats
 		answers time.Duration   // the time that the answer takes, with the delays
@@ -60,19 +60,19 @@ func TestLatenessExplainsOnlySomeTimeouts(t *testing.T) {
 		"paused, slow server":    {[]time.Duration{time.Minute, 0}, 3 * timeout / 2, nil, "iffff"},
 		"busy, healthy server":   {[]time.Duration{timeout}, 3 * timeout, nil, "iippp"},
 		"busy, hanging server":   {[]time.Duration{timeout}, never, os.ErrDeadlineExceeded, "iiiff"},
-		"busy, dead host":        {[]time.Duration{timeout}, never, unansweredError{waited: timeout}, "iffff"},
-		"busy, the SYN was late": {[]time.Duration{timeout}, never, unansweredError{waited: timeout / 10}, "iiiff"},
+		"busy, dead host":        {[]time.Duration{timeout}, never, synTimeoutError{waited: timeout}, "iffff"},
+		"busy, the SYN was late": {[]time.Duration{timeout}, never, synTimeoutError{waited: timeout / 10}, "iiiff"},
 		"busy, closed port":      {[]time.Duration{timeout}, never, syscall.ECONNREFUSED, "fffff"},
 		"busy, slow pattern":     {[]time.Duration{timeout, 0}, timeout / 2, slowMatch, "iffff"},
 		"busy, bad status":       {[]time.Duration{timeout}, never, refusal("503"), "fffff"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			p, h := changed(living(1)[0].Probe, func(c *health.Check) { c.Timeout = timeout }), &history{machine: new(machine)}
+			p, h := changed(living(1)[0].Probe, func(c *health.Check) { c.Timeout = timeout }), &runHistory{machine: new(machineState)}
 			h.machine.kernel.ReadBaseline()
 			var results []Result
 			pl := &plan{exchange: func(s *session) error {
 				time.Sleep(min(c.answers, s.timeout))
-				h.machine.delays.due = time.Now().Add(-c.delays[min(len(results), len(c.delays)-1)])
+				h.machine.delays.nextDueAt = time.Now().Add(-c.delays[min(len(results), len(c.delays)-1)])
 				h.machine.delays.measure(time.Now())
 				if c.answers > s.timeout && c.err == nil {
 					return os.ErrDeadlineExceeded
@@ -134,7 +134,7 @@ func TestStarvedProgramIsInconclusive(t *testing.T) {
 	needNamespaces(t)
 	p := script(`cpu=$(taskset -cp $$ | grep -o "[0-9]*$"); for i in 1 2 3 4 5 6; do taskset -c $cpu yes >/dev/null & done; wait`, health.Program{})
 	p.Check.Timeout = 500 * time.Millisecond
-	if r := newPlan(p.Check).run(t.Context(), p, &history{machine: new(machine)}); r.Outcome != Inconclusive || r.Shortage != shortage.Processor {
+	if r := newPlan(p.Check).run(t.Context(), p, &runHistory{machine: new(machineState)}); r.Outcome != Inconclusive || r.Shortage != shortage.Processor {
 		t.Errorf("%+v", r)
 	}
 }
@@ -183,7 +183,7 @@ func TestChecksLeaveSomeDescriptors(t *testing.T) {
 }
 
 func TestPassingConnectAllocatesOnlyItsSession(t *testing.T) {
-	p, h := probe("connect", listen(t, ignore), &health.Plain{}), &history{machine: new(machine)}
+	p, h := probe("connect", listen(t, ignore), &health.Plain{}), &runHistory{machine: new(machineState)}
 	pl := newPlan(p.Check)
 	if n := testing.AllocsPerRun(100, func() { pl.run(t.Context(), p, h) }); n > 1 || h.last.Outcome != Passed {
 		t.Errorf("%v allocations: %+v", n, h.last)
