@@ -3,6 +3,7 @@ package released
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -39,10 +40,43 @@ func TestExportedIdentifiers(t *testing.T) {
 		for _, f := range folders {
 			for line := range strings.Lines(run(t, ".", nil, tool, "-m", "-incompatible", filepath.Join(old, f.Name()), filepath.Join(today, f.Name()))) {
 				what := strings.TrimPrefix(strings.TrimSpace(line), "- ")
-				if !slices.ContainsFunc(meant, func(known string) bool { return strings.HasPrefix(what, known) }) {
+				if !slices.ContainsFunc(meant, func(known string) bool { return strings.HasPrefix(what, known) }) && !isAliasedRename(t, what) {
 					t.Errorf("since %s: %s", r.Version, what)
 				}
 			}
+		}
+	}
+}
+
+// qualifiedType matches a type of another package in apidiff's output.
+var qualifiedType = regexp.MustCompile(`saru/([\w/]+)\.(\w+)`)
+
+// isAliasedRename reports whether a change that apidiff lists only renames types whose old
+// names are aliases in a deprecated.go. apidiff follows an alias only within its own package.
+func isAliasedRename(t *testing.T, change string) bool {
+	t.Helper()
+	_, signatures, _ := strings.Cut(change, ": changed from ")
+	from, to, found := strings.Cut(signatures, " to ")
+	resolved := qualifiedType.ReplaceAllStringFunc(from, func(old string) string {
+		m := qualifiedType.FindStringSubmatch(old)
+		source, _ := os.ReadFile(filepath.Join(root(t), m[1], "deprecated.go")) // Most packages have none.
+		if alias := regexp.MustCompile(`(?m)^type ` + m[2] + ` = (\w+)$`).FindSubmatch(source); alias != nil {
+			return "saru/" + m[1] + "." + string(alias[1])
+		}
+		return old
+	})
+	return found && resolved != from && resolved == to
+}
+
+func TestOnlyRenamesWithAnAliasAreAccepted(t *testing.T) {
+	for change, want := range map[string]bool{
+		"F: changed from func() saru/internal/desired.Thing to func() saru/internal/desired.Object":    true,
+		"F: changed from func() saru/internal/desired.Thing to func(int) saru/internal/desired.Object": false,
+		"F: changed from func() saru/internal/desired.State to func() saru/internal/desired.Object":    false,
+		"F: removed": false,
+	} {
+		if got := isAliasedRename(t, change); got != want {
+			t.Errorf("%q: accepted = %t", change, got)
 		}
 	}
 }
