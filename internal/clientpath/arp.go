@@ -19,7 +19,7 @@ const (
 	recheckGap  = 2 * time.Second
 	maxRechecks = 3
 
-	// cooldownIntervals is for how many intervals of its check a server is not queried again.
+	// cooldownIntervals is the wait before a server is queried again, in intervals of its check.
 	cooldownIntervals = 5
 )
 

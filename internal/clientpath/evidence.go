@@ -11,7 +11,9 @@ import (
 type evidence uint32
 
 const (
-	portAccepts evidence = 1 << iota // These four are answers for the virtual address.
+	// The first four are answers for the virtual address: a SYN-ACK, a reset, an echo reply,
+	// and an ICMP error about a UDP datagram.
+	portAccepts evidence = 1 << iota
 	portResets
 	addressEchoes
 	datagramRejected
@@ -20,6 +22,7 @@ const (
 	serverAnswers
 	// tunnelWorks means that the server answers at its own address through the tunnel.
 	tunnelWorks
+	// tunnelRefused means that the server rejects the tunnel with an ICMP error.
 	tunnelRefused
 	// addressClaimed means that the server answers ARP or a solicitation for the virtual
 	// address.
@@ -77,8 +80,8 @@ func (r *checkRun) awaitEvidence(ctx context.Context, e evidence, limit time.Dur
 		case <-ctx.Done():
 			return false
 		case <-timer.C:
-			for _, t := range r.sockets {
-				t.flush()
+			for _, socket := range r.sockets {
+				socket.flush()
 			}
 			return r.hasSeen(e)
 		}

@@ -148,10 +148,10 @@ func (l *lan) flood(flags uint8) {
 // Under NAT the servers' data passes the director, and many clients have ports above 61000.
 func TestClientsDataDoesNotFillTheSocket(t *testing.T) {
 	l := newLAN(t)
-	tap, resume := l.openBlockedSocket()
+	socket, resume := l.openBlockedSocket()
 	l.flood(flagACK)
 	resume()
-	l.must(tap.conn.Control(func(fd uintptr) {
+	l.must(socket.conn.Control(func(fd uintptr) {
 		if stats, err := unix.GetsockoptTpacketStats(int(fd), unix.SOL_PACKET, unix.PACKET_STATISTICS); err != nil || stats.Packets > 2 {
 			t.Errorf("the socket has counted %+v, with the error %v", stats, err)
 		}

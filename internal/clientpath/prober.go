@@ -37,29 +37,29 @@ type Prober struct {
 
 // acquireSocket returns the packet socket for an EtherType. The socket is closed when its last
 // user releases it.
-func (p *Prober) acquireSocket(etherType uint16) (t *packetSocket, release func(), err error) {
+func (p *Prober) acquireSocket(etherType uint16) (socket *packetSocket, release func(), err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if t = p.sockets[etherType]; t == nil {
-		if t, err = openPacketSocket(etherType); err != nil {
+	if socket = p.sockets[etherType]; socket == nil {
+		if socket, err = openPacketSocket(etherType); err != nil {
 			return nil, nil, err
 		}
 		if p.sockets == nil {
 			p.sockets = map[uint16]*packetSocket{}
 		}
-		p.sockets[etherType] = t
+		p.sockets[etherType] = socket
 	}
-	t.users++
-	return t, func() {
+	socket.users++
+	return socket, func() {
 		p.mu.Lock()
-		t.users--
-		last := t.users == 0
+		socket.users--
+		last := socket.users == 0
 		if last {
 			delete(p.sockets, etherType)
 		}
 		p.mu.Unlock()
 		if last {
-			t.close()
+			socket.close()
 		}
 	}, nil
 }

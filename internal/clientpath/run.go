@@ -157,12 +157,12 @@ func (r *checkRun) prepare() error {
 	r.serverFlow = flow{netip.AddrPortFrom(ownSource, port), netip.AddrPortFrom(r.server(), servicePort), defaultHopLimit}
 
 	for _, etherType := range slices.Compact([]uint16{etherTypeOf(virtual), etherTypeOf(r.server())}) {
-		t, release, err := r.prober.acquireSocket(etherType)
+		socket, release, err := r.prober.acquireSocket(etherType)
 		if err != nil {
 			return err
 		}
-		r.sockets[etherType] = t
-		r.cleanups = append(r.cleanups, release, t.subscribe(answerKey{port: port}, r.recordAnswer), t.subscribe(answerKey{addr: r.server()}, r.recordAnswer))
+		r.sockets[etherType] = socket
+		r.cleanups = append(r.cleanups, release, socket.subscribe(answerKey{port: port}, r.recordAnswer), socket.subscribe(answerKey{addr: r.server()}, r.recordAnswer))
 	}
 	return nil
 }
@@ -197,12 +197,12 @@ func (r *checkRun) listenForClaims(ctx context.Context, watch bool) error {
 		r.cleanups = append(r.cleanups, r.sockets[unix.ETH_P_IPV6].subscribe(r.claimKey(), r.recordAnswer))
 		return nil
 	}
-	t, release, err := r.prober.acquireSocket(unix.ETH_P_ARP)
+	socket, release, err := r.prober.acquireSocket(unix.ETH_P_ARP)
 	if err != nil {
 		return err
 	}
-	r.sockets[unix.ETH_P_ARP] = t
-	unsubscribe := t.subscribe(r.claimKey(), r.recordAnswer)
+	r.sockets[unix.ETH_P_ARP] = socket
+	unsubscribe := socket.subscribe(r.claimKey(), r.recordAnswer)
 	r.cleanups = append(r.cleanups, func() {
 		if !watch {
 			unsubscribe()
@@ -319,7 +319,7 @@ func (r *checkRun) queryNeighbour() error {
 	case virtual.Is6():
 		return r.sockets[unix.ETH_P_IPV6].send(r.route, r.virtualFlow.solicitation())
 	}
-	t, own := r.sockets[unix.ETH_P_ARP], mac(r.route.link.HardwareAddr)
+	socket, ownMAC := r.sockets[unix.ETH_P_ARP], mac(r.route.link.HardwareAddr)
 	if !r.isSameFamily() { // The source may belong to another interface.
 		return r.sendARPProbe()
 	}
@@ -327,7 +327,7 @@ func (r *checkRun) queryNeighbour() error {
 	// arp_announce would ask for it by a broadcast from the virtual address, which routers
 	// believe.
 	source := r.serverFlow.from.Addr()
-	return cmp.Or(t.send(r.route, arpRequestPacket(own, source, virtual)), t.send(r.route, arpRequestPacket(own, source, r.server())))
+	return cmp.Or(socket.send(r.route, arpRequestPacket(ownMAC, source, virtual)), socket.send(r.route, arpRequestPacket(ownMAC, source, r.server())))
 }
 
 // sendARPProbe asks for the virtual address without a sender's address (RFC 5227).

@@ -23,8 +23,8 @@ type RateLimiter struct {
 
 // Wait blocks until the caller's turn, or returns false when ctx ends. A cancelled caller
 // always gives its turn back, so clients that send requests and hang up cannot delay later
-// ones. golang.org/x/time/rate does not promise that: it gives a turn back only if nobody
-// waits behind it.
+// ones. golang.org/x/time/rate does not promise that: it keeps the turn used up if other
+// callers wait behind it.
 func (l *RateLimiter) Wait(ctx context.Context) bool {
 	wait := l.reserveTurn(time.Now())
 	if wait <= 0 {

@@ -17,8 +17,8 @@ type Deadline struct {
 	at int64
 }
 
-// Set moves the deadline to timeout from now. Sleeping threads notice the change when they wake at
-// the old deadline.
+// Set moves the deadline to timeout from now. Sleeping threads notice the change when they
+// wake at the old deadline.
 func (d *Deadline) Set(timeout time.Duration) {
 	atomic.StoreInt64(&d.at, int64(Clock(unix.CLOCK_MONOTONIC)+timeout))
 }

@@ -90,11 +90,11 @@ func (p *clusterSpec) buildShares(d *Dialog) error {
 		if in != nil && v.Addr == in.Addr {
 			continue
 		}
-		near, found := longestMatch(p.ownAddrs, v.Addr)
+		ownAddr, found := longestMatch(p.ownAddrs, v.Addr)
 		if !found && v.bits > 0 && v.bits < v.BitLen() {
 			p.remarkf(saruFile, "a virtual address brings no route to %v; give each director that route, or an address of its own there", netip.PrefixFrom(v.Addr, v.bits).Masked())
 		}
-		device := cmp.Or(p.Interface, v.device, near.device)
+		device := cmp.Or(p.Interface, v.device, ownAddr.device)
 		if device == "" {
 			if device = d.ask("Interface on which clients reach "+v.String(), ""); device == "" {
 				return config.Invalidf("this machine has no other address in the network of %v; check the address, or name its --interface", v.Addr)

@@ -43,12 +43,12 @@ func (p *clusterSpec) findInside(d *Dialog) (*insideSpec, error) {
 	}
 	in := &insideSpec{virtualAddr: virtualAddr{Addr: gateway, device: lan.device}}
 	// On a LAN with clients, only the real servers themselves are inside.
-	whole := !slices.ContainsFunc(p.virtualAddrs, func(v virtualAddr) bool { return v.Addr != gateway && lan.Contains(v.Addr) })
-	if whole {
+	wholeLAN := !slices.ContainsFunc(p.virtualAddrs, func(v virtualAddr) bool { return v.Addr != gateway && lan.Contains(v.Addr) })
+	if wholeLAN {
 		in.networks = append(in.networks, lan.Masked())
 	}
 	for _, a := range servers {
-		if !whole || !lan.Contains(a) {
+		if !wholeLAN || !lan.Contains(a) {
 			in.networks = appendUnique(in.networks, netip.PrefixFrom(a, a.BitLen()))
 		}
 	}

@@ -92,8 +92,8 @@ func (p *clusterSpec) renderNotify(t *tomlWriter, s *shareSpec) {
 	}
 	t.section(notifyHeader)
 	for _, c := range s.scripts.Calls {
-		key, ofRole := strings.CutPrefix(c.Keyword, "notify_")
-		if !ofRole {
+		key, isRoleScript := strings.CutPrefix(c.Keyword, "notify_")
+		if !isRoleScript {
 			key = "keepalived"
 		}
 		if p.Mode != settings.ModeSingle.String() {

@@ -15,7 +15,7 @@ import (
 const (
 	readHeaderTimeout = 5 * time.Second
 	idleTimeout       = time.Minute
-	maxHeaderBytes    = 16 << 10 // bytes
+	maxHeaderBytes    = 16 << 10
 )
 
 // Limits bound the resources that clients can use. 0 means no limit.
