@@ -62,7 +62,7 @@ type grayNode struct {
 	// faultyAt is when the director last had a fault.
 	faultyAt time.Duration
 	watcher  *probe.Watcher
-	standing probe.Standing
+	standing probe.CircuitBreaker
 	// openBuckets is the number of buckets that the director's kernel admits.
 	openBuckets int
 	// emptyAt is when the director last had no bucket.
@@ -115,14 +115,14 @@ func (g *grayWorld) failSome() {
 }
 
 func (g *grayWorld) probeRound() {
-	field := probe.Field{Services: 2, Served: true}
+	field := probe.Cluster{Services: 2, ExpectsAccept: true}
 	for _, n := range g.directors {
 		g.checkShare(n)
 		held := g.now - n.emptyAt
-		field.Directors = append(field.Directors, probe.Director{Name: n.name, Reports: true, Open: held > time.Second, Settled: held > graySettleTime})
+		field.Directors = append(field.Directors, probe.Director{Name: n.name, SendsReports: true, HasBuckets: held > time.Second, ResetsUnknown: held > graySettleTime})
 	}
 	for _, n := range g.directors {
-		for _, a := range n.watcher.Next(g.now, field) {
+		for _, a := range n.watcher.DueProbes(g.now, field) {
 			g.sendProbe(n, a)
 		}
 		g.actOnReports(n)
@@ -136,25 +136,25 @@ func (g *grayWorld) sendProbe(from *grayNode, a probe.Attempt) {
 	outcome, takes := probe.Accepted, time.Millisecond
 	switch {
 	case g.probesLost[from.index][to.index], from.fault == offClientLAN, to.fault == offClientLAN, to.fault == dropsClients,
-		to.fault == noRealServers && a.Kind == probe.Handshake:
-		outcome, takes = probe.Silence, probe.AnswerWithin
-	case to.fault == noServices, a.Kind == probe.Touch:
-		outcome = probe.Refused
+		to.fault == noRealServers && a.Kind == probe.SYN:
+		outcome, takes = probe.NoReply, probe.MinReplyTimeout
+	case to.fault == noServices, a.Kind == probe.ACK:
+		outcome = probe.ResetByDirector
 	}
 	g.after(takes, func() {
 		if to.openBuckets == 0 {
-			outcome = probe.Void
+			outcome = probe.Inconclusive
 		}
-		from.watcher.Done(g.now, a, outcome)
+		from.watcher.Record(g.now, a, outcome)
 	})
 }
 
 // actOnReports lets n act on all reports, and spreads n's own report.
 func (g *grayWorld) actOnReports(n *grayNode) {
-	was := n.standing.Part()
-	part := n.standing.Update(g.now, probe.Judge(n.name, g.reports))
+	was := n.standing.Allowance()
+	part := n.standing.Update(g.now, probe.Assess(n.name, g.reports))
 	r := n.watcher.Report(g.now)
-	if r.Reach, r.Out = probe.HearsOthers, part != probe.Whole; n.fault == offClientLAN {
+	if r.Reach, r.ShareReduced = probe.HearsOthers, part != probe.FullShare; n.fault == offClientLAN {
 		r.Reach = probe.HearsNobody
 	}
 	g.after(g.randomDuration(2*grayInterval, 3*grayInterval), func() { g.reports[n.name] = r })
@@ -164,16 +164,16 @@ func (g *grayWorld) actOnReports(n *grayNode) {
 	g.logf(n.simNode, "shall have part %d, by %v", part, g.reports)
 	weight := 100
 	switch part {
-	case probe.None:
+	case probe.NoShare:
 		// With more weight it would gain buckets while it waits for its turn to give them away
 		// (M4).
 		weight = 1
-	case probe.Trial:
+	case probe.TrialShare:
 		weight = weight*trialBuckets*(len(g.directors)-1)/g.buckets + 1
 	}
 	n.call(func(c *Core, now time.Duration) {
 		c.SetWeight(now, uint16(weight))
-		c.SetDegraded(now, part == probe.None)
+		c.SetDegraded(now, part == probe.NoShare)
 	})
 }
 

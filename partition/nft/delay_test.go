@@ -121,7 +121,7 @@ func TestRefusalsAndProbesAreNotDelayed(t *testing.T) {
 	var answers []prober.Reply
 	s.client.do(func() (err error) { answers, err = prober.Send("eth0", questions, 5*time.Second); return err })
 	for i, a := range answers {
-		if !a.Came || a.Accepted {
+		if !a.Received || a.Accepted {
 			t.Errorf("%+v got %+v; want a reset", questions[i], a)
 		}
 	}

@@ -14,7 +14,7 @@ const Reached = "reached"
 
 // IsUnanswered reports whether clients get no answer through the director, whatever the cause.
 func (s *ClientsStatus) IsUnanswered() bool {
-	return slices.Contains([]string{probe.Unserved.String(), probe.Refuses.String(), probe.Silent.String()}, s.View)
+	return slices.Contains([]string{probe.NoRealServer.String(), probe.Refusing.String(), probe.Silent.String()}, s.View)
 }
 
 // FailureText describes which probes fail, which directors sent them, and the possible causes.
@@ -61,7 +61,7 @@ func (st *Status) probeSummary() string {
 			if (m.Clients.Fails || m.Clients.IsUnanswered()) && !slices.Contains(fail, m.Name) {
 				fail = append(fail, m.Name)
 			}
-			each = each && (m.Buckets == 0 || m.Clients.View == probe.Serves.String())
+			each = each && (m.Buckets == 0 || m.Clients.View == probe.Serving.String())
 		}
 	}
 	switch {

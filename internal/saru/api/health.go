@@ -97,7 +97,7 @@ func (st *Status) Health() Health {
 
 // allProbesFail reports whether probes fail through every serving director.
 func (st *Status) allProbesFail() bool {
-	fails := []string{probe.Unserved.String(), probe.Refuses.String(), probe.Silent.String()}
+	fails := []string{probe.NoRealServer.String(), probe.Refusing.String(), probe.Silent.String()}
 	return st.openBuckets() > 0 && !slices.ContainsFunc(st.Members, func(m MemberStatus) bool {
 		return m.Buckets > 0 && !slices.Contains(fails, m.Clients.View)
 	})

@@ -50,9 +50,9 @@ func TestSelfCheckReportsRecentIncidents(t *testing.T) {
 func TestCostlyTrialsAreRare(t *testing.T) {
 	for weight, want := range map[uint16]int{1: 1, 3: 1, 100: 8} {
 		e, trials := &Engine{weight: weight, trialWeight: 1}, 0
-		s := probe.Standing{Costly: e.isTrialCostly()}
+		s := probe.CircuitBreaker{IsTrialCostly: e.isTrialCostly()}
 		for now := time.Second; now <= time.Minute; now += time.Second {
-			if s.Update(now, probe.Finding{Fault: true, View: probe.Silent}) == probe.Trial {
+			if s.Update(now, probe.Assessment{AtFault: true, View: probe.Silent}) == probe.TrialShare {
 				trials++
 			}
 		}

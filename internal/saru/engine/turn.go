@@ -174,7 +174,7 @@ func (e *Engine) performActions() {
 			}
 		case membership.Give:
 			if e.barriers != nil {
-				e.barriers.Handshakes()
+				e.barriers.AnnounceHalfOpenConns()
 			}
 		}
 	}

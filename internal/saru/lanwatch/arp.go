@@ -17,9 +17,10 @@ import (
 // means that the request did not reach the master. For example, a switch that snoops MLD
 // without a querier drops solicitations.
 const (
-	askEvery    = 5 * time.Second
-	askWithin   = 600 * time.Millisecond
-	unansweredN = 2 // questions in a row that make trouble
+	arpCheckInterval = 5 * time.Second
+	arpReplyTimeout  = 600 * time.Millisecond
+	// missesForFault is how many requests in a row must go unanswered.
+	missesForFault = 2
 )
 
 // An arpCheck counts the missing replies for each virtual address.
@@ -30,54 +31,54 @@ type arpCheck struct {
 }
 
 func newARPCheck(vips []netip.Prefix) *arpCheck {
-	q := &arpCheck{missed: map[netip.Addr]int{}}
+	c := &arpCheck{missed: map[netip.Addr]int{}}
 	for _, v := range vips {
 		if v.IsSingleIP() {
-			q.addrs = append(q.addrs, v.Addr())
+			c.addrs = append(c.addrs, v.Addr())
 		}
 	}
-	return q
+	return c
 }
 
-// turn returns the next address of each family, round robin.
-func (q *arpCheck) turn() (ask []netip.Addr) {
-	for i := range q.addrs {
-		a := q.addrs[(q.next+i)%len(q.addrs)]
-		if !slices.ContainsFunc(ask, func(b netip.Addr) bool { return a.Is4() == b.Is4() }) {
-			ask = append(ask, a)
+// nextAddrs returns the next address of each family, round robin.
+func (c *arpCheck) nextAddrs() (addrs []netip.Addr) {
+	for i := range c.addrs {
+		a := c.addrs[(c.next+i)%len(c.addrs)]
+		if !slices.ContainsFunc(addrs, func(b netip.Addr) bool { return a.Is4() == b.Is4() }) {
+			addrs = append(addrs, a)
 		}
 	}
-	q.next++
-	return ask
+	c.next++
+	return addrs
 }
 
-// answered records the result of one request.
-func (q *arpCheck) answered(a netip.Addr, was bool) {
-	if was {
-		delete(q.missed, a)
+// recordResult records the result of one request.
+func (c *arpCheck) recordResult(a netip.Addr, answered bool) {
+	if answered {
+		delete(c.missed, a)
 	} else {
-		q.missed[a]++
+		c.missed[a]++
 	}
 }
 
 // findFault describes the first unanswered address. The fault has no message if there is none.
-func (q *arpCheck) findFault(speaker string) fault.Fault {
+func (c *arpCheck) findFault(responder string) fault.Fault {
 	f := fault.Fault{Source: fault.ARP, Effect: fault.Warn}
-	i := slices.IndexFunc(q.addrs, func(a netip.Addr) bool { return q.missed[a] >= unansweredN })
+	i := slices.IndexFunc(c.addrs, func(a netip.Addr) bool { return c.missed[a] >= missesForFault })
 	switch {
 	case i < 0:
-	case q.addrs[i].Is6():
+	case c.addrs[i].Is6():
 		f.Message = fmt.Sprintf("no reply to neighbour solicitations for %v from %s: "+
-			"does a switch snoop MLD, with no querier on the LAN?", q.addrs[i], speaker)
+			"does a switch snoop MLD, with no querier on the LAN?", c.addrs[i], responder)
 	default:
-		f.Message = fmt.Sprintf("no reply to ARP requests for %v from %s: does a switch drop them (ARP inspection)?", q.addrs[i], speaker)
+		f.Message = fmt.Sprintf("no reply to ARP requests for %v from %s: does a switch drop them (ARP inspection)?", c.addrs[i], responder)
 		f.Remedy = "Let it trust the directors' ports"
 	}
 	return f
 }
 
-// speaker describes the other director that should answer, or returns "".
-func (w *Watcher) speaker(s *membership.Snapshot) string {
+// describeResponder describes the other director that should answer, or returns "".
+func (w *Watcher) describeResponder(s *membership.Snapshot) string {
 	for _, m := range s.Members[1:] {
 		switch {
 		case m.Open == 0 || !m.Heard:
@@ -92,33 +93,34 @@ func (w *Watcher) speaker(s *membership.Snapshot) string {
 
 // WatchARP resolves the virtual addresses on device until ctx ends.
 func (w *Watcher) WatchARP(ctx context.Context, device string, vips []netip.Prefix) error {
-	q := newARPCheck(vips)
-	if len(q.addrs) == 0 {
+	check := newARPCheck(vips)
+	if len(check.addrs) == 0 {
 		return nil
 	}
-	for task.Pause(ctx, askEvery) {
+	for task.Pause(ctx, arpCheckInterval) {
 		snap, err := w.Engine.Snapshot(ctx)
 		if err != nil {
-			return nil // only when ctx ended
+			return nil // The call fails only when ctx has ended.
 		}
-		speaker := w.speaker(&snap)
-		if speaker == "" {
-			clear(q.missed)
+		responder := w.describeResponder(&snap)
+		if responder == "" {
+			clear(check.missed)
 			w.Engine.SetFault(ctx, fault.Fault{Source: fault.ARP})
 			continue
 		}
-		ask := q.turn()
-		found, err := lan.Probe(ctx, device, ask, askWithin)
+		addrs := check.nextAddrs()
+		found, err := lan.Probe(ctx, device, addrs, arpReplyTimeout)
 		if ctx.Err() != nil {
 			return nil
 		}
 		if err != nil {
-			continue // no link, and that is known
+			// The link is down, which another detector reports.
+			continue
 		}
-		for _, a := range ask {
-			q.answered(a, found[a] != nil)
+		for _, a := range addrs {
+			check.recordResult(a, found[a] != nil)
 		}
-		w.Engine.SetFault(ctx, q.findFault(speaker))
+		w.Engine.SetFault(ctx, check.findFault(responder))
 	}
 	return nil
 }

@@ -9,10 +9,10 @@
 //
 // # Files
 //
-//	arp.go       the master does not answer ARP requests or solicitations
-//	flooding.go  the switch does not flood frames for the shared MAC
-//	storm.go     the switch limits flooded traffic
-//	claims.go    another host answers for a VIP
-//	trial.go     in mode auto, chooses between flood and forward
-//	ping.go      pings the nodes of cluster.ping
+//	watcher.go    the switch does not flood frames for the shared MAC
+//	arp.go        the master does not answer ARP requests or solicitations
+//	storm.go      the switch limits flooded traffic
+//	conflicts.go  another host answers for a VIP
+//	trial.go      in mode auto, chooses between flood and forward; ballots.go counts the votes
+//	ping.go       pings the nodes of cluster.ping
 package lanwatch

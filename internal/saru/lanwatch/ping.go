@@ -24,11 +24,14 @@ import (
 	"saru/internal/saru/settings"
 )
 
-// A PingListener learns the results. *engine.Engine is one.
+// A PingListener receives a Pinger's results. *engine.Engine is one.
 type PingListener interface {
-	PingOK(ctx context.Context)              // a node has answered
-	Pinged(ctx context.Context, n uint64)    // a node has answered AskNow(n)
-	SetReach(ctx context.Context, nodes int) // so many nodes answer
+	// NotePingReply is called for each reply.
+	PingOK(ctx context.Context)
+	// NoteUrgentPingReply is called for each reply to PingNow(n).
+	Pinged(ctx context.Context, n uint64)
+	// SetReach is called after each round with the number of nodes that reply.
+	SetReach(ctx context.Context, nodes int)
 	SetFault(ctx context.Context, f fault.Fault)
 }
 
@@ -41,63 +44,67 @@ type PingListener interface {
 //   - Only a reply with the random token of one of the last two requests counts.
 //   - A newly configured node counts as reached at first, so a reload moves no share.
 type Pinger struct {
-	log    *slog.Logger
-	nodes  []netip.Addr
-	missed []int // per node: rounds since it last answered
+	log   *slog.Logger
+	nodes []netip.Addr
+	// missedRounds has, for each node, the number of rounds since it last replied.
+	missedRounds []int
 	// unreached is the number of silent nodes in the last report of a fault.
-	unreached int
-	every     time.Duration
-	listener  PingListener
-	conn      *icmp.PacketConn // nil while nobody is to be asked
-	next      chan []netip.Addr
-	up        chan struct{}
-	asked     [2]echoRound // the last two
-	urgent    chan uint64
-	mu        sync.Mutex // held to change nodes, conn and asked, which send reads
+	unreached     int
+	roundInterval time.Duration
+	listener      PingListener
+	// conn is nil until a node is configured.
+	conn      *icmp.PacketConn
+	nextNodes chan []netip.Addr
+	ready     chan struct{}
+	// recentRounds has the last two rounds, newest first.
+	recentRounds   [2]echoRound
+	urgentRequests chan uint64
+	// mu is held to change nodes, conn and recentRounds, because send reads them from another
+	// goroutine.
+	mu sync.Mutex
 }
 
 const icmpHeaderSize = 8 // RFC 792: type, code, checksum, identifier, sequence number
 
-// A echoRound identifies one round of echo requests. Replies are not authenticated, yet
-// they influence the quorum. The random token limits forgery to hosts that saw the
-// request.
+// An echoRound identifies one round of echo requests. Replies are not authenticated, yet they
+// influence the quorum. The random token limits forgery to hosts that saw the request.
 type echoRound struct {
 	seq   uint16
 	token [8]byte
 }
 
-// ask makes the next question, as the body of an echo request.
-func (p *Pinger) ask(seq uint16) []byte {
+// startRound begins a round, and returns the body of its echo requests.
+func (p *Pinger) startRound(seq uint16) []byte {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.asked[1], p.asked[0] = p.asked[0], echoRound{seq: seq}
-	rand.Read(p.asked[0].token[:])
-	return p.asked[0].token[:]
+	p.recentRounds[1], p.recentRounds[0] = p.recentRounds[0], echoRound{seq: seq}
+	rand.Read(p.recentRounds[0].token[:])
+	return p.recentRounds[0].token[:]
 }
 
-// answers reports whether an ICMP message answers one of the last two questions.
-func (p *Pinger) answers(m []byte, id int) bool {
+// isReply reports whether an ICMP message replies to one of the last two rounds.
+func (p *Pinger) isReply(m []byte, id int) bool {
 	if len(m) < icmpHeaderSize || m[0] != byte(ipv4.ICMPTypeEchoReply) || int(binary.BigEndian.Uint16(m[4:])) != id {
 		return false
 	}
 	seq := binary.BigEndian.Uint16(m[6:])
-	return slices.ContainsFunc(p.asked[:], func(q echoRound) bool {
+	return slices.ContainsFunc(p.recentRounds[:], func(q echoRound) bool {
 		return q.seq == seq && q.seq != 0 && bytes.Equal(m[icmpHeaderSize:], q.token[:])
 	})
 }
 
 // OpenPinger returns a Pinger for the nodes of s, which may be none.
 func OpenPinger(log *slog.Logger, s *settings.Share, l PingListener) (*Pinger, error) {
-	p := &Pinger{log: log, every: s.Lease / 3, listener: l, next: make(chan []netip.Addr, 1), urgent: make(chan uint64, 1), up: make(chan struct{})}
-	return p, p.take(s.Ping)
+	p := &Pinger{log: log, roundInterval: s.Lease / 3, listener: l, nextNodes: make(chan []netip.Addr, 1), urgentRequests: make(chan uint64, 1), ready: make(chan struct{})}
+	return p, p.applyNodes(s.Ping)
 }
 
 // pingID distinguishes our requests from other programs'.
 func pingID() int { return os.Getpid() & 0xffff }
 
-// onlyReplies filters a socket for echo replies with an id. The filter's input begins
-// with the IPv4 header.
-func onlyReplies(c *icmp.PacketConn, id int) error {
+// attachReplyFilter makes a socket receive only echo replies with that id. The filter's input
+// begins with the IPv4 header.
+func attachReplyFilter(c *icmp.PacketConn, id int) error {
 	program, err := bpf.Assemble([]bpf.Instruction{
 		bpf.LoadMemShift{Off: 0},
 		bpf.LoadIndirect{Off: 0, Size: 1},
@@ -113,72 +120,72 @@ func onlyReplies(c *icmp.PacketConn, id int) error {
 	return c.IPv4PacketConn().SetBPF(program)
 }
 
-// take sets the nodes, and opens the socket if needed.
-func (p *Pinger) take(nodes []netip.Addr) (err error) {
+// applyNodes sets the nodes, and opens the socket if needed.
+func (p *Pinger) applyNodes(nodes []netip.Addr) (err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if len(nodes) > 0 && p.conn == nil {
 		if p.conn, err = icmp.ListenPacket("ip4:icmp", "0.0.0.0"); err != nil {
 			return fmt.Errorf("cluster.ping: open an ICMP socket: %w", err)
 		}
-		// The socket gets a copy of all ICMP that comes to this host.
-		if err := onlyReplies(p.conn, pingID()); err != nil {
+		// A raw socket gets a copy of every ICMP message to this host.
+		if err := attachReplyFilter(p.conn, pingID()); err != nil {
 			return fmt.Errorf("cluster.ping: %w", err)
 		}
 	}
-	p.nodes, p.missed = nodes, make([]int, len(nodes))
+	p.nodes, p.missedRounds = nodes, make([]int, len(nodes))
 	return nil
 }
 
 // Change replaces the nodes at the next round. The last call wins.
 func (p *Pinger) Change(nodes []netip.Addr) {
 	select {
-	case <-p.next:
+	case <-p.nextNodes:
 	default:
 	}
-	p.next <- nodes
+	p.nextNodes <- nodes
 }
 
-// Ready is closed when the nodes are asked.
-func (p *Pinger) Ready() <-chan struct{} { return p.up }
+// Ready is closed when pinging starts.
+func (p *Pinger) Ready() <-chan struct{} { return p.ready }
 
 func (p *Pinger) String() string { return "ping" }
 
-// Run asks until ctx ends. Only answers to the last two questions count.
+// Run pings the nodes until ctx ends.
 func (p *Pinger) Run(ctx context.Context) error {
-	close(p.up)
+	close(p.ready)
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return p.rounds(ctx) })
+	g.Go(func() error { return p.runRounds(ctx) })
 	g.Go(func() error { return p.sendUrgent(ctx) })
 	return g.Wait()
 }
 
-// rounds asks all nodes every third of a lease.
-func (p *Pinger) rounds(ctx context.Context) error {
-	for i := range p.missed {
-		p.missed[i] = reachRounds
+// runRounds pings all nodes every third of a lease.
+func (p *Pinger) runRounds(ctx context.Context) error {
+	for i := range p.missedRounds {
+		p.missedRounds[i] = maxMissedRounds
 	}
 	id := pingID()
 	buf := make([]byte, 256)
 	for seq := uint16(1); ctx.Err() == nil; seq = max(1, seq+1) {
 		select {
-		case nodes := <-p.next:
-			p.retake(ctx, nodes)
+		case nodes := <-p.nextNodes:
+			p.replaceNodes(ctx, nodes)
 		default:
 		}
 		if len(p.nodes) == 0 {
 			select {
-			case nodes := <-p.next:
-				p.retake(ctx, nodes)
+			case nodes := <-p.nextNodes:
+				p.replaceNodes(ctx, nodes)
 			case <-ctx.Done():
 			}
 			continue
 		}
-		p.ask(seq)
+		p.startRound(seq)
 		if err := p.send(nil); err != nil {
 			return err
 		}
-		if err := p.listen(ctx, buf, id); err != nil {
+		if err := p.readReplies(ctx, buf, id); err != nil {
 			return err
 		}
 		p.reportReach(ctx)
@@ -186,10 +193,10 @@ func (p *Pinger) rounds(ctx context.Context) error {
 	return nil
 }
 
-// retake replaces the nodes. They count as reached for some rounds, so that the change
+// replaceNodes replaces the nodes. They count as reached for some rounds, so that the change
 // moves no share.
-func (p *Pinger) retake(ctx context.Context, nodes []netip.Addr) {
-	if err := p.take(nodes); err != nil {
+func (p *Pinger) replaceNodes(ctx context.Context, nodes []netip.Addr) {
+	if err := p.applyNodes(nodes); err != nil {
 		p.log.Error("cannot change the ping nodes", "err", err)
 		return
 	}
@@ -198,17 +205,17 @@ func (p *Pinger) retake(ctx context.Context, nodes []netip.Addr) {
 	}
 }
 
-// reachRounds is how many questions in a row a node may leave unanswered and
-// still counts as reached.
-const reachRounds = 3
+// maxMissedRounds is the number of unanswered rounds in a row after which a node counts as
+// unreached.
+const maxMissedRounds = 3
 
-// reportReach ends a round.
+// reportReach ends a round, and reports how many nodes are reached.
 func (p *Pinger) reportReach(ctx context.Context) {
 	reached := 0
-	for i := range p.missed {
-		if p.missed[i] < reachRounds {
+	for i := range p.missedRounds {
+		if p.missedRounds[i] < maxMissedRounds {
 			reached++
-			p.missed[i]++
+			p.missedRounds[i]++
 		}
 	}
 	p.listener.SetReach(ctx, reached)
@@ -223,9 +230,9 @@ func (p *Pinger) reportReach(ctx context.Context) {
 	}
 }
 
-// listen hears answers until the next question is due.
-func (p *Pinger) listen(ctx context.Context, buf []byte, id int) error {
-	if err := p.conn.SetReadDeadline(time.Now().Add(p.every)); err != nil {
+// readReplies reads replies until the next round is due.
+func (p *Pinger) readReplies(ctx context.Context, buf []byte, id int) error {
+	if err := p.conn.SetReadDeadline(time.Now().Add(p.roundInterval)); err != nil {
 		return fmt.Errorf("ping: %w", err)
 	}
 	for ctx.Err() == nil {
@@ -237,8 +244,8 @@ func (p *Pinger) listen(ctx context.Context, buf []byte, id int) error {
 			return fmt.Errorf("ping: %w", err)
 		}
 		a, ok := from.(*net.IPAddr)
-		reply, number := cutNumber(buf[:n])
-		if !ok || !p.answers(reply, id) {
+		reply, number := cutUrgentNumber(buf[:n])
+		if !ok || !p.isReply(reply, id) {
 			continue
 		}
 		node, _ := netip.AddrFromSlice(a.IP)
@@ -246,7 +253,7 @@ func (p *Pinger) listen(ctx context.Context, buf []byte, id int) error {
 		if i < 0 {
 			continue
 		}
-		p.missed[i] = 0
+		p.missedRounds[i] = 0
 		p.listener.PingOK(ctx)
 		if number != 0 {
 			p.listener.Pinged(ctx, number)
@@ -261,4 +268,59 @@ func (p *Pinger) Close() error {
 		return nil
 	}
 	return p.conn.Close()
+}
+
+// Under a short lease the rounds are too far apart to distinguish a dead peer from a dead
+// link. The engine then asks for an urgent request with each heartbeat. Such a request repeats
+// the round's token, with the heartbeat's number appended.
+
+// PingNow sends a request to all nodes at once. PingListener.NoteUrgentPingReply gets n with
+// each reply. PingNow never blocks.
+func (p *Pinger) AskNow(n uint64) {
+	select {
+	case p.urgentRequests <- n:
+	// The socket is stuck, so no reply would be in time.
+	default:
+	}
+}
+
+// sendUrgent serves AskNow until ctx ends.
+func (p *Pinger) sendUrgent(ctx context.Context) error {
+	for {
+		select {
+		case n := <-p.urgentRequests:
+			if err := p.send(binary.BigEndian.AppendUint64(nil, n)); err != nil {
+				return err
+			}
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// send sends the newest round's token and a suffix to all nodes.
+func (p *Pinger) send(suffix []byte) error {
+	p.mu.Lock()
+	q, conn, nodes := p.recentRounds[0], p.conn, p.nodes
+	p.mu.Unlock()
+	m := icmp.Message{Type: ipv4.ICMPTypeEcho, Body: &icmp.Echo{ID: pingID(), Seq: int(q.seq), Data: append(q.token[:], suffix...)}}
+	b, err := m.Marshal(nil)
+	if err != nil {
+		return fmt.Errorf("ping: %w", err)
+	}
+	for _, n := range nodes {
+		// An error needs no handling: the node then does not reply, which is the result.
+		_, _ = conn.WriteTo(b, &net.IPAddr{IP: n.AsSlice()})
+	}
+	return nil
+}
+
+// cutUrgentNumber splits the reply to an urgent request into a round's reply and the number. It
+// returns any other message whole, and 0.
+func cutUrgentNumber(m []byte) ([]byte, uint64) {
+	const round = icmpHeaderSize + len(echoRound{}.token)
+	if len(m) != round+8 {
+		return m, 0
+	}
+	return m[:round], binary.BigEndian.Uint64(m[round:])
 }

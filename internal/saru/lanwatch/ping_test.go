@@ -12,9 +12,9 @@ import (
 	"saru/test/need"
 )
 
-// Only who has seen a question can answer it: an answer that somebody makes up
-// would have a director ignore peers that it must wait for.
-func TestOnlyAnswersToPingsCount(t *testing.T) {
+// Only a host that has seen a request can reply to it. A forged reply would make a director
+// ignore peers that it must wait for.
+func TestOnlyRepliesToRecentPingsCount(t *testing.T) {
 	const id = 0x5a5a
 	p := &Pinger{}
 	reply := func(kind icmp.Type, id, seq int, data []byte) []byte {
@@ -24,12 +24,12 @@ func TestOnlyAnswersToPingsCount(t *testing.T) {
 		}
 		return b
 	}
-	if p.answers(reply(ipv4.ICMPTypeEchoReply, id, 0, make([]byte, 8)), id) {
+	if p.isReply(reply(ipv4.ICMPTypeEchoReply, id, 0, make([]byte, 8)), id) {
 		t.Error("an answer counts before anything was asked")
 	}
 	var asked [4][]byte
 	for seq := 1; seq <= 3; seq++ {
-		asked[seq] = bytes.Clone(p.ask(uint16(seq)))
+		asked[seq] = bytes.Clone(p.startRound(uint16(seq)))
 	}
 	for _, c := range []struct {
 		what string
@@ -46,15 +46,14 @@ func TestOnlyAnswersToPingsCount(t *testing.T) {
 		{"the question itself", reply(ipv4.ICMPTypeEcho, id, 3, asked[3]), false},
 		{"cut short", reply(ipv4.ICMPTypeEchoReply, id, 3, asked[3])[:7], false},
 	} {
-		if got := p.answers(c.m, id); got != c.want {
+		if got := p.isReply(c.m, id); got != c.want {
 			t.Errorf("%s: counts: %v", c.what, got)
 		}
 	}
 }
 
-// Whoever pings this host, or answers others' pings, takes nothing of saru's
-// processors: the kernel does not hand it on.
-func TestPingsOfOthersStayAway(t *testing.T) {
+// Other programs' pings cost saru no processor time, because the kernel does not pass them on.
+func TestPingSocketIgnoresOtherProgramsPings(t *testing.T) {
 	need.Root(t)
 	c, err := icmp.ListenPacket("ip4:icmp", "127.0.0.1")
 	if err != nil {
@@ -62,7 +61,7 @@ func TestPingsOfOthersStayAway(t *testing.T) {
 	}
 	defer c.Close()
 	const id = 0x5a5a
-	if err := onlyReplies(c, id); err != nil {
+	if err := attachReplyFilter(c, id); err != nil {
 		t.Fatal(err)
 	}
 	send := func(kind icmp.Type, id int) {
@@ -74,7 +73,8 @@ func TestPingsOfOthersStayAway(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	send(ipv4.ICMPTypeEcho, id+1) // the kernel answers
+	// The kernel replies to this request.
+	send(ipv4.ICMPTypeEcho, id+1)
 	send(ipv4.ICMPTypeEchoReply, id+2)
 	send(ipv4.ICMPTypeEchoReply, id)
 	buf := make([]byte, 256)
@@ -84,13 +84,30 @@ func TestPingsOfOthersStayAway(t *testing.T) {
 	}
 }
 
-func FuzzAnswers(f *testing.F) {
+func FuzzIsReply(f *testing.F) {
 	f.Add([]byte{0, 0, 0, 0, 0x5a, 0x5a, 0, 1, 1, 2, 3, 4, 5, 6, 7, 8})
 	f.Fuzz(func(t *testing.T, m []byte) {
 		p := &Pinger{}
-		p.ask(1)
-		if p.answers(m, 0x5a5a) {
+		p.startRound(1)
+		if p.isReply(m, 0x5a5a) {
 			t.Errorf("%x answers a question that it cannot know", m)
+		}
+	})
+}
+
+func FuzzCutUrgentNumber(f *testing.F) {
+	for _, size := range []int{0, 16, 23, 24, 25} {
+		f.Add(bytes.Repeat([]byte{1}, size))
+	}
+	f.Fuzz(func(t *testing.T, m []byte) {
+		reply, n := cutUrgentNumber(bytes.Clone(m))
+		if len(m) == 24 {
+			reply = binary.BigEndian.AppendUint64(reply, n)
+		} else if n != 0 {
+			t.Errorf("%x has the number %d", m, n)
+		}
+		if !bytes.Equal(reply, m) {
+			t.Errorf("%x was read as %x", m, reply)
 		}
 	})
 }

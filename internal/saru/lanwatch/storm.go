@@ -17,45 +17,47 @@ import (
 const (
 	floodWindow = 10 * time.Second
 
-	// floodFair is the least normal ratio of two directors' counts. A receiver that
-	// merges segments counts fewer headers.
-	floodFair = 0.95
+	// minFloodRatio is the least normal ratio of two directors' counts. A receiver that merges
+	// segments counts fewer headers.
+	minFloodRatio = 0.95
 
-	// floodLeast is the least number of bytes worth comparing. floodShort is how many
-	// windows in a row must fall short.
-	floodLeast = 256 << 10
-	floodShort = 3
+	// minFloodBytes is the least number of bytes worth comparing. shortWindowsForFault is how
+	// many windows in a row must fall short.
+	minFloodBytes        = 256 << 10
+	shortWindowsForFault = 3
 )
 
 // A stormCheck compares byte counts over several windows.
 type stormCheck struct {
-	short int // windows in a row
-	says  string
+	// shortWindows counts the windows in a row that fell short.
+	shortWindows int
+	message      string
 }
 
-// judge compares this director's count with the others', and returns the fault or "".
-func (j *stormCheck) judge(own gossip.Flooded, peers map[string]gossip.Peer) string {
+// compare compares this director's count with those of its peers. It returns the fault's
+// message, or "".
+func (c *stormCheck) compare(own gossip.Flooded, peers map[string]gossip.Peer) string {
 	most, by := own.Bytes, ""
 	for name, p := range peers {
 		if p.Flooded.Window == own.Window && p.Flooded.Bytes > most {
 			most, by = p.Flooded.Bytes, name
 		}
 	}
-	if by == "" || most < floodLeast || float64(own.Bytes) >= floodFair*float64(most) {
-		j.short, j.says = 0, ""
+	if by == "" || most < minFloodBytes || float64(own.Bytes) >= minFloodRatio*float64(most) {
+		c.shortWindows, c.message = 0, ""
 		return ""
 	}
-	if j.short++; j.short >= floodShort {
-		j.says = fmt.Sprintf("this director receives only %d %% of the flooded traffic that %s receives: does the switch limit floods on this port (storm control)?", own.Bytes*100/most, by)
+	if c.shortWindows++; c.shortWindows >= shortWindowsForFault {
+		c.message = fmt.Sprintf("this director receives only %d %% of the flooded traffic that %s receives: does the switch limit floods on this port (storm control)?", own.Bytes*100/most, by)
 	}
-	return j.says
+	return c.message
 }
 
 // WatchStormControl counts, announces and compares until ctx ends. Windows follow the
 // wall clock, so all directors use the same ones.
 func (w *Watcher) WatchStormControl(ctx context.Context, stats func() (nft.Stats, error)) error {
-	var judge stormCheck
-	was, known := uint64(0), false
+	var check stormCheck
+	previousBytes, known := uint64(0), false
 	for {
 		now := time.Now()
 		window := now.Truncate(floodWindow)
@@ -64,13 +66,15 @@ func (w *Watcher) WatchStormControl(ctx context.Context, stats func() (nft.Stats
 		}
 		st, err := stats()
 		if err != nil {
-			known = false // the table was taken away, and with it a part of the count
+			// The table was removed, and a part of the count with it.
+			known = false
 			continue
 		}
-		own := gossip.Flooded{Window: window.UnixNano() / int64(floodWindow), Bytes: st.Bytes - was}
-		was = st.Bytes
+		own := gossip.Flooded{Window: window.UnixNano() / int64(floodWindow), Bytes: st.Bytes - previousBytes}
+		previousBytes = st.Bytes
 		if !known {
-			known = true // not a whole window
+			// The count does not cover a whole window.
+			known = true
 			continue
 		}
 		w.Gossip.SetFlooded(own)
@@ -78,6 +82,6 @@ func (w *Watcher) WatchStormControl(ctx context.Context, stats func() (nft.Stats
 		if !task.Pause(ctx, floodWindow/2) {
 			return nil
 		}
-		w.Engine.SetFault(ctx, fault.Fault{Source: fault.StormControl, Effect: fault.Warn, Message: judge.judge(own, w.Gossip.Members())})
+		w.Engine.SetFault(ctx, fault.Fault{Source: fault.StormControl, Effect: fault.Warn, Message: check.compare(own, w.Gossip.Members())})
 	}
 }

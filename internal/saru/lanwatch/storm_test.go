@@ -7,10 +7,9 @@ import (
 	"saru/internal/gossip"
 )
 
-// A director that gets fewer bytes than another, in window after window, says
-// so; one window, a few headers, hardly any traffic or others' windows are
-// nothing.
-func TestFloodsAreCompared(t *testing.T) {
+// A director that gets fewer bytes than a peer in several windows in a row has a fault. A
+// single window, a few headers, very little traffic and counts of other windows do not count.
+func TestStormControlIsDetectedFromByteCounts(t *testing.T) {
 	type seen struct {
 		own   uint64
 		other gossip.Flooded
@@ -39,7 +38,7 @@ func TestFloodsAreCompared(t *testing.T) {
 		var j stormCheck
 		says := ""
 		for i, w := range c.windows {
-			says = j.judge(gossip.Flooded{Window: int64(i + 1), Bytes: w.own}, map[string]gossip.Peer{"d2": {Name: "d2", Flooded: w.other}, "d3": {Name: "d3"}})
+			says = j.compare(gossip.Flooded{Window: int64(i + 1), Bytes: w.own}, map[string]gossip.Peer{"d2": {Name: "d2", Flooded: w.other}, "d3": {Name: "d3"}})
 		}
 		if c.says == "" && says != "" || !strings.Contains(says, c.says) {
 			t.Errorf("%s: %q, want %q", name, says, c.says)

@@ -20,9 +20,9 @@ import (
 // ballotPurpose selects the key of ballots: see package seal.
 const ballotPurpose = "flooding"
 
-var errBallot = errors.New("frame is no ballot on flooding")
+var errBadBallot = errors.New("frame is no ballot on flooding")
 
-// A TrialEngine is a Trial's view of the cluster. *engine.Engine is one.
+// A TrialEngine is what a FloodTrial needs of the engine. *engine.Engine is one.
 type TrialEngine interface {
 	Snapshot(ctx context.Context) (membership.Snapshot, error)
 	CountDrops(ctx context.Context, why error, n uint64)
@@ -44,17 +44,21 @@ type TrialEngine interface {
 //   - A director that sends no ballots, as in mode forward, keeps all at forward.
 //   - Failing probes overrule the ballots: a router may not flood what a switch does.
 type FloodTrial struct {
-	Log         *slog.Logger
-	Events      *eventlog.Log
-	Settings    *settings.Share
-	Engine      TrialEngine
-	ClientsFail func() bool // probes through some director fail
-	Changed     func()      // called when Floods has changed
+	Log      *slog.Logger
+	Events   *eventlog.Log
+	Settings *settings.Share
+	Engine   TrialEngine
+	// ClientsFail reports whether probes through some director fail.
+	ClientsFail func() bool
+	// Changed is called when the result of Floods has changed.
+	Changed func()
 
-	whyNot atomic.Pointer[string] // nil before the first count
+	// forwardReason is why the LAN does not count as flooding, or "" if it does. It is nil
+	// before the first tally.
+	forwardReason atomic.Pointer[string]
 }
 
-// Floods reports whether clients shall send to the shared MAC. It never blocks.
+// Floods reports whether clients should send to the shared MAC. It never blocks.
 func (t *FloodTrial) Floods() bool {
 	mode, _ := t.Result()
 	return mode == settings.ModeFlood.String()
@@ -62,9 +66,9 @@ func (t *FloodTrial) Floods() bool {
 
 // Result returns the mode in use, and the reason if it is forward.
 func (t *FloodTrial) Result() (mode, why string) {
-	switch why := t.whyNot.Load(); {
+	switch why := t.forwardReason.Load(); {
 	case why == nil:
-		return settings.ModeForward.String(), onTrial
+		return settings.ModeForward.String(), reasonOnTrial
 	case *why != "":
 		return settings.ModeForward.String(), *why
 	}
@@ -76,26 +80,28 @@ func (t *FloodTrial) Result() (mode, why string) {
 func (t *FloodTrial) Run(ctx context.Context) (err error) {
 	s := t.Settings
 	conn, err := openBallotConn(s)
-	if err != nil { // the interface was there a moment ago
+	// The interface existed a moment ago, so an error means that it is being recreated.
+	if err != nil {
 		return fmt.Errorf("%w: %w", transport.ErrRecreated, err)
 	}
 	defer func() { err = errors.Join(err, conn.Close()) }()
 	conn.FloodedOnly = true // A frame to the own MAC proves no flooding.
-	p := poll{lasts: 3*sendEvery + s.Lease, ballots: map[string]ballot{}}
+	counter := ballotCounter{ballotLifetime: 3*ballotInterval + s.Lease, ballots: map[string]ballot{}}
 	for start := time.Now(); ; {
 		snap, err := t.Engine.Snapshot(ctx)
 		if err != nil {
-			return nil // only when ctx ended
+			return nil // The call fails only when ctx has ended.
 		}
 		now := time.Since(start)
-		if n := receiveBallots(conn, s.ID, now, &p); n > 0 {
-			t.Engine.CountDrops(ctx, errBallot, n)
+		if n := receiveBallots(conn, s.ID, now, &counter); n > 0 {
+			t.Engine.CountDrops(ctx, errBadBallot, n)
 		}
-		yes, whyNot := p.count(now, otherDirectors(&snap), t.ClientsFail())
-		plain, _ := json.Marshal(ballot{Share: s.ID, From: s.Node, Yes: yes}) // of plain fields
+		yes, whyNot := counter.tally(now, otherDirectors(&snap), t.ClientsFail())
+		// A ballot always marshals.
+		plain, _ := json.Marshal(ballot{Share: s.ID, From: s.Node, Yes: yes})
 		conn.Send(plain, nil)
 		t.publish(whyNot)
-		if !task.Pause(ctx, sendEvery) {
+		if !task.Pause(ctx, ballotInterval) {
 			return nil
 		}
 	}
@@ -121,7 +127,7 @@ func otherDirectors(s *membership.Snapshot) (names []string) {
 
 func (t *FloodTrial) publish(whyNot string) {
 	flooded := t.Floods()
-	t.whyNot.Store(&whyNot)
+	t.forwardReason.Store(&whyNot)
 	if t.Floods() == flooded {
 		return
 	}
@@ -136,14 +142,14 @@ func (t *FloodTrial) publish(whyNot string) {
 
 // receiveBallots adds the waiting ballots of a share to p. It returns how many frames were no
 // ballots.
-func receiveBallots(conn *transport.FrameConn, share int, now time.Duration, p *poll) (refused uint64) {
+func receiveBallots(conn *transport.FrameConn, share int, now time.Duration, counter *ballotCounter) (refused uint64) {
 	var malformed uint64
 	refused = conn.Drain(func(plain []byte) {
 		var b ballot
 		if json.Unmarshal(plain, &b) != nil {
 			malformed++
 		} else if b.Share == share {
-			p.add(now, b)
+			counter.add(now, b)
 		}
 	})
 	return refused + malformed

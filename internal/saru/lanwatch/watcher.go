@@ -4,13 +4,12 @@ import (
 	"context"
 	"log/slog"
 	"net"
-	"net/netip"
 	"time"
 
 	"saru/internal/eventlog"
 	"saru/internal/gossip"
-	"saru/internal/saru/api"
 	"saru/internal/saru/fault"
+	"saru/internal/task"
 	"saru/membership"
 )
 
@@ -29,36 +28,38 @@ type Watcher struct {
 	Events *eventlog.Log
 	Engine Engine
 	Gossip *gossip.Node
-	Single bool // the owner answers for the virtual addresses, not the master
+	// Single means that the owner answers for the virtual addresses, not the master.
+	Single bool
 
-	Claims Claims
+	Claims ConflictList
 }
 
-// Claimed reports to the protocol that another host claims a virtual address, and logs
-// it once.
-func (w *Watcher) Claimed(addr netip.Addr, mac net.HardwareAddr) {
-	w.Engine.AddressConflict()
-	if !w.Claims.add(addr, mac, time.Now()) {
-		return
+// noFloodingDelay is how long flooded frames may be missing before that counts as a fault.
+const noFloodingDelay = 5 * time.Second
+
+const (
+	noFloodingMessage = "other directors' UDP heartbeats arrive, but their frames to the shared MAC do not: " +
+		"the switch does not flood them or clients' packets."
+	noFloodingRemedy = `Enable unknown unicast flooding, or use share.mode = "forward"`
+)
+
+// WatchFlooding detects a switch that floods to no director, until ctx ends. The
+// protocol notices missing frames only if another director receives them.
+func (w *Watcher) WatchFlooding(ctx context.Context) error {
+	since := time.Now()
+	for task.NextRound(ctx, time.Second) {
+		missing, err := w.Engine.Unflooded(ctx)
+		if err != nil {
+			return nil // The call fails only when ctx has ended.
+		}
+		f := fault.Fault{Source: fault.Flooding, Effect: fault.Warn}
+		switch {
+		case !missing:
+			since = time.Now()
+		case time.Since(since) >= noFloodingDelay:
+			f.Message, f.Remedy = noFloodingMessage, noFloodingRemedy
+		}
+		w.Engine.SetFault(ctx, f)
 	}
-	w.Log.Warn("somebody else answers for a virtual address", "address", addr, "mac", mac)
-	s := api.AddressConflict{Addr: addr.String(), MAC: mac.String()}
-	w.Engine.DirectorAt(mac, func(name string, _ bool) {
-		s.Director = name
-		w.Claims.identify(s.MAC, s.Director)
-		w.Events.Note(eventlog.Stranger, "%s", s.Text())
-	})
-}
-
-// ClaimedUnlessDirector is Claimed for the modes in which a director rightly answers with
-// its own MAC.
-func (w *Watcher) ClaimedUnlessDirector(addr netip.Addr, mac net.HardwareAddr) {
-	w.Engine.DirectorAt(mac, func(_ string, found bool) {
-		for _, p := range w.Gossip.Members() {
-			found = found || p.MAC == mac.String() || p.InsideMAC == mac.String()
-		}
-		if !found {
-			w.Claimed(addr, mac)
-		}
-	})
+	return nil
 }

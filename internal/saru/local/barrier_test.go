@@ -15,9 +15,9 @@ import (
 	"saru/internal/control"
 )
 
-// When buckets are given away, the own syncd is asked to tell of handshakes; what
-// is given meanwhile is asked for once more, not each time.
-func TestHandshakesAreToldAfterGiving(t *testing.T) {
+// Calls that arrive while syncd is busy with an announcement cause one more request, not one
+// each.
+func TestHalfOpenRequestsAreCoalesced(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "syncd.sock")
 	asked, answer := make(chan struct{}, 10), make(chan struct{})
 	mux := http.NewServeMux()
@@ -36,15 +36,15 @@ func TestHandshakesAreToldAfterGiving(t *testing.T) {
 	g.Go(func() error { return server.Run(ctx) })
 	g.Go(func() error { return b.Run(ctx) })
 	<-server.Ready()
-	b.Handshakes()
+	b.AnnounceHalfOpenConns()
 	<-asked
 	for range 5 {
-		b.Handshakes()
+		b.AnnounceHalfOpenConns()
 	}
 	answer <- struct{}{}
 	<-asked
 	close(answer)
-	b.Handshakes()
+	b.AnnounceHalfOpenConns()
 	<-asked
 	cancel()
 	if err := g.Wait(); err != nil {
@@ -55,9 +55,9 @@ func TestHandshakesAreToldAfterGiving(t *testing.T) {
 	}
 }
 
-// A barrier is reached when the own syncd says so; one that cannot reach it yet
-// is asked again; where none runs there is nothing to wait for.
-func TestBarriers(t *testing.T) {
+// A barrier is reached when the local syncd confirms it, and is retried while syncd refuses
+// it. Without a syncd it is reached at once.
+func TestBarrierIsRetriedUntilSyncdConfirms(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "syncd.sock")
 	asked := make(chan Barrier, 10)
 	reached := make(chan uint64, 10)
@@ -102,7 +102,7 @@ func TestBarriers(t *testing.T) {
 	if got := <-reached; got != 2 {
 		t.Errorf("barrier %d is reached", got)
 	}
-	if len(asked) != 3 || time.Since(start) < 2*refusedAgain {
+	if len(asked) != 3 || time.Since(start) < 2*barrierRetryInterval {
 		t.Errorf("asked %d times in %v, want three", len(asked), time.Since(start))
 	}
 	for range len(asked) {

@@ -13,8 +13,8 @@ import (
 	"saru/test/fixture/sarutest"
 )
 
-// A syncd that was there and is gone is missed; one that never was, or restarts, is not.
-func TestSyncdIsMissed(t *testing.T) {
+// A syncd counts as gone if it has answered before and stays away for longer than a restart.
+func TestSyncdIsGoneOnlyAfterItHasAnswered(t *testing.T) {
 	g := &SyncdGate{log: slog.New(slog.DiscardHandler), events: &eventlog.Log{}}
 	now := time.Now()
 	for i, c := range []struct {
@@ -39,8 +39,8 @@ func TestSyncdIsMissed(t *testing.T) {
 	}
 }
 
-// A process that can open nothing has not learnt that syncd has ended.
-func TestNoDescriptorsAreNoNews(t *testing.T) {
+// A lack of file descriptors in saru is no evidence that syncd has ended.
+func TestLackOfDescriptorsIsNotTakenForMissingSyncd(t *testing.T) {
 	g := NewSyncdGate(nil, nil, filepath.Join(t.TempDir(), "syncd.sock"), 0, nil)
 	sarutest.WithoutDescriptors(t, func() {
 		if _, err := g.poll(t.Context(), 0); !limit.IsExhausted(err) {

@@ -1,43 +1,43 @@
 // Package probe schedules the probes that directors send through each other, and
-// judges their results. It has no sockets and no clock.
+// assesses their results. It has no sockets and no clock.
 //
-// A director sends TCP segments to the virtual addresses with source ports whose
-// buckets are another director's. So they take the clients' whole path through
-// that director: the switch, its interface, lease, firewall, IPVS, a real server,
-// and the way back. There are two kinds of probes:
+// A director sends TCP segments to the virtual addresses, from source ports that fall
+// into another director's buckets. So the segments take the clients' whole path through
+// that director: the switch, its interface, lease, firewall, IPVS, a real server, and
+// the way back. There are two kinds of probes:
 //
-//	Handshake  a SYN to a virtual service: a real server accepts it
-//	Touch      an ACK of no connection: the director itself resets it, and no real
-//	           server and no entry in IPVS is concerned
+//	SYN  opens a connection to a virtual service, and a real server accepts it
+//	ACK  belongs to no connection, so the director itself resets it; no real server
+//	     and no entry in IPVS is involved
 //
 // What must hold:
 //
-//   - a director is at fault only if nobody gets an answer through it, two
-//     directors have tried where two could, and clients are answered through another
-//     one at that time;
-//   - so the directors at fault are never all, whichever of them fail, and whichever
-//     of the ways between them;
-//   - a real server puts no director at fault: not one that is dead, slow or starts
-//     again, and not a service that has none. Only a director through which none is
-//     reached in thirty handshakes, while they are through others, is at fault;
-//   - neither does a lost packet: only several in a row, for two seconds;
-//   - neither does the end of a failure of all, which some watchers notice first;
-//   - silence at a closed port counts only if that port was answered before;
-//   - a director that reports nothing counts for nobody and against nobody;
-//   - a director takes its whole share back at most once a minute;
-//   - a director sends at most MaxRate probes a second, however many others there are.
+//   - A director is at fault only if nobody gets a reply through it, two directors have
+//     tried where two could, and clients are answered through another director meanwhile.
+//   - So never are all directors at fault, whichever of them fail, and whichever of the
+//     paths between them.
+//   - A real server that is dead, slow or restarting puts no director at fault, and neither
+//     does a service without servers. A director is at fault if thirty SYNs through it
+//     reach no real server, while SYNs through other directors do.
+//   - One lost packet puts no director at fault. It takes several in a row, for two seconds.
+//   - When all directors recover from a common failure, some watchers notice that first.
+//     That puts no director at fault.
+//   - Silence at a closed port counts only if that port has replied before.
+//   - A director that sends no reports counts neither for nor against any other.
+//   - A director takes its whole share back at most once a minute.
+//   - A director sends at most MaxRate probes a second, however many peers it has.
 //
-// # From answers to a verdict
+// # From replies to a smaller share
 //
-//	answers ──Watcher.Done──► View of each director ──Report, to all──► Judge ──► Standing
-//	        here                                                  everywhere, of itself
+//	replies ──Watcher.Record──► View of each peer ──Report──► Assess ──► CircuitBreaker
+//	         on the probing director                          on the probed director
 //
 // Each director is watched by up to three others. A [Watcher] schedules the probes,
 // and keeps a [View] of each director that it watches. Its [Report] goes to all
-// directors. Each judges itself by the reports ([Judge]). [Standing] then gives it
-// its whole share, none, or a few buckets for a trial.
+// directors. Each director assesses itself by all reports ([Assess]). Its
+// [CircuitBreaker] then allows it its whole share, none, or a few buckets for a trial.
 //
-// If two directors get no answer through each other, one of them may have lost the
-// clients' LAN. That one hears nobody else there either, and the other does
-// (Report.Reach). If that is not known, neither is at fault.
+// If two directors get no reply through each other, one of them may have lost the
+// clients' LAN. That director hears no other host there either, while its peer does
+// (Report.Reach). If their reach is unknown, neither is at fault.
 package probe

@@ -9,65 +9,66 @@ import (
 	"time"
 )
 
-var seeds = flag.Int("seeds", 30, "random courses of events that TestAnySubsetFails tries")
+var seeds = flag.Int("seeds", 30, "random courses of events that TestRandomFailuresNeverTakeAllShares tries")
 
-// The one that fails has no share within 5 s, or 7 s if it lacks services and 25 s if it reaches no real server, and its whole share
-// again after the repair; the others keep theirs.
-func TestOneFails(t *testing.T) {
+// A failing director loses its share within 5 s. That takes 7 s if it lacks services, and 25 s
+// if it reaches no real server. After the repair it regains its full share. The others keep
+// theirs throughout.
+func TestFailingDirectorLosesShareAndRegainsIt(t *testing.T) {
 	for _, n := range []int{2, 3, 5, 16} {
-		for _, how := range []ill{mute, empty, isolated, stranded} {
+		for _, how := range []failure{mute, withoutServices, isolated, withoutServers} {
 			t.Run(fmt.Sprint(n, " ", how), func(t *testing.T) {
 				for seed := range uint64(max(1, 12/n)) {
 					w := newWorld(seed, n)
-					w.loss = 0.02
+					w.lossRate = 0.02
 					w.run(18*time.Second+time.Duration(w.rand.Int64N(int64(time.Second))), func() {
-						check(t, w, "all is well", slices.Equal(w.parts(), all(Whole, n)))
+						check(t, w, "all is well", slices.Equal(w.allowances(), repeated(FullShare, n)))
 					})
 					bad := w.nodes[w.rand.IntN(n)]
-					bad.ill = how
+					bad.failure = how
 					within := 5 * time.Second
 					switch how {
-					case empty:
+					case withoutServices:
 						within = 7 * time.Second
-					case stranded:
+					case withoutServers:
 						within = 25 * time.Second
 					}
-					w.run(within, func() { check(t, w, "the others", sound(w, bad)) })
-					check(t, w, "soon after", bad.standing.Part() != Whole)
+					w.run(within, func() { check(t, w, "the others", othersHaveFullShare(w, bad)) })
+					check(t, w, "soon after", bad.breaker.Allowance() != FullShare)
 					w.run(15*time.Second+time.Duration(w.rand.Int64N(int64(15*time.Second))), func() {
-						check(t, w, "later", bad.standing.Part() != Whole && sound(w, bad))
+						check(t, w, "later", bad.breaker.Allowance() != FullShare && othersHaveFullShare(w, bad))
 					})
-					bad.ill = well
-					w.run(15*time.Second, func() { check(t, w, "the others", sound(w, bad)) })
-					check(t, w, "15 s after the repair", bad.standing.Part() == Whole)
+					bad.failure = healthy
+					w.run(15*time.Second, func() { check(t, w, "the others", othersHaveFullShare(w, bad)) })
+					check(t, w, "15 s after the repair", bad.breaker.Allowance() == FullShare)
 				}
 			})
 		}
 	}
 }
 
-// sound reports whether all but one have their whole share.
-func sound(w *world, but *simNode) bool {
-	return !slices.ContainsFunc(w.nodes, func(n *simNode) bool { return n != but && n.standing.Part() != Whole })
+// othersHaveFullShare reports whether all directors but one have their full share.
+func othersHaveFullShare(w *world, but *simNode) bool {
+	return !slices.ContainsFunc(w.nodes, func(n *simNode) bool { return n != but && n.breaker.Allowance() != FullShare })
 }
 
-// Whatever fails, and whichever ways between directors, and however it changes: not
-// all lose their share, nobody through whom a watcher is answered loses it, and
-// nobody returns more than once a minute.
-func TestAnySubsetFails(t *testing.T) {
+// Random directors and paths fail and recover. Some director always keeps a share, no director
+// loses its share while a watcher is answered through it, and none returns more than once a
+// minute.
+func TestRandomFailuresNeverTakeAllShares(t *testing.T) {
 	for seed := range uint64(*seeds) {
 		r := rand.New(rand.NewPCG(seed, 2))
 		w := newWorld(seed, 2+r.IntN(5))
-		w.old = r.IntN(len(w.nodes))
-		w.loss = r.Float64() * 0.1
+		w.oldDirectors = r.IntN(len(w.nodes))
+		w.lossRate = r.Float64() * 0.1
 		for range 4 {
-			w.fail(r)
+			w.randomizeFailures(r)
 			since := w.now
 			w.run(time.Duration(20+r.IntN(60))*time.Second, func() {
-				check(t, w, fmt.Sprintf("seed %d: a share is left", seed), slices.ContainsFunc(w.nodes, func(n *simNode) bool { return n.standing.Part() != None }))
+				check(t, w, fmt.Sprintf("seed %d: a share is left", seed), slices.ContainsFunc(w.nodes, func(n *simNode) bool { return n.breaker.Allowance() != NoShare }))
 				for i, n := range w.nodes {
-					// What was wrong before is known for some seconds more.
-					if n.last[None] > since+10*time.Second && w.answered(i) {
+					// The reports still show the previous failures for some seconds.
+					if n.enteredAt[NoShare] > since+10*time.Second && w.isAnsweredThrough(i) {
 						check(t, w, fmt.Sprintf("seed %d: %s is answered and has lost its share", seed, n.name), false)
 					}
 				}
@@ -83,13 +84,13 @@ func TestAnySubsetFails(t *testing.T) {
 	}
 }
 
-// fail makes other things wrong.
-func (w *world) fail(r *rand.Rand) {
+// randomizeFailures replaces all failures with random ones.
+func (w *world) randomizeFailures(r *rand.Rand) {
 	clear(w.cut)
 	for i, n := range w.nodes {
-		n.ill = well
+		n.failure = healthy
 		if r.IntN(3) == 0 {
-			n.ill = ill(r.IntN(5))
+			n.failure = failure(r.IntN(5))
 		}
 		for j := range w.nodes {
 			if i != j && r.IntN(4) == 0 {
@@ -99,128 +100,131 @@ func (w *world) fail(r *rand.Rand) {
 	}
 }
 
-// answered reports whether somebody who watches a director is answered through it.
-func (w *world) answered(to int) bool {
+// isAnsweredThrough reports whether some watcher of a director gets replies through it.
+func (w *world) isAnsweredThrough(to int) bool {
 	for i, n := range w.nodes {
-		if i != to && w.reports(i) && n.ill != isolated && !w.cut[[2]int{i, to}] && w.nodes[to].ill == well &&
-			slices.Contains(Watched(n.name, w.field().Directors), w.nodes[to].name) {
+		if i != to && w.sendsReports(i) && n.failure != isolated && !w.cut[[2]int{i, to}] && w.nodes[to].failure == healthy &&
+			slices.Contains(WatchedBy(n.name, w.cluster().Directors), w.nodes[to].name) {
 			return true
 		}
 	}
 	return false
 }
 
-// Real servers that are dead, start again or are none, on some directors and not on
-// others, take no share away; lost packets neither, and firewalls that drop what
-// belongs to no connection neither.
-func TestOthersFaults(t *testing.T) {
+// Dead, restarting or missing real servers take no share away. Neither do lost packets,
+// firewalls that drop packets of unknown connections, or failures of all directors.
+func TestFailuresOutsideTheDirectorMoveNoShare(t *testing.T) {
 	for name, f := range map[string]func(w *world){
-		"packets are lost":                       func(w *world) { w.loss = 0.2 },
-		"some real servers are dead":             func(w *world) { w.dead = 0.7 },
-		"all real servers are dead":              func(w *world) { w.dead = 1 },
+		"packets are lost":                       func(w *world) { w.lossRate = 0.2 },
+		"some real servers are dead":             func(w *world) { w.deadServerRate = 0.7 },
+		"all real servers are dead":              func(w *world) { w.deadServerRate = 1 },
 		"no services":                            func(w *world) { w.services = 0 },
-		"one has always hidden its closed ports": func(w *world) { w.services, w.nodes[0].ill = 0, mute },
-		"all others are of an old version":       func(w *world) { w.old = len(w.nodes) - 1 },
-		"a firewall on one":                      func(w *world) { w.nodes[0].noTouch = true },
-		"a firewall on all":                      func(w *world) { firewalls(w) },
-		"no director reaches one":                func(w *world) { w.later(func() { each(w, func(n *simNode) { n.ill = stranded }) }) },
-		"nobody answers":                         func(w *world) { w.later(func() { each(w, func(n *simNode) { n.ill = mute }) }) },
-		"no services on any":                     func(w *world) { w.later(func() { each(w, func(n *simNode) { n.ill = empty }) }) },
-		"the whole LAN is gone":                  func(w *world) { w.later(func() { each(w, func(n *simNode) { n.ill = isolated }) }) },
+		"one has always hidden its closed ports": func(w *world) { w.services, w.nodes[0].failure = 0, mute },
+		"all others are of an old version":       func(w *world) { w.oldDirectors = len(w.nodes) - 1 },
+		"a firewall on one":                      func(w *world) { w.nodes[0].dropsACKs = true },
+		"a firewall on all":                      func(w *world) { dropACKsEverywhere(w) },
+		"no director reaches one": func(w *world) {
+			w.afterWarmUp(func() { forEachNode(w, func(n *simNode) { n.failure = withoutServers }) })
+		},
+		"nobody answers": func(w *world) { w.afterWarmUp(func() { forEachNode(w, func(n *simNode) { n.failure = mute }) }) },
+		"no services on any": func(w *world) {
+			w.afterWarmUp(func() { forEachNode(w, func(n *simNode) { n.failure = withoutServices }) })
+		},
+		"the whole LAN is gone": func(w *world) { w.afterWarmUp(func() { forEachNode(w, func(n *simNode) { n.failure = isolated }) }) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			for _, n := range []int{2, 3, 4} {
 				for seed := range uint64(2) {
 					w := newWorld(seed, n)
 					f(w)
-					w.run(2*time.Minute, func() { check(t, w, "nobody loses a share", slices.Equal(w.parts(), all(Whole, n))) })
+					w.run(2*time.Minute, func() { check(t, w, "nobody loses a share", slices.Equal(w.allowances(), repeated(FullShare, n))) })
 				}
 			}
 		})
 	}
 }
 
-// Who meets the same dead real server through all directors accuses none, even if
-// two do.
-func TestSourceHashing(t *testing.T) {
+// A watcher that meets the same dead real server through all directors puts none of them at
+// fault, even if a second watcher does too.
+func TestDeadServerUnderSourceHashingMovesNoShare(t *testing.T) {
 	for _, n := range []int{3, 4} {
 		w := newWorld(1, n)
-		w.nodes[0].unlucky, w.nodes[1].unlucky = true, true
-		w.run(2*time.Minute, func() { check(t, w, "nobody loses a share", slices.Equal(w.parts(), all(Whole, n))) })
-		if w.nodes[0].told.Views["d3"] != Unserved {
-			t.Errorf("the one with a dead real server finds %v", w.nodes[0].told.Views)
+		w.nodes[0].hashedToDeadServer, w.nodes[1].hashedToDeadServer = true, true
+		w.run(2*time.Minute, func() { check(t, w, "nobody loses a share", slices.Equal(w.allowances(), repeated(FullShare, n))) })
+		if w.nodes[0].published.Views["d3"] != NoRealServer {
+			t.Errorf("the one with a dead real server finds %v", w.nodes[0].published.Views)
 		}
 	}
 }
 
-// What fails on all directors and is repaired on all takes no share away, whichever
-// watcher notices the repair first.
-func TestAllRecover(t *testing.T) {
-	for _, how := range []ill{mute, empty, stranded} {
+// A failure of all directors takes no share away when it ends, whichever watcher notices the
+// repair first.
+func TestRecoveryOfAllDirectorsMovesNoShare(t *testing.T) {
+	for _, how := range []failure{mute, withoutServices, withoutServers} {
 		for seed := range uint64(30) {
 			n := 2 + int(seed%2)
 			w := newWorld(seed, n)
-			w.loss = 0.02
-			kept := func() { check(t, w, "nobody loses a share", slices.Equal(w.parts(), all(Whole, n))) }
-			w.later(func() { each(w, func(n *simNode) { n.ill = how }) })
+			w.lossRate = 0.02
+			kept := func() { check(t, w, "nobody loses a share", slices.Equal(w.allowances(), repeated(FullShare, n))) }
+			w.afterWarmUp(func() { forEachNode(w, func(n *simNode) { n.failure = how }) })
 			w.run(30*time.Second+time.Duration(seed)*step, kept)
-			each(w, func(n *simNode) { n.ill = well })
+			forEachNode(w, func(n *simNode) { n.failure = healthy })
 			w.run(20*time.Second, kept)
 		}
 	}
 }
 
-// Without a TCP service, a director whose closed port falls silent loses its share. When the
-// same firewall has come to all, it is no worse than they, and gets its share back.
-func TestFirewallIsRolledOut(t *testing.T) {
+// Without a TCP service, a director whose closed port falls silent loses its share. When all
+// directors have the same firewall, it is no worse than the others, and gets its share back.
+func TestShareReturnsWhenAllDirectorsHaveTheFirewall(t *testing.T) {
 	w := newWorld(1, 3)
 	w.services = 0
-	w.later(func() { w.nodes[0].ill = mute })
+	w.afterWarmUp(func() { w.nodes[0].failure = mute })
 	w.run(5*time.Second, func() {})
-	check(t, w, "on the first", slices.Equal(w.parts(), []Part{None, Whole, Whole}))
-	each(w, func(n *simNode) { n.ill = mute })
+	check(t, w, "on the first", slices.Equal(w.allowances(), []Allowance{NoShare, FullShare, FullShare}))
+	forEachNode(w, func(n *simNode) { n.failure = mute })
 	w.run(time.Minute, func() {})
-	check(t, w, "on all", slices.Equal(w.parts(), all(Whole, 3)))
+	check(t, w, "on all", slices.Equal(w.allowances(), repeated(FullShare, 3)))
 }
 
-func firewalls(w *world) { each(w, func(n *simNode) { n.noTouch = true }) }
+func dropACKsEverywhere(w *world) { forEachNode(w, func(n *simNode) { n.dropsACKs = true }) }
 
-func each(w *world, f func(n *simNode)) {
+func forEachNode(w *world, f func(n *simNode)) {
 	for _, n := range w.nodes {
 		f(n)
 	}
 }
 
-// later does f when all has been well for a while.
-func (w *world) later(f func()) {
+// afterWarmUp calls f when the cluster has been healthy for a while.
+func (w *world) afterWarmUp(f func()) {
 	w.run(20*time.Second, func() {})
 	f()
 }
 
-// However many there are, and whatever fails, nobody sends more than MaxRate a second,
-// and everybody is tried.
-func TestRate(t *testing.T) {
+// No director sends more than MaxRate probes a second, whatever the cluster's size and
+// failures, and every director is probed.
+func TestProbeRateIsBounded(t *testing.T) {
 	for _, c := range []struct{ n, old int }{{2, 0}, {3, 0}, {16, 0}, {16, 15}, {16, 12}} {
 		w := newWorld(1, c.n)
-		w.old = c.old
+		w.oldDirectors = c.old
 		most := 0
 		count := func() {
 			for _, n := range w.nodes {
-				most = max(most, len(n.watcher.sent))
+				most = max(most, len(n.watcher.recentSends))
 			}
 		}
 		w.run(10*time.Second, count)
-		if quiet := most; quiet > MaxRate || c.old == 0 && quiet > watchers+1 {
+		if quiet := most; quiet > MaxRate || c.old == 0 && quiet > watchersPerDirector+1 {
 			t.Errorf("%d directors, %d old: %d probes a second while all is well", c.n, c.old, quiet)
 		}
 		views := 0
 		for _, n := range w.nodes {
-			views += len(n.told.Views)
+			views += len(n.published.Views)
 		}
-		if want := c.n * min(watchers, c.n-1); c.old == 0 && views != want || c.old > 0 && views < c.n-1 {
+		if want := c.n * min(watchersPerDirector, c.n-1); c.old == 0 && views != want || c.old > 0 && views < c.n-1 {
 			t.Errorf("%d directors, %d old: %d views", c.n, c.old, views)
 		}
-		each(w, func(n *simNode) { n.ill = mute })
+		forEachNode(w, func(n *simNode) { n.failure = mute })
 		w.run(20*time.Second, count)
 		if most > MaxRate {
 			t.Errorf("%d directors, %d old: %d probes a second", c.n, c.old, most)
@@ -228,10 +232,10 @@ func TestRate(t *testing.T) {
 	}
 }
 
-func TestWatched(t *testing.T) {
+func TestEachDirectorWatchesItsSuccessorsInTheRing(t *testing.T) {
 	ring := func(reports string) (all []Director) {
 		for i, c := range reports {
-			all = append(all, Director{Name: fmt.Sprintf("d%d", i), Reports: c == 'r'})
+			all = append(all, Director{Name: fmt.Sprintf("d%d", i), SendsReports: c == 'r'})
 		}
 		return all
 	}
@@ -246,41 +250,110 @@ func TestWatched(t *testing.T) {
 		{"d0", "r----r", []string{"d1", "d2", "d3", "d4", "d5"}},
 		{"d0", "rr-r-rr", []string{"d1", "d2", "d3", "d4", "d5"}},
 	} {
-		if got := Watched(c.self, ring(c.reports)); !slices.Equal(got, c.want) {
+		if got := WatchedBy(c.self, ring(c.reports)); !slices.Equal(got, c.want) {
 			t.Errorf("%s of %s watches %v, want %v", c.self, c.reports, got, c.want)
 		}
 	}
 }
 
-// A director that has nothing to do is not woken: others without buckets cannot be tried.
-func TestNothingIsDue(t *testing.T) {
-	w, f := NewWatcher("d1", 1), Field{Services: 1, Served: true, Directors: []Director{{Name: "d1"}, {Name: "d2"}}}
-	if due := w.Next(time.Second, f); len(due) > 0 || w.Due() < time.Hour {
-		t.Errorf("without buckets %v are due, and the next at %v", due, w.Due())
+// Peers without buckets cannot be probed, so their watcher need not wake up.
+func TestNoProbeIsDueForPeerWithoutBuckets(t *testing.T) {
+	w, f := NewWatcher("d1", 1), Cluster{Services: 1, ExpectsAccept: true, Directors: []Director{{Name: "d1"}, {Name: "d2"}}}
+	if due := w.DueProbes(time.Second, f); len(due) > 0 || w.NextDueAt() < time.Hour {
+		t.Errorf("without buckets %v are due, and the next at %v", due, w.NextDueAt())
 	}
-	f.Directors[1].Open = true
-	if due := w.Next(time.Second, f); len(due) != 1 {
+	f.Directors[1].HasBuckets = true
+	if due := w.DueProbes(time.Second, f); len(due) != 1 {
 		t.Errorf("%v are due", due)
 	}
 }
 
-// Many shares send little more than one.
-func TestManyShares(t *testing.T) {
+// Many shares together send few more probes than one share.
+func TestSharesDivideTheProbeRate(t *testing.T) {
 	for shares, most := range map[int]int{1: 3, 3: 9, 16: 16} {
-		f := Field{Services: 1, Served: true}
+		f := Cluster{Services: 1, ExpectsAccept: true}
 		for i := range 4 {
-			f.Directors = append(f.Directors, Director{Name: fmt.Sprint("d", i), Reports: true, Open: true, Settled: true})
+			f.Directors = append(f.Directors, Director{Name: fmt.Sprint("d", i), SendsReports: true, HasBuckets: true, ResetsUnknown: true})
 		}
 		w, sent := NewWatcher("d0", shares), 0
 		const seconds = 60
 		for now := time.Duration(0); now < seconds*time.Second; now += step {
-			for _, a := range w.Next(now, f) {
+			for _, a := range w.DueProbes(now, f) {
 				sent++
-				w.Done(now, a, Accepted)
+				w.Record(now, a, Accepted)
 			}
 		}
 		if sent*shares > most*seconds || sent == 0 {
 			t.Errorf("%d shares: %d probes in %d s for each", shares, sent, seconds)
+		}
+	}
+}
+
+// withShares runs f in healthy worlds, each of which is one of many shares. The watchers'
+// rounds take several seconds, and are out of step with each other.
+func withShares(t *testing.T, f func(t *testing.T, w *world)) {
+	for _, shares := range []int{4, 8, 16} {
+		t.Run(fmt.Sprint(shares, " shares"), func(t *testing.T) {
+			for seed := range uint64(12) {
+				w := newWorld(seed, 2+int(seed%3))
+				forEachNode(w, func(n *simNode) {
+					n.watcher = NewWatcher(n.name, shares)
+					w.run(time.Duration(w.rand.IntN(60))*step, func() {})
+				})
+				w.run(30*time.Second, func() {})
+				f(t, w)
+			}
+		})
+	}
+}
+
+// A view from before the repair does not end a trial.
+func TestRepairedDirectorReturnsWithManyShares(t *testing.T) {
+	withShares(t, func(t *testing.T, w *world) {
+		bad := w.nodes[0]
+		bad.failure = mute
+		w.run(15*time.Second, func() {
+			if bad.breaker.Allowance() == NoShare {
+				bad.failure = healthy
+			}
+		})
+		check(t, w, "it is found", bad.failure == healthy)
+		w.run(10*time.Second, func() {})
+		check(t, w, "it is back", slices.Equal(w.allowances(), repeated(FullShare, len(w.nodes))))
+	})
+}
+
+// A view from before a failure of all directors is no evidence against the one that is probed
+// first.
+func TestFailureOfAllMovesNothingWithManyShares(t *testing.T) {
+	withShares(t, func(t *testing.T, w *world) {
+		forEachNode(w, func(n *simNode) { n.failure = mute })
+		w.run(20*time.Second, func() {
+			check(t, w, "nobody loses a share", slices.Equal(w.allowances(), repeated(FullShare, len(w.nodes))))
+		})
+	})
+}
+
+// A longer timeout must not let a view go stale before it becomes Silent.
+func TestSilentDirectorIsFoundWithAnyReplyTimeout(t *testing.T) {
+	field := Cluster{Services: 1, ExpectsAccept: true, Directors: []Director{
+		{Name: "d1", SendsReports: true}, {Name: "d2", SendsReports: true, HasBuckets: true, ResetsUnknown: true},
+	}}
+	for lease, want := range map[time.Duration]time.Duration{
+		300 * time.Millisecond: MinReplyTimeout, 2 * time.Second: time.Second, 10 * time.Second: 2 * time.Second,
+	} {
+		if got := ReplyTimeout(lease); got != want {
+			t.Errorf("lease %v: patience %v, want %v", lease, got, want)
+		}
+		w := NewWatcher("d1", 1)
+		for now := step; w.Report(now).Views["d2"] != Silent; now += step {
+			if now > trialTimeout {
+				t.Fatalf("lease %v: no verdict within a trial", lease)
+			}
+			for _, a := range w.DueProbes(now, field) {
+				now += ReplyTimeout(lease)
+				w.Record(now, a, NoReply)
+			}
 		}
 	}
 }

@@ -7,8 +7,10 @@ type Kind uint8
 
 // The kinds of probes.
 const (
-	Touch     Kind = iota // an ACK of no connection, which the director resets
-	Handshake             // a SYN to a virtual service
+	// ACK belongs to no connection, so the probed director resets it.
+	ACK Kind = iota
+	// SYN opens a connection to a virtual service.
+	SYN
 )
 
 // An Outcome is the result of a probe.
@@ -16,11 +18,16 @@ type Outcome uint8
 
 // The outcomes.
 const (
-	Void     Outcome = iota // it says nothing: the bucket moved, or the probe was not sent
-	Silence                 // no answer within Patience
-	Refused                 // the director itself reset it
-	Declined                // a real server or an unknown sender reset it
-	Accepted                // a SYN-ACK; any answer where nothing is known to accept connections
+	// Inconclusive means that the bucket moved, or that the probe was not sent.
+	Inconclusive Outcome = iota
+	// NoReply means that nothing came within ReplyTimeout.
+	NoReply
+	// ResetByDirector means that the probed director itself sent a reset.
+	ResetByDirector
+	// ResetByServer means that a real server or an unknown sender sent a reset.
+	ResetByServer
+	// Accepted means a SYN-ACK, or any reply from a port that is not known to be open.
+	Accepted
 )
 
 func (o Outcome) String() string {
@@ -32,26 +39,35 @@ type View uint8
 
 // The views.
 const (
-	Unknown  View = iota // not probed recently
-	Serves               // connections are accepted
-	Doubtful             // some of the last probes failed, and some did not
-	Unclear              // the last connections were not accepted, and that need not be the director's fault
-	Unserved             // none of many was, so no real server is reached
-	Refuses              // the director has none of the services
-	Silent               // nothing comes back
+	// Unknown means that the director was not probed recently.
+	Unknown View = iota
+	// Serving means that connections are accepted.
+	Serving
+	// Doubtful means that some of the last probes failed, and some did not.
+	Doubtful
+	// Unclear means that the last connections were not accepted, which need not be the
+	// director's fault.
+	Unclear
+	// NoRealServer means that none of many connections was accepted, so the director reaches
+	// no real server.
+	NoRealServer
+	// Refusing means that the director has none of the services.
+	Refusing
+	// Silent means that nothing comes back.
+	Silent
 )
 
 func (v View) String() string {
 	switch v {
-	case Serves:
+	case Serving:
 		return "answered"
 	case Doubtful:
 		return "sometimes answered"
 	case Unclear:
 		return "unclear"
-	case Unserved:
+	case NoRealServer:
 		return "answered by no real server"
-	case Refuses:
+	case Refusing:
 		return "refused"
 	case Silent:
 		return "not answered"
@@ -63,155 +79,181 @@ func (v View) String() string {
 func (v View) Fails() bool { return v >= Unclear }
 
 // When something that all directors need comes back, the views of them recover one after
-// another. So a view that has just recovered is no proof against the others for some turns.
+// another. So for some rounds of probes, a view that has just recovered is no evidence against
+// the other directors.
 const (
-	recovery         = 3
-	recoveryUnserved = 15 // the first of ten real servers may be back alone
+	recoveryRounds = 3
+	// After NoRealServer the wait is longer, because one of ten real servers may come back
+	// long before the others.
+	serverRecoveryRounds = 15
 )
 
-// The thresholds for a worse view.
+// These thresholds lead to a worse view.
 const (
-	doubts    = 2               // probes in a row that failed: it may serve, but is no proof that clients are served
-	silences  = 5               // probes in a row without an answer
-	refusals  = 3               // handshakes in a row refused, and of each service one
-	refusedOf = 8               // of so many services at most
-	unserved  = 30              // handshakes in a row that failed: of ten real servers nine may be dead
-	failedFor = 2 * time.Second // since the first of them was sent
+	// After failuresForDoubt failed probes in a row the director may still serve, but it is no
+	// evidence that clients are served.
+	failuresForDoubt = 2
+	// timeoutsForSilent is the number of probes in a row without a reply.
+	timeoutsForSilent = 5
+	// resetsForRefusing is the least number of SYNs in a row that the director must reset. It
+	// must also reset one for each service, up to maxServicesToRefuse.
+	resetsForRefusing   = 3
+	maxServicesToRefuse = 8
+	// failuresForNoRealServer is the number of failed SYNs in a row. It is high, because nine
+	// of ten real servers may be dead.
+	failuresForNoRealServer = 30
+	// minFailureDuration is how long ago the first probe of such a run must have been sent.
+	minFailureDuration = 2 * time.Second
 )
 
-// A record is a Watcher's state for one director.
-type record struct {
-	view  View
-	since time.Duration // of view
-	proof time.Duration // from when on the view Serves is reported
+// A peerRecord is a Watcher's state for one director.
+type peerRecord struct {
+	view View
+	// trustedFrom is the time before which the view Serving is reported as Doubtful.
+	trustedFrom time.Duration
 
-	open    bool          // it has buckets to probe
-	due     time.Duration // the next probe
-	waits   bool          // for an answer
-	sent    int           // probes, to choose the next one's kind
-	service int           // of the next handshake
-	good    int           // the service that was answered last, for touches
-	tried   time.Duration // when a probe last had an outcome
+	// hasBuckets means that the director has buckets to send probes into.
+	hasBuckets bool
+	// dueAt is when the next probe is due.
+	dueAt       time.Duration
+	awaitsReply bool
+	// sentCount counts the probes, to alternate between their kinds.
+	sentCount int
+	// nextService is the service for the next SYN.
+	nextService int
+	// answeredService is the service that replied last. ACK probes go there.
+	answeredService int
+	// lastOutcomeAt is when a probe last had an outcome.
+	lastOutcomeAt time.Duration
 
-	quiet      int           // probes in a row without an answer
-	quietSince time.Duration // when the first of them had been sent
-	hands      int           // handshakes among them
+	// timeouts counts the probes in a row without a reply.
+	timeouts int
+	// timeoutsSince is when the first of those probes was sent.
+	timeoutsSince time.Duration
+	// synTimeouts counts the SYNs among those probes.
+	synTimeouts int
 
-	served       bool          // real servers should accept handshakes
-	unserved     int           // handshakes in a row that no real server accepted
-	refused      int           // of these, in a row, those that the director refused
-	refusedSince time.Duration // when the first of them had been sent
+	// expectsAccept means that real servers should accept the SYNs.
+	expectsAccept bool
+	// failedSYNs counts the SYNs in a row that no real server accepted.
+	failedSYNs int
+	// resetSYNs counts the latest of the failed SYNs, as far as the director itself reset
+	// them.
+	resetSYNs int
+	// resetsSince is when the first of the reset SYNs was sent.
+	resetsSince time.Duration
 
-	reached bool // a closed port was answered once, so no firewall hid it then
+	// closedPortReplied means that a closed port once replied, so no firewall hid it then.
+	closedPortReplied bool
 
-	touchedAt time.Duration // when a touch was last answered, or 0
-	untouched int           // touches in a row without an answer
-	deaf      bool          // to touches, though it serves: a firewall drops them
+	// ackAnsweredAt is when an ACK probe was last answered, or 0.
+	ackAnsweredAt time.Duration
+	// ackTimeouts counts the ACK probes in a row without a reply.
+	ackTimeouts int
+	// dropsACKs means that the director serves, but a firewall drops the ACK probes.
+	dropsACKs bool
 }
 
-// add notes the outcome of a probe.
-func (r *record) add(now time.Duration, a Attempt, o Outcome) {
-	if o == Void {
+// addOutcome notes the outcome of a probe.
+func (r *peerRecord) addOutcome(now time.Duration, a Attempt, o Outcome) {
+	if o == Inconclusive {
 		return
 	}
-	r.tried, r.served = now, a.served
-	if r.view == Unserved {
-		r.proof = now + recoveryUnserved*a.turn
+	r.lastOutcomeAt, r.expectsAccept = now, a.expectsAccept
+	if r.view == NoRealServer {
+		r.trustedFrom = now + serverRecoveryRounds*a.roundInterval
 	} else if r.view.Fails() {
-		r.proof = max(r.proof, now+recovery*a.turn)
+		r.trustedFrom = max(r.trustedFrom, now+recoveryRounds*a.roundInterval)
 	}
-	if o == Silence {
-		r.silence(now, a)
+	if o == NoReply {
+		r.addTimeout(now, a)
 		return
 	}
-	r.quiet, r.hands, r.good = 0, 0, a.Service
-	if a.Kind == Touch {
-		r.untouched, r.deaf, r.touchedAt = 0, false, now
-		if r.view == Silent { // it is back, and whether it serves is not known yet
-			r.change(now, Unknown)
+	r.timeouts, r.synTimeouts, r.answeredService = 0, 0, a.Service
+	if a.Kind == ACK {
+		r.ackTimeouts, r.dropsACKs, r.ackAnsweredAt = 0, false, now
+		// The director is back, but whether it serves is not known yet.
+		if r.view == Silent {
+			r.view = Unknown
 		}
 		return
 	}
 	if o == Accepted {
-		r.deaf = r.deaf || r.untouched >= 2
-		r.unserved, r.refused, r.reached = 0, 0, !a.served
-		r.change(now, Serves)
+		r.dropsACKs = r.dropsACKs || r.ackTimeouts >= 2
+		r.failedSYNs, r.resetSYNs, r.closedPortReplied = 0, 0, !a.expectsAccept
+		r.view = Serving
 		return
 	}
-	r.unserved++
-	if o != Refused {
-		r.refused = 0
-	} else if r.refused++; r.refused == 1 {
-		r.refusedSince = a.sent
+	r.failedSYNs++
+	if o != ResetByDirector {
+		r.resetSYNs = 0
+	} else if r.resetSYNs++; r.resetSYNs == 1 {
+		r.resetsSince = a.sentAt
 	}
 	switch {
-	case r.refused >= max(refusals, min(a.services, refusedOf)) && now-r.refusedSince >= failedFor:
-		r.change(now, Refuses)
-	case r.refused == 0 && r.unserved >= refusals:
-		r.change(now, r.vain())
+	case r.resetSYNs >= max(resetsForRefusing, min(a.serviceCount, maxServicesToRefuse)) && now-r.resetsSince >= minFailureDuration:
+		r.view = Refusing
+	case r.resetSYNs == 0 && r.failedSYNs >= resetsForRefusing:
+		r.view = r.viewAfterFailedSYNs()
 	}
 }
 
-// vain returns the view after several handshakes that no real server accepted.
-func (r *record) vain() View {
-	if r.served && r.unserved >= unserved {
-		return Unserved
+// viewAfterFailedSYNs returns the view after several SYNs that no real server accepted.
+func (r *peerRecord) viewAfterFailedSYNs() View {
+	if r.expectsAccept && r.failedSYNs >= failuresForNoRealServer {
+		return NoRealServer
 	}
 	return Unclear
 }
 
-// silence notes that a probe was not answered. Real servers can be silent, and
-// only a director that resets no touch is silent itself.
-func (r *record) silence(now time.Duration, a Attempt) {
-	if r.quiet++; r.quiet == 1 {
-		r.quietSince = a.sent
+// addTimeout notes that a probe got no reply. The cause may be a real server. Only a director
+// that resets no ACK probe is silent itself.
+func (r *peerRecord) addTimeout(now time.Duration, a Attempt) {
+	if r.timeouts++; r.timeouts == 1 {
+		r.timeoutsSince = a.sentAt
 	}
-	if a.Kind == Touch {
-		r.untouched++
+	if a.Kind == ACK {
+		r.ackTimeouts++
 	} else {
-		r.hands++
-		r.unserved++
-		r.refused = max(0, r.refused-1) // one may be lost, and a real server is silent each time
+		r.synTimeouts++
+		r.failedSYNs++
+		// One timeout may be a lost packet, so it does not end the run of resets. A silent
+		// real server causes timeouts again and again.
+		r.resetSYNs = max(0, r.resetSYNs-1)
 	}
-	expected := a.served || r.reached
+	expectsReply := a.expectsAccept || r.closedPortReplied
 	switch {
-	case r.quiet >= silences && r.untouched >= 2 && r.hands >= 2 && now-r.quietSince >= failedFor && !r.deaf && expected:
-		r.change(now, Silent)
-	case r.unserved >= refusals && r.refused == 0 && (r.deaf || r.untouched == 0 || !expected):
-		r.change(now, r.vain())
+	case r.timeouts >= timeoutsForSilent && r.ackTimeouts >= 2 && r.synTimeouts >= 2 && now-r.timeoutsSince >= minFailureDuration && !r.dropsACKs && expectsReply:
+		r.view = Silent
+	case r.failedSYNs >= resetsForRefusing && r.resetSYNs == 0 && (r.dropsACKs || r.ackTimeouts == 0 || !expectsReply):
+		r.view = r.viewAfterFailedSYNs()
 	}
 }
 
-func (r *record) change(now time.Duration, v View) {
-	if r.view != v {
-		r.view, r.since = v, now
-	}
-}
-
-// says returns the view to report.
-func (r *record) says(now time.Duration) View {
-	if r.view == Serves && (r.quiet >= doubts || r.unserved >= doubts || now < r.proof) {
+// reportedView returns the view to report.
+func (r *peerRecord) reportedView(now time.Duration) View {
+	if r.view == Serving && (r.timeouts >= failuresForDoubt || r.failedSYNs >= failuresForDoubt || now < r.trustedFrom) {
 		return Doubtful
 	}
 	return r.view
 }
 
-// kind returns the kind of the next probe.
-func (r *record) kind(settled bool) Kind {
-	if r.refused > 0 || !settled || r.sent%2 == 1 || r.unserved >= refusals && r.untouched == 0 && r.sent%4 != 0 {
-		return Handshake
+// nextKind returns the kind of the next probe.
+func (r *peerRecord) nextKind(resetsUnknown bool) Kind {
+	if r.resetSYNs > 0 || !resetsUnknown || r.sentCount%2 == 1 || r.failedSYNs >= resetsForRefusing && r.ackTimeouts == 0 && r.sentCount%4 != 0 {
+		return SYN
 	}
-	return Touch
+	return ACK
 }
 
-// suspicious reports whether the last probes failed, and the view does not say why
-// yet: then the next ones follow soon.
-func (r *record) suspicious() bool {
+// needsQuickRetry reports whether the last probes failed, and the view does not explain that
+// yet.
+func (r *peerRecord) needsQuickRetry() bool {
 	switch r.view {
-	case Silent, Refuses, Unserved:
+	case Silent, Refusing, NoRealServer:
 		return false
 	case Unclear:
-		return r.served && r.unserved > 0
+		return r.expectsAccept && r.failedSYNs > 0
 	}
-	return r.quiet > 0 || r.refused > 0 || r.view == Serves && r.unserved == 1
+	return r.timeouts > 0 || r.resetSYNs > 0 || r.view == Serving && r.failedSYNs == 1
 }

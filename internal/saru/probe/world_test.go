@@ -8,67 +8,78 @@ import (
 	"time"
 )
 
-// An ill is what can be wrong with a simulated director.
-type ill uint8
+// A failure is what can be wrong with a simulated director.
+type failure uint8
 
 const (
-	well     ill = iota
-	mute         // nothing is answered through it: no address, a firewall, a switch
-	empty        // it has no services
-	isolated     // it has lost the clients' LAN, both ways
-	stranded     // it reaches no real server
+	healthy failure = iota
+	// A mute director answers nothing, because of a missing address, a firewall or a switch.
+	mute
+	withoutServices
+	// An isolated director has lost the clients' LAN in both directions.
+	isolated
+	withoutServers
 )
 
-// settled is for how long a director is silent to what belongs to no connection,
-// after it took buckets.
-const settled = 13 * time.Second
+// resetSuppression is how long a director does not reset unknown connections after it took
+// buckets.
+const resetSuppression = 13 * time.Second
 
 const step = 100 * time.Millisecond
 
-// A world has directors that try each other over virtual time, and share what
-// clients they can as package membership would have it.
+// A world simulates directors that probe each other in virtual time. It gives them buckets as
+// package membership would.
 type world struct {
 	rand  *rand.Rand
 	now   time.Duration
 	nodes []*simNode
 
 	services int
-	cut      map[[2]int]bool // ways between two that lose all
-	loss     float64
-	dead     float64 // part of the handshakes that meet a dead real server
-	lag      time.Duration
-	old      int // the last so many report nothing
-	waiting  []answer
+	// cut has the paths, from one director to another, that lose all packets.
+	cut      map[[2]int]bool
+	lossRate float64
+	// deadServerRate is the fraction of the SYNs that meet a dead real server.
+	deadServerRate float64
+	maxReportDelay time.Duration
+	// The last oldDirectors nodes run an old version, which sends no reports.
+	oldDirectors int
+	inFlight     []pendingOutcome
 }
 
 type simNode struct {
-	name     string
-	ill      ill
-	watcher  *Watcher
-	standing Standing
-	open     time.Duration // since when it has buckets, or -1
-	told     Report        // as the others have it
-	tell     []toldLater
-	last     [4]time.Duration // when it last entered each part
-	returns  []time.Duration
-	unlucky  bool // source hashing gives it a real server that is dead
-	noTouch  bool // its firewall drops what belongs to no connection
+	name    string
+	failure failure
+	watcher *Watcher
+	breaker CircuitBreaker
+	// openSince is when the director got buckets, or -1 if it has none.
+	openSince time.Duration
+	// published is the director's report as the others have it.
+	published      Report
+	delayedReports []delayedReport
+	// enteredAt is when the director last entered each allowance.
+	enteredAt [4]time.Duration
+	returns   []time.Duration
+	// hashedToDeadServer means that source hashing sends all this director's probes to a dead
+	// real server.
+	hashedToDeadServer bool
+	// dropsACKs means that the director's firewall drops packets of unknown connections.
+	dropsACKs bool
 }
 
-type answer struct {
-	at   time.Duration
-	by   int
-	a    Attempt
-	what Outcome
+type pendingOutcome struct {
+	at      time.Duration
+	sender  int
+	attempt Attempt
+	outcome Outcome
 }
 
-type toldLater struct {
+type delayedReport struct {
 	at time.Duration
 	Report
 }
 
 func newWorld(seed uint64, n int) *world {
-	w := &world{rand: rand.New(rand.NewPCG(seed, 1)), services: 2, cut: map[[2]int]bool{}, lag: 300 * time.Millisecond}
+	w := &world{rand: rand.New(rand.NewPCG(seed, 1)), services: 2, cut: map[[2]int]bool{}, maxReportDelay: 300 * time.Millisecond}
 	for i := range n {
 		name := fmt.Sprintf("d%d", i+1)
 		w.nodes = append(w.nodes, &simNode{name: name, watcher: NewWatcher(name, 1)})
@@ -76,34 +87,34 @@ func newWorld(seed uint64, n int) *world {
 	return w
 }
 
-func (w *world) reports(i int) bool { return i < len(w.nodes)-w.old }
+func (w *world) sendsReports(i int) bool { return i < len(w.nodes)-w.oldDirectors }
 
-func (w *world) field() (f Field) {
-	f.Services, f.Served = w.services, w.services > 0
+func (w *world) cluster() (f Cluster) {
+	f.Services, f.ExpectsAccept = w.services, w.services > 0
 	for i, n := range w.nodes {
-		f.Directors = append(f.Directors, Director{Name: n.name, Reports: w.reports(i), Open: n.open >= 0 && w.now-n.open > time.Second, Settled: n.open >= 0 && w.now-n.open > settled})
+		f.Directors = append(f.Directors, Director{Name: n.name, SendsReports: w.sendsReports(i), HasBuckets: n.openSince >= 0 && w.now-n.openSince > time.Second, ResetsUnknown: n.openSince >= 0 && w.now-n.openSince > resetSuppression})
 	}
 	return f
 }
 
-// outcome is what a probe from one director meets in another, and when that is known.
+// outcome returns the outcome of a probe from one director through another, and its delay.
 func (w *world) outcome(from, to int, a Attempt) (Outcome, time.Duration) {
 	n := w.nodes[to]
-	lost := w.nodes[from].ill == isolated || n.ill == isolated || n.ill == mute || w.cut[[2]int{from, to}] || w.rand.Float64() < w.loss
+	lost := w.nodes[from].failure == isolated || n.failure == isolated || n.failure == mute || w.cut[[2]int{from, to}] || w.rand.Float64() < w.lossRate
 	switch {
-	case lost, a.Kind == Touch && (n.noTouch || w.now-n.open < settled):
-		return Silence, AnswerWithin
-	case a.Kind == Touch:
-		return Refused, 0
+	case lost, a.Kind == ACK && (n.dropsACKs || w.now-n.openSince < resetSuppression):
+		return NoReply, MinReplyTimeout
+	case a.Kind == ACK:
+		return ResetByDirector, 0
 	case w.services == 0:
 		return Accepted, 0
-	case n.ill == empty:
-		return Refused, 0
-	case n.ill == stranded || w.nodes[from].unlucky || w.rand.Float64() < w.dead:
+	case n.failure == withoutServices:
+		return ResetByDirector, 0
+	case n.failure == withoutServers || w.nodes[from].hashedToDeadServer || w.rand.Float64() < w.deadServerRate:
 		if w.rand.IntN(2) == 0 {
-			return Declined, 0
+			return ResetByServer, 0
 		}
-		return Silence, AnswerWithin
+		return NoReply, MinReplyTimeout
 	}
 	return Accepted, 0
 }
@@ -111,87 +122,87 @@ func (w *world) outcome(from, to int, a Attempt) (Outcome, time.Duration) {
 // run lets time pass, and calls check after each step.
 func (w *world) run(d time.Duration, check func()) {
 	for end := w.now + d; w.now < end; w.now += step {
-		w.share()
-		w.waiting = slices.DeleteFunc(w.waiting, func(s answer) bool {
+		w.assignBuckets()
+		w.inFlight = slices.DeleteFunc(w.inFlight, func(s pendingOutcome) bool {
 			if s.at > w.now {
 				return false
 			}
-			w.nodes[s.by].watcher.Done(w.now, s.a, s.what)
+			w.nodes[s.sender].watcher.Record(w.now, s.attempt, s.outcome)
 			return true
 		})
-		f := w.field()
+		f := w.cluster()
 		for i, n := range w.nodes {
-			if !w.reports(i) {
+			if !w.sendsReports(i) {
 				continue
 			}
-			for _, a := range n.watcher.Next(w.now, f) {
+			for _, a := range n.watcher.DueProbes(w.now, f) {
 				to := slices.IndexFunc(w.nodes, func(o *simNode) bool { return o.name == a.To })
 				what, after := w.outcome(i, to, a)
-				w.waiting = append(w.waiting, answer{w.now + after, i, a, what})
+				w.inFlight = append(w.inFlight, pendingOutcome{w.now + after, i, a, what})
 			}
 			r := n.watcher.Report(w.now)
-			r.Reach, r.Out = HearsOthers, n.standing.Part() != Whole
-			if n.ill == isolated {
+			r.Reach, r.ShareReduced = HearsOthers, n.breaker.Allowance() != FullShare
+			if n.failure == isolated {
 				r.Reach = HearsNobody
 			}
-			n.tell = append(n.tell, toldLater{w.now + time.Duration(w.rand.Int64N(int64(w.lag))), r})
-			n.tell = slices.DeleteFunc(n.tell, func(t toldLater) bool {
+			n.delayedReports = append(n.delayedReports, delayedReport{w.now + time.Duration(w.rand.Int64N(int64(w.maxReportDelay))), r})
+			n.delayedReports = slices.DeleteFunc(n.delayedReports, func(t delayedReport) bool {
 				if t.at <= w.now {
-					n.told = t.Report
+					n.published = t.Report
 				}
 				return t.at <= w.now
 			})
 		}
-		w.judge()
+		w.updateBreakers()
 		check()
 	}
 }
 
-// all returns the reports as they have come to everybody.
-func (w *world) all() map[string]Report {
+// publishedReports returns the reports that have reached all directors.
+func (w *world) publishedReports() map[string]Report {
 	reports := map[string]Report{}
 	for i, n := range w.nodes {
-		if w.reports(i) {
-			reports[n.name] = n.told
+		if w.sendsReports(i) {
+			reports[n.name] = n.published
 		}
 	}
 	return reports
 }
 
-func (w *world) judge() {
-	all := w.all()
+func (w *world) updateBreakers() {
+	all := w.publishedReports()
 	for i, n := range w.nodes {
-		if !w.reports(i) {
+		if !w.sendsReports(i) {
 			continue
 		}
-		n.watcher.Hear(all)
-		was := n.standing.Part()
-		if is := n.standing.Update(w.now, Judge(n.name, all)); is != was {
-			n.last[is] = w.now
-			if is == Whole {
+		n.watcher.ExpediteOnDoubt(all)
+		was := n.breaker.Allowance()
+		if is := n.breaker.Update(w.now, Assess(n.name, all)); is != was {
+			n.enteredAt[is] = w.now
+			if is == FullShare {
 				n.returns = append(n.returns, w.now)
 			}
 		}
 	}
 }
 
-// share gives buckets to those that shall have some, or to all if nobody shall.
-func (w *world) share() {
-	nobody := !slices.ContainsFunc(w.nodes, func(n *simNode) bool { return n.standing.Part() != None })
+// assignBuckets gives buckets to the directors that may have some, or to all if none may.
+func (w *world) assignBuckets() {
+	nobody := !slices.ContainsFunc(w.nodes, func(n *simNode) bool { return n.breaker.Allowance() != NoShare })
 	for _, n := range w.nodes {
-		switch has := nobody || n.standing.Part() != None; {
+		switch has := nobody || n.breaker.Allowance() != NoShare; {
 		case !has:
-			n.open = -1
-		case n.open < 0:
-			n.open = w.now
+			n.openSince = -1
+		case n.openSince < 0:
+			n.openSince = w.now
 		}
 	}
 }
 
-// parts returns how much each has.
-func (w *world) parts() (all []Part) {
+// allowances returns each director's allowance.
+func (w *world) allowances() (all []Allowance) {
 	for _, n := range w.nodes {
-		all = append(all, n.standing.Part())
+		all = append(all, n.breaker.Allowance())
 	}
 	return all
 }
@@ -199,12 +210,12 @@ func (w *world) parts() (all []Part) {
 func (w *world) String() string {
 	s := fmt.Sprintf("at %v, lost ways %v", w.now, w.cut)
 	for _, n := range w.nodes {
-		s += fmt.Sprintf("; %s ill %d part %d told %v", n.name, n.ill, n.standing.Part(), n.told.Views)
+		s += fmt.Sprintf("; %s ill %d part %d told %v", n.name, n.failure, n.breaker.Allowance(), n.published.Views)
 	}
 	return s
 }
 
-func all(part Part, n int) []Part { return slices.Repeat([]Part{part}, n) }
+func repeated(part Allowance, n int) []Allowance { return slices.Repeat([]Allowance{part}, n) }
 
 func check(t *testing.T, w *world, what string, ok bool) {
 	t.Helper()

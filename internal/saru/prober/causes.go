@@ -7,8 +7,11 @@ import (
 	"saru/internal/saru/fault"
 )
 
-// A Diagnosis lists the faults that this director finds by itself.
+// A Diagnosis lists the known causes of failed probes that this director finds by itself.
 type Diagnosis struct {
+	// Firewall means that a chain drops packets by default. StaleVIP means that a host has a
+	// virtual address on its own MAC. OtherTCProgram means that another tool's program runs
+	// before saru's.
 	Firewall, StaleVIP, Preceded bool
 	// Faults holds the director's active faults. Those of the LAN are known causes.
 	Faults []fault.Fault
@@ -18,16 +21,18 @@ func (d Diagnosis) hasFault(source fault.Source) bool {
 	return slices.ContainsFunc(d.Faults, func(f fault.Fault) bool { return f.Source == source })
 }
 
-// A cause is a known reason for probes to fail. Probes decide who serves; a cause only tells
-// the operator where to look.
-type cause struct {
-	letter string // in a bulletin
-	wide   bool   // it concerns all directors, whichever of them found it
-	text   string
-	found  func(Diagnosis) bool
+// A knownCause is a common reason for probes to fail. Probes decide who serves; a cause only
+// shows the operator where to look.
+type knownCause struct {
+	// letter stands for the cause in a reportSet.
+	letter string
+	// affectsAll means that the cause concerns all directors, whichever of them found it.
+	affectsAll bool
+	text       string
+	isFound    func(Diagnosis) bool
 }
 
-var causes = []cause{
+var knownCauses = []knownCause{
 	{"f", false, "its firewall drops packets by default ('saru check' there names the chain)", func(d Diagnosis) bool { return d.Firewall }},
 	{"u", false, "the switch does not flood frames for the shared MAC to it", func(d Diagnosis) bool { return d.hasFault(fault.Flooding) }},
 	{"s", false, "it gets less of the flooded traffic than others (storm control)", func(d Diagnosis) bool { return d.hasFault(fault.StormControl) }},
@@ -38,8 +43,8 @@ var causes = []cause{
 
 // letters returns the letters of the causes that this director finds.
 func (d Diagnosis) letters() (letters string) {
-	for _, c := range causes {
-		if c.found(d) {
+	for _, c := range knownCauses {
+		if c.isFound(d) {
 			letters += c.letter
 		}
 	}
@@ -47,10 +52,10 @@ func (d Diagnosis) letters() (letters string) {
 }
 
 // causesOf returns the causes that may explain failed probes of one director.
-func causesOf(name string, all map[string]bulletin) (texts []string) {
-	for _, c := range causes {
+func causesOf(name string, all map[string]reportSet) (texts []string) {
+	for _, c := range knownCauses {
 		for by, b := range all {
-			if (c.wide || by == name) && strings.Contains(b.causes, c.letter) {
+			if (c.affectsAll || by == name) && strings.Contains(b.causes, c.letter) {
 				texts = append(texts, c.text)
 				break
 			}

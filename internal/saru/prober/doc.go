@@ -15,11 +15,13 @@
 //
 // # From a probe to a smaller share
 //
-//	note each director's buckets         monitor.go   sample
-//	pick a service and a source port     way.go       question
-//	send the probes, read the replies    send.go      Send
-//	exchange results by gossip           monitor.go   exchange
-//	or in frames, where gossip fails     courier.go   exchange
-//	evaluate every director              monitor.go   judge
-//	change this director's share         monitor.go   give
+//	note each director's buckets         probing.go   sampleBuckets
+//	pick a service and a source port     path.go      requestFor
+//	send the probes, read the replies    probing.go   sendDueProbes
+//	                                     send.go      Send
+//	exchange results by gossip           reports.go   exchangeReports
+//	or in frames, where gossip fails     frames.go    exchange
+//	assess every director                monitor.go   assessAll
+//	show the result, with known causes   status.go    updateStatuses
+//	report this director's fault         monitor.go   setAllowance
 package prober

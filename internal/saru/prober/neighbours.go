@@ -19,76 +19,85 @@ import (
 )
 
 const (
-	// neighboursWithin is the time that neighbours have to answer.
-	neighboursWithin = 500 * time.Millisecond
-	// routersEvery is the time between two looks at the routes.
-	routersEvery = 5 * time.Second
-	// maxReferences is how many learnt neighbours a director asks at once.
-	maxReferences = 8
+	// neighbourTimeout is the time that neighbours have to answer.
+	neighbourTimeout = 500 * time.Millisecond
+	// routeCheckInterval is the time between two look-ups of the default routes.
+	routeCheckInterval = 5 * time.Second
+	// maxLearntNeighbours is how many hosts from the kernel's neighbour table are queried at
+	// once.
+	maxLearntNeighbours = 8
 )
 
-// neighbours knows the other hosts on the clients' LAN: the routers, which probes are sent
-// through, and whether anybody answers at all. The kernel does the asking, with ordinary ARP
-// requests and solicitations. lan.Probe would look like a claim to a neighbour's address.
-type neighbours struct {
-	device string
-	pings  []netip.Addr
-	alone  atomic.Bool // other directors live, and none of their frames comes
+// A neighbourMonitor tracks the other hosts on the clients' LAN. It finds the routers that
+// probes are sent through, and whether any host answers at all. The kernel queries the hosts,
+// with ordinary ARP requests and solicitations. lan.Probe would look like a claim to a
+// neighbour's address.
+type neighbourMonitor struct {
+	device    string
+	pingNodes []netip.Addr
+	// missesPeerFrames means that other directors are alive, but none of their frames arrives.
+	missesPeerFrames atomic.Bool
 
-	mu      sync.Mutex
-	routers map[bool][6]byte // by whether they route IPv4
-	hears   probe.Reach
+	mu sync.Mutex
+	// routers has the MAC of the IPv4 router under true, and that of the IPv6 router under
+	// false.
+	routers map[bool][6]byte
+	reach   probe.Reach
 }
 
-// router returns the MAC of the default router, or zero if it is not on this LAN.
-func (n *neighbours) router(is4 bool) [6]byte {
+// routerMAC returns the MAC of the default router, or zero if it is not on this LAN.
+func (n *neighbourMonitor) routerMAC(is4 bool) [6]byte {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.routers[is4]
 }
 
-// reach says which of two directors has lost the LAN: the one that no neighbour answers.
-func (n *neighbours) reach() probe.Reach {
+// currentReach reports whether any neighbour answers. If two directors miss each other's
+// frames, the one that no neighbour answers has lost the LAN.
+func (n *neighbourMonitor) currentReach() probe.Reach {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if !n.alone.Load() {
-		n.hears = probe.NotKnown
+	if !n.missesPeerFrames.Load() {
+		n.reach = probe.ReachUnknown
 	}
-	return n.hears
+	return n.reach
 }
 
-// watch asks until ctx ends.
-func (n *neighbours) watch(ctx context.Context) {
-	var looked time.Time
+// run queries the neighbours until ctx ends.
+func (n *neighbourMonitor) run(ctx context.Context) {
+	var checkedAt time.Time
 	var learnt []netip.Addr
-	for task.NextRound(ctx, neighboursWithin) {
-		alone := n.alone.Load()
-		if !alone && time.Since(looked) < routersEvery {
+	for task.NextRound(ctx, neighbourTimeout) {
+		alone := n.missesPeerFrames.Load()
+		if !alone && time.Since(checkedAt) < routeCheckInterval {
 			continue
 		}
-		looked = time.Now()
+		checkedAt = time.Now()
 		link, err := netlink.LinkByName(n.device)
 		if err != nil {
-			continue // the share is closed meanwhile
+			// The share is closed while its interface is missing.
+			continue
 		}
 		index := link.Attrs().Index
-		router4, router6 := gateway(index, faraway4), gateway(index, faraway6)
-		whom := slices.DeleteFunc([]netip.Addr{router4, router6}, func(a netip.Addr) bool { return !a.IsValid() })
+		router4, router6 := gateway(index, remoteClient4), gateway(index, remoteClient6)
+		hosts := slices.DeleteFunc([]netip.Addr{router4, router6}, func(a netip.Addr) bool { return !a.IsValid() })
 		if alone {
-			if heard := lastHeard(index); len(heard) > 0 { // the kernel forgets those that do not answer
+			// Keep the old list otherwise, because the kernel forgets hosts that do not
+			// answer.
+			if heard := recentNeighbours(index); len(heard) > 0 {
 				learnt = heard
 			}
-			whom = slices.Concat(whom, n.pings, learnt)
+			hosts = slices.Concat(hosts, n.pingNodes, learnt)
 		}
-		macs, answered := askNeighbours(ctx, index, whom)
+		macs, answered := confirmNeighbours(ctx, index, hosts)
 		n.mu.Lock()
 		n.routers = map[bool][6]byte{true: macs[router4], false: macs[router6]}
 		switch {
 		case !alone:
 		case answered:
-			n.hears = probe.HearsOthers
+			n.reach = probe.HearsOthers
 		default:
-			n.hears = probe.HearsNobody
+			n.reach = probe.HearsNobody
 		}
 		n.mu.Unlock()
 	}
@@ -96,7 +105,7 @@ func (n *neighbours) watch(ctx context.Context) {
 
 // Addresses for documentation (RFC 5737, RFC 3849) stand for clients when the default route
 // is looked up. Nothing is sent to them.
-var faraway4, faraway6 = net.ParseIP("203.0.113.255"), net.ParseIP("2001:db8:ffff:ffff::")
+var remoteClient4, remoteClient6 = net.ParseIP("203.0.113.255"), net.ParseIP("2001:db8:ffff:ffff::")
 
 // gateway returns the next hop to an address, if it is on the interface with that index.
 func gateway(index int, to net.IP) netip.Addr {
@@ -113,13 +122,14 @@ func addrOfIP(ip net.IP) netip.Addr {
 }
 
 // neighbourTable returns the kernel's entries of an interface that have a MAC. NDA_IFINDEX
-// has the kernel leave out those of other interfaces (net/core/neighbour.c,
-// neigh_ifindex_filtered); netlink.NeighList would fetch them all.
+// makes the kernel leave out those of other interfaces (net/core/neighbour.c,
+// neigh_ifindex_filtered). netlink.NeighList would fetch them all.
 func neighbourTable(index int) (entries []netlink.Neigh) {
 	req := nl.NewNetlinkRequest(unix.RTM_GETNEIGH, unix.NLM_F_DUMP)
 	req.AddData(&netlink.Ndmsg{})
 	req.AddData(nl.NewRtAttr(unix.NDA_IFINDEX, nl.Uint32Attr(uint32(index))))
-	msgs, _ := req.Execute(unix.NETLINK_ROUTE, unix.RTM_NEWNEIGH) // of an interrupted dump the part will do
+	// If the dump is interrupted, the part that arrived is enough.
+	msgs, _ := req.Execute(unix.NETLINK_ROUTE, unix.RTM_NEWNEIGH)
 	for _, m := range msgs {
 		if e, err := netlink.NeighDeserialize(m); err == nil && len(e.HardwareAddr) == 6 {
 			entries = append(entries, *e)
@@ -128,45 +138,47 @@ func neighbourTable(index int) (entries []netlink.Neigh) {
 	return entries
 }
 
-// static reports whether an operator or a routing daemon made an entry. saru leaves it alone.
-func static(e netlink.Neigh) bool {
+// isStatic reports whether an operator or a routing daemon made an entry. saru leaves it alone.
+func isStatic(e netlink.Neigh) bool {
 	return e.State&(netlink.NUD_PERMANENT|netlink.NUD_NOARP) != 0 || e.Flags&netlink.NTF_EXT_LEARNED != 0 || e.FlagsExt != 0
 }
 
-// lastHeard returns the neighbours that answered most recently.
-func lastHeard(index int) (addrs []netip.Addr) {
-	all := slices.DeleteFunc(neighbourTable(index), static)
+// recentNeighbours returns the neighbours that answered most recently.
+func recentNeighbours(index int) (addrs []netip.Addr) {
+	all := slices.DeleteFunc(neighbourTable(index), isStatic)
 	slices.SortFunc(all, func(a, b netlink.Neigh) int { return cmp.Compare(a.Confirmed, b.Confirmed) })
-	for _, e := range all[:min(len(all), maxReferences)] {
+	for _, e := range all[:min(len(all), maxLearntNeighbours)] {
 		addrs = append(addrs, addrOfIP(e.IP))
 	}
 	return addrs
 }
 
-// askNeighbours has the kernel confirm some neighbours. It returns the MACs of those that
-// answered or are static, and whether any answered. An entry in the state PROBE stays in use,
-// and an answer makes it REACHABLE (RFC 4861 section 7.3.3).
-func askNeighbours(ctx context.Context, index int, whom []netip.Addr) (macs map[netip.Addr][6]byte, answered bool) {
-	if len(whom) == 0 {
+// confirmNeighbours makes the kernel confirm some neighbours. It returns the MACs of those
+// that answered or are static, and whether any answered. An entry in the state PROBE stays in
+// use, and an answer makes it REACHABLE (RFC 4861 section 7.3.3).
+func confirmNeighbours(ctx context.Context, index int, hosts []netip.Addr) (macs map[netip.Addr][6]byte, answered bool) {
+	if len(hosts) == 0 {
 		return nil, false
 	}
 	table := neighbourTable(index)
-	for _, a := range whom {
+	for _, a := range hosts {
 		e := netlink.Neigh{LinkIndex: index, IP: a.AsSlice(), Flags: netlink.NTF_USE}
 		if i := slices.IndexFunc(table, func(e netlink.Neigh) bool { return addrOfIP(e.IP) == a }); i >= 0 {
-			if static(table[i]) {
+			if isStatic(table[i]) {
 				continue
 			}
-			// Without a MAC, since a newer one may have come meanwhile.
+			// The request names no MAC, because the kernel may have learnt a newer one
+			// meanwhile.
 			e.State, e.Flags = netlink.NUD_PROBE, table[i].Flags&netlink.NTF_ROUTER
 		}
-		_ = netlink.NeighSet(&e) // then the kernel's own opinion of it counts
+		// If this fails, the entry's present state counts.
+		_ = netlink.NeighSet(&e)
 	}
-	task.Pause(ctx, neighboursWithin)
+	task.Pause(ctx, neighbourTimeout)
 	macs = map[netip.Addr][6]byte{}
 	for _, e := range neighbourTable(index) {
-		if a := addrOfIP(e.IP); slices.Contains(whom, a) && (static(e) || e.State == netlink.NUD_REACHABLE) {
-			macs[a], answered = [6]byte(e.HardwareAddr), answered || !static(e)
+		if a := addrOfIP(e.IP); slices.Contains(hosts, a) && (isStatic(e) || e.State == netlink.NUD_REACHABLE) {
+			macs[a], answered = [6]byte(e.HardwareAddr), answered || !isStatic(e)
 		}
 	}
 	return macs, answered

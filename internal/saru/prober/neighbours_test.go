@@ -9,7 +9,7 @@ import (
 )
 
 // The kernel leaves out the neighbours of other interfaces, so they cost saru nothing.
-func TestNeighboursOfOneInterface(t *testing.T) {
+func TestNeighbourTableOmitsOtherInterfaces(t *testing.T) {
 	err := testnet.Within(testnet.NewNamespace(t), func() error {
 		ip := exec.Command("ip", "-batch", "-")
 		ip.Stdin = strings.NewReader(`link add eth0 index 77 type veth peer name other index 78

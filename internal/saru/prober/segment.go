@@ -7,7 +7,8 @@ import (
 	"saru/partition"
 )
 
-// Offsets of an Ethernet frame with a TCP segment, of RFC 791, 8200 and 9293.
+// These sizes and types describe an Ethernet frame with a TCP segment (RFC 791, 8200 and
+// 9293).
 const (
 	etherSize = 14
 	ip4Size   = 20
@@ -17,7 +18,8 @@ const (
 	etherIP4 = 0x0800
 	etherIP6 = 0x86dd
 
-	hops = 64 // TTL or hop limit of probes
+	// probeTTL is the TTL or hop limit of probes.
+	probeTTL = 64
 )
 
 // TCP's flags.
@@ -27,13 +29,14 @@ const (
 	flagACK = 0x10
 )
 
-// A segment is a TCP segment without data, and how it travels.
+// A segment is a TCP segment without data, with the fields of its Ethernet and IP headers.
 type segment struct {
 	srcMAC, dstMAC [6]byte
 	src, dst       netip.AddrPort
 	flags          uint8
 	seq, ack       uint32
-	hops           uint8 // left
+	// ttl is the remaining TTL or hop limit.
+	ttl uint8
 }
 
 // appendFrame appends s as a frame.
@@ -43,12 +46,12 @@ func (s *segment) appendFrame(b []byte) []byte {
 	if s.src.Addr().Is4() {
 		b = binary.BigEndian.AppendUint16(b, etherIP4)
 		ip := len(b)
-		b = append(b, 0x45, 0, 0, ip4Size+tcpSize, 0, 0, 0x40, 0, hops, partition.TCP, 0, 0)
+		b = append(b, 0x45, 0, 0, ip4Size+tcpSize, 0, 0, 0x40, 0, probeTTL, partition.TCP, 0, 0)
 		b = append(append(b, src...), dst...)
 		binary.BigEndian.PutUint16(b[ip+10:], checksum(0, b[ip:]))
 	} else {
 		b = binary.BigEndian.AppendUint16(b, etherIP6)
-		b = append(b, 0x60, 0, 0, 0, 0, tcpSize, partition.TCP, hops)
+		b = append(b, 0x60, 0, 0, 0, 0, tcpSize, partition.TCP, probeTTL)
 		b = append(append(b, src...), dst...)
 	}
 	tcp := len(b)
@@ -57,29 +60,29 @@ func (s *segment) appendFrame(b []byte) []byte {
 	b = binary.BigEndian.AppendUint32(b, s.seq)
 	b = binary.BigEndian.AppendUint32(b, s.ack)
 	b = append(b, tcpSize/4<<4, s.flags, 0xfa, 0xf0, 0, 0, 0, 0)
-	pseudo := partition.TCP + tcpSize + sum(src) + sum(dst)
+	pseudo := partition.TCP + tcpSize + sumWords(src) + sumWords(dst)
 	binary.BigEndian.PutUint16(b[tcp+16:], checksum(pseudo, b[tcp:]))
 	return b
 }
 
-func sum(b []byte) (n uint32) {
+func sumWords(b []byte) (n uint32) {
 	for ; len(b) >= 2; b = b[2:] {
 		n += uint32(binary.BigEndian.Uint16(b))
 	}
 	return n
 }
 
-// checksum is that of RFC 1071, of an even number of bytes.
+// checksum returns the Internet checksum (RFC 1071) of an even number of bytes.
 func checksum(start uint32, b []byte) uint16 {
-	n := start + sum(b)
+	n := start + sumWords(b)
 	for n>>16 != 0 {
 		n = n>>16 + n&0xffff
 	}
 	return ^uint16(n)
 }
 
-// parseFrame reads a frame with a TCP segment; ok is false for all else. IPv6's
-// extension headers are none that an answer has.
+// parseFrame parses a frame with a TCP segment. ok is false for any other frame. It does not
+// skip IPv6 extension headers, because replies have none.
 func parseFrame(b []byte) (s segment, ok bool) {
 	if len(b) < etherSize+ip4Size {
 		return s, false
@@ -94,12 +97,12 @@ func parseFrame(b []byte) (s segment, ok bool) {
 		if size < ip4Size || ip[9] != partition.TCP || binary.BigEndian.Uint16(ip[6:])&0x3fff != 0 {
 			return s, false
 		}
-		s.hops, src, dst = ip[8], netip.AddrFrom4([4]byte(ip[12:])), netip.AddrFrom4([4]byte(ip[16:]))
+		s.ttl, src, dst = ip[8], netip.AddrFrom4([4]byte(ip[12:])), netip.AddrFrom4([4]byte(ip[16:]))
 	case etherIP6:
 		if size = ip6Size; len(ip) < size || ip[6] != partition.TCP {
 			return s, false
 		}
-		s.hops, src, dst = ip[7], netip.AddrFrom16([16]byte(ip[8:])), netip.AddrFrom16([16]byte(ip[24:]))
+		s.ttl, src, dst = ip[7], netip.AddrFrom16([16]byte(ip[8:])), netip.AddrFrom16([16]byte(ip[24:]))
 	default:
 		return s, false
 	}

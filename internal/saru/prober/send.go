@@ -16,62 +16,72 @@ import (
 
 // A Request is one probe.
 type Request struct {
-	MAC       [6]byte        // that the frame goes to
-	From      netip.AddrPort // an address of this host on the interface, and any port
-	To        netip.AddrPort // the virtual service
-	Handshake bool           // a SYN; else an ACK of no connection
+	// MAC is the frame's destination.
+	MAC [6]byte
+	// From is an address of this host on the interface, with any port.
+	From netip.AddrPort
+	// To is the virtual service.
+	To netip.AddrPort
+	// Handshake selects a SYN. Otherwise the probe is an ACK of no connection.
+	Handshake bool
 }
 
-// An Reply is the reply to a Question.
+// A Reply is the result of a Request.
 type Reply struct {
-	Sent     bool // else nothing can have come
-	Came     bool
-	Accepted bool    // a SYN-ACK; else a reset
-	MAC      [6]byte // that it came from
-	Hops     uint8   // TTL or hop limit; lower if it was forwarded
+	// Sent means that the probe was sent.
+	Sent bool
+	// Received means that a reply arrived in time.
+	Received bool
+	// Accepted means that the reply was a SYN-ACK rather than a reset.
+	Accepted bool
+	// MAC is the reply's source.
+	MAC [6]byte
+	// TTL is the reply's TTL or hop limit, which is lower if a director forwarded the reply.
+	TTL uint8
 }
 
-// Send sends probes from an interface in the calling thread's network namespace. It
-// returns the answers in the same order, as soon as all have arrived or the time is up.
-// All probes of one family must have the same source address.
+// Send sends probes from an interface in the calling thread's network namespace. It returns
+// the replies in the same order, as soon as all have arrived or the time is up. All probes of
+// one family must have the same source address.
 //
 // The replies come to this director's own address from a virtual address, which is also its
 // own. The IP layer drops such packets, so Send reads them from a packet socket.
-func Send(device string, questions []Request, within time.Duration) (answers []Reply, err error) {
-	a := asking{questions: questions, answers: make([]Reply, len(questions)), sent: make([]segment, len(questions))}
-	defer func() { err = errors.Join(err, a.close()) }()
-	if err := a.open(device); err != nil {
+func Send(device string, requests []Request, timeout time.Duration) (replies []Reply, err error) {
+	b := probeBatch{requests: requests, replies: make([]Reply, len(requests)), sent: make([]segment, len(requests))}
+	defer func() { err = errors.Join(err, b.close()) }()
+	if err := b.open(device); err != nil {
 		return nil, fmt.Errorf("send probes on %s: %w", device, err)
 	}
-	for i := range questions {
-		a.send(i)
+	for i := range requests {
+		b.send(i)
 	}
-	err = a.hear(time.Now().Add(within))
-	for i := range questions {
-		if questions[i].Handshake && a.answers[i].Sent {
-			a.reset(i)
+	err = b.awaitReplies(time.Now().Add(timeout))
+	for i := range requests {
+		if requests[i].Handshake && b.replies[i].Sent {
+			b.sendReset(i)
 		}
 	}
-	return a.answers, err
+	return b.replies, err
 }
 
-// An asking is one call of Ask.
-type asking struct {
-	questions []Request
-	answers   []Reply
-	sent      []segment
-	fds       []unix.PollFd // a socket for each family in use
-	own       [6]byte
-	link      unix.SockaddrLinklayer
-	buf       [snapSize]byte
+// A probeBatch is the state of one call of Send.
+type probeBatch struct {
+	requests []Request
+	replies  []Reply
+	sent     []segment
+	// fds has a socket for each address family in use.
+	fds    []unix.PollFd
+	ownMAC [6]byte
+	link   unix.SockaddrLinklayer
+	buf    [snapSize]byte
 }
 
-// snapSize covers an answer's headers.
+// snapSize covers the headers of a reply.
 const snapSize = 160
 
-func (a *asking) open(device string) error {
+func (a *probeBatch) open(device string) error {
 	for _, is4 := range []bool{true, false} {
-		for _, q := range a.questions {
+		for _, q := range a.requests {
 			if q.From.Addr().Is4() != is4 {
 				continue
 			}
@@ -85,7 +95,7 @@ func (a *asking) open(device string) error {
 }
 
 // listen opens a socket for segments to one address.
-func (a *asking) listen(device string, to netip.Addr) error {
+func (a *probeBatch) listen(device string, to netip.Addr) error {
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
 		return err
@@ -104,7 +114,7 @@ func (a *asking) listen(device string, to netip.Addr) error {
 		proto = etherIP4
 	}
 	err = errors.Join(
-		sock.AttachFilter(fd, append(sock.DropOtherVLANs(a.link.Ifindex), tcpTo(to)...)...),
+		sock.AttachFilter(fd, append(sock.DropOtherVLANs(a.link.Ifindex), tcpFilterFor(to)...)...),
 		unix.SetsockoptInt(fd, unix.SOL_PACKET, unix.PACKET_IGNORE_OUTGOING, 1),
 		unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: sock.NetworkOrder(proto), Ifindex: a.link.Ifindex}))
 	if err != nil {
@@ -112,7 +122,7 @@ func (a *asking) listen(device string, to netip.Addr) error {
 	}
 	name, err := unix.Getsockname(fd)
 	if at, ok := name.(*unix.SockaddrLinklayer); ok && at.Halen == 6 {
-		a.own = [6]byte(at.Addr[:6])
+		a.ownMAC = [6]byte(at.Addr[:6])
 		return nil
 	}
 	return errors.Join(err, errNotEthernet)
@@ -120,8 +130,8 @@ func (a *asking) listen(device string, to netip.Addr) error {
 
 var errNotEthernet = errors.New("not an Ethernet interface")
 
-// tcpTo takes TCP segments to one address.
-func tcpTo(to netip.Addr) []bpf.Instruction {
+// tcpFilterFor returns a socket filter that accepts TCP segments to one address.
+func tcpFilterFor(to netip.Addr) []bpf.Instruction {
 	proto, end := uint32(etherSize+9), uint32(etherSize+ip4Size)
 	if to.Is6() {
 		proto, end = etherSize+6, etherSize+ip6Size
@@ -137,39 +147,40 @@ func tcpTo(to netip.Addr) []bpf.Instruction {
 	}
 }
 
-func (a *asking) send(i int) {
+func (a *probeBatch) send(i int) {
 	var numbers [8]byte
 	rand.Read(numbers[:])
-	q := &a.questions[i]
-	s := segment{srcMAC: a.own, dstMAC: q.MAC, src: q.From, dst: q.To, seq: binary.BigEndian.Uint32(numbers[:]), flags: flagSYN}
+	q := &a.requests[i]
+	s := segment{srcMAC: a.ownMAC, dstMAC: q.MAC, src: q.From, dst: q.To, seq: binary.BigEndian.Uint32(numbers[:]), flags: flagSYN}
 	if !q.Handshake {
 		s.flags, s.ack = flagACK, binary.BigEndian.Uint32(numbers[4:])
 	}
 	a.sent[i] = s
-	a.answers[i].Sent = a.write(&s) == nil
+	a.replies[i].Sent = a.write(&s) == nil
 }
 
-func (a *asking) write(s *segment) error {
+func (a *probeBatch) write(s *segment) error {
 	copy(a.link.Addr[:], s.dstMAC[:])
 	frame := s.appendFrame(make([]byte, 0, etherSize+ip6Size+tcpSize))
 	return unix.Sendto(int(a.fds[0].Fd), frame, 0, &a.link)
 }
 
-// reset aborts the connection that a SYN opened. Even without an answer it may be
-// half-open at the real server.
-func (a *asking) reset(i int) {
+// sendReset aborts the connection that a SYN opened. Even without a reply it may be half-open
+// at the real server.
+func (a *probeBatch) sendReset(i int) {
 	s := a.sent[i]
 	s.flags, s.seq = flagRST, s.seq+1
-	_ = a.write(&s) // else the real server forgets it after a minute
+	// If this fails, the real server forgets the connection after a minute.
+	_ = a.write(&s)
 }
 
-// hear reads answers until all have arrived or the time is up. Answers queued in the
-// sockets still count, however late this process is.
-func (a *asking) hear(until time.Time) error {
+// awaitReplies reads replies until all have arrived or the time is up. Replies that are queued
+// in the sockets still count, however late this process is.
+func (a *probeBatch) awaitReplies(until time.Time) error {
 	for {
 		a.drain()
 		left := time.Until(until)
-		if left <= 0 || a.complete() {
+		if left <= 0 || a.hasAllReplies() {
 			return nil
 		}
 		if _, err := unix.Poll(a.fds, int(left.Milliseconds())+1); err != nil && !errors.Is(err, unix.EINTR) {
@@ -178,51 +189,53 @@ func (a *asking) hear(until time.Time) error {
 	}
 }
 
-func (a *asking) drain() {
+func (a *probeBatch) drain() {
 	for _, fd := range a.fds {
-		for range 1024 { // of a flood the rest waits
+		// The limit keeps a flood from holding up the caller.
+		for range 1024 {
 			n, _, err := unix.Recvfrom(int(fd.Fd), a.buf[:], unix.MSG_DONTWAIT)
 			if errors.Is(err, unix.ENETDOWN) {
-				continue // reported once
+				// The kernel reports this error only once.
+				continue
 			}
 			if err != nil {
 				break
 			}
 			if s, ok := parseFrame(a.buf[:n]); ok {
-				a.note(&s)
+				a.matchReply(&s)
 			}
 		}
 	}
 }
 
-// note matches a segment to its probe by the sequence numbers, which an off-path host
+// matchReply matches a segment to its probe by the sequence numbers, which an off-path host
 // does not know. The source may differ: under LVS-NAT a real server on the same LAN
 // answers from its own address and port.
-func (a *asking) note(s *segment) {
+func (a *probeBatch) matchReply(s *segment) {
 	for i := range a.sent {
 		q := &a.sent[i]
-		if s.dst != q.src || a.answers[i].Came {
+		if s.dst != q.src || a.replies[i].Received {
 			continue
 		}
 		accepts := q.flags == flagSYN && s.flags&(flagSYN|flagACK) == flagSYN|flagACK && s.ack == q.seq+1
 		resets := s.flags&flagRST != 0 && (q.flags == flagSYN && s.ack == q.seq+1 || q.flags == flagACK && s.seq == q.ack)
 		if accepts || resets {
-			a.answers[i] = Reply{Sent: true, Came: true, Accepted: accepts, MAC: s.srcMAC, Hops: s.hops}
+			a.replies[i] = Reply{Sent: true, Received: true, Accepted: accepts, MAC: s.srcMAC, TTL: s.ttl}
 			return
 		}
 	}
 }
 
-func (a *asking) complete() bool {
-	for i := range a.answers {
-		if a.answers[i].Sent && !a.answers[i].Came {
+func (a *probeBatch) hasAllReplies() bool {
+	for i := range a.replies {
+		if a.replies[i].Sent && !a.replies[i].Received {
 			return false
 		}
 	}
 	return true
 }
 
-func (a *asking) close() error {
+func (a *probeBatch) close() error {
 	var errs []error
 	for _, fd := range a.fds {
 		errs = append(errs, unix.Close(int(fd.Fd)))

@@ -15,9 +15,9 @@ import (
 	"saru/test/testnet"
 )
 
-// A director answers for a virtual address on lo that the prober has, too: its own
-// stack resets what belongs to no connection, and what listens accepts. Both families.
-func TestAsk(t *testing.T) {
+// The probed director has a virtual address on lo, and so has the sender. The kernel resets
+// packets of unknown connections, and a listener accepts SYNs, in both address families.
+func TestSendGetsRepliesAndLeavesNoConnection(t *testing.T) {
 	l := testnet.NewLAN(t, 2)
 	var macs [2][6]byte
 	for i, ns := range l.Nodes {
@@ -31,7 +31,8 @@ func TestAsk(t *testing.T) {
 	}
 	var server net.Listener
 	err := testnet.Within(l.Nodes[1], func() (err error) {
-		// Who asks by ARP from a virtual address gets no answer of those that have it, too.
+		// An ARP request from a virtual address gets no reply from hosts that also have that
+		// address.
 		if err := os.WriteFile("/proc/sys/net/ipv4/conf/all/arp_announce", []byte("2"), 0); err != nil {
 			return err
 		}
@@ -59,8 +60,8 @@ func TestAsk(t *testing.T) {
 		return got
 	}
 	accepted, reset := Reply{true, true, true, macs[1], 64}, Reply{true, true, false, macs[1], 64}
-	// IPv6 asks for neighbours only when its own address is known to be the only one.
-	testnet.Await(t, "neighbours", func() bool { return !slices.ContainsFunc(ask(), func(a Reply) bool { return !a.Came }) })
+	// IPv6 solicits neighbours only after duplicate address detection has ended.
+	testnet.Await(t, "neighbours", func() bool { return !slices.ContainsFunc(ask(), func(a Reply) bool { return !a.Received }) })
 	start := time.Now()
 	if got, want := ask(), []Reply{accepted, reset, reset, accepted, reset, reset}; !reflect.DeepEqual(got, want) {
 		t.Errorf("answers %+v, want %+v", got, want)
@@ -68,7 +69,7 @@ func TestAsk(t *testing.T) {
 	if d := time.Since(start); d > 3*time.Second {
 		t.Errorf("it waited %v for answers that had come", d)
 	}
-	// No connection is left, and no server was told of one.
+	// No connection is left, and the server has accepted none.
 	server.(*net.TCPListener).SetDeadline(time.Now().Add(300 * time.Millisecond))
 	if c, err := server.Accept(); err == nil {
 		t.Errorf("a connection of %v was accepted", c.RemoteAddr())
@@ -97,8 +98,8 @@ func TestAsk(t *testing.T) {
 	})
 }
 
-// What counts is the number that the question carried, not who answers.
-func TestAnswersByNumber(t *testing.T) {
+// A reply is matched by the probe's sequence number, not by its sender.
+func TestReplyIsMatchedBySequenceNumber(t *testing.T) {
 	own, vip, server := netip.MustParseAddrPort("10.9.0.2:40000"), netip.MustParseAddrPort("10.9.0.100:80"), netip.MustParseAddrPort("10.9.0.21:8080")
 	for _, c := range []struct {
 		answer segment
@@ -110,18 +111,18 @@ func TestAnswersByNumber(t *testing.T) {
 		{segment{src: vip, dst: server, flags: flagSYN | flagACK, ack: 8}, false},
 		{segment{src: vip, dst: own, flags: flagACK, ack: 8}, false},
 	} {
-		a := asking{sent: []segment{{src: own, dst: vip, flags: flagSYN, seq: 7}}, answers: make([]Reply, 1)}
-		a.note(&c.answer)
-		if got := a.answers[0]; got.Came != c.came || got.Accepted != c.came {
+		a := probeBatch{sent: []segment{{src: own, dst: vip, flags: flagSYN, seq: 7}}, replies: make([]Reply, 1)}
+		a.matchReply(&c.answer)
+		if got := a.replies[0]; got.Received != c.came || got.Accepted != c.came {
 			t.Errorf("%+v: %+v", c.answer, got)
 		}
 	}
 }
 
-// Frames are as the kernel and others read them: byte for byte, with checksums.
-func TestFrames(t *testing.T) {
+// A frame has the expected bytes and checksum, and parses back into its segment.
+func TestSegmentEncodesAndParses(t *testing.T) {
 	s := segment{
-		srcMAC: [6]byte{2, 0, 0, 0, 0, 1}, dstMAC: [6]byte{2, 0, 0, 0, 0, 2}, seq: 0x01020304, flags: flagSYN, hops: hops,
+		srcMAC: [6]byte{2, 0, 0, 0, 0, 1}, dstMAC: [6]byte{2, 0, 0, 0, 0, 2}, seq: 0x01020304, flags: flagSYN, ttl: probeTTL,
 		src: netip.MustParseAddrPort("10.9.0.2:40000"), dst: netip.MustParseAddrPort("10.9.0.100:80"),
 	}
 	want := "\x02\x00\x00\x00\x00\x02\x02\x00\x00\x00\x00\x01\x08\x00" +

@@ -1,48 +1,105 @@
 package prober
 
 import (
+	"cmp"
+	"fmt"
+	"maps"
 	"time"
 
+	"saru/internal/eventlog"
 	"saru/internal/saru/api"
 	"saru/internal/saru/probe"
 )
 
-// A ruling is a finding about one director on one way.
-type ruling struct {
-	probe.Finding
-	way *clientWay
-	out bool // the director has given its share away for a fault
+// A pathAssessment is the assessment of one director on one path.
+type pathAssessment struct {
+	probe.Assessment
+	path *probePath
+	// shareReduced means that the director has given its share away because of a fault.
+	shareReduced bool
 }
 
-// worse returns the one of two rulings that the operator has to know.
-func worse(a, b ruling) ruling {
-	if a.way != nil && (a.Fault || !b.Fault && a.View >= b.View) {
+// worseOf returns the assessment that matters more to the operator.
+func worseOf(a, b pathAssessment) pathAssessment {
+	if a.path != nil && (a.AtFault || !b.AtFault && a.View >= b.View) {
 		return a
 	}
 	return b
 }
 
-// statusAfter returns the status that follows s by a ruling.
-func statusAfter(s api.ClientsStatus, v ruling, now time.Time) api.ClientsStatus {
-	if s.Fails && !v.Fault && v.out {
-		return s // without buckets it cannot be probed, and a trial may still fail
+// nextStatus returns the status that follows s after an assessment.
+func nextStatus(s api.ClientsStatus, a pathAssessment, now time.Time) api.ClientsStatus {
+	if s.Fails && !a.AtFault && a.shareReduced {
+		// A director without buckets cannot be probed, and its trial may still fail.
+		return s
 	}
-	is := api.ClientsStatus{View: v.View.String(), Since: s.Since, By: append([]string{}, v.By...), Fails: v.Fault, Faults: s.Faults}
+	next := api.ClientsStatus{View: a.View.String(), Since: s.Since, By: append([]string{}, a.Reporters...), Fails: a.AtFault, Faults: s.Faults}
 	switch {
-	case v.way.field.Served:
-	case v.View == probe.Serves:
-		is.View = api.Reached
-	case v.View == probe.Silent && !v.Fault: // all may have a firewall that lets only clients in
-		is.View = probe.Unclear.String()
+	case a.path.cluster.ExpectsAccept:
+	case a.View == probe.Serving:
+		next.View = api.Reached
+	// All directors may have a firewall that lets only clients in.
+	case a.View == probe.Silent && !a.AtFault:
+		next.View = probe.Unclear.String()
 	}
-	if v.View.Fails() {
-		is.Way = v.way.probes()
+	if a.View.Fails() {
+		next.Way = a.path.describe()
 	}
-	if is.View != s.View {
-		is.Since = now
+	if next.View != s.View {
+		next.Since = now
 	}
-	if is.Fails && !s.Fails {
-		is.Faults++
+	if next.Fails && !s.Fails {
+		next.Faults++
 	}
-	return is
+	return next
+}
+
+// Status returns the result for each director, and the number of probes by outcome. It
+// may be called on nil.
+func (m *Monitor) Status() (found map[string]api.ClientsStatus, probes map[string]uint64) {
+	if m == nil {
+		return nil, nil
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return maps.Clone(m.statuses), maps.Clone(m.outcomeCounts)
+}
+
+// Failing reports whether clients get nothing through some director.
+func (m *Monitor) Failing() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, s := range m.statuses {
+		if s.IsUnanswered() {
+			return true
+		}
+	}
+	return false
+}
+
+// updateStatuses updates the status of each director, and logs changes. It reports whether any
+// probes fail.
+func (m *Monitor) updateStatuses(assessments map[string]pathAssessment, reportSets map[string]reportSet) (failing bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	maps.DeleteFunc(m.statuses, func(name string, _ api.ClientsStatus) bool { return m.histories[name] == nil })
+	maps.DeleteFunc(m.loggedFailures, func(name string, _ bool) bool { return m.histories[name] == nil })
+	for name, v := range assessments {
+		status := nextStatus(m.statuses[name], v, time.Now().Round(0))
+		if status.Way != "" {
+			status.Causes, failing = causesOf(name, reportSets), true
+		}
+		m.statuses[name] = status
+		switch {
+		case (status.Fails || status.IsUnanswered() && v.AllFail) && !m.loggedFailures[name]:
+			m.loggedFailures[name] = true
+			m.log.Warn("clients get nothing through a director", "director", name, "connections", status.View, "from", status.By, "way", status.Way, "answered_through", cmp.Or(v.ComparedWith, "-"))
+			m.cfg.Events.Add(eventlog.Event{Kind: eventlog.Clients, Node: name, Why: status.View, Text: "clients get nothing through " + name + ": " + status.FailureText()})
+		case v.View == probe.Serving && !status.Fails && m.loggedFailures[name]:
+			delete(m.loggedFailures, name)
+			m.log.Info("clients are answered through a director again", "director", name)
+			m.cfg.Events.Add(eventlog.Event{Kind: eventlog.Clients, Node: name, Text: fmt.Sprintf("clients are answered through %s again", name)})
+		}
+	}
+	return failing
 }

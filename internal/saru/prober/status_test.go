@@ -11,14 +11,14 @@ import (
 	"saru/internal/saru/probe"
 )
 
-// A fault is counted once, and stays in status and metrics while the director has no buckets
-// to be probed in.
+// A fault is counted once. It stays in the status and the metrics while the director has no
+// buckets to be probed in.
 func TestFaultIsShownUntilTheShareIsBack(t *testing.T) {
-	way := &clientWay{is4: true, field: probe.Field{Served: true}}
-	fault := probe.Finding{Fault: true, View: probe.Silent, By: []string{"d1", "d3"}}
+	way := &probePath{is4: true, cluster: probe.Cluster{ExpectsAccept: true}}
+	fault := probe.Assessment{AtFault: true, View: probe.Silent, Reporters: []string{"d1", "d3"}}
 	var c api.ClientsStatus
-	for i, r := range []ruling{{fault, way, false}, {probe.Finding{}, way, true}, {fault, way, true}, {probe.Finding{}, way, true}} {
-		c = statusAfter(c, r, time.Unix(int64(100+i), 0))
+	for i, r := range []pathAssessment{{fault, way, false}, {probe.Assessment{}, way, true}, {fault, way, true}, {probe.Assessment{}, way, true}} {
+		c = nextStatus(c, r, time.Unix(int64(100+i), 0))
 	}
 	st := api.Status{Shares: []api.ShareSummary{{}, {Share: api.ShareStatus{ID: 7}, Members: []api.MemberStatus{{Name: "d2", Clients: c}}}}}
 	got := httptest.NewRecorder()
@@ -31,7 +31,7 @@ func TestFaultIsShownUntilTheShareIsBack(t *testing.T) {
 			t.Errorf("%s is not in\n%s", want, got.Body)
 		}
 	}
-	if c = statusAfter(c, ruling{probe.Finding{View: probe.Serves}, way, false}, time.Unix(200, 0)); c.Fails || c.View != "answered" || c.Since.Unix() != 200 {
+	if c = nextStatus(c, pathAssessment{probe.Assessment{View: probe.Serving}, way, false}, time.Unix(200, 0)); c.Fails || c.View != "answered" || c.Since.Unix() != 200 {
 		t.Errorf("after its return: %+v", c)
 	}
 }

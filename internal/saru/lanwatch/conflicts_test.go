@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-func TestStrangers(t *testing.T) {
-	var s Claims
+func TestConflictListIsBoundedAndExpires(t *testing.T) {
+	var s ConflictList
 	vip, mac, start := netip.MustParseAddr("10.9.0.100"), net.HardwareAddr{2, 0, 0, 0, 0, 7}, time.Unix(1000, 0)
 	if !s.add(vip, mac, start) || s.add(vip, mac, start.Add(time.Minute)) {
 		t.Error("one stranger is news once")
@@ -22,7 +22,7 @@ func TestStrangers(t *testing.T) {
 	for i := range 100 {
 		s.add(vip, net.HardwareAddr{2, 0, 0, 0, 1, byte(i)}, start.Add(12*time.Minute))
 	}
-	if all, n := s.Recent(start.Add(12 * time.Minute)); len(all) != maxClaimants || n != 102 {
+	if all, n := s.Recent(start.Add(12 * time.Minute)); len(all) != maxConflicts || n != 102 {
 		t.Errorf("%d kept of %d", len(all), n)
 	}
 }

@@ -1,0 +1,109 @@
+package lanwatch
+
+import (
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"saru/internal/eventlog"
+	"saru/internal/saru/api"
+)
+
+const (
+	// maxConflicts bounds the list of address conflicts.
+	maxConflicts = 16
+	// conflictLifetime is how long a host stays listed after it last claimed an address.
+	conflictLifetime = 10 * time.Minute
+)
+
+// A ConflictList lists the other hosts that claim a virtual address. It is safe for concurrent
+// use.
+type ConflictList struct {
+	mu        sync.Mutex
+	conflicts []api.AddressConflict
+	claims    uint64
+	// overflows counts the claims that found the list full.
+	overflows uint64
+}
+
+// add records a claim, and reports whether it added a host to the list.
+func (l *ConflictList) add(addr netip.Addr, mac net.HardwareAddr, now time.Time) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.claims++
+	l.conflicts = slices.DeleteFunc(l.conflicts, func(o api.AddressConflict) bool { return now.Sub(o.Last) > conflictLifetime })
+	for i := range l.conflicts {
+		if o := &l.conflicts[i]; o.Addr == addr.String() && o.MAC == mac.String() {
+			o.Last = now
+			return false
+		}
+	}
+	if len(l.conflicts) == maxConflicts {
+		l.overflows++
+		return false
+	}
+	l.conflicts = append(l.conflicts, api.AddressConflict{Addr: addr.String(), MAC: mac.String(), Last: now})
+	return true
+}
+
+// Recent returns the recent conflicts, and the number of claims since the start.
+func (l *ConflictList) Recent(now time.Time) ([]api.AddressConflict, uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	out := []api.AddressConflict{}
+	for _, o := range l.conflicts {
+		if now.Sub(o.Last) <= conflictLifetime {
+			out = append(out, o)
+		}
+	}
+	return out, l.claims
+}
+
+// setDirector records that a MAC belongs to a director.
+func (l *ConflictList) setDirector(mac, director string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for i := range l.conflicts {
+		if l.conflicts[i].MAC == mac {
+			l.conflicts[i].Director = director
+		}
+	}
+}
+
+// Overflows returns how many claims were not listed, because the list was full.
+func (l *ConflictList) Refused() uint64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.overflows
+}
+
+// HandleClaim reports to the protocol that another host claims a virtual address, and logs
+// that once.
+func (w *Watcher) Claimed(addr netip.Addr, mac net.HardwareAddr) {
+	w.Engine.AddressConflict()
+	if !w.Claims.add(addr, mac, time.Now()) {
+		return
+	}
+	w.Log.Warn("somebody else answers for a virtual address", "address", addr, "mac", mac)
+	s := api.AddressConflict{Addr: addr.String(), MAC: mac.String()}
+	w.Engine.DirectorAt(mac, func(name string, _ bool) {
+		s.Director = name
+		w.Claims.setDirector(s.MAC, s.Director)
+		w.Events.Note(eventlog.Stranger, "%s", s.Text())
+	})
+}
+
+// HandleClaimUnlessDirector is HandleClaim for the modes in which a director rightly answers
+// with its own MAC.
+func (w *Watcher) ClaimedUnlessDirector(addr netip.Addr, mac net.HardwareAddr) {
+	w.Engine.DirectorAt(mac, func(_ string, found bool) {
+		for _, p := range w.Gossip.Members() {
+			found = found || p.MAC == mac.String() || p.InsideMAC == mac.String()
+		}
+		if !found {
+			w.Claimed(addr, mac)
+		}
+	})
+}

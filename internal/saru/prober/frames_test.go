@@ -1,0 +1,38 @@
+package prober
+
+import (
+	"fmt"
+	"testing"
+
+	"saru/test/released"
+)
+
+func TestReportFrameIsAcceptedOnlyByTheRunThatAsked(t *testing.T) {
+	heard := map[string]*bucketHistory{"d1": {}, "d2": {}}
+	box := func(share int, self, token string) *frameExchange {
+		return &frameExchange{share, self, token, map[string]reportFrame{}}
+	}
+	d1, d2 := box(1, "d1", "a"), box(1, "d2", "b")
+	if b := d1.frameFor("d2", true, "news"); b != nil {
+		t.Errorf("%s is sent while gossip works", b)
+	}
+	d1.receive(0, d2.frameFor("d1", false, ""), heard)
+	answer := d1.frameFor("d2", true, "news")
+	for name, m := range map[string]*frameExchange{"the asker": d2, "its next run": box(1, "d2", "c"), "another share": box(2, "d2", "b")} {
+		m.receive(0, answer, heard)
+		if text, ok := m.reportsFrom("d1"); ok != (m == d2) || ok && text != "news" {
+			t.Errorf("%s has %q, %v", name, text, ok)
+		}
+	}
+}
+
+// A director of 0.2.0 sent these frames while a firewall blocked its peer's gossip.
+func TestReleasedReportFramesAreRead(t *testing.T) {
+	var all []string
+	for i, plain := range released.Opened(t, "0.2.0/letters", framePurpose) {
+		box := frameExchange{share: 1, self: "d2", lastFrames: map[string]reportFrame{}}
+		box.receive(0, plain, map[string]*bucketHistory{"d1": {}})
+		all = append(all, released.Values(fmt.Sprint(i+1), box.lastFrames["d1"])...)
+	}
+	released.Keep(t, "0.2.0/contents", all)
+}

@@ -1,0 +1,319 @@
+package prober
+
+import (
+	"cmp"
+	"fmt"
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"saru/internal/nl"
+	"saru/internal/saru/probe"
+	"saru/internal/saru/services"
+	"saru/internal/saru/settings"
+	"saru/ipvs"
+	"saru/partition"
+	"saru/partition/lan"
+)
+
+const (
+	// targetRefreshInterval is how often the services and own addresses are read.
+	targetRefreshInterval = 2 * time.Second
+	// maxTargets limits probing to the first services.
+	maxTargets = 64
+	// A router that has passed no probe on gets testProbes probes, and then none for
+	// testProbePause, because it may log them.
+	testProbes, testProbePause = 12, 5 * time.Minute
+
+	// Probes come from the portCount ports that begin at firstPort.
+	firstPort, portCount = 1024, 65536 - 1024
+	// discardPort is the port of RFC 863, which is practically always closed.
+	discardPort = 9
+)
+
+// A target is a destination of probes.
+type target struct {
+	addr netip.AddrPort
+	// expectsAccept means that a real server accepts connections there. Otherwise any reply
+	// counts as a success.
+	expectsAccept bool
+}
+
+// A probePath is one path by which clients arrive: by IPv4 or IPv6, from the LAN or through
+// its router. Directors are compared on each path separately.
+//
+// A switch that routes may flood a director's frames, but not the frames that it has routed.
+// So probes are also handed to the router. Not every router sends a packet back to the LAN
+// that it came from, so that path counts only once a probe was answered on it.
+type probePath struct {
+	is4    bool
+	routed bool
+	// routerMAC is zero if the LAN has no default router.
+	routerMAC [6]byte
+	// isUsable means that the results of this path count.
+	isUsable bool
+	// testProbesSent counts the probes that were sent while the path was not usable.
+	testProbesSent int
+	// pausedUntil is when the next test probes may be sent.
+	pausedUntil time.Duration
+
+	watcher *probe.Watcher
+	cluster probe.Cluster
+	// reports has each director's latest report.
+	reports map[string]probe.Report
+	// sourceAddr is the source of the probes. It is invalid if none are sent.
+	sourceAddr netip.Addr
+	// disabledReason explains why no probes are sent, or is "".
+	disabledReason string
+	targets        []target
+	// refreshedAt is when sourceAddr and targets were read, or 0.
+	refreshedAt time.Duration
+	// resetTTLs has the TTL with which each director's own resets arrive.
+	resetTTLs map[string]uint8
+	divider   *partition.Divider
+	// settings is what divider was built from.
+	settings *settings.Share
+}
+
+func newProbePath(node string, shares int, is4, routed bool) *probePath {
+	return &probePath{is4: is4, routed: routed, isUsable: !routed, watcher: probe.NewWatcher(node, max(1, shares)), resetTTLs: map[string]uint8{}}
+}
+
+func (p *probePath) String() string {
+	name := "IPv6"
+	if p.is4 {
+		name = "IPv4"
+	}
+	if p.routed {
+		name += " through the router"
+	}
+	return name
+}
+
+// describe describes the path's probes to an operator.
+func (p *probePath) describe() string {
+	if len(p.targets) > 0 && !p.cluster.ExpectsAccept {
+		return fmt.Sprintf("%v, to the closed TCP port %d", p, discardPort)
+	}
+	return p.String()
+}
+
+// canProbe reports whether this director can send probes on the path.
+func (p *probePath) canProbe() bool {
+	return p.sourceAddr.IsValid() && p.divider != nil && len(p.targets) > 0 && (!p.routed || p.routerMAC != [6]byte{})
+}
+
+// recordOutcome records the outcome of a probe.
+func (p *probePath) recordOutcome(now time.Duration, a probe.Attempt, o probe.Outcome) {
+	p.watcher.Record(now, a, o)
+	if p.isUsable {
+		return
+	}
+	if p.testProbesSent++; p.testProbesSent%testProbes == 0 {
+		p.pausedUntil = now + testProbePause
+	}
+}
+
+// bucketsForACK returns the buckets in which a director resets an ACK probe.
+func (p *probePath) bucketsForACK(h *bucketHistory) partition.Set {
+	if p.isLocal() {
+		return h.openFor(minOpenSeconds)
+	}
+	return h.openFor(settledSeconds)
+}
+
+// isLocal reports whether the directors answer clients themselves.
+func (p *probePath) isLocal() bool { return p.settings != nil && !p.settings.IPVS }
+
+// refresh updates the divider. If probing is set, it also reads the source address and the
+// targets.
+func (p *probePath) refresh(s *settings.Share, readServices func() ([]services.Virtual, error), now time.Duration, probing bool) {
+	if p.settings != s {
+		p.settings = s
+		// The plan was validated when the share adopted it.
+		p.divider, _ = partition.NewDivider(s.Plan())
+	}
+	if !probing {
+		p.sourceAddr, p.disabledReason, p.refreshedAt = netip.Addr{}, "share.probe = \"off\"", 0
+		return
+	}
+	if p.refreshedAt != 0 && now-p.refreshedAt < targetRefreshInterval {
+		return
+	}
+	p.refreshedAt = now
+	if p.sourceAddr, p.disabledReason = p.findSourceAddr(s), ""; !p.sourceAddr.IsValid() {
+		p.disabledReason = "no address of its own on " + s.Interface
+	}
+	if p.is4 && lan.LogsMartians(s.Interface) {
+		p.sourceAddr, p.disabledReason = netip.Addr{}, "net.ipv4.conf."+s.Interface+".log_martians or net.ipv4.conf.all.log_martians is 1, so the kernel would log every reply; set both to 0"
+	}
+	var all []ipvs.Service
+	if s.IPVS {
+		offered, err := readServices()
+		if err != nil {
+			// Keep the previous targets.
+			return
+		}
+		for _, o := range offered {
+			all = append(all, o.Service)
+		}
+		// Without services, this director's probes would go to a closed port. Their success
+		// would overrule the directors that probe the services.
+		if !slices.ContainsFunc(all, func(v ipvs.Service) bool { return services.IsServiceOf(s.VIPs, v) }) {
+			p.targets, p.disabledReason = nil, "its IPVS has no virtual service for the share"
+			return
+		}
+	}
+	if p.targets = p.selectTargets(s.VIPs, all, s.ProbePorts); len(p.targets) == 0 {
+		p.disabledReason = "every port of the virtual addresses may be persistent in IPVS"
+	}
+}
+
+// findSourceAddr returns the interface's own address that probes come from.
+func (p *probePath) findSourceAddr(s *settings.Share) (own netip.Addr) {
+	ifi, err := nl.Interface(s.Interface)
+	if err != nil {
+		return own
+	}
+	c, err := nl.Dial()
+	if err != nil {
+		return own
+	}
+	defer c.Close()
+	all, err := c.Addrs(ifi.Index)
+	if err != nil {
+		return own
+	}
+	for _, a := range all {
+		ip := a.Addr()
+		virtual := slices.ContainsFunc(s.VIPs, func(v netip.Prefix) bool { return v.Contains(ip) })
+		if ip.Is4() == p.is4 && ip.IsGlobalUnicast() && !virtual {
+			return ip
+		}
+	}
+	return own
+}
+
+// selectTargets returns the TCP services that a probe leaves no trace in. A persistent
+// service would keep a template. Without such services it returns a closed port, which
+// the director resets unless a firewall hides it. ports are served by the directors
+// themselves.
+func (p *probePath) selectTargets(vips []netip.Prefix, all []ipvs.Service, ports []uint16) (targets []target) {
+	ours := func(a netip.Addr) bool {
+		return a.Is4() == p.is4 && slices.ContainsFunc(vips, func(v netip.Prefix) bool { return v.Contains(a) })
+	}
+	for _, s := range all {
+		if s.Protocol == partition.TCP && s.FWMark == 0 && s.Flags&ipvs.ServicePersistent == 0 && s.PEName == "" && !services.IsFTP(s) &&
+			s.Addr.Port() != 0 && ours(s.Addr.Addr()) {
+			targets = append(targets, target{s.Addr, true})
+		}
+	}
+	for _, v := range vips {
+		for _, port := range ports {
+			if v.Addr().Is4() == p.is4 {
+				targets = append(targets, target{netip.AddrPortFrom(v.Addr(), port), true})
+			}
+		}
+	}
+	slices.SortFunc(targets, func(a, b target) int { return a.addr.Compare(b.addr) })
+	if len(targets) > 0 {
+		return targets[:min(len(targets), maxTargets)]
+	}
+	for _, v := range vips {
+		if v.Addr().Is4() == p.is4 && !slices.ContainsFunc(all, func(s ipvs.Service) bool { return persistsAnyPort(s, v.Addr()) }) {
+			targets = append(targets, target{addr: netip.AddrPortFrom(v.Addr(), discardPort)})
+		}
+	}
+	return targets
+}
+
+// persistsAnyPort reports whether a service may make a template for any port of an address.
+func persistsAnyPort(s ipvs.Service, a netip.Addr) bool {
+	return s.Flags&ipvs.ServicePersistent != 0 &&
+		(s.FWMark != 0 && a.Is4() == (s.Family == unix.AF_INET) || s.Protocol == partition.TCP && s.Addr == netip.AddrPortFrom(a, 0))
+}
+
+// updateCluster takes the latest reports, and updates the list of directors that can be
+// probed.
+func (p *probePath) updateCluster(now time.Duration, all map[string]*bucketHistory, reports map[string]probe.Report) {
+	for _, r := range reports {
+		for _, v := range r.Views {
+			p.isUsable = p.isUsable || v == probe.Serving
+		}
+	}
+	p.reports = reports
+	p.watcher.ExpediteOnDoubt(reports)
+	sends := p.canProbe() && (p.isUsable || now >= p.pausedUntil)
+	p.cluster = probe.Cluster{Services: len(p.targets), ExpectsAccept: len(p.targets) > 0 && p.targets[0].expectsAccept, Local: p.isLocal()}
+	for name, h := range all {
+		open, settled := h.openFor(minOpenSeconds), p.bucketsForACK(h)
+		_, sendsReports := reports[name]
+		p.cluster.Directors = append(p.cluster.Directors, probe.Director{Name: name, SendsReports: sendsReports, HasBuckets: sends && !open.Empty(), ResetsUnknown: !settled.Empty()})
+	}
+	slices.SortFunc(p.cluster.Directors, func(a, b probe.Director) int { return cmp.Compare(a.Name, b.Name) })
+}
+
+// requestFor returns the request for an attempt, and the bucket that it falls into. ok is
+// false if no source port leads from this director's address to one of the peer's buckets.
+func (p *probePath) requestFor(a probe.Attempt, h *bucketHistory) (q Request, bucket int, ok bool) {
+	if h == nil || !p.canProbe() {
+		return q, 0, false
+	}
+	within := h.openFor(minOpenSeconds)
+	if a.Kind == probe.ACK {
+		within = p.bucketsForACK(h)
+	}
+	at := p.targets[a.Service%len(p.targets)].addr
+	port, bucket, ok := p.pickSourcePort(at, within, a.Kind)
+	q = Request{MAC: h.mac, From: netip.AddrPortFrom(p.sourceAddr, port), To: at, Handshake: a.Kind == probe.SYN}
+	if p.routed {
+		q.MAC = p.routerMAC
+	} else if !p.settings.Mode.UsesOwnMAC() {
+		q.MAC = [6]byte(p.settings.MAC)
+	}
+	return q, bucket, ok && q.MAC != [6]byte{}
+}
+
+// pickSourcePort returns a source port by which a flow to a service falls into one of some
+// buckets. ACK probes have even ports and SYNs odd ones. An ACK from the port of an earlier
+// SYN would turn its half-open entry in IPVS into an established connection.
+func (p *probePath) pickSourcePort(to netip.AddrPort, within partition.Set, kind probe.Kind) (port uint16, bucket int, ok bool) {
+	start, tries := rand.IntN(portCount), portCount
+	if p.divider.DivisionOf(partition.TCP, to).Sense&partition.SrcPort == 0 {
+		tries = 1
+	}
+	for i := range tries {
+		port = uint16(firstPort+(start+i*portStride)%portCount)&^1 | uint16(kind)
+		packet := partition.Packet{Src: p.sourceAddr, Dst: to.Addr(), Proto: partition.TCP, SrcPort: port, DstPort: to.Port(), Opens: true}
+		if d := p.divider.Decide(&packet); d.Class == partition.Open && within.Has(d.Bucket) {
+			return port, d.Bucket, true
+		}
+	}
+	return 0, 0, false
+}
+
+// portStride is coprime with portCount, so the search visits every port. It is large, so the
+// search soon visits each block of ports.
+const portStride = 10007
+
+// classifyReply returns the outcome of a probe.
+func (p *probePath) classifyReply(a probe.Attempt, r Reply, h *bucketHistory) probe.Outcome {
+	switch {
+	case !r.Sent:
+		return probe.Inconclusive
+	case !r.Received:
+		return probe.NoReply
+	case a.Kind == probe.ACK:
+		p.resetTTLs[a.To] = r.TTL
+		return probe.ResetByDirector
+	case r.Accepted || !p.targets[a.Service%len(p.targets)].expectsAccept:
+		return probe.Accepted
+	case p.isLocal() || r.MAC == h.mac && r.TTL == p.resetTTLs[a.To]:
+		// A real server's reset would have another MAC or TTL.
+		return probe.ResetByDirector
+	}
+	return probe.ResetByServer
+}

@@ -1,0 +1,138 @@
+package prober
+
+import (
+	"context"
+	"maps"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"saru/internal/saru/probe"
+)
+
+// A reportSet is all that one director publishes about its probes. It is encoded as three
+// fields separated by spaces, as in "0tw3fa9c1s/ f 10.9.0.2". Further fields are ignored.
+type reportSet struct {
+	// reports has a probe.Report.Text for each probePath, or "" where the director does not
+	// probe.
+	reports []string
+	// causes has the letter of each known cause that the director has found.
+	causes string
+	// sourceAddrs has the source address of the director's probes, one for each family.
+	sourceAddrs []netip.Addr
+}
+
+func (b reportSet) text() string {
+	var from []string
+	for _, a := range b.sourceAddrs {
+		from = append(from, a.String())
+	}
+	return strings.Join(b.reports, "/") + " " + b.causes + " " + strings.Join(from, ",")
+}
+
+// parseReportSet skips malformed parts.
+func parseReportSet(text string) reportSet {
+	fields := append(strings.Split(text, " "), "", "")
+	b := reportSet{reports: strings.Split(fields[0], "/"), causes: fields[1]}
+	for t := range strings.SplitSeq(fields[2], ",") {
+		if a, err := netip.ParseAddr(t); err == nil && len(b.sourceAddrs) < 2 {
+			b.sourceAddrs = append(b.sourceAddrs, a)
+		}
+	}
+	return b
+}
+
+// reportOn returns the report for the path with that index, or "".
+func (b reportSet) reportOn(path int) string {
+	if path >= len(b.reports) {
+		return ""
+	}
+	return b.reports[path]
+}
+
+// publishReports returns this director's reportSet, and queues it for gossip.
+func (m *Monitor) publishReports() reportSet {
+	b := reportSet{reports: make([]string, len(m.paths)), causes: m.causes}
+	for i, p := range m.paths {
+		if !p.canProbe() {
+			continue
+		}
+		r := p.watcher.Report(m.now())
+		r.ShareReduced = m.allowance != probe.FullShare
+		if !p.routed {
+			r.Reach, b.sourceAddrs = m.neighbours.currentReach(), append(b.sourceAddrs, p.sourceAddr)
+		}
+		b.reports[i] = r.Text()
+	}
+	select {
+	// Drop the previous reportSet if it is still queued.
+	case <-m.toGossip:
+	default:
+	}
+	m.toGossip <- b.text()
+	return b
+}
+
+// gossipReports publishes the reportSets until ctx ends. An announcement may take a second, so
+// it has its own goroutine. Gossip repairs a lost update only after half a minute. So each
+// reportSet is repeated, with a counter that makes it differ.
+func (m *Monitor) gossipReports(ctx context.Context) {
+	const times = 4
+	for last, n := "", 0; ; {
+		select {
+		case <-ctx.Done():
+			return
+		case text := <-m.toGossip:
+			if text != last {
+				last, n = text, 0
+			}
+			n = min(n+1, times)
+			m.cfg.Gossip.SetProbes(text + " " + strconv.Itoa(n))
+		}
+	}
+}
+
+// exchangeReports publishes this director's reportSet, and returns those of all directors.
+func (m *Monitor) exchangeReports(ctx context.Context) map[string]reportSet {
+	own, peers := m.publishReports(), m.cfg.Gossip.Members()
+	if n := m.frames.exchange(m.now(), m.histories, peers, own.text()); n > 0 {
+		m.cfg.Engine.CountDrops(ctx, errBadFrame, n)
+	}
+	all := map[string]reportSet{}
+	for name := range m.histories {
+		text, ok := m.frames.reportsFrom(name)
+		if !ok {
+			text = peers[name].Probes
+		}
+		all[name] = parseReportSet(text)
+	}
+	all[m.settings.Node] = own
+	return all
+}
+
+// recordSourceAddrs remembers the addresses that directors probe from. A director's probes stay
+// in IPVS for a minute after it has gone.
+func (m *Monitor) recordSourceAddrs(reportSets map[string]reportSet) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, b := range reportSets {
+		for _, a := range b.sourceAddrs {
+			if _, known := m.sourceAddrs[a]; known || len(m.sourceAddrs) < maxSourceAddrs {
+				m.sourceAddrs[a] = m.now()
+			}
+		}
+	}
+	maps.DeleteFunc(m.sourceAddrs, func(_ netip.Addr, at time.Duration) bool { return m.now()-at > 2*time.Minute })
+}
+
+// Probers returns the addresses that directors probe from. It may be called on nil.
+func (m *Monitor) Probers() []netip.Addr {
+	if m == nil {
+		return nil
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.SortedFunc(maps.Keys(m.sourceAddrs), netip.Addr.Compare)
+}

@@ -1,0 +1,32 @@
+package prober
+
+import (
+	"reflect"
+	"strings"
+	"testing"
+
+	"saru/internal/saru/api"
+)
+
+// Storm control explains the failure of the director that found it. A stale VIP explains that
+// of any director.
+func TestKnownCausesExplainTheRightDirectors(t *testing.T) {
+	all := map[string]reportSet{"d1": {causes: "sv"}, "d2": {causes: "?"}}
+	for name, storm := range map[string]bool{"d1": true, "d2": false} {
+		s := api.ClientsStatus{Causes: causesOf(name, all)}
+		if got := s.FailureText(); strings.Contains(got, "storm control") != storm || !strings.Contains(got, "stale VIP") {
+			t.Errorf("%s: %s", name, got)
+		}
+	}
+}
+
+func FuzzParseReportSet(f *testing.F) {
+	f.Add("0tw3fa9c1s/ f 10.9.0.2,2001:db8::2 later")
+	f.Add("")
+	f.Fuzz(func(t *testing.T, text string) {
+		b := parseReportSet(text)
+		if again := parseReportSet(b.text()); len(b.sourceAddrs) > 2 || !reflect.DeepEqual(b, again) {
+			t.Errorf("%q is %+v, and then %+v", text, b, again)
+		}
+	})
+}
