@@ -11,7 +11,7 @@ import (
 )
 
 // limits are what strangers can take of saru. Each has a line in
-// internal/saru/limits.go, where it is named, and one in the table of
+// internal/saru/status.go, where it is named, and one in the table of
 // docs/reference.md. try asks d1 for so much, ten times the limit, and returns
 // what ends it.
 var limits = []struct {
@@ -81,7 +81,7 @@ func TestLimitsAreListed(t *testing.T) {
 	slices.Sort(tested)
 	for _, path := range []struct{ file, line string }{
 		{"../../docs/reference.md", `(?m)^\| .* \| ` + "`saru_limited_total\\{limit=\"(\\w+)\"\\}`" + ` \|$`},
-		{"../../internal/saru/limits.go", `(?m)^\t\t"(\w+)": `},
+		{"../../internal/saru/status.go", `(?m)^\t\t"(\w+)": `},
 	} {
 		text, err := os.ReadFile(path.file)
 		if err != nil {

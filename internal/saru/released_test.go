@@ -139,7 +139,9 @@ func TestReleasedMessages(t *testing.T) {
 		if err != nil {
 			t.Fatalf("datagram %d: %v", i+1, err)
 		}
-		all = append(all, released.Values(fmt.Sprintf("%02d %T", i+1, m), m)...)
+		// The list has the released name of membership.Challenge, which is an alias now.
+		name := strings.Replace(fmt.Sprintf("%02d %T", i+1, m), "Challenge", "Probe", 1)
+		all = append(all, released.Values(name, m)...)
 	}
 	released.Keep(t, "0.2.0/contents", all)
 }
