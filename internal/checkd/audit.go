@@ -74,7 +74,7 @@ func (k *tableKeeper) servicesToAudit(turns *auditRotation) (due []int) {
 	first, count := turns.nextBatch(k.table)
 	for n := range k.table {
 		i := (first + n) % len(k.table)
-		if have, exists := k.writer.Service(k.table[i].ID); n < count || !exists || have.Altered() || k.isUnfinishedLocked(i) {
+		if have, exists := k.writer.Service(k.table[i].ID); n < count || !exists || have.IsAltered() || k.isUnfinishedLocked(i) {
 			due = append(due, i)
 		}
 	}

@@ -88,7 +88,7 @@ func describeChanges(have *writer.Service, want *health.Entry) (all []string) {
 	if have.Virtual != want.Virtual && have.Virtual != flagged {
 		add("gets another scheduler, persistence or flags")
 	}
-	if have.OutOfOrder() {
+	if have.IsOutOfOrder() {
 		add("gets its servers in the order of their addresses, which hashes new clients to other servers")
 	}
 	for _, server := range have.Servers {

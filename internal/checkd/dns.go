@@ -260,7 +260,7 @@ func (f *dnsFollower) handleAnswer(q names.Query, n *followedName, a names.Answe
 // filterAnswerLocked returns the usable part of an answer, and records its problems for the
 // status.
 func (f *dnsFollower) filterAnswerLocked(s *settings.Settings, q names.Query, n *followedName, a names.Answer) names.Answer {
-	a, n.leftOut = s.Screen(q, a)
+	a, n.leftOut = s.FilterAnswer(q, a)
 	switch {
 	case a.Err != nil && n.failingSince.IsZero():
 		n.failingSince = time.Now()

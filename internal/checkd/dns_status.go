@@ -20,7 +20,7 @@ const maxNameProblems = 20
 func (f *dnsFollower) addToStatus(st *api.Status) {
 	s := f.d.reloader.current.Load().Settings
 	servers := map[names.Query]int{}
-	for _, all := range s.Found {
+	for _, all := range s.Sources {
 		for i, found := range all {
 			// Several SRV targets may have one address, which counts once.
 			if i == 0 || found.Query != all[i-1].Query {
@@ -39,7 +39,7 @@ func (f *dnsFollower) addToStatus(st *api.Status) {
 			continue
 		}
 		st.Names = append(st.Names, api.Name{
-			Name: q.Name, Type: q.Type(), Servers: servers[q], Rotating: n.tracker.Rotating(),
+			Name: q.Name, Type: q.Type(), Servers: servers[q], Rotating: n.tracker.IsRotating(),
 			Answered: n.lastAnswerAt, FailingSince: n.failingSince, Error: n.lastError,
 		})
 		if problem := n.describeProblem(q, servers[q]); problem != "" {
@@ -69,7 +69,7 @@ func (n *followedName) describeProblem(q names.Query, servers int) string {
 // any port if port is 0. It asks no name server, whose answer might differ from the table.
 func serversForName(s *settings.Settings, name string, port uint16) (all []netip.AddrPort, followed bool) {
 	followed = slices.ContainsFunc(s.Queries, func(q names.Query) bool { return names.Equal(q.Name, name) })
-	for m, ofServer := range s.Found {
+	for m, ofServer := range s.Sources {
 		for _, found := range ofServer {
 			if !names.Equal(found.Query.Name, name) && (found.Target == "" || !names.Equal(found.Target, name)) {
 				continue
@@ -94,7 +94,7 @@ func isFollowed(s *settings.Settings, server string) bool {
 }
 
 // firstDNSName returns the first name that a server was found by, or "".
-func firstDNSName(found []settings.Found) string {
+func firstDNSName(found []settings.DNSSource) string {
 	if len(found) == 0 {
 		return ""
 	}

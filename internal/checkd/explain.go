@@ -55,7 +55,7 @@ func (e *serviceDescriber) describeService(s *serviceSnapshot) api.Service {
 		r := s.describeServer(row.Real, cmp.Or(stateByReason[row.Reason], api.Up), string(row.Reason))
 		if i, ok := slices.BinarySearchFunc(s.Servers, row.Addr, func(r health.Server, a netip.AddrPort) int { return r.Addr.Compare(a) }); ok {
 			r.Configured = s.Servers[i].Weight * s.Scale()
-			r.Name = firstDNSName(e.reloader.current.Load().Found[health.Member{Service: s.ID, Server: row.Addr}])
+			r.Name = firstDNSName(e.reloader.current.Load().Sources[health.Member{Service: s.ID, Server: row.Addr}])
 			e.addChecks(&r, s.Servers[i].Probes)
 			e.addRemedy(&r, s.Servers[i].Probes)
 			r.Cause = cmp.Or(e.overrideCause(s.ID, &r), r.Cause) + s.drainCaveat(&r)

@@ -24,36 +24,36 @@ import (
 // Dir holds the files. It does not follow the control sockets, so that saru finds them.
 const Dir = "/run/saru"
 
-const suffix = ".nat-ports.json"
+const fileSuffix = ".nat-ports.json"
 
 // File returns the file of the checkd that has a control socket. A machine may run several.
 func File(dir, socket string) string {
-	return filepath.Join(dir, fmt.Sprintf("checkd.%08x%s", crc32.ChecksumIEEE([]byte(socket)), suffix))
+	return filepath.Join(dir, fmt.Sprintf("checkd.%08x%s", crc32.ChecksumIEEE([]byte(socket)), fileSuffix))
 }
 
-// A key identifies a virtual service.
-type key struct {
+// A serviceKey identifies a virtual service.
+type serviceKey struct {
 	Family   uint16         `json:"family"`
 	Protocol uint8          `json:"protocol,omitzero"`
 	Addr     netip.AddrPort `json:"address,omitzero"`
 	Mark     uint32         `json:"mark,omitzero"`
 }
 
-func keyOf(s ipvs.Service) key { return key{s.Family, s.Protocol, s.Addr, s.FWMark} }
+func keyOf(s ipvs.Service) serviceKey { return serviceKey{s.Family, s.Protocol, s.Addr, s.FWMark} }
 
-// An item is an element of the list that a file holds.
-type item struct {
-	key
+// An fileItem is an element of the list that a file holds.
+type fileItem struct {
+	serviceKey
 	Ports []uint16 `json:"ports"`
 }
 
 // Ports has the real servers' ports of each virtual service.
-type Ports map[key][]uint16
+type Ports map[serviceKey][]uint16
 
 // Add adds a port to a service.
 func (p Ports) Add(s ipvs.Service, port uint16) { p.add(keyOf(s), port) }
 
-func (p Ports) add(k key, port uint16) {
+func (p Ports) add(k serviceKey, port uint16) {
 	if i, found := slices.BinarySearch(p[k], port); !found {
 		p[k] = slices.Insert(p[k], i, port)
 	}
@@ -70,9 +70,9 @@ func Write(path string, p Ports) error {
 		}
 		return os.Remove(path)
 	}
-	items := make([]item, 0, len(p))
+	items := make([]fileItem, 0, len(p))
 	for k, ports := range p {
-		items = append(items, item{k, ports})
+		items = append(items, fileItem{k, ports})
 	}
 	text, err := json.Marshal(items)
 	if err = cmp.Or(err, os.MkdirAll(filepath.Dir(path), 0o755)); err != nil {
@@ -88,15 +88,16 @@ func Write(path string, p Ports) error {
 // goes by IPVS alone, as it does beside other health checkers.
 func Read(dir string) Ports {
 	all := Ports{}
-	paths, _ := filepath.Glob(filepath.Join(dir, "*"+suffix)) // The pattern is valid.
+	// Glob fails only for an invalid pattern.
+	paths, _ := filepath.Glob(filepath.Join(dir, "*"+fileSuffix))
 	for _, path := range paths {
-		var items []item
+		var items []fileItem
 		if text, err := os.ReadFile(path); err != nil || json.Unmarshal(text, &items) != nil {
 			continue
 		}
 		for _, it := range items {
 			for _, port := range it.Ports {
-				all.add(it.key, port)
+				all.add(it.serviceKey, port)
 			}
 		}
 	}

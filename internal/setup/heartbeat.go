@@ -162,7 +162,7 @@ func splitStatements(name string, text []byte) iter.Seq2[checks.Place, []string]
 			}
 			line, _, _ = strings.Cut(line, "#")
 			line, continued := strings.CutSuffix(strings.TrimSpace(line), `\`)
-			if words = append(words, strings.FieldsFunc(line, checks.Blank)...); continued || len(words) == 0 {
+			if words = append(words, strings.FieldsFunc(line, checks.IsBlank)...); continued || len(words) == 0 {
 				continue
 			}
 			if !yield(start, words) {

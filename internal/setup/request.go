@@ -29,7 +29,7 @@ type List []string
 
 // Set adds the values in text.
 func (l *List) Set(text string) error {
-	*l = append(*l, strings.FieldsFunc(text, func(c rune) bool { return c == ',' || checks.Blank(c) })...)
+	*l = append(*l, strings.FieldsFunc(text, func(c rune) bool { return c == ',' || checks.IsBlank(c) })...)
 	return nil
 }
 

@@ -19,7 +19,7 @@ func TestComposedMailReadsBack(t *testing.T) {
 	for _, label := range []string{"shop", "Büro\r\nBcc: x@example.com", strings.Repeat("€", 500)} {
 		a := alert{rule: r, cause: "a=b\n.\n" + strings.Repeat("x", 2000), subject: subject{label: label, status: health.Down}}
 		a.Member.Server = server(1)
-		m, err := compose("checkd", "d1", []alert{a, a})
+		m, err := composeMessage("checkd", "d1", []alert{a, a})
 		must(t, err)
 		for line := range bytes.Lines(m.text) {
 			if len(line) > 998 || !bytes.HasSuffix(line, []byte("\r\n")) || bytes.ContainsFunc(line, func(c rune) bool { return c > '~' }) {

@@ -56,13 +56,13 @@ func TestOnlyDeferredRecipientsAreTriedAgain(t *testing.T) {
 		"until the server accepts": {
 			first,
 			{10 * time.Second, health.Down, ok, ""},
-			{2 * retryAfter, health.Down, later, ""},
-			{2 * retryAfter, health.Down, ok, "<pager@x>"},
-			{2 * retryAfter, health.Down, ok, ""},
+			{2 * retryInterval, health.Down, later, ""},
+			{2 * retryInterval, health.Down, ok, "<pager@x>"},
+			{2 * retryInterval, health.Down, ok, ""},
 		},
-		"until the server refuses": {first, {2 * retryAfter, health.Down, never, ""}, {2 * retryAfter, health.Down, ok, ""}},
-		"until the outage ends":    {first, {10 * time.Second, health.Up, ok, ""}, {2 * retryAfter, health.Up, ok, ""}},
-		"and refused ones never":   {{0, health.Down, never, "<ops@x>"}, {2 * retryAfter, health.Down, ok, ""}},
+		"until the server refuses": {first, {2 * retryInterval, health.Down, never, ""}, {2 * retryInterval, health.Down, ok, ""}},
+		"until the outage ends":    {first, {10 * time.Second, health.Up, ok, ""}, {2 * retryInterval, health.Up, ok, ""}},
+		"and refused ones never":   {{0, health.Down, never, "<ops@x>"}, {2 * retryInterval, health.Down, ok, ""}},
 	} {
 		now := time.Now()
 		set := site(1, settings.AlertRule{Mail: []string{"ops@x", "pager@x"}, On: []string{"down"}})
@@ -78,9 +78,9 @@ func TestOnlyDeferredRecipientsAreTriedAgain(t *testing.T) {
 			set.Mail.Server = l.Addr().String()
 			s.Configure(set)
 			now = time.Now().Add(step.after)
-			s.schedule.observe(set.Table(health.Assume(step.status), now), now)
-			for lane, batch := range s.schedule.due(now) {
-				s.work(t.Context(), lane, batch)
+			s.schedule.observeTable(set.Table(health.Assume(step.status), now), now)
+			for lane, batch := range s.schedule.takeDueBatches(now) {
+				s.deliverBatch(t.Context(), lane, batch)
 			}
 			l.Close()
 			if server.Wait(); got != step.want {
@@ -93,7 +93,7 @@ func TestOnlyDeferredRecipientsAreTriedAgain(t *testing.T) {
 func TestCommandThatDiedOfASignalIsNotRepeated(t *testing.T) {
 	s := New(slog.New(slog.NewTextHandler(t.Output(), nil)), nil)
 	r := &rule{AlertRule: new(run(health.Mon, "down", newBench(t).script("trap 'kill 0' EXIT; echo paged")))}
-	if done := s.deliver(t.Context(), []alert{{rule: r, on: "down"}}); !done || s.Stats().Failed != 1 {
+	if done := s.deliver(t.Context(), []alert{{rule: r, eventName: "down"}}); !done || s.Stats().Failed != 1 {
 		t.Errorf("done: %t, %+v", done, s.Stats())
 	}
 }

@@ -12,7 +12,7 @@
 //   - One director sends a rule's alerts. The next takes over after 10 s of silence.
 //     Hooks in ldirectord's or keepalived's convention act on the local machine, so
 //     they run on every director, one at a time.
-//   - A director that cannot judge the servers reports that itself: no verdict will.
+//   - A director whose checks do not work reports that itself, because no verdict will.
 //   - A recovery is reported only after an outage that lasted for the rule's "after".
 //   - A recipient that the mail server defers is tried again, without the others.
 //   - Neither the checks nor the table wait for an alert.

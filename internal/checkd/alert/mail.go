@@ -21,24 +21,25 @@ type message struct {
 	from string
 	to   []string
 	text []byte
-	// isRetry says that the header may name more recipients than the envelope.
+	// isRetry is true if the header may name more recipients than the envelope.
 	isRetry bool
 }
 
-// mail sends alerts of one rule as one message. It may reach some recipients and still
-// return an error. Those that the server deferred are then noted for another attempt.
-func (s *Sender) mail(ctx context.Context, alerts []alert) (sent bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, deliveryTime)
+// sendMail sends alerts of one rule as one message. It may reach some recipients and still
+// return an error. The recipients that the server deferred are then recorded for another
+// attempt.
+func (s *Sender) sendMail(ctx context.Context, alerts []alert) (sent bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, deliveryTimeout)
 	defer cancel()
 	via := s.settings.Load().Mail
-	m, err := compose(cmp.Or(via.From, "checkd@"+s.host), s.host, alerts)
+	m, err := composeMessage(cmp.Or(via.From, "checkd@"+s.host), s.host, alerts)
 	if err != nil {
 		return false, fmt.Errorf("compose mail: %w", err)
 	}
 	var deferred []string
 	if via.Server == "" {
-		sent, deferred, err = s.submit(ctx, m)
-	} else if sent, deferred, err = s.relay(ctx, via.Server, m); err != nil {
+		sent, deferred, err = s.sendByLocalMailer(ctx, m)
+	} else if sent, deferred, err = s.sendBySMTP(ctx, via.Server, m); err != nil {
 		err = fmt.Errorf("mail.server = %q: %w", via.Server, err)
 	}
 	// A first attempt that reached nobody stays due in the schedule, for any director.
@@ -50,24 +51,25 @@ func (s *Sender) mail(ctx context.Context, alerts []alert) (sent bool, err error
 	return sent, err
 }
 
-// submit is like relay, for the local mailer.
-func (s *Sender) submit(ctx context.Context, m *message) (sent bool, deferred []string, err error) {
+// sendByLocalMailer is like sendBySMTP, for the local mailer.
+func (s *Sender) sendByLocalMailer(ctx context.Context, m *message) (sent bool, deferred []string, err error) {
 	args := []string{s.sendmail, "-oi", "-t"}
-	if m.isRetry { // a reload has removed mail.server
+	// A retry gets here if a reload has removed mail.server.
+	if m.isRetry {
 		args = append([]string{s.sendmail, "-oi", "--"}, m.to...)
 	}
 	text := bytes.ReplaceAll(m.text, []byte("\r\n"), []byte("\n"))
-	if _, err := execute(ctx, program.Command{Args: args, Stdin: text, KeepChildren: true}); err != nil {
+	if _, err := runCommand(ctx, program.Command{Args: args, Stdin: text, KeepChildren: true}); err != nil {
 		return false, m.to, fmt.Errorf("%w; check the local mailer, or set mail.server", err)
 	}
 	return true, nil, nil
 }
 
-// compose writes the message of RFC 5322 that reports the alerts.
-func compose(from, host string, alerts []alert) (*message, error) {
+// composeMessage writes the message of RFC 5322 that reports the alerts.
+func composeMessage(from, host string, alerts []alert) (*message, error) {
 	var addresses, names []string
 	for _, mailbox := range append([]string{from}, alerts[0].Mail...) {
-		a, err := mail.ParseAddress(qualified(mailbox))
+		a, err := mail.ParseAddress(qualifyMailbox(mailbox))
 		if err != nil {
 			return nil, fmt.Errorf("%q: %w", mailbox, err)
 		}
@@ -90,18 +92,20 @@ func compose(from, host string, alerts []alert) (*message, error) {
 		fmt.Fprintf(&text, "%s: %s\r\n", field[0], field[1])
 	}
 	body := quotedprintable.NewWriter(&text)
-	for i := range alerts { // the first empty line ends the header
-		_, _ = io.WriteString(body, "\n"+alerts[i].text(host)) // a bytes.Buffer does not fail
+	// The first empty line ends the header.
+	for i := range alerts {
+		// Writing to a bytes.Buffer cannot fail.
+		_, _ = io.WriteString(body, "\n"+alerts[i].text(host))
 	}
 	_ = body.Close()
 	m := &message{from: addresses[0], to: addresses[1:], text: text.Bytes(), isRetry: alerts[0].isRetry()}
 	if m.isRetry {
-		m.to = alerts[0].waiting
+		m.to = alerts[0].deferredRecipients
 	}
 	return m, nil
 }
 
-func qualified(mailbox string) string {
+func qualifyMailbox(mailbox string) string {
 	if strings.Contains(mailbox, "@") {
 		return mailbox
 	}

@@ -54,16 +54,16 @@ func TestNoAlertGoesOutTwice(t *testing.T) {
 					state = c.state(i, second)
 				}
 				if c.state != nil || second == 0 {
-					d.observe(set.Table(state, now), now)
+					d.observeTable(set.Table(state, now), now)
 				}
-				for _, batch := range d.due(now) {
+				for _, batch := range d.takeDueBatches(now) {
 					batches[i] = batch
 				}
 			}
 			for i, batch := range batches {
 				for _, a := range batch {
-					directors[i].sent(&a, now)
-					a.lane.busy, a.lane.resume = false, now.Add(time.Duration(1+i)*mailPause)
+					directors[i].markSent(&a, now)
+					a.lane.busy, a.lane.resumeAt = false, now.Add(time.Duration(1+i)*mailPause)
 					got++
 				}
 			}
@@ -81,10 +81,10 @@ func TestEachDirectorReportsItsOwnLoopbackServer(t *testing.T) {
 	for rank, status := range []health.Status{health.Down, health.Up, health.Down} {
 		d := schedule{notes: notebook{notes, &now, rank}}
 		d.configure(set)
-		d.observe(set.Table(health.Assume(status), now), now)
+		d.observeTable(set.Table(health.Assume(status), now), now)
 		sent := 0
-		for _, batch := range d.due(now) {
-			d.sent(&batch[0], now)
+		for _, batch := range d.takeDueBatches(now) {
+			d.markSent(&batch[0], now)
 			sent += len(batch)
 		}
 		if (sent == 1) != (status == health.Down) {

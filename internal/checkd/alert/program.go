@@ -16,10 +16,10 @@ import (
 	"saru/internal/program"
 )
 
-// run runs an alert's program. One that ran and failed is not repeated: it may have
-// paged somebody already.
-func (s *Sender) run(ctx context.Context, a *alert) (ran bool, err error) {
-	c := program.Command{Args: a.Command, User: a.User, Timeout: deliveryTime, KeepChildren: true}
+// runProgram runs an alert's program. A program that ran and failed is not repeated, because
+// it may have paged somebody already.
+func (s *Sender) runProgram(ctx context.Context, a *alert) (ran bool, err error) {
+	c := program.Command{Args: a.Command, User: a.User, Timeout: deliveryTimeout, KeepChildren: true}
 	switch a.Convention {
 	case health.Mon:
 		text := a.text(s.host)
@@ -28,11 +28,11 @@ func (s *Sender) run(ctx context.Context, a *alert) (ran bool, err error) {
 	case health.Ldirectord:
 		c.Args = slices.Concat(a.Command, a.ldirectordArgs())
 	}
-	c.Env = append(c.Env, "CHECKD_EVENT="+a.on, "CHECKD_SERVICE="+a.virtual(), "CHECKD_SERVER="+string(a.Member.Server.AppendTo(nil)))
-	return execute(ctx, c)
+	c.Env = append(c.Env, "CHECKD_EVENT="+a.eventName, "CHECKD_SERVICE="+a.virtualAddress(), "CHECKD_SERVER="+string(a.Member.Server.AppendTo(nil)))
+	return runCommand(ctx, c)
 }
 
-func execute(ctx context.Context, c program.Command) (ran bool, err error) {
+func runCommand(ctx context.Context, c program.Command) (ran bool, err error) {
 	result, err := c.Run(ctx)
 	_, signaled := errors.AsType[*exec.ExitError](err)
 	switch {
@@ -44,8 +44,8 @@ func execute(ctx context.Context, c program.Command) (ran bool, err error) {
 	return true, nil
 }
 
-// virtual returns the service's address or mark, or "" without a service.
-func (a *alert) virtual() string {
+// virtualAddress returns the service's address or mark, or "" without a service.
+func (a *alert) virtualAddress() string {
 	if a.Service.Mark != 0 {
 		return fmt.Sprint(a.Service.Mark)
 	}
@@ -56,17 +56,17 @@ func (a *alert) virtual() string {
 // name is the group. The script's own arguments come last. mon's manual also names -l,
 // but mon does not pass it, and irc.alert would misread the arguments behind it.
 func (a *alert) monCall(output string) (args, env []string) {
-	service, group, host := cmp.Or(a.virtual(), a.on), cmp.Or(a.label, "checkd"), "localhost"
+	service, group, host := cmp.Or(a.virtualAddress(), a.eventName), cmp.Or(a.label, "checkd"), "localhost"
 	if addr := cmp.Or(a.Member.Server, a.Service.Addr); addr.IsValid() {
 		host = addr.Addr().String()
 	}
 	args = []string{a.Command[0], "-s", service, "-g", group, "-h", host, "-t", unixTime(a.since)}
 	kind, retval, opstatus := "startup", "0", "1"
-	failed, passed := a.before, a.since
+	failed, passed := a.previousSince, a.since
 	switch {
 	case a.status == health.Up:
 		kind, args = "up", append(args, "-u")
-	case a.status == health.Down, a.on == settings.OnStop:
+	case a.status == health.Down, a.eventName == settings.OnStop:
 		kind, retval, opstatus = "failure", "1", "0"
 		failed, passed = passed, failed
 	}
@@ -87,9 +87,9 @@ func unixTime(t time.Time) string { return strconv.FormatInt(max(t.Unix(), 0), 1
 func (a *alert) ldirectordArgs() []string {
 	switch protocol := cmp.Or(a.Service.Protocol, "fwm"); a.status {
 	case health.Down:
-		return []string{"start", a.virtual(), protocol}
+		return []string{"start", a.virtualAddress(), protocol}
 	case health.Up:
-		return []string{"stop", a.virtual(), protocol}
+		return []string{"stop", a.virtualAddress(), protocol}
 	}
 	return []string{a.File}
 }

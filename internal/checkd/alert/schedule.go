@@ -3,6 +3,7 @@ package alert
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -12,11 +13,15 @@ import (
 )
 
 const (
-	takeover   = 10 * time.Second // for each director that comes before this one
-	renewEvery = 3 * time.Second  // a busy lane's claim
-	retryAfter = time.Minute
-	mailPause  = time.Second // between two mails of a rule
-	maxBatch   = 1000
+	// takeoverDelay is how long a director waits for each director whose turn comes before its
+	// own.
+	takeoverDelay = 10 * time.Second
+	// claimRenewInterval is how often a busy lane renews its claim.
+	claimRenewInterval = 3 * time.Second
+	retryInterval      = time.Minute
+	// mailPause is the pause between two mails of a rule.
+	mailPause = time.Second
+	maxBatch  = 1000
 )
 
 // Notes are the cluster's memory of the alerts that were sent.
@@ -26,7 +31,7 @@ type Notes interface {
 	JobRank(job string) int
 }
 
-// A rule is a settings.AlertRule with a name that all directors derive alike.
+// A rule is a settings.AlertRule with a name that is the same on all directors.
 type rule struct {
 	*settings.AlertRule
 	name string
@@ -35,25 +40,28 @@ type rule struct {
 
 func (r *rule) isHook() bool { return r.Command != nil && r.Convention != health.Mon }
 
-func (r *rule) wants(event string) bool {
-	if event == onTrouble { // a hook or a narrower rule may act on the service
-		return !r.isHook() && r.wants(settings.OnDown) && r.wants(settings.OnServiceDown)
+func (r *rule) wantsEvent(event string) bool {
+	// A hook or a narrower rule may act on the service, so it gets no alert on the director.
+	if event == onCheckingProblem {
+		return !r.isHook() && r.wantsEvent(settings.OnDown) && r.wantsEvent(settings.OnServiceDown)
 	}
 	return slices.Contains(r.On, event)
 }
 
-func (r *rule) covers(s *subject) bool {
+func (r *rule) coversSubject(s *subject) bool {
 	server := !r.Server.IsValid() || r.Server == s.Server || r.Server.Port() == 0 && r.Server.Addr() == s.Server.Addr()
-	return server && (r.wants(s.event(health.Down)) || r.wants(s.event(health.Up)))
+	return server && (r.wantsEvent(s.eventFor(health.Down)) || r.wantsEvent(s.eventFor(health.Up)))
 }
 
-// A lane delivers one batch of alerts at a time.
+// A lane delivers one batch of alerts at a time. Each rule has its own lane, except that all
+// hooks share one.
 type lane struct {
-	name    string
-	busy    bool
-	created time.Time // no turn for an alert begins earlier
-	claimed time.Time
-	resume  time.Time
+	name string
+	busy bool
+	// createdAt is the earliest time at which the directors' turns for an alert begin.
+	createdAt time.Time
+	claimedAt time.Time
+	resumeAt  time.Time
 
 	// deferred has, by key, the alerts that some recipients still wait for.
 	deferred map[string]alert
@@ -62,35 +70,41 @@ type lane struct {
 // An alert is one message for one rule.
 type alert struct {
 	*rule
-	subject        // zero for start, stop and reload
-	on      string // the event
-	count   uint32 // of the alerts on this outage, with this one; 0 for a recovery
-	cause   string
+	// The subject is zero for start, stop and reload.
+	subject
+	eventName string
+	// count is the number of alerts on this outage, including this one. It is 0 for a
+	// recovery.
+	count uint32
+	cause string
 
-	// waiting has the recipients that lack a mail which the others have. They are tried at retryAt.
-	waiting []string
-	retryAt time.Time
+	// deferredRecipients are the recipients that lack a mail which the others have. They are
+	// tried again at retryAt.
+	deferredRecipients []string
+	retryAt            time.Time
 }
 
 // isLocal reports whether each director sends the alert for itself.
 func (a *alert) isLocal() bool {
-	return a.isHook() || a.isDirector() || slices.ContainsFunc(a.probes, core.IsLocal)
+	return a.isHook() || a.isDirector() || slices.ContainsFunc(a.checks, core.IsLocal)
 }
 
 func (a *alert) key() string { return fmt.Sprint(a.name, a.Service, a.Member.Server) }
 
 // A schedule decides which alerts are due. It does no I/O and reads no clock.
 type schedule struct {
-	watch
+	subjectTracker
 	notes Notes
-	rules map[health.ServiceID][]*rule // the zero ID has those for all services
-	all   []*rule                      // each name once
-	lanes map[string]*lane
+	// rules has the rules of each service. The zero ID has the rules for all services.
+	rules map[health.ServiceID][]*rule
+	// allRules has each rule once.
+	allRules []*rule
+	lanes    map[string]*lane
 }
 
 func (s *schedule) configure(set *settings.Settings) {
 	oldLanes := s.lanes
-	s.rules, s.lanes, s.all = map[health.ServiceID][]*rule{}, map[string]*lane{}, nil
+	s.rules, s.lanes, s.allRules = map[health.ServiceID][]*rule{}, map[string]*lane{}, nil
 	byName := map[string]*rule{}
 	for i := range set.Alerts {
 		a := &set.Alerts[i]
@@ -98,9 +112,10 @@ func (s *schedule) configure(set *settings.Settings) {
 		r := byName[name]
 		if r == nil {
 			r = &rule{AlertRule: a, name: name}
-			byName[name], s.all = r, append(s.all, r)
+			byName[name], s.allRules = r, append(s.allRules, r)
 			if r.isHook() {
-				name = "" // one lane keeps the order of all hooks
+				// All hooks share one lane, which keeps them in order.
+				name = ""
 			}
 			r.lane = cmp.Or(s.lanes[name], oldLanes[name], &lane{name: name})
 			s.lanes[name] = r.lane
@@ -113,29 +128,29 @@ func (s *schedule) configure(set *settings.Settings) {
 			s.rules[id] = append(s.rules[id], r)
 		}
 	}
-	s.follow(&set.Config)
+	s.setSubjects(&set.Config)
 }
 
-// due returns the batches to deliver now, and marks their lanes busy.
-func (s *schedule) due(now time.Time) map[*lane][]alert {
+// takeDueBatches returns the batches to deliver now, and marks their lanes busy.
+func (s *schedule) takeDueBatches(now time.Time) map[*lane][]alert {
 	for _, l := range s.lanes {
-		l.created = cmp.Or(l.created, now)
+		l.createdAt = cmp.Or(l.createdAt, now)
 	}
 	batches := map[*lane][]alert{}
 	s.pending = slices.DeleteFunc(s.pending, func(x *subject) bool {
 		x.pending = x.status == health.Down
 		rules := slices.Concat(s.rules[health.ServiceID{}], s.rules[x.Service])
 		if x.isDirector() {
-			rules = s.all
+			rules = s.allRules
 		}
 		for i, r := range rules {
-			if !r.covers(x) || slices.Contains(rules[:i], r) {
+			if !r.coversSubject(x) || slices.Contains(rules[:i], r) {
 				continue
 			}
-			if r.lane.busy || now.Before(r.lane.resume) || len(batches[r.lane]) == maxBatch {
+			if r.lane.busy || now.Before(r.lane.resumeAt) || len(batches[r.lane]) == maxBatch {
 				x.pending = true
-			} else if a, at, owed := s.next(r, x); owed {
-				if x.pending = true; !now.Before(at) && !now.Before(s.turn(&a, at)) {
+			} else if a, at, owed := s.nextAlert(r, x); owed {
+				if x.pending = true; !now.Before(at) && !now.Before(s.ownTurnAt(&a, at)) {
 					batches[r.lane] = append(batches[r.lane], a)
 				}
 			}
@@ -146,13 +161,14 @@ func (s *schedule) due(now time.Time) map[*lane][]alert {
 	for l := range batches {
 		l.busy = true
 	}
-	s.claim(now)
+	s.renewClaims(now)
 	return batches
 }
 
-// next returns a rule's next alert on a subject, and its time.
-func (s *schedule) next(r *rule, x *subject) (a alert, at time.Time, owed bool) {
-	a = alert{rule: r, subject: *x, on: x.event(x.status)}
+// nextAlert returns a rule's next alert on a subject and when it is due. owed is false if
+// there is none.
+func (s *schedule) nextAlert(r *rule, x *subject) (a alert, at time.Time, owed bool) {
+	a = alert{rule: r, subject: *x, eventName: x.eventFor(x.status)}
 	note := x.notes[r.name]
 	// A director reports each change once. Two whose tables differ would otherwise
 	// contradict each other without end.
@@ -175,39 +191,80 @@ func (s *schedule) next(r *rule, x *subject) (a alert, at time.Time, owed bool) 
 	return a, note.At.Add(r.Every), r.Every > 0 && (r.Limit == 0 || int(note.Count) < r.Limit)
 }
 
-// turn returns when this director sends an alert that is due at the given time.
-func (s *schedule) turn(a *alert, at time.Time) time.Time {
+// ownTurnAt returns when this director sends an alert that is due at the given time.
+func (s *schedule) ownTurnAt(a *alert, at time.Time) time.Time {
 	if a.isLocal() {
 		return at
 	}
 	// If an alert is overdue from the start, all turns would come at once.
-	at = slices.MaxFunc([]time.Time{at, a.since, a.lane.created}, time.Time.Compare)
+	at = slices.MaxFunc([]time.Time{at, a.since, a.lane.createdAt}, time.Time.Compare)
 	rank := s.notes.JobRank(a.name)
 	if claim := s.notes.Note(a.name); claim.At.After(at) && int(claim.Count) != rank {
 		at, rank = claim.At, max(rank, 1)
 	}
-	return at.Add(time.Duration(rank) * takeover)
+	return at.Add(time.Duration(rank) * takeoverDelay)
 }
 
-// claim keeps the other directors waiting while this one has deliveries to make.
-func (s *schedule) claim(now time.Time) {
+// renewClaims keeps the other directors waiting while this one has deliveries to make.
+func (s *schedule) renewClaims(now time.Time) {
 	for _, l := range s.lanes {
-		if l.busy && l.name != "" && now.Sub(l.claimed) >= renewEvery {
-			l.claimed = now
+		if l.busy && l.name != "" && now.Sub(l.claimedAt) >= claimRenewInterval {
+			l.claimedAt = now
 			s.notes.SetNote(l.name, uint32(s.notes.JobRank(l.name)))
 		}
 	}
 }
 
-// sent records that an alert needs no further attempt.
-func (s *schedule) sent(a *alert, now time.Time) {
+// markSent records that an alert needs no further attempt.
+func (s *schedule) markSent(a *alert, now time.Time) {
 	if !a.isLocal() {
-		s.notes.SetNote(a.key(), a.count) // if the cluster has no room, the own note must do
+		// If the cluster has no room for the note, this director's own note below must do.
+		s.notes.SetNote(a.key(), a.count)
 	}
 	if x := s.subjects[a.Member]; x != nil {
 		if x.notes == nil {
 			x.notes = map[string]core.Note{}
 		}
 		x.notes[a.name] = core.Note{Count: a.count, At: now}
+	}
+}
+
+// isRetry reports whether the alert goes only to recipients that were deferred.
+func (a *alert) isRetry() bool { return a.deferredRecipients != nil }
+
+// setDeferred records which recipients still wait for alerts that were mailed. An alert
+// replaces the one before it on the same subject, so the records cannot outgrow the table.
+func (s *schedule) setDeferred(alerts []alert, waiting []string, now time.Time) {
+	for _, a := range alerts {
+		switch {
+		// The alerts on start, stop and reload get only one attempt.
+		case a.status == health.Unknown:
+		case waiting == nil:
+			delete(a.lane.deferred, a.key())
+		default:
+			if a.lane.deferred == nil {
+				a.lane.deferred = map[string]alert{}
+			}
+			a.deferredRecipients, a.retryAt = waiting, now.Add(retryInterval)
+			a.lane.deferred[a.key()] = a
+		}
+	}
+}
+
+// addRetries gives each idle lane a batch of deferred alerts that are due and have the same
+// recipients. It forgets the alerts that are no longer true.
+func (s *schedule) addRetries(batches map[*lane][]alert, now time.Time) {
+	for _, l := range s.lanes {
+		if l.busy || now.Before(l.resumeAt) || batches[l] != nil {
+			continue
+		}
+		for _, key := range slices.Sorted(maps.Keys(l.deferred)) {
+			a, batch := l.deferred[key], batches[l]
+			if x := s.subjects[a.Member]; x == nil || !x.since.Equal(a.since) {
+				delete(l.deferred, key)
+			} else if !now.Before(a.retryAt) && len(batch) < maxBatch && (batch == nil || slices.Equal(a.deferredRecipients, batch[0].deferredRecipients)) {
+				batches[l] = append(batch, a)
+			}
+		}
 	}
 }

@@ -91,14 +91,14 @@ func TestSchedule(t *testing.T) {
 				if i == 0 && c.dies > 0 && second >= c.dies {
 					continue
 				}
-				d.observe(set.Table(&st, now), now)
-				for _, batch := range d.due(now) {
+				d.observeTable(set.Table(&st, now), now)
+				for _, batch := range d.takeDueBatches(now) {
 					arrivals[[2]int{i, second + c.takes}] = batch
 				}
 				for _, a := range arrivals[[2]int{i, second}] {
-					d.sent(&a, now)
-					if a.lane.busy = false; a.wants(a.on) {
-						got = append(got, fmt.Sprintf("%c%d %s", 'a'+i, second, a.on))
+					d.markSent(&a, now)
+					if a.lane.busy = false; a.wantsEvent(a.eventName) {
+						got = append(got, fmt.Sprintf("%c%d %s", 'a'+i, second, a.eventName))
 					}
 				}
 			}

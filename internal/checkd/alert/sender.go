@@ -16,10 +16,13 @@ import (
 )
 
 const (
-	maxDeliveries = 16 // at once
-	deliveryTime  = 30 * time.Second
-	stopTime      = 3 * time.Second       // for the alerts on "stop"
-	gatherTime    = 50 * time.Millisecond // between two looks at the table
+	// maxDeliveries bounds the deliveries that run at once.
+	maxDeliveries   = 16
+	deliveryTimeout = 30 * time.Second
+	// stopTimeout bounds the delivery of the alerts on "stop".
+	stopTimeout = 3 * time.Second
+	// gatherInterval is the shortest pause between two looks at the table.
+	gatherInterval = 50 * time.Millisecond
 )
 
 // A Cluster has the table and the notes. *cluster.Node is one.
@@ -39,14 +42,16 @@ type Stats struct {
 
 // A Sender sends the alerts. It is a task, and only Run blocks.
 type Sender struct {
-	log            *slog.Logger
-	cluster        Cluster
-	host, sendmail string
-	settings       atomic.Pointer[settings.Settings]
-	wake, places   chan struct{}
-	sent, failed   atomic.Uint64
-	loads          atomic.Uint64 // loads counts the calls of Configure.
-	announcing     atomic.Bool   // a start or a reload
+	log                 *slog.Logger
+	cluster             Cluster
+	host, sendmail      string
+	settings            atomic.Pointer[settings.Settings]
+	wake, deliverySlots chan struct{}
+	sent, failed        atomic.Uint64
+	// loads counts the calls of Configure.
+	loads atomic.Uint64
+	// announcing is true while the alerts on a start or a reload are being delivered.
+	announcing atomic.Bool
 
 	mu       sync.Mutex
 	schedule schedule
@@ -54,10 +59,11 @@ type Sender struct {
 
 // New returns a Sender without rules.
 func New(log *slog.Logger, c Cluster) *Sender {
-	host, _ := os.Hostname() // only a label
+	// The name is only a label, so an error does not matter.
+	host, _ := os.Hostname()
 	return &Sender{
 		log: log, cluster: c, host: host, sendmail: "/usr/sbin/sendmail", schedule: schedule{notes: c},
-		wake: make(chan struct{}, 1), places: make(chan struct{}, maxDeliveries),
+		wake: make(chan struct{}, 1), deliverySlots: make(chan struct{}, maxDeliveries),
 	}
 }
 
@@ -74,7 +80,7 @@ func (s *Sender) Update(set *settings.Settings) {
 	s.Wake()
 }
 
-// Wake says that the table has changed.
+// Wake informs the Sender that the table has changed.
 func (s *Sender) Wake() {
 	task.Wake(s.wake)
 }
@@ -98,15 +104,15 @@ func (s *Sender) Run(ctx context.Context) error {
 	var configured *settings.Settings
 	var announced uint64
 	event := settings.OnStart
-	for ok := true; ok; ok = task.Pause(ctx, gatherTime) {
+	for ok := true; ok; ok = task.Pause(ctx, gatherInterval) {
 		loads, set := s.loads.Load(), s.settings.Load()
-		for l, batch := range s.plan(set, set != configured) {
-			deliveries.Go(func() { s.work(ctx, l, batch) })
+		for l, batch := range s.dueBatches(set, set != configured) {
+			deliveries.Go(func() { s.deliverBatch(ctx, l, batch) })
 		}
 		if configured = set; loads != announced && s.announcing.CompareAndSwap(false, true) {
 			alerts := s.alertsOn(event)
 			announced, event = loads, settings.OnReload
-			deliveries.Go(func() { s.announce(ctx, alerts) })
+			deliveries.Go(func() { s.deliverDaemonAlerts(ctx, alerts) })
 		}
 		select {
 		case <-ctx.Done():
@@ -115,37 +121,37 @@ func (s *Sender) Run(ctx context.Context) error {
 		}
 	}
 	deliveries.Wait()
-	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTime)
+	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
 	defer cancel()
-	s.announce(last, s.alertsOn(settings.OnStop))
+	s.deliverDaemonAlerts(last, s.alertsOn(settings.OnStop))
 	return nil
 }
 
-func (s *Sender) plan(set *settings.Settings, isNew bool) map[*lane][]alert {
+func (s *Sender) dueBatches(set *settings.Settings, isNew bool) map[*lane][]alert {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if isNew {
 		s.schedule.configure(set)
 	}
-	if len(s.schedule.all) == 0 {
+	if len(s.schedule.allRules) == 0 {
 		return nil
 	}
-	s.schedule.observe(s.cluster.Table(), time.Now())
-	s.schedule.observeTrouble(s.cluster.CheckingProblem(), time.Now())
-	return s.schedule.due(time.Now())
+	s.schedule.observeTable(s.cluster.Table(), time.Now())
+	s.schedule.observeCheckingProblem(s.cluster.CheckingProblem(), time.Now())
+	return s.schedule.takeDueBatches(time.Now())
 }
 
 func (s *Sender) alertsOn(event string) (alerts []alert) {
-	for _, r := range s.schedule.all {
-		if r.wants(event) {
-			alerts = append(alerts, alert{rule: r, on: event, subject: subject{since: time.Now()}})
+	for _, r := range s.schedule.allRules {
+		if r.wantsEvent(event) {
+			alerts = append(alerts, alert{rule: r, eventName: event, subject: subject{since: time.Now()}})
 		}
 	}
 	return alerts
 }
 
-// announce tries each alert on this daemon itself once.
-func (s *Sender) announce(ctx context.Context, alerts []alert) {
+// deliverDaemonAlerts tries once to deliver each alert on this daemon's start, reload or stop.
+func (s *Sender) deliverDaemonAlerts(ctx context.Context, alerts []alert) {
 	var all sync.WaitGroup
 	for one := range slices.Chunk(alerts, 1) {
 		all.Go(func() { s.deliver(ctx, one) })
@@ -154,42 +160,43 @@ func (s *Sender) announce(ctx context.Context, alerts []alert) {
 	s.announcing.Store(false)
 }
 
-// work delivers a batch as one mail, or by one run of the program for each alert.
-func (s *Sender) work(ctx context.Context, l *lane, batch []alert) {
+// deliverBatch delivers a batch as one mail, or by one run of the program for each alert.
+func (s *Sender) deliverBatch(ctx context.Context, l *lane, batch []alert) {
 	size, pause := 1, time.Duration(0)
 	if batch[0].Command == nil {
 		size, pause = len(batch), mailPause
 	}
 	for part := range slices.Chunk(batch, size) {
-		if part[0].isRetry() { // the cluster knows these alerts as sent
+		// The cluster's notes already have these alerts as sent.
+		if part[0].isRetry() {
 			s.deliver(ctx, part)
 			continue
 		}
 		// A hook gets one attempt, since it shares its lane with all others.
 		if !s.deliver(ctx, part) && !part[0].isHook() {
-			pause = retryAfter
+			pause = retryInterval
 			break
 		}
 		s.mu.Lock()
 		for i := range part {
-			s.schedule.sent(&part[i], time.Now())
+			s.schedule.markSent(&part[i], time.Now())
 		}
 		s.mu.Unlock()
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	l.busy, l.resume = false, time.Now().Add(pause)
+	l.busy, l.resumeAt = false, time.Now().Add(pause)
 	s.Wake()
 }
 
 // deliver sends alerts of one rule. It reports false if they should be tried again.
 func (s *Sender) deliver(ctx context.Context, alerts []alert) (done bool) {
 	// A rule for recoveries alone must still note the outages, and the other way round.
-	if alerts = slices.DeleteFunc(slices.Clone(alerts), func(a alert) bool { return !a.wants(a.on) }); len(alerts) == 0 {
+	if alerts = slices.DeleteFunc(slices.Clone(alerts), func(a alert) bool { return !a.wantsEvent(a.eventName) }); len(alerts) == 0 {
 		return true
 	}
-	s.places <- struct{}{}
-	defer func() { <-s.places }()
+	s.deliverySlots <- struct{}{}
+	defer func() { <-s.deliverySlots }()
 	if ctx.Err() != nil {
 		return false
 	}
@@ -198,9 +205,9 @@ func (s *Sender) deliver(ctx context.Context, alerts []alert) (done bool) {
 	}
 	var err error
 	if alerts[0].Command != nil {
-		done, err = s.run(ctx, &alerts[0])
+		done, err = s.runProgram(ctx, &alerts[0])
 	} else {
-		done, err = s.mail(ctx, alerts)
+		done, err = s.sendMail(ctx, alerts)
 	}
 	if err != nil {
 		s.failed.Add(1)
@@ -213,7 +220,7 @@ func (s *Sender) deliver(ctx context.Context, alerts []alert) (done bool) {
 }
 
 func (s *Sender) causeOf(a *alert) string {
-	for _, p := range a.probes {
+	for _, p := range a.checks {
 		if st := s.cluster.CheckStatus(p.ID); st.Status == health.Down {
 			return p.Check.Name + ": " + st.Cause
 		}

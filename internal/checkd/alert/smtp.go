@@ -14,10 +14,10 @@ import (
 	"saru/internal/checkd/settings"
 )
 
-// relay sends a message to the recipients that the server accepts. It returns those that
+// sendBySMTP sends a message to the recipients that the server accepts. It returns those that
 // neither got the message nor were refused for good. ctx must end afterwards.
-func (s *Sender) relay(ctx context.Context, server string, m *message) (sent bool, deferred []string, err error) {
-	c, err := s.connect(ctx, server, true)
+func (s *Sender) sendBySMTP(ctx context.Context, server string, m *message) (sent bool, deferred []string, err error) {
+	c, err := s.dialSMTP(ctx, server, true)
 	if err != nil {
 		return false, m.to, err
 	}
@@ -52,9 +52,9 @@ func (s *Sender) relay(ctx context.Context, server string, m *message) (sent boo
 	return err == nil, deferred, errors.Join(append(refusals, err)...)
 }
 
-// connect returns a session that ends with ctx. Like mail servers among themselves, it accepts
+// dialSMTP returns a session that ends with ctx. Like mail servers among themselves, it accepts
 // any certificate and falls back to clear text (RFC 7435). No password is sent.
-func (s *Sender) connect(ctx context.Context, server string, tryTLS bool) (*smtp.Client, error) {
+func (s *Sender) dialSMTP(ctx context.Context, server string, tryTLS bool) (*smtp.Client, error) {
 	host, port, err := settings.SplitPort(server)
 	if err != nil {
 		return nil, err
@@ -75,7 +75,7 @@ func (s *Sender) connect(ctx context.Context, server string, tryTLS bool) (*smtp
 		if err := c.StartTLS(&tls.Config{ServerName: host, InsecureSkipVerify: true}); err != nil {
 			conn.Close()
 			s.log.Warn("STARTTLS failed; sending the alert in clear text", "server", server, "err", err)
-			return s.connect(ctx, server, false)
+			return s.dialSMTP(ctx, server, false)
 		}
 	}
 	return c, nil

@@ -55,7 +55,7 @@ func TestTheNextDirectorTakesOver(t *testing.T) {
 		s := New(log, n)
 		s.Configure(set)
 		s.schedule.configure(set)
-		rank := n.JobRank(s.schedule.all[0].name)
+		rank := n.JobRank(s.schedule.allRules[0].name)
 		s.sendmail = b.script(fmt.Sprintf("test %d != 0 && sed -n 's/^Subject.* is /%[1]d /p'", rank))
 		tasks.Go(func() { s.Run(ctx) })
 		b.node, b.sender = n, s

@@ -12,7 +12,7 @@ import (
 func (a *alert) summary() string {
 	switch {
 	case a.status == health.Unknown:
-		return "checkd: " + a.on
+		return "checkd: " + a.eventName
 	case a.isDirector() && a.status == health.Down:
 		return "checkd: a director cannot judge the real servers"
 	case a.isDirector():

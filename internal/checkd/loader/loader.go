@@ -4,11 +4,17 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"io"
+	"os"
 	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
 
 	"saru/internal/checkd/loader/keepalived"
 	"saru/internal/checkd/loader/ldirectord"
 	"saru/internal/checkd/loader/mon"
+	"saru/internal/checkd/names"
 	"saru/internal/checkd/settings"
 	"saru/internal/config"
 )
@@ -18,10 +24,13 @@ import (
 type Loader struct {
 	Files    keepalived.Files
 	Resolver settings.Resolver
-	Format   string // "" to detect it
-	ID       string // keepalived's configuration id
+	// Format is one of the formats, or "" to detect it.
+	Format string
+	// ID is keepalived's configuration id.
+	ID string
 
-	Converting bool // see settings.File
+	// Converting is settings.File.Converting.
+	Converting bool
 
 	// DeferNames leaves the names with resolve= without servers. The daemon follows them itself.
 	DeferNames bool
@@ -30,23 +39,25 @@ type Loader struct {
 // A Result is an accepted configuration.
 type Result struct {
 	*settings.Settings
-	File    *settings.File // includes the content of an ldirectord.cf that it names
+	// File includes the content of an ldirectord.cf that the file names.
+	File    *settings.File
 	Remarks []string
 
-	Ldirectord string // the path of the ldirectord.cf that was read, if any
+	// Ldirectord is the path of the ldirectord.cf that was read, if any.
+	Ldirectord string
 }
 
-// Load reads and validates the file called name. Its errors are config.Invalidf, with one
-// line for each mistake.
+// Load reads and validates the file called name. Its errors are those of config.Invalidf, with
+// one line for each mistake.
 func (l *Loader) Load(ctx context.Context, name string) (*Result, error) {
 	var report settings.Report
-	text, err := l.read(name)
+	text, err := l.readNonEmpty(name)
 	if err != nil {
 		return nil, config.Invalidf("%w", err)
 	}
 	format := l.Format
 	if format == "" {
-		format = detect(name, text)
+		format = detectFormat(name, text)
 	}
 	f, err := l.parse(name, format, text, &report)
 	if err != nil {
@@ -59,7 +70,7 @@ func (l *Loader) Load(ctx context.Context, name string) (*Result, error) {
 		if !filepath.IsAbs(other) {
 			other = filepath.Join(filepath.Dir(name), other)
 		}
-		text, err := l.read(other)
+		text, err := l.readNonEmpty(other)
 		if err != nil {
 			return nil, config.Invalidf("%v: %w", f.At("ldirectord"), err)
 		}
@@ -74,8 +85,8 @@ func (l *Loader) Load(ctx context.Context, name string) (*Result, error) {
 	return r, nil
 }
 
-// read refuses an empty file: a failed copy must not remove all services.
-func (l *Loader) read(name string) ([]byte, error) {
+// readNonEmpty refuses an empty file, because a failed copy must not remove all services.
+func (l *Loader) readNonEmpty(name string) ([]byte, error) {
 	text, err := l.Files.ReadFile(name)
 	if err == nil && len(bytes.TrimSpace(config.NormalizeText(text))) == 0 {
 		return nil, fmt.Errorf("%s is empty", name)
@@ -98,4 +109,88 @@ func (l *Loader) parse(name, format string, text []byte, report *settings.Report
 		return nil, config.Invalidf("%s: unknown format; use --format with toml, ldirectord, keepalived or mon", name)
 	}
 	return f, nil
+}
+
+const maxFileSize = 32 << 20
+
+// Disk is the machine's file system.
+type Disk struct{}
+
+// ReadFile reads a file of at most 32 MiB.
+func (Disk) ReadFile(name string) ([]byte, error) {
+	f, err := os.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	text, err := io.ReadAll(io.LimitReader(f, maxFileSize+1))
+	if len(text) > maxFileSize {
+		return nil, fmt.Errorf("%s is larger than %d MiB", name, maxFileSize>>20)
+	}
+	return text, err
+}
+
+// Glob is filepath.Glob.
+func (Disk) Glob(pattern string) ([]string, error) { return filepath.Glob(pattern) }
+
+// The formats.
+const (
+	TOML       = "toml"
+	Ldirectord = "ldirectord"
+	Keepalived = "keepalived"
+	Mon        = "mon"
+)
+
+// formatSignatures match lines that only one format has.
+var formatSignatures = []struct {
+	format string
+	line   *regexp.Regexp
+}{
+	{TOML, regexp.MustCompile(`^(\[+\s*(service|alert|check)\s*[\].]|ldirectord\s*=)`)},
+	{Ldirectord, regexp.MustCompile(`(?i)^(virtual6?|real6?|checktimeout|checkinterval|quiescent|autoreload)[\s\pZ]*=`)},
+	{Keepalived, regexp.MustCompile(`^(virtual_server|global_defs|vrrp_|include\s)`)},
+	{Mon, regexp.MustCompile(`^(hostgroup|watch|mondir|alertdir)\b`)},
+}
+
+// detectFormat returns a file's format, or "". Its content counts before its name, except
+// for *.toml.
+func detectFormat(name string, text []byte) string {
+	if filepath.Ext(name) == ".toml" {
+		return TOML
+	}
+	for _, line := range settings.Lines(name, text) {
+		for _, s := range formatSignatures {
+			if s.line.MatchString(strings.TrimLeftFunc(line, settings.IsBlank)) {
+				return s.format
+			}
+		}
+	}
+	for _, s := range formatSignatures {
+		if strings.HasPrefix(filepath.Base(name), s.format+".") {
+			return s.format
+		}
+	}
+	return ""
+}
+
+// resolveNames fills in the servers of the lines with resolve=. A name that fails is only
+// remarked on, because the daemon starts without it too.
+func (l *Loader) resolveNames(ctx context.Context, r *Result) {
+	endpoints := map[names.Query][]names.Endpoint{}
+	if !l.DeferNames {
+		answers := names.NewResolver(l.Resolver, r.DNS.Servers).LookupAll(ctx, r.Queries)
+		for _, q := range r.Queries {
+			a, leftOut := r.FilterAnswer(q, answers[q])
+			r.Remarks = append(r.Remarks, leftOut...)
+			if endpoints[q] = a.Endpoints; a.Err != nil {
+				r.Remarks = append(r.Remarks, fmt.Sprintf("cannot resolve %v: %v; checkd keeps asking while it runs", q, a.Err))
+			}
+		}
+	}
+	r.Settings = r.Expand(endpoints, nil)
+	for _, text := range r.LeftOut {
+		if !slices.Contains(r.Remarks, text) {
+			r.Remarks = append(r.Remarks, text)
+		}
+	}
 }

@@ -13,16 +13,18 @@ const (
 	// MaxEndpoints is the most endpoints that are taken from one answer.
 	MaxEndpoints = 4096
 
-	// maxTarget is the length at which a target's name is cut, so that an endpoint fits
+	// maxTargetLength is the length at which a target's name is cut, so that an endpoint fits
 	// into one of the cluster's records.
-	maxTarget = 180
+	maxTargetLength = 180
 )
 
-// A Query is a name that is followed.
+// A Query is a DNS name whose addresses checkd follows.
 type Query struct {
-	Name string // Name is in lower case. It ends with a dot only if it was written so.
+	// Name is in lower case. It ends with a dot only if it was written so.
+	Name string
 	SRV  bool
-	IPv6 bool // IPv6 selects the family of the addresses, also those of SRV targets.
+	// IPv6 selects the family of the addresses, also those of SRV targets.
+	IPv6 bool
 }
 
 // Type returns the types of the records that q asks for, such as "A" or "SRV+AAAA".
@@ -52,7 +54,7 @@ type Endpoint struct {
 	Target           string
 }
 
-// NoService stands for the SRV target ".", which says that the service is decidedly not
+// NoService stands for the SRV target ".", which means that the service is decidedly not
 // available (RFC 2782). With it, a name that has ever been answered has some endpoint.
 var NoService = Endpoint{Target: "."}
 
@@ -72,11 +74,11 @@ func (q Query) Parse(text string) (e Endpoint, valid bool) {
 	// A field that does not parse fails the comparison below.
 	e.Addr, _ = netip.ParseAddrPort(addr)
 	_, _ = fmt.Sscanf(rest, "%d,%d,%s", &e.Priority, &e.Weight, &e.Target)
-	return e, e.String() == text && text == printable.Line(text, '?') && (e == NoService || q.accepts(e.Addr.Addr()))
+	return e, e.String() == text && text == printable.Line(text, '?') && (e == NoService || q.acceptsAddr(e.Addr.Addr()))
 }
 
-// accepts reports whether IPVS can send to addr in a service of q's family.
-func (q Query) accepts(addr netip.Addr) bool {
+// acceptsAddr reports whether IPVS can send to addr in a service of q's family.
+func (q Query) acceptsAddr(addr netip.Addr) bool {
 	return addr.IsValid() && addr.Is6() == q.IPv6 && !addr.Is4In6() && addr.Zone() == "" && !addr.IsUnspecified() && !addr.IsMulticast()
 }
 

@@ -30,7 +30,8 @@ const (
 
 // Options are the section [dns].
 type Options struct {
-	Servers  []netip.AddrPort // Servers is empty if the machine's resolver is used.
+	// Servers is empty if the machine's resolver is used.
+	Servers  []netip.AddrPort
 	Interval time.Duration
 	Hold     time.Duration
 
@@ -50,8 +51,10 @@ type srvClient interface {
 // An Answer is the result of a lookup. If only some targets of an SRV name failed, it has
 // both endpoints and an error.
 type Answer struct {
-	Endpoints  []Endpoint // Endpoints is sorted, and has no duplicates.
-	Unresolved []string   // Unresolved has the targets that failed.
+	// Endpoints is sorted, and has no duplicates.
+	Endpoints []Endpoint
+	// Unresolved has the targets that failed.
+	Unresolved []string
 	Err        error
 }
 
@@ -97,7 +100,7 @@ func (r Resolver) Lookup(ctx context.Context, q Query) (a Answer) {
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	// A server that is down costs its timeout once, and not again for each target.
-	s := &session{Resolver: r}
+	s := &lookupSession{Resolver: r}
 	if q.SRV {
 		a = s.lookupService(ctx, q)
 	} else {
@@ -109,19 +112,20 @@ func (r Resolver) Lookup(ctx context.Context, q Query) (a Answer) {
 	return a
 }
 
-// A session is one Lookup.
-type session struct {
+// A lookupSession is one call of Lookup.
+type lookupSession struct {
 	Resolver
-	first int // first is the index of the server that answered for the SRV name.
+	// firstServer is the index of the name server that answered for the SRV name.
+	firstServer int
 }
 
-func (s *session) lookupHost(ctx context.Context, q Query, name string) (all []Endpoint, _ error) {
+func (s *lookupSession) lookupHost(ctx context.Context, q Query, name string) (all []Endpoint, _ error) {
 	network := "ip4"
 	if q.IPv6 {
 		network = "ip6"
 	}
 	var addrs []netip.Addr
-	_, err := s.ask(ctx, name, func(ctx context.Context, c Client, name string) (err error) {
+	_, err := s.askServers(ctx, name, func(ctx context.Context, c Client, name string) (err error) {
 		addrs, err = c.LookupNetIP(ctx, network, name)
 		return err
 	})
@@ -129,7 +133,7 @@ func (s *session) lookupHost(ctx context.Context, q Query, name string) (all []E
 		return nil, err
 	}
 	for _, addr := range addrs {
-		if addr = addr.Unmap(); q.accepts(addr) {
+		if addr = addr.Unmap(); q.acceptsAddr(addr) {
 			all = append(all, Endpoint{Addr: netip.AddrPortFrom(addr, 0)})
 		}
 	}
@@ -139,9 +143,9 @@ func (s *session) lookupHost(ctx context.Context, q Query, name string) (all []E
 	return all, nil
 }
 
-func (s *session) lookupService(ctx context.Context, q Query) (a Answer) {
+func (s *lookupSession) lookupService(ctx context.Context, q Query) (a Answer) {
 	var records []*net.SRV
-	s.first, a.Err = s.ask(ctx, q.Name, func(ctx context.Context, c Client, name string) (err error) {
+	s.firstServer, a.Err = s.askServers(ctx, q.Name, func(ctx context.Context, c Client, name string) (err error) {
 		client, able := c.(srvClient)
 		if !able {
 			return errors.ErrUnsupported
@@ -167,7 +171,7 @@ func (s *session) lookupService(ctx context.Context, q Query) (a Answer) {
 	return s.lookupTargets(ctx, q, byTarget)
 }
 
-func (s *session) lookupTargets(ctx context.Context, q Query, byTarget map[string][]*net.SRV) (a Answer) {
+func (s *lookupSession) lookupTargets(ctx context.Context, q Query, byTarget map[string][]*net.SRV) (a Answer) {
 	targets := slices.Sorted(maps.Keys(byTarget))
 	hosts := make([]Answer, len(targets))
 	var g errgroup.Group
@@ -182,7 +186,7 @@ func (s *session) lookupTargets(ctx context.Context, q Query, byTarget map[strin
 	}
 	_ = g.Wait() // The errors are in hosts.
 	for i, target := range targets {
-		label := target[:min(len(target), maxTarget)]
+		label := target[:min(len(target), maxTargetLength)]
 		if err := hosts[i].Err; err != nil {
 			a.Unresolved, a.Err = append(a.Unresolved, label), cmp.Or(a.Err, fmt.Errorf("target %s: %w", target, err))
 		}
@@ -197,22 +201,22 @@ func (s *session) lookupTargets(ctx context.Context, q Query, byTarget map[strin
 	return a
 }
 
-// ask calls lookup for one server after the other, until one of them answers. It returns
+// askServers calls lookup for one server after the other, until one of them answers. It returns
 // that server's index.
-func (s *session) ask(ctx context.Context, name string, lookup func(context.Context, Client, string) error) (server int, err error) {
+func (s *lookupSession) askServers(ctx context.Context, name string, lookup func(context.Context, Client, string) error) (server int, err error) {
 	if len(s.servers) == 0 {
-		return 0, explain(lookup(ctx, s.system, name))
+		return 0, simplifyError(lookup(ctx, s.system, name))
 	}
 	// The machine's search domains belong to the machine's name servers.
 	name = strings.TrimSuffix(name, ".") + "."
 	for i := range s.servers {
-		server = (s.first + i) % len(s.servers)
+		server = (s.firstServer + i) % len(s.servers)
 		addr := s.servers[server].String()
 		client := &net.Resolver{PreferGo: true, Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, network, addr)
 		}}
 		ctx, cancel := context.WithTimeout(ctx, serverTimeout)
-		err = explain(lookup(ctx, client, name))
+		err = simplifyError(lookup(ctx, client, name))
 		cancel()
 		if err == nil || errors.Is(err, errNotFound) {
 			break
@@ -223,9 +227,9 @@ func (s *session) ask(ctx context.Context, name string, lookup func(context.Cont
 
 var errNotFound = errors.New("there is no such name, or it has no such record")
 
-// explain replaces the messages of package net. They name a server of resolv.conf even if
+// simplifyError replaces the messages of package net. They name a server of resolv.conf even if
 // another one was asked, and a port that differs each time.
-func explain(err error) error {
+func simplifyError(err error) error {
 	dns, is := errors.AsType[*net.DNSError](err)
 	switch {
 	case !is:

@@ -12,7 +12,8 @@ import (
 // that is rolled back makes one swap too, so it takes several.
 const (
 	rotationSwaps = 3
-	rotationHolds = 20 // The memory of addresses and swaps lasts this many hold times.
+	// rotationMemoryHolds is for how many hold times addresses and swaps are remembered.
+	rotationMemoryHolds = 20
 )
 
 // A Tracker turns one director's answers for one name into changes of the shared set. It
@@ -21,9 +22,11 @@ type Tracker struct {
 	// misses counts the answers in a row that lacked an endpoint of the shared set.
 	misses map[Endpoint]int
 
-	seen  map[netip.AddrPort]sighting
-	clock time.Duration   // clock is the sum of the intervals of all answers.
-	swaps []time.Duration // swaps has the times of the latest swaps.
+	seen map[netip.AddrPort]sighting
+	// clock is the sum of the intervals of all answers.
+	clock time.Duration
+	// swaps has the times of the latest swaps.
+	swaps []time.Duration
 }
 
 type sighting struct {
@@ -36,15 +39,16 @@ func (t *Tracker) Remember(endpoints []Endpoint) {
 	if t.seen == nil {
 		t.seen = map[netip.AddrPort]sighting{}
 	}
-	for _, e := range slices.Backward(endpoints) { // The preferred one of an address stays.
+	// Going backward lets the preferred endpoint of an address win.
+	for _, e := range slices.Backward(endpoints) {
 		if _, known := t.seen[e.Addr]; known || len(t.seen) < 2*MaxEndpoints {
 			t.seen[e.Addr] = sighting{e, t.clock}
 		}
 	}
 }
 
-// Rotating reports whether the answers seem to be rotating subsets.
-func (t *Tracker) Rotating() bool { return len(t.swaps) >= rotationSwaps }
+// IsRotating reports whether the answers seem to be rotating subsets.
+func (t *Tracker) IsRotating() bool { return len(t.swaps) >= rotationSwaps }
 
 // Observe takes an answer, of which there is one in each o.Interval. shared has the time at
 // which each endpoint of the shared set was last confirmed, by any director. Observe returns
@@ -57,7 +61,7 @@ func (t *Tracker) Observe(a Answer, shared map[Endpoint]time.Time, o Options, no
 	for _, e := range a.Endpoints {
 		present[e] = true
 	}
-	if t.detectRotation(a.Endpoints, o); t.Rotating() {
+	if t.detectRotation(a.Endpoints, o); t.IsRotating() {
 		for _, s := range t.seen {
 			if _, isShared := shared[s.Endpoint]; isShared {
 				present[s.Endpoint] = true
@@ -93,7 +97,7 @@ func (t *Tracker) detectRotation(answer []Endpoint, o Options) {
 	// The tracker's clock advances with the answers, so it stands while the resolver fails.
 	previous := t.clock
 	t.clock += o.Interval
-	old := func(at time.Duration) bool { return t.clock-at > rotationHolds*o.Hold }
+	old := func(at time.Duration) bool { return t.clock-at > rotationMemoryHolds*o.Hold }
 	maps.DeleteFunc(t.seen, func(_ netip.AddrPort, s sighting) bool { return old(s.at) })
 	t.swaps = slices.DeleteFunc(t.swaps, old)
 

@@ -48,22 +48,22 @@ func parsePort(s string) (uint16, error) {
 	return 0, fmt.Errorf("unknown port %q; use a number up to 65535 or a name from /etc/services", s)
 }
 
-// addresses expands an address, a name or a range, with an optional port. ipv6 selects
+// parseAddresses expands an address, a name or a range, with an optional port. ipv6 selects
 // the family for names.
-func (b *builder) addresses(s string, ipv6 bool, at Place) ([]netip.AddrPort, error) {
+func (b *builder) parseAddresses(s string, ipv6 bool, at Place) ([]netip.AddrPort, error) {
 	hosts, port, err := SplitPort(s)
 	if err != nil {
 		return nil, err
 	}
 	from, to := splitRange(hosts)
-	first, err := b.host(from, ipv6, at)
+	first, err := b.resolveHost(from, ipv6, at)
 	if err != nil {
 		return nil, err
 	}
 	if from == to {
 		return []netip.AddrPort{netip.AddrPortFrom(first, port)}, nil
 	}
-	last, err := b.host(to, ipv6, at)
+	last, err := b.resolveHost(to, ipv6, at)
 	if err != nil {
 		return nil, err
 	}
@@ -99,35 +99,36 @@ func splitRange(s string) (from, to string) {
 	return from, to
 }
 
-// hostName requires a letter in the last label, so a mistyped address is not looked up.
-var hostName = regexp.MustCompile(`^([\w-]+\.)*[\w-]*[A-Za-z][\w-]*\.?$`)
+// hostNamePattern requires a letter in the last label, so a mistyped address is not looked up.
+var hostNamePattern = regexp.MustCompile(`^([\w-]+\.)*[\w-]*[A-Za-z][\w-]*\.?$`)
 
 type (
-	query  struct{ network, name string }
-	answer struct {
+	hostQuery  struct{ network, name string }
+	hostAnswer struct {
 		addrs []netip.Addr
 		err   error
 	}
 )
 
-func (b *builder) host(s string, ipv6 bool, at Place) (netip.Addr, error) {
+// resolveHost returns the address that s is, or the lowest address of the name s.
+func (b *builder) resolveHost(s string, ipv6 bool, at Place) (netip.Addr, error) {
 	if a, err := netip.ParseAddr(s); err == nil {
 		if a.Zone() != "" || a.Unmap().IsUnspecified() {
 			return a, fmt.Errorf("IPVS cannot use the address %s; name one host, without a zone", s)
 		}
 		return a.Unmap(), nil
 	}
-	if !hostName.MatchString(s) {
+	if !hostNamePattern.MatchString(s) {
 		return netip.Addr{}, fmt.Errorf("%q is not an address or a host name", s)
 	}
-	q := query{"ip4", s}
+	q := hostQuery{"ip4", s}
 	if ipv6 {
 		q.network = "ip6"
 	}
-	a, known := b.names[q]
+	a, known := b.hostAnswers[q]
 	if !known {
 		a.addrs, a.err = b.lookup(q)
-		b.names[q] = a
+		b.hostAnswers[q] = a
 	}
 	if a.err == nil && len(a.addrs) == 0 {
 		a.err = errors.New("no address")

@@ -21,70 +21,83 @@ import (
 // Settings are a validated configuration with its defaults filled in.
 type Settings struct {
 	health.Config
-	Alerts      []AlertRule
-	Maintenance string // a file in this directory drains the server that it is named after
-	MaxPrograms int    // external programs that may run at once
+	Alerts []AlertRule
+	// Maintenance is the directory in which a file drains the server that it is named after.
+	Maintenance string
+	// MaxPrograms is the number of external programs that may run at once.
+	MaxPrograms int
 	Cluster     Cluster
 	Socket      string
-	Metrics     string // "" for none
-	Mail        Mail
+	// Metrics is the address at which metrics are served, or "" for none.
+	Metrics string
+	Mail    Mail
 
-	DNS     names.Options
-	Queries []names.Query // Queries has the names with resolve=, each once. Expand fills in their servers.
-	Hosts   []Host        // Hosts has all other names.
+	DNS names.Options
+	// Queries has the names with resolve=, each once. Expand fills in their servers.
+	Queries []names.Query
+	// Hosts has all other names.
+	Hosts []Host
 
-	Found   map[health.Member][]Found `json:"-"`
-	LeftOut []string                  // LeftOut says which endpoints of the Queries are not servers, and why.
-	builder *builder                  // builder is kept for Expand, and is nil without Queries.
+	// Sources has, for each server that comes from DNS, the names that stand for it.
+	Sources map[health.Member][]DNSSource `json:"-"`
+	// LeftOut explains which endpoints of the Queries are not servers, and why.
+	LeftOut []string
+	// builder is kept for Expand. It is nil without Queries.
+	builder *builder
 }
 
 const (
-	maxEntries  = 1_000_000           // services, servers and their checks together
-	maxDuration = 31 * 24 * time.Hour // of any key
+	// maxEntries bounds the services, the servers and their checks together.
+	maxEntries = 1_000_000
+	// maxDuration bounds every duration in the file.
+	maxDuration = 31 * 24 * time.Hour
 )
 
-const defaultMetrics = "127.0.0.1:9645" // saru's and syncd's ports begin above it
+// defaultMetrics is the default of control.metrics. The ports of saru and syncd begin above
+// it.
+const defaultMetrics = "127.0.0.1:9645"
 
+// A builder validates a File and builds its Settings.
 type builder struct {
 	*Report
-	out     Settings
-	entries int
+	out        Settings
+	entryCount int
 
-	lookup   func(query) ([]netip.Addr, error)
-	names    map[query]answer
-	checks   map[string]*check
-	probes   map[health.TargetCheckID]*health.TargetCheck
-	services map[health.ServiceID]Place
+	lookup       func(hostQuery) ([]netip.Addr, error)
+	hostAnswers  map[hostQuery]hostAnswer
+	checks       map[string]*definedCheck
+	targetChecks map[health.TargetCheckID]*health.TargetCheck
+	services     map[health.ServiceID]Place
 
-	pools       map[health.ServiceID][]*pool
-	poolsByName map[names.Query][]*pool
+	pools       map[health.ServiceID][]*dnsPool
+	poolsByName map[names.Query][]*dnsPool
 }
 
-// Build validates f and resolves its names. It fails if r has any error afterwards,
-// including those of the file's reader. Names with resolve= are left to Settings.Expand.
+// Build validates f and resolves its names. It fails if r has any error afterwards, including
+// those of the file's reader. Names with resolve= are left to Settings.Expand.
 func (f *File) Build(ctx context.Context, resolver Resolver, r *Report) (*Settings, error) {
 	servers := 0
 	for _, s := range f.Services {
 		servers += len(s.Servers)
 	}
 	b := &builder{
-		Report:   r,
-		lookup:   func(q query) ([]netip.Addr, error) { return resolver.LookupNetIP(ctx, q.network, q.name) },
-		names:    map[query]answer{},
-		checks:   map[string]*check{},
-		probes:   make(map[health.TargetCheckID]*health.TargetCheck, min(servers, maxEntries)),
-		services: map[health.ServiceID]Place{},
+		Report:       r,
+		lookup:       func(q hostQuery) ([]netip.Addr, error) { return resolver.LookupNetIP(ctx, q.network, q.name) },
+		hostAnswers:  map[hostQuery]hostAnswer{},
+		checks:       map[string]*definedCheck{},
+		targetChecks: make(map[health.TargetCheckID]*health.TargetCheck, min(servers, maxEntries)),
+		services:     map[health.ServiceID]Place{},
 	}
-	b.globals(f)
-	b.dns(f)
+	b.buildGlobals(f)
+	b.buildDNSOptions(f)
 	for _, name := range slices.Sorted(maps.Keys(f.Checks)) {
-		b.checks[name] = b.check(name, f.Checks[name])
+		b.checks[name] = b.buildCheck(name, f.Checks[name])
 	}
 	for _, s := range f.Services {
-		b.service(s)
+		b.addServices(s)
 	}
 	for _, a := range f.Alerts {
-		b.alert(a, nil)
+		b.addAlert(a, nil)
 	}
 	for name, c := range b.checks {
 		if !c.used {
@@ -94,36 +107,36 @@ func (f *File) Build(ctx context.Context, resolver Resolver, r *Report) (*Settin
 	if len(f.Services) == 0 {
 		b.Remarkf(Place{File: f.Start.File}, "there is no virtual service")
 	}
-	s := b.finishNames(f)
+	s := b.collectNames(f)
 	if err := r.Err(); err != nil {
 		return nil, err
 	}
 	return s.Expand(nil, nil), nil
 }
 
-func (b *builder) globals(f *File) {
+func (b *builder) buildGlobals(f *File) {
 	s := &b.out
 	s.Maintenance, s.Cluster, s.Mail = f.Maintenance, f.Cluster, f.Mail
 	s.MaxPrograms = cmp.Or(int(f.MaxPrograms), 32)
 	s.Cluster.KeyFile = cmp.Or(s.Cluster.KeyFile, "/etc/saru/cluster.key")
 	s.Socket, s.Metrics = cmp.Or(f.Control.Socket, api.DefaultSocket), valueOr(f.Control.Metrics, defaultMetrics)
 
-	b.ok(f.At("control.socket"), config.CheckSocketPath("control.socket", s.Socket))
-	b.ok(f.At("control.metrics"), metrics.CheckAddress(s.Metrics, defaultMetrics))
+	b.succeeded(f.At("control.socket"), config.CheckSocketPath("control.socket", s.Socket))
+	b.succeeded(f.At("control.metrics"), metrics.CheckAddress(s.Metrics, defaultMetrics))
 	if s.Cluster.Node != "" {
-		b.ok(f.At("cluster.node"), config.CheckName("cluster.node", s.Cluster.Node, 64))
+		b.succeeded(f.At("cluster.node"), config.CheckName("cluster.node", s.Cluster.Node, 64))
 	}
-	require := func(key, cure string, valid func(string) bool, values ...string) {
+	require := func(key, remedy string, valid func(string) bool, values ...string) {
 		for _, value := range values {
 			if value != "" && !valid(value) {
-				b.Errorf(f.At(key), "%s = %q: use %s", key, value, cure)
+				b.Errorf(f.At(key), "%s = %q: use %s", key, value, remedy)
 			}
 		}
 	}
 	require("maintenance_dir", "an absolute path", filepath.IsAbs, s.Maintenance)
 	require("cluster.key_file", "an absolute path", filepath.IsAbs, s.Cluster.KeyFile)
-	require("cluster.listen", "one IPv4 address of this director, with or without a port below 65535", isOwnAddress, s.Cluster.Listen)
-	require("cluster.peers", "a name or an IPv4 address, with or without a port below 65535", isDirector, s.Cluster.Peers...)
+	require("cluster.listen", "one IPv4 address of this director, with or without a port below 65535", isListenAddress, s.Cluster.Listen)
+	require("cluster.peers", "a name or an IPv4 address, with or without a port below 65535", isDirectorAddress, s.Cluster.Peers...)
 	require("cluster.gateway", "the address of a router", isUnicast, s.Cluster.Gateway)
 	require("mail.server", "HOST or HOST:PORT", isHost, s.Mail.Server)
 	require("mail.from", "a mail address", isMailbox, s.Mail.From)
@@ -135,7 +148,7 @@ func (b *builder) globals(f *File) {
 func isHost(s string) bool {
 	host, _, err := SplitPort(s)
 	addr, _ := netip.ParseAddr(host)
-	return err == nil && (addr.IsValid() || hostName.MatchString(host))
+	return err == nil && (addr.IsValid() || hostNamePattern.MatchString(host))
 }
 
 // isMailbox accepts a mail address or a local user, but nothing that a mailer would
@@ -148,31 +161,32 @@ func isMailbox(s string) bool {
 	return err == nil && s[0] != '-'
 }
 
-// ok records err, and reports whether it is nil.
-func (b *builder) ok(at Place, err error) bool {
+// succeeded reports whether err is nil, and otherwise records it.
+func (b *builder) succeeded(at Place, err error) bool {
 	if err != nil {
 		b.Errorf(at, "%v", err)
 	}
 	return err == nil
 }
 
-// room counts n more entries, and reports whether they are within the limit.
-func (b *builder) room(at Place, n int) bool {
-	if b.entries += n; b.entries > maxEntries {
+// reserveEntries counts n more entries, and reports whether they are within the limit.
+func (b *builder) reserveEntries(at Place, n int) bool {
+	if b.entryCount += n; b.entryCount > maxEntries {
 		b.Errorf(at, "the configuration has more than %d services, servers and checks of servers; use fewer checks, or divide the services among directors", maxEntries)
 	}
-	return b.entries <= maxEntries
+	return b.entryCount <= maxEntries
 }
 
-// choice validates a key that has one of some values. The first is the default.
-func (b *builder) choice(o *Origin, key, value string, known ...string) string {
+// validateChoice validates a key that has one of some values, and returns the value. The first
+// known value is the default.
+func (b *builder) validateChoice(o *Origin, key, value string, known ...string) string {
 	if value != "" && !slices.Contains(known, value) {
 		b.Errorf(o.At(key), "%s = %q: use one of %s", key, value, strings.Join(known, ", "))
 	}
 	return cmp.Or(value, known[0])
 }
 
-func (b *builder) duration(o *Origin, key string, d config.Duration, least time.Duration) time.Duration {
+func (b *builder) validateDuration(o *Origin, key string, d config.Duration, least time.Duration) time.Duration {
 	if d.Std() < least || d.Std() > maxDuration {
 		b.Errorf(o.At(key), "%s = %q: use %v to 31 days", key, d, least)
 	}
@@ -184,4 +198,29 @@ func valueOr[T any](p *T, otherwise T) T {
 		return otherwise
 	}
 	return *p
+}
+
+// ClusterPort is the default port of cluster.listen. checkd also uses the next one, and
+// saru's ports begin above that.
+const ClusterPort = 7944
+
+const maxPeers = 64
+
+// isDirectorAddress accepts a host that gossip can reach, with a port that has a successor.
+func isDirectorAddress(s string) bool {
+	host, port, _ := SplitPort(s)
+	if addr, err := netip.ParseAddr(host); err == nil && (!addr.Is4() || !isUnicast(host)) {
+		return false
+	}
+	return isHost(s) && port < 65535
+}
+
+func isListenAddress(s string) bool {
+	host, _, _ := SplitPort(s)
+	return isDirectorAddress(s) && isUnicast(host)
+}
+
+func isUnicast(s string) bool {
+	addr, err := netip.ParseAddr(s)
+	return err == nil && !addr.IsUnspecified() && !addr.IsMulticast()
 }

@@ -12,12 +12,13 @@ import (
 	"saru/health"
 	"saru/internal/checkspec"
 	"saru/internal/config"
+	"saru/internal/perlre"
 )
 
 // noCheck stands where the name of a check is expected and none is wanted.
 const noCheck = "none"
 
-var checkName = regexp.MustCompile(`^[\w.-]+$`)
+var checkNamePattern = regexp.MustCompile(`^[\w.-]+$`)
 
 var standardPorts = map[string]uint16{
 	"ftp": 21, "smtp": 25, "dns": 53, "http": 80, "pop": 110, "nntp": 119, "imap": 143, "ldap": 389,
@@ -58,27 +59,28 @@ func (c *Check) SetProtocol(kind string, p health.Protocol) {
 	}
 }
 
-type check struct {
+// A definedCheck is a validated section [check.NAME].
+type definedCheck struct {
 	health.TargetCheckBuilder
 	file *Check
 	used bool
 }
 
-func (b *builder) check(name string, f *Check) *check {
+func (b *builder) buildCheck(name string, f *Check) *definedCheck {
 	const shortest = 10 * time.Millisecond
 	interval := valueOr(f.Interval, config.Duration(time.Second))
 	c := &health.Check{
 		Name:     name,
-		Interval: b.duration(&f.Origin, "interval", interval, shortest),
+		Interval: b.validateDuration(&f.Origin, "interval", interval, shortest),
 		Timeout:  interval.Std(),
-		Damping:  b.duration(&f.Origin, "damping", f.Damping, 0),
+		Damping:  b.validateDuration(&f.Origin, "damping", f.Damping, 0),
 		Fall:     valueOr(f.Fall, 3), Rise: valueOr(f.Rise, 2),
 		Connects: int(f.Connects), Interface: f.Interface, Mark: f.Mark,
 	}
 	if f.Timeout != nil {
-		c.Timeout = b.duration(&f.Origin, "timeout", *f.Timeout, shortest)
+		c.Timeout = b.validateDuration(&f.Origin, "timeout", *f.Timeout, shortest)
 	}
-	if !checkName.MatchString(name) || name == noCheck {
+	if !checkNamePattern.MatchString(name) || name == noCheck {
 		b.Errorf(f.Start, "a check cannot be named %q; use letters, digits, _, . and -, and not %q", name, noCheck)
 	}
 	for key, n := range map[string]int{"fall": c.Fall, "rise": c.Rise} {
@@ -86,20 +88,20 @@ func (b *builder) check(name string, f *Check) *check {
 			b.Errorf(f.At(key), "%s = %d: use 1 to 1000", key, n)
 		}
 	}
-	c.Source = b.source(f)
+	c.Source = b.sourceAddress(f)
 	if f.Interface != "" {
-		b.ok(f.At("interface"), config.CheckName("interface", f.Interface, 15))
+		b.succeeded(f.At("interface"), config.CheckName("interface", f.Interface, 15))
 	}
 	c.ProxyProtocol, c.SecretFiles = f.ProxyProtocol, f.SecretFiles
-	b.protocol(c, f)
+	b.setProtocol(c, f)
 	if f.Path != nil {
 		b.refusePathKeys(f)
 	}
-	return &check{TargetCheckBuilder: health.TargetCheckBuilder{Check: c}, file: f}
+	return &definedCheck{TargetCheckBuilder: health.TargetCheckBuilder{Check: c}, file: f}
 }
 
-// protocol sets the kind and the parameters of c, whose other fields are set.
-func (b *builder) protocol(c *health.Check, f *Check) {
+// setProtocol sets the kind and the parameters of c, whose other fields are set.
+func (b *builder) setProtocol(c *health.Check, f *Check) {
 	kinds, p := f.protocols()
 	if len(kinds) > 1 {
 		b.Errorf(f.Start, "check %q has %d protocols (%s); give each a [check.NAME] of its own, and list them in the service's check",
@@ -118,16 +120,17 @@ func (b *builder) protocol(c *health.Check, f *Check) {
 	case f.Agent != nil && f.Port == 0:
 		b.Errorf(f.At(c.Kind), "check %q needs the agent's port", c.Name)
 	default:
-		b.keysWithoutEffect(c, filled.Protocol, f)
+		b.reportIneffectiveKeys(c, filled.Protocol, f)
 	}
 }
 
-// probe applies the named check to a server. The check's own address and port come first.
-func (b *builder) probe(name string, server netip.AddrPort, service health.ServiceID) (*health.TargetCheck, error) {
+// applyCheck applies the named check to a server. The check's own address and port take
+// precedence over the server's.
+func (b *builder) applyCheck(name string, server netip.AddrPort, service health.ServiceID) (*health.TargetCheck, error) {
 	c, addr := b.checks[name], server.Addr()
 	if c.file.Address != "" {
 		var err error
-		if addr, err = b.host(c.file.Address, addr.Is6(), c.file.At("address")); err != nil {
+		if addr, err = b.resolveHost(c.file.Address, addr.Is6(), c.file.At("address")); err != nil {
 			return nil, fmt.Errorf("address of check %q: %w", name, err)
 		}
 	}
@@ -138,15 +141,15 @@ func (b *builder) probe(name string, server netip.AddrPort, service health.Servi
 	if err != nil {
 		return nil, err
 	}
-	return b.share(p), nil
+	return b.internCheck(p), nil
 }
 
-// share returns the one probe that stands for all with the ID of p.
-func (b *builder) share(p *health.TargetCheck) *health.TargetCheck {
-	if shared := b.probes[p.ID]; shared != nil {
+// internCheck returns the one TargetCheck that stands for all with the ID of p.
+func (b *builder) internCheck(p *health.TargetCheck) *health.TargetCheck {
+	if shared := b.targetChecks[p.ID]; shared != nil {
 		return shared
 	}
-	b.probes[p.ID], b.out.Probes = p, append(b.out.Probes, p)
+	b.targetChecks[p.ID], b.out.Probes = p, append(b.out.Probes, p)
 	return p
 }
 
@@ -160,4 +163,23 @@ func (b *builder) knownChecks(at Place, names []string) (known []string) {
 		}
 	}
 	return known
+}
+
+// remarkOnPatterns remarks on the patterns in a check's parameters, at any depth, that may
+// not mean what they mean in Perl.
+func (b *builder) remarkOnPatterns(at Place, parameters reflect.Value) {
+	switch v := reflect.Indirect(parameters); v.Kind() {
+	case reflect.Slice:
+		for _, element := range v.Seq2() {
+			b.remarkOnPatterns(at, element)
+		}
+	case reflect.Struct:
+		for field, value := range v.Fields() {
+			if field.Name != "Expect" && field.Name != "Reject" || value.Kind() != reflect.String {
+				b.remarkOnPatterns(at, value)
+			} else if re, err := perlre.Compile(value.String()); err == nil && re.Remark() != "" {
+				b.Remarkf(at, "%s = %q: %s", strings.ToLower(field.Name), value, re.Remark())
+			}
+		}
+	}
 }

@@ -17,8 +17,9 @@ import (
 
 const (
 	defaultDNSInterval = 5 * time.Second
-	defaultMaxServers  = 256 // This limit applies to each name.
-	maxNameServers     = 8
+	// defaultMaxServers limits the servers of each name.
+	defaultMaxServers = 256
+	maxNameServers    = 8
 )
 
 // DNS is the section [dns], which applies to the servers with the option resolve=.
@@ -34,14 +35,14 @@ type Host struct {
 	Addr netip.Addr
 }
 
-// A pool is a line of Service.Servers with resolve=, in one virtual service.
-type pool struct {
-	query   names.Query
-	service health.ServiceID
-	at      Place
-	max     int
+// A dnsPool is a line of Service.Servers with resolve=, in one virtual service.
+type dnsPool struct {
+	query      names.Query
+	service    health.ServiceID
+	at         Place
+	maxServers int
 
-	// The rest makes an ordinary line for each endpoint.
+	// These fields are needed to make an ordinary line for each endpoint.
 	port      uint16
 	options   string
 	defaults  Server
@@ -52,13 +53,13 @@ type pool struct {
 	placeholder netip.Addr
 }
 
-func (b *builder) dns(f *File) {
+func (b *builder) buildDNSOptions(f *File) {
 	o := &b.out.DNS
-	o.Interval = b.duration(&f.Origin, "dns.interval", valueOr(f.DNS.Interval, config.Duration(defaultDNSInterval)), 100*time.Millisecond)
+	o.Interval = b.validateDuration(&f.Origin, "dns.interval", valueOr(f.DNS.Interval, config.Duration(defaultDNSInterval)), 100*time.Millisecond)
 	o.Hold, o.DetectRotation = 6*o.Interval, f.DNS.Hold == nil
 	if f.DNS.Hold != nil {
 		// With less, one director would remove what another has not yet confirmed again.
-		o.Hold = b.duration(&f.Origin, "dns.hold", *f.DNS.Hold, 3*o.Interval)
+		o.Hold = b.validateDuration(&f.Origin, "dns.hold", *f.DNS.Hold, 3*o.Interval)
 	}
 	for _, server := range f.DNS.Servers {
 		host, port, err := SplitPort(strings.TrimSpace(server))
@@ -73,35 +74,35 @@ func (b *builder) dns(f *File) {
 	}
 }
 
-// follow returns an ordinary line as it is. If the line has resolve=, follow adds a pool
-// and returns the line of its placeholder. It reports false after an error.
-func (b *builder) follow(at Place, line string, defaults Server, id health.ServiceID, checkPort uint16) (string, bool) {
+// registerPool returns an ordinary line as it is. If the line has resolve=, it adds a dnsPool
+// and returns the line of the pool's placeholder. It reports false after an error.
+func (b *builder) registerPool(at Place, line string, defaults Server, id health.ServiceID, checkPort uint16) (string, bool) {
 	if !strings.Contains(line, "resolve") && !strings.Contains(line, "max") {
 		return line, true
 	}
-	p := &pool{service: id, at: at, defaults: defaults, checkPort: checkPort, query: names.Query{IPv6: id.IPv6}}
+	p := &dnsPool{service: id, at: at, defaults: defaults, checkPort: checkPort, query: names.Query{IPv6: id.IPv6}}
 	followed, err := p.parse(line)
-	if !b.ok(at, err) || !followed {
+	if !b.succeeded(at, err) || !followed {
 		return line, err == nil
 	}
-	sum := sha256.Sum256(fmt.Appendln(nil, p.query, p.max, p.hasWeight(), len(b.pools[id]), b.out.DNS.Interval, b.out.DNS.Hold, b.out.DNS.DetectRotation))
+	sum := sha256.Sum256(fmt.Appendln(nil, p.query, p.maxServers, p.hasWeight(), len(b.pools[id]), b.out.DNS.Interval, b.out.DNS.Hold, b.out.DNS.DetectRotation))
 	// No real server is in 240.0.0.0/4, which is reserved, or in 100::/64, which is discarded.
 	p.placeholder = netip.AddrFrom4([4]byte{sum[0] | 0xf0, sum[1], sum[2], sum[3]})
 	if id.IPv6 {
 		p.placeholder = netip.AddrFrom16([16]byte(append([]byte{1, 7: 0}, sum[:8]...)))
 	}
 	if b.pools == nil {
-		b.pools = map[health.ServiceID][]*pool{}
+		b.pools = map[health.ServiceID][]*dnsPool{}
 	}
 	b.pools[id] = append(b.pools[id], p)
 	if p.query.SRV {
-		return p.line(netip.AddrPortFrom(p.placeholder, cmp.Or(id.Addr.Port(), 1))), true
+		return p.serverLine(netip.AddrPortFrom(p.placeholder, cmp.Or(id.Addr.Port(), 1))), true
 	}
-	return p.line(netip.AddrPortFrom(p.placeholder, p.port)), true
+	return p.serverLine(netip.AddrPortFrom(p.placeholder, p.port)), true
 }
 
 // parse reads the name and the options of DNS, and keeps the other options as text.
-func (p *pool) parse(line string) (followed bool, err error) {
+func (p *dnsPool) parse(line string) (followed bool, err error) {
 	words := strings.Fields(line)
 	for _, word := range words[1:] {
 		switch key, value, _ := strings.Cut(word, "="); key {
@@ -112,7 +113,7 @@ func (p *pool) parse(line string) (followed bool, err error) {
 			followed, p.query.SRV = true, value == "srv"
 		case "max":
 			n, _ := ParseCount(value)
-			if p.max = int(n); n < 1 || n > names.MaxEndpoints {
+			if p.maxServers = int(n); n < 1 || n > names.MaxEndpoints {
 				return false, fmt.Errorf("%s: use 1 to %d", word, names.MaxEndpoints)
 			}
 		default:
@@ -120,26 +121,26 @@ func (p *pool) parse(line string) (followed bool, err error) {
 		}
 	}
 	if !followed {
-		if p.max > 0 {
-			err = fmt.Errorf("max=%d has no effect without resolve=; add resolve=all, or remove it", p.max)
+		if p.maxServers > 0 {
+			err = fmt.Errorf("max=%d has no effect without resolve=; add resolve=all, or remove it", p.maxServers)
 		}
 		return false, err
 	}
 	name, port, err := SplitPort(words[0])
 	switch _, notAddress := netip.ParseAddr(name); {
 	case err != nil:
-	case notAddress == nil || !hostName.MatchString(name) || len(name) > 254:
+	case notAddress == nil || !hostNamePattern.MatchString(name) || len(name) > 254:
 		err = fmt.Errorf("%q is not a host name, which resolve= needs", name)
 	case p.query.SRV && port != 0:
 		err = fmt.Errorf("%s: SRV records have their own ports; remove the port", words[0])
 	}
-	p.query.Name, p.port, p.max = strings.ToLower(name), port, cmp.Or(p.max, defaultMaxServers)
+	p.query.Name, p.port, p.maxServers = strings.ToLower(name), port, cmp.Or(p.maxServers, defaultMaxServers)
 	return true, err
 }
 
-func (p *pool) hasWeight() bool { return strings.Contains(p.options, " weight=") }
+func (p *dnsPool) hasWeight() bool { return strings.Contains(p.options, " weight=") }
 
-func (p *pool) line(addr netip.AddrPort) string { return formatServer(addr) + p.options }
+func (p *dnsPool) serverLine(addr netip.AddrPort) string { return formatServer(addr) + p.options }
 
 // formatServer leaves out port 0.
 func formatServer(addr netip.AddrPort) string {
@@ -149,10 +150,10 @@ func formatServer(addr netip.AddrPort) string {
 	return addr.String()
 }
 
-// finishNames lists the names of a file whose services are built, and returns its settings.
-func (b *builder) finishNames(f *File) *Settings {
+// collectNames lists the names of a file whose services are built, and returns its settings.
+func (b *builder) collectNames(f *File) *Settings {
 	s := new(b.out)
-	for q, a := range b.names {
+	for q, a := range b.hostAnswers {
 		if len(a.addrs) > 0 {
 			s.Hosts = append(s.Hosts, Host{q.name, slices.MinFunc(a.addrs, netip.Addr.Compare).Unmap()})
 		}
@@ -165,7 +166,7 @@ func (b *builder) finishNames(f *File) *Settings {
 		}
 		return s
 	}
-	b.poolsByName = map[names.Query][]*pool{}
+	b.poolsByName = map[names.Query][]*dnsPool{}
 	for i := range s.Services {
 		for _, p := range b.pools[s.Services[i].ID] {
 			if b.poolsByName[p.query] == nil {
@@ -180,7 +181,7 @@ func (b *builder) finishNames(f *File) *Settings {
 }
 
 // replace rewrites a word in all messages.
-func (n notes) replace(word, by string) {
+func (n messageSet) replace(word, by string) {
 	for _, text := range slices.Collect(maps.Keys(n)) {
 		if changed := strings.ReplaceAll(text, word, by); changed != text {
 			n[changed] = append(n[changed], n[text]...)

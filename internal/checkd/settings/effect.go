@@ -15,56 +15,58 @@ import (
 type effectReport struct {
 	*Report
 	kind string
-	at   Place // This is where the file has the protocol's key.
+	// at is where the file has the protocol's key.
+	at Place
 }
 
-func (r effectReport) refuse(when bool, text string) {
+func (r effectReport) refuseIf(when bool, text string) {
 	if when {
 		r.Errorf(r.at, "%s: %s", r.kind, text)
 	}
 }
 
-func (r effectReport) remark(when bool, text string) {
+func (r effectReport) remarkIf(when bool, text string) {
 	if when {
 		r.Remarkf(r.at, "%s: %s", r.kind, text)
 	}
 }
 
-// keysWithoutEffect takes a valid check, and its protocol with stand-ins for the secrets.
-func (b *builder) keysWithoutEffect(c *health.Check, filled health.Protocol, f *Check) {
-	b.commonKeysWithoutEffect(c, f)
+// reportIneffectiveKeys reports the keys of a valid check that would have no effect. filled is
+// the check's protocol with dummy secrets.
+func (b *builder) reportIneffectiveKeys(c *health.Check, filled health.Protocol, f *Check) {
+	b.reportIneffectiveCommonKeys(c, f)
 	r := effectReport{b.Report, c.Kind, f.At(c.Kind)}
-	r.remark(checkspec.LacksSecretFiles(c), "a text has ${...}, which stays as it is; to fill in a secret, name its file in secret_files")
+	r.remarkIf(checkspec.LacksSecretFiles(c), "a text has ${...}, which stays as it is; to fill in a secret, name its file in secret_files")
 	switch p := c.Protocol.(type) {
 	case *health.HTTP:
-		r.http(filled.(*health.HTTP))
+		r.checkHTTPKeys(filled.(*health.HTTP))
 	case *health.GRPC:
-		r.refuse(p.TLS != nil && p.TLS.ALPN != "", "gRPC always offers h2; remove alpn")
-		r.refuse(hasHeader(p.Headers, "TE"), "gRPC sets the header TE; remove it")
+		r.refuseIf(p.TLS != nil && p.TLS.ALPN != "", "gRPC always offers h2; remove alpn")
+		r.refuseIf(hasHeader(p.Headers, "TE"), "gRPC sets the header TE; remove it")
 	case *health.SMTP:
-		r.startTLS(p.StartTLS, p.TLS)
+		r.checkStartTLS(p.StartTLS, p.TLS)
 	case *health.Mailbox:
-		r.startTLS(p.StartTLS, p.TLS)
-		r.refuse(p.PasswordFile != "" && p.User == "", "password_file needs user")
-		r.remark(p.Password != "" && p.User == "", "password has no effect without user, so the check does not log in")
+		r.checkStartTLS(p.StartTLS, p.TLS)
+		r.refuseIf(p.PasswordFile != "" && p.User == "", "password_file needs user")
+		r.remarkIf(p.Password != "" && p.User == "", "password has no effect without user, so the check does not log in")
 	case *health.FTP:
-		r.startTLS(p.StartTLS, p.TLS)
-		r.remark(p.Expect != "" && p.Path == "", "expect has no effect without path, so only the login is checked")
+		r.checkStartTLS(p.StartTLS, p.TLS)
+		r.remarkIf(p.Expect != "" && p.Path == "", "expect has no effect without path, so only the login is checked")
 	case *health.LDAP:
-		r.startTLS(p.StartTLS, p.TLS)
-		r.refuse(p.PasswordFile != "" && p.User == "", "password_file needs user")
-		r.remark(p.User != "" && p.Password+p.PasswordFile == "", "user has no effect without password, so the bind is anonymous")
+		r.checkStartTLS(p.StartTLS, p.TLS)
+		r.refuseIf(p.PasswordFile != "" && p.User == "", "password_file needs user")
+		r.remarkIf(p.User != "" && p.Password+p.PasswordFile == "", "user has no effect without password, so the bind is anonymous")
 	}
 }
 
-// commonKeysWithoutEffect looks at the keys that stand beside the protocol.
-func (b *builder) commonKeysWithoutEffect(c *health.Check, f *Check) {
+// reportIneffectiveCommonKeys looks at the keys that stand beside the protocol.
+func (b *builder) reportIneffectiveCommonKeys(c *health.Check, f *Check) {
 	switch at := f.At("proxy_protocol"); {
 	case c.ProxyProtocol == "":
 	case !checkspec.UsesTCP(c):
 		b.Errorf(at, "proxy_protocol needs TCP, which this %s check does not use; remove it", c.Kind)
 	default:
-		b.choice(&f.Origin, "proxy_protocol", c.ProxyProtocol, "v1", "v2")
+		b.validateChoice(&f.Origin, "proxy_protocol", c.ProxyProtocol, "v1", "v2")
 	}
 	if c.SecretFiles != nil && len(*c.SecretFiles) == 0 {
 		b.Errorf(f.At("secret_files"), `secret_files is empty; write the likes of { token = "/etc/saru/token" }, or remove it`)
@@ -96,9 +98,9 @@ func (b *builder) commonKeysWithoutEffect(c *health.Check, f *Check) {
 	}
 }
 
-func (r effectReport) startTLS(on bool, tls *health.TLS) {
+func (r effectReport) checkStartTLS(on bool, tls *health.TLS) {
 	always := strings.HasSuffix(r.kind, "s")
-	r.refuse(on && always, "this kind begins with TLS; remove starttls, or write "+strings.TrimSuffix(r.kind, "s"))
+	r.refuseIf(on && always, "this kind begins with TLS; remove starttls, or write "+strings.TrimSuffix(r.kind, "s"))
 	if on || always || tls == nil {
 		return
 	}
@@ -109,7 +111,7 @@ func (r effectReport) startTLS(on bool, tls *health.TLS) {
 	}
 }
 
-func (r effectReport) http(p *health.HTTP) {
+func (r effectReport) checkHTTPKeys(p *health.HTTP) {
 	if r.kind == "http" && p.TLS != nil {
 		r.Errorf(r.at, "http does not use TLS; write https, or remove tls")
 	}
@@ -118,31 +120,32 @@ func (r effectReport) http(p *health.HTTP) {
 		u = new(url.URL)
 	}
 	proxy := r.kind == "http_proxy"
-	r.refuse(proxy && p.HTTP2, "proxies are checked with HTTP/1.1; remove http2")
+	r.refuseIf(proxy && p.HTTP2, "proxies are checked with HTTP/1.1; remove http2")
 	if p.TLS != nil {
-		r.refuse(p.HTTP2 && p.TLS.ALPN != "", "http2 always offers h2; remove alpn")
-		r.refuse(!p.HTTP2 && p.TLS.ALPN == "h2", "write http2 = true instead of alpn")
+		r.refuseIf(p.HTTP2 && p.TLS.ALPN != "", "http2 always offers h2; remove alpn")
+		r.refuseIf(!p.HTTP2 && p.TLS.ALPN == "h2", "write http2 = true instead of alpn")
 	}
-	r.refuse(u.User != nil && hasHeader(p.Headers, "Authorization"), "give the login either in the URL or in headers")
+	r.refuseIf(u.User != nil && hasHeader(p.Headers, "Authorization"), "give the login either in the URL or in headers")
 	if p.User != "" && proxy {
-		r.refuse(hasHeader(p.Headers, "Proxy-Authorization"), "give the proxy's login either in user or in headers")
+		r.refuseIf(hasHeader(p.Headers, "Proxy-Authorization"), "give the proxy's login either in user or in headers")
 	} else if p.User != "" {
-		r.refuse(u.User != nil || hasHeader(p.Headers, "Authorization"), "give the login only once: in user, in the URL or in headers")
+		r.refuseIf(u.User != nil || hasHeader(p.Headers, "Authorization"), "give the login only once: in user, in the URL or in headers")
 	}
 
 	for key, value := range map[string]string{"expect": p.Expect, "reject": p.Reject, "md5": p.MD5} {
-		r.remark(p.Method == "HEAD" && value != "", key+" sees no page, because the answer to HEAD has no body; use GET")
+		r.remarkIf(p.Method == "HEAD" && value != "", key+" sees no page, because the answer to HEAD has no body; use GET")
 	}
-	statuses, _ := p.Statuses() // validated
+	// The check has been validated, so this cannot fail.
+	statuses, _ := p.Statuses()
 	followed := slices.ContainsFunc([]int{301, 302, 303, 307, 308}, func(code int) bool {
 		return !slices.ContainsFunc(statuses, func(s [2]int) bool { return s[0] <= code && code <= s[1] })
 	})
-	r.remark(p.Follow && !followed, "follow has no effect, because status accepts every redirect")
+	r.remarkIf(p.Follow && !followed, "follow has no effect, because status accepts every redirect")
 	if proxy {
-		r.remark(p.Host != "" && u.Host != "", "host has no effect, because the URL in path names the host")
-		r.remark(p.TLS != nil && u.Scheme != "https" && !p.Follow, `tls has no effect unless path begins with "https://"`)
+		r.remarkIf(p.Host != "" && u.Host != "", "host has no effect, because the URL in path names the host")
+		r.remarkIf(p.TLS != nil && u.Scheme != "https" && !p.Follow, `tls has no effect unless path begins with "https://"`)
 	} else {
-		r.remark(cmp.Or(u.Scheme, r.kind) != r.kind, "the scheme of the URL in path has no effect; the check uses "+r.kind)
+		r.remarkIf(cmp.Or(u.Scheme, r.kind) != r.kind, "the scheme of the URL in path has no effect; the check uses "+r.kind)
 	}
 }
 

@@ -23,14 +23,16 @@ type File struct {
 	Services    []*Service        `toml:"service,omitempty"`
 	Alerts      []*Alert          `toml:"alert,omitempty"`
 
-	Supervised bool `toml:"-"` // "ldirectord start" stays in the foreground
+	// Supervised is true if "ldirectord start" stays in the foreground.
+	Supervised bool `toml:"-"`
 
-	// Converting says that another program's file is read to be written as TOML. Only then
-	// may its reader use keys that version 0.2.0 lacks: they change the IDs of probes, and
-	// directors of both versions must agree on a file that they run as it is.
+	// Converting is true if another program's file is read to be written as TOML. Only then
+	// may its reader use keys that version 0.2.0 lacks. Such keys change the IDs of checks,
+	// and directors of both versions must agree on a file that they run as it is.
 	Converting bool `toml:"-"`
 
-	interned map[string]string // names of checks by their content
+	// checkNames has the names of the added checks by their content.
+	checkNames map[string]string
 }
 
 // Cluster names the directors that share the checks. Without peers checkd is alone.

@@ -17,18 +17,18 @@ func Lines(name string, text []byte) iter.Seq2[Place, string] {
 	return func(yield func(Place, string) bool) {
 		at := Place{File: name}
 		for line := range strings.Lines(string(config.NormalizeText(text))) {
-			if at.Line++; !yield(at, strings.TrimRightFunc(line, Blank)) {
+			if at.Line++; !yield(at, strings.TrimRightFunc(line, IsBlank)) {
 				return
 			}
 		}
 	}
 }
 
-// Blank reports whether c is a space or invisible, as in text copied from a web page.
-func Blank(c rune) bool { return unicode.IsSpace(c) || unicode.Is(unicode.Cf, c) }
+// IsBlank reports whether c is a space or invisible, as in text copied from a web page.
+func IsBlank(c rune) bool { return unicode.IsSpace(c) || unicode.Is(unicode.Cf, c) }
 
-// UTF8 returns a value in UTF-8, which TOML requires. It reads other text as Latin-1.
-func (r *Report) UTF8(at Place, value string) string {
+// ToUTF8 returns a value in UTF-8, which TOML requires. It reads other text as Latin-1.
+func (r *Report) ToUTF8(at Place, value string) string {
 	if utf8.ValidString(value) {
 		return value
 	}
@@ -42,22 +42,23 @@ func (r *Report) UTF8(at Place, value string) string {
 
 // AddCheck adds c unless an equal check was added before, and returns its name.
 func (f *File) AddCheck(c *Check) string {
-	content, _ := json.Marshal(c) // cannot fail: a Check holds only strings and numbers
-	if name, ok := f.interned[string(content)]; ok {
+	// Marshal cannot fail, because a Check holds only strings and numbers.
+	content, _ := json.Marshal(c)
+	if name, ok := f.checkNames[string(content)]; ok {
 		return name
 	}
 	if f.Checks == nil {
 		f.Checks = map[string]*Check{}
 	}
-	if f.interned == nil {
-		f.interned = map[string]string{}
+	if f.checkNames == nil {
+		f.checkNames = map[string]string{}
 	}
 	kinds, _ := c.protocols()
 	var name string
 	for n := len(f.Checks) + 1; name == "" || f.Checks[name] != nil; n++ {
 		name = fmt.Sprintf("%s-%d", strings.Join(kinds, "-"), n)
 	}
-	f.Checks[name], f.interned[string(content)] = c, name
+	f.Checks[name], f.checkNames[string(content)] = c, name
 	return name
 }
 

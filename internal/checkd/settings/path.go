@@ -19,8 +19,8 @@ func (b *builder) refusePathKeys(f *Check) {
 	}
 }
 
-// pathProbe applies a path check to a server, or remarks why it cannot and returns nil.
-func (b *builder) pathProbe(at Place, c *check, server health.Real, id health.ServiceID) (*health.TargetCheck, error) {
+// applyPathCheck applies a path check to a server, or remarks why it cannot and returns nil.
+func (b *builder) applyPathCheck(at Place, c *definedCheck, server health.Real, id health.ServiceID) (*health.TargetCheck, error) {
 	if server.Forward == health.NAT {
 		b.Remarkf(at, "check %q leaves out servers under NAT, because they do not need the virtual address", c.Name)
 		return nil, nil
@@ -28,7 +28,7 @@ func (b *builder) pathProbe(at Place, c *check, server health.Real, id health.Se
 	addr := id.Addr.Addr()
 	if c.file.Address != "" {
 		var err error
-		if addr, err = b.host(c.file.Address, id.IPv6, c.file.At("address")); err != nil {
+		if addr, err = b.resolveHost(c.file.Address, id.IPv6, c.file.At("address")); err != nil {
 			return nil, fmt.Errorf("address of check %q: %w", c.Name, err)
 		}
 	}
@@ -50,7 +50,7 @@ func (b *builder) pathProbe(at Place, c *check, server health.Real, id health.Se
 	if err != nil {
 		return nil, err
 	}
-	return b.share(p), nil
+	return b.internCheck(p), nil
 }
 
 // AddPathCheck gives a path check to all servers that can have one, and reports whether there

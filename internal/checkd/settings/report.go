@@ -38,9 +38,9 @@ func (o *Origin) Record(key string, at Place) {
 }
 
 // At returns the place of a key, or else that of the section.
-func (o *Origin) At(key string) Place { return o.element(key, 0) }
+func (o *Origin) At(key string) Place { return o.elementAt(key, 0) }
 
-func (o *Origin) element(key string, i int) Place {
+func (o *Origin) elementAt(key string, i int) Place {
 	if all := o.values[key]; len(all) > 0 {
 		return all[min(i, len(all)-1)]
 	}
@@ -48,7 +48,7 @@ func (o *Origin) element(key string, i int) Place {
 }
 
 // A Report collects the errors and remarks on a configuration. The zero value is ready.
-type Report struct{ errors, remarks notes }
+type Report struct{ errors, remarks messageSet }
 
 // Errorf records a reason to refuse the configuration.
 func (r *Report) Errorf(at Place, format string, args ...any) {
@@ -76,17 +76,18 @@ func (r *Report) Err() error {
 	return config.Invalidf("%s", strings.Join(lines, "\n"))
 }
 
-// notes has the places of each message. Generated files repeat a mistake hundreds of times.
-type notes map[string][]Place
+// A messageSet has the places of each message. Generated files repeat a mistake hundreds of
+// times.
+type messageSet map[string][]Place
 
-func (n *notes) add(at Place, text string) {
+func (n *messageSet) add(at Place, text string) {
 	if *n == nil {
-		*n = notes{}
+		*n = messageSet{}
 	}
 	(*n)[text] = append((*n)[text], at)
 }
 
-func (n notes) lines() []string {
+func (n messageSet) lines() []string {
 	order := func(a, b Place) int { return cmp.Or(cmp.Compare(a.File, b.File), a.Line-b.Line) }
 	var lines []string
 	for text, places := range n {

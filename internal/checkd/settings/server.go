@@ -85,23 +85,23 @@ func parseForward(s string) (health.Forward, health.Tunnel, error) {
 	return 0, health.Tunnel{}, fmt.Errorf("unknown forwarding method %q; use dr, nat, tun, gre[+csum] or gue:PORT[+csum|+remcsum]", s)
 }
 
-func (b *builder) servers(f *Service, id health.ServiceID) (all []health.Server, fallback *health.Real) {
+func (b *builder) buildServers(f *Service, id health.ServiceID) (all []health.Server, fallback *health.Real) {
 	defaults := Server{
 		Forward: cmp.Or(f.Forward, "dr"), Weight: 1, Quiesce: valueOr(f.Quiesce, true),
 		Checks: b.knownChecks(f.At("check"), f.Check),
 	}
-	if _, _, err := parseForward(defaults.Forward); !b.ok(f.At("forward"), err) {
+	if _, _, err := parseForward(defaults.Forward); !b.succeeded(f.At("forward"), err) {
 		return nil, nil
 	}
 	seen, all := make(map[netip.AddrPort]Place, len(f.Servers)), slices.Grow(all, len(f.Servers))
 	var ofLine []health.Server
 	for i, line := range f.Servers {
-		at := f.element("servers", i)
-		line, valid := b.follow(at, line, defaults, id, f.Port)
+		at := f.elementAt("servers", i)
+		line, valid := b.registerPool(at, line, defaults, id, f.Port)
 		if !valid {
 			continue
 		}
-		ofLine = b.expand(ofLine[:0], at, line, defaults, id, f.Port)
+		ofLine = b.appendServers(ofLine[:0], at, line, defaults, id, f.Port)
 		for _, s := range ofLine {
 			if first, twice := seen[s.Addr]; twice {
 				b.Remarkf(at, "real server %v is listed twice; using the first entry, at %v", s.Addr, first)
@@ -115,7 +115,7 @@ func (b *builder) servers(f *Service, id health.ServiceID) (all []health.Server,
 		return all, nil
 	}
 	defaults.Checks = nil
-	switch found := b.expand(nil, f.At("fallback"), f.Fallback, defaults, id, 0); {
+	switch found := b.appendServers(nil, f.At("fallback"), f.Fallback, defaults, id, 0); {
 	case len(found) == 0:
 	case len(found) > 1 || len(found[0].Probes) > 0:
 		b.Errorf(f.At("fallback"), "fallback = %q: name one server, without a check", f.Fallback)
@@ -125,18 +125,18 @@ func (b *builder) servers(f *Service, id health.ServiceID) (all []health.Server,
 	return all, fallback
 }
 
-// expand appends the servers of one line, or records an error and returns none.
-func (b *builder) expand(all []health.Server, at Place, line string, defaults Server, id health.ServiceID, checkPort uint16) []health.Server {
+// appendServers appends the servers of one line, or records an error and returns none.
+func (b *builder) appendServers(all []health.Server, at Place, line string, defaults Server, id health.ServiceID, checkPort uint16) []health.Server {
 	f, err := defaults.parse(line)
-	if !b.ok(at, err) || !b.room(at, 0) {
+	if !b.succeeded(at, err) || !b.reserveEntries(at, 0) {
 		return nil
 	}
 	forward, tunnel, err := parseForward(f.Forward)
-	if !b.ok(at, err) {
+	if !b.succeeded(at, err) {
 		return nil
 	}
-	addrs, err := b.addresses(f.Address, id.IPv6, at)
-	if !b.room(at, max(len(addrs), 1)*(1+len(f.Checks))) || !b.ok(at, err) {
+	addrs, err := b.parseAddresses(f.Address, id.IPv6, at)
+	if !b.reserveEntries(at, max(len(addrs), 1)*(1+len(f.Checks))) || !b.succeeded(at, err) {
 		return nil
 	}
 	if addrs[0].Addr().Is6() != id.IPv6 && forward != health.Tunneling {
@@ -165,11 +165,11 @@ func (b *builder) expand(all []health.Server, at Place, line string, defaults Se
 		for _, name := range checks {
 			var p *health.TargetCheck
 			if c := b.checks[name]; c.Kind == "path" {
-				p, err = b.pathProbe(at, c, s.Real, id)
+				p, err = b.applyPathCheck(at, c, s.Real, id)
 			} else {
-				p, err = b.probe(name, netip.AddrPortFrom(a.Addr(), checkPort), id)
+				p, err = b.applyCheck(name, netip.AddrPortFrom(a.Addr(), checkPort), id)
 			}
-			if !b.ok(at, err) {
+			if !b.succeeded(at, err) {
 				return nil
 			}
 			if p != nil {

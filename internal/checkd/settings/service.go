@@ -15,13 +15,13 @@ import (
 	"saru/internal/config"
 )
 
-// KnownScheduler reports whether Linux comes with a scheduler.
-func KnownScheduler(name string) bool {
+// IsKnownScheduler reports whether Linux comes with a scheduler.
+func IsKnownScheduler(name string) bool {
 	return slices.Contains(strings.Fields("rr wrr lc wlc lblc lblcr dh sh mh sed nq fo ovf twos"), name)
 }
 
-// moduleName matches the name of a scheduler or persistence engine (IP_VS_SCHEDNAME_MAXLEN).
-var moduleName = regexp.MustCompile(`^[a-z0-9_]{0,15}$`)
+// moduleNamePattern matches the name of a scheduler or persistence engine (IP_VS_SCHEDNAME_MAXLEN).
+var moduleNamePattern = regexp.MustCompile(`^[a-z0-9_]{0,15}$`)
 
 var schedulerFlags = map[string]health.SchedulerFlags{
 	"flag-1": health.Flag1, "sh-fallback": health.Flag1, "mh-fallback": health.Flag1,
@@ -29,25 +29,25 @@ var schedulerFlags = map[string]health.SchedulerFlags{
 	"flag-3": health.Flag3,
 }
 
-func (b *builder) service(f *Service) {
+func (b *builder) addServices(f *Service) {
 	if len(f.Servers) == 0 {
 		b.Remarkf(f.Start, "this service has no real servers")
 	}
 	ids := b.serviceIDs(f)
 	for _, id := range ids {
-		if !b.room(f.Start, len(f.Flags)+len(f.Check)) {
+		if !b.reserveEntries(f.Start, len(f.Flags)+len(f.Check)) {
 			return
 		}
 		s := health.Service{
-			Virtual: b.virtual(f, id), Name: f.Name,
+			Virtual: b.buildVirtual(f, id), Name: f.Name,
 			FailOpen: valueOr(f.FailOpen, true), Quorum: cmp.Or(f.Quorum, 1), Hysteresis: f.Hysteresis,
 		}
-		s.Servers, s.Fallback = b.servers(f, id)
-		b.weighting(f, &s)
+		s.Servers, s.Fallback = b.buildServers(f, id)
+		b.setWeighting(f, &s)
 		b.out.Services = append(b.out.Services, s)
 	}
 	for _, a := range f.Alerts {
-		b.alert(a, ids)
+		b.addAlert(a, ids)
 	}
 }
 
@@ -62,14 +62,14 @@ func (b *builder) serviceIDs(f *Service) (ids []health.ServiceID) {
 	if len(f.Listen)+len(f.Marks) == 0 {
 		b.Errorf(f.Start, `a service needs listen = "ADDRESS:PORT" or mark = NUMBER`)
 	}
-	protocol := b.choice(&f.Origin, "protocol", f.Protocol, "tcp", "udp", "sctp")
+	protocol := b.validateChoice(&f.Origin, "protocol", f.Protocol, "tcp", "udp", "sctp")
 	for i, listen := range f.Listen {
-		at := f.element("listen", i)
-		addrs, err := b.addresses(listen, f.IPv6, at)
-		if !b.room(at, len(addrs)) {
+		at := f.elementAt("listen", i)
+		addrs, err := b.parseAddresses(listen, f.IPv6, at)
+		if !b.reserveEntries(at, len(addrs)) {
 			return nil
 		}
-		if b.ok(at, err) && addrs[0].Port() == 0 && f.Persistent == 0 {
+		if b.succeeded(at, err) && addrs[0].Port() == 0 && f.Persistent == 0 {
 			b.Errorf(at, "%s has no port; add one, or make the service persistent to serve all ports", listen)
 		}
 		for _, a := range addrs {
@@ -77,23 +77,23 @@ func (b *builder) serviceIDs(f *Service) (ids []health.ServiceID) {
 		}
 	}
 	for i, mark := range f.Marks {
-		if at := f.element("mark", i); mark == 0 {
+		if at := f.elementAt("mark", i); mark == 0 {
 			b.Errorf(at, "a firewall mark must be a number from 1 to 4294967295")
-		} else if b.room(at, 1) {
+		} else if b.reserveEntries(at, 1) {
 			add(at, health.ServiceID{Mark: mark, IPv6: f.IPv6})
 		}
 	}
 	return ids
 }
 
-func (b *builder) virtual(f *Service, id health.ServiceID) health.Virtual {
+func (b *builder) buildVirtual(f *Service, id health.ServiceID) health.Virtual {
 	v := health.Virtual{
 		ID: id, Scheduler: cmp.Or(f.Scheduler, "wlc"), OnePacket: f.OnePacket, Engine: f.Engine,
-		Persistent: b.duration(&f.Origin, "persistent", f.Persistent, 0),
+		Persistent: b.validateDuration(&f.Origin, "persistent", f.Persistent, 0),
 	}
-	if !moduleName.MatchString(v.Scheduler) {
+	if !moduleNamePattern.MatchString(v.Scheduler) {
 		b.Errorf(f.At("scheduler"), "scheduler = %q: use a name such as wlc, wrr or mh", v.Scheduler)
-	} else if !KnownScheduler(v.Scheduler) {
+	} else if !IsKnownScheduler(v.Scheduler) {
 		b.Remarkf(f.At("scheduler"), "Linux has no scheduler %q; it needs a module ip_vs_%s", v.Scheduler, v.Scheduler)
 	}
 	for _, name := range f.Flags {
@@ -107,17 +107,17 @@ func (b *builder) virtual(f *Service, id health.ServiceID) health.Virtual {
 	if v.Persistent%time.Second != 0 {
 		b.Errorf(f.At("persistent"), "persistent = %q: use whole seconds", f.Persistent)
 	}
-	if !moduleName.MatchString(v.Engine) || v.Engine != "" && v.Persistent == 0 {
+	if !moduleNamePattern.MatchString(v.Engine) || v.Engine != "" && v.Persistent == 0 {
 		b.Errorf(f.At("persistence_engine"), `persistence_engine = %q: use a name such as "sip", together with persistent`, v.Engine)
 	}
 	if f.Netmask != "" {
-		v.Netmask = b.netmask(f, id.IPv6)
+		v.Netmask = b.parseNetmask(f, id.IPv6)
 	}
 	return v
 }
 
-// netmask returns the invalid address for a mask of all ones, which is the default.
-func (b *builder) netmask(f *Service, ipv6 bool) netip.Addr {
+// parseNetmask returns the invalid address for a mask of all ones, which is the default.
+func (b *builder) parseNetmask(f *Service, ipv6 bool) netip.Addr {
 	width := 32
 	if ipv6 {
 		width = 128
@@ -139,8 +139,8 @@ func (b *builder) netmask(f *Service, ipv6 bool) netip.Addr {
 	return netip.Addr{}
 }
 
-// weighting decides whether the weights of s vary, and validates them.
-func (b *builder) weighting(f *Service, s *health.Service) {
+// setWeighting decides whether the weights of s vary, and validates them.
+func (b *builder) setWeighting(f *Service, s *health.Service) {
 	var total, heaviest int64
 	for _, server := range s.Servers {
 		total, heaviest = total+int64(server.Weight), max(heaviest, int64(server.Weight))
@@ -153,7 +153,7 @@ func (b *builder) weighting(f *Service, s *health.Service) {
 	if s.ByLoad {
 		s.SlowStart = 30 * time.Second
 	}
-	s.SlowStart = b.duration(&f.Origin, "slow_start", valueOr(f.SlowStart, config.Duration(s.SlowStart)), 0)
+	s.SlowStart = b.validateDuration(&f.Origin, "slow_start", valueOr(f.SlowStart, config.Duration(s.SlowStart)), 0)
 	if s.SlowStart > 0 && !s.Proportional() {
 		b.Errorf(f.At("slow_start"), "slow_start does not work with scheduler %s; use wrr, wlc, sed, nq or twos", s.Scheduler)
 	}

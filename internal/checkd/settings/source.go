@@ -7,9 +7,10 @@ import (
 	"strings"
 )
 
-// source returns the address that a check's packets come from, or the zero Addr. Of a list or a
-// network each director takes its own address, so that one file serves all of them.
-func (b *builder) source(f *Check) netip.Addr {
+// sourceAddress returns the address that a check's packets come from, or the zero Addr. From a
+// list or a network each director takes its own address, so that one file serves all
+// directors.
+func (b *builder) sourceAddress(f *Check) netip.Addr {
 	var allowed []netip.Prefix
 	for _, text := range f.Source {
 		addr, err := netip.ParseAddr(strings.TrimSpace(text))
@@ -38,7 +39,8 @@ func (b *builder) source(f *Check) netip.Addr {
 
 // ownAddresses returns this machine's addresses with their netmasks, in the kernel's order.
 func ownAddresses() (all []netip.Prefix) {
-	addrs, _ := net.InterfaceAddrs() // without a list the caller reports that no address fits
+	// After an error the list is empty, and the caller reports that no address fits.
+	addrs, _ := net.InterfaceAddrs()
 	for _, a := range addrs {
 		if p, err := netip.ParsePrefix(a.String()); err == nil {
 			all = append(all, p)

@@ -18,7 +18,7 @@ func Parse(name string, text []byte) (*File, error) {
 	if err := config.Parse(name, string(text), f); err != nil {
 		return nil, err
 	}
-	f.locate(name, config.NormalizeText(text))
+	f.recordOrigins(name, config.NormalizeText(text))
 	return f, nil
 }
 
@@ -37,9 +37,9 @@ func (f *File) TOML(remarks []string) ([]byte, error) {
 	return b.Bytes(), nil
 }
 
-// locate fills in the origins of a decoded file. The decoder does not keep positions.
-func (f *File) locate(name string, text []byte) {
-	l := locator{name: name, sections: map[string]*Origin{}, counts: map[string]int{}}
+// recordOrigins fills in the origins of a decoded file. The decoder does not keep positions.
+func (f *File) recordOrigins(name string, text []byte) {
+	l := locator{name: name, sections: map[string]*Origin{}, arrayLengths: map[string]int{}}
 	for i, c := range text {
 		if c == '\n' {
 			l.newlines = append(l.newlines, uint32(i))
@@ -62,27 +62,30 @@ func (f *File) locate(name string, text []byte) {
 	}
 	alerts := func(path string, all []*Alert) {
 		for i, a := range all {
-			a.Origin = *l.section(indexed(path+"/alert", i), f.Start)
+			a.Origin = *l.section(indexedPath(path+"/alert", i), f.Start)
 		}
 	}
 	alerts("", f.Alerts)
 	for i, s := range f.Services {
-		s.Origin = *l.section(indexed("/service", i), f.Start)
-		alerts(indexed("/service", i), s.Alerts)
+		s.Origin = *l.section(indexedPath("/service", i), f.Start)
+		alerts(indexedPath("/service", i), s.Alerts)
 	}
 }
 
 // A locator finds the origins of all tables. Their paths look like "/service/2/alert/1".
 type locator struct {
-	name     string
-	newlines []uint32 // offsets
+	name string
+	// newlines has the offset of each line end.
+	newlines []uint32
 	sections map[string]*Origin
-	counts   map[string]int // lengths of the arrays of tables
+	// arrayLengths has the number of elements so far of each array of tables.
+	arrayLengths map[string]int
 }
 
-func indexed(path string, i int) string {
+func indexedPath(path string, i int) string {
 	if i == 0 {
-		return path // the decoder also accepts [service] for a single [[service]]
+		// The decoder also accepts [service] for a single [[service]].
+		return path
 	}
 	return fmt.Sprintf("%s/%d", path, i)
 }
@@ -94,7 +97,7 @@ func (l *locator) section(path string, start Place) *Origin {
 	return l.sections[path]
 }
 
-func (l *locator) place(n *unstable.Node) Place {
+func (l *locator) placeOf(n *unstable.Node) Place {
 	before, _ := slices.BinarySearch(l.newlines, n.Raw.Offset)
 	return Place{l.name, before + 1}
 }
@@ -106,41 +109,41 @@ func (l *locator) scan(text []byte) {
 	for p.NextExpression() {
 		n := p.Expression()
 		if n.Kind == unstable.KeyValue {
-			l.assignment(table, n)
+			l.recordAssignment(table, n)
 			continue
 		}
-		parent, key, at := l.follow("", n)
+		parent, key, at := l.walkKey("", n)
 		if table = parent + "/" + key; n.Kind == unstable.ArrayTable {
-			l.counts[table]++
-			table = indexed(table, l.counts[table]-1)
+			l.arrayLengths[table]++
+			table = indexedPath(table, l.arrayLengths[table]-1)
 		}
 		l.section(table, at)
 	}
 }
 
-// follow walks a dotted key from a table. It returns the key's last part and its table.
-func (l *locator) follow(table string, n *unstable.Node) (parent, key string, at Place) {
+// walkKey walks a dotted key from a table. It returns the key's last part and its table.
+func (l *locator) walkKey(table string, n *unstable.Node) (parent, key string, at Place) {
 	for parts := n.Key(); parts.Next(); {
-		key, at = strings.ToLower(string(parts.Node().Data)), l.place(parts.Node())
+		key, at = strings.ToLower(string(parts.Node().Data)), l.placeOf(parts.Node())
 		l.section(table, at)
 		if !parts.IsLast() {
 			table += "/" + key
-			table = indexed(table, max(l.counts[table]-1, 0))
+			table = indexedPath(table, max(l.arrayLengths[table]-1, 0))
 		}
 	}
 	return table, key, at
 }
 
-func (l *locator) assignment(table string, n *unstable.Node) {
-	table, key, at := l.follow(table, n)
+func (l *locator) recordAssignment(table string, n *unstable.Node) {
+	table, key, at := l.walkKey(table, n)
 	record := func(value *unstable.Node, i int) {
 		if value.Raw.Length > 0 {
-			at = l.place(value)
+			at = l.placeOf(value)
 		}
 		l.sections[table].Record(key, at)
 		if value.Kind == unstable.InlineTable {
 			for inner := value.Children(); inner.Next(); {
-				l.assignment(indexed(table+"/"+key, i), inner.Node())
+				l.recordAssignment(indexedPath(table+"/"+key, i), inner.Node())
 			}
 		}
 	}

@@ -33,7 +33,7 @@ func newDirector(t *testing.T) *director {
 		}
 		t.Cleanup(func() { c.Close() })
 		d.writer = New(System{c})
-		return System{}.Turn(ExpireConnections, true)
+		return System{}.SetSysctl(ExpireConnections, true)
 	})
 	return d
 }
@@ -46,7 +46,7 @@ func (d *director) do(f func() error) {
 func (d *director) write(history ...*health.Entry) {
 	d.Helper()
 	for _, e := range history {
-		d.now = d.now.Add(flushTime)
+		d.now = d.now.Add(flushDuration)
 		d.do(func() error { _, err := d.writer.Set(e, d.now); return err })
 		time.Sleep(50 * time.Millisecond) // This lets the kernel drop the entries of deleted servers.
 	}
@@ -125,7 +125,7 @@ func TestMovedServersKeepConnectionsAndTemplates(t *testing.T) {
 	for _, s := range have.Servers {
 		active += s.Active
 	}
-	if after := d.entries(); have.OutOfOrder() || active != 50 || len(before) != 100 || !maps.Equal(before, after) {
+	if after := d.entries(); have.IsOutOfOrder() || active != 50 || len(before) != 100 || !maps.Equal(before, after) {
 		t.Errorf("%d entries became %d; the service is %+v", len(before), len(after), have)
 	}
 }

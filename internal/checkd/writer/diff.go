@@ -10,64 +10,71 @@ import (
 )
 
 const (
-	// Linger is the longest time that a leaving server keeps its connections.
-	Linger = 5 * time.Minute
-	// handshake is the time that a leaving server's last connections get to become active.
-	handshake = 500 * time.Millisecond
+	// MaxLinger is the longest time that a leaving server keeps its connections.
+	MaxLinger = 5 * time.Minute
+	// handshakeGrace is the time that a leaving server's last connections get to become
+	// active.
+	handshakeGrace = 500 * time.Millisecond
 )
 
 // A Service is a virtual service in the kernel. Its Servers are replaced, never
 // modified, so a copy stays valid.
 type Service struct {
 	health.Virtual
-	Servers []Server  // sorted by address
-	Read    time.Time // when the connections were counted
+	// Servers is sorted by address.
+	Servers []Server
+	// ReadAt is when the connections were counted.
+	ReadAt time.Time
 
 	// Unfinished is true if the service will need changes although its entry stays the same.
 	Unfinished bool
 
-	written health.Virtual // This is what the last Set wanted the kernel to have.
+	// written is what the last Set wanted the kernel to have.
+	written health.Virtual
 
 	// hadFlows has the failed servers of a firewall mark that were deleted for their flows.
 	hadFlows map[netip.AddrPort]bool
 }
 
-// Altered reports whether the kernel's service differs from what the last Set wanted.
+// IsAltered reports whether the kernel's service differs from what the last Set wanted.
 // It does not compare the real servers.
-func (s *Service) Altered() bool { return s.Virtual != s.written }
+func (s *Service) IsAltered() bool { return s.Virtual != s.written }
 
 // A Server is a real server in the kernel.
 type Server struct {
 	health.Real
-	Active, Inactive uint32    // connections
-	Leaving          time.Time // since when it waits for its deletion; else zero
+	// Active and Inactive count connections as IPVS does.
+	Active, Inactive uint32
+	// LeavingSince is when the server began to wait for its deletion. It is zero for other
+	// servers.
+	LeavingSince time.Time
 
 	// rank is higher for a server that was added later, which the kernel lists earlier.
 	rank int
 	// lastWeight is what mh uses instead of Weight: the last weight above 0, or 0 for a server
 	// that was added with weight 0 (last_weight in ip_vs_ctl.c). It is -1 if unknown.
 	lastWeight int64
-	flows      flows
+	flows      flowState
 }
 
-// flows says whether a server of weight 0 has UDP or SCTP entries.
-type flows uint8
+// A flowState records whether a server of weight 0 has UDP or SCTP entries.
+type flowState uint8
 
 const (
-	unknownFlows flows = iota
+	unknownFlows flowState = iota
 	noFlows
 	someFlows
 )
 
 // Server returns the real server with an address.
 func (s *Service) Server(addr netip.AddrPort) (Server, bool) {
-	if found := s.find(addr); found != nil {
+	if found := s.findServer(addr); found != nil {
 		return *found, true
 	}
 	return Server{}, false
 }
 
-func (s *Service) find(addr netip.AddrPort) *Server {
+func (s *Service) findServer(addr netip.AddrPort) *Server {
 	i, ok := slices.BinarySearchFunc(s.Servers, addr, func(s Server, a netip.AddrPort) int { return s.Addr.Compare(a) })
 	if !ok {
 		return nil
@@ -75,43 +82,50 @@ func (s *Service) find(addr netip.AddrPort) *Server {
 	return &s.Servers[i]
 }
 
-// OutOfOrder reports whether the service hashes clients otherwise than it would if its
+// IsOutOfOrder reports whether the service hashes clients otherwise than it would if its
 // servers had been added in the order of their addresses.
-func (s *Service) OutOfOrder() bool {
-	return rules{Virtual: &s.Virtual}.hashes() && !slices.IsSortedFunc(s.Servers, func(a, b Server) int { return a.rank - b.rank })
+func (s *Service) IsOutOfOrder() bool {
+	return serviceRules{Virtual: &s.Virtual}.isHashing() && !slices.IsSortedFunc(s.Servers, func(a, b Server) int { return a.rank - b.rank })
 }
 
 func byAddress(a, b Server) int { return a.Addr.Compare(b.Addr) }
 
-// conditions are all that a diff depends on besides the two tables.
-type conditions struct {
-	now              time.Time
-	expiresTemplates bool // The sysctl expire_quiescent_template is on.
-	mayMove          bool // A server that is deleted and added again will keep its entries.
+// diffConditions are all that a diff depends on besides the two tables.
+type diffConditions struct {
+	now time.Time
+	// expiresTemplates is true if the sysctl expire_quiescent_template is on.
+	expiresTemplates bool
+	// mayMove is true if a server that is deleted and added again will keep its entries.
+	mayMove bool
 }
 
 // An edit brings one service from what the kernel has to what is wanted.
 type edit struct {
 	changes []ipvs.Change
-	next    Service // This is the outcome.
+	// next is the service after the changes.
+	next Service
 
-	// The changes before index deletionsFrom delete no server for good. Only they move servers.
-	deletionsFrom  int
-	moves, deletes bool
-	endsFlows      bool // A deleted server may have flows, which must get another server.
+	// deletionsFrom is the index of the first change that deletes a server for good. Servers
+	// are moved only by the changes before it.
+	deletionsFrom          int
+	hasMoves, hasDeletions bool
+	// endsFlows is true if a deleted server may have flows, which must get another server.
+	endsFlows bool
 
-	rules   rules
+	rules   serviceRules
 	mayMove bool
 	service ipvs.Service
 	topRank int
 }
 
 // diff appends the changes that turn have into want. have is zero if the kernel lacks the service.
-func diff(changes []ipvs.Change, have Service, want *health.Entry, c conditions) *edit {
+func diff(changes []ipvs.Change, have Service, want *health.Entry, c diffConditions) *edit {
 	e := &edit{
-		rules: rules{&want.Virtual, c.expiresTemplates, have.ID != want.ID, have.hadFlows}, mayMove: c.mayMove, service: toService(want.Virtual),
-		changes: append(changes, ipvs.Change{}), // The service's own change is known last, but may have to come first.
-		next:    Service{Read: have.Read, Servers: make([]Server, 0, len(want.Rows))},
+		rules: serviceRules{&want.Virtual, c.expiresTemplates, have.ID != want.ID, have.hadFlows}, mayMove: c.mayMove, service: toService(want.Virtual),
+		// The service's own change is known last, but may have to come first, so it gets a
+		// slot here.
+		changes: append(changes, ipvs.Change{}),
+		next:    Service{ReadAt: have.ReadAt, Servers: make([]Server, 0, len(want.Rows))},
 	}
 	for i := range have.Servers {
 		e.topRank = max(e.topRank, have.Servers[i].rank)
@@ -121,9 +135,9 @@ func diff(changes []ipvs.Change, have Service, want *health.Entry, c conditions)
 	staying := len(e.next.Servers)
 	for _, s := range have.Servers {
 		switch row, listed := want.Row(s.Addr); {
-		case listed && e.rules.holds(&row, &s):
-		case e.rules.mayLinger(&s, &row) && !have.finished(&s, c.now):
-			e.linger(s, c.now)
+		case listed && e.rules.belongsInKernel(&row, &s):
+		case e.rules.mayLinger(&s, &row) && !have.hasFinishedLeaving(&s, c.now):
+			e.lingerServer(s, c.now)
 		default:
 			gone = append(gone, s.Real)
 			e.endsFlows = e.endsFlows || e.rules.mayHaveFlows() && s.flows != noFlows
@@ -132,22 +146,23 @@ func diff(changes []ipvs.Change, have Service, want *health.Entry, c conditions)
 	if len(e.next.Servers) > staying {
 		slices.SortFunc(e.next.Servers, byAddress)
 	}
-	e.deletionsFrom, e.deletes = len(e.changes), len(gone) > 0
+	e.deletionsFrom, e.hasDeletions = len(e.changes), len(gone) > 0
 	for _, real := range gone {
-		e.change(ipvs.DeleteDest, real)
+		e.addChange(ipvs.DeleteDest, real)
 	}
 	e.setService(&have, want.Virtual)
 	return e
 }
 
-func (e *edit) change(op ipvs.Op, r health.Real) {
+func (e *edit) addChange(op ipvs.Op, r health.Real) {
 	e.changes = append(e.changes, ipvs.Change{Op: op, Service: e.service, Dest: toDest(r)})
 }
 
 // placeRows adds and updates the servers that belong in the kernel. Weights fall last.
 //
-// The kernel puts a new server at the head of its list. So under a hash, each server that
-// does not already follow its predecessor is added again, and with it all later ones.
+// The kernel puts a new server at the head of its list. So with a hashing scheduler, each
+// server that does not already follow its predecessor is added again, and with it all later
+// ones.
 func (e *edit) placeRows(have *Service, want *health.Entry) {
 	type fall struct {
 		index int
@@ -157,8 +172,8 @@ func (e *edit) placeRows(have *Service, want *health.Entry) {
 	lastRank := 0
 	for i := range want.Rows {
 		row := &want.Rows[i]
-		old := have.find(row.Addr)
-		if !e.rules.holds(row, old) {
+		old := have.findServer(row.Addr)
+		if !e.rules.belongsInKernel(row, old) {
 			if have.hadFlows[row.Addr] || old != nil && old.flows == someFlows {
 				if e.next.hadFlows == nil {
 					e.next.hadFlows = map[netip.AddrPort]bool{}
@@ -169,76 +184,76 @@ func (e *edit) placeRows(have *Service, want *health.Entry) {
 		}
 		// mh keeps the slots of a server whose weight fell to 0, but gives none to one that
 		// was added with weight 0. So every server first gets its configured weight.
-		real := e.rules.inKernel(row)
+		real := e.rules.kernelForm(row)
 		first := real
 		if e.rules.Scheduler == "mh" && real.Weight == 0 {
 			first.Weight = max(row.Configured, 1)
 		}
 		var s Server
 		if old != nil {
-			s, s.Leaving = *old, time.Time{}
+			s, s.LeavingSince = *old, time.Time{}
 		}
-		switch misplaced := e.rules.hashes() && s.rank < lastRank; {
+		switch misplaced := e.rules.isHashing() && s.rank < lastRank; {
 		case old == nil:
-			e.add(&s, first)
-		case misplaced && e.move(&s, first):
+			e.addServer(&s, first)
+		case misplaced && e.moveServer(&s, first):
 		case first != real && s.lastWeight != int64(first.Weight):
-			e.set(&s, first)
+			e.setServer(&s, first)
 		}
 		if old != nil && s.Real == old.Real && s.Weight > real.Weight {
 			falls = append(falls, fall{len(e.next.Servers), real})
 		} else {
-			e.set(&s, real)
+			e.setServer(&s, real)
 		}
 		lastRank = max(lastRank, s.rank)
 		e.next.Servers = append(e.next.Servers, s)
-		e.next.Unfinished = e.next.Unfinished || real.Weight == 0 && s.flows == unknownFlows && e.rules.looksForFlows()
+		e.next.Unfinished = e.next.Unfinished || real.Weight == 0 && s.flows == unknownFlows && e.rules.needsFlowScan()
 	}
 	for _, f := range falls {
-		e.set(&e.next.Servers[f.index], f.to)
+		e.setServer(&e.next.Servers[f.index], f.to)
 	}
 }
 
-// linger lets a server finish its connections with weight 0. Under mh it gives up its
+// lingerServer lets a server finish its connections with weight 0. Under mh it gives up its
 // slots, so that the hash is the same as on a director that has deleted it.
-func (e *edit) linger(s Server, now time.Time) {
-	if s.Leaving.IsZero() {
-		s.Leaving = now
+func (e *edit) lingerServer(s Server, now time.Time) {
+	if s.LeavingSince.IsZero() {
+		s.LeavingSince = now
 	}
 	real := s.Real
 	if real.Weight = 0; e.rules.Scheduler == "mh" && s.lastWeight != 0 {
-		e.move(&s, real)
+		e.moveServer(&s, real)
 	}
-	e.set(&s, real)
+	e.setServer(&s, real)
 	e.next.Servers, e.next.Unfinished = append(e.next.Servers, s), true
 }
 
-func (e *edit) add(s *Server, real health.Real) {
-	e.change(ipvs.AddDest, real)
+func (e *edit) addServer(s *Server, real health.Real) {
+	e.addChange(ipvs.AddDest, real)
 	e.topRank++
 	s.Real, s.rank, s.lastWeight = real, e.topRank, int64(real.Weight)
 }
 
-func (e *edit) set(s *Server, real health.Real) {
+func (e *edit) setServer(s *Server, real health.Real) {
 	if s.Real == real {
 		return
 	}
-	e.change(ipvs.SetDest, real)
+	e.addChange(ipvs.SetDest, real)
 	if s.Real = real; real.Weight > 0 {
 		s.lastWeight, s.flows = int64(real.Weight), unknownFlows
 	}
 }
 
-// move deletes a server and adds it again, and reports whether it may do so now. The kernel
+// moveServer deletes a server and adds it again, and reports whether it may do so now. The kernel
 // takes the server back from its trash, with all its entries (ip_vs_add_dest in ip_vs_ctl.c).
-func (e *edit) move(s *Server, real health.Real) bool {
+func (e *edit) moveServer(s *Server, real health.Real) bool {
 	if !e.mayMove {
 		e.next.Unfinished = true
 		return false
 	}
-	e.change(ipvs.DeleteDest, s.Real)
-	e.add(s, real)
-	e.moves = true
+	e.addChange(ipvs.DeleteDest, s.Real)
+	e.addServer(s, real)
+	e.hasMoves = true
 	return true
 }
 
@@ -264,18 +279,19 @@ func (e *edit) setService(have *Service, want health.Virtual) {
 		return
 	}
 	e.changes, e.deletionsFrom = slices.Delete(e.changes, 0, 1), e.deletionsFrom-1
-	if have.Virtual != want { // The flag goes only after the last server of weight 0.
+	// The fallback flag is removed only after the last server of weight 0.
+	if have.Virtual != want {
 		e.changes = append(e.changes, change)
 	}
 }
 
-// finished reports whether a leaving server has waited long enough.
-func (s *Service) finished(server *Server, now time.Time) bool {
-	if server.Leaving.IsZero() {
+// hasFinishedLeaving reports whether a leaving server has waited long enough.
+func (s *Service) hasFinishedLeaving(server *Server, now time.Time) bool {
+	if server.LeavingSince.IsZero() {
 		return false
 	}
-	idle := server.Connections(s.ID) == 0 && s.Read.Sub(server.Leaving) >= handshake
-	return idle || now.Sub(server.Leaving) >= Linger
+	idle := server.Connections(s.ID) == 0 && s.ReadAt.Sub(server.LeavingSince) >= handshakeGrace
+	return idle || now.Sub(server.LeavingSince) >= MaxLinger
 }
 
 // Connections returns the number of connections that deleting s from a service would break.
@@ -283,5 +299,6 @@ func (s *Server) Connections(service health.ServiceID) uint32 {
 	if service.Protocol == "tcp" {
 		return s.Active
 	}
-	return s.Active + s.Inactive // IPVS counts every UDP flow as inactive
+	// IPVS counts every UDP flow as inactive.
+	return s.Active + s.Inactive
 }

@@ -7,62 +7,70 @@ import (
 	"saru/health"
 )
 
-// rules knows what weight 0 and deletion do in one virtual service. The sources that it
-// names are in the kernel's net/netfilter/ipvs.
-type rules struct {
+// A serviceRules knows what weight 0 and deletion do in one virtual service. The sources that
+// its methods name are in the kernel's net/netfilter/ipvs.
+type serviceRules struct {
 	*health.Virtual
-	expiresTemplates bool // The sysctl expire_quiescent_template is on.
-	isNew            bool // The kernel lacks the service.
+	// expiresTemplates is true if the sysctl expire_quiescent_template is on.
+	expiresTemplates bool
+	// isNew is true if the kernel lacks the service.
+	isNew bool
 
-	hadFlows map[netip.AddrPort]bool // This is Service.hadFlows.
+	// hadFlows is Service.hadFlows.
+	hadFlows map[netip.AddrPort]bool
 }
 
-// hashes reports whether the scheduler fills a hash table from the list of servers. The
+// isHashing reports whether the scheduler fills a hash table from the list of servers. The
 // order of that list then decides which server a client gets.
-func (r rules) hashes() bool {
+func (r serviceRules) isHashing() bool {
 	return r.Scheduler == "sh" || r.Scheduler == "dh" || r.Scheduler == "mh"
 }
 
 // mayHaveFlows reports whether the service can have entries that a client renews for good,
 // without a sign of life from the server: UDP flows, and SCTP associations, whose clients
 // try again from the same port.
-func (r rules) mayHaveFlows() bool {
+func (r serviceRules) mayHaveFlows() bool {
 	return r.ID.Protocol == "sctp" || r.ID.Protocol != "tcp" && !r.OnePacket
 }
 
-// looksForFlows reports whether only the kernel's entries can show if the service has such
-// flows. A firewall mark has no protocol, and most carry only TCP. Under a hash the table
-// must not depend on what one director has seen.
-func (r rules) looksForFlows() bool { return r.ID.Mark != 0 && r.mayHaveFlows() && !r.hashes() }
-
-// keepsClients reports whether clients go on reaching a server of weight 0, through their
-// flows or their persistence templates (ip_vs_check_template in ip_vs_conn.c).
-func (r rules) keepsClients() bool {
-	return r.mayHaveFlows() && !r.looksForFlows() || r.Persistent > 0 && !r.expiresTemplates
+// needsFlowScan reports whether only the kernel's entries can show if the service has such
+// flows. A firewall mark has no protocol, and most marks carry only TCP. With a hashing
+// scheduler there is no scan, because the table must not depend on what one director has seen.
+func (r serviceRules) needsFlowScan() bool {
+	return r.ID.Mark != 0 && r.mayHaveFlows() && !r.isHashing()
 }
 
-// holds reports whether a row belongs in the kernel. s is the server there, or nil.
-func (r rules) holds(row *health.Row, s *Server) bool {
+// keepsClientsAtWeightZero reports whether clients go on reaching a server of weight 0, through their
+// flows or their persistence templates (ip_vs_check_template in ip_vs_conn.c).
+func (r serviceRules) keepsClientsAtWeightZero() bool {
+	return r.mayHaveFlows() && !r.needsFlowScan() || r.Persistent > 0 && !r.expiresTemplates
+}
+
+// belongsInKernel reports whether a row belongs in the kernel. s is the server there, or nil.
+func (r serviceRules) belongsInKernel(row *health.Row, s *Server) bool {
 	switch {
 	case row.Absent:
 		return false
 	case row.Weight > 0:
 		return true
-	case r.Scheduler == "dh": // It has no flag that makes it skip a server of weight 0.
+	// dh has no flag that makes it skip a server of weight 0.
+	case r.Scheduler == "dh":
 		return false
-	case row.Reason == health.Standby && r.hashes(): // It would take buckets for good.
+	// An idle fallback would take a part of the hash table for good.
+	case row.Reason == health.Standby && r.isHashing():
 		return false
 	case row.Reason == health.Drained && row.Status == health.Up:
 		return true
-	case row.Reason == health.Missed: // It has the copies of other directors' flows and templates.
+	// A missed server has the copies of other directors' flows and templates.
+	case row.Reason == health.Missed:
 		return true
 	case row.Reason == health.Unchecked, row.Reason == health.Drained && row.Status == health.Unknown:
 		// Adding a server that was deleted for a failure would bring its templates back.
-		return s != nil || r.isNew || !r.keepsClients()
-	case r.looksForFlows() && (r.hadFlows[row.Addr] || s != nil && s.flows == someFlows):
+		return s != nil || r.isNew || !r.keepsClientsAtWeightZero()
+	case r.needsFlowScan() && (r.hadFlows[row.Addr] || s != nil && s.flows == someFlows):
 		return false
 	}
-	return !r.keepsClients()
+	return !r.keepsClientsAtWeightZero()
 }
 
 // mayLinger reports whether a server that must go may first finish its connections, with
@@ -71,16 +79,16 @@ func (r rules) holds(row *health.Row, s *Server) bool {
 // Under sh and dh a server of weight 0 takes buckets, so the hash would depend on the time at
 // which each director deletes it. An operator who has set the flag sh-fallback accepts that
 // for as long as the server has connections.
-func (r rules) mayLinger(s *Server, row *health.Row) bool {
+func (r serviceRules) mayLinger(s *Server, row *health.Row) bool {
 	why := row.Reason
 	works := why == "" || why == health.NoQuorum || why == health.Standby || why == health.Drained && row.Status == health.Up
-	return works && !r.keepsClients() && s.flows != someFlows && (r.Scheduler == "mh" || !r.RefusesAtWeightZero())
+	return works && !r.keepsClientsAtWeightZero() && s.flows != someFlows && (r.Scheduler == "mh" || !r.RefusesAtWeightZero())
 }
 
-// inKernel returns a row's server as the kernel must get it. IPVS drops the packets of
+// kernelForm returns a row's server as the kernel must get it. IPVS drops the packets of
 // clients that it would have to translate to a loopback address (ip_vs_nat_xmit in
 // ip_vs_xmit.c). Direct routing delivers them to the director, but cannot change the port.
-func (r rules) inKernel(row *health.Row) health.Real {
+func (r serviceRules) kernelForm(row *health.Row) health.Real {
 	real := row.Real
 	if real.Forward == health.NAT && real.Addr.Addr().IsLoopback() && real.Addr.Port() == r.ID.Addr.Port() {
 		real.Forward = health.DirectRouting
@@ -96,11 +104,11 @@ func Preview(want *health.Entry) health.Entry {
 			have.Servers = append(have.Servers, Server{Real: row.Real})
 		}
 	}
-	next := diff(nil, have, want, conditions{now: time.Now()}).next
+	next := diff(nil, have, want, diffConditions{now: time.Now()}).next
 	e := health.Entry{Virtual: next.Virtual, Quorate: want.Quorate, Rows: make([]health.Row, len(want.Rows))}
 	for i, row := range want.Rows {
 		_, held := next.Server(row.Addr)
-		row.Real, row.Absent = rules{Virtual: &want.Virtual}.inKernel(&row), !held
+		row.Real, row.Absent = serviceRules{Virtual: &want.Virtual}.kernelForm(&row), !held
 		e.Rows[i] = row
 	}
 	return e

@@ -29,10 +29,10 @@ func newModelHost() *modelHost {
 	return &modelHost{on: map[string]bool{}, flows: map[Flow]bool{}, lastWeight: map[netip.AddrPort]uint32{}}
 }
 
-func (h *modelHost) IsOn(sysctl string) bool       { return h.on[sysctl] }
+func (h *modelHost) IsSysctlOn(sysctl string) bool { return h.on[sysctl] }
 func (h *modelHost) Flows() (map[Flow]bool, error) { return h.flows, nil }
 
-func (h *modelHost) Turn(sysctl string, on bool) error {
+func (h *modelHost) SetSysctl(sysctl string, on bool) error {
 	if h.readOnly {
 		return errors.ErrUnsupported
 	}
@@ -93,7 +93,7 @@ func settle(t *testing.T, w *Writer, want *health.Entry, now *time.Time) {
 	t.Helper()
 	for range 2 {
 		_, err := w.Set(want, *now)
-		*now = now.Add(flushTime)
+		*now = now.Add(flushDuration)
 		must(t, errors.Join(err, w.List(), w.Read(want.ID, *now)))
 	}
 }
@@ -146,7 +146,7 @@ func TestServerWithoutWeightStaysOnlyWhereItGetsNoClients(t *testing.T) {
 		if have.Flags != 0 {
 			got += " flagged"
 		}
-		if got != c.want || h.on[ExpireConnections] || have.Unfinished || have.Altered() {
+		if got != c.want || h.on[ExpireConnections] || have.Unfinished || have.IsAltered() {
 			t.Errorf("%s, %s: %s, want %s; sysctls %v; %+v", c.keys, c.scene, got, c.want, h.on, have)
 		}
 		settle(t, w, entry(t, keys), &now)
@@ -192,7 +192,7 @@ func TestHashDoesNotDependOnHistory(t *testing.T) {
 				t.Fatalf("seed %d, step %d: %s\nwith a history: %s\nafter a boot:   %s", seed, step, keys, a, b)
 			}
 			have, _ := w.Service(want.ID)
-			if slices.ContainsFunc(h.flushed, func(a netip.AddrPort) bool { return have.find(a) != nil }) || h.on[ExpireConnections] != expires {
+			if slices.ContainsFunc(h.flushed, func(a netip.AddrPort) bool { return have.findServer(a) != nil }) || h.on[ExpireConnections] != expires {
 				t.Fatalf("seed %d, step %d: flushed %v, which leaves %+v and %v", seed, step, h.flushed, have.Servers, h.on)
 			}
 		}
@@ -208,14 +208,14 @@ func TestServersMoveOnlyWhenTheyKeepTheirEntries(t *testing.T) {
 		t.Helper()
 		want := entryIn(t, st, keys)
 		_, err := w.Set(want, now)
-		if have, _ := w.Service(want.ID); !errors.Is(err, wantErr) || have.OutOfOrder() == inOrder || have.Unfinished == inOrder {
+		if have, _ := w.Service(want.ID); !errors.Is(err, wantErr) || have.IsOutOfOrder() == inOrder || have.Unfinished == inOrder {
 			t.Fatalf("error %v, %+v", err, have)
 		}
 	}
 	set(failing(), true, nil)
 	set(failing(1), true, nil)
 	set(failing(), false, nil) // The kernel may still be dropping entries.
-	now, h.readOnly = now.Add(flushTime), true
+	now, h.readOnly = now.Add(flushDuration), true
 	set(failing(), false, errors.ErrUnsupported)
 	h.readOnly = false
 	set(failing(), true, nil)

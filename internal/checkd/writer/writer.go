@@ -28,16 +28,20 @@ type Writer struct {
 	kernel   Kernel
 	host     Host
 	services map[health.ServiceID]Service
-	changes  []ipvs.Change // reused
+	// changeBuffer is reused by each Set.
+	changeBuffer []ipvs.Change
 
-	expiresTemplates bool      // This is the sysctl ExpireTemplates at the last List.
-	flushEnds        time.Time // Until then the kernel may be dropping the entries of deleted servers.
+	// expiresTemplates is the sysctl ExpireTemplates at the last List.
+	expiresTemplates bool
+	// flushEndsAt is the time until which the kernel may be dropping the entries of deleted
+	// servers.
+	flushEndsAt time.Time
 }
 
-// flushTime is the time that the kernel gets to drop the entries of deleted servers. It walks
+// flushDuration is the time that the kernel gets to drop the entries of deleted servers. It walks
 // all entries in the background, and would also drop those of a server that is being moved
 // (ip_vs_expire_nodest_conn_flush in ip_vs_conn.c).
-const flushTime = 2 * time.Second
+const flushDuration = 2 * time.Second
 
 // New returns a Writer that takes the kernel's table for empty until List is called.
 func New(k Kernel) *Writer {
@@ -45,7 +49,7 @@ func New(k Kernel) *Writer {
 	if !is {
 		host = noHost{}
 	}
-	return &Writer{kernel: k, host: host, services: map[health.ServiceID]Service{}, expiresTemplates: host.IsOn(ExpireTemplates)}
+	return &Writer{kernel: k, host: host, services: map[health.ServiceID]Service{}, expiresTemplates: host.IsSysctlOn(ExpireTemplates)}
 }
 
 // ExpiresTemplates reports whether weight 0 sends a server's persistent clients elsewhere.
@@ -60,7 +64,7 @@ func (w *Writer) Service(id health.ServiceID) (Service, bool) {
 // Len returns the number of services in the kernel, those of other programs included.
 func (w *Writer) Len() int { return len(w.services) }
 
-// IDs returns those services, in any order.
+// IDs returns the IDs of all services in the kernel, in any order.
 func (w *Writer) IDs() []health.ServiceID { return slices.Collect(maps.Keys(w.services)) }
 
 // List reads all virtual services, without their real servers.
@@ -69,7 +73,7 @@ func (w *Writer) List() error {
 	if err != nil {
 		return err
 	}
-	services, expires := make(map[health.ServiceID]Service, len(listed)), w.host.IsOn(ExpireTemplates)
+	services, expires := make(map[health.ServiceID]Service, len(listed)), w.host.IsSysctlOn(ExpireTemplates)
 	for _, l := range listed {
 		v := fromService(l)
 		s := w.services[v.ID]
@@ -94,25 +98,25 @@ func (w *Writer) Read(id health.ServiceID, now time.Time) error {
 	for i, d := range dests {
 		s := fromDest(d)
 		s.rank, s.lastWeight = len(dests)-i, int64(d.Weight)
-		if before := old.find(d.Addr); d.Weight == 0 && before != nil && before.Weight == 0 {
-			s.Leaving, s.lastWeight, s.flows = before.Leaving, before.lastWeight, before.flows
+		if before := old.findServer(d.Addr); d.Weight == 0 && before != nil && before.Weight == 0 {
+			s.LeavingSince, s.lastWeight, s.flows = before.LeavingSince, before.lastWeight, before.flows
 		} else if d.Weight == 0 {
 			s.lastWeight = -1
 		}
 		servers[i] = s
 	}
 	slices.SortFunc(servers, byAddress)
-	if (rules{Virtual: &old.Virtual}).looksForFlows() {
-		w.lookForFlows(servers)
+	if (serviceRules{Virtual: &old.Virtual}).needsFlowScan() {
+		w.scanForFlows(servers)
 	}
-	old.Servers, old.Read = servers, now
+	old.Servers, old.ReadAt = servers, now
 	w.services[id] = old
 	return nil
 }
 
-// lookForFlows finds out which servers of weight 0 have flows. Such a server gets no new
+// scanForFlows finds out which servers of weight 0 have flows. Such a server gets no new
 // flow, so one look is enough. If the entries cannot be read, any of them may be a flow.
-func (w *Writer) lookForFlows(servers []Server) {
+func (w *Writer) scanForFlows(servers []Server) {
 	read := sync.OnceValues(w.serversWithMarkedFlows)
 	hasFlows := func(server netip.Addr) bool {
 		found, err := read()
@@ -143,17 +147,17 @@ func (w *Writer) serversWithMarkedFlows() (map[netip.Addr]bool, error) {
 // Set brings one service to want. It returns the number of changes that the kernel
 // made, and its first refusal.
 func (w *Writer) Set(want *health.Entry, now time.Time) (made int, err error) {
-	have, c := w.services[want.ID], conditions{now, w.expiresTemplates, !now.Before(w.flushEnds)}
-	e := diff(w.changes[:0], have, want, c)
-	if w.changes = e.changes; len(e.changes) == 0 {
+	have, c := w.services[want.ID], diffConditions{now, w.expiresTemplates, !now.Before(w.flushEndsAt)}
+	e := diff(w.changeBuffer[:0], have, want, c)
+	if w.changeBuffer = e.changes; len(e.changes) == 0 {
 		w.services[want.ID] = e.next
 		return 0, nil
 	}
-	expiry := expirySwitch{host: w.host}
+	expiry := expirySysctl{host: w.host}
 	defer func() { err = errors.Join(err, expiry.restore()) }()
-	if e.moves && !expiry.turn(false, "put the servers in the order that the other directors have") {
+	if e.hasMoves && !expiry.set(false, "put the servers in the order that the other directors have") {
 		c.mayMove = false
-		e = diff(w.changes[:0], have, want, c)
+		e = diff(w.changeBuffer[:0], have, want, c)
 	}
 	refused, err := w.apply(e, &expiry, now)
 	if err != nil {
@@ -177,16 +181,16 @@ func (w *Writer) Set(want *health.Entry, now time.Time) (made int, err error) {
 // apply makes the changes of an edit. Servers that may have flows are deleted with
 // ExpireConnections on. Otherwise the kernel would discard each flow's packets until its entry
 // timed out, instead of choosing another server (ip_vs_in_hook in ip_vs_core.c).
-func (w *Writer) apply(e *edit, expiry *expirySwitch, now time.Time) (map[int]error, error) {
-	if !e.deletes {
+func (w *Writer) apply(e *edit, expiry *expirySysctl, now time.Time) (map[int]error, error) {
+	if !e.hasDeletions {
 		return w.kernel.Apply(e.changes)
 	}
 	refused, err := w.kernel.Apply(e.changes[:e.deletionsFrom])
 	if err != nil {
 		return nil, err
 	}
-	if flush := e.endsFlows || expiry.wasOn(); flush && expiry.turn(true, "move the flows of deleted servers") {
-		w.flushEnds = now.Add(flushTime)
+	if flush := e.endsFlows || expiry.wasOn(); flush && expiry.set(true, "move the flows of deleted servers") {
+		w.flushEndsAt = now.Add(flushDuration)
 	}
 	later, err := w.kernel.Apply(e.changes[e.deletionsFrom:])
 	for i, refusal := range later {
@@ -202,8 +206,8 @@ func (w *Writer) Delete(id health.ServiceID) error {
 		return err
 	}
 	delete(w.services, id)
-	if w.host.IsOn(ExpireConnections) {
-		w.flushEnds = time.Now().Add(flushTime)
+	if w.host.IsSysctlOn(ExpireConnections) {
+		w.flushEndsAt = time.Now().Add(flushDuration)
 	}
 	return nil
 }

@@ -121,7 +121,7 @@ func (s *spy) Apply(changes []ipvs.Change) (map[int]error, error) {
 	for i, c := range changes {
 		row, stays := s.want.Row(c.Dest.Addr)
 		stays = stays && (row.Weight > 0 || s.want.Scheduler != "dh")
-		moves := rules{Virtual: &s.want.Virtual}.hashes() && i+1 < len(changes) && changes[i+1].Op == ipvs.AddDest && changes[i+1].Dest.Addr == c.Dest.Addr
+		moves := serviceRules{Virtual: &s.want.Virtual}.isHashing() && i+1 < len(changes) && changes[i+1].Op == ipvs.AddDest && changes[i+1].Dest.Addr == c.Dest.Addr
 		if c.Op == ipvs.DeleteService || c.Op == ipvs.DeleteDest && stays && !moves {
 			s.t.Errorf("not in place: %+v", c)
 		}
@@ -152,7 +152,7 @@ func TestAnyTableFollowsAnyOther(t *testing.T) {
 			}
 			s.want = entry(t, fmt.Sprintf("%s; scheduler='%s'; flags=[%s]; %s; servers=[%s]", id, schedulers[i%len(schedulers)],
 				pick("", "'flag-1'", "'flag-2','flag-3'"), pick("", "persistent='9s'; netmask='23'", "persistent='1h'; persistence_engine='sip'"), servers))
-			for _, now := range []time.Time{epoch, epoch.Add(Linger)} {
+			for _, now := range []time.Time{epoch, epoch.Add(MaxLinger)} {
 				_, err := w.Set(s.want, now)
 				must(t, err)
 			}
@@ -188,8 +188,8 @@ func TestRefusalsHoldUpNothingElse(t *testing.T) {
 }
 
 func TestWeightsRiseFirst(t *testing.T) {
-	have := diff(nil, Service{}, entry(t, "mark=1; servers=['10.1.0.1-2', '10.1.0.3 weight=0']"), conditions{now: epoch}).next
-	changes := diff(nil, have, entry(t, "mark=1; servers=['10.1.0.2 weight=0', '10.1.0.3-4']"), conditions{now: epoch}).changes
+	have := diff(nil, Service{}, entry(t, "mark=1; servers=['10.1.0.1-2', '10.1.0.3 weight=0']"), diffConditions{now: epoch}).next
+	changes := diff(nil, have, entry(t, "mark=1; servers=['10.1.0.2 weight=0', '10.1.0.3-4']"), diffConditions{now: epoch}).changes
 	if !slices.EqualFunc(changes, []uint32{1, 1, 0, 0}, func(c ipvs.Change, weight uint32) bool { return c.Dest.Weight == weight }) {
 		t.Errorf("%+v", changes)
 	}
@@ -202,19 +202,19 @@ func TestLeavingServerKeepsItsConnections(t *testing.T) {
 		active, inactive uint32
 		stays            time.Duration
 	}{
-		{"", "", 1, 0, Linger},
+		{"", "", 1, 0, MaxLinger},
 		{"", "", 0, 1, time.Second},
 		{"protocol='udp'", "", 0, 1, 0},
-		{"protocol='udp'; one_packet=true", "", 0, 1, Linger},
+		{"protocol='udp'; one_packet=true", "", 0, 1, MaxLinger},
 		{"persistent='1m'", "", 1, 0, 0},
-		{"", health.NoQuorum, 1, 0, Linger},
-		{"", health.Standby, 1, 0, Linger},
+		{"", health.NoQuorum, 1, 0, MaxLinger},
+		{"", health.Standby, 1, 0, MaxLinger},
 		{"persistent='1m'", health.Standby, 1, 0, 0},
 		{"", health.Failed, 1, 0, 0},
 		{"scheduler='sh'", "", 1, 0, 0},
-		{"scheduler='sh'; flags='sh-fallback'", "", 1, 0, Linger},
+		{"scheduler='sh'; flags='sh-fallback'", "", 1, 0, MaxLinger},
 		{"scheduler='sh'; flags='sh-fallback'", "", 0, 1, time.Second},
-		{"scheduler='mh'", "", 1, 0, Linger},
+		{"scheduler='mh'", "", 1, 0, MaxLinger},
 	} {
 		want := entry(t, "listen='10.0.0.1:80';"+c.keys)
 		server := health.Real{Addr: netip.MustParseAddrPort("10.1.0.1:80"), Weight: 1}
@@ -223,8 +223,8 @@ func TestLeavingServerKeepsItsConnections(t *testing.T) {
 		}
 		have := Service{Virtual: want.Virtual, Servers: []Server{{Real: server, Active: c.active, Inactive: c.inactive}}}
 		for after := time.Duration(0); after <= c.stays; after += time.Second {
-			have.Read = epoch.Add(after)
-			have = diff(nil, have, want, conditions{now: have.Read, mayMove: true}).next
+			have.ReadAt = epoch.Add(after)
+			have = diff(nil, have, want, diffConditions{now: have.ReadAt, mayMove: true}).next
 			if s, there := have.Server(server.Addr); there != (after < c.stays) || s.Weight > 0 {
 				t.Fatalf("%+v: after %v: %+v", c, after, have.Servers)
 			}

@@ -9,14 +9,14 @@ import (
 	"saru/internal/checkd/settings"
 )
 
-// checks adds the checkers of a real server to the file and returns their names.
-func (r *reader) checks(real *node) (names []string) {
+// readChecks adds the checkers of a real server to the file and returns their names.
+func (r *reader) readChecks(real *node) (names []string) {
 	for _, n := range real.all("TCP_CHECK", "HTTP_GET", "SSL_GET", "SMTP_CHECK", "DNS_CHECK", "MISC_CHECK", "UDP_CHECK", "PING_CHECK") {
 		if len(n.args) > 0 {
 			r.Errorf(n.at, `%s: unexpected %q; write "{" after the checker's name`, n.name, n.arg(0))
 		}
 		add := func(block *node, kind string, p health.Protocol) {
-			c := r.common(block, n.name)
+			c := r.readCommonOptions(block, n.name)
 			c.SetProtocol(kind, p)
 			names = append(names, r.file.AddCheck(c))
 		}
@@ -26,57 +26,58 @@ func (r *reader) checks(real *node) (names []string) {
 		case "PING_CHECK":
 			add(n, "ping", &health.Ping{})
 		case "UDP_CHECK":
-			add(n, "udp", r.udp(n))
+			add(n, "udp", r.readUDP(n))
 		case "MISC_CHECK":
-			add(n, "program", r.program(n))
+			add(n, "program", r.readProgram(n))
 		case "DNS_CHECK":
-			add(n, "dns", &health.DNS{Name: r.text(n.get("name")), Type: strings.ToUpper(cmp.Or(r.text(n.get("type")), "SOA"))})
+			add(n, "dns", &health.DNS{Name: r.readText(n.last("name")), Type: strings.ToUpper(cmp.Or(r.readText(n.last("type")), "SOA"))})
 		case "SMTP_CHECK":
-			for _, host := range r.parts(n, "host") {
-				add(host, "smtp", &health.SMTP{Helo: r.text(n.get("helo_name"))})
+			for _, host := range r.subBlocksOrSelf(n, "host") {
+				add(host, "smtp", &health.SMTP{Helo: r.readText(n.last("helo_name"))})
 			}
 		case "HTTP_GET":
-			for _, url := range r.parts(n, "url") {
-				add(url, "http", r.http(url, nil))
+			for _, url := range r.subBlocksOrSelf(n, "url") {
+				add(url, "http", r.readHTTP(url, nil))
 			}
 		case "SSL_GET":
-			for _, url := range r.parts(n, "url") {
-				add(url, "https", r.http(url, r.tls()))
+			for _, url := range r.subBlocksOrSelf(n, "url") {
+				add(url, "https", r.readHTTP(url, r.readTLS()))
 			}
 		}
 	}
 	return names
 }
 
-// parts returns the inner blocks that each become a check, or else the checker itself.
-func (r *reader) parts(checker *node, name string) []*node {
+// subBlocksOrSelf returns the inner blocks that each become a check, or else the checker
+// itself.
+func (r *reader) subBlocksOrSelf(checker *node, name string) []*node {
 	if found := r.blocks(checker, name); len(found) > 0 {
 		return found
 	}
 	return []*node{checker}
 }
 
-// common reads the options that all checkers have.
-func (r *reader) common(n *node, checker string) *settings.Check {
+// readCommonOptions reads the options that all checkers have.
+func (r *reader) readCommonOptions(n *node, checker string) *settings.Check {
 	c := &settings.Check{Origin: settings.Origin{Start: n.at}}
-	retry := n.inherit("retry", "nb_get_retry")
+	retry := n.inherited("retry", "nb_get_retry")
 	if retry != nil && retry.name == "nb_get_retry" && !strings.HasSuffix(retry.parent.name, "_GET") {
 		r.Remarkf(retry.at, "nb_get_retry is read as retry; keepalived ignores it here")
 	}
-	interval := r.seconds(n.inherit("delay_loop"), time.Minute)
+	interval := r.readSeconds(n.inherited("delay_loop"), time.Minute)
 	retries := uint32(1)
 	switch checker {
 	case "DNS_CHECK":
 		retries = 3
 	case "MISC_CHECK":
-		c.SetTiming(interval, r.seconds(n.get("misc_timeout"), interval), 1+int(r.number(retry, 16, 0)))
+		c.SetTiming(interval, r.readSeconds(n.last("misc_timeout"), interval), 1+int(r.readNumber(retry, 16, 0)))
 		return c
 	}
-	c.SetTiming(interval, r.seconds(n.inherit("connect_timeout"), 5*time.Second), 1+int(r.number(retry, 16, retries)))
-	c.Address, c.Port = r.text(n.inherit("connect_ip")), uint16(r.number(n.inherit("connect_port"), 16, 0))
-	c.Interface, c.Mark = r.text(n.inherit("bind_if")), r.number(n.inherit("fwmark"), 32, 0)
-	if source := n.inherit("bindto"); source != nil {
-		c.Source = settings.List{r.text(source)}
+	c.SetTiming(interval, r.readSeconds(n.inherited("connect_timeout"), 5*time.Second), 1+int(r.readNumber(retry, 16, retries)))
+	c.Address, c.Port = r.readText(n.inherited("connect_ip")), uint16(r.readNumber(n.inherited("connect_port"), 16, 0))
+	c.Interface, c.Mark = r.readText(n.inherited("bind_if")), r.readNumber(n.inherited("fwmark"), 32, 0)
+	if source := n.inherited("bindto"); source != nil {
+		c.Source = settings.List{r.readText(source)}
 		c.Record("source", source.at)
 	}
 	return c
@@ -84,10 +85,10 @@ func (r *reader) common(n *node, checker string) *settings.Check {
 
 var regexFlags = map[string]string{"caseless": "(?i)", "dotall": "(?s)", "multiline": "(?m)", "ungreedy": "(?U)"}
 
-func (r *reader) http(url *node, tls *health.TLS) *health.HTTP {
+func (r *reader) readHTTP(url *node, tls *health.TLS) *health.HTTP {
 	p := &health.HTTP{
-		Path: r.text(url.get("path")), Host: r.text(url.inherit("virtualhost")),
-		MD5: r.text(url.get("digest")), Expect: r.text(url.get("regex")), TLS: tls,
+		Path: r.readText(url.last("path")), Host: r.readText(url.inherited("virtualhost")),
+		MD5: r.readText(url.last("digest")), Expect: r.readText(url.last("regex")), TLS: tls,
 	}
 	for _, n := range url.all("status_code") {
 		p.Status = strings.TrimSpace(p.Status + " " + strings.Join(n.args, " "))
@@ -102,23 +103,23 @@ func (r *reader) http(url *node, tls *health.TLS) *health.HTTP {
 			}
 		}
 	}
-	if url.get("regex_no_match") != nil {
+	if url.last("regex_no_match") != nil {
 		p.Expect, p.Reject = "", p.Expect
 	}
 	return p
 }
 
-func (r *reader) tls() *health.TLS {
-	cert := r.text(r.ssl.get("certificate"))
+func (r *reader) readTLS() *health.TLS {
+	cert := r.readText(r.ssl.last("certificate"))
 	if cert == "" {
 		return nil
 	}
-	return &health.TLS{Cert: cert, Key: cmp.Or(r.text(r.ssl.get("key")), cert)}
+	return &health.TLS{Cert: cert, Key: cmp.Or(r.readText(r.ssl.last("key")), cert)}
 }
 
-func (r *reader) udp(n *node) *health.UDP {
-	reply := n.get("require_reply")
-	p := &health.UDP{Reply: reply != nil, Payload: hexDigits(n.get("payload"))}
+func (r *reader) readUDP(n *node) *health.UDP {
+	reply := n.last("require_reply")
+	p := &health.UDP{Reply: reply != nil, Payload: hexDigits(n.last("payload"))}
 	if content := hexDigits(reply); r.file.Converting {
 		p.ExpectHex = content
 	} else if content != "" {
@@ -141,13 +142,13 @@ func hexDigits(n *node) (digits string) {
 	return digits
 }
 
-func (r *reader) program(n *node) *health.Program {
-	p := &health.Program{Convention: health.Keepalived, User: r.user(n.get("user"), 0)}
-	if path := n.get("misc_path"); path != nil {
-		p.Run = r.text(path)
+func (r *reader) readProgram(n *node) *health.Program {
+	p := &health.Program{Convention: health.Keepalived, User: r.readUser(n.last("user"), 0)}
+	if path := n.last("misc_path"); path != nil {
+		p.Run = r.readText(path)
 		r.WarnOfShell(path.at, p.Run)
 	}
-	if dynamic := n.get("misc_dynamic"); dynamic != nil {
+	if dynamic := n.last("misc_dynamic"); dynamic != nil {
 		p.Load = true
 		r.Remarkf(dynamic.at, "misc_dynamic cannot exceed the server's weight; set that to the most that the program asks for")
 	}

@@ -15,45 +15,48 @@ type Files interface {
 	Glob(pattern string) ([]string, error)
 }
 
-// Limits for includes and parameters, which may refer to themselves.
+// These limit includes and parameters, which may refer to themselves.
 const (
-	maxDepth     = 32
-	maxLine      = 64 << 10 // bytes, after substitution
-	maxExpansion = 64 << 20 // bytes in all
+	maxDepth = 32
+	// maxLine bounds the bytes of a line after substitution.
+	maxLine = 64 << 10
+	// maxExpansion bounds the bytes of all expansions together.
+	maxExpansion = 64 << 20
 )
 
 var (
-	definition = regexp.MustCompile(`(?s)^\$([A-Za-z_]\w*)=(.*)`)
-	continued  = regexp.MustCompile(`^(@\S+\s+)?\$\w+=.*\\$`)
-	parameter  = regexp.MustCompile(`\$\{\w+\}|\$\w+(\s|$)`)
-	includes   = []string{"include", "includer", "includem", "includew", "includeb", "includea"}
+	definitionPattern          = regexp.MustCompile(`(?s)^\$([A-Za-z_]\w*)=(.*)`)
+	continuedDefinitionPattern = regexp.MustCompile(`^(@\S+\s+)?\$\w+=.*\\$`)
+	parameterPattern           = regexp.MustCompile(`\$\{\w+\}|\$\w+(\s|$)`)
+	includeKeywords            = []string{"include", "includer", "includem", "includew", "includeb", "includea"}
 )
 
 // A preprocessor resolves conditions, parameters and includes, and feeds a tree.
 type preprocessor struct {
 	*tree
-	id         string
-	files      Files
-	parameters map[string]string
-	expanded   int
-	overrun    bool
+	id             string
+	files          Files
+	parameters     map[string]string
+	expandedBytes  int
+	exceededLimits bool
 }
 
-func (p *preprocessor) file(name string, text []byte, depth int) {
-	var pending []string // the lines of a definition so far
+func (p *preprocessor) processFile(name string, text []byte, depth int) {
+	// pending has the lines of a continued definition so far.
+	var pending []string
 	var start settings.Place
 	for at, line := range settings.Lines(name, text) {
-		if line = p.UTF8(at, strings.TrimFunc(cutComment(line), settings.Blank)); line == "" {
+		if line = p.ToUTF8(at, strings.TrimFunc(cutComment(line), settings.IsBlank)); line == "" {
 			continue
 		}
 		if pending == nil {
 			start = at
 		}
-		if head, more := strings.CutSuffix(line, `\`); more && (pending != nil || continued.MatchString(line)) {
+		if head, more := strings.CutSuffix(line, `\`); more && (pending != nil || continuedDefinitionPattern.MatchString(line)) {
 			pending = append(pending, strings.TrimSpace(head))
 			continue
 		}
-		p.line(start, strings.Join(append(pending, line), "\n"), depth)
+		p.processLine(start, strings.Join(append(pending, line), "\n"), depth)
 		pending = nil
 	}
 	if pending != nil {
@@ -61,45 +64,45 @@ func (p *preprocessor) file(name string, text []byte, depth int) {
 	}
 }
 
-// within counts some expanded bytes and reports whether the limits are kept.
-func (p *preprocessor) within(at settings.Place, depth, size int) bool {
-	if p.expanded += size; depth > maxDepth || p.expanded > maxExpansion {
-		p.giveUp(at)
+// chargeExpansion counts some expanded bytes, and reports whether the limits are kept.
+func (p *preprocessor) chargeExpansion(at settings.Place, depth, size int) bool {
+	if p.expandedBytes += size; depth > maxDepth || p.expandedBytes > maxExpansion {
+		p.reportExceededLimits(at)
 	}
-	return !p.overrun
+	return !p.exceededLimits
 }
 
-func (p *preprocessor) giveUp(at settings.Place) {
-	if !p.overrun {
+func (p *preprocessor) reportExceededLimits(at settings.Place) {
+	if !p.exceededLimits {
 		p.Errorf(at, "includes or parameters expand too far; one of them may refer to itself")
 	}
-	p.overrun = true
+	p.exceededLimits = true
 }
 
-func (p *preprocessor) line(at settings.Place, line string, depth int) {
-	if line = strings.TrimSpace(line); !p.within(at, depth, len(line)+1) || line == "" {
+func (p *preprocessor) processLine(at settings.Place, line string, depth int) {
+	if line = strings.TrimSpace(line); !p.chargeExpansion(at, depth, len(line)+1) || line == "" {
 		return
 	}
 	if line[0] == '@' {
 		condition := strings.Fields(line)[0]
 		id, negated := strings.CutPrefix(p.substitute(at, condition[1:]), "^")
 		if (id == p.id) != negated {
-			p.line(at, line[len(condition):], depth+1)
+			p.processLine(at, line[len(condition):], depth+1)
 		} else {
 			p.Remarkf(at, "%s is not taken: the configuration id is %q; see --id", condition, p.id)
 		}
 		return
 	}
-	if m := definition.FindStringSubmatch(line); m != nil {
+	if m := definitionPattern.FindStringSubmatch(line); m != nil {
 		p.parameters[m[1]] = m[2]
 		return
 	}
 	if replaced := p.substitute(at, line); replaced != line {
 		if len(replaced) > maxLine {
-			p.giveUp(at)
+			p.reportExceededLimits(at)
 		}
 		for part := range strings.SplitSeq(replaced, "\n") {
-			p.line(at, part, depth+1)
+			p.processLine(at, part, depth+1)
 		}
 		return
 	}
@@ -107,14 +110,14 @@ func (p *preprocessor) line(at settings.Place, line string, depth int) {
 		p.Errorf(at, "~SEQ and ~LST are not supported; write the lines out")
 		return
 	}
-	words, ok := split(strings.ReplaceAll(strings.ReplaceAll(line, "${_HASH}", "#"), "${_BANG}", "!"))
+	words, ok := splitWords(strings.ReplaceAll(strings.ReplaceAll(line, "${_HASH}", "#"), "${_BANG}", "!"))
 	switch {
 	case !ok:
 		p.Errorf(at, "a quote is missing or typographic; use two plain ones")
-	case len(words) == 2 && slices.Contains(includes, words[0].text):
+	case len(words) == 2 && slices.Contains(includeKeywords, words[0].text):
 		p.include(at, words[1].text, depth+1)
 	default:
-		p.add(at, words)
+		p.addLine(at, words)
 	}
 }
 
@@ -124,10 +127,10 @@ func (p *preprocessor) substitute(at settings.Place, line string) string {
 		return line
 	}
 	p.parameters["_PWD"], _ = filepath.Abs(filepath.Dir(at.File))
-	return parameter.ReplaceAllStringFunc(line, func(match string) string {
+	return parameterPattern.ReplaceAllStringFunc(line, func(match string) string {
 		name := strings.TrimSpace(match)
 		value, defined := p.parameters[strings.Trim(name, "${}")]
-		if !defined || !p.within(at, 0, len(value)) {
+		if !defined || !p.chargeExpansion(at, 0, len(value)) {
 			return match
 		}
 		return value + match[len(name):]
@@ -157,8 +160,8 @@ func (p *preprocessor) include(at settings.Place, pattern string, depth int) {
 	for _, name := range names {
 		if text, err := p.files.ReadFile(name); err != nil {
 			p.Errorf(at, "include: %v", err)
-		} else if p.within(at, depth, len(text)) {
-			p.file(name, text, depth)
+		} else if p.chargeExpansion(at, depth, len(text)) {
+			p.processFile(name, text, depth)
 		}
 	}
 }

@@ -9,8 +9,8 @@ import (
 	"saru/internal/checkd/settings"
 )
 
-// notTaken has the reason for some of the statements that have no counterpart.
-var notTaken = map[string]string{
+// ignoredStatements has the reason for some of the statements that have no counterpart.
+var ignoredStatements = map[string]string{
 	"alpha":                "a new server always waits for its first check",
 	"warmup":               "a new server always waits for its first check",
 	"omega":                `use an alert with on = "stop"`,
@@ -37,13 +37,13 @@ type reader struct {
 func Read(f *settings.File, name string, text []byte, id string, files Files, report *settings.Report) {
 	root := new(node)
 	p := preprocessor{tree: &tree{report, root}, id: id, files: files, parameters: map[string]string{"_INSTANCE": id}}
-	if p.file(name, text, 0); p.overrun {
+	if p.processFile(name, text, 0); p.exceededLimits {
 		return
 	}
-	if p.open != root {
-		report.Errorf(p.open.at, `%s lacks its "}"`, p.open.name)
+	if p.openBlock != root {
+		report.Errorf(p.openBlock.at, `%s lacks its "}"`, p.openBlock.name)
 	}
-	r := &reader{Report: report, file: f, globals: new(node), ssl: root.get("SSL"), groups: map[string]*node{}}
+	r := &reader{Report: report, file: f, globals: new(node), ssl: root.last("SSL"), groups: map[string]*node{}}
 	for _, n := range root.all("global_defs") {
 		r.globals.children = append(r.globals.children, n.children...)
 	}
@@ -52,19 +52,19 @@ func Read(f *settings.File, name string, text []byte, id string, files Files, re
 			r.groups[n.arg(0)] = n
 		}
 	}
-	r.mail()
+	r.readMail()
 	for _, n := range r.blocks(root, "virtual_server") {
-		r.service(n)
+		r.readService(n)
 	}
-	r.leftovers(root)
+	r.reportUnused(root)
 }
 
-// leftovers reports the unused statements. It omits their arguments, which may be secret.
-func (r *reader) leftovers(n *node) {
+// reportUnused reports the unused statements. It omits their arguments, which may be secret.
+func (r *reader) reportUnused(n *node) {
 	for _, child := range n.children {
 		switch {
 		case child.used:
-			r.leftovers(child)
+			r.reportUnused(child)
 		case strings.ContainsFunc(child.name, unicode.IsControl):
 			r.Errorf(child.at, "%q contains a control character", child.name)
 		case child.name == "local_address_group" || child.name == "laddr_group_name" || child.name == "syn_proxy":
@@ -72,21 +72,22 @@ func (r *reader) leftovers(n *node) {
 		case child.name == "virtual_server" || child.name == "real_server":
 			r.Errorf(child.at, "%s is in the wrong block; check the braces above", child.name)
 		default:
-			r.Remarkf(child.at, "%s is not taken: %s", child.name, cmp.Or(notTaken[child.name], "it has no meaning for checkd in this place"))
+			r.Remarkf(child.at, "%s is not taken: %s", child.name, cmp.Or(ignoredStatements[child.name], "it has no meaning for checkd in this place"))
 		}
 	}
 }
 
-func (r *reader) mail() {
-	if n := r.globals.get("notification_email_from"); n != nil {
-		r.file.Mail.From = r.text(n)
+func (r *reader) readMail() {
+	if n := r.globals.last("notification_email_from"); n != nil {
+		r.file.Mail.From = r.readText(n)
 		r.file.Record("mail.from", n.at)
 	}
-	server := r.globals.get("smtp_server")
+	server := r.globals.last("smtp_server")
 	if server == nil {
-		return // keepalived then sends no mail
+		// Without a server keepalived sends no mail.
+		return
 	}
-	r.file.Mail.Server = endpoint(server.arg(0), server.arg(1))
+	r.file.Mail.Server = joinHostPort(server.arg(0), server.arg(1))
 	r.file.Record("mail.server", server.at)
 	for _, list := range r.globals.all("notification_email") {
 		r.recipients = append(r.recipients, list.args...)
@@ -96,20 +97,20 @@ func (r *reader) mail() {
 	}
 }
 
-// mails reports whether changes of a virtual or real server are mailed.
-func (r *reader) mails(n *node, otherwise bool) bool {
+// wantsMail reports whether changes of a virtual or real server are mailed.
+func (r *reader) wantsMail(n *node, otherwise bool) bool {
 	if len(r.recipients) == 0 {
 		return false
 	}
-	if set := cmp.Or(n.get("smtp_alert"), r.globals.get("smtp_alert_checker"), r.globals.get("smtp_alert")); set != nil {
-		return r.enabled(set)
+	if set := cmp.Or(n.last("smtp_alert"), r.globals.last("smtp_alert_checker"), r.globals.last("smtp_alert")); set != nil {
+		return r.isEnabled(set)
 	}
 	return otherwise
 }
 
-func (r *reader) alerts(virtual *node, reals []*node) (all []*settings.Alert) {
+func (r *reader) readAlerts(virtual *node, reals []*node) (all []*settings.Alert) {
 	mail := func(server string, on ...string) {
-		origin := settings.Origin{Start: r.globals.get("notification_email").at}
+		origin := settings.Origin{Start: r.globals.last("notification_email").at}
 		all = append(all, &settings.Alert{Origin: origin, Mail: r.recipients, Server: server, On: on})
 	}
 	run := func(n *node, server, on string) {
@@ -117,24 +118,25 @@ func (r *reader) alerts(virtual *node, reals []*node) (all []*settings.Alert) {
 			r.WarnOfShell(n.at, n.arg(0))
 			all = append(all, &settings.Alert{
 				Origin: settings.Origin{Start: n.at}, Run: n.arg(0), Convention: health.Keepalived,
-				User: r.user(n, 1), Server: server, On: []string{on},
+				User: r.readUser(n, 1), Server: server, On: []string{on},
 			})
 		}
 	}
 	run(virtual.first("quorum_down"), "", settings.OnServiceDown)
 	run(virtual.first("quorum_up"), "", settings.OnServiceUp)
-	if r.mails(virtual, false) {
+	if r.wantsMail(virtual, false) {
 		mail("", settings.OnServiceDown, settings.OnServiceUp)
 	}
 	var mailed []string
 	for _, n := range reals {
-		server := n.arg(0) // only NAT keeps the port in the table
-		if r.forward(n.inherit("lvs_method", "lb_kind")) == "nat" {
-			server = endpoint(server, n.arg(1))
+		// Only NAT keeps the server's port in the table.
+		server := n.arg(0)
+		if r.readForward(n.inherited("lvs_method", "lb_kind")) == "nat" {
+			server = joinHostPort(server, n.arg(1))
 		}
 		run(n.first("notify_down"), server, settings.OnDown)
 		run(n.first("notify_up"), server, settings.OnUp)
-		if r.mails(n, true) {
+		if r.wantsMail(n, true) {
 			mailed = append(mailed, server)
 		}
 	}
@@ -147,10 +149,10 @@ func (r *reader) alerts(virtual *node, reals []*node) (all []*settings.Alert) {
 	return all
 }
 
-// user returns the user and group in the arguments of n from i on, or else the global ones.
-func (r *reader) user(n *node, i int) string {
+// readUser returns the user and group in the arguments of n from i on, or else the global ones.
+func (r *reader) readUser(n *node, i int) string {
 	if n.arg(i) == "" {
-		n, i = r.globals.get("script_user"), 0
+		n, i = r.globals.last("script_user"), 0
 	}
 	return strings.TrimSuffix(n.arg(i)+":"+n.arg(i+1), ":")
 }

@@ -11,7 +11,7 @@ import (
 	"saru/internal/config"
 )
 
-func (r *reader) service(n *node) {
+func (r *reader) readService(n *node) {
 	reals := r.blocks(n, "real_server")
 	if len(reals) == 0 {
 		r.Remarkf(n.at, "a virtual_server without real servers is left out, as in keepalived")
@@ -19,30 +19,30 @@ func (r *reader) service(n *node) {
 	}
 	s := &settings.Service{
 		Origin:     settings.Origin{Start: n.at},
-		Name:       r.text(n.get("snmp_name")),
-		Quorum:     r.number(n.get("quorum"), 32, 0),
-		Hysteresis: r.number(n.get("hysteresis"), 32, 0),
+		Name:       r.readText(n.last("snmp_name")),
+		Quorum:     r.readNumber(n.last("quorum"), 32, 0),
+		Hysteresis: r.readNumber(n.last("hysteresis"), 32, 0),
 		FailOpen:   new(false),
-		Alerts:     r.alerts(n, reals),
+		Alerts:     r.readAlerts(n, reals),
 	}
 	for _, real := range reals {
 		s.AddServer(real.at, settings.Server{
-			Address: endpoint(real.arg(0), real.arg(1)),
-			Forward: r.forward(real.inherit("lvs_method", "lb_kind")),
-			Weight:  r.number(real.get("weight"), 31, 1),
-			Upper:   r.number(real.get("uthreshold"), 31, 0),
-			Lower:   r.number(real.get("lthreshold"), 31, 0),
-			Quiesce: r.enabled(real.inherit("inhibit_on_failure")),
-			Checks:  r.checks(real),
+			Address: joinHostPort(real.arg(0), real.arg(1)),
+			Forward: r.readForward(real.inherited("lvs_method", "lb_kind")),
+			Weight:  r.readNumber(real.last("weight"), 31, 1),
+			Upper:   r.readNumber(real.last("uthreshold"), 31, 0),
+			Lower:   r.readNumber(real.last("lthreshold"), 31, 0),
+			Quiesce: r.isEnabled(real.inherited("inhibit_on_failure")),
+			Checks:  r.readChecks(real),
 		})
 	}
-	if sorry := n.get("sorry_server"); sorry != nil {
-		method := cmp.Or(n.get("sorry_server_lvs_method"), n.get("lvs_method", "lb_kind"))
-		s.SetFallback(sorry.at, endpoint(sorry.arg(0), sorry.arg(1)), r.forward(method))
+	if sorry := n.last("sorry_server"); sorry != nil {
+		method := cmp.Or(n.last("sorry_server_lvs_method"), n.last("lvs_method", "lb_kind"))
+		s.SetFallback(sorry.at, joinHostPort(sorry.arg(0), sorry.arg(1)), r.readForward(method))
 	}
-	r.persistence(n, s)
-	otherMarks := r.listen(n, s, r.ipv6(n, reals))
-	r.scheduling(n, s)
+	r.readPersistence(n, s)
+	otherMarks := r.readListen(n, s, r.isIPv6(n, reals))
+	r.readScheduler(n, s)
 	if len(s.Listen)+len(s.Marks) > 0 {
 		r.file.Services = append(r.file.Services, s)
 	}
@@ -53,21 +53,21 @@ func (r *reader) service(n *node) {
 	}
 }
 
-// ipv6 returns the family of a virtual server's marks. Tunneled servers do not imply one.
-func (r *reader) ipv6(n *node, reals []*node) bool {
-	if family := n.get("ip_family"); family != nil {
-		return r.text(family) == "inet6"
+// isIPv6 returns the family of a virtual server's marks. Tunneled servers do not imply one.
+func (r *reader) isIPv6(n *node, reals []*node) bool {
+	if family := n.last("ip_family"); family != nil {
+		return r.readText(family) == "inet6"
 	}
-	if mask := n.get("persistence_granularity"); mask != nil {
+	if mask := n.last("persistence_granularity"); mask != nil {
 		return !strings.Contains(mask.arg(0), ".")
 	}
 	return slices.ContainsFunc(reals, func(real *node) bool {
-		return strings.Contains(real.arg(0), ":") && !strings.EqualFold(real.inherit("lvs_method", "lb_kind").arg(0), "TUN")
+		return strings.Contains(real.arg(0), ":") && !strings.EqualFold(real.inherited("lvs_method", "lb_kind").arg(0), "TUN")
 	})
 }
 
-// listen sets the addresses and marks of s. It returns the marks of the other family.
-func (r *reader) listen(n *node, s *settings.Service, ipv6 bool) (other settings.Marks) {
+// readListen sets the addresses and marks of s. It returns the marks of the other family.
+func (r *reader) readListen(n *node, s *settings.Service, ipv6 bool) (other settings.Marks) {
 	s.IPv6 = ipv6
 	members := []*node{{at: n.at, name: n.arg(0), args: []string{n.arg(1), n.arg(2)}}}
 	if n.arg(0) == "group" {
@@ -81,7 +81,7 @@ func (r *reader) listen(n *node, s *settings.Service, ipv6 bool) (other settings
 	for _, m := range members {
 		switch m.used = true; {
 		case m.name != "fwmark":
-			s.Listen = append(s.Listen, endpoint(prefixAsRange(m.name), m.arg(0)))
+			s.Listen = append(s.Listen, joinHostPort(prefixAsRange(m.name), m.arg(0)))
 			s.Record("listen", m.at)
 		case m.arg(1) != "" && (m.arg(1) == "inet6") != ipv6:
 			other = append(other, r.parseNumber(m, m.arg(0), 32))
@@ -93,8 +93,8 @@ func (r *reader) listen(n *node, s *settings.Service, ipv6 bool) (other settings
 	if len(s.Listen) == 0 {
 		return other
 	}
-	if protocol := n.get("protocol"); protocol != nil {
-		s.Protocol = strings.ToLower(r.text(protocol))
+	if protocol := n.last("protocol"); protocol != nil {
+		s.Protocol = strings.ToLower(r.readText(protocol))
 		s.Record("protocol", protocol.at)
 	} else {
 		s.Protocol = "udp"
@@ -117,8 +117,8 @@ func prefixAsRange(s string) string {
 	return prefix.Masked().Addr().String() + "-" + last.String()
 }
 
-func (r *reader) scheduling(n *node, s *settings.Service) {
-	if scheduler := n.get("lvs_sched", "lb_algo"); settings.KnownScheduler(r.text(scheduler)) {
+func (r *reader) readScheduler(n *node, s *settings.Service) {
+	if scheduler := n.last("lvs_sched", "lb_algo"); settings.IsKnownScheduler(r.readText(scheduler)) {
 		s.Scheduler = scheduler.arg(0)
 	} else if scheduler != nil {
 		r.Remarkf(scheduler.at, "unknown scheduler %q; using wlc, as keepalived does", scheduler.arg(0))
@@ -126,33 +126,34 @@ func (r *reader) scheduling(n *node, s *settings.Service) {
 	for _, flag := range n.all("flag-1", "flag-2", "flag-3", "sh-port", "sh-fallback", "mh-port", "mh-fallback") {
 		s.Flags = append(s.Flags, flag.name)
 	}
-	s.OnePacket = (s.Protocol == "udp" || len(s.Listen) == 0) && n.get("ops") != nil
+	s.OnePacket = (s.Protocol == "udp" || len(s.Listen) == 0) && n.last("ops") != nil
 }
 
-func (r *reader) persistence(n *node, s *settings.Service) {
+func (r *reader) readPersistence(n *node, s *settings.Service) {
 	const standard = 360 * time.Second
-	timeout, mask := n.get("persistence_timeout"), n.get("persistence_granularity")
+	timeout, mask := n.last("persistence_timeout"), n.last("persistence_granularity")
 	switch {
 	case timeout.arg(0) == "0":
 		r.Remarkf(timeout.at, "persistence_timeout 0 is ignored, as in keepalived")
 	case timeout.arg(0) != "":
-		s.Persistent = config.Duration(r.seconds(timeout, standard))
+		s.Persistent = config.Duration(r.readSeconds(timeout, standard))
 		s.Record("persistent", timeout.at)
 	case timeout != nil:
 		s.Persistent = config.Duration(standard)
 	}
 	if mask != nil {
-		s.Persistent = cmp.Or(s.Persistent, config.Duration(standard)) // as in pgr_handler
-		s.Netmask = r.text(mask)
+		// keepalived's pgr_handler makes the service persistent too.
+		s.Persistent = cmp.Or(s.Persistent, config.Duration(standard))
+		s.Netmask = r.readText(mask)
 		s.Record("netmask", mask.at)
 	}
 	if s.Persistent > 0 {
-		s.Engine = r.text(n.get("persistence_engine"))
+		s.Engine = r.readText(n.last("persistence_engine"))
 	}
 }
 
-// forward translates: NAT | DR | TUN [type ipip|gue port N|gre] [nocsum|csum|remcsum].
-func (r *reader) forward(n *node) string {
+// readForward translates: NAT | DR | TUN [type ipip|gue port N|gre] [nocsum|csum|remcsum].
+func (r *reader) readForward(n *node) string {
 	if n == nil {
 		return "nat"
 	}

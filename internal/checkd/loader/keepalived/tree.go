@@ -11,7 +11,7 @@ type node struct {
 	at       settings.Place
 	name     string
 	args     []string
-	block    bool
+	hasBlock bool
 	parent   *node
 	children []*node
 	used     bool
@@ -30,15 +30,15 @@ func (n *node) all(names ...string) (found []*node) {
 	return found
 }
 
-// get returns the last child with one of the names.
-func (n *node) get(names ...string) *node {
+// last returns the last child with one of the names.
+func (n *node) last(names ...string) *node {
 	if found := n.all(names...); len(found) > 0 {
 		return found[len(found)-1]
 	}
 	return nil
 }
 
-// first is get for the statements whose repetitions keepalived ignores.
+// first is like last, for the statements whose repetitions keepalived ignores.
 func (n *node) first(name string) *node {
 	for _, child := range n.children {
 		if child.name == name {
@@ -49,10 +49,11 @@ func (n *node) first(name string) *node {
 	return nil
 }
 
-// inherit is get in the innermost block that has the statement, short of the top level.
-func (n *node) inherit(names ...string) (innermost *node) {
+// inherited is like last, in the innermost block that has the statement, short of the top
+// level.
+func (n *node) inherited(names ...string) (innermost *node) {
 	for ; n.parent != nil; n = n.parent {
-		if found := n.get(names...); innermost == nil {
+		if found := n.last(names...); innermost == nil {
 			innermost = found
 		}
 	}
@@ -69,23 +70,24 @@ func (n *node) arg(i int) string {
 // A tree assembles lines into nested statements.
 type tree struct {
 	*settings.Report
-	open *node // the innermost open block
+	// openBlock is the innermost open block.
+	openBlock *node
 }
 
-func (t *tree) add(at settings.Place, words []word) {
+func (t *tree) addLine(at settings.Place, words []word) {
 	var current *node
 	for _, w := range words {
-		switch siblings := t.open.children; {
-		case w == word{text: "{"} && len(siblings) > 0 && !siblings[len(siblings)-1].block:
-			t.open, current = siblings[len(siblings)-1], nil
-			t.open.block = true
-		case w == word{text: "}"} && t.open.parent != nil:
-			t.open, current = t.open.parent, nil
+		switch siblings := t.openBlock.children; {
+		case w == word{text: "{"} && len(siblings) > 0 && !siblings[len(siblings)-1].hasBlock:
+			t.openBlock, current = siblings[len(siblings)-1], nil
+			t.openBlock.hasBlock = true
+		case w == word{text: "}"} && t.openBlock.parent != nil:
+			t.openBlock, current = t.openBlock.parent, nil
 		case w == word{text: "{"}, w == word{text: "}"}:
 			t.Errorf(at, "unexpected %q; check the braces above", w.text)
 		case current == nil:
-			current = &node{at: at, name: w.text, parent: t.open}
-			t.open.children = append(siblings, current)
+			current = &node{at: at, name: w.text, parent: t.openBlock}
+			t.openBlock.children = append(siblings, current)
 		default:
 			current.args = append(current.args, w.text)
 		}

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// text returns the only argument of n, or "" if n is missing.
-func (r *reader) text(n *node) string {
+// readText returns the only argument of n, or "" if n is missing.
+func (r *reader) readText(n *node) string {
 	switch {
 	case n == nil:
 	case len(n.args) == 0:
@@ -19,9 +19,9 @@ func (r *reader) text(n *node) string {
 	return n.arg(0)
 }
 
-// number returns the argument of n, which must fit in so many bits.
-func (r *reader) number(n *node, bits int, otherwise uint32) uint32 {
-	if r.text(n) == "" {
+// readNumber returns the argument of n, which must fit in so many bits.
+func (r *reader) readNumber(n *node, bits int, otherwise uint32) uint32 {
+	if r.readText(n) == "" {
 		return otherwise
 	}
 	return r.parseNumber(n, n.arg(0), bits)
@@ -36,8 +36,8 @@ func (r *reader) parseNumber(n *node, s string, bits int) uint32 {
 	return uint32(value)
 }
 
-func (r *reader) seconds(n *node, otherwise time.Duration) time.Duration {
-	s := r.text(n)
+func (r *reader) readSeconds(n *node, otherwise time.Duration) time.Duration {
+	s := r.readText(n)
 	if s == "" {
 		return otherwise
 	}
@@ -49,8 +49,8 @@ func (r *reader) seconds(n *node, otherwise time.Duration) time.Duration {
 	return d
 }
 
-// enabled reports whether n is there and does not switch itself off.
-func (r *reader) enabled(n *node) bool {
+// isEnabled reports whether n is there and does not switch itself off.
+func (r *reader) isEnabled(n *node) bool {
 	switch strings.ToLower(n.arg(0)) {
 	case "", "on", "true", "yes":
 		return n != nil
@@ -61,18 +61,18 @@ func (r *reader) enabled(n *node) bool {
 	return false
 }
 
-// blocks is n.all for statements that need a block.
+// blocks is like n.all, for statements that need a block.
 func (r *reader) blocks(n *node, names ...string) []*node {
 	found := n.all(names...)
 	for _, child := range found {
-		if !child.block {
+		if !child.hasBlock {
 			r.Errorf(child.at, `%s lacks its "{"`, child.name)
 		}
 	}
 	return found
 }
 
-func endpoint(host, port string) string {
+func joinHostPort(host, port string) string {
 	if port == "" {
 		return host
 	}

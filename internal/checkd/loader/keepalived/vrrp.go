@@ -12,12 +12,15 @@ import (
 // they were written.
 type VRRP struct {
 	Addresses []Address
-	Peers     []string // of unicast VRRP, perhaps with this director
+	// Peers are those of unicast VRRP. They may include this director.
+	Peers     []string
 	NoPreempt bool
 	Scripts   []Scripts
-	Sync      SyncDaemon // without an interface if there is none
+	// Sync has no Interface if there is no sync daemon.
+	Sync SyncDaemon
 
-	peersOn string // the interface of Peers
+	// peersInterface is the interface of Peers.
+	peersInterface string
 }
 
 // An Address is a virtual address, perhaps with a prefix length.
@@ -34,16 +37,16 @@ type SyncDaemon struct{ Interface, ID, Group, Port string }
 func ReadVRRP(name string, text []byte, id string, files Files, report *settings.Report) (v VRRP) {
 	root := new(node)
 	p := preprocessor{tree: &tree{new(settings.Report), root}, id: id, files: files, parameters: map[string]string{"_INSTANCE": id}}
-	p.file(name, text, 0)
+	p.processFile(name, text, 0)
 	routerIDs := map[string]string{}
 	for _, n := range root.all("vrrp_instance") {
-		v.instance(n)
-		v.unicast(n, report)
-		routerIDs[n.arg(0)] = n.get("virtual_router_id").arg(0)
+		v.addInstance(n)
+		v.addUnicastPeers(n, report)
+		routerIDs[n.arg(0)] = n.last("virtual_router_id").arg(0)
 	}
 	for _, globals := range root.all("global_defs") {
 		// keepalived.conf(5): INTERFACE [[inst] INSTANCE] [id ID] [port PORT] [group ADDRESS]
-		if n := globals.get("lvs_sync_daemon"); n != nil {
+		if n := globals.last("lvs_sync_daemon"); n != nil {
 			id := cmp.Or(n.option("id"), routerIDs[cmp.Or(n.option("inst"), n.arg(1))])
 			v.Sync = SyncDaemon{n.arg(0), id, n.option("group"), n.option("port")}
 		}
@@ -56,31 +59,31 @@ func ReadVRRP(name string, text []byte, id string, files Files, report *settings
 	return v
 }
 
-func (v *VRRP) instance(n *node) {
+func (v *VRRP) addInstance(n *node) {
 	for _, list := range n.all("virtual_ipaddress", "virtual_ipaddress_excluded") {
 		for _, a := range list.children {
-			v.Addresses = append(v.Addresses, Address{a.at, a.name, cmp.Or(a.option("dev"), n.get("interface").arg(0))})
+			v.Addresses = append(v.Addresses, Address{a.at, a.name, cmp.Or(a.option("dev"), n.last("interface").arg(0))})
 		}
 	}
-	if old := n.get("lvs_sync_daemon_interface"); old != nil {
-		v.Sync = SyncDaemon{Interface: old.arg(0), ID: n.get("virtual_router_id").arg(0)}
+	if old := n.last("lvs_sync_daemon_interface"); old != nil {
+		v.Sync = SyncDaemon{Interface: old.arg(0), ID: n.last("virtual_router_id").arg(0)}
 	}
-	v.NoPreempt = v.NoPreempt || n.get("nopreempt") != nil
+	v.NoPreempt = v.NoPreempt || n.last("nopreempt") != nil
 }
 
-// unicast takes the peers of one interface, so that no director counts twice.
-func (v *VRRP) unicast(n *node, report *settings.Report) {
-	device := n.get("interface").arg(0)
+// addUnicastPeers takes the peers of only one interface, so that no director counts twice.
+func (v *VRRP) addUnicastPeers(n *node, report *settings.Report) {
+	device := n.last("interface").arg(0)
 	for _, list := range n.all("unicast_peer") {
-		if len(v.Peers) > 0 && device != v.peersOn {
+		if len(v.Peers) > 0 && device != v.peersInterface {
 			report.Remarkf(list.at, "unicast_peer is not taken on a second interface: if these are further directors, name all with --peers")
 			continue
 		}
-		v.peersOn = device
+		v.peersInterface = device
 		for _, peer := range list.children {
 			v.Peers = append(v.Peers, peer.name)
 		}
-		if own := n.get("unicast_src_ip"); own != nil && len(list.children) > 0 {
+		if own := n.last("unicast_src_ip"); own != nil && len(list.children) > 0 {
 			v.Peers = append(v.Peers, own.arg(0))
 		}
 	}
@@ -90,10 +93,11 @@ func (v *VRRP) unicast(n *node, report *settings.Report) {
 func remarkOnEffects(parent *node, report *settings.Report) {
 	for _, n := range parent.children {
 		switch kind, _, _ := strings.Cut(n.name, "_"); {
-		case slices.Contains(scriptKeywords, n.name): // see readScripts
+		// readScripts handles these.
+		case slices.Contains(scriptKeywords, n.name):
 		case kind == "notify", strings.HasPrefix(n.name, "vrrp_notify_fifo"), n.name == "smtp_alert":
 			report.Remarkf(n.at, "%s is not taken: use [notify] in saru.toml", n.name)
-		case kind == "track" && parent.block:
+		case kind == "track" && parent.hasBlock:
 			report.Remarkf(n.at, "%s is not taken: the directors probe each other's services instead", n.name)
 		case n.name == "net_namespace", n.name == "startup_script", n.name == "shutdown_script":
 			report.Remarkf(n.at, "%s is not taken: move it to the daemons' units", n.name)
@@ -109,4 +113,55 @@ func (n *node) option(name string) string {
 		return n.arg(i + 1)
 	}
 	return ""
+}
+
+var scriptKeywords = []string{"notify", "notify_master", "notify_backup", "notify_fault", "notify_stop"}
+
+// Scripts are the notify scripts of a VRRP instance or a sync group.
+type Scripts struct {
+	Name  string
+	Group bool
+	// Addresses are those of the instance, or of the group's instances.
+	Addresses []Address
+	Calls     []Call
+}
+
+// A Call is one statement such as notify_master.
+type Call struct {
+	At                     settings.Place
+	Keyword, Command, User string
+}
+
+// readScripts returns the sync groups' scripts, then the instances'.
+func readScripts(root *node) (all []Scripts) {
+	r := reader{globals: new(node)}
+	for _, n := range root.all("global_defs") {
+		r.globals.children = append(r.globals.children, n.children...)
+	}
+	instances := root.all("vrrp_instance")
+	for _, n := range append(root.all("vrrp_sync_group"), instances...) {
+		s := Scripts{Name: n.arg(0), Group: n.name == "vrrp_sync_group"}
+		for _, keyword := range scriptKeywords {
+			if call := n.first(keyword); call.arg(0) != "" {
+				s.Calls = append(s.Calls, Call{call.at, keyword, call.arg(0), r.readUser(call, 1)})
+			}
+		}
+		if len(s.Calls) == 0 {
+			continue
+		}
+		var members VRRP
+		for _, instance := range instances {
+			if instance == n || n.last("group").hasWord(instance.arg(0)) {
+				members.addInstance(instance)
+			}
+		}
+		s.Addresses = members.Addresses
+		all = append(all, s)
+	}
+	return all
+}
+
+// hasWord reports whether a block has the word on any of its lines.
+func (n *node) hasWord(word string) bool {
+	return n != nil && slices.ContainsFunc(n.children, func(c *node) bool { return c.name == word || slices.Contains(c.args, word) })
 }

@@ -25,11 +25,12 @@ func nextWord(line string) (w word, rest string, ok bool) {
 		}
 		return word{}, "", false
 	}
-	end := strings.IndexFunc(line, settings.Blank)
+	end := strings.IndexFunc(line, settings.IsBlank)
 	if end < 0 {
 		end = len(line)
 	}
-	if end > 1 && line[end-1] == '{' { // TCP_CHECK{
+	// A brace may follow a word without a space, as in "TCP_CHECK{".
+	if end > 1 && line[end-1] == '{' {
 		end--
 	} else if line[:end] == "{}" {
 		end = 1
@@ -40,7 +41,7 @@ func nextWord(line string) (w word, rest string, ok bool) {
 // cutComment cuts a line at the first "#" or "!" outside quotes.
 func cutComment(line string) string {
 	for rest := line; ; {
-		if rest = strings.TrimLeftFunc(rest, settings.Blank); rest == "" {
+		if rest = strings.TrimLeftFunc(rest, settings.IsBlank); rest == "" {
 			return line
 		}
 		w, after, _ := nextWord(rest)
@@ -51,9 +52,9 @@ func cutComment(line string) string {
 	}
 }
 
-func split(line string) (words []word, ok bool) {
+func splitWords(line string) (words []word, ok bool) {
 	for {
-		if line = strings.TrimLeftFunc(line, settings.Blank); line == "" {
+		if line = strings.TrimLeftFunc(line, settings.IsBlank); line == "" {
 			return words, true
 		}
 		var w word

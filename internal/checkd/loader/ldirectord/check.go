@@ -12,39 +12,40 @@ import (
 	"saru/internal/checkd/settings"
 )
 
-var services = strings.Fields(`dns ftp http https http_proxy imap imaps ldap ldaps mysql nntp none oracle
+var serviceNames = strings.Fields(`dns ftp http https http_proxy imap imaps ldap ldaps mysql nntp none oracle
 	pgsql pop pops radius simpletcp sip smtp submission`)
 
-// An exchange is the request and receive of a virtual, or of one real server.
-type exchange struct{ request, receive string }
+// A dialogue is the request and receive of a virtual, or of one real server.
+type dialogue struct{ request, receive string }
 
-// A variant is all that the checks of one virtual's servers can differ in.
-type variant struct {
-	exchange
+// A checkVariant is all that the checks of one virtual's servers can differ in.
+type checkVariant struct {
+	dialogue
 	port uint16
 }
 
-// A checker makes the checks of one virtual.
-type checker struct {
+// A checkBuilder makes the checks of one virtual.
+type checkBuilder struct {
 	*reader
 	*virtual
 	checktype, service string
-	transport          string // "tcp", "udp", or "" for a mark
-	port, connects     uint16
-	made               map[variant][]string
+	// transport is "tcp", "udp", or "" for a mark.
+	transport      string
+	port, connects uint16
+	namesByVariant map[checkVariant][]string
 }
 
-func (r *reader) checker(v *virtual, port uint16, transport string) *checker {
-	c := &checker{
-		reader: r, virtual: v, transport: transport, made: map[variant][]string{},
-		service: cmp.Or(r.choice(v.own["service"], services...), settings.StandardKind(port), "none"),
-		port:    uint16(r.number(v.own["checkport"], 1, math.MaxUint16)),
+func (r *reader) newCheckBuilder(v *virtual, port uint16, transport string) *checkBuilder {
+	c := &checkBuilder{
+		reader: r, virtual: v, transport: transport, namesByVariant: map[checkVariant][]string{},
+		service: cmp.Or(r.readChoice(v.directives["service"], serviceNames...), settings.StandardKind(port), "none"),
+		port:    uint16(r.readNumber(v.directives["checkport"], 1, math.MaxUint16)),
 	}
-	d := v.own["checktype"]
-	if digits.MatchString(d.value) {
-		c.connects = uint16(r.number(d, 0, math.MaxUint16))
+	d := v.directives["checktype"]
+	if leadingDigits.MatchString(d.value) {
+		c.connects = uint16(r.readNumber(d, 0, math.MaxUint16))
 	} else {
-		c.checktype = r.choice(d, "negotiate", "connect", "ping", "external", "external-perl", "on", "off")
+		c.checktype = r.readChoice(d, "negotiate", "connect", "ping", "external", "external-perl", "on", "off")
 	}
 	switch c.checktype {
 	case "off":
@@ -55,89 +56,90 @@ func (r *reader) checker(v *virtual, port uint16, transport string) *checker {
 	return c
 }
 
-// checks returns the names of a real server's checks: one, or none.
-func (c *checker) checks(address string, e exchange) []string {
-	v := variant{e, c.port}
-	if _, port, _ := settings.SplitPort(address); port == 0 { // as in ld_checkport
+// checksFor returns the names of a real server's checks: one, or none.
+func (c *checkBuilder) checksFor(address string, e dialogue) []string {
+	v := checkVariant{e, c.port}
+	// This follows ldirectord's ld_checkport.
+	if _, port, _ := settings.SplitPort(address); port == 0 {
 		v.port = cmp.Or(v.port, settings.StandardPort(c.service))
 	}
-	names, ok := c.made[v]
+	names, ok := c.namesByVariant[v]
 	if ok {
 		return names
 	}
 	if kind, protocol := c.protocol(e); protocol != nil {
 		check := &settings.Check{Origin: settings.Origin{Start: c.head.at}, Port: v.port, Connects: c.connects}
-		check.Record(kind, cmp.Or(c.own["receive"], c.own["checkcommand"], c.head).at)
+		check.Record(kind, cmp.Or(c.directives["receive"], c.directives["checkcommand"], c.head).at)
 		check.SetProtocol(kind, protocol)
-		check.SetTiming(c.interval(), c.timeout(kind), max(c.number(c.inherited(c.virtual, "failurecount"), 1, 1000), 1))
+		check.SetTiming(c.interval(), c.timeout(kind), max(c.readNumber(c.inherited(c.virtual, "failurecount"), 1, 1000), 1))
 		names = []string{c.file.AddCheck(check)}
 	}
-	c.made[v] = names
+	c.namesByVariant[v] = names
 	return names
 }
 
-func (c *checker) interval() time.Duration {
-	if d, ok := c.own["checkinterval"]; ok && !c.yes(c.global["fork"]) {
+func (c *checkBuilder) interval() time.Duration {
+	if d, ok := c.directives["checkinterval"]; ok && !c.isYes(c.global["fork"]) {
 		c.Remarkf(d.at, "this checkinterval is used; ldirectord ignores it without fork=yes")
 	}
-	return cmp.Or(c.seconds(c.inherited(c.virtual, "checkinterval"), 1), 10*time.Second)
+	return cmp.Or(c.readSeconds(c.inherited(c.virtual, "checkinterval"), 1), 10*time.Second)
 }
 
 // timeout follows ld_setup: each of the two limits stands in for the other.
-func (c *checker) timeout(kind string) time.Duration {
+func (c *checkBuilder) timeout(kind string) time.Duration {
 	name, other, standard := "negotiatetimeout", "checktimeout", 30*time.Second
 	switch kind {
 	case "connect", "ping", "program", "ldap", "ldaps", "radius":
 		name, other, standard = other, name, 5*time.Second
 	}
-	return cmp.Or(c.seconds(cmp.Or(c.own[name], c.own[other], c.global[name], c.global[other]), 1), standard)
+	return cmp.Or(c.readSeconds(cmp.Or(c.directives[name], c.directives[other], c.global[name], c.global[other]), 1), standard)
 }
 
-func (c *checker) protocol(e exchange) (kind string, p health.Protocol) {
+func (c *checkBuilder) protocol(e dialogue) (kind string, p health.Protocol) {
 	switch c.checktype {
 	case "on":
 		return "", nil
 	case "connect", "ping":
-		return c.reachable()
+		return c.reachabilityCheck()
 	case "external", "external-perl":
-		return "program", &health.Program{Run: cmp.Or(c.own["checkcommand"].value, "/bin/true"), Convention: health.Ldirectord}
+		return "program", &health.Program{Run: cmp.Or(c.directives["checkcommand"].value, "/bin/true"), Convention: health.Ldirectord}
 	}
-	switch p = c.negotiation(e); c.service {
+	switch p = c.negotiateProtocol(e); c.service {
 	case "simpletcp":
 		return cmp.Or(c.transport, "tcp"), p
 	case "mysql", "pgsql", "oracle", "radius":
 		if p.Validate() != nil {
 			c.Remarkf(c.head.at, "service=%s lacks its login or secret and could never pass; read as checktype=connect", c.service)
-			return c.reachable()
+			return c.reachabilityCheck()
 		}
 	case "none":
 		if c.connects > 0 {
-			return c.reachable()
+			return c.reachabilityCheck()
 		}
-		if c.own["service"].value == "" {
+		if c.directives["service"].value == "" {
 			c.Remarkf(c.head.at, "these real servers are not checked; set service or checktype")
 		}
 	}
 	return c.service, p
 }
 
-func (c *checker) reachable() (kind string, p health.Protocol) {
+func (c *checkBuilder) reachabilityCheck() (kind string, p health.Protocol) {
 	if c.transport == "udp" || c.checktype == "ping" {
-		return "ping", &health.Ping{Tries: uint8(c.number(c.inherited(c.virtual, "checkcount"), 1, math.MaxUint8))}
+		return "ping", &health.Ping{Tries: uint8(c.readNumber(c.inherited(c.virtual, "checkcount"), 1, math.MaxUint8))}
 	}
 	return "connect", &health.Plain{}
 }
 
-func (c *checker) negotiation(e exchange) health.Protocol {
+func (c *checkBuilder) negotiateProtocol(e dialogue) health.Protocol {
 	request := strings.TrimPrefix(e.request, "/")
-	user, password := c.own["login"].value, c.own["passwd"].value
+	user, password := c.directives["login"].value, c.directives["passwd"].value
 	switch c.service {
 	case "http", "https", "http_proxy":
 		if !strings.HasPrefix(request, "http://") && !strings.HasPrefix(request, "https://") {
 			request = "/" + request
 		}
-		method := strings.ToUpper(c.choice(c.own["httpmethod"], "get", "head"))
-		return &health.HTTP{Method: method, Path: request, Host: c.own["virtualhost"].value, Expect: e.receive, Follow: true}
+		method := strings.ToUpper(c.readChoice(c.directives["httpmethod"], "get", "head"))
+		return &health.HTTP{Method: method, Path: request, Host: c.directives["virtualhost"].value, Expect: e.receive, Follow: true}
 	case "smtp", "submission":
 		return &health.SMTP{}
 	case "pop", "pops", "imap", "imaps":
@@ -158,14 +160,15 @@ func (c *checker) negotiation(e exchange) health.Protocol {
 		}
 		return p
 	case "mysql", "pgsql", "oracle":
-		return &health.SQL{User: user, Password: password, Database: c.own["database"].value, Query: request}
+		return &health.SQL{User: user, Password: password, Database: c.directives["database"].value, Query: request}
 	case "radius":
-		return &health.RADIUS{User: user, Password: password, Secret: c.own["secret"].value}
+		return &health.RADIUS{User: user, Password: password, Secret: c.directives["secret"].value}
 	case "sip":
 		return &health.SIP{User: user, TCP: c.transport == "tcp"}
 	case "simpletcp":
 		request = strings.ReplaceAll(request, `\n`, "\n")
-		if c.transport == "udp" { // despite its name, the check uses the virtual's protocol
+		// Despite its name, simpletcp uses the virtual's protocol.
+		if c.transport == "udp" {
 			return &health.UDP{Payload: hex.EncodeToString([]byte(request)), Expect: e.receive}
 		}
 		return &health.TCP{Send: request, Expect: e.receive}

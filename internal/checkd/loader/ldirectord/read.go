@@ -9,8 +9,8 @@ import (
 	"saru/internal/config"
 )
 
-// notTaken has the directives that have no counterpart, with the reason.
-var notTaken = map[string]string{
+// ignoredDirectives has the directives that have no counterpart, with the reason.
+var ignoredDirectives = map[string]string{
 	"logfile":        "checkd logs to syslog or the journal",
 	"cleanstop":      "checkd always leaves the table when it stops",
 	"readdquiescent": "a quiescent server is always part of the table",
@@ -31,28 +31,29 @@ type reader struct {
 func Read(f *settings.File, name string, text []byte, report *settings.Report) {
 	r := &reader{Report: report, file: f, global: section{}}
 	r.scan(name, text)
-	r.globals()
+	r.readGlobals()
 	for _, v := range r.virtuals {
-		r.service(v)
+		r.readService(v)
 	}
 }
 
-func (r *reader) globals() {
+func (r *reader) readGlobals() {
 	for _, name := range []string{"cleanstop", "fork", "quiescent", "readdquiescent"} {
-		r.yes(r.global[name])
+		r.isYes(r.global[name])
 	}
 	for _, name := range []string{"checkcount", "checkinterval", "checktimeout", "failurecount", "negotiatetimeout"} {
-		r.seconds(r.global[name], 1) // also if no service uses it
+		// The value is validated even if no service uses it.
+		r.readSeconds(r.global[name], 1)
 	}
-	if d, ok := r.global["autoreload"]; ok && !r.yes(d) {
+	if d, ok := r.global["autoreload"]; ok && !r.isYes(d) {
 		r.Remarkf(d.at, "autoreload=no is not taken: checkd rereads this file when it changes")
 	}
-	r.file.Supervised = r.yes(r.global["supervised"])
+	r.file.Supervised = r.isYes(r.global["supervised"])
 	r.setGlobal("maintenance_dir", &r.file.Maintenance, r.global["maintenancedir"])
 	r.setGlobal("mail.from", &r.file.Mail.From, r.global["emailalertfrom"])
 	r.setGlobal("mail.server", &r.file.Mail.Server, r.global["smtp"])
 	if d, ok := r.global["callback"]; ok {
-		r.file.Alerts = append(r.file.Alerts, r.command(d, settings.OnReload))
+		r.file.Alerts = append(r.file.Alerts, r.commandAlert(d, settings.OnReload))
 	}
 }
 
@@ -69,25 +70,25 @@ func (r *reader) setGlobal(key string, to *string, d directive) {
 
 // inherited returns a virtual's own directive, or else the global one.
 func (r *reader) inherited(v *virtual, name string) directive {
-	return cmp.Or(v.own[name], r.global[name])
+	return cmp.Or(v.directives[name], r.global[name])
 }
 
-func (r *reader) command(d directive, on ...string) *settings.Alert {
+func (r *reader) commandAlert(d directive, on ...string) *settings.Alert {
 	r.WarnOfShell(d.at, d.value)
 	return &settings.Alert{Origin: settings.Origin{Start: d.at}, Run: d.value, Convention: health.Ldirectord, On: on}
 }
 
-func (r *reader) alerts(v *virtual) (all []*settings.Alert) {
+func (r *reader) readAlerts(v *virtual) (all []*settings.Alert) {
 	if d := r.inherited(v, "fallbackcommand"); d.value != "" {
-		all = append(all, r.command(d, settings.OnServiceDown, settings.OnServiceUp))
+		all = append(all, r.commandAlert(d, settings.OnServiceDown, settings.OnServiceUp))
 	}
-	r.setGlobal("mail.server", &r.file.Mail.Server, v.own["smtp"])
-	every := config.Duration(r.seconds(r.inherited(v, "emailalertfreq"), 0))
+	r.setGlobal("mail.server", &r.file.Mail.Server, v.directives["smtp"])
+	every := config.Duration(r.readSeconds(r.inherited(v, "emailalertfreq"), 0))
 
 	status := r.inherited(v, "emailalertstatus")
 	wanted := status.value == ""
-	for _, word := range list(strings.ToLower(status.value)) {
-		switch r.choice(directive{status.at, status.name, word}, "all", "none", "starting", "running", "stopping", "reloading") {
+	for _, word := range splitList(strings.ToLower(status.value)) {
+		switch r.readChoice(directive{status.at, status.name, word}, "all", "none", "starting", "running", "stopping", "reloading") {
 		case "all", "running":
 			wanted = true
 		case "starting", "stopping", "reloading":
@@ -95,7 +96,7 @@ func (r *reader) alerts(v *virtual) (all []*settings.Alert) {
 		}
 	}
 	if d := r.inherited(v, "emailalert"); d.value != "" && wanted {
-		all = append(all, &settings.Alert{Origin: settings.Origin{Start: d.at}, Mail: list(d.value), Every: every})
+		all = append(all, &settings.Alert{Origin: settings.Origin{Start: d.at}, Mail: splitList(d.value), Every: every})
 	}
 	return all
 }

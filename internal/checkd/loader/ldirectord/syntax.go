@@ -1,22 +1,25 @@
 package ldirectord
 
 import (
+	"math"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	"saru/internal/checkd/settings"
 )
 
-// The directives, by where they may stand.
+// These are the directives, by where they may stand.
 var (
-	globalOnly = strings.Fields(`autoreload callback emailalertfrom execute fork logfile maintenancedir
+	globalDirectives = strings.Fields(`autoreload callback emailalertfrom execute fork logfile maintenancedir
 		readdquiescent supervised`)
-	virtualOnly = strings.Fields(`checkcommand checkport checktype comment database httpmethod load login
+	virtualDirectives = strings.Fields(`checkcommand checkport checktype comment database httpmethod load login
 		monitorfile netmask ops passwd persistent protocol real real6 receive request schedflags scheduler
 		secret service servicename virtualhost`)
-	anywhere = strings.Fields(`checkcount checkinterval checktimeout cleanstop emailalert emailalertfreq
+	sharedDirectives = strings.Fields(`checkcount checkinterval checktimeout cleanstop emailalert emailalertfreq
 		emailalertstatus failurecount fallback fallback6 fallbackcommand negotiatetimeout quiescent smtp`)
 )
 
@@ -31,9 +34,9 @@ type section map[string]directive
 
 // A virtual is the section of a virtual service.
 type virtual struct {
-	head  directive
-	own   section
-	reals []directive
+	head       directive
+	directives section
+	reals      []directive
 }
 
 var directiveName = regexp.MustCompile(`^\w+$`)
@@ -43,35 +46,35 @@ var directiveName = regexp.MustCompile(`^\w+$`)
 func (r *reader) scan(name string, text []byte) {
 	var open *virtual
 	for at, line := range settings.Lines(name, text) {
-		trimmed := strings.TrimLeftFunc(line, settings.Blank)
-		d, ok := r.directive(at, trimmed)
+		trimmed := strings.TrimLeftFunc(line, settings.IsBlank)
+		d, ok := r.parseDirective(at, trimmed)
 		switch indented := trimmed != line; {
 		case !ok:
 		case d.name == "virtual" || d.name == "virtual6":
-			open = &virtual{head: d, own: section{}}
+			open = &virtual{head: d, directives: section{}}
 			r.virtuals = append(r.virtuals, open)
-		case slices.Contains(globalOnly, d.name), slices.Contains(anywhere, d.name) && (open == nil || !indented):
+		case slices.Contains(globalDirectives, d.name), slices.Contains(sharedDirectives, d.name) && (open == nil || !indented):
 			if r.global[d.name] = d; !indented {
 				open = nil
 			}
 		case d.name == "timeout" || d.name == "connecttimeout":
 			r.Errorf(at, "%s is obsolete; write checktimeout or negotiatetimeout", d.name)
-		case !slices.Contains(virtualOnly, d.name) && !slices.Contains(anywhere, d.name):
+		case !slices.Contains(virtualDirectives, d.name) && !slices.Contains(sharedDirectives, d.name):
 			r.Errorf(at, "unknown directive %q", d.name)
 		case open == nil || !indented:
 			r.Errorf(at, "%s belongs to a virtual service; indent it, and all lines between it and virtual=", d.name)
 		case d.name == "real" || d.name == "real6":
 			open.reals = append(open.reals, d)
 		default:
-			open.own[d.name] = d
+			open.directives[d.name] = d
 		}
 	}
 }
 
-func (r *reader) directive(at settings.Place, line string) (directive, bool) {
-	line = strings.TrimFunc(cutComment(line), settings.Blank)
-	name, value, hasValue := strings.Cut(r.UTF8(at, line), "=")
-	d := directive{at, strings.ToLower(strings.TrimFunc(name, settings.Blank)), strings.TrimFunc(value, settings.Blank)}
+func (r *reader) parseDirective(at settings.Place, line string) (directive, bool) {
+	line = strings.TrimFunc(cutComment(line), settings.IsBlank)
+	name, value, hasValue := strings.Cut(r.ToUTF8(at, line), "=")
+	d := directive{at, strings.ToLower(strings.TrimFunc(name, settings.IsBlank)), strings.TrimFunc(value, settings.IsBlank)}
 	switch {
 	case line == "":
 		return d, false
@@ -85,7 +88,7 @@ func (r *reader) directive(at settings.Place, line string) (directive, bool) {
 		r.Errorf(at, "%s has no value", d.name)
 		return d, false
 	}
-	if why := notTaken[d.name]; why != "" {
+	if why := ignoredDirectives[d.name]; why != "" {
 		r.Remarkf(at, "%s is not taken: %s", d.name, why)
 	}
 	return d, true
@@ -128,4 +131,50 @@ func (r *reader) unquote(d directive) string {
 		r.Remarkf(d.at, "%s: the text after the closing quote is ignored", d.name)
 	}
 	return rest[:end]
+}
+
+var leadingDigits = regexp.MustCompile(`^\d+`)
+
+// readNumber returns the value of d, or 0 if d is missing. As in ldirectord, text may follow
+// the digits.
+func (r *reader) readNumber(d directive, least, most int) int {
+	if d.value == "" {
+		return 0
+	}
+	text := leadingDigits.FindString(d.value)
+	n, err := strconv.Atoi(text)
+	if err != nil || n < least || n > most {
+		r.Errorf(d.at, "%s=%s: use a number from %d to %d", d.name, d.value, least, most)
+		return 0
+	}
+	if text != d.value {
+		r.Remarkf(d.at, "%s=%s is read as %d", d.name, d.value, n)
+	}
+	return n
+}
+
+func (r *reader) readSeconds(d directive, least int) time.Duration {
+	return time.Duration(r.readNumber(d, least, math.MaxInt32)) * time.Second
+}
+
+// readChoice returns the value of d in lower case, or "" if d is missing or wrong.
+func (r *reader) readChoice(d directive, known ...string) string {
+	value := strings.ToLower(d.value)
+	if value != "" && !slices.Contains(known, value) {
+		r.Errorf(d.at, "%s=%s: use one of %s", d.name, d.value, strings.Join(known, ", "))
+		return ""
+	}
+	return value
+}
+
+func (r *reader) isYes(d directive) bool { return r.readChoice(d, "yes", "no") == "yes" }
+
+// splitList splits a value at commas.
+func splitList(value string) (all []string) {
+	for item := range strings.SplitSeq(value, ",") {
+		if item = strings.TrimSpace(item); item != "" {
+			all = append(all, item)
+		}
+	}
+	return all
 }

@@ -22,13 +22,14 @@ type member struct {
 	service *settings.Service
 }
 
-// methods has the values of -F. Some copies of the script take ipvsadm's letters.
-var methods = map[string]string{"dr": "dr", "nat": "nat", "tun": "tun", "g": "dr", "m": "nat", "i": "tun"}
+// forwardMethods has the values of -F. Some copies of the script take ipvsadm's letters.
+var forwardMethods = map[string]string{"dr": "dr", "nat": "nat", "tun": "tun", "g": "dr", "m": "nat", "i": "tun"}
 
-// options reads: -P tcp|udp -V VIP:PORT -R RIP[:PORT] -W WEIGHT -F dr|nat|tun [-u].
-func (r *reader) options(call line) map[string]string {
+// readLVSOptions reads: -P tcp|udp -V VIP:PORT -R RIP[:PORT] -W WEIGHT -F dr|nat|tun [-u].
+func (r *reader) readLVSOptions(call line) map[string]string {
 	options := map[string]string{}
-	words, _ := health.SplitCommand(call.text) // the caller reports the missing options
+	// After an error the caller reports the missing options.
+	words, _ := health.SplitCommand(call.text)
 	for i := 0; i < len(words); i++ {
 		switch word := words[i]; {
 		case word == "-u":
@@ -46,11 +47,11 @@ func (r *reader) options(call line) map[string]string {
 	return options
 }
 
-// member returns the real server that a call names, or nil after an error.
-func (r *reader) member(call line) *member {
-	o := r.options(call)
+// memberFor returns the real server that a call names, or nil after an error.
+func (r *reader) memberFor(call line) *member {
+	o := r.readLVSOptions(call)
 	weight, err := settings.ParseCount(cmp.Or(o["-W"], "1"))
-	forward := methods[strings.ToLower(cmp.Or(o["-F"], "dr"))]
+	forward := forwardMethods[strings.ToLower(cmp.Or(o["-F"], "dr"))]
 	if o["-V"] == "" || o["-R"] == "" || err != nil || forward == "" {
 		r.Errorf(call.at, "write lvs.alert -P tcp|udp -V VIP:PORT -R SERVER[:PORT] -W WEIGHT -F dr|nat|tun")
 		return nil
@@ -58,16 +59,17 @@ func (r *reader) member(call line) *member {
 	key := memberKey{virtualKey{strings.ToLower(cmp.Or(o["-P"], "tcp")), o["-V"]}, o["-R"]}
 	m := r.members[key]
 	if m == nil {
-		m = &member{at: call.at, service: r.virtual(call.at, key.virtualKey)}
-		r.members[key], r.order = m, append(r.order, m)
+		m = &member{at: call.at, service: r.virtualFor(call.at, key.virtualKey)}
+		r.members[key], r.membersInOrder = m, append(r.membersInOrder, m)
 	}
-	if m.Address == "" || call.keyword == "upalert" { // the call that adds the server decides
+	// The call that adds the server decides its weight and its method.
+	if m.Address == "" || call.keyword == "upalert" {
 		m.Address, m.Weight, m.Forward = key.server, weight, forward
 	}
 	return m
 }
 
-func (r *reader) virtual(at settings.Place, key virtualKey) *settings.Service {
+func (r *reader) virtualFor(at settings.Place, key virtualKey) *settings.Service {
 	if r.virtuals[key] == nil {
 		r.Remarkf(at, "mon.cf has no scheduler or persistence; using wlc without persistence, so compare with ipvsadm -L")
 		s := &settings.Service{Origin: settings.Origin{Start: at}, Listen: []string{key.address}, Protocol: key.protocol, FailOpen: new(false)}

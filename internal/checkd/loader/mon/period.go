@@ -12,40 +12,44 @@ import (
 
 // A period is the outcome of a block "period".
 type period struct {
-	calls    []line // of lvs.alert, with its arguments as the text
+	// lvsCalls are the calls of lvs.alert, each with its arguments as the text.
+	lvsCalls []line
 	alerts   []settings.Alert
-	failures int // in a row before the first alert
+	// failures is the number of failures in a row before the first alert.
+	failures int
 }
 
 var (
-	always = regexp.MustCompile(`(?i)^(\w+\s*:)?\s*(wd\s*\{\s*(sun-sat|mon-sun|1-7)\s*\})?$`)
-	events = map[string]string{"alert": settings.OnDown, "upalert": settings.OnUp, "startupalert": settings.OnStart}
+	alwaysPattern  = regexp.MustCompile(`(?i)^(\w+\s*:)?\s*(wd\s*\{\s*(sun-sat|mon-sun|1-7)\s*\})?$`)
+	eventByKeyword = map[string]string{"alert": settings.OnDown, "upalert": settings.OnUp, "startupalert": settings.OnStart}
 )
 
-func (r *reader) period(b *block, interval time.Duration) period {
-	if !always.MatchString(b.text) {
+func (r *reader) readPeriod(b *block, interval time.Duration) period {
+	if !alwaysPattern.MatchString(b.text) {
 		r.Remarkf(b.at, "period %s is not taken: its alerts apply at all times", b.text)
 	}
 	p := period{failures: 1}
-	every, limit := interval, uint16(0) // without alertevery, mon alerts at each failure
+	// Without alertevery, mon alerts at each failure.
+	every, limit := interval, uint16(0)
 	for _, l := range b.lines {
 		switch l.keyword {
 		case "alertevery":
-			every = r.duration(l)
+			every = r.readDuration(l)
 		case "numalerts":
-			limit = r.count(l)
+			limit = r.readCount(l)
 		case "alertafter":
-			p.failures = r.failures(l, interval)
+			p.failures = r.readAlertAfter(l, interval)
 		case "alert", "upalert", "startupalert":
-			r.alert(l, &p)
+			r.readAlert(l, &p)
 		default:
-			r.skip(l)
+			r.remarkIgnored(l)
 		}
 	}
 	for i := range p.alerts {
 		if a := &p.alerts[i]; a.On[0] == settings.OnDown {
 			a.Every, a.Limit = config.Duration(every), limit
-			if len(p.calls) == 0 { // otherwise the check counts the failures
+			// With lvs.alert, the check counts the failures instead.
+			if len(p.lvsCalls) == 0 {
 				a.After = config.Duration(time.Duration(p.failures-1) * interval)
 			}
 		}
@@ -53,28 +57,28 @@ func (r *reader) period(b *block, interval time.Duration) period {
 	return p
 }
 
-// failures reads "alertafter N", "alertafter TIME" or "alertafter N TIME".
-func (r *reader) failures(l line, interval time.Duration) int {
+// readAlertAfter reads "alertafter N", "alertafter TIME" or "alertafter N TIME".
+func (r *reader) readAlertAfter(l line, interval time.Duration) int {
 	word, window := firstWord(l.text)
 	if strings.Trim(word, "0123456789") != "" {
-		return 1 + int((r.duration(l)+interval-1)/max(interval, time.Millisecond))
+		return 1 + int((r.readDuration(l)+interval-1)/max(interval, time.Millisecond))
 	}
 	if window != "" {
 		r.Remarkf(l.at, "alertafter %s is read as %s failures in a row", l.text, word)
 	}
-	return max(int(r.count(line{l.at, l.keyword, word})), 1)
+	return max(int(r.readCount(line{l.at, l.keyword, word})), 1)
 }
 
-func (r *reader) alert(l line, p *period) {
+func (r *reader) readAlert(l line, p *period) {
 	if word, rest := firstWord(l.text); strings.HasPrefix(word, "exit=") {
 		r.Remarkf(l.at, "%s is not taken: the alert applies to every failure", word)
 		l.text = rest
 	}
 	if program, args := firstWord(l.text); path.Base(program) == "lvs.alert" {
-		p.calls = append(p.calls, line{l.at, l.keyword, args})
+		p.lvsCalls = append(p.lvsCalls, line{l.at, l.keyword, args})
 		return
 	}
 	p.alerts = append(p.alerts, settings.Alert{
-		Origin: settings.Origin{Start: l.at}, Run: r.command("alertdir", l.text), On: []string{events[l.keyword]},
+		Origin: settings.Origin{Start: l.at}, Run: r.absoluteCommand("alertdir", l.text), On: []string{eventByKeyword[l.keyword]},
 	})
 }

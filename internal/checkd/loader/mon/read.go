@@ -12,13 +12,15 @@ import (
 
 type reader struct {
 	*settings.Report
-	file   *settings.File
-	dirs   map[string]string   // basedir, mondir and alertdir
-	groups map[string][]string // hosts by group
+	file *settings.File
+	// dirs has the values of basedir, mondir and alertdir.
+	dirs map[string]string
+	// groups has the hosts of each group.
+	groups map[string][]string
 
-	virtuals map[virtualKey]*settings.Service
-	members  map[memberKey]*member
-	order    []*member
+	virtuals       map[virtualKey]*settings.Service
+	members        map[memberKey]*member
+	membersInOrder []*member
 }
 
 // Read adds the real servers of the file called name to f, and reports errors and remarks.
@@ -29,18 +31,18 @@ func Read(f *settings.File, name string, text []byte, report *settings.Report) {
 		virtuals: map[virtualKey]*settings.Service{}, members: map[memberKey]*member{},
 	}
 	for _, s := range r.scan(r.logicalLines(name, text)) {
-		r.service(s)
+		r.readService(s)
 	}
-	for _, m := range r.order {
+	for _, m := range r.membersInOrder {
 		m.service.AddServer(m.at, m.Server)
 	}
 }
 
-func (r *reader) skip(l line) {
+func (r *reader) remarkIgnored(l line) {
 	r.Remarkf(l.at, "%s is not taken: it has no meaning for checkd", l.keyword)
 }
 
-func (r *reader) global(l line) {
+func (r *reader) readGlobal(l line) {
 	switch l.keyword {
 	case "basedir", "mondir", "alertdir":
 		first, _, several := strings.Cut(l.text, ":")
@@ -48,14 +50,14 @@ func (r *reader) global(l line) {
 			r.Remarkf(l.at, "%s: only the first directory is taken; check the programs' paths", l.keyword)
 		}
 	case "maxprocs":
-		r.file.MaxPrograms = r.count(l)
+		r.file.MaxPrograms = r.readCount(l)
 	default:
-		r.skip(l)
+		r.remarkIgnored(l)
 	}
 }
 
-// command gives a command's program its directory.
-func (r *reader) command(dir, text string) string {
+// absoluteCommand puts the directory that dir names before a command's program.
+func (r *reader) absoluteCommand(dir, text string) string {
 	if dir = r.dirs[dir]; !path.IsAbs(dir) {
 		dir = path.Join(r.dirs["basedir"], dir)
 	}
@@ -73,51 +75,53 @@ type monitor struct {
 	hosts    []string
 }
 
-func (r *reader) monitor(s *service) monitor {
+func (r *reader) readMonitor(s *service) monitor {
 	m := monitor{hosts: slices.Clone(r.groups[s.group])}
 	if len(m.hosts) == 0 {
-		m.hosts = []string{s.group} // a watch without a group names a host
+		// A watch without a group names a host.
+		m.hosts = []string{s.group}
 	}
 	for _, l := range s.lines {
 		switch l.keyword {
 		case "interval":
-			m.interval = r.duration(l)
+			m.interval = r.readDuration(l)
 		case "exclude_hosts":
 			excluded := strings.Fields(l.text)
 			m.hosts = slices.DeleteFunc(m.hosts, func(host string) bool { return slices.Contains(excluded, host) })
 		case "monitor":
 			text, withoutHosts := strings.CutSuffix(l.text, ";;")
-			m.at, m.program = l.at, &health.Program{Run: r.command("mondir", strings.TrimSpace(text)), Env: s.env}
+			m.at, m.program = l.at, &health.Program{Run: r.absoluteCommand("mondir", strings.TrimSpace(text)), Env: s.env}
 			if withoutHosts {
 				m.program.Convention = health.Keepalived
 			}
 		default:
-			r.skip(l)
+			r.remarkIgnored(l)
 		}
 	}
 	return m
 }
 
-func (r *reader) service(s *service) {
-	m := r.monitor(s)
+func (r *reader) readService(s *service) {
+	m := r.readMonitor(s)
 	var members []*member
 	var alerts []settings.Alert
 	for _, b := range s.periods {
-		p := r.period(b, m.interval)
+		p := r.readPeriod(b, m.interval)
 		alerts = append(alerts, p.alerts...)
-		for _, call := range p.calls {
-			if member := r.member(call); member != nil && !slices.Contains(members, member) {
+		for _, call := range p.lvsCalls {
+			if member := r.memberFor(call); member != nil && !slices.Contains(members, member) {
 				members = append(members, member)
-				member.Checks = append(member.Checks, r.checks(s, m, member.Address, p.failures)...)
+				member.Checks = append(member.Checks, r.addChecks(s, m, member.Address, p.failures)...)
 			}
 		}
 	}
 	if len(members) == 0 {
 		r.Remarkf(s.at, "service %s of %s calls no lvs.alert: its hosts (%s) and alerts are not taken", s.text, s.group, strings.Join(m.hosts, " "))
-		r.checks(s, m, "", 1)
+		r.addChecks(s, m, "", 1)
 		return
 	}
-	alerted := map[string]bool{} // a host may be in several virtual services
+	// A host may be in several virtual services, but gets its alerts once.
+	alerted := map[string]bool{}
 	for _, member := range members {
 		host, _, _ := settings.SplitPort(member.Address)
 		if alerted[host] {
@@ -131,8 +135,8 @@ func (r *reader) service(s *service) {
 	}
 }
 
-// checks adds a server's checks to the file and returns their names.
-func (r *reader) checks(s *service, m monitor, server string, fall int) (names []string) {
+// addChecks adds a server's checks to the file and returns their names.
+func (r *reader) addChecks(s *service, m monitor, server string, fall int) (names []string) {
 	if m.program == nil || m.interval == 0 {
 		r.Remarkf(s.at, "service %s lacks a monitor or an interval, so it gives no check", s.text)
 		return nil
@@ -148,7 +152,8 @@ func (r *reader) checks(s *service, m monitor, server string, fall int) (names [
 	}
 	for _, address := range addresses {
 		c := &settings.Check{Origin: settings.Origin{Start: m.at}, Program: m.program, Address: address}
-		c.SetTiming(m.interval, max(m.interval, time.Minute), fall) // mon has no time limit; its monitors have their own
+		// mon has no time limit, because its monitors have their own.
+		c.SetTiming(m.interval, max(m.interval, time.Minute), fall)
 		names = append(names, r.file.AddCheck(c))
 	}
 	return names

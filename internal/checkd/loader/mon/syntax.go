@@ -31,8 +31,8 @@ type service struct {
 }
 
 var (
-	assignment      = regexp.MustCompile(`^(\w+)\s*=\s*(.*)$`)
-	serviceKeywords = strings.Fields(`alertdepend allow_empty_group dep_behavior dep_memory depend description
+	assignmentPattern = regexp.MustCompile(`^(\w+)\s*=\s*(.*)$`)
+	serviceKeywords   = strings.Fields(`alertdepend allow_empty_group dep_behavior dep_memory depend description
 		exclude_hosts exclude_period failure_interval hostdepend interval monitor monitordepend randskew
 		redistribute trapduration traptimeout unack_summary`)
 	periodKeywords = strings.Fields(`alert upalert startupalert ackalert disablealert alertevery alertafter
@@ -44,13 +44,13 @@ func (r *reader) logicalLines(name string, text []byte) (all []line) {
 	var joined strings.Builder
 	var start settings.Place
 	for at, s := range settings.Lines(name, text) {
-		if s = strings.TrimLeftFunc(s, settings.Blank); strings.HasPrefix(s, "#") {
+		if s = strings.TrimLeftFunc(s, settings.IsBlank); strings.HasPrefix(s, "#") {
 			continue
 		}
 		if joined.Len() == 0 {
 			start = at
 		}
-		s, more := strings.CutSuffix(r.UTF8(at, s), `\`)
+		s, more := strings.CutSuffix(r.ToUTF8(at, s), `\`)
 		if joined.WriteString(s); more {
 			continue
 		}
@@ -65,8 +65,8 @@ func (r *reader) logicalLines(name string, text []byte) (all []line) {
 }
 
 func firstWord(s string) (word, rest string) {
-	if i := strings.IndexFunc(s, settings.Blank); i >= 0 {
-		return s[:i], strings.TrimFunc(s[i:], settings.Blank)
+	if i := strings.IndexFunc(s, settings.IsBlank); i >= 0 {
+		return s[:i], strings.TrimFunc(s[i:], settings.IsBlank)
 	}
 	return s, ""
 }
@@ -77,7 +77,7 @@ func (r *reader) scan(lines []line) (all []*service) {
 	var section, group string
 	var s *service
 	for _, l := range lines {
-		variable := assignment.FindStringSubmatch(strings.TrimSpace(l.keyword + " " + l.text))
+		variable := assignmentPattern.FindStringSubmatch(strings.TrimSpace(l.keyword + " " + l.text))
 		switch {
 		case l.keyword == "":
 			if section != "watch" {
@@ -86,7 +86,7 @@ func (r *reader) scan(lines []line) (all []*service) {
 		case variable != nil && s != nil && variable[1] == strings.ToUpper(variable[1]):
 			s.env = append(s.env, variable[1]+"="+variable[2])
 		case variable != nil:
-			r.global(line{l.at, variable[1], variable[2]})
+			r.readGlobal(line{l.at, variable[1], variable[2]})
 		case l.keyword == "hostgroup" || l.keyword == "watch":
 			name, hosts := firstWord(l.text)
 			if section, group, s = l.keyword, name, nil; name == "" {
@@ -96,7 +96,7 @@ func (r *reader) scan(lines []line) (all []*service) {
 			}
 		case l.keyword == "alias" || l.keyword == "view":
 			section, s = l.keyword, nil
-			r.skip(l)
+			r.remarkIgnored(l)
 		case section == "alias" || section == "view":
 		case section == "hostgroup":
 			r.groups[group] = append(r.groups[group], strings.Fields(l.keyword+" "+l.text)...)
@@ -122,14 +122,14 @@ func (r *reader) scan(lines []line) (all []*service) {
 }
 
 var (
-	timeValue = regexp.MustCompile(`^(\d{1,5}(?:\.\d+)?)([smhd])$`)
-	units     = map[string]time.Duration{"s": time.Second, "m": time.Minute, "h": time.Hour, "d": 24 * time.Hour}
+	durationPattern = regexp.MustCompile(`^(\d{1,5}(?:\.\d+)?)([smhd])$`)
+	units           = map[string]time.Duration{"s": time.Second, "m": time.Minute, "h": time.Hour, "d": 24 * time.Hour}
 )
 
-// duration reads the first word of l.
-func (r *reader) duration(l line) time.Duration {
+// readDuration reads the first word of l.
+func (r *reader) readDuration(l line) time.Duration {
 	word, rest := firstWord(l.text)
-	m := timeValue.FindStringSubmatch(strings.ToLower(word))
+	m := durationPattern.FindStringSubmatch(strings.ToLower(word))
 	if m == nil {
 		r.Errorf(l.at, "%s: %q is not a time such as 30s, 5m, 1.5h or 1d", l.keyword, word)
 		return time.Second
@@ -141,7 +141,7 @@ func (r *reader) duration(l line) time.Duration {
 	return time.Duration(n * float64(units[m[2]])).Round(time.Millisecond)
 }
 
-func (r *reader) count(l line) uint16 {
+func (r *reader) readCount(l line) uint16 {
 	n, err := strconv.ParseUint(l.text, 10, 16)
 	if err != nil {
 		r.Errorf(l.at, "%s: %q is not a number from 0 to 65535", l.keyword, l.text)

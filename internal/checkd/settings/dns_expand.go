@@ -11,10 +11,12 @@ import (
 	"saru/internal/checkd/names"
 )
 
-// A Found is a name with resolve= that stands for a real server. A server may have several.
-type Found struct {
-	Query  names.Query
-	Target string // Target is the host of an SRV record.
+// A DNSSource is a name with resolve= that stands for a real server. A server may have
+// several.
+type DNSSource struct {
+	Query names.Query
+	// Target is the host of an SRV record.
+	Target string
 }
 
 // Expand returns s with the given endpoints, which are sorted, as the servers of its
@@ -26,8 +28,8 @@ func (s *Settings) Expand(endpoints map[names.Query][]names.Endpoint, inKernel f
 	if s.builder == nil {
 		return s
 	}
-	x := expansion{builder: *s.builder, endpoints: endpoints, inKernel: inKernel, found: map[health.Member][]Found{}}
-	x.Report, x.probes, x.out.Probes = new(Report), maps.Clone(x.probes), nil
+	x := expansion{builder: *s.builder, endpoints: endpoints, inKernel: inKernel, sources: map[health.Member][]DNSSource{}}
+	x.Report, x.targetChecks, x.out.Probes = new(Report), maps.Clone(x.targetChecks), nil
 
 	out := *s
 	out.Template = &s.builder.out.Config
@@ -36,7 +38,7 @@ func (s *Settings) Expand(endpoints map[names.Query][]names.Endpoint, inKernel f
 	for i := range out.Services {
 		service := &out.Services[i]
 		if x.pools[service.ID] != nil {
-			x.fill(service)
+			x.replacePlaceholders(service)
 		}
 		for _, server := range service.Servers {
 			for _, p := range server.Probes {
@@ -46,33 +48,33 @@ func (s *Settings) Expand(endpoints map[names.Query][]names.Endpoint, inKernel f
 			}
 		}
 	}
-	out.Found, out.LeftOut = x.found, x.errors.lines()
+	out.Sources, out.LeftOut = x.sources, x.errors.lines()
 	return &out
 }
 
-// An expansion is one call of Expand. Its errors say which endpoints were left out.
+// An expansion is one call of Expand. Its errors explain which endpoints were left out.
 type expansion struct {
 	builder
 	endpoints map[names.Query][]names.Endpoint
 	inKernel  func(health.ServiceID) []netip.AddrPort
-	found     map[health.Member][]Found
+	sources   map[health.Member][]DNSSource
 }
 
-// fill replaces the placeholders of a service. Of two servers with one address, one that
-// is written in the file comes first, and then that of the earlier line.
-func (x *expansion) fill(s *health.Service) {
+// replacePlaceholders gives a service the servers of its pools. Of two servers with one
+// address, one that is written in the file comes first, and then that of the earlier line.
+func (x *expansion) replacePlaceholders(s *health.Service) {
 	pools := x.pools[s.ID]
 	s.Servers = slices.DeleteFunc(slices.Clone(s.Servers), func(r health.Server) bool {
-		return slices.ContainsFunc(pools, func(p *pool) bool { return p.placeholder == r.Addr.Addr() })
+		return slices.ContainsFunc(pools, func(p *dnsPool) bool { return p.placeholder == r.Addr.Addr() })
 	})
 	taken := map[netip.AddrPort]bool{}
 	for _, r := range s.Servers {
 		taken[r.Addr] = true
 	}
 	for _, p := range pools {
-		x.add(s, p, x.usable(p, x.endpoints[p.query]), taken)
+		x.addEndpoints(s, p, x.usableEndpoints(p, x.endpoints[p.query]), taken)
 	}
-	unanswered := slices.IndexFunc(pools, func(p *pool) bool { return len(x.endpoints[p.query]) == 0 })
+	unanswered := slices.IndexFunc(pools, func(p *dnsPool) bool { return len(x.endpoints[p.query]) == 0 })
 	if len(s.Servers) == 0 && unanswered >= 0 && x.inKernel != nil {
 		var kept []names.Endpoint
 		for _, addr := range x.inKernel(s.ID) {
@@ -80,23 +82,23 @@ func (x *expansion) fill(s *health.Service) {
 				kept = append(kept, names.Endpoint{Addr: addr})
 			}
 		}
-		x.add(s, pools[unanswered], kept, taken)
+		x.addEndpoints(s, pools[unanswered], kept, taken)
 	}
 	slices.SortFunc(s.Servers, func(a, b health.Server) int { return a.Addr.Compare(b.Addr) })
 }
 
-func (x *expansion) add(s *health.Service, p *pool, endpoints []names.Endpoint, taken map[netip.AddrPort]bool) {
-	added, most, tier := 0, x.mostServers(p), uint16(0)
+func (x *expansion) addEndpoints(s *health.Service, p *dnsPool, endpoints []names.Endpoint, taken map[netip.AddrPort]bool) {
+	added, most, tier := 0, x.serverLimit(p), uint16(0)
 	for i, e := range endpoints {
 		if i > 0 && e.Priority != endpoints[i-1].Priority {
 			tier++
 		}
-		line := p.line(netip.AddrPortFrom(e.Addr.Addr(), cmp.Or(p.port, e.Addr.Port())))
+		line := p.serverLine(netip.AddrPortFrom(e.Addr.Addr(), cmp.Or(p.port, e.Addr.Port())))
 		if p.query.SRV && !p.hasWeight() {
 			// In RFC 2782 weight 0 is the smallest share. In IPVS it would be none.
 			line += fmt.Sprint(" weight=", max(e.Weight, 1))
 		}
-		for _, server := range x.expand(nil, p.at, line, p.defaults, s.ID, p.checkPort) {
+		for _, server := range x.appendServers(nil, p.at, line, p.defaults, s.ID, p.checkPort) {
 			if !taken[server.Addr] {
 				if added++; added > most {
 					x.reportExcess(p)
@@ -106,7 +108,7 @@ func (x *expansion) add(s *health.Service, p *pool, endpoints []names.Endpoint, 
 				taken[server.Addr], s.Servers = true, append(s.Servers, server)
 			}
 			m := health.Member{Service: s.ID, Server: server.Addr}
-			x.found[m] = append(x.found[m], Found{p.query, e.Target})
+			x.sources[m] = append(x.sources[m], DNSSource{p.query, e.Target})
 		}
 	}
 }

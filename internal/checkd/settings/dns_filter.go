@@ -10,10 +10,10 @@ import (
 	"saru/internal/checkd/names"
 )
 
-// Screen removes from an answer the endpoints that no line of q can use, and those beyond
-// max=. leftOut gives the reasons. An answer of which nothing remains becomes a failure, so
-// that the name keeps its last servers.
-func (s *Settings) Screen(q names.Query, a names.Answer) (_ names.Answer, leftOut []string) {
+// FilterAnswer removes from an answer the endpoints that no line of q can use, and those
+// beyond max=. leftOut gives the reasons. An answer of which nothing remains becomes a
+// failure, so that the name keeps its last servers.
+func (s *Settings) FilterAnswer(q names.Query, a names.Answer) (_ names.Answer, leftOut []string) {
 	if len(a.Endpoints) == 0 {
 		return a, nil
 	}
@@ -21,8 +21,8 @@ func (s *Settings) Screen(q names.Query, a names.Answer) (_ names.Answer, leftOu
 	wanted := map[names.Endpoint]bool{names.NoService: true}
 	for _, p := range s.builder.poolsByName[q] {
 		servers := map[netip.AddrPort]bool{}
-		for _, e := range b.usable(p, a.Endpoints) {
-			if servers[e.Addr] = true; len(servers) > p.max {
+		for _, e := range b.usableEndpoints(p, a.Endpoints) {
+			if servers[e.Addr] = true; len(servers) > p.maxServers {
 				b.reportExcess(p)
 				break
 			}
@@ -36,30 +36,32 @@ func (s *Settings) Screen(q names.Query, a names.Answer) (_ names.Answer, leftOu
 	return a, b.errors.lines()
 }
 
-// mostServers returns how many servers p may have at a time. Screen applies the largest max=
-// of a name to each answer. That line gets as much room again for the servers of earlier
-// answers, or new servers that are not checked yet would displace those in use.
-func (b *builder) mostServers(p *pool) int {
-	if slices.ContainsFunc(b.poolsByName[p.query], func(other *pool) bool { return other.max > p.max }) {
-		return p.max
+// serverLimit returns how many servers p may have at a time. FilterAnswer applies the largest
+// max= of a name to each answer. The line with that max= gets as much room again for the
+// servers of earlier answers, or new servers that are not checked yet would displace those in
+// use.
+func (b *builder) serverLimit(p *dnsPool) int {
+	if slices.ContainsFunc(b.poolsByName[p.query], func(other *dnsPool) bool { return other.maxServers > p.maxServers }) {
+		return p.maxServers
 	}
-	return 2 * p.max
+	return 2 * p.maxServers
 }
 
-func (b *builder) reportExcess(p *pool) {
-	b.Errorf(p.at, "some servers of %s get no clients, because it has more than %d; raise max=", p.query.Name, p.max)
+func (b *builder) reportExcess(p *dnsPool) {
+	b.Errorf(p.at, "some servers of %s get no clients, because it has more than %d; raise max=", p.query.Name, p.maxServers)
 }
 
-// usable returns the endpoints that can be real servers of p, by priority. It reports the
+// usableEndpoints returns the endpoints that can be real servers of p, by priority. It reports the
 // first one that is left out for each reason.
-func (b *builder) usable(p *pool, endpoints []names.Endpoint) (all []names.Endpoint) {
-	line, _ := p.defaults.parse(p.query.Name + p.options) // Build has validated it.
+func (b *builder) usableEndpoints(p *dnsPool, endpoints []names.Endpoint) (all []names.Endpoint) {
+	// Build has validated the line.
+	line, _ := p.defaults.parse(p.query.Name + p.options)
 	reported := map[string]bool{}
 	for _, e := range endpoints {
 		if e == names.NoService {
 			continue
 		}
-		if reason := b.objection(p, e.Addr, line.Forward == "nat"); reason == "" {
+		if reason := b.whyUnusable(p, e.Addr, line.Forward == "nat"); reason == "" {
 			all = append(all, e)
 		} else if !reported[reason] {
 			reported[reason] = true
@@ -70,9 +72,9 @@ func (b *builder) usable(p *pool, endpoints []names.Endpoint) (all []names.Endpo
 	return all
 }
 
-// objection says why an address from DNS cannot be a real server of p, or returns "". The
-// checks of such a server may well pass, because they do not go where its clients would.
-func (b *builder) objection(p *pool, addr netip.AddrPort, nat bool) string {
+// whyUnusable returns why an address from DNS cannot be a real server of p, or "". The checks
+// of such a server may well pass, because they do not go where its clients would.
+func (b *builder) whyUnusable(p *dnsPool, addr netip.AddrPort, nat bool) string {
 	port, target := p.service.Addr.Port(), p.service
 	if target.Addr = netip.AddrPortFrom(addr.Addr(), port); nat {
 		target.Addr = netip.AddrPortFrom(addr.Addr(), cmp.Or(p.port, addr.Port(), port))

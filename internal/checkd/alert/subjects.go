@@ -1,0 +1,144 @@
+package alert
+
+import (
+	"net/netip"
+	"time"
+
+	"saru/health"
+	"saru/internal/checkd/cluster/core"
+	"saru/internal/checkd/settings"
+)
+
+// onCheckingProblem is the event of a director whose checks do not work, and of its recovery.
+const onCheckingProblem = "trouble"
+
+// A subject is a real server of a service or, with a zero Server, the service. With a zero
+// Member it is this director.
+type subject struct {
+	health.Member
+	// label is the service's name.
+	label  string
+	checks []*health.TargetCheck
+
+	status health.Status
+	reason health.Reason
+	// since is the time of the last change of status, and previousSince that of the change
+	// before.
+	since, previousSince time.Time
+	pending              bool
+
+	// notes has, by rule, the last alert that this director sent.
+	notes map[string]core.Note
+}
+
+func (s *subject) isServer() bool { return s.Server.IsValid() }
+
+func (s *subject) isDirector() bool { return s.Member == health.Member{} }
+
+func (s *subject) eventFor(status health.Status) string {
+	if s.isDirector() {
+		return onCheckingProblem
+	}
+	if s.isServer() {
+		return [...]string{health.Up: settings.OnUp, health.Down: settings.OnDown}[status]
+	}
+	return [...]string{health.Up: settings.OnServiceUp, health.Down: settings.OnServiceDown}[status]
+}
+
+// A subjectTracker follows the health of all subjects in the table.
+type subjectTracker struct {
+	subjects map[health.Member]*subject
+	// firstRows has each entry's first row, which shows whether the entry has changed.
+	firstRows map[health.ServiceID]*health.Row
+	// pending lists the subjects on which an alert may be owed.
+	pending []*subject
+}
+
+func (w *subjectTracker) setSubjects(config *health.Config) {
+	old := w.subjects
+	*w = subjectTracker{subjects: map[health.Member]*subject{}, firstRows: map[health.ServiceID]*health.Row{}}
+	add := func(s *health.Service, server netip.AddrPort, checks []*health.TargetCheck) {
+		m := health.Member{Service: s.ID, Server: server}
+		x := old[m]
+		if x == nil {
+			x = &subject{Member: m}
+		}
+		x.label, x.checks, x.pending = s.Name, checks, true
+		w.subjects[m], w.pending = x, append(w.pending, x)
+	}
+	add(new(health.Service), netip.AddrPort{}, nil)
+	for i := range config.Services {
+		s := &config.Services[i]
+		for _, server := range s.Servers {
+			add(s, server.Addr, server.Probes)
+		}
+		add(s, netip.AddrPort{}, nil)
+	}
+}
+
+func (w *subjectTracker) observeTable(table health.Table, now time.Time) {
+	for i := range table {
+		e := &table[i]
+		// A service that has lost its last server is down. One that never had any is not reported.
+		if x := w.subjects[health.Member{Service: e.ID}]; len(e.Rows) == 0 && x != nil && x.status == health.Up {
+			w.setStatus(x.Member, health.Down, health.NoQuorum, now)
+		}
+		if len(e.Rows) == 0 || w.firstRows[e.ID] == &e.Rows[0] {
+			continue
+		}
+		w.firstRows[e.ID] = &e.Rows[0]
+		anyUp, unchecked := false, false
+		for _, row := range e.Rows {
+			status := statusOf(row.Reason)
+			// An idle backup has checks, and may have recovered.
+			if row.Reason == health.Standby {
+				status = row.Status
+			}
+			w.setStatus(health.Member{Service: e.ID, Server: row.Addr}, status, row.Reason, now)
+			anyUp = anyUp || status == health.Up
+			unchecked = unchecked || row.Reason == health.Unchecked || row.Reason == health.Adopted
+		}
+		if e.Quorate && anyUp {
+			w.setStatus(health.Member{Service: e.ID}, health.Up, "", now)
+		} else if !unchecked {
+			w.setStatus(health.Member{Service: e.ID}, health.Down, health.NoQuorum, now)
+		}
+	}
+}
+
+// observeCheckingProblem takes the result of Cluster.CheckingProblem.
+func (w *subjectTracker) observeCheckingProblem(problem string, now time.Time) {
+	status := health.Up
+	if problem != "" {
+		status = health.Down
+	}
+	w.setStatus(health.Member{}, status, health.Reason(problem), now)
+}
+
+// statusOf returns the status that alerts report for a reason. It is Unknown for a drained
+// server, so maintenance silences the server's alerts.
+func statusOf(r health.Reason) health.Status {
+	switch r {
+	// A missed server is this director's problem, and not the server's.
+	case health.Healthy, health.Starting, health.Loaded, health.NoQuorum, health.Missed:
+		return health.Up
+	case health.Failed, health.FailedOpen, health.Spared, health.Withdrawn:
+		return health.Down
+	}
+	return health.Unknown
+}
+
+func (w *subjectTracker) setStatus(m health.Member, status health.Status, reason health.Reason, now time.Time) {
+	x := w.subjects[m]
+	// The member is a fallback, or a reload is under way.
+	if x == nil {
+		return
+	}
+	if x.reason = reason; status == x.status {
+		return
+	}
+	x.status, x.since, x.previousSince = status, now, x.since
+	if !x.pending {
+		x.pending, w.pending = true, append(w.pending, x)
+	}
+}
