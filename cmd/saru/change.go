@@ -23,7 +23,7 @@ func drainCommand(f *cli.Flags) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			ctx, cancel := context.WithTimeout(cmd.Context(), engine.DrainWithin+cli.RequestTimeout)
+			ctx, cancel := context.WithTimeout(cmd.Context(), engine.DrainTimeout+cli.RequestTimeout)
 			defer cancel()
 			done := cli.ShowProgress(ctx, cmd.ErrOrStderr(), t.drainProgress)
 			err = t.Command(ctx, t.name, "drain", struct{}{})

@@ -40,7 +40,7 @@ next move. Run it on any director.`,
 			if err != nil {
 				return err
 			}
-			ctx, cancel := context.WithTimeout(cmd.Context(), engine.MoveWithin+cli.RequestTimeout)
+			ctx, cancel := context.WithTimeout(cmd.Context(), engine.MoveTimeout+cli.RequestTimeout)
 			defer cancel()
 			m, err := findMove(ctx, c, args[0], args[1])
 			if err != nil {

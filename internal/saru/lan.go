@@ -41,7 +41,7 @@ func (rs *runningShare) openLAN(device string, addresses []netip.Prefix, mac net
 		Router:      rs.settings.Inside != nil && addresses[0].Contains(rs.settings.Inside.Address),
 		NoRedirects: rs.settings.Inside != nil && rs.settings.Inside.Interface == rs.settings.Interface,
 		Changes:     rs.process.lanChanges,
-		Answer:      func(netip.Addr) bool { return rs.engine.Speaks() },
+		Answer:      func(netip.Addr) bool { return rs.engine.AnswersForVIPs() },
 		Claimed:     rs.handleAddressClaim,
 		Kept:        true, // The reconciler in repair.go repairs the LAN.
 	}
@@ -55,9 +55,9 @@ func (rs *runningShare) openLAN(device string, addresses []netip.Prefix, mac net
 func (rs *runningShare) handleAddressClaim(addr netip.Addr, mac net.HardwareAddr) {
 	switch {
 	case !rs.settings.Mode.UsesOwnMAC():
-		rs.lanWatcher.Claimed(addr, mac)
+		rs.lanWatcher.HandleClaim(addr, mac)
 	case time.Since(rs.startedAt) >= rs.settings.Lease: // The directors' MACs are unknown during the first lease.
-		rs.lanWatcher.ClaimedUnlessDirector(addr, mac)
+		rs.lanWatcher.HandleClaimUnlessDirector(addr, mac)
 	}
 }
 
@@ -80,7 +80,7 @@ func (rs *runningShare) announceVIPs(ctx context.Context) error {
 			repeatsLeft = announceRepeats
 		case <-next.C:
 		}
-		if rs.engine.Speaks() {
+		if rs.engine.AnswersForVIPs() {
 			for _, l := range rs.lans() {
 				if err := l.Announce(); err != nil {
 					rs.log.Warn("cannot announce the virtual addresses", "on", l.String(), "err", err)
@@ -125,14 +125,14 @@ func (rs *runningShare) warnOfObstacles() {
 // diagnoseProbeFailure looks for known causes of failed probes.
 func (rs *runningShare) diagnoseProbeFailure(ctx context.Context) prober.Diagnosis {
 	drops, err := nft.PolicyObstacles(settings.TablePrefix, rs.settings.Inside != nil)
-	claims, _ := rs.lanWatcher.Claims.Recent(time.Now())
+	claims, _ := rs.lanWatcher.Conflicts.Recent(time.Now())
 	own, _ := rs.lan.VIPsOnInterface() // The reconciler reports the error.
 	bpfFilter, isBPF := rs.filter.(*bpf.Filter)
 	faults, _ := rs.engine.Faults(ctx) // It fails only when ctx has ended.
 	return prober.Diagnosis{
-		Firewall: err == nil && len(drops) > 0,
-		Faults:   faults,
-		StaleVIP: len(claims)+len(own) > 0,
-		Preceded: isBPF && bpfFilter.Preceded(len(rs.settings.ShareIDs)),
+		Firewall:       err == nil && len(drops) > 0,
+		Faults:         faults,
+		StaleVIP:       len(claims)+len(own) > 0,
+		OtherTCProgram: isBPF && bpfFilter.Preceded(len(rs.settings.ShareIDs)),
 	}
 }

@@ -26,7 +26,7 @@ func (m *autoMode) open() (modeHooks, error) {
 func (m *autoMode) tasks() []task.Task {
 	rs := m.share
 	m.trial = &lanwatch.FloodTrial{
-		Log: rs.log, Events: &rs.events, Settings: rs.settings, Engine: rs.engine, ClientsFail: rs.prober.Failing, Changed: rs.announceSoon,
+		Log: rs.log, Events: &rs.events, Settings: rs.settings, Engine: rs.engine, ClientsFail: rs.prober.HasFailingDirector, Changed: rs.announceSoon,
 	}
 	return append(m.forwardMode.tasks(), task.Func{Name: "flooding trial", Do: m.trial.Run})
 }

@@ -26,7 +26,7 @@ type singleMode struct {
 func (m *singleMode) open() (modeHooks, error) {
 	rs, s := m.share, m.share.settings
 	hooks := modeHooks{
-		configureLAN: func(c *lan.Config) { c.Speaks = func() bool { return rs.engine.Speaks() } },
+		configureLAN: func(c *lan.Config) { c.Speaks = func() bool { return rs.engine.AnswersForVIPs() } },
 		// A director that returns from a split or a stall may have drawn hosts to itself.
 		onHoldings: func([]membership.Holding) { rs.announceSoon() },
 		// Nobody forwards the packets of a host that has missed an announcement.

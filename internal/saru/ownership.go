@@ -85,7 +85,7 @@ func (rs *runningShare) ownershipReport(ctx context.Context) (*ownership.Report,
 		return nil, fmt.Errorf("the engine does not answer: %w", err)
 	}
 	report := ownership.NewReport(s.Plan(), served)
-	report.ID, report.Probers = rs.share.planID(s), rs.prober.Probers()
+	report.ID, report.Probers = rs.share.planID(s), rs.prober.SourceAddrs()
 	return report, nil
 }
 

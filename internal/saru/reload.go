@@ -125,7 +125,7 @@ func (rs *runningShare) applyChange(ctx context.Context, c settings.Change, cfg 
 	case "cluster.weight":
 		return rs.setWeight(ctx, next.Weight)
 	case "cluster.ping":
-		rs.pinger.Change(next.Ping)
+		rs.pinger.SetNodes(next.Ping)
 	case "share.probe":
 		if rs.prober != nil {
 			rs.prober.SetMode(next.Probe)

@@ -41,7 +41,7 @@ func TestReloadReportsChangesAndNewShares(t *testing.T) {
 			t.Errorf("the last event is %+v, want %q", last, step.wantEvent)
 		}
 	}
-	if rs.prober.Probing() {
+	if rs.prober.IsProbing() {
 		t.Error("other directors are still probed")
 	}
 }

@@ -40,7 +40,7 @@ func (rs *runningShare) requiredObjects(ctx context.Context) (all []requiredObje
 		add(l, fault.Degrade)
 	}
 	if rs.lan != nil {
-		addRules(rs.engine.Table(ctx, s.TableName()))
+		addRules(rs.engine.KernelFilter(ctx, s.TableName()))
 		add(&vipPlacement{rs.lan, s.VIPs}, fault.Warn)
 		add(sysctlsRequiredBy(s), fault.Degrade)
 	}
@@ -77,7 +77,7 @@ func (rs *runningShare) newReconciler(ctx context.Context) *desired.Reconciler {
 // reportRepair logs the repairs of an object, and reports what stays broken as a fault.
 func (rs *runningShare) reportRepair(ctx context.Context, o requiredObject, outcome desired.Outcome) {
 	// The engine logs the repairs of its own table.
-	if _, isTable := o.Object.(*engine.Table); !isTable {
+	if _, isTable := o.Object.(*engine.KernelFilter); !isTable {
 		for _, what := range outcome.Restored {
 			rs.log.Warn("restored kernel state that another program changed", "state", what)
 			rs.events.Note(eventlog.Kernel, "restored kernel state that another program changed: %s", what)

@@ -200,9 +200,9 @@ func (rs *runningShare) openFilterAndLANs() (err error) {
 func (rs *runningShare) openEngine(leaveCtx context.Context) (err error) {
 	c := engine.Config{Log: rs.log, Events: &rs.events, Settings: rs.current(), Paths: rs.paths, Realtime: true}
 	c.Filter = adaptBackend(rs.filter, rs.settings.Backend)
-	c.OnLead, c.OnHoldings = rs.announceSoon, rs.modeHooks.onHoldings
+	c.OnVIPsTaken, c.OnHoldings = rs.announceSoon, rs.modeHooks.onHoldings
 	// The pinger and gossip are opened after the engine, so these cannot be method values.
-	c.OnPing = func(n uint64) { rs.pinger.AskNow(n) }
+	c.OnPing = func(n uint64) { rs.pinger.PingNow(n) }
 	c.OnPunctual = func(peers int) { rs.gossip.SetPunctual(peers) }
 	rs.engine, err = engine.New(leaveCtx, c)
 	return err

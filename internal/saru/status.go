@@ -60,7 +60,7 @@ func (rs *runningShare) status(ctx context.Context) (*api.Status, error) {
 	if rs.mode != nil {
 		rs.mode.addStatus(st)
 	}
-	st.Strangers, st.StrangerClaims = rs.lanWatcher.Claims.Recent(time.Now())
+	st.Strangers, st.StrangerClaims = rs.lanWatcher.Conflicts.Recent(time.Now())
 	st.Syncd = rs.syncdGate.Status()
 	if rs.metrics != nil {
 		st.MetricsWhy = rs.metrics.ListenFailure()
@@ -159,7 +159,7 @@ func addOwnerStatus(st *api.Status, snap *membership.Snapshot) {
 // limitCounts returns how often unauthenticated traffic hit each of saru's limits. Each limit
 // also has a line in docs/reference.md and one in cmd/saru/limits_test.go, which compares the
 // three lists.
-func (rs *runningShare) limitCounts(e engine.Limited) map[string]uint64 {
+func (rs *runningShare) limitCounts(e engine.LimitCounts) map[string]uint64 {
 	connections, requests := rs.metrics.LimitCounts()
 	streams, datagrams := rs.gossip.Limited()
 	var messages uint64
@@ -171,7 +171,7 @@ func (rs *runningShare) limitCounts(e engine.Limited) map[string]uint64 {
 		"metrics_requests":    requests,
 		"gossip_connections":  streams,
 		"gossip_datagrams":    datagrams,
-		"claimants":           rs.lanWatcher.Claims.Refused(),
+		"claimants":           rs.lanWatcher.Conflicts.Overflows(),
 		"lan_messages":        messages,
 		"start_delay":         e.StartDelay,
 		"unknown_senders":     e.UnknownSenders,

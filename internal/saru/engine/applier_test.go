@@ -93,7 +93,7 @@ func TestRefusedChangeIsRetriedAndLoggedOnce(t *testing.T) {
 			t.Errorf("tried %d times in %d heartbeats", r.applied, beats)
 		}
 		for range 5 {
-			if _, err := desired.Reconcile(&Table{t.Context(), e.applier, "saru"}); !errors.Is(err, errNoMemory) {
+			if _, err := desired.Reconcile(&KernelFilter{t.Context(), e.applier, "saru"}); !errors.Is(err, errNoMemory) {
 				t.Errorf("a look at the table: %v", err)
 			}
 		}
@@ -126,7 +126,7 @@ func TestTakeoverDoesNotWaitForPrepareOrVerify(t *testing.T) {
 		e.filter, e.applier = b, newApplier(slog.New(slog.DiscardHandler), b, false, e.linkForApplier())
 		go e.applier.Run(t.Context())
 		go e.Prepare(t.Context(), partition.Plan{}, partition.Plan{})
-		go e.Table(t.Context(), "saru").Found()
+		go e.KernelFilter(t.Context(), "saru").Found()
 		synctest.Wait()
 		runTurns(t, e)
 		time.Sleep(10 * time.Second)

@@ -73,18 +73,18 @@ func (e *Engine) NameConflict(at netip.AddrPort) {
 	e.tryPost(func(time.Duration) { e.rejectSender(nil, at, "", reasonDuplicateName) })
 }
 
-// AddressConflict records that another host claims a virtual address. It never blocks.
-func (e *Engine) AddressConflict() {
+// ReportAddressConflict records that another host claims a virtual address. It never blocks.
+func (e *Engine) ReportAddressConflict() {
 	e.tryPost(e.noteAddressConflict)
 }
 
-// PingOK records that a ping node has answered.
-func (e *Engine) PingOK(ctx context.Context) {
+// NotePingReply records that a ping node has answered.
+func (e *Engine) NotePingReply(ctx context.Context) {
 	e.post(ctx, func(now time.Duration) { e.core.PingOK(now) })
 }
 
 // NoteUrgentPingReply records a reply to the ping that Config.OnPing asked for.
-func (e *Engine) Pinged(ctx context.Context, n uint64) {
+func (e *Engine) NoteUrgentPingReply(ctx context.Context, n uint64) {
 	e.post(ctx, func(now time.Duration) { e.core.Pinged(now, n) })
 }
 

@@ -16,7 +16,7 @@ const (
 	progressPollInterval = 50 * time.Millisecond
 	// DrainTimeout bounds the wait for a drain. It is the longest time that a bucket lingers,
 	// plus some time to give the bucket away.
-	DrainWithin = membership.DefaultLingerMax + 10*time.Second
+	DrainTimeout = membership.DefaultLingerMax + 10*time.Second
 	// blockedDrainTimeout is how long a drain may be blocked before it fails. A director that
 	// had to close is soon ready again, and an unfreeze may be on its way.
 	blockedDrainTimeout = 2 * time.Second
@@ -36,7 +36,7 @@ var errTakersFail = errors.New("not drained: no other director serves clients no
 // established flows. probed has the probes' results by director: Drain refuses if all
 // takers fail.
 func (e *Engine) Drain(ctx context.Context, probed map[string]api.ClientsStatus) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, DrainWithin, fmt.Errorf("the drain has not finished after %v; 'saru status' shows the remaining buckets", DrainWithin))
+	ctx, cancel := context.WithTimeoutCause(ctx, DrainTimeout, fmt.Errorf("the drain has not finished after %v; 'saru status' shows the remaining buckets", DrainTimeout))
 	defer cancel()
 	if err := e.beginDrain(ctx, probed); err != nil {
 		return err

@@ -37,7 +37,7 @@ type Config struct {
 	// The callbacks are optional. They run in the engine's turn, and must not block.
 	//
 	// OnVIPsTaken is called when AnswersForVIPs becomes true.
-	OnLead func()
+	OnVIPsTaken func()
 	// OnPing asks for a ping of the ping nodes now. NoteUrgentPingReply takes the replies.
 	OnPing func(n uint64)
 	// OnHoldings is called when a director has opened or closed buckets.
@@ -53,7 +53,7 @@ func New(leave context.Context, c Config) (*Engine, error) {
 	if err != nil {
 		return nil, err
 	}
-	e.events, e.onVIPsTaken, e.onHoldings = c.Events, c.OnLead, c.OnHoldings
+	e.events, e.onVIPsTaken, e.onHoldings = c.Events, c.OnVIPsTaken, c.OnHoldings
 	e.onPing, e.onPunctual = c.OnPing, c.OnPunctual
 	e.wantsRealtime = c.Realtime
 	if c.Filter != nil {

@@ -37,7 +37,7 @@ func (e *Engine) Frozen(ctx context.Context) (bool, error) {
 
 // MissesFloodedFrames reports whether other directors are heard, but none of their flooded
 // frames arrive.
-func (e *Engine) Unflooded(ctx context.Context) (bool, error) {
+func (e *Engine) MissesFloodedFrames(ctx context.Context) (bool, error) {
 	return query(ctx, e, e.missesFloodedFrames)
 }
 
@@ -69,9 +69,9 @@ func (e *Engine) Holdings(ctx context.Context) ([]membership.Holding, map[string
 	return all, macs, unflooded, nil
 }
 
-// DirectorAt looks up the director whose frames come from mac, and calls f in the engine's
+// LookUpDirector looks up the director whose frames come from mac, and calls f in the engine's
 // turn. It never blocks: if the engine's queue is full, f is not called.
-func (e *Engine) DirectorAt(mac net.HardwareAddr, f func(name string, found bool)) {
+func (e *Engine) LookUpDirector(mac net.HardwareAddr, f func(name string, found bool)) {
 	e.tryPost(func(time.Duration) {
 		for id, peer := range e.peers {
 			if e.hasRecentFrame(peer) && bytes.Equal(peer.mac[:], mac) {

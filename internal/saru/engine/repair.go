@@ -11,7 +11,7 @@ import (
 
 // A KernelFilter presents the share's filter as a desired.Object. Only the applier replaces
 // the filter, so that the core learns of changes and losses in the kernel's order.
-type Table struct {
+type KernelFilter struct {
 	// ctx ends when the applier does.
 	ctx     context.Context
 	applier *applier
@@ -20,24 +20,24 @@ type Table struct {
 
 // KernelFilter returns the share's filter for a desired.Reconciler. name is that of its
 // nftables table. ctx must end when the engine's helpers do.
-func (e *Engine) Table(ctx context.Context, name string) *Table {
-	return &Table{ctx, e.applier, name}
+func (e *Engine) KernelFilter(ctx context.Context, name string) *KernelFilter {
+	return &KernelFilter{ctx, e.applier, name}
 }
 
 const intactState = "intact"
 
 var errForeignChange = errors.New("it differs from the table that saru wrote")
 
-func (t *Table) String() string { return "the table " + t.name }
+func (t *KernelFilter) String() string { return "the table " + t.name }
 
 // Alarm implements desired.AlarmingObject. It fires when a heartbeat finds the filter gone.
-func (t *Table) Alarm() <-chan struct{} { return t.applier.verifyNow }
+func (t *KernelFilter) Alarm() <-chan struct{} { return t.applier.verifyNow }
 
 // Wanted implements desired.Object.
-func (t *Table) Wanted() desired.State { return desired.State{t.String(): intactState} }
+func (t *KernelFilter) Wanted() desired.State { return desired.State{t.String(): intactState} }
 
 // Found implements desired.Object.
-func (t *Table) Found() (desired.State, error) {
+func (t *KernelFilter) Found() (desired.State, error) {
 	const unread = "cannot read the nftables table; trying again each second"
 	found := t.Wanted()
 	// This reads all rules, so it runs beside the applier: a takeover must not wait for it.
@@ -60,7 +60,7 @@ func (t *Table) Found() (desired.State, error) {
 }
 
 // Restore implements desired.Object. The new filter is closed until the core opens it.
-func (t *Table) Restore() error {
+func (t *KernelFilter) Restore() error {
 	return t.applier.runBetweenChanges(t.ctx, func() error {
 		if _, err := t.applier.resetFilter(errForeignChange); err != nil {
 			return err

@@ -15,12 +15,12 @@ import (
 
 // MoveTimeout bounds the wait for a move. It allows for one barrier of a move that is under
 // way, and one of the requested move.
-const MoveWithin = 2*membership.DefaultBarrierWait + 4*time.Second
+const MoveTimeout = 2*membership.DefaultBarrierWait + 4*time.Second
 
-// Speaks reports whether this node answers for the virtual addresses. That is the master,
+// AnswersForVIPs reports whether this node answers for the virtual addresses. That is the master,
 // or in mode single the owner. It never blocks. It reads the clock, so an owner falls
 // silent with its lease even if the engine hangs.
-func (e *Engine) Speaks() bool {
+func (e *Engine) AnswersForVIPs() bool {
 	if e.isSingleMode {
 		return e.now() < time.Duration(e.ownsUntil.Load())
 	}
@@ -29,10 +29,10 @@ func (e *Engine) Speaks() bool {
 
 // updateVIPRole updates IsMaster and Speaks, and reports whether Speaks has become true.
 func (e *Engine) updateVIPRole() bool {
-	answeredBefore := e.Speaks()
+	answeredBefore := e.AnswersForVIPs()
 	e.isMaster.Store(e.core.Leads())
 	e.ownsUntil.Store(int64(e.core.OwnsUntil()))
-	return !answeredBefore && e.Speaks()
+	return !answeredBefore && e.AnswersForVIPs()
 }
 
 // SetPreference applies share.prefer and share.failback.
@@ -56,7 +56,7 @@ func (e *Engine) PinOwner(ctx context.Context) error {
 // Move pins the share to the named director, and returns when that one serves. A wrong
 // name is a config.Invalidf.
 func (e *Engine) Move(ctx context.Context, name string) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, MoveWithin, fmt.Errorf("the share has not reached %s after %v; the request stays in force, and 'saru status' shows the owner", name, MoveWithin))
+	ctx, cancel := context.WithTimeoutCause(ctx, MoveTimeout, fmt.Errorf("the share has not reached %s after %v; the request stays in force, and 'saru status' shows the owner", name, MoveTimeout))
 	defer cancel()
 	snap, err := e.Snapshot(ctx)
 	if err != nil {

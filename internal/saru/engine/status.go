@@ -15,7 +15,7 @@ type Report struct {
 	membership.Snapshot
 	// Addrs has the IP address of each member.
 	Addrs   map[membership.NodeID]string
-	Limited Limited
+	Limited LimitCounts
 }
 
 // Status fills in the engine's counters and warnings in st, and returns its state. After an
@@ -38,7 +38,7 @@ func (e *Engine) Status(ctx context.Context, st *api.Status) (*Report, error) {
 			snap.Why = cmp.Or(fit.Reason, snap.Why)
 		}
 		st.Foreigners = e.rejectedPeers.recent(now)
-		return &Report{snap, addrs, Limited{e.lateConflicts, e.drops[seal.ErrTooManySenders], e.rejectedPeers.unreported}}
+		return &Report{snap, addrs, LimitCounts{e.lateConflicts, e.drops[seal.ErrTooManySenders], e.rejectedPeers.unreported}}
 	})
 }
 
@@ -60,4 +60,4 @@ func (e *Engine) fillCounters(st *api.Status, snap *membership.Snapshot) {
 }
 
 // LimitCounts counts how often other hosts have hit each of the engine's limits.
-type Limited struct{ StartDelay, UnknownSenders, Rejections uint64 }
+type LimitCounts struct{ StartDelay, UnknownSenders, Rejections uint64 }

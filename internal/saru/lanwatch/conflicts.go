@@ -73,7 +73,7 @@ func (l *ConflictList) setDirector(mac, director string) {
 }
 
 // Overflows returns how many claims were not listed, because the list was full.
-func (l *ConflictList) Refused() uint64 {
+func (l *ConflictList) Overflows() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.overflows
@@ -81,29 +81,29 @@ func (l *ConflictList) Refused() uint64 {
 
 // HandleClaim reports to the protocol that another host claims a virtual address, and logs
 // that once.
-func (w *Watcher) Claimed(addr netip.Addr, mac net.HardwareAddr) {
-	w.Engine.AddressConflict()
-	if !w.Claims.add(addr, mac, time.Now()) {
+func (w *Watcher) HandleClaim(addr netip.Addr, mac net.HardwareAddr) {
+	w.Engine.ReportAddressConflict()
+	if !w.Conflicts.add(addr, mac, time.Now()) {
 		return
 	}
 	w.Log.Warn("somebody else answers for a virtual address", "address", addr, "mac", mac)
 	s := api.AddressConflict{Addr: addr.String(), MAC: mac.String()}
-	w.Engine.DirectorAt(mac, func(name string, _ bool) {
+	w.Engine.LookUpDirector(mac, func(name string, _ bool) {
 		s.Director = name
-		w.Claims.setDirector(s.MAC, s.Director)
+		w.Conflicts.setDirector(s.MAC, s.Director)
 		w.Events.Note(eventlog.Stranger, "%s", s.Text())
 	})
 }
 
 // HandleClaimUnlessDirector is HandleClaim for the modes in which a director rightly answers
 // with its own MAC.
-func (w *Watcher) ClaimedUnlessDirector(addr netip.Addr, mac net.HardwareAddr) {
-	w.Engine.DirectorAt(mac, func(_ string, found bool) {
+func (w *Watcher) HandleClaimUnlessDirector(addr netip.Addr, mac net.HardwareAddr) {
+	w.Engine.LookUpDirector(mac, func(_ string, found bool) {
 		for _, p := range w.Gossip.Members() {
 			found = found || p.MAC == mac.String() || p.InsideMAC == mac.String()
 		}
 		if !found {
-			w.Claimed(addr, mac)
+			w.HandleClaim(addr, mac)
 		}
 	})
 }

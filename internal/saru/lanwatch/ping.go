@@ -27,9 +27,9 @@ import (
 // A PingListener receives a Pinger's results. *engine.Engine is one.
 type PingListener interface {
 	// NotePingReply is called for each reply.
-	PingOK(ctx context.Context)
+	NotePingReply(ctx context.Context)
 	// NoteUrgentPingReply is called for each reply to PingNow(n).
-	Pinged(ctx context.Context, n uint64)
+	NoteUrgentPingReply(ctx context.Context, n uint64)
 	// SetReach is called after each round with the number of nodes that reply.
 	SetReach(ctx context.Context, nodes int)
 	SetFault(ctx context.Context, f fault.Fault)
@@ -137,8 +137,8 @@ func (p *Pinger) applyNodes(nodes []netip.Addr) (err error) {
 	return nil
 }
 
-// Change replaces the nodes at the next round. The last call wins.
-func (p *Pinger) Change(nodes []netip.Addr) {
+// SetNodes replaces the nodes at the next round. The last call wins.
+func (p *Pinger) SetNodes(nodes []netip.Addr) {
 	select {
 	case <-p.nextNodes:
 	default:
@@ -254,9 +254,9 @@ func (p *Pinger) readReplies(ctx context.Context, buf []byte, id int) error {
 			continue
 		}
 		p.missedRounds[i] = 0
-		p.listener.PingOK(ctx)
+		p.listener.NotePingReply(ctx)
 		if number != 0 {
-			p.listener.Pinged(ctx, number)
+			p.listener.NoteUrgentPingReply(ctx, number)
 		}
 	}
 	return nil
@@ -276,7 +276,7 @@ func (p *Pinger) Close() error {
 
 // PingNow sends a request to all nodes at once. PingListener.NoteUrgentPingReply gets n with
 // each reply. PingNow never blocks.
-func (p *Pinger) AskNow(n uint64) {
+func (p *Pinger) PingNow(n uint64) {
 	select {
 	case p.urgentRequests <- n:
 	// The socket is stuck, so no reply would be in time.
@@ -284,7 +284,7 @@ func (p *Pinger) AskNow(n uint64) {
 	}
 }
 
-// sendUrgent serves AskNow until ctx ends.
+// sendUrgent serves PingNow until ctx ends.
 func (p *Pinger) sendUrgent(ctx context.Context) error {
 	for {
 		select {

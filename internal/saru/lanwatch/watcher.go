@@ -16,10 +16,10 @@ import (
 // A Engine is a Watcher's view of the cluster. *engine.Engine is one.
 type Engine interface {
 	Snapshot(ctx context.Context) (membership.Snapshot, error)
-	Unflooded(ctx context.Context) (bool, error)
+	MissesFloodedFrames(ctx context.Context) (bool, error)
 	SetFault(ctx context.Context, f fault.Fault)
-	AddressConflict()
-	DirectorAt(mac net.HardwareAddr, f func(name string, found bool))
+	ReportAddressConflict()
+	LookUpDirector(mac net.HardwareAddr, f func(name string, found bool))
 }
 
 // A Watcher runs the detectors for one share.
@@ -31,7 +31,7 @@ type Watcher struct {
 	// Single means that the owner answers for the virtual addresses, not the master.
 	Single bool
 
-	Claims ConflictList
+	Conflicts ConflictList
 }
 
 // noFloodingDelay is how long flooded frames may be missing before that counts as a fault.
@@ -48,7 +48,7 @@ const (
 func (w *Watcher) WatchFlooding(ctx context.Context) error {
 	since := time.Now()
 	for task.NextRound(ctx, time.Second) {
-		missing, err := w.Engine.Unflooded(ctx)
+		missing, err := w.Engine.MissesFloodedFrames(ctx)
 		if err != nil {
 			return nil // The call fails only when ctx has ended.
 		}

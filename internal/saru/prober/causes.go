@@ -12,7 +12,7 @@ type Diagnosis struct {
 	// Firewall means that a chain drops packets by default. StaleVIP means that a host has a
 	// virtual address on its own MAC. OtherTCProgram means that another tool's program runs
 	// before saru's.
-	Firewall, StaleVIP, Preceded bool
+	Firewall, StaleVIP, OtherTCProgram bool
 	// Faults holds the director's active faults. Those of the LAN are known causes.
 	Faults []fault.Fault
 }
@@ -38,7 +38,7 @@ var knownCauses = []knownCause{
 	{"s", false, "it gets less of the flooded traffic than others (storm control)", func(d Diagnosis) bool { return d.hasFault(fault.StormControl) }},
 	{"a", true, "requests for a virtual address get no answer (ARP inspection, MLD snooping)", func(d Diagnosis) bool { return d.hasFault(fault.ARP) }},
 	{"v", true, "a machine answers for a virtual address with its own MAC (a stale VIP)", func(d Diagnosis) bool { return d.StaleVIP }},
-	{"t", false, "another tool's tc program runs before saru's ('bpftool net' there lists them)", func(d Diagnosis) bool { return d.Preceded }},
+	{"t", false, "another tool's tc program runs before saru's ('bpftool net' there lists them)", func(d Diagnosis) bool { return d.OtherTCProgram }},
 }
 
 // letters returns the letters of the causes that this director finds.

@@ -147,8 +147,8 @@ func (m *Monitor) SetMode(mode string) {
 	m.mayGiveShareAway.Store(mode == settings.ProbeAct)
 }
 
-// Probing reports whether this director sends probes.
-func (m *Monitor) Probing() bool { return m.sendsProbes.Load() }
+// IsProbing reports whether this director sends probes.
+func (m *Monitor) IsProbing() bool { return m.sendsProbes.Load() }
 
 // Ready is closed when probing starts.
 func (m *Monitor) Ready() <-chan struct{} { return m.ready }

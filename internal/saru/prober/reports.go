@@ -127,8 +127,8 @@ func (m *Monitor) recordSourceAddrs(reportSets map[string]reportSet) {
 	maps.DeleteFunc(m.sourceAddrs, func(_ netip.Addr, at time.Duration) bool { return m.now()-at > 2*time.Minute })
 }
 
-// Probers returns the addresses that directors probe from. It may be called on nil.
-func (m *Monitor) Probers() []netip.Addr {
+// SourceAddrs returns the addresses that directors probe from. It may be called on nil.
+func (m *Monitor) SourceAddrs() []netip.Addr {
 	if m == nil {
 		return nil
 	}

@@ -65,8 +65,8 @@ func (m *Monitor) Status() (found map[string]api.ClientsStatus, probes map[strin
 	return maps.Clone(m.statuses), maps.Clone(m.outcomeCounts)
 }
 
-// Failing reports whether clients get nothing through some director.
-func (m *Monitor) Failing() bool {
+// HasFailingDirector reports whether clients get nothing through some director.
+func (m *Monitor) HasFailingDirector() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, s := range m.statuses {
