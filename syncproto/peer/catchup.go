@@ -7,19 +7,22 @@ import (
 	"time"
 )
 
-// ErrUnknownPeer says that no peer of the name is heard.
+// ErrUnknownPeer is returned if no peer has the given name.
 var ErrUnknownPeer = errors.New("no such peer is heard")
 
 var errRestarted = errors.New("it restarted meanwhile")
 
-// A catchUp waits for one peer's records.
+// A catchUp is one waiting call of CatchUp or WaitDelivered.
 type catchUp struct {
-	peer     *peerState
-	ask      uint64 // a heartbeat that answers this or a later question sets highest
-	back     bool   // the peer catches up with us
-	answered bool
-	highest  uint64
-	done     chan error
+	peer *peerState
+	// question is the ID of the call's question. A heartbeat that answers this question or a
+	// later one sets highestSeq.
+	question uint64
+	// outbound is set for WaitDelivered, which waits until the peer has our records.
+	outbound   bool
+	answered   bool
+	highestSeq uint64
+	done       chan error
 }
 
 // CatchUp waits until every record that the named peer sent before the call is
@@ -41,13 +44,13 @@ func (s *Session) WaitDelivered(ctx context.Context, name string) error {
 	return nil
 }
 
-func (s *Session) askAndWait(ctx context.Context, name string, back bool) error {
+func (s *Session) askAndWait(ctx context.Context, name string, outbound bool) error {
 	s.mu.Lock()
 	var c *catchUp
 	for _, p := range s.peers {
 		if p.name == name {
-			s.asked++
-			c = &catchUp{peer: p, back: back, ask: s.asked, done: make(chan error, 1)}
+			s.lastQuestion++
+			c = &catchUp{peer: p, outbound: outbound, question: s.lastQuestion, done: make(chan error, 1)}
 		}
 	}
 	if c == nil {
@@ -55,7 +58,7 @@ func (s *Session) askAndWait(ctx context.Context, name string, back bool) error 
 		return ErrUnknownPeer
 	}
 	s.catchUps[c] = struct{}{}
-	s.ask = true
+	s.wantPeerHeartbeats = true
 	s.mu.Unlock()
 	s.wake()
 	var err error
@@ -70,76 +73,77 @@ func (s *Session) askAndWait(ctx context.Context, name string, back bool) error 
 	return err
 }
 
-// answeredLocked passes the answers in p's heartbeat to the waiting catch-ups.
-func (s *Session) answeredLocked(p *peerState, hb *heartbeat) {
+// noteAnswersLocked passes the answers in p's heartbeat to the waiting catch-ups.
+func (s *Session) noteAnswersLocked(p *peerState, hb *heartbeat) {
 	var answered uint64
 	for _, a := range hb.answers {
-		if a.node == s.self && a.ask > s.askedOf && a.ask <= s.asked {
-			answered, p.proven = a.ask, true
+		if a.node == s.self && a.question > s.questionBase && a.question <= s.lastQuestion {
+			answered, p.verified = a.question, true
 		}
 	}
 	for c := range s.catchUps {
-		if c.peer == p && !c.answered && c.ask <= answered {
-			c.answered, c.highest = true, hb.highest
+		if c.peer == p && !c.answered && c.question <= answered {
+			c.answered, c.highestSeq = true, hb.highestSeq
 		}
 	}
-	s.caughtUpLocked(p)
+	s.finishCatchUpsLocked(p)
 }
 
-// questionLocked returns the question for the next heartbeat, or 0.
-func (s *Session) questionLocked(now time.Time) uint64 {
+// nextQuestionLocked returns the question for the next heartbeat, or 0.
+func (s *Session) nextQuestionLocked(now time.Time) uint64 {
 	for c := range s.catchUps {
 		if !c.answered {
-			return s.asked
+			return s.lastQuestion
 		}
 	}
 	for _, p := range s.peers {
-		if !p.proven && !s.synced.Load() && p.up(now) {
-			return s.asked
+		if !p.verified && !s.synced.Load() && p.isUp(now) {
+			return s.lastQuestion
 		}
 	}
 	return 0
 }
 
-// answersLocked returns the answers for the next heartbeat. A question is answered
+// takeAnswersLocked returns the answers for the next heartbeat. A question is answered
 // once the records sent before it are delivered here. Until then the peer repeats
 // it.
-func (s *Session) answersLocked() (out []answer) {
+func (s *Session) takeAnswersLocked() (out []answer) {
 	for _, p := range s.peers {
-		if p.asks != 0 && len(out) < maxAnswers && p.pull.idle() && p.gaps.complete(p.asksOf) {
-			out = append(out, answer{p.node, p.asks})
-			p.asks = 0
+		if p.pendingQuestion != 0 && len(out) < maxAnswers && p.pull.isIdle() && p.gaps.hasAllUpTo(p.questionSeq) {
+			out = append(out, answer{p.node, p.pendingQuestion})
+			p.pendingQuestion = 0
 		}
 	}
 	return out
 }
 
-// caughtUpLocked ends the completed catch-ups with p. All datagrams marked as
+// finishCatchUpsLocked ends the completed catch-ups with p. All datagrams marked as
 // received from p must have been delivered.
-func (s *Session) caughtUpLocked(p *peerState) {
+func (s *Session) finishCatchUpsLocked(p *peerState) {
 	for c := range s.catchUps {
-		if c.peer == p && c.answered && c.back {
-			c.end(nil)
+		if c.peer == p && c.answered && c.outbound {
+			c.finish(nil)
 			continue
 		}
-		if c.peer == p && c.answered && p.pull.idle() && p.gaps.complete(c.highest) {
-			c.end(nil)
+		if c.peer == p && c.answered && p.pull.isIdle() && p.gaps.hasAllUpTo(c.highestSeq) {
+			c.finish(nil)
 		}
 	}
 }
 
-// restartedLocked fails the catch-ups with p, whose run has ended.
-func (s *Session) restartedLocked(p *peerState) {
+// failCatchUpsLocked fails the catch-ups with p, whose run has ended.
+func (s *Session) failCatchUpsLocked(p *peerState) {
 	for c := range s.catchUps {
 		if c.peer == p {
-			c.end(errRestarted)
+			c.finish(errRestarted)
 		}
 	}
 }
 
-func (c *catchUp) end(err error) {
+func (c *catchUp) finish(err error) {
 	select {
 	case c.done <- err:
-	default: // it has ended
+	// The catch-up has already ended.
+	default:
 	}
 }

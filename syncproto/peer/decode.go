@@ -7,84 +7,88 @@ import (
 	"time"
 
 	"saru/conntable"
+	"saru/internal/bytereader"
 )
 
-// An origin holds the header fields that apply to all records of a message.
-type origin struct {
-	clock  uint64
-	sender conntable.NodeID // default node of the versions
-	age    time.Duration    // since the message was first sent
+// A recordContext holds the header fields that apply to all records of a message.
+type recordContext struct {
+	clock uint64
+	// sender is the node of each version, unless a record names another.
+	sender conntable.NodeID
+	// age is the time since the message was first sent.
+	age time.Duration
 }
 
 // A decoder reads records. It reuses one Record, to avoid allocations.
 type decoder struct{ r conntable.Record }
 
-// records calls deliver for each record in b. deliver may retain only the record's
+// decodeRecords calls deliver for each record in b. deliver may retain only the record's
 // Seq and PEData.
-func (d *decoder) records(b []byte, m *origin, deliver func(*conntable.Record)) error {
-	c := newCursor(b)
+func (d *decoder) decodeRecords(b []byte, m *recordContext, deliver func(*conntable.Record)) error {
+	c := newReader(b)
 	r := &d.r
 	*r = conntable.Record{}
-	var what uint8
+	var layout uint8
 	for first := true; c.Len() > 0; first = false {
 		changes, count := c.Uint8(), 1
 		if changes&changeMany != 0 {
 			count = int(c.Uint8())
 		}
 		if count == 0 || first && changes&changeKind == 0 {
-			return errGroups
+			return errBadGroup
 		}
-		decodeHead(c, changes, &what, r)
+		decodeGroupHeader(c, changes, &layout, r)
 		for dest := r.Dest; count > 0; count-- {
-			m.decodeOne(c, what, r)
+			m.decodeRecord(c, layout, r)
 			if c.Failed() {
-				return errGroups
+				return errBadGroup
 			}
 			deliver(r)
-			if what&whatExtras != 0 {
-				r.Dest = dest // the group's
+			if layout&layoutExtras != 0 {
+				// The record's extras may have replaced the group's real server.
+				r.Dest = dest
 			}
 		}
 	}
 	return nil
 }
 
-// decodeHead applies a group's header to r, which holds the previous group's
+// decodeGroupHeader applies a group's header to r, which holds the previous group's
 // fields.
-func decodeHead(c *cursor, changes uint8, what *uint8, r *conntable.Record) {
+func decodeGroupHeader(c *reader, changes uint8, layout *uint8, r *conntable.Record) {
 	if changes&changeKind != 0 {
-		was := *what
-		*what = decodeKind(c, r)
-		if !r.Virtual.IsValid() || (was^*what)&what6 != 0 {
-			r.Virtual, r.Dest = noAddr(*what), noAddr(*what)
+		was := *layout
+		*layout = decodeKind(c, r)
+		if !r.Virtual.IsValid() || (was^*layout)&layoutIPv6 != 0 {
+			r.Virtual, r.Dest = unspecifiedAddr(*layout), unspecifiedAddr(*layout)
 		}
 	}
-	vaddr, vport := c.tail(r.Virtual.Addr(), changes&changeVirtual), r.Virtual.Port()
+	vaddr, vport := c.addrSuffix(r.Virtual.Addr(), changes&changeVirtual), r.Virtual.Port()
 	if changes&changeVirtualPort != 0 {
 		vport = c.Uint16()
 	}
-	daddr, dport := c.tail(r.Dest.Addr(), changes&changeDest>>destShift), destPort(r.Virtual.Port(), r.Dest.Port(), vport)
+	daddr, dport := c.addrSuffix(r.Dest.Addr(), changes&changeDest>>destShift), impliedDestPort(r.Virtual.Port(), r.Dest.Port(), vport)
 	if changes&changeDestPort != 0 {
 		dport = c.Uint16()
 	}
 	r.Virtual, r.Dest = netip.AddrPortFrom(vaddr, vport), netip.AddrPortFrom(daddr, dport)
 }
 
-func decodeKind(c *cursor, r *conntable.Record) (what uint8) {
-	what = c.Uint8()
-	if what&^whatKnown != 0 {
+func decodeKind(c *reader, r *conntable.Record) (layout uint8) {
+	layout = c.Uint8()
+	if layout&^layoutKnownBits != 0 {
 		c.Fail()
 	}
-	r.Deleted = what&whatGone != 0
+	r.Deleted = layout&layoutDeleted != 0
 	r.Protocol = c.Uint8()
 	r.State = uint16(c.Uint8())
 	setFlags(r, c.Uint16())
 	r.Timeout = time.Duration(c.Uvarint(maxTimeout)) * time.Second
 	r.FWMark = 0
-	if what&whatMark != 0 {
+	if layout&layoutFWMark != 0 {
 		r.FWMark = uint32(c.Uvarint(math.MaxUint32))
 	}
-	return what
+	return layout
 }
 
 func setFlags(r *conntable.Record, flags uint16) {
@@ -92,22 +96,23 @@ func setFlags(r *conntable.Record, flags uint16) {
 	r.Template = r.Flags&conntable.FlagTemplate != 0
 }
 
-// tail reads an address. shared says how much of its prefix is taken from before.
-func (c *cursor) tail(before netip.Addr, shared uint8) netip.Addr {
+// addrSuffix reads an address of which only a suffix is sent. shared, one of sharedAll to
+// sharedNone, is how much is taken from before.
+func (c *reader) addrSuffix(before netip.Addr, shared uint8) netip.Addr {
 	if shared == sharedAll {
 		return before
 	}
 	if before.Is4() {
 		a := before.As4()
-		c.fill(a[:], shared)
+		c.overwriteSuffix(a[:], shared)
 		return netip.AddrFrom4(a)
 	}
 	a := before.As16()
-	c.fill(a[:], shared)
+	c.overwriteSuffix(a[:], shared)
 	return netip.AddrFrom16(a)
 }
 
-func (c *cursor) fill(a []byte, shared uint8) {
+func (c *reader) overwriteSuffix(a []byte, shared uint8) {
 	switch shared {
 	case sharedBut1:
 		a = a[len(a)-1:]
@@ -117,31 +122,31 @@ func (c *cursor) fill(a []byte, shared uint8) {
 	copy(a, c.Bytes(len(a)))
 }
 
-func (m *origin) decodeOne(c *cursor, what uint8, r *conntable.Record) {
+func (m *recordContext) decodeRecord(c *reader, layout uint8, r *conntable.Record) {
 	r.Seq, r.PEName, r.PEData = nil, "", nil
 	r.Remaining = max(0, r.Timeout-m.age)
-	a := c.addr(what&what6 != 0)
+	a := c.addr(layout&layoutIPv6 != 0)
 	r.Client = netip.AddrPortFrom(a, c.Uint16())
 	r.Version = conntable.Version{Clock: m.clock, Node: m.sender}
-	if what&whatOld != 0 {
-		r.Version.Clock = c.near(m.clock)
+	if layout&layoutClockOffset != 0 {
+		r.Version.Clock = c.clockOffset(m.clock)
 	}
-	if what&whatNode != 0 {
+	if layout&layoutNode != 0 {
 		r.Version.Node = conntable.NodeID(c.Uint32())
 	}
-	if what&whatRemaining != 0 {
+	if layout&layoutRemaining != 0 {
 		// The remaining time cannot exceed the timeout.
 		left := time.Duration(c.Uvarint(maxRemaining)) * time.Millisecond
 		r.Remaining = max(0, min(left, r.Timeout)-m.age)
 	}
-	if what&whatExtras != 0 {
+	if layout&layoutExtras != 0 {
 		decodeExtras(c, r)
 	}
 }
 
-func decodeExtras(c *cursor, r *conntable.Record) {
+func decodeExtras(c *reader, r *conntable.Record) {
 	which := c.Uint8()
-	if which&^uint8(extraKnown) != 0 {
+	if which&^uint8(extraKnownBits) != 0 {
 		c.Fail()
 		return
 	}
@@ -163,4 +168,34 @@ func decodeExtras(c *cursor, r *conntable.Record) {
 	if which&extraDest != 0 {
 		r.Dest = netip.AddrPortFrom(c.addr(r.Client.Addr().Is4()), r.Dest.Port())
 	}
+}
+
+// A reader adds the field types of this protocol to a bytereader.Reader.
+type reader struct{ bytereader.Reader }
+
+func newReader(message []byte) *reader { return &reader{bytereader.New(message)} }
+
+// clockOffset reads the difference to clock, in the shortest form of a signed varint,
+// and returns the sum, at most conntable.MaxClock.
+func (c *reader) clockOffset(clock uint64) uint64 {
+	u := c.Uvarint(math.MaxUint64)
+	v := int64(clock) + (int64(u>>1) ^ -int64(u&1))
+	if v < 0 || v > conntable.MaxClock {
+		c.Fail()
+		return 0
+	}
+	return uint64(v)
+}
+
+func (c *reader) addr(v6 bool) netip.Addr {
+	if v6 {
+		if p := c.Bytes(16); p != nil {
+			return netip.AddrFrom16([16]byte(p))
+		}
+		return netip.Addr{}
+	}
+	if p := c.Bytes(4); p != nil {
+		return netip.AddrFrom4([4]byte(p))
+	}
+	return netip.Addr{}
 }

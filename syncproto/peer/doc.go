@@ -17,16 +17,18 @@
 // docs/protocol.md has the rules, docs/formats.md, section 3, the messages. The
 // files, by subject:
 //
-//	message.go, cursor.go       the common header; heartbeats, NACKs
+//	message.go                  the common header; heartbeats, NACKs
 //	records.go, batch.go        writing records, in groups
 //	decode.go                   reading records
 //	receive.go, gaps.go         each datagram that arrives; noticing lost ones
-//	ring.go                     the datagrams kept to be resent
-//	pace.go                     timers: heartbeats, NACKs, pulls
+//	resend.go                   the datagrams kept to be resent; answering NACKs
+//	timers.go                   heartbeats, NACKs, pulls
 //	peers.go, catchup.go        a peer's state; waiting for all that it has sent
 //	paths.go                    the size of datagrams, and who gets them by unicast
 //	join.go, pull.go, serve.go  joining; fetching a peer's table over TCP
 //	pullstate.go                the states of a pull, drawn
 //	repair.go                   comparing digests, and fetching the differences
 //	services.go, receipt.go     comparing the services; receipts
+//	nameconflict.go             two nodes with one name
+//	udp.go, sockets.go          the Transport of real networks
 package peer

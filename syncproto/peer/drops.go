@@ -7,33 +7,54 @@ import (
 	"saru/internal/seal"
 )
 
-// A Drop is a reason for which something received, or to be sent, was
-// discarded.
+// A Drop is a reason for discarding something that was received, or that was to be sent.
 type Drop uint8
 
-// Drops.
+// The reasons for a drop.
 const (
-	DropShort        Drop = iota // shorter than a sealed datagram
-	DropSeal                     // another version of the seal
-	DropKey                      // sealed with a key that is not ours
-	DropForged                   // does not open
-	DropReplay                   // opened before, or too old to tell
-	DropUnknown                  // rate limit for unknown senders
-	DropOwn                      // sent by ourselves
-	DropNameClash                // another node has our name, or two share one
-	DropOldBoot                  // from or for an earlier run
-	DropVersion                  // another version of the protocol
-	DropType                     // unknown type of message
-	DropMalformed                // a message's fields are wrong
-	DropBadRecords               // records that cannot be read
-	DropDuplicate                // records that came before
-	DropLate                     // a record past its version plus timeout
-	DropTooManyPeers             // more than maxPeers nodes
-	DropNotRetained              // asked for records that are no longer kept
-	DropFlood                    // asked for more at once than we resend
-	DropUnencodable              // a connection that the protocol cannot encode
-	DropSend                     // the system refused to send
-	DropStream                   // a stream that was refused or broke
+	// DropShort is a datagram that is too short to be sealed.
+	DropShort Drop = iota
+	// DropSeal is a datagram with another version of the seal.
+	DropSeal
+	// DropKey is a datagram sealed with a key that this node does not have.
+	DropKey
+	// DropForged is a datagram that fails authentication.
+	DropForged
+	// DropReplay is a datagram that was opened before, or is older than the replay window.
+	DropReplay
+	// DropUnknown is a datagram beyond the rate limit for unknown senders.
+	DropUnknown
+	// DropOwn is a datagram that this node sent itself.
+	DropOwn
+	// DropNameClash is a message from a node with our name, or whose name has the same ID as a
+	// peer's.
+	DropNameClash
+	// DropOldBoot is a message from or for an earlier run.
+	DropOldBoot
+	// DropVersion is a message of another protocol version.
+	DropVersion
+	// DropType is a message of an unknown type.
+	DropType
+	// DropMalformed is a message with invalid fields.
+	DropMalformed
+	// DropBadRecords is a message whose records cannot be decoded.
+	DropBadRecords
+	// DropDuplicate is a datagram of records that was received before.
+	DropDuplicate
+	// DropLate is a record that arrives after its version plus its timeout.
+	DropLate
+	// DropTooManyPeers is a heartbeat of a new node while maxPeers are known.
+	DropTooManyPeers
+	// DropNotRetained is a NACK for datagrams that are no longer kept.
+	DropNotRetained
+	// DropFlood is a NACK that exceeds the rate limit for resending.
+	DropFlood
+	// DropUnencodable is a connection that the protocol cannot encode.
+	DropUnencodable
+	// DropSend is a send that the system refused.
+	DropSend
+	// DropStream is a stream that was refused or that broke.
+	DropStream
 	dropCount
 )
 
@@ -44,11 +65,11 @@ var dropNames = [dropCount]string{
 
 func (d Drop) String() string { return dropNames[d] }
 
-type drops [dropCount]atomic.Uint64
+type dropCounters [dropCount]atomic.Uint64
 
-func (d *drops) count(why Drop) { d[why].Add(1) }
+func (d *dropCounters) count(why Drop) { d[why].Add(1) }
 
-func sealDrop(err error) Drop {
+func dropForSealError(err error) Drop {
 	switch {
 	case errors.Is(err, seal.ErrShort):
 		return DropShort

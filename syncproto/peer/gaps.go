@@ -6,24 +6,26 @@ import "slices"
 // instead.
 const maxSpans = 256
 
-// A span is the sequence numbers from..to, inclusive.
+// A span is the range of sequence numbers from..to, inclusive.
 type span struct{ from, to uint64 }
 
-// gaps knows which datagrams of one sender are missing. The zero value begins
-// with sequence number 0 heard.
-type gaps struct {
-	next  uint64 // one above the highest known sequence number
-	spans []span // missing below next, ascending, not touching
+// A gapSet tracks which datagrams of one sender are missing. The zero value expects sequence
+// number 0.
+type gapSet struct {
+	// next is one above the highest known sequence number.
+	next uint64
+	// spans holds the missing numbers below next. The spans ascend and do not overlap.
+	spans []span
 }
 
-// begin resets g, so that it expects upto+1 next.
-func (g *gaps) begin(upto uint64) { *g = gaps{next: upto + 1, spans: g.spans[:0]} }
+// reset resets g, so that it expects upto+1 next.
+func (g *gapSet) reset(upto uint64) { *g = gapSet{next: upto + 1, spans: g.spans[:0]} }
 
-// heard records the arrival of seq. It reports whether seq is new, and how many
+// noteReceived records the arrival of seq. It reports whether seq is new, and how many
 // earlier datagrams it reveals as missing.
-func (g *gaps) heard(seq uint64) (wanted bool, lost uint64) {
+func (g *gapSet) noteReceived(seq uint64) (wanted bool, lost uint64) {
 	if seq >= g.next {
-		lost = g.announced(seq - 1)
+		lost = g.noteSentUpTo(seq - 1)
 		g.next = seq + 1
 		return true, lost
 	}
@@ -55,9 +57,9 @@ func (g *gaps) heard(seq uint64) (wanted bool, lost uint64) {
 	return true, 0
 }
 
-// announced notes that all up to highest were sent, and returns how many of them
-// are newly known to be missing.
-func (g *gaps) announced(highest uint64) uint64 {
+// noteSentUpTo records that all datagrams up to highest were sent, and returns how many of
+// them are newly known to be missing.
+func (g *gapSet) noteSentUpTo(highest uint64) uint64 {
 	if highest < g.next {
 		return 0
 	}
@@ -67,9 +69,9 @@ func (g *gaps) announced(highest uint64) uint64 {
 	return lost
 }
 
-// forget closes the gaps up to upto, which a pull covers. It returns how many
+// dropUpTo closes the gaps up to upto, which a pull covers. It returns how many
 // datagrams they held.
-func (g *gaps) forget(upto uint64) uint64 {
+func (g *gapSet) dropUpTo(upto uint64) uint64 {
 	var n uint64
 	keep := g.spans[:0]
 	for _, s := range g.spans {
@@ -86,10 +88,10 @@ func (g *gaps) forget(upto uint64) uint64 {
 	return n
 }
 
-// complete reports whether all up to highest came.
-func (g *gaps) complete(highest uint64) bool {
+// hasAllUpTo reports whether all datagrams up to highest have arrived.
+func (g *gapSet) hasAllUpTo(highest uint64) bool {
 	return g.next > highest && (len(g.spans) == 0 || g.spans[0].from > highest)
 }
 
-// tooMany reports whether there are more gaps than are worth asking for.
-func (g *gaps) tooMany() bool { return len(g.spans) > maxSpans }
+// hasTooMany reports whether there are more gaps than are worth asking for.
+func (g *gapSet) hasTooMany() bool { return len(g.spans) > maxSpans }

@@ -13,9 +13,9 @@ import (
 	"saru/syncproto/peer/peertest"
 )
 
-// kinds of garbage, and what they are counted as. Each datagram that is made
-// is another.
-func garbage(t testing.TB, hear func(d []byte, from netip.AddrPort)) []struct {
+// garbageKinds returns generators of invalid datagrams, each with the Drops that may count it.
+// It first passes two valid datagrams to receive, so that their senders are known.
+func garbageKinds(t testing.TB, receive func(d []byte, from netip.AddrPort)) []struct {
 	name string
 	make func() []byte
 	drop []Drop
@@ -28,14 +28,14 @@ func garbage(t testing.TB, hear func(d []byte, from netip.AddrPort)) []struct {
 		}
 		return b
 	}
-	sealer := seal.NewSealer(keys(t, keyA), purposeDatagram)
-	foreign := seal.NewSealer(keys(t, keyB), purposeDatagram)
-	known := seal.NewSealer(keys(t, keyA), purposeDatagram)
-	hb := (&heartbeat{incarnation: 9, lowest: 1, clock: 1, port: 8849, name: "d2"}).append(nil, conntable.NodeIDOf("d2"))
+	sealer := seal.NewSealer(parseKeys(t, keyA), purposeDatagram)
+	foreign := seal.NewSealer(parseKeys(t, keyB), purposeDatagram)
+	known := seal.NewSealer(parseKeys(t, keyA), purposeDatagram)
+	hb := (&heartbeat{incarnation: 9, lowestSeq: 1, clock: 1, port: 8849, name: "d2"}).append(nil, conntable.NodeIDOf("d2"))
 	first, _ := known.Seal(nil, hb)
-	hear(first, from)
-	later, _ := sealer.Seal(nil, appendHead(nil, 99, conntable.NodeIDOf("d4")))
-	hear(later, netip.MustParseAddrPort("10.0.0.8:8849"))
+	receive(first, senderAddr)
+	later, _ := sealer.Seal(nil, appendHeader(nil, 99, conntable.NodeIDOf("d4")))
+	receive(later, netip.MustParseAddrPort("10.0.0.8:8849"))
 	return []struct {
 		name string
 		make func() []byte
@@ -65,13 +65,13 @@ func garbage(t testing.TB, hear func(d []byte, from netip.AddrPort)) []struct {
 	}
 }
 
-// A flood of whatever kind is counted by its reason, leaves nothing behind,
-// and holds up nobody that is known.
-func TestFloodOfGarbage(t *testing.T) {
+// A flood of any kind is counted by its reason, leaves no state behind, and does not delay
+// known peers.
+func TestGarbageFloodIsCountedAndDelaysNoPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, a, b, got := pair(t)
+		network, a, b, got := runPair(t)
 		hear := func(d []byte, from netip.AddrPort) { network.Inject(2, d, from) }
-		kinds := garbage(t, hear)
+		kinds := garbageKinds(t, hear)
 		synctest.Wait()
 		for _, kind := range kinds {
 			var before, after uint64
@@ -80,7 +80,7 @@ func TestFloodOfGarbage(t *testing.T) {
 			}
 			const flood = 2000
 			for range flood {
-				hear(kind.make(), from)
+				hear(kind.make(), senderAddr)
 			}
 			synctest.Wait()
 			for _, d := range kind.drop {
@@ -89,10 +89,10 @@ func TestFloodOfGarbage(t *testing.T) {
 			if after-before != flood {
 				t.Errorf("%s: %d of %d counted as %v", kind.name, after-before, flood, kind.drop)
 			}
-			n := count(got)
-			a.Send([]conntable.Record{now(a)})
+			n := countDelivered(got)
+			a.Send([]conntable.Record{freshRecord(a)})
 			time.Sleep(time.Millisecond)
-			if count(got) != n+1 {
+			if countDelivered(got) != n+1 {
 				t.Errorf("%s: a record did not come beside the flood", kind.name)
 			}
 		}
@@ -102,27 +102,27 @@ func TestFloodOfGarbage(t *testing.T) {
 	})
 }
 
-// A sender that starts anew in the middle of a flood from another address is
-// heard at once, and from the flood's own address a second after it ends: as
-// long as it goes on it takes all that its address may.
-func TestNewSenderInAFlood(t *testing.T) {
+// A new sender is heard at once during a flood from another address. From the flood's own
+// address it is heard a second after the flood ends, since the flood uses up that address's
+// rate limit.
+func TestNewSenderIsHeardDuringFloodFromOtherAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, _ := session(t, keys(t, keyA), "d1", silent{peertest.New(1).Node(1)})
-		kinds := garbage(t, func(d []byte, from netip.AddrPort) { s.receive(d, from, true) })
-		hb := (&heartbeat{incarnation: 9, lowest: 1, clock: 1, port: 8849, name: "d3"}).append(nil, conntable.NodeIDOf("d3"))
+		s, _ := newTestSession(t, parseKeys(t, keyA), "d1", mutedNode{peertest.New(1).Node(1)})
+		kinds := garbageKinds(t, func(d []byte, from netip.AddrPort) { s.receive(d, from, true) })
+		hb := (&heartbeat{incarnation: 9, lowestSeq: 1, clock: 1, port: 8849, name: "d3"}).append(nil, conntable.NodeIDOf("d3"))
 		flood := func() {
 			for range 1000 {
-				s.receive(kinds[3].make(), from, true)
+				s.receive(kinds[3].make(), senderAddr, true)
 			}
 		}
 		flood()
-		sealer := seal.NewSealer(keys(t, keyA), purposeDatagram)
+		sealer := seal.NewSealer(parseKeys(t, keyA), purposeDatagram)
 		hear := func(from netip.AddrPort) int {
 			d, _ := sealer.Seal(nil, hb)
 			s.receive(d, from, true)
 			return len(s.peers)
 		}
-		if hear(from) != 1 {
+		if hear(senderAddr) != 1 {
 			t.Error("the flood did not use up what its address may")
 		}
 		if hear(netip.MustParseAddrPort("10.0.0.7:8849")) != 2 {
@@ -131,34 +131,34 @@ func TestNewSenderInAFlood(t *testing.T) {
 		for range 3 {
 			time.Sleep(time.Second)
 			flood()
-			if hear(from) != 2 {
+			if hear(senderAddr) != 2 {
 				t.Error("the flood did not use up what came back to its address")
 			}
 		}
 		time.Sleep(time.Second)
-		sealer = seal.NewSealer(keys(t, keyA), purposeDatagram)
-		hb = (&heartbeat{incarnation: 9, lowest: 1, clock: 1, port: 8849, name: "d4"}).append(nil, conntable.NodeIDOf("d4"))
-		if hear(from) != 3 {
+		sealer = seal.NewSealer(parseKeys(t, keyA), purposeDatagram)
+		hb = (&heartbeat{incarnation: 9, lowestSeq: 1, clock: 1, port: 8849, name: "d4"}).append(nil, conntable.NodeIDOf("d4"))
+		if hear(senderAddr) != 3 {
 			t.Error("not heard from the flood's address a second later")
 		}
 	})
 }
 
-// Garbage takes nothing from the heap. Time stands still meanwhile: of unknown
-// boots an address is looked at 64 times at first, and each of these takes a key
-// that is thrown away.
+// Invalid datagrams cause no allocation. The test's time stands still, so only the first 64
+// unknown boot IDs of an address are examined. Each of those allocates a key.
 func TestGarbageDoesNotAllocate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, _ := session(t, keys(t, keyA), "d1", nowhere{})
-		for _, kind := range garbage(t, func(d []byte, from netip.AddrPort) { s.receive(d, from, true) }) {
+		s, _ := newTestSession(t, parseKeys(t, keyA), "d1", discardTransport{})
+		for _, kind := range garbageKinds(t, func(d []byte, from netip.AddrPort) { s.receive(d, from, true) }) {
 			const runs, size = 10, 100
-			many := make([][]byte, (1+runs)*size) // a run before those that count
+			// AllocsPerRun makes one run to warm up.
+			many := make([][]byte, (1+runs)*size)
 			for i := range many {
 				many[i] = kind.make()
 			}
 			n := testing.AllocsPerRun(runs, func() {
 				for _, d := range many[:size] {
-					s.receive(d, from, true)
+					s.receive(d, senderAddr, true)
 				}
 				many = many[size:]
 			})
@@ -170,8 +170,8 @@ func TestGarbageDoesNotAllocate(t *testing.T) {
 }
 
 func BenchmarkGarbage(b *testing.B) {
-	s, _ := session(b, keys(b, keyA), "d1", nowhere{})
-	for _, kind := range garbage(b, func(d []byte, from netip.AddrPort) { s.receive(d, from, true) }) {
+	s, _ := newTestSession(b, parseKeys(b, keyA), "d1", discardTransport{})
+	for _, kind := range garbageKinds(b, func(d []byte, from netip.AddrPort) { s.receive(d, from, true) }) {
 		b.Run(kind.name, func(b *testing.B) {
 			many := make([][]byte, 4096)
 			for i := range many {
@@ -180,7 +180,7 @@ func BenchmarkGarbage(b *testing.B) {
 			b.ReportAllocs()
 			i := 0
 			for b.Loop() {
-				s.receive(many[i%len(many)], from, true)
+				s.receive(many[i%len(many)], senderAddr, true)
 				i++
 			}
 		})

@@ -9,9 +9,9 @@ import (
 	"saru/conntable"
 )
 
-// sourceWait is how long a joiner listens before it chooses a source. All peers
-// answer its first heartbeat at once.
-const sourceWait = 100 * time.Millisecond
+// joinSourceDelay is how long a joiner listens before it chooses the peer to pull from. All
+// peers answer its first heartbeat at once.
+const joinSourceDelay = 100 * time.Millisecond
 
 // hasJoined reports whether joined is closed.
 func (s *Session) hasJoined() bool {
@@ -23,27 +23,27 @@ func (s *Session) hasJoined() bool {
 	}
 }
 
-// chooseSourceLocked keeps or chooses the peer that a joiner pulls from: the least
+// chooseJoinSourceLocked keeps or chooses the peer that a joiner pulls from: the least
 // loaded synced peer. If there is none, the joiner pulls from all peers.
-func (s *Session) chooseSourceLocked(now time.Time) {
-	if p := s.source; p != nil && s.believes(p, now) && p.up(now) && p.synced && p.pull.failures < pullPatience && (p.pull.done || !p.pull.idle()) {
+func (s *Session) chooseJoinSourceLocked(now time.Time) {
+	if p := s.joinSource; p != nil && s.isTrusted(p, now) && p.isUp(now) && p.synced && p.pull.failures < maxPullFailures && (p.pull.done || !p.pull.isIdle()) {
 		return
 	}
-	s.source = nil
+	s.joinSource = nil
 	for _, p := range s.peers {
-		if s.believes(p, now) && p.up(now) && p.synced && p.pull.failures < pullPatience && (s.source == nil || p.compareLoad(s.source) < 0) {
-			s.source = p
+		if s.isTrusted(p, now) && p.isUp(now) && p.synced && p.pull.failures < maxPullFailures && (s.joinSource == nil || p.compareAsSource(s.joinSource) < 0) {
+			s.joinSource = p
 		}
 	}
-	if s.source != nil {
-		s.log.Info("joining", "from", s.source.name, "connections", s.source.connections)
+	if s.joinSource != nil {
+		s.log.Info("joining", "from", s.joinSource.name, "connections", s.joinSource.connections)
 	}
 }
 
-// compareLoad orders peers as sources, best first: proven peers, then fewer streams
-// served, then fewer records announced.
-func (p *peerState) compareLoad(q *peerState) int {
-	return cmp.Or(cmp.Compare(boolByte(q.proven), boolByte(p.proven)), cmp.Compare(p.streams, q.streams), cmp.Compare(p.rate, q.rate), cmp.Compare(p.name, q.name))
+// compareAsSource orders peers by how good they are to pull from, best first: verified peers,
+// then those that serve fewer streams, then those that announce fewer records.
+func (p *peerState) compareAsSource(q *peerState) int {
+	return cmp.Or(cmp.Compare(boolByte(q.verified), boolByte(p.verified)), cmp.Compare(p.streams, q.streams), cmp.Compare(p.rate, q.rate), cmp.Compare(p.name, q.name))
 }
 
 // startPulls starts those pulls that are wanted and due.
@@ -52,81 +52,87 @@ func (s *Session) startPulls(ctx context.Context, now time.Time) (next time.Time
 	defer s.mu.Unlock()
 	joining := !s.hasJoined()
 	if joining {
-		if wait := s.started.Add(sourceWait); now.Before(wait) {
+		if wait := s.startedAt.Add(joinSourceDelay); now.Before(wait) {
 			return wait
 		}
-		s.chooseSourceLocked(now)
-		if s.source != nil && s.source.pull.done {
-			s.coverLocked(s.source) // for peers first heard after that pull
+		s.chooseJoinSourceLocked(now)
+		if s.joinSource != nil && s.joinSource.pull.done {
+			// This covers peers that were first heard after that pull.
+			s.cancelRedundantPullsLocked(s.joinSource)
 		}
 	}
 	for _, p := range s.peers {
-		if p.pull.state != pullDue || !p.up(now) || s.pulls >= maxPulls {
+		if p.pull.state != pullDue || !p.isUp(now) || s.activePulls >= maxPulls {
 			continue
 		}
-		if joining && s.source != nil && p != s.source && p.synced {
-			continue // covered by the source
+		if joining && s.joinSource != nil && p != s.joinSource && p.synced {
+			// The pull from joinSource covers this peer.
+			continue
 		}
 		if p.pull.notBefore.After(now) {
 			next = earlier(next, p.pull.notBefore)
 			continue
 		}
-		p.pull.on(startStream)
-		p.pull.partial = p.pull.partial && p.pull.resumes() // a pull from the beginning covers everything
-		s.pulls++
-		t, st := p.target(), p.pull.progress
-		s.group.Go(func() error { s.runPull(ctx, t, st); return nil })
+		p.pull.transition(startStream)
+		// A pull from the beginning covers all abandoned gaps.
+		p.pull.partial = p.pull.partial && p.pull.canResume()
+		s.activePulls++
+		t, st := p.pullTarget(), p.pull.progress
+		s.tasks.Go(func() error { s.runPull(ctx, t, st); return nil })
 	}
 	return next
 }
 
 // runPull runs or resumes one pull, and records the result.
-func (s *Session) runPull(ctx context.Context, t pullTarget, st pullProgress) {
-	if st.mark != nil {
-		s.log.Info("resuming an interrupted pull", "peer", t.name, "records", st.marked)
+func (s *Session) runPull(ctx context.Context, target pullTarget, progress pullProgress) {
+	if progress.mark != nil {
+		s.log.Info("resuming an interrupted pull", "peer", target.name, "records", progress.recordsAtMark)
 	}
-	st.records = st.marked
-	before := st.records
-	err := s.pull(ctx, t, appendPull(nil, s.self, s.cfg.Node, st.mark), &st)
+	progress.records = progress.recordsAtMark
+	before := progress.records
+	err := s.pull(ctx, target, appendPull(nil, s.self, s.cfg.Node, progress.mark), &progress)
 	now := time.Now()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	defer s.wake()
-	p := t.peer
-	s.pulls--
-	obsolete := p.pull.obsolete()
-	p.pull.on(endStream)
-	p.bulk += st.records - before
-	p.received += st.records - before
-	s.pullEndedLocked()
-	if p.boot != t.boot {
-		return // begin has arranged for another
+	p := target.peer
+	s.activePulls--
+	obsolete := p.pull.isObsolete()
+	p.pull.transition(endStream)
+	p.pulled += progress.records - before
+	p.received += progress.records - before
+	s.signalPullEndedLocked()
+	if p.boot != target.boot {
+		// The peer has restarted, and beginRun has requested another pull.
+		return
 	}
 	p.pull.err = err
 	if err != nil {
 		if !obsolete {
-			p.pull.progress = st
+			p.pull.progress = progress
 		}
 		p.pull.failures++
-		if st.marked > before {
-			p.pull.failures = 1 // it made progress
+		if progress.recordsAtMark > before {
+			// The pull made progress, so the backoff starts again.
+			p.pull.failures = 1
 		}
-		p.pull.on(wantPull)
-		p.pull.notBefore = now.Add(min(pullAgain<<min(p.pull.failures-1, 8), pullAgainMax))
+		p.pull.transition(wantPull)
+		p.pull.notBefore = now.Add(min(minPullRetry<<min(p.pull.failures-1, 8), maxPullRetry))
 		if ctx.Err() == nil {
-			s.log.Warn("pull from a peer failed", "peer", t.name, "addr", t.addr, "failures", p.pull.failures, "err", err)
+			s.log.Warn("pull from a peer failed", "peer", target.name, "addr", target.addr, "failures", p.pull.failures, "err", err)
 		}
 		return
 	}
 	p.pull.failures, p.pull.progress = 0, pullProgress{}
-	p.pull.rest(now)
+	p.pull.backOff(now)
 	if obsolete {
-		return // the next one is due
+		// The next pull is already due.
+		return
 	}
 	if p.pull.partial {
 		p.pull.partial = false
-		p.pull.on(wantPull)
-		if !s.hasJoined() && now.Sub(s.started) < awaitMost {
+		p.pull.transition(wantPull)
+		if !s.hasJoined() && now.Sub(s.startedAt) < maxJoinWait {
 			return
 		}
 	}
@@ -134,60 +140,61 @@ func (s *Session) runPull(ctx context.Context, t pullTarget, st pullProgress) {
 	if p.synced {
 		p.table = tableCopied
 	}
-	p.gaps.forget(st.highest)
-	p.noteFilled()
-	s.coverLocked(p)
-	s.caughtUpLocked(p)
-	s.receiptLocked(p)
-	s.log.Info("pulled", "peer", t.name, "records", st.records)
+	p.gaps.dropUpTo(progress.highestSeq)
+	p.clearGapTimersIfComplete()
+	s.cancelRedundantPullsLocked(p)
+	s.finishCatchUpsLocked(p)
+	s.releaseReceiptRequestLocked(p)
+	s.log.Info("pulled", "peer", target.name, "records", progress.records)
 }
 
-// coverLocked cancels a joiner's pulls from other synced peers, which should have
-// the same table as its source. The digests verify that later.
-func (s *Session) coverLocked(source *peerState) {
-	if s.source != source || s.hasJoined() {
+// cancelRedundantPullsLocked cancels a joiner's pulls from the other synced peers, which
+// should have the same table as source. The digests verify that later.
+func (s *Session) cancelRedundantPullsLocked(source *peerState) {
+	if s.joinSource != source || s.hasJoined() {
 		return
 	}
 	for _, p := range s.peers {
-		if p != source && p.synced && !p.pull.done && !p.pull.running() {
+		if p != source && p.synced && !p.pull.done && !p.pull.isRunning() {
 			p.pull.done = true
-			p.pull.on(cancelPull)
-			s.caughtUpLocked(p)
-			s.receiptLocked(p)
+			p.pull.transition(cancelPull)
+			s.finishCatchUpsLocked(p)
+			s.releaseReceiptRequestLocked(p)
 		}
 	}
 }
 
-// checkJoined closes joined when it is time, and reports whether it is closed.
-func (s *Session) checkJoined(now time.Time) bool {
+// finishJoin closes s.joined once the start period is over and no table is awaited. It reports
+// whether the node has joined.
+func (s *Session) finishJoin(now time.Time) bool {
 	if s.hasJoined() {
 		return true
 	}
-	if now.Sub(s.started) < s.cfg.StartPeriod {
+	if now.Sub(s.startedAt) < s.cfg.StartPeriod {
 		return false
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	var doubted []string
+	var unverified []string
 	for _, p := range s.peers {
-		if (s.believes(p, now) && p.up(now) && !p.pull.done || s.awaits(p, now)) && p.pull.failures < pullPatience {
+		if (s.isTrusted(p, now) && p.isUp(now) && !p.pull.done || s.mustWaitFor(p, now)) && p.pull.failures < maxPullFailures {
 			return false
 		}
-		if !s.believes(p, now) && p.up(now) {
-			doubted = append(doubted, p.name)
+		if !s.isTrusted(p, now) && p.isUp(now) {
+			unverified = append(unverified, p.name)
 		}
 	}
-	if len(doubted) > 0 {
-		s.doubted.Add(uint64(len(doubted)))
-		s.log.Warn("joined without peers that do not answer: they do not hear this node, or their datagrams are replayed", "peers", doubted)
+	if len(unverified) > 0 {
+		s.unverifiedPeers.Add(uint64(len(unverified)))
+		s.log.Warn("joined without peers that do not answer: they do not hear this node, or their datagrams are replayed", "peers", unverified)
 	}
 	close(s.joined)
 	return true
 }
 
-// UnverifiedPeerCount returns how many peers this node joined without, since they answered no
-// question.
-func (s *Session) UnverifiedPeerCount() uint64 { return s.doubted.Load() }
+// UnverifiedPeerCount returns how many peers this node joined without, because they answered
+// none of its questions.
+func (s *Session) UnverifiedPeerCount() uint64 { return s.unverifiedPeers.Load() }
 
 // DifferingPeers returns the names of synced peers that may have records that we lack.
 // Their newest digest differs from ours or is not compared yet, and no repair has
@@ -197,7 +204,7 @@ func (s *Session) DifferingPeers() (names []string) {
 	defer s.mu.Unlock()
 	now := time.Now()
 	for _, p := range s.peers {
-		if s.matters(p, now) && !p.repair.done && (p.equal == nil || !*p.equal) {
+		if s.needsTableOf(p, now) && !p.repair.done && (p.digestsEqual == nil || !*p.digestsEqual) {
 			names = append(names, p.name)
 		}
 	}
@@ -211,7 +218,7 @@ func (s *Session) UnpulledPeers() (names []string) {
 	defer s.mu.Unlock()
 	now := time.Now()
 	for _, p := range s.peers {
-		if s.matters(p, now) && !p.pull.done && !p.repair.done && (p.equal == nil || !*p.equal) {
+		if s.needsTableOf(p, now) && !p.pull.done && !p.repair.done && (p.digestsEqual == nil || !*p.digestsEqual) {
 			names = append(names, p.name)
 		}
 	}
@@ -226,10 +233,10 @@ func (s *Session) MatchesSyncedPeers() bool {
 	defer s.mu.Unlock()
 	now, n := time.Now(), 0
 	for _, p := range s.peers {
-		if !p.up(now) || !p.synced {
+		if !p.isUp(now) || !p.synced {
 			continue
 		}
-		if n++; p.equal == nil || !*p.equal {
+		if n++; p.digestsEqual == nil || !*p.digestsEqual {
 			return false
 		}
 	}
@@ -242,20 +249,20 @@ func (s *Session) HasSilentOrUnsyncedPeer() bool {
 	defer s.mu.Unlock()
 	now := time.Now()
 	for _, p := range s.peers {
-		if !p.up(now) || !p.synced {
+		if !p.isUp(now) || !p.synced {
 			return true
 		}
 	}
 	return false
 }
 
-// IsAuthorStillUp reports whether v's node is a live peer that has not restarted since
-// v.
+// IsAuthorStillUp reports whether the node that made v is a live peer, and has not restarted
+// since it made v.
 func (s *Session) IsAuthorStillUp(v conntable.Version) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p := s.peers[v.Node]
-	return p != nil && p.up(time.Now()) && p.incarnation <= v.Clock
+	return p != nil && p.isUp(time.Now()) && p.incarnation <= v.Clock
 }
 
 // NextComparison returns a channel that is closed at the next comparison of digests.

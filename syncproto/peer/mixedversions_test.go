@@ -33,7 +33,8 @@ type mirror struct {
 	anySession
 	table *conntable.Table
 	clock *conntable.Clock
-	port  uint16 // of the next client
+	// port is the last client's port.
+	port uint16
 }
 
 func newMirror(t *testing.T, network *peertest.Network, i int, version string) *mirror {
@@ -46,8 +47,8 @@ func newMirror(t *testing.T, network *peertest.Network, i int, version string) *
 		}
 	}
 	cfg := Config{
-		Node: name, Keys: keys(t, keyA), Clock: m.clock, Transport: network.Node(i), Log: slog.New(slog.DiscardHandler),
-		Deliver: deliver, Ranked: m.table.Ranked, Walk: m.table.Walk, Len: m.table.Len,
+		Node: name, Keys: parseKeys(t, keyA), Clock: m.clock, Transport: network.Node(i), Log: slog.New(slog.DiscardHandler),
+		Deliver: deliver, Ranked: m.table.RankedCursor, Walk: m.table.Walk, Len: m.table.Len,
 	}
 	switch version {
 	case "0.1.0":
@@ -74,22 +75,22 @@ func newMirror(t *testing.T, network *peertest.Network, i int, version string) *
 	return m
 }
 
-// serve has n new connections, and tells of them if tell.
-func (m *mirror) serve(n int, client string, tell bool) {
+// addConnections adds n new connections to the table, and announces them if announce is set.
+func (m *mirror) addConnections(n int, client string, announce bool) {
 	for range n {
-		r := conn("10.1.0.1:1", 1)
+		r := newRecord("10.1.0.1:1", 1)
 		m.port++
 		r.Client = netip.AddrPortFrom(netip.MustParseAddr(client), m.port)
 		r.Version = m.clock.Next()
 		m.table.Apply(&r, conntable.ToKernel)
-		if tell {
+		if announce {
 			m.Send([]conntable.Record{r})
 		}
 	}
 }
 
-// A joiner gets all that a node of the other version has, and then each gets what the
-// other tells, though a third of all datagrams is lost.
+// A joiner gets the whole table from a node of the other version. Then each gets the other's
+// announcements, although a third of all datagrams is lost.
 func TestMixedVersions(t *testing.T) {
 	for _, versions := range [][2]string{{"0.1.0", "today"}, {"today", "0.1.0"}, {"0.2.0", "today"}, {"today", "0.2.0"}} {
 		synctest.Test(t, func(t *testing.T) {
@@ -100,7 +101,7 @@ func TestMixedVersions(t *testing.T) {
 			go func() { ended <- first.Run(ctx) }()
 			<-first.Joined()
 			first.SetSynced(true)
-			first.serve(3000, "10.1.0.1", false)
+			first.addConnections(3000, "10.1.0.1", false)
 
 			go func() { ended <- second.Run(ctx) }()
 			<-second.Joined()
@@ -111,8 +112,8 @@ func TestMixedVersions(t *testing.T) {
 
 			network.SetLoss(0.3)
 			for range 10 {
-				first.serve(20, "10.1.0.2", true)
-				second.serve(20, "10.1.0.3", true)
+				first.addConnections(20, "10.1.0.2", true)
+				second.addConnections(20, "10.1.0.3", true)
 				time.Sleep(10 * time.Millisecond)
 			}
 			if err := first.CatchUp(ctx, "d2"); err != nil {

@@ -18,21 +18,21 @@ import (
 // some minutes. A peer that multicast misses gets unicast copies. Datagrams of
 // records have the largest size that reaches all peers.
 const (
-	// groupSilent is how long a peer's multicast must be missing before we ask it for
+	// multicastTimeout is how long a peer's multicast must be missing before we ask it for
 	// unicast.
-	groupSilent = silentAfter
-	// probeEvery is how often a heartbeat is padded to probe the path MTU.
-	probeEvery = time.Second
-	// settleFor is how long a new peer's size reports are ignored. All sizes have
-	// been probed by then.
-	settleFor = 6 * time.Second
-	// sizeFor is how long a received size counts as proof that it gets through. It
-	// may count for up to twice as long.
-	sizeFor = 10 * time.Second
-	// roomFor is how long records avoid a size that the system refused to send. By
-	// then the peers' reports are newer than the refusal. Probes of that size
-	// continue, and each refusal restarts the period.
-	roomFor = 3 * sizeFor
+	multicastTimeout = peerTimeout
+	// sizeProbeInterval is how often a heartbeat is padded to probe the path MTU.
+	sizeProbeInterval = time.Second
+	// sizeSettlePeriod is how long a new peer's size reports are ignored. All sizes have been
+	// probed by then.
+	sizeSettlePeriod = 6 * time.Second
+	// sizeWindow is how long a received datagram counts as proof that its size gets through.
+	// It may count for up to twice as long.
+	sizeWindow = 10 * time.Second
+	// refusedSizePeriod is how long records avoid a size that the system refused to send. By
+	// then the peers' reports are newer than the refusal. Probes of that size continue, and
+	// each refusal restarts the period.
+	refusedSizePeriod = 3 * sizeWindow
 
 	// MaxDatagram is the largest UDP payload that is read.
 	MaxDatagram = 9000
@@ -42,63 +42,68 @@ const (
 	minIPv6Datagram = 1280 - 48
 )
 
-// sizes returns the sizes to probe, besides the local link's maximum.
-func (s *Session) sizes() [3]int { return [...]int{MinDatagram, minIPv6Datagram, s.usual} }
+// probeSizes returns the sizes to probe, besides the local link's maximum.
+func (s *Session) probeSizes() [3]int { return [...]int{MinDatagram, minIPv6Datagram, s.defaultSize} }
 
 // peerPath holds our observations of the path from a peer, and its report on the
 // reverse path.
 type peerPath struct {
-	groupAt time.Time // when its last multicast arrived
-	size    [2]uint16 // largest datagram since sizeAt, and in the period before
-	sizeAt  time.Time
+	// lastMulticastAt is when the peer's last multicast arrived.
+	lastMulticastAt time.Time
+	// largestReceived has the size of the largest datagram since windowStart, and that of the
+	// window before.
+	largestReceived [2]uint16
+	windowStart     time.Time
 
-	reported bool // the peer has reported path
-	path          // from us to it
+	// hasReport is set if the peer's last heartbeat had a report on the path from us.
+	hasReport bool
+	// pathReport is the peer's newest report on the path from us.
+	pathReport
 }
 
-func (p *peerPath) note(size int, group bool, now time.Time) {
+func (p *peerPath) noteArrival(size int, group bool, now time.Time) {
 	if group {
-		p.groupAt = now
+		p.lastMulticastAt = now
 	}
-	if now.Sub(p.sizeAt) > sizeFor {
-		p.size[1], p.size[0] = p.size[0], 0
-		p.sizeAt = now
+	if now.Sub(p.windowStart) > sizeWindow {
+		p.largestReceived[1], p.largestReceived[0] = p.largestReceived[0], 0
+		p.windowStart = now
 	}
-	p.size[0] = max(p.size[0], uint16(min(size, MaxDatagram)))
+	p.largestReceived[0] = max(p.largestReceived[0], uint16(min(size, MaxDatagram)))
 }
 
-// needsAlone reports whether p's multicast fails to arrive.
-func (s *Session) needsAlone(p *peerState, now time.Time) bool {
-	return s.cfg.Transport.Group() && now.Sub(p.way.groupAt) > groupSilent
+// isMulticastMissing reports whether p's multicast fails to arrive.
+func (s *Session) isMulticastMissing(p *peerState, now time.Time) bool {
+	return s.cfg.Transport.Group() && now.Sub(p.path.lastMulticastAt) > multicastTimeout
 }
 
-// noteArrival notes that a datagram of a peer came.
+// noteArrival records the size of a peer's datagram, and whether it came by multicast.
 func (s *Session) noteArrival(node conntable.NodeID, size int, group bool, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if p := s.peers[node]; p != nil {
-		p.way.note(size, group, now)
+		p.path.noteArrival(size, group, now)
 	}
 }
 
-// pathsLocked returns the path reports for our next heartbeat.
-func (s *Session) pathsLocked(now time.Time) (out []path) {
+// pathReportsLocked returns the path reports for our next heartbeat.
+func (s *Session) pathReportsLocked(now time.Time) (out []pathReport) {
 	for _, p := range s.peers {
-		out = append(out, path{node: p.node, size: max(p.way.size[0], p.way.size[1]), alone: s.needsAlone(p, now)})
+		out = append(out, pathReport{node: p.node, size: max(p.path.largestReceived[0], p.path.largestReceived[1]), needsUnicast: s.isMulticastMissing(p, now)})
 	}
 	return out
 }
 
-// notePathLocked stores p's report on the path from us.
-func (s *Session) notePathLocked(p *peerState, hb *heartbeat, now time.Time) {
-	was := p.way.alone && p.way.reported
-	p.way.reported = false
+// notePathReportLocked stores p's report on the path from us.
+func (s *Session) notePathReportLocked(p *peerState, hb *heartbeat, now time.Time) {
+	was := p.path.needsUnicast && p.path.hasReport
+	p.path.hasReport = false
 	for _, w := range hb.paths {
 		if w.node == s.self {
-			p.way.reported, p.way.path = true, w
+			p.path.hasReport, p.path.pathReport = true, w
 		}
 	}
-	if is := p.way.reported && p.way.alone; is != was {
+	if is := p.path.hasReport && p.path.needsUnicast; is != was {
 		if is {
 			s.log.Warn("multicast does not reach a peer, using unicast; is there an IGMP or MLD querier on the LAN?", "peer", p.name, "addr", p.addr)
 		} else {
@@ -115,75 +120,75 @@ func (s *Session) chooseSizeLocked(now time.Time) {
 	size := s.cfg.Datagram
 	for _, p := range s.peers {
 		switch {
-		case !p.up(now):
-		case !p.way.reported || p.way.path.size == 0 || now.Sub(p.since) < settleFor:
-			size = min(size, s.usual)
+		case !p.isUp(now):
+		case !p.path.hasReport || p.path.pathReport.size == 0 || now.Sub(p.firstHeardAt) < sizeSettlePeriod:
+			size = min(size, s.defaultSize)
 		default:
-			size = min(size, s.fitting(int(p.way.path.size)))
+			size = min(size, s.largestSizeUpTo(int(p.path.pathReport.size)))
 		}
 	}
 	if len(s.peers) == 0 {
-		size = s.usual
+		size = s.defaultSize
 	}
 	s.ringMu.Lock()
 	defer s.ringMu.Unlock()
-	if now.Sub(s.roomAt) < roomFor {
-		size = min(size, s.room)
+	if now.Sub(s.refusedAt) < refusedSizePeriod {
+		size = min(size, s.refusedSizeLimit)
 	}
-	s.resizeLocked(size)
+	s.setSizeLocked(size)
 }
 
-// resizeLocked is called with ringMu held.
-func (s *Session) resizeLocked(size int) {
-	was := int(s.size.Swap(int64(size)))
+// setSizeLocked sets the size of datagrams of records. The caller holds ringMu.
+func (s *Session) setSizeLocked(size int) {
+	was := int(s.datagramSize.Swap(int64(size)))
 	if size < was {
-		s.ring.forget()
+		s.ring.discardAll()
 	}
 	if size != was {
 		s.log.Info("size of datagrams", "bytes", size)
 	}
 }
 
-// noteRefused lowers the datagram size below one that the system refused. The
+// noteRefusedSize lowers the datagram size below one that the system refused. The
 // link's MTU has shrunk, or a router has reported a smaller path MTU.
-func (s *Session) noteRefused(bytes int, now time.Time) {
+func (s *Session) noteRefusedSize(bytes int, now time.Time) {
 	s.ringMu.Lock()
 	defer s.ringMu.Unlock()
-	room := s.fitting(bytes - 1)
-	if now.Sub(s.roomAt) < roomFor {
-		room = min(room, s.room)
+	limit := s.largestSizeUpTo(bytes - 1)
+	if now.Sub(s.refusedAt) < refusedSizePeriod {
+		limit = min(limit, s.refusedSizeLimit)
 	}
-	s.room, s.roomAt = room, now
-	if int(s.size.Load()) > room {
-		s.resizeLocked(room)
+	s.refusedSizeLimit, s.refusedAt = limit, now
+	if int(s.datagramSize.Load()) > limit {
+		s.setSizeLocked(limit)
 	}
 }
 
-// fitting returns the largest probed size that is not above heard.
-func (s *Session) fitting(heard int) int {
+// largestSizeUpTo returns the largest probed size that is not above limit.
+func (s *Session) largestSizeUpTo(limit int) int {
 	own := s.cfg.Datagram
-	if heard >= own {
+	if limit >= own {
 		return own
 	}
 	fit := min(own, MinDatagram)
-	for _, n := range s.sizes() {
-		if n <= heard && n <= own {
+	for _, n := range s.probeSizes() {
+		if n <= limit && n <= own {
 			fit = n
 		}
 	}
 	return fit
 }
 
-// pad pads a heartbeat if a size probe is due. It probes the largest size, or each
-// size in turn while the largest does not reach all peers. Only beat calls it.
-func (s *Session) pad(message []byte, now time.Time) []byte {
-	if now.Sub(s.probeAt) < probeEvery {
+// padForSizeProbe pads a heartbeat if a size probe is due. It probes the largest size, or each
+// size in turn while the largest does not reach all peers. Only sendHeartbeatIfDue calls it.
+func (s *Session) padForSizeProbe(message []byte, now time.Time) []byte {
+	if now.Sub(s.lastSizeProbeAt) < sizeProbeInterval {
 		return message
 	}
-	s.probeAt = now
-	s.probes++
-	size, sizes := s.cfg.Datagram, s.sizes()
-	if at := s.probes % (len(sizes) + 1); at < len(sizes) && int(s.size.Load()) < size {
+	s.lastSizeProbeAt = now
+	s.sizeProbes++
+	size, sizes := s.cfg.Datagram, s.probeSizes()
+	if at := s.sizeProbes % (len(sizes) + 1); at < len(sizes) && int(s.datagramSize.Load()) < size {
 		size = min(size, sizes[at])
 	}
 	if n := size - seal.Overhead - len(message); n > 0 {
@@ -196,24 +201,24 @@ func (s *Session) pad(message []byte, now time.Time) []byte {
 // Silent peers get heartbeats by unicast too, because they may be unable to ask for
 // it.
 func (s *Session) broadcast(datagrams [][]byte, heartbeat bool) {
-	s.sentOr(datagrams, s.cfg.Transport.Broadcast(datagrams))
+	s.handleSendError(datagrams, s.cfg.Transport.Broadcast(datagrams))
 	s.mu.Lock()
 	var room [maxPeers]netip.AddrPort
 	to := room[:0]
 	now := time.Now()
 	for _, p := range s.peers {
-		if s.cfg.Transport.Group() && (p.up(now) && p.way.reported && p.way.alone || heartbeat && !p.up(now)) {
+		if s.cfg.Transport.Group() && (p.isUp(now) && p.path.hasReport && p.path.needsUnicast || heartbeat && !p.isUp(now)) {
 			to = append(to, p.addr)
 		}
 	}
 	s.mu.Unlock()
 	for _, addr := range to {
-		s.sentOr(datagrams, s.cfg.Transport.SendTo(datagrams, addr))
+		s.handleSendError(datagrams, s.cfg.Transport.SendTo(datagrams, addr))
 	}
 }
 
-// sentOr handles the error, if any, of sending datagrams. ringMu must not be held.
-func (s *Session) sentOr(datagrams [][]byte, err error) {
+// handleSendError handles the error, if any, of sending datagrams. ringMu must not be held.
+func (s *Session) handleSendError(datagrams [][]byte, err error) {
 	if err == nil {
 		return
 	}
@@ -224,16 +229,17 @@ func (s *Session) sentOr(datagrams [][]byte, err error) {
 		for _, d := range datagrams {
 			largest = max(largest, len(d))
 		}
-		s.noteRefused(largest, time.Now())
+		s.noteRefusedSize(largest, time.Now())
 	}
 }
 
-// Trouble says why no peer can be reached from this machine, or is empty.
+// Trouble describes why no peer can be reached from this machine, or is empty.
 func (s *Session) Trouble() string {
 	if way, ok := s.cfg.Transport.(interface{ Trouble() string }); ok {
 		return way.Trouble()
 	}
-	return "" // a network in memory has no interface
+	// A network in memory has no interface.
+	return ""
 }
 
 // Warnings describes what is wrong with the peers or the paths to them.
@@ -244,17 +250,17 @@ func (s *Session) Warnings() (out []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
-	if now.Sub(s.clashAt) < clashFor {
-		out = append(out, s.clashTextLocked())
+	if now.Sub(s.ownNameSeenAt) < conflictWarningPeriod {
+		out = append(out, s.conflictMessageLocked())
 	}
 	for _, p := range s.peers {
-		if now.Sub(p.clashAt) < clashFor {
-			out = append(out, fmt.Sprintf("two nodes are called %q, at %v and %v: only one is heard; give each its own name with sync.node", p.name, p.addr, p.clashAddr))
+		if now.Sub(p.conflictAt) < conflictWarningPeriod {
+			out = append(out, fmt.Sprintf("two nodes are called %q, at %v and %v: only one is heard; give each its own name with sync.node", p.name, p.addr, p.conflictAddr))
 		}
-		if p.up(now) && s.needsAlone(p, now) {
+		if p.isUp(now) && s.isMulticastMissing(p, now) {
 			out = append(out, fmt.Sprintf("multicast of %s does not come: it uses unicast; is there an IGMP or MLD querier on the LAN?", p.name))
 		}
-		if p.up(now) && p.way.reported && p.way.alone {
+		if p.isUp(now) && p.path.hasReport && p.path.needsUnicast {
 			out = append(out, fmt.Sprintf("our multicast does not reach %s: using unicast", p.name))
 		}
 	}

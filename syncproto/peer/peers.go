@@ -1,7 +1,9 @@
 package peer
 
 import (
+	"cmp"
 	"net/netip"
+	"slices"
 	"time"
 
 	"saru/conntable"
@@ -15,54 +17,77 @@ type peerState struct {
 	name        string
 	boot        seal.BootID
 	incarnation uint64
-	addr        netip.AddrPort // where its datagrams come from
-	port        uint16         // its TCP port
-	heardAt     time.Time
-	since       time.Time // when this run was first heard
-	way         peerPath
-	clashAt     time.Time // when another node used its name
-	clashAddr   netip.AddrPort
-	synced      bool
-	connections uint32
-	version     uint8 // its highest protocol version
-	streams     uint8 // streams that it is serving
-	rate        uint32
-	proven      bool           // this run has proved that it is no replay
-	asks        uint64         // its unanswered question
-	asksOf      uint64         // its highest sequence then; answer once that is delivered
-	receipt     ReceiptRequest // the receipt that it waits for
+	// addr is the source of the peer's datagrams.
+	addr netip.AddrPort
+	// port is the peer's TCP port.
+	port        uint16
+	lastHeardAt time.Time
+	// firstHeardAt is when this run of the peer was first heard.
+	firstHeardAt time.Time
+	path         peerPath
+	// conflictAt and conflictAddr record when and from where another node last used the peer's
+	// name.
+	conflictAt   time.Time
+	conflictAddr netip.AddrPort
+	synced       bool
+	connections  uint32
+	// version is the highest protocol version that the peer understands.
+	version uint8
+	// streams is the number of streams that the peer is serving.
+	streams uint8
+	// rate is the number of records that the peer announces in a second.
+	rate uint32
+	// verified is set once this run of the peer has shown that it is no replay.
+	verified bool
+	// pendingQuestion is the ID of the peer's unanswered question, or 0.
+	pendingQuestion uint64
+	// questionSeq was the peer's highest sequence number when it asked. The question is
+	// answered once all datagrams up to that one are delivered.
+	questionSeq uint64
+	// receiptRequest is the peer's unanswered request for a receipt.
+	receiptRequest ReceiptRequest
 
-	gaps      gaps
-	lowest    uint64 // lowest sequence that it can resend
-	gapAt     time.Time
-	missingAt time.Time // when to ask next
-	wait      time.Duration
+	gaps gapSet
+	// lowestSeq is the lowest sequence number that the peer can resend.
+	lowestSeq uint64
+	// gapSince is when the present gaps began. It is zero if there are none.
+	gapSince time.Time
+	// nextNACKAt is when the missing datagrams are next requested.
+	nextNACKAt time.Time
+	// nackInterval is the pause after the next NACK. It doubles with each one.
+	nackInterval time.Duration
 
-	pull    peerPull
-	table   tableState
-	promise promiseState
+	pull  peerPull
+	table tableState
+	offer offerState
 
 	received, lost, repaired, restarts uint64
-	bulk                               uint64 // records pulled
+	// pulled counts the records received by full pulls.
+	pulled uint64
 
-	digests digests
-	equal   *bool
-	equalH  uint64
-	unequal int // comparisons in a row that found a difference
-	yielded int // of these, the ones at which we let it repair first
+	digests digestHistory
+	// digestsEqual is the result of the last comparison, at comparedHorizon. It is nil before
+	// the first one.
+	digestsEqual    *bool
+	comparedHorizon uint64
+	// mismatches counts the consecutive comparisons that found a difference.
+	mismatches int
+	// yieldedMismatches is how many of the mismatches do not count, because the peer was to
+	// repair its table first.
+	yieldedMismatches int
 
 	services peerServices
 
 	repair peerRepair
 }
 
-func (p *peerState) up(now time.Time) bool { return now.Sub(p.heardAt) < silentAfter }
+func (p *peerState) isUp(now time.Time) bool { return now.Sub(p.lastHeardAt) < peerTimeout }
 
 func (p *peerState) stateName(now time.Time) string {
 	switch {
-	case !p.up(now):
+	case !p.isUp(now):
 		return "silent"
-	case !p.pull.idle():
+	case !p.pull.isIdle():
 		return "pulling"
 	case !p.synced:
 		return "joining"
@@ -70,115 +95,135 @@ func (p *peerState) stateName(now time.Time) string {
 	return "up"
 }
 
-// begin resets p for a new run of the peer.
-func (p *peerState) begin(boot seal.BootID, hb *heartbeat, now time.Time) {
+// beginRun resets p for a new run of the peer.
+func (p *peerState) beginRun(boot seal.BootID, hb *heartbeat, now time.Time) {
 	p.boot, p.incarnation = boot, hb.incarnation
-	p.since, p.way.groupAt, p.promise, p.proven = now, now, promiseUnknown, false
-	p.gaps.begin(hb.highest)
-	p.gapAt = time.Time{}
+	p.firstHeardAt, p.path.lastMulticastAt, p.offer, p.verified = now, now, offerUnknown, false
+	p.gaps.reset(hb.highestSeq)
+	p.gapSince = time.Time{}
 	p.pull.restart(now)
-	p.digests, p.equal, p.equalH, p.unequal, p.yielded = digests{}, nil, 0, 0, 0
+	p.digests, p.digestsEqual, p.comparedHorizon, p.mismatches, p.yieldedMismatches = digestHistory{}, nil, 0, 0, 0
 	p.repair.notBefore, p.repair.backoff, p.repair.done = time.Time{}, 0, false
 	p.services = peerServices{fetching: p.services.fetching, list: p.services.list}
 }
 
-// spareLocked skips the full pull from a peer that has just started. A synced node
+// skipPullIfOfferedLocked skips the full pull from a peer that has just started. A synced node
 // already has the peer's earlier records, and the peer will announce its found
 // entries. Datagrams sent before we first heard it are requested by NACK.
-func (s *Session) spareLocked(p *peerState, hb *heartbeat) {
-	promises := hb.flags&flagAnnounces != 0
+func (s *Session) skipPullIfOfferedLocked(p *peerState, hb *heartbeat) {
+	offers := hb.flags&flagAnnouncesFound != 0
 	switch {
-	case p.promise == promiseNone:
-	case p.promise == promiseUnknown:
-		p.promise = promiseNone
-		if promises && !p.synced && s.synced.Load() {
-			p.promise = promisePending
-			p.pull.on(cancelPull)
-			p.gaps.begin(0)
+	case p.offer == offerNone:
+	case p.offer == offerUnknown:
+		p.offer = offerNone
+		if offers && !p.synced && s.synced.Load() {
+			p.offer = offerPending
+			p.pull.transition(cancelPull)
+			p.gaps.reset(0)
 		}
-	case !promises: // withdrawn
-		p.promise = promiseNone
-		p.pull.on(wantPull)
-	case p.synced: // kept
-		p.promise, p.pull.done = promiseNone, true
+	// The peer has withdrawn its offer to announce them.
+	case !offers:
+		p.offer = offerNone
+		p.pull.transition(wantPull)
+	// The peer has announced its found entries.
+	case p.synced:
+		p.offer, p.pull.done = offerNone, true
 	}
 }
 
-// believes reports whether p counts as real. A joiner has no replay windows yet, so
-// it challenges its peers. After believeFor it trusts only those that have answered
-// a question of this run, or have sent a stream frame.
-func (s *Session) believes(p *peerState, now time.Time) bool {
-	return p.proven || now.Sub(s.started) < believeFor
+// isTrusted reports whether p counts as a real peer. A joiner has no replay windows yet, so it
+// challenges its peers. After trustUnverifiedFor it trusts only those that have answered a
+// question of this run, or have sent a stream frame.
+func (s *Session) isTrusted(p *peerState, now time.Time) bool {
+	return p.verified || now.Sub(s.startedAt) < trustUnverifiedFor
 }
 
-// matters reports whether a joiner needs the table that p claims to have.
-func (s *Session) matters(p *peerState, now time.Time) bool {
-	return s.believes(p, now) && p.up(now) && p.synced || s.awaits(p, now)
+// needsTableOf reports whether a joiner needs the table that p claims to have.
+func (s *Session) needsTableOf(p *peerState, now time.Time) bool {
+	return s.isTrusted(p, now) && p.isUp(now) && p.synced || s.mustWaitFor(p, now)
 }
 
-// awaits reports whether a joiner must wait for p's table, even if p is silent, or
+// mustWaitFor reports whether a joiner must wait for p's table, even if p is silent, or
 // has restarted and is not synced yet. A silent peer that still serves our pull is
 // not dead.
-func (s *Session) awaits(p *peerState, now time.Time) bool {
-	if !s.believes(p, now) || p.table != tableNeeded || p.pull.done && p.synced {
+func (s *Session) mustWaitFor(p *peerState, now time.Time) bool {
+	if !s.isTrusted(p, now) || p.table != tableNeeded || p.pull.done && p.synced {
 		return false
 	}
-	return p.pull.running() || now.Sub(p.heardAt) < awaitFor && (p.synced || now.Sub(s.started) < awaitMost)
+	return p.pull.isRunning() || now.Sub(p.lastHeardAt) < silentPeerWait && (p.synced || now.Sub(s.startedAt) < maxJoinWait)
 }
 
-// noteGap schedules a NACK for newly lost datagrams, or a pull if there are too
-// many gaps.
+// noteGap schedules a NACK for newly lost datagrams, or a pull if there are too many gaps.
 func (p *peerState) noteGap(lost uint64, now time.Time) {
 	if lost == 0 {
 		return
 	}
 	p.lost += lost
-	if p.gapAt.IsZero() {
-		p.gapAt = now
+	if p.gapSince.IsZero() {
+		p.gapSince = now
 	}
-	p.wait = missingAgain
+	p.nackInterval = minNACKInterval
 	// Do not postpone a NACK that is already scheduled.
-	p.missingAt = earlier(p.missingAt, now.Add(missingWait))
-	if p.gaps.tooMany() {
-		p.gaps.forget(p.gaps.next - 1)
-		p.noteFilled()
-		p.pull.on(wantPull)
-		p.pull.partial = p.pull.running() || p.pull.resumes()
+	p.nextNACKAt = earlier(p.nextNACKAt, now.Add(firstNACKDelay))
+	if p.gaps.hasTooMany() {
+		p.gaps.dropUpTo(p.gaps.next - 1)
+		p.clearGapTimersIfComplete()
+		p.pull.transition(wantPull)
+		p.pull.partial = p.pull.isRunning() || p.pull.canResume()
 	}
 }
 
-// noteFilled ends the gap if nothing is missing any more.
-func (p *peerState) noteFilled() {
+// clearGapTimersIfComplete stops the NACKs and the lag if no datagram is missing any more.
+func (p *peerState) clearGapTimersIfComplete() {
 	if len(p.gaps.spans) == 0 {
-		p.gapAt, p.missingAt = time.Time{}, time.Time{}
+		p.gapSince, p.nextNACKAt = time.Time{}, time.Time{}
 	}
 }
 
 // PeerStatus is a node's view of a peer.
 type PeerStatus struct {
-	Name        string  `json:"name"`
-	Addr        string  `json:"addr"`
-	State       string  `json:"state"`        // up, joining, pulling, silent
-	LagMS       float64 `json:"lag_ms"`       // age of the oldest datagram that is missing, 0 if none is
-	Received    uint64  `json:"received"`     // records, live and pulled
-	Lost        uint64  `json:"lost"`         // datagrams that were seen to be missing
-	Repaired    uint64  `json:"repaired"`     // of those, resent to us
-	Missing     uint64  `json:"missing"`      // of those, still missing
-	DigestEqual *bool   `json:"digest_equal"` // null while not compared yet
-	HeardMS     float64 `json:"heard_ms"`     // since its last heartbeat
-	Synced      bool    `json:"synced"`       // as it reports
-	Connections uint32  `json:"connections"`  // as it reports
-	Version     uint8   `json:"version"`      // of the protocol, the highest that it understands
-	Path        string  `json:"path"`         // how we send to it: group, or alone (unicast)
-	Datagram    uint16  `json:"datagram"`     // the largest from us that it got lately, bytes
-	Pulled      uint64  `json:"pulled"`       // records that came in bulk
-	PullDone    uint64  `json:"pull_done"`    // records of the current or last pull
-	PullTotal   uint32  `json:"pull_total"`   // connections that the peer had when that began
-	Restarts    uint64  `json:"restarts"`     // seen by us
-	Repairs     uint64  `json:"repairs"`      // of tables that differed
-	Mended      uint64  `json:"mended"`       // records that came by them
-	Error       string  `json:"error,omitempty"`
-	// Drift describes how its services differ from ours. It is empty unless the
+	Name string `json:"name"`
+	Addr string `json:"addr"`
+	// State is "up", "joining", "pulling" or "silent".
+	State string `json:"state"`
+	// LagMS is the age of the oldest missing datagram, or 0 if none is missing.
+	LagMS float64 `json:"lag_ms"`
+	// Received counts the peer's records, both announced and pulled.
+	Received uint64 `json:"received"`
+	// Lost counts the datagrams that were noticed to be missing.
+	Lost uint64 `json:"lost"`
+	// Repaired counts the lost datagrams that were resent to us.
+	Repaired uint64 `json:"repaired"`
+	// Missing counts the lost datagrams that are still missing.
+	Missing uint64 `json:"missing"`
+	// DigestEqual is the result of the last comparison of digests, or nil before the first.
+	DigestEqual *bool `json:"digest_equal"`
+	// HeardMS is the time since the peer's last heartbeat.
+	HeardMS float64 `json:"heard_ms"`
+	// Synced and Connections are taken from the peer's last heartbeat.
+	Synced      bool   `json:"synced"`
+	Connections uint32 `json:"connections"`
+	// Version is the highest protocol version that the peer understands.
+	Version uint8 `json:"version"`
+	// Path is "group" if our multicast reaches the peer, and "alone" if it needs unicast.
+	Path string `json:"path"`
+	// Datagram is the size of the largest datagram that the peer recently got from us, in
+	// bytes.
+	Datagram uint16 `json:"datagram"`
+	// Pulled counts the records received by full pulls.
+	Pulled uint64 `json:"pulled"`
+	// PullDone counts the records of the current or last pull.
+	PullDone uint64 `json:"pull_done"`
+	// PullTotal is the number of connections that the peer had when that pull began.
+	PullTotal uint32 `json:"pull_total"`
+	// Restarts counts the peer's restarts that this node has seen.
+	Restarts uint64 `json:"restarts"`
+	// Repairs counts the times that slices were fetched because the digests differed.
+	Repairs uint64 `json:"repairs"`
+	// Mended counts the records that those repairs fetched.
+	Mended uint64 `json:"mended"`
+	Error  string `json:"error,omitempty"`
+	// Drift describes how the peer's services differ from ours. It is empty unless the
 	// difference has lasted for some seconds.
 	Drift []string `json:"drift,omitempty"`
 }
@@ -187,17 +232,17 @@ func (p *peerState) status(now time.Time) PeerStatus {
 	st := PeerStatus{
 		Name: p.name, Addr: p.addr.String(), State: p.stateName(now),
 		Received: p.received, Lost: p.lost, Repaired: p.repaired,
-		HeardMS: ms(now.Sub(p.heardAt)), Synced: p.synced, Connections: p.connections, Version: p.version, Path: "group", Datagram: p.way.path.size,
-		Pulled: p.bulk, PullDone: p.pull.records, PullTotal: p.pull.total, Restarts: p.restarts, DigestEqual: p.equal,
+		HeardMS: milliseconds(now.Sub(p.lastHeardAt)), Synced: p.synced, Connections: p.connections, Version: p.version, Path: "group", Datagram: p.path.pathReport.size,
+		Pulled: p.pulled, PullDone: p.pull.records, PullTotal: p.pull.total, Restarts: p.restarts, DigestEqual: p.digestsEqual,
 		Repairs: p.repair.count, Mended: p.repair.records,
 	}
 	for _, g := range p.gaps.spans {
 		st.Missing += g.to - g.from + 1
 	}
-	if !p.gapAt.IsZero() {
-		st.LagMS = ms(now.Sub(p.gapAt))
+	if !p.gapSince.IsZero() {
+		st.LagMS = milliseconds(now.Sub(p.gapSince))
 	}
-	if p.way.reported && p.way.alone {
+	if p.path.hasReport && p.path.needsUnicast {
 		st.Path = "alone"
 	}
 	st.Drift = p.services.drift
@@ -207,38 +252,30 @@ func (p *peerState) status(now time.Time) PeerStatus {
 	return st
 }
 
-func ms(d time.Duration) float64 { return float64(d/time.Microsecond) / 1000 }
+func milliseconds(d time.Duration) float64 { return float64(d/time.Microsecond) / 1000 }
 
-// digestsKept is how many horizons are remembered. It bounds the clock skew at
-// which two nodes can still compare digests.
-const digestsKept = 6
-
-// digests are the newest digests of one table, by horizon.
-type digests [digestsKept]struct{ horizon, sum uint64 }
-
-func (d *digests) set(horizon, sum uint64) {
-	if d[0].horizon == horizon {
-		d[0].sum = sum
-		return
+// Peers returns the status of all peers, sorted by name.
+func (s *Session) Peers() []PeerStatus {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := time.Now()
+	out := make([]PeerStatus, 0, len(s.peers))
+	for _, p := range s.peers {
+		out = append(out, p.status(now))
 	}
-	copy(d[1:], d[:digestsKept-1])
-	d[0].horizon, d[0].sum = horizon, sum
+	slices.SortFunc(out, func(a, b PeerStatus) int { return cmp.Compare(a.Name, b.Name) })
+	return out
 }
 
-// compare compares d and e at the newest horizon that both have.
-func (d *digests) compare(e *digests) (horizon uint64, equal bool) {
-	for _, x := range d {
-		for _, y := range e {
-			if x.horizon != 0 && x.horizon == y.horizon && x.horizon > horizon {
-				horizon, equal = x.horizon, x.sum == y.sum
-			}
+// HasLivePeer reports whether any peer is up.
+func (s *Session) HasLivePeer() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := time.Now()
+	for _, p := range s.peers {
+		if p.isUp(now) {
+			return true
 		}
 	}
-	return horizon, equal
-}
-
-// same reports whether d and e are equal at the newest horizon that both have.
-func (d *digests) same(e *digests) bool {
-	_, equal := d.compare(e)
-	return equal
+	return false
 }

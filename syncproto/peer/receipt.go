@@ -3,7 +3,6 @@ package peer
 import (
 	"encoding/binary"
 	"net/netip"
-	"time"
 
 	"saru/conntable"
 	"saru/internal/seal"
@@ -15,11 +14,11 @@ import (
 //	ask      head (type 5) | boot 8 of the asker | sequence u64
 //	receipt  head (type 6) | boot 8 of the asker | sequence u64
 //
-// The ask follows the records to all peers, and each peer replies by unicast.
-// Neither message is retransmitted, because the asker waits only for a bounded
-// time. Receipts are cumulative.
+// The ask, or receipt request, follows the records to all peers, and each peer replies by
+// unicast. Neither message is retransmitted, because the asker waits only for a bounded time.
+// Receipts are cumulative.
 
-// A ReceiptRequest is a peer's pending request for confirmation. Give answers it.
+// A ReceiptRequest is a peer's pending request for a receipt. SendReceipt answers it.
 type ReceiptRequest struct {
 	to       netip.AddrPort
 	boot     seal.BootID
@@ -27,11 +26,11 @@ type ReceiptRequest struct {
 }
 
 func appendReceipt(b []byte, typ uint8, node conntable.NodeID, boot seal.BootID, sequence uint64) []byte {
-	b = append(appendHead(b, typ, node), boot[:]...)
+	b = append(appendHeader(b, typ, node), boot[:]...)
 	return binary.BigEndian.AppendUint64(b, sequence)
 }
 
-func parseReceipt(c *cursor) (boot seal.BootID, sequence uint64, err error) {
+func parseReceipt(c *reader) (boot seal.BootID, sequence uint64, err error) {
 	copy(boot[:], c.Bytes(8))
 	sequence = c.Uint64()
 	if c.Failed() || sequence == 0 || sequence > conntable.MaxClock {
@@ -44,27 +43,27 @@ func parseReceipt(c *cursor) (boot seal.BootID, sequence uint64, err error) {
 // sequence number to wait for, or 0 if nothing was sent yet.
 func (s *Session) RequestReceipts() uint64 {
 	s.ringMu.Lock()
-	highest := s.ring.highest
+	highest := s.ring.highestSeq
 	s.ringMu.Unlock()
 	if highest == 0 {
 		return 0
 	}
-	d, _ := s.sealer.Seal(nil, appendReceipt(nil, typeAsk, s.self, s.sealer.BootID(), highest))
+	d, _ := s.sealer.Seal(nil, appendReceipt(nil, typeReceiptRequest, s.self, s.sealer.BootID(), highest))
 	s.broadcast([][]byte{d}, false)
 	return highest
 }
 
-// ReceiptRequests yields the requested receipts whose records have been delivered. Call Give
-// once the records are injected.
-func (s *Session) ReceiptRequests() <-chan ReceiptRequest { return s.asks }
+// ReceiptRequests yields the requests whose records have been delivered. Call SendReceipt once
+// the records are injected.
+func (s *Session) ReceiptRequests() <-chan ReceiptRequest { return s.receiptRequests }
 
-// SendReceipt sends a receipt.
+// SendReceipt answers a request for a receipt.
 func (s *Session) SendReceipt(r ReceiptRequest) {
 	d, _ := s.sealer.Seal(nil, appendReceipt(nil, typeReceipt, s.self, r.boot, r.sequence))
-	s.resend([][]byte{d}, r.to)
+	s.sendUnicast([][]byte{d}, r.to)
 }
 
-func (s *Session) onAsk(node conntable.NodeID, from netip.AddrPort, c *cursor) {
+func (s *Session) onReceiptRequest(node conntable.NodeID, from netip.AddrPort, c *reader) {
 	boot, sequence, err := parseReceipt(c)
 	if err != nil {
 		s.drops.count(DropMalformed)
@@ -74,34 +73,36 @@ func (s *Session) onAsk(node conntable.NodeID, from netip.AddrPort, c *cursor) {
 	defer s.mu.Unlock()
 	p := s.peers[node]
 	if p == nil || p.boot != boot {
-		return // no heartbeat yet, so its gaps are unknown
+		// No heartbeat of this run has come yet, so its gaps are unknown.
+		return
 	}
-	p.receipt = ReceiptRequest{from, boot, max(sequence, p.receiptSequence())}
-	s.receiptLocked(p)
+	p.receiptRequest = ReceiptRequest{from, boot, max(sequence, p.receiptSequence())}
+	s.releaseReceiptRequestLocked(p)
 }
 
 func (p *peerState) receiptSequence() uint64 {
-	if p.receipt.boot == p.boot {
-		return p.receipt.sequence
+	if p.receiptRequest.boot == p.boot {
+		return p.receiptRequest.sequence
 	}
 	return 0
 }
 
-// receiptLocked passes p's request to Asked once its records are delivered. It
-// waits for a pending pull, because the gaps that a pull covers are no longer
+// releaseReceiptRequestLocked passes p's request to ReceiptRequests once its records are
+// delivered. It waits for a pending pull, because the gaps that a pull covers are no longer
 // tracked.
-func (s *Session) receiptLocked(p *peerState) {
-	if p.receipt.sequence == 0 || p.receipt.boot != p.boot || !p.pull.idle() || !p.gaps.complete(p.receipt.sequence) {
+func (s *Session) releaseReceiptRequestLocked(p *peerState) {
+	if p.receiptRequest.sequence == 0 || p.receiptRequest.boot != p.boot || !p.pull.isIdle() || !p.gaps.hasAllUpTo(p.receiptRequest.sequence) {
 		return
 	}
 	select {
-	case s.asks <- p.receipt:
-	default: // the asker will time out
+	case s.receiptRequests <- p.receiptRequest:
+	// The asker will time out.
+	default:
 	}
-	p.receipt = ReceiptRequest{}
+	p.receiptRequest = ReceiptRequest{}
 }
 
-func (s *Session) onReceipt(c *cursor) {
+func (s *Session) onReceipt(c *reader) {
 	boot, sequence, err := parseReceipt(c)
 	switch {
 	case err != nil:
@@ -111,17 +112,4 @@ func (s *Session) onReceipt(c *cursor) {
 	case s.cfg.Received != nil:
 		s.cfg.Received(sequence)
 	}
-}
-
-// HasLivePeer reports whether any peer is up.
-func (s *Session) HasLivePeer() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	now := time.Now()
-	for _, p := range s.peers {
-		if p.up(now) {
-			return true
-		}
-	}
-	return false
 }

@@ -11,15 +11,16 @@ import (
 	"saru/syncproto/peer/peertest"
 )
 
-// A node that has yet to pull what a peer sent before gives no receipt for it:
-// who waits for one would take the connections for safe.
-func TestNoReceiptBeforeThePull(t *testing.T) {
+// A node sends no receipt before it has pulled the peer's earlier records. Otherwise the peer
+// would assume that those connections are mirrored.
+func TestReceiptWaitsForRunningPull(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(1)
-		kr := keys(t, keyA)
-		network.SetStreamDelay(time.Second) // so the pull takes some seconds
-		a, _ := session(t, kr, "d1", network.Node(1))
-		b, _ := session(t, kr, "d2", network.Node(2))
+		kr := parseKeys(t, keyA)
+		// The pull then takes some seconds.
+		network.SetStreamDelay(time.Second)
+		a, _ := newTestSession(t, kr, "d1", network.Node(1))
+		b, _ := newTestSession(t, kr, "d2", network.Node(2))
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error, 2)
 		for _, s := range []*Session{a, b} {
@@ -33,7 +34,7 @@ func TestNoReceiptBeforeThePull(t *testing.T) {
 				}
 			}
 		}()
-		a.Send([]conntable.Record{now(a)})
+		a.Send([]conntable.Record{freshRecord(a)})
 		time.Sleep(400 * time.Millisecond)
 		state := func() string { return b.Peers()[0].State }
 		asked := func() bool {
@@ -59,26 +60,26 @@ func TestNoReceiptBeforeThePull(t *testing.T) {
 	})
 }
 
-// Nor for what was missed so often that it is left to a pull.
-func TestNoReceiptForWhatIsLeftToAPull(t *testing.T) {
-	s := &Session{asks: make(chan ReceiptRequest, 1)}
+// A node sends no receipt for gaps that it has abandoned, until a pull has covered them.
+func TestReceiptWaitsForPullOfAbandonedGaps(t *testing.T) {
+	s := &Session{receiptRequests: make(chan ReceiptRequest, 1)}
 	boot := seal.BootID{1}
-	p := &peerState{boot: boot, receipt: ReceiptRequest{boot: boot, sequence: 2*maxSpans + 2}}
-	p.gaps.begin(0)
+	p := &peerState{boot: boot, receiptRequest: ReceiptRequest{boot: boot, sequence: 2*maxSpans + 2}}
+	p.gaps.reset(0)
 	for seq := uint64(2); seq <= 2*maxSpans+2; seq += 2 {
-		_, lost := p.gaps.heard(seq)
+		_, lost := p.gaps.noteReceived(seq)
 		p.noteGap(lost, time.Now())
 	}
-	if !p.pull.due() {
+	if !p.pull.isDue() {
 		t.Fatal("no pull is wanted, so this test shows nothing")
 	}
-	s.receiptLocked(p)
-	if len(s.asks) > 0 {
+	s.releaseReceiptRequestLocked(p)
+	if len(s.receiptRequests) > 0 {
 		t.Error("a receipt is given for datagrams that never came")
 	}
-	p.pull.on(cancelPull)
-	s.receiptLocked(p)
-	if len(s.asks) != 1 {
+	p.pull.transition(cancelPull)
+	s.releaseReceiptRequestLocked(p)
+	if len(s.receiptRequests) != 1 {
 		t.Error("and none when they were pulled")
 	}
 }

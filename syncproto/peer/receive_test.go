@@ -9,29 +9,29 @@ import (
 	"saru/internal/seal"
 )
 
-// FuzzReceive hears a message from a peer that is known already. Whatever is in it,
-// the peer is still heard afterwards.
+// FuzzReceive passes any message of a known peer to a session. The peer must still be heard
+// afterwards.
 func FuzzReceive(f *testing.F) {
 	other := conntable.NodeIDOf("d2")
-	hb := heartbeat{incarnation: 9, highest: 4, lowest: 1, clock: 1, port: 8849, name: "d2", version: protocolVersion}
+	hb := heartbeat{incarnation: 9, highestSeq: 4, lowestSeq: 1, clock: 1, port: 8849, name: "d2", version: protocolVersion}
 	first := hb.append(nil, other)
 	f.Add(first)
-	hb.highest, hb.ask, hb.horizon, hb.digest, hb.flags = 1<<40, 3, 7, 8, flagSynced|flagAnnounces|flagAnswer
-	hb.answers, hb.paths = []answer{{self, 6}}, []path{{node: conntable.NodeIDOf("d1"), size: 1400, alone: true}}
+	hb.highestSeq, hb.question, hb.horizon, hb.digest, hb.flags = 1<<40, 3, 7, 8, flagSynced|flagAnnouncesFound|flagWantsHeartbeat
+	hb.answers, hb.paths = []answer{{testNode, 6}}, []pathReport{{node: conntable.NodeIDOf("d1"), size: 1400, needsUnicast: true}}
 	f.Add(hb.append(nil, other))
-	records, clock := encode(f, conn("10.1.0.1:40000", 1))
-	f.Add(append((&recordsHead{sequence: 9, clock: clock}).append(nil, other), records...))
-	f.Add((&missing{ranges: []span{{1, 1 << 31}, {2, 2}}}).append(nil, other))
-	f.Add(appendReceipt(nil, typeAsk, other, seal.BootID{}, 7))
+	records, clock := encode(f, newRecord("10.1.0.1:40000", 1))
+	f.Add(append((&recordsHeader{sequence: 9, clock: clock}).append(nil, other), records...))
+	f.Add((&nack{ranges: []span{{1, 1 << 31}, {2, 2}}}).append(nil, other))
+	f.Add(appendReceipt(nil, typeReceiptRequest, other, seal.BootID{}, 7))
 	f.Add(appendReceipt(nil, typeReceipt, other, seal.BootID{}, 7))
 	f.Add(appendServices(nil, other, 7))
 
-	s, got := session(f, keys(f, keyA), "d1", nowhere{})
-	s.Send([]conntable.Record{now(s), now(s)})
-	sealer := seal.NewSealer(keys(f, keyA), purposeDatagram)
+	s, got := newTestSession(f, parseKeys(f, keyA), "d1", discardTransport{})
+	s.Send([]conntable.Record{freshRecord(s), freshRecord(s)})
+	sealer := seal.NewSealer(parseKeys(f, keyA), purposeDatagram)
 	hear := func(plain []byte) {
 		d, _ := sealer.Seal(nil, plain)
-		s.receive(d, from, true)
+		s.receive(d, senderAddr, true)
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if len(b) > MaxDatagram {
@@ -40,24 +40,24 @@ func FuzzReceive(f *testing.F) {
 		clear(s.peers)
 		*got = (*got)[:0]
 		hear(first)
-		// Each process has other boots, which no seed can name.
-		if len(b) >= headSize+8 {
+		// Boot IDs are random, so the corpus cannot contain them. Patch them in.
+		if len(b) >= headerSize+8 {
 			b = bytes.Clone(b)
-			var h head
+			var h header
 			switch _, _ = h.parse(b); h.typ {
-			case typeMissing, typeReceipt:
+			case typeNACK, typeReceipt:
 				boot := s.sealer.BootID()
-				copy(b[headSize:], boot[:])
-			case typeAsk:
+				copy(b[headerSize:], boot[:])
+			case typeReceiptRequest:
 				boot := sealer.BootID()
-				copy(b[headSize:], boot[:])
+				copy(b[headerSize:], boot[:])
 			}
 		}
 		hear(b)
-		s.askMissing(time.Now().Add(missingWait))
+		s.sendNACKs(time.Now().Add(firstNACKDelay))
 		hear(first)
 		p := s.peers[other]
-		if p == nil || !p.up(time.Now()) || len(s.peers) > 2 {
+		if p == nil || !p.isUp(time.Now()) || len(s.peers) > 2 {
 			t.Fatalf("%x: %d peers, %+v", b, len(s.peers), p)
 		}
 		last := uint64(0)

@@ -8,13 +8,14 @@ import (
 	"time"
 
 	"saru/conntable"
+	"saru/internal/seal"
 	"saru/syncproto/peer/peertest"
 	"saru/test/released"
 )
 
-// releasedRecords are what the recording tells: one of each kind.
+// releasedRecords returns the records in the captured datagrams, one of each kind.
 func releasedRecords() []conntable.Record {
-	v4, v6, template, mixed, seq, gone := conn("10.1.0.1:40000", 1), conn("10.1.0.2:40000", 4), conn("10.1.0.3:0", 0), conn("10.1.0.4:40000", 1), conn("10.1.0.5:40000", 1), conn("10.1.0.1:40000", 1)
+	v4, v6, template, mixed, seq, gone := newRecord("10.1.0.1:40000", 1), newRecord("10.1.0.2:40000", 4), newRecord("10.1.0.3:0", 0), newRecord("10.1.0.4:40000", 1), newRecord("10.1.0.5:40000", 1), newRecord("10.1.0.1:40000", 1)
 	v6.Client, v6.Virtual, v6.Dest = netip.MustParseAddrPort("[2001:db8::7]:40000"), netip.MustParseAddrPort("[2001:db8::100]:80"), netip.MustParseAddrPort("[2001:db8::1]:80")
 	template.Template, template.Flags, template.FWMark = true, template.Flags|conntable.FlagTemplate, 5
 	template.PEName, template.PEData = "sip", []byte("call")
@@ -24,17 +25,18 @@ func releasedRecords() []conntable.Record {
 	return []conntable.Record{v4, v6, template, mixed, seq, gone}
 }
 
-// What a released syncd sends is understood. Each recording has all that its
-// session d1 sent to d2, by the cluster key keyA: it told releasedRecords one after the
-// other, missed datagrams of d2, and waited until each had what the other had told.
+// The datagrams of each release are understood. A capture has all that a session d1 sent to d2
+// under keyA: d1 announced releasedRecords one by one, missed datagrams of d2, and waited
+// until both nodes had caught up.
 func TestReleasedDatagrams(t *testing.T) { released.Run(t, replayDatagrams) }
 
 func replayDatagrams(t *testing.T, release released.Release) {
 	synctest.Test(t, func(t *testing.T) {
-		s, got := session(t, keys(t, keyA), "d2", silent{peertest.New(1).Node(2)})
-		time.Sleep(2 * DefaultStartPeriod) // as d1 did
+		s, got := newTestSession(t, parseKeys(t, keyA), "d2", mutedNode{peertest.New(1).Node(2)})
+		// d1 waited as long before it sent the records.
+		time.Sleep(2 * DefaultStartPeriod)
 		for _, d := range released.Datagrams(t, release.Version+"/datagrams") {
-			s.receive(d, from, true)
+			s.receive(d, senderAddr, true)
 		}
 		for _, why := range []Drop{DropShort, DropSeal, DropKey, DropForged, DropVersion, DropType, DropMalformed, DropBadRecords} {
 			if n := s.drops[why].Load(); n > 0 {
@@ -56,4 +58,44 @@ func replayDatagrams(t *testing.T, release released.Release) {
 			t.Errorf("the sender is taken for %+v", p)
 		}
 	})
+}
+
+// Nodes of this version and of each release work as one cluster.
+func TestBesideTheReleasedVersion(t *testing.T) { released.Beside(t, "released") }
+
+// A node of a later release is a peer like any other. Records in another layout than
+// ours are dropped and counted.
+func TestNewerPeerIsAcceptedButOtherRecordLayoutsAreDropped(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		kr, d2 := parseKeys(t, keyA), conntable.NodeIDOf("d2")
+		s, got := newTestSession(t, kr, "d1", mutedNode{peertest.New(1).Node(1)})
+		sealer := seal.NewSealer(kr, purposeDatagram)
+		hear := func(b []byte) { d, _ := sealer.Seal(nil, b); s.receive(d, senderAddr, true) }
+		hb := heartbeat{incarnation: 9, lowestSeq: 1, clock: 1, port: 8849, name: "d2", version: protocolVersion + 1}
+		hear(append(hb.append(nil, d2), "something new"...))
+		if st := s.Peers(); len(st) != 1 || st[0].Version != hb.version {
+			t.Errorf("status %+v, want a peer of version %d", st, hb.version)
+		}
+		for version := uint8(protocolVersion - 1); version <= protocolVersion+1; version++ {
+			records, clock := encode(t, freshRecord(s))
+			message := (&recordsHeader{sequence: uint64(version), clock: clock}).append(nil, d2)
+			message[0] = version
+			hear(append(message, records...))
+		}
+		if dropped := s.drops[DropVersion].Load(); len(*got) != 1 || dropped != 2 {
+			t.Errorf("%d records delivered, %d of another version; want 1 and 2", len(*got), dropped)
+		}
+	})
+}
+
+// The first release sends these version bytes, and chooses a layout by them.
+func TestMessageTypesKeepReleasedVersionBytes(t *testing.T) {
+	for want, types := range map[uint8][]uint8{1: {2, 3, 4, 5, 6, 17, 19, 21, 22, 23}, 2: {1, 16, 18, 20}} {
+		for _, typ := range types {
+			var h header
+			if _, err := h.parse(appendHeader(nil, typ, testNode)); err != nil || h.version != want {
+				t.Errorf("type %d has version %d, want %d: %v", typ, h.version, want, err)
+			}
+		}
+	}
 }

@@ -19,38 +19,40 @@ import (
 // acceptPause is the pause after a failed accept.
 const acceptPause = 100 * time.Millisecond
 
-// A guest is a connection that has not yet proved that it has a key. Guests are
-// limited in number and in time. A guest from a live peer's address counts only
-// against that address, so strangers cannot lock peers out.
+// A connection is unauthenticated until it has proved that it has a key. Such connections are
+// limited in number and in time. One from a live peer's address counts only against that
+// address, so an attacker cannot lock peers out.
 const (
-	maxGuests     = 64 // strangers
-	maxGuestsFrom = 8  // one address
-	greetWithin   = 5 * time.Second
+	// maxUnauthenticated is the limit for all addresses that are no peer's.
+	maxUnauthenticated = 64
+	// maxUnauthenticatedPerAddr is the limit for each address.
+	maxUnauthenticatedPerAddr = 8
+	handshakeTimeout          = 5 * time.Second
 )
 
-// guest classifies a connection by its remote address.
-func (s *Session) guest(conn net.Conn) limit.Conn {
+// classifyConn returns a connection's remote address, and whether that is a live peer's.
+func (s *Session) classifyConn(conn net.Conn) limit.Conn {
 	at, _ := netip.ParseAddrPort(conn.RemoteAddr().String())
 	c := limit.Conn{From: at.Addr().Unmap(), Unknown: true}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
 	for _, p := range s.peers {
-		if p.addr.Addr() == c.From && p.up(now) {
+		if p.addr.Addr() == c.From && p.isUp(now) {
 			c.Unknown = false
 		}
 	}
 	return c
 }
 
-// serve answers pulls.
-func (s *Session) serve(ctx context.Context) error {
+// serveStreams answers pulls.
+func (s *Session) serveStreams(ctx context.Context) error {
 	ln := s.cfg.Transport.Listener()
 	stop := context.AfterFunc(ctx, func() { ln.Close() })
 	defer stop()
 	var streams sync.WaitGroup
 	defer streams.Wait()
-	door := server{s: s, guests: limit.ConnLimiter{MaxUnknown: maxGuests, MaxPerAddr: maxGuestsFrom}, slots: make(chan struct{}, maxPulls)}
+	srv := streamServer{session: s, unauthenticated: limit.ConnLimiter{MaxUnknown: maxUnauthenticated, MaxPerAddr: maxUnauthenticatedPerAddr}, slots: make(chan struct{}, maxPulls)}
 	for {
 		conn, err := ln.Accept()
 		if ctx.Err() != nil {
@@ -62,15 +64,16 @@ func (s *Session) serve(ctx context.Context) error {
 		if errors.Is(err, net.ErrClosed) {
 			return fmt.Errorf("accept peers: %w", err)
 		}
-		if err != nil { // out of descriptors, or the peer gave up
+		// The process is out of descriptors, or the peer gave up.
+		if err != nil {
 			s.drops.count(DropStream)
 			if !task.Pause(ctx, acceptPause) {
 				return nil
 			}
 			continue
 		}
-		from := s.guest(conn)
-		if !door.guests.Acquire(from) {
+		from := s.classifyConn(conn)
+		if !srv.unauthenticated.Acquire(from) {
 			s.drops.count(DropStream)
 			conn.Close()
 			continue
@@ -79,7 +82,7 @@ func (s *Session) serve(ctx context.Context) error {
 			defer conn.Close()
 			stop := context.AfterFunc(ctx, func() { conn.Close() })
 			defer stop()
-			if err := door.serve(conn, from); err != nil && ctx.Err() == nil {
+			if err := srv.serve(conn, from); err != nil && ctx.Err() == nil {
 				s.drops.count(DropStream)
 				s.log.Debug("serve pull", "addr", conn.RemoteAddr(), "err", err)
 			}
@@ -87,41 +90,43 @@ func (s *Session) serve(ctx context.Context) error {
 	}
 }
 
-// A server serves the streams of one Session.
-type server struct {
-	s      *Session
-	guests limit.ConnLimiter
-	slots  chan struct{} // has one for each stream that is served
+// A streamServer serves the streams of one Session.
+type streamServer struct {
+	session         *Session
+	unauthenticated limit.ConnLimiter
+	// slots holds one element for each stream that is being served.
+	slots chan struct{}
 }
 
 var errBusy = errors.New("as many streams as there may be are served already")
 
-// serve authenticates a guest, and serves it if a slot is free.
-func (v *server) serve(conn net.Conn, from limit.Conn) error {
-	st, first, err := v.s.greet(conn)
-	v.guests.Release(from)
+// serve authenticates a connection, and serves it if a slot is free.
+func (v *streamServer) serve(conn net.Conn, from limit.Conn) error {
+	st, first, err := v.session.authenticate(conn)
+	v.unauthenticated.Release(from)
 	if err != nil {
 		return err
 	}
 	select {
 	case v.slots <- struct{}{}:
 	default:
-		return errBusy // the puller retries
+		// The puller will retry.
+		return errBusy
 	}
-	v.s.streams.Add(1)
-	defer func() { v.s.streams.Add(-1); <-v.slots }()
-	return v.s.serveStream(st, first)
+	v.session.streams.Add(1)
+	defer func() { v.session.streams.Add(-1); <-v.slots }()
+	return v.session.serveStream(st, first)
 }
 
-// greet opens a stream up to its first frame, which only a peer can have sealed.
-func (s *Session) greet(conn net.Conn) (st *seal.Stream, first []byte, err error) {
+// authenticate opens a stream and reads its first frame, which only a peer can have sealed.
+func (s *Session) authenticate(conn net.Conn) (st *seal.Stream, first []byte, err error) {
 	timed := newTimedConn(conn)
-	timed.end = time.Now().Add(greetWithin)
+	timed.finalDeadline = time.Now().Add(handshakeTimeout)
 	if st, err = seal.Server(timed, s.keys.Load(), purposeBulk); err != nil {
 		return nil, nil, err
 	}
 	first, err = st.Read()
-	timed.end = time.Time{}
+	timed.finalDeadline = time.Time{}
 	return st, first, err
 }
 
@@ -133,8 +138,8 @@ func (s *Session) sendBulk(st *seal.Stream, from conntable.Cursor, in *conntable
 	if err := st.Write(b); err != nil {
 		return err
 	}
-	w := bulkWriter{s: s, st: st}
-	recs := make([]conntable.Record, bulkChunk)
+	w := bulkWriter{session: s, stream: st}
+	recs := make([]conntable.Record, recordsPerMark)
 	for {
 		n := s.cfg.Walk(&from, in, recs)
 		if n == 0 {
@@ -144,7 +149,7 @@ func (s *Session) sendBulk(st *seal.Stream, from conntable.Cursor, in *conntable
 			return err
 		}
 		if in == nil {
-			if err := st.Write(from.AppendTo(appendHead(b[:0], typeMark, s.self))); err != nil {
+			if err := st.Write(from.AppendTo(appendHeader(b[:0], typeMark, s.self))); err != nil {
 				return err
 			}
 		}
@@ -153,35 +158,35 @@ func (s *Session) sendBulk(st *seal.Stream, from conntable.Cursor, in *conntable
 }
 
 func appendBegin(b []byte, self conntable.NodeID, highest, clock uint64, connections uint32) []byte {
-	b = binary.BigEndian.AppendUint64(appendHead(b, typeBegin, self), highest)
+	b = binary.BigEndian.AppendUint64(appendHeader(b, typeBegin, self), highest)
 	return binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(b, clock), connections)
 }
 
 func appendEnd(b []byte, self conntable.NodeID, records uint64) []byte {
-	return binary.BigEndian.AppendUint64(appendHead(b, typeEnd, self), records)
+	return binary.BigEndian.AppendUint64(appendHeader(b, typeEnd, self), records)
 }
 
-// A bulkWriter sends records in frames, some at a time in sorted order.
+// A bulkWriter encodes records into the frames of a stream.
 type bulkWriter struct {
-	s       *Session
-	st      *seal.Stream
+	session *Session
+	stream  *seal.Stream
 	batch   batch
 	buf     []byte
 	records uint64
 }
 
 func (w *bulkWriter) write(recs []conntable.Record) error {
-	clock := w.batch.load(recs, w.s.self, &w.s.drops)
+	clock := w.batch.load(recs, w.session.self, &w.session.drops)
 	for {
-		b := appendHead(w.buf[:0], typeBulk, w.s.self)
+		b := appendHeader(w.buf[:0], typeBulk, w.session.self)
 		b = binary.BigEndian.AppendUint64(b, clock)
 		var n int
-		w.buf, n = w.batch.next(b, bulkFrame)
+		w.buf, n = w.batch.appendNextMessage(b, bulkFrameSize)
 		if n == 0 {
 			return nil
 		}
 		w.records += uint64(n)
-		if err := w.st.Write(w.buf); err != nil {
+		if err := w.stream.Write(w.buf); err != nil {
 			return err
 		}
 	}
@@ -189,7 +194,7 @@ func (w *bulkWriter) write(recs []conntable.Record) error {
 
 // serveStream answers the first frame of a puller's stream.
 func (s *Session) serveStream(st *seal.Stream, first []byte) error {
-	var h head
+	var h header
 	c, err := h.parse(first)
 	if err != nil || h.typ != typePull && h.typ != typeRepair && h.typ != typeGetServices {
 		return errors.Join(errMalformed, err)
@@ -220,7 +225,8 @@ func (s *Session) serveStream(st *seal.Stream, first []byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if p := s.peers[h.node]; p != nil {
-		p.yielded = p.unequal // only later comparisons show whether it has what we lack
+		// Only later comparisons show whether the peer has records that we lack.
+		p.yieldedMismatches = p.mismatches
 	}
 	return nil
 }

@@ -23,20 +23,26 @@ import (
 // servers, and refuse each other's connections. So each node announces a digest of
 // its services, and fetches the list of any peer that differs.
 const (
-	typeServices    = 4  // a datagram: the digest
-	typeGetServices = 22 // a stream's first frame: requests the list
-	typeServiceList = 23 // its frames
+	// typeServices is a datagram with the digest.
+	typeServices = 4
+	// typeGetServices is the first frame of a stream that requests the list.
+	typeGetServices = 22
+	// typeServiceList is a frame with a part of the list.
+	typeServiceList = 23
 
-	servicesEvery = 5 * time.Second
-	// servicesPatience is how long two digests may differ before the lists are
+	servicesInterval = 5 * time.Second
+	// servicesGracePeriod is how long two digests may differ before the lists are
 	// compared. One node's health checks may be some seconds ahead of the other's.
-	servicesPatience = 8 * time.Second
-	servicesAgain    = 30 * time.Second // when a list could not be fetched
+	servicesGracePeriod = 8 * time.Second
+	// servicesRetryInterval is the pause after a list could not be fetched.
+	servicesRetryInterval = 30 * time.Second
 
 	maxServiceItems = 16384
-	maxServiceText  = 255   // bytes of a name, and of a value
-	serviceFrame    = 16384 // bytes after which a frame of the list is sent
-	maxDifferences  = 100
+	// maxServiceText is the longest name or value of an item, in bytes.
+	maxServiceText = 255
+	// serviceFrameSize is the size from which a frame of the list is sent, in bytes.
+	serviceFrameSize = 16384
+	maxDifferences   = 100
 )
 
 // A ServiceItem is a service, or one of its real servers, and how it is
@@ -56,7 +62,7 @@ type serviceList struct {
 func (s *Session) SetServices(items []ServiceItem) {
 	given := hashItems(items)
 	s.mu.Lock()
-	same := given == s.servicesGiven
+	same := given == s.servicesInputHash
 	s.mu.Unlock()
 	if same {
 		return
@@ -64,10 +70,11 @@ func (s *Session) SetServices(items []ServiceItem) {
 	l := newServiceList(items)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.servicesGiven = given
+	s.servicesInputHash = given
 	if l.digest != s.services.digest {
 		s.services = l
-		s.servicesAt = time.Time{} // announce it now
+		// Announce the new digest at once.
+		s.servicesSentAt = time.Time{}
 		for _, p := range s.peers {
 			s.compareServicesLocked(p, time.Now())
 		}
@@ -95,7 +102,7 @@ func (s *Session) PeerMayHaveService(name string) bool {
 
 var itemsSeed = maphash.MakeSeed()
 
-// hashItems returns a number for items in their order; never 0.
+// hashItems returns a hash of the items and their order. It is never 0.
 func hashItems(items []ServiceItem) uint64 {
 	var h maphash.Hash
 	h.SetSeed(itemsSeed)
@@ -143,19 +150,24 @@ func cleanServiceText(s string) string {
 
 // A peerServices is our view of a peer's services. It is guarded by Session.mu.
 type peerServices struct {
-	digest   uint64 // 0: not announced
-	list     serviceList
-	since    time.Time // since when we differ; zero: we do not
-	fetchAt  time.Time // not before
-	fetching bool
-	drift    []string
-	driftOf  [2]uint64 // digests of our list and theirs that drift was made of
+	// digest is 0 until the peer has announced one.
+	digest uint64
+	list   serviceList
+	// differsSince is when the peer's digest began to differ from ours. It is zero while they
+	// are equal.
+	differsSince time.Time
+	// nextFetchAt is the earliest time of the next fetch.
+	nextFetchAt time.Time
+	fetching    bool
+	drift       []string
+	// driftDigests has the digests of the two lists from which drift was computed, ours first.
+	driftDigests [2]uint64
 }
 
 // announceServices sends the digest if it is due, and returns when it is next.
 func (s *Session) announceServices(now time.Time) time.Time {
 	s.mu.Lock()
-	due, digest := s.servicesAt.Add(servicesEvery), s.services.digest
+	due, digest := s.servicesSentAt.Add(servicesInterval), s.services.digest
 	if digest == 0 {
 		due = time.Time{}
 	}
@@ -163,19 +175,19 @@ func (s *Session) announceServices(now time.Time) time.Time {
 		s.mu.Unlock()
 		return due
 	}
-	s.servicesAt = now
+	s.servicesSentAt = now
 	s.mu.Unlock()
 	d, _ := s.sealer.Seal(nil, appendServices(nil, s.self, digest))
 	s.broadcast([][]byte{d}, true)
-	return now.Add(servicesEvery)
+	return now.Add(servicesInterval)
 }
 
 func appendServices(b []byte, self conntable.NodeID, digest uint64) []byte {
-	return binary.BigEndian.AppendUint64(appendHead(b, typeServices, self), digest)
+	return binary.BigEndian.AppendUint64(appendHeader(b, typeServices, self), digest)
 }
 
-// onServices takes a peer's digest.
-func (s *Session) onServices(node conntable.NodeID, boot seal.BootID, c *cursor) {
+// onServices handles a peer's digest of its services.
+func (s *Session) onServices(node conntable.NodeID, boot seal.BootID, c *reader) {
 	digest := c.Uint64()
 	if c.Failed() || digest == 0 {
 		s.drops.count(DropMalformed)
@@ -194,20 +206,21 @@ func (s *Session) compareServicesLocked(p *peerState, now time.Time) {
 	v := &p.services
 	switch {
 	case v.digest == 0 || s.services.digest == 0 || v.digest == s.services.digest:
-		v.since, v.drift, v.driftOf = time.Time{}, nil, [2]uint64{}
+		v.differsSince, v.drift, v.driftDigests = time.Time{}, nil, [2]uint64{}
 		return
-	case v.since.IsZero():
-		v.since = now
+	case v.differsSince.IsZero():
+		v.differsSince = now
 	case v.list.digest == v.digest:
-		if of := [2]uint64{s.services.digest, v.digest}; v.driftOf != of {
-			v.drift, v.driftOf = differences(s.services.items, v.list.items, p.name), of
+		if of := [2]uint64{s.services.digest, v.digest}; v.driftDigests != of {
+			v.drift, v.driftDigests = describeDifferences(s.services.items, v.list.items, p.name), of
 		}
 	}
 	s.wake()
 }
 
-// differences says how ours and theirs differ, in order, and for people.
-func differences(ours, theirs map[string]string, peer string) (out []string) {
+// describeDifferences returns one sorted line for each item in which ours and theirs differ,
+// for people to read.
+func describeDifferences(ours, theirs map[string]string, peer string) (out []string) {
 	var names []string
 	for name, a := range ours {
 		if b, there := theirs[name]; !there || a != b {
@@ -245,44 +258,44 @@ func differences(ours, theirs map[string]string, peer string) (out []string) {
 	return out
 }
 
-// fetchServices fetches the lists of peers that have differed for servicesPatience,
+// startServicesFetches fetches the lists of peers that have differed for servicesGracePeriod,
 // and returns when it is due again. Usually one node differs from all others; it
 // fetches their common list only once.
-func (s *Session) fetchServices(ctx context.Context, now time.Time) (next time.Time) {
+func (s *Session) startServicesFetches(ctx context.Context, now time.Time) (next time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, p := range s.peers {
 		v := &p.services
-		if v.since.IsZero() || v.list.digest == v.digest || v.fetching || !p.up(now) {
+		if v.differsSince.IsZero() || v.list.digest == v.digest || v.fetching || !p.isUp(now) {
 			continue
 		}
-		if due := v.since.Add(servicesPatience); due.After(now) {
+		if due := v.differsSince.Add(servicesGracePeriod); due.After(now) {
 			next = earlier(next, due)
 			continue
 		}
-		list, coming := s.listLocked(v.digest)
+		list, coming := s.findServiceListLocked(v.digest)
 		if list != nil {
-			s.listedLocked(p, *list)
+			s.storeServiceListLocked(p, *list)
 			continue
 		}
-		if v.fetchAt.After(now) {
-			next = earlier(next, v.fetchAt)
+		if v.nextFetchAt.After(now) {
+			next = earlier(next, v.nextFetchAt)
 			continue
 		}
-		if coming || s.pulls >= maxPulls {
+		if coming || s.activePulls >= maxPulls {
 			continue
 		}
-		v.fetching, v.fetchAt = true, now.Add(servicesAgain)
-		s.pulls++
-		t := p.target()
-		s.group.Go(func() error { s.runFetch(ctx, t); return nil })
+		v.fetching, v.nextFetchAt = true, now.Add(servicesRetryInterval)
+		s.activePulls++
+		t := p.pullTarget()
+		s.tasks.Go(func() error { s.runServicesFetch(ctx, t); return nil })
 	}
 	return next
 }
 
-// listLocked returns the list with this digest if any peer has sent it. Otherwise
+// findServiceListLocked returns the list with this digest if any peer has sent it. Otherwise
 // it reports whether the list is being fetched.
-func (s *Session) listLocked(digest uint64) (list *serviceList, coming bool) {
+func (s *Session) findServiceListLocked(digest uint64) (list *serviceList, coming bool) {
 	for _, q := range s.peers {
 		if q.services.list.digest == digest {
 			return &q.services.list, false
@@ -292,13 +305,13 @@ func (s *Session) listLocked(digest uint64) (list *serviceList, coming bool) {
 	return nil, coming
 }
 
-func (s *Session) runFetch(ctx context.Context, t pullTarget) {
-	list, err := s.getServices(ctx, t)
+func (s *Session) runServicesFetch(ctx context.Context, t pullTarget) {
+	list, err := s.requestServiceList(ctx, t)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	defer s.wake()
-	s.pulls--
-	s.pullEndedLocked()
+	s.activePulls--
+	s.signalPullEndedLocked()
 	v := &t.peer.services
 	v.fetching = false
 	if t.peer.boot != t.boot {
@@ -310,11 +323,11 @@ func (s *Session) runFetch(ctx context.Context, t pullTarget) {
 		}
 		return
 	}
-	s.listedLocked(t.peer, list)
+	s.storeServiceListLocked(t.peer, list)
 }
 
-// listedLocked stores p's list and compares it with ours.
-func (s *Session) listedLocked(p *peerState, list serviceList) {
+// storeServiceListLocked stores p's list and compares it with ours.
+func (s *Session) storeServiceListLocked(p *peerState, list serviceList) {
 	v := &p.services
 	v.list = list
 	before := len(v.drift)
@@ -324,8 +337,8 @@ func (s *Session) listedLocked(p *peerState, list serviceList) {
 	}
 }
 
-// getServices asks a peer for its list.
-func (s *Session) getServices(ctx context.Context, t pullTarget) (serviceList, error) {
+// requestServiceList asks a peer for its list.
+func (s *Session) requestServiceList(ctx context.Context, t pullTarget) (serviceList, error) {
 	conn, st, err := s.dial(ctx, t)
 	if err != nil {
 		return serviceList{}, err
@@ -333,7 +346,7 @@ func (s *Session) getServices(ctx context.Context, t pullTarget) (serviceList, e
 	defer conn.Close()
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	defer stop()
-	b := appendHead(nil, typeGetServices, s.self)
+	b := appendHeader(nil, typeGetServices, s.self)
 	if err := st.Write(append(append(b, byte(len(s.cfg.Node))), s.cfg.Node...)); err != nil {
 		return serviceList{}, err
 	}
@@ -341,12 +354,12 @@ func (s *Session) getServices(ctx context.Context, t pullTarget) (serviceList, e
 	for {
 		frame, err := st.Read()
 		if errors.Is(err, io.EOF) {
-			err = errEnd
+			err = errEarlyEnd
 		}
 		if err != nil {
 			return serviceList{}, err
 		}
-		var h head
+		var h header
 		c, err := h.parse(frame)
 		switch {
 		case err != nil:
@@ -363,7 +376,7 @@ func (s *Session) getServices(ctx context.Context, t pullTarget) (serviceList, e
 }
 
 // parseItems reads a frame of the list, and appends to items.
-func parseItems(c *cursor, items []ServiceItem) ([]ServiceItem, error) {
+func parseItems(c *reader, items []ServiceItem) ([]ServiceItem, error) {
 	for c.Len() > 0 {
 		name := c.Prefixed()
 		value := c.Prefixed()
@@ -378,20 +391,21 @@ func parseItems(c *cursor, items []ServiceItem) ([]ServiceItem, error) {
 // sendServices answers a request for the list.
 func (s *Session) sendServices(st *seal.Stream) error {
 	s.mu.Lock()
-	items := s.services.items // never changed, only replaced
+	// The map is never modified, only replaced, so it can be read without the lock.
+	items := s.services.items
 	s.mu.Unlock()
-	b := appendHead(nil, typeServiceList, s.self)
+	b := appendHeader(nil, typeServiceList, s.self)
 	for name, value := range items {
-		if b = appendItem(b, name, value); len(b) < serviceFrame {
+		if b = appendItem(b, name, value); len(b) < serviceFrameSize {
 			continue
 		}
 		if err := st.Write(b); err != nil {
 			return err
 		}
-		b = appendHead(b[:0], typeServiceList, s.self)
+		b = appendHeader(b[:0], typeServiceList, s.self)
 	}
 	if err := st.Write(b); err != nil {
 		return err
 	}
-	return st.Write(appendHead(nil, typeEnd, s.self))
+	return st.Write(appendHeader(nil, typeEnd, s.self))
 }

@@ -20,20 +20,6 @@ import (
 	"saru/syncproto/peer/peertest"
 )
 
-// runSession runs a session until the test ends.
-func runSession(t *testing.T, s *Session) {
-	t.Helper()
-	ctx, cancel := context.WithCancel(t.Context())
-	done := make(chan error, 1)
-	go func() { done <- s.Run(ctx) }()
-	t.Cleanup(func() {
-		cancel()
-		if err := <-done; err != nil {
-			t.Error(err)
-		}
-	})
-}
-
 func driftOf(t *testing.T, s *Session) []string {
 	t.Helper()
 	peers := s.Peers()
@@ -43,22 +29,22 @@ func driftOf(t *testing.T, s *Session) []string {
 	return peers[0].Drift
 }
 
-func TestServicesThatDifferAreNamed(t *testing.T) {
+func TestLastingServiceDifferencesAreReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(1)
-		kr := keys(t, keyA)
-		a, _ := session(t, kr, "d1", network.Node(1))
-		b, _ := session(t, kr, "d2", network.Node(2))
+		kr := parseKeys(t, keyA)
+		a, _ := newTestSession(t, kr, "d1", network.Node(1))
+		b, _ := newTestSession(t, kr, "d2", network.Node(2))
 		web := []ServiceItem{{"10.9.0.100:80/tcp", "wlc"}, {"10.9.0.100:80/tcp to 10.9.0.21:80", "weight 1, gate"}}
 		a.SetServices(web)
 		b.SetServices([]ServiceItem{web[1], web[0]})
-		runSession(t, a)
-		runSession(t, b)
+		runAll(t, a)
+		runAll(t, b)
 		time.Sleep(time.Minute)
 		if d := append(driftOf(t, a), driftOf(t, b)...); len(d) > 0 {
 			t.Errorf("equal services are said to differ: %q", d)
 		}
-		// A health check is some seconds ahead: that is no difference.
+		// One node's health check is some seconds ahead, which does not count as a difference.
 		web[1].Value = "weight 0, gate"
 		a.SetServices(web)
 		time.Sleep(5 * time.Second)
@@ -66,7 +52,7 @@ func TestServicesThatDifferAreNamed(t *testing.T) {
 		for range 60 {
 			time.Sleep(time.Second)
 			if d := append(driftOf(t, a), driftOf(t, b)...); len(d) > 0 {
-				t.Fatalf("a difference of 5 s is told: %q", d)
+				t.Fatalf("a difference of 5 s is reported: %q", d)
 			}
 		}
 		web[1].Value = "weight 5, gate"
@@ -88,22 +74,22 @@ func TestServicesThatDifferAreNamed(t *testing.T) {
 	})
 }
 
-// However many services a peer has, and whatever they are called, what is
-// kept and shown is bounded.
-func TestManyServicesThatDiffer(t *testing.T) {
+// The stored list and the reported differences are bounded and printable, whatever a peer
+// sends.
+func TestServiceDifferencesAreBoundedAndPrintable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(2)
-		kr := keys(t, keyA)
-		a, _ := session(t, kr, "d1", network.Node(1))
-		b, _ := session(t, kr, "d2", network.Node(2))
+		kr := parseKeys(t, keyA)
+		a, _ := newTestSession(t, kr, "d1", network.Node(1))
+		b, _ := newTestSession(t, kr, "d2", network.Node(2))
 		var many []ServiceItem
 		for i := range 2 * maxServiceItems {
 			many = append(many, ServiceItem{fmt.Sprintf("service %05d \x1b[2J", i), strings.Repeat("x", 300)})
 		}
 		a.SetServices([]ServiceItem{{"one", "rr"}})
 		b.SetServices(many)
-		runSession(t, a)
-		runSession(t, b)
+		runAll(t, a)
+		runAll(t, b)
 		time.Sleep(30 * time.Second)
 		d := driftOf(t, a)
 		if len(d) != maxDifferences+1 || d[maxDifferences] != fmt.Sprintf("and %d more", maxServiceItems+1-maxDifferences) {
@@ -117,8 +103,8 @@ func TestManyServicesThatDiffer(t *testing.T) {
 	})
 }
 
-// manyItems are services with 8 real servers each, in the order of one of two
-// kernels.
+// manyItems returns services with 8 real servers each. Each value of kernel gives another
+// order.
 func manyItems(services int, kernel uint64) []ServiceItem {
 	var items []ServiceItem
 	for i := range services {
@@ -132,20 +118,20 @@ func manyItems(services int, kernel uint64) []ServiceItem {
 	return items
 }
 
-// Directors that are configured alike agree, in whatever order their kernels
-// list it, and however much there is.
-func TestServicesAreEqualInAnyOrder(t *testing.T) {
+// Directors with the same services have the same digest, in whatever order their kernels list
+// the services, and however many there are.
+func TestServiceDigestIgnoresOrder(t *testing.T) {
 	for _, services := range []int{100, maxServiceItems / 9, maxServiceItems/9 + 1, 2000, 5000} {
 		a, b := newServiceList(manyItems(services, 1)), newServiceList(manyItems(services, 2))
 		if a.digest != b.digest || len(a.items) > maxServiceItems {
-			t.Errorf("%d services: digests %x and %x of %d items; differences %.3q", services, a.digest, b.digest, len(a.items), differences(a.items, b.items, "d2"))
+			t.Errorf("%d services: digests %x and %x of %d items; differences %.3q", services, a.digest, b.digest, len(a.items), describeDifferences(a.items, b.items, "d2"))
 		}
 	}
 }
 
-// While two lists stay as they are, no digest that comes has them compared again.
-func TestServicesAreComparedOnce(t *testing.T) {
-	s, _ := session(t, keys(t, keyA), "d1", peertest.New(1).Node(1))
+// While both lists are unchanged, a further digest does not cause another comparison.
+func TestUnchangedServiceListsAreComparedOnce(t *testing.T) {
+	s, _ := newTestSession(t, parseKeys(t, keyA), "d1", peertest.New(1).Node(1))
 	s.SetServices([]ServiceItem{{"one", "rr"}})
 	theirs := newServiceList([]ServiceItem{{"two", "rr"}})
 	p := &peerState{node: conntable.NodeIDOf("d2"), name: "d2"}
@@ -153,8 +139,9 @@ func TestServicesAreComparedOnce(t *testing.T) {
 	s.peers[p.node] = p
 	hear := func(digest uint64) *string {
 		t.Helper()
-		for range 2 { // the first one begins a difference
-			c, err := new(head).parse(appendServices(nil, p.node, digest))
+		// The first digest only notes when the difference began.
+		for range 2 {
+			c, err := new(header).parse(appendServices(nil, p.node, digest))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -167,7 +154,7 @@ func TestServicesAreComparedOnce(t *testing.T) {
 	}
 	first := hear(theirs.digest)
 	if first == nil {
-		t.Fatal("no difference is told")
+		t.Fatal("no difference is reported")
 	}
 	if hear(theirs.digest) != first {
 		t.Error("the same lists were compared again")
@@ -180,18 +167,19 @@ func TestServicesAreComparedOnce(t *testing.T) {
 		t.Errorf("equal lists differ: %q", p.services.drift)
 	}
 	if hear(theirs.digest) == nil {
-		t.Error("no difference is told when there is one again")
+		t.Error("no difference is reported when there is one again")
 	}
 }
 
-// A dialler counts the streams that its node opens.
-type dialler struct {
+// A dialCounter is a Transport that counts the streams that its node opens.
+type dialCounter struct {
 	*peertest.Node
 	dialled atomic.Int32
-	only    atomic.Pointer[netip.AddrPort] // if there is one, all others are refused
+	// only, unless nil, is the one address that can be dialled.
+	only atomic.Pointer[netip.AddrPort]
 }
 
-func (d *dialler) Dial(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
+func (d *dialCounter) Dial(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
 	d.dialled.Add(1)
 	if only := d.only.Load(); only != nil && *only != to {
 		return nil, syscall.ECONNREFUSED
@@ -199,28 +187,29 @@ func (d *dialler) Dial(ctx context.Context, to netip.AddrPort) (net.Conn, error)
 	return d.Node.Dial(ctx, to)
 }
 
-// Who differs from all others, which are alike, gets their list once, and names the
-// differences to each.
-func TestEqualListsAreFetchedOnce(t *testing.T) {
+// A node that differs from several equal peers fetches their list once, and reports the
+// differences for each peer.
+func TestEqualServiceListsAreFetchedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const nodes = 8
-		network, kr := peertest.New(3), keys(t, keyA)
-		var first *dialler
+		network, kr := peertest.New(3), parseKeys(t, keyA)
+		var first *dialCounter
 		var all []*Session
 		for i := range nodes {
-			d := &dialler{Node: network.Node(i + 1)}
-			s, _ := session(t, kr, fmt.Sprintf("d%d", i+1), d)
+			d := &dialCounter{Node: network.Node(i + 1)}
+			s, _ := newTestSession(t, kr, fmt.Sprintf("d%d", i+1), d)
 			s.SetServices([]ServiceItem{{"web", "rr"}})
 			if i == 0 {
 				first = d
 				s.SetServices([]ServiceItem{{"web", "wlc"}})
 			}
 			all = append(all, s)
-			runSession(t, s)
+			runAll(t, s)
 		}
-		time.Sleep(servicesPatience / 2)
-		before := first.dialled.Load() // what it pulled as a joiner
-		time.Sleep(servicesAgain)
+		time.Sleep(servicesGracePeriod / 2)
+		// These streams were the pulls of joining.
+		before := first.dialled.Load()
+		time.Sleep(servicesRetryInterval)
 		if n := first.dialled.Load() - before; n != 1 {
 			t.Errorf("%d lists were fetched of %d equal ones", n, nodes-1)
 		}
@@ -229,36 +218,36 @@ func TestEqualListsAreFetchedOnce(t *testing.T) {
 				t.Errorf("%s: %q, want %q", p.Name, p.Drift, want)
 			}
 		}
-		// Another one that asks for something of its own is asked for it, too.
+		// A peer with yet another list causes one more fetch.
 		all[1].SetServices([]ServiceItem{{"web", "sh"}})
-		time.Sleep(servicesAgain)
+		time.Sleep(servicesRetryInterval)
 		if n := first.dialled.Load() - before; n != 2 {
 			t.Errorf("%d lists were fetched of 2 different ones", n)
 		}
 	})
 }
 
-// A peer whose list cannot be fetched does not keep the others' away.
-func TestListComesFromAnotherPeer(t *testing.T) {
+// If one peer's list cannot be fetched, an equal list is fetched from another peer.
+func TestServiceListIsFetchedFromAnotherPeerAfterFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, kr := peertest.New(4), keys(t, keyA)
-		first := &dialler{Node: network.Node(1)}
+		network, kr := peertest.New(4), parseKeys(t, keyA)
+		first := &dialCounter{Node: network.Node(1)}
 		var all []*Session
 		for i := range 4 {
 			var tr Transport = first
 			if i > 0 {
 				tr = network.Node(i + 1)
 			}
-			s, _ := session(t, kr, fmt.Sprintf("d%d", i+1), tr)
+			s, _ := newTestSession(t, kr, fmt.Sprintf("d%d", i+1), tr)
 			s.SetServices([]ServiceItem{{"web", "rr"}})
 			all = append(all, s)
-			runSession(t, s)
+			runAll(t, s)
 		}
 		time.Sleep(5 * time.Second)
 		only := netip.MustParseAddrPort(all[0].Peers()[1].Addr)
 		first.only.Store(&only)
 		all[0].SetServices([]ServiceItem{{"web", "wlc"}})
-		time.Sleep(2 * servicesPatience)
+		time.Sleep(2 * servicesGracePeriod)
 		for _, p := range all[0].Peers() {
 			if len(p.Drift) != 1 {
 				t.Errorf("%s: %q", p.Name, p.Drift)
@@ -267,9 +256,9 @@ func TestListComesFromAnotherPeer(t *testing.T) {
 	})
 }
 
-// syncd reads the services every two seconds, and mostly they are as they were.
-func TestSameServicesCostNothing(t *testing.T) {
-	s, _ := session(t, keys(t, keyA), "d1", peertest.New(1).Node(1))
+// syncd sets the services every two seconds, and they are usually unchanged.
+func TestSettingUnchangedServicesDoesNotAllocate(t *testing.T) {
+	s, _ := newTestSession(t, parseKeys(t, keyA), "d1", peertest.New(1).Node(1))
 	items := manyItems(4096, 1)
 	s.SetServices(items)
 	digest := s.services.digest
@@ -289,7 +278,7 @@ func BenchmarkDifferences(b *testing.B) {
 		b.Run(fmt.Sprintf("items=%d", 9*services), func(b *testing.B) {
 			ours, theirs := newServiceList(manyItems(services, 1)), newServiceList(manyItems(services+1, 2))
 			for b.Loop() {
-				differences(ours.items, theirs.items, "d2")
+				describeDifferences(ours.items, theirs.items, "d2")
 			}
 		})
 	}
@@ -302,9 +291,10 @@ func FuzzServices(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
-	s, _ := session(f, kr, "d1", peertest.New(1).Node(1)) // to make one takes long
+	// Creating a session is slow, so all inputs share one.
+	s, _ := newTestSession(f, kr, "d1", peertest.New(1).Node(1))
 	f.Fuzz(func(t *testing.T, list []byte, digest uint64) {
-		items, err := parseItems(newCursor(list), nil)
+		items, err := parseItems(newReader(list), nil)
 		if err == nil {
 			var again []byte
 			for _, it := range items {
@@ -314,7 +304,7 @@ func FuzzServices(f *testing.F) {
 				t.Fatalf("%x came back as %x", list, again)
 			}
 			l := newServiceList(items)
-			for _, line := range differences(l.items, nil, "d2") {
+			for _, line := range describeDifferences(l.items, nil, "d2") {
 				for _, c := range line {
 					if c < ' ' || c > '~' {
 						t.Fatalf("%q goes to a terminal", line)
@@ -322,6 +312,6 @@ func FuzzServices(f *testing.F) {
 				}
 			}
 		}
-		s.onServices(conntable.NodeIDOf("d2"), seal.BootID{}, newCursor(list))
+		s.onServices(conntable.NodeIDOf("d2"), seal.BootID{}, newReader(list))
 	})
 }

@@ -19,45 +19,67 @@ import (
 
 // Times of the protocol.
 const (
-	heartbeatEvery = 250 * time.Millisecond
-	heartbeatSoon  = 20 * time.Millisecond // after records, and between answers
-	missingWait    = 3 * time.Millisecond  // datagrams may overtake each other
-	missingAgain   = 40 * time.Millisecond
-	missingMax     = time.Second
-	silentAfter    = 1500 * time.Millisecond
-	forgetAfter    = 10 * time.Minute
-	awaitFor       = 30 * time.Second // a joiner waits for a silent peer that holds the cluster's state
-	awaitMost      = 5 * time.Minute  // total wait for such a peer that has restarted
-	believeFor     = 30 * time.Second // after its start, a joiner trusts unproven peers
-	oldBootFor     = 3 * time.Second  // an older run is ignored for this long after a newer one was heard
-	pullAgain      = 200 * time.Millisecond
-	pullAgainMax   = 5 * time.Second
-	pullRest       = time.Second // pause between repeated pulls; it doubles
-	pullRestMax    = 30 * time.Second
-	pullRestFor    = 2 * time.Minute // this long without a pull resets the pause
-	frameTimeout   = 10 * time.Second
+	heartbeatInterval = 250 * time.Millisecond
+	// earlyHeartbeatDelay is the time from the last records to a heartbeat, and the least
+	// time between heartbeats that were requested.
+	earlyHeartbeatDelay = 20 * time.Millisecond
+
+	// firstNACKDelay allows for datagrams that overtake each other.
+	firstNACKDelay  = 3 * time.Millisecond
+	minNACKInterval = 40 * time.Millisecond
+	maxNACKInterval = time.Second
+
+	// peerTimeout is the time without a heartbeat after which a peer counts as silent.
+	peerTimeout     = 1500 * time.Millisecond
+	forgetPeerAfter = 10 * time.Minute
+	// ignoreOldRunFor is how long a peer's older run is ignored after a newer one was heard.
+	ignoreOldRunFor = 3 * time.Second
+
+	// silentPeerWait is how long a joiner waits for a silent peer whose table it needs.
+	silentPeerWait = 30 * time.Second
+	// maxJoinWait limits the total wait for such a peer if it has restarted.
+	maxJoinWait = 5 * time.Minute
+	// trustUnverifiedFor is how long after its start a joiner trusts unverified peers.
+	trustUnverifiedFor = 30 * time.Second
+
+	// The pause after a failed pull doubles from minPullRetry to maxPullRetry.
+	minPullRetry = 200 * time.Millisecond
+	maxPullRetry = 5 * time.Second
+	// The pause between successful pulls doubles from minPullPause to maxPullPause. It
+	// starts again after pullPauseResetAfter without a pull.
+	minPullPause        = time.Second
+	maxPullPause        = 30 * time.Second
+	pullPauseResetAfter = 2 * time.Minute
+
+	frameTimeout = 10 * time.Second
 )
 
 // Limits of the implementation.
 const (
-	maxPeers       = 64
-	maxPulls       = 4    // at once, as puller and as source each
-	pullPatience   = 5    // failures after which a joiner goes on without a peer
-	resendsPerTick = 1024 // datagrams sent again in resendTick
+	maxPeers = 64
+	// maxPulls limits the streams that a node reads at once, and also those that it serves.
+	maxPulls = 4
+	// maxPullFailures is the number of failures after which a joiner goes on without a peer.
+	maxPullFailures = 5
+	// At most resendsPerTick datagrams are resent in each resendTick.
+	resendsPerTick = 1024
 	resendTick     = 50 * time.Millisecond
-	resendTogether = missingAgain / 2 // NACKs this close together are taken for the same loss
-	sendBatch      = 32
-	bulkChunk      = 2048 // records between two marks of a stream
+	// sameLossWindow is the time within which several NACKs are taken for the same loss.
+	sameLossWindow = minNACKInterval / 2
+	// sendBatch is the number of datagrams that are passed to the Transport at once.
+	sendBatch = 32
+	// recordsPerMark is the number of records between two resume marks of a stream.
+	recordsPerMark = 2048
 
-	// usualMTU is the assumed MTU until all peers confirm larger datagrams.
-	usualMTU = 1500
+	// defaultMTU is the assumed MTU until all peers confirm larger datagrams.
+	defaultMTU = 1500
 	// DefaultDatagram is the UDP payload that fits an MTU of 1,500 over IPv4, in
 	// bytes. Over IPv6 it is 20 less.
-	DefaultDatagram = usualMTU - ipUDPHeaders
+	DefaultDatagram = defaultMTU - ipUDPHeaders
 
-	// foundWithin is how long after its start a node may keep peers waiting for its
+	// announceFoundTimeout is how long after its start a node may keep peers waiting for its
 	// found entries.
-	foundWithin = time.Minute
+	announceFoundTimeout = time.Minute
 
 	purposeDatagram = "syncd datagram"
 	purposeBulk     = "syncd bulk"
@@ -76,8 +98,8 @@ type Transport interface {
 	// unicast reaches.
 	Group() bool
 	SendTo(datagrams [][]byte, to netip.AddrPort) error
-	// Receive calls deliver with each datagram until ctx ends, then returns
-	// nil. group says that it was sent to the group.
+	// Receive calls deliver with each datagram until ctx ends, and then returns nil. The
+	// argument group is true for a datagram that came by multicast.
 	Receive(ctx context.Context, deliver func(datagram []byte, from netip.AddrPort, group bool)) error
 	Dial(ctx context.Context, to netip.AddrPort) (net.Conn, error)
 	// Listener accepts peers' streams on Port.
@@ -87,30 +109,35 @@ type Transport interface {
 	Headers() int
 }
 
-// Config configures a Session. StartPeriod, Datagram, TellsFound and Received are
-// optional.
+// Config configures a Session. StartPeriod, Datagram, TellsFound and Received are optional.
 type Config struct {
-	Node      string // 1 to MaxName printable ASCII bytes
+	// Node is this node's name: 1 to MaxName printable ASCII bytes.
+	Node      string
 	Keys      *seal.Keyring
 	Clock     *conntable.Clock
 	Transport Transport
 	Log       *slog.Logger
 
-	StartPeriod time.Duration // 0: DefaultStartPeriod
-	Datagram    int           // largest UDP payload of the local link, in bytes; 0: assume an MTU of 1,500
+	// StartPeriod is how long the node listens for peers before it assumes that it is alone. 0
+	// selects DefaultStartPeriod.
+	StartPeriod time.Duration
+	// Datagram is the largest UDP payload of the local link, in bytes. With 0 an MTU of 1,500
+	// is assumed.
+	Datagram int
 
-	// TellsFound promises that, after joining, this node announces the entries that
-	// it found at start and no peer has, and then calls NoteFoundAnnounced. Synced peers then
-	// do not pull its table when it restarts.
+	// TellsFound declares that, after joining, this node announces the entries that it found
+	// at start and that no peer has, and then calls NoteFoundAnnounced. Synced peers then do
+	// not pull its table when it restarts.
 	TellsFound bool
 
 	// Deliver receives a peer's records in order of arrival. Several goroutines call
 	// it. It may modify recs, but may retain only their Seq and PEData.
 	Deliver func(recs []conntable.Record)
-	// Received, unless nil, is called for each receipt: a peer has processed all
-	// datagrams up to sequence (see Ask).
+	// Received, unless nil, is called for each receipt: a peer has processed all datagrams up
+	// to sequence (see RequestReceipts).
 	Received func(sequence uint64)
-	// Ranked and Walk iterate over this node's table (conntable.Table).
+	// Ranked and Walk iterate over this node's table. They are the methods RankedCursor and
+	// Walk of a conntable.Table.
 	Ranked func() conntable.Cursor
 	Walk   func(c *conntable.Cursor, in *conntable.Slices, recs []conntable.Record) int
 	// Len returns the number of connections in the table.
@@ -125,73 +152,105 @@ type Session struct {
 	incarnation uint64
 	sealer      *seal.Sealer
 	opener      *seal.Opener
-	keys        atomic.Pointer[seal.Keyring] // for streams
-	drops       drops
-	synced      atomic.Bool
-	foundSent   atomic.Bool
-	doubted     atomic.Uint64 // peers that this node joined without
-	connections atomic.Uint32 // as in our last heartbeat
-	streams     atomic.Int32  // streams being served
-	size        atomic.Int64  // largest size of a datagram of records
-	usual       int           // that size until the peers report theirs
+	// keys seals the streams. The sealer and the opener have their own copies.
+	keys           atomic.Pointer[seal.Keyring]
+	drops          dropCounters
+	synced         atomic.Bool
+	foundAnnounced atomic.Bool
+	// unverifiedPeers counts the peers that this node joined without.
+	unverifiedPeers atomic.Uint64
+	// connections is the table's size that our last heartbeat stated.
+	connections atomic.Uint32
+	// streams counts the streams that this node is serving.
+	streams atomic.Int32
+	// datagramSize is the largest size of a datagram of records.
+	datagramSize atomic.Int64
+	// defaultSize is the datagramSize until the peers report what reaches them.
+	defaultSize int
 
-	kick   chan struct{} // wakes pace
-	asks   chan ReceiptRequest
-	joined chan struct{}
-	up     chan struct{}
-	group  *errgroup.Group
+	// wakeup makes runTimers check at once what is due.
+	wakeup          chan struct{}
+	receiptRequests chan ReceiptRequest
+	joined          chan struct{}
+	ready           chan struct{}
+	tasks           *errgroup.Group
 
-	sendMu sync.Mutex // serialises Send; guards the next three
+	// sendMu serialises Send, and guards this group of fields.
+	sendMu sync.Mutex
 	batch  batch
-	out    [][]byte
-	outN   int
+	// outbox has outboxLen sealed datagrams that wait to be sent together.
+	outbox    [][]byte
+	outboxLen int
 
-	ringMu    sync.Mutex // after mu, where both are held
-	ring      ring
-	recordsAt time.Time // when records were last sent
-	room      int       // size limit after the system refused a datagram
-	roomAt    time.Time
-	sent      uint64 // records
+	// ringMu guards this group of fields. Where both are held, mu is locked first.
+	ringMu        sync.Mutex
+	ring          resendRing
+	lastRecordsAt time.Time
+	// refusedSizeLimit limits datagramSize after the system refused a datagram at refusedAt.
+	refusedSizeLimit int
+	refusedAt        time.Time
+	recordsSent      uint64
 
-	mu        sync.Mutex
-	peers     map[conntable.NodeID]*peerState
-	answer    bool // a peer asked for a heartbeat
-	ask       bool // we want the peers' heartbeats now
-	catchUps  map[*catchUp]struct{}
-	asked     uint64 // the newest question
-	askedOf   uint64 // questions of this run are above it
-	beatAt    time.Time
-	started   time.Time
-	pulls     int
-	source    *peerState    // the peer that a joiner pulls from
-	compared  chan struct{} // closed and replaced when digests are compared
-	changed   chan struct{} // closed and replaced when a pull ends
-	resent    int
-	resentAt  time.Time
-	digests   digests      // this node's own
-	ownSlices sliceHistory // per-slice digests behind the newest sums
+	// mu guards the fields from here to servicesInputHash, and each peerState.
+	mu    sync.Mutex
+	peers map[conntable.NodeID]*peerState
+	// heartbeatRequested is set when a peer has asked for an early heartbeat.
+	heartbeatRequested bool
+	// wantPeerHeartbeats makes our next heartbeat ask the peers for an early one.
+	wantPeerHeartbeats bool
+	catchUps           map[*catchUp]struct{}
+	// This run's questions (see heartbeat.question) have the IDs above questionBase, up
+	// to lastQuestion.
+	lastQuestion    uint64
+	questionBase    uint64
+	lastHeartbeatAt time.Time
+	startedAt       time.Time
+	// activePulls counts the streams being read: pulls, repairs and lists of services.
+	activePulls int
+	// joinSource is the peer that this node pulls from while it joins.
+	joinSource *peerState
+	// compared is closed and replaced when digests are compared.
+	compared chan struct{}
+	// pullEnded is closed and replaced when a pull ends.
+	pullEnded chan struct{}
+	// resent counts the datagrams resent since resendTickAt. Only receive uses the two.
+	resent       int
+	resendTickAt time.Time
+	// digests has the sums of this node's digests, and ownSlices those of each slice.
+	digests   digestHistory
+	ownSlices sliceHistory
 
-	clashAt    time.Time      // of the last message with our name from another sender
-	clashAddr  netip.AddrPort // of that sender
-	namesakeAt time.Time      // of the last such message that was no replay
+	// ownNameSeenAt and ownNameSeenFrom describe the last message with our name from
+	// another sender.
+	ownNameSeenAt   time.Time
+	ownNameSeenFrom netip.AddrPort
+	// liveConflictAt is the time of the last such message that was no replay.
+	liveConflictAt time.Time
 
-	services      serviceList // this node's own
-	servicesAt    time.Time   // when its digest was last sent
-	servicesGiven uint64      // hashItems of the last SetServices
+	// services is this node's own list. Its digest was last sent at servicesSentAt.
+	services       serviceList
+	servicesSentAt time.Time
+	// servicesInputHash is the hashItems of the last argument of SetServices.
+	servicesInputHash uint64
 
-	rateAt   time.Time // this group is used only by beat
-	rateSent uint64
-	lastRate uint32
-	probeAt  time.Time
-	probes   int
+	// Only sendHeartbeatIfDue uses this group of fields.
+	rateSampledAt     time.Time
+	rateSampleRecords uint64
+	lastRate          uint32
+	lastSizeProbeAt   time.Time
+	sizeProbes        int
 
-	plain       []byte // this group is used only by receive
+	// Only receive uses this group of fields. They are reused to avoid allocations.
+	plaintext   []byte
 	decoder     decoder
-	deliverLive func(*conntable.Record)
-	live        deliveries // filled by deliverLive
-	now, came   uint64
-	missing     missing
-	heartbeat   heartbeat
+	collectLive func(*conntable.Record)
+	liveRecords deliveryBuffer
+	// arrivalClock is the version clock's reading when the current datagram arrived.
+	arrivalClock uint64
+	// recordsAccepted counts the current datagram's records that were not late.
+	recordsAccepted uint64
+	nack            nack
+	heartbeat       heartbeat
 }
 
 // NewSession returns a Session for cfg.
@@ -199,26 +258,28 @@ func NewSession(cfg Config) *Session {
 	if cfg.StartPeriod == 0 {
 		cfg.StartPeriod = DefaultStartPeriod
 	}
-	usual := usualMTU - cfg.Transport.Headers()
+	defaultSize := defaultMTU - cfg.Transport.Headers()
 	if cfg.Datagram == 0 {
-		cfg.Datagram = usual
+		cfg.Datagram = defaultSize
 	}
 	s := &Session{
 		cfg: cfg, log: cfg.Log, self: cfg.Clock.Node(), incarnation: cfg.Clock.Now(),
 		sealer: seal.NewSealer(cfg.Keys, purposeDatagram), opener: seal.NewOpener(cfg.Keys, purposeDatagram),
-		kick: make(chan struct{}, 1), asks: make(chan ReceiptRequest, maxPeers), joined: make(chan struct{}), up: make(chan struct{}), changed: make(chan struct{}), compared: make(chan struct{}),
-		peers: map[conntable.NodeID]*peerState{}, catchUps: map[*catchUp]struct{}{}, plain: make([]byte, 0, 64<<10),
-		out: make([][]byte, sendBatch),
+		wakeup: make(chan struct{}, 1), receiptRequests: make(chan ReceiptRequest, maxPeers),
+		joined: make(chan struct{}), ready: make(chan struct{}), pullEnded: make(chan struct{}), compared: make(chan struct{}),
+		peers: map[conntable.NodeID]*peerState{}, catchUps: map[*catchUp]struct{}{}, plaintext: make([]byte, 0, 64<<10),
+		outbox: make([][]byte, sendBatch),
 	}
-	s.askedOf = rand.Uint64() >> 1 // random, so that a replay cannot answer our questions
-	s.asked = s.askedOf + 1
-	s.deliverLive = s.deliverOne
-	s.live.deliver = cfg.Deliver
+	// The IDs begin at a random number, so that a replay cannot answer our questions.
+	s.questionBase = rand.Uint64() >> 1
+	s.lastQuestion = s.questionBase + 1
+	s.collectLive = s.collectLiveRecord
+	s.liveRecords.deliver = cfg.Deliver
 	s.keys.Store(cfg.Keys)
-	s.usual = min(cfg.Datagram, usual)
-	s.size.Store(int64(s.usual))
-	for i := range s.out {
-		s.out[i] = make([]byte, 0, cfg.Datagram)
+	s.defaultSize = min(cfg.Datagram, defaultSize)
+	s.datagramSize.Store(int64(s.defaultSize))
+	for i := range s.outbox {
+		s.outbox[i] = make([]byte, 0, cfg.Datagram)
 	}
 	return s
 }
@@ -226,17 +287,17 @@ func NewSession(cfg Config) *Session {
 // Run runs the protocol until ctx ends.
 func (s *Session) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
-	s.group = g
-	s.started = time.Now()
+	s.tasks = g
+	s.startedAt = time.Now()
 	g.Go(func() error { return s.cfg.Transport.Receive(ctx, s.receive) })
-	g.Go(func() error { return s.pace(ctx) })
-	g.Go(func() error { return s.serve(ctx) })
-	close(s.up)
+	g.Go(func() error { return s.runTimers(ctx) })
+	g.Go(func() error { return s.serveStreams(ctx) })
+	close(s.ready)
 	return g.Wait()
 }
 
 // Ready is closed when the session receives and answers.
-func (s *Session) Ready() <-chan struct{} { return s.up }
+func (s *Session) Ready() <-chan struct{} { return s.ready }
 
 func (s *Session) String() string { return "peer session" }
 
@@ -249,12 +310,12 @@ func (s *Session) SetSynced(v bool) { s.synced.Store(v); s.wake() }
 
 // NoteFoundAnnounced records that the found entries are announced or queued
 // (Config.TellsFound).
-func (s *Session) NoteFoundAnnounced() { s.foundSent.Store(true) }
+func (s *Session) NoteFoundAnnounced() { s.foundAnnounced.Store(true) }
 
-// announcesFound reports whether peers may rely on Config.TellsFound. If NoteFoundAnnounced is
-// not called in time, they pull instead.
-func (s *Session) announcesFound(now time.Time) bool {
-	return s.cfg.TellsFound && (s.foundSent.Load() || now.Sub(s.started) < foundWithin)
+// willAnnounceFound reports whether peers may rely on Config.TellsFound. If NoteFoundAnnounced
+// is not called in time, they pull instead.
+func (s *Session) willAnnounceFound(now time.Time) bool {
+	return s.cfg.TellsFound && (s.foundAnnounced.Load() || now.Sub(s.startedAt) < announceFoundTimeout)
 }
 
 // SetKeys replaces the keys for sealing and opening. Peers that have the first of
@@ -265,7 +326,7 @@ func (s *Session) SetKeys(kr *seal.Keyring) {
 	s.sealer.SetKeys(kr)
 }
 
-// Drops calls yield with each reason and how often it dropped something.
+// Drops calls yield with the name and the count of each Drop.
 func (s *Session) Drops(yield func(why string, n uint64)) {
 	for i := range s.drops {
 		yield(Drop(i).String(), s.drops[i].Load())
@@ -277,11 +338,11 @@ func (s *Session) Drops(yield func(why string, n uint64)) {
 func (s *Session) Sent() (datagrams, records uint64) {
 	s.ringMu.Lock()
 	defer s.ringMu.Unlock()
-	return s.ring.highest, s.sent
+	return s.ring.highestSeq, s.recordsSent
 }
 
 func (s *Session) wake() {
-	task.Wake(s.kick)
+	task.Wake(s.wakeup)
 }
 
 // Send announces recs to all peers. It does not fail: a datagram that the system
@@ -290,38 +351,39 @@ func (s *Session) Send(recs []conntable.Record) {
 	s.sendMu.Lock()
 	defer s.sendMu.Unlock()
 	clock := s.batch.load(recs, s.self, &s.drops)
-	for s.sendOne(clock) {
+	for s.sealNextDatagram(clock) {
 	}
-	s.flushOut()
+	s.flushOutbox()
 	s.wake()
 }
 
-// sendOne encodes and seals the batch's next datagram. It reports false if no
+// sealNextDatagram encodes and seals the batch's next datagram. It reports false if no
 // records were left.
-func (s *Session) sendOne(clock uint64) bool {
-	if s.outN == len(s.out) {
-		s.flushOut() // takes mu, which must be locked before ringMu
+func (s *Session) sealNextDatagram(clock uint64) bool {
+	if s.outboxLen == len(s.outbox) {
+		// flushOutbox takes mu, which must be locked before ringMu.
+		s.flushOutbox()
 	}
 	now := time.Now()
 	s.ringMu.Lock()
 	defer s.ringMu.Unlock()
-	head := recordsHead{sequence: s.ring.highest + 1, clock: clock}
-	message, n := s.batch.next(head.append(s.ring.slot(), s.self), int(s.size.Load())-seal.Overhead)
+	head := recordsHeader{sequence: s.ring.highestSeq + 1, clock: clock}
+	message, n := s.batch.appendNextMessage(head.append(s.ring.nextBuffer(), s.self), int(s.datagramSize.Load())-seal.Overhead)
 	if n == 0 {
 		return false
 	}
 	s.ring.store(message, now)
-	s.recordsAt = now
-	s.sent += uint64(n)
-	s.out[s.outN], _ = s.sealer.Seal(s.out[s.outN][:0], message)
-	s.outN++
+	s.lastRecordsAt = now
+	s.recordsSent += uint64(n)
+	s.outbox[s.outboxLen], _ = s.sealer.Seal(s.outbox[s.outboxLen][:0], message)
+	s.outboxLen++
 	return true
 }
 
-func (s *Session) flushOut() {
-	if s.outN == 0 {
+func (s *Session) flushOutbox() {
+	if s.outboxLen == 0 {
 		return
 	}
-	s.broadcast(s.out[:s.outN], false)
-	s.outN = 0
+	s.broadcast(s.outbox[:s.outboxLen], false)
+	s.outboxLen = 0
 }

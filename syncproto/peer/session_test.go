@@ -2,85 +2,42 @@ package peer
 
 import (
 	"context"
-	"log/slog"
 	"net/netip"
+	"os"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"go.uber.org/goleak"
 
 	"saru/conntable"
 	"saru/internal/seal"
 	"saru/syncproto/peer/peertest"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
-
-func keys(t testing.TB, line string) *seal.Keyring {
-	t.Helper()
-	kr, err := seal.ParseKeyring([]byte(line))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return kr
-}
-
-const (
-	keyA = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="
-	keyB = "/wECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="
-)
-
-func session(t testing.TB, kr *seal.Keyring, name string, tr Transport) (*Session, *[]conntable.Record) {
-	t.Helper()
-	return sessionOf(t, kr, name, tr, 0)
-}
-
-func sessionOf(t testing.TB, kr *seal.Keyring, name string, tr Transport, datagram int) (*Session, *[]conntable.Record) {
-	t.Helper()
-	var got []conntable.Record
-	return NewSession(Config{
-		Node: name, Keys: kr, Clock: conntable.NewClock(conntable.NodeIDOf(name)), Transport: tr, Log: slog.New(slog.DiscardHandler),
-		Datagram: datagram,
-		Deliver:  func(recs []conntable.Record) { got = append(got, recs...) },
-		Ranked:   func() conntable.Cursor { return conntable.Cursor{} },
-		Walk:     func(*conntable.Cursor, *conntable.Slices, []conntable.Record) int { return 0 },
-		Len:      func() int { return 0 },
-	}), &got
-}
-
-// now is a record of who, as it is told now.
-func now(s *Session) conntable.Record {
-	r := conn("10.1.0.1:40000", 1)
-	r.Version = s.cfg.Clock.Next()
-	return r
-}
-
-var from = netip.MustParseAddrPort("10.0.0.9:8849")
-
-func TestWhatIsDropped(t *testing.T) {
+func TestEachInvalidDatagramIsCountedByReason(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		kr := keys(t, keyA)
+		kr := parseKeys(t, keyA)
 		network := peertest.New(1)
-		s, got := session(t, kr, "d1", network.Node(1))
+		s, got := newTestSession(t, kr, "d1", network.Node(1))
 		sealer := seal.NewSealer(kr, purposeDatagram)
 		sealed := func(plain []byte) []byte { d, _ := sealer.Seal(nil, plain); return d }
 		other := conntable.NodeIDOf("d2")
-		hb := heartbeat{incarnation: 9, highest: 4, lowest: 1, clock: 1, port: 8849, name: "d2"}
+		hb := heartbeat{incarnation: 9, highestSeq: 4, lowestSeq: 1, clock: 1, port: 8849, name: "d2"}
 		clock := s.cfg.Clock.Now()
 		at := func(clock, seq uint64, b []byte) []byte {
-			return sealed(append((&recordsHead{sequence: seq, clock: clock}).append(nil, other), b...))
+			return sealed(append((&recordsHeader{sequence: seq, clock: clock}).append(nil, other), b...))
 		}
 		body := func(seq uint64, b []byte) []byte { return at(clock, seq, b) }
 		good := sealed(hb.append(nil, other))
-		oldRecord := conn("10.1.0.2:40000", 1) // of 1970, live
-		oldRecord.Version = conntable.Version{Clock: conntable.LiveClock + 1, Node: self}
+		// This record gets a live version from 1970.
+		oldRecord := newRecord("10.1.0.2:40000", 1)
+		oldRecord.Version = conntable.Version{Clock: conntable.LiveClock + 1, Node: testNode}
 		ago, long := encode(t, oldRecord)
 		wrongVersion := hb.append(nil, other)
 		wrongVersion[0] = protocolVersion + 1
 		forged := sealed(hb.append(nil, other))
 		forged[len(forged)-1] ^= 1
-		foreign := seal.NewSealer(keys(t, keyB), purposeDatagram)
+		foreign := seal.NewSealer(parseKeys(t, keyB), purposeDatagram)
 		foreignD, _ := foreign.Seal(nil, hb.append(nil, other))
 		heartbeats := seal.NewSealer(kr, "saru heartbeat")
 		otherPurpose, _ := heartbeats.Seal(nil, hb.append(nil, other))
@@ -109,19 +66,19 @@ func TestWhatIsDropped(t *testing.T) {
 			{"two names for one node", sealed(named.append(nil, other)), DropNameClash},
 			{"an earlier life", oldBootD, DropOldBoot},
 			{"a later protocol", sealed(wrongVersion), DropVersion},
-			{"an unknown type", sealed(appendHead(nil, 99, other)), DropType},
-			{"a bulk message", sealed(appendHead(nil, typeBegin, other)), DropType},
+			{"an unknown type", sealed(appendHeader(nil, 99, other)), DropType},
+			{"a bulk message", sealed(appendHeader(nil, typeBegin, other)), DropType},
 			{"half a heartbeat", sealed(hb.append(nil, other)[:40]), DropMalformed},
 			{"records without a sequence", body(0, nil), DropMalformed},
-			{"a sequence out of range", sealed((&recordsHead{sequence: conntable.MaxClock + 1, clock: clock}).append(nil, other)), DropMalformed},
+			{"a sequence out of range", sealed((&recordsHeader{sequence: conntable.MaxClock + 1, clock: clock}).append(nil, other)), DropMalformed},
 			{"bad groups", body(5, []byte{1, 0x80}), DropBadRecords},
 			{"the same records again", body(5, nil), DropDuplicate},
 			{"a record of long ago", at(long, 6, ago), DropLate},
-			{"missing, of our earlier life", sealed((&missing{ranges: []span{{1, 1}}}).append(nil, other)), DropOldBoot},
-			{"missing, what never was", sealed((&missing{boot: s.sealer.BootID(), ranges: []span{{1, 1 << 31}}}).append(nil, other)), DropNotRetained},
-			{"missing, nothing", sealed((&missing{boot: s.sealer.BootID()}).append(nil, other)), DropMalformed},
-			{"ask for nothing", sealed(appendReceipt(nil, typeAsk, other, seal.BootID{7}, 0)), DropMalformed},
-			{"half an ask", sealed(appendReceipt(nil, typeAsk, other, seal.BootID{7}, 1)[:20]), DropMalformed},
+			{"missing, of our earlier life", sealed((&nack{ranges: []span{{1, 1}}}).append(nil, other)), DropOldBoot},
+			{"missing, what never was", sealed((&nack{boot: s.sealer.BootID(), ranges: []span{{1, 1 << 31}}}).append(nil, other)), DropNotRetained},
+			{"missing, nothing", sealed((&nack{boot: s.sealer.BootID()}).append(nil, other)), DropMalformed},
+			{"ask for nothing", sealed(appendReceipt(nil, typeReceiptRequest, other, seal.BootID{7}, 0)), DropMalformed},
+			{"half an ask", sealed(appendReceipt(nil, typeReceiptRequest, other, seal.BootID{7}, 1)[:20]), DropMalformed},
 			{"receipt of our earlier life", sealed(appendReceipt(nil, typeReceipt, other, seal.BootID{7}, 1)), DropOldBoot},
 			{"receipt for nothing", sealed(appendReceipt(nil, typeReceipt, other, s.sealer.BootID(), 0)), DropMalformed},
 		} {
@@ -129,7 +86,7 @@ func TestWhatIsDropped(t *testing.T) {
 			for i := range s.drops {
 				before[i] = s.drops[i].Load()
 			}
-			s.receive(c.d, from, true)
+			s.receive(c.d, senderAddr, true)
 			for i := range s.drops {
 				want := before[i]
 				if Drop(i) == c.want {
@@ -147,12 +104,12 @@ func TestWhatIsDropped(t *testing.T) {
 	})
 }
 
-func TestPeersAreBounded(t *testing.T) {
-	kr := keys(t, keyA)
-	s, _ := session(t, kr, "d1", peertest.New(1).Node(1))
+func TestNumberOfPeersIsBounded(t *testing.T) {
+	kr := parseKeys(t, keyA)
+	s, _ := newTestSession(t, kr, "d1", peertest.New(1).Node(1))
 	for i := range 2 * maxPeers {
 		sealer := seal.NewSealer(kr, purposeDatagram)
-		hb := heartbeat{incarnation: 1, clock: 1, lowest: 1, port: 1, name: "x" + string(rune('0'+i%10))}
+		hb := heartbeat{incarnation: 1, clock: 1, lowestSeq: 1, port: 1, name: "x" + string(rune('0'+i%10))}
 		d, _ := sealer.Seal(nil, hb.append(nil, conntable.NodeID(i+1)))
 		s.receive(d, netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 1, byte(i)}), 8849), true)
 	}
@@ -161,17 +118,17 @@ func TestPeersAreBounded(t *testing.T) {
 	}
 }
 
-func TestResendingIsBounded(t *testing.T) {
+func TestResendingIsRateLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		kr := keys(t, keyA)
-		s, _ := session(t, kr, "d1", peertest.New(1).Node(1))
+		kr := parseKeys(t, keyA)
+		s, _ := newTestSession(t, kr, "d1", peertest.New(1).Node(1))
 		for range 3000 {
-			s.Send([]conntable.Record{now(s)})
+			s.Send([]conntable.Record{freshRecord(s)})
 		}
 		sealer := seal.NewSealer(kr, purposeDatagram)
 		ask := func() {
-			d, _ := sealer.Seal(nil, (&missing{boot: s.sealer.BootID(), ranges: []span{{1, 3000}}}).append(nil, 77))
-			s.receive(d, from, true)
+			d, _ := sealer.Seal(nil, (&nack{boot: s.sealer.BootID(), ranges: []span{{1, 3000}}}).append(nil, 77))
+			s.receive(d, senderAddr, true)
 		}
 		ask()
 		ask()
@@ -182,30 +139,30 @@ func TestResendingIsBounded(t *testing.T) {
 	})
 }
 
-// Of what a peer misses it gets all that is kept, though what goes before that
-// is not any more.
-func TestResendsWhatIsKept(t *testing.T) {
+// A NACK is answered with all datagrams that are still kept, even if it also asks for older
+// ones.
+func TestNACKIsAnsweredWithRetainedDatagrams(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		kr := keys(t, keyA)
-		s, _ := session(t, kr, "d1", peertest.New(1).Node(1))
+		kr := parseKeys(t, keyA)
+		s, _ := newTestSession(t, kr, "d1", peertest.New(1).Node(1))
 		clocks := []uint64{0}
 		for range ringSize + 10 {
 			time.Sleep(time.Millisecond)
-			r := now(s)
+			r := freshRecord(s)
 			clocks = append(clocks, r.Version.Clock)
 			s.Send([]conntable.Record{r})
 		}
-		for seq := s.ring.lowest(); seq <= s.ring.highest; seq++ {
+		for seq := s.ring.lowestSeq(); seq <= s.ring.highestSeq; seq++ {
 			k, _ := s.ring.get(seq)
-			var h head
-			var rh recordsHead
+			var h header
+			var rh recordsHeader
 			if c, err := h.parse(k.message); err != nil || rh.parse(&h, &c) != nil || rh.sequence != seq || rh.clock != clocks[seq] {
 				t.Errorf("datagram %d is kept as %+v, want clock %d", seq, rh, clocks[seq])
 			}
 		}
 		sealer := seal.NewSealer(kr, purposeDatagram)
-		d, _ := sealer.Seal(nil, (&missing{boot: s.sealer.BootID(), ranges: []span{{1, 20}, {ringSize + 9, ringSize + 100}}}).append(nil, 77))
-		s.receive(d, from, true)
+		d, _ := sealer.Seal(nil, (&nack{boot: s.sealer.BootID(), ranges: []span{{1, 20}, {ringSize + 9, ringSize + 100}}}).append(nil, 77))
+		s.receive(d, senderAddr, true)
 		if s.resent != 9+2 || s.drops[DropNotRetained].Load() != 2 {
 			t.Errorf("%d were sent again, want those from 12 to 20 and the last 2; %d ranges with some that are gone, want 2", s.resent, s.drops[DropNotRetained].Load())
 		}
@@ -215,11 +172,11 @@ func TestResendsWhatIsKept(t *testing.T) {
 
 // A node that is heard by datagrams but cannot be pulled from must not keep a
 // joiner out for ever.
-func TestJoinGoesOnWithoutAPeerThatRefuses(t *testing.T) {
+func TestJoinCompletesWithoutPeerThatRefusesStreams(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(1)
-		kr := keys(t, keyA)
-		s, _ := session(t, kr, "d1", network.Node(1))
+		kr := parseKeys(t, keyA)
+		s, _ := newTestSession(t, kr, "d1", network.Node(1))
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error)
 		go func() { done <- s.Run(ctx) }()
@@ -228,10 +185,10 @@ func TestJoinGoesOnWithoutAPeerThatRefuses(t *testing.T) {
 		sealer := seal.NewSealer(kr, purposeDatagram)
 		go func() {
 			for ctx.Err() == nil {
-				hb := heartbeat{incarnation: 1, clock: 1, lowest: 1, port: peertest.Port, name: "d2"}
+				hb := heartbeat{incarnation: 1, clock: 1, lowestSeq: 1, port: peertest.Port, name: "d2"}
 				d, _ := sealer.Seal(nil, hb.append(nil, conntable.NodeIDOf("d2")))
 				deaf.Broadcast([][]byte{d})
-				time.Sleep(heartbeatEvery)
+				time.Sleep(heartbeatInterval)
 			}
 		}()
 		time.Sleep(DefaultStartPeriod + 100*time.Millisecond)
@@ -253,18 +210,19 @@ func TestJoinGoesOnWithoutAPeerThatRefuses(t *testing.T) {
 		if err := <-done; err != nil {
 			t.Error(err)
 		}
-		time.Sleep(heartbeatEvery) // the deaf one sees it too
+		// Let the goroutine that sends the heartbeats end.
+		time.Sleep(heartbeatInterval)
 	})
 }
 
 func BenchmarkSendReceive(b *testing.B) {
-	kr := keys(b, keyA)
-	s, _ := session(b, kr, "d1", nowhere{})
-	r, _ := session(b, kr, "d2", nowhere{})
-	r.live.deliver = func([]conntable.Record) {}
+	kr := parseKeys(b, keyA)
+	s, _ := newTestSession(b, kr, "d1", discardTransport{})
+	r, _ := newTestSession(b, kr, "d2", discardTransport{})
+	r.liveRecords.deliver = func([]conntable.Record) {}
 	recs := make([]conntable.Record, 100)
 	for i := range recs {
-		recs[i] = conn("10.1.0.1:40000", 1)
+		recs[i] = newRecord("10.1.0.1:40000", 1)
 		recs[i].Client = netip.AddrPortFrom(recs[i].Client.Addr(), uint16(i))
 		recs[i].Version.Node = s.self
 	}
@@ -274,15 +232,25 @@ func BenchmarkSendReceive(b *testing.B) {
 			recs[i].Version = s.cfg.Clock.Next()
 		}
 		s.Send(recs)
-		r.receive(s.out[0], from, true)
+		r.receive(s.outbox[0], senderAddr, true)
 	}
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/float64(len(recs)), "ns/record")
 }
 
-// nowhere is a Transport that loses everything.
-type nowhere struct{ Transport }
+func (discardTransport) Group() bool                           { return true }
+func (discardTransport) Headers() int                          { return ipUDPHeaders }
+func (discardTransport) Broadcast([][]byte) error              { return nil }
+func (discardTransport) SendTo([][]byte, netip.AddrPort) error { return nil }
 
-func (nowhere) Group() bool                           { return true }
-func (nowhere) Headers() int                          { return ipUDPHeaders }
-func (nowhere) Broadcast([][]byte) error              { return nil }
-func (nowhere) SendTo([][]byte, netip.AddrPort) error { return nil }
+// docs/reference.md must explain each Drop.
+func TestDropsAreDocumented(t *testing.T) {
+	text, err := os.ReadFile("../../docs/reference.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range dropNames {
+		if !strings.Contains(string(text), "`"+name+"`") {
+			t.Errorf("docs/reference.md does not say what %q is", name)
+		}
+	}
+}

@@ -11,22 +11,22 @@ import (
 	"saru/internal/seal"
 )
 
-// What a connection may take on the wire, all included, in bytes of UDP
-// payload: IPv4, ten services, in flushes of 50 records or more.
+// These are the limits on UDP payload for each connection, including all overhead. They hold
+// for IPv4, ten services, and flushes of 50 records or more.
 const (
 	newBytes     = 12
 	refreshBytes = 10
 )
 
-// A mix is news as a director tells it: ten services, each with as many real
-// servers, of which one in four has another port than its service.
-type mix struct {
+// A workload generates the records of a director with ten services, each with dests real
+// servers. One service in four maps its port to another.
+type workload struct {
 	rng   *rand.Rand
 	dests int
 	clock *conntable.Clock
 }
 
-func (m *mix) established() conntable.Record {
+func (m *workload) established() conntable.Record {
 	service := m.rng.IntN(10)
 	vip := netip.AddrFrom4([4]byte{203, 0, 113, 100 + byte(service/2)})
 	port := uint16(80 + service%2*363)
@@ -47,9 +47,9 @@ func (m *mix) established() conntable.Record {
 	}
 }
 
-// lively is as established, with a third of the connections on their way out
-// and some that were told of twice since the last flush.
-func (m *mix) lively() conntable.Record {
+// mixed is like established, but a third of the connections are closing, and some have their
+// own version because they changed twice since the last flush.
+func (m *workload) mixed() conntable.Record {
 	r := m.established()
 	switch m.rng.IntN(6) {
 	case 0: // FIN_WAIT
@@ -64,22 +64,22 @@ func (m *mix) lively() conntable.Record {
 	return r
 }
 
-// perRecord sends flushes of so many records, and returns the bytes that each
-// record took in datagrams of the size that an MTU of 1,500 leaves.
-func perRecord(t testing.TB, flush int, next func() conntable.Record, turn func()) float64 {
+// bytesPerRecord encodes flushes of the given size for an MTU of 1,500, and returns the mean
+// size of a record.
+func bytesPerRecord(t testing.TB, flush int, next func() conntable.Record, resetShared func()) float64 {
 	var b batch
-	var d drops
+	var d dropCounters
 	bytes, records := 0, 0
 	for records < 20_000 {
 		recs := make([]conntable.Record, flush)
 		for i := range recs {
 			recs[i] = next()
 		}
-		turn()
-		clock := b.load(recs, self, &d)
+		resetShared()
+		clock := b.load(recs, testNode, &d)
 		for {
-			head := recordsHead{sequence: 10_000_000, clock: clock}
-			message, n := b.next(head.append(nil, self), DefaultDatagram-seal.Overhead)
+			head := recordsHeader{sequence: 10_000_000, clock: clock}
+			message, n := b.appendNextMessage(head.append(nil, testNode), DefaultDatagram-seal.Overhead)
 			if n == 0 {
 				break
 			}
@@ -88,7 +88,7 @@ func perRecord(t testing.TB, flush int, next func() conntable.Record, turn func(
 		}
 	}
 	if n := d[DropUnencodable].Load(); n > 0 {
-		t.Fatalf("%d records cannot be said", n)
+		t.Fatalf("%d records cannot be encoded", n)
 	}
 	return float64(bytes) / float64(records)
 }
@@ -97,9 +97,9 @@ func TestBytesPerRecord(t *testing.T) {
 	for _, dests := range []int{1, 4, 20} {
 		for _, flush := range []int{50, 150, 2000} {
 			t.Run(fmt.Sprintf("%d real servers, flushes of %d", dests, flush), func(t *testing.T) {
-				m := &mix{rand.New(rand.NewPCG(1, 2)), dests, conntable.NewClock(self)}
-				refresh := perRecord(t, flush, m.established, m.clock.ResetShared)
-				lively := perRecord(t, flush, m.lively, m.clock.ResetShared)
+				m := &workload{rand.New(rand.NewPCG(1, 2)), dests, conntable.NewClock(testNode)}
+				refresh := bytesPerRecord(t, flush, m.established, m.clock.ResetShared)
+				lively := bytesPerRecord(t, flush, m.mixed, m.clock.ResetShared)
 				t.Logf("%.1f bytes for a refresh, %.1f in a mix with closing connections", refresh, lively)
 				if dests <= 4 && refresh > refreshBytes {
 					t.Errorf("%.2f bytes for a refresh, want %d at most", refresh, refreshBytes)

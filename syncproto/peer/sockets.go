@@ -21,16 +21,19 @@ import (
 // longAgo is a deadline that interrupts a blocked call.
 var longAgo = time.Unix(1, 0)
 
-// sockets are all sockets of a UDP at one place.
+// sockets are the sockets of a UDP on one interface and address.
 //
 // They are bound to the interface and their addresses have no zone. Package net caches
 // a zone's index, which is wrong after the interface was created again.
 type sockets struct {
 	netif.Location
-	own   *net.UDPConn   // sends everything, receives unicast
-	out   sock.BatchConn // of own
-	group *net.UDPConn   // receives from the group; nil with a list of peers
-	ln    *net.TCPListener
+	// unicast sends all datagrams, and receives those sent to this node alone.
+	unicast *net.UDPConn
+	// batchWriter sends on unicast.
+	batchWriter sock.BatchConn
+	// multicast receives from the group. It is nil with a list of peers.
+	multicast *net.UDPConn
+	ln        *net.TCPListener
 }
 
 func (cfg *UDPConfig) open(at netif.Location) (*sockets, error) {
@@ -43,30 +46,31 @@ func (cfg *UDPConfig) open(at netif.Location) (*sockets, error) {
 
 func (s *sockets) open(cfg *UDPConfig) error {
 	at := netip.AddrPortFrom(s.Addr, cfg.Group.Port())
-	ln, err := (&net.ListenConfig{Control: s.scope(s.Addr)}).Listen(context.Background(), "tcp", at.String())
+	ln, err := (&net.ListenConfig{Control: s.bindIfLinkLocal(s.Addr)}).Listen(context.Background(), "tcp", at.String())
 	if err != nil {
-		return taken("TCP", at, err)
+		return explainListenError("TCP", at, err)
 	}
 	s.ln = ln.(*net.TCPListener)
-	if s.own, err = s.listen(at); err != nil {
+	if s.unicast, err = s.listen(at); err != nil {
 		return err
 	}
-	s.out = sock.NewBatchConn(s.own, s.Addr.Is6())
+	s.batchWriter = sock.NewBatchConn(s.unicast, s.Addr.Is6())
 	if len(cfg.Peers) > 0 {
 		return nil
 	}
-	if s.group, err = s.listen(cfg.Group); err != nil {
+	if s.multicast, err = s.listen(cfg.Group); err != nil {
 		return err
 	}
-	err = sock.NewBatchConn(s.group, s.Addr.Is6()).JoinGroup(s.Interface(), net.UDPAddrFromAddrPort(cfg.Group))
-	if err = errors.Join(err, sock.SendOnLink(s.out, s.Interface())); err != nil {
+	err = sock.NewBatchConn(s.multicast, s.Addr.Is6()).JoinGroup(s.Interface(), net.UDPAddrFromAddrPort(cfg.Group))
+	if err = errors.Join(err, sock.SendOnLink(s.batchWriter, s.Interface())); err != nil {
 		return fmt.Errorf("sync.interface = %q: cannot do multicast to %v: %w; use an interface that can, or list the other directors in sync.peers", s.Name, cfg.Group, err)
 	}
 	return nil
 }
 
-// scope binds a TCP socket to the interface if its own address or the other one is link-local.
-func (s *sockets) scope(other netip.Addr) func(_, _ string, c syscall.RawConn) error {
+// bindIfLinkLocal returns a function that binds a TCP socket to the interface, if the local or
+// the remote address is link-local. Otherwise it returns nil.
+func (s *sockets) bindIfLinkLocal(other netip.Addr) func(_, _ string, c syscall.RawConn) error {
 	if !s.Addr.IsLinkLocalUnicast() && !other.IsLinkLocalUnicast() {
 		return nil
 	}
@@ -76,17 +80,17 @@ func (s *sockets) scope(other netip.Addr) func(_, _ string, c syscall.RawConn) e
 	}
 }
 
-// listen binds to exactly at. A datagram from another interface is not from a peer. No
-// datagram is fragmented.
+// listen opens a UDP socket on exactly the address at. The socket is bound to the interface,
+// since a datagram from another one is not from a peer. It never fragments a datagram.
 func (s *sockets) listen(at netip.AddrPort) (*net.UDPConn, error) {
 	c, err := sock.ListenMulticast(at, sock.MulticastConfig{Device: s.Name, Buffer: receiveBuffer, DontFragment: true})
 	if errors.Is(err, syscall.EADDRINUSE) {
-		return nil, taken("UDP", at, err)
+		return nil, explainListenError("UDP", at, err)
 	}
 	return c, err
 }
 
-func taken(what string, at netip.AddrPort, err error) error {
+func explainListenError(what string, at netip.AddrPort, err error) error {
 	if errors.Is(err, syscall.EADDRINUSE) {
 		return config.ListenErrorf(err, "sync.group: %s port %d is taken on %v; stop the other syncd or program that has it, or name another port", what, at.Port(), at.Addr())
 	}
@@ -100,15 +104,15 @@ func withoutZone(a netip.AddrPort) netip.AddrPort {
 // receive delivers datagrams, one at a time, until ctx ends or the sockets are closed.
 // It always returns an error.
 func (s *sockets) receive(ctx context.Context, deliver Deliverer) error {
-	var one sync.Mutex
+	var deliverMu sync.Mutex
 	g, ctx := errgroup.WithContext(ctx)
-	for _, c := range []*net.UDPConn{s.own, s.group} {
+	for _, c := range []*net.UDPConn{s.unicast, s.multicast} {
 		if c == nil {
 			continue
 		}
 		g.Go(func() error {
 			defer context.AfterFunc(ctx, func() { c.SetReadDeadline(longAgo) })()
-			return receive(c, sock.NewBatchConn(c, s.Addr.Is6()), &one, c == s.group, deliver)
+			return receiveLoop(c, sock.NewBatchConn(c, s.Addr.Is6()), &deliverMu, c == s.multicast, deliver)
 		})
 	}
 	return g.Wait()
@@ -118,7 +122,7 @@ func (s *sockets) Close() (err error) {
 	if s.ln != nil {
 		err = s.ln.Close()
 	}
-	for _, c := range []*net.UDPConn{s.own, s.group} {
+	for _, c := range []*net.UDPConn{s.unicast, s.multicast} {
 		if c != nil {
 			err = errors.Join(err, c.Close())
 		}
@@ -153,6 +157,7 @@ func (l *listener) Accept() (c net.Conn, err error) {
 func (l *listener) Close() error { l.close(); return nil }
 
 func (l *listener) Addr() net.Addr {
-	s, _ := l.bound.Sockets() // closed ones still know their address
+	// Closed sockets still know their address.
+	s, _ := l.bound.Sockets()
 	return s.ln.Addr()
 }

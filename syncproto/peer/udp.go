@@ -24,10 +24,11 @@ var (
 )
 
 const (
-	// receiveBatch datagrams are read by one system call: one at a time lost
-	// 2.4 % at 130,000/s where batches of 16 lost none.
-	receiveBatch  = 32
-	receiveBuffer = 16 << 20 // bytes asked of the kernel, which doubles it
+	// receiveBatch is the number of datagrams that one system call reads. At 130,000 a second,
+	// single reads lost 2.4 % and batches of 16 lost none.
+	receiveBatch = 32
+	// receiveBuffer is the size requested from the kernel, in bytes. The kernel doubles it.
+	receiveBuffer = 16 << 20
 )
 
 // A UDP is the Transport of real networks. It uses IPv4 or IPv6 multicast on one
@@ -39,23 +40,28 @@ const (
 //
 // While Receive runs, the sockets follow the interface and its address.
 type UDP struct {
-	cfg   UDPConfig
-	bound *netif.Binding[*sockets]
-	ln    *listener
-	to    []*net.UDPAddr
+	cfg          UDPConfig
+	bound        *netif.Binding[*sockets]
+	ln           *listener
+	destinations []*net.UDPAddr
 
 	mu sync.Mutex
-	ms []ipv4.Message // for sending
+	// sendMsgs is reused for each batch that is sent. It is guarded by mu.
+	sendMsgs []ipv4.Message
 }
 
-var errAway = errors.New("the network to the peers is down")
+var errNetworkDown = errors.New("the network to the peers is down")
 
-// UDPConfig says where a UDP sends and listens.
+// UDPConfig configures where a UDP sends and listens.
 type UDPConfig struct {
-	Interface *net.Interface   // of the group; with Peers it may be nil
-	Group     netip.AddrPort   // its port is where all nodes listen
-	Peers     []netip.AddrPort // of one address family
-	Log       *slog.Logger     // nil: none
+	// Interface is the interface for multicast. With Peers it may be nil.
+	Interface *net.Interface
+	// Group is the multicast group. All nodes listen on its port, even with Peers.
+	Group netip.AddrPort
+	// Peers, unless empty, replaces multicast. The addresses must be of one family.
+	Peers []netip.AddrPort
+	// Log may be nil.
+	Log *slog.Logger
 }
 
 // IsIPv6 reports whether the transport uses IPv6.
@@ -66,8 +72,8 @@ func (cfg *UDPConfig) IsIPv6() bool {
 	return cfg.Group.Addr().Is6()
 }
 
-// Locate returns the interface and source address that a UDP would use now, or says
-// what is missing.
+// Locate returns the interface and source address that a UDP would use now. The error
+// describes what is missing.
 func (cfg *UDPConfig) Locate() (netif.Location, error) { return netif.Locate(cfg.want()) }
 
 func (cfg *UDPConfig) want() netif.Spec {
@@ -102,9 +108,9 @@ func NewUDP(cfg UDPConfig) (*UDP, error) {
 	if err != nil {
 		return nil, err
 	}
-	u := &UDP{cfg: cfg, bound: bound, ln: newListener(bound), ms: make([]ipv4.Message, receiveBatch)}
+	u := &UDP{cfg: cfg, bound: bound, ln: newListener(bound), sendMsgs: make([]ipv4.Message, receiveBatch)}
 	for _, to := range cfg.destinations() {
-		u.to = append(u.to, net.UDPAddrFromAddrPort(withoutZone(to)))
+		u.destinations = append(u.destinations, net.UDPAddrFromAddrPort(withoutZone(to)))
 	}
 	return u, nil
 }
@@ -114,7 +120,7 @@ func (u *UDP) Receive(ctx context.Context, deliver Deliverer) error {
 	return u.bound.Run(ctx, u.cfg.Log, func(ctx context.Context, s *sockets) error { return s.receive(ctx, deliver) })
 }
 
-// Trouble says why no peer can be reached from this machine, or is empty.
+// Trouble describes why no peer can be reached from this machine, or is empty.
 func (u *UDP) Trouble() string { return u.bound.Problem() }
 
 // Group implements Transport.
@@ -147,9 +153,9 @@ func (u *UDP) Listener() net.Listener { return u.ln }
 func (u *UDP) Dial(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
 	s, ok := u.bound.Sockets()
 	if !ok {
-		return nil, errAway
+		return nil, errNetworkDown
 	}
-	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: s.Addr.AsSlice()}, Control: s.scope(to.Addr())}
+	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: s.Addr.AsSlice()}, Control: s.bindIfLinkLocal(to.Addr())}
 	return d.DialContext(ctx, "tcp", withoutZone(to).String())
 }
 
@@ -158,7 +164,7 @@ func (u *UDP) Broadcast(datagrams [][]byte) error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	var errs []error
-	for _, to := range u.to {
+	for _, to := range u.destinations {
 		errs = append(errs, u.sendLocked(datagrams, to))
 	}
 	return errors.Join(errs...)
@@ -174,19 +180,20 @@ func (u *UDP) SendTo(datagrams [][]byte, to netip.AddrPort) error {
 func (u *UDP) sendLocked(datagrams [][]byte, to *net.UDPAddr) (tooLarge error) {
 	s, ok := u.bound.Sockets()
 	if !ok {
-		return errAway
+		return errNetworkDown
 	}
 	for len(datagrams) > 0 {
-		n := min(len(datagrams), len(u.ms))
+		n := min(len(datagrams), len(u.sendMsgs))
 		for i, d := range datagrams[:n] {
-			if u.ms[i].Buffers == nil {
-				u.ms[i].Buffers = make([][]byte, 1)
+			if u.sendMsgs[i].Buffers == nil {
+				u.sendMsgs[i].Buffers = make([][]byte, 1)
 			}
-			u.ms[i].Buffers[0], u.ms[i].Addr = d, to
+			u.sendMsgs[i].Buffers[0], u.sendMsgs[i].Addr = d, to
 		}
-		sent, err := s.out.WriteBatch(u.ms[:n], 0)
+		sent, err := s.batchWriter.WriteBatch(u.sendMsgs[:n], 0)
 		switch {
-		case errors.Is(err, unix.EMSGSIZE): // the first of them is too large; the others may not be
+		// The first datagram is too large, but the others may not be.
+		case errors.Is(err, unix.EMSGSIZE):
 			tooLarge = fmt.Errorf("send %d bytes to %v: %w", len(datagrams[0]), to, err)
 			sent = 1
 		case err != nil:
@@ -197,11 +204,11 @@ func (u *UDP) sendLocked(datagrams [][]byte, to *net.UDPAddr) (tooLarge error) {
 	return tooLarge
 }
 
-// A Deliverer takes a datagram, and whether it came through the group.
+// A Deliverer receives a datagram, its source, and whether it came by multicast.
 type Deliverer = func(datagram []byte, from netip.AddrPort, group bool)
 
-// receive delivers c's datagrams, one at a time, until a read fails.
-func receive(c *net.UDPConn, pc sock.BatchConn, one *sync.Mutex, group bool, deliver Deliverer) error {
+// receiveLoop delivers c's datagrams, one at a time, until a read fails.
+func receiveLoop(c *net.UDPConn, pc sock.BatchConn, deliverMu *sync.Mutex, group bool, deliver Deliverer) error {
 	ms := make([]ipv4.Message, receiveBatch)
 	for i := range ms {
 		ms[i].Buffers = [][]byte{make([]byte, MaxDatagram)}
@@ -211,13 +218,13 @@ func receive(c *net.UDPConn, pc sock.BatchConn, one *sync.Mutex, group bool, del
 		if err != nil {
 			return fmt.Errorf("receive from peers on %v: %w", c.LocalAddr(), err)
 		}
-		one.Lock()
+		deliverMu.Lock()
 		for i := range ms[:n] {
 			if from, ok := ms[i].Addr.(*net.UDPAddr); ok {
 				ap := from.AddrPort()
 				deliver(ms[i].Buffers[0][:ms[i].N], netip.AddrPortFrom(ap.Addr().Unmap(), ap.Port()), group)
 			}
 		}
-		one.Unlock()
+		deliverMu.Unlock()
 	}
 }

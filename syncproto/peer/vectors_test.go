@@ -10,8 +10,8 @@ import (
 	"saru/test/fixture/vectors"
 )
 
-// What docs/vectors.md says of messages.
-func TestVectors(t *testing.T) {
+// The encoded messages must equal those in docs/vectors.md.
+func TestMessagesMatchDocumentedVectors(t *testing.T) {
 	v := vectors.Load(t, "../../docs/vectors.md", vectors.Messages)
 	if v.Text("datagram purpose") != purposeDatagram || v.Text("stream purpose") != purposeBulk {
 		t.Error("the document has other purposes")
@@ -27,11 +27,11 @@ func TestVectors(t *testing.T) {
 
 	recs := []conntable.Record{vectorRecord(v, "IPv4", node), vectorRecord(v, "IPv6", node)}
 	var b batch
-	var d drops
+	var d dropCounters
 	clock := b.load(recs, node, &d)
-	message, n := b.next((&recordsHead{sequence: 1, clock: clock}).append(nil, node), DefaultDatagram)
+	message, n := b.appendNextMessage((&recordsHeader{sequence: 1, clock: clock}).append(nil, node), DefaultDatagram)
 	if n != len(recs) {
-		t.Errorf("%d of %d records were said", n, len(recs))
+		t.Errorf("%d of %d records were encoded", n, len(recs))
 	}
 	is("records", message)
 	if got := vectorDecode(t, v.Bytes("records")); !reflect.DeepEqual(got, recs) {
@@ -40,14 +40,14 @@ func TestVectors(t *testing.T) {
 
 	horizon := v.Number("both horizon")
 	is("heartbeat", (&heartbeat{
-		incarnation: clock - uint64(time.Minute/time.Microsecond), highest: 1, lowest: 1,
+		incarnation: clock - uint64(time.Minute/time.Microsecond), highestSeq: 1, lowestSeq: 1,
 		clock: horizon + uint64(2*time.Second/time.Microsecond), horizon: horizon, digest: v.Hex("both digest"),
 		connections: 2, flags: flagSynced, port: 8849, name: name, version: protocolVersion, rate: 2,
 	}).append(nil, node))
 	started := horizon + uint64(2*time.Second/time.Microsecond)
 	is("first heartbeat", (&heartbeat{
-		incarnation: started, lowest: 1, clock: started,
-		connections: 2, flags: flagAnswer | flagAnnounces, port: 8849, name: name, version: protocolVersion,
+		incarnation: started, lowestSeq: 1, clock: started,
+		connections: 2, flags: flagWantsHeartbeat | flagAnnouncesFound, port: 8849, name: name, version: protocolVersion,
 	}).append(nil, node))
 	is("pull", appendPull(nil, node, name, nil))
 }
@@ -64,17 +64,17 @@ func vectorRecord(v *vectors.Vectors, name string, node conntable.NodeID) (r con
 // vectorDecode returns the records of a datagram's plaintext.
 func vectorDecode(t *testing.T, message []byte) (out []conntable.Record) {
 	t.Helper()
-	var h head
+	var h header
 	c, err := h.parse(message)
 	if err != nil || h.typ != typeRecords {
 		t.Fatalf("type %d: %v", h.typ, err)
 	}
-	var rh recordsHead
+	var rh recordsHeader
 	if err := rh.parse(&h, &c); err != nil {
 		t.Fatal(err)
 	}
-	m := origin{clock: rh.clock, sender: h.node, age: rh.age}
-	if err := new(decoder).records(c.Rest(), &m, func(r *conntable.Record) { out = append(out, *r) }); err != nil {
+	m := recordContext{clock: rh.clock, sender: h.node, age: rh.age}
+	if err := new(decoder).decodeRecords(c.Rest(), &m, func(r *conntable.Record) { out = append(out, *r) }); err != nil {
 		t.Fatal(err)
 	}
 	return out

@@ -18,9 +18,9 @@ import (
 	"saru/test/fixture/vectors"
 )
 
-const self = conntable.NodeID(0x01020304)
+const testNode = conntable.NodeID(0x01020304)
 
-func conn(client string, state uint16) conntable.Record {
+func newRecord(client string, state uint16) conntable.Record {
 	return conntable.Record{
 		Connection: conntable.Connection{
 			Key: conntable.Key{
@@ -28,7 +28,7 @@ func conn(client string, state uint16) conntable.Record {
 			},
 			Dest: netip.MustParseAddrPort("192.168.6.10:8080"), State: state, Flags: conntable.FlagFwdGate, Timeout: 900 * time.Second,
 		},
-		Version: conntable.Version{Clock: 1_000_000, Node: self}, Remaining: 900 * time.Second,
+		Version: conntable.Version{Clock: 1_000_000, Node: testNode}, Remaining: 900 * time.Second,
 	}
 }
 
@@ -36,87 +36,88 @@ func conn(client string, state uint16) conntable.Record {
 func encode(t testing.TB, recs ...conntable.Record) ([]byte, uint64) {
 	t.Helper()
 	var b batch
-	var d drops
-	clock := b.load(recs, self, &d)
-	out, n := b.next(nil, 1<<16)
+	var d dropCounters
+	clock := b.load(recs, testNode, &d)
+	out, n := b.appendNextMessage(nil, 1<<16)
 	if n != len(recs) {
 		t.Fatalf("encoded %d of %d records", n, len(recs))
 	}
 	return out, clock
 }
 
-func body(t testing.TB, recs ...conntable.Record) []byte {
+func encodeBody(t testing.TB, recs ...conntable.Record) []byte {
 	t.Helper()
 	b, _ := encode(t, recs...)
 	return b
 }
 
-func decode(t testing.TB, b []byte, m origin) []conntable.Record {
+func decode(t testing.TB, b []byte, m recordContext) []conntable.Record {
 	t.Helper()
-	m.sender = self
+	m.sender = testNode
 	var out []conntable.Record
-	if err := new(decoder).records(b, &m, func(r *conntable.Record) { out = append(out, *r) }); err != nil {
+	if err := new(decoder).decodeRecords(b, &m, func(r *conntable.Record) { out = append(out, *r) }); err != nil {
 		t.Fatal(err)
 	}
 	return out
 }
 
-func TestGoldenGroups(t *testing.T) {
-	three := []conntable.Record{conn("10.1.0.1:40000", 1), conn("10.1.0.2:40001", 1), conn("10.1.0.3:40002", 1)}
+func TestRecordGroupsEncodeToGoldenBytes(t *testing.T) {
+	three := []conntable.Record{newRecord("10.1.0.1:40000", 1), newRecord("10.1.0.2:40001", 1), newRecord("10.1.0.3:40002", 1)}
 	three[2].Dest = netip.MustParseAddrPort("192.168.6.11:8081")
-	closing := conn("10.1.0.4:40003", 4)
+	closing := newRecord("10.1.0.4:40003", 4)
 	closing.Timeout, closing.Remaining, closing.Virtual = 120*time.Second, 120*time.Second, netip.MustParseAddrPort("10.9.1.100:443")
 	closing.Dest = netip.MustParseAddrPort("192.168.7.10:443")
 	closing.Version.Clock -= 50
-	full := conn("10.1.0.3:0", 1)
+	full := newRecord("10.1.0.3:0", 1)
 	full.Template, full.Flags, full.FWMark = true, full.Flags|conntable.FlagTemplate, 5
 	full.Remaining, full.Version.Node = 60*time.Second, 9
 	full.PEName, full.PEData = "sip", []byte("id")
 	full.Seq = &conntable.SeqPair{In: conntable.Seq{Init: 1, Delta: 2, Prev: 3}, Out: conntable.Seq{Init: 4, Delta: 5, Prev: 6}}
-	mixed := conn("10.1.0.5:40004", 1)
+	mixed := newRecord("10.1.0.5:40004", 1)
 	mixed.Dest = netip.MustParseAddrPort("[2001:db8::a]:80")
-	six := conn("[2001:db8::1]:40000", 4)
+	six := newRecord("[2001:db8::1]:40000", 4)
 	six.Virtual, six.Dest = netip.MustParseAddrPort("[2001:db8::100]:80"), netip.MustParseAddrPort("[2001:db8::a]:80")
 	six.Timeout, six.Remaining, six.Deleted = 120*time.Second, 120*time.Second, true
 
 	groups := vectors.Load(t, "../../docs/vectors.md", vectors.Groups)
 	for name, got := range map[string][]byte{
-		"four records":      body(t, append(three, closing)...),
-		"all that there is": body(t, full),
-		"other family":      body(t, mixed),
-		"gone":              body(t, six),
+		"four records":      encodeBody(t, append(three, closing)...),
+		"all that there is": encodeBody(t, full),
+		"other family":      encodeBody(t, mixed),
+		"gone":              encodeBody(t, six),
 	} {
 		if want := groups.Bytes(name); !bytes.Equal(got, want) {
 			t.Errorf("%s:\n got %x\nwant %x", name, got, want)
 		}
 	}
-	if got := decode(t, body(t, mixed, three[0]), origin{clock: 1_000_000}); !reflect.DeepEqual(got, []conntable.Record{three[0], mixed}) {
+	if got := decode(t, encodeBody(t, mixed, three[0]), recordContext{clock: 1_000_000}); !reflect.DeepEqual(got, []conntable.Record{three[0], mixed}) {
 		t.Errorf("decoded %+v", got)
 	}
 	b, clock := encode(t, full)
-	if got := decode(t, b, origin{clock: clock}); !reflect.DeepEqual(got, []conntable.Record{full}) {
+	if got := decode(t, b, recordContext{clock: clock}); !reflect.DeepEqual(got, []conntable.Record{full}) {
 		t.Errorf("decoded %+v\nwant %+v", got, full)
 	}
 }
 
-func TestGoldenMessages(t *testing.T) {
+func TestControlMessagesEncodeToGoldenBytes(t *testing.T) {
 	v := vectors.Load(t, "../../docs/vectors.md", vectors.Others)
 	boot := seal.BootID{1, 2, 3, 4, 5, 6, 7, 8}
-	items := []ServiceItem{ // in another order than the digest's
+	// The items are not in the digest's order.
+	items := []ServiceItem{
 		{v.Text("services' second name"), v.Text("services' second value")},
 		{v.Text("services' first name"), v.Text("services' first value")},
 	}
 	for name, got := range map[string][]byte{
-		"records head": (&recordsHead{sequence: 300, clock: 1_000_100, age: 33 * time.Millisecond}).append(nil, self),
+		"records head": (&recordsHeader{sequence: 300, clock: 1_000_100, age: 33 * time.Millisecond}).append(nil, testNode),
 		"answering heartbeat": (&heartbeat{
-			incarnation: 1, highest: 9, lowest: 2, clock: 3, horizon: 4, digest: 5,
+			incarnation: 1, highestSeq: 9, lowestSeq: 2, clock: 3, horizon: 4, digest: 5,
 			connections: 6, flags: flagSynced, port: 8849, name: "d1", version: 2, streams: 3, rate: 100_000,
-			ask: 7, answers: []answer{{9, 8}}, paths: []path{{8, 1472, true}},
-		}).append(nil, self),
-		"missing":  (&missing{boot: boot, ranges: []span{{3, 3}, {5, 9}}}).append(nil, self),
-		"ask":      appendReceipt(nil, typeAsk, self, boot, 9),
-		"receipt":  appendReceipt(nil, typeReceipt, self, boot, 9),
-		"services": appendServices(nil, self, newServiceList(items).digest),
+			question: 7, answers: []answer{{9, 8}}, paths: []pathReport{{8, 1472, true}},
+		}).append(nil, testNode),
+		"missing":  (&nack{boot: boot, ranges: []span{{3, 3}, {5, 9}}}).append(nil, testNode),
+		"ask":      appendReceipt(nil, typeReceiptRequest, testNode, boot, 9),
+		"receipt":  appendReceipt(nil, typeReceipt, testNode, boot, 9),
+		"services": appendServices(nil, testNode, newServiceList(items).digest),
 	} {
 		if want := v.Bytes(name); !bytes.Equal(got, want) {
 			t.Errorf("%s:\n got %x\nwant %x", name, got, want)
@@ -125,16 +126,16 @@ func TestGoldenMessages(t *testing.T) {
 }
 
 // The document's answer to a pull is read to its end.
-func TestGoldenPull(t *testing.T) {
+func TestGoldenPullStreamIsDecoded(t *testing.T) {
 	v := vectors.Load(t, "../../docs/vectors.md", vectors.Pull)
 	frames := [][]byte{v.Bytes("begin"), append(v.Bytes("bulk head"), v.Bytes("four records")...), v.Bytes("mark"), v.Bytes("end")}
-	if got := appendBegin(nil, self, 300, 1_000_000, 4); !bytes.Equal(got, frames[0]) {
+	if got := appendBegin(nil, testNode, 300, 1_000_000, 4); !bytes.Equal(got, frames[0]) {
 		t.Errorf("begin is %x, the document says %x", got, frames[0])
 	}
-	if got := appendEnd(nil, self, 4); !bytes.Equal(got, frames[3]) {
+	if got := appendEnd(nil, testNode, 4); !bytes.Equal(got, frames[3]) {
 		t.Errorf("end is %x, the document says %x", got, frames[3])
 	}
-	s, got := session(t, keys(t, keyA), "d1", peertest.New(1).Node(1))
+	s, got := newTestSession(t, parseKeys(t, keyA), "d1", peertest.New(1).Node(1))
 	a, b := net.Pipe()
 	defer a.Close()
 	defer b.Close()
@@ -151,12 +152,12 @@ func TestGoldenPull(t *testing.T) {
 		t.Fatal(err)
 	}
 	var state pullProgress
-	r := bulkReader{s: s, t: pullTarget{peer: &peerState{}}, st: &state, merge: deliveries{deliver: s.cfg.Deliver}}
+	r := bulkReader{session: s, target: pullTarget{peer: &peerState{}}, progress: &state, buffer: deliveryBuffer{deliver: s.cfg.Deliver}}
 	if err := r.read(st); err != nil {
 		t.Fatal(err)
 	}
 	mark := frames[2][8:]
-	if len(*got) != 4 || state.highest != 300 || state.total != 4 || state.marked != 4 || !bytes.Equal(state.mark, mark) {
+	if len(*got) != 4 || state.highestSeq != 300 || state.total != 4 || state.recordsAtMark != 4 || !bytes.Equal(state.mark, mark) {
 		t.Errorf("read %+v, %d records; want 4 and the mark %x", state, len(*got), mark)
 	}
 }
@@ -192,23 +193,23 @@ func drawRecord(t *rapid.T) conntable.Record {
 	return r
 }
 
-func TestRecordsComeBackInAnyBatch(t *testing.T) {
+func TestRecordsRoundTripAtAnyMessageSize(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		recs := rapid.SliceOfN(rapid.Custom(drawRecord), 1, 40).Draw(t, "records")
 		limit := rapid.IntRange(500, 2000).Draw(t, "limit")
 		var b batch
-		var d drops
-		m := origin{sender: self, clock: b.load(recs, self, &d)}
+		var d dropCounters
+		m := recordContext{sender: testNode, clock: b.load(recs, testNode, &d)}
 		want, got := map[int]bool{}, 0
 		for {
-			body, n := b.next(nil, limit)
+			body, n := b.appendNextMessage(nil, limit)
 			if n == 0 {
 				break
 			}
 			if len(body) > limit {
 				t.Fatalf("a body of %d bytes, limit %d", len(body), limit)
 			}
-			err := new(decoder).records(body, &m, func(r *conntable.Record) {
+			err := new(decoder).decodeRecords(body, &m, func(r *conntable.Record) {
 				for i := range recs {
 					if !want[i] && reflect.DeepEqual(*r, recs[i]) {
 						want[i] = true
@@ -223,41 +224,41 @@ func TestRecordsComeBackInAnyBatch(t *testing.T) {
 			}
 		}
 		if got != len(recs) {
-			t.Fatalf("%d of %d came back; %d cannot be said", got, len(recs), d[DropUnencodable].Load())
+			t.Fatalf("%d of %d came back; %d cannot be encoded", got, len(recs), d[DropUnencodable].Load())
 		}
 	})
 }
 
-func TestWhatCannotBeSaid(t *testing.T) {
-	mixed, two := conn("10.1.0.1:40000", 1), conn("10.1.0.1:40000", 1)
+func TestUnencodableRecordsAreCounted(t *testing.T) {
+	mixed, two := newRecord("10.1.0.1:40000", 1), newRecord("10.1.0.1:40000", 1)
 	mixed.Dest = netip.MustParseAddrPort("[2001:db8::1]:80")
 	two.Virtual = netip.MustParseAddrPort("[2001:db8::1]:80")
-	recs := []conntable.Record{two, mixed, conn("10.1.0.1:40000", 256), {}, conn("10.1.0.1:1", 1)}
+	recs := []conntable.Record{two, mixed, newRecord("10.1.0.1:40000", 256), {}, newRecord("10.1.0.1:1", 1)}
 	var b batch
-	var d drops
-	b.load(slices.Clone(recs), self, &d)
-	if _, n := b.next(nil, 1400); n != 2 || d[DropUnencodable].Load() != uint64(5-n) {
+	var d dropCounters
+	b.load(slices.Clone(recs), testNode, &d)
+	if _, n := b.appendNextMessage(nil, 1400); n != 2 || d[DropUnencodable].Load() != uint64(5-n) {
 		t.Errorf("encoded %d, counted %d; want 2 and 3", n, d[DropUnencodable].Load())
 	}
 }
 
-func TestAgeShortensWhatRemains(t *testing.T) {
-	b, clock := encode(t, conn("10.1.0.1:40000", 1))
-	if got := decode(t, b, origin{clock: clock, age: 3 * time.Second})[0].Remaining; got != 897*time.Second {
+func TestMessageAgeShortensRemainingTime(t *testing.T) {
+	b, clock := encode(t, newRecord("10.1.0.1:40000", 1))
+	if got := decode(t, b, recordContext{clock: clock, age: 3 * time.Second})[0].Remaining; got != 897*time.Second {
 		t.Errorf("remaining %v, want 897 s", got)
 	}
 }
 
-func TestGapsAgainstASet(t *testing.T) {
+func TestGapSetMatchesMapModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		var g gaps
+		var g gapSet
 		begin := rapid.Uint64Range(0, 5).Draw(t, "begin")
-		g.begin(begin)
+		g.reset(begin)
 		have, top := map[uint64]bool{}, begin
 		t.Repeat(map[string]func(*rapid.T){
 			"heard": func(t *rapid.T) {
 				seq := rapid.Uint64Range(begin+1, begin+60).Draw(t, "seq")
-				wanted, lost := g.heard(seq)
+				wanted, lost := g.noteReceived(seq)
 				if wanted == have[seq] {
 					t.Fatalf("heard %d: wanted %v, had %v", seq, wanted, have[seq])
 				}
@@ -267,16 +268,16 @@ func TestGapsAgainstASet(t *testing.T) {
 				have[seq] = true
 				top = max(top, seq)
 			},
-			"told": func(t *rapid.T) {
+			"sent up to": func(t *rapid.T) {
 				seq := rapid.Uint64Range(begin, begin+60).Draw(t, "seq")
-				if lost, want := g.announced(seq), max(seq, top)-top; lost != want {
-					t.Fatalf("told %d after %d: lost %d, want %d", seq, top, lost, want)
+				if lost, want := g.noteSentUpTo(seq), max(seq, top)-top; lost != want {
+					t.Fatalf("sent up to %d after %d: lost %d, want %d", seq, top, lost, want)
 				}
 				top = max(top, seq)
 			},
 			"forget": func(t *rapid.T) {
 				seq := rapid.Uint64Range(begin, begin+60).Draw(t, "seq")
-				g.forget(seq)
+				g.dropUpTo(seq)
 				for s := begin + 1; s <= seq; s++ {
 					have[s] = true
 				}
@@ -304,14 +305,15 @@ func TestGapsAgainstASet(t *testing.T) {
 	})
 }
 
-func TestRingKeepsTheLast(t *testing.T) {
-	var r ring
+func TestResendRingKeepsNewestDatagrams(t *testing.T) {
+	var r resendRing
 	for i := range uint64(ringSize + 10) {
-		r.store(append(r.slot(), byte(i+1)), time.Time{})
+		r.store(append(r.nextBuffer(), byte(i+1)), time.Time{})
 	}
-	_ = append(r.slot(), 0) // of which nothing comes
-	if _, ok := r.get(11); ok || r.lowest() != 12 {
-		t.Errorf("lowest %d, and 11 is there: %v", r.lowest(), ok)
+	// This message is begun, but never stored.
+	_ = append(r.nextBuffer(), 0)
+	if _, ok := r.get(11); ok || r.lowestSeq() != 12 {
+		t.Errorf("lowest %d, and 11 is there: %v", r.lowestSeq(), ok)
 	}
 	if k, ok := r.get(12); !ok || k.message[0] != 12 {
 		t.Errorf("12: %v %v", k, ok)
@@ -323,7 +325,7 @@ func TestRingKeepsTheLast(t *testing.T) {
 
 func FuzzRecords(f *testing.F) {
 	for _, r := range releasedRecords() {
-		b, clock := encode(f, r, r, conn("10.1.0.2:40001", 4))
+		b, clock := encode(f, r, r, newRecord("10.1.0.2:40001", 4))
 		f.Add(b, clock)
 		f.Add(b[:len(b)-1], clock)
 	}
@@ -331,42 +333,42 @@ func FuzzRecords(f *testing.F) {
 	f.Add([]byte{changeKind, 0, 6, 1, 0, 3, 0x84, 0x80, 0}, uint64(0)) // a padded uvarint
 	f.Add([]byte{0xff, 0xff, 0xff}, uint64(0))
 	f.Fuzz(func(t *testing.T, b []byte, clock uint64) {
-		m := origin{clock: clock % conntable.MaxClock, sender: self}
+		m := recordContext{clock: clock % conntable.MaxClock, sender: testNode}
 		var recs []conntable.Record
-		new(decoder).records(b, &m, func(r *conntable.Record) {
+		new(decoder).decodeRecords(b, &m, func(r *conntable.Record) {
 			if r.Remaining > r.Timeout || r.Remaining < 0 || r.Version.Clock > conntable.MaxClock {
 				t.Fatalf("delivered %+v", *r)
 			}
 			recs = append(recs, *r)
 		})
-		// What decodes can be said again, and means the same.
+		// Records that were decoded can be encoded and decoded again.
 		if len(recs) == 0 {
 			return
 		}
 		var enc batch
-		var d drops
-		m = origin{clock: enc.load(recs, self, &d), sender: self}
-		body, n := enc.next(nil, 1<<24)
+		var d dropCounters
+		m = recordContext{clock: enc.load(recs, testNode, &d), sender: testNode}
+		body, n := enc.appendNextMessage(nil, 1<<24)
 		again := 0
-		if err := new(decoder).records(body, &m, func(*conntable.Record) { again++ }); err != nil || again != n || n != len(recs) {
+		if err := new(decoder).decodeRecords(body, &m, func(*conntable.Record) { again++ }); err != nil || again != n || n != len(recs) {
 			t.Fatalf("%d of %d again: %v", again, len(recs), err)
 		}
 	})
 }
 
 func FuzzMessages(f *testing.F) {
-	f.Add((&heartbeat{incarnation: 1, highest: 9, lowest: 2, clock: 3, port: 8849, name: "d1"}).append(nil, self))
+	f.Add((&heartbeat{incarnation: 1, highestSeq: 9, lowestSeq: 2, clock: 3, port: 8849, name: "d1"}).append(nil, testNode))
 	f.Add((&heartbeat{
-		incarnation: 1, highest: 9, lowest: 2, clock: 3, port: 8849, name: "d1", version: protocolVersion, ask: 4,
-		answers: []answer{{5, 6}}, paths: []path{{node: 7, size: 1400}, {node: 8, alone: true}},
-	}).append(nil, self))
-	f.Add((&missing{ranges: []span{{1, 2}}}).append(nil, self))
-	f.Add(appendReceipt(nil, typeAsk, self, seal.BootID{1}, 7))
-	f.Add(appendReceipt(nil, typeReceipt, self, seal.BootID{1}, 7))
-	f.Add((&recordsHead{sequence: 7}).append(nil, self))
-	f.Add(appendPull(nil, self, "d1", nil))
+		incarnation: 1, highestSeq: 9, lowestSeq: 2, clock: 3, port: 8849, name: "d1", version: protocolVersion, question: 4,
+		answers: []answer{{5, 6}}, paths: []pathReport{{node: 7, size: 1400}, {node: 8, needsUnicast: true}},
+	}).append(nil, testNode))
+	f.Add((&nack{ranges: []span{{1, 2}}}).append(nil, testNode))
+	f.Add(appendReceipt(nil, typeReceiptRequest, testNode, seal.BootID{1}, 7))
+	f.Add(appendReceipt(nil, typeReceipt, testNode, seal.BootID{1}, 7))
+	f.Add((&recordsHeader{sequence: 7}).append(nil, testNode))
+	f.Add(appendPull(nil, testNode, "d1", nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		var m head
+		var m header
 		rest, err := m.parse(b)
 		if err != nil {
 			return
@@ -375,7 +377,7 @@ func FuzzMessages(f *testing.F) {
 		node := m.node
 		switch m.typ {
 		case typeRecords:
-			var h recordsHead
+			var h recordsHeader
 			if h.parse(&m, &rest) == nil {
 				again = h.append(nil, node)
 			}
@@ -383,15 +385,15 @@ func FuzzMessages(f *testing.F) {
 			var h heartbeat
 			if name, err := h.parse(&rest); err == nil {
 				h.name = string(name)
-				heartbeatSurvives(t, &h)
+				checkHeartbeatRoundTrip(t, &h)
 			}
-		case typeMissing:
-			var n missing
+		case typeNACK:
+			var n nack
 			if n.parse(&rest) == nil {
 				again = n.append(nil, node)
-				copy(again[headSize+10:], b[headSize+10:headSize+12]) // reserved
+				copy(again[headerSize+10:], b[headerSize+10:headerSize+12]) // reserved
 			}
-		case typeAsk, typeReceipt:
+		case typeReceiptRequest, typeReceipt:
 			if boot, sequence, err := parseReceipt(&rest); err == nil {
 				again = appendReceipt(nil, m.typ, node, boot, sequence)
 			}
@@ -409,12 +411,12 @@ func FuzzMessages(f *testing.F) {
 	})
 }
 
-// heartbeatSurvives encodes a heartbeat that was read, and reads it again. Bytes
-// are not compared: some bits are reserved.
-func heartbeatSurvives(t *testing.T, h *heartbeat) {
+// checkHeartbeatRoundTrip encodes a parsed heartbeat, and parses it again. The bytes are not
+// compared, because some bits are reserved.
+func checkHeartbeatRoundTrip(t *testing.T, h *heartbeat) {
 	t.Helper()
-	var m head
-	rest, err := m.parse(h.append(nil, self))
+	var m header
+	rest, err := m.parse(h.append(nil, testNode))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -425,30 +427,30 @@ func heartbeatSurvives(t *testing.T, h *heartbeat) {
 	}
 }
 
-// The frames of an answer to a pull, one at a time.
+// FuzzBulk feeds single frames to the reader of a pull.
 func FuzzBulk(f *testing.F) {
-	s, got := session(f, keys(f, keyA), "d1", peertest.New(1).Node(1))
-	records, clock := encode(f, conn("10.1.0.1:40000", 1))
-	bulk := appendHead(nil, typeBulk, self)
+	s, got := newTestSession(f, parseKeys(f, keyA), "d1", peertest.New(1).Node(1))
+	records, clock := encode(f, newRecord("10.1.0.1:40000", 1))
+	bulk := appendHeader(nil, typeBulk, testNode)
 	f.Add(append(binary.BigEndian.AppendUint64(bulk, clock), records...), true)
-	f.Add(appendBegin(nil, self, 9, 1<<40, 3), false)
-	f.Add(new(conntable.Cursor).AppendTo(appendHead(nil, typeMark, self)), true)
+	f.Add(appendBegin(nil, testNode, 9, 1<<40, 3), false)
+	f.Add(new(conntable.Cursor).AppendTo(appendHeader(nil, typeMark, testNode)), true)
 	f.Fuzz(func(t *testing.T, b []byte, begun bool) {
-		var h head
+		var h header
 		c, err := h.parse(b)
 		if err != nil {
 			return
 		}
 		*got = (*got)[:0]
-		r := bulkReader{s: s, t: pullTarget{peer: &peerState{}}, st: &pullProgress{}, begun: begun, merge: deliveries{deliver: s.cfg.Deliver}}
-		err = r.frame(&h, &c)
+		r := bulkReader{session: s, target: pullTarget{peer: &peerState{}}, progress: &pullProgress{}, begun: begun, buffer: deliveryBuffer{deliver: s.cfg.Deliver}}
+		err = r.readFrame(&h, &c)
 		switch {
 		case err == nil && begun == (h.typ == typeBegin):
 			t.Errorf("a frame of type %d was taken, the stream had begun: %v", h.typ, begun)
-		case r.came != uint64(len(*got)) || r.came != r.st.records:
-			t.Errorf("%d records counted, %d for the pull, %d delivered", r.came, r.st.records, len(*got))
-		case r.st.mark != nil && len(r.st.mark) != conntable.CursorSize:
-			t.Errorf("a mark of %d bytes", len(r.st.mark))
+		case r.received != uint64(len(*got)) || r.received != r.progress.records:
+			t.Errorf("%d records counted, %d for the pull, %d delivered", r.received, r.progress.records, len(*got))
+		case r.progress.mark != nil && len(r.progress.mark) != conntable.CursorSize:
+			t.Errorf("a mark of %d bytes", len(r.progress.mark))
 		}
 	})
 }
@@ -456,19 +458,19 @@ func FuzzBulk(f *testing.F) {
 func BenchmarkEncode(b *testing.B) {
 	recs := make([]conntable.Record, 1000)
 	for i := range recs {
-		recs[i] = conn("10.1.0.1:40000", 1)
+		recs[i] = newRecord("10.1.0.1:40000", 1)
 		recs[i].Client = netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 1, byte(i >> 8), byte(i)}), 40000)
 		recs[i].Dest = netip.AddrPortFrom(netip.AddrFrom4([4]byte{192, 168, 6, byte(i % 10)}), 80)
 	}
 	var enc batch
-	var d drops
+	var d dropCounters
 	buf := make([]byte, 0, 1500)
 	bytesOut := 0
 	b.ReportAllocs()
 	for b.Loop() {
-		enc.load(recs, self, &d)
+		enc.load(recs, testNode, &d)
 		for {
-			body, n := enc.next(buf[:0], 1400)
+			body, n := enc.appendNextMessage(buf[:0], 1400)
 			if n == 0 {
 				break
 			}
@@ -482,30 +484,31 @@ func BenchmarkEncode(b *testing.B) {
 func BenchmarkDecode(b *testing.B) {
 	var recs []conntable.Record
 	for i := range 100 {
-		recs = append(recs, conn("10.1.0.1:40000", 1))
+		recs = append(recs, newRecord("10.1.0.1:40000", 1))
 		recs[i].Client = netip.AddrPortFrom(recs[i].Client.Addr(), uint16(i))
 	}
 	body, _ := encode(b, recs...)
 	tab := conntable.New(1000)
-	m := origin{clock: 2_000_000, sender: self}
+	m := recordContext{clock: 2_000_000, sender: testNode}
 	var d decoder
 	b.ReportAllocs()
 	for b.Loop() {
 		m.clock++
-		d.records(body, &m, func(r *conntable.Record) { tab.Apply(r, conntable.ToKernel) })
+		d.decodeRecords(body, &m, func(r *conntable.Record) { tab.Apply(r, conntable.ToKernel) })
 	}
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/100, "ns/record")
 }
 
-// Whatever asks for a repair, only slices that really differ are sent.
+// A repair request is accepted only if it is complete, and names a horizon whose digests are
+// known.
 func FuzzRepair(f *testing.F) {
-	kr := keys(f, keyA)
-	s, _ := session(f, kr, "d1", peertest.New(1).Node(1))
+	kr := parseKeys(f, keyA)
+	s, _ := newTestSession(f, kr, "d1", peertest.New(1).Node(1))
 	var own conntable.Digests
 	own[7] = 1
 	s.ownSlices.set(1<<40, &own)
 	request := func(horizon uint64, d *conntable.Digests) []byte {
-		return appendRepair(nil, self, "d2", horizon, d)[headSize+3:]
+		return appendRepair(nil, testNode, "d2", horizon, d)[headerSize+3:]
 	}
 	f.Add(request(1<<40, &own))
 	f.Add(request(1<<40, &conntable.Digests{}))
@@ -513,7 +516,7 @@ func FuzzRepair(f *testing.F) {
 	f.Add(request(0, &own))
 	f.Add([]byte{})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		diff, err := s.parseRepair(newCursor(b))
+		diff, err := s.parseRepair(newReader(b))
 		switch {
 		case err != nil && diff != nil:
 			t.Errorf("slices %v with error %v", diff, err)

@@ -23,20 +23,24 @@ const Port = 8849
 // queueSize is how many datagrams wait for a reader; more are lost.
 const queueSize = 1 << 14
 
-// A Network connects Nodes. Its fields may be changed by Set while it works.
+// A Network connects Nodes. Its Set methods may be called while the nodes run.
 type Network struct {
 	mu    sync.Mutex
 	rng   *rand.Rand
 	nodes map[netip.Addr]*Node
-	addrs []netip.Addr // of nodes, ascending
+	// addrs has the keys of nodes, in ascending order.
+	addrs []netip.Addr
 	loss  float64
 	delay time.Duration
 	cut   map[[2]netip.Addr]bool
 	lost  int
 
 	pruned map[netip.Addr]bool
-	mtu    int // of UDP payloads, 0: none
-	refuse int // sending a larger payload fails; 0: no limit
+	// mtu is the largest UDP payload that is not lost. 0 means no limit.
+	mtu int
+	// refuseAbove is the largest UDP payload that can be sent without an error. 0 means no
+	// limit.
+	refuseAbove int
 
 	streamDelay time.Duration
 	streamBreak int
@@ -48,11 +52,10 @@ func New(seed uint64) *Network {
 	return &Network{rng: rand.New(rand.NewPCG(seed, seed)), nodes: map[netip.Addr]*Node{}, cut: map[[2]netip.Addr]bool{}, pruned: map[netip.Addr]bool{}, delay: 100 * time.Microsecond}
 }
 
-// SetLoss makes the network lose that part of all datagrams, 0 to 1.
+// SetLoss sets the fraction of datagrams that are lost, from 0 to 1.
 func (n *Network) SetLoss(part float64) { n.mu.Lock(); n.loss = part; n.mu.Unlock() }
 
-// SetCut cuts both ways between two nodes, for datagrams and new streams, or
-// mends them.
+// SetCut cuts or restores both directions between two nodes, for datagrams and new streams.
 func (n *Network) SetCut(a, b *Node, cut bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -60,13 +63,13 @@ func (n *Network) SetCut(a, b *Node, cut bool) {
 	n.cut[[2]netip.Addr{b.addr, a.addr}] = cut
 }
 
-// SetStreamDelay makes each piece of a stream that is written take so long.
+// SetStreamDelay delays each write of a stream's server by d.
 func (n *Network) SetStreamDelay(d time.Duration) { n.mu.Lock(); n.streamDelay = d; n.mu.Unlock() }
 
 // SetNoStreams makes every Dial fail, like a firewall that passes only datagrams.
 func (n *Network) SetNoStreams(refuse bool) { n.mu.Lock(); n.noStreams = refuse; n.mu.Unlock() }
 
-// BreakStream breaks the next stream that has carried so many bytes to its client.
+// BreakStream breaks the next stream that has carried after bytes to its client.
 func (n *Network) BreakStream(after int) { n.mu.Lock(); n.streamBreak = after; n.mu.Unlock() }
 
 // Broken reports whether BreakStream has taken effect.
@@ -85,12 +88,12 @@ func (n *Network) SetMTU(bytes int) { n.mu.Lock(); n.mtu = bytes; n.mu.Unlock() 
 
 // RefuseAbove makes the nodes refuse to send larger datagrams, in bytes of UDP
 // payload, as a system does that knows an MTU; 0 ends that.
-func (n *Network) RefuseAbove(bytes int) { n.mu.Lock(); n.refuse = bytes; n.mu.Unlock() }
+func (n *Network) RefuseAbove(bytes int) { n.mu.Lock(); n.refuseAbove = bytes; n.mu.Unlock() }
 
-// Lost is how many datagrams were lost so far.
+// Lost returns how many datagrams were lost so far.
 func (n *Network) Lost() int { n.mu.Lock(); defer n.mu.Unlock(); return n.lost }
 
-// Node adds the node number i, 1 to 254, in place of an earlier one.
+// Node adds node number i, from 1 to 254. It replaces an earlier node with that number.
 func (n *Network) Node(i int) *Node {
 	nd := &Node{
 		net: n, addr: netip.AddrFrom4([4]byte{10, 0, 0, byte(i)}),
@@ -110,7 +113,8 @@ func (n *Network) Get(i int) *Node {
 	return n.nodes[netip.AddrFrom4([4]byte{10, 0, 0, byte(i)})]
 }
 
-// Inject makes a datagram that nobody sent come to the node number i.
+// Inject delivers a datagram to node number i, as if it had come by multicast from the address
+// from.
 func (n *Network) Inject(i int, datagram []byte, from netip.AddrPort) {
 	n.Get(i).in <- packet{slices.Clone(datagram), from, true}
 }
@@ -123,13 +127,15 @@ type packet struct {
 
 // A Node is one node's peer.Transport.
 type Node struct {
-	net    *Network
-	addr   netip.Addr
-	in     chan packet
-	onWire []packet // in the order in which they were sent
-	accept chan net.Conn
-	closed chan struct{}
-	once   sync.Once
+	net  *Network
+	addr netip.Addr
+	in   chan packet
+	// inFlight holds the datagrams on their way to this node, in the order in which they were
+	// sent.
+	inFlight []packet
+	accept   chan net.Conn
+	closed   chan struct{}
+	once     sync.Once
 }
 
 func (nd *Node) send(datagrams [][]byte, group bool, pick func(netip.Addr) bool) (refused error) {
@@ -137,11 +143,12 @@ func (nd *Node) send(datagrams [][]byte, group bool, pick func(netip.Addr) bool)
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, d := range datagrams {
-		if n.refuse > 0 && len(d) > n.refuse {
+		if n.refuseAbove > 0 && len(d) > n.refuseAbove {
 			refused = syscall.EMSGSIZE
 			continue
 		}
-		for _, addr := range n.addrs { // in order, so that the seed decides the losses
+		// The order is fixed, so that the seed decides the losses.
+		for _, addr := range n.addrs {
 			to := n.nodes[addr]
 			if to == nd || !pick(addr) {
 				continue
@@ -150,7 +157,7 @@ func (nd *Node) send(datagrams [][]byte, group bool, pick func(netip.Addr) bool)
 				n.lost++
 				continue
 			}
-			to.onWire = append(to.onWire, packet{slices.Clone(d), netip.AddrPortFrom(nd.addr, Port), group})
+			to.inFlight = append(to.inFlight, packet{slices.Clone(d), netip.AddrPortFrom(nd.addr, Port), group})
 			time.AfterFunc(n.delay, to.arrive)
 		}
 	}
@@ -162,8 +169,8 @@ func (nd *Node) send(datagrams [][]byte, group bool, pick func(netip.Addr) bool)
 func (nd *Node) arrive() {
 	nd.net.mu.Lock()
 	defer nd.net.mu.Unlock()
-	p := nd.onWire[0]
-	nd.onWire = nd.onWire[1:]
+	p := nd.inFlight[0]
+	nd.inFlight = nd.inFlight[1:]
 	select {
 	case nd.in <- p:
 	default:
@@ -225,7 +232,7 @@ type stream struct {
 	sent int // bytes
 }
 
-// RemoteAddr is of the node that dialled.
+// RemoteAddr returns the address of the node that dialled.
 func (s *stream) RemoteAddr() net.Addr {
 	return net.TCPAddrFromAddrPort(netip.AddrPortFrom(s.from, Port))
 }
@@ -255,7 +262,7 @@ func (nd *Node) Listener() net.Listener { return nd }
 // Port implements peer.Transport.
 func (nd *Node) Port() uint16 { return Port }
 
-// Headers are those of IPv4 and UDP.
+// Headers returns the size of the IPv4 and UDP headers.
 func (nd *Node) Headers() int { return 20 + 8 }
 
 // Accept implements net.Listener.

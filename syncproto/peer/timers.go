@@ -1,0 +1,155 @@
+package peer
+
+import (
+	"context"
+	"math"
+	"time"
+)
+
+// runTimers runs the session's timers: heartbeats, NACKs, pulls, and the end of joining.
+func (s *Session) runTimers(ctx context.Context) error {
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-s.wakeup:
+		case <-timer.C:
+		}
+		next := s.runDueTasks(ctx, time.Now())
+		timer.Reset(time.Until(next))
+	}
+}
+
+// runDueTasks does all that is due at now, and returns when something is due next.
+func (s *Session) runDueTasks(ctx context.Context, now time.Time) time.Time {
+	next := s.sendHeartbeatIfDue(now)
+	next = earlier(next, s.sendNACKs(now))
+	next = earlier(next, s.startPulls(ctx, now))
+	next = earlier(next, s.startRepairs(ctx, now))
+	next = earlier(next, s.announceServices(now))
+	next = earlier(next, s.startServicesFetches(ctx, now))
+	s.forgetSilentPeers(now)
+	if !s.finishJoin(now) {
+		next = earlier(next, now.Add(heartbeatInterval))
+	}
+	return next
+}
+
+// earlier returns the earlier of two times. A zero time counts as never.
+func earlier(a, b time.Time) time.Time {
+	if b.IsZero() || (!a.IsZero() && a.Before(b)) {
+		return a
+	}
+	return b
+}
+
+// sendHeartbeatIfDue sends a heartbeat if one is due, and returns when the next one is.
+func (s *Session) sendHeartbeatIfDue(now time.Time) time.Time {
+	s.ringMu.Lock()
+	recordsAt := s.lastRecordsAt
+	s.ringMu.Unlock()
+
+	s.mu.Lock()
+	due := s.lastHeartbeatAt.Add(heartbeatInterval)
+	if recordsAt.After(s.lastHeartbeatAt) {
+		due = earlier(due, recordsAt.Add(earlyHeartbeatDelay))
+	}
+	if s.heartbeatRequested || s.wantPeerHeartbeats {
+		due = earlier(due, s.lastHeartbeatAt.Add(earlyHeartbeatDelay))
+	}
+	if due.After(now) {
+		s.mu.Unlock()
+		return due
+	}
+	wantHeartbeats, question, answers, paths := s.wantPeerHeartbeats, s.nextQuestionLocked(now), s.takeAnswersLocked(), s.pathReportsLocked(now)
+	s.lastHeartbeatAt, s.heartbeatRequested, s.wantPeerHeartbeats = now, false, false
+	horizon, digest := s.digests[0].horizon, s.digests[0].sum
+	s.mu.Unlock()
+
+	// Read the highest sequence number after the question, so that it covers all records sent
+	// before the question was asked.
+	s.ringMu.Lock()
+	highest, lowest, sent := s.ring.highestSeq, s.ring.lowestSeq(), s.recordsSent
+	s.ringMu.Unlock()
+	hb := heartbeat{
+		incarnation: s.incarnation, highestSeq: highest, lowestSeq: lowest, clock: s.cfg.Clock.Now(),
+		horizon: horizon, digest: digest, connections: uint32(s.cfg.Len()),
+		port: s.cfg.Transport.Port(), name: s.cfg.Node,
+		version: protocolVersion, streams: uint8(s.streams.Load()), rate: s.measureSendRate(now, sent),
+		question: question, answers: answers, paths: paths,
+	}
+	s.connections.Store(hb.connections)
+	if s.synced.Load() && s.NameConflict() == "" {
+		hb.flags |= flagSynced
+	}
+	if s.willAnnounceFound(now) {
+		hb.flags |= flagAnnouncesFound
+	}
+	if wantHeartbeats || question != 0 || now.Sub(s.startedAt) < s.cfg.StartPeriod {
+		hb.flags |= flagWantsHeartbeat
+	}
+	d, _ := s.sealer.Seal(nil, s.padForSizeProbe(hb.append(nil, s.self), now))
+	s.broadcast([][]byte{d}, true)
+	return now.Add(heartbeatInterval)
+}
+
+// measureSendRate returns the records sent per second, measured over a second or a little
+// more. Only sendHeartbeatIfDue calls it.
+func (s *Session) measureSendRate(now time.Time, sent uint64) uint32 {
+	if d := now.Sub(s.rateSampledAt); d >= time.Second {
+		s.lastRate = uint32(min(uint64(float64(sent-s.rateSampleRecords)/d.Seconds()), math.MaxUint32))
+		s.rateSampledAt, s.rateSampleRecords = now, sent
+	}
+	return s.lastRate
+}
+
+// sendNACKs sends the NACKs that are due.
+func (s *Session) sendNACKs(now time.Time) (next time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, p := range s.peers {
+		if len(p.gaps.spans) == 0 || !p.isUp(now) {
+			continue
+		}
+		if p.nextNACKAt.After(now) {
+			next = earlier(next, p.nextNACKAt)
+			continue
+		}
+		p.nextNACKAt = now.Add(p.nackInterval)
+		p.nackInterval = min(2*p.nackInterval, maxNACKInterval)
+		next = earlier(next, p.nextNACKAt)
+		m := nack{boot: p.boot}
+		for _, g := range p.gaps.spans {
+			if g.from = max(g.from, p.lowestSeq); g.from <= g.to && len(m.ranges) < maxNACKRanges {
+				m.ranges = append(m.ranges, g)
+			}
+		}
+		if len(m.ranges) > 0 {
+			d, _ := s.sealer.Seal(nil, m.append(nil, s.self))
+			s.handleSendError([][]byte{d}, s.cfg.Transport.SendTo([][]byte{d}, p.addr))
+		}
+	}
+	return next
+}
+
+// signalPullEndedLocked wakes the goroutines that wait for a pull to end.
+func (s *Session) signalPullEndedLocked() {
+	close(s.pullEnded)
+	s.pullEnded = make(chan struct{})
+}
+
+// forgetSilentPeers drops peers that are long silent or were renamed. It then chooses
+// the datagram size for the live peers.
+func (s *Session) forgetSilentPeers(now time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for node, p := range s.peers {
+		if (now.Sub(p.lastHeardAt) > forgetPeerAfter || s.wasRenamedLocked(p, now)) && !p.pull.isRunning() {
+			s.failCatchUpsLocked(p)
+			delete(s.peers, node)
+		}
+	}
+	s.chooseSizeLocked(now)
+}
