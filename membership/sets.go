@@ -81,13 +81,13 @@ func appendSet(dst []byte, s *partition.Set, words int, flag byte) []byte {
 // set reads a set of buckets. first is the message's first set, to which this one may be
 // relative.
 func (r *reader) set(words int, first *partition.Set) (s partition.Set) {
-	encoding := r.u8()
+	encoding := r.Uint8()
 	switch k := encoding &^ encodingRelative; {
-	case r.truncated:
+	case r.Failed():
 		return s
 	case k == encodingBitmap:
 		// ParseBits cannot fail, as every bit is a bucket.
-		s, _ = partition.ParseBits(r.take(words*8), words*64)
+		s, _ = partition.ParseBits(r.Bytes(words*8), words*64)
 	case k <= maxRiceParam:
 		s = r.riceSet(words, int(k))
 	default:
@@ -100,14 +100,14 @@ func (r *reader) set(words int, first *partition.Set) (s partition.Set) {
 }
 
 func (r *reader) riceSet(words, k int) (s partition.Set) {
-	count := int(r.u16())
+	count := int(r.Uint16())
 	b, at := -1, 0
 	bit := func() int {
-		if at/8 >= len(r.b) {
-			r.truncated = true
+		if at/8 >= r.Len() {
+			r.Fail()
 			return 0
 		}
-		v := r.b[at/8] >> (7 - at%8) & 1
+		v := r.Rest()[at/8] >> (7 - at%8) & 1
 		at++
 		return int(v)
 	}
@@ -122,13 +122,13 @@ func (r *reader) riceSet(words, k int) (s partition.Set) {
 		for range k {
 			low = low<<1 | bit()
 		}
-		if b += 1 + gap<<k + low; r.truncated || b >= words*64 {
+		if b += 1 + gap<<k + low; r.Failed() || b >= words*64 {
 			r.malformed = true
 			return partition.Set{}
 		}
 		s.Add(b)
 	}
-	r.b = r.b[(at+7)/8:]
+	r.Bytes((at + 7) / 8)
 	return s
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"saru/internal/bytereader"
 	"saru/partition"
 )
 
@@ -194,11 +195,11 @@ func TestBucketSetsSurviveEncoding(t *testing.T) {
 		if len(b) != setSize(&s, words) || len(b) > 1+words*8 {
 			t.Fatalf("%d buckets take %d bytes, of %d at most, and setSize says %d", s.Len(), len(b), 1+words*8, setSize(&s, words))
 		}
-		rd := reader{b: append(b, "more"...)}
-		if back := rd.set(words, &first); back != s || rd.truncated || rd.malformed || string(rd.b) != "more" {
-			t.Fatalf("%v came back as %v (%v %v), leaving %q", s, back, rd.truncated, rd.malformed, rd.b)
+		rd := reader{Reader: bytereader.New(append(b, "more"...))}
+		if back := rd.set(words, &first); back != s || rd.Failed() || rd.malformed || string(rd.Rest()) != "more" {
+			t.Fatalf("%v came back as %v (%v %v), leaving %q", s, back, rd.Failed(), rd.malformed, rd.Rest())
 		}
-		rd = reader{b: appendSet(nil, &s, words, encodingRelative)}
+		rd = reader{Reader: bytereader.New(appendSet(nil, &s, words, encodingRelative))}
 		if back := rd.set(words, &first); back != s.Minus(first).Union(first.Minus(s)) {
 			t.Fatalf("relative to %v, %v came back as %v", first, s, back)
 		}
