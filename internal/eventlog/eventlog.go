@@ -16,35 +16,43 @@ const Capacity = 1000
 
 // An Event is something that happened, as 'saru events --json' prints it.
 type Event struct {
-	Seq     uint64    `json:"seq"` // from 1 since the daemon's start
-	Time    time.Time `json:"time"`
-	Kind    string    `json:"kind"`
-	Epoch   string    `json:"epoch,omitempty"` // that this node followed then
-	Node    string    `json:"node,omitempty"`
-	From    string    `json:"from,omitempty"`
-	To      string    `json:"to,omitempty"`
-	Was     string    `json:"was,omitempty"`
-	Is      string    `json:"is,omitempty"`
-	Why     string    `json:"why,omitempty"`
-	Buckets string    `json:"buckets,omitempty"` // as in "0-84,86"
-	Count   int       `json:"count,omitempty"`   // of Buckets
-	Text    string    `json:"text"`              // the whole event as a sentence
-	Trouble bool      `json:"trouble,omitempty"` // a failure, or its consequence
+	// Seq numbers the events from 1, since the daemon's start.
+	Seq  uint64    `json:"seq"`
+	Time time.Time `json:"time"`
+	Kind string    `json:"kind"`
+	// Epoch is the epoch of the assignment that this node followed at the time.
+	Epoch string `json:"epoch,omitempty"`
+	Node  string `json:"node,omitempty"`
+	From  string `json:"from,omitempty"`
+	To    string `json:"to,omitempty"`
+	// Was and Is are the old and the new value of what changed, such as a node's state.
+	Was string `json:"was,omitempty"`
+	Is  string `json:"is,omitempty"`
+	Why string `json:"why,omitempty"`
+	// Buckets is a list of ranges, such as "0-84,86".
+	Buckets string `json:"buckets,omitempty"`
+	// Count is the number of Buckets.
+	Count int `json:"count,omitempty"`
+	// Text is the whole event as a sentence.
+	Text string `json:"text"`
+	// Trouble is set for a failure or its consequence.
+	Trouble bool `json:"trouble,omitempty"`
 }
 
-// The daemon's own kinds of events. Package membership defines more.
+// These are the kinds of events that the daemons add themselves. The protocol's events have
+// the names of membership.EventKind.
 const (
-	Start    = "start"
-	Filter   = "filter"
-	Syncd    = "syncd"
-	Stranger = "stranger"
-	Settings = "settings"
-	LAN      = "lan"
-	Kernel   = "kernel"
-	Clients  = "clients"
-	Notify   = "notify"
-	Command  = "command"
-	Redivide = "redivide"
+	Start       = "start"
+	Filter      = "filter"
+	Syncd       = "syncd"
+	ForeignHost = "stranger"
+	Settings    = "settings"
+	LAN         = "lan"
+	Kernel      = "kernel"
+	Clients     = "clients"
+	Notify      = "notify"
+	Command     = "command"
+	Redivide    = "redivide"
 )
 
 // Print writes the event as one line.
@@ -57,50 +65,53 @@ func (e *Event) Print(w io.Writer) error {
 type Log struct {
 	mu   sync.Mutex
 	ring [Capacity]Event
-	n    uint64        // added ever
-	more chan struct{} // closed by the next event; nil without a reader
+	// total counts all events that were ever added.
+	total uint64
+	// added is closed by the next event. It is nil while no reader waits.
+	added chan struct{}
 }
 
-// Add numbers an event and appends it. A zero Time becomes the present.
-func (r *Log) Add(e Event) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	e.Seq = r.n + 1
+// Add numbers an event and appends it. A zero Time is replaced by the current time.
+func (l *Log) Add(e Event) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	e.Seq = l.total + 1
 	if e.Time.IsZero() {
 		e.Time = time.Now().Round(0)
 	}
-	r.ring[r.n%Capacity] = e
-	r.n++
-	if r.more != nil {
-		close(r.more)
-		r.more = nil
+	l.ring[l.total%Capacity] = e
+	l.total++
+	if l.added != nil {
+		close(l.added)
+		l.added = nil
 	}
 }
 
-// Note adds an event of the daemon's own.
-func (r *Log) Note(kind, format string, args ...any) {
-	r.Add(Event{Kind: kind, Text: fmt.Sprintf(format, args...)})
+// Note adds an event that has only a kind and a formatted text.
+func (l *Log) Note(kind, format string, args ...any) {
+	l.Add(Event{Kind: kind, Text: fmt.Sprintf(format, args...)})
 }
 
-// After returns the latest events after number seq, at most limit of them. The next
-// event closes the channel.
-func (r *Log) After(seq uint64, limit int) ([]Event, <-chan struct{}) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.more == nil {
-		r.more = make(chan struct{})
+// After returns the latest events after number seq, at most limit of them. It also returns a
+// channel that the next event closes.
+func (l *Log) After(seq uint64, limit int) ([]Event, <-chan struct{}) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.added == nil {
+		l.added = make(chan struct{})
 	}
-	first := max(seq, r.n-min(r.n, uint64(min(limit, Capacity))))
+	first := max(seq, l.total-min(l.total, uint64(min(limit, Capacity))))
 	var out []Event
-	for i := first; i < r.n; i++ {
-		out = append(out, r.ring[i%Capacity])
+	for i := first; i < l.total; i++ {
+		out = append(out, l.ring[i%Capacity])
 	}
-	return out, r.more
+	return out, l.added
 }
 
-// Serve answers GET /events: one JSON object a line, those after ?after=; with
-// ?follow=1 also those to come, until the client goes.
-func (r *Log) Serve(w http.ResponseWriter, req *http.Request) {
+// Serve answers GET /events with one JSON object a line. The parameter "after" skips the
+// events up to that number. With "follow=1" the answer goes on with new events until the
+// client disconnects.
+func (l *Log) Serve(w http.ResponseWriter, req *http.Request) {
 	var seq uint64
 	if text := req.FormValue("after"); text != "" {
 		var err error
@@ -112,20 +123,21 @@ func (r *Log) Serve(w http.ResponseWriter, req *http.Request) {
 	w.Header().Set("Content-Type", "application/jsonl")
 	enc, flush := json.NewEncoder(w), http.NewResponseController(w)
 	for {
-		some, more := r.After(seq, Capacity)
+		some, more := l.After(seq, Capacity)
 		for i := range some {
 			if enc.Encode(&some[i]) != nil {
 				return
 			}
 			seq = some[i].Seq
 		}
-		if req.FormValue("follow") == "" || flush.Flush() != nil || !wait(req.Context(), more) {
+		if req.FormValue("follow") == "" || flush.Flush() != nil || !waitForClose(req.Context(), more) {
 			return
 		}
 	}
 }
 
-func wait(ctx context.Context, c <-chan struct{}) bool {
+// waitForClose waits until c is closed, and returns false if ctx ends first.
+func waitForClose(ctx context.Context, c <-chan struct{}) bool {
 	select {
 	case <-c:
 		return true

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// The last 1,000 events are kept, in their order, and numbered from 1.
-func TestEventsKeepTheLast(t *testing.T) {
+// The last 1,000 events are kept in their order, and are numbered from 1.
+func TestLogKeepsTheLatestEvents(t *testing.T) {
 	var r Log
 	if some, _ := r.After(0, 10); len(some) != 0 {
 		t.Errorf("%d events before the first", len(some))
@@ -31,7 +31,7 @@ func TestEventsKeepTheLast(t *testing.T) {
 }
 
 // Who follows gets what was and what comes, one JSON object a line.
-func TestEventsFollowed(t *testing.T) {
+func TestServeWritesEventsAfterANumberAsJSON(t *testing.T) {
 	var r Log
 	r.Note("test", "before")
 	_, more := r.After(0, 1)

@@ -18,9 +18,9 @@ import (
 	"saru/internal/task"
 )
 
-// rejoinEvery is how often missing members are joined again: memberlist does
-// not heal a partition by itself.
-const rejoinEvery = time.Second
+// rejoinInterval is how often missing members are joined again, because memberlist does not
+// heal a partition by itself.
+const rejoinInterval = time.Second
 
 // These constants equal those of package membership, which checkd must not link.
 const (
@@ -30,7 +30,7 @@ const (
 	stateLeft    = "left"
 )
 
-// A Listener receives gossip's findings. *engine.Engine is one.
+// A Listener is notified of the members that gossip finds. *engine.Engine is one.
 type Listener interface {
 	// Discovered reports the address of a member's heartbeat socket.
 	Discovered(ctx context.Context, name string, at netip.AddrPort)
@@ -38,34 +38,43 @@ type Listener interface {
 	NameConflict(at netip.AddrPort)
 }
 
-// A Node is this member of the gossip. It is a task.
+// A Node is this process's member of the gossip cluster. It is a task.Task.
 type Node struct {
-	name     string // of this node
-	log      *slog.Logger
-	list     *memberlist.Memberlist
-	net      *gossipNet
-	bind     netip.AddrPort
-	ring     *memberlist.Keyring
-	purpose  string // of its keys
-	listener Listener
-	up       chan struct{}
-	wake     chan struct{} // events are queued
-	pacer    *pacer
-	punctual atomic.Int64 // see SetPunctual
+	name      string
+	log       *slog.Logger
+	list      *memberlist.Memberlist
+	transport *limitedTransport
+	bind      netip.AddrPort
+	keyring   *memberlist.Keyring
+	// keyPurpose selects the keys that are derived from the cluster's key.
+	keyPurpose string
+	listener   Listener
+	ready      chan struct{}
+	// eventsQueued wakes Run when events has grown.
+	eventsQueued chan struct{}
+	pacer        *pingPacer
+	// punctualPeers is the argument of the last SetPunctual.
+	punctualPeers atomic.Int64
 
-	mu         sync.Mutex
-	seeds      []netip.AddrPort
-	own        meta
-	changed    bool // own, since it was last announced
-	announcing bool // a call of announce is handing own to memberlist
+	mu    sync.Mutex
+	seeds []netip.AddrPort
+	// ownMeta is this node's metadata.
+	ownMeta metadata
+	// metaChanged is set if ownMeta has changed since it was last announced.
+	metaChanged bool
+	// announcing is set while a call of announce is handing ownMeta to memberlist.
+	announcing bool
 	events     []memberlist.NodeEvent
 	peers      map[string]Peer
-	ever       map[string]netip.AddrPort // members seen and not said farewell by
-	joining    map[string]bool           // addresses
+	// knownAddrs has the gossip address of every member that was seen and has not announced
+	// its leave.
+	knownAddrs map[string]netip.AddrPort
+	// joining has the addresses for which a join is in progress.
+	joining map[string]bool
 }
 
-// Ready is closed when members are looked for.
-func (g *Node) Ready() <-chan struct{} { return g.up }
+// Ready returns a channel that is closed once Run has begun to look for members.
+func (g *Node) Ready() <-chan struct{} { return g.ready }
 
 func (g *Node) String() string { return "gossip" }
 
@@ -74,32 +83,33 @@ func (g *Node) String() string { return "gossip" }
 func (g *Node) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	close(g.up)
+	close(g.ready)
 	for ctx.Err() == nil {
-		for _, at := range g.missing() {
-			// A join may wait for a dead node's address; events, the other joins and
-			// the end must not wait for all of them, one after the other.
+		for _, at := range g.startMissingJoins() {
+			// A join may block on a dead node's address. Events, other joins and the shutdown
+			// must not wait for such joins one after another.
 			wg.Go(func() { g.join(at) })
 		}
 		select {
 		case <-ctx.Done():
-		case <-g.wake:
-			for _, ev := range g.dequeue() {
-				g.handle(ctx, ev)
+		case <-g.eventsQueued:
+			for _, ev := range g.takeEvents() {
+				g.handleEvent(ctx, ev)
 			}
-		case <-time.After(task.UntilRound(rejoinEvery)):
+		case <-time.After(task.UntilRound(rejoinInterval)):
 		}
 	}
 	return nil
 }
 
-// missing returns the addresses of the seeds and former members that are not
-// there. They are being joined until join has returned for them.
-func (g *Node) missing() []string {
+// startMissingJoins returns the addresses of the seeds and former members that are not members
+// now. It marks each as being joined, and does not return it again until join has finished
+// with it.
+func (g *Node) startMissingJoins() []string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	var out []string
-	for _, a := range slices.Concat(g.seeds, values(g.ever)) {
+	for _, a := range slices.Concat(g.seeds, values(g.knownAddrs)) {
 		at := netip.AddrPortFrom(a.Addr(), a.Port()+1)
 		there := slices.ContainsFunc(values(g.peers), func(p Peer) bool { return p.Addr == at })
 		if text := a.String(); !there && !g.joining[text] {
@@ -110,8 +120,8 @@ func (g *Node) missing() []string {
 	return out
 }
 
-// knows reports whether a member has that address, had it, or is to have it.
-func (g *Node) knows(a netip.Addr) bool {
+// isKnownAddr reports whether a is the address of a seed, a member or a former member.
+func (g *Node) isKnownAddr(a netip.Addr) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, s := range g.seeds {
@@ -119,7 +129,7 @@ func (g *Node) knows(a netip.Addr) bool {
 			return true
 		}
 	}
-	for _, e := range g.ever {
+	for _, e := range g.knownAddrs {
 		if e.Addr() == a {
 			return true
 		}
@@ -138,17 +148,17 @@ func (g *Node) join(at string) {
 
 func values[K comparable, V any](m map[K]V) []V { return slices.Collect(maps.Values(m)) }
 
-func (g *Node) handle(ctx context.Context, ev memberlist.NodeEvent) {
+func (g *Node) handleEvent(ctx context.Context, ev memberlist.NodeEvent) {
 	n := ev.Node
 	if n.Name == g.name || len(n.Name) > maxNameLen {
 		return
 	}
 	if ev.Event == memberlist.NodeLeave {
-		g.gone(n.Name)
+		g.removeMember(n.Name)
 		return
 	}
 	addr, _ := netip.AddrFromSlice(n.Addr)
-	var m meta
+	var m metadata
 	if err := json.Unmarshal(n.Meta, &m); err != nil || m.Port == 0 || !addr.Unmap().Is4() {
 		g.log.Warn("gossip: cannot read a member's metadata", "member", n.Name, "addr", addr, "err", err)
 		return
@@ -157,38 +167,38 @@ func (g *Node) handle(ctx context.Context, ev memberlist.NodeEvent) {
 	if ev.Event == memberlist.NodeJoin {
 		g.log.Info("gossip: member joined", "member", n.Name, "addr", at)
 	}
-	g.here(n.Name, netip.AddrPortFrom(addr.Unmap(), n.Port), Peer{n.Name, at, m.Role, m.Weight, m.State, m.Version, m.Wants, m.MAC, m.InsideMAC, m.Flooded, m.Probes, m.Requests, m.Resources})
+	g.updateMember(n.Name, netip.AddrPortFrom(addr.Unmap(), n.Port), Peer{n.Name, at, m.Role, m.Weight, m.State, m.Version, m.Wants, m.MAC, m.InsideMAC, m.Flooded, m.Probes, m.Requests, m.Resources})
 	g.listener.Discovered(ctx, n.Name, at)
 }
 
-// gone removes a member. Unless it announced that it left, Run keeps contacting it.
-// memberlist reports a leave and a failure alike.
-func (g *Node) gone(name string) {
+// removeMember removes a member. Run keeps contacting it unless its metadata announced a
+// leave. memberlist itself reports a leave and a failure alike.
+func (g *Node) removeMember(name string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	left := g.peers[name].State == stateLeft
 	delete(g.peers, name)
 	if left {
-		delete(g.ever, name)
+		delete(g.knownAddrs, name)
 	}
 	g.log.Info("gossip: member gone", "member", name, "left", left)
 }
 
-// maxEver bounds the former members that are looked for.
-const maxEver = 4 * maxMembers
+// maxKnownAddrs bounds the members, present and former, whose addresses are remembered.
+const maxKnownAddrs = 4 * maxMembers
 
-// here records a member's metadata and gossip address. A full table evicts former
+// updateMember records a member's metadata and gossip address. A full table evicts former
 // members.
-func (g *Node) here(name string, at netip.AddrPort, p Peer) {
+func (g *Node) updateMember(name string, at netip.AddrPort, p Peer) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.peers[name] = p
-	_, known := g.ever[name]
-	if !known && len(g.ever) >= maxEver {
-		maps.DeleteFunc(g.ever, func(name string, _ netip.AddrPort) bool { _, there := g.peers[name]; return !there })
+	_, known := g.knownAddrs[name]
+	if !known && len(g.knownAddrs) >= maxKnownAddrs {
+		maps.DeleteFunc(g.knownAddrs, func(name string, _ netip.AddrPort) bool { _, there := g.peers[name]; return !there })
 	}
-	if known || len(g.ever) < maxEver {
-		g.ever[name] = at
+	if known || len(g.knownAddrs) < maxKnownAddrs {
+		g.knownAddrs[name] = at
 	}
 }
 
@@ -200,10 +210,11 @@ func (g *Node) Members() map[string]Peer {
 }
 
 // SetState announces this node's state.
-func (g *Node) SetState(state string) { g.announce(func(m *meta) { m.State = state }) }
+func (g *Node) SetState(state string) { g.announce(func(m *metadata) { m.State = state }) }
 
-// NotifyConflict hears of two machines with one name. If it is this node's, the
-// other sends no heartbeats while this one serves, and is known from here only.
+// NotifyConflict implements memberlist.ConflictDelegate, which is called for two machines with
+// one name. A clone of this node sends no heartbeats while this node serves, so only gossip
+// can report it.
 func (g *Node) NotifyConflict(existing, other *memberlist.Node) {
 	if a, ok := netip.AddrFromSlice(other.Addr); ok && existing.Name == g.name {
 		g.listener.NameConflict(netip.AddrPortFrom(a.Unmap(), other.Port))
@@ -211,38 +222,41 @@ func (g *Node) NotifyConflict(existing, other *memberlist.Node) {
 }
 
 // SetWeight announces this node's weight.
-func (g *Node) SetWeight(weight int) { g.announce(func(m *meta) { m.Weight = weight }) }
+func (g *Node) SetWeight(weight int) { g.announce(func(m *metadata) { m.Weight = weight }) }
 
 // SetFlooded announces how much flooded traffic this node has received.
-func (g *Node) SetFlooded(f Flooded) { g.announce(func(m *meta) { m.Flooded = f }) }
+func (g *Node) SetFlooded(f Flooded) { g.announce(func(m *metadata) { m.Flooded = f }) }
 
 // SetProbes announces this node's probe results.
-func (g *Node) SetProbes(text string) { g.announce(func(m *meta) { m.Probes = text }) }
+func (g *Node) SetProbes(text string) { g.announce(func(m *metadata) { m.Probes = text }) }
 
 // SetResources announces whether this node runs the resources of [notify].
-func (g *Node) SetResources(running bool) { g.announce(func(m *meta) { m.Resources = running }) }
+func (g *Node) SetResources(running bool) { g.announce(func(m *metadata) { m.Resources = running }) }
 
-// WithResources returns the other members that run the resources.
-func (g *Node) WithResources() []string { return g.names(func(p Peer) bool { return p.Resources }) }
-
-// Limited returns how many connections and datagrams the rate limits have refused.
-func (g *Node) Limited() (connections, datagrams uint64) {
-	return g.net.guests.Refused(), g.net.unread()
+// MembersRunningResources returns the other members that run the resources.
+func (g *Node) MembersRunningResources() []string {
+	return g.memberNames(func(p Peer) bool { return p.Resources })
 }
 
-// Want announces the shape that this node's services require. It does not wait for the
+// RateLimitDrops returns how many connections and datagrams the rate limits have refused.
+func (g *Node) RateLimitDrops() (connections, datagrams uint64) {
+	return g.transport.connLimit.Refused(), g.transport.droppedDatagrams()
+}
+
+// SetWantedShape announces the shape that this node's services require. It does not wait for the
 // next rounds of gossip, because the caller has a division to load.
-func (g *Node) Want(shape string) {
-	g.announceWithin(time.Nanosecond, func(m *meta) { m.Wants = shape }) // 0 would wait for ever
+func (g *Node) SetWantedShape(shape string) {
+	// A timeout of 0 would wait for ever.
+	g.announceWithin(time.Nanosecond, func(m *metadata) { m.Wants = shape })
 }
 
-// WantOther returns the directors that have not announced this shape.
-func (g *Node) WantOther(shape string) []string {
-	return g.names(func(p Peer) bool { return p.Role == "director" && p.Wants != shape })
+// DirectorsNotWanting returns the directors that have not announced this shape.
+func (g *Node) DirectorsNotWanting(shape string) []string {
+	return g.memberNames(func(p Peer) bool { return p.Role == "director" && p.Wants != shape })
 }
 
-// names returns the sorted names of the other members that match.
-func (g *Node) names(match func(Peer) bool) (names []string) {
+// memberNames returns the sorted names of the other members that match.
+func (g *Node) memberNames(match func(Peer) bool) (names []string) {
 	for _, p := range g.Members() {
 		if match(p) {
 			names = append(names, p.Name)
@@ -253,21 +267,22 @@ func (g *Node) names(match func(Peer) bool) (names []string) {
 }
 
 // announce changes this node's metadata, and waits up to a second until that is sent.
-func (g *Node) announce(change func(m *meta)) { g.announceWithin(time.Second, change) }
+func (g *Node) announce(change func(m *metadata)) { g.announceWithin(time.Second, change) }
 
-// announceWithin is announce with another wait. memberlist's UpdateNode reads the
-// metadata first and numbers it later, without a lock, so concurrent calls could let older
-// metadata win. Only one caller announces, until nothing has changed meanwhile.
-func (g *Node) announceWithin(wait time.Duration, change func(m *meta)) {
+// announceWithin is like announce, but waits for the given time. memberlist's UpdateNode reads
+// the metadata first and numbers it later, without a lock, so concurrent calls could let older
+// metadata win. Therefore only one caller announces at a time, and repeats that until nothing
+// has changed meanwhile.
+func (g *Node) announceWithin(wait time.Duration, change func(m *metadata)) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	was := g.own
-	if change(&g.own); g.own == was {
+	was := g.ownMeta
+	if change(&g.ownMeta); g.ownMeta == was {
 		return
 	}
-	g.changed = true
-	for g.changed && !g.announcing {
-		g.changed, g.announcing = false, true
+	g.metaChanged = true
+	for g.metaChanged && !g.announcing {
+		g.metaChanged, g.announcing = false, true
 		g.mu.Unlock()
 		g.pacer.recheck()
 		if err := g.list.UpdateNode(wait); err != nil {
@@ -294,9 +309,11 @@ func (g *Node) Close() error {
 func (g *Node) NodeMeta(limit int) []byte {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	b, err := json.Marshal(g.own)
-	if len(b) > limit { // the names of members may be long; without the rest nobody could read it
-		short := g.own
+	b, err := json.Marshal(g.ownMeta)
+	// The probe results name members, and may be too long. They are dropped, as the other
+	// fields are indispensable.
+	if len(b) > limit {
+		short := g.ownMeta
 		short.Probes = ""
 		b, err = json.Marshal(short)
 	}
@@ -310,31 +327,31 @@ func (g *Node) NodeMeta(limit int) []byte {
 // memberlist.Delegate; gossip carries nothing but metadata.
 func (g *Node) NotifyMsg([]byte) {}
 
-// GetBroadcasts has none.
+// GetBroadcasts returns no messages.
 func (g *Node) GetBroadcasts(int, int) [][]byte { return nil }
 
-// LocalState is empty.
+// LocalState returns no state.
 func (g *Node) LocalState(bool) []byte { return nil }
 
 // MergeRemoteState does nothing.
 func (g *Node) MergeRemoteState([]byte, bool) {}
 
-// NotifyJoin, NotifyLeave and NotifyUpdate implement memberlist.EventDelegate.
-// They are called under memberlist's lock, so they only queue; a full queue
-// drops, and heartbeats teach the address as well.
-func (g *Node) NotifyJoin(n *memberlist.Node) { g.queue(memberlist.NodeJoin, n) }
+// NotifyJoin, NotifyLeave and NotifyUpdate implement memberlist.EventDelegate. They are called
+// under memberlist's lock, so they only queue the event. A full queue drops it. The member's
+// address is then still learned from its heartbeats.
+func (g *Node) NotifyJoin(n *memberlist.Node) { g.queueEvent(memberlist.NodeJoin, n) }
 
 // NotifyLeave queues a leave.
-func (g *Node) NotifyLeave(n *memberlist.Node) { g.queue(memberlist.NodeLeave, n) }
+func (g *Node) NotifyLeave(n *memberlist.Node) { g.queueEvent(memberlist.NodeLeave, n) }
 
 // NotifyUpdate queues a change of metadata.
-func (g *Node) NotifyUpdate(n *memberlist.Node) { g.queue(memberlist.NodeUpdate, n) }
+func (g *Node) NotifyUpdate(n *memberlist.Node) { g.queueEvent(memberlist.NodeUpdate, n) }
 
-// maxQueued leaves room for a join, an update and a leave of every member.
-const maxQueued = 3 * maxEver
+// maxQueuedEvents leaves room for a join, an update and a leave of every member.
+const maxQueuedEvents = 3 * maxKnownAddrs
 
-// queue hands an event to Run. It replaces a queued update of the same member by a newer one.
-func (g *Node) queue(t memberlist.NodeEventType, n *memberlist.Node) {
+// queueEvent hands an event to Run. It replaces a queued update of the same member by a newer one.
+func (g *Node) queueEvent(t memberlist.NodeEventType, n *memberlist.Node) {
 	copied := *n
 	copied.Meta = bytes.Clone(n.Meta)
 	g.mu.Lock()
@@ -342,23 +359,23 @@ func (g *Node) queue(t memberlist.NodeEventType, n *memberlist.Node) {
 	if t == memberlist.NodeUpdate {
 		g.events = slices.DeleteFunc(g.events, func(ev memberlist.NodeEvent) bool { return ev.Event == t && ev.Node.Name == n.Name })
 	}
-	if len(g.events) < maxQueued {
+	if len(g.events) < maxQueuedEvents {
 		g.events = append(g.events, memberlist.NodeEvent{Event: t, Node: &copied})
 	}
-	task.Wake(g.wake)
+	task.Wake(g.eventsQueued)
 }
 
-func (g *Node) dequeue() (all []memberlist.NodeEvent) {
+func (g *Node) takeEvents() (all []memberlist.NodeEvent) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	all, g.events = g.events, nil
 	return all
 }
 
-// logLines writes memberlist's log to ours, at level debug.
-type logLines struct{ log *slog.Logger }
+// A debugLogWriter writes the lines of memberlist's log to a Logger, at level debug.
+type debugLogWriter struct{ log *slog.Logger }
 
-func (l logLines) Write(b []byte) (int, error) {
+func (l debugLogWriter) Write(b []byte) (int, error) {
 	l.log.Debug("memberlist", "line", string(bytes.TrimSpace(b)))
 	return len(b), nil
 }

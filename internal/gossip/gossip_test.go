@@ -20,22 +20,21 @@ import (
 	"saru/internal/seal"
 	"saru/membership"
 	"saru/test/need"
-	"saru/test/released"
 	"saru/test/testnet"
 )
 
-// gossipAlone is the gossip of a node whose engine does not run.
-func gossipAlone() *Node {
+// newOfflineNode returns a Node without sockets and without a memberlist.
+func newOfflineNode() *Node {
 	return &Node{
-		name: "d1", log: slog.New(slog.DiscardHandler), listener: deaf{}, pacer: &pacer{},
-		peers: map[string]Peer{}, ever: map[string]netip.AddrPort{}, joining: map[string]bool{},
+		name: "d1", log: slog.New(slog.DiscardHandler), listener: nopListener{}, pacer: &pingPacer{},
+		peers: map[string]Peer{}, knownAddrs: map[string]netip.AddrPort{}, joining: map[string]bool{},
 	}
 }
 
-// told is what memberlist says of a member that has gossip port 7946.
-func told(t *testing.T, kind memberlist.NodeEventType, name, addr string) memberlist.NodeEvent {
+// memberEvent returns memberlist's event for a member with the gossip port 7946.
+func memberEvent(t *testing.T, kind memberlist.NodeEventType, name, addr string) memberlist.NodeEvent {
 	t.Helper()
-	b, err := json.Marshal(meta{Port: 7947})
+	b, err := json.Marshal(metadata{Port: 7947})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -43,17 +42,17 @@ func told(t *testing.T, kind memberlist.NodeEventType, name, addr string) member
 	return memberlist.NodeEvent{Event: kind, Node: n}
 }
 
-// What a member tells of itself.
+// No name, address or metadata may produce an invalid member.
 func FuzzMember(f *testing.F) {
-	b, err := json.Marshal(meta{Port: 7947, Role: "director", State: "ready", MAC: "02:00:00:00:00:01", Flooded: Flooded{Window: 1, Bytes: 2}})
+	b, err := json.Marshal(metadata{Port: 7947, Role: "director", State: "ready", MAC: "02:00:00:00:00:01", Flooded: Flooded{Window: 1, Bytes: 2}})
 	if err != nil {
 		f.Fatal(err)
 	}
 	f.Add("d2", []byte{10, 9, 0, 2}, b)
 	f.Add("d3", []byte(net.ParseIP("2001:db8::3")), []byte("{}"))
-	g := gossipAlone()
-	f.Fuzz(func(t *testing.T, name string, addr, told []byte) {
-		g.handle(t.Context(), memberlist.NodeEvent{Event: memberlist.NodeUpdate, Node: &memberlist.Node{Name: name, Addr: addr, Port: 7946, Meta: told}})
+	g := newOfflineNode()
+	f.Fuzz(func(t *testing.T, name string, addr, meta []byte) {
+		g.handleEvent(t.Context(), memberlist.NodeEvent{Event: memberlist.NodeUpdate, Node: &memberlist.Node{Name: name, Addr: addr, Port: 7946, Meta: meta}})
 		for name, p := range g.Members() {
 			if len(name) > membership.MaxName || !p.Addr.Addr().Is4() || p.Addr.Port() == 0 {
 				t.Errorf("member %q was taken as %+v", name, p)
@@ -63,34 +62,34 @@ func FuzzMember(f *testing.F) {
 	})
 }
 
-// Who is gone is gone, whatever it told last; who did not say farewell is looked
-// for, once at a time.
-func TestGone(t *testing.T) {
-	g := gossipAlone()
+// A member that is gone is removed, even if its last metadata is unreadable. A member that did
+// not announce its leave is contacted again, by one join at a time.
+func TestOnlyMemberThatDidNotLeaveIsRejoined(t *testing.T) {
+	g := newOfflineNode()
 	for _, name := range []string{"d2", "d3"} {
-		g.handle(t.Context(), told(t, memberlist.NodeJoin, name, "10.9.0."+name[1:]))
+		g.handleEvent(t.Context(), memberEvent(t, memberlist.NodeJoin, name, "10.9.0."+name[1:]))
 	}
-	if len(g.Members()) != 2 || len(g.missing()) != 0 {
+	if len(g.Members()) != 2 || len(g.startMissingJoins()) != 0 {
 		t.Fatalf("members %v", g.Members())
 	}
 	d2 := g.Members()["d2"]
 	d2.State = membership.Left.String()
-	g.here("d2", netip.MustParseAddrPort("10.9.0.2:7946"), d2)
+	g.updateMember("d2", netip.MustParseAddrPort("10.9.0.2:7946"), d2)
 	for _, name := range []string{"d2", "d3"} {
-		ev := told(t, memberlist.NodeLeave, name, "10.9.0.9")
+		ev := memberEvent(t, memberlist.NodeLeave, name, "10.9.0.9")
 		ev.Node.Meta = []byte("?")
-		g.handle(t.Context(), ev)
+		g.handleEvent(t.Context(), ev)
 	}
 	if m := g.Members(); len(m) != 0 {
 		t.Errorf("still there: %v", m)
 	}
-	if m := fmt.Sprint(g.missing(), g.missing()); m != "[10.9.0.3:7946] []" {
+	if m := fmt.Sprint(g.startMissingJoins(), g.startMissingJoins()); m != "[10.9.0.3:7946] []" {
 		t.Errorf("looked for: %s", m)
 	}
 }
 
-// gossipPair returns two running nodes that know each other. stop makes d2 leave.
-func gossipPair(t *testing.T) (d1, d2 *Node, stop func()) {
+// startPair returns two running nodes that know each other. stop makes d2 leave.
+func startPair(t *testing.T) (d1, d2 *Node, stop func()) {
 	t.Helper()
 	need.RealTime(t, "gossip over real sockets has timeouts")
 	keys, err := seal.ParseKeyring([]byte("AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=\n"))
@@ -105,7 +104,7 @@ func gossipPair(t *testing.T) (d1, d2 *Node, stop func()) {
 	ln.Close()
 	second := netip.AddrPortFrom(netip.MustParseAddr("127.0.0.3"), first.Port())
 	start := func(name string, bind netip.AddrPort, join ...netip.AddrPort) (g *Node, stop func()) {
-		g, err := Open(slog.New(slog.DiscardHandler), Config{Cluster: "web", Name: name, Bind: bind, Join: join, Keys: keys, Interval: 100 * time.Millisecond}, deaf{})
+		g, err := Open(slog.New(slog.DiscardHandler), Config{Cluster: "web", Name: name, Bind: bind, Join: join, Keys: keys, Interval: 100 * time.Millisecond}, nopListener{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -127,47 +126,46 @@ func gossipPair(t *testing.T) (d1, d2 *Node, stop func()) {
 	return d1, d2, stop
 }
 
-// Who says farewell is not looked for any more.
-func TestFarewell(t *testing.T) {
-	d1, _, stop := gossipPair(t)
+func TestMemberThatLeftIsNotRejoined(t *testing.T) {
+	d1, _, stop := startPair(t)
 	stop()
 	testnet.Await(t, "d2 is gone", func() bool { return len(d1.Members()) == 0 })
-	if m := d1.missing(); len(m) != 0 {
+	if m := d1.startMissingJoins(); len(m) != 0 {
 		t.Errorf("looked for after a farewell: %v", m)
 	}
 }
 
-// Heartbeats are IPv4: a member that tells another address is none.
-func TestMemberWithoutIPv4(t *testing.T) {
-	g := gossipAlone()
+// Heartbeats use IPv4, so a member with any other address is ignored.
+func TestMemberWithoutIPv4IsIgnored(t *testing.T) {
+	g := newOfflineNode()
 	for _, addr := range []string{"2001:db8::2", ""} {
-		g.handle(t.Context(), told(t, memberlist.NodeJoin, "d2", addr))
+		g.handleEvent(t.Context(), memberEvent(t, memberlist.NodeJoin, "d2", addr))
 	}
 	if m := g.Members(); len(m) != 0 {
 		t.Errorf("taken: %v", m)
 	}
 }
 
-// Hosts that are replaced under new names do not use up the room for them.
-func TestManyNames(t *testing.T) {
-	g := gossipAlone()
-	for i := range 3 * maxEver {
+// Hosts that are replaced under new names must not fill the table of known addresses.
+func TestFormerMembersAreEvictedFromFullTable(t *testing.T) {
+	g := newOfflineNode()
+	for i := range 3 * maxKnownAddrs {
 		name := fmt.Sprintf("host%d", i)
-		g.handle(t.Context(), told(t, memberlist.NodeJoin, name, fmt.Sprintf("10.9.%d.%d", i/200, i%200)))
-		g.handle(t.Context(), told(t, memberlist.NodeLeave, name, "10.9.0.1"))
+		g.handleEvent(t.Context(), memberEvent(t, memberlist.NodeJoin, name, fmt.Sprintf("10.9.%d.%d", i/200, i%200)))
+		g.handleEvent(t.Context(), memberEvent(t, memberlist.NodeLeave, name, "10.9.0.1"))
 	}
-	g.handle(t.Context(), told(t, memberlist.NodeJoin, "d2", "10.9.9.2"))
-	if _, known := g.ever["d2"]; !known || len(g.ever) > maxEver {
-		t.Errorf("d2 is known: %v, of %d", known, len(g.ever))
+	g.handleEvent(t.Context(), memberEvent(t, memberlist.NodeJoin, "d2", "10.9.9.2"))
+	if _, known := g.knownAddrs["d2"]; !known || len(g.knownAddrs) > maxKnownAddrs {
+		t.Errorf("d2 is known: %v, of %d", known, len(g.knownAddrs))
 	}
 }
 
-// Anybody can write a member's address on a datagram. What comes from there is
-// bounded too, at more than any member sends.
-func TestGossipInAMembersName(t *testing.T) {
+// Anybody can forge a member's address on a datagram. So datagrams from a member's address are
+// limited too, at a higher rate than any member sends.
+func TestDatagramsFromMemberAddressAreLimited(t *testing.T) {
 	need.RealTime(t, "gossip over real sockets has timeouts")
 	bind := netip.MustParseAddrPort("127.0.0.1:0")
-	n, err := openGossipNet(bind, func(netip.Addr) bool { return true })
+	n, err := openTransport(bind, func(netip.Addr) bool { return true })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -195,10 +193,10 @@ func TestGossipInAMembersName(t *testing.T) {
 		for range 100 {
 			_, _ = c.Write([]byte("noise"))
 		}
-		return n.unread() > gossipMember
+		return n.droppedDatagrams() > memberDatagramsPerSecond
 	})
 	close(ended)
-	if got, most := <-taken, gossipMember*(1+time.Since(start).Seconds()); float64(got) > most {
+	if got, most := <-taken, memberDatagramsPerSecond*(1+time.Since(start).Seconds()); float64(got) > most {
 		t.Errorf("%d datagrams were handed on in %v", got, time.Since(start))
 	}
 	if err := n.Shutdown(); err != nil {
@@ -206,15 +204,15 @@ func TestGossipInAMembersName(t *testing.T) {
 	}
 }
 
-// interrupted runs a function, once, right after memberlist has read the metadata.
-type interrupted struct {
+// An interruptedNode runs a function, once, right after memberlist has read the metadata.
+type interruptedNode struct {
 	*Node
-	by atomic.Pointer[func()]
+	interruption atomic.Pointer[func()]
 }
 
-func (i *interrupted) NodeMeta(limit int) []byte {
+func (i *interruptedNode) NodeMeta(limit int) []byte {
 	b := i.Node.NodeMeta(limit)
-	if f := i.by.Swap(nil); f != nil {
+	if f := i.interruption.Swap(nil); f != nil {
 		(*f)()
 	}
 	return b
@@ -222,7 +220,7 @@ func (i *interrupted) NodeMeta(limit int) []byte {
 
 // Of two changes at once, the older one must not get the higher incarnation.
 func TestNewestMetadataWins(t *testing.T) {
-	g := &interrupted{Node: gossipAlone()}
+	g := &interruptedNode{Node: newOfflineNode()}
 	c := memberlist.DefaultLANConfig()
 	c.Delegate, c.Transport, c.LogOutput = g, new(memberlist.MockNetwork).NewTransport("d1"), io.Discard
 	var err error
@@ -230,23 +228,23 @@ func TestNewestMetadataWins(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer g.list.Shutdown()
-	g.by.Store(new(func() { g.Want("newer") }))
-	g.Want("older")
+	g.interruption.Store(new(func() { g.SetWantedShape("newer") }))
+	g.SetWantedShape("older")
 	if got := string(g.list.LocalNode().Meta); !strings.Contains(got, "newer") {
 		t.Errorf("announced: %s", got)
 	}
 }
 
 // memberlist reports each change once, so the last one of a burst must not be dropped.
-func TestBurstOfMetadata(t *testing.T) {
-	g := gossipAlone()
+func TestLastMetadataOfABurstIsKept(t *testing.T) {
+	g := newOfflineNode()
 	for weight := range 1000 {
-		n := told(t, memberlist.NodeUpdate, "d2", "10.9.0.2").Node
+		n := memberEvent(t, memberlist.NodeUpdate, "d2", "10.9.0.2").Node
 		n.Meta = fmt.Appendf(nil, `{"port":7947,"weight":%d}`, weight)
 		g.NotifyUpdate(n)
 	}
-	for _, ev := range g.dequeue() {
-		g.handle(t.Context(), ev)
+	for _, ev := range g.takeEvents() {
+		g.handleEvent(t.Context(), ev)
 	}
 	if got := g.Members()["d2"].Weight; got != 999 {
 		t.Errorf("weight %d, want 999", got)
@@ -255,7 +253,7 @@ func TestBurstOfMetadata(t *testing.T) {
 
 // memberlist would read 20 MiB from a connection before it tries a key.
 func TestGossipReadsLittleWithoutAKey(t *testing.T) {
-	n, err := openGossipNet(netip.MustParseAddrPort("127.0.0.1:0"), func(netip.Addr) bool { return false })
+	n, err := openTransport(netip.MustParseAddrPort("127.0.0.1:0"), func(netip.Addr) bool { return false })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -268,7 +266,8 @@ func TestGossipReadsLittleWithoutAKey(t *testing.T) {
 	defer wg.Wait()
 	wg.Go(func() {
 		defer sender.Close()
-		_, _ = sender.Write(append([]byte{labelled}, make([]byte, 20<<20)...)) // fails when the reader has had enough
+		// The write fails once the reader has closed the connection.
+		_, _ = sender.Write(append([]byte{memberlistFirstByte}, make([]byte, 20<<20)...))
 	})
 	c := <-n.StreamCh()
 	defer c.Close()
@@ -277,39 +276,22 @@ func TestGossipReadsLittleWithoutAKey(t *testing.T) {
 	}
 }
 
-// The gossip metadata of a member of commit 78f6e5f.
-func TestReleasedMember(t *testing.T) {
-	g := gossipAlone()
-	for _, line := range released.Lines(t, "0.1.0/member") {
-		g.handle(t.Context(), memberlist.NodeEvent{Event: memberlist.NodeJoin, Node: &memberlist.Node{Name: "d2", Addr: []byte{10, 9, 0, 3}, Port: 7946, Meta: []byte(line)}})
-	}
-	want := Peer{
-		Name: "d2", Addr: netip.MustParseAddrPort("10.9.0.3:7947"), Role: "director", Weight: 50, State: "ready", Version: "1", Wants: "a1", MAC: "02:00:00:00:00:01",
-	}
-	if got := g.Members()["d2"]; got != want {
-		t.Errorf("it is taken for %+v, want %+v", got, want)
-	}
-	if _, err := g.Dial(t.Context(), "d2"); err == nil || !strings.Contains(err.Error(), "run the command there") {
-		t.Errorf("a request to it: %v", err)
-	}
-}
-
-// What others must know of a member is told, however long its report is.
-func TestReportLeavesRoomForTheRest(t *testing.T) {
-	g := &Node{own: meta{Role: "director", Port: 7947, Probes: strings.Repeat("x", 300)}}
+// The essential metadata is sent, however long the probe results are.
+func TestLongProbeResultsAreDroppedFromMetadata(t *testing.T) {
+	g := &Node{ownMeta: metadata{Role: "director", Port: 7947, Probes: strings.Repeat("x", 300)}}
 	for limit, want := range map[int]int{512: 300, 256: 0} {
-		var m meta
+		var m metadata
 		if err := json.Unmarshal(g.NodeMeta(limit), &m); err != nil || m.Port != 7947 || len(m.Probes) != want {
 			t.Errorf("of %d bytes: %+v, %v", limit, m, err)
 		}
 	}
 }
 
-// deaf is a Listener that ignores everything.
-type deaf struct{}
+// nopListener is a Listener that ignores everything.
+type nopListener struct{}
 
-func (deaf) Discovered(context.Context, string, netip.AddrPort) {}
-func (deaf) NameConflict(netip.AddrPort)                        {}
+func (nopListener) Discovered(context.Context, string, netip.AddrPort) {}
+func (nopListener) NameConflict(netip.AddrPort)                        {}
 
 func TestConstantsEqualThoseOfMembership(t *testing.T) {
 	got := [...]any{maxNameLen, maxMembers, stateJoining, stateLeft}

@@ -16,45 +16,57 @@ import (
 	"saru/internal/task"
 )
 
-// Any host that reaches the gossip port can connect and send before memberlist
-// asks for a key. These limits are for such hosts; members and configured
-// addresses have room of their own.
+// Any host that reaches the gossip port can connect and send before memberlist asks for a key.
+// These limits are for such hosts. Members and seeds have allowances of their own.
 const (
-	gossipStrangers = 64        // connections; memberlist ends each after TCPTimeout
-	gossipFrom      = 8         // connections from one address
-	gossipAccepts   = 1000      // connections accepted in a second
-	gossipState     = 256 << 10 // bytes read from one connection; 64 members need 40 KiB
-	gossipDatagrams = 100       // datagrams of strangers in a second
-	gossipMember    = 1000      // from the address of a member, which others can write too; it sends some 100
-	gossipBuffer    = 1 << 20   // bytes asked of the kernel for datagrams
+	// maxUnknownConns bounds the open connections from unknown addresses. memberlist ends each
+	// after TCPTimeout.
+	maxUnknownConns = 64
+	// maxConnsPerAddr bounds the open connections from one address.
+	maxConnsPerAddr = 8
+	// acceptsPerSecond bounds the connections that are accepted in a second.
+	acceptsPerSecond = 1000
+	// maxBytesPerConn bounds the bytes that are read from one connection. The state of 64
+	// members takes 40 KiB.
+	maxBytesPerConn = 256 << 10
+	// unknownDatagramsPerSecond bounds the datagrams from all unknown addresses together.
+	unknownDatagramsPerSecond = 100
+	// memberDatagramsPerSecond bounds the datagrams from one member's address, which anybody
+	// can forge. A member sends about 100.
+	memberDatagramsPerSecond = 1000
+	// readBufferSize is the receive buffer, in bytes, that is requested for datagrams.
+	readBufferSize = 1 << 20
 )
 
-// A gossipNet is memberlist's way to the network: its Transport.
-type gossipNet struct {
-	bind     netip.AddrPort
-	known    func(netip.Addr) bool // a member, or to be one
-	tcp      net.Listener
-	udp      *net.UDPConn
-	packets  chan *memberlist.Packet
+// A limitedTransport is a memberlist.Transport with limits on unauthenticated traffic.
+type limitedTransport struct {
+	bind netip.AddrPort
+	// isKnown reports whether an address is that of a member or a seed.
+	isKnown func(netip.Addr) bool
+	tcp     net.Listener
+	udp     *net.UDPConn
+	packets chan *memberlist.Packet
+	// streams delivers the connections of memberlist, and requests all others.
 	streams  chan net.Conn
 	requests chan net.Conn
-	ended    context.Context
-	end      context.CancelFunc
-	tasks    sync.WaitGroup
+	// ctx is canceled by Shutdown.
+	ctx    context.Context
+	cancel context.CancelFunc
+	tasks  sync.WaitGroup
 
-	guests    limit.ConnLimiter
-	accepts   limit.RateLimiter
-	datagrams limit.RateLimiter   // of strangers
-	members   limit.SenderLimiter // of the others
+	connLimit            limit.ConnLimiter
+	acceptLimit          limit.RateLimiter
+	unknownDatagramLimit limit.RateLimiter
+	memberDatagramLimit  limit.SenderLimiter
 }
 
-func openGossipNet(bind netip.AddrPort, known func(netip.Addr) bool) (*gossipNet, error) {
-	n := &gossipNet{
-		bind: bind, known: known, packets: make(chan *memberlist.Packet), streams: make(chan net.Conn), requests: make(chan net.Conn),
-		guests:    limit.ConnLimiter{MaxUnknown: gossipStrangers, MaxPerAddr: gossipFrom},
-		accepts:   limit.RateLimiter{Interval: time.Second / gossipAccepts, Burst: gossipStrangers},
-		datagrams: limit.RateLimiter{Interval: time.Second / gossipDatagrams, Burst: gossipDatagrams},
-		members:   limit.SenderLimiter{Interval: time.Second / gossipMember, Burst: gossipMember},
+func openTransport(bind netip.AddrPort, known func(netip.Addr) bool) (*limitedTransport, error) {
+	n := &limitedTransport{
+		bind: bind, isKnown: known, packets: make(chan *memberlist.Packet), streams: make(chan net.Conn), requests: make(chan net.Conn),
+		connLimit:            limit.ConnLimiter{MaxUnknown: maxUnknownConns, MaxPerAddr: maxConnsPerAddr},
+		acceptLimit:          limit.RateLimiter{Interval: time.Second / acceptsPerSecond, Burst: maxUnknownConns},
+		unknownDatagramLimit: limit.RateLimiter{Interval: time.Second / unknownDatagramsPerSecond, Burst: unknownDatagramsPerSecond},
+		memberDatagramLimit:  limit.SenderLimiter{Interval: time.Second / memberDatagramsPerSecond, Burst: memberDatagramsPerSecond},
 	}
 	var err error
 	if n.tcp, err = net.Listen("tcp", bind.String()); err != nil {
@@ -64,99 +76,105 @@ func openGossipNet(bind netip.AddrPort, known func(netip.Addr) bool) (*gossipNet
 		return nil, errors.Join(err, n.tcp.Close())
 	}
 	// A smaller buffer works too.
-	_ = n.udp.SetReadBuffer(gossipBuffer)
-	n.ended, n.end = context.WithCancel(context.Background())
-	n.tasks.Go(n.accept)
-	n.tasks.Go(n.read)
+	_ = n.udp.SetReadBuffer(readBufferSize)
+	n.ctx, n.cancel = context.WithCancel(context.Background())
+	n.tasks.Go(n.acceptConns)
+	n.tasks.Go(n.readDatagrams)
 	return n, nil
 }
 
-// accept admits connections until the end.
-func (n *gossipNet) accept() {
-	for n.accepts.Wait(n.ended) {
+// acceptConns accepts connections until Shutdown.
+func (n *limitedTransport) acceptConns() {
+	for n.acceptLimit.Wait(n.ctx) {
 		c, err := n.tcp.Accept()
-		if err != nil { // the end, or no descriptors for a moment
-			task.Pause(n.ended, 100*time.Millisecond)
+		// Either Shutdown was called, or the process is out of descriptors for a moment.
+		if err != nil {
+			task.Pause(n.ctx, 100*time.Millisecond)
 			continue
 		}
 		at, _ := netip.ParseAddrPort(c.RemoteAddr().String())
 		from := limit.Conn{From: at.Addr().Unmap()}
-		from.Unknown = !n.known(from.From)
-		if !n.guests.Acquire(from) {
+		from.Unknown = !n.isKnown(from.From)
+		if !n.connLimit.Acquire(from) {
 			c.Close()
 			continue
 		}
-		g := &gossipConn{Conn: c, left: gossipState, leave: sync.OnceFunc(func() { n.guests.Release(from) })}
-		n.tasks.Go(func() { n.route(g) })
+		g := &limitedConn{Conn: c, bytesLeft: maxBytesPerConn, release: sync.OnceFunc(func() { n.connLimit.Release(from) })}
+		n.tasks.Go(func() { n.routeConn(g) })
 	}
 }
 
-// read hands datagrams to memberlist until the end.
-func (n *gossipNet) read() {
+// readDatagrams hands datagrams to memberlist until Shutdown.
+func (n *limitedTransport) readDatagrams() {
 	buf := make([]byte, 64<<10)
-	for n.ended.Err() == nil {
+	for n.ctx.Err() == nil {
 		size, from, err := n.udp.ReadFromUDPAddrPort(buf)
-		if err != nil { // the end, or no memory for a moment
-			task.Pause(n.ended, 10*time.Millisecond)
+		// Either Shutdown was called, or the kernel is out of memory for a moment.
+		if err != nil {
+			task.Pause(n.ctx, 10*time.Millisecond)
 			continue
 		}
-		if size == 0 || !n.allows(from.Addr().Unmap()) {
+		if size == 0 || !n.allowDatagram(from.Addr().Unmap()) {
 			continue
 		}
 		p := &memberlist.Packet{Buf: append([]byte(nil), buf[:size]...), From: net.UDPAddrFromAddrPort(from), Timestamp: time.Now()}
 		select {
 		case n.packets <- p:
-		case <-n.ended.Done():
+		case <-n.ctx.Done():
 		}
 	}
 }
 
-// allows reports whether a datagram from an address may be looked at now.
-func (n *gossipNet) allows(from netip.Addr) bool {
-	if n.known(from) {
-		return n.members.Allow(from, time.Now())
+// allowDatagram reports whether a datagram from an address is within the rate limits.
+func (n *limitedTransport) allowDatagram(from netip.Addr) bool {
+	if n.isKnown(from) {
+		return n.memberDatagramLimit.Allow(from, time.Now())
 	}
-	return n.datagrams.Allow()
+	return n.unknownDatagramLimit.Allow()
 }
 
-// unread returns how many datagrams were dropped beyond the limits.
-func (n *gossipNet) unread() uint64 { return n.datagrams.Delayed() + n.members.Refused() }
+// droppedDatagrams returns how many datagrams the rate limits have dropped.
+func (n *limitedTransport) droppedDatagrams() uint64 {
+	return n.unknownDatagramLimit.Delayed() + n.memberDatagramLimit.Refused()
+}
 
-// A gossipConn is a connection with a limit on the bytes read. Close frees its slot.
-type gossipConn struct {
+// A limitedConn is a connection with a limit on the bytes read. Close frees its slot in the
+// connection limiter.
+type limitedConn struct {
 	net.Conn
-	peeked []byte // read ahead by route
-	left   int
-	leave  func()
+	// peeked is what routeConn has read ahead.
+	peeked    []byte
+	bytesLeft int
+	release   func()
 }
 
-func (c *gossipConn) Read(b []byte) (int, error) {
+func (c *limitedConn) Read(b []byte) (int, error) {
 	if len(c.peeked) > 0 {
 		size := copy(b, c.peeked)
 		c.peeked = c.peeked[size:]
 		return size, nil
 	}
-	if c.left == 0 {
-		return 0, fmt.Errorf("more than %d bytes of gossip: %w", gossipState, io.ErrUnexpectedEOF)
+	if c.bytesLeft == 0 {
+		return 0, fmt.Errorf("more than %d bytes of gossip: %w", maxBytesPerConn, io.ErrUnexpectedEOF)
 	}
-	size, err := c.Conn.Read(b[:min(len(b), c.left)])
-	c.left -= size
+	size, err := c.Conn.Read(b[:min(len(b), c.bytesLeft)])
+	c.bytesLeft -= size
 	return size, err
 }
 
-func (c *gossipConn) Close() error {
-	defer c.leave()
+func (c *limitedConn) Close() error {
+	defer c.release()
 	return c.Conn.Close()
 }
 
 // FinalAdvertiseAddr, WriteTo, PacketCh, DialTimeout, StreamCh and Shutdown
 // implement memberlist.Transport.
-func (n *gossipNet) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
+func (n *limitedTransport) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
 	return n.bind.Addr().AsSlice(), int(n.bind.Port()), nil
 }
 
 // WriteTo sends a datagram.
-func (n *gossipNet) WriteTo(b []byte, to string) (time.Time, error) {
+func (n *limitedTransport) WriteTo(b []byte, to string) (time.Time, error) {
 	at, err := netip.ParseAddrPort(to)
 	if err != nil {
 		return time.Time{}, fmt.Errorf("gossip to %q: %w", to, err)
@@ -166,19 +184,19 @@ func (n *gossipNet) WriteTo(b []byte, to string) (time.Time, error) {
 }
 
 // PacketCh delivers received datagrams.
-func (n *gossipNet) PacketCh() <-chan *memberlist.Packet { return n.packets }
+func (n *limitedTransport) PacketCh() <-chan *memberlist.Packet { return n.packets }
 
 // DialTimeout connects to a member.
-func (n *gossipNet) DialTimeout(to string, within time.Duration) (net.Conn, error) {
+func (n *limitedTransport) DialTimeout(to string, within time.Duration) (net.Conn, error) {
 	return net.DialTimeout("tcp", to, within)
 }
 
 // StreamCh delivers accepted connections.
-func (n *gossipNet) StreamCh() <-chan net.Conn { return n.streams }
+func (n *limitedTransport) StreamCh() <-chan net.Conn { return n.streams }
 
 // Shutdown closes the port.
-func (n *gossipNet) Shutdown() error {
-	n.end()
+func (n *limitedTransport) Shutdown() error {
+	n.cancel()
 	err := errors.Join(n.tcp.Close(), n.udp.Close())
 	n.tasks.Wait()
 	return err

@@ -9,52 +9,59 @@ import (
 )
 
 const (
-	// restIntervals is the time between pings at rest, in units of Config.Interval.
-	restIntervals = 10
-	// waryPings is how many pings follow a failed one at the full rate. They carry the
-	// suspicion, and the suspect's denial.
-	waryPings = 10
+	// idlePingIntervals is the time between pings while the cluster is idle, in units of
+	// Config.Interval.
+	idlePingIntervals = 10
+	// fastPingsAfterFailure is how many pings follow a failed one at the full rate. They carry
+	// the suspicion, and the suspect's denial.
+	fastPingsAfterFailure = 10
 )
 
-// A pacer slows memberlist's pings while they would bring no news. Their interval cannot
-// change, and it also sets the time to detect a failure. But one goroutine sends all pings
-// and calls the PingDelegate (probeNode in memberlist's state.go), so the pacer pauses there.
-type pacer struct {
-	rest    time.Duration
-	calm    func() bool // call recheck when it may have become false
+// A pingPacer slows memberlist's pings while they would bring no news. memberlist cannot
+// change their interval, which also sets the time to detect a failure. But one goroutine sends
+// all pings and calls the PingDelegate (probeNode in memberlist's state.go), so the pingPacer
+// pauses that goroutine.
+type pingPacer struct {
+	idlePause time.Duration
+	// isIdle reports whether pings may pause. Call recheck when its result may have become
+	// false.
+	isIdle  func() bool
 	ended   <-chan struct{}
 	changed chan struct{}
-	wary    int // pings left at the full rate; only the pinging goroutine uses it
+	// fastPingsLeft counts the pings that are still due at the full rate. Only the pinging
+	// goroutine uses it.
+	fastPingsLeft int
 }
 
-func newPacer(interval time.Duration, calm func() bool, ended <-chan struct{}) *pacer {
-	return &pacer{rest: restIntervals * interval, calm: calm, ended: ended, changed: make(chan struct{}, 1)}
+func newPingPacer(interval time.Duration, isIdle func() bool, ended <-chan struct{}) *pingPacer {
+	return &pingPacer{idlePause: idlePingIntervals * interval, isIdle: isIdle, ended: ended, changed: make(chan struct{}, 1)}
 }
 
-// attach makes p pace the memberlist of c.
-func (p *pacer) attach(c *memberlist.Config) {
+// attach installs p in the configuration of a memberlist.
+func (p *pingPacer) attach(c *memberlist.Config) {
 	c.Ping = p
-	c.DisableTcpPingsForNode = func(string) bool { // asked whenever a UDP ping has failed
-		p.wary = waryPings
+	// memberlist calls this function whenever a UDP ping has failed.
+	c.DisableTcpPingsForNode = func(string) bool {
+		p.fastPingsLeft = fastPingsAfterFailure
 		return false
 	}
 }
 
-// recheck ends the current pause, unless all is still calm. It never blocks.
-func (p *pacer) recheck() {
+// recheck ends the current pause, unless the cluster is still idle. It never blocks.
+func (p *pingPacer) recheck() {
 	task.Wake(p.changed)
 }
 
 // AckPayload implements memberlist.PingDelegate.
-func (p *pacer) AckPayload() []byte { return nil }
+func (p *pingPacer) AckPayload() []byte { return nil }
 
 // NotifyPingComplete pauses after an answered ping.
-func (p *pacer) NotifyPingComplete(*memberlist.Node, time.Duration, []byte) {
-	if p.wary > 0 {
-		p.wary--
+func (p *pingPacer) NotifyPingComplete(*memberlist.Node, time.Duration, []byte) {
+	if p.fastPingsLeft > 0 {
+		p.fastPingsLeft--
 		return
 	}
-	for over := time.After(task.UntilRound(p.rest)); p.calm(); {
+	for over := time.After(task.UntilRound(p.idlePause)); p.isIdle(); {
 		select {
 		case <-p.changed:
 		case <-over:
@@ -65,16 +72,17 @@ func (p *pacer) NotifyPingComplete(*memberlist.Node, time.Duration, []byte) {
 	}
 }
 
-// SetPunctual sets the number of other members whose heartbeats arrive on time. Pings are
-// rare while that is all of them. It never blocks.
+// SetPunctual sets the number of other members whose heartbeats arrive on time. Pings are rare
+// while all members are punctual. SetPunctual never blocks.
 func (g *Node) SetPunctual(members int) {
-	g.punctual.Store(int64(members))
+	g.punctualPeers.Store(int64(members))
 	g.pacer.recheck()
 }
 
-// calm reports whether heartbeats show all members alive, and pings have no metadata to carry.
-func (g *Node) calm() bool {
+// isIdle reports whether heartbeats show that all members are alive, and pings have no new
+// metadata to carry.
+func (g *Node) isIdle() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return len(g.peers) > 0 && int(g.punctual.Load()) == len(g.peers) && !g.announcing
+	return len(g.peers) > 0 && int(g.punctualPeers.Load()) == len(g.peers) && !g.announcing
 }

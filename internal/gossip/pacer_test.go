@@ -11,12 +11,12 @@ import (
 	"saru/test/testnet"
 )
 
-func TestPauseAfterAPing(t *testing.T) {
-	const interval, rest = time.Second, restIntervals * time.Second
+func TestPingsPauseOnlyWhileAllMembersArePunctual(t *testing.T) {
+	const interval, rest = time.Second, idlePingIntervals * time.Second
 	synctest.Test(t, func(t *testing.T) {
-		g, ended := gossipAlone(), make(chan struct{})
+		g, ended := newOfflineNode(), make(chan struct{})
 		var c memberlist.Config
-		g.pacer = newPacer(interval, g.calm, ended)
+		g.pacer = newPingPacer(interval, g.isIdle, ended)
 		g.pacer.attach(&c)
 		expect := func(when string, want time.Duration, meanwhile func()) {
 			t.Helper()
@@ -42,7 +42,7 @@ func TestPauseAfterAPing(t *testing.T) {
 		expect("with new metadata", 0, nil)
 		g.announcing = false
 		c.DisableTcpPingsForNode("d2")
-		for range waryPings {
+		for range fastPingsAfterFailure {
 			expect("after a failed ping", 0, nil)
 		}
 		expect("calm again", rest, nil)
@@ -51,10 +51,10 @@ func TestPauseAfterAPing(t *testing.T) {
 }
 
 // A member whose gossip fails is dropped, even if its heartbeats go on.
-func TestFailureIsFoundAtRest(t *testing.T) {
-	d1, d2, _ := gossipPair(t)
+func TestFailedMemberIsDroppedDespiteSlowPings(t *testing.T) {
+	d1, d2, _ := startPair(t)
 	d1.SetPunctual(1)
-	if err := d2.net.Shutdown(); err != nil {
+	if err := d2.transport.Shutdown(); err != nil {
 		t.Fatal(err)
 	}
 	testnet.Await(t, "d2 is gone", func() bool { return len(d1.Members()) == 0 })

@@ -2,6 +2,7 @@ package gossip
 
 import (
 	"net/netip"
+	"strings"
 	"testing"
 
 	"github.com/hashicorp/memberlist"
@@ -10,15 +11,32 @@ import (
 )
 
 // A member of 0.2.0 sent this metadata, with every field set.
-func TestReleasedMemberWithAllFields(t *testing.T) {
-	g := gossipAlone()
+func TestMetadataOfSecondReleaseIsUnderstood(t *testing.T) {
+	g := newOfflineNode()
 	node := &memberlist.Node{Name: "d2", Addr: []byte{10, 9, 0, 3}, Port: 7946, Meta: []byte(released.Lines(t, "0.2.0/member")[0])}
-	g.handle(t.Context(), memberlist.NodeEvent{Event: memberlist.NodeJoin, Node: node})
+	g.handleEvent(t.Context(), memberlist.NodeEvent{Event: memberlist.NodeJoin, Node: node})
 	want := Peer{
 		Name: "d2", Addr: netip.MustParseAddrPort("10.9.0.3:1"), Role: "x", Weight: 1, State: "x", Version: "x", Wants: "x",
 		MAC: "x", InsideMAC: "x", Flooded: Flooded{Window: 1, Bytes: 1}, Probes: "x", Requests: true, Resources: true,
 	}
 	if got := g.Members()["d2"]; got != want {
 		t.Errorf("it is taken for %+v, want %+v", got, want)
+	}
+}
+
+// The metadata in this test is that of a member of release 0.1.0.
+func TestMetadataOfFirstReleaseIsUnderstood(t *testing.T) {
+	g := newOfflineNode()
+	for _, line := range released.Lines(t, "0.1.0/member") {
+		g.handleEvent(t.Context(), memberlist.NodeEvent{Event: memberlist.NodeJoin, Node: &memberlist.Node{Name: "d2", Addr: []byte{10, 9, 0, 3}, Port: 7946, Meta: []byte(line)}})
+	}
+	want := Peer{
+		Name: "d2", Addr: netip.MustParseAddrPort("10.9.0.3:7947"), Role: "director", Weight: 50, State: "ready", Version: "1", Wants: "a1", MAC: "02:00:00:00:00:01",
+	}
+	if got := g.Members()["d2"]; got != want {
+		t.Errorf("it is taken for %+v, want %+v", got, want)
+	}
+	if _, err := g.Dial(t.Context(), "d2"); err == nil || !strings.Contains(err.Error(), "run the command there") {
+		t.Errorf("a request to it: %v", err)
 	}
 }

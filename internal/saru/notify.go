@@ -54,7 +54,7 @@ func (c resourceCluster) SetBroken(why string) {
 func (c resourceCluster) Claimants(ctx context.Context) (claimants, silent []string) {
 	ctx, cancel := context.WithTimeout(ctx, claimantsTimeout)
 	defer cancel()
-	claimants = c.gossip.WithResources()
+	claimants = c.gossip.MembersRunningResources()
 	snap, err := c.engine.Snapshot(ctx)
 	if err != nil {
 		return claimants, []string{c.settings.Node}

@@ -62,10 +62,10 @@ func Run(ctx context.Context, cfg *settings.Config, o Options) error {
 		return config.Invalidf("%s: %s", o.Path, settings.SetupAdvice)
 	}
 	for _, s := range cfg.Shares {
-		if err := preflight.Possible(s); err != nil {
+		if err := preflight.CheckKernel(s); err != nil {
 			return err
 		}
-		if err := preflight.Inspect(s); err != nil {
+		if err := preflight.RecordMissing(s); err != nil {
 			return err
 		}
 	}

@@ -55,7 +55,7 @@ func (rs *runningShare) requiredObjects(ctx context.Context) (all []requiredObje
 	}
 	for _, p := range rs.paths {
 		if p.Group {
-			all = append(all, requiredObject{Object: transport.KeepGroup(p, s.Bind.Addr()), effect: fault.Warn, unlisted: true})
+			all = append(all, requiredObject{Object: transport.NewGroupMembership(p, s.Bind.Addr()), effect: fault.Warn, unlisted: true})
 		}
 	}
 	return all

@@ -78,7 +78,7 @@ func (l leaseRoute) Found() (desired.State, error) {
 func (l leaseRoute) Restore() error { return l.Renewable() }
 
 // requiredSysctls holds the sysctls that saru needs but leaves to the operator, as a
-// desired.Object. saru does not start without them (preflight.Inspect), but another program
+// desired.Object. saru does not start without them (preflight.RecordMissing), but another program
 // may change them later.
 type requiredSysctls struct{ desired.State }
 

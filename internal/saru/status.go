@@ -40,8 +40,8 @@ func (sh *share) configuredStatus() *api.Status {
 // status collects the status from all parts of the share.
 func (rs *runningShare) status(ctx context.Context) (*api.Status, error) {
 	s, st := rs.settings, rs.share.configuredStatus()
-	st.Share.Services, st.Share.ServicesWhy = serviceStatus(rs.current()), rs.planFollower.Why()
-	st.Share.Changing = rs.planFollower.Changing()
+	st.Share.Services, st.Share.ServicesWhy = serviceStatus(rs.current()), rs.planFollower.Obstacle()
+	st.Share.Changing = rs.planFollower.IsChanging()
 	snap, err := rs.engine.Status(ctx, st)
 	if err != nil {
 		return nil, fmt.Errorf("the engine does not answer: %w", err)
@@ -161,7 +161,7 @@ func addOwnerStatus(st *api.Status, snap *membership.Snapshot) {
 // three lists.
 func (rs *runningShare) limitCounts(e engine.LimitCounts) map[string]uint64 {
 	connections, requests := rs.metrics.LimitCounts()
-	streams, datagrams := rs.gossip.Limited()
+	streams, datagrams := rs.gossip.RateLimitDrops()
 	var messages uint64
 	for _, l := range rs.lans() {
 		messages += l.Stats().Delayed

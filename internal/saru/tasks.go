@@ -75,7 +75,7 @@ func (rs *runningShare) servingTasks() []task.Task {
 	}
 	if s.IPVS {
 		add("IPVS readiness", func(ctx context.Context) error {
-			return services.WatchFilling(ctx, rs.log, s.VIPs, rs.engine.SetFault)
+			return services.WatchReadiness(ctx, rs.log, s.VIPs, rs.engine.SetFault)
 		})
 	}
 	add("checkd", rs.watchCheckd)

@@ -92,7 +92,7 @@ func (ws *waitingShare) inspectMachine() (*settings.Share, error) {
 	if s == nil {
 		return nil, err
 	}
-	if err := preflight.Inspect(s); err != nil {
+	if err := preflight.RecordMissing(s); err != nil {
 		return nil, err
 	}
 	return s, errors.Join(s.Missing...)

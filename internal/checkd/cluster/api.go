@@ -66,7 +66,7 @@ func (n *Node) OrdersFor(m health.Member) core.MemberOrders {
 func (n *Node) Status() Status {
 	st := withCore(n, (*core.Core).Status)
 	if n.link != nil {
-		connections, datagrams := n.link.gossip.Limited()
+		connections, datagrams := n.link.gossip.RateLimitDrops()
 		st.Dropped["gossip_limit"] = connections + datagrams
 	}
 	return st

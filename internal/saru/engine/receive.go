@@ -118,7 +118,7 @@ func (e *Engine) rejectSender(p *transport.Path, from netip.AddrPort, name, why 
 		return
 	}
 	e.log.Warn("rejecting heartbeats", "from", source, "name", name, "why", why)
-	e.events.Note(eventlog.Stranger, "%s", peer.Text())
+	e.events.Note(eventlog.ForeignHost, "%s", peer.Text())
 }
 
 // noteAddressConflict reports to the core that a host without our key seems to serve the

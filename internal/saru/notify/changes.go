@@ -11,89 +11,102 @@ import (
 type role string
 
 const (
-	// active is the role of the director that has bucket 0 open. The lease allows only one,
-	// and a drain moves it. The protocol's master will not do: it may be drained.
-	active  role = "MASTER"
-	backup  role = "BACKUP"
-	faulty  role = "FAULT"
-	stopped role = "STOP"
+	// roleMaster is the role of the director that has bucket 0 open. The lease allows only one
+	// such director, and a drain moves the role. The protocol's master is not suitable,
+	// because it may be drained.
+	roleMaster role = "MASTER"
+	roleBackup role = "BACKUP"
+	roleFault  role = "FAULT"
+	roleStop   role = "STOP"
 )
 
-// A standing is this director's place in the cluster.
-type standing struct {
+// A nodeStatus is this director's situation in the cluster.
+type nodeStatus struct {
 	node, state, master string
-	buckets             int  // open here
-	first               bool // bucket 0 is among them
-	unfit               bool // fenced or degraded, and not back yet
+	// buckets is the number of buckets that are open here.
+	buckets int
+	// hasBucketZero is set if bucket 0 is among them.
+	hasBucketZero bool
+	// unfit is set from when the director is fenced or degraded until it has recovered.
+	unfit bool
 }
 
 // A change is the reason for running a program.
 type change struct {
-	standing        // after the change
-	event    string // SARU_EVENT; "" if notify.run is not called
-	member   string
-	reason   string
+	// nodeStatus is the status after the change.
+	nodeStatus
+	// event is the value of SARU_EVENT. It is empty if notify.run is not to be called.
+	event  string
+	member string
+	reason string
 }
 
-func (s standing) role() role {
+func (s nodeStatus) role() role {
 	switch {
-	case s.first:
-		return active
+	case s.hasBucketZero:
+		return roleMaster
 	case s.state == membership.Left.String():
-		return stopped
+		return roleStop
 	case s.unfit:
-		return faulty
+		return roleFault
 	}
-	return backup
+	return roleBackup
 }
 
-// A tracker follows the events of one run of a share.
+// A tracker follows the events of one run of a share, and turns them into changes.
 type tracker struct {
-	standing
-	assignedWhy string // why buckets were last assigned to this director
-	removedWhy  string // why buckets were last assigned away from it
-	redividing  bool   // the share closes for another division
-	degraded    bool   // since it was last ready
+	nodeStatus
+	// assignedReason is why buckets were last assigned to this director.
+	assignedReason string
+	// removedReason is why buckets were last assigned away from this director.
+	removedReason string
+	// redividing is set while the share closes to change its division.
+	redividing bool
+	// degraded is set if the director was degraded since it was last ready.
+	degraded bool
 }
 
 // apply returns the change that an event makes.
 func (t *tracker) apply(e *eventlog.Event) change {
 	c := change{member: t.node, reason: e.Text}
-	hasFirst := strings.HasPrefix(e.Buckets, "0") // the list ascends
+	// The list of buckets is in ascending order.
+	hasFirst := strings.HasPrefix(e.Buckets, "0")
 	switch e.Kind {
 	case eventlog.Redivide:
-		t.redividing, t.removedWhy = true, e.Text
+		t.redividing, t.removedReason = true, e.Text
 	case membership.Moved.String():
 		if e.To == t.node {
-			t.assignedWhy = e.Why
+			t.assignedReason = e.Why
 		} else if e.From == t.node {
-			t.removedWhy = e.Why
+			t.removedReason = e.Why
 		}
 	case membership.Opened.String():
-		if t.assignedWhy != "" {
-			c.reason = t.assignedWhy
+		if t.assignedReason != "" {
+			c.reason = t.assignedReason
 		}
 		if t.buckets == 0 {
 			c.event = "taken"
 		}
-		t.buckets, t.first = t.buckets+e.Count, t.first || hasFirst
-		t.assignedWhy, t.removedWhy, t.redividing = "", "", false
+		t.buckets, t.hasBucketZero = t.buckets+e.Count, t.hasBucketZero || hasFirst
+		t.assignedReason, t.removedReason, t.redividing = "", "", false
 	case membership.Closed.String():
-		t.buckets, t.first = t.buckets-e.Count, t.first && !hasFirst
-		c.event, c.reason = t.closed(e)
+		t.buckets, t.hasBucketZero = t.buckets-e.Count, t.hasBucketZero && !hasFirst
+		c.event, c.reason = t.applyClosed(e)
 	case membership.MasterChanged.String():
-		if e.Node != "" && e.Node != t.master { // a joiner briefly follows nobody
+		// A joining director briefly knows no master, which is no change.
+		if e.Node != "" && e.Node != t.master {
 			t.master, c.event, c.member = e.Node, "master", e.Node
 		}
 	case membership.StateChanged.String():
-		c.event, c.member = t.stateChanged(e), e.Node
+		c.event, c.member = t.applyStateChange(e), e.Node
 	}
-	c.standing = t.standing
+	c.nodeStatus = t.nodeStatus
 	return c
 }
 
-func (t *tracker) closed(e *eventlog.Event) (event, reason string) {
-	reason, t.removedWhy = t.removedWhy, ""
+// applyClosed returns the SARU_EVENT and the reason for an event of closed buckets.
+func (t *tracker) applyClosed(e *eventlog.Event) (event, reason string) {
+	reason, t.removedReason = t.removedReason, ""
 	unplanned := e.Trouble && !t.redividing
 	if unplanned || reason == "" {
 		reason = e.Why
@@ -107,7 +120,8 @@ func (t *tracker) closed(e *eventlog.Event) (event, reason string) {
 	return "released", reason
 }
 
-func (t *tracker) stateChanged(e *eventlog.Event) (event string) {
+// applyStateChange records a node's new state, and returns the SARU_EVENT for it, if any.
+func (t *tracker) applyStateChange(e *eventlog.Event) (event string) {
 	if e.Node != t.node {
 		switch "unreachable" {
 		case e.Is:
@@ -117,7 +131,8 @@ func (t *tracker) stateChanged(e *eventlog.Event) (event string) {
 		}
 		return ""
 	}
-	if e.Is != membership.Joining.String() { // a fenced director joins for as long as its fault lasts
+	// A fenced director stays in the state Joining for as long as its fault lasts.
+	if e.Is != membership.Joining.String() {
 		t.unfit = e.Is == membership.Fenced.String() || e.Is == membership.Degraded.String()
 	}
 	switch t.state = e.Is; {
@@ -131,9 +146,10 @@ func (t *tracker) stateChanged(e *eventlog.Event) (event string) {
 	return ""
 }
 
-// end returns the last change. An engine that fails leaves no event for its buckets.
-func (t *tracker) end() change {
-	c := change{standing: standing{node: t.node, state: membership.Left.String()}, member: t.node, reason: "saru stops"}
+// finalChange returns the change for saru's exit. If buckets are still open then, the engine
+// has failed without an event for them, and they count as lost.
+func (t *tracker) finalChange() change {
+	c := change{nodeStatus: nodeStatus{node: t.node, state: membership.Left.String()}, member: t.node, reason: "saru stops"}
 	if t.buckets > 0 {
 		c.event = "lost"
 	}

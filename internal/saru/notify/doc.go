@@ -2,7 +2,7 @@
 //
 // What must hold:
 //
-//   - The protocol never waits for a program. Changes come from the journal.
+//   - The protocol never waits for a program. Changes come from the event log.
 //   - At most three programs run for a share, one for each of the workers below.
 //   - However many changes were skipped, scripts and resources end in the latest role.
 //   - Resources do not start while a living director claims them.
@@ -10,9 +10,8 @@
 // From an event to a program:
 //
 //	changes.go    turns events into changes and a role; pure
-//	notifier.go   follows the journal; a worker passes each change to notify.run
-//	roles.go      a worker passes the role to keepalived's scripts
-//	resources.go  a worker starts and stops heartbeat's resources
-//	turn.go       waits until no other director claims them
+//	notifier.go   follows the event log; a worker passes each change to notify.run
+//	              another passes the role to keepalived's scripts
+//	resources.go  a worker starts and stops the resources, once no other director claims them
 //	launch.go     runs one program, and records its outcome
 package notify

@@ -17,37 +17,37 @@ import (
 
 // The outcomes that are counted.
 const (
-	succeeded = "succeeded"
-	failed    = "failed"
-	dropped   = "dropped"
+	outcomeSucceeded = "succeeded"
+	outcomeFailed    = "failed"
+	outcomeDropped   = "dropped"
 )
 
-// call runs the program that a key of [notify] names, if there is one.
-func (n *Notifier) call(ctx context.Context, key string, c change, more ...string) {
+// runConfigured runs the program that a key of [notify] names, if there is one.
+func (n *Notifier) runConfigured(ctx context.Context, key string, c change, more ...string) {
 	if args := n.config().Programs[key]; args != nil {
-		n.setFault(key, n.perform(ctx, c, args, more...))
+		n.setFault(key, n.runChecked(ctx, c, args, more...))
 	}
 }
 
-// perform runs a program that has to succeed. The log omits the configured arguments,
-// which may be secret.
-func (n *Notifier) perform(ctx context.Context, c change, args []string, more ...string) error {
+// runChecked runs a program, counts the outcome, and returns an error unless the program
+// succeeds. The log omits the configured arguments, which may be secret.
+func (n *Notifier) runChecked(ctx context.Context, c change, args []string, more ...string) error {
 	name := strings.Join(slices.Concat(args[:1], more), " ")
-	r, err := n.launch(ctx, c, args, more...)
+	r, err := n.runProgram(ctx, c, args, more...)
 	if r.Status == 0 {
-		n.count(succeeded)
+		n.countOutcome(outcomeSucceeded)
 		n.log.Info("notify: program succeeded", "program", name, "event", c.event)
 		return nil
 	}
 	if err == nil {
 		err = fmt.Errorf("exit status %d", r.Status)
 	}
-	n.count(failed)
+	n.countOutcome(outcomeFailed)
 	text := err.Error() + api.Because(r.FirstLine())
 	return fmt.Errorf("%s: %s%s", name, text, sandboxHint(text))
 }
 
-// sandboxHint names the cure for errors that the unit's sandbox causes.
+// sandboxHint returns the remedy for an error that the unit's sandbox may have caused.
 func sandboxHint(text string) string {
 	text = strings.ToLower(text)
 	for _, sign := range []string{"read-only file system", "operation not permitted", "permission denied"} {
@@ -58,11 +58,13 @@ func sandboxHint(text string) string {
 	return ""
 }
 
-func (n *Notifier) launch(ctx context.Context, c change, args []string, more ...string) (program.Result, error) {
+// runProgram runs a program with the environment that describes the change c.
+func (n *Notifier) runProgram(ctx context.Context, c change, args []string, more ...string) (program.Result, error) {
 	s, config := n.share, n.config()
 	return n.execute(program.Command{
 		Args: slices.Concat(args, more), User: config.User, Timeout: config.Timeout, KeepChildren: true,
-		ThroughShell: true, // a program on a slow disk must not hold up the engine
+		// Starting a program from a slow disk must not hold up the engine.
+		ThroughShell: true,
 		Env: []string{
 			"SARU_EVENT=" + c.event, "SARU_REASON=" + c.reason, "SARU_MEMBER=" + c.member,
 			"SARU_STATE=" + c.state, "SARU_ROLE=" + string(c.role()), "SARU_MASTER=" + c.master, "SARU_BUCKETS=" + strconv.Itoa(c.buckets),
@@ -72,7 +74,7 @@ func (n *Notifier) launch(ctx context.Context, c change, args []string, more ...
 	}, ctx)
 }
 
-func (n *Notifier) count(outcome string) {
+func (n *Notifier) countOutcome(outcome string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.outcomes[outcome]++

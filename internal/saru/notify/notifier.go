@@ -4,6 +4,8 @@ import (
 	"context"
 	"log/slog"
 	"slices"
+	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,20 +18,21 @@ import (
 )
 
 const (
-	// maxWaiting bounds the changes that wait for notify.run. The oldest are dropped.
-	maxWaiting = 64
+	// maxQueuedChanges bounds the changes that wait for notify.run. The oldest are dropped.
+	maxQueuedChanges = 64
 
-	// redivideWithin is how long the role stays while the share is closed for another
-	// division, as beside a node of the first release. That should not restart the resources.
-	redivideWithin = 5 * time.Second
+	// redivideGrace is how long the role stays unchanged while the share is closed to change
+	// its division, as beside a node of the first release. Such a change should not restart
+	// the resources.
+	redivideGrace = 5 * time.Second
 )
 
 // A Cluster is a Notifier's view of the directors.
 type Cluster interface {
 	// SetResources gossips whether this director runs the resources.
 	SetResources(running bool)
-	// Claimants asks the other directors for Notifier.Claims. The silent ones live, but
-	// did not answer.
+	// Claimants asks the other directors for Notifier.Claims. The silent directors are alive,
+	// but did not answer.
 	Claimants(ctx context.Context) (claimants, silent []string)
 	// SetBroken degrades this director. An empty reason ends that.
 	SetBroken(why string)
@@ -37,32 +40,37 @@ type Cluster interface {
 
 // A Notifier runs the programs of one share.
 type Notifier struct {
-	log     *slog.Logger
-	events  *eventlog.Log
-	share   *settings.Share // as at the start
+	log    *slog.Logger
+	events *eventlog.Log
+	// share has the settings as they were at the start.
+	share   *settings.Share
 	cluster Cluster
 	execute func(program.Command, context.Context) (program.Result, error)
 
-	changes, roles, resources chan change // to the workers
+	// changes, roles and resources are the queues of the three workers.
+	changes, roles, resources chan change
 	reloads                   chan struct{}
 
+	// reloaded has the settings of the last reload.
 	reloaded atomic.Pointer[settings.Share]
 	claims   atomic.Bool
 
 	mu       sync.Mutex
 	outcomes map[string]uint64
-	faults   map[string]string // by key of [notify]
+	// faults has the last error for each key of [notify] whose program failed.
+	faults map[string]string
 }
 
 // New returns a Notifier. It is idle while the share has no programs.
 func New(log *slog.Logger, events *eventlog.Log, s *settings.Share, c Cluster) *Notifier {
 	n := &Notifier{
 		log: log, events: events, share: s, cluster: c, execute: program.Command.Run,
-		changes: make(chan change, maxWaiting), roles: make(chan change, 1), resources: make(chan change, 1), reloads: make(chan struct{}, 1),
-		outcomes: map[string]uint64{succeeded: 0, failed: 0, dropped: 0}, faults: map[string]string{},
+		changes: make(chan change, maxQueuedChanges), roles: make(chan change, 1), resources: make(chan change, 1), reloads: make(chan struct{}, 1),
+		outcomes: map[string]uint64{outcomeSucceeded: 0, outcomeFailed: 0, outcomeDropped: 0}, faults: map[string]string{},
 	}
 	n.reloaded.Store(s)
-	n.claims.Store(len(s.Notify.Resources) > 0) // until their status is known
+	// The resources count as claimed until their status is known.
+	n.claims.Store(len(s.Notify.Resources) > 0)
 	return n
 }
 
@@ -83,17 +91,17 @@ func (n *Notifier) Reload(s *settings.Share) {
 
 func (n *Notifier) config() *settings.Notify { return &n.reloaded.Load().Notify }
 
-// Run follows the journal until ctx ends. Then it stops the resources and runs the last
+// Run follows the event log until ctx ends. Then it stops the resources and runs the last
 // scripts. Changes that still wait for notify.run share one timeout.
 func (n *Notifier) Run(ctx context.Context) {
-	lasting := context.WithoutCancel(ctx)
-	backlog, abandon := context.WithCancel(lasting)
+	uncanceled := context.WithoutCancel(ctx)
+	backlog, abandon := context.WithCancel(uncanceled)
 	defer abandon()
 	var workers sync.WaitGroup
 	workers.Go(func() { n.reportChanges(backlog) })
-	workers.Go(func() { n.reportRoles(lasting) })
-	workers.Go(func() { n.manageResources(lasting) })
-	n.follow(ctx)
+	workers.Go(func() { n.reportRoles(uncanceled) })
+	workers.Go(func() { n.manageResources(uncanceled) })
+	n.followEvents(ctx)
 	close(n.changes)
 	close(n.roles)
 	close(n.resources)
@@ -101,10 +109,12 @@ func (n *Notifier) Run(ctx context.Context) {
 	workers.Wait()
 }
 
-func (n *Notifier) follow(ctx context.Context) {
+// followEvents turns the share's events into work for the workers, until ctx ends.
+func (n *Notifier) followEvents(ctx context.Context) {
 	var (
-		t      = tracker{standing: standing{node: n.share.Node, state: membership.Joining.String()}}
-		latest = change{standing: t.standing, member: t.node, reason: "saru starts"} // of the role
+		t = tracker{nodeStatus: nodeStatus{node: n.share.Node, state: membership.Joining.String()}}
+		// latest is the last change that altered the role.
+		latest = change{nodeStatus: t.nodeStatus, member: t.node, reason: "saru starts"}
 		sent   role
 		hold   <-chan time.Time
 		seq    uint64
@@ -119,7 +129,7 @@ func (n *Notifier) follow(ctx context.Context) {
 				latest = c
 			}
 			if e.Kind == eventlog.Redivide && hold == nil {
-				hold = time.After(redivideWithin)
+				hold = time.After(redivideGrace)
 			} else if e.Kind == membership.Opened.String() {
 				hold = nil
 			}
@@ -135,24 +145,25 @@ func (n *Notifier) follow(ctx context.Context) {
 		case <-ctx.Done():
 		}
 	}
-	n.sendChange(t.end())
-	n.sendRole(t.end())
+	n.sendChange(t.finalChange())
+	n.sendRole(t.finalChange())
 }
 
 func (n *Notifier) sendChange(c change) {
-	if c.event != "" && n.config().Programs["run"] != nil && push(n.changes, c) {
-		n.count(dropped)
+	if c.event != "" && n.config().Programs["run"] != nil && pushOrDropOldest(n.changes, c) {
+		n.countOutcome(outcomeDropped)
 	}
 }
 
 func (n *Notifier) sendRole(c change) {
 	c.event = "role"
-	push(n.roles, c)
-	push(n.resources, c)
+	pushOrDropOldest(n.roles, c)
+	pushOrDropOldest(n.resources, c)
 }
 
-// push appends c to a queue that has one sender. A full queue loses its oldest change.
-func push(queue chan change, c change) (lost bool) {
+// pushOrDropOldest appends c to a queue that has only one sender. A full queue loses its
+// oldest change.
+func pushOrDropOldest(queue chan change, c change) (lost bool) {
 	if len(queue) == cap(queue) {
 		select {
 		case _, lost = <-queue:
@@ -163,12 +174,38 @@ func push(queue chan change, c change) (lost bool) {
 	return lost
 }
 
+// reportChanges calls notify.run for each change. Once ctx has ended it only counts them as
+// dropped.
 func (n *Notifier) reportChanges(ctx context.Context) {
 	for c := range n.changes {
 		if ctx.Err() != nil {
-			n.count(dropped)
+			n.countOutcome(outcomeDropped)
 			continue
 		}
-		n.call(ctx, "run", c)
+		n.runConfigured(ctx, "run", c)
 	}
 }
+
+// reportRoles calls the script of each new role, then the general one. Its arguments are
+// those of notify_script_exec in keepalived's vrrp_notify.c.
+func (n *Notifier) reportRoles(ctx context.Context) {
+	var reported role
+	for c := range n.roles {
+		if c.role() == reported {
+			continue
+		}
+		// The old role is over, so the fault of its script no longer matters.
+		n.setFault(reported.key(), nil)
+		reported = c.role()
+		n.runConfigured(ctx, reported.key(), c)
+		s := n.reloaded.Load()
+		kind, priority := "INSTANCE", s.Weight
+		if s.Notify.Group {
+			kind, priority = "GROUP", 0
+		}
+		n.runConfigured(ctx, "keepalived", c, kind, s.Notify.Instance, string(reported), strconv.Itoa(priority))
+	}
+}
+
+// key returns the key of [notify] that names the role's script.
+func (r role) key() string { return strings.ToLower(string(r)) }

@@ -26,66 +26,68 @@ func state(node, was, is string) eventlog.Event {
 	return eventlog.Event{Kind: "state", Node: node, Was: was, Is: is}
 }
 
-func TestChanges(t *testing.T) {
-	tr := tracker{standing: standing{node: "d1"}}
+func TestEventsBecomeChangesAndRoles(t *testing.T) {
+	tr := tracker{nodeStatus: nodeStatus{node: "d1"}}
 	for i, step := range []struct {
 		eventlog.Event
 		event, reason string
 		role          role
 	}{
-		{eventlog.Event{Kind: "master", Node: "d1"}, "master", "", backup},
-		{eventlog.Event{Kind: "master"}, "", "", backup},
-		{eventlog.Event{Kind: "master", Node: "d1"}, "", "", backup},
-		{eventlog.Event{Kind: "moved", To: "d1", Why: "d2 drains"}, "", "", backup},
-		{eventlog.Event{Kind: "opened", Buckets: "10-255", Count: 246}, "taken", "d2 drains", backup},
-		{eventlog.Event{Kind: "opened", Buckets: "0-9", Count: 10}, "", "", active},
-		{state("d2", "ready", "unreachable"), "member_down", "", active},
-		{state("d2", "unreachable", "degraded"), "member_up", "", active},
-		{state("d1", "ready", "degraded"), "degraded", "", active},
-		{lost, "lost", "no lease", faulty},
-		{state("d1", "degraded", "fenced"), "", "", faulty},
-		{state("d1", "fenced", "joining"), "", "", faulty},
-		{state("d1", "joining", "ready"), "recovered", "", backup},
-		{taken, "taken", "", active},
-		{redivide, "", "another way", active},
-		{lost, "released", "another way", backup},
-		{taken, "taken", "", active},
-		{eventlog.Event{Kind: "closed", Buckets: "0", Count: 1}, "", "", backup},
+		{eventlog.Event{Kind: "master", Node: "d1"}, "master", "", roleBackup},
+		{eventlog.Event{Kind: "master"}, "", "", roleBackup},
+		{eventlog.Event{Kind: "master", Node: "d1"}, "", "", roleBackup},
+		{eventlog.Event{Kind: "moved", To: "d1", Why: "d2 drains"}, "", "", roleBackup},
+		{eventlog.Event{Kind: "opened", Buckets: "10-255", Count: 246}, "taken", "d2 drains", roleBackup},
+		{eventlog.Event{Kind: "opened", Buckets: "0-9", Count: 10}, "", "", roleMaster},
+		{state("d2", "ready", "unreachable"), "member_down", "", roleMaster},
+		{state("d2", "unreachable", "degraded"), "member_up", "", roleMaster},
+		{state("d1", "ready", "degraded"), "degraded", "", roleMaster},
+		{lost, "lost", "no lease", roleFault},
+		{state("d1", "degraded", "fenced"), "", "", roleFault},
+		{state("d1", "fenced", "joining"), "", "", roleFault},
+		{state("d1", "joining", "ready"), "recovered", "", roleBackup},
+		{taken, "taken", "", roleMaster},
+		{redivide, "", "another way", roleMaster},
+		{lost, "released", "another way", roleBackup},
+		{taken, "taken", "", roleMaster},
+		{eventlog.Event{Kind: "closed", Buckets: "0", Count: 1}, "", "", roleBackup},
 	} {
 		if c := tr.apply(&step.Event); c.event != step.event || c.reason != step.reason || c.role() != step.role {
 			t.Errorf("step %d: %+v as %s, want %q because %q as %s", i, c, c.role(), step.event, step.reason, step.role)
 		}
 	}
-	if c := tr.end(); c.event != "lost" || c.role() != stopped {
+	if c := tr.finalChange(); c.event != "lost" || c.role() != roleStop {
 		t.Errorf("an end with open buckets: %+v", c)
 	}
 }
 
-// A machine plays the programs and the gossip, in virtual time. cmd/saru tests real ones.
-type machine struct {
+// A fakeHost stands in for the programs and the gossip, in virtual time. The tests of cmd/saru
+// run real programs.
+type fakeHost struct {
 	*testing.T
 	*Notifier
 	stop func()
 
-	lock      sync.Mutex
-	calls     []string
-	running   map[string]bool
-	fails     string // a command line
+	lock    sync.Mutex
+	calls   []string
+	running map[string]bool
+	// fails is the command line that fails.
+	fails     string
 	others    []string
 	silent    []string
 	broken    string
 	announced bool
 }
 
-func (m *machine) locked(f func()) {
+func (m *fakeHost) locked(f func()) {
 	m.lock.Lock()
 	defer m.lock.Unlock()
 	f()
 }
 
-func (m *machine) SetResources(running bool) { m.locked(func() { m.announced = running }) }
+func (m *fakeHost) SetResources(running bool) { m.locked(func() { m.announced = running }) }
 
-func (m *machine) Claimants(context.Context) (others, silent []string) {
+func (m *fakeHost) Claimants(context.Context) (others, silent []string) {
 	if !m.Claims() {
 		m.Error("it asks before it claims, so two directors could miss each other")
 	}
@@ -93,14 +95,14 @@ func (m *machine) Claimants(context.Context) (others, silent []string) {
 	return others, silent
 }
 
-func (m *machine) SetBroken(why string) { m.locked(func() { m.broken = why }) }
+func (m *fakeHost) SetBroken(why string) { m.locked(func() { m.broken = why }) }
 
-func (m *machine) reload(n settings.Notify) {
+func (m *fakeHost) reload(n settings.Notify) {
 	n.Timeout = 2 * time.Second
 	m.Reload(&settings.Share{Weight: 80, Notify: n})
 }
 
-func (m *machine) play(c program.Command, _ context.Context) (program.Result, error) {
+func (m *fakeHost) runFakeProgram(c program.Command, _ context.Context) (program.Result, error) {
 	args := c.Args
 	if args[0] == "hang" {
 		time.Sleep(c.Timeout)
@@ -121,13 +123,14 @@ func (m *machine) play(c program.Command, _ context.Context) (program.Result, er
 	return program.Result{}, nil
 }
 
-// expect adds events, lets more than one first retry's time pass, and compares the calls.
-func (m *machine) expect(calls string, events ...eventlog.Event) {
+// expect adds the events, waits for longer than minRetryDelay, and compares the programs that
+// were called.
+func (m *fakeHost) expect(calls string, events ...eventlog.Event) {
 	m.Helper()
 	for _, e := range events {
 		m.events.Add(e)
 	}
-	time.Sleep(firstRetry * 8 / 5)
+	time.Sleep(minRetryDelay * 8 / 5)
 	m.locked(func() {
 		if got := strings.Join(m.calls, ", "); got != calls {
 			m.Errorf("ran %q, want %q", got, calls)
@@ -136,7 +139,7 @@ func (m *machine) expect(calls string, events ...eventlog.Event) {
 	})
 }
 
-func (m *machine) expectFaults(want ...string) {
+func (m *fakeHost) expectFaults(want ...string) {
 	m.Helper()
 	if got := m.Status().Faults; !slices.Equal(got, want) {
 		m.Errorf("faults %q, want %q", got, want)
@@ -144,12 +147,12 @@ func (m *machine) expectFaults(want ...string) {
 }
 
 // simulate runs test beside a Notifier. The resource "leftover" runs from the start.
-func simulate(t *testing.T, n settings.Notify, test func(m *machine)) {
+func simulate(t *testing.T, n settings.Notify, test func(m *fakeHost)) {
 	synctest.Test(t, func(t *testing.T) {
-		m := &machine{T: t, running: map[string]bool{"leftover": true}}
+		m := &fakeHost{T: t, running: map[string]bool{"leftover": true}}
 		n.Timeout = time.Second
 		m.Notifier = New(slog.New(slog.DiscardHandler), &eventlog.Log{}, &settings.Share{Node: "d1", Weight: 90, Notify: n}, m)
-		m.execute = m.play
+		m.execute = m.runFakeProgram
 		ctx, cancel := context.WithCancel(t.Context())
 		var wg sync.WaitGroup
 		wg.Go(func() { m.Notifier.Run(ctx) })
@@ -163,7 +166,7 @@ func simulate(t *testing.T, n settings.Notify, test func(m *machine)) {
 var diskAndServer = settings.Notify{Resources: [][]string{{"disk", "/mnt"}, {"server"}}}
 
 func TestResourcesWaitForTheOldDirector(t *testing.T) {
-	simulate(t, diskAndServer, func(m *machine) {
+	simulate(t, diskAndServer, func(m *fakeHost) {
 		m.locked(func() { m.others = []string{"d2"} })
 		m.expect("", taken)
 		m.expectFaults("notify.resources: waiting for d2 to stop them; see 'saru status d2'")
@@ -177,8 +180,8 @@ func TestResourcesWaitForTheOldDirector(t *testing.T) {
 	})
 }
 
-func TestResourcesThatFail(t *testing.T) {
-	simulate(t, diskAndServer, func(m *machine) {
+func TestFailedResourcesAreRetried(t *testing.T) {
+	simulate(t, diskAndServer, func(m *fakeHost) {
 		m.locked(func() { m.fails = "disk /mnt start" })
 		m.expect("disk /mnt start, disk /mnt start", taken)
 		m.expectFaults("notify.resources: disk start: exit status 1: busy")
@@ -196,7 +199,7 @@ func TestResourcesThatFail(t *testing.T) {
 }
 
 func TestSilentDirectorGetsOneTimeout(t *testing.T) {
-	simulate(t, settings.Notify{}, func(m *machine) {
+	simulate(t, settings.Notify{}, func(m *fakeHost) {
 		m.locked(func() { m.silent = []string{"d2"} })
 		m.reload(diskAndServer)
 		m.expect("", taken)
@@ -204,9 +207,10 @@ func TestSilentDirectorGetsOneTimeout(t *testing.T) {
 	})
 }
 
-// A resource that cannot be stopped here does not entitle this director to start the others.
-func TestLeftoverGivesNoTurn(t *testing.T) {
-	simulate(t, settings.Notify{}, func(m *machine) {
+// A leftover resource that cannot be stopped here does not entitle this director to start the
+// other resources.
+func TestLeftoverResourceDoesNotAllowStartingOthers(t *testing.T) {
+	simulate(t, settings.Notify{}, func(m *fakeHost) {
 		m.locked(func() { m.fails, m.others = "leftover stop", []string{"d2"} })
 		m.reload(settings.Notify{Resources: [][]string{{"leftover"}, {"server"}}})
 		m.expect("leftover stop, leftover stop")
@@ -219,7 +223,7 @@ func TestLeftoverGivesNoTurn(t *testing.T) {
 func TestFailedStartDegradesOnlyAnOwner(t *testing.T) {
 	for _, mode := range []settings.Mode{settings.ModeSingle, settings.ModeFlood} {
 		single := mode == settings.ModeSingle
-		simulate(t, diskAndServer, func(m *machine) {
+		simulate(t, diskAndServer, func(m *fakeHost) {
 			m.locked(func() { m.share.Mode, m.fails = mode, "disk /mnt start" })
 			m.expect("disk /mnt start, disk /mnt start", taken)
 			if m.expect("disk /mnt stop", released); (m.broken != "") != single {
@@ -234,7 +238,7 @@ func TestFailedStartDegradesOnlyAnOwner(t *testing.T) {
 }
 
 func TestReloadWaitsForAFailedStop(t *testing.T) {
-	simulate(t, diskAndServer, func(m *machine) {
+	simulate(t, diskAndServer, func(m *fakeHost) {
 		m.expect("disk /mnt start, server start", taken)
 		m.locked(func() { m.fails = "server stop" })
 		m.reload(settings.Notify{Resources: [][]string{{"disk", "/srv"}}})
@@ -245,7 +249,7 @@ func TestReloadWaitsForAFailedStop(t *testing.T) {
 }
 
 func TestReloadReplacesScripts(t *testing.T) {
-	simulate(t, settings.Notify{Programs: map[string][]string{"master": {"m"}}}, func(m *machine) {
+	simulate(t, settings.Notify{Programs: map[string][]string{"master": {"m"}}}, func(m *fakeHost) {
 		m.locked(func() { m.fails = "m" })
 		m.expect("m", taken)
 		m.reload(settings.Notify{Programs: map[string][]string{"keepalived": {"k"}}, Instance: "web"})
@@ -255,41 +259,41 @@ func TestReloadReplacesScripts(t *testing.T) {
 }
 
 func TestResourcesOfACrashedRunAreStopped(t *testing.T) {
-	simulate(t, settings.Notify{Resources: [][]string{{"leftover"}, {"server"}}}, func(m *machine) { m.expect("leftover stop") })
+	simulate(t, settings.Notify{Resources: [][]string{{"leftover"}, {"server"}}}, func(m *fakeHost) { m.expect("leftover stop") })
 }
 
 func TestRedivisionKeepsResources(t *testing.T) {
-	simulate(t, diskAndServer, func(m *machine) {
+	simulate(t, diskAndServer, func(m *fakeHost) {
 		m.expect("disk /mnt start, server start", taken)
 		m.expect("", redivide, lost)
 		m.expect("", taken)
 		m.expect("", redivide, lost)
-		time.Sleep(redivideWithin)
+		time.Sleep(redivideGrace)
 		m.expect("server stop, disk /mnt stop")
 	})
 }
 
-func TestKeepalivedScripts(t *testing.T) {
+func TestKeepalivedScriptsAreCalledForEachRole(t *testing.T) {
 	programs := map[string][]string{"keepalived": {"k", "-v"}, "master": {"m"}, "backup": {"b"}, "fault": {"f"}, "stop": {"s"}}
-	simulate(t, settings.Notify{Programs: programs, Instance: "web"}, func(m *machine) {
+	simulate(t, settings.Notify{Programs: programs, Instance: "web"}, func(m *fakeHost) {
 		m.expect("b, k -v INSTANCE web BACKUP 90")
 		m.expect("m, k -v INSTANCE web MASTER 90", taken)
 		m.expect("f, k -v INSTANCE web FAULT 90", state("d1", "ready", "fenced"), lost)
 		m.stop()
 		m.expect("s, k -v INSTANCE web STOP 90")
 	})
-	simulate(t, settings.Notify{Programs: programs, Instance: "all", Group: true}, func(m *machine) { m.expect("b, k -v GROUP all BACKUP 0") })
+	simulate(t, settings.Notify{Programs: programs, Instance: "all", Group: true}, func(m *fakeHost) { m.expect("b, k -v GROUP all BACKUP 0") })
 }
 
 func TestProgramsThatHangAreBounded(t *testing.T) {
-	simulate(t, settings.Notify{Programs: map[string][]string{"run": {"hang"}, "keepalived": {"hang"}}}, func(m *machine) {
+	simulate(t, settings.Notify{Programs: map[string][]string{"run": {"hang"}, "keepalived": {"hang"}}}, func(m *fakeHost) {
 		start := time.Now()
 		for range 500 {
 			m.events.Add(taken)
 			m.events.Add(lost)
 			synctest.Wait()
 		}
-		if got := m.Status().Outcomes[dropped]; got != 1000-1-maxWaiting {
+		if got := m.Status().Outcomes[outcomeDropped]; got != 1000-1-maxQueuedChanges {
 			m.Errorf("%d changes were dropped", got)
 		}
 		if m.stop(); time.Since(start) > 2*m.share.Notify.Timeout {

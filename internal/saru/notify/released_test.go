@@ -19,7 +19,7 @@ import (
 
 // A director goes through every kind of change. Its programs get the arguments and the
 // environment that a release gave them.
-func TestReleasedCalls(t *testing.T) {
+func TestProgramsGetReleasedArgumentsAndEnvironment(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		share := &settings.Share{
 			Cluster: "web", Node: "d1", ID: 7, Weight: 90, Interface: "eth0",
@@ -30,7 +30,7 @@ func TestReleasedCalls(t *testing.T) {
 			share.Notify.Programs[key] = []string{key, "own"}
 		}
 		var calls []string
-		step, m := "start", &machine{T: t, running: map[string]bool{}}
+		step, m := "start", &fakeHost{T: t, running: map[string]bool{}}
 		m.Notifier = New(slog.New(slog.DiscardHandler), &eventlog.Log{}, share, m)
 		m.execute = func(c program.Command, ctx context.Context) (program.Result, error) {
 			m.locked(func() {
@@ -44,7 +44,7 @@ func TestReleasedCalls(t *testing.T) {
 					}
 				}
 			})
-			return m.play(c, ctx)
+			return m.runFakeProgram(c, ctx)
 		}
 		ctx, stop := context.WithCancel(t.Context())
 		var wg sync.WaitGroup

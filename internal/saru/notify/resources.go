@@ -2,61 +2,69 @@ package notify
 
 import (
 	"context"
+	"fmt"
 	"regexp"
 	"slices"
+	"strings"
 	"time"
 )
 
-// A start or stop that failed is repeated after pauses that double.
-const firstRetry, lastRetry = time.Second, time.Minute
+// A start or stop that failed is retried. The delay doubles from minRetryDelay to
+// maxRetryDelay.
+const minRetryDelay, maxRetryDelay = time.Second, time.Minute
 
-// heartbeat reads the output of "status" and ignores the exit status: see we_own_resource
-// in its ResourceManager.
+// Linux-HA's heartbeat reads the output of "status" and ignores the exit status: see
+// we_own_resource in its ResourceManager. These patterns do the same.
 var (
-	saysStopped = regexp.MustCompile(`(?s)[Nn][Oo][Tt] .*[Rr]unning`)
-	saysRunning = regexp.MustCompile(`[Rr]unning|OK`)
+	stoppedPattern = regexp.MustCompile(`(?s)[Nn][Oo][Tt] .*[Rr]unning`)
+	runningPattern = regexp.MustCompile(`[Rr]unning|OK`)
 )
 
-// A group is the resources of a share. They start from left to right, and stop in reverse.
-type group struct {
+// A resourceGroup is the resources of a share. They start from left to right, and stop in
+// reverse.
+type resourceGroup struct {
 	*Notifier
 	scripts [][]string
-	started int  // this many run
-	touched int  // this many need a stop; a start that failed may have done half its work
-	hasTurn bool // no other director runs them
+	// started is how many of the scripts, from the left, are running.
+	started int
+	// needStop is how many of the scripts, from the left, need a stop. A start that failed may
+	// have done half its work.
+	needStop int
+	// hasTurn is set once no other director runs the resources.
+	hasTurn bool
 }
 
-// manageResources keeps the resources running while this director is active, and stopped
+// manageResources keeps the resources running while this director has roleMaster, and stopped
 // otherwise.
 func (n *Notifier) manageResources(ctx context.Context) {
-	g := group{Notifier: n}
+	g := resourceGroup{Notifier: n}
 	c := <-n.resources
-	for pause := firstRetry; ; {
+	for pause := minRetryDelay; ; {
 		var retry <-chan time.Time
-		err := g.reach(ctx, c)
+		err := g.applyRole(ctx, c)
 		if n.setFault("resources", err); err != nil {
-			retry, pause = time.After(pause), min(2*pause, lastRetry)
+			retry, pause = time.After(pause), min(2*pause, maxRetryDelay)
 		}
 		select {
 		case <-retry:
 		case <-n.reloads:
-			pause = firstRetry
+			pause = minRetryDelay
 			n.cluster.SetBroken("")
 		case next, more := <-n.resources:
 			if !more {
 				return
 			}
-			c, pause = next, firstRetry
+			c, pause = next, minRetryDelay
 		}
 	}
 }
 
-// reach starts or stops the configured resources for c's role.
-func (g *group) reach(ctx context.Context, c change) error {
-	if err := g.adopt(ctx, c, g.config().Resources); err != nil {
+// applyRole starts or stops the configured resources for c's role.
+func (g *resourceGroup) applyRole(ctx context.Context, c change) error {
+	if err := g.setScripts(ctx, c, g.config().Resources); err != nil {
 		return err
 	}
-	if c.role() == active && len(g.scripts) > 0 {
+	if c.role() == roleMaster && len(g.scripts) > 0 {
 		return g.start(ctx, c)
 	}
 	if err := g.stop(ctx, c, 0); err != nil {
@@ -67,9 +75,9 @@ func (g *group) reach(ctx context.Context, c change) error {
 	return nil
 }
 
-// adopt replaces the list of resources. It stops the old ones from the first difference on.
-// New ones may already run, as after a crash of saru.
-func (g *group) adopt(ctx context.Context, c change, scripts [][]string) error {
+// setScripts replaces the list of resources. It stops the old ones from the first difference
+// on. New ones may already be running, as after a crash of saru.
+func (g *resourceGroup) setScripts(ctx context.Context, c change, scripts [][]string) error {
 	same := 0
 	for same < min(len(scripts), len(g.scripts)) && slices.Equal(scripts[same], g.scripts[same]) {
 		same++
@@ -79,33 +87,35 @@ func (g *group) adopt(ctx context.Context, c change, scripts [][]string) error {
 	}
 	g.scripts = scripts
 	for i := same; i < len(scripts); i++ {
-		if g.runs(ctx, c, scripts[i]) {
-			g.touched = i + 1
+		if g.isRunning(ctx, c, scripts[i]) {
+			g.needStop = i + 1
 			g.setClaim(true)
 		}
 	}
 	return nil
 }
 
-// start gives up when the role or the settings change.
+// start starts the resources once no other director runs them. It gives up when the role or
+// the settings change.
 //
-// In mode single a failure degrades this director, so that another takes the share. That
-// lasts until a start succeeds or a reload: each further try would interrupt the service.
-// In other modes a resource that fails everywhere would pile all clients on one director.
-func (g *group) start(ctx context.Context, c change) error {
+// In mode single a failure degrades this director, so that another takes the share. The
+// director stays degraded until a start succeeds or saru is reloaded, because each further try
+// would interrupt the service. In other modes a resource that fails everywhere would pile all
+// clients on one director.
+func (g *resourceGroup) start(ctx context.Context, c change) error {
 	if g.hasTurn = g.hasTurn || g.awaitTurn(ctx); !g.hasTurn {
 		return nil
 	}
 	for ; g.started < len(g.scripts); g.started++ {
-		if g.outdated() {
+		if g.isOutdated() {
 			return nil
 		}
-		g.touched = max(g.touched, g.started+1)
+		g.needStop = max(g.needStop, g.started+1)
 		script := g.scripts[g.started]
-		if g.runs(ctx, c, script) {
+		if g.isRunning(ctx, c, script) {
 			continue
 		}
-		if err := g.perform(ctx, c, script, "start"); err != nil {
+		if err := g.runChecked(ctx, c, script, "start"); err != nil {
 			if g.share.Mode.HasSingleOwner() {
 				g.cluster.SetBroken("resource " + script[0] + " did not start; repair it, then reload saru")
 			}
@@ -116,16 +126,16 @@ func (g *group) start(ctx context.Context, c change) error {
 	return nil
 }
 
-// outdated reports whether a newer role or a reload waits.
-func (g *group) outdated() bool { return len(g.resources)+len(g.reloads) > 0 }
+// isOutdated reports whether a newer role or a reload waits.
+func (g *resourceGroup) isOutdated() bool { return len(g.resources)+len(g.reloads) > 0 }
 
-// stop stops all resources but the first keep.
-func (g *group) stop(ctx context.Context, c change, keep int) error {
-	for g.started = min(g.started, keep); g.touched > keep; g.touched-- {
-		script := g.scripts[g.touched-1]
+// stop stops the resources, except for the first keep of them.
+func (g *resourceGroup) stop(ctx context.Context, c change, keep int) error {
+	for g.started = min(g.started, keep); g.needStop > keep; g.needStop-- {
+		script := g.scripts[g.needStop-1]
 		// Many scripts fail to stop a service that does not run.
-		if err := g.perform(ctx, c, script, "stop"); err != nil {
-			if status, unknown := g.launch(ctx, c, script, "status"); unknown != nil || running(status.Output) {
+		if err := g.runChecked(ctx, c, script, "stop"); err != nil {
+			if status, unknown := g.runProgram(ctx, c, script, "status"); unknown != nil || reportsRunning(status.Output) {
 				return err
 			}
 		}
@@ -133,9 +143,50 @@ func (g *group) stop(ctx context.Context, c change, keep int) error {
 	return nil
 }
 
-func (g *group) runs(ctx context.Context, c change, script []string) bool {
-	status, err := g.launch(ctx, c, script, "status")
-	return err == nil && running(status.Output)
+func (g *resourceGroup) isRunning(ctx context.Context, c change, script []string) bool {
+	status, err := g.runProgram(ctx, c, script, "status")
+	return err == nil && reportsRunning(status.Output)
 }
 
-func running(status []byte) bool { return saysRunning.Match(status) && !saysStopped.Match(status) }
+func reportsRunning(status []byte) bool {
+	return runningPattern.Match(status) && !stoppedPattern.Match(status)
+}
+
+// claimPollInterval is how often a director asks whether another still runs the resources.
+const claimPollInterval = 200 * time.Millisecond
+
+// Claims reports whether this director runs resources, or is about to start them.
+func (n *Notifier) Claims() bool { return n.claims.Load() }
+
+// setClaim sets the claim and also gossips it, for times when this director does not answer
+// requests.
+func (n *Notifier) setClaim(on bool) {
+	n.claims.Store(on)
+	n.cluster.SetResources(on)
+}
+
+// awaitTurn returns true once this director alone claims the resources. It gives up when
+// the role or the settings change.
+//
+// A director claims first and asks afterwards, so of two directors at least one sees the
+// other's claim. A director that is alive but does not answer is waited for during one
+// timeout.
+func (g *resourceGroup) awaitTurn(ctx context.Context) bool {
+	for since := time.Now(); !g.isOutdated(); time.Sleep(claimPollInterval) {
+		g.claims.Store(true)
+		claimants, silent := g.cluster.Claimants(ctx)
+		overdue := time.Since(since) > g.config().Timeout
+		if len(claimants) == 0 && (len(silent) == 0 || overdue) {
+			if len(silent) > 0 {
+				g.log.Warn("notify: starting the resources, though some directors did not say whether they run them", "directors", silent)
+			}
+			g.setClaim(true)
+			return true
+		}
+		g.claims.Store(g.needStop > 0)
+		if slices.Sort(claimants); overdue {
+			g.setFault("resources", fmt.Errorf("waiting for %s to stop them; see 'saru status %s'", strings.Join(claimants, " and "), claimants[0]))
+		}
+	}
+	return false
+}

@@ -9,7 +9,8 @@ import (
 	"saru/internal/saru/settings"
 )
 
-// Hiding /sys/kernel/btf does not show this: the verifier itself needs the kernel's types.
+// Hiding /sys/kernel/btf would not do for this test, because the verifier itself needs the
+// kernel's types.
 func TestWithoutBTF(t *testing.T) {
 	if os.Getenv("SARU_WITHOUT_BTF") == "" {
 		t.Skip("needs a kernel without BTF: make test-without-btf")

@@ -18,9 +18,9 @@ import (
 	"saru/partition/nft"
 )
 
-// Check prints the configuration, and the abilities of the kernel and the LAN. It fails
-// if saru would refuse to start, would have to wait, or would get all clients by a stray
-// address.
+// Check prints the configuration, and what the kernel and the LAN can do. It fails if saru
+// would refuse to start, would have to wait, or would get all clients because an interface has
+// a virtual address.
 func Check(w io.Writer, cfg *settings.Config) error {
 	s := cfg.Shares[0]
 	fmt.Fprintf(w, "configuration  good: node %s of cluster %s, gossip %v, heartbeats UDP port %d\n", s.Node, s.Cluster, s.Bind, s.Bind.Port()+1)
@@ -28,8 +28,8 @@ func Check(w io.Writer, cfg *settings.Config) error {
 		fmt.Fprintf(w, "WARNING        saru will not start: %s\n", settings.SetupAdvice)
 	}
 	for _, share := range cfg.Shares {
-		for _, says := range share.Warnings() {
-			fmt.Fprintf(w, "WARNING        %s\n", says)
+		for _, warning := range share.Warnings() {
+			fmt.Fprintf(w, "WARNING        %s\n", warning)
 		}
 	}
 	if len(s.VIPs) == 0 {
@@ -40,14 +40,14 @@ func Check(w io.Writer, cfg *settings.Config) error {
 	if in := s.Inside; in != nil {
 		fmt.Fprintf(w, "inside         %v on %s, MAC %v, real servers in %s\n", in.Address, in.Interface, in.MAC, settings.VIPList(in.Networks))
 	}
-	printKeyLife(w, cfg)
-	fmt.Fprintf(w, "nftables       %s\n", verdict("yes", nft.Probe()))
-	fmt.Fprintf(w, "nfqueue        %s\n", verdict("yes", nft.ProbeQueues()))
+	printKeyLifetime(w, cfg)
+	fmt.Fprintf(w, "nftables       %s\n", yesOrNo("yes", nft.Probe()))
+	fmt.Fprintf(w, "nfqueue        %s\n", yesOrNo("yes", nft.ProbeQueues()))
 	printBPF(w, cfg)
-	fmt.Fprintf(w, "IPVS           %s\n", verdict(probeIPVS()))
+	fmt.Fprintf(w, "IPVS           %s\n", yesOrNo(probeIPVS()))
 	if len(s.VIPs) > 0 {
 		printObstacles(w, s)
-		printFlooding(w, s, printAnswers(w, s))
+		printFlooding(w, s, printAddressOwners(w, s))
 	}
 	for _, o := range cfg.Shares[1:] {
 		fmt.Fprintf(w, "share %-8d %s on %s, MAC %v, %d buckets by %v\n", o.ID, settings.VIPList(o.VIPs), o.Interface, o.MAC, o.Buckets, o.Sense)
@@ -60,13 +60,13 @@ func Check(w io.Writer, cfg *settings.Config) error {
 	return nil
 }
 
-// printBPF says whether backend bpf works here.
+// printBPF prints whether backend bpf works here.
 func printBPF(w io.Writer, cfg *settings.Config) {
 	err := bpf.Probe(bpf.Options{})
 	if errors.Is(err, nft.ErrNotSupported) {
-		err = fmt.Errorf("%w; it needs %s", err, bpfNeeds)
+		err = fmt.Errorf("%w; it needs %s", err, bpfRequirements)
 	}
-	fmt.Fprintf(w, "bpf            %s\n", verdict("yes", err))
+	fmt.Fprintf(w, "bpf            %s\n", yesOrNo("yes", err))
 	for _, share := range cfg.Shares {
 		if share.XDP {
 			fmt.Fprintf(w, "XDP            not tried on %s: attaching a program may take the link down\n", share.Interface)
@@ -76,18 +76,18 @@ func printBPF(w io.Writer, cfg *settings.Config) {
 
 // checkMachine returns everything that must change on this machine for the share.
 func checkMachine(s *settings.Share) error {
-	if err := Possible(s); err != nil {
+	if err := CheckKernel(s); err != nil {
 		return err
 	}
-	if err := Inspect(s); err != nil {
+	if err := RecordMissing(s); err != nil {
 		return err
 	}
 	errs := slices.Clone(s.Missing)
-	for _, p := range placements(s) {
-		all, err := strays(p.vips)
+	for _, p := range addressesByLAN(s) {
+		all, err := findStrayAddresses(p.vips)
 		errs = append(errs, err)
 		for _, a := range all {
-			if !a.sole && a.device == p.device {
+			if !a.noOwnAddress && a.device == p.device {
 				errs = append(errs, fmt.Errorf("%v is on %s of this machine, which then gets all clients; %s", a.prefix.Addr(), a.device, RemoveAdvice(a.prefix, a.device)))
 			}
 		}
@@ -95,8 +95,9 @@ func checkMachine(s *settings.Share) error {
 	return errors.Join(errs...)
 }
 
-// printKeyLife says how often to change the key, for the nodes that the configuration names.
-func printKeyLife(w io.Writer, cfg *settings.Config) {
+// printKeyLifetime prints how often the key must be changed, for the number of nodes that the
+// configuration names.
+func printKeyLifetime(w io.Writer, cfg *settings.Config) {
 	s := cfg.Shares[0]
 	nodes := len(s.Join)
 	if !slices.Contains(s.Join, s.Bind) {
@@ -107,13 +108,13 @@ func printKeyLife(w io.Writer, cfg *settings.Config) {
 	}
 }
 
-// answersWithin is how long 'saru check' waits for ARP replies and neighbour
+// addressProbeTimeout is how long 'saru check' waits for ARP replies and neighbour
 // advertisements.
-const answersWithin = 900 * time.Millisecond
+const addressProbeTimeout = 900 * time.Millisecond
 
-// printAnswers prints which hosts answer for the virtual addresses. It reports whether a
+// printAddressOwners prints which hosts answer for the virtual addresses. It reports whether a
 // director already serves with the shared MAC.
-func printAnswers(w io.Writer, s *settings.Share) (served bool) {
+func printAddressOwners(w io.Writer, s *settings.Share) (served bool) {
 	var ask []netip.Addr
 	for _, v := range s.VIPs {
 		if v.IsSingleIP() {
@@ -127,7 +128,7 @@ func printAnswers(w io.Writer, s *settings.Share) (served bool) {
 	for _, a := range own {
 		fmt.Fprintf(w, "addresses      %v is on %s: %s\n", a, s.Interface, StrayEffect)
 	}
-	found, err := lan.Probe(context.Background(), s.Interface, ask, answersWithin)
+	found, err := lan.Probe(context.Background(), s.Interface, ask, addressProbeTimeout)
 	if err != nil {
 		fmt.Fprintf(w, "addresses      not checked: %v\n", err)
 		return false
@@ -164,7 +165,7 @@ func printObstacles(w io.Writer, s *settings.Share) {
 	}
 }
 
-func verdict(yes string, err error) string {
+func yesOrNo(yes string, err error) string {
 	if err != nil {
 		return "no: " + err.Error()
 	}

@@ -23,35 +23,38 @@ import (
 // send such frames with each heartbeat. Another 'saru check' sends them too.
 
 const (
-	checkPurpose = "check"
-	checkFor     = 1500 * time.Millisecond
-	checkEvery   = 100 * time.Millisecond
+	checkPurpose  = "check"
+	checkDuration = 1500 * time.Millisecond
+	checkInterval = 100 * time.Millisecond
 
-	// leastFrame is ETH_ZLEN of include/uapi/linux/if_ether.h: Ethernet fills shorter frames
-	// up, and these do not open then.
-	leastFrame = 60
+	// minFrameSize is ETH_ZLEN of include/uapi/linux/if_ether.h. Ethernet pads shorter frames,
+	// which then cannot be opened.
+	minFrameSize = 60
 )
 
-// greeting returns the payload of a check's frame: the node's name, padded with spaces.
-func greeting(node string) []byte {
-	return fmt.Appendf(nil, "%-*s", leastFrame-transport.HeaderSize-seal.Overhead, node)
+// checkPayload returns the payload of a check's frame: the node's name, padded with spaces.
+func checkPayload(node string) []byte {
+	return fmt.Appendf(nil, "%-*s", minFrameSize-transport.HeaderSize-seal.Overhead, node)
 }
 
-// greeter returns the name in a greeting, quoted.
-func greeter(greeting []byte) string {
-	return fmt.Sprintf("%.*q", membership.MaxName, bytes.TrimRight(greeting, " "))
+// senderOfPayload returns the name in a greeting, quoted.
+func senderOfPayload(payload []byte) string {
+	return fmt.Sprintf("%.*q", membership.MaxName, bytes.TrimRight(payload, " "))
 }
 
-// A heard lists the senders of received frames.
-type heard struct {
-	serving  map[string]bool // directors
-	checking map[string]bool // by another check
-	sealed   int             // frames that another key, or none, seals
+// frameSenders lists the senders of the frames that a check has received.
+type frameSenders struct {
+	// directors has the names of the directors whose heartbeats arrived.
+	directors map[string]bool
+	// checks has the names of the nodes on which another 'saru check' runs.
+	checks map[string]bool
+	// unopened counts the frames that were sealed with another key, or not at all.
+	unopened int
 }
 
-// listenLAN sends a check's frames and listens.
-func listenLAN(s *settings.Share) (h heard, err error) {
-	h = heard{serving: map[string]bool{}, checking: map[string]bool{}}
+// exchangeFrames sends this check's frames, and collects those of others, for checkDuration.
+func exchangeFrames(s *settings.Share) (h frameSenders, err error) {
+	h = frameSenders{directors: map[string]bool{}, checks: map[string]bool{}}
 	ifi, err := net.InterfaceByName(s.Interface)
 	if err != nil {
 		return h, err
@@ -71,17 +74,17 @@ func listenLAN(s *settings.Share) (h heard, err error) {
 	}
 	defer func() { err = errors.Join(err, checks.Close()) }()
 	var decoder membership.Decoder
-	for end := time.Now().Add(checkFor); time.Now().Before(end); {
-		checks.Send(greeting(s.Node), nil)
+	for end := time.Now().Add(checkDuration); time.Now().Before(end); {
+		checks.Send(checkPayload(s.Node), nil)
 		fds := []unix.PollFd{{Fd: int32(beats.FD), Events: unix.POLLIN}, {Fd: int32(checks.FD), Events: unix.POLLIN}}
-		if _, err := unix.Poll(fds, int(checkEvery.Milliseconds())); err != nil && !errors.Is(err, unix.EINTR) {
+		if _, err := unix.Poll(fds, int(checkInterval.Milliseconds())); err != nil && !errors.Is(err, unix.EINTR) {
 			return h, err
 		}
-		h.sealed += int(checks.Drain(func(plain []byte) { h.checking[greeter(plain)] = true }))
-		h.sealed += int(beats.Drain(func(plain []byte) {
+		h.unopened += int(checks.Drain(func(plain []byte) { h.checks[senderOfPayload(plain)] = true }))
+		h.unopened += int(beats.Drain(func(plain []byte) {
 			m, err := decoder.Decode(plain)
 			if hb, is := m.(*membership.Heartbeat); err == nil && is && hb.Name != s.Node {
-				h.serving[hb.Name] = true
+				h.directors[hb.Name] = true
 			}
 		}))
 	}
@@ -89,29 +92,29 @@ func listenLAN(s *settings.Share) (h heard, err error) {
 }
 
 // printFlooding prints whether frames to the shared MAC arrive. served is the result of
-// printAnswers.
+// printAddressOwners.
 func printFlooding(w io.Writer, s *settings.Share, served bool) {
-	h, err := listenLAN(s)
+	h, err := exchangeFrames(s)
 	if err != nil {
 		fmt.Fprintf(w, "flooding       not checked: %v\n", err)
 		return
 	}
-	fmt.Fprintf(w, "flooding       %s\n", h.text(s, served))
+	fmt.Fprintf(w, "flooding       %s\n", h.describe(s, served))
 }
 
-func (h *heard) text(s *settings.Share, served bool) string {
+func (h *frameSenders) describe(s *settings.Share, served bool) string {
 	what := fmt.Sprintf("frames to %v, an unknown unicast address,", s.MAC)
 	if s.Mode.UsesOwnMAC() {
 		what = "broadcast frames"
 	}
-	names := slices.Sorted(maps.Keys(h.serving))
-	for _, n := range slices.Sorted(maps.Keys(h.checking)) {
+	names := slices.Sorted(maps.Keys(h.directors))
+	for _, n := range slices.Sorted(maps.Keys(h.checks)) {
 		names = append(names, "a check on "+n)
 	}
 	switch {
 	case len(names) > 0:
 		return fmt.Sprintf("yes: %s arrive on %s, from %s", what, s.Interface, strings.Join(names, ", "))
-	case h.sealed > 0:
+	case h.unopened > 0:
 		return fmt.Sprintf("yes: %s arrive on %s, but sealed with another key, or for another cluster; compare cluster.key_file", what, s.Interface)
 	case served && !s.Mode.UsesOwnMAC():
 		return fmt.Sprintf("NO: a director serves with the shared MAC, but no %s arrive on %s: does the switch flood, or has it learned that address somewhere? Use share.mode = %q where it does not", what, s.Interface, settings.ModeForward)

@@ -15,11 +15,11 @@ import (
 	"saru/test/fixture/sarutest"
 )
 
-// A kernel that schedules connections from their middle is refused, with the
-// setting that does it; one without IPVS, or with other settings, is not.
-func TestSloppyIsRefused(t *testing.T) {
+// A kernel that schedules connections from their middle is refused, and the error names the
+// sysctl. A kernel without IPVS, or with both sysctls off, is accepted.
+func TestSloppySchedulingIsRefused(t *testing.T) {
 	dir := t.TempDir()
-	if err := notSloppy(dir); err != nil {
+	if err := requireNotSloppy(dir); err != nil {
 		t.Errorf("without IPVS: %v", err)
 	}
 	set := func(name, value string) {
@@ -30,19 +30,19 @@ func TestSloppyIsRefused(t *testing.T) {
 	for _, name := range []string{"sloppy_tcp", "sloppy_sctp"} {
 		set("sloppy_tcp", "0")
 		set("sloppy_sctp", "0")
-		if err := notSloppy(dir); err != nil {
+		if err := requireNotSloppy(dir); err != nil {
 			t.Errorf("both 0: %v", err)
 		}
 		set(name, "1")
-		err := notSloppy(dir)
+		err := requireNotSloppy(dir)
 		if !config.IsNotReady(err) || !strings.Contains(err.Error(), "net.ipv4.vs."+name+" = 1") {
 			t.Errorf("%s = 1: %v", name, err)
 		}
 	}
 }
 
-// Two voters are less than one director alone: either's death stops everything.
-func TestFewVotersAreWarnedOf(t *testing.T) {
+// Two voters are worse than one director alone, because the death of either stops everything.
+func TestCheckWarnsOfFewerThanThreeVoters(t *testing.T) {
 	for voters, warns := range map[string]bool{`"d1"`: true, `"d1", "d2"`: true, `"d1", "d2", "w1"`: false} {
 		s, err := settings.Load(sarutest.ConfigFile(t, "cluster = {node = 'd1', quorum = 'majority', voters = ["+voters+"]}"))
 		if err != nil {
@@ -55,18 +55,19 @@ func TestFewVotersAreWarnedOf(t *testing.T) {
 	}
 }
 
-// Ethernet fills short frames up with zeros, which would look like another key's.
-func TestChecksFillTheirFrames(t *testing.T) {
+// Ethernet pads short frames with zeros. Such a frame would seem to be sealed with another
+// key.
+func TestCheckFramesNeedNoEthernetPadding(t *testing.T) {
 	for _, name := range []string{"a", "d1", "director-1.example.org"} {
-		g := greeting(name)
-		if n := transport.HeaderSize + seal.Overhead + len(g); n < 60 || greeter(g) != `"`+name+`"` {
-			t.Errorf("%s: a frame of %d bytes, from %s", name, n, greeter(g))
+		g := checkPayload(name)
+		if n := transport.HeaderSize + seal.Overhead + len(g); n < 60 || senderOfPayload(g) != `"`+name+`"` {
+			t.Errorf("%s: a frame of %d bytes, from %s", name, n, senderOfPayload(g))
 		}
 	}
 }
 
 // Sixteen nodes use up the gossip's key in five months, or in one with the profile "fast".
-func TestCheckSaysWhenToChangeTheKey(t *testing.T) {
+func TestCheckPrintsWhenToChangeTheKey(t *testing.T) {
 	for lease, want := range map[string]string{"300ms": "155 days", "60ms": "31 days"} {
 		s, err := settings.Load(sarutest.ConfigFile(t, fmt.Sprintf("timing.lease = %q", lease)))
 		if err != nil {

@@ -1,9 +1,9 @@
 // Package preflight checks whether a share can start on this machine. The daemon
-// uses Possible and Inspect. 'saru check' uses Check, which also tests the LAN.
+// uses CheckKernel and RecordMissing. 'saru check' uses Check, which also tests the LAN.
 //
 // What must hold:
 //
 //   - No check leaves anything behind in the kernel.
-//   - A fault that waiting may cure is a config.NotReadyf. A missing kernel feature
-//     that needs another configuration is a config.Invalidf.
+//   - A fault that may pass by itself is reported by config.NotReadyf. A missing kernel
+//     feature that needs another configuration is reported by config.Invalidf.
 package preflight

@@ -15,9 +15,10 @@ import (
 	"saru/partition/nft"
 )
 
-// Possible reports, as bad input, a feature that s needs and this kernel lacks. It changes
-// nothing, but must not be polled: each nftables hook that it tries empties all nfqueues.
-func Possible(s *settings.Share) error {
+// CheckKernel returns an error of invalid configuration if the share s needs a feature that
+// this kernel lacks. It changes nothing, but must not be polled: each nftables hook that it
+// tries empties all nfqueues.
+func CheckKernel(s *settings.Share) error {
 	if len(s.VIPs) == 0 {
 		return nil
 	}
@@ -42,8 +43,8 @@ func Possible(s *settings.Share) error {
 	return nil
 }
 
-// probeFilter returns a config.Bad if the kernel or the process's privileges cannot
-// support a backend. After any other error that is unknown.
+// probeFilter returns an error of invalid configuration if the kernel or the process's
+// privileges cannot support a backend. Any other error means that the answer is unknown.
 func probeFilter(backend string) error {
 	probe, needs := nft.Probe, "CONFIG_NF_TABLES, its inet and netdev families and CONFIG_NFT_HASH, or share.backend = \"nfqueue\""
 	if backend == settings.BackendNfqueue {
@@ -61,30 +62,31 @@ func probeFilter(backend string) error {
 	return fmt.Errorf("ask the kernel whether it can fence a share: %w", err)
 }
 
-// bpfNeeds is what backend bpf needs of the kernel.
-const bpfNeeds = "Linux 6.1 or later with CONFIG_DEBUG_INFO_BTF and bpf(2) allowed"
+// bpfRequirements is what backend bpf needs of the kernel.
+const bpfRequirements = "Linux 6.1 or later with CONFIG_DEBUG_INFO_BTF and bpf(2) allowed"
 
 // probeBPF is probeFilter for what backend bpf needs besides nftables.
 func probeBPF(s *settings.Share) error {
 	err := bpf.Probe(bpf.Options{XDP: s.XDP})
 	switch {
 	case errors.Is(err, nft.ErrNotSupported):
-		return config.Invalidf("share.backend = %q: %v; use %s, or backend %q", s.Backend, err, bpfNeeds, settings.BackendNftables)
+		return config.Invalidf("share.backend = %q: %v; use %s, or backend %q", s.Backend, err, bpfRequirements, settings.BackendNftables)
 	case errors.Is(err, os.ErrPermission):
 		return config.Invalidf("share.backend = %q: %v; under systemd, copy examples/saru-bpf.conf to /etc/systemd/system/saru.service.d/", s.Backend, err)
 	}
 	return err
 }
 
-// hasIPVS requires IPVS and the right sysctls, if the share needs them.
-func hasIPVS(s *settings.Share) error {
+// requireIPVS returns an error if the share needs IPVS, and the kernel lacks it or has the
+// wrong sysctls.
+func requireIPVS(s *settings.Share) error {
 	if !s.IPVS {
 		return nil
 	}
-	if err := notSloppy(ipvsSysctls); err != nil {
+	if err := requireNotSloppy(ipvsSysctls); err != nil {
 		return err
 	}
-	if err := forwards(s); err != nil {
+	if err := requireForwarding(s); err != nil {
 		return err
 	}
 	c, err := ipvs.Dial()
@@ -97,15 +99,15 @@ func hasIPVS(s *settings.Share) error {
 	return c.Close()
 }
 
-// ipvsSysctls is where IPVS has its settings, of the network namespace.
+// ipvsSysctls is the folder with the sysctls of IPVS in this network namespace.
 const ipvsSysctls = "/proc/sys/net/ipv4/vs"
 
-// notSloppy refuses a kernel that schedules packets from the middle of a
-// connection: a director that does not know the connection yet would give it
-// to another real server, whose reset ends it.
-func notSloppy(sysctls string) error {
+// requireNotSloppy refuses a kernel that schedules packets from the middle of a connection. A
+// director that does not know the connection yet would give it to another real server, whose
+// reset would end it.
+func requireNotSloppy(sysctls string) error {
 	for _, name := range []string{"sloppy_tcp", "sloppy_sctp"} {
-		// Where IPVS is not there yet, it starts with 0.
+		// If IPVS is not loaded yet, the file is missing, and the sysctl will start as 0.
 		b, err := os.ReadFile(filepath.Join(sysctls, name))
 		if v := strings.TrimSpace(string(b)); err == nil && v != "0" {
 			return config.NotReadyf("net.ipv4.vs.%s = %s: a director that takes a share over would move established connections to other real servers; set it to 0", name, v)
@@ -114,8 +116,8 @@ func notSloppy(sysctls string) error {
 	return nil
 }
 
-// forwards requires IP forwarding under LVS-NAT.
-func forwards(s *settings.Share) error {
+// requireForwarding returns an error if the share uses LVS-NAT and IP forwarding is off.
+func requireForwarding(s *settings.Share) error {
 	if s.Inside == nil {
 		return nil
 	}

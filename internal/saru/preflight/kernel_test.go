@@ -11,9 +11,9 @@ import (
 	"saru/test/need"
 )
 
-// A system that lacks descriptors for a moment says nothing of what its kernel can
-// do. Saru must end with a status after which it is started again.
-func TestNoDescriptorsAreNoOldKernel(t *testing.T) {
+// A momentary lack of descriptors shows nothing about the kernel's features. saru must exit
+// with a status after which it is restarted.
+func TestLackOfDescriptorsIsNotBlamedOnKernel(t *testing.T) {
 	need.Root(t)
 	sarutest.WithoutDescriptors(t, func() {
 		for _, backend := range []string{settings.BackendNftables, settings.BackendNfqueue} {

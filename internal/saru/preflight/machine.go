@@ -18,32 +18,33 @@ import (
 	"saru/internal/saru/settings"
 )
 
-// A placement is the addresses that the directors share on one LAN.
-type placement struct {
-	key    string // of the addresses in the configuration
+// A lanAddresses holds the addresses that the directors share on one LAN.
+type lanAddresses struct {
+	// key is the key of the addresses in the configuration file.
+	key    string
 	device string
 	vips   []netip.Prefix
 }
 
-func placements(s *settings.Share) (all []placement) {
+func addressesByLAN(s *settings.Share) (all []lanAddresses) {
 	if len(s.VIPs) > 0 {
-		all = append(all, placement{"share.addresses", s.Interface, s.VIPs})
+		all = append(all, lanAddresses{"share.addresses", s.Interface, s.VIPs})
 	}
 	if in := s.Inside; in != nil {
-		all = append(all, placement{"share.inside.address", in.Interface, []netip.Prefix{netip.PrefixFrom(in.Address, in.Address.BitLen())}})
+		all = append(all, lanAddresses{"share.inside.address", in.Interface, []netip.Prefix{netip.PrefixFrom(in.Address, in.Address.BitLen())}})
 	}
 	return all
 }
 
-// Inspect adds to s.Missing everything else that keeps the share from starting now. It
+// RecordMissing adds to s.Missing everything else that keeps the share from starting now. It
 // returns an error only if waiting cannot help. It changes nothing in the kernel.
-func Inspect(s *settings.Share) error {
+func RecordMissing(s *settings.Share) error {
 	if len(s.VIPs) == 0 {
 		return nil
 	}
-	found := []error{hasIPVS(s), isUp("lo")}
-	for _, p := range placements(s) {
-		found = append(found, isUp(p.device), p.hasIPv6(), p.notOwn())
+	found := []error{requireIPVS(s), requireUp("lo")}
+	for _, p := range addressesByLAN(s) {
+		found = append(found, requireUp(p.device), p.requireIPv6(), p.requireNotOwn())
 	}
 	for _, err := range found {
 		if err := s.RecordIfMissing(err); err != nil {
@@ -53,17 +54,17 @@ func Inspect(s *settings.Share) error {
 	return nil
 }
 
-// isUp requires that an interface is up, if it exists. A carrier is not required: without
-// one the share runs closed, and the node still votes over the cluster's network.
-func isUp(device string) error {
+// requireUp returns an error if an interface exists and is down. A carrier is not required:
+// without one the share runs closed, and the node still votes over the cluster's network.
+func requireUp(device string) error {
 	if ifi, err := net.InterfaceByName(device); err == nil && ifi.Flags&net.FlagUp == 0 {
 		return config.NotReadyf("interface %s is down; run 'ip link set %[1]s up'", device)
 	}
 	return nil
 }
 
-// hasIPv6 requires IPv6 on the LAN interface and on lo, if an address needs it.
-func (p *placement) hasIPv6() error {
+// requireIPv6 returns an error if an address needs IPv6, and the LAN interface or lo lacks it.
+func (p *lanAddresses) requireIPv6() error {
 	const sysctls = "/proc/sys/net/ipv6/conf/"
 	i := slices.IndexFunc(p.vips, func(v netip.Prefix) bool { return v.Addr().Is6() })
 	if i < 0 {
@@ -80,12 +81,12 @@ func (p *placement) hasIPv6() error {
 	return nil
 }
 
-// notOwn requires that no shared address is the machine's own. saru would announce it at
-// the shared MAC, and the neighbours would lose the machine.
-func (p *placement) notOwn() error {
-	all, err := strays(p.vips)
+// requireNotOwn returns an error if a shared address is the machine's own. saru would announce
+// that address at the shared MAC, and the neighbours could no longer reach the machine.
+func (p *lanAddresses) requireNotOwn() error {
+	all, err := findStrayAddresses(p.vips)
 	for _, a := range all {
-		if a.sole {
+		if a.noOwnAddress {
 			return config.NotReadyf("%s has %v, which is this machine's own address on %s; share another address, or give %[3]s another one and %s",
 				p.key, a.prefix.Addr(), a.device, RemoveAdvice(a.prefix, a.device))
 		}
@@ -93,21 +94,25 @@ func (p *placement) notOwn() error {
 	return err
 }
 
-// A stray is a shared address that an interface has itself, as a killed keepalived leaves it.
-type stray struct {
+// A strayAddress is a shared address that is configured on an interface, as a killed
+// keepalived leaves it.
+type strayAddress struct {
 	prefix netip.Prefix
 	device string
-	sole   bool // the interface has only shared addresses, apart from link-local ones
+	// noOwnAddress is set if the interface has only shared addresses, apart from link-local
+	// ones.
+	noOwnAddress bool
 }
 
-// RemoveAdvice names the command that removes an address from an interface.
+// RemoveAdvice returns the advice to run the command that removes an address from an
+// interface.
 func RemoveAdvice(p netip.Prefix, device string) string {
 	return fmt.Sprintf("run 'ip addr del %v dev %s'", p, device)
 }
 
-// strays returns the addresses of vips that are on an interface with neighbours. lo, dummies
-// and tunnels have none.
-func strays(vips []netip.Prefix) (all []stray, err error) {
+// findStrayAddresses returns the addresses of vips that are on an interface with neighbours.
+// lo, dummy interfaces and tunnels have no neighbours.
+func findStrayAddresses(vips []netip.Prefix) (all []strayAddress, err error) {
 	addrs, err := nl.ListConsistently(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, unix.AF_UNSPEC) })
 	if err != nil {
 		return nil, fmt.Errorf("list addresses: %w", err)
@@ -128,11 +133,11 @@ func strays(vips []netip.Prefix) (all []stray, err error) {
 		for _, index := range indexes {
 			// An interface that is gone by now has no addresses.
 			if l, err := netlink.LinkByIndex(index); err == nil && l.Attrs().RawFlags&(unix.IFF_LOOPBACK|unix.IFF_NOARP) == 0 {
-				all = append(all, stray{p, l.Attrs().Name, !hasOwn[index]})
+				all = append(all, strayAddress{p, l.Attrs().Name, !hasOwn[index]})
 			}
 		}
 	}
-	slices.SortStableFunc(all, func(a, b stray) int { return a.prefix.Compare(b.prefix) })
+	slices.SortStableFunc(all, func(a, b strayAddress) int { return a.prefix.Compare(b.prefix) })
 	return all, nil
 }
 

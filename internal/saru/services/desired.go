@@ -7,8 +7,8 @@ import (
 	"saru/ipvs"
 )
 
-// An asked is a list of services with the division that it requires.
-type asked struct {
+// A derivation is a list of services, with the settings and the shape that Divide derives from it.
+type derivation struct {
 	services []Virtual
 	settings *settings.Share
 	shape    uint64
@@ -17,56 +17,57 @@ type asked struct {
 // SetGather applies a new share.gather, as if the services had changed.
 func (r *Follower) SetGather(g settings.Gather) { r.gather.Store(&g) }
 
-// follow derives the division from the services. It skips unchanged services: there may
+// updateDesired derives the division from the services. It skips unchanged services: there may
 // be thousands, and they are read each second.
 //
 // A table without the share's services requires nothing. It is usually about to be filled
 // again, and a change for it would delay the change back by seconds.
-func (r *Follower) follow(all []Virtual) {
-	is := new(*r.now.settings)
+func (r *Follower) updateDesired(all []Virtual) {
+	share := new(*r.active.settings)
 	if g := r.gather.Load(); g != nil {
-		is.Gather = *g
+		share.Gather = *g
 	}
-	if !slices.ContainsFunc(all, func(v Virtual) bool { return IsServiceOf(is.VIPs, v.Service) }) {
-		all = r.now.services
+	if !slices.ContainsFunc(all, func(v Virtual) bool { return IsServiceOf(share.VIPs, v.Service) }) {
+		all = r.active.services
 	}
 	same := func(a, b Virtual) bool { return a.Service == b.Service && slices.Equal(a.Ports, b.Ports) }
-	if last := r.asked.settings; last != nil && last.Gather == is.Gather && slices.EqualFunc(all, r.asked.services, same) {
+	if last := r.desired.settings; last != nil && last.Gather == share.Gather && slices.EqualFunc(all, r.desired.services, same) {
 		return
 	}
-	next := Divide(is, all)
-	r.asked = asked{all, next, next.Shape()}
-	if r.asked.shape == r.now.shape {
-		r.now.services, r.covered = all, true
+	next := Divide(share, all)
+	r.desired = derivation{all, next, next.Shape()}
+	if r.desired.shape == r.active.shape {
+		r.active.services, r.activeCoversDesired = all, true
 		return
 	}
-	all = withPortsOf(all, r.now.services)
-	if r.covered = is.Inside != nil && Divide(is, all).Shape() == r.now.shape; r.covered {
-		r.now.services = all
+	all = withPortsOf(all, r.active.services)
+	if r.activeCoversDesired = share.Inside != nil && Divide(share, all).Shape() == r.active.shape; r.activeCoversDesired {
+		r.active.services = all
 	}
 }
 
-// wanted returns the shape that this director asks the others for.
+// wantedShape returns the shape that this director asks the others for.
 //
 // Under LVS-NAT the shape contains the real servers' ports. Health checkers remove real
 // servers and add them again, which must not change the division. So the shape stays while
 // only ports have gone. A director that starts meanwhile knows these ports only if checkd is
-// its health checker. Otherwise it asks for the shape without them. Then all give them up, or
-// it could not join.
-func (r *Follower) wanted() uint64 {
-	if !r.covered || r.asked.shape == r.now.shape {
-		return r.asked.shape
+// its health checker. Otherwise it asks for the shape without them. Then all directors give the
+// ports up, as the newcomer could not join otherwise.
+func (r *Follower) wantedShape() uint64 {
+	if !r.activeCoversDesired || r.desired.shape == r.active.shape {
+		return r.desired.shape
 	}
-	notAsked := r.differ(settings.ShapeText(r.asked.shape))
-	for _, name := range r.differ(settings.ShapeText(r.now.shape)) {
+	notAsked := r.directorsNotWanting(settings.ShapeText(r.desired.shape))
+	for _, name := range r.directorsNotWanting(settings.ShapeText(r.active.shape)) {
 		if !slices.Contains(notAsked, name) {
-			return r.asked.shape
+			return r.desired.shape
 		}
 	}
-	return r.now.shape
+	return r.active.shape
 }
 
-// withPortsOf returns all, each with the real servers' ports that it had earlier, too.
+// withPortsOf returns a copy of all in which each service also has the real servers' ports that
+// it has in earlier.
 func withPortsOf(all, earlier []Virtual) []Virtual {
 	key := func(v Virtual) ipvs.Service {
 		return ipvs.Service{Family: v.Family, Protocol: v.Protocol, Addr: v.Addr, FWMark: v.FWMark}

@@ -16,7 +16,7 @@ import (
 
 const ftpPort = 21
 
-// divisions returns the services of a share that cannot be divided as the
+// deriveDivisions returns the services of a share that cannot be divided as the
 // share is, because all flows of a client to them must meet one director: the
 // kernel's backup ignores a persistence template with another real server, so
 // two directors that each make one keep both for ever. The result depends only
@@ -31,55 +31,59 @@ const ftpPort = 21
 //     has seen them. So all addresses of the family, by the client's address.
 //
 // Another service on such ports keeps its own division, unless share.gather says otherwise.
-func divisions(s *settings.Share, all []ipvs.Service) []partition.Service {
+func deriveDivisions(s *settings.Share, all []ipvs.Service) []partition.Service {
 	d := newDeriver(s)
 	for _, v := range all {
 		d.add(v)
 	}
-	d.keepOthers(all)
+	d.addExemptions(all)
 	d.coarsen()
 	return d.sorted()
 }
 
-// A deriver looks places up, since there may be thousands of services.
+// A deriver derives the divisions of a share's services. It indexes them by scope, as there
+// may be thousands.
 type deriver struct {
 	settings *settings.Share
 	out      []partition.Service
-	at       map[place]int // of out, where each place is
-	marked   map[bool]bool // by Addr.Is4: the family has a persistent mark
+	// indexOf has the index in out of each scope.
+	indexOf map[scope]int
+	// hasPersistentMark is set for the address families that have a persistent firewall mark.
+	// The key is Addr.Is4.
+	hasPersistentMark map[bool]bool
 }
 
 func newDeriver(s *settings.Share) *deriver {
-	return &deriver{settings: s, at: map[place]int{}, marked: map[bool]bool{}}
+	return &deriver{settings: s, indexOf: map[scope]int{}, hasPersistentMark: map[bool]bool{}}
 }
 
-// A place is the scope of a division: a protocol (0: all), an address or a network, and
-// a port (0: all).
-type place struct {
+// A scope is the packets that a division applies to: a protocol, an address or a network, and
+// a port. A protocol or port of 0 stands for all.
+type scope struct {
 	proto uint8
 	vip   netip.Prefix
 	port  uint16
 }
 
-// append adds a service of a place that has none.
+// append adds a division for a scope that has none yet.
 func (d *deriver) append(s partition.Service) {
-	d.at[place{s.Proto, s.VIP, s.Port}] = len(d.out)
+	d.indexOf[scope{s.Proto, s.VIP, s.Port}] = len(d.out)
 	d.out = append(d.out, s)
 }
 
-func (d *deriver) has(p place) bool {
-	_, is := d.at[p]
+func (d *deriver) has(p scope) bool {
+	_, is := d.indexOf[p]
 	return is
 }
 
-// gathered returns the indexes of the divisions that cover all protocols and ports of an
-// address. SIP and persistent marks create them.
-func (d *deriver) gathered(a netip.Addr) (in []int) {
-	if i, is := d.at[place{vip: netip.PrefixFrom(a, a.BitLen())}]; is {
+// addressWideDivisions returns the indexes of the divisions that cover all protocols and ports
+// of an address. SIP and persistent marks create such divisions.
+func (d *deriver) addressWideDivisions(a netip.Addr) (in []int) {
+	if i, is := d.indexOf[scope{vip: netip.PrefixFrom(a, a.BitLen())}]; is {
 		in = append(in, i)
 	}
 	for _, v := range d.settings.VIPs {
-		if i, is := d.at[place{vip: v}]; is && !v.IsSingleIP() && v.Contains(a) {
+		if i, is := d.indexOf[scope{vip: v}]; is && !v.IsSingleIP() && v.Contains(a) {
 			in = append(in, i)
 		}
 	}
@@ -92,22 +96,22 @@ func (d *deriver) add(v ipvs.Service) {
 	persistent := v.Flags&ipvs.ServicePersistent != 0
 	switch {
 	case isPersistentMark(v):
-		d.marked[v.Family == unix.AF_INET] = true
+		d.hasPersistentMark[v.Family == unix.AF_INET] = true
 		for _, vip := range d.settings.VIPs {
 			if vip.Addr().Is4() == (v.Family == unix.AF_INET) {
-				d.put(partition.Service{VIP: vip}, v, "firewall mark %d is persistent in IPVS%s, and its packets are marked after saru's filter", v.FWMark, maskText(v))
+				d.divideByClient(partition.Service{VIP: vip}, v, "firewall mark %d is persistent in IPVS%s, and its packets are marked after saru's filter", v.FWMark, maskText(v))
 			}
 		}
-	case v.FWMark != 0 || !d.ours(v.Addr.Addr()):
+	case v.FWMark != 0 || !d.isShareAddr(v.Addr.Addr()):
 	case isSIP(v):
-		d.put(partition.Service{VIP: one(v)}, v, "%s is SIP in IPVS: its calls use other ports", nameOf(v))
+		d.divideByClient(partition.Service{VIP: hostPrefix(v)}, v, "%s is SIP in IPVS: its calls use other ports", serviceName(v))
 	case persistent:
-		d.put(partition.Service{Proto: v.Protocol, VIP: one(v), Port: v.Addr.Port()}, v, "%s is persistent in IPVS%s", nameOf(v), maskText(v))
+		d.divideByClient(partition.Service{Proto: v.Protocol, VIP: hostPrefix(v), Port: v.Addr.Port()}, v, "%s is persistent in IPVS%s", serviceName(v), maskText(v))
 	}
-	if IsFTP(v) && d.ours(v.Addr.Addr()) {
-		d.put(partition.Service{Proto: partition.TCP, VIP: one(v)}, v, "%s is FTP in IPVS: its data connections use other ports", nameOf(v))
+	if IsFTP(v) && d.isShareAddr(v.Addr.Addr()) {
+		d.divideByClient(partition.Service{Proto: partition.TCP, VIP: hostPrefix(v)}, v, "%s is FTP in IPVS: its data connections use other ports", serviceName(v))
 		if !persistent {
-			d.put(partition.Service{Proto: partition.TCP, VIP: one(v), Port: ftpPort}, v, "%s is FTP in IPVS", nameOf(v))
+			d.divideByClient(partition.Service{Proto: partition.TCP, VIP: hostPrefix(v), Port: ftpPort}, v, "%s is FTP in IPVS", serviceName(v))
 		}
 	}
 }
@@ -123,73 +127,74 @@ func isPersistentMark(v ipvs.Service) bool {
 	return v.FWMark != 0 && v.Flags&ipvs.ServicePersistent != 0
 }
 
-func (d *deriver) ours(a netip.Addr) bool {
+func (d *deriver) isShareAddr(a netip.Addr) bool {
 	return slices.ContainsFunc(d.settings.VIPs, func(v netip.Prefix) bool { return v.Contains(a) })
 }
 
-func one(v ipvs.Service) netip.Prefix {
+func hostPrefix(v ipvs.Service) netip.Prefix {
 	return netip.PrefixFrom(v.Addr.Addr(), v.Addr.Addr().BitLen())
 }
 
-// put adds a service that is divided by the client's address under v's
-// netmask. Where two ask for one place the coarser serves both.
-func (d *deriver) put(at partition.Service, v ipvs.Service, why string, args ...any) {
+// divideByClient makes a scope be divided by the client's address, under the netmask of the
+// service v. If two services need the same scope, the coarser division serves both.
+func (d *deriver) divideByClient(at partition.Service, v ipvs.Service, why string, args ...any) {
 	at.Division = partition.Division{Sense: partition.SrcAddr, Method: d.settings.Method}
 	if v.Flags&ipvs.ServicePersistent != 0 {
 		at.Bits4, at.Bits6 = prefixBits(v)
 	}
 	if d.settings.Inside != nil {
-		at.Method = partition.ByHash // like real servers' outgoing connections
+		// Real servers' outgoing connections are divided by hash too.
+		at.Method = partition.ByHash
 	}
 	at.Why = fmt.Sprintf(why, args...)
-	i, known := d.at[place{at.Proto, at.VIP, at.Port}]
+	i, known := d.indexOf[scope{at.Proto, at.VIP, at.Port}]
 	if !known {
 		d.append(at)
 		return
 	}
 	was := &d.out[i]
-	if coarser(at.Division, was.Division) || !coarser(was.Division, at.Division) && at.Why < was.Why {
+	if isCoarser(at.Division, was.Division) || !isCoarser(was.Division, at.Division) && at.Why < was.Why {
 		*was = at
 	}
 }
 
-// coarser reports whether a puts more clients together than b.
-func coarser(a, b partition.Division) bool {
+// isCoarser reports whether a puts more clients together than b.
+func isCoarser(a, b partition.Division) bool {
 	return a.Bits(true) < b.Bits(true) || a.Bits(false) < b.Bits(false)
 }
 
-// spares reports whether a service with a port of its own is left out of the divisions
-// that cover all ports of its address.
-func (d *deriver) spares(proto uint8, a netip.Addr) bool {
+// keepsOwnDivision reports whether a service with a port of its own is exempt from the
+// divisions that cover all ports of its address.
+func (d *deriver) keepsOwnDivision(proto uint8, a netip.Addr) bool {
 	switch d.settings.Gather {
 	case settings.GatherAll:
-		return proto == partition.TCP && len(d.gathered(a)) == 0
+		return proto == partition.TCP && len(d.addressWideDivisions(a)) == 0
 	case settings.GatherMarks:
-		return !d.marked[a.Is4()]
+		return !d.hasPersistentMark[a.Is4()]
 	}
 	return true
 }
 
-// keepOthers gives the services that are not special the share's own division,
-// where a rule for all ports of their address would take them.
-func (d *deriver) keepOthers(all []ipvs.Service) {
+// addExemptions gives ordinary services the share's own division, where a division for all
+// ports of their address would otherwise cover them.
+func (d *deriver) addExemptions(all []ipvs.Service) {
 	own := partition.Division{Sense: d.settings.Sense, Method: d.settings.Method}
 	for _, v := range all {
 		a := v.Addr.Addr()
-		if v.FWMark != 0 || !d.ours(a) || v.Addr.Port() == 0 || isSIP(v) || d.has(place{v.Protocol, one(v), v.Addr.Port()}) {
+		if v.FWMark != 0 || !d.isShareAddr(a) || v.Addr.Port() == 0 || isSIP(v) || d.has(scope{v.Protocol, hostPrefix(v), v.Addr.Port()}) {
 			continue
 		}
-		if covered := d.has(place{v.Protocol, one(v), 0}) || len(d.gathered(a)) > 0; covered && d.spares(v.Protocol, a) {
+		if covered := d.has(scope{v.Protocol, hostPrefix(v), 0}) || len(d.addressWideDivisions(a)) > 0; covered && d.keepsOwnDivision(v.Protocol, a) {
 			d.append(partition.Service{
-				Proto: v.Protocol, VIP: one(v), Port: v.Addr.Port(), Division: own,
-				Why: nameOf(v) + " is a service of its own in IPVS, so share.sense is kept",
+				Proto: v.Protocol, VIP: hostPrefix(v), Port: v.Addr.Port(), Division: own,
+				Why: serviceName(v) + " is a service of its own in IPVS, so share.sense is kept",
 			})
 		}
 	}
 }
 
-// sorted returns the services in an order of their own, without those that
-// change nothing.
+// sorted returns the divisions in a canonical order. It returns nil if all equal the share's
+// own division.
 func (d *deriver) sorted() []partition.Service {
 	slices.SortFunc(d.out, func(a, b partition.Service) int {
 		return cmp.Or(a.VIP.Addr().Compare(b.VIP.Addr()), cmp.Compare(a.VIP.Bits(), b.VIP.Bits()), cmp.Compare(a.Proto, b.Proto), cmp.Compare(a.Port, b.Port))
@@ -201,24 +206,24 @@ func (d *deriver) sorted() []partition.Service {
 	return d.out
 }
 
-// coarsen makes each division that a persistent mark or SIP gathers at least as coarse as
-// theirs. FTP's control port follows its data ports.
+// coarsen makes each division at least as coarse as the address-wide divisions that cover it.
+// FTP's control port follows its data ports.
 func (d *deriver) coarsen() {
 	for i := range d.out {
 		o := &d.out[i]
-		if o.Port != 0 && (o.Proto != partition.TCP || o.Port != ftpPort) && d.spares(o.Proto, o.VIP.Addr()) {
+		if o.Port != 0 && (o.Proto != partition.TCP || o.Port != ftpPort) && d.keepsOwnDivision(o.Proto, o.VIP.Addr()) {
 			continue
 		}
-		for _, m := range d.gathered(o.VIP.Addr()) {
-			if by := d.out[m].Division; coarser(by, o.Division) {
+		for _, m := range d.addressWideDivisions(o.VIP.Addr()) {
+			if by := d.out[m].Division; isCoarser(by, o.Division) {
 				o.Division = by
 			}
 		}
 	}
 }
 
-// prefixBits returns how many bits of a client's address count for a service:
-// all, as 0, unless it has a netmask of its family.
+// prefixBits returns how many bits of a client's address count for a service. The result is 0,
+// which stands for all bits, unless the service has a netmask of that family.
 func prefixBits(v ipvs.Service) (bits4, bits6 int) {
 	switch v.Family {
 	case unix.AF_INET:
@@ -241,6 +246,6 @@ func maskText(v ipvs.Service) string {
 	return fmt.Sprintf(" with netmask /%d", b4|b6)
 }
 
-func nameOf(v ipvs.Service) string {
-	return partition.Service{Proto: v.Protocol, VIP: one(v), Port: v.Addr.Port()}.String()
+func serviceName(v ipvs.Service) string {
+	return partition.Service{Proto: v.Protocol, VIP: hostPrefix(v), Port: v.Addr.Port()}.String()
 }

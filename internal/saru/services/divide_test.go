@@ -14,9 +14,11 @@ import (
 	"saru/test/fixture/sarutest"
 )
 
-// What the services in IPVS make of a share that is divided by source port.
-func TestServicesDivide(t *testing.T) {
-	const keep, mask24, mask32 = ipvs.ServicePersistent, 0x00ffffff, 0xffffffff // as IPVS gives them on a little-endian host
+// Each case lists services in IPVS, and how a flow is then divided in a share whose own sense
+// is the source port.
+func TestSpecialServicesAreDividedByClientAddress(t *testing.T) {
+	// The netmasks are as IPVS gives them on a little-endian host.
+	const keep, mask24, mask32 = ipvs.ServicePersistent, 0x00ffffff, 0xffffffff
 	mark := ipvs.Service{Family: unix.AF_INET, FWMark: 5, Flags: keep, Netmask: mask24}
 	sip := sarutest.Service(partition.UDP, "10.9.0.100:5060", keep, mask32)
 	sip.PEName = "sip"
@@ -43,7 +45,7 @@ func TestServicesDivide(t *testing.T) {
 		"finer under a mark": {[]ipvs.Service{mark, sarutest.Service(6, "10.9.0.100:80", keep, mask32)}, "tcp 192.0.2.7:4000 10.9.0.100:80", "src-addr/24", "persistent"},
 	} {
 		s := &settings.Share{VIPs: partition.Hosts(netip.MustParseAddr("10.9.0.100"), netip.MustParseAddr("2001:db8::100")), Buckets: 256, Sense: partition.SrcPort}
-		s.Services = divisions(s, c.services)
+		s.Services = deriveDivisions(s, c.services)
 		d, err := partition.NewDivider(s.Plan())
 		if err != nil {
 			t.Fatal(err)
@@ -58,19 +60,18 @@ func TestServicesDivide(t *testing.T) {
 		}
 		shape := s.Shape()
 		slices.Reverse(c.services)
-		s.Services = divisions(s, c.services)
+		s.Services = deriveDivisions(s, c.services)
 		if s.Shape() != shape {
 			t.Errorf("%s: the order of the services changes the shape", what)
 		}
 	}
 }
 
-// Services that change nothing do not change the shape: adding one interrupts
-// nobody.
+// Ordinary services do not change the shape, so adding one interrupts no client.
 func TestPlainServicesKeepTheShape(t *testing.T) {
 	s := &settings.Share{VIPs: partition.Hosts(netip.MustParseAddr("10.9.0.100")), Buckets: 256, Sense: partition.SrcAddr}
 	before := s.Shape()
-	s.Services = divisions(s, []ipvs.Service{
+	s.Services = deriveDivisions(s, []ipvs.Service{
 		sarutest.Service(6, "10.9.0.100:80", 0, 0xffffffff), sarutest.Service(6, "10.9.0.100:443", ipvs.ServicePersistent, 0xffffffff), sarutest.Service(6, "10.9.0.100:21", 0, 0),
 	})
 	if s.Shape() != before {
@@ -78,9 +79,9 @@ func TestPlainServicesKeepTheShape(t *testing.T) {
 	}
 }
 
-// The services are divided again whenever one of them changes, and there may be
-// thousands: none looks at all others.
-func TestManyServices(t *testing.T) {
+// The division is derived again whenever a service changes, and there may be thousands. The
+// work for one service must not grow with their number.
+func TestDivideScalesToThousandsOfServices(t *testing.T) {
 	const n = 100
 	s := &settings.Share{VIPs: []netip.Prefix{netip.MustParsePrefix("10.9.0.0/16")}, Buckets: 256, Sense: partition.SrcPort}
 	all := []ipvs.Service{sarutest.Service(partition.TCP, "10.9.0.0:21", 0, 0)}
@@ -89,7 +90,7 @@ func TestManyServices(t *testing.T) {
 		all = append(all, sarutest.Service(partition.TCP, at.String(), uint32(i%2)*ipvs.ServicePersistent, 0xffffffff))
 	}
 	// Besides the n there are FTP, and all of TCP at its address.
-	if got := divisions(s, all); len(got) != n+2 {
+	if got := deriveDivisions(s, all); len(got) != n+2 {
 		t.Fatalf("%d services are divided in a way of their own, want %d", len(got), n+2)
 	}
 	d := newDeriver(s)
@@ -105,7 +106,7 @@ func TestManyServices(t *testing.T) {
 	if len(d.out) != n/2+2 {
 		t.Errorf("%d places were found for %d services", len(d.out), n/2+2)
 	}
-	if d.keepOthers(all); len(d.out) != n+2 {
+	if d.addExemptions(all); len(d.out) != n+2 {
 		t.Errorf("%d places were found for all services, want %d", len(d.out), n+2)
 	}
 }

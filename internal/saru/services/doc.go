@@ -1,5 +1,5 @@
 // Package services reads the virtual services in IPVS. It derives how they require a
-// share to be divided (Divide), and whether they can serve clients yet (Filling).
+// share to be divided (Divide), and whether they can serve clients yet (Readiness).
 //
 // A Follower changes the share's division when the services require it. It loads the next
 // division into the kernel. The protocol then switches all directors over while they serve

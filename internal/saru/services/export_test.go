@@ -16,13 +16,13 @@ import (
 func NewTestFollower(current *atomic.Pointer[settings.Share], p Protocol, read func() ([]Virtual, error), wantOther func(shape string) []string, k Kernel) *Follower {
 	s := current.Load()
 	return &Follower{
-		current: current, now: asked{nil, s, s.Shape()}, protocol: p, kernel: k, log: slog.New(slog.DiscardHandler),
-		read: read, want: func(string) {}, differ: wantOther,
+		current: current, active: derivation{nil, s, s.Shape()}, protocol: p, kernel: k, log: slog.New(slog.DiscardHandler),
+		read: read, announceShape: func(string) {}, directorsNotWanting: wantOther,
 	}
 }
 
-func (r *Follower) Reconcile(ctx context.Context) error { return r.look(ctx) }
+func (r *Follower) Reconcile(ctx context.Context) error { return r.reconcile(ctx) }
 
-func (r *Follower) DesiredSettings() *settings.Share { return r.asked.settings }
+func (r *Follower) DesiredSettings() *settings.Share { return r.desired.settings }
 
-func (r *Follower) RetryNow() { r.refused.until = time.Now() }
+func (r *Follower) RetryNow() { r.changeFailure.retryAt = time.Now() }

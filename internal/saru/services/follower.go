@@ -18,12 +18,12 @@ import (
 )
 
 const (
-	// servicesLogged is how many services are named in the log at each change.
-	servicesLogged = 20
-	// After another division was refused the share stays as it is for
-	// divideAgain, and twice as long each further time.
-	divideAgain     = 2 * time.Second
-	divideAgainMost = 5 * time.Minute
+	// maxServicesLogged is how many services are named in the log at each change.
+	maxServicesLogged = 20
+	// A failed change of the division is retried after minRetryDelay. The delay doubles with
+	// each further failure, up to maxRetryDelay.
+	minRetryDelay = 2 * time.Second
+	maxRetryDelay = 5 * time.Minute
 )
 
 var errReverted = errors.New("not all directors completed the change")
@@ -43,10 +43,12 @@ type Protocol interface {
 	Restart(ctx context.Context, shape uint64) error
 }
 
-// A Kernel has the two ways to give a share's rules another division.
+// A Kernel holds the two ways to give a share's filter another division.
 type Kernel struct {
-	Prepare func(ctx context.Context, from, to partition.Plan) error // beside the current one
-	Replan  func(partition.Plan) error                               // instead of it, while the share is closed
+	// Prepare loads the division of the plan to beside that of the plan from.
+	Prepare func(ctx context.Context, from, to partition.Plan) error
+	// Replan replaces the current division. The share must be closed.
+	Replan func(partition.Plan) error
 }
 
 // A Follower changes the share's division when the services in IPVS require it.
@@ -56,34 +58,50 @@ type Follower struct {
 	kernel   Kernel
 	log      *slog.Logger
 	read     func() ([]Virtual, error)
-	want     func(shape string)          // announces it by gossip
-	differ   func(shape string) []string // the directors that want another
+	// announceShape gossips the shape that this director wants.
+	announceShape func(shape string)
+	// directorsNotWanting returns the directors that have not announced a shape.
+	directorsNotWanting func(shape string) []string
 
-	asked   asked   // as last read
-	now     asked   // the current division, with all real servers' ports that it covers
-	covered bool    // now also covers asked
-	loaded  *asked  // last prepared; nil once the kernel has one division only
-	offered bool    // the protocol had loaded as its next division
-	stuck   *asked  // a change that closed the share and could not be made: it is made first
-	refused refusal // of another division
-	unended refusal // of the current division alone, which ends a change
+	// desired is what the services required when they were last read.
+	desired derivation
+	// active is the current division. Its services have all real servers' ports that the
+	// division covers.
+	active derivation
+	// activeCoversDesired is set if the active division also fits the desired services.
+	activeCoversDesired bool
+	// prepared is the division that was last prepared. It is nil once the kernel has only one
+	// division.
+	prepared *derivation
+	// offered is set if the protocol had prepared as its next division when it was last asked.
+	offered bool
+	// unconfirmed is a change that closed the share, and whose result could not be read back.
+	// It is repeated before anything else.
+	unconfirmed *derivation
+	// changeFailure is the last failure to change to another division.
+	changeFailure failure
+	// cleanupFailure is the last failure to load the active division alone, which ends a
+	// change.
+	cleanupFailure failure
 
-	gather   atomic.Pointer[settings.Gather] // nil until a reload changes it
-	why      atomic.Pointer[string]          // see Why
-	changing atomic.Bool
+	// gather is the share.gather of the last reload, or nil.
+	gather atomic.Pointer[settings.Gather]
+	// lastObstacle is what Obstacle returns.
+	lastObstacle atomic.Pointer[string]
+	changing     atomic.Bool
 }
 
-// A refusal records a failed change of the division.
-type refusal struct {
-	shape uint64
-	until time.Time // when to try again
-	wait  time.Duration
-	err   error
+// A failure records a failed change of the division, and when to retry it.
+type failure struct {
+	shape   uint64
+	retryAt time.Time
+	delay   time.Duration
+	err     error
 }
 
-// of returns the last error for a shape, until a retry is due.
-func (f *refusal) of(shape uint64) error {
-	if f.shape == shape && time.Now().Before(f.until) {
+// errorFor returns the error if the failure is for that shape, and no retry is due yet.
+func (f *failure) errorFor(shape uint64) error {
+	if f.shape == shape && time.Now().Before(f.retryAt) {
 		return f.err
 	}
 	return nil
@@ -95,21 +113,21 @@ func NewFollower(log *slog.Logger, current *atomic.Pointer[settings.Share], read
 	r := &Follower{current: current, log: log, read: read}
 	all, err := read()
 	if err != nil {
-		r.now = asked{nil, current.Load(), current.Load().Shape()}
-		r.note(unread(err))
+		r.active = derivation{nil, current.Load(), current.Load().Shape()}
+		r.setObstacle(readErrorText(err))
 		return r
 	}
 	s := Divide(current.Load(), all)
 	current.Store(s)
-	r.now = asked{all, s, s.Shape()}
+	r.active = derivation{all, s, s.Shape()}
 	r.logServices(s.Services)
 	return r
 }
 
-// logServices logs how services are divided, the first of them if there are many.
+// logServices logs how services are divided, or only the first ones if there are many.
 func (r *Follower) logServices(services []partition.Service) {
 	for i, s := range services {
-		if i == servicesLogged {
+		if i == maxServicesLogged {
 			r.log.Info("more services have their own division; 'saru status' lists them", "services", len(services)-i)
 			break
 		}
@@ -119,12 +137,12 @@ func (r *Follower) logServices(services []partition.Service) {
 
 // Run follows the services until ctx ends. changed is Reader.Changed.
 func (r *Follower) Run(ctx context.Context, p Protocol, peers *gossip.Node, k Kernel, changed func() <-chan struct{}) error {
-	r.protocol, r.want, r.differ, r.kernel = p, peers.Want, peers.WantOther, k
-	tick := time.NewTicker(ReadEvery)
+	r.protocol, r.announceShape, r.directorsNotWanting, r.kernel = p, peers.SetWantedShape, peers.DirectorsNotWanting, k
+	tick := time.NewTicker(ReadInterval)
 	defer tick.Stop()
 	for {
 		edited := changed()
-		if err := r.look(ctx); err != nil && ctx.Err() == nil {
+		if err := r.reconcile(ctx); err != nil && ctx.Err() == nil {
 			return err
 		}
 		select {
@@ -137,146 +155,149 @@ func (r *Follower) Run(ctx context.Context, p Protocol, peers *gossip.Node, k Ke
 	}
 }
 
-// look catches up with the protocol, reads the services, and pursues the shape that they
-// require.
-func (r *Follower) look(ctx context.Context) error {
-	is, err := r.protocol.Division(ctx)
+// reconcile adopts a change that the protocol has completed, reads the services, and takes the
+// next step towards the division that they require.
+func (r *Follower) reconcile(ctx context.Context) error {
+	state, err := r.protocol.Division(ctx)
 	if err != nil {
 		return err
 	}
-	if is.UnderWay {
+	if state.UnderWay {
 		r.changing.Store(true)
 	}
-	if is.Shape != r.now.shape && r.loaded != nil {
-		r.adopt(*r.loaded)
-	} else if r.offered && is.Next == 0 {
-		r.refuse(r.loaded.shape, errReverted) // each try refuses some flows
+	if state.Shape != r.active.shape && r.prepared != nil {
+		r.adoptDivision(*r.prepared)
+	} else if r.offered && state.Next == 0 {
+		// The change was reverted. Back off, because each try refuses some flows.
+		r.recordFailure(r.prepared.shape, errReverted)
 	}
-	r.offered = is.Next != 0
+	r.offered = state.Next != 0
 	if r.protocol.Leaving() {
 		return nil // the share is being given away
 	}
-	if r.stuck != nil {
-		return r.changeClosed(ctx, *r.stuck)
+	if r.unconfirmed != nil {
+		return r.changeWhileClosed(ctx, *r.unconfirmed)
 	}
 	all, err := r.read()
 	if err != nil {
-		r.note(unread(err))
-		return r.prepare(ctx, is, r.now) // the shape stays until they can be read
+		r.setObstacle(readErrorText(err))
+		// The division stays until the services can be read.
+		return r.prepareDivision(ctx, state, r.active)
 	}
-	r.follow(all)
-	wanted := r.wanted()
-	r.want(settings.ShapeText(wanted))
+	r.updateDesired(all)
+	wanted := r.wantedShape()
+	r.announceShape(settings.ShapeText(wanted))
 	frozen, err := r.protocol.Frozen(ctx)
 	if err != nil {
 		return err
 	}
-	why := r.obstacle(wanted, frozen, is.Cut && is.Rigid == "")
-	r.note(why)
+	why := r.findObstacle(wanted, frozen, state.Cut && state.Rigid == "")
+	r.setObstacle(why)
 	switch {
-	case wanted != r.now.shape && is.Rigid == "" && r.refusal(wanted) == nil:
-		return r.prepare(ctx, is, r.asked) // the protocol waits for the other directors
-	case wanted == r.now.shape || why != "" || r.loaded != nil:
-		return r.prepare(ctx, is, r.now)
+	case wanted != r.active.shape && state.Rigid == "" && r.recentFailure(wanted) == nil:
+		// The protocol itself waits for the other directors.
+		return r.prepareDivision(ctx, state, r.desired)
+	case wanted == r.active.shape || why != "" || r.prepared != nil:
+		return r.prepareDivision(ctx, state, r.active)
 	}
-	r.log.Warn("closing the share to change its division; upgrade the older node to avoid that", "node", is.Rigid)
-	return r.changeClosed(ctx, r.asked)
+	r.log.Warn("closing the share to change its division; upgrade the older node to avoid that", "node", state.Rigid)
+	return r.changeWhileClosed(ctx, r.desired)
 }
 
-// prepare makes next the division that the kernel has beside the current one, and offers it
+// prepareDivision makes next the division that the kernel has beside the current one, and offers it
 // to the protocol. If next is the current one, the kernel forgets any other.
-func (r *Follower) prepare(ctx context.Context, is membership.Division, next asked) error {
-	stays := next.shape == r.now.shape
-	if stays && r.loaded == nil || is.Next == next.shape {
+func (r *Follower) prepareDivision(ctx context.Context, state membership.Division, next derivation) error {
+	stays := next.shape == r.active.shape
+	if stays && r.prepared == nil || state.Next == next.shape {
 		return nil
 	}
-	if free, err := r.protocol.Withdraw(ctx, r.now.shape); !free {
+	if free, err := r.protocol.Withdraw(ctx, r.active.shape); !free {
 		return err
 	}
-	if r.offered = false; r.refusal(next.shape) != nil {
+	if r.offered = false; r.recentFailure(next.shape) != nil {
 		return nil
 	}
-	r.loaded = &next
-	if err := r.kernel.Prepare(ctx, r.now.settings.Plan(), next.settings.Plan()); err != nil {
+	r.prepared = &next
+	if err := r.kernel.Prepare(ctx, r.active.settings.Plan(), next.settings.Plan()); err != nil {
 		if ctx.Err() == nil {
-			r.refuse(next.shape, err)
+			r.recordFailure(next.shape, err)
 		}
 		return nil
 	}
 	r.changing.Store(false)
 	if stays {
-		r.loaded, r.unended = nil, refusal{}
+		r.prepared, r.cleanupFailure = nil, failure{}
 		return nil
 	}
 	r.offered = true
 	return r.protocol.Prepared(ctx, next.shape)
 }
 
-// changeClosed closes the share, replaces the table and rejoins. A node of the first release
-// knows no other way, so all do the same while one is in the cluster (rule R8).
-func (r *Follower) changeClosed(ctx context.Context, next asked) error {
+// changeWhileClosed closes the share, replaces the table and rejoins. A node of the first release
+// knows no other way, so all nodes do this while one is in the cluster (rule R8).
+func (r *Follower) changeWhileClosed(ctx context.Context, next derivation) error {
 	if err := r.protocol.Hold(ctx); err != nil {
 		if ctx.Err() != nil {
 			return err
 		}
-		r.refuse(next.shape, fmt.Errorf("the share did not close: %w", err))
+		r.recordFailure(next.shape, fmt.Errorf("the share did not close: %w", err))
 		return r.protocol.Release(ctx)
 	}
-	known := r.stuck == nil
-	r.stuck = nil
+	firstTry := r.unconfirmed == nil
+	r.unconfirmed = nil
 	switch err := r.kernel.Replan(next.settings.Plan()); {
 	case errors.Is(err, nft.ErrUnknown):
 		// Whichever division the kernel has, the share stays closed until it is known.
-		if r.stuck = &next; known {
+		if r.unconfirmed = &next; firstTry {
 			r.log.Error("cannot read the new division back from the kernel; the share stays closed meanwhile", "err", err)
 		}
 		return nil
 	case err != nil:
-		r.refuse(next.shape, err)
+		r.recordFailure(next.shape, err)
 		return r.protocol.Release(ctx)
 	}
-	r.adopt(next)
+	r.adoptDivision(next)
 	return r.protocol.Restart(ctx, next.shape)
 }
 
-// adopt publishes the division that the kernel has changed to.
-func (r *Follower) adopt(next asked) {
-	r.now, r.asked, r.covered, r.refused = next, next, true, refusal{}
+// adoptDivision publishes the division that the kernel has changed to.
+func (r *Follower) adoptDivision(next derivation) {
+	r.active, r.desired, r.activeCoversDesired, r.changeFailure = next, next, true, failure{}
 	r.current.Store(next.settings)
 	r.logServices(next.settings.Services)
 	r.log.Info("changed the share's division to fit the virtual services", "services", len(next.settings.Services))
 }
 
-// refuse records that a change failed, and when to try again.
-func (r *Follower) refuse(shape uint64, err error) {
-	last, wait := &r.refused, divideAgain
-	if shape == r.now.shape {
-		last = &r.unended
+// recordFailure records that a change failed, and when to try again.
+func (r *Follower) recordFailure(shape uint64, err error) {
+	last, wait := &r.changeFailure, minRetryDelay
+	if shape == r.active.shape {
+		last = &r.cleanupFailure
 	}
 	if last.shape == shape {
-		wait = min(2*last.wait, divideAgainMost)
+		wait = min(2*last.delay, maxRetryDelay)
 	}
 	err = fmt.Errorf("cannot apply the division that the virtual services require: %w; retrying in %v", err, wait)
-	*last = refusal{shape, time.Now().Add(wait), wait, err}
-	r.note(err.Error())
+	*last = failure{shape, time.Now().Add(wait), wait, err}
+	r.setObstacle(err.Error())
 }
 
-// refusal returns the kernel's last error for a shape, until a retry is due.
-func (r *Follower) refusal(shape uint64) error {
-	return cmp.Or(r.refused.of(shape), r.unended.of(shape))
+// recentFailure returns the kernel's last error for a shape, until a retry is due.
+func (r *Follower) recentFailure(shape uint64) error {
+	return cmp.Or(r.changeFailure.errorFor(shape), r.cleanupFailure.errorFor(shape))
 }
 
-func unread(err error) string { return "cannot read the virtual services: " + err.Error() }
+func readErrorText(err error) string { return "cannot read the virtual services: " + err.Error() }
 
-// obstacle returns what keeps the directors from dividing by the wanted shape, or "".
-func (r *Follower) obstacle(wanted uint64, frozen, cut bool) string {
-	if err := r.refusal(wanted); err != nil {
+// findObstacle returns what keeps the directors from dividing by the wanted shape, or "".
+func (r *Follower) findObstacle(wanted uint64, frozen, cut bool) string {
+	if err := r.recentFailure(wanted); err != nil {
 		return err.Error()
 	}
-	switch differs := r.differ(settings.ShapeText(wanted)); {
+	switch differs := r.directorsNotWanting(settings.ShapeText(wanted)); {
 	case len(differs) > 0:
 		return "the virtual services of " + strings.Join(differs, ", ") + " require another division; configure the same services and share.gather on all directors"
-	case wanted == r.now.shape:
+	case wanted == r.active.shape:
 	case frozen:
 		return "the virtual services require another division, but planned moves are stopped; run 'saru unfreeze'"
 	case cut:
@@ -285,22 +306,22 @@ func (r *Follower) obstacle(wanted uint64, frozen, cut bool) string {
 	return ""
 }
 
-// note records the obstacle to a new division, and logs a new one.
-func (r *Follower) note(why string) {
-	if why != "" && why != r.Why() {
+// setObstacle records the obstacle to a new division, and logs a new one.
+func (r *Follower) setObstacle(why string) {
+	if why != "" && why != r.Obstacle() {
 		r.log.Warn("keeping the share's division", "why", why)
 	}
-	r.why.Store(&why)
+	r.lastObstacle.Store(&why)
 }
 
-// Changing reports whether the kernel still serves established flows by two divisions. It may
+// IsChanging reports whether the kernel still serves established flows by two divisions. It may
 // be called on nil.
-func (r *Follower) Changing() bool { return r != nil && r.changing.Load() }
+func (r *Follower) IsChanging() bool { return r != nil && r.changing.Load() }
 
-// Why returns the obstacle to a new division, or "". It may be called on nil.
-func (r *Follower) Why() string {
-	if r == nil || r.why.Load() == nil {
+// Obstacle returns the obstacle to a new division, or "". It may be called on nil.
+func (r *Follower) Obstacle() string {
+	if r == nil || r.lastObstacle.Load() == nil {
 		return ""
 	}
-	return *r.why.Load()
+	return *r.lastObstacle.Load()
 }

@@ -23,12 +23,12 @@ import (
 	"saru/test/need"
 )
 
-// Beside an older node a share is closed when its table is replaced, and rejoins with
-// another shape; while the others want another it stays; and where the kernel's
-// answer is lost it stays closed, and tries again.
-func TestReshape(t *testing.T) {
+// Beside a node of the first release, a share closes while its table is replaced, and rejoins
+// with the new shape. It keeps its division while other directors want another. If the
+// kernel's answer is lost, it stays closed and tries again.
+func TestShareClosesToChangeDivisionBesideFirstRelease(t *testing.T) {
 	need.RealTime(t, "a running engine's timers")
-	e := &restarts{Engine: enginetest.Start(t)}
+	e := &restartRecorder{Engine: enginetest.Start(t)}
 	snapshot := func() (s membership.Snapshot) {
 		if err := e.Do(t.Context(), func(c *membership.Core, now time.Duration) { s = c.Snapshot(now) }); err != nil {
 			t.Fatal(err)
@@ -86,7 +86,7 @@ func TestReshape(t *testing.T) {
 	listed = []services.Virtual{{Service: sarutest.Service(partition.TCP, "10.9.0.100:80", ipvs.ServicePersistent, 0xffffffff)}}
 	others = []string{"b"}
 	look("the others differ", 0, false)
-	if r.Why() == "" {
+	if r.Obstacle() == "" {
 		t.Error("no warning says that the others differ")
 	}
 	asked := r.DesiredSettings()
@@ -105,8 +105,8 @@ func TestReshape(t *testing.T) {
 	}
 	freeze(true)
 	look("planned moves are stopped", 0, false)
-	if !strings.Contains(r.Why(), "unfreeze") {
-		t.Errorf("%q does not say what keeps the share divided as it is", r.Why())
+	if !strings.Contains(r.Obstacle(), "unfreeze") {
+		t.Errorf("%q does not say what keeps the share divided as it is", r.Obstacle())
 	}
 	serving()
 	freeze(false)
@@ -117,23 +117,25 @@ func TestReshape(t *testing.T) {
 	answers = []error{errors.New("refused"), fmt.Errorf("lost: %w", nft.ErrUnknown), nil}
 	look("refused", 1, false)
 	look("refused a moment ago", 1, false)
-	if !strings.Contains(r.Why(), "refused") {
-		t.Errorf("%q does not say what keeps the share divided as it is", r.Why())
+	if !strings.Contains(r.Obstacle(), "refused") {
+		t.Errorf("%q does not say what keeps the share divided as it is", r.Obstacle())
 	}
 	serving()
 	r.RetryNow()
 	look("lost", 2, false)
-	others = []string{"b"} // does not matter any more: the table may be the new one
+	// The others no longer matter, because the kernel may already have the new table.
+	others = []string{"b"}
 	look("tried again", 3, true)
 	if e.shape != current.Load().Shape() {
 		t.Error("the protocol has another shape than the table")
 	}
 	others = nil
 	look("all is as asked", 3, false)
-	if r.Why() != "" {
-		t.Error(r.Why())
+	if r.Obstacle() != "" {
+		t.Error(r.Obstacle())
 	}
-	serving() // though nobody has told the protocol of syncd since
+	// The restarted protocol serves although nobody has reported syncd's state to it again.
+	serving()
 	if weight := snapshot().Members[0].Weight; weight != 70 {
 		t.Errorf("the weight that was set at run time is %d in the new life", weight)
 	}
@@ -143,17 +145,17 @@ func TestReshape(t *testing.T) {
 	}
 }
 
-// restarts is an engine beside an older node. It records the shape of its last restart.
-type restarts struct {
+// restartRecorder is an engine beside an older node. It records the shape of its last restart.
+type restartRecorder struct {
 	*engine.Engine
 	shape uint64
 }
 
-func (r *restarts) Division(context.Context) (membership.Division, error) {
+func (r *restartRecorder) Division(context.Context) (membership.Division, error) {
 	return membership.Division{Rigid: "b"}, nil
 }
 
-func (r *restarts) Restart(ctx context.Context, shape uint64) error {
+func (r *restartRecorder) Restart(ctx context.Context, shape uint64) error {
 	r.shape = shape
 	return r.Engine.Restart(ctx, shape)
 }

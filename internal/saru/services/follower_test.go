@@ -19,46 +19,46 @@ import (
 	"saru/test/fixture/sarutest"
 )
 
-// A scripted is a Protocol whose changes a test makes. Closing the share panics.
-type scripted struct {
+// A fakeProtocol is a Protocol whose changes the test makes by hand. Closing the share panics.
+type fakeProtocol struct {
 	Protocol
-	is membership.Division
+	division membership.Division
 }
 
-func (p *scripted) Leaving() bool                                         { return false }
-func (p *scripted) Frozen(context.Context) (bool, error)                  { return false, nil }
-func (p *scripted) Division(context.Context) (membership.Division, error) { return p.is, nil }
+func (p *fakeProtocol) Leaving() bool                                         { return false }
+func (p *fakeProtocol) Frozen(context.Context) (bool, error)                  { return false, nil }
+func (p *fakeProtocol) Division(context.Context) (membership.Division, error) { return p.division, nil }
 
-func (p *scripted) Withdraw(context.Context, uint64) (bool, error) {
-	if !p.is.UnderWay {
-		p.is.Next = 0
+func (p *fakeProtocol) Withdraw(context.Context, uint64) (bool, error) {
+	if !p.division.UnderWay {
+		p.division.Next = 0
 	}
-	return !p.is.UnderWay, nil
+	return !p.division.UnderWay, nil
 }
 
-func (p *scripted) Prepared(_ context.Context, shape uint64) error {
-	p.is.Next = shape
+func (p *fakeProtocol) Prepared(_ context.Context, shape uint64) error {
+	p.division.Next = shape
 	return nil
 }
 
 // A reload of share.gather changes the division, although the services stay as they are.
-func TestReloadOfGather(t *testing.T) {
+func TestReloadOfGatherChangesTheDivision(t *testing.T) {
 	sip := sarutest.Service(partition.UDP, "10.9.0.100:5060", ipvs.ServicePersistent, 0xffffffff)
 	sip.PEName = "sip"
 	listed := []Virtual{{Service: sip}, {Service: sarutest.Service(partition.UDP, "10.9.0.100:53", 0, 0)}}
 	var current atomic.Pointer[settings.Share]
 	current.Store(natShare())
 	r := NewFollower(slog.New(slog.DiscardHandler), &current, func() ([]Virtual, error) { return listed, nil })
-	r.differ = func(string) []string { return nil }
-	r.follow(listed)
-	first := r.wanted()
+	r.directorsNotWanting = func(string) []string { return nil }
+	r.updateDesired(listed)
+	first := r.wantedShape()
 	r.SetGather(settings.GatherMarks)
-	if r.follow(listed); r.wanted() == first {
+	if r.updateDesired(listed); r.wantedShape() == first {
 		t.Error("SIP still gathers the other service")
 	}
-	r.adopt(r.asked)
+	r.adoptDivision(r.desired)
 	r.SetGather(settings.GatherAll)
-	if r.follow(listed); r.wanted() != first {
+	if r.updateDesired(listed); r.wantedShape() != first {
 		t.Error("the first division does not return")
 	}
 }
@@ -70,9 +70,9 @@ func TestEmptyTableKeepsTheDivision(t *testing.T) {
 	var current atomic.Pointer[settings.Share]
 	current.Store(natShare())
 	r := NewFollower(slog.New(slog.DiscardHandler), &current, func() ([]Virtual, error) { return web, nil })
-	r.differ = func(string) []string { return nil }
+	r.directorsNotWanting = func(string) []string { return nil }
 	for _, all := range [][]Virtual{nil, foreign, web, nil} {
-		if r.follow(all); r.wanted() != current.Load().Shape() {
+		if r.updateDesired(all); r.wantedShape() != current.Load().Shape() {
 			t.Errorf("%v requires another division", all)
 		}
 	}
@@ -90,18 +90,18 @@ func TestKernelFollowsServicesAndProtocol(t *testing.T) {
 	share.Inside = nil
 	current.Store(share)
 	r := NewFollower(slog.New(slog.DiscardHandler), &current, func() ([]Virtual, error) { return listed, nil })
-	p := &scripted{is: membership.Division{Shape: share.Shape()}}
-	r.protocol, r.want, r.differ = p, func(string) {}, func(string) []string { return nil }
+	p := &fakeProtocol{division: membership.Division{Shape: share.Shape()}}
+	r.protocol, r.announceShape, r.directorsNotWanting = p, func(string) {}, func(string) []string { return nil }
 	r.kernel.Prepare = func(_ context.Context, from, to partition.Plan) error {
-		if p.is.Next != 0 || p.is.UnderWay {
-			t.Errorf("the kernel's divisions are replaced during %+v", p.is)
+		if p.division.Next != 0 || p.division.UnderWay {
+			t.Errorf("the kernel's divisions are replaced during %+v", p.division)
 		}
 		loaded = fmt.Sprint(len(from.Services), " to ", len(to.Services))
 		return refusal
 	}
-	begin := func() { p.is.UnderWay = true }
-	switchOver := func() { p.is.Shape, p.is.Next = p.is.Next, 0 }
-	end := func() { p.is.UnderWay, p.is.Next = false, 0 }
+	begin := func() { p.division.UnderWay = true }
+	switchOver := func() { p.division.Shape, p.division.Next = p.division.Next, 0 }
+	end := func() { p.division.UnderWay, p.division.Next = false, 0 }
 	for _, step := range []struct {
 		what     string
 		do       func()
@@ -117,13 +117,13 @@ func TestKernelFollowsServicesAndProtocol(t *testing.T) {
 		{what: "it goes again", loads: "0 to 0"},
 		{what: "the kernel refuses", do: func() { refusal = errors.New("no memory") }, services: 1, loads: "0 to 1", why: "no memory"},
 		{what: "a moment later", do: func() { refusal = nil }, services: 1, loads: "0 to 0", why: "no memory"},
-		{what: "the retry is due", do: func() { r.refused.until = time.Now() }, services: 1, loads: "0 to 1", offers: true},
+		{what: "the retry is due", do: func() { r.changeFailure.retryAt = time.Now() }, services: 1, loads: "0 to 1", offers: true},
 		{what: "a second service in the middle", do: begin, services: 2, offers: true},
 		{what: "the switch", do: switchOver, services: 2, divided: 1},
 		{what: "the end of the first change", do: end, services: 2, loads: "1 to 2", offers: true, divided: 1},
 		{what: "the second is given up", do: end, services: 2, loads: "1 to 1", divided: 1, why: "retrying in 2s"},
-		{what: "it is tried again", do: func() { r.refused.until = time.Now() }, services: 2, loads: "1 to 2", offers: true, divided: 1},
-		{what: "a cut", do: func() { p.is.Cut = true }, services: 2, offers: true, divided: 1, why: "hear each other"},
+		{what: "it is tried again", do: func() { r.changeFailure.retryAt = time.Now() }, services: 2, loads: "1 to 2", offers: true, divided: 1},
+		{what: "a cut", do: func() { p.division.Cut = true }, services: 2, offers: true, divided: 1, why: "hear each other"},
 		{what: "it succeeds unseen", do: switchOver, services: 2, loads: "2 to 2", divided: 2},
 		{what: "all is done", services: 2, divided: 2},
 	} {
@@ -135,24 +135,25 @@ func TestKernelFollowsServicesAndProtocol(t *testing.T) {
 		if step.do != nil {
 			step.do()
 		}
-		if err := r.look(t.Context()); err != nil {
+		if err := r.reconcile(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if divided := len(current.Load().Services); loaded != step.loads || (p.is.Next != 0) != step.offers || divided != step.divided {
-			t.Fatalf("loaded %q, offers %x, divided by %d; want %+v", loaded, p.is.Next, divided, step)
+		if divided := len(current.Load().Services); loaded != step.loads || (p.division.Next != 0) != step.offers || divided != step.divided {
+			t.Fatalf("loaded %q, offers %x, divided by %d; want %+v", loaded, p.division.Next, divided, step)
 		}
-		if r.Changing() != p.is.UnderWay {
-			t.Errorf("%s: Changing is %v", step.what, r.Changing())
+		if r.IsChanging() != p.division.UnderWay {
+			t.Errorf("%s: Changing is %v", step.what, r.IsChanging())
 		}
-		if why := r.Why(); !strings.Contains(why, step.why) || step.why == "" && why != "" {
+		if why := r.Obstacle(); !strings.Contains(why, step.why) || step.why == "" && why != "" {
 			t.Errorf("%s: the obstacle is %q, want %q", step.what, why, step.why)
 		}
 	}
 }
 
-// Until the next Prepare succeeds, two directors serve the flows that a change has moved.
-// That must end although the kernel refuses the following division, and for a while any.
-func TestRefusedChangeEndsTheLastOne(t *testing.T) {
+// Until the next Prepare succeeds, two directors serve the flows that a change has moved. That
+// must end even if the kernel refuses the following division, and for a while refuses every
+// division.
+func TestPreviousChangeEndsThoughNextIsRefused(t *testing.T) {
 	for _, switched := range []bool{true, false} {
 		for _, refusesAll := range []time.Duration{0, 30 * time.Second} {
 			t.Run(fmt.Sprint(switched, "/", refusesAll), func(t *testing.T) {
@@ -174,8 +175,8 @@ func testRefusedChange(t *testing.T, switched bool, refusesAll time.Duration) {
 	share.Inside = nil
 	current.Store(share)
 	r := NewFollower(slog.New(slog.DiscardHandler), &current, func() ([]Virtual, error) { return listed, nil })
-	p := &scripted{is: membership.Division{Shape: share.Shape()}}
-	r.protocol, r.want, r.differ = p, func(string) {}, func(string) []string { return nil }
+	p := &fakeProtocol{division: membership.Division{Shape: share.Shape()}}
+	r.protocol, r.announceShape, r.directorsNotWanting = p, func(string) {}, func(string) []string { return nil }
 	r.kernel.Prepare = func(_ context.Context, _, to partition.Plan) error {
 		if tries++; len(to.Services) > 1 || time.Now().Before(healed) {
 			return errors.New("no memory")
@@ -186,26 +187,26 @@ func testRefusedChange(t *testing.T, switched bool, refusesAll time.Duration) {
 	add := func(service string, looks int) {
 		listed = append(listed, Virtual{Service: sarutest.Service(partition.TCP, service, ipvs.ServicePersistent, 0xffffffff)})
 		for range looks {
-			if err := r.look(t.Context()); err != nil {
+			if err := r.reconcile(t.Context()); err != nil {
 				t.Fatal(err)
 			}
-			time.Sleep(ReadEvery)
+			time.Sleep(ReadInterval)
 		}
 	}
 
 	add("10.9.0.100:80", 1)
 	if switched {
-		p.is.Shape = p.is.Next
+		p.division.Shape = p.division.Next
 	}
-	p.is.Next, lingers, healed = 0, true, time.Now().Add(refusesAll)
+	p.division.Next, lingers, healed = 0, true, time.Now().Add(refusesAll)
 	add("10.9.0.100:81", 100)
-	if lingers || tries > 15 || !strings.Contains(r.Why(), "no memory") {
-		t.Errorf("the last change lingers: %v; %d tries; the obstacle is %q", lingers, tries, r.Why())
+	if lingers || tries > 15 || !strings.Contains(r.Obstacle(), "no memory") {
+		t.Errorf("the last change lingers: %v; %d tries; the obstacle is %q", lingers, tries, r.Obstacle())
 	}
 }
 
-// Real servers on other ports than their service's fail and return. The share is divided
-// again only for a port that it has not seen, or for a director that cannot know the old ones.
+// Real servers with other ports than their service's fail and return. The division changes
+// only for a new port, or for a restarted director that cannot know the old ports.
 func TestFailedRealServersCloseNoShare(t *testing.T) {
 	web := func(ports ...uint16) []Virtual {
 		return []Virtual{{Service: sarutest.Service(6, "10.9.0.100:80", 0, 0xffffffff), Ports: ports}}
@@ -220,7 +221,7 @@ func TestFailedRealServersCloseNoShare(t *testing.T) {
 		var current atomic.Pointer[settings.Share]
 		current.Store(Divide(natShare(), nil))
 		var peer uint64 // the shape that the other director asks for
-		r := &Follower{current: &current, log: slog.New(slog.DiscardHandler), now: asked{nil, current.Load(), current.Load().Shape()}, differ: func(shape string) []string {
+		r := &Follower{current: &current, log: slog.New(slog.DiscardHandler), active: derivation{nil, current.Load(), current.Load().Shape()}, directorsNotWanting: func(shape string) []string {
 			if shape == settings.ShapeText(peer) {
 				return nil
 			}
@@ -248,11 +249,11 @@ func TestFailedRealServersCloseNoShare(t *testing.T) {
 			if step.changes {
 				want = fresh
 			}
-			if r.follow(step.services); r.wanted() != want {
+			if r.updateDesired(step.services); r.wantedShape() != want {
 				t.Errorf("%s, %s: the shape changes: %v, want %v", name, step.what, !step.changes, step.changes)
 			}
 			if step.changes {
-				r.adopt(r.asked)
+				r.adoptDivision(r.desired)
 			}
 		}
 	}

@@ -50,7 +50,7 @@ func dividerOf(t *testing.T, gather settings.Gather, all []Virtual) *partition.D
 }
 
 // A service is divided as if it were alone. So no edit of another service moves its flows.
-func TestOtherServicesDecideNothing(t *testing.T) {
+func TestServiceIsDividedRegardlessOfOtherServices(t *testing.T) {
 	for seed := range uint64(300) {
 		all := randomTable(rand.New(rand.NewPCG(seed, 0)))
 		for _, gather := range []settings.Gather{settings.GatherMarks, settings.GatherNone} {
@@ -64,7 +64,7 @@ func TestOtherServicesDecideNothing(t *testing.T) {
 				}
 				alone := dividerOf(t, gather, []Virtual{v}).DivisionOf(v.Protocol, v.Addr)
 				if got := d.DivisionOf(v.Protocol, v.Addr); got != alone {
-					t.Fatalf("seed %d, gather %v: %s is divided by %v, alone by %v", seed, gather, nameOf(v.Service), got, alone)
+					t.Fatalf("seed %d, gather %v: %s is divided by %v, alone by %v", seed, gather, serviceName(v.Service), got, alone)
 				}
 			}
 		}
@@ -81,7 +81,7 @@ func TestGatherKeepsPersistence(t *testing.T) {
 			covers := func(v Virtual, proto uint8, at netip.AddrPort) {
 				var need partition.Division
 				need.Bits4, _ = prefixBits(v.Service)
-				if got := d.DivisionOf(proto, at); got.Sense != partition.SrcAddr || coarser(need, got) {
+				if got := d.DivisionOf(proto, at); got.Sense != partition.SrcAddr || isCoarser(need, got) {
 					t.Fatalf("seed %d, gather %v: %+v gets flows to %v that are divided by %v", seed, gather, v, at, got)
 				}
 			}

@@ -8,24 +8,26 @@ import (
 	"saru/ipvs"
 )
 
-// A serviceLister is an ipvs.Client.
-type serviceLister interface {
+// An ipvsClient is the part of ipvs.Client that this package uses.
+type ipvsClient interface {
 	Services() ([]ipvs.Service, error)
 	Dests(ipvs.Service) ([]ipvs.Dest, error)
 	Close() error
 }
 
-func dialIPVS() (serviceLister, error) { return ipvs.Dial() }
+func dialIPVS() (ipvsClient, error) { return ipvs.Dial() }
 
-// A lister keeps a connection to IPVS.
+// A lister lists services over a connection to IPVS that it keeps open.
 type lister struct {
-	dial func() (serviceLister, error)
-	ipvs serviceLister // nil until the next use
+	dial func() (ipvsClient, error)
+	// ipvs is nil while the lister is not connected.
+	ipvs ipvsClient
 }
 
-// use calls f while l.ipvs is connected. After an error the next call connects again: a
-// reloaded ip_vs has a new netlink family (genl_register_family in net/netlink/genetlink.c).
-func (l *lister) use(f func() error) error {
+// withConn connects if necessary, and calls f. After an error the next call connects again,
+// because a reloaded ip_vs has a new netlink family (genl_register_family in
+// net/netlink/genetlink.c).
+func (l *lister) withConn(f func() error) error {
 	if l.ipvs == nil {
 		c, err := l.dial()
 		if err != nil {
@@ -46,14 +48,15 @@ func (l *lister) close() (err error) {
 	return err
 }
 
-// virtuals lists the services, with their real servers' ports if those matter.
-func (l *lister) virtuals(ports bool) (all []Virtual, err error) {
-	err = l.use(func() error {
+// listVirtuals lists the services. If withPorts is set, it also lists their real servers'
+// ports.
+func (l *lister) listVirtuals(withPorts bool) (all []Virtual, err error) {
+	err = l.withConn(func() error {
 		services, err := l.ipvs.Services()
 		all = make([]Virtual, len(services))
 		for i := 0; i < len(all) && err == nil; i++ {
-			if all[i].Service = services[i]; ports {
-				all[i].Ports, err = l.masqueraded(services[i])
+			if all[i].Service = services[i]; withPorts {
+				all[i].Ports, err = l.natPorts(services[i])
 			}
 		}
 		return err
@@ -64,8 +67,8 @@ func (l *lister) virtuals(ports bool) (all []Virtual, err error) {
 	return all, nil
 }
 
-// masqueraded returns the ports of a service's real servers under LVS-NAT, sorted.
-func (l *lister) masqueraded(s ipvs.Service) (ports []uint16, err error) {
+// natPorts returns the ports of a service's real servers under LVS-NAT, sorted.
+func (l *lister) natPorts(s ipvs.Service) (ports []uint16, err error) {
 	dests, err := l.ipvs.Dests(s)
 	for _, d := range dests {
 		if d.Forward&conntable.FlagFwdMask == conntable.FlagFwdMasq {

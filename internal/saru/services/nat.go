@@ -10,59 +10,62 @@ import (
 	"saru/partition"
 )
 
-// Divide returns the settings that the services ask for.
+// Divide returns a copy of the settings s with the divisions that the services require.
 func Divide(s *settings.Share, all []Virtual) *settings.Share {
 	next := *s
 	services := make([]ipvs.Service, len(all))
 	for i, v := range all {
 		services[i] = v.Service
 	}
-	next.Services, next.Replies = divisions(s, services), nil
+	next.Services, next.Replies = deriveDivisions(s, services), nil
 	if s.Inside != nil {
 		alignNAT(&next, all)
 	}
 	return &next
 }
 
-// alignNAT makes both directions of LVS-NAT agree. A reply shows its source port, but
-// not its service. So services that translate to the same port get the same division. A
-// service's own port counts too, so that losing the last real server keeps the shape.
-// Other traffic to the address of real servers' outgoing connections is divided by the
-// remote address.
+// alignNAT makes both directions of a flow under LVS-NAT fall into one bucket. A reply shows
+// its source port, but not its service. So services that translate to the same port get the
+// same division. A service's own port counts too, so that losing the last real server keeps
+// the shape. Other traffic to the address that real servers' outgoing connections use is
+// divided by the remote address.
 func alignNAT(s *settings.Share, all []Virtual) {
 	base, err := partition.NewDivider(s.Plan())
 	if err != nil {
-		return // the shape stays as it is: the plan is refused again when it is used
+		// The shape stays as it is. The plan will be refused again when it is used.
+		return
 	}
-	own := make([]partition.Division, len(all))
+	byService := make([]partition.Division, len(all))
 	replies := make([][]partition.ReplyPort, len(all))
 	users := map[partition.ReplyPort][]int{}
-	var look []int // services whose ports may have another division than they
-	marked := ofMarks(all)
+	// worklist has the services whose division may differ from that of one of their ports.
+	var worklist []int
+	marked := divisionForMarks(all)
 	for i, v := range all {
-		own[i] = marked
+		byService[i] = marked
 		if v.FWMark == 0 {
-			own[i] = base.DivisionOf(v.Protocol, v.Addr)
+			byService[i] = base.DivisionOf(v.Protocol, v.Addr)
 		}
 		replies[i] = v.replyPorts(s)
 		for _, p := range replies[i] {
 			users[p] = append(users[p], i)
 		}
-		look = append(look, i)
+		worklist = append(worklist, i)
 	}
 	ports := map[partition.ReplyPort]partition.Division{}
-	for len(look) > 0 { // divisions only get stronger, so this ends
-		i := look[len(look)-1]
-		look = look[:len(look)-1]
+	// Divisions only get coarser, so this loop ends.
+	for len(worklist) > 0 {
+		i := worklist[len(worklist)-1]
+		worklist = worklist[:len(worklist)-1]
 		for _, p := range replies[i] {
 			if was, known := ports[p]; known {
-				own[i] = stronger(own[i], was)
+				byService[i] = mergeDivisions(byService[i], was)
 			}
 		}
 		for _, p := range replies[i] {
 			was, known := ports[p]
-			if ports[p] = own[i]; known && was != own[i] {
-				look = append(look, users[p]...)
+			if ports[p] = byService[i]; known && was != byService[i] {
+				worklist = append(worklist, users[p]...)
 			}
 		}
 	}
@@ -70,20 +73,20 @@ func alignNAT(s *settings.Share, all []Virtual) {
 	for i, v := range all {
 		if v.FWMark == 0 && v.Addr.Port() != 0 && slices.ContainsFunc(s.VIPs, func(n netip.Prefix) bool { return n.Contains(v.Addr.Addr()) }) {
 			s.Services = append(s.Services, partition.Service{
-				Proto: v.Protocol, VIP: one(v.Service), Port: v.Addr.Port(), Division: own[i], Why: base.ReasonForDivision(v.Protocol, v.Addr, own[i]),
+				Proto: v.Protocol, VIP: hostPrefix(v.Service), Port: v.Addr.Port(), Division: byService[i], Why: base.ReasonForDivision(v.Protocol, v.Addr, byService[i]),
 			})
 		}
 	}
-	wide := []netip.Addr{s.OutboundVIP()}
+	outboundAddrs := []netip.Addr{s.OutboundVIP()}
 	if slices.ContainsFunc(all, func(v Virtual) bool { return v.FWMark != 0 && len(v.Ports) > 0 }) {
-		wide = wide[:0]
+		outboundAddrs = outboundAddrs[:0]
 		for _, v := range s.VIPs {
 			if v.IsSingleIP() {
-				wide = append(wide, v.Addr())
+				outboundAddrs = append(outboundAddrs, v.Addr())
 			}
 		}
 	}
-	for _, a := range wide {
+	for _, a := range outboundAddrs {
 		at := partition.Service{VIP: partition.Hosts(a)[0], Division: partition.OutboundDivision, Why: "real servers' outgoing connections use this address"}
 		if !slices.ContainsFunc(s.Services, func(o partition.Service) bool { return o.Proto == 0 && o.Port == 0 && o.VIP == at.VIP }) {
 			s.Services = append(s.Services, at)
@@ -97,25 +100,26 @@ func alignNAT(s *settings.Share, all []Virtual) {
 	})
 }
 
-// ofMarks returns the division of the packets that may get a firewall mark: by the client's
-// address, under the shortest netmask of the persistent marks.
-func ofMarks(all []Virtual) partition.Division {
+// divisionForMarks returns the division of the packets that may get a firewall mark. It goes
+// by the client's address, under the shortest netmask of the persistent marks.
+func divisionForMarks(all []Virtual) partition.Division {
 	d := partition.OutboundDivision
 	for _, v := range all {
 		if isPersistentMark(v.Service) {
 			bits4, bits6 := prefixBits(v.Service)
-			d.Bits4, d.Bits6 = fewer(d.Bits4, bits4), fewer(d.Bits6, bits6)
+			d.Bits4, d.Bits6 = shorterPrefix(d.Bits4, bits4), shorterPrefix(d.Bits6, bits6)
 		}
 	}
 	return d
 }
 
-// stronger returns a division that keeps flows together if a or b does.
-func stronger(a, b partition.Division) partition.Division {
+// mergeDivisions returns a division that keeps flows together if a or b does.
+func mergeDivisions(a, b partition.Division) partition.Division {
 	switch {
 	case a.Sense == b.Sense:
-		a.Bits4, a.Bits6 = fewer(a.Bits4, b.Bits4), fewer(a.Bits6, b.Bits6)
-		if b.Method == partition.ByHash { // like Outward; else a and b would never agree
+		a.Bits4, a.Bits6 = shorterPrefix(a.Bits4, b.Bits4), shorterPrefix(a.Bits6, b.Bits6)
+		// The hash wins, as for outgoing connections. Otherwise a and b would never agree.
+		if b.Method == partition.ByHash {
 			a.Method = partition.ByHash
 		}
 	case b.Sense == partition.SrcAddr:
@@ -124,8 +128,8 @@ func stronger(a, b partition.Division) partition.Division {
 	return a
 }
 
-// fewer returns the shorter of two prefixes; 0 is all of an address.
-func fewer(a, b int) int {
+// shorterPrefix returns the shorter of two prefix lengths, where 0 stands for a whole address.
+func shorterPrefix(a, b int) int {
 	if a == 0 || b != 0 && b < a {
 		return b
 	}

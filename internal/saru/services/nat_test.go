@@ -21,9 +21,9 @@ func natSettings() *settings.Share {
 	}
 }
 
-// Whatever the services are, a reply falls into the bucket of its flow, and so
-// does the answer to what a real server opened by itself.
-func TestBothDirectionsOfNAT(t *testing.T) {
+// Whatever the services are, a reply falls into the bucket of its flow. So does the answer to
+// a connection that a real server opened itself.
+func TestBothDirectionsOfNATFlowShareABucket(t *testing.T) {
 	const keep, mask24, all = ipvs.ServicePersistent, 0x00ffffff, 0xffffffff
 	client := netip.MustParseAddr("198.51.100.7")
 	for what, services := range map[string][]Virtual{
@@ -72,7 +72,7 @@ func TestBothDirectionsOfNAT(t *testing.T) {
 
 // A persistent service is divided by hash whatever share.method says. A service that
 // translates to the same port follows it.
-func TestBlocksUnderNAT(t *testing.T) {
+func TestPersistentServiceUnderNATIsDividedByHash(t *testing.T) {
 	s := natSettings()
 	s.Sense, s.Method = partition.SrcAddr, partition.ByBlock
 	all := []Virtual{
@@ -99,9 +99,9 @@ func TestRealServersKeepTheShape(t *testing.T) {
 	}
 }
 
-// Each service shares a port of its real servers with the next one, and the last is
-// persistent, so all are divided as it is: in time that grows with their number.
-func TestManyServicesOfNAT(t *testing.T) {
+// Each service shares a real server's port with the next one, and the last is persistent. So
+// all get the division of the last. The time for that must grow only with their number.
+func TestDivideScalesToChainedNATServices(t *testing.T) {
 	need.RealTime(t, "it compares running times")
 	divide := func(n int) func() {
 		all := make([]Virtual, n)
@@ -123,7 +123,7 @@ func TestManyServicesOfNAT(t *testing.T) {
 
 // A persistent mark's netmask divides all packets to the addresses, those of other marks too.
 // The replies follow.
-func TestMarksWithANetmaskUnderNAT(t *testing.T) {
+func TestNetmaskOfPersistentMarkAppliesToNATReplies(t *testing.T) {
 	all := []Virtual{
 		{ipvs.Service{Family: 2, FWMark: 3, Flags: ipvs.ServicePersistent, Netmask: 0x00ffffff}, []uint16{8080}},
 		{ipvs.Service{Family: 2, FWMark: 4}, []uint16{8081}},

@@ -14,28 +14,31 @@ import (
 	"saru/ipvs"
 )
 
-// ReadEvery is how often a share reads the virtual services.
-const ReadEvery = time.Second
+// ReadInterval is how often a share reads the virtual services.
+const ReadInterval = time.Second
 
 // A Reader reads the services in IPVS for all shares of this process. Each
 // share asks for them every second, and there may be thousands.
 type Reader struct {
 	read func() ([]Virtual, error)
-	nat  chan struct{} // closed once a share has LVS-NAT
+	// natAdded is closed once some share has LVS-NAT.
+	natAdded chan struct{}
 
-	mu      sync.Mutex
-	at      time.Time
-	all     []Virtual
-	err     error
-	changed chan struct{} // nil while nobody waits
+	mu sync.Mutex
+	// readAt is when all and err were read. The zero time forces a new reading.
+	readAt time.Time
+	all    []Virtual
+	err    error
+	// changed is closed at the next change. It is nil while nobody waits.
+	changed chan struct{}
 }
 
-// NewReader returns a reader for no share yet.
+// NewReader returns a Reader. Call Add for each share.
 func NewReader() *Reader {
-	r := &Reader{nat: make(chan struct{})}
+	r := &Reader{natAdded: make(chan struct{})}
 	r.read = func() ([]Virtual, error) {
 		l := lister{dial: dialIPVS}
-		all, err := l.virtuals(r.hasNAT())
+		all, err := l.listVirtuals(r.hasNAT())
 		if r.hasNAT() {
 			addConfiguredPorts(all, natports.Read(natports.Dir))
 		}
@@ -55,34 +58,35 @@ func addConfiguredPorts(all []Virtual, configured natports.Ports) {
 	}
 }
 
-// Add makes r read all that a share needs. Call it whenever the share starts: its
-// configuration may have gained LVS-NAT since the process did.
+// Add makes r read everything that the share s needs. Call it whenever the share starts,
+// because its configuration may have gained LVS-NAT since the process started.
 func (r *Reader) Add(s *settings.Share) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if s.Inside != nil && !r.hasNAT() {
-		close(r.nat)
-		r.at = time.Time{} // the last reading has no ports
+		close(r.natAdded)
+		// The last reading has no ports.
+		r.readAt = time.Time{}
 	}
 }
 
 func (r *Reader) hasNAT() bool {
 	select {
-	case <-r.nat:
+	case <-r.natAdded:
 		return true
 	default:
 		return false
 	}
 }
 
-// Services returns the services as they are, or were a moment ago. Nobody may
-// change them.
+// Services returns the services, as read at most half a ReadInterval ago. The caller must not
+// change the result.
 func (r *Reader) Services() ([]Virtual, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.at.IsZero() || time.Since(r.at) >= ReadEvery/2 {
+	if r.readAt.IsZero() || time.Since(r.readAt) >= ReadInterval/2 {
 		r.all, r.err = r.read()
-		r.at = time.Now()
+		r.readAt = time.Now()
 	}
 	return r.all, r.err
 }
@@ -94,8 +98,8 @@ type Virtual struct {
 	Ports []uint16
 }
 
-// IsServiceOf reports whether a service is a share's. A firewall mark may stand for
-// any address of its family.
+// IsServiceOf reports whether the service s belongs to a share with the addresses vips. A
+// firewall mark may stand for any address of its family.
 func IsServiceOf(vips []netip.Prefix, s ipvs.Service) bool {
 	return slices.ContainsFunc(vips, func(v netip.Prefix) bool {
 		return v.Contains(s.Addr.Addr()) || s.FWMark != 0 && v.Addr().Is4() == (s.Family == unix.AF_INET)

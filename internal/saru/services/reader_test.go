@@ -9,8 +9,8 @@ import (
 	"saru/internal/saru/settings"
 )
 
-// The services are read as often for many shares as for one, and none gets old
-// ones.
+// Many shares cause no more readings of IPVS than one share does, and no share gets outdated
+// services.
 func TestSharesReadServicesTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const seconds = 20
@@ -21,13 +21,13 @@ func TestSharesReadServicesTogether(t *testing.T) {
 		}}
 		for range settings.MaxShares {
 			go func() {
-				time.Sleep(rand.N(ReadEvery))
+				time.Sleep(rand.N(ReadInterval))
 				for range seconds {
 					all, err := r.Services()
-					if err != nil || time.Since(reads[len(all)-1]) >= ReadEvery {
+					if err != nil || time.Since(reads[len(all)-1]) >= ReadInterval {
 						t.Errorf("a share got the services of %v ago, %v", time.Since(reads[len(all)-1]), err)
 					}
-					time.Sleep(ReadEvery)
+					time.Sleep(ReadInterval)
 				}
 			}()
 		}
@@ -39,9 +39,9 @@ func TestSharesReadServicesTogether(t *testing.T) {
 }
 
 // A share that waited, or restarts, may come with LVS-NAT that it did not have at first.
-func TestLateNATGetsPorts(t *testing.T) {
+func TestShareThatGainsNATGetsRealServerPorts(t *testing.T) {
 	r, e := NewReader(), &editedIPVS{port: 8080}
-	r.read = func() ([]Virtual, error) { return (&lister{ipvs: e}).virtuals(r.hasNAT()) }
+	r.read = func() ([]Virtual, error) { return (&lister{ipvs: e}).listVirtuals(r.hasNAT()) }
 	for _, inside := range []*settings.Inside{nil, {}, {}} {
 		r.Add(&settings.Share{Inside: inside})
 		if all, err := r.Services(); err != nil || (len(all[0].Ports) == 1) != (inside != nil) {

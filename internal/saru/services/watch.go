@@ -12,44 +12,45 @@ import (
 )
 
 const (
-	// watchEvery is the shortest time between two looks of Watch.
-	watchEvery = 50 * time.Millisecond
-	// watchRest is how many times longer than a look Watch waits for the next.
-	watchRest = 200
-	// editTime is how long a program may take to add a service and its real servers. A
+	// minWatchInterval is the shortest time between two polls of Watch.
+	minWatchInterval = 50 * time.Millisecond
+	// watchIdleFactor is how many times longer than a poll takes Watch waits for the next.
+	watchIdleFactor = 200
+	// editSettleTime is how long a program may take to add a service and its real servers. A
 	// division for half of such an edit would delay the right one by seconds.
-	editTime = 10 * time.Millisecond
+	editSettleTime = 10 * time.Millisecond
 )
 
-// Watch looks for changes of the services until ctx ends, because IPVS reports none. It
-// begins when a share has LVS-NAT. Only there does a late change of the division
-// lose packets: replies from a port that it does not name reach the wrong director.
+// Watch polls for changes of the services until ctx ends, because IPVS reports none. It begins
+// once some share has LVS-NAT. Only there does a late change of the division lose packets:
+// replies from a port that the division lacks reach the wrong director.
 func (r *Reader) Watch(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
 		return nil
-	case <-r.nat:
+	case <-r.natAdded:
 		r.watch(ctx, (&procTable{path: "/proc/net/ip_vs"}).digest)
 		return nil
 	}
 }
 
-func (r *Reader) watch(ctx context.Context, look func() (uint32, error)) {
+func (r *Reader) watch(ctx context.Context, readDigest func() (uint32, error)) {
 	var last uint32
 	var took time.Duration
-	for every := watchEvery; task.NextRound(ctx, every); {
+	for every := minWatchInterval; task.NextRound(ctx, every); {
 		start, before := time.Now(), took
-		digest, err := look()
-		if err != nil { // the services are still read every second
-			every = ReadEvery
+		digest, err := readDigest()
+		// The Followers still read the services every second.
+		if err != nil {
+			every = ReadInterval
 			continue
 		}
 		took = time.Since(start)
-		// One slow look may only have been interrupted.
-		every = watchEvery + (watchRest * min(took, before)).Truncate(watchEvery)
-		if digest != last && task.Pause(ctx, editTime) {
+		// One slow poll may only have been interrupted, so the faster of the last two counts.
+		every = minWatchInterval + (watchIdleFactor * min(took, before)).Truncate(minWatchInterval)
+		if digest != last && task.Pause(ctx, editSettleTime) {
 			last = digest
-			r.announce()
+			r.signalChange()
 		}
 	}
 }
@@ -70,7 +71,8 @@ func (t *procTable) digest() (sum uint32, err error) {
 	t.text.Reset()
 	_, err = t.text.ReadFrom(f)
 	for line := range bytes.Lines(t.text.Bytes()) {
-		if bytes.HasPrefix(line, []byte("  ->")) { // "  -> 0A090015:1F54  Masq  1  20  3"
+		// A real server's line looks like "  -> 0A090015:1F54  Masq  1  20  3".
+		if bytes.HasPrefix(line, []byte("  ->")) {
 			line = bytes.TrimRight(line, "0123456789 \n")
 		}
 		sum = crc32.Update(sum, crc32.IEEETable, line)
@@ -89,11 +91,11 @@ func (r *Reader) Changed() <-chan struct{} {
 	return r.changed
 }
 
-func (r *Reader) announce() {
+func (r *Reader) signalChange() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.changed != nil {
 		close(r.changed)
 	}
-	r.at, r.changed = time.Time{}, nil
+	r.readAt, r.changed = time.Time{}, nil
 }

@@ -21,11 +21,13 @@ import (
 
 // An editedIPVS has one service under LVS-NAT.
 type editedIPVS struct {
-	mu    sync.Mutex
-	port  uint16        // of its real server
-	takes time.Duration // for a digest
-	err   error
-	looks int
+	mu sync.Mutex
+	// port is the port of the service's real server.
+	port uint16
+	// digestTime is how long a digest takes.
+	digestTime time.Duration
+	err        error
+	looks      int
 }
 
 func (e *editedIPVS) edit(f func()) {
@@ -36,7 +38,7 @@ func (e *editedIPVS) edit(f func()) {
 
 func (e *editedIPVS) digest() (sum uint32, err error) {
 	var takes time.Duration
-	e.edit(func() { sum, takes, err, e.looks = uint32(e.port), e.takes, e.err, e.looks+1 })
+	e.edit(func() { sum, takes, err, e.looks = uint32(e.port), e.digestTime, e.err, e.looks+1 })
 	time.Sleep(takes)
 	return sum, err
 }
@@ -52,9 +54,9 @@ func (e *editedIPVS) Dests(ipvs.Service) (all []ipvs.Dest, err error) {
 
 func (e *editedIPVS) Close() error { return nil }
 
-// watched returns a reader that has watched e for a while.
-func watched(t *testing.T, e *editedIPVS) *Reader {
-	r := &Reader{read: func() ([]Virtual, error) { return (&lister{ipvs: e}).virtuals(true) }}
+// startWatching returns a reader that has watched e for a while.
+func startWatching(t *testing.T, e *editedIPVS) *Reader {
+	r := &Reader{read: func() ([]Virtual, error) { return (&lister{ipvs: e}).listVirtuals(true) }}
 	ctx, stop := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
 	wg.Go(func() { r.watch(ctx, e.digest) })
@@ -67,7 +69,7 @@ func watched(t *testing.T, e *editedIPVS) *Reader {
 func TestWatchFindsANewPort(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := &editedIPVS{port: 80}
-		r := watched(t, e)
+		r := startWatching(t, e)
 		for _, c := range []struct {
 			what   string
 			before func()
@@ -75,9 +77,9 @@ func TestWatchFindsANewPort(t *testing.T) {
 			{"at rest", func() {}},
 			{"after errors", func() {
 				e.edit(func() { e.err = unix.ENOENT })
-				time.Sleep(3 * ReadEvery)
+				time.Sleep(3 * ReadInterval)
 				e.edit(func() { e.err = nil })
-				time.Sleep(2 * ReadEvery)
+				time.Sleep(2 * ReadInterval)
 			}},
 		} {
 			changed := r.Changed()
@@ -85,13 +87,13 @@ func TestWatchFindsANewPort(t *testing.T) {
 			select {
 			case <-changed:
 				t.Fatalf("%s: a change was reported, and there was none", c.what)
-			case <-time.After(ReadEvery + time.Millisecond):
+			case <-time.After(ReadInterval + time.Millisecond):
 			}
 			old, _ := r.Services()
 			e.edit(func() { e.port++ })
 			select {
 			case <-changed:
-			case <-time.After(watchEvery + editTime):
+			case <-time.After(minWatchInterval + editSettleTime):
 				t.Fatalf("%s: the change was not reported", c.what)
 			}
 			if all, err := r.Services(); err != nil || !slices.Equal(all[0].Ports, []uint16{old[0].Ports[0] + 1}) {
@@ -102,11 +104,11 @@ func TestWatchFindsANewPort(t *testing.T) {
 }
 
 // However large the table is, watching it takes at most half a percent of the time.
-func TestWatchSparesTheProcessor(t *testing.T) {
+func TestWatchUsesLittleProcessorTime(t *testing.T) {
 	for _, takes := range []time.Duration{100 * time.Microsecond, time.Millisecond, 100 * time.Millisecond} {
 		synctest.Test(t, func(t *testing.T) {
-			e := &editedIPVS{takes: takes}
-			watched(t, e)
+			e := &editedIPVS{digestTime: takes}
+			startWatching(t, e)
 			e.edit(func() { e.looks = 0 })
 			const span = 10 * time.Minute
 			time.Sleep(span)
@@ -119,8 +121,8 @@ func TestWatchSparesTheProcessor(t *testing.T) {
 	}
 }
 
-// Traffic and weights are no change. All that can change a division is one.
-func TestTableDigest(t *testing.T) {
+// Traffic and weights do not change the digest. Everything that can change a division does.
+func TestTableDigestIgnoresTrafficAndWeights(t *testing.T) {
 	const table = `IP Virtual Server version 1.2.1 (size=4096)
 Prot LocalAddress:Port Scheduler Flags
   -> RemoteAddress:Port Forward Weight ActiveConn InActConn

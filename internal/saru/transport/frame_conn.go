@@ -19,11 +19,11 @@ type FrameConn struct {
 
 // OpenFrameConn opens a FrameConn that sends to mac. purpose selects the key: see package
 // seal. With the purpose of heartbeats it receives heartbeats, and otherwise frames of
-// OtherType.
+// OtherEtherType.
 func OpenFrameConn(ifi *net.Interface, mac net.HardwareAddr, keys *seal.Keyring, purpose string) (*FrameConn, error) {
-	frameType := uint16(OtherType)
+	frameType := uint16(OtherEtherType)
 	if purpose == Purpose {
-		frameType = etherType
+		frameType = heartbeatEtherType
 	}
 	path, err := OpenFramesOf(frameType, ifi, mac, seal.NewSealer(keys, purpose))
 	if err != nil {

@@ -16,14 +16,14 @@ import (
 // include/uapi/linux/if_packet.h.
 const packetHost = 0
 
-// maxSiblings bounds the senders that the kernel ignores. It covers the other shares of
-// the largest cluster, and some restarts.
-const maxSiblings = membership.MaxNodes * settings.MaxShares
+// maxIgnoredSenders bounds the senders whose frames the kernel drops. It has room for the
+// other shares of the largest cluster, and for some restarts.
+const maxIgnoredSenders = membership.MaxNodes * settings.MaxShares
 
-// onlyTo filters a packet socket for frames to mac or to the interface's own MAC. The
-// socket would otherwise get other shares' frames too. It also drops frames sealed by
-// siblings.
-func onlyTo(fd, ifindex int, mac net.HardwareAddr, siblings []seal.BootID) error {
+// attachFrameFilter makes a packet socket receive only frames to mac or to the interface's own
+// MAC. The socket would otherwise get other shares' frames too. The filter also drops the
+// frames that the ignored senders have sealed.
+func attachFrameFilter(fd, ifindex int, mac net.HardwareAddr, ignored []seal.BootID) error {
 	program := append(sock.DropOtherVLANs(ifindex),
 		bpf.LoadExtension{Num: bpf.ExtType},
 		bpf.JumpIf{Cond: bpf.JumpEqual, Val: packetHost, SkipTrue: 5},
@@ -33,12 +33,12 @@ func onlyTo(fd, ifindex int, mac net.HardwareAddr, siblings []seal.BootID) error
 		bpf.JumpIf{Cond: bpf.JumpEqual, Val: uint32(binary.BigEndian.Uint16(mac[4:])), SkipTrue: 1},
 		bpf.RetConstant{Val: 0},
 	)
-	if len(siblings) > 0 {
+	if len(ignored) > 0 {
 		program = append(program,
 			bpf.LoadAbsolute{Off: HeaderSize + seal.BootIDOffset, Size: 4}, bpf.StoreScratch{Src: bpf.RegA, N: 0},
 			bpf.LoadAbsolute{Off: HeaderSize + seal.BootIDOffset + 4, Size: 4}, bpf.StoreScratch{Src: bpf.RegA, N: 1})
 	}
-	for _, boot := range siblings {
+	for _, boot := range ignored {
 		program = append(program,
 			bpf.LoadScratch{Dst: bpf.RegA, N: 0},
 			bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: binary.BigEndian.Uint32(boot[:]), SkipTrue: 3},

@@ -13,8 +13,8 @@ import (
 	"saru/test/testnet"
 )
 
-// The kernel has room for the senders of the largest cluster (net.core.optmem_max).
-func TestManySiblingsAreIgnored(t *testing.T) {
+// The filter for all senders of the largest cluster must fit into net.core.optmem_max.
+func TestFilterIgnoresTheLatestSendersUpToItsLimit(t *testing.T) {
 	const more = 5
 	shared := net.HardwareAddr{2, 0, 0x5e, 0, 1, 0xc9}
 	var paths []*Path
@@ -29,24 +29,25 @@ func TestManySiblingsAreIgnored(t *testing.T) {
 	}
 	from, to := paths[0], paths[1]
 	boot := func(i int) seal.BootID { return seal.BootID{0: 0xff, 3: byte(i >> 8), 7: byte(i)} }
-	for i := range maxSiblings + more {
+	for i := range maxIgnoredSenders + more {
 		to.Ignore(boot(i))
 	}
 	var want, came []seal.BootID
 	buf := make([]byte, MaxDatagram)
-	for i := range maxSiblings + 2*more {
-		if i < more || i >= maxSiblings+more {
+	for i := range maxIgnoredSenders + 2*more {
+		if i < more || i >= maxIgnoredSenders+more {
 			want = append(want, boot(i))
 		}
 		frame := append(slices.Clone(from.Header), make([]byte, 64)...)
 		b := boot(i)
 		copy(frame[HeaderSize+seal.BootIDOffset:], b[:])
-		if err := rawsys.SendTo(from.FD, frame, &from.link); err != nil {
+		if err := rawsys.SendTo(from.FD, frame, &from.linkAddr); err != nil {
 			t.Fatal(err)
 		}
 	}
 	for len(came) < len(want) {
-		// They come in order, so what should be dropped would be among them.
+		// Frames arrive in order, so a frame that should have been dropped would be among
+		// these.
 		if n, err := unix.Poll([]unix.PollFd{{Fd: int32(to.FD), Events: unix.POLLIN}}, 5000); n == 0 && err == nil {
 			break
 		}

@@ -13,64 +13,67 @@ import (
 	"saru/internal/limit"
 )
 
-// A KeptGroup is a path's multicast membership, as a desired.Object. The membership ends
-// with the interface that has the address of cluster.bind.
-type KeptGroup struct {
+// A GroupMembership is a path's multicast membership, as a desired.Object. The kernel ends the
+// membership when the interface with the address of cluster.bind disappears.
+type GroupMembership struct {
 	*Path
-	bind  netip.Addr
-	index int // of the interface that is a member
+	bind netip.Addr
+	// ifindex is the index of the interface that has joined the group, or 0.
+	ifindex int
 }
 
-// KeepGroup returns the membership of a path from OpenGroup. bind is the address of its
+// NewGroupMembership returns the membership of a path from OpenGroup. bind is the address of its
 // interface.
-func KeepGroup(p *Path, bind netip.Addr) *KeptGroup {
-	index, _ := interfaceOf(bind) // 0: Restore joins again
-	return &KeptGroup{p, bind, index}
+func NewGroupMembership(p *Path, bind netip.Addr) *GroupMembership {
+	// After an error the index is 0, and Restore joins again.
+	index, _ := interfaceOf(bind)
+	return &GroupMembership{p, bind, index}
 }
 
-func (g *KeptGroup) String() string { return "heartbeats' multicast group" }
+func (g *GroupMembership) String() string { return "heartbeats' multicast group" }
 
-// joined is how the group must be.
-const joined = "joined"
+// stateJoined is the desired state of the membership.
+const stateJoined = "joined"
 
 // Wanted implements desired.Object.
-func (g *KeptGroup) Wanted() desired.State { return desired.State{g.String(): joined} }
+func (g *GroupMembership) Wanted() desired.State { return desired.State{g.String(): stateJoined} }
 
 // Found implements desired.Object.
-func (g *KeptGroup) Found() (desired.State, error) {
+func (g *GroupMembership) Found() (desired.State, error) {
 	index, err := interfaceOf(g.bind)
 	if err != nil {
 		return nil, err
 	}
-	if index != 0 && index == g.index && !g.dropped() {
-		return desired.State{g.String(): joined}, nil
+	if index != 0 && index == g.ifindex && !g.hasLeftGroup() {
+		return desired.State{g.String(): stateJoined}, nil
 	}
 	return nil, nil
 }
 
-// dropped reports whether the interface has left the group. One that returns from another
-// network namespace has its old index and no memberships. The kernel marks the route to a
-// group as local while the interface is a member.
-func (g *KeptGroup) dropped() bool {
+// hasLeftGroup reports whether the interface has left the group. An interface that returns
+// from another network namespace has its old index, but no memberships. The kernel marks the
+// route to a group as local while the interface is a member.
+func (g *GroupMembership) hasLeftGroup() bool {
 	const local = 1 << 31 // RTCF_LOCAL of linux/in_route.h
-	routes, err := netlink.RouteGetWithOptions(g.to.Addr[:], &netlink.RouteGetOptions{OifIndex: g.index})
+	routes, err := netlink.RouteGetWithOptions(g.groupAddr.Addr[:], &netlink.RouteGetOptions{OifIndex: g.ifindex})
 	return err == nil && len(routes) > 0 && uint32(routes[0].Flags)&local == 0
 }
 
 // Restore implements desired.Object.
-func (g *KeptGroup) Restore() error {
+func (g *GroupMembership) Restore() error {
 	index, err := interfaceOf(g.bind)
 	if err != nil || index == 0 {
 		return err
 	}
-	if g.index != 0 { // a socket can have few memberships, and keeps that of a deleted interface
-		_ = unix.SetsockoptIPMreqn(g.FD, unix.IPPROTO_IP, unix.IP_DROP_MEMBERSHIP, &unix.IPMreqn{Multiaddr: g.to.Addr, Ifindex: int32(g.index)})
-		g.index = 0
+	// A socket can have only a few memberships, and it keeps that of a deleted interface.
+	if g.ifindex != 0 {
+		_ = unix.SetsockoptIPMreqn(g.FD, unix.IPPROTO_IP, unix.IP_DROP_MEMBERSHIP, &unix.IPMreqn{Multiaddr: g.groupAddr.Addr, Ifindex: int32(g.ifindex)})
+		g.ifindex = 0
 	}
-	if err := g.join(g.bind); err != nil && !errors.Is(err, unix.EADDRINUSE) {
-		return fmt.Errorf("join %v: %w", net.IP(g.to.Addr[:]), err)
+	if err := g.joinGroup(g.bind); err != nil && !errors.Is(err, unix.EADDRINUSE) {
+		return fmt.Errorf("join %v: %w", net.IP(g.groupAddr.Addr[:]), err)
 	}
-	g.index = index
+	g.ifindex = index
 	return nil
 }
 

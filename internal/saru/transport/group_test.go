@@ -12,22 +12,22 @@ import (
 	"saru/test/testnet"
 )
 
-// The membership ends with its interface. When there is another one with the address,
-// heartbeats come and go by the group again.
-func TestGroupPathIsKept(t *testing.T) {
+// The membership ends with its interface. Once another interface has the address, heartbeats
+// travel through the group again, in both directions.
+func TestGroupIsRejoinedOnRecreatedInterface(t *testing.T) {
 	l := testnet.NewLAN(t, 2)
 	keys := sarutest.Keys(t)
 	cluster := membership.ClusterID("web")
-	paths := []*Path{groupIn(t, l.Nodes[0], 0, cluster, keys), groupIn(t, l.Nodes[1], 1, cluster, keys)}
+	paths := []*Path{openGroupIn(t, l.Nodes[0], 0, cluster, keys), openGroupIn(t, l.Nodes[1], 1, cluster, keys)}
 	within := func(f func() error) {
 		t.Helper()
 		if err := testnet.Within(l.Nodes[0], f); err != nil {
 			t.Fatal(err)
 		}
 	}
-	var g *KeptGroup
+	var g *GroupMembership
 	within(func() error {
-		g = KeepGroup(paths[0], netip.MustParseAddr("10.97.0.1"))
+		g = NewGroupMembership(paths[0], netip.MustParseAddr("10.97.0.1"))
 		return nil
 	})
 	look := func(what string, restored, broken int) {
@@ -41,7 +41,8 @@ func TestGroupPathIsKept(t *testing.T) {
 		})
 	}
 	look("open", 0, 0)
-	for range 25 { // more than a socket can be a member of
+	// That is more memberships than a socket can have.
+	for range 25 {
 		h := testnet.Handle(t, l.Nodes[0])
 		eth0, err := h.LinkByName("eth0")
 		if err == nil {
@@ -59,7 +60,7 @@ func TestGroupPathIsKept(t *testing.T) {
 		came := false
 		for range 50 {
 			way[0].Send([]byte("x"), nil)
-			// A pause for what is under way, not for what is to happen.
+			// Wait for a datagram that is already under way.
 			_, _ = unix.Poll([]unix.PollFd{{Fd: int32(way[1].FD), Events: unix.POLLIN}}, 100)
 			if b, _ := way[1].Receive(buf); b != nil {
 				came = true

@@ -18,12 +18,17 @@ import (
 )
 
 const (
-	// etherType of heartbeats: IEEE Std 802, local experimental 1.
-	etherType   = 0x88b5
-	HeaderSize  = 14          // of an Ethernet frame
-	MaxDatagram = 2048        // size of a buffer for Receive
-	Purpose     = "heartbeat" // selects the key: see package seal
-	DrainLimit  = 1024        // datagrams per path and turn: a flood must not stop the ticks
+	// heartbeatEtherType is "local experimental 1" of IEEE Std 802.
+	heartbeatEtherType = 0x88b5
+	// HeaderSize is the size of an Ethernet header.
+	HeaderSize = 14
+	// MaxDatagram is the size of a buffer for Receive.
+	MaxDatagram = 2048
+	// Purpose selects the key for heartbeats: see package seal.
+	Purpose = "heartbeat"
+	// DrainLimit bounds the datagrams that are read from one path at a time, so that a flood
+	// cannot stop the ticks.
+	DrainLimit = 1024
 )
 
 // A Path is one socket for heartbeats. Its methods never block.
@@ -31,19 +36,26 @@ type Path struct {
 	Name   string
 	FD     int
 	Sealer *seal.Sealer
-	Header []byte // Ethernet header, nil for UDP
-	link   unix.RawSockaddrLinklayer
-	to     unix.SockaddrInet4 // with Group
-	Group  bool               // to is the cluster's multicast group, and all that is sent goes there
-	buf    []byte
-	one    unix.RawSockaddrLinklayer // of a frame to one MAC, as link is
+	// Header is the Ethernet header of a path of frames. It is nil for UDP.
+	Header []byte
+	// linkAddr is the destination of Send on a path of frames.
+	linkAddr unix.RawSockaddrLinklayer
+	// groupAddr is the cluster's multicast group, if Group is set.
+	groupAddr unix.SockaddrInet4
+	// Group is set if Send always sends to groupAddr.
+	Group bool
+	buf   []byte
+	// unicastAddr is the destination of the last SendFrame.
+	unicastAddr unix.RawSockaddrLinklayer
 
-	siblings []seal.BootID // whose frames do not come (see Ignore)
+	// ignored are the senders whose frames the kernel drops: see Ignore.
+	ignored []seal.BootID
 
 	Sent, Unsent, Received, Refused uint64
 }
 
-// OpenUDP binds the heartbeats' port, the one after the gossip's.
+// OpenUDP binds the port for heartbeats, which is the port after that of bind, the gossip's
+// address.
 func OpenUDP(bind netip.AddrPort, keys *seal.Keyring) (*Path, error) {
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
@@ -57,30 +69,29 @@ func OpenUDP(bind netip.AddrPort, keys *seal.Keyring) (*Path, error) {
 	return &Path{Name: "udp", FD: fd, Sealer: seal.NewSealer(keys, Purpose)}, nil
 }
 
-// GroupOf returns the multicast group of a cluster's heartbeats, of those of the
-// IPv4 local scope (RFC 2365, section 6.1). Clusters on one LAN mostly have
-// different ones, and so do not disturb each other.
+// GroupOf returns the multicast group of a cluster's heartbeats, in the IPv4 local scope (RFC
+// 2365, section 6.1). Clusters on one LAN mostly get different groups, and so do not disturb
+// each other.
 func GroupOf(cluster uint32) netip.Addr {
 	low := binary.BigEndian.AppendUint16(nil, uint16(cluster))
 	return netip.AddrFrom4([4]byte{239, 255, low[0], low[1]})
 }
 
-// OpenGroup opens the path of multicast to the group, on the interface that has
-// the address bind.
+// OpenGroup opens the multicast path to the group, on the interface that has the address bind.
 func OpenGroup(bind netip.AddrPort, group netip.Addr, keys *seal.Keyring) (*Path, error) {
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
 		return nil, fmt.Errorf("heartbeat group: %w", err)
 	}
-	p := &Path{Name: "group", FD: fd, Sealer: seal.NewSealer(keys, Purpose), to: unix.SockaddrInet4{Port: int(bind.Port()) + 1, Addr: group.As4()}, Group: true}
+	p := &Path{Name: "group", FD: fd, Sealer: seal.NewSealer(keys, Purpose), groupAddr: unix.SockaddrInet4{Port: int(bind.Port()) + 1, Addr: group.As4()}, Group: true}
 	err = errors.Join(
-		// Nodes of one host have the same.
+		// Several nodes on one host bind the same group and port.
 		unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1),
 		unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_MULTICAST_TTL, 1),
 		unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_MULTICAST_LOOP, 0),
 		unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_MULTICAST_ALL, 0),
-		p.join(bind.Addr()),
-		unix.Bind(fd, &p.to))
+		p.joinGroup(bind.Addr()),
+		unix.Bind(fd, &p.groupAddr))
 	if err != nil {
 		unix.Close(fd)
 		return nil, fmt.Errorf("heartbeat group %v on the interface of %v: %w", group, bind.Addr(), err)
@@ -91,12 +102,12 @@ func OpenGroup(bind netip.AddrPort, group netip.Addr, keys *seal.Keyring) (*Path
 // Broadcast is where frames go in mode forward, which has no shared MAC.
 var Broadcast = net.HardwareAddr{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}
 
-// OpenFrames opens the path of frames to the shared MAC, or to all.
+// OpenFrames opens the path of heartbeat frames to mac, which is the shared MAC or Broadcast.
 func OpenFrames(ifi *net.Interface, mac net.HardwareAddr, keys *seal.Keyring) (*Path, error) {
-	return OpenFramesOf(etherType, ifi, mac, seal.NewSealer(keys, Purpose))
+	return OpenFramesOf(heartbeatEtherType, ifi, mac, seal.NewSealer(keys, Purpose))
 }
 
-// OpenFramesOf opens a path of frames of some type.
+// OpenFramesOf is like OpenFrames, for any Ethernet type and sealer.
 func OpenFramesOf(etherType uint16, ifi *net.Interface, mac net.HardwareAddr, sealer *seal.Sealer) (*Path, error) {
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
@@ -105,7 +116,7 @@ func OpenFramesOf(etherType uint16, ifi *net.Interface, mac net.HardwareAddr, se
 	var address [8]byte
 	copy(address[:], mac)
 	err = errors.Join(
-		onlyTo(fd, ifi.Index, mac, nil),
+		attachFrameFilter(fd, ifi.Index, mac, nil),
 		unix.SetsockoptInt(fd, unix.SOL_PACKET, unix.PACKET_IGNORE_OUTGOING, 1),
 		unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: sock.NetworkOrder(etherType), Ifindex: ifi.Index}))
 	if mac[0]&1 == 0 {
@@ -121,8 +132,8 @@ func OpenFramesOf(etherType uint16, ifi *net.Interface, mac net.HardwareAddr, se
 	frame = append(frame, ifi.HardwareAddr...)
 	frame = binary.BigEndian.AppendUint16(frame, etherType)
 	p := &Path{Name: "frame", FD: fd, Sealer: sealer, Header: frame}
-	p.link = unix.RawSockaddrLinklayer{Family: unix.AF_PACKET, Protocol: sock.NetworkOrder(etherType), Ifindex: int32(ifi.Index), Halen: 6, Addr: address}
-	p.one = p.link
+	p.linkAddr = unix.RawSockaddrLinklayer{Family: unix.AF_PACKET, Protocol: sock.NetworkOrder(etherType), Ifindex: int32(ifi.Index), Halen: 6, Addr: address}
+	p.unicastAddr = p.linkAddr
 	return p, nil
 }
 
@@ -131,21 +142,22 @@ func (p *Path) SendFrame(plain []byte, mac [6]byte) {
 	buf, _ := p.Sealer.Seal(append(p.buf[:0], p.Header...), plain)
 	p.buf = buf
 	copy(buf, mac[:])
-	copy(p.one.Addr[:], mac[:])
-	p.count(rawsys.SendTo(p.FD, buf, &p.one))
+	copy(p.unicastAddr.Addr[:], mac[:])
+	p.countSend(rawsys.SendTo(p.FD, buf, &p.unicastAddr))
 }
 
-// Send seals plain and sends it to all of to, to the group, or to the shared
-// MAC. A path that cannot send now loses the message, as the network may.
+// Send seals plain and sends it. A UDP path sends to each address in to, a group path to its
+// group, and a path of frames to its MAC. A path that cannot send now loses the message, as
+// the network may.
 func (p *Path) Send(plain []byte, to []netip.AddrPort) {
 	buf, _ := p.Sealer.Seal(append(p.buf[:0], p.Header...), plain)
 	p.buf = buf
 	if p.Header != nil {
-		p.count(rawsys.SendTo(p.FD, buf, &p.link))
+		p.countSend(rawsys.SendTo(p.FD, buf, &p.linkAddr))
 		return
 	}
 	if p.Group {
-		p.sendUDP(buf, p.to.Addr, uint16(p.to.Port))
+		p.sendUDP(buf, p.groupAddr.Addr, uint16(p.groupAddr.Port))
 		return
 	}
 	for _, a := range to {
@@ -154,10 +166,10 @@ func (p *Path) Send(plain []byte, to []netip.AddrPort) {
 }
 
 func (p *Path) sendUDP(b []byte, addr [4]byte, port uint16) {
-	p.count(rawsys.SendTo(p.FD, b, &unix.RawSockaddrInet4{Family: unix.AF_INET, Port: sock.NetworkOrder(port), Addr: addr}))
+	p.countSend(rawsys.SendTo(p.FD, b, &unix.RawSockaddrInet4{Family: unix.AF_INET, Port: sock.NetworkOrder(port), Addr: addr}))
 }
 
-func (p *Path) count(err error) {
+func (p *Path) countSend(err error) {
 	if err != nil {
 		p.Unsent++
 	} else {
@@ -173,7 +185,8 @@ func (p *Path) Receive(buf []byte) ([]byte, netip.AddrPort) {
 		case err == unix.EAGAIN:
 			return nil, netip.AddrPort{}
 		case err != 0:
-			continue // an ICMP error, or the link went down: reported once
+			// An ICMP error, or the loss of the link, is reported only once.
+			continue
 		case p.Header == nil:
 			return buf[:n], from
 		case n <= HeaderSize:
@@ -185,9 +198,8 @@ func (p *Path) Receive(buf []byte) ([]byte, netip.AddrPort) {
 	return nil, netip.AddrPort{}
 }
 
-// recvFrom is recvfrom(2) without waiting, for IPv4; unix.Recvfrom would
-// allocate the address. Of other families it returns none. Package rawsys says why the
-// call is raw.
+// recvFrom is a recvfrom(2) that does not wait. It returns the sender only for IPv4.
+// unix.Recvfrom would allocate the address. Package rawsys explains why the call is raw.
 func recvFrom(fd int, buf []byte) (n int, from netip.AddrPort, errno unix.Errno) {
 	var sa unix.RawSockaddrAny
 	size := uint32(unsafe.Sizeof(sa))
@@ -210,15 +222,16 @@ func (p *Path) Close() error {
 	return unix.Close(p.FD)
 }
 
-// OtherType is the Ethernet type of frames that are not heartbeats: those of 'saru check',
+// OtherEtherType is the Ethernet type of frames that are not heartbeats: those of 'saru check',
 // and probe reports. It is IEEE Std 802, local experimental 2.
-const OtherType = 0x88b6
+const OtherEtherType = 0x88b6
 
-// join makes the path one of the group on the interface that has an address.
-func (p *Path) join(at netip.Addr) error {
+// joinGroup joins the path's group on the interface that has the address at, and sends through
+// that interface.
+func (p *Path) joinGroup(at netip.Addr) error {
 	return errors.Join(
 		unix.SetsockoptInet4Addr(p.FD, unix.IPPROTO_IP, unix.IP_MULTICAST_IF, at.As4()),
-		unix.SetsockoptIPMreq(p.FD, unix.IPPROTO_IP, unix.IP_ADD_MEMBERSHIP, &unix.IPMreq{Multiaddr: p.to.Addr, Interface: at.As4()}))
+		unix.SetsockoptIPMreq(p.FD, unix.IPPROTO_IP, unix.IP_ADD_MEMBERSHIP, &unix.IPMreq{Multiaddr: p.groupAddr.Addr, Interface: at.As4()}))
 }
 
 // ErrRecreated means that the sockets on an interface are useless. The share must
@@ -228,17 +241,18 @@ var ErrRecreated = errors.New("the interface was recreated, or has a new MAC")
 // Ignore makes the kernel drop the frames of a sender that belongs to another share.
 // Every share receives frames to this director's own MAC, and broadcasts in mode
 // forward. Only the decrypted frame shows its share.
-func (p *Path) Ignore(sibling seal.BootID) {
-	if slices.Contains(p.siblings, sibling) {
-		return // it was under way, or the kernel has no room for more
+func (p *Path) Ignore(sender seal.BootID) {
+	if slices.Contains(p.ignored, sender) {
+		// The frame was already queued, or the kernel had no room for the filter.
+		return
 	}
-	if len(p.siblings) == maxSiblings {
-		p.siblings = slices.Delete(p.siblings, 0, 1)
+	if len(p.ignored) == maxIgnoredSenders {
+		p.ignored = slices.Delete(p.ignored, 0, 1)
 	}
-	p.siblings = append(p.siblings, sibling)
-	// The short program makes room for the long one: the kernel counts the old one
-	// until it has taken the new one (net.core.optmem_max). If it does not take it,
-	// frames are opened in vain.
-	_ = onlyTo(p.FD, int(p.link.Ifindex), p.Header[:6], nil)
-	_ = onlyTo(p.FD, int(p.link.Ifindex), p.Header[:6], p.siblings)
+	p.ignored = append(p.ignored, sender)
+	// The short filter makes room for the long one, because the kernel counts the old filter
+	// against net.core.optmem_max until it has accepted the new one. If it refuses the long
+	// filter, the frames are merely opened in vain.
+	_ = attachFrameFilter(p.FD, int(p.linkAddr.Ifindex), p.Header[:6], nil)
+	_ = attachFrameFilter(p.FD, int(p.linkAddr.Ifindex), p.Header[:6], p.ignored)
 }

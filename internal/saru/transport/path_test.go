@@ -16,23 +16,23 @@ import (
 	"saru/test/testnet"
 )
 
-// groupIn opens the path to a cluster's group at node i of a LAN.
-func groupIn(t *testing.T, ns testnet.Namespace, i int, cluster uint32, keys *seal.Keyring) *Path {
+// openGroupIn opens the path to a cluster's group at node i of a LAN.
+func openGroupIn(t *testing.T, ns testnet.Namespace, i int, cluster uint32, keys *seal.Keyring) *Path {
 	t.Helper()
 	return sarutest.OpenIn(t, ns, func() (*Path, error) {
 		return OpenGroup(netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 97, 0, byte(i + 1)}), 7946), GroupOf(cluster), keys)
 	})
 }
 
-// What a node tells the group reaches the others of its cluster, known or not,
-// with the address at which it takes datagrams; not itself, nor another cluster.
+// A message to the group reaches the other nodes of the cluster, known or not, from the
+// address of the sender's heartbeat socket. It reaches neither the sender nor another cluster.
 func TestGroupReachesTheCluster(t *testing.T) {
 	l := testnet.NewLAN(t, 3)
 	keys := sarutest.Keys(t)
 	clusters := []string{"web", "web", "mail"}
 	var paths []*Path
 	for i, ns := range l.Nodes {
-		paths = append(paths, groupIn(t, ns, i, membership.ClusterID(clusters[i]), keys))
+		paths = append(paths, openGroupIn(t, ns, i, membership.ClusterID(clusters[i]), keys))
 	}
 	const text = "from the first"
 	buf := make([]byte, MaxDatagram)
@@ -40,7 +40,7 @@ func TestGroupReachesTheCluster(t *testing.T) {
 	var from netip.AddrPort
 	for deadline := time.Now().Add(10 * time.Second); got == nil && time.Now().Before(deadline); {
 		paths[0].Send([]byte(text), nil)
-		// A pause for what is under way, not for what is to happen.
+		// Wait for a datagram that is already under way.
 		_, _ = unix.Poll([]unix.PollFd{{Fd: int32(paths[1].FD), Events: unix.POLLIN}}, 100)
 		got, from = paths[1].Receive(buf)
 	}
@@ -60,9 +60,9 @@ func TestGroupReachesTheCluster(t *testing.T) {
 	}
 }
 
-// Heartbeats in another VLAN on the same cable are of another LAN, whose
-// directors are no strangers here.
-func TestFramesOfAnotherVLAN(t *testing.T) {
+// Heartbeats in another VLAN on the same cable belong to another LAN. They must not count as
+// foreign directors here.
+func TestFramesOfAnotherVLANAreDropped(t *testing.T) {
 	l := testnet.NewLAN(t, 2)
 	keys := sarutest.Keys(t)
 	var paths []*Path
@@ -78,7 +78,7 @@ func TestFramesOfAnotherVLAN(t *testing.T) {
 	from, to := paths[0], paths[1]
 	send := func(text string, vlan byte) {
 		frame, _ := from.Sealer.Seal(slices.Clone(from.Header), []byte(text))
-		if err := rawsys.SendTo(from.FD, slices.Insert(frame, 12, 0x81, 0, 0, vlan), &from.link); err != nil {
+		if err := rawsys.SendTo(from.FD, slices.Insert(frame, 12, 0x81, 0, 0, vlan), &from.linkAddr); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -87,7 +87,7 @@ func TestFramesOfAnotherVLAN(t *testing.T) {
 	for deadline := time.Now().Add(10 * time.Second); got == nil && time.Now().Before(deadline); {
 		send("from VLAN 30", 30)
 		send("with a priority", 0)
-		// A pause for what is under way, not for what is to happen.
+		// Wait for a frame that is already under way.
 		_, _ = unix.Poll([]unix.PollFd{{Fd: int32(to.FD), Events: unix.POLLIN}}, 100)
 		got, _ = to.Receive(buf)
 	}

@@ -30,11 +30,11 @@ func (l *listedIPVS) Dests(s ipvs.Service) ([]ipvs.Dest, error) {
 func (l *listedIPVS) Close() error { return nil }
 
 // An operator empties IPVS, reloads the module for a larger table, and fills it again.
-func TestFillingAfterModuleReload(t *testing.T) {
+func TestReadinessRecoversAfterModuleReload(t *testing.T) {
 	web := ipvs.Service{Addr: netip.MustParseAddrPort("10.9.0.100:80")}
 	module := &listedIPVS{}
-	r := fillingReader{vips: partition.Hosts(web.Addr.Addr()), is: NoServices}
-	r.dial = func() (serviceLister, error) { return module, nil }
+	r := readinessReader{vips: partition.Hosts(web.Addr.Addr()), readiness: NoServices}
+	r.dial = func() (ipvsClient, error) { return module, nil }
 	err := r.read()
 	if err != nil {
 		t.Fatal(err)
@@ -44,34 +44,34 @@ func TestFillingAfterModuleReload(t *testing.T) {
 	for range 3 {
 		err = r.read()
 	}
-	if err != nil || r.is != Filled {
-		t.Errorf("%s: %v", r.is.Fault().Text(), err)
+	if err != nil || r.readiness != Ready {
+		t.Errorf("%s: %v", r.readiness.Fault().Text(), err)
 	}
 }
 
-func TestFilling(t *testing.T) {
+func TestReadinessFollowsServicesAndRealServers(t *testing.T) {
 	at := func(s string) ipvs.Service { return ipvs.Service{Addr: netip.MustParseAddrPort(s)} }
 	web, mail, foreign := at("10.9.0.100:80"), at("10.9.0.100:25"), at("10.9.0.99:80")
 	mark4, mark6 := ipvs.Service{Family: unix.AF_INET, FWMark: 1}, ipvs.Service{Family: unix.AF_INET6, FWMark: 1}
-	r := fillingReader{vips: partition.Hosts(web.Addr.Addr()), is: NoServices}
+	r := readinessReader{vips: partition.Hosts(web.Addr.Addr()), readiness: NoServices}
 	for _, step := range []struct {
 		name     string
 		services []ipvs.Service
 		weight   uint32
-		want     Filling
+		want     Readiness
 	}{
 		{"empty", nil, 1, NoServices},
 		{"the first service comes", []ipvs.Service{web}, 1, NoServices},
 		{"another comes", []ipvs.Service{web, mail}, 1, NoServices},
 		{"no more come, the real servers are quiesced", []ipvs.Service{web, mail}, 0, NoServers},
-		{"they are up", []ipvs.Service{web, mail}, 1, Filled},
-		{"one service goes", []ipvs.Service{mail}, 1, Filled},
-		{"a mark takes its place", []ipvs.Service{mark4}, 1, Filled},
+		{"they are up", []ipvs.Service{web, mail}, 1, Ready},
+		{"one service goes", []ipvs.Service{mail}, 1, Ready},
+		{"a mark takes its place", []ipvs.Service{mark4}, 1, Ready},
 		{"other shares' services remain", []ipvs.Service{foreign, mark6}, 1, NoServices},
 	} {
 		r.ipvs = &listedIPVS{services: step.services, weight: step.weight}
-		if err := r.read(); err != nil || r.is != step.want {
-			t.Errorf("%s: %d, %v; want %d", step.name, r.is, err, step.want)
+		if err := r.read(); err != nil || r.readiness != step.want {
+			t.Errorf("%s: %d, %v; want %d", step.name, r.readiness, err, step.want)
 		}
 	}
 }

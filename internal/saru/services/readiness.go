@@ -1,0 +1,132 @@
+package services
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net/netip"
+	"slices"
+	"time"
+
+	"saru/internal/saru/fault"
+	"saru/internal/task"
+	"saru/ipvs"
+)
+
+// A Readiness is how far keepalived, ldirectord or ipvsadm has filled IPVS for a share. A
+// director whose IPVS is not ready would refuse its clients.
+type Readiness uint8
+
+// The values of Readiness, from best to worst.
+const (
+	// Ready means that some service of the share has a real server with a weight above 0, or
+	// that the share needs no IPVS.
+	Ready Readiness = iota
+	// NoServers means that no service has such a real server. The director joins only if no
+	// other director serves.
+	NoServers
+	// NoServices means that IPVS has no service of the share. The director does not join, and
+	// gives its buckets away.
+	NoServices
+)
+
+// Fault returns the fault of a director whose IPVS is in this state. It has no message if
+// IPVS is ready.
+func (f Readiness) Fault() fault.Fault {
+	switch f {
+	case NoServers:
+		return fault.Fault{
+			Source: fault.IPVS, Effect: fault.Warn, Join: fault.JoinIfAlone,
+			Message: "waiting for a real server in IPVS: no virtual service of the share has one with a weight above 0",
+		}
+	case NoServices:
+		return fault.Fault{
+			Source: fault.IPVS, Effect: fault.Degrade, Kind: fault.Outage, Join: fault.JoinNever,
+			Message: "waiting for virtual services in IPVS: it has none for share.addresses",
+			Remedy:  `start keepalived or ldirectord, or use share.target = "local" if this machine answers clients itself`,
+		}
+	}
+	return fault.Fault{Source: fault.IPVS}
+}
+
+// readinessInterval is how often IPVS is polled. IPVS does not report changes by itself.
+const readinessInterval = 200 * time.Millisecond
+
+// A readinessReader reads a share's Readiness. While IPVS is ready it queries only one
+// service, as there may be thousands.
+type readinessReader struct {
+	lister
+	vips []netip.Prefix
+
+	readiness Readiness
+	// readyService is a service that has a real server, while readiness is Ready.
+	readyService ipvs.Service
+	// serviceCount is how many services the share had when they were last listed.
+	serviceCount int
+}
+
+// read updates r.readiness. An error leaves it as it was.
+func (r *readinessReader) read() error { return r.withConn(r.update) }
+
+func (r *readinessReader) update() error {
+	if r.readiness == Ready {
+		if ok, err := r.hasServer(r.readyService); ok || err != nil {
+			return err
+		}
+	}
+	all, err := r.ipvs.Services()
+	if err != nil {
+		return err
+	}
+	all = slices.DeleteFunc(all, func(s ipvs.Service) bool { return !IsServiceOf(r.vips, s) })
+	grows := len(all) > r.serviceCount
+	r.serviceCount = len(all)
+	// While the number of services still grows, the table is probably being loaded.
+	if len(all) == 0 || grows && r.readiness == NoServices {
+		r.readiness = NoServices
+		return nil
+	}
+	for _, s := range all {
+		ok, err := r.hasServer(s)
+		if err != nil {
+			return err
+		}
+		if ok {
+			r.readiness, r.readyService = Ready, s
+			return nil
+		}
+	}
+	r.readiness = NoServers
+	return nil
+}
+
+func (r *readinessReader) hasServer(s ipvs.Service) (bool, error) {
+	all, err := r.ipvs.Dests(s)
+	return slices.ContainsFunc(all, func(d ipvs.Dest) bool { return d.Weight > 0 }), err
+}
+
+// WatchReadiness reports the fault of a share's IPVS at each change, until ctx ends.
+func WatchReadiness(ctx context.Context, log *slog.Logger, vips []netip.Prefix, report func(context.Context, fault.Fault)) (err error) {
+	r := readinessReader{vips: vips, lister: lister{dial: dialIPVS}, readiness: NoServices}
+	defer func() { err = errors.Join(err, r.close()) }()
+	for first := true; ; first = false {
+		was := r.readiness
+		if err := r.read(); err != nil {
+			// The Follower logs this error as a warning.
+			log.Debug("cannot read IPVS", "err", err)
+		}
+		if is := r.readiness; is != was || first && r.serviceCount == 0 {
+			if is != Ready {
+				log.Warn(is.Fault().Text())
+			}
+			report(ctx, is.Fault())
+		}
+		wait := readinessInterval
+		if r.readiness != Ready {
+			wait = ReadInterval / 2
+		}
+		if !task.Pause(ctx, wait) {
+			return nil
+		}
+	}
+}
