@@ -15,7 +15,7 @@ import (
 func TestReadConnsMissesNothingWhileTheTableGrows(t *testing.T) {
 	need.Long(t)
 	need.IPVS(t, need.CountedClock)
-	need.Core(t)
+	need.EveryKernel(t)
 	if !inside(t) {
 		return
 	}

@@ -56,9 +56,9 @@ func (w tapWay) open(t *testing.T) *wayReader {
 	case "lo":
 		r = w.readUDP(t, "lo")
 	default:
-		testnet.Cable(t, h, w.iface, w.ns, "peer0")
-		testnet.Up(t, testnet.Handle(t, w.ns), "peer0")
-		testnet.Up(t, h, w.iface, tunAddr.String()+"/32")
+		testnet.AddVeth(t, h, w.iface, w.ns, "peer0")
+		testnet.LinkUp(t, testnet.Handle(t, w.ns), "peer0")
+		testnet.LinkUp(t, h, w.iface, tunAddr.String()+"/32")
 		r = w.readUDP(t, "peer0")
 	}
 	var done sync.WaitGroup

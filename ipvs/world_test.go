@@ -52,7 +52,7 @@ func TestMain(m *testing.M) {
 func inside(t *testing.T) bool {
 	t.Helper()
 	need.IPVS(t, need.Plain)
-	need.Core(t)
+	need.EveryKernel(t)
 	need.RealTime(t, "timers of the kernel's IPVS")
 	if os.Getenv(envInside) == t.Name() {
 		if err := ipvsadm("--clear"); err != nil {

@@ -7,4 +7,4 @@ import (
 )
 
 // Directors of this version and of each release are one cluster.
-func TestBesideTheReleasedVersion(t *testing.T) { released.Beside(t, "sim,released") }
+func TestBesideTheReleasedVersion(t *testing.T) { released.RunMixedVersionTest(t, "sim,released") }

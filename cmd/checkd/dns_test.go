@@ -29,7 +29,7 @@ const (
 // loopback addresses are not taken from DNS.
 func newFollower(t *testing.T) *director {
 	d := newDirector(t)
-	testnet.Up(t, new(netlink.Handle), "lo", "10.9.0.1/24")
+	testnet.LinkUp(t, new(netlink.Handle), "lo", "10.9.0.1/24")
 	for n := 1; n < len(d.broken); n++ {
 		ln, err := net.Listen("tcp", fmt.Sprintf("10.9.0.%d:%s", n, d.port))
 		d.must(err)

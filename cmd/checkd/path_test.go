@@ -20,17 +20,17 @@ type pathSite struct {
 	server testnet.Namespace
 }
 
-// newPathSite returns nil if the test has run in another process: see testnet.Isolate.
+// newPathSite returns nil if the test has run in another process: see testnet.RunInOwnNamespace.
 func newPathSite(t *testing.T) *pathSite {
-	if !testnet.Isolate(t) {
+	if !testnet.RunInOwnNamespace(t) {
 		return nil
 	}
 	s, own := &pathSite{newDirector(t), testnet.NewNamespace(t)}, new(netlink.Handle)
-	testnet.Up(t, own, "lo", "10.97.0.100/32")
-	testnet.Cable(t, own, "eth0", s.server, "eth0")
-	testnet.Up(t, own, "eth0", "10.97.0.1/24")
-	testnet.Up(t, testnet.Handle(t, s.server), "eth0", "10.97.0.2/24")
-	testnet.Up(t, testnet.Handle(t, s.server), "lo")
+	testnet.LinkUp(t, own, "lo", "10.97.0.100/32")
+	testnet.AddVeth(t, own, "eth0", s.server, "eth0")
+	testnet.LinkUp(t, own, "eth0", "10.97.0.1/24")
+	testnet.LinkUp(t, testnet.Handle(t, s.server), "eth0", "10.97.0.2/24")
+	testnet.LinkUp(t, testnet.Handle(t, s.server), "lo")
 	testnet.Await(t, "the server answers", func() bool {
 		_, err := net.Dial("tcp", "10.97.0.2:9")
 		return strings.Contains(fmt.Sprint(err), "refused")

@@ -21,7 +21,7 @@ import (
 func TestReleasedCommands(t *testing.T) {
 	// The default of --id is the host's name.
 	isHostName := func(line string) bool { return strings.Contains(line, " --id = ") }
-	released.Keep(t, "commands", slices.DeleteFunc(clitest.ListCommands(rootCommand(new(checkd.Options))), isHostName))
+	released.CheckOffered(t, "commands", slices.DeleteFunc(clitest.ListCommands(rootCommand(new(checkd.Options))), isHostName))
 }
 
 func TestReleasedExitStatuses(t *testing.T) {
@@ -41,7 +41,7 @@ func TestReleasedMetrics(t *testing.T) {
 	defer answer.Body.Close()
 	text, err := io.ReadAll(answer.Body)
 	d.must(err)
-	released.Keep(t, "metrics", released.Series(string(text)))
+	released.CheckOffered(t, "metrics", released.Series(string(text)))
 }
 
 // A checkd of 0.2.0 left this file. It owned the marks 1 to 3, an operator had drained

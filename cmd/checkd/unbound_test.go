@@ -28,7 +28,7 @@ func inOwnNetwork(t *testing.T) bool {
 	}
 	const inside = "CHECKD_TEST_NETWORK"
 	if os.Getenv(inside) != "" {
-		testnet.Up(t, new(netlink.Handle), "lo")
+		testnet.LinkUp(t, new(netlink.Handle), "lo")
 		return true
 	}
 	t.Parallel()

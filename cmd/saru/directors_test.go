@@ -92,7 +92,7 @@ func TestRequestsBesideAReleasedDirector(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds the releases: make test-console")
 	}
-	released.Run(t, func(t *testing.T, r released.Release) {
+	released.ForEach(t, func(t *testing.T, r released.Release) {
 		old := released.Binaries(t, r).Saru
 		l := newLab(t, 2, "")
 		l.edit(pace.lease.String(), (3 * pace.lease).String())

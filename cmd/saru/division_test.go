@@ -15,7 +15,7 @@ import (
 func TestDivisionBesideAReleasedDirector(t *testing.T) {
 	need.IPVS(t, need.Cluster)
 	need.Long(t)
-	released.Run(t, divisionBesideReleased)
+	released.ForEach(t, divisionBesideReleased)
 }
 
 func divisionBesideReleased(t *testing.T, r released.Release) {

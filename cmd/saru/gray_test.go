@@ -278,7 +278,7 @@ func TestGrayFailureOfOneShare(t *testing.T) {
 // fault. One of 0.1.0 reports nothing, and its silence counts against nobody.
 func TestGrayFailureBesideReleased(t *testing.T) {
 	t.Parallel()
-	released.Run(t, grayFailureBesideReleased)
+	released.ForEach(t, grayFailureBesideReleased)
 }
 
 func grayFailureBesideReleased(t *testing.T, r released.Release) {

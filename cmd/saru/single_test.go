@@ -258,7 +258,7 @@ func TestSingleCorrectsAStaleFrame(t *testing.T) {
 func TestSingleBesideAReleasedWitness(t *testing.T) {
 	need.Target(t, "test-modes")
 	skipShort(t)
-	released.Run(t, singleBesideReleasedWitness)
+	released.ForEach(t, singleBesideReleasedWitness)
 }
 
 func singleBesideReleasedWitness(t *testing.T, r released.Release) {

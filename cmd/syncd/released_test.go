@@ -8,7 +8,7 @@ import (
 )
 
 func TestReleasedCommands(t *testing.T) {
-	released.Keep(t, "commands", clitest.ListCommands(rootCommand()))
+	released.CheckOffered(t, "commands", clitest.ListCommands(rootCommand()))
 }
 
 func TestReleasedExitStatuses(t *testing.T) { clitest.CheckReleasedExitStatuses(t, rootCommand) }

@@ -28,7 +28,7 @@ type systemd struct {
 // /usr/sbin and /etc/saru, and has systemd there.
 func newSystemd(t *testing.T) *systemd {
 	t.Helper()
-	need.Guest(t, need.Own)
+	need.Guest(t, need.Dedicated)
 	need.RealTime(t, "systemd waits for a real daemon")
 	const manager = "/lib/systemd/systemd"
 	if _, err := os.Stat(manager); err != nil {

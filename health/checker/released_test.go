@@ -22,5 +22,5 @@ func TestReleasedCalls(t *testing.T) {
 			}
 		}
 	}
-	released.Keep(t, "calls", all)
+	released.CheckOffered(t, "calls", all)
 }

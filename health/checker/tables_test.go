@@ -42,7 +42,7 @@ func overflowProbes(target string) []*health.TargetCheck {
 func TestFullNeighbourTableExplainsOnlyTargetsWithoutAnEntry(t *testing.T) {
 	need.Long(t)
 	need.Guest(t, need.CountedClock)
-	need.Core(t)
+	need.EveryKernel(t)
 	newNeighbour(t)
 	for _, c := range []struct{ family, kind, prefix, routed string }{
 		{"ipv4", shortage.Neighbours4, "10.7.0.", "10.8.0."}, {"ipv6", shortage.Neighbours6, "2001:db8:7::", "2001:db8:8::"},
@@ -77,7 +77,7 @@ func TestFullNeighbourTableExplainsOnlyTargetsWithoutAnEntry(t *testing.T) {
 
 func TestFullConntrackTableExplainsOnlyDroppedPackets(t *testing.T) {
 	need.Guest(t, need.CountedClock)
-	need.Core(t)
+	need.EveryKernel(t)
 	port := listen(t, ignore)
 	const rule = "add table inet track; add chain inet track out { type filter hook output priority 0; }; add rule inet track out ct state new accept"
 	must(t, exec.Command("nft", rule).Run())

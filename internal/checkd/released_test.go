@@ -15,7 +15,7 @@ func TestReleasedFields(t *testing.T) {
 		"status": api.Status{}, "explain": api.Explanation{}, "reload": api.Configuration{}, "selection": api.Selection{},
 		"event": eventlog.Event{}, "cluster": cluster.Status{}, "state file": savedState{},
 	} {
-		all = append(all, released.Fields(t, name, v)...)
+		all = append(all, released.JSONFields(t, name, v)...)
 	}
 	for _, kind := range []string{kindCheck, kindService, kindOperator} {
 		all = append(all, "event.kind = "+kind)
@@ -23,9 +23,9 @@ func TestReleasedFields(t *testing.T) {
 	for _, state := range []string{api.Up, api.Down, api.Drained, api.Unchecked, api.Fallback, api.Leaving} {
 		all = append(all, "status.services[].servers[].state = "+state)
 	}
-	released.Keep(t, "fields", all)
+	released.CheckOffered(t, "fields", all)
 }
 
 func TestReleasedRoutes(t *testing.T) {
-	released.Routes(t, "routes", (&daemon{events: new(eventLogger)}).routes())
+	released.CheckRoutes(t, "routes", (&daemon{events: new(eventLogger)}).routes())
 }

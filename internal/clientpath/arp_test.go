@@ -107,7 +107,7 @@ func TestARPFaultAppliesToAllServicesUntilFixed(t *testing.T) {
 func TestHarmlessNeighbourReplyDoesNotHideClosedUDPPort(t *testing.T) {
 	l := newLAN(t)
 	front := l.addClientsLAN(ip6)
-	testnet.Up(t, testnet.Handle(t, l.server), "eth0", front.virtual.String()+"/128")
+	testnet.LinkUp(t, testnet.Handle(t, l.server), "eth0", front.virtual.String()+"/128")
 	l.sysctl(l.server, "ipv6/icmp/ratelimit=0")
 	p := l.probe("udp", front.virtual, ip6.server, nil)
 	p.Check.Timeout = time.Minute

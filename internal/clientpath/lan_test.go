@@ -37,7 +37,7 @@ type lan struct {
 func newLAN(t *testing.T) *lan {
 	nodes := testnet.NewLAN(t, 3).Nodes
 	l := &lan{T: t, director: nodes[0], server: nodes[1], another: nodes[2]}
-	testnet.Up(t, testnet.Handle(t, l.director), "lo", ip4.virtual.String()+"/32", ip6.virtual.String()+"/128")
+	testnet.LinkUp(t, testnet.Handle(t, l.director), "lo", ip4.virtual.String()+"/32", ip6.virtual.String()+"/128")
 	l.sysctl(l.director, "ipv4/conf/all/arp_ignore=1", "ipv4/conf/all/arp_announce=2", "ipv4/conf/all/rp_filter=1")
 	l.sysctl(l.server, "ipv4/conf/all/arp_ignore=0", "ipv4/conf/all/arp_announce=0", "ipv4/ip_forward=0")
 	return l

@@ -24,10 +24,10 @@ func (l *lan) addClientsLAN(f family) family {
 		front, bits = family{virtual: addr("2001:db8:96::100"), director: addr("2001:db8:96::1"), another: addr("2001:db8:96::3"), server: f.server}, "/64"
 	}
 	director := testnet.Handle(l.T, l.director)
-	testnet.Cable(l.T, director, "eth1", l.another, "eth1")
-	testnet.Up(l.T, director, "eth1", front.director.String()+bits)
-	testnet.Up(l.T, director, "lo", netip.PrefixFrom(front.virtual, front.virtual.BitLen()).String())
-	testnet.Up(l.T, testnet.Handle(l.T, l.another), "eth1", front.another.String()+bits)
+	testnet.AddVeth(l.T, director, "eth1", l.another, "eth1")
+	testnet.LinkUp(l.T, director, "eth1", front.director.String()+bits)
+	testnet.LinkUp(l.T, director, "lo", netip.PrefixFrom(front.virtual, front.virtual.BitLen()).String())
+	testnet.LinkUp(l.T, testnet.Handle(l.T, l.another), "eth1", front.another.String()+bits)
 	return front
 }
 

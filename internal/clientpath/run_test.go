@@ -70,7 +70,7 @@ func TestRemedyFixesServerThatAnswersForVirtualAddress(t *testing.T) {
 			l.expect(p, "")
 			l.shell(l.server, "ip address del 10.97.0.100/32 dev lo")
 		}
-		testnet.Up(l.T, testnet.Handle(l.T, l.server), "eth0", netip.PrefixFrom(f.virtual, f.virtual.BitLen()).String())
+		testnet.LinkUp(l.T, testnet.Handle(l.T, l.server), "eth0", netip.PrefixFrom(f.virtual, f.virtual.BitLen()).String())
 		lenient := l.probe("tcp", f.virtual, f.server, nil)
 		lenient.Check.Protocol = &health.Path{ARP: new(false)}
 		l.expect(lenient, "")
@@ -105,7 +105,7 @@ func TestNeighbourQueryPoisonsNoCache(t *testing.T) {
 	inBothFamilies(t, func(l *lan, f family) {
 		l.shell(l.director, fmt.Sprintf("ip address flush to %v dev lo", f.virtual))
 		l.listen(l.server, "tcp", "")
-		testnet.Up(l.T, testnet.Handle(l.T, l.server), "eth0", netip.PrefixFrom(f.virtual, f.virtual.BitLen()).String())
+		testnet.LinkUp(l.T, testnet.Handle(l.T, l.server), "eth0", netip.PrefixFrom(f.virtual, f.virtual.BitLen()).String())
 		for _, ns := range []testnet.Namespace{l.director, l.another} {
 			l.sysctl(ns, "ipv4/neigh/eth0/locktime=0")
 			l.shell(ns, fmt.Sprintf("ip neighbour add %v lladdr %s dev eth0 nud stale", f.virtual, rightMAC))
@@ -166,10 +166,10 @@ func TestRemedyFixesServerThatSendsARPFromVirtualAddress(t *testing.T) {
 func TestAnotherHostCannotPassForTheServer(t *testing.T) {
 	inBothFamilies(t, func(l *lan, f family) {
 		behind := testnet.NewNamespace(l.T)
-		testnet.Cable(l.T, testnet.Handle(l.T, l.another), "eth1", behind, "eth0")
-		testnet.Up(l.T, testnet.Handle(l.T, l.another), "eth1", "10.98.0.1/24", "2001:db8:98::1/64")
-		testnet.Up(l.T, testnet.Handle(l.T, behind), "eth0", "10.98.0.2/24", "2001:db8:98::2/64")
-		testnet.Up(l.T, testnet.Handle(l.T, behind), "lo")
+		testnet.AddVeth(l.T, testnet.Handle(l.T, l.another), "eth1", behind, "eth0")
+		testnet.LinkUp(l.T, testnet.Handle(l.T, l.another), "eth1", "10.98.0.1/24", "2001:db8:98::1/64")
+		testnet.LinkUp(l.T, testnet.Handle(l.T, behind), "eth0", "10.98.0.2/24", "2001:db8:98::2/64")
+		testnet.LinkUp(l.T, testnet.Handle(l.T, behind), "lo")
 		gateway, far := map[family]string{ip4: "10.98.0.1", ip6: "2001:db8:98::1"}[f], map[family]string{ip4: "10.98.0.2", ip6: "2001:db8:98::2"}[f]
 		l.setUpServer(behind, f)
 		l.listen(behind, "tcp", "")

@@ -25,14 +25,16 @@ func authorizedHandler(c *Console) http.Handler {
 	})
 }
 
-func TestReleasedRoutes(t *testing.T) { released.Routes(t, "routes", authorizedHandler(new(Console))) }
+func TestReleasedRoutes(t *testing.T) {
+	released.CheckRoutes(t, "routes", authorizedHandler(new(Console)))
+}
 
 // The other routes pass on answers whose fields the daemons' packages list.
 func TestReleasedFields(t *testing.T) {
 	c := &Console{Checkd: control.NewClient(t.TempDir() + "/none")}
 	// Without a daemon the result still has its type.
 	services, _ := c.getServices(httptest.NewRequest(http.MethodGet, "/", nil))
-	released.Keep(t, "fields", released.Fields(t, "services", services))
+	released.CheckOffered(t, "fields", released.JSONFields(t, "services", services))
 }
 
 // Each command of the page sends saru the same request as in the releases.
@@ -64,5 +66,5 @@ func TestReleasedCommands(t *testing.T) {
 		}
 		all = append(all, body+" posts "+<-requests)
 	}
-	released.Keep(t, "commands", all)
+	released.CheckOffered(t, "commands", all)
 }

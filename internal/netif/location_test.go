@@ -57,8 +57,8 @@ func TestLocateCostDoesNotGrowWithOtherInterfaces(t *testing.T) {
 	alone := testing.AllocsPerRun(20, look)
 	h := testnet.Handle(t, ns)
 	for i := range 100 {
-		testnet.Cable(t, h, fmt.Sprint("a", i), ns, fmt.Sprint("b", i))
-		testnet.Up(t, h, fmt.Sprint("a", i), fmt.Sprintf("10.98.%d.1/24", i))
+		testnet.AddVeth(t, h, fmt.Sprint("a", i), ns, fmt.Sprint("b", i))
+		testnet.LinkUp(t, h, fmt.Sprint("a", i), fmt.Sprintf("10.98.%d.1/24", i))
 	}
 	crowded := testing.AllocsPerRun(20, look)
 	t.Logf("%v allocations alone, %v beside 200 interfaces", alone, crowded)

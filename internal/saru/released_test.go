@@ -33,15 +33,15 @@ func TestReleasedFields(t *testing.T) {
 		"status": api.Status{}, "event": eventlog.Event{}, "explain": api.Explanation{}, "buckets": api.Buckets{}, "weight": api.Weight{}, "ownership": ownership.Report{},
 		"cluster": api.Cluster{}, "move": api.Move{}, "director's event": api.Event{},
 	} {
-		all = append(all, released.Fields(t, name, v)...)
+		all = append(all, released.JSONFields(t, name, v)...)
 	}
-	released.Keep(t, "fields", all)
+	released.CheckOffered(t, "fields", all)
 }
 
 func TestReleasedMetrics(t *testing.T) {
 	var st api.Status
-	released.Fill(&st)
-	released.Keep(t, "metrics", released.Metrics(t, metrics.Handler("saru", func(s *metrics.Sink) error {
+	released.FillFields(&st)
+	released.CheckOffered(t, "metrics", released.Metrics(t, metrics.Handler("saru", func(s *metrics.Sink) error {
 		st.Scrape(s)
 		return nil
 	})))
@@ -55,7 +55,7 @@ func TestReleasedRoutes(t *testing.T) {
 	}
 	p := newProcess(cfg, testOptions())
 	h := p.newRouter(p.shares[0], newRunningShare(p.shares[0])).handler()
-	released.Routes(t, "routes", h)
+	released.CheckRoutes(t, "routes", h)
 
 	// These two do not refuse a wrong method, but they refuse a bad body before they act.
 	for _, path := range []string{"/move", "/directors/d2/drain"} {
@@ -74,14 +74,14 @@ func TestReleasedHealthLevels(t *testing.T) {
 	for _, l := range []api.Level{api.Healthy, api.Degraded, api.Unserved, api.Unknown} {
 		all = append(all, fmt.Sprintf("%d %s", l, l))
 	}
-	released.Keep(t, "levels", all)
+	released.CheckOffered(t, "levels", all)
 }
 
 // A released saru with two shares has crashed, and its changes to the machine must be undone.
 // The state files that it left beside the control socket are found and merged into one, which
 // has all their addresses and sysctls.
 func TestReleasedState(t *testing.T) {
-	released.Run(t, func(t *testing.T, r released.Release) {
+	released.ForEach(t, func(t *testing.T, r released.Release) {
 		dir := t.TempDir()
 		if err := os.CopyFS(dir, os.DirFS(filepath.Join("testdata/released", r.Version, "run"))); err != nil {
 			t.Fatal(err)
@@ -122,7 +122,7 @@ func recordedChanges(t *testing.T, dir string) (all []string, files int) {
 
 // A sealed heartbeat of 0.1.0 can still be opened and decoded.
 func TestReleasedHeartbeat(t *testing.T) {
-	for _, plain := range released.Opened(t, "0.1.0/heartbeats", transport.Purpose) {
+	for _, plain := range released.OpenDatagrams(t, "0.1.0/heartbeats", transport.Purpose) {
 		m, err := membership.Decode(plain)
 		if h, is := m.(*membership.Heartbeat); err != nil || !is || h.Name != "d1" || h.State != membership.Ready || !h.Open.Has(7) {
 			t.Errorf("%x is taken for %+v, %v", plain, m, err)
@@ -134,22 +134,22 @@ func TestReleasedHeartbeat(t *testing.T) {
 // mode auto with an automatic lease and a drain, and then in mode single with a move.
 func TestReleasedMessages(t *testing.T) {
 	var all []string
-	for i, plain := range released.Opened(t, "0.2.0/messages", transport.Purpose) {
+	for i, plain := range released.OpenDatagrams(t, "0.2.0/messages", transport.Purpose) {
 		m, err := membership.Decode(plain)
 		if err != nil {
 			t.Fatalf("datagram %d: %v", i+1, err)
 		}
 		// The list has the released name of membership.Challenge, which is an alias now.
 		name := strings.Replace(fmt.Sprintf("%02d %T", i+1, m), "Challenge", "Probe", 1)
-		all = append(all, released.Values(name, m)...)
+		all = append(all, released.FieldValues(name, m)...)
 	}
-	released.Keep(t, "0.2.0/contents", all)
+	released.CheckOffered(t, "0.2.0/contents", all)
 }
 
 func TestReleasedGossip(t *testing.T) {
 	from, to := netip.MustParseAddrPort("10.9.0.2:7946"), netip.MustParseAddrPort("10.9.0.3:7946")
 	rs := newRunningShare(newTestProcess(&settings.Share{Cluster: "web", Node: "d2", Bind: to, Keys: released.Keyring(t), Lease: time.Second}).shares[0])
-	released.AnswersPing(t, "0.2.0/ping", from, to, func() (io.Closer, error) {
+	released.CheckAnswersPing(t, "0.2.0/ping", from, to, func() (io.Closer, error) {
 		return gossip.Open(slog.New(slog.DiscardHandler), rs.gossipConfig(), nil)
 	})
 }

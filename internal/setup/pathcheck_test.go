@@ -14,13 +14,13 @@ import (
 )
 
 func TestStartIsRefusedIfThePathCheckWouldEmptyAService(t *testing.T) {
-	if !testnet.Isolate(t) {
+	if !testnet.RunInOwnNamespace(t) {
 		return
 	}
 	server, own := testnet.NewNamespace(t), new(netlink.Handle)
-	testnet.Cable(t, own, "eth0", server, "eth0")
-	testnet.Up(t, own, "eth0", "10.97.0.1/24")
-	testnet.Up(t, testnet.Handle(t, server), "eth0", "10.97.0.2/24")
+	testnet.AddVeth(t, own, "eth0", server, "eth0")
+	testnet.LinkUp(t, own, "eth0", "10.97.0.1/24")
+	testnet.LinkUp(t, testnet.Handle(t, server), "eth0", "10.97.0.2/24")
 	testnet.Await(t, "the server answers", func() bool {
 		_, err := net.Dial("tcp", "10.97.0.2:9")
 		return strings.Contains(fmt.Sprint(err), "refused")

@@ -34,8 +34,8 @@ func TestReleasedConfigurations(t *testing.T) {
 	h := testnet.Handle(t, ns)
 	for i, address := range []string{"10.9.0.2/24", "192.168.6.2/24"} {
 		device := fmt.Sprint("eth", i)
-		testnet.Cable(t, h, device, testnet.NewNamespace(t), "port")
-		testnet.Up(t, h, device, address)
+		testnet.AddVeth(t, h, device, testnet.NewNamespace(t), "port")
+		testnet.LinkUp(t, h, device, address)
 	}
 	var all []string
 	for _, name := range []string{"direct", "nat", "local", "keepalived", "heartbeat"} {
@@ -43,7 +43,7 @@ func TestReleasedConfigurations(t *testing.T) {
 		for file, text := range files {
 			must(t, os.WriteFile(filepath.Join(dir, file), bytes.ReplaceAll(text, []byte("/etc/saru"), []byte(dir)), 0o600))
 		}
-		note := func(what string, v any) { all = append(all, released.Values(name+": "+what, v)...) }
+		note := func(what string, v any) { all = append(all, released.FieldValues(name+": "+what, v)...) }
 		must(t, testnet.Within(ns, func() error {
 			cfg, err := settings.Load(filepath.Join(dir, saruFile))
 			if err != nil {
@@ -69,7 +69,7 @@ func TestReleasedConfigurations(t *testing.T) {
 			return nil
 		}))
 	}
-	released.Keep(t, "0.2.0/contents", all)
+	released.CheckOffered(t, "0.2.0/contents", all)
 }
 
 // A director of this version imports what "saru init --export" of 0.2.0 wrote.

@@ -52,7 +52,7 @@ func TestCheckNamesAMissingInterface(t *testing.T) {
 // Whether the table has a fixed size or grows, it never exceeds 2^conn_tab_bits buckets.
 func TestCheckAdvisesALargerTable(t *testing.T) {
 	need.IPVS(t, need.CountedClock)
-	need.Core(t)
+	need.EveryKernel(t)
 	var out bytes.Buffer
 	must(t, Check(&out, &settings.Settings{
 		Node: "d1", Source: source.Daemon, Limit: 5,

@@ -92,7 +92,7 @@ func (l *realLAN) check() (string, error) {
 // has stopped. The next syncd loads it, and finds the new table.
 func TestBPFAcrossAReloadOfIPVS(t *testing.T) {
 	need.Long(t)
-	need.Guest(t, need.Own)
+	need.Guest(t, need.Dedicated)
 	l := newTracedLAN(t, "")
 	unload := func() bool {
 		_ = unix.DeleteModule("ip_vs_rr", unix.O_NONBLOCK) // if it stays, so does ip_vs
@@ -181,7 +181,7 @@ func (l *realLAN) gaveWay(source, why string) {
 
 func TestBPFGivesWayToTheNextSource(t *testing.T) {
 	need.Long(t)
-	need.Core(t)
+	need.EveryKernel(t)
 	needFtraceSwitch(t)
 	l := newBPFLAN(t, "")
 	leave := func() { setFtrace(t, "0"); l.gaveWay(source.Daemon, "ftrace_enabled") }
@@ -245,7 +245,7 @@ func (l *realLAN) refuses(why string) {
 // A lockdown is final, so this test needs a guest of its own.
 func TestBPFAmongTheSources(t *testing.T) {
 	need.Long(t)
-	need.Guest(t, need.Own)
+	need.Guest(t, need.Dedicated)
 	l := newTracedLAN(t, "")
 	startsWith := func(source, why string) {
 		t.Helper()

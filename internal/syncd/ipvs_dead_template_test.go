@@ -33,7 +33,7 @@ func (l *realLAN) realServersOf(i int) (templates, connections []string) {
 // template stays in the table under the key of its successor.
 func TestPersistentClientKeepsItsSecondServer(t *testing.T) {
 	need.IPVS(t, need.CountedClock)
-	need.Core(t)
+	need.EveryKernel(t)
 	need.Long(t)
 	t.Run("table read from proc", func(t *testing.T) { testSecondServer(t, source.Daemon) })
 	t.Run("table read by BPF", func(t *testing.T) {

@@ -65,7 +65,7 @@ func (l *realLAN) openIdle(n int) (conns []net.Conn) {
 // A drained director's table is cleared and loaded again. The idle connections that it made
 // stay with the director that serves, and return to it.
 func TestDrainedDirectorClearsItsTable(t *testing.T) {
-	need.Core(t)
+	need.EveryKernel(t)
 	for _, source := range []string{source.Auto, source.Daemon} {
 		t.Run(source, func(t *testing.T) {
 			l := newRealLAN(t)

@@ -140,7 +140,7 @@ func echo(t *testing.T, c net.Conn, line string) {
 }
 
 func TestConnectionsOutliveTheirDirector(t *testing.T) {
-	need.Core(t)
+	need.EveryKernel(t)
 	l := newRealLAN(t)
 	l.serve()
 	l.via(0)

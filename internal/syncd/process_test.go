@@ -212,10 +212,10 @@ func TestInterfaceVanishesAndReturns(t *testing.T) {
 		return l.status(1).Connections.Owned > before
 	})
 	// One of that name comes, first without a carrier, then without our address.
-	testnet.Cable(t, nh, "eth0", l.Nodes[1], "other0")
-	testnet.Up(t, nh, "eth0")
+	testnet.AddVeth(t, nh, "eth0", l.Nodes[1], "other0")
+	testnet.LinkUp(t, nh, "eth0")
 	l.warns(1, `sync.interface "eth0" has no carrier`)
-	testnet.Up(t, nh, "other0")
+	testnet.LinkUp(t, nh, "other0")
 	l.warns(1, `sync.interface "eth0" has no IPv4 address`)
 	eth, err = nh.LinkByName("eth0")
 	must(t, err)

@@ -134,7 +134,7 @@ func TestKernelWithoutTrampolinesIsNamed(t *testing.T) {
 // Open works, or says that the kernel is too old.
 func TestObserverOpensOrNamesTheRemedy(t *testing.T) {
 	need.Guest(t, need.CountedClock)
-	need.Core(t)
+	need.EveryKernel(t)
 	must(t, exec.Command("modprobe", "ip_vs").Run())
 	o, err := Open()
 	if strings.HasPrefix(rawsys.KernelRelease(), "5.") {

@@ -111,7 +111,7 @@ type alteration struct{ name, other, reason string }
 
 // This test needs a guest of its own: it unloads ip_vs, and a lockdown is final.
 func TestObserverInAChangingKernel(t *testing.T) {
-	need.Guest(t, need.Own)
+	need.Guest(t, need.Dedicated)
 	need.Long(t)
 	needGuest(t)
 	table := alteration{"ip_vs_conn_tab", "ip_vs_conn_set", "no symbol ip_vs_conn_tab"}

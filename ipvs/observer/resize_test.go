@@ -22,7 +22,7 @@ const retiredPort = 65535
 // These cases concern what Linux 7.x changed. Each must hold on older kernels too.
 func TestObserverListsEachEntry(t *testing.T) {
 	need.Guest(t, need.CountedClock)
-	need.Core(t)
+	need.EveryKernel(t)
 	s := newSite(t, programs(t), `
 -A -u $VIP:53 -s rr
 -a -u $VIP:53 -r $SERVER -m

@@ -58,7 +58,7 @@ func needGuest(t *testing.T) {
 	t.Helper()
 	need.Guest(t, need.CountedClock)
 	need.BPF(t)
-	need.Core(t)
+	need.EveryKernel(t)
 	must(t, exec.Command("modprobe", "ip_vs").Run())
 }
 

@@ -13,7 +13,7 @@ import (
 
 // needOwnGuest skips a test that changes the whole machine, unless it runs alone in a guest.
 func needOwnGuest(t *testing.T) {
-	need.Guest(t, need.Own)
+	need.Guest(t, need.Dedicated)
 	need.Long(t)
 }
 

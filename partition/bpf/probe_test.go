@@ -12,7 +12,7 @@ import (
 // A kernel either runs the program, or is refused in words that help an operator.
 func TestProbeRefusesInPlainWords(t *testing.T) {
 	need.Kernel(t, need.CountedClock)
-	need.Core(t)
+	need.EveryKernel(t)
 	err := Probe(Options{})
 	if err == nil {
 		return

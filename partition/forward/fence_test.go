@@ -27,7 +27,7 @@ func newPair(t *testing.T) *pair {
 		t.Skip(err)
 	}
 	p := &pair{t, testnet.NewNamespace(t), testnet.NewNamespace(t)}
-	testnet.Cable(t, testnet.Handle(t, p.client), "eth0", p.director, "eth0")
+	testnet.AddVeth(t, testnet.Handle(t, p.client), "eth0", p.director, "eth0")
 	for _, c := range []string{"ip link set lo up", "ip link set eth0 up"} {
 		p.run(p.client, c)
 		p.run(p.director, c)

@@ -37,7 +37,7 @@ func inNamespace(t *testing.T, f func(t *testing.T)) {
 	eth0.Name, eth0.HardwareAddr = "eth0", interfaceMAC
 	must(t, h.LinkAdd(eth0))
 	for _, name := range []string{"lo", "eth0", "wire"} {
-		testnet.Up(t, h, name)
+		testnet.LinkUp(t, h, name)
 	}
 	must(t, testnet.Within(ns, func() error { f(t); return nil }))
 }

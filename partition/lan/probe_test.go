@@ -22,8 +22,8 @@ func TestProbeFindsHostThatUsesAddress(t *testing.T) {
 		LinkAttrs: netlink.LinkAttrs{Name: "probe", HardwareAddr: askerMAC[:]},
 		PeerName:  "eth0", PeerNamespace: netlink.NsFd(director),
 	}))
-	testnet.Up(t, neighbour, "probe", "10.9.0.100/24", "2001:db8:9::100/64")
-	testnet.Up(t, testnet.Handle(t, director), "eth0")
+	testnet.LinkUp(t, neighbour, "probe", "10.9.0.100/24", "2001:db8:9::100/64")
+	testnet.LinkUp(t, testnet.Handle(t, director), "eth0")
 	must(t, testnet.Within(director, func() error {
 		other := netip.MustParseAddr("10.9.0.101")
 		for end := time.Now().Add(10 * time.Second); ; {

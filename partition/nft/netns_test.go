@@ -49,7 +49,7 @@ func newHost(t testing.TB, name string) *host {
 	need.Kernel(t, need.Cluster)
 	need.RealTime(t, "leases in a real kernel")
 	h := &host{t: t, name: name, handle: testnet.NewNamespace(t)}
-	testnet.Up(t, testnet.Handle(t, h.handle), "lo")
+	testnet.LinkUp(t, testnet.Handle(t, h.handle), "lo")
 	return h
 }
 

@@ -34,10 +34,10 @@ func inNamespace(t testing.TB, f func() error) {
 	need.RealTime(t, "leases in a real kernel")
 	ns := testnet.NewNamespace(t)
 	h := testnet.Handle(t, ns)
-	testnet.Cable(t, h, "eth0", ns, "eth1")
-	testnet.Up(t, h, "lo", "10.9.0.100/32", "10.9.0.2/32")
-	testnet.Up(t, h, "eth0")
-	testnet.Up(t, h, "eth1")
+	testnet.AddVeth(t, h, "eth0", ns, "eth1")
+	testnet.LinkUp(t, h, "lo", "10.9.0.100/32", "10.9.0.2/32")
+	testnet.LinkUp(t, h, "eth0")
+	testnet.LinkUp(t, h, "eth1")
 	eth0, err := h.LinkByName("eth0")
 	if err == nil {
 		// Without a route to the client's network, its packets would be martians.

@@ -171,9 +171,9 @@ func newWire(t *testing.T, group netip.AddrPort) *wire {
 func (w *wire) plug() {
 	t := w.t
 	t.Helper()
-	testnet.Cable(t, w.here, "lg0", w.there, "eth0")
-	testnet.Up(t, w.here, "lg0", "10.98.0.1/24", "2001:db8:98::1/64")
-	testnet.Up(t, testnet.Handle(t, w.there), "eth0", "10.98.0.2/24", "2001:db8:98::2/64")
+	testnet.AddVeth(t, w.here, "lg0", w.there, "eth0")
+	testnet.LinkUp(t, w.here, "lg0", "10.98.0.1/24", "2001:db8:98::1/64")
+	testnet.LinkUp(t, testnet.Handle(t, w.there), "eth0", "10.98.0.2/24", "2001:db8:98::2/64")
 	running := func(name string) bool {
 		ifi, err := net.InterfaceByName(name)
 		return err == nil && ifi.Flags&net.FlagRunning != 0
@@ -336,7 +336,7 @@ func testVanishes(t *testing.T, group netip.AddrPort) {
 	}
 	hears("heard at first")
 	w.down()
-	testnet.Up(t, w.here, "lg0")
+	testnet.LinkUp(t, w.here, "lg0")
 	hears("heard after the link was down")
 
 	w.unplug()
@@ -367,7 +367,7 @@ func TestLateInterface(t *testing.T) {
 	w.down()
 	l := w.run(1, func(*conntable.Connection) {})
 	testnet.Await(t, "the cause is named", func() bool { return strings.Contains(l.Stats().Down, "is down") })
-	testnet.Up(t, w.here, "lg0")
+	testnet.LinkUp(t, w.here, "lg0")
 	testnet.Await(t, "the group is joined", func() bool {
 		_ = w.say(conn(1)) // fails until the link has a carrier
 		return l.Stats().Heard > 0

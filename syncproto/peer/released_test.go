@@ -28,7 +28,7 @@ func releasedRecords() []conntable.Record {
 // The datagrams of each release are understood. A capture has all that a session d1 sent to d2
 // under keyA: d1 announced releasedRecords one by one, missed datagrams of d2, and waited
 // until both nodes had caught up.
-func TestReleasedDatagrams(t *testing.T) { released.Run(t, replayDatagrams) }
+func TestReleasedDatagrams(t *testing.T) { released.ForEach(t, replayDatagrams) }
 
 func replayDatagrams(t *testing.T, release released.Release) {
 	synctest.Test(t, func(t *testing.T) {
@@ -61,7 +61,7 @@ func replayDatagrams(t *testing.T, release released.Release) {
 }
 
 // Nodes of this version and of each release work as one cluster.
-func TestBesideTheReleasedVersion(t *testing.T) { released.Beside(t, "released") }
+func TestBesideTheReleasedVersion(t *testing.T) { released.RunMixedVersionTest(t, "released") }
 
 // A node of a later release is a peer like any other. Records in another layout than
 // ours are dropped and counted.

@@ -100,7 +100,7 @@ func TestRecordGroupsEncodeToGoldenBytes(t *testing.T) {
 }
 
 func TestControlMessagesEncodeToGoldenBytes(t *testing.T) {
-	v := vectors.Load(t, "../../docs/vectors.md", vectors.Others)
+	v := vectors.Load(t, "../../docs/vectors.md", vectors.OtherMessages)
 	boot := seal.BootID{1, 2, 3, 4, 5, 6, 7, 8}
 	// The items are not in the digest's order.
 	items := []ServiceItem{

@@ -76,7 +76,7 @@ func TestDocumentedMetricsAreWatched(t *testing.T) {
 func allSeries(t *testing.T) []string {
 	all := strings.Split(read(t, filepath.Join(outDir(t), "metrics")), "\n")
 	for prefix, st := range map[string]interface{ Scrape(*metrics.Sink) }{"saru": &saru.Status{}, "syncd": &syncd.Status{}} {
-		released.Fill(st)
+		released.FillFields(st)
 		all = append(all, released.Metrics(t, metrics.Handler(prefix, func(s *metrics.Sink) error { st.Scrape(s); return nil }))...)
 	}
 	return all

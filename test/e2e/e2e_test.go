@@ -63,7 +63,7 @@ func binaries(t *testing.T) demo.Binaries {
 
 // Each director loses its power once: every flow that was established lives on.
 func TestFlowsOutliveEveryDirector(t *testing.T) {
-	need.Core(t)
+	need.EveryKernel(t)
 	keeps(t, demo.Brief())
 }
 

@@ -57,7 +57,7 @@ func TestRebootRefusesNoConnection(t *testing.T) {
 // old directors to new ones and from new ones to old ones.
 func TestRollingUpgradeLosesNoFlow(t *testing.T) {
 	need.Long(t)
-	released.Run(t, rollingUpgrade)
+	released.ForEach(t, rollingUpgrade)
 }
 
 func rollingUpgrade(t *testing.T, r released.Release) {

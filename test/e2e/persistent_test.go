@@ -20,7 +20,7 @@ import (
 // same everywhere, and requests larger than the tunnel's packets arrive.
 func TestPersistentClientKeepsItsServer(t *testing.T) {
 	need.Long(t)
-	need.Core(t)
+	need.EveryKernel(t)
 	p := startPersistent(t, lab.Service{Proto: "tcp", Port: persistentPort, Forward: lab.IPIP, Persistent: 600})
 	client := p.lab.Clients[0]
 	p.ask("three directors", client, 25, persistentPort)

@@ -65,11 +65,11 @@ func (s *site) add(name string, addresses ...string) {
 	path := fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), int(ns))
 	s.hosts[name] = &host{ns, []string{"--net=" + path}}
 	h := testnet.Handle(s.T, ns)
-	testnet.Up(s.T, h, "lo")
+	testnet.LinkUp(s.T, h, "lo")
 	for i, a := range addresses {
 		if eth := fmt.Sprint("eth", i); a != "" {
 			s.do("switch", fmt.Sprintf("ip link add %s-%s master %[2]s up type veth peer name %[2]s netns %s; echo %s %[1]s >>%[5]s/hosts", name, eth, path, a, s.home))
-			testnet.Up(s.T, h, eth, a+"/24")
+			testnet.LinkUp(s.T, h, eth, a+"/24")
 		}
 	}
 }

@@ -47,8 +47,8 @@ const (
 	// CountedClock has one processor, and a clock that counts instructions and
 	// skips idle time. It is also safe while the kernel rewrites its own code.
 	CountedClock Kind = "icount"
-	// Own is like SingleCPU, and is booted for this one test, which may leave it unusable.
-	Own Kind = "own"
+	// Dedicated is like SingleCPU, and is booted for this one test, which may leave it unusable.
+	Dedicated Kind = "own"
 )
 
 // These are the keys of the attributes that tests leave in the output of "go test -json".
@@ -90,11 +90,11 @@ func IPVS(t testing.TB, kind Kind) {
 }
 
 // Guest skips the test unless it runs in a guest. It is for tests that change the
-// whole machine, for example by loading a module or by setting the clock. With Own
+// whole machine, for example by loading a module or by setting the clock. With Dedicated
 // it also skips in a guest of any other kind.
 func Guest(t testing.TB, kind Kind) {
 	t.Helper()
-	if !InGuest() || kind == Own && os.Getenv("SARU_OWN_GUEST") == "" {
+	if !InGuest() || kind == Dedicated && os.Getenv("SARU_OWN_GUEST") == "" {
 		setAttr(t, GuestAttr, string(kind))
 		t.Skipf("needs a guest of the lab (%s)", kind)
 	}
@@ -119,16 +119,16 @@ func BPF(t testing.TB) {
 // virtual time never declares it. The reason is one line.
 func RealTime(t testing.TB, reason string) { setAttr(t, RealTimeAttr, reason) }
 
-// Alone declares that the test's guest needs all processors of the machine, so
+// AllCPUs declares that the test's guest needs all processors of the machine, so
 // that the suite runs nothing beside it. It has no effect on CountedClock.
-func Alone(testing.TB) {}
+func AllCPUs(testing.TB) {}
 
 // Long declares that the test takes too long for "make test".
 func Long(testing.TB) {}
 
-// Core declares that "make test-kernels" runs the test on every supported kernel,
+// EveryKernel declares that "make test-kernels" runs the test on every supported kernel,
 // and not only on those that get all tests.
-func Core(testing.TB) {}
+func EveryKernel(testing.TB) {}
 
 // Target adds the test to the make target of that name, such as "bound". That
 // target runs the test in its guest if it needs one, and otherwise natively. If a

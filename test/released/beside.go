@@ -11,14 +11,14 @@ import (
 
 var internalImport = regexp.MustCompile(`"saru/(internal/[\w/]+)"`)
 
-// Beside runs TestMixedVersions of the package that is being tested, with each release's
+// RunMixedVersionTest runs TestMixedVersions of the package that is being tested, with each release's
 // code of that package compiled beside it. tags are the build tags of that test.
 //
 // The copies exist only for the compiler. Version 0.2.0 of saru/membership is
 // saru/test/released/v020/membership, and that of saru/internal/seal is
 // saru/test/released/v020/seal. A copy imports its own release's internal packages,
 // which may have changed since, and today's public ones, which have stayed compatible.
-func Beside(t *testing.T, tags string) {
+func RunMixedVersionTest(t *testing.T, tags string) {
 	t.Helper()
 	here, err := os.Getwd()
 	if err != nil {
@@ -26,8 +26,8 @@ func Beside(t *testing.T, tags string) {
 	}
 	replace := map[string]string{}
 	for _, r := range releases {
-		c := copier{t: t, release: r, source: checkout(t, r), replace: replace, copied: map[string]bool{}}
-		c.copyPackage(strings.TrimPrefix(here, root(t)+"/"))
+		c := overlayBuilder{t: t, release: r, checkoutDir: checkout(t, r), replace: replace, copied: map[string]bool{}}
+		c.copyPackage(strings.TrimPrefix(here, repoRoot(t)+"/"))
 	}
 	list, err := json.Marshal(struct{ Replace map[string]string }{replace})
 	overlay := filepath.Join(t.TempDir(), "overlay.json")
@@ -37,30 +37,30 @@ func Beside(t *testing.T, tags string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	out := run(t, here, nil, "go", "test", "-vet=off", "-count=1", "-tags", tags, "-overlay", overlay, "-run", "^TestMixedVersions$", "-v", ".")
+	out := runCommand(t, here, nil, "go", "test", "-vet=off", "-count=1", "-tags", tags, "-overlay", overlay, "-run", "^TestMixedVersions$", "-v", ".")
 	if !strings.Contains(out, "--- PASS: TestMixedVersions ") {
 		t.Errorf("TestMixedVersions did not run:\n%s", out)
 	}
 }
 
-// A copier adds packages of one release to an overlay of the go command.
-type copier struct {
-	t       *testing.T
-	release Release
-	source  string            // a checkout, whose imports the copier rewrites
-	replace map[string]string // the files in source, by their places in the overlay
-	copied  map[string]bool
+// A overlayBuilder adds packages of one release to an overlay of the go command.
+type overlayBuilder struct {
+	t           *testing.T
+	release     Release
+	checkoutDir string            // a checkout, whose imports the copier rewrites
+	replace     map[string]string // the files in source, by their places in the overlay
+	copied      map[string]bool
 }
 
 // copyPackage adds the package in a folder of the release, and the internal packages that it
 // imports. It returns the folder of the copy, which is empty if the release has no such package.
-func (c *copier) copyPackage(folder string) string {
+func (c *overlayBuilder) copyPackage(folder string) string {
 	place := filepath.Join("test/released", "v"+strings.ReplaceAll(c.release.Version, ".", ""), strings.TrimPrefix(folder, "internal/"))
 	if c.copied[folder] {
 		return place
 	}
 	c.copied[folder] = true
-	files, _ := filepath.Glob(filepath.Join(c.source, folder, "*.go")) // the pattern is well-formed
+	files, _ := filepath.Glob(filepath.Join(c.checkoutDir, folder, "*.go")) // the pattern is well-formed
 	for _, file := range files {
 		if strings.HasSuffix(file, "_test.go") {
 			continue
@@ -75,7 +75,7 @@ func (c *copier) copyPackage(folder string) string {
 		if err := os.WriteFile(file, code, 0o600); err != nil {
 			c.t.Fatal(err)
 		}
-		c.replace[filepath.Join(root(c.t), place, filepath.Base(file))] = file
+		c.replace[filepath.Join(repoRoot(c.t), place, filepath.Base(file))] = file
 	}
 	return place
 }

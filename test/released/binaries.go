@@ -12,8 +12,8 @@ type Programs struct{ Saru, Syncd, Checkd string }
 // A guest has no compiler: "make released" fills the cache before one boots.
 func Binaries(t *testing.T, r Release) Programs {
 	t.Helper()
-	dir := cached(t, r.Commit, func(dir string) {
-		run(t, checkout(t, r), releaseEnv, "go", "build", "-ldflags=-X main.version="+r.Commit, "-o", dir, "./cmd/...")
+	dir := cachedDir(t, r.Commit, func(dir string) {
+		runCommand(t, checkout(t, r), releaseEnv, "go", "build", "-ldflags=-X main.version="+r.Commit, "-o", dir, "./cmd/...")
 	})
 	p := Programs{Saru: filepath.Join(dir, "saru"), Syncd: filepath.Join(dir, "syncd")}
 	if r != V010 {

@@ -7,13 +7,13 @@ import (
 
 // The cached programs run, and they are the released ones.
 func TestBinaries(t *testing.T) {
-	Run(t, func(t *testing.T, r Release) {
+	ForEach(t, func(t *testing.T, r Release) {
 		p := Binaries(t, r)
 		for _, program := range []string{p.Saru, p.Syncd, p.Checkd} {
 			if program == "" {
 				continue
 			}
-			if out := run(t, ".", nil, program, "--version"); !strings.Contains(out, r.Commit) {
+			if out := runCommand(t, ".", nil, program, "--version"); !strings.Contains(out, r.Commit) {
 				t.Errorf("%s --version: %s", program, out)
 			}
 		}

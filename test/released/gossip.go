@@ -10,13 +10,13 @@ import (
 	"saru/test/testnet"
 )
 
-// AnswersPing fails t unless the member that open returns answers the recorded ping of
+// CheckAnswersPing fails t unless the member that open returns answers the recorded ping of
 // gossip in a list. An answer needs the release's label, key and encoding. The member is
 // opened in a namespace that has the two addresses of the recording.
-func AnswersPing(t *testing.T, list string, from, to netip.AddrPort, open func() (io.Closer, error)) {
+func CheckAnswersPing(t *testing.T, list string, from, to netip.AddrPort, open func() (io.Closer, error)) {
 	t.Helper()
 	ping, ns := Datagrams(t, list)[0], testnet.NewNamespace(t)
-	testnet.Up(t, testnet.Handle(t, ns), "lo", from.Addr().String()+"/32", to.Addr().String()+"/32")
+	testnet.LinkUp(t, testnet.Handle(t, ns), "lo", from.Addr().String()+"/32", to.Addr().String()+"/32")
 	err := testnet.Within(ns, func() error {
 		member, err := open()
 		if err != nil {
@@ -38,6 +38,6 @@ func AnswersPing(t *testing.T, list string, from, to netip.AddrPort, open func()
 		return err
 	})
 	if err != nil {
-		t.Errorf("the ping in %s/%s gets no answer: %v", dir, list, err)
+		t.Errorf("the ping in %s/%s gets no answer: %v", listDir, list, err)
 	}
 }

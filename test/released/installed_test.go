@@ -10,9 +10,9 @@ import (
 
 // Every package and "make install" put their files in place with install.sh. The pages
 // below docs are text for people, and may be renamed.
-func TestReleasedPaths(t *testing.T) {
+func TestReleasedPathsAreStillInstalled(t *testing.T) {
 	programs, dest := t.TempDir(), t.TempDir()
-	commands, err := os.ReadDir(filepath.Join(root(t), "cmd"))
+	commands, err := os.ReadDir(filepath.Join(repoRoot(t), "cmd"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -22,7 +22,7 @@ func TestReleasedPaths(t *testing.T) {
 		}
 	}
 	install := exec.Command("packaging/dist/install.sh")
-	install.Dir = root(t)
+	install.Dir = repoRoot(t)
 	install.Env = append(os.Environ(), "DESTDIR="+dest, "PREFIX=/usr", "SYSCONFDIR=/etc", "BIN="+programs, "NATIVE="+programs)
 	out, err := install.CombinedOutput()
 	if err != nil {
@@ -34,9 +34,9 @@ func TestReleasedPaths(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := os.Stat(filepath.Join(root(t), "docs", file.Name())); err != nil {
+		if _, err := os.Stat(filepath.Join(repoRoot(t), "docs", file.Name())); err != nil {
 			all = append(all, strings.TrimPrefix(path, dest)+" "+file.Mode().String())
 		}
 	}
-	Keep(t, "paths", all)
+	CheckOffered(t, "paths", all)
 }

@@ -9,79 +9,79 @@ import (
 	"testing"
 )
 
-// maybe marks a field that is left out when it is empty.
-const maybe = ", or none"
+// optionalSuffix marks a field that is left out when it is empty.
+const optionalSuffix = ", or none"
 
-// Fields returns the fields of v as JSON, each with its place and its type.
-func Fields(t *testing.T, name string, v any) []string {
+// JSONFields returns the fields of v as JSON, each with its place and its type.
+func JSONFields(t *testing.T, name string, v any) []string {
 	t.Helper()
-	return fields(t, "json", name, reflect.TypeOf(v), "", nil)
+	return describeType(t, "json", name, reflect.TypeOf(v), "", nil)
 }
 
-// Keys returns the keys of a configuration file, each with its place and its type.
+// ConfigKeys returns the keys of a configuration file, each with its place and its type.
 // f is the struct that the file is decoded into.
-func Keys(t *testing.T, f any) []string {
+func ConfigKeys(t *testing.T, f any) []string {
 	t.Helper()
-	all := fields(t, "toml", "", reflect.TypeOf(f), "", nil)
+	all := describeType(t, "toml", "", reflect.TypeOf(f), "", nil)
 	for i, line := range all {
-		all[i] = strings.TrimSuffix(strings.TrimPrefix(line, "."), maybe)
+		all[i] = strings.TrimSuffix(strings.TrimPrefix(line, "."), optionalSuffix)
 	}
 	return all
 }
 
-func fields(t *testing.T, tag, at string, typ reflect.Type, end string, above []reflect.Type) []string {
+func describeType(t *testing.T, tag, path string, typ reflect.Type, suffix string, enclosing []reflect.Type) []string {
 	t.Helper()
 	for typ.Kind() == reflect.Pointer {
 		typ = typ.Elem()
 	}
-	if k := ownForm(t, typ); k != "" {
-		return []string{at + " " + k + end}
+	if k := marshalerType(t, typ); k != "" {
+		return []string{path + " " + k + suffix}
 	}
 	switch typ.Kind() {
 	case reflect.Slice, reflect.Array:
-		all := fields(t, tag, at+"[]", typ.Elem(), end, above)
+		all := describeType(t, tag, path+"[]", typ.Elem(), suffix, enclosing)
 		if _, takesOne := reflect.New(typ).Interface().(encoding.TextUnmarshaler); takesOne && tag == "toml" { // a list of one needs no brackets
-			all = append(all, fields(t, tag, at, typ.Elem(), end, above)...)
+			all = append(all, describeType(t, tag, path, typ.Elem(), suffix, enclosing)...)
 		}
 		return all
 	case reflect.Map:
-		return fields(t, tag, at+"{}", typ.Elem(), end, above)
+		return describeType(t, tag, path+"{}", typ.Elem(), suffix, enclosing)
 	case reflect.Struct:
-		if slices.Contains(above, typ) {
-			return []string{at + " the same again" + end}
+		if slices.Contains(enclosing, typ) {
+			return []string{path + " the same again" + suffix}
 		}
-		above = append(slices.Clip(above), typ)
+		enclosing = append(slices.Clip(enclosing), typ)
 		var all []string
 		for f := range typ.Fields() {
 			name, options, _ := strings.Cut(f.Tag.Get(tag), ",")
 			if !f.IsExported() && !f.Anonymous || name == "-" {
 				continue
 			}
-			end := end
+			suffix := suffix
 			if strings.Contains(options, "omit") {
-				end = maybe
+				suffix = optionalSuffix
 			}
 			switch {
 			case f.Anonymous && name == "":
-				all = append(all, fields(t, tag, at, f.Type, end, above)...)
+				all = append(all, describeType(t, tag, path, f.Type, suffix, enclosing)...)
 				continue
 			case name == "":
 				name = f.Name
 			}
-			all = append(all, fields(t, tag, at+"."+name, f.Type, end, above)...)
+			all = append(all, describeType(t, tag, path+"."+name, f.Type, suffix, enclosing)...)
 		}
 		return all
 	case reflect.String:
-		return []string{at + " string" + end}
+		return []string{path + " string" + suffix}
 	case reflect.Bool:
-		return []string{at + " boolean" + end}
+		return []string{path + " boolean" + suffix}
 	default:
-		return []string{at + " number" + end}
+		return []string{path + " number" + suffix}
 	}
 }
 
-// ownForm returns the JSON type of what encodes itself, or "".
-func ownForm(t *testing.T, typ reflect.Type) string {
+// marshalerType returns the JSON type of what encodes itself, or "".
+func marshalerType(t *testing.T, typ reflect.Type) string {
 	t.Helper()
 	if !typ.Implements(reflect.TypeFor[json.Marshaler]()) && !typ.Implements(reflect.TypeFor[encoding.TextMarshaler]()) {
 		return ""

@@ -31,14 +31,14 @@ func KeyFile(t *testing.T) string {
 	return path
 }
 
-// Opened returns the contents of the recorded datagrams in a list, which were sealed
+// OpenDatagrams returns the contents of the recorded datagrams in a list, which were sealed
 // with Key for a purpose.
-func Opened(t *testing.T, list, purpose string) (all [][]byte) {
+func OpenDatagrams(t *testing.T, list, purpose string) (all [][]byte) {
 	t.Helper()
 	for i, d := range Datagrams(t, list) {
 		plain, _, _, err := seal.NewOpener(Keyring(t), purpose).Open(nil, d)
 		if err != nil {
-			t.Fatalf("%s/%s:%d: %v", dir, list, i+1, err)
+			t.Fatalf("%s/%s:%d: %v", listDir, list, i+1, err)
 		}
 		all = append(all, plain)
 	}

@@ -8,9 +8,9 @@ import (
 	"github.com/pelletier/go-toml/v2"
 )
 
-// Defaults returns each key of a configuration file with its default, as lines of
+// ConfigDefaults returns each key of a configuration file with its default, as lines of
 // TOML. f is the struct of sections that holds them.
-func Defaults(t *testing.T, f any) (all []string) {
+func ConfigDefaults(t *testing.T, f any) (all []string) {
 	t.Helper()
 	text, err := toml.Marshal(f)
 	if err != nil {

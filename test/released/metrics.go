@@ -34,9 +34,9 @@ func Series(scrape string) (all []string) {
 	return all
 }
 
-// Fill sets every field below v, and gives lists and maps one element, so that no
+// FillFields sets every field below v, and gives lists and maps one element, so that no
 // output is omitted.
-func Fill(v any) { fill(reflect.ValueOf(v).Elem()) }
+func FillFields(v any) { fill(reflect.ValueOf(v).Elem()) }
 
 func fill(v reflect.Value) {
 	if !v.CanSet() {
@@ -72,9 +72,9 @@ func fill(v reflect.Value) {
 	}
 }
 
-// Routes fails t for each listed route that h does not serve. It runs no handler: it
+// CheckRoutes fails t for each listed route that h does not serve. It runs no handler: it
 // uses a wrong method, and reads the allowed ones from the answer.
-func Routes(t *testing.T, list string, h http.Handler) {
+func CheckRoutes(t *testing.T, list string, h http.Handler) {
 	t.Helper()
 	for _, route := range Lines(t, list) {
 		method, path, _ := strings.Cut(route, " ")

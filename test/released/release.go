@@ -20,8 +20,8 @@ var (
 	releases = []Release{V010, V020}
 )
 
-// Run runs a subtest for each release, the oldest first. It is named after the version.
-func Run(t *testing.T, test func(*testing.T, Release)) {
+// ForEach runs a subtest for each release, the oldest first. It is named after the version.
+func ForEach(t *testing.T, test func(*testing.T, Release)) {
 	t.Helper()
 	for _, r := range releases {
 		t.Run(r.Version, func(t *testing.T) { test(t, r) })
@@ -36,16 +36,16 @@ func checkout(t *testing.T, r Release) string {
 		t.Skipf("commit %s is not in this copy's history: %v %s", r.Commit, err, out)
 	}
 	dir, archive := t.TempDir(), filepath.Join(t.TempDir(), "source.tar")
-	run(t, root(t), nil, "git", "archive", "-o", archive, r.Commit)
-	run(t, dir, nil, "tar", "-xf", archive)
+	runCommand(t, repoRoot(t), nil, "git", "archive", "-o", archive, r.Commit)
+	runCommand(t, dir, nil, "tar", "-xf", archive)
 	return dir
 }
 
-// cached returns the folder .cache/released/NAME, which fill makes at the first call.
+// cachedDir returns the folder .cache/released/NAME, which fill makes at the first call.
 // The folder appears complete or not at all, because tests run side by side.
-func cached(t *testing.T, name string, fill func(dir string)) string {
+func cachedDir(t *testing.T, name string, fill func(dir string)) string {
 	t.Helper()
-	cache := filepath.Join(root(t), ".cache", "released", name)
+	cache := filepath.Join(repoRoot(t), ".cache", "released", name)
 	if _, err := os.Stat(cache); err == nil {
 		return cache
 	}
@@ -68,8 +68,8 @@ func cached(t *testing.T, name string, fill func(dir string)) string {
 // of its temporary folder, a package that has not changed comes from Go's build cache.
 var releaseEnv = []string{"CGO_ENABLED=0", "GOFLAGS=-trimpath"}
 
-// run runs a program in a folder, with additions to the environment, and returns its output.
-func run(t *testing.T, dir string, env []string, program string, args ...string) string {
+// runCommand runs a program in a folder, with additions to the environment, and returns its output.
+func runCommand(t *testing.T, dir string, env []string, program string, args ...string) string {
 	t.Helper()
 	cmd := exec.Command(program, args...)
 	cmd.Dir, cmd.Env = dir, append(os.Environ(), env...)
@@ -82,8 +82,8 @@ func run(t *testing.T, dir string, env []string, program string, args ...string)
 	return string(out)
 }
 
-// root returns the folder of go.mod.
-func root(t *testing.T) string {
+// repoRoot returns the folder of go.mod.
+func repoRoot(t *testing.T) string {
 	t.Helper()
 	dir, err := os.Getwd()
 	if err != nil {

@@ -17,36 +17,36 @@ import (
 	"testing"
 )
 
-// dir has a package's lists.
-const dir = "testdata/released"
+// listDir has a package's lists.
+const listDir = "testdata/released"
 
 // Lines returns the lines of a list.
 func Lines(t *testing.T, list string) []string {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join(dir, list))
+	text, err := os.ReadFile(filepath.Join(listDir, list))
 	if err != nil {
 		t.Fatal(err)
 	}
 	return strings.Split(strings.TrimSpace(string(text)), "\n")
 }
 
-// Keep fails t for each line of a list that is not offered any more.
-func Keep(t *testing.T, list string, offered []string) {
+// CheckOffered fails t for each line of a list that is not offered any more.
+func CheckOffered(t *testing.T, list string, offered []string) {
 	t.Helper()
 	if os.Getenv("RELEASE") != "" {
-		add(t, list, offered)
+		extendList(t, list, offered)
 	}
 	for _, line := range Lines(t, list) {
 		// An optional field may become a mandatory one.
-		if !slices.Contains(offered, line) && !slices.Contains(offered, strings.TrimSuffix(line, maybe)) {
-			t.Errorf("%s/%s: a released version has %q; keep it, as another name of the new one if need be", dir, list, line)
+		if !slices.Contains(offered, line) && !slices.Contains(offered, strings.TrimSuffix(line, optionalSuffix)) {
+			t.Errorf("%s/%s: a released version has %q; keep it, as another name of the new one if need be", listDir, list, line)
 		}
 	}
 }
 
-func add(t *testing.T, list string, offered []string) {
+func extendList(t *testing.T, list string, offered []string) {
 	t.Helper()
-	path := filepath.Join(dir, list)
+	path := filepath.Join(listDir, list)
 	text, err := os.ReadFile(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		t.Fatal(err)

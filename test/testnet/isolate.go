@@ -6,10 +6,10 @@ import (
 	"testing"
 )
 
-// Isolate is for tests of code that starts goroutines, which use the namespace of their process.
+// RunInOwnNamespace is for tests of code that starts goroutines, which use the namespace of their process.
 // It runs the test again in a process with a new namespace, where only the loopback is up, and
 // reports whether the caller is that process. Otherwise the test is over.
-func Isolate(t *testing.T) bool {
+func RunInOwnNamespace(t *testing.T) bool {
 	t.Helper()
 	const isolated = "TESTNET_ISOLATED"
 	if os.Getenv(isolated) == t.Name() {
@@ -17,10 +17,10 @@ func Isolate(t *testing.T) bool {
 	}
 	t.Parallel()
 	ns := NewNamespace(t)
-	Up(t, Handle(t, ns), "lo")
-	again := exec.Command("/proc/self/exe", "-test.run=^"+t.Name()+"$")
-	again.Env, again.Stdout, again.Stderr = append(os.Environ(), isolated+"="+t.Name()), t.Output(), t.Output()
-	if err := Within(ns, again.Run); err != nil {
+	LinkUp(t, Handle(t, ns), "lo")
+	child := exec.Command("/proc/self/exe", "-test.run=^"+t.Name()+"$")
+	child.Env, child.Stdout, child.Stderr = append(os.Environ(), isolated+"="+t.Name()), t.Output(), t.Output()
+	if err := Within(ns, child.Run); err != nil {
 		t.Error(err)
 	}
 	return false

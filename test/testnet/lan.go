@@ -21,10 +21,10 @@ func NewLAN(t *testing.T, nodes int) *LAN {
 	l := &LAN{t: t, bridge: NewNamespace(t)}
 	h := Handle(t, l.bridge)
 	must(t, h.LinkAdd(&netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "br0"}}))
-	Up(t, h, "br0")
+	LinkUp(t, h, "br0")
 	for i := range nodes {
 		ns := NewNamespace(t)
-		Up(t, Handle(t, ns), "lo")
+		LinkUp(t, Handle(t, ns), "lo")
 		l.Nodes = append(l.Nodes, ns)
 		l.Plug(i)
 	}
@@ -36,31 +36,31 @@ func (l *LAN) Plug(i int) {
 	t := l.t
 	t.Helper()
 	h, port := Handle(t, l.bridge), fmt.Sprintf("port%d", i)
-	Cable(t, h, port, l.Nodes[i], "eth0")
+	AddVeth(t, h, port, l.Nodes[i], "eth0")
 	br, err := h.LinkByName("br0")
 	must(t, err)
 	p, err := h.LinkByName(port)
 	must(t, err)
 	must(t, h.LinkSetMaster(p, br))
-	Up(t, h, port)
+	LinkUp(t, h, port)
 	n := Handle(t, l.Nodes[i])
-	Up(t, n, "eth0", fmt.Sprintf("10.97.0.%d/24", i+1), fmt.Sprintf("2001:db8:97::%d/64", i+1))
+	LinkUp(t, n, "eth0", fmt.Sprintf("10.97.0.%d/24", i+1), fmt.Sprintf("2001:db8:97::%d/64", i+1))
 	// A bridge port forwards only after the kernel's link watch has seen the carrier.
 	// That takes up to a second (net/core/link_watch.c).
-	Await(t, "carrier of "+port, func() bool { return carries(t, h, port) && carries(t, h, "br0") && carries(t, n, "eth0") })
+	Await(t, "carrier of "+port, func() bool { return hasCarrier(t, h, port) && hasCarrier(t, h, "br0") && hasCarrier(t, n, "eth0") })
 }
 
-func carries(t *testing.T, h *netlink.Handle, name string) bool {
+func hasCarrier(t *testing.T, h *netlink.Handle, name string) bool {
 	t.Helper()
 	link, err := h.LinkByName(name)
 	must(t, err)
 	return link.Attrs().OperState == netlink.OperUp
 }
 
-// Cable makes a link between h's namespace and another. Both ends are down.
-func Cable(t testing.TB, h *netlink.Handle, here string, there Namespace, name string) {
+// AddVeth makes a link between h's namespace and another. Both ends are down.
+func AddVeth(t testing.TB, h *netlink.Handle, name string, peerNS Namespace, peerName string) {
 	t.Helper()
 	must(t, h.LinkAdd(&netlink.Veth{
-		LinkAttrs: netlink.LinkAttrs{Name: here}, PeerName: name, PeerNamespace: netlink.NsFd(int(there)),
+		LinkAttrs: netlink.LinkAttrs{Name: name}, PeerName: peerName, PeerNamespace: netlink.NsFd(int(peerNS)),
 	}))
 }

@@ -22,14 +22,14 @@ func NewNamespace(t testing.TB) Namespace {
 	need.RealTime(t, "packets and timers of a real kernel")
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
-	before, err := netns.Get()
+	original, err := netns.Get()
 	must(t, err)
-	defer before.Close()
+	defer original.Close()
 	ns, err := netns.New()
 	if err != nil {
 		t.Skipf("no network namespaces here: %v", err)
 	}
-	must(t, netns.Set(before))
+	must(t, netns.Set(original))
 	t.Cleanup(func() { ns.Close() })
 	return ns
 }
@@ -38,15 +38,15 @@ func NewNamespace(t testing.TB) Namespace {
 func Within(ns Namespace, do func() error) error {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
-	before, err := netns.Get()
+	original, err := netns.Get()
 	if err != nil {
 		return err
 	}
-	defer before.Close()
+	defer original.Close()
 	if err := netns.Set(ns); err != nil {
 		return err
 	}
-	defer netns.Set(before)
+	defer netns.Set(original)
 	return do()
 }
 
@@ -59,9 +59,9 @@ func Handle(t testing.TB, ns Namespace) *netlink.Handle {
 	return h
 }
 
-// Up gives a link addresses, such as "10.97.0.1/24", and brings it up. IPv6
+// LinkUp gives a link addresses, such as "10.97.0.1/24", and brings it up. IPv6
 // addresses are usable at once.
-func Up(t testing.TB, h *netlink.Handle, name string, addrs ...string) {
+func LinkUp(t testing.TB, h *netlink.Handle, name string, addrs ...string) {
 	t.Helper()
 	link, err := h.LinkByName(name)
 	must(t, err)
@@ -78,9 +78,9 @@ func Up(t testing.TB, h *netlink.Handle, name string, addrs ...string) {
 
 // Await waits until what is true. Its minute is a bound for a stuck test, no
 // assertion.
-func Await(t *testing.T, what string, is func() bool) {
+func Await(t *testing.T, what string, condition func() bool) {
 	t.Helper()
-	for began := time.Now(); !is(); time.Sleep(pollInterval(time.Since(began))) {
+	for began := time.Now(); !condition(); time.Sleep(pollInterval(time.Since(began))) {
 		if time.Since(began) > time.Minute {
 			t.Fatalf("not in a minute: %s", what)
 		}

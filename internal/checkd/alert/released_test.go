@@ -47,5 +47,5 @@ func TestReleasedCalls(t *testing.T) {
 	must(t, err)
 	// The moments of earlier verdicts depend on the order of the test's steps.
 	text := regexp.MustCompile(`(-t |_FAILURE=|_SUCCESS=)\d+`).ReplaceAllString(string(out), "${1}TIME")
-	released.Keep(t, "calls", strings.Split(strings.TrimSpace(text), "\n"))
+	released.CheckOffered(t, "calls", strings.Split(strings.TrimSpace(text), "\n"))
 }

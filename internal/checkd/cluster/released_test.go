@@ -17,27 +17,27 @@ import (
 // Directors of this version and of 0.2.0 are one cluster.
 func TestBesideTheReleasedVersion(t *testing.T) {
 	need.RealTime(t, "peers time out")
-	released.Beside(t, "released")
+	released.RunMixedVersionTest(t, "released")
 }
 
 // The recording has one datagram of each size that a director of 0.2.0 sent to another while
 // a server failed and came back, and while it drained one, forced a verdict and wrote a note.
 func TestReleasedDatagrams(t *testing.T) {
 	var all []string
-	for i, plain := range released.Opened(t, "0.2.0/datagrams", datagramPurpose) {
+	for i, plain := range released.OpenDatagrams(t, "0.2.0/datagrams", datagramPurpose) {
 		var m core.Message
 		if err := m.Parse(plain); err != nil {
 			t.Fatalf("datagram %d: %v", i+1, err)
 		}
-		all = append(all, released.Values(fmt.Sprint(i+1), m)...)
+		all = append(all, released.FieldValues(fmt.Sprint(i+1), m)...)
 	}
-	released.Keep(t, "0.2.0/contents", all)
+	released.CheckOffered(t, "0.2.0/contents", all)
 }
 
 func TestReleasedGossip(t *testing.T) {
 	from, to := netip.MustParseAddrPort("127.0.9.1:7944"), netip.MustParseAddrPort("127.0.9.2:7944")
 	c := settings.Cluster{Listen: to.Addr().String(), Peers: []string{from.Addr().String()}, KeyFile: released.KeyFile(t)}
-	released.AnswersPing(t, "0.2.0/ping", from, to, func() (io.Closer, error) {
+	released.CheckAnswersPing(t, "0.2.0/ping", from, to, func() (io.Closer, error) {
 		return Open(t.Context(), Options{Log: slog.New(slog.DiscardHandler), Settings: c, Checker: checker.NewScheduler(nil)})
 	})
 }

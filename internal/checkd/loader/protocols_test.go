@@ -121,7 +121,7 @@ func TestExamplesOfProtocols(t *testing.T) {
 
 func TestEveryKeyOfAProtocolIsDocumented(t *testing.T) {
 	page, example := read(t, "../../../docs/checks-protocols.md"), read(t, "../../../packaging/checkd.toml")
-	for _, key := range released.Keys(t, settings.File{}) {
+	for _, key := range released.ConfigKeys(t, settings.File{}) {
 		if parts := strings.Split(strings.Fields(key)[0], "."); parts[0] == "check" && len(parts) > 3 {
 			name := parts[len(parts)-1]
 			if !strings.Contains(page, "`"+name+"`") || !regexp.MustCompile(`\b`+name+`\b`).MatchString(example) {

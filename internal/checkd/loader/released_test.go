@@ -15,7 +15,9 @@ import (
 	"saru/test/released"
 )
 
-func TestReleasedKeys(t *testing.T) { released.Keep(t, "keys", released.Keys(t, settings.File{})) }
+func TestReleasedKeys(t *testing.T) {
+	released.CheckOffered(t, "keys", released.ConfigKeys(t, settings.File{}))
+}
 
 // loadWith loads a small configuration, in which the keys of a line of TOML replace others.
 func loadWith(t *testing.T, line string) *Result {
@@ -79,7 +81,7 @@ func TestReleasedValues(t *testing.T) {
 		}
 		digests = append(digests, fmt.Sprintf("%s has the digest %016x", line, core.Digest(&r.Config)))
 	}
-	released.Keep(t, "digests", digests)
+	released.CheckOffered(t, "digests", digests)
 }
 
 // A file of each format gives the tables and the digest that it gave in a release.
@@ -94,5 +96,5 @@ func TestReleasedFormats(t *testing.T) {
 			}
 		}
 	}
-	released.Keep(t, "tables", all)
+	released.CheckOffered(t, "tables", all)
 }

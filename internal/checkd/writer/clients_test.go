@@ -25,7 +25,7 @@ type director struct {
 func newDirector(t *testing.T) *director {
 	need.IPVS(t, need.CountedClock)
 	d := &director{T: t, ns: testnet.NewNamespace(t), now: epoch}
-	testnet.Up(t, testnet.Handle(t, d.ns), "lo", "10.0.0.1/8")
+	testnet.LinkUp(t, testnet.Handle(t, d.ns), "lo", "10.0.0.1/8")
 	d.do(func() error {
 		c, err := ipvs.Dial()
 		if err != nil {

@@ -16,9 +16,9 @@ import (
 func TestLoopbackFallbackServesUnderNAT(t *testing.T) {
 	d, client := newDirector(t), testnet.NewNamespace(t)
 	here := testnet.Handle(t, d.ns)
-	testnet.Cable(t, here, "near", client, "far")
-	testnet.Up(t, here, "near", "192.0.2.1/24")
-	testnet.Up(t, testnet.Handle(t, client), "far", "192.0.2.2/24")
+	testnet.AddVeth(t, here, "near", client, "far")
+	testnet.LinkUp(t, here, "near", "192.0.2.1/24")
+	testnet.LinkUp(t, testnet.Handle(t, client), "far", "192.0.2.2/24")
 	d.listen()
 	d.write(entryIn(t, health.Assume(health.Down), "listen='192.0.2.1:80'; forward='nat'; servers='10.1.0.1'; fallback='127.0.0.1:80'"))
 	must(t, testnet.Within(client, func() error {

@@ -35,7 +35,7 @@ func must(t *testing.T, err error) {
 func realKernel(t *testing.T) (c *ipvs.Client, ipvsadm func(args string) string) {
 	need.Kernel(t, need.Plain)
 	ns := testnet.NewNamespace(t)
-	testnet.Up(t, testnet.Handle(t, ns), "lo")
+	testnet.LinkUp(t, testnet.Handle(t, ns), "lo")
 	err := testnet.Within(ns, func() (err error) { c, err = ipvs.Dial(); return err })
 	if errors.Is(err, ipvs.ErrNotSupported) {
 		t.Skip(err)

@@ -65,7 +65,7 @@ func TestBallotsAreBounded(t *testing.T) {
 // A director of 0.2.0 in mode auto sent these, for flooding and against it.
 func TestReleasedBallotsAreRead(t *testing.T) {
 	var got []ballot
-	for _, plain := range released.Opened(t, "0.2.0/ballots", ballotPurpose) {
+	for _, plain := range released.OpenDatagrams(t, "0.2.0/ballots", ballotPurpose) {
 		var b ballot
 		if err := json.Unmarshal(plain, &b); err != nil {
 			t.Fatal(err)

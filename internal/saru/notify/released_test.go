@@ -64,6 +64,6 @@ func TestProgramsGetReleasedArgumentsAndEnvironment(t *testing.T) {
 		m.locked(func() { step = "stop" })
 		stop()
 		wg.Wait()
-		lists.Keep(t, "calls", calls)
+		lists.CheckOffered(t, "calls", calls)
 	})
 }

@@ -29,10 +29,10 @@ func TestReportFrameIsAcceptedOnlyByTheRunThatAsked(t *testing.T) {
 // A director of 0.2.0 sent these frames while a firewall blocked its peer's gossip.
 func TestReleasedReportFramesAreRead(t *testing.T) {
 	var all []string
-	for i, plain := range released.Opened(t, "0.2.0/letters", framePurpose) {
+	for i, plain := range released.OpenDatagrams(t, "0.2.0/letters", framePurpose) {
 		box := frameExchange{share: 1, self: "d2", lastFrames: map[string]reportFrame{}}
 		box.receive(0, plain, map[string]*bucketHistory{"d1": {}})
-		all = append(all, released.Values(fmt.Sprint(i+1), box.lastFrames["d1"])...)
+		all = append(all, released.FieldValues(fmt.Sprint(i+1), box.lastFrames["d1"])...)
 	}
-	released.Keep(t, "0.2.0/contents", all)
+	released.CheckOffered(t, "0.2.0/contents", all)
 }

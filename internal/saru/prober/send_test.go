@@ -22,7 +22,7 @@ func TestSendGetsRepliesAndLeavesNoConnection(t *testing.T) {
 	var macs [2][6]byte
 	for i, ns := range l.Nodes {
 		h := testnet.Handle(t, ns)
-		testnet.Up(t, h, "lo", "10.97.0.100/32", "2001:db8:97::100/128")
+		testnet.LinkUp(t, h, "lo", "10.97.0.100/32", "2001:db8:97::100/128")
 		eth0, err := h.LinkByName("eth0")
 		if err != nil {
 			t.Fatal(err)

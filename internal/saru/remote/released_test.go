@@ -19,7 +19,7 @@ func TestReleasedRequests(t *testing.T) {
 		for i, frame := range released.Lines(t, "0.2.0/requests") {
 			d := newTestDirector(t, nil)
 			d.Handle = func(_ context.Context, r *Request) ([]byte, error) {
-				all = append(all, released.Values(fmt.Sprint(i+1), r)...)
+				all = append(all, released.FieldValues(fmt.Sprint(i+1), r)...)
 				return []byte("answer"), nil
 			}
 			conn := d.dial()
@@ -40,10 +40,10 @@ func TestReleasedRequests(t *testing.T) {
 			conn.Close()
 			d.serving.Wait()
 		}
-		released.Keep(t, "0.2.0/contents", all)
+		released.CheckOffered(t, "0.2.0/contents", all)
 	})
 }
 
 func TestReleasedFields(t *testing.T) {
-	released.Keep(t, "fields", append(released.Fields(t, "request", Request{}), released.Fields(t, "head", answerHeader{})...))
+	released.CheckOffered(t, "fields", append(released.JSONFields(t, "request", Request{}), released.JSONFields(t, "head", answerHeader{})...))
 }

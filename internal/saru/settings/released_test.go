@@ -12,8 +12,8 @@ import (
 
 // Every released key still exists, with the same type and default.
 func TestReleasedKeys(t *testing.T) {
-	released.Keep(t, "keys", released.Defaults(t, DefaultFile()))
-	released.Keep(t, "types", released.Keys(t, File{}))
+	released.CheckOffered(t, "keys", released.ConfigDefaults(t, DefaultFile()))
+	released.CheckOffered(t, "types", released.ConfigKeys(t, File{}))
 }
 
 // Each line of the list sets keys to values that packaging/saru.toml of a release names. The
@@ -36,5 +36,5 @@ func TestReleasedValues(t *testing.T) {
 			shapes = append(shapes, line+" has the shape "+ShapeText(cfg.Shares[0].Shape()))
 		}
 	}
-	released.Keep(t, "shapes", shapes)
+	released.CheckOffered(t, "shapes", shapes)
 }

@@ -16,20 +16,20 @@ func TestReleasedFields(t *testing.T) {
 	for name, v := range map[string]any{
 		"status": api.Status{}, "conns": api.Conn{}, "trace": api.TraceEvent{}, "barrier": api.Barrier{}, "handshakes": api.Handshakes{}, "resync": api.Resynced{},
 	} {
-		all = append(all, released.Fields(t, name, v)...)
+		all = append(all, released.JSONFields(t, name, v)...)
 	}
-	released.Keep(t, "fields", all)
+	released.CheckOffered(t, "fields", all)
 }
 
 func TestReleasedMetricsAndRoutes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := start(t, peertest.New(1), 1, sourcetest.New())
 		st := n.Status()
-		released.Fill(&st)
-		released.Keep(t, "metrics", append(
+		released.FillFields(&st)
+		released.CheckOffered(t, "metrics", append(
 			released.Metrics(t, metrics.Handler("syncd", n.Scrape)), // with what no status has
 			released.Metrics(t, metrics.Handler("syncd", func(s *metrics.Sink) error { st.Scrape(s); return nil }))...,
 		))
-		released.Routes(t, "routes", n.Handler())
+		released.CheckRoutes(t, "routes", n.Handler())
 	})
 }

@@ -10,7 +10,7 @@ import (
 
 // A released key is there, and one that is left out means what it did.
 func TestReleasedKeys(t *testing.T) {
-	released.Keep(t, "keys", released.Defaults(t, DefaultFile()))
+	released.CheckOffered(t, "keys", released.ConfigDefaults(t, DefaultFile()))
 }
 
 // Each line of the list sets keys to values that packaging/syncd.toml of a release

@@ -90,7 +90,7 @@ func kernelIsTooOldForBPF() bool { return strings.HasPrefix(rawsys.KernelRelease
 
 func TestAutoTakesBPFOrSaysWhyNot(t *testing.T) {
 	need.Guest(t, need.CountedClock)
-	need.Core(t)
+	need.EveryKernel(t)
 	s, log := newSwitch(t, loadPrograms(Auto))
 	must(t, s.useStockSource())
 	if kernelIsTooOldForBPF() {

@@ -14,9 +14,9 @@ import (
 
 // needs is what a test and its fixtures declare with package need.
 type needs struct {
-	root, realTime    bool
-	alone, long, core bool
-	virtual           bool // The test calls synctest.Test.
+	root, realTime             bool
+	allCPUs, long, everyKernel bool
+	virtualTime                bool // The test calls synctest.Test.
 
 	// kind is the test's kind of guest, or empty if it runs in none.
 	kind need.Kind
@@ -32,7 +32,7 @@ type needs struct {
 
 var kinds = map[string]need.Kind{
 	"need.Plain": need.Plain, "need.Cluster": need.Cluster, "need.SingleCPU": need.SingleCPU,
-	"need.CountedClock": need.CountedClock, "need.Own": need.Own,
+	"need.CountedClock": need.CountedClock, "need.Dedicated": need.Dedicated,
 }
 
 // needsOf collects the declarations of a test and of all functions that it calls.
@@ -43,7 +43,7 @@ func (s *sources) needsOf(test *function) (n needs, err error) {
 		for _, c := range queue[0].calls {
 			switch {
 			case c.pkg == "testing/synctest" && c.name == "Test":
-				n.virtual = true
+				n.virtualTime = true
 			case c.pkg == s.module+"/test/need":
 				if err := n.declare(c.name, c.args); err != nil {
 					return n, fmt.Errorf("%v: need.%s: %w", s.files.Position(c.pos), c.name, err)
@@ -70,12 +70,12 @@ func (n *needs) declare(name string, args []ast.Expr) error {
 		n.root = true
 	case "RealTime":
 		n.realTime = true
-	case "Alone":
-		n.alone = true
+	case "AllCPUs":
+		n.allCPUs = true
 	case "Long":
 		n.long = true
-	case "Core":
-		n.core = true
+	case "EveryKernel":
+		n.everyKernel = true
 	case "Kernel", "IPVS", "Guest":
 		kind, err := parseKind(args, 1)
 		n.root, n.kind, n.onlyGuest = true, cmp.Or(n.kind, kind), n.onlyGuest || name != "Kernel"

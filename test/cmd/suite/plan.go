@@ -36,7 +36,7 @@ const (
 type selection struct {
 	target      string
 	kernels     []string // get all tests
-	coreKernels []string // get the tests that declare need.Core
+	coreKernels []string // get the tests that declare need.EveryKernel
 	only        regexp.Regexp
 }
 
@@ -66,7 +66,7 @@ func (s *selection) places(n needs) (places []place) {
 		return places
 	}
 	kernels := s.kernels
-	if n.core {
+	if n.everyKernel {
 		kernels = slices.Concat(kernels, s.coreKernels)
 	}
 	for _, kernel := range kernels {
@@ -103,12 +103,12 @@ func (s *selection) groupTests(p *testPackage) (jobs []job) {
 	for _, test := range p.tests {
 		for _, at := range s.places(p.needs[test]) {
 			_, kind := at.split()
-			j := job{place: at, pkg: p, alone: p.needs[test].alone && at.guest() && kind != need.CountedClock}
+			j := job{place: at, pkg: p, alone: p.needs[test].allCPUs && at.guest() && kind != need.CountedClock}
 			if !s.only.MatchString(j.String() + " " + test) {
 				continue
 			}
 			i := slices.IndexFunc(jobs, func(other job) bool { return other.place == at && other.alone == j.alone })
-			if i < 0 || kind == need.Own {
+			if i < 0 || kind == need.Dedicated {
 				i, jobs = len(jobs), append(jobs, j)
 			}
 			jobs[i].tests = append(jobs[i].tests, test)

@@ -46,7 +46,7 @@ func (r *result) checkDeclarations() string {
 	switch planned := r.job.pkg.needs[r.test]; {
 	case r.wantsGuest && planned.kind == "":
 		return "this test needs a guest, but no target gives it one: declare that in the test or in a function that it calls, not in a method"
-	case planned.virtual && r.realTime != "":
+	case planned.virtualTime && r.realTime != "":
 		return "this test calls synctest.Test, but needs real time: divide it into two tests"
 	}
 	return ""

@@ -6,4 +6,4 @@ import (
 	"saru/test/released"
 )
 
-func TestBesideTheReleasedVersion(t *testing.T) { released.Beside(t, "released") }
+func TestBesideTheReleasedVersion(t *testing.T) { released.RunMixedVersionTest(t, "released") }
