@@ -1,49 +1,49 @@
-// Package partition decides which director accepts a packet. The flow space is cut
-// into buckets, and every bucket has at most one owner.
+// Package partition decides which director accepts a packet. A hash divides the flows into
+// buckets, and every bucket has at most one owner.
 //
-// The package is pure: sets of buckets, their assignment to directors, and the
-// bucket of a packet. The packages below it enforce a share in the kernel.
+// The package does no I/O. It has sets of buckets, their assignment to directors, and the
+// bucket of a packet. Its subpackages make the kernel admit only a director's own buckets.
 //
-// # A packet's fate
+// # A packet's path
 //
 // The functions of nft do not see packets. Each builds the rules for its step.
 //
-//	the router asks for the VIP's MAC        lan/answer.go     answerARP, answerND
+//	the router asks for the VIP's MAC        lan/answer.go  answerARP, answerND
 //	  │ the master answers with the shared MAC
-//	the switch floods the frame to all       lan/arp.go        openARP joins the MAC
+//	the switch floods the frame to all       lan/arp.go     openARP
 //	  │ the kernel marks it "for another host"
-//	for a VIP?              no: untouched    nft/admit.go      ingress
+//	for a VIP?            no: untouched      nft/admit.go   ingressChains
 //	  │
-//	which service, so which Division?        nft/judge.go      judge, services
+//	which service, so which Division?        nft/decide.go  decisionChains, serviceDispatchRules
 //	  │
-//	does it open a flow?    cut off: drop    nft/judge.go      flowChains
+//	does it open a flow?  truncated: drop    nft/decide.go  flowChains
 //	  │
-//	which bucket?                            nft/family.go     bucketOf
+//	which bucket?                            nft/family.go  computeBucket
 //	  │
-//	whose bucket?           another's: drop  nft/stage.go      judgement
-//	  │                                      nft/share.go      verdict
-//	is the bucket moving?   new flow: drop   nft/judge.go      moves
+//	whose bucket?         another's: drop    nft/stage.go   verdictRules
+//	  │                                      nft/apply.go   verdictFor
+//	is the bucket moving? new flow: drop     nft/decide.go  movingChains
 //	  │
-//	is the lease live?      no: drop         nft/admit.go      ours, leased
+//	is the lease live?    no: drop           nft/admit.go   oursChain, matchLeased
 //	  │
-//	mark it "for this host"                  nft/admit.go      gate
+//	mark it "for this host"                  nft/admit.go   gateChain
 //	  │
-//	IPVS, or a local socket                  nft/admit.go      input
+//	IPVS, or a local socket                  nft/admit.go   inputChains
 //	  │
-//	unknown connection of a bucket           nft/silence.go    mute, backstop
+//	unknown connection of a bucket           nft/settle.go  muteChains, backstopChains
 //	that has just moved: no reset
 //
 // The variants change one part each:
 //
-//	mode forward     one director gets the frame     forward/program.go  assemble
-//	                 and forwards it to the owner    nft/forwarder.go    hand
-//	backend nfqueue  user space finds the bucket     queue/reader.go     answer
-//	                                                 queue/share.go      accept
-//	backend bpf      one program does all steps      bpf/filter.bpf.c    saru_admit
+//	mode forward     one director gets the frame   forward/program.go      assembleFence
+//	                 and forwards it to the owner  nft/forwarder_table.go  familyChains
+//	backend nfqueue  user space finds the bucket   queue/reader.go         sendVerdicts
+//	                                               queue/share.go          accept
+//	backend bpf      one program does all steps    bpf/filter.bpf.c        saru_admit
 //	                 up to "for this host"
-//	LVS-NAT          replies are judged, mirrored    nft/inside.go       judgeInside
-//	fragments        judged after reassembly         nft/admit.go        input
-//	services change  two plans judge them            nft/stage.go        judgement
+//	LVS-NAT          replies are hashed mirrored   nft/inside.go           insideDecisionChains
+//	fragments        decided after reassembly      nft/admit.go            inputChains
+//	services change  two plans decide together     nft/stage.go            verdictRules
 //
 // [Divider.Decide] is the same decision in Go, and the place to start reading:
 //
@@ -56,12 +56,10 @@
 //
 // What must hold:
 //
-//   - an assignment gives every bucket to exactly one of the members, each
-//     member has its exact proportion rounded down or up, and no assignment
-//     with such shares moves fewer buckets;
-//   - the same input gives the same assignment, and the same decision, on
-//     every director;
-//   - Divider.Decide equals what the kernel's rules do, for every packet;
-//   - two directors with a ruling plan in common never both open a flow, and a
-//     Change does not affect a service on which its plans agree.
+//   - An assignment gives every bucket to exactly one member. Each member has its exact
+//     proportion, rounded down or up, and no other such assignment moves fewer buckets.
+//   - The same input gives the same assignment and the same decision on every director.
+//   - Divider.Decide agrees with the kernel's rules for every packet.
+//   - Two directors with a ruling plan in common never both admit a new flow.
+//   - A Change does not affect a service on which its plans agree.
 package partition

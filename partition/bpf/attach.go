@@ -12,67 +12,73 @@ import (
 	"saru/internal/nl"
 )
 
-// ErrXDP reports an interface that cannot take the XDP program. The error says why.
+// ErrXDP reports that the XDP program cannot be attached to an interface. The wrapping error
+// gives the reason.
 var ErrXDP = errors.New("cannot attach an XDP program")
 
-// legacy is the program's place on kernels without tcx. It is early, because another
-// filter's verdict would hide frames from it.
-var legacy = nl.IngressKind{Name: "filter", Priority: 0x100}
+// earlyClsact is the program's place on kernels without tcx. It has an early priority, because
+// another filter's verdict would hide frames from the program.
+var earlyClsact = nl.IngressKind{Name: "filter", Priority: 0x100}
 
-// late is the place for Options.Late, behind the programs of package forward.
-var late = nl.IngressKind{Name: "late-filter", Priority: 0x5c00}
+// lateClsact is the place for Options.Late, after the programs of package forward.
+var lateClsact = nl.IngressKind{Name: "late-filter", Priority: 0x5c00}
 
-// Tidy removes the programs that a crash left and no share needs, and returns where they
-// were. They would drop another backend's packets. Only clsact outlives a process.
+// Tidy removes the programs that a crash left and that no share needs, and returns where they
+// were. Such programs would drop another backend's packets. Only a program in clsact outlives
+// its process.
 func Tidy(needed func(device string, share int) bool) (removed []string, err error) {
-	return legacy.Tidy(needed)
+	return earlyClsact.Tidy(needed)
 }
 
 // TidyLate is Tidy for programs that were attached with Options.Late.
 func TidyLate(needed func(device string, share int) bool) (removed []string, err error) {
-	return late.Tidy(needed)
+	return lateClsact.Tidy(needed)
 }
 
-// A port is an interface with the programs attached to it.
-type port struct {
+// An attachment is an interface with the programs that are attached to it.
+type attachment struct {
 	device   netlink.Link
-	tcx, xdp hook
+	tcx, xdp linkHook
 	clsact   *nl.IngressFilter
-	clsactID int  // of the program there; 0 if tcx is used
-	late     bool // never use tcx, which runs before clsact
+	// clsactID is the ID of the program in clsact, or 0 if tcx is used.
+	clsactID int
+	// late forbids tcx, which runs before clsact.
+	late bool
 }
 
 // attach puts the programs in place. It replaces earlier ones without a gap.
-func (p *port) attach(programs map[string]*ebpf.Program) error {
+func (p *attachment) attach(programs map[string]*ebpf.Program) error {
 	device := p.device.Attrs()
-	err := p.tcx.set(programs[admit], func(prog *ebpf.Program) (link.Link, error) {
+	err := p.tcx.setProgram(programs[admitProgram], func(prog *ebpf.Program) (link.Link, error) {
 		if p.late {
 			return nil, ebpf.ErrNotSupported
 		}
 		return link.AttachTCX(link.TCXOptions{Program: prog, Interface: device.Index, Attach: ebpf.AttachTCXIngress, Anchor: link.Head()})
 	})
-	if errors.Is(err, ebpf.ErrNotSupported) { // before Linux 6.6
-		if err = p.clsact.Attach(programs[admit].FD()); err == nil {
+	// Kernels before Linux 6.6 have no tcx.
+	if errors.Is(err, ebpf.ErrNotSupported) {
+		if err = p.clsact.Attach(programs[admitProgram].FD()); err == nil {
 			p.clsactID, err = p.clsact.Program()
 		}
 	}
 	if err != nil {
 		return fmt.Errorf("bpf: attach to %s: %w", device.Name, err)
 	}
-	if programs[refuse] == nil {
+	if programs[refuseProgram] == nil {
 		return nil
 	}
 	// Never in generic mode, which is slower than tc alone.
-	if err := p.xdp.set(programs[refuse], func(prog *ebpf.Program) (link.Link, error) {
+	if err := p.xdp.setProgram(programs[refuseProgram], func(prog *ebpf.Program) (link.Link, error) {
 		return link.AttachXDP(link.XDPOptions{Program: prog, Interface: device.Index, Flags: link.XDPDriverMode})
 	}); err != nil {
-		return fmt.Errorf("%w to %s: %s", ErrXDP, device.Name, whyNoXDP(err, device.MTU))
+		return fmt.Errorf("%w to %s: %s", ErrXDP, device.Name, explainXDPError(err, device.MTU))
 	}
 	return nil
 }
 
-// whyNoXDP explains an error of the kernel, which gives only a number for a link.
-func whyNoXDP(err error, mtu int) string {
+// explainXDPError explains why attaching failed. For a BPF link the kernel returns only an
+// errno.
+func explainXDPError(err error, mtu int) string {
 	switch {
 	case errors.Is(err, unix.EBUSY), errors.Is(err, unix.EEXIST):
 		return "it has one already, of another share or another tool"
@@ -82,22 +88,23 @@ func whyNoXDP(err error, mtu int) string {
 	return fmt.Sprintf("its driver refuses (%v); the usual causes are the MTU (%d), LRO and too few queues", err, mtu)
 }
 
-// intact reports whether the programs are where attach put them.
-func (p *port) intact() (bool, error) {
+// isIntact reports whether the programs are where attach put them.
+func (p *attachment) isIntact() (bool, error) {
 	if p.clsactID != 0 {
 		if id, err := p.clsact.Program(); id != p.clsactID {
 			return false, err
 		}
 	}
-	if ok, err := p.tcx.intact(); !ok {
+	if ok, err := p.tcx.isIntact(); !ok {
 		return false, err
 	}
-	return p.xdp.intact()
+	return p.xdp.isIntact()
 }
 
-// preceded counts tcx programs, because reading their names needs CAP_SYS_ADMIN. It is a
-// hint, so an error means no.
-func (p *port) preceded(ours int) bool {
+// isPreceded reports whether another tool's program may run before ours. ours is the most
+// programs that saru may have attached. It only counts the tcx programs, because reading their
+// names needs CAP_SYS_ADMIN. The result is a hint, so an error yields false.
+func (p *attachment) isPreceded(ours int) bool {
 	if p.clsactID != 0 {
 		if is, _ := p.clsact.Preceded(); is {
 			return true
@@ -108,23 +115,27 @@ func (p *port) preceded(ours int) bool {
 	return err == nil && len(tcx.Programs) > max(ours, 0) && tcx.Programs[0].ID != p.tcx.program
 }
 
-func (p *port) detach() error { return errors.Join(p.xdp.close(), p.tcx.close(), p.clsact.Detach()) }
+func (p *attachment) detach() error {
+	return errors.Join(p.xdp.close(), p.tcx.close(), p.clsact.Detach())
+}
 
-// A hook holds a program by a BPF link, which ends with the process. The zero hook is
-// unused.
-type hook struct {
+// A linkHook attaches a program through a BPF link, which ends with the process. The zero
+// value is not attached.
+type linkHook struct {
 	link    link.Link
 	program ebpf.ProgramID
 }
 
-// set keeps the link if it can: many drivers take the interface down for a new XDP link.
-func (h *hook) set(prog *ebpf.Program, attach func(*ebpf.Program) (link.Link, error)) error {
+// setProgram attaches prog. It updates the existing link if it can, because many drivers take
+// the interface down for a new XDP link.
+func (h *linkHook) setProgram(prog *ebpf.Program, attach func(*ebpf.Program) (link.Link, error)) error {
 	if h.link == nil || h.link.Update(prog) != nil {
 		fresh, err := attach(prog)
 		if err != nil {
 			return err
 		}
-		h.close() // somebody has detached it
+		// Any old link has been detached by another program.
+		h.close()
 		h.link = fresh
 	}
 	info, err := h.link.Info()
@@ -134,7 +145,7 @@ func (h *hook) set(prog *ebpf.Program, attach func(*ebpf.Program) (link.Link, er
 	return err
 }
 
-func (h *hook) intact() (bool, error) {
+func (h *linkHook) isIntact() (bool, error) {
 	if h.link == nil {
 		return true, nil
 	}
@@ -146,7 +157,7 @@ func (h *hook) intact() (bool, error) {
 	return attached && info.Program == h.program, nil
 }
 
-func (h *hook) close() error {
+func (h *linkHook) close() error {
 	if h.link == nil {
 		return nil
 	}

@@ -10,20 +10,22 @@ import (
 	"saru/partition/nft"
 )
 
-// staging is the stage of the attached programs. The share has two slots for it, used in
-// turn: the programs of the last change run until those of the next replace them.
-type staging struct {
-	mu        sync.Mutex
-	slot      *atomic.Uint32 // in the mapped share; nil once that is unmapped
+// A stageState tracks the stage of the attached programs. The shared memory has two slots for
+// the stage, which are used in turn, because the previous change's programs run until the new
+// ones replace them.
+type stageState struct {
+	mu sync.Mutex
+	// slot points into the shared memory, and is nil once that is unmapped.
+	slot      *atomic.Uint32
 	stage     partition.Stage
 	preparing bool
 }
 
-// Prepare is that of nft.Filter. Call it in the network namespace of Open.
+// Prepare is like [nft.Filter.Prepare]. Call it in the network namespace of Open.
 func (f *Filter) Prepare(from, to partition.Plan) error {
-	f.replacing.Lock()
-	defer f.replacing.Unlock()
-	if f.state == nil {
+	f.programsMu.Lock()
+	defer f.programsMu.Unlock()
+	if f.maps == nil {
 		return errClosed
 	}
 	if intact, err := f.verify(); !intact { // new programs would hide that the share was closed
@@ -35,7 +37,7 @@ func (f *Filter) Prepare(from, to partition.Plan) error {
 	if err != nil {
 		return fmt.Errorf("bpf: %w", err)
 	}
-	loaded, err := f.load(change, 1-f.slot)
+	loaded, err := f.load(change, 1-f.stageSlot)
 	if err != nil {
 		return err
 	}
@@ -43,20 +45,21 @@ func (f *Filter) Prepare(from, to partition.Plan) error {
 	if err := f.companion.Prepare(from, to); err != nil {
 		return err
 	}
-	f.begin(change)
+	f.beginChange(change)
 	return f.attach(loaded)
 }
 
-// begin makes c the change of the next programs.
-func (f *Filter) begin(c *partition.Change) {
-	f.change, f.slot = c, 1-f.slot
+// beginChange makes c the change for which the next programs are loaded, in the other stage
+// slot.
+func (f *Filter) beginChange(c *partition.Change) {
+	f.change, f.stageSlot = c, 1-f.stageSlot
 	f.staging.mu.Lock()
 	defer f.staging.mu.Unlock()
-	f.staging.slot, f.staging.stage = &f.state.share.stages[f.slot], partition.Prepared
+	f.staging.slot, f.staging.stage = &f.maps.share.stages[f.stageSlot], partition.Prepared
 	f.staging.slot.Store(uint32(partition.Prepared))
 }
 
-// Enter is that of nft.Filter. It succeeds even if no datagram reaches the table, which
+// Enter is like [nft.Filter.Enter]. It succeeds even if no datagram reaches the table, which
 // then suppresses no resets for the change.
 func (f *Filter) Enter(stage partition.Stage) error {
 	s := &f.staging
@@ -68,33 +71,34 @@ func (f *Filter) Enter(stage partition.Stage) error {
 	case s.preparing:
 		return nft.ErrPreparing
 	}
-	err := f.companion.Enter(stage) // first, or a newly admitted packet could be reset
+	// The table comes first, or a newly admitted packet could be reset.
+	err := f.companion.Enter(stage)
 	s.stage = stage
 	s.slot.Store(uint32(stage))
 	return err
 }
 
-func (s *staging) setPreparing(is bool) partition.Stage {
+func (s *stageState) setPreparing(preparing bool) partition.Stage {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.preparing = is
+	s.preparing = preparing
 	return s.stage
 }
 
-// intact reports whether the share has the stage that was entered.
-func (s *staging) intact() bool {
+// isIntact reports whether the shared memory still has the stage that was entered.
+func (s *stageState) isIntact() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.slot.Load() == uint32(s.stage)
 }
 
-func (s *staging) restore() {
+func (s *stageState) restore() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.slot.Store(uint32(s.stage))
 }
 
-func (s *staging) close() {
+func (s *stageState) close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.slot = nil

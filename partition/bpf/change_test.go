@@ -15,15 +15,15 @@ import (
 func TestApplyWaitsForNoProgram(t *testing.T) {
 	f, err := newHost(t).open("lan0", 1, Options{})
 	must(t, err)
-	f.replacing.Lock()
-	defer f.replacing.Unlock()
+	f.programsMu.Lock()
+	defer f.programsMu.Unlock()
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	all := partition.FullSet(1)
 	want := nft.Desired{Open: all, Rest: all}
 	must(t, f.Settle(&all, time.Minute))
 	must(t, f.Apply(want))
-	if got := f.state.share.get(); got != want {
+	if got := f.maps.share.loadBuckets(); got != want {
 		t.Errorf("the program has %v", got)
 	}
 }
@@ -60,9 +60,9 @@ func FuzzJudge(f *testing.F) {
 		must(t, err)
 		r := newChangingRig(t, c)
 		for b := range c.From.Buckets {
-			r.share.holdings[b].Store(pick[uint32](g, notHeld, inMotion, owned))
+			r.share.holdings[b].Store(pick[uint32](g, holdingForeign, holdingMoving, holdingOurs))
 		}
-		held := r.share.get()
+		held := r.share.loadBuckets()
 		superseded := map[partition.Flow]bool{}
 		for range 2000 {
 			packet, stage := g.packet(), partition.Stage(g.IntN(4))
@@ -73,18 +73,18 @@ func FuzzJudge(f *testing.F) {
 			}
 			r.share.stages[0].Store(uint32(stage))
 			if v.Holding != partition.Foreign {
-				r.expect(refuse, packet, "untouched")
+				r.expect(refuseProgram, packet, "untouched")
 			}
 			switch moving := v.Holding == partition.InMotion; {
 			case !v.Admits():
-				r.expect(admit, packet, "foreign")
+				r.expect(admitProgram, packet, "foreign")
 				if moving && p.Opens {
 					superseded[p.Flow()] = true
 				}
 			case moving && superseded[p.Flow()]:
-				r.expect(admit, packet, "superseded")
+				r.expect(admitProgram, packet, "superseded")
 			default:
-				r.expect(admit, packet, "accepted")
+				r.expect(admitProgram, packet, "accepted")
 			}
 		}
 	})

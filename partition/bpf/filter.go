@@ -21,40 +21,47 @@ type Options struct {
 	// program. Many drivers take the link down for a moment at Open and at Close.
 	XDP bool
 
-	// Late runs the program behind a forward.Relabeler.
+	// Late makes the program run after a forward.Relabeler.
 	Late bool
 }
 
 var errClosed = fmt.Errorf("bpf: %w", os.ErrClosed)
 
-// A Filter is the programs of one share, and their lease. Its methods may be called from
-// several goroutines. Arm, Confirm and Apply do not wait while the others talk to the kernel.
+// A Filter holds the programs of one share, and their lease. Its methods are safe for
+// concurrent use. Arm, Confirm and Apply do not wait for the other methods' system calls.
 type Filter struct {
 	options   Options
 	companion nft.Companion
 	lease     lease
-	namespace string // of the network, as namespace returns it
+	// namespace identifies the network namespace of Open.
+	namespace string
 	cfg       nft.Config
-	staging   staging
+	staging   stageState
 
-	// replacing serialises all that replaces or removes the programs. It comes before mu.
-	replacing sync.Mutex
-	change    *partition.Change
-	slot      uint8 // of the change's stage in the share
+	// programsMu serialises everything that replaces or removes the programs. It is taken
+	// before mu.
+	programsMu sync.Mutex
+	change     *partition.Change
+	// stageSlot is the index of the change's stage in the shared memory.
+	stageSlot uint8
 
-	mu      sync.Mutex
-	state   *state // nil when closed; written under both locks
-	routing *netlink.Handle
-	ports   map[string]*port // by interface name
+	mu sync.Mutex
+	// maps is nil once the Filter is closed. It is written only while both locks are held.
+	maps        *persistentMaps
+	routeHandle *netlink.Handle
+	// attachments is keyed by interface name.
+	attachments map[string]*attachment
 
-	// holding is all that Apply needs. It comes last, and is never held across a system call.
-	holding  sync.Mutex
-	attached bool // all ports have the programs of change
+	// bucketsMu is the only lock that Apply needs. It is taken last, and is never held across
+	// a system call.
+	bucketsMu sync.Mutex
+	// attached is set if all interfaces have the programs for change.
+	attached bool
 	applied  nft.Desired
 }
 
-// Open attaches the programs, closed, and replaces those that a crash left. If it fails,
-// it leaves nothing in the kernel.
+// Open attaches the programs with all buckets closed, and replaces programs that a crash left.
+// If it fails, it leaves nothing in the kernel.
 func Open(cfg nft.Config, o Options) (_ *Filter, err error) {
 	switch {
 	case cfg.Queues != nil:
@@ -62,7 +69,7 @@ func Open(cfg nft.Config, o Options) (_ *Filter, err error) {
 	case cfg.Own && (o.XDP || cfg.Inside != nil):
 		return nil, errors.New("bpf: XDP and LVS-NAT need a shared MAC")
 	}
-	f := &Filter{cfg: cfg, options: o, lease: lease{length: cfg.Lease}, ports: map[string]*port{}}
+	f := &Filter{cfg: cfg, options: o, lease: lease{length: cfg.Lease}, attachments: map[string]*attachment{}}
 	if f.lease.now, err = bootClock(); err != nil {
 		return nil, err
 	}
@@ -78,11 +85,11 @@ func Open(cfg nft.Config, o Options) (_ *Filter, err error) {
 			err = errors.Join(err, f.Close())
 		}
 	}()
-	if f.state, err = newState(cfg.Plan.Buckets); err != nil {
+	if f.maps, err = newPersistentMaps(cfg.Plan.Buckets); err != nil {
 		return nil, err
 	}
-	f.lease.end = &f.state.share.leaseEnd
-	if f.routing, err = netlink.NewHandle(unix.NETLINK_ROUTE); err != nil {
+	f.lease.deadline = &f.maps.share.leaseEnd
+	if f.routeHandle, err = netlink.NewHandle(unix.NETLINK_ROUTE); err != nil {
 		return nil, fmt.Errorf("bpf: open a netlink socket: %w", err)
 	}
 	if err := f.install(&cfg.Plan); err != nil {
@@ -93,106 +100,108 @@ func Open(cfg nft.Config, o Options) (_ *Filter, err error) {
 
 func namespace() (string, error) { return os.Readlink("/proc/thread-self/ns/net") }
 
-// install closes the share and replaces the programs. A nil next keeps the plan.
-// The caller holds replacing.
+// install closes all buckets and replaces the programs. If next is nil, the plan stays. The
+// caller holds programsMu.
 func (f *Filter) install(next *partition.Plan) error {
-	if f.state == nil {
+	if f.maps == nil {
 		return errClosed
 	}
-	f.shut()
+	f.closeBuckets()
 	if next != nil {
 		d, err := partition.NewDivider(*next)
 		if err != nil {
 			return fmt.Errorf("bpf: %w", err)
 		}
-		f.begin(d.IdentityChange())
+		f.beginChange(d.IdentityChange())
 	}
 	f.staging.restore()
-	loaded, err := f.load(f.change, f.slot)
+	loaded, err := f.load(f.change, f.stageSlot)
 	if err != nil {
 		return err
 	}
-	defer loaded.Close() // the kernel keeps what is attached
+	// The kernel keeps its own references to the attached programs.
+	defer loaded.Close()
 	return f.attach(loaded)
 }
 
-// shut closes the share until programs are attached again.
-func (f *Filter) shut() {
-	f.holding.Lock()
-	defer f.holding.Unlock()
+// closeBuckets ends the lease and closes all buckets until programs are attached again.
+func (f *Filter) closeBuckets() {
+	f.bucketsMu.Lock()
+	defer f.bucketsMu.Unlock()
 	f.lease.revoke()
 	f.attached, f.applied = false, nft.Desired{}
-	f.state.share.set(f.applied)
+	f.maps.share.storeBuckets(f.applied)
 }
 
-// load finds the ports, and returns verified programs for them.
+// load looks up the interfaces, and loads the programs for them into the kernel.
 func (f *Filter) load(c *partition.Change, slot uint8) (*ebpf.Collection, error) {
 	// A link names its interface by index, in the namespace of the calling thread.
 	if here, _ := namespace(); here != f.namespace {
 		return nil, errors.New("bpf: called outside the filter's network namespace")
 	}
-	inside, err := f.findPort(f.cfg.Interface)
+	inside, err := f.resolveInterface(f.cfg.Interface)
 	if err == nil && f.cfg.Inside != nil {
-		inside, err = f.findPort(f.cfg.Inside.Interface)
+		inside, err = f.resolveInterface(f.cfg.Inside.Interface)
 	}
 	if err != nil {
 		return nil, err
 	}
-	return load(f.state, c, slot, lanOf(&f.cfg, inside, f.companion.Pass()), f.options.XDP)
+	return loadPrograms(f.maps, c, slot, lanConstants(&f.cfg, inside, f.companion.Pass()), f.options.XDP)
 }
 
-// attach replaces the programs of all ports. If it fails, it closes the share.
+// attach replaces the programs on all interfaces. If it fails, it closes all buckets.
 func (f *Filter) attach(loaded *ebpf.Collection) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for _, p := range f.ports {
+	for _, p := range f.attachments {
 		if err := p.attach(loaded.Programs); err != nil {
-			f.shut()
+			f.closeBuckets()
 			return err
 		}
 	}
-	f.holding.Lock()
-	defer f.holding.Unlock()
+	f.bucketsMu.Lock()
+	defer f.bucketsMu.Unlock()
 	f.attached = true
 	return nil
 }
 
-// findPort makes f.ports[name] the interface that has this name now.
-func (f *Filter) findPort(name string) (ifindex int, err error) {
+// resolveInterface makes f.attachments[name] refer to the interface that has this name now.
+func (f *Filter) resolveInterface(name string) (ifindex int, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	device, err := f.routing.LinkByName(name)
+	device, err := f.routeHandle.LinkByName(name)
 	if err != nil {
 		return 0, fmt.Errorf("bpf: interface %q: %w", name, err)
 	}
 	ifindex = device.Attrs().Index
-	if old := f.ports[name]; old != nil {
+	if old := f.attachments[name]; old != nil {
 		if old.device.Attrs().Index == ifindex {
 			return ifindex, nil
 		}
 		err = old.detach()
 	}
-	place := legacy
+	place := earlyClsact
 	if f.options.Late {
-		place = late
+		place = lateClsact
 	}
-	f.ports[name] = &port{device: device, clsact: place.On(f.routing, device, f.cfg.ShareID), late: f.options.Late}
+	f.attachments[name] = &attachment{device: device, clsact: place.On(f.routeHandle, device, f.cfg.ShareID), late: f.options.Late}
 	return ifindex, err
 }
 
-// Reset closes the share, and puts the programs and the table in place again. Call it in
-// the network namespace of Open.
+// Reset closes all buckets, and installs the programs and the table again. Call it in the
+// network namespace of Open.
 func (f *Filter) Reset() error {
-	f.replacing.Lock()
-	defer f.replacing.Unlock()
+	f.programsMu.Lock()
+	defer f.programsMu.Unlock()
 	return errors.Join(f.install(nil), f.companion.Reset())
 }
 
-// Replan is Reset with another plan of as many buckets. After nft.ErrUnknown the share is
-// closed until a Reset succeeds. After any other error nothing has changed.
+// Replan is Reset with another plan, which must have the same number of buckets. After
+// nft.ErrUnknown all buckets stay closed until a Reset succeeds. After any other error nothing
+// has changed.
 func (f *Filter) Replan(p partition.Plan) error {
-	f.replacing.Lock()
-	defer f.replacing.Unlock()
+	f.programsMu.Lock()
+	defer f.programsMu.Unlock()
 	tableErr := f.companion.Replan(p)
 	if tableErr != nil && !errors.Is(tableErr, nft.ErrUnknown) {
 		return tableErr
@@ -203,28 +212,29 @@ func (f *Filter) Replan(p partition.Plan) error {
 	return tableErr
 }
 
-// Arm is that of nft.Filter. It does not notice a missing program; Verify does.
-func (f *Filter) Arm(n uint64) error { return f.checked(f.lease.arm(n)) }
+// Arm is like [nft.Filter.Arm]. It does not notice a missing program; Verify does.
+func (f *Filter) Arm(n uint64) error { return f.orTableGone(f.lease.arm(n)) }
 
-// checked returns the result of arming, or nft.ErrGone if the table is gone.
-func (f *Filter) checked(err error) error {
+// orTableGone returns err unless it is nil. It then returns nft.ErrGone if the companion's
+// table is missing.
+func (f *Filter) orTableGone(err error) error {
 	if err == nil && f.companion.Gone() {
 		return nft.ErrGone
 	}
 	return err
 }
 
-// Confirm is that of nft.Filter.
+// Confirm is like [nft.Filter.Confirm].
 func (f *Filter) Confirm(n uint64) error { return f.lease.confirm(n) }
 
-// Renewable returns nil: a renewal is a store to memory.
+// Renewable always returns nil, because a renewal is only a store to memory.
 func (f *Filter) Renewable() error { return nil }
 
 // Apply makes the program admit d while the lease lives. It waits for no transaction of
 // nftables. The error is nft.ErrGone if the last Reset or Replan could not attach.
 func (f *Filter) Apply(d nft.Desired) error {
-	f.holding.Lock()
-	defer f.holding.Unlock()
+	f.bucketsMu.Lock()
+	defer f.bucketsMu.Unlock()
 	switch {
 	case !d.Rest.Contains(d.Open):
 		return errors.New("bpf: every bucket of Open must be in Rest, too")
@@ -234,11 +244,11 @@ func (f *Filter) Apply(d nft.Desired) error {
 		return fmt.Errorf("bpf: the program is not attached: %w", nft.ErrGone)
 	}
 	f.applied = d
-	f.state.share.set(d)
+	f.maps.share.storeBuckets(d)
 	return nil
 }
 
-// Settle is that of nft.Filter.
+// Settle is like [nft.Filter.Settle].
 func (f *Filter) Settle(buckets *partition.Set, d time.Duration) error {
 	return f.companion.Settle(buckets, d)
 }
@@ -250,8 +260,8 @@ func (f *Filter) Verify() (bool, error) {
 		return ok, err
 	}
 	// Reset and Replan close the share for a while. Look again when they are done.
-	f.replacing.Lock()
-	defer f.replacing.Unlock()
+	f.programsMu.Lock()
+	defer f.programsMu.Unlock()
 	return f.verify()
 }
 
@@ -261,37 +271,37 @@ func (f *Filter) verify() (bool, error) {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.intactLocked()
+	return f.isIntactLocked()
 }
 
-func (f *Filter) intactLocked() (bool, error) {
-	for _, p := range f.ports {
-		if ok, err := p.intact(); !ok {
+func (f *Filter) isIntactLocked() (bool, error) {
+	for _, p := range f.attachments {
+		if ok, err := p.isIntact(); !ok {
 			return false, err
 		}
 	}
-	f.holding.Lock()
-	applied := f.attached && f.state.share.get() == f.applied
-	f.holding.Unlock()
-	return applied && f.staging.intact(), nil
+	f.bucketsMu.Lock()
+	applied := f.attached && f.maps.share.loadBuckets() == f.applied
+	f.bucketsMu.Unlock()
+	return applied && f.staging.isIntact(), nil
 }
 
-// Preceded reports whether another tool's program or filter may run before ours. Its
-// verdict can hide frames, which are then not admitted. shares is the most Filters
-// that an interface may have. Call it in the network namespace of Open.
+// Preceded reports whether another tool's program or filter may run before ours. Its verdict
+// can hide frames from our program, and such frames are not admitted. shares is the most
+// Filters that an interface may have. Call Preceded in the network namespace of Open.
 func (f *Filter) Preceded(shares int) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for _, p := range f.ports {
-		if p.preceded(shares) {
+	for _, p := range f.attachments {
+		if p.isPreceded(shares) {
 			return true
 		}
 	}
 	return false
 }
 
-// Stats is that of nft.Filter. A refused datagram counts once for each fragment, and
-// Pieces are fragments that end before the deciding fields.
+// Stats is like [nft.Filter.Stats]. A dropped datagram counts once for each fragment, and
+// Pieces counts the fragments that end before the deciding fields.
 func (f *Filter) Stats() (nft.Stats, error) {
 	s, err := f.companion.Stats()
 	if err != nil {
@@ -299,49 +309,49 @@ func (f *Filter) Stats() (nft.Stats, error) {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.state == nil {
+	if f.maps == nil {
 		return s, errClosed
 	}
-	f.holding.Lock()
-	held := f.state.share.get()
-	f.holding.Unlock()
-	s.Open, s.Rest, s.OwnSender = held.Open, held.Rest, f.state.share.lastOwnSender(f.lease.now())
-	f.lease.report(&s)
+	f.bucketsMu.Lock()
+	held := f.maps.share.loadBuckets()
+	f.bucketsMu.Unlock()
+	s.Open, s.Rest, s.OwnSender = held.Open, held.Rest, f.maps.share.lastOwnSender(f.lease.now())
+	f.lease.fillStats(&s)
 	if s.Intact {
-		s.Intact, err = f.intactLocked()
+		s.Intact, err = f.isIntactLocked()
 	}
-	err = errors.Join(err, f.state.addCounts(&s))
+	err = errors.Join(err, f.maps.addCounts(&s))
 	return s, err
 }
 
-// Buckets is that of nft.Filter.
+// Buckets is like [nft.Filter.Buckets].
 func (f *Filter) Buckets() ([]nft.BucketStats, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.state == nil {
+	if f.maps == nil {
 		return nil, errClosed
 	}
-	return f.state.buckets()
+	return f.maps.readBucketStats()
 }
 
 // Close ends the lease, and removes the programs and the table. It may be called twice.
 func (f *Filter) Close() (err error) {
-	f.replacing.Lock()
-	defer f.replacing.Unlock()
+	f.programsMu.Lock()
+	defer f.programsMu.Unlock()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.state != nil {
-		f.shut()
+	if f.maps != nil {
+		f.closeBuckets()
 		f.lease.close()
 		f.staging.close()
-		err = f.state.close()
+		err = f.maps.close()
 	}
-	for _, p := range f.ports {
+	for _, p := range f.attachments {
 		err = errors.Join(err, p.detach())
 	}
-	if f.routing != nil {
-		f.routing.Close()
+	if f.routeHandle != nil {
+		f.routeHandle.Close()
 	}
-	f.state, f.ports, f.routing = nil, nil, nil
+	f.maps, f.attachments, f.routeHandle = nil, nil, nil
 	return errors.Join(err, f.companion.Close())
 }

@@ -77,30 +77,30 @@ func TestFilterIsRestored(t *testing.T) {
 	f, err := h.open("lan0", 1, Options{XDP: true})
 	must(t, err)
 	whole, beat := h.installed("lan0"), uint64(0)
-	for name, damage := range map[string]func(*port){
-		"tc program removed": func(p *port) {
+	for name, damage := range map[string]func(*attachment){
+		"tc program removed": func(p *attachment) {
 			if p.tcx.link == nil {
 				h.sh("tc qdisc del dev lan0 clsact")
 			} else {
 				must(t, p.tcx.link.Detach())
 			}
 		},
-		"tc program replaced": func(p *port) {
-			if other := newRig(t, oneBucket).programs[admit]; p.tcx.link == nil {
+		"tc program replaced": func(p *attachment) {
+			if other := newRig(t, oneBucket).programs[admitProgram]; p.tcx.link == nil {
 				must(t, p.clsact.Attach(other.FD()))
 			} else {
 				must(t, p.tcx.link.Update(other))
 			}
 		},
-		"XDP program removed": func(p *port) { must(t, p.xdp.link.Detach()) },
-		"stage changed":       func(*port) { f.staging.slot.Add(1) },
-		"bucket changed":      func(*port) { f.state.share.holdings[0].Store(inMotion) },
-		"ruleset flushed":     func(*port) { h.sh("nft flush ruleset") },
-		"interface recreated": func(*port) { h.sh("ip link del lan0; " + addLAN) },
+		"XDP program removed": func(p *attachment) { must(t, p.xdp.link.Detach()) },
+		"stage changed":       func(*attachment) { f.staging.slot.Add(1) },
+		"bucket changed":      func(*attachment) { f.maps.share.holdings[0].Store(holdingMoving) },
+		"ruleset flushed":     func(*attachment) { h.sh("nft flush ruleset") },
+		"interface recreated": func(*attachment) { h.sh("ip link del lan0; " + addLAN) },
 	} {
 		beat++
 		must(t, errors.Join(f.Apply(ownAll), f.Arm(beat), f.Confirm(beat)))
-		damage(f.ports["lan0"])
+		damage(f.attachments["lan0"])
 		if ok, err := f.Verify(); ok || err != nil {
 			t.Errorf("%s: Verify: %v, %v", name, ok, err)
 		}
@@ -193,8 +193,8 @@ func TestTidy(t *testing.T) {
 	routing := testnet.Handle(t, h.ns)
 	device, err := routing.LinkByName("lan0")
 	must(t, err)
-	fd := newRig(t, oneBucket).programs[admit].FD()
-	must(t, errors.Join(legacy.On(routing, device, 1).Attach(fd), legacy.On(routing, device, 7).Attach(fd)))
+	fd := newRig(t, oneBucket).programs[admitProgram].FD()
+	must(t, errors.Join(earlyClsact.On(routing, device, 1).Attach(fd), earlyClsact.On(routing, device, 7).Attach(fd)))
 	for _, c := range []struct {
 		needed        int
 		removed, left string

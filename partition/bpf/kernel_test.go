@@ -33,7 +33,7 @@ func TestMachineInLockdown(t *testing.T) {
 func TestMachineSuspended(t *testing.T) {
 	needOwnGuest(t)
 	r := newRig(t, oneBucket)
-	r.share.set(ownAll)
+	r.share.storeBuckets(ownAll)
 	now, err := bootClock()
 	must(t, err)
 	// The guest's file system does not survive a suspend.
@@ -42,10 +42,10 @@ func TestMachineSuspended(t *testing.T) {
 	const lease = 20 * time.Second
 	start := time.Now()
 	r.share.leaseEnd.Store(int64(now() + lease))
-	r.expect(admit, packet, "accepted")
+	r.expect(admitProgram, packet, "accepted")
 	must(t, os.WriteFile("/sys/class/rtc/rtc0/wakealarm", []byte("+25"), 0))
 	must(t, os.WriteFile("/sys/power/state", []byte("mem"), 0))
-	r.expect(admit, packet, "lapsed")
+	r.expect(admitProgram, packet, "lapsed")
 	if awake := time.Since(start); awake >= lease {
 		t.Errorf("awake for %v, so the suspend did not end the lease", awake)
 	}

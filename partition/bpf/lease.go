@@ -16,22 +16,25 @@ import (
 	"saru/partition/nft"
 )
 
-// A lease is the moment at which the program stops admitting. arm reads the clock before
-// a heartbeat is sent, and confirm stores that reading plus the lease's length. A process
-// that is stopped in between stores a moment that has passed.
+// A lease manages the deadline at which the program stops admitting packets. arm reads the
+// clock before a heartbeat is sent, and confirm stores that reading plus the lease's length.
+// So a process that is stopped in between stores a deadline that has already passed.
 type lease struct {
 	length time.Duration
-	now    func() time.Duration // the program's clock
+	// now reads the same clock as the program.
+	now func() time.Duration
 
-	mu     sync.Mutex
-	end    *atomic.Int64 // in the mapped share; nil once that is unmapped
-	newest uint64
-	recent [256]heartbeat // by n modulo its length
+	mu sync.Mutex
+	// deadline points into the shared memory, and is nil once that is unmapped.
+	deadline  *atomic.Int64
+	lastArmed uint64
+	// recent holds the last armed heartbeats, indexed by their number modulo its length.
+	recent [256]armedHeartbeat
 
-	armed, confirmed uint64
+	armedCount, confirmedCount uint64
 }
 
-type heartbeat struct {
+type armedHeartbeat struct {
 	n       uint64
 	armedAt time.Duration
 	length  time.Duration
@@ -43,14 +46,14 @@ func (l *lease) armFor(n uint64, length time.Duration) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
-	case l.end == nil:
+	case l.deadline == nil:
 		return errClosed
-	case n <= l.newest:
+	case n <= l.lastArmed:
 		return nft.ErrNotArmed
 	}
-	l.newest = n
-	l.recent[n%uint64(len(l.recent))] = heartbeat{n, l.now(), length}
-	l.armed++
+	l.lastArmed = n
+	l.recent[n%uint64(len(l.recent))] = armedHeartbeat{n, l.now(), length}
+	l.armedCount++
 	return nil
 }
 
@@ -59,11 +62,11 @@ func (l *lease) confirm(n uint64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	h := l.recent[n%uint64(len(l.recent))]
-	if l.end == nil || n == 0 || h.n != n || l.now()-h.armedAt > h.length/3 {
+	if l.deadline == nil || n == 0 || h.n != n || l.now()-h.armedAt > h.length/3 {
 		return nft.ErrNotArmed
 	}
-	l.end.Store(max(l.end.Load(), int64(h.armedAt+h.length)))
-	l.confirmed++
+	l.deadline.Store(max(l.deadline.Load(), int64(h.armedAt+h.length)))
+	l.confirmedCount++
 	return nil
 }
 
@@ -71,23 +74,23 @@ func (l *lease) confirm(n uint64) error {
 func (l *lease) revoke() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.end.Store(0)
+	l.deadline.Store(0)
 	clear(l.recent[:])
 }
 
-// close ends the lease for good. Its memory may be unmapped afterwards.
+// close ends the lease permanently. The shared memory may be unmapped afterwards.
 func (l *lease) close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.end.Store(0)
-	l.end = nil
+	l.deadline.Store(0)
+	l.deadline = nil
 }
 
-func (l *lease) report(s *nft.Stats) {
+func (l *lease) fillStats(s *nft.Stats) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	s.Armed, s.Confirmed = l.armed, l.confirmed
-	s.LeaseLeft = max(0, time.Duration(l.end.Load())-l.now())
+	s.Armed, s.Confirmed = l.armedCount, l.confirmedCount
+	s.LeaseLeft = max(0, time.Duration(l.deadline.Load())-l.now())
 }
 
 // bootClock returns the clock of bpf_ktime_get_boot_ns: CLOCK_BOOTTIME without the offset

@@ -18,7 +18,7 @@ func TestLeaseCountsFromArming(t *testing.T) {
 	const length = 300
 	rapid.Check(t, func(t *rapid.T) {
 		var now, want time.Duration
-		l := lease{length: length, now: func() time.Duration { return now }, end: new(atomic.Int64)}
+		l := lease{length: length, now: func() time.Duration { return now }, deadline: new(atomic.Int64)}
 		armedAt, newest := map[uint64]time.Duration{}, uint64(0)
 		t.Repeat(map[string]func(*rapid.T){
 			"pause":  func(t *rapid.T) { now += time.Duration(rapid.IntRange(1, length).Draw(t, "for")) },
@@ -42,7 +42,7 @@ func TestLeaseCountsFromArming(t *testing.T) {
 				}
 			},
 			"": func(t *rapid.T) {
-				if got := time.Duration(l.end.Load()); got != want {
+				if got := time.Duration(l.deadline.Load()); got != want {
 					t.Fatalf("ends at %d, want %d", got, want)
 				}
 			},
@@ -54,15 +54,15 @@ func TestLeaseCountsFromArming(t *testing.T) {
 // very next packet.
 func TestOneClock(t *testing.T) {
 	r := newRig(t, oneBucket)
-	r.share.set(ownAll)
+	r.share.storeBuckets(ownAll)
 	now, err := bootClock()
 	must(t, err)
 	packet := ip(client4, vip4, partition.UDP, 0, udp)
 	for range 100 {
 		r.share.leaseEnd.Store(int64(now() + time.Minute))
-		r.expect(admit, packet, "accepted")
+		r.expect(admitProgram, packet, "accepted")
 		r.share.leaseEnd.Store(int64(now()))
-		r.expect(admit, packet, "lapsed")
+		r.expect(admitProgram, packet, "lapsed")
 	}
 }
 
@@ -79,14 +79,14 @@ func TestOneClockInATimeNamespace(t *testing.T) {
 // The program reuses its reading of the clock, but never past the lease's end.
 func TestLeaseEndsUnderTraffic(t *testing.T) {
 	r := newRig(t, oneBucket)
-	r.share.set(ownAll)
+	r.share.storeBuckets(ownAll)
 	now, err := bootClock()
 	must(t, err)
 	packet := ip(client4, vip4, partition.UDP, 0, udp)
 	end := now() + 150*time.Millisecond
 	r.share.leaseEnd.Store(int64(end))
 	for now() < end {
-		r.run(admit, packet)
+		r.run(admitProgram, packet)
 	}
-	r.expect(admit, packet, "lapsed")
+	r.expect(admitProgram, packet, "lapsed")
 }

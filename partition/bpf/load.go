@@ -21,49 +21,49 @@ import (
 )
 
 //go:embed filter.bpf.o
-var object []byte
+var objectFile []byte
 
-// The programs in the object.
+// These are the names of the programs in the object.
 const (
-	admit  = "saru_admit"
-	refuse = "saru_refuse"
+	admitProgram  = "saru_admit"
+	refuseProgram = "saru_refuse"
 )
 
-// compiled returns the parsed object. Copy it before changing it.
-var compiled = sync.OnceValues(func() (*ebpf.CollectionSpec, error) {
+// objectSpec returns the parsed object. Copy it before changing it.
+var objectSpec = sync.OnceValues(func() (*ebpf.CollectionSpec, error) {
 	if cpu.IsBigEndian {
 		return nil, errors.New("bpf: the program is compiled for little-endian machines")
 	}
-	return ebpf.LoadCollectionSpecFromReader(bytes.NewReader(object))
+	return ebpf.LoadCollectionSpecFromReader(bytes.NewReader(objectFile))
 })
 
-// load gives the kernel the programs for a change. They work on s, and find their stage
-// in the given slot.
-func load(s *state, c *partition.Change, slot uint8, l lan, xdp bool) (*ebpf.Collection, error) {
+// loadPrograms loads the programs for a change into the kernel. They use the maps of s, and
+// find their stage in the given slot.
+func loadPrograms(s *persistentMaps, c *partition.Change, slot uint8, l lan, xdp bool) (*ebpf.Collection, error) {
 	spec := s.spec.Copy()
 	if !xdp {
-		delete(spec.Programs, refuse)
+		delete(spec.Programs, refuseProgram)
 	}
-	if err := errors.Join(spec.Variables["plan"].Set(planOf(c, slot)), spec.Variables["lan"].Set(l)); err != nil {
+	if err := errors.Join(spec.Variables["plan"].Set(planConstants(c, slot)), spec.Variables["lan"].Set(l)); err != nil {
 		return nil, fmt.Errorf("bpf: set the constants: %w", err)
 	}
-	for name, content := range mapsOf(c) {
+	for name, content := range planMaps(c) {
 		m := spec.Maps[name]
 		m.MaxEntries = uint32(max(len(content), 1))
 		for key, value := range content {
 			m.Contents = append(m.Contents, ebpf.MapKV{Key: key, Value: value})
 		}
 	}
-	programs, err := ebpf.NewCollectionWithOptions(spec, ebpf.CollectionOptions{MapReplacements: s.maps})
+	programs, err := ebpf.NewCollectionWithOptions(spec, ebpf.CollectionOptions{MapReplacements: s.byName})
 	if err != nil {
 		return nil, fmt.Errorf("bpf: %w", err)
 	}
 	return programs, nil
 }
 
-// Probe says whether the kernel runs the program for this process. It attaches nothing.
-// The error is unix.EPERM and names the missing capabilities, or is nft.ErrNotSupported.
-// Any other says nothing of the kernel. A Filter also needs what nft.Probe tries.
+// Probe checks that this process can load the program. It attaches nothing. The error wraps
+// unix.EPERM and names the missing capabilities, or wraps nft.ErrNotSupported. Any other error
+// is inconclusive. A Filter also needs the features that nft.Probe checks.
 func Probe(o Options) error {
 	if err := checkCapabilities(); err != nil {
 		return err
@@ -83,9 +83,9 @@ func Probe(o Options) error {
 	return err
 }
 
-// explainOldKernel replaces a refusal that only the kernel's age explains. Before Linux
-// 5.11 maps count against RLIMIT_MEMLOCK, and the library advises to raise that limit,
-// after which the verifier would refuse the program. version is a LINUX_VERSION_CODE.
+// explainOldKernel replaces an error that is only due to the kernel's age. Before Linux 5.11
+// maps count against RLIMIT_MEMLOCK. The library then advises to raise that limit, after which
+// the verifier would still reject the program. version is a LINUX_VERSION_CODE.
 func explainOldKernel(err error, version uint32) error {
 	const oldest = 6<<16 | 1<<8
 	if refusal := new(ebpf.VerifierError); version < oldest && (errors.Is(err, unix.EPERM) || errors.As(err, &refusal)) {
@@ -95,7 +95,7 @@ func explainOldKernel(err error, version uint32) error {
 }
 
 func tryLoading(o Options) error {
-	s, err := newState(1)
+	s, err := newPersistentMaps(1)
 	if err != nil {
 		return err
 	}
@@ -106,7 +106,7 @@ func tryLoading(o Options) error {
 	if err != nil {
 		return err
 	}
-	programs, err := load(s, d.IdentityChange(), 0, lan{}, o.XDP)
+	programs, err := loadPrograms(s, d.IdentityChange(), 0, lan{}, o.XDP)
 	if err != nil {
 		return err
 	}
@@ -114,8 +114,9 @@ func tryLoading(o Options) error {
 	return nil
 }
 
-// checkCapabilities names the capabilities that this thread lacks. Without CAP_PERFMON
-// the verifier refuses variable offsets into a packet, and does not name the cure.
+// checkCapabilities returns an error that names the capabilities that this thread lacks.
+// Without CAP_PERFMON the verifier rejects variable offsets into a packet, and its message
+// does not mention the capability.
 func checkCapabilities() error {
 	var sets [2]unix.CapUserData
 	if err := unix.Capget(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &sets[0]); err != nil {

@@ -43,12 +43,12 @@ func TestOthersFiltersStay(t *testing.T) {
 	for _, qdisc := range []string{"clsact", "ingress"} {
 		h := newHost(t)
 		h.sh("tc qdisc add dev lan0 " + qdisc)
-		h.addMonitor(legacy.Priority + 1)
+		h.addMonitor(earlyClsact.Priority + 1)
 		const list = "tc filter show dev lan0 ingress"
 		before := h.sh(list)
 		routing, device := h.lan0()
 		for share := range 3 {
-			ours := legacy.On(routing, device, share)
+			ours := earlyClsact.On(routing, device, share)
 			must(t, errors.Join(ours.Attach(h.monitor().FD()), ours.Attach(h.monitor().FD())))
 			if both := h.sh(list); strings.Count(both, "saru-filter") != 1 || !strings.Contains(both, "monitor") {
 				t.Errorf("%s, share %d: attached:\n%s", qdisc, share, both)
@@ -78,7 +78,7 @@ func TestPreceded(t *testing.T) {
 			})
 		}
 		expect(false)
-		if p := first.ports["lan0"]; p.clsactID != 0 {
+		if p := first.attachments["lan0"]; p.clsactID != 0 {
 			h.addMonitor(1)
 		} else {
 			var l link.Link

@@ -11,7 +11,7 @@ import (
 	"saru/partition/nft"
 )
 
-// These types have the layout of their namesakes in plan.h and filter.bpf.c.
+// These types have the layouts of the C types of the same names in plan.h and filter.bpf.c.
 type (
 	address [16]byte
 
@@ -43,7 +43,7 @@ type (
 	plan struct {
 		Buckets, Seed       uint32
 		Standard, ByAddress pair
-		VIPs                [fewVIPs]network
+		VIPs                [maxInlineVIPs]network
 
 		HasMoreVIPs, HasExact, HasAnyPort, HasNetworks bool
 
@@ -63,13 +63,16 @@ type (
 )
 
 const (
-	fewVIPs = 4
+	// maxInlineVIPs is how many virtual addresses the struct plan holds. The rest are in the
+	// map more_vips.
+	maxInlineVIPs = 4
 
-	headBits = 32 // of an endpoint's version, protocol and port
-	allBits  = headBits + 128
+	// endpointHeadBits is the length of an endpoint's version, protocol and port.
+	endpointHeadBits = 32
+	endpointBits     = endpointHeadBits + 128
 )
 
-func lanOf(cfg *nft.Config, insideIfindex int, pass [4]byte) lan {
+func lanConstants(cfg *nft.Config, insideIfindex int, pass [4]byte) lan {
 	l := lan{FragmentInterval: time.Second / time.Duration(cmp.Or(cfg.Fragments, nft.DefaultFragments))}
 	l.Pass, l.Forwards = pass, cfg.Own
 	copy(l.SharedMAC[:], cfg.MAC)
@@ -82,35 +85,35 @@ func lanOf(cfg *nft.Config, insideIfindex int, pass [4]byte) lan {
 	return l
 }
 
-func planOf(c *partition.Change, slot uint8) plan {
+func planConstants(c *partition.Change, slot uint8) plan {
 	d := c.From
 	p := plan{
 		Buckets: uint32(d.Buckets), Seed: d.Seed, Differs: c.Differs(), Slot: slot,
-		Standard: pairOf(c.Pairs[0]), ByAddress: pairOf(partition.Pair{From: partition.OutboundDivision, To: partition.OutboundDivision}),
-		HasMoreVIPs: len(d.VIPs) > fewVIPs,
+		Standard: encodePair(c.Pairs[0]), ByAddress: encodePair(partition.Pair{From: partition.OutboundDivision, To: partition.OutboundDivision}),
+		HasMoreVIPs: len(d.VIPs) > maxInlineVIPs,
 		HasExact:    len(c.Exact) > 0, HasAnyPort: len(c.AnyPort) > 0, HasNetworks: len(c.Networks) > 0,
 	}
-	for i, v := range d.VIPs[:min(len(d.VIPs), fewVIPs)] {
+	for i, v := range d.VIPs[:min(len(d.VIPs), maxInlineVIPs)] {
 		e := trieKey(0, v, 0)
 		p.VIPs[i] = network{e.Address, address(net.CIDRMask(v.Bits(), 128)), uint32(e.Version)}
 	}
 	return p
 }
 
-// entries is the content of a map of plan.h.
-type entries map[endpoint]any
+// mapEntries is the content of one of the maps in plan.h.
+type mapEntries map[endpoint]any
 
-// mapsOf returns the content of those maps, by name.
-func mapsOf(c *partition.Change) map[string]entries {
+// planMaps returns the contents of the maps in plan.h, by name.
+func planMaps(c *partition.Change) map[string]mapEntries {
 	d := c.From
-	services, networks, replies := entries{}, entries{}, entries{}
+	services, networks, replies := mapEntries{}, mapEntries{}, mapEntries{}
 	for _, level := range []map[partition.Endpoint]int{c.Exact, c.AnyPort} {
 		for e, i := range level {
-			services[hashKey(e.Proto, e.Addr, e.Port)] = pairOf(c.Pairs[i])
+			services[hashKey(e.Proto, e.Addr, e.Port)] = encodePair(c.Pairs[i])
 		}
 	}
 	for rank, n := range c.Networks { // the most specific comes first
-		ranked := pairOf(c.Pairs[n.Index])
+		ranked := encodePair(c.Pairs[n.Index])
 		ranked.Rank = uint32(rank)
 		for _, proto := range partition.ProtosWithPorts {
 			if key := trieKey(proto, n.VIP, n.Port); (n.Proto == 0 || n.Proto == proto) && networks[key] == nil {
@@ -119,30 +122,30 @@ func mapsOf(c *partition.Change) map[string]entries {
 		}
 	}
 	for r, i := range c.Replies {
-		replies[hashKey(r.Proto, netip.Addr{}, r.Port)] = pairOf(c.Pairs[i])
+		replies[hashKey(r.Proto, netip.Addr{}, r.Port)] = encodePair(c.Pairs[i])
 	}
-	all := map[string]entries{
-		"more_vips": setOf(d.VIPs[min(len(d.VIPs), fewVIPs):]), "services": services, "networks": networks, "replies": replies,
+	all := map[string]mapEntries{
+		"more_vips": prefixSet(d.VIPs[min(len(d.VIPs), maxInlineVIPs):]), "services": services, "networks": networks, "replies": replies,
 	}
 	if d.Inside != nil {
-		all["real_servers"] = setOf(d.Inside.Networks)
+		all["real_servers"] = prefixSet(d.Inside.Networks)
 	}
 	return all
 }
 
-func setOf(networks []netip.Prefix) entries {
-	set := entries{}
+func prefixSet(networks []netip.Prefix) mapEntries {
+	set := mapEntries{}
 	for _, n := range networks {
 		set[trieKey(0, n, 0)] = true
 	}
 	return set
 }
 
-func pairOf(p partition.Pair) pair {
-	return pair{From: divisionOf(p.From), To: divisionOf(p.To), Differs: p.Differs()}
+func encodePair(p partition.Pair) pair {
+	return pair{From: encodeDivision(p.From), To: encodeDivision(p.To), Differs: p.Differs()}
 }
 
-func divisionOf(d partition.Division) division {
+func encodeDivision(d partition.Division) division {
 	return division{
 		Sense: uint16(d.Sense), Method: uint16(d.Method),
 		Mask4: [4]byte(net.CIDRMask(d.Bits(true), 32)), Mask6: address(net.CIDRMask(d.Bits(false), 128)),
@@ -150,7 +153,7 @@ func divisionOf(d partition.Division) division {
 }
 
 func hashKey(proto uint8, a netip.Addr, port uint16) endpoint {
-	e := endpoint{Bits: allBits, Proto: proto}
+	e := endpoint{Bits: endpointBits, Proto: proto}
 	switch {
 	case a.Is4():
 		e.Version = 4
@@ -164,6 +167,6 @@ func hashKey(proto uint8, a netip.Addr, port uint16) endpoint {
 
 func trieKey(proto uint8, n netip.Prefix, port uint16) endpoint {
 	e := hashKey(proto, n.Addr(), port)
-	e.Bits = headBits + uint32(n.Bits())
+	e.Bits = endpointHeadBits + uint32(n.Bits())
 	return e
 }

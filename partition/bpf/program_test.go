@@ -31,7 +31,7 @@ var (
 // A rig runs the programs in the kernel without attaching them (BPF_PROG_TEST_RUN).
 type rig struct {
 	*testing.T
-	*state
+	*persistentMaps
 	programs map[string]*ebpf.Program
 }
 
@@ -61,11 +61,11 @@ func newRig(t *testing.T, p partition.Plan) *rig {
 
 func newChangingRig(t *testing.T, c *partition.Change) *rig {
 	needBPF(t)
-	s, err := newState(c.From.Buckets)
+	s, err := newPersistentMaps(c.From.Buckets)
 	must(t, err)
 	t.Cleanup(func() { s.close() })
 	const loopback = 1 // test runs claim to arrive there
-	loaded, err := load(s, c, 0, lanOf(&nft.Config{MAC: sharedMAC, Inside: &nft.Inside{MAC: sharedMAC}}, loopback, [4]byte{1}), true)
+	loaded, err := loadPrograms(s, c, 0, lanConstants(&nft.Config{MAC: sharedMAC, Inside: &nft.Inside{MAC: sharedMAC}}, loopback, [4]byte{1}), true)
 	must(t, err)
 	t.Cleanup(loaded.Close)
 	s.share.leaseEnd.Store(math.MaxInt64)
@@ -87,7 +87,7 @@ func (r *rig) run(program string, packet []byte) string {
 	must(r.T, r.addCounts(&a))
 	verdict, err := r.programs[program].Run(&ebpf.RunOptions{Data: frame(packet)})
 	must(r.T, errors.Join(err, r.addCounts(&b)))
-	drop := map[string]uint32{admit: 2, refuse: 1} // TC_ACT_SHOT, XDP_DROP
+	drop := map[string]uint32{admitProgram: 2, refuseProgram: 1} // TC_ACT_SHOT, XDP_DROP
 	if dropped := b.Dropped() - a.Dropped(); (verdict == drop[program]) != (dropped == 1) {
 		r.Fatalf("%s returns %d and counts %d drops: % x", program, int32(verdict), dropped, packet)
 	}
@@ -130,7 +130,7 @@ func FuzzDecide(f *testing.F) {
 		for range 2000 {
 			r.compare(d, g.packet(), counts)
 		}
-		if got, err := r.buckets(); err != nil || !slices.Equal(got, counts) {
+		if got, err := r.readBucketStats(); err != nil || !slices.Equal(got, counts) {
 			t.Errorf("the buckets' counters differ from the decisions; error: %v", err)
 		}
 	})
@@ -140,32 +140,32 @@ func FuzzDecide(f *testing.F) {
 func (r *rig) compare(d *partition.Divider, packet []byte, counts []nft.BucketStats) {
 	p, err := partition.ParsePacket(packet)
 	if err != nil {
-		r.expect(admit, packet, "untouched", "malformed", "piece")
+		r.expect(admitProgram, packet, "untouched", "malformed", "piece")
 		return
 	}
 	switch decision := d.Decide(&p); decision.Class {
 	case partition.Fragment: // Decide needs the whole datagram: see TestFragments
 	case partition.NotOurs:
-		r.expect(refuse, packet, "untouched")
-		r.expect(admit, packet, "untouched")
+		r.expect(refuseProgram, packet, "untouched")
+		r.expect(admitProgram, packet, "untouched")
 	case partition.Neighbour, partition.Malformed:
-		r.expect(refuse, packet, "untouched")
-		r.expect(admit, packet, decision.Class.String())
+		r.expect(refuseProgram, packet, "untouched")
+		r.expect(admitProgram, packet, decision.Class.String())
 	default:
 		b := decision.Bucket
 		ours, foreign := &counts[b].OpenOurs, &counts[b].OpenForeign
 		if decision.Class == partition.Rest {
 			ours, foreign = &counts[b].RestOurs, &counts[b].RestForeign
 		}
-		r.share.holdings[b].Store(owned)
-		r.expect(refuse, packet, "untouched")
-		r.expect(admit, packet, "accepted")
+		r.share.holdings[b].Store(holdingOurs)
+		r.expect(refuseProgram, packet, "untouched")
+		r.expect(admitProgram, packet, "accepted")
 		*ours++
-		r.share.holdings[b].Store(notHeld)
-		r.expect(admit, packet, "foreign")
+		r.share.holdings[b].Store(holdingForeign)
+		r.expect(admitProgram, packet, "foreign")
 		*foreign++
 		if usual := slices.Contains(partition.ProtosWithPorts, p.Proto) && (p.Src.Is4() || packet[6] == p.Proto); usual {
-			r.expect(refuse, packet, "foreign")
+			r.expect(refuseProgram, packet, "foreign")
 			*foreign++
 		}
 	}
@@ -186,44 +186,44 @@ func TestFragments(t *testing.T) {
 	r := newRig(t, oneBucket)
 	for _, is4 := range []bool{true, false} {
 		first, later := fragment(is4, 1, 0, partition.UDP, udp), fragment(is4, 1, 1, partition.UDP, udp)
-		r.share.set(nft.Desired{})
+		r.share.storeBuckets(nft.Desired{})
 		r.share.leaseEnd.Store(0)
-		r.expect(admit, later, "lapsed")
+		r.expect(admitProgram, later, "lapsed")
 		r.share.leaseEnd.Store(math.MaxInt64)
-		r.expect(admit, later, "fragment")
+		r.expect(admitProgram, later, "fragment")
 
-		r.expect(refuse, first, "untouched")
-		for try := 0; r.run(admit, first) != "foreign" || r.run(admit, later) != "foreign"; try++ {
+		r.expect(refuseProgram, first, "untouched")
+		for try := 0; r.run(admitProgram, first) != "foreign" || r.run(admitProgram, later) != "foreign"; try++ {
 			if try == 3 { // a refusal expires, so a stalled machine gets more tries
 				t.Fatal("a fragment of a foreign datagram was admitted")
 			}
 		}
-		r.expect(admit, fragment(is4, 2, 1, partition.UDP, udp), "fragment")
+		r.expect(admitProgram, fragment(is4, 2, 1, partition.UDP, udp), "fragment")
 
-		r.share.set(ownAll) // and the sender reuses the identification
-		r.expect(admit, first, "accepted")
-		r.expect(admit, later, "fragment")
+		r.share.storeBuckets(ownAll) // and the sender reuses the identification
+		r.expect(admitProgram, first, "accepted")
+		r.expect(admitProgram, later, "fragment")
 	}
 }
 
 // The program drops what it might decide differently from nftables.
 func TestUndecidable(t *testing.T) {
 	r := newRig(t, oneBucket)
-	r.share.set(ownAll)
+	r.share.storeBuckets(ownAll)
 	extended := func(headers int) []byte {
 		chain := bytes.Repeat([]byte{unix.IPPROTO_DSTOPTS, 0, 0, 0, 0, 0, 0, 0}, headers)
 		chain[len(chain)-8] = partition.UDP
 		return ip(client6, vip6, unix.IPPROTO_DSTOPTS, 0, append(chain, udp...))
 	}
-	r.expect(admit, extended(8), "accepted")
-	r.expect(admit, extended(9), "malformed")
+	r.expect(admitProgram, extended(8), "accepted")
+	r.expect(admitProgram, extended(9), "malformed")
 
 	unreachable := append([]byte{3, 0, 0, 0, 0, 0, 0, 0}, ip(vip4, client4, partition.UDP, 0, udp)...)
-	r.expect(admit, fragment(true, 1, 0, unix.IPPROTO_ICMP, unreachable[:32]), "accepted")
-	r.expect(admit, fragment(true, 1, 0, unix.IPPROTO_ICMP, unreachable[:24]), "piece")
-	r.expect(admit, fragment(true, 1, 0, partition.TCP, udp), "piece")
-	r.expect(admit, fragment(true, 1, 0, partition.SCTP, make([]byte, 15)), "piece")
-	r.expect(admit, fragment(false, 1, 0, unix.IPPROTO_FRAGMENT, fragment(false, 2, 0, partition.UDP, udp)[40:]), "piece")
+	r.expect(admitProgram, fragment(true, 1, 0, unix.IPPROTO_ICMP, unreachable[:32]), "accepted")
+	r.expect(admitProgram, fragment(true, 1, 0, unix.IPPROTO_ICMP, unreachable[:24]), "piece")
+	r.expect(admitProgram, fragment(true, 1, 0, partition.TCP, udp), "piece")
+	r.expect(admitProgram, fragment(true, 1, 0, partition.SCTP, make([]byte, 15)), "piece")
+	r.expect(admitProgram, fragment(false, 1, 0, unix.IPPROTO_FRAGMENT, fragment(false, 2, 0, partition.UDP, udp)[40:]), "piece")
 }
 
 // The share is closed while a new plan is verified, so that must be quick on every kernel.

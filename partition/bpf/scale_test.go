@@ -30,27 +30,27 @@ func TestLargePlan(t *testing.T) {
 	}
 	h.sh("nft list table inet saru-1 | grep -o '10.8.[0-9.]* . \\(tcp . \\)\\?53' | sort -u | wc -l | grep -x 2500")
 	r := newRig(t, p)
-	r.share.set(ownAll)
+	r.share.storeBuckets(ownAll)
 	for _, vip := range p.VIPs {
-		r.expect(admit, ip(client4, vip.Addr(), partition.UDP, 0, udp), "accepted")
+		r.expect(admitProgram, ip(client4, vip.Addr(), partition.UDP, 0, udp), "accepted")
 	}
 }
 
 // When more flows open during a move than the map holds, it forgets the oldest.
 func TestBurstBeyondTheMap(t *testing.T) {
 	r := newRig(t, oneBucket)
-	r.share.set(nft.Desired{Rest: ownAll.Rest})
+	r.share.storeBuckets(nft.Desired{Rest: ownAll.Rest})
 	const syn, ack = 0x02, 0x10
 	segment := func(flow int, flags byte) []byte {
 		return ip(client4, vip4, partition.TCP, 0, []byte{0, byte(flow >> 16), byte(flow >> 8), byte(flow), 13: flags, 19: 0})
 	}
-	flows := int(r.maps["superseded"].MaxEntries()) + 5000
+	flows := int(r.byName["superseded"].MaxEntries()) + 5000
 	for flow := range flows {
-		_, _, err := r.programs[admit].Test(frame(segment(flow, syn)))
+		_, _, err := r.programs[admitProgram].Test(frame(segment(flow, syn)))
 		must(t, err)
 	}
 	for flow := flows - 1000; flow < flows; flow++ {
-		r.expect(admit, segment(flow, ack), "superseded")
+		r.expect(admitProgram, segment(flow, ack), "superseded")
 	}
-	r.expect(admit, segment(flows, ack), "accepted")
+	r.expect(admitProgram, segment(flows, ack), "accepted")
 }

@@ -15,14 +15,16 @@ import (
 	"saru/partition/nft"
 )
 
-// These have the values and the layout of their namesakes in filter.bpf.c.
+// These are the holdings of a bucket, with the same values as in filter.bpf.c.
 const (
-	notHeld = iota
-	inMotion
-	owned
+	holdingForeign = iota
+	holdingMoving
+	holdingOurs
 )
 
-type share struct {
+// sharedMemory has the layout of struct share in filter.bpf.c. The process and the programs
+// both access it.
+type sharedMemory struct {
 	leaseEnd  atomic.Int64
 	stages    [2]atomic.Uint32
 	holdings  [4096]atomic.Uint32
@@ -31,36 +33,39 @@ type share struct {
 	ownSentAt atomic.Int64
 }
 
-type totals struct {
+// totalCounts has the layout of the per-CPU counters in the map totals.
+type totalCounts struct {
 	Accepted, Fragment, OwnMAC, Discovery uint64
 
 	Foreign, Superseding, Superseded, Lapsed, Flood, Piece, Malformed, Broadcast uint64
 
 	Bytes uint64
 
-	_ [2]uint64 // reading
+	// The program caches a reading of the clock here.
+	_ [2]uint64
 }
 
-// set changes one bucket after another. Each has its old holding or its new one.
-func (s *share) set(d nft.Desired) {
+// storeBuckets changes one bucket after another. At any time each has its old holding or its
+// new one.
+func (s *sharedMemory) storeBuckets(d nft.Desired) {
 	for b := range s.holdings {
-		h := uint32(notHeld)
+		h := uint32(holdingForeign)
 		if d.Open.Has(b) {
-			h = owned
+			h = holdingOurs
 		} else if d.Rest.Has(b) {
-			h = inMotion
+			h = holdingMoving
 		}
 		s.holdings[b].Store(h)
 	}
 }
 
-func (s *share) get() (d nft.Desired) {
+func (s *sharedMemory) loadBuckets() (d nft.Desired) {
 	for b := range s.holdings {
 		switch s.holdings[b].Load() {
-		case owned:
+		case holdingOurs:
 			d.Open.Add(b)
 			d.Rest.Add(b)
-		case inMotion:
+		case holdingMoving:
 			d.Rest.Add(b)
 		}
 	}
@@ -68,45 +73,46 @@ func (s *share) get() (d nft.Desired) {
 }
 
 // lastOwnSender returns nft.Stats.OwnSender.
-func (s *share) lastOwnSender(now time.Duration) net.HardwareAddr {
+func (s *sharedMemory) lastOwnSender(now time.Duration) net.HardwareAddr {
 	if at := time.Duration(s.ownSentAt.Load()); at == 0 || now-at > time.Hour {
 		return nil
 	}
 	return binary.LittleEndian.AppendUint64(nil, s.ownSender.Load())[:6]
 }
 
-// A state is the maps that stay when the programs are replaced.
-type state struct {
+// persistentMaps holds the maps that survive a replacement of the programs.
+type persistentMaps struct {
 	spec   *ebpf.CollectionSpec
-	maps   map[string]*ebpf.Map
+	byName map[string]*ebpf.Map
 	memory []byte
-	share  *share // in memory
+	// share points into memory.
+	share *sharedMemory
 }
 
-func newState(buckets int) (*state, error) {
-	spec, err := compiled()
+func newPersistentMaps(buckets int) (*persistentMaps, error) {
+	spec, err := objectSpec()
 	if err != nil {
 		return nil, err
 	}
-	s := &state{spec: spec.Copy(), maps: map[string]*ebpf.Map{}}
+	s := &persistentMaps{spec: spec.Copy(), byName: map[string]*ebpf.Map{}}
 	s.spec.Maps["buckets"].MaxEntries = uint32(buckets)
 	for _, name := range []string{"share", "totals", "buckets", "superseded", "refused"} {
-		if s.maps[name], err = ebpf.NewMap(s.spec.Maps[name]); err != nil {
+		if s.byName[name], err = ebpf.NewMap(s.spec.Maps[name]); err != nil {
 			return nil, errors.Join(fmt.Errorf("bpf: map %s: %w", name, err), s.close())
 		}
 	}
-	s.memory, err = unix.Mmap(s.maps["share"].FD(), 0, int(unsafe.Sizeof(share{})), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
+	s.memory, err = unix.Mmap(s.byName["share"].FD(), 0, int(unsafe.Sizeof(sharedMemory{})), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("bpf: map the share into memory: %w", err), s.close())
 	}
-	s.share = (*share)(unsafe.Pointer(&s.memory[0]))
+	s.share = (*sharedMemory)(unsafe.Pointer(&s.memory[0]))
 	return s, nil
 }
 
 // addCounts adds the program's counters to st.
-func (s *state) addCounts(st *nft.Stats) error {
-	var perCPU []totals
-	if err := s.maps["totals"].Lookup(uint32(0), &perCPU); err != nil {
+func (s *persistentMaps) addCounts(st *nft.Stats) error {
+	var perCPU []totalCounts
+	if err := s.byName["totals"].Lookup(uint32(0), &perCPU); err != nil {
 		return fmt.Errorf("bpf: read the counters: %w", err)
 	}
 	for _, t := range perCPU {
@@ -127,10 +133,11 @@ func (s *state) addCounts(st *nft.Stats) error {
 	return nil
 }
 
-func (s *state) buckets() ([]nft.BucketStats, error) {
-	m := s.maps["buckets"]
+func (s *persistentMaps) readBucketStats() ([]nft.BucketStats, error) {
+	m := s.byName["buckets"]
 	all := make([]nft.BucketStats, m.MaxEntries())
-	var perCPU []nft.BucketStats // has the layout of struct bucket_counts
+	// nft.BucketStats has the layout of struct bucket_counts.
+	var perCPU []nft.BucketStats
 	for b := range all {
 		if err := m.Lookup(uint32(b), &perCPU); err != nil {
 			return nil, fmt.Errorf("bpf: read the counters of bucket %d: %w", b, err)
@@ -145,11 +152,11 @@ func (s *state) buckets() ([]nft.BucketStats, error) {
 	return all, nil
 }
 
-func (s *state) close() (err error) {
+func (s *persistentMaps) close() (err error) {
 	if s.memory != nil {
 		err = unix.Munmap(s.memory)
 	}
-	for _, m := range s.maps {
+	for _, m := range s.byName {
 		err = errors.Join(err, m.Close())
 	}
 	return err

@@ -19,8 +19,8 @@
 //     from a switch that floods (Routes.Held).
 //   - Close leaves the interface as Open found it.
 //
-// The Fence is a program of the kernel's traffic control, in the clsact hook,
-// which comes before that of nftables:
+// The Fence is a traffic control program in the clsact hook, which runs before the ingress
+// hook of nftables:
 //
 //	clsact ─► VIP? OTHERHOST ─► nft: Forwarder ─► nft: Filter ─► gate: HOST
 package forward

@@ -17,18 +17,19 @@ import (
 // A Fence marks frames for a share's virtual addresses as PACKET_OTHERHOST, on one
 // interface.
 type Fence struct {
-	handle *netlink.Handle // nil when closed
+	// handle is nil once the Fence is closed.
+	handle *netlink.Handle
 	filter *nl.IngressFilter
 	device string
 	code   []byte
 }
 
-// fences have a late priority, so that other programs' filters run first.
-var fences = nl.IngressKind{Name: "fence", Priority: 0x5a00}
+// fenceKind has a late priority, so that other programs' filters run first.
+var fenceKind = nl.IngressKind{Name: "fence", Priority: 0x5a00}
 
 // OpenFence attaches the program. It replaces one that a crash left.
 func OpenFence(device string, share int, vips []netip.Prefix) (*Fence, error) {
-	return openFence(device, share, assemble(vips))
+	return openFence(device, share, assembleFence(vips))
 }
 
 func openFence(device string, share int, code []byte) (*Fence, error) {
@@ -41,7 +42,7 @@ func openFence(device string, share int, code []byte) (*Fence, error) {
 		h.Close()
 		return nil, fmt.Errorf("forward: interface %q: %w", device, err)
 	}
-	f := &Fence{handle: h, filter: fences.On(h, link, share), device: device, code: code}
+	f := &Fence{handle: h, filter: fenceKind.On(h, link, share), device: device, code: code}
 	if err := f.Restore(); err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
@@ -52,7 +53,7 @@ func (f *Fence) String() string { return "the fence on " + f.device }
 
 // Restore attaches the program, or replaces it.
 func (f *Fence) Restore() error {
-	fd, err := load(f.code)
+	fd, err := loadProgram(f.code)
 	if err != nil {
 		return err
 	}
@@ -83,23 +84,24 @@ func (f *Fence) Close() error {
 // them. needed reports whether a share needs its Fence on an interface. Call Tidy when
 // all Fences are open.
 func Tidy(needed func(device string, share int) bool) (removed []string, err error) {
-	return fences.Tidy(needed)
+	return fenceKind.Tidy(needed)
 }
 
-// load gives a program to the kernel (bpf(2), BPF_PROG_LOAD).
-func load(code []byte) (fd int, err error) {
-	fd, errno := loadWith(code, nil)
+// loadProgram loads a program into the kernel (bpf(2), BPF_PROG_LOAD). If that fails, it tries
+// again to get the verifier's log.
+func loadProgram(code []byte) (fd int, err error) {
+	fd, errno := loadProgramWithLog(code, nil)
 	if errno == 0 {
 		return fd, nil
 	}
 	log := make([]byte, 1<<16)
-	if fd, again := loadWith(code, log); again == 0 {
+	if fd, again := loadProgramWithLog(code, log); again == 0 {
 		return fd, nil
 	}
-	return -1, fmt.Errorf("forward: load the fence into the kernel: %w%s", errno, because(log))
+	return -1, fmt.Errorf("forward: load the fence into the kernel: %w%s", errno, verifierLogTail(log))
 }
 
-func loadWith(code, log []byte) (fd int, errno unix.Errno) {
+func loadProgramWithLog(code, log []byte) (fd int, errno unix.Errno) {
 	license := []byte("Apache-2.0\x00")
 	attr := struct {
 		kind, insns   uint32
@@ -125,8 +127,8 @@ func loadWith(code, log []byte) (fd int, errno unix.Errno) {
 	return int(r), errno
 }
 
-// because returns the end of the verifier's log.
-func because(log []byte) string {
+// verifierLogTail returns the end of the verifier's log, as a suffix for an error.
+func verifierLogTail(log []byte) string {
 	log, _, _ = bytes.Cut(log, []byte{0})
 	if len(log) == 0 {
 		return ""

@@ -229,7 +229,7 @@ func TestManyAddresses(t *testing.T) {
 		}
 		vips = append(vips, netip.PrefixFrom(a, a.BitLen()))
 	}
-	fd, err := load(assemble(vips))
+	fd, err := loadProgram(assembleFence(vips))
 	if errors.Is(err, unix.EPERM) || errors.Is(err, unix.ENOSYS) {
 		t.Skip(err)
 	}

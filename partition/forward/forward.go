@@ -11,7 +11,7 @@ import (
 	"saru/partition/nft"
 )
 
-// A Forwarder is a Fence, and the rules that forward frames.
+// A Forwarder combines a Fence with the nftables rules that forward frames.
 type Forwarder struct {
 	fence *Fence
 	rules *nft.Forwarder
@@ -39,9 +39,9 @@ func (f *Forwarder) Replan(p partition.Plan) error { return f.rules.Replan(p) }
 // Prepare is [nft.Forwarder.Prepare].
 func (f *Forwarder) Prepare(from, to partition.Plan) error { return f.rules.Prepare(from, to) }
 
-// Probe says whether the kernel can run a Fence. It changes nothing.
+// Probe checks that the kernel can load a Fence's program. It changes nothing.
 func Probe() error {
-	fd, err := load(assemble([]netip.Prefix{netip.MustParsePrefix("192.0.2.1/32"), netip.MustParsePrefix("2001:db8::1/128")}))
+	fd, err := loadProgram(assembleFence([]netip.Prefix{netip.MustParsePrefix("192.0.2.1/32"), netip.MustParsePrefix("2001:db8::1/128")}))
 	if err != nil {
 		return err
 	}
@@ -51,11 +51,11 @@ func Probe() error {
 // Stats returns the counters of forwarded frames.
 func (f *Forwarder) Stats() (nft.ForwarderStats, error) { return f.rules.Stats() }
 
-// RepairFence reports whether the Fence was in place, and restores it otherwise. Without it
-// only the nftables rules keep out other directors' packets.
-func (f *Forwarder) RepairFence() (stood bool, err error) {
-	if stood, err = f.fence.Intact(); stood || err != nil {
-		return stood, err
+// RepairFence reports whether the Fence was in place, and restores it if it was not. Without
+// the Fence only the nftables rules keep out other directors' packets.
+func (f *Forwarder) RepairFence() (wasIntact bool, err error) {
+	if wasIntact, err = f.fence.Intact(); wasIntact || err != nil {
+		return wasIntact, err
 	}
 	return false, f.fence.Restore()
 }
@@ -63,15 +63,15 @@ func (f *Forwarder) RepairFence() (stood bool, err error) {
 // String implements desired.Object.
 func (f *Forwarder) String() string { return "forwarding on " + f.fence.device }
 
-// The states of the Fence and the rules.
+// These are the states of the Fence and of the rules, for package desired.
 const (
-	inPlace = "in place"
-	changed = "gone or changed"
+	stateInPlace = "in place"
+	stateChanged = "gone or changed"
 )
 
 // Wanted implements desired.Object.
 func (f *Forwarder) Wanted() desired.State {
-	return desired.State{f.fence.String(): inPlace, f.rules.String(): inPlace}
+	return desired.State{f.fence.String(): stateInPlace, f.rules.String(): stateInPlace}
 }
 
 // Found implements desired.Object.
@@ -81,7 +81,7 @@ func (f *Forwarder) Found() (desired.State, error) {
 		return nil, err
 	}
 	rules, err := f.rules.Intact()
-	is := map[bool]string{true: inPlace, false: changed}
+	is := map[bool]string{true: stateInPlace, false: stateChanged}
 	return desired.State{f.fence.String(): is[fence], f.rules.String(): is[rules]}, err
 }
 

@@ -11,10 +11,10 @@ import (
 	"saru/internal/desired"
 )
 
-// A Relabeler is the Fence of a director that forwards nothing (mode single). It takes
-// frames for a virtual address that came to the interface's own MAC, and addresses them
-// to the Filter's MAC instead. So every backend judges them like flooded frames, and
-// without a Filter nothing admits them. The Filter's MAC never appears on the LAN.
+// A Relabeler is the Fence of a director that forwards nothing (mode single). It readdresses
+// frames for a virtual address from the interface's own MAC to the Filter's MAC. So every
+// backend treats them like flooded frames, and without a Filter nothing admits them. The
+// Filter's MAC never appears on the LAN.
 //
 // It is a desired.Object.
 type Relabeler struct{ *Fence }
@@ -30,26 +30,26 @@ func OpenRelabeler(device string, share int, vips []netip.Prefix, to net.Hardwar
 }
 
 // Wanted implements desired.Object.
-func (r Relabeler) Wanted() desired.State { return desired.State{r.String(): inPlace} }
+func (r Relabeler) Wanted() desired.State { return desired.State{r.String(): stateInPlace} }
 
 // Found implements desired.Object.
 func (r Relabeler) Found() (desired.State, error) {
 	if intact, err := r.Intact(); !intact {
-		return desired.State{r.String(): changed}, err
+		return desired.State{r.String(): stateChanged}, err
 	}
 	return r.Wanted(), nil
 }
 
 const (
-	addK    = unix.BPF_ALU64 | unix.BPF_ADD | unix.BPF_K
-	storeK  = unix.BPF_ST | unix.BPF_MEM | unix.BPF_W
-	jumpAny = unix.BPF_JMP32 | unix.BPF_JSET | unix.BPF_K
+	opAddImm       = unix.BPF_ALU64 | unix.BPF_ADD | unix.BPF_K
+	opStoreImm     = unix.BPF_ST | unix.BPF_MEM | unix.BPF_W
+	opJumpIfAnyBit = unix.BPF_JMP32 | unix.BPF_JSET | unix.BPF_K
 
 	// Offsets in struct __sk_buff.
-	typeOffset, taggedOffset, tagOffset = 4, 20, 24
+	skbPktTypeOffset, skbVLANPresentOffset, skbVLANTagOffset = 4, 20, 24
 
-	vlanIDMask = 0xfff
-	storeBytes = 9 // BPF_FUNC_skb_store_bytes
+	vlanIDMask       = 0xfff
+	helperStoreBytes = 9 // BPF_FUNC_skb_store_bytes
 )
 
 // assembleRelabeler returns the Fence's program with a step before and after it:
@@ -59,32 +59,34 @@ const (
 //	marked? bpf_skb_store_bytes(r6, 0, to, 6, 0)
 func assembleRelabeler(vips []netip.Prefix, to net.HardwareAddr) []byte {
 	p := &program{}
-	var leave []int
+	var leaveJumps []int
 	leaveIf := func(context byte, field int16, test byte, value int32) {
-		p.emit(loadMem, r0, context, field, 0)
-		leave = append(leave, p.len())
+		p.emit(opLoadMem, r0, context, field, 0)
+		leaveJumps = append(leaveJumps, p.len())
 		p.emit(test, r0, 0, 0, value)
 	}
-	p.emit(loadMem, r0, r1, taggedOffset, 0)
-	p.emit(jumpEq, r0, 0, 2, 0) // a VLAN interface sees the old tag of an untagged frame
-	leaveIf(r1, tagOffset, jumpAny, vlanIDMask)
-	leaveIf(r1, typeOffset, jumpNot, unix.PACKET_HOST)
+	p.emit(opLoadMem, r0, r1, skbVLANPresentOffset, 0)
+	// Skip the tag of an untagged frame: on a VLAN interface that field still has the old
+	// value.
+	p.emit(opJumpIfEqual, r0, 0, 2, 0)
+	leaveIf(r1, skbVLANTagOffset, opJumpIfAnyBit, vlanIDMask)
+	leaveIf(r1, skbPktTypeOffset, opJumpIfNotEqual, unix.PACKET_HOST)
 	p.markVIPs(vips)
-	leaveIf(r6, typeOffset, jumpNot, unix.PACKET_OTHERHOST)
+	leaveIf(r6, skbPktTypeOffset, opJumpIfNotEqual, unix.PACKET_OTHERHOST)
 
 	var mac [8]byte
 	copy(mac[:], to)
-	p.emit(storeK, framePointer, 0, -8, int32(binary.NativeEndian.Uint32(mac[:])))
-	p.emit(storeK, framePointer, 0, -4, int32(binary.NativeEndian.Uint32(mac[4:])))
-	p.emit(movX, r1, r6, 0, 0)
-	p.emit(movK, r2, 0, 0, 0)
-	p.emit(movX, r3, framePointer, 0, 0)
-	p.emit(addK, r3, 0, 0, -8)
-	p.emit(movK, r4, 0, 0, int32(len(to)))
-	p.emit(movK, r5, 0, 0, 0)
-	p.emit(call, 0, 0, 0, storeBytes)
-	for _, at := range leave {
-		p.aim(at, p.len())
+	p.emit(opStoreImm, framePointer, 0, -8, int32(binary.NativeEndian.Uint32(mac[:])))
+	p.emit(opStoreImm, framePointer, 0, -4, int32(binary.NativeEndian.Uint32(mac[4:])))
+	p.emit(opMovReg, r1, r6, 0, 0)
+	p.emit(opMovImm, r2, 0, 0, 0)
+	p.emit(opMovReg, r3, framePointer, 0, 0)
+	p.emit(opAddImm, r3, 0, 0, -8)
+	p.emit(opMovImm, r4, 0, 0, int32(len(to)))
+	p.emit(opMovImm, r5, 0, 0, 0)
+	p.emit(opCall, 0, 0, 0, helperStoreBytes)
+	for _, at := range leaveJumps {
+		p.patchJump(at, p.len())
 	}
-	return p.end()
+	return p.finish()
 }

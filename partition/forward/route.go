@@ -10,17 +10,19 @@ import (
 
 // A Director is a director's MAC and buckets.
 type Director struct {
-	MAC  nft.MAC
-	Open partition.Set // buckets in which it accepts new flows
-	Rest partition.Set // buckets in which it serves established flows; includes Open
+	MAC nft.MAC
+	// Open has the buckets in which the director admits new flows.
+	Open partition.Set
+	// Rest has the buckets in which it admits established flows, and contains Open.
+	Rest partition.Set
 }
 
 // RoutesOf computes a director's routes from its own buckets and those of its peers.
 // If two peers claim a bucket, the lower MAC wins; their leases soon end that
 // conflict.
 //
-// A bucket's established flows go to the director that has it open, or else to one
-// that has it in Rest. If it is in Rest here and open elsewhere, it is moving, and
+// A bucket's established flows go to the director that has the bucket open, or else to one
+// that has it in Rest. If the bucket is in Rest here and open elsewhere, it is moving, and
 // both directors get these flows.
 func RoutesOf(open, rest partition.Set, others []Director) nft.Routes {
 	others = slices.Clone(others)

@@ -8,12 +8,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// This file builds the chains at the hooks. judge.go builds those that find the owner.
+// This file builds the chains at the hooks. decide.go builds the chains that find a packet's
+// bucket.
 
-// Priorities. The lease chain is before connection tracking (-200) and its
-// defragmentation (-400), and before any usual operator's chain. Input is
-// before IPVS (98, 99) and the usual filter chains (0); the backstop is after
-// IPVS, so it sees what IPVS did not take.
+// These are the chains' priorities. The lease chain runs before connection tracking (-200),
+// its defragmentation (-400), and any usual chain of an operator. The input chain runs before
+// IPVS (98, 99) and the usual filter chains (0). The backstop runs after IPVS, so it sees only
+// the packets that IPVS did not take.
 const (
 	leasePriority    = -1000
 	ingressPriority  = 0
@@ -26,183 +27,217 @@ const (
 // netdev family.)
 const inetIngress nftables.ChainHook = 5
 
-// build makes the chains. With defragment, the kernel reassembles
+// build makes all chains of the table. If defragment is set, it makes the kernel reassemble
 // IPv6 before the input hook.
 func (t *table) build(cfg *Config, s secrets, defragment bool) {
 	t.addDelaySets(cfg)
 	switch {
 	case cfg.companion:
-		t.accompany(cfg, s)
+		t.buildCompanion(cfg, s)
 	case cfg.Queues != nil:
-		t.admits = gates(cfg, s)
-		t.queued(cfg, s, canQueue())
+		t.gateChains = gateChains(cfg, s)
+		t.buildQueued(cfg, s, canQueue())
 	default:
-		t.admits = gates(cfg, s)
-		t.chains = append(t.ingress(cfg, s), t.input(cfg, s)...)
+		t.gateChains = gateChains(cfg, s)
+		t.chains = append(t.ingressChains(cfg, s), t.inputChains(cfg, s)...)
 		for i := range t.families {
-			t.chains = append(t.chains, t.judge(&t.families[i])...)
+			t.chains = append(t.chains, t.decisionChains(&t.families[i])...)
 		}
-		t.chains = slices.Concat(t.chains, t.moves(), []chain{t.ours()}, t.renewal(cfg, s), t.noResets(cfg))
+		t.chains = slices.Concat(t.chains, t.movingChains(), []chain{t.oursChain()}, t.renewalChains(cfg, s), t.settleChains(cfg))
 	}
 	if cfg.Relabeled {
-		t.chains = append(t.chains, t.relabeledOnly(cfg))
+		t.chains = append(t.chains, t.dropUnrelabeledChain(cfg))
 	}
-	t.prune()
-	if defragment && slices.ContainsFunc(t.families, func(f served) bool { return !f.is4 }) {
-		t.chains = append(t.chains, defrag())
+	t.pruneUnusedChains()
+	if defragment && slices.ContainsFunc(t.families, func(f servedFamily) bool { return !f.is4 }) {
+		t.chains = append(t.chains, defragChain())
 	}
 }
 
-// ingress returns the chains of the LAN interface's ingress hook.
-func (t *table) ingress(cfg *Config, s secrets) []chain {
+// ingressChains returns the chains of the LAN interface's ingress hook.
+func (t *table) ingressChains(cfg *Config, s secrets) []chain {
 	hook := inetIngress
 	base := chain{name: "ingress", hook: &hook, priority: ingressPriority, device: cfg.Interface}
-	chains := append(t.otherMACs(cfg, s), chain{name: "admit", rules: []phrase{
-		rule(t.leased(), count(cntAccepted), setPriorityBy(keyReg, s.pass), accept()),
-		rule(cfg.foreignMAC(), accept()),
-		rule(count(cntLapsed), drop()),
+	chains := append(t.ownAndFragmentChains(cfg, s), chain{name: "admit", rules: []exprs{
+		rule(t.matchLeased(), count(counterAccepted), setPriorityVia(keyReg, s.acceptTag), accept()),
+		rule(cfg.matchForeignMAC(), accept()),
+		rule(count(counterNoLease), drop()),
 	}})
 	for _, f := range t.families {
-		base.rules = append(base.rules, f.toVIP(goTo("vip_"+f.name))...)
-		rules := append([]phrase{notShared(cfg)}, f.whole(goTo("judged_"+f.name))...)
+		base.rules = append(base.rules, f.vipRules(goTo("vip_"+f.name))...)
+		rules := append([]exprs{divertUnsharedMAC(cfg)}, f.unfragmentedRules(goTo("judged_"+f.name))...)
 		chains = append(chains, chain{name: "vip_" + f.name, rules: append(rules,
-			rule(f.fragment, goTo("fragment")),
-			jump("judge_"+f.name), // like the chain judged, but inline: most packets come this way
-			goTo(moving),
+			rule(f.matchFragment, goTo("fragment")),
+			// These two rules repeat the chain judged, which saves most packets a jump.
+			jump("judge_"+f.name),
+			goTo(chainMoving),
 		)})
 	}
 	if cfg.Inside != nil {
-		chains = append(chains, t.inside(cfg, s, &base)...)
+		chains = append(chains, t.insideChains(cfg, s, &base)...)
 	}
 	return append(chains, base)
 }
 
-// otherMACs returns the chains for frames to other addresses than the shared MAC, and
-// for fragments.
-func (t *table) otherMACs(cfg *Config, s secrets) []chain {
+// ownAndFragmentChains returns the chain own, for frames that are not addressed to the shared
+// MAC, and the chain fragment.
+func (t *table) ownAndFragmentChains(cfg *Config, s secrets) []chain {
 	return []chain{
-		// A broadcast is dropped: it reaches every director, and UDP would accept it
-		// on each. A frame to the interface's own MAC is served, since no other
-		// director gets it. Its sender is a router with a stale ARP entry or with
-		// ECMP, and is remembered. The update comes last because a full set ends the
-		// rule.
-		{name: "own", rules: []phrase{
-			rule(toAll(), count(cntBroadcast), drop()),
-			rule(meta(expr.MetaKeyPKTTYPE, unix.PACKET_HOST), count(cntOwn),
-				phrase{load(linkHeader, keyReg, 6, 6), update(t.senders, keyReg, senderLife)}),
+		// A broadcast is dropped, because it reaches every director and UDP would accept it on
+		// each. A frame to the interface's own MAC is served, since no other director gets it.
+		// Its sender is a router with a stale ARP entry or with ECMP, and is recorded in the
+		// set senders. The update comes last because a full set ends the rule.
+		{name: "own", rules: []exprs{
+			rule(matchMulticastMAC(), count(counterBroadcast), drop()),
+			rule(matchMeta(expr.MetaKeyPKTTYPE, unix.PACKET_HOST), count(counterOwnMAC),
+				exprs{loadPayload(linkHeader, keyReg, 6, 6), updateElement(t.senders, keyReg, senderTimeout)}),
 			accept(),
 		}},
 		// The MAC is the most expensive test, so it is made only here. A frame to
 		// another host's MAC stays untouched.
-		{name: "fragment", rules: []phrase{
-			rule(cfg.foreignMAC(), accept()),
-			t.unleased(),
-			rule(faster(cfg.fragments()), count(cntFlood), drop()),
-			rule(count(cntFragments), setPriority(s.piece), accept()),
+		{name: "fragment", rules: []exprs{
+			rule(cfg.matchForeignMAC(), accept()),
+			t.dropUnleased(),
+			rule(matchOverRate(cfg.fragmentLimit()), count(counterFragmentFlood), drop()),
+			rule(count(counterFragments), setPriority(s.fragmentTag), accept()),
 		}},
 	}
 }
 
-// ours returns the chain for packets of our buckets. Both hooks use it. The packet
-// type tells them apart: it is PACKET_OTHERHOST only at ingress.
-func (t *table) ours() chain {
-	return chain{name: ours, rules: []phrase{
-		rule(meta(expr.MetaKeyPKTTYPE, unix.PACKET_OTHERHOST), goTo("admit")),
-		t.unleased(),
-		rule(count(cntAccepted), accept()),
+// oursChain returns the chain for packets of our buckets. Both hooks use it. The packet type
+// distinguishes them: it is PACKET_OTHERHOST only at ingress.
+func (t *table) oursChain() chain {
+	return chain{name: chainOurs, rules: []exprs{
+		rule(matchMeta(expr.MetaKeyPKTTYPE, unix.PACKET_OTHERHOST), goTo("admit")),
+		t.dropUnleased(),
+		rule(count(counterAccepted), accept()),
 	}}
 }
 
-// notShared sends frames that are not for the shared MAC to the chain own. With
-// Config.Own these are only broadcasts and multicasts.
-func notShared(cfg *Config) phrase {
+// divertUnsharedMAC returns the rule that sends frames that are not for the shared MAC to the
+// chain own. With Config.Own these are only broadcasts and multicasts.
+func divertUnsharedMAC(cfg *Config) exprs {
 	if cfg.Own {
-		return rule(toAll(), goTo("own"))
+		return rule(matchMulticastMAC(), goTo("own"))
 	}
-	return rule(notOtherHost(), goTo("own"))
+	return rule(matchNotOtherHost(), goTo("own"))
 }
 
-// notOtherHost matches frames to the interface's MAC, broadcasts and multicasts.
-func notOtherHost() phrase {
-	return phrase{&expr.Meta{Key: expr.MetaKeyPKTTYPE, Register: unix.NFT_REG_1}, compare(expr.CmpOpNeq, unix.PACKET_OTHERHOST)}
+// matchNotOtherHost matches frames to the interface's MAC, broadcasts and multicasts.
+func matchNotOtherHost() exprs {
+	return exprs{&expr.Meta{Key: expr.MetaKeyPKTTYPE, Register: unix.NFT_REG_1}, compare(expr.CmpOpNeq, unix.PACKET_OTHERHOST)}
 }
 
-// leased matches frames to a shared MAC under a live lease: one lookup checks
-// both, since the MAC is the key of the lease.
-func (t *table) leased() phrase { return phrase{load(linkHeader, keyReg, 0, 6), in(t.lease, keyReg)} }
-
-// unleased drops frames to a shared MAC without a live lease.
-func (t *table) unleased() phrase {
-	return rule(phrase{load(linkHeader, keyReg, 0, 6), notIn(t.lease, keyReg)}, count(cntLapsed), drop())
+// matchLeased matches frames to a shared MAC while the lease is live. One lookup checks both,
+// since the MAC is the key of the set lease.
+func (t *table) matchLeased() exprs {
+	return exprs{loadPayload(linkHeader, keyReg, 0, 6), inSet(t.lease, keyReg)}
 }
 
-// gates returns a gate for each interface.
-func gates(cfg *Config, s secrets) []chain {
-	all := []chain{gate("gate", cfg.Interface, s)}
+// dropUnleased returns the rule that drops frames unless their destination MAC has a live
+// lease.
+func (t *table) dropUnleased() exprs {
+	return rule(exprs{loadPayload(linkHeader, keyReg, 0, 6), notInSet(t.lease, keyReg)}, count(counterNoLease), drop())
+}
+
+// gateChains returns a gate for each interface.
+func gateChains(cfg *Config, s secrets) []chain {
+	all := []chain{gateChain("gate", cfg.Interface, s)}
 	if cfg.Inside != nil && cfg.Inside.Interface != cfg.Interface {
-		all = append(all, gate("gate_inside", cfg.Inside.Interface, s))
+		all = append(all, gateChain("gate_inside", cfg.Inside.Interface, s))
 	}
 	return all
 }
 
-// gate returns the netdev chain of an interface. It marks packets with a pass as this
-// host's. It clears a fragment's value, because the reassembled datagram could inherit
-// it and must be judged at input.
-func gate(name, device string, s secrets) chain {
-	return chain{name: name, hook: nftables.ChainHookIngress, priority: ingressPriority + 1, device: device, rules: []phrase{
-		rule(meta(expr.MetaKeyPRIORITY, s.pass[:]...), asHost(unix.NFT_REG_1)),
-		admitPiece(s),
+// gateChain returns the gate of an interface: the netdev chain that marks tagged packets as
+// PACKET_HOST. It clears the fragment tag, because the reassembled datagram could inherit the
+// tag, and must still be decided at input.
+func gateChain(name, device string, s secrets) chain {
+	return chain{name: name, hook: nftables.ChainHookIngress, priority: ingressPriority + 1, device: device, rules: []exprs{
+		rule(matchMeta(expr.MetaKeyPRIORITY, s.acceptTag[:]...), setPacketHost(unix.NFT_REG_1)),
+		admitFragmentRule(s),
 	}}
 }
 
-func admitPiece(s secrets) phrase {
-	return rule(meta(expr.MetaKeyPRIORITY, s.piece[:]...), setPriorityBy(unix.NFT_REG_1, [4]byte{}), asHost(unix.NFT_REG_1))
+func admitFragmentRule(s secrets) exprs {
+	return rule(matchMeta(expr.MetaKeyPRIORITY, s.fragmentTag[:]...), setPriorityVia(unix.NFT_REG_1, [4]byte{}), setPacketHost(unix.NFT_REG_1))
 }
 
-// input returns the chains of the input hook. They clear the pass of judged packets.
-// They judge all others: reassembled datagrams, and packets that another program
-// admitted. They are bound to no interface, so they survive its deletion.
-func (t *table) input(cfg *Config, s secrets) []chain {
-	base := inputHead(s)
+// inputChains returns the chains of the input hook. They accept packets that have the accept
+// tag, and clear the tag. They decide all other packets, which are reassembled datagrams and
+// packets that another program admitted. The chains are bound to no interface, so they survive
+// an interface's deletion.
+func (t *table) inputChains(cfg *Config, s secrets) []chain {
+	base := baseInputChain(s)
 	var chains []chain
 	for _, f := range t.families {
 		for _, mac := range cfg.sharedMACs() {
-			base.rules = append(base.rules, f.toVIP(rule(toMAC(mac, expr.CmpOpEq), goTo("input_"+f.name)))...)
+			base.rules = append(base.rules, f.vipRules(rule(matchDstMAC(mac, expr.CmpOpEq), goTo("input_"+f.name)))...)
 		}
-		base.rules = append(base.rules, f.toVIP(rule(toAll(), count(cntBroadcast), drop()))...)
-		chains = append(chains, chain{name: "input_" + f.name, rules: []phrase{
-			rule(f.fragment, count(cntPieces), drop()),
+		base.rules = append(base.rules, f.vipRules(rule(matchMulticastMAC(), count(counterBroadcast), drop()))...)
+		chains = append(chains, chain{name: "input_" + f.name, rules: []exprs{
+			rule(f.matchFragment, count(counterUnreassembled), drop()),
 			goTo("judged_" + f.name),
 		}})
 	}
 	return append(chains, base)
 }
 
-// inputHead returns the input chain with the rules for packets that need no judgement.
-func inputHead(s secrets) chain {
-	return chain{name: "input", hook: nftables.ChainHookInput, priority: inputPriority, rules: []phrase{
-		rule(meta(expr.MetaKeyPRIORITY, s.pass[:]...), setPriorityBy(unix.NFT_REG_1, [4]byte{}), accept()),
-		rule(fromLoopback(), accept()),
+// baseInputChain returns the input chain with only its first rules, which accept tagged
+// packets and packets from lo.
+func baseInputChain(s secrets) chain {
+	return chain{name: "input", hook: nftables.ChainHookInput, priority: inputPriority, rules: []exprs{
+		rule(matchMeta(expr.MetaKeyPRIORITY, s.acceptTag[:]...), setPriorityVia(unix.NFT_REG_1, [4]byte{}), accept()),
+		rule(matchFromLoopback(), accept()),
 	}}
 }
 
-func fromLoopback() phrase { return meta(expr.MetaKeyIIFTYPE, host16(unix.ARPHRD_LOOPBACK)...) }
+func matchFromLoopback() exprs {
+	return matchMeta(expr.MetaKeyIIFTYPE, nativeUint16(unix.ARPHRD_LOOPBACK)...)
+}
 
-func toLoopback() phrase { return meta(expr.MetaKeyOIFTYPE, host16(unix.ARPHRD_LOOPBACK)...) }
+func matchToLoopback() exprs {
+	return matchMeta(expr.MetaKeyOIFTYPE, nativeUint16(unix.ARPHRD_LOOPBACK)...)
+}
 
-// defrag returns a chain that no packet reaches. Its tproxy rule makes the kernel
-// reassemble IPv6 before the input hook, as it always does with IPv4 (nft_tproxy_init
-// in net/netfilter/nft_tproxy.c).
-func defrag() chain { return chain{name: "defrag", rules: []phrase{defragRule()}} }
+// defragChain returns a chain that no packet reaches. Its tproxy rule makes the kernel
+// reassemble IPv6 before the input hook, as it always does with IPv4 (nft_tproxy_init in
+// net/netfilter/nft_tproxy.c).
+func defragChain() chain { return chain{name: "defrag", rules: []exprs{defragRule()}} }
 
-func defragRule() phrase {
+func defragRule() exprs {
 	const noDevice = 0xfffe // ARPHRD_NONE: neither lo nor Ethernet has this type
 	return rule(
-		meta(expr.MetaKeyIIFTYPE, host16(noDevice)...),
-		meta(expr.MetaKeyNFPROTO, unix.NFPROTO_IPV6), l4(unix.IPPROTO_TCP),
-		phrase{
+		matchMeta(expr.MetaKeyIIFTYPE, nativeUint16(noDevice)...),
+		matchMeta(expr.MetaKeyNFPROTO, unix.NFPROTO_IPV6), matchL4Proto(unix.IPPROTO_TCP),
+		exprs{
 			immediate(unix.NFT_REG_1, 0, 1),
 			&expr.TProxy{Family: unix.NFPROTO_IPV6, TableFamily: unix.NFPROTO_INET, RegPort: unix.NFT_REG_1},
 		},
 	)
+}
+
+// dropUnrelabeledChain returns the chain for Config.Relabeled. It drops packets for a VIP that
+// still have the interface's own MAC. Such packets show that the Relabeler is missing, so no
+// lease was checked.
+//
+// The chain is in the input hook, because at ingress an interface also sees the frames of its
+// VLANs. It matches interfaces by name, so it also guards one that was recreated.
+func (t *table) dropUnrelabeledChain(cfg *Config) chain {
+	c := chain{name: "relabeled", hook: nftables.ChainHookInput, priority: inputPriority - 1}
+	for _, mac := range cfg.sharedMACs() {
+		c.rules = append(c.rules, rule(matchDstMAC(mac, expr.CmpOpEq), accept()))
+	}
+	devices := []string{cfg.Interface}
+	if in := cfg.Inside; in != nil && in.Interface != cfg.Interface {
+		devices = append(devices, in.Interface)
+	}
+	for _, device := range devices {
+		var name [unix.IFNAMSIZ]byte
+		copy(name[:], device)
+		for _, f := range t.families {
+			c.rules = append(c.rules, f.vipRules(rule(matchMeta(expr.MetaKeyIIFNAME, name[:]...), count(counterNoLease), drop()))...)
+		}
+	}
+	return c
 }

@@ -14,31 +14,37 @@ import (
 // ErrPreparing is the error of Enter while Prepare runs.
 var ErrPreparing = errors.New("a change of the plan is being prepared")
 
-// staging is the stage of a Filter's change. Its lock is never held across netlink.
-type staging struct {
-	mu        sync.Mutex
-	table     *table // has the change
-	stage     partition.Stage
-	sent      uint64 // datagrams
+// A stageState tracks the stage of a Filter's change. Its lock is never held across a netlink
+// call.
+type stageState struct {
+	mu sync.Mutex
+	// table is the table that has the rules of the change.
+	table *table
+	stage partition.Stage
+	// sentCount counts the datagrams that set the stage.
+	sentCount uint64
 	preparing bool
-	failed    atomic.Bool // the kernel may have another stage
+	// failed is set if the last datagram failed, so that the kernel may have another stage.
+	failed atomic.Bool
 
-	// A Companion's stage only suppresses resets. A failure must not stop the change.
+	// optional is set for a Companion. Its stage only suppresses resets, so a failure must not
+	// stop the change.
 	optional bool
 }
 
 // Prepare puts the rules for a change of the plan into the kernel, at the stage
-// partition.Prepared. The share stays open, and loses no packet. from must be the plan
-// that rules alone. A lingering plan is forgotten, so Prepare(p, p) ends a change.
+// partition.Prepared. The share stays open, and loses no packet. from must be the only ruling
+// plan. A lingering plan is forgotten, so Prepare(p, p) ends a change.
 //
-// Apply and Settle go on meanwhile, and wait for one of its transactions at most. Reset,
-// Replan and Close wait for its end. After an error from still rules alone, and Verify fails
-// if the table was left half changed.
+// Apply and Settle can run during Prepare, and wait for at most one of its transactions.
+// Reset, Replan and Close wait until it returns. After an error from is still the only ruling
+// plan, and Verify fails if the table was left half changed.
 func (f *Filter) Prepare(from, to partition.Plan) error {
-	f.editing.Store(true) // before the lock, so that no Verify queues behind this call
+	// Set the flag before taking the lock, so that no Verify waits behind this call.
+	f.editing.Store(true)
 	defer f.editing.Store(false)
-	f.rules.Lock()
-	defer f.rules.Unlock()
+	f.rulesMu.Lock()
+	defer f.rulesMu.Unlock()
 	stage := f.staging.setPreparing(true)
 	defer f.staging.setPreparing(false)
 	change, err := f.table.change.Next(stage, from, to)
@@ -47,27 +53,28 @@ func (f *Filter) Prepare(from, to partition.Plan) error {
 	}
 	next := newTable(f.cfg.Name, change, f.table.edition+1, f.cfg.Queues != nil)
 	next.build(&f.cfg, f.secrets, f.defragment)
-	if err := f.mustBeIntact(); err != nil { // the edit could hide the damage
+	// Verify first, because the edit could hide another program's damage.
+	if err := f.checkIntact(); err != nil {
 		return err
 	}
-	e := edit{
-		conn: f.econn, inspector: &f.inspector, write: &f.write,
-		old: f.table, next: next, oldSets: f.table.sets(), nextSets: next.sets(),
-		buckets: func() []filled { return next.filledBucketSets(f.applied) },
+	e := tableEdit{
+		conn: f.editConn, inspector: &f.inspector, writeMu: &f.writeMu,
+		old: f.table, next: next, oldSets: f.table.initialSets(), nextSets: next.initialSets(),
+		bucketSets: func() []filledSet { return next.filledBucketSets(f.applied) },
 		adopt: func() {
-			f.read.Lock()
-			defer f.read.Unlock()
+			f.readMu.Lock()
+			defer f.readMu.Unlock()
 			f.table = next
 			f.staging.begin(next)
 		},
 	}
 	if err := e.run(); err != nil {
-		return f.gone("prepare a change", err)
+		return f.wrapError("prepare a change", err)
 	}
-	return f.mustBeIntact()
+	return f.checkIntact()
 }
 
-func (f *Filter) mustBeIntact() error {
+func (f *Filter) checkIntact() error {
 	intact, err := f.verifyLocked()
 	if err == nil && !intact {
 		err = fmt.Errorf("nft: table %s: %w", f.cfg.Name, errChanged)
@@ -75,8 +82,8 @@ func (f *Filter) mustBeIntact() error {
 	return err
 }
 
-// Enter sets the stage of the prepared change. When it returns nil, the kernel judges by
-// that stage. Like Arm it sends a datagram, and waits for no transaction.
+// Enter sets the stage of the prepared change. When it returns nil, the kernel applies that
+// stage. Like Arm it sends a datagram, and waits for no transaction.
 //
 // After ErrPreparing nothing has changed. After any other error Confirm fails until Enter
 // or Reset succeeds.
@@ -91,9 +98,9 @@ func (f *Filter) Enter(stage partition.Stage) error {
 	return s.sendLocked(f.renewer)
 }
 
-func (s *staging) sendLocked(r *renewer) (err error) {
+func (s *stageState) sendLocked(r *renewer) (err error) {
 	if s.table.stage != nil {
-		s.sent++
+		s.sentCount++
 		var consumed bool
 		if consumed, err = r.send(opStage, s.table.stageNumber(s.stage)); err == nil && !consumed {
 			err = ErrGone
@@ -106,55 +113,56 @@ func (s *staging) sendLocked(r *renewer) (err error) {
 	return nil
 }
 
-// restore gives the stage to a table that was just declared.
-func (s *staging) restore(t *table, r *renewer) error {
+// restore sends the current stage to a table that was just created.
+func (s *stageState) restore(t *table, r *renewer) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.table = t
 	return s.sendLocked(r)
 }
 
-// begin notes that t has replaced the last table.
-func (s *staging) begin(t *table) {
+// begin records that t has replaced the previous table, at the stage partition.Prepared.
+func (s *stageState) begin(t *table) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.table, s.stage = t, partition.Prepared
 	s.failed.Store(false)
 }
 
-func (s *staging) setPreparing(is bool) partition.Stage {
+func (s *stageState) setPreparing(preparing bool) partition.Stage {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.preparing = is
+	s.preparing = preparing
 	return s.stage
 }
 
-func (s *staging) last() (stage partition.Stage, sent uint64) {
+func (s *stageState) snapshot() (stage partition.Stage, sent uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.stage, s.sent
+	return s.stage, s.sentCount
 }
 
-// checkStage returns errStrange if another program has changed the set stage.
+// checkStage returns errUnexpectedElement if another program has changed the set stage.
 func (f *Filter) checkStage() (err error) {
 	if f.table.stage == nil || f.staging.optional && f.staging.failed.Load() {
 		return nil
 	}
-	stage, sent := f.staging.last()
-	for range readings {
-		err = f.mustHold(f.table.stage, stageElements(stage))
-		if _, now := f.staging.last(); err == nil || now != sent { // Enter rewrites the whole set
+	stage, sent := f.staging.snapshot()
+	for range maxReadAttempts {
+		err = f.checkElements(f.table.stage, stageElements(stage))
+		// A concurrent Enter rewrites the whole set, so a mismatch means nothing then.
+		if _, now := f.staging.snapshot(); err == nil || now != sent {
 			return nil
 		}
 	}
 	return err
 }
 
-// mustHold returns errStrange unless a set has exactly these elements.
-func (f *Filter) mustHold(set *nftables.Set, want []nftables.SetElement) error {
-	found, err := f.rconn.GetSetElements(set)
+// checkElements returns errUnexpectedElement unless a set has exactly the wanted elements.
+func (f *Filter) checkElements(set *nftables.Set, want []nftables.SetElement) error {
+	found, err := f.readConn.GetSetElements(set)
 	if err == nil && !sameElements(found, want) {
-		err = errStrange
+		err = errUnexpectedElement
 	}
 	if err != nil {
 		return fmt.Errorf("set %s: %w", set.Name, err)

@@ -15,45 +15,52 @@ import (
 
 // A Config describes the share that a Filter enforces.
 type Config struct {
-	Name      string           // of the table
-	Interface string           // the LAN interface of the virtual addresses
-	MAC       net.HardwareAddr // the shared MAC: unicast, no interface's own
-	Plan      partition.Plan   // how flows are divided; all directors have the same
-	Lease     time.Duration    // L: the longest acceptance after Arm; MinLease or more
-	ShareID   int              // 1 to 255; of several shares in one network namespace each has its own
+	// Name is the name of the table.
+	Name string
+	// Interface is the LAN interface of the virtual addresses.
+	Interface string
+	// MAC is the shared MAC. It must be unicast, and belong to no interface unless Own is set.
+	MAC net.HardwareAddr
+	// Plan divides the flows, and must be the same on all directors.
+	Plan partition.Plan
+	// Lease is L, the longest time after Arm for which packets are admitted. It is at least
+	// MinLease.
+	Lease time.Duration
+	// ShareID is 1 to 255, and unique among the shares of one network namespace.
+	ShareID int
 
 	// ShortLeases are the lengths for ArmShort: at most 8, each MinLease to Lease.
 	ShortLeases []time.Duration
 
-	// Fragments is how many fragments a second are let in at most, to be judged
-	// when their datagram is whole; 0: DefaultFragments. All directors get all,
-	// so this bounds what one sender of fragments can cost all of them.
+	// Fragments limits how many fragments per second are admitted for reassembly. Zero means
+	// DefaultFragments. Every director receives every fragment, so the limit bounds the load
+	// that one sender can put on all of them.
 	Fragments int
 
-	// Own says that MAC is the interface's own: the directors hand each other
-	// what they get (package forward). Something else must take such frames
-	// for another host's; where that fails, the rules still judge them.
+	// Own is set if MAC is the interface's own MAC, and the directors forward frames to each
+	// other (package forward). A forward.Fence must then mark those frames as
+	// PACKET_OTHERHOST. If the Fence is missing, the input hook still decides them.
 	Own bool
 
-	// Flooded, with Own, is a shared MAC besides. Frames to both are judged alike, so
-	// the LAN may use either. It needs rules, not Queues.
+	// Flooded is an optional shared MAC for use with Own. Frames to either MAC are treated
+	// alike, so the LAN may use both. It cannot be combined with Queues.
 	Flooded net.HardwareAddr
 
-	// Relabeled says that a program addresses all frames for a virtual address to MAC
-	// (forward.Relabeler). Frames that keep the interface's own MAC are dropped.
+	// Relabeled is set if a forward.Relabeler readdresses all frames for a virtual address to
+	// MAC. Frames that still have the interface's own MAC are dropped.
 	Relabeled bool
 
-	// Queues, if set, judge instead of rules. Apply and Settle have no effect
-	// on what they do.
+	// Queues, if set, makes user space decide the packets. Apply and Settle then have no
+	// effect on the verdicts.
 	Queues *Queues
 
-	// Inside is the real servers' side, under LVS-NAT; the plan's Inside says
-	// how it is divided. Nil: what real servers send does not pass here.
+	// Inside describes the real servers' side under LVS-NAT, and Plan.Inside divides its
+	// packets. It is nil if the real servers' packets do not pass this director.
 	Inside *Inside
 
-	// Backstop says that IPVS takes the packets. SCTP that it does not know is then
-	// dropped, in the buckets given to Settle. Without IPVS (target "local") that
-	// would drop all SCTP. TCP needs no backstop: this host's resets are dropped.
+	// Backstop is set if IPVS takes the packets. SCTP packets that IPVS does not know are then
+	// dropped in the buckets given to Settle. Without IPVS (target "local") that would drop
+	// all SCTP. TCP needs no backstop, because this host's resets are dropped instead.
 	Backstop bool
 
 	// ResetDelay holds back the host's resets of each unknown TCP connection for this long
@@ -62,36 +69,39 @@ type Config struct {
 	// sends again after the delay. It is 0 for no delay, or 10 ms to 1 min with Backstop.
 	ResetDelay time.Duration
 
-	companion bool // set by OpenCompanion
+	// companion is set by OpenCompanion.
+	companion bool
 }
 
-// MinLease is the shortest lease: the kernel's timers run in jiffies of up to
-// 10 ms, and an armed heartbeat must outlive its round trip.
+// MinLease is the shortest lease. The kernel's timers have a resolution of up to 10 ms, and an
+// armed heartbeat must outlive its round trip.
 const MinLease = 30 * time.Millisecond
 
-// DefaultFragments is a gigabit a second of the largest fragments on Ethernet.
+// DefaultFragments is the default for Config.Fragments. It equals one gigabit per second of
+// full-size Ethernet frames.
 const DefaultFragments = 80_000
 
-func (c *Config) fragments() int { return cmp.Or(c.Fragments, DefaultFragments) }
+func (c *Config) fragmentLimit() int { return cmp.Or(c.Fragments, DefaultFragments) }
 
-// armedFor returns a, how long an armed n can be confirmed.
-func (c *Config) armedFor() time.Duration { return (c.Lease / 3).Truncate(time.Millisecond) }
+// armTimeout returns how long an armed heartbeat can be confirmed.
+func (c *Config) armTimeout() time.Duration { return (c.Lease / 3).Truncate(time.Millisecond) }
 
-// leaseFor returns l, how long a confirmed lease lives: a + l = Lease.
-func (c *Config) leaseFor() time.Duration {
-	return c.Lease.Truncate(time.Millisecond) - c.armedFor()
+// leaseTimeout returns how long the lease lasts after a confirmation. Together with armTimeout
+// that is Config.Lease.
+func (c *Config) leaseTimeout() time.Duration {
+	return c.Lease.Truncate(time.Millisecond) - c.armTimeout()
 }
 
-// foreignMAC matches frames to none of the shared MACs.
-func (c *Config) foreignMAC() phrase {
-	var p phrase
+// matchForeignMAC matches frames to none of the shared MACs.
+func (c *Config) matchForeignMAC() exprs {
+	var p exprs
 	for _, mac := range c.sharedMACs() {
-		p = rule(p, toMAC(mac, expr.CmpOpNeq))
+		p = rule(p, matchDstMAC(mac, expr.CmpOpNeq))
 	}
 	return p
 }
 
-// sharedMACs are what frames for us are sent to.
+// sharedMACs returns all destination MACs of the frames that the filter decides.
 func (c *Config) sharedMACs() []net.HardwareAddr {
 	all := []net.HardwareAddr{c.MAC}
 	if c.Inside != nil {
@@ -103,7 +113,7 @@ func (c *Config) sharedMACs() []net.HardwareAddr {
 	return all
 }
 
-// check returns the plan made ready, or what is wrong with the configuration.
+// check validates the configuration, and returns the Divider of its plan.
 func (c *Config) check() (*partition.Divider, error) {
 	switch {
 	case c.Name == "" || len(c.Name) > 32:

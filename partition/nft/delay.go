@@ -11,8 +11,8 @@ import (
 // This file implements Config.ResetDelay.
 //
 // When IPVS loses its services or its entries, it passes the clients' packets to the host,
-// which resets their connections at once. No program can notice the loss in time. So the
-// first reset of a connection is dropped and noted, and its resets pass only after the delay.
+// which resets their connections at once. No program can notice the loss in time. So the first
+// reset of a connection is dropped and recorded, and further resets pass only after the delay.
 // The client retransmits meanwhile. Packets that IPVS forwards meet none of these rules.
 //
 // A reset is identified by its addresses, ports and sequence number. That number is the
@@ -21,17 +21,18 @@ import (
 // like the first.
 
 const (
-	// maxUnknown limits the resets that are noted for each family. Further ones are not delayed.
-	maxUnknown = 65535
+	// maxDelayedResets limits the resets that are recorded for each family. Further resets are
+	// not delayed.
+	maxDelayedResets = 65535
 
-	// unknownLife is how long after the delay a reset is remembered. It is longer than the 120 s
+	// unknownResetTimeout is how long after the delay a reset is remembered. It is longer than the 120 s
 	// between two retransmissions (TCP_RTO_MAX) and the 75 s between two keepalives of Linux.
-	unknownLife = 130 * time.Second
+	unknownResetTimeout = 130 * time.Second
 
-	// probeLife is how long the host may take to answer a probe.
-	probeLife = time.Second
+	// probeAnswerTimeout is how long the host may take to answer a probe.
+	probeAnswerTimeout = time.Second
 
-	tcpSequence, tcpAcknowledgement = 4, 8 // These are offsets in the TCP header.
+	tcpSeqOffset, tcpAckOffset = 4, 8 // These are offsets in the TCP header.
 )
 
 // addDelaySets gives each family the sets unknown and delayed, if resets are delayed.
@@ -41,40 +42,41 @@ func (t *table) addDelaySets(cfg *Config) {
 	}
 	for i := range t.families {
 		f := &t.families[i]
-		key := nftables.MustConcatSetType(f.address, f.address, nftables.TypeInetService, nftables.TypeInetService, nftables.TypeMark)
-		f.unknown, f.delayed = t.dynamic("unknown_"+f.name, key, maxUnknown), t.dynamic("delayed_"+f.name, key, maxUnknown)
+		key := nftables.MustConcatSetType(f.addrType, f.addrType, nftables.TypeInetService, nftables.TypeInetService, nftables.TypeMark)
+		f.unknown, f.delayed = t.newDynamicSet("unknown_"+f.name, key, maxDelayedResets), t.newDynamicSet("delayed_"+f.name, key, maxDelayedResets)
 		f.unknown.Concatenation, f.delayed.Concatenation = true, true
 	}
 }
 
-// delayResets appends a jump to muted for each family, and returns the chains that it jumps
-// to. These return the resets whose delay is over.
-func (t *table) delayResets(cfg *Config, muted *chain) (chains []chain) {
+// delayResetChains appends a jump to the chain muted for each family, and returns the jumps'
+// targets. Those chains drop a reset until its delay is over.
+func (t *table) delayResetChains(cfg *Config, muted *chain) (chains []chain) {
 	if cfg.ResetDelay == 0 {
 		return nil
 	}
 	for i := range t.families {
 		f := t.families[i].mirror()
-		name, key := "delay_"+f.name, f.resetKey(tcpSequence)
-		muted.rules = append(muted.rules, f.toVIP(jump(name))...)
-		chains = append(chains, chain{name: name, rules: []phrase{
-			rule(key, phrase{in(f.unknown, keyReg), notIn(f.delayed, keyReg), &expr.Verdict{Kind: expr.VerdictReturn}}),
+		name, key := "delay_"+f.name, f.loadResetKey(tcpSeqOffset)
+		muted.rules = append(muted.rules, f.vipRules(jump(name))...)
+		chains = append(chains, chain{name: name, rules: []exprs{
+			rule(key, exprs{inSet(f.unknown, keyReg), notInSet(f.delayed, keyReg), &expr.Verdict{Kind: expr.VerdictReturn}}),
 			// In the other order, a second processor could find a new key in unknown alone.
-			rule(key, phrase{insert(f.delayed, keyReg, cfg.ResetDelay), insert(f.unknown, keyReg, cfg.ResetDelay+unknownLife)},
-				count(cntSilenced), drop()),
-			count(cntUndelayed),
+			rule(key, exprs{insertElement(f.delayed, keyReg, cfg.ResetDelay), insertElement(f.unknown, keyReg, cfg.ResetDelay+unknownResetTimeout)},
+				count(counterSilenced), drop()),
+			count(counterUndelayed),
 		}})
 	}
 	return chains
 }
 
-// exemptProbes returns rules for the input hook behind IPVS. They note the reset of another
-// director's probe in advance, so that it passes at once: a probe is never retransmitted.
+// probeExemptionRules returns rules for the input hook after IPVS. When another director's
+// probe arrives, they record its reset in advance, so that the reset passes at once. A probe
+// is never retransmitted.
 //
 // A probe is a bare ACK without options, with a window of 64240 and with 0 as its IPv4
 // identification or IPv6 flow label (saru/internal/saru/prober). A client's ACK that looks the same
 // is merely reset without delay.
-func (t *table) exemptProbes() (rules []phrase) {
+func (t *table) probeExemptionRules() (rules []exprs) {
 	for i := range t.families {
 		f := &t.families[i]
 		if f.unknown == nil {
@@ -84,18 +86,18 @@ func (t *table) exemptProbes() (rules []phrase) {
 		if !f.is4 {
 			lengthAndID = []byte{0, 0, 0, 20}
 		}
-		rules = append(rules, f.toVIP(rule(
-			l4(unix.IPPROTO_TCP), transport(12, 0x50, 0x10, 0xfa, 0xf0), matchBytes(networkHeader, 2, expr.CmpOpEq, lengthAndID...),
-			f.resetKey(tcpAcknowledgement), phrase{insert(f.unknown, keyReg, probeLife)},
+		rules = append(rules, f.vipRules(rule(
+			matchL4Proto(unix.IPPROTO_TCP), matchTransport(12, 0x50, 0x10, 0xfa, 0xf0), matchBytes(networkHeader, 2, expr.CmpOpEq, lengthAndID...),
+			f.loadResetKey(tcpAckOffset), exprs{insertElement(f.unknown, keyReg, probeAnswerTimeout)},
 		))...)
 	}
 	return rules
 }
 
-// resetKey loads a key of the sets unknown and delayed at keyReg. It is flowKey with the
+// loadResetKey loads a key of the sets unknown and delayed at keyReg. It is loadFlowKey with the
 // number at an offset of the TCP header in place of the protocol.
-func (f *family) resetKey(number uint32) phrase {
-	key := f.flowKey()
-	key[len(key)-1] = load(transportHeader, keyReg+f.packet.addrLen/2+2, number, 4)
+func (f *family) loadResetKey(number uint32) exprs {
+	key := f.loadFlowKey()
+	key[len(key)-1] = loadPayload(transportHeader, keyReg+f.packet.addrLen/2+2, number, 4)
 	return key
 }

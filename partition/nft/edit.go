@@ -12,12 +12,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// An edit turns the table old into next while packets pass and buckets move. Hooks, counters
+// An tableEdit turns the table old into next while packets pass and buckets move. Hooks, counters
 // and the sets that both have stay in place, with their elements.
 //
-// One transaction could misjudge packets. A packet that is in the rules during a commit
-// finishes with the old rules, but looks up elements of the new generation. It would miss
-// its service in a deleted map, and get the default division. So there are three steps:
+// A single transaction could give packets the wrong verdict. A packet that is in the rules
+// during a commit finishes with the old rules, but looks up elements of the new generation. It
+// would miss its service in a deleted map, and get the default division. So there are three
+// steps:
 //
 //  1. add the new chains and sets, which no packet reaches yet;
 //  2. rewrite the chains that both tables have;
@@ -26,59 +27,65 @@ import (
 // The kernel runs one transaction at a time, and a takeover needs some. So step 1 adds its
 // rules in batches.
 //
-// A name must mean the same in both tables: see table.label.
-type edit struct {
-	conn      *nftables.Conn // used by nobody else
+// A name must mean the same in both tables: see table.nameSuffix.
+type tableEdit struct {
+	// conn is used only by the edit.
+	conn      *nftables.Conn
 	inspector *inspector
-	write     sync.Locker // of those who move buckets; held for one transaction at a time
+	// writeMu is the lock of the methods that move buckets. The edit holds it for one
+	// transaction at a time.
+	writeMu sync.Locker
 
 	old, next         *table
-	oldSets, nextSets []filled
+	oldSets, nextSets []filledSet
 
-	// These are called under write, before and after step 2.
-	buckets func() []filled // returns the sets of next that follow the buckets, filled for now
-	adopt   func()          // makes next the table whose sets are kept up to date
+	// bucketSets returns the sets of next that depend on the buckets, with their current
+	// elements. It is called under writeMu, before step 2.
+	bucketSets func() []filledSet
+	// adopt makes next the table whose sets are kept up to date. It is called under writeMu,
+	// after step 2.
+	adopt func()
 }
 
-// run makes the edit. It records only the chains that it writes, so damage to any other
-// part still shows afterwards. So does an edit that was left half done.
-func (e *edit) run() error {
-	added, addedSets := without(e.next.chains, e.old.chains), without(e.nextSets, e.oldSets)
-	if err := errors.Join(e.next.create(e.conn, added, addedSets), e.commit()); err != nil {
+// run carries out the edit. It renews the fingerprint only for the chains that it writes. So
+// damage to any other part is still detected afterwards, and so is an unfinished edit.
+func (e *tableEdit) run() error {
+	added, addedSets := exceptNamed(e.next.chains, e.old.chains), exceptNamed(e.nextSets, e.oldSets)
+	if err := errors.Join(e.next.queueCreate(e.conn, added, addedSets), e.commit()); err != nil {
 		return err
 	}
-	kept := without(e.next.chains, added)
-	err := e.fill(added)
+	shared := exceptNamed(e.next.chains, added)
+	err := e.addRules(added)
 	if err == nil {
-		err = e.rewrite(kept)
+		err = e.rewriteSharedChains(shared)
 	}
 	if err != nil {
 		return errors.Join(err, e.delete(added, addedSets))
 	}
-	if err := e.inspector.recordRules(e.next.Table, kept); err != nil {
+	if err := e.inspector.recordRules(e.next.Table, shared); err != nil {
 		return err
 	}
-	awaitPackets()
-	stale, staleSets := without(e.old.chains, kept), without(e.oldSets, e.nextSets)
+	awaitPacketsInHooks()
+	stale, staleSets := exceptNamed(e.old.chains, shared), exceptNamed(e.oldSets, e.nextSets)
 	if err := e.delete(stale, staleSets); err != nil {
 		return err
 	}
-	e.inspector.grow(e.next.Table, len(added)-len(stale), len(addedSets)-len(staleSets))
+	e.inspector.adjustCounts(e.next.Table, len(added)-len(stale), len(addedSets)-len(staleSets))
 	return nil
 }
 
-func (e *edit) commit() error {
-	giveWay()
-	e.write.Lock()
-	defer e.write.Unlock()
+func (e *tableEdit) commit() error {
+	yieldCPU()
+	e.writeMu.Lock()
+	defer e.writeMu.Unlock()
 	return e.conn.Flush()
 }
 
-// fill gives new chains their rules.
-func (e *edit) fill(chains []chain) error {
-	for batch := range batches(chains) {
+// addRules gives new chains their rules.
+func (e *tableEdit) addRules(chains []chain) error {
+	for batch := range chainBatches(chains) {
 		for _, ch := range batch {
-			ch.fill(e.conn, e.next.Table)
+			ch.queueRules(e.conn, e.next.Table)
 		}
 		if err := e.commit(); err != nil {
 			return err
@@ -90,16 +97,16 @@ func (e *edit) fill(chains []chain) error {
 	return nil
 }
 
-// rewrite is step 2. It also fills the new sets of buckets, which may have moved since step 1.
-func (e *edit) rewrite(chains []chain) (err error) {
+// rewriteSharedChains is step 2. It also fills the new sets of buckets, which may have moved since step 1.
+func (e *tableEdit) rewriteSharedChains(chains []chain) (err error) {
 	for _, ch := range chains {
 		e.conn.FlushChain(&nftables.Chain{Name: ch.name, Table: e.next.Table})
-		ch.fill(e.conn, e.next.Table)
+		ch.queueRules(e.conn, e.next.Table)
 	}
-	giveWay()
-	e.write.Lock()
-	defer e.write.Unlock()
-	for _, s := range without(e.buckets(), e.oldSets) {
+	yieldCPU()
+	e.writeMu.Lock()
+	defer e.writeMu.Unlock()
+	for _, s := range exceptNamed(e.bucketSets(), e.oldSets) {
 		err = errors.Join(err, e.conn.SetAddElements(s.Set, s.elements))
 	}
 	if err = errors.Join(err, e.conn.Flush()); err == nil {
@@ -108,8 +115,8 @@ func (e *edit) rewrite(chains []chain) (err error) {
 	return err
 }
 
-// delete removes chains and sets, which may name each other.
-func (e *edit) delete(chains []chain, sets []filled) error {
+// delete removes chains and sets, which may refer to each other.
+func (e *tableEdit) delete(chains []chain, sets []filledSet) error {
 	for _, ch := range chains {
 		e.conn.FlushChain(&nftables.Chain{Name: ch.name, Table: e.next.Table})
 	}
@@ -119,15 +126,16 @@ func (e *edit) delete(chains []chain, sets []filled) error {
 	for _, ch := range chains {
 		e.conn.DelChain(&nftables.Chain{Name: ch.name, Table: e.next.Table})
 	}
-	e.inspector.forget(e.next.Table, chains)
+	e.inspector.forgetChains(e.next.Table, chains)
 	return e.commit()
 }
 
 // batchRules is the number of rules at which a batch is full.
 const batchRules = 128
 
-// batches yields the chains a few at a time, and gives way in between.
-func batches(chains []chain) iter.Seq[[]chain] {
+// chainBatches yields the chains in batches of about batchRules rules, and lets other threads
+// run in between.
+func chainBatches(chains []chain) iter.Seq[[]chain] {
 	return func(yield func([]chain) bool) {
 		first, rules := 0, 0
 		for i, ch := range chains {
@@ -135,7 +143,7 @@ func batches(chains []chain) iter.Seq[[]chain] {
 				if !yield(chains[first:i]) {
 					return
 				}
-				giveWay()
+				yieldCPU()
 				first, rules = i, 0
 			}
 			rules += len(ch.rules)
@@ -144,24 +152,25 @@ func batches(chains []chain) iter.Seq[[]chain] {
 	}
 }
 
-// giveWay lets other threads run. Under SCHED_RR a busy thread keeps its processor from its
-// equals for 100 ms (sched(7)). A lower class is no cure: the thread would starve while it
-// holds a lock. Tests replace giveWay to act in the middle of an edit.
-var giveWay = func() { time.Sleep(100 * time.Microsecond) }
+// yieldCPU lets other threads run. Under SCHED_RR a busy thread keeps its processor from
+// threads of equal priority for 100 ms (sched(7)). A lower scheduling class would not help,
+// because the thread would starve while it holds a lock. Tests replace yieldCPU to act in the
+// middle of an edit.
+var yieldCPU = func() { time.Sleep(100 * time.Microsecond) }
 
-// label returns the part of a name that stands for a number. Numbers mean other things
-// after each edit, so the label has the edition.
-func (t *table) label(number int) string {
+// nameSuffix formats an index for the name of a chain or set. An index has another meaning
+// after each edit, so the suffix includes the table's edition.
+func (t *table) nameSuffix(number int) string {
 	if t.edition == 0 {
 		return fmt.Sprint(number)
 	}
 	return fmt.Sprintf("%dv%d", number, t.edition)
 }
 
-// create queues empty chains, and sets that may name them.
-func (t *table) create(c *nftables.Conn, chains []chain, sets []filled) error {
+// queueCreate queues empty chains, and sets that may refer to them.
+func (t *table) queueCreate(c *nftables.Conn, chains []chain, sets []filledSet) error {
 	for _, ch := range chains {
-		ch.declare(c, t.Table)
+		ch.queueDeclare(c, t.Table)
 	}
 	for _, s := range sets {
 		if err := c.AddSet(s.Set, s.elements); err != nil {
@@ -171,22 +180,22 @@ func (t *table) create(c *nftables.Conn, chains []chain, sets []filled) error {
 	return nil
 }
 
-// add is create with the chains' rules.
-func (t *table) add(c *nftables.Conn, chains []chain, sets []filled) error {
-	if err := t.create(c, chains, sets); err != nil {
+// queueCreateWithRules is like queueCreate, and also queues the chains' rules.
+func (t *table) queueCreateWithRules(c *nftables.Conn, chains []chain, sets []filledSet) error {
+	if err := t.queueCreate(c, chains, sets); err != nil {
 		return err
 	}
 	for _, ch := range chains {
-		ch.fill(c, t.Table)
+		ch.queueRules(c, t.Table)
 	}
 	return nil
 }
 
-func (ch chain) key() string { return ch.name }
-func (s filled) key() string { return s.Name }
+func (ch chain) key() string    { return ch.name }
+func (s filledSet) key() string { return s.Name }
 
-// without returns those of all whose names are not among others.
-func without[T interface{ key() string }](all, others []T) []T {
+// exceptNamed returns the items of all whose names do not occur in others.
+func exceptNamed[T interface{ key() string }](all, others []T) []T {
 	names := make(map[string]bool, len(others))
 	for _, o := range others {
 		names[o.key()] = true
@@ -194,9 +203,9 @@ func without[T interface{ key() string }](all, others []T) []T {
 	return slices.DeleteFunc(slices.Clone(all), func(a T) bool { return names[a.key()] })
 }
 
-// awaitPackets waits until all packets that are in a hook have left it. The system call
+// awaitPacketsInHooks waits until all packets that are in a hook have left it. The system call
 // is synchronize_rcu (kernel/sched/membarrier.c). A kernel with nohz_full refuses it.
-func awaitPackets() {
+func awaitPacketsInHooks() {
 	const global = 1 // MEMBARRIER_CMD_GLOBAL
 	if _, _, errno := unix.Syscall(unix.SYS_MEMBARRIER, global, 0, 0); errno != 0 {
 		time.Sleep(100 * time.Millisecond)

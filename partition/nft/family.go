@@ -13,156 +13,169 @@ import (
 
 // A family holds the differences between IPv4 and IPv6.
 type family struct {
-	name     string // suffix of its chains and sets
-	is4      bool
-	ether    uint16
-	address  nftables.SetDatatype
-	icmp     byte
-	fragment phrase // matches fragments
-	next     uint32 // offset of the next header's number, if fragment is costly
-	packet   layout
-	quotes   []layout // of packets that an ICMP error quotes
+	// name is the suffix of the family's chains and sets.
+	name      string
+	is4       bool
+	etherType uint16
+	addrType  nftables.SetDatatype
+	icmpProto byte
+	// matchFragment matches the family's fragments.
+	matchFragment exprs
+	// nextHeaderOffset locates the next header field, for a cheap test that rules out
+	// fragments. It is 0 for IPv4, where matchFragment is cheap itself.
+	nextHeaderOffset uint32
+	packet           layout
+	// quotes are the layouts of the packets that an ICMP error can quote.
+	quotes []layout
 }
 
-// A layout says where the fields are that pick the bucket, as the client sees
-// them: in a quoted packet, which went from the service to the client, source
-// and destination are exchanged. Offsets count from the named header.
+// A layout locates the fields that decide the bucket, by their role. A quoted packet went from
+// the service to the client, so its source and destination are exchanged.
 type layout struct {
-	addrs            expr.PayloadBase
-	client, vip      uint32 // addresses
-	addrLen          uint32
-	clientPort, port uint32 // ports, from the transport header
-	proto            expr.Any
-	readable         phrase // matches the quotations that have this layout
+	// addrBase is the header from which the offsets clientAddr and vipAddr count.
+	addrBase            expr.PayloadBase
+	clientAddr, vipAddr uint32
+	addrLen             uint32
+	// clientPort and servicePort count from the transport header.
+	clientPort, servicePort uint32
+	// loadProto loads the protocol number into protoReg.
+	loadProto expr.Any
+	// matchQuote matches the ICMP errors whose quote has this layout.
+	matchQuote exprs
 }
 
 const (
-	icmpHeader = 8 // a quotation follows it (RFC 792, RFC 4443)
-	ip6Header  = 40
+	// The quoted packet follows the ICMP header (RFC 792, RFC 4443).
+	icmpHeaderLen = 8
+	ip6HeaderLen  = 40
 )
 
 var families = [...]family{
 	{
-		name: "ip", is4: true, ether: unix.ETH_P_IP, address: nftables.TypeIPAddr, icmp: unix.IPPROTO_ICMP,
-		// RFC 791 section 3.1: more fragments, or a fragment offset. Four bytes
-		// are read, with the identification before them: the kernel is quicker
-		// at four than at two.
-		fragment: matchBits(networkHeader, 4, []byte{0, 0, 0x3f, 0xff}, expr.CmpOpNeq, 0, 0, 0, 0),
-		packet:   layout{addrs: networkHeader, client: 12, vip: 16, addrLen: 4, clientPort: 0, port: 2, proto: load(networkHeader, protoReg, 9, 1)},
+		name: "ip", is4: true, etherType: unix.ETH_P_IP, addrType: nftables.TypeIPAddr, icmpProto: unix.IPPROTO_ICMP,
+		// A fragment has the flag "more fragments" or an offset (RFC 791 section 3.1). The
+		// load includes the identification, since the kernel loads four bytes faster than two.
+		matchFragment: matchBits(networkHeader, 4, []byte{0, 0, 0x3f, 0xff}, expr.CmpOpNeq, 0, 0, 0, 0),
+		packet:        layout{addrBase: networkHeader, clientAddr: 12, vipAddr: 16, addrLen: 4, clientPort: 0, servicePort: 2, loadProto: loadPayload(networkHeader, protoReg, 9, 1)},
 		quotes: []layout{{
-			addrs: transportHeader, client: icmpHeader + 16, vip: icmpHeader + 12, addrLen: 4,
-			clientPort: icmpHeader + 22, port: icmpHeader + 20, proto: quotedProto(icmpHeader + 9),
-			readable: rule(
-				transport(icmpHeader, 0x45), // without options
-				matchBits(transportHeader, icmpHeader+6, []byte{0x1f, 0xff}, expr.CmpOpEq, 0, 0),
+			addrBase: transportHeader, clientAddr: icmpHeaderLen + 16, vipAddr: icmpHeaderLen + 12, addrLen: 4,
+			clientPort: icmpHeaderLen + 22, servicePort: icmpHeaderLen + 20, loadProto: loadQuotedProto(icmpHeaderLen + 9),
+			matchQuote: rule(
+				matchTransport(icmpHeaderLen, 0x45), // without options
+				matchBits(transportHeader, icmpHeaderLen+6, []byte{0x1f, 0xff}, expr.CmpOpEq, 0, 0),
 			),
 		}},
 	},
 	{
-		name: "ip6", next: 6, ether: unix.ETH_P_IPV6, address: nftables.TypeIP6Addr, icmp: unix.IPPROTO_ICMPV6,
-		fragment: phrase{
+		name: "ip6", nextHeaderOffset: 6, etherType: unix.ETH_P_IPV6, addrType: nftables.TypeIP6Addr, icmpProto: unix.IPPROTO_ICMPV6,
+		matchFragment: exprs{
 			&expr.Exthdr{
 				DestRegister: unix.NFT_REG_1, Type: unix.IPPROTO_FRAGMENT, Len: 1,
 				Flags: unix.NFT_EXTHDR_F_PRESENT, Op: expr.ExthdrOpIpv6,
 			},
 			compare(expr.CmpOpEq, 1),
 		},
-		packet: layout{addrs: networkHeader, client: 8, vip: 24, addrLen: 16, clientPort: 0, port: 2, proto: l4proto()},
+		packet: layout{addrBase: networkHeader, clientAddr: 8, vipAddr: 24, addrLen: 16, clientPort: 0, servicePort: 2, loadProto: loadL4Proto()},
 		quotes: []layout{
-			quote6(ip6Header, quotedProto(icmpHeader+6), transportNot(icmpHeader+6, unix.IPPROTO_FRAGMENT)),
-			quote6(ip6Header+8, quotedProto(icmpHeader+ip6Header),
-				transport(icmpHeader+6, unix.IPPROTO_FRAGMENT),
-				matchBits(transportHeader, icmpHeader+ip6Header+2, []byte{0xff, 0xf8}, expr.CmpOpEq, 0, 0)),
+			quotedIPv6Layout(ip6HeaderLen, loadQuotedProto(icmpHeaderLen+6), matchTransportNot(icmpHeaderLen+6, unix.IPPROTO_FRAGMENT)),
+			quotedIPv6Layout(ip6HeaderLen+8, loadQuotedProto(icmpHeaderLen+ip6HeaderLen),
+				matchTransport(icmpHeaderLen+6, unix.IPPROTO_FRAGMENT),
+				matchBits(transportHeader, icmpHeaderLen+ip6HeaderLen+2, []byte{0xff, 0xf8}, expr.CmpOpEq, 0, 0)),
 		},
 	},
 }
 
-// quote6 is the layout of a quoted IPv6 packet with its ports at an offset
-// from its start.
-func quote6(ports uint32, proto expr.Any, also ...phrase) layout {
+// quotedIPv6Layout returns the layout of a quoted IPv6 packet whose ports are at the given
+// offset.
+func quotedIPv6Layout(ports uint32, proto expr.Any, also ...exprs) layout {
 	return layout{
-		addrs: transportHeader, client: icmpHeader + 24, vip: icmpHeader + 8, addrLen: 16,
-		clientPort: icmpHeader + ports + 2, port: icmpHeader + ports, proto: proto,
-		readable: rule(append([]phrase{matchBits(transportHeader, icmpHeader, []byte{0xf0}, expr.CmpOpEq, 0x60)}, also...)...),
+		addrBase: transportHeader, clientAddr: icmpHeaderLen + 24, vipAddr: icmpHeaderLen + 8, addrLen: 16,
+		clientPort: icmpHeaderLen + ports + 2, servicePort: icmpHeaderLen + ports, loadProto: proto,
+		matchQuote: rule(append([]exprs{matchBits(transportHeader, icmpHeaderLen, []byte{0xf0}, expr.CmpOpEq, 0x60)}, also...)...),
 	}
 }
 
-// l4proto and quotedProto load a protocol's number for a key.
-func l4proto() expr.Any { return &expr.Meta{Key: expr.MetaKeyL4PROTO, Register: protoReg} }
+// loadL4Proto and loadQuotedProto load a protocol number into protoReg.
+func loadL4Proto() expr.Any { return &expr.Meta{Key: expr.MetaKeyL4PROTO, Register: protoReg} }
 
-func quotedProto(offset uint32) expr.Any { return load(transportHeader, protoReg, offset, 1) }
-
-// protoReg is the first of the key of a service: protocol, address, port.
-const protoReg = keyReg
-
-func (f *family) isPacket() phrase {
-	return meta(expr.MetaKeyPROTOCOL, binary.BigEndian.AppendUint16(nil, f.ether)...)
+func loadQuotedProto(offset uint32) expr.Any {
+	return loadPayload(transportHeader, protoReg, offset, 1)
 }
 
-// whole returns rules that act on a packet if a cheap test shows that it is
-// not a fragment.
-func (f *family) whole(what phrase) (rules []phrase) {
+// protoReg is the first register of a service's key, which consists of protocol, address and
+// port.
+const protoReg = keyReg
+
+func (f *family) matchFamily() exprs {
+	return matchMeta(expr.MetaKeyPROTOCOL, binary.BigEndian.AppendUint16(nil, f.etherType)...)
+}
+
+// unfragmentedRules returns rules that apply action to TCP and UDP packets without extension
+// headers, which cannot be fragments. They spare most IPv6 packets the costly matchFragment.
+// IPv4 needs no such rules.
+func (f *family) unfragmentedRules(action exprs) (rules []exprs) {
 	for _, proto := range []byte{unix.IPPROTO_TCP, unix.IPPROTO_UDP} {
-		if f.next != 0 {
-			rules = append(rules, rule(matchBytes(networkHeader, f.next, expr.CmpOpEq, proto), what))
+		if f.nextHeaderOffset != 0 {
+			rules = append(rules, rule(matchBytes(networkHeader, f.nextHeaderOffset, expr.CmpOpEq, proto), action))
 		}
 	}
 	return rules
 }
 
-// has reports whether an address is of this family.
-func (f *family) has(a netip.Addr) bool { return a.Is4() == f.is4 }
+// hasAddr reports whether an address is of this family.
+func (f *family) hasAddr(a netip.Addr) bool { return a.Is4() == f.is4 }
 
-// flowKey loads a flow's identity at keyReg: a key of the sets superseded.
-func (f *family) flowKey() phrase {
+// loadFlowKey loads a flow's addresses, ports and protocol at keyReg, as a key of the set
+// superseded.
+func (f *family) loadFlowKey() exprs {
 	l := &f.packet
 	words := l.addrLen / 4
-	return phrase{
-		load(l.addrs, keyReg, l.client, l.addrLen),
-		load(l.addrs, keyReg+words, l.vip, l.addrLen),
-		load(transportHeader, keyReg+2*words, l.clientPort, 2),
-		load(transportHeader, keyReg+2*words+1, l.port, 2),
+	return exprs{
+		loadPayload(l.addrBase, keyReg, l.clientAddr, l.addrLen),
+		loadPayload(l.addrBase, keyReg+words, l.vipAddr, l.addrLen),
+		loadPayload(transportHeader, keyReg+2*words, l.clientPort, 2),
+		loadPayload(transportHeader, keyReg+2*words+1, l.servicePort, 2),
 		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: keyReg + 2*words + 2},
 	}
 }
 
-// bucketOf leaves the bucket of a flow in bucketReg: partition.Plan.Bucket, for
-// the kernel.
-func (t *table) bucketOf(f *family, l *layout, d partition.Division) phrase {
+// computeBucket leaves a flow's bucket in bucketReg. It is the kernel's version of
+// partition.Plan.Bucket.
+func (t *table) computeBucket(f *family, l *layout, d partition.Division) exprs {
 	if d.Method == partition.ByBlock {
-		return t.blockOf(f, l, d)
+		return t.computeBlockBucket(f, l, d)
 	}
-	var key phrase
+	var key exprs
 	reg := uint32(keyReg)
 	if d.Sense&partition.SrcAddr != 0 {
 		key = append(key, loadClient(f, l, d, reg)...)
 		reg += l.addrLen / 4
 	}
 	if d.Sense&partition.DstAddr != 0 {
-		key = append(key, load(l.addrs, reg, l.vip, l.addrLen))
+		key = append(key, loadPayload(l.addrBase, reg, l.vipAddr, l.addrLen))
 		reg += l.addrLen / 4
 	}
 	if d.Sense&partition.SrcPort != 0 {
-		key = append(key, load(transportHeader, reg, l.clientPort, 2))
+		key = append(key, loadPayload(transportHeader, reg, l.clientPort, 2))
 		reg++
 	}
 	if d.Sense&partition.DstPort != 0 {
-		key = append(key, load(transportHeader, reg, l.port, 2))
+		key = append(key, loadPayload(transportHeader, reg, l.servicePort, 2))
 		reg++
 	}
-	return append(key, t.jenkins(4*(reg-keyReg)))
+	return append(key, t.hashToBucket(4*(reg-keyReg)))
 }
 
-// loadClient loads the client's address, masked as the division says.
-func loadClient(f *family, l *layout, d partition.Division, reg uint32) phrase {
-	p := phrase{load(l.addrs, reg, l.client, l.addrLen)}
+// loadClient loads the client's address, and applies the division's netmask.
+func loadClient(f *family, l *layout, d partition.Division, reg uint32) exprs {
+	p := exprs{loadPayload(l.addrBase, reg, l.clientAddr, l.addrLen)}
 	if bits := d.Bits(f.is4); bits < int(l.addrLen)*8 {
-		p = append(p, and(reg, mask(bits, int(l.addrLen))))
+		p = append(p, andMask(reg, prefixMask(bits, int(l.addrLen))))
 	}
 	return p
 }
 
-func mask(bits, length int) []byte {
+func prefixMask(bits, length int) []byte {
 	m := make([]byte, length)
 	for i := range bits {
 		m[i/8] |= 0x80 >> (i % 8)
@@ -170,41 +183,42 @@ func mask(bits, length int) []byte {
 	return m
 }
 
-// blockOf looks the bucket up by the one field of the division.
-func (t *table) blockOf(f *family, l *layout, d partition.Division) phrase {
-	var key phrase
-	blocks := t.blocks16
+// computeBlockBucket is computeBucket for partition.ByBlock. It looks the division's field up
+// in an interval map.
+func (t *table) computeBlockBucket(f *family, l *layout, d partition.Division) exprs {
+	var key exprs
+	blocks := t.portBlocks
 	switch d.Sense {
 	case partition.SrcAddr:
-		blocks, key = t.blocks32, loadClient(f, l, d, keyReg)
+		blocks, key = t.addrBlocks, loadClient(f, l, d, keyReg)
 	case partition.DstAddr:
-		blocks, key = t.blocks32, phrase{load(l.addrs, keyReg, l.vip, 4)}
+		blocks, key = t.addrBlocks, exprs{loadPayload(l.addrBase, keyReg, l.vipAddr, 4)}
 	case partition.SrcPort:
-		key = phrase{load(transportHeader, keyReg, l.clientPort, 2)}
+		key = exprs{loadPayload(transportHeader, keyReg, l.clientPort, 2)}
 	default:
-		key = phrase{load(transportHeader, keyReg, l.port, 2)}
+		key = exprs{loadPayload(transportHeader, keyReg, l.servicePort, 2)}
 	}
-	return append(key, valueIn(blocks, keyReg, bucketReg))
+	return append(key, lookupValue(blocks, keyReg, bucketReg))
 }
 
-// addrBucketOf leaves the bucket of a packet without ports in bucketReg:
-// partition.Plan.AddrBucket, for the kernel.
-func (t *table) addrBucketOf(l *layout) phrase {
-	return phrase{load(l.addrs, keyReg, l.client, l.addrLen), t.jenkins(l.addrLen)}
+// computeAddrBucket leaves the bucket of a packet without ports in bucketReg. It is the
+// kernel's version of partition.Plan.AddrBucket.
+func (t *table) computeAddrBucket(l *layout) exprs {
+	return exprs{loadPayload(l.addrBase, keyReg, l.clientAddr, l.addrLen), t.hashToBucket(l.addrLen)}
 }
 
-// quotesAddresses matches an ICMP error that quotes an IP header.
-func (f *family) quotesAddresses() phrase {
+// matchQuotedAddresses matches an ICMP error that quotes an IP header.
+func (f *family) matchQuotedAddresses() exprs {
 	version := byte(0x60)
 	if f.is4 {
 		version = 0x40
 	}
 	l := &f.quotes[0]
-	return rule(matchBits(transportHeader, icmpHeader, []byte{0xf0}, expr.CmpOpEq, version),
-		phrase{load(l.addrs, unix.NFT_REG_1, l.client+l.addrLen-4, 4)})
+	return rule(matchBits(transportHeader, icmpHeaderLen, []byte{0xf0}, expr.CmpOpEq, version),
+		exprs{loadPayload(l.addrBase, unix.NFT_REG_1, l.clientAddr+l.addrLen-4, 4)})
 }
 
-func (t *table) jenkins(length uint32) expr.Any {
+func (t *table) hashToBucket(length uint32) expr.Any {
 	return &expr.Hash{
 		SourceRegister: keyReg, DestRegister: bucketReg, Length: length,
 		Modulus: uint32(t.divider.Buckets), Seed: t.divider.Seed, Type: expr.HashTypeJenkins,

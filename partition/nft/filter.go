@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -17,76 +19,90 @@ import (
 )
 
 var (
-	// ErrNotSupported: the kernel lacks something; the error names it.
+	// ErrNotSupported reports that the kernel lacks a feature. The wrapping error names the
+	// feature.
 	ErrNotSupported = errors.New("not supported by this kernel")
 
-	// ErrUnknown: the result of a change could not be read back. The kernel may hold
-	// the old share, the new one, or none. Confirm fails until an Apply succeeds, so
+	// ErrUnknown reports that the result of a change could not be read back. The kernel may
+	// have the old buckets, the new ones, or none. Confirm fails until an Apply succeeds, so
 	// the lease runs out.
 	ErrUnknown = errors.New("the state of the filter is unknown")
 
-	// ErrGone: the table is not there, so nothing is admitted. Somebody
-	// flushed the ruleset; Reset puts a closed one in place.
+	// ErrGone reports that the table is missing, so nothing is admitted. That happens when
+	// another program flushes the ruleset. Reset installs a new table with all buckets closed.
 	ErrGone = errors.New("the filter's table is gone")
 
-	// ErrNotArmed: the heartbeat is not armed, because it never was, was too
-	// long ago, or is not newer than one armed before.
+	// ErrNotArmed reports a heartbeat that was never armed, was armed too long ago, or is not
+	// newer than the last one armed.
 	ErrNotArmed = errors.New("heartbeat not armed")
 )
 
 var errClosed = fmt.Errorf("nft: %w", os.ErrClosed)
 
-// readings is how often an unexpected listing is read again. The kernel sends a list
-// in parts, and another program's transaction between two parts can falsify it.
-const readings = 10
+// maxReadAttempts limits how often an unexpected listing is read. The kernel sends a listing
+// in parts, and another program's transaction between two parts can corrupt it.
+const maxReadAttempts = 10
 
-// A Filter is our table in the kernel, and the lease. Its methods may be
-// called from several goroutines: Arm and Confirm never wait for the others.
+// A Filter is our table in the kernel, with its lease. Its methods are safe for concurrent
+// use, and Arm and Confirm never wait for the others.
 type Filter struct {
-	cfg     Config
-	all     partition.Set // the buckets that there are
-	table   *table        // replaced under all three locks
+	cfg        Config
+	allBuckets partition.Set
+	// table is replaced only while all three locks are held.
+	table   *table
 	secrets secrets
 	renewer *renewer
-	unknown atomic.Bool
-	newest  atomic.Uint64 // the last n that was armed
-	staging staging
+	// stateUnknown is set from an ErrUnknown until the buckets have been read back again.
+	stateUnknown atomic.Bool
+	// lastArmed is the number of the last heartbeat that was armed.
+	lastArmed atomic.Uint64
+	staging   stageState
 
-	defragment bool // the kernel can reassemble IPv6 before the input hook
+	// defragment is set if the kernel can reassemble IPv6 before the input hook.
+	defragment bool
 
-	// The locks are taken in this order: rules, write, read.
+	// The locks are taken in this order: rulesMu, writeMu, readMu.
 	//
-	// rules serialises all that writes or reads rules. That can take long, so Apply and
-	// Settle do without it.
-	rules     sync.Mutex
-	econn     *nftables.Conn // for edits
+	// rulesMu serialises everything that writes or reads rules. That can take long, so Apply
+	// and Settle do not take it.
+	rulesMu   sync.Mutex
+	editConn  *nftables.Conn
 	inspector inspector
-	editing   atomic.Bool // Prepare is under way
+	// editing is set while Prepare runs.
+	editing atomic.Bool
 
-	// write serialises transactions. It may be held as long as other people's
-	// transactions take.
-	write   sync.Mutex
-	wconn   *nftables.Conn
-	applied Desired
+	// writeMu serialises transactions. It may be held for as long as another program's
+	// transaction takes.
+	writeMu   sync.Mutex
+	writeConn *nftables.Conn
+	applied   Desired
 
-	// read serialises everything that only looks, which waits for nobody.
-	read     sync.Mutex
-	rconn    *nftables.Conn
-	verified uint32            // the ruleset's generation in which the table was found intact
-	want     Desired           // the buckets that it must hold then
-	pending  Desired           // or these, while a transaction is under way
-	settling map[int]time.Time // until when, per bucket
-	earlier  counts            // of the tables before this one
-	last     counts            // as last read from this one
+	// readMu serialises reads of sets and counters, which never wait for a transaction.
+	readMu   sync.Mutex
+	readConn *nftables.Conn
+	// verifiedGen is the ruleset's generation in which the table was last found intact.
+	verifiedGen uint32
+	// expected holds the buckets that an intact table has.
+	expected Desired
+	// pending holds the buckets of the transaction in flight, which are also valid.
+	pending Desired
+	// settlingUntil has the end of the settling time for each bucket.
+	settlingUntil map[int]time.Time
+	// earlierCounts sums the counters of the tables that Reset has replaced.
+	earlierCounts counterValues
+	// lastCounts holds the current table's counters as last read.
+	lastCounts counterValues
 
-	earlierBuckets []BucketStats // of elements that were replaced
-	earlierBytes   uint64        // likewise
-	lastBuckets    []bucketCount // as last read
+	// earlierBuckets and earlierBytes sum the counters of the map elements that were replaced.
+	earlierBuckets []BucketStats
+	earlierBytes   uint64
+	// lastBuckets holds the current elements' counters as last read.
+	lastBuckets []bucketCount
 }
 
-// Open puts the table in place, closed, in one transaction, replacing one
-// that a crash left; and shows that the lease's datagrams reach it. The kernel
-// is as it was if Open fails.
+// Open installs the table with all buckets closed. One transaction creates it and removes a
+// table that a crash left. Open also checks that the lease's datagrams reach the table. If it
+// fails, it leaves nothing in the kernel.
 func Open(cfg Config) (_ *Filter, err error) {
 	divider, err := cfg.check()
 	if err != nil {
@@ -94,12 +110,12 @@ func Open(cfg Config) (_ *Filter, err error) {
 	}
 	cfg.Plan, cfg.MAC = divider.Plan, slices.Clone(cfg.MAC)
 	f := &Filter{
-		cfg: cfg, all: partition.FullSet(cfg.Plan.Buckets), table: newTable(cfg.Name, divider.IdentityChange(), 0, cfg.Queues != nil), secrets: newSecrets(),
+		cfg: cfg, allBuckets: partition.FullSet(cfg.Plan.Buckets), table: newTable(cfg.Name, divider.IdentityChange(), 0, cfg.Queues != nil), secrets: newSecrets(),
 		earlierBuckets: make([]BucketStats, cfg.Plan.Buckets), lastBuckets: make([]bucketCount, cfg.Plan.Buckets),
-		settling: map[int]time.Time{}, defragment: canDefrag(), staging: staging{optional: cfg.companion},
+		settlingUntil: map[int]time.Time{}, defragment: canDefrag(), staging: stageState{optional: cfg.companion},
 	}
 	f.table.build(&cfg, f.secrets, f.defragment)
-	if f.renewer, err = newRenewer(cfg.renewalAddr(), f.secrets.datagram); err != nil {
+	if f.renewer, err = newRenewer(cfg.renewalAddr(), f.secrets.datagramKey); err != nil {
 		return nil, err
 	}
 	defer func() {
@@ -107,7 +123,7 @@ func Open(cfg Config) (_ *Filter, err error) {
 			err = errors.Join(err, f.Close())
 		}
 	}()
-	for _, conn := range []**nftables.Conn{&f.econn, &f.wconn, &f.rconn} {
+	for _, conn := range []**nftables.Conn{&f.editConn, &f.writeConn, &f.readConn} {
 		if *conn, err = nftables.New(nftables.AsLasting()); err != nil {
 			return nil, fmt.Errorf("nft: open a netlink socket: %w", err)
 		}
@@ -118,68 +134,69 @@ func Open(cfg Config) (_ *Filter, err error) {
 	if err := f.Reset(); err != nil {
 		return nil, err
 	}
-	if cfg.companion { // it holds no lease
+	// A Companion holds no lease.
+	if cfg.companion {
 		return f, nil
 	}
-	if err := f.tryRenewal(); err != nil {
+	if err := f.checkRenewal(); err != nil {
 		return nil, err
 	}
 	return f, nil
 }
 
-// Reset replaces the table by a closed one, in one transaction, and reads it
-// back. It is the cure for ErrGone and for a table that Verify finds changed. A change of
-// the plan keeps its stage.
+// Reset replaces the table in one transaction by one with all buckets closed, and reads it
+// back. Call it after ErrGone, and when Verify finds the table changed. A change of the plan
+// keeps its stage.
 func (f *Filter) Reset() error {
-	f.rules.Lock()
-	defer f.rules.Unlock()
-	f.write.Lock()
-	defer f.write.Unlock()
-	f.read.Lock()
-	defer f.read.Unlock()
+	f.rulesMu.Lock()
+	defer f.rulesMu.Unlock()
+	f.writeMu.Lock()
+	defer f.writeMu.Unlock()
+	f.readMu.Lock()
+	defer f.readMu.Unlock()
 	return f.resetLocked()
 }
 
 func (f *Filter) resetLocked() error {
-	f.table.remove(f.wconn)
-	if err := f.table.declare(f.wconn); err != nil {
+	f.table.queueRemove(f.writeConn)
+	if err := f.table.queueDeclare(f.writeConn); err != nil {
 		return fmt.Errorf("nft: %w", err)
 	}
-	sent := f.wconn.Flush()
+	sendErr := f.writeConn.Flush()
 	d, err := f.readBackLocked(Desired{})
 	switch open := err == nil && !d.Rest.Empty(); {
-	case open && sent == nil:
-		err = fmt.Errorf("%w: %d buckets are open in a closed table", errStrange, d.Rest.Len())
-	case open, sent != nil && !errors.Is(sent, unix.ENOBUFS):
-		return fmt.Errorf("nft: replace table %s: %w", f.cfg.Name, sent)
+	case open && sendErr == nil:
+		err = fmt.Errorf("%w: %d buckets are open in a closed table", errUnexpectedElement, d.Rest.Len())
+	case open, sendErr != nil && !errors.Is(sendErr, unix.ENOBUFS):
+		return fmt.Errorf("nft: replace table %s: %w", f.cfg.Name, sendErr)
 	}
 	if err == nil {
-		err = errors.Join(f.staging.restore(f.table, f.renewer), f.inspector.record(f.table, len(f.table.sets()), len(counterNames)))
+		err = errors.Join(f.staging.restore(f.table, f.renewer), f.inspector.record(f.table, len(f.table.initialSets()), len(counterNames)))
 	}
 	if err != nil {
-		f.unknown.Store(true)
-		return fmt.Errorf("nft: table %s: %w: %w", f.cfg.Name, ErrUnknown, errors.Join(sent, err))
+		f.stateUnknown.Store(true)
+		return fmt.Errorf("nft: table %s: %w: %w", f.cfg.Name, ErrUnknown, errors.Join(sendErr, err))
 	}
-	for i := range f.last {
-		f.earlier[i] += f.last[i]
+	for i := range f.lastCounts {
+		f.earlierCounts[i] += f.lastCounts[i]
 	}
-	f.last, f.verified = counts{}, 0
-	f.applied, f.want, f.pending = Desired{}, Desired{}, Desired{}
-	clear(f.settling)
-	f.unknown.Store(false)
+	f.lastCounts, f.verifiedGen = counterValues{}, 0
+	f.applied, f.expected, f.pending = Desired{}, Desired{}, Desired{}
+	clear(f.settlingUntil)
+	f.stateUnknown.Store(false)
 	return nil
 }
 
-// Replan replaces the table by a closed one that divides flows in another way,
-// with as many buckets. If it fails the old one stays, or what is in the kernel
-// is unknown, as after Reset.
+// Replan replaces the table by one for another plan, with all buckets closed. The number of
+// buckets cannot change. After ErrUnknown the kernel may have either table. After any other
+// error the old table stays.
 func (f *Filter) Replan(p partition.Plan) error {
-	f.rules.Lock()
-	defer f.rules.Unlock()
-	f.write.Lock()
-	defer f.write.Unlock()
-	f.read.Lock()
-	defer f.read.Unlock()
+	f.rulesMu.Lock()
+	defer f.rulesMu.Unlock()
+	f.writeMu.Lock()
+	defer f.writeMu.Unlock()
+	f.readMu.Lock()
+	defer f.readMu.Unlock()
 	cfg := f.cfg
 	cfg.Plan = p
 	divider, err := cfg.check()
@@ -200,154 +217,126 @@ func (f *Filter) Replan(p partition.Plan) error {
 	return err
 }
 
-// tryRenewal shows that a datagram meets the lease's rules and nothing before
-// them.
-func (f *Filter) tryRenewal() error {
-	consumed, err := f.renewer.send(opArm, 0)
-	if err != nil {
-		return fmt.Errorf("nft: send to %v: %w; is the loopback interface up?", f.cfg.renewalAddr(), err)
-	}
-	s, err := f.Stats()
-	if err != nil {
-		return err
-	}
-	if !consumed || s.Armed == 0 {
-		return fmt.Errorf("nft: the lease's datagram to %v did not reach our rule: "+
-			"some output chain of a priority below %d takes it; let it pass there", f.cfg.renewalAddr(), leasePriority)
-	}
-	return nil
-}
-
-func (f *Filter) gone(what string, err error) error {
+// wrapError adds context to an error of the kernel, and turns ENOENT into ErrGone.
+func (f *Filter) wrapError(what string, err error) error {
 	if errors.Is(err, unix.ENOENT) {
 		return fmt.Errorf("nft: table %s: %w", f.cfg.Name, ErrGone)
 	}
 	return fmt.Errorf("nft: table %s: %s: %w", f.cfg.Name, what, err)
 }
 
-// Arm arms heartbeat n, which must be above every n before. Call it just
-// before the heartbeat is sent: the lease that n may earn ends Config.Lease
-// after now. It does not allocate and waits for no transaction. Errors:
-// ErrGone, ErrNotArmed if n is not above the last.
-func (f *Filter) Arm(n uint64) error { return f.arm(opArm, n) }
-
-func (f *Filter) arm(op byte, n uint64) error {
-	for {
-		last := f.newest.Load()
-		if n <= last {
-			return ErrNotArmed
-		}
-		if f.newest.CompareAndSwap(last, n) {
-			break
-		}
-	}
-	consumed, err := f.renewer.send(op, n)
-	switch {
-	case err != nil:
-		return fmt.Errorf("nft: arm heartbeat %d: %w", n, err)
-	case !consumed:
-		return ErrGone
-	}
-	return nil
-}
-
-// Confirm renews the lease if heartbeat n is still armed in the kernel. It
-// does not allocate and waits for no transaction. Errors: ErrNotArmed, which
-// is also the answer of a kernel without our table; ErrUnknown after an Apply
-// that returned it, or an Enter that failed.
-func (f *Filter) Confirm(n uint64) error { return f.confirm(opConfirm, n) }
-
-func (f *Filter) confirm(op byte, n uint64) error {
-	if f.unknown.Load() || f.staging.failed.Load() {
-		return ErrUnknown
-	}
-	if n == 0 || n > f.newest.Load() {
-		return ErrNotArmed
-	}
-	consumed, err := f.renewer.send(op, n)
-	switch {
-	case err != nil:
-		return fmt.Errorf("nft: confirm heartbeat %d: %w", n, err)
-	case !consumed:
-		return ErrNotArmed
-	}
-	return nil
-}
-
-// Renewable returns why the datagrams of Arm and Confirm cannot be sent, or nil. They
-// need the loopback interface and its addresses.
-func (f *Filter) Renewable() error { return f.renewer.connect() }
-
-// Verify reports whether the table is as Reset and Apply left it. If not,
-// somebody else touched it: call Reset, which closes. It is cheap while nobody
-// changes anything in this network namespace. It reports true in the middle of a
-// Prepare, which verifies the table at its end.
+// Verify reports whether the table is as Reset and Apply left it. If it is not, another
+// program has changed it, and the caller should call Reset, which closes all buckets. Verify
+// is cheap while this network namespace's ruleset does not change. During a Prepare it reports
+// true, because Prepare verifies the table at its end.
 func (f *Filter) Verify() (bool, error) {
 	if f.editing.Load() {
 		return true, nil
 	}
-	f.rules.Lock()
-	defer f.rules.Unlock()
+	f.rulesMu.Lock()
+	defer f.rulesMu.Unlock()
 	return f.verifyLocked()
 }
 
-// verifyLocked needs the lock rules alone.
+// verifyLocked is Verify. The caller holds rulesMu, and no other lock.
 func (f *Filter) verifyLocked() (bool, error) {
-	if f.econn == nil {
+	if f.editConn == nil {
 		return false, errClosed
 	}
-	gen, err := f.econn.GetGen()
+	gen, err := f.editConn.GetGen()
 	if err != nil {
 		return false, fmt.Errorf("nft: read the generation: %w", err)
 	}
-	f.read.Lock()
-	transaction := gen.ID != f.verified
-	f.read.Unlock()
-	if same, err := f.inspector.unchanged(f.table, transaction); !same || !transaction {
+	f.readMu.Lock()
+	transaction := gen.ID != f.verifiedGen
+	f.readMu.Unlock()
+	if same, err := f.inspector.isUnchanged(f.table, transaction); !same || !transaction {
 		return same, err
 	}
-	f.read.Lock()
-	defer f.read.Unlock()
-	got, err := f.readBackLocked(f.want, f.pending)
+	f.readMu.Lock()
+	defer f.readMu.Unlock()
+	got, err := f.readBackLocked(f.expected, f.pending)
 	switch err := cmp.Or(err, f.checkStage()); {
-	case errors.Is(err, unix.ENOENT), errors.Is(err, errStrange):
+	case errors.Is(err, unix.ENOENT), errors.Is(err, errUnexpectedElement):
 		return false, nil
 	case err != nil:
 		return false, fmt.Errorf("nft: %w", err)
-	case got == f.want:
-		f.verified = gen.ID
+	case got == f.expected:
+		f.verifiedGen = gen.ID
 	case got != f.pending:
 		return false, nil
 	}
 	return true, nil
 }
 
-// Close removes the table and gives the lock back. It may be called twice.
+// Close removes the table, and releases the lock against a second daemon. It may be called
+// twice.
 func (f *Filter) Close() error {
-	f.rules.Lock()
-	defer f.rules.Unlock()
-	f.write.Lock()
-	defer f.write.Unlock()
-	err := closeConn(&f.econn)
-	if f.wconn != nil {
-		f.table.remove(f.wconn)
-		if ferr := f.wconn.Flush(); ferr != nil {
+	f.rulesMu.Lock()
+	defer f.rulesMu.Unlock()
+	f.writeMu.Lock()
+	defer f.writeMu.Unlock()
+	err := closeConn(&f.editConn)
+	if f.writeConn != nil {
+		f.table.queueRemove(f.writeConn)
+		if ferr := f.writeConn.Flush(); ferr != nil {
 			err = fmt.Errorf("nft: remove table %s: %w", f.cfg.Name, ferr)
 		}
-		err = errors.Join(err, closeConn(&f.wconn))
+		err = errors.Join(err, closeConn(&f.writeConn))
 	}
-	f.read.Lock()
-	defer f.read.Unlock()
-	if f.rconn != nil {
-		err = errors.Join(err, closeConn(&f.rconn), f.inspector.close())
+	f.readMu.Lock()
+	defer f.readMu.Unlock()
+	if f.readConn != nil {
+		err = errors.Join(err, closeConn(&f.readConn), f.inspector.close())
 	}
 	return errors.Join(err, f.renewer.close())
 }
 
-// closeConn closes a connection if there is one, and forgets it.
+// closeConn closes *c unless it is nil, and sets it to nil.
 func closeConn(c **nftables.Conn) (err error) {
 	if *c != nil {
 		err, *c = (*c).CloseLasting(), nil
 	}
 	return err
+}
+
+// forwarderSuffix distinguishes the table of a Forwarder from the table of its Filter.
+const forwarderSuffix = "_forward"
+
+// Tidy removes the unneeded tables that a crash left, and returns their names. The tables of
+// Filters are named base or base-N, where N is a number. filters and forwarders list the
+// Config.Name of the open ones. Call Tidy when all are open.
+func Tidy(base string, filters, forwarders []string) (removed []string, err error) {
+	c, err := nftables.New()
+	if err != nil {
+		return nil, fmt.Errorf("nft: open a netlink socket: %w", err)
+	}
+	tables, err := c.ListTables()
+	if err != nil {
+		return nil, fmt.Errorf("nft: list tables: %w", err)
+	}
+	var errs []error
+	for _, t := range tables {
+		name, forwards := strings.CutSuffix(t.Name, forwarderSuffix)
+		needed := filters
+		if forwards {
+			needed = forwarders
+		}
+		if !isOurTableName(base, name) || slices.Contains(needed, name) || t.Family != nftables.TableFamilyINet && t.Family != nftables.TableFamilyNetdev {
+			continue
+		}
+		c.DelTable(t)
+		if err := c.Flush(); err != nil && !errors.Is(err, unix.ENOENT) {
+			errs = append(errs, fmt.Errorf("nft: remove table %s %s: %w", familyNames[t.Family], t.Name, err))
+			continue
+		}
+		removed = append(removed, fmt.Sprintf("table %s %s", familyNames[t.Family], t.Name))
+	}
+	return removed, errors.Join(errs...)
+}
+
+func isOurTableName(base, name string) bool {
+	number, numbered := strings.CutPrefix(name, base+"-")
+	_, err := strconv.ParseUint(number, 10, 8)
+	return name == base || numbered && err == nil
 }

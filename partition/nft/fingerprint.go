@@ -13,70 +13,75 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A fingerprint identifies a table as the kernel describes it, without the elements of
-// its sets. It has parts, so that an edit can renew just those that it writes.
-type fingerprint map[part]digest
+// A fingerprint identifies a table as the kernel describes it, without the elements of its
+// sets. It has one digest for each part of the table, so that an edit can renew just the parts
+// that it writes.
+type fingerprint map[tablePart]digest
 
-// A part is the answer to one request. Rules are requested by chain: the kernel begins each
-// datagram of a listing by skipping all earlier rules (__nf_tables_dump_rules).
-type part struct {
-	get    netlink.HeaderType
-	family nftables.TableFamily
-	chain  string
+// A tablePart is the piece of a table that one netlink request returns. Rules are requested
+// chain by chain, because the kernel begins each datagram of a listing by skipping all earlier
+// rules (__nf_tables_dump_rules).
+type tablePart struct {
+	request netlink.HeaderType
+	family  nftables.TableFamily
+	chain   string
 }
 
-func flagsOf(t *nftables.Table) part {
-	return part{unix.NFT_MSG_GETTABLE, t.Family, ""}
+func flagsPart(t *nftables.Table) tablePart {
+	return tablePart{unix.NFT_MSG_GETTABLE, t.Family, ""}
 }
 
-func setsOf(t *nftables.Table) part {
-	return part{unix.NFT_MSG_GETSET, t.Family, ""}
+func setsPart(t *nftables.Table) tablePart {
+	return tablePart{unix.NFT_MSG_GETSET, t.Family, ""}
 }
 
-func countersOf(t *nftables.Table) part {
-	return part{unix.NFT_MSG_GETOBJ, t.Family, ""}
+func countersPart(t *nftables.Table) tablePart {
+	return tablePart{unix.NFT_MSG_GETOBJ, t.Family, ""}
 }
 
-func hookOf(t *nftables.Table, c chain) part {
-	return part{unix.NFT_MSG_GETCHAIN, t.Family, c.name}
+func hookPart(t *nftables.Table, c chain) tablePart {
+	return tablePart{unix.NFT_MSG_GETCHAIN, t.Family, c.name}
 }
 
-func rulesOf(t *nftables.Table, c chain) part {
-	return part{unix.NFT_MSG_GETRULE, t.Family, c.name}
+func rulesPart(t *nftables.Table, c chain) tablePart {
+	return tablePart{unix.NFT_MSG_GETRULE, t.Family, c.name}
 }
 
-// hashed are the attributes that count in each kind of part.
-var hashed = map[netlink.HeaderType][]uint16{
+// hashedAttrs lists the attributes that enter the digest, for each type of request.
+var hashedAttrs = map[netlink.HeaderType][]uint16{
 	unix.NFT_MSG_GETTABLE: {unix.NFTA_TABLE_FLAGS},
 	unix.NFT_MSG_GETCHAIN: {unix.NFTA_CHAIN_HOOK, unix.NFTA_CHAIN_POLICY},
 	unix.NFT_MSG_GETRULE:  {unix.NFTA_RULE_HANDLE, unix.NFTA_RULE_EXPRESSIONS},
 }
 
 type digest struct {
-	sum     [sha256.Size]byte
-	members int // what a listing has, or a table's chains, sets and counters together
+	sum [sha256.Size]byte
+	// members is the length of a listing. For the table itself it is the total of its chains,
+	// sets and counters.
+	members int
 }
 
-// fits reports whether d is as the part p was recorded. A table may seem to have fewer
-// members: the kernel subtracts those that a transaction deletes before it commits or aborts
-// (nft_delchain). "nft -c" does that to us with a file that flushes the ruleset. A member
-// that is really gone shows in another part.
-func (f fingerprint) fits(p part, d digest) bool {
-	if p.get == unix.NFT_MSG_GETTABLE {
+// matches reports whether d equals the recorded digest of part p. A table may appear to have
+// fewer members than recorded, because the kernel subtracts those that a transaction deletes
+// before it commits or aborts (nft_delchain). "nft -c" causes that with a file that flushes
+// the ruleset. A member that is really gone shows in another part.
+func (f fingerprint) matches(p tablePart, d digest) bool {
+	if p.request == unix.NFT_MSG_GETTABLE {
 		return d.sum == f[p].sum && d.members <= f[p].members
 	}
 	return d == f[p]
 }
 
-// An inspector notices when another program changes a table. It reads that table alone,
-// however large the ruleset is. It uses netlink directly, because package nftables drops
-// a hook's devices. It is not safe for concurrent use.
+// An inspector notices when another program changes a table. It reads only that table, however
+// large the ruleset is. It uses netlink directly, because package nftables drops a hook's
+// devices. It is not safe for concurrent use.
 type inspector struct {
-	conn *netlink.Conn
-	want fingerprint
+	conn     *netlink.Conn
+	recorded fingerprint
 
-	// undercounted says that the last look found too few members: see fits. An added chain
-	// shows in no other part, and an aborted transaction starts no new generation.
+	// undercounted is set if the last check found too few members; see fingerprint.matches. It
+	// forces a full check next time, because an added chain shows in no other part, and an
+	// aborted transaction starts no new generation.
 	undercounted bool
 }
 
@@ -96,20 +101,21 @@ func (in *inspector) close() error {
 
 var errChanged = fmt.Errorf("another program changed it: %w", ErrGone)
 
-// record takes the fingerprint of a table that was just written, with so many sets and
-// counters. The gate has none.
+// record takes the fingerprint of a table that was just written. sets and counters are how
+// many of each the inet table has. The netdev table has none.
 func (in *inspector) record(t *table, sets, counters int) (err error) {
-	in.want = fingerprint{}
-	members := map[part]int{setsOf(t.Table): sets, countersOf(t.Table): counters}
-	for half, chains := range t.halves {
-		err = cmp.Or(err, in.recordPart(half, flagsOf(half)))
-		for _, p := range []part{setsOf(half), countersOf(half)} {
-			err = cmp.Or(err, in.recordListing(half, p, members[p]))
+	in.recorded = fingerprint{}
+	members := map[tablePart]int{setsPart(t.Table): sets, countersPart(t.Table): counters}
+	for kt, chains := range t.kernelTables {
+		err = cmp.Or(err, in.recordPart(kt, flagsPart(kt)))
+		for _, p := range []tablePart{setsPart(kt), countersPart(kt)} {
+			err = cmp.Or(err, in.recordListing(kt, p, members[p]))
 		}
-		flags := in.want[flagsOf(half)] // its count may be too low: see fits
-		flags.members = len(chains) + in.want[setsOf(half)].members + in.want[countersOf(half)].members
-		in.want[flagsOf(half)] = flags
-		err = cmp.Or(err, in.recordChains(half, chains))
+		// The kernel's count may be too low (see fingerprint.matches), so compute it.
+		flags := in.recorded[flagsPart(kt)]
+		flags.members = len(chains) + in.recorded[setsPart(kt)].members + in.recorded[countersPart(kt)].members
+		in.recorded[flagsPart(kt)] = flags
+		err = cmp.Or(err, in.recordChains(kt, chains))
 	}
 	return err
 }
@@ -118,82 +124,83 @@ func (in *inspector) record(t *table, sets, counters int) (err error) {
 func (in *inspector) recordChains(t *nftables.Table, chains []chain) (err error) {
 	for _, c := range chains {
 		if c.hook != nil {
-			err = cmp.Or(err, in.recordPart(t, hookOf(t, c)))
+			err = cmp.Or(err, in.recordPart(t, hookPart(t, c)))
 		}
 	}
 	return cmp.Or(err, in.recordRules(t, chains))
 }
 
-func (in *inspector) recordPart(t *nftables.Table, p part) (err error) {
-	in.want[p], err = in.readUntil(t, p, func(digest) bool { return true })
+func (in *inspector) recordPart(t *nftables.Table, p tablePart) (err error) {
+	in.recorded[p], err = in.readUntil(t, p, func(digest) bool { return true })
 	return err
 }
 
-// recordListing refuses a listing with more or fewer than n members. Another program's
-// transaction can falsify a listing: see readings.
-func (in *inspector) recordListing(t *nftables.Table, p part, n int) (err error) {
-	in.want[p], err = in.readUntil(t, p, func(d digest) bool { return d.members == n })
+// recordListing records a listing, and fails unless it has exactly n members. Another
+// program's transaction can corrupt a listing; see maxReadAttempts.
+func (in *inspector) recordListing(t *nftables.Table, p tablePart, n int) (err error) {
+	in.recorded[p], err = in.readUntil(t, p, func(d digest) bool { return d.members == n })
 	return err
 }
 
 // recordRules records rules that were just written.
 func (in *inspector) recordRules(t *nftables.Table, chains []chain) error {
 	for _, c := range chains {
-		if err := in.recordListing(t, rulesOf(t, c), len(c.rules)); err != nil {
+		if err := in.recordListing(t, rulesPart(t, c), len(c.rules)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (in *inspector) forget(t *nftables.Table, chains []chain) {
+func (in *inspector) forgetChains(t *nftables.Table, chains []chain) {
 	for _, c := range chains {
-		delete(in.want, hookOf(t, c))
-		delete(in.want, rulesOf(t, c))
+		delete(in.recorded, hookPart(t, c))
+		delete(in.recorded, rulesPart(t, c))
 	}
 }
 
-// grow expects more chains and sets in a table, or fewer.
-func (in *inspector) grow(t *nftables.Table, chains, sets int) {
-	for p, n := range map[part]int{flagsOf(t): chains + sets, setsOf(t): sets} {
-		d := in.want[p]
+// adjustCounts adds to the expected numbers of a table's chains and sets. The arguments may be
+// negative.
+func (in *inspector) adjustCounts(t *nftables.Table, chains, sets int) {
+	for p, n := range map[tablePart]int{flagsPart(t): chains + sets, setsPart(t): sets} {
+		d := in.recorded[p]
 		d.members += n
-		in.want[p] = d
+		in.recorded[p] = d
 	}
 }
 
-// unchanged reports whether t still has the recorded fingerprint. transaction says whether
-// there was one since t was last found unchanged.
+// isUnchanged reports whether t still has the recorded fingerprint. transaction is set if the
+// ruleset has had a transaction since t was last found unchanged.
 //
-// Without one only the hooks at interfaces are read, which change when the interface is
-// deleted: Linux 6.1 drops the chain, and 6.12.113 keeps it without a hook (nft_netdev_event
-// in net/netfilter/nft_chain_filter.c).
-func (in *inspector) unchanged(t *table, transaction bool) (same bool, err error) {
+// Without a transaction only the hooks on interfaces are read. They change when their
+// interface is deleted: Linux 6.1 drops the chain, and 6.12.113 keeps it without a hook
+// (nft_netdev_event in net/netfilter/nft_chain_filter.c).
+func (in *inspector) isUnchanged(t *table, transaction bool) (same bool, err error) {
 	transaction = transaction || in.undercounted
 	undercounted := false
-	for half, chains := range t.halves {
-		check := func(p part) (d digest) {
+	for kt, chains := range t.kernelTables {
+		check := func(p tablePart) (d digest) {
 			if err == nil {
-				d, err = in.readUntil(half, p, func(d digest) bool { return in.want.fits(p, d) })
+				d, err = in.readUntil(kt, p, func(d digest) bool { return in.recorded.matches(p, d) })
 			}
 			return d
 		}
 		for _, c := range chains {
 			if c.hook != nil && (transaction || c.device != "") {
-				check(hookOf(half, c))
+				check(hookPart(kt, c))
 			}
 		}
 		if !transaction {
 			continue
 		}
-		if flags := flagsOf(half); check(flags).members < in.want[flags].members {
+		if flags := flagsPart(kt); check(flags).members < in.recorded[flags].members {
 			undercounted = true
 		}
-		check(setsOf(half))
-		check(countersOf(half))
-		for batch := range batches(chains) {
+		check(setsPart(kt))
+		check(countersPart(kt))
+		for batch := range chainBatches(chains) {
 			for _, c := range batch {
-				check(rulesOf(half, c))
+				check(rulesPart(kt, c))
 			}
 		}
 	}
@@ -204,9 +211,9 @@ func (in *inspector) unchanged(t *table, transaction bool) (same bool, err error
 	return err == nil, nil
 }
 
-// readUntil reads a part until it is as expected, a few times.
-func (in *inspector) readUntil(t *nftables.Table, p part, expected func(digest) bool) (d digest, err error) {
-	for range readings {
+// readUntil reads a part until it is as expected, at most maxReadAttempts times.
+func (in *inspector) readUntil(t *nftables.Table, p tablePart, expected func(digest) bool) (d digest, err error) {
+	for range maxReadAttempts {
 		if d, err = in.read(t, p); err == nil && expected(d) {
 			return d, nil
 		}
@@ -214,11 +221,11 @@ func (in *inspector) readUntil(t *nftables.Table, p part, expected func(digest) 
 	return digest{}, cmp.Or(err, errChanged)
 }
 
-func (in *inspector) read(t *nftables.Table, p part) (d digest, err error) {
-	header := netlink.Header{Type: unix.NFNL_SUBSYS_NFTABLES<<8 | p.get, Flags: netlink.Request}
+func (in *inspector) read(t *nftables.Table, p tablePart) (d digest, err error) {
+	header := netlink.Header{Type: unix.NFNL_SUBSYS_NFTABLES<<8 | p.request, Flags: netlink.Request}
 	names := netlink.NewAttributeEncoder()
 	names.String(unix.NFTA_TABLE_NAME, t.Name) // equals NFTA_CHAIN_TABLE, NFTA_RULE_TABLE, and so on
-	switch p.get {
+	switch p.request {
 	case unix.NFT_MSG_GETCHAIN:
 		names.String(unix.NFTA_CHAIN_NAME, p.chain)
 	case unix.NFT_MSG_GETRULE:
@@ -245,9 +252,9 @@ func (in *inspector) read(t *nftables.Table, p part) (d digest, err error) {
 		}
 		all.ByteOrder = binary.BigEndian
 		for all.Next() {
-			if slices.Contains(hashed[p.get], all.Type()) {
+			if slices.Contains(hashedAttrs[p.request], all.Type()) {
 				h.Write(all.Bytes())
-			} else if p == flagsOf(t) && all.Type() == unix.NFTA_TABLE_USE {
+			} else if p == flagsPart(t) && all.Type() == unix.NFTA_TABLE_USE {
 				d.members = int(all.Uint32())
 			}
 		}
@@ -256,9 +263,9 @@ func (in *inspector) read(t *nftables.Table, p part) (d digest, err error) {
 	return d, nil
 }
 
-// halves yields the kernel's tables that t consists of, each with its chains.
-func (t *table) halves(yield func(*nftables.Table, []chain) bool) {
-	if yield(t.Table, t.chains) && len(t.admits) > 0 {
-		yield(t.gate, t.admits)
+// kernelTables yields the one or two nftables tables that t consists of, each with its chains.
+func (t *table) kernelTables(yield func(*nftables.Table, []chain) bool) {
+	if yield(t.Table, t.chains) && len(t.gateChains) > 0 {
+		yield(t.gateTable, t.gateChains)
 	}
 }

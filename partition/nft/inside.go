@@ -14,12 +14,12 @@ import (
 	"saru/partition"
 )
 
-// LVS-NAT: what real servers send, from the inside interface to the forward
-// hook. It is admitted like what clients send, by the same maps, and judged as
-// partition.Divider.Decide says.
+// This file builds the rules for LVS-NAT, which take real servers' packets from the inside
+// interface to the forward hook. The same maps admit them as the clients' packets, and
+// partition.Divider.Decide specifies their buckets.
 //
 //	ingress_inside, on the inside interface       forward, priority -10
-//	  to a VIP? ─► vip, as from outside             with a pass: take it, accept
+//	  to a VIP? ─► vip, as from outside             accept tag? clear it, accept
 //	  from a real server? ─► inside                 from a real server, to the shared MAC?
 //	                │                                 │ still a fragment: drop
 //	    fragment ───┼─► fragment                      │
@@ -29,18 +29,20 @@ import (
 //	                │ an error about such ──────► quote_in0_0, …
 //	                │ else ─────────────────────► by the remote address
 //
-// IPVS has the forward hook at 99 and 100. What is still a real server's behind
-// it is no reply to a connection that it knows: a reply is dropped there
-// (leaks), since the client would reset the real server's socket for it. The
-// real servers' own flows leave from the first virtual address, with the port
-// that they have if it is free.
+// IPVS runs in the forward hook at the priorities 99 and 100. A packet that still has a real
+// server's source address after that belongs to no connection that IPVS knows. If it is a
+// reply, the chain leaks drops it, since the client would answer it with a reset of the real
+// server's socket. The flows that real servers open are masqueraded to the first virtual
+// address, and keep their port if it is free.
 
-// An Inside is the real servers' side of a share, under LVS-NAT. The networks
-// are those of the plan.
+// An Inside is the real servers' side of a share under LVS-NAT. The real servers' networks are
+// in the plan.
 type Inside struct {
 	Interface string
-	MAC       net.HardwareAddr // what the real servers' packets are sent to; not Config.MAC
-	From      netip.Addr       // virtual: the real servers' own flows leave with it
+	// MAC is the shared MAC to which the real servers send. It must differ from Config.MAC.
+	MAC net.HardwareAddr
+	// From is the virtual address to which the real servers' own flows are masqueraded.
+	From netip.Addr
 }
 
 const (
@@ -53,136 +55,137 @@ const (
 // linux/netfilter/nf_conntrack_common.h; NF_CT_STATE_BIT).
 const ctInvalid, ctUntracked = 1, 1 << 6
 
-// mirror returns the layout of the same packet for which the sender is the
-// service.
+// mirror returns the layout with source and destination exchanged, for a packet that the
+// service sends.
 func (l layout) mirror() layout {
-	l.client, l.vip = l.vip, l.client
-	l.clientPort, l.port = l.port, l.clientPort
+	l.clientAddr, l.vipAddr = l.vipAddr, l.clientAddr
+	l.clientPort, l.servicePort = l.servicePort, l.clientPort
 	return l
 }
 
-// insideOf returns the sets of the real servers' networks and reply ports of a
-// family, or nil where it has no network.
-func (t *table) insideOf(f *served) {
+// addInsideSet gives a family the set of the real servers' networks, if it has any.
+func (t *table) addInsideSet(f *servedFamily) {
 	if t.divider.Inside == nil {
 		return
 	}
 	var networks []netip.Prefix
 	for _, n := range t.divider.Inside.Networks {
-		if f.has(n.Addr()) {
+		if f.hasAddr(n.Addr()) {
 			networks = append(networks, n)
 		}
 	}
 	if len(networks) == 0 {
 		return
 	}
-	f.inside = t.addresses("inside_"+f.name, f.family, networks, true)
+	f.inside = t.addAddressSet("inside_"+f.name, f.family, networks, true)
 }
 
-// fromInside loads the sender, and matches if it is a real server.
-func (f *served) fromInside() phrase {
-	return rule(f.isPacket(), phrase{load(networkHeader, keyReg, f.packet.client, f.packet.addrLen), in(f.inside, keyReg)})
+// matchFromRealServer matches packets whose source is a real server.
+func (f *servedFamily) matchFromRealServer() exprs {
+	return rule(f.matchFamily(), exprs{loadPayload(networkHeader, keyReg, f.packet.clientAddr, f.packet.addrLen), inSet(f.inside, keyReg)})
 }
 
-// toInside matches what goes to a real server.
-func (f *served) toInside() phrase {
-	return phrase{load(networkHeader, keyReg, f.packet.vip, f.packet.addrLen), in(f.inside, keyReg)}
+// matchToRealServer matches packets whose destination is a real server.
+func (f *servedFamily) matchToRealServer() exprs {
+	return exprs{loadPayload(networkHeader, keyReg, f.packet.vipAddr, f.packet.addrLen), inSet(f.inside, keyReg)}
 }
 
-// inside returns the chains of LVS-NAT. base is the ingress chain of the LAN
-// interface, which may be the real servers', too.
-func (t *table) inside(cfg *Config, s secrets, base *chain) []chain {
+// insideChains returns the chains of LVS-NAT. base is the ingress chain of the LAN interface,
+// which gets further rules if the real servers are on that interface, too.
+func (t *table) insideChains(cfg *Config, s secrets, base *chain) []chain {
 	hook := inetIngress
 	ingress := chain{name: "ingress_inside", hook: &hook, priority: ingressPriority, device: cfg.Inside.Interface}
-	same := cfg.Inside.Interface == cfg.Interface
+	sameInterface := cfg.Inside.Interface == cfg.Interface
 	into := &ingress
-	if same {
+	if sameInterface {
 		into = base
 	}
-	forward := chain{name: "forward", hook: nftables.ChainHookForward, priority: forwardPriority, rules: []phrase{
-		rule(meta(expr.MetaKeyPRIORITY, s.pass[:]...), setPriorityBy(unix.NFT_REG_1, [4]byte{}), accept()),
+	forward := chain{name: "forward", hook: nftables.ChainHookForward, priority: forwardPriority, rules: []exprs{
+		rule(matchMeta(expr.MetaKeyPRIORITY, s.acceptTag[:]...), setPriorityVia(unix.NFT_REG_1, [4]byte{}), accept()),
 	}}
 	var chains []chain
 	for i := range t.families {
 		f := &t.families[i]
-		if !same {
-			into.rules = append(into.rules, f.toVIP(goTo("vip_"+f.name))...)
+		if !sameInterface {
+			into.rules = append(into.rules, f.vipRules(goTo("vip_"+f.name))...)
 		}
 		if f.inside == nil {
 			continue
 		}
-		into.rules = append(into.rules, rule(f.fromInside(), goTo("inside_"+f.name)))
+		into.rules = append(into.rules, rule(f.matchFromRealServer(), goTo("inside_"+f.name)))
 		forward.rules = append(forward.rules,
-			rule(f.fromInside(), toMAC(cfg.Inside.MAC, expr.CmpOpEq), goTo("forward_"+f.name)),
-			rule(f.fromInside(), toAll(), count(cntBroadcast), drop()))
-		chains = append(chains, t.judgeInside(f)...)
+			rule(f.matchFromRealServer(), matchDstMAC(cfg.Inside.MAC, expr.CmpOpEq), goTo("forward_"+f.name)),
+			rule(f.matchFromRealServer(), matchMulticastMAC(), count(counterBroadcast), drop()))
+		chains = append(chains, t.insideDecisionChains(f)...)
 	}
-	chains = append(append(chains, forward), t.outward(cfg)...)
-	if !same {
+	chains = append(append(chains, forward), t.untranslatedChains(cfg)...)
+	if !sameInterface {
 		chains = append(chains, ingress)
 	}
 	return chains
 }
 
-// outward returns the chains for real servers' packets that IPVS did not translate.
-func (t *table) outward(cfg *Config) []chain {
+// untranslatedChains returns the chains for real servers' packets that IPVS did not translate.
+func (t *table) untranslatedChains(cfg *Config) []chain {
 	leaks := chain{name: "leaks", hook: nftables.ChainHookForward, priority: leaksPriority}
-	nat := chain{name: "masquerade", kind: nftables.ChainTypeNAT, hook: nftables.ChainHookPostrouting, priority: natPriority}
+	nat := chain{name: "masquerade", chainType: nftables.ChainTypeNAT, hook: nftables.ChainHookPostrouting, priority: natPriority}
 	for i := range t.families {
 		f := &t.families[i]
 		if f.inside == nil {
 			continue
 		}
-		leaks.rules = append(leaks.rules, t.leaks(f)...)
-		if f.has(cfg.Inside.From) {
-			nat.rules = append(nat.rules, rule(f.fromInside(), t.elsewhere(f), snat(f, cfg.Inside.From)))
+		leaks.rules = append(leaks.rules, t.leakRules(f)...)
+		if f.hasAddr(cfg.Inside.From) {
+			nat.rules = append(nat.rules, rule(f.matchFromRealServer(), t.matchNotToRealServer(f), snat(f, cfg.Inside.From)))
 		}
 	}
 	return []chain{leaks, nat}
 }
 
-// elsewhere matches what does not go to a real server.
-func (t *table) elsewhere(f *served) phrase {
-	return phrase{load(networkHeader, keyReg, f.packet.vip, f.packet.addrLen), notIn(f.inside, keyReg)}
+// matchNotToRealServer matches packets whose destination is not a real server.
+func (t *table) matchNotToRealServer(f *servedFamily) exprs {
+	return exprs{loadPayload(networkHeader, keyReg, f.packet.vipAddr, f.packet.addrLen), notInSet(f.inside, keyReg)}
 }
 
-// snat gives a packet another source, and its port if that is free.
-func snat(f *served, from netip.Addr) phrase {
+// snat translates a packet's source address to from. The packet keeps its port if that is
+// free.
+func snat(f *servedFamily, from netip.Addr) exprs {
 	proto := uint32(unix.NFPROTO_IPV6)
 	if f.is4 {
 		proto = unix.NFPROTO_IPV4
 	}
-	return phrase{
+	return exprs{
 		immediate(unix.NFT_REG_1, from.AsSlice()...),
 		&expr.NAT{Type: expr.NATTypeSourceNAT, Family: proto, RegAddrMin: unix.NFT_REG_1},
 	}
 }
 
-// leaks returns the rules that drop what must not leave with a real server's
-// address: replies that IPVS did not know, and what connection tracking cannot
+// leakRules returns the rules that keep packets from leaving with a real server's address.
+// They drop replies that IPVS did not know, and packets that connection tracking cannot
 // translate.
-func (t *table) leaks(f *served) []phrase {
+func (t *table) leakRules(f *servedFamily) []exprs {
 	l := f.packet.mirror()
-	rules := []phrase{rule(f.fromInside(), f.toInside(), accept())}
-	if ports := t.replyPorts(f); ports != nil {
-		rules = append(rules, rule(f.fromInside(),
-			phrase{l.proto, load(transportHeader, protoReg+1, l.port, 2), in(ports, protoReg)}, count(cntLeaks), drop()))
+	rules := []exprs{rule(f.matchFromRealServer(), f.matchToRealServer(), accept())}
+	if ports := t.addReplyPortSet(f); ports != nil {
+		rules = append(rules, rule(f.matchFromRealServer(),
+			exprs{l.loadProto, loadPayload(transportHeader, protoReg+1, l.servicePort, 2), inSet(ports, protoReg)}, count(counterLeaks), drop()))
 	}
-	untranslatable := phrase{
-		&expr.Ct{Register: unix.NFT_REG_1, Key: expr.CtKeySTATE}, and(unix.NFT_REG_1, host32(ctInvalid|ctUntracked)),
+	untranslatable := exprs{
+		&expr.Ct{Register: unix.NFT_REG_1, Key: expr.CtKeySTATE}, andMask(unix.NFT_REG_1, nativeUint32(ctInvalid|ctUntracked)),
 		compare(expr.CmpOpNeq, 0, 0, 0, 0),
 	}
-	return append(rules, rule(f.fromInside(), untranslatable, count(cntLeaks), drop()))
+	return append(rules, rule(f.matchFromRealServer(), untranslatable, count(counterLeaks), drop()))
 }
 
 func portKey(proto uint8, port uint16) []byte {
 	return []byte{proto, 0, 0, 0, byte(port >> 8), byte(port), 0, 0}
 }
 
-var portType = nftables.MustConcatSetType(nftables.TypeInetProto, nftables.TypeInetService)
+var protoPortType = nftables.MustConcatSetType(nftables.TypeInetProto, nftables.TypeInetService)
 
-// replyPorts returns the set of what real servers send replies from, or nil.
-func (t *table) replyPorts(f *served) *nftables.Set {
+// addReplyPortSet adds and returns the set of the ports from which real servers reply. It
+// returns nil if there are none.
+func (t *table) addReplyPortSet(f *servedFamily) *nftables.Set {
 	var elements []nftables.SetElement
 	for r := range t.change.Replies {
 		elements = append(elements, nftables.SetElement{Key: portKey(r.Proto, r.Port)})
@@ -190,97 +193,88 @@ func (t *table) replyPorts(f *served) *nftables.Set {
 	if len(elements) == 0 {
 		return nil
 	}
-	s := t.set("reply_ports_"+f.name+"_"+t.label(len(t.maps)), portType)
+	s := t.newSet("reply_ports_"+f.name+"_"+t.nameSuffix(len(t.constantSets)), protoPortType)
 	s.Concatenation, s.Constant = true, true
-	t.maps = append(t.maps, filled{s, elements})
+	t.constantSets = append(t.constantSets, filledSet{s, elements})
 	return s
 }
 
-// replyChains returns a rule that sends what comes from a reply port to the
-// chain of its protocol and division, or nil.
-func (t *table) replyChains(name string, l *layout, chain func(proto uint8, division int) string) phrase {
+// replyDispatchRule returns a rule that sends a packet from a reply port to the chain for its
+// protocol and division. It returns nil if there are no reply ports.
+func (t *table) replyDispatchRule(name string, l *layout, chainName func(proto uint8, division int) string) exprs {
 	var elements []nftables.SetElement
 	for r, k := range t.change.Replies {
 		elements = append(elements, nftables.SetElement{
-			Key: portKey(r.Proto, r.Port), VerdictData: &expr.Verdict{Kind: expr.VerdictGoto, Chain: chain(r.Proto, k)},
+			Key: portKey(r.Proto, r.Port), VerdictData: &expr.Verdict{Kind: expr.VerdictGoto, Chain: chainName(r.Proto, k)},
 		})
 	}
 	if len(elements) == 0 {
 		return nil
 	}
-	m := t.set(name+"_"+t.label(len(t.maps)), portType)
+	m := t.newSet(name+"_"+t.nameSuffix(len(t.constantSets)), protoPortType)
 	m.IsMap, m.DataType, m.Concatenation, m.Constant = true, nftables.TypeVerdict, true, true
-	t.maps = append(t.maps, filled{m, elements})
-	return phrase{l.proto, load(transportHeader, protoReg+1, l.port, 2), fateIn(m, protoReg)}
+	t.constantSets = append(t.constantSets, filledSet{m, elements})
+	return exprs{l.loadProto, loadPayload(transportHeader, protoReg+1, l.servicePort, 2), verdictMap(m, protoReg)}
 }
 
-// remoteBucket leaves the bucket of a real server's own flow in bucketReg.
-func (t *table) remoteBucket(f *family) phrase {
+// computeOutboundBucket leaves the bucket of a flow that a real server opened in bucketReg.
+func (t *table) computeOutboundBucket(f *family) exprs {
 	l := f.packet.mirror()
-	return t.addrBucketOf(&l)
+	return t.computeAddrBucket(&l)
 }
 
-// judgeInside returns the chains that judge what real servers of a family
-// send.
-func (t *table) judgeInside(f *served) []chain {
+// insideDecisionChains returns the chains that decide the real servers' packets of one family.
+func (t *table) insideDecisionChains(f *servedFamily) []chain {
 	l := f.packet.mirror()
-	remote := buckets{from: t.remoteBucket(f.family)}
-	chains := t.flowChains(f, "in_out", remote, phrase{load(transportHeader, unix.NFT_REG_1, 0, 4)})
+	remote := bucketExprs{from: t.computeOutboundBucket(f.family)}
+	chains := t.flowChains(f, "in_out", remote, exprs{loadPayload(transportHeader, unix.NFT_REG_1, 0, 4)})
 	for k, p := range t.change.Pairs {
-		chains = append(chains, t.flowChains(f, "in_"+t.label(k), t.bucketsOf(f.family, &l, p), bothPorts(p))...)
+		chains = append(chains, t.flowChains(f, "in_"+t.nameSuffix(k), t.computeBuckets(f.family, &l, p), matchBothPorts(p))...)
 	}
-	other := chain{name: "other_in_" + f.name, rules: append(t.judgement(datagram, nil, remote), drop())}
+	other := chain{name: "other_in_" + f.name, rules: append(t.verdictRules(kindDatagram, nil, remote), drop())}
 	icmp := chain{name: "icmp_in_" + f.name}
 	for i := range f.quotes {
 		q := f.quotes[i].mirror()
-		what := fmt.Sprintf("quote_in%d", i)
-		to := t.replyChains("quoted_"+f.name, &q, func(_ uint8, k int) string { return t.flowChain(what, k, f.family) })
+		prefix := fmt.Sprintf("quote_in%d", i)
+		to := t.replyDispatchRule("quoted_"+f.name, &q, func(_ uint8, k int) string { return t.flowChainName(prefix, k, f.family) })
 		if to == nil {
 			continue
 		}
 		for _, kind := range partition.ICMPErrors(f.is4) {
-			icmp.rules = append(icmp.rules, rule(transport(0, kind), q.readable,
-				phrase{load(transportHeader, unix.NFT_REG_1, min(q.port, q.clientPort), 4)}, // both ports are there
+			icmp.rules = append(icmp.rules, rule(matchTransport(0, kind), q.matchQuote,
+				exprs{loadPayload(transportHeader, unix.NFT_REG_1, min(q.servicePort, q.clientPort), 4)}, // both ports are there
 				to))
 		}
 		for k, p := range t.change.Pairs {
-			rules := append(t.judgement(datagram, nil, t.bucketsOf(f.family, &q, p)), goTo(other.name))
-			chains = append(chains, chain{name: t.flowChain(what, k, f.family), rules: rules})
+			rules := append(t.verdictRules(kindDatagram, nil, t.computeBuckets(f.family, &q, p)), goTo(other.name))
+			chains = append(chains, chain{name: t.flowChainName(prefix, k, f.family), rules: rules})
 		}
 	}
 	icmp.rules = append(icmp.rules, goTo(other.name))
-	judge := chain{name: "judge_inside_" + f.name}
-	if to := t.replyChains("replies_"+f.name, &l, func(proto uint8, k int) string {
-		return t.flowChain(partition.ProtoName(proto)+"_in", k, f.family)
+	dispatch := chain{name: "judge_inside_" + f.name}
+	if to := t.replyDispatchRule("replies_"+f.name, &l, func(proto uint8, k int) string {
+		return t.flowChainName(partition.ProtoName(proto)+"_in", k, f.family)
 	}); to != nil {
-		judge.rules = append(judge.rules, to)
+		dispatch.rules = append(dispatch.rules, to)
 	}
 	for _, proto := range partition.ProtosWithPorts {
-		judge.rules = append(judge.rules, rule(isProto(&l, proto), goTo(fmt.Sprintf("%s_in_out_%s", partition.ProtoName(proto), f.name))))
+		dispatch.rules = append(dispatch.rules, rule(matchProto(&l, proto), goTo(fmt.Sprintf("%s_in_out_%s", partition.ProtoName(proto), f.name))))
 	}
-	judge.rules = append(judge.rules, rule(l4(f.family.icmp), goTo(icmp.name)), goTo(other.name))
-	return append(chains, other, icmp, judge,
-		chain{name: "judged_inside_" + f.name, rules: []phrase{jump(judge.name), goTo(moving)}},
-		chain{name: "inside_" + f.name, rules: []phrase{
-			rule(notOtherHost(), accept()),
-			rule(f.fragment, goTo("fragment")),
+	dispatch.rules = append(dispatch.rules, rule(matchL4Proto(f.family.icmpProto), goTo(icmp.name)), goTo(other.name))
+	return append(chains, other, icmp, dispatch,
+		chain{name: "judged_inside_" + f.name, rules: []exprs{jump(dispatch.name), goTo(chainMoving)}},
+		chain{name: "inside_" + f.name, rules: []exprs{
+			rule(matchNotOtherHost(), accept()),
+			rule(f.matchFragment, goTo("fragment")),
 			goTo("judged_inside_" + f.name),
 		}},
-		chain{name: "forward_" + f.name, rules: []phrase{
-			rule(f.fragment, count(cntPieces), drop()),
+		chain{name: "forward_" + f.name, rules: []exprs{
+			rule(f.matchFragment, count(counterUnreassembled), drop()),
 			goTo("judged_inside_" + f.name),
 		}})
 }
 
-// ProbeInside is Probe for what LVS-NAT needs besides.
-func ProbeInside() error {
-	ft := feature{"connection tracking (nft_ct)", *nftables.ChainHookForward, func(*table) phrase {
-		return phrase{&expr.Ct{Register: unix.NFT_REG_1, Key: expr.CtKeySTATE}, compare(expr.CmpOpEq, host32(ctInvalid)...)}
-	}, false}
-	return ft.probe()
-}
-
-// check returns what is wrong with the inside of c.
+// check validates c.Inside, which may be nil.
 func (in *Inside) check(c *Config, d *partition.Divider) error {
 	switch {
 	case in == nil && c.Plan.Inside == nil:

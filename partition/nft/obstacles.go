@@ -12,28 +12,29 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// An Obstacle is something in other people's rules that drops what a share
-// serves, or may.
+// An Obstacle is a rule or policy of another program that may drop a share's packets.
 type Obstacle struct {
-	Where string // "table inet filter, chain forward, rule 7"
+	// Where locates the obstacle: "table inet filter, chain forward, rule handle 7".
+	Where string
 	What  string
 }
 
 func (o Obstacle) String() string { return o.Where + ": " + o.What }
 
-// Obstacles reads the ruleset of this network namespace, the share's own tables
-// apart, whose name starts with own. nat says that real servers' replies come
-// through the forward hook. Only what can be told from a rule alone is found:
-// rules of iptables-legacy are not seen, nor conditions that never hold.
+// Obstacles searches this network namespace's ruleset, except for the tables whose names start
+// with own. nat is set if real servers' replies pass the forward hook. It examines each rule
+// on its own. So it may report a rule that no packet reaches, and it does not see the rules of
+// iptables-legacy.
 func Obstacles(own string, nat bool) (all []Obstacle, err error) {
-	c, chains, err := othersChains(own)
+	c, chains, err := listForeignChains(own)
 	if err != nil {
 		return nil, err
 	}
 	for _, ch := range chains {
 		found, err := obstaclesIn(c, ch, nat)
 		if errors.Is(err, unix.ENOENT) {
-			continue // somebody removed it meanwhile
+			// Another program has removed the chain meanwhile.
+			continue
 		}
 		if err != nil {
 			return nil, fmt.Errorf("nft: read table %s, chain %s: %w", ch.Table.Name, ch.Name, err)
@@ -43,24 +44,24 @@ func Obstacles(own string, nat bool) (all []Obstacle, err error) {
 	return all, nil
 }
 
-// PolicyObstacles returns the Obstacles that are chains' policies. It reads no rules, however many
-// there are.
+// PolicyObstacles returns only the Obstacles that are chain policies. It reads no rules, so it
+// is cheap even for a large ruleset.
 func PolicyObstacles(own string, nat bool) (all []Obstacle, err error) {
-	_, chains, err := othersChains(own)
+	_, chains, err := listForeignChains(own)
 	if err != nil {
 		return nil, err
 	}
 	for _, ch := range chains {
-		if o, is := policy(ch, nat); is {
+		if o, is := policyObstacle(ch, nat); is {
 			all = append(all, o)
 		}
 	}
 	return all, nil
 }
 
-// othersChains returns those of tables whose name does not start with own, and the
-// connection that they were read by.
-func othersChains(own string) (*nftables.Conn, []*nftables.Chain, error) {
+// listForeignChains returns the chains of the tables whose names do not start with own, and
+// the connection that read them.
+func listForeignChains(own string) (*nftables.Conn, []*nftables.Chain, error) {
 	c, err := nftables.New()
 	if err != nil {
 		return nil, nil, fmt.Errorf("nft: %w", err)
@@ -77,47 +78,47 @@ var familyNames = map[nftables.TableFamily]string{
 	nftables.TableFamilyNetdev: "netdev", nftables.TableFamilyBridge: "bridge", nftables.TableFamilyARP: "arp",
 }
 
-func place(ch *nftables.Chain) string {
+func describeChain(ch *nftables.Chain) string {
 	return fmt.Sprintf("table %s %s, chain %s", familyNames[ch.Table.Family], ch.Table.Name, ch.Name)
 }
 
-// policy returns the Obstacle that a chain's policy is, if it is one.
-func policy(ch *nftables.Chain, nat bool) (o Obstacle, is bool) {
-	if ch.Policy == nil || *ch.Policy != nftables.ChainPolicyDrop || !ofIP(ch) {
+// policyObstacle reports whether a chain's policy is an Obstacle, and describes it.
+func policyObstacle(ch *nftables.Chain, nat bool) (o Obstacle, is bool) {
+	if ch.Policy == nil || *ch.Policy != nftables.ChainPolicyDrop || !isIPFamily(ch) {
 		return o, false
 	}
 	switch {
-	case hooks(ch, nftables.ChainHookInput):
-		return Obstacle{place(ch), "its policy is drop: it must accept what goes to the virtual addresses, as if this host itself served them"}, true
-	case hooks(ch, nftables.ChainHookForward) && nat:
-		return Obstacle{place(ch), "its policy is drop: it must accept what real servers send, and what goes to them"}, true
+	case hasHook(ch, nftables.ChainHookInput):
+		return Obstacle{describeChain(ch), "its policy is drop: it must accept what goes to the virtual addresses, as if this host itself served them"}, true
+	case hasHook(ch, nftables.ChainHookForward) && nat:
+		return Obstacle{describeChain(ch), "its policy is drop: it must accept what real servers send, and what goes to them"}, true
 	}
 	return o, false
 }
 
-func hooks(ch *nftables.Chain, hook *nftables.ChainHook) bool {
+func hasHook(ch *nftables.Chain, hook *nftables.ChainHook) bool {
 	return ch.Hooknum != nil && *ch.Hooknum == *hook
 }
 
-func ofIP(ch *nftables.Chain) bool {
+func isIPFamily(ch *nftables.Chain) bool {
 	return slices.Contains([]nftables.TableFamily{nftables.TableFamilyINet, nftables.TableFamilyIPv4, nftables.TableFamilyIPv6}, ch.Table.Family)
 }
 
 func obstaclesIn(c *nftables.Conn, ch *nftables.Chain, nat bool) (all []Obstacle, err error) {
-	if o, is := policy(ch, nat); is {
+	if o, is := policyObstacle(ch, nat); is {
 		all = append(all, o)
 	}
-	if !ofIP(ch) {
+	if !isIPFamily(ch) {
 		return all, nil
 	}
-	// What a chain without a hook is jumped to from is not looked for.
-	forwards := nat && (ch.Hooknum == nil || hooks(ch, nftables.ChainHookForward))
+	// A chain without a hook counts as part of the forward hook, because jumps are not traced.
+	forwards := nat && (ch.Hooknum == nil || hasHook(ch, nftables.ChainHookForward))
 	rules, err := c.GetRules(ch.Table, ch)
 	if err != nil {
 		return nil, err
 	}
 	for _, r := range rules {
-		here := fmt.Sprintf("%s, rule handle %d", place(ch), r.Handle)
+		here := fmt.Sprintf("%s, rule handle %d", describeChain(ch), r.Handle)
 		if slices.ContainsFunc(r.Exprs, func(e expr.Any) bool { _, is := e.(*expr.SynProxy); return is }) {
 			all = append(all, Obstacle{
 				here,
@@ -154,7 +155,7 @@ func dropsInvalid(c *nftables.Conn, t *nftables.Table, rule []expr.Any) bool {
 			if state == 0 || e.SourceRegister != state {
 				continue
 			}
-			found, kind := invalidIn(c, t, e)
+			found, kind := findInvalidState(c, t, e)
 			if e.IsDestRegSet && kind == expr.VerdictDrop {
 				return true
 			}
@@ -172,17 +173,19 @@ func dropsInvalid(c *nftables.Conn, t *nftables.Table, rule []expr.Any) bool {
 	return false
 }
 
-// invalidIn reports whether a set has the state invalid, and what a map does
-// with it.
-func invalidIn(c *nftables.Conn, t *nftables.Table, l *expr.Lookup) (found bool, kind expr.VerdictKind) {
+// findInvalidState reports whether a set contains the conntrack state "invalid". For a verdict
+// map it also returns that state's verdict.
+func findInvalidState(c *nftables.Conn, t *nftables.Table, l *expr.Lookup) (found bool, kind expr.VerdictKind) {
 	elements, err := c.GetSetElements(&nftables.Set{Table: t, Name: l.SetName, KeyType: nftables.TypeCTState, Anonymous: true})
 	if err != nil {
-		return false, 0 // an obstacle that cannot be read is not named
+		// A set that cannot be read is not reported.
+		return false, 0
 	}
 	for _, e := range elements {
 		if len(e.Key) == 4 && binaryutil.NativeEndian.Uint32(e.Key) == ctInvalid {
-			if kind, err = verdictIn(e.Val); err != nil {
-				kind = expr.VerdictContinue // an element of a set has none
+			if kind, err = parseVerdict(e.Val); err != nil {
+				// The elements of a plain set have no verdict.
+				kind = expr.VerdictContinue
 			}
 			return true, kind
 		}

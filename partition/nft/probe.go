@@ -14,40 +14,42 @@ import (
 	"saru/partition"
 )
 
-// A feature is something that the filter needs of the kernel.
+// A feature is a kernel feature that the filter needs, with a rule that uses it.
 type feature struct {
-	name  string
-	chain nftables.ChainHook
-	rule  func(t *table) phrase // nil: the chain alone
+	name string
+	hook nftables.ChainHook
+	// rule is nil if the chain's hook is the feature.
+	rule func(t *table) exprs
 
-	judges bool // needed only where rules judge, not queues
+	// rulesOnly is set if the feature is not needed with Config.Queues.
+	rulesOnly bool
 }
 
 var features = []feature{
 	{"nf_tables with an ingress hook in family inet (Linux 5.10)", inetIngress, nil, false},
-	{"meta priority (nft_meta)", inetIngress, func(*table) phrase { return setPriority([4]byte{}) }, false},
-	{"sets and lookups (nft_set_hash)", inetIngress, func(t *table) phrase {
-		return rule(phrase{immediate(keyReg, make([]byte, 6)...), in(t.lease, keyReg)})
+	{"meta priority (nft_meta)", inetIngress, func(*table) exprs { return setPriority([4]byte{}) }, false},
+	{"sets and lookups (nft_set_hash)", inetIngress, func(t *table) exprs {
+		return rule(exprs{immediate(keyReg, make([]byte, 6)...), inSet(t.lease, keyReg)})
 	}, false},
-	{"jhash (nft_hash)", inetIngress, func(t *table) phrase { return t.addrBucketOf(&families[0].packet) }, true},
-	{"verdict maps with counters (nft_set_hash)", inetIngress, func(t *table) phrase {
-		return phrase{immediate(keyReg, 0, 0, 0, 0), fateIn(t.open, keyReg)}
+	{"jhash (nft_hash)", inetIngress, func(t *table) exprs { return t.computeAddrBucket(&families[0].packet) }, true},
+	{"verdict maps with counters (nft_set_hash)", inetIngress, func(t *table) exprs {
+		return exprs{immediate(keyReg, 0, 0, 0, 0), verdictMap(t.open, keyReg)}
 	}, true},
-	{"IPv6 extension headers (nft_exthdr)", inetIngress, func(*table) phrase { return families[1].fragment }, false},
-	{"sets renewed by packets, with timeouts (nft_dynset)", *nftables.ChainHookOutput, func(t *table) phrase {
-		return phrase{immediate(keyReg, make([]byte, 6)...), update(t.lease, keyReg, senderLife)}
+	{"IPv6 extension headers (nft_exthdr)", inetIngress, func(*table) exprs { return families[1].matchFragment }, false},
+	{"sets renewed by packets, with timeouts (nft_dynset)", *nftables.ChainHookOutput, func(t *table) exprs {
+		return exprs{immediate(keyReg, make([]byte, 6)...), updateElement(t.lease, keyReg, senderTimeout)}
 	}, false},
-	{"meta skuid (nft_meta)", *nftables.ChainHookOutput, func(*table) phrase {
-		return meta(expr.MetaKeySKUID, 0, 0, 0, 0)
+	{"meta skuid (nft_meta)", *nftables.ChainHookOutput, func(*table) exprs {
+		return matchMeta(expr.MetaKeySKUID, 0, 0, 0, 0)
 	}, false},
-	{"limits (nft_limit)", inetIngress, func(*table) phrase { return faster(1) }, false},
-	{"named counters (nft_objref)", inetIngress, func(*table) phrase { return count(cntAccepted) }, false},
+	{"limits (nft_limit)", inetIngress, func(*table) exprs { return matchOverRate(1) }, false},
+	{"named counters (nft_objref)", inetIngress, func(*table) exprs { return count(counterAccepted) }, false},
 }
 
-// Probe says whether the kernel has what a Filter needs. The error names what
-// is missing and is ErrNotSupported, or unix.EPERM without CAP_NET_ADMIN; any
-// other says nothing of the kernel. No state is changed: each trial is a
-// transaction made to fail at its end.
+// Probe checks that the kernel has the features that a Filter needs. The error wraps
+// ErrNotSupported and names the missing feature, or is unix.EPERM without CAP_NET_ADMIN. Any
+// other error is inconclusive. Probe changes nothing, because each trial is a transaction that
+// is made to fail at its end.
 func Probe() error {
 	for _, ft := range features {
 		if err := ft.probe(); err != nil {
@@ -57,11 +59,11 @@ func Probe() error {
 	return nil
 }
 
-// canDefrag reports whether the kernel can be told to reassemble IPv6 before
-// the input hook. Where it cannot, and IPVS does not, fragments of IPv6 are
-// dropped there, and counted.
+// canDefrag reports whether a rule can make the kernel reassemble IPv6 before the input hook.
+// If it cannot, and IPVS does not request reassembly either, the input hook drops and counts
+// IPv6 fragments.
 func canDefrag() bool {
-	ft := feature{"transparent proxy (nft_tproxy)", *nftables.ChainHookPrerouting, func(*table) phrase { return defragRule() }, false}
+	ft := feature{"transparent proxy (nft_tproxy)", *nftables.ChainHookPrerouting, func(*table) exprs { return defragRule() }, false}
 	return !errors.Is(ft.probe(), ErrNotSupported)
 }
 
@@ -79,14 +81,14 @@ func (ft *feature) probe() error {
 	}
 	t := newTable("saru-probe", d.IdentityChange(), 0, false)
 	c.AddTable(t.Table)
-	ch := chain{name: "probe", hook: &ft.chain, rules: nil}
-	if ft.chain == inetIngress {
+	ch := chain{name: "probe", hook: &ft.hook, rules: nil}
+	if ft.hook == inetIngress {
 		ch.device = "lo"
 	}
 	if ft.rule != nil {
-		c.AddObj(&nftables.NamedObj{Table: t.Table, Name: cntAccepted, Type: nftables.ObjTypeCounter, Obj: &expr.Counter{}})
+		c.AddObj(&nftables.NamedObj{Table: t.Table, Name: counterAccepted, Type: nftables.ObjTypeCounter, Obj: &expr.Counter{}})
 		sets := []*nftables.Set{t.lease}
-		if ft.judges {
+		if ft.rulesOnly {
 			sets = append(sets, t.open)
 		}
 		for _, s := range sets {
@@ -94,16 +96,16 @@ func (ft *feature) probe() error {
 				return fmt.Errorf("nft: %w", err)
 			}
 		}
-		ch.rules = []phrase{ft.rule(t)}
+		ch.rules = []exprs{ft.rule(t)}
 	}
-	ch.declare(c, t.Table)
-	ch.fill(c, t.Table)
-	c.AddTable(t.gate)
-	g := gate("gate", "lo", secrets{})
-	g.declare(c, t.gate)
-	g.fill(c, t.gate)
-	// The poison: the table exists by now. All messages of a transaction are
-	// tried and the errors come in their order, so this one comes last.
+	ch.queueDeclare(c, t.Table)
+	ch.queueRules(c, t.Table)
+	c.AddTable(t.gateTable)
+	g := gateChain("gate", "lo", secrets{})
+	g.queueDeclare(c, t.gateTable)
+	g.queueRules(c, t.gateTable)
+	// Creating the table a second time makes the transaction fail with EEXIST. The kernel
+	// tries all messages and reports their errors in order, so this error comes last.
 	c.CreateTable(t.Table)
 	err = c.Flush()
 	switch {
@@ -111,7 +113,8 @@ func (ft *feature) probe() error {
 		return nil
 	case errors.Is(err, unix.EPERM):
 		return fmt.Errorf("nft: %w", unix.EPERM)
-	case limit.IsExhausted(err): // which says nothing of what the kernel can do
+	// A lack of resources reveals nothing about the kernel's features.
+	case limit.IsExhausted(err):
 		return fmt.Errorf("nft: try %s: %w", ft.name, err)
 	case err == nil:
 		return fmt.Errorf("nft: the kernel created table %s twice; remove it with: nft delete table inet %s", t.Name, t.Name)
@@ -121,4 +124,39 @@ func (ft *feature) probe() error {
 		err = op.Err
 	}
 	return fmt.Errorf("nft: %s: %w: %w", ft.name, ErrNotSupported, err)
+}
+
+// ProbeInside is like Probe, for the additional features that LVS-NAT needs.
+func ProbeInside() error {
+	ft := feature{"connection tracking (nft_ct)", *nftables.ChainHookForward, func(*table) exprs {
+		return exprs{&expr.Ct{Register: unix.NFT_REG_1, Key: expr.CtKeySTATE}, compare(expr.CmpOpEq, nativeUint32(ctInvalid)...)}
+	}, false}
+	return ft.probe()
+}
+
+// canQueue reports whether nf_tables has its own queue statement.
+func canQueue() bool {
+	ft := feature{"", *nftables.ChainHookInput, func(*table) exprs { return toQueue(1, 1, true) }, false}
+	return !errors.Is(ft.probe(), ErrNotSupported)
+}
+
+// ProbeQueues is Probe for a Filter with Queues, which needs no hash and no
+// maps of verdicts.
+func ProbeQueues() error {
+	for _, ft := range features {
+		if ft.rulesOnly {
+			continue
+		}
+		if err := ft.probe(); err != nil {
+			return err
+		}
+	}
+	if canQueue() {
+		return nil
+	}
+	ft := feature{
+		"queues (nft_queue, or nft_compat with xt_NFQUEUE)", *nftables.ChainHookInput,
+		func(*table) exprs { return toQueue(1, 1, false) }, false,
+	}
+	return ft.probe()
 }

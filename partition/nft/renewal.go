@@ -12,37 +12,38 @@ import (
 	"saru/internal/rawsys"
 )
 
-// A datagram of the renewal, after the UDP header:
+// This is the payload of a datagram that renews the lease:
 //
 //	 0                16    17        20                28
 //	+----------------+-----+---------+-----------------+
 //	| secret         | op  | 0 0 0   | n, big-endian   |
 //	+----------------+-----+---------+-----------------+
 //
-// The rules read the lower half of n: the set armed is keyed by 32 bits, and
-// no two heartbeats 2^32 apart are ever armed together.
+// The rules read only the lower half of n, because the set armed has 32-bit keys. Two
+// heartbeats that are 2^32 apart are never armed at the same time.
 const (
-	renewalSecret    = 16
-	renewalOp        = 16
-	renewalHeartbeat = 24
-	renewalLen       = 28
+	renewalSecretLen       = 16
+	renewalOpOffset        = 16
+	renewalHeartbeatOffset = 24
+	renewalLen             = 28
 
-	udpHeader = 8
+	udpHeaderLen = 8
 
 	opArm     = 'A'
 	opConfirm = 'C'
 )
 
-// A renewer sends the datagrams. Its socket is connected to itself.
+// A renewer sends the datagrams that renew the lease. Its socket is connected to itself.
 type renewer struct {
 	addr netip.AddrPort
 	mu   sync.Mutex
 	fd   int // -1 when closed
 	buf  [renewalLen]byte
-	in   [renewalLen]byte // swallows what came back
+	// discardBuf receives the datagrams that no rule consumed.
+	discardBuf [renewalLen]byte
 }
 
-func newRenewer(addr netip.AddrPort, secret [renewalSecret]byte) (*renewer, error) {
+func newRenewer(addr netip.AddrPort, secret [renewalSecretLen]byte) (*renewer, error) {
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
 		return nil, fmt.Errorf("nft: open a socket: %w", err)
@@ -76,15 +77,15 @@ func (r *renewer) connect() error {
 	return nil
 }
 
-// send sends one datagram and reports whether a rule consumed it: the drop of
-// an output chain is the sender's EPERM. It does not allocate.
+// send sends one datagram, and reports whether a rule consumed it. A drop in an output chain
+// makes the send fail with EPERM. send does not allocate.
 func (r *renewer) send(op byte, n uint64) (consumed bool, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.fd < 0 {
 		return false, unix.EBADF
 	}
-	r.buf[renewalOp] = op
+	r.buf[renewalOpOffset] = op
 	binary.BigEndian.PutUint64(r.buf[renewalLen-8:], n)
 	for {
 		err = rawsys.Send(r.fd, r.buf[:])
@@ -97,7 +98,7 @@ func (r *renewer) send(op byte, n uint64) (consumed bool, err error) {
 		return true, nil
 	case nil:
 		for {
-			if k, err := unix.Read(r.fd, r.in[:]); k <= 0 && err != unix.EINTR {
+			if k, err := unix.Read(r.fd, r.discardBuf[:]); k <= 0 && err != unix.EINTR {
 				return false, nil
 			}
 		}

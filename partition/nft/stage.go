@@ -10,12 +10,12 @@ import (
 	"saru/partition"
 )
 
-// This file expresses partition.Change.Decide as rules. Only the chains of services that a
-// change concerns have them.
+// This file expresses partition.Change.Decide as rules. Only the chains of the services that a
+// change affects have these rules.
 //
-// The set stage holds the stage as its only element. It is empty for partition.Both,
-// which opens the fewest flows. So a packet that meets the set between the removal of one
-// element and the addition of the next is judged safely.
+// The set stage holds the stage as its only element. It is empty for partition.Both, which
+// admits the fewest new flows. So a packet gets a safe verdict even if it arrives between the
+// removal of one element and the addition of the next.
 //
 // Removed elements stay in their hash chain until the collector has run, usually within a
 // second, and a chain takes 16 (RHT_ELASTICITY). If a stage is entered more often than
@@ -24,110 +24,119 @@ import (
 // opStage is the operation of Enter's datagram. Its n is a stageNumber.
 const opStage = 'S'
 
-// supersede is the chain that notes a flow as another director's, and returns.
-const supersede = "supersede"
+// chainSupersede is the chain that records a flow as another director's, and returns.
+const chainSupersede = "supersede"
 
-// buckets computes a packet's bucket by each plan. to is nil where the plans agree.
-type buckets struct{ from, to phrase }
+// A bucketExprs holds the expressions that compute a packet's bucket under each plan. to is
+// nil if the plans agree.
+type bucketExprs struct{ from, to exprs }
 
-// bucketsOf is bucketOf for both plans.
-func (t *table) bucketsOf(f *family, l *layout, p partition.Pair) buckets {
-	by := func(d partition.Division) phrase {
+// computeBuckets is computeBucket for both plans.
+func (t *table) computeBuckets(f *family, l *layout, p partition.Pair) bucketExprs {
+	by := func(d partition.Division) exprs {
 		if d == (partition.Division{}) {
-			return t.remoteBucket(f)
+			return t.computeOutboundBucket(f)
 		}
-		return t.bucketOf(f, l, d)
+		return t.computeBucket(f, l, d)
 	}
 	if !p.Differs() {
-		return buckets{from: by(p.From)}
+		return bucketExprs{from: by(p.From)}
 	}
-	return buckets{by(p.From), by(p.To)}
+	return bucketExprs{by(p.From), by(p.To)}
 }
 
-// A kind of packet is judged by rules of its own.
-type kind uint8
+// A packetKind selects the rules that decide a packet.
+type packetKind uint8
 
 const (
-	datagram    kind = iota // of class Open, without a connection
-	opening                 // of class Open: SYN or INIT
-	established             // of class Rest
+	// kindDatagram is a packet of class Open that belongs to no connection.
+	kindDatagram packetKind = iota
+	// kindOpening is a TCP SYN or an SCTP INIT, of class Open.
+	kindOpening
+	// kindEstablished is a packet of class Rest.
+	kindEstablished
 )
 
-// judgement returns the rules that judge the packets that match. Each packet meets the map
-// open or rest once, and is counted there.
-func (t *table) judgement(k kind, match phrase, b buckets) []phrase {
-	fates := t.open
-	if k == established {
-		fates = t.rest
+// verdictRules returns the rules that give the matching packets their verdict. Each packet is
+// looked up once in the map open or rest, which also counts it.
+func (t *table) verdictRules(k packetKind, match exprs, b bucketExprs) []exprs {
+	verdicts := t.open
+	if k == kindEstablished {
+		verdicts = t.rest
 	}
-	decide := func(bucket phrase, ifOwned string) phrase {
-		return rule(bucket, phrase{fateIn(fates, bucketReg)}, goTo(ifOwned))
+	decide := func(bucket exprs, ifOwned string) exprs {
+		return rule(bucket, exprs{verdictMap(verdicts, bucketReg)}, goTo(ifOwned))
 	}
 	if b.to == nil {
-		return []phrase{rule(match, decide(b.from, ours))}
+		return []exprs{rule(match, decide(b.from, chainOurs))}
 	}
-	rules := []phrase{rule(match, t.at(partition.Prepared), decide(b.from, ours))}
+	rules := []exprs{rule(match, t.matchStage(partition.Prepared), decide(b.from, chainOurs))}
 	for _, c := range []struct {
-		when, ruling, other phrase
+		when, ruling, other exprs
 		ifOwned             string
 	}{
-		{t.at(partition.Switched), b.to, b.from, ours},
-		{t.at(partition.Reverted), b.from, b.to, ours},
-		// Both rule. If one plan says "owned", the other decides.
-		{rule(b.to, phrase{in(t.owned, bucketReg)}), b.from, b.to, ours},
-		{nil, b.to, b.from, moving},
+		{t.matchStage(partition.Switched), b.to, b.from, chainOurs},
+		{t.matchStage(partition.Reverted), b.from, b.to, chainOurs},
+		// The last two cases are for the stage Both. If the bucket is ours under one plan, the
+		// other plan decides.
+		{rule(b.to, exprs{inSet(t.owned, bucketReg)}), b.from, b.to, chainOurs},
+		{nil, b.to, b.from, chainMoving},
 	} {
-		onlyOther := rule(match, c.when, c.ruling, phrase{notIn(t.held, bucketReg)}, c.other, phrase{in(t.held, bucketReg)})
+		onlyOther := rule(match, c.when, c.ruling, exprs{notInSet(t.held, bucketReg)}, c.other, exprs{inSet(t.held, bucketReg)})
 		switch k {
-		case opening:
-			rules = append(rules, rule(onlyOther, jump(supersede)))
-		case established:
-			rules = append(rules, rule(onlyOther, decide(nil, moving)))
+		case kindOpening:
+			rules = append(rules, rule(onlyOther, jump(chainSupersede)))
+		case kindEstablished:
+			rules = append(rules, rule(onlyOther, decide(nil, chainMoving)))
 		}
 		rules = append(rules, rule(match, c.when, decide(c.ruling, c.ifOwned)))
 	}
 	return rules
 }
 
-// at matches during a stage other than partition.Both.
-func (t *table) at(s partition.Stage) phrase { return phrase{stageKey(s), in(t.stage, keyReg)} }
+// matchStage matches while the change is at stage s, which must not be partition.Both.
+func (t *table) matchStage(s partition.Stage) exprs {
+	return exprs{loadStageKey(s), inSet(t.stage, keyReg)}
+}
 
-func stageKey(s partition.Stage) expr.Any { return immediate(keyReg, host32(uint32(s))...) }
+func loadStageKey(s partition.Stage) expr.Any { return immediate(keyReg, nativeUint32(uint32(s))...) }
 
 func stageElements(s partition.Stage) []nftables.SetElement {
 	if s == partition.Both {
 		return nil
 	}
-	return keys(partition.SetOf(int(s)))
+	return keyElements(partition.SetOf(int(s)))
 }
 
-// stageNumber has the edition, so that the rules of another change ignore the datagram.
+// stageNumber returns the n of Enter's datagram. It includes the edition, so that the rules of
+// another change ignore the datagram.
 func (t *table) stageNumber(s partition.Stage) uint64 { return uint64(t.edition)<<32 | uint64(s) }
 
 // stageRules returns the rules that consume Enter's datagrams.
-func (t *table) stageRules(authentic phrase) (rules []phrase) {
+func (t *table) stageRules(authentic exprs) (rules []exprs) {
 	if t.stage == nil {
 		return nil
 	}
 	named := []partition.Stage{partition.Prepared, partition.Switched, partition.Reverted}
 	for s := range partition.Reverted + 1 {
-		r := rule(authentic, transport(udpHeader+renewalOp, opStage),
-			transport(udpHeader+renewalLen-8, binary.BigEndian.AppendUint64(nil, t.stageNumber(s))...))
+		r := rule(authentic, matchTransport(udpHeaderLen+renewalOpOffset, opStage),
+			matchTransport(udpHeaderLen+renewalLen-8, binary.BigEndian.AppendUint64(nil, t.stageNumber(s))...))
 		for _, other := range named {
 			if other != s {
-				r = append(r, stageKey(other), remove(t.stage, keyReg))
+				r = append(r, loadStageKey(other), deleteElement(t.stage, keyReg))
 			}
 		}
 		if slices.Contains(named, s) {
-			r = append(r, stageKey(s), update(t.stage, keyReg, 0))
+			r = append(r, loadStageKey(s), updateElement(t.stage, keyReg, 0))
 		}
 		rules = append(rules, rule(r, drop()))
 	}
 	return rules
 }
 
-// bucketSets returns the sets owned and held, if the table has them, with their buckets.
-// They repeat the maps open and rest, which cannot be asked without a verdict.
+// bucketSets returns the sets owned and held with their buckets, or nil outside a change. They
+// duplicate the maps open and rest, since a rule cannot query those maps without taking their
+// verdict.
 func (t *table) bucketSets(d Desired) map[*nftables.Set]partition.Set {
 	if t.owned == nil {
 		return nil
@@ -135,17 +144,17 @@ func (t *table) bucketSets(d Desired) map[*nftables.Set]partition.Set {
 	return map[*nftables.Set]partition.Set{t.owned: d.Open, t.held: d.Rest}
 }
 
-func (t *table) filledBucketSets(d Desired) (sets []filled) {
+func (t *table) filledBucketSets(d Desired) (sets []filledSet) {
 	for s, buckets := range t.bucketSets(d) {
-		sets = append(sets, filled{s, keys(buckets)})
+		sets = append(sets, filledSet{s, keyElements(buckets)})
 	}
 	return sets
 }
 
-// keys returns numbers as the elements of a set.
-func keys(numbers partition.Set) (elements []nftables.SetElement) {
+// keyElements returns the numbers as the elements of an nftables set.
+func keyElements(numbers partition.Set) (elements []nftables.SetElement) {
 	for n := range numbers.All() {
-		elements = append(elements, nftables.SetElement{Key: host32(uint32(n))})
+		elements = append(elements, nftables.SetElement{Key: nativeUint32(uint32(n))})
 	}
 	return elements
 }

@@ -12,52 +12,81 @@ import (
 	"saru/partition"
 )
 
-// Stats is what the kernel counted since Open, in packets, and what it holds.
+// Stats holds the kernel's packet counts since Open, and the filter's current state.
 type Stats struct {
-	Accepted    uint64 // admitted as ours; a datagram that came in fragments counts once, when whole
-	Fragments   uint64 // fragments let in, to be judged when whole
-	Foreign     uint64 // dropped: another director's
-	Flood       uint64 // dropped: fragments beyond Config.Fragments
-	Pieces      uint64 // dropped: not whole where it is to be judged
-	Malformed   uint64 // dropped: cut off before what decides it
-	Broadcast   uint64 // dropped: in an Ethernet broadcast, which all directors get
-	Lapsed      uint64 // dropped: ours, but no live lease
-	Own         uint64 // for a VIP to the interface's own MAC: served
-	Neighbour   uint64 // neighbour discovery, left for packet sockets
-	Superseding uint64 // of Foreign: these open a flow of a bucket that moves
-	Superseded  uint64 // dropped: rest of such a flow
-	Silenced    uint64 // dropped by the backstop
-	Leaks       uint64 // dropped: from a real server, and nobody had translated it
-	Armed       uint64 // heartbeats armed
-	Confirmed   uint64 // leases renewed
+	// Accepted counts the admitted packets. A fragmented datagram counts once, after
+	// reassembly.
+	Accepted uint64
+	// Fragments counts the fragments that were let in for reassembly.
+	Fragments uint64
+	// Foreign counts the packets dropped because their bucket is another director's.
+	Foreign uint64
+	// Flood counts the fragments dropped beyond the limit of Config.Fragments.
+	Flood uint64
+	// Pieces counts the fragments dropped because the kernel had not reassembled them.
+	Pieces uint64
+	// Malformed counts the packets dropped because they end before the deciding fields.
+	Malformed uint64
+	// Broadcast counts the packets dropped because they came in an Ethernet broadcast, which
+	// all directors get.
+	Broadcast uint64
+	// Lapsed counts the packets of our buckets that were dropped for lack of a lease.
+	Lapsed uint64
+	// Own counts the packets for a VIP that came to the interface's own MAC. They are served.
+	Own uint64
+	// Neighbour counts the neighbour discovery messages, which are left to packet sockets.
+	Neighbour uint64
+	// Superseding counts those of the Foreign packets that open a flow in a moving bucket.
+	Superseding uint64
+	// Superseded counts the later packets of such flows, which are dropped.
+	Superseded uint64
+	// Silenced counts the resets and SCTP packets that were dropped to protect an unknown
+	// connection.
+	Silenced uint64
+	// Leaks counts the real servers' packets that were dropped because nothing translated
+	// them.
+	Leaks uint64
+	// Armed counts the heartbeats that were armed.
+	Armed uint64
+	// Confirmed counts the renewals of the lease.
+	Confirmed uint64
 
-	// Of a Filter with Queues only.
-	Waiting  uint64 // for a verdict, now
-	Overruns uint64 // dropped: more than user space could judge
-	Flushed  uint64 // dropped: ours, but the kernel emptied the queue while they waited
+	// Waiting is the number of packets that wait for a verdict now. It and the next two fields
+	// are zero without Config.Queues.
+	Waiting uint64
+	// Overruns counts the packets dropped because user space did not keep up.
+	Overruns uint64
+	// Flushed counts the packets of our buckets that were dropped because the kernel emptied
+	// their queue.
+	Flushed uint64
 
-	// Bytes is what all packets had that were judged, those of others too, from
-	// their IP headers on. Every director on the LAN gets the same, but for some
-	// 4 %: a receiver may merge segments, and counts the headers of one. 0 with
-	// Queues.
+	// Bytes sums the IP lengths of all decided packets, including other directors'. All
+	// directors on the LAN count the same within about 4 %, since a receiver that merges
+	// segments counts only one header. It is zero with Config.Queues.
 	Bytes uint64
 
-	OwnSender net.HardwareAddr // last sender to the own MAC within an hour, or nil
+	// OwnSender is the last host that sent to the interface's own MAC within an hour, or nil.
+	OwnSender net.HardwareAddr
 	Open      partition.Set
 	Rest      partition.Set
 	Settling  partition.Set
-	LeaseLeft time.Duration // 0 when lapsed
-	Intact    bool          // as Verify says
+	// LeaseLeft is zero if the lease has expired.
+	LeaseLeft time.Duration
+	// Intact is the result of Verify.
+	Intact bool
 }
 
-type counts [len(counterNames)]uint64 // in the order of counterNames
+// counterValues holds the named counters, in the order of counterNames.
+type counterValues [len(counterNames)]uint64
 
-// BucketStats is what came for one bucket since Open, in packets judged; they
-// may have met a lapsed lease, or have been superseded. Of the packets that
-// came while an element was replaced some are missing.
+// BucketStats counts one bucket's packets since Open. Packets count as ours even if they were
+// then dropped as superseded or for lack of a lease. Some packets are missed while the
+// bucket's map element is replaced.
 type BucketStats struct {
-	OpenOurs, OpenForeign uint64 // that open a flow
-	RestOurs, RestForeign uint64 // of the rest
+	// OpenOurs and OpenForeign count the packets of class partition.Open.
+	OpenOurs, OpenForeign uint64
+	// RestOurs and RestForeign count the packets of class partition.Rest.
+	RestOurs, RestForeign uint64
 }
 
 func (s *BucketStats) add(c bucketCount) {
@@ -72,22 +101,23 @@ func (s *BucketStats) add(c bucketCount) {
 	*rest += c.packets[1]
 }
 
-// Dropped returns how many packets the filter kept from this director, but for
-// those that are Silenced or Leaks.
+// Dropped returns how many packets the filter dropped, not counting Silenced and Leaks.
 func (s *Stats) Dropped() uint64 {
 	return s.Foreign + s.Superseded + s.Lapsed + s.Flood + s.Pieces + s.Malformed + s.Broadcast + s.Overruns + s.Flushed
 }
 
-// A bucketCount is what a bucket's elements of the maps open and rest counted.
+// A bucketCount holds the counters of one bucket's elements in the maps open and rest.
 type bucketCount struct {
 	holding partition.Holding
 	packets [2]uint64
-	bytes   uint64 // of both
+	// bytes is the sum over both maps.
+	bytes uint64
 }
 
-// counted notes what was just read. A counter that went back belongs to a new
-// element: what its predecessor had shown is kept.
-func (f *Filter) counted(now []bucketCount) {
+// updateBucketCounts stores counters that were just read. If a bucket's holding has changed or
+// a counter has decreased, its element was replaced, and the old element's counts are added to
+// the totals.
+func (f *Filter) updateBucketCounts(now []bucketCount) {
 	for b, c := range now {
 		if was := f.lastBuckets[b]; c.holding != was.holding || c.packets[0] < was.packets[0] || c.packets[1] < was.packets[1] {
 			f.earlierBuckets[b].add(was)
@@ -105,12 +135,13 @@ func (f *Filter) bytesLocked() uint64 {
 	return sum
 }
 
-// Buckets returns what came for each bucket. Error: ErrGone, or the kernel's.
+// Buckets returns the counters of each bucket. It fails with ErrGone, or with the kernel's
+// error.
 func (f *Filter) Buckets() ([]BucketStats, error) {
-	f.read.Lock()
-	defer f.read.Unlock()
-	if _, err := f.readWhole(); err != nil {
-		return nil, f.gone("read buckets", err)
+	f.readMu.Lock()
+	defer f.readMu.Unlock()
+	if _, err := f.readBucketsWithRetry(); err != nil {
+		return nil, f.wrapError("read buckets", err)
 	}
 	return f.bucketsLocked(), nil
 }
@@ -123,7 +154,8 @@ func (f *Filter) bucketsLocked() []BucketStats {
 	return all
 }
 
-// Stats reads the kernel. Error: ErrGone, or the kernel's.
+// Stats reads the counters and the state from the kernel. It fails with ErrGone, or with the
+// kernel's error.
 func (f *Filter) Stats() (Stats, error) {
 	s, err := f.readStats()
 	if err == nil {
@@ -134,8 +166,8 @@ func (f *Filter) Stats() (Stats, error) {
 
 func (f *Filter) readStats() (Stats, error) {
 	var s Stats
-	f.read.Lock()
-	defer f.read.Unlock()
+	f.readMu.Lock()
+	defer f.readMu.Unlock()
 	if err := f.readCounters(); err != nil {
 		return s, err
 	}
@@ -143,40 +175,40 @@ func (f *Filter) readStats() (Stats, error) {
 		&s.Accepted, &s.Fragments, &s.Flood, &s.Pieces, &s.Malformed, &s.Broadcast, &s.Lapsed, &s.Own, &s.Neighbour,
 		&s.Superseding, &s.Superseded, &s.Silenced, &s.Armed, &s.Confirmed, &s.Leaks,
 	} {
-		*to = f.earlier[i] + f.last[i]
+		*to = f.earlierCounts[i] + f.lastCounts[i]
 	}
-	d, err := f.readWhole()
+	d, err := f.readBucketsWithRetry()
 	if err != nil {
-		return s, f.gone("read buckets", err)
+		return s, f.wrapError("read buckets", err)
 	}
 	s.Open, s.Rest, s.Bytes = d.Open, d.Rest, f.bytesLocked()
 	for _, b := range f.bucketsLocked() {
 		s.Foreign += b.OpenForeign + b.RestForeign
 	}
 	if s.Settling, err = f.readSettling(); err != nil {
-		return s, f.gone("read buckets", err)
+		return s, f.wrapError("read buckets", err)
 	}
-	lease, err := f.rconn.GetSetElements(f.table.lease)
+	lease, err := f.readConn.GetSetElements(f.table.lease)
 	if err != nil {
-		return s, f.gone("read the lease", err)
+		return s, f.wrapError("read the lease", err)
 	}
 	for _, e := range lease {
 		s.LeaseLeft = max(s.LeaseLeft, e.Expires)
 	}
 	if s.OwnSender, err = f.readSender(); err != nil {
-		return s, f.gone("read senders", err)
+		return s, f.wrapError("read senders", err)
 	}
 	return s, nil
 }
 
 // readCounters reads the named counters.
 func (f *Filter) readCounters() error {
-	objs, err := f.rconn.GetNamedObjects(f.table.Table)
+	objs, err := f.readConn.GetNamedObjects(f.table.Table)
 	if err != nil {
-		return f.gone("read counters", err)
+		return f.wrapError("read counters", err)
 	}
 	if len(objs) == 0 {
-		return f.gone("read counters", unix.ENOENT)
+		return f.wrapError("read counters", unix.ENOENT)
 	}
 	for _, o := range objs {
 		named, _ := o.(*nftables.NamedObj)
@@ -185,15 +217,15 @@ func (f *Filter) readCounters() error {
 		}
 		counter, _ := named.Obj.(*expr.Counter)
 		if i := slices.Index(counterNames[:], named.Name); i >= 0 && counter != nil {
-			f.last[i] = counter.Packets
+			f.lastCounts[i] = counter.Packets
 		}
 	}
 	return nil
 }
 
-// readSender returns who last sent to the own MAC, or nil.
+// readSender returns the last host that sent to the interface's own MAC, or nil.
 func (f *Filter) readSender() (sender net.HardwareAddr, err error) {
-	senders, err := f.rconn.GetSetElements(f.table.senders)
+	senders, err := f.readConn.GetSetElements(f.table.senders)
 	if err != nil {
 		return nil, err
 	}

@@ -16,82 +16,97 @@ import (
 	"saru/partition"
 )
 
-// Limits of the sets that the packet path fills. Lapsed elements count until
-// the kernel's collector has run, which a busy ruleset can delay for minutes.
+// These limits apply to the sets that packets fill. Expired elements count until the kernel's
+// garbage collector has run, which a busy ruleset can delay for minutes.
 const (
 	maxArmed      = 65535
 	maxSenders    = 256
-	senderLife    = time.Hour
+	senderTimeout = time.Hour
 	maxSuperseded = 65535
 
-	// supersededLife is for how long the rest of a flow is dropped whose
-	// opening packet another director took.
-	supersededLife = 60 * time.Second
+	// supersededTimeout is how long a flow's packets are dropped after another director
+	// admitted its opening packet.
+	supersededTimeout = 60 * time.Second
 )
 
-// The counters, one for every way that a packet can take. What a bucket
-// decides is counted with the bucket's element of the maps open and rest.
+// These are the named counters, one for each outcome of a packet. The fields of Stats describe
+// them. The elements of the maps open and rest count each bucket's packets.
 const (
-	cntAccepted    = "accepted"    // admitted as ours
-	cntFragments   = "fragments"   // admitted at ingress to be judged when whole
-	cntFlood       = "flood"       // dropped: more fragments than are let in
-	cntPieces      = "pieces"      // dropped: not whole where it must be
-	cntMalformed   = "malformed"   // dropped: ends before what decides it
-	cntBroadcast   = "broadcast"   // dropped: reached every director, for none
-	cntLapsed      = "lapsed"      // dropped: no live lease
-	cntOwn         = "own"         // came to the interface's own MAC
-	cntNeighbour   = "neighbour"   // neighbour discovery, left as it came
-	cntSuperseding = "superseding" // dropped: opens a flow of a bucket that moves
-	cntSuperseded  = "superseded"  // dropped: rest of such a flow
-	cntSilenced    = "silenced"    // dropped by the backstop
-	cntUndelayed   = "undelayed"   // resets that were not delayed, because their sets were full
-	cntLeaks       = "leaks"       // dropped: a real server's, which nobody translated
-	cntArmed       = "armed"
-	cntConfirmed   = "confirmed"
+	counterAccepted      = "accepted"
+	counterFragments     = "fragments"
+	counterFragmentFlood = "flood"
+	counterUnreassembled = "pieces"
+	counterMalformed     = "malformed"
+	counterBroadcast     = "broadcast"
+	counterNoLease       = "lapsed"
+	counterOwnMAC        = "own"
+	counterNeighbour     = "neighbour"
+	counterSuperseding   = "superseding"
+	counterSuperseded    = "superseded"
+	counterSilenced      = "silenced"
+	// counterUndelayed is not in Stats. It counts the resets that were not delayed because
+	// their sets were full.
+	counterUndelayed = "undelayed"
+	counterLeaks     = "leaks"
+	counterArmed     = "armed"
+	counterConfirmed = "confirmed"
 )
 
 var counterNames = [...]string{
-	cntAccepted, cntFragments, cntFlood, cntPieces, cntMalformed, cntBroadcast, cntLapsed, cntOwn, cntNeighbour,
-	cntSuperseding, cntSuperseded, cntSilenced, cntArmed, cntConfirmed, cntLeaks, cntUndelayed,
+	counterAccepted, counterFragments, counterFragmentFlood, counterUnreassembled, counterMalformed, counterBroadcast, counterNoLease, counterOwnMAC, counterNeighbour,
+	counterSuperseding, counterSuperseded, counterSilenced, counterArmed, counterConfirmed, counterLeaks, counterUndelayed,
 }
 
-// A table is the description of ours.
+// A table describes a Filter's two nftables tables: their chains, rules and sets.
 type table struct {
-	*nftables.Table                 // family inet: judges
-	gate            *nftables.Table // family netdev: admits
-	change          *partition.Change
-	divider         *partition.Divider // of either plan, for all that both have alike
-	edition         uint32             // how many edits came before
-	families        []served
+	// Table is the table of family inet, which decides the packets.
+	*nftables.Table
+	// gateTable is the table of family netdev, which admits the tagged packets.
+	gateTable *nftables.Table
+	change    *partition.Change
+	// divider is change.From. It is used only for the fields that both plans share.
+	divider *partition.Divider
+	// edition counts the edits that led to this table.
+	edition  uint32
+	families []servedFamily
 
-	open, rest                      *nftables.Set // bucket -> verdict
+	// open and rest map each bucket to a verdict.
+	open, rest                      *nftables.Set
 	settling, armed, lease, senders *nftables.Set
-	blocks16, blocks32              *nftables.Set // first value of a block -> bucket
-	stage, owned, held              *nftables.Set // only during a change: see stage.go
+	// portBlocks and addrBlocks map a range of ports or addresses to its bucket.
+	portBlocks, addrBlocks *nftables.Set
+	// stage, owned and held exist only during a change; see stage.go.
+	stage, owned, held *nftables.Set
 
-	chains []chain  // of family inet
-	admits []chain  // of family netdev
-	maps   []filled // what never changes, with its elements
+	// chains belong to the inet table, and gateChains to the netdev table.
+	chains     []chain
+	gateChains []chain
+	// constantSets are the sets and maps whose elements never change.
+	constantSets []filledSet
 }
 
-// A family that has a virtual address, and its sets.
-type served struct {
+// A servedFamily is an address family that has a virtual address, with its sets.
+type servedFamily struct {
 	*family
-	few        []netip.Addr  // virtual addresses
-	vips       *nftables.Set // if they are not few
+	// inlineVIPs are the virtual addresses if there are few enough to compare each.
+	inlineVIPs []netip.Addr
+	// vips is the set of the virtual addresses otherwise.
+	vips       *nftables.Set
 	superseded *nftables.Set
-	inside     *nftables.Set // networks of real servers, if it has any
+	// inside is the set of the real servers' networks, or nil.
+	inside *nftables.Set
 
-	// These sets hold the resets that were seen, and those that must still wait. They are nil
-	// without Config.ResetDelay.
+	// unknown holds the resets that were seen, and delayed those that must still wait. Both
+	// are nil without Config.ResetDelay.
 	unknown, delayed *nftables.Set
 }
 
-// few is up to how many virtual addresses comparing each beats a set.
-const few = 3
+// maxInlineVIPs is the most virtual addresses for which comparing each is faster than a set
+// lookup.
+const maxInlineVIPs = 3
 
-// A filled set comes with its elements.
-type filled struct {
+// A filledSet is a set together with its elements.
+type filledSet struct {
 	*nftables.Set
 	elements []nftables.SetElement
 }
@@ -99,35 +114,36 @@ type filled struct {
 func newTable(name string, c *partition.Change, edition uint32, queued bool) *table {
 	d := c.From
 	t := &table{
-		Table:  &nftables.Table{Name: name, Family: nftables.TableFamilyINet},
-		gate:   &nftables.Table{Name: name, Family: nftables.TableFamilyNetdev},
-		change: c, divider: d, edition: edition,
+		Table:     &nftables.Table{Name: name, Family: nftables.TableFamilyINet},
+		gateTable: &nftables.Table{Name: name, Family: nftables.TableFamilyNetdev},
+		change:    c, divider: d, edition: edition,
 	}
-	// TypeMark is four bytes in host order, which is what the hash leaves in
-	// its register; no mark is read or written.
+	// Buckets have the type TypeMark only because it is four bytes in host order, like the
+	// result of the hash. The packet mark is neither read nor written.
 	if !queued {
-		t.open = t.fates("open", d.Buckets)
-		t.rest = t.fates("rest", d.Buckets)
-		t.blocks16 = t.blocks("blocks_port", nftables.TypeInetService)
-		t.blocks32 = t.blocks("blocks_address", nftables.TypeIPAddr)
+		t.open = t.newBucketMap("open", d.Buckets)
+		t.rest = t.newBucketMap("rest", d.Buckets)
+		t.portBlocks = t.addBlockMap("blocks_port", nftables.TypeInetService)
+		t.addrBlocks = t.addBlockMap("blocks_address", nftables.TypeIPAddr)
 	}
 	if c.Differs() {
-		t.stage = t.dynamic(fmt.Sprint("stage_v", edition), nftables.TypeMark, maxArmed)
-		t.owned, t.held = t.set("owned", nftables.TypeMark), t.set("held", nftables.TypeMark)
-		t.owned.Size, t.held.Size = uint32(2*d.Buckets), uint32(2*d.Buckets) // so they never resize
+		t.stage = t.newDynamicSet(fmt.Sprint("stage_v", edition), nftables.TypeMark, maxArmed)
+		t.owned, t.held = t.newSet("owned", nftables.TypeMark), t.newSet("held", nftables.TypeMark)
+		// A set with a fixed size never resizes itself.
+		t.owned.Size, t.held.Size = uint32(2*d.Buckets), uint32(2*d.Buckets)
 	}
-	t.settling = t.set("settling", nftables.TypeMark)
+	t.settling = t.newSet("settling", nftables.TypeMark)
 	t.settling.HasTimeout = true
-	t.armed = t.dynamic("armed", nftables.TypeMark, maxArmed)
-	t.lease = t.dynamic("lease", nftables.TypeEtherAddr, maxSenders)
-	t.senders = t.dynamic("senders", nftables.TypeEtherAddr, maxSenders)
+	t.armed = t.newDynamicSet("armed", nftables.TypeMark, maxArmed)
+	t.lease = t.newDynamicSet("lease", nftables.TypeEtherAddr, maxSenders)
+	t.senders = t.newDynamicSet("senders", nftables.TypeEtherAddr, maxSenders)
 	for i := range families {
-		t.serve(&families[i])
+		t.addFamily(&families[i])
 	}
 	return t
 }
 
-func (t *table) set(name string, key nftables.SetDatatype) *nftables.Set {
+func (t *table) newSet(name string, key nftables.SetDatatype) *nftables.Set {
 	s := &nftables.Set{Table: t.Table, Name: name, KeyType: key, KeyByteOrder: binaryutil.BigEndian}
 	if key == nftables.TypeMark {
 		s.KeyByteOrder = binaryutil.NativeEndian
@@ -135,32 +151,32 @@ func (t *table) set(name string, key nftables.SetDatatype) *nftables.Set {
 	return s
 }
 
-func (t *table) dynamic(name string, key nftables.SetDatatype, size uint32) *nftables.Set {
-	s := t.set(name, key)
+func (t *table) newDynamicSet(name string, key nftables.SetDatatype, size uint32) *nftables.Set {
+	s := t.newSet(name, key)
 	s.Dynamic, s.HasTimeout, s.Size = true, true, size
 	return s
 }
 
-// fates returns a map from each bucket to what becomes of its packets. Each
-// element counts. The size given makes the kernel take its quickest kind of
-// set (nft_hash_fast_ops in net/netfilter/nft_set_hash.c).
-func (t *table) fates(name string, buckets int) *nftables.Set {
-	s := t.set(name, nftables.TypeMark)
+// newBucketMap returns a map from each bucket to its verdict, with a counter in each element.
+// A fixed size makes the kernel choose its fastest kind of set (nft_hash_fast_ops in
+// net/netfilter/nft_set_hash.c).
+func (t *table) newBucketMap(name string, buckets int) *nftables.Set {
+	s := t.newSet(name, nftables.TypeMark)
 	s.IsMap, s.DataType, s.Counter, s.Size = true, nftables.TypeVerdict, true, uint32(buckets)
 	return s
 }
 
-// blocks returns the map from a field's value to its block, if some division
-// asks for it, else nil.
-func (t *table) blocks(name string, key nftables.SetDatatype) *nftables.Set {
+// addBlockMap adds and returns the interval map from a field's value to its bucket. It returns
+// nil if no division uses partition.ByBlock on a field of this type.
+func (t *table) addBlockMap(name string, key nftables.SetDatatype) *nftables.Set {
 	const addrs = partition.SrcAddr | partition.DstAddr
-	wide := key == nftables.TypeIPAddr
+	isAddr := key == nftables.TypeIPAddr
 	if !slices.ContainsFunc(slices.Concat(t.change.From.Divisions, t.change.To.Divisions), func(d partition.Division) bool {
-		return d.Method == partition.ByBlock && (d.Sense&addrs != 0) == wide
+		return d.Method == partition.ByBlock && (d.Sense&addrs != 0) == isAddr
 	}) {
 		return nil
 	}
-	s := t.set(name, key)
+	s := t.newSet(name, key)
 	s.IsMap, s.DataType, s.Interval, s.Constant = true, nftables.TypeMark, true, true
 	var elements []nftables.SetElement
 	for b := range t.divider.Buckets {
@@ -168,77 +184,78 @@ func (t *table) blocks(name string, key nftables.SetDatatype) *nftables.Set {
 		if b > 0 {
 			elements = append(elements, nftables.SetElement{Key: start, IntervalEnd: true})
 		}
-		elements = append(elements, nftables.SetElement{Key: start, Val: host32(uint32(b))})
+		elements = append(elements, nftables.SetElement{Key: start, Val: nativeUint32(uint32(b))})
 	}
-	t.maps = append(t.maps, filled{s, elements})
+	t.constantSets = append(t.constantSets, filledSet{s, elements})
 	return s
 }
 
-// serve takes a family into the table if it has a virtual address.
-func (t *table) serve(f *family) {
+// addFamily adds a family and its sets to the table, if the family has a virtual address.
+func (t *table) addFamily(f *family) {
 	var vips []netip.Prefix
 	networks := false
 	for _, v := range t.divider.VIPs {
-		if f.has(v.Addr()) {
+		if f.hasAddr(v.Addr()) {
 			vips, networks = append(vips, v), networks || !v.IsSingleIP()
 		}
 	}
 	if len(vips) == 0 {
 		return
 	}
-	s := served{family: f}
-	if !networks && len(vips) <= few {
+	s := servedFamily{family: f}
+	if !networks && len(vips) <= maxInlineVIPs {
 		for _, v := range vips {
-			s.few = append(s.few, v.Addr())
+			s.inlineVIPs = append(s.inlineVIPs, v.Addr())
 		}
 	} else {
-		s.vips = t.addresses("vips_"+f.name, f, vips, networks)
+		s.vips = t.addAddressSet("vips_"+f.name, f, vips, networks)
 	}
-	s.superseded = t.dynamic("superseded_"+f.name, nftables.MustConcatSetType(
-		f.address, f.address, nftables.TypeInetService, nftables.TypeInetService, nftables.TypeInetProto), maxSuperseded)
+	s.superseded = t.newDynamicSet("superseded_"+f.name, nftables.MustConcatSetType(
+		f.addrType, f.addrType, nftables.TypeInetService, nftables.TypeInetService, nftables.TypeInetProto), maxSuperseded)
 	s.superseded.Concatenation = true
-	t.insideOf(&s)
+	t.addInsideSet(&s)
 	t.families = append(t.families, s)
 }
 
-// addresses returns the set of some addresses or networks of a family.
-func (t *table) addresses(name string, f *family, which []netip.Prefix, networks bool) *nftables.Set {
-	set := t.set(name, f.address)
+// addAddressSet adds and returns a constant set of addresses. If networks is set, it is an
+// interval set.
+func (t *table) addAddressSet(name string, f *family, prefixes []netip.Prefix, networks bool) *nftables.Set {
+	set := t.newSet(name, f.addrType)
 	set.Constant, set.Interval = true, networks
 	var elements []nftables.SetElement
-	for _, v := range which {
+	for _, v := range prefixes {
 		elements = append(elements, nftables.SetElement{Key: v.Addr().AsSlice()})
-		if end := lastOf(v).Next(); networks && end.IsValid() {
+		if end := lastAddr(v).Next(); networks && end.IsValid() {
 			elements = append(elements, nftables.SetElement{Key: end.AsSlice(), IntervalEnd: true})
 		}
 	}
-	t.maps = append(t.maps, filled{set, elements})
+	t.constantSets = append(t.constantSets, filledSet{set, elements})
 	return set
 }
 
-// toVIP returns rules that do something with the packets to a virtual address.
-func (s *served) toVIP(what phrase) (rules []phrase) {
-	for _, a := range s.few {
-		rules = append(rules, rule(s.isPacket(), matchBytes(networkHeader, s.packet.vip, expr.CmpOpEq, a.AsSlice()...), what))
+// vipRules returns rules that apply action to the packets for a virtual address.
+func (s *servedFamily) vipRules(action exprs) (rules []exprs) {
+	for _, a := range s.inlineVIPs {
+		rules = append(rules, rule(s.matchFamily(), matchBytes(networkHeader, s.packet.vipAddr, expr.CmpOpEq, a.AsSlice()...), action))
 	}
 	if s.vips != nil {
-		rules = append(rules, rule(s.isPacket(),
-			phrase{load(networkHeader, keyReg, s.packet.vip, s.packet.addrLen), in(s.vips, keyReg)}, what))
+		rules = append(rules, rule(s.matchFamily(),
+			exprs{loadPayload(networkHeader, keyReg, s.packet.vipAddr, s.packet.addrLen), inSet(s.vips, keyReg)}, action))
 	}
 	return rules
 }
 
-// mirror returns the family for the packets that answer: what is said of their
-// destination is looked up in their source, and the reverse.
-func (s served) mirror() *served {
+// mirror returns the family for packets from a virtual address, with source and destination
+// exchanged.
+func (s servedFamily) mirror() *servedFamily {
 	f := *s.family
 	f.packet = f.packet.mirror()
 	s.family = &f
 	return &s
 }
 
-// lastOf returns the last address of a network.
-func lastOf(p netip.Prefix) netip.Addr {
+// lastAddr returns the last address of a network.
+func lastAddr(p netip.Prefix) netip.Addr {
 	a := p.Masked().Addr().AsSlice()
 	for i := p.Bits(); i < len(a)*8; i++ {
 		a[i/8] |= 0x80 >> (i % 8)
@@ -247,120 +264,125 @@ func lastOf(p netip.Prefix) netip.Addr {
 	return last
 }
 
-// prune drops the chains without a hook that no rule or map names. Most pairs of divisions
-// occur with one protocol and family only. Unused rules are dear: the kernel walks all rules
-// that use a map when it adds another (nf_tables_bind_set), or an element.
-func (t *table) prune() {
-	named := map[string]bool{}
+// pruneUnusedChains drops the chains that have no hook, and to which no rule or map refers.
+// Most pairs of divisions occur with only one protocol and family. Unused rules are costly,
+// because the kernel walks all rules that use a map whenever another such rule
+// (nf_tables_bind_set) or an element is added.
+func (t *table) pruneUnusedChains() {
+	referenced := map[string]bool{}
 	for _, ch := range t.chains {
 		for _, r := range ch.rules {
 			if v, ok := r[len(r)-1].(*expr.Verdict); ok {
-				named[v.Chain] = true
+				referenced[v.Chain] = true
 			}
 		}
 	}
-	for _, m := range t.maps {
+	for _, m := range t.constantSets {
 		for _, e := range m.elements {
 			if e.VerdictData != nil {
-				named[e.VerdictData.Chain] = true
+				referenced[e.VerdictData.Chain] = true
 			}
 		}
 	}
-	t.chains = slices.DeleteFunc(t.chains, func(ch chain) bool { return ch.hook == nil && !named[ch.name] })
+	t.chains = slices.DeleteFunc(t.chains, func(ch chain) bool { return ch.hook == nil && !referenced[ch.name] })
 }
 
-// remove queues the removal of both halves, there or not.
-func (t *table) remove(c *nftables.Conn) {
-	for _, half := range []*nftables.Table{t.Table, t.gate} {
-		if half != nil {
-			c.AddTable(half)
-			c.DelTable(half)
+// queueRemove queues the removal of both nftables tables. It adds each first, so that a
+// missing table is no error.
+func (t *table) queueRemove(c *nftables.Conn) {
+	for _, kt := range []*nftables.Table{t.Table, t.gateTable} {
+		if kt != nil {
+			c.AddTable(kt)
+			c.DelTable(kt)
 		}
 	}
 }
 
-// declare queues the whole table on c, closed: every bucket is foreign, and
-// there is no lease.
-func (t *table) declare(c *nftables.Conn) error {
-	for half := range t.halves {
-		c.AddTable(half)
+// queueDeclare queues the whole table on c, with all buckets closed and no lease.
+func (t *table) queueDeclare(c *nftables.Conn) error {
+	for kt := range t.kernelTables {
+		c.AddTable(kt)
 	}
 	for _, name := range counterNames {
 		c.AddObj(&nftables.NamedObj{Table: t.Table, Name: name, Type: nftables.ObjTypeCounter, Obj: &expr.Counter{}})
 	}
-	if err := t.add(c, t.chains, t.sets()); err != nil {
+	if err := t.queueCreateWithRules(c, t.chains, t.initialSets()); err != nil {
 		return err
 	}
-	for i := range t.admits {
-		t.admits[i].declare(c, t.gate)
-		t.admits[i].fill(c, t.gate)
+	for i := range t.gateChains {
+		t.gateChains[i].queueDeclare(c, t.gateTable)
+		t.gateChains[i].queueRules(c, t.gateTable)
 	}
 	return nil
 }
 
-// sets returns all sets of a Filter's closed table.
-func (t *table) sets() []filled {
-	sets := slices.Clone(t.maps)
+// initialSets returns all sets of a Filter's table, with all buckets closed.
+func (t *table) initialSets() []filledSet {
+	sets := slices.Clone(t.constantSets)
 	for _, plain := range []*nftables.Set{t.settling, t.armed, t.lease, t.senders} {
-		sets = append(sets, filled{Set: plain})
+		sets = append(sets, filledSet{Set: plain})
 	}
 	for _, f := range t.families {
-		sets = append(sets, filled{Set: f.superseded})
+		sets = append(sets, filledSet{Set: f.superseded})
 		if f.unknown != nil {
-			sets = append(sets, filled{Set: f.unknown}, filled{Set: f.delayed})
+			sets = append(sets, filledSet{Set: f.unknown}, filledSet{Set: f.delayed})
 		}
 	}
-	for _, m := range t.fateMaps() {
-		sets = append(sets, filled{m, elements(partition.FullSet(t.divider.Buckets), Desired{})})
+	for _, m := range t.bucketMaps() {
+		sets = append(sets, filledSet{m, bucketElements(partition.FullSet(t.divider.Buckets), Desired{})})
 	}
 	sets = append(sets, t.filledBucketSets(Desired{})...)
 	if t.stage != nil {
-		sets = append(sets, filled{t.stage, stageElements(partition.Prepared)})
+		sets = append(sets, filledSet{t.stage, stageElements(partition.Prepared)})
 	}
 	return sets
 }
 
-// The secrets of one Open.
+// secrets holds random values that each Open chooses anew.
 type secrets struct {
-	datagram [renewalSecret]byte // shows that a datagram is the Filter's
-	pass     [4]byte             // shows the gate, and input, that a packet was judged ours
-	piece    [4]byte             // shows the gate a fragment, not judged yet
+	// datagramKey authenticates the Filter's datagrams.
+	datagramKey [renewalSecretLen]byte
+	// acceptTag marks a packet of one of our buckets, for the gate and the input chain.
+	acceptTag [4]byte
+	// fragmentTag marks a fragment that the gate lets in for reassembly.
+	fragmentTag [4]byte
 }
 
 func newSecrets() (s secrets) {
-	rand.Read(s.datagram[:])
-	for s.pass == [4]byte{} || s.piece == [4]byte{} || s.pass == s.piece {
-		rand.Read(s.pass[:])
-		rand.Read(s.piece[:])
+	rand.Read(s.datagramKey[:])
+	for s.acceptTag == [4]byte{} || s.fragmentTag == [4]byte{} || s.acceptTag == s.fragmentTag {
+		rand.Read(s.acceptTag[:])
+		rand.Read(s.fragmentTag[:])
 	}
 	return s
 }
 
-// A chain is its rules, and a place in the packet's way if hook is set.
+// A chain describes an nftables chain and its rules. It is a base chain if hook is set.
 type chain struct {
-	name     string
-	kind     nftables.ChainType // default: filter
-	hook     *nftables.ChainHook
-	priority nftables.ChainPriority
-	device   string
-	rules    []phrase
+	name string
+	// chainType defaults to filter.
+	chainType nftables.ChainType
+	hook      *nftables.ChainHook
+	priority  nftables.ChainPriority
+	device    string
+	rules     []exprs
 }
 
-// declare queues the chain without its rules, which may name other chains and
-// sets.
-func (ch *chain) declare(c *nftables.Conn, t *nftables.Table) {
+// queueDeclare queues the chain without its rules, since these may refer to chains and sets
+// that do not exist yet.
+func (ch *chain) queueDeclare(c *nftables.Conn, t *nftables.Table) {
 	nc := &nftables.Chain{Name: ch.name, Table: t}
 	if ch.hook != nil {
-		pass := nftables.ChainPolicyAccept
-		nc.Type, nc.Hooknum, nc.Priority, nc.Device, nc.Policy = cmp.Or(ch.kind, nftables.ChainTypeFilter), ch.hook, &ch.priority, ch.device, &pass
+		policy := nftables.ChainPolicyAccept
+		nc.Type, nc.Hooknum, nc.Priority, nc.Device, nc.Policy = cmp.Or(ch.chainType, nftables.ChainTypeFilter), ch.hook, &ch.priority, ch.device, &policy
 	}
 	c.AddChain(nc)
 }
 
-// fill queues the chain's rules.
-func (ch *chain) fill(c *nftables.Conn, t *nftables.Table) {
+// queueRules queues the chain's rules.
+func (ch *chain) queueRules(c *nftables.Conn, t *nftables.Table) {
 	nc := &nftables.Chain{Name: ch.name, Table: t}
-	for _, exprs := range ch.rules {
-		c.AddRule(&nftables.Rule{Table: t, Chain: nc, Exprs: exprs})
+	for _, r := range ch.rules {
+		c.AddRule(&nftables.Rule{Table: t, Chain: nc, Exprs: r})
 	}
 }

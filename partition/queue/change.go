@@ -13,7 +13,8 @@ func (f *Filter) Prepare(from, to partition.Plan) error {
 	s.mu.RLock()
 	last, stage := s.change, s.stage
 	s.mu.RUnlock()
-	next, err := last.Next(stage, from, to) // too slow to keep packets waiting
+	// This is too slow to do under the lock, for which packets wait.
+	next, err := last.Next(stage, from, to)
 	if err != nil {
 		return fmt.Errorf("queue: %w", err)
 	}

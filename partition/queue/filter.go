@@ -14,27 +14,29 @@ import (
 	"saru/partition/nft"
 )
 
-// firstQueue is the number of the first queue of share 0. Each share has
-// perShare of them.
+// firstQueue is the number of the first queue of share 0. Each share has queuesPerShare
+// numbers.
 const (
-	firstQueue = 0x5300
-	perShare   = 32
-	maxQueues  = perShare - 1 // one is the backstop's
+	firstQueue     = 0x5300
+	queuesPerShare = 32
+	// One queue of each share is the backstop's.
+	maxQueues = queuesPerShare - 1
 )
 
-// readings is how often the table is read before it counts as unreadable.
-const readings = 5
+// maxReadAttempts is how often Apply reads the table before it counts as unreadable.
+const maxReadAttempts = 5
 
-// A Filter is nft.Filter with a share that is judged in user space. It is a
-// task: nothing is accepted unless Run runs.
+// A Filter is like nft.Filter, but decides packets in user space. It is a task: nothing is
+// accepted unless Run is running.
 type Filter struct {
-	table   *nft.Filter
-	share   *share
-	all     partition.Set
-	readers []*reader
-	queues  nft.Queues
-	kernel  *os.File // the kernel's queue statistics
-	ready   chan struct{}
+	table      *nft.Filter
+	share      *share
+	allBuckets partition.Set
+	readers    []*reader
+	queues     nft.Queues
+	// procFile is /proc/net/netfilter/nfnetlink_queue, which has the kernel's statistics.
+	procFile *os.File
+	ready    chan struct{}
 }
 
 // Open installs the closed table, and binds one queue for each CPU.
@@ -44,8 +46,8 @@ func Open(cfg nft.Config) (_ *Filter, err error) {
 		return nil, fmt.Errorf("queue: %w", err)
 	}
 	f := &Filter{
-		share: newShare(divider), all: partition.FullSet(divider.Buckets), ready: make(chan struct{}),
-		queues: nft.Queues{First: uint16(firstQueue + perShare*cfg.ShareID), N: uint16(min(runtime.NumCPU(), maxQueues))},
+		share: newShare(divider), allBuckets: partition.FullSet(divider.Buckets), ready: make(chan struct{}),
+		queues: nft.Queues{First: uint16(firstQueue + queuesPerShare*cfg.ShareID), N: uint16(min(runtime.NumCPU(), maxQueues))},
 	}
 	cfg.Queues = &f.queues
 	if f.table, err = nft.Open(cfg); err != nil {
@@ -57,30 +59,30 @@ func Open(cfg nft.Config) (_ *Filter, err error) {
 		}
 	}()
 	for i := range f.queues.N {
-		if err = f.take(f.queues.First+i, &view{share: f.share}); err != nil {
+		if err = f.addReader(f.queues.First+i, &shareDecider{share: f.share}); err != nil {
 			return nil, err
 		}
 	}
-	if err = f.take(f.queues.First+f.queues.N, &backstop{view{share: f.share}}); err != nil {
+	if err = f.addReader(f.queues.First+f.queues.N, &backstopDecider{shareDecider{share: f.share}}); err != nil {
 		return nil, err
 	}
 	// The file exists once binding a queue has loaded the module. It shows the
 	// namespace in which it was opened.
-	if f.kernel, err = os.Open("/proc/thread-self/net/netfilter/nfnetlink_queue"); err != nil {
+	if f.procFile, err = os.Open("/proc/thread-self/net/netfilter/nfnetlink_queue"); err != nil {
 		return nil, fmt.Errorf("queue: this kernel has no nfnetlink_queue: %w", err)
 	}
 	return f, nil
 }
 
-func (f *Filter) take(queue uint16, j judge) error {
-	r, err := newReader(queue, j, &f.share.stats)
+func (f *Filter) addReader(queue uint16, d decider) error {
+	r, err := newReader(queue, d, &f.share.stats)
 	if err == nil {
 		f.readers = append(f.readers, r)
 	}
 	return err
 }
 
-// Run judges packets until ctx ends.
+// Run gives verdicts on packets until ctx ends.
 func (f *Filter) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	listening := make(chan struct{}, len(f.readers))
@@ -101,7 +103,7 @@ func (f *Filter) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
-// Ready is closed once all queues are read.
+// Ready is closed once all queues have a reader.
 func (f *Filter) Ready() <-chan struct{} { return f.ready }
 
 func (f *Filter) String() string { return "queues" }
@@ -112,27 +114,27 @@ func (f *Filter) Arm(n uint64) error { return f.table.Arm(n) }
 // Confirm is [nft.Filter.Confirm].
 func (f *Filter) Confirm(n uint64) error { return f.table.Confirm(n) }
 
-// Apply sets the buckets to accept while the lease is valid. After it returns, no
-// packet is accepted by the old ones. It waits for pending verdicts, but not for other
-// programs' transactions. It fails with nft.ErrGone, or nft.ErrUnknown if the table is
-// unreadable; all buckets are closed then.
+// Apply sets the buckets to accept while the lease is live. After it returns, no packet is
+// accepted because of the old buckets. It waits for pending verdicts, but not for other
+// programs' transactions. It fails with nft.ErrGone, or with nft.ErrUnknown if the table is
+// unreadable. After either error all buckets are closed.
 func (f *Filter) Apply(d nft.Desired) error {
 	if !d.Rest.Contains(d.Open) {
 		return errors.New("queue: every bucket of Open must be in Rest, too")
 	}
-	if !f.all.Contains(d.Rest) {
-		return fmt.Errorf("queue: bucket beyond the last, %d", f.all.Len()-1)
+	if !f.allBuckets.Contains(d.Rest) {
+		return fmt.Errorf("queue: bucket beyond the last, %d", f.allBuckets.Len()-1)
 	}
 	f.share.apply(d)
 	// Reading the table never blocks. It may fail for lack of memory, or during another
 	// program's change.
 	var err error
-	for range readings {
+	for range maxReadAttempts {
 		if _, err = f.table.Stats(); err == nil || errors.Is(err, nft.ErrGone) {
 			break
 		}
 	}
-	return f.share.judged(err)
+	return f.share.closeOnError(err)
 }
 
 // Settle is like [nft.Filter.Settle].
@@ -180,9 +182,9 @@ func (f *Filter) Close() error {
 		errs = append(errs, r.close())
 	}
 	f.readers = nil
-	if f.kernel != nil {
-		errs = append(errs, f.kernel.Close())
-		f.kernel = nil
+	if f.procFile != nil {
+		errs = append(errs, f.procFile.Close())
+		f.procFile = nil
 	}
 	return errors.Join(errs...)
 }

@@ -70,7 +70,7 @@ type world struct {
 	stop         func() error
 }
 
-func newWorld(cfg nft.Config, judges func(*view) judge) (_ *world, err error) {
+func newWorld(cfg nft.Config, judges func(*shareDecider) decider) (_ *world, err error) {
 	if err := nft.ProbeQueues(); err != nil {
 		return nil, err
 	}
@@ -79,8 +79,8 @@ func newWorld(cfg nft.Config, judges func(*view) judge) (_ *world, err error) {
 		return nil, err
 	}
 	for _, r := range w.readers {
-		if v, is := r.judge.(*view); is && judges != nil {
-			r.judge = judges(v)
+		if v, is := r.decider.(*shareDecider); is && judges != nil {
+			r.decider = judges(v)
 		}
 	}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -113,7 +113,7 @@ func (w *world) openSockets() error {
 }
 
 // inWorld runs fn with a filter in a namespace of its own.
-func inWorld(t *testing.T, cfg nft.Config, judges func(*view) judge, fn func(w *world) error) {
+func inWorld(t *testing.T, cfg nft.Config, judges func(*shareDecider) decider, fn func(w *world) error) {
 	t.Helper()
 	inNamespace(t, func() error {
 		w, err := newWorld(cfg, judges)
@@ -213,12 +213,12 @@ func untilLapsed(w *world) error {
 
 // A slow judge takes its time between a decision and the verdict.
 type slow struct {
-	view
+	shareDecider
 	decided chan struct{}
 }
 
 func (s *slow) accept(q *queued) bool {
-	ok := s.view.accept(q)
+	ok := s.shareDecider.accept(q)
 	s.decided <- struct{}{}
 	time.Sleep(100 * time.Millisecond)
 	return ok
@@ -229,7 +229,7 @@ func (s *slow) accept(q *queued) bool {
 func TestApplyIsFinal(t *testing.T) {
 	inNamespace(t, func() error {
 		decided := make(chan struct{})
-		w, err := newWorld(testConfig(time.Minute), func(v *view) judge { return &slow{*v, decided} })
+		w, err := newWorld(testConfig(time.Minute), func(v *shareDecider) decider { return &slow{*v, decided} })
 		if err != nil {
 			return err
 		}
@@ -271,7 +271,7 @@ func TestOverrun(t *testing.T) {
 		if err := w.serve(); err != nil {
 			return err
 		}
-		const sent = 2 * waiting * 3
+		const sent = 2 * maxQueueLen * 3
 		var err error
 		w.share.mu.Lock()
 		for range sent {
@@ -282,7 +282,7 @@ func TestOverrun(t *testing.T) {
 			return err
 		}
 		s, err := w.Stats()
-		if s.Overruns == 0 || s.Accepted < waiting/2 {
+		if s.Overruns == 0 || s.Accepted < maxQueueLen/2 {
 			t.Errorf("%+v", s)
 		}
 		return err
@@ -321,7 +321,7 @@ func TestClosed(t *testing.T) {
 		if err := w.serve(); err != nil {
 			return err
 		}
-		if _, err := newReader(w.queues.First, &view{share: w.share}, &w.share.stats); !errors.Is(err, unix.EPERM) {
+		if _, err := newReader(w.queues.First, &shareDecider{share: w.share}, &w.share.stats); !errors.Is(err, unix.EPERM) {
 			t.Errorf("a queue taken twice: %v", err)
 		}
 		for _, r := range w.readers { // as the kernel does when the process is killed

@@ -18,7 +18,7 @@ import (
 // table and with the same judge. An operation is one accepted datagram, from the
 // client's system call to the service's.
 func BenchmarkReaders(b *testing.B) {
-	for _, burst := range []int{1, atOnce} {
+	for _, burst := range []int{1, batchSize} {
 		for _, reader := range []struct {
 			name string
 			run  func(context.Context, *Filter) (wait func() error, err error)
@@ -96,8 +96,8 @@ func runLibraryReaders(ctx context.Context, f *Filter) (wait func() error, err e
 			return wait, err
 		}
 		c, err := nfqueue.Open(&nfqueue.Config{
-			NfQueue: r.queue, MaxQueueLen: waiting, Flags: nfqueue.NfQaCfgFlagGSO,
-			Copymode: nfqueue.NfQnlCopyPacket, MaxPacketLen: copied,
+			NfQueue: r.queue, MaxQueueLen: maxQueueLen, Flags: nfqueue.NfQaCfgFlagGSO,
+			Copymode: nfqueue.NfQnlCopyPacket, MaxPacketLen: copyLen,
 		})
 		if err != nil {
 			return wait, err
@@ -109,10 +109,10 @@ func runLibraryReaders(ctx context.Context, f *Filter) (wait func() error, err e
 			if a.CapLen != nil {
 				q.whole = int(*a.CapLen)
 			}
-			r.judge.hold(time.Now())
-			defer r.judge.release()
+			r.decider.lock(time.Now())
+			defer r.decider.unlock()
 			verdict := nfqueue.NfDrop
-			if r.judge.accept(&q) {
+			if r.decider.accept(&q) {
 				verdict = nfqueue.NfAccept
 			}
 			if c.SetVerdict(q.id, verdict) != nil {
@@ -120,7 +120,7 @@ func runLibraryReaders(ctx context.Context, f *Filter) (wait func() error, err e
 			}
 			return 0
 		}
-		err = errors.Join(c.Con.SetReadBuffer(socketBuffer), c.SetOption(netlink.NoENOBUFS, true),
+		err = errors.Join(c.Con.SetReadBuffer(socketBufferSize), c.SetOption(netlink.NoENOBUFS, true),
 			c.RegisterWithErrorFunc(ctx, judgePacket, func(error) int { return 1 }))
 		if err != nil {
 			return wait, err

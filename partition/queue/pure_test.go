@@ -90,7 +90,7 @@ func FuzzParse(f *testing.F) {
 func FuzzParseCounts(f *testing.F) {
 	f.Add([]byte("    7   1234     2 2   128     3     4        9  1"))
 	f.Fuzz(func(t *testing.T, line []byte) {
-		if c, ok := parseCounts(line); !ok && c != (counts{}) {
+		if c, ok := parseQueueCounts(line); !ok && c != (queueCounts{}) {
 			t.Errorf("%q is refused, and read as %+v", line, c)
 		}
 	})
@@ -117,7 +117,7 @@ func TestJudge(t *testing.T) {
 	bucket := divider.Bucket(divider.Divisions[0], netip.AddrPortFrom(client, 40001), netip.AddrPortFrom(vip, 80))
 	one := partition.SetOf(bucket)
 	s := newShare(divider)
-	v := &view{share: s}
+	v := &shareDecider{share: s}
 	now := time.Now()
 	for i, step := range []struct {
 		held  nft.Desired
@@ -138,48 +138,48 @@ func TestJudge(t *testing.T) {
 	} {
 		s.apply(step.held)
 		now = now.Add(step.after)
-		v.hold(now)
+		v.lock(now)
 		if got := v.accept(tcp(step.opens, 40001)); got != step.want {
 			t.Errorf("step %d: %v", i, got)
 		}
-		v.release()
+		v.unlock()
 	}
 	if n := testing.AllocsPerRun(100, func() {
-		v.hold(now)
+		v.lock(now)
 		v.accept(tcpPacket)
-		v.release()
+		v.unlock()
 	}); n != 0 {
 		t.Errorf("%v allocations a packet", n)
 	}
-	v.hold(now)
+	v.lock(now)
 	cut := tcp(true, 40001)
 	cut.head = cut.head[:22]
 	if v.accept(cut) || s.stats.malformed.Load() != 1 {
 		t.Error("a packet cut off before its flags was accepted, or not counted")
 	}
-	v.release()
+	v.unlock()
 }
 
 var tcpPacket = tcp(false, 40001)
 
 // What is remembered of flows has a limit, and room again when it is old.
 func TestSupersededIsBounded(t *testing.T) {
-	s := superseded{flows: map[flow]time.Time{}}
+	s := supersededFlows{expiresAt: map[flow]time.Time{}}
 	now := time.Now()
 	of := func(i int) flow {
 		return flow{netip.AddrPortFrom(vip, uint16(i)), netip.AddrPortFrom(vip, uint16(i>>16)), 6}
 	}
 	for i := range maxSuperseded + 10 {
-		if s.note(of(i), now) != (i < maxSuperseded) {
+		if s.add(of(i), now) != (i < maxSuperseded) {
 			t.Fatalf("flow %d", i)
 		}
 	}
-	if !s.note(of(5), now) || s.has(of(maxSuperseded+1), now) || !s.has(of(5), now) {
+	if !s.add(of(5), now) || s.has(of(maxSuperseded+1), now) || !s.has(of(5), now) {
 		t.Error("a known flow was forgotten, or a refused one is known")
 	}
-	now = now.Add(supersededLife + time.Second)
-	if !s.note(of(maxSuperseded+1), now) || len(s.flows) != 1 {
-		t.Errorf("%d flows after a minute", len(s.flows))
+	now = now.Add(supersededTimeout + time.Second)
+	if !s.add(of(maxSuperseded+1), now) || len(s.expiresAt) != 1 {
+		t.Errorf("%d flows after a minute", len(s.expiresAt))
 	}
 }
 
@@ -192,9 +192,9 @@ func TestSilentBeyondTheLimit(t *testing.T) {
 	}
 	all, s, now := partition.FullSet(d.Buckets), newShare(d), time.Now()
 	s.apply(nft.Desired{Rest: all})
-	judge, behind := &view{share: s}, &backstop{view{share: s}}
-	judge.hold(now)
-	behind.hold(now)
+	judge, behind := &shareDecider{share: s}, &backstopDecider{shareDecider{share: s}}
+	judge.lock(now)
+	behind.lock(now)
 	for from := range maxSuperseded + 1 {
 		judge.accept(tcp(true, uint16(from)))
 	}
@@ -208,17 +208,17 @@ func TestSilentBeyondTheLimit(t *testing.T) {
 	if !judge.accept(last) || behind.accept(last) || behind.accept(answer) {
 		t.Error("what is not known here is answered")
 	}
-	judge.release()
-	behind.release()
+	judge.unlock()
+	behind.unlock()
 }
 
 func TestParseCounts(t *testing.T) {
 	line := "21280   1234     3 2  2048     5     7      99  1"
-	if c, ok := parseCounts([]byte(line)); !ok || c != (counts{21280, 3, 12}) {
+	if c, ok := parseQueueCounts([]byte(line)); !ok || c != (queueCounts{21280, 3, 12}) {
 		t.Errorf("%+v, %v", c, ok)
 	}
 	for _, bad := range []string{"", "1 2 3", "a 1 1 1 1 1 1 1 1"} {
-		if _, ok := parseCounts([]byte(bad)); ok {
+		if _, ok := parseQueueCounts([]byte(bad)); ok {
 			t.Errorf("%q", bad)
 		}
 	}
@@ -235,11 +235,11 @@ func TestApplyThatCannotBeRead(t *testing.T) {
 	held := nft.Desired{Open: partition.FullSet(8), Rest: partition.FullSet(16)}
 	for _, c := range []struct{ said, want error }{{nil, nil}, {nft.ErrGone, nft.ErrGone}, {unix.ENOBUFS, nft.ErrUnknown}} {
 		s.apply(held)
-		got := s.judged(c.said)
+		got := s.closeOnError(c.said)
 		if !errors.Is(got, c.want) || !errors.Is(got, c.said) {
 			t.Errorf("%v: %v, want %v", c.said, got, c.want)
 		}
-		if kept := s.held == held; kept != (c.want == nil) {
+		if kept := s.buckets == held; kept != (c.want == nil) {
 			t.Errorf("%v: what was to be held is: %v", c.said, kept)
 		}
 	}

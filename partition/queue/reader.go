@@ -13,47 +13,49 @@ import (
 )
 
 const (
-	// atOnce is how many packets are read, decided and answered together.
-	atOnce = 64
+	// batchSize is how many packets are read, decided and answered together.
+	batchSize = 64
 
-	// copied is how many bytes of a packet user space sees: a whole Ethernet payload,
-	// or the headers of a reassembled datagram.
-	copied = 2048
+	// copyLen is how many bytes of a packet user space sees. That covers a whole Ethernet
+	// payload, or the headers of a reassembled datagram.
+	copyLen = 2048
 
-	// waiting is how many packets of a queue may wait for a verdict. More are
-	// dropped: at 5 us each the last has waited 10 ms.
-	waiting = 2048
+	// maxQueueLen is how many packets of a queue may wait for a verdict. The kernel drops
+	// further packets. At 5 µs a packet, the last one waits 10 ms.
+	maxQueueLen = 2048
 
-	// socketBuffer has room for all waiting packets, with the kernel's overhead.
-	socketBuffer = 16 << 20
+	// socketBufferSize has room for all waiting packets, with the kernel's overhead.
+	socketBufferSize = 16 << 20
 
 	bindSequence, listenSequence = 1, 2
 )
 
-// A judge decides packets. It is held from the first decision of a batch until
-// its verdicts have taken effect.
-type judge interface {
-	hold(now time.Time)
+// A decider decides packets. A reader locks it from the first decision of a batch until the
+// batch's verdicts have taken effect.
+type decider interface {
+	lock(now time.Time)
 	accept(q *queued) bool
-	release()
+	unlock()
 }
 
 // A reader serves one queue.
 type reader struct {
-	queue uint16
-	judge judge
-	file  *os.File
-	raw   syscall.RawConn
+	queue   uint16
+	decider decider
+	file    *os.File
+	raw     syscall.RawConn
 
-	buffers [atOnce][copied + 256]byte
-	vectors [atOnce]unix.Iovec
-	headers [atOnce]mmsghdr
-	got     int
-	errno   unix.Errno
-	receive func(fd uintptr) bool
-	write   func(fd uintptr) bool
-	out     []byte
-	stats   *stats
+	buffers  [batchSize][copyLen + 256]byte
+	vectors  [batchSize]unix.Iovec
+	headers  [batchSize]mmsghdr
+	received int
+	errno    unix.Errno
+	// receiveFunc and writeFunc are method values that are made once, so that a batch
+	// allocates nothing.
+	receiveFunc func(fd uintptr) bool
+	writeFunc   func(fd uintptr) bool
+	verdicts    []byte
+	stats       *stats
 }
 
 // mmsghdr is the argument of recvmmsg(2).
@@ -64,12 +66,12 @@ type mmsghdr struct {
 }
 
 // newReader binds a queue. Packets arrive only during run.
-func newReader(queue uint16, j judge, s *stats) (_ *reader, err error) {
+func newReader(queue uint16, d decider, s *stats) (_ *reader, err error) {
 	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.NETLINK_NETFILTER)
 	if err != nil {
 		return nil, fmt.Errorf("queue: open a netlink socket: %w", err)
 	}
-	r := &reader{queue: queue, judge: j, stats: s, file: os.NewFile(uintptr(fd), fmt.Sprintf("nfqueue %d", queue))}
+	r := &reader{queue: queue, decider: d, stats: s, file: os.NewFile(uintptr(fd), fmt.Sprintf("nfqueue %d", queue))}
 	defer func() {
 		if err != nil {
 			r.file.Close()
@@ -84,9 +86,9 @@ func newReader(queue uint16, j judge, s *stats) (_ *reader, err error) {
 		r.headers[i].header.Iov = &r.vectors[i]
 		r.headers[i].header.SetIovlen(1)
 	}
-	r.receive, r.write = r.receiveSome, r.writeOut
+	r.receiveFunc, r.writeFunc = r.receiveBatch, r.writeVerdicts
 	err = errors.Join(
-		unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, socketBuffer),
+		unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, socketBufferSize),
 		// The queue counts overruns. A failing read would only delay the next packets.
 		unix.SetsockoptInt(fd, unix.SOL_NETLINK, unix.NETLINK_NO_ENOBUFS, 1),
 		unix.Bind(fd, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}),
@@ -95,7 +97,7 @@ func newReader(queue uint16, j judge, s *stats) (_ *reader, err error) {
 		return nil, fmt.Errorf("queue: %w", err)
 	}
 	// The kernel answers before the write returns.
-	if _, err = r.file.Write(appendBind(nil, bindSequence, queue, waiting)); err != nil {
+	if _, err = r.file.Write(appendBind(nil, bindSequence, queue, maxQueueLen)); err != nil {
 		return nil, bindError(queue, err)
 	}
 	n, err := r.file.Read(r.buffers[0][:])
@@ -112,16 +114,17 @@ func newReader(queue uint16, j judge, s *stats) (_ *reader, err error) {
 	return r, nil
 }
 
-// run judges packets until ctx ends.
+// run gives verdicts on packets until ctx ends. It calls listening once it has asked for
+// packets.
 func (r *reader) run(ctx context.Context, listening func()) error {
 	stop := context.AfterFunc(ctx, func() { r.file.SetReadDeadline(time.Unix(1, 0)) })
 	defer stop()
-	if _, err := r.file.Write(appendListen(nil, listenSequence, r.queue, copied)); err != nil {
+	if _, err := r.file.Write(appendListen(nil, listenSequence, r.queue, copyLen)); err != nil {
 		return bindError(r.queue, err)
 	}
 	listening()
 	for {
-		err := r.raw.Read(r.receive)
+		err := r.raw.Read(r.receiveFunc)
 		if err == nil && r.errno != 0 {
 			err = r.errno
 		}
@@ -133,39 +136,39 @@ func (r *reader) run(ctx context.Context, listening func()) error {
 		case err != nil:
 			return fmt.Errorf("queue: read number %d: %w", r.queue, err)
 		}
-		if err := r.answer(); err != nil {
+		if err := r.sendVerdicts(); err != nil {
 			return err
 		}
 	}
 }
 
-// receiveSome reports whether something was received.
-func (r *reader) receiveSome(fd uintptr) bool {
-	n, _, errno := unix.Syscall6(unix.SYS_RECVMMSG, fd, uintptr(unsafe.Pointer(&r.headers[0])), atOnce, 0, 0, 0)
+// receiveBatch is the callback for RawConn.Read. It returns false if the socket is empty.
+func (r *reader) receiveBatch(fd uintptr) bool {
+	n, _, errno := unix.Syscall6(unix.SYS_RECVMMSG, fd, uintptr(unsafe.Pointer(&r.headers[0])), batchSize, 0, 0, 0)
 	if errno == unix.EAGAIN {
 		return false
 	}
-	r.got, r.errno = int(n), errno
+	r.received, r.errno = int(n), errno
 	if errno != 0 {
-		r.got = 0
+		r.received = 0
 	}
 	return true
 }
 
-// answer judges the received packets, and sends the verdicts in one system call. The
+// sendVerdicts decides the received packets, and sends the verdicts in one system call. The
 // kernel applies them before that call returns.
-func (r *reader) answer() error {
-	r.judge.hold(time.Now())
-	defer r.judge.release()
-	r.out = r.out[:0]
+func (r *reader) sendVerdicts() error {
+	r.decider.lock(time.Now())
+	defer r.decider.unlock()
+	r.verdicts = r.verdicts[:0]
 	dropped, last := false, uint32(0)
-	drop := func() {
+	flushDrops := func() {
 		if dropped {
-			r.out = appendVerdict(r.out, msgVerdictMany, r.queue, verdictDrop, last)
+			r.verdicts = appendVerdict(r.verdicts, msgVerdictMany, r.queue, verdictDrop, last)
 			dropped = false
 		}
 	}
-	for i := range r.got {
+	for i := range r.received {
 		for b := r.buffers[i][:min(int(r.headers[i].length), len(r.buffers[i]))]; len(b) > 0; {
 			m, rest, err := parse(b)
 			if err != nil {
@@ -178,19 +181,19 @@ func (r *reader) answer() error {
 			case m.verdict && m.err != nil:
 				r.stats.flushed.Add(1) // only accepted packets get a verdict of their own
 			case m.answer:
-			case r.judge.accept(&m.queued):
-				drop()
-				r.out = appendVerdict(r.out, msgVerdict, r.queue, verdictAccept, m.id)
+			case r.decider.accept(&m.queued):
+				flushDrops()
+				r.verdicts = appendVerdict(r.verdicts, msgVerdict, r.queue, verdictAccept, m.id)
 			default:
 				dropped, last = true, m.id
 			}
 		}
 	}
-	drop()
-	if len(r.out) == 0 {
+	flushDrops()
+	if len(r.verdicts) == 0 {
 		return nil
 	}
-	if err := r.raw.Write(r.write); err != nil {
+	if err := r.raw.Write(r.writeFunc); err != nil {
 		return fmt.Errorf("queue: write to number %d: %w", r.queue, err)
 	}
 	if r.errno != 0 {
@@ -199,11 +202,12 @@ func (r *reader) answer() error {
 	return nil
 }
 
-// writeOut never blocks: the kernel handles the message within the call.
-func (r *reader) writeOut(fd uintptr) bool {
+// writeVerdicts is the callback for RawConn.Write. It never blocks, because the kernel handles
+// the message within the call.
+func (r *reader) writeVerdicts(fd uintptr) bool {
 	r.errno = 0
 	for {
-		_, _, errno := unix.Syscall6(unix.SYS_SENDTO, fd, uintptr(unsafe.Pointer(&r.out[0])), uintptr(len(r.out)), 0, 0, 0)
+		_, _, errno := unix.Syscall6(unix.SYS_SENDTO, fd, uintptr(unsafe.Pointer(&r.verdicts[0])), uintptr(len(r.verdicts)), 0, 0, 0)
 		if errno != unix.EINTR {
 			r.errno = errno
 			return true

@@ -12,8 +12,7 @@ import (
 	"saru/partition/nft"
 )
 
-// A share decides packets by this director's buckets. It is the judge of all queues
-// except the backstop's.
+// A share holds this director's plan and buckets, by which all readers decide packets.
 type share struct {
 	stats stats
 	start time.Time
@@ -21,16 +20,18 @@ type share struct {
 	mu         sync.RWMutex
 	change     *partition.Change
 	stage      partition.Stage
-	held       nft.Desired
-	superseded superseded
-	settling   []atomic.Int64 // until when, per bucket; nanoseconds since start, by the monotonic clock
+	buckets    nft.Desired
+	superseded supersededFlows
+	// settlingUntil has the end of each bucket's settling time, in nanoseconds since start on
+	// the monotonic clock.
+	settlingUntil []atomic.Int64
 }
 
 func newShare(d *partition.Divider) *share {
 	return &share{
-		change: d.IdentityChange(), start: time.Now(), settling: make([]atomic.Int64, d.Buckets),
+		change: d.IdentityChange(), start: time.Now(), settlingUntil: make([]atomic.Int64, d.Buckets),
 		stats:      stats{buckets: make([]bucketStats, d.Buckets)},
-		superseded: superseded{flows: map[flow]time.Time{}},
+		superseded: supersededFlows{expiresAt: map[flow]time.Time{}},
 	}
 }
 
@@ -38,13 +39,13 @@ func newShare(d *partition.Divider) *share {
 func (s *share) apply(d nft.Desired) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.held = d
+	s.buckets = d
 }
 
-// judged finishes an apply with the result of reading the table. An error closes all
-// buckets, and is returned as nft.ErrGone or nft.ErrUnknown. Any other error would
-// mean that the old buckets are still open.
-func (s *share) judged(err error) error {
+// closeOnError takes the result of reading the table after an apply. If that is an error, it
+// closes all buckets, and returns the error as nft.ErrGone or nft.ErrUnknown. To the caller of
+// Apply any other error would mean that the old buckets are still open.
+func (s *share) closeOnError(err error) error {
 	if err == nil {
 		return nil
 	}
@@ -62,26 +63,27 @@ func (s *share) replan(d *partition.Divider) {
 	s.change, s.stage = d.IdentityChange(), partition.Prepared
 }
 
-// A view is a share that is held for one reader's batch.
-type view struct {
+// A shareDecider is one reader's access to the share. It decides the packets of all queues but
+// the backstop's.
+type shareDecider struct {
 	*share
 	now time.Time
 }
 
-func (v *view) hold(now time.Time) {
+func (v *shareDecider) lock(now time.Time) {
 	v.mu.RLock()
 	v.now = now
 }
 
-func (v *view) release() { v.mu.RUnlock() }
+func (v *shareDecider) unlock() { v.mu.RUnlock() }
 
-func (v *view) verdict(p *partition.Packet) partition.Verdict {
-	return v.change.Decide(p, v.stage, &v.held.Open, &v.held.Rest)
+func (v *shareDecider) verdict(p *partition.Packet) partition.Verdict {
+	return v.change.Decide(p, v.stage, &v.buckets.Open, &v.buckets.Rest)
 }
 
-// accept decides a packet, as the maps and the chain moving of partition/nft
-// do.
-func (v *view) accept(q *queued) bool {
+// accept reports whether to accept a packet. It matches the maps and the chain moving of
+// partition/nft.
+func (v *shareDecider) accept(q *queued) bool {
 	p, err := partition.ParseHead(q.head, q.whole)
 	if err != nil {
 		v.stats.malformed.Add(1)
@@ -90,7 +92,7 @@ func (v *view) accept(q *queued) bool {
 	d := v.verdict(&p)
 	switch d.Class {
 	case partition.Open, partition.Rest:
-		return v.judge(&p, d)
+		return v.acceptByHolding(&p, d)
 	case partition.Neighbour:
 		v.stats.neighbour.Add(1)
 	default:
@@ -99,7 +101,7 @@ func (v *view) accept(q *queued) bool {
 	return false
 }
 
-func (v *view) judge(p *partition.Packet, d partition.Verdict) bool {
+func (v *shareDecider) acceptByHolding(p *partition.Packet, d partition.Verdict) bool {
 	open, rest := d.Holding == partition.Ours, d.Holding != partition.Foreign
 	count := &v.stats.buckets[d.Bucket]
 	switch {
@@ -108,7 +110,7 @@ func (v *view) judge(p *partition.Packet, d partition.Verdict) bool {
 		return true
 	case d.Class == partition.Open:
 		count.openForeign.Add(1)
-		if rest && p.Opens && v.superseded.note(flowOf(p), v.now) {
+		if rest && p.Opens && v.superseded.add(flowOf(p), v.now) {
 			v.stats.superseding.Add(1)
 		}
 		return false
@@ -124,20 +126,22 @@ func (v *view) judge(p *partition.Packet, d partition.Verdict) bool {
 	return true
 }
 
-// A backstop keeps unknown connections in settling buckets from being reset. It drops
+// A backstopDecider keeps unknown connections in settling buckets from being reset. It drops
 // this host's TCP resets, and the SCTP packets that IPVS did not take.
-type backstop struct{ view }
+type backstopDecider struct{ shareDecider }
 
-func (b *backstop) accept(q *queued) bool {
+func (b *backstopDecider) accept(q *queued) bool {
 	p, err := partition.ParseHead(q.head, q.whole)
 	if err != nil {
-		return true // the share has already judged the packet
+		// A shareDecider has already accepted this packet.
+		return true
 	}
-	if !b.change.From.IsVIP(p.Dst) { // an answer
+	// A packet from a VIP is this host's reset, so turn it into the client's direction.
+	if !b.change.From.IsVIP(p.Dst) {
 		p.Src, p.Dst, p.SrcPort, p.DstPort = p.Dst, p.Src, p.DstPort, p.SrcPort
 	}
 	d := b.verdict(&p)
-	if d.Class == partition.Rest && (d.Concerned || b.settles(d.Bucket, b.now)) {
+	if d.Class == partition.Rest && (d.Concerned || b.isSettling(d.Bucket, b.now)) {
 		b.stats.silenced.Add(1)
 		return false
 	}
@@ -146,29 +150,29 @@ func (b *backstop) accept(q *queued) bool {
 
 func (s *share) settle(buckets *partition.Set, until time.Time) {
 	for b := range buckets.All() {
-		if b < len(s.settling) {
-			s.settling[b].Store(int64(until.Sub(s.start)))
+		if b < len(s.settlingUntil) {
+			s.settlingUntil[b].Store(int64(until.Sub(s.start)))
 		}
 	}
 }
 
-func (s *share) settles(bucket int, now time.Time) bool {
-	return s.settling[bucket].Load() > int64(now.Sub(s.start))
+func (s *share) isSettling(bucket int, now time.Time) bool {
+	return s.settlingUntil[bucket].Load() > int64(now.Sub(s.start))
 }
 
 func (s *share) settlingAt(now time.Time) (set partition.Set) {
-	for b := range s.settling {
-		if s.settles(b, now) {
+	for b := range s.settlingUntil {
+		if s.isSettling(b, now) {
 			set.Add(b)
 		}
 	}
 	return set
 }
 
-// The same limits as for the set superseded of partition/nft.
+// These limits equal those of the set superseded in partition/nft.
 const (
-	maxSuperseded  = 65535
-	supersededLife = 60 * time.Second
+	maxSuperseded     = 65535
+	supersededTimeout = 60 * time.Second
 )
 
 // A flow is the key of a connection.
@@ -181,38 +185,39 @@ func flowOf(p *partition.Packet) flow {
 	return flow{netip.AddrPortFrom(p.Src, p.SrcPort), netip.AddrPortFrom(p.Dst, p.DstPort), p.Proto}
 }
 
-// superseded holds the flows in moving buckets that another director has reopened.
-type superseded struct {
-	mu    sync.Mutex
-	flows map[flow]time.Time // until when
-	swept time.Time
+// supersededFlows holds the flows in moving buckets that another director has opened.
+type supersededFlows struct {
+	mu sync.Mutex
+	// expiresAt has the time until which each flow is remembered.
+	expiresAt   map[flow]time.Time
+	lastSweptAt time.Time
 }
 
-// note remembers a flow from now on, unless there are too many.
-func (s *superseded) note(f flow, now time.Time) bool {
+// add remembers a flow for supersededTimeout. It returns false if the table is full.
+func (s *supersededFlows) add(f flow, now time.Time) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if _, known := s.flows[f]; !known && len(s.flows) >= maxSuperseded {
-		if now.Sub(s.swept) < time.Second {
+	if _, known := s.expiresAt[f]; !known && len(s.expiresAt) >= maxSuperseded {
+		if now.Sub(s.lastSweptAt) < time.Second {
 			return false
 		}
-		s.swept = now
-		for f, until := range s.flows {
+		s.lastSweptAt = now
+		for f, until := range s.expiresAt {
 			if !until.After(now) {
-				delete(s.flows, f)
+				delete(s.expiresAt, f)
 			}
 		}
-		if len(s.flows) >= maxSuperseded {
+		if len(s.expiresAt) >= maxSuperseded {
 			return false
 		}
 	}
-	s.flows[f] = now.Add(supersededLife)
+	s.expiresAt[f] = now.Add(supersededTimeout)
 	return true
 }
 
-func (s *superseded) has(f flow, now time.Time) bool {
+func (s *supersededFlows) has(f flow, now time.Time) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	until, ok := s.flows[f]
+	until, ok := s.expiresAt[f]
 	return ok && until.After(now)
 }

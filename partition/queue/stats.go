@@ -15,7 +15,8 @@ import (
 type stats struct {
 	malformed, neighbour, superseding, superseded, silenced atomic.Uint64
 
-	flushed atomic.Uint64 // accepted, but the kernel had dropped them
+	// flushed counts the packets that we accepted after the kernel had dropped them.
+	flushed atomic.Uint64
 	buckets []bucketStats
 }
 
@@ -42,10 +43,10 @@ func (f *Filter) Stats() (nft.Stats, error) {
 		s.Foreign += b.OpenForeign + b.RestForeign
 	}
 	f.share.mu.RLock()
-	s.Open, s.Rest = f.share.held.Open, f.share.held.Rest
+	s.Open, s.Rest = f.share.buckets.Open, f.share.buckets.Rest
 	f.share.mu.RUnlock()
 	s.Settling = f.share.settlingAt(time.Now())
-	s.Waiting, s.Overruns, err = f.overruns()
+	s.Waiting, s.Overruns, err = f.readQueueCounts()
 	return s, err
 }
 
@@ -62,18 +63,19 @@ func (f *Filter) Buckets() ([]nft.BucketStats, error) {
 	return all, nil
 }
 
-// overruns reads how many packets wait for a verdict, and how many were
-// dropped because a queue, or its socket, was full.
-func (f *Filter) overruns() (waiting, dropped uint64, err error) {
-	buf := make([]byte, 1<<16) // a line has some 60 characters, a namespace few queues
-	n, err := f.kernel.ReadAt(buf, 0)
+// readQueueCounts returns how many packets wait for a verdict, and how many were dropped
+// because a queue or its socket was full.
+func (f *Filter) readQueueCounts() (waiting, dropped uint64, err error) {
+	// A line has about 60 characters, and a namespace has few queues.
+	buf := make([]byte, 1<<16)
+	n, err := f.procFile.ReadAt(buf, 0)
 	if n == 0 && err != nil && len(f.readers) > 0 {
 		return 0, 0, fmt.Errorf("queue: %w", err)
 	}
 	first, last := uint64(f.queues.First), uint64(f.queues.First+f.queues.N)
 	lines := bufio.NewScanner(bytes.NewReader(buf[:n]))
 	for lines.Scan() {
-		q, ok := parseCounts(lines.Bytes())
+		q, ok := parseQueueCounts(lines.Bytes())
 		if ok && q.number >= first && q.number <= last {
 			waiting += q.waiting
 			dropped += q.dropped
@@ -82,13 +84,13 @@ func (f *Filter) overruns() (waiting, dropped uint64, err error) {
 	return waiting, dropped, nil
 }
 
-// A line of /proc/net/netfilter/nfnetlink_queue (seq_show in
-// net/netfilter/nfnetlink_queue.c): number, reader's port, waiting, copy mode,
-// copy range, dropped by the queue's length, dropped by the socket, last
-// number, 1.
-type counts struct{ number, waiting, dropped uint64 }
+// queueCounts is one parsed line of /proc/net/netfilter/nfnetlink_queue (seq_show in
+// net/netfilter/nfnetlink_queue.c). The columns are the queue's number, its reader's port, the
+// waiting packets, the copy mode, the copy range, the drops by the queue, the drops by the
+// socket, the last packet ID, and 1.
+type queueCounts struct{ number, waiting, dropped uint64 }
 
-func parseCounts(line []byte) (c counts, ok bool) {
+func parseQueueCounts(line []byte) (c queueCounts, ok bool) {
 	var values [9]uint64
 	fields := bytes.Fields(line)
 	if len(fields) < len(values) {
@@ -101,5 +103,5 @@ func parseCounts(line []byte) (c counts, ok bool) {
 		}
 		values[i] = v
 	}
-	return counts{values[0], values[2], values[5] + values[6]}, true
+	return queueCounts{values[0], values[2], values[5] + values[6]}, true
 }
