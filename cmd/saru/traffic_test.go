@@ -98,7 +98,7 @@ func (l *lab) report(what string, since time.Time) datagrams.Summary {
 // and a few heartbeats; a planned move, for two transactions, two heartbeats
 // and the settling between them.
 func (l *lab) soon(what string, since time.Time) {
-	l.within(what, since, membership.Watch(pace.lease)+pace.lease)
+	l.within(what, since, membership.LeaseWait(pace.lease)+pace.lease)
 }
 func (l *lab) seamless(what string, since time.Time) { l.within(what, since, pace.lease/3) }
 

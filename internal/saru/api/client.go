@@ -71,7 +71,7 @@ func ResolveMember(members []MemberStatus, typed string) (string, error) {
 	typed = strings.TrimSpace(typed)
 	var all, meant []string
 	for _, m := range members {
-		if typed != "" && (membership.Names(typed, m.Name) || typed == m.Addr) {
+		if typed != "" && (membership.MatchesName(typed, m.Name) || typed == m.Addr) {
 			meant = append(meant, m.Name)
 		}
 		all = append(all, m.Name)

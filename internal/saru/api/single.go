@@ -43,7 +43,7 @@ func (s *ShareStatus) modeText(members []MemberStatus) string {
 	}
 	names := slices.Clone(s.Prefer)
 	for i, name := range names {
-		if !slices.ContainsFunc(members, func(m MemberStatus) bool { return membership.Names(name, m.Name) }) {
+		if !slices.ContainsFunc(members, func(m MemberStatus) bool { return membership.MatchesName(name, m.Name) }) {
 			names[i] += " (no such member)"
 		}
 	}

@@ -14,38 +14,38 @@
 // heartbeat renews the lease. membership.Core does no I/O: it queues actions, and
 // Engine.performActions executes them. docs/protocol.md defines the rules in parentheses.
 //
-//	a tick is due                           poller.go              wait
+//	a tick is due                           poller.go                wait
 //	  │
-//	drain the sockets, then tick (H2)       turn.go                takeTurn
-//	  │                                     membership/core.go     Tick
+//	drain the sockets, then tick (H2)       turn.go                  takeTurn
+//	  │                                     membership/core.go       Tick
 //	claim buckets in heartbeat n            membership/heartbeat.go  sendHeartbeat
 //	  │
-//	vote for these claims                   membership/voter.go    grantClaims
+//	vote for these claims                   membership/voter.go      grantClaims
 //	  │
-//	arm n: its lease counts from now        turn.go                performActions
-//	  │                                     nft/filter.go          Arm
-//	seal it, send it on every path          send.go                send
-//	  │                                     transport/path.go      Send
+//	arm n: its lease counts from now        turn.go                  performActions
+//	  │                                     nft/filter.go            Arm
+//	seal it, send it on every path          send.go                  send
+//	  │                                     transport/path.go        Send
 //	══╪══ to every peer
 //	  │
-//	open and decode it                      receive.go             receive
-//	  │                                     membership/receive.go  Receive
-//	seen before?               yes: stop    membership/receive.go  handleHeartbeat
+//	open and decode it                      receive.go               receive
+//	  │                                     membership/receive.go    Receive
+//	seen before?               yes: stop    membership/receive.go    handleHeartbeat
 //	  │
-//	grant or refuse each claim (V1)         membership/voter.go    answerHeartbeat, grantClaims
+//	grant or refuse each claim (V1)         membership/voter.go      answerHeartbeat, grantClaims
 //	  │
-//	send the ack                            turn.go                performActions
-//	  │                                     send.go                send, sendOne
+//	send the ack                            turn.go                  performActions
+//	  │                                     send.go                  send, sendOne
 //	══╪══ back to the sender
-//	  │                                     receive.go             receive
-//	  │                                     membership/receive.go  Receive
+//	  │                                     receive.go               receive
+//	  │                                     membership/receive.go    Receive
 //	record the vote                         membership/heartbeat.go  handleAck
 //	  │
-//	all open buckets granted? (H3)          membership/holder.go   renewLease
+//	all open buckets granted? (H3)          membership/holder.go     renewLease
 //	  │
-//	renew the lease, if n is still armed    turn.go                performActions
-//	  │                                     nft/filter.go          Confirm
-//	clients' packets pass                   nft/admit.go           leased
+//	renew the lease, if n is still armed    turn.go                  performActions
+//	  │                                     nft/filter.go            Confirm
+//	clients' packets pass                   nft/admit.go             leased
 //
 // Without a renewal the lease expires in the kernel, even if the daemon hangs or
 // is dead. Opening or closing a bucket needs an nftables transaction, which may
@@ -65,7 +65,7 @@
 //	single.go   'saru move', and who answers ARP
 //	plan.go     changes the share's plan, with the share open or closed
 //	repair.go   replaces a filter that another program changed
-//	queries.go  the state, for other parts; status.go has it for the operator
+//	queries.go  the state, for other parts; status.go                has it for the operator
 //
 // Backup threads (backup.go) take the turns while the kernel blocks the engine's own.
 package engine

@@ -44,7 +44,7 @@ func (e *Engine) publishChanges() {
 			e.onHoldings(e.holdings)
 		}
 	}
-	if n := e.core.Punctual(); n != e.punctualPeers && e.onPunctual != nil {
+	if n := e.core.PunctualPeers(); n != e.punctualPeers && e.onPunctual != nil {
 		e.punctualPeers = n
 		e.onPunctual(n)
 	}

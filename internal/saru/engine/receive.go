@@ -31,7 +31,7 @@ func (e *Engine) receive(p *transport.Path, b []byte, from netip.AddrPort) {
 	switch {
 	case errors.Is(err, membership.ErrVersion):
 		e.drops[err]++
-		e.core.Foreign(e.now(), m)
+		e.core.NoteUnknownVersion(e.now(), m)
 		return
 	case err != nil:
 		e.drops[err]++
@@ -46,13 +46,13 @@ func (e *Engine) receive(p *transport.Path, b []byte, from netip.AddrPort) {
 	} else if e.isFromDuplicateName(m) {
 		e.rejectSender(p, from, "", reasonDuplicateName)
 	} else if from.IsValid() {
-		e.recordPeerAddr(membership.From(m), from)
+		e.recordPeerAddr(membership.SenderOf(m), from)
 	} else if p.Header != nil {
-		e.recordPeerMAC(membership.From(m), e.recvBuf[6:12])
+		e.recordPeerMAC(membership.SenderOf(m), e.recvBuf[6:12])
 	}
 	if p.Header != nil && bytes.Equal(e.recvBuf[:6], p.Header[:6]) {
 		e.lastFloodedFrameAt = e.now()
-		e.core.Frame(e.now(), m)
+		e.core.NoteFrame(e.now(), m)
 	}
 	e.core.Receive(e.now(), m)
 }
@@ -126,7 +126,7 @@ func (e *Engine) rejectSender(p *transport.Path, from netip.AddrPort, name, why 
 // only delays a start.
 func (e *Engine) noteAddressConflict(now time.Duration) {
 	if now < conflictWindow {
-		e.core.Stranger(now)
+		e.core.NoteAddressConflict(now)
 		return
 	}
 	e.lateConflicts++

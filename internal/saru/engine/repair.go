@@ -67,7 +67,7 @@ func (t *KernelFilter) Restore() error {
 		}
 		t.applier.post(t.ctx, func(c *membership.Core, now time.Duration) {
 			t.applier.filterResets++
-			c.Lost(now)
+			c.NoteTableReplaced(now)
 		})
 		return nil
 	})

@@ -30,7 +30,7 @@ func (e *Engine) AnswersForVIPs() bool {
 // updateVIPRole updates IsMaster and Speaks, and reports whether Speaks has become true.
 func (e *Engine) updateVIPRole() bool {
 	answeredBefore := e.AnswersForVIPs()
-	e.isMaster.Store(e.core.Leads())
+	e.isMaster.Store(e.core.IsMaster())
 	e.ownsUntil.Store(int64(e.core.OwnsUntil()))
 	return !answeredBefore && e.AnswersForVIPs()
 }
@@ -96,7 +96,7 @@ func findMoveTarget(s *membership.Snapshot, name string) (to membership.MemberIn
 			to, named = m, []string{name}
 			break
 		}
-		if membership.Names(name, m.Name) {
+		if membership.MatchesName(name, m.Name) {
 			to, named = m, append(named, m.Name)
 		}
 	}

@@ -44,7 +44,7 @@ func (e *Engine) Run(ctx context.Context) error {
 		var until time.Duration
 		e.withTurnLock(func() {
 			gone = e.advanceLeave()
-			until = min(e.nextTickAt, e.core.Next())
+			until = min(e.nextTickAt, e.core.NextWake())
 		})
 		if gone {
 			return nil
@@ -72,7 +72,7 @@ func (e *Engine) advanceLeave() (gone bool) {
 		e.core.Leave(e.now())
 		e.performActions()
 	}
-	if e.leaveDeadline == 0 || e.core.Gone() {
+	if e.leaveDeadline == 0 || e.core.HasLeft() {
 		return e.leaveDeadline != 0
 	}
 	if e.now() <= e.leaveDeadline {
@@ -133,7 +133,7 @@ func (e *Engine) runTimers() {
 		e.core.Tick(now)
 		e.nextTickAt = now + timeUntilNextTick(clock, e.core.Interval())
 		e.backupDeadline.Set(e.nextTickAt - now + e.core.Interval()/4)
-	case now >= e.core.Next():
+	case now >= e.core.NextWake():
 		e.core.Wake(now)
 	}
 	e.performActions()
@@ -172,7 +172,7 @@ func (e *Engine) performActions() {
 			if e.onPing != nil {
 				e.onPing(a.N)
 			}
-		case membership.Give:
+		case membership.AnnounceHalfOpen:
 			if e.barriers != nil {
 				e.barriers.AnnounceHalfOpenConns()
 			}
