@@ -176,7 +176,7 @@ func (c *Core) chooseLeaseLength() {
 }
 
 // announcedLease returns the lease that a heartbeat announces now. It ends no earlier than any
-// lease under which the kernel may still accept (B1).
+// lease under which the kernel may still admit packets (B1).
 func (c *Core) announcedLease() time.Duration {
 	if c.now >= c.adaptive.previousEndsAt || c.hasBug(bugShortensAtOnce) {
 		return c.adaptive.lease

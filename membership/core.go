@@ -47,7 +47,7 @@ type Core struct {
 	// maxLeaseWait is the longest L_w that this node has heard of.
 	maxLeaseWait time.Duration
 
-	// This node as a holder of buckets (rules H, S and R).
+	// These fields are this node's state as a holder of buckets (rules H, S and R).
 	kernel   kernelState
 	lease    leaseState
 	claims   claimState
@@ -55,12 +55,12 @@ type Core struct {
 	handover handoverState
 	division divisionState
 
-	// This node as a voter (rules V), and its view of assignments and the master (rules M).
+	// These fields are its state as a voter (V), and its view of the assignment and the master (M).
 	voter      voterState
 	assignment assignmentState
 	master     masterState
 
-	// The output that waits for the caller.
+	// These fields hold the output that waits for the caller.
 	out    outbox
 	report reportState
 	stats  Stats

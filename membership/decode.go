@@ -39,7 +39,7 @@ type Decoder struct {
 // Decode parses one message into new memory.
 func Decode(b []byte) (Message, error) { return new(Decoder).Decode(b) }
 
-// Decode parses one message. For a message of a version too far from ours it
+// Decode parses one message. For a message of a version that it cannot read, it
 // returns ErrVersion with a *Fetch that holds only the header.
 func (d *Decoder) Decode(b []byte) (Message, error) {
 	if len(b) < headerSize {

@@ -151,7 +151,7 @@ func (c *Core) isGrantCurrent(s *sentHeartbeat, v *voteResult) bool {
 }
 
 // maySwitch reports whether the current request has been granted for Config.Settle (R6).
-// Copies of a packet that another director accepted may be under way for that long.
+// Copies of a packet that another director admitted may be under way for that long.
 func (c *Core) maySwitch() bool {
 	d := &c.division
 	if !c.isSwitchGranted() {

@@ -147,7 +147,7 @@ func (c *Core) requestClose(s partition.Set, reason string) bool {
 	return true
 }
 
-// hasLeaseLapsed reports whether the kernel surely accepts nothing. The lease has ended, and
+// hasLeaseLapsed reports whether the kernel surely admits nothing. The lease has ended, and
 // cannot be renewed until the table is known to be closed.
 func (c *Core) hasLeaseLapsed() bool {
 	return c.kernel.closeAll && c.now-max(c.lease.startedAt, c.lease.heldSince) > LeaseWait(c.cfg.Lease)

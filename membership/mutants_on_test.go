@@ -39,11 +39,11 @@ func TestMutantsAreCaught(t *testing.T) {
 		t.Run(m.name, func(t *testing.T) {
 			t.Parallel()
 			for seed := range uint64(60) {
-				for _, name := range m.by {
+				for _, name := range m.caughtBy {
 					if _, slow := slowWorlds[name]; seed > 0 && slow {
 						continue
 					}
-					wrong := findFailure(t, name, seed, m.mut)
+					wrong := findFailure(t, name, seed, m.mutant)
 					if wrong == "" {
 						continue
 					}

@@ -10,10 +10,10 @@ import (
 // mutantCases lists the mutants of the protocol and of the simulated kernel. Each must make
 // some world fail: a random one, one of slow machines, or a scenario of its own.
 var mutantCases = []struct {
-	name string
-	mut  mutant
+	name   string
+	mutant mutant
 	// caughtBy names the worlds, of which at least one must fail.
-	by []string
+	caughtBy []string
 }{
 	{"an old grant opens a bucket that was given up", bugOldGrantOpens, []string{"late"}},
 	{"no silence after a restart", bugVotesAfterRestart, []string{"amnesia"}},
@@ -80,7 +80,7 @@ func TestEveryMutantHasACase(t *testing.T) {
 	}
 	var tried mutant
 	for _, m := range mutantCases {
-		tried |= m.mut
+		tried |= m.mutant
 	}
 	for _, d := range file.Decls {
 		if d, ok := d.(*ast.GenDecl); ok && d.Tok == token.CONST {

@@ -13,7 +13,7 @@ type voteResult struct {
 	// refused are the buckets that the quorum refused.
 	refused partition.Set
 
-	// isSwitchGranted is set if the requested division may be kept alone.
+	// switchGranted is set if the requested division may be kept alone.
 	switchGranted bool
 }
 

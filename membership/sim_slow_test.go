@@ -49,7 +49,7 @@ type baseline struct{ mean, stddev float64 }
 // standard deviation of real regression, and four standard errors of chance.
 func (u baseline) tolerance(n float64) float64 { return u.stddev * (0.5 + 4/math.Sqrt(n)) }
 
-// The figures are those of 40 worlds each.
+// slowWorlds are the slow clusters, by name. Their baselines were measured over 40 worlds each.
 var slowWorlds = map[string]slowWorld{
 	"one slow":    {load{stallEvery: 400 * time.Millisecond, minStall: 0.5, maxStall: 2, lastNodeOnly: true}, 3, baseline{99.4, 0.3}, baseline{13, 2.7}, baseline{0, 0.3}},
 	"slow joiner": {load{stallEvery: 10 * time.Second, minStall: 0.1, maxStall: 0.5, maxMessageCost: 12 * time.Millisecond, lastNodeOnly: true}, 3, baseline{99.8, 0.3}, baseline{9.1, 2.2}, baseline{0, 0.3}},

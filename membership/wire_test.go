@@ -49,8 +49,8 @@ func sampleMessages() map[string]Message {
 	}
 }
 
-// The wire format is a promise to nodes of other builds: these bytes change
-// only together with wireVersion.
+// golden has the encoding of each of sampleMessages. Nodes of other builds rely on the wire
+// format, so these bytes change only together with wireVersion.
 var golden = map[string]string{
 	"ack":       "02030001f4edeaf78b53639f152c8fc61122334455667788e788103ee15318fc0000000000000006000000000000000a000000020000000300000000000000040000000000000008010100018002000160",
 	"assign":    "03030001f4edeaf78b53639f152c8fc6112233445566778800000002000000030000000000000004261c3f39fcb905ff00000000000000070004028b53639f152c8fc6000000000000000500000001000000010064e788103ee15318fc00000000000000060000000200000003003201f451a61749c611ba06000000040110",

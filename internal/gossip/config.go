@@ -31,7 +31,7 @@ type Config struct {
 	// Interval is the time between two pings of members. SetPunctual can lengthen it.
 	Interval time.Duration
 
-	// Only saru announces these: see Peer.
+	// Only saru sets the following fields. Peer explains them.
 	Weight         int
 	MAC, InsideMAC string
 	Requests       bool

@@ -173,7 +173,8 @@ func (r *Follower) reconcile(ctx context.Context) error {
 	}
 	r.offered = state.Next != 0
 	if r.protocol.Leaving() {
-		return nil // the share is being given away
+		// The share is being given away, so its division no longer matters.
+		return nil
 	}
 	if r.unconfirmed != nil {
 		return r.changeWhileClosed(ctx, *r.unconfirmed)
