@@ -17,26 +17,28 @@ import (
 	"saru/internal/task"
 )
 
-// A bystander is a host on the directors' LAN, with many addresses and no key,
-// and a user of d1 without rights.
+// A bystander is a host on the directors' LAN that has many addresses and no key. It also acts
+// as an unprivileged user of d1.
 type bystander struct {
 	*lab
 	addrs []netip.Addr
-	ns    func(f func() error) error // runs f on the host
-	d1    func(f func() error) error // runs f on d1
+	// onHost runs f in the host's namespace.
+	onHost func(f func() error) error
+	// onD1 runs f in the namespace of d1.
+	onD1 func(f func() error) error
 }
 
-func (l *lab) bystander() *bystander {
+func (l *lab) newBystander() *bystander {
 	ns := l.newNS()
 	l.plug(ns, "br0", "bystander", "10.9.0.60")
 	b := &bystander{lab: l, addrs: []netip.Addr{netip.MustParseAddr("10.9.0.60")}}
-	b.ns = func(f func() error) error { return in(ns, f) }
-	b.d1 = func(f func() error) error { return in(l.nodes[0].ns, f) }
-	l.must(b.ns(func() error {
+	b.onHost = func(f func() error) error { return inNamespace(ns, f) }
+	b.onD1 = func(f func() error) error { return inNamespace(l.nodes[0].ns, f) }
+	l.must(b.onHost(func() error {
 		eth, err := netlink.LinkByName("eth0")
 		for i := range 160 {
 			a := netip.AddrFrom4([4]byte{10, 9, 0, byte(61 + i)})
-			if a == virtual {
+			if a == virtualAddr {
 				continue
 			}
 			b.addrs = append(b.addrs, a)
@@ -47,16 +49,16 @@ func (l *lab) bystander() *bystander {
 	return b
 }
 
-const metricsAt = "127.0.0.1:9646"
+const metricsAddr = "127.0.0.1:9646"
 
-var virtual = netip.MustParseAddr("10.9.0.100")
+var virtualAddr = netip.MustParseAddr("10.9.0.100")
 
-// scrapers are connections to the metrics that ask once and stay.
-func (b *bystander) scrapers(many int) (release func()) {
-	b.must(b.d1(func() error {
+// holdMetricsConns opens connections to the metrics port that send one request and stay open.
+func (b *bystander) holdMetricsConns(count int) (release func()) {
+	b.must(b.onD1(func() error {
 		var conns []net.Conn
-		for range many {
-			c, err := net.Dial("tcp", metricsAt)
+		for range count {
+			c, err := net.Dial("tcp", metricsAddr)
 			if err != nil {
 				return err
 			}
@@ -73,17 +75,19 @@ func (b *bystander) scrapers(many int) (release func()) {
 	return release
 }
 
-// scrapes asks for the metrics many times on one connection.
-func (b *bystander) scrapes(many int) (release func()) {
-	b.must(b.d1(func() error {
-		c, err := net.Dial("tcp", metricsAt)
+// floodMetricsRequests requests the metrics many times on one connection.
+func (b *bystander) floodMetricsRequests(count int) (release func()) {
+	b.must(b.onD1(func() error {
+		c, err := net.Dial("tcp", metricsAddr)
 		if err != nil {
 			return err
 		}
 		release = func() { c.Close() }
-		for range many { // all at once: the answers are not read
+		// The requests are sent all at once, and the answers are not read.
+		for range count {
 			if _, err := io.WriteString(c, "GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n"); err != nil {
-				break // it had to make room
+				// saru has closed the connection to make room.
+				break
 			}
 		}
 		return nil
@@ -91,13 +95,13 @@ func (b *bystander) scrapes(many int) (release func()) {
 	return release
 }
 
-// gossipers connect to the gossip port, from many addresses, and say nothing.
-func (b *bystander) gossipers(many int) (release func()) {
+// holdGossipConns opens connections to the gossip port from many addresses, and sends nothing.
+func (b *bystander) holdGossipConns(count int) (release func()) {
 	ctx, cancel := context.WithTimeout(b.Context(), 10*time.Second)
 	defer cancel()
 	var conns []net.Conn
-	b.must(b.ns(func() error {
-		for i := range many {
+	b.must(b.onHost(func() error {
+		for i := range count {
 			d := net.Dialer{LocalAddr: &net.TCPAddr{IP: b.addrs[i%len(b.addrs)].AsSlice()}}
 			c, err := d.DialContext(ctx, "tcp", b.nodes[0].addr+":7946")
 			if err != nil {
@@ -114,16 +118,16 @@ func (b *bystander) gossipers(many int) (release func()) {
 	}
 }
 
-// gossip sends datagrams of noise to the gossip port.
-func (b *bystander) gossip(many int) (release func()) {
-	b.must(b.ns(func() error {
+// floodGossipPort sends meaningless datagrams to the gossip port.
+func (b *bystander) floodGossipPort(count int) (release func()) {
+	b.must(b.onHost(func() error {
 		c, err := net.Dial("udp", b.nodes[0].addr+":7946")
 		if err != nil {
 			return err
 		}
 		defer c.Close()
-		for range many {
-			// What finds no room is lost, as anything may be.
+		for range count {
+			// A datagram that finds no room is lost, which does not matter here.
 			_, _ = c.Write(make([]byte, 1000))
 		}
 		return nil
@@ -131,10 +135,10 @@ func (b *bystander) gossip(many int) (release func()) {
 	return func() {}
 }
 
-// heartbeats sends one message to the heartbeats' port from each address in turn.
-func (b *bystander) heartbeats(many int, message func() []byte) (release func()) {
-	b.must(b.ns(func() error {
-		for i := range many {
+// sendToHeartbeatPort sends one message to the heartbeats' port from each address in turn.
+func (b *bystander) sendToHeartbeatPort(count int, message func() []byte) (release func()) {
+	b.must(b.onHost(func() error {
+		for i := range count {
 			from := &net.UDPAddr{IP: b.addrs[i%len(b.addrs)].AsSlice()}
 			c, err := net.DialUDP("udp", from, &net.UDPAddr{IP: net.ParseIP(b.nodes[0].addr), Port: heartbeatPort})
 			if err != nil {
@@ -148,36 +152,40 @@ func (b *bystander) heartbeats(many int, message func() []byte) (release func())
 	return func() {}
 }
 
-// foreign is a message under a key that no director has.
-func foreign() []byte {
+// foreignKeyMessage returns a message under a key that no director has.
+func foreignKeyMessage() []byte {
 	m := make([]byte, 200)
-	copy(m, []byte{1, 0, 0, 0, 'n', 'o', 'n', 'e'}) // the seal's version, the key's id
+	// These bytes are the seal's version and the key's id.
+	copy(m, []byte{1, 0, 0, 0, 'n', 'o', 'n', 'e'})
 	return m
 }
 
-// foreigners send heartbeats under another key, each from its own address.
-func (b *bystander) foreigners(many int) (release func()) { return b.heartbeats(many, foreign) }
+// sendForeignHeartbeats sends heartbeats under another key, each from its own address.
+func (b *bystander) sendForeignHeartbeats(count int) (release func()) {
+	return b.sendToHeartbeatPort(count, foreignKeyMessage)
+}
 
-// forge sends heartbeats of ever new senders, with the id of the directors' key,
-// which anybody can read on the LAN, all from one address.
-func (b *bystander) forge(many int) (release func()) {
+// forgeHeartbeats sends heartbeats of ever new senders from one address. They have the id of
+// the directors' key, which anybody on the LAN can read.
+func (b *bystander) forgeHeartbeats(count int) (release func()) {
 	keys, err := seal.LoadKeyring(b.dir + "/key")
 	b.must(err)
 	m, _ := seal.NewSealer(keys, "heartbeat").Seal(nil, make([]byte, 200))
 	one := *b
 	one.addrs = b.addrs[:1]
-	return one.heartbeats(many, func() []byte {
-		rand.Read(m[8:16]) // which run of the sender it is
+	return one.sendToHeartbeatPort(count, func() []byte {
+		// These bytes identify the sender's run.
+		rand.Read(m[8:16])
 		return m
 	})
 }
 
-// claimants say that the virtual address is theirs. They tell the directors alone:
-// clients would believe them.
-func (b *bystander) claimants(many int) (release func()) {
-	b.must(b.ns(func() error {
-		for i := range many {
-			frame := announcement(virtual, net.HardwareAddr{2, 0, 0, 1, 0, byte(i)})
+// claimVIP announces the virtual address for many MACs. The frames go to the directors only,
+// since clients would believe them.
+func (b *bystander) claimVIP(count int) (release func()) {
+	b.must(b.onHost(func() error {
+		for i := range count {
+			frame := arpAnnouncement(virtualAddr, net.HardwareAddr{2, 0, 0, 1, 0, byte(i)})
 			copy(frame, sharedMAC)
 			if err := sendFrame(frame); err != nil {
 				return err
@@ -188,25 +196,27 @@ func (b *bystander) claimants(many int) (release func()) {
 	return func() {}
 }
 
-// ask asks by ARP who has the virtual address.
-func (b *bystander) ask(many int) (release func()) {
-	question := announcement(virtual, net.HardwareAddr{2, 0, 0, 2, 0, 0})
+// floodARPRequests sends ARP requests for the virtual address.
+func (b *bystander) floodARPRequests(count int) (release func()) {
+	question := arpAnnouncement(virtualAddr, net.HardwareAddr{2, 0, 0, 2, 0, 0})
 	copy(question, sharedMAC)
-	copy(question[28:32], net.IPv4zero.To4()) // whoever asks has no address yet
-	b.must(b.ns(func() error { return sendFrames(question, many) }))
+	// The sender has no address yet.
+	copy(question[28:32], net.IPv4zero.To4())
+	b.must(b.onHost(func() error { return sendFrames(question, count) }))
 	return func() {}
 }
 
-// serve looks as if somebody without a key served the share, until it is released.
-// So often a second it says so.
-func (b *bystander) serve(often int) (release func()) {
+// poseAsDirector sends heartbeats under another key to the shared MAC, perSecond times a
+// second, until release is called. To a starting director that looks like a host that serves
+// the share.
+func (b *bystander) poseAsDirector(perSecond int) (release func()) {
 	frame := append(append([]byte(nil), sharedMAC...), 2, 0, 0, 0, 0, 0x77)
-	frame = append(binary.BigEndian.AppendUint16(frame, heartbeatType), foreign()...)
+	frame = append(binary.BigEndian.AppendUint16(frame, heartbeatEtherType), foreignKeyMessage()...)
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error)
 	go func() {
-		done <- b.ns(func() error {
-			for task.Pause(ctx, time.Second/time.Duration(often)) {
+		done <- b.onHost(func() error {
+			for task.Pause(ctx, time.Second/time.Duration(perSecond)) {
 				if err := sendFrame(frame); err != nil {
 					return err
 				}

@@ -18,36 +18,37 @@ import (
 	"saru/test/datagrams"
 )
 
-// A capture listens at a director's port of the switch, outside the director,
-// and opens what passes with the cluster's key: when each heartbeat was sent,
-// when the first answer to it came, and when others were heard. All are the
-// kernel's own times.
+// A capture listens at a director's port of the switch, and opens the messages there with the
+// cluster's key. It records when each heartbeat was sent, when its first grant came, and when
+// other directors were heard. All times are the kernel's timestamps.
 type capture struct {
-	raw    syscall.RawConn
-	missed int // frames that the kernel had no room for
+	raw syscall.RawConn
+	// missed counts the frames that the kernel had no room for.
+	missed int
 
-	mu     sync.Mutex
-	id     membership.NodeID
-	sent   map[beat]time.Time
-	leases map[beat]time.Duration
-	acked  map[beat]time.Time
-	others []time.Time // when a heartbeat of another came
-	keep   int         // how many of what passes, sealed as it is, to keep
-	kept   [][]byte    // those
+	mu        sync.Mutex
+	id        membership.NodeID
+	sentAt    map[heartbeatID]time.Time
+	leases    map[heartbeatID]time.Duration
+	grantedAt map[heartbeatID]time.Time
+	// peerHeartbeats lists the times at which other directors' heartbeats came.
+	peerHeartbeats []time.Time
+	// keepCount is how many sealed messages are to be copied to sealedMessages.
+	keepCount      int
+	sealedMessages [][]byte
 }
 
-type beat struct{ inc, n uint64 }
+type heartbeatID struct{ inc, n uint64 }
 
 const (
-	heartbeatType = 0x88b5
-	heartbeatPort = 7947
+	heartbeatEtherType = 0x88b5
+	heartbeatPort      = 7947
 )
 
-// heartbeats passes frames of heartbeats and UDP to their port, of which no
-// later fragment.
-var heartbeats = []bpf.Instruction{
+// heartbeatFilter passes heartbeat frames, and UDP datagrams to the heartbeats' port.
+var heartbeatFilter = []bpf.Instruction{
 	bpf.LoadAbsolute{Off: 12, Size: 2},
-	bpf.JumpIf{Cond: bpf.JumpEqual, Val: heartbeatType, SkipTrue: 7},
+	bpf.JumpIf{Cond: bpf.JumpEqual, Val: heartbeatEtherType, SkipTrue: 7},
 	bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: unix.ETH_P_IP, SkipTrue: 7},
 	bpf.LoadAbsolute{Off: 23, Size: 1},
 	bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: unix.IPPROTO_UDP, SkipTrue: 5},
@@ -59,17 +60,17 @@ var heartbeats = []bpf.Instruction{
 	bpf.RetConstant{Val: 0},
 }
 
-// capture begins to listen at n's port.
-func (n *node) capture() *capture {
+// startCapture begins to listen at n's port.
+func (n *node) startCapture() *capture {
 	n.Helper()
-	c := &capture{id: membership.ID(n.name), sent: map[beat]time.Time{}, acked: map[beat]time.Time{}}
-	c.leases = map[beat]time.Duration{}
+	c := &capture{id: membership.ID(n.name), sentAt: map[heartbeatID]time.Time{}, grantedAt: map[heartbeatID]time.Time{}}
+	c.leases = map[heartbeatID]time.Duration{}
 	keys, err := seal.LoadKeyring(n.dir + "/key")
 	n.must(err)
-	filter, err := bpf.Assemble(heartbeats)
+	filter, err := bpf.Assemble(heartbeatFilter)
 	n.must(err)
 	var file *os.File
-	n.must(in(n.sw, func() error {
+	n.must(inNamespace(n.switchNS, func() error {
 		port, err := net.InterfaceByName(n.name)
 		if err != nil {
 			return err
@@ -86,7 +87,7 @@ func (n *node) capture() *capture {
 		if err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_TIMESTAMPNS, 1); err != nil {
 			return err
 		}
-		// Room for all that comes while this process has no turn.
+		// The buffer must hold all that arrives while this process is not scheduled.
 		if err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, 16<<20); err != nil {
 			return err
 		}
@@ -95,7 +96,7 @@ func (n *node) capture() *capture {
 	}))
 	c.raw, err = file.SyscallConn()
 	n.must(err)
-	n.goUntilEnd(func() { file.Close() }, func() { c.read(keys) })
+	n.goUntilCleanup(func() { file.Close() }, func() { c.readPackets(keys) })
 	return c
 }
 
@@ -107,9 +108,9 @@ func sockFilters(raw []bpf.RawInstruction) *unix.SockFilter {
 	return &out[0]
 }
 
-// read notes packets until the socket is closed. What goes to the director and
-// what comes from it have replay windows of their own, as has each path.
-func (c *capture) read(keys *seal.Keyring) {
+// readPackets records packets until the socket is closed. Each direction and each path has a
+// replay window of its own.
+func (c *capture) readPackets(keys *seal.Keyring) {
 	var openers [2][2]*seal.Opener
 	for i := range openers {
 		openers[i] = [2]*seal.Opener{seal.NewOpener(keys, "heartbeat"), seal.NewOpener(keys, "heartbeat")}
@@ -131,80 +132,82 @@ func (c *capture) read(keys *seal.Keyring) {
 		if err != nil || !ok || !stamped || k < 42 {
 			continue
 		}
-		out, frame, sealed := 0, 0, buf[42:k] // Ethernet, IPv4, UDP
+		// The first 42 bytes are the headers of Ethernet, IPv4 and UDP.
+		out, frame, sealed := 0, 0, buf[42:k]
 		if link.Pkttype == unix.PACKET_OUTGOING {
 			out = 1
 		}
-		if binary.BigEndian.Uint16(buf[12:]) == heartbeatType {
+		if binary.BigEndian.Uint16(buf[12:]) == heartbeatEtherType {
 			frame, sealed = 1, buf[14:k]
 		}
 		plain, _, _, err := openers[out][frame].Open(nil, sealed)
 		if err != nil {
-			continue // a test may send what does not open
+			// A test may send messages that do not open.
+			continue
 		}
 		if m, err := decoder.Decode(plain); err == nil {
-			c.note(m, at, sealed)
+			c.recordMessage(m, at, sealed)
 		}
 	}
 }
 
-func (c *capture) note(m membership.Message, at time.Time, sealed []byte) {
+func (c *capture) recordMessage(m membership.Message, at time.Time, sealed []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(c.kept) < c.keep {
-		c.kept = append(c.kept, bytes.Clone(sealed))
+	if len(c.sealedMessages) < c.keepCount {
+		c.sealedMessages = append(c.sealedMessages, bytes.Clone(sealed))
 	}
 	switch m := m.(type) {
 	case *membership.Heartbeat:
 		if m.From == c.id {
-			earliest(c.sent, beat{m.Inc, m.N}, at)
-			c.leases[beat{m.Inc, m.N}] = m.Lease
+			keepEarliest(c.sentAt, heartbeatID{m.Inc, m.N}, at)
+			c.leases[heartbeatID{m.Inc, m.N}] = m.Lease
 		} else {
-			c.others = append(c.others, at)
+			c.peerHeartbeats = append(c.peerHeartbeats, at)
 		}
 	case *membership.Ack:
-		if b := (beat{m.ToInc, m.N}); m.To == c.id && !m.Granted.Empty() {
-			earliest(c.acked, b, at)
+		if b := (heartbeatID{m.ToInc, m.N}); m.To == c.id && !m.Granted.Empty() {
+			keepEarliest(c.grantedAt, b, at)
 		}
 	}
 }
 
-func earliest(m map[beat]time.Time, b beat, at time.Time) {
+func keepEarliest(m map[heartbeatID]time.Time, b heartbeatID, at time.Time) {
 	if t, known := m[b]; !known || at.Before(t) {
 		m[b] = at
 	}
 }
 
-// grantAge returns how long before t the newest heartbeat was sent that had its
-// grant by then: the age of the grant that a packet accepted at t was accepted
-// under.
+// grantAge returns how long before t the newest heartbeat was sent that had its grant by then.
+// That is the age of the grant under which a packet was accepted at t.
 func (c *capture) grantAge(t time.Time) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	slices.SortFunc(c.others, time.Time.Compare) // two paths, almost in order
+	// The two paths leave the times slightly out of order.
+	slices.SortFunc(c.peerHeartbeats, time.Time.Compare)
 	age := time.Hour
-	for b, sent := range c.sent {
+	for b, sent := range c.sentAt {
 		if sent.After(t) || t.Sub(sent) >= age {
 			continue
 		}
-		if at, ok := c.acked[b]; ok && !at.After(t) || !c.silence(sent).After(t) {
+		if at, ok := c.grantedAt[b]; ok && !at.After(t) || !c.grantNeedlessFrom(sent).After(t) {
 			age = t.Sub(sent)
 		}
 	}
 	return age
 }
 
-// silence returns from when on a heartbeat sent at t needs nobody's grant: none
-// of the others was heard for an interval, as when all are held up at once. Two
-// ticks without a heartbeat, and who keeps its share does not wait for an answer
-// (membership, Slow machines); two ticks are at least about an interval apart.
-func (c *capture) silence(t time.Time) time.Time {
-	i, _ := slices.BinarySearchFunc(c.others, t, time.Time.Compare)
+// grantNeedlessFrom returns the time from which a heartbeat sent at t needs no grant, because
+// no other director was heard for an interval. That happens when all stall at once. A director
+// that keeps its share stops waiting for a peer's answer after two ticks without its heartbeat
+// (membership, Slow machines), and two ticks are at least about an interval apart.
+func (c *capture) grantNeedlessFrom(t time.Time) time.Time {
+	i, _ := slices.BinarySearchFunc(c.peerHeartbeats, t, time.Time.Compare)
 	last := time.Time{}
 	if i > 0 {
-		last = c.others[i-1]
+		last = c.peerHeartbeats[i-1]
 	}
-	for _, next := range c.others[i:] {
+	for _, next := range c.peerHeartbeats[i:] {
 		if next.Sub(last) > pace.lease/6 {
 			break
 		}
@@ -216,10 +219,10 @@ func (c *capture) silence(t time.Time) time.Time {
 	return t
 }
 
-// lost returns how many frames the kernel had no room for.
-func (c *capture) lost() int {
+// missedFrames returns how many frames the kernel had no room for.
+func (c *capture) missedFrames() int {
 	_ = c.raw.Control(func(fd uintptr) {
-		// Asked for, they are counted anew (packet(7)).
+		// Reading the counters resets them (packet(7)).
 		if st, err := unix.GetsockoptTpacketStats(int(fd), unix.SOL_PACKET, unix.PACKET_STATISTICS); err == nil {
 			c.missed += int(st.Drops)
 		}
@@ -232,7 +235,7 @@ func (c *capture) sentAge(t time.Time) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	age := time.Hour
-	for _, sent := range c.sent {
+	for _, sent := range c.sentAt {
 		if !sent.After(t) {
 			age = min(age, t.Sub(sent))
 		}
@@ -240,15 +243,15 @@ func (c *capture) sentAge(t time.Time) time.Duration {
 	return age
 }
 
-// record returns some of what passes from now on, sealed as it is.
-func (c *capture) record(n int) [][]byte {
+// collectSealed returns the next n messages that pass, still sealed.
+func (c *capture) collectSealed(n int) [][]byte {
 	c.mu.Lock()
-	c.keep, c.kept = n, nil
+	c.keepCount, c.sealedMessages = n, nil
 	c.mu.Unlock()
 	for {
 		time.Sleep(pace.lease / 6)
 		c.mu.Lock()
-		kept := c.kept
+		kept := c.sealedMessages
 		c.mu.Unlock()
 		if len(kept) == n {
 			return kept
@@ -256,17 +259,17 @@ func (c *capture) record(n int) [][]byte {
 	}
 }
 
-// forget drops what is older than t: nothing accepted from now on can have
-// been granted then.
-func (c *capture) forget(t time.Time) {
+// forgetBefore drops the records before t. They must be too old to justify any packet from now
+// on.
+func (c *capture) forgetBefore(t time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for b, at := range c.sent {
+	for b, at := range c.sentAt {
 		if at.Before(t) {
-			delete(c.sent, b)
-			delete(c.acked, b)
+			delete(c.sentAt, b)
+			delete(c.grantedAt, b)
 			delete(c.leases, b)
 		}
 	}
-	c.others = slices.DeleteFunc(c.others, t.After)
+	c.peerHeartbeats = slices.DeleteFunc(c.peerHeartbeats, t.After)
 }

@@ -17,9 +17,9 @@ import (
 
 func drainCommand(f *cli.Flags) *cobra.Command {
 	return &cobra.Command{
-		Use: "drain [DIRECTOR]", Short: "Move a director's share to the others, and wait until it has moved", Args: oneDirector,
+		Use: "drain [DIRECTOR]", Short: "Move a director's share to the others, and wait until it has moved", Args: atMostOneDirector,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			t, err := findTarget(cmd.Context(), f, args)
+			t, err := resolveTarget(cmd.Context(), f, args)
 			if err != nil {
 				return err
 			}
@@ -37,7 +37,7 @@ func drainCommand(f *cli.Flags) *cobra.Command {
 			} else if err != nil {
 				return err
 			}
-			return confirm(cmd, fmt.Sprintf("%v is drained until '%s' or a restart", t, undo))
+			return printResult(cmd, fmt.Sprintf("%v is drained until '%s' or a restart", t, undo))
 		},
 	}
 }
@@ -52,13 +52,13 @@ func (t target) drainProgress(ctx context.Context) string {
 
 func undrainCommand(f *cli.Flags) *cobra.Command {
 	return &cobra.Command{
-		Use: "undrain [DIRECTOR]", Short: "End a drain and take a share again", Args: oneDirector,
+		Use: "undrain [DIRECTOR]", Short: "End a drain and take a share again", Args: atMostOneDirector,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			t, err := post(cmd, f, args, struct{}{})
+			t, err := postCommand(cmd, f, args, struct{}{})
 			if err != nil {
 				return err
 			}
-			return confirm(cmd, fmt.Sprintf("%v may take a share again%s", t, t.ifFrozen(cmd.Context())))
+			return printResult(cmd, fmt.Sprintf("%v may take a share again%s", t, t.freezeRemark(cmd.Context())))
 		},
 	}
 }
@@ -68,10 +68,10 @@ func freezeCommand(f *cli.Flags, use, short, result string) *cobra.Command {
 	return &cobra.Command{
 		Use: use, Short: short, Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if _, err := post(cmd, f, nil, struct{}{}); err != nil {
+			if _, err := postCommand(cmd, f, nil, struct{}{}); err != nil {
 				return err
 			}
-			return confirm(cmd, result)
+			return printResult(cmd, result)
 		},
 	}
 }
@@ -91,35 +91,35 @@ func weightCommand(f *cli.Flags) *cobra.Command {
 			if err != nil || n < 1 || n > partition.MaxWeight {
 				return config.Invalidf("weight %q: use 1 to %d as the last argument; 'saru drain' gives the share away", args[last], partition.MaxWeight)
 			}
-			t, err := post(cmd, f, args[:last], api.Weight{Weight: n})
+			t, err := postCommand(cmd, f, args[:last], api.Weight{Weight: n})
 			if err != nil {
 				return err
 			}
-			return confirm(cmd, fmt.Sprintf("%v has weight %d%s", t, n, t.ifFrozen(cmd.Context())))
+			return printResult(cmd, fmt.Sprintf("%v has weight %d%s", t, n, t.freezeRemark(cmd.Context())))
 		},
 	}
 }
 
-// post sends the request of cmd's name to the director that args name.
-func post(cmd *cobra.Command, f *cli.Flags, args []string, body any) (target, error) {
+// postCommand sends the command with cmd's name to the director that args name, or to the local one.
+func postCommand(cmd *cobra.Command, f *cli.Flags, args []string, body any) (target, error) {
 	ctx, cancel := context.WithTimeout(cmd.Context(), cli.RequestTimeout)
 	defer cancel()
-	t, err := findTarget(ctx, f, args)
+	t, err := resolveTarget(ctx, f, args)
 	if err != nil {
 		return t, err
 	}
 	return t, t.Command(ctx, t.name, cmd.Name(), body)
 }
 
-// ifFrozen returns a remark for a change that a freeze delays, or "".
-func (t target) ifFrozen(ctx context.Context) string {
+// freezeRemark returns a remark for a change that a freeze delays, or "".
+func (t target) freezeRemark(ctx context.Context) string {
 	if st, err := t.Status(ctx, ""); err == nil && st.Frozen {
 		return "; no bucket moves until 'saru unfreeze'"
 	}
 	return ""
 }
 
-func confirm(cmd *cobra.Command, result string) error {
+func printResult(cmd *cobra.Command, result string) error {
 	_, err := fmt.Fprintln(cmd.OutOrStdout(), printable.Text(result))
 	return err
 }

@@ -10,7 +10,7 @@ import (
 	"saru/internal/saru/api"
 )
 
-// clientsOf returns what a director's status says of clients at another.
+// clientsOf returns n's view of whether clients are answered through the named director.
 func (n *node) clientsOf(name string) (c api.ClientsStatus) {
 	st, err := n.status()
 	if err != nil {
@@ -23,33 +23,34 @@ func (n *node) clientsOf(name string) (c api.ClientsStatus) {
 	return st.Members[i].Clients
 }
 
-// everywhere waits until all directors say so of clients at one.
-func (l *lab) everywhere(what, name string, is func(c api.ClientsStatus) bool) {
+// awaitClientsStatus waits until every director's view of the named director satisfies a
+// condition.
+func (l *lab) awaitClientsStatus(what, name string, is func(c api.ClientsStatus) bool) {
 	l.Helper()
-	l.until(what, func(map[string]int) bool {
+	l.awaitBuckets(what, func(map[string]int) bool {
 		return !slices.ContainsFunc(l.nodes, func(n *node) bool { return !is(n.clientsOf(name)) })
 	})
 }
 
-func answered(c api.ClientsStatus) bool {
+func isAnswered(c api.ClientsStatus) bool {
 	return (c.View == "answered" || c.View == "reached") && !c.Fails
 }
-func fails(c api.ClientsStatus) bool { return c.View == "not answered" && c.Fails }
+func isFailing(c api.ClientsStatus) bool { return c.View == "not answered" && c.Fails }
 
-// watched waits until all directors try each other in every way.
-func (l *lab) watched() {
+// awaitProbing waits until all directors probe each other, with every kind of probe.
+func (l *lab) awaitProbing() {
 	l.Helper()
 	for _, n := range l.nodes {
-		l.everywhere("clients are answered through "+n.name, n.name, answered)
+		l.awaitClientsStatus("clients are answered through "+n.name, n.name, isAnswered)
 	}
-	l.until("directors reset what belongs to no connection", func(map[string]int) bool {
+	l.awaitBuckets("directors reset what belongs to no connection", func(map[string]int) bool {
 		return !slices.ContainsFunc(l.nodes, func(n *node) bool { st, err := n.status(); return err != nil || st.Probes["reset"] == 0 })
 	})
 }
 
-// deny has a firewall of the operator's drop what comes to the virtual address, all or
-// some.
-func (n *node) deny(what string) {
+// blockVIP adds a firewall rule that drops the packets to the virtual address that match an
+// nft expression, or all of them.
+func (n *node) blockVIP(what string) {
 	n.Helper()
 	for _, command := range []string{
 		"add table inet operator", "add chain inet operator in { type filter hook input priority 0 ; }",
@@ -59,41 +60,41 @@ func (n *node) deny(what string) {
 	}
 }
 
-func (n *node) allow() {
+func (n *node) unblockVIP() {
 	n.Helper()
 	n.lab.run(n.ns, "nft delete table inet operator")
 }
 
-// A director that keeps its share while its clients get nothing is named by all, and
-// so is its return; the others stay answered.
-func TestClientsGetNothing(t *testing.T) {
+// A director keeps its share while its clients get no answer. All directors report that fault,
+// and later its end. Clients are answered through the others all the time.
+func TestDirectorThatFailsClientsIsReported(t *testing.T) {
 	for _, mode := range []string{"flood", "forward"} {
 		t.Run(mode, func(t *testing.T) {
 			if testing.Short() && mode == "forward" {
 				t.Skip("takes 20 s")
 			}
 			l := newLab(t, 3, "")
-			l.edit("[share]", fmt.Sprintf("[share]\nprobe = \"show\"\nprobe_ports = [80]\nmode = %q", mode))
-			servers := l.greet("tcp4", ":80")
+			l.editConfig("[share]", fmt.Sprintf("[share]\nprobe = \"show\"\nprobe_ports = [80]\nmode = %q", mode))
+			servers := l.startNameServers("tcp4", ":80")
 			defer servers.close()
 			l.start()
-			l.watched()
+			l.awaitProbing()
 			bad := l.nodes[1]
-			bad.deny("")
-			l.everywhere("all name it", bad.name, fails)
+			bad.blockVIP("")
+			l.awaitClientsStatus("all name it", bad.name, isFailing)
 			out, err := l.nodes[0].saru("status")
 			l.must(err)
 			if want := "clients get NOTHING through d2\n"; !strings.Contains(out, want) {
 				t.Errorf("%q is not in\n%s", want, out)
 			}
 			for _, n := range []*node{l.nodes[0], l.nodes[2]} {
-				if c := l.nodes[0].clientsOf(n.name); !answered(c) {
+				if c := l.nodes[0].clientsOf(n.name); !isAnswered(c) {
 					t.Errorf("of %s it says %+v", n.name, c)
 				}
 			}
-			l.until("none has moved", l.shared(3))
-			bad.allow()
-			l.everywhere("all say that it is back", bad.name, answered)
+			l.awaitBuckets("none has moved", l.sharedBy(3))
+			bad.unblockVIP()
+			l.awaitClientsStatus("all say that it is back", bad.name, isAnswered)
 			out, err = l.nodes[2].saru("events")
 			l.must(err)
 			for _, want := range []string{"clients get nothing through d2: connections from d1 and d3 are not answered there", "clients are answered through d2 again"} {
@@ -110,10 +111,10 @@ func TestClientsGetNothing(t *testing.T) {
 	}
 }
 
-// apart gives the directors a network of their own, beside the clients'.
-func (l *lab) apart() {
+// addClusterNetwork gives the directors a network of their own for gossip and heartbeats.
+func (l *lab) addClusterNetwork() {
 	l.Helper()
-	l.bridge("br1")
+	l.addBridge("br1")
 	for i, n := range l.nodes {
 		l.plugInside(n.ns, "eth1", n.name+"-in", fmt.Sprintf("192.168.6.%d", i+2))
 		b, err := os.ReadFile(n.conf)
@@ -121,5 +122,5 @@ func (l *lab) apart() {
 		text := strings.Replace(string(b), fmt.Sprintf("bind = %q", n.addr), fmt.Sprintf("bind = \"192.168.6.%d\"", i+2), 1)
 		l.must(os.WriteFile(n.conf, []byte(text), 0o600))
 	}
-	l.edit(`join = ["10.9.0.2", "10.9.0.3", "10.9.0.4"]`, `join = ["192.168.6.2", "192.168.6.3"]`)
+	l.editConfig(`join = ["10.9.0.2", "10.9.0.3", "10.9.0.4"]`, `join = ["192.168.6.2", "192.168.6.3"]`)
 }

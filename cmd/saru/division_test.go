@@ -12,16 +12,16 @@ import (
 
 // A new division closes the share beside a director of 0.1.0, but not beside one of 0.2.0, nor
 // after the upgrade. A released director can still join afterwards.
-func TestDivisionBesideAReleasedDirector(t *testing.T) {
+func TestDivisionChangesBesideReleasedDirector(t *testing.T) {
 	need.IPVS(t, need.Cluster)
 	need.Long(t)
-	released.ForEach(t, divisionBesideReleased)
+	released.ForEach(t, testDivisionBesideReleased)
 }
 
-func divisionBesideReleased(t *testing.T, r released.Release) {
+func testDivisionBesideReleased(t *testing.T, r released.Release) {
 	old := released.Binaries(t, r).Saru
 	l := newLab(t, 3, "")
-	l.edit(`target = "local"`, `target = "ipvs"`)
+	l.editConfig(`target = "local"`, `target = "ipvs"`)
 	d1, d3 := l.nodes[0], l.nodes[2]
 	services := 0
 	addService := func() {
@@ -32,7 +32,9 @@ func divisionBesideReleased(t *testing.T, r released.Release) {
 		}
 	}
 	seen := 0
-	divided := func(when string) (news string) { // returns d1's events since the last call
+	// divided waits until all directors have the new division, and returns d1's events since
+	// the last call.
+	divided := func(when string) (news string) {
 		t.Helper()
 		l.eventually(when, func() string {
 			for _, n := range l.nodes {
@@ -42,7 +44,7 @@ func divisionBesideReleased(t *testing.T, r released.Release) {
 			}
 			return ""
 		})
-		l.until(when, l.shared(3))
+		l.awaitBuckets(when, l.sharedBy(3))
 		events, err := d1.saru("events")
 		l.must(err)
 		news, seen = events[seen:], len(events)

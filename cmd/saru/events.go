@@ -1,20 +1,28 @@
 package main
 
 import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
 	"github.com/spf13/cobra"
 
 	"saru/internal/cli"
 	"saru/internal/eventlog"
+	"saru/internal/printable"
 	"saru/internal/saru/api"
+	"saru/internal/task"
 )
 
 func eventsCommand(f *cli.Flags) *cobra.Command {
 	var asJSON, follow, all bool
 	cmd := &cobra.Command{
 		Use: "events [DIRECTOR]", Short: "List the last 1,000 changes of states, masters and shares, with their causes",
-		Args: oneDirector,
+		Args: atMostOneDirector,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			t, err := findTarget(cmd.Context(), f, args)
+			t, err := resolveTarget(cmd.Context(), f, args)
 			if err != nil {
 				return err
 			}
@@ -28,4 +36,45 @@ func eventsCommand(f *cli.Flags) *cobra.Command {
 	cmd.Flags().BoolVar(&follow, "follow", false, "keep printing new events")
 	cmd.Flags().BoolVar(&all, "all", false, "merge the events of all directors")
 	return cmd
+}
+
+// printFeed prints the events of a feed. Without follow, a director that does not answer is an
+// error. With follow even the local director may restart, once it has answered.
+func printFeed(cmd *cobra.Command, feed *api.Feed, follow, asJSON bool) error {
+	ctx := cmd.Context()
+	down := false
+	for pause := time.Duration(0); task.Pause(ctx, pause); pause = time.Second {
+		events, missing, err := feed.Next(ctx)
+		if ctx.Err() != nil {
+			break
+		}
+		wasDown := down
+		if down = err != nil && pause > 0; down {
+			if !wasDown {
+				missing = []error{err}
+			}
+			err = nil
+		}
+		for i := 0; i < len(events) && err == nil; i++ {
+			err = printDirectorEvent(cmd.OutOrStdout(), events[i], asJSON)
+		}
+		if err != nil || !follow {
+			return errors.Join(append(missing, err)...)
+		}
+		for _, err := range missing {
+			fmt.Fprintln(cmd.ErrOrStderr(), "saru:", printable.Text(err.Error()))
+		}
+	}
+	return nil
+}
+
+func printDirectorEvent(w io.Writer, e api.Event, asJSON bool) error {
+	if asJSON {
+		return json.NewEncoder(w).Encode(e)
+	}
+	if e.Share != 0 {
+		e.Text = fmt.Sprintf("share %d: %s", e.Share, e.Text)
+	}
+	e.Text = "[" + e.Director + "] " + e.Text
+	return cli.PrintResponse(w, &e, false)
 }

@@ -34,7 +34,7 @@ the protocol has ports, and none where it has not.`,
 			if _, err := partition.ParseFlow(args[0], args[1], args[2]); err != nil {
 				return config.Invalidf("%v", err)
 			}
-			c, err := client(f)
+			c, err := controlClient(f)
 			if err != nil {
 				return err
 			}
@@ -45,6 +45,29 @@ the protocol has ports, and none where it has not.`,
 				return err
 			}
 			return cli.PrintResponse(cmd.OutOrStdout(), &e, asJSON)
+		},
+	}
+	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
+	return cmd
+}
+
+// bucketsCommand returns 'saru buckets'.
+func bucketsCommand(f *cli.Flags) *cobra.Command {
+	var asJSON bool
+	cmd := &cobra.Command{
+		Use: "buckets", Short: "List each bucket's owner, and its packets accepted and dropped here", Args: cli.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			c, err := controlClient(f)
+			if err != nil {
+				return err
+			}
+			ctx, cancel := context.WithTimeout(cmd.Context(), cli.RequestTimeout)
+			defer cancel()
+			var b api.Buckets
+			if err := c.Get(ctx, "/buckets", &b); err != nil {
+				return err
+			}
+			return cli.PrintResponse(cmd.OutOrStdout(), &b, asJSON)
 		},
 	}
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")

@@ -13,12 +13,12 @@ import (
 	"saru/test/datagrams"
 )
 
-// firewalld, the program itself, starts beside saru, is reloaded and leaves: its
-// rules come and go in tables of its own, and the share goes on. While firewalld
-// loads its rules anew it drops, by a table that it makes for that time, all
-// that belongs to no known connection, and these datagrams, which nobody answers,
-// belong to none. So every datagram is admitted, and what is lost, is lost then.
-func TestFirewalld(t *testing.T) {
+// The real firewalld starts beside saru, is reloaded and exits. Its rules come and go in
+// tables of its own, and the share is served all the time. While firewalld loads its rules, a
+// temporary table drops every packet that belongs to no known connection. That includes these
+// datagrams, since nobody answers them. So saru must admit every datagram, and datagrams may
+// be lost only during the loading.
+func TestFirewalldDoesNotDisturbShare(t *testing.T) {
 	for _, program := range []string{"firewalld", "firewall-cmd", "firewall-offline-cmd", "dbus-daemon"} {
 		if _, err := exec.LookPath(program); err != nil {
 			t.Skip(err)
@@ -26,14 +26,14 @@ func TestFirewalld(t *testing.T) {
 	}
 	l := newLab(t, 2, "")
 	l.start()
-	before := l.admitted()
-	stop := l.traffic()
+	before := l.admittedPackets()
+	stop := l.startTraffic()
 	defer stop()
 	d1 := l.nodes[0]
 	closed := d1.watchTable("firewalld_policy_drop")
 	config, bus := filepath.Join(l.dir, "firewalld"), "unix:path="+filepath.Join(l.dir, "bus")
 	l.must(os.Mkdir(config, 0o755))
-	for _, port := range []string{fmt.Sprintf("%d/udp", service), "7946/tcp", "7946/udp", "7947/udp"} {
+	for _, port := range []string{fmt.Sprintf("%d/udp", servicePort), "7946/tcp", "7946/udp", "7947/udp"} {
 		out, err := exec.Command("firewall-offline-cmd", "--system-config", config, "--zone=public", "--add-port="+port).CombinedOutput()
 		if err != nil {
 			t.Fatalf("firewall-offline-cmd: %v: %s", err, out)
@@ -42,9 +42,10 @@ func TestFirewalld(t *testing.T) {
 	daemon := func(args ...string) *exec.Cmd {
 		cmd := exec.Command(args[0], args[1:]...)
 		cmd.Env = append(os.Environ(), "DBUS_SYSTEM_BUS_ADDRESS="+bus)
-		l.must(in(d1.ns, cmd.Start))
+		l.must(inNamespace(d1.ns, cmd.Start))
 		t.Cleanup(func() {
-			_ = cmd.Process.Kill() // it may have ended
+			// The process may have ended already.
+			_ = cmd.Process.Kill()
 			_ = cmd.Wait()
 		})
 		return cmd
@@ -70,34 +71,36 @@ func TestFirewalld(t *testing.T) {
 		l.must(ask(how))
 	}
 	l.must(firewalld.Process.Signal(os.Interrupt))
-	_ = firewalld.Wait() // how it ends is its own business
-	l.until("two share still", l.shared(2))
-	whole := l.report("firewalld", mark)
+	// Its exit status does not matter.
+	_ = firewalld.Wait()
+	l.awaitBuckets("two share still", l.sharedBy(2))
+	whole := l.logTraffic("firewalld", mark)
 	stop()
 	var during datagrams.Summary
 	spans := closed()
 	for _, c := range spans {
-		const late = 50 * time.Millisecond // that the monitor may be
-		s := l.seen.Between(c[0].Add(-late), c[1].Add(late))
+		// late is by how much 'nft monitor' may be late.
+		const late = 50 * time.Millisecond
+		s := l.ledger.Between(c[0].Add(-late), c[1].Add(late))
 		during.Sent, during.Lost = during.Sent+s.Sent, during.Lost+s.Lost
 	}
-	sent, _ := l.seen.Counts()
+	sent, _ := l.ledger.Counts()
 	t.Logf("firewalld closed %d times; %d of %d datagrams were lost meanwhile, %d of %d at other times; %d of %d were admitted",
-		len(spans), during.Lost, during.Sent, whole.Lost-during.Lost, whole.Sent-during.Sent, l.admitted()-before, sent)
+		len(spans), during.Lost, during.Sent, whole.Lost-during.Lost, whole.Sent-during.Sent, l.admittedPackets()-before, sent)
 	if other := whole.Lost - during.Lost; whole.By["d1"] == 0 || other > whole.Sent/200 {
 		t.Errorf("%d of %d datagrams lost while firewalld was not loading rules, accepted by %v", other, whole.Sent-during.Sent, whole.By)
 	}
-	if refused := sent - int(l.admitted()-before); refused > sent/200 {
+	if refused := sent - int(l.admittedPackets()-before); refused > sent/200 {
 		t.Errorf("%d of %d datagrams were not admitted", refused, sent)
 	}
 	if st, err := d1.status(); err != nil || st.Filter.Resets > 0 || !st.Filter.Intact {
 		t.Errorf("firewalld touched the table: %+v, %v", st.Filter, err)
 	}
-	l.neverTwice()
+	l.checkNoDuplicates()
 }
 
-// admitted returns how many packets the directors' filters have let in.
-func (l *lab) admitted() (n uint64) {
+// admittedPackets returns how many packets the directors' filters have admitted.
+func (l *lab) admittedPackets() (n uint64) {
 	l.Helper()
 	for _, d := range l.nodes {
 		st, err := d.status()
@@ -107,14 +110,14 @@ func (l *lab) admitted() (n uint64) {
 	return n
 }
 
-// watchTable notes from when to when n's kernel has a table of family inet,
-// until what it returns is called.
+// watchTable records the periods in which n's kernel has the named table of family inet. The
+// returned function ends the watch, and returns the periods.
 func (n *node) watchTable(name string) (spans func() [][2]time.Time) {
 	n.Helper()
 	cmd := exec.Command("nft", "monitor", "tables")
 	out, err := cmd.StdoutPipe()
 	n.must(err)
-	n.must(in(n.ns, cmd.Start))
+	n.must(inNamespace(n.ns, cmd.Start))
 	done := make(chan struct{})
 	var all [][2]time.Time
 	go func() {
@@ -132,7 +135,8 @@ func (n *node) watchTable(name string) (spans func() [][2]time.Time) {
 	end := sync.OnceFunc(func() {
 		_ = cmd.Process.Kill()
 		<-done
-		_ = cmd.Wait() // killed
+		// The process was killed, so an error is expected.
+		_ = cmd.Wait()
 	})
 	n.Cleanup(end)
 	return func() [][2]time.Time {

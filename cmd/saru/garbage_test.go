@@ -13,17 +13,17 @@ import (
 	"saru/membership"
 )
 
-// Whatever comes to the heartbeats' port and as frames to the shared MAC, as
-// fast as a host can send it, changes nothing and is counted by its reason.
-func TestGarbage(t *testing.T) {
+// Invalid messages arrive at the heartbeats' port and at the shared MAC, as fast as a host can
+// send them. They change nothing, and are counted by reason.
+func TestInvalidHeartbeatsAreCountedAndIgnored(t *testing.T) {
 	l := newLab(t, 3, "")
 	l.start()
-	stop := l.traffic()
+	stop := l.startTraffic()
 	defer stop()
-	recorded := l.nodes[1].capture().record(100)
+	recorded := l.nodes[1].startCapture().collectSealed(100)
 	bad := l.newNS()
 	l.plug(bad, "br0", "bad", "10.9.0.66")
-	salvo := l.garbage(recorded)
+	salvo := l.invalidMessages(recorded)
 
 	type facts struct {
 		epoch                     uint64
@@ -43,9 +43,9 @@ func TestGarbage(t *testing.T) {
 		before, counted = append(before, f), append(counted, drops)
 	}
 	mark, sent := time.Now(), 0
-	l.must(in(bad, func() (err error) { sent, err = l.shoot(salvo, 3*time.Second); return err }))
+	l.must(inNamespace(bad, func() (err error) { sent, err = l.floodDirectors(salvo, 3*time.Second); return err }))
 	t.Logf("%d messages in %v", sent, time.Since(mark).Round(time.Millisecond))
-	l.seamless("garbage", mark)
+	l.checkSeamless("garbage", mark)
 	for i, n := range l.nodes {
 		after, drops := look(n)
 		if after != before[i] {
@@ -61,12 +61,12 @@ func TestGarbage(t *testing.T) {
 		}
 	}
 	stop()
-	l.neverTwice()
+	l.checkNoDuplicates()
 }
 
-// garbage returns messages of every kind that is no good, made of some that
-// were.
-func (l *lab) garbage(good [][]byte) (all [][]byte) {
+// invalidMessages returns invalid messages of every kind, some of them made from the valid
+// messages in good.
+func (l *lab) invalidMessages(good [][]byte) (all [][]byte) {
 	r := rand.New(rand.NewPCG(1, 2))
 	noise := func(n int) []byte {
 		b := make([]byte, n)
@@ -88,19 +88,21 @@ func (l *lab) garbage(good [][]byte) (all [][]byte) {
 	old := fetch.Append(nil)
 	old[1] = 1
 	lies := fetch.Append(nil)
-	lies[0] = 99 // of no type that there is
+	// No message has this type.
+	lies[0] = 99
 	for _, g := range good {
 		forged := append([]byte(nil), g...)
-		forged[20] ^= 1 // of its sequence: not one that was seen
+		// The changed sequence number has not been seen, so this is no replay.
+		forged[20] ^= 1
 		all = append(all, g, g[:len(g)/2], g[:r.IntN(20)], forged, noise(r.IntN(1400)),
 			sealed(theirs, fetch.Append(nil)), sealed(ours, noise(r.IntN(20))), sealed(ours, old), sealed(ours, lies), sealed(ours, fetch.Append(nil)[:26]))
 	}
 	return all
 }
 
-// shoot sends all to each director and to the shared MAC, over and over for so
-// long, and returns how many it sent.
-func (l *lab) shoot(all [][]byte, long time.Duration) (sent int, err error) {
+// floodDirectors sends all messages to each director and to the shared MAC, over and over for
+// the given duration. It returns how many it sent.
+func (l *lab) floodDirectors(all [][]byte, duration time.Duration) (sent int, err error) {
 	ifi, err := net.InterfaceByName("eth0")
 	if err != nil {
 		return 0, err
@@ -117,11 +119,11 @@ func (l *lab) shoot(all [][]byte, long time.Duration) (sent int, err error) {
 	defer unix.Close(raw)
 	link := &unix.SockaddrLinklayer{Ifindex: ifi.Index, Halen: 6}
 	head := append(append([]byte(nil), sharedMAC...), ifi.HardwareAddr...)
-	head = binary.BigEndian.AppendUint16(head, heartbeatType)
-	for end := time.Now().Add(long); time.Now().Before(end); {
+	head = binary.BigEndian.AppendUint16(head, heartbeatEtherType)
+	for end := time.Now().Add(duration); time.Now().Before(end); {
 		for _, b := range all {
 			for i := range l.nodes {
-				// What finds no room is lost, as anything may be.
+				// A message that finds no room is lost, which does not matter here.
 				_ = unix.Sendto(udp, b, 0, &unix.SockaddrInet4{Port: heartbeatPort, Addr: [4]byte{10, 9, 0, byte(2 + i)}})
 			}
 			_ = unix.Sendto(raw, append(head, b...), 0, link)

@@ -16,8 +16,8 @@ import (
 	"saru/internal/saru/api"
 )
 
-// Monitoring goes by the exit status, and by one line on standard output.
-func TestHealthEndsWithItsStatus(t *testing.T) {
+// Monitoring relies on the exit status, and on exactly one line on standard output.
+func TestHealthExitStatusMatchesLevel(t *testing.T) {
 	st := api.Status{
 		Cluster: "web", Node: "d1", Role: "director", State: "ready", Engine: api.EngineStatus{Realtime: true}, Filter: api.FilterStatus{Intact: true},
 		Share:   api.ShareStatus{Addresses: []string{"10.9.0.100"}, Total: 256, Buckets: 256, LeaseLeftMS: 200},
@@ -60,21 +60,21 @@ func TestHealthEndsWithItsStatus(t *testing.T) {
 	}
 }
 
-// A real cluster is healthy, then degraded by a dead director, of which the log warns, and
-// not served when the last one is dead.
-func TestHealthOfACluster(t *testing.T) {
+// A real cluster is healthy at first. It is degraded when a director dies, which the log warns
+// of, and not served when the last director is dead.
+func TestHealthFollowsDirectorFailures(t *testing.T) {
 	l := newLab(t, 2, "")
 	d1, d2 := l.nodes[0], l.nodes[1]
 	l.start()
 	var out string
-	ends := func(status int, says string) {
+	ends := func(status int, wantText string) {
 		t.Helper()
 		defer func() {
 			if t.Failed() {
 				t.Logf("the last answer: %s", out)
 			}
 		}()
-		l.until(says, func(map[string]int) bool {
+		l.awaitBuckets(wantText, func(map[string]int) bool {
 			var err error
 			var exit *exec.ExitError
 			out, err = d1.saru("health")
@@ -82,7 +82,7 @@ func TestHealthOfACluster(t *testing.T) {
 			if errors.As(err, &exit) {
 				got = exit.ExitCode()
 			}
-			return got == status && strings.Contains(out, says)
+			return got == status && strings.Contains(out, wantText)
 		})
 	}
 	ends(0, "healthy: all 256 buckets have an acceptor; 2 of 2 directors serve")

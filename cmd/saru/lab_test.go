@@ -29,35 +29,43 @@ import (
 	"saru/test/need"
 )
 
-// emulated says that this is a guest: times there are worth little.
+// emulated is true in a guest, where measured times mean little.
 var emulated = os.Getenv(guest.EnvGuest) != ""
 
-// pace is what the machine can keep up with. An emulated one stands still for
-// seconds while the real one is busy, and an answer costs it as much as a
-// hundred datagrams.
+// pace holds the times and rates that the machine can keep up with. An emulated machine stalls
+// for seconds while its host is busy, and a status query costs it as much as a hundred
+// datagrams.
 var pace = func() (p struct {
-	lease    time.Duration
-	rate     int           // datagrams a second of a client
-	look     time.Duration // between two questions
-	patience time.Duration // for what must come
-	elements int           // of a large set
+	lease time.Duration
+	// rate is how many datagrams a client sends in a second.
+	rate int
+	// pollInterval is the time between two status queries.
+	pollInterval time.Duration
+	// timeout bounds the wait for something that must happen.
+	timeout time.Duration
+	// setSize is the number of elements of a large nftables set.
+	setSize int
 },
 ) {
-	p.lease, p.rate, p.look, p.patience, p.elements = 300*time.Millisecond, 1500, 50*time.Millisecond, time.Minute, 200_000
+	p.lease, p.rate, p.pollInterval, p.timeout, p.setSize = 300*time.Millisecond, 1500, 50*time.Millisecond, time.Minute, 200_000
 	if emulated {
-		p.lease, p.rate, p.look, p.patience, p.elements = 6*time.Second, 100, time.Second, 2*time.Minute, 20_000
+		p.lease, p.rate, p.pollInterval, p.timeout, p.setSize = 6*time.Second, 100, time.Second, 2*time.Minute, 20_000
 	}
 	return p
 }()
 
+// A lab is a switch and some directors, each in a network namespace of its own.
 type lab struct {
 	*testing.T
-	dir   string
-	sw    netns.NsHandle
-	nodes []*node
-	seen  *datagrams.Ledger
+	dir string
+	// switchNS is the namespace of the switch.
+	switchNS netns.NsHandle
+	nodes    []*node
+	// ledger records which director accepted each of the clients' datagrams.
+	ledger *datagrams.Ledger
 }
 
+// A node is one director of a lab. cmd is nil while its daemon does not run.
 type node struct {
 	*lab
 	name string
@@ -68,17 +76,22 @@ type node struct {
 	log  *os.File
 	done chan error
 
-	backend kernel.Backend // under test; see useTestedBackend
+	// backend is the backend under test; see useTestedBackend.
+	backend kernel.Backend
 
-	paused  bool // by SIGSTOP: it answers nobody
-	stopped bool // so it was in this life: its ticks were late for that
+	// paused is true while SIGSTOP holds the daemon, which then answers no query.
+	paused bool
+	// wasPaused is true if SIGSTOP has held the daemon since its start, which explains late
+	// ticks.
+	wasPaused bool
 }
 
-// in runs f on a thread of its own in namespace ns.
-func in(ns netns.NsHandle, f func() error) error {
+// inNamespace runs f on a thread of its own in namespace ns.
+func inNamespace(ns netns.NsHandle, f func() error) error {
 	errs := make(chan error)
 	go func() {
-		runtime.LockOSThread() // never unlocked: the thread ends with us
+		// The thread is never unlocked, so it ends with this goroutine.
+		runtime.LockOSThread()
 		if err := netns.Set(ns); err != nil {
 			errs <- err
 			return
@@ -109,7 +122,7 @@ func (l *lab) newNS() (ns netns.NsHandle) {
 		l.must(err)
 	}
 	l.Cleanup(func() { ns.Close() })
-	l.must(in(ns, func() error {
+	l.must(inNamespace(ns, func() error {
 		lo, err := netlink.LinkByName("lo")
 		if err != nil {
 			return err
@@ -119,9 +132,9 @@ func (l *lab) newNS() (ns netns.NsHandle) {
 	return ns
 }
 
-// plug connects ns with a bridge of the switch by a veth pair, eth0 and port.
+// plug connects ns to a bridge of the switch by a veth pair, whose ends are eth0 and port.
 func (l *lab) plug(ns netns.NsHandle, bridge, port, addr string) {
-	l.must(in(l.sw, func() error {
+	l.must(inNamespace(l.switchNS, func() error {
 		veth := &netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: port}, PeerName: "eth0", PeerNamespace: netlink.NsFd(ns)}
 		if err := netlink.LinkAdd(veth); err != nil {
 			return err
@@ -132,7 +145,7 @@ func (l *lab) plug(ns netns.NsHandle, bridge, port, addr string) {
 		}
 		return errors.Join(netlink.LinkSetMaster(veth, br), netlink.LinkSetUp(veth))
 	}))
-	l.must(in(ns, func() error {
+	l.must(inNamespace(ns, func() error {
 		eth, err := netlink.LinkByName("eth0")
 		if err != nil {
 			return err
@@ -145,25 +158,27 @@ func (l *lab) plug(ns netns.NsHandle, bridge, port, addr string) {
 	}))
 }
 
-// bridge makes a bridge of the switch.
-func (l *lab) bridge(name string) {
+// addBridge adds a bridge to the switch.
+func (l *lab) addBridge(name string) {
 	l.Helper()
-	l.must(in(l.sw, func() error {
+	l.must(inNamespace(l.switchNS, func() error {
 		br := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: name}}
 		return errors.Join(netlink.LinkAdd(br), netlink.LinkSetUp(br))
 	}))
 }
 
+// newLab builds a lab whose directors have not started yet. extra is appended to their
+// configurations.
 func newLab(t *testing.T, directors int, extra string) *lab {
 	t.Helper()
 	need.Root(t)
 	need.RealTime(t, "real daemons with leases")
-	l := &lab{T: t, dir: t.TempDir(), seen: &datagrams.Ledger{Flows: ports}}
+	l := &lab{T: t, dir: t.TempDir(), ledger: &datagrams.Ledger{Flows: clientPorts}}
 	if err := nft.Probe(); err != nil {
 		t.Skip("this kernel: ", err)
 	}
-	l.sw = l.newNS()
-	l.bridge("br0")
+	l.switchNS = l.newNS()
+	l.addBridge("br0")
 	key := filepath.Join(l.dir, "key")
 	l.must(os.WriteFile(key, []byte(seal.NewKey()+"\n"), 0o600))
 	for i := range directors {
@@ -200,21 +215,21 @@ func (n *node) start() {
 	n.startWith(nil)
 }
 
-// startWith starts the daemon with more of an environment, and by another
-// program that runs what its arguments end with.
-func (n *node) startWith(env []string, by ...string) {
+// startWith starts the daemon with additional environment variables. If wrapper is given, it
+// is a command that runs the daemon's command line, which is appended to it.
+func (n *node) startWith(env []string, wrapper ...string) {
 	n.Helper()
 	n.backend = n.useTestedBackend()
 	exe, err := os.Executable()
 	n.must(err)
 	n.log, err = os.OpenFile(n.conf+".log", os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	n.must(err)
-	argv := append(by, exe, "--config", n.conf, "--log_facility", "-")
+	argv := append(wrapper, exe, "--config", n.conf, "--log_facility", "-")
 	n.cmd = exec.Command(argv[0], argv[1:]...)
-	n.cmd.Env = append(append(os.Environ(), runMain+"=1"), env...)
+	n.cmd.Env = append(append(os.Environ(), runMainEnv+"=1"), env...)
 	n.cmd.Stderr, n.cmd.Stdout = n.log, n.log
-	n.must(in(n.ns, n.cmd.Start))
-	n.done, n.paused, n.stopped = make(chan error, 1), false, false
+	n.must(inNamespace(n.ns, n.cmd.Start))
+	n.done, n.paused, n.wasPaused = make(chan error, 1), false, false
 	go func(cmd *exec.Cmd, done chan error) { done <- cmd.Wait() }(n.cmd, n.done)
 }
 
@@ -227,7 +242,7 @@ func (n *node) wait() int {
 		code := n.cmd.ProcessState.ExitCode()
 		n.cmd = nil
 		return code
-	case <-time.After(pace.patience / 2):
+	case <-time.After(pace.timeout / 2):
 		n.Fatalf("%s did not end", n.name)
 		return -1
 	}
@@ -250,15 +265,15 @@ func (n *node) saru(args ...string) (string, error) {
 	exe, err := os.Executable()
 	n.must(err)
 	cmd := exec.Command(exe, append(args, "--config", n.conf)...)
-	cmd.Env = append(os.Environ(), runMain+"=1")
+	cmd.Env = append(os.Environ(), runMainEnv+"=1")
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
-	err = in(n.ns, cmd.Run)
+	err = inNamespace(n.ns, cmd.Run)
 	return out.String(), err
 }
 
-// status asks the daemon's socket, as 'saru status --json' does: a process for
-// each question would take the processor from the daemons.
+// status queries the daemon's socket, as 'saru status --json' does. A process for each query
+// would take processor time from the daemons.
 func (n *node) status() (*api.Status, error) {
 	ctx, cancel := context.WithTimeout(n.Context(), cli.RequestTimeout)
 	defer cancel()
@@ -266,50 +281,10 @@ func (n *node) status() (*api.Status, error) {
 	return &st, control.NewClient(n.dir+"/"+n.name+".sock").Get(ctx, "/status", &st)
 }
 
-// until waits until the directors' shares are as f wants them.
-func (l *lab) until(what string, f func(open map[string]int) bool) {
+// checkKernelIsClean checks that saru has left no table and no virtual address on n.
+func (l *lab) checkKernelIsClean(n *node) {
 	l.Helper()
-	start := time.Now()
-	var open map[string]int
-	for time.Since(start) < pace.patience {
-		open = map[string]int{}
-		for _, n := range l.nodes {
-			if n.cmd == nil || n.paused {
-				continue
-			}
-			if st, err := n.status(); err == nil && (st.State == "ready" || st.State == "degraded") {
-				open[n.name] = st.Share.Buckets
-				if n.backend != "" && st.Share.Buckets > 0 {
-					l.must(n.backend.InUse(st.Filter.Backend, st.Filter.XDP))
-				}
-			}
-		}
-		if f(open) {
-			l.Logf("%s after %v: %v", what, time.Since(start).Round(10*time.Millisecond), open)
-			return
-		}
-		time.Sleep(pace.look)
-	}
-	l.Fatalf("not %s: %v", what, open)
-}
-
-func (l *lab) shared(k int) func(map[string]int) bool {
-	return func(open map[string]int) bool {
-		sum := 0
-		for _, b := range open {
-			if b == 0 {
-				return false
-			}
-			sum += b
-		}
-		return len(open) == k && sum == 256
-	}
-}
-
-// clean asserts that nothing of ours is left in n's kernel.
-func (l *lab) clean(n *node) {
-	l.Helper()
-	l.must(in(n.ns, func() error {
+	l.must(inNamespace(n.ns, func() error {
 		out, err := exec.Command("nft", "list", "tables").CombinedOutput()
 		if err != nil || strings.Contains(string(out), "saru") {
 			l.Errorf("tables left: %s %v", out, err)
@@ -330,7 +305,7 @@ func (l *lab) clean(n *node) {
 
 // setLink takes a director's port of the switch down or up.
 func (n *node) setLink(up bool) {
-	n.must(in(n.sw, func() error {
+	n.must(inNamespace(n.switchNS, func() error {
 		port, err := netlink.LinkByName(n.name)
 		if err != nil {
 			return err
@@ -348,5 +323,143 @@ func (l *lab) start() {
 	for _, n := range l.nodes {
 		n.start()
 	}
-	l.until("all share", l.shared(len(l.nodes)))
+	l.awaitBuckets("all share", l.sharedBy(len(l.nodes)))
+}
+
+// editConfig replaces the first occurrence of old in every director's configuration.
+func (l *lab) editConfig(old, text string) {
+	l.Helper()
+	for _, n := range l.nodes {
+		b, err := os.ReadFile(n.conf)
+		l.must(err)
+		conf := withoutTestedBackend(b)
+		if !strings.Contains(conf, old) {
+			l.Fatalf("%q is not in the configuration", old)
+		}
+		l.must(os.WriteFile(n.conf, []byte(strings.Replace(conf, old, text, 1)), 0o600))
+	}
+}
+
+// run runs a command in a namespace.
+func (l *lab) run(ns netns.NsHandle, command string) string {
+	l.Helper()
+	var out []byte
+	l.must(inNamespace(ns, func() (err error) {
+		args := strings.Fields(command)
+		if out, err = exec.Command(args[0], args[1:]...).CombinedOutput(); err != nil {
+			return fmt.Errorf("%s: %w: %s", command, err, out)
+		}
+		return nil
+	}))
+	return string(out)
+}
+
+// editOwnConfig changes the configuration of this node alone.
+func (n *node) editOwnConfig(old, text string) {
+	n.Helper()
+	(&lab{T: n.T, nodes: []*node{n}}).editConfig(old, text)
+}
+
+// exec runs a command in the director's namespace.
+func (n *node) exec(args ...string) {
+	n.Helper()
+	n.must(inNamespace(n.ns, func() error {
+		out, err := exec.Command(args[0], args[1:]...).CombinedOutput()
+		if err != nil {
+			return fmt.Errorf("%v: %w: %.500s", args, err, out)
+		}
+		return nil
+	}))
+}
+
+// sh runs a script on the director. It stops at the first command that fails.
+func (n *node) sh(script string) error {
+	return inNamespace(n.ns, func() error {
+		if out, err := exec.Command("sh", "-ec", script).CombinedOutput(); err != nil {
+			return fmt.Errorf("%s: %w: %s", script, err, out)
+		}
+		return nil
+	})
+}
+
+// goUntilCleanup runs f in a goroutine. At the end of the test it calls stop, and waits for f.
+func (l *lab) goUntilCleanup(stop, f func()) {
+	done := make(chan struct{})
+	l.Cleanup(func() { stop(); <-done })
+	go func() { defer close(done); f() }()
+}
+
+// signal sends a signal to the daemon.
+func (n *node) signal(s syscall.Signal) {
+	n.Helper()
+	// The signal may cause a reload.
+	n.useTestedBackend()
+	n.paused = s == syscall.SIGSTOP
+	n.wasPaused = n.wasPaused || n.paused
+	n.must(n.cmd.Process.Signal(s))
+}
+
+// command runs a subcommand of saru. Its error includes the output.
+func (n *node) command(args ...string) error {
+	if out, err := n.saru(args...); err != nil {
+		return fmt.Errorf("%v: %w: %s", args, err, out)
+	}
+	return nil
+}
+
+// kill ends a director's daemon at once.
+func (n *node) kill() {
+	n.Helper()
+	n.signal(syscall.SIGKILL)
+	n.wait()
+}
+
+// stopCleanly stops a director's daemon by SIGTERM, and checks that it leaves nothing behind.
+func (l *lab) stopCleanly(n *node) {
+	l.Helper()
+	n.signal(syscall.SIGTERM)
+	if code := n.wait(); code != 0 {
+		l.Errorf("exit status %d after SIGTERM", code)
+	}
+	l.checkKernelIsClean(n)
+}
+
+// drain runs 'saru drain', and checks that the director has no bucket left when the command
+// returns.
+func (l *lab) drain(n *node) {
+	l.Helper()
+	if err := n.command("drain"); err != nil {
+		l.Error(err)
+	}
+	if st, err := n.status(); err != nil || st.Share.Buckets != 0 {
+		l.Errorf("drain returned while %d buckets were open here (%v)", st.Share.Buckets, err)
+	}
+}
+
+// plugInside connects ns with the bridge of the real servers, as device.
+func (l *lab) plugInside(ns netns.NsHandle, device, port, addr string) {
+	l.Helper()
+	l.must(inNamespace(l.switchNS, func() error {
+		veth := &netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: port}, PeerName: device, PeerNamespace: netlink.NsFd(ns)}
+		return netlink.LinkAdd(veth)
+	}))
+	l.run(l.switchNS, "ip link set "+port+" master br1 up")
+	l.run(ns, "ip addr add "+addr+"/24 dev "+device)
+	l.run(ns, "ip link set "+device+" up")
+}
+
+func (n *node) macOf(device string) string {
+	return strings.Fields(n.lab.run(n.ns, "ip -br link show dev "+device))[2]
+}
+
+func (l *lab) startEach() {
+	for _, n := range l.nodes {
+		n.start()
+	}
+}
+
+func skipShort(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes more than 10 s")
+	}
 }

@@ -8,9 +8,9 @@ import (
 	"testing"
 )
 
-// pristine asserts that nothing of saru is left on a director, whose daemon has
-// ended: no table, address, route, sysctl, fence or state file.
-func (l *lab) pristine(n *node, sysctls string) {
+// checkNoLeftovers checks that an ended daemon has left nothing on its director: no table,
+// address, route, sysctl, fence or state file.
+func (l *lab) checkNoLeftovers(n *node, sysctls string) {
 	l.Helper()
 	for command, ours := range map[string]string{
 		"nft list tables": "saru", "ip addr show dev lo": "global", "ip route show table local": "proto 201", "ip -6 route show table local": "proto 201",
@@ -20,7 +20,7 @@ func (l *lab) pristine(n *node, sysctls string) {
 			l.Errorf("%s left in %q:\n%s", n.name, command, out)
 		}
 	}
-	if now := l.sysctls(n); now != sysctls {
+	if now := l.readSysctls(n); now != sysctls {
 		l.Errorf("%s left sysctls\n%s\nbefore:\n%s", n.name, now, sysctls)
 	}
 	files, err := os.ReadDir(l.dir)
@@ -32,14 +32,14 @@ func (l *lab) pristine(n *node, sysctls string) {
 	}
 }
 
-// sysctls returns those that saru may set.
-func (l *lab) sysctls(n *node) string {
+// readSysctls returns the values of the sysctls that saru may set.
+func (l *lab) readSysctls(n *node) string {
 	return l.run(n.ns, "grep -r . /proc/sys/net/ipv4/conf/all /proc/sys/net/ipv4/conf/eth0")
 }
 
-// saru is killed and started with another configuration: it serves at once what
-// that one has, and removes the rest.
-func TestKilledThenReconfigured(t *testing.T) {
+// saru is killed and started with another configuration. It serves the new addresses at once,
+// and removes everything else.
+func TestStartRemovesLeftoversOfOtherConfiguration(t *testing.T) {
 	share := func(id int, mode, address string) string {
 		return fmt.Sprintf("[[share]]\nid = %d\nmode = %q\naddresses = [%q, \"2001:db8:9::%d\"]\ninterface = \"eth0\"\ntarget = \"local\"\n", id, mode, address, id)
 	}
@@ -56,40 +56,40 @@ func TestKilledThenReconfigured(t *testing.T) {
 		t.Run(c.what, func(t *testing.T) {
 			l := newLab(t, 1, "")
 			d := l.nodes[0]
-			l.edit("[share]\naddresses = [\"10.9.0.100\"]\ninterface = \"eth0\"\ntarget = \"local\"\n", c.before)
+			l.editConfig("[share]\naddresses = [\"10.9.0.100\"]\ninterface = \"eth0\"\ntarget = \"local\"\n", c.before)
 			client := l.newNS()
 			l.plug(client, "br0", "client", "10.9.0.1")
-			before := l.sysctls(d)
+			before := l.readSysctls(d)
 			l.start()
 			d.kill()
-			l.edit(c.before, c.after)
+			l.editConfig(c.before, c.after)
 			l.start()
-			servers := l.greet("tcp4", ":80")
+			servers := l.startNameServers("tcp4", ":80")
 			defer servers.close()
-			l.answers(client, "tcp4", "10.9.0.1", "10.9.0.100:80", 30000, 30000)
+			l.countAnswers(client, "tcp4", "10.9.0.1", "10.9.0.100:80", 30000, 30000)
 			for _, gone := range []string{"10.9.0.99", "2001:db8:9::1", "2001:db8:9::7"} {
 				if out := l.run(d.ns, "ip -o addr show dev lo to "+gone); out != "" && !strings.Contains(c.after, gone+`"`) {
 					t.Errorf("no share has %s, lo does: %s", gone, out)
 				}
 			}
-			l.leave(d)
-			l.pristine(d, before)
+			l.stopCleanly(d)
+			l.checkNoLeftovers(d, before)
 		})
 	}
 }
 
-// An address of a killed saru is an ordinary address of the same machine after
-// the next start and stop without it.
-func TestAddressIsGivenBack(t *testing.T) {
+// saru is killed, and started again without its virtual address. The machine can then use that
+// address as an ordinary one.
+func TestFormerVIPIsUsableAsOrdinaryAddress(t *testing.T) {
 	l := newLab(t, 1, "")
 	d := l.nodes[0]
 	client := l.newNS()
 	l.plug(client, "br0", "client", "10.9.0.1")
-	before := l.sysctls(d)
-	l.edit("[share]", "[share]\nmode = \"forward\"")
+	before := l.readSysctls(d)
+	l.editConfig("[share]", "[share]\nmode = \"forward\"")
 	l.start()
 	d.kill()
-	l.edit("[share]\nmode = \"forward\"\naddresses = [\"10.9.0.100\"]", "[share]\naddresses = []")
+	l.editConfig("[share]\nmode = \"forward\"\naddresses = [\"10.9.0.100\"]", "[share]\naddresses = []")
 	d.start()
 	l.eventually("membership only", func() string {
 		if _, err := d.status(); err != nil {
@@ -97,11 +97,11 @@ func TestAddressIsGivenBack(t *testing.T) {
 		}
 		return ""
 	})
-	l.pristine(d, before)
+	l.checkNoLeftovers(d, before)
 	l.run(d.ns, "ip addr add 10.9.0.100/24 dev eth0")
-	servers := l.greet("tcp4", ":80")
+	servers := l.startNameServers("tcp4", ":80")
 	defer servers.close()
-	l.answers(client, "tcp4", "10.9.0.1", "10.9.0.100:80", 30000, 30000)
+	l.countAnswers(client, "tcp4", "10.9.0.1", "10.9.0.100:80", 30000, 30000)
 	d.signal(syscall.SIGTERM)
 	d.wait()
 }

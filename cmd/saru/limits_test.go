@@ -10,50 +10,49 @@ import (
 	"time"
 )
 
-// limits are what strangers can take of saru. Each has a line in
-// internal/saru/status.go, where it is named, and one in the table of
-// docs/reference.md. try asks d1 for so much, ten times the limit, and returns
-// what ends it.
+// limits lists saru's limits on unauthenticated traffic. Each also has a line in limitCounts
+// in internal/saru/status.go, and one in the table of docs/reference.md. exceed puts the given
+// load on d1, and returns a function that ends the load.
 var limits = []struct {
-	name string
-	most int
-	try  func(b *bystander, many int) (release func())
+	name   string
+	value  int
+	exceed func(b *bystander, count int) (release func())
 }{
-	{"metrics_connections", 16, (*bystander).scrapers},
-	{"metrics_requests", 10, (*bystander).scrapes},
-	{"gossip_connections", 64, (*bystander).gossipers},
-	{"gossip_datagrams", 100, (*bystander).gossip},
-	{"unknown_senders", 64, (*bystander).forge},
-	{"foreigners", 16, (*bystander).foreigners},
-	{"claimants", 16, (*bystander).claimants},
-	{"lan_messages", 1000, (*bystander).ask},
-	{"start_delay", 1, (*bystander).serve},
+	{"metrics_connections", 16, (*bystander).holdMetricsConns},
+	{"metrics_requests", 10, (*bystander).floodMetricsRequests},
+	{"gossip_connections", 64, (*bystander).holdGossipConns},
+	{"gossip_datagrams", 100, (*bystander).floodGossipPort},
+	{"unknown_senders", 64, (*bystander).forgeHeartbeats},
+	{"foreigners", 16, (*bystander).sendForeignHeartbeats},
+	{"claimants", 16, (*bystander).claimVIP},
+	{"lan_messages", 1000, (*bystander).floodARPRequests},
+	{"start_delay", 1, (*bystander).poseAsDirector},
 }
 
-// Whoever asks d1 for ten times of everything that strangers can take meets the
-// limits and is counted. Clients lose nothing, a newcomer takes its share, and the
-// directors, which have few descriptors, still notice a dead one.
-func TestLimits(t *testing.T) {
+// A host without the key puts ten times each limit on d1. It hits every limit, and is counted.
+// Clients lose nothing, a new director takes its share, and the directors still notice a dead
+// one although they have few file descriptors.
+func TestUnauthenticatedLoadHitsLimitsHarmlessly(t *testing.T) {
 	l := newLab(t, 3, "")
 	start := func(n *node) { n.startWith(nil, "prlimit", "--nofile=256:256") }
 	start(l.nodes[0])
 	start(l.nodes[1])
-	l.until("two share", l.shared(2))
-	stop := l.traffic()
+	l.awaitBuckets("two share", l.sharedBy(2))
+	stop := l.startTraffic()
 	defer stop()
-	b := l.bystander()
+	b := l.newBystander()
 	mark := time.Now()
 	var all sync.WaitGroup
 	for _, limit := range limits {
-		all.Go(func() { b.Cleanup(limit.try(b, 10*limit.most)) })
+		all.Go(func() { b.Cleanup(limit.exceed(b, 10*limit.value)) })
 	}
 	all.Wait()
 	start(l.nodes[2])
-	l.until("a newcomer shares", l.shared(3))
-	l.seamless("strangers", mark)
+	l.awaitBuckets("a newcomer shares", l.sharedBy(3))
+	l.checkSeamless("unauthenticated load", mark)
 	var met map[string]uint64
 	defer func() { t.Log(met) }()
-	l.until("all limits were met", func(map[string]int) bool {
+	l.awaitBuckets("all limits were met", func(map[string]int) bool {
 		st, err := l.nodes[0].status()
 		met = st.Limited
 		for _, limit := range limits {
@@ -66,14 +65,14 @@ func TestLimits(t *testing.T) {
 	mark = time.Now()
 	l.nodes[1].signal(syscall.SIGKILL)
 	l.nodes[1].wait()
-	l.until("the others have all", func(open map[string]int) bool { return open["d1"]+open["d3"] == 256 })
-	l.soon("a director dies beside strangers", mark)
+	l.awaitBuckets("the others have all", func(open map[string]int) bool { return open["d1"]+open["d3"] == 256 })
+	l.checkFailoverGap("a director dies under unauthenticated load", mark)
 	stop()
-	l.neverTwice()
+	l.checkNoDuplicates()
 }
 
 // The limits that are tested, counted and documented are the same.
-func TestLimitsAreListed(t *testing.T) {
+func TestSameLimitsAreTestedCountedAndDocumented(t *testing.T) {
 	var tested []string
 	for _, limit := range limits {
 		tested = append(tested, limit.name)

@@ -4,7 +4,6 @@ package main
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"os"
 
@@ -13,7 +12,6 @@ import (
 	"saru/internal/cli"
 	"saru/internal/saru"
 	"saru/internal/saru/settings"
-	"saru/internal/seal"
 )
 
 // version is set by the linker.
@@ -44,21 +42,11 @@ func command() *cobra.Command {
 }
 
 func run(ctx context.Context, log *slog.Logger, f *cli.Flags, ready func()) error {
-	s, err := settings.Read(f.Config)
+	cfg, err := settings.Read(f.Config)
 	if err != nil {
 		return err
 	}
-	return saru.Run(ctx, s, saru.Options{
+	return saru.Run(ctx, cfg, saru.Options{
 		Log: log, Level: &f.Level, Debug: f.Debug, Path: f.Config, Version: version, Keep: f.Keep, Ready: ready,
 	})
-}
-
-func keygenCommand() *cobra.Command {
-	return &cobra.Command{
-		Use: "keygen", Short: "Print a new cluster key", Args: cli.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			_, err := fmt.Fprintln(cmd.OutOrStdout(), seal.NewKey())
-			return err
-		},
-	}
 }

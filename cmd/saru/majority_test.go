@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// Two directors and a witness: a director that reaches a majority has all, one
-// that does not has nothing, and a split ends without a second acceptor.
-func TestMajority(t *testing.T) {
+// With two directors and a witness, a director that reaches a majority serves and one that
+// does not has no bucket. No datagram is accepted twice during a split.
+func TestOnlyDirectorWithMajorityServes(t *testing.T) {
 	l := newLab(t, 3, "")
 	d1, d2, w := l.nodes[0], l.nodes[1], l.nodes[2]
 	has := func(n1, n2 int) func(map[string]int) bool {
@@ -34,23 +34,23 @@ func TestMajority(t *testing.T) {
 		t.Errorf("one voter of three: %+v, %v; want no bucket", st, err)
 	}
 	w.start()
-	l.until("director and witness", has(256, 0))
+	l.awaitBuckets("director and witness", has(256, 0))
 	d2.start()
-	l.until("two share", has(128, 128))
+	l.awaitBuckets("two share", has(128, 128))
 	out, err := w.saru("status")
 	l.must(err)
 	t.Logf("the witness's status:\n%s", out)
-	stop := l.traffic()
+	stop := l.startTraffic()
 	defer stop()
 
 	mark := time.Now()
 	d2.setLink(false)
-	l.until("who reaches the witness has all", has(256, 0))
-	l.report("split, with the witness", mark)
+	l.awaitBuckets("who reaches the witness has all", has(256, 0))
+	l.logTraffic("split, with the witness", mark)
 	mark = time.Now()
 	d2.setLink(true)
-	l.until("two share again", has(128, 128))
-	l.report("healed", mark)
+	l.awaitBuckets("two share again", has(128, 128))
+	l.logTraffic("healed", mark)
 
 	w.signal(syscall.SIGKILL)
 	w.wait()
@@ -60,9 +60,24 @@ func TestMajority(t *testing.T) {
 	}
 	d2.signal(syscall.SIGKILL)
 	d2.wait()
-	l.until("one voter of three has nothing", has(0, 0))
+	l.awaitBuckets("one voter of three has nothing", has(0, 0))
 	w.start()
-	l.until("the witness is back", has(256, 0))
+	l.awaitBuckets("the witness is back", has(256, 0))
 	stop()
-	l.neverTwice()
+	l.checkNoDuplicates()
+}
+
+// saru warns of a quorum of two voters. When one of them dies, it reports the outage with its
+// cause.
+func TestOutageWithTwoVotersIsExplained(t *testing.T) {
+	l := newLab(t, 2, "")
+	d := l.nodes[0]
+	l.editConfig("[share]", "quorum = 'majority'\nvoters = ['d1', 'd2']\n[share]")
+	l.start()
+	d.awaitWarning("survives no failure")
+	l.nodes[1].kill()
+	d.awaitExit("health", 2, "NOBODY serves")
+	d.awaitWarning("d2 is unreachable")
+	d.awaitWarning("no lease")
+	d.awaitExit("status", 0, "! this node is degraded: hears no majority")
 }

@@ -36,13 +36,13 @@ next move. Run it on any director.`,
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			c, err := client(f)
+			c, err := controlClient(f)
 			if err != nil {
 				return err
 			}
 			ctx, cancel := context.WithTimeout(cmd.Context(), engine.MoveTimeout+cli.RequestTimeout)
 			defer cancel()
-			m, err := findMove(ctx, c, args[0], args[1])
+			m, err := resolveMove(ctx, c, args[0], args[1])
 			if err != nil {
 				return err
 			}
@@ -52,16 +52,16 @@ next move. Run it on any director.`,
 			if err != nil {
 				return control.AsInvalid(err)
 			}
-			return confirm(cmd, fmt.Sprintf("%s has share %d", m.Director, m.Share))
+			return printResult(cmd, fmt.Sprintf("%s has share %d", m.Director, m.Share))
 		},
 	}
 }
 
-// findMove resolves a share's id or address, and a director as 'saru drain' does.
-func findMove(ctx context.Context, c *control.Client, share, director string) (m api.Move, err error) {
+// resolveMove resolves a share's id or address, and a director as 'saru drain' does.
+func resolveMove(ctx context.Context, c *control.Client, share, director string) (m api.Move, err error) {
 	share = strings.TrimSpace(share)
 	if a, err := netip.ParseAddr(share); err == nil {
-		share = a.String() // IPv6 has many spellings
+		share = a.String() // An IPv6 address has many spellings.
 	}
 	var st api.Status
 	if err := c.Get(ctx, "/status", &st); err != nil {
@@ -72,7 +72,8 @@ func findMove(ctx context.Context, c *control.Client, share, director string) (m
 			continue
 		}
 		m = api.Move{Share: s.Share.ID, Director: director}
-		if len(s.Members) > 1 { // else the daemon has the better reason: the share may be waiting
+		// A share without peers may be waiting. The daemon then has the better error.
+		if len(s.Members) > 1 {
 			m.Director, err = api.ResolveMember(s.Members, director)
 		}
 		return m, err

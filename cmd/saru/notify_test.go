@@ -21,10 +21,10 @@ esac
 echo "$SARU_NODE $*" >>"$0.log"`,
 }
 
-func TestNotify(t *testing.T) {
+func TestNotifyProgramsFollowStateChanges(t *testing.T) {
 	dir := t.TempDir()
 	l := newLab(t, 2, fmt.Sprintf("[notify]\nrun = '%s/change'\nkeepalived = '%[1]s/role'\nresources = ['%[1]s/resource::db']", dir))
-	l.edit(pace.lease.String(), (3 * pace.lease).String())
+	l.editConfig(pace.lease.String(), (3 * pace.lease).String())
 	for name, text := range notifyScripts {
 		l.must(os.WriteFile(filepath.Join(dir, name), []byte(text), 0o700))
 	}
@@ -42,10 +42,10 @@ func TestNotify(t *testing.T) {
 	logs("role", "^d1 INSTANCE VI_1 BACKUP 100\nd1 INSTANCE VI_1 MASTER 100\n$")
 	logs("resource", "^d1 db start\n$")
 	d2.start()
-	l.until("both share", l.shared(2))
-	d2.hearsFrom("d1")
+	l.awaitBuckets("both share", l.sharedBy(2))
+	d2.awaitGossip("d1")
 
-	l.must(d1.tell("drain"))
+	l.must(d1.command("drain"))
 	logs("resource", "^d1 db start\nd1 db stop\nd2 db start\n$")
 	logs("change", "d1 released d1 10.9.0.100 policy 0: d1 drains")
 
@@ -58,22 +58,23 @@ func TestNotify(t *testing.T) {
 	logs("role", "d1 INSTANCE VI_1 FAULT 100\n$")
 	logs("resource", "d1 db stop\n$")
 	d1.setLink(true)
-	l.must(d1.tell("undrain"))
+	l.must(d1.command("undrain"))
 	logs("resource", "d1 db start\n$")
 
-	l.leave(d1)
+	l.stopCleanly(d1)
 	logs("resource", "d1 db stop\n$")
 	logs("role", "d1 INSTANCE VI_1 STOP 100\n$")
 }
 
-// The share is taken, and the fault named, while a program still hangs.
-func TestNotifyIsNotInTheWay(t *testing.T) {
+// The director takes its share and reports a failed program, while another program still
+// hangs.
+func TestHangingNotifyProgramDoesNotBlockShare(t *testing.T) {
 	l := newLab(t, 1, `[notify]
 run = "sh -c 'while kill -0 $PPID; do sleep 1; done'"
 master = "sh -c 'echo no mail server; exit 3'"
 timeout = "10m"`)
 	l.start()
-	l.nodes[0].exits("health", 1, "notify.master: sh: exit status 3: no mail server")
+	l.nodes[0].awaitExit("health", 1, "notify.master: sh: exit status 3: no mail server")
 	if st, err := l.nodes[0].status(); err != nil || st.Notify.Outcomes["succeeded"] != 0 {
 		t.Errorf("%+v, %v; want notify.run to hang", st.Notify, err)
 	}

@@ -12,30 +12,31 @@ import (
 	"saru/partition"
 )
 
-// What a director tells the syncd beside it is what it serves: of each flow
-// that one says "here" that took it, and all others "elsewhere".
-func TestOwnershipIsWhatIsServed(t *testing.T) {
+// A director's report to its syncd matches what it serves. For each flow the director that
+// answered reports "here", and all others "elsewhere".
+func TestOwnershipReportMatchesServedFlows(t *testing.T) {
 	l := newLab(t, 2, "")
 	l.start()
-	servers := l.greet("tcp4", "10.9.0.100:80")
+	servers := l.startNameServers("tcp4", "10.9.0.100:80")
 	defer servers.close()
 	client := l.newNS()
 	l.plug(client, "br0", "client", "10.9.0.1")
 	feeds := make([]ownership.Feed, len(l.nodes))
 	update := func(i int, n *node) {
-		var told ownership.Report
+		var report ownership.Report
 		known := feeds[i].KnownPlans()
-		l.must(control.NewClient(l.dir+"/"+n.name+".sock").Get(t.Context(), "/ownership?known="+known, &told))
-		if (known == told.ID) != (len(told.Plan.VIPs) == 0) {
-			t.Errorf("%s tells plan %q to who has %q: %+v", n.name, told.ID, known, told.Plan)
+		l.must(control.NewClient(l.dir+"/"+n.name+".sock").Get(t.Context(), "/ownership?known="+known, &report))
+		if (known == report.ID) != (len(report.Plan.VIPs) == 0) {
+			t.Errorf("%s tells plan %q to who has %q: %+v", n.name, report.ID, known, report.Plan)
 		}
-		l.must(feeds[i].Update(time.Now(), &told))
+		l.must(feeds[i].Update(time.Now(), &report))
 	}
 	flow := func(port int) conntable.Key {
 		from := netip.AddrPortFrom(netip.MustParseAddr("10.9.0.1"), uint16(port))
 		return conntable.Key{Client: from, Virtual: netip.MustParseAddrPort("10.9.0.100:80"), Protocol: partition.TCP}
 	}
-	// What came or went is nobody's for a while, and who joined first lingers.
+	// A bucket that has just moved has no known owner for a while, and the first director
+	// lingers.
 	known := func() bool {
 		for i, n := range l.nodes {
 			update(i, n)
@@ -57,8 +58,8 @@ func TestOwnershipIsWhatIsServed(t *testing.T) {
 	for port := 31000; port < 31012; port++ {
 		from := fmt.Sprintf("10.9.0.1:%d", port)
 		var by string
-		l.must(in(client, func() (err error) {
-			by, err = greeting("tcp4", from, "10.9.0.100:80")
+		l.must(inNamespace(client, func() (err error) {
+			by, err = fetchName("tcp4", from, "10.9.0.100:80")
 			return err
 		}))
 		k := flow(port)
@@ -67,7 +68,8 @@ func TestOwnershipIsWhatIsServed(t *testing.T) {
 			if n.name == by {
 				want = ownership.Here
 			}
-			update(i, n) // the answers must be fresh
+			// The reports must be fresh.
+			update(i, n)
 			got, _ := feeds[i].OwnerOf(time.Now(), &k)
 			if got != want {
 				t.Errorf("%s took %s; %s says %v, want %v", by, from, n.name, got, want)

@@ -19,14 +19,16 @@ import (
 func (n *node) padCable() *atomic.Int64 {
 	const (
 		minimum = 60 // ETH_ZLEN
-		offload = 10 // struct virtio_net_hdr, which says that a checksum is still to be computed
+		// offload is the size of struct virtio_net_hdr, which marks a checksum that is still
+		// to be computed.
+		offload = 10
 	)
 	for _, command := range []string{"set " + n.name + " nomaster", "add cable type veth peer name jack", "set jack master br0 up", "set cable up"} {
-		n.lab.run(n.sw, "ip link "+command)
+		n.lab.run(n.switchNS, "ip link "+command)
 	}
 	var ends [2]*os.File
 	for i, name := range []string{n.name, "cable"} {
-		n.must(in(n.sw, func() error {
+		n.must(inNamespace(n.switchNS, func() error {
 			ifi, err := net.InterfaceByName(name)
 			if err != nil {
 				return err
@@ -40,7 +42,7 @@ func (n *node) padCable() *atomic.Int64 {
 	}
 	var padded atomic.Int64
 	for i, from := range ends {
-		n.goUntilEnd(func() { from.Close() }, func() {
+		n.goUntilCleanup(func() { from.Close() }, func() {
 			buf := make([]byte, 1<<17)
 			for size, err := from.Read(buf); err == nil; size, err = from.Read(buf) {
 				if size < offload+minimum {
@@ -48,7 +50,8 @@ func (n *node) padCable() *atomic.Int64 {
 					size = offload + minimum
 					padded.Add(1)
 				}
-				_, _ = ends[1-i].Write(buf[:size]) // a cable may lose a frame
+				// A cable may lose a frame.
+				_, _ = ends[1-i].Write(buf[:size])
 			}
 		})
 	}
@@ -57,12 +60,12 @@ func (n *node) padCable() *atomic.Int64 {
 
 // Every kind of frame that saru sends or reads is understood with Ethernet's padding:
 // those of 'saru check', heartbeats and their answers, ARP, probes, and clients' packets.
-func TestPaddedFrames(t *testing.T) {
-	for _, setup := range []string{flooding, forwarding, queueing} {
+func TestPaddedFramesAreUnderstood(t *testing.T) {
+	for _, setup := range []string{setupFlood, setupForward, setupNfqueue} {
 		t.Run(setup, func(t *testing.T) {
 			s := newSite(t, setup)
 			// Without this option a bare ACK is short, too.
-			s.run(s.visitor, "sysctl -qw net.ipv4.tcp_timestamps=0")
+			s.run(s.clientNS, "sysctl -qw net.ipv4.tcp_timestamps=0")
 			padded := s.victim.padCable()
 			s.eventually("two checks hear each other", func() string {
 				var other sync.WaitGroup
@@ -74,9 +77,9 @@ func TestPaddedFrames(t *testing.T) {
 				return ""
 			})
 			s.start()
-			s.served("the start", 2)
+			s.awaitServed("the start", 2)
 			for _, n := range s.nodes {
-				s.everywhere("probes are answered through "+n.name, n.name, answered)
+				s.awaitClientsStatus("probes are answered through "+n.name, n.name, isAnswered)
 				st, err := n.status()
 				s.must(err)
 				for _, p := range st.Paths {

@@ -25,21 +25,22 @@ echo "$SARU_NODE $*" >>"$0.log"`
 type resourceLab struct {
 	*lab
 	script string
-	calls  []string // expected so far
+	// calls lists the script's calls that are expected so far.
+	calls []string
 }
 
 func newResourceLab(t *testing.T) *resourceLab {
 	skipShort(t)
 	l := &resourceLab{script: filepath.Join(t.TempDir(), "resource")}
 	l.lab = newLab(t, 2, fmt.Sprintf("[notify]\nresources = ['%s::disk', '%[1]s::db']", l.script))
-	l.edit(pace.lease.String(), (3 * pace.lease).String())
-	l.edit("[share]", "[share]\nmode = 'single'\nprefer = ['d1']")
+	l.editConfig(pace.lease.String(), (3 * pace.lease).String())
+	l.editConfig("[share]", "[share]\nmode = 'single'\nprefer = ['d1']")
 	l.must(os.WriteFile(l.script, []byte(resourceScript), 0o700))
 	return l
 }
 
-// then waits for exactly these further calls.
-func (l *resourceLab) then(calls ...string) {
+// awaitCalls waits for exactly these further calls of the script.
+func (l *resourceLab) awaitCalls(calls ...string) {
 	l.Helper()
 	l.calls = append(l.calls, calls...)
 	l.eventually(strings.Join(calls, ", "), func() string {
@@ -50,27 +51,28 @@ func (l *resourceLab) then(calls ...string) {
 	})
 }
 
-// Heartbeats may move a share before gossip has said who runs the resources.
+// Heartbeats may move a share before gossip has reported which director runs the resources.
 func TestResourcesDoNotOverlapWhenGossipIsLate(t *testing.T) {
 	need.Target(t, "test-modes")
 	l := newResourceLab(t)
 	d1, d2 := l.nodes[0], l.nodes[1]
-	l.edit("prefer = ['d1']", "failback = false")
-	l.edit("[cluster]", "[cluster]\nquorum = 'majority'\nvoters = ['d1', 'd2']") // nothing starts before they have met
+	l.editConfig("prefer = ['d1']", "failback = false")
+	// With this quorum no resource starts before the directors have met.
+	l.editConfig("[cluster]", "[cluster]\nquorum = 'majority'\nvoters = ['d1', 'd2']")
 	for _, n := range l.nodes {
 		l.run(n.ns, fmt.Sprintf("nft add table ip slow ; add chain ip slow in { type filter hook input priority 0 ; } ; add rule ip slow in udp dport %d drop", settings.DefaultPort))
 	}
 	l.startEach()
-	d1.shows("has share 1; standby: d")
+	d1.awaitStatusText("has share 1; standby: d")
 	st, err := d1.status()
 	l.must(err)
 	giver, taker := d1.name, d2.name
 	if st.Share.Owner == taker {
 		giver, taker = taker, giver
 	}
-	l.then(giver+" disk start", giver+" db start")
-	l.must(d1.tell("move", "1", taker))
-	l.then(giver+" db stop", giver+" disk stop", taker+" disk start", taker+" db start")
+	l.awaitCalls(giver+" disk start", giver+" db start")
+	l.must(d1.command("move", "1", taker))
+	l.awaitCalls(giver+" db stop", giver+" disk stop", taker+" disk start", taker+" db start")
 }
 
 // A director that cannot start a resource serves only until another can.
@@ -80,31 +82,31 @@ func TestFailedResourceMovesTheShare(t *testing.T) {
 	d1, d2 := l.nodes[0], l.nodes[1]
 	l.must(os.WriteFile(l.script+".db.d1.broken", nil, 0o600))
 	d1.start()
-	l.then("d1 disk start")
+	l.awaitCalls("d1 disk start")
 	d2.start()
-	l.then("d1 disk stop", "d2 disk start", "d2 db start")
-	d1.shows("then reload saru")
+	l.awaitCalls("d1 disk stop", "d2 disk start", "d2 db start")
+	d1.awaitStatusText("then reload saru")
 
 	l.must(os.Remove(l.script + ".db.d1.broken"))
 	d1.signal(syscall.SIGHUP)
-	l.then("d2 db stop", "d2 disk stop", "d1 disk start", "d1 db start")
+	l.awaitCalls("d2 db stop", "d2 disk stop", "d1 disk start", "d1 db start")
 }
 
 func TestResourcesAreReloaded(t *testing.T) {
 	need.Target(t, "test-modes")
 	l := newResourceLab(t)
 	d1 := l.nodes[0]
-	l.edit("resources =", "#resources =")
+	l.editConfig("resources =", "#resources =")
 	d1.start()
-	d1.shows("d1 has share 1")
+	d1.awaitStatusText("d1 has share 1")
 	reload := func(old, text string) {
-		l.edit(old, text)
+		l.editConfig(old, text)
 		d1.signal(syscall.SIGHUP)
 	}
 	reload("#resources =", "resources =")
-	l.then("d1 disk start", "d1 db start")
+	l.awaitCalls("d1 disk start", "d1 db start")
 	reload("::db", "::web")
-	l.then("d1 db stop", "d1 web start")
+	l.awaitCalls("d1 db stop", "d1 web start")
 	reload("resources =", "#resources =")
-	l.then("d1 web stop", "d1 disk stop")
+	l.awaitCalls("d1 web stop", "d1 disk stop")
 }

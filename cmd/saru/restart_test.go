@@ -1,24 +1,146 @@
 package main
 
 import (
+	"fmt"
+	"strings"
 	"syscall"
 	"testing"
+
+	"saru/test/need"
 )
 
 // A share restarts on a changed interface with the configuration that is in force. A
 // mistake in the file must not keep it closed.
-func TestShareRestartsBesideABrokenFile(t *testing.T) {
+func TestShareRestartsDespiteBrokenFile(t *testing.T) {
 	l := newLab(t, 1, "")
 	d := l.nodes[0]
 	d.start()
-	l.until("it serves", l.shared(1))
-	l.edit(`"eth0"`, `eth0`)
+	l.awaitBuckets("it serves", l.sharedBy(1))
+	l.editConfig(`"eth0"`, `eth0`)
 	d.signal(syscall.SIGHUP)
-	d.exits("health", 1, "reload was refused")
+	d.awaitExit("health", 1, "reload was refused")
 
 	l.run(d.ns, "ip link del eth0")
 	l.plug(d.ns, "br0", d.name, d.addr)
-	d.warns("restarting the share")
-	l.until("it serves again", l.shared(1))
-	d.exits("health", 1, "reload was refused")
+	d.awaitWarning("restarting the share")
+	l.awaitBuckets("it serves again", l.sharedBy(1))
+	d.awaitExit("health", 1, "reload was refused")
+}
+
+// An operator drains a director to work on its network. The share restarts on the new
+// interface, and keeps the drain and the weight.
+func TestDrainAndWeightSurviveShareRestart(t *testing.T) {
+	l := newLab(t, 2, "")
+	d := l.nodes[1]
+	l.start()
+	_, err := d.saru("weight", "300")
+	l.must(err)
+	l.must(d.command("drain"))
+	l.run(d.ns, "ip link del eth0")
+	l.plug(d.ns, "br0", d.name, d.addr)
+	d.awaitLogText("restarting the share")
+	l.eventually("it has joined", func() string {
+		st, err := d.status()
+		if err != nil || st.State != "ready" && st.State != "draining" {
+			return "not yet"
+		}
+		if st.State != "draining" || st.Members[0].Weight != 300 {
+			t.Fatalf("it is %s, with weight %d", st.State, st.Members[0].Weight)
+		}
+		return ""
+	})
+	l.must(d.command("undrain"))
+	l.awaitBuckets("it has three quarters", func(open map[string]int) bool { return open[d.name] == 192 })
+}
+
+// needLinkKind skips the test if the kernel cannot create an interface of a kind. The kernels
+// of the lab's guests must support all kinds.
+func (n *node) needLinkKind(kind string) {
+	n.Helper()
+	err := n.sh("ip link add name trial " + kind + "; ip link del trial")
+	if err != nil && !emulated {
+		n.Skip("this kernel: ", err)
+	}
+	n.must(err)
+}
+
+// A director's interface is deleted and created again, as by a restart of the network.
+// Linux 6.1 then drops the ingress chain, 6.12.113 keeps it without its hook, and 6.18
+// hooks it again. On each the director regains its memberships, answers ARP and serves. It
+// runs alone, so no other director can hide a fault; TestDirectorRejoinsOnRecreatedInterface has two.
+func TestShareRecoversOnRecreatedInterface(t *testing.T) {
+	need.Kernel(t, need.Cluster)
+	const group = "ip maddr show dev eth1 | grep -q 'inet  239.255'"
+	for _, c := range []struct {
+		name, setup, device string
+		// kind holds the arguments of "ip link add" for an interface on top of the interface
+		// "card". If it is empty, the card itself is unplugged.
+		kind     string
+		restored string
+	}{
+		{"vlan", setupFlood, "eth0", "link card type vlan id 20", "bridge fdb show dev eth0 | grep -q 02:00:5e:00:01"},
+		{"bond", setupForward, "eth0", "type bond mode active-backup", "tc filter show dev eth0 ingress | grep -q saru-fence"},
+		{"bridge", setupNfqueue, "eth0", "type bridge", "bridge fdb show dev eth0 | grep -q 02:00:5e:00:01"},
+		{"hotplug", setupForward, "eth0", "", "tc filter show dev eth0 ingress | grep -q saru-fence"},
+		{"cluster", setupFlood, "eth1", "", group},
+		{"inside", setupNAT, "eth1", "", group + "; bridge fdb show dev eth1 | grep -q 02:00:5e:00:02"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			s := newSite(t, c.setup)
+			d := s.victim
+			address := map[string]string{"eth0": d.addr, "eth1": "192.168.6.2"}[c.device]
+			up := fmt.Sprintf("; ip link set %s up; ip addr add %s/24 dev %[1]s", c.device, address)
+			// A card that visits another namespace returns with its index and its MAC.
+			recreate := fmt.Sprintf(`home=$$; unshare -n sh -ec "nsenter -t $home -n ip link set %s netns \$\$; ip link set %[1]s netns $home"`, c.device) + up
+			if c.kind != "" {
+				s.must(d.sh("ip addr flush dev eth0; ip link set eth0 down; ip link set eth0 name card"))
+				d.needLinkKind(c.kind)
+				create := "ip link add name eth0 " + c.kind
+				if c.name == "vlan" {
+					for _, command := range []string{"set d1 nomaster", "add name d1.20 link d1 type vlan id 20", "set d1.20 master br0 up"} {
+						s.run(s.switchNS, "ip link "+command)
+					}
+				} else {
+					create += "; ip link set card down; ip link set card master eth0"
+				}
+				create += "; ip link set card up" + up
+				s.must(d.sh(create))
+				recreate = "ip link del eth0; " + create
+			}
+			d.start()
+			s.awaitBuckets("it serves", s.sharedBy(1))
+			logged := "restarting the share"
+			if c.name == "cluster" {
+				logged = "multicast group"
+			}
+			s.awaitWarningAfter(logged, func() { s.must(d.sh(recreate)) })
+			s.awaitBuckets("it serves again", s.sharedBy(1))
+			s.awaitScriptSuccess(c.restored)
+			s.awaitAnswers("the interface's return")
+		})
+	}
+}
+
+// 'saru check' refuses interfaces that would not receive the share's frames, and gives the
+// remedy.
+func TestCheckRefusesUnusableInterface(t *testing.T) {
+	need.Kernel(t, need.Cluster)
+	const enslave = "; ip link set eth0 down; ip link set eth0 master top"
+	for _, c := range []struct{ name, kind, then, device, mode, wantText string }{
+		{"bridge", "type bridge", enslave, "eth0", setupFlood, "name top"},
+		{"bond", "type bond", enslave, "eth0", setupForward, "name top"},
+		{"macvlan", "link eth0 type macvlan mode bridge", "", "top", setupFlood, "name its parent"},
+		{"macvlan in mode forward", "link eth0 type macvlan mode bridge", "", "top", setupForward, ""},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			l := newLab(t, 1, "")
+			d := l.nodes[0]
+			d.needLinkKind(c.kind)
+			l.must(d.sh("ip link add name top " + c.kind + c.then + "; ip link set top up"))
+			l.editConfig(`interface = "eth0"`, fmt.Sprintf("interface = %q\nmode = %q", c.device, c.mode))
+			if out, err := d.saru("check"); (err == nil) != (c.wantText == "") || !strings.Contains(out, c.wantText) {
+				t.Errorf("%v\n%s", err, out)
+			}
+		})
+	}
 }

@@ -4,32 +4,31 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
 	"saru/test/need"
 )
 
-// A service that becomes persistent in IPVS is divided by the client's address
-// once it is so on all directors, and not before: then one client meets one
-// director, the one that explain names.
-func TestPersistentServices(t *testing.T) {
+// A service that becomes persistent in IPVS is divided by the client's address once it is
+// persistent on all directors, and not before. Then all connections of a client reach the
+// director that 'saru explain' names.
+func TestPersistentServiceIsDividedByClientAddress(t *testing.T) {
 	need.IPVS(t, need.Cluster)
 	need.Long(t)
 	const vip = "10.9.0.100:80"
 	l := newLab(t, 3, "")
-	l.edit(`target = "local"`, `target = "ipvs"`)
+	l.editConfig(`target = "local"`, `target = "ipvs"`)
 	for _, n := range l.nodes {
-		// A real server at an own address: the director answers by itself.
+		// The real server has the director's own address, so the director answers by itself.
 		l.run(n.ns, "ipvsadm -A -t "+vip+" -s rr")
 		l.run(n.ns, fmt.Sprintf("ipvsadm -a -t %s -r %s:80 -g", vip, n.addr))
 	}
 	client := l.newNS()
 	l.plug(client, "br0", "client", "10.9.0.1")
 	l.start()
-	servers := l.greet("tcp4", vip)
+	servers := l.startNameServers("tcp4", vip)
 	defer servers.close()
-	l.settled()
-	if by := l.answers(client, "tcp4", "10.9.0.1", vip, 30000, 30029); len(by) != 3 {
+	l.awaitSettled()
+	if by := l.countAnswers(client, "tcp4", "10.9.0.1", vip, 30000, 30029); len(by) != 3 {
 		t.Errorf("answered by %v, want all", by)
 	}
 
@@ -55,14 +54,14 @@ func TestPersistentServices(t *testing.T) {
 		}
 		return ""
 	})
-	l.until("all share again", l.shared(3))
-	l.settled()
+	l.awaitBuckets("all share again", l.sharedBy(3))
+	l.awaitSettled()
 	e, err := d1.explain("tcp", "10.9.0.1:31000", vip)
 	l.must(err)
 	if e.Service != "tcp "+vip || e.Sense != "src-addr/24" || !strings.Contains(e.Why, "persistent") {
 		t.Errorf("explained as %+v", e)
 	}
-	if by := l.answers(client, "tcp4", "10.9.0.1", vip, 31000, 31029); by[e.Owner] != 30 {
+	if by := l.countAnswers(client, "tcp4", "10.9.0.1", vip, 31000, 31029); by[e.Owner] != 30 {
 		t.Errorf("answered by %v, want %s only", by, e.Owner)
 	}
 	out, err := d1.saru("status")
@@ -73,32 +72,6 @@ func TestPersistentServices(t *testing.T) {
 		if code := n.wait(); code != 0 {
 			t.Errorf("%s: exit status %d", n.name, code)
 		}
-		l.clean(n)
+		l.checkKernelIsClean(n)
 	}
-}
-
-// settled waits until no director meets connections that IPVS does not know
-// with silence: those of its own, as a real server, pass IPVS and look like it.
-func (l *lab) settled() {
-	l.Helper()
-	l.eventually("settled", func() string {
-		for _, n := range l.nodes {
-			if st, err := n.status(); err != nil || st.Filter.Settling > 0 || st.Share.Changing {
-				return fmt.Sprintf("%s: %+v, %v", n.name, st, err)
-			}
-		}
-		return ""
-	})
-}
-
-// eventually waits until f has nothing to complain of.
-func (l *lab) eventually(what string, f func() (complaint string)) {
-	l.Helper()
-	complaint := ""
-	for end := time.Now().Add(60 * time.Second); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
-		if complaint = f(); complaint == "" {
-			return
-		}
-	}
-	l.Fatalf("%s: not within a minute: %s", what, complaint)
 }

@@ -12,19 +12,18 @@ import (
 	"saru/internal/saru/api"
 )
 
-// Two shares of one configuration, on one LAN: each is divided among both
-// directors, status tells of both, and what is asked of one goes to the right
-// one.
-func TestTwoShares(t *testing.T) {
+// One configuration has two shares on one LAN. Each is divided among both directors, the
+// status shows both, and a request about one share reaches that share.
+func TestTwoSharesAreServedByOneProcess(t *testing.T) {
 	for _, mode := range []string{"flood", "forward"} {
-		t.Run(mode, func(t *testing.T) { twoShares(t, mode) })
+		t.Run(mode, func(t *testing.T) { testTwoShares(t, mode) })
 	}
 }
 
-func twoShares(t *testing.T, mode string) {
+func testTwoShares(t *testing.T, mode string) {
 	l := newLab(t, 2, "")
-	l.edit("[share]", "[share]\nmode = \""+mode+"\"")
-	l.edit("[share]", "[[share]]\nmode = \""+mode+"\"\nid = 7\naddresses = [\"10.9.0.107\"]\ninterface = \"eth0\"\ntarget = \"local\"\nsense = \"src-addr,src-port\"\n[[share]]")
+	l.editConfig("[share]", "[share]\nmode = \""+mode+"\"")
+	l.editConfig("[share]", "[[share]]\nmode = \""+mode+"\"\nid = 7\naddresses = [\"10.9.0.107\"]\ninterface = \"eth0\"\ntarget = \"local\"\nsense = \"src-addr,src-port\"\n[[share]]")
 	client := l.newNS()
 	l.plug(client, "br0", "client", "10.9.0.1")
 	l.start()
@@ -54,23 +53,23 @@ func twoShares(t *testing.T, mode string) {
 		})
 	}
 	all(256)
-	servers := l.greet("tcp4", ":80")
+	servers := l.startNameServers("tcp4", ":80")
 	defer servers.close()
 	for _, vip := range []string{"10.9.0.100:80", "10.9.0.107:80"} {
-		if by := l.answers(client, "tcp4", "10.9.0.1", vip, 30000, 30029); len(by) != 2 {
+		if by := l.countAnswers(client, "tcp4", "10.9.0.1", vip, 30000, 30029); len(by) != 2 {
 			t.Errorf("%s answered by %v, want both", vip, by)
 		}
 	}
 	e, err := l.nodes[1].explain("tcp", "10.9.0.1:31000", "10.9.0.107:80")
 	l.must(err)
-	if by := l.answers(client, "tcp4", "10.9.0.1", "10.9.0.107:80", 31000, 31000); by[e.Owner] != 1 || e.Sense != "src-addr,src-port" {
+	if by := l.countAnswers(client, "tcp4", "10.9.0.1", "10.9.0.107:80", 31000, 31000); by[e.Owner] != 1 || e.Sense != "src-addr,src-port" {
 		t.Errorf("answered by %v, explained as %+v", by, e)
 	}
 	d1, d2 := l.nodes[0], l.nodes[1]
-	var told ownership.Report
-	l.must(control.NewClient(l.dir+"/"+d1.name+".sock").Get(t.Context(), "/ownership", &told))
-	if len(told.Others) != 1 || !told.Others[0].Plan.IsVIP(netip.MustParseAddr("10.9.0.107")) {
-		t.Errorf("syncd is told of %d shares beside the first: %+v", len(told.Others), told)
+	var report ownership.Report
+	l.must(control.NewClient(l.dir+"/"+d1.name+".sock").Get(t.Context(), "/ownership", &report))
+	if len(report.Others) != 1 || !report.Others[0].Plan.IsVIP(netip.MustParseAddr("10.9.0.107")) {
+		t.Errorf("syncd is told of %d shares beside the first: %+v", len(report.Others), report)
 	}
 	if out, err := d1.saru("drain"); err != nil {
 		t.Errorf("drain: %v: %s", err, out)
@@ -93,21 +92,21 @@ func twoShares(t *testing.T, mode string) {
 		if code := n.wait(); code != 0 {
 			t.Errorf("%s: exit status %d", n.name, code)
 		}
-		l.clean(n)
+		l.checkKernelIsClean(n)
 		if left := l.run(n.ns, "nft list tables") + l.run(n.ns, "tc filter show dev eth0 ingress"); left != "" {
 			t.Errorf("%s left %s", n.name, left)
 		}
 	}
 }
 
-// The interface of one share is deleted and made again: the other share, on another LAN,
-// serves on.
-func TestOtherSharesServeOn(t *testing.T) {
+// The interface of one share is deleted and recreated. The other share, on another LAN, goes
+// on serving.
+func TestShareRestartLeavesOtherSharesRunning(t *testing.T) {
 	l := newLab(t, 1, "")
 	d := l.nodes[0]
-	l.bridge("br1")
+	l.addBridge("br1")
 	l.plugInside(d.ns, "eth1", "far", "10.10.0.2")
-	l.edit("[share]", "[[share]]\nid = 7\naddresses = [\"10.10.0.107\"]\ninterface = \"eth1\"\ntarget = \"local\"\n[[share]]")
+	l.editConfig("[share]", "[[share]]\nid = 7\naddresses = [\"10.10.0.107\"]\ninterface = \"eth1\"\ntarget = \"local\"\n[[share]]")
 	l.start()
 	share := func(socket string) (st api.Status) {
 		t.Helper()
@@ -121,8 +120,9 @@ func TestOtherSharesServeOn(t *testing.T) {
 		return st
 	}
 	first, other := share("d1.sock"), share("d1.sock.7")
-	for deadline := time.Now().Add(pace.patience); other.Engine.Heartbeat <= 2*first.Engine.Heartbeat && time.Now().Before(deadline); other = share("d1.sock.7") {
-		time.Sleep(pace.look) // so that a new life would show
+	for deadline := time.Now().Add(pace.timeout); other.Engine.Heartbeat <= 2*first.Engine.Heartbeat && time.Now().Before(deadline); other = share("d1.sock.7") {
+		// A high heartbeat number makes a restart of the other share visible.
+		time.Sleep(pace.pollInterval)
 	}
 	l.run(d.ns, "ip link del eth0")
 	l.plug(d.ns, "br0", d.name, d.addr)

@@ -12,10 +12,10 @@ import (
 	"saru/internal/saru/api"
 )
 
-// As many directors as we are made for share the buckets evenly, from a cold
-// start of all at once; five lose their power in the same moment and return;
-// all but one leave. No datagram is ever accepted twice.
-func TestSixteenDirectors(t *testing.T) {
+// Sixteen directors, the most that saru is designed for, start at once and share the buckets
+// evenly. Five lose their power at the same moment and return, and then all but one leave. No
+// datagram is ever accepted twice.
+func TestSixteenDirectorsShareEvenly(t *testing.T) {
 	if emulated {
 		t.Skip("one emulated machine cannot be sixteen")
 	}
@@ -24,7 +24,7 @@ func TestSixteenDirectors(t *testing.T) {
 	for _, n := range l.nodes {
 		b, err := os.ReadFile(n.conf)
 		l.must(err)
-		// Two processors do the work of thirty-two.
+		// The lease is long, since two processors do the work of thirty-two.
 		text := strings.Replace(string(b), fmt.Sprintf("lease = %q", pace.lease), fmt.Sprintf("lease = %q", 4*time.Second), 1)
 		l.must(os.WriteFile(n.conf, []byte(text), 0o600))
 		n.start()
@@ -41,27 +41,28 @@ func TestSixteenDirectors(t *testing.T) {
 			return len(open) == k && sum == 256
 		}
 	}
-	l.until("sixteen share", evenly(directors))
+	l.awaitBuckets("sixteen share", evenly(directors))
 	out, err := l.nodes[7].saru("status")
 	l.must(err)
 	t.Logf("saru status:\n%s", out)
-	stop := l.traffic()
+	stop := l.startTraffic()
 	defer stop()
 
-	told := func() (group, beats uint64) {
+	sentCounts := func() (group, beats uint64) {
 		st, err := l.nodes[7].status()
 		l.must(err)
 		at := slices.IndexFunc(st.Paths, func(p api.PathStatus) bool { return p.Name == "group" })
 		return st.Paths[at].Sent, st.Engine.Heartbeat
 	}
-	group, beats := told()
+	group, beats := sentCounts()
 	mark := time.Now()
 	time.Sleep(time.Second)
-	// With each heartbeat it also answers fifteen others.
-	if g, b := told(); g-group > 2*(b-beats)+2 {
+	// For each of its own heartbeats the director also answers fifteen others, but not by
+	// multicast.
+	if g, b := sentCounts(); g-group > 2*(b-beats)+2 {
 		t.Errorf("%d messages to the group beside %d heartbeats: what is for one director goes to all", g-group, b-beats)
 	}
-	if s := l.report("steady", mark); len(s.By) != directors {
+	if s := l.logTraffic("steady", mark); len(s.By) != directors {
 		t.Errorf("datagrams are accepted by %v; want all %d", s.By, directors)
 	}
 	dead := l.nodes[:5]
@@ -73,15 +74,15 @@ func TestSixteenDirectors(t *testing.T) {
 	for _, n := range dead {
 		n.wait()
 	}
-	l.until("eleven have all", evenly(directors-len(dead)))
-	l.report("five lose their power", mark)
+	l.awaitBuckets("eleven have all", evenly(directors-len(dead)))
+	l.logTraffic("five lose their power", mark)
 	mark = time.Now()
 	for _, n := range dead {
 		n.setLink(true)
 		n.start()
 	}
-	l.until("sixteen share again", evenly(directors))
-	l.report("they return", mark)
+	l.awaitBuckets("sixteen share again", evenly(directors))
+	l.logTraffic("they return", mark)
 	mark = time.Now()
 	for _, n := range l.nodes[1:] {
 		n.signal(syscall.SIGTERM)
@@ -90,10 +91,10 @@ func TestSixteenDirectors(t *testing.T) {
 		if code := n.wait(); code != 0 {
 			t.Errorf("%s: exit status %d after SIGTERM", n.name, code)
 		}
-		l.clean(n)
+		l.checkKernelIsClean(n)
 	}
-	l.until("the last one has all", evenly(1))
-	l.report("fifteen leave at once", mark)
+	l.awaitBuckets("the last one has all", evenly(1))
+	l.logTraffic("fifteen leave at once", mark)
 	stop()
-	l.neverTwice()
+	l.checkNoDuplicates()
 }

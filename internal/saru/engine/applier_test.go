@@ -66,7 +66,7 @@ func TestResetsAreSuppressedWhileBucketsMove(t *testing.T) {
 
 // A refusingFilter fails every change and every verification.
 type refusingFilter struct {
-	sarutest.NoKernel
+	sarutest.StubFilter
 	applied, verified, reset int
 }
 
@@ -108,7 +108,7 @@ func TestRefusedChangeIsRetriedAndLoggedOnce(t *testing.T) {
 
 // A blockingFilter blocks in Prepare and Verify until done is closed.
 type blockingFilter struct {
-	sarutest.NoKernel
+	sarutest.StubFilter
 	done <-chan struct{}
 	open partition.Set
 }

@@ -14,7 +14,7 @@ import (
 
 // A slowFilter takes a while for each change, and calls duringApply meanwhile.
 type slowFilter struct {
-	sarutest.NoKernel
+	sarutest.StubFilter
 	duringApply func()
 }
 

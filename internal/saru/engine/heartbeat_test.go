@@ -18,7 +18,7 @@ import (
 // takes their turns.
 type enginePair struct {
 	engines [2]*Engine
-	filters [2]sarutest.NoKernel
+	filters [2]sarutest.StubFilter
 }
 
 func newEnginePair(t testing.TB) *enginePair {

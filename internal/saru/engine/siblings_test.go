@@ -55,7 +55,7 @@ func TestFramesReachOnlyTheirOwnShare(t *testing.T) {
 				copy(to[:], own)
 				e, err := newEngine(slog.New(slog.DiscardHandler), &settings.Share{
 					Cluster: "test", Node: "a", Keys: keys, ID: id, ShareIDs: ids, Buckets: 256, Lease: time.Second,
-				}, context.Background(), &sarutest.NoKernel{}, []*transport.Path{p})
+				}, context.Background(), &sarutest.StubFilter{}, []*transport.Path{p})
 				if err != nil {
 					t.Fatal(err)
 				}

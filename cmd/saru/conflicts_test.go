@@ -12,11 +12,13 @@ import (
 	"saru/internal/seal"
 )
 
-// claim sends an ARP announcement that addr is at mac.
-func claim(addr netip.Addr, mac net.HardwareAddr) error { return sendFrame(announcement(addr, mac)) }
+// claimAddress sends an ARP announcement that addr is at mac.
+func claimAddress(addr netip.Addr, mac net.HardwareAddr) error {
+	return sendFrame(arpAnnouncement(addr, mac))
+}
 
-// announcement is an ARP announcement to all (RFC 5227 section 2.3).
-func announcement(addr netip.Addr, mac net.HardwareAddr) []byte {
+// arpAnnouncement returns a broadcast ARP announcement (RFC 5227 section 2.3).
+func arpAnnouncement(addr netip.Addr, mac net.HardwareAddr) []byte {
 	frame := append(net.HardwareAddr{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}, mac...)
 	frame = append(frame, "\x08\x06\x00\x01\x08\x00\x06\x04\x00\x01"...)
 	frame = append(frame, mac...)
@@ -25,31 +27,31 @@ func announcement(addr netip.Addr, mac net.HardwareAddr) []byte {
 	return append(frame, addr.AsSlice()...)
 }
 
-// Who claims a virtual address and is no director is named, once; a holder goes
-// on, a newcomer stays out for a while.
-func TestStrangerIsNamed(t *testing.T) {
+// A host that claims a virtual address and is no director is reported once. A director that
+// serves goes on, and a new one stays out while the claims last.
+func TestAddressConflictIsReported(t *testing.T) {
 	for _, mode := range []string{"flood", "forward"} {
-		t.Run(mode, func(t *testing.T) { testStrangerIsNamed(t, mode) })
+		t.Run(mode, func(t *testing.T) { testAddressConflict(t, mode) })
 	}
 }
 
-func testStrangerIsNamed(t *testing.T, mode string) {
+func testAddressConflict(t *testing.T, mode string) {
 	l := newLab(t, 2, "")
-	l.edit("[share]", fmt.Sprintf("[share]\nmode = %q", mode))
+	l.editConfig("[share]", fmt.Sprintf("[share]\nmode = %q", mode))
 	d1, d2 := l.nodes[0], l.nodes[1]
 	d1.start()
-	l.until("one serves", l.shared(1))
+	l.awaitBuckets("one serves", l.sharedBy(1))
 	other := l.newNS()
 	l.plug(other, "br0", "other", "10.9.0.9")
 	mac := net.HardwareAddr{2, 0, 0, 0, 0, 0x77}
 	annoy := func() {
-		l.must(in(other, func() error { return claim(netip.MustParseAddr("10.9.0.100"), mac) }))
+		l.must(inNamespace(other, func() error { return claimAddress(netip.MustParseAddr("10.9.0.100"), mac) }))
 	}
 	d2.start()
 	for range 5 {
 		annoy()
 	}
-	l.until("it is named", func(open map[string]int) bool {
+	l.awaitBuckets("it is named", func(open map[string]int) bool {
 		annoy()
 		st, err := d1.status()
 		return err == nil && len(st.Strangers) == 1 && st.Strangers[0].MAC == mac.String() && st.Strangers[0].Addr == "10.9.0.100" &&
@@ -58,33 +60,34 @@ func testStrangerIsNamed(t *testing.T, mode string) {
 	out, err := d1.saru("events")
 	l.must(err)
 	if n := strings.Count(out, "02:00:00:00:00:77 claims 10.9.0.100"); n != 1 {
-		t.Errorf("%d events of the stranger, want 1:\n%s", n, out)
+		t.Errorf("%d events of the conflict, want 1:\n%s", n, out)
 	}
-	l.until("the newcomer stays out", func(open map[string]int) bool {
+	l.awaitBuckets("the newcomer stays out", func(open map[string]int) bool {
 		annoy()
 		st, err := d2.status()
 		return err == nil && st.State == "joining" && strings.Contains(st.Why, "sends no heartbeats")
 	})
-	l.until("two share when it has stopped", l.shared(2))
-	// Directors are none, though in mode forward each has its own MAC.
-	l.leave(d1)
-	l.until("the other is the master", l.shared(1))
+	l.awaitBuckets("two share when it has stopped", l.sharedBy(2))
+	// Directors are not reported as conflicts, although in mode forward each has its own MAC.
+	l.stopCleanly(d1)
+	l.awaitBuckets("the other is the master", l.sharedBy(1))
 	d1.start()
-	l.until("two share again", l.shared(2))
+	l.awaitBuckets("two share again", l.sharedBy(2))
 	if st, err := d1.status(); err != nil || len(st.Strangers) > 0 {
-		t.Errorf("after a new start: strangers %v, %v", st.Strangers, err)
+		t.Errorf("after a new start: conflicts %v, %v", st.Strangers, err)
 	}
 	if st, err := d2.status(); err != nil || len(st.Strangers) != 1 {
-		t.Errorf("on the master: strangers %v, %v", st.Strangers, err)
+		t.Errorf("on the master: conflicts %v, %v", st.Strangers, err)
 	}
 }
 
-// A peer with another key, another cluster's name or another share is named on
-// both sides in one line, and blocks nobody who holds a share.
-func TestForeignPeersAreNamed(t *testing.T) {
+// A peer with another key, cluster name or share configuration, or with the same node name, is
+// reported on both sides. It does not disturb the director that serves.
+func TestIncompatiblePeerIsReported(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(text string, l *lab) string
-		says   string // on d1, of d2
+		// wantStatus is a text that the status of both directors must show.
+		wantText string
 	}{
 		"another share": {
 			func(text string, _ *lab) string {
@@ -111,18 +114,30 @@ func TestForeignPeersAreNamed(t *testing.T) {
 			l.must(err)
 			l.must(os.WriteFile(d2.conf, []byte(c.change(string(b), l)), 0o600))
 			d1.start()
-			l.until("one serves", l.shared(1))
+			l.awaitBuckets("one serves", l.sharedBy(1))
 			d2.start()
 			both := map[string]string{}
 			defer func() { t.Log(both["d1"], "\n", both["d2"]) }()
-			l.until("both name the other", func(open map[string]int) bool {
+			l.awaitBuckets("both name the other", func(open map[string]int) bool {
 				for _, n := range l.nodes {
 					both[n.name], _ = n.saru("status")
 				}
-				return strings.Contains(both["d1"], c.says) && strings.Contains(both["d2"], c.says) && open["d1"] == 256 && open["d2"] == 0
+				return strings.Contains(both["d1"], c.wantText) && strings.Contains(both["d2"], c.wantText) && open["d1"] == 256 && open["d2"] == 0
 			})
 			time.Sleep(5 * pace.lease)
-			l.until("who serves goes on, alone", func(open map[string]int) bool { return open["d1"] == 256 && open["d2"] == 0 })
+			l.awaitBuckets("who serves goes on, alone", func(open map[string]int) bool { return open["d1"] == 256 && open["d2"] == 0 })
 		})
 	}
+}
+
+// A VRRP router on the LAN may use the same MAC.
+func TestVRRPMACDrawsWarning(t *testing.T) {
+	l := newLab(t, 1, "")
+	d := l.nodes[0]
+	l.editConfig("[share]", "[share]\nmac = '00:00:5e:00:01:c9'")
+	if out, err := d.saru("check"); err != nil || !strings.Contains(out, "VRRP router 201") {
+		t.Fatalf("check: %v, %s", err, out)
+	}
+	d.start()
+	d.awaitWarning("VRRP router 201")
 }

@@ -10,13 +10,14 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/asm"
 	"github.com/cilium/ebpf/link"
 
+	"saru/partition/nft"
 	kernel "saru/test/lab"
-
 	"saru/test/need"
 )
 
@@ -31,11 +32,11 @@ func markedKeys(b kernel.Backend) string {
 var shareSection = regexp.MustCompile(`(?m)^\[+share\]+\n(?:[^\[\n].*\n|\n)*`)
 
 var (
-	underTest = regexp.MustCompile(`(?m)^.* # under test\n`)
-	notFlood  = regexp.MustCompile(`mode *= *.(forward|auto|single)`)
+	testedBackendLine  = regexp.MustCompile(`(?m)^.* # under test\n`)
+	otherModeThanFlood = regexp.MustCompile(`mode *= *.(forward|auto|single)`)
 )
 
-func withoutTestedBackend(conf []byte) string { return string(underTest.ReplaceAll(conf, nil)) }
+func withoutTestedBackend(conf []byte) string { return string(testedBackendLine.ReplaceAll(conf, nil)) }
 
 // useTestedBackend puts testedBackend into the configuration, if there is one. It returns
 // the backend that status must then name, or "" if it left the choice to the test.
@@ -48,7 +49,7 @@ func (n *node) useTestedBackend() kernel.Backend {
 		return ""
 	}
 	b := kernel.TestedBackend()
-	if notFlood.Match(conf) || len(shareSection.FindAll(conf, 2)) > 1 { // XDP is for one share of mode flood
+	if otherModeThanFlood.Match(conf) || len(shareSection.FindAll(conf, 2)) > 1 { // XDP is for one share of mode flood
 		b = b.WithoutXDP()
 	}
 	lines := markedKeys(b)
@@ -62,24 +63,18 @@ func (n *node) useTestedBackend() kernel.Backend {
 	return b
 }
 
-// editOwn changes the configuration of this node alone.
-func (n *node) editOwn(old, text string) {
-	n.Helper()
-	(&lab{T: n.T, nodes: []*node{n}}).edit(old, text)
-}
-
 // Directors with nftables, tc and XDP share. None accepts a datagram that another accepts,
 // also when one is stopped, or is killed and comes back with another backend.
-func TestBPF(t *testing.T) {
+func TestBPFAndNftablesDirectorsServeTogether(t *testing.T) {
 	need.BPF(t)
 	need.Kernel(t, need.Cluster)
 	l := newLab(t, 3, "")
 	rules, tc, xdp := l.nodes[0], l.nodes[1], l.nodes[2]
-	rules.editOwn("[share]", "[share]\nbackend = 'nftables'")
-	tc.editOwn("[share]", "[share]\nbackend = 'bpf'")
-	xdp.editOwn("[share]", "[share]\nbackend = 'bpf'\nxdp = true")
+	rules.editOwnConfig("[share]", "[share]\nbackend = 'nftables'")
+	tc.editOwnConfig("[share]", "[share]\nbackend = 'bpf'")
+	xdp.editOwnConfig("[share]", "[share]\nbackend = 'bpf'\nxdp = true")
 	l.start()
-	stop := l.traffic()
+	stop := l.startTraffic()
 	defer stop()
 	serves := func(n *node, backend string) {
 		l.eventually(n.name+" serves by "+backend, func() string {
@@ -92,70 +87,70 @@ func TestBPF(t *testing.T) {
 	}
 	serves(tc, "bpf")
 	serves(xdp, "bpf")
-	l.survives("SIGSTOP", func() { xdp.signal(syscall.SIGSTOP) }, "SIGCONT", func() { xdp.signal(syscall.SIGCONT) })
-	tc.editOwn("'bpf'", "'nftables'")
-	l.survives("SIGKILL", tc.kill, "start with nftables", tc.start)
+	l.checkFailover("SIGSTOP", func() { xdp.signal(syscall.SIGSTOP) }, "SIGCONT", func() { xdp.signal(syscall.SIGCONT) })
+	tc.editOwnConfig("'bpf'", "'nftables'")
+	l.checkFailover("SIGKILL", tc.kill, "start with nftables", tc.start)
 	serves(tc, "nftables")
-	rules.editOwn("'nftables'", "'bpf'")
-	l.survives("SIGKILL", rules.kill, "start with bpf", rules.start)
+	rules.editOwnConfig("'nftables'", "'bpf'")
+	l.checkFailover("SIGKILL", rules.kill, "start with bpf", rules.start)
 	serves(rules, "bpf")
 	stop()
-	l.neverTwice()
+	l.checkNoDuplicates()
 }
 
-// Where the backend cannot work, saru prints one line with the cure and exits with status 2.
-func TestBPFRefusals(t *testing.T) {
+// If the backend cannot work, saru prints one line with the remedy and exits with status 2.
+func TestUnusableBPFBackendIsRefused(t *testing.T) {
 	need.BPF(t)
 	l := newLab(t, 1, "")
 	d := l.nodes[0]
-	refused := func(says string, by ...string) {
+	refused := func(wantText string, by ...string) {
 		t.Helper()
 		l.must(os.WriteFile(d.conf+".log", nil, 0o600))
 		d.startWith(nil, by...)
 		status := d.wait()
 		out, err := os.ReadFile(d.conf + ".log")
 		l.must(err)
-		if status != 2 || !strings.Contains(string(out), says) || strings.Count(string(out), "\n") != 1 {
-			t.Errorf("status %d, %q; want 2 and one line with %q", status, out, says)
+		if status != 2 || !strings.Contains(string(out), wantText) || strings.Count(string(out), "\n") != 1 {
+			t.Errorf("status %d, %q; want 2 and one line with %q", status, out, wantText)
 		}
-		l.clean(d)
+		l.checkKernelIsClean(d)
 	}
 	l.must(d.sh("ip link add br0 type bridge; ip link set br0 up"))
-	l.edit(`interface = "eth0"`, "interface = 'br0'\nbackend = 'bpf'\nxdp = true")
+	l.editConfig(`interface = "eth0"`, "interface = 'br0'\nbackend = 'bpf'\nxdp = true")
 	refused("br0: its driver does not support XDP")
 	refused("without CAP_PERFMON", "setpriv", "--bounding-set=-perfmon,-sys_admin")
-	l.edit("'bpf'", "'nftables'")
+	l.editConfig("'bpf'", "'nftables'")
 	refused(`share.xdp = true: only with backend "bpf"`)
-	l.edit("'nftables'", "'bpf'\nmode = 'forward'")
+	l.editConfig("'nftables'", "'bpf'\nmode = 'forward'")
 	refused(`share.xdp = true: mode "forward" forwards`)
 }
 
 // saru notices when its program or its table is removed, warns, and serves again.
-func TestBPFIsRestored(t *testing.T) {
+func TestRemovedBPFProgramIsRestored(t *testing.T) {
 	need.BPF(t)
 	need.Kernel(t, need.Cluster)
-	for _, setup := range []string{flooding, forwarding, natting} {
+	for _, setup := range []string{setupFlood, setupForward, setupNAT} {
 		t.Run(setup, func(t *testing.T) {
 			s := newSite(t, setup)
-			s.edit("[share]", "[share]\nbackend = 'bpf'")
+			s.editConfig("[share]", "[share]\nbackend = 'bpf'")
 			s.start()
-			s.reports("replaced the BPF program", func() { s.must(in(s.victim.ns, detachProgram)) })
-			s.served("the program's removal", 2)
-			s.reports("nftables table", func() { s.must(s.victim.sh("nft flush ruleset")) })
-			s.holds("nft list chain inet saru mute_ip")
-			s.served("a flush", 2)
+			s.awaitWarningAfter("replaced the BPF program", func() { s.must(inNamespace(s.victim.ns, detachProgram)) })
+			s.awaitServed("the program's removal", 2)
+			s.awaitWarningAfter("nftables table", func() { s.must(s.victim.sh("nft flush ruleset")) })
+			s.awaitScriptSuccess("nft list chain inet saru mute_ip")
+			s.awaitServed("a flush", 2)
 		})
 	}
 }
 
 // Another tool's program takes the first place, and its verdict skips saru's. The other
 // director serves all clients meanwhile, and status names the cause.
-func TestBPFBehindAnotherProgram(t *testing.T) {
+func TestPreemptedBPFProgramMovesShare(t *testing.T) {
 	need.BPF(t)
 	if testing.Short() {
 		t.Skip("not in short runs")
 	}
-	s := newGraySite(t, grayPlan{share: "backend = 'bpf'"})
+	s := newGraySite(t, graySiteOptions{shareKeys: "backend = 'bpf'"})
 	accept, err := ebpf.NewProgram(&ebpf.ProgramSpec{Type: ebpf.SchedCLS, Instructions: asm.Instructions{asm.Mov.Imm(asm.R0, 0), asm.Return()}})
 	s.must(err)
 	defer accept.Close()
@@ -167,17 +162,17 @@ func TestBPFBehindAnotherProgram(t *testing.T) {
 		}
 		return err
 	}
-	bad, _ := s.begin()
-	s.survives(grayFault{
-		breaks: func(*graySite, *node) {
-			err := in(bad.ns, attach)
+	bad, _ := s.startAndAwaitProbes()
+	s.checkRecovery(grayFault{
+		inject: func(*graySite, *node) {
+			err := inNamespace(bad.ns, attach)
 			if errors.Is(err, ebpf.ErrNotSupported) {
 				t.Skip(err)
 			}
 			s.must(err)
 		},
-		mends: func(*graySite, *node) { s.must(first.Close()) },
-		says:  "another tool's tc program runs before saru's",
+		repair:     func(*graySite, *node) { s.must(first.Close()) },
+		wantStatus: "another tool's tc program runs before saru's",
 	}, bad)
 }
 
@@ -198,4 +193,34 @@ func detachProgram() error {
 	}
 	defer l.Close()
 	return l.Detach()
+}
+
+// Directors with backend nfqueue share like any others. No datagram is accepted twice, a
+// stopped director accepts none, and a killed director's share is taken over.
+func TestNfqueueBackendServesThroughFailures(t *testing.T) {
+	if err := nft.ProbeQueues(); errors.Is(err, nft.ErrNotSupported) {
+		t.Skip(err)
+	}
+	l := newLab(t, 3, "")
+	l.editConfig("[share]", "[share]\nbackend = \"nfqueue\"")
+	l.start()
+	stop := l.startTraffic()
+	defer stop()
+	d1, d2, d3 := l.nodes[0], l.nodes[1], l.nodes[2]
+	mark := time.Now()
+	time.Sleep(time.Second)
+	l.logTraffic("steady", mark)
+	if s := l.ledger.Between(mark, time.Now().Add(-50*time.Millisecond)); s.Lost > s.Sent/20 || len(s.By) != 3 {
+		t.Errorf("steady state loses %d of %d datagrams, accepted by %v", s.Lost, s.Sent, s.By)
+	}
+
+	l.checkFailover("SIGSTOP", func() { d3.signal(syscall.SIGSTOP) }, "SIGCONT", func() { d3.signal(syscall.SIGCONT) })
+	l.checkFailover("SIGKILL", d2.kill, "restart", d2.start)
+	st, err := d1.status()
+	if f := st.Filter; err != nil || f.Backend != "nfqueue" || f.Accepted == 0 || f.Dropped == 0 || !f.Intact {
+		t.Errorf("status: %+v, %v", f, err)
+	}
+	l.checkPlannedMove("SIGTERM of the master", func() { l.stopCleanly(d1) }, "start", d1.start)
+	stop()
+	l.checkNoDuplicates()
 }

@@ -1,12 +1,16 @@
 package main
 
 import (
+	"fmt"
 	"os/signal"
 	"syscall"
 
 	"github.com/spf13/cobra"
 
 	"saru/internal/cli"
+	"saru/internal/saru/preflight"
+	"saru/internal/saru/settings"
+	"saru/internal/seal"
 	"saru/internal/setup"
 )
 
@@ -18,7 +22,7 @@ func initCommand(f *cli.Flags) *cobra.Command {
   saru init --from /etc/keepalived/keepalived.conf --dry_run
   saru init --export | ssh 10.9.0.3 saru init --import --start`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			signal.Reset(syscall.SIGINT, syscall.SIGTERM) // Ctrl-C must end a question
+			signal.Reset(syscall.SIGINT, syscall.SIGTERM) // Ctrl-C must end a prompt.
 			c.Config, c.In, c.Out = f.Config, cmd.InOrStdin(), cmd.OutOrStdout()
 			return c.Run(cmd.Context())
 		},
@@ -39,4 +43,27 @@ func initCommand(f *cli.Flags) *cobra.Command {
 	flags.BoolVar(&c.Export, "export", false, "write this director's files, with the key, to a pipe")
 	flags.BoolVar(&c.Import, "import", false, "take the files from another director's --export")
 	return cmd
+}
+
+func keygenCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "keygen", Short: "Print a new cluster key", Args: cli.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			_, err := fmt.Fprintln(cmd.OutOrStdout(), seal.NewKey())
+			return err
+		},
+	}
+}
+
+func checkCommand(f *cli.Flags) *cobra.Command {
+	return &cobra.Command{
+		Use: "check", Short: "Check the configuration, the kernel and the LAN", Args: cli.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			cfg, err := settings.Load(f.Config)
+			if err != nil {
+				return err
+			}
+			return preflight.Check(cmd.OutOrStdout(), cfg)
+		},
+	}
 }

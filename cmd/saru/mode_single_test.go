@@ -25,70 +25,55 @@ const vip4, vip6 = "10.9.0.100", "2001:db8:9::100"
 // A modeLab has a client, and a server on each director, with IPv4 and IPv6.
 type modeLab struct {
 	*lab
-	host netns.NsHandle // the client
+	// host is the client's namespace.
+	host netns.NsHandle
 }
 
-// newModeLab adds keys to [share]. Its switch floods nothing.
+// newModeLab builds a modeLab with additional keys in [share]. Its switch floods nothing.
 func newModeLab(t *testing.T, directors int, keys string) *modeLab {
 	l := &modeLab{lab: newLab(t, directors, "")}
-	l.edit(`["`+vip4+`"]`, fmt.Sprintf("[%q, %q]\n%s", vip4, vip6, keys))
+	l.editConfig(`["`+vip4+`"]`, fmt.Sprintf("[%q, %q]\n%s", vip4, vip6, keys))
 	l.host = l.newNS()
 	l.plug(l.host, "br0", "host", "10.9.0.9")
 	l.run(l.host, "ip addr add 2001:db8:9::9/64 dev eth0 nodad")
-	l.flood("off", l.nodes...)
-	t.Cleanup(l.greet("tcp4", ":80").close)
-	t.Cleanup(l.greet("tcp6", "[::]:80").close)
+	l.setFlooding("off", l.nodes...)
+	t.Cleanup(l.startNameServers("tcp4", ":80").close)
+	t.Cleanup(l.startNameServers("tcp6", "[::]:80").close)
 	for i, n := range l.nodes {
 		l.run(n.ns, fmt.Sprintf("ip addr add 2001:db8:9::%d/64 dev eth0 nodad", i+2))
 	}
 	return l
 }
 
-func (l *modeLab) flood(state string, to ...*node) {
+func (l *modeLab) setFlooding(state string, to ...*node) {
 	for _, n := range to {
-		l.run(l.sw, "bridge link set dev "+n.name+" flood "+state)
+		l.run(l.switchNS, "bridge link set dev "+n.name+" flood "+state)
 	}
 }
 
-func (n *node) macOf(device string) string {
-	return strings.Fields(n.lab.run(n.ns, "ip -br link show dev "+device))[2]
+// checkOwner waits until n has the share, and checks that it answers the client.
+func (l *modeLab) checkOwner(n *node) {
+	l.Helper()
+	n.awaitStatusText(n.name + " has share 1")
+	l.checkServedBy(n, vip4)
+	l.checkServedBy(n, vip6)
 }
 
-// learns waits until a host has an address at mac, if it has an entry at all. The host
-// sends nothing meanwhile, so it learns that from an announcement.
-func (l *lab) learns(host netns.NsHandle, addr, mac string) {
+func (l *modeLab) checkServedBy(n *node, vip string) {
 	l.Helper()
-	l.eventually(addr+" is at "+mac, func() string {
-		if entry := l.run(host, "ip neigh show "+addr); strings.Contains(entry, "lladdr") && !strings.Contains(entry, mac) {
-			return entry
-		}
-		return ""
-	})
-}
-
-// ownedBy waits until n has the share, and checks that it answers the client.
-func (l *modeLab) ownedBy(n *node) {
-	l.Helper()
-	n.shows(n.name + " has share 1")
-	l.servedBy(n, vip4)
-	l.servedBy(n, vip6)
-}
-
-func (l *modeLab) servedBy(n *node, vip string) {
-	l.Helper()
-	l.learns(l.host, vip, n.macOf("eth0"))
-	if by := l.answers(l.host, "tcp", "", netip.AddrPortFrom(netip.MustParseAddr(vip), 80).String(), 0, 0); by[n.name] != 1 {
+	l.awaitNeighbourMAC(l.host, vip, n.macOf("eth0"))
+	if by := l.countAnswers(l.host, "tcp", "", netip.AddrPortFrom(netip.MustParseAddr(vip), 80).String(), 0, 0); by[n.name] != 1 {
 		l.Fatalf("%s is answered by %v, want %s", vip, by, n.name)
 	}
 }
 
-// isFenced waits until n ignores a client that still sends to its MAC.
-func (l *modeLab) isFenced(n *node) {
+// awaitFenced waits until n ignores a client that still sends to its MAC.
+func (l *modeLab) awaitFenced(n *node) {
 	l.Helper()
 	for _, vip := range []string{vip4, vip6} {
 		l.run(l.host, "ip neigh replace "+vip+" nud permanent dev eth0 lladdr "+n.macOf("eth0"))
 		l.eventually(n.name+" is fenced", func() string {
-			err := in(l.host, func() error {
+			err := inNamespace(l.host, func() error {
 				c, err := net.DialTimeout("tcp", net.JoinHostPort(vip, "80"), pace.lease)
 				if err != nil {
 					return err
@@ -104,7 +89,7 @@ func (l *modeLab) isFenced(n *node) {
 	}
 }
 
-func (l *lab) noStrangers() {
+func (l *lab) checkNoLANFaults() {
 	l.Helper()
 	for _, n := range l.nodes {
 		if st, err := n.status(); err != nil || len(st.Strangers)+len(st.LAN) > 0 || st.Filter.Own > 0 {
@@ -113,20 +98,8 @@ func (l *lab) noStrangers() {
 	}
 }
 
-func (l *lab) startEach() {
-	for _, n := range l.nodes {
-		n.start()
-	}
-}
-
-func skipShort(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes more than 10 s")
-	}
-}
-
 // The share follows the preference through a hang, a crash, a move and a stop.
-func TestSingle(t *testing.T) {
+func TestSingleOwnerFollowsPreference(t *testing.T) {
 	need.Target(t, "test-modes")
 	for _, backend := range []string{"nftables", "bpf", "nfqueue"} {
 		t.Run(backend, func(t *testing.T) {
@@ -135,53 +108,54 @@ func TestSingle(t *testing.T) {
 			}
 			l := newModeLab(t, 2, fmt.Sprintf("mode = 'single'\nprefer = ['d2', 'd1']\nbackend = %q", backend))
 			d1, d2 := l.nodes[0], l.nodes[1]
-			sysctls := l.sysctls(d1)
+			sysctls := l.readSysctls(d1)
 			l.startEach()
-			d1.shows("d2 has share 1; standby: d1")
-			l.ownedBy(d2)
-			l.isFenced(d1)
+			d1.awaitStatusText("d2 has share 1; standby: d1")
+			l.checkOwner(d2)
+			l.awaitFenced(d1)
 
 			d2.signal(syscall.SIGSTOP)
-			l.isFenced(d2)
-			l.run(d2.ns, "tc qdisc del dev eth0 clsact") // and nobody repairs it
-			l.isFenced(d2)
-			l.ownedBy(d1)
+			l.awaitFenced(d2)
+			// The stopped daemon cannot repair this.
+			l.run(d2.ns, "tc qdisc del dev eth0 clsact")
+			l.awaitFenced(d2)
+			l.checkOwner(d1)
 			d2.signal(syscall.SIGCONT)
-			d1.shows("d2 has share 1")
-			l.ownedBy(d2)
+			d1.awaitStatusText("d2 has share 1")
+			l.checkOwner(d2)
 
 			d2.kill()
-			l.ownedBy(d1)
+			l.checkOwner(d1)
 			l.run(d2.ns, "nft flush ruleset")
-			l.isFenced(d2)
+			l.awaitFenced(d2)
 			d2.start()
-			l.ownedBy(d2)
+			l.checkOwner(d2)
 
 			l.run(d1.ns, "tc qdisc del dev eth0 clsact")
-			l.isFenced(d1)
-			d2.shows("standby: d1")
-			l.must(d2.tell("move", vip4, "10.9.0.2"))
-			l.ownedBy(d1)
-			d1.shows("single, owner d1; pinned to d1; prefer d2, d1; failback true")
-			l.noStrangers()
+			l.awaitFenced(d1)
+			d2.awaitStatusText("standby: d1")
+			l.must(d2.command("move", vip4, "10.9.0.2"))
+			l.checkOwner(d1)
+			d1.awaitStatusText("single, owner d1; pinned to d1; prefer d2, d1; failback true")
+			l.checkNoLANFaults()
 
-			l.leave(d1)
-			l.ownedBy(d2)
-			l.leave(d2)
-			l.pristine(d1, sysctls)
+			l.stopCleanly(d1)
+			l.checkOwner(d2)
+			l.stopCleanly(d2)
+			l.checkNoLeftovers(d1, sysctls)
 		})
 	}
 }
 
 // An owner that wakes up without its lease finds requests in its sockets. Nobody has taken
 // over, since no majority is left, so any answer is wrong.
-func TestSingleIsSilentWithoutALease(t *testing.T) {
+func TestSingleOwnerAnswersNoARPWithoutLease(t *testing.T) {
 	need.Target(t, "test-modes")
 	l := newModeLab(t, 2, "mode = 'single'\nprefer = ['d1']")
-	l.edit("[cluster]", "[cluster]\nquorum = 'majority'\nvoters = ['d1', 'd2']")
+	l.editConfig("[cluster]", "[cluster]\nquorum = 'majority'\nvoters = ['d1', 'd2']")
 	d1, d2 := l.nodes[0], l.nodes[1]
 	answers := func() (n int) {
-		l.must(in(l.host, func() error {
+		l.must(inNamespace(l.host, func() error {
 			found, err := lan.Probe(t.Context(), "eth0", []netip.Addr{netip.MustParseAddr(vip4), netip.MustParseAddr(vip6)}, 3*pace.lease)
 			n = len(found)
 			return err
@@ -189,7 +163,7 @@ func TestSingleIsSilentWithoutALease(t *testing.T) {
 		return n
 	}
 	l.startEach()
-	l.ownedBy(d1)
+	l.checkOwner(d1)
 	if n := answers(); n != 2 {
 		t.Errorf("the owner answers for %d of 2 addresses", n)
 	}
@@ -198,7 +172,8 @@ func TestSingleIsSilentWithoutALease(t *testing.T) {
 		t.Errorf("%d answers while the owner hangs", n)
 	}
 	d2.kill()
-	wake := time.AfterFunc(pace.lease, func() { d1.cmd.Process.Signal(syscall.SIGCONT) }) // while the client listens
+	// d1 wakes up while the client listens.
+	wake := time.AfterFunc(pace.lease, func() { d1.cmd.Process.Signal(syscall.SIGCONT) })
 	defer wake.Stop()
 	if n := answers(); n > 0 {
 		t.Errorf("%d answers from the owner that woke up", n)
@@ -206,45 +181,46 @@ func TestSingleIsSilentWithoutALease(t *testing.T) {
 }
 
 // Every director names the request as the reason for a move, whichever of them got it.
-func TestSingleMoveHasItsReason(t *testing.T) {
+func TestSingleMoveIsLoggedAsRequested(t *testing.T) {
 	need.Target(t, "test-modes")
 	skipShort(t)
 	l := newModeLab(t, 3, "mode = 'single'\nprefer = ['d1']")
 	l.startEach()
 	for _, n := range l.nodes {
-		n.shows("d1 has share 1; standby: d2, d3")
+		n.awaitStatusText("d1 has share 1; standby: d2, d3")
 	}
 	for i, asked := range l.nodes {
 		to := l.nodes[(i+1)%len(l.nodes)].name
-		l.must(asked.tell("move", "1", to))
+		l.must(asked.command("move", "1", to))
 		for _, n := range l.nodes {
-			n.shows(to + " has share 1")
-			n.prints("events", 0, "to "+to+": on request")
+			n.awaitStatusText(to + " has share 1")
+			n.checkOutput("events", 0, "to "+to+": on request")
 		}
 	}
 }
 
 // An owner that is stopped between its lease check and its write sends that frame when it
 // wakes up. The next owner corrects it, though its own announcements have long thinned out.
-func TestSingleCorrectsAStaleFrame(t *testing.T) {
+func TestSingleOwnerCorrectsStaleAnnouncement(t *testing.T) {
 	need.Target(t, "test-modes")
 	skipShort(t)
 	l := newModeLab(t, 2, "mode = 'single'\nfailback = false")
 	d1, d2 := l.nodes[0], l.nodes[1]
 	d1.start()
-	l.ownedBy(d1)
+	l.checkOwner(d1)
 	d2.start()
-	d1.shows("standby: d2")
+	d1.awaitStatusText("standby: d2")
 	d1.signal(syscall.SIGSTOP)
-	l.ownedBy(d2)
+	l.checkOwner(d2)
 	misled := func(then func()) time.Duration {
 		l.run(l.host, "ip neigh replace "+vip4+" nud stale dev eth0 lladdr "+d1.macOf("eth0"))
 		start := time.Now()
 		then()
-		l.learns(l.host, vip4, d2.macOf("eth0"))
+		l.awaitNeighbourMAC(l.host, vip4, d2.macOf("eth0"))
 		return time.Since(start)
 	}
-	var pause time.Duration // between two announcements; it doubles
+	// pause is the time between two announcements, which doubles each time.
+	var pause time.Duration
 	for i := 0; i < 100 && pause < 5*time.Second; i++ {
 		pause = misled(func() {})
 	}
@@ -255,53 +231,53 @@ func TestSingleCorrectsAStaleFrame(t *testing.T) {
 }
 
 // A released witness votes, even one of 0.1.0, which knows neither mode single nor pins.
-func TestSingleBesideAReleasedWitness(t *testing.T) {
+func TestSingleFailsOverWithReleasedWitness(t *testing.T) {
 	need.Target(t, "test-modes")
 	skipShort(t)
-	released.ForEach(t, singleBesideReleasedWitness)
+	released.ForEach(t, testSingleBesideReleasedWitness)
 }
 
-func singleBesideReleasedWitness(t *testing.T, r released.Release) {
+func testSingleBesideReleasedWitness(t *testing.T, r released.Release) {
 	old := released.Binaries(t, r).Saru
 	l := newModeLab(t, 3, "mode = 'single'\nprefer = ['d1']")
-	l.edit("[cluster]", "[cluster]\nquorum = 'majority'\nvoters = ['d1', 'd2', 'd3']")
+	l.editConfig("[cluster]", "[cluster]\nquorum = 'majority'\nvoters = ['d1', 'd2', 'd3']")
 	d1, d2, witness := l.nodes[0], l.nodes[1], l.nodes[2]
 	conf, err := os.ReadFile(witness.conf)
 	l.must(err)
-	witness.editOwn(regexp.MustCompile(`(?s)\[share\].*?\n\[`).FindString(string(conf)), "role = 'witness'\n[")
+	witness.editOwnConfig(regexp.MustCompile(`(?s)\[share\].*?\n\[`).FindString(string(conf)), "role = 'witness'\n[")
 	witness.startWith(nil, "sh", "-c", `shift; exec "$0" "$@"`, old)
 	d1.start()
 	d2.start()
-	d1.shows("d1 has share 1; standby: d2")
-	l.must(d1.tell("move", "1", "d2"))
-	l.ownedBy(d2)
+	d1.awaitStatusText("d1 has share 1; standby: d2")
+	l.must(d1.command("move", "1", "d2"))
+	l.checkOwner(d2)
 	d2.kill()
-	l.ownedBy(d1)
+	l.checkOwner(d1)
 }
 
 // Two shares prefer different directors, and only one fails back.
-func TestSingleShares(t *testing.T) {
+func TestSingleSharesHaveIndependentOwners(t *testing.T) {
 	need.Target(t, "test-modes")
 	const second = "10.9.0.101"
 	l := newModeLab(t, 2, "mode = 'single'\nprefer = ['d1']")
-	l.edit("[share]", "[[share]]\nid = 2\naddresses = ['"+second+"']\ninterface = 'eth0'\ntarget = 'local'\n"+
+	l.editConfig("[share]", "[[share]]\nid = 2\naddresses = ['"+second+"']\ninterface = 'eth0'\ntarget = 'local'\n"+
 		"mode = 'single'\nprefer = ['d2', 'd9']\nfailback = false\n[[share]]")
 	d1, d2 := l.nodes[0], l.nodes[1]
 	d1.start()
-	d1.shows("owner d1; prefer d2")
+	d1.awaitStatusText("owner d1; prefer d2")
 	d2.start()
-	d2.shows(second + ": ready, 0 of 256")
-	l.servedBy(d1, second)
+	d2.awaitStatusText(second + ": ready, 0 of 256")
+	l.checkServedBy(d1, second)
 
-	l.edit("failback = false", "failback = true")
+	l.editConfig("failback = false", "failback = true")
 	d1.signal(syscall.SIGHUP)
 	d2.signal(syscall.SIGHUP)
-	d2.shows("owner d2; prefer d2, d9 (no such member); failback true")
-	l.servedBy(d2, second)
-	l.ownedBy(d1)
+	d2.awaitStatusText("owner d2; prefer d2, d9 (no such member); failback true")
+	l.checkServedBy(d2, second)
+	l.checkOwner(d1)
 
-	l.must(d2.tell("move", "2", "D1"))
-	l.servedBy(d1, second)
+	l.must(d2.command("move", "2", "D1"))
+	l.checkServedBy(d1, second)
 	refused := func(status int, text string, args ...string) {
 		t.Helper()
 		out, err := d2.saru(append([]string{"move"}, args...)...)
@@ -313,96 +289,99 @@ func TestSingleShares(t *testing.T) {
 	refused(2, "no such share", "3", "d1")
 	refused(2, "no such share", "d1", "1")
 	refused(2, "name a share and a director", "d1")
-	l.must(d2.tell("drain"))
+	l.must(d2.command("drain"))
 	refused(1, "d2 is draining", "1", "d2")
-	l.must(d2.tell("freeze"))
+	l.must(d2.command("freeze"))
 	refused(1, "saru unfreeze", "1", "d1")
 }
 
 // A firewall keeps clients from the owner. It gives the share up, and does not take it back.
-func TestSingleOwnerFailsClients(t *testing.T) {
+func TestSingleOwnerThatFailsClientsGivesShareAway(t *testing.T) {
 	need.Target(t, "test-modes")
 	skipShort(t)
 	l := newModeLab(t, 2, "mode = 'single'\nprefer = ['d1']\nprobe_ports = [80]")
 	d1, d2 := l.nodes[0], l.nodes[1]
 	l.startEach()
-	d1.shows("d1 has share 1; standby: d2; clients are answered")
-	d1.deny("")
-	l.ownedBy(d2)
-	d1.shows("clients get nothing through it")
-	l.everywhere("clients are answered through d2", "d2", answered)
-	d1.shows("standby: d1")
-	d2.shows("owner d2; pinned to d2")
-	l.ownedBy(d2)
+	d1.awaitStatusText("d1 has share 1; standby: d2; clients are answered")
+	d1.blockVIP("")
+	l.checkOwner(d2)
+	d1.awaitStatusText("clients get nothing through it")
+	l.awaitClientsStatus("clients are answered through d2", "d2", isAnswered)
+	d1.awaitStatusText("standby: d1")
+	d2.awaitStatusText("owner d2; pinned to d2")
+	l.checkOwner(d2)
 }
 
-// The mode changes as the manual says: stop all but one, restart that one, start the others.
-func TestModeChanges(t *testing.T) {
+// The mode changes as the manual describes: stop all directors but one, restart that one,
+// start the others.
+func TestModeChangesByDocumentedProcedure(t *testing.T) {
 	need.Target(t, "test-modes", need.CountedClock)
 	skipShort(t)
 	l := newModeLab(t, 2, "mode = 'flood'")
 	d1, d2 := l.nodes[0], l.nodes[1]
-	l.flood("on", d1, d2)
+	l.setFlooding("on", d1, d2)
 	l.start()
-	stop := l.traffic()
+	stop := l.startTraffic()
 	defer stop()
-	l.servedByAll(sharedMAC.String())
+	l.checkServedByAll(sharedMAC.String())
 	was := "flood"
 	for _, mode := range []string{"single", "forward", "single", "flood"} {
-		l.edit("'"+was+"'", "'"+mode+"'")
-		l.leave(d2)
-		d2.start() // too early
-		d2.shows("another version or share configuration")
-		l.leave(d2)
+		l.editConfig("'"+was+"'", "'"+mode+"'")
+		l.stopCleanly(d2)
+		// This start comes too early: d1 still has the old mode.
+		d2.start()
+		d2.awaitStatusText("another version or share configuration")
+		l.stopCleanly(d2)
 		mark := time.Now()
-		l.leave(d1)
+		l.stopCleanly(d1)
 		d1.start()
-		l.until("the first serves", l.shared(1))
+		l.awaitBuckets("the first serves", l.sharedBy(1))
 		d2.start()
 		switch mode {
 		case "single":
-			d2.shows("standby: d2")
-			l.ownedBy(d1)
+			d2.awaitStatusText("standby: d2")
+			l.checkOwner(d1)
 		case "forward":
-			l.servedByAll(d1.macOf("eth0"))
+			l.checkServedByAll(d1.macOf("eth0"))
 		case "flood":
-			l.servedByAll(sharedMAC.String())
+			l.checkServedByAll(sharedMAC.String())
 		}
-		l.report(was+" to "+mode, mark)
+		l.logTraffic(was+" to "+mode, mark)
 		was = mode
 	}
 	stop()
-	l.neverTwice()
+	l.checkNoDuplicates()
 }
 
 // The real servers' gateway moves with the share, on a LAN of its own.
-func TestSingleNAT(t *testing.T) {
+func TestSingleNATGatewayMovesWithShare(t *testing.T) {
 	need.IPVS(t, need.Cluster)
 	need.Long(t)
 	s := natSites["IPv6"]
 	l, client, servers := s.build(t, 2)
 	d1, d2 := l.nodes[0], l.nodes[1]
-	l.edit("[share]", "[share]\nmode = 'single'\nprefer = ['d1']")
-	d2.editOwn("[share]", "[share]\nbackend = 'bpf'")
+	l.editConfig("[share]", "[share]\nmode = 'single'\nprefer = ['d1']")
+	d2.editOwnConfig("[share]", "[share]\nbackend = 'bpf'")
 	servedBy := func(n *node) {
 		t.Helper()
-		l.learns(client, s.vip, n.macOf("eth0"))
+		l.awaitNeighbourMAC(client, s.vip, n.macOf("eth0"))
 		for _, r := range servers {
-			l.learns(r, s.gateway, n.macOf("eth1"))
+			l.awaitNeighbourMAC(r, s.gateway, n.macOf("eth1"))
 		}
-		if by := l.answers(client, s.network, "", s.at(s.vip, 80), 0, 0); by["r21"]+by["r22"] != 1 {
+		if by := l.countAnswers(client, s.network, "", s.hostPort(s.vip, 80), 0, 0); by["r21"]+by["r22"] != 1 {
 			t.Errorf("through %s: answered by %v", n.name, by)
 		}
-		if out := l.run(servers[0], "curl -sg -m 10 http://"+s.at(s.client, 443)+"/"); !strings.Contains(out, s.vip) {
+		if out := l.run(servers[0], "curl -sg -m 10 http://"+s.hostPort(s.client, 443)+"/"); !strings.Contains(out, s.vip) {
 			t.Errorf("through %s: a real server asked outside and got %q", n.name, out)
 		}
 	}
 	l.startEach()
-	d1.shows("d1 has share 1; standby: d2")
+	d1.awaitStatusText("d1 has share 1; standby: d2")
 	servedBy(d1)
-	l.run(d2.ns, "curl -sg -m 10 http://"+s.at(fmt.Sprintf(s.server, 21), 8080)+"/") // the standby's health checks
-	l.noStrangers()
-	l.run(l.sw, "ip link set d1-in down")
-	d2.shows("d2 has share 1")
+	// The standby's health checks must reach the real servers.
+	l.run(d2.ns, "curl -sg -m 10 http://"+s.hostPort(fmt.Sprintf(s.serverFormat, 21), 8080)+"/")
+	l.checkNoLANFaults()
+	l.run(l.switchNS, "ip link set d1-in down")
+	d2.awaitStatusText("d2 has share 1")
 	servedBy(d2)
 }

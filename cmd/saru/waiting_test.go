@@ -1,11 +1,9 @@
 package main
 
 import (
-	"errors"
 	"fmt"
 	"net"
 	"os"
-	"os/exec"
 	"strings"
 	"sync"
 	"syscall"
@@ -13,43 +11,6 @@ import (
 
 	"saru/test/need"
 )
-
-// exits runs a command until it exits with status and prints text.
-func (n *node) exits(command string, status int, text string) {
-	n.Helper()
-	n.eventually(fmt.Sprintf("'saru %s' exits with %d and prints %q", command, status, text), func() string {
-		select {
-		case err := <-n.done:
-			n.cmd = nil
-			n.Fatalf("the daemon has exited: %v", err)
-		default:
-		}
-		out, err := n.saru(command)
-		got := 0
-		if exit, is := errors.AsType[*exec.ExitError](err); is {
-			got = exit.ExitCode()
-		}
-		if got != status || !strings.Contains(out, text) {
-			return fmt.Sprintf("status %d, %s", got, out)
-		}
-		return ""
-	})
-}
-
-// warns waits for a warning in the log.
-func (n *node) warns(text string) {
-	n.Helper()
-	n.eventually("a warning with "+text, func() string {
-		log, err := os.ReadFile(n.conf + ".log")
-		n.must(err)
-		for line := range strings.Lines(string(log)) {
-			if strings.Contains(line, "level=WARN") && strings.Contains(line, text) {
-				return ""
-			}
-		}
-		return "none"
-	})
-}
 
 // startNotifying starts the daemon with systemd's environment. The function that it returns
 // waits for a notification that contains text.
@@ -59,7 +20,7 @@ func (n *node) startNotifying(by ...string) (notified func(text string)) {
 	n.must(err)
 	var mu sync.Mutex
 	var all strings.Builder
-	n.goUntilEnd(func() { socket.Close() }, func() {
+	n.goUntilCleanup(func() { socket.Close() }, func() {
 		for buf := make([]byte, 4096); ; {
 			size, err := socket.Read(buf)
 			if err != nil {
@@ -84,39 +45,43 @@ func (n *node) startNotifying(by ...string) (notified func(text string)) {
 	}
 }
 
-// A lateThing is something that a machine may lack when saru starts.
-type lateThing struct {
-	name         string
-	old, config  string // a change of the lab's configuration
-	remove, add  string // shell commands
-	says         string
-	check, level int // exit statuses of 'saru check' and 'saru health' meanwhile
+// A lateResource is something that a machine may lack when saru starts.
+type lateResource struct {
+	name string
+	// oldConfig is replaced by newConfig in the lab's configuration.
+	oldConfig, newConfig string
+	// remove and add are shell commands that take the resource away and provide it.
+	remove, add string
+	wantText    string
+	// checkStatus and healthStatus are the exit statuses of 'saru check' and 'saru health'
+	// while saru waits.
+	checkStatus, healthStatus int
 }
 
-// try starts saru without the thing. saru must name it wherever an operator looks, let the
-// boot go on, and start in the same process when the thing comes.
-func (c lateThing) try(t *testing.T) {
+// testWaitAndStart starts saru without the resource. saru must name it wherever an operator
+// looks, let the boot go on, and start in the same process when the resource appears.
+func (c lateResource) testWaitAndStart(t *testing.T) {
 	l := newLab(t, 1, "")
 	d := l.nodes[0]
-	l.edit(c.old, c.config)
-	d.run("sh", "-ec", c.remove)
+	l.editConfig(c.oldConfig, c.newConfig)
+	d.exec("sh", "-ec", c.remove)
 	notified := d.startNotifying()
-	d.exits("health", c.level, c.says)
-	d.exits("status", 0, c.says)
-	if c.check != 0 {
-		d.exits("check", c.check, c.says)
+	d.awaitExit("health", c.healthStatus, c.wantText)
+	d.awaitExit("status", 0, c.wantText)
+	if c.checkStatus != 0 {
+		d.awaitExit("check", c.checkStatus, c.wantText)
 	}
-	d.warns(c.says)
-	for _, text := range []string{"READY=1", "WATCHDOG=1", c.says} {
+	d.awaitWarning(c.wantText)
+	for _, text := range []string{"READY=1", "WATCHDOG=1", c.wantText} {
 		notified(text)
 	}
-	d.run("sh", "-ec", c.add)
+	d.exec("sh", "-ec", c.add)
 	l.eventually("saru starts", func() string {
 		st, err := d.status()
 		if err != nil {
 			return err.Error()
 		}
-		if why := st.Health().Why; strings.Contains(why, c.says) || st.State == "waiting" || st.Share.Target == "local" && st.Share.Buckets != 256 {
+		if why := st.Health().Why; strings.Contains(why, c.wantText) || st.State == "waiting" || st.Share.Target == "local" && st.Share.Buckets != 256 {
 			return why
 		}
 		return ""
@@ -125,7 +90,7 @@ func (c lateThing) try(t *testing.T) {
 	if status := d.wait(); status != 0 {
 		t.Errorf("exit status %d after SIGTERM", status)
 	}
-	l.clean(d)
+	l.checkKernelIsClean(d)
 }
 
 const (
@@ -133,10 +98,10 @@ const (
 	addEth1Wired = addEth1 + "ip link set port1 up; "
 )
 
-func TestWaitsAtBoot(t *testing.T) {
+func TestShareWaitsForLateNetwork(t *testing.T) {
 	const v4, v6 = `"10.9.0.100"`, `"2001:db8::100"`
 	const ipv6 = "sysctl -q net.ipv6.conf."
-	for _, c := range []lateThing{
+	for _, c := range []lateResource{
 		{"address", "", "", "ip addr flush dev eth0", "ip addr add 10.9.0.2/24 dev eth0", "no interface of this machine has this address", 1, 2},
 		{"interface", `"eth0"`, `"eth1"`, "", addEth1Wired, "no such interface", 1, 2},
 		{"forward", `"eth0"`, "'eth1'\nmode = 'forward'", "", addEth1Wired, "no such interface", 1, 2},
@@ -154,32 +119,32 @@ func TestWaitsAtBoot(t *testing.T) {
 			if !emulated {
 				t.Parallel()
 			}
-			c.try(t)
+			c.testWaitAndStart(t)
 		})
 	}
 }
 
-func TestWaitsAtBootWithIPVS(t *testing.T) {
+func TestShareWaitsForIPVSPrerequisites(t *testing.T) {
 	need.IPVS(t, need.Cluster)
 	need.Long(t)
 	const nat = "'ipvs'\n[share.inside]\ninterface = 'eth1'\naddress = '192.168.6.1'\nnetworks = ['192.168.6.0/24']"
 	const sysctl = "sysctl -q net.ipv4."
-	for _, c := range []lateThing{
+	for _, c := range []lateResource{
 		{"inside", `"local"`, nat, sysctl + "ip_forward=1", addEth1Wired, "share.inside.interface", 1, 2},
 		{"forwarding", `"local"`, nat, addEth1Wired + sysctl + "ip_forward=0", sysctl + "ip_forward=1", "ip_forward = 0", 1, 2},
 		{"sloppy", `"local"`, `"ipvs"`, sysctl + "vs.sloppy_tcp=1", sysctl + "vs.sloppy_tcp=0", "sloppy_tcp = 1", 1, 2},
 	} {
-		t.Run(c.name, c.try)
+		t.Run(c.name, c.testWaitAndStart)
 	}
 }
 
 // A missing interface holds up its own share only, be it the first or another.
-func TestOneShareWaits(t *testing.T) {
+func TestWaitingShareDoesNotHoldUpOthers(t *testing.T) {
 	for serving, ids := range [][2]int{{1, 2}, {2, 1}} {
 		t.Run(fmt.Sprint("share ", ids[1]), func(t *testing.T) {
 			l := newLab(t, 1, "")
 			d := l.nodes[0]
-			l.edit("[share]", fmt.Sprintf("[[share]]\nid = %d\naddresses = ['10.8.0.100']\ninterface = 'eth1'\ntarget = 'local'\n[[share]]\nid = %d", ids[1], ids[0]))
+			l.editConfig("[share]", fmt.Sprintf("[[share]]\nid = %d\naddresses = ['10.8.0.100']\ninterface = 'eth1'\ntarget = 'local'\n[[share]]\nid = %d", ids[1], ids[0]))
 			serves := func(share int) {
 				l.eventually("a share is served", func() string {
 					if st, err := d.status(); err != nil || st.Shares[share].Share.Buckets != 256 {
@@ -189,66 +154,66 @@ func TestOneShareWaits(t *testing.T) {
 				})
 			}
 			d.start()
-			d.exits("health", 2, "no such interface")
-			d.exits("status", 0, "no such interface")
+			d.awaitExit("health", 2, "no such interface")
+			d.awaitExit("status", 0, "no such interface")
 			serves(serving)
-			d.run("sh", "-ec", addEth1Wired)
+			d.exec("sh", "-ec", addEth1Wired)
 			serves(1 - serving)
 		})
 	}
 }
 
 // A waiting saru can be stopped, drained and reloaded.
-func TestCommandsWhileWaiting(t *testing.T) {
+func TestWaitingShareAcceptsCommands(t *testing.T) {
 	l := newLab(t, 1, "")
 	d := l.nodes[0]
-	l.edit(`"eth0"`, `"eht0"`)
+	l.editConfig(`"eth0"`, `"eht0"`)
 	d.start()
-	d.exits("events", 0, "waiting to start")
+	d.awaitExit("events", 0, "waiting to start")
 	if out, err := d.saru("status", "--json"); err != nil || strings.Contains(out, "null") {
 		t.Errorf("status --json: %v, %s", err, out)
 	}
-	l.clean(d)
+	l.checkKernelIsClean(d)
 	d.signal(syscall.SIGTERM)
 	if status := d.wait(); status != 0 {
 		t.Errorf("exit status %d after SIGTERM", status)
 	}
 
 	d.start()
-	d.exits("freeze", 1, "no such interface")
-	d.exits("drain", 0, "")
-	l.edit(`"eht0"`, `eth0`)
+	d.awaitExit("freeze", 1, "no such interface")
+	d.awaitExit("drain", 0, "")
+	l.editConfig(`"eht0"`, `eth0`)
 	d.signal(syscall.SIGHUP)
-	d.exits("status", 0, "the last reload was refused")
-	l.edit(`eth0`, `"eth0"`)
+	d.awaitExit("status", 0, "the last reload was refused")
+	l.editConfig(`eth0`, `"eth0"`)
 	d.signal(syscall.SIGHUP)
-	d.exits("status", 0, "this node is draining")
+	d.awaitExit("status", 0, "this node is draining")
 }
 
 // A killed keepalived leaves the virtual addresses on the LAN interface.
-func TestAddressLeftOnTheInterface(t *testing.T) {
+func TestVIPLeftOnInterfaceIsReportedAtStart(t *testing.T) {
 	for _, left := range []string{"10.9.0.100/24", "2001:db8::100/64"} {
 		t.Run(left, func(t *testing.T) {
 			l := newLab(t, 1, "")
 			d := l.nodes[0]
-			l.edit(`"10.9.0.100"`, `"10.9.0.100", "2001:db8::100"`)
+			l.editConfig(`"10.9.0.100"`, `"10.9.0.100", "2001:db8::100"`)
 			l.run(d.ns, "ip addr add "+left+" dev eth0")
-			cure := "ip addr del " + left + " dev eth0"
-			d.exits("check", 1, cure)
+			remedy := "ip addr del " + left + " dev eth0"
+			d.awaitExit("check", 1, remedy)
 			d.start()
-			d.warns("ip addr del")
-			d.exits("health", 1, "ip addr del")
-			l.run(d.ns, cure)
-			d.exits("check", 0, "")
+			d.awaitWarning("ip addr del")
+			d.awaitExit("health", 1, "ip addr del")
+			l.run(d.ns, remedy)
+			d.awaitExit("check", 0, "")
 		})
 	}
 }
 
-// An empty file, or the reference as it is installed, gives saru nothing to do.
-func TestNothingIsConfigured(t *testing.T) {
+// An empty file, or the reference file as it is installed, gives saru nothing to do.
+func TestBlankConfigurationIsRefused(t *testing.T) {
 	l := newLab(t, 1, "")
 	d := l.nodes[0]
-	reference, err := os.ReadFile(packaging + "/saru.toml")
+	reference, err := os.ReadFile(packagingDir + "/saru.toml")
 	l.must(err)
 	for _, text := range [][]byte{nil, reference} {
 		l.must(os.WriteFile(d.conf, text, 0o600))
@@ -257,6 +222,6 @@ func TestNothingIsConfigured(t *testing.T) {
 		if status := d.wait(); status != 2 {
 			t.Errorf("exit status %d, want 2", status)
 		}
-		d.exits("check", 0, "saru keygen")
+		d.awaitExit("check", 0, "saru keygen")
 	}
 }

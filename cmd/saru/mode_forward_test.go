@@ -13,36 +13,36 @@ import (
 	"saru/partition/nft"
 )
 
-// A router spreads flows over the directors, and one's saru is killed: the router
-// cannot know. What it still sends there is served by the others.
-func TestSpreadToADeadSaru(t *testing.T) {
+// A router spreads flows over the directors, and cannot know that saru was killed on one of
+// them. The others serve the packets that it still sends there.
+func TestFramesToKilledDirectorAreStillForwarded(t *testing.T) {
 	l := newLab(t, 3, "")
-	l.edit("[share]", "[share]\nmode = \"forward\"")
+	l.editConfig("[share]", "[share]\nmode = \"forward\"")
 	client, d2 := l.newNS(), l.nodes[1]
 	l.plug(client, "br0", "client", "10.9.0.1")
 	l.start()
-	servers := l.greet("tcp4", ":80")
+	servers := l.startNameServers("tcp4", ":80")
 	defer servers.close()
 	mac := strings.Fields(l.run(d2.ns, "ip -br link show dev eth0"))[2]
 	l.run(client, "ip neigh replace 10.9.0.100 nud permanent dev eth0 lladdr "+mac)
 	ask := func(port int) map[string]int {
-		return l.answers(client, "tcp4", "10.9.0.1", "10.9.0.100:80", port, port+29)
+		return l.countAnswers(client, "tcp4", "10.9.0.1", "10.9.0.100:80", port, port+29)
 	}
 	if by := ask(30000); len(by) != 3 {
 		t.Errorf("answered by %v, want all", by)
 	}
 	d2.kill()
-	l.until("taken over", l.shared(2))
+	l.awaitBuckets("taken over", l.sharedBy(2))
 	time.Sleep(nft.RoutesTTL)
 	if by := ask(31000); len(by) != 2 || by["d2"] > 0 {
 		t.Errorf("answered by %v, want the others", by)
 	}
 }
 
-// Where no switch floods, the master answers for the address with its own MAC,
-// and hands to the others what is theirs. Whoever dies, is stopped or leaves,
-// the others go on, and nothing is accepted twice.
-func TestForward(t *testing.T) {
+// The switch does not flood. The master answers ARP with its own MAC, and forwards the other
+// directors' packets to them. If any director dies, hangs or leaves, the others go on, and no
+// datagram is accepted twice.
+func TestModeForwardServesThroughFailures(t *testing.T) {
 	l := newLab(t, 3, "")
 	d1, d2, d3 := l.nodes[0], l.nodes[1], l.nodes[2]
 	for _, n := range l.nodes {
@@ -51,20 +51,20 @@ func TestForward(t *testing.T) {
 		l.must(os.WriteFile(n.conf, bytes.Replace(b, []byte("[share]"), []byte("[share]\nmode = \"forward\""), 1), 0o600))
 	}
 	d1.start()
-	l.until("one serves", l.shared(1))
+	l.awaitBuckets("one serves", l.sharedBy(1))
 	d2.start()
 	d3.start()
-	l.until("three share", l.shared(3))
-	stop := l.traffic()
+	l.awaitBuckets("three share", l.sharedBy(3))
+	stop := l.startTraffic()
 	defer stop()
 	for _, port := range []string{"d1", "d2", "d3", "client"} {
-		l.must(in(l.sw, func() error { return exec.Command("bridge", "link", "set", "dev", port, "flood", "off").Run() }))
+		l.must(inNamespace(l.switchNS, func() error { return exec.Command("bridge", "link", "set", "dev", port, "flood", "off").Run() }))
 	}
 	steady := func(what string, mark time.Time, want ...string) {
 		t.Helper()
 		time.Sleep(time.Second)
-		l.report(what, mark)
-		s := l.seen.Between(mark, time.Now().Add(-100*time.Millisecond))
+		l.logTraffic(what, mark)
+		s := l.ledger.Between(mark, time.Now().Add(-100*time.Millisecond))
 		if s.Lost > s.Sent/20 || len(s.By) != len(want) {
 			t.Errorf("%s: %d of %d datagrams lost, accepted by %v; want %v", what, s.Lost, s.Sent, s.By, want)
 		}
@@ -76,15 +76,15 @@ func TestForward(t *testing.T) {
 		t.Errorf("the master's status: %+v, %v", st, err)
 	}
 
-	// Either of the two layers that keep packets out comes back when somebody
-	// takes it away.
+	// The nftables table and the tc fence both keep packets out. saru restores either if it is
+	// removed.
 	mark := time.Now()
 	l.run(d1.ns, "nft flush ruleset")
 	time.Sleep(1500 * time.Millisecond)
 	l.run(d1.ns, "tc qdisc del dev eth0 clsact")
 	time.Sleep(1500 * time.Millisecond)
-	l.until("three share after a flush", l.shared(3))
-	l.report("nft flush ruleset", mark)
+	l.awaitBuckets("three share after a flush", l.sharedBy(3))
+	l.logTraffic("nft flush ruleset", mark)
 	if out := l.run(d1.ns, "tc filter show dev eth0 ingress"); !strings.Contains(out, "saru-fence") {
 		t.Errorf("the fence did not come back: %q", out)
 	}
@@ -93,23 +93,22 @@ func TestForward(t *testing.T) {
 	mark = time.Now()
 	d2.signal(syscall.SIGKILL)
 	d2.wait()
-	l.until("a forwarded-to director's share is taken over", l.shared(2))
-	l.report("kill -9 of another", mark)
+	l.awaitBuckets("a forwarded-to director's share is taken over", l.sharedBy(2))
+	l.logTraffic("kill -9 of another", mark)
 	steady("after that", time.Now(), "d1", "d3")
 	mark = time.Now()
 	d2.start()
-	l.until("back", l.shared(3))
+	l.awaitBuckets("back", l.sharedBy(3))
 	time.Sleep(1200 * time.Millisecond)
-	l.report("rejoin", mark)
+	l.logTraffic("rejoin", mark)
 	steady("after that", time.Now(), "d1", "d2", "d3")
 
-	// The master's kernel goes on forwarding until the caches have heard of the
-	// next one.
+	// The master's kernel goes on forwarding until the hosts' ARP caches have the next master.
 	mark = time.Now()
 	d1.signal(syscall.SIGKILL)
 	d1.wait()
-	l.until("the master's share is taken over", l.shared(2))
-	l.report("kill -9 of the master", mark)
+	l.awaitBuckets("the master's share is taken over", l.sharedBy(2))
+	l.logTraffic("kill -9 of the master", mark)
 	steady("after that", time.Now(), "d2", "d3")
 	master := func() *node {
 		for _, n := range l.nodes {
@@ -128,21 +127,21 @@ func TestForward(t *testing.T) {
 		return nil
 	}
 	d1.start()
-	l.until("back", l.shared(3))
+	l.awaitBuckets("back", l.sharedBy(3))
 
 	mark = time.Now()
 	stopped := master()
 	stopped.signal(syscall.SIGSTOP)
 	time.Sleep(1500 * time.Millisecond)
-	l.report("SIGSTOP of the master", mark)
-	if by := l.seen.Between(mark.Add(time.Second), time.Now().Add(-50*time.Millisecond)).By; by[stopped.name] > 0 || len(by) != 2 {
+	l.logTraffic("SIGSTOP of the master", mark)
+	if by := l.ledger.Between(mark.Add(time.Second), time.Now().Add(-50*time.Millisecond)).By; by[stopped.name] > 0 || len(by) != 2 {
 		t.Errorf("a second after %s, the master, was stopped: accepted by %v", stopped.name, by)
 	}
 	stopped.signal(syscall.SIGCONT)
-	l.until("back after SIGCONT", l.shared(3))
+	l.awaitBuckets("back after SIGCONT", l.sharedBy(3))
 	for _, n := range l.nodes {
 		if st, err := n.status(); err != nil || len(st.Strangers) > 0 {
-			t.Errorf("%s takes directors for strangers: %v, %v", n.name, st.Strangers, err)
+			t.Errorf("%s takes directors for address conflicts: %v, %v", n.name, st.Strangers, err)
 		}
 	}
 
@@ -153,14 +152,14 @@ func TestForward(t *testing.T) {
 	if code := leaving.wait(); code != 0 {
 		t.Errorf("exit status %d after SIGTERM", code)
 	}
-	l.until("given away by SIGTERM", l.shared(2))
+	l.awaitBuckets("given away by SIGTERM", l.sharedBy(2))
 	time.Sleep(300 * time.Millisecond)
-	l.report("SIGTERM of the master", mark)
-	if s := l.seen.Between(mark, time.Now().Add(-100*time.Millisecond)); s.Gap > 300*time.Millisecond {
+	l.logTraffic("SIGTERM of the master", mark)
+	if s := l.ledger.Between(mark, time.Now().Add(-100*time.Millisecond)); s.Gap > 300*time.Millisecond {
 		t.Errorf("a planned stop of the master: %d lost, a gap of %v", s.Lost, s.Gap)
 	}
-	l.clean(leaving)
-	l.must(in(leaving.ns, func() error {
+	l.checkKernelIsClean(leaving)
+	l.must(inNamespace(leaving.ns, func() error {
 		out, err := exec.Command("sh", "-c", "tc qdisc show dev eth0; nft list tables").CombinedOutput()
 		if strings.Contains(string(out), "clsact") || strings.Contains(string(out), "saru") {
 			return fmt.Errorf("left behind: %s", out)
@@ -168,16 +167,16 @@ func TestForward(t *testing.T) {
 		return err
 	}))
 	stop()
-	l.neverTwice()
+	l.checkNoDuplicates()
 }
 
-// The master advertises an IPv6 address with its own MAC, and the next one does
-// when it is gone.
-func TestForwardIPv6(t *testing.T) {
+// The master advertises an IPv6 address with its own MAC. After its death the next master
+// does.
+func TestModeForwardMovesIPv6AddressToNextMaster(t *testing.T) {
 	const vip, on = "2001:db8:9::100", "[2001:db8:9::100]:80"
 	l := newLab(t, 2, "")
-	l.edit("[share]", "[share]\nmode = \"forward\"")
-	l.edit(`["10.9.0.100"]`, `["10.9.0.100", "`+vip+`"]`)
+	l.editConfig("[share]", "[share]\nmode = \"forward\"")
+	l.editConfig(`["10.9.0.100"]`, `["10.9.0.100", "`+vip+`"]`)
 	for i, n := range l.nodes {
 		l.run(n.ns, fmt.Sprintf("ip -6 addr add 2001:db8:9::%d/64 dev eth0 nodad", i+2))
 	}
@@ -185,12 +184,12 @@ func TestForwardIPv6(t *testing.T) {
 	l.plug(client, "br0", "client", "10.9.0.1")
 	l.run(client, "ip -6 addr add 2001:db8:9::1/64 dev eth0 nodad")
 	for _, port := range []string{"d1", "d2", "client"} {
-		l.run(l.sw, "bridge link set dev "+port+" flood off")
+		l.run(l.switchNS, "bridge link set dev "+port+" flood off")
 	}
 	l.start()
-	servers := l.greet("tcp6", on)
+	servers := l.startNameServers("tcp6", on)
 	defer servers.close()
-	if by := l.answers(client, "tcp6", "[2001:db8:9::1]", on, 30000, 30019); len(by) != 2 {
+	if by := l.countAnswers(client, "tcp6", "[2001:db8:9::1]", on, 30000, 30019); len(by) != 2 {
 		t.Errorf("answered by %v, want both", by)
 	}
 	st, err := l.nodes[0].status()
@@ -201,35 +200,35 @@ func TestForwardIPv6(t *testing.T) {
 			n.wait()
 		}
 	}
-	l.until("the other has all", l.shared(1))
-	if by := l.answers(client, "tcp6", "[2001:db8:9::1]", on, 31000, 31009); len(by) != 1 || by[st.Master] > 0 {
+	l.awaitBuckets("the other has all", l.sharedBy(1))
+	if by := l.countAnswers(client, "tcp6", "[2001:db8:9::1]", on, 31000, 31009); len(by) != 1 || by[st.Master] > 0 {
 		t.Errorf("with the master dead: answered by %v", by)
 	}
 }
 
 // A client on the LAN has an ARP entry for an address of a virtual network. When
 // the master stops, the next one replaces that entry at once.
-func TestForwardNetworkOnTheLAN(t *testing.T) {
+func TestModeForwardAnnouncesVirtualNetwork(t *testing.T) {
 	l := newLab(t, 2, "")
-	l.edit("[share]", "[share]\nmode = \"forward\"")
-	l.edit(`["10.9.0.100"]`, `["10.9.0.96/28"]`)
+	l.editConfig("[share]", "[share]\nmode = \"forward\"")
+	l.editConfig(`["10.9.0.100"]`, `["10.9.0.96/28"]`)
 	client := l.newNS()
 	l.plug(client, "br0", "client", "10.9.0.1")
 	l.start()
-	servers := l.greet("tcp4", ":80")
+	servers := l.startNameServers("tcp4", ":80")
 	defer servers.close()
-	l.answers(client, "tcp4", "10.9.0.1", "10.9.0.100:80", 30000, 30000)
+	l.countAnswers(client, "tcp4", "10.9.0.1", "10.9.0.100:80", 30000, 30000)
 	st, err := l.nodes[0].status()
 	l.must(err)
 	for _, n := range l.nodes {
 		if n.name == st.Master {
-			l.leave(n)
+			l.stopCleanly(n)
 		}
 	}
-	l.until("the other has all", l.shared(1))
+	l.awaitBuckets("the other has all", l.sharedBy(1))
 	mark := time.Now()
-	l.answers(client, "tcp4", "10.9.0.1", "10.9.0.100:80", 31000, 31000)
-	if took := time.Since(mark); took > pace.patience/20 {
+	l.countAnswers(client, "tcp4", "10.9.0.1", "10.9.0.100:80", 31000, 31000)
+	if took := time.Since(mark); took > pace.timeout/20 {
 		t.Errorf("no answer for %v after the master had stopped", took)
 	}
 }

@@ -6,12 +6,13 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
 )
 
-const packaging = "../../packaging"
+const packagingDir = "../../packaging"
 
 // unitValue returns the value of a key of saru's systemd unit.
 func unitValue(t *testing.T, key string) string {
@@ -21,7 +22,7 @@ func unitValue(t *testing.T, key string) string {
 
 func systemdValue(t *testing.T, file, key string) string {
 	t.Helper()
-	b, err := os.ReadFile(packaging + "/systemd/" + file)
+	b, err := os.ReadFile(packagingDir + "/systemd/" + file)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -34,9 +35,9 @@ func systemdValue(t *testing.T, file, key string) string {
 	return ""
 }
 
-// mounted is a command that runs another one with /proc/sys as the unit has it: read-only
-// (ProtectKernelTunables), but for some folders.
-func mounted(t *testing.T) []string {
+// unitMountWrapper returns a command that runs another one with /proc/sys mounted as under the
+// unit: read-only (ProtectKernelTunables), except for some folders.
+func unitMountWrapper(t *testing.T) []string {
 	var steps strings.Builder
 	mount := func(path, mode string) {
 		fmt.Fprintf(&steps, "mount --bind %[1]s %[1]s && mount -o remount,bind,%[2]s %[1]s && ", path, mode)
@@ -52,30 +53,30 @@ func mounted(t *testing.T) []string {
 	return []string{"unshare", "--mount", "sh", "-c", steps.String() + `exec "$@"`, "sh"}
 }
 
-// With no more than the unit's capabilities, no new ones, and /proc/sys as it has it, saru
-// serves, tells systemd when it does, and keeps its watchdog content. It can write
-// sysctls of the network alone.
-func TestUnderSystemdsRules(t *testing.T) {
+// saru runs with only the unit's capabilities, without new privileges, and with the unit's
+// view of /proc/sys. It serves, reports readiness to systemd and feeds the watchdog. It cannot
+// write sysctls outside the network's.
+func TestDaemonServesUnderUnitRestrictions(t *testing.T) {
 	const key = "CapabilityBoundingSet"
 	unit, dropIn := unitValue(t, key), systemdValue(t, "saru-bpf.conf", key)
-	t.Run("nftables", func(t *testing.T) { underSystemdsRules(t, "backend = 'nftables'", unit) })
-	t.Run("bpf", func(t *testing.T) { underSystemdsRules(t, "backend = 'bpf'\nxdp = true", unit+" "+dropIn) })
+	t.Run("nftables", func(t *testing.T) { testUnderUnitRestrictions(t, "backend = 'nftables'", unit) })
+	t.Run("bpf", func(t *testing.T) { testUnderUnitRestrictions(t, "backend = 'bpf'\nxdp = true", unit+" "+dropIn) })
 }
 
-func underSystemdsRules(t *testing.T, share, capabilities string) {
+func testUnderUnitRestrictions(t *testing.T, share, capabilities string) {
 	if _, err := exec.LookPath("setpriv"); err != nil {
 		t.Skip(err)
 	}
 	l := newLab(t, 1, "")
 	d := l.nodes[0]
-	l.edit("[share]", "[share]\n"+share)
+	l.editConfig("[share]", "[share]\n"+share)
 	var caps []string
 	for _, c := range strings.Fields(capabilities) {
 		caps = append(caps, "+"+strings.ToLower(strings.TrimPrefix(c, "CAP_")))
 	}
-	expect := d.startNotifying(append(mounted(t), "setpriv", "--no-new-privs", "--bounding-set", "-all,"+strings.Join(caps, ","))...)
+	expect := d.startNotifying(append(unitMountWrapper(t), "setpriv", "--no-new-privs", "--bounding-set", "-all,"+strings.Join(caps, ","))...)
 	expect("READY=1")
-	l.until("serves", l.shared(1))
+	l.awaitBuckets("serves", l.sharedBy(1))
 	expect(strings.Repeat("WATCHDOG=1\n", 3))
 	expect("STATUS=healthy")
 	if st, err := d.status(); err != nil || !st.Engine.Realtime {
@@ -91,15 +92,15 @@ func underSystemdsRules(t *testing.T, share, capabilities string) {
 	if code := d.wait(); code != 0 {
 		t.Errorf("exit status %d after SIGTERM", code)
 	}
-	l.clean(d)
+	l.checkKernelIsClean(d)
 }
 
 // systemd itself finds nothing wrong with the unit.
-func TestUnitIsSound(t *testing.T) {
+func TestUnitsPassSystemdAnalyze(t *testing.T) {
 	if _, err := exec.LookPath("systemd-analyze"); err != nil {
 		t.Skip(err)
 	}
-	b, err := os.ReadFile(packaging + "/systemd/saru.service")
+	b, err := os.ReadFile(packagingDir + "/systemd/saru.service")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -109,14 +110,15 @@ func TestUnitIsSound(t *testing.T) {
 	}
 	unit := filepath.Join(t.TempDir(), "saru.service")
 	text := strings.ReplaceAll(string(b), "/usr/sbin/saru", exe)
-	text = strings.ReplaceAll(text, "Documentation=man:saru(8)\n", "") // it would ask man
+	// systemd-analyze would run man.
+	text = strings.ReplaceAll(text, "Documentation=man:saru(8)\n", "")
 	if err := os.WriteFile(unit, []byte(text), 0o644); err != nil {
 		t.Fatal(err)
 	}
 	if out, err := exec.Command("systemd-analyze", "verify", unit).CombinedOutput(); err != nil || strings.Contains(string(out), "saru.service") {
 		t.Errorf("systemd-analyze verify: %v: %s", err, out)
 	}
-	sleep := sleepUnit(t, filepath.Dir(unit), exe)
+	sleep := writeSleepUnit(t, filepath.Dir(unit), exe)
 	if out, err := exec.Command("systemd-analyze", "verify", unit, sleep).CombinedOutput(); err != nil || strings.Contains(string(out), "saru-sleep.service:") {
 		t.Errorf("systemd-analyze verify: %v: %s", err, out)
 	}
@@ -126,11 +128,11 @@ func TestUnitIsSound(t *testing.T) {
 	}
 }
 
-// sleepUnit returns the unit that gives the share away before a sleep, of this
-// binary, beside its daemon's.
-func sleepUnit(t *testing.T, dir, exe string) string {
+// writeSleepUnit writes the unit that gives the share away before a suspend into dir, with exe
+// as the binary. It returns the unit's path.
+func writeSleepUnit(t *testing.T, dir, exe string) string {
 	t.Helper()
-	b, err := os.ReadFile(packaging + "/systemd/saru-sleep.service")
+	b, err := os.ReadFile(packagingDir + "/systemd/saru-sleep.service")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -141,8 +143,8 @@ func sleepUnit(t *testing.T, dir, exe string) string {
 	return unit
 }
 
-// The script for SysV init starts saru, tells its status, and stops it.
-func TestInitScript(t *testing.T) {
+// The script for SysV init starts saru, shows its status, and stops it.
+func TestInitScriptStartsReloadsAndStops(t *testing.T) {
 	if _, err := exec.LookPath("start-stop-daemon"); err != nil {
 		t.Skip(err)
 	}
@@ -151,11 +153,11 @@ func TestInitScript(t *testing.T) {
 	exe, err := os.Executable()
 	l.must(err)
 	script := func(args ...string) (string, int) {
-		cmd := exec.Command("sh", append([]string{packaging + "/sysv/saru"}, args...)...)
-		cmd.Env = append(os.Environ(), runMain+"=1", "DAEMON="+exe, "CONFIG="+d.conf, "PIDFILE="+l.dir+"/pid")
+		cmd := exec.Command("sh", append([]string{packagingDir + "/sysv/saru"}, args...)...)
+		cmd.Env = append(os.Environ(), runMainEnv+"=1", "DAEMON="+exe, "CONFIG="+d.conf, "PIDFILE="+l.dir+"/pid")
 		var out strings.Builder
 		cmd.Stdout, cmd.Stderr = &out, &out
-		if err := in(d.ns, cmd.Run); err != nil && cmd.ProcessState == nil {
+		if err := inNamespace(d.ns, cmd.Run); err != nil && cmd.ProcessState == nil {
 			t.Fatal(err)
 		}
 		return out.String(), cmd.ProcessState.ExitCode()
@@ -163,13 +165,14 @@ func TestInitScript(t *testing.T) {
 	if out, code := script("status"); code == 0 {
 		t.Errorf("status before the start: %d %s", code, out)
 	}
-	l.run(d.ns, "ip addr flush dev eth0") // a late address must not hold up the boot
+	// A late address must not hold up the boot.
+	l.run(d.ns, "ip addr flush dev eth0")
 	if out, code := script("start"); code != 0 {
 		t.Fatalf("start: %d %s", code, out)
 	}
 	t.Cleanup(func() { script("stop") })
 	l.run(d.ns, "ip addr add 10.9.0.2/24 dev eth0")
-	l.until("serves", func(map[string]int) bool {
+	l.awaitBuckets("serves", func(map[string]int) bool {
 		st, err := d.status()
 		return err == nil && st.Share.Buckets == 256
 	})
@@ -187,11 +190,52 @@ func TestInitScript(t *testing.T) {
 	if out, code := script("status"); code == 0 {
 		t.Errorf("status after the stop: %d %s", code, out)
 	}
-	l.clean(d)
+	l.checkKernelIsClean(d)
 	b, err := os.ReadFile(d.conf)
 	l.must(err)
 	l.must(os.WriteFile(d.conf, append(b, "colour = 1\n"...), 0o600))
 	if out, code := script("start"); code != 2 || !strings.Contains(out, "colour") {
 		t.Errorf("start with a bad configuration: %d %s", code, out)
+	}
+}
+
+// packagedWords returns the words of all lines of a packaged file that begin with key.
+func packagedWords(t *testing.T, file, key string) (words []string) {
+	t.Helper()
+	text, err := os.ReadFile(packagingDir + "/" + file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for line := range strings.Lines(string(text)) {
+		if rest, is := strings.CutPrefix(line, key); is {
+			words = append(words, strings.Fields(rest)...)
+		}
+	}
+	return words
+}
+
+// Programs that fill IPVS or flush the firewall start before both daemons and stop after them.
+// systemd stops units in reverse order by itself; an LSB header has to say both.
+func TestUnitsStartAfterIPVSAndFirewallTools(t *testing.T) {
+	others := []string{"keepalived", "ldirectord", "ipvsadm", "nftables", "firewalld"}
+	for daemon, earlier := range map[string][]string{"syncd": others, "saru": append([]string{"syncd"}, others...)} {
+		for _, name := range earlier {
+			for _, c := range []struct{ file, key, word string }{
+				{"systemd/" + daemon + ".service", "After=", name + ".service"},
+				{"sysv/" + daemon, "# Should-Start:", name},
+				{"sysv/" + daemon, "# Should-Stop:", name},
+			} {
+				if !slices.Contains(packagedWords(t, c.file, c.key), c.word) {
+					t.Errorf("%s: %s lacks %s", c.file, c.key, c.word)
+				}
+			}
+		}
+	}
+}
+
+// "=" would replace the operator's list (NetworkManager.conf(5), "File Format").
+func TestNetworkManagerSnippetExtendsUnmanagedList(t *testing.T) {
+	if got := packagedWords(t, "network/NetworkManager-saru.conf", "unmanaged-devices"); !slices.Equal(got, []string{"+=interface-name:lo"}) {
+		t.Errorf("unmanaged-devices%s", got)
 	}
 }

@@ -1,0 +1,100 @@
+package main
+
+import (
+	"bytes"
+	"errors"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"saru/test/fixture/clitest"
+	"saru/test/need"
+)
+
+func TestManualPageMatchesCommands(t *testing.T) {
+	clitest.CheckManual(t, "../../packaging/man/saru.8", command())
+}
+
+// An operator who has just broken the configuration can still inspect the cluster and drain.
+func TestCommandsFindSocketInBrokenConfiguration(t *testing.T) {
+	clitest.CheckBrokenConfig(t, command,
+		[]string{"status"}, []string{"events"}, []string{"buckets"}, []string{"explain", "icmp", "198.51.100.7", "10.9.0.100"},
+		[]string{"weight", "50"}, []string{"drain"}, []string{"undrain"}, []string{"freeze"}, []string{"unfreeze"})
+}
+
+// Every command that asks the daemon works while the file is broken, and with --socket also
+// while it is gone.
+func TestCommandsWorkWithBrokenOrMissingFile(t *testing.T) {
+	l := newLab(t, 2, "")
+	d := l.nodes[0]
+	l.start()
+	all := func(flags ...string) {
+		t.Helper()
+		for _, command := range []string{"status", "events", "buckets", "explain tcp 10.9.0.1:4000 10.9.0.100:80", "weight 100", "freeze", "unfreeze", "drain", "undrain"} {
+			l.must(d.command(append(strings.Fields(command), flags...)...))
+		}
+	}
+	l.editConfig("[share]", "wieght = 5\n[share")
+	d.signal(syscall.SIGHUP)
+	d.awaitExit("health", 1, "the last reload was refused")
+	all()
+	l.must(os.Remove(d.conf))
+	all("--socket", l.dir+"/d1.sock")
+}
+
+// Bad input ends with status 2 and one line, and leaves the kernel alone.
+func TestBadInputIsRefusedBeforeKernelChanges(t *testing.T) {
+	need.Target(t, "bound", need.Plain)
+	l := newLab(t, 1, "")
+	d := l.nodes[0]
+	status := 2
+	refused := func(what, wantText string) {
+		t.Helper()
+		out, err := d.saru("run", "--log_facility", "-")
+		var exit *exec.ExitError
+		if !errors.As(err, &exit) || exit.ExitCode() != status || !strings.Contains(out, wantText) || strings.Count(out, "\n") != 1 {
+			t.Errorf("%s: %v, %q; want status %d and one line with %q", what, err, out, status, wantText)
+		}
+	}
+	good, err := os.ReadFile(d.conf)
+	l.must(err)
+	write := func(old, now string) {
+		l.must(os.WriteFile(d.conf, bytes.Replace(good, []byte(old), []byte(now), 1), 0o600))
+	}
+	write(`interface = "eth0"`, `interface = "eth0:1"`)
+	refused("a name that no interface can have", `share.interface = "eth0:1"`)
+	write(`target = "local"`, `target = "local"`+"\ncolour = 1")
+	refused("an unknown key", `"share.colour"`)
+	write(`target = "local"`, `target = "local"`)
+	l.must(os.Chmod(filepath.Join(l.dir, "key"), 0o640))
+	refused("an open key file", "chmod 600")
+	if out, err := d.saru("check"); err == nil || !strings.Contains(out, "chmod 600") {
+		t.Errorf("check: %v, %q", err, out)
+	}
+	l.must(os.Chmod(filepath.Join(l.dir, "key"), 0o600))
+	l.checkKernelIsClean(d)
+
+	d.start()
+	l.awaitBuckets("serves", l.sharedBy(1))
+	refused("a second saru", "another saru answers")
+	write(d.name+".sock", "other.sock")
+	// The status is 1, because any user can hold such a port for a while, and the next start
+	// may succeed.
+	status = 1
+	refused("a second saru with another socket", "free it or choose another port")
+	write("", "")
+	if st, err := d.status(); err != nil || st.Share.Buckets != 256 {
+		t.Errorf("the first saru after a second was refused: %+v, %v", st, err)
+	}
+	if out, err := d.saru("check"); err != nil || !strings.Contains(out, "nftables       yes") {
+		t.Errorf("check: %v, %q", err, out)
+	}
+	d.signal(syscall.SIGTERM)
+	if code := d.wait(); code != 0 {
+		t.Errorf("exit status %d after SIGTERM", code)
+	}
+	l.checkKernelIsClean(d)
+}

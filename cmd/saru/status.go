@@ -1,0 +1,110 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"saru/internal/cli"
+	"saru/internal/console"
+	"saru/internal/control"
+	"saru/internal/saru/api"
+	"saru/internal/saru/settings"
+)
+
+func statusCommand(f *cli.Flags) *cobra.Command {
+	var all bool
+	cmd := &cobra.Command{Use: "status [DIRECTOR]", Short: "Show the cluster's members, their states and shares, and any faults", Args: atMostOneDirector}
+	cmd.Flags().BoolVar(&all, "all", false, "ask every director for its own state and faults")
+	return cli.MakeWatchable(cmd, func(args []string) (cli.Query, error) {
+		t, err := resolveTarget(cmd.Context(), f, args)
+		return func(ctx context.Context) (cli.Response, error) {
+			if all {
+				return t.Cluster(ctx)
+			}
+			return t.Status(ctx, t.name)
+		}, err
+	})
+}
+
+// healthCommand returns 'saru health', which is meant for monitoring and scripts.
+func healthCommand(f *cli.Flags) *cobra.Command {
+	var icinga bool
+	cmd := &cobra.Command{
+		Use:   "health",
+		Short: "Report in one line whether clients are served; exit with status 0, 1 or 2",
+		Long: `Report in one line whether clients are served, and what is wrong.
+
+The exit status is 0 if all is well, 1 if all clients are served but something
+needs attention, and 2 if clients are not served or the daemon does not answer.`,
+		Args: cli.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			h := queryHealth(cmd.Context(), f)
+			line := h.Line()
+			if icinga {
+				line = h.PluginLine()
+			} else if h.Level == api.Unknown {
+				h.Level = api.Unserved
+			}
+			if _, err := fmt.Fprintln(cmd.OutOrStdout(), strings.ReplaceAll(line, "\n", "; ")); err != nil {
+				return err
+			}
+			if h.Level == api.Healthy {
+				return nil
+			}
+			return cli.ExitError(h.Level)
+		},
+	}
+	cmd.Flags().BoolVar(&icinga, "icinga", false, "print it as a plugin of Icinga or Nagios, with performance data; status 3 if permission is denied")
+	return cmd
+}
+
+func queryHealth(ctx context.Context, f *cli.Flags) api.Health {
+	ctx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
+	defer cancel()
+	var st api.Status
+	c, err := controlClient(f)
+	if err == nil {
+		err = c.Get(ctx, "/status", &st)
+	}
+	switch {
+	case errors.Is(err, os.ErrPermission):
+		return api.Health{Level: api.Unknown, Why: err.Error()}
+	case err != nil:
+		return api.Health{Level: api.Unserved, Why: "no answer: " + err.Error()}
+	}
+	return st.Health()
+}
+
+func webCommand(f *cli.Flags) *cobra.Command {
+	var listen, syncdSocket, checkdSocket string
+	cmd := &cobra.Command{
+		Use: "web", Short: "Serve a console for a browser on loopback, until Ctrl-C", Args: cli.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			local, err := resolveTarget(cmd.Context(), f, nil)
+			if err != nil {
+				return err
+			}
+			sockets := settings.DefaultFile().Control
+			// A broken file must not disable the console.
+			if cfg, err := settings.Read(f.Config); err == nil {
+				sockets = cfg.File.Control
+			}
+			c := console.Console{
+				Saru:   local.Client,
+				Syncd:  control.NewClient(cmp.Or(syncdSocket, sockets.Syncd)),
+				Checkd: control.NewClient(cmp.Or(checkdSocket, sockets.Checkd)),
+			}
+			return c.Run(cmd.Context(), listen, cmd.OutOrStdout())
+		},
+	}
+	cmd.Flags().StringVar(&listen, "listen", "127.0.0.1:9644", "a port, or a loopback address with a port; 0 for any free port")
+	cmd.Flags().StringVar(&syncdSocket, "syncd", "", "syncd's control socket (default: control.syncd of the configuration)")
+	cmd.Flags().StringVar(&checkdSocket, "checkd", "", "checkd's control socket (default: control.checkd of the configuration)")
+	return cmd
+}
