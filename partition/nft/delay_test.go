@@ -114,7 +114,7 @@ func TestRefusalsAndProbesAreNotDelayed(t *testing.T) {
 	for i, from := range []string{"10.9.0.1", "fd00:9::1"} {
 		for port, handshake := range map[uint16]bool{30000: false, 30001: true} {
 			questions = append(questions, prober.Request{
-				MAC: [6]byte(sharedMAC), From: netip.AddrPortFrom(netip.MustParseAddr(from), port), To: s.services[i], Handshake: handshake,
+				MAC: [6]byte(sharedMAC), From: netip.AddrPortFrom(netip.MustParseAddr(from), port), To: s.services[i], SYN: handshake,
 			})
 		}
 	}

@@ -41,7 +41,9 @@ type Engine struct {
 	leaveCtx      context.Context
 	wantsRealtime bool
 	isSingleMode  bool
-	// The callbacks are those of Config. Each may be nil.
+
+	// These are the callbacks of Config. Each may be nil.
+
 	onVIPsTaken func()
 	onPing      func(n uint64)
 	onHoldings  func(all []membership.Holding)

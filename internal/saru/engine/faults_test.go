@@ -11,6 +11,8 @@ import (
 	"saru/internal/saru/api"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/probe"
+	"saru/internal/saru/services"
+	"saru/membership"
 )
 
 func TestSelfCheckReportsRecentIncidents(t *testing.T) {
@@ -101,4 +103,32 @@ func TestNewFaultSourceNeedsOnlyOneCall(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A director with an empty IPVS does not join, although syncd allows it. Without real servers
+// it joins only if no other director serves.
+func TestJoinWaitsForIPVS(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := newEnginePair(t).engines[0]
+		runTurns(t, e)
+		for _, step := range []struct {
+			ipvs  fault.Fault
+			state membership.State
+			why   string
+		}{
+			{services.NoServices.Fault(), membership.Joining, "waiting for virtual services in IPVS"},
+			{services.NoServers.Fault(), membership.Ready, ""},
+			{services.NoServices.Fault(), membership.Degraded, "waiting for virtual services in IPVS"},
+			{fault.Fault{Source: fault.IPVS}, membership.Ready, ""},
+		} {
+			e.SetFault(t.Context(), step.ipvs)
+			e.SetFault(t.Context(), fault.Fault{Source: fault.SyncdState})
+			time.Sleep(10 * time.Second)
+			var st api.Status
+			r, err := e.Status(t.Context(), &st)
+			if err != nil || r.State != step.state || !strings.HasPrefix(r.Why, step.why) || len(st.LAN) > 0 {
+				t.Errorf("with %q: %+v, warnings %q, %v", step.ipvs.Message, r, st.LAN, err)
+			}
+		}
+	})
 }

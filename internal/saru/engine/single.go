@@ -27,7 +27,8 @@ func (e *Engine) AnswersForVIPs() bool {
 	return e.IsMaster()
 }
 
-// updateVIPRole updates IsMaster and Speaks, and reports whether Speaks has become true.
+// updateVIPRole updates IsMaster and AnswersForVIPs, and reports whether the latter has
+// become true.
 func (e *Engine) updateVIPRole() bool {
 	answeredBefore := e.AnswersForVIPs()
 	e.isMaster.Store(e.core.IsMaster())

@@ -13,7 +13,7 @@ import (
 	"saru/membership"
 )
 
-// A Engine is a Watcher's view of the cluster. *engine.Engine is one.
+// An Engine is what a Watcher needs of the engine. *engine.Engine is one.
 type Engine interface {
 	Snapshot(ctx context.Context) (membership.Snapshot, error)
 	MissesFloodedFrames(ctx context.Context) (bool, error)

@@ -79,7 +79,7 @@ func (b *Barriers) AnnounceHalfOpenConns() {
 	task.Wake(b.halfOpenPending)
 }
 
-// sendHalfOpenRequests sends the requests of Handshakes, one at a time.
+// sendHalfOpenRequests sends the requests of AnnounceHalfOpenConns, one at a time.
 func (b *Barriers) sendHalfOpenRequests(ctx context.Context) {
 	lastLoggedError := ""
 	for {

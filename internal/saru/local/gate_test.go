@@ -1,8 +1,12 @@
 package local
 
 import (
+	"context"
 	"log/slog"
+	"net/http"
 	"path/filepath"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -10,6 +14,7 @@ import (
 	"saru/internal/eventlog"
 	"saru/internal/limit"
 	"saru/internal/saru/api"
+	"saru/internal/saru/fault"
 	"saru/test/fixture/sarutest"
 )
 
@@ -50,4 +55,42 @@ func TestLackOfDescriptorsIsNotTakenForMissingSyncd(t *testing.T) {
 	if _, err := g.poll(t.Context(), 0); err == nil || limit.IsExhausted(err) {
 		t.Errorf("syncd is not there: %v, want an error that says so", err)
 	}
+}
+
+func TestSyncdStateBecomesFaults(t *testing.T) {
+	var answer atomic.Value
+	socket := filepath.Join(t.TempDir(), "syncd.sock")
+	var table fault.Table
+	g := NewSyncdGate(nil, nil, socket, time.Minute, func(_ context.Context, f fault.Fault) { table.Set(time.Time{}, f) })
+	var previous syncdState
+	expect := func(uptime time.Duration, want fault.Fitness, status string) {
+		t.Helper()
+		state, _ := g.poll(t.Context(), uptime)
+		g.report(t.Context(), previous, state)
+		previous = state
+		table.Tick(time.Time{})
+		if got := table.Fitness(); got != want || !strings.HasPrefix(g.Status(), status) || len(table.Warnings()) > 0 {
+			t.Errorf("after %v: %+v and %q, want %+v and %q", uptime, got, g.Status(), want, status)
+		}
+	}
+	expect(0, fault.Fitness{Join: fault.JoinIfAlone}, "no syncd answers")
+	expect(time.Minute, fault.Fitness{}, "no syncd answers")
+
+	server, err := control.Listen("syncd", socket, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		control.WriteJSON(w, answer.Load())
+	}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	done := make(chan error)
+	go func() { done <- server.Run(t.Context()) }()
+	t.Cleanup(func() { <-done })
+	<-server.Ready()
+	answer.Store(map[string]any{})
+	expect(0, fault.Fitness{Join: fault.JoinNever}, "syncd is not synced yet")
+	expect(coldStartWait, fault.Fitness{Join: fault.JoinIfAlone}, "syncd is not synced yet")
+	answer.Store(map[string]any{"synced": true, "degraded": "capture"})
+	expect(0, fault.Fitness{Reason: "syncd: capture"}, "synced, and degraded: capture")
+	answer.Store(map[string]any{"synced": true})
+	expect(0, fault.Fitness{}, "synced")
 }

@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	// MinReplyTimeout is a probe's shortest timeout: see Patience.
+	// MinReplyTimeout is a probe's shortest timeout: see ReplyTimeout.
 	MinReplyTimeout = 400 * time.Millisecond
 	// MaxRate is the most probes that a director sends in a second. Several shares divide it
 	// among them, but each gets at least minRate.

@@ -25,7 +25,7 @@ import (
 	"saru/partition/nft"
 )
 
-// A Engine is a Monitor's view of the cluster. *engine.Engine is one.
+// An Engine is what a Monitor needs of the engine. *engine.Engine is one.
 type Engine interface {
 	Holdings(ctx context.Context) (all []membership.Holding, macs map[string][6]byte, unflooded bool, err error)
 	SetFault(ctx context.Context, f fault.Fault)
@@ -226,8 +226,8 @@ func (m *Monitor) assessAll(reportSets map[string]reportSet) (assessments map[st
 	assessments, own = map[string]pathAssessment{}, make([]probe.Assessment, len(m.paths))
 	for i, p := range m.paths {
 		reports := map[string]probe.Report{}
-		for name, b := range reportSets {
-			if r, ok := probe.ParseReport(b.reportOn(i), names); ok {
+		for name, set := range reportSets {
+			if r, ok := probe.ParseReport(set.reportOn(i), names); ok {
 				reports[name], reduced[name] = r, r.ShareReduced
 			}
 		}
@@ -239,12 +239,12 @@ func (m *Monitor) assessAll(reportSets map[string]reportSet) (assessments map[st
 			m.log.Info("the router passes probes on; also probing through it", "way", p)
 		}
 		for _, name := range names {
-			f := probe.Assess(name, reports)
-			v := worseOf(assessments[name], pathAssessment{Assessment: f, path: p})
-			v.shareReduced = reduced[name]
-			assessments[name] = v
+			assessment := probe.Assess(name, reports)
+			worst := worseOf(assessments[name], pathAssessment{Assessment: assessment, path: p})
+			worst.shareReduced = reduced[name]
+			assessments[name] = worst
 			if name == m.settings.Node {
-				own[i] = f
+				own[i] = assessment
 			}
 		}
 	}

@@ -268,7 +268,7 @@ func (p *probePath) requestFor(a probe.Attempt, h *bucketHistory) (q Request, bu
 	}
 	at := p.targets[a.Service%len(p.targets)].addr
 	port, bucket, ok := p.pickSourcePort(at, within, a.Kind)
-	q = Request{MAC: h.mac, From: netip.AddrPortFrom(p.sourceAddr, port), To: at, Handshake: a.Kind == probe.SYN}
+	q = Request{MAC: h.mac, From: netip.AddrPortFrom(p.sourceAddr, port), To: at, SYN: a.Kind == probe.SYN}
 	if p.routed {
 		q.MAC = p.routerMAC
 	} else if !p.settings.Mode.UsesOwnMAC() {

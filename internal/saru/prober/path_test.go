@@ -91,7 +91,7 @@ func TestProbeFallsIntoBucketOfProbedDirector(t *testing.T) {
 				continue
 			}
 			p := partition.Packet{Src: q.From.Addr(), Dst: q.To.Addr(), Proto: partition.TCP, SrcPort: q.From.Port(), DstPort: q.To.Port(), Opens: true}
-			if d := f.divider.Decide(&p); d.Bucket != b || !h.current.Has(b) || q.MAC != [6]byte(s.MAC) || !q.Handshake {
+			if d := f.divider.Decide(&p); d.Bucket != b || !h.current.Has(b) || q.MAC != [6]byte(s.MAC) || !q.SYN {
 				t.Errorf("%s by %s: %+v for bucket %d is %+v", c.sense, method, q, b, d)
 			}
 			if _, _, ok := f.requestFor(probe.Attempt{To: "d2", Kind: probe.ACK}, h); ok {

@@ -13,17 +13,17 @@ import (
 // sendDueProbes sends the probes that are due on all paths, and waits for their outcomes. It
 // reports whether any failed.
 func (m *Monitor) sendDueProbes(ctx context.Context) (failed bool) {
-	type sent struct {
+	type sentProbe struct {
 		probe.Attempt
-		way    *probePath
+		path   *probePath
 		bucket int
 	}
-	var attempts []sent
+	var attempts []sentProbe
 	var requests []Request
 	for _, p := range m.paths {
 		for _, a := range p.watcher.DueProbes(m.now(), p.cluster) {
 			if q, bucket, ok := p.requestFor(a, m.histories[a.To]); ok {
-				attempts, requests = append(attempts, sent{a, p, bucket}), append(requests, q)
+				attempts, requests = append(attempts, sentProbe{a, p, bucket}), append(requests, q)
 			} else {
 				p.watcher.Record(m.now(), a, probe.Inconclusive)
 			}
@@ -41,10 +41,11 @@ func (m *Monitor) sendDueProbes(ctx context.Context) (failed bool) {
 	cameBack := sync.OnceValue(m.sawPacketsToOwnMAC)
 	for i := range replies {
 		a := &replies[i]
-		if attempts[i].way.routed && !a.Received && cameBack() {
+		// A probe that the router handed back to this director counts as not sent.
+		if attempts[i].path.routed && !a.Received && cameBack() {
 			a.Sent = false
 		}
-		failed = failed || a.Sent && (!a.Received || requests[i].Handshake && !a.Accepted && attempts[i].way.cluster.ExpectsAccept)
+		failed = failed || a.Sent && (!a.Received || requests[i].SYN && !a.Accepted && attempts[i].path.cluster.ExpectsAccept)
 	}
 	if failed && m.readOpenBuckets(ctx) != nil {
 		return false // The call fails only when ctx has ended.
@@ -55,12 +56,12 @@ func (m *Monitor) sendDueProbes(ctx context.Context) (failed bool) {
 		o := probe.Inconclusive
 		// A probe counts only if its bucket did not move meanwhile.
 		if h := m.histories[a.To]; h != nil && h.current.Has(a.bucket) {
-			o = a.way.classifyReply(a.Attempt, replies[i], h)
+			o = a.path.classifyReply(a.Attempt, replies[i], h)
 		}
-		if a.way.isUsable {
+		if a.path.isUsable {
 			m.outcomeCounts[o.String()]++
 		}
-		a.way.recordOutcome(m.now(), a.Attempt, o)
+		a.path.recordOutcome(m.now(), a.Attempt, o)
 	}
 	return failed
 }

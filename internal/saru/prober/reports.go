@@ -24,37 +24,37 @@ type reportSet struct {
 	sourceAddrs []netip.Addr
 }
 
-func (b reportSet) text() string {
+func (s reportSet) text() string {
 	var from []string
-	for _, a := range b.sourceAddrs {
+	for _, a := range s.sourceAddrs {
 		from = append(from, a.String())
 	}
-	return strings.Join(b.reports, "/") + " " + b.causes + " " + strings.Join(from, ",")
+	return strings.Join(s.reports, "/") + " " + s.causes + " " + strings.Join(from, ",")
 }
 
-// parseReportSet skips malformed parts.
+// parseReportSet decodes the result of reportSet.text. It skips malformed parts.
 func parseReportSet(text string) reportSet {
 	fields := append(strings.Split(text, " "), "", "")
-	b := reportSet{reports: strings.Split(fields[0], "/"), causes: fields[1]}
+	s := reportSet{reports: strings.Split(fields[0], "/"), causes: fields[1]}
 	for t := range strings.SplitSeq(fields[2], ",") {
-		if a, err := netip.ParseAddr(t); err == nil && len(b.sourceAddrs) < 2 {
-			b.sourceAddrs = append(b.sourceAddrs, a)
+		if a, err := netip.ParseAddr(t); err == nil && len(s.sourceAddrs) < 2 {
+			s.sourceAddrs = append(s.sourceAddrs, a)
 		}
 	}
-	return b
+	return s
 }
 
 // reportOn returns the report for the path with that index, or "".
-func (b reportSet) reportOn(path int) string {
-	if path >= len(b.reports) {
+func (s reportSet) reportOn(path int) string {
+	if path >= len(s.reports) {
 		return ""
 	}
-	return b.reports[path]
+	return s.reports[path]
 }
 
 // publishReports returns this director's reportSet, and queues it for gossip.
 func (m *Monitor) publishReports() reportSet {
-	b := reportSet{reports: make([]string, len(m.paths)), causes: m.causes}
+	set := reportSet{reports: make([]string, len(m.paths)), causes: m.causes}
 	for i, p := range m.paths {
 		if !p.canProbe() {
 			continue
@@ -62,24 +62,24 @@ func (m *Monitor) publishReports() reportSet {
 		r := p.watcher.Report(m.now())
 		r.ShareReduced = m.allowance != probe.FullShare
 		if !p.routed {
-			r.Reach, b.sourceAddrs = m.neighbours.currentReach(), append(b.sourceAddrs, p.sourceAddr)
+			r.Reach, set.sourceAddrs = m.neighbours.currentReach(), append(set.sourceAddrs, p.sourceAddr)
 		}
-		b.reports[i] = r.Text()
+		set.reports[i] = r.Text()
 	}
-	select {
 	// Drop the previous reportSet if it is still queued.
+	select {
 	case <-m.toGossip:
 	default:
 	}
-	m.toGossip <- b.text()
-	return b
+	m.toGossip <- set.text()
+	return set
 }
 
 // gossipReports publishes the reportSets until ctx ends. An announcement may take a second, so
 // it has its own goroutine. Gossip repairs a lost update only after half a minute. So each
 // reportSet is repeated, with a counter that makes it differ.
 func (m *Monitor) gossipReports(ctx context.Context) {
-	const times = 4
+	const repeats = 4
 	for last, n := "", 0; ; {
 		select {
 		case <-ctx.Done():
@@ -88,7 +88,7 @@ func (m *Monitor) gossipReports(ctx context.Context) {
 			if text != last {
 				last, n = text, 0
 			}
-			n = min(n+1, times)
+			n = min(n+1, repeats)
 			m.cfg.Gossip.SetProbes(text + " " + strconv.Itoa(n))
 		}
 	}
@@ -117,8 +117,8 @@ func (m *Monitor) exchangeReports(ctx context.Context) map[string]reportSet {
 func (m *Monitor) recordSourceAddrs(reportSets map[string]reportSet) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, b := range reportSets {
-		for _, a := range b.sourceAddrs {
+	for _, set := range reportSets {
+		for _, a := range set.sourceAddrs {
 			if _, known := m.sourceAddrs[a]; known || len(m.sourceAddrs) < maxSourceAddrs {
 				m.sourceAddrs[a] = m.now()
 			}

@@ -22,8 +22,8 @@ type Request struct {
 	From netip.AddrPort
 	// To is the virtual service.
 	To netip.AddrPort
-	// Handshake selects a SYN. Otherwise the probe is an ACK of no connection.
-	Handshake bool
+	// SYN selects the kind of probe. If it is false, the probe is an ACK of no connection.
+	SYN bool
 }
 
 // A Reply is the result of a Request.
@@ -57,7 +57,7 @@ func Send(device string, requests []Request, timeout time.Duration) (replies []R
 	}
 	err = b.awaitReplies(time.Now().Add(timeout))
 	for i := range requests {
-		if requests[i].Handshake && b.replies[i].Sent {
+		if requests[i].SYN && b.replies[i].Sent {
 			b.sendReset(i)
 		}
 	}
@@ -140,7 +140,7 @@ func tcpFilterFor(to netip.Addr) []bpf.Instruction {
 	return []bpf.Instruction{
 		bpf.LoadAbsolute{Off: proto, Size: 1},
 		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: unix.IPPROTO_TCP, SkipTrue: 3},
-		bpf.LoadAbsolute{Off: end - 4, Size: 4}, // the last word of the destination
+		bpf.LoadAbsolute{Off: end - 4, Size: 4}, // This loads the last word of the destination.
 		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: binary.BigEndian.Uint32(b[len(b)-4:]), SkipTrue: 1},
 		bpf.RetConstant{Val: snapSize},
 		bpf.RetConstant{Val: 0},
@@ -152,7 +152,7 @@ func (a *probeBatch) send(i int) {
 	rand.Read(numbers[:])
 	q := &a.requests[i]
 	s := segment{srcMAC: a.ownMAC, dstMAC: q.MAC, src: q.From, dst: q.To, seq: binary.BigEndian.Uint32(numbers[:]), flags: flagSYN}
-	if !q.Handshake {
+	if !q.SYN {
 		s.flags, s.ack = flagACK, binary.BigEndian.Uint32(numbers[4:])
 	}
 	a.sent[i] = s

@@ -36,10 +36,11 @@ func nextStatus(s api.ClientsStatus, a pathAssessment, now time.Time) api.Client
 	next := api.ClientsStatus{View: a.View.String(), Since: s.Since, By: append([]string{}, a.Reporters...), Fails: a.AtFault, Faults: s.Faults}
 	switch {
 	case a.path.cluster.ExpectsAccept:
+		// The view needs no correction, as it does for probes of a closed port.
 	case a.View == probe.Serving:
 		next.View = api.Reached
-	// All directors may have a firewall that lets only clients in.
 	case a.View == probe.Silent && !a.AtFault:
+		// All directors may have a firewall that lets only clients in.
 		next.View = probe.Unclear.String()
 	}
 	if a.View.Fails() {
@@ -84,18 +85,18 @@ func (m *Monitor) updateStatuses(assessments map[string]pathAssessment, reportSe
 	defer m.mu.Unlock()
 	maps.DeleteFunc(m.statuses, func(name string, _ api.ClientsStatus) bool { return m.histories[name] == nil })
 	maps.DeleteFunc(m.loggedFailures, func(name string, _ bool) bool { return m.histories[name] == nil })
-	for name, v := range assessments {
-		status := nextStatus(m.statuses[name], v, time.Now().Round(0))
+	for name, assessment := range assessments {
+		status := nextStatus(m.statuses[name], assessment, time.Now().Round(0))
 		if status.Way != "" {
 			status.Causes, failing = causesOf(name, reportSets), true
 		}
 		m.statuses[name] = status
 		switch {
-		case (status.Fails || status.IsUnanswered() && v.AllFail) && !m.loggedFailures[name]:
+		case (status.Fails || status.IsUnanswered() && assessment.AllFail) && !m.loggedFailures[name]:
 			m.loggedFailures[name] = true
-			m.log.Warn("clients get nothing through a director", "director", name, "connections", status.View, "from", status.By, "way", status.Way, "answered_through", cmp.Or(v.ComparedWith, "-"))
+			m.log.Warn("clients get nothing through a director", "director", name, "connections", status.View, "from", status.By, "way", status.Way, "answered_through", cmp.Or(assessment.ComparedWith, "-"))
 			m.cfg.Events.Add(eventlog.Event{Kind: eventlog.Clients, Node: name, Why: status.View, Text: "clients get nothing through " + name + ": " + status.FailureText()})
-		case v.View == probe.Serving && !status.Fails && m.loggedFailures[name]:
+		case assessment.View == probe.Serving && !status.Fails && m.loggedFailures[name]:
 			delete(m.loggedFailures, name)
 			m.log.Info("clients are answered through a director again", "director", name)
 			m.cfg.Events.Add(eventlog.Event{Kind: eventlog.Clients, Node: name, Text: fmt.Sprintf("clients are answered through %s again", name)})
