@@ -27,7 +27,7 @@ import (
 // packet.
 func removeLeftovers(log *slog.Logger, changes *lan.Changes, all []*settings.Share) {
 	var filters, forwarders []string
-	fences, programs, late := map[string]bool{}, map[string]bool{}, map[string]bool{}
+	fences, programs, latePrograms := map[string]bool{}, map[string]bool{}, map[string]bool{}
 	place := func(device string, share int) string { return fmt.Sprint(device, " ", share) }
 	serves := false
 	for _, s := range all {
@@ -43,7 +43,7 @@ func removeLeftovers(log *slog.Logger, changes *lan.Changes, all []*settings.Sha
 		for _, at := range places {
 			fences[at] = s.Mode.UsesOwnMAC()
 			if s.Backend == settings.BackendBPF {
-				programs[at], late[at] = !s.Mode.Relabels(), s.Mode.Relabels()
+				programs[at], latePrograms[at] = !s.Mode.Relabels(), s.Mode.Relabels()
 			}
 		}
 		if s.Mode.Forwards() {
@@ -53,19 +53,19 @@ func removeLeftovers(log *slog.Logger, changes *lan.Changes, all []*settings.Sha
 	addresses, aerr := changes.Tidy()
 	oldFences, ferr := forward.Tidy(func(device string, share int) bool { return fences[place(device, share)] })
 	oldPrograms, perr := bpf.Tidy(func(device string, share int) bool { return programs[place(device, share)] })
-	oldLate, lerr := bpf.TidyLate(func(device string, share int) bool { return late[place(device, share)] })
+	oldLate, lerr := bpf.TidyLate(func(device string, share int) bool { return latePrograms[place(device, share)] })
 	tables, terr := nft.Tidy(settings.TablePrefix, filters, forwarders)
 	if removed := slices.Concat(addresses, oldFences, oldPrograms, oldLate, tables); len(removed) > 0 {
 		log.Info("removed kernel state left by an earlier run", "removed", removed)
 	}
-	// A node that serves nothing may lack the rights to look, or nftables.
+	// A node that serves nothing may lack nftables, or the privileges to list its tables.
 	if err := errors.Join(aerr, ferr, perr, lerr, terr); err != nil && serves {
 		log.Warn("cannot remove kernel state left by an earlier run", "err", err)
 	}
 }
 
-// The ends of the names of files that have a LAN's changes. Releases before
-// lan.Changes had one for each LAN of each share.
+// These suffixes mark the state files, which record saru's changes to the machine. An older
+// release wrote one file for each LAN of each share.
 const (
 	stateSuffix       = ".lan.json"
 	insideStateSuffix = ".inside.json"
@@ -76,13 +76,13 @@ const (
 func openStateFiles(socket string) (*lan.Changes, error) {
 	name := strings.TrimSuffix(socket, ".sock")
 	others := []string{filepath.Clean(name + insideStateSuffix)}
-	beside, err := os.ReadDir(filepath.Dir(socket))
+	entries, err := os.ReadDir(filepath.Dir(socket))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("look for state files: %w", err)
 	}
-	for _, e := range beside {
-		share, is := strings.CutPrefix(e.Name(), filepath.Base(socket)+".")
-		if is && (strings.HasSuffix(share, stateSuffix) || strings.HasSuffix(share, insideStateSuffix)) {
+	for _, e := range entries {
+		suffix, ok := strings.CutPrefix(e.Name(), filepath.Base(socket)+".")
+		if ok && (strings.HasSuffix(suffix, stateSuffix) || strings.HasSuffix(suffix, insideStateSuffix)) {
 			others = append(others, filepath.Join(filepath.Dir(socket), e.Name()))
 		}
 	}

@@ -35,7 +35,7 @@ const (
 type shareState interface {
 	// status returns the share's own status, without the process's fields and the other shares.
 	status(ctx context.Context) (*api.Status, error)
-	// ownershipReport tells syncd which of the share's buckets this director serves.
+	// ownershipReport lists, for syncd, the share's buckets that this director serves.
 	ownershipReport(ctx context.Context) (*ownership.Report, error)
 	// moveTo moves a share that has a single owner to another director.
 	moveTo(ctx context.Context, director string) error

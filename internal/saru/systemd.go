@@ -17,7 +17,7 @@ import (
 // healthLineInterval is how often the line in 'systemctl status' is brought up to date.
 const healthLineInterval = 3 * time.Second
 
-// feedWatchdog reports to systemd for as long as the engine answers. A daemon that hangs holds
+// feedWatchdog feeds systemd's watchdog for as long as the engine answers. A daemon that hangs holds
 // no lease, and is better restarted.
 func (rs *runningShare) feedWatchdog(ctx context.Context) error {
 	return feedWatchdog(ctx, rs.log, func() error { return rs.engine.Do(ctx, func(*membership.Core, time.Duration) {}) })
@@ -37,7 +37,7 @@ func feedWatchdog(ctx context.Context, log *slog.Logger, alive func() error) err
 func pauseFeedingWatchdog(ctx context.Context, log *slog.Logger, d time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
-	_ = feedWatchdog(ctx, log, ctx.Err) // a malformed WATCHDOG_USEC has already failed the first start
+	_ = feedWatchdog(ctx, log, ctx.Err) // A malformed WATCHDOG_USEC has already failed the first start.
 	<-ctx.Done()
 }
 
@@ -47,13 +47,14 @@ func reportHealthToSystemd(ctx context.Context, log *slog.Logger, socket string)
 	if os.Getenv("NOTIFY_SOCKET") == "" {
 		return
 	}
-	const most = 1000 // characters; systemd drops a notification of more than PIPE_BUF bytes
+	// systemd drops a notification of more than PIPE_BUF bytes.
+	const maxChars = 1000
 	client := control.NewClient(socket)
 	for pause := time.Duration(0); task.Pause(ctx, pause); pause = healthLineInterval {
 		var st api.Status
 		if client.Get(ctx, "/status", &st) == nil {
 			h := st.Health()
-			notifySystemd(log, fmt.Sprintf("STATUS=%.*s", most, strings.ReplaceAll(h.Line(), "\n", "; ")))
+			notifySystemd(log, fmt.Sprintf("STATUS=%.*s", maxChars, strings.ReplaceAll(h.Line(), "\n", "; ")))
 		}
 	}
 }

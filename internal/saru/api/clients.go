@@ -82,7 +82,7 @@ func (s *ClientsStatus) viewAge() string {
 
 func (s *ClientsStatus) text() string {
 	if len(s.By) == 0 {
-		return "-" // not probed
+		return "-" // Nobody probes this director.
 	}
 	return s.View + " for " + s.viewAge()
 }

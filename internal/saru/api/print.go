@@ -3,9 +3,12 @@ package api
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
+
+	"saru/membership"
 )
 
 // Print writes the status as text: a summary, the faults, the members, and the latest
@@ -192,3 +195,100 @@ func (st *Status) printLaterShares(w io.Writer) {
 		}
 	}
 }
+
+// overlapLines returns a line for each share that has an overlap.
+func (st *Status) overlapLines() (lines []string) {
+	for _, s := range st.Shares {
+		if o := s.Overlap; o != nil {
+			lines = append(lines, fmt.Sprintf("%d buckets of share %d are open on more than one of %s: these directors do not all hear each other; repair the network between them, or stop saru on one side",
+				o.Buckets, s.Share.ID, strings.Join(o.Directors, ", ")))
+		}
+	}
+	return lines
+}
+
+// ownerSummary names the owner and the directors that could take over.
+func (st *Status) ownerSummary() string {
+	var standbys []string
+	for _, m := range st.Members {
+		if m.Role == "director" && m.State == "ready" && m.Name != st.Share.Owner {
+			standbys = append(standbys, m.Name)
+		}
+	}
+	slices.Sort(standbys)
+	return fmt.Sprintf("%s has share %d; standby: %s", st.Share.Owner, st.Share.ID, orDash(strings.Join(standbys, ", ")))
+}
+
+// modeText describes the choices of mode single or auto. It is "" in other modes.
+func (s *ShareStatus) modeText(members []MemberStatus) string {
+	if s.Using != "" {
+		return s.Mode + ", using " + s.Using + Because(s.UsingWhy)
+	}
+	if s.Failback == nil {
+		return ""
+	}
+	text := s.Mode + ", owner " + orDash(s.Owner)
+	if s.Pinned != "" {
+		text += "; pinned to " + s.Pinned
+	}
+	if len(s.Prefer) == 0 {
+		return text
+	}
+	names := slices.Clone(s.Prefer)
+	for i, name := range names {
+		if !slices.ContainsFunc(members, func(m MemberStatus) bool { return membership.MatchesName(name, m.Name) }) {
+			names[i] += " (no such member)"
+		}
+	}
+	return fmt.Sprintf("%s; prefer %s; failback %v", text, strings.Join(names, ", "), *s.Failback)
+}
+
+// Because returns a reason to append to a sentence, or "" if there is none.
+func Because(why string) string {
+	if why == "" {
+		return ""
+	}
+	return ": " + why
+}
+
+// drawBar draws the ratio of part to whole. A part above zero fills at least one cell.
+func drawBar(part, whole int) string {
+	full := 0
+	if whole > 0 {
+		full = (part*barWidth + whole/2) / whole
+	}
+	if part > 0 {
+		full = max(full, 1)
+	}
+	full = min(full, barWidth)
+	return strings.Repeat("#", full) + strings.Repeat(".", barWidth-full)
+}
+
+// formatAge formats an age in one unit.
+func formatAge(d time.Duration) string {
+	switch {
+	case d < time.Second:
+		return fmt.Sprintf("%d ms ago", d.Milliseconds())
+	case d < 2*time.Minute:
+		return fmt.Sprintf("%d s ago", int(d.Seconds()))
+	case d < 2*time.Hour:
+		return fmt.Sprintf("%d min ago", int(d.Minutes()))
+	}
+	return fmt.Sprintf("%d h ago", int(d.Hours()))
+}
+
+func orDash(s string) string {
+	if s == "" {
+		return "-"
+	}
+	return s
+}
+
+func joinDirectors(names []string) string {
+	if len(names) == 0 {
+		return "no director now"
+	}
+	return strings.Join(names, " and ")
+}
+
+const barWidth = 24

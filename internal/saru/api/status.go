@@ -305,3 +305,32 @@ type OverlapStatus struct {
 	Buckets   int      `json:"buckets"`
 	Directors []string `json:"directors"`
 }
+
+// NotifyStatus is the state of the programs of [notify].
+type NotifyStatus struct {
+	// Outcomes counts the programs' runs as "succeeded", "failed" or "dropped".
+	Outcomes map[string]uint64 `json:"outcomes"`
+	// Faults describes each program whose last run failed.
+	Faults []string `json:"faults,omitempty"`
+}
+
+// AddFaults adds the faults of another share.
+func (n *NotifyStatus) AddFaults(share int, other NotifyStatus) {
+	for _, fault := range other.Faults {
+		n.Faults = append(n.Faults, fmt.Sprintf("share %d: %s", share, fault))
+	}
+}
+
+// OverlapOf converts an overlap for the status. It returns nil if no bucket overlaps.
+func OverlapOf(o membership.Overlap) *OverlapStatus {
+	if o.Buckets.Empty() {
+		return nil
+	}
+	return &OverlapStatus{o.Buckets.Len(), o.Directors}
+}
+
+// A Move is the body of POST /move.
+type Move struct {
+	Share    int    `json:"share"`
+	Director string `json:"director"`
+}

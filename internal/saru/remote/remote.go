@@ -23,7 +23,8 @@ const (
 
 	arrivalTimeout = 2 * time.Second
 	queryTimeout   = 5 * time.Second
-	commandTimeout = 2 * time.Minute // longer than any drain
+	// commandTimeout is longer than any drain.
+	commandTimeout = 2 * time.Minute
 
 	// maxCommands leaves half of a member's connections to gossip and to queries.
 	maxCommands = 4

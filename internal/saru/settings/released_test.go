@@ -25,9 +25,9 @@ func TestReleasedValues(t *testing.T) {
 	for _, line := range released.Lines(t, "values") {
 		text := strings.ReplaceAll(line, "; ", "\n")
 		if strings.Contains(line, "addresses =") {
-			text += "\ncluster.key_file = 'KEY'" // a share has always needed one
+			text += "\ncluster.key_file = 'KEY'" // A share has always needed a key.
 		}
-		text = strings.ReplaceAll(text, "KEY", key) // the shape depends on the key
+		text = strings.ReplaceAll(text, "KEY", key) // The shape depends on the key.
 		s, err := loadFirstShare(t, text)
 		if err == nil && reflect.DeepEqual(s.File, DefaultFile()) || err != nil && !config.IsNotReady(err) {
 			t.Errorf("%s: %v", line, err)
