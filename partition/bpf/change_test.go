@@ -11,8 +11,9 @@ import (
 	"saru/test/testnet"
 )
 
-// Prepare holds these locks while the kernel verifies and attaches programs.
-func TestApplyWaitsForNoProgram(t *testing.T) {
+// Apply must not need the locks that Prepare holds while the kernel verifies and attaches
+// programs.
+func TestApplyDoesNotWaitForProgramLoad(t *testing.T) {
 	f, err := newHost(t).open("lan0", 1, Options{})
 	must(t, err)
 	f.programsMu.Lock()
@@ -28,27 +29,27 @@ func TestApplyWaitsForNoProgram(t *testing.T) {
 	}
 }
 
-// change returns a change between two random parts of a plan.
+// change returns a change between two random subsets of one plan.
 func (g generator) change() (*partition.Change, error) {
 	whole := g.plan()
 	part := func() partition.Plan {
 		p := whole
 		p.Default = pick(g, p.Default, partition.OutboundDivision)
-		p.Services = some(g, p.Services)
+		p.Services = randomSubset(g, p.Services)
 		if p.Inside != nil {
-			p.Inside = &partition.Inside{Networks: p.Inside.Networks, Replies: some(g, p.Inside.Replies)}
+			p.Inside = &partition.Inside{Networks: p.Inside.Networks, Replies: randomSubset(g, p.Inside.Replies)}
 		}
 		return p
 	}
 	return partition.NewChangeFromPlans(part(), part())
 }
 
-func some[T any](g generator, all []T) []T {
+func randomSubset[T any](g generator, all []T) []T {
 	return slices.DeleteFunc(slices.Clone(all), func(T) bool { return g.oneIn(3) })
 }
 
 // For random changes, stages and packets, both programs agree with partition.Change.Decide.
-func FuzzJudge(f *testing.F) {
+func FuzzDecideDuringChange(f *testing.F) {
 	for seed := range uint64(20) {
 		if seed < 4 || !testing.Short() {
 			f.Add(seed)
@@ -58,7 +59,7 @@ func FuzzJudge(f *testing.F) {
 		g := generator{rand.New(rand.NewPCG(seed, 0))}
 		c, err := g.change()
 		must(t, err)
-		r := newChangingRig(t, c)
+		r := newProgramRunnerForChange(t, c)
 		for b := range c.From.Buckets {
 			r.share.holdings[b].Store(pick[uint32](g, holdingForeign, holdingMoving, holdingOurs))
 		}
@@ -90,14 +91,15 @@ func FuzzJudge(f *testing.F) {
 	})
 }
 
-// Replan closes the share for a moment. That is no change by another program.
-func TestVerifyDuringReplan(t *testing.T) {
+// Replan closes all buckets for a moment. Verify must not take that for another program's
+// change.
+func TestVerifyReportsIntactDuringReplan(t *testing.T) {
 	h := newHost(t)
 	f, err := h.open("lan0", 1, Options{})
 	must(t, err)
 	for range 5 {
 		done := make(chan error, 1)
-		go func() { done <- testnet.Within(h.ns, func() error { return f.Replan(oneBucket) }) }()
+		go func() { done <- testnet.Within(h.ns, func() error { return f.Replan(oneBucketPlan) }) }()
 		intact := true
 		for ; intact && len(done) == 0; time.Sleep(100 * time.Microsecond) {
 			intact, err = f.Verify()

@@ -227,6 +227,14 @@ func (f *Filter) orTableGone(err error) error {
 // Confirm is like [nft.Filter.Confirm].
 func (f *Filter) Confirm(n uint64) error { return f.lease.confirm(n) }
 
+// ArmShort is [nft.Filter.ArmShort], for any length up to Config.Lease.
+func (f *Filter) ArmShort(n uint64, lease time.Duration) error {
+	return f.orTableGone(f.lease.armFor(n, min(lease, f.lease.length)))
+}
+
+// ConfirmShort is Confirm: the heartbeat was armed with its length.
+func (f *Filter) ConfirmShort(n uint64, _ time.Duration) error { return f.Confirm(n) }
+
 // Renewable always returns nil, because a renewal is only a store to memory.
 func (f *Filter) Renewable() error { return nil }
 

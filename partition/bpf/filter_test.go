@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/partition/nft"
+	"saru/test/need"
 	"saru/test/testnet"
 )
 
@@ -50,15 +51,15 @@ func (h host) sh(script string) string {
 }
 
 func (h host) open(device string, share int, o Options) (f *Filter, err error) {
-	cfg := nft.Config{Name: fmt.Sprint("saru-", share), Interface: device, MAC: sharedMAC, Plan: oneBucket, Lease: time.Minute, ShareID: share}
+	cfg := nft.Config{Name: fmt.Sprint("saru-", share), Interface: device, MAC: sharedMAC, Plan: oneBucketPlan, Lease: time.Minute, ShareID: share}
 	if err = testnet.Within(h.ns, func() (err error) { f, err = Open(cfg, o); return err }); err == nil {
 		h.Cleanup(func() { f.Close() })
 	}
 	return f, err
 }
 
-// installed lists the tables, and the programs on an interface.
-func (h host) installed(device string) string {
+// listInstalled lists the tables, and the programs on an interface.
+func (h host) listInstalled(device string) string {
 	all := h.sh("nft list tables; { tc qdisc show dev " + device + "; ip link show " + device + "; } | grep -Eo 'clsact|prog/xdp' || :")
 	found, err := testnet.Handle(h.T, h.ns).LinkByName(device)
 	must(h.T, err)
@@ -71,12 +72,13 @@ func (h host) installed(device string) string {
 	return all
 }
 
-// Verify notices each damage, and Reset restores everything, closed. Close leaves nothing.
-func TestFilterIsRestored(t *testing.T) {
+// Verify notices each kind of damage, and Reset repairs it with all buckets closed. Close
+// leaves nothing.
+func TestResetRepairsEachKindOfDamage(t *testing.T) {
 	h := newHost(t)
 	f, err := h.open("lan0", 1, Options{XDP: true})
 	must(t, err)
-	whole, beat := h.installed("lan0"), uint64(0)
+	whole, beat := h.listInstalled("lan0"), uint64(0)
 	for name, damage := range map[string]func(*attachment){
 		"tc program removed": func(p *attachment) {
 			if p.tcx.link == nil {
@@ -86,7 +88,7 @@ func TestFilterIsRestored(t *testing.T) {
 			}
 		},
 		"tc program replaced": func(p *attachment) {
-			if other := newRig(t, oneBucket).programs[admitProgram]; p.tcx.link == nil {
+			if other := newProgramRunner(t, oneBucketPlan).programs[admitProgram]; p.tcx.link == nil {
 				must(t, p.clsact.Attach(other.FD()))
 			} else {
 				must(t, p.tcx.link.Update(other))
@@ -99,7 +101,7 @@ func TestFilterIsRestored(t *testing.T) {
 		"interface recreated": func(*attachment) { h.sh("ip link del lan0; " + addLAN) },
 	} {
 		beat++
-		must(t, errors.Join(f.Apply(ownAll), f.Arm(beat), f.Confirm(beat)))
+		must(t, errors.Join(f.Apply(allBucketsOpen), f.Arm(beat), f.Confirm(beat)))
 		damage(f.attachments["lan0"])
 		if ok, err := f.Verify(); ok || err != nil {
 			t.Errorf("%s: Verify: %v, %v", name, ok, err)
@@ -108,36 +110,36 @@ func TestFilterIsRestored(t *testing.T) {
 		if s, err := f.Stats(); err != nil || !s.Intact || !s.Rest.Empty() || s.LeaseLeft != 0 {
 			t.Errorf("%s: after Reset: %+v, %v", name, s, err)
 		}
-		if got := h.installed("lan0"); got != whole {
+		if got := h.listInstalled("lan0"); got != whole {
 			t.Errorf("%s: after Reset:\n%swant:\n%s", name, got, whole)
 		}
 	}
 	must(t, errors.Join(f.Close(), f.Close()))
-	if left := h.installed("lan0"); left != "" {
+	if left := h.listInstalled("lan0"); left != "" {
 		t.Errorf("Close left:\n%s", left)
 	}
-	if f.Confirm(beat) == nil || f.Arm(beat+1) == nil || f.Apply(ownAll) == nil {
+	if f.Confirm(beat) == nil || f.Arm(beat+1) == nil || f.Apply(allBucketsOpen) == nil {
 		t.Error("a closed filter still works")
 	}
 }
 
 // After a failed Reset no bucket opens until one succeeds.
-func TestResetInAnotherNamespace(t *testing.T) {
+func TestResetInAnotherNamespaceFailsClosed(t *testing.T) {
 	h, other := newHost(t), newHost(t)
 	f, err := h.open("lan0", 1, Options{})
 	must(t, err)
-	if err := testnet.Within(other.ns, f.Reset); err == nil || other.installed("lan0") != "" {
-		t.Errorf("Reset: %v; installed there: %s", err, other.installed("lan0"))
+	if err := testnet.Within(other.ns, f.Reset); err == nil || other.listInstalled("lan0") != "" {
+		t.Errorf("Reset: %v; installed there: %s", err, other.listInstalled("lan0"))
 	}
-	if err := f.Apply(ownAll); !errors.Is(err, nft.ErrGone) {
+	if err := f.Apply(allBucketsOpen); !errors.Is(err, nft.ErrGone) {
 		t.Errorf("Apply: %v", err)
 	}
 	h.do(f.Reset)
-	must(t, f.Apply(ownAll))
+	must(t, f.Apply(allBucketsOpen))
 }
 
-// A refused Open says why in one line, and changes nothing.
-func TestOpenIsRefused(t *testing.T) {
+// A failed Open gives its reason in one line, and changes nothing.
+func TestFailedOpenGivesReasonAndChangesNothing(t *testing.T) {
 	h := newHost(t)
 	h.sh("ip link add br0 type bridge")
 	first, err := h.open("lan0", 1, Options{XDP: true})
@@ -145,18 +147,18 @@ func TestOpenIsRefused(t *testing.T) {
 	for _, c := range []struct {
 		device string
 		share  int
-		says   string
+		want   string
 	}{
 		{"lan0", 1, "another saru serves this share"},
 		{"lan0", 2, "it has one already"},
 		{"br0", 2, "its driver does not support XDP"},
 	} {
-		before := h.installed(c.device)
+		before := h.listInstalled(c.device)
 		_, err := h.open(c.device, c.share, Options{XDP: true})
-		if text := fmt.Sprint(err); !strings.Contains(text, c.says) || strings.Contains(text, "\n") {
+		if text := fmt.Sprint(err); !strings.Contains(text, c.want) || strings.Contains(text, "\n") {
 			t.Errorf("%+v: %v", c, err)
 		}
-		if after := h.installed(c.device); after != before {
+		if after := h.listInstalled(c.device); after != before {
 			t.Errorf("%+v: installed:\n%swant:\n%s", c, after, before)
 		}
 	}
@@ -166,7 +168,7 @@ func TestOpenIsRefused(t *testing.T) {
 }
 
 // The capabilities that the documentation names suffice, and a missing one is named.
-func TestCapabilities(t *testing.T) {
+func TestProbeNamesMissingCapabilities(t *testing.T) {
 	needBPF(t)
 	const base = 1 << unix.CAP_NET_ADMIN
 	for set, want := range map[uint64]string{
@@ -188,12 +190,12 @@ func TestCapabilities(t *testing.T) {
 }
 
 // A crash leaves the program on kernels without tcx.
-func TestTidy(t *testing.T) {
+func TestTidyRemovesUnneededPrograms(t *testing.T) {
 	h := newHost(t)
 	routing := testnet.Handle(t, h.ns)
 	device, err := routing.LinkByName("lan0")
 	must(t, err)
-	fd := newRig(t, oneBucket).programs[admitProgram].FD()
+	fd := newProgramRunner(t, oneBucketPlan).programs[admitProgram].FD()
 	must(t, errors.Join(earlyClsact.On(routing, device, 1).Attach(fd), earlyClsact.On(routing, device, 7).Attach(fd)))
 	for _, c := range []struct {
 		needed        int
@@ -204,8 +206,21 @@ func TestTidy(t *testing.T) {
 			removed, err = Tidy(func(_ string, share int) bool { return share == c.needed })
 			return err
 		})
-		if left := h.installed("lan0"); fmt.Sprint(removed) != c.removed || left != c.left {
+		if left := h.listInstalled("lan0"); fmt.Sprint(removed) != c.removed || left != c.left {
 			t.Errorf("removed %v and left %q, want %+v", removed, left, c)
 		}
+	}
+}
+
+// Probe either succeeds, or fails with a message that helps an operator.
+func TestProbeErrorIsReadable(t *testing.T) {
+	need.Kernel(t, need.CountedClock)
+	need.EveryKernel(t)
+	err := Probe(Options{})
+	if err == nil {
+		return
+	}
+	if text := err.Error(); !errors.Is(err, nft.ErrNotSupported) || strings.Contains(text, "MEMLOCK") || strings.Contains(text, "load program") {
+		t.Error(err)
 	}
 }

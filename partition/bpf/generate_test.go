@@ -51,7 +51,7 @@ func (g generator) client(is4 bool) netip.Addr {
 	return a
 }
 
-func around(a netip.Addr, hostBits int) netip.Prefix {
+func prefixAround(a netip.Addr, hostBits int) netip.Prefix {
 	return netip.PrefixFrom(a, a.BitLen()-hostBits).Masked()
 }
 
@@ -73,11 +73,11 @@ func (g generator) plan() partition.Plan {
 	named := map[partition.Service]bool{}
 	for _, i := range g.Perm(2 * vipSubnets)[:2+g.IntN(2*vipSubnets-1)] {
 		is4, subnet := i%2 == 0, i/2
-		vip := around(g.addr(is4, subnet), pick(g, 0, 2, 3, 3))
+		vip := prefixAround(g.addr(is4, subnet), pick(g, 0, 2, 3, 3))
 		p.VIPs = append(p.VIPs, vip)
 		for range g.IntN(16) {
 			s := partition.Service{
-				Proto: pick(g, 0, pick(g, partition.ProtosWithPorts...)), VIP: around(g.addr(is4, subnet), g.IntN(4)), Port: pick[uint16](g, 0, 53, 80),
+				Proto: pick(g, 0, pick(g, partition.ProtosWithPorts...)), VIP: prefixAround(g.addr(is4, subnet), g.IntN(4)), Port: pick[uint16](g, 0, 53, 80),
 			}
 			if !named[s] && s.VIP.Overlaps(vip) && s.VIP.Bits() >= vip.Bits() {
 				named[s] = true
@@ -87,7 +87,7 @@ func (g generator) plan() partition.Plan {
 		}
 	}
 	if nat {
-		p.Inside = &partition.Inside{Networks: []netip.Prefix{around(g.addr(true, serversSubnet), 3), around(g.addr(false, serversSubnet), 2)}}
+		p.Inside = &partition.Inside{Networks: []netip.Prefix{prefixAround(g.addr(true, serversSubnet), 3), prefixAround(g.addr(false, serversSubnet), 2)}}
 		for _, proto := range partition.ProtosWithPorts {
 			p.Inside.Replies = append(p.Inside.Replies, partition.Reply{Proto: proto, Port: pick[uint16](g, 53, 80), Division: g.division(nat)})
 		}
@@ -131,11 +131,11 @@ func (g generator) ip(src, dst netip.Addr) []byte {
 	if g.oneIn(4) {
 		body = body[:g.IntN(len(body))]
 	}
-	return ip(src, dst, proto, pick(g, 0, 0, g.IntN(11)), body)
+	return ipPacket(src, dst, proto, pick(g, 0, 0, g.IntN(11)), body)
 }
 
-// ip returns a packet. options is the number of words of IPv4 options.
-func ip(src, dst netip.Addr, proto byte, options int, body []byte) []byte {
+// ipPacket returns a packet. options is the number of words of IPv4 options.
+func ipPacket(src, dst netip.Addr, proto byte, options int, body []byte) []byte {
 	if n := len(body); src.Is6() {
 		return slices.Concat([]byte{0x60, 0, 0, 0, byte(n >> 8), byte(n), proto, 64}, src.AsSlice(), dst.AsSlice(), body)
 	}

@@ -12,8 +12,8 @@ import (
 	"saru/partition"
 )
 
-// However calls and pauses follow each other, the lease ends exactly one length after
-// the newest confirmed heartbeat was armed.
+// For any sequence of calls and pauses, the lease ends exactly one length after the newest
+// confirmed heartbeat was armed.
 func TestLeaseCountsFromArming(t *testing.T) {
 	const length = 300
 	rapid.Check(t, func(t *rapid.T) {
@@ -52,12 +52,12 @@ func TestLeaseCountsFromArming(t *testing.T) {
 
 // The daemon and the program read the same clock: a lease that ends now is over for the
 // very next packet.
-func TestOneClock(t *testing.T) {
-	r := newRig(t, oneBucket)
-	r.share.storeBuckets(ownAll)
+func TestProcessAndProgramShareClock(t *testing.T) {
+	r := newProgramRunner(t, oneBucketPlan)
+	r.share.storeBuckets(allBucketsOpen)
 	now, err := bootClock()
 	must(t, err)
-	packet := ip(client4, vip4, partition.UDP, 0, udp)
+	packet := ipPacket(client4, vip4, partition.UDP, 0, udpHeader)
 	for range 100 {
 		r.share.leaseEnd.Store(int64(now() + time.Minute))
 		r.expect(admitProgram, packet, "accepted")
@@ -66,23 +66,23 @@ func TestOneClock(t *testing.T) {
 	}
 }
 
-func TestOneClockInATimeNamespace(t *testing.T) {
+func TestClockIgnoresTimeNamespaceOffset(t *testing.T) {
 	needBPF(t)
 	if err := exec.Command("unshare", "--time", "true").Run(); err != nil {
 		t.Skip("no time namespaces: ", err)
 	}
-	if out, err := exec.Command("unshare", "--time", "--fork", "--boottime=3600", os.Args[0], "-test.run=^TestOneClock$").CombinedOutput(); err != nil {
+	if out, err := exec.Command("unshare", "--time", "--fork", "--boottime=3600", os.Args[0], "-test.run=^TestProcessAndProgramShareClock$").CombinedOutput(); err != nil {
 		t.Errorf("%v: %s", err, out)
 	}
 }
 
 // The program reuses its reading of the clock, but never past the lease's end.
 func TestLeaseEndsUnderTraffic(t *testing.T) {
-	r := newRig(t, oneBucket)
-	r.share.storeBuckets(ownAll)
+	r := newProgramRunner(t, oneBucketPlan)
+	r.share.storeBuckets(allBucketsOpen)
 	now, err := bootClock()
 	must(t, err)
-	packet := ip(client4, vip4, partition.UDP, 0, udp)
+	packet := ipPacket(client4, vip4, partition.UDP, 0, udpHeader)
 	end := now() + 150*time.Millisecond
 	r.share.leaseEnd.Store(int64(end))
 	for now() < end {

@@ -23,13 +23,13 @@ var (
 	vip4, client4 = netip.MustParseAddr("10.9.0.100"), netip.MustParseAddr("192.0.2.7")
 	vip6, client6 = netip.MustParseAddr("2001:db8:9::100"), netip.MustParseAddr("2001:db8::7")
 
-	oneBucket = partition.Plan{VIPs: partition.Hosts(vip4, vip6), Buckets: 1, Default: partition.Division{Sense: partition.SrcPort}}
-	ownAll    = nft.Desired{Open: partition.SetOf(0), Rest: partition.SetOf(0)}
-	udp       = []byte{0x9c, 0x40, 0, 53, 0, 8, 0, 0}
+	oneBucketPlan  = partition.Plan{VIPs: partition.Hosts(vip4, vip6), Buckets: 1, Default: partition.Division{Sense: partition.SrcPort}}
+	allBucketsOpen = nft.Desired{Open: partition.SetOf(0), Rest: partition.SetOf(0)}
+	udpHeader      = []byte{0x9c, 0x40, 0, 53, 0, 8, 0, 0}
 )
 
-// A rig runs the programs in the kernel without attaching them (BPF_PROG_TEST_RUN).
-type rig struct {
+// A programRunner runs the programs in the kernel without attaching them (BPF_PROG_TEST_RUN).
+type programRunner struct {
 	*testing.T
 	*persistentMaps
 	programs map[string]*ebpf.Program
@@ -52,24 +52,25 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// newRig returns a rig with an endless lease and no buckets.
-func newRig(t *testing.T, p partition.Plan) *rig {
+// newProgramRunner returns a runner with an endless lease and no buckets.
+func newProgramRunner(t *testing.T, p partition.Plan) *programRunner {
 	d, err := partition.NewDivider(p)
 	must(t, err)
-	return newChangingRig(t, d.IdentityChange())
+	return newProgramRunnerForChange(t, d.IdentityChange())
 }
 
-func newChangingRig(t *testing.T, c *partition.Change) *rig {
+func newProgramRunnerForChange(t *testing.T, c *partition.Change) *programRunner {
 	needBPF(t)
 	s, err := newPersistentMaps(c.From.Buckets)
 	must(t, err)
 	t.Cleanup(func() { s.close() })
-	const loopback = 1 // test runs claim to arrive there
+	// The kernel gives the packets of a test run this interface index.
+	const loopback = 1
 	loaded, err := loadPrograms(s, c, 0, lanConstants(&nft.Config{MAC: sharedMAC, Inside: &nft.Inside{MAC: sharedMAC}}, loopback, [4]byte{1}), true)
 	must(t, err)
 	t.Cleanup(loaded.Close)
 	s.share.leaseEnd.Store(math.MaxInt64)
-	return &rig{t, s, loaded.Programs}
+	return &programRunner{t, s, loaded.Programs}
 }
 
 func frame(packet []byte) []byte {
@@ -81,7 +82,7 @@ func frame(packet []byte) []byte {
 }
 
 // run returns the name of the counter that a packet raises, or "untouched".
-func (r *rig) run(program string, packet []byte) string {
+func (r *programRunner) run(program string, packet []byte) string {
 	r.Helper()
 	var a, b nft.Stats
 	must(r.T, r.addCounts(&a))
@@ -104,7 +105,7 @@ func (r *rig) run(program string, packet []byte) string {
 	return "untouched"
 }
 
-func (r *rig) expect(program string, packet []byte, want ...string) {
+func (r *programRunner) expect(program string, packet []byte, want ...string) {
 	r.Helper()
 	if got := r.run(program, packet); !slices.Contains(want, got) {
 		r.Fatalf("%s: %s, want %q: % x", program, got, want, packet)
@@ -125,10 +126,10 @@ func FuzzDecide(f *testing.F) {
 		g := generator{rand.New(rand.NewPCG(seed, 0))}
 		d, err := partition.NewDivider(g.plan())
 		must(t, err)
-		r := newRig(t, d.Plan)
+		r := newProgramRunner(t, d.Plan)
 		counts := make([]nft.BucketStats, d.Buckets)
 		for range 2000 {
-			r.compare(d, g.packet(), counts)
+			r.compareWithDecide(d, g.packet(), counts)
 		}
 		if got, err := r.readBucketStats(); err != nil || !slices.Equal(got, counts) {
 			t.Errorf("the buckets' counters differ from the decisions; error: %v", err)
@@ -136,15 +137,16 @@ func FuzzDecide(f *testing.F) {
 	})
 }
 
-// compare runs one packet, and adds to counts what the programs must have counted.
-func (r *rig) compare(d *partition.Divider, packet []byte, counts []nft.BucketStats) {
+// compareWithDecide runs one packet and checks the programs' verdicts. It adds to counts what
+// the programs must have counted.
+func (r *programRunner) compareWithDecide(d *partition.Divider, packet []byte, counts []nft.BucketStats) {
 	p, err := partition.ParsePacket(packet)
 	if err != nil {
 		r.expect(admitProgram, packet, "untouched", "malformed", "piece")
 		return
 	}
 	switch decision := d.Decide(&p); decision.Class {
-	case partition.Fragment: // Decide needs the whole datagram: see TestFragments
+	case partition.Fragment: // Decide needs the whole datagram: see TestLaterFragmentsFollowFirstFragment
 	case partition.NotOurs:
 		r.expect(refuseProgram, packet, "untouched")
 		r.expect(admitProgram, packet, "untouched")
@@ -174,18 +176,19 @@ func (r *rig) compare(d *partition.Divider, packet []byte, counts []nft.BucketSt
 // fragment returns a fragment that is not the last. offset is in units of 8 bytes.
 func fragment(is4 bool, id, offset, proto byte, body []byte) []byte {
 	if !is4 {
-		return ip(client6, vip6, unix.IPPROTO_FRAGMENT, 0, append([]byte{proto, 0, 0, offset<<3 | 1, 0, 0, 0, id}, body...))
+		return ipPacket(client6, vip6, unix.IPPROTO_FRAGMENT, 0, append([]byte{proto, 0, 0, offset<<3 | 1, 0, 0, 0, id}, body...))
 	}
-	b := ip(client4, vip4, proto, 0, body)
+	b := ipPacket(client4, vip4, proto, 0, body)
 	b[5], b[6], b[7] = id, 0x20, offset
 	return b
 }
 
-// Later fragments share the fate of the first, and need a lease if they overtake it.
-func TestFragments(t *testing.T) {
-	r := newRig(t, oneBucket)
+// Later fragments get the verdict of the first. If they arrive before it, they need only a
+// lease.
+func TestLaterFragmentsFollowFirstFragment(t *testing.T) {
+	r := newProgramRunner(t, oneBucketPlan)
 	for _, is4 := range []bool{true, false} {
-		first, later := fragment(is4, 1, 0, partition.UDP, udp), fragment(is4, 1, 1, partition.UDP, udp)
+		first, later := fragment(is4, 1, 0, partition.UDP, udpHeader), fragment(is4, 1, 1, partition.UDP, udpHeader)
 		r.share.storeBuckets(nft.Desired{})
 		r.share.leaseEnd.Store(0)
 		r.expect(admitProgram, later, "lapsed")
@@ -198,37 +201,38 @@ func TestFragments(t *testing.T) {
 				t.Fatal("a fragment of a foreign datagram was admitted")
 			}
 		}
-		r.expect(admitProgram, fragment(is4, 2, 1, partition.UDP, udp), "fragment")
+		r.expect(admitProgram, fragment(is4, 2, 1, partition.UDP, udpHeader), "fragment")
 
-		r.share.storeBuckets(ownAll) // and the sender reuses the identification
+		// The bucket becomes ours, and the sender reuses the identification.
+		r.share.storeBuckets(allBucketsOpen)
 		r.expect(admitProgram, first, "accepted")
 		r.expect(admitProgram, later, "fragment")
 	}
 }
 
 // The program drops what it might decide differently from nftables.
-func TestUndecidable(t *testing.T) {
-	r := newRig(t, oneBucket)
-	r.share.storeBuckets(ownAll)
+func TestUndecidablePacketsAreDropped(t *testing.T) {
+	r := newProgramRunner(t, oneBucketPlan)
+	r.share.storeBuckets(allBucketsOpen)
 	extended := func(headers int) []byte {
 		chain := bytes.Repeat([]byte{unix.IPPROTO_DSTOPTS, 0, 0, 0, 0, 0, 0, 0}, headers)
 		chain[len(chain)-8] = partition.UDP
-		return ip(client6, vip6, unix.IPPROTO_DSTOPTS, 0, append(chain, udp...))
+		return ipPacket(client6, vip6, unix.IPPROTO_DSTOPTS, 0, append(chain, udpHeader...))
 	}
 	r.expect(admitProgram, extended(8), "accepted")
 	r.expect(admitProgram, extended(9), "malformed")
 
-	unreachable := append([]byte{3, 0, 0, 0, 0, 0, 0, 0}, ip(vip4, client4, partition.UDP, 0, udp)...)
+	unreachable := append([]byte{3, 0, 0, 0, 0, 0, 0, 0}, ipPacket(vip4, client4, partition.UDP, 0, udpHeader)...)
 	r.expect(admitProgram, fragment(true, 1, 0, unix.IPPROTO_ICMP, unreachable[:32]), "accepted")
 	r.expect(admitProgram, fragment(true, 1, 0, unix.IPPROTO_ICMP, unreachable[:24]), "piece")
-	r.expect(admitProgram, fragment(true, 1, 0, partition.TCP, udp), "piece")
+	r.expect(admitProgram, fragment(true, 1, 0, partition.TCP, udpHeader), "piece")
 	r.expect(admitProgram, fragment(true, 1, 0, partition.SCTP, make([]byte, 15)), "piece")
-	r.expect(admitProgram, fragment(false, 1, 0, unix.IPPROTO_FRAGMENT, fragment(false, 2, 0, partition.UDP, udp)[40:]), "piece")
+	r.expect(admitProgram, fragment(false, 1, 0, unix.IPPROTO_FRAGMENT, fragment(false, 2, 0, partition.UDP, udpHeader)[40:]), "piece")
 }
 
 // The share is closed while a new plan is verified, so that must be quick on every kernel.
-func TestVerifierHasLittleToDo(t *testing.T) {
-	for name, program := range newRig(t, generator{rand.New(rand.NewPCG(1, 0))}.plan()).programs {
+func TestVerifiedInstructionCountIsSmall(t *testing.T) {
+	for name, program := range newProgramRunner(t, generator{rand.New(rand.NewPCG(1, 0))}.plan()).programs {
 		info, err := program.Info()
 		must(t, err)
 		n, _ := info.VerifiedInstructions()
@@ -237,4 +241,50 @@ func TestVerifierHasLittleToDo(t *testing.T) {
 			t.Errorf("%s has too many paths: make a function global", name)
 		}
 	}
+}
+
+// Thousands of addresses and services fit into the program and its table.
+func TestPlanWithThousandsOfServicesLoads(t *testing.T) {
+	if testing.Short() {
+		t.Skip("not in short runs")
+	}
+	p := oneBucketPlan
+	p.VIPs = nil
+	for i := range 2500 {
+		vip := partition.Hosts(netip.AddrFrom4([4]byte{10, 8, byte(i >> 8), byte(i)}))[0]
+		p.VIPs = append(p.VIPs, vip)
+		p.Services = append(p.Services, partition.Service{VIP: vip, Port: 53, Division: partition.OutboundDivision})
+	}
+	h := newHost(t)
+	f, err := h.open("lan0", 1, Options{XDP: true})
+	must(t, err)
+	h.do(func() error { return errors.Join(f.Replan(p), f.Apply(allBucketsOpen)) })
+	if ok, err := f.Verify(); !ok {
+		t.Errorf("Verify: %v", err)
+	}
+	h.sh("nft list table inet saru-1 | grep -o '10.8.[0-9.]* . \\(tcp . \\)\\?53' | sort -u | wc -l | grep -x 2500")
+	r := newProgramRunner(t, p)
+	r.share.storeBuckets(allBucketsOpen)
+	for _, vip := range p.VIPs {
+		r.expect(admitProgram, ipPacket(client4, vip.Addr(), partition.UDP, 0, udpHeader), "accepted")
+	}
+}
+
+// When more flows open during a move than the map holds, it forgets the oldest.
+func TestFullSupersededMapForgetsOldestFlows(t *testing.T) {
+	r := newProgramRunner(t, oneBucketPlan)
+	r.share.storeBuckets(nft.Desired{Rest: allBucketsOpen.Rest})
+	const syn, ack = 0x02, 0x10
+	segment := func(flow int, flags byte) []byte {
+		return ipPacket(client4, vip4, partition.TCP, 0, []byte{0, byte(flow >> 16), byte(flow >> 8), byte(flow), 13: flags, 19: 0})
+	}
+	flows := int(r.byName["superseded"].MaxEntries()) + 5000
+	for flow := range flows {
+		_, _, err := r.programs[admitProgram].Test(frame(segment(flow, syn)))
+		must(t, err)
+	}
+	for flow := flows - 1000; flow < flows; flow++ {
+		r.expect(admitProgram, segment(flow, ack), "superseded")
+	}
+	r.expect(admitProgram, segment(flows, ack), "accepted")
 }

@@ -10,9 +10,9 @@
 // What must hold:
 //
 //   - Receiving is not accepting. The Fence marks each frame for a virtual address as
-//     PACKET_OTHERHOST, and only partition/nft admits it, under the lease. Flushing
-//     nftables closes the director. Without the Fence the rules still judge.
-//   - Forwarding admits nothing. The next director judges the frame under its own
+//     PACKET_OTHERHOST, and only partition/nft admits it, under the lease. After a flush of
+//     nftables nothing is accepted. Without the Fence the rules still decide.
+//   - Forwarding admits nothing. The next director decides the frame under its own
 //     lease. A stale route can lose a packet, but never has it accepted twice.
 //   - No frame loops: a frame from a director is never forwarded again.
 //   - While a bucket moves, both directors get its established flows, as they would

@@ -14,19 +14,19 @@ import (
 	"saru/test/testnet"
 )
 
-// A pair is two hosts on a link: a client and a director with eth0 each.
-type pair struct {
+// A hostPair is a client and a director whose eth0 interfaces are connected.
+type hostPair struct {
 	*testing.T
 	client, director testnet.Namespace
 }
 
-func newPair(t *testing.T) *pair {
+func newHostPair(t *testing.T) *hostPair {
 	t.Helper()
 	need.Kernel(t, need.Plain)
 	if err := Probe(); errors.Is(err, unix.ENOSYS) || errors.Is(err, unix.EPERM) {
 		t.Skip(err)
 	}
-	p := &pair{t, testnet.NewNamespace(t), testnet.NewNamespace(t)}
+	p := &hostPair{t, testnet.NewNamespace(t), testnet.NewNamespace(t)}
 	testnet.AddVeth(t, testnet.Handle(t, p.client), "eth0", p.director, "eth0")
 	for _, c := range []string{"ip link set lo up", "ip link set eth0 up"} {
 		p.run(p.client, c)
@@ -50,7 +50,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
-func (p *pair) run(ns testnet.Namespace, command string) string {
+func (p *hostPair) run(ns testnet.Namespace, command string) string {
 	p.Helper()
 	var out []byte
 	must(p.T, testnet.Within(ns, func() (err error) {
@@ -63,11 +63,11 @@ func (p *pair) run(ns testnet.Namespace, command string) string {
 	return string(out)
 }
 
-// answers reports whether address answers a ping. Where it should it is asked
-// again: a busy machine may take longer than a second.
-func (p *pair) answers(address string, should bool) bool {
+// answersPing reports whether address answers a ping. If an answer is expected it tries
+// several times, because a busy machine may take longer than a second.
+func (p *hostPair) answersPing(address string, expected bool) bool {
 	tries := 1
-	if should {
+	if expected {
 		tries = 5
 	}
 	for range tries {
@@ -78,10 +78,10 @@ func (p *pair) answers(address string, should bool) bool {
 	return false
 }
 
-// Without any rule of nftables nothing for a virtual address is accepted, and
-// all else is.
-func TestFence(t *testing.T) {
-	p := newPair(t)
+// With a Fence and no nftables rules, packets for a virtual address are dropped, and all
+// others are accepted.
+func TestFenceBlocksOnlyVirtualAddresses(t *testing.T) {
+	p := newHostPair(t)
 	vips := []netip.Prefix{
 		netip.MustParsePrefix("10.9.0.100/32"), netip.MustParsePrefix("10.9.7.0/24"), netip.MustParsePrefix("192.0.2.0/24"),
 		netip.MustParsePrefix("2001:db8::100/128"), netip.MustParsePrefix("2001:db8:7::/48"),
@@ -94,12 +94,12 @@ func TestFence(t *testing.T) {
 	check := func(when string, virtual bool) {
 		t.Helper()
 		for _, a := range []string{"10.9.0.100", "10.9.7.9", "2001:db8::100", "2001:db8:7::9"} {
-			if p.answers(a, virtual) != virtual {
+			if p.answersPing(a, virtual) != virtual {
 				t.Errorf("%s: %s answers: %v", when, a, !virtual)
 			}
 		}
 		for _, a := range []string{"10.9.0.2", "2001:db8::2"} {
-			if !p.answers(a, true) {
+			if !p.answersPing(a, true) {
 				t.Errorf("%s: %s, an own address, does not answer", when, a)
 			}
 		}
@@ -108,13 +108,13 @@ func TestFence(t *testing.T) {
 	if is, err := f.Intact(); !is || err != nil {
 		t.Errorf("intact: %v, %v", is, err)
 	}
-	// A second one is what follows a crash.
+	// A second Fence replaces the first, as after a crash.
 	var after *Fence
 	must(t, testnet.Within(p.director, func() (err error) {
 		after, err = OpenFence("eth0", 1, vips[:1])
 		return err
 	}))
-	if p.answers("10.9.0.100", false) || !p.answers("10.9.7.9", true) {
+	if p.answersPing("10.9.0.100", false) || !p.answersPing("10.9.7.9", true) {
 		t.Error("the fence of a crash was not replaced")
 	}
 	must(t, testnet.Within(p.director, after.Close))
@@ -130,9 +130,9 @@ func TestFence(t *testing.T) {
 	must(t, testnet.Within(p.director, func() error { return errors.Join(f.Close(), f.Close()) }))
 }
 
-// The filters of others stay, and so does the hook that they use.
-func TestFenceBesideOthers(t *testing.T) {
-	p := newPair(t)
+// Close leaves other programs' filters, and the clsact hook that they use.
+func TestFenceLeavesOtherFilters(t *testing.T) {
+	p := newHostPair(t)
 	p.run(p.director, "tc qdisc add dev eth0 clsact")
 	p.run(p.director, "tc filter add dev eth0 ingress protocol ip pref 7 u32 match ip dst 10.9.0.77/32 flowid 1:1")
 	var f *Fence
@@ -140,7 +140,7 @@ func TestFenceBesideOthers(t *testing.T) {
 		f, err = OpenFence("eth0", 1, []netip.Prefix{netip.MustParsePrefix("10.9.0.100/32")})
 		return err
 	}))
-	if p.answers("10.9.0.100", false) {
+	if p.answersPing("10.9.0.100", false) {
 		t.Error("not fenced")
 	}
 	must(t, testnet.Within(p.director, f.Close))
@@ -149,10 +149,9 @@ func TestFenceBesideOthers(t *testing.T) {
 	}
 }
 
-// Each share of an interface has a fence of its own; the last takes the hook
-// away.
-func TestFencesOfShares(t *testing.T) {
-	p := newPair(t)
+// Each share on an interface has its own Fence. Closing the last one removes the clsact hook.
+func TestEachShareHasItsOwnFence(t *testing.T) {
+	p := newHostPair(t)
 	var fences []*Fence
 	for i, vip := range []string{"10.9.0.100/32", "10.9.7.9/32"} {
 		must(t, testnet.Within(p.director, func() error {
@@ -161,11 +160,11 @@ func TestFencesOfShares(t *testing.T) {
 			return err
 		}))
 	}
-	if p.answers("10.9.0.100", false) || p.answers("10.9.7.9", false) {
+	if p.answersPing("10.9.0.100", false) || p.answersPing("10.9.7.9", false) {
 		t.Error("one of two is not fenced")
 	}
 	must(t, testnet.Within(p.director, fences[0].Close))
-	if !p.answers("10.9.0.100", true) || p.answers("10.9.7.9", false) {
+	if !p.answersPing("10.9.0.100", true) || p.answersPing("10.9.7.9", false) {
 		t.Error("the other's fence is not as it was")
 	}
 	must(t, testnet.Within(p.director, fences[1].Close))
@@ -174,10 +173,10 @@ func TestFencesOfShares(t *testing.T) {
 	}
 }
 
-// Of the fences that a crash left, those that no share needs go, from every
-// interface, and the hook with the last of them.
-func TestTidy(t *testing.T) {
-	p := newPair(t)
+// Tidy removes the unneeded Fences that a crash left on any interface. With the last one it
+// removes the clsact hook.
+func TestTidyRemovesUnneededFences(t *testing.T) {
+	p := newHostPair(t)
 	p.run(p.director, "ip link add spare type veth peer name far")
 	must(t, testnet.Within(p.director, func() error {
 		for _, left := range []struct {
@@ -203,14 +202,14 @@ func TestTidy(t *testing.T) {
 		}))
 	}
 	tidy(7, 2)
-	if p.answers("10.9.0.100", false) {
+	if p.answersPing("10.9.0.100", false) {
 		t.Error("the fence of a share that needs it is gone")
 	}
 	if out := p.run(p.director, "tc qdisc show dev spare"); strings.Contains(out, "clsact") {
 		t.Errorf("left on spare: %s", out)
 	}
 	tidy(0, 1)
-	if !p.answers("10.9.0.100", true) {
+	if !p.answersPing("10.9.0.100", true) {
 		t.Error("a fence that nobody needs stands")
 	}
 	if out := p.run(p.director, "tc qdisc show dev eth0"); strings.Contains(out, "clsact") {
@@ -218,9 +217,8 @@ func TestTidy(t *testing.T) {
 	}
 }
 
-// As many virtual addresses as a share can have make a program that the kernel
-// takes.
-func TestManyAddresses(t *testing.T) {
+// The kernel accepts the program for the most virtual addresses that a share can have.
+func TestFenceFor64AddressesLoads(t *testing.T) {
 	var vips []netip.Prefix
 	for i := range 64 {
 		a := netip.AddrFrom4([4]byte{10, 9, byte(i), 0})

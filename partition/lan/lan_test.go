@@ -205,15 +205,15 @@ func TestSocketFilterDropsUnrelatedARP(t *testing.T) {
 		w := openWire(t)
 		defer w.Close()
 		at := netip.MustParseAddr
-		friend := at("10.9.0.1")
+		router := at("10.9.0.1")
 		for range 100 {
-			w.send(t, arpPacket{op: opRequest, senderMAC: askerMAC, sender: friend, target: at("10.9.0.90")})
-			w.send(t, arpPacket{op: opReply, senderMAC: askerMAC, sender: at("10.9.16.0"), target: friend})
+			w.send(t, arpPacket{op: opRequest, senderMAC: askerMAC, sender: router, target: at("10.9.0.90")})
+			w.send(t, arpPacket{op: opReply, senderMAC: askerMAC, sender: at("10.9.16.0"), target: router})
 		}
 		for _, p := range []arpPacket{
-			{op: opRequest, senderMAC: askerMAC, sender: friend, target: at("10.9.0.161")},
-			{op: opReply, senderMAC: askerMAC, sender: at("10.9.0.100"), target: friend},
-			{op: opRequest, senderMAC: askerMAC, sender: friend, target: at("10.9.15.255")},
+			{op: opRequest, senderMAC: askerMAC, sender: router, target: at("10.9.0.161")},
+			{op: opReply, senderMAC: askerMAC, sender: at("10.9.0.100"), target: router},
+			{op: opRequest, senderMAC: askerMAC, sender: router, target: at("10.9.15.255")},
 		} {
 			w.send(t, p)
 			if got, _ := (wire{f}).next(t); got != p {
@@ -228,9 +228,9 @@ func TestSocketFilterDropsUnrelatedARP(t *testing.T) {
 // get no reply. The kernel never replies itself.
 func TestARPReplyCarriesSharedMAC(t *testing.T) {
 	inNamespace(t, func(t *testing.T) {
-		friend, stranger := netip.MustParseAddr("10.9.0.1"), netip.MustParseAddr("10.9.0.66")
+		router, refused := netip.MustParseAddr("10.9.0.1"), netip.MustParseAddr("10.9.0.66")
 		cfg := testConfig()
-		cfg.Answer = func(sender netip.Addr) bool { return sender == friend }
+		cfg.Answer = func(sender netip.Addr) bool { return sender == router }
 		l, err := Open(cfg)
 		must(t, err)
 		w := openWire(t)
@@ -240,10 +240,10 @@ func TestARPReplyCarriesSharedMAC(t *testing.T) {
 		go func() { done <- l.Run(ctx) }()
 		<-l.Ready()
 
-		request := arpPacket{op: opRequest, senderMAC: askerMAC, sender: friend, target: vip}
+		request := arpPacket{op: opRequest, senderMAC: askerMAC, sender: router, target: vip}
 		for _, change := range []func(*arpPacket){
 			func(p *arpPacket) { p.target = netip.MustParseAddr("10.9.0.101") },
-			func(p *arpPacket) { p.sender = stranger },
+			func(p *arpPacket) { p.sender = refused },
 			func(p *arpPacket) { p.op = opReply },
 			func(p *arpPacket) { p.senderMAC = broadcast },
 			// This sender claims the VIP.
@@ -256,7 +256,7 @@ func TestARPReplyCarriesSharedMAC(t *testing.T) {
 		w.send(t, request)
 		// A reply to one of the refused requests would arrive first.
 		p, from := w.next(t)
-		want := arpPacket{op: opReply, senderMAC: [6]byte(sharedMAC), sender: vip, targetMAC: askerMAC, target: friend}
+		want := arpPacket{op: opReply, senderMAC: [6]byte(sharedMAC), sender: vip, targetMAC: askerMAC, target: router}
 		if p != want || from.String() != interfaceMAC.String() {
 			t.Errorf("got %+v from %v", p, from)
 		}

@@ -89,10 +89,10 @@ func TestAdvertisementCarriesSharedMAC(t *testing.T) {
 
 func testSolicitationIsAnswered(t *testing.T, router bool, flags byte) {
 	inNamespace(t, func(t *testing.T) {
-		stranger := netip.MustParseAddr("2001:db8:9::66")
+		refused := netip.MustParseAddr("2001:db8:9::66")
 		cfg := testConfig()
 		cfg.VIPs, cfg.Router = hostPrefixes(vip, vip6), router
-		cfg.Answer = func(sender netip.Addr) bool { return sender != stranger }
+		cfg.Answer = func(sender netip.Addr) bool { return sender != refused }
 		l, err := Open(cfg)
 		must(t, err)
 		ifi, err := net.InterfaceByName("wire")
@@ -111,7 +111,7 @@ func testSolicitationIsAnswered(t *testing.T, router bool, flags byte) {
 			must(t, err)
 		}
 		solicit(asker6, netip.MustParseAddr("2001:db8:9::101"), askerMAC)
-		solicit(stranger, vip6, askerMAC)
+		solicit(refused, vip6, askerMAC)
 		// This sender claims the VIP.
 		solicit(vip6, netip.MustParseAddr("2001:db8:9::7"), askerMAC)
 		solicit(asker6, vip6, askerMAC)
@@ -172,15 +172,15 @@ func TestSocketFilterDropsUnrelatedND(t *testing.T) {
 			_, err := w.Write(p.appendFrame(nil, multicastMAC(allNodes), askerMAC))
 			must(t, err)
 		}
-		friend, buf := at("2001:db8::1"), make([]byte, maxFrame)
+		router, buf := at("2001:db8::1"), make([]byte, maxFrame)
 		for range 100 {
-			send(ndPacket{kind: solicitation, src: friend, dst: allNodes, target: at("2001:db8::5a"), mac: askerMAC})
-			send(ndPacket{kind: advertisement, src: friend, dst: allNodes, target: at("2001:db8:7:9000::"), mac: askerMAC})
+			send(ndPacket{kind: solicitation, src: router, dst: allNodes, target: at("2001:db8::5a"), mac: askerMAC})
+			send(ndPacket{kind: advertisement, src: router, dst: allNodes, target: at("2001:db8:7:9000::"), mac: askerMAC})
 		}
 		for _, p := range []ndPacket{
-			{kind: solicitation, src: friend, dst: allNodes, target: at("2001:db8::a1"), mac: askerMAC},
-			{kind: advertisement, src: friend, dst: allNodes, target: at("2001:db8:7:8fff::1"), mac: askerMAC},
-			{kind: solicitation, src: at("2001:db8::64"), dst: allNodes, target: friend, mac: askerMAC},
+			{kind: solicitation, src: router, dst: allNodes, target: at("2001:db8::a1"), mac: askerMAC},
+			{kind: advertisement, src: router, dst: allNodes, target: at("2001:db8:7:8fff::1"), mac: askerMAC},
+			{kind: solicitation, src: at("2001:db8::64"), dst: allNodes, target: router, mac: askerMAC},
 		} {
 			send(p)
 			n, err := f.Read(buf)

@@ -60,7 +60,7 @@ func TestReconcileRepairsAddressesAndSysctls(t *testing.T) {
 		run("sysctl -qw net.ipv6.conf.lo.disable_ipv6=1; ip addr del 10.9.0.100/32 dev lo")
 		look, err := desired.Reconcile(l)
 		must(t, err)
-		if says := strings.Join(look.Broken, "; "); !strings.Contains(says, "2001:db8:9::100 is not there, must be on lo") || strings.Contains(says, "10.9.0.100") {
+		if broken := strings.Join(look.Broken, "; "); !strings.Contains(broken, "2001:db8:9::100 is not there, must be on lo") || strings.Contains(broken, "10.9.0.100") {
 			t.Errorf("IPv6 is off: %+v", look)
 		}
 		must(t, os.WriteFile("/proc/sys/net/ipv6/conf/lo/disable_ipv6", []byte("0"), 0))

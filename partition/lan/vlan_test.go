@@ -59,8 +59,8 @@ func testOtherVLAN(t *testing.T, device bool) {
 	go func() { done <- l.Run(ctx) }()
 	<-l.Ready()
 
-	friend := netip.MustParseAddr("10.9.0.1")
-	ask := arpPacket{op: opRequest, senderMAC: askerMAC, sender: friend, target: vip}
+	router := netip.MustParseAddr("10.9.0.1")
+	ask := arpPacket{op: opRequest, senderMAC: askerMAC, sender: router, target: vip}
 	claim := arpPacket{op: opRequest, senderMAC: askerMAC, sender: vip, target: vip}
 	solicit := ndPacket{kind: solicitation, src: asker6, dst: solicitedNode(vip6), target: vip6, mac: askerMAC}
 	advertise := ndPacket{kind: advertisement, flags: flagOverride, src: vip6, dst: allNodes, target: vip6, mac: askerMAC}
@@ -75,7 +75,7 @@ func testOtherVLAN(t *testing.T, device bool) {
 		_, err := w.Write(frame)
 		must(t, err)
 	}
-	if p, _ := w.next(t); p.op != opReply || p.target != friend {
+	if p, _ := w.next(t); p.op != opReply || p.target != router {
 		t.Errorf("got %+v", p)
 	}
 	nextAdvertisement(t, w6)
@@ -111,14 +111,14 @@ func TestVLANThatKeepsItsTagIsRefused(t *testing.T) {
 		}
 		for _, name := range []string{"inner", "outer"} {
 			run("ip link set " + name + " type vlan reorder_hdr off")
-			cure := "ip link set " + name + " type vlan reorder_hdr on"
-			if why, err := WhyUnusable(ifi, false); !strings.Contains(why, cure) || err != nil {
+			remedy := "ip link set " + name + " type vlan reorder_hdr on"
+			if why, err := WhyUnusable(ifi, false); !strings.Contains(why, remedy) || err != nil {
 				t.Errorf("%s keeps its tag, and the reason is %q, %v", name, why, err)
 			}
 			if is, err := l.Link(); !strings.Contains(is, "reorder_hdr") || err != nil {
 				t.Errorf("%s keeps its tag, and the link is %q, %v", name, is, err)
 			}
-			run(cure)
+			run(remedy)
 		}
 	})
 }

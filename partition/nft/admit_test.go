@@ -5,15 +5,15 @@ import (
 	"time"
 )
 
-// Frames for the VIP to a director's own MAC reached nobody else: they are
-// served by it, counted, and their sender is named.
-func TestOwnMAC(t *testing.T) {
-	w := newNetwork(t, 2, config(time.Minute))
+// A frame for the VIP to a director's own MAC reaches no other director. So that director
+// serves it, counts it, and records its sender.
+func TestFrameToOwnMACIsServedAndCounted(t *testing.T) {
+	w := newNetwork(t, 2, testConfig(time.Minute))
 	d := w.directors[1]
 	mac := d.mac("eth0")
 	w.client.run("ip neigh replace 10.9.0.100 lladdr " + mac + " dev eth0 nud permanent")
-	ps := ports(20)
-	for i, got := range w.arrived(w.sendMany(ps, 64), 5*time.Second) {
+	ps := sourcePorts(20)
+	for i, got := range w.awaitCopies(w.sendMany(ps, 64), 5*time.Second) {
 		if got[0] != 0 || got[1] != 1 {
 			t.Errorf("port %d: %v", ps[i], got)
 		}
@@ -25,13 +25,13 @@ func TestOwnMAC(t *testing.T) {
 }
 
 // A broadcast frame for the VIP reaches every director; none may take it.
-func TestBroadcastFrame(t *testing.T) {
-	w := newNetwork(t, 2, config(time.Minute))
-	w.beat(1)
+func TestBroadcastFrameIsDropped(t *testing.T) {
+	w := newNetwork(t, 2, testConfig(time.Minute))
+	w.renewLeases(1)
 	w.client.run("ip neigh replace 10.9.0.100 lladdr ff:ff:ff:ff:ff:ff dev eth0 nud permanent")
 	check := func(when string) {
 		t.Helper()
-		for _, got := range w.arrived(w.sendMany(ports(8), 64), 200*time.Millisecond) {
+		for _, got := range w.awaitCopies(w.sendMany(sourcePorts(8), 64), 200*time.Millisecond) {
 			if got[0]+got[1] != 0 {
 				t.Errorf("%s: %v", when, got)
 			}
@@ -44,14 +44,14 @@ func TestBroadcastFrame(t *testing.T) {
 	check("without the ingress chain")
 }
 
-// A frame for the VIP to somebody else's MAC, which the switch floods, is
-// nobody's, whole or in fragments.
-func TestForeignMAC(t *testing.T) {
-	w := newNetwork(t, 2, config(time.Minute))
-	w.beat(1)
+// No director accepts a frame for the VIP to an unrelated MAC, which the switch floods. That
+// holds for fragments, too.
+func TestFrameToUnrelatedMACIsIgnored(t *testing.T) {
+	w := newNetwork(t, 2, testConfig(time.Minute))
+	w.renewLeases(1)
 	w.client.run("ip neigh replace 10.9.0.100 lladdr 02:00:00:00:00:77 dev eth0 nud permanent")
 	for _, size := range []int{64, 8000} {
-		for _, got := range w.arrived(w.sendMany(ports(8), size), 200*time.Millisecond) {
+		for _, got := range w.awaitCopies(w.sendMany(sourcePorts(8), size), 200*time.Millisecond) {
 			if got[0]+got[1] != 0 {
 				t.Errorf("%d bytes: %v", size, got)
 			}

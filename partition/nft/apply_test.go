@@ -9,8 +9,7 @@ import (
 	"saru/partition"
 )
 
-// Elements of a share's maps as the kernel lists them, or somebody else has made
-// them.
+// The parsers of map elements handle any bytes, since another program may have written them.
 func FuzzElements(f *testing.F) {
 	for _, h := range []partition.Holding{partition.Foreign, partition.InMotion, partition.Ours} {
 		code := binaryutil.BigEndian.PutUint32(uint32(int32(verdictFor(h))))

@@ -11,7 +11,7 @@ import (
 	"saru/partition/nft"
 )
 
-// A filter is what the tests ask of every backend.
+// filter has the methods that the tests need of every backend.
 type filter interface {
 	Arm(n uint64) error
 	Confirm(n uint64) error
@@ -31,39 +31,40 @@ type filter interface {
 type backend func(nft.Config) (filter, error)
 
 // openFilter is the backend under test.
-var openFilter backend = openRules
+var openFilter backend = openNftables
 
-func openRules(cfg nft.Config) (filter, error) { return nft.Open(cfg) }
+func openNftables(cfg nft.Config) (filter, error) { return nft.Open(cfg) }
 
-func byRules(d *director) bool {
+func usesNftables(d *director) bool {
 	_, is := d.filter.(*nft.Filter)
 	return is
 }
 
 // commonTests hold for every backend.
 var commonTests = []func(*testing.T){
-	TestPackets, TestPacketsThroughIPVS, TestPacketsOfTwoShares, TestDivide, TestPing,
-	TestFragments, TestFragmentFlood, TestDatagramSizes, TestPathMTU,
-	TestOwnMAC, TestBroadcastFrame, TestForeignMAC, TestDefaultDeny,
-	TestBackstop, TestResetsAreKeptBack, TestResetsOfIPv6AreKeptBack, TestClasses, TestSuperseded, TestBuckets,
+	TestVerdictsMatchReferenceForGeneratedPackets, TestAdmittedPacketsReachOwnersIPVS, TestTwoSharesOnOneLANAreIndependent, TestEachFlowReachesOnlyItsOwner, TestPingGetsExactlyOneAnswer,
+	TestFragmentedDatagramReachesOnlyItsOwner, TestFragmentsAreRateLimited, TestMixedSizeUDPFlowStaysOnOneDirector, TestPacketTooBigReachesFlowsDirector,
+	TestFrameToOwnMACIsServedAndCounted, TestBroadcastFrameIsDropped, TestFrameToUnrelatedMACIsIgnored, TestInputChainDividesWithoutIngressChain,
+	TestSettlingBucketStillServesLocalConnections, TestResetsAreDroppedWhileSettling, TestIPv6ResetsAreDroppedWhileSettling, TestEstablishedSetAdmitsNoNewFlow, TestGiverDropsFlowsThatTakerOpened, TestBucketCountersSurviveMoves,
 	TestResetIsDelayed, TestRefusalsAndProbesAreNotDelayed,
-	TestLeaseLapses, TestConfirmLate,
-	TestChange, TestChangeSparesOthers, TestChangeKeepsConnections,
+	TestLeaseExpiresCountingFromArm, TestLateOrUnarmedConfirmIsRejected,
+	TestVerdictsMatchReferenceInEachStage, TestUnchangedServiceLosesNoPacketDuringChange, TestChangeKeepsConnections,
 }
 
-// passes runs tests with this backend, as subtests of their own names.
-func (open backend) passes(t *testing.T, tests ...func(*testing.T)) {
+// runTests runs tests with this backend, each as a subtest of its own name.
+func (open backend) runTests(t *testing.T, tests ...func(*testing.T)) {
 	openFilter = open
-	defer func() { openFilter = openRules }()
+	defer func() { openFilter = openNftables }()
 	for _, test := range tests {
 		_, name, _ := strings.Cut(runtime.FuncForPC(reflect.ValueOf(test).Pointer()).Name(), ".Test")
 		t.Run(name, test)
 	}
 }
 
-// deleteIngress deletes the first of two judgements, if the backend makes two.
+// deleteIngress deletes the ingress chain, so that only the input chain decides packets. The
+// BPF backend has no such chain.
 func (d *director) deleteIngress() {
-	if !byProgram(d) {
+	if !usesBPF(d) {
 		d.run("nft delete chain inet saru ingress")
 	}
 }

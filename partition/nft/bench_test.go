@@ -27,11 +27,10 @@ import (
 	"saru/partition/nft"
 )
 
-// BenchmarkAdmission measures what a packet costs the CPU, from the sender's
-// system call to the receiver's, all on one thread: the kernel does the
-// receiver's part in the sender's time. The ways that a packet can go are
-// tried in turn, packet after packet of one size, so that what else the
-// machine does falls on all alike; the figures are medians.
+// BenchmarkAdmission measures a packet's CPU cost from the sender's system call to the
+// receiver's. All of it runs on one thread, because the kernel does the receiver's work during
+// the sender's call. The packet paths take turns, so that the machine's other load affects all
+// alike. The figures are medians.
 //
 //	ns-none, ns-admitted   taken by a socket, without any table and by ours
 //	admitted/none          their ratio
@@ -51,12 +50,12 @@ func BenchmarkAdmission(b *testing.B) {
 		plan partition.Plan
 		size int
 	}{
-		{"UDP-64", plain(), 64},
-		{"UDP-1400", plain(), 1400},
-		{"UDP-64-services", persistent(200), 64},
+		{"UDP-64", plainPlan(), 64},
+		{"UDP-1400", plainPlan(), 1400},
+		{"UDP-64-services", persistentPlan(200), 64},
 	} {
 		b.Run(c.name, func(b *testing.B) {
-			ways := newWays(b, wayNames, c.plan, c.size, false)
+			ways := newPacketPaths(b, pathNames, c.plan, c.size, false)
 			cost := make(map[string][]float64)
 			for b.Loop() {
 				for _, w := range ways {
@@ -68,7 +67,8 @@ func BenchmarkAdmission(b *testing.B) {
 				}
 			}
 			ns := func(name string) float64 { return median(cost[name]) }
-			b.ReportMetric(0, "ns/op") // of no interest
+			// The time of one iteration is meaningless here.
+			b.ReportMetric(0, "ns/op")
 			for _, w := range ways {
 				b.ReportMetric(ns(w.name), "ns-"+w.name)
 			}
@@ -104,7 +104,7 @@ func BenchmarkBackends(b *testing.B) {
 	}
 	for _, services := range []uint16{0, 10, 200} {
 		b.Run(fmt.Sprint("services=", services), func(b *testing.B) {
-			ways := newWays(b, names, persistent(services), 64, true)
+			ways := newPacketPaths(b, names, persistentPlan(services), 64, true)
 			figures := map[string][]float64{}
 			note := func(unit string, v float64) { figures[unit] = append(figures[unit], v) }
 			for b.Loop() {
@@ -132,12 +132,12 @@ func BenchmarkBackends(b *testing.B) {
 	}
 }
 
-func plain() partition.Plan { return config(time.Minute).Plan }
+func plainPlan() partition.Plan { return testConfig(time.Minute).Plan }
 
-// persistent is a plan in which the packets belong to one of many services
-// that are divided by source address.
-func persistent(services uint16) partition.Plan {
-	p := plain()
+// persistentPlan returns a plan in which the packets belong to one of many services that are
+// divided by source address.
+func persistentPlan(services uint16) partition.Plan {
+	p := plainPlan()
 	for i := range services {
 		p.Services = append(p.Services, partition.Service{
 			VIP: partition.Hosts(vip)[0], Port: port + i, Division: partition.Division{Sense: partition.SrcAddr, Bits4: 24},
@@ -151,35 +151,38 @@ func median(v []float64) float64 {
 	return v[len(v)/2]
 }
 
-// A way is one that a packet can go: from the client over a link of its own to
-// a director that does one thing with it.
-type way struct {
-	name  string
-	out   *batch
-	in    *batch // nil if no socket gets it
-	taken int    // how many of a batch the socket gets
-	clock int32  // whose CPU time counts
+// A packetPath is one measured case: a client, a link, and a director that treats the packets
+// in one way.
+type packetPath struct {
+	name string
+	out  *batch
+	// in is nil if no socket receives the packets.
+	in *batch
+	// received is how many packets of a batch the socket receives.
+	received int
+	// clock selects whose CPU time is measured.
+	clock int32
 }
 
-var programs = map[string]backend{"tc": openTC, "xdp": openXDP}
+var bpfBackends = map[string]backend{"tc": openTC, "xdp": openXDP}
 
-var wayNames = []string{
+var pathNames = []string{
 	"nothing", "none", "admitted", "cluster", "queue", "own", "refused", "dropped", "unclustered", "first", "handed",
 }
 
-// newWays returns the named ways. The sources of the packets of a batch differ.
-// See joinByDriver for byDriver.
-func newWays(b *testing.B, names []string, plan partition.Plan, size int, byDriver bool) []*way {
+// newPacketPaths returns the named paths. The packets of a batch have different source ports.
+// See connectViaXDP for byDriver.
+func newPacketPaths(b *testing.B, names []string, plan partition.Plan, size int, byDriver bool) []*packetPath {
 	client := newHost(b, "client")
-	var ways []*way
+	var ways []*packetPath
 	for i, name := range names {
 		d := newHost(b, name)
-		w := &way{name: name, clock: unix.CLOCK_THREAD_CPUTIME_ID}
+		w := &packetPath{name: name, clock: unix.CLOCK_THREAD_CPUTIME_ID}
 		device := fmt.Sprint("eth", i)
 		if byDriver {
-			client.joinByDriver(d, device, name == "sender")
+			client.connectViaXDP(d, device, name == "sender")
 		} else {
-			client.join(d, device)
+			client.connect(d, device)
 		}
 		if byDriver && !strings.HasPrefix(name, "xdp") {
 			d.runXDP(passAll)
@@ -190,16 +193,16 @@ func newWays(b *testing.B, names []string, plan partition.Plan, size int, byDriv
 		switch name {
 		case "admitted":
 			to = sharedMAC.String()
-			d.filter(b, plan, partition.FullSet(plan.Buckets))
+			d.openNftFilter(b, plan, partition.FullSet(plan.Buckets))
 		case "refused":
 			to = sharedMAC.String()
-			d.filter(b, plan, partition.Set{})
+			d.openNftFilter(b, plan, partition.Set{})
 		case "tc", "xdp":
 			to = sharedMAC.String()
-			d.filterBy(b, programs[name], plan, partition.FullSet(plan.Buckets))
+			d.openFilterWithPlan(b, bpfBackends[name], plan, partition.FullSet(plan.Buckets))
 		case "tc-refused", "xdp-refused":
 			to = sharedMAC.String()
-			d.filterBy(b, programs[strings.TrimSuffix(name, "-refused")], plan, partition.Set{})
+			d.openFilterWithPlan(b, bpfBackends[strings.TrimSuffix(name, "-refused")], plan, partition.Set{})
 		case "tc-floor":
 			to = sharedMAC.String()
 			d.runTC(asm.Mov.Imm(asm.R2, unix.PACKET_HOST), asm.FnSkbChangeType.Call())
@@ -209,7 +212,7 @@ func newWays(b *testing.B, names []string, plan partition.Plan, size int, byDriv
 		case "xdp-floor-refused":
 			d.runXDP(dropAll)
 		case "dropped":
-			d.filter(b, plan, partition.Set{})
+			d.openNftFilter(b, plan, partition.Set{})
 			d.run("nft delete chain inet saru ingress")
 			d.run("nft delete table netdev saru")
 			d.run("ip link set eth0 address " + sharedMAC.String())
@@ -217,11 +220,11 @@ func newWays(b *testing.B, names []string, plan partition.Plan, size int, byDriv
 		case "queue":
 			to = sharedMAC.String()
 			w.clock = unix.CLOCK_PROCESS_CPUTIME_ID
-			d.filterBy(b, openQueues, plan, partition.FullSet(plan.Buckets))
+			d.openFilterWithPlan(b, openQueues, plan, partition.FullSet(plan.Buckets))
 		case "own", "handed":
-			d.forward(b, plan, name == "own")
+			d.openForwarder(b, plan, name == "own")
 		case "cluster", "unclustered":
-			if err := d.cluster(name == "cluster"); err != nil {
+			if err := d.addClusterMatch(name == "cluster"); err != nil {
 				b.Log("no match \"cluster\" of iptables: ", err)
 				continue
 			}
@@ -230,7 +233,7 @@ func newWays(b *testing.B, names []string, plan partition.Plan, size int, byDriv
 			d.run("nft add chain inet other input { type filter hook input priority 0 ; }")
 			d.run("nft add rule inet other input ip daddr 10.9.0.100 drop")
 		}
-		w.out = newBatch(frames(b, client.mac(device), to, name == "nothing", size))
+		w.out = newBatch(makeFrames(b, client.mac(device), to, name == "nothing", size))
 		client.do(func() (err error) {
 			ifi, err := net.InterfaceByName(device)
 			if err != nil {
@@ -246,8 +249,8 @@ func newWays(b *testing.B, names []string, plan partition.Plan, size int, byDriv
 				unix.Bind(w.out.fd, &unix.SockaddrLinklayer{Ifindex: ifi.Index}))
 		})
 		if slices.Contains([]string{"none", "admitted", "cluster", "queue", "own", "tc", "xdp", "tc-floor"}, name) {
-			w.taken = len(w.out.headers)
-			w.in = newBatch(buffers(w.taken, size))
+			w.received = len(w.out.headers)
+			w.in = newBatch(makeBuffers(w.received, size))
 			d.do(func() (err error) {
 				w.in.fd, err = unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 				if err != nil {
@@ -262,18 +265,18 @@ func newWays(b *testing.B, names []string, plan partition.Plan, size int, byDriv
 	return ways
 }
 
-// filter opens a filter with a lease and some buckets.
-func (h *host) filter(b *testing.B, plan partition.Plan, share partition.Set) {
-	h.filterBy(b, openRules, plan, share)
+// openNftFilter opens an nftables filter with a lease and the given buckets.
+func (h *host) openNftFilter(b *testing.B, plan partition.Plan, share partition.Set) {
+	h.openFilterWithPlan(b, openNftables, plan, share)
 }
 
-func (h *host) filterBy(b *testing.B, open backend, plan partition.Plan, share partition.Set) {
-	cfg := config(time.Hour)
+func (h *host) openFilterWithPlan(b *testing.B, open backend, plan partition.Plan, share partition.Set) {
+	cfg := testConfig(time.Hour)
 	cfg.Plan = plan
-	h.filterOf(b, open, cfg, share)
+	h.openLeasedFilter(b, open, cfg, share)
 }
 
-func (h *host) filterOf(b testing.TB, open backend, cfg nft.Config, share partition.Set) filter {
+func (h *host) openLeasedFilter(b testing.TB, open backend, cfg nft.Config, share partition.Set) filter {
 	var f filter
 	h.do(func() (err error) {
 		f, err = open(cfg)
@@ -286,17 +289,17 @@ func (h *host) filterOf(b testing.TB, open backend, cfg nft.Config, share partit
 	return f
 }
 
-// forward opens a filter for frames to the own MAC, and what hands frames on:
-// none, or all.
-func (h *host) forward(b *testing.B, plan partition.Plan, all bool) {
-	cfg := config(time.Hour)
+// openForwarder opens a filter and a Forwarder for frames to the interface's own MAC. If all
+// is set, the director has all buckets. Otherwise it forwards every frame.
+func (h *host) openForwarder(b *testing.B, plan partition.Plan, all bool) {
+	cfg := testConfig(time.Hour)
 	cfg.Plan, cfg.Own = plan, true
 	cfg.MAC, _ = net.ParseMAC(h.mac("eth0"))
 	share, other := partition.FullSet(plan.Buckets), partition.Set{}
 	if !all {
 		share, other = other, share
 	}
-	h.filterOf(b, openRules, cfg, share)
+	h.openLeasedFilter(b, openNftables, cfg, share)
 	h.do(func() error {
 		f, err := forward.Open(cfg)
 		if err == nil {
@@ -307,17 +310,18 @@ func (h *host) forward(b *testing.B, plan partition.Plan, all bool) {
 	})
 }
 
-// cluster has iptables' match "cluster" drop what is not this node's, before
-// anything else judges: of two nodes it is both, or none
-// (linux/netfilter/xt_cluster.h).
-func (h *host) cluster(ours bool) error {
+// addClusterMatch adds an early rule that drops packets by the match "cluster" of iptables
+// (linux/netfilter/xt_cluster.h). This host stands for both of two nodes if ours is set, and
+// otherwise for neither.
+func (h *host) addClusterMatch(ours bool) error {
 	info := make([]byte, 16) // nodes, mask, seed, flags
 	binary.NativeEndian.PutUint32(info, 2)
 	if ours {
 		binary.NativeEndian.PutUint32(info[4:], 3)
 	}
 	binary.NativeEndian.PutUint32(info[8:], 0x5a17)
-	binary.NativeEndian.PutUint32(info[12:], 1) // what does not match
+	// This flag inverts the match.
+	binary.NativeEndian.PutUint32(info[12:], 1)
 	return h.try(func() error {
 		c, err := nftables.New()
 		if err != nil {
@@ -335,20 +339,20 @@ func (h *host) cluster(ours bool) error {
 	})
 }
 
-// join makes a link to another host's eth0.
-func (h *host) join(to *host, device string) {
+// connect adds a veth pair between device and another host's eth0.
+func (h *host) connect(to *host, device string) {
 	h.t.Helper()
 	h.do(func() error {
-		link := &netlink.Veth{LinkAttrs: netlink.NewLinkAttrs(), PeerName: "eth0", PeerNamespace: netlink.NsFd(to.handle)}
+		link := &netlink.Veth{LinkAttrs: netlink.NewLinkAttrs(), PeerName: "eth0", PeerNamespace: netlink.NsFd(to.ns)}
 		link.Name = device
 		return errors.Join(netlink.LinkAdd(link), netlink.LinkSetUp(link))
 	})
 	to.run("ip link set eth0 up")
 }
 
-// frames returns one batch of datagrams to the VIP, or of frames that no
-// protocol wants.
-func frames(t testing.TB, from, to string, unwanted bool, size int) [][]byte {
+// makeFrames returns one batch of datagrams to the VIP. If unwanted is set, the frames have an
+// EtherType that no protocol handles.
+func makeFrames(t testing.TB, from, to string, unwanted bool, size int) [][]byte {
 	src, err := net.ParseMAC(from)
 	if err != nil {
 		t.Fatal(err)
@@ -364,7 +368,7 @@ func frames(t testing.TB, from, to string, unwanted bool, size int) [][]byte {
 	var all [][]byte
 	for i := range uint16(64) {
 		data := make([]byte, size)
-		udp := binary.BigEndian.AppendUint16(numbers(20000+i, port), uint16(8+size))
+		udp := binary.BigEndian.AppendUint16(encodePorts(20000+i, port), uint16(8+size))
 		h := ipv4Header(1+i, netip.MustParseAddr("192.0.2.7"), vip, partition.UDP, 8+size)
 		binary.BigEndian.PutUint16(h[10:], checksum(h))
 		head := binary.BigEndian.AppendUint16(slices.Concat(dst, src), ether)
@@ -373,7 +377,7 @@ func frames(t testing.TB, from, to string, unwanted bool, size int) [][]byte {
 	return all
 }
 
-func buffers(n, size int) [][]byte {
+func makeBuffers(n, size int) [][]byte {
 	all := make([][]byte, n)
 	for i := range all {
 		all[i] = make([]byte, size)
@@ -382,14 +386,14 @@ func buffers(n, size int) [][]byte {
 }
 
 // run sends packets and returns the nanoseconds of CPU that each took.
-func (w *way) run(b *testing.B, packets int) float64 {
+func (w *packetPath) run(b *testing.B, packets int) float64 {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	start := cpuTime(b, w.clock)
 	for sent := 0; sent < packets; sent += len(w.out.headers) {
-		w.out.do(b, unix.SYS_SENDMMSG, len(w.out.headers))
+		w.out.transfer(b, unix.SYS_SENDMMSG, len(w.out.headers))
 		if w.in != nil {
-			w.in.do(b, unix.SYS_RECVMMSG, w.taken)
+			w.in.transfer(b, unix.SYS_RECVMMSG, w.received)
 		}
 	}
 	return float64(cpuTime(b, w.clock)-start) / float64(packets)
@@ -426,9 +430,9 @@ func newBatch(packets [][]byte) *batch {
 	return s
 }
 
-// do sends or receives the first of the batch, all of them: what the kernel, or
-// a queue's reader, still has is waited for.
-func (s *batch) do(b *testing.B, call uintptr, want int) {
+// transfer sends or receives the first want packets of the batch. It waits for packets that
+// the kernel or a queue's reader still holds.
+func (s *batch) transfer(b *testing.B, call uintptr, want int) {
 	for done := 0; done < want; {
 		n, _, errno := unix.Syscall6(call, uintptr(s.fd), uintptr(unsafe.Pointer(&s.headers[done])), uintptr(want-done), 0, 0, 0)
 		switch {
@@ -445,19 +449,19 @@ func (s *batch) do(b *testing.B, call uintptr, want int) {
 	}
 }
 
-// BenchmarkStream measures what a TCP connection carries through a director's
-// filter and without one: admitted/none is the ratio of the times per MiB.
+// BenchmarkStream measures a TCP connection's throughput with and without a director's filter.
+// admitted/none is the ratio of the times per MiB.
 func BenchmarkStream(b *testing.B) {
 	var streams []io.Writer
 	for _, name := range []string{"none", "admitted"} {
 		client, d := newHost(b, "client"), newHost(b, name)
-		client.join(d, "eth1")
+		client.connect(d, "eth1")
 		client.run("ip addr add 10.9.0.1/24 dev eth1")
 		d.run("ip addr add 10.9.0.100/32 dev lo")
 		d.run("ip addr add 10.9.0.2/24 dev eth0")
 		mac := d.mac("eth0")
 		if name == "admitted" {
-			d.filter(b, plain(), partition.FullSet(256))
+			d.openNftFilter(b, plainPlan(), partition.FullSet(256))
 			mac = sharedMAC.String()
 		}
 		client.run("ip neigh replace 10.9.0.100 lladdr " + mac + " dev eth1 nud permanent")
@@ -482,7 +486,7 @@ func BenchmarkStream(b *testing.B) {
 	b.ReportMetric(median(took[1])/median(took[0]), "admitted/none")
 }
 
-// newStream connects to a director that reads and forgets.
+// newStream connects to a director that discards all that it reads.
 func newStream(b *testing.B, client, d *host) (c net.Conn) {
 	var ln net.Listener
 	d.do(func() (err error) {

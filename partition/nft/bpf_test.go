@@ -24,51 +24,52 @@ import (
 func openTC(cfg nft.Config) (filter, error)  { return bpf.Open(cfg, bpf.Options{}) }
 func openXDP(cfg nft.Config) (filter, error) { return bpf.Open(cfg, bpf.Options{XDP: true}) }
 
-func byProgram(d *director) bool {
+func usesBPF(d *director) bool {
 	_, is := d.filter.(*bpf.Filter)
 	return is
 }
 
-// What holds where rules judge holds where a BPF program does.
-func TestBPF(t *testing.T) {
+// The BPF backend passes the same tests as the nftables backend.
+func TestBPFBackendPassesCommonTests(t *testing.T) {
 	need.BPF(t)
 	need.Kernel(t, need.Cluster)
-	backend(openTC).passes(t, commonTests...)
-	backend(openTC).passes(t, TestInside, TestReplan, TestNoAllocations, TestHeadersInPages, TestForward, TestForwardOfTheDead)
-	backend(openTC).passes(t, TestChangeInside, TestChangeForward, TestTakeoverDuringPrepare, TestReplacementDuringAnEdit)
+	backend(openTC).runTests(t, commonTests...)
+	backend(openTC).runTests(t, TestRealServerPacketsReachOwnerAndNeverLeak, TestReplanClosesBucketsAndUsesNewPlan, TestArmAndConfirmDoNotAllocate, TestHeadersOutsideLinearDataAreRead, TestFramesAreForwardedToOwner, TestDeadDirectorsKernelKeepsForwarding)
+	backend(openTC).runTests(t, TestNATVerdictsMatchReferenceDuringChange, TestForwardingReachesOwnersDuringChange, TestApplyDoesNotWaitForPrepare, TestResetReplanAndCloseWaitForPrepare)
 }
 
-func TestXDP(t *testing.T) {
+func TestXDPBackendPassesCommonTests(t *testing.T) {
 	need.BPF(t)
 	need.Kernel(t, need.Cluster)
-	backend(openXDP).passes(t, TestPackets, TestInside, TestSuperseded, TestBuckets, TestReplan, TestChange, TestChangeSparesOthers)
+	backend(openXDP).runTests(t, TestVerdictsMatchReferenceForGeneratedPackets, TestRealServerPacketsReachOwnerAndNeverLeak, TestGiverDropsFlowsThatTakerOpened, TestBucketCountersSurviveMoves, TestReplanClosesBucketsAndUsesNewPlan, TestVerdictsMatchReferenceInEachStage, TestUnchangedServiceLosesNoPacketDuringChange)
 }
 
-// Directors with different backends share.
-func TestMixedBackends(t *testing.T) {
+// Directors with different backends can serve one share together.
+func TestDifferentBackendsDivideAlike(t *testing.T) {
 	need.BPF(t)
 	need.Kernel(t, need.Cluster)
 	n := 0
 	backend(func(cfg nft.Config) (filter, error) {
 		n++
-		return []backend{openRules, openTC, openXDP}[n%3](cfg)
-	}).passes(t, TestDatagramSizes)
+		return []backend{openNftables, openTC, openXDP}[n%3](cfg)
+	}).runTests(t, TestMixedSizeUDPFlowStaysOnOneDirector)
 }
 
 // Some drivers leave all but the Ethernet header outside the linear part of an sk_buff.
 // A packet socket does the same with a frame that is larger than a page.
-func TestHeadersInPages(t *testing.T) {
+func TestHeadersOutsideLinearDataAreRead(t *testing.T) {
 	need.BPF(t)
 	client, d := newHost(t, "client"), newHost(t, "d1")
-	client.join(d, "eth1")
+	client.connect(d, "eth1")
 	client.run("ip link set eth1 mtu 9000")
 	d.run("ip link set eth0 mtu 9000")
-	cfg, sent := config(time.Minute), flow{proto: partition.TCP, port: 40001}
+	cfg, sent := testConfig(time.Minute), flow{proto: partition.TCP, port: 40001}
 	cfg.Plan.VIPs = partition.Hosts(vip, vip6)
 	bucket := cfg.Plan.Bucket(cfg.Plan.Default, netip.AddrPortFrom(vip, sent.port), netip.AddrPortFrom(vip, port))
-	f := d.filterOf(t, openFilter, cfg, partition.SetOf(bucket))
-	out := client.wire("eth1")
-	(&network{t: t}).eventually(func() string { // the link comes up in its own time
+	f := d.openLeasedFilter(t, openFilter, cfg, partition.SetOf(bucket))
+	out := client.openWire("eth1")
+	// The link may take a while to come up.
+	(&network{t: t}).eventually(func() string {
 		for _, sent.v6 = range []bool{false, true} {
 			out.send(!sent.v6, append(sent.packet(1, sent.v6), make([]byte, 8000)...))
 		}
@@ -85,7 +86,7 @@ func TestHeadersInPages(t *testing.T) {
 
 // droppedEarly returns how many frames were dropped before any chain could count them.
 func (d *director) droppedEarly() int {
-	if !byProgram(d) {
+	if !usesBPF(d) {
 		return 0
 	}
 	s, err := d.filter.Stats()
@@ -95,36 +96,36 @@ func (d *director) droppedEarly() int {
 	return int(s.Dropped())
 }
 
-// splitsQuote reports whether p is an ICMP error whose first fragment may end before the
+// mayHaveSplitQuote reports whether p is an ICMP error whose first fragment may end before the
 // quoted ports. The BPF program drops those.
-func (p *generated) splitsQuote() bool {
-	if len(p.pieces) == 1 || !strings.HasPrefix(p.kind, "ICMP error") {
+func (p *generatedPacket) mayHaveSplitQuote() bool {
+	if len(p.frames) == 1 || !strings.HasPrefix(p.kind, "ICMP error") {
 		return false
 	}
 	first, all := 0, 0
-	for _, piece := range p.pieces {
+	for _, piece := range p.frames {
 		first, all = max(first, len(piece)), all+len(piece)
 	}
 	if p.is4() {
 		return first-4*int(p.whole[0]&15) < 8+20+4
 	}
 	const fragmentHeader = 8
-	headers := (all - len(p.whole) - fragmentHeader) / (len(p.pieces) - 1) // each piece repeats them
+	headers := (all - len(p.whole) - fragmentHeader) / (len(p.frames) - 1) // each piece repeats them
 	return first-headers < 8+40+fragmentHeader+4
 }
 
-// joinByDriver is join for frames that arrive as from a network card, without an
-// sk_buff: a relay in between redirects them by XDP. The receiver needs an XDP program.
-// With lose, the relay drops them instead.
-func (h *host) joinByDriver(to *host, device string, lose bool) {
+// connectViaXDP is like connect, but frames arrive as from a network card, without an sk_buff.
+// A relay in between redirects them by XDP, so the receiver needs an XDP program. If lose is
+// set, the relay drops the frames instead.
+func (h *host) connectViaXDP(to *host, device string, lose bool) {
 	relay := newHost(h.t, "relay")
-	h.join(relay, device)
-	relay.join(to, "out")
+	h.connect(relay, device)
+	relay.connect(to, "out")
 	if lose {
 		relay.runXDP(dropAll)
 		return
 	}
-	relay.runXDP(asm.Mov.Imm(asm.R1, int32(relay.index("out"))), asm.Mov.Imm(asm.R2, 0), asm.FnRedirect.Call())
+	relay.runXDP(asm.Mov.Imm(asm.R1, int32(relay.linkIndex("out"))), asm.Mov.Imm(asm.R2, 0), asm.FnRedirect.Call())
 }
 
 var dropAll, passAll = asm.Mov.Imm(asm.R0, 1), asm.Mov.Imm(asm.R0, 2) // XDP_DROP, XDP_PASS
@@ -138,7 +139,7 @@ func (h *host) runTC(code ...asm.Instruction) {
 }
 
 func (h *host) runProgram(kind ebpf.ProgramType, hook ebpf.AttachType, code asm.Instructions) {
-	index := h.index("eth0")
+	index := h.linkIndex("eth0")
 	h.do(func() error {
 		p, err := ebpf.NewProgram(&ebpf.ProgramSpec{Type: kind, AttachType: hook, Instructions: append(code, asm.Return())})
 		if err != nil {
@@ -156,7 +157,7 @@ func (h *host) runProgram(kind ebpf.ProgramType, hook ebpf.AttachType, code asm.
 	})
 }
 
-func (h *host) index(device string) int {
+func (h *host) linkIndex(device string) int {
 	var l netlink.Link
 	h.do(func() (err error) { l, err = netlink.LinkByName(device); return err })
 	return l.Attrs().Index

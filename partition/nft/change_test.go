@@ -29,7 +29,8 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// changingPlans add, alter, keep and delete services on ports, addresses and networks.
+// changingPlans returns two plans, between which services on ports, addresses and networks are
+// added, altered, kept and deleted.
 func changingPlans() (from, to partition.Plan) {
 	hosts, network := partition.Hosts(vip, vip6), netip.MustParsePrefix("10.9.7.0/24")
 	from = partition.Plan{VIPs: append(hosts, network), Buckets: 64, Seed: rand.Uint32(), Default: byPort}
@@ -65,8 +66,9 @@ func (d *director) enter(stages ...partition.Stage) {
 	}
 }
 
-// beChanging puts the directors at different stages of a change. A fourth one is Prepared.
-func (w *network) beChanging(from, to partition.Plan) {
+// startChange puts the first three directors at the stages Both, Switched and Reverted. Any
+// further director stays at Prepared.
+func (w *network) startChange(from, to partition.Plan) {
 	for i, d := range w.directors {
 		d.prepare(from, to)
 		if i < 3 {
@@ -75,8 +77,9 @@ func (w *network) beChanging(from, to partition.Plan) {
 	}
 }
 
-// verdict is the reference's judgement. steady is the plan, unless d has prepared a change.
-func (d *director) verdict(steady *partition.Divider, p *partition.Packet) partition.Verdict {
+// expectedVerdict returns the verdict of the reference implementation. It uses the plan steady
+// unless d has prepared a change.
+func (d *director) expectedVerdict(steady *partition.Divider, p *partition.Packet) partition.Verdict {
 	c := d.change
 	if c == nil {
 		c = steady.IdentityChange()
@@ -86,36 +89,37 @@ func (d *director) verdict(steady *partition.Divider, p *partition.Packet) parti
 }
 
 // In each stage, packets of every kind are accepted, silenced and counted as
-// partition.Change.Decide says. Buckets move meanwhile, and one filter is repaired.
-func TestChange(t *testing.T) {
+// partition.Change.Decide specifies. Buckets move meanwhile, and one filter is reset.
+func TestVerdictsMatchReferenceInEachStage(t *testing.T) {
 	from, to := changingPlans()
 	to.Services[1].Division = byBlock
-	cfg := config(time.Hour)
+	cfg := testConfig(time.Hour)
 	cfg.Plan, cfg.Backstop = from, true
 	w := newNetwork(t, 4, cfg)
-	w.beChanging(from, to)
+	w.startChange(from, to)
 	w.directors[1].do(w.directors[1].filter.Reset)
-	w.beMoving()
-	w.beSettling()
-	w.beat(1)
+	w.startMoves()
+	w.startSettling()
+	w.renewLeases(1)
 	for _, d := range w.directors {
-		d.route(from.VIPs, w.client.mac("eth0"))
-		d.witness()
+		d.addRoutes(from.VIPs, w.client.mac("eth0"))
+		d.addRecorder()
 	}
 	sent := w.flood(cfg, 2000)
-	w.mustTake(w.directors[0].change.From, sent)
+	w.checkAcceptedByOwners(w.directors[0].change.From, sent)
 	for _, d := range w.directors {
-		d.mustCount(sent)
+		d.checkBucketCounts(sent)
 	}
 }
 
-// mustCount asserts that each packet was counted once, in the reference's bucket.
-func (d *director) mustCount(sent []generated) {
+// checkBucketCounts checks that each packet was counted once, in the bucket that the reference
+// implementation names.
+func (d *director) checkBucketCounts(sent []generatedPacket) {
 	want := make([]nft.BucketStats, d.change.From.Buckets)
 	for _, p := range sent {
 		packet, _ := partition.ParsePacket(p.whole)
-		switch v := d.verdict(nil, &packet); {
-		case v.Bucket < 0, byProgram(d) && p.splitsQuote():
+		switch v := d.expectedVerdict(nil, &packet); {
+		case v.Bucket < 0, usesBPF(d) && p.mayHaveSplitQuote():
 		case v.Class == partition.Open && v.Admits():
 			want[v.Bucket].OpenOurs++
 		case v.Class == partition.Open:
@@ -136,7 +140,7 @@ func (d *director) mustCount(sent []generated) {
 }
 
 // One port of the real servers is added, one is divided differently, and one is deleted.
-func TestChangeInside(t *testing.T) {
+func TestNATVerdictsMatchReferenceDuringChange(t *testing.T) {
 	to := insideConfig().Plan
 	to.Services[1].Division = byNetwork
 	to.Inside.Replies = []partition.Reply{
@@ -145,38 +149,40 @@ func TestChangeInside(t *testing.T) {
 	testInside(t, &to)
 }
 
-// In mode forward each director gets what it would accept from a switch that floods, once.
-func TestChangeForward(t *testing.T) {
+// In mode forward, each director gets one copy of every packet that it would accept from a
+// switch that floods.
+func TestForwardingReachesOwnersDuringChange(t *testing.T) {
 	from, to := changingPlans()
-	w, all := openForwarding(t, 3, from)
-	w.beat(1)
-	w.beChanging(from, to)
+	w, all := newForwardingNetwork(t, 3, from)
+	w.renewLeases(1)
+	w.startChange(from, to)
 	for i, d := range w.directors {
 		must(t, all[i].Prepare(from, to))
 		if found, err := all[i].Found(); err != nil || fmt.Sprint(found) != fmt.Sprint(all[i].Wanted()) {
 			t.Errorf("%s: %v, %v", d.name, found, err)
 		}
-		d.route(from.VIPs, w.client.mac("eth0"))
+		d.addRoutes(from.VIPs, w.client.mac("eth0"))
 		d.run("ip addr add 10.9.0.100/32 dev lo")
-		d.run("nft list ruleset") // aborts at rules that it cannot print
-		d.witness()
+		// nft fails on a rule that it cannot print.
+		d.run("nft list ruleset")
+		d.addRecorder()
 	}
-	defer w.keepRoutes(all)()
-	w.mustTakeOne(nil, w.spread(from, 1500))
+	defer w.renewRoutesUntilStopped(all)()
+	w.awaitAcceptedByOwners(nil, w.sendToEachDirector(from, 1500))
 }
 
-// Other services change there and back, under one lease. A service with a division of its
-// own loses no packet, and none of its packets for another director is accepted.
-func TestChangeSparesOthers(t *testing.T) {
+// Other services change back and forth under one lease. An unchanged service with its own
+// division loses no packet, and accepts none of another director's.
+func TestUnchangedServiceLosesNoPacketDuringChange(t *testing.T) {
 	from, to := changingPlans()
-	cfg := config(time.Hour)
+	cfg := testConfig(time.Hour)
 	cfg.Plan, cfg.Backstop = from, true
 	w := newNetwork(t, 1, cfg)
-	d, out := w.directors[0], w.client.wire("eth0")
+	d, out := w.directors[0], w.client.openWire("eth0")
 	bucket := func(by partition.Division, f flow) int {
 		return from.Bucket(by, netip.AddrPortFrom(vip, f.port), netip.AddrPortFrom(vip, port))
 	}
-	// The default division would judge both flows the other way round.
+	// Choose two flows to which the default division would give the opposite owners.
 	half := partition.FullSet(from.Buckets / 2)
 	ours, foreign := flow{proto: partition.TCP, port: 1000}, flow{proto: partition.TCP, port: 30000}
 	for !half.Has(bucket(byPorts, ours)) || half.Has(bucket(byPort, ours)) {
@@ -186,23 +192,24 @@ func TestChangeSparesOthers(t *testing.T) {
 		foreign.port++
 	}
 	must(t, d.filter.Apply(nft.Desired{Open: half, Rest: half}))
-	d.route(from.VIPs, w.client.mac("eth0"))
-	d.witness()
-	w.beat(1)
+	d.addRoutes(from.VIPs, w.client.mac("eth0"))
+	d.addRecorder()
+	w.renewLeases(1)
 	chains := strings.Count(d.run("nft list ruleset"), "chain ")
 
 	rounds, changes := 0, 20
 	if testing.Short() {
 		changes = 1
 	}
-	stop := repeat(t, func() {
+	stop := repeatInBackground(t, func() {
 		for range 64 {
 			rounds++
 			out.send(true, ours.packet(1, rounds%2 == 0))
 			out.send(true, foreign.packet(2, rounds%2 == 0))
 		}
-		if byQueues(d) { // or they would overflow
-			d.await(2 * rounds)
+		// Wait for the verdicts, or the queues would overflow.
+		if usesQueues(d) {
+			d.awaitFrames(2 * rounds)
 		}
 	})
 	for range changes {
@@ -213,9 +220,9 @@ func TestChangeSparesOthers(t *testing.T) {
 		d.prepare(from, from)
 	}
 	stop()
-	d.await(2 * rounds)
+	d.awaitFrames(2 * rounds)
 	t.Logf("%d packets", 2*rounds)
-	if taken := d.taken(true); taken[1] != rounds || taken[2] != 0 {
+	if taken := d.acceptedCopies(true); taken[1] != rounds || taken[2] != 0 {
 		t.Errorf("of %d packets each, %d of ours and %d of another director were accepted", rounds, taken[1], taken[2])
 	}
 	if left := d.run("nft list ruleset"); strings.Count(left, "chain ") != chains || containsAny(left, "stage", "held") {
@@ -223,8 +230,8 @@ func TestChangeSparesOthers(t *testing.T) {
 	}
 }
 
-// repeat calls f once, and then again in the background until stop is called.
-func repeat(t testing.TB, f func()) (stop func()) {
+// repeatInBackground calls f once, and then again in the background until stop is called.
+func repeatInBackground(t testing.TB, f func()) (stop func()) {
 	var stopped atomic.Bool
 	var wg sync.WaitGroup
 	f()
@@ -241,26 +248,26 @@ func repeat(t testing.TB, f func()) (stop func()) {
 	return stop
 }
 
-// A service moves from one director to another. The taker does not reset an older
-// connection, and the giver leaves a new one alone. With the backstop the directors stand
-// for real servers of their own IPVS.
+// A service moves from one director to another. The taker does not reset an older connection,
+// and the giver leaves a new one alone. With the backstop, each director plays a real server
+// of its own IPVS.
 func TestChangeKeepsConnections(t *testing.T) {
 	for _, ipvs := range []bool{true, false} {
-		t.Run(fmt.Sprintf("backstop %v", ipvs), func(t *testing.T) { changeKeepsConnections(t, ipvs) })
+		t.Run(fmt.Sprintf("backstop %v", ipvs), func(t *testing.T) { testChangeKeepsConnections(t, ipvs) })
 	}
 }
 
-func changeKeepsConnections(t *testing.T, ipvs bool) {
-	cfg := config(time.Hour)
+func testChangeKeepsConnections(t *testing.T, ipvs bool) {
+	cfg := testConfig(time.Hour)
 	cfg.Backstop = ipvs
 	w := newNetwork(t, 2, cfg)
-	w.resolve()
-	w.beat(1)
+	w.pinSharedMAC()
+	w.renewLeases(1)
 	next := cfg
 	next.Plan.Default = byBlock
 	var moving []uint16
 	for p := uint16(5000); len(moving) < 2; p += 37 {
-		if w.expect(cfg, p) == 0 && w.expect(next, p) == 1 {
+		if w.expectedOwner(cfg, p) == 0 && w.expectedOwner(next, p) == 1 {
 			moving = append(moving, p)
 		}
 	}
@@ -268,7 +275,7 @@ func changeKeepsConnections(t *testing.T, ipvs bool) {
 	old, err := w.dial(moving[0], port, 10*time.Second)
 	must(t, err)
 	defer old.Close()
-	_, err = hear(old, 10*time.Second)
+	_, err = readName(old, 10*time.Second)
 	must(t, err)
 	giver.prepare(cfg.Plan, next.Plan)
 	taker.prepare(cfg.Plan, next.Plan)
@@ -276,11 +283,11 @@ func changeKeepsConnections(t *testing.T, ipvs bool) {
 		giver.enter(stage)
 		taker.enter(stage)
 		old.Write([]byte{0})
-		if who, err := hear(old, 10*time.Second); who != giver.name {
+		if who, err := readName(old, 10*time.Second); who != giver.name {
 			t.Fatalf("%v: the old connection: %q, %v", stage, who, err)
 		}
 	}
-	if who, err := w.greeting(moving[1], 10*time.Second); who != taker.name {
+	if who, err := w.askName(moving[1], 10*time.Second); who != taker.name {
 		t.Errorf("a new connection: %q, %v", who, err)
 	}
 	w.eventually(func() string {
@@ -299,8 +306,8 @@ func changeKeepsConnections(t *testing.T, ipvs bool) {
 // Enter is no transaction, and does not wait for one. So another program's ruleset cannot
 // prolong the stage Both, in which flows are refused.
 func TestEnterWaitsForNoTransaction(t *testing.T) {
-	d := newChanging(t)
-	d.witness()
+	d := newDirectorWithChange(t)
+	d.addRecorder()
 	before, err := d.conn.GetGen()
 	must(t, err)
 	defer d.filter.(*nft.Filter).Block()()
@@ -314,8 +321,8 @@ func TestEnterWaitsForNoTransaction(t *testing.T) {
 	}
 }
 
-func newChanging(t *testing.T) *director {
-	cfg := config(time.Hour)
+func newDirectorWithChange(t *testing.T) *director {
+	cfg := testConfig(time.Hour)
 	to := cfg.Plan
 	to.Default = byBlock
 	d := newNetwork(t, 1, cfg).directors[0]
@@ -323,9 +330,10 @@ func newChanging(t *testing.T) *director {
 	return d
 }
 
-// Verify notices damage to a change, and Prepare does not cover it up.
-func TestChangeDamaged(t *testing.T) {
-	d := newChanging(t)
+// Verify notices damage to the sets and chains of a change, and Prepare does not hide the
+// damage.
+func TestDamageToPreparedChangeIsDetected(t *testing.T) {
+	d := newDirectorWithChange(t)
 	d.enter(partition.Switched)
 	for _, damage := range []string{
 		"flush set inet saru stage_v1", "add element inet saru stage_v1 { 0 }", "add element inet saru owned { 1 }",
@@ -347,14 +355,14 @@ func TestChangeDamaged(t *testing.T) {
 		t.Errorf("Enter without its rules: %v", err)
 	}
 	must(t, d.filter.Reset())
-	d.beat(1)
+	d.renewLease(1)
 }
 
 // The BPF program needs no loopback interface for its lease, and so none for a change.
-func TestChangeWithoutLoopback(t *testing.T) {
+func TestBPFChangeNeedsNoLoopback(t *testing.T) {
 	openFilter = openTC
-	defer func() { openFilter = openRules }()
-	d := newChanging(t)
+	defer func() { openFilter = openNftables }()
+	d := newDirectorWithChange(t)
 	d.run("ip addr flush dev lo")
 	d.enter(partition.Both, partition.Switched)
 	d.do(d.filter.Reset)

@@ -20,21 +20,21 @@ import (
 
 const resetDelay = time.Second
 
-// A delaySite has two directors that delay resets, and a virtual address of each family.
-// No bucket ever settles there.
-type delaySite struct {
+// A delayNetwork has two directors that delay resets, and a virtual address of each family. No
+// bucket ever settles in it.
+type delayNetwork struct {
 	*network
 	t        *testing.T
 	services []netip.AddrPort
 }
 
-func newDelaySite(t *testing.T) *delaySite {
+func newDelayNetwork(t *testing.T) *delayNetwork {
 	vip6 := netip.MustParseAddr("fd00:9::100")
-	cfg := config(time.Minute)
+	cfg := testConfig(time.Minute)
 	cfg.Backstop, cfg.ResetDelay, cfg.Plan.VIPs = true, resetDelay, partition.Hosts(vip, vip6)
-	s := &delaySite{newNetwork(t, 2, cfg), t, []netip.AddrPort{netip.AddrPortFrom(vip, 4444), netip.AddrPortFrom(vip6, 4444)}}
-	s.resolve()
-	s.beat(1)
+	s := &delayNetwork{newNetwork(t, 2, cfg), t, []netip.AddrPort{netip.AddrPortFrom(vip, 4444), netip.AddrPortFrom(vip6, 4444)}}
+	s.pinSharedMAC()
+	s.renewLeases(1)
 	s.client.run("ip addr add fd00:9::1/64 dev eth0 nodad")
 	s.client.run(fmt.Sprintf("ip neigh replace %v lladdr %v dev eth0 nud permanent", vip6, sharedMAC))
 	for _, d := range s.directors {
@@ -46,13 +46,13 @@ func newDelaySite(t *testing.T) *delaySite {
 }
 
 // giveAll gives all buckets to one of the two directors.
-func (s *delaySite) giveAll(to int) {
+func (s *delayNetwork) giveAll(to int) {
 	all := partition.FullSet(256)
 	must(s.t, errors.Join(s.directors[1-to].filter.Apply(nft.Desired{}), s.directors[to].filter.Apply(nft.Desired{Open: all, Rest: all})))
 }
 
 // awaitSilenced waits until the second director has dropped more than n resets.
-func (s *delaySite) awaitSilenced(n uint64) uint64 {
+func (s *delayNetwork) awaitSilenced(n uint64) uint64 {
 	for end := time.Now().Add(10 * time.Second); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
 		stats, err := s.directors[1].filter.Stats()
 		if must(s.t, err); stats.Silenced > n {
@@ -66,7 +66,7 @@ func (s *delaySite) awaitSilenced(n uint64) uint64 {
 // A connection survives a short time at a director that does not know it. If that happens
 // again and lasts, the connection gets the whole delay once more, and then a reset.
 func TestResetIsDelayed(t *testing.T) {
-	s := newDelaySite(t)
+	s := newDelayNetwork(t)
 	var silenced uint64
 	for _, service := range s.services {
 		s.giveAll(0)
@@ -108,7 +108,7 @@ func TestResetIsDelayed(t *testing.T) {
 
 // A SYN to a closed port and another director's probe are reset at once. Each is sent only once.
 func TestRefusalsAndProbesAreNotDelayed(t *testing.T) {
-	s := newDelaySite(t)
+	s := newDelayNetwork(t)
 	s.giveAll(0)
 	var questions []prober.Request
 	for i, from := range []string{"10.9.0.1", "fd00:9::1"} {
@@ -132,12 +132,12 @@ func TestRefusalsAndProbesAreNotDelayed(t *testing.T) {
 func TestResetsBeyondTheLimitAreNotDelayed(t *testing.T) {
 	need.Long(t)
 	const limit, more = 65535, 10
-	d := newDelaySite(t).directors[0]
+	d := newDelayNetwork(t).directors[0]
 	var fd int
 	d.do(func() (err error) { fd, err = unix.Socket(unix.AF_INET, unix.SOCK_RAW, unix.IPPROTO_TCP); return err })
 	defer unix.Close(fd)
 	must(t, unix.Bind(fd, &unix.SockaddrInet4{Addr: vip.As4()}))
-	reset, passed := append(numbers(4444, 30000), 0, 0, 0, 0, 0, 0, 0, 0, 0x50, 0x04, 0, 0, 0, 0, 0, 0), 0
+	reset, passed := append(encodePorts(4444, 30000), 0, 0, 0, 0, 0, 0, 0, 0, 0x50, 0x04, 0, 0, 0, 0, 0, 0), 0
 	for sequence := range uint32(limit + more) {
 		binary.BigEndian.PutUint32(reset[4:], sequence)
 		if err := unix.Sendto(fd, reset, 0, &unix.SockaddrInet4{Addr: [4]byte{10, 9, 0, 1}}); !errors.Is(err, unix.EPERM) {

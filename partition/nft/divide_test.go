@@ -10,7 +10,7 @@ import (
 	"saru/partition/nft"
 )
 
-func ports(n int) []uint16 {
+func sourcePorts(n int) []uint16 {
 	ps := make([]uint16, n)
 	for i := range ps {
 		ps[i] = uint16(20000 + 37*i)
@@ -18,8 +18,8 @@ func ports(n int) []uint16 {
 	return ps
 }
 
-// expect returns for a source port which director must accept.
-func (w *network) expect(cfg nft.Config, p uint16) int {
+// expectedOwner returns the index of the director that must accept packets from a source port.
+func (w *network) expectedOwner(cfg nft.Config, p uint16) int {
 	b := cfg.Plan.Bucket(cfg.Plan.Default, netip.AddrPortFrom(netip.MustParseAddr("10.9.0.1"), p), netip.AddrPortFrom(vip, port))
 	for i, d := range w.directors {
 		if d.owns.Has(b) {
@@ -29,13 +29,13 @@ func (w *network) expect(cfg nft.Config, p uint16) int {
 	return -1
 }
 
-func (w *network) mustDivide(cfg nft.Config, ps []uint16, numbers []uint32) {
+func (w *network) checkDivided(cfg nft.Config, ps []uint16, numbers []uint32) {
 	w.t.Helper()
 	wrong := 0
-	for i, got := range w.arrived(numbers, 5*time.Second) {
+	for i, got := range w.awaitCopies(numbers, 5*time.Second) {
 		for k, copies := range got {
 			want := 0
-			if k == w.expect(cfg, ps[i]) {
+			if k == w.expectedOwner(cfg, ps[i]) {
 				want = 1
 			}
 			if copies != want {
@@ -54,23 +54,23 @@ func (w *network) mustDivide(cfg nft.Config, ps []uint16, numbers []uint32) {
 	}
 }
 
-// Every datagram and every connection has exactly the acceptor that Go
-// predicts, and the switch never learns where the shared MAC is.
-func TestDivide(t *testing.T) {
+// Every datagram and every connection is accepted by exactly the director that Plan.Bucket
+// predicts. The switch never learns the shared MAC.
+func TestEachFlowReachesOnlyItsOwner(t *testing.T) {
 	for _, sense := range []partition.Sense{partition.SrcPort, partition.SrcAddr | partition.SrcPort, partition.SrcAddr | partition.DstAddr | partition.SrcPort | partition.DstPort} {
 		t.Run(sense.String(), func(t *testing.T) {
-			cfg := config(time.Minute)
+			cfg := testConfig(time.Minute)
 			cfg.Plan.Default.Sense = sense
 			w := newNetwork(t, 3, cfg)
-			w.beat(1)
-			if _, err := w.greeting(20000, 5*time.Second); err != nil {
+			w.renewLeases(1)
+			if _, err := w.askName(20000, 5*time.Second); err != nil {
 				t.Fatalf("with the ARP responder: %v", err)
 			}
-			ps := ports(600)
-			w.mustDivide(cfg, ps, w.sendMany(ps, 64))
+			ps := sourcePorts(600)
+			w.checkDivided(cfg, ps, w.sendMany(ps, 64))
 			for _, p := range ps[1:60] {
-				who, err := w.greeting(p, 5*time.Second)
-				if want := w.directors[w.expect(cfg, p)].name; who != want || err != nil {
+				who, err := w.askName(p, 5*time.Second)
+				if want := w.directors[w.expectedOwner(cfg, p)].name; who != want || err != nil {
 					t.Errorf("connection from port %d: %q, %v; want %q", p, who, err, want)
 				}
 			}
@@ -95,14 +95,14 @@ func TestDivide(t *testing.T) {
 	}
 }
 
-// A datagram in fragments has one acceptor too, the one of its ports.
-func TestFragments(t *testing.T) {
-	cfg := config(time.Minute)
+// A fragmented datagram is accepted by one director, which its ports decide.
+func TestFragmentedDatagramReachesOnlyItsOwner(t *testing.T) {
+	cfg := testConfig(time.Minute)
 	w := newNetwork(t, 3, cfg)
-	w.resolve()
-	w.beat(1)
-	ps := ports(60)
-	w.mustDivide(cfg, ps, w.sendMany(ps, 8000))
+	w.pinSharedMAC()
+	w.renewLeases(1)
+	ps := sourcePorts(60)
+	w.checkDivided(cfg, ps, w.sendMany(ps, 8000))
 	for _, d := range w.directors {
 		if s, err := d.filter.Stats(); err != nil || s.Fragments < 60 {
 			t.Errorf("%s: %d fragments, %v", d.name, s.Fragments, err)
@@ -110,14 +110,14 @@ func TestFragments(t *testing.T) {
 	}
 }
 
-// Of a flood of fragments only so many are let in.
-func TestFragmentFlood(t *testing.T) {
-	cfg := config(time.Minute)
+// Fragments beyond Config.Fragments are dropped, and whole datagrams still pass.
+func TestFragmentsAreRateLimited(t *testing.T) {
+	cfg := testConfig(time.Minute)
 	cfg.Fragments = 1
 	w := newNetwork(t, 1, cfg)
-	w.resolve()
-	w.beat(1)
-	w.sendMany(ports(20), 8000)
+	w.pinSharedMAC()
+	w.renewLeases(1)
+	w.sendMany(sourcePorts(20), 8000)
 	s, err := w.directors[0].filter.Stats()
 	for end := time.Now().Add(5 * time.Second); err == nil && s.Fragments+s.Flood < 120 && time.Now().Before(end); {
 		s, err = w.directors[0].filter.Stats()
@@ -125,16 +125,16 @@ func TestFragmentFlood(t *testing.T) {
 	if err != nil || s.Flood < 60 || s.Fragments == 0 || s.Fragments+s.Flood != 120 || s.Dropped() != s.Flood {
 		t.Errorf("%+v, %v", s, err)
 	}
-	ps := ports(8)
-	w.mustDivide(cfg, ps, w.sendMany(ps, 64))
+	ps := sourcePorts(8)
+	w.checkDivided(cfg, ps, w.sendMany(ps, 64))
 }
 
 // An echo request has one answer, not one from each director.
-func TestPing(t *testing.T) {
-	cfg := config(time.Minute)
+func TestPingGetsExactlyOneAnswer(t *testing.T) {
+	cfg := testConfig(time.Minute)
 	w := newNetwork(t, 3, cfg)
-	w.resolve()
-	w.beat(1)
+	w.pinSharedMAC()
+	w.renewLeases(1)
 	b := cfg.Plan.AddrBucket(netip.MustParseAddr("10.9.0.1"))
 	for seq, answers := range w.ping(3) {
 		if answers != 1 {

@@ -10,8 +10,8 @@ import (
 )
 
 // Damage at any step of an edit must not become part of the next fingerprint.
-func TestDamageDuringAnEdit(t *testing.T) {
-	d := newChanging(t)
+func TestDamageDuringEditIsDetected(t *testing.T) {
+	d := newDirectorWithChange(t)
 	from, to := d.change.From.Plan, d.change.To.Plan
 	steps := nft.AtEachStep(func() { d.prepare(from, to) }, func(int) {})
 	for damage, trace := range map[string]string{
@@ -21,7 +21,8 @@ func TestDamageDuringAnEdit(t *testing.T) {
 		"add chain inet saru foreign":                "",
 		"flush chain netdev saru gate":               "",
 		"flush ruleset":                              "",
-		"insert rule inet saru ours ip ttl 7 accept": "ttl 7", // the edit may overwrite it
+		// The edit may overwrite this rule, which repairs the damage.
+		"insert rule inet saru ours ip ttl 7 accept": "ttl 7",
 	} {
 		for at := 1; at <= steps; at++ {
 			must(t, d.filter.Reset())
@@ -39,12 +40,13 @@ func TestDamageDuringAnEdit(t *testing.T) {
 }
 
 // An edit that fails before packets reach its rules leaves the table as it was.
-func TestEditIsTakenBack(t *testing.T) {
-	d := newChanging(t)
+func TestFailedEditLeavesTableIntact(t *testing.T) {
+	d := newDirectorWithChange(t)
 	from, to := d.change.From.Plan, d.change.To.Plan
 	var err error
 	nft.AtEachStep(func() { err = d.filter.Prepare(from, to) }, func(int) {
-		d.try(exec.Command("nft", "add rule inet saru tcp_0v2_ip accept").Run) // fails until the chain exists
+		// This command fails until the edit has created the chain.
+		d.try(exec.Command("nft", "add rule inet saru tcp_0v2_ip accept").Run)
 	})
 	if ok, _ := d.filter.Verify(); err == nil || !ok {
 		t.Fatalf("Prepare: %v; intact: %v", err, ok)
@@ -53,8 +55,8 @@ func TestEditIsTakenBack(t *testing.T) {
 }
 
 // Reset, Replan and Close take effect after a Prepare that is under way.
-func TestReplacementDuringAnEdit(t *testing.T) {
-	d := newChanging(t)
+func TestResetReplanAndCloseWaitForPrepare(t *testing.T) {
+	d := newDirectorWithChange(t)
 	f, from, to := d.filter, d.change.From.Plan, d.change.To.Plan
 	during := func(replace func() error) {
 		done := make(chan error, 1)

@@ -15,38 +15,38 @@ import (
 	"saru/partition"
 )
 
-// Real sockets in both families: the client side of what packets_test.go says
-// packet by packet.
+// These tests use real sockets in both families. They check from the client's side what
+// packets_test.go checks packet by packet.
 
 var vip6 = netip.MustParseAddr("2001:db8:9::100")
 
-// newDual makes a network whose directors serve a virtual address of each
-// family. All hosts have 2001:db8:9::N beside 10.9.0.N.
-func newDual(t testing.TB, n int) (*network, partition.Plan) {
+// newDualStackNetwork makes a network whose directors serve a virtual address of each family.
+// Each host has 2001:db8:9::N besides 10.9.0.N.
+func newDualStackNetwork(t testing.TB, n int) (*network, partition.Plan) {
 	t.Helper()
-	cfg := config(time.Minute)
+	cfg := testConfig(time.Minute)
 	cfg.Plan.VIPs = partition.Hosts(vip, vip6)
 	w := newNetwork(t, n, cfg)
-	w.resolve()
+	w.pinSharedMAC()
 	w.client.run("ip -6 addr add 2001:db8:9::1/64 dev eth0 nodad")
 	w.client.run("ip -6 neigh replace " + vip6.String() + " lladdr " + sharedMAC.String() + " dev eth0 nud permanent")
 	for i, d := range w.directors {
 		d.run(fmt.Sprintf("ip -6 addr add 2001:db8:9::%d/64 dev eth0 nodad", i+2))
 		d.run("ip -6 addr add " + vip6.String() + "/128 dev lo nodad")
 	}
-	w.beat(1)
+	w.renewLeases(1)
 	return w, cfg.Plan
 }
 
-// One flow of UDP that mixes datagrams of one packet and of six fragments has
-// one director, in both families.
-func TestDatagramSizes(t *testing.T) {
-	w, plan := newDual(t, 3)
+// A UDP flow that mixes small datagrams and datagrams of six fragments stays on one director,
+// in both families.
+func TestMixedSizeUDPFlowStaysOnOneDirector(t *testing.T) {
+	w, plan := newDualStackNetwork(t, 3)
 	for _, d := range w.directors {
 		d.do(func() error {
 			pc, err := net.ListenPacket("udp6", netip.AddrPortFrom(vip6, port).String())
 			if err == nil {
-				d.hearDatagrams(pc)
+				d.countDatagrams(pc)
 			}
 			return err
 		})
@@ -64,18 +64,18 @@ func TestDatagramSizes(t *testing.T) {
 				}
 				defer s.Close()
 				for i := range 8 {
-					w.next++
+					w.lastNumber++
 					b := make([]byte, 100+i%2*7900)
-					binary.BigEndian.PutUint32(b, w.next)
+					binary.BigEndian.PutUint32(b, w.lastNumber)
 					if _, err := s.Write(b); err != nil {
 						return err
 					}
-					sent = append(sent, w.next)
+					sent = append(sent, w.lastNumber)
 				}
 				return nil
 			})
 			b := plan.Bucket(plan.Default, from, to)
-			for i, got := range w.arrived(sent, 5*time.Second) {
+			for i, got := range w.awaitCopies(sent, 5*time.Second) {
 				for k, d := range w.directors {
 					if want := map[bool]int{true: 1}[d.owns.Has(b)]; got[k] != want {
 						t.Errorf("%v, datagram %d: %s got %d copies, want %d", from, i, d.name, got[k], want)
@@ -86,15 +86,15 @@ func TestDatagramSizes(t *testing.T) {
 	}
 }
 
-// A router before a narrower link tells the virtual address that a packet was
-// too big. The director that has the connection hears it, so the connection
-// goes on: without that, none of the large packets would ever pass.
-func TestPathMTU(t *testing.T) {
+// A router in front of a link with a smaller MTU sends "packet too big" to the virtual
+// address. The error must reach the director that has the connection, or none of its large
+// packets would ever pass.
+func TestPacketTooBigReachesFlowsDirector(t *testing.T) {
 	const content = 300_000
-	w, plan := newDual(t, 3)
+	w, plan := newDualStackNetwork(t, 3)
 	router, far := newHost(t, "router"), newHost(t, "far")
 	router.plug(w.sw, "10.9.0.254/24")
-	router.join(far, "eth1")
+	router.connect(far, "eth1")
 	for _, file := range []string{"/proc/sys/net/ipv4/ip_forward", "/proc/sys/net/ipv6/conf/all/forwarding"} {
 		router.do(func() error { return os.WriteFile(file, []byte("1"), 0) })
 	}
@@ -117,7 +117,7 @@ func TestPathMTU(t *testing.T) {
 		d.run("ip route add 10.8.0.0/24 via 10.9.0.254")
 		d.run("ip -6 route add 2001:db8:8::/64 via 2001:db8:9::254")
 		for _, a := range []netip.Addr{vip, vip6} {
-			d.offer(netip.AddrPortFrom(a, 4300), make([]byte, content))
+			d.serveContent(netip.AddrPortFrom(a, 4300), make([]byte, content))
 		}
 	}
 	used := map[string]bool{}
@@ -151,8 +151,8 @@ func TestPathMTU(t *testing.T) {
 	}
 }
 
-// offer sends the same content to everybody who connects.
-func (d *director) offer(at netip.AddrPort, content []byte) {
+// serveContent sends the same content to every client that connects.
+func (d *director) serveContent(at netip.AddrPort, content []byte) {
 	d.t.Helper()
 	var ln net.Listener
 	d.do(func() (err error) {

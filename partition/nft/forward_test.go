@@ -15,9 +15,9 @@ import (
 	"saru/partition/nft"
 )
 
-// openForwarding starts directors that hand frames to each other, on a switch
-// that does not flood.
-func openForwarding(t *testing.T, n int, plan partition.Plan) (*network, []*forward.Forwarder) {
+// newForwardingNetwork starts directors that forward frames to each other, on a switch that
+// does not flood.
+func newForwardingNetwork(t *testing.T, n int, plan partition.Plan) (*network, []*forward.Forwarder) {
 	t.Helper()
 	w := &network{t: t, sw: newHost(t, "switch"), client: newHost(t, "client")}
 	if err := w.sw.try(nft.Probe); errors.Is(err, nft.ErrNotSupported) {
@@ -34,13 +34,14 @@ func openForwarding(t *testing.T, n int, plan partition.Plan) (*network, []*forw
 	owners := partition.Assign(nil, members, plan.Buckets)
 	var all []*forward.Forwarder
 	for i, m := range members {
-		d := &director{host: newHost(t, m.Name), owns: partition.Owned(owners, m.Name), heard: make(map[uint32]int)}
+		d := &director{host: newHost(t, m.Name), owns: partition.Owned(owners, m.Name), received: make(map[uint32]int)}
 		d.plug(w.sw, fmt.Sprintf("10.9.0.%d/24", i+2))
 		w.sw.run("bridge link set dev to-" + d.name + " flood off")
-		d.run("ping -c 1 -W 2 10.9.0.1") // the switch learns where it is
-		d.own, _ = net.ParseMAC(d.mac("eth0"))
-		cfg := config(time.Hour)
-		cfg.MAC, cfg.Own, cfg.Plan = d.own, true, plan
+		// The ping makes the switch learn the director's port.
+		d.run("ping -c 1 -W 2 10.9.0.1")
+		d.ownMAC, _ = net.ParseMAC(d.mac("eth0"))
+		cfg := testConfig(time.Hour)
+		cfg.MAC, cfg.Own, cfg.Plan = d.ownMAC, true, plan
 		var f *forward.Forwarder
 		d.do(func() (err error) {
 			if f, err = forward.Open(cfg); err != nil {
@@ -63,18 +64,18 @@ func openForwarding(t *testing.T, n int, plan partition.Plan) (*network, []*forw
 		w.directors, all = append(w.directors, d), append(all, f)
 	}
 	for i := range all {
-		w.mustRoute(all, i)
+		w.setRoutes(all, i)
 	}
 	return w, all
 }
 
-// mustRoute tells a director what the others serve.
-func (w *network) mustRoute(all []*forward.Forwarder, i int) {
+// setRoutes gives director i the routes to the other directors' buckets.
+func (w *network) setRoutes(all []*forward.Forwarder, i int) {
 	w.t.Helper()
 	var others []forward.Director
 	for k, d := range w.directors {
 		if k != i {
-			others = append(others, forward.Director{MAC: nft.MAC(d.own), Open: d.owns, Rest: d.owns})
+			others = append(others, forward.Director{MAC: nft.MAC(d.ownMAC), Open: d.owns, Rest: d.owns})
 		}
 	}
 	d := w.directors[i]
@@ -83,11 +84,11 @@ func (w *network) mustRoute(all []*forward.Forwarder, i int) {
 	}
 }
 
-// keepRoutes renews all routes until stop is called, as the daemon does.
-func (w *network) keepRoutes(all []*forward.Forwarder) (stop func()) {
+// renewRoutesUntilStopped renews all routes until stop is called, as the daemon does.
+func (w *network) renewRoutesUntilStopped(all []*forward.Forwarder) (stop func()) {
 	renew := func() {
 		for i := range all {
-			w.mustRoute(all, i)
+			w.setRoutes(all, i)
 		}
 	}
 	renew()
@@ -105,9 +106,9 @@ func (w *network) keepRoutes(all []*forward.Forwarder) (stop func()) {
 	return func() { quit <- struct{}{} }
 }
 
-// Packets of every kind come to one director at a time, as from a router that
-// spreads flows, and each is taken by the one director that has its bucket.
-func TestForward(t *testing.T) {
+// Packets of every kind are sent to one director at a time, as by a router with ECMP. Each
+// must be accepted by the director that has its bucket, and by no other.
+func TestFramesAreForwardedToOwner(t *testing.T) {
 	packets := 6000
 	if testing.Short() {
 		packets = 1500
@@ -135,16 +136,16 @@ func TestForward(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			w, all := openForwarding(t, c.directors, c.plan)
-			w.beat(1)
+			w, all := newForwardingNetwork(t, c.directors, c.plan)
+			w.renewLeases(1)
 			for _, d := range w.directors {
-				d.route(append(c.plan.VIPs, partition.Hosts(vip)...), w.client.mac("eth0"))
+				d.addRoutes(append(c.plan.VIPs, partition.Hosts(vip)...), w.client.mac("eth0"))
 				d.run("ip addr add 10.9.0.100/32 dev lo")
-				d.witness()
+				d.addRecorder()
 			}
-			defer w.keepRoutes(all)()
-			sent := w.spread(c.plan, packets)
-			w.mustTakeOne(divider, sent)
+			defer w.renewRoutesUntilStopped(all)()
+			sent := w.sendToEachDirector(c.plan, packets)
+			w.awaitAcceptedByOwners(divider, sent)
 			for i, f := range all {
 				if s, err := f.Stats(); err != nil || s.Forwarded < uint64(packets/10) || s.Copied == 0 {
 					t.Errorf("%s: %+v, %v", w.directors[i].name, s, err)
@@ -154,10 +155,9 @@ func TestForward(t *testing.T) {
 	}
 }
 
-// The process of a director is dead, its kernel is not, and a router that divides
-// flows by itself still sends packets there. The others have its buckets, so they
-// take these packets: each one once.
-func TestForwardOfTheDead(t *testing.T) {
+// A director's process is dead, but its kernel still runs, and a router with ECMP still sends
+// packets to it. The other directors have its buckets, and must accept each such packet once.
+func TestDeadDirectorsKernelKeepsForwarding(t *testing.T) {
 	const dead, buckets = 0, 64
 	plan := partition.Plan{
 		VIPs: partition.Hosts(vip, netip.MustParseAddr("2001:db8:9::100")), Buckets: buckets, Seed: rand.Uint32(),
@@ -167,9 +167,10 @@ func TestForwardOfTheDead(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w, all := openForwarding(t, 3, plan)
+	w, all := newForwardingNetwork(t, 3, plan)
 	died := time.Now()
-	if err := w.directors[dead].filter.Apply(nft.Desired{}); err != nil { // as when its lease has lapsed
+	// This has the same effect as an expired lease.
+	if err := w.directors[dead].filter.Apply(nft.Desired{}); err != nil {
 		t.Fatal(err)
 	}
 	for b := range w.directors[dead].owns.All() {
@@ -182,32 +183,34 @@ func TestForwardOfTheDead(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	defer living.keepRoutes(all[1:])()
-	w.beat(1)
+	defer living.renewRoutesUntilStopped(all[1:])()
+	w.renewLeases(1)
 	for _, d := range w.directors {
-		d.route(append(plan.VIPs, partition.Hosts(vip)...), w.client.mac("eth0"))
+		d.addRoutes(append(plan.VIPs, partition.Hosts(vip)...), w.client.mac("eth0"))
 		d.run("ip addr replace 10.9.0.100/32 dev lo")
-		d.witness()
+		d.addRecorder()
 	}
 	time.Sleep(time.Until(died.Add(nft.RoutesTTL + 100*time.Millisecond)))
-	sent := (&network{t: t, client: w.client, directors: w.directors[:1]}).spread(plan, 1000)
-	w.mustTakeOne(divider, sent)
+	sent := (&network{t: t, client: w.client, directors: w.directors[:1]}).sendToEachDirector(plan, 1000)
+	w.awaitAcceptedByOwners(divider, sent)
 }
 
-// spread sends generated packets to one director at a time.
-func (w *network) spread(plan partition.Plan, packets int) (sent []generated) {
+// sendToEachDirector sends generated packets to the directors' own MACs in turn.
+func (w *network) sendToEachDirector(plan partition.Plan, packets int) (sent []generatedPacket) {
 	w.t.Helper()
 	w.t.Logf("seed %#x", plan.Seed)
-	out := w.client.wire("eth0")
-	g := &generator{Rand: rand.New(rand.NewPCG(uint64(plan.Seed), 0)), vips: plan.VIPs, full: w.behind}
+	out := w.client.openWire("eth0")
+	g := &generator{Rand: rand.New(rand.NewPCG(uint64(plan.Seed), 0)), vips: plan.VIPs, noTruncation: w.hasIPVS}
 	for number := range packets {
 		p := g.packet(number + 1)
-		out.to = w.directors[number/16%len(w.directors)].own
-		for _, piece := range p.pieces {
+		out.to = w.directors[number/16%len(w.directors)].ownMAC
+		for _, piece := range p.frames {
 			out.send(p.is4(), piece)
 		}
 		sent = append(sent, p)
-		if number%256 == 255 { // the answer follows these frames, so the backlog of 1000 never fills
+		// The answer to the ping follows the frames sent so far, so the kernel's backlog of
+		// 1000 frames never fills.
+		if number%256 == 255 {
 			// With -M do its IP identification is 0. A random one could pass for a packet's number.
 			w.client.run("ping -c 1 -W 30 -M do 10.9.0.2")
 		}
@@ -215,14 +218,15 @@ func (w *network) spread(plan partition.Plan, packets int) (sent []generated) {
 	return sent
 }
 
-// mustTakeOne asserts that each packet is taken once, where it belongs.
-func (w *network) mustTakeOne(divider *partition.Divider, sent []generated) {
+// awaitAcceptedByOwners checks that each packet is accepted once by each director that must
+// admit it, and by no other. It waits for packets that are still being forwarded.
+func (w *network) awaitAcceptedByOwners(divider *partition.Divider, sent []generatedPacket) {
 	w.t.Helper()
 	wrong := 0
 	for end := time.Now().Add(5 * time.Second); ; time.Sleep(50 * time.Millisecond) {
 		taken := make([]map[bool]map[int]int, len(w.directors))
 		for i, d := range w.directors {
-			taken[i] = map[bool]map[int]int{true: d.taken(true), false: d.taken(false)}
+			taken[i] = map[bool]map[int]int{true: d.acceptedCopies(true), false: d.acceptedCopies(false)}
 		}
 		wrong = 0
 		last := time.Now().After(end)
@@ -232,8 +236,8 @@ func (w *network) mustTakeOne(divider *partition.Divider, sent []generated) {
 				w.t.Fatalf("%s: %v: % x", p.kind, err, p.whole)
 			}
 			for i, d := range w.directors {
-				want, v := 0, d.verdict(divider, &packet)
-				if v.Admits() && !(byProgram(d) && p.splitsQuote()) {
+				want, v := 0, d.expectedVerdict(divider, &packet)
+				if v.Admits() && !(usesBPF(d) && p.mayHaveSplitQuote()) {
 					want = 1
 				}
 				if got := taken[i][p.is4()][number+1]; got != want {

@@ -14,17 +14,19 @@ import (
 type generator struct {
 	*rand.Rand
 	vips []netip.Prefix
-	full bool // no packet ends before its transport header does
+	// noTruncation is set if no packet may end inside its transport header.
+	noTruncation bool
 }
 
-// A generated packet, numbered in its IPv4 identification or IPv6 flow label.
-type generated struct {
-	kind   string
-	whole  []byte
-	pieces [][]byte // as sent: the packet, or its fragments in some order
+// A generatedPacket carries its number in the IPv4 identification or the IPv6 flow label.
+type generatedPacket struct {
+	kind  string
+	whole []byte
+	// frames holds the packet as it is sent: whole, or as fragments in some order.
+	frames [][]byte
 }
 
-func (p *generated) is4() bool { return p.whole[0]>>4 == 4 }
+func (p *generatedPacket) is4() bool { return p.whole[0]>>4 == 4 }
 
 func pick[T any](g *generator, from ...T) T { return from[g.IntN(len(from))] }
 
@@ -58,21 +60,21 @@ func (g *generator) vip() netip.Addr {
 
 func (g *generator) port() uint16 { return pick(g, 80, 80, 21, 53, uint16(g.Uint32())) }
 
-// packet makes the packet of a number.
-func (g *generator) packet(number int) generated {
+// packet makes a random packet with the given number.
+func (g *generator) packet(number int) generatedPacket {
 	dst := g.vip()
 	src := g.client(dst.Is4())
 	kind, proto, payload := g.payload(dst)
-	var p generated
+	var p generatedPacket
 	if dst.Is4() {
 		p = g.ipv4(uint16(number), src, dst, proto, payload)
 	} else {
 		p = g.ipv6(uint32(number), src, dst, proto, payload)
 	}
-	if len(p.pieces) > 1 {
+	if len(p.frames) > 1 {
 		kind += " in fragments"
 		if g.IntN(2) == 0 {
-			slices.Reverse(p.pieces)
+			slices.Reverse(p.frames)
 		}
 	}
 	p.kind = kind
@@ -82,7 +84,7 @@ func (g *generator) packet(number int) generated {
 	return p
 }
 
-// payload makes what an IP packet carries.
+// payload makes a random IP payload, and describes it in kind.
 func (g *generator) payload(dst netip.Addr) (kind string, proto byte, b []byte) {
 	client, port := uint16(1+g.IntN(65535)), g.port()
 	switch g.IntN(12) {
@@ -93,24 +95,24 @@ func (g *generator) payload(dst netip.Addr) (kind string, proto byte, b []byte) 
 		return "UDP datagram", partition.UDP, g.udp(client, port)
 	case 5:
 		chunk := pick[byte](g, 1, 0, 3, 14)
-		b := append(numbers(client, port), g.bytes(8)...)
+		b := append(encodePorts(client, port), g.bytes(8)...)
 		return map[bool]string{true: "INIT", false: "SCTP"}[chunk == 1], partition.SCTP, append(append(b, chunk, 0, 0, 4), g.bytes(40)...)
 	case 6:
 		return "echo request", icmpProto(dst), append([]byte{echoType(dst), 0, 0, 0}, g.bytes(60)...)
 	case 7:
-		return "other ICMP", icmpProto(dst), append([]byte{pick(g, otherTypes(dst)...), 0, 0, 0}, g.bytes(60)...)
+		return "other ICMP", icmpProto(dst), append([]byte{pick(g, otherICMPTypes(dst)...), 0, 0, 0}, g.bytes(60)...)
 	case 8, 9, 10:
 		return g.icmpError(dst)
 	}
 	odd := g.IntN(4)
-	if g.full {
+	if g.noTruncation {
 		odd = 2 + odd%2
 	}
 	switch odd {
 	case 0:
 		return "half a UDP header", partition.UDP, g.bytes(g.IntN(8))
 	case 1:
-		return "half a TCP header", partition.TCP, append(numbers(client, port), g.bytes(g.IntN(16))...)
+		return "half a TCP header", partition.TCP, append(encodePorts(client, port), g.bytes(g.IntN(16))...)
 	case 2:
 		return "neighbour solicitation", icmpProto(dst), append(append([]byte{135, 0, 0, 0}, g.bytes(4)...), dst.AsSlice()...)
 	}
@@ -120,22 +122,22 @@ func (g *generator) payload(dst netip.Addr) (kind string, proto byte, b []byte) 
 func (g *generator) tcp(src, dst uint16, kind string) []byte {
 	flags := map[string]byte{"SYN": 0x02, "ACK": 0x10, "SYN-ACK": 0x12, "RST": 0x04, "FIN": 0x11, "TCP without flags": 0}[kind]
 	flags |= pick[byte](g, 0, 0, 0x08, 0x40, 0x80) // PSH, ECE, CWR
-	b := append(numbers(src, dst), g.bytes(8)...)
+	b := append(encodePorts(src, dst), g.bytes(8)...)
 	return append(append(b, 0x50, flags, 0x20, 0, 0, 0, 0, 0), g.bytes(g.IntN(100))...)
 }
 
 func (g *generator) udp(src, dst uint16) []byte {
 	data := g.bytes(g.IntN(200))
-	b := binary.BigEndian.AppendUint16(numbers(src, dst), uint16(8+len(data)))
+	b := binary.BigEndian.AppendUint16(encodePorts(src, dst), uint16(8+len(data)))
 	return append(append(b, 0, 0), data...)
 }
 
-func numbers(src, dst uint16) []byte {
+func encodePorts(src, dst uint16) []byte {
 	return binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(nil, src), dst)
 }
 
-// icmpError quotes a packet from the service to some client, whose address
-// need not be that of the router which complains.
+// icmpError makes an ICMP error that quotes a packet from the service to a random client. The
+// error's source is unrelated to that client.
 func (g *generator) icmpError(vip netip.Addr) (kind string, proto byte, b []byte) {
 	client := g.client(vip.Is4())
 	quotedProto := pick[byte](g, partition.TCP, partition.UDP, partition.SCTP, partition.TCP, partition.UDP, partition.SCTP, 47, 50, icmpProto(vip))
@@ -184,8 +186,9 @@ func echoType(a netip.Addr) byte {
 	return 128
 }
 
-// otherTypes neither ask nor complain, nor belong to neighbour discovery.
-func otherTypes(a netip.Addr) []byte {
+// otherICMPTypes returns ICMP types that are neither echo requests, errors nor neighbour
+// discovery.
+func otherICMPTypes(a netip.Addr) []byte {
 	if a.Is4() {
 		return []byte{0, 5, 9, 13, 14, 17, 40, 255}
 	}
@@ -207,7 +210,7 @@ func ipv6Header(label uint32, src, dst netip.Addr, next byte, payload int) []byt
 }
 
 // ipv4 makes a packet, sometimes with options, sometimes in fragments.
-func (g *generator) ipv4(id uint16, src, dst netip.Addr, proto byte, payload []byte) generated {
+func (g *generator) ipv4(id uint16, src, dst netip.Addr, proto byte, payload []byte) generatedPacket {
 	header := ipv4Header(id, src, dst, proto, len(payload))
 	if g.IntN(8) == 0 {
 		header[0]++
@@ -226,18 +229,19 @@ func (g *generator) ipv4(id uint16, src, dst netip.Addr, proto byte, payload []b
 		binary.BigEndian.PutUint16(h[10:], checksum(h))
 		return append(h, part...)
 	}
-	p := generated{whole: assemble(0, false, payload)}
-	g.cut(payload, func(offset int, more bool, part []byte) {
-		p.pieces = append(p.pieces, assemble(offset, more, part))
+	p := generatedPacket{whole: assemble(0, false, payload)}
+	g.fragment(payload, func(offset int, more bool, part []byte) {
+		p.frames = append(p.frames, assemble(offset, more, part))
 	})
 	return p
 }
 
 // ipv6 makes a packet, sometimes with extension headers, sometimes in
 // fragments.
-func (g *generator) ipv6(label uint32, src, dst netip.Addr, proto byte, payload []byte) generated {
+func (g *generator) ipv6(label uint32, src, dst netip.Addr, proto byte, payload []byte) generatedPacket {
 	type extension struct {
-		next byte // its own number
+		// next is this header's own protocol number.
+		next byte
 		body []byte
 	}
 	padding := []byte{1, 4, 0, 0, 0, 0}
@@ -252,9 +256,10 @@ func (g *generator) ipv6(label uint32, src, dst netip.Addr, proto byte, payload 
 		last = append(last, extension{60, padding})
 	}
 	if g.IntN(6) == 0 {
-		last = append(last, extension{51, make([]byte, 6)}) // authentication: nothing behind it is read
+		// Nothing after an authentication header is parsed.
+		last = append(last, extension{51, make([]byte, 6)})
 	}
-	// chain puts headers before what starts with the header of a number.
+	// chain prepends extension headers to b, which starts with a header of the protocol next.
 	chain := func(es []extension, next byte, b []byte) (byte, []byte) {
 		for _, e := range slices.Backward(es) {
 			b = slices.Concat([]byte{next, 0}, e.body, b)
@@ -263,12 +268,12 @@ func (g *generator) ipv6(label uint32, src, dst netip.Addr, proto byte, payload 
 		return next, b
 	}
 	next, body := chain(append(slices.Clone(first), last...), proto, payload)
-	p := generated{whole: append(ipv6Header(label, src, dst, next, len(body)), body...)}
+	p := generatedPacket{whole: append(ipv6Header(label, src, dst, next, len(body)), body...)}
 	next, fragmentable := chain(last, proto, payload)
 	identification := g.bytes(4)
-	g.cut(fragmentable, func(offset int, more bool, part []byte) {
+	g.fragment(fragmentable, func(offset int, more bool, part []byte) {
 		if offset == 0 && !more {
-			p.pieces = [][]byte{p.whole}
+			p.frames = [][]byte{p.whole}
 			return
 		}
 		m := byte(0)
@@ -277,20 +282,21 @@ func (g *generator) ipv6(label uint32, src, dst netip.Addr, proto byte, payload 
 		}
 		fragment := slices.Concat([]byte{next, 0, byte(offset >> 8), byte(offset) | m}, identification, part)
 		n, body := chain(first, 44, fragment)
-		p.pieces = append(p.pieces, append(ipv6Header(label, src, dst, n, len(body)), body...))
+		p.frames = append(p.frames, append(ipv6Header(label, src, dst, n, len(body)), body...))
 	})
-	// The kernel refuses later fragments of an extension header: such a
-	// datagram has no taker. Senders put theirs before.
-	if len(p.pieces) > 1 && len(last) > 0 {
-		p.pieces = [][]byte{p.whole}
+	// The kernel rejects later fragments whose fragmentable part starts with an extension
+	// header, so no director would accept the datagram. Real senders put such headers before
+	// the fragment header.
+	if len(p.frames) > 1 && len(last) > 0 {
+		p.frames = [][]byte{p.whole}
 	}
 	return p
 }
 
-// cut calls f for a payload, whole or in two or three fragments.
-func (g *generator) cut(payload []byte, f func(offset int, more bool, part []byte)) {
+// fragment calls f for the whole payload, or for each of two or three fragments.
+func (g *generator) fragment(payload []byte, f func(offset int, more bool, part []byte)) {
 	size := len(payload)
-	// The first must hold the transport header (RFC 8200 section 4.5).
+	// The first fragment must hold the transport header (RFC 8200 section 4.5).
 	if part := (size/(2+g.IntN(2)) + 7) &^ 7; part >= 24 && part < size && g.IntN(5) == 0 {
 		size = part
 	}

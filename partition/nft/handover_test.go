@@ -12,20 +12,20 @@ import (
 	"saru/partition/nft"
 )
 
-// A director that has a bucket in rest only carries on with its connections
-// and opens nothing.
-func TestClasses(t *testing.T) {
-	cfg := config(time.Minute)
+// A director that has a bucket only in its established set keeps serving its connections, and
+// accepts no new flow.
+func TestEstablishedSetAdmitsNoNewFlow(t *testing.T) {
+	cfg := testConfig(time.Minute)
 	w := newNetwork(t, 1, cfg)
-	w.resolve()
-	w.beat(1)
+	w.pinSharedMAC()
+	w.renewLeases(1)
 	d := w.directors[0]
 	c, err := w.dial(20001, port, 5*time.Second)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	if who, err := hear(c, 5*time.Second); who != d.name {
+	if who, err := readName(c, 5*time.Second); who != d.name {
 		t.Fatalf("%q, %v", who, err)
 	}
 	if err := d.filter.Apply(nft.Desired{Rest: d.owns}); err != nil {
@@ -34,13 +34,13 @@ func TestClasses(t *testing.T) {
 	if _, err := c.Write([]byte("x")); err != nil {
 		t.Fatal(err)
 	}
-	if who, err := hear(c, 5*time.Second); who != d.name {
+	if who, err := readName(c, 5*time.Second); who != d.name {
 		t.Errorf("the open connection: %q, %v", who, err)
 	}
-	if got := w.arrived([]uint32{w.send(20001, 64), w.send(20001, 8000)}, 200*time.Millisecond); got[0][0]+got[1][0] != 0 {
+	if got := w.awaitCopies([]uint32{w.send(20001, 64), w.send(20001, 8000)}, 200*time.Millisecond); got[0][0]+got[1][0] != 0 {
 		t.Error("UDP accepted")
 	}
-	if who, err := w.greeting(20002, 300*time.Millisecond); err == nil {
+	if who, err := w.askName(20002, 300*time.Millisecond); err == nil {
 		t.Errorf("a new connection: %q", who)
 	}
 	if got := w.ping(1); got[0] != 0 {
@@ -51,7 +51,7 @@ func TestClasses(t *testing.T) {
 	}
 }
 
-// A flow is a client's, told by its family, protocol and port.
+// A flow is identified by its family, its protocol and the client's port.
 type flow struct {
 	v6    bool
 	proto byte
@@ -62,9 +62,9 @@ func (f flow) String() string {
 	return fmt.Sprintf("%s %d, IPv6 %v", partition.ProtoName(f.proto), f.port, f.v6)
 }
 
-// packet returns the flow's first packet, or another.
+// packet returns the flow's opening packet if opens is set, and otherwise a later one.
 func (f flow) packet(number int, opens bool) []byte {
-	payload := numbers(f.port, port)
+	payload := encodePorts(f.port, port)
 	switch {
 	case f.proto == partition.SCTP:
 		payload = append(payload, 0, 0, 0, 0, 0, 0, 0, 0, map[bool]byte{true: 1}[opens], 0, 0, 4)
@@ -82,11 +82,12 @@ func (f flow) packet(number int, opens bool) []byte {
 	return append(h, payload...)
 }
 
-// At a hand-over the giver still has the rest of a bucket, the taker all of
-// it. What opens a flow is the taker's, and from then on all of that flow,
-// even if the giver had known it; of other flows both take the rest.
-func TestSuperseded(t *testing.T) {
-	cfg := config(time.Minute)
+// During a move the giver has a bucket in its established set, and the taker has it open. A
+// packet that opens a flow goes to the taker, and so do all later packets of that flow, even
+// if the giver had known the flow. Both directors accept the packets of other established
+// flows.
+func TestGiverDropsFlowsThatTakerOpened(t *testing.T) {
+	cfg := testConfig(time.Minute)
 	cfg.Plan.VIPs = append(cfg.Plan.VIPs, partition.Hosts(netip.MustParseAddr("2001:db8:9::100"))...)
 	w := newNetwork(t, 2, cfg)
 	all := partition.FullSet(cfg.Plan.Buckets)
@@ -102,11 +103,11 @@ func TestSuperseded(t *testing.T) {
 	giver, taker := w.directors[0], w.directors[1]
 	apply(giver, partition.Set{}, all)
 	apply(taker, all, all)
-	w.beat(1)
-	out := w.client.wire("eth0")
+	w.renewLeases(1)
+	out := w.client.openWire("eth0")
 	for _, d := range w.directors {
-		d.route(cfg.Plan.VIPs, w.client.mac("eth0"))
-		d.witness()
+		d.addRoutes(cfg.Plan.VIPs, w.client.mac("eth0"))
+		d.addRecorder()
 	}
 	number := 0
 	mustTake := func(when string, f flow, opens, giver, taker bool) {
@@ -115,8 +116,8 @@ func TestSuperseded(t *testing.T) {
 		out.send(!f.v6, f.packet(number, opens))
 		for i, want := range []bool{giver, taker} {
 			d := w.directors[i]
-			d.await(number)
-			if got := d.taken(!f.v6)[number]; (got == 1) != want || got > 1 {
+			d.awaitFrames(number)
+			if got := d.acceptedCopies(!f.v6)[number]; (got == 1) != want || got > 1 {
 				t.Errorf("%v %s, opening packet %v: %s took %d", f, when, opens, d.name, got)
 			}
 		}
@@ -138,13 +139,14 @@ func TestSuperseded(t *testing.T) {
 	if n := uint64(len(flows)); err != nil || s.Superseding != n || s.Superseded != n || s.Foreign != 2*n {
 		t.Errorf("%+v, %v", s, err)
 	}
-	if text := giver.run("nft list set inet saru superseded_ip"); byRules(giver) && !strings.Contains(text, "timeout 1m expires") {
+	if text := giver.run("nft list set inet saru superseded_ip"); usesNftables(giver) && !strings.Contains(text, "timeout 1m expires") {
 		t.Errorf("not for a minute: %s", text)
 	}
 	if got := taker.run("nft list set inet saru superseded_ip"); strings.Contains(got, "elements") {
 		t.Errorf("the taker noted its own flows: %s", got)
 	}
-	// Who has all of a bucket takes all of it, whatever was noted.
+	// A director that has the bucket open accepts even the flows that it recorded as
+	// superseded.
 	apply(giver, all, all)
 	apply(taker, partition.Set{}, partition.Set{})
 	for _, f := range flows {
@@ -152,16 +154,15 @@ func TestSuperseded(t *testing.T) {
 	}
 }
 
-// What came for each bucket is counted by class, and is not forgotten when the
-// bucket changes hands.
-func TestBuckets(t *testing.T) {
-	cfg := config(time.Minute)
+// Each bucket's packets are counted by class, and the counts survive the bucket's moves.
+func TestBucketCountersSurviveMoves(t *testing.T) {
+	cfg := testConfig(time.Minute)
 	w := newNetwork(t, 1, cfg)
-	w.beat(1)
+	w.renewLeases(1)
 	d := w.directors[0]
-	d.route(cfg.Plan.VIPs, w.client.mac("eth0"))
-	d.witness()
-	out := w.client.wire("eth0")
+	d.addRoutes(cfg.Plan.VIPs, w.client.mac("eth0"))
+	d.addRecorder()
+	out := w.client.openWire("eth0")
 	f := flow{proto: partition.TCP, port: 40001}
 	b := cfg.Plan.Bucket(cfg.Plan.Default, netip.AddrPortFrom(vip, f.port), netip.AddrPortFrom(vip, port))
 	one := partition.SetOf(b)
@@ -174,13 +175,13 @@ func TestBuckets(t *testing.T) {
 			sent++
 			out.send(true, f.packet(sent, opens))
 		}
-		d.await(sent)
+		d.awaitFrames(sent)
 	}
 	got, err := d.filter.Buckets()
 	if want := (nft.BucketStats{OpenOurs: 2, OpenForeign: 2, RestOurs: 9, RestForeign: 3}); err != nil || got[b] != want {
 		t.Errorf("%+v, %v; want %+v", got[b], err, want)
 	}
-	if s, err := d.filter.Stats(); err != nil || s.Foreign != 5 || s.Superseded != 3 || s.Accepted != 8 || s.Bytes != 16*40 && !byQueues(d) {
+	if s, err := d.filter.Stats(); err != nil || s.Foreign != 5 || s.Superseded != 3 || s.Accepted != 8 || s.Bytes != 16*40 && !usesQueues(d) {
 		t.Errorf("%+v, %v", s, err)
 	}
 }

@@ -24,9 +24,10 @@ var (
 	servers   = netip.MustParsePrefix("192.168.6.0/24")
 )
 
-// insideConfig is LVS-NAT: real servers answer TCP from port 8080, UDP from 53.
+// insideConfig returns a configuration for LVS-NAT. The real servers answer TCP from port
+// 8080, and UDP from port 53.
 func insideConfig() nft.Config {
-	cfg := config(time.Hour)
+	cfg := testConfig(time.Hour)
 	port80 := partition.Division{Sense: partition.SrcPort}
 	masked := partition.Division{Sense: partition.SrcAddr, Bits4: 24}
 	host := partition.Hosts(vip)[0]
@@ -52,7 +53,7 @@ func (h *host) joinBridge(sw *host, bridge, device, addr string) {
 		if err != nil {
 			return err
 		}
-		port := &netlink.Veth{LinkAttrs: netlink.NewLinkAttrs(), PeerName: device, PeerNamespace: netlink.NsFd(h.handle)}
+		port := &netlink.Veth{LinkAttrs: netlink.NewLinkAttrs(), PeerName: device, PeerNamespace: netlink.NsFd(h.ns)}
 		port.Name = bridge + "-" + h.name
 		if err := netlink.LinkAdd(port); err != nil {
 			return err
@@ -63,8 +64,8 @@ func (h *host) joinBridge(sw *host, bridge, device, addr string) {
 	h.run("ip link set " + device + " up")
 }
 
-// fromServer makes a packet of a real server, numbered by its identification.
-func (g *generator) fromServer(number int) generated {
+// realServerPacket makes a packet of a real server, numbered by its identification.
+func (g *generator) realServerPacket(number int) generatedPacket {
 	src := netip.AddrFrom4([4]byte{192, 168, 6, byte(21 + g.IntN(5))})
 	dst := g.client(true)
 	high := uint16(1024 + g.IntN(60000))
@@ -73,7 +74,7 @@ func (g *generator) fromServer(number int) generated {
 	var b []byte
 	switch g.IntN(9) {
 	case 8:
-		// It calls a virtual service as a client does, by way of its gateway.
+		// The real server calls a virtual service through its gateway, as a client would.
 		dst, kind = vip, "call of a virtual service"
 		proto, b = partition.TCP, g.tcp(high, pick[uint16](g, 80, 443), pick(g, "SYN", "ACK"))
 	case 0, 1:
@@ -98,16 +99,16 @@ func (g *generator) fromServer(number int) generated {
 	}
 	p := g.ipv4(uint16(number), src, dst, proto, b)
 	p.kind = kind
-	if len(p.pieces) > 1 {
+	if len(p.frames) > 1 {
 		p.kind += " in fragments"
 	}
 	return p
 }
 
-// What real servers send has exactly the acceptor that the plan names; what
-// nobody translated never leaves; the servers' own flows leave with the virtual
-// address and their own port.
-func TestInside(t *testing.T) { testInside(t, nil) }
+// A real server's packet is accepted by exactly the director that the plan names. An
+// untranslated packet never leaves. The real servers' own flows leave with the virtual address
+// and their own port.
+func TestRealServerPacketsReachOwnerAndNeverLeak(t *testing.T) { testInside(t, nil) }
 
 // testInside runs in the middle of a change to next, if that is set.
 func testInside(t *testing.T, next *partition.Plan) {
@@ -137,57 +138,59 @@ func testInside(t *testing.T, next *partition.Plan) {
 	}
 	owners := partition.Assign(nil, members, cfg.Plan.Buckets)
 	for i, m := range members {
-		d := &director{host: newHost(t, m.Name), owns: partition.Owned(owners, m.Name), heard: make(map[uint32]int)}
+		d := &director{host: newHost(t, m.Name), owns: partition.Owned(owners, m.Name), received: make(map[uint32]int)}
 		d.plug(w.sw, fmt.Sprintf("10.9.0.%d/24", i+2))
 		d.joinBridge(w.sw, "br1", "eth1", fmt.Sprintf("192.168.6.%d/24", i+2))
 		d.run("sysctl -qw net.ipv4.ip_forward=1 net.ipv4.conf.all.rp_filter=0 net.ipv4.conf.eth1.rp_filter=0")
 		d.run("ip route add default via 10.9.0.1 dev eth0")
 		d.run("ip neigh replace 10.9.0.1 lladdr " + w.client.mac("eth0") + " dev eth0 nud permanent")
 		d.open(cfg, i == 0)
-		d.run("sysctl -qw net.netfilter.nf_conntrack_checksum=0") // the test's packets have none
-		// Behind the judgement. It lets nothing leave: the copies that a bridge
-		// makes share their bytes, and a director that cut a datagram into
-		// fragments again would write into the others' (ip_do_fragment).
-		d.witnessAt("witness", nftables.ChainHookForward, 50, "eth1", insideMAC)
-		d.alsoAtInput(insideMAC)
+		// The test's packets have no checksums.
+		d.run("sysctl -qw net.netfilter.nf_conntrack_checksum=0")
+		// The recorder runs after the filter's forward chain, and the chain last then drops
+		// everything. The copies that a bridge makes share their bytes, so a director that
+		// fragments a datagram again would overwrite the other directors' copies
+		// (ip_do_fragment).
+		d.addRecorderAt("witness", nftables.ChainHookForward, 50, "eth1", insideMAC)
+		d.alsoRecordAtInput(insideMAC)
 		d.run("nft add chain inet witness last { type filter hook forward priority 51 ; policy drop ; }")
 		w.directors = append(w.directors, d)
 	}
-	w.beMoving()
-	w.beat(1)
+	w.startMoves()
+	w.renewLeases(1)
 	if next != nil {
 		next.Seed = cfg.Plan.Seed
-		w.beChanging(cfg.Plan, *next)
+		w.startChange(cfg.Plan, *next)
 	}
 	w.client.run("nft add table netdev seen")
 	w.client.run(`nft add chain netdev seen in { type filter hook ingress device "eth0" priority 0 ; }`)
 	w.client.run("nft add rule netdev seen in ip saddr 192.168.6.0/24 counter comment \"leaked\"")
 	w.client.run("nft add rule netdev seen in ip saddr 10.9.0.100 tcp sport 51234 tcp flags syn counter comment \"masqueraded\"")
 
-	out := server.wire("eth0")
+	out := server.openWire("eth0")
 	g := &generator{Rand: rand.New(rand.NewPCG(uint64(cfg.Plan.Seed), 1))}
-	// The links come up in their own time.
-	stranger := g.ipv4(1, netip.MustParseAddr("192.168.7.1"), gateway.Next(), 255, g.bytes(40)).whole
+	// The links may take a while to come up.
+	unrelated := g.ipv4(1, netip.MustParseAddr("192.168.7.1"), gateway.Next(), 255, g.bytes(40)).whole
 	for _, d := range w.directors {
-		for d.came() == 0 {
-			out.sendTo(insideMAC, true, stranger)
+		for d.framesArrived() == 0 {
+			out.sendTo(insideMAC, true, unrelated)
 			time.Sleep(time.Millisecond)
 		}
 	}
-	out.sendTo(insideMAC, true, stranger)
+	out.sendTo(insideMAC, true, unrelated)
 	for _, d := range w.directors {
-		d.await(1)
+		d.awaitFrames(1)
 	}
 	time.Sleep(50 * time.Millisecond)
 	for _, d := range w.directors {
-		d.frames = d.came()
+		d.frames = d.framesArrived()
 	}
-	var sent []generated
+	var sent []generatedPacket
 	for len(sent) < 1500 {
 		frames := 0
 		for range 16 {
-			p := g.fromServer(len(sent) + 1)
-			for _, piece := range p.pieces {
+			p := g.realServerPacket(len(sent) + 1)
+			for _, piece := range p.frames {
 				out.sendTo(insideMAC, true, piece)
 				frames++
 			}
@@ -195,14 +198,14 @@ func testInside(t *testing.T, next *partition.Plan) {
 		}
 		for _, d := range w.directors {
 			d.frames += frames
-			d.await(d.frames)
+			d.awaitFrames(d.frames)
 		}
 	}
 	wrong, pieces := 0, map[*director]uint64{}
 	kinds := map[string]int{}
 	taken := make([]map[int]int, len(w.directors))
 	for i, d := range w.directors {
-		taken[i] = d.taken(true)
+		taken[i] = d.acceptedCopies(true)
 	}
 	for number, p := range sent {
 		packet, err := partition.ParsePacket(p.whole)
@@ -213,9 +216,9 @@ func testInside(t *testing.T, next *partition.Plan) {
 		kinds[p.kind]++
 		for i, d := range w.directors {
 			want := 0
-			if byProgram(d) && p.splitsQuote() {
+			if usesBPF(d) && p.mayHaveSplitQuote() {
 				pieces[d]++
-			} else if d.verdict(divider, &packet).Admits() {
+			} else if d.expectedVerdict(divider, &packet).Admits() {
 				want = 1
 			}
 			if got := taken[i][number+1]; got != want {
@@ -235,12 +238,13 @@ func testInside(t *testing.T, next *partition.Plan) {
 		}
 		d.run("nft delete table inet witness")
 	}
-	w.mustNotLeak(g, out)
-	w.mustNotLeakWithoutTables(g, out)
+	w.checkNoLeak(g, out)
+	w.checkNoLeakWithoutTables(g, out)
 }
 
-// mustNotLeakWithoutTables takes one table or both from each director, under a live lease.
-func (w *network) mustNotLeakWithoutTables(g *generator, out *wire) {
+// checkNoLeakWithoutTables removes one table or both from each director under a live lease,
+// and checks that no real server's address leaves.
+func (w *network) checkNoLeakWithoutTables(g *generator, out *wire) {
 	w.t.Helper()
 	for i, family := range []string{"", "inet", "netdev"} {
 		w.directors[i].run("nft flush ruleset " + family)
@@ -250,7 +254,8 @@ func (w *network) mustNotLeakWithoutTables(g *generator, out *wire) {
 		out.sendTo(insideMAC, true, ipv4(i, server, remote, g.tcp(8080, 40000+i, "SYN-ACK")))
 	}
 	for _, d := range w.directors {
-		d.run("ping -c 1 -W 5 192.168.6.200") // the answer follows those frames
+		// The answer to this ping follows the frames sent before.
+		d.run("ping -c 1 -W 5 192.168.6.200")
 	}
 	if seen := w.client.run("nft list chain netdev seen in"); !strings.Contains(seen, `packets 0 bytes 0 comment "leaked"`) {
 		w.t.Errorf("a real server's address left after a flush:\n%s", seen)
@@ -260,15 +265,16 @@ func (w *network) mustNotLeakWithoutTables(g *generator, out *wire) {
 	}
 }
 
-// mustNotLeak sends replies that IPVS does not know, and one connection of a
-// server's own.
-func (w *network) mustNotLeak(g *generator, out *wire) {
+// checkNoLeak sends replies that IPVS does not know, which must be dropped, and one SYN of a
+// real server, which must be masqueraded.
+func (w *network) checkNoLeak(g *generator, out *wire) {
 	w.t.Helper()
 	server, remote := netip.MustParseAddr("192.168.6.21"), netip.MustParseAddr("198.51.100.9")
 	const replies = 50
 	for i := range uint16(replies) {
 		out.sendTo(insideMAC, true, ipv4(i, server, remote, g.tcp(8080, 40000+i, "SYN-ACK")))
-		out.sendTo(insideMAC, true, ipv4(i, server, remote, g.tcp(40000+i, 443, "SYN-ACK"))) // of nothing that is known
+		// This SYN-ACK belongs to no tracked connection.
+		out.sendTo(insideMAC, true, ipv4(i, server, remote, g.tcp(40000+i, 443, "SYN-ACK")))
 	}
 	out.sendTo(insideMAC, true, ipv4(999, server, remote, g.tcp(51234, 443, "SYN")))
 	w.eventually(func() string {
@@ -290,7 +296,8 @@ func (w *network) mustNotLeak(g *generator, out *wire) {
 			}
 			leaks += s.Leaks
 		}
-		// A bucket that moves has two that take its rest.
+		// Two directors count the established packets of a moving bucket, so the sum may be
+		// higher.
 		if leaks < 2*replies {
 			return fmt.Sprintf("%d dropped, want %d or more", leaks, 2*replies)
 		}
@@ -298,7 +305,7 @@ func (w *network) mustNotLeak(g *generator, out *wire) {
 	})
 }
 
-// eventually waits until f has nothing to complain of.
+// eventually polls f until it returns "", and otherwise fails the test with f's last result.
 func (w *network) eventually(f func() (complaint string)) {
 	w.t.Helper()
 	complaint := f()

@@ -17,26 +17,26 @@ import (
 	"saru/partition/nft"
 )
 
-// Acceptance ends by itself. The deadline counts from arming, however late in
-// its time the heartbeat is confirmed: nothing that is sent after it has an
-// acceptor.
-func TestLeaseLapses(t *testing.T) {
+// The lease ends by itself. Its deadline counts from Arm, however late the heartbeat is
+// confirmed, and no packet sent after the deadline is accepted.
+func TestLeaseExpiresCountingFromArm(t *testing.T) {
 	const lease, jiffies = 2 * time.Second, 60 * time.Millisecond
-	cfg := config(lease)
+	cfg := testConfig(lease)
 	w := newNetwork(t, 1, cfg)
-	w.resolve()
+	w.pinSharedMAC()
 	d := w.directors[0]
 	before := w.send(20001, 64)
 	if err := d.filter.Arm(1); err != nil {
 		t.Fatal(err)
 	}
-	armed := time.Now() // not before the kernel's
+	// This time is not earlier than the kernel's.
+	armed := time.Now()
 	time.Sleep(lease / 6)
 	if err := d.filter.Confirm(1); err != nil {
 		t.Skipf("machine too slow: %v", err)
 	}
 	first := w.send(20001, 64)
-	if got := w.arrived([]uint32{first}, lease)[0][0]; got != 1 && time.Since(armed) < lease/2 {
+	if got := w.awaitCopies([]uint32{first}, lease)[0][0]; got != 1 && time.Since(armed) < lease/2 {
 		t.Errorf("%d copies under a lease", got)
 	}
 	var late []uint32
@@ -61,10 +61,10 @@ func TestLeaseLapses(t *testing.T) {
 	}
 }
 
-// What was never armed, or armed too long ago, admits nothing.
-func TestConfirmLate(t *testing.T) {
-	w := newNetwork(t, 1, config(300*time.Millisecond))
-	w.resolve()
+// A heartbeat that was never armed, or was armed too long ago, cannot be confirmed.
+func TestLateOrUnarmedConfirmIsRejected(t *testing.T) {
+	w := newNetwork(t, 1, testConfig(300*time.Millisecond))
+	w.pinSharedMAC()
 	f := w.directors[0].filter
 	mustRefuse := func(what string, n uint64) {
 		t.Helper()
@@ -81,7 +81,8 @@ func TestConfirmLate(t *testing.T) {
 	if err := f.Arm(5); !errors.Is(err, nft.ErrNotArmed) {
 		t.Errorf("armed twice: %v", err)
 	}
-	time.Sleep(200 * time.Millisecond) // armed for 100 ms
+	// A heartbeat stays armed for 100 ms.
+	time.Sleep(200 * time.Millisecond)
 	mustRefuse("after it lapsed", 5)
 	w.send(20001, 64)
 	s, err := f.Stats()
@@ -90,10 +91,10 @@ func TestConfirmLate(t *testing.T) {
 	}
 }
 
-// Nobody else can arm a heartbeat: root lacks the secret, and who has read it
-// out of the rules lacks the uid.
-func TestForgery(t *testing.T) {
-	w := newNetwork(t, 1, config(time.Minute))
+// No other process can arm a heartbeat. Another root process lacks the key, and another user
+// who knows the key lacks the uid.
+func TestOtherProcessCannotArmHeartbeat(t *testing.T) {
+	w := newNetwork(t, 1, testConfig(time.Minute))
 	d := w.directors[0]
 	armed := func() uint64 {
 		s, err := d.filter.Stats()
@@ -116,11 +117,12 @@ func TestForgery(t *testing.T) {
 			fmt.Fprintf(&text, `\x%02x`, b)
 		}
 		d.do(func() error {
-			// By dd in one piece: bash itself writes once per line, and a
-			// secret may hold a newline.
+			// dd writes the datagram in one piece. bash would write once per line, and the key
+			// may contain a newline.
 			c := exec.Command("bash", "-c", "printf '"+text.String()+"' | dd bs=28 count=1 iflag=fullblock status=none > /dev/udp/127.83.65.82/511")
 			c.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uid, Gid: uid}}
-			c.Run() // a drop in the output hook is its error
+			// The command fails when the output hook drops its datagram.
+			c.Run()
 			return nil
 		})
 	}
@@ -136,31 +138,31 @@ func TestForgery(t *testing.T) {
 	}
 }
 
-// Renewed in time, the lease never lapses.
-func TestRenewed(t *testing.T) {
-	cfg := config(3 * time.Second)
+// A lease that is renewed in time has no gap.
+func TestRenewedLeaseHasNoGap(t *testing.T) {
+	cfg := testConfig(3 * time.Second)
 	w := newNetwork(t, 2, cfg)
-	w.resolve()
-	ps := ports(8)
+	w.pinSharedMAC()
+	ps := sourcePorts(8)
 	end := time.Now().Add(4 * time.Second)
 	var sent []uint32
 	var from []uint16
 	for n := uint64(1); time.Now().Before(end); n++ {
-		w.beat(n)
+		w.renewLeases(n)
 		sent = append(sent, w.sendMany(ps, 64)...)
 		from = append(from, ps...)
 		time.Sleep(50 * time.Millisecond)
 	}
-	w.mustDivide(cfg, from, sent)
+	w.checkDivided(cfg, from, sent)
 }
 
-// Beside others who reload a large ruleset in a loop, the lease neither drops
-// nor lives longer.
-func TestForeignReload(t *testing.T) {
+// While another program reloads a large ruleset in a loop, the lease has no gap, and still
+// ends in time.
+func TestLeaseIsUnaffectedByRulesetReloads(t *testing.T) {
 	const lease = 3 * time.Second
-	cfg := config(lease)
+	cfg := testConfig(lease)
 	w := newNetwork(t, 2, cfg)
-	w.resolve()
+	w.pinSharedMAC()
 	script := filepath.Join(t.TempDir(), "blocklist.nft")
 	var b strings.Builder
 	b.WriteString("table inet blocklist\ndelete table inet blocklist\ntable inet blocklist {\nset s {\ntype ipv4_addr\nelements = {")
@@ -185,20 +187,20 @@ func TestForeignReload(t *testing.T) {
 			}
 		})
 	}
-	ps := ports(4)
+	ps := sourcePorts(4)
 	var sent []uint32
 	var from []uint16
 	var armed time.Time
 	for n, end := uint64(1), time.Now().Add(2*lease); time.Now().Before(end); n++ {
 		armed = time.Now()
-		w.beat(n)
+		w.renewLeases(n)
 		sent = append(sent, w.sendMany(ps, 64)...)
 		from = append(from, ps...)
 		time.Sleep(30 * time.Millisecond)
 	}
-	w.mustDivide(cfg, from, sent)
+	w.checkDivided(cfg, from, sent)
 	time.Sleep(time.Until(armed.Add(lease + 150*time.Millisecond)))
-	for i, got := range w.arrived(w.sendMany(ps, 64), 200*time.Millisecond) {
+	for i, got := range w.awaitCopies(w.sendMany(ps, 64), 200*time.Millisecond) {
 		if got[0]+got[1] != 0 {
 			t.Errorf("port %d: accepted %v after arming", ps[i], time.Since(armed))
 		}
@@ -211,8 +213,8 @@ func TestForeignReload(t *testing.T) {
 }
 
 // Arm and Confirm are on the path of every heartbeat.
-func TestNoAllocations(t *testing.T) {
-	w := newNetwork(t, 1, config(time.Minute))
+func TestArmAndConfirmDoNotAllocate(t *testing.T) {
+	w := newNetwork(t, 1, testConfig(time.Minute))
 	f, n := w.directors[0].filter, uint64(0)
 	allocs := testing.AllocsPerRun(100, func() {
 		n++
@@ -226,7 +228,8 @@ func TestNoAllocations(t *testing.T) {
 }
 
 func BenchmarkRenew(b *testing.B) {
-	w := newNetwork(b, 1, config(600*time.Millisecond)) // a longer one fills the set
+	// With a longer lease the set armed would fill up.
+	w := newNetwork(b, 1, testConfig(600*time.Millisecond))
 	f, n := w.directors[0].filter, uint64(0)
 	b.ReportAllocs()
 	for b.Loop() {
@@ -234,7 +237,8 @@ func BenchmarkRenew(b *testing.B) {
 		if err := f.Arm(n); err != nil {
 			b.Fatal(err)
 		}
-		if err := f.Confirm(n); err != nil && !errors.Is(err, nft.ErrNotArmed) { // too late on a busy machine
+		// On a busy machine the confirmation can come too late.
+		if err := f.Confirm(n); err != nil && !errors.Is(err, nft.ErrNotArmed) {
 			b.Fatal(err)
 		}
 	}

@@ -27,8 +27,8 @@ import (
 	"saru/test/testnet"
 )
 
-// A LAN of namespaces: a switch, a client, and directors which answer clients
-// themselves. Nothing outside these namespaces is touched.
+// This file builds a LAN of network namespaces: a switch, a client, and directors that answer
+// clients themselves. Nothing outside these namespaces is touched.
 
 var (
 	vip       = netip.MustParseAddr("10.9.0.100")
@@ -38,18 +38,18 @@ var (
 
 // A host is a network namespace.
 type host struct {
-	t      testing.TB
-	name   string
-	handle testnet.Namespace
+	t    testing.TB
+	name string
+	ns   testnet.Namespace
 }
 
-// newHost makes a namespace with lo up, or skips the test.
+// newHost makes a namespace in which lo is up, or skips the test.
 func newHost(t testing.TB, name string) *host {
 	t.Helper()
 	need.Kernel(t, need.Cluster)
 	need.RealTime(t, "leases in a real kernel")
-	h := &host{t: t, name: name, handle: testnet.NewNamespace(t)}
-	testnet.LinkUp(t, testnet.Handle(t, h.handle), "lo")
+	h := &host{t: t, name: name, ns: testnet.NewNamespace(t)}
+	testnet.LinkUp(t, testnet.Handle(t, h.ns), "lo")
 	return h
 }
 
@@ -61,7 +61,7 @@ func (h *host) do(f func() error) {
 	}
 }
 
-func (h *host) try(f func() error) error { return testnet.Within(h.handle, f) }
+func (h *host) try(f func() error) error { return testnet.Within(h.ns, f) }
 
 func (h *host) run(command string) string {
 	h.t.Helper()
@@ -85,7 +85,7 @@ func (h *host) plug(sw *host, addr string) {
 		if err != nil {
 			return err
 		}
-		port := &netlink.Veth{LinkAttrs: netlink.NewLinkAttrs(), PeerName: "eth0", PeerNamespace: netlink.NsFd(h.handle)}
+		port := &netlink.Veth{LinkAttrs: netlink.NewLinkAttrs(), PeerName: "eth0", PeerNamespace: netlink.NsFd(h.ns)}
 		port.Name = "to-" + h.name
 		if err := netlink.LinkAdd(port); err != nil {
 			return err
@@ -105,27 +105,30 @@ func (h *host) plug(sw *host, addr string) {
 	})
 }
 
-// A director has the filter and serves the VIP itself.
+// A director is a host with a filter. It serves the VIP itself.
 type director struct {
 	*host
 	filter filter
 	lan    *lan.LAN
 	owns   partition.Set
-	own    net.HardwareAddr // where frames come to it, if not to the shared MAC
-	shared net.HardwareAddr // that is not sharedMAC, of another share
-	mu     sync.Mutex
-	heard  map[uint32]int // datagram number -> copies
-	conns  []net.Conn
+	// ownMAC is set if frames are sent to the interface's own MAC instead of a shared one.
+	ownMAC net.HardwareAddr
+	// otherSharedMAC is set for a second share, whose MAC is not sharedMAC.
+	otherSharedMAC net.HardwareAddr
+	mu             sync.Mutex
+	// received counts the copies of each numbered datagram.
+	received map[uint32]int
+	conns    []net.Conn
 
-	// What the test of generated packets keeps.
-	rest     partition.Set
-	settling partition.Set
-	change   *partition.Change
-	stage    partition.Stage
-	conn     *nftables.Conn
-	noted    *nftables.Table
-	arrivals *nftables.NamedObj
-	frames   int
+	// The remaining fields are for the tests with generated packets.
+	rest          partition.Set
+	settling      partition.Set
+	change        *partition.Change
+	stage         partition.Stage
+	conn          *nftables.Conn
+	recorderTable *nftables.Table
+	arrivals      *nftables.NamedObj
+	frames        int
 }
 
 // A network is a switch with a client and directors.
@@ -134,11 +137,12 @@ type network struct {
 	sw        *host
 	client    *host
 	directors []*director
-	behind    bool // IPVS is behind the filters
-	next      uint32
+	// hasIPVS is set if IPVS runs after the filters.
+	hasIPVS    bool
+	lastNumber uint32
 }
 
-func config(lease time.Duration) nft.Config {
+func testConfig(lease time.Duration) nft.Config {
 	return nft.Config{
 		Name: "saru", Interface: "eth0", MAC: sharedMAC, Lease: lease, ShareID: 1,
 		Plan: partition.Plan{
@@ -148,8 +152,8 @@ func config(lease time.Duration) nft.Config {
 	}
 }
 
-// newNetwork makes n directors that divide the buckets evenly. Their filters
-// are open for business, their leases not.
+// newNetwork makes n directors that divide the buckets evenly. Their buckets are open, but
+// they have no lease yet.
 func newNetwork(t testing.TB, n int, cfg nft.Config) *network {
 	t.Helper()
 	w := &network{t: t, sw: newHost(t, "switch"), client: newHost(t, "client")}
@@ -170,7 +174,7 @@ func newNetwork(t testing.TB, n int, cfg nft.Config) *network {
 	}
 	owners := partition.Assign(nil, members, cfg.Plan.Buckets)
 	for i, m := range members {
-		d := &director{host: newHost(t, m.Name), owns: partition.Owned(owners, m.Name), heard: make(map[uint32]int)}
+		d := &director{host: newHost(t, m.Name), owns: partition.Owned(owners, m.Name), received: make(map[uint32]int)}
 		d.plug(w.sw, fmt.Sprintf("10.9.0.%d/24", i+2))
 		d.open(cfg, i == 0)
 		d.serve()
@@ -179,7 +183,7 @@ func newNetwork(t testing.TB, n int, cfg nft.Config) *network {
 	return w
 }
 
-// open starts the filter and the LAN; the first director answers ARP.
+// open starts the filter and the LAN. If answers is set, the director answers ARP requests.
 func (d *director) open(cfg nft.Config, answers bool) {
 	d.t.Helper()
 	d.do(func() (err error) {
@@ -210,7 +214,7 @@ func (d *director) open(cfg nft.Config, answers bool) {
 	}
 }
 
-// serve counts the numbered datagrams that reach the VIP, and greets TCP
+// serve counts the numbered datagrams that reach the VIP, and answers TCP
 // connections with the director's name.
 func (d *director) serve() {
 	d.t.Helper()
@@ -223,7 +227,7 @@ func (d *director) serve() {
 		ln, err = net.Listen("tcp4", fmt.Sprintf("%v:%d", vip, port))
 		return err
 	})
-	d.hearDatagrams(pc)
+	d.countDatagrams(pc)
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for {
@@ -234,7 +238,7 @@ func (d *director) serve() {
 			d.mu.Lock()
 			d.conns = append(d.conns, c)
 			d.mu.Unlock()
-			wg.Go(func() { d.talk(c) })
+			wg.Go(func() { d.sendNameTo(c) })
 		}
 	})
 	d.t.Cleanup(func() {
@@ -248,9 +252,9 @@ func (d *director) serve() {
 	})
 }
 
-// hearDatagrams counts the numbered datagrams that come. There is room for all
-// that a test sends, however late this process has its turn.
-func (d *director) hearDatagrams(pc net.PacketConn) {
+// countDatagrams counts the numbered datagrams that arrive on pc. The socket's buffer holds
+// all that a test sends, even if this process is scheduled late.
+func (d *director) countDatagrams(pc net.PacketConn) {
 	d.t.Helper()
 	raw, err := pc.(*net.UDPConn).SyscallConn()
 	if err != nil {
@@ -268,7 +272,7 @@ func (d *director) hearDatagrams(pc net.PacketConn) {
 			}
 			if n >= 4 {
 				d.mu.Lock()
-				d.heard[binary.BigEndian.Uint32(buf)]++
+				d.received[binary.BigEndian.Uint32(buf)]++
 				d.mu.Unlock()
 			}
 		}
@@ -279,8 +283,9 @@ func (d *director) hearDatagrams(pc net.PacketConn) {
 	})
 }
 
-// talk tells a client the director's name, at once and for each byte it sends.
-func (d *director) talk(c net.Conn) {
+// sendNameTo sends the director's name to a client: once at the start, and again for each byte
+// that the client sends.
+func (d *director) sendNameTo(c net.Conn) {
 	defer c.Close()
 	c.SetDeadline(time.Now().Add(time.Minute))
 	for buf := make([]byte, 1); ; {
@@ -296,11 +301,11 @@ func (d *director) talk(c net.Conn) {
 func (d *director) copies(number uint32) int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.heard[number]
+	return d.received[number]
 }
 
-// beat arms and confirms heartbeat n.
-func (d *director) beat(n uint64) {
+// renewLease arms and confirms heartbeat n.
+func (d *director) renewLease(n uint64) {
 	d.t.Helper()
 	if err := d.filter.Arm(n); err != nil {
 		d.t.Fatalf("%s: arm %d: %v", d.name, n, err)
@@ -310,18 +315,19 @@ func (d *director) beat(n uint64) {
 	}
 }
 
-func (w *network) beat(n uint64) {
+// renewLeases calls renewLease for each director.
+func (w *network) renewLeases(n uint64) {
 	w.t.Helper()
 	for _, d := range w.directors {
-		d.beat(n)
+		d.renewLease(n)
 	}
 }
 
 // send sends one numbered datagram of the given size from a source port.
 func (w *network) send(from uint16, size int) uint32 {
 	w.t.Helper()
-	w.next++
-	number := w.next
+	w.lastNumber++
+	number := w.lastNumber
 	if err := w.client.try(func() error { return sendOne(from, size, number) }); err != nil {
 		w.t.Fatal(err)
 	}
@@ -335,9 +341,9 @@ func (w *network) sendMany(ports []uint16, size int) []uint32 {
 	numbers := make([]uint32, len(ports))
 	w.client.do(func() error {
 		for i, p := range ports {
-			w.next++
-			numbers[i] = w.next
-			if err := sendOne(p, size, w.next); err != nil {
+			w.lastNumber++
+			numbers[i] = w.lastNumber
+			if err := sendOne(p, size, w.lastNumber); err != nil {
 				return err
 			}
 		}
@@ -359,10 +365,10 @@ func sendOne(from uint16, size int, number uint32) error {
 		unix.Sendto(fd, buf, 0, &unix.SockaddrInet4{Port: int(port), Addr: vip.As4()}))
 }
 
-// arrived waits until each datagram has an acceptor, or for patience, and
-// returns for each how many copies each director got.
-func (w *network) arrived(numbers []uint32, patience time.Duration) [][]int {
-	deadline := time.Now().Add(patience)
+// awaitCopies waits until some director has received each datagram, or until the timeout. It
+// returns, for each datagram, the number of copies at each director.
+func (w *network) awaitCopies(numbers []uint32, timeout time.Duration) [][]int {
+	deadline := time.Now().Add(timeout)
 	for {
 		got, missing := make([][]int, len(numbers)), false
 		for i, n := range numbers {
@@ -382,18 +388,18 @@ func (w *network) arrived(numbers []uint32, patience time.Duration) [][]int {
 	}
 }
 
-// resolve makes the client learn the VIP's MAC, so that what follows is not
-// held back in its ARP queue.
-func (w *network) resolve() {
+// pinSharedMAC gives the client a permanent ARP entry for the VIP, so that no packet waits in
+// its ARP queue.
+func (w *network) pinSharedMAC() {
 	w.t.Helper()
 	w.client.run("ip neigh replace 10.9.0.100 lladdr " + sharedMAC.String() + " dev eth0 nud permanent")
 }
 
 // dial opens a TCP connection to the VIP from a source port.
-func (w *network) dial(from, to uint16, patience time.Duration) (c net.Conn, err error) {
+func (w *network) dial(from, to uint16, timeout time.Duration) (c net.Conn, err error) {
 	err = w.client.try(func() error {
 		d := net.Dialer{
-			Timeout: patience, LocalAddr: &net.TCPAddr{IP: net.IPv4(10, 9, 0, 1), Port: int(from)},
+			Timeout: timeout, LocalAddr: &net.TCPAddr{IP: net.IPv4(10, 9, 0, 1), Port: int(from)},
 			Control: func(_, _ string, c syscall.RawConn) error {
 				return c.Control(func(fd uintptr) { unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_REUSEADDR, 1) })
 			},
@@ -404,22 +410,23 @@ func (w *network) dial(from, to uint16, patience time.Duration) (c net.Conn, err
 	return c, err
 }
 
-// hear reads one greeting.
-func hear(c net.Conn, patience time.Duration) (string, error) {
-	c.SetReadDeadline(time.Now().Add(patience))
+// readName reads the name that a director sends.
+func readName(c net.Conn, timeout time.Duration) (string, error) {
+	c.SetReadDeadline(time.Now().Add(timeout))
 	buf := make([]byte, 2)
 	n, err := io.ReadFull(c, buf)
 	return string(buf[:n]), err
 }
 
-// greeting opens a TCP connection from a source port and returns who answered.
-func (w *network) greeting(from uint16, patience time.Duration) (string, error) {
-	c, err := w.dial(from, port, patience)
+// askName opens a TCP connection from a source port, and returns the name of the director that
+// answers.
+func (w *network) askName(from uint16, timeout time.Duration) (string, error) {
+	c, err := w.dial(from, port, timeout)
 	if err != nil {
 		return "", err
 	}
 	defer c.Close()
-	return hear(c, patience)
+	return readName(c, timeout)
 }
 
 // ping sends echo requests to the VIP and returns how many answers each had.
@@ -440,7 +447,7 @@ func (w *network) ping(requests int) (answers []int) {
 				return err
 			}
 		}
-		// Half a second after the last answer no other will come.
+		// Stop reading half a second after the last answer.
 		unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Usec: 500_000})
 		for buf := make([]byte, 256); ; {
 			n, _, err := unix.Recvfrom(fd, buf, 0)

@@ -10,8 +10,8 @@ import (
 	"saru/partition/nft"
 )
 
-// attempt runs a command that may fail.
-func (h *host) attempt(command string) (out string, err error) {
+// tryRun runs a command that may fail.
+func (h *host) tryRun(command string) (out string, err error) {
 	err = h.try(func() error {
 		args := strings.Fields(command)
 		b, err := exec.Command(args[0], args[1:]...).CombinedOutput()
@@ -21,12 +21,12 @@ func (h *host) attempt(command string) (out string, err error) {
 	return out, err
 }
 
-// Each rule that drops what a share serves is named, and no other.
-func TestObstacles(t *testing.T) {
+// Obstacles reports each rule that drops a share's packets, and no other rule.
+func TestObstaclesFindsDroppingRules(t *testing.T) {
 	for what, c := range map[string]struct {
 		rules string
 		nat   bool
-		says  []string
+		want  []string
 	}{
 		"nothing":              {"", true, nil},
 		"invalid":              {`table inet f { chain transit { type filter hook forward priority 0; ct state established accept; ct state invalid drop; }; }`, true, []string{"inet f, chain transit"}},
@@ -47,7 +47,7 @@ func TestObstacles(t *testing.T) {
 				if err := os.WriteFile(path, []byte(c.rules), 0o600); err != nil {
 					t.Fatal(err)
 				}
-				if out, err := h.attempt("nft -f " + path); err != nil && what == "synproxy" {
+				if out, err := h.tryRun("nft -f " + path); err != nil && what == "synproxy" {
 					t.Skip("this kernel has no synproxy: ", out)
 				} else if err != nil {
 					t.Fatalf("%v: %s", err, out)
@@ -58,13 +58,13 @@ func TestObstacles(t *testing.T) {
 					t.Errorf("policies: %v, %v", got, err)
 				}
 				got, err := nft.Obstacles("saru", c.nat)
-				if len(got) != len(c.says) {
-					t.Errorf("found %v, want %q", got, c.says)
+				if len(got) != len(c.want) {
+					t.Errorf("found %v, want %q", got, c.want)
 					return err
 				}
 				for i, o := range got {
-					if !strings.Contains(o.Where, c.says[i]) {
-						t.Errorf("found %v, want %q", o, c.says[i])
+					if !strings.Contains(o.Where, c.want[i]) {
+						t.Errorf("found %v, want %q", o, c.want[i])
 					}
 				}
 				return err

@@ -20,10 +20,10 @@ import (
 	"saru/partition/nft"
 )
 
-// Thousands of generated packets of every kind are sent to some directors at
-// once. Each is taken by those whom partition.Divider.Decide names, once, and
-// by nobody else: of what opens a flow that is exactly one.
-func TestPackets(t *testing.T) {
+// Thousands of generated packets of every kind are flooded to several directors. Each is
+// accepted once by the directors that partition.Divider.Decide names, and by no other. For a
+// packet that opens a flow that is exactly one director.
+func TestVerdictsMatchReferenceForGeneratedPackets(t *testing.T) {
 	packets := 20000
 	if testing.Short() {
 		packets = 3000
@@ -78,7 +78,7 @@ func TestPackets(t *testing.T) {
 		}},
 	} {
 		t.Run(fmt.Sprint(c.directors), func(t *testing.T) {
-			cfg := config(time.Hour)
+			cfg := testConfig(time.Hour)
 			c.plan.Seed = rand.Uint32()
 			cfg.Plan, cfg.Backstop = c.plan, c.backstop
 			divider, err := partition.NewDivider(cfg.Plan)
@@ -86,33 +86,33 @@ func TestPackets(t *testing.T) {
 				t.Fatal(err)
 			}
 			w := newNetwork(t, c.directors, cfg)
-			w.beMoving()
+			w.startMoves()
 			if c.backstop {
-				w.beSettling()
+				w.startSettling()
 			}
-			w.beat(1)
+			w.renewLeases(1)
 			for _, d := range w.directors {
-				d.route(cfg.Plan.VIPs, w.client.mac("eth0"))
-				d.witness()
+				d.addRoutes(cfg.Plan.VIPs, w.client.mac("eth0"))
+				d.addRecorder()
 			}
-			w.mustTake(divider, w.flood(cfg, packets))
+			w.checkAcceptedByOwners(divider, w.flood(cfg, packets))
 		})
 	}
 }
 
-// flood sends generated packets to the shared MAC, and returns them when each
-// director has judged all.
-func (w *network) flood(cfg nft.Config, packets int) (sent []generated) {
+// flood sends generated packets to the shared MAC, and returns them once every director has
+// decided them all.
+func (w *network) flood(cfg nft.Config, packets int) (sent []generatedPacket) {
 	w.t.Helper()
 	w.t.Logf("seed %#x", cfg.Plan.Seed)
-	out := w.client.wire("eth0")
+	out := w.client.openWire("eth0")
 	out.to = cfg.MAC
-	g := &generator{Rand: rand.New(rand.NewPCG(uint64(cfg.Plan.Seed), 0)), vips: cfg.Plan.VIPs, full: w.behind}
+	g := &generator{Rand: rand.New(rand.NewPCG(uint64(cfg.Plan.Seed), 0)), vips: cfg.Plan.VIPs, noTruncation: w.hasIPVS}
 	for len(sent) < packets {
 		frames := 0
 		for range 32 {
 			p := g.packet(len(sent) + 1)
-			for _, piece := range p.pieces {
+			for _, piece := range p.frames {
 				out.send(p.is4(), piece)
 				frames++
 			}
@@ -120,14 +120,14 @@ func (w *network) flood(cfg nft.Config, packets int) (sent []generated) {
 		}
 		for _, d := range w.directors {
 			d.frames += frames
-			d.await(d.frames)
+			d.awaitFrames(d.frames)
 		}
 	}
 	return sent
 }
 
-// beMoving gives each director the rest of some buckets of the next.
-func (w *network) beMoving() {
+// startMoves adds some of the next director's buckets to each director's established set.
+func (w *network) startMoves() {
 	for i, d := range w.directors {
 		next := w.directors[(i+1)%len(w.directors)]
 		d.rest = d.owns
@@ -142,8 +142,8 @@ func (w *network) beMoving() {
 	}
 }
 
-// beSettling makes each director's backstop silence some of its buckets.
-func (w *network) beSettling() {
+// startSettling makes some of each director's buckets settle.
+func (w *network) startSettling() {
 	for _, d := range w.directors {
 		for b := range d.rest.All() {
 			if b%3 == 0 {
@@ -156,12 +156,12 @@ func (w *network) beSettling() {
 	}
 }
 
-func (w *network) mustTake(divider *partition.Divider, sent []generated) {
+func (w *network) checkAcceptedByOwners(divider *partition.Divider, sent []generatedPacket) {
 	w.t.Helper()
 	kinds, decided := map[string]int{}, map[string]int{}
 	taken := make([]map[bool]map[int]int, len(w.directors))
 	for i, d := range w.directors {
-		taken[i] = map[bool]map[int]int{true: d.taken(true), false: d.taken(false)}
+		taken[i] = map[bool]map[int]int{true: d.acceptedCopies(true), false: d.acceptedCopies(false)}
 	}
 	wrong, accepted, silenced := 0, make([]uint64, len(w.directors)), make([]uint64, len(w.directors))
 	pieces := make([]uint64, len(w.directors))
@@ -171,12 +171,12 @@ func (w *network) mustTake(divider *partition.Divider, sent []generated) {
 			w.t.Fatalf("%s: %v: % x", p.kind, err, p.whole)
 		}
 		decision := divider.Decide(&packet)
-		w.mustExplain(divider, &packet, decision)
+		w.checkExplain(divider, &packet, decision)
 		kinds[p.kind]++
 		decided[decision.Class.String()]++
 		for i, d := range w.directors {
-			want, v := 0, d.verdict(divider, &packet)
-			if byProgram(d) && p.splitsQuote() {
+			want, v := 0, d.expectedVerdict(divider, &packet)
+			if usesBPF(d) && p.mayHaveSplitQuote() {
 				pieces[i]++
 			} else if v.Admits() {
 				want = 1
@@ -205,9 +205,9 @@ func (w *network) mustTake(divider *partition.Divider, sent []generated) {
 	}
 }
 
-// mustExplain asserts that who asks about the packet's flow is told of the
-// bucket whose director takes it.
-func (w *network) mustExplain(divider *partition.Divider, packet *partition.Packet, decision partition.Decision) {
+// checkExplain checks that Explain names the same bucket for the packet's flow as Decide does
+// for the packet.
+func (w *network) checkExplain(divider *partition.Divider, packet *partition.Packet, decision partition.Decision) {
 	w.t.Helper()
 	if decision.Class != partition.Open && decision.Class != partition.Rest {
 		return
@@ -222,7 +222,7 @@ func (w *network) mustExplain(divider *partition.Divider, packet *partition.Pack
 	}
 }
 
-// A wire is a socket that sends frames as they are.
+// A wire is a packet socket that sends raw frames.
 type wire struct {
 	t       testing.TB
 	fd      int
@@ -231,7 +231,7 @@ type wire struct {
 	to      net.HardwareAddr
 }
 
-func (h *host) wire(device string) *wire {
+func (h *host) openWire(device string) *wire {
 	h.t.Helper()
 	w := &wire{t: h.t, to: sharedMAC}
 	h.do(func() (err error) {
@@ -247,7 +247,7 @@ func (h *host) wire(device string) *wire {
 	return w
 }
 
-// send sends an IP packet to the MAC.
+// send sends an IP packet to w.to.
 func (w *wire) send(is4 bool, packet []byte) { w.sendTo(w.to, is4, packet) }
 
 func (w *wire) sendTo(mac net.HardwareAddr, is4 bool, packet []byte) {
@@ -263,9 +263,8 @@ func (w *wire) sendTo(mac net.HardwareAddr, is4 bool, packet []byte) {
 	}
 }
 
-// route makes all that the VIPs' packets say local, and sends what the stack
-// answers to the client.
-func (d *director) route(vips []netip.Prefix, client string) {
+// addRoutes makes the virtual addresses local, and routes the stack's answers to the client.
+func (d *director) addRoutes(vips []netip.Prefix, client string) {
 	d.t.Helper()
 	d.run("ip -6 addr add 2001:db8::2/64 dev eth0 nodad")
 	d.run("ip route add default via 10.9.0.1 dev eth0")
@@ -279,14 +278,14 @@ func (d *director) route(vips []netip.Prefix, client string) {
 	}
 }
 
-// witness makes a table that counts the frames to the shared MAC as they come,
-// and behind all chains of the filter notes every packet by its number.
-func (d *director) witness() {
+// addRecorder adds tables that count the arriving frames to the shared MAC, and that record
+// the number of each packet that passes all chains of the filter.
+func (d *director) addRecorder() {
 	d.t.Helper()
-	d.witnessAt("witness", nftables.ChainHookInput, 120, "eth0", d.takes())
+	d.addRecorderAt("witness", nftables.ChainHookInput, 120, "eth0", d.receivingMAC())
 }
 
-func (d *director) witnessAt(table string, hook *nftables.ChainHook, last nftables.ChainPriority, device string, mac net.HardwareAddr) {
+func (d *director) addRecorderAt(table string, hook *nftables.ChainHook, last nftables.ChainPriority, device string, mac net.HardwareAddr) {
 	d.t.Helper()
 	d.do(func() error {
 		c, err := nftables.New(nftables.AsLasting())
@@ -295,7 +294,7 @@ func (d *director) witnessAt(table string, hook *nftables.ChainHook, last nftabl
 		}
 		d.t.Cleanup(func() { c.CloseLasting() })
 		d.conn = c
-		d.noted = c.AddTable(&nftables.Table{Name: table, Family: nftables.TableFamilyINet})
+		d.recorderTable = c.AddTable(&nftables.Table{Name: table, Family: nftables.TableFamilyINet})
 		early := c.AddTable(&nftables.Table{Name: table, Family: nftables.TableFamilyNetdev})
 		first := nftables.ChainPriority(-100)
 		ingress := c.AddChain(&nftables.Chain{
@@ -310,13 +309,13 @@ func (d *director) witnessAt(table string, hook *nftables.ChainHook, last nftabl
 			&expr.Objref{Type: unix.NFT_OBJECT_COUNTER, Name: "frames"},
 		}})
 		input := c.AddChain(&nftables.Chain{
-			Name: "input", Table: d.noted, Type: nftables.ChainTypeFilter, Hooknum: hook, Priority: &last,
+			Name: "input", Table: d.recorderTable, Type: nftables.ChainTypeFilter, Hooknum: hook, Priority: &last,
 		})
 		for _, is4 := range []bool{true, false} {
-			if err := c.AddSet(d.numbers(is4), nil); err != nil {
+			if err := c.AddSet(d.recorderSet(is4), nil); err != nil {
 				return err
 			}
-			c.AddRule(&nftables.Rule{Table: d.noted, Chain: input, Exprs: d.note(is4,
+			c.AddRule(&nftables.Rule{Table: d.recorderTable, Chain: input, Exprs: d.recordRule(is4,
 				&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseLLHeader, Offset: 0, Len: 6},
 				&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: mac},
 			)})
@@ -325,15 +324,15 @@ func (d *director) witnessAt(table string, hook *nftables.ChainHook, last nftabl
 	})
 }
 
-// alsoAtInput notes what passes the input hook, too.
-func (d *director) alsoAtInput(mac net.HardwareAddr) {
+// alsoRecordAtInput makes the recorder record the packets in the input hook, too.
+func (d *director) alsoRecordAtInput(mac net.HardwareAddr) {
 	d.t.Helper()
 	d.do(func() error {
 		last := nftables.ChainPriority(120)
 		local := d.conn.AddChain(&nftables.Chain{
-			Name: "local", Table: d.noted, Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookInput, Priority: &last,
+			Name: "local", Table: d.recorderTable, Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookInput, Priority: &last,
 		})
-		d.conn.AddRule(&nftables.Rule{Table: d.noted, Chain: local, Exprs: d.note(true,
+		d.conn.AddRule(&nftables.Rule{Table: d.recorderTable, Chain: local, Exprs: d.recordRule(true,
 			&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseLLHeader, Offset: 0, Len: 6},
 			&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: mac},
 		)})
@@ -341,10 +340,10 @@ func (d *director) alsoAtInput(mac net.HardwareAddr) {
 	})
 }
 
-// note is a rule that notes the number of a packet of a family: the IPv4
-// identification, or the IPv6 flow label.
-func (d *director) note(is4 bool, match ...expr.Any) []expr.Any {
-	offset, proto, set := uint32(0), byte(unix.NFPROTO_IPV6), d.numbers(is4)
+// recordRule returns a rule that records a packet's number, which is its IPv4 identification
+// or its IPv6 flow label.
+func (d *director) recordRule(is4 bool, match ...expr.Any) []expr.Any {
+	offset, proto, set := uint32(0), byte(unix.NFPROTO_IPV6), d.recorderSet(is4)
 	if is4 {
 		offset, proto = 2, unix.NFPROTO_IPV4
 	}
@@ -356,29 +355,29 @@ func (d *director) note(is4 bool, match ...expr.Any) []expr.Any {
 		&expr.Dynset{SrcRegKey: 1, SetName: set.Name, SetID: set.ID, Operation: unix.NFT_DYNSET_OP_UPDATE})
 }
 
-// takes returns the MAC whose frames the director takes.
-func (d *director) takes() net.HardwareAddr {
-	if d.own != nil {
-		return d.own
+// receivingMAC returns the MAC to which this director's frames are sent.
+func (d *director) receivingMAC() net.HardwareAddr {
+	if d.ownMAC != nil {
+		return d.ownMAC
 	}
-	if d.shared != nil {
-		return d.shared
+	if d.otherSharedMAC != nil {
+		return d.otherSharedMAC
 	}
 	return sharedMAC
 }
 
-func (d *director) numbers(is4 bool) *nftables.Set {
+func (d *director) recorderSet(is4 bool) *nftables.Set {
 	return &nftables.Set{
-		Table: d.noted, Name: fmt.Sprint("numbers-", is4), KeyType: nftables.TypeInteger, KeyByteOrder: binaryutil.BigEndian,
+		Table: d.recorderTable, Name: fmt.Sprint("numbers-", is4), KeyType: nftables.TypeInteger, KeyByteOrder: binaryutil.BigEndian,
 		Dynamic: true, Counter: true, Size: 1 << 17,
 	}
 }
 
-// await waits until so many frames have come.
-func (d *director) await(frames int) {
+// awaitFrames waits until the given number of frames has arrived.
+func (d *director) awaitFrames(frames int) {
 	d.t.Helper()
 	for end := time.Now().Add(10 * time.Second); ; {
-		came := d.came()
+		came := d.framesArrived()
 		if came >= frames {
 			d.awaitVerdicts()
 			return
@@ -390,8 +389,8 @@ func (d *director) await(frames int) {
 	}
 }
 
-// came returns how many frames to the shared MAC came.
-func (d *director) came() int {
+// framesArrived returns how many frames to the shared MAC have arrived.
+func (d *director) framesArrived() int {
 	d.t.Helper()
 	obj, err := d.conn.GetObject(d.arrivals)
 	if err != nil {
@@ -400,15 +399,15 @@ func (d *director) came() int {
 	return int(obj.(*nftables.NamedObj).Obj.(*expr.Counter).Packets) + d.droppedEarly()
 }
 
-// taken returns how often each packet passed input, by its number. The kernel
-// may still be moving what it noted to a larger table, and then lists some
-// elements twice, or not at all.
-func (d *director) taken(is4 bool) map[int]int {
+// acceptedCopies returns how often each packet passed the input hook, by packet number. It
+// reads until two listings agree, because the kernel lists some elements twice or not at all
+// while it resizes the set.
+func (d *director) acceptedCopies(is4 bool) map[int]int {
 	d.t.Helper()
-	now := d.noting(is4)
+	now := d.readRecorded(is4)
 	for end := time.Now().Add(10 * time.Second); time.Now().Before(end); {
 		last := now
-		if now = d.noting(is4); maps.Equal(now, last) {
+		if now = d.readRecorded(is4); maps.Equal(now, last) {
 			return now
 		}
 	}
@@ -416,10 +415,10 @@ func (d *director) taken(is4 bool) map[int]int {
 	return nil
 }
 
-// noting reads once what taken returns.
-func (d *director) noting(is4 bool) map[int]int {
+// readRecorded reads the recorder's set once.
+func (d *director) readRecorded(is4 bool) map[int]int {
 	d.t.Helper()
-	found, err := d.conn.GetSetElements(d.numbers(is4))
+	found, err := d.conn.GetSetElements(d.recorderSet(is4))
 	if err != nil {
 		d.t.Fatal(err)
 	}

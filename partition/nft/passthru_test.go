@@ -26,9 +26,9 @@ func TestDeadDirectorOnPassthruAcceptsNothing(t *testing.T) {
 	const lease = 2 * time.Second
 	client, server := netip.MustParseAddr("10.9.0.1"), netip.MustParseAddr("192.168.6.21")
 	secondMAC := net.HardwareAddr{0x02, 0x00, 0x5e, 0x00, 0x01, 0xcb}
-	flood := func(*host) nft.Config { return config(lease) }
+	flood := func(*host) nft.Config { return testConfig(lease) }
 	auto := func(d *host) nft.Config {
-		cfg := config(lease)
+		cfg := testConfig(lease)
 		cfg.MAC, _ = net.ParseMAC(d.mac("eth0"))
 		cfg.Own, cfg.Flooded = true, secondMAC
 		return cfg
@@ -50,7 +50,7 @@ func TestDeadDirectorOnPassthruAcceptsNothing(t *testing.T) {
 		{"real server as a client", nat, insideMAC, server, vip},
 		{"real server", nat, insideMAC, server, client},
 	} {
-		for name, open := range map[string]backend{"nftables": openRules, "bpf": openTC} {
+		for name, open := range map[string]backend{"nftables": openNftables, "bpf": openTC} {
 			t.Run(c.name+"/"+name, func(t *testing.T) {
 				if name == "bpf" {
 					need.BPF(t)
@@ -58,12 +58,12 @@ func TestDeadDirectorOnPassthruAcceptsNothing(t *testing.T) {
 				t.Parallel()
 				sender, d := newPassthruDirector(t)
 				cfg := c.config(d)
-				f := d.filterOf(t, open, cfg, partition.FullSet(cfg.Plan.Buckets))
-				out, g := sender.wire("lan"), &generator{Rand: rand.New(rand.NewPCG(1, 1))}
+				f := d.openLeasedFilter(t, open, cfg, partition.FullSet(cfg.Plan.Buckets))
+				out, g := sender.openWire("lan"), &generator{Rand: rand.New(rand.NewPCG(1, 1))}
 				// send sends some datagrams, and returns how many the director has accepted so far.
 				send := func() (accepted int) {
 					for i := range uint16(20) {
-						packet := g.ipv4(i, c.from, c.to, partition.UDP, slices.Concat(numbers(40000+i, port), numbers(12, 0), []byte("ping")))
+						packet := g.ipv4(i, c.from, c.to, partition.UDP, slices.Concat(encodePorts(40000+i, port), encodePorts(12, 0), []byte("ping")))
 						out.sendTo(c.mac, true, packet.whole)
 					}
 					sender.run("ping -c 1 -W 5 10.9.0.2") // The answer follows those frames.
@@ -101,7 +101,7 @@ func TestDeadDirectorOnPassthruAcceptsNothing(t *testing.T) {
 // passthru. The director's counter "accepted" counts the datagrams that pass its filter.
 func newPassthruDirector(t *testing.T) (sender, d *host) {
 	sender, d = newHost(t, "client"), newHost(t, "d1")
-	sender.join(d, "lan")
+	sender.connect(d, "lan")
 	sender.run("ip addr add 10.9.0.1/24 dev lan")
 	for _, command := range []string{
 		"ip link set eth0 down", "ip link set eth0 name lower", "ip link set lower up",
@@ -122,7 +122,7 @@ func newPassthruDirector(t *testing.T) (sender, d *host) {
 // detachPrograms removes the programs of eth0. The kernel does that to a tcx link, from
 // Linux 6.6 on, when its process dies. On older kernels it takes an operator.
 func (h *host) detachPrograms() {
-	index := h.index("eth0")
+	index := h.linkIndex("eth0")
 	if strings.Contains(h.run("tc qdisc show dev eth0"), "clsact") {
 		h.run("tc qdisc del dev eth0 clsact")
 	}

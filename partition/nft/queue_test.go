@@ -11,8 +11,8 @@ import (
 	"saru/test/need"
 )
 
-// A judged filter is one whose queues are read.
-type judged struct {
+// A runningQueueFilter is a queue.Filter whose Run has been started.
+type runningQueueFilter struct {
 	*queue.Filter
 	cancel context.CancelFunc
 	done   chan error
@@ -24,19 +24,19 @@ func openQueues(cfg nft.Config) (filter, error) {
 		return nil, err
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	j := &judged{f, cancel, make(chan error, 1)}
+	j := &runningQueueFilter{f, cancel, make(chan error, 1)}
 	go func() { j.done <- f.Run(ctx) }()
 	<-f.Ready()
 	return j, nil
 }
 
-func byQueues(d *director) bool {
-	_, is := d.filter.(*judged)
+func usesQueues(d *director) bool {
+	_, is := d.filter.(*runningQueueFilter)
 	return is
 }
 
-// Stats waits for the verdicts on what has come.
-func (j *judged) Stats() (s nft.Stats, err error) {
+// Stats first waits until no packet is queued.
+func (j *runningQueueFilter) Stats() (s nft.Stats, err error) {
 	for end := time.Now().Add(10 * time.Second); time.Now().Before(end); time.Sleep(time.Millisecond) {
 		if s, err = j.Filter.Stats(); err != nil || s.Waiting == 0 {
 			break
@@ -45,9 +45,9 @@ func (j *judged) Stats() (s nft.Stats, err error) {
 	return s, err
 }
 
-// awaitVerdicts waits until what has come is judged, if queues do that.
+// awaitVerdicts waits until no packet is queued. It does nothing for the other backends.
 func (d *director) awaitVerdicts() {
-	if j, ok := d.filter.(*judged); ok {
+	if j, ok := d.filter.(*runningQueueFilter); ok {
 		time.Sleep(time.Millisecond) // a frame is counted just before it is queued
 		if _, err := j.Stats(); err != nil {
 			d.t.Fatal(err)
@@ -55,19 +55,19 @@ func (d *director) awaitVerdicts() {
 	}
 }
 
-func (j *judged) Close() error {
+func (j *runningQueueFilter) Close() error {
 	j.cancel()
 	err := <-j.done
 	j.done <- nil
 	return errors.Join(err, j.Filter.Close())
 }
 
-// What holds where rules judge holds where queues do.
-func TestQueues(t *testing.T) {
+// The nfqueue backend passes the same tests as the nftables backend.
+func TestQueueBackendPassesCommonTests(t *testing.T) {
 	need.Kernel(t, need.Cluster)
 	if err := nft.ProbeQueues(); errors.Is(err, nft.ErrNotSupported) {
 		t.Skip(err)
 	}
-	backend(openQueues).passes(t, commonTests...)
-	backend(openQueues).passes(t, TestForward, TestHalfTable, TestFlushRuleset)
+	backend(openQueues).runTests(t, commonTests...)
+	backend(openQueues).runTests(t, TestFramesAreForwardedToOwner, TestInetOrNetdevTableAloneAdmitsNothing, TestFlushedRulesetAdmitsNothingUntilReset)
 }

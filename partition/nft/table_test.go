@@ -1,33 +1,35 @@
 package nft_test
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"saru/partition"
-	"saru/partition/nft"
-
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
+
+	"saru/partition"
+	"saru/partition/nft"
 )
 
-// Either half of the table alone admits nothing.
-func TestHalfTable(t *testing.T) {
+// Neither the inet table nor the netdev table admits anything alone.
+func TestInetOrNetdevTableAloneAdmitsNothing(t *testing.T) {
 	for _, half := range []string{"inet", "netdev"} {
 		t.Run(half, func(t *testing.T) {
-			w := newNetwork(t, 1, config(time.Minute))
-			w.resolve()
-			w.beat(1)
+			w := newNetwork(t, 1, testConfig(time.Minute))
+			w.pinSharedMAC()
+			w.renewLeases(1)
 			d := w.directors[0]
-			if got := w.arrived([]uint32{w.send(20001, 64)}, 5*time.Second); got[0][0] != 1 {
+			if got := w.awaitCopies([]uint32{w.send(20001, 64)}, 5*time.Second); got[0][0] != 1 {
 				t.Fatal("not accepted with both")
 			}
 			d.run("nft delete table " + half + " saru")
-			if got := w.arrived([]uint32{w.send(20001, 64), w.send(20001, 8000)}, 200*time.Millisecond); got[0][0]+got[1][0] != 0 {
+			if got := w.awaitCopies([]uint32{w.send(20001, 64), w.send(20001, 8000)}, 200*time.Millisecond); got[0][0]+got[1][0] != 0 {
 				t.Error("accepted")
 			}
 			if ok, err := d.filter.Verify(); ok || err != nil {
@@ -37,42 +39,42 @@ func TestHalfTable(t *testing.T) {
 	}
 }
 
-// Where something else makes the frames this host's, and our ingress chain is
-// gone, the second judgement still divides them.
-func TestDefaultDeny(t *testing.T) {
-	cfg := config(time.Minute)
+// If another program marks the frames as PACKET_HOST and our ingress chain is gone, the input
+// chain still divides the packets.
+func TestInputChainDividesWithoutIngressChain(t *testing.T) {
+	cfg := testConfig(time.Minute)
 	w := newNetwork(t, 2, cfg)
-	w.resolve()
-	w.beat(1)
+	w.pinSharedMAC()
+	w.renewLeases(1)
 	for _, d := range w.directors {
 		d.deleteIngress()
 		d.run("nft add table netdev other")
 		d.run(`nft add chain netdev other host { type filter hook ingress device "eth0" priority 100 ; }`)
 		d.run("nft add rule netdev other host meta pkttype set host")
 	}
-	ps := ports(100)
-	w.mustDivide(cfg, ps, w.sendMany(ps, 64))
+	ps := sourcePorts(100)
+	w.checkDivided(cfg, ps, w.sendMany(ps, 64))
 	for _, d := range w.directors {
 		if err := d.filter.Apply(nft.Desired{}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	for i, got := range w.arrived(w.sendMany(ps, 64), 200*time.Millisecond) {
+	for i, got := range w.awaitCopies(w.sendMany(ps, 64), 200*time.Millisecond) {
 		if got[0]+got[1] != 0 {
 			t.Errorf("port %d: accepted by nobody's rule", ps[i])
 		}
 	}
 }
 
-// A flush of the ruleset closes: nothing is accepted, Verify and Arm say so,
-// and Reset gives a closed table that serves again when told.
-func TestFlushRuleset(t *testing.T) {
-	cfg := config(time.Minute)
+// After a flush of the ruleset nothing is accepted, and Verify and Arm report the loss. Reset
+// installs a closed table, which serves again after Apply.
+func TestFlushedRulesetAdmitsNothingUntilReset(t *testing.T) {
+	cfg := testConfig(time.Minute)
 	w := newNetwork(t, 2, cfg)
-	w.resolve()
-	w.beat(1)
-	ps := ports(40)
-	w.mustDivide(cfg, ps, w.sendMany(ps, 64))
+	w.pinSharedMAC()
+	w.renewLeases(1)
+	ps := sourcePorts(40)
+	w.checkDivided(cfg, ps, w.sendMany(ps, 64))
 	for _, d := range w.directors {
 		if ok, err := d.filter.Verify(); !ok || err != nil {
 			t.Fatalf("%s before: %v, %v", d.name, ok, err)
@@ -80,7 +82,7 @@ func TestFlushRuleset(t *testing.T) {
 		d.run("nft flush ruleset")
 	}
 	for _, size := range []int{64, 8000} {
-		for i, got := range w.arrived(w.sendMany(ps, size), 300*time.Millisecond) {
+		for i, got := range w.awaitCopies(w.sendMany(ps, size), 300*time.Millisecond) {
 			for k, copies := range got {
 				if copies != 0 {
 					t.Errorf("port %d, %d bytes: %s accepts without a table", ps[i], size, w.directors[k].name)
@@ -107,9 +109,9 @@ func TestFlushRuleset(t *testing.T) {
 		if err := d.filter.Reset(); err != nil {
 			t.Fatal(err)
 		}
-		d.beat(3)
+		d.renewLease(3)
 	}
-	for i, got := range w.arrived(w.sendMany(ps, 64), 300*time.Millisecond) {
+	for i, got := range w.awaitCopies(w.sendMany(ps, 64), 300*time.Millisecond) {
 		if got[0]+got[1] != 0 {
 			t.Errorf("port %d: accepted after Reset, before Apply", ps[i])
 		}
@@ -118,14 +120,14 @@ func TestFlushRuleset(t *testing.T) {
 		if err := d.filter.Apply(nft.Desired{Open: d.owns, Rest: d.owns}); err != nil {
 			t.Fatal(err)
 		}
-		d.beat(4)
+		d.renewLease(4)
 	}
-	w.mustDivide(cfg, ps, w.sendMany(ps, 64))
+	w.checkDivided(cfg, ps, w.sendMany(ps, 64))
 }
 
-// Apply gives the wanted buckets whatever somebody else made of the sets.
-func TestApplyRepairs(t *testing.T) {
-	w := newNetwork(t, 1, config(time.Second))
+// Apply sets the wanted buckets even if another program has changed the maps.
+func TestApplyRepairsChangedMaps(t *testing.T) {
+	w := newNetwork(t, 1, testConfig(time.Second))
 	d := w.directors[0]
 	for _, edit := range []string{
 		"flush map inet saru open", "delete element inet saru rest { 7 }",
@@ -145,8 +147,8 @@ func TestApplyRepairs(t *testing.T) {
 	}
 }
 
-// Somebody who edits the table is noticed.
-func TestVerify(t *testing.T) {
+// Verify notices each kind of change that another program makes to the table.
+func TestVerifyDetectsChangesToTable(t *testing.T) {
 	for _, edit := range []string{
 		"nft delete element inet saru open { 7 }",
 		"nft add rule inet saru udp_0_ip goto ours",
@@ -162,7 +164,7 @@ func TestVerify(t *testing.T) {
 		"nft add chain inet saru more { type filter hook input priority 0 ; policy drop ; }",
 	} {
 		t.Run(edit, func(t *testing.T) {
-			w := newNetwork(t, 1, config(time.Second))
+			w := newNetwork(t, 1, testConfig(time.Second))
 			d := w.directors[0]
 			if err := d.filter.Apply(nft.Desired{}); err != nil {
 				t.Fatal(err)
@@ -179,10 +181,10 @@ func TestVerify(t *testing.T) {
 	}
 }
 
-// Other people's chains that come and go are no change of the table, however
-// the kernel's list of all chains looks meanwhile.
-func TestOthersChainsComeAndGo(t *testing.T) {
-	w := newNetwork(t, 1, config(time.Minute))
+// Verify ignores other programs' chains, even while they change so fast that the kernel's list
+// of all chains is inconsistent.
+func TestVerifyIgnoresOtherTablesChains(t *testing.T) {
+	w := newNetwork(t, 1, testConfig(time.Minute))
 	d := w.directors[0]
 	var c *nftables.Conn
 	d.do(func() (err error) { c, err = nftables.New(nftables.AsLasting()); return err })
@@ -191,7 +193,8 @@ func TestOthersChainsComeAndGo(t *testing.T) {
 	if err := c.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	if err := d.filter.Reset(); err != nil { // so that ours is behind it in the list
+	// Recreate our table, so that it follows the other one in the kernel's list.
+	if err := d.filter.Reset(); err != nil {
 		t.Fatal(err)
 	}
 	stop, done := make(chan struct{}), make(chan error)
@@ -210,7 +213,8 @@ func TestOthersChainsComeAndGo(t *testing.T) {
 			err = errors.Join(err, c.Flush())
 		}
 	}()
-	looks := 0 // one of some thousand meets a list that is wrong
+	// About one check in a few thousand meets an inconsistent list.
+	looks := 0
 	for end := time.Now().Add(5 * time.Second); time.Now().Before(end); looks++ {
 		if ok, err := d.filter.Verify(); !ok {
 			t.Errorf("look %d: changed, %v", looks, err)
@@ -224,14 +228,14 @@ func TestOthersChainsComeAndGo(t *testing.T) {
 
 // The kernel continues a listing of counters at an index that counts all tables' counters.
 // So it lists ours twice if another program adds one meanwhile. Reset must not record that.
-func TestOthersCountersComeAndGo(t *testing.T) {
-	d := newNetwork(t, 1, config(time.Minute)).directors[0]
+func TestVerifyIgnoresOtherTablesCounters(t *testing.T) {
+	d := newNetwork(t, 1, testConfig(time.Minute)).directors[0]
 	var c *nftables.Conn
 	d.do(func() (err error) { c, err = nftables.New(nftables.AsLasting()); return err })
 	defer c.CloseLasting()
 	table := c.AddTable(&nftables.Table{Name: "firewall", Family: nftables.TableFamilyINet})
 	must(t, c.Flush())
-	stop := repeat(t, func() {
+	stop := repeatInBackground(t, func() {
 		counter := c.AddObj(&nftables.NamedObj{Table: table, Name: "one", Type: nftables.ObjTypeCounter, Obj: &expr.Counter{}})
 		err := c.Flush()
 		c.DeleteObject(counter)
@@ -248,18 +252,18 @@ func TestOthersCountersComeAndGo(t *testing.T) {
 	}
 }
 
-// One daemon to a namespace; and Close leaves nothing.
-func TestOpenClose(t *testing.T) {
-	w := newNetwork(t, 0, config(time.Second))
+// A second Open in the namespace fails, and Close leaves nothing.
+func TestOpenIsExclusiveAndCloseLeavesNothing(t *testing.T) {
+	w := newNetwork(t, 0, testConfig(time.Second))
 	h := newHost(t, "d1")
 	h.plug(w.sw, "10.9.0.2/24")
 	before := h.run("ip addr show dev lo") + h.run("nft list ruleset")
 	var f *nft.Filter
 	h.do(func() (err error) {
-		f, err = nft.Open(config(time.Second))
+		f, err = nft.Open(testConfig(time.Second))
 		return err
 	})
-	if err := h.try(func() error { _, err := nft.Open(config(time.Second)); return err }); !errors.Is(err, unix.EADDRINUSE) {
+	if err := h.try(func() error { _, err := nft.Open(testConfig(time.Second)); return err }); !errors.Is(err, unix.EADDRINUSE) {
 		t.Errorf("second daemon: %v", err)
 	}
 	if tables := h.run("nft list tables"); tables != "table inet saru\ntable netdev saru\n" {
@@ -273,11 +277,11 @@ func TestOpenClose(t *testing.T) {
 	if after := h.run("ip addr show dev lo") + h.run("nft list ruleset"); after != before {
 		t.Errorf("left behind:\n%s", after)
 	}
-	// A table that a crash left, with everything open, is replaced.
+	// Open replaces a table that a crash left.
 	h.run("nft add table inet saru")
 	h.run("nft add chain inet saru mine { type filter hook input priority 0 ; }")
 	h.do(func() (err error) {
-		f, err = nft.Open(config(time.Second))
+		f, err = nft.Open(testConfig(time.Second))
 		return err
 	})
 	if rules := h.run("nft list chains"); strings.Contains(rules, "mine") {
@@ -288,7 +292,7 @@ func TestOpenClose(t *testing.T) {
 	}
 }
 
-func TestBadConfig(t *testing.T) {
+func TestInvalidConfigIsRejected(t *testing.T) {
 	h := newHost(t, "d1")
 	for what, change := range map[string]func(*nft.Config){
 		"no VIP":             func(c *nft.Config) { c.Plan.VIPs = nil },
@@ -299,7 +303,7 @@ func TestBadConfig(t *testing.T) {
 		"unknown interface":  func(c *nft.Config) { c.Interface = "none" },
 		"share id too large": func(c *nft.Config) { c.ShareID = 256 },
 	} {
-		cfg := config(time.Second)
+		cfg := testConfig(time.Second)
 		cfg.Interface = "lo"
 		change(&cfg)
 		if err := h.try(func() error { _, err := nft.Open(cfg); return err }); err == nil {
@@ -311,7 +315,7 @@ func TestBadConfig(t *testing.T) {
 	}
 }
 
-func TestProbe(t *testing.T) {
+func TestProbeLeavesNoTable(t *testing.T) {
 	h := newHost(t, "probe")
 	if err := h.try(nft.Probe); errors.Is(err, nft.ErrNotSupported) {
 		t.Skip(err)
@@ -326,7 +330,7 @@ func TestProbe(t *testing.T) {
 func BenchmarkApply(b *testing.B) {
 	for _, buckets := range []int{256, 1024, 4096} {
 		b.Run(fmt.Sprint(buckets), func(b *testing.B) {
-			cfg := config(time.Minute)
+			cfg := testConfig(time.Minute)
 			cfg.Plan.Buckets = buckets
 			w := newNetwork(b, 1, cfg)
 			f := w.directors[0].filter
@@ -344,14 +348,14 @@ func BenchmarkApply(b *testing.B) {
 	}
 }
 
-// A new plan comes closed, and divides in its own way.
-func TestReplan(t *testing.T) {
-	cfg := config(time.Minute)
+// Replan closes all buckets. Once they are open again, the new plan divides the flows.
+func TestReplanClosesBucketsAndUsesNewPlan(t *testing.T) {
+	cfg := testConfig(time.Minute)
 	w := newNetwork(t, 2, cfg)
-	w.resolve()
-	w.beat(1)
-	ps := ports(64)
-	w.mustDivide(cfg, ps, w.sendMany(ps, 64))
+	w.pinSharedMAC()
+	w.renewLeases(1)
+	ps := sourcePorts(64)
+	w.checkDivided(cfg, ps, w.sendMany(ps, 64))
 
 	cfg.Plan.Default.Sense |= partition.SrcAddr
 	for _, d := range w.directors {
@@ -363,10 +367,94 @@ func TestReplan(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	w.beat(2)
-	w.mustDivide(cfg, ps, w.sendMany(ps, 64))
+	w.renewLeases(2)
+	w.checkDivided(cfg, ps, w.sendMany(ps, 64))
 	cfg.Plan.Buckets *= 2
 	if err := w.directors[0].filter.Replan(cfg.Plan); err == nil {
 		t.Error("changed the number of buckets")
+	}
+}
+
+// Tidy removes the tables of unneeded shares, and no others.
+func TestTidyRemovesUnneededTables(t *testing.T) {
+	h := newHost(t, "d1")
+	needed := []string{"inet saru", "netdev saru", "inet saru-7", "netdev saru-7_forward"}
+	others := []string{"inet saru-allow", "ip saru", "inet saru-7-more", "inet firewall", "netdev saru-1000"}
+	left := []string{"netdev saru_forward", "inet saru-12", "netdev saru-12", "netdev saru-12_forward", "netdev saru-200_forward"}
+	for _, name := range slices.Concat(needed, others, left) {
+		h.run("nft add table " + name)
+	}
+	h.do(func() error {
+		removed, err := nft.Tidy("saru", []string{"saru", "saru-7"}, []string{"saru-7"})
+		slices.Sort(removed)
+		if want := "table " + strings.Join(slices.Sorted(slices.Values(left)), " table "); strings.Join(removed, " ") != want {
+			t.Errorf("removed %q", removed)
+		}
+		return err
+	})
+	for _, name := range slices.Concat(needed, others) {
+		// The command fails if the table is gone.
+		h.run("nft list table " + name)
+	}
+	if out := h.run("nft list tables"); strings.Count(out, "table ") != len(needed)+len(others) {
+		t.Errorf("left:\n%s", out)
+	}
+}
+
+// Firewall files begin with "flush ruleset". If such a file is only checked (nft -c), or the
+// kernel refuses it, the table stays. But the kernel counts it as empty meanwhile.
+func TestVerifyIgnoresAbortedFirewallReload(t *testing.T) {
+	d := newNetwork(t, 1, testConfig(time.Minute)).directors[0]
+	// Verify reads the table only after a transaction.
+	d.run("nft add table inet operators")
+	d.duringRefusedReload(func() {
+		if ok, err := d.filter.Verify(); !ok {
+			t.Errorf("the table counts as changed: %v", err)
+		}
+	})
+}
+
+// An added chain shows only in the kernel's count. No transaction follows the refused one.
+func TestVerifyFindsAddedChainAfterAbortedReload(t *testing.T) {
+	d := newNetwork(t, 1, testConfig(time.Minute)).directors[0]
+	d.run("nft add chain inet saru more { type filter hook input priority 0 ; policy drop ; }")
+	d.duringRefusedReload(func() { d.filter.Verify() })
+	if ok, err := d.filter.Verify(); ok || err != nil {
+		t.Errorf("after the reload: %v, %v", ok, err)
+	}
+}
+
+// duringRefusedReload calls f while the kernel works on a reload that it will refuse.
+func (d *director) duringRefusedReload(f func()) {
+	t := d.t
+	var reload, watch *nftables.Conn
+	for _, c := range []**nftables.Conn{&reload, &watch} {
+		d.do(func() (err error) { *c, err = nftables.New(nftables.AsLasting()); return err })
+		defer (*c).CloseLasting()
+	}
+
+	reload.FlushRuleset()
+	table := reload.AddTable(&nftables.Table{Name: "firewall", Family: nftables.TableFamilyINet})
+	blocked := &nftables.Set{Table: table, Name: "blocked", KeyType: nftables.TypeIPAddr}
+	must(t, reload.AddSet(blocked, nil))
+	addresses := make([]nftables.SetElement, 100_000)
+	for i := range addresses {
+		addresses[i].Key = binary.BigEndian.AppendUint32(nil, uint32(i))
+	}
+	for some := range slices.Chunk(addresses, 1000) {
+		must(t, reload.SetAddElements(blocked, some))
+	}
+	reload.DelChain(&nftables.Chain{Name: "missing", Table: table})
+	refused := make(chan error, 1)
+	go func() { refused <- reload.Flush() }()
+
+	for begun := false; !begun && len(refused) == 0; time.Sleep(time.Millisecond) {
+		ours, err := watch.ListTableOfFamily("saru", nftables.TableFamilyINet)
+		must(t, err)
+		begun = ours.Use == 0
+	}
+	f()
+	if <-refused == nil {
+		t.Error("the kernel took the reload")
 	}
 }

@@ -14,7 +14,7 @@ import (
 
 // netmaskPlans have n² services, which change from each of n netmasks to each of n others.
 func netmaskPlans(n int) (from, to partition.Plan) {
-	from = config(0).Plan
+	from = testConfig(0).Plan
 	from.VIPs = partition.Hosts(vip, vip6)
 	to = from
 	for i := range n * n {
@@ -32,9 +32,9 @@ func takeOver(f filter, buckets partition.Set) error {
 	return errors.Join(f.Settle(&buckets, time.Minute), f.Apply(nft.Desired{Open: buckets, Rest: buckets}))
 }
 
-// interleave loads a change, replaces it and unloads it. Each Prepare stands still at each of
+// interleaveMoves prepares a change, replaces it, and ends it. Each Prepare pauses at each of
 // its steps until move has returned. check gets the buckets of the last move.
-func interleave(t *testing.T, prepare func(from, to partition.Plan), move func(partition.Set) error, check func(partition.Set)) {
+func interleaveMoves(t *testing.T, prepare func(from, to partition.Plan), move func(partition.Set) error, check func(partition.Set)) {
 	from, to := netmaskPlans(3)
 	var buckets partition.Set
 	for _, next := range []partition.Plan{to, to, from} {
@@ -58,24 +58,24 @@ func interleave(t *testing.T, prepare func(from, to partition.Plan), move func(p
 	}
 }
 
-func TestTakeoverDuringPrepare(t *testing.T) {
-	cfg := config(time.Hour)
+func TestApplyDoesNotWaitForPrepare(t *testing.T) {
+	cfg := testConfig(time.Hour)
 	cfg.Plan, _ = netmaskPlans(3)
 	d := newNetwork(t, 1, cfg).directors[0]
-	interleave(t, d.prepare, func(b partition.Set) error { return takeOver(d.filter, b) }, func(b partition.Set) {
+	interleaveMoves(t, d.prepare, func(b partition.Set) error { return takeOver(d.filter, b) }, func(b partition.Set) {
 		if s, err := d.filter.Stats(); err != nil || !s.Intact || s.Open != b || !s.Settling.Contains(b) {
 			t.Errorf("want buckets %v: %+v, %v", b, s, err)
 		}
 	})
 }
 
-func TestRoutesDuringPrepare(t *testing.T) {
+func TestSetRoutesDoesNotWaitForPrepare(t *testing.T) {
 	plan, _ := netmaskPlans(3)
-	w, all := openForwarding(t, 1, plan)
+	w, all := newForwardingNetwork(t, 1, plan)
 	f := all[0]
 	handles := func() string { return w.directors[0].run("nft --json list tables") }
 	before := handles()
-	interleave(t, func(from, to partition.Plan) { must(t, f.Prepare(from, to)) }, func(b partition.Set) error {
+	interleaveMoves(t, func(from, to partition.Plan) { must(t, f.Prepare(from, to)) }, func(b partition.Set) error {
 		return f.Set(forward.RoutesOf(partition.Set{}, partition.Set{}, []forward.Director{{MAC: nft.MAC{2}, Open: b, Rest: b}}))
 	}, func(partition.Set) {
 		if found, err := f.Found(); err != nil || !maps.Equal(found, f.Wanted()) || handles() != before {
@@ -87,17 +87,17 @@ func TestRoutesDuringPrepare(t *testing.T) {
 // BenchmarkTakeoverDuringPrepare loads and unloads a change. It reports the longest
 // of the takeovers that run meanwhile.
 func BenchmarkTakeoverDuringPrepare(b *testing.B) {
-	defer func() { openFilter = openRules }()
-	for i, open := range []backend{openRules, openTC} {
+	defer func() { openFilter = openNftables }()
+	for i, open := range []backend{openNftables, openTC} {
 		for _, n := range []int{1, 12} {
 			b.Run(fmt.Sprintf("%s/pairs=%d", []string{"nftables", "bpf"}[i], n*n), func(b *testing.B) {
 				from, to := netmaskPlans(n)
-				cfg := config(time.Hour)
+				cfg := testConfig(time.Hour)
 				openFilter, cfg.Plan, cfg.Backstop = open, from, true
 				d := newNetwork(b, 1, cfg).directors[0]
 				var longest time.Duration
 				turn := 0
-				stop := repeat(b, func() {
+				stop := repeatInBackground(b, func() {
 					time.Sleep(20 * time.Millisecond)
 					turn++
 					start := time.Now()
@@ -117,10 +117,10 @@ func BenchmarkTakeoverDuringPrepare(b *testing.B) {
 	}
 }
 
-// Status and metrics wait for no step of Prepare, not even for its first look at the table.
-func TestStatsDuringPrepare(t *testing.T) {
+// Stats waits for no step of Prepare, not even for its first check of the table.
+func TestStatsDoesNotWaitForPrepare(t *testing.T) {
 	from, to := netmaskPlans(3)
-	cfg := config(time.Hour)
+	cfg := testConfig(time.Hour)
 	cfg.Plan = from
 	d := newNetwork(t, 1, cfg).directors[0]
 	d.prepare(from, to)

@@ -15,22 +15,23 @@ import (
 	"saru/partition"
 )
 
-// A served director answers HTTP on the VIP, to one client.
-type servedHTTP struct {
+// An httpDirector is a director that answers one client's HTTP requests on the VIP.
+type httpDirector struct {
 	client *host
-	conn   net.Conn // kept
+	// conn stays open between requests.
+	conn net.Conn
 }
 
-// newServedHTTP starts a director, with a filter or without any.
-func newServedHTTP(b *testing.B, filtered bool) *servedHTTP {
+// newHTTPDirector starts a director, with a filter or without any.
+func newHTTPDirector(b *testing.B, filtered bool) *httpDirector {
 	client, d := newHost(b, "client"), newHost(b, "director")
-	client.join(d, "eth1")
+	client.connect(d, "eth1")
 	client.run("ip addr add 10.9.0.1/24 dev eth1")
 	d.run("ip addr add 10.9.0.100/32 dev lo")
 	d.run("ip addr add 10.9.0.2/24 dev eth0")
 	mac := d.mac("eth0")
 	if filtered {
-		d.filter(b, plain(), partition.FullSet(256))
+		d.openNftFilter(b, plainPlan(), partition.FullSet(256))
 		mac = sharedMAC.String()
 	}
 	client.run("ip neigh replace 10.9.0.100 lladdr " + mac + " dev eth1 nud permanent")
@@ -49,7 +50,7 @@ func newServedHTTP(b *testing.B, filtered bool) *servedHTTP {
 			b.Error(err)
 		}
 	})
-	s := &servedHTTP{client: client}
+	s := &httpDirector{client: client}
 	client.do(func() (err error) {
 		s.conn, err = net.Dial("tcp4", fmt.Sprintf("%v:%d", vip, port))
 		return err
@@ -58,8 +59,8 @@ func newServedHTTP(b *testing.B, filtered bool) *servedHTTP {
 	return s
 }
 
-// get asks for the page once.
-func get(c net.Conn, r *bufio.Reader) error {
+// getPage requests the page once.
+func getPage(c net.Conn, r *bufio.Reader) error {
 	if _, err := io.WriteString(c, "GET / HTTP/1.1\r\nHost: lab\r\n\r\n"); err != nil {
 		return err
 	}
@@ -71,20 +72,20 @@ func get(c net.Conn, r *bufio.Reader) error {
 	return errors.Join(err, resp.Body.Close())
 }
 
-// kept asks n times on one connection.
-func (s *servedHTTP) kept(n int) error {
+// getKeepAlive makes n requests on one connection.
+func (s *httpDirector) getKeepAlive(n int) error {
 	r := bufio.NewReader(s.conn)
 	for range n {
-		if err := get(s.conn, r); err != nil {
+		if err := getPage(s.conn, r); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// fresh asks n times, each on a connection of its own, which the server is left
-// to close last, so that no port waits.
-func (s *servedHTTP) fresh(n int) error {
+// getWithNewConns makes n requests, each on a new connection. The client ends each connection
+// with a reset, so that no port stays in TIME_WAIT.
+func (s *httpDirector) getWithNewConns(n int) error {
 	return s.client.try(func() error {
 		for range n {
 			c, err := net.Dial("tcp4", fmt.Sprintf("%v:%d", vip, port))
@@ -92,7 +93,7 @@ func (s *servedHTTP) fresh(n int) error {
 				return err
 			}
 			c.(*net.TCPConn).SetLinger(0)
-			if err := errors.Join(get(c, bufio.NewReader(c)), c.Close()); err != nil {
+			if err := errors.Join(getPage(c, bufio.NewReader(c)), c.Close()); err != nil {
 				return err
 			}
 		}
@@ -100,24 +101,24 @@ func (s *servedHTTP) fresh(n int) error {
 	})
 }
 
-// BenchmarkRequests measures what HTTP costs with a director's filter and
-// without one: requests of 4 KiB answers, on one connection and each on its
-// own. us is the CPU of client and server together for a request, since the
-// machine has other things to do; admitted/none is the ratio.
+// BenchmarkRequests measures the cost of HTTP requests for a 4 KiB page, with and without a
+// director's filter, on one connection and on new connections. The unit us is the CPU time of
+// client and server together for one request, since wall time depends on the machine's other
+// load. admitted/none is the ratio.
 func BenchmarkRequests(b *testing.B) {
-	none, admitted := newServedHTTP(b, false), newServedHTTP(b, true)
+	none, admitted := newHTTPDirector(b, false), newHTTPDirector(b, true)
 	for _, c := range []struct {
 		name string
-		ask  func(s *servedHTTP, n int) error
+		ask  func(s *httpDirector, n int) error
 		n    int
 	}{
-		{"kept", (*servedHTTP).kept, 200},
-		{"fresh", (*servedHTTP).fresh, 50},
+		{"kept", (*httpDirector).getKeepAlive, 200},
+		{"fresh", (*httpDirector).getWithNewConns, 50},
 	} {
 		b.Run(c.name, func(b *testing.B) {
 			var cost, took [2][]float64
 			for b.Loop() {
-				for i, s := range []*servedHTTP{none, admitted} {
+				for i, s := range []*httpDirector{none, admitted} {
 					start, began := cpuTime(b, unix.CLOCK_PROCESS_CPUTIME_ID), time.Now()
 					if err := c.ask(s, c.n); err != nil {
 						b.Fatal(err)

@@ -1,5 +1,5 @@
 // Package queue enforces a director's share in user space. It is for kernels whose
-// nftables can hold a lease but cannot judge a packet, as they lack nft_hash or
+// nftables can hold a lease but cannot find a bucket, as they lack nft_hash or
 // verdict maps.
 //
 // The table of partition/nft still checks the lease. It passes frames for the shared
@@ -14,7 +14,7 @@
 //
 //   - Acceptance ends with the lease, even if this process stalls. The kernel checks
 //     the lease before it queues a packet, and again after the verdict.
-//   - After Apply has returned, no packet is accepted by an older share. Readers lock
+//   - After Apply has returned, no packet is accepted by the old buckets. Readers lock
 //     the share from a decision until its verdict has taken effect, and Apply waits
 //     for them. So no old verdict can pass under a renewed lease.
 //   - Without a reader nothing is accepted: the rule has no bypass, and the queues do
@@ -22,7 +22,7 @@
 //   - The kernel empties all queues when any netfilter hook of the namespace is
 //     removed, as by a firewall's reload (nfqnl_nf_hook_drop in
 //     net/netfilter/nfnetlink_queue.c). Our packets among them are counted (flushed).
-//   - Each accepted packet gets its own verdict. Only drops name a range.
+//   - Each accepted packet gets its own verdict. Only drops are sent as a batch verdict.
 //   - A packet costs no allocation.
 //
 // A packet costs a copy and part of a system call, some microseconds. That is why

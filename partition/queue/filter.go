@@ -114,6 +114,14 @@ func (f *Filter) Arm(n uint64) error { return f.table.Arm(n) }
 // Confirm is [nft.Filter.Confirm].
 func (f *Filter) Confirm(n uint64) error { return f.table.Confirm(n) }
 
+// ArmShort is [nft.Filter.ArmShort].
+func (f *Filter) ArmShort(n uint64, lease time.Duration) error { return f.table.ArmShort(n, lease) }
+
+// ConfirmShort is [nft.Filter.ConfirmShort].
+func (f *Filter) ConfirmShort(n uint64, lease time.Duration) error {
+	return f.table.ConfirmShort(n, lease)
+}
+
 // Apply sets the buckets to accept while the lease is live. After it returns, no packet is
 // accepted because of the old buckets. It waits for pending verdicts, but not for other
 // programs' transactions. It fails with nft.ErrGone, or with nft.ErrUnknown if the table is
@@ -168,6 +176,35 @@ func (f *Filter) Replan(p partition.Plan) error {
 		f.share.replan(divider)
 	}
 	return err
+}
+
+// Prepare is like nft.Filter.Prepare. It needs no transaction, since the table knows
+// nothing of services.
+func (f *Filter) Prepare(from, to partition.Plan) error {
+	s := f.share
+	s.mu.RLock()
+	last, stage := s.change, s.stage
+	s.mu.RUnlock()
+	// This is too slow to do under the lock, for which packets wait.
+	next, err := last.Next(stage, from, to)
+	if err != nil {
+		return fmt.Errorf("queue: %w", err)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.change != last || s.stage != stage {
+		return fmt.Errorf("queue: the stage %q began while a change was prepared", s.stage)
+	}
+	s.change, s.stage = next, partition.Prepared
+	return nil
+}
+
+// Enter is like nft.Filter.Enter. It waits for pending verdicts, as Apply does.
+func (f *Filter) Enter(stage partition.Stage) error {
+	f.share.mu.Lock()
+	defer f.share.mu.Unlock()
+	f.share.stage = stage
+	return nil
 }
 
 // Close removes the table, and releases the queues. It may be called twice, but not

@@ -62,25 +62,25 @@ func testConfig(lease time.Duration) nft.Config {
 	}
 }
 
-// A world is a director's filter, and its one client.
-type world struct {
+// A testDirector is a running Filter, with sockets for one client and one service.
+type testDirector struct {
 	*Filter
 	wire, socket int
 	ifindex      int
 	stop         func() error
 }
 
-func newWorld(cfg nft.Config, judges func(*shareDecider) decider) (_ *world, err error) {
+func newTestDirector(cfg nft.Config, wrap func(*shareDecider) decider) (_ *testDirector, err error) {
 	if err := nft.ProbeQueues(); err != nil {
 		return nil, err
 	}
-	w := &world{}
+	w := &testDirector{}
 	if w.Filter, err = Open(cfg); err != nil {
 		return nil, err
 	}
 	for _, r := range w.readers {
-		if v, is := r.decider.(*shareDecider); is && judges != nil {
-			r.decider = judges(v)
+		if v, is := r.decider.(*shareDecider); is && wrap != nil {
+			r.decider = wrap(v)
 		}
 	}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -95,7 +95,7 @@ func newWorld(cfg nft.Config, judges func(*shareDecider) decider) (_ *world, err
 }
 
 // openSockets opens the client's socket and the service's.
-func (w *world) openSockets() error {
+func (w *testDirector) openSockets() error {
 	ifi, err := net.InterfaceByName("eth1")
 	if err != nil {
 		return err
@@ -112,11 +112,11 @@ func (w *world) openSockets() error {
 		unix.Bind(w.socket, &unix.SockaddrInet4{Port: 4242, Addr: vip.As4()}))
 }
 
-// inWorld runs fn with a filter in a namespace of its own.
-func inWorld(t *testing.T, cfg nft.Config, judges func(*shareDecider) decider, fn func(w *world) error) {
+// withDirector runs fn with a testDirector in a new namespace.
+func withDirector(t *testing.T, cfg nft.Config, wrap func(*shareDecider) decider, fn func(w *testDirector) error) {
 	t.Helper()
 	inNamespace(t, func() error {
-		w, err := newWorld(cfg, judges)
+		w, err := newTestDirector(cfg, wrap)
 		if err != nil {
 			return err
 		}
@@ -124,19 +124,19 @@ func inWorld(t *testing.T, cfg nft.Config, judges func(*shareDecider) decider, f
 	})
 }
 
-// serve makes all buckets this director's, for a lease from now.
-func (w *world) serve() error {
+// openAllBuckets gives the director all buckets and a fresh lease.
+func (w *testDirector) openAllBuckets() error {
 	all := partition.FullSet(256)
 	return errors.Join(w.Apply(nft.Desired{Open: all, Rest: all}), w.Arm(1), w.Confirm(1))
 }
 
 // send sends a datagram to the VIP.
-func (w *world) send() error {
-	return unix.Sendto(w.wire, datagram(40001), 0, &unix.SockaddrLinklayer{Ifindex: w.ifindex})
+func (w *testDirector) send() error {
+	return unix.Sendto(w.wire, udpFrame(40001), 0, &unix.SockaddrLinklayer{Ifindex: w.ifindex})
 }
 
-// got returns how many datagrams have come.
-func (w *world) got() (n int) {
+// countReceived reads and counts the datagrams that have reached the service.
+func (w *testDirector) countReceived() (n int) {
 	var buf [2048]byte
 	for {
 		if _, err := unix.Read(w.socket, buf[:]); err != nil {
@@ -146,8 +146,8 @@ func (w *world) got() (n int) {
 	}
 }
 
-// datagram returns a frame with one of 4 bytes to the VIP.
-func datagram(from uint16) []byte {
+// udpFrame returns a frame with a 4-byte datagram from the given port to the VIP.
+func udpFrame(from uint16) []byte {
 	b := append(append([]byte{}, sharedMAC...), 2, 0, 0, 0, 0, 9, 8, 0)
 	h := []byte{0x45, 0, 0, 32, 0, 1, 0, 0, 64, partition.UDP, 0, 0, 192, 0, 2, 7, 10, 9, 0, 100}
 	sum := uint32(0)
@@ -160,7 +160,7 @@ func datagram(from uint16) []byte {
 	return append(b, 4242>>8, 4242&255, 0, 12, 0, 0, 1, 2, 3, 4)
 }
 
-func (w *world) until(what string, f func(s nft.Stats) bool) error {
+func (w *testDirector) awaitStats(what string, f func(s nft.Stats) bool) error {
 	for end := time.Now().Add(10 * time.Second); ; time.Sleep(time.Millisecond) {
 		s, err := w.Stats()
 		if err != nil || f(s) {
@@ -172,37 +172,38 @@ func (w *world) until(what string, f func(s nft.Stats) bool) error {
 	}
 }
 
-// A process that is stopped while packets wait for its verdict accepts nothing
-// when it goes on after its lease, whatever it says of them.
-func TestLateVerdicts(t *testing.T) {
-	inWorld(t, testConfig(600*time.Millisecond), nil, func(w *world) error {
-		err := errors.Join(w.serve(), w.send(),
-			w.until("accepted in time", func(s nft.Stats) bool { return s.Accepted == 1 }))
+// A process stalls while packets wait for its verdicts, and continues after its lease has
+// ended. The kernel must drop the packets that it then accepts.
+func TestVerdictAfterLeaseEndAcceptsNothing(t *testing.T) {
+	withDirector(t, testConfig(600*time.Millisecond), nil, func(w *testDirector) error {
+		err := errors.Join(w.openAllBuckets(), w.send(),
+			w.awaitStats("accepted in time", func(s nft.Stats) bool { return s.Accepted == 1 }))
 		if err != nil {
 			return err
 		}
-		w.share.mu.Lock() // as if stopped: no reader decides
+		// While the share is locked no reader decides, as in a stalled process.
+		w.share.mu.Lock()
 		err = errors.Join(w.Arm(2), w.Confirm(2))
 		for range 100 {
 			err = errors.Join(err, w.send())
 		}
-		if err := errors.Join(err, untilLapsed(w)); err != nil {
+		if err := errors.Join(err, awaitLeaseEnd(w)); err != nil {
 			w.share.mu.Unlock()
 			return err
 		}
 		w.share.mu.Unlock()
-		if err := w.until("dropped as late", func(s nft.Stats) bool { return s.Lapsed == 100 }); err != nil {
+		if err := w.awaitStats("dropped as late", func(s nft.Stats) bool { return s.Lapsed == 100 }); err != nil {
 			return err
 		}
-		if s, err := w.Stats(); err != nil || s.Accepted != 1 || s.Waiting != 0 || w.got() != 1 {
+		if s, err := w.Stats(); err != nil || s.Accepted != 1 || s.Waiting != 0 || w.countReceived() != 1 {
 			t.Errorf("%+v, %v", s, err)
 		}
 		return nil
 	})
 }
 
-// untilLapsed waits for the lease's end. The share may be locked.
-func untilLapsed(w *world) error {
+// awaitLeaseEnd waits until the lease has expired. It works while the share is locked.
+func awaitLeaseEnd(w *testDirector) error {
 	for end := time.Now().Add(10 * time.Second); time.Now().Before(end); time.Sleep(time.Millisecond) {
 		if s, err := w.table.Stats(); err != nil || s.LeaseLeft == 0 {
 			return err
@@ -211,25 +212,25 @@ func untilLapsed(w *world) error {
 	return errors.New("the lease never lapsed")
 }
 
-// A slow judge takes its time between a decision and the verdict.
-type slow struct {
+// A slowDecider pauses between a decision and its verdict.
+type slowDecider struct {
 	shareDecider
 	decided chan struct{}
 }
 
-func (s *slow) accept(q *queued) bool {
+func (s *slowDecider) accept(q *queuedPacket) bool {
 	ok := s.shareDecider.accept(q)
 	s.decided <- struct{}{}
 	time.Sleep(100 * time.Millisecond)
 	return ok
 }
 
-// When Apply returns, what was decided by the share before it has come, and
-// nothing more of that comes.
-func TestApplyIsFinal(t *testing.T) {
+// When Apply returns, all packets that the old buckets accepted have been delivered, and no
+// more follow.
+func TestNoOldVerdictTakesEffectAfterApply(t *testing.T) {
 	inNamespace(t, func() error {
 		decided := make(chan struct{})
-		w, err := newWorld(testConfig(time.Minute), func(v *shareDecider) decider { return &slow{*v, decided} })
+		w, err := newTestDirector(testConfig(time.Minute), func(v *shareDecider) decider { return &slowDecider{*v, decided} })
 		if err != nil {
 			return err
 		}
@@ -250,13 +251,13 @@ func TestApplyIsFinal(t *testing.T) {
 			if err := w.Apply(nft.Desired{}); err != nil {
 				return err
 			}
-			if n := w.got(); n != 1 {
+			if n := w.countReceived(); n != 1 {
 				t.Errorf("%d datagrams had come when Apply returned, want 1", n)
 			}
-			if err := w.until("judged", func(s nft.Stats) bool { return s.Waiting == 0 }); err != nil {
+			if err := w.awaitStats("decided", func(s nft.Stats) bool { return s.Waiting == 0 }); err != nil {
 				return err
 			}
-			if n := w.got(); n != 0 {
+			if n := w.countReceived(); n != 0 {
 				t.Errorf("%d datagrams accepted after Apply", n)
 			}
 		}
@@ -264,11 +265,10 @@ func TestApplyIsFinal(t *testing.T) {
 	})
 }
 
-// What is more than a queue holds is dropped and counted, and nothing of it is
-// accepted.
-func TestOverrun(t *testing.T) {
-	inWorld(t, testConfig(time.Minute), nil, func(w *world) error {
-		if err := w.serve(); err != nil {
+// Packets beyond a queue's capacity are dropped and counted.
+func TestQueueOverflowIsDroppedAndCounted(t *testing.T) {
+	withDirector(t, testConfig(time.Minute), nil, func(w *testDirector) error {
+		if err := w.openAllBuckets(); err != nil {
 			return err
 		}
 		const sent = 2 * maxQueueLen * 3
@@ -278,7 +278,7 @@ func TestOverrun(t *testing.T) {
 			err = errors.Join(err, w.send())
 		}
 		w.share.mu.Unlock()
-		if err := errors.Join(err, w.until("judged", func(s nft.Stats) bool { return s.Waiting == 0 && s.Accepted+s.Overruns == sent })); err != nil {
+		if err := errors.Join(err, w.awaitStats("decided", func(s nft.Stats) bool { return s.Waiting == 0 && s.Accepted+s.Overruns == sent })); err != nil {
 			return err
 		}
 		s, err := w.Stats()
@@ -291,10 +291,10 @@ func TestOverrun(t *testing.T) {
 
 // Another program removes a hook while packets wait. Each is either delivered or counted
 // as flushed, and later ones are delivered.
-func TestForeignHookIsRemoved(t *testing.T) {
-	inWorld(t, testConfig(10*time.Minute), nil, func(w *world) error {
+func TestPacketsFlushedByHookRemovalAreCounted(t *testing.T) {
+	withDirector(t, testConfig(10*time.Minute), nil, func(w *testDirector) error {
 		const sent = 10
-		err := errors.Join(w.serve(), exec.Command("nft", "add table inet other; add chain inet other in { type filter hook input priority 5; }").Run())
+		err := errors.Join(w.openAllBuckets(), exec.Command("nft", "add table inet other; add chain inet other in { type filter hook input priority 5; }").Run())
 		w.share.mu.Lock()
 		for range sent {
 			err = errors.Join(err, w.send())
@@ -302,7 +302,7 @@ func TestForeignHookIsRemoved(t *testing.T) {
 		err = errors.Join(err, exec.Command("nft", "delete table inet other").Run())
 		w.share.mu.Unlock()
 		var last nft.Stats
-		err = errors.Join(err, w.send(), w.until("all counted", func(s nft.Stats) bool {
+		err = errors.Join(err, w.send(), w.awaitStats("all counted", func(s nft.Stats) bool {
 			last = s
 			return s.Accepted > 0 && s.Accepted+s.Flushed == sent+1
 		}))
@@ -311,20 +311,21 @@ func TestForeignHookIsRemoved(t *testing.T) {
 	})
 }
 
-// Nobody listens, nothing is accepted; a queue that is taken is named.
-func TestClosed(t *testing.T) {
+// Without a reader nothing is accepted. A queue cannot be bound twice.
+func TestNothingIsAcceptedWithoutReader(t *testing.T) {
 	inNamespace(t, func() error {
-		w, err := newWorld(testConfig(time.Minute), nil)
+		w, err := newTestDirector(testConfig(time.Minute), nil)
 		if err != nil {
 			return err
 		}
-		if err := w.serve(); err != nil {
+		if err := w.openAllBuckets(); err != nil {
 			return err
 		}
 		if _, err := newReader(w.queues.First, &shareDecider{share: w.share}, &w.share.stats); !errors.Is(err, unix.EPERM) {
 			t.Errorf("a queue taken twice: %v", err)
 		}
-		for _, r := range w.readers { // as the kernel does when the process is killed
+		// Close the readers as the kernel does when the process is killed.
+		for _, r := range w.readers {
 			if err := r.file.SetReadDeadline(time.Unix(1, 0)); err != nil {
 				return err
 			}
@@ -338,10 +339,11 @@ func TestClosed(t *testing.T) {
 				return err
 			}
 		}
-		if s, err := w.Stats(); err != nil || s.Accepted != 0 || s.LeaseLeft == 0 || w.got() != 0 {
+		if s, err := w.Stats(); err != nil || s.Accepted != 0 || s.LeaseLeft == 0 || w.countReceived() != 0 {
 			t.Errorf("%+v, %v", s, err)
 		}
-		w.stop() // its readers have failed
+		// The error of stop is expected, since the readers were closed.
+		w.stop()
 		return nil
 	})
 }

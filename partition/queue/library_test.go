@@ -14,9 +14,9 @@ import (
 	"saru/partition/nft"
 )
 
-// BenchmarkReaders compares our reader with one that uses go-nfqueue, behind the same
-// table and with the same judge. An operation is one accepted datagram, from the
-// client's system call to the service's.
+// BenchmarkReaders compares our reader with one that uses go-nfqueue, with the same table and
+// the same decider. An operation is one accepted datagram, from the client's system call to
+// the service's.
 func BenchmarkReaders(b *testing.B) {
 	for _, burst := range []int{1, batchSize} {
 		for _, reader := range []struct {
@@ -36,7 +36,7 @@ func BenchmarkReaders(b *testing.B) {
 					ctx, stop := context.WithCancel(b.Context())
 					wait, err := reader.run(ctx, f)
 					if err == nil {
-						err = measureBursts(b, &world{Filter: f}, burst)
+						err = measureBursts(b, &testDirector{Filter: f}, burst)
 					}
 					stop()
 					return errors.Join(err, wait())
@@ -47,20 +47,20 @@ func BenchmarkReaders(b *testing.B) {
 }
 
 // measureBursts sends b.N datagrams, and waits for each burst to arrive.
-func measureBursts(b *testing.B, w *world, burst int) error {
+func measureBursts(b *testing.B, w *testDirector, burstSize int) error {
 	if err := w.openSockets(); err != nil {
 		return err
 	}
 	defer unix.Close(w.wire)
 	defer unix.Close(w.socket)
-	err := errors.Join(w.serve(), unix.SetNonblock(w.socket, false),
+	err := errors.Join(w.openAllBuckets(), unix.SetNonblock(w.socket, false),
 		unix.SetsockoptTimeval(w.socket, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Sec: 10}))
-	frame, to, buf := datagram(40001), &unix.SockaddrLinklayer{Ifindex: w.ifindex}, make([]byte, 16)
+	frame, to, buf := udpFrame(40001), &unix.SockaddrLinklayer{Ifindex: w.ifindex}, make([]byte, 16)
 	b.ReportAllocs()
 	b.ResetTimer()
 	defer b.StopTimer()
-	for left := b.N; left > 0 && err == nil; left -= burst {
-		n := min(left, burst)
+	for left := b.N; left > 0 && err == nil; left -= burstSize {
+		n := min(left, burstSize)
 		for i := 0; i < n && err == nil; i++ {
 			err = unix.Sendto(w.wire, frame, 0, to)
 		}
@@ -103,11 +103,11 @@ func runLibraryReaders(ctx context.Context, f *Filter) (wait func() error, err e
 			return wait, err
 		}
 		conns = append(conns, c)
-		var q queued
-		judgePacket := func(a nfqueue.Attribute) int {
-			q = queued{id: *a.PacketID, head: *a.Payload, whole: len(*a.Payload)}
+		var q queuedPacket
+		decidePacket := func(a nfqueue.Attribute) int {
+			q = queuedPacket{id: *a.PacketID, head: *a.Payload, totalLen: len(*a.Payload)}
 			if a.CapLen != nil {
-				q.whole = int(*a.CapLen)
+				q.totalLen = int(*a.CapLen)
 			}
 			r.decider.lock(time.Now())
 			defer r.decider.unlock()
@@ -121,7 +121,7 @@ func runLibraryReaders(ctx context.Context, f *Filter) (wait func() error, err e
 			return 0
 		}
 		err = errors.Join(c.Con.SetReadBuffer(socketBufferSize), c.SetOption(netlink.NoENOBUFS, true),
-			c.RegisterWithErrorFunc(ctx, judgePacket, func(error) int { return 1 }))
+			c.RegisterWithErrorFunc(ctx, decidePacket, func(error) int { return 1 }))
 		if err != nil {
 			return wait, err
 		}

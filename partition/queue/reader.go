@@ -34,7 +34,7 @@ const (
 // batch's verdicts have taken effect.
 type decider interface {
 	lock(now time.Time)
-	accept(q *queued) bool
+	accept(q *queuedPacket) bool
 	unlock()
 }
 
@@ -104,9 +104,9 @@ func newReader(queue uint16, d decider, s *stats) (_ *reader, err error) {
 	if err != nil {
 		return nil, bindError(queue, err)
 	}
-	m, _, err := parse(r.buffers[0][:n])
-	if err == nil && (!m.answer || m.sequence != bindSequence) {
-		err = errMessage
+	m, _, err := parseMessage(r.buffers[0][:n])
+	if err == nil && (!m.isAck || m.sequence != bindSequence) {
+		err = errInvalidMessage
 	}
 	if err = errors.Join(err, m.err); err != nil {
 		return nil, bindError(queue, err)
@@ -164,24 +164,24 @@ func (r *reader) sendVerdicts() error {
 	dropped, last := false, uint32(0)
 	flushDrops := func() {
 		if dropped {
-			r.verdicts = appendVerdict(r.verdicts, msgVerdictMany, r.queue, verdictDrop, last)
+			r.verdicts = appendVerdict(r.verdicts, msgVerdictBatch, r.queue, verdictDrop, last)
 			dropped = false
 		}
 	}
 	for i := range r.received {
 		for b := r.buffers[i][:min(int(r.headers[i].length), len(r.buffers[i]))]; len(b) > 0; {
-			m, rest, err := parse(b)
+			m, rest, err := parseMessage(b)
 			if err != nil {
 				return fmt.Errorf("%w: % .40x", err, b)
 			}
 			b = rest
 			switch {
-			case m.answer && m.sequence == listenSequence && m.err != nil:
+			case m.isAck && m.sequence == listenSequence && m.err != nil:
 				return bindError(r.queue, m.err)
-			case m.verdict && m.err != nil:
+			case m.acksVerdict && m.err != nil:
 				r.stats.flushed.Add(1) // only accepted packets get a verdict of their own
-			case m.answer:
-			case r.decider.accept(&m.queued):
+			case m.isAck:
+			case r.decider.accept(&m.queuedPacket):
 				flushDrops()
 				r.verdicts = appendVerdict(r.verdicts, msgVerdict, r.queue, verdictAccept, m.id)
 			default:

@@ -83,8 +83,8 @@ func (v *shareDecider) verdict(p *partition.Packet) partition.Verdict {
 
 // accept reports whether to accept a packet. It matches the maps and the chain moving of
 // partition/nft.
-func (v *shareDecider) accept(q *queued) bool {
-	p, err := partition.ParseHead(q.head, q.whole)
+func (v *shareDecider) accept(q *queuedPacket) bool {
+	p, err := partition.ParseHead(q.head, q.totalLen)
 	if err != nil {
 		v.stats.malformed.Add(1)
 		return false
@@ -130,8 +130,8 @@ func (v *shareDecider) acceptByHolding(p *partition.Packet, d partition.Verdict)
 // this host's TCP resets, and the SCTP packets that IPVS did not take.
 type backstopDecider struct{ shareDecider }
 
-func (b *backstopDecider) accept(q *queued) bool {
-	p, err := partition.ParseHead(q.head, q.whole)
+func (b *backstopDecider) accept(q *queuedPacket) bool {
+	p, err := partition.ParseHead(q.head, q.totalLen)
 	if err != nil {
 		// A shareDecider has already accepted this packet.
 		return true

@@ -10,9 +10,9 @@ import (
 	"saru/internal/nl"
 )
 
-// The messages of nfnetlink_queue (linux/netfilter/nfnetlink.h and nfnetlink_queue.h).
-// Offsets are in bytes. The netlink header is in host order, the rest in network
-// order:
+// These constants describe the messages of nfnetlink_queue (linux/netfilter/nfnetlink.h and
+// nfnetlink_queue.h). Each field below has its offset before it and its size in bytes after
+// it. The netlink header is in host order, and the rest is in network order:
 //
 //	 0 length 4    4 type 2: subsystem 3, message    6 flags 2
 //	 8 sequence 4 12 port 4
@@ -22,101 +22,110 @@ const (
 	// nfgenmsgLen is the size of the header that follows the netlink header.
 	nfgenmsgLen = 4
 
-	subsystem      = unix.NFNL_SUBSYS_QUEUE << 8
-	msgPacket      = subsystem
-	msgVerdict     = subsystem | 1
-	msgConfig      = subsystem | 2
-	msgVerdictMany = subsystem | 3 // all up to a number
+	queueSubsystem = unix.NFNL_SUBSYS_QUEUE << 8
+	msgPacket      = queueSubsystem
+	msgVerdict     = queueSubsystem | 1
+	msgConfig      = queueSubsystem | 2
+	// msgVerdictBatch applies to all packets up to an ID.
+	msgVerdictBatch = queueSubsystem | 3
 
-	// Of a packet, and of a verdict.
-	attrPacketHeader = 1  // number 4, ethertype 2, hook 1
-	attrVerdict      = 2  // verdict 4, number 4
-	attrPayload      = 10 // from the IP header on
-	attrWholeLength  = 13 // 4, if the payload was cut
+	// These are the attributes of a packet and of a verdict. The comments give their fields'
+	// sizes in bytes.
+	attrPacketHeader = 1  // packet ID 4, ethertype 2, hook 1
+	attrVerdict      = 2  // verdict 4, packet ID 4
+	attrPayload      = 10 // the packet, from its IP header on
+	attrWholeLength  = 13 // length 4; present only if the payload was cut
 
-	// Of a configuration.
+	// These are the attributes of a configuration request, and their values.
 	attrCommand  = 1 // command 1, padding 1, family 2
-	attrParams   = 2 // how much to copy 4, mode 1
+	attrParams   = 2 // copy length 4, mode 1
 	attrMaxLen   = 3 // packets 4
 	attrMask     = 4 // flags 4
 	attrFlags    = 5 // flags 4
 	commandBind  = 1
 	copyPacket   = 2
 	flagFailOpen = 1
-	flagGSO      = 4 // do not segment GSO packets
+	// flagGSO keeps the kernel from segmenting GSO packets.
+	flagGSO = 4
 
 	verdictDrop   = 0
 	verdictAccept = 1
 )
 
-// A queued packet.
-type queued struct {
-	id    uint32
-	head  []byte // from the IP header on, as much as was copied
-	whole int    // its length
+// A queuedPacket is a packet that waits for a verdict.
+type queuedPacket struct {
+	id uint32
+	// head is the copied part of the packet, from the IP header on.
+	head []byte
+	// totalLen is the length of the whole packet.
+	totalLen int
 }
 
 // A message is a queued packet, or the kernel's answer to a request.
 type message struct {
-	queued
-	answer   bool   // it answers a request
-	sequence uint32 // of that request
-	verdict  bool   // that request was a verdict on one packet
-	err      error  // its result
+	queuedPacket
+	// isAck is set if the message answers a request. The remaining fields are then valid.
+	isAck bool
+	// sequence is the request's sequence number.
+	sequence uint32
+	// acksVerdict is set if the request was a verdict on one packet.
+	acksVerdict bool
+	// err is the request's result.
+	err error
 }
 
-var errMessage = errors.New("queue: not a message of nfnetlink_queue")
+var errInvalidMessage = errors.New("queue: not a message of nfnetlink_queue")
 
-// parse reads the first message of b and returns the rest of b. It does not
+// parseMessage reads the first message of b and returns the rest of b. It does not
 // allocate for packets.
-func parse(b []byte) (m message, rest []byte, err error) {
+func parseMessage(b []byte) (m message, rest []byte, err error) {
 	h, body, rest, ok := nl.CutMessage(b)
 	if !ok || len(body) < nfgenmsgLen {
-		return m, nil, errMessage
+		return m, nil, errInvalidMessage
 	}
 	switch h.Type {
 	case msgPacket:
-		m.queued, err = parseQueued(body[nfgenmsgLen:])
+		m.queuedPacket, err = parseQueued(body[nfgenmsgLen:])
 		return m, rest, err
 	case unix.NLMSG_ERROR:
-		m.answer, m.sequence = true, h.Seq
+		m.isAck, m.sequence = true, h.Seq
 		if errno := -int32(binary.NativeEndian.Uint32(body)); errno != 0 {
 			m.err = unix.Errno(errno)
 		}
 		// struct nlmsgerr repeats the header of our message after the errno. Its type is at 8.
-		m.verdict = len(body) >= 10 && binary.NativeEndian.Uint16(body[8:]) == msgVerdict
+		m.acksVerdict = len(body) >= 10 && binary.NativeEndian.Uint16(body[8:]) == msgVerdict
 		return m, rest, nil
 	}
-	return m, nil, errMessage
+	return m, nil, errInvalidMessage
 }
 
-func parseQueued(b []byte) (q queued, err error) {
-	numbered := false
+func parseQueued(b []byte) (q queuedPacket, err error) {
+	hasID := false
 	for len(b) >= unix.NLA_HDRLEN {
 		typ, v, rest, ok := nl.CutAttr(b)
 		if !ok {
-			return q, errMessage
+			return q, errInvalidMessage
 		}
 		switch typ {
 		case attrPacketHeader:
 			if len(v) < 7 {
-				return q, errMessage
+				return q, errInvalidMessage
 			}
-			q.id, numbered = binary.BigEndian.Uint32(v), true
+			q.id, hasID = binary.BigEndian.Uint32(v), true
 		case attrPayload:
 			q.head = v
 		case attrWholeLength:
 			if len(v) < 4 {
-				return q, errMessage
+				return q, errInvalidMessage
 			}
-			q.whole = int(binary.BigEndian.Uint32(v))
+			q.totalLen = int(binary.BigEndian.Uint32(v))
 		}
 		b = rest
 	}
-	if !numbered {
-		return q, errMessage
+	if !hasID {
+		return q, errInvalidMessage
 	}
-	q.whole = max(q.whole, len(q.head))
+	q.totalLen = max(q.totalLen, len(q.head))
 	return q, nil
 }
 
@@ -127,8 +136,8 @@ func beginRequest(b []byte, msg, flags uint16, sequence uint32, queue uint16) (_
 	return append(b, unix.AF_UNSPEC, 0, byte(queue>>8), byte(queue)), start
 }
 
-// appendVerdict appends a verdict for one packet, or, with msgVerdictMany, for
-// all up to it.
+// appendVerdict appends a verdict for the packet id. With msgVerdictBatch it applies to all
+// packets up to id.
 func appendVerdict(b []byte, msg, queue uint16, verdict, id uint32) []byte {
 	b, start := beginRequest(b, msg, 0, 0, queue)
 	return nl.EndMessage(nl.AppendBigEndian32(b, attrVerdict, verdict, id), start)
@@ -145,9 +154,9 @@ func appendBind(b []byte, sequence uint32, queue uint16, maxLen uint32) []byte {
 }
 
 // appendListen appends the request that sets the copy mode, and so starts delivery.
-func appendListen(b []byte, sequence uint32, queue uint16, copied uint32) []byte {
+func appendListen(b []byte, sequence uint32, queue uint16, copyRange uint32) []byte {
 	b, start := beginRequest(b, msgConfig, unix.NLM_F_ACK, sequence, queue)
-	return nl.EndMessage(nl.AppendAttr(b, attrParams, append(binary.BigEndian.AppendUint32(nil, copied), copyPacket)...), start)
+	return nl.EndMessage(nl.AppendAttr(b, attrParams, append(binary.BigEndian.AppendUint32(nil, copyRange), copyPacket)...), start)
 }
 
 // bindError explains why a queue could not be bound. The kernel returns EPERM both for

@@ -14,8 +14,8 @@ import (
 	"saru/test/testnet"
 )
 
-// monitor returns another tool's program. Its verdict, TC_ACT_OK, skips all later ones.
-func (h host) monitor() *ebpf.Program {
+// newMonitorProgram returns another tool's program. Its verdict, TC_ACT_OK, skips all later ones.
+func (h host) newMonitorProgram() *ebpf.Program {
 	p, err := ebpf.NewProgram(&ebpf.ProgramSpec{Type: ebpf.SchedCLS, Instructions: asm.Instructions{asm.Mov.Imm(asm.R0, 0), asm.Return()}})
 	must(h.T, err)
 	h.Cleanup(func() { p.Close() })
@@ -34,12 +34,12 @@ func (h host) addMonitor(priority uint16) {
 	routing, device := h.lan0()
 	must(h.T, routing.FilterAdd(&netlink.BpfFilter{
 		FilterAttrs: netlink.FilterAttrs{LinkIndex: device.Attrs().Index, Parent: netlink.HANDLE_MIN_INGRESS, Protocol: unix.ETH_P_ALL, Priority: priority},
-		Fd:          h.monitor().FD(), Name: "monitor", DirectAction: true,
+		Fd:          h.newMonitorProgram().FD(), Name: "monitor", DirectAction: true,
 	}))
 }
 
-// Another tool's filter stays, also one that has the priority of ours.
-func TestOthersFiltersStay(t *testing.T) {
+// Another tool's filter stays attached, even if it has the same priority as ours.
+func TestOtherToolsFiltersStayAttached(t *testing.T) {
 	for _, qdisc := range []string{"clsact", "ingress"} {
 		h := newHost(t)
 		h.sh("tc qdisc add dev lan0 " + qdisc)
@@ -49,7 +49,7 @@ func TestOthersFiltersStay(t *testing.T) {
 		routing, device := h.lan0()
 		for share := range 3 {
 			ours := earlyClsact.On(routing, device, share)
-			must(t, errors.Join(ours.Attach(h.monitor().FD()), ours.Attach(h.monitor().FD())))
+			must(t, errors.Join(ours.Attach(h.newMonitorProgram().FD()), ours.Attach(h.newMonitorProgram().FD())))
 			if both := h.sh(list); strings.Count(both, "saru-filter") != 1 || !strings.Contains(both, "monitor") {
 				t.Errorf("%s, share %d: attached:\n%s", qdisc, share, both)
 			}
@@ -62,7 +62,7 @@ func TestOthersFiltersStay(t *testing.T) {
 }
 
 // Another tool's program before ours is reported. Another share's is not.
-func TestPreceded(t *testing.T) {
+func TestPrecededReportsOnlyOtherToolsPrograms(t *testing.T) {
 	for _, o := range []Options{{}, {Late: true}} {
 		h := newHost(t)
 		first, err := h.open("lan0", 1, o)
@@ -82,7 +82,7 @@ func TestPreceded(t *testing.T) {
 			h.addMonitor(1)
 		} else {
 			var l link.Link
-			attach := link.TCXOptions{Program: h.monitor(), Interface: p.device.Attrs().Index, Attach: ebpf.AttachTCXIngress, Anchor: link.Head()}
+			attach := link.TCXOptions{Program: h.newMonitorProgram(), Interface: p.device.Attrs().Index, Attach: ebpf.AttachTCXIngress, Anchor: link.Head()}
 			h.do(func() (err error) { l, err = link.AttachTCX(attach); return err })
 			defer l.Close()
 		}

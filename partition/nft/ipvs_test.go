@@ -18,18 +18,18 @@ import (
 	"saru/test/need"
 )
 
-// The virtual addresses of the tests with IPVS, the ports that it serves there,
-// and the real server's addresses.
+// These are the virtual addresses and ports that IPVS serves in these tests, and the real
+// server's addresses.
 var (
 	served4, served6 = vip, vip6
 	servedPorts      = []uint16{80, 53, 21}
 	real4, real6     = netip.MustParseAddr("10.9.0.200"), netip.MustParseAddr("2001:db8::200")
 )
 
-// behind puts IPVS behind the filter, with a real server that is reached by
-// direct routing: a packet that it takes leaves as it came, and is noted then,
-// where the witness would not see it.
-func (d *director) behind() {
+// setUpIPVS adds IPVS services with a real server that is reached by direct routing. A packet
+// that IPVS takes skips the recorder's input chain, so it is recorded when it leaves,
+// unchanged, through the output hook.
+func (d *director) setUpIPVS() {
 	d.t.Helper()
 	if err := d.try(func() error { return exec.Command("ipvsadm", "-L").Run() }); err != nil {
 		d.t.Skip("no IPVS in this kernel, or no ipvsadm")
@@ -58,7 +58,7 @@ func (d *director) behind() {
 	d.do(func() error {
 		first := nftables.ChainPriority(0)
 		output := d.conn.AddChain(&nftables.Chain{
-			Name: "output", Table: d.noted, Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookOutput, Priority: &first,
+			Name: "output", Table: d.recorderTable, Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookOutput, Priority: &first,
 		})
 		for _, a := range []netip.Addr{served4, served6} {
 			offset := uint32(24)
@@ -71,17 +71,18 @@ func (d *director) behind() {
 				&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: offset, Len: uint32(len(b))},
 				&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: b},
 			}
-			d.conn.AddRule(&nftables.Rule{Table: d.noted, Chain: output, Exprs: d.note(a.Is4(), toVIP...)})
-			// And nothing leaves: the copies that a bridge makes share their bytes, and
-			// who cuts a datagram into fragments again writes into the others' (ip_do_fragment).
-			d.conn.AddRule(&nftables.Rule{Table: d.noted, Chain: output, Exprs: append(toVIP, &expr.Verdict{Kind: expr.VerdictDrop})})
+			d.conn.AddRule(&nftables.Rule{Table: d.recorderTable, Chain: output, Exprs: d.recordRule(a.Is4(), toVIP...)})
+			// Drop the packet. The copies that a bridge makes share their bytes, so a director
+			// that fragments a datagram again would overwrite the other directors' copies
+			// (ip_do_fragment).
+			d.conn.AddRule(&nftables.Rule{Table: d.recorderTable, Chain: output, Exprs: append(toVIP, &expr.Verdict{Kind: expr.VerdictDrop})})
 		}
 		return d.conn.Flush()
 	})
 }
 
-// scheduled returns how many packets IPVS has made or found a connection for.
-func (d *director) scheduled() (n int) {
+// countIPVSConns returns the number of entries in IPVS's connection table.
+func (d *director) countIPVSConns() (n int) {
 	d.t.Helper()
 	_, err := fmt.Sscanf(d.run("awk END{print(NR-1)} /proc/net/ip_vs_conn"), "%d", &n)
 	if err != nil {
@@ -103,9 +104,9 @@ func servedPlan() partition.Plan {
 	}
 }
 
-// What is admitted reaches IPVS, or the host where IPVS has no service for it,
-// at the one director that explain names, in both modes.
-func TestPacketsThroughIPVS(t *testing.T) {
+// In the modes flood and forward, an admitted packet reaches IPVS on exactly the director that
+// Explain names. If IPVS has no service for it, it reaches that director's host.
+func TestAdmittedPacketsReachOwnersIPVS(t *testing.T) {
 	need.IPVS(t, need.Cluster)
 	need.Long(t)
 	packets := 6000
@@ -113,17 +114,18 @@ func TestPacketsThroughIPVS(t *testing.T) {
 		packets = 1000
 	}
 	prepare := func(t *testing.T, w *network) {
-		w.behind = true // IPVS drops what ends before the ports
-		w.beat(1)
+		// IPVS drops packets that end before their ports.
+		w.hasIPVS = true
+		w.renewLeases(1)
 		for _, d := range w.directors {
-			d.route(append(partition.Hosts(served4, served6), partition.Hosts(vip)...), w.client.mac("eth0"))
-			d.witness()
-			d.behind()
+			d.addRoutes(append(partition.Hosts(served4, served6), partition.Hosts(vip)...), w.client.mac("eth0"))
+			d.addRecorder()
+			d.setUpIPVS()
 		}
 	}
 	mustSchedule := func(t *testing.T, w *network) {
 		for _, d := range w.directors {
-			n := d.scheduled()
+			n := d.countIPVSConns()
 			t.Logf("%s: %d connections in IPVS", d.name, n)
 			if n < packets/20/len(w.directors) {
 				t.Errorf("%s: IPVS has only %d connections", d.name, n)
@@ -132,20 +134,21 @@ func TestPacketsThroughIPVS(t *testing.T) {
 	}
 	for _, directors := range []int{2, 3, 5} {
 		t.Run(fmt.Sprint("flood ", directors), func(t *testing.T) {
-			cfg := config(time.Hour)
+			cfg := testConfig(time.Hour)
 			cfg.Plan, cfg.Backstop = servedPlan(), true
 			divider, err := partition.NewDivider(cfg.Plan)
 			if err != nil {
 				t.Fatal(err)
 			}
 			w := newNetwork(t, directors, cfg)
-			w.beMoving()
+			w.startMoves()
 			prepare(t, w)
-			w.mustTake(divider, w.flood(cfg, packets))
+			w.checkAcceptedByOwners(divider, w.flood(cfg, packets))
 			mustSchedule(t, w)
 		})
 	}
-	if strings.HasPrefix(t.Name(), "TestBPF/") { // package bpf refuses mode forward
+	// For the BPF backend, only TestFramesAreForwardedToOwner covers mode forward.
+	if strings.HasPrefix(t.Name(), "TestBPFBackendPassesCommonTests/") {
 		return
 	}
 	t.Run("forward", func(t *testing.T) {
@@ -154,27 +157,27 @@ func TestPacketsThroughIPVS(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		w, all := openForwarding(t, 3, plan)
-		defer w.keepRoutes(all)()
+		w, all := newForwardingNetwork(t, 3, plan)
+		defer w.renewRoutesUntilStopped(all)()
 		for _, d := range w.directors {
 			d.run("ip addr add 10.9.0.100/32 dev lo")
 		}
 		prepare(t, w)
-		w.mustTakeOne(divider, w.spread(plan, packets))
+		w.awaitAcceptedByOwners(divider, w.sendToEachDirector(plan, packets))
 		mustSchedule(t, w)
 	})
 }
 
-// Two shares on one LAN: what goes to an address by its own share's MAC has the
-// acceptor of that share, by the other's MAC none.
-func TestPacketsOfTwoShares(t *testing.T) {
+// Two shares are on one LAN. A packet to a share's address and MAC is accepted by its owner in
+// that share. With the other share's MAC it is accepted by nobody.
+func TestTwoSharesOnOneLANAreIndependent(t *testing.T) {
 	packets := 6000
 	if testing.Short() {
 		packets = 1000
 	}
-	first := config(time.Hour)
+	first := testConfig(time.Hour)
 	first.Plan.Seed = rand.Uint32()
-	second := config(time.Hour)
+	second := testConfig(time.Hour)
 	second.Name, second.ShareID, second.MAC = "saru-7", 7, net.HardwareAddr{2, 0, 0x5e, 0, 1, 7}
 	second.Plan = partition.Plan{
 		VIPs: partition.Hosts(netip.MustParseAddr("10.9.0.107"), vip6), Buckets: 64, Seed: rand.Uint32(),
@@ -188,18 +191,18 @@ func TestPacketsOfTwoShares(t *testing.T) {
 	}
 	owners := partition.Assign(nil, members, second.Plan.Buckets)
 	for _, d := range w.directors {
-		o := &director{host: d.host, owns: partition.Owned(owners, d.name), heard: map[uint32]int{}, shared: second.MAC}
+		o := &director{host: d.host, owns: partition.Owned(owners, d.name), received: map[uint32]int{}, otherSharedMAC: second.MAC}
 		o.open(second, false)
 		other.directors = append(other.directors, o)
-		d.route(append(first.Plan.VIPs, second.Plan.VIPs...), w.client.mac("eth0"))
-		d.witness()
-		o.witnessAt("witness-7", nftables.ChainHookInput, 121, "eth0", second.MAC)
+		d.addRoutes(append(first.Plan.VIPs, second.Plan.VIPs...), w.client.mac("eth0"))
+		d.addRecorder()
+		o.addRecorderAt("witness-7", nftables.ChainHookInput, 121, "eth0", second.MAC)
 	}
 	for _, n := range []*network{w, other} {
 		for _, d := range n.directors {
 			d.rest = d.owns
 		}
-		n.beat(1)
+		n.renewLeases(1)
 	}
 	for _, c := range []struct {
 		*network
@@ -209,24 +212,24 @@ func TestPacketsOfTwoShares(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		c.mustTake(divider, c.flood(c.cfg, packets))
+		c.checkAcceptedByOwners(divider, c.flood(c.cfg, packets))
 	}
-	// The addresses of one by the MAC of the other.
+	// Send to the second share's addresses with the first share's MAC.
 	crossed := second
 	crossed.MAC = first.MAC
 	before := make([]uint64, len(w.directors))
 	for i, d := range w.directors {
-		before[i] = accepted(d)
+		before[i] = acceptedCount(d)
 	}
 	w.flood(crossed, 64)
 	for i, d := range w.directors {
-		if got := accepted(d); got != before[i] {
+		if got := acceptedCount(d); got != before[i] {
 			t.Errorf("%s accepted %d packets for addresses of another share", d.name, got-before[i])
 		}
 	}
 }
 
-func accepted(d *director) uint64 {
+func acceptedCount(d *director) uint64 {
 	d.t.Helper()
 	s, err := d.filter.Stats()
 	if err != nil {

@@ -20,12 +20,12 @@ import (
 
 // A director that is its own real server (LocalNode) serves the connections of buckets that
 // settle. IPVS passes their packets on to the host, as this kernel does without it.
-func TestBackstop(t *testing.T) {
-	cfg := config(time.Minute)
+func TestSettlingBucketStillServesLocalConnections(t *testing.T) {
+	cfg := testConfig(time.Minute)
 	cfg.Backstop = true
 	w := newNetwork(t, 1, cfg)
-	w.resolve()
-	w.beat(1)
+	w.pinSharedMAC()
+	w.renewLeases(1)
 	d := w.directors[0]
 	all := partition.FullSet(cfg.Plan.Buckets)
 	if err := d.filter.Settle(&all, time.Minute); err != nil {
@@ -38,7 +38,7 @@ func TestBackstop(t *testing.T) {
 	if s, err := d.filter.Stats(); err != nil || s.Settling != all {
 		t.Fatalf("%v, %v", s.Settling, err)
 	}
-	if who, err := w.greeting(20001, 5*time.Second); who != d.name {
+	if who, err := w.askName(20001, 5*time.Second); who != d.name {
 		t.Errorf("while settling: %q, %v", who, err)
 	}
 	one := partition.SetOf(b)
@@ -51,16 +51,17 @@ func TestBackstop(t *testing.T) {
 	if err := d.filter.Settle(&all, 0); err != nil {
 		t.Fatal(err)
 	}
-	if who, err := w.greeting(20002, 5*time.Second); who != d.name {
+	if who, err := w.askName(20002, 5*time.Second); who != d.name {
 		t.Errorf("%q, %v", who, err)
 	}
 }
 
-// Buckets that are to settle one after the other all do: the kernel resizes the set
-// after each change, and what is read from it meanwhile is incomplete.
-func TestSettleInTurn(t *testing.T) {
-	cfg := config(time.Minute)
-	cfg.Plan.Buckets = 4096 // the more there are, the longer that takes
+// Successive calls of Settle lose no bucket, although the kernel resizes the set after each
+// change and lists it incompletely meanwhile.
+func TestSuccessiveSettleCallsLoseNoBucket(t *testing.T) {
+	cfg := testConfig(time.Minute)
+	// With more buckets a resize takes longer.
+	cfg.Plan.Buckets = 4096
 	w := newNetwork(t, 1, cfg)
 	f := w.directors[0].filter
 	settles := func() partition.Set {
@@ -91,20 +92,19 @@ func TestSettleInTurn(t *testing.T) {
 	}
 }
 
-// More connections begin while a bucket moves than the director that gives it
-// away can remember. It is silent to those that it does not know, so the
-// clients that come then are served by the taker.
-func TestBurstDuringAHandOver(t *testing.T) {
+// More connections open during a move than the giver can remember. The giver must not reset
+// the ones that it does not know, so that the taker can serve them.
+func TestGiverResetsNothingWhenSupersededSetIsFull(t *testing.T) {
 	for _, ipvs := range []bool{true, false} {
-		t.Run(fmt.Sprintf("backstop %v", ipvs), func(t *testing.T) { burstDuringAHandOver(t, ipvs) })
+		t.Run(fmt.Sprintf("backstop %v", ipvs), func(t *testing.T) { testBurstDuringMove(t, ipvs) })
 	}
 }
 
-func burstDuringAHandOver(t *testing.T, ipvs bool) {
-	cfg := config(time.Minute)
+func testBurstDuringMove(t *testing.T, ipvs bool) {
+	cfg := testConfig(time.Minute)
 	cfg.Backstop = ipvs
 	w := newNetwork(t, 2, cfg)
-	w.resolve()
+	w.pinSharedMAC()
 	giver, taker, all := w.directors[0], w.directors[1], partition.FullSet(cfg.Plan.Buckets)
 	if err := errors.Join(
 		giver.filter.Settle(&all, time.Minute),
@@ -113,8 +113,8 @@ func burstDuringAHandOver(t *testing.T, ipvs bool) {
 	); err != nil {
 		t.Fatal(err)
 	}
-	w.beat(1)
-	out := w.client.wire("eth0")
+	w.renewLeases(1)
+	out := w.client.openWire("eth0")
 	f := flow{proto: partition.TCP}
 	for f.port = range uint16(1<<16 - 1) {
 		out.send(true, f.packet(int(f.port), true))
@@ -126,28 +126,28 @@ func burstDuringAHandOver(t *testing.T, ipvs bool) {
 	if err := giver.filter.Settle(&all, time.Minute); err != nil {
 		t.Fatal(err)
 	}
-	w.beat(2)
+	w.renewLeases(2)
 	for port := uint16(20000); port < 20010; port++ {
-		if who, err := w.greeting(port, 5*time.Second); who != taker.name {
+		if who, err := w.askName(port, 5*time.Second); who != taker.name {
 			t.Errorf("%q, %v", who, err)
 		}
 	}
 }
 
-// A connection whose bucket moves to another director hears nothing while the bucket
-// settles there, and is reset after that.
-func TestResetsAreKeptBack(t *testing.T) {
+// A connection whose bucket moves to another director gets no answer while the bucket settles
+// there, and is reset afterwards.
+func TestResetsAreDroppedWhileSettling(t *testing.T) {
 	for _, ipvs := range []bool{true, false} {
-		t.Run(fmt.Sprintf("backstop %v", ipvs), func(t *testing.T) { resetsAreKeptBack(t, ipvs) })
+		t.Run(fmt.Sprintf("backstop %v", ipvs), func(t *testing.T) { testResetsWhileSettling(t, ipvs) })
 	}
 }
 
-func resetsAreKeptBack(t *testing.T, ipvs bool) {
-	cfg := config(time.Minute)
+func testResetsWhileSettling(t *testing.T, ipvs bool) {
+	cfg := testConfig(time.Minute)
 	cfg.Backstop = ipvs
 	w := newNetwork(t, 2, cfg)
-	w.resolve()
-	w.beat(1)
+	w.pinSharedMAC()
+	w.renewLeases(1)
 	knows, other, all := w.directors[0], w.directors[1], partition.FullSet(256)
 	if err := errors.Join(other.filter.Apply(nft.Desired{}), knows.filter.Apply(nft.Desired{Open: all, Rest: all})); err != nil {
 		t.Fatal(err)
@@ -157,7 +157,7 @@ func resetsAreKeptBack(t *testing.T, ipvs bool) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	if who, err := hear(c, 5*time.Second); who != knows.name {
+	if who, err := readName(c, 5*time.Second); who != knows.name {
 		t.Fatalf("%q, %v", who, err)
 	}
 	if err := errors.Join(other.filter.Settle(&all, time.Minute), knows.filter.Apply(nft.Desired{}), other.filter.Apply(nft.Desired{Open: all, Rest: all})); err != nil {
@@ -166,31 +166,32 @@ func resetsAreKeptBack(t *testing.T, ipvs bool) {
 	if _, err := c.Write([]byte("x")); err != nil {
 		t.Fatal(err)
 	}
-	if who, err := hear(c, 300*time.Millisecond); !errors.Is(err, os.ErrDeadlineExceeded) {
+	if who, err := readName(c, 300*time.Millisecond); !errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("while settling: %q, %v; want silence", who, err)
 	}
 	if s, err := other.filter.Stats(); err != nil || s.Silenced == 0 {
 		t.Errorf("silenced %d, %v", s.Silenced, err)
 	}
-	if who, err := w.greeting(20002, 5*time.Second); who != other.name {
+	if who, err := w.askName(20002, 5*time.Second); who != other.name {
 		t.Errorf("a new connection while settling: %q, %v", who, err)
 	}
 	if err := other.filter.Settle(&all, 0); err != nil {
 		t.Fatal(err)
 	}
-	if who, err := hear(c, 20*time.Second); !errors.Is(err, unix.ECONNRESET) {
+	if who, err := readName(c, 20*time.Second); !errors.Is(err, unix.ECONNRESET) {
 		t.Errorf("settled: %q, %v; want a reset", who, err)
 	}
 }
 
-// The same holds for IPv6, for a host without a socket on the port, and under connection
-// tracking. Tracking keeps no entry for the unknown connection.
-func TestResetsOfIPv6AreKeptBack(t *testing.T) {
+// IPv6 resets are also dropped while a bucket settles, even if the host has no socket on the
+// port, and under connection tracking. Connection tracking keeps no entry for the unknown
+// connection.
+func TestIPv6ResetsAreDroppedWhileSettling(t *testing.T) {
 	service := netip.AddrPortFrom(netip.MustParseAddr("fd00:9::100"), port)
-	cfg := config(time.Minute)
+	cfg := testConfig(time.Minute)
 	cfg.Backstop, cfg.Plan.VIPs = true, partition.Hosts(vip, service.Addr())
 	w := newNetwork(t, 2, cfg)
-	w.beat(1)
+	w.renewLeases(1)
 	w.client.run("ip addr add fd00:9::1/64 dev eth0 nodad")
 	w.client.run(fmt.Sprintf("ip neigh replace %v lladdr %v dev eth0 nud permanent", service.Addr(), sharedMAC))
 	for _, d := range w.directors {
@@ -211,7 +212,7 @@ func TestResetsOfIPv6AreKeptBack(t *testing.T) {
 	must(t, errors.Join(other.filter.Settle(&all, time.Minute), knows.filter.Apply(nft.Desired{}), other.filter.Apply(nft.Desired{Open: all, Rest: all})))
 	_, err := c.Write([]byte("x"))
 	must(t, err)
-	if who, err := hear(c, 300*time.Millisecond); !errors.Is(err, os.ErrDeadlineExceeded) {
+	if who, err := readName(c, 300*time.Millisecond); !errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("while settling: %q, %v; want silence", who, err)
 	}
 	if s, err := other.filter.Stats(); err != nil || s.Silenced == 0 {
@@ -225,25 +226,25 @@ func TestResetsOfIPv6AreKeptBack(t *testing.T) {
 		return err
 	})
 	must(t, other.filter.Settle(&all, 0))
-	if who, err := hear(c, 20*time.Second); !errors.Is(err, unix.ECONNRESET) {
+	if who, err := readName(c, 20*time.Second); !errors.Is(err, unix.ECONNRESET) {
 		t.Errorf("settled: %q, %v; want a reset", who, err)
 	}
 }
 
-// With IPVS: a connection whose bucket moves to a director that does not know
-// it hears nothing while the bucket settles, and a reset after that.
-func TestIPVS(t *testing.T) {
+// A connection moves to a director whose IPVS does not know it. It gets no answer while the
+// bucket settles, and a reset afterwards.
+func TestConnectionUnknownToIPVSSurvivesSettling(t *testing.T) {
 	need.IPVS(t, need.Cluster)
 	const service = 4343
-	cfg := config(time.Minute)
+	cfg := testConfig(time.Minute)
 	cfg.Backstop = true
 	w := newNetwork(t, 2, cfg)
-	w.resolve()
-	w.beat(1)
+	w.pinSharedMAC()
+	w.renewLeases(1)
 	if err := w.directors[0].try(func() error { return exec.Command("ipvsadm", "-L").Run() }); err != nil {
 		t.Skip("no IPVS in this kernel, or no ipvsadm")
 	}
-	real := &director{host: newHost(t, "r1"), heard: make(map[uint32]int)}
+	real := &director{host: newHost(t, "r1"), received: make(map[uint32]int)}
 	real.plug(w.sw, "10.9.0.200/24")
 	real.do(func() error { return os.WriteFile("/proc/sys/net/ipv4/conf/all/arp_ignore", []byte("1"), 0) })
 	real.run("ip addr add 10.9.0.100/32 dev lo")
@@ -273,7 +274,7 @@ func TestIPVS(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	if who, err := hear(c, 10*time.Second); who != "r1" {
+	if who, err := readName(c, 10*time.Second); who != "r1" {
 		t.Fatalf("%q, %v", who, err)
 	}
 	if err := d2.filter.Settle(&all, time.Minute); err != nil {
@@ -293,12 +294,12 @@ func TestIPVS(t *testing.T) {
 		}
 	}
 	var timeout net.Error
-	if who, err := hear(c, 300*time.Millisecond); !errors.As(err, &timeout) || !timeout.Timeout() {
+	if who, err := readName(c, 300*time.Millisecond); !errors.As(err, &timeout) || !timeout.Timeout() {
 		t.Fatalf("while settling: %q, %v; want silence", who, err)
 	}
 	share(d2, partition.Set{})
 	share(d1, all)
-	if who, err := hear(c, 20*time.Second); who != "r1" {
+	if who, err := readName(c, 20*time.Second); who != "r1" {
 		t.Fatalf("back on the director that knows it: %q, %v", who, err)
 	}
 	if err := d2.filter.Settle(&all, 0); err != nil {
@@ -309,7 +310,7 @@ func TestIPVS(t *testing.T) {
 	if _, err := c.Write([]byte("x")); err != nil {
 		t.Fatal(err)
 	}
-	if who, err := hear(c, 20*time.Second); !errors.Is(err, unix.ECONNRESET) {
+	if who, err := readName(c, 20*time.Second); !errors.Is(err, unix.ECONNRESET) {
 		t.Errorf("settled: %q, %v; want a reset", who, err)
 	}
 }

@@ -18,7 +18,7 @@ func needOwnGuest(t *testing.T) {
 }
 
 // The programs read no kernel memory, and their loader reads no types of the kernel.
-func TestMachineInLockdown(t *testing.T) {
+func TestProgramsLoadUnderKernelLockdown(t *testing.T) {
 	needOwnGuest(t)
 	must(t, unix.Mount("none", "/sys/kernel/btf", "tmpfs", 0, ""))
 	must(t, unix.Mount("none", "/sys/kernel/security", "securityfs", 0, ""))
@@ -26,19 +26,19 @@ func TestMachineInLockdown(t *testing.T) {
 	must(t, Probe(Options{XDP: true}))
 	_, err := newHost(t).open("lan0", 1, Options{XDP: true})
 	must(t, err)
-	TestOneClock(t)
+	TestProcessAndProgramShareClock(t)
 }
 
 // A lease runs out while the machine is suspended to RAM.
-func TestMachineSuspended(t *testing.T) {
+func TestLeaseExpiresDuringSuspend(t *testing.T) {
 	needOwnGuest(t)
-	r := newRig(t, oneBucket)
-	r.share.storeBuckets(ownAll)
+	r := newProgramRunner(t, oneBucketPlan)
+	r.share.storeBuckets(allBucketsOpen)
 	now, err := bootClock()
 	must(t, err)
 	// The guest's file system does not survive a suspend.
 	must(t, unix.Mlockall(unix.MCL_CURRENT))
-	packet := ip(client4, vip4, partition.UDP, 0, udp)
+	packet := ipPacket(client4, vip4, partition.UDP, 0, udpHeader)
 	const lease = 20 * time.Second
 	start := time.Now()
 	r.share.leaseEnd.Store(int64(now() + lease))
