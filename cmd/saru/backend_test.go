@@ -26,7 +26,7 @@ import (
 var testedBackend = markedKeys(kernel.TestedBackend())
 
 func markedKeys(b kernel.Backend) string {
-	return strings.ReplaceAll(b.Keys(), "\n", " # under test\n")
+	return strings.ReplaceAll(b.ConfigLines(), "\n", " # under test\n")
 }
 
 var shareSection = regexp.MustCompile(`(?m)^\[+share\]+\n(?:[^\[\n].*\n|\n)*`)

@@ -58,7 +58,7 @@ func (l *lab) awaitBuckets(what string, f func(open map[string]int) bool) {
 			if st, err := n.status(); err == nil && (st.State == "ready" || st.State == "degraded") {
 				open[n.name] = st.Share.Buckets
 				if n.backend != "" && st.Share.Buckets > 0 {
-					l.must(n.backend.InUse(st.Filter.Backend, st.Filter.XDP))
+					l.must(n.backend.CheckInUse(st.Filter.Backend, st.Filter.XDP))
 				}
 			}
 		}

@@ -30,7 +30,7 @@ import (
 )
 
 // emulated is true in a guest, where measured times mean little.
-var emulated = os.Getenv(guest.EnvGuest) != ""
+var emulated = os.Getenv(guest.EnvKernel) != ""
 
 // pace holds the times and rates that the machine can keep up with. An emulated machine stalls
 // for seconds while its host is busy, and a status query costs it as much as a hundred

@@ -160,7 +160,7 @@ func (l *daemons) synced(nodes ...int) {
 		var st api.Status
 		testnet.Await(l.t, fmt.Sprintf("d%d synced", i+1), func() bool { st = l.status(i); return st.Synced })
 		if l.env == envDirector && l.kernel == testedSource {
-			must(l.t, lab.SourceInUse(syncdtest.Source(), st.Source))
+			must(l.t, lab.CheckSourceInUse(syncdtest.Source(), st.Source))
 		}
 	}
 }

@@ -67,7 +67,7 @@ func TestPage(t *testing.T) {
 	b.commands()
 	b.deathAndMarkup(last)
 
-	s.must(web.Term(time.Minute))
+	s.must(web.Terminate(time.Minute))
 	b.shows("#cluster", "^No answer.*'saru web' does not answer")
 	if web.ExitCode() != 0 {
 		t.Errorf("saru web ended with status %d", web.ExitCode())

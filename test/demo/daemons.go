@@ -54,7 +54,7 @@ delay = %q
 [control]
 socket = %q
 syncd  = %q
-`, d.name, d.addr, quoted(d.peers), d.keyFile, d.vip, sharedMAC, lab.Backend(d.backend).Keys(), lease, delay, d.saruSocket, d.syncdSocket)
+`, d.name, d.addr, quoted(d.peers), d.keyFile, d.vip, sharedMAC, lab.Backend(d.backend).ConfigLines(), lease, delay, d.saruSocket, d.syncdSocket)
 }
 
 func (d director) syncdConf() string {

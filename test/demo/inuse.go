@@ -23,7 +23,7 @@ func (r *run) checkDirector(ctx context.Context, d director) error {
 	if err := control.NewClient(d.saruSocket).Get(ctx, "/status", &saru); err != nil {
 		return err
 	}
-	if err := lab.Backend(d.backend).InUse(saru.Filter.Backend, saru.Filter.XDP); err != nil || r.plan.Sync != SyncSyncd {
+	if err := lab.Backend(d.backend).CheckInUse(saru.Filter.Backend, saru.Filter.XDP); err != nil || r.plan.Sync != SyncSyncd {
 		return err
 	}
 	var syncd struct {
@@ -33,5 +33,5 @@ func (r *run) checkDirector(ctx context.Context, d director) error {
 		return err
 	}
 	r.say("  %s reports backend %s and source %s", d.name, d.backend, syncd.Source)
-	return lab.SourceInUse(d.source, syncd.Source)
+	return lab.CheckSourceInUse(d.source, syncd.Source)
 }

@@ -34,7 +34,7 @@ func (r *run) restart(ctx context.Context, d *lab.Director) error {
 		if p == nil {
 			continue // the kernel's own sync threads
 		}
-		if err := p.Term(stopLimit); err != nil {
+		if err := p.Terminate(stopLimit); err != nil {
 			return err
 		}
 		if p.ExitCode() != 0 {

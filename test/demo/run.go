@@ -67,7 +67,7 @@ func Run(ctx context.Context, plan Plan, bin Binaries, dir string, out io.Writer
 	if r.lab != nil {
 		if err != nil || r.report.Err() != nil {
 			r.say("leaving logs, rules and tables in %s", dir)
-			err = errors.Join(err, r.lab.Collect(context.WithoutCancel(ctx)))
+			err = errors.Join(err, r.lab.CollectState(context.WithoutCancel(ctx)))
 		}
 		// The flows are judged by now. A server's namespace may outlive it for
 		// minutes, while its sockets still wait for a client's last word.

@@ -71,8 +71,8 @@ func TestMeasureCheckdLoad(t *testing.T) {
 					return false
 				}
 				end = time.Now()
-				f.check(p.Stop()) // while the rest is counted
-				defer p.Cont()
+				f.check(p.Suspend()) // while the rest is counted
+				defer p.Resume()
 				sum := 0
 				for i := range c.services {
 					sum += servers(i)

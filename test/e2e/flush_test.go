@@ -32,14 +32,14 @@ func TestFlushedOwnerResetsNoConnection(t *testing.T) {
 
 	// The taker waits for its syncd before it takes a bucket, so the move outlasts the delay.
 	syncd := f.running["d2 syncd"]
-	f.check(syncd.Stop())
+	f.check(syncd.Suspend())
 	f.on(d1.Node, "ipvsadm", "-C")
 	fs.each((*flow).wake)
 	time.Sleep(settings.AdvisedResetDelay + 2*time.Second)
 	if f.status(d1).Share.Buckets == 0 {
 		t.Error("the buckets have moved within the delay of resets")
 	}
-	f.check(syncd.Cont())
+	f.check(syncd.Resume())
 	fs.awaitAnswers(true)
 	f.off[d1.Name] = true
 	f.whole()

@@ -243,7 +243,7 @@ func (s *site) opener(from *lab.Node, rate int) *opener {
 // finish stops the opener and waits for the connections that are under way.
 func (o *opener) finish() {
 	o.t.Helper()
-	if err := o.process.Term(2 * told); err != nil {
+	if err := o.process.Terminate(2 * told); err != nil {
 		o.t.Fatal(err)
 	}
 }

@@ -209,7 +209,7 @@ func (o *operator) awaitDaemons() {
 			if !st.Synced {
 				return errors.New("not synced")
 			}
-			return lab.SourceInUse(o.source, st.Source)
+			return lab.CheckSourceInUse(o.source, st.Source)
 		})
 	}
 	if o.withSaru {

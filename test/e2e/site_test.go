@@ -245,7 +245,7 @@ func (s *site) startDaemon(d *lab.Director, daemon, more string) *lab.Process {
 		}
 		conf = fmt.Sprintf("[cluster]\nname = %q\nnode = %q\nbind = %q\njoin = [%s]\nkey_file = %q\n"+
 			"[share]\naddresses = [%s]\ninterface = \"eth0\"\n%s\n[timing]\nlease = %q\n%s[control]\nsocket = %q\nsyncd = %q\nmetrics = \"\"\n%s",
-			s.lab.Topology.Name, d.Name, d.Addr, strings.Join(join, ", "), key, vips, s.backendFor(d).Keys()+s.share, lease, timing, saru, syncd, more)
+			s.lab.Topology.Name, d.Name, d.Addr, strings.Join(join, ", "), key, vips, s.backendFor(d).ConfigLines()+s.share, lease, timing, saru, syncd, more)
 	}
 	if err := os.WriteFile(s.config(d, daemon), []byte(conf), 0o600); err != nil {
 		s.t.Fatal(err)
@@ -262,7 +262,7 @@ func (s *site) startDaemon(d *lab.Director, daemon, more string) *lab.Process {
 func (s *site) stopDaemon(d *lab.Director, daemon string) {
 	s.t.Helper()
 	p := s.running[d.Name+" "+daemon]
-	if err := p.Term(30 * time.Second); err != nil || p.ExitCode() != 0 {
+	if err := p.Terminate(30 * time.Second); err != nil || p.ExitCode() != 0 {
 		s.t.Fatalf("%s of %s ended with %d: %v", daemon, d.Name, p.ExitCode(), err)
 	}
 	delete(s.running, d.Name+" "+daemon)

@@ -41,8 +41,8 @@ func (s *site) usesTested() {
 	for _, d := range s.serving() {
 		filter := s.status(d).Filter
 		if err := errors.Join(
-			s.backends[d.Name].InUse(filter.Backend, filter.XDP),
-			lab.SourceInUse(s.sources[d.Name], s.mirror(d).Source),
+			s.backends[d.Name].CheckInUse(filter.Backend, filter.XDP),
+			lab.CheckSourceInUse(s.sources[d.Name], s.mirror(d).Source),
 		); err != nil {
 			s.t.Errorf("%s: %v", d.Name, err)
 		}

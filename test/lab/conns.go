@@ -25,7 +25,7 @@ type Conn struct {
 func (d *Director) ConnTable() ([]Conn, error) {
 	var text []byte
 	err := d.Do(func() (err error) {
-		// /proc/net would be that of the process's first thread.
+		// /proc/net would show the namespace of the process's first thread.
 		text, err = os.ReadFile("/proc/thread-self/net/ip_vs_conn")
 		return err
 	})

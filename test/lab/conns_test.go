@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestParseConns(t *testing.T) {
+func TestConnTableIsParsed(t *testing.T) {
 	const text = `Pro FromIP   FPrt ToIP     TPrt DestIP   DPrt State       Expires PEName PEData
 TCP 0A09000B 9C40 0A090064 0050 0A090015 0050 ESTABLISHED     899
 UDP [2001:0db8:0000:0000:0000:0000:0000:0001] 0035 [2001:0db8:0000:0000:0000:0000:0000:0002] 0035 [2001:0db8:0000:0000:0000:0000:0000:0003] 0035 UDP             300
@@ -44,7 +44,7 @@ UDP [2001:0db8:0000:0000:0000:0000:0000:0001] 0035 [2001:0db8:0000:0000:0000:000
 	}
 }
 
-func TestServiceRules(t *testing.T) {
+func TestServiceBecomesIpvsadmRules(t *testing.T) {
 	vip := netip.MustParseAddr("10.9.0.100")
 	servers := []netip.Addr{netip.MustParseAddr("10.9.0.21")}
 	for _, test := range []struct {
@@ -64,7 +64,7 @@ func TestServiceRules(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := s.rules(vip, servers); got != test.want {
+		if got := s.ipvsadmRules(vip, servers); got != test.want {
 			t.Errorf("%+v:\n%swant\n%s", test.service, got, test.want)
 		}
 	}

@@ -10,10 +10,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// unpacked are the interfaces that packets of a tunnel come out of. The kernel
-// makes them in each namespace when their module is there. GUE packs IPIP into
-// UDP, so what comes out of it is IPIP's.
-var unpacked = map[Forward]struct {
+// tunnelEndpoints has, for each tunnel type, the modules and the interface that decapsulate
+// its packets. The kernel makes the interface in each namespace once the module is loaded. GUE
+// wraps IPIP in UDP, so it uses IPIP's interface.
+var tunnelEndpoints = map[Forward]struct {
 	modules []string
 	device  string
 }{
@@ -22,15 +22,15 @@ var unpacked = map[Forward]struct {
 	GRE:  {[]string{"ip_gre"}, "gre0"},
 }
 
-// tunnel lets a real server unpack what any director has packed.
-func (n *Node) tunnel(f Forward) error {
-	how := unpacked[f]
-	for _, m := range how.modules {
+// setUpTunnel makes a real server decapsulate the packets of any director.
+func (n *Node) setUpTunnel(f Forward) error {
+	endpoint := tunnelEndpoints[f]
+	for _, m := range endpoint.modules {
 		if _, err := n.Run(n.lab.ctx, "modprobe", m); err != nil {
 			return err
 		}
 	}
-	for _, name := range []string{"all", how.device} {
+	for _, name := range []string{"all", endpoint.device} {
 		if err := n.Sysctl("net.ipv4.conf."+name+".rp_filter", "0"); err != nil {
 			return err
 		}
@@ -41,35 +41,34 @@ func (n *Node) tunnel(f Forward) error {
 		}
 	}
 	return n.Do(func() error {
-		link, err := netlink.LinkByName(how.device)
+		link, err := netlink.LinkByName(endpoint.device)
 		if err != nil {
-			return fmt.Errorf("%s: %w", how.device, err)
+			return fmt.Errorf("%s: %w", endpoint.device, err)
 		}
 		if err := netlink.LinkSetUp(link); err != nil {
-			return fmt.Errorf("%s up: %w", how.device, err)
+			return fmt.Errorf("%s up: %w", endpoint.device, err)
 		}
 		return nil
 	})
 }
 
-// gatewayTable is the routing table of what real servers send from their own
-// address.
+// gatewayTable is the routing table for packets that a real server sends from its own address.
 const gatewayTable = 100
 
-// routeThroughGateway sends what a real server says to clients from its own
-// address through the gateway, though they share its LAN.
+// routeThroughGateway routes a real server's NAT replies through the gateway, although the
+// clients are on the same LAN.
 func (l *Lab) routeThroughGateway(r *Node) error {
 	if err := r.Sysctl("net.ipv4.conf.all.accept_redirects", "0"); err != nil {
 		return err
 	}
 	return r.Do(func() error {
 		rule := netlink.NewRule()
-		rule.Family, rule.Table, rule.Src = unix.AF_INET, gatewayTable, hostNet(r.Addr)
+		rule.Family, rule.Table, rule.Src = unix.AF_INET, gatewayTable, hostPrefix(r.Addr)
 		if err := netlink.RuleAdd(rule); err != nil && !errors.Is(err, unix.EEXIST) {
 			return fmt.Errorf("rule for what comes from %v: %w", r.Addr, err)
 		}
 		for _, c := range l.Clients {
-			route := &netlink.Route{Dst: hostNet(c.Addr), Gw: l.Topology.Gateway.AsSlice(), Table: gatewayTable}
+			route := &netlink.Route{Dst: hostPrefix(c.Addr), Gw: l.Topology.Gateway.AsSlice(), Table: gatewayTable}
 			if err := netlink.RouteAdd(route); err != nil {
 				return fmt.Errorf("route to %v through %v: %w", c.Addr, l.Topology.Gateway, err)
 			}
@@ -78,6 +77,6 @@ func (l *Lab) routeThroughGateway(r *Node) error {
 	})
 }
 
-func hostNet(a netip.Addr) *net.IPNet {
+func hostPrefix(a netip.Addr) *net.IPNet {
 	return &net.IPNet{IP: a.AsSlice(), Mask: net.CIDRMask(32, 32)}
 }

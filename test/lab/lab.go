@@ -1,10 +1,10 @@
 package lab
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net/netip"
 	"os"
 	"os/exec"
@@ -14,40 +14,46 @@ import (
 	"sync"
 
 	"golang.org/x/sys/unix"
+
+	"saru/test/lab/guest"
 )
 
-// Lab is a network that runs.
+// A Lab is a running network.
 type Lab struct {
-	Topology    Topology // with the defaults filled in
-	Dir         string   // of all logs and collected states
+	// Topology has its defaults filled in.
+	Topology Topology
+	// Dir is the folder for all logs and collected state.
+	Dir         string
 	Directors   []*Director
 	RealServers []*Node
 	Clients     []*Node
 
-	ctx    context.Context // of the set-up commands, at boots too
-	fabric *namespace      // the switch's
+	// ctx governs the commands that configure a node, also at later boots.
+	ctx context.Context
+	// switchNS is the namespace of the switch.
+	switchNS *namespace
 
-	mu   sync.Mutex
-	half map[string]bool // nodes on the far half of a split switch
+	mu sync.Mutex
+	// farNodes has the names of the nodes on the far half of a split switch.
+	farNodes map[string]bool
 }
 
-// Director is a node that balances.
+// A Director is a node that runs IPVS.
 type Director struct{ *Node }
 
-// HasIPVS reports whether the running kernel has IPVS, after asking for the
-// module.
+// HasIPVS tries to load ip_vs, and reports whether the running kernel has IPVS.
 func HasIPVS() bool {
 	const proc = "/proc/net/ip_vs"
 	if _, err := os.Stat(proc); err == nil {
 		return true
 	}
-	// A kernel without modules says so by the file's absence.
+	// If modprobe fails, the file is still absent.
 	_ = exec.Command("modprobe", "ip_vs").Run()
 	_, err := os.Stat(proc)
 	return err == nil
 }
 
-// ErrNoIPVS says that a topology with services needs another kernel.
+// ErrNoIPVS is returned for a topology with services on a kernel without IPVS.
 var ErrNoIPVS = errors.New("the kernel has no IPVS, run it in a guest (package guest)")
 
 // New builds the network that t declares and boots every node. Logs go to dir,
@@ -63,9 +69,9 @@ func New(ctx context.Context, t Topology, dir string) (*Lab, error) {
 	if dir, err = filepath.Abs(dir); err != nil {
 		return nil, err
 	}
-	l := &Lab{Topology: t, Dir: dir, ctx: ctx, half: map[string]bool{}}
-	l.declare()
-	if l.fabric, err = newSwitch(); err != nil {
+	l := &Lab{Topology: t, Dir: dir, ctx: ctx, farNodes: map[string]bool{}}
+	l.createNodes()
+	if l.switchNS, err = newSwitch(); err != nil {
 		return nil, fmt.Errorf("topology %s: switch: %w", t.Name, err)
 	}
 	for _, n := range l.Nodes() {
@@ -79,27 +85,27 @@ func New(ctx context.Context, t Topology, dir string) (*Lab, error) {
 	return l, nil
 }
 
-// declare makes the nodes, without power.
-func (l *Lab) declare() {
+// createNodes makes the nodes, but does not boot them.
+func (l *Lab) createNodes() {
 	for i := range l.Topology.Directors {
-		d := &Director{l.node("d", i, firstDirector)}
-		d.configure = d.setUp
+		d := &Director{l.newNode("d", i, firstDirectorHost)}
+		d.onBoot = d.configure
 		l.Directors = append(l.Directors, d)
 	}
 	for i := range l.Topology.RealServers {
-		r := l.node("r", i, firstRealServer)
-		r.configure = func() error { return l.setUpRealServer(r) }
+		r := l.newNode("r", i, firstRealServerHost)
+		r.onBoot = func() error { return l.setUpRealServer(r) }
 		l.RealServers = append(l.RealServers, r)
 	}
 	for i := range l.Topology.Clients {
-		l.Clients = append(l.Clients, l.node("c", i, firstClient))
+		l.Clients = append(l.Clients, l.newNode("c", i, firstClientHost))
 	}
 }
 
-func (l *Lab) node(prefix string, i, first int) *Node {
+func (l *Lab) newNode(prefix string, i, first int) *Node {
 	name := fmt.Sprintf("%s%d", prefix, i+1)
-	addr := host(l.Topology.Subnet, first+i)
-	return &Node{lab: l, Name: name, Addr: addr, Addr6: host6(first + i), MAC: hardwareAddr(addr), Dir: filepath.Join(l.Dir, name)}
+	addr := hostAddr(l.Topology.Subnet, first+i)
+	return &Node{lab: l, Name: name, Addr: addr, Addr6: hostAddr6(first + i), MAC: hardwareAddr(addr), Dir: filepath.Join(l.Dir, name)}
 }
 
 // Nodes lists all nodes: directors, real servers, clients.
@@ -111,15 +117,15 @@ func (l *Lab) Nodes() []*Node {
 	return append(append(all, l.RealServers...), l.Clients...)
 }
 
-func (l *Lab) realAddrs() (four, six []netip.Addr) {
+func (l *Lab) realServerAddrs() (four, six []netip.Addr) {
 	for _, r := range l.RealServers {
 		four, six = append(four, r.Addr), append(six, r.Addr6)
 	}
 	return four, six
 }
 
-// hideVIP configures the VIP on lo so that the node does not answer ARP for it.
-func (n *Node) hideVIP() error {
+// addHiddenVIP configures the VIP on lo so that the node does not answer ARP for it.
+func (n *Node) addHiddenVIP() error {
 	if err := n.Sysctl("net.ipv4.conf.all.arp_ignore", "1"); err != nil {
 		return err
 	}
@@ -135,19 +141,19 @@ func (n *Node) hideVIP() error {
 	})
 }
 
-// setUp is what a director's operator configured to happen at boot.
-func (d *Director) setUp() error {
+// configure applies a director's sysctls, firewall marks and services at boot.
+func (d *Director) configure() error {
 	t := d.lab.Topology
 	if err := d.Sysctl("net.ipv4.ip_forward", "1"); err != nil {
 		return err
 	}
 	if t.VIPOnDirectors {
-		if err := d.hideVIP(); err != nil {
+		if err := d.addHiddenVIP(); err != nil {
 			return err
 		}
 	}
-	if t.uses(Masq) {
-		// On one LAN the director would tell real servers of a shorter way.
+	if t.usesForwarding(Masq) {
+		// Clients and real servers share one LAN, so the director would send ICMP redirects.
 		for _, name := range []string{"all", Interface} {
 			if err := d.Sysctl("net.ipv4.conf."+name+".send_redirects", "0"); err != nil {
 				return err
@@ -160,7 +166,7 @@ func (d *Director) setUp() error {
 	return d.RestoreServices()
 }
 
-// markPackets gives the packets of services with a firewall mark theirs.
+// markPackets adds nftables rules that set the firewall mark of each service that has one.
 func (d *Director) markPackets() error {
 	var rules strings.Builder
 	for _, s := range d.lab.Topology.Services {
@@ -182,16 +188,16 @@ func (d *Director) RestoreServices() error {
 		return nil
 	}
 	var rules strings.Builder
-	four, six := d.lab.realAddrs()
+	four, six := d.lab.realServerAddrs()
 	marks := map[int]bool{}
 	for _, s := range d.lab.Topology.Services {
 		if s.Mark != 0 && marks[s.Mark] {
 			continue
 		}
 		marks[s.Mark] = true
-		rules.WriteString(s.rules(d.lab.Topology.VIP, four))
+		rules.WriteString(s.ipvsadmRules(d.lab.Topology.VIP, four))
 		if d.lab.Topology.IPv6 && s.Forward == Gate {
-			rules.WriteString(s.rules(VIP6, six))
+			rules.WriteString(s.ipvsadmRules(VIP6, six))
 		}
 	}
 	_, err := d.RunWith(d.lab.ctx, Options{Stdin: []byte(rules.String())}, "ipvsadm", "-R")
@@ -201,94 +207,24 @@ func (d *Director) RestoreServices() error {
 // setUpRealServer prepares a real server for the forwarding methods in use.
 func (l *Lab) setUpRealServer(r *Node) error {
 	t := l.Topology
-	tunnels := slices.DeleteFunc([]Forward{IPIP, GUE, GRE}, func(f Forward) bool { return !t.uses(f) })
-	if t.uses(Gate) || len(tunnels) > 0 || len(t.Services) == 0 {
-		if err := r.hideVIP(); err != nil {
+	tunnels := slices.DeleteFunc([]Forward{IPIP, GUE, GRE}, func(f Forward) bool { return !t.usesForwarding(f) })
+	if t.usesForwarding(Gate) || len(tunnels) > 0 || len(t.Services) == 0 {
+		if err := r.addHiddenVIP(); err != nil {
 			return err
 		}
 	}
 	for _, f := range tunnels {
-		if err := r.tunnel(f); err != nil {
+		if err := r.setUpTunnel(f); err != nil {
 			return err
 		}
 	}
-	if t.uses(Masq) {
+	if t.usesForwarding(Masq) {
 		return l.routeThroughGateway(r)
 	}
 	return nil
 }
 
-// Collect writes what is needed to understand a failure to each living
-// director's folder, below "state". Errors of the commands are in the files.
-func (l *Lab) Collect(ctx context.Context) error {
-	var errs []error
-	for _, d := range l.Directors {
-		if d.Running() {
-			errs = append(errs, d.collect(ctx))
-		}
-	}
-	text, err := l.describeSwitch()
-	errs = append(errs, err, os.WriteFile(filepath.Join(l.Dir, "switch.txt"), []byte(text), 0o644))
-	return errors.Join(errs...)
-}
-
-var collected = map[string][]string{
-	"nft-ruleset.txt":   {"nft", "-a", "list", "ruleset"},
-	"ipvs-services.txt": {"ipvsadm", "-Ln", "--stats"},
-	"ipvs-conns.txt":    {"ipvsadm", "-Lnc"},
-	"ipvs-sync.txt":     {"cat", "/proc/net/ip_vs_conn_sync"},
-	"ipvs-daemons.txt":  {"ipvsadm", "-L", "--daemon"},
-	"ip-addr.txt":       {"ip", "-d", "-s", "addr"},
-	"ip-neigh.txt":      {"ip", "neigh"},
-	"ip-route.txt":      {"ip", "route", "show", "table", "all"},
-	"net-packet.txt":    {"cat", "/proc/net/packet"},
-	"sockets.txt":       {"ss", "-anp"},
-}
-
-func (d *Director) collect(ctx context.Context) error {
-	dir := filepath.Join(d.Dir, "state")
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return err
-	}
-	var errs []error
-	for file, argv := range collected {
-		out, err := d.Run(ctx, argv...)
-		if err != nil {
-			// nft 1.0.6 crashes on some rulesets; a kernel may lack IPVS.
-			out += fmt.Sprintf("\n[%v]\n", err)
-		}
-		errs = append(errs, os.WriteFile(filepath.Join(dir, file), []byte(out), 0o644))
-	}
-	text, err := d.sysctls()
-	errs = append(errs, err, os.WriteFile(filepath.Join(dir, "sysctl-net.txt"), []byte(text), 0o644))
-	return errors.Join(errs...)
-}
-
-// sysctls lists the node's parameters below net.ipv4 that matter to IPVS.
-func (n *Node) sysctls() (string, error) {
-	var text strings.Builder
-	err := n.Do(func() error {
-		for _, pattern := range []string{"ip_forward", "vs/*", "conf/*/*"} {
-			files, err := filepath.Glob("/proc/sys/net/ipv4/" + pattern)
-			if err != nil {
-				return err
-			}
-			for _, f := range files {
-				// Some may only be written.
-				if value, err := os.ReadFile(f); err == nil {
-					fmt.Fprintf(&text, "%s = %s\n", strings.TrimPrefix(f, "/proc/sys/"), bytes.TrimSpace(value))
-				}
-			}
-		}
-		return nil
-	})
-	if err != nil {
-		return "", fmt.Errorf("%s: parameters: %w", n.Name, err)
-	}
-	return text.String(), nil
-}
-
-// Close ends every process and removes every namespace, and says so if one
+// Close ends every process and removes every namespace. It returns an error if a namespace
 // could not be removed.
 func (l *Lab) Close() error {
 	var errs []error
@@ -297,17 +233,46 @@ func (l *Lab) Close() error {
 			errs = append(errs, n.PowerCut())
 		}
 	}
-	if l.fabric != nil {
-		errs = append(errs, l.fabric.kill())
-		l.fabric.release()
+	if l.switchNS != nil {
+		errs = append(errs, l.switchNS.killProcesses())
+		l.switchNS.release()
 	}
 	return errors.Join(errs...)
 }
 
-// Root returns an error that tells why the lab cannot work for this process.
-func Root() error {
+// CheckRoot returns an error unless this process runs as root, which the lab needs.
+func CheckRoot() error {
 	if unix.Geteuid() != 0 {
 		return errors.New("the lab makes network namespaces and needs root")
 	}
 	return nil
 }
+
+// Preload makes a guest load the kernel modules that the daemons use, and read the
+// given programs, before a test's deadlines run. Otherwise the first daemon waits
+// for the machine's file system, which takes an emulator seconds, and during which
+// a counted clock leaps ahead. Outside a guest it does nothing.
+func Preload(programs ...string) error {
+	if os.Getenv(guest.EnvKernel) == "" {
+		return nil
+	}
+	loadModules()
+	for _, program := range programs {
+		f, err := os.Open(program)
+		if err != nil {
+			return err
+		}
+		_, err = io.Copy(io.Discard, f)
+		f.Close()
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// loadModules ignores errors: not every kernel has every module, and a daemon reports a
+// missing one itself.
+var loadModules = sync.OnceFunc(func() {
+	_ = exec.Command("modprobe", "--all", "ip_vs_rr", "veth", "bridge", "nfnetlink_queue", "nft_queue", "nft_fib_inet").Run()
+})

@@ -11,12 +11,16 @@ import (
 	"testing"
 	"time"
 
+	"go.uber.org/goleak"
+
 	"saru/test/lab"
+	"saru/test/lab/guest"
 	"saru/test/need"
 )
 
-// start builds a lab that the test's end checks and removes.
-func start(t *testing.T, topology lab.Topology) *lab.Lab {
+// startLab builds a lab, and closes it when the test ends. After a failure it collects the
+// state first.
+func startLab(t *testing.T, topology lab.Topology) *lab.Lab {
 	t.Helper()
 	need.Kernel(t, need.Plain)
 	need.RealTime(t, "packets and timers of a real kernel")
@@ -26,7 +30,7 @@ func start(t *testing.T, topology lab.Topology) *lab.Lab {
 	}
 	t.Cleanup(func() {
 		if t.Failed() {
-			if err := l.Collect(context.Background()); err != nil {
+			if err := l.CollectState(context.Background()); err != nil {
 				t.Log(err)
 			}
 		}
@@ -38,30 +42,32 @@ func start(t *testing.T, topology lab.Topology) *lab.Lab {
 }
 
 const (
-	soon = 20 * time.Second // more than any answer takes
-	aFew = time.Second      // some ten requests, none to be answered
+	// replyTimeout is longer than any reply takes.
+	replyTimeout = 20 * time.Second
+	// noReplyWait is the time for about ten echo requests that must stay unanswered.
+	noReplyWait = time.Second
 )
 
-// reaches fails the test unless an answer comes.
-func reaches(t *testing.T, from, to *lab.Node) {
+// assertReachable fails the test unless an answer comes.
+func assertReachable(t *testing.T, from, to *lab.Node) {
 	t.Helper()
-	if err := from.Ping(to.Addr, soon); err != nil {
+	if err := from.Ping(to.Addr, replyTimeout); err != nil {
 		t.Error(err)
 	}
 }
 
-// silent fails the test if an answer comes.
-func silent(t *testing.T, from, to *lab.Node, why string) {
+// assertUnreachable fails the test if an answer comes.
+func assertUnreachable(t *testing.T, from, to *lab.Node, why string) {
 	t.Helper()
-	if err := from.Ping(to.Addr, aFew); !errors.Is(err, lab.ErrNoAnswer) {
+	if err := from.Ping(to.Addr, noReplyWait); !errors.Is(err, lab.ErrNoAnswer) {
 		t.Errorf("%s: ping from %v to %v: %v, want no answer", why, from, to, err)
 	}
 }
 
 func TestNodesReachEachOther(t *testing.T) {
-	l := start(t, lab.Topology{Directors: 2, RealServers: 1, Clients: 1})
+	l := startLab(t, lab.Topology{Directors: 2, RealServers: 1, Clients: 1})
 	for _, to := range l.Nodes() {
-		reaches(t, l.Clients[0], to)
+		assertReachable(t, l.Clients[0], to)
 	}
 	table, err := l.SwitchFDB()
 	if err != nil {
@@ -78,8 +84,8 @@ func TestNodesReachEachOther(t *testing.T) {
 	}
 }
 
-func TestNodesHaveTheirOwnRunAndNetwork(t *testing.T) {
-	l := start(t, lab.Topology{Directors: 2})
+func TestEachNodeHasPrivateRunAndSysFolders(t *testing.T) {
+	l := startLab(t, lab.Topology{Directors: 2})
 	d1, d2 := l.Directors[0], l.Directors[1]
 	if _, err := d1.Run(t.Context(), "touch", "/run/mine"); err != nil {
 		t.Fatal(err)
@@ -96,8 +102,8 @@ func TestNodesHaveTheirOwnRunAndNetwork(t *testing.T) {
 	}
 }
 
-func TestPowerCutLeavesNothing(t *testing.T) {
-	l := start(t, lab.Topology{Directors: 2})
+func TestPowerCutLeavesNoProcessOrState(t *testing.T) {
+	l := startLab(t, lab.Topology{Directors: 2})
 	d1, d2 := l.Directors[0], l.Directors[1]
 	daemon, err := d1.Start(t.Context(), "daemon", []string{"sh", "-c", "echo up; sleep 1000 & wait"}, lab.Options{})
 	if err != nil {
@@ -120,12 +126,12 @@ func TestPowerCutLeavesNothing(t *testing.T) {
 	if err := d1.Do(func() error { return nil }); err == nil {
 		t.Error("Do works without power")
 	}
-	silent(t, d2.Node, d1.Node, "a node without power answers")
+	assertUnreachable(t, d2.Node, d1.Node, "a node without power answers")
 
 	if err := d1.Boot(); err != nil {
 		t.Fatal(err)
 	}
-	reaches(t, d2.Node, d1.Node)
+	assertReachable(t, d2.Node, d1.Node)
 	out, err := d1.Run(t.Context(), "sh", "-c", "cat /proc/sys/net/ipv4/conf/all/arp_ignore; ls /run")
 	if err != nil || out != "0\n" {
 		t.Errorf("after the boot arp_ignore and /run are %q, %v; want as new", out, err)
@@ -136,7 +142,7 @@ func TestPowerCutNamesWhoHoldsTheNamespace(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits a minute for a namespace that cannot go away")
 	}
-	l := start(t, lab.Topology{Directors: 1})
+	l := startLab(t, lab.Topology{Directors: 1})
 	d1 := l.Directors[0]
 	var s net.PacketConn
 	err := d1.Do(func() (err error) {
@@ -152,27 +158,27 @@ func TestPowerCutNamesWhoHoldsTheNamespace(t *testing.T) {
 	s.Close()
 }
 
-func TestSplitAndHeal(t *testing.T) {
-	l := start(t, lab.Topology{Directors: 3})
+func TestSplitSeparatesNodesUntilHealed(t *testing.T) {
+	l := startLab(t, lab.Topology{Directors: 3})
 	d1, d2, d3 := l.Directors[0].Node, l.Directors[1].Node, l.Directors[2].Node
 	if err := l.Split(d1, d2); err != nil {
 		t.Fatal(err)
 	}
-	reaches(t, d1, d2)
-	silent(t, d1, d3, "frames pass between the halves")
-	// A node that boots meanwhile belongs to the half that it was on.
+	assertReachable(t, d1, d2)
+	assertUnreachable(t, d1, d3, "frames pass between the halves")
+	// A node that reboots during the split stays on its half.
 	if err := errors.Join(d2.PowerCut(), d2.Boot()); err != nil {
 		t.Fatal(err)
 	}
-	silent(t, d2, d3, "a reboot carried a node to the other half")
+	assertUnreachable(t, d2, d3, "a reboot carried a node to the other half")
 	if err := l.Heal(); err != nil {
 		t.Fatal(err)
 	}
-	reaches(t, d1, d3)
+	assertReachable(t, d1, d3)
 }
 
-func TestCutLink(t *testing.T) {
-	l := start(t, lab.Topology{Directors: 2})
+func TestCutLinkCarriesNoFrames(t *testing.T) {
+	l := startLab(t, lab.Topology{Directors: 2})
 	d1, d2 := l.Directors[0], l.Directors[1]
 	if err := d1.CutLink(); err != nil {
 		t.Fatal(err)
@@ -180,18 +186,18 @@ func TestCutLink(t *testing.T) {
 	if out, err := d1.Run(t.Context(), "cat", "/sys/class/net/eth0/carrier"); err != nil || out != "0\n" {
 		t.Errorf("carrier with the link cut: %q, %v", out, err)
 	}
-	silent(t, d1.Node, d2.Node, "a cut link carries frames")
+	assertUnreachable(t, d1.Node, d2.Node, "a cut link carries frames")
 	if err := d1.RestoreLink(); err != nil {
 		t.Fatal(err)
 	}
-	reaches(t, d1.Node, d2.Node)
+	assertReachable(t, d1.Node, d2.Node)
 }
 
-func TestProcessesHangAndEnd(t *testing.T) {
-	l := start(t, lab.Topology{Directors: 1})
+func TestProcessCanBeSuspendedAndTerminated(t *testing.T) {
+	l := startLab(t, lab.Topology{Directors: 1})
 	d1 := l.Directors[0]
-	// One child, made once: a shell that is stopped with a child of vfork that
-	// has not become another program yet waits for it in state D.
+	// The shell starts only one child. If it were stopped between a vfork and the child's
+	// exec, it would wait in state D.
 	p, err := d1.Start(t.Context(), "p", []string{"sh", "-c", `trap 'echo bye; exit 3' TERM; sleep 60 & while :; do wait; done`}, lab.Options{})
 	if err != nil {
 		t.Fatal(err)
@@ -213,16 +219,16 @@ func TestProcessesHangAndEnd(t *testing.T) {
 		}
 	}
 	waitState("S")
-	if err := p.Stop(); err != nil {
+	if err := p.Suspend(); err != nil {
 		t.Fatal(err)
 	}
 	waitState("T")
-	if err := p.Cont(); err != nil {
+	if err := p.Resume(); err != nil {
 		t.Fatal(err)
 	}
 	waitState("SR")
-	// The shell may not have come to its trap yet: ask until it ends well.
-	if err := p.Term(30 * time.Second); err != nil {
+	// The shell may not have set its trap yet, so it may also end by the signal.
+	if err := p.Terminate(30 * time.Second); err != nil {
 		t.Fatal(err)
 	}
 	if p.ExitCode() != 3 && p.ExitCode() != -1 {
@@ -233,17 +239,17 @@ func TestProcessesHangAndEnd(t *testing.T) {
 	}
 }
 
-func TestNetemNeedsNoLuck(t *testing.T) {
-	l := start(t, lab.Topology{Directors: 2})
+func TestNetemWithFullLossDropsAllFrames(t *testing.T) {
+	l := startLab(t, lab.Topology{Directors: 2})
 	d1, d2 := l.Directors[0].Node, l.Directors[1].Node
 	if err := d1.Netem(100, 0); err != nil {
 		t.Skip(err)
 	}
-	silent(t, d1, d2, "a link that loses all carries frames")
+	assertUnreachable(t, d1, d2, "a link that loses all carries frames")
 	if err := d1.Netem(0, 0); err != nil {
 		t.Fatal(err)
 	}
-	reaches(t, d1, d2)
+	assertReachable(t, d1, d2)
 }
 
 func TestServicesNeedIPVS(t *testing.T) {
@@ -256,18 +262,17 @@ func TestServicesNeedIPVS(t *testing.T) {
 	}
 }
 
-// TestConnectionsThroughIPVS runs on a kernel with IPVS; TestInGuest brings it
-// to one.
-func TestConnectionsThroughIPVS(t *testing.T) {
+// This test needs a kernel with IPVS, which TestPackagePassesInGuest provides.
+func TestClientReachesServerByEachForwardingMethod(t *testing.T) {
 	need.Long(t)
 	need.IPVS(t, need.Plain)
 	for _, forward := range []lab.Forward{lab.Gate, lab.Masq, lab.IPIP} {
-		t.Run(string(forward), func(t *testing.T) { throughIPVS(t, forward) })
+		t.Run(string(forward), func(t *testing.T) { testForwardingMethod(t, forward) })
 	}
 }
 
-func throughIPVS(t *testing.T, forward lab.Forward) {
-	l := start(t, lab.Topology{
+func testForwardingMethod(t *testing.T, forward lab.Forward) {
+	l := startLab(t, lab.Topology{
 		Directors: 2, RealServers: 1, Clients: 1,
 		Services:       []lab.Service{{Proto: "tcp", Port: 80, Forward: forward}},
 		VIPOnDirectors: true,
@@ -279,7 +284,7 @@ func throughIPVS(t *testing.T, forward lab.Forward) {
 	if _, err := server.Start(t.Context(), "httpd", []string{"busybox", "httpd", "-f", "-p", "80", "-h", server.Dir}, lab.Options{}); err != nil {
 		t.Fatal(err)
 	}
-	// Nobody answers ARP for the VIP here: that will be saru's task.
+	// No saru runs here, so nobody answers ARP for the VIP.
 	vip := l.Topology.VIP.String()
 	if _, err := client.Run(t.Context(), "ip", "neigh", "replace", vip, "lladdr", d1.MAC.String(), "dev", lab.Interface); err != nil {
 		t.Fatal(err)
@@ -305,11 +310,33 @@ func throughIPVS(t *testing.T, forward lab.Forward) {
 	if out, err := client.Run(t.Context(), get...); err != nil || out != "hello\n" {
 		t.Errorf("through d1 after its boot: %q, %v", out, err)
 	}
-	if err := l.Collect(t.Context()); err != nil {
+	if err := l.CollectState(t.Context()); err != nil {
 		t.Error(err)
 	}
 	text, err := os.ReadFile(filepath.Join(d1.Dir, "state", "ipvs-services.txt"))
 	if err != nil || !strings.Contains(string(text), vip) {
 		t.Errorf("collected services: %q, %v", text, err)
+	}
+}
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+// TestPackagePassesInGuest runs this package's tests on a kernel with IPVS. The variable
+// SARU_LAB_KERNELS chooses others than 6.1, separated by commas.
+func TestPackagePassesInGuest(t *testing.T) {
+	if lab.HasIPVS() {
+		t.Skip("this kernel has IPVS itself")
+	}
+	if testing.Short() {
+		t.Skip("boots a guest, which takes a minute")
+	}
+	if err := lab.CheckRoot(); err != nil {
+		t.Skip(err)
+	}
+	for _, kernel := range guest.KernelsToTest() {
+		t.Run(kernel, func(t *testing.T) {
+			c := guest.Config{Kernel: kernel, Timeout: 10 * time.Minute, Stdout: os.Stderr}
+			guest.RunTests(t, c, "saru/test/lab", "-test.short")
+		})
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"runtime"
 	"strconv"
 	"sync"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -18,20 +19,22 @@ import (
 // tied to the parent's thread).
 type namespace struct {
 	net, mnt *os.File
-	inode    uint64 // of net
+	// inode identifies the network namespace.
+	inode uint64
 
 	calls chan func()
-	ended chan struct{} // the thread serves no more
-	once  sync.Once
+	// ended is closed when the thread has stopped serving calls.
+	ended       chan struct{}
+	releaseOnce sync.Once
 }
 
 // newNamespace makes an empty namespace with a private, empty /run.
 func newNamespace() (*namespace, error) {
 	ns := &namespace{calls: make(chan func()), ended: make(chan struct{})}
 	made := make(chan error)
-	go onOwnThread(func() {
+	go runOnDisposableThread(func() {
 		defer close(ns.ended)
-		err := ns.make()
+		err := ns.unshare()
 		made <- err
 		if err != nil {
 			return
@@ -47,8 +50,8 @@ func newNamespace() (*namespace, error) {
 	return ns, nil
 }
 
-// make moves the calling thread into new namespaces and opens them.
-func (ns *namespace) make() error {
+// unshare moves the calling thread into new namespaces and opens them.
+func (ns *namespace) unshare() error {
 	if err := unix.Unshare(unix.CLONE_NEWNET | unix.CLONE_NEWNS); err != nil {
 		return fmt.Errorf("unshare, are you root?: %w", err)
 	}
@@ -76,41 +79,42 @@ func (ns *namespace) make() error {
 	return nil
 }
 
-// onOwnThread runs f on a thread that ends with it, since its namespaces are
-// not those of the process any more. The main thread would not end but hang
-// around, so it is not used.
-func onOwnThread(f func()) {
+// runOnDisposableThread runs f on a thread that ends when f returns, because f changes the
+// thread's namespaces. It avoids the main thread, which the runtime would park instead of
+// ending it.
+func runOnDisposableThread(f func()) {
 	runtime.LockOSThread()
 	if unix.Gettid() != unix.Getpid() {
 		f()
-		return // locked: the runtime ends the thread
+		// The thread stays locked, so the runtime ends it.
+		return
 	}
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		onOwnThread(f)
+		runOnDisposableThread(f)
 	}()
 	<-done
 	runtime.UnlockOSThread()
 }
 
-var errNamespaceGone = errors.New("power is off")
+var errPowerOff = errors.New("power is off")
 
-// onThread runs f on the namespace's own thread. Calls run one after another.
-func (ns *namespace) onThread(f func() error) error {
+// runOnOwnerThread runs f on the namespace's own thread. Calls run one after another.
+func (ns *namespace) runOnOwnerThread(f func() error) error {
 	done := make(chan error, 1)
 	select {
 	case <-ns.ended:
-		return errNamespaceGone
+		return errPowerOff
 	case ns.calls <- func() { done <- f() }:
 		return <-done
 	}
 }
 
-// do runs f on a thread of its own inside the namespace; calls run at once.
+// do runs f on a new thread inside the namespace. Calls may run concurrently.
 func (ns *namespace) do(f func() error) error {
 	done := make(chan error, 1)
-	go onOwnThread(func() {
+	go runOnDisposableThread(func() {
 		if err := ns.enter(); err != nil {
 			done <- err
 			return
@@ -135,10 +139,10 @@ func (ns *namespace) enter() error {
 	return nil
 }
 
-// release gives up the thread and the descriptors. What holds the namespace
-// after that is a process in it, or a descriptor of somebody else.
+// release ends the thread and closes the descriptors. Afterwards only a process in the
+// namespace, or another's descriptor, can keep it alive.
 func (ns *namespace) release() {
-	ns.once.Do(func() {
+	ns.releaseOnce.Do(func() {
 		close(ns.calls)
 		<-ns.ended
 		for _, f := range []*os.File{ns.net, ns.mnt} {
@@ -170,15 +174,15 @@ func (ns *namespace) processes() ([]int, error) {
 	return pids, nil
 }
 
-// kill sends SIGKILL to everything in the namespace until nothing is left.
-func (ns *namespace) kill() error {
+// killProcesses sends SIGKILL to everything in the namespace until nothing is left.
+func (ns *namespace) killProcesses() error {
 	return eventually("its processes to end", func() error {
 		pids, err := ns.processes()
 		if err != nil {
 			return err
 		}
 		for _, pid := range pids {
-			// ESRCH: it ended by itself.
+			// ESRCH means that the process has ended by itself.
 			if err := unix.Kill(pid, unix.SIGKILL); err != nil && !errors.Is(err, unix.ESRCH) {
 				return fmt.Errorf("kill %d: %w", pid, err)
 			}
@@ -188,4 +192,26 @@ func (ns *namespace) kill() error {
 		}
 		return nil
 	})
+}
+
+// waitTimeout bounds every wait for the kernel. It is long because an emulated machine may be
+// slow; nothing waits that long when all is well.
+const waitTimeout = time.Minute
+
+// eventually polls check until it returns nil. After waitTimeout it returns an error that
+// names what it waited for, and wraps check's last error.
+func eventually(what string, check func() error) error {
+	deadline := time.Now().Add(waitTimeout)
+	pause := time.Millisecond
+	for {
+		err := check()
+		if err == nil {
+			return nil
+		}
+		if time.Now().After(deadline) {
+			return fmt.Errorf("waited %v for %s: %w", waitTimeout, what, err)
+		}
+		time.Sleep(pause)
+		pause = min(2*pause, 100*time.Millisecond)
+	}
 }

@@ -15,11 +15,11 @@ import (
 // pingInterval is the time between two echo requests of Ping.
 const pingInterval = 100 * time.Millisecond
 
-// ErrNoAnswer says that nothing answered a Ping.
+// ErrNoAnswer is returned by Ping when no reply arrives.
 var ErrNoAnswer = errors.New("no answer")
 
-// Ping sends ICMP echo requests from the node until one is answered, for as
-// long as given; then its error is ErrNoAnswer.
+// Ping sends ICMP echo requests from the node until one is answered. After the given time it
+// returns ErrNoAnswer.
 func (n *Node) Ping(to netip.Addr, wait time.Duration) error {
 	var conn *icmp.PacketConn
 	err := n.Do(func() (err error) {
@@ -53,7 +53,7 @@ func pingOnce(conn *icmp.PacketConn, to netip.Addr) (bool, error) {
 	if err := conn.SetReadDeadline(time.Now().Add(pingInterval)); err != nil {
 		return false, err
 	}
-	// An unreachable host is what a ping is to find out, not a failure of it.
+	// A send error means that the host is unreachable, which counts as no answer.
 	_, _ = conn.WriteTo(text, &net.IPAddr{IP: to.AsSlice()})
 	buf := make([]byte, 1500)
 	for {

@@ -13,14 +13,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The switch's bridges: all ports are on the first until a split.
+// The switch consists of two bridges. All ports are on the near one until a split.
 const (
 	nearBridge = "br0"
 	farBridge  = "br1"
 )
 
-// newSwitch makes a namespace with two bridges that flood multicast, as an
-// unmanaged switch does. Each node has a port of its name.
+// newSwitch makes a namespace with two bridges that flood multicast, as an unmanaged switch
+// does. Each port is named after its node.
 func newSwitch() (*namespace, error) {
 	ns, err := newNamespace()
 	if err != nil {
@@ -52,12 +52,12 @@ func addBridge(name string) error {
 	return netlink.LinkSetUp(bridge)
 }
 
-// plug connects a node that has just got power.
+// plug connects a booting node to the switch.
 func (l *Lab) plug(n *Node, ns *namespace) error {
 	l.mu.Lock()
-	far := l.half[n.Name]
+	far := l.farNodes[n.Name]
 	l.mu.Unlock()
-	return l.fabric.do(func() error {
+	return l.switchNS.do(func() error {
 		attrs := netlink.NewLinkAttrs()
 		attrs.Name = n.Name
 		port := &netlink.Veth{
@@ -101,9 +101,9 @@ func setBridge(port string, far bool) error {
 	return nil
 }
 
-// setPort sets a node's port up or down.
-func (l *Lab) setPort(n *Node, up bool) error {
-	err := l.fabric.do(func() error {
+// setPortUp sets a node's port up or down.
+func (l *Lab) setPortUp(n *Node, up bool) error {
+	err := l.switchNS.do(func() error {
 		link, err := netlink.LinkByName(n.Name)
 		if err != nil {
 			return err
@@ -119,12 +119,12 @@ func (l *Lab) setPort(n *Node, up bool) error {
 	return nil
 }
 
-// waitUnplugged waits until the kernel has destroyed a node's namespace: only
-// then does its end of the cable vanish, and with it the switch's port.
+// waitUnplugged waits until the kernel has destroyed a node's namespace. It sees that by the
+// switch's port, which vanishes with the node's end of the veth pair.
 func (l *Lab) waitUnplugged(n *Node, ns *namespace) error {
 	held := errors.New("held")
 	err := eventually("the kernel to destroy its namespace", func() error {
-		return l.fabric.do(func() error {
+		return l.switchNS.do(func() error {
 			_, err := netlink.LinkByName(n.Name)
 			var gone netlink.LinkNotFoundError
 			switch {
@@ -136,18 +136,20 @@ func (l *Lab) waitUnplugged(n *Node, ns *namespace) error {
 			return held
 		})
 	})
-	if errors.Is(err, held) { // only now: the search reads every descriptor of the machine
-		return fmt.Errorf("%w by %s", err, strings.Join(holders(ns.inode), ", "))
+	// Search only after the timeout, because the search reads every descriptor of the machine.
+	if errors.Is(err, held) {
+		return fmt.Errorf("%w by %s", err, strings.Join(findNamespaceHolders(ns.inode), ", "))
 	}
 	return err
 }
 
-// holders names the threads and descriptors that keep a namespace alive.
-func holders(inode uint64) []string {
+// findNamespaceHolders names the threads and descriptors that keep a namespace alive.
+func findNamespaceHolders(inode uint64) []string {
 	want := fmt.Sprintf("net:[%d]", inode)
 	var found []string
 	for _, pattern := range []string{"/proc/[0-9]*/task/*/ns/net", "/proc/[0-9]*/fd/*"} {
-		links, _ := filepath.Glob(pattern) // the patterns are well formed
+		// The patterns are well-formed.
+		links, _ := filepath.Glob(pattern)
 		for _, link := range links {
 			if got, err := os.Readlink(link); err == nil && got == want {
 				found = append(found, link)
@@ -167,18 +169,18 @@ func (l *Lab) Split(nodes ...*Node) error {
 	for _, n := range nodes {
 		far[n.Name] = true
 	}
-	return l.divide(far)
+	return l.setFarNodes(far)
 }
 
 // Heal joins the halves again.
-func (l *Lab) Heal() error { return l.divide(map[string]bool{}) }
+func (l *Lab) Heal() error { return l.setFarNodes(map[string]bool{}) }
 
-func (l *Lab) divide(far map[string]bool) error {
+func (l *Lab) setFarNodes(far map[string]bool) error {
 	l.mu.Lock()
-	was := l.half
-	l.half = far
+	was := l.farNodes
+	l.farNodes = far
 	l.mu.Unlock()
-	return l.fabric.do(func() error {
+	return l.switchNS.do(func() error {
 		for _, n := range l.Nodes() {
 			if was[n.Name] == far[n.Name] || !n.Running() {
 				continue
@@ -193,14 +195,15 @@ func (l *Lab) divide(far map[string]bool) error {
 
 // FDBEntry is an address that the switch learned.
 type FDBEntry struct {
-	MAC  net.HardwareAddr
-	Port string // the node's name
+	MAC net.HardwareAddr
+	// Port is the name of the node.
+	Port string
 }
 
 // SwitchFDB lists the addresses that the switch learned.
 func (l *Lab) SwitchFDB() ([]FDBEntry, error) {
 	var entries []FDBEntry
-	err := l.fabric.do(func() error {
+	err := l.switchNS.do(func() error {
 		links, err := netlink.LinkList()
 		if err != nil {
 			return err

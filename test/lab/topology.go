@@ -7,19 +7,24 @@ import (
 	"net/netip"
 )
 
-// Forward is how a director sends a connection's packets on (ipvsadm(8)).
+// Forward is a forwarding method of IPVS. See ipvsadm(8).
 type Forward string
 
 // The forwarding methods of IPVS.
 const (
-	Gate Forward = "gate" // direct routing: the real server has the VIP too
-	Masq Forward = "masq" // NAT: replies must pass a director
-	IPIP Forward = "ipip" // tunnel: the real server unpacks, and has the VIP
-	GUE  Forward = "gue"  // the same in UDP
-	GRE  Forward = "gre"  // and in GRE
+	// Gate is direct routing. The real servers have the VIP too.
+	Gate Forward = "gate"
+	// Masq is NAT. Replies must pass a director.
+	Masq Forward = "masq"
+	// IPIP is an IP-in-IP tunnel. The real servers decapsulate, and have the VIP.
+	IPIP Forward = "ipip"
+	// GUE is like IPIP, with encapsulation in UDP.
+	GUE Forward = "gue"
+	// GRE is like IPIP, with encapsulation in GRE.
+	GRE Forward = "gre"
 )
 
-// guePort is where real servers unpack GUE (IANA's number for it).
+// guePort is IANA's port for GUE, on which the real servers listen.
 const guePort = "6080"
 
 var forwardFlag = map[Forward]string{
@@ -28,54 +33,74 @@ var forwardFlag = map[Forward]string{
 
 // Service is one virtual service, on the VIP, with every real server behind it.
 type Service struct {
-	Proto      string  // "tcp" or "udp"
-	Port       uint16  // at the VIP
-	Scheduler  string  // as ipvsadm names it; default rr
-	Forward    Forward // default Gate
-	RealPort   uint16  // at the real servers; default Port, and Port unless Masq
-	Persistent int     // seconds; 0 is none
-	Netmask    string  // of clients that are one to a persistent service, as ipvsadm takes it; default each is one
-	Mark       int     // services of one mark are one, a firewall mark's; 0 is none
-	Engine     string  // of persistence, "sip"; default none: by the client's address
-	OnePacket  bool    // each datagram is a connection (ipvsadm --ops)
+	// Proto is "tcp" or "udp".
+	Proto string
+	// Port is the port at the VIP.
+	Port uint16
+	// Scheduler is named as for ipvsadm. The default is rr.
+	Scheduler string
+	// Forward defaults to Gate.
+	Forward Forward
+	// RealPort is the port at the real servers. It defaults to Port, and may differ only under
+	// Masq.
+	RealPort uint16
+	// Persistent is the persistence timeout in seconds, or 0 for no persistence.
+	Persistent int
+	// Netmask groups the clients of a persistent service, as ipvsadm -M does.
+	Netmask string
+	// Mark, unless 0, is a firewall mark. All services with the same mark become one in IPVS.
+	Mark int
+	// Engine is a persistence engine such as "sip". Without one, persistence goes by the
+	// client's address.
+	Engine string
+	// OnePacket schedules each datagram by itself, as ipvsadm --ops does.
+	OnePacket bool
 }
 
 // Topology declares a network. Zero fields take the defaults.
 type Topology struct {
-	Name        string       // default "lab"
-	Subnet      netip.Prefix // default 10.9.0.0/24
-	VIP         netip.Addr   // default host 100 of Subnet
-	IPv6        bool         // every node has the same host of 2001:db8:9::/64 too, and the services under Gate are there at VIP6
-	Directors   int          // 1 to 8, named d1 …, hosts 2 … of Subnet
-	RealServers int          // 0 to 50, named r1 …, hosts 21 …
-	Clients     int          // 0 to 9, named c1 …, hosts 11 …
-	Services    []Service    // need a kernel with IPVS
+	// Name defaults to "lab".
+	Name string
+	// Subnet defaults to 10.9.0.0/24.
+	Subnet netip.Prefix
+	// VIP defaults to host 100 of Subnet.
+	VIP netip.Addr
+	// IPv6 also gives every node its host number in 2001:db8:9::/64, and adds the Gate
+	// services at VIP6.
+	IPv6 bool
+	// Directors is at most 8. They are named d1, d2 …, and begin at host 2 of Subnet.
+	Directors int
+	// RealServers is at most 50. They are named r1, r2 …, and begin at host 21.
+	RealServers int
+	// Clients is at most 9. They are named c1, c2 …, and begin at host 11.
+	Clients int
+	// Services need a kernel with IPVS.
+	Services []Service
 
 	// VIPOnDirectors lets the lab configure the VIP on lo, with arp_ignore=1
 	// and arp_announce=2, as an operator would.
 	VIPOnDirectors bool
 
-	// NoFlood makes the switch send unknown unicast to no port, as most virtual
-	// ones do.
+	// NoFlood makes the switch drop unknown unicast, as most virtual switches do.
 	NoFlood bool
 
-	// Gateway is what real servers reach clients through under Masq, with their
-	// own address as the source; default the first director.
+	// Gateway is the real servers' next hop for replies under Masq. The default is the first
+	// director.
 	Gateway netip.Addr
 }
 
 // VIP6 is the virtual address of a topology with IPv6.
-var VIP6 = host6(hostVIP)
+var VIP6 = hostAddr6(vipHost)
 
 const (
 	maxDirectors   = 8
 	maxClients     = 9
 	maxRealServers = 50
 
-	firstDirector   = 2
-	firstClient     = 11
-	firstRealServer = 21
-	hostVIP         = 100
+	firstDirectorHost   = 2
+	firstClientHost     = 11
+	firstRealServerHost = 21
+	vipHost             = 100
 )
 
 func (t Topology) withDefaults() (Topology, error) {
@@ -90,10 +115,10 @@ func (t Topology) withDefaults() (Topology, error) {
 	}
 	t.Subnet = t.Subnet.Masked()
 	if !t.VIP.IsValid() {
-		t.VIP = host(t.Subnet, hostVIP)
+		t.VIP = hostAddr(t.Subnet, vipHost)
 	}
 	if !t.Gateway.IsValid() {
-		t.Gateway = host(t.Subnet, firstDirector)
+		t.Gateway = hostAddr(t.Subnet, firstDirectorHost)
 	}
 	for _, n := range []struct {
 		what           string
@@ -143,34 +168,35 @@ func (s Service) withDefaults() (Service, error) {
 	return s, nil
 }
 
-// rules is the service as ipvsadm's restore format.
-func (s Service) rules(vip netip.Addr, servers []netip.Addr) string {
+// ipvsadmRules returns the service in the format of ipvsadm -R.
+func (s Service) ipvsadmRules(vip netip.Addr, servers []netip.Addr) string {
 	virtual := fmt.Sprintf("-%c %v", s.Proto[0], netip.AddrPortFrom(vip, s.Port))
 	port := s.RealPort
 	if s.Mark != 0 {
-		virtual, port = fmt.Sprintf("-f %d", s.Mark), 0 // the packet's
+		// With port 0 a packet keeps its own port.
+		virtual, port = fmt.Sprintf("-f %d", s.Mark), 0
 	}
-	persistent := ""
+	options := ""
 	if s.Persistent > 0 {
-		persistent = fmt.Sprintf(" -p %d", s.Persistent)
+		options = fmt.Sprintf(" -p %d", s.Persistent)
 	}
 	if s.Netmask != "" {
-		persistent += " -M " + s.Netmask
+		options += " -M " + s.Netmask
 	}
 	if s.Engine != "" {
-		persistent += " --pe " + s.Engine
+		options += " --pe " + s.Engine
 	}
 	if s.OnePacket {
-		persistent += " -o"
+		options += " -o"
 	}
-	text := fmt.Sprintf("-A %s -s %s%s\n", virtual, s.Scheduler, persistent)
+	text := fmt.Sprintf("-A %s -s %s%s\n", virtual, s.Scheduler, options)
 	for _, r := range servers {
 		text += fmt.Sprintf("-a %s -r %v %s -w 1\n", virtual, netip.AddrPortFrom(r, port), forwardFlag[s.Forward])
 	}
 	return text
 }
 
-func (t Topology) uses(f Forward) bool {
+func (t Topology) usesForwarding(f Forward) bool {
 	for _, s := range t.Services {
 		if s.Forward == f {
 			return true
@@ -179,14 +205,14 @@ func (t Topology) uses(f Forward) bool {
 	return false
 }
 
-// host returns the n-th address of an IPv4 prefix.
-func host(p netip.Prefix, n int) netip.Addr {
+// hostAddr returns the n-th address of an IPv4 prefix.
+func hostAddr(p netip.Prefix, n int) netip.Addr {
 	b := p.Addr().As4()
 	b[3] += byte(n)
 	return netip.AddrFrom4(b)
 }
 
-func host6(n int) netip.Addr {
+func hostAddr6(n int) netip.Addr {
 	b := netip.MustParseAddr("2001:db8:9::").As16()
 	b[15] = byte(n)
 	return netip.AddrFrom16(b)

@@ -9,10 +9,10 @@ import (
 	"testing"
 )
 
-// apidiff says what programs that compile with an older version of a module lose.
+// apidiff is the tool that lists incompatible changes between two versions of a module.
 const apidiff, apidiffVersion = "golang.org/x/exp/cmd/apidiff", "v0.0.0-20261211212107-2c960c75c82f"
 
-// allowedChanges are numbers that say how much there is of something, which may change.
+// allowedChanges lists the constants that are counts or sizes, whose values may change.
 var allowedChanges = []string{"./conntable.Outcomes: value changed", "./ipvs/usersync.ReceiveBuffer: value changed"}
 
 // A program that imports the packages outside internal/ and test/ compiles with this

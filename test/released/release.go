@@ -12,7 +12,7 @@ import (
 // A Release is a commit whose interfaces all later versions keep.
 type Release struct{ Version, Commit string }
 
-// The releases.
+// These are all releases.
 var (
 	V010 = Release{"0.1.0", "78f6e5f"}
 	V020 = Release{"0.2.0", "ab61ca1"}
@@ -20,7 +20,7 @@ var (
 	releases = []Release{V010, V020}
 )
 
-// ForEach runs a subtest for each release, the oldest first. It is named after the version.
+// ForEach runs a subtest for each release, the oldest first. Each is named after its version.
 func ForEach(t *testing.T, test func(*testing.T, Release)) {
 	t.Helper()
 	for _, r := range releases {
@@ -96,4 +96,21 @@ func repoRoot(t *testing.T) string {
 	}
 	t.Fatal("no go.mod above the working directory")
 	return ""
+}
+
+// Programs are the paths of a release's programs. Version 0.1.0 has no checkd.
+type Programs struct{ Saru, Syncd, Checkd string }
+
+// Binaries returns the programs of a release. It builds them once, below .cache/released.
+// A guest has no compiler: "make released" fills the cache before one boots.
+func Binaries(t *testing.T, r Release) Programs {
+	t.Helper()
+	dir := cachedDir(t, r.Commit, func(dir string) {
+		runCommand(t, checkout(t, r), releaseEnv, "go", "build", "-ldflags=-X main.version="+r.Commit, "-o", dir, "./cmd/...")
+	})
+	p := Programs{Saru: filepath.Join(dir, "saru"), Syncd: filepath.Join(dir, "syncd")}
+	if r != V010 {
+		p.Checkd = filepath.Join(dir, "checkd")
+	}
+	return p
 }

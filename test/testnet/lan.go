@@ -15,7 +15,7 @@ type LAN struct {
 	bridge Namespace
 }
 
-// NewLAN makes a LAN of so many nodes, all plugged in.
+// NewLAN makes a LAN with the given number of nodes, all plugged in.
 func NewLAN(t *testing.T, nodes int) *LAN {
 	t.Helper()
 	l := &LAN{t: t, bridge: NewNamespace(t)}
@@ -31,7 +31,7 @@ func NewLAN(t *testing.T, nodes int) *LAN {
 	return l
 }
 
-// Plug connects node i by its eth0, as 10.97.0.i+1 and 2001:db8:97::i+1.
+// Plug connects node i by its eth0, with the addresses 10.97.0.i+1 and 2001:db8:97::i+1.
 func (l *LAN) Plug(i int) {
 	t := l.t
 	t.Helper()
@@ -57,7 +57,7 @@ func hasCarrier(t *testing.T, h *netlink.Handle, name string) bool {
 	return link.Attrs().OperState == netlink.OperUp
 }
 
-// AddVeth makes a link between h's namespace and another. Both ends are down.
+// AddVeth makes a veth pair between the namespace of h and peerNS. Both ends are down.
 func AddVeth(t testing.TB, h *netlink.Handle, name string, peerNS Namespace, peerName string) {
 	t.Helper()
 	must(t, h.LinkAdd(&netlink.Veth{

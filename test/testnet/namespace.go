@@ -1,6 +1,8 @@
 package testnet
 
 import (
+	"os"
+	"os/exec"
 	"runtime"
 	"testing"
 	"time"
@@ -15,7 +17,7 @@ import (
 // A Namespace is a network namespace.
 type Namespace = netns.NsHandle
 
-// NewNamespace makes one, without links but a loopback that is down.
+// NewNamespace makes a network namespace. Its only link is the loopback, which is down.
 func NewNamespace(t testing.TB) Namespace {
 	t.Helper()
 	need.Root(t)
@@ -53,7 +55,8 @@ func Within(ns Namespace, do func() error) error {
 // Handle returns a netlink handle for the namespace, usable from any thread.
 func Handle(t testing.TB, ns Namespace) *netlink.Handle {
 	t.Helper()
-	h, err := netlink.NewHandleAt(ns, unix.NETLINK_ROUTE) // others a kernel may lack
+	// A kernel may lack the other netlink families.
+	h, err := netlink.NewHandleAt(ns, unix.NETLINK_ROUTE)
 	must(t, err)
 	t.Cleanup(h.Close)
 	return h
@@ -76,8 +79,8 @@ func LinkUp(t testing.TB, h *netlink.Handle, name string, addrs ...string) {
 	must(t, h.LinkSetUp(link))
 }
 
-// Await waits until what is true. Its minute is a bound for a stuck test, no
-// assertion.
+// Await polls until the condition holds, and fails the test after a minute. That limit only
+// ends a stuck test; it does not assert how fast the code is.
 func Await(t *testing.T, what string, condition func() bool) {
 	t.Helper()
 	for began := time.Now(); !condition(); time.Sleep(pollInterval(time.Since(began))) {
@@ -102,4 +105,25 @@ func must(t testing.TB, err error) {
 	if err != nil {
 		t.Fatal(err)
 	}
+}
+
+// RunInOwnNamespace is for tests of code that starts goroutines, because these use the
+// namespace of their process. It runs the test again in a child process with a new namespace,
+// where only the loopback is up. It returns true in the child. In the parent it returns false
+// after the child has ended, and the test must then return.
+func RunInOwnNamespace(t *testing.T) bool {
+	t.Helper()
+	const isolated = "TESTNET_ISOLATED"
+	if os.Getenv(isolated) == t.Name() {
+		return true
+	}
+	t.Parallel()
+	ns := NewNamespace(t)
+	LinkUp(t, Handle(t, ns), "lo")
+	child := exec.Command("/proc/self/exe", "-test.run=^"+t.Name()+"$")
+	child.Env, child.Stdout, child.Stderr = append(os.Environ(), isolated+"="+t.Name()), t.Output(), t.Output()
+	if err := Within(ns, child.Run); err != nil {
+		t.Error(err)
+	}
+	return false
 }

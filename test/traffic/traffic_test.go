@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"go.uber.org/goleak"
+
 	"saru/test/need"
 )
 
@@ -228,3 +230,5 @@ func TestDownloadBegunLate(t *testing.T) {
 		t.Errorf("got %+v, want an abandoned download that is not lost", f)
 	}
 }
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

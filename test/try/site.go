@@ -30,7 +30,7 @@ type site struct {
 }
 
 func newSite(bin string) (s *site, err error) {
-	if err := lab.Root(); err != nil {
+	if err := lab.CheckRoot(); err != nil {
 		return nil, err
 	}
 	s = &site{ipvs: lab.HasIPVS()}

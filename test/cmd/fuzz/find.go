@@ -20,9 +20,9 @@ import (
 // its function's name.
 type target struct{ dir, name string }
 
-// find lists the fuzz targets of the module in dir, as "go test" would build
-// it here.
-func find(ctx context.Context, dir string) ([]target, error) {
+// findTargets lists the fuzz targets of the module in dir that "go test" builds on this
+// platform.
+func findTargets(ctx context.Context, dir string) ([]target, error) {
 	cmd := exec.CommandContext(ctx, "go", "list", "-json=Dir,TestGoFiles,XTestGoFiles", "./...")
 	cmd.Dir, cmd.Stderr = dir, os.Stderr
 	out, err := cmd.Output()

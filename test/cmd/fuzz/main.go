@@ -25,18 +25,18 @@ func main() {
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	targets, err := find(ctx, ".")
+	targets, err := findTargets(ctx, ".")
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "fuzz:", err)
 		os.Exit(1)
 	}
-	if !runAll(ctx, os.Stdout, targets, func(t target) (string, error) { return fuzz(ctx, os.Stdout, t, *each) }) {
+	if !runAll(ctx, os.Stdout, targets, func(t target) (string, error) { return fuzzTarget(ctx, os.Stdout, t, *each) }) {
 		os.Exit(1)
 	}
 }
 
-// runAll runs the targets in their order, prints what became of each, and
-// reports whether all passed. It stops early only when ctx ends.
+// runAll runs the targets in order, prints the outcome of each, and reports whether all
+// passed. It stops early only when ctx ends.
 func runAll(ctx context.Context, w io.Writer, targets []target, run func(target) (string, error)) bool {
 	passed := len(targets) > 0
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
@@ -48,7 +48,7 @@ func runAll(ctx context.Context, w io.Writer, targets []target, run func(target)
 		}
 		out, err := run(t)
 		passed = passed && err == nil
-		fmt.Fprintf(table, "%s\t%s\t%s\n", t.dir, t.name, result(ctx, t, out, err))
+		fmt.Fprintf(table, "%s\t%s\t%s\n", t.dir, t.name, describeOutcome(ctx, t, out, err))
 	}
 	fmt.Fprintln(w)
 	if len(targets) == 0 {
@@ -58,12 +58,12 @@ func runAll(ctx context.Context, w io.Writer, targets []target, run func(target)
 	return passed
 }
 
-// result says what became of a target that ran.
-func result(ctx context.Context, t target, out string, err error) string {
+// describeOutcome returns the summary's text for a target that ran.
+func describeOutcome(ctx context.Context, t target, out string, err error) string {
 	if err == nil {
 		return "passed"
 	}
-	if input := reproducer(t, out); input != "" {
+	if input := findFailingInput(t, out); input != "" {
 		return "failed: " + input
 	}
 	if ctx.Err() != nil {
@@ -72,8 +72,8 @@ func result(ctx context.Context, t target, out string, err error) string {
 	return "failed: no input is named, see the output above"
 }
 
-// fuzz runs one target, and returns what "go test" printed.
-func fuzz(ctx context.Context, w io.Writer, t target, each time.Duration) (string, error) {
+// fuzzTarget runs one target, and returns what "go test" printed.
+func fuzzTarget(ctx context.Context, w io.Writer, t target, each time.Duration) (string, error) {
 	fmt.Fprintf(w, "%s %s\n", t.dir, t.name)
 	var out bytes.Buffer
 	// By default an interesting input may be shortened for a minute, in which
@@ -88,19 +88,18 @@ func fuzz(ctx context.Context, w io.Writer, t target, each time.Duration) (strin
 }
 
 var (
-	// What "go test -fuzz" prints when it has found an input, and when one that
-	// it had before fails: a file below testdata, or the number of an f.Add.
-	written = regexp.MustCompile(`Failing input written to (\S+)`)
-	seeded  = regexp.MustCompile(`failure while testing seed corpus entry: (\S+)`)
+	// "go test -fuzz" prints the first message when it has found a failing input. It prints
+	// the second when a known input fails, which is a file below testdata or an f.Add.
+	newInputPattern  = regexp.MustCompile(`Failing input written to (\S+)`)
+	seedInputPattern = regexp.MustCompile(`failure while testing seed corpus entry: (\S+)`)
 )
 
-// reproducer names the failing input in the output of a target, "" if none is
-// named there.
-func reproducer(t target, out string) string {
-	if m := written.FindStringSubmatch(out); m != nil {
+// findFailingInput returns the failing input that a target's output names, or "".
+func findFailingInput(t target, out string) string {
+	if m := newInputPattern.FindStringSubmatch(out); m != nil {
 		return t.dir + "/" + m[1]
 	}
-	m := seeded.FindStringSubmatch(out)
+	m := seedInputPattern.FindStringSubmatch(out)
 	if m == nil {
 		return ""
 	}

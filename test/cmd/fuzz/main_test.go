@@ -27,16 +27,15 @@ func TestTargetsAreFound(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	got, err := find(t.Context(), dir)
+	got, err := findTargets(t.Context(), dir)
 	want := []target{{"./a", "FuzzOne"}, {"./a", "FuzzTwo"}, {"./b/deep", "FuzzThree"}}
 	if err != nil || !slices.Equal(got, want) {
 		t.Errorf("%v, %v; want %v", got, err, want)
 	}
 }
 
-// A failure does not keep the targets behind it from running, and is named at
-// the end with what reproduces it.
-func TestFailuresAreNamed(t *testing.T) {
+// The targets after a failure still run, and the summary names the input that reproduces it.
+func TestSummaryNamesEachFailingInput(t *testing.T) {
 	outputs := map[string]string{
 		"FuzzNew":   "--- FAIL: FuzzNew (0.02s)\n    Failing input written to testdata/fuzz/FuzzNew/58a2\n    To re-run:\n",
 		"FuzzKnown": "failure while testing seed corpus entry: FuzzKnown/771e\nfuzz: elapsed: 0s\n",

@@ -19,18 +19,20 @@ type testPackage struct {
 	TestGoFiles, XTestGoFiles []string
 	Module                    struct{ Path, Dir string }
 
-	tests  []string         // tests, examples and fuzz targets
-	needs  map[string]needs // of each test
+	// tests has the names of the tests, examples and fuzz targets.
+	tests []string
+	// needs has the declarations of each test, by name.
+	needs  map[string]needs
 	binary string
 }
 
 // loadPackages finds the packages that the patterns match, and reads their tests.
 func loadPackages(ctx context.Context, patterns ...string) (packages []*testPackage, err error) {
-	out, err := output(ctx, "go", append([]string{"list", "-json=ImportPath,Dir,TestGoFiles,XTestGoFiles,Module"}, patterns...)...)
+	out, err := commandOutput(ctx, "go", append([]string{"list", "-json=ImportPath,Dir,TestGoFiles,XTestGoFiles,Module"}, patterns...)...)
 	if err != nil {
 		return nil, err
 	}
-	s := sources{files: token.NewFileSet(), packages: map[string]map[string]*function{}}
+	s := sourceIndex{files: token.NewFileSet(), packages: map[string]map[string]*function{}}
 	for dec := json.NewDecoder(strings.NewReader(out)); dec.More(); {
 		var p testPackage
 		if err := dec.Decode(&p); err != nil {
@@ -45,9 +47,9 @@ func loadPackages(ctx context.Context, patterns ...string) (packages []*testPack
 	return packages, nil
 }
 
-// build compiles the tests of the jobs below dir, once for all places. No compiler
+// buildTests compiles the tests of the jobs below dir, once for all places. No compiler
 // then competes with tests in real time.
-func build(ctx context.Context, jobs []job, dir string) error {
+func buildTests(ctx context.Context, jobs []job, dir string) error {
 	// One command builds many packages, but their binaries' names must differ.
 	var batches [][]string
 	sameName := map[string]int{}
@@ -63,17 +65,17 @@ func build(ctx context.Context, jobs []job, dir string) error {
 		}
 	}
 	for i, batch := range batches {
-		// Without symbols, as "go test" links what it runs. "make lint" runs vet.
+		// Strip the symbols, as "go test" does. Skip vet, which "make lint" runs.
 		args := []string{"test", "-c", "-vet=off", "-ldflags=-s -w", "-o", filepath.Join(dir, strconv.Itoa(i)) + "/"}
-		if _, err := output(ctx, "go", append(args, batch...)...); err != nil {
+		if _, err := commandOutput(ctx, "go", append(args, batch...)...); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// output runs a program and returns its standard output.
-func output(ctx context.Context, program string, args ...string) (string, error) {
+// commandOutput runs a program and returns its standard output.
+func commandOutput(ctx context.Context, program string, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, program, args...)
 	var out, messages bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &messages

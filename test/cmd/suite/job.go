@@ -20,10 +20,10 @@ import (
 func (s *suite) runJob(ctx context.Context, j job) (all []*result) {
 	for len(j.tests) > 0 && ctx.Err() == nil {
 		began := time.Now()
-		p := process{job: j, ended: s.report.test}
+		p := process{job: j, onResult: s.report.testEnded}
 		cpu, err := s.execute(ctx, &p)
-		j.tests = p.exited(err)
-		s.report.process(&p, time.Since(began), cpu)
+		j.tests = p.handleExit(err)
+		s.report.processEnded(&p, time.Since(began), cpu)
 		all = append(all, p.results...)
 	}
 	return all
@@ -41,12 +41,13 @@ func (s *suite) execute(ctx context.Context, p *process) (cpu time.Duration, err
 	if err := errors.Join(inErr, outErr, convert.Start()); err != nil {
 		return 0, fmt.Errorf("test2json: %w", err)
 	}
-	// Not the pipe itself: a daemon that outlives its test would hold it open.
+	// Hide the *os.File from exec. Otherwise the test would inherit the pipe, and a daemon
+	// that outlives its test would keep it open.
 	cmd.Stdout = struct{ io.Writer }{text}
 	cmd.Stderr = cmd.Stdout
 	exit := make(chan error)
 	go func() { exit <- errors.Join(cmd.Run(), text.Close()) }()
-	err = errors.Join(p.read(events), <-exit, convert.Wait())
+	err = errors.Join(p.readEvents(events), <-exit, convert.Wait())
 	if st := cmd.ProcessState; st != nil {
 		cpu = st.UserTime() + st.SystemTime()
 	}
@@ -59,10 +60,10 @@ func (s *suite) command(ctx context.Context, j job) (*exec.Cmd, error) {
 		j.pkg.binary, "-test.v=test2json", "-test.paniconexit0", "-test.timeout=" + s.timeout.String(),
 		fmt.Sprint("-test.short=", s.short), "-test.run=^(" + strings.Join(j.tests, "|") + ")$",
 	}
-	kernel, kind := j.place.split()
-	if j.place.guest() {
-		bin, binErr := filepath.Abs(s.bin)
-		out, outErr := filepath.Abs(s.out)
+	kernel, kind := j.place.kernelAndKind()
+	if j.place.isGuest() {
+		bin, binErr := filepath.Abs(s.binDir)
+		out, outErr := filepath.Abs(s.outDir)
 		if err := errors.Join(binErr, outErr); err != nil {
 			return nil, err
 		}

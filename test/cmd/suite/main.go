@@ -22,14 +22,16 @@ import (
 // A suite is one run of the command.
 type suite struct {
 	selection
-	printOnly      bool
-	native, guests int // jobs at a time
-	short          bool
-	timeout        time.Duration
-	bin, out       string
+	printOnly bool
+	// maxNative and maxGuests limit the jobs that run at the same time.
+	maxNative, maxGuests int
+	short                bool
+	timeout              time.Duration
+	binDir, outDir       string
 
-	stalled func(from, until time.Time) (evidence string)
-	report  report
+	// findStall describes a stall of the machine between two times, or returns "".
+	findStall func(from, until time.Time) (evidence string)
+	report    reporter
 }
 
 func main() {
@@ -39,21 +41,21 @@ func main() {
 	coreKernels := flag.String("core-kernels", "", "`list` of further kernels, for the core tests only")
 	flag.BoolVar(&s.printOnly, "plan", false, "print where each test would run, and run none")
 	flag.TextVar(&s.only, "only", regexp.MustCompile(""), "run only tests whose \"place package TestName\" matches this `expression`")
-	flag.IntVar(&s.native, "native", runtime.NumCPU()+1, "native test processes at a time")
-	flag.IntVar(&s.guests, "guests", 2, "guests at a time")
+	flag.IntVar(&s.maxNative, "native", runtime.NumCPU()+1, "native test processes at a time")
+	flag.IntVar(&s.maxGuests, "guests", 2, "guests at a time")
 	flag.BoolVar(&s.short, "short", false, "as for go test")
 	flag.BoolVar(&s.report.verbose, "v", false, "print the output of tests that pass, too")
 	flag.DurationVar(&s.timeout, "timeout", time.Hour, "limit for each process or guest")
-	flag.StringVar(&s.bin, "bin", "bin", "`folder` with the programs lab and syncd")
-	flag.StringVar(&s.out, "out", "out", "`folder` for the tests' binaries and the files that guests leave")
+	flag.StringVar(&s.binDir, "bin", "bin", "`folder` with the programs lab and syncd")
+	flag.StringVar(&s.outDir, "out", "out", "`folder` for the tests' binaries and the files that guests leave")
 	flag.Parse()
 	s.kernels, s.coreKernels = strings.Fields(*kernels), strings.Fields(*coreKernels)
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
-	var machine stalls
+	var machine stallMonitor
 	var watching sync.WaitGroup
 	watching.Go(func() { machine.watch(ctx) })
-	s.stalled = machine.between
+	s.findStall = machine.describeStalls
 	err := s.run(ctx, os.Stdout, flag.Args())
 	stop()
 	watching.Wait()
@@ -63,7 +65,8 @@ func main() {
 	}
 }
 
-// run plans, builds, runs, retries and sums up the tests of some packages.
+// run plans, builds and runs the tests of some packages, retries excused failures, and prints
+// the summary.
 func (s *suite) run(ctx context.Context, w io.Writer, patterns []string) error {
 	s.report.w, s.report.began = w, time.Now()
 	packages, err := loadPackages(ctx, patterns...)
@@ -76,30 +79,30 @@ func (s *suite) run(ctx context.Context, w io.Writer, patterns []string) error {
 		return nil
 	}
 	// The binaries stay, so that the next run links only those that have changed.
-	binaries, err := filepath.Abs(filepath.Join(s.out, "tests"))
+	binaries, err := filepath.Abs(filepath.Join(s.outDir, "tests"))
 	if err != nil {
 		return err
 	}
-	if err := build(ctx, jobs, binaries); err != nil {
+	if err := buildTests(ctx, jobs, binaries); err != nil {
 		return err
 	}
-	s.report.progress("built; %d jobs to run\n", len(jobs))
-	results := s.runSideBySide(ctx, jobs)
-	s.retry(ctx, results)
-	return errors.Join(s.report.summary(results), context.Cause(ctx))
+	s.report.printProgress("built; %d jobs to run\n", len(jobs))
+	results := s.runJobs(ctx, jobs)
+	s.retryFailures(ctx, results)
+	return errors.Join(s.report.printSummary(results), context.Cause(ctx))
 }
 
-// runSideBySide runs native jobs and guests, each kind in order and up to its limit.
+// runJobs runs native jobs and guests, each kind in order and up to its limit.
 // Jobs that need all processors follow, one at a time.
-func (s *suite) runSideBySide(ctx context.Context, jobs []job) (all []*result) {
+func (s *suite) runJobs(ctx context.Context, jobs []job) (all []*result) {
 	var mu sync.Mutex
 	var kinds sync.WaitGroup
-	for guests, limit := range map[bool]int{false: s.native, true: s.guests} {
+	for guests, limit := range map[bool]int{false: s.maxNative, true: s.maxGuests} {
 		kinds.Go(func() {
 			var running errgroup.Group
 			running.SetLimit(max(limit, 1))
 			for _, j := range jobs {
-				if j.alone || j.place.guest() != guests {
+				if j.allCPUs || j.place.isGuest() != guests {
 					continue
 				}
 				running.Go(func() error {
@@ -110,12 +113,13 @@ func (s *suite) runSideBySide(ctx context.Context, jobs []job) (all []*result) {
 					return nil
 				})
 			}
-			_ = running.Wait() // failures are results
+			// The jobs return no errors; their failures are in the results.
+			_ = running.Wait()
 		})
 	}
 	kinds.Wait()
 	for _, j := range jobs {
-		if j.alone {
+		if j.allCPUs {
 			all = append(all, s.runJob(ctx, j)...)
 		}
 	}

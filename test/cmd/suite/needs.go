@@ -16,7 +16,8 @@ import (
 type needs struct {
 	root, realTime             bool
 	allCPUs, long, everyKernel bool
-	virtualTime                bool // The test calls synctest.Test.
+	// virtualTime is set if the test calls synctest.Test.
+	virtualTime bool
 
 	// kind is the test's kind of guest, or empty if it runs in none.
 	kind need.Kind
@@ -30,14 +31,14 @@ type needs struct {
 	onlyTargets bool
 }
 
-var kinds = map[string]need.Kind{
+var guestKindsByName = map[string]need.Kind{
 	"need.Plain": need.Plain, "need.Cluster": need.Cluster, "need.SingleCPU": need.SingleCPU,
 	"need.CountedClock": need.CountedClock, "need.Dedicated": need.Dedicated,
 }
 
-// needsOf collects the declarations of a test and of all functions that it calls.
+// collectNeeds collects the declarations of a test and of all functions that it calls.
 // It goes breadth first, so that the nearest declaration chooses the kind of guest.
-func (s *sources) needsOf(test *function) (n needs, err error) {
+func (s *sourceIndex) collectNeeds(test *function) (n needs, err error) {
 	seen := map[*function]bool{test: true}
 	for queue := []*function{test}; len(queue) > 0; queue = queue[1:] {
 		for _, c := range queue[0].calls {
@@ -45,7 +46,7 @@ func (s *sources) needsOf(test *function) (n needs, err error) {
 			case c.pkg == "testing/synctest" && c.name == "Test":
 				n.virtualTime = true
 			case c.pkg == s.module+"/test/need":
-				if err := n.declare(c.name, c.args); err != nil {
+				if err := n.addDeclaration(c.name, c.args); err != nil {
 					return n, fmt.Errorf("%v: need.%s: %w", s.files.Position(c.pos), c.name, err)
 				}
 			default:
@@ -63,8 +64,8 @@ func (s *sources) needsOf(test *function) (n needs, err error) {
 	return n, nil
 }
 
-// declare adds one call of a function of package need.
-func (n *needs) declare(name string, args []ast.Expr) error {
+// addDeclaration adds one call of a function of package need.
+func (n *needs) addDeclaration(name string, args []ast.Expr) error {
 	switch name {
 	case "Root":
 		n.root = true
@@ -111,7 +112,7 @@ func (n *needs) addTarget(args []ast.Expr) (err error) {
 // parseKind returns the kind of guest that argument i names.
 func parseKind(args []ast.Expr, i int) (need.Kind, error) {
 	if i < len(args) {
-		if kind, ok := kinds[types.ExprString(args[i])]; ok {
+		if kind, ok := guestKindsByName[types.ExprString(args[i])]; ok {
 			return kind, nil
 		}
 	}

@@ -17,9 +17,9 @@ type place string
 
 const native place = "native"
 
-func (p place) guest() bool { return p != native }
+func (p place) isGuest() bool { return p != native }
 
-func (p place) split() (kernel string, kind need.Kind) {
+func (p place) kernelAndKind() (kernel string, kind need.Kind) {
 	kernel, rest, _ := strings.Cut(string(p), "/")
 	return kernel, need.Kind(rest)
 }
@@ -32,11 +32,13 @@ const (
 	targetKernels = "test-kernels"
 )
 
-// A selection says which tests to run, and on which kernels.
+// A selection determines which tests run, and on which kernels.
 type selection struct {
-	target      string
-	kernels     []string // get all tests
-	coreKernels []string // get the tests that declare need.EveryKernel
+	target string
+	// kernels get all tests.
+	kernels []string
+	// coreKernels get only the tests that declare need.EveryKernel.
+	coreKernels []string
 	only        regexp.Regexp
 }
 
@@ -82,7 +84,8 @@ type job struct {
 	place place
 	pkg   *testPackage
 	tests []string
-	alone bool // It needs all processors.
+	// allCPUs is set if nothing may run beside the job.
+	allCPUs bool
 }
 
 func (j job) String() string { return string(j.place) + " " + j.pkg.ImportPath }
@@ -91,10 +94,10 @@ func (j job) String() string { return string(j.place) + " " + j.pkg.ImportPath }
 func (s *selection) plan(packages []*testPackage) (jobs []job) {
 	for _, p := range packages {
 		for _, j := range s.groupTests(p) {
-			jobs = append(jobs, j.divide()...)
+			jobs = append(jobs, j.split()...)
 		}
 	}
-	slices.SortStableFunc(jobs, func(a, b job) int { return cmp.Compare(b.weight(), a.weight()) })
+	slices.SortStableFunc(jobs, func(a, b job) int { return cmp.Compare(b.estimatedCost(), a.estimatedCost()) })
 	return jobs
 }
 
@@ -102,12 +105,12 @@ func (s *selection) plan(packages []*testPackage) (jobs []job) {
 func (s *selection) groupTests(p *testPackage) (jobs []job) {
 	for _, test := range p.tests {
 		for _, at := range s.places(p.needs[test]) {
-			_, kind := at.split()
-			j := job{place: at, pkg: p, alone: p.needs[test].allCPUs && at.guest() && kind != need.CountedClock}
+			_, kind := at.kernelAndKind()
+			j := job{place: at, pkg: p, allCPUs: p.needs[test].allCPUs && at.isGuest() && kind != need.CountedClock}
 			if !s.only.MatchString(j.String() + " " + test) {
 				continue
 			}
-			i := slices.IndexFunc(jobs, func(other job) bool { return other.place == at && other.alone == j.alone })
+			i := slices.IndexFunc(jobs, func(other job) bool { return other.place == at && other.allCPUs == j.allCPUs })
 			if i < 0 || kind == need.Dedicated {
 				i, jobs = len(jobs), append(jobs, j)
 			}
@@ -125,33 +128,33 @@ const waitingTestsPerProcess = 64
 // Such a guest uses one processor, and a package's tests could take it over an hour.
 const longTestsPerGuest = 6
 
-// divide deals the tests of a long job out to several. Neighbours in a file tend
-// to take equally long, so they go to different jobs.
-func (j job) divide() []job {
+// split distributes the tests of a long job over several jobs. Neighbours in a file tend to
+// take equally long, so they go to different jobs.
+func (j job) split() []job {
 	n := 1
-	if _, kind := j.place.split(); kind == need.CountedClock {
-		n += j.count(func(n needs) bool { return n.long }) / longTestsPerGuest
-	} else if !j.place.guest() {
-		n += j.count(func(n needs) bool { return n.realTime }) / waitingTestsPerProcess
+	if _, kind := j.place.kernelAndKind(); kind == need.CountedClock {
+		n += j.countTests(func(n needs) bool { return n.long }) / longTestsPerGuest
+	} else if !j.place.isGuest() {
+		n += j.countTests(func(n needs) bool { return n.realTime }) / waitingTestsPerProcess
 	}
 	parts := make([]job, n)
 	for i, test := range j.tests {
 		part := &parts[i%len(parts)]
-		*part = job{j.place, j.pkg, append(part.tests, test), j.alone}
+		*part = job{j.place, j.pkg, append(part.tests, test), j.allCPUs}
 	}
 	return parts
 }
 
-// weight estimates how long a job takes, in units of a unit test.
-func (j job) weight() int {
-	w := len(j.tests) + 5*j.count(func(n needs) bool { return n.realTime }) + 50*j.count(func(n needs) bool { return n.long })
-	if j.place.guest() && path.Base(j.pkg.ImportPath) == "e2e" { // Each test emulates a whole cluster.
+// estimatedCost estimates how long a job takes, in units of one unit test.
+func (j job) estimatedCost() int {
+	w := len(j.tests) + 5*j.countTests(func(n needs) bool { return n.realTime }) + 50*j.countTests(func(n needs) bool { return n.long })
+	if j.place.isGuest() && path.Base(j.pkg.ImportPath) == "e2e" { // Each test emulates a whole cluster.
 		w += 200 * len(j.tests)
 	}
 	return w
 }
 
-func (j job) count(is func(needs) bool) (n int) {
+func (j job) countTests(is func(needs) bool) (n int) {
 	for _, test := range j.tests {
 		if is(j.pkg.needs[test]) {
 			n++

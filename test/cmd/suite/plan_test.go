@@ -11,7 +11,7 @@ import (
 )
 
 func TestPlanFollowsDeclarations(t *testing.T) {
-	packages := load(t, "./testdata/declared")
+	packages := mustLoadPackages(t, "./testdata/declared")
 	for _, tc := range []struct{ target, only, want string }{
 		{targetCheck, "", "native[Unit]"},
 		{targetTest, "", "6.1/cluster[Override]alone 6.1/icount[Fixture] 6.1/own[Own1] 6.1/own[Own2] native[Unit Root Kernel]"},
@@ -24,7 +24,7 @@ func TestPlanFollowsDeclarations(t *testing.T) {
 		var jobs []string
 		for _, j := range s.plan(packages) {
 			text := strings.ReplaceAll(fmt.Sprint(j.place, j.tests), "Test", "")
-			if j.alone {
+			if j.allCPUs {
 				text += "alone"
 			}
 			jobs = append(jobs, text)
@@ -53,7 +53,7 @@ func TestEveryTestHasAMakeTarget(t *testing.T) {
 		}
 		makefile = append(makefile, text...)
 	}
-	for _, p := range load(t, "saru/...") {
+	for _, p := range mustLoadPackages(t, "saru/...") {
 		for test, n := range p.needs {
 			targets := []string{targetTest, targetKernels}
 			for target := range n.targets {

@@ -14,7 +14,7 @@ import (
 // An event is one line of cmd/test2json.
 type event struct{ Action, Test, Output, Key, Value string }
 
-// The actions that end a test.
+// These are the actions that end a test.
 const (
 	pass = "pass"
 	fail = "fail"
@@ -24,16 +24,24 @@ const (
 // A result is the outcome of a top-level test, or the failure of a process
 // outside its tests.
 type result struct {
-	job          job    // that repeats it
-	test         string // empty for a process
-	outcome      string // pass, fail or skip; empty while the test runs
+	// job is the job that would repeat this test.
+	job job
+	// test is empty if the result is that of a process.
+	test string
+	// outcome is pass, fail or skip. It is empty while the test runs.
+	outcome      string
 	began, ended time.Time
 	output       []string
-	counts       map[string]int // the test and its subtests, by outcome
-	skips        []string       // name and reason of each that skipped
-	realTime     string         // why the test needs it, if it declared so
-	wantsGuest   bool           // it, or a subtest, declared a guest while it ran
-	note         string         // why a failure was retried, or was not
+	// counts has the number of each outcome among the test and its subtests.
+	counts map[string]int
+	// skips has the name and the reason of each test or subtest that skipped.
+	skips []string
+	// realTimeReason is the reason that the test gave to need.RealTime, if any.
+	realTimeReason string
+	// wantsGuest is set if the test or a subtest declared a guest while it ran.
+	wantsGuest bool
+	// retryNote explains why a failure was retried, or why it was not.
+	retryNote string
 }
 
 func (r *result) String() string { return strings.TrimSpace(r.job.String() + " " + r.test) }
@@ -46,7 +54,7 @@ func (r *result) checkDeclarations() string {
 	switch planned := r.job.pkg.needs[r.test]; {
 	case r.wantsGuest && planned.kind == "":
 		return "this test needs a guest, but no target gives it one: declare that in the test or in a function that it calls, not in a method"
-	case planned.virtualTime && r.realTime != "":
+	case planned.virtualTime && r.realTimeReason != "":
 		return "this test calls synctest.Test, but needs real time: divide it into two tests"
 	}
 	return ""
@@ -54,35 +62,37 @@ func (r *result) checkDeclarations() string {
 
 // A process collects the results of one run of a test binary.
 type process struct {
-	job     job
-	ended   func(*result) // called as soon as a result is known
-	results []*result
-	output  []string // outside the tests
+	job job
+	// onResult is called as soon as a result is known.
+	onResult func(*result)
+	results  []*result
+	// output has the lines that belong to no test.
+	output []string
 }
 
-func (p *process) read(events io.Reader) error {
+func (p *process) readEvents(events io.Reader) error {
 	for dec := json.NewDecoder(events); dec.More(); {
 		var e event
 		if err := dec.Decode(&e); err != nil {
 			return fmt.Errorf("test2json: %w", err)
 		}
-		p.add(e)
+		p.handleEvent(e)
 	}
 	return nil
 }
 
-func (p *process) add(e event) {
+func (p *process) handleEvent(e event) {
 	test, _, subtest := strings.Cut(e.Test, "/")
-	r := p.find(test)
+	r := p.findResult(test)
 	switch {
 	case e.Action == "run" && !subtest:
-		p.begin(test, []string{test})
+		p.beginTest(test, []string{test})
 	case r == nil || r.outcome != "":
 		p.output = append(p.output, e.Output)
 	case e.Action == "output" && !strings.HasPrefix(e.Output, "=== ATTR"):
 		r.output = append(r.output, e.Output)
 	case e.Action == "attr" && e.Key == need.RealTimeAttr:
-		r.realTime = e.Value
+		r.realTimeReason = e.Value
 	case e.Action == "attr" && e.Key == need.GuestAttr:
 		r.wantsGuest = true
 	case e.Action == pass, e.Action == fail, e.Action == skip:
@@ -92,12 +102,12 @@ func (p *process) add(e event) {
 		if subtest {
 			r.counts[e.Action]++
 		} else {
-			p.end(r, e.Action)
+			p.endTest(r, e.Action)
 		}
 	}
 }
 
-func (p *process) find(test string) *result {
+func (p *process) findResult(test string) *result {
 	for _, r := range slices.Backward(p.results) {
 		if r.test == test {
 			return r
@@ -106,44 +116,44 @@ func (p *process) find(test string) *result {
 	return nil
 }
 
-func (p *process) begin(test string, repeat []string) *result {
+func (p *process) beginTest(test string, repeat []string) *result {
 	r := &result{job: job{place: p.job.place, pkg: p.job.pkg, tests: repeat}, test: test, began: time.Now(), counts: map[string]int{}}
 	p.results = append(p.results, r)
 	return r
 }
 
-func (p *process) end(r *result, outcome string) {
+func (p *process) endTest(r *result, outcome string) {
 	if mistake := r.checkDeclarations(); mistake != "" {
-		outcome, r.realTime = fail, ""
+		outcome, r.realTimeReason = fail, ""
 		r.output = append(r.output, mistake+"\n")
 	}
 	r.outcome, r.ended = outcome, time.Now()
 	r.counts[outcome]++
-	p.ended(r)
+	p.onResult(r)
 }
 
-// exited settles the results after the process's end. It returns the tests that
-// did not start because another test ended the process.
-func (p *process) exited(err error) (left []string) {
+// handleExit completes the results after the process has ended. It returns the tests that did
+// not start because another test ended the process.
+func (p *process) handleExit(err error) (left []string) {
 	p.output = append(p.output, fmt.Sprintf("the process ended: %v\n", err))
 	for _, r := range p.results {
 		if r.outcome == "" {
 			r.output = append(r.output, p.output...)
-			p.end(r, fail)
+			p.endTest(r, fail)
 		}
 	}
-	left = slices.DeleteFunc(slices.Clone(p.job.tests), func(test string) bool { return p.find(test) != nil })
+	left = slices.DeleteFunc(slices.Clone(p.job.tests), func(test string) bool { return p.findResult(test) != nil })
 	if slices.ContainsFunc(p.results, (*result).failed) || err == nil && len(left) == 0 {
 		return left
 	}
-	r := p.begin("", p.job.tests)
+	r := p.beginTest("", p.job.tests)
 	r.output = append(p.output, fmt.Sprintf("%d tests did not start\n", len(left)))
-	p.end(r, fail)
+	p.endTest(r, fail)
 	return nil
 }
 
-// skipReason returns what a test said when it skipped: testing prints
-// "    file_test.go:12: why" before "--- SKIP".
+// skipReason returns the message with which a test skipped. Package testing prints
+// "file_test.go:12: why" before "--- SKIP".
 func skipReason(output []string) string {
 	for _, line := range slices.Backward(output) {
 		line = strings.TrimSpace(line)

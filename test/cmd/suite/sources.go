@@ -13,12 +13,14 @@ import (
 	"strings"
 )
 
-// sources holds the top-level functions of a module's tests and fixtures. It works
+// sourceIndex holds the top-level functions of a module's tests and fixtures. It works
 // by names and not by types, so planning needs no compiler.
-type sources struct {
-	module, dir string // the module's path, and its folder
+type sourceIndex struct {
+	// module is the module's path, and dir is its folder.
+	module, dir string
 	files       *token.FileSet
-	packages    map[string]map[string]*function // by import path and name
+	// packages has the functions by import path and name.
+	packages map[string]map[string]*function
 }
 
 // A function is a top-level function, reduced to the functions that it calls.
@@ -31,10 +33,10 @@ type call struct {
 	pos       token.Pos
 }
 
-var testName = regexp.MustCompile(`^(Test|Fuzz)($|[^\p{Ll}])`)
+var testNamePattern = regexp.MustCompile(`^(Test|Fuzz)($|[^\p{Ll}])`)
 
 // readTests sets the tests of a package, in the order in which its binary runs them.
-func (s *sources) readTests(p *testPackage) error {
+func (s *sourceIndex) readTests(p *testPackage) error {
 	p.needs = map[string]needs{}
 	for _, part := range []struct {
 		path  string
@@ -50,7 +52,7 @@ func (s *sources) readTests(p *testPackage) error {
 				return err
 			}
 			for _, f := range s.addFunctions(part.path, file) {
-				if testName.MatchString(f) && f != "TestMain" {
+				if testNamePattern.MatchString(f) && f != "TestMain" {
 					tests = append(tests, f)
 				}
 			}
@@ -61,7 +63,7 @@ func (s *sources) readTests(p *testPackage) error {
 			}
 		}
 		for _, test := range tests {
-			n, err := s.needsOf(s.packages[part.path][test])
+			n, err := s.collectNeeds(s.packages[part.path][test])
 			if err != nil {
 				return err
 			}
@@ -72,14 +74,14 @@ func (s *sources) readTests(p *testPackage) error {
 }
 
 // lookUp returns a function, or nil if it is not part of a test or of a fixture.
-func (s *sources) lookUp(pkg, name string) (*function, error) {
+func (s *sourceIndex) lookUp(pkg, name string) (*function, error) {
 	err := s.readFixtures(pkg)
 	return s.packages[pkg][name], err
 }
 
 // readFixtures reads, once, those files of a package that are no tests but import
 // package testing.
-func (s *sources) readFixtures(pkg string) error {
+func (s *sourceIndex) readFixtures(pkg string) error {
 	relative, ok := strings.CutPrefix(pkg, s.module)
 	if !ok || s.packages[pkg] != nil {
 		return nil
@@ -105,7 +107,7 @@ func (s *sources) readFixtures(pkg string) error {
 }
 
 // addFunctions records the top-level functions of a file, and returns their names.
-func (s *sources) addFunctions(pkg string, file *ast.File) (names []string) {
+func (s *sourceIndex) addFunctions(pkg string, file *ast.File) (names []string) {
 	imports := map[string]string{}
 	for _, i := range file.Imports {
 		imported, _ := strconv.Unquote(i.Path.Value) // The parser has checked it.

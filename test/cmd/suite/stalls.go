@@ -12,11 +12,11 @@ import (
 )
 
 const (
-	timerEvery = 10 * time.Millisecond
+	timerInterval = 10 * time.Millisecond
 	// window is the time of one sample. Native tests have leases of 300 ms.
 	window = 300 * time.Millisecond
 
-	// A window is a stall from any of these on.
+	// A window counts as a stall if it reaches any of these limits.
 	lateLimit     = window / 10
 	stolenLimit   = window / 10
 	pressureLimit = window / 2
@@ -25,26 +25,29 @@ const (
 // A sample is the time that the machine lost in one window.
 type sample struct {
 	from, until time.Time
-	late        time.Duration // the worst delay of a timer
-	stolen      time.Duration // by the hypervisor, of all processors
-	pressure    time.Duration // in which a task waited for a processor
+	// late is the worst delay of a timer.
+	late time.Duration
+	// stolen is the time that the hypervisor took from all processors.
+	stolen time.Duration
+	// pressure is the time in which some task waited for a processor.
+	pressure time.Duration
 }
 
-// stalls records when the machine kept programs from running.
-type stalls struct {
+// A stallMonitor records when the machine kept programs from running.
+type stallMonitor struct {
 	mu      sync.Mutex
 	samples []sample
 }
 
 // watch takes samples until ctx ends.
-func (s *stalls) watch(ctx context.Context) {
+func (s *stallMonitor) watch(ctx context.Context) {
 	from, stolen, pressure := time.Now(), stealTime.read(), cpuPressure.read()
 	for ctx.Err() == nil {
 		w := sample{from: from, until: from}
 		for w.until.Sub(from) < window {
-			time.Sleep(timerEvery)
+			time.Sleep(timerInterval)
 			now := time.Now()
-			w.late, w.until = max(w.late, now.Sub(w.until)-timerEvery), now
+			w.late, w.until = max(w.late, now.Sub(w.until)-timerInterval), now
 		}
 		w.stolen, w.pressure = stealTime.read()-stolen, cpuPressure.read()-pressure
 		from, stolen, pressure = w.until, stolen+w.stolen, pressure+w.pressure
@@ -54,10 +57,11 @@ func (s *stalls) watch(ctx context.Context) {
 	}
 }
 
-// between describes the worst stalls between two times, or returns "" if there
+// describeStalls describes the worst stalls between two times, or returns "" if there
 // was none.
-func (s *stalls) between(from, until time.Time) string {
-	time.Sleep(time.Until(until.Add(2 * window))) // the last window may still be open
+func (s *stallMonitor) describeStalls(from, until time.Time) string {
+	// Wait until the last window has been sampled.
+	time.Sleep(time.Until(until.Add(2 * window)))
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var late, stolen, pressure time.Duration
@@ -79,29 +83,30 @@ func (s *stalls) between(from, until time.Time) string {
 	return strings.Join(found, ", ")
 }
 
-// A counter is a total of time in a file of the kernel.
-type counter struct {
-	file   string
-	number *regexp.Regexp
-	unit   time.Duration
+// A procCounter is a cumulative time that the kernel shows in /proc.
+type procCounter struct {
+	file    string
+	pattern *regexp.Regexp
+	unit    time.Duration
 }
 
 var (
-	stealTime   = counter{"/proc/stat", regexp.MustCompile(`^cpu +(?:\d+ ){7}(\d+)`), 10 * time.Millisecond}
-	cpuPressure = counter{"/proc/pressure/cpu", regexp.MustCompile(`^some .* total=(\d+)`), time.Microsecond}
+	stealTime   = procCounter{"/proc/stat", regexp.MustCompile(`^cpu +(?:\d+ ){7}(\d+)`), 10 * time.Millisecond}
+	cpuPressure = procCounter{"/proc/pressure/cpu", regexp.MustCompile(`^some .* total=(\d+)`), time.Microsecond}
 )
 
 // read returns 0 on a kernel without the counter. Late timers show stalls there.
-func (c counter) read() time.Duration {
+func (c procCounter) read() time.Duration {
 	text, _ := os.ReadFile(c.file)
 	return c.parse(string(text))
 }
 
-func (c counter) parse(text string) time.Duration {
-	m := c.number.FindStringSubmatch(text)
+func (c procCounter) parse(text string) time.Duration {
+	m := c.pattern.FindStringSubmatch(text)
 	if m == nil {
 		return 0
 	}
-	n, _ := strconv.ParseInt(m[1], 10, 64) // only digits match
+	// The pattern matches only digits.
+	n, _ := strconv.ParseInt(m[1], 10, 64)
 	return time.Duration(n) * c.unit
 }

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-func load(t *testing.T, pattern string) []*testPackage {
+func mustLoadPackages(t *testing.T, pattern string) []*testPackage {
 	t.Helper()
 	packages, err := loadPackages(t.Context(), pattern)
 	if err != nil {
@@ -17,10 +17,10 @@ func load(t *testing.T, pattern string) []*testPackage {
 	return packages
 }
 
-// A real test binary fails in each way, on a machine that stalls or does not.
-func TestVerdicts(t *testing.T) {
-	sample := load(t, "./testdata/sample")
-	if err := build(t.Context(), []job{{pkg: sample[0]}}, t.TempDir()); err != nil {
+// A real test binary fails in each possible way, with and without a stall of the machine.
+func TestSummaryAndRetriesMatchEachKindOfFailure(t *testing.T) {
+	sample := mustLoadPackages(t, "./testdata/sample")
+	if err := buildTests(t.Context(), []job{{pkg: sample[0]}}, t.TempDir()); err != nil {
 		t.Fatal(err)
 	}
 	for _, tc := range []struct {
@@ -34,8 +34,8 @@ func TestVerdicts(t *testing.T) {
 		{"Declared", "", false, 0, "did not stall"},
 		{"Undeclared", "late", false, 0, "does not declare"},
 		{"Virtual", "late", false, 0, "does not declare"},
-		{"Broken", "late", false, retries, "0 passed, 1 failed"},
-		{"SkipsLater", "late", false, retries, "0 passed, 1 failed"},
+		{"Broken", "late", false, maxRetries, "0 passed, 1 failed"},
+		{"SkipsLater", "late", false, maxRetries, "0 passed, 1 failed"},
 		{"VirtualAndReal", "late", false, 0, "divide it"},
 		{"GuestInAMethod", "late", false, 0, "no target gives it one"},
 		{"Panics|Exits|Passes", "late", false, 0, "boom.*exit status 3.*1 passed, 2 failed"},
@@ -45,11 +45,11 @@ func TestVerdicts(t *testing.T) {
 		t.Run(tc.tests, func(t *testing.T) {
 			t.Setenv("SAMPLE_STATE", t.TempDir())
 			var out strings.Builder
-			s := suite{report: report{w: &out}, stalled: func(_, _ time.Time) string { return tc.stall }}
+			s := suite{report: reporter{w: &out}, findStall: func(_, _ time.Time) string { return tc.stall }}
 			s.selection = selection{target: targetTest, only: *regexp.MustCompile("Test(" + tc.tests + ")$")}
-			results := s.runSideBySide(t.Context(), s.plan(sample))
-			s.retry(t.Context(), results)
-			err := s.report.summary(results)
+			results := s.runJobs(t.Context(), s.plan(sample))
+			s.retryFailures(t.Context(), results)
+			err := s.report.printSummary(results)
 			if (err == nil) != tc.ok || strings.Count(out.String(), " retry ") != tc.retries || !regexp.MustCompile("(?s)"+tc.want).MatchString(out.String()) {
 				t.Errorf("want %+v, got %v:\n%s", tc, err, &out)
 			}
@@ -59,11 +59,11 @@ func TestVerdicts(t *testing.T) {
 
 // A failure is reported while its process still runs, and is retried in a guest
 // of the same kind.
-func TestFailureInAGuest(t *testing.T) {
+func TestGuestFailureIsReportedAtOnceAndRetriedInSameKind(t *testing.T) {
 	var reported *result
-	p := process{job: job{place: "6.12/single", pkg: &testPackage{}, tests: []string{"A", "B"}}, ended: func(r *result) { reported = r }}
-	p.add(event{Action: "run", Test: "A"})
-	p.add(event{Action: fail, Test: "A"})
+	p := process{job: job{place: "6.12/single", pkg: &testPackage{}, tests: []string{"A", "B"}}, onResult: func(r *result) { reported = r }}
+	p.handleEvent(event{Action: "run", Test: "A"})
+	p.handleEvent(event{Action: fail, Test: "A"})
 	if reported == nil {
 		t.Fatal("the failure is not reported")
 	}
@@ -73,43 +73,42 @@ func TestFailureInAGuest(t *testing.T) {
 	}
 }
 
-// No stall excuses a kernel's crash.
-func TestGuestCrashes(t *testing.T) {
-	s := suite{stalled: func(_, _ time.Time) string { return "late" }}
+// A stall is no reason to retry after a crash of the kernel.
+func TestOnlyEmulatorCrashOfGuestIsRetried(t *testing.T) {
+	s := suite{findStall: func(_, _ time.Time) string { return "late" }}
 	for console, want := range map[string]bool{"Oops: int3: 0000 [#1]": true, "BUG: kernel NULL pointer dereference": false} {
-		if why, ok := s.excuse(&result{realTime: "a lease", output: []string{"lab: guest failed: QEMU ended\n", console}}); ok != want {
+		if why, ok := s.shouldRetry(&result{realTimeReason: "a lease", output: []string{"lab: guest failed: QEMU ended\n", console}}); ok != want {
 			t.Errorf("%s: retried: %v, because %s", console, ok, why)
 		}
 	}
 }
 
 // A guest whose clock counts instructions runs in virtual time.
-func TestNoStallExcusesACountedGuest(t *testing.T) {
-	s := suite{stalled: func(_, _ time.Time) string { return "late" }}
+func TestFailureUnderCountedClockIsNotRetried(t *testing.T) {
+	s := suite{findStall: func(_, _ time.Time) string { return "late" }}
 	for at, want := range map[place]bool{"native": true, "6.12/cluster": true, "6.12/icount": false} {
-		if why, ok := s.excuse(&result{job: job{place: at}, realTime: "a lease"}); ok != want {
+		if why, ok := s.shouldRetry(&result{job: job{place: at}, realTimeReason: "a lease"}); ok != want {
 			t.Errorf("%s: retried: %v, because %s", at, ok, why)
 		}
 	}
 }
 
-// Only a stall during the test counts.
-func TestStalls(t *testing.T) {
+func TestOnlyStallsDuringTheTestCount(t *testing.T) {
 	at := func(second int) time.Time { return time.Unix(int64(second), 0) }
-	s := stalls{samples: []sample{
+	s := stallMonitor{samples: []sample{
 		{at(0), at(1), lateLimit, 0, 0},
 		{at(1), at(2), lateLimit - 1, stolenLimit - 1, pressureLimit - 1},
 		{at(2), at(3), 0, stolenLimit, 0},
 		{at(3), at(4), 0, 0, pressureLimit},
 	}}
 	for i, want := range []string{"a timer was 30 ms late", "", "30 ms of steal time", "tasks waited 150 ms for a processor"} {
-		if got := s.between(at(i), at(i+1)); got != want {
+		if got := s.describeStalls(at(i), at(i+1)); got != want {
 			t.Errorf("second %d: %q, want %q", i, got, want)
 		}
 	}
 }
 
-func TestCounters(t *testing.T) {
+func TestStealTimeAndPressureAreParsed(t *testing.T) {
 	if got := stealTime.parse("cpu  26640 7542 6279 236650 416 0 117 442 0 0\n"); got != 4420*time.Millisecond {
 		t.Errorf("steal time %v", got)
 	}

@@ -24,7 +24,7 @@
 //	| kind   | length of the payload, BE 32 | payload …
 //	+--------+------------------------------+----------------
 //
-// The guest says hello; the host answers with the job as JSON; then come the
-// program's output ('1' standard output, '2' standard error) and at last its
-// exit status ('x'). The host may send signals for the program ('s') meanwhile.
+// The guest sends a hello, and the host answers with the job as JSON. Then come the program's
+// output ('1' standard output, '2' standard error) and at last its exit status ('x'). The host
+// may send signals for the program ('s') meanwhile.
 package guest

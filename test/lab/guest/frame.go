@@ -7,37 +7,48 @@ import (
 	"sync"
 )
 
-// frameKind says what a frame of the channel carries.
+// frameKind is the type of a frame on the channel between host and guest.
 type frameKind byte
 
 const (
-	frameHello  frameKind = 'h' // guest: init runs, send the job
-	frameJob    frameKind = 'j' // host: a job as JSON
-	frameStdout frameKind = '1' // guest: output of the program
-	frameStderr frameKind = '2' // guest: output of the program
-	frameSignal frameKind = 's' // host: one byte, a signal number for the program
-	frameExit   frameKind = 'x' // guest: an exit as JSON; the last frame
+	// frameHello comes from the guest when its init is ready for the job.
+	frameHello frameKind = 'h'
+	// frameJob comes from the host, and carries a job as JSON.
+	frameJob frameKind = 'j'
+	// frameStdout carries the program's standard output.
+	frameStdout frameKind = '1'
+	// frameStderr carries the program's standard error.
+	frameStderr frameKind = '2'
+	// frameSignal comes from the host. Its one byte is a signal for the program.
+	frameSignal frameKind = 's'
+	// frameExit is the guest's last frame, and carries an exitReport as JSON.
+	frameExit frameKind = 'x'
 )
 
-// maxFrame bounds a payload, so that a corrupt length cannot ask for memory.
-const maxFrame = 1 << 20
+// maxPayloadSize keeps a corrupt length from causing a huge allocation.
+const maxPayloadSize = 1 << 20
 
-const frameHeader = 5
+const frameHeaderSize = 5
 
 // job is what the host asks the guest's init to run.
 type job struct {
-	Argv    []string
-	Dir     string
-	Env     []string
-	Release string // of the kernel whose modules Modules holds
-	Modules string // the folder of the modules, as a path of the machine
-	Out     bool   // a writable share is attached
+	Argv []string
+	Dir  string
+	Env  []string
+	// Release is the kernel's release, as uname -r prints it.
+	Release string
+	// Modules is the host's path of the folder with that kernel's modules.
+	Modules string
+	// Out is set if the host shares a writable folder.
+	Out bool
 }
 
-// exit is how the program ended.
-type exit struct {
-	Code  int    // exit status, or 128 + signal number as in a shell
-	Error string // set when the program could not be started
+// An exitReport describes how the program ended.
+type exitReport struct {
+	// Code is the exit status, or 128 + the signal's number as in a shell.
+	Code int
+	// Error is set if the program could not be started.
+	Error string
 }
 
 // frameWriter writes frames. It is safe for concurrent use.
@@ -57,16 +68,16 @@ func (f *frameWriter) write(kind frameKind, payload []byte) error {
 	return err
 }
 
-// stream is an io.Writer whose writes become frames of one kind.
-type stream struct {
-	kind frameKind
-	to   *frameWriter
+// streamWriter is an io.Writer whose writes become frames of one kind.
+type streamWriter struct {
+	kind   frameKind
+	frames *frameWriter
 }
 
-func (s stream) Write(p []byte) (int, error) {
+func (s streamWriter) Write(p []byte) (int, error) {
 	for done := 0; done < len(p); {
-		n := min(len(p)-done, maxFrame)
-		if err := s.to.write(s.kind, p[done:done+n]); err != nil {
+		n := min(len(p)-done, maxPayloadSize)
+		if err := s.frames.write(s.kind, p[done:done+n]); err != nil {
 			return done, err
 		}
 		done += n
@@ -76,13 +87,13 @@ func (s stream) Write(p []byte) (int, error) {
 
 // readFrame reads one frame. Its error is io.EOF only between frames.
 func readFrame(r io.Reader) (frameKind, []byte, error) {
-	var head [frameHeader]byte
+	var head [frameHeaderSize]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
 		return 0, nil, err
 	}
 	n := binary.BigEndian.Uint32(head[1:])
-	if n > maxFrame {
-		return 0, nil, fmt.Errorf("frame %q of %d bytes, longer than %d", head[0], n, maxFrame)
+	if n > maxPayloadSize {
+		return 0, nil, fmt.Errorf("frame %q of %d bytes, longer than %d", head[0], n, maxPayloadSize)
 	}
 	payload := make([]byte, n)
 	if _, err := io.ReadFull(r, payload); err != nil {

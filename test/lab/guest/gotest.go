@@ -13,15 +13,15 @@ import (
 	"testing"
 )
 
-// Test builds the tests of a package of this module, runs them in a guest with
+// RunTests builds the tests of a package of this module, runs them in a guest with
 // the arguments given ("-test.run=TestX", "-test.short") and reports each of
 // its tests as a subtest of t, skipped ones with their reason. The tests run in
 // their package's folder, as under go test. It fails when the guest does, and
 // when no test ran at all.
 //
-// Output comes to t's log when something failed or with -v, and live to
-// c.Stdout when that is set. The guest's deadline is t's when c has none.
-func Test(t *testing.T, c Config, pkg string, args ...string) {
+// The output goes to t's log after a failure or with -v. It is also written to c.Stdout as it
+// arrives, if that is set.
+func RunTests(t *testing.T, c Config, pkg string, args ...string) {
 	t.Helper()
 	ctx := t.Context()
 	binary := filepath.Join(t.TempDir(), "guest.test")
@@ -51,7 +51,8 @@ func Test(t *testing.T, c Config, pkg string, args ...string) {
 	}
 }
 
-// tee returns a writer for both; writes to both come from one goroutine.
+// tee returns a writer that copies to buf and to live, which may be nil. All writes come from
+// one goroutine.
 func tee(buf *bytes.Buffer, live io.Writer) io.Writer {
 	if live == nil {
 		return buf
@@ -76,11 +77,13 @@ func buildTest(ctx context.Context, pkg, binary string) (dir string, err error) 
 	return strings.TrimSpace(string(out)), nil
 }
 
-// result is one top-level test of the guest.
-type result struct {
-	name   string
-	status string // PASS, FAIL, SKIP
-	text   string // what was printed from its start to its end
+// A testResult is the outcome of one top-level test in the guest.
+type testResult struct {
+	name string
+	// status is PASS, FAIL or SKIP.
+	status string
+	// output is what was printed between the test's start and its end.
+	output string
 }
 
 var (
@@ -90,14 +93,14 @@ var (
 
 // parseResults reads what go test -v prints. A test that started and never
 // ended, because the program died in it, has failed.
-func parseResults(output string) []result {
-	var results []result
+func parseResults(output string) []testResult {
+	var results []testResult
 	open := -1
 	for line := range strings.Lines(output) {
 		trimmed := strings.TrimRight(line, "\r\n")
 		if m := startLine.FindStringSubmatch(trimmed); m != nil {
 			open = len(results)
-			results = append(results, result{name: m[1], status: "FAIL"})
+			results = append(results, testResult{name: m[1], status: "FAIL"})
 		}
 		if m := resultLine.FindStringSubmatch(trimmed); m != nil {
 			for i := range results {
@@ -107,26 +110,26 @@ func parseResults(output string) []result {
 			}
 		}
 		if open >= 0 {
-			results[open].text += line
+			results[open].output += line
 		}
 	}
 	return results
 }
 
-func (r result) report(t *testing.T) {
+func (r testResult) report(t *testing.T) {
 	switch r.status {
 	case "SKIP":
-		t.Skip("in the guest:\n" + r.text)
+		t.Skip("in the guest:\n" + r.output)
 	case "FAIL":
-		t.Error("in the guest:\n" + r.text)
+		t.Error("in the guest:\n" + r.output)
 	default:
-		t.Log("in the guest:\n" + r.text)
+		t.Log("in the guest:\n" + r.output)
 	}
 }
 
-// TestKernels are the series that tests shall run on: those in the variable
-// SARU_LAB_KERNELS, separated by commas, else 6.1.
-func TestKernels() []string {
+// KernelsToTest returns the kernel series in SARU_LAB_KERNELS, which are separated by commas.
+// The default is 6.1.
+func KernelsToTest() []string {
 	if list := os.Getenv("SARU_LAB_KERNELS"); list != "" {
 		return strings.Split(list, ",")
 	}

@@ -13,11 +13,11 @@ import (
 	"time"
 )
 
-func TestFramesComeBack(t *testing.T) {
+func TestLongOutputSurvivesFraming(t *testing.T) {
 	var buf bytes.Buffer
 	w := &frameWriter{w: &buf}
-	long := strings.Repeat("x", maxFrame+10)
-	if n, err := (stream{frameStdout, w}).Write([]byte(long)); n != len(long) || err != nil {
+	long := strings.Repeat("x", maxPayloadSize+10)
+	if n, err := (streamWriter{frameStdout, w}).Write([]byte(long)); n != len(long) || err != nil {
 		t.Fatalf("wrote %d, %v", n, err)
 	}
 	if err := w.write(frameExit, nil); err != nil {
@@ -61,11 +61,11 @@ func FuzzReadFrame(f *testing.F) {
 	})
 }
 
-func TestArchiveGolden(t *testing.T) {
-	var a archive
-	a.dir("d")
-	a.file("f", 0o755, []byte("hello"))
-	a.charDevice("n", 1, 3)
+func TestCpioArchiveMatchesGoldenBytes(t *testing.T) {
+	var a cpioArchive
+	a.addDir("d")
+	a.addFile("f", 0o755, []byte("hello"))
+	a.addCharDevice("n", 1, 3)
 	want := "07070100000001000041ed0000000000000000000000010000000000000000" +
 		"0000000000000000000000000000000000000002" + "00000000" + "d\x00" +
 		"07070100000002000081ed0000000000000000000000010000000000000005" +
@@ -79,12 +79,12 @@ func TestArchiveGolden(t *testing.T) {
 	}
 }
 
-func TestModuleOrder(t *testing.T) {
+func TestModulesLoadAfterTheirDependencies(t *testing.T) {
 	dep := []byte("kernel/a/top.ko.xz: kernel/b/mid-dle.ko.xz kernel/c/base.ko.xz\n" +
 		"kernel/b/mid-dle.ko.xz: kernel/c/base.ko.xz\n" +
 		"kernel/c/base.ko.xz:\n")
 	builtin := []byte("kernel/d/inside.ko\n")
-	got, err := moduleOrder(dep, builtin, []string{"top", "mid_dle", "inside"})
+	got, err := moduleLoadOrder(dep, builtin, []string{"top", "mid_dle", "inside"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -92,12 +92,12 @@ func TestModuleOrder(t *testing.T) {
 	if !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
-	if _, err := moduleOrder(dep, builtin, []string{"none"}); err == nil {
+	if _, err := moduleLoadOrder(dep, builtin, []string{"none"}); err == nil {
 		t.Error("a module that is nowhere was taken")
 	}
 }
 
-func TestParseResults(t *testing.T) {
+func TestGoTestOutputIsParsedIntoResults(t *testing.T) {
 	got := parseResults(`=== RUN   TestA
 === RUN   TestA/sub
 --- PASS: TestA (0.00s)
@@ -117,12 +117,12 @@ panic: boom
 			t.Errorf("%s: %s, want %s", r.name, r.status, want[r.name])
 		}
 	}
-	if !strings.Contains(got[1].text, "no such feature") || !strings.Contains(got[2].text, "boom") {
+	if !strings.Contains(got[1].output, "no such feature") || !strings.Contains(got[2].output, "boom") {
 		t.Errorf("the reasons are lost: %+v", got)
 	}
 }
 
-func TestBadInput(t *testing.T) {
+func TestRelativePathAndUnknownKernelAreRefused(t *testing.T) {
 	if _, err := Run(t.Context(), Config{}, "ipvsadm"); err == nil || !strings.Contains(err.Error(), "absolute") {
 		t.Errorf("a relative path: %v", err)
 	}
@@ -131,8 +131,8 @@ func TestBadInput(t *testing.T) {
 	}
 }
 
-// TestRun boots three guests one after another.
-func TestRun(t *testing.T) {
+// TestGuestReportsExitPanicAndCancellation boots three guests one after another.
+func TestGuestReportsExitPanicAndCancellation(t *testing.T) {
 	if testing.Short() {
 		t.Skip("boots guests, which takes minutes")
 	}
@@ -166,7 +166,7 @@ func TestRun(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		var stdout bytes.Buffer
-		c := Config{Timeout: 5 * time.Minute, Stdout: io.MultiWriter(&stdout, whenWritten(cancel))}
+		c := Config{Timeout: 5 * time.Minute, Stdout: io.MultiWriter(&stdout, onWrite(cancel))}
 		_, err := Run(ctx, c, "/bin/sh", "-c", "trap 'echo bye; exit 0' TERM; echo up; while :; do sleep 0.1; done")
 		if !errors.Is(err, context.Canceled) {
 			t.Errorf("got %v, want canceled", err)
@@ -177,27 +177,26 @@ func TestRun(t *testing.T) {
 	})
 }
 
-// whenWritten calls itself at each write.
-type whenWritten func()
+// onWrite is an io.Writer that calls the function at each write.
+type onWrite func()
 
-func (f whenWritten) Write(p []byte) (int, error) { f(); return len(p), nil }
+func (f onWrite) Write(p []byte) (int, error) { f(); return len(p), nil }
 
-// TestAccelerator: an unknown way is the default, and the virtual clock is the
-// clock of all of the guest's devices.
-func TestAccelerator(t *testing.T) {
+// An unknown mode gives the default. With icount the RTC follows the virtual clock too.
+func TestEachAcceleratorModeHasItsQEMUArgs(t *testing.T) {
 	for how, want := range map[string]string{
 		"":       "-accel tcg,thread=multi,tb-size=512",
 		"other":  "-accel tcg,thread=multi,tb-size=512",
 		"single": "-accel tcg,thread=single,tb-size=512",
 		"icount": "-accel tcg,thread=single,tb-size=512 -icount shift=0,sleep=off -rtc clock=vm",
 	} {
-		if got := strings.Join(accelerator(how), " "); got != want {
+		if got := strings.Join(acceleratorArgs(how), " "); got != want {
 			t.Errorf("%q: %s, want %s", how, got, want)
 		}
 	}
 }
 
-func TestFaultOfADebugKernel(t *testing.T) {
+func TestKernelFaultIsFoundOnConsole(t *testing.T) {
 	for line, bad := range map[string]bool{
 		"[    1.2] e1000: link is up":                                               false,
 		"[    9.1] WARNING: possible circular locking dependency detected":          true,
@@ -212,7 +211,7 @@ func TestFaultOfADebugKernel(t *testing.T) {
 			t.Fatal(err)
 		}
 		m := &machine{Config: Config{Console: console}}
-		if err := m.fault(); errors.Is(err, errFault) != bad {
+		if err := m.checkConsole(); errors.Is(err, errKernelFault) != bad {
 			t.Errorf("%s: %v", line, err)
 		}
 	}

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Names that both ends of QEMU's devices agree on.
+// Host and guest identify QEMU's devices by these names.
 const (
 	portName = "saru.lab"
 	rootTag  = "root"
@@ -27,8 +27,8 @@ const (
 // environment as SARU_LAB_OUT too.
 const OutDir = "/lab/out"
 
-// EnvGuest is set to the kernel series in the environment of guest programs.
-const EnvGuest = "SARU_LAB_KERNEL"
+// EnvKernel names the variable that gives programs in a guest the kernel series.
+const EnvKernel = "SARU_LAB_KERNEL"
 
 // IsInit reports whether this process is the first one of a guest, so that it
 // must call Init and nothing else.
@@ -71,7 +71,7 @@ func initMain() error {
 	if err != nil {
 		return err
 	}
-	ended := serveJob(j, port, out)
+	ended := runJob(j, port, out)
 	text, err := json.Marshal(ended)
 	if err != nil {
 		return err
@@ -100,7 +100,7 @@ func loadBootModules(dir string) error {
 	return nil
 }
 
-// mountPoint is one mount(2).
+// A mountPoint holds the arguments of one mount(2).
 type mountPoint struct {
 	source, target, fstype string
 	flags                  uintptr
@@ -163,17 +163,17 @@ func enterRoot() error {
 
 // mountSystem mounts what a running Debian has, and brings lo up.
 func mountSystem() error {
-	const quiet = unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOEXEC
+	const restricted = unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOEXEC
 	err := mountAll([]mountPoint{
-		{"proc", "/proc", "proc", quiet, ""},
-		{"sysfs", "/sys", "sysfs", quiet, ""},
+		{"proc", "/proc", "proc", restricted, ""},
+		{"sysfs", "/sys", "sysfs", restricted, ""},
 		{"devtmpfs", "/dev", "devtmpfs", unix.MS_NOSUID, "mode=755"},
 		{"devpts", "/dev/pts", "devpts", unix.MS_NOSUID | unix.MS_NOEXEC, "mode=620,ptmxmode=666"},
 		{"tmpfs", "/dev/shm", "tmpfs", unix.MS_NOSUID | unix.MS_NODEV, "mode=1777"},
 		{"tmpfs", "/run", "tmpfs", unix.MS_NOSUID | unix.MS_NODEV, "mode=755"},
-		{"cgroup2", "/sys/fs/cgroup", "cgroup2", quiet, ""},
-		{"debugfs", "/sys/kernel/debug", "debugfs", quiet, ""},
-		{"tracefs", "/sys/kernel/tracing", "tracefs", quiet, ""},
+		{"cgroup2", "/sys/fs/cgroup", "cgroup2", restricted, ""},
+		{"debugfs", "/sys/kernel/debug", "debugfs", restricted, ""},
+		{"tracefs", "/sys/kernel/tracing", "tracefs", restricted, ""},
 	})
 	if err != nil {
 		return err
@@ -251,39 +251,40 @@ func readJob(port io.Reader) (job, error) {
 	return j, nil
 }
 
-// serveJob runs the job's program to its end, then ends all that it left.
-func serveJob(j job, port io.Reader, out *frameWriter) exit {
-	if err := prepare(j); err != nil {
-		return exit{Code: 127, Error: err.Error()}
+// runJob runs the job's program to its end, then ends all that it left.
+func runJob(j job, port io.Reader, out *frameWriter) exitReport {
+	if err := prepareGuest(j); err != nil {
+		return exitReport{Code: 127, Error: err.Error()}
 	}
-	stdout, closeOut, err := outputPipe(stream{frameStdout, out})
+	stdout, closeOut, err := outputPipe(streamWriter{frameStdout, out})
 	if err != nil {
-		return exit{Code: 127, Error: err.Error()}
+		return exitReport{Code: 127, Error: err.Error()}
 	}
-	stderr, closeErr, err := outputPipe(stream{frameStderr, out})
+	stderr, closeErr, err := outputPipe(streamWriter{frameStderr, out})
 	if err != nil {
-		return exit{Code: 127, Error: err.Error()}
+		return exitReport{Code: 127, Error: err.Error()}
 	}
 	null, err := os.Open("/dev/null")
 	if err != nil {
-		return exit{Code: 127, Error: err.Error()}
+		return exitReport{Code: 127, Error: err.Error()}
 	}
-	pid, err := start(j, null, stdout, stderr)
+	pid, err := startProgram(j, null, stdout, stderr)
 	if err != nil {
-		return exit{Code: 127, Error: fmt.Sprintf("start %s: %v", j.Argv[0], err)}
+		return exitReport{Code: 127, Error: fmt.Sprintf("start %s: %v", j.Argv[0], err)}
 	}
-	// Ends with the guest: the port has no end of file.
-	go passSignals(port, pid)
-	code := reap(pid)
-	// Whatever runs on would hold the pipes open. -1 spares this process.
+	// The goroutine ends only with the guest, because the port never reports an end of file.
+	go forwardSignals(port, pid)
+	code := reapUntilExit(pid)
+	// Leftover processes would keep the pipes open. Pid -1 means all but this process.
 	_ = unix.Kill(-1, unix.SIGKILL)
 	closeOut()
 	closeErr()
-	return exit{Code: code}
+	return exitReport{Code: code}
 }
 
-// prepare puts the modules and the writable share in their places.
-func prepare(j job) error {
+// prepareGuest installs the modules, starts the other processors and mounts the writable
+// folder.
+func prepareGuest(j job) error {
 	if err := os.MkdirAll("/lib/modules", 0o755); err != nil {
 		return err
 	}
@@ -293,11 +294,11 @@ func prepare(j job) error {
 			return err
 		}
 	}
-	// Nobody else makes the device node by which the module would be found.
+	// Without udev there is no /dev/net/tun whose opening would load the module.
 	if out, err := modprobe("tun"); err != nil {
 		return fmt.Errorf("modprobe tun: %w: %s", err, out)
 	}
-	if err := pinHooks(); err != nil {
+	if err := pinNetfilterHooks(); err != nil {
 		return err
 	}
 	if err := startProcessors(); err != nil {
@@ -338,7 +339,7 @@ type (
 	onlyWriter struct{ io.Writer }
 )
 
-func start(j job, stdin, stdout, stderr *os.File) (int, error) {
+func startProgram(j job, stdin, stdout, stderr *os.File) (int, error) {
 	return syscall.ForkExec(j.Argv[0], j.Argv, &syscall.ProcAttr{
 		Dir:   j.Dir,
 		Env:   j.Env,
@@ -347,8 +348,8 @@ func start(j job, stdin, stdout, stderr *os.File) (int, error) {
 	})
 }
 
-// passSignals hands signals from the host to the program's process group.
-func passSignals(port io.Reader, pid int) {
+// forwardSignals hands signals from the host to the program's process group.
+func forwardSignals(port io.Reader, pid int) {
 	for {
 		kind, payload, err := readFrame(port)
 		if err != nil {
@@ -360,8 +361,8 @@ func passSignals(port io.Reader, pid int) {
 	}
 }
 
-// reap waits for all orphans, as a first process must, until the program ends.
-func reap(pid int) (code int) {
+// reapUntilExit waits for all orphans, as a first process must, until the program ends.
+func reapUntilExit(pid int) (code int) {
 	for {
 		var status unix.WaitStatus
 		got, err := unix.Wait4(-1, &status, 0, nil)

@@ -15,9 +15,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// suites names the Debian suite of each kernel series. An empty name stands for the
+// debianSuites names the Debian suite of each kernel series. An empty name stands for the
 // machine's own sources, which are those of Debian 12 with its security updates.
-var suites = map[string]string{
+var debianSuites = map[string]string{
 	"5.10": "bullseye",
 	"6.1":  "",
 	"6.12": "",
@@ -25,19 +25,22 @@ var suites = map[string]string{
 	"7":    "trixie-backports",
 }
 
-// debugSuffix is that of a kernel with the checks that no package has, which
-// test/lab/debug-kernel.sh builds from the series' source.
+// debugSuffix marks a kernel with debugging checks that no Debian package has.
+// test/lab/debug-kernel.sh builds it from the series' source.
 const debugSuffix = "-debug"
 
 // Kernels lists the kernel series that Fetch knows, the oldest first. "7" is the
 // newest 7.x that Debian offers.
-func Kernels() []string { return slices.SortedFunc(maps.Keys(suites), compareVersions) }
+func Kernels() []string { return slices.SortedFunc(maps.Keys(debianSuites), compareVersions) }
 
 // Image is an unpacked kernel package.
 type Image struct {
-	Release string // as uname -r says
-	Kernel  string // path of the compressed kernel
-	Modules string // path of the folder with modules.dep
+	// Release is what uname -r prints.
+	Release string
+	// Kernel is the path of the compressed kernel.
+	Kernel string
+	// Modules is the path of the folder with modules.dep.
+	Modules string
 }
 
 // CacheDir is where kernels are kept: $SARU_LAB_CACHE, else .cache/lab at the
@@ -80,7 +83,7 @@ func moduleRoot() (string, error) {
 // interrupted download leaves nothing that looks complete.
 func Fetch(ctx context.Context, series string) (Image, error) {
 	plain, debug := strings.CutSuffix(series, debugSuffix)
-	if _, ok := suites[plain]; !ok {
+	if _, ok := debianSuites[plain]; !ok {
 		return Image{}, fmt.Errorf("kernel %q: unknown, choose one of %s", series, strings.Join(Kernels(), ", "))
 	}
 	if runtime.GOARCH != "amd64" {
@@ -132,10 +135,10 @@ func openImage(dir string) (Image, error) {
 
 // fetchInto downloads the kernel of a series and unpacks it as dir.
 func fetchInto(ctx context.Context, series, cache, dir string) error {
-	if err := Install(ctx, "depmod", "xz"); err != nil {
+	if err := InstallPrograms(ctx, "depmod", "xz"); err != nil {
 		return err
 	}
-	source := aptSource{suites[series]}
+	source := aptSource{debianSuites[series]}
 	release, packages, err := source.findKernel(ctx, series)
 	if err != nil {
 		return err
@@ -156,15 +159,15 @@ func fetchInto(ctx context.Context, series, cache, dir string) error {
 	}
 	root := filepath.Join(tmp, "root")
 	for _, deb := range debs {
-		if err := command(ctx, tmp, "dpkg", "-x", deb, root); err != nil {
+		if err := runCommand(ctx, tmp, "dpkg", "-x", deb, root); err != nil {
 			return err
 		}
 	}
 	if err := arrangeImage(root, release); err != nil {
 		return err
 	}
-	// The package makes modules.dep when it is installed; here nothing is.
-	if err := command(ctx, tmp, "depmod", "-b", root, release); err != nil {
+	// Installing the package would make modules.dep, but it is only unpacked.
+	if err := runCommand(ctx, tmp, "depmod", "-b", root, release); err != nil {
 		return err
 	}
 	if err := os.Chmod(root, 0o755); err != nil {
@@ -213,8 +216,8 @@ var toolPackages = map[string]string{
 	"busybox":            "busybox-static",
 }
 
-// Install makes sure that the programs are there, with apt-get when not.
-func Install(ctx context.Context, programs ...string) error {
+// InstallPrograms installs with apt-get those of the programs that are missing.
+func InstallPrograms(ctx context.Context, programs ...string) error {
 	var missing []string
 	for _, p := range programs {
 		if hasProgram(p) {
@@ -232,16 +235,16 @@ func Install(ctx context.Context, programs ...string) error {
 		return nil
 	}
 	install := append([]string{"-q", "-y", "--no-install-recommends", "install"}, missing...)
-	if command(ctx, "", "apt-get", install...) == nil {
+	if runCommand(ctx, "", "apt-get", install...) == nil {
 		return nil
 	}
-	if err := command(ctx, "", "apt-get", "-q", "update"); err != nil {
+	if err := runCommand(ctx, "", "apt-get", "-q", "update"); err != nil {
 		return err
 	}
-	return command(ctx, "", "apt-get", install...)
+	return runCommand(ctx, "", "apt-get", install...)
 }
 
-// hasProgram also looks where an unprivileged PATH does not.
+// hasProgram searches PATH, and the sbin folders that an unprivileged PATH lacks.
 func hasProgram(name string) bool {
 	if _, err := exec.LookPath(name); err == nil {
 		return true
@@ -254,8 +257,8 @@ func hasProgram(name string) bool {
 	return false
 }
 
-// command runs a program for its effect; its output is part of the error.
-func command(ctx context.Context, dir, name string, args ...string) error {
+// runCommand runs a program. If it fails, the error has the end of its output.
+func runCommand(ctx context.Context, dir, name string, args ...string) error {
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Dir = dir
 	cmd.Env = append(os.Environ(), "DEBIAN_FRONTEND=noninteractive", "LC_ALL=C")

@@ -101,12 +101,12 @@ func chooseKernel(series string, names []string) (release string, packages []str
 	return release, []string{"linux-image-" + release + "-unsigned"}
 }
 
-var number = regexp.MustCompile(`[0-9]+`)
+var digitsPattern = regexp.MustCompile(`[0-9]+`)
 
 // compareVersions orders two versions by the numbers in them.
 func compareVersions(a, b string) int {
 	numbers := func(version string) (list []int) {
-		for _, digits := range number.FindAllString(version, -1) {
+		for _, digits := range digitsPattern.FindAllString(version, -1) {
 			n, _ := strconv.Atoi(digits) // A number that is too large becomes the largest int.
 			list = append(list, n)
 		}

@@ -13,28 +13,39 @@ import (
 	"time"
 )
 
-// Config says which guest to boot and how.
+// Config describes a guest and how to run a program in it.
 type Config struct {
-	Kernel  string        // series, "6.1" or "6.12", or one with checks, "6.12-debug"; default 6.1
-	Out     string        // folder of the machine to share as OutDir; default none
-	SMP     int           // processors; default 2
-	Memory  int           // MiB; default 4096
-	Timeout time.Duration // for the whole run, boot included; default 15 min
-	Dir     string        // working directory of the program; default the caller's
-	Env     []string      // K=V, beside PATH, HOME and the lab's own
-	Append  string        // more kernel parameters, "ip_vs.conn_tab_bits=16"
+	// Kernel is a series such as "6.12", or a debug build such as "6.12-debug". The default is
+	// 6.1.
+	Kernel string
+	// Out, if set, is a folder of the host that the guest can write as OutDir.
+	Out string
+	// SMP is the number of processors. The default is 2.
+	SMP int
+	// Memory is in MiB. The default is 4096.
+	Memory int
+	// Timeout bounds the whole run, including the boot. The default is 15 minutes.
+	Timeout time.Duration
+	// Dir is the program's working directory. The default is the caller's.
+	Dir string
+	// Env has entries "K=V" that are added to PATH, HOME and the lab's own variables.
+	Env []string
+	// Append has more kernel parameters, such as "ip_vs.conn_tab_bits=16".
+	Append string
 
-	// Init is a static program that calls IsInit and Init first of all, for the
-	// guest's first process. When there is none, or a dynamic one, the command
-	// lab is built with the go tool and taken.
+	// Init is the program for the guest's first process. It must call IsInit and Init before
+	// anything else. If it is missing or dynamically linked, the command lab is built and used
+	// instead.
 	Init string
 
-	Stdout, Stderr io.Writer // default: discarded
-	Console        string    // file for the kernel's console; default one that is removed
+	// Stdout and Stderr receive the program's output. By default it is discarded.
+	Stdout, Stderr io.Writer
+	// Console is the file for the kernel's console. The default is a temporary file.
+	Console string
 }
 
-// bootTimeout bounds the time from starting QEMU to hearing of init. It takes
-// 5 to 10 s on an idle machine, debug kernels several times that.
+// bootTimeout bounds the time from QEMU's start to the guest's hello. A boot takes 5 to 10 s
+// on an idle machine, and several times as long with a debug kernel.
 const bootTimeout = 3 * time.Minute
 
 // stopGrace is how long a program may take to end after its context did, and
@@ -43,8 +54,10 @@ const stopGrace = 5 * time.Second
 
 // Error is a failure of the guest, not of the program in it.
 type Error struct {
-	Stage   string // what the guest was doing
-	Console string // the end of the kernel's console
+	// Stage describes what the guest was doing.
+	Stage string
+	// Console has the last lines of the kernel's console.
+	Console string
 	Err     error
 }
 
@@ -58,7 +71,7 @@ func (e *Error) Error() string {
 
 func (e *Error) Unwrap() error { return e.Err }
 
-// ErrTimeout is the cause of an Error when Config.Timeout was over.
+// ErrTimeout is the cause of an Error when Config.Timeout has passed.
 var ErrTimeout = errors.New("timeout")
 
 func (c Config) withDefaults() (Config, error) {
@@ -100,11 +113,12 @@ func (c Config) withDefaults() (Config, error) {
 	return c, nil
 }
 
-// Run boots a guest, runs argv in it (argv[0] is an absolute path) and returns
-// its exit status, 128 + signal when one ended it. When ctx ends the program
-// gets SIGTERM and stopGrace to end, then the guest is killed. Failures of the
-// guest are an *Error, and so is any fault that a debug kernel reports, however
-// the program ended; other errors are of the caller's or the machine's making.
+// Run boots a guest, runs argv in it, and returns the exit status, or 128 + the number of the
+// signal that ended it. argv[0] must be an absolute path. When ctx ends the program gets
+// SIGTERM, and after stopGrace the guest is killed.
+//
+// A failure of the guest is an *Error. So is any fault that a debug kernel reports, however
+// the program ended. Other errors come from the arguments or from the host.
 func Run(ctx context.Context, c Config, argv ...string) (int, error) {
 	if len(argv) == 0 || !filepath.IsAbs(argv[0]) {
 		return 0, fmt.Errorf("program %q: give an absolute path", argv)
@@ -113,7 +127,7 @@ func Run(ctx context.Context, c Config, argv ...string) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	if err := Install(ctx, "qemu-system-x86_64", "modprobe", "xz"); err != nil {
+	if err := InstallPrograms(ctx, "qemu-system-x86_64", "modprobe", "xz"); err != nil {
 		return 0, err
 	}
 	img, err := Fetch(ctx, c.Kernel)
@@ -125,7 +139,7 @@ func Run(ctx context.Context, c Config, argv ...string) (int, error) {
 		return 0, err
 	}
 	defer os.RemoveAll(tmp)
-	m := &machine{Config: c, image: img, argv: argv, tmp: tmp}
+	m := &machine{Config: c, image: img, argv: argv, tempDir: tmp}
 	if m.Console == "" {
 		m.Console = filepath.Join(tmp, "console.log")
 	}
@@ -140,15 +154,16 @@ type machine struct {
 	Config
 	image Image
 	argv  []string
-	tmp   string // of this run, removed at its end
+	// tempDir is removed at the end of the run.
+	tempDir string
 }
 
-func (m *machine) path(name string) string { return filepath.Join(m.tmp, name) }
+func (m *machine) tempPath(name string) string { return filepath.Join(m.tempDir, name) }
 
 func (m *machine) buildInitramfs(ctx context.Context) error {
 	program := m.Init
 	if !isStatic(program) {
-		program = m.path("lab")
+		program = m.tempPath("lab")
 		if err := buildInit(ctx, program); err != nil {
 			return err
 		}
@@ -157,14 +172,14 @@ func (m *machine) buildInitramfs(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	modules, err := loadModules(ctx, m.image.Modules)
+	modules, err := readBootModules(ctx, m.image.Modules)
 	if err != nil {
 		return err
 	}
-	return os.WriteFile(m.path("initramfs"), initramfs(binary, modules), 0o600)
+	return os.WriteFile(m.tempPath("initramfs"), packInitramfs(binary, modules), 0o600)
 }
 
-// isStatic reports whether file is a program that runs where nothing else is.
+// isStatic reports whether file is a statically linked program.
 func isStatic(file string) bool {
 	f, err := elf.Open(file)
 	if err != nil {

@@ -252,7 +252,7 @@ func (s *site) has(k conntable.Key) (bool, error) {
 func (s *site) close() error {
 	var errs []error
 	for _, p := range s.syncds {
-		errs = append(errs, p.Term(20*time.Second))
+		errs = append(errs, p.Terminate(20*time.Second))
 	}
 	if s.server != nil {
 		errs = append(errs, s.server.Close())

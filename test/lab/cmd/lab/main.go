@@ -25,9 +25,9 @@ import (
 )
 
 const (
-	statusUsage   = 2
-	statusTimeout = 124
-	statusGuest   = 125
+	exitUsage       = 2
+	exitTimeout     = 124
+	exitGuestFailed = 125
 )
 
 func main() {
@@ -45,28 +45,28 @@ func main() {
 
 func run(ctx context.Context, args []string) (status int, err error) {
 	if len(args) == 0 {
-		return statusUsage, errors.New("no subcommand, give run or fetch")
+		return exitUsage, errors.New("no subcommand, give run or fetch")
 	}
 	switch args[0] {
 	case "run":
 		return runGuest(ctx, args[1:])
 	case "fetch":
-		return fetch(ctx, args[1:])
+		return fetchKernel(ctx, args[1:])
 	default:
-		return statusUsage, fmt.Errorf("subcommand %q: unknown, give run or fetch", args[0])
+		return exitUsage, fmt.Errorf("subcommand %q: unknown, give run or fetch", args[0])
 	}
 }
 
-// list is a flag that may be given again and again.
-type list []string
+// repeatedFlag collects the values of a flag that may be given several times.
+type repeatedFlag []string
 
-func (l *list) String() string     { return strings.Join(*l, " ") }
-func (l *list) Set(s string) error { *l = append(*l, s); return nil }
+func (l *repeatedFlag) String() string     { return strings.Join(*l, " ") }
+func (l *repeatedFlag) Set(s string) error { *l = append(*l, s); return nil }
 
 func runGuest(ctx context.Context, args []string) (int, error) {
 	flags := flag.NewFlagSet("lab run", flag.ContinueOnError)
 	c := guest.Config{Stdout: os.Stdout, Stderr: os.Stderr}
-	kernelFlag(flags, &c.Kernel)
+	addKernelFlag(flags, &c.Kernel)
 	flags.StringVar(&c.Out, "out", "", "folder to share, writable, as "+guest.OutDir+" ($SARU_LAB_OUT)")
 	flags.IntVar(&c.SMP, "smp", 2, "processors")
 	flags.IntVar(&c.Memory, "mem", 4096, "memory in MiB")
@@ -74,34 +74,35 @@ func runGuest(ctx context.Context, args []string) (int, error) {
 	flags.StringVar(&c.Dir, "dir", "", "working directory (default the current one)")
 	flags.StringVar(&c.Append, "append", "", "more kernel parameters, e.g. ip_vs.conn_tab_bits=16")
 	flags.StringVar(&c.Console, "console", "", "file for the kernel's console")
-	flags.Var((*list)(&c.Env), "env", "K=V for the program, repeatable")
+	flags.Var((*repeatedFlag)(&c.Env), "env", "K=V for the program, repeatable")
 	if err := flags.Parse(args); err != nil {
-		return statusUsage, nil // flag has said what is wrong
+		// Package flag has printed the error.
+		return exitUsage, nil
 	}
 	if flags.NArg() == 0 {
-		return statusUsage, errors.New("run: no program, give its absolute path after --")
+		return exitUsage, errors.New("run: no program, give its absolute path after --")
 	}
 	self, err := os.Executable()
 	if err != nil {
-		return statusGuest, err
+		return exitGuestFailed, err
 	}
 	c.Init = self
 	code, err := guest.Run(ctx, c, flags.Args()...)
 	switch {
 	case errors.Is(err, guest.ErrTimeout):
-		return statusTimeout, err
+		return exitTimeout, err
 	case err != nil:
-		return statusGuest, err
+		return exitGuestFailed, err
 	}
 	return code, nil
 }
 
-func fetch(ctx context.Context, args []string) (int, error) {
+func fetchKernel(ctx context.Context, args []string) (int, error) {
 	flags := flag.NewFlagSet("lab fetch", flag.ContinueOnError)
 	var series string
-	kernelFlag(flags, &series)
+	addKernelFlag(flags, &series)
 	if err := flags.Parse(args); err != nil {
-		return statusUsage, nil
+		return exitUsage, nil
 	}
 	img, err := guest.Fetch(ctx, series)
 	if err != nil {
@@ -111,6 +112,6 @@ func fetch(ctx context.Context, args []string) (int, error) {
 	return 0, nil
 }
 
-func kernelFlag(flags *flag.FlagSet, series *string) {
+func addKernelFlag(flags *flag.FlagSet, series *string) {
 	flags.StringVar(series, "kernel", "6.1", "kernel series: "+strings.Join(guest.Kernels(), ", ")+"; with -debug one that test/lab/debug-kernel.sh has built")
 }

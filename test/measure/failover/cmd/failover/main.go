@@ -34,7 +34,7 @@ func run() error {
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
-	if err := lab.Root(); err != nil {
+	if err := lab.CheckRoot(); err != nil {
 		return err
 	}
 	saru, err := filepath.Abs(*binary)

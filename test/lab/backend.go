@@ -9,10 +9,11 @@ import (
 // A Backend is a value of saru's share.backend, or "xdp" for bpf with share.xdp.
 type Backend string
 
-// TestedBackend is the backend for tests that hold for any: make's BACKEND.
+// TestedBackend returns the backend for tests that work with any backend. The make variable
+// BACKEND selects it.
 func TestedBackend() Backend { return Backend(cmp.Or(os.Getenv("SARU_TEST_BACKEND"), "nftables")) }
 
-// WithoutXDP is b for a share that cannot use XDP.
+// WithoutXDP returns the backend to use instead of b for a share that cannot use XDP.
 func (b Backend) WithoutXDP() Backend {
 	if b == "xdp" {
 		return "bpf"
@@ -20,8 +21,8 @@ func (b Backend) WithoutXDP() Backend {
 	return b
 }
 
-// Keys returns the lines of [share] that select b. The default needs none.
-func (b Backend) Keys() string {
+// ConfigLines returns the lines of [share] that select b. The default needs none.
+func (b Backend) ConfigLines() string {
 	switch b {
 	case "nftables":
 		return ""
@@ -31,16 +32,16 @@ func (b Backend) Keys() string {
 	return fmt.Sprintf("backend = '%s'\n", b)
 }
 
-// InUse returns an error unless filter.backend and filter.xdp of a status are b's.
-func (b Backend) InUse(name string, xdp bool) error {
+// CheckInUse returns an error unless filter.backend and filter.xdp of saru's status match b.
+func (b Backend) CheckInUse(name string, xdp bool) error {
 	if Backend(name) != b.WithoutXDP() || xdp != (b == "xdp") {
 		return fmt.Errorf("status names backend %q with xdp = %t, want %s", name, xdp, b)
 	}
 	return nil
 }
 
-// SourceInUse returns an error unless the source in syncd's status is the configured one.
-func SourceInUse(configured, reported string) error {
+// CheckSourceInUse returns an error unless the source in syncd's status is the configured one.
+func CheckSourceInUse(configured, reported string) error {
 	if reported == "none" || configured != "auto" && configured != reported {
 		return fmt.Errorf("status names source %q, want %s", reported, configured)
 	}

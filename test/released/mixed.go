@@ -45,11 +45,13 @@ func RunMixedVersionTest(t *testing.T, tags string) {
 
 // A overlayBuilder adds packages of one release to an overlay of the go command.
 type overlayBuilder struct {
-	t           *testing.T
-	release     Release
-	checkoutDir string            // a checkout, whose imports the copier rewrites
-	replace     map[string]string // the files in source, by their places in the overlay
-	copied      map[string]bool
+	t       *testing.T
+	release Release
+	// checkoutDir has the release's files. The builder rewrites their imports.
+	checkoutDir string
+	// replace maps each path in the overlay to a file in checkoutDir.
+	replace map[string]string
+	copied  map[string]bool
 }
 
 // copyPackage adds the package in a folder of the release, and the internal packages that it
@@ -60,7 +62,8 @@ func (c *overlayBuilder) copyPackage(folder string) string {
 		return place
 	}
 	c.copied[folder] = true
-	files, _ := filepath.Glob(filepath.Join(c.checkoutDir, folder, "*.go")) // the pattern is well-formed
+	// The pattern is well-formed.
+	files, _ := filepath.Glob(filepath.Join(c.checkoutDir, folder, "*.go"))
 	for _, file := range files {
 		if strings.HasSuffix(file, "_test.go") {
 			continue

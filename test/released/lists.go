@@ -1,13 +1,12 @@
 // Package released lets tests check that the interfaces of released versions still
 // exist.
 //
-// What must hold: the lists in testdata/released only grow. With RELEASE=1 in its
-// environment a test adds new entries, and removes none. Every entry and every
-// recording comes from the code of a released commit.
+// What must hold: the lists in testdata/released only grow. With RELEASE=1 in its environment
+// a test adds new entries, and removes none. Every entry and every captured datagram comes
+// from the code of a released commit.
 package released
 
 import (
-	"encoding/hex"
 	"errors"
 	"io/fs"
 	"os"
@@ -17,7 +16,7 @@ import (
 	"testing"
 )
 
-// listDir has a package's lists.
+// listDir is the folder of a package's lists.
 const listDir = "testdata/released"
 
 // Lines returns the lines of a list.
@@ -30,7 +29,8 @@ func Lines(t *testing.T, list string) []string {
 	return strings.Split(strings.TrimSpace(string(text)), "\n")
 }
 
-// CheckOffered fails t for each line of a list that is not offered any more.
+// CheckOffered fails t for each line of a list that is missing from offered, which describes
+// the present version.
 func CheckOffered(t *testing.T, list string, offered []string) {
 	t.Helper()
 	if os.Getenv("RELEASE") != "" {
@@ -57,18 +57,4 @@ func extendList(t *testing.T, list string, offered []string) {
 	if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, text, 0o644)); err != nil {
 		t.Fatal(err)
 	}
-}
-
-// Datagrams returns the datagrams of a recording, which is a list of them in
-// hexadecimal digits.
-func Datagrams(t *testing.T, list string) (all [][]byte) {
-	t.Helper()
-	for _, line := range Lines(t, list) {
-		b, err := hex.DecodeString(line)
-		if err != nil {
-			t.Fatal(err)
-		}
-		all = append(all, b)
-	}
-	return all
 }

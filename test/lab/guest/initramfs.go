@@ -19,14 +19,14 @@ var bootModules = []string{"virtio_pci", "virtio_console", "9p", "9pnet_virtio",
 // module is one module file of the initramfs.
 type module struct {
 	name string
-	data []byte // an uncompressed .ko
+	// data is an uncompressed .ko file.
+	data []byte
 }
 
-// moduleOrder returns the files, relative to the modules' folder, that must be
-// loaded for the wanted modules, each after what it depends on. dep is the
-// text of modules.dep (modules.dep(5)). A module that is not in dep is built
-// into the kernel when builtin says so, an error otherwise.
-func moduleOrder(dep, builtin []byte, wanted []string) ([]string, error) {
+// moduleLoadOrder returns the files that must be loaded for the wanted modules, each after its
+// dependencies. The paths are relative to the modules' folder. dep and builtin are the texts
+// of modules.dep and modules.builtin. A wanted module that is in neither is an error.
+func moduleLoadOrder(dep, builtin []byte, wanted []string) ([]string, error) {
 	needs := map[string][]string{}
 	byName := map[string]string{}
 	lines := bufio.NewScanner(bytes.NewReader(dep))
@@ -78,8 +78,8 @@ func moduleName(file string) string {
 	return strings.ReplaceAll(name, "-", "_")
 }
 
-// loadModules reads the boot modules of a kernel, in the order of loading.
-func loadModules(ctx context.Context, dir string) ([]module, error) {
+// readBootModules reads the boot modules of a kernel, in the order of loading.
+func readBootModules(ctx context.Context, dir string) ([]module, error) {
 	dep, err := os.ReadFile(filepath.Join(dir, "modules.dep"))
 	if err != nil {
 		return nil, err
@@ -88,7 +88,7 @@ func loadModules(ctx context.Context, dir string) ([]module, error) {
 	if err != nil {
 		return nil, err
 	}
-	order, err := moduleOrder(dep, builtin, bootModules)
+	order, err := moduleLoadOrder(dep, builtin, bootModules)
 	if err != nil {
 		return nil, err
 	}
@@ -116,18 +116,66 @@ func readModule(ctx context.Context, file string) ([]byte, error) {
 	return data, nil
 }
 
-// initramfs builds the archive that the kernel starts from: init and the
+// packInitramfs builds the archive that the kernel starts from: init and the
 // modules that it loads, numbered in the order of loading.
-func initramfs(init []byte, modules []module) []byte {
-	var a archive
+func packInitramfs(init []byte, modules []module) []byte {
+	var a cpioArchive
 	for _, d := range []string{"dev", "proc", "sys", "modules", "root"} {
-		a.dir(d)
+		a.addDir(d)
 	}
-	a.charDevice("dev/console", 5, 1)
-	a.charDevice("dev/null", 1, 3)
-	a.file("init", 0o755, init)
+	a.addCharDevice("dev/console", 5, 1)
+	a.addCharDevice("dev/null", 1, 3)
+	a.addFile("init", 0o755, init)
 	for i, m := range modules {
-		a.file(fmt.Sprintf("modules/%02d-%s.ko", i, m.name), 0o644, m.data)
+		a.addFile(fmt.Sprintf("modules/%02d-%s.ko", i, m.name), 0o644, m.data)
 	}
 	return a.finish()
+}
+
+// These are the file types in a cpio entry's mode, as in stat(2).
+const (
+	modeDir  = 0o040000
+	modeFile = 0o100000
+	modeChar = 0o020000
+)
+
+// cpioArchive builds a cpio archive in the "newc" format that the kernel unpacks
+// (Documentation/driver-api/early-userspace/buffer-format.rst).
+type cpioArchive struct {
+	buf   bytes.Buffer
+	inode int
+}
+
+func (a *cpioArchive) addDir(name string) { a.addEntry(name, modeDir|0o755, 0, 0, nil) }
+
+func (a *cpioArchive) addFile(name string, perm int, data []byte) {
+	a.addEntry(name, modeFile|perm, 0, 0, data)
+}
+
+func (a *cpioArchive) addCharDevice(name string, major, minor int) {
+	a.addEntry(name, modeChar|0o600, major, minor, nil)
+}
+
+func (a *cpioArchive) addEntry(name string, mode, major, minor int, data []byte) {
+	a.inode++
+	fmt.Fprintf(&a.buf, "070701%08x%08x%08x%08x%08x%08x%08x%08x%08x%08x%08x%08x%08x",
+		a.inode, mode, 0, 0, 1, 0, len(data), 0, 0, major, minor, len(name)+1, 0)
+	a.buf.WriteString(name)
+	a.buf.WriteByte(0)
+	a.pad()
+	a.buf.Write(data)
+	a.pad()
+}
+
+func (a *cpioArchive) pad() {
+	for a.buf.Len()%4 != 0 {
+		a.buf.WriteByte(0)
+	}
+}
+
+// finish ends the archive and returns its bytes.
+func (a *cpioArchive) finish() []byte {
+	a.inode = -1
+	a.addEntry("TRAILER!!!", 0, 0, 0, nil)
+	return a.buf.Bytes()
 }
