@@ -22,22 +22,30 @@ var (
 
 // Counts has a Decoder's counters.
 type Counts struct {
-	Messages uint64 // given to Decode
-	Records  uint64 // handed on
-	// Messages dropped, wholly or from some record on.
+	// Messages counts the calls of Decode.
+	Messages uint64
+	// Records counts the records that were passed to the caller.
+	Records uint64
+	// These count the messages that were dropped, wholly or from some record on, by the error
+	// of the same name.
 	Short, Size, SyncID, Record, Version, Type, Option uint64
-	// Records dropped alone.
-	UnknownOption uint64 // an unknown option without the optional bit
-	Protocol      uint64 // a protocol that IPVS does not balance
-	State         uint64 // a state that the protocol does not have
-	OnePacket     uint64 // one-packet scheduling is never mirrored
-	Template      uint64 // a template without a known client port
-	PE            uint64 // persistence data without an engine's name
-	// Messages with a wrong count of records; they are accepted.
+	// The next six count single dropped records.
+	UnknownOption uint64
+	// Protocol counts those of a protocol that IPVS does not balance.
+	Protocol uint64
+	// State counts those in a state that their protocol does not have.
+	State uint64
+	// OnePacket counts those of one-packet scheduling, which is never mirrored.
+	OnePacket uint64
+	// Template counts templates with the flag for an unknown client port.
+	Template uint64
+	// PE counts those with persistence data but no engine's name.
+	PE uint64
+	// Miscounted counts the messages with a wrong count of records. They are accepted.
 	Miscounted uint64
 }
 
-func (c *Counts) message(err error) error {
+func (c *Counts) countError(err error) error {
 	switch err {
 	case ErrShort:
 		c.Short++
@@ -74,21 +82,21 @@ type Decoder struct {
 func (d *Decoder) Decode(msg []byte, fn func(*conntable.Connection)) error {
 	d.Counts.Messages++
 	if len(msg) < headerSizeV0 {
-		return d.Counts.message(ErrShort)
+		return d.Counts.countError(ErrShort)
 	}
 	if int(binary.BigEndian.Uint16(msg[2:])) != len(msg) {
-		return d.Counts.message(ErrSize)
+		return d.Counts.countError(ErrSize)
 	}
 	if d.SyncID != 0 && msg[1] != d.SyncID {
-		return d.Counts.message(ErrSyncID)
+		return d.Counts.countError(ErrSyncID)
 	}
 	if len(msg) >= HeaderSize && msg[0] == 0 && msg[5] == version1 && msg[6] == 0 && msg[7] == 0 {
-		return d.Counts.message(d.version1(msg, fn))
+		return d.Counts.countError(d.decodeVersion1(msg, fn))
 	}
-	return d.Counts.message(d.version0(msg, fn))
+	return d.Counts.countError(d.decodeVersion0(msg, fn))
 }
 
-func (d *Decoder) version1(msg []byte, fn func(*conntable.Connection)) error {
+func (d *Decoder) decodeVersion1(msg []byte, fn func(*conntable.Connection)) error {
 	n := 0
 	for at := HeaderSize; at < len(msg); n++ {
 		rec := msg[at:]
@@ -103,7 +111,7 @@ func (d *Decoder) version1(msg []byte, fn func(*conntable.Connection)) error {
 		if verLen>>verShift != 0 {
 			return ErrVersion
 		}
-		ok, err := d.record(rec[:length])
+		ok, err := d.decodeRecord(rec[:length])
 		if err != nil {
 			return err
 		}
@@ -119,9 +127,9 @@ func (d *Decoder) version1(msg []byte, fn func(*conntable.Connection)) error {
 	return nil
 }
 
-// record decodes rec into d.conn. It returns false if the record alone is
-// dropped, an error if the rest of the message is.
-func (d *Decoder) record(rec []byte) (bool, error) {
+// decodeRecord decodes rec into d.conn. It returns false if only this record is dropped, and
+// an error if the rest of the message is dropped too.
+func (d *Decoder) decodeRecord(rec []byte) (bool, error) {
 	if len(rec) < RecordSize4 {
 		return false, ErrRecord
 	}
@@ -144,17 +152,17 @@ func (d *Decoder) record(rec []byte) (bool, error) {
 	}
 	c.Protocol = rec[offProto]
 	c.Template = c.Flags&conntable.FlagTemplate != 0
-	c.Client = addrPort(rec, size, 0, offCPort)
-	c.Virtual = addrPort(rec, size, 1, offVPort)
-	c.Dest = addrPort(rec, size, 2, offDPort)
-	ok, err := d.options(rec[size:])
+	c.Client = decodeAddrPort(rec, size, 0, offCPort)
+	c.Virtual = decodeAddrPort(rec, size, 1, offVPort)
+	c.Dest = decodeAddrPort(rec, size, 2, offDPort)
+	ok, err := d.decodeOptions(rec[size:])
 	if !ok || err != nil {
 		return false, err
 	}
-	return d.legal(), nil
+	return d.validate(), nil
 }
 
-func addrPort(rec []byte, size, which, offPort int) netip.AddrPort {
+func decodeAddrPort(rec []byte, size, which, offPort int) netip.AddrPort {
 	port := binary.BigEndian.Uint16(rec[offPort:])
 	if size == RecordSize6 {
 		return netip.AddrPortFrom(netip.AddrFrom16([16]byte(rec[offAddrs+16*which:])), port)
@@ -162,7 +170,7 @@ func addrPort(rec []byte, size, which, offPort int) netip.AddrPort {
 	return netip.AddrPortFrom(netip.AddrFrom4([4]byte(rec[offAddrs+4*which:])), port)
 }
 
-func (d *Decoder) options(opts []byte) (bool, error) {
+func (d *Decoder) decodeOptions(opts []byte) (bool, error) {
 	const pe = 1 << optPEData
 	var seen uint
 	for len(opts) > 0 {
@@ -188,7 +196,7 @@ func (d *Decoder) options(opts []byte) (bool, error) {
 			if n != seqDataSize {
 				return false, ErrOption
 			}
-			d.sequence(data, binary.BigEndian)
+			d.decodeSeq(data, binary.BigEndian)
 		case optPEData:
 			d.conn.PEData = data
 		case optPEName:
@@ -210,7 +218,7 @@ func (d *Decoder) options(opts []byte) (bool, error) {
 	return true, nil
 }
 
-func (d *Decoder) sequence(data []byte, order binary.ByteOrder) {
+func (d *Decoder) decodeSeq(data []byte, order binary.ByteOrder) {
 	word := func(i int) uint32 { return order.Uint32(data[4*i:]) }
 	d.conn.Seq = &conntable.SeqPair{
 		In:  conntable.Seq{Init: word(0), Delta: word(1), Prev: word(2)},
@@ -218,9 +226,9 @@ func (d *Decoder) sequence(data []byte, order binary.ByteOrder) {
 	}
 }
 
-// legal says whether the kernel would take d.conn (ip_vs_proc_sync_conn,
-// ip_vs_conn_fill_param_sync).
-func (d *Decoder) legal() bool {
+// validate reports whether the kernel would accept d.conn (ip_vs_proc_sync_conn,
+// ip_vs_conn_fill_param_sync). Otherwise it counts the reason.
+func (d *Decoder) validate() bool {
 	c := &d.conn
 	if c.Flags&conntable.FlagOnePacket != 0 {
 		d.Counts.OnePacket++
@@ -231,13 +239,13 @@ func (d *Decoder) legal() bool {
 			d.Counts.Template++
 			return false
 		}
-		if c.State >= templateStates {
+		if c.State >= templateStateCount {
 			d.Counts.State++
 			return false
 		}
 		return true
 	}
-	n := states(c.Protocol)
+	n := stateCount(c.Protocol)
 	if n == 0 {
 		d.Counts.Protocol++
 		return false
@@ -249,7 +257,7 @@ func (d *Decoder) legal() bool {
 	return true
 }
 
-func (d *Decoder) version0(msg []byte, fn func(*conntable.Connection)) error {
+func (d *Decoder) decodeVersion0(msg []byte, fn func(*conntable.Connection)) error {
 	at := headerSizeV0
 	for range msg[0] {
 		rec := msg[at:]
@@ -269,10 +277,10 @@ func (d *Decoder) version0(msg []byte, fn func(*conntable.Connection)) error {
 			if len(msg) < at+seqDataSize {
 				return ErrRecord
 			}
-			d.sequence(msg[at:], binary.NativeEndian)
+			d.decodeSeq(msg[at:], binary.NativeEndian)
 			at += seqDataSize
 		}
-		if d.legal() {
+		if d.validate() {
 			d.Counts.Records++
 			fn(c)
 		}

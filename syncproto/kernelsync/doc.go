@@ -1,19 +1,19 @@
-// Package kernelsync encodes and decodes the datagrams of the kernel's own
-// IPVS connection synchronisation, as its sync threads send and take them
-// (net/netfilter/ipvs/ip_vs_sync.c). It is pure: bytes in, connections out.
+// Package kernelsync encodes and decodes the datagrams that the kernel's IPVS sync threads
+// send and receive (net/netfilter/ipvs/ip_vs_sync.c). It does no I/O.
 //
-// What must hold: decoding accepts exactly what the kernel's backup thread
-// accepts, with one exception (below); every record that is not handed on is
-// counted under its reason; no input panics, and no input makes the package
-// hold memory; encoding a decoded record and decoding it again gives the same
-// connection.
+// What must hold:
 //
-// Linux 6.1.194 and 6.12.121 are stricter than that: they also drop a template with a
-// client port, and a connection whose client port contradicts its NO_CPORT flag.
+//   - Decoding accepts what the kernel's backup thread accepts, with two exceptions.
+//   - Every record that is not passed to the caller is counted under its reason.
+//   - No input causes a panic, or makes the package hold memory.
+//   - Encoding a decoded record and decoding it again gives the same connection.
 //
-// The exception: a message's number of records is one byte, which wraps in large
-// messages. The kernel reads as many records as the byte says; this package reads
-// them until the size of the message is reached.
+// The first exception is a message's count of records. It is one byte, which wraps in
+// large messages. The kernel reads as many records as the byte gives; this package reads
+// until the end of the message.
+//
+// The second is that Linux 6.1.194 and 6.12.121 are stricter. They also drop a template
+// with a client port, and a connection whose client port contradicts its NO_CPORT flag.
 //
 // docs/formats.md, section 4, draws the messages of both versions.
 // [AppendMessage0] makes those of version 0.

@@ -47,7 +47,7 @@ func AppendMessage(dst []byte, syncID uint8, max int, conns []conntable.Connecti
 	return dst, n, nil
 }
 
-// recordLen returns the length of c's record, or why it has none.
+// recordLen returns the length of c's record, or an error if c cannot be encoded.
 func recordLen(c *conntable.Connection) (int, error) {
 	n := RecordSize4
 	client, virtual, dest := c.Client.Addr(), c.Virtual.Addr(), c.Dest.Addr()
@@ -93,7 +93,7 @@ func appendRecord(dst []byte, c *conntable.Connection, length int) []byte {
 	dst = binary.BigEndian.AppendUint16(dst, c.Virtual.Port())
 	dst = binary.BigEndian.AppendUint16(dst, c.Dest.Port())
 	dst = binary.BigEndian.AppendUint32(dst, c.FWMark)
-	dst = binary.BigEndian.AppendUint32(dst, seconds(c.Timeout))
+	dst = binary.BigEndian.AppendUint32(dst, ceilSeconds(c.Timeout))
 	dst = appendAddr(dst, c.Client.Addr())
 	dst = appendAddr(dst, c.Virtual.Addr())
 	dst = appendAddr(dst, c.Dest.Addr())
@@ -128,7 +128,7 @@ func appendSeq(dst []byte, s conntable.Seq) []byte {
 	return binary.BigEndian.AppendUint32(dst, s.Prev)
 }
 
-func seconds(d time.Duration) uint32 {
+func ceilSeconds(d time.Duration) uint32 {
 	d = max(d, 0)
 	s := d / time.Second
 	if d%time.Second > 0 {

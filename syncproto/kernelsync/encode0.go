@@ -8,7 +8,7 @@ import (
 	"saru/conntable"
 )
 
-// ErrVersion0 says that version 0 cannot encode a connection.
+// ErrVersion0 is wrapped by the error for a connection that version 0 cannot encode.
 var ErrVersion0 = errors.New("kernelsync: version 0 cannot encode this connection")
 
 // AppendMessage0 is AppendMessage for version 0, as kernels before 2.6.39 and
@@ -58,7 +58,8 @@ func appendRecord0(dst []byte, c *conntable.Connection) []byte {
 		flags |= conntable.FlagTemplate
 	}
 	if c.Seq == nil {
-		flags &^= conntable.FlagSeqMask // it says that sequence data follows
+		// These flags would announce that sequence data follows.
+		flags &^= conntable.FlagSeqMask
 	}
 	dst = append(dst, 0, c.Protocol)
 	dst = binary.BigEndian.AppendUint16(dst, c.Client.Port())

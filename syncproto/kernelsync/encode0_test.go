@@ -11,15 +11,15 @@ import (
 	"saru/conntable"
 )
 
-func TestAppendMessage0(t *testing.T) {
+func TestVersion0EncodesToGoldenBytes(t *testing.T) {
 	msg, n, err := AppendMessage0(nil, 7, 1472, []conntable.Connection{tcp4()})
 	if err != nil || n != 1 || hex.EncodeToString(msg) != message0 {
 		t.Errorf("%d records, %v, %x; want %s", n, err, msg, message0)
 	}
 }
 
-// What version 0 can say comes back as it was, whole messages at a time.
-func TestRoundTrip0(t *testing.T) {
+// Connections that version 0 can encode survive a round trip.
+func TestVersion0RoundTripPreservesConnections(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var conns []conntable.Connection
 		for range rapid.IntRange(1, 300).Draw(t, "n") {
@@ -36,11 +36,11 @@ func TestRoundTrip0(t *testing.T) {
 			}
 			conns = append(conns, c)
 		}
-		comesBack(t, AppendMessage0, rapid.IntRange(headerSizeV0+recordSizeV0+seqDataSize, 2000).Draw(t, "max"), conns)
+		checkRoundTrip(t, AppendMessage0, rapid.IntRange(headerSizeV0+recordSizeV0+seqDataSize, 2000).Draw(t, "max"), conns)
 	})
 }
 
-func TestUnsayableInVersion0(t *testing.T) {
+func TestVersion0RejectsIPv6AndPersistenceData(t *testing.T) {
 	six, sip, seq := tcp6(), tcp4(), tcp4()
 	sip.PEName, sip.PEData = "sip", []byte("call")
 	mapped := tcp4()
@@ -50,8 +50,7 @@ func TestUnsayableInVersion0(t *testing.T) {
 			t.Errorf("%v: %d records, %v", c.Client, n, err)
 		}
 	}
-	// A flag that promises sequence data that is not there would make the
-	// rest of the message nonsense.
+	// A flag for sequence data without the data would corrupt the rest of the message.
 	seq.Flags |= conntable.FlagInSeq
 	msg, _, err := AppendMessage0(nil, 1, 1472, []conntable.Connection{seq})
 	if err != nil || len(msg) != headerSizeV0+recordSizeV0 {

@@ -64,7 +64,7 @@ func decodeAll(t testing.TB, d *Decoder, msg []byte) ([]conntable.Connection, er
 	return got, err
 }
 
-func TestGolden(t *testing.T) {
+func TestVersion1MatchesGoldenBytes(t *testing.T) {
 	withOptions := tcp4()
 	withOptions.Seq = &conntable.SeqPair{In: conntable.Seq{Init: 1, Delta: 2, Prev: 3}, Out: conntable.Seq{Init: 4, Delta: 5, Prev: 6}}
 	withOptions.PEName, withOptions.PEData = "sip", []byte("abc")
@@ -100,9 +100,8 @@ func TestGolden(t *testing.T) {
 	}
 }
 
-// TestPadding: the gap before the second record is filled with zeros, and the
-// last record has none after it.
-func TestPadding(t *testing.T) {
+// The gap before the second record is filled with zeros, and the last record is not padded.
+func TestOnlyGapsBetweenRecordsArePadded(t *testing.T) {
 	a, b := tcp4(), tcp4()
 	a.PEName, b.PEName = "sip", "sip"
 	msg, _, err := AppendMessage(nil, 1, 1472, []conntable.Connection{a, b})
@@ -117,14 +116,15 @@ func TestPadding(t *testing.T) {
 	}
 }
 
-// TestDrops: what is dropped, and how far, is what the kernel drops
-// (ip_vs_process_message and below).
-func TestDrops(t *testing.T) {
+// The decoder drops the same records, and the same parts of a message, as the kernel's
+// ip_vs_process_message.
+func TestDecoderDropsWhatKernelDrops(t *testing.T) {
 	good := rec4
 	edit := func(old, new string) string { return strings.Replace(good, old, new, 1) }
 	for _, tt := range []struct {
-		name    string
-		msg     string // without the header; the header is made
+		name string
+		// msg is the message without its header, which the test adds.
+		msg     string
 		err     error
 		records int
 		count   func(*Counts) uint64
@@ -175,7 +175,7 @@ func TestDrops(t *testing.T) {
 	}
 }
 
-func TestHeader(t *testing.T) {
+func TestHeaderSizeAndSyncIDAreValidated(t *testing.T) {
 	for _, tt := range []struct {
 		name, msg string
 		id        uint8
@@ -201,8 +201,8 @@ func TestHeader(t *testing.T) {
 	}
 }
 
-// TestWrappedCount: the kernel once labelled 679 records as 167; all are read.
-func TestWrappedCount(t *testing.T) {
+// The kernel labels a message of 679 records as having 167. All of them must be read.
+func TestAllRecordsAreReadWhenCountWraps(t *testing.T) {
 	var msg []byte
 	const n = 679
 	size := HeaderSize + n*RecordSize4
@@ -218,7 +218,7 @@ func TestWrappedCount(t *testing.T) {
 	}
 }
 
-func TestVersion0(t *testing.T) {
+func TestVersion0MessageIsDecoded(t *testing.T) {
 	msg, err := hex.DecodeString(message0)
 	if err != nil {
 		t.Fatal(err)
@@ -235,7 +235,7 @@ func TestVersion0(t *testing.T) {
 	}
 }
 
-func TestSplit(t *testing.T) {
+func TestAppendMessageStopsAtSizeAndRecordLimits(t *testing.T) {
 	conns := make([]conntable.Connection, 600)
 	for i := range conns {
 		conns[i] = tcp4()
@@ -255,7 +255,7 @@ func TestSplit(t *testing.T) {
 	}
 }
 
-func TestUnencodable(t *testing.T) {
+func TestAppendMessageRejectsUnencodableConnections(t *testing.T) {
 	mixed := tcp4()
 	mixed.Dest = tcp6().Dest
 	long := tcp4()
@@ -272,11 +272,11 @@ func TestUnencodable(t *testing.T) {
 	}
 }
 
-func TestTimeoutRounding(t *testing.T) {
+func TestTimeoutIsRoundedUpToSeconds(t *testing.T) {
 	for d, want := range map[time.Duration]uint32{
 		-time.Second: 0, 0: 0, 1: 1, time.Second: 1, time.Second + 1: 2, 1 << 62: 0xffffffff, 1<<63 - 1: 0xffffffff,
 	} {
-		if got := seconds(d); got != want {
+		if got := ceilSeconds(d); got != want {
 			t.Errorf("%v is %d s, want %d", d, got, want)
 		}
 	}
@@ -308,7 +308,7 @@ func genConn(t *rapid.T) conntable.Connection {
 	} else {
 		c.Flags &^= conntable.FlagTemplate
 		c.Protocol = rapid.SampledFrom([]uint8{ProtoTCP, ProtoUDP, ProtoSCTP, ProtoAH, ProtoESP}).Draw(t, "protocol")
-		c.State = uint16(rapid.IntRange(0, int(states(c.Protocol))-1).Draw(t, "state"))
+		c.State = uint16(rapid.IntRange(0, int(stateCount(c.Protocol))-1).Draw(t, "state"))
 	}
 	if rapid.Bool().Draw(t, "seq") {
 		w := rapid.SliceOfN(rapid.Uint32(), 6, 6).Draw(t, "words")
@@ -321,20 +321,20 @@ func genConn(t *rapid.T) conntable.Connection {
 	return c
 }
 
-// TestRoundTrip: whatever is told is understood, in order, over as many
-// messages as it takes.
-func TestRoundTrip(t *testing.T) {
+// Any connections survive a round trip in order, over as many messages as they need.
+func TestVersion1RoundTripPreservesConnections(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		conns := rapid.SliceOfN(rapid.Custom(genConn), 0, 40).Draw(t, "conns")
-		comesBack(t, AppendMessage, rapid.IntRange(500, 4000).Draw(t, "max"), conns)
+		checkRoundTrip(t, AppendMessage, rapid.IntRange(500, 4000).Draw(t, "max"), conns)
 	})
 }
 
 // An encoder is AppendMessage or AppendMessage0.
 type encoder func(dst []byte, syncID uint8, max int, conns []conntable.Connection) ([]byte, int, error)
 
-// comesBack tells conns in messages of at most max bytes, and decodes them.
-func comesBack(t *rapid.T, encode encoder, max int, conns []conntable.Connection) {
+// checkRoundTrip encodes conns in messages of at most max bytes, and checks that they decode
+// unchanged.
+func checkRoundTrip(t *rapid.T, encode encoder, max int, conns []conntable.Connection) {
 	t.Helper()
 	var d Decoder
 	var got []conntable.Connection
@@ -358,15 +358,16 @@ func comesBack(t *rapid.T, encode encoder, max int, conns []conntable.Connection
 	}
 }
 
-// TestKernelMessages: every datagram recorded from a real kernel, on a
-// little-endian machine (one in hex a line), decodes without a drop, and
-// encodes to the same bytes again.
-func TestKernelMessages(t *testing.T) {
+// Every datagram captured from a real little-endian kernel decodes without a drop, and encodes
+// to the same bytes again. The files have one datagram a line, in hex.
+func TestCapturedKernelMessagesDecodeAndReencode(t *testing.T) {
 	for _, v := range []struct {
-		files  string
-		count  int // which byte of a message it is
-		encode encoder
-		kinds  []string // that there must be of each kernel
+		files string
+		// countOffset is the offset of the count of records in a message.
+		countOffset int
+		encode      encoder
+		// kinds are the kinds of records that each kernel's file must contain.
+		kinds []string
 	}{
 		{"kernel-*.hex", 4, AppendMessage, []string{
 			"4/6", "6/6", "4/17", "6/17", "4/132", "4/6 template", "6/6 template", "4/0 template", "4/17 template sip", "4/17 seq", "4/17 mark",
@@ -390,12 +391,12 @@ func TestKernelMessages(t *testing.T) {
 				}
 				var d Decoder
 				got, err := decodeAll(t, &d, msg)
-				if err != nil || int(msg[v.count]) != len(got) {
-					t.Errorf("%s:%d: %d of %d records: %v, %+v", f, i+1, len(got), msg[v.count], err, d.Counts)
+				if err != nil || int(msg[v.countOffset]) != len(got) {
+					t.Errorf("%s:%d: %d of %d records: %v, %+v", f, i+1, len(got), msg[v.countOffset], err, d.Counts)
 					continue
 				}
 				for i := range got {
-					seen[kind(&got[i])] = true
+					seen[describeKind(&got[i])] = true
 				}
 				again, _, err := v.encode(nil, msg[1], MaxSize, got)
 				if err != nil || !bytes.Equal(again, msg) {
@@ -411,9 +412,8 @@ func TestKernelMessages(t *testing.T) {
 	}
 }
 
-// kind is what a record is an example of: address family and protocol, and
-// what else it has.
-func kind(c *conntable.Connection) string {
+// describeKind names a record's address family, protocol and special feature.
+func describeKind(c *conntable.Connection) string {
 	k := fmt.Sprintf("4/%d", c.Protocol)
 	if c.Client.Addr().Is6() {
 		k = fmt.Sprintf("6/%d", c.Protocol)

@@ -5,11 +5,13 @@ import "math"
 // Sizes in bytes (ip_vs_sync.c: struct ip_vs_sync_mesg, ip_vs_sync_v4,
 // ip_vs_sync_v6, ip_vs_sync_mesg_v0, ip_vs_sync_conn_v0).
 const (
-	HeaderSize   = 8
-	RecordSize4  = 36
-	RecordSize6  = 72
-	MaxRecords   = math.MaxUint8  // per message: the header counts in a byte
-	MaxSize      = math.MaxUint16 // of a message: the header's size field
+	HeaderSize  = 8
+	RecordSize4 = 36
+	RecordSize6 = 72
+	// MaxRecords is the limit for one message, whose header counts records in one byte.
+	MaxRecords = math.MaxUint8
+	// MaxSize is the largest value of the header's size field.
+	MaxSize      = math.MaxUint16
 	seqDataSize  = 24
 	headerSizeV0 = 4
 	recordSizeV0 = 24
@@ -37,10 +39,11 @@ const (
 
 // Option types (ip_vs_sync.c, IPVS_OPT_*).
 const (
-	optSeqData  = 1
-	optPEData   = 2
-	optPEName   = 3
-	optOptional = 0x40 // receivers that do not know the type skip the option
+	optSeqData = 1
+	optPEData  = 2
+	optPEName  = 3
+	// optOptional lets a receiver that does not know the type skip the option.
+	optOptional = 0x40
 
 	maxPEData = 255 // IP_VS_PEDATA_MAXLEN
 	maxPEName = 16  // IP_VS_PENAME_MAXLEN
@@ -55,10 +58,10 @@ const (
 	ProtoSCTP = 132
 )
 
-// states returns how many states proto has (include/net/ip_vs.h,
+// stateCount returns how many states proto has (include/net/ip_vs.h,
 // IP_VS_TCP_S_LAST and its like), or 0 for a protocol that IPVS does not
 // balance.
-func states(proto uint8) uint16 {
+func stateCount(proto uint8) uint16 {
 	switch proto {
 	case ProtoTCP:
 		return 11
@@ -70,9 +73,9 @@ func states(proto uint8) uint16 {
 	return 0
 }
 
-// templateStates is how many states a persistence template has
+// templateStateCount is how many states a persistence template has
 // (IP_VS_CTPL_S_LAST: NONE, ASSURED).
-const templateStates = 2
+const templateStateCount = 2
 
 // round4 rounds up to where the next record starts.
 func round4(n int) int { return (n + 3) &^ 3 }

@@ -25,7 +25,7 @@ var DefaultGroup = netip.MustParseAddrPort("224.0.0.81:8848")
 // ExampleGroup6 is an IPv6 group; the kernel has no default of that family.
 var ExampleGroup6 = netip.MustParseAddrPort("[ff02::81]:8848")
 
-// MaxPorts is how many threads the kernel has at most
+// MaxPorts is the largest number of sync threads that a kernel runs in one role
 // (net/netfilter/ipvs/ip_vs_ctl.c, IPVS_SYNC_PORTS_MAX).
 const MaxPorts = 64
 
@@ -33,24 +33,30 @@ const (
 	// MaxRecordRate limits the records delivered in a second.
 	MaxRecordRate = 50_000
 
-	receiveBatch = 16
-	sendBatch    = 16
-	maxMessage   = 1<<16 - 1
+	receiveBatch   = 16
+	sendBatch      = 16
+	maxMessageSize = 1<<16 - 1
 
-	// The flags that mark a syncd's records, in version 1 and in the 16 bits of version
-	// 0.
-	mark1 uint32 = 1 << 31
-	mark0 uint32 = 1 << 15
+	// These flags mark a syncd's records, in version 1 and in the 16 bits of version 0.
+	syncdMarkV1 uint32 = 1 << 31
+	syncdMarkV0 uint32 = 1 << 15
 )
 
 // Config configures a Link.
 type Config struct {
-	Interface string         // of the group
-	Group     netip.AddrPort // multicast, IPv4 or IPv6
-	Ports     int            // how many are heard, from the group's on; the kernel's threads have one each
-	SyncID    uint8          // sent; 0 hears all, as the kernel does
-	Version   int            // of the protocol that is sent, 0 or 1; both are heard
-	Log       *slog.Logger
+	// Interface is the name of the interface on which the group is joined.
+	Interface string
+	// Group is the multicast group, IPv4 or IPv6.
+	Group netip.AddrPort
+	// Ports is the number of consecutive ports to listen on, beginning with the group's. Each
+	// of the kernel's threads has its own port.
+	Ports int
+	// SyncID is sent with each message, and is the only ID that is accepted. With 0 all are
+	// accepted, as in the kernel.
+	SyncID uint8
+	// Version is the protocol version that is sent, 0 or 1. Both are received.
+	Version int
+	Log     *slog.Logger
 
 	// Deliver receives the legacy directors' records, one at a time. The Connection,
 	// with its slices, is valid only during the call. Timeout is 0 if the record had
@@ -60,15 +66,24 @@ type Config struct {
 
 // Stats are a Link's counters.
 type Stats struct {
-	Decoded kernelsync.Counts // of received messages
-	Heard   uint64            // records delivered
-	Syncd   uint64            // records of other syncds
-	Flood   uint64            // records above MaxRecordRate
-	Told    uint64            // records sent
-	Sent    uint64            // datagrams
-	Untold  uint64            // records that the protocol cannot encode
-	Failed  uint64            // datagrams that the system refused to send
-	Down    string            // why nothing passes, if so
+	// Decoded has the decoder's counters for the received messages.
+	Decoded kernelsync.Counts
+	// Heard counts the records that were delivered.
+	Heard uint64
+	// Syncd counts the records of other syncds, which are dropped.
+	Syncd uint64
+	// Flood counts the records that were dropped for exceeding MaxRecordRate.
+	Flood uint64
+	// Told counts the records that were sent.
+	Told uint64
+	// Sent counts the datagrams that were sent.
+	Sent uint64
+	// Untold counts the records that the protocol cannot encode.
+	Untold uint64
+	// Failed counts the datagrams that the system refused to send.
+	Failed uint64
+	// Down describes why the link is unusable. It is empty while the link works.
+	Down string
 }
 
 // A Link connects a syncd to legacy directors. It is a task. Send may be called from
@@ -76,24 +91,27 @@ type Stats struct {
 type Link struct {
 	cfg   Config
 	bound *netif.Binding[*sockets]
-	up    chan struct{}
+	ready chan struct{}
 
 	// The receiver's state, used for one datagram at a time.
-	dec           kernelsync.Decoder
-	second        int64 // of the clock, in which n records were heard
-	n             int
-	heard         uint64
-	syncd         uint64
-	flood         uint64
-	statsMu       sync.Mutex
-	stats         Stats // the counters of the lines above
-	records, sent atomic.Uint64
-	untold, bad   atomic.Uint64
+	dec kernelsync.Decoder
+	// deliveredInSecond counts the records of currentSecond, for the rate limit.
+	currentSecond     int64
+	deliveredInSecond int
+	delivered         uint64
+	fromSyncd         uint64
+	rateLimited       uint64
+	statsMu           sync.Mutex
+	// stats is a copy of the receiver's counters, guarded by statsMu.
+	stats                      Stats
+	recordsSent, datagramsSent atomic.Uint64
+	unencodable, sendFailures  atomic.Uint64
 
-	mu     sync.Mutex
-	conns  []conntable.Connection
-	msgs   []ipv4.Message
-	filled int
+	// mu guards the sender's state.
+	mu          sync.Mutex
+	conns       []conntable.Connection
+	msgs        []ipv4.Message
+	pendingMsgs int
 }
 
 // Open joins the group. If the interface is down, Run joins it later.
@@ -109,7 +127,7 @@ func Open(cfg Config) (*Link, error) {
 
 func newLink(cfg Config, bound *netif.Binding[*sockets]) *Link {
 	l := &Link{
-		cfg: cfg, up: make(chan struct{}), bound: bound, dec: kernelsync.Decoder{SyncID: cfg.SyncID},
+		cfg: cfg, ready: make(chan struct{}), bound: bound, dec: kernelsync.Decoder{SyncID: cfg.SyncID},
 		conns: make([]conntable.Connection, 0, kernelsync.MaxRecords), msgs: make([]ipv4.Message, sendBatch),
 	}
 	for i := range l.msgs {
@@ -123,42 +141,42 @@ func (l *Link) Close() error { return l.bound.Close() }
 
 // Run receives from the group until ctx ends, and joins it again after an outage.
 func (l *Link) Run(ctx context.Context) error {
-	close(l.up)
+	close(l.ready)
 	return l.bound.Run(ctx, l.cfg.Log, func(ctx context.Context, s *sockets) error {
 		defer context.AfterFunc(ctx, s.interrupt)()
-		return s.receive(func(msg []byte) { l.take(msg, time.Now().Unix()) })
+		return s.receive(func(msg []byte) { l.handleDatagram(msg, time.Now().Unix()) })
 	})
 }
 
-// Ready is closed when the group is heard.
-func (l *Link) Ready() <-chan struct{} { return l.up }
+// Ready is closed when Run has begun.
+func (l *Link) Ready() <-chan struct{} { return l.ready }
 
 func (l *Link) String() string { return "legacy sync" }
 
-// take decodes one datagram that came in the given second.
-func (l *Link) take(msg []byte, second int64) {
-	if second != l.second {
-		l.second, l.n = second, 0
+// handleDatagram decodes one datagram that arrived in the given second.
+func (l *Link) handleDatagram(msg []byte, second int64) {
+	if second != l.currentSecond {
+		l.currentSecond, l.deliveredInSecond = second, 0
 	}
-	mark := mark1
+	mark := syncdMarkV1
 	if len(msg) > 0 && msg[0] != 0 {
-		mark = mark0
+		mark = syncdMarkV0
 	}
 	// The decoder counts malformed messages by reason.
 	_ = l.dec.Decode(msg, func(c *conntable.Connection) {
 		switch {
 		case c.Flags&mark != 0:
-			l.syncd++
-		case l.n >= MaxRecordRate:
-			l.flood++
+			l.fromSyncd++
+		case l.deliveredInSecond >= MaxRecordRate:
+			l.rateLimited++
 		default:
-			l.n++
-			l.heard++
+			l.deliveredInSecond++
+			l.delivered++
 			l.cfg.Deliver(c)
 		}
 	})
 	l.statsMu.Lock()
-	l.stats = Stats{Decoded: l.dec.Counts, Heard: l.heard, Syncd: l.syncd, Flood: l.flood}
+	l.stats = Stats{Decoded: l.dec.Counts, Heard: l.delivered, Syncd: l.fromSyncd, Flood: l.rateLimited}
 	l.statsMu.Unlock()
 }
 
@@ -167,14 +185,14 @@ func (l *Link) Stats() Stats {
 	l.statsMu.Lock()
 	st := l.stats
 	l.statsMu.Unlock()
-	st.Told, st.Sent, st.Untold, st.Failed = l.records.Load(), l.sent.Load(), l.untold.Load(), l.bad.Load()
+	st.Told, st.Sent, st.Untold, st.Failed = l.recordsSent.Load(), l.datagramsSent.Load(), l.unencodable.Load(), l.sendFailures.Load()
 	if l.bound != nil {
 		st.Down = l.bound.Problem()
 	}
 	return st
 }
 
-// errDown says that the interface is away.
+// errDown is returned while the interface is missing or down.
 var errDown = errors.New("legacy: the interface is unavailable")
 
 // Send announces conns to the group, and returns how many were sent. Timeout is a
@@ -189,51 +207,51 @@ func (l *Link) Send(conns []conntable.Connection) (int, error) {
 	}
 	n := 0
 	for len(conns) > 0 {
-		took, encoded := l.encode(s, conns)
+		consumed, encoded := l.encodeMessage(s, conns)
 		n += encoded
-		conns = conns[took:]
-		if l.filled == len(l.msgs) || len(conns) == 0 {
+		conns = conns[consumed:]
+		if l.pendingMsgs == len(l.msgs) || len(conns) == 0 {
 			if err := l.flush(s); err != nil {
 				return n, err
 			}
 		}
 	}
-	l.records.Add(uint64(n))
+	l.recordsSent.Add(uint64(n))
 	return n, nil
 }
 
-// encode makes one message of the first of conns. It returns how many it
-// used up, and how many are in the message.
-func (l *Link) encode(s *sockets, conns []conntable.Connection) (took, encoded int) {
-	encode, mark := kernelsync.AppendMessage, mark1
+// encodeMessage encodes one message from the front of conns. It returns how many connections
+// it consumed, and how many of them are in the message.
+func (l *Link) encodeMessage(s *sockets, conns []conntable.Connection) (consumed, encoded int) {
+	encode, mark := kernelsync.AppendMessage, syncdMarkV1
 	if l.cfg.Version == 0 {
-		encode, mark = kernelsync.AppendMessage0, mark0
+		encode, mark = kernelsync.AppendMessage0, syncdMarkV0
 	}
 	few := conns[:min(len(conns), kernelsync.MaxRecords)]
 	for i := range few {
 		few[i].Flags |= mark
 	}
-	buf := &l.msgs[l.filled].Buffers[0]
+	buf := &l.msgs[l.pendingMsgs].Buffers[0]
 	var err error
-	if *buf, encoded, err = encode((*buf)[:0], l.cfg.SyncID, s.room, few); err != nil {
-		l.untold.Add(1)
+	if *buf, encoded, err = encode((*buf)[:0], l.cfg.SyncID, s.maxPayload, few); err != nil {
+		l.unencodable.Add(1)
 		return 1, 0
 	}
-	l.msgs[l.filled].Addr = s.group
-	l.filled++
+	l.msgs[l.pendingMsgs].Addr = s.group
+	l.pendingMsgs++
 	return encoded, encoded
 }
 
 func (l *Link) flush(s *sockets) error {
-	msgs := l.msgs[:l.filled]
-	l.filled = 0
+	msgs := l.msgs[:l.pendingMsgs]
+	l.pendingMsgs = 0
 	for len(msgs) > 0 {
-		n, err := s.out.WriteBatch(msgs, 0)
+		n, err := s.batchWriter.WriteBatch(msgs, 0)
 		if err != nil {
-			l.bad.Add(uint64(len(msgs)))
+			l.sendFailures.Add(uint64(len(msgs)))
 			return fmt.Errorf("legacy: send to %v: %w", net.UDPAddrFromAddrPort(l.cfg.Group), err)
 		}
-		l.sent.Add(uint64(n))
+		l.datagramsSent.Add(uint64(n))
 		msgs = msgs[n:]
 	}
 	return nil

@@ -29,8 +29,8 @@ import (
 	"saru/test/testnet"
 )
 
-// Root runs the tests in a network namespace of their own, so that whatever
-// goroutine opens a socket does so there.
+// For root the tests run in a process with a new network namespace, so that every goroutine
+// opens its sockets there.
 func TestMain(m *testing.M) {
 	const inside = "LEGACY_TEST_INSIDE"
 	if os.Geteuid() != 0 || os.Getenv(inside) != "" || strings.Contains(strings.Join(os.Args, " "), "-test.fuzz") {
@@ -53,7 +53,7 @@ func must(t testing.TB, err error) {
 	}
 }
 
-func conn(i int) conntable.Connection {
+func testConn(i int) conntable.Connection {
 	return conntable.Connection{
 		Key: conntable.Key{
 			Client:   netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 9, byte(i >> 8), byte(i)}), 40001),
@@ -73,77 +73,78 @@ func message(t testing.TB, conns ...conntable.Connection) []byte {
 	return msg
 }
 
-// deaf returns a Link without sockets, and what it delivers.
-func deaf() (*Link, *[]conntable.Connection) {
+// linkWithoutSockets returns a Link without sockets, and the connections that it delivers.
+func linkWithoutSockets() (*Link, *[]conntable.Connection) {
 	var got []conntable.Connection
 	l := newLink(Config{SyncID: 7, Deliver: func(c *conntable.Connection) { got = append(got, *c) }, Log: slog.New(slog.DiscardHandler)}, nil)
 	return l, &got
 }
 
-func TestSyncdsAreNotHeard(t *testing.T) {
-	l, got := deaf()
-	kernels, ours := conn(1), conn(2)
-	kernels.Flags |= conntable.FlagSync | 0x10000 // all that a kernel sends
-	ours.Flags |= mark1
-	l.take(message(t, kernels, ours), 1)
-	zero, _, err := kernelsync.AppendMessage0(nil, 7, 1472, []conntable.Connection{conn(3)})
+func TestRecordsOfOtherSyncdsAreDropped(t *testing.T) {
+	l, got := linkWithoutSockets()
+	kernels, ours := testConn(1), testConn(2)
+	// A kernel sends no higher flags than these.
+	kernels.Flags |= conntable.FlagSync | 0x10000
+	ours.Flags |= syncdMarkV1
+	l.handleDatagram(message(t, kernels, ours), 1)
+	zero, _, err := kernelsync.AppendMessage0(nil, 7, 1472, []conntable.Connection{testConn(3)})
 	must(t, err)
-	l.take(zero, 1)
-	marked := conn(4)
-	marked.Flags |= mark0
+	l.handleDatagram(zero, 1)
+	marked := testConn(4)
+	marked.Flags |= syncdMarkV0
 	zero, _, err = kernelsync.AppendMessage0(nil, 7, 1472, []conntable.Connection{marked})
 	must(t, err)
-	l.take(zero, 1)
+	l.handleDatagram(zero, 1)
 	st := l.Stats()
-	if len(*got) != 2 || (*got)[0].Client != kernels.Client || (*got)[1].Client != conn(3).Client || st.Heard != 2 || st.Syncd != 2 {
+	if len(*got) != 2 || (*got)[0].Client != kernels.Client || (*got)[1].Client != testConn(3).Client || st.Heard != 2 || st.Syncd != 2 {
 		t.Errorf("heard %+v, %+v", *got, st)
 	}
 }
 
-func TestFloodIsCut(t *testing.T) {
-	l, got := deaf()
+func TestReceivedRecordsAreRateLimited(t *testing.T) {
+	l, got := linkWithoutSockets()
 	var conns []conntable.Connection
 	for i := range kernelsync.MaxRecords {
-		conns = append(conns, conn(i))
+		conns = append(conns, testConn(i))
 	}
 	msg := message(t, conns...)
 	const messages = 2 * MaxRecordRate / kernelsync.MaxRecords
 	for range messages {
-		l.take(msg, 1)
+		l.handleDatagram(msg, 1)
 	}
 	if st := l.Stats(); len(*got) != MaxRecordRate || st.Flood != messages*kernelsync.MaxRecords-MaxRecordRate {
-		t.Errorf("%d handed on, %+v", len(*got), st)
+		t.Errorf("%d delivered, %+v", len(*got), st)
 	}
-	l.take(msg, 2)
+	l.handleDatagram(msg, 2)
 	if len(*got) != MaxRecordRate+kernelsync.MaxRecords {
 		t.Error("the next second is not a new one")
 	}
 }
 
-func FuzzTake(f *testing.F) {
-	ours := conn(2)
-	ours.Flags |= mark1
-	f.Add(message(f, conn(1), ours))
-	zero, _, _ := kernelsync.AppendMessage0(nil, 7, 1472, []conntable.Connection{conn(1)})
+func FuzzHandleDatagram(f *testing.F) {
+	ours := testConn(2)
+	ours.Flags |= syncdMarkV1
+	f.Add(message(f, testConn(1), ours))
+	zero, _, _ := kernelsync.AppendMessage0(nil, 7, 1472, []conntable.Connection{testConn(1)})
 	f.Add(zero)
 	f.Add([]byte("garbage"))
 	f.Fuzz(func(t *testing.T, msg []byte) {
-		l, got := deaf()
-		l.take(msg, 1)
+		l, got := linkWithoutSockets()
+		l.handleDatagram(msg, 1)
 		st := l.Stats()
 		if st.Heard != uint64(len(*got)) || st.Heard+st.Syncd+st.Flood != st.Decoded.Records {
-			t.Fatalf("%d handed on; %+v", len(*got), st)
+			t.Fatalf("%d delivered; %+v", len(*got), st)
 		}
 		for _, c := range *got {
-			if len(msg) > 0 && msg[0] == 0 && c.Flags&mark1 != 0 {
-				t.Fatalf("a syncd's record was handed on: %+v", c)
+			if len(msg) > 0 && msg[0] == 0 && c.Flags&syncdMarkV1 != 0 {
+				t.Fatalf("a syncd's record was delivered: %+v", c)
 			}
 		}
 	})
 }
 
-// A wire is a link between this namespace (lg0) and another (eth0), with a
-// legacy director's sockets there.
+// A wire is a veth pair between this namespace (lg0) and another (eth0), which has a legacy
+// director's sockets.
 type wire struct {
 	t     *testing.T
 	group netip.AddrPort
@@ -167,7 +168,7 @@ func newWire(t *testing.T, group netip.AddrPort) *wire {
 	return w
 }
 
-// plug connects both, and opens the legacy director's sockets.
+// plug creates the veth pair, and opens the legacy director's sockets.
 func (w *wire) plug() {
 	t := w.t
 	t.Helper()
@@ -204,18 +205,18 @@ func (w *wire) down() {
 	must(w.t, w.here.LinkSetDown(link))
 }
 
-// say sends what a legacy director's kernel would.
-func (w *wire) say(c ...conntable.Connection) error {
-	_, err := w.peer.outc.WriteTo(message(w.t, c...), w.peer.group)
+// sendAsKernel sends the message that a legacy director's kernel would send.
+func (w *wire) sendAsKernel(c ...conntable.Connection) error {
+	_, err := w.peer.sender.WriteTo(message(w.t, c...), w.peer.group)
 	return err
 }
 
-// heard is the next datagram that a legacy director hears.
-func (w *wire) heard() []byte {
+// nextDatagram returns the next datagram that the legacy director receives.
+func (w *wire) nextDatagram() []byte {
 	w.t.Helper()
 	buf := make([]byte, 1<<16)
-	w.peer.in[0].SetReadDeadline(time.Now().Add(10 * time.Second))
-	n, _, err := w.peer.in[0].ReadFrom(buf)
+	w.peer.receivers[0].SetReadDeadline(time.Now().Add(10 * time.Second))
+	n, _, err := w.peer.receivers[0].ReadFrom(buf)
 	must(w.t, err)
 	return buf[:n]
 }
@@ -237,34 +238,34 @@ func (w *wire) run(version int, deliver func(*conntable.Connection)) *Link {
 	return l
 }
 
-// groups are where legacy directors may meet.
+// groups has a multicast group of each family.
 var groups = map[string]netip.AddrPort{"IPv4": DefaultGroup, "IPv6": ExampleGroup6}
 
-func TestTold(t *testing.T) {
+func TestSendEncodesForLegacyDirectors(t *testing.T) {
 	for version, want := range [...]string{
 		"01" + "07" + "001c" + "0006" + "9c41" + "0050" + "0050" + "0a090001" + "0a090064" + "c0a80605" + "8003" + "0001",
 		"0007002c01010000" + "00060024" + "80000003" + "0001" + "9c41" + "0050" + "0050" + "00000000" + "00000384" + "0a090001" + "0a090064" + "c0a80605",
 	} {
 		for family, group := range groups {
-			t.Run(fmt.Sprintf("version %d over %s", version, family), func(t *testing.T) { testTold(t, group, version, want) })
+			t.Run(fmt.Sprintf("version %d over %s", version, family), func(t *testing.T) { testSend(t, group, version, want) })
 		}
 	}
 }
 
-func testTold(t *testing.T, group netip.AddrPort, version int, want string) {
+func testSend(t *testing.T, group netip.AddrPort, version int, want string) {
 	w := newWire(t, group)
 	l := w.run(version, nil)
-	if n, err := l.Send([]conntable.Connection{conn(1)}); n != 1 || err != nil {
+	if n, err := l.Send([]conntable.Connection{testConn(1)}); n != 1 || err != nil {
 		t.Fatalf("%d sent, %v", n, err)
 	}
-	if got := hex.EncodeToString(w.heard()); got != want {
+	if got := hex.EncodeToString(w.nextDatagram()); got != want {
 		t.Errorf(" got %s\nwant %s", got, want)
 	}
-	// Many go in datagrams that the network carries whole; what cannot be said
-	// is left out.
+	// Many records are split into datagrams that need no fragmentation. A record that cannot
+	// be encoded is skipped.
 	var many []conntable.Connection
 	for i := range 1000 {
-		many = append(many, conn(i))
+		many = append(many, testConn(i))
 	}
 	many[500].Dest = netip.MustParseAddrPort("[2001:db8::1]:80")
 	if n, err := l.Send(many); n != 999 || err != nil {
@@ -273,8 +274,8 @@ func testTold(t *testing.T, group netip.AddrPort, version int, want string) {
 	got := map[netip.AddrPort]bool{}
 	var d kernelsync.Decoder
 	for len(got) < 999 {
-		msg := w.heard()
-		if len(msg) > w.peer.room {
+		msg := w.nextDatagram()
+		if len(msg) > w.peer.maxPayload {
 			t.Fatalf("a datagram of %d bytes", len(msg))
 		}
 		must(t, d.Decode(msg, func(c *conntable.Connection) { got[c.Client] = true }))
@@ -284,53 +285,54 @@ func testTold(t *testing.T, group netip.AddrPort, version int, want string) {
 	}
 }
 
-func TestHeard(t *testing.T) {
+func TestRecordsOfLegacyDirectorsAreDelivered(t *testing.T) {
 	for family, group := range groups {
-		t.Run(family, func(t *testing.T) { testHeard(t, group) })
+		t.Run(family, func(t *testing.T) { testReceive(t, group) })
 	}
 }
 
-func testHeard(t *testing.T, group netip.AddrPort) {
+func testReceive(t *testing.T, group netip.AddrPort) {
 	w := newWire(t, group)
 	var mu sync.Mutex
 	var got []conntable.Connection
 	l := w.run(1, func(c *conntable.Connection) { mu.Lock(); defer mu.Unlock(); got = append(got, *c) })
-	// Also what is much larger than the network carries whole.
+	// This datagram is large enough to be fragmented.
 	var many []conntable.Connection
 	for i := range kernelsync.MaxRecords {
-		many = append(many, conn(i))
+		many = append(many, testConn(i))
 	}
-	must(t, w.say(many...))
-	_, err := w.peer.outc.WriteTo(bytes.Repeat([]byte{7}, 100), w.peer.group)
+	must(t, w.sendAsKernel(many...))
+	_, err := w.peer.sender.WriteTo(bytes.Repeat([]byte{7}, 100), w.peer.group)
 	must(t, err)
-	// And from another of the kernel's threads.
+	// This datagram goes to the port of the kernel's second thread.
 	second := *w.peer.group
 	second.Port++
-	_, err = w.peer.outc.WriteTo(message(t, conn(1000)), &second)
+	_, err = w.peer.sender.WriteTo(message(t, testConn(1000)), &second)
 	must(t, err)
 	testnet.Await(t, "all heard", func() bool { st := l.Stats(); return st.Heard == kernelsync.MaxRecords+1 && st.Decoded.Size == 1 })
 	mu.Lock()
 	defer mu.Unlock()
-	got = slices.DeleteFunc(got, func(c conntable.Connection) bool { return c.Client == conn(1000).Client })
+	got = slices.DeleteFunc(got, func(c conntable.Connection) bool { return c.Client == testConn(1000).Client })
 	if c := got[3]; c.Client != many[3].Client || c.Timeout != 900*time.Second || c.State != 1 {
 		t.Errorf("%+v", c)
 	}
 }
 
-func TestInterfaceVanishesAndReturns(t *testing.T) {
+func TestLinkRecoversWhenInterfaceReturns(t *testing.T) {
 	for family, group := range groups {
-		t.Run(family, func(t *testing.T) { testVanishes(t, group) })
+		t.Run(family, func(t *testing.T) { testRecovery(t, group) })
 	}
 }
 
-func testVanishes(t *testing.T, group netip.AddrPort) {
+func testRecovery(t *testing.T, group netip.AddrPort) {
 	w := newWire(t, group)
 	l := w.run(1, func(*conntable.Connection) {})
 	hears := func(what string) {
 		t.Helper()
 		before := l.Stats().Heard
 		testnet.Await(t, what, func() bool {
-			_ = w.say(conn(1)) // fails while the link is cut
+			// Sending fails while the link is cut.
+			_ = w.sendAsKernel(testConn(1))
 			return l.Stats().Heard > before
 		})
 	}
@@ -340,25 +342,25 @@ func testVanishes(t *testing.T, group netip.AddrPort) {
 	hears("heard after the link was down")
 
 	w.unplug()
-	testnet.Await(t, "the loss is told", func() bool { return l.Stats().Down != "" })
-	if _, err := l.Send([]conntable.Connection{conn(1)}); !errors.Is(err, errDown) {
+	testnet.Await(t, "the loss is reported", func() bool { return l.Stats().Down != "" })
+	if _, err := l.Send([]conntable.Connection{testConn(1)}); !errors.Is(err, errDown) {
 		t.Errorf("sending into nothing: %v", err)
 	}
 	must(t, w.peer.Close())
 	w.plug()
 	hears("heard on the interface made anew")
 	if why := l.Stats().Down; why != "" {
-		t.Errorf("still told to be cut: %s", why)
+		t.Errorf("still reported as down: %s", why)
 	}
-	if n, err := l.Send([]conntable.Connection{conn(1)}); n != 1 || err != nil {
+	if n, err := l.Send([]conntable.Connection{testConn(1)}); n != 1 || err != nil {
 		t.Errorf("%d sent, %v", n, err)
 	}
-	w.heard()
+	w.nextDatagram()
 }
 
-// A missing interface may still come. One that is down keeps nothing from starting, and
-// is joined when it comes up.
-func TestLateInterface(t *testing.T) {
+// A missing interface is an error that may pass. An interface that is down does not prevent
+// the start, and the group is joined when it comes up.
+func TestGroupIsJoinedWhenInterfaceComesUp(t *testing.T) {
 	w := newWire(t, DefaultGroup)
 	_, err := Open(Config{Interface: "nope0", Group: DefaultGroup, Ports: 1})
 	if config.ExitStatus(err) != 1 || !strings.Contains(err.Error(), "does not exist") {
@@ -369,7 +371,8 @@ func TestLateInterface(t *testing.T) {
 	testnet.Await(t, "the cause is named", func() bool { return strings.Contains(l.Stats().Down, "is down") })
 	testnet.LinkUp(t, w.here, "lg0")
 	testnet.Await(t, "the group is joined", func() bool {
-		_ = w.say(conn(1)) // fails until the link has a carrier
+		// Sending fails until the link has a carrier.
+		_ = w.sendAsKernel(testConn(1))
 		return l.Stats().Heard > 0
 	})
 }

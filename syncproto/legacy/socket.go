@@ -18,28 +18,32 @@ import (
 )
 
 const (
-	receiveBuffer = 8 << 20 // bytes asked of the kernel, which doubles it
+	// receiveBuffer is the size requested from the kernel, in bytes. The kernel doubles it.
+	receiveBuffer = 8 << 20
 	// The size of the IP and UDP headers, in bytes.
 	ipUDPHeaders   = 20 + 8
 	ipv6UDPHeaders = 40 + 8
 )
 
-// sockets are a Link's, on the interface as it is now.
+// sockets are a Link's sockets on the present instance of the interface.
 type sockets struct {
-	ifi   *net.Interface
-	in    []*net.UDPConn // one for each port
-	outc  *net.UDPConn
-	out   sock.BatchConn // of outc
-	group *net.UDPAddr
-	room  int // for a message that is not fragmented, in bytes
+	ifi *net.Interface
+	// receivers has one socket for each port.
+	receivers []*net.UDPConn
+	sender    *net.UDPConn
+	// batchWriter sends on sender.
+	batchWriter sock.BatchConn
+	group       *net.UDPAddr
+	// maxPayload is the size of the largest message that is not fragmented, in bytes.
+	maxPayload int
 }
 
 // openSockets listens on consecutive ports of the group, and sends to the first.
 func openSockets(ifi *net.Interface, group netip.AddrPort, ports int) (*sockets, error) {
 	// No zone is needed: the sockets are bound to the interface.
-	s := &sockets{ifi: ifi, group: net.UDPAddrFromAddrPort(group), room: max(576, ifi.MTU) - ipUDPHeaders}
+	s := &sockets{ifi: ifi, group: net.UDPAddrFromAddrPort(group), maxPayload: max(576, ifi.MTU) - ipUDPHeaders}
 	if group.Addr().Is6() {
-		s.room = max(1280, ifi.MTU) - ipv6UDPHeaders
+		s.maxPayload = max(1280, ifi.MTU) - ipv6UDPHeaders
 	}
 	if err := s.open(group, ports); err != nil {
 		return nil, errors.Join(err, s.Close())
@@ -52,17 +56,17 @@ func (s *sockets) open(group netip.AddrPort, ports int) (err error) {
 	if v6 {
 		any = netip.IPv6Unspecified()
 	}
-	if s.outc, err = s.listen(netip.AddrPortFrom(any, 0)); err != nil {
+	if s.sender, err = s.listen(netip.AddrPortFrom(any, 0)); err != nil {
 		return err
 	}
-	s.out = sock.NewBatchConn(s.outc, v6)
-	failed := sock.SendOnLink(s.out, s.ifi)
+	s.batchWriter = sock.NewBatchConn(s.sender, v6)
+	failed := sock.SendOnLink(s.batchWriter, s.ifi)
 	for i := range uint16(ports) {
 		c, err := s.listen(netip.AddrPortFrom(group.Addr(), group.Port()+i))
 		if err != nil {
 			return err
 		}
-		s.in = append(s.in, c)
+		s.receivers = append(s.receivers, c)
 		failed = errors.Join(failed, sock.NewBatchConn(c, v6).JoinGroup(s.ifi, s.group))
 	}
 	if failed != nil {
@@ -86,10 +90,10 @@ func (s *sockets) listen(at netip.AddrPort) (*net.UDPConn, error) {
 
 func (s *sockets) Close() error {
 	var errs []error
-	if s.outc != nil {
-		errs = append(errs, s.outc.Close())
+	if s.sender != nil {
+		errs = append(errs, s.sender.Close())
 	}
-	for _, c := range s.in {
+	for _, c := range s.receivers {
 		errs = append(errs, c.Close())
 	}
 	return errors.Join(errs...)
@@ -97,22 +101,22 @@ func (s *sockets) Close() error {
 
 // interrupt makes receive return.
 func (s *sockets) interrupt() {
-	for _, c := range s.in {
+	for _, c := range s.receivers {
 		c.SetReadDeadline(time.Unix(1, 0))
 	}
 }
 
-// receive hands on datagrams, one at a time, until reading fails or is
-// interrupted.
+// receive delivers datagrams, one at a time, until reading fails or is interrupted.
 func (s *sockets) receive(deliver func([]byte)) error {
-	var one sync.Mutex
+	var deliverMu sync.Mutex
 	var g errgroup.Group
-	for _, c := range s.in {
+	for _, c := range s.receivers {
 		g.Go(func() error {
-			defer s.interrupt() // one that fails ends all
+			// A reader that fails ends all others.
+			defer s.interrupt()
 			return s.receiveOn(c, func(ms []ipv4.Message) {
-				one.Lock()
-				defer one.Unlock()
+				deliverMu.Lock()
+				defer deliverMu.Unlock()
 				for i := range ms {
 					deliver(ms[i].Buffers[0][:ms[i].N])
 				}
@@ -124,9 +128,9 @@ func (s *sockets) receive(deliver func([]byte)) error {
 
 func (s *sockets) receiveOn(c *net.UDPConn, deliver func([]ipv4.Message)) error {
 	in := sock.NewBatchConn(c, s.group.IP.To4() == nil)
-	ms := make([]ipv4.Message, max(1, receiveBatch/len(s.in)))
+	ms := make([]ipv4.Message, max(1, receiveBatch/len(s.receivers)))
 	for i := range ms {
-		ms[i].Buffers = [][]byte{make([]byte, maxMessage)}
+		ms[i].Buffers = [][]byte{make([]byte, maxMessageSize)}
 	}
 	for {
 		n, err := in.ReadBatch(ms, 0)

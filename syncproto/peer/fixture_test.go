@@ -61,6 +61,11 @@ var senderAddr = netip.MustParseAddrPort("10.0.0.9:8849")
 // discardTransport is a Transport that loses everything.
 type discardTransport struct{ Transport }
 
+func (discardTransport) Group() bool                           { return true }
+func (discardTransport) Headers() int                          { return ipUDPHeaders }
+func (discardTransport) Broadcast([][]byte) error              { return nil }
+func (discardTransport) SendTo([][]byte, netip.AddrPort) error { return nil }
+
 // runPair runs two sessions on one network until the test ends.
 func runPair(t *testing.T) (network *peertest.Network, a, b *Session, got *[]conntable.Record) {
 	t.Helper()

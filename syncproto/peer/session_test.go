@@ -237,11 +237,6 @@ func BenchmarkSendReceive(b *testing.B) {
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/float64(len(recs)), "ns/record")
 }
 
-func (discardTransport) Group() bool                           { return true }
-func (discardTransport) Headers() int                          { return ipUDPHeaders }
-func (discardTransport) Broadcast([][]byte) error              { return nil }
-func (discardTransport) SendTo([][]byte, netip.AddrPort) error { return nil }
-
 // docs/reference.md must explain each Drop.
 func TestDropsAreDocumented(t *testing.T) {
 	text, err := os.ReadFile("../../docs/reference.md")
